@@ -105,7 +105,7 @@ func (m *accountModel) do(c Command) Result {
 func (m *accountModel) locate(x *accountMessage) {
 	x.visibleAt = uint64(len(m.a.entries))
 	x.off = order.Endless // it has expired before its delay ended
-	if b, i, _ := m.a.e.shard.Topics.byID(m.a.e.shard.Topics.topics["t"], x.id); b != nil {
+	if b, i, _ := m.a.e.shard.Topics.ByID(m.a.e.shard.Topics.ByName["t"], x.id); b != nil {
 		x.off, x.stream = b.Base+uint64(i), b.StreamOf(i)
 	}
 }
@@ -158,7 +158,7 @@ func (m *accountModel) delivered(g *accountGroup, ds []Delivery, visibility time
 }
 
 func (m *accountModel) stateOf(g *accountGroup, x *accountMessage) MessageState {
-	state, _ := groupsOf(m.a.e.shard.Topics.topics["t"]).groups[g.name].stateOf(x.off, proto.Deployment(x.dep), m.a.now.Cluster)
+	state, _ := groupsOf(m.a.e.shard.Topics.ByName["t"]).groups[g.name].stateOf(x.off, proto.Deployment(x.dep), m.a.now.Cluster)
 	return state
 }
 
@@ -242,7 +242,7 @@ func (m *accountModel) check(final bool) {
 func (m *accountModel) start(g *accountGroup, at StartKind) {
 	for _, x := range m.messages {
 		o := g.owed[x]
-		live := !x.purged && x.expiry > m.a.now.Cluster && (x.visibleAt == 0 || at == StartBeginning && !m.a.e.shard.Topics.topics["t"].removed(x.off))
+		live := !x.purged && x.expiry > m.a.now.Cluster && (x.visibleAt == 0 || at == StartBeginning && !m.a.e.shard.Topics.ByName["t"].Removed(x.off))
 		switch {
 		case o != nil && o.state == StateParked:
 		case live:
@@ -283,7 +283,7 @@ func (m *accountModel) readStream(g *accountGroup) {
 func (m *accountModel) remove(c Command) {
 	m.do(c)
 	for _, x := range m.messages {
-		if x.visibleAt == 0 || x.off == order.Endless || !m.a.e.shard.Topics.topics["t"].removed(x.off) {
+		if x.visibleAt == 0 || x.off == order.Endless || !m.a.e.shard.Topics.ByName["t"].Removed(x.off) {
 			continue
 		}
 		x.deleted = true
@@ -354,7 +354,7 @@ func (m *accountModel) step() {
 			m.b.open()
 		}
 	case op < 34:
-		groupsOf(m.b.e.shard.Topics.topics["t"]).groups[g.name].keys, groupsOf(m.b.e.shard.Topics.topics["t"]).groups[g.name].claims = nil, nil
+		groupsOf(m.b.e.shard.Topics.ByName["t"]).groups[g.name].keys, groupsOf(m.b.e.shard.Topics.ByName["t"]).groups[g.name].claims = nil, nil
 	case g.name == "valkey":
 		m.readStream(g)
 	case op < 58:

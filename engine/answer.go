@@ -7,6 +7,7 @@ import (
 	"tercet.dev/tercet/engine/internal/block"
 	"tercet.dev/tercet/engine/internal/order"
 	"tercet.dev/tercet/engine/internal/proto"
+	"tercet.dev/tercet/engine/internal/topic"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/feature"
 	"tercet.dev/tercet/internal/limits"
@@ -31,7 +32,7 @@ func (e *Engine) Query(q Query) (Answer, error) {
 	case q.Kind == QueryVerify:
 		return verifyAnswer(e.shard, &q)
 	}
-	e.shard.Topics.warmCounts(&q)
+	e.shard.Topics.WarmCounts(&q)
 	a, sizes, err := runQuery(e.shard, &q)
 	if err != nil {
 		return Answer{}, err
@@ -46,7 +47,7 @@ func (e *Engine) Query(q Query) (Answer, error) {
 	}
 	if len(a.Messages) > 0 {
 		// DBMu is held already; Load would take it a second time.
-		err = e.shard.Topics.loadAll(a.Messages)
+		err = e.shard.Topics.LoadAll(a.Messages)
 		if errs.CodeOf(err) == errs.MessageNotFound {
 			err = nil
 			if a.Story != nil || q.Kind == QueryMessage {
@@ -82,13 +83,13 @@ func queryLocked(sh *shardState, q *proto.Query) (proto.Answer, []uint64, error)
 	limit := min(max(q.Max, 1), browseMax)
 	var a proto.Answer
 	if q.Kind == proto.QueryTopics {
-		names := order.SortedWhere(sh.Topics.topics, func(t *topic) bool { return !sh.Hidden(t.name) })
+		names := order.SortedWhere(sh.Topics.ByName, func(t *topic.Topic) bool { return !sh.Hidden(t.Name) })
 		for _, name := range names[sort.Search(len(names), func(i int) bool { return names[i] > q.After }):] {
 			if len(a.Topics) == limit {
 				a.More = true
 				break
 			}
-			info, err := topicInfo(sh.Topics, sh.Topics.topics[name], now)
+			info, err := topicInfo(sh.Topics, sh.Topics.ByName[name], now)
 			if err != nil {
 				return a, nil, err
 			}
@@ -106,7 +107,7 @@ func queryLocked(sh *shardState, q *proto.Query) (proto.Answer, []uint64, error)
 	if q.Kind == proto.QueryOverriddenGroups {
 		return overriddenGroups(sh.Groups.groups, q.From, limit), nil, nil
 	}
-	t := sh.Topics.topics[q.Topic]
+	t := sh.Topics.ByName[q.Topic]
 	if t == nil {
 		switch q.Kind {
 		case proto.QueryPeek:
@@ -150,7 +151,7 @@ func queryLocked(sh *shardState, q *proto.Query) (proto.Answer, []uint64, error)
 		return a, nil, err
 	case proto.QueryDelayedOf:
 		count, next, err := sh.Delays.countDelayed(t, proto.Deployment(q.Deployment), q.From, now)
-		a.Topics, a.Next = []proto.TopicInfo{{Name: t.name, Delayed: count}}, next
+		a.Topics, a.Next = []proto.TopicInfo{{Name: t.Name, Delayed: count}}, next
 		return a, nil, err
 	case proto.QueryTopic:
 		info, err := topicInfo(sh.Topics, t, now)
@@ -191,11 +192,11 @@ func queryLocked(sh *shardState, q *proto.Query) (proto.Answer, []uint64, error)
 }
 
 // deliveryAt returns the metadata of the i-th message of b as a Delivery. If g is not nil, the receipt names that group.
-func (gs *groupState) deliveryAt(t *topic, g *group, b *block.Block, i uint32) proto.Delivery {
+func (gs *groupState) deliveryAt(t *topic.Topic, g *group, b *block.Block, i uint32) proto.Delivery {
 	d := proto.Delivery{
 		ID:     b.ID(gs.Config.Shard, i),
 		Stream: b.StreamOf(i), PublishedAt: b.PublishedWall(i), ExpiresAt: b.WallExpiry(i),
-		Receipt: proto.Receipt{Shard: gs.Config.Shard, Topic: t.inc, Offset: b.Base + uint64(i)},
+		Receipt: proto.Receipt{Shard: gs.Config.Shard, Topic: t.Inc, Offset: b.Base + uint64(i)},
 	}
 	if g != nil {
 		d.Receipt.Group = g.inc
@@ -203,7 +204,7 @@ func (gs *groupState) deliveryAt(t *topic, g *group, b *block.Block, i uint32) p
 	return d
 }
 
-func peek(gs *groupState, t *topic, g *group, deployed string, limit int, now int64) (proto.Answer, []uint64, error) {
+func peek(gs *groupState, t *topic.Topic, g *group, deployed string, limit int, now int64) (proto.Answer, []uint64, error) {
 	var a proto.Answer
 	var sizes []uint64
 	add := func(b *block.Block, i uint32, count uint32) {
@@ -225,7 +226,7 @@ func peek(gs *groupState, t *topic, g *group, deployed string, limit int, now in
 	room := func() bool { return open && len(a.Messages) < limit }
 	fresh := func(off uint64) (*block.Block, uint32, error) {
 		if g == nil {
-			return gs.Topics.nextOf(t, dep, off, now)
+			return gs.Topics.NextOf(t, dep, off, now)
 		}
 		return firstUndeliveredFrom(gs, g, dep, off, order.Endless, now)
 	}
@@ -260,7 +261,7 @@ func peek(gs *groupState, t *topic, g *group, deployed string, limit int, now in
 		}
 	}
 	for looks := looksMax; dep == 0 && !held && room(); {
-		b, i, err := gs.Topics.firstLive(t, nil, off, now, false)
+		b, i, err := gs.Topics.FirstLive(t, nil, off, now, false)
 		if err != nil {
 			return a, nil, err
 		}
@@ -290,7 +291,7 @@ func peek(gs *groupState, t *topic, g *group, deployed string, limit int, now in
 	}
 	for _, x := range g.dueRetries(dep, limit-len(a.Messages), now) {
 		l := g.find(x.Off)
-		b, i, err := gs.Topics.blockAt(t, g.cur, x.Off)
+		b, i, err := gs.Topics.BlockAt(t, g.cur, x.Off)
 		if err != nil {
 			return a, nil, err
 		}
@@ -302,13 +303,13 @@ func peek(gs *groupState, t *topic, g *group, deployed string, limit int, now in
 	return a, sizes, nil
 }
 
-func browse(gs *groupState, t *topic, g *group, q *proto.Query, limit int, now int64) (proto.Answer, []uint64, error) {
+func browse(gs *groupState, t *topic.Topic, g *group, q *proto.Query, limit int, now int64) (proto.Answer, []uint64, error) {
 	from, looks := q.From, proto.BrowseScanMax
 	var a proto.Answer
 	var sizes []uint64
 	var hint *block.Block
 	for {
-		b, i, err := gs.Topics.firstLive(t, hint, from, now, false)
+		b, i, err := gs.Topics.FirstLive(t, hint, from, now, false)
 		if err != nil || b == nil {
 			return a, sizes, err
 		}
@@ -329,30 +330,30 @@ func browse(gs *groupState, t *topic, g *group, q *proto.Query, limit int, now i
 	}
 }
 
-func topicInfo(ts *topicState, t *topic, now int64) (proto.TopicInfo, error) {
-	info := proto.TopicInfo{Name: t.name, Incarnation: t.inc, First: max(t.floor.offset, t.gone, t.first), Next: t.next, Last: t.last,
-		Published: t.published, Bytes: t.bytes, Groups: len(groupsOf(t).groups), Delayed: t.delayed, Settings: t.settings}
-	b, i, err := ts.firstLive(t, nil, 0, now, false)
+func topicInfo(ts *topic.Set, t *topic.Topic, now int64) (proto.TopicInfo, error) {
+	info := proto.TopicInfo{Name: t.Name, Incarnation: t.Inc, First: max(t.Floor.Offset, t.Gone, t.First), Next: t.Next, Last: t.Last,
+		Published: t.Published, Bytes: t.Bytes, Groups: len(groupsOf(t).groups), Delayed: t.Delayed, Settings: t.Settings}
+	b, i, err := ts.FirstLive(t, nil, 0, now, false)
 	if err != nil {
 		return info, err
 	}
 	if b == nil {
-		info.First = t.next
+		info.First = t.Next
 		return info, nil
 	}
 	info.First, info.OldestAt = b.Base+uint64(i), b.PublishedWall(i)
 	if ts.Level < feature.Level3 {
 		return info, nil
 	}
-	live, err := ts.liveFrom(t, info.First, now)
-	info.Dead = t.next - info.First - live
+	live, err := ts.LiveFrom(t, info.First, now)
+	info.Dead = t.Next - info.First - live
 	return info, err
 }
 
 // groupInfo returns a group's statistics, restricted to one deployment if deployed is set.
 func groupInfo(gs *groupState, g *group, deployed string, now int64) (proto.GroupInfo, error) {
 	t := g.topic
-	info := proto.GroupInfo{Topic: t.name, Name: g.name, Incarnation: g.inc, Position: g.pos, Offset: g.next,
+	info := proto.GroupInfo{Topic: t.Name, Name: g.name, Incarnation: g.inc, Position: g.pos, Offset: g.next,
 		Delivered: g.delivered, Redelivered: g.redelivered, Acknowledged: g.acked, AgeMax: g.ages.greatest(now), CountMax: g.counts.greatest(now), Settings: g.settings}
 	info.Settings.ExcludeDeployments = slices.Clone(info.Settings.ExcludeDeployments) // the caller may modify the result
 	lost, last := auditor{gs, g, max(now-lossLag, gs.Stamp.Cluster)}.lost()
@@ -379,7 +380,7 @@ func groupInfo(gs *groupState, g *group, deployed string, now int64) (proto.Grou
 	if err != nil || oldest == order.Never {
 		return info, err
 	}
-	b, i, err := gs.Topics.blockAt(t, nil, oldest)
+	b, i, err := gs.Topics.BlockAt(t, nil, oldest)
 	if err != nil {
 		return info, err
 	}

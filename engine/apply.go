@@ -13,6 +13,7 @@ import (
 	"tercet.dev/tercet/engine/internal/proto"
 	"tercet.dev/tercet/engine/internal/session"
 	"tercet.dev/tercet/engine/internal/store"
+	"tercet.dev/tercet/engine/internal/topic"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/feature"
 	"tercet.dev/tercet/internal/kv"
@@ -163,7 +164,7 @@ func (sh *shardState) begin(index, term uint64, entry []byte, fx *proto.Effects)
 	sh.effectsApplied, sh.rowsBefore = 0, sh.Keyspace.rows.Hash
 	sh.Keyspace.rows.BeginEntry()
 	sh.Keyspace.budget, sh.Keyspace.rowBytesExempt = kv.Budget{Command: limits.StepWorkMax}, 0
-	sh.Topics.open, sh.Delays.staging, sh.Uploads.newParts, sh.Uploads.newLarge = sh.Topics.open[:0], sh.Delays.staging[:0], sh.Uploads.newParts[:0], sh.Uploads.newLarge[:0]
+	sh.Topics.Open, sh.Delays.staging, sh.Uploads.newParts, sh.Uploads.newLarge = sh.Topics.Open[:0], sh.Delays.staging[:0], sh.Uploads.newParts[:0], sh.Uploads.newLarge[:0]
 	sh.Groups.begin()
 }
 
@@ -356,25 +357,25 @@ func setInSync(st *store.Store, nodes []proto.NodeID) {
 }
 
 // ensureTopic returns the topic, creating it if needed, or the error code that prevents its creation.
-func (sh *shardState) ensureTopic(name []byte) (*topic, errs.Code) {
-	if t := sh.Topics.topics[string(name)]; t != nil {
+func (sh *shardState) ensureTopic(name []byte) (*topic.Topic, errs.Code) {
+	if t := sh.Topics.ByName[string(name)]; t != nil {
 		return t, errs.OK
 	}
 	if !sh.ValidTopicName(string(name)) {
 		return nil, errs.InvalidName
 	}
-	if len(sh.Topics.topics) >= limits.TopicsMax {
+	if len(sh.Topics.ByName) >= limits.TopicsMax {
 		return nil, errs.TooManyTopics
 	}
 	if sh.Keyspace.holdsValue(string(name), sh.Stamp.Cluster) {
 		return nil, errs.WrongType
 	}
 	sh.Incarnations++
-	t := newTopic(string(name), sh.Incarnations)
-	t.dirty = true
-	t.changed = sh.Index
-	sh.NoteKey(t.name)
-	sh.Topics.topics[t.name], sh.Topics.byInc[t.inc] = t, t
+	t := topic.New(string(name), sh.Incarnations)
+	t.Dirty = true
+	t.Changed = sh.Index
+	sh.NoteKey(t.Name)
+	sh.Topics.ByName[t.Name], sh.Topics.ByInc[t.Inc] = t, t
 	sh.Keyspace.addHeader(t)
 	sh.Absent = sh.Index
 	sh.DirtyBytes.Add(int64(len(name)) + 64)
@@ -385,7 +386,7 @@ func (sh *shardState) ensureTopic(name []byte) (*topic, errs.Code) {
 }
 
 // ensure returns the group, creating it if needed, or the error code that prevents its creation.
-func (gs *groupState) ensure(t *topic, name []byte, latest bool) (*group, errs.Code) {
+func (gs *groupState) ensure(t *topic.Topic, name []byte, latest bool) (*group, errs.Code) {
 	if g := groupsOf(t).groups[string(name)]; g != nil {
 		return g, errs.OK
 	}
@@ -398,13 +399,13 @@ func (gs *groupState) ensure(t *topic, name []byte, latest bool) (*group, errs.C
 	gs.Incarnations++
 	g := newGroup(t, string(name), gs.Incarnations)
 	if latest {
-		g.pos, g.next = t.last, t.next
+		g.pos, g.next = t.Last, t.Next
 	}
 	g.dirty = true
 	gs.add(t, g)
 	gs.audit(g).open()
 	if gs.Level >= feature.Level2 {
-		gs.Topics.markChanged(t)
+		gs.Topics.MarkChanged(t)
 	}
 	gs.DirtyBytes.Add(int64(len(name)) + 64)
 	return g, errs.OK

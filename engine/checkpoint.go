@@ -7,9 +7,9 @@ import (
 	"github.com/cockroachdb/pebble/v2"
 
 	"tercet.dev/tercet/engine/internal/dedup"
-	"tercet.dev/tercet/engine/internal/order"
 	"tercet.dev/tercet/engine/internal/proto"
 	"tercet.dev/tercet/engine/internal/store"
+	"tercet.dev/tercet/engine/internal/topic"
 )
 
 // writeCheckpoint implements Engine.Checkpoint.
@@ -60,7 +60,7 @@ func checkpointLocked(sh *shardState) (proto.Meta, error) {
 	if err == nil {
 		err = encodeDirty(sh, batch)
 	}
-	removed := sh.Topics.takeRemoved()
+	removed := sh.Topics.TakeRemoved()
 	logBytes, dirt := sh.LogBytes.Load(), sh.DirtyBytes.Load()
 	sh.Mu.Unlock()
 
@@ -113,14 +113,14 @@ func checkpointLocked(sh *shardState) (proto.Meta, error) {
 		return proto.Meta{}, err
 	}
 	sh.Mu.Lock()
-	sh.Delays.leaving, sh.Delays.asked, sh.Delays.askedRuns = nil, stagedEntry{}, nil
+	sh.Delays.leaving, sh.Delays.asked, sh.Delays.askedRuns = nil, topic.StagedEntry{}, nil
 	sh.Groups.pager.saved()
 	sh.Keyspace.rows.Release()
 	sh.Keyspace.frozen = nil
 	for inc, f := range floors {
-		if t := sh.Topics.byInc[inc]; t != nil {
-			t.floor = f
-			t.gone = max(t.gone, f.offset)
+		if t := sh.Topics.ByInc[inc]; t != nil {
+			t.Floor = f
+			t.Gone = max(t.Gone, f.Offset)
 		}
 	}
 	sh.Mu.Unlock()
@@ -145,14 +145,14 @@ func encodeDirty(sh *shardState, batch *pebble.Batch) error {
 		_ = batch.Delete(sh.Key(store.RowString, inc), nil) // a write to an in-memory batch cannot fail
 	}
 	sh.Keyspace.removedStrings = nil
-	for _, incs := range sh.Topics.removedRanges() {
+	for _, incs := range sh.Topics.RemovedRanges() {
 		sh.Delays.stagedPurged = true
 		sh.Packs.Loosen()
 		for _, kind := range store.TopicRows {
 			_ = batch.DeleteRange(sh.Key(kind, incs[0]), sh.Key(kind, incs[1]), nil)
 		}
 	}
-	sh.Topics.removedTopics = nil
+	sh.Topics.RemovedTopics = nil
 	sh.Groups.saveRemoved(batch)
 	if len(sh.Uploads.deadParts) > 0 {
 		sh.Packs.Loosen()
@@ -161,7 +161,7 @@ func encodeDirty(sh *shardState, batch *pebble.Batch) error {
 	for _, p := range sh.parts() {
 		p.Save(&w)
 	}
-	purged, err := sh.Topics.save(batch)
+	purged, err := sh.Topics.Save(batch)
 	if err != nil {
 		return err
 	}
@@ -172,30 +172,10 @@ func encodeDirty(sh *shardState, batch *pebble.Batch) error {
 	return nil
 }
 
-// save adds the changed topics to a checkpoint, and reports whether that deletes purged delayed messages.
-func (ts *topicState) save(batch *pebble.Batch) (purged bool, err error) {
-	for _, inc := range order.SortedWhere(ts.byInc, func(t *topic) bool { return t.dirty || t.cut.offset > t.floor.offset }) {
-		t := ts.byInc[inc]
-		if t.dirty {
-			t.dirty = false
-			ts.Put(batch, t.appendRow(ts.RowBuf[:0]), store.RowTopic, inc)
-			ts.encodeMarks(batch, t)
-			purged = ts.removePurged(batch, t) || purged
-		}
-		if t.cut.offset > t.floor.offset {
-			ts.Packs.Loosen()
-			if err := ts.removeBelow(batch, t, t.cut); err != nil {
-				return false, err
-			}
-		}
-	}
-	return purged, nil
-}
-
 // saveRemoved deletes the rows of deleted groups.
 func (gs *groupState) saveRemoved(batch *pebble.Batch) {
 	for _, ids := range gs.removedGroups {
-		if gs.Topics.byInc[ids[0]] == nil {
+		if gs.Topics.ByInc[ids[0]] == nil {
 			continue // its rows were deleted with its topic
 		}
 		_ = batch.Delete(gs.Key(store.RowGroup, ids[0], ids[1]), nil)
@@ -212,7 +192,7 @@ func (gs *groupState) save(batch *pebble.Batch) {
 		if g == nil {
 			continue
 		}
-		tinc := g.topic.inc
+		tinc := g.topic.Inc
 		g.foldDirty(gs.Stamp.Cluster)
 		for _, key := range g.gone {
 			_ = batch.Delete(gs.Key(store.RowChunk, tinc, g.inc, key), nil)

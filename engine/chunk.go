@@ -413,7 +413,7 @@ func (gs *groupState) loadChunk(key, v []byte) error {
 	tinc, _ := store.KeyPart(key, 0)
 	ginc, _ := store.KeyPart(key, 1)
 	no, _ := store.KeyPart(key, 2)
-	t := gs.Topics.byInc[tinc]
+	t := gs.Topics.ByInc[tinc]
 	if t == nil || groupsOf(t).byInc[ginc] == nil {
 		return fmt.Errorf("unsettled messages of unknown group %d: %w", ginc, proto.ErrMalformed)
 	}
@@ -458,9 +458,9 @@ func (gs *groupState) encodeChunks(batch *pebble.Batch, g *group) {
 			}
 		}
 		if row != nil {
-			gs.Put(batch, row, store.RowChunk, g.topic.inc, g.inc, c.key)
+			gs.Put(batch, row, store.RowChunk, g.topic.Inc, g.inc, c.key)
 		} else if c.stored {
-			_ = batch.Delete(gs.Key(store.RowChunk, g.topic.inc, g.inc, c.key), nil)
+			_ = batch.Delete(gs.Key(store.RowChunk, g.topic.Inc, g.inc, c.key), nil)
 		}
 		c.stored = row != nil
 	}

@@ -103,12 +103,12 @@ func (gs *groupState) cover(g *group, holder uint64) {
 
 // holdsKey reports whether a folded entry holds its message's concurrency key.
 func (g *group) holdsKey(off uint64, l *lease) bool {
-	return l != nil && l.claims > 0 && l.running() && !g.topic.removed(off)
+	return l != nil && l.claims > 0 && l.running() && !g.topic.Removed(off)
 }
 
 // awaitsCover reports whether a folded entry is a coalesced message.
 func (g *group) awaitsCover(off uint64, l *lease) bool {
-	return l != nil && l.coalesced && l.state == released && !g.topic.removed(off)
+	return l != nil && l.coalesced && l.state == released && !g.topic.Removed(off)
 }
 
 // holderOf returns the lease that holds a key, or nil. The group must be folded.
@@ -150,7 +150,7 @@ func (gs *groupState) claimsOf(g *group) *keyClaims {
 }
 
 func (gs *groupState) keyAt(g *group, off uint64) uint64 {
-	b, i, err := gs.Topics.blockAt(g.topic, g.cur, off)
+	b, i, err := gs.Topics.BlockAt(g.topic, g.cur, off)
 	store.MustRead(err)
 	return b.Key(i).ID()
 }

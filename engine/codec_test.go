@@ -26,6 +26,7 @@ import (
 	"tercet.dev/tercet/engine/internal/proto"
 	"tercet.dev/tercet/engine/internal/session"
 	"tercet.dev/tercet/engine/internal/store"
+	"tercet.dev/tercet/engine/internal/topic"
 	"tercet.dev/tercet/internal/codec"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/feature"
@@ -383,12 +384,12 @@ func TestClaimedLengths(t *testing.T) {
 		"query":   func(b []byte) error { _, err := DecodeQuery(b); return err },
 		"entry":   func(b []byte) error { _, err := InspectEntry(b); return err },
 		"block":   func(b []byte) error { _, err := block.Parse(1, 1, b); return err },
-		"chunk":   func(b []byte) error { _, err := parseChunk(newGroup(newTopic("t", 1), "g", 1), 0, b); return err },
+		"chunk":   func(b []byte) error { _, err := parseChunk(newGroup(topic.New("t", 1), "g", 1), 0, b); return err },
 		"intake":  func(b []byte) error { _, err := session.ParseIntake(1, b); return err },
-		"topic":   func(b []byte) error { _, err := parseTopic(1, b); return err },
-		"group":   func(b []byte) error { _, err := parseGroup(newTopic("t", 1), 1, b); return err },
+		"topic":   func(b []byte) error { _, err := topic.ParseTopic(1, b); return err },
+		"group":   func(b []byte) error { _, err := parseGroup(topic.New("t", 1), 1, b); return err },
 		"state":   func(b []byte) error { _, err := store.ParseState(b); return err },
-		"floor":   func(b []byte) error { _, err := parseFloor(b); return err },
+		"floor":   func(b []byte) error { _, err := topic.ParseFloor(b); return err },
 	}
 	refused := 0
 	for name, v := range goldenVectors(t) {
@@ -549,7 +550,7 @@ func FuzzRows(f *testing.F) {
 				}
 			}
 		}
-		g := newGroup(newTopic("t", 1), "g", 2)
+		g := newGroup(topic.New("t", 1), "g", 2)
 		if x, err := parseChunk(g, 3, b); err == nil {
 			row := x.appendRow(nil, g, -1<<63)
 			if again, err := parseChunk(g, 3, row); row != nil && (err != nil || !reflect.DeepEqual(again, x)) {
@@ -578,9 +579,9 @@ func FuzzRows(f *testing.F) {
 		}
 		_ = parseKeys(b, dedup.Bucket{Class: 9, Epoch: 99}, func(*dedup.Entry) bool { return true })
 		_, _ = document.ParseDocument(b)
-		_, _ = parseTopic(1, b)
-		_, _ = parseGroup(newTopic("t", 1), 1, b)
-		_, _ = parseFloor(b)
+		_, _ = topic.ParseTopic(1, b)
+		_, _ = parseGroup(topic.New("t", 1), 1, b)
+		_, _ = topic.ParseFloor(b)
 	})
 }
 

@@ -309,7 +309,7 @@ func storeMutableNow(e *Engine) error {
 		if g == nil {
 			continue
 		}
-		e.shard.Put(batch, g.appendRow(nil), store.RowGroup, g.topic.inc, g.inc)
+		e.shard.Put(batch, g.appendRow(nil), store.RowGroup, g.topic.Inc, g.inc)
 	}
 	return batch.Commit(pebble.NoSync)
 }
@@ -317,17 +317,17 @@ func storeMutableNow(e *Engine) error {
 // removeNow breaks rule 16(c) for a test: blocks are removed when they have expired.
 func removeNow(e *Engine) error {
 	var dead []*block.Block
-	for _, name := range order.SortedKeys(e.shard.Topics.topics) {
-		t := e.shard.Topics.topics[name]
-		for off := t.floor.offset; off < t.next; {
-			b, err := e.shard.Topics.blockFor(t, off)
+	for _, name := range order.SortedKeys(e.shard.Topics.ByName) {
+		t := e.shard.Topics.ByName[name]
+		for off := t.Floor.Offset; off < t.Next; {
+			b, err := e.shard.Topics.BlockFor(t, off)
 			if err != nil {
 				return err
 			}
 			if b == nil {
 				break
 			}
-			if b != t.open && b.LastExpiry <= e.shard.Stamp.Cluster {
+			if b != t.Open && b.LastExpiry <= e.shard.Stamp.Cluster {
 				dead = append(dead, b)
 			}
 			off = b.End()

@@ -1,6 +1,9 @@
 package engine
 
-import "tercet.dev/tercet/internal/feature"
+import (
+	"tercet.dev/tercet/engine/internal/topic"
+	"tercet.dev/tercet/internal/feature"
+)
 
 // Unacknowledged messages take memory on every node, so large groups share one limit (decision 17). While that limit is reached, a
 // group receives new messages only up to a small guaranteed allowance.
@@ -57,7 +60,7 @@ func (gs *groupState) countLargeGroups() (held int) {
 }
 
 // hasLargeGroup reports whether any group of the topic is at or above its guaranteed allowance.
-func (gs *groupState) hasLargeGroup(t *topic) bool {
+func (gs *groupState) hasLargeGroup(t *topic.Topic) bool {
 	for _, g := range groupsOf(t).byInc {
 		if g.counted() >= gs.crowd.always {
 			return true

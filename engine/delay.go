@@ -15,40 +15,30 @@ import (
 	"tercet.dev/tercet/engine/internal/order"
 	"tercet.dev/tercet/engine/internal/proto"
 	"tercet.dev/tercet/engine/internal/store"
+	"tercet.dev/tercet/engine/internal/topic"
 	"tercet.dev/tercet/internal/codec"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/feature"
 	"tercet.dev/tercet/internal/limits"
 )
 
-// stagedMessage is a delayed message of the entry being applied.
-type stagedMessage struct {
-	pos         uint32
-	start, size uint32
-	whole       uint32 // size with the parts of a large message
-	due         int64
-	retention   uint32
-	dep         uint64
-	key         proto.HashedKey
-}
-
 // stage adds a delayed message to the entry being applied.
-func (dq *delayState) stage(t *topic, m stagedMessage) {
-	if len(t.staged) == 0 {
+func (dq *delayState) stage(t *topic.Topic, m topic.StagedMessage) {
+	if len(t.Staged) == 0 {
 		dq.staging = append(dq.staging, t)
 	}
-	t.staged = append(t.staged, m)
-	t.delayed++
-	t.dirty = true
-	dq.delayNext = min(dq.delayNext, m.due)
+	t.Staged = append(t.Staged, m)
+	t.Delayed++
+	t.Dirty = true
+	dq.delayNext = min(dq.delayNext, m.Due)
 }
 
 // stagedRuns groups the current entry's delayed messages for the topic into runs.
-func (dq *delayState) stagedRuns(t *topic) []block.RefRun {
+func (dq *delayState) stagedRuns(t *topic.Topic) []block.RefRun {
 	var runs []block.RefRun
-	for i := range t.staged {
-		m := &t.staged[i]
-		one := block.RefRun{Index: dq.Index, Pos: m.pos, Count: 1, Cluster: dq.Stamp.Cluster, Wall: dq.Stamp.Wall, Due: m.due, Retention: m.retention, Bytes: m.whole, Dep: m.dep, Key: m.key}
+	for i := range t.Staged {
+		m := &t.Staged[i]
+		one := block.RefRun{Index: dq.Index, Pos: m.Pos, Count: 1, Cluster: dq.Stamp.Cluster, Wall: dq.Stamp.Wall, Due: m.Due, Retention: m.Retention, Bytes: m.Whole, Dep: m.Dep, Key: m.Key}
 		if k := len(runs) - 1; k >= 0 && runs[k].Follows(&one) {
 			runs[k].Count++
 			runs[k].AddBytes(one.Bytes)
@@ -60,27 +50,27 @@ func (dq *delayState) stagedRuns(t *topic) []block.RefRun {
 }
 
 // putStaged writes the rows for the current entry's delayed messages for the topic.
-func (dq *delayState) putStaged(batch *pebble.Batch, t *topic, entry []byte) {
+func (dq *delayState) putStaged(batch *pebble.Batch, t *topic.Topic, entry []byte) {
 	runs := dq.stagedRuns(t)
 	size := 0
-	for i := range t.staged {
-		size += int(t.staged[i].size) + codec.UvarintLen(uint64(t.staged[i].pos))
+	for i := range t.Staged {
+		size += int(t.Staged[i].Size) + codec.UvarintLen(uint64(t.Staged[i].Pos))
 	}
-	head := payloadHead(nil, uint32(len(t.staged)))
+	head := topic.PayloadHead(nil, uint32(len(t.Staged)))
 	op := batch.SetDeferred(3+16, len(head)+size)
-	dq.Layout.Append(op.Key[:0], store.RowStaged, t.inc, dq.Index)
+	dq.Layout.Append(op.Key[:0], store.RowStaged, t.Inc, dq.Index)
 	v := append(op.Value[:0], head...)
 	last := int64(0)
-	for i := range t.staged {
-		m := &t.staged[i]
-		v = binary.AppendUvarint(v, uint64(m.pos))
-		v = append(v, entry[m.start:m.start+m.size]...)
+	for i := range t.Staged {
+		m := &t.Staged[i]
+		v = binary.AppendUvarint(v, uint64(m.Pos))
+		v = append(v, entry[m.Start:m.Start+m.Size]...)
 	}
 	if len(v) != len(op.Value) {
 		panic(fmt.Sprintf("engine: staged messages of %d bytes have %d", len(op.Value), len(v))) // I4
 	}
 	_ = op.Finish()
-	dq.Put(batch, block.AppendRuns(dq.RowBuf[:0], dq.Stamp.Cluster, dq.Stamp.Wall, runs), store.RowStagedIndex, t.inc, dq.Index)
+	dq.Put(batch, block.AppendRuns(dq.RowBuf[:0], dq.Stamp.Cluster, dq.Stamp.Wall, runs), store.RowStagedIndex, t.Inc, dq.Index)
 	// Write one row per due time, with its runs in position order.
 	slices.SortStableFunc(runs, func(a, b block.RefRun) int { return cmp.Compare(a.Due, b.Due) })
 	for i, from := range runs {
@@ -92,18 +82,18 @@ func (dq *delayState) putStaged(batch *pebble.Batch, t *topic, entry []byte) {
 		for n < len(runs) && runs[n].Due == from.Due {
 			n++
 		}
-		dq.Put(batch, block.AppendRuns(dq.RowBuf[:0], dq.Stamp.Cluster, dq.Stamp.Wall, runs[i:n]), store.RowDue, uint64(from.Due), t.inc, dq.Index)
+		dq.Put(batch, block.AppendRuns(dq.RowBuf[:0], dq.Stamp.Cluster, dq.Stamp.Wall, runs[i:n]), store.RowDue, uint64(from.Due), t.Inc, dq.Index)
 	}
 	if last != order.Never {
-		dq.Put(batch, nil, store.RowStagedExpiry, store.ExpiryTick(last), t.inc, dq.Index)
+		dq.Put(batch, nil, store.RowStagedExpiry, store.ExpiryTick(last), t.Inc, dq.Index)
 	}
 }
 
 // unstage discards the current entry's delayed messages for the topic.
-func (dq *delayState) unstage(t *topic) {
-	if len(t.staged) > 0 {
-		dq.staging = slices.DeleteFunc(dq.staging, func(o *topic) bool { return o == t })
-		t.staged = nil
+func (dq *delayState) unstage(t *topic.Topic) {
+	if len(t.Staged) > 0 {
+		dq.staging = slices.DeleteFunc(dq.staging, func(o *topic.Topic) bool { return o == t })
+		t.Staged = nil
 	}
 }
 
@@ -112,7 +102,7 @@ func (sh *shardState) NextTick() (cluster int64, ok bool) {
 	sh.Mu.RLock()
 	defer sh.Mu.RUnlock()
 	at := sh.Delays.delayNext
-	if len(sh.Topics.catching) > 0 {
+	if len(sh.Topics.Dropping) > 0 {
 		at = sh.Stamp.Cluster
 	}
 	for _, u := range sh.Uploads.uploads {
@@ -135,7 +125,7 @@ const dueRecent = 1000
 // node, because nothing is delivered there without a request.
 func dueAnswer(sh *shardState, q *proto.Query, now int64) (a proto.Answer, err error) {
 	if q.Group != "" {
-		if t := sh.Topics.topics[q.Topic]; t != nil && groupsOf(t).groups[q.Group] != nil {
+		if t := sh.Topics.ByName[q.Topic]; t != nil && groupsOf(t).groups[q.Group] != nil {
 			g := groupsOf(t).groups[q.Group]
 			_, a.More = g.waits[g.named(q.Deployment)]
 		}
@@ -172,7 +162,7 @@ func dueAnswer(sh *shardState, q *proto.Query, now int64) (a proto.Answer, err e
 // nextDueOf is dueAnswer for one group. Ready is 1 if something is deliverable, Inflight counts leases granted after since.
 func nextDueOf(gs *groupState, g *group, since, now int64) (at int64, info proto.GroupInfo, err error) {
 	at = order.Never
-	info = proto.GroupInfo{Topic: g.topic.name, Name: g.name, Delivered: g.delivered, Acknowledged: g.acked}
+	info = proto.GroupInfo{Topic: g.topic.Name, Name: g.name, Delivered: g.delivered, Acknowledged: g.acked}
 	running := 0
 	g.each(func(off uint64, l *lease) {
 		v, ok := g.view(off, l, now)
@@ -255,7 +245,7 @@ func (dq *delayState) mature() (err error) {
 	}
 	defer func() { _ = it.Close() }()
 	valid := it.First()
-	var topics []*topic
+	var topics []*topic.Topic
 	// A checkpoint may or may not have removed cancelled messages from a row yet. To stay deterministic, count only the messages that
 	// mature, and at least one per row.
 	byRow := dq.Level >= feature.Level2
@@ -277,7 +267,7 @@ func (dq *delayState) mature() (err error) {
 		if isMoved {
 			left--
 			dq.popMoved()
-			if t := dq.Topics.byInc[m.key.topic]; t != nil && !t.purgedDelayed(c.run.Index, c.run.Pos) {
+			if t := dq.Topics.ByInc[m.key.topic]; t != nil && !t.PurgedDelayed(c.run.Index, c.run.Pos) {
 				topics = dq.matureRun(topics, t, c.run, now)
 			}
 			c.due, c.dirty = order.Never, true
@@ -295,7 +285,7 @@ func (dq *delayState) mature() (err error) {
 		if at.Index >= dq.Index && !dq.SeeLaterRows {
 			return fmt.Errorf("due messages of entry %d in view of entry %d", at.Index, dq.Index)
 		}
-		t := dq.Topics.byInc[at.Topic]
+		t := dq.Topics.ByInc[at.Topic]
 		dq.Matured = at
 		n := 0
 		for _, run := range runs {
@@ -303,11 +293,11 @@ func (dq *delayState) mature() (err error) {
 				left -= int(run.Count)
 			}
 			changes := dq.changes.of[at.Topic]
-			if len(changes) == 0 && (t == nil || t.purgedDelayed(run.Index, run.Pos+run.Count-1)) {
+			if len(changes) == 0 && (t == nil || t.PurgedDelayed(run.Index, run.Pos+run.Count-1)) {
 				continue
 			}
 			// A purge may split a run. If the first message survived, the whole run did.
-			if len(changes) == 0 && !t.purgedDelayed(run.Index, run.Pos) {
+			if len(changes) == 0 && !t.PurgedDelayed(run.Index, run.Pos) {
 				topics = dq.matureRun(topics, t, run, now)
 				n += int(run.Count)
 				continue
@@ -318,7 +308,7 @@ func (dq *delayState) mature() (err error) {
 				key := delayKey{at.Topic, run.Index, one.Pos}
 				if c := changes[key]; c != nil {
 					dq.settleChange(key, c)
-				} else if t != nil && !t.purgedDelayed(one.Index, one.Pos) {
+				} else if t != nil && !t.PurgedDelayed(one.Index, one.Pos) {
 					topics = dq.matureRun(topics, t, one, now)
 					n++
 				}
@@ -333,11 +323,6 @@ func (dq *delayState) mature() (err error) {
 		return fmt.Errorf("reading due messages: %w", err)
 	}
 	return dq.placeMatured(topics)
-}
-
-// purgedDelayed reports whether the topic was purged after the delayed message was published.
-func (t *topic) purgedDelayed(index uint64, pos uint32) bool {
-	return index < t.firstIndex || index == t.firstIndex && pos < t.firstPos
 }
 
 // settleChange drops the change record of a message that was cancelled or has matured, once the record is no longer needed.
@@ -377,119 +362,80 @@ func (dq *delayState) mayChange(topic uint64) bool {
 }
 
 // matureRun adds due messages to the topic's reference block for this entry.
-func (dq *delayState) matureRun(order []*topic, t *topic, run block.RefRun, now int64) []*topic {
-	t.delayed -= min(t.delayed, uint64(run.Count))
-	t.dirty = true
+func (dq *delayState) matureRun(order []*topic.Topic, t *topic.Topic, run block.RefRun, now int64) []*topic.Topic {
+	t.Delayed -= min(t.Delayed, uint64(run.Count))
+	t.Dirty = true
 	if run.Expiry() <= now {
 		for _, g := range groupsOf(t).byInc {
 			g.lose(proto.LostExpired, uint64(run.Count))
 		}
 		return order
 	}
-	if t.maturing == nil {
-		t.maturing = &block.Block{Topic: t.inc, Index: dq.Index, Cluster: dq.Stamp.Cluster, Wall: dq.Stamp.Wall}
+	if t.Maturing == nil {
+		t.Maturing = &block.Block{Topic: t.Inc, Index: dq.Index, Cluster: dq.Stamp.Cluster, Wall: dq.Stamp.Wall}
 		order = append(order, t)
 	}
-	t.maturing.AddRefs(run)
+	t.Maturing.AddRefs(run)
 	return order
 }
 
 // placeMatured appends the entry's reference blocks to their topics and writes their rows.
-func (dq *delayState) placeMatured(order []*topic) error {
+func (dq *delayState) placeMatured(order []*topic.Topic) error {
 	if len(order) == 0 {
 		return nil
 	}
 	batch := dq.DB.NewBatch()
 	defer func() { _ = batch.Close() }()
-	kept := recentEntry{}
+	kept := topic.RecentEntry{}
 	for _, t := range order {
-		b := t.maturing
-		t.maturing = nil
-		id, ok := t.nextStreamID(uint64(dq.Stamp.Wall), uint64(b.Count))
+		b := t.Maturing
+		t.Maturing = nil
+		id, ok := t.NextStreamID(uint64(dq.Stamp.Wall), uint64(b.Count))
 		if !ok {
 			continue // the stream has run out of IDs
 		}
-		b.Base, b.Stream = t.next, id
-		dq.Topics.putHeader(batch, b)
+		b.Base, b.Stream = t.Next, id
+		dq.Topics.PutHeader(batch, b)
 		for i := range b.Refs {
 			r := &b.Refs[i]
 			row := append(dq.RowBuf[:0], store.RowVersion)
 			row = binary.AppendUvarint(row, dq.Index)
 			row = binary.AppendUvarint(row, b.Base+uint64(r.From))
 			row = binary.AppendUvarint(row, uint64(r.Count))
-			dq.Put(batch, row, store.RowPlace, t.inc, r.Index, uint64(r.Pos))
+			dq.Put(batch, row, store.RowPlace, t.Inc, r.Index, uint64(r.Pos))
 		}
-		t.next += uint64(b.Count)
-		t.last = b.StreamOf(b.Count - 1)
-		t.changed, t.dirty = dq.Index, true
+		t.Next += uint64(b.Count)
+		t.Last = b.StreamOf(b.Count - 1)
+		t.Changed, t.Dirty = dq.Index, true
 		for i := range b.Refs {
 			for range b.Refs[i].Count {
-				t.noted(b.Refs[i].Expiry())
+				t.CountAdded(b.Refs[i].Expiry())
 			}
 		}
-		t.recent = append(t.recent, b)
-		kept.blocks = append(kept.blocks, b)
-		kept.bytes += block.HeaderBytes(b)
+		t.Recent = append(t.Recent, b)
+		kept.Blocks = append(kept.Blocks, b)
+		kept.Bytes += block.HeaderBytes(b)
 		noticePublish(dq.Groups, t)
 		for _, g := range groupsOf(t).parked {
 			dq.Groups.recheckWaiters(g)
 		}
 		if dq.Effects != nil {
-			dq.Effects.Appended = append(dq.Effects.Appended, t.name)
+			dq.Effects.Appended = append(dq.Effects.Appended, t.Name)
 		}
 	}
-	dq.Topics.putExpiries(batch, kept.blocks, true)
+	dq.Topics.PutExpiries(batch, kept.Blocks, true)
 	if err := batch.Commit(pebble.NoSync); err != nil {
 		return fmt.Errorf("writing matured messages: %w", err)
 	}
-	dq.Topics.recent = append(dq.Topics.recent, kept)
-	dq.Topics.recentBytes += kept.bytes
-	dq.Topics.trimRecent()
+	dq.Topics.Recent = append(dq.Topics.Recent, kept)
+	dq.Topics.RecentBytes += kept.Bytes
+	dq.Topics.TrimRecent()
 	return nil
 }
 
-// maturedOffset returns a delayed message's offset in the topic, if it has matured.
-func (ts *topicState) maturedOffset(t *topic, id proto.MessageID) (off uint64, ok bool, err error) {
-	if t.purgedDelayed(id.Index, id.Pos) || id.Index > ts.Index && !ts.SeeLaterRows {
-		return 0, false, nil
-	}
-	defer ts.RecoverCorruption(&err)
-	it, err := ts.DB.NewIter(&pebble.IterOptions{LowerBound: ts.Key(store.RowPlace, t.inc, id.Index), UpperBound: ts.Key(store.RowPlace, t.inc, id.Index+1)})
-	if err != nil {
-		return 0, false, fmt.Errorf("reading the offset of a delayed message: %w", err)
-	}
-	defer func() { _ = it.Close() }()
-	// Scan backwards: one entry's messages may mature in several steps, and rows of later steps may survive from before a crash.
-	for valid := it.SeekLT(ts.Key(store.RowPlace, t.inc, id.Index, uint64(id.Pos)+1)); valid; valid = it.Prev() {
-		pos, _ := store.KeyPart(it.Key(), 2)
-		v, err := it.ValueAndErr()
-		if err != nil {
-			return 0, false, fmt.Errorf("reading the offset of a delayed message: %w", err)
-		}
-		index, base, count, err := parsePlace(v)
-		if err != nil {
-			return 0, false, err
-		}
-		if uint64(id.Pos)-pos < count {
-			return base + uint64(id.Pos) - pos, index <= ts.Index || ts.SeeLaterRows, nil
-		}
-	}
-	return 0, false, it.Error()
-}
-
-// parsePlace decodes an R row: the index of the entry in which the messages matured, their first offset and their count.
-func parsePlace(row []byte) (index, base, count uint64, err error) {
-	r := proto.NewReader(row)
-	if v := r.Byte(); v != store.RowVersion {
-		return 0, 0, 0, store.RowError(store.RowPlace, v)
-	}
-	index, base, count = r.Uvarint(), r.Uvarint(), r.Uvarint()
-	return index, base, count, r.Err()
-}
-
 // findDelayed looks up a delayed message that has not matured, and returns a run of that one message and its current due time.
-func (dq *delayState) findDelayed(t *topic, id proto.MessageID) (run block.RefRun, due int64, ok bool, err error) {
-	if id.Kind != proto.KindDelayed || id.Shard != dq.Config.Shard || t.purgedDelayed(id.Index, id.Pos) {
+func (dq *delayState) findDelayed(t *topic.Topic, id proto.MessageID) (run block.RefRun, due int64, ok bool, err error) {
+	if id.Kind != proto.KindDelayed || id.Shard != dq.Config.Shard || t.PurgedDelayed(id.Index, id.Pos) {
 		return run, 0, false, nil
 	}
 	var runs []block.RefRun
@@ -499,7 +445,7 @@ func (dq *delayState) findDelayed(t *topic, id proto.MessageID) (run block.RefRu
 	case id.Index > dq.Index:
 		return run, 0, false, nil
 	default:
-		if runs, err = dq.stagedBy(stagedEntry{t.inc, id.Index}); err != nil {
+		if runs, err = dq.stagedBy(topic.StagedEntry{Topic: t.Inc, Index: id.Index}); err != nil {
 			return run, 0, false, err
 		}
 	}
@@ -510,30 +456,30 @@ func (dq *delayState) findDelayed(t *topic, id proto.MessageID) (run block.RefRu
 	run = runs[i]
 	run.Bytes /= run.Count
 	run.Pos, run.Count = id.Pos, 1
-	key := delayKey{t.inc, id.Index, id.Pos}
+	key := delayKey{t.Inc, id.Index, id.Pos}
 	if c := dq.changes.find(key); c != nil {
 		return run, c.due, c.due != order.Never, nil
 	}
 	if dq.settled.has(key) || dq.leaving.has(key) {
 		return run, order.Never, false, nil
 	}
-	return run, run.Due, dq.Matured.Before(store.DueKey{Due: run.Due, Topic: t.inc, Index: id.Index}), nil
+	return run, run.Due, dq.Matured.Before(store.DueKey{Due: run.Due, Topic: t.Inc, Index: id.Index}), nil
 }
 
 // stagedBy returns the delayed messages of an earlier entry, in position order. Apply caches the last result until the next
 // checkpoint, because a client that cancels one message of a batch often cancels the others too.
-func (dq *delayState) stagedBy(x stagedEntry) ([]block.RefRun, error) {
+func (dq *delayState) stagedBy(x topic.StagedEntry) ([]block.RefRun, error) {
 	if dq.asked == x {
 		return dq.askedRuns, nil
 	}
-	v, closer, err := dq.DB.Get(dq.Key(store.RowStagedIndex, x.topic, x.index))
+	v, closer, err := dq.DB.Get(dq.Key(store.RowStagedIndex, x.Topic, x.Index))
 	if errors.Is(err, pebble.ErrNotFound) {
 		return nil, nil
 	}
 	if err != nil {
 		return nil, fmt.Errorf("reading staged messages: %w", err)
 	}
-	runs, err := block.ParseRuns(store.RowStagedIndex, x.index, v)
+	runs, err := block.ParseRuns(store.RowStagedIndex, x.Index, v)
 	if err = errors.Join(err, closer.Close()); err == nil && dq.Applying {
 		dq.asked, dq.askedRuns = x, runs
 	}
@@ -548,7 +494,7 @@ func (dq *delayState) applyDelayed(r *proto.Reader, res *proto.Result) error {
 	}
 	now := dq.Stamp.Cluster
 	res.Code = errs.MessageNotFound
-	t := dq.Topics.topics[topic]
+	t := dq.Topics.ByName[topic]
 	if t == nil {
 		return nil
 	}
@@ -557,7 +503,7 @@ func (dq *delayState) applyDelayed(r *proto.Reader, res *proto.Result) error {
 		return err
 	}
 	if !ok {
-		b, i, err := dq.Topics.byID(t, id)
+		b, i, err := dq.Topics.ByID(t, id)
 		if err == nil && b != nil && b.Expiry(i) > now {
 			res.Code = errs.Conflict
 		}
@@ -566,14 +512,14 @@ func (dq *delayState) applyDelayed(r *proto.Reader, res *proto.Result) error {
 	if run.Expiry() <= now {
 		return nil
 	}
-	key := delayKey{t.inc, id.Index, id.Pos}
+	key := delayKey{t.Inc, id.Index, id.Pos}
 	to := now + delay.Milliseconds()
 	c := dq.changes.find(key)
 	switch {
 	case !cancel && to > run.Expiry():
 		res.Code = errs.BadRequest
 		return nil
-	case c == nil && (!cancel || dq.Level < feature.Level2) && !dq.mayChange(t.inc):
+	case c == nil && (!cancel || dq.Level < feature.Level2) && !dq.mayChange(t.Inc):
 		res.Code = errs.Overloaded
 		return nil
 	case c == nil:
@@ -584,46 +530,12 @@ func (dq *delayState) applyDelayed(r *proto.Reader, res *proto.Result) error {
 	c.dirty, c.cancelled, c.due = true, cancel, to
 	if cancel {
 		c.due = order.Never
-		t.delayed -= min(t.delayed, 1)
-		t.dirty = true
+		t.Delayed -= min(t.Delayed, 1)
+		t.Dirty = true
 		dq.settleChange(key, c)
 	} else {
 		dq.pushMoved(movedItem{to, key})
 	}
 	dq.DirtyBytes.Add(128)
 	return nil
-}
-
-// loadStaged loads a delayed message's payload into d from its Q row.
-func (ts *topicState) loadStaged(d *proto.Delivery) (ok bool, err error) {
-	defer ts.RecoverCorruption(&err)
-	v, closer, err := ts.DB.Get(ts.Key(store.RowStaged, d.Receipt.Topic, d.ID.Index))
-	if errors.Is(err, pebble.ErrNotFound) {
-		return false, nil
-	}
-	if err != nil {
-		return false, fmt.Errorf("engine: reading staged messages of entry %d: %w", d.ID.Index, err)
-	}
-	defer func() { _ = closer.Close() }()
-	r := proto.NewReader(v)
-	if ver := r.Byte(); ver != store.RowVersion {
-		return false, store.RowError(store.RowStaged, ver)
-	}
-	for range r.Count(proto.RecordBytesMin + 1) {
-		pos := r.Uvarint()
-		if pos != uint64(d.ID.Pos) {
-			r.Bytes()
-			continue
-		}
-		var rec proto.Record
-		proto.ParseRecord(&r, &rec)
-		if r.Failed {
-			break
-		}
-		proto.FillDelivery(d, &rec)
-		d.Body = append(make([]byte, 0, len(d.Body)), d.Body...)
-		proto.SourceOf(d).Fields = proto.CloneFields(proto.SourceOf(d).Fields)
-		return true, nil
-	}
-	return false, fmt.Errorf("engine: staged message %d of entry %d: %w", d.ID.Pos, d.ID.Index, proto.ErrMalformed)
 }

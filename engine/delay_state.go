@@ -10,13 +10,14 @@ import (
 	"tercet.dev/tercet/engine/internal/order"
 	"tercet.dev/tercet/engine/internal/proto"
 	"tercet.dev/tercet/engine/internal/store"
+	"tercet.dev/tercet/engine/internal/topic"
 	"tercet.dev/tercet/internal/codec"
 )
 
 // delayState is the StatePart for delayed messages. It tracks reschedules and cancellations since their rows were written.
 type delayState struct {
 	*store.Store
-	Topics *topicState
+	Topics *topic.Set
 	Groups *groupState
 
 	// changes holds the rescheduled messages, and moved is a heap of them by due time. settled holds the messages that the next
@@ -26,12 +27,12 @@ type delayState struct {
 	moved            []movedItem
 	settled, leaving settledDelays
 	// asked and askedRuns cache the last argument and result of stagedBy.
-	asked     stagedEntry
+	asked     topic.StagedEntry
 	askedRuns []block.RefRun
 	// delayNext is a lower bound on the next due time. It is 0 after loading, until mature computes it.
 	delayNext  int64
-	staging    []*topic // the topics that the entry being applied has added delayed messages to
-	changesMax int      // limits.DelayedChangesMax, except in tests
+	staging    []*topic.Topic // the topics that the entry being applied has added delayed messages to
+	changesMax int            // limits.DelayedChangesMax, except in tests
 
 	// stagedRowCount is the number of delayed-payload rows at the last count, and stagedDeleted the number deleted since. stagedPurged is
 	// set after a range deletion. CheckpointMu guards all three.
@@ -41,7 +42,7 @@ type delayState struct {
 
 func (dq *delayState) Reset() {
 	dq.changes, dq.removedChanges, dq.moved, dq.settled, dq.leaving = delayChanges{}, nil, nil, nil, nil
-	dq.asked, dq.askedRuns, dq.delayNext = stagedEntry{}, nil, order.Never
+	dq.asked, dq.askedRuns, dq.delayNext = topic.StagedEntry{}, nil, order.Never
 }
 
 func (dq *delayState) Load(scan store.ScanFunc) error {

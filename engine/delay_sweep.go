@@ -13,6 +13,7 @@ import (
 	"tercet.dev/tercet/engine/internal/order"
 	"tercet.dev/tercet/engine/internal/proto"
 	"tercet.dev/tercet/engine/internal/store"
+	"tercet.dev/tercet/engine/internal/topic"
 )
 
 // removeCancelledRows rewrites the rows of delayed messages without those in e.leaving, which is forgotten after this checkpoint. A D row is kept
@@ -93,7 +94,7 @@ func (dq *delayState) sweepStaged(batch *pebble.Batch, upto int64) error {
 			return fmt.Errorf("engine: expiry row %x: %w", it.Key(), proto.ErrMalformed)
 		}
 		any = true
-		dq.removeStaged(batch, stagedEntry{inc, index}, true)
+		dq.removeStaged(batch, topic.StagedEntry{Topic: inc, Index: index}, true)
 	}
 	if err := it.Error(); err != nil {
 		return fmt.Errorf("engine: reading the expiry index: %w", err)
@@ -104,21 +105,18 @@ func (dq *delayState) sweepStaged(batch *pebble.Batch, upto int64) error {
 	return nil
 }
 
-// stagedEntry identifies the delayed messages that one log entry published to one topic.
-type stagedEntry struct{ topic, index uint64 }
-
-func (dq *delayState) removeStaged(batch *pebble.Batch, x stagedEntry, matured bool) {
+func (dq *delayState) removeStaged(batch *pebble.Batch, x topic.StagedEntry, matured bool) {
 	dq.stagedDeleted++
-	_ = batch.Delete(dq.Key(store.RowStaged, x.topic, x.index), nil)
-	_ = batch.Delete(dq.Key(store.RowStagedIndex, x.topic, x.index), nil)
+	_ = batch.Delete(dq.Key(store.RowStaged, x.Topic, x.Index), nil)
+	_ = batch.Delete(dq.Key(store.RowStagedIndex, x.Topic, x.Index), nil)
 	if matured { // skipped if possible: many range deletions slow Pebble down
-		_ = batch.DeleteRange(dq.Key(store.RowPlace, x.topic, x.index), dq.Key(store.RowPlace, x.topic, x.index+1), nil)
+		_ = batch.DeleteRange(dq.Key(store.RowPlace, x.Topic, x.Index), dq.Key(store.RowPlace, x.Topic, x.Index+1), nil)
 	}
 }
 
 // dropStaged deletes the delayed-message rows of log entries that have no message left as of checkpoint s.
-func (dq *delayState) dropStaged(batch *pebble.Batch, gone *goneBlocks, s *store.State) error {
-	if len(gone.staged) == 0 {
+func (dq *delayState) dropStaged(batch *pebble.Batch, gone *topic.GoneBlocks, s *store.State) error {
+	if len(gone.Staged) == 0 {
 		return nil
 	}
 	staged, err := dq.RowIter(store.RowStagedIndex)
@@ -131,12 +129,12 @@ func (dq *delayState) dropStaged(batch *pebble.Batch, gone *goneBlocks, s *store
 		return err
 	}
 	defer func() { _ = places.Close() }()
-	order := make([]stagedEntry, 0, len(gone.staged))
-	for x := range gone.staged {
+	order := make([]topic.StagedEntry, 0, len(gone.Staged))
+	for x := range gone.Staged {
 		order = append(order, x)
 	}
-	slices.SortFunc(order, func(a, b stagedEntry) int {
-		return cmp.Or(cmp.Compare(a.topic, b.topic), cmp.Compare(a.index, b.index))
+	slices.SortFunc(order, func(a, b topic.StagedEntry) int {
+		return cmp.Or(cmp.Compare(a.Topic, b.Topic), cmp.Compare(a.Index, b.Index))
 	})
 	for _, x := range order {
 		needed, err := dq.stagedWaits(staged, x, s)
@@ -147,35 +145,35 @@ func (dq *delayState) dropStaged(batch *pebble.Batch, gone *goneBlocks, s *store
 			return err
 		}
 		if needed {
-			delete(gone.staged, x)
+			delete(gone.Staged, x)
 		}
 	}
 	dq.Mu.RLock()
 	for _, k := range dq.removedChanges {
-		delete(gone.staged, stagedEntry{k.topic, k.index}) // it may not have matured as of s; the next checkpoint checks again
+		delete(gone.Staged, topic.StagedEntry{Topic: k.topic, Index: k.index}) // it may not have matured as of s; the next checkpoint checks again
 	}
 	dq.Mu.RUnlock()
-	for x, matured := range gone.staged {
+	for x, matured := range gone.Staged {
 		dq.removeStaged(batch, x, matured)
 	}
 	return nil
 }
 
 // stagedWaits reports whether any delayed message of x may still be waiting to mature.
-func (dq *delayState) stagedWaits(staged *pebble.Iterator, x stagedEntry, s *store.State) (bool, error) {
-	runs, err := runsAt(staged, store.RowStagedIndex, x.index, dq.Key(store.RowStagedIndex, x.topic, x.index))
+func (dq *delayState) stagedWaits(staged *pebble.Iterator, x topic.StagedEntry, s *store.State) (bool, error) {
+	runs, err := runsAt(staged, store.RowStagedIndex, x.Index, dq.Key(store.RowStagedIndex, x.Topic, x.Index))
 	if err != nil {
 		return false, err
 	}
 	dq.Mu.RLock()
 	defer dq.Mu.RUnlock()
-	for _, r := range dq.leaving.without(x.topic, runs) {
-		if s.Matured.Before(store.DueKey{Due: r.Due, Topic: x.topic, Index: x.index}) {
+	for _, r := range dq.leaving.without(x.Topic, runs) {
+		if s.Matured.Before(store.DueKey{Due: r.Due, Topic: x.Topic, Index: x.Index}) {
 			return true, nil
 		}
-		changes := dq.changes.of[x.topic]
+		changes := dq.changes.of[x.Topic]
 		for pos := r.Pos; len(changes) > 0 && pos < r.Pos+r.Count; pos++ {
-			if changes[delayKey{x.topic, x.index, pos}] != nil {
+			if changes[delayKey{x.Topic, x.Index, pos}] != nil {
 				return true, nil
 			}
 		}
@@ -184,12 +182,12 @@ func (dq *delayState) stagedWaits(staged *pebble.Iterator, x stagedEntry, s *sto
 }
 
 // stagedReferenced reports whether any delayed message of x is referenced by a block that this checkpoint keeps.
-func (dq *delayState) stagedReferenced(places *pebble.Iterator, x stagedEntry, gone *goneBlocks, s *store.State) (bool, error) {
-	of := dq.Key(store.RowPlace, x.topic, x.index)
-	if gone.staged[x] = places.SeekGE(of) && bytes.HasPrefix(places.Key(), of); !gone.staged[x] {
+func (dq *delayState) stagedReferenced(places *pebble.Iterator, x topic.StagedEntry, gone *topic.GoneBlocks, s *store.State) (bool, error) {
+	of := dq.Key(store.RowPlace, x.Topic, x.Index)
+	if gone.Staged[x] = places.SeekGE(of) && bytes.HasPrefix(places.Key(), of); !gone.Staged[x] {
 		return false, places.Error()
 	}
-	blocks, err := dq.DB.NewIter(&pebble.IterOptions{LowerBound: dq.Key(store.RowBlock, x.topic), UpperBound: dq.Key(store.RowBlock, x.topic+1)})
+	blocks, err := dq.DB.NewIter(&pebble.IterOptions{LowerBound: dq.Key(store.RowBlock, x.Topic), UpperBound: dq.Key(store.RowBlock, x.Topic+1)})
 	if err != nil {
 		return false, fmt.Errorf("engine: reading block headers: %w", err)
 	}
@@ -199,27 +197,27 @@ func (dq *delayState) stagedReferenced(places *pebble.Iterator, x stagedEntry, g
 		if err != nil {
 			return false, fmt.Errorf("engine: reading the offset of a delayed message: %w", err)
 		}
-		index, off, _, err := parsePlace(v)
+		index, off, _, err := topic.ParsePlace(v)
 		if err != nil {
 			return false, err
 		}
 		if index > s.Index {
 			return true, nil
 		}
-		if !blocks.SeekLT(dq.Key(store.RowBlock, x.topic, off+1)) {
+		if !blocks.SeekLT(dq.Key(store.RowBlock, x.Topic, off+1)) {
 			if err := blocks.Error(); err != nil { // check now: the next seek clears the error
 				return false, fmt.Errorf("engine: reading block headers: %w", err)
 			}
 			continue
 		}
 		base, _ := store.KeyPart(blocks.Key(), 1)
-		if base < gone.floors[x.topic].offset || gone.dead[x.topic][base] {
+		if base < gone.Floors[x.Topic].Offset || gone.Dead[x.Topic][base] {
 			continue
 		}
 		if v, err = blocks.ValueAndErr(); err != nil {
 			return false, fmt.Errorf("engine: reading a block header: %w", err)
 		}
-		b, err := block.Parse(x.topic, base, v)
+		b, err := block.Parse(x.Topic, base, v)
 		if err != nil {
 			return false, fmt.Errorf("engine: block header at offset %d: %w", base, err)
 		}

@@ -3,15 +3,11 @@ package engine
 import (
 	"encoding/binary"
 	"errors"
-	"fmt"
 	"sort"
-
-	"github.com/cockroachdb/pebble/v2"
 
 	"tercet.dev/tercet/engine/internal/block"
 	"tercet.dev/tercet/engine/internal/order"
 	"tercet.dev/tercet/engine/internal/proto"
-	"tercet.dev/tercet/engine/internal/store"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/limits"
 )
@@ -47,91 +43,6 @@ func (p *partition) keeps(off uint64) bool {
 		}
 	}
 	return false
-}
-
-// putPostings writes the rows that index a block by deployment.
-func (ts *topicState) putPostings(batch *pebble.Batch, b *block.Block, deps []uint64) {
-	last := uint64(0)
-	if b.LastExpiry != order.Never {
-		last = uint64(b.LastExpiry)
-	}
-	for _, d := range deps {
-		row := append(ts.RowBuf[:0], store.RowVersion)
-		row = binary.AppendUvarint(row, b.Index)
-		ts.Put(batch, binary.AppendUvarint(row, last), store.RowPosting, b.Topic, d, b.Base)
-	}
-}
-
-// nextOf returns the deployment's first message at or after off that is live at now, or a nil block.
-func (ts *topicState) nextOf(t *topic, dep, off uint64, now int64) (found *block.Block, at uint32, err error) {
-	defer ts.RecoverCorruption(&err)
-	off = max(off, t.gone, t.first)
-	bound := t.next
-	if t.open != nil {
-		bound = t.open.Base
-	}
-	within := func(b *block.Block) (uint32, bool) {
-		for i := uint32(max(off, b.Base) - b.Base); i < b.Count; {
-			if b.Dep(i) != dep {
-				i = b.DepEnd(i)
-				continue
-			}
-			if b.Expiry(i) > now && !t.removed(b.Base+uint64(i)) {
-				return i, true
-			}
-			i++
-		}
-		return 0, false
-	}
-	if off < bound {
-		it, err := ts.DB.NewIter(&pebble.IterOptions{LowerBound: ts.Key(store.RowPosting, t.inc, dep), UpperBound: ts.Key(store.RowPosting, t.inc, dep, bound)})
-		if err != nil {
-			return nil, 0, fmt.Errorf("reading postings: %w", err)
-		}
-		defer func() { _ = it.Close() }()
-		valid := it.SeekLT(ts.Key(store.RowPosting, t.inc, dep, off+1))
-		if !valid && it.Error() == nil {
-			valid = it.First()
-		}
-		for ; valid; valid = it.Next() {
-			base, _ := store.KeyPart(it.Key(), 2)
-			v, err := it.ValueAndErr()
-			if err != nil {
-				return nil, 0, fmt.Errorf("reading postings: %w", err)
-			}
-			r := proto.NewReader(v)
-			if ver := r.Byte(); ver != store.RowVersion {
-				return nil, 0, store.RowError(store.RowPosting, ver)
-			}
-			r.Uvarint()
-			last := int64(r.UpTo(1 << 61))
-			if err := r.Err(); err != nil {
-				return nil, 0, err
-			}
-			if last != 0 && last <= now {
-				continue
-			}
-			b, err := ts.blockFor(t, base)
-			if err != nil {
-				return nil, 0, err
-			}
-			if b == nil || b.Base != base {
-				continue // the block has been deleted
-			}
-			if i, ok := within(b); ok {
-				return b, i, nil
-			}
-		}
-		if err := it.Error(); err != nil {
-			return nil, 0, fmt.Errorf("reading postings: %w", err)
-		}
-	}
-	if t.open != nil && off < t.open.End() {
-		if i, ok := within(t.open); ok {
-			return t.open, i, nil
-		}
-	}
-	return nil, 0, nil
 }
 
 // passed reports whether the group's cursor or the deployment's cursor has passed the message at off.
@@ -174,7 +85,7 @@ func (g *group) reaches(b *block.Block, i uint32) bool {
 func (gs *groupState) unreadOf(g *group, dep, off uint64, now int64) (*block.Block, uint32, proto.StreamID, error) {
 	for {
 		from, to, after := g.unread(dep, off)
-		b, i, err := gs.Topics.nextOf(g.topic, dep, from, now)
+		b, i, err := gs.Topics.NextOf(g.topic, dep, from, now)
 		if err != nil || b == nil {
 			return nil, 0, after, err
 		}
@@ -299,7 +210,7 @@ func (gs *groupState) passGone(g *group, dep uint64, p *partition) (*block.Block
 	case p.behind():
 		g.pass(dep, p, p.end())
 	default:
-		g.pass(dep, p, g.topic.next)
+		g.pass(dep, p, g.topic.Next)
 	}
 	return b, i, err
 }
@@ -401,11 +312,11 @@ func (gs *groupState) forgetParts(g *group) error {
 	if len(g.parts) == 0 {
 		return nil
 	}
-	b, i, err := gs.Topics.firstLive(g.topic, nil, g.next, gs.Stamp.Cluster, false)
+	b, i, err := gs.Topics.FirstLive(g.topic, nil, g.next, gs.Stamp.Cluster, false)
 	if err != nil {
 		return err
 	}
-	first := g.topic.next
+	first := g.topic.Next
 	if b != nil {
 		first = b.Base + uint64(i)
 	}
@@ -469,13 +380,13 @@ func readyOf(gs *groupState, g *group, dep uint64, now int64) (count uint64, err
 		first = min(first, b.Base+uint64(i))
 		for ; i < b.Count; i++ {
 			at := b.Base + uint64(i)
-			if b.Dep(i) == dep && b.Expiry(i) > now && !g.topic.removed(at) && !g.passed(at, dep) && g.find(at) == nil && proto.Less(after, b.StreamOf(i)) {
+			if b.Dep(i) == dep && b.Expiry(i) > now && !g.topic.Removed(at) && !g.passed(at, dep) && g.find(at) == nil && proto.Less(after, b.StreamOf(i)) {
 				count++
 			}
 		}
 		off = b.End()
 	}
-	rest := sort.Search(int(g.topic.next-off), func(n int) bool {
+	rest := sort.Search(int(g.topic.Next-off), func(n int) bool {
 		b, _, _, failed := gs.unreadOf(g, dep, off+uint64(n), now)
 		err = errors.Join(err, failed)
 		return b == nil
@@ -504,7 +415,7 @@ func readyOfAll(gs *groupState, g *group, now int64) (count, first uint64, err e
 			}
 			for off = b.Base + uint64(i); off < min(b.End(), g.next); off++ {
 				i := uint32(off - b.Base)
-				if b.Dep(i) == dep && b.Expiry(i) > now && !t.removed(off) && p.keeps(off) && g.find(off) == nil && proto.Less(after, b.StreamOf(i)) {
+				if b.Dep(i) == dep && b.Expiry(i) > now && !t.Removed(off) && p.keeps(off) && g.find(off) == nil && proto.Less(after, b.StreamOf(i)) {
 					note(off, 1)
 				}
 			}

@@ -70,7 +70,7 @@ func TestDeploymentsForgotten(t *testing.T) {
 		}
 		l.pass(10 * time.Second)
 	}
-	if g := groupsOf(l.e.shard.Topics.topics["t"]).groups["g"]; len(g.parts) > 80 || g.live > 10 || g.ahead != 0 {
+	if g := groupsOf(l.e.shard.Topics.ByName["t"]).groups["g"]; len(g.parts) > 80 || g.live > 10 || g.ahead != 0 {
 		t.Errorf("%d cursors, %d entries, %d ahead", len(g.parts), g.live, g.ahead)
 	}
 }
@@ -88,7 +88,7 @@ func TestDeploymentAcknowledged(t *testing.T) {
 		}
 		l.apply(c)
 	}
-	if g := groupsOf(l.e.shard.Topics.topics["t"]).groups["g"]; g.live != 0 || g.acked != 100 {
+	if g := groupsOf(l.e.shard.Topics.ByName["t"]).groups["g"]; g.live != 0 || g.acked != 100 {
 		t.Errorf("%d entries are left of %d acknowledged", g.live, g.acked)
 	}
 	if r := l.apply(&Receive{Topic: "t", Group: "g", Max: 10, Visibility: time.Hour})[0]; len(r.Deliveries) != 0 {
@@ -299,7 +299,7 @@ func TestWaitsAreForgotten(t *testing.T) {
 	for i := range 50 {
 		park(fmt.Sprint("dpl", i))
 	}
-	if n := len(groupsOf(l.e.shard.Topics.topics["t"]).groups["g"].waits); n > waitsKept+1 {
+	if n := len(groupsOf(l.e.shard.Topics.ByName["t"]).groups["g"].waits); n > waitsKept+1 {
 		t.Errorf("%d deployments are looked for", n)
 	}
 	waits[GroupRef{Topic: "t", Group: "g", Deployment: "dpl49"}] = true

@@ -5,6 +5,7 @@ import (
 
 	"tercet.dev/tercet/engine/internal/block"
 	"tercet.dev/tercet/engine/internal/order"
+	"tercet.dev/tercet/engine/internal/topic"
 	"tercet.dev/tercet/internal/feature"
 	"tercet.dev/tercet/internal/limits"
 )
@@ -17,44 +18,25 @@ import (
 
 // doneNote identifies a message that a group finished with in the current entry.
 type doneNote struct {
-	topic *topic
+	topic *topic.Topic
 	off   uint64
 }
 
 // noteAcknowledged queues a message that the group has finished with, for dropAcknowledged to check at the end of the entry.
 func (gs *groupState) noteAcknowledged(g *group, off uint64) {
-	if g.topic.settings.DropAcknowledged {
+	if g.topic.Settings.DropAcknowledged {
 		gs.done = append(gs.done, doneNote{g.topic, off})
 	}
 }
 
-// scheduleDrop schedules a scan of the topic's head at the end of this entry, and of later ones until it is complete.
-func (ts *topicState) scheduleDrop(t *topic) {
-	if t.settings.DropAcknowledged {
-		ts.setDropping(t, true)
-	}
-}
-
-func (ts *topicState) setDropping(t *topic, on bool) {
-	if t.catching == on {
-		return
-	}
-	t.catching, t.dirty = on, true
-	if on {
-		ts.catching[t.inc] = true
-	} else {
-		delete(ts.catching, t.inc)
-	}
-}
-
-// dropAcknowledged removes the messages that all groups have finished with, among those queued by noteAcknowledged and scheduleDrop.
+// dropAcknowledged removes the messages that all groups have finished with, among those queued by noteAcknowledged and ScheduleDrop.
 func (gs *groupState) dropAcknowledged() error {
-	if len(gs.done) == 0 && len(gs.Topics.catching) == 0 {
+	if len(gs.done) == 0 && len(gs.Topics.Dropping) == 0 {
 		return nil
 	}
 	now := gs.Stamp.Cluster
 	left := limits.DropPerEntryMax
-	head := func(t *topic) error {
+	head := func(t *topic.Topic) error {
 		if gs.Level < feature.Level2 {
 			left = limits.DropPerEntryMax
 		}
@@ -63,13 +45,13 @@ func (gs *groupState) dropAcknowledged() error {
 	var b *block.Block
 	for k := range gs.done {
 		t, off := gs.done[k].topic, gs.done[k].off
-		if gs.Topics.byInc[t.inc] != t || !t.settings.DropAcknowledged {
+		if gs.Topics.ByInc[t.Inc] != t || !t.Settings.DropAcknowledged {
 			continue
 		}
-		if !t.removed(off) {
-			if b == nil || b.Topic != t.inc || off < b.Base || off >= b.End() {
+		if !t.Removed(off) {
+			if b == nil || b.Topic != t.Inc || off < b.Base || off >= b.End() {
 				var err error
-				if b, err = gs.Topics.blockFor(t, off); err != nil {
+				if b, err = gs.Topics.BlockFor(t, off); err != nil {
 					return err
 				}
 			}
@@ -85,7 +67,7 @@ func (gs *groupState) dropAcknowledged() error {
 			}
 		}
 	}
-	turn := order.SortedKeys(gs.Topics.catching)
+	turn := order.SortedKeys(gs.Topics.Dropping)
 	if gs.Level >= feature.Level2 && len(turn) > 0 {
 		// Rotate the starting topic, so that a busy topic cannot starve the others.
 		k := int(gs.Index % uint64(len(turn)))
@@ -93,7 +75,7 @@ func (gs *groupState) dropAcknowledged() error {
 		turn = turn[:min(len(turn), left)]
 	}
 	for _, inc := range turn {
-		if err := head(gs.Topics.byInc[inc]); err != nil {
+		if err := head(gs.Topics.ByInc[inc]); err != nil {
 			return err
 		}
 	}
@@ -101,10 +83,10 @@ func (gs *groupState) dropAcknowledged() error {
 }
 
 // dropHead removes up to *left messages from the head of the topic, stopping at the first that a group still needs.
-func (gs *groupState) dropHead(t *topic, left *int) error {
+func (gs *groupState) dropHead(t *topic.Topic, left *int) error {
 	now := gs.Stamp.Cluster
 	if len(groupsOf(t).byInc) == 0 {
-		gs.Topics.setDropping(t, false)
+		gs.Topics.SetDropping(t, false)
 		return nil
 	}
 	kept := gs.firstKept(t)
@@ -112,20 +94,20 @@ func (gs *groupState) dropHead(t *topic, left *int) error {
 	for ; ; *left-- {
 		var i uint32
 		var err error
-		if b, i, err = gs.Topics.firstLive(t, b, 0, now, true); err != nil {
+		if b, i, err = gs.Topics.FirstLive(t, b, 0, now, true); err != nil {
 			return err
 		}
-		off := t.next
+		off := t.Next
 		if b != nil {
 			off = b.Base + uint64(i)
 		}
-		t.removeBelow(min(off, kept))
+		t.RemoveBelow(min(off, kept))
 		if b == nil || needed(t, b, i, now) {
-			gs.Topics.setDropping(t, false)
+			gs.Topics.SetDropping(t, false)
 			return nil
 		}
 		if *left == 0 {
-			gs.Topics.setDropping(t, true)
+			gs.Topics.SetDropping(t, true)
 			return nil
 		}
 		if err := gs.remove(t, b, off); err != nil {

@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"fmt"
 	"slices"
-	"sync"
 	"sync/atomic"
 
 	"github.com/cockroachdb/pebble/v2"
@@ -16,6 +15,7 @@ import (
 	"tercet.dev/tercet/engine/internal/proto"
 	"tercet.dev/tercet/engine/internal/session"
 	"tercet.dev/tercet/engine/internal/store"
+	"tercet.dev/tercet/engine/internal/topic"
 	"tercet.dev/tercet/internal/limits"
 )
 
@@ -69,7 +69,7 @@ func (o Options) config() store.Config {
 	return store.Config{Dir: o.Dir, FS: o.FS, Shard: o.Shard, Logger: o.Logger, OnFatal: o.OnFatal, Spawn: o.Spawn, Log: o.Log,
 		CacheBytes: cmp.Or(o.CacheBytes, 64<<20), MemTableBytes: cmp.Or(o.MemTableBytes, 32<<20), RecentBytes: cmp.Or(o.RecentBytes, 64<<20),
 		CheckpointLogBytes: cmp.Or(o.CheckpointLogBytes, 128<<20), CheckpointDirtyBytes: cmp.Or(o.CheckpointDirtyBytes, 32<<20),
-		InLogBytes: cmp.Or(o.InLogBytes, inLogBytes), PackBytes: cmp.Or(o.packBytes, store.PackBytes), BufferBytes: cmp.Or(o.bufferBytes, store.BufferBytes),
+		InLogBytes: cmp.Or(o.InLogBytes, topic.InLogBytes), PackBytes: cmp.Or(o.packBytes, store.PackBytes), BufferBytes: cmp.Or(o.bufferBytes, store.BufferBytes),
 		ResidentSlots: cmp.Or(o.residentSlots, store.ResidentSlots), PageShift: cmp.Or(o.pageShift, store.PageShift),
 		ScanLimit: cmp.Or(o.scanLimit, limits.ScannedPerCommandMax), LookAhead: cmp.Or(o.lookAhead, limits.KeyLookAheadMax),
 		EntryRowBytes: cmp.Or(o.entryRowBytes, limits.RowBytesPerEntryMax), Fatal: o.fatal}
@@ -81,44 +81,10 @@ type Engine struct {
 	speculations speculationHost
 }
 
-// topicState holds a shard's topics and the caches of their blocks.
-type topicState struct {
-	*store.Store
-	topics map[string]*topic
-	byInc  map[uint64]*topic
-	// removedTopics lists the deleted incarnations whose rows the next checkpoint deletes.
-	removedTopics []uint64
-	// catching holds the incarnations of the topics whose head has yet to be scanned for acknowledged messages to drop.
-	catching map[uint64]bool
-	// keptUploads holds the large messages whose parts must outlive the message, because it is a dead letter.
-	keptUploads map[uint64]bool
-	open        []*topic // the topics that the entry being applied has added a block to
-
-	recent          []recentEntry // the cached entries are recent[recentHead:]
-	recentHead      int
-	recentBytes     int64
-	headers         *headerCache
-	payloads        payloadCache
-	deploymentNames map[string]uint64 // caches the hashes of deployment names
-
-	// countMu guards topic.counts, which queries fill too.
-	countMu sync.Mutex
-}
-
-// reset forgets all topics.
-func (ts *topicState) reset() {
-	ts.topics, ts.byInc = make(map[string]*topic), make(map[uint64]*topic)
-	ts.catching, ts.keptUploads = make(map[uint64]bool), make(map[uint64]bool)
-	ts.removedTopics, ts.open = nil, nil
-	ts.recent, ts.recentHead, ts.recentBytes = nil, 0, 0
-	ts.headers = &headerCache{limit: max(ts.Config.CacheBytes/8, 1<<20)}
-	ts.payloads.reset(max(ts.Config.CacheBytes/2, 1<<20))
-}
-
 // groupState holds a shard's consumer groups, and what they share: the memory budget, the limit on leases and the long polls' timers.
 type groupState struct {
 	*store.Store
-	Topics *topicState
+	Topics *topic.Set
 
 	groups     []*group // indexed by group.number; nil where a group was deleted
 	freeGroups []uint64 // the numbers of deleted groups
@@ -142,7 +108,7 @@ type groupState struct {
 }
 
 // newGroupState returns an empty set with the default limits.
-func newGroupState(ts *topicState) *groupState {
+func newGroupState(ts *topic.Set) *groupState {
 	return &groupState{Store: ts.Store, Topics: ts, crowd: crowd{always: limits.UnsettledAlways, most: limits.UnsettledPerShardMax},
 		unsettledMax: limits.UnsettledPerGroupMax, valkeyMax: limits.UnsettledPerValkeyGroupMax, consumersMax: limits.ConsumersPerGroupMax}
 }
@@ -171,8 +137,8 @@ type topicGroups struct {
 var noGroups topicGroups
 
 // groupsOf returns the groups of a topic.
-func groupsOf(t *topic) *topicGroups {
-	if groups, ok := t.attached.(*topicGroups); ok {
+func groupsOf(t *topic.Topic) *topicGroups {
+	if groups, ok := t.Attached.(*topicGroups); ok {
 		return groups
 	}
 	return &noGroups
@@ -181,7 +147,7 @@ func groupsOf(t *topic) *topicGroups {
 // publishState holds the messages of the running publish command between their validation and their addition to a topic.
 type publishState struct {
 	*store.Store
-	Topics *topicState
+	Topics *topic.Set
 	Groups *groupState
 	Delays *delayState
 	Dedup  *dedupState
@@ -196,7 +162,7 @@ type shardState struct {
 	*store.Store
 	Sessions  *session.Table
 	Documents *document.Tables
-	Topics    *topicState
+	Topics    *topic.Set
 	Groups    *groupState
 	Dedup     *dedupState
 	Delays    *delayState
@@ -220,7 +186,7 @@ type shardState struct {
 // newShard connects the parts of an empty shard.
 func newShard(c store.Config) *shardState {
 	st := store.New(c)
-	ts := &topicState{Store: st}
+	ts := &topic.Set{Store: st}
 	gs := newGroupState(ts)
 	ik := &dedupState{Store: st, newKeysMax: newKeysMax}
 	dq := &delayState{Store: st, Topics: ts, Groups: gs, changesMax: limits.DelayedChangesMax}
@@ -331,7 +297,7 @@ func (sh *shardState) resetMemory() {
 	sh.State = store.State{}
 	sh.LogBytes.Store(0)
 	sh.DirtyBytes.Store(0)
-	sh.Topics.reset()
+	sh.Topics.Reset()
 	sh.Groups.reset()
 	for _, p := range sh.parts() {
 		p.Reset()
@@ -360,7 +326,7 @@ func (sh *shardState) load() (err error) {
 	if err := sh.Scan(store.RowPack, sh.LoadPack); err != nil {
 		return err
 	}
-	if err := sh.Topics.load(); err != nil {
+	if err := sh.Topics.Load(); err != nil {
 		return err
 	}
 	if err := sh.Groups.load(); err != nil {
@@ -369,18 +335,18 @@ func (sh *shardState) load() (err error) {
 	if err := sh.Scan(store.RowString, sh.Keyspace.loadString); err != nil {
 		return err
 	}
-	for _, t := range sh.Topics.byInc {
-		sh.Keyspace.scheduleExpiry(t.inc, t.name, t.expireAt)
+	for _, t := range sh.Topics.ByInc {
+		sh.Keyspace.scheduleExpiry(t.Inc, t.Name, t.ExpireAt)
 	}
 	for _, p := range sh.parts() {
 		if err := p.Load(sh.Scan); err != nil {
 			return err
 		}
 	}
-	if err := sh.Topics.loadCopies(); err != nil {
+	if err := sh.Topics.LoadCopies(); err != nil {
 		return err
 	}
-	if err := sh.Topics.loadFloors(); err != nil {
+	if err := sh.Topics.LoadFloors(); err != nil {
 		return err
 	}
 	if err := sh.Groups.loadTurns(); err != nil {
@@ -393,51 +359,12 @@ func (sh *shardState) load() (err error) {
 	return nil
 }
 
-// load reads the topics of the last checkpoint.
-func (ts *topicState) load() error {
-	err := ts.Scan(store.RowTopic, func(key, v []byte) error {
-		inc, _ := store.KeyPart(key, 0)
-		t, err := parseTopic(inc, v)
-		if err != nil {
-			return err
-		}
-		ts.topics[t.name], ts.byInc[inc] = t, t
-		t.stagedFrom = t.firstIndex // the checkpoint that wrote this row also deleted the earlier delayed messages
-		if t.catching {
-			ts.catching[inc] = true
-		}
-		return nil
-	})
-	if err != nil {
-		return err
-	}
-	return ts.Scan(store.RowMarks, ts.loadMarks)
-}
-
-// loadFloors reads where the stored blocks of each topic begin.
-func (ts *topicState) loadFloors() error {
-	ts.Swept = 0
-	return ts.Scan(store.RowFloor, func(key, v []byte) error {
-		inc, _ := store.KeyPart(key, 0)
-		f, err := parseFloor(v)
-		if err != nil {
-			return err
-		}
-		if inc == 0 {
-			ts.Swept = int64(f.offset)
-		} else if t := ts.byInc[inc]; t != nil {
-			t.floor, t.gone = f, max(t.first, f.offset)
-		}
-		return nil
-	})
-}
-
 // load reads the groups of the last checkpoint, with their consumers and unacknowledged messages.
 func (gs *groupState) load() error {
 	err := gs.Scan(store.RowGroup, func(key, v []byte) error {
 		tinc, _ := store.KeyPart(key, 0)
 		ginc, _ := store.KeyPart(key, 1)
-		t := gs.Topics.byInc[tinc]
+		t := gs.Topics.ByInc[tinc]
 		if t == nil {
 			return fmt.Errorf("group %d of unknown topic %d: %w", ginc, tinc, proto.ErrMalformed)
 		}

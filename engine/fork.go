@@ -8,6 +8,7 @@ import (
 	"tercet.dev/tercet/engine/internal/order"
 	"tercet.dev/tercet/engine/internal/proto"
 	"tercet.dev/tercet/engine/internal/store"
+	"tercet.dev/tercet/engine/internal/topic"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/limits"
 )
@@ -25,13 +26,13 @@ type fork struct {
 	// began is the source's applied index when the fork was made.
 	began uint64
 	// origins has the origin of each copied topic, and groups lists the copied groups.
-	origins map[*topic]*topicOrigin
+	origins map[*topic.Topic]*topicOrigin
 	groups  []groupOrigin
 }
 
 // topicOrigin is the source of a copied topic, and its state at the copy.
 type topicOrigin struct {
-	source         *topic
+	source         *topic.Topic
 	changed, first uint64
 	// copies counts the groups that were copied.
 	copies int
@@ -51,18 +52,13 @@ const forkNumbers = 1 << 60
 
 func newFork(source *shardState) *fork {
 	sh := newShard(source.Config)
-	f := &fork{scratch: sh, source: source, began: source.Index, origins: map[*topic]*topicOrigin{}}
+	f := &fork{scratch: sh, source: source, began: source.Index, origins: map[*topic.Topic]*topicOrigin{}}
 	sh.Config.OnFatal, sh.Gen, sh.DB, sh.Packs = nil, source.Gen, source.DB, source.Packs
 	sh.Fork, sh.Applying, sh.Keyspace.mirroring = &f.ForkReads, true, true
 	sh.Index, sh.Incarnations, sh.Level, sh.Secret, sh.Walls = forkNumbers, forkNumbers, source.Level, source.Secret, source.Walls
-	sh.Topics.initCopy(source.Topics)
+	sh.Topics.InitCopy(source.Topics)
 	sh.Groups.initCopy(source.Groups)
 	return f
-}
-
-// initCopy prepares an empty set for copies of the topics in source.
-func (ts *topicState) initCopy(source *topicState) {
-	ts.topics, ts.byInc, ts.catching, ts.headers = map[string]*topic{}, map[uint64]*topic{}, map[uint64]bool{}, source.headers
 }
 
 // initCopy prepares an empty set for copies of the groups in source.
@@ -83,7 +79,7 @@ func (f *fork) release() {
 // outdated reports whether the source has changed a topic or group that the fork copied.
 func (f *fork) outdated() bool {
 	for _, o := range f.origins {
-		if o.source.changed != o.changed || o.source.first != o.first {
+		if o.source.Changed != o.changed || o.source.First != o.first {
 			return true
 		}
 	}
@@ -100,74 +96,24 @@ func (f *fork) begin(now proto.Stamp) {
 }
 
 // topic returns the fork's copy of the named topic, copying it on first use. The topic must exist in the fork or the source.
-func (f *fork) topic(name string) (*topic, error) {
-	t := f.scratch.Topics.topics[name]
+func (f *fork) topic(name string) (*topic.Topic, error) {
+	t := f.scratch.Topics.ByName[name]
 	if t == nil {
 		var err error
-		source := f.source.Topics.topics[name]
-		if t, err = f.scratch.Topics.clone(f.source.Topics, source); err != nil {
+		source := f.source.Topics.ByName[name]
+		if t, err = f.scratch.Topics.Clone(f.source.Topics, source); err != nil {
 			return nil, err
 		}
-		f.origins[t] = &topicOrigin{source: source, changed: source.changed, first: source.first}
+		f.origins[t] = &topicOrigin{source: source, changed: source.Changed, first: source.First}
 	}
 	if o := f.origins[t]; o != nil { // refresh the fields that change with every entry and checkpoint
-		t.shareBlocks(o.source)
+		t.ShareBlocks(o.source)
 	}
 	return t, nil
-}
-
-// clone copies a topic without its groups. It shares the removal marks until it changes them.
-func (ts *topicState) clone(from *topicState, source *topic) (*topic, error) {
-	ts.RowBuf = source.appendRow(ts.RowBuf[:0])
-	t, err := parseTopic(source.inc, ts.RowBuf)
-	if err != nil {
-		return nil, err
-	}
-	t.expireAt, t.front = 0, source.front // expiry is tracked by the key's header instead
-	if source.marked > 0 {
-		t.marks, t.marked, t.borrowed.marks = source.marks, source.marked, source.marks
-	}
-	if source.mixed { // count in the source, where the cache outlives the fork
-		if _, err := from.length(source, ts.Stamp.Cluster); err != nil {
-			return nil, err
-		}
-		from.countMu.Lock()
-		t.counts = maps.Clone(source.counts)
-		from.countMu.Unlock()
-	}
-	ts.topics[t.name], ts.byInc[t.inc] = t, t
-	return t, nil
-}
-
-// borrowedMarks are the removal marks that a topic of a fork shares with its source.
-type borrowedMarks struct {
-	marks map[uint64]*markChunk
-	// cloned is set once the topic has a map of its own.
-	cloned bool
-}
-
-// shareBlocks points a copy of source at the blocks that source has now, cached and stored.
-func (t *topic) shareBlocks(source *topic) {
-	t.recent, t.head, t.floor, t.gone = source.recent, source.head, source.floor, max(t.gone, source.gone)
-}
-
-// ownMarks copies shared removal marks on write. Call it before modifying, adding or deleting the chunk of marks at key.
-func (t *topic) ownMarks(key uint64) {
-	b := &t.borrowed
-	if b.marks == nil {
-		return
-	}
-	if !b.cloned {
-		t.marks, b.cloned = maps.Clone(t.marks), true
-	}
-	if c := t.marks[key]; c != nil && c == b.marks[key] {
-		own := *c
-		t.marks[key] = &own
-	}
 }
 
 // uncopied counts the topic's groups that have not been copied from the source.
-func (f *fork) uncopied(t *topic) int {
+func (f *fork) uncopied(t *topic.Topic) int {
 	if o := f.origins[t]; o != nil {
 		return len(groupsOf(o.source).groups) - o.copies
 	}
@@ -186,7 +132,7 @@ const copyEarlyFor = 60_000
 // Removing entries can change every group of a topic, but most scripts that trim a stream never use its groups, and should neither pay
 // for copies nor conflict with consumers. A group is therefore copied before a removal only if a recent script used it after a
 // removal. The first such script is rerun.
-func (f *fork) copyGroup(t *topic, name string) (ok bool, err error) {
+func (f *fork) copyGroup(t *topic.Topic, name string) (ok bool, err error) {
 	o := f.origins[t]
 	if o == nil || groupsOf(o.source).groups[name] == nil {
 		return true, nil
@@ -207,7 +153,7 @@ func (f *fork) copyGroup(t *topic, name string) (ok bool, err error) {
 }
 
 // copyGroups calls copyGroup for every group of the topic if all is set, and otherwise for those marked for copying before a removal.
-func (f *fork) copyGroups(t *topic, all bool) (ok bool, err error) {
+func (f *fork) copyGroups(t *topic.Topic, all bool) (ok bool, err error) {
 	o := f.origins[t]
 	if o == nil || o.removed && !all {
 		return true, nil
@@ -226,7 +172,7 @@ func (f *fork) copyGroups(t *topic, all bool) (ok bool, err error) {
 }
 
 // clone copies a group. The chunks' entries are shared with the source, copy-on-write.
-func (gs *groupState) clone(t *topic, source *group) (*group, error) {
+func (gs *groupState) clone(t *topic.Topic, source *group) (*group, error) {
 	gs.RowBuf = source.appendRow(gs.RowBuf[:0])
 	g, err := parseGroup(t, source.inc, gs.RowBuf)
 	if err != nil {
@@ -288,7 +234,7 @@ func (g *group) observe(l *lease) {
 }
 
 // shareKey lets the next command find an idempotency key that the source holds.
-func (ik *dedupState) shareKey(source *dedupState, t *topic, key string) {
+func (ik *dedupState) shareKey(source *dedupState, t *topic.Topic, key string) {
 	if ik.newKeys == nil {
 		ik.newKeys = dedup.NewTable(0)
 	}
@@ -331,11 +277,11 @@ func (f *fork) loadPart(l proto.Large, number uint32) ([]byte, error) {
 }
 
 // copyStream runs COPY on a stream. The topic's groups must already be copied into the fork.
-func (f *fork) copyStream(t *topic, to string) (err error) {
+func (f *fork) copyStream(t *topic.Topic, to string) (err error) {
 	defer f.scratch.RecoverPageFault(&err)
 	f.showRecords(t)
 	var res proto.Result
-	if err := applyKeyCopy(f.scratch, &proto.KeyCopy{From: t.name, To: to, Replace: true}, &res); err != nil {
+	if err := applyKeyCopy(f.scratch, &proto.KeyCopy{From: t.Name, To: to, Replace: true}, &res); err != nil {
 		return err
 	}
 	return proto.ErrorOf(res.Code)
@@ -376,9 +322,9 @@ func (f *fork) fold(g *group) (err error) {
 
 // showRecords points the topic's open block at the fork's entry buffer, which is reallocated as it grows. Call it before reading the
 // block.
-func (f *fork) showRecords(t *topic) {
-	if t.open != nil && !t.open.Own {
-		t.open.Data = f.scratch.Entry
+func (f *fork) showRecords(t *topic.Topic) {
+	if t.Open != nil && !t.Open.Own {
+		t.Open.Data = f.scratch.Entry
 	}
 }
 
@@ -387,10 +333,10 @@ func (f *fork) loadAdded(list []*proto.StreamEntry) error {
 	sh := f.scratch
 	var added []*proto.StreamEntry
 	for _, s := range list {
-		if t := sh.Topics.byInc[proto.LocationOf(s).Topic]; t != nil && t.open != nil && proto.LocationOf(s).Offset >= t.open.Base {
+		if t := sh.Topics.ByInc[proto.LocationOf(s).Topic]; t != nil && t.Open != nil && proto.LocationOf(s).Offset >= t.Open.Base {
 			f.showRecords(t)
 			added = append(added, s)
 		}
 	}
-	return sh.Topics.loadEntriesLocked(added)
+	return sh.Topics.LoadEntriesLocked(added)
 }

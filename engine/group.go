@@ -10,6 +10,7 @@ import (
 	"tercet.dev/tercet/engine/internal/order"
 	"tercet.dev/tercet/engine/internal/proto"
 	"tercet.dev/tercet/engine/internal/store"
+	"tercet.dev/tercet/engine/internal/topic"
 	"tercet.dev/tercet/internal/feature"
 )
 
@@ -95,7 +96,7 @@ func (l *lease) due() int64 {
 
 // group is a consumer group: its position in the topic and its unsettled set (the delivered, unacknowledged messages).
 type group struct {
-	topic *topic
+	topic *topic.Topic
 	name  string
 	inc   uint64
 
@@ -135,7 +136,7 @@ type group struct {
 	// waits maps each deployment that a long poll on this node has waited for to the applied index at which the latest one began.
 	waits map[string]uint64
 	// kept holds the offsets of entries that are retained past their messages' expiry.
-	kept offsetSet
+	kept topic.OffsetSet
 
 	// The remaining fields are local to this node and not replicated.
 	pool    *slotPool
@@ -160,7 +161,7 @@ type group struct {
 	lastLoss  int64 // time of the last loss that no command requested, such as an expiry
 }
 
-func newGroup(t *topic, name string, inc uint64) *group {
+func newGroup(t *topic.Topic, name string, inc uint64) *group {
 	return &group{topic: t, name: name, inc: inc, chunks: make(map[uint64]*chunk), shift: store.ChunkShift, pool: &slotPool{}, pager: &pager{}, crowd: &crowd{}, level: new(uint32), armed: order.Never, told: order.Never, streamGroup: streamGroup{entriesRead: -1}}
 }
 

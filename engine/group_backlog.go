@@ -5,6 +5,7 @@ import (
 
 	"tercet.dev/tercet/engine/internal/block"
 	"tercet.dev/tercet/engine/internal/order"
+	"tercet.dev/tercet/engine/internal/topic"
 )
 
 // backlogSamples is the number of messages sampled to estimate a backlog that is too large to count.
@@ -15,13 +16,13 @@ const backlogSamples = 128
 // Unread messages of a retired deployment hold the group's cursor back while other deployments' cursors advance. Below the furthest
 // cursor, whether a message was delivered therefore depends on its deployment. That range is counted exactly for the given number of
 // blocks, and sampled beyond them.
-func countBacklog(ts *topicState, g *group, blocks int, now int64) (count, first uint64, err error) {
+func countBacklog(ts *topic.Set, g *group, blocks int, now int64) (count, first uint64, err error) {
 	t, reach, off := g.topic, g.furthestCursor(), g.next
 	first = order.Endless
 	var b *block.Block
 	for ; ; blocks-- {
 		var i uint32
-		if b, i, err = ts.firstLive(t, b, off, now, false); err != nil || b == nil {
+		if b, i, err = ts.FirstLive(t, b, off, now, false); err != nil || b == nil {
 			return count, first, err
 		}
 		if off = b.Base + uint64(i); off >= reach || blocks == 0 {
@@ -39,7 +40,7 @@ func countBacklog(ts *topicState, g *group, blocks int, now int64) (count, first
 			return 0, order.Endless, err
 		}
 		count, first = count+n, min(first, at)
-		b, i, err := ts.firstLive(t, nil, reach, now, false)
+		b, i, err := ts.FirstLive(t, nil, reach, now, false)
 		if err != nil || b == nil {
 			return count, first, err
 		}
@@ -66,18 +67,18 @@ func (g *group) furthestCursor() uint64 {
 // undelivered reports whether a message is live and the group has not received it.
 func (g *group) undelivered(b *block.Block, i uint32, now int64) bool {
 	off := b.Base + uint64(i)
-	return b.Expiry(i) > now && !g.topic.removed(off) && !g.passed(off, b.Dep(i)) && (g.ahead == 0 || g.find(off) == nil)
+	return b.Expiry(i) > now && !g.topic.Removed(off) && !g.passed(off, b.Dep(i)) && (g.ahead == 0 || g.find(off) == nil)
 }
 
 // sampleBacklog estimates the number of undelivered messages with offsets in [from, to), and returns the lowest such offset sampled.
-func sampleBacklog(ts *topicState, g *group, from, to uint64, now int64) (count, first uint64, err error) {
+func sampleBacklog(ts *topic.Set, g *group, from, to uint64, now int64) (count, first uint64, err error) {
 	first = order.Endless
 	n := min(to-from, backlogSamples)
 	for k := range n {
 		// Take one sample from each of n equal parts. Vary its position, because deployments may alternate in a fixed pattern.
 		_, within := math.Modf(float64(k) * math.Phi)
 		off := from + uint64((float64(k)+within)*float64(to-from)/float64(n))
-		b, err := ts.blockFor(g.topic, off)
+		b, err := ts.BlockFor(g.topic, off)
 		if err != nil {
 			return 0, order.Endless, err
 		}

@@ -37,7 +37,7 @@ func (g *group) dueRetries(dep uint64, limit int, now int64) []order.Timer {
 	g.scanAt(now, func(c *chunk) bool {
 		return !c.summary.has(func(k entryClass) bool { return receives(k.dep) && c.firstRetry(&k).Before(bound) })
 	}, func(off uint64, l *lease) {
-		if v, ok := g.view(off, l, now); ok && !v.idle() && (order.Timer{At: v.due(), Off: off}).Before(bound) && !g.topic.removed(off) && receives(l.dep) {
+		if v, ok := g.view(off, l, now); ok && !v.idle() && (order.Timer{At: v.due(), Off: off}).Before(bound) && !g.topic.Removed(off) && receives(l.dep) {
 			if due = append(due, order.Timer{At: v.due(), Off: off}); len(due) > 2*limit {
 				cut()
 			}
@@ -68,7 +68,7 @@ func (g *group) tally(info *proto.GroupInfo, only uint64, now int64) uint64 {
 		}
 	}
 	g.scanAt(now, func(c *chunk) bool {
-		if oldest == order.Never && g.endOf(c) > t.first && c.summary.has(func(k entryClass) bool { return k.kind.pending() && counts(k.dep) }) {
+		if oldest == order.Never && g.endOf(c) > t.First && c.summary.has(func(k entryClass) bool { return k.kind.pending() && counts(k.dep) }) {
 			return false // read this chunk: it may contain the oldest pending message
 		}
 		for _, k := range c.summary.classes {
@@ -85,7 +85,7 @@ func (g *group) tally(info *proto.GroupInfo, only uint64, now int64) uint64 {
 		if v.deadline <= now {
 			v.flags |= flagLapsed
 		}
-		if add(v.kind(), 1, v.count); !v.idle() && !t.removed(off) {
+		if add(v.kind(), 1, v.count); !v.idle() && !t.Removed(off) {
 			oldest = min(oldest, off)
 		}
 	})

@@ -87,7 +87,7 @@ type removal struct {
 func (g *group) removeAll(r removal) int {
 	wanted := func(kind entryKind, consumer uint32) bool { return r.wanted == nil || r.wanted(kind, consumer) }
 	if r.stored {
-		r.from = max(r.from, g.topic.first)
+		r.from = max(r.from, g.topic.First)
 	}
 	n := 0
 	for c := range g.chunksIn(r.from, r.to) {
@@ -99,7 +99,7 @@ func (g *group) removeAll(r removal) int {
 				continue
 			}
 			live, end := c.live, g.endOf(c)
-			whole := r.from <= c.base && end <= r.to && !(r.stored && g.topic.marksIn(c.base, end) > 0) &&
+			whole := r.from <= c.base && end <= r.to && !(r.stored && g.topic.MarksIn(c.base, end) > 0) &&
 				!s.has(func(k entryClass) bool { return !wanted(k.kind, k.consumer) })
 			if whole && g.discard(c, func(entryKind) proto.LossReason { return r.lost }) {
 				n += live
@@ -107,7 +107,7 @@ func (g *group) removeAll(r removal) int {
 			}
 		}
 		g.eachIn(c, r.from, r.to, func(off uint64, l *lease) {
-			if wanted(l.kind(), l.consumer) && !(r.stored && g.topic.removed(off)) {
+			if wanted(l.kind(), l.consumer) && !(r.stored && g.topic.Removed(off)) {
 				g.forfeit(off, l, r.lost)
 				n++
 			}

@@ -14,6 +14,7 @@ import (
 	"tercet.dev/tercet/engine/internal/order"
 	"tercet.dev/tercet/engine/internal/proto"
 	"tercet.dev/tercet/engine/internal/store"
+	"tercet.dev/tercet/engine/internal/topic"
 	"tercet.dev/tercet/internal/codec"
 )
 
@@ -64,9 +65,9 @@ func logicalRows(sh *shardState, visit func(key, value []byte) error) (err error
 		v = append([]byte(nil), v...)
 		return key, v, closer.Close()
 	}
-	for _, inc := range order.SortedKeys(sh.Topics.byInc) {
-		t := sh.Topics.byInc[inc]
-		it, err := sh.DB.NewIter(&pebble.IterOptions{LowerBound: sh.Key(store.RowBlock, inc), UpperBound: sh.Key(store.RowBlock, inc, t.next)})
+	for _, inc := range order.SortedKeys(sh.Topics.ByInc) {
+		t := sh.Topics.ByInc[inc]
+		it, err := sh.DB.NewIter(&pebble.IterOptions{LowerBound: sh.Key(store.RowBlock, inc), UpperBound: sh.Key(store.RowBlock, inc, t.Next)})
 		if err != nil {
 			return err
 		}
@@ -82,7 +83,7 @@ func logicalRows(sh *shardState, visit func(key, value []byte) error) (err error
 				_ = it.Close()
 				return err
 			}
-			if b.LastExpiry <= now || b.End() <= t.first || t.allRemoved(b) {
+			if b.LastExpiry <= now || b.End() <= t.First || t.AllRemoved(b) {
 				continue
 			}
 			err = visit(it.Key(), b.AppendHeader(nil))
@@ -102,7 +103,7 @@ func logicalRows(sh *shardState, visit func(key, value []byte) error) (err error
 				}
 			}
 			if b.LastExpiry != order.Never {
-				lead = append(lead, append([]uint64{store.RowExpiry}, expiryKey(store.ExpiryTick(b.LastExpiry), b.Index, b.Refs != nil)...))
+				lead = append(lead, append([]uint64{store.RowExpiry}, topic.ExpiryKey(store.ExpiryTick(b.LastExpiry), b.Index, b.Refs != nil)...))
 			}
 			for _, l := range lead {
 				if err != nil {
@@ -126,7 +127,7 @@ func logicalRows(sh *shardState, visit func(key, value []byte) error) (err error
 			err = cerr
 		}
 		if err != nil {
-			return fmt.Errorf("engine: reading topic %q: %w", t.name, err)
+			return fmt.Errorf("engine: reading topic %q: %w", t.Name, err)
 		}
 	}
 	if err := delayedRows(sh.Delays, visit, now); err != nil {
@@ -175,7 +176,7 @@ func keyRows(st *store.Store, visit func(key, value []byte) error, now int64) er
 func delayedRows(dq *delayState, visit func(key, value []byte) error, now int64) error {
 	return dq.Scan(store.RowDue, func(key, v []byte) error {
 		at := store.DueOf(key)
-		t := dq.Topics.byInc[at.Topic]
+		t := dq.Topics.ByInc[at.Topic]
 		if t == nil || at.Index > dq.Index || !dq.Matured.Before(at) {
 			return nil
 		}
@@ -184,7 +185,7 @@ func delayedRows(dq *delayState, visit func(key, value []byte) error, now int64)
 			return err
 		}
 		for _, r := range runs {
-			if r.Expiry() <= now || t.purgedDelayed(r.Index, r.Pos+r.Count-1) {
+			if r.Expiry() <= now || t.PurgedDelayed(r.Index, r.Pos+r.Count-1) {
 				continue
 			}
 			if err := visit(key, block.AppendRuns(nil, r.Cluster, r.Wall, runs)); err != nil {
@@ -217,22 +218,22 @@ func delayedRows(dq *delayState, visit func(key, value []byte) error, now int64)
 }
 
 // logicalPayload returns a block's payload without its dead records, which some replicas may already have dropped.
-func logicalPayload(st *store.Store, t *topic, b *block.Block) ([]byte, error) {
-	alive, dead := t.aliveIn(b, st.Stamp.Cluster, true)
+func logicalPayload(st *store.Store, t *topic.Topic, b *block.Block) ([]byte, error) {
+	alive, dead := t.AliveIn(b, st.Stamp.Cluster, true)
 	if alive == 0 {
 		return nil, nil
 	}
-	payload, err := st.Packs.Read(t.inc, b.Base, b.At)
+	payload, err := st.Packs.Read(t.Inc, b.Base, b.At)
 	if err != nil {
 		return nil, err
 	}
-	return appendThinned(nil, payload, dead), nil
+	return topic.AppendLiveRecords(nil, payload, dead), nil
 }
 
 // listed checks that an expiry index row lists the block.
 func listed(row []byte, b *block.Block) error {
-	blocks, err := parseExpiry(row)
-	if err == nil && !slices.ContainsFunc(blocks, func(x expiring) bool { return x.topic == b.Topic && x.base == b.Base }) {
+	blocks, err := topic.ParseExpiry(row)
+	if err == nil && !slices.ContainsFunc(blocks, func(x topic.Expiring) bool { return x.Topic == b.Topic && x.Base == b.Base }) {
 		err = fmt.Errorf("engine: the expiry index does not list the block at offset %d: %w", b.Base, proto.ErrMalformed)
 	}
 	return err
@@ -246,22 +247,12 @@ func appendCanonical(sh *shardState, b []byte) []byte {
 		b = p.AppendHash(b)
 	}
 	b = sh.Keyspace.appendStrings(b)
-	b = binary.AppendUvarint(b, uint64(len(sh.Topics.byInc)))
-	for _, inc := range order.SortedKeys(sh.Topics.byInc) {
-		t := sh.Topics.byInc[inc]
-		b = groupsOf(t).appendHash(t.appendHash(b), now)
+	b = binary.AppendUvarint(b, uint64(len(sh.Topics.ByInc)))
+	for _, inc := range order.SortedKeys(sh.Topics.ByInc) {
+		t := sh.Topics.ByInc[inc]
+		b = groupsOf(t).appendHash(t.AppendHash(b), now)
 	}
 	return b
-}
-
-// appendHash appends the topic, without its groups, in the canonical encoding that the state hash covers.
-func (t *topic) appendHash(b []byte) []byte {
-	var buf [128]byte
-	b = codec.AppendBytes(binary.AppendUvarint(b, t.inc), t.appendRow(buf[:0]))
-	for _, key := range order.SortedKeys(t.marks) {
-		b = t.marks[key].appendRow(binary.AppendUvarint(b, key+1))
-	}
-	return append(b, 0)
 }
 
 // appendHash appends the groups as of now, in the canonical encoding that the state hash covers.

@@ -127,7 +127,7 @@ func (in *Install) verify(m proto.Meta) (*store.State, error) {
 		if err := errors.Join(it.Error(), it.Close()); err != nil {
 			return err
 		}
-		err = v.Topics.eachStored(func(b *block.Block) error {
+		err = v.Topics.EachStored(func(b *block.Block) error {
 			if b.Index > s.Index {
 				return nil // written after the checkpoint; replay rewrites it
 			}

@@ -25,12 +25,12 @@ func checkInvariants(sh *shardState) {
 			panic(fmt.Sprintf("engine: invariant %s does not hold after entry %d: %v", name, sh.Index, args))
 		}
 	}
-	sh.Topics.checkInvariants(assert)
+	sh.Topics.CheckInvariants(assert)
 	sh.Groups.checkInvariants(assert)
-	for _, t := range sh.Topics.byInc {
+	for _, t := range sh.Topics.ByInc {
 		if sh.Level >= feature.Level3 {
-			s := sh.Keyspace.stat(t.name, 0)
-			assert(s.Kind == kv.KindStream && s.Expiry == kv.Expiry{At: t.expireAt, Wall: t.expireWall}, "I22", t.name, s)
+			s := sh.Keyspace.stat(t.Name, 0)
+			assert(s.Kind == kv.KindStream && s.Expiry == kv.Expiry{At: t.ExpireAt, Wall: t.ExpireWall}, "I22", t.Name, s)
 		}
 	}
 	for id, in := range sh.Sessions.ByID {
@@ -43,36 +43,10 @@ func checkInvariants(sh *shardState) {
 	}
 }
 
-// checkInvariants asserts the invariants of topics and their caches.
-func (ts *topicState) checkInvariants(assert func(bool, string, ...any)) {
-	var kept int64
-	for _, r := range ts.recent[ts.recentHead:] {
-		kept += r.bytes
-	}
-	assert(kept == ts.recentBytes && (ts.recentBytes <= max(ts.Config.RecentBytes, 0) || ts.recentHead == len(ts.recent)), "I12", kept, ts.recentBytes)
-	for _, t := range ts.byInc {
-		assert(ts.topics[t.name] == t && t.inc <= ts.Incarnations, "I3", t.name)
-		assert(t.open == nil, "I4", t.name)
-		for i, b := range t.recent[t.head:] {
-			end := t.next
-			if rest := t.recent[t.head+i+1:]; len(rest) > 0 {
-				end = rest[0].Base
-			}
-			assert(b.End() == end && b.Index <= ts.Index && (len(b.Starts) == int(b.Count) || b.Refs != nil), "I4", t.name, b.Base, b.End(), end)
-			n := uint32(0)
-			for _, r := range b.Runs {
-				n += r.Count
-			}
-			assert(b.Refs != nil || n == b.Count && (b.Uniform || len(b.Retention) == int(b.Count)), "I4", t.name, b.Base)
-		}
-		assert(t.gone <= t.next, "I5", t.name, t.gone, t.next)
-	}
-}
-
 // checkInvariants asserts the invariants of groups and of what they share.
 func (gs *groupState) checkInvariants(assert func(bool, string, ...any)) {
 	held, leases, slots := 0, 0, 0
-	for _, t := range gs.Topics.byInc {
+	for _, t := range gs.Topics.ByInc {
 		for _, g := range groupsOf(t).byInc {
 			gs.checkGroup(g, assert)
 			held += g.unsettled()
@@ -88,7 +62,7 @@ func (gs *groupState) checkInvariants(assert func(bool, string, ...any)) {
 }
 
 func (gs *groupState) checkGroup(g *group, assert func(bool, string, ...any)) {
-	assert(g.next <= g.topic.next && g.inc <= gs.Incarnations, "I5", g.name, g.next)
+	assert(g.next <= g.topic.Next && g.inc <= gs.Incarnations, "I5", g.name, g.next)
 	now := gs.Stamp.Cluster
 	live, ahead, inflight, leasedNow, parkedCount, settled, indexed, noteBytes, kept := 0, 0, 0, 0, 0, 0, 0, 0, 0
 	epochs, owned := make(map[uint64]bool), make(map[uint32]int)
@@ -127,7 +101,7 @@ func (gs *groupState) checkGroup(g *group, assert func(bool, string, ...any)) {
 			}
 			n++
 			off := c.offset(l)
-			assert(off < g.topic.next && off>>g.shift == key && l.kept == g.kept.has(off), "I6", g.name, off)
+			assert(off < g.topic.Next && off>>g.shift == key && l.kept == g.kept.Has(off), "I6", g.name, off)
 			if !g.passed(off, l.dep) {
 				ahead++
 			}

@@ -8,6 +8,7 @@ import (
 	"tercet.dev/tercet/engine/internal/order"
 	"tercet.dev/tercet/engine/internal/proto"
 	"tercet.dev/tercet/engine/internal/store"
+	"tercet.dev/tercet/engine/internal/topic"
 )
 
 // A keyed group (Ordered, Fair or KeyConcurrency) delivers out of log order. It uses the same state as a receive by ID: a message
@@ -93,7 +94,7 @@ func (g *group) nearestCursor() uint64 {
 
 // lookAheadRoom returns how many more messages fit in the group's look-ahead window. The quick count of messages already in it
 // includes expired and removed ones. If it leaves no room and exact is set, they are counted exactly, which scans the unsettled set.
-func lookAheadRoom(ts *topicState, g *group, exact bool) int {
+func lookAheadRoom(ts *topic.Set, g *group, exact bool) int {
 	from := min(g.furthestCursor(), g.horizon)
 	most := ts.Config.LookAhead - (g.unsettled() - g.settled)
 	room := most - max(int(g.horizon-from)-g.ahead, 0)
@@ -101,7 +102,7 @@ func lookAheadRoom(ts *topicState, g *group, exact bool) int {
 		return room
 	}
 	undelivered := func(from uint64) (n uint64) {
-		b, i, err := ts.firstLive(g.topic, nil, from, ts.Stamp.Cluster, false)
+		b, i, err := ts.FirstLive(g.topic, nil, from, ts.Stamp.Cluster, false)
 		if b != nil {
 			n, err = undeliveredFrom(ts, g, b.Base+uint64(i), ts.Stamp.Cluster)
 		}
@@ -115,7 +116,7 @@ func lookAheadRoom(ts *topicState, g *group, exact bool) int {
 // lookAhead moves a keyed group's horizon towards the end of the log, and returns its index. Only Apply may call it.
 func lookAhead(gs *groupState, g *group, exact bool) *keyIndex {
 	x := indexOf(gs, g)
-	if end := g.topic.next; g.horizon < end {
+	if end := g.topic.Next; g.horizon < end {
 		if room := lookAheadRoom(gs.Topics, g, exact); room > 0 {
 			g.horizon, g.dirty = x.enqueue(max(g.horizon, g.nearestCursor()), end, room, lookAheadWork*gs.ScanLimit()), true
 			x.update()
@@ -128,14 +129,14 @@ func lookAhead(gs *groupState, g *group, exact bool) *keyIndex {
 const lookAheadWork = 16
 
 // noticePublish lets the keyed groups of a topic index its new messages while their block is in memory.
-func noticePublish(gs *groupState, t *topic) {
+func noticePublish(gs *groupState, t *topic.Topic) {
 	for _, g := range groupsOf(t).keyed {
 		lookAhead(gs, g, false)
 	}
 }
 
 // deletedFrom tells the keyed groups of a topic that XDEL or XTRIM removes messages, which may unblock keys.
-func (gs *groupState) deletedFrom(t *topic) {
+func (gs *groupState) deletedFrom(t *topic.Topic) {
 	for _, g := range groupsOf(t).keyed {
 		if g.keys != nil {
 			g.keys.deleted = true
@@ -146,9 +147,9 @@ func (gs *groupState) deletedFrom(t *topic) {
 
 // receiveKeyed leases the next messages of a keyed group, both new ones and retries.
 func receiveKeyed(gs *groupState, g *group, v *proto.ReceiveView, ds []proto.Delivery, room int, bytes *proto.ReplyBudget) ([]proto.Delivery, error) {
-	now, dep := gs.Stamp.Cluster, gs.Topics.deploymentOf(v.Deployment)
+	now, dep := gs.Stamp.Cluster, gs.Topics.DeploymentOf(v.Deployment)
 	x := lookAhead(gs, g, false)
-	if g.horizon < g.topic.next && x.nextAt(dep) > now && lookAheadRoom(gs.Topics, g, false) <= 0 {
+	if g.horizon < g.topic.Next && x.nextAt(dep) > now && lookAheadRoom(gs.Topics, g, false) <= 0 {
 		lookAhead(gs, g, true)
 	}
 	for oneLast := false; len(ds) < room && gs.hasRoom(g); {
@@ -166,7 +167,7 @@ func receiveKeyed(gs *groupState, g *group, v *proto.ReceiveView, ds []proto.Del
 			x.pending[off] = pendingEntry{queue: q, kind: kindSettled} // saves a lookup in reconcile
 			g.entriesRead = -1
 			ds = gs.deliverNew(ds, g, b, i, v.Visibility)
-		} else if l := g.find(off); g.topic.removed(off) {
+		} else if l := g.find(off); g.topic.Removed(off) {
 			g.forfeit(off, l, proto.LostRemoved)
 			continue
 		} else {
@@ -196,7 +197,7 @@ func passKeyed(gs *groupState, g *group) error {
 		i := from
 		for ; i < b.Count; i++ {
 			off := b.Base + uint64(i)
-			if l := g.find(off); l != nil && l.consumer != 0 || l == nil && proto.Less(g.pos, b.StreamOf(i)) || g.topic.removed(off) {
+			if l := g.find(off); l != nil && l.consumer != 0 || l == nil && proto.Less(g.pos, b.StreamOf(i)) || g.topic.Removed(off) {
 				break
 			}
 			g.skip(b, i, now)
@@ -239,7 +240,7 @@ func deliverableKeyed(gs *groupState, g *group, dep uint64, now int64) bool {
 	if g.nextRoom() <= now {
 		return true
 	}
-	return gs.hasRoom(g) && (x.nextAt(dep) <= now || x.expiries.Due(now) || g.horizon < g.topic.next && lookAheadRoom(gs.Topics, g, true) > 0)
+	return gs.hasRoom(g) && (x.nextAt(dep) <= now || x.expiries.Due(now) || g.horizon < g.topic.Next && lookAheadRoom(gs.Topics, g, true) > 0)
 }
 
 // nextKeyed returns the first time after now at which a keyed group's message becomes due for a waiting long poll, or never.

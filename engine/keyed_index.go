@@ -217,7 +217,7 @@ const (
 func (x *keyIndex) enqueue(from, to uint64, room, work int) uint64 {
 	gs, t := x.gs, x.g.topic
 	for now := gs.Stamp.Cluster; from < to; {
-		b, i, err := gs.Topics.firstLive(t, x.hint, from, now, false)
+		b, i, err := gs.Topics.FirstLive(t, x.hint, from, now, false)
 		if store.MustRead(err); b == nil {
 			break
 		}
@@ -225,7 +225,7 @@ func (x *keyIndex) enqueue(from, to uint64, room, work int) uint64 {
 		var q *keyQueue
 		for from = b.Base + uint64(i); from < min(b.End(), to); from++ {
 			i := uint32(from - b.Base)
-			if b.Expiry(i) <= now || t.removed(from) {
+			if b.Expiry(i) <= now || t.Removed(from) {
 				continue
 			}
 			if room <= 0 || work <= 0 {
@@ -322,7 +322,7 @@ func (x *keyIndex) queueAt(off uint64, l *lease) *keyQueue {
 		if b = x.liveBlock(off); b == nil {
 			return nil
 		}
-	case x.g.topic.removed(off):
+	case x.g.topic.Removed(off):
 		return x.queue(0, l.dep)
 	default:
 		b = x.pendingBlock(off)
@@ -333,7 +333,7 @@ func (x *keyIndex) queueAt(off uint64, l *lease) *keyQueue {
 
 // pendingBlock returns the block of a pending entry's message, which must not have been removed.
 func (x *keyIndex) pendingBlock(off uint64) *block.Block {
-	b, _, err := x.gs.Topics.blockAt(x.g.topic, x.hint, off)
+	b, _, err := x.gs.Topics.BlockAt(x.g.topic, x.hint, off)
 	store.MustRead(err)
 	if b.LastExpiry != order.Never { // otherwise it may be built from a dead letter's copy, which lacks the message's times
 		x.hint = b
@@ -347,12 +347,12 @@ func (x *keyIndex) liveBlock(off uint64) *block.Block { return x.liveBlockFrom(o
 // liveBlockFrom is like liveBlock, but looks the block up by base, an earlier offset in the same block.
 func (x *keyIndex) liveBlockFrom(base, off uint64) *block.Block {
 	t, b := x.g.topic, x.hint
-	if off < t.gone || t.removed(off) {
+	if off < t.Gone || t.Removed(off) {
 		return nil
 	}
 	if b == nil || off < b.Base || off >= b.End() {
 		var err error
-		b, err = x.gs.Topics.blockFor(t, base)
+		b, err = x.gs.Topics.BlockFor(t, base)
 		if store.MustRead(err); b == nil || off < b.Base {
 			return nil
 		}
@@ -367,7 +367,7 @@ func (x *keyIndex) liveBlockFrom(base, off uint64) *block.Block {
 // forgetDeleted unblocks the keys whose pending messages have been removed from the topic.
 func (x *keyIndex) forgetDeleted() {
 	for off, p := range x.pending { // ranks are totally ordered, so map order does not affect the result
-		if p.queue.key != 0 && x.g.topic.removed(off) {
+		if p.queue.key != 0 && x.g.topic.Removed(off) {
 			x.reconcile(off, nil)
 			x.note(off)
 		}

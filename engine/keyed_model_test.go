@@ -35,7 +35,7 @@ func describeKeyed(e *Engine) (text string) {
 		if g == nil {
 			continue
 		}
-		text += fmt.Sprintf("%s %+v\n next %d horizon %d end %d turns %v holders %v\n", g.topic.name, g.settings, g.next, g.horizon, g.topic.next, g.turns.of, g.claims)
+		text += fmt.Sprintf("%s %+v\n next %d horizon %d end %d turns %v holders %v\n", g.topic.Name, g.settings, g.next, g.horizon, g.topic.Next, g.turns.of, g.claims)
 		g.each(func(off uint64, l *lease) { text += fmt.Sprintf(" %d:%d/%d/%d", off, l.kind(), l.count, l.claims) })
 		if g.keys != nil {
 			for _, key := range order.SortedKeys(g.keys.index.(*keyIndex).queues) {

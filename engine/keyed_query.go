@@ -61,7 +61,7 @@ func peekKeyed(gs *groupState, g *group, dep uint64, limit int, now int64) (a pr
 		shown[b.Key(i).ID()]++
 	}
 	retry := func(off uint64) {
-		if l := g.find(off); len(a.Messages) < limit && l.expiry > now && !g.topic.removed(off) {
+		if l := g.find(off); len(a.Messages) < limit && l.expiry > now && !g.topic.Removed(off) {
 			b := x.pendingBlock(off)
 			add(b, uint32(off-b.Base), gs.redeliveryIn(b, uint32(off-b.Base), g, l))
 		}

@@ -229,7 +229,7 @@ func TestHandoffIsNotAFailure(t *testing.T) {
 	l.settle(Settle{Op: Release}, ds...)
 	ds, got := l.take(1)
 	want(t, "the second attempt, without backoff", got, "0")
-	groupsOf(l.e.shard.Topics.topics["t"]).groups["g"].find(0).handoffs = limits.HandoffsMax
+	groupsOf(l.e.shard.Topics.ByName["t"]).groups["g"].find(0).handoffs = limits.HandoffsMax
 	want(t, "accepted beyond the limit", l.settle(Settle{Op: HandOff}, ds...).Count, int64(0))
 	_, got = l.take(1)
 	want(t, "after the last attempt", got, "")

@@ -95,7 +95,7 @@ func (x *keyIndex) takeTurn(key uint64) {
 	}
 	g.turns.set(key, t)
 	// Keys whose remaining messages expire leave their turns behind. Starting a new round frees them.
-	if n := len(g.turns.of) - spareTurns; n > 0 && n > 2*min(int(g.topic.next-g.nearestCursor())+g.live, x.gs.Config.LookAhead) {
+	if n := len(g.turns.of) - spareTurns; n > 0 && n > 2*min(int(g.topic.Next-g.nearestCursor())+g.live, x.gs.Config.LookAhead) {
 		g.turns.clear()
 		x.stale = true
 	}
@@ -105,13 +105,13 @@ func (x *keyIndex) takeTurn(key uint64) {
 func (gs *groupState) encodeTurns(batch *pebble.Batch, g *group) {
 	s := &g.turns
 	if s.cleared {
-		_ = batch.DeleteRange(gs.Key(store.RowTurn, g.topic.inc, g.inc), gs.Key(store.RowTurn, g.topic.inc, g.inc+1), nil)
+		_ = batch.DeleteRange(gs.Key(store.RowTurn, g.topic.Inc, g.inc), gs.Key(store.RowTurn, g.topic.Inc, g.inc+1), nil)
 	}
 	for _, key := range order.SortedKeys(s.unsaved) {
 		if t, ok := s.of[key]; ok {
-			gs.Put(batch, t.appendRow(gs.RowBuf[:0]), store.RowTurn, g.topic.inc, g.inc, key)
+			gs.Put(batch, t.appendRow(gs.RowBuf[:0]), store.RowTurn, g.topic.Inc, g.inc, key)
 		} else {
-			_ = batch.Delete(gs.Key(store.RowTurn, g.topic.inc, g.inc, key), nil)
+			_ = batch.Delete(gs.Key(store.RowTurn, g.topic.Inc, g.inc, key), nil)
 		}
 	}
 	s.unsaved, s.cleared = nil, false
@@ -123,7 +123,7 @@ func (gs *groupState) loadTurns() error {
 		topic, _ := store.KeyPart(rowKey, 0)
 		group, _ := store.KeyPart(rowKey, 1)
 		key, ok := store.KeyPart(rowKey, 2)
-		t := gs.Topics.byInc[topic]
+		t := gs.Topics.ByInc[topic]
 		if !ok || t == nil || groupsOf(t).byInc[group] == nil {
 			return fmt.Errorf("turn of unknown group %d: %w", group, proto.ErrMalformed)
 		}

@@ -12,6 +12,7 @@ import (
 	"tercet.dev/tercet/engine/internal/dedup"
 	"tercet.dev/tercet/engine/internal/proto"
 	"tercet.dev/tercet/engine/internal/store"
+	"tercet.dev/tercet/engine/internal/topic"
 	"tercet.dev/tercet/internal/codec"
 	"tercet.dev/tercet/internal/limits"
 )
@@ -50,9 +51,9 @@ func (ik *dedupState) AppendHash(b []byte) []byte { return b }
 
 // hashKey hashes an idempotency key with its topic and deployment. A purge changes the topic's number in the hash, which invalidates
 // its keys. The cluster secret is mixed in, so that clients cannot choose keys that collide in a table, filter or row.
-func (ik *dedupState) hashKey(t *topic, deployment, key []byte) dedup.Hash {
+func (ik *dedupState) hashKey(t *topic.Topic, deployment, key []byte) dedup.Hash {
 	b := ik.RowBuf[:0]
-	b = binary.BigEndian.AppendUint64(b, max(t.inc, t.keySpace)^ik.keySecret())
+	b = binary.BigEndian.AppendUint64(b, max(t.Inc, t.KeySpace)^ik.keySecret())
 	b = codec.AppendBytes(b, deployment)
 	b = append(b, key...)
 	ik.RowBuf = b[:0]

@@ -135,7 +135,7 @@ func TestKeysAreSecret(t *testing.T) {
 	for _, secret := range []string{"0123456789abcdef", "1123456789abcdef"} {
 		l := openTest(t, Options{})
 		l.apply(&Init{ClusterID: "c", Secret: []byte(secret)}, &Publish{Topic: "t", Messages: []NewMessage{{Body: []byte("x")}}})
-		seen[l.e.shard.Dedup.hashKey(l.e.shard.Topics.topics["t"], nil, []byte("key"))] = true
+		seen[l.e.shard.Dedup.hashKey(l.e.shard.Topics.ByName["t"], nil, []byte("key"))] = true
 		l.close()
 	}
 	if len(seen) != 2 {

@@ -12,6 +12,7 @@ import (
 	"tercet.dev/tercet/engine/internal/proto"
 	"tercet.dev/tercet/engine/internal/rowbuf"
 	"tercet.dev/tercet/engine/internal/store"
+	"tercet.dev/tercet/engine/internal/topic"
 	"tercet.dev/tercet/internal/feature"
 	"tercet.dev/tercet/internal/kv"
 	"tercet.dev/tercet/internal/limits"
@@ -21,7 +22,7 @@ import (
 // including topics. Below that level it is empty, and stream_keys.go implements the keyspace.
 type keyspaceState struct {
 	*store.Store
-	Topics  *topicState
+	Topics  *topic.Set
 	Groups  *groupState
 	Uploads *uploadState
 	// streams updates a topic after internal/kv has changed its header. Open sets it.
@@ -204,15 +205,15 @@ func (ks *keyspaceState) migrateKeys() {
 	}
 	ks.strings, ks.stringBytes, ks.scanList = make(map[string]*stringKey), 0, nil
 	k.Version = ks.Index
-	ks.Topics.topics = make(map[string]*topic, len(ks.Topics.byInc))
-	for _, inc := range order.SortedKeys(ks.Topics.byInc) {
-		t := ks.Topics.byInc[inc]
-		store.MustRead(k.PutStream(kv.Key{Name: []byte(t.name)}, kv.Expiry{At: t.expireAt, Wall: t.expireWall}))
-		if kv.Qualified(t.name) { // the name would be mistaken for a key of another database
+	ks.Topics.ByName = make(map[string]*topic.Topic, len(ks.Topics.ByInc))
+	for _, inc := range order.SortedKeys(ks.Topics.ByInc) {
+		t := ks.Topics.ByInc[inc]
+		store.MustRead(k.PutStream(kv.Key{Name: []byte(t.Name)}, kv.Expiry{At: t.ExpireAt, Wall: t.ExpireWall}))
+		if kv.Qualified(t.Name) { // the name would be mistaken for a key of another database
 			ks.Groups.wakeAllWaiters(t)
-			t.name, t.dirty = kv.Qualify(0, t.name), true
-			ks.scheduleExpiry(t.inc, t.name, t.expireAt)
+			t.Name, t.Dirty = kv.Qualify(0, t.Name), true
+			ks.scheduleExpiry(t.Inc, t.Name, t.ExpireAt)
 		}
-		ks.Topics.topics[t.name] = t
+		ks.Topics.ByName[t.Name] = t
 	}
 }

@@ -20,7 +20,7 @@ func (k keyAccess) describe(name string, s kv.Stat) proto.KeyInfo {
 	switch {
 	case k.sh == nil:
 	case s.Kind == kv.KindStream:
-		info.Version = k.sh.Topics.topics[name].changed
+		info.Version = k.sh.Topics.ByName[name].Changed
 	default:
 		info.Version = k.sh.Keyspace.versionOf(name, s)
 	}

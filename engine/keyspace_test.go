@@ -150,7 +150,7 @@ func TestKeyCommands(t *testing.T) {
 		l.pass(7 * time.Second)
 		l.calls(0, "exists list -> 0", "rename k2 list -> OK", "dbsize -> 1")
 		again()
-		want(t, "topics", fmt.Sprint(order.SortedKeys(l.e.shard.Topics.topics)), fmt.Sprint([]string{kv.Qualify(2, "s")}))
+		want(t, "topics", fmt.Sprint(order.SortedKeys(l.e.shard.Topics.ByName)), fmt.Sprint([]string{kv.Qualify(2, "s")}))
 
 		// The kinds of level 2 work on all types.
 		twin := kv.Qualify(3, "twin")
@@ -194,7 +194,7 @@ func TestDatabases(t *testing.T) {
 		l.calls(2, "dbsize -> 3", "get k -> 2")
 		want(t, "streams", l.all("events")+l.all(kv.Qualify(1, "events"))+l.all(kv.Qualify(2, "events")), "1-0[db 0]1-0[db 2]")
 		l.do(&Flush{})
-		want(t, "after FLUSHALL", l.e.Keyspace().Keys+len(l.e.shard.Topics.topics), 0)
+		want(t, "after FLUSHALL", l.e.Keyspace().Keys+len(l.e.shard.Topics.ByName), 0)
 	})
 }
 

@@ -4,6 +4,7 @@ import (
 	"tercet.dev/tercet/engine/internal/order"
 	"tercet.dev/tercet/engine/internal/proto"
 	"tercet.dev/tercet/engine/internal/store"
+	"tercet.dev/tercet/engine/internal/topic"
 	"tercet.dev/tercet/internal/feature"
 	"tercet.dev/tercet/internal/kv"
 )
@@ -12,16 +13,16 @@ import (
 // or deletes a topic. topicMirror updates the topic when a command of internal/kv changes the header.
 
 // addHeader writes the header of a new topic.
-func (ks *keyspaceState) addHeader(t *topic) {
+func (ks *keyspaceState) addHeader(t *topic.Topic) {
 	if ks.Level >= feature.Level3 && !ks.mirroring {
-		store.MustRead(ks.writer().PutStream(store.KeyOf(t.name), kv.Expiry{}))
+		store.MustRead(ks.writer().PutStream(store.KeyOf(t.Name), kv.Expiry{}))
 	}
 }
 
 // deleteHeader deletes the header of a topic that has been removed from Engine.topics.
-func (ks *keyspaceState) deleteHeader(t *topic) {
+func (ks *keyspaceState) deleteHeader(t *topic.Topic) {
 	if ks.Level >= feature.Level3 && !ks.mirroring {
-		_, err := ks.writer().Delete(store.KeyOf(t.name))
+		_, err := ks.writer().Delete(store.KeyOf(t.Name))
 		store.MustRead(err)
 	}
 }
@@ -44,10 +45,10 @@ func (m *topicMirror) DropStream(db int, key []byte) {
 // ExpireStream implements kv.Streams.
 func (m *topicMirror) ExpireStream(db int, key []byte, expiry kv.Expiry) {
 	sh := (*shardState)(m)
-	t := sh.Topics.topics[kv.Qualify(db, key)]
-	t.expireAt, t.expireWall = expiry.At, expiry.Wall
-	sh.Keyspace.scheduleExpiry(t.inc, t.name, t.expireAt)
-	sh.Topics.markChanged(t)
+	t := sh.Topics.ByName[kv.Qualify(db, key)]
+	t.ExpireAt, t.ExpireWall = expiry.At, expiry.Wall
+	sh.Keyspace.scheduleExpiry(t.Inc, t.Name, t.ExpireAt)
+	sh.Topics.MarkChanged(t)
 }
 
 // MoveStream implements kv.Streams.
@@ -71,8 +72,8 @@ func (m *topicMirror) CopyStream(from, to kv.Key) error {
 // FlushStreams implements kv.Streams. It also reports the flush to WATCH and in Effects, because a flush does not call keyChanged.
 func (m *topicMirror) FlushStreams(db int) {
 	m.follow(func(sh *shardState) {
-		for _, name := range order.SortedWhere(sh.Topics.topics, func(t *topic) bool { in, _ := kv.Split(t.name); return in == db }) {
-			sh.dropTopic(sh.Topics.topics[name])
+		for _, name := range order.SortedWhere(sh.Topics.ByName, func(t *topic.Topic) bool { in, _ := kv.Split(t.Name); return in == db }) {
+			sh.dropTopic(sh.Topics.ByName[name])
 		}
 	})
 	(*shardState)(m).AllKeysChanged(1 << db)

@@ -8,6 +8,7 @@ import (
 	"tercet.dev/tercet/engine/internal/block"
 	"tercet.dev/tercet/engine/internal/order"
 	"tercet.dev/tercet/engine/internal/proto"
+	"tercet.dev/tercet/engine/internal/topic"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/feature"
 	"tercet.dev/tercet/internal/limits"
@@ -162,7 +163,7 @@ func applyReceive(sh *shardState, r *proto.Reader, res *proto.Result) error {
 
 // receiveDeployment leases the messages of one deployment: new ones first, then retries.
 func receiveDeployment(gs *groupState, g *group, v *proto.ReceiveView, ds []proto.Delivery, room int, bytes *proto.ReplyBudget, now int64, res *proto.Result) ([]proto.Delivery, error) {
-	dep := gs.Topics.deploymentOf(v.Deployment)
+	dep := gs.Topics.DeploymentOf(v.Deployment)
 	p, code, err := gs.partition(g, dep)
 	if code != errs.OK || err != nil {
 		res.Code = code
@@ -174,7 +175,7 @@ func receiveDeployment(gs *groupState, g *group, v *proto.ReceiveView, ds []prot
 			return ds, err
 		}
 		if b == nil {
-			g.pass(dep, p, g.topic.next)
+			g.pass(dep, p, g.topic.Next)
 			break
 		}
 		off := b.Base + uint64(i)
@@ -201,13 +202,13 @@ func receiveDeployment(gs *groupState, g *group, v *proto.ReceiveView, ds []prot
 }
 
 // atCursor returns the first live message at or after the group's cursor. If there is none, it moves the cursor to the end of the log.
-func atCursor(ts *topicState, g *group, now int64) (*block.Block, uint32, error) {
-	b, i, err := ts.firstLive(g.topic, g.cur, g.next, now, true)
+func atCursor(ts *topic.Set, g *group, now int64) (*block.Block, uint32, error) {
+	b, i, err := ts.FirstLive(g.topic, g.cur, g.next, now, true)
 	if err != nil {
 		return nil, 0, err
 	}
-	if g.cur = b; b == nil && g.next != g.topic.next {
-		g.advance(g.topic.next)
+	if g.cur = b; b == nil && g.next != g.topic.Next {
+		g.advance(g.topic.Next)
 	}
 	return b, i, nil
 }
@@ -221,7 +222,7 @@ func (g *group) advanceIn(b *block.Block, n uint32) {
 }
 
 // followDeploymentCursors moves the group's cursor past the messages that deployment cursors have passed, so that they no longer count as backlog.
-func followDeploymentCursors(ts *topicState, g *group, now int64) error {
+func followDeploymentCursors(ts *topic.Set, g *group, now int64) error {
 	for range looksMax {
 		b, i, err := atCursor(ts, g, now)
 		if err != nil {
@@ -280,11 +281,11 @@ func appendRetries(gs *groupState, g *group, v *proto.ReceiveView, ds []proto.De
 		if l == nil {
 			break
 		}
-		if g.topic.removed(off) {
+		if g.topic.Removed(off) {
 			g.forfeit(off, l, proto.LostRemoved)
 			continue
 		}
-		b, _, err := gs.Topics.blockAt(g.topic, g.cur, off)
+		b, _, err := gs.Topics.BlockAt(g.topic, g.cur, off)
 		if err != nil {
 			return ds, err
 		}
@@ -376,7 +377,7 @@ func (gs *groupState) delivery(b *block.Block, i uint32, g *group, l *lease) pro
 	off := b.Base + uint64(i)
 	return proto.Delivery{
 		ID:      b.ID(gs.Config.Shard, i),
-		Receipt: proto.Receipt{Shard: gs.Config.Shard, Topic: g.topic.inc, Group: g.inc, Offset: off, Epoch: l.epoch},
+		Receipt: proto.Receipt{Shard: gs.Config.Shard, Topic: g.topic.Inc, Group: g.inc, Offset: off, Epoch: l.epoch},
 		Stream:  b.StreamOf(i), Count: l.count,
 		PublishedAt: b.PublishedWall(i), ExpiresAt: b.WallExpiry(i), LeaseUntil: gs.Stamp.Wall + l.deadline - l.granted,
 	}
@@ -396,7 +397,7 @@ func applyReceiveID(sh *shardState, r *proto.Reader, res *proto.Result) error {
 func receiveID(sh *shardState, v *proto.ReceiveIDView, res *proto.Result) error {
 	now := sh.Stamp.Cluster
 	res.Code = errs.MessageNotFound
-	t := sh.Topics.topics[string(v.Topic)]
+	t := sh.Topics.ByName[string(v.Topic)]
 	if t == nil {
 		return nil
 	}
@@ -407,7 +408,7 @@ func receiveID(sh *shardState, v *proto.ReceiveIDView, res *proto.Result) error 
 		}
 		return err
 	}
-	b, i, err := sh.Topics.byID(t, v.ID)
+	b, i, err := sh.Topics.ByID(t, v.ID)
 	if err == nil && (b == nil || b.Expiry(i) <= now) {
 		b, i, err = sh.Groups.expiredRouted(groupsOf(t).groups[string(v.Group)], v.ID, now)
 	}
@@ -416,12 +417,12 @@ func receiveID(sh *shardState, v *proto.ReceiveIDView, res *proto.Result) error 
 	}
 	if b == nil {
 		run, due, ok, err := sh.Delays.findDelayed(t, v.ID)
-		if ok && run.Expiry() > now && (len(v.Deployment) == 0 || run.Dep == sh.Topics.deploymentOf(v.Deployment)) {
+		if ok && run.Expiry() > now && (len(v.Deployment) == 0 || run.Dep == sh.Topics.DeploymentOf(v.Deployment)) {
 			res.Code, res.RetryAfter = errs.NotYetVisible, time.Duration(max(due-now, 1))*time.Millisecond
 		}
 		return err
 	}
-	if t.removed(b.Base+uint64(i)) || len(v.Deployment) > 0 && b.Dep(i) != sh.Topics.deploymentOf(v.Deployment) {
+	if t.Removed(b.Base+uint64(i)) || len(v.Deployment) > 0 && b.Dep(i) != sh.Topics.DeploymentOf(v.Deployment) {
 		return nil
 	}
 	g, code := sh.Groups.ensure(t, v.Group, false)
@@ -530,7 +531,7 @@ func applySettle(gs *groupState, r *proto.Reader, res *proto.Result) error {
 		return nil
 	}
 	var g *group
-	if t := gs.Topics.topics[string(v.Topic)]; t != nil {
+	if t := gs.Topics.ByName[string(v.Topic)]; t != nil {
 		g = groupsOf(t).groups[string(v.Group)]
 	}
 	res.Codes = make([]errs.Code, v.Count)
@@ -540,7 +541,7 @@ func applySettle(gs *groupState, r *proto.Reader, res *proto.Result) error {
 	}
 	for i := range res.Codes {
 		rc := r.Receipt()
-		if g == nil || rc.Shard != gs.Config.Shard || rc.Topic != g.topic.inc || rc.Group != g.inc {
+		if g == nil || rc.Shard != gs.Config.Shard || rc.Topic != g.topic.Inc || rc.Group != g.inc {
 			res.Codes[i] = errs.MessageNotFound
 			continue
 		}
@@ -564,7 +565,7 @@ func settle(gs *groupState, g *group, rc proto.Receipt, v *proto.SettleView, res
 	}
 	l := g.find(rc.Offset)
 	switch {
-	case l == nil || l.state == settledAhead, len(v.Deployment) > 0 && l.dep != gs.Topics.deploymentOf(v.Deployment):
+	case l == nil || l.state == settledAhead, len(v.Deployment) > 0 && l.dep != gs.Topics.DeploymentOf(v.Deployment):
 		return errs.MessageNotFound, nil
 	case l.epoch != rc.Epoch:
 		return errs.NotHolder, nil
@@ -598,7 +599,7 @@ func settle(gs *groupState, g *group, rc proto.Receipt, v *proto.SettleView, res
 			break
 		}
 		g.release(rc.Offset, l, now+v.Visibility)
-	case l.expiry != order.Never && now+v.Visibility > l.expiry && !g.topic.removed(rc.Offset):
+	case l.expiry != order.Never && now+v.Visibility > l.expiry && !g.topic.Removed(rc.Offset):
 		d, err := gs.redelivery(g, rc.Offset, l)
 		if err != nil {
 			return errs.OK, err

@@ -331,7 +331,7 @@ func TestParkedGoWithTheirMessages(t *testing.T) {
 	want(t, "given beside as many parked ones as there may be", receive(), 0)
 	l.do(&StreamTrim{Key: "s", Trim: Trim{By: TrimMaxLen, MaxLen: 1000}})
 	want(t, "given after XTRIM", receive() > 0, true)
-	parked := func() int { return groupsOf(l.e.shard.Topics.topics["s"]).groups["g"].parkedCount }
+	parked := func() int { return groupsOf(l.e.shard.Topics.ByName["s"]).groups["g"].parkedCount }
 	before := parked()
 	first := l.ask(Query{Kind: QueryStreamRange, Topic: "s", Stream: &StreamQuery{End: StreamIDMax, Count: 1}}).Reads[0].Entries[0].ID
 	l.do(&StreamDelete{Key: "s", IDs: []StreamID{first}})
@@ -355,7 +355,7 @@ func TestDeletedIsNotParked(t *testing.T) {
 		l.pass(time.Minute)
 		l.do(&Tick{})
 		again()
-		g := groupsOf(l.e.shard.Topics.topics["s"]).groups["g"]
+		g := groupsOf(l.e.shard.Topics.ByName["s"]).groups["g"]
 		want(t, "parked and held", fmt.Sprint(g.parkedCount, g.live), "3 3")
 	})
 }
@@ -498,7 +498,7 @@ func TestCancelsLeaveRoom(t *testing.T) {
 		l.do(&Tick{}) // as many as one entry makes visible: the others were cancelled
 		again()
 		want(t, "visible", l.ask(Query{Kind: QueryStreamLen, Topic: "t"}).Count, n/2-(n/2+2)/3)
-		want(t, "delayed", l.e.shard.Topics.topics["t"].delayed, 0)
+		want(t, "delayed", l.e.shard.Topics.ByName["t"].Delayed, 0)
 		l.checkpoint()
 		want(t, "remembered", len(l.e.shard.Delays.settled)+len(l.e.shard.Delays.leaving)+l.e.shard.Delays.changes.n, 0)
 		staged := 0

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"tercet.dev/tercet/engine/internal/proto"
+	"tercet.dev/tercet/engine/internal/topic"
 )
 
 // Deliveries from a stored block point into its payload only if they are a good part of it.
@@ -53,9 +54,9 @@ func TestLoadCopiesFewMessagesOfABlock(t *testing.T) {
 
 func TestPayloadIsReadOnce(t *testing.T) {
 	const consumers = 8
-	var cache payloadCache
-	cache.reset(1 << 20)
-	if _, err := cache.load(1, 0, func() ([]byte, error) { return nil, proto.ErrMalformed }); !errors.Is(err, proto.ErrMalformed) {
+	var cache topic.PayloadCache
+	cache.Reset(1 << 20)
+	if _, err := cache.Load(1, 0, func() ([]byte, error) { return nil, proto.ErrMalformed }); !errors.Is(err, proto.ErrMalformed) {
 		t.Fatalf("a failed read gave %v", err)
 	}
 	var reads atomic.Int32
@@ -64,7 +65,7 @@ func TestPayloadIsReadOnce(t *testing.T) {
 	for range consumers {
 		all.Go(func() {
 			started.Done()
-			b, err := cache.load(1, 0, func() ([]byte, error) {
+			b, err := cache.Load(1, 0, func() ([]byte, error) {
 				reads.Add(1)
 				started.Wait()
 				return []byte("payload"), nil

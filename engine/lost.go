@@ -114,10 +114,10 @@ func (gs *groupState) audit(g *group) auditor { return auditor{gs, g, gs.Stamp.C
 
 // firstLive returns the block and offset of the first live message at or after off, or nil and the end of the log.
 func (a auditor) firstLive(hint *block.Block, off uint64) (*block.Block, uint64) {
-	b, i, err := a.gs.Topics.firstLive(a.g.topic, hint, off, a.now, false)
+	b, i, err := a.gs.Topics.FirstLive(a.g.topic, hint, off, a.now, false)
 	store.MustRead(err)
 	if b == nil {
-		return nil, a.g.topic.next
+		return nil, a.g.topic.Next
 	}
 	return b, b.Base + uint64(i)
 }
@@ -144,12 +144,12 @@ func (a auditor) lost() (lost proto.Lost, last int64) {
 	}
 	if n := g.ledger.owed(a.frontier()); n > 0 {
 		proto.LossCounts(&lost)[proto.LostExpired] += n
-		last = max(last, min(a.now, g.topic.topExpiry))
+		last = max(last, min(a.now, g.topic.TopExpiry))
 	}
 	return lost, last
 }
 
-// scheduleDrop closes the ledger up to the frontier. Call it before delivering, so that a new delivery cannot cancel a loss that a query has
+// ScheduleDrop closes the ledger up to the frontier. Call it before delivering, so that a new delivery cannot cancel a loss that a query has
 // already reported.
 func (a auditor) catchUp() {
 	if len(a.g.ledger.credits) > 0 {
@@ -174,8 +174,8 @@ func (a auditor) abandon(to uint64, why proto.LossReason) {
 		return
 	}
 	if live, exact := a.survey(); exact {
-		owed := g.ledger.owed(g.topic.next)
-		g.lose(proto.LostExpired, owed-min(owed, live.owed(g.topic.next)))
+		owed := g.ledger.owed(g.topic.Next)
+		g.lose(proto.LostExpired, owed-min(owed, live.owed(g.topic.Next)))
 		g.ledger = live
 	}
 	a.writeOff(to, why)
@@ -195,7 +195,7 @@ func (a auditor) survey() (l ledger, exact bool) {
 	g, t := a.g, a.g.topic
 	b, off := a.firstLive(nil, g.nearestCursor())
 	l.low = off
-	if !t.mixed && t.marked == 0 && g.ahead == 0 && len(g.parts) == 0 {
+	if !t.Mixed && t.Marked == 0 && g.ahead == 0 && len(g.parts) == 0 {
 		return l, true
 	}
 	for blocks, left := looksMax, a.gs.ScanLimit(); b != nil && blocks > 0 && left > 0; left-- {
@@ -214,15 +214,15 @@ func (a auditor) survey() (l ledger, exact bool) {
 	}
 	from := max(off, g.furthestCursor())
 	l.add(off, from, from-off)
-	given := t.marksIn(from, t.next)
-	for c := range g.chunksIn(from, t.next) {
-		g.eachIn(c, from, t.next, func(off uint64, entry *lease) {
-			if _, there := g.view(off, entry, a.now); there && !t.removed(off) {
+	given := t.MarksIn(from, t.Next)
+	for c := range g.chunksIn(from, t.Next) {
+		g.eachIn(c, from, t.Next, func(off uint64, entry *lease) {
+			if _, there := g.view(off, entry, a.now); there && !t.Removed(off) {
 				given++
 			}
 		})
 	}
-	l.add(from, t.next, given)
+	l.add(from, t.Next, given)
 	return l, false
 }
 

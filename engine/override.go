@@ -75,7 +75,7 @@ func overriddenGroups(groups []*group, from uint64, limit int) (a proto.Answer) 
 		groups, a.Next = groups[:limit], groups[limit].inc
 	}
 	for _, g := range groups {
-		a.Groups = append(a.Groups, proto.GroupInfo{Topic: g.topic.name, Name: g.name})
+		a.Groups = append(a.Groups, proto.GroupInfo{Topic: g.topic.Name, Name: g.name})
 	}
 	return a
 }

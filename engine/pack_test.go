@@ -192,7 +192,7 @@ func packMoved(t *testing.T, l *testLog) {
 		}
 		l.apply(&Publish{Topic: "t", Messages: ms})
 	}
-	inc := l.e.shard.Topics.topics["t"].inc
+	inc := l.e.shard.Topics.ByName["t"].Inc
 	where := func() pack.Place {
 		v, closer, err := l.e.shard.DB.Get(l.e.shard.Key(store.RowBlock, inc, 0))
 		if err != nil {
@@ -212,21 +212,21 @@ func packMoved(t *testing.T, l *testLog) {
 	if where() == old {
 		t.Fatal("nothing was rewritten")
 	}
-	b, err := l.e.shard.Topics.payload(inc, 0, old, false)
+	b, err := l.e.shard.Topics.Payload(inc, 0, old, false)
 	if err != nil || !strings.Contains(string(b), long) || strings.Contains(string(b), "sss") {
 		t.Fatalf("payload of %d bytes, %v", len(b), err)
 	}
 	// Of a block that is gone for good there is nothing, and that is no error.
-	if b, err := l.e.shard.Topics.payload(inc, 3, old, false); b != nil || err != nil {
+	if b, err := l.e.shard.Topics.Payload(inc, 3, old, false); b != nil || err != nil {
 		t.Fatalf("%d bytes, %v", len(b), err)
 	}
 	// A place that nothing explains is damage.
-	l.e.shard.Topics.payloads.reset(0)
+	l.e.shard.Topics.Payloads.Reset(0)
 	if err := l.o.FS.Remove(l.e.shard.Packs.Path(where().Pack)); err != nil {
 		t.Fatal(err)
 	}
 	l.e.shard.Packs.CloseFiles()
-	if _, err := l.e.shard.Topics.payload(inc, 0, where(), false); !errors.As(err, new(*CorruptError)) {
+	if _, err := l.e.shard.Topics.Payload(inc, 0, where(), false); !errors.As(err, new(*CorruptError)) {
 		t.Fatalf("a missing pack gave %v", err)
 	}
 	if l.e.Err() == nil {
@@ -278,7 +278,7 @@ func TestNothingAliveInBlock(t *testing.T) {
 	if after := l.fullHash(); after != before {
 		t.Errorf("hash is %x, was %x", after, before)
 	}
-	if b, err := l.e.shard.Topics.payload(l.e.shard.Topics.topics["t"].inc, 0, pack.Place{}, false); b != nil || err != nil {
+	if b, err := l.e.shard.Topics.Payload(l.e.shard.Topics.ByName["t"].Inc, 0, pack.Place{}, false); b != nil || err != nil {
 		t.Errorf("payload of %d bytes, %v", len(b), err)
 	}
 	if got := drain(t, l, "t", "g"); len(got) != 1 || got["kept"] != 1 {

@@ -201,7 +201,7 @@ func (p *pager) decode(c *chunk) (read *chunk, err error) {
 		if gs.DB == nil {
 			return nil, store.ErrClosed
 		}
-		stored, closer, getErr := gs.DB.Get(gs.Key(store.RowChunk, g.topic.inc, g.inc, c.key))
+		stored, closer, getErr := gs.DB.Get(gs.Key(store.RowChunk, g.topic.Inc, g.inc, c.key))
 		if getErr != nil {
 			return nil, getErr
 		}

@@ -13,6 +13,7 @@ import (
 
 	"tercet.dev/tercet/engine/internal/proto"
 	"tercet.dev/tercet/engine/internal/store"
+	"tercet.dev/tercet/engine/internal/topic"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/feature"
 	"tercet.dev/tercet/internal/limits"
@@ -67,8 +68,8 @@ func sameAnswers(a, b *Engine, topic, group string, now int64) error {
 			return fmt.Errorf("query %+v:\n%+v %+v, %w\n%+v %+v, %w", q, x, x.Stream, errX, y, y.Stream, errY)
 		}
 	}
-	if t := a.shard.Topics.topics[topic]; t != nil && groupsOf(t).groups[group] != nil {
-		g, h := groupsOf(t).groups[group], groupsOf(b.shard.Topics.topics[topic]).groups[group]
+	if t := a.shard.Topics.ByName[topic]; t != nil && groupsOf(t).groups[group] != nil {
+		g, h := groupsOf(t).groups[group], groupsOf(b.shard.Topics.ByName[topic]).groups[group]
 		for _, dep := range []uint64{0, proto.Deployment("x")} {
 			if x, y := fmt.Sprint(g.dueRetries(dep, 2, now), g.inflightAt(now)), fmt.Sprint(h.dueRetries(dep, 2, now), h.inflightAt(now)); x != y {
 				return fmt.Errorf("first retries and live leases: %s, %s", x, y)
@@ -265,7 +266,7 @@ func TestLostChunkStopsTheEngine(t *testing.T) {
 // TestCopiesAreFoundByID: dead letters that outlive their messages are found by ID through the index rows, whether they were copied
 // before the level rose or after, and copies and index rows go together.
 func TestCopiesAreFoundByID(t *testing.T) {
-	const many = (earlyWords + 2) << wordShift
+	const many = (earlyWords + 2) << topic.WordShift
 	l := openBacklog(t, feature.Level2, Options{residentSlots: -1, RecentBytes: -1}, GroupSettings{MaxDeliveries: 1, Park: true, ParkedRetention: time.Hour})
 	old, _ := l.fail(5, time.Minute, 0)
 	l.restart()
@@ -275,7 +276,7 @@ func TestCopiesAreFoundByID(t *testing.T) {
 	l.pass(10 * time.Minute)
 	l.apply(&Tick{})
 	l.checkpoint()
-	want(t, "IDs in memory", len(l.e.shard.Topics.topics["t"].unindexed), 0)
+	want(t, "IDs in memory", len(l.e.shard.Topics.ByName["t"].Unindexed), 0)
 	l.restart()
 	want(t, "blocks, copies, index rows", fmt.Sprint(rowCount(t, l.e, store.RowBlock), rowCount(t, l.e, store.RowKept), rowCount(t, l.e, store.RowKeptID)), fmt.Sprint(0, many+5, many+5))
 	for _, id := range []MessageID{old[2], recent[0], recent[many-1]} {

@@ -9,6 +9,7 @@ import (
 	"tercet.dev/tercet/engine/internal/order"
 	"tercet.dev/tercet/engine/internal/proto"
 	"tercet.dev/tercet/engine/internal/store"
+	"tercet.dev/tercet/engine/internal/topic"
 	"tercet.dev/tercet/internal/feature"
 )
 
@@ -30,24 +31,17 @@ func tryWait(gs *groupState, r *proto.Receive, now proto.Stamp, register func())
 	}
 	if register != nil {
 		register()
-		g := groupsOf(gs.Topics.topics[r.Topic]).groups[r.Group]
+		g := groupsOf(gs.Topics.ByName[r.Topic]).groups[r.Group]
 		if proto.ProbeOf(r).Consumer != "" {
 			addWaiter(gs, g, "")
 		} else {
 			addWaiter(gs, g, g.named(r.Deployment))
 		}
 		for _, topic := range proto.ProbeOf(r).Others {
-			addWaiter(gs, groupsOf(gs.Topics.topics[topic]).groups[r.Group], "")
+			addWaiter(gs, groupsOf(gs.Topics.ByName[topic]).groups[r.Group], "")
 		}
 	}
 	return true, nil
-}
-
-// Has implements Engine.HasTopic.
-func (ts *topicState) Has(name string) bool {
-	ts.Mu.RLock()
-	defer ts.Mu.RUnlock()
-	return ts.topics[name] != nil
 }
 
 // seenEvery is how often, in milliseconds, an empty read refreshes a consumer's last-seen time. Applications delete consumers that look
@@ -56,7 +50,7 @@ const seenEvery = 60_000
 
 // canWait reports whether a receive may wait for its group of a topic: the group exists, and nothing is deliverable.
 func canWait(gs *groupState, r *proto.Receive, topic string, now proto.Stamp) (bool, error) {
-	t := gs.Topics.topics[topic]
+	t := gs.Topics.ByName[topic]
 	if t == nil || groupsOf(t).groups[r.Group] == nil {
 		return false, nil
 	}
@@ -107,7 +101,7 @@ func claimsNothing(gs *groupState, g *group, c *proto.StreamAutoClaim, now int64
 	_, scan := proto.AutoClaimBounds(c)
 	nothing := true
 	g.eachFrom(c.Start, nil, now, func(off uint64, l *lease) bool {
-		nothing = scan > 0 && !g.topic.removed(off) && !gs.claimable(l, c.MinIdle, now)
+		nothing = scan > 0 && !g.topic.Removed(off) && !gs.claimable(l, c.MinIdle, now)
 		scan--
 		return nothing
 	})
@@ -119,7 +113,7 @@ func nextDue(gs *groupState, topic, group string) (cluster int64, ok bool) {
 	gs.Mu.Lock()
 	defer gs.Mu.Unlock()
 	defer gs.RecoverPageFault(nil)
-	t := gs.Topics.topics[topic]
+	t := gs.Topics.ByName[topic]
 	if t == nil || groupsOf(t).groups[group] == nil {
 		return 0, false
 	}
@@ -207,14 +201,14 @@ func (g *group) named(deployment string) string {
 
 // firstUndelivered returns the first live, undelivered message at or after off, or nil. The scan is bounded: after skipping too many excluded or
 // already delivered messages it returns the next one regardless, and a receive continues from there.
-func firstUndelivered(ts *topicState, g *group, off uint64, now int64, apply bool) (*block.Block, uint32, error) {
+func firstUndelivered(ts *topic.Set, g *group, off uint64, now int64, apply bool) (*block.Block, uint32, error) {
 	return firstUnread(ts, g, off, now, false, apply)
 }
 
 // firstUnread implements fresh. With pending set, it also returns delivered messages that XREADGROUP would redeliver.
-func firstUnread(ts *topicState, g *group, off uint64, now int64, pending, apply bool) (*block.Block, uint32, error) {
+func firstUnread(ts *topic.Set, g *group, off uint64, now int64, pending, apply bool) (*block.Block, uint32, error) {
 	for looks, skips := looksMax, ts.ScanLimit(); ; skips-- {
-		b, i, err := ts.firstLive(g.topic, g.cur, off, now, apply)
+		b, i, err := ts.FirstLive(g.topic, g.cur, off, now, apply)
 		if err != nil || b == nil {
 			return nil, 0, err
 		}
@@ -276,10 +270,10 @@ func (gs *groupState) wakeWaiters(g *group) {
 // the ref without a deployment, used by XREADGROUP and by receives that name none.
 func (g *group) appendRefs(refs []proto.GroupRef, deployment string) []proto.GroupRef {
 	if deployment == "" || deployment == g.settings.Deployment {
-		refs = append(refs, proto.GroupRef{Topic: g.topic.name, Group: g.name})
+		refs = append(refs, proto.GroupRef{Topic: g.topic.Name, Group: g.name})
 	}
 	if deployment != "" {
-		refs = append(refs, proto.GroupRef{Topic: g.topic.name, Group: g.name, Deployment: deployment})
+		refs = append(refs, proto.GroupRef{Topic: g.topic.Name, Group: g.name, Deployment: deployment})
 	}
 	return refs
 }
@@ -494,7 +488,7 @@ func readable(gs *groupState, g *group, now int64, apply bool) (bool, error) {
 
 // hasRedelivery reports whether XREADGROUP would redeliver a pending entry that lies ahead of the group's cursor, as happens after XGROUP SETID
 // to an earlier ID.
-func hasRedelivery(ts *topicState, g *group, now int64, apply bool) (bool, error) {
+func hasRedelivery(ts *topic.Set, g *group, now int64, apply bool) (bool, error) {
 	if g.ahead == 0 || g.behind > 0 || g.paused() || byKey(&g.settings) { // skipped messages of formerly excluded deployments come first, and may be delayed
 		return false, nil
 	}

@@ -23,7 +23,7 @@ func (g *group) spent(l *lease, now int64) bool {
 // parks reports whether a message that is out of deliveries becomes a dead letter. A deleted message does not, since it could be neither
 // shown nor redriven.
 func (g *group) parks(off uint64) bool {
-	return g.settings.Park && (*g.level < feature.Level2 || !g.topic.removed(off))
+	return g.settings.Park && (*g.level < feature.Level2 || !g.topic.Removed(off))
 }
 
 // parkedForm returns l converted to a dead letter.
@@ -157,11 +157,11 @@ func matchesFilter(f *proto.ParkedFilter, g *group, off uint64, l *lease, wallWh
 
 // parkedFrom visits the dead letters at or after offset from, in order, until visit returns false.
 func (g *group) parkedFrom(from uint64, now int64, visit func(off uint64, l *lease) bool) {
-	from = max(from, g.topic.first)
+	from = max(from, g.topic.First)
 	for c := range g.chunksIn(from, order.Endless) {
 		if c.mayBeParked(now) && !g.scanChunk(c, from, func(off uint64, l *lease) bool {
 			v, ok := g.view(off, l, now)
-			return !ok || v.state != parked || g.topic.removed(off) || visit(off, &v)
+			return !ok || v.state != parked || g.topic.Removed(off) || visit(off, &v)
 		}) {
 			return
 		}
@@ -174,7 +174,7 @@ func (gs *groupState) selectDeadLetters(g *group, f *proto.ParkedFilter, from ui
 		// Look the IDs up directly instead of scanning the dead letters.
 		seen := make(map[uint64]bool)
 		take := func(off uint64, l *lease) {
-			if l == nil || seen[off] || off < from || len(offs) == limit || g.topic.removed(off) {
+			if l == nil || seen[off] || off < from || len(offs) == limit || g.topic.Removed(off) {
 				return
 			}
 			if v, ok := g.view(off, l, now); ok && v.state == parked && matchesFilter(f, g, off, &v, gs.WallWhen) {
@@ -183,7 +183,7 @@ func (gs *groupState) selectDeadLetters(g *group, f *proto.ParkedFilter, from ui
 			}
 		}
 		for _, id := range f.IDs {
-			off, ok, err := gs.Topics.offsetOf(g.topic, id)
+			off, ok, err := gs.Topics.OffsetOf(g.topic, id)
 			if err != nil {
 				return nil, 0, err
 			}

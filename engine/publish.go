@@ -6,6 +6,7 @@ import (
 
 	"tercet.dev/tercet/engine/internal/pack"
 	"tercet.dev/tercet/engine/internal/proto"
+	"tercet.dev/tercet/engine/internal/topic"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/feature"
 	"tercet.dev/tercet/internal/limits"
@@ -103,20 +104,20 @@ func (pb *publishState) addRecord(rec *proto.Record, start, size uint32) (code e
 }
 
 // publish appends the pending messages (e.heads) to the topic, all or none.
-func (pb *publishState) publish(t *topic, res *proto.Result) error {
+func (pb *publishState) publish(t *topic.Topic, res *proto.Result) error {
 	return pb.publishAt(t, proto.StreamID{}, res)
 }
 
 // publishAt is publish with an explicit first stream ID, which must be above the topic's last. With 0-0 the ID is generated.
-func (pb *publishState) publishAt(t *topic, at proto.StreamID, res *proto.Result) error {
+func (pb *publishState) publishAt(t *topic.Topic, at proto.StreamID, res *proto.Result) error {
 	n := len(pb.heads)
-	if t.settings != (proto.TopicSettings{}) || len(pb.specials) > 0 {
+	if t.Settings != (proto.TopicSettings{}) || len(pb.specials) > 0 {
 		if code, err := pb.applyTopicLimits(t); code != errs.OK || err != nil {
 			res.Code = code
 			return err
 		}
 	}
-	id, ok := t.nextStreamID(uint64(pb.CommandTime().Wall), pb.idsNeeded(t, n))
+	id, ok := t.NextStreamID(uint64(pb.CommandTime().Wall), pb.idsNeeded(t, n))
 	if at != (proto.StreamID{}) {
 		id, ok = at, proto.IdsLeft(at, pb.idsNeeded(t, 0))
 	}
@@ -134,9 +135,9 @@ func (pb *publishState) publishAt(t *topic, at proto.StreamID, res *proto.Result
 	}
 	p := &res.Published
 	p.Shard, p.Index, p.Pos, p.Count = pb.Config.Shard, pb.Index, pb.Pos, uint32(n)
-	b := t.open
+	b := t.Open
 	if plain > 0 {
-		b = pb.Topics.blockOf(t, plain)
+		b = pb.Topics.BlockOf(t, plain)
 		p.Offset, p.Stream = b.End(), id
 	}
 	for i := range pb.heads {
@@ -144,13 +145,13 @@ func (pb *publishState) publishAt(t *topic, at proto.StreamID, res *proto.Result
 		if p.Kinds != nil && p.Kinds[i] != proto.KindPlain {
 			if p.Kinds[i] == proto.KindDelayed {
 				due := pb.Stamp.Cluster + int64(pb.specials[i].delay)*1000
-				pb.Delays.stage(t, stagedMessage{pos: pb.Pos, start: h.start, size: h.size, whole: h.whole(), due: due, retention: h.retention,
-					dep: pb.Topics.deploymentOf(pb.specials[i].deployment), key: h.key})
+				pb.Delays.stage(t, topic.StagedMessage{Pos: pb.Pos, Start: h.start, Size: h.size, Whole: h.whole(), Due: due, Retention: h.retention,
+					Dep: pb.Topics.DeploymentOf(pb.specials[i].deployment), Key: h.key})
 			}
 			pb.Pos++
 			if p.Kinds[i] == proto.KindDelayed {
-				t.published++
-				t.bytes += pb.publishedSize(h.size, h.whole())
+				t.Published++
+				t.Bytes += pb.publishedSize(h.size, h.whole())
 			}
 			continue
 		}
@@ -159,7 +160,7 @@ func (pb *publishState) publishAt(t *topic, at proto.StreamID, res *proto.Result
 		b.AddKey(h.key)
 		id.Seq++
 		if len(pb.specials) > 0 {
-			b.AddDep(pb.Topics.deploymentOf(pb.specials[i].deployment))
+			b.AddDep(pb.Topics.DeploymentOf(pb.specials[i].deployment))
 		} else if b.Deps != nil {
 			b.AddDep(0)
 		}
@@ -167,24 +168,24 @@ func (pb *publishState) publishAt(t *topic, at proto.StreamID, res *proto.Result
 			b.Starts = append(b.Starts, b.OwnRecord(pb.Entry, h.start, h.size))
 		} else {
 			b.Starts = append(b.Starts, h.start)
-			if k := len(t.ranges); k > 0 && t.ranges[k-1].To == h.start {
-				t.ranges[k-1].To = h.start + h.size
+			if k := len(t.Ranges); k > 0 && t.Ranges[k-1].To == h.start {
+				t.Ranges[k-1].To = h.start + h.size
 			} else {
-				t.ranges = append(t.ranges, pack.Range{From: h.start, To: h.start + h.size})
+				t.Ranges = append(t.Ranges, pack.Range{From: h.start, To: h.start + h.size})
 			}
 		}
-		t.bytes += pb.publishedSize(h.size, h.whole())
-		t.noted(b.Expiry(b.Count - 1))
+		t.Bytes += pb.publishedSize(h.size, h.whole())
+		t.CountAdded(b.Expiry(b.Count - 1))
 		pb.Pos++
 	}
-	t.changed = pb.Index
-	t.dirty = true
+	t.Changed = pb.Index
+	t.Dirty = true
 	if plain == 0 {
 		return nil
 	}
-	t.next += uint64(plain)
-	t.last = b.StreamOf(b.Count - 1)
-	t.published += uint64(plain)
+	t.Next += uint64(plain)
+	t.Last = b.StreamOf(b.Count - 1)
+	t.Published += uint64(plain)
 	noticePublish(pb.Groups, t)
 	for _, g := range groupsOf(t).parked {
 		pb.Groups.recheckWaiters(g)
@@ -193,10 +194,10 @@ func (pb *publishState) publishAt(t *topic, at proto.StreamID, res *proto.Result
 }
 
 // publishEach publishes the pending messages one by one, so that the topic's settings can reject some and accept the rest.
-func (pb *publishState) publishEach(t *topic, _ proto.StreamID, res *proto.Result) error {
+func (pb *publishState) publishEach(t *topic.Topic, _ proto.StreamID, res *proto.Result) error {
 	heads := pb.heads
 	defer func() { pb.heads = heads }()
-	id, ok := t.nextStreamID(uint64(pb.CommandTime().Wall), pb.idsNeeded(t, len(heads)))
+	id, ok := t.NextStreamID(uint64(pb.CommandTime().Wall), pb.idsNeeded(t, len(heads)))
 	if !ok {
 		res.Code = errs.StreamExhausted
 		return nil
@@ -228,25 +229,9 @@ func (pb *publishState) publishEach(t *topic, _ proto.StreamID, res *proto.Resul
 	return nil
 }
 
-// deploymentOf returns the hash of a deployment name. It caches the results, since an application uses few names.
-func (ts *topicState) deploymentOf(name []byte) uint64 {
-	if len(name) == 0 {
-		return 0
-	}
-	if d, ok := ts.deploymentNames[string(name)]; ok {
-		return d
-	}
-	if ts.deploymentNames == nil || len(ts.deploymentNames) >= 256 {
-		ts.deploymentNames = make(map[string]uint64)
-	}
-	d := proto.Deployment(name)
-	ts.deploymentNames[string(name)] = d
-	return d
-}
-
 // applyTopicLimits applies the topic's retention settings to the pending messages, and checks its size and depth limits.
-func (pb *publishState) applyTopicLimits(t *topic) (errs.Code, error) {
-	s := &t.settings
+func (pb *publishState) applyTopicLimits(t *topic.Topic) (errs.Code, error) {
+	s := &t.Settings
 	longest := uint32(min(int64(s.RetentionMax/time.Second), math.MaxUint32))
 	for i := range pb.heads {
 		h := &pb.heads[i]
@@ -270,24 +255,24 @@ func (pb *publishState) applyTopicLimits(t *topic) (errs.Code, error) {
 		}
 	}
 	if s.DepthMax > 0 {
-		b, i, err := pb.Topics.firstLive(t, nil, 0, pb.Stamp.Cluster, true)
+		b, i, err := pb.Topics.FirstLive(t, nil, 0, pb.Stamp.Cluster, true)
 		if err != nil {
 			return errs.OK, err
 		}
-		held := t.delayed + uint64(len(pb.heads))
+		held := t.Delayed + uint64(len(pb.heads))
 		switch {
 		case b == nil:
 		case pb.Level >= feature.Level3:
-			live, err := pb.Topics.depth(t, b.Base+uint64(i), s.DepthMax-min(held, s.DepthMax))
+			live, err := pb.Topics.Depth(t, b.Base+uint64(i), s.DepthMax-min(held, s.DepthMax))
 			if err != nil {
 				return errs.OK, err
 			}
 			held += live
 		default:
 			first := b.Base + uint64(i)
-			held += t.next - first
+			held += t.Next - first
 			if held > s.DepthMax && pb.Level >= feature.Level2 { // discount acknowledged messages that were dropped after the first live one
-				held -= t.marked - t.marksIn(t.first, first)
+				held -= t.Marked - t.MarksIn(t.First, first)
 			}
 		}
 		if held > s.DepthMax {
@@ -297,7 +282,7 @@ func (pb *publishState) applyTopicLimits(t *topic) (errs.Code, error) {
 			}
 			if n := uint64(known); known < len(pb.heads) && held-n > s.DepthMax {
 				if pb.Level >= feature.Level2 {
-					pb.Topics.scheduleDrop(t) // a full topic may get no acknowledgements, so check its head for messages that are now droppable
+					pb.Topics.ScheduleDrop(t) // a full topic may get no acknowledgements, so check its head for messages that are now droppable
 				}
 				return errs.TopicFull, nil
 			}
@@ -307,7 +292,7 @@ func (pb *publishState) applyTopicLimits(t *topic) (errs.Code, error) {
 }
 
 // countDuplicates counts the pending messages that are duplicates by idempotency key. They do not add to the topic's depth.
-func (pb *publishState) countDuplicates(t *topic) (n int, err error) {
+func (pb *publishState) countDuplicates(t *topic.Topic) (n int, err error) {
 	for i := range pb.specials {
 		if x := &pb.specials[i]; len(x.key) > 0 {
 			_, held, err := pb.Dedup.findKey(pb.Dedup.hashKey(t, x.deployment, x.key), pb.Stamp.Cluster)
@@ -324,7 +309,7 @@ func (pb *publishState) countDuplicates(t *topic) (n int, err error) {
 
 // classify classifies each pending message as plain, delayed or duplicate, and records new idempotency keys. It returns the number of plain
 // messages.
-func (pb *publishState) classify(t *topic, res *proto.Result) (plain int, err error) {
+func (pb *publishState) classify(t *topic.Topic, res *proto.Result) (plain int, err error) {
 	now := pb.Stamp.Cluster
 	p := &res.Published
 	p.Kinds = make([]proto.MessageKind, len(pb.heads))
@@ -359,8 +344,8 @@ func (pb *publishState) classify(t *topic, res *proto.Result) (plain int, err er
 }
 
 // messageExists reports whether a message exists and has not expired. It may still be delayed.
-func (dq *delayState) messageExists(t *topic, id proto.MessageID, now int64) (bool, error) {
-	b, i, err := dq.Topics.byID(t, id)
+func (dq *delayState) messageExists(t *topic.Topic, id proto.MessageID, now int64) (bool, error) {
+	b, i, err := dq.Topics.ByID(t, id)
 	if err != nil || b != nil {
 		return b != nil && b.Expiry(i) > now, err
 	}
@@ -370,27 +355,9 @@ func (dq *delayState) messageExists(t *topic, id proto.MessageID, now int64) (bo
 
 // idsNeeded returns how many stream IDs must remain to add n messages. It reserves one for each delayed message, which gets its ID when it is
 // due and would otherwise be lost.
-func (pb *publishState) idsNeeded(t *topic, n int) uint64 {
+func (pb *publishState) idsNeeded(t *topic.Topic, n int) uint64 {
 	if pb.Level < feature.Level2 {
 		return uint64(n)
 	}
-	return uint64(n) + t.delayed
-}
-
-// nextStreamID returns the first of n consecutive new stream IDs, or false if the IDs are exhausted.
-func (t *topic) nextStreamID(wall, n uint64) (proto.StreamID, bool) {
-	id := proto.StreamID{Ms: wall}
-	switch {
-	case wall > t.last.Ms:
-	case t.last.Seq <= math.MaxUint64-n:
-		id = proto.StreamID{Ms: t.last.Ms, Seq: t.last.Seq + 1}
-	case t.last.Ms < math.MaxUint64:
-		id = proto.StreamID{Ms: t.last.Ms + 1}
-	default:
-		return id, false
-	}
-	if id == (proto.StreamID{}) {
-		id.Seq = 1 // 0-0 is not a valid ID
-	}
-	return id, true
+	return uint64(n) + t.Delayed
 }

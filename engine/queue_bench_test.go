@@ -61,10 +61,10 @@ func TestDelayedMass(t *testing.T) {
 	slices.Sort(took)
 	t.Logf("%d messages in %d entries: p50 %v, p99 %v, at most %v", count, len(took), took[len(took)/2], took[len(took)*99/100], took[len(took)-1])
 	last := int64(0)
-	for _, name := range order.SortedKeys(l.e.shard.Topics.topics) {
+	for _, name := range order.SortedKeys(l.e.shard.Topics.ByName) {
 		last = 0
-		for off := uint64(0); off < l.e.shard.Topics.topics[name].next; {
-			b, _, err := l.e.shard.Topics.blockAt(l.e.shard.Topics.topics[name], nil, off)
+		for off := uint64(0); off < l.e.shard.Topics.ByName[name].Next; {
+			b, _, err := l.e.shard.Topics.BlockAt(l.e.shard.Topics.ByName[name], nil, off)
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -81,8 +81,8 @@ func TestDelayedMass(t *testing.T) {
 
 func visible(e *Engine) uint64 {
 	n := uint64(0)
-	for _, t := range e.shard.Topics.topics {
-		n += t.next
+	for _, t := range e.shard.Topics.ByName {
+		n += t.Next
 	}
 	return n
 }

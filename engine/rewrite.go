@@ -3,7 +3,6 @@ package engine
 import (
 	"errors"
 	"fmt"
-	"slices"
 
 	"github.com/cockroachdb/pebble/v2"
 
@@ -12,6 +11,7 @@ import (
 	"tercet.dev/tercet/engine/internal/pack"
 	"tercet.dev/tercet/engine/internal/proto"
 	"tercet.dev/tercet/engine/internal/store"
+	"tercet.dev/tercet/engine/internal/topic"
 )
 
 // rewritePacks compacts mostly dead packs during a checkpoint. It copies the live records to a new pack and writes the updated block
@@ -43,11 +43,11 @@ func rewritePacks(us *uploadState, batch *pebble.Batch) (rewritten map[uint64]bo
 		return nil, gone, err
 	}
 	blocks, parts, ahead := p.NewCopier(&us.Mu), p.NewCopier(&us.Mu), p.NewReadAhead()
-	err = us.Topics.eachStored(func(b *block.Block) error {
+	err = us.Topics.EachStored(func(b *block.Block) error {
 		if !victims[b.At.Pack] || b.Index > applied {
 			return nil
 		}
-		n, dead := us.Topics.aliveIn(b, now)
+		n, dead := us.Topics.AliveIn(b, now)
 		if n == 0 {
 			// All its messages are gone, but the header stays until the last one would have expired. Clear its payload location.
 			b.At = pack.Place{}
@@ -58,7 +58,7 @@ func rewritePacks(us *uploadState, batch *pebble.Batch) (rewritten map[uint64]bo
 		if err != nil {
 			return err
 		}
-		b.At, err = blocks.Append(b.Topic, b.Base, int(b.Bytes), b.LastExpiry, func(dst []byte) []byte { return appendThinned(dst, payload, dead) })
+		b.At, err = blocks.Append(b.Topic, b.Base, int(b.Bytes), b.LastExpiry, func(dst []byte) []byte { return topic.AppendLiveRecords(dst, payload, dead) })
 		if err != nil {
 			return err
 		}
@@ -94,12 +94,12 @@ func rewritePacks(us *uploadState, batch *pebble.Batch) (rewritten map[uint64]bo
 
 // packsToRewrite finds the packs to be rewritten.
 func packsToRewrite(us *uploadState, scan *pack.Scan, now int64, applied uint64) (victims map[uint64]bool, err error) {
-	err = us.Topics.eachStored(func(b *block.Block) error {
+	err = us.Topics.EachStored(func(b *block.Block) error {
 		live := scan.Lifetimes(b.At)
 		if b.Index > applied {
 			return nil // applied after the scan began; Apply accounts for it
 		}
-		if n, dead := us.Topics.aliveIn(b, now); n > 0 {
+		if n, dead := us.Topics.AliveIn(b, now); n > 0 {
 			b.AddLive(live, now, dead)
 		}
 		return nil
@@ -135,69 +135,4 @@ func (us *uploadState) eachPart(visit func(key []byte, index uint64, at pack.Pla
 		}
 		return visit(key, index, at)
 	})
-}
-
-// eachStored visits the stored blocks that have a payload of their own. The block is reused after each visit.
-func (ts *topicState) eachStored(visit func(b *block.Block) error) error {
-	b := new(block.Block)
-	return ts.Scan(store.RowBlock, func(key, row []byte) error {
-		topic, _ := store.KeyPart(key, 0)
-		base, _ := store.KeyPart(key, 1)
-		if err := b.Parse(topic, base, row); err != nil || b.At.Length == 0 {
-			return err
-		}
-		return visit(b)
-	})
-}
-
-// aliveIn counts the messages of a block that are neither expired nor removed. If n is not 0, dead marks the others, and is nil if there
-// are none.
-func (ts *topicState) aliveIn(b *block.Block, now int64) (n uint32, dead []bool) {
-	ts.Mu.RLock()
-	defer ts.Mu.RUnlock()
-	t := ts.byInc[b.Topic]
-	if t == nil || b.LastExpiry <= now || b.End() <= t.first {
-		return 0, nil
-	}
-	if b.Uniform && t.marked == 0 && b.Base >= t.first {
-		return b.Count, nil
-	}
-	return t.aliveIn(b, now, true)
-}
-
-func (t *topic) aliveIn(b *block.Block, now int64, which bool) (n uint32, dead []bool) {
-	for i := range b.Count {
-		if b.Expiry(i) > now && !t.removed(b.Base+uint64(i)) {
-			n++
-			continue
-		}
-		if which && dead == nil {
-			dead = make([]bool, b.Count)
-		}
-		if which {
-			dead[i] = true
-		}
-	}
-	return n, dead
-}
-
-// appendThinned appends a payload with an empty record in place of each dead one.
-func appendThinned(dst, payload []byte, dead []bool) []byte {
-	if !slices.Contains(dead, true) {
-		return append(dst, payload...)
-	}
-	r := proto.NewReader(payload)
-	r.Byte()
-	r.Uvarint()
-	dst = append(dst, payload[:len(payload)-len(r.Rest)]...)
-	for i := range dead {
-		rest := r.Rest
-		r.Bytes()
-		if dead[i] {
-			dst = append(dst, 0)
-		} else {
-			dst = append(dst, rest[:len(rest)-len(r.Rest)]...)
-		}
-	}
-	return dst
 }

@@ -5,6 +5,7 @@ import (
 
 	"tercet.dev/tercet/engine/internal/proto"
 	"tercet.dev/tercet/engine/internal/store"
+	"tercet.dev/tercet/engine/internal/topic"
 	"tercet.dev/tercet/internal/codec"
 	"tercet.dev/tercet/internal/settings"
 )
@@ -37,7 +38,7 @@ func (g *group) appendRowWith(b []byte, lost proto.Lost) []byte {
 	return g.streamGroup.append(b)
 }
 
-func parseGroup(t *topic, inc uint64, row []byte) (*group, error) {
+func parseGroup(t *topic.Topic, inc uint64, row []byte) (*group, error) {
 	r := proto.NewReader(row)
 	if v := r.Byte(); v != store.RowVersion {
 		return nil, store.RowError(store.RowGroup, v)
@@ -62,26 +63,4 @@ func parseGroup(t *topic, inc uint64, row []byte) (*group, error) {
 	}
 	g.streamGroup = parseStreamGroup(&r)
 	return g, r.Err()
-}
-
-// floor is the start of a topic's stored rows. Everything below it has been deleted.
-type floor struct {
-	offset, index uint64
-	stream        proto.StreamID
-}
-
-func (f floor) appendRow(b []byte) []byte {
-	b = append(b, store.RowVersion)
-	b = binary.AppendUvarint(b, f.offset)
-	b = binary.AppendUvarint(b, f.index)
-	return proto.AppendStreamID(b, f.stream)
-}
-
-func parseFloor(row []byte) (floor, error) {
-	r := proto.NewReader(row)
-	if v := r.Byte(); v != store.RowVersion {
-		return floor{}, store.RowError(store.RowFloor, v)
-	}
-	f := floor{offset: r.Uvarint(), index: r.Uvarint(), stream: r.StreamID()}
-	return f, r.Err()
 }

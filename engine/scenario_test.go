@@ -672,8 +672,8 @@ func (s *scenario) command(d *datadriven.TestData, line string) Command {
 			off, epoch, _ := strings.Cut(r, "@")
 			rc := Receipt{Offset: num(off), Epoch: num(epoch)}
 			rc.Topic, rc.Group = onum("topic", 0), onum("group", 0)
-			if t := e.shard.Topics.topics[w[0]]; t != nil && rc.Topic == 0 {
-				rc.Topic = t.inc
+			if t := e.shard.Topics.ByName[w[0]]; t != nil && rc.Topic == 0 {
+				rc.Topic = t.Inc
 				if g := groupsOf(t).groups[w[1]]; g != nil && rc.Group == 0 {
 					rc.Group = g.inc
 				}

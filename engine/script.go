@@ -5,6 +5,7 @@ import (
 
 	"tercet.dev/tercet/engine/internal/proto"
 	"tercet.dev/tercet/engine/internal/store"
+	"tercet.dev/tercet/engine/internal/topic"
 	"tercet.dev/tercet/internal/codec"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/feature"
@@ -19,21 +20,21 @@ func refuseScript(_ *shardState, _ proto.Reader, _ uint32, res *proto.Result) er
 
 // keyVersion returns a number that changes whenever a key does, and 0 for a missing key. Unlike WATCH, a script does not care
 // whether a missing key has existed in between.
-func keyVersion(ts *topicState, k *kv.Keyspace, key kv.Key) (version uint64, expiresAt int64) {
+func keyVersion(ts *topic.Set, k *kv.Keyspace, key kv.Key) (version uint64, expiresAt int64) {
 	stat, err := k.Stat(key)
 	store.MustRead(err)
 	switch stat.Kind {
 	case kv.KindNone:
 		return 0, 0
 	case kv.KindStream:
-		stat.Version = ts.topics[kv.Qualify(key.DB, key.Name)].changed
+		stat.Version = ts.ByName[kv.Qualify(key.DB, key.Name)].Changed
 	}
 	return stat.Version + 1, stat.Expiry.At
 }
 
 // upToDate reports whether everything that the scripts read is unchanged, so that their effects are still valid.
 func upToDate(sh *shardState, k *kv.Keyspace, c *proto.ScriptEffects) bool {
-	if c.Position != sh.effectsApplied || c.Listed && c.Rows != sh.rowsBefore || c.Streams > 0 && len(sh.Topics.topics)+int(c.Streams) > limits.TopicsMax {
+	if c.Position != sh.effectsApplied || c.Listed && c.Rows != sh.rowsBefore || c.Streams > 0 && len(sh.Topics.ByName)+int(c.Streams) > limits.TopicsMax {
 		return false
 	}
 	for _, read := range c.Reads {

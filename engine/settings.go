@@ -1,7 +1,6 @@
 package engine
 
 import (
-	"encoding/binary"
 	"math"
 	"reflect"
 	"slices"
@@ -10,6 +9,7 @@ import (
 	"tercet.dev/tercet/engine/internal/block"
 	"tercet.dev/tercet/engine/internal/order"
 	"tercet.dev/tercet/engine/internal/proto"
+	"tercet.dev/tercet/engine/internal/topic"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/feature"
 	"tercet.dev/tercet/internal/limits"
@@ -21,7 +21,7 @@ const foldAll = math.MaxInt
 
 // find returns a group, or TopicNotFound or GroupNotFound.
 func (gs *groupState) find(topic, name string) (*group, errs.Code) {
-	t := gs.Topics.topics[topic]
+	t := gs.Topics.ByName[topic]
 	if t == nil {
 		return nil, errs.TopicNotFound
 	}
@@ -33,7 +33,7 @@ func (gs *groupState) find(topic, name string) (*group, errs.Code) {
 }
 
 // paused reports whether the group or its topic is paused.
-func (g *group) paused() bool { return g.settings.Paused || g.topic.settings.Paused }
+func (g *group) paused() bool { return g.settings.Paused || g.topic.Settings.Paused }
 
 // concurrency returns the stricter of the group's concurrency limit and a receive's; 0 is no limit.
 func (g *group) concurrency(asked int) int {
@@ -58,11 +58,11 @@ func (g *group) held(b *block.Block, i uint32) int64 {
 
 func applyTopicSet(sh *shardState, r *proto.Reader, res *proto.Result) {
 	c := r.TopicSet()
-	t := sh.Topics.topics[c.Topic]
+	t := sh.Topics.ByName[c.Topic]
 	s := c.Settings
 	if s != nil && (c.Only != 0 || c.Also != "") {
 		if s = new(proto.TopicSettings); t != nil {
-			*s = t.settings
+			*s = t.Settings
 		}
 		settings.Topics.Selected(c.Only, c.Also).Copy(s, c.Settings)
 	}
@@ -79,14 +79,14 @@ func applyTopicSet(sh *shardState, r *proto.Reader, res *proto.Result) {
 			return
 		}
 	}
-	t.made = 0
+	t.CreatedByUpload = 0
 	if sh.Level >= feature.Level2 {
-		sh.Topics.markChanged(t)
+		sh.Topics.MarkChanged(t)
 	}
 	if s != nil {
-		t.settings = *s
-		t.dirty = true
-		sh.Topics.setDropping(t, s.DropAcknowledged)
+		t.Settings = *s
+		t.Dirty = true
+		sh.Topics.SetDropping(t, s.DropAcknowledged)
 		for _, g := range groupsOf(t).parked {
 			sh.Groups.recheckWaiters(g)
 		}
@@ -99,7 +99,7 @@ func validRetention(s *proto.TopicSettings) bool {
 
 func applyTopicDelete(sh *shardState, r *proto.Reader, res *proto.Result) {
 	name := r.Text()
-	t := sh.Topics.topics[name]
+	t := sh.Topics.ByName[name]
 	switch {
 	case r.Err() != nil:
 		res.Code = errs.BadRequest
@@ -111,27 +111,27 @@ func applyTopicDelete(sh *shardState, r *proto.Reader, res *proto.Result) {
 }
 
 // dropTopic deletes a topic with its groups. The next checkpoint deletes its rows.
-func (sh *shardState) dropTopic(t *topic) {
+func (sh *shardState) dropTopic(t *topic.Topic) {
 	for _, inc := range order.SortedKeys(groupsOf(t).byInc) {
 		sh.Groups.drop(groupsOf(t).byInc[inc])
 	}
-	if sh.Topics.topics[t.name] == t {
-		delete(sh.Topics.topics, t.name)
+	if sh.Topics.ByName[t.Name] == t {
+		delete(sh.Topics.ByName, t.Name)
 		sh.Keyspace.deleteHeader(t)
 	}
-	delete(sh.Topics.byInc, t.inc)
-	delete(sh.Keyspace.byExpiry, t.inc)
-	delete(sh.Topics.catching, t.inc)
-	for _, upload := range t.copyUploads {
-		delete(sh.Topics.keptUploads, upload)
+	delete(sh.Topics.ByInc, t.Inc)
+	delete(sh.Keyspace.byExpiry, t.Inc)
+	delete(sh.Topics.Dropping, t.Inc)
+	for _, upload := range t.CopyUploads {
+		delete(sh.Topics.KeptUploads, upload)
 	}
-	sh.Delays.dropChanges(t.inc)
-	sh.KeyCreatedOrDeleted(t.name)
-	sh.NoteKey(t.name)
+	sh.Delays.dropChanges(t.Inc)
+	sh.KeyCreatedOrDeleted(t.Name)
+	sh.NoteKey(t.Name)
 	// The open block is still written: earlier commands of this entry may have delivered messages whose payloads are yet to be loaded.
-	sh.Uploads.endUploads(func(u *upload) bool { return u.topic == t.inc })
+	sh.Uploads.endUploads(func(u *upload) bool { return u.topic == t.Inc })
 	sh.Delays.unstage(t)
-	sh.Topics.removedTopics = append(sh.Topics.removedTopics, t.inc)
+	sh.Topics.RemovedTopics = append(sh.Topics.RemovedTopics, t.Inc)
 	sh.DirtyBytes.Add(256)
 }
 
@@ -145,22 +145,22 @@ func (gs *groupState) drop(g *group) {
 	g.unkeepAll()
 	g.unkey()
 	gs.pager.forget(g)
-	g.topic.changed, g.topic.dirty = gs.Index, true
-	gs.NoteKey(g.topic.name)
+	g.topic.Changed, g.topic.Dirty = gs.Index, true
+	gs.NoteKey(g.topic.Name)
 	gs.touched = slices.DeleteFunc(gs.touched, func(o *group) bool { return o == g })
 	gs.groups[g.number] = nil
 	gs.crowd.held -= g.unsettled()
 	gs.crowd.leases -= g.inflight
 	g.crowd = &crowd{}
 	gs.freeGroups = append(gs.freeGroups, g.number)
-	gs.Topics.scheduleDrop(g.topic)
-	gs.removedGroups = append(gs.removedGroups, [2]uint64{g.topic.inc, g.inc})
+	gs.Topics.ScheduleDrop(g.topic)
+	gs.removedGroups = append(gs.removedGroups, [2]uint64{g.topic.Inc, g.inc})
 	gs.DirtyBytes.Add(64)
 }
 
 func applyPurge(sh *shardState, r *proto.Reader, res *proto.Result) {
 	name := r.Text()
-	t := sh.Topics.topics[name]
+	t := sh.Topics.ByName[name]
 	switch {
 	case r.Err() != nil:
 		res.Code = errs.BadRequest
@@ -172,38 +172,38 @@ func applyPurge(sh *shardState, r *proto.Reader, res *proto.Result) {
 }
 
 // purge removes all messages of a topic, including delayed ones.
-func (sh *shardState) purge(t *topic) {
+func (sh *shardState) purge(t *topic.Topic) {
 	for _, inc := range order.SortedKeys(groupsOf(t).byInc) {
 		g := groupsOf(t).byInc[inc]
 		sh.Groups.fold(g)
-		sh.Groups.audit(g).abandon(t.next, proto.LostPurged)
-		g.lose(proto.LostPurged, t.delayed)
+		sh.Groups.audit(g).abandon(t.Next, proto.LostPurged)
+		g.lose(proto.LostPurged, t.Delayed)
 	}
-	t.removeBelow(t.next)
-	t.firstIndex, t.firstPos = sh.Index, sh.Pos
-	t.changed = sh.Index
-	sh.NoteKey(t.name)
+	t.RemoveBelow(t.Next)
+	t.FirstIndex, t.FirstPos = sh.Index, sh.Pos
+	t.Changed = sh.Index
+	sh.NoteKey(t.Name)
 	// The idempotency keys of purged messages can be used again. A key's row is never overwritten, so the topic hashes its keys
 	// with a new number.
 	sh.Incarnations++
-	t.keySpace = sh.Incarnations
-	if b := t.open; b != nil {
-		t.cut = floor{offset: b.Base, index: b.Index, stream: b.Stream}
+	t.KeySpace = sh.Incarnations
+	if b := t.Open; b != nil {
+		t.Cut = topic.Floor{Offset: b.Base, Index: b.Index, Stream: b.Stream}
 	} else {
-		t.cut = floor{offset: t.next, index: sh.Index, stream: proto.NextID(t.last)}
+		t.Cut = topic.Floor{Offset: t.Next, Index: sh.Index, Stream: proto.NextID(t.Last)}
 	}
-	t.delayed = 0
+	t.Delayed = 0
 	if sh.Level >= feature.Level2 {
 		sh.Delays.unstage(t)
 	}
-	sh.Delays.dropChanges(t.inc)
+	sh.Delays.dropChanges(t.Inc)
 	sh.Uploads.purgeParts(t)
-	t.dirty = true
+	t.Dirty = true
 	for _, inc := range order.SortedKeys(groupsOf(t).byInc) {
 		g := groupsOf(t).byInc[inc]
 		g.removeAll(removal{to: order.Endless, lost: proto.LostPurged})
 		g.rebuild()
-		g.next, g.pos = t.next, t.last
+		g.next, g.pos = t.Next, t.Last
 		g.reopen()
 		g.dirty = true
 		sh.Groups.recheckWaiters(g)
@@ -243,7 +243,7 @@ func applyGroupSet(sh *shardState, r *proto.Reader, res *proto.Result) error {
 	}
 	sh.Groups.fold(g)
 	if created || c.Seek {
-		next, pos, err := sh.Topics.resolveStart(g.topic, &c.Start)
+		next, pos, err := sh.Topics.ResolveStart(g.topic, &c.Start)
 		if err != nil {
 			return err
 		}
@@ -256,7 +256,7 @@ func applyGroupSet(sh *shardState, r *proto.Reader, res *proto.Result) error {
 		g.countAhead()
 		g.rebuild()
 		sh.Groups.audit(g).open()
-		sh.Topics.scheduleDrop(g.topic)
+		sh.Topics.ScheduleDrop(g.topic)
 	}
 	if s := c.Settings; s != nil {
 		if c.Only != 0 || c.Also != "" {
@@ -334,65 +334,6 @@ func (g *group) set(s *proto.GroupSettings, now int64) {
 		}
 	}
 	g.rebuild()
-}
-
-// resolveStart returns the cursor for a Start: the next offset to deliver, and the stream ID that precedes it.
-func (ts *topicState) resolveStart(t *topic, s *proto.Start) (uint64, proto.StreamID, error) {
-	switch s.Kind {
-	case proto.StartBeginning:
-		return t.first, proto.StreamID{}, nil
-	case proto.StartEnd:
-		return t.next, t.last, nil
-	case proto.StartID:
-		next, err := ts.offsetAfterID(t, s.ID)
-		return next, s.ID, err
-	}
-	now := ts.Stamp.Cluster
-	b, i, err := ts.firstLive(t, nil, 0, now, false)
-	if err != nil {
-		return 0, proto.StreamID{}, err
-	}
-	lo, hi := t.next, t.next
-	if b != nil {
-		lo = b.Base + uint64(i)
-	}
-	for lo < hi {
-		mid := lo + (hi-lo)/2
-		b, err := ts.blockFor(t, mid)
-		if err != nil {
-			return 0, proto.StreamID{}, err
-		}
-		if b == nil || b.Wall >= s.Time {
-			hi = mid
-		} else {
-			lo = max(mid+1, b.End())
-		}
-	}
-	// Replicas reclaim expired blocks at different times, so skip to the first unexpired message.
-	if b, i, err = ts.firstLive(t, nil, lo, now, false); err != nil || b == nil {
-		return t.next, t.last, err
-	}
-	return b.Base + uint64(i), proto.PrevID(b.StreamOf(i)), nil
-}
-
-// appendMore appends the optional part of a topic's row, for topics with settings, removed messages or delayed messages.
-func (t *topic) appendMore(b []byte) []byte {
-	b = settings.AppendTopic(b, &t.settings)
-	b = binary.AppendUvarint(b, t.first)
-	b = binary.AppendUvarint(b, t.firstIndex)
-	b = binary.AppendUvarint(b, uint64(t.firstPos))
-	b = binary.AppendUvarint(b, t.keySpace)
-	return binary.AppendUvarint(b, t.delayed)
-}
-
-func (t *topic) hasMore() bool {
-	return t.settings != (proto.TopicSettings{}) || t.first != 0 || t.firstIndex != 0 || t.keySpace != 0 || t.delayed != 0
-}
-
-func (t *topic) parseMore(r *proto.Reader) {
-	t.settings = r.TopicSettings()
-	t.first, t.firstIndex, t.firstPos = r.Uvarint(), r.Uvarint(), uint32(r.UpTo(math.MaxUint32))
-	t.keySpace, t.delayed = r.Uvarint(), r.Uvarint()
 }
 
 // defaultSettings reports whether resolved settings are all zero. A group's row then omits them.

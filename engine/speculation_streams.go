@@ -9,6 +9,7 @@ import (
 	"tercet.dev/tercet/engine/internal/order"
 	"tercet.dev/tercet/engine/internal/proto"
 	"tercet.dev/tercet/engine/internal/store"
+	"tercet.dev/tercet/engine/internal/topic"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/feature"
 	"tercet.dev/tercet/internal/kv"
@@ -53,7 +54,7 @@ func (s *speculatedStreams) guardAt(now proto.Stamp) proto.StreamGuard {
 	if s.fork != nil {
 		guard.At, guard.Crowded = now, s.fork.scratch.Groups.crowd.full
 		for _, g := range s.fork.groups {
-			guard.Groups = append(guard.Groups, proto.GroupVersion{Topic: g.source.topic.inc, Group: g.source.inc, Version: g.version})
+			guard.Groups = append(guard.Groups, proto.GroupVersion{Topic: g.source.topic.Inc, Group: g.source.inc, Version: g.version})
 		}
 	}
 	return guard
@@ -106,7 +107,7 @@ func (o *forkStreams) CopyStream(from, to kv.Key) error {
 
 func (o *forkStreams) FlushStreams(db int) {
 	if f := o.streams.fork; f != nil {
-		for name, t := range f.scratch.Topics.topics {
+		for name, t := range f.scratch.Topics.ByName {
 			if in, _ := kv.Split(name); in == db {
 				f.scratch.dropTopic(t)
 			}
@@ -115,7 +116,7 @@ func (o *forkStreams) FlushStreams(db int) {
 }
 
 func (s *Speculation) streamsFull() bool {
-	return len(s.sh.Topics.topics)+s.streams.created >= limits.TopicsMax
+	return len(s.sh.Topics.ByName)+s.streams.created >= limits.TopicsMax
 }
 
 // fork returns the fork, ready for a command.
@@ -219,7 +220,7 @@ func queryUse(q *proto.Query) (u streamUse, err error) {
 }
 
 // prepare copies into the fork what a command uses. It returns the topic of each key in topics, nil for a key that holds none.
-func (s *Speculation) prepare(f *fork, u *streamUse, topics []*topic) ([]*topic, error) {
+func (s *Speculation) prepare(f *fork, u *streamUse, topics []*topic.Topic) ([]*topic.Topic, error) {
 	if !u.level3 && s.txn == nil {
 		return nil, errStreamsLevel
 	}
@@ -237,9 +238,9 @@ func (s *Speculation) prepare(f *fork, u *streamUse, topics []*topic) ([]*topic,
 	return topics, nil
 }
 
-func (s *Speculation) openStream(f *fork, name string) (*topic, error) {
+func (s *Speculation) openStream(f *fork, name string) (*topic.Topic, error) {
 	s.streams.use(name)
-	if f.scratch.Topics.topics[name] != nil {
+	if f.scratch.Topics.ByName[name] != nil {
 		return f.topic(name)
 	}
 	switch stat, err := s.overlay.Stat(store.KeyOf(name)); {
@@ -252,7 +253,7 @@ func (s *Speculation) openStream(f *fork, name string) (*topic, error) {
 	return f.topic(name)
 }
 
-func (s *Speculation) openGroups(f *fork, t *topic, u *streamUse) (err error) {
+func (s *Speculation) openGroups(f *fork, t *topic.Topic, u *streamUse) (err error) {
 	inTime, copies := true, len(f.groups)
 	if u.named {
 		inTime, err = f.copyGroup(t, u.group)
@@ -263,7 +264,7 @@ func (s *Speculation) openGroups(f *fork, t *topic, u *streamUse) (err error) {
 		inTime, err = f.copyGroups(t, all)
 	}
 	if len(f.groups) > copies || !inTime {
-		s.streams.names[f.origins[t].source.name] = true
+		s.streams.names[f.origins[t].source.Name] = true
 	}
 	if g := groupsOf(t).groups[u.group]; u.named && g != nil && err == nil {
 		err = f.fold(g)
@@ -336,14 +337,14 @@ func (s *Speculation) Apply(c proto.Command) (res proto.Result, err error) {
 
 // apply executes run in the fork, and records c if it changed something. run is c itself, or its upload form for a large XADD.
 func (s *Speculation) apply(f *fork, u *streamUse, c, run proto.Command, res *proto.Result) error {
-	before, err := s.prepare(f, u, make([]*topic, 0, 1))
+	before, err := s.prepare(f, u, make([]*topic.Topic, 0, 1))
 	if err != nil {
 		return err
 	}
 	var gone uint64 // entries removed so far; a command that removes entries has only one key
 	for _, t := range before {
 		if t != nil {
-			t.dirty, t.changed, gone = false, 0, t.first+t.marked
+			t.Dirty, t.Changed, gone = false, 0, t.First+t.Marked
 		}
 	}
 	add, adds := run.(*proto.StreamAdd)
@@ -357,7 +358,7 @@ func (s *Speculation) apply(f *fork, u *streamUse, c, run proto.Command, res *pr
 	if err != nil || len(before) == 0 {
 		return err
 	}
-	t := f.scratch.Topics.topics[u.keys[0]]
+	t := f.scratch.Topics.ByName[u.keys[0]]
 	if t == nil {
 		return nil
 	}
@@ -370,7 +371,7 @@ func (s *Speculation) apply(f *fork, u *streamUse, c, run proto.Command, res *pr
 	if adds && (res.Code != errs.OK || res.Published.ID(0).Kind == proto.KindDuplicate) {
 		return nil
 	}
-	removed := u.removes && t.first+t.marked != gone
+	removed := u.removes && t.First+t.Marked != gone
 	if !s.noteChanges(u, before) && !dropsReferences(c) {
 		return nil
 	}
@@ -388,7 +389,7 @@ func (s *Speculation) apply(f *fork, u *streamUse, c, run proto.Command, res *pr
 }
 
 // created writes the header of a stream that a command has created, or refuses the command if there are too many.
-func (s *Speculation) created(f *fork, t *topic, res *proto.Result) (bool, error) {
+func (s *Speculation) created(f *fork, t *topic.Topic, res *proto.Result) (bool, error) {
 	if s.streamsFull() {
 		f.scratch.dropTopic(t)
 		*res = proto.Result{Code: errs.TooManyTopics}
@@ -396,21 +397,21 @@ func (s *Speculation) created(f *fork, t *topic, res *proto.Result) (bool, error
 	}
 	s.streams.created++
 	s.effects.Streams++
-	err := s.overlay.PutStream(store.KeyOf(t.name), kv.Expiry{})
+	err := s.overlay.PutStream(store.KeyOf(t.Name), kv.Expiry{})
 	return err == nil, err
 }
 
 // noteChanges reports whether a command changed any of its topics or groups, and marks changed topics as written for WATCH.
-func (s *Speculation) noteChanges(u *streamUse, topics []*topic) (changed bool) {
+func (s *Speculation) noteChanges(u *streamUse, topics []*topic.Topic) (changed bool) {
 	for _, t := range topics {
 		if t == nil {
 			continue
 		}
-		if t.changed != 0 {
-			s.keys[t.name] = true
+		if t.Changed != 0 {
+			s.keys[t.Name] = true
 		}
 		g := groupsOf(t).groups[u.group]
-		changed = changed || t.dirty || u.named && g != nil && g.dirty
+		changed = changed || t.Dirty || u.named && g != nil && g.dirty
 	}
 	return changed
 }
@@ -422,7 +423,7 @@ func dropsReferences(c proto.Command) bool {
 }
 
 // guardCommand adds to the guard what a recorded command depends on.
-func (s *Speculation) guardCommand(f *fork, u *streamUse, c proto.Command, topics []*topic) {
+func (s *Speculation) guardCommand(f *fork, u *streamUse, c proto.Command, topics []*topic.Topic) {
 	guard := &s.streams.guard
 	if add, ok := c.(*proto.StreamAdd); ok && add.Large != nil {
 		guard.Uploads = append(guard.Uploads, add.Large.Upload)
@@ -442,7 +443,7 @@ func (s *Speculation) guardCommand(f *fork, u *streamUse, c proto.Command, topic
 }
 
 // replicatedStream rewrites c so that applying it later has the same effect that it just had in the fork.
-func replicatedStream(f *fork, t *topic, c proto.Command, res *proto.Result, removed bool) (_ proto.Command, err error) {
+func replicatedStream(f *fork, t *topic.Topic, c proto.Command, res *proto.Result, removed bool) (_ proto.Command, err error) {
 	switch c := c.(type) {
 	case *proto.StreamAdd:
 		add := *c
@@ -460,14 +461,14 @@ func replicatedStream(f *fork, t *topic, c proto.Command, res *proto.Result, rem
 }
 
 // replicatedTrim returns a trim that removes the same entries, however many have expired meanwhile.
-func replicatedTrim(f *fork, t *topic, trim proto.Trim, removed bool) (proto.Trim, error) {
+func replicatedTrim(f *fork, t *topic.Topic, trim proto.Trim, removed bool) (proto.Trim, error) {
 	switch {
 	case !removed:
 		return proto.Trim{}, nil
-	case !t.expires || trim.Refs == proto.Acked:
+	case !t.Expires || trim.Refs == proto.Acked:
 		return trim, nil
 	}
-	first, err := f.scratch.Topics.firstID(t, f.scratch.Stamp.Cluster)
+	first, err := f.scratch.Topics.FirstID(t, f.scratch.Stamp.Cluster)
 	if first == (proto.StreamID{}) {
 		return proto.Trim{By: proto.TrimMaxLen, Refs: trim.Refs}, err
 	}
@@ -527,7 +528,7 @@ func (s *Speculation) query(q *proto.Query) (a proto.Answer, err error) {
 	}
 	var entries []*proto.StreamEntry
 	err = s.onFork(func(f *fork) error {
-		topics, err := s.prepare(f, &u, make([]*topic, 0, 1))
+		topics, err := s.prepare(f, &u, make([]*topic.Topic, 0, 1))
 		if err != nil {
 			return err
 		}
@@ -580,7 +581,7 @@ func (s *Speculation) readRest(q *proto.Query, read *proto.StreamRead) error {
 // load fills the fields of stored entries, outside the engine's lock. A failure ends the speculation.
 func (s *Speculation) load(entries []*proto.StreamEntry) error {
 	s.sh.DBMu.RLock()
-	err := s.sh.Topics.loadEntries(entries)
+	err := s.sh.Topics.LoadEntries(entries)
 	s.sh.DBMu.RUnlock()
 	for _, entry := range entries {
 		if err == nil && proto.LocationOf(entry).Large != nil {

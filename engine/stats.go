@@ -5,6 +5,7 @@ import (
 	"slices"
 
 	"tercet.dev/tercet/engine/internal/proto"
+	"tercet.dev/tercet/engine/internal/topic"
 	"tercet.dev/tercet/internal/errs"
 )
 
@@ -16,8 +17,8 @@ func stats(gs *groupState, now int64) (topics []proto.TopicStats, wall int64, er
 		return nil, 0, err
 	}
 	gs.Mu.RLock()
-	incs := make([]uint64, 0, len(gs.Topics.byInc))
-	for inc := range gs.Topics.byInc {
+	incs := make([]uint64, 0, len(gs.Topics.ByInc))
+	for inc := range gs.Topics.ByInc {
 		incs = append(incs, inc)
 	}
 	wall = gs.WallAt(max(now, gs.Stamp.Cluster))
@@ -37,8 +38,8 @@ func appendStats(gs *groupState, topics []proto.TopicStats, incs []uint64, now i
 	defer gs.RecoverPageFault(&err)
 	now = max(now, gs.Stamp.Cluster)
 	for _, inc := range incs {
-		t := gs.Topics.byInc[inc]
-		if t == nil || gs.Hidden(t.name) {
+		t := gs.Topics.ByInc[inc]
+		if t == nil || gs.Hidden(t.Name) {
 			continue // t is nil if it was deleted since the previous batch
 		}
 		s, err := topicStats(gs, t, now)
@@ -60,7 +61,7 @@ func statsOf(gs *groupState, topic string, now int64) (s proto.TopicStats, wall 
 	gs.Mu.RLock()
 	defer gs.Mu.RUnlock()
 	defer gs.RecoverPageFault(&err)
-	t := gs.Topics.topics[topic]
+	t := gs.Topics.ByName[topic]
 	if t == nil {
 		return s, 0, errs.New(errs.TopicNotFound, "topic %q not found", topic)
 	}
@@ -69,8 +70,8 @@ func statsOf(gs *groupState, topic string, now int64) (s proto.TopicStats, wall 
 	return s, gs.WallAt(now), err
 }
 
-func topicStats(gs *groupState, t *topic, now int64) (proto.TopicStats, error) {
-	s := proto.TopicStats{Name: t.name, Incarnation: t.inc, Published: t.published, Delayed: t.delayed, Paused: t.settings.Paused,
+func topicStats(gs *groupState, t *topic.Topic, now int64) (proto.TopicStats, error) {
+	s := proto.TopicStats{Name: t.Name, Incarnation: t.Inc, Published: t.Published, Delayed: t.Delayed, Paused: t.Settings.Paused,
 		Groups: make([]proto.GroupInfo, 0, len(groupsOf(t).groups))}
 	for _, g := range groupsOf(t).groups {
 		info, err := groupInfo(gs, g, "", now)
@@ -92,7 +93,7 @@ func oldestOffset(gs *groupState, topic, group string, now int64) (uint64, error
 	}
 	gs.Mu.RLock()
 	defer gs.Mu.RUnlock()
-	t := gs.Topics.topics[topic]
+	t := gs.Topics.ByName[topic]
 	if t == nil || groupsOf(t).groups[group] == nil {
 		return 0, errs.New(errs.GroupNotFound, "consumer group %q not found", group)
 	}
@@ -106,7 +107,7 @@ func oldestOffset(gs *groupState, topic, group string, now int64) (uint64, error
 func consumers(gs *groupState, topic string, now int64) map[string][]proto.ConsumerStats {
 	gs.Mu.RLock()
 	defer gs.Mu.RUnlock()
-	t := gs.Topics.topics[topic]
+	t := gs.Topics.ByName[topic]
 	if t == nil {
 		return nil
 	}
@@ -130,7 +131,7 @@ func consumers(gs *groupState, topic string, now int64) map[string][]proto.Consu
 
 type consumerKey struct{ Group, Name string }
 
-func httpConsumers(gs *groupState, t *topic, now int64) map[consumerKey]*proto.ConsumerStats {
+func httpConsumers(gs *groupState, t *topic.Topic, now int64) map[consumerKey]*proto.ConsumerStats {
 	found := make(map[consumerKey]*proto.ConsumerStats)
 	var g *group
 	var c *proto.ConsumerStats

@@ -15,6 +15,7 @@ import (
 	"tercet.dev/tercet/engine/internal/order"
 	"tercet.dev/tercet/engine/internal/proto"
 	"tercet.dev/tercet/engine/internal/store"
+	"tercet.dev/tercet/engine/internal/topic"
 	"tercet.dev/tercet/internal/errs"
 )
 
@@ -109,7 +110,7 @@ func parkedAnswer(gs *groupState, g *group, q *proto.Query, limit int, now int64
 
 // unackedDelivery returns the Delivery of a message in the unacknowledged set, and an estimate of its size.
 func unackedDelivery(gs *groupState, g *group, off uint64, l *lease) (proto.Delivery, uint64, error) {
-	b, i, err := gs.Topics.blockAt(g.topic, nil, off)
+	b, i, err := gs.Topics.BlockAt(g.topic, nil, off)
 	if err != nil {
 		return proto.Delivery{}, 0, err
 	}
@@ -123,17 +124,17 @@ func unackedDelivery(gs *groupState, g *group, off uint64, l *lease) (proto.Deli
 
 // timelineAnswer returns a message's timeline. The caller loads the payload. An expired message is
 // still found if a group has parked it with a longer retention.
-func timelineAnswer(sh *shardState, t *topic, q *proto.Query, now int64) (proto.Answer, error) {
+func timelineAnswer(sh *shardState, t *topic.Topic, q *proto.Query, now int64) (proto.Answer, error) {
 	var a proto.Answer
 	id := q.ID.Original()
-	b, i, err := sh.Topics.byID(t, id)
+	b, i, err := sh.Topics.ByID(t, id)
 	var off uint64
 	var copied bool
 	if b == nil && err == nil {
-		off, copied, err = sh.Topics.copyOf(t, id)
+		off, copied, err = sh.Topics.CopyOf(t, id)
 	}
 	if copied = copied && err == nil && keepsDeadLetter(t, off); copied {
-		b, i, err = sh.Topics.blockAt(t, nil, off)
+		b, i, err = sh.Topics.BlockAt(t, nil, off)
 	}
 	over := b != nil && (copied || b.Expiry(i) <= now) // expired, except in groups that parked it with a longer retention
 	if err != nil {
@@ -203,7 +204,7 @@ func timelineAnswer(sh *shardState, t *topic, q *proto.Query, now int64) (proto.
 }
 
 // messageAnswer returns what a receive by ID (applyReceiveID) would, without leasing the message.
-func messageAnswer(sh *shardState, t *topic, q *proto.Query, now int64) (a proto.Answer, sizes []uint64, err error) {
+func messageAnswer(sh *shardState, t *topic.Topic, q *proto.Query, now int64) (a proto.Answer, sizes []uint64, err error) {
 	refuse := func(code errs.Code, until int64) (proto.Answer, []uint64, error) {
 		a := proto.Answer{Refusal: &proto.Result{Code: code}}
 		if until > 0 {
@@ -220,7 +221,7 @@ func messageAnswer(sh *shardState, t *topic, q *proto.Query, now int64) (a proto
 		return a, nil, nil
 	}
 	other := func(dep uint64) bool { return q.Deployment != "" && dep != proto.Deployment(q.Deployment) }
-	b, i, err := sh.Topics.byID(t, q.ID)
+	b, i, err := sh.Topics.ByID(t, q.ID)
 	if err == nil && (b == nil || b.Expiry(i) <= now) {
 		b, i, err = sh.Groups.expiredRouted(groupsOf(t).groups[q.Group], q.ID, now)
 	}
@@ -249,7 +250,7 @@ func messageAnswer(sh *shardState, t *topic, q *proto.Query, now int64) (a proto
 		return refuse(errs.Parked, 0)
 	case state == proto.StateLeased && l.routed:
 		count = l.count // taking over a routed lease continues the same delivery
-	case t.settings.Paused || g != nil && g.paused():
+	case t.Settings.Paused || g != nil && g.paused():
 		return refuse(errs.Paused, 0)
 	case state == proto.StateLeased:
 		return refuse(errs.LeasedElsewhere, l.deadline)
@@ -279,7 +280,7 @@ func verifyAnswer(sh *shardState, q *proto.Query) (proto.Answer, error) {
 	d := &a.Messages[0]
 	proto.SourceOf(d).Disk = true
 	s := &proto.Story{State: a.Story.State}
-	if err = sh.Topics.loadStored(a.Messages); err == nil {
+	if err = sh.Topics.LoadStored(a.Messages); err == nil {
 		s.Bytes, s.CRC = int64(len(d.Body)), crc32.Checksum(d.Body, proto.Castagnoli)
 		if d.Large != nil {
 			s.Bytes, s.CRC, err = sh.Uploads.sumParts(d.Large)
@@ -393,21 +394,21 @@ func countExpiring(gs *groupState, g *group, deployed string, rate uint64, now i
 		}
 		off = b.End()
 	}
-	return count * (t.next - first) / max(off-first, 1), nil
+	return count * (t.Next - first) / max(off-first, 1), nil
 }
 
 // gives reports whether the group would deliver an unexpired message for the first time to a
 // receive for deployment dep (0 for a receive that names none).
 func (g *group) gives(dep uint64, b *block.Block, i uint32) bool {
 	off, of := b.Base+uint64(i), b.Dep(i)
-	if dep != 0 && of != dep || dep == 0 && g.excluded(of) || g.topic.removed(off) || g.passed(off, of) || g.find(off) != nil {
+	if dep != 0 && of != dep || dep == 0 && g.excluded(of) || g.topic.Removed(off) || g.passed(off, of) || g.find(off) != nil {
 		return false
 	}
 	return g.reaches(b, i)
 }
 
 // delayedMessage returns a delayed message that is not yet due.
-func (dq *delayState) delayedMessage(t *topic, id proto.MessageID, now int64) (d proto.Delivery, due int64, ok bool, err error) {
+func (dq *delayState) delayedMessage(t *topic.Topic, id proto.MessageID, now int64) (d proto.Delivery, due int64, ok bool, err error) {
 	run, due, ok, err := dq.findDelayed(t, id)
 	if err != nil || !ok || run.Expiry() <= now {
 		return d, 0, false, err
@@ -415,9 +416,9 @@ func (dq *delayState) delayedMessage(t *topic, id proto.MessageID, now int64) (d
 	return dq.delayedDelivery(t, &run), due, true, nil
 }
 
-func (dq *delayState) delayedDelivery(t *topic, run *block.RefRun) proto.Delivery {
+func (dq *delayState) delayedDelivery(t *topic.Topic, run *block.RefRun) proto.Delivery {
 	d := proto.Delivery{ID: proto.MessageID{Shard: dq.Config.Shard, Index: run.Index, Pos: run.Pos, Kind: proto.KindDelayed}, PublishedAt: run.Wall,
-		Receipt: proto.Receipt{Shard: dq.Config.Shard, Topic: t.inc}}
+		Receipt: proto.Receipt{Shard: dq.Config.Shard, Topic: t.Inc}}
 	if run.Retention != 0 {
 		d.ExpiresAt = run.Wall + int64(run.Retention)*1000
 	}
@@ -427,7 +428,7 @@ func (dq *delayState) delayedDelivery(t *topic, run *block.RefRun) proto.Deliver
 // delayedAnswer lists a topic's delayed messages in order of due time. The due index is shared by
 // all topics and the scan of it is bounded, so a truncated page may be empty. It still has a
 // cursor.
-func (dq *delayState) delayedAnswer(t *topic, q *proto.Query, limit int, now int64) (a proto.Answer, err error) {
+func (dq *delayState) delayedAnswer(t *topic.Topic, q *proto.Query, limit int, now int64) (a proto.Answer, err error) {
 	defer dq.RecoverCorruption(&err)
 	var after movedItem
 	if q.After != "" {
@@ -435,10 +436,10 @@ func (dq *delayState) delayedAnswer(t *topic, q *proto.Query, limit int, now int
 			return a, errs.New(errs.BadRequest, "%q is not a valid cursor for the list of delayed messages", q.After)
 		}
 	}
-	after.key.topic = t.inc
+	after.key.topic = t.Inc
 	var moved []movedItem
-	for k, c := range dq.changes.of[t.inc] {
-		if m := (movedItem{c.due, k}); c.due != order.Never && after.before(m) && !t.purgedDelayed(k.index, k.pos) {
+	for k, c := range dq.changes.of[t.Inc] {
+		if m := (movedItem{c.due, k}); c.due != order.Never && after.before(m) && !t.PurgedDelayed(k.index, k.pos) {
 			moved = append(moved, m)
 		}
 	}
@@ -486,19 +487,19 @@ func (dq *delayState) delayedAnswer(t *topic, q *proto.Query, limit int, now int
 	}
 	defer func() { _ = it.Close() }()
 	looks := proto.BrowseScanMax
-	for valid := it.SeekGE(dq.Key(store.RowDue, uint64(after.due), t.inc, after.key.index)); valid; {
+	for valid := it.SeekGE(dq.Key(store.RowDue, uint64(after.due), t.Inc, after.key.index)); valid; {
 		at := store.DueOf(it.Key())
-		if at.Topic != t.inc {
-			if at.Topic > t.inc {
+		if at.Topic != t.Inc {
+			if at.Topic > t.Inc {
 				at.Due++
 			}
 			if looks--; looks < 0 {
-				if next := (movedItem{at.Due, delayKey{topic: t.inc}}); addMoved(next) {
+				if next := (movedItem{at.Due, delayKey{topic: t.Inc}}); addMoved(next) {
 					last = next
 				}
 				return cut()
 			}
-			valid = it.SeekGE(dq.Key(store.RowDue, uint64(at.Due), t.inc))
+			valid = it.SeekGE(dq.Key(store.RowDue, uint64(at.Due), t.Inc))
 			continue
 		}
 		if at.Index > dq.Index {
@@ -509,12 +510,12 @@ func (dq *delayState) delayedAnswer(t *topic, q *proto.Query, limit int, now int
 		if err != nil {
 			return a, fmt.Errorf("engine: reading due messages: %w", err)
 		}
-		runs, err := dq.runsOf(store.RowDue, t.inc, at.Index, v)
+		runs, err := dq.runsOf(store.RowDue, t.Inc, at.Index, v)
 		if err != nil {
 			return a, err
 		}
 		if looks <= 0 {
-			if next := (movedItem{at.Due, delayKey{t.inc, at.Index - 1, math.MaxUint32}}); addMoved(next) {
+			if next := (movedItem{at.Due, delayKey{t.Inc, at.Index - 1, math.MaxUint32}}); addMoved(next) {
 				last = next
 			}
 			return cut()
@@ -524,8 +525,8 @@ func (dq *delayState) delayedAnswer(t *topic, q *proto.Query, limit int, now int
 		}
 		for _, run := range runs {
 			for k := range run.Count {
-				m := movedItem{at.Due, delayKey{t.inc, at.Index, run.Pos + k}}
-				if !after.before(m) || dq.changes.find(m.key) != nil || t.purgedDelayed(at.Index, m.key.pos) {
+				m := movedItem{at.Due, delayKey{t.Inc, at.Index, run.Pos + k}}
+				if !after.before(m) || dq.changes.find(m.key) != nil || t.PurgedDelayed(at.Index, m.key.pos) {
 					continue
 				}
 				if looks--; looks < 0 || !addMoved(m) || !add(m, run) {
@@ -546,12 +547,12 @@ func (dq *delayState) delayedAnswer(t *topic, q *proto.Query, limit int, now int
 
 // countDelayed counts a topic's delayed messages for one deployment, starting at Raft index from. The
 // scan is bounded: next is the index to continue at, or 0 at the end.
-func (dq *delayState) countDelayed(t *topic, dep, from uint64, now int64) (count, next uint64, err error) {
+func (dq *delayState) countDelayed(t *topic.Topic, dep, from uint64, now int64) (count, next uint64, err error) {
 	defer dq.RecoverCorruption(&err)
-	if t.delayed == 0 {
+	if t.Delayed == 0 {
 		return 0, 0, nil
 	}
-	it, err := dq.DB.NewIter(&pebble.IterOptions{LowerBound: dq.Key(store.RowStagedIndex, t.inc, from), UpperBound: dq.Key(store.RowStagedIndex, t.inc, dq.Index+1)})
+	it, err := dq.DB.NewIter(&pebble.IterOptions{LowerBound: dq.Key(store.RowStagedIndex, t.Inc, from), UpperBound: dq.Key(store.RowStagedIndex, t.Inc, dq.Index+1)})
 	if err != nil {
 		return 0, 0, fmt.Errorf("engine: reading staged messages: %w", err)
 	}
@@ -566,7 +567,7 @@ func (dq *delayState) countDelayed(t *topic, dep, from uint64, now int64) (count
 		if err != nil {
 			return 0, 0, fmt.Errorf("engine: reading staged messages: %w", err)
 		}
-		runs, err := dq.runsOf(store.RowStagedIndex, t.inc, index, v)
+		runs, err := dq.runsOf(store.RowStagedIndex, t.Inc, index, v)
 		if err != nil {
 			return 0, 0, err
 		}
@@ -576,10 +577,10 @@ func (dq *delayState) countDelayed(t *topic, dep, from uint64, now int64) (count
 			if run.Dep != dep || run.Expiry() <= now {
 				continue
 			}
-			waits := dq.Matured.Before(store.DueKey{Due: run.Due, Topic: t.inc, Index: index})
+			waits := dq.Matured.Before(store.DueKey{Due: run.Due, Topic: t.Inc, Index: index})
 			for pos := run.Pos; pos < run.Pos+run.Count; pos++ {
-				c := dq.changes.find(delayKey{t.inc, index, pos})
-				if !t.purgedDelayed(index, pos) && (c == nil && waits || c != nil && c.due != order.Never) {
+				c := dq.changes.find(delayKey{t.Inc, index, pos})
+				if !t.PurgedDelayed(index, pos) && (c == nil && waits || c != nil && c.due != order.Never) {
 					count++
 				}
 			}

@@ -78,7 +78,7 @@ func TestVerifyReadsTheDisk(t *testing.T) {
 			t.Errorf("%s: %+v, %v", name, s, err)
 		}
 	}
-	key := l.e.shard.Key(store.RowPart, l.e.shard.Topics.topics["t"].inc, upload, 1)
+	key := l.e.shard.Key(store.RowPart, l.e.shard.Topics.ByName["t"].Inc, upload, 1)
 	if err := l.e.shard.DB.Delete(key, pebble.NoSync); err != nil {
 		t.Fatal(err)
 	}

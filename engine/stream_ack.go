@@ -65,7 +65,7 @@ func applyStreamNack(sh *shardState, c *proto.StreamNack, res *proto.Result) err
 			if !c.Force {
 				continue
 			}
-			b, i, err := sh.Topics.entryAt(t, id, now)
+			b, i, err := sh.Topics.EntryAt(t, id, now)
 			if err != nil {
 				return err
 			}

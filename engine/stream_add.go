@@ -55,13 +55,13 @@ func applyLargeAdd(sh *shardState, v *proto.AddView, rec *proto.Record, res *pro
 			return err
 		}
 	}
-	sh.Uploads.endLarge(u, sh.Topics.topics[string(v.Key)], sh.Publisher.heads[0].retention, res)
+	sh.Uploads.endLarge(u, sh.Topics.ByName[string(v.Key)], sh.Publisher.heads[0].retention, res)
 	return nil
 }
 
 // add appends the entries that addRecord has collected.
 func add(sh *shardState, v *proto.AddView, res *proto.Result) error {
-	t := sh.Topics.topics[string(v.Key)]
+	t := sh.Topics.ByName[string(v.Key)]
 	if t == nil {
 		switch {
 		case sh.Keyspace.holdsValue(string(v.Key), sh.Stamp.Cluster):
@@ -75,7 +75,7 @@ func add(sh *shardState, v *proto.AddView, res *proto.Result) error {
 	}
 	var last proto.StreamID
 	if t != nil {
-		last = t.last
+		last = t.Last
 	}
 	id, code := addID(v.By, v.ID, last)
 	if code != errs.OK {
@@ -89,14 +89,14 @@ func add(sh *shardState, v *proto.AddView, res *proto.Result) error {
 		}
 	}
 	publish := sh.Publisher.publishAt
-	if len(sh.Publisher.heads) > 1 && t.settings != (proto.TopicSettings{}) {
+	if len(sh.Publisher.heads) > 1 && t.Settings != (proto.TopicSettings{}) {
 		publish = sh.Publisher.publishEach
 	}
 	if err := publish(t, id, res); err != nil || res.Code != errs.OK {
 		return err
 	}
 	if p := &res.Published; len(p.Kinds) == 1 && p.Kinds[0] == proto.KindDuplicate {
-		b, i, err := sh.Topics.byID(t, p.Originals[0])
+		b, i, err := sh.Topics.ByID(t, p.Originals[0])
 		if err == nil && b != nil {
 			p.Stream = b.StreamOf(i)
 		}
@@ -134,16 +134,16 @@ func applyStreamSetID(sh *shardState, c *proto.StreamSetID, res *proto.Result) e
 		return nil
 	}
 	now := sh.Stamp.Cluster
-	length, err := sh.Topics.length(t, now)
+	length, err := sh.Topics.Length(t, now)
 	if err != nil {
 		return err
 	}
-	if proto.Less(c.ID, t.maxDeleted) {
+	if proto.Less(c.ID, t.MaxDeleted) {
 		res.Code = errs.StreamIDDeleted
 		return nil
 	}
 	if length > 0 {
-		b, i, err := sh.Topics.lastLive(t, nil, t.next, now)
+		b, i, err := sh.Topics.LastLive(t, nil, t.Next, now)
 		if err != nil {
 			return err
 		}
@@ -160,17 +160,17 @@ func applyStreamSetID(sh *shardState, c *proto.StreamSetID, res *proto.Result) e
 		res.Code = errs.StreamExhausted
 		return nil
 	}
-	if proto.Less(c.ID, t.last) {
+	if proto.Less(c.ID, t.Last) {
 		// The entries above the new last ID were trimmed or have expired.
-		t.rewound = true
+		t.Rewound = true
 	}
-	t.last = c.ID
+	t.Last = c.ID
 	if c.EntriesAdded >= 0 {
-		t.added = uint64(c.EntriesAdded)
+		t.Added = uint64(c.EntriesAdded)
 	}
 	if c.MaxDeleted != (proto.StreamID{}) {
-		t.maxDeleted = c.MaxDeleted
+		t.MaxDeleted = c.MaxDeleted
 	}
-	sh.Topics.markChanged(t)
+	sh.Topics.MarkChanged(t)
 	return nil
 }

@@ -24,12 +24,12 @@ func claim(gs *groupState, g *group, k *consumer, off uint64, l *lease, minIdle,
 	}
 	s, size := proto.StreamEntry{ID: l.stream}, uint64(0)
 	if !justID {
-		b, i, err := gs.Topics.blockAt(g.topic, nil, off)
+		b, i, err := gs.Topics.BlockAt(g.topic, nil, off)
 		if err != nil {
 			return err
 		}
 		size = l.sizeIn(b, i)
-		s = gs.Topics.streamEntry(b, i)
+		s = gs.Topics.StreamEntry(b, i)
 	}
 	room.ChargeEntry(size, true)
 	count := l.count
@@ -81,11 +81,11 @@ func applyStreamClaim(sh *shardState, c *proto.StreamClaim, res *proto.Result) e
 	res.Stream = &proto.StreamResult{}
 	for _, id := range c.IDs {
 		off, l := g.findID(id, now)
-		for l != nil && t.removed(off) { // after XSETID, a newer entry may have the same ID
+		for l != nil && t.Removed(off) { // after XSETID, a newer entry may have the same ID
 			g.dropRemoved(off, l)
 			off, l = g.findID(id, now)
 		}
-		b, i, err := sh.Topics.entryAt(t, id, now)
+		b, i, err := sh.Topics.EntryAt(t, id, now)
 		if err != nil {
 			return err
 		}
@@ -167,7 +167,7 @@ func applyStreamAutoClaim(sh *shardState, c *proto.StreamAutoClaim, res *proto.R
 		}
 		scan--
 		switch {
-		case t.removed(off):
+		case t.Removed(off):
 			gone = append(gone, item{off, l.stream})
 			count--
 		case sh.Groups.claimable(l, c.MinIdle, at):
@@ -184,7 +184,7 @@ func applyStreamAutoClaim(sh *shardState, c *proto.StreamAutoClaim, res *proto.R
 	for _, it := range claims {
 		l, size := g.find(it.off), uint64(0)
 		if room.Shared && !c.JustID {
-			b, i, err := sh.Topics.blockAt(t, nil, it.off)
+			b, i, err := sh.Topics.BlockAt(t, nil, it.off)
 			if err != nil {
 				return err
 			}

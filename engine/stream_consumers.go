@@ -58,14 +58,14 @@ func applyStreamGroup(sh *shardState, c *proto.StreamGroup, res *proto.Result) e
 	case proto.GroupSetID:
 		id := c.ID
 		if c.Last {
-			id = t.last
+			id = t.Last
 		}
 		g.entriesRead = max(c.EntriesRead, -1)
-		sh.Topics.markChanged(t)
+		sh.Topics.MarkChanged(t)
 		if g.parked {
 			sh.Groups.recheckWaiters(g)
 		}
-		sh.Topics.scheduleDrop(t)
+		sh.Topics.ScheduleDrop(t)
 		return sh.Groups.setPosition(g, id, c.Op == proto.GroupCreate)
 	case proto.GroupDestroy:
 		if g != nil {
@@ -89,7 +89,7 @@ func applyStreamGroup(sh *shardState, c *proto.StreamGroup, res *proto.Result) e
 		}
 		sh.Groups.fold(g)
 		n := g.removeAll(removal{to: order.Endless, owner: k.num, lost: proto.LostSkipped, wanted: func(kind entryKind, consumer uint32) bool { return kind.pending() && consumer == k.num }})
-		sh.Topics.scheduleDrop(g.topic)
+		sh.Topics.ScheduleDrop(g.topic)
 		res.Count = int64(n)
 		g.forget(k)
 		sh.DirtyBytes.Add(int64(24 * n))

@@ -11,6 +11,7 @@ import (
 	"tercet.dev/tercet/engine/internal/block"
 	"tercet.dev/tercet/engine/internal/order"
 	"tercet.dev/tercet/engine/internal/proto"
+	"tercet.dev/tercet/engine/internal/topic"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/limits"
 )
@@ -78,11 +79,11 @@ func applyKeyCopy(sh *shardState, c *proto.KeyCopy, res *proto.Result) error {
 		applyStringSet(sh, set, res)
 		return nil
 	}
-	if sh.Topics.topics[c.To] == nil && len(sh.Topics.topics) >= limits.TopicsMax {
+	if sh.Topics.ByName[c.To] == nil && len(sh.Topics.ByName) >= limits.TopicsMax {
 		res.Code = errs.TooManyTopics
 		return nil
 	}
-	src := sh.Topics.topics[c.From]
+	src := sh.Topics.ByName[c.From]
 	for _, inc := range order.SortedKeys(groupsOf(src).byInc) {
 		sh.Groups.fold(groupsOf(src).byInc[inc])
 	}
@@ -115,27 +116,27 @@ func applyKeyCopy(sh *shardState, c *proto.KeyCopy, res *proto.Result) error {
 	if t == nil {
 		return fmt.Errorf("copying a stream: %s", code) // unreachable: name and limit were checked above
 	}
-	t.settings, t.rewound = src.settings, src.rewound
+	t.Settings, t.Rewound = src.Settings, src.Rewound
 	if err := copyEntries(sh, t, src, plan.items, records); err != nil {
 		return err
 	}
-	t.last, t.added, t.maxDeleted = src.last, src.added, src.maxDeleted
-	t.expireAt, t.expireWall = src.expireAt, src.expireWall
-	sh.Keyspace.scheduleExpiry(t.inc, t.name, t.expireAt)
+	t.Last, t.Added, t.MaxDeleted = src.Last, src.Added, src.MaxDeleted
+	t.ExpireAt, t.ExpireWall = src.ExpireAt, src.ExpireWall
+	sh.Keyspace.scheduleExpiry(t.Inc, t.Name, t.ExpireAt)
 	for _, inc := range order.SortedKeys(groupsOf(src).byInc) {
 		if err := sh.Groups.copyGroup(t, groupsOf(src).byInc[inc], plan); err != nil {
 			return err
 		}
 	}
-	t.dirty = true
-	sh.Topics.scheduleDrop(t)
+	t.Dirty = true
+	sh.Topics.ScheduleDrop(t)
 	res.Count = 1
 	return nil
 }
 
 // planCopy lists the entries to copy from src, or returns nil if they exceed the limits. The
 // groups' expired leases must have been cleaned up.
-func (gs *groupState) planCopy(src *topic) (*copyPlan, error) {
+func (gs *groupState) planCopy(src *topic.Topic) (*copyPlan, error) {
 	now := gs.Stamp.Cluster
 	var items []copyItem
 	bytes := uint64(0)
@@ -143,7 +144,7 @@ func (gs *groupState) planCopy(src *topic) (*copyPlan, error) {
 	var i uint32
 	var err error
 	for off := uint64(0); ; off++ {
-		if b, i, err = gs.Topics.firstLive(src, b, off, now, false); err != nil {
+		if b, i, err = gs.Topics.FirstLive(src, b, off, now, false); err != nil {
 			return nil, err
 		}
 		if b == nil {
@@ -164,7 +165,7 @@ func (gs *groupState) planCopy(src *topic) (*copyPlan, error) {
 			return nil, nil
 		}
 		g.each(func(off uint64, l *lease) {
-			if !missing[off] && src.removed(off) && g.pends(l, now) {
+			if !missing[off] && src.Removed(off) && g.pends(l, now) {
 				missing[off] = true
 				items = append(items, copyItem{id: l.stream, off: off, dep: l.dep, expiry: l.expiry})
 			}
@@ -185,13 +186,13 @@ func (gs *groupState) planCopy(src *topic) (*copyPlan, error) {
 }
 
 // copyRecords loads the records of a copy and counts their bytes, those of the parts of large messages included.
-func copyRecords(ts *topicState, src *topic, items []copyItem) (records []proto.RecordCopy, bytes int64, err error) {
+func copyRecords(ts *topic.Set, src *topic.Topic, items []copyItem) (records []proto.RecordCopy, bytes int64, err error) {
 	now := ts.Stamp.Cluster
 	records = make([]proto.RecordCopy, len(items))
 	ds := make([]proto.Delivery, 0, len(items))
 	for k := range items {
 		it, c := &items[k], &records[k]
-		c.Topic = src.inc
+		c.Topic = src.Inc
 		if it.expiry != order.Never {
 			c.Retention = uint32((it.expiry - now + 999) / 1000)
 		}
@@ -199,19 +200,19 @@ func copyRecords(ts *topicState, src *topic, items []copyItem) (records []proto.
 			c.Take(&proto.Record{Flags: proto.RecordFields, Body: proto.AppendFields(nil, nil)})
 			continue
 		}
-		d := proto.Delivery{Receipt: proto.Receipt{Topic: src.inc, Offset: it.off}}
+		d := proto.Delivery{Receipt: proto.Receipt{Topic: src.Inc, Offset: it.off}}
 		proto.SourceOf(&d).Copy = c
-		if s := ts.streamEntry(it.block, it.at); proto.LocationOf(&s).StagedIndex != 0 {
+		if s := ts.StreamEntry(it.block, it.at); proto.LocationOf(&s).StagedIndex != 0 {
 			d.ID = proto.MessageID{Index: proto.LocationOf(&s).StagedIndex, Pos: proto.LocationOf(&s).StagedPos, Kind: proto.KindDelayed}
 		}
 		ds = append(ds, d)
 	}
-	cold, err := ts.loadRecent(ds)
+	cold, err := ts.LoadRecent(ds)
 	if err == nil && cold {
-		err = ts.loadStored(ds)
+		err = ts.LoadStored(ds)
 	}
 	if err != nil {
-		return nil, 0, fmt.Errorf("copying topic %q: %w", src.name, err)
+		return nil, 0, fmt.Errorf("copying topic %q: %w", src.Name, err)
 	}
 	for k := range records {
 		bytes += records[k].Size()
@@ -220,11 +221,11 @@ func copyRecords(ts *topicState, src *topic, items []copyItem) (records []proto.
 }
 
 // copyEntries puts the entries of a copy into its block.
-func copyEntries(sh *shardState, t, src *topic, items []copyItem, records []proto.RecordCopy) error {
+func copyEntries(sh *shardState, t, src *topic.Topic, items []copyItem, records []proto.RecordCopy) error {
 	if len(items) == 0 {
 		return nil
 	}
-	b := sh.Topics.blockOf(t, len(items))
+	b := sh.Topics.BlockOf(t, len(items))
 	b.Own, b.Data = true, nil
 	var data []byte
 	for k := range items {
@@ -246,17 +247,17 @@ func copyEntries(sh *shardState, t, src *topic, items []copyItem, records []prot
 			b.AddKey(0)
 		}
 		b.Starts = append(b.Starts, uint32(start))
-		t.noted(b.Expiry(b.Count - 1))
+		t.CountAdded(b.Expiry(b.Count - 1))
 		if it.block != nil {
-			t.published++
-			t.bytes += sh.Publisher.publishedSize(uint32(len(data)-start), uint32(c.Size()))
+			t.Published++
+			t.Bytes += sh.Publisher.publishedSize(uint32(len(data)-start), uint32(c.Size()))
 		}
 	}
 	b.Data = data
-	t.next = uint64(len(items))
+	t.Next = uint64(len(items))
 	for k := range items {
 		if items[k].block == nil {
-			t.mark(uint64(k))
+			t.Mark(uint64(k))
 		}
 	}
 	return nil
@@ -264,13 +265,13 @@ func copyEntries(sh *shardState, t, src *topic, items []copyItem, records []prot
 
 // copyParts duplicates the parts of a large message under a new upload ID. The copy will be the
 // next message that the current Raft entry adds.
-func copyParts(us *uploadState, t *topic, c *proto.RecordCopy) error {
+func copyParts(us *uploadState, t *topic.Topic, c *proto.RecordCopy) error {
 	from := *c.Large
 	us.Incarnations++
 	l := c.Large
 	l.Upload, l.CRC = us.Incarnations, 0
 	if !l.Fields {
-		l.Topic = t.inc
+		l.Topic = t.Inc
 	}
 	for n := range l.Parts {
 		data, err := us.partOf(from.Topic, from.Upload, n)
@@ -284,7 +285,7 @@ func copyParts(us *uploadState, t *topic, c *proto.RecordCopy) error {
 	if c.Retention != 0 {
 		expiry = us.Stamp.Cluster + int64(c.Retention)*1000
 	}
-	us.newLarge = append(us.newLarge, newLarge{t.inc, *l, proto.MessageID{Shard: us.Config.Shard, Index: us.Index, Pos: us.Pos, Kind: proto.KindPlain}, expiry})
+	us.newLarge = append(us.newLarge, newLarge{t.Inc, *l, proto.MessageID{Shard: us.Config.Shard, Index: us.Index, Pos: us.Pos, Kind: proto.KindPlain}, expiry})
 	return nil
 }
 
@@ -303,7 +304,7 @@ func (us *uploadState) partOf(topic, upload uint64, number uint32) (data []byte,
 }
 
 // copyGroup copies the group from into topic t. Its expired leases must have been cleaned up.
-func (gs *groupState) copyGroup(t *topic, from *group, p *copyPlan) error {
+func (gs *groupState) copyGroup(t *topic.Topic, from *group, p *copyPlan) error {
 	now := gs.Stamp.Cluster
 	gs.Incarnations++
 	g := newGroup(t, from.name, gs.Incarnations)

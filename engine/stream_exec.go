@@ -98,7 +98,7 @@ func applyExec(sh *shardState, in *proto.Reader, end uint32, res *proto.Result) 
 		}
 		if r.Result.Stream != nil && answers {
 			// Load the entries now: a later command in this transaction may delete them.
-			if err := sh.Topics.loadEntriesLocked(proto.ResultEntries(r.Result.Stream)); err != nil {
+			if err := sh.Topics.LoadEntriesLocked(proto.ResultEntries(r.Result.Stream)); err != nil {
 				return err
 			}
 		}
@@ -161,7 +161,7 @@ func execRead(sh *shardState, it *proto.ExecItem, r *proto.ExecResult, room *pro
 	if settings {
 		a, _, err = queryLocked(sh, &q)
 	} else if a, err = answerStream(sh, &q, &proto.ReplyBudget{Left: proto.AnswerBytes}); err == nil {
-		err = sh.Topics.loadEntriesLocked(proto.AnswerEntries(a.Stream))
+		err = sh.Topics.LoadEntriesLocked(proto.AnswerEntries(a.Stream))
 	}
 	var refused *errs.Error
 	if err != nil {

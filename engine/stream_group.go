@@ -11,6 +11,7 @@ import (
 	"tercet.dev/tercet/engine/internal/order"
 	"tercet.dev/tercet/engine/internal/proto"
 	"tercet.dev/tercet/engine/internal/store"
+	"tercet.dev/tercet/engine/internal/topic"
 	"tercet.dev/tercet/internal/codec"
 	"tercet.dev/tercet/internal/feature"
 )
@@ -98,7 +99,7 @@ func (gs *groupState) loadConsumer(key, v []byte) error {
 	tinc, _ := store.KeyPart(key, 0)
 	ginc, _ := store.KeyPart(key, 1)
 	num, _ := store.KeyPart(key, 2)
-	t := gs.Topics.byInc[tinc]
+	t := gs.Topics.ByInc[tinc]
 	if t == nil || groupsOf(t).byInc[ginc] == nil {
 		return fmt.Errorf("consumer of unknown group %d: %w", ginc, proto.ErrMalformed)
 	}
@@ -113,13 +114,13 @@ func (gs *groupState) loadConsumer(key, v []byte) error {
 // encodeConsumers puts the changed consumers of a group into a checkpoint.
 func (gs *groupState) encodeConsumers(batch *pebble.Batch, g *group) {
 	for _, num := range g.goneConsumers {
-		_ = batch.Delete(gs.Key(store.RowConsumer, g.topic.inc, g.inc, uint64(num)), nil) // writes to an in-memory batch cannot fail
+		_ = batch.Delete(gs.Key(store.RowConsumer, g.topic.Inc, g.inc, uint64(num)), nil) // writes to an in-memory batch cannot fail
 	}
 	g.goneConsumers = nil
 	for _, num := range g.consumerNumbers() {
 		if c := g.byNum[num]; c.dirty {
 			c.dirty, c.stored = false, true
-			gs.Put(batch, c.appendRow(gs.RowBuf[:0]), store.RowConsumer, g.topic.inc, g.inc, uint64(num))
+			gs.Put(batch, c.appendRow(gs.RowBuf[:0]), store.RowConsumer, g.topic.Inc, g.inc, uint64(num))
 		}
 	}
 }
@@ -222,7 +223,7 @@ func (g *group) chunkFor(id proto.StreamID) int {
 func (g *group) findWith(id proto.StreamID, wanted func(off uint64, l *lease) bool) (uint64, *lease) {
 	g.pager.trimInApply()
 	// If IDs are out of order, the result of a binary search depends on which chunks are evicted.
-	if k := g.chunkFor(id); k >= 0 && (!g.topic.rewound || *g.level < feature.Level3) {
+	if k := g.chunkFor(id); k >= 0 && (!g.topic.Rewound || *g.level < feature.Level3) {
 		if c := g.chunks[g.order[k]]; !c.evicted() || c.covers(id) {
 			s := g.pager.open(c).slots
 			i := sort.Search(len(s), func(i int) bool { return !proto.Less(s[i].stream, id) })
@@ -233,7 +234,7 @@ func (g *group) findWith(id proto.StreamID, wanted func(off uint64, l *lease) bo
 			}
 		}
 	}
-	if !g.topic.rewound {
+	if !g.topic.Rewound {
 		return 0, nil
 	}
 	return g.searchAll(id, wanted)
@@ -258,7 +259,7 @@ func (g *group) searchAll(id proto.StreamID, wanted func(off uint64, l *lease) b
 // visit returns false. visit may remove the entry it is given, and no other.
 func (g *group) eachFrom(from proto.StreamID, c *consumer, now int64, visit func(off uint64, l *lease) bool) {
 	start := uint64(0)
-	if k := g.chunkFor(from); k >= 0 && !g.topic.rewound {
+	if k := g.chunkFor(from); k >= 0 && !g.topic.Rewound {
 		first := g.chunks[g.order[k]]
 		start = first.base
 		if i := sort.Search(len(first.slots), func(i int) bool { return !proto.Less(first.slots[i].stream, from) }); i > 0 {
@@ -376,104 +377,42 @@ func (gs *groupState) groupLimit(g *group) int {
 	return gs.unsettledMax
 }
 
-// holes reports whether XDEL may have deleted entries between from and the end of the stream.
-func (t *topic) holes(first, from proto.StreamID, length uint64) bool {
-	return length > 0 && t.maxDeleted != (proto.StreamID{}) && !proto.Less(t.maxDeleted, first) && !proto.Less(t.maxDeleted, from)
-}
-
-// counter returns how many entries were ever added up to id, or -1 if that is unknown. first is the
-// ID of the first live entry.
-func (t *topic) counter(id, first proto.StreamID, length uint64) int64 {
-	switch cmp := id.Compare(t.last); {
-	case t.added == 0:
-		return 0
-	case length == 0 && cmp <= 0, cmp == 0:
-		return int64(t.added)
-	case cmp > 0:
-		return -1
-	case id != proto.StreamID{} && proto.Less(id, t.maxDeleted):
-		return -1
-	case t.maxDeleted == (proto.StreamID{}) || proto.Less(t.maxDeleted, first):
-		switch id.Compare(first) {
-		case -1:
-			return int64(t.added - length)
-		case 0:
-			return int64(t.added-length) + 1
-		}
-	}
-	return -1
-}
-
-// streamShape is a stream's first ID and length, from which a group's lag is computed.
-type streamShape struct {
-	first  proto.StreamID
-	length uint64
-}
-
-func (ts *topicState) shape(t *topic, now int64) (s streamShape, err error) {
-	if s.length, err = ts.length(t, now); err == nil {
-		s.first, err = ts.firstID(t, now)
-	}
-	return s, err
-}
-
-// firstID returns the ID of the first entry that exists at now, 0-0 without one.
-func (ts *topicState) firstID(t *topic, now int64) (proto.StreamID, error) {
-	b, i, err := ts.firstLive(t, nil, t.first, now, ts.Applying)
-	if b == nil {
-		return proto.StreamID{}, err
-	}
-	return b.StreamOf(i), nil
-}
-
 // countRead updates a group's entries-read when it delivers id, which is above its position. It
 // computes the stream's length only when id is the first entry, because that takes a full scan if
 // entries expire out of order.
 func (gs *groupState) countRead(g *group, id, first proto.StreamID) error {
 	t, length := g.topic, uint64(1)
 	switch {
-	case g.entriesRead >= 0 && !proto.Less(g.pos, first) && !t.holes(first, g.pos, length):
+	case g.entriesRead >= 0 && !proto.Less(g.pos, first) && !t.HasDeletedAfter(first, g.pos, length):
 		g.entriesRead++
 		return nil
-	case t.added == 0:
+	case t.Added == 0:
 		return nil
 	case !proto.Less(first, id):
 		var err error
-		if length, err = gs.Topics.length(t, gs.Stamp.Cluster); err != nil {
+		if length, err = gs.Topics.Length(t, gs.Stamp.Cluster); err != nil {
 			return err
 		}
 	}
-	g.entriesRead = t.counter(id, first, length)
+	g.entriesRead = t.EntriesAddedUpTo(id, first, length)
 	return nil
 }
 
 // lag returns the number of entries not yet delivered to the group, or -1 if that is unknown.
-func (gs *groupState) lag(g *group, s streamShape) int64 {
+func (gs *groupState) lag(g *group, s topic.StreamShape) int64 {
 	t := g.topic
 	switch {
-	case t.added == 0 || s.length == 0:
+	case t.Added == 0 || s.Length == 0:
 		return 0
-	case proto.Less(g.pos, s.first) && proto.Less(t.maxDeleted, s.first):
-		return int64(s.length)
-	case g.entriesRead >= 0 && !t.holes(s.first, g.pos, s.length):
-		return int64(t.added) - g.entriesRead
+	case proto.Less(g.pos, s.First) && proto.Less(t.MaxDeleted, s.First):
+		return int64(s.Length)
+	case g.entriesRead >= 0 && !t.HasDeletedAfter(s.First, g.pos, s.Length):
+		return int64(t.Added) - g.entriesRead
 	}
-	if n := t.counter(g.pos, s.first, s.length); n >= 0 {
-		return int64(t.added) - n
+	if n := t.EntriesAddedUpTo(g.pos, s.First, s.Length); n >= 0 {
+		return int64(t.Added) - n
 	}
 	return -1
-}
-
-// offsetAfterID returns the offset of the first live entry with an ID above id, or the end of the log.
-func (ts *topicState) offsetAfterID(t *topic, id proto.StreamID) (uint64, error) {
-	if !proto.Less(id, t.last) {
-		return t.next, nil
-	}
-	b, i, err := ts.firstFromID(t, proto.NextID(id), ts.Stamp.Cluster)
-	if b == nil {
-		return t.next, err
-	}
-	return b.Base + uint64(i), nil
 }
 
 // setPosition moves a group's cursor to just after id.
@@ -483,7 +422,7 @@ func (ts *topicState) offsetAfterID(t *topic, id proto.StreamID) (uint64, error)
 // just created.
 func (gs *groupState) setPosition(g *group, id proto.StreamID, created bool) error {
 	gs.fold(g)
-	next, err := gs.Topics.offsetAfterID(g.topic, id)
+	next, err := gs.Topics.OffsetAfterID(g.topic, id)
 	if err != nil {
 		return err
 	}

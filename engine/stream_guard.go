@@ -10,7 +10,7 @@ import (
 // guardHolds evaluates the guard as of the engine's stamp.
 func guardHolds(sh *shardState, g *proto.StreamGuard) bool {
 	changed := func(v proto.GroupVersion) bool {
-		t := sh.Topics.byInc[v.Topic]
+		t := sh.Topics.ByInc[v.Topic]
 		return t == nil || groupsOf(t).byInc[v.Group] == nil || groupsOf(t).byInc[v.Group].version != v.Version || sh.Groups.crowd.full != g.Crowded
 	}
 	ended := func(id uint64) bool { return sh.Uploads.uploads[id] == nil }

@@ -10,6 +10,7 @@ import (
 	"tercet.dev/tercet/engine/internal/order"
 	"tercet.dev/tercet/engine/internal/proto"
 	"tercet.dev/tercet/engine/internal/store"
+	"tercet.dev/tercet/engine/internal/topic"
 	"tercet.dev/tercet/internal/codec"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/feature"
@@ -107,8 +108,8 @@ func (ks *keyspaceState) scheduleExpiry(inc uint64, name string, at int64) {
 func (ks *keyspaceState) rebuildExpiries() {
 	ks.expiries = ks.expiries[:0]
 	for inc, name := range ks.byExpiry {
-		if t := ks.Topics.topics[name]; t != nil && t.inc == inc && t.expireAt != 0 {
-			ks.expiries.Push(order.Timer{At: t.expireAt, Off: inc})
+		if t := ks.Topics.ByName[name]; t != nil && t.Inc == inc && t.ExpireAt != 0 {
+			ks.expiries.Push(order.Timer{At: t.ExpireAt, Off: inc})
 		} else if s := ks.strings[name]; s != nil && s.inc == inc && s.expireAt != 0 {
 			ks.expiries.Push(order.Timer{At: s.expireAt, Off: inc})
 		}
@@ -124,7 +125,7 @@ func (sh *shardState) expireKeys() {
 		if !ok {
 			continue
 		}
-		if t := sh.Topics.topics[name]; t != nil && t.inc == it.Off && t.expireAt == it.At {
+		if t := sh.Topics.ByName[name]; t != nil && t.Inc == it.Off && t.ExpireAt == it.At {
 			sh.dropTopic(t)
 			sh.Keyspace.expired++
 		} else if s := sh.Keyspace.strings[name]; s != nil && s.inc == it.Off && s.expireAt == it.At {
@@ -146,13 +147,13 @@ func describeKeyspace(ks *keyspaceState) proto.Keyspace {
 	if ks.Level >= feature.Level3 {
 		return keyspaceStats(ks)
 	}
-	k := proto.Keyspace{Keys: len(ks.Topics.topics) + len(ks.strings), Expiring: len(ks.byExpiry), Expired: ks.expired}
+	k := proto.Keyspace{Keys: len(ks.Topics.ByName) + len(ks.strings), Expiring: len(ks.byExpiry), Expired: ks.expired}
 	k.DBs[0] = proto.DatabaseSize{Keys: k.Keys, Expiring: k.Expiring}
 	looked, left := 0, 0.0
 	for _, name := range ks.byExpiry { // map order is fine: this statistic does not affect replicated state
 		at := ks.Stamp.Cluster
-		if t := ks.Topics.topics[name]; t != nil {
-			at = t.expireAt
+		if t := ks.Topics.ByName[name]; t != nil {
+			at = t.ExpireAt
 		} else if s := ks.strings[name]; s != nil {
 			at = s.expireAt
 		}
@@ -165,14 +166,6 @@ func describeKeyspace(ks *keyspaceState) proto.Keyspace {
 	return k
 }
 
-// topicAt returns the topic of that name that exists at now.
-func (ts *topicState) topicAt(name string, now int64) *topic {
-	if t := ts.topics[name]; t != nil && (t.expireAt == 0 || t.expireAt > now) {
-		return t
-	}
-	return nil
-}
-
 // stringAt returns the string of that name that exists at now.
 func (ks *keyspaceState) stringAt(name string, now int64) *stringKey {
 	if s := ks.strings[name]; s != nil && (s.expireAt == 0 || s.expireAt > now) {
@@ -183,7 +176,7 @@ func (ks *keyspaceState) stringAt(name string, now int64) *stringKey {
 
 // wakeAllWaiters wakes the long-poll waiters of all of a topic's groups, under the topic's current
 // name.
-func (gs *groupState) wakeAllWaiters(t *topic) {
+func (gs *groupState) wakeAllWaiters(t *topic.Topic) {
 	if len(groupsOf(t).parked) == 0 {
 		return
 	}
@@ -205,7 +198,7 @@ func (ks *keyspaceState) dropString(s *stringKey) {
 
 // dropKey deletes the topic or string with this name and reports whether one existed.
 func (sh *shardState) dropKey(name string) bool {
-	if t := sh.Topics.topics[name]; t != nil {
+	if t := sh.Topics.ByName[name]; t != nil {
 		sh.dropTopic(t)
 		return true
 	}
@@ -217,14 +210,14 @@ func (sh *shardState) dropKey(name string) bool {
 }
 
 func (ks *keyspaceState) exists(name string) bool {
-	return ks.Topics.topics[name] != nil || ks.strings[name] != nil
+	return ks.Topics.ByName[name] != nil || ks.strings[name] != nil
 }
 
 // version returns what WATCH compares: the Raft index of the key's last change. For a missing key
 // it is the last index at which any key in the same hash bucket was created or deleted.
 func (ks *keyspaceState) version(name string, now int64) uint64 {
-	if t := ks.Topics.topicAt(name, now); t != nil {
-		return t.changed
+	if t := ks.Topics.TopicAt(name, now); t != nil {
+		return t.Changed
 	}
 	if ks.Level >= feature.Level3 {
 		return ks.versionOf(name, ks.stat(name, now))
@@ -265,12 +258,12 @@ func applyKeyRename(sh *shardState, c *proto.KeyRename, res *proto.Result) {
 	sh.NoteKey(c.From)
 	sh.NoteKey(c.To)
 	sh.Keyspace.scanList = nil // the cached list has the old name under the same incarnation
-	if t := sh.Topics.topics[c.From]; t != nil {
+	if t := sh.Topics.ByName[c.From]; t != nil {
 		sh.Groups.wakeAllWaiters(t)
-		delete(sh.Topics.topics, c.From)
-		t.name, t.dirty, t.changed = c.To, true, sh.Index
-		sh.Topics.topics[c.To] = t
-		sh.Keyspace.scheduleExpiry(t.inc, t.name, t.expireAt)
+		delete(sh.Topics.ByName, c.From)
+		t.Name, t.Dirty, t.Changed = c.To, true, sh.Index
+		sh.Topics.ByName[c.To] = t
+		sh.Keyspace.scheduleExpiry(t.Inc, t.Name, t.ExpireAt)
 		sh.Keyspace.appended(t)
 	} else {
 		s := sh.Keyspace.strings[c.From]
@@ -284,9 +277,9 @@ func applyKeyRename(sh *shardState, c *proto.KeyRename, res *proto.Result) {
 }
 
 // appended notifies blocked readers that the topic may have new entries.
-func (ks *keyspaceState) appended(t *topic) {
-	if ks.Effects != nil && t.open == nil {
-		ks.Effects.Appended = append(ks.Effects.Appended, t.name)
+func (ks *keyspaceState) appended(t *topic.Topic) {
+	if ks.Effects != nil && t.Open == nil {
+		ks.Effects.Appended = append(ks.Effects.Appended, t.Name)
 	}
 }
 
@@ -296,12 +289,12 @@ func deadline(st *store.Store, d proto.Deadline) (cluster, wall int64) {
 }
 
 func applyKeyExpire(sh *shardState, c *proto.KeyExpire, res *proto.Result) {
-	t, s := sh.Topics.topics[c.Key], sh.Keyspace.strings[c.Key]
+	t, s := sh.Topics.ByName[c.Key], sh.Keyspace.strings[c.Key]
 	var at, wall *int64
 	var inc uint64
 	switch {
 	case t != nil:
-		at, wall, inc = &t.expireAt, &t.expireWall, t.inc
+		at, wall, inc = &t.ExpireAt, &t.ExpireWall, t.Inc
 	case s != nil:
 		at, wall, inc = &s.expireAt, &s.expireWall, s.inc
 	default:
@@ -328,10 +321,10 @@ func applyKeyExpire(sh *shardState, c *proto.KeyExpire, res *proto.Result) {
 }
 
 // changedKey marks t or s, whichever is not nil, as changed by the current entry.
-func (ks *keyspaceState) changedKey(t *topic, s *stringKey) {
+func (ks *keyspaceState) changedKey(t *topic.Topic, s *stringKey) {
 	if t != nil {
-		t.changed, t.dirty = ks.Index, true
-		ks.NoteKey(t.name)
+		t.Changed, t.Dirty = ks.Index, true
+		ks.NoteKey(t.Name)
 	}
 	if s != nil {
 		s.changed, s.dirty = ks.Index, true
@@ -341,7 +334,7 @@ func (ks *keyspaceState) changedKey(t *topic, s *stringKey) {
 }
 
 func applyStringSet(sh *shardState, c *proto.StringSet, res *proto.Result) {
-	t, s := sh.Topics.topics[c.Key], sh.Keyspace.strings[c.Key]
+	t, s := sh.Topics.ByName[c.Key], sh.Keyspace.strings[c.Key]
 	if c.Get {
 		if t != nil {
 			res.Code = errs.WrongType
@@ -372,7 +365,7 @@ func applyStringSet(sh *shardState, c *proto.StringSet, res *proto.Result) {
 	} else if c.KeepTTL && s != nil {
 		at, wall = s.expireAt, s.expireWall
 	} else if c.KeepTTL && t != nil {
-		at, wall = t.expireAt, t.expireWall
+		at, wall = t.ExpireAt, t.ExpireWall
 	}
 	n := &stringKey{name: c.Key, value: c.Value, changed: sh.Index, expireAt: at, expireWall: wall, dirty: true}
 	grown := n.bytes()
@@ -416,7 +409,7 @@ func valueFits(st *store.Store, s *stringKey) bool {
 }
 
 func applyStringGetDel(sh *shardState, c *proto.StringGetDel, res *proto.Result) {
-	if sh.Topics.topics[c.Key] != nil {
+	if sh.Topics.ByName[c.Key] != nil {
 		res.Code = errs.WrongType
 		return
 	}
@@ -431,8 +424,8 @@ func applyStringGetDel(sh *shardState, c *proto.StringGetDel, res *proto.Result)
 }
 
 func applyFlush(sh *shardState, _ *proto.Flush, _ *proto.Result) {
-	for _, name := range order.SortedKeys(sh.Topics.topics) {
-		sh.dropTopic(sh.Topics.topics[name])
+	for _, name := range order.SortedKeys(sh.Topics.ByName) {
+		sh.dropTopic(sh.Topics.ByName[name])
 	}
 	for _, name := range order.SortedKeys(sh.Keyspace.strings) {
 		sh.Keyspace.dropString(sh.Keyspace.strings[name])
@@ -440,8 +433,8 @@ func applyFlush(sh *shardState, _ *proto.Flush, _ *proto.Result) {
 }
 
 // findStream returns a key's topic, or nil and an error code if the key is missing or has another type.
-func (ks *keyspaceState) findStream(key string) (*topic, errs.Code) {
-	if t := ks.Topics.topics[key]; t != nil {
+func (ks *keyspaceState) findStream(key string) (*topic.Topic, errs.Code) {
+	if t := ks.Topics.ByName[key]; t != nil {
 		return t, errs.OK
 	}
 	if ks.holdsValue(key, ks.Stamp.Cluster) {

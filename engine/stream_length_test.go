@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"tercet.dev/tercet/engine/internal/proto"
+	"tercet.dev/tercet/engine/internal/topic"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/feature"
 	"tercet.dev/tercet/internal/testenv"
@@ -43,15 +44,15 @@ func TestMixedLength(t *testing.T) {
 				ids = append(ids, id)
 			}
 		}
-		s := l.e.shard.Topics.topics["s"]
+		s := l.e.shard.Topics.ByName["s"]
 		for _, now := range []int64{l.now.Cluster, l.now.Cluster + r.Int64N(2000), l.now.Cluster} {
-			got, err := l.e.shard.Topics.length(s, now)
+			got, err := l.e.shard.Topics.Length(s, now)
 			if err != nil {
 				t.Fatal(err)
 			}
 			n := uint64(0)
-			for off := s.first; ; n++ {
-				b, i, err := l.e.shard.Topics.firstLive(s, nil, off, now, false)
+			for off := s.First; ; n++ {
+				b, i, err := l.e.shard.Topics.FirstLive(s, nil, off, now, false)
 				if err != nil {
 					t.Fatal(err)
 				}
@@ -87,11 +88,11 @@ func TestLargeTrim(t *testing.T) {
 		}
 		l.do(&StreamDelete{Key: "s", IDs: []StreamID{ids[3], ids[5000], ids[9000]}})
 		l.pass(2 * time.Minute)
-		s := l.e.shard.Topics.topics["s"]
+		s := l.e.shard.Topics.ByName["s"]
 		for _, c := range []Trim{{By: TrimMaxLen, MaxLen: 6500}, {By: TrimMaxLen, MaxLen: 6499}, {By: TrimMinID, MinID: ids[8500]}, {By: TrimMaxLen, MaxLen: 100}} {
 			var live []uint64
-			for off := s.first; ; off++ {
-				b, i, err := l.e.shard.Topics.firstLive(s, nil, off, l.now.Cluster, false)
+			for off := s.First; ; off++ {
+				b, i, err := l.e.shard.Topics.FirstLive(s, nil, off, l.now.Cluster, false)
 				if err != nil {
 					t.Fatal(err)
 				}
@@ -109,7 +110,7 @@ func TestLargeTrim(t *testing.T) {
 				}
 			}
 			went := l.do(&StreamTrim{Key: "s", Trim: c}).Count
-			want(t, fmt.Sprintf("%v, %+v", other, c), fmt.Sprint(went, s.first), fmt.Sprint(n, live[n-1]+1))
+			want(t, fmt.Sprintf("%v, %+v", other, c), fmt.Sprint(went, s.First), fmt.Sprint(n, live[n-1]+1))
 		}
 		l.close()
 	}
@@ -119,15 +120,15 @@ func TestLargeTrim(t *testing.T) {
 func TestTrimLooksAtTheEnd(t *testing.T) {
 	l := openTest(t, Options{RecentBytes: -1})
 	defer func() { l.close() }()
-	for range 10 * readAhead {
+	for range 10 * topic.ReadAhead {
 		l.do(&Publish{Topic: "s", Messages: messages(time.Hour, "m")})
 	}
 	l.checkpoint()
 	l.close()
 	l.open()
-	want(t, "trimmed", l.do(&StreamTrim{Key: "s", Trim: Trim{By: TrimMaxLen, MaxLen: 1}}).Count, 10*readAhead-1)
-	if n := len(l.e.shard.Topics.headers.m); n > 3*readAhead {
-		t.Errorf("%d of %d blocks were looked at", n, 10*readAhead)
+	want(t, "trimmed", l.do(&StreamTrim{Key: "s", Trim: Trim{By: TrimMaxLen, MaxLen: 1}}).Count, 10*topic.ReadAhead-1)
+	if n := len(l.e.shard.Topics.Headers.M); n > 3*topic.ReadAhead {
+		t.Errorf("%d of %d blocks were looked at", n, 10*topic.ReadAhead)
 	}
 }
 
@@ -135,7 +136,7 @@ func TestTrimLooksAtTheEnd(t *testing.T) {
 func TestTrimKeepsTheCount(t *testing.T) {
 	l := openTest(t, Options{RecentBytes: -1})
 	defer func() { l.close() }()
-	for i := range 10 * readAhead {
+	for i := range 10 * topic.ReadAhead {
 		l.do(&Publish{Topic: "s", Messages: messages(time.Hour-time.Duration(i)*time.Second, "m")})
 	}
 	l.checkpoint()
@@ -144,10 +145,10 @@ func TestTrimKeepsTheCount(t *testing.T) {
 	trim := func(left uint64) int64 {
 		return l.do(&StreamTrim{Key: "s", Trim: Trim{By: TrimMaxLen, MaxLen: left}}).Count
 	}
-	want(t, "trimmed", trim(200), 10*readAhead-200)
-	l.e.shard.Topics.headers.reset()
+	want(t, "trimmed", trim(200), 10*topic.ReadAhead-200)
+	l.e.shard.Topics.Headers.Reset()
 	want(t, "trimmed", trim(199), 1)
-	if n := len(l.e.shard.Topics.headers.m); n > 3*readAhead {
+	if n := len(l.e.shard.Topics.Headers.M); n > 3*topic.ReadAhead {
 		t.Errorf("%d of 200 blocks were looked at", n)
 	}
 	want(t, "length", l.ask(Query{Kind: QueryStreamLen, Topic: "s"}).Count, 199)

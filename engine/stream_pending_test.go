@@ -12,6 +12,7 @@ import (
 
 	"tercet.dev/tercet/engine/internal/proto"
 	"tercet.dev/tercet/engine/internal/store"
+	"tercet.dev/tercet/engine/internal/topic"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/feature"
 )
@@ -32,7 +33,7 @@ func TestNackOfRoutedLease(t *testing.T) {
 		l.pass(2 * time.Minute)
 		want(t, "XNACK", l.do(&StreamNack{Key: "s", Group: "g", Mode: NackFail, IDs: []StreamID{d.Stream}, RetryCount: -1}).Count, 1)
 		again()
-		g := groupsOf(l.e.shard.Topics.topics["s"]).groups["g"]
+		g := groupsOf(l.e.shard.Topics.ByName["s"]).groups["g"]
 		g.find(0).routed = true
 		c, err := parseChunk(g, 0, g.chunks[0].appendRow(nil, g, l.now.Cluster))
 		if err != nil || c.slots[0].routed {
@@ -80,7 +81,7 @@ func TestParkedOfDeletedConsumer(t *testing.T) {
 	l.checkpoint()
 	l.close()
 	l.open()
-	want(t, "parked", groupsOf(l.e.shard.Topics.topics["q"]).groups["g"].parkedCount, 1)
+	want(t, "parked", groupsOf(l.e.shard.Topics.ByName["q"]).groups["g"].parkedCount, 1)
 }
 
 // TestForcedClaimParks: what XCLAIM makes pending and the group gives up at once was parked now, whatever idle time was asked for.
@@ -151,7 +152,7 @@ func TestRedriveLooksAtWhatItNames(t *testing.T) {
 	l.open()
 	want(t, "blocks", rowCount(t, l.e, store.RowBlock), 0)
 	for i := range uint64(2) { // whoever reads these finds the store damaged
-		if err := l.e.shard.DB.Delete(l.e.shard.Key(store.RowKept, l.e.shard.Topics.topics["q"].inc, i), pebble.NoSync); err != nil {
+		if err := l.e.shard.DB.Delete(l.e.shard.Key(store.RowKept, l.e.shard.Topics.ByName["q"].Inc, i), pebble.NoSync); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -195,7 +196,7 @@ func TestClaimPassesOver(t *testing.T) {
 		return showReads(r.Stream.Reads)
 	}
 	want(t, "claimed at once", claim(), "")
-	lease := groupsOf(l.e.shard.Topics.topics["s"]).groups["g"].find(0)
+	lease := groupsOf(l.e.shard.Topics.ByName["s"]).groups["g"].find(0)
 	lease.granted -= 60_000 // what nobody tells
 	want(t, "claimed without a look", claim(), "")
 	lease.granted += 60_000
@@ -210,7 +211,7 @@ func TestAcknowledgedTakesNoMemory(t *testing.T) {
 	l := openTest(t, Options{})
 	defer l.close()
 	l.group(&StreamGroup{Op: GroupCreate, Key: "s", Group: "g", Create: true})
-	g := groupsOf(l.e.shard.Topics.topics["s"]).groups["g"]
+	g := groupsOf(l.e.shard.Topics.ByName["s"]).groups["g"]
 	for range 100 {
 		l.do(&Publish{Topic: "s", Messages: messages(time.Hour, "1", "2", "3", "4", "5", "6", "7", "8", "9", "10")})
 		var ids []StreamID
@@ -257,12 +258,12 @@ func TestMarksTakeNoMemory(t *testing.T) {
 		}
 		l.do(ack)
 		if round == 5 {
-			want(t, "parked", len(groupsOf(l.e.shard.Topics.topics["q"]).groups["g"].kept), 1)
+			want(t, "parked", len(groupsOf(l.e.shard.Topics.ByName["q"]).groups["g"].kept), 1)
 			l.pass(time.Hour)
 		}
 		l.pass(time.Minute)
 	}
-	if s, q := len(l.e.shard.Topics.topics["s"].marks), len(l.e.shard.Topics.topics["q"].marks); s > 2 || q > 2 {
+	if s, q := len(l.e.shard.Topics.ByName["s"].Marks), len(l.e.shard.Topics.ByName["q"].Marks); s > 2 || q > 2 {
 		t.Errorf("%d and %d chunks of marks for messages that expired", s, q)
 	}
 }
@@ -272,7 +273,7 @@ func TestReadLooksAtWhatItGives(t *testing.T) {
 	l := openTest(t, Options{RecentBytes: -1})
 	defer func() { l.close() }()
 	l.group(&StreamGroup{Op: GroupCreate, Key: "s", Group: "g", Create: true})
-	for i := range 10 * readAhead {
+	for i := range 10 * topic.ReadAhead {
 		l.do(&Publish{Topic: "s", Messages: messages(time.Hour-time.Duration(i)*time.Second, "m")})
 	}
 	read := func() int {
@@ -283,10 +284,10 @@ func TestReadLooksAtWhatItGives(t *testing.T) {
 	l.close()
 	l.open()
 	want(t, "read", read(), 2)
-	if n := len(l.e.shard.Topics.headers.m); n > 3*readAhead {
-		t.Errorf("%d of %d blocks were looked at for two entries", n, 10*readAhead)
+	if n := len(l.e.shard.Topics.Headers.M); n > 3*topic.ReadAhead {
+		t.Errorf("%d of %d blocks were looked at for two entries", n, 10*topic.ReadAhead)
 	}
-	want(t, "entries read", groupsOf(l.e.shard.Topics.topics["s"]).groups["g"].entriesRead, 4)
+	want(t, "entries read", groupsOf(l.e.shard.Topics.ByName["s"]).groups["g"].entriesRead, 4)
 }
 
 // TestDeadlinesTakeNoMemory: only the last deadline of a key, and the last due time of a delayed message, are kept.
@@ -513,7 +514,7 @@ func TestReplayLooksAtTheNext(t *testing.T) {
 	l := openTest(t, Options{RecentBytes: -1})
 	defer func() { l.close() }()
 	l.group(&StreamGroup{Op: GroupCreate, Key: "s", Group: "g", Create: true})
-	for range 10 * readAhead {
+	for range 10 * topic.ReadAhead {
 		l.do(&Publish{Topic: "s", Messages: messages(0, "m")})
 	}
 	l.readGroup("s", "g", "c", 0)
@@ -525,8 +526,8 @@ func TestReplayLooksAtTheNext(t *testing.T) {
 	if parked, err := l.e.Park(probe, l.now, nil); parked || err != nil {
 		t.Errorf("parked %v, %v", parked, err)
 	}
-	if n := len(l.e.shard.Topics.headers.m); n > 3*readAhead {
-		t.Errorf("%d of %d blocks were looked at", n, 10*readAhead)
+	if n := len(l.e.shard.Topics.Headers.M); n > 3*topic.ReadAhead {
+		t.Errorf("%d of %d blocks were looked at", n, 10*topic.ReadAhead)
 	}
 }
 
@@ -689,7 +690,7 @@ func TestUnknownIDAfterRewind(t *testing.T) {
 		l.group(&StreamGroup{Op: GroupSetID, Key: "s", Group: "g", ID: sid(5, 0)})
 		want(t, "low ones", l.readGroup("s", "g", "c", 0), "s: 6-0[v low] 8-0[v low]")
 		again()
-		g := groupsOf(l.e.shard.Topics.topics["s"]).groups["g"]
+		g := groupsOf(l.e.shard.Topics.ByName["s"]).groups["g"]
 		want(t, "chunks", len(g.chunks), chunks+1)
 		for _, id := range []StreamID{sid(4, 0), sid(7, 0), {Ms: high.Ms, Seq: 5000}, {Ms: high.Ms + 1}} {
 			n := 0

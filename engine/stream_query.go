@@ -10,6 +10,7 @@ import (
 	"tercet.dev/tercet/engine/internal/order"
 	"tercet.dev/tercet/engine/internal/proto"
 	"tercet.dev/tercet/engine/internal/store"
+	"tercet.dev/tercet/engine/internal/topic"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/feature"
 	"tercet.dev/tercet/internal/glob"
@@ -22,7 +23,7 @@ func streamQuery(sh *shardState, q *proto.Query) (proto.Answer, error) {
 	if err != nil {
 		return proto.Answer{}, err
 	}
-	if err := sh.Topics.loadEntries(proto.AnswerEntries(a.Stream)); err != nil {
+	if err := sh.Topics.LoadEntries(proto.AnswerEntries(a.Stream)); err != nil {
 		return proto.Answer{}, err
 	}
 	a.Stream.DropGone()
@@ -70,16 +71,16 @@ func answerKeys(ks *keyspaceState, q *proto.Query, s *proto.StreamQuery, now int
 			out.Keys = append(out.Keys, ks.keyInfo(name, now))
 		}
 	case proto.QueryString:
-		if ks.Topics.topicAt(q.Topic, now) != nil {
+		if ks.Topics.TopicAt(q.Topic, now) != nil {
 			return errs.Of(errs.WrongType)
 		}
 		if k := ks.stringAt(q.Topic, now); k != nil {
 			out.Value = append([]byte{}, k.value...)
 		}
 	case proto.QueryDBSize:
-		out.Count = uint64(len(ks.Topics.topics) + len(ks.strings))
+		out.Count = uint64(len(ks.Topics.ByName) + len(ks.strings))
 		for _, name := range ks.byExpiry {
-			if ks.Topics.topicAt(name, now) == nil && ks.stringAt(name, now) == nil {
+			if ks.Topics.TopicAt(name, now) == nil && ks.stringAt(name, now) == nil {
 				out.Count--
 			}
 		}
@@ -131,8 +132,8 @@ func answerKeys(ks *keyspaceState, q *proto.Query, s *proto.StreamQuery, now int
 func (ks *keyspaceState) keyInfo(name string, now int64) proto.KeyInfo {
 	k := proto.KeyInfo{Name: name, TTL: -1, Version: ks.version(name, now)}
 	var at, wall int64
-	if t := ks.Topics.topicAt(name, now); t != nil {
-		k.Type, at, wall = proto.KeyStream, t.expireAt, t.expireWall
+	if t := ks.Topics.TopicAt(name, now); t != nil {
+		k.Type, at, wall = proto.KeyStream, t.ExpireAt, t.ExpireWall
 	} else if s := ks.stringAt(name, now); s != nil {
 		k.Type, at, wall = proto.KeyString, s.expireAt, s.expireWall
 	}
@@ -151,8 +152,8 @@ type keyName struct {
 
 // hasKey reports whether the key still exists with the same incarnation.
 func (ks *keyspaceState) hasKey(k keyName) bool {
-	if t := ks.Topics.topics[k.name]; t != nil {
-		return t.inc == k.inc
+	if t := ks.Topics.ByName[k.name]; t != nil {
+		return t.Inc == k.inc
 	}
 	s := ks.strings[k.name]
 	return s != nil && s.inc == k.inc
@@ -166,14 +167,14 @@ func (ks *keyspaceState) sortedKeyspace(whole bool, work *int) (keys []keyName, 
 	defer ks.scanMu.Unlock()
 	changing := ks.Applying && ks.Absent == ks.Index // keys can change again within this entry without a new version
 	whole = whole || ks.Applying                     // caches differ between replicas, whose results must not
-	isWhole = ks.scanVersion == ks.Absent && len(ks.scanList) == len(ks.Topics.topics)+len(ks.strings) && !changing
-	if isWhole || !whole && len(ks.scanList) <= 2*(len(ks.Topics.topics)+len(ks.strings)) && ks.scanList != nil {
+	isWhole = ks.scanVersion == ks.Absent && len(ks.scanList) == len(ks.Topics.ByName)+len(ks.strings) && !changing
+	if isWhole || !whole && len(ks.scanList) <= 2*(len(ks.Topics.ByName)+len(ks.strings)) && ks.scanList != nil {
 		return ks.scanList, isWhole
 	}
-	list := make([]keyName, 0, len(ks.Topics.topics)+len(ks.strings))
+	list := make([]keyName, 0, len(ks.Topics.ByName)+len(ks.strings))
 	*work += cap(list)
-	for name, t := range ks.Topics.topics {
-		list = append(list, keyName{t.inc, name})
+	for name, t := range ks.Topics.ByName {
+		list = append(list, keyName{t.Inc, name})
 	}
 	for name, s := range ks.strings {
 		list = append(list, keyName{s.inc, name})
@@ -237,8 +238,8 @@ func (ks *keyspaceState) scanKeys(s *proto.StreamQuery, now int64, out *proto.St
 }
 
 // streamAt returns the topic of a key for a query.
-func streamAt(ks *keyspaceState, key string, now int64) (*topic, error) {
-	if t := ks.Topics.topicAt(key, now); t != nil {
+func streamAt(ks *keyspaceState, key string, now int64) (*topic.Topic, error) {
+	if t := ks.Topics.TopicAt(key, now); t != nil {
 		return t, nil
 	}
 	if ks.holdsValue(key, now) {
@@ -256,39 +257,39 @@ func readStream(ks *keyspaceState, p *proto.StreamPosition, count uint64, now in
 		return read, err
 	case p.New:
 		if read.From = (proto.StreamID{}); t != nil {
-			read.From = t.last
+			read.From = t.Last
 		}
 		return read, nil
 	case p.Tail:
 		if read.From = (proto.StreamID{}); t == nil {
 			return read, nil
 		}
-		read.From = t.last
-		b, i, err := ks.Topics.lastLive(t, nil, t.next, now)
+		read.From = t.Last
+		b, i, err := ks.Topics.LastLive(t, nil, t.Next, now)
 		if err != nil || b == nil {
 			return read, err
 		}
-		read.Entries = []proto.StreamEntry{ks.Topics.streamEntry(b, i)}
+		read.Entries = []proto.StreamEntry{ks.Topics.StreamEntry(b, i)}
 		room.ChargeEntry(b.SizeOf(i), true)
 		return read, nil
 	case t == nil:
 		return read, nil
 	}
-	if from, ok := proto.StreamID.Next(p.ID); ok && proto.Less(p.ID, t.last) {
+	if from, ok := proto.StreamID.Next(p.ID); ok && proto.Less(p.ID, t.Last) {
 		err = forward(ks.Topics, t, from, proto.StreamIDMax, count, now, room, &read)
 	}
 	return read, err
 }
 
 // forward adds the entries of a range in order, at most count (0: all).
-func forward(ts *topicState, t *topic, start, end proto.StreamID, count uint64, now int64, room *proto.ReplyBudget, read *proto.StreamRead) error {
-	off, err := ts.seekID(t, start)
+func forward(ts *topic.Set, t *topic.Topic, start, end proto.StreamID, count uint64, now int64, room *proto.ReplyBudget, read *proto.StreamRead) error {
+	off, err := ts.SeekID(t, start)
 	if err != nil {
 		return err
 	}
 	var hint *block.Block
 	for {
-		b, i, err := ts.firstLive(t, hint, off, now, false)
+		b, i, err := ts.FirstLive(t, hint, off, now, false)
 		if err != nil || b == nil {
 			return err
 		}
@@ -303,16 +304,16 @@ func forward(ts *topicState, t *topic, start, end proto.StreamID, count uint64, 
 			read.Cut = true
 			return nil
 		}
-		read.Entries = append(read.Entries, ts.streamEntry(b, i))
+		read.Entries = append(read.Entries, ts.StreamEntry(b, i))
 	}
 }
 
 // backward is like forward, in descending order.
-func backward(ts *topicState, t *topic, start, end proto.StreamID, count uint64, now int64, room *proto.ReplyBudget, read *proto.StreamRead) error {
-	off := t.next
-	if proto.Less(end, t.last) {
+func backward(ts *topic.Set, t *topic.Topic, start, end proto.StreamID, count uint64, now int64, room *proto.ReplyBudget, read *proto.StreamRead) error {
+	off := t.Next
+	if proto.Less(end, t.Last) {
 		above, _ := proto.StreamID.Next(end)
-		b, i, err := ts.firstFromID(t, above, now)
+		b, i, err := ts.FirstFromID(t, above, now)
 		if err != nil {
 			return err
 		}
@@ -322,7 +323,7 @@ func backward(ts *topicState, t *topic, start, end proto.StreamID, count uint64,
 	}
 	var hint *block.Block
 	for {
-		b, i, err := ts.lastLive(t, hint, off, now)
+		b, i, err := ts.LastLive(t, hint, off, now)
 		if err != nil || b == nil {
 			return err
 		}
@@ -337,7 +338,7 @@ func backward(ts *topicState, t *topic, start, end proto.StreamID, count uint64,
 			read.Cut = true
 			return nil
 		}
-		read.Entries = append(read.Entries, ts.streamEntry(b, i))
+		read.Entries = append(read.Entries, ts.StreamEntry(b, i))
 	}
 }
 
@@ -350,7 +351,7 @@ func parkedEntries(gs *groupState, g *group, s *proto.StreamQuery, now int64, ro
 	out.Next = next
 	for _, off := range offs {
 		v, _ := g.view(off, g.find(off), now)
-		b, i, err := gs.Topics.blockAt(g.topic, nil, off)
+		b, i, err := gs.Topics.BlockAt(g.topic, nil, off)
 		if err != nil {
 			return err
 		}
@@ -358,7 +359,7 @@ func parkedEntries(gs *groupState, g *group, s *proto.StreamQuery, now int64, ro
 			out.Next = off
 			return nil
 		}
-		entry := gs.Topics.streamEntry(b, i)
+		entry := gs.Topics.StreamEntry(b, i)
 		entry.Claimed, entry.Idle, entry.Count = true, max(now-v.deadline, 0), uint64(v.count)
 		out.Parked = append(out.Parked, proto.ParkedEntry{Entry: entry, Error: g.noteOf(off, &v)})
 	}
@@ -385,7 +386,7 @@ func answerTopic(sh *shardState, q *proto.Query, s *proto.StreamQuery, now int64
 		return err
 	case proto.QueryStreamLen:
 		if t != nil {
-			out.Count, err = sh.Topics.length(t, now)
+			out.Count, err = sh.Topics.Length(t, now)
 		}
 		return err
 	}
@@ -397,7 +398,7 @@ func answerTopic(sh *shardState, q *proto.Query, s *proto.StreamQuery, now int64
 		out.Info, err = streamInfo(sh.Groups, t, s, now, room)
 		return err
 	case proto.QueryStreamGroups:
-		shape, err := sh.Topics.shape(t, now)
+		shape, err := sh.Topics.Shape(t, now)
 		if err != nil {
 			return err
 		}
@@ -413,7 +414,7 @@ func answerTopic(sh *shardState, q *proto.Query, s *proto.StreamQuery, now int64
 	}
 	switch q.Kind {
 	case proto.QueryStreamConsumers:
-		shape, err := sh.Topics.shape(t, now)
+		shape, err := sh.Topics.Shape(t, now)
 		if err != nil {
 			return err
 		}
@@ -432,27 +433,27 @@ func answerTopic(sh *shardState, q *proto.Query, s *proto.StreamQuery, now int64
 	return nil
 }
 
-func streamInfo(gs *groupState, t *topic, s *proto.StreamQuery, now int64, room *proto.ReplyBudget) (*proto.StreamInfo, error) {
-	shape, err := gs.Topics.shape(t, now)
+func streamInfo(gs *groupState, t *topic.Topic, s *proto.StreamQuery, now int64, room *proto.ReplyBudget) (*proto.StreamInfo, error) {
+	shape, err := gs.Topics.Shape(t, now)
 	if err != nil {
 		return nil, err
 	}
-	info := &proto.StreamInfo{Length: shape.length, Last: t.last, MaxDeleted: t.maxDeleted, EntriesAdded: t.added, FirstID: shape.first, GroupCount: len(groupsOf(t).groups),
-		RadixKeys: (shape.length + proto.ApproxRun - 1) / proto.ApproxRun}
+	info := &proto.StreamInfo{Length: shape.Length, Last: t.Last, MaxDeleted: t.MaxDeleted, EntriesAdded: t.Added, FirstID: shape.First, GroupCount: len(groupsOf(t).groups),
+		RadixKeys: (shape.Length + proto.ApproxRun - 1) / proto.ApproxRun}
 	info.RadixNodes = info.RadixKeys + 1
 	if !s.Full {
-		if shape.length == 0 {
+		if shape.Length == 0 {
 			return info, nil
 		}
-		b, i, err := gs.Topics.firstLive(t, nil, t.first, now, false)
+		b, i, err := gs.Topics.FirstLive(t, nil, t.First, now, false)
 		if err != nil || b == nil {
 			return info, err
 		}
-		first := gs.Topics.streamEntry(b, i)
-		if b, i, err = gs.Topics.lastLive(t, nil, t.next, now); err != nil || b == nil {
+		first := gs.Topics.StreamEntry(b, i)
+		if b, i, err = gs.Topics.LastLive(t, nil, t.Next, now); err != nil || b == nil {
 			return info, err
 		}
-		last := gs.Topics.streamEntry(b, i)
+		last := gs.Topics.StreamEntry(b, i)
 		info.First, info.Final = &first, &last
 		return info, nil
 	}
@@ -480,7 +481,7 @@ func streamInfo(gs *groupState, t *topic, s *proto.StreamQuery, now int64, room 
 	return info, nil
 }
 
-func streamGroupInfo(gs *groupState, g *group, s streamShape, now int64) proto.StreamGroupInfo {
+func streamGroupInfo(gs *groupState, g *group, s topic.StreamShape, now int64) proto.StreamGroupInfo {
 	counts := g.pendingBy(now)
 	total := uint64(0)
 	for _, n := range counts {
@@ -562,7 +563,7 @@ func pendingList(st *store.Store, g *group, c *consumer, start, end proto.Stream
 	}
 	g.eachFrom(start, c, now, func(_ uint64, l *lease) bool {
 		if proto.Less(end, l.stream) {
-			return g.topic.rewound
+			return g.topic.Rewound
 		}
 		if st.Level >= feature.Level2 && l.nobodys(now) {
 			if c != nil {

@@ -7,6 +7,7 @@ import (
 	"tercet.dev/tercet/engine/internal/block"
 	"tercet.dev/tercet/engine/internal/order"
 	"tercet.dev/tercet/engine/internal/proto"
+	"tercet.dev/tercet/engine/internal/topic"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/feature"
 )
@@ -150,7 +151,7 @@ func readSkipped(gs *groupState, g *group, k *consumer, c *proto.StreamReadGroup
 		g.pass(dep, g.parts[dep], off+1)
 		g.received(off)
 		g.entriesRead = -1
-		read.Entries = append(read.Entries, gs.Topics.streamEntry(b, i))
+		read.Entries = append(read.Entries, gs.Topics.StreamEntry(b, i))
 		if c.NoAck {
 			continue
 		}
@@ -171,7 +172,7 @@ const entriesAheadMax = 256
 func readNew(gs *groupState, g *group, k *consumer, c *proto.StreamReadGroup, count uint64, read *proto.StreamRead, room *proto.ReplyBudget) (limited bool, err error) {
 	t, now, at := g.topic, gs.Stamp.Cluster, gs.CommandTime().Cluster
 	if c.NoAck {
-		gs.Topics.scheduleDrop(t)
+		gs.Topics.ScheduleDrop(t)
 	}
 	if g.paused() {
 		count = 0
@@ -181,15 +182,15 @@ func readNew(gs *groupState, g *group, k *consumer, c *proto.StreamReadGroup, co
 			return false, err
 		}
 	}
-	first, err := gs.Topics.firstID(t, now)
+	first, err := gs.Topics.FirstID(t, now)
 	if err != nil {
 		return false, err
 	}
 	if done, full, err := readSkipped(gs, g, k, c, count, read, room); err != nil || done || full {
 		return full, err
 	}
-	if g.next < t.next {
-		read.Entries = slices.Grow(read.Entries, int(min(count, t.next-g.next, entriesAheadMax)))
+	if g.next < t.Next {
+		read.Entries = slices.Grow(read.Entries, int(min(count, t.Next-g.next, entriesAheadMax)))
 	}
 	for looks, skips := looksMax, gs.ScanLimit(); uint64(len(read.Entries)) < count && skips > 0; {
 		b, i, err := atCursor(gs.Topics, g, now)
@@ -246,7 +247,7 @@ func readNew(gs *groupState, g *group, k *consumer, c *proto.StreamReadGroup, co
 		} else {
 			g.received(off)
 		}
-		read.Entries = append(read.Entries, gs.Topics.streamEntry(b, i))
+		read.Entries = append(read.Entries, gs.Topics.StreamEntry(b, i))
 		if c.NoAck {
 			continue
 		}
@@ -268,11 +269,11 @@ func readNew(gs *groupState, g *group, k *consumer, c *proto.StreamReadGroup, co
 		if !c.NoAck && !gs.hasRoomForRetry(g) {
 			return true, nil
 		}
-		if t.removed(off) {
+		if t.Removed(off) {
 			g.forfeit(off, l, proto.LostRemoved)
 			continue
 		}
-		b, i, err := gs.Topics.blockAt(t, g.cur, off)
+		b, i, err := gs.Topics.BlockAt(t, g.cur, off)
 		if err != nil {
 			return false, err
 		}
@@ -281,7 +282,7 @@ func readNew(gs *groupState, g *group, k *consumer, c *proto.StreamReadGroup, co
 			break
 		}
 		g.ready.Pop()
-		again := gs.Topics.streamEntry(b, i)
+		again := gs.Topics.StreamEntry(b, i)
 		if c.Claim || c.ClaimIdle > 0 && gs.Level >= feature.Level2 {
 			again.Claimed, again.Idle, again.Count = true, l.idleAt(at), uint64(l.count)
 		}
@@ -302,17 +303,17 @@ func readNew(gs *groupState, g *group, k *consumer, c *proto.StreamReadGroup, co
 
 // readIdle claims, in stream order, pending entries that have been idle for at least idle ms. The
 // pending list may be long, so it skips chunks whose oldest delivery is too recent.
-func readIdle(ts *topicState, g *group, k *consumer, idle int64, count uint64, read *proto.StreamRead, room *proto.ReplyBudget) error {
+func readIdle(ts *topic.Set, g *group, k *consumer, idle int64, count uint64, read *proto.StreamRead, room *proto.ReplyBudget) error {
 	t, now, at := g.topic, ts.Stamp.Cluster, ts.CommandTime().Cluster
 	var offs []uint64
-	for c := range g.chunksIn(t.first, order.Endless) {
+	for c := range g.chunksIn(t.First, order.Endless) {
 		if !c.mayPend(now) || c.oldest > 0 && now-c.oldest < idle {
 			continue
 		}
 		offs = offs[:0]
 		oldest := now
 		g.scanChunk(c, 0, func(off uint64, l *lease) bool {
-			if g.pends(l, now) && !t.removed(off) {
+			if g.pends(l, now) && !t.Removed(off) {
 				oldest = min(oldest, l.granted)
 				if l.idleAt(at) >= idle && !l.heldByHTTP(at) {
 					offs = append(offs, off)
@@ -338,13 +339,13 @@ func readIdle(ts *topicState, g *group, k *consumer, idle int64, count uint64, r
 
 // claimIdle transfers an idle pending entry to k. It reports whether the reply budget prevented
 // that.
-func claimIdle(ts *topicState, g *group, k *consumer, off uint64, read *proto.StreamRead, room *proto.ReplyBudget) (cut bool, err error) {
+func claimIdle(ts *topic.Set, g *group, k *consumer, off uint64, read *proto.StreamRead, room *proto.ReplyBudget) (cut bool, err error) {
 	now, at, l := ts.Stamp.Cluster, ts.CommandTime().Cluster, g.find(off)
 	if g.exhausted(l) {
 		g.exhaust(off, l, now, proto.ParkMaxDeliveries)
 		return false, nil
 	}
-	b, i, err := ts.blockAt(g.topic, nil, off)
+	b, i, err := ts.BlockAt(g.topic, nil, off)
 	if err != nil {
 		return false, err
 	}
@@ -352,7 +353,7 @@ func claimIdle(ts *topicState, g *group, k *consumer, off uint64, read *proto.St
 		read.Cut = true
 		return true, nil
 	}
-	s := ts.streamEntry(b, i)
+	s := ts.StreamEntry(b, i)
 	s.Claimed, s.Idle, s.Count = true, l.idleAt(at), uint64(l.count)
 	read.Entries = append(read.Entries, s)
 	g.take(off, l, k, at, g.pendingDeadline(at), min(l.count, math.MaxUint32-1)+1)
@@ -362,7 +363,7 @@ func claimIdle(ts *topicState, g *group, k *consumer, off uint64, read *proto.St
 }
 
 // readHistory redelivers the consumer's own pending entries with IDs above read.From.
-func readHistory(ts *topicState, g *group, k *consumer, count uint64, read *proto.StreamRead, room *proto.ReplyBudget) error {
+func readHistory(ts *topic.Set, g *group, k *consumer, count uint64, read *proto.StreamRead, room *proto.ReplyBudget) error {
 	t, now, at := g.topic, ts.Stamp.Cluster, ts.CommandTime().Cluster
 	from, ok := proto.StreamID.Next(read.From)
 	if !ok || k.pending == 0 || count == 0 {
@@ -373,11 +374,11 @@ func readHistory(ts *topicState, g *group, k *consumer, count uint64, read *prot
 	left := k.pending
 	g.eachFrom(from, k, now, func(off uint64, l *lease) bool {
 		left--
-		if t.removed(off) {
+		if t.Removed(off) {
 			read.Entries = append(read.Entries, proto.StreamEntry{ID: l.stream, Deleted: true})
 			return left > 0 && uint64(len(read.Entries)) < count
 		}
-		b, i, err := ts.blockAt(t, hint, off)
+		b, i, err := ts.BlockAt(t, hint, off)
 		if err != nil {
 			failed = err
 			return false
@@ -387,7 +388,7 @@ func readHistory(ts *topicState, g *group, k *consumer, count uint64, read *prot
 			read.Cut = true
 			return false
 		}
-		read.Entries = append(read.Entries, ts.streamEntry(b, i))
+		read.Entries = append(read.Entries, ts.StreamEntry(b, i))
 		g.take(off, l, k, at, g.pendingDeadline(at), min(l.count, math.MaxUint32-1)+1)
 		ts.DirtyBytes.Add(48)
 		return left > 0 && uint64(len(read.Entries)) < count

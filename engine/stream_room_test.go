@@ -170,7 +170,7 @@ func TestConsumersFirst(t *testing.T) {
 	both := &StreamReadGroup{Group: "g", Consumer: "new", Streams: []StreamPosition{{Key: "a", New: true}, {Key: "b", New: true}}}
 	want(t, "a new consumer", l.do(both).Code, errs.TooManyConsumers)
 	want(t, "pending", l.pendings("a", "g"), "")
-	want(t, "consumers", len(groupsOf(l.e.shard.Topics.topics["a"]).groups["g"].consumers), 0)
+	want(t, "consumers", len(groupsOf(l.e.shard.Topics.ByName["a"]).groups["g"].consumers), 0)
 	want(t, "XGROUP CREATECONSUMER", l.group(&StreamGroup{Op: GroupAddConsumer, Key: "b", Group: "g", Consumer: "new"}).Code, errs.TooManyConsumers)
 	both.Consumer = "c2"
 	want(t, "a known one", len(l.do(both).Stream.Reads), 2)

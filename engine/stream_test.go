@@ -393,7 +393,7 @@ func TestKeyspace(t *testing.T) {
 		want(t, "DBSIZE", l.ask(Query{Kind: QueryDBSize}).Count, 1)
 		l.do(&Tick{})
 		again()
-		want(t, "topics", len(l.e.shard.Topics.topics), 0)
+		want(t, "topics", len(l.e.shard.Topics.ByName), 0)
 		want(t, "PERSIST", l.do(&KeyExpire{Key: "k"}).Count, 1)
 		want(t, "PERSIST again", l.do(&KeyExpire{Key: "k"}).Count, 0)
 		l.add("t", sid(1, 0), "a", "new")

@@ -6,41 +6,42 @@ import (
 	"tercet.dev/tercet/engine/internal/block"
 	"tercet.dev/tercet/engine/internal/order"
 	"tercet.dev/tercet/engine/internal/proto"
+	"tercet.dev/tercet/engine/internal/topic"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/feature"
 	"tercet.dev/tercet/internal/limits"
 )
 
 // trim trims a topic and returns the number of entries removed.
-func trim(gs *groupState, t *topic, c *proto.Trim) (uint64, error) {
+func trim(gs *groupState, t *topic.Topic, c *proto.Trim) (uint64, error) {
 	now := gs.Stamp.Cluster
 	var n uint64
 	all := false
 	switch c.By {
 	case proto.TrimMaxLen:
-		length, err := gs.Topics.length(t, now)
+		length, err := gs.Topics.Length(t, now)
 		if err != nil || length <= c.MaxLen {
 			return 0, err
 		}
 		n, all = length-c.MaxLen, c.MaxLen == 0
 	case proto.TrimMinID:
-		b, i, err := gs.Topics.firstFromID(t, c.MinID, now)
+		b, i, err := gs.Topics.FirstFromID(t, c.MinID, now)
 		if err != nil {
 			return 0, err
 		}
-		to := t.next
+		to := t.Next
 		if b != nil {
 			to = b.Base + uint64(i)
 		}
-		if n, err = gs.Topics.liveBelow(t, to, now); err != nil {
+		if n, err = gs.Topics.LiveBelow(t, to, now); err != nil {
 			return 0, err
 		}
-		all = to == t.next
+		all = to == t.Next
 	}
 	if n = proto.TrimCount(c, n, all && gs.Level >= feature.Level2); n == 0 {
 		return 0, nil
 	}
-	to, err := gs.Topics.offsetAfter(t, n, now)
+	to, err := gs.Topics.OffsetAfter(t, n, now)
 	if err != nil {
 		return 0, err
 	}
@@ -62,21 +63,21 @@ func trim(gs *groupState, t *topic, c *proto.Trim) (uint64, error) {
 	}
 	gs.deletedFrom(t)
 	dropTrimmedIfFull(gs, t)
-	t.changed, t.dirty = gs.Index, true
-	gs.NoteKey(t.name)
+	t.Changed, t.Dirty = gs.Index, true
+	gs.NoteKey(t.Name)
 	gs.DirtyBytes.Add(64)
 	return n, nil
 }
 
 // trimBelow removes the entries below an offset, and counts undelivered ones as lost for each
 // group.
-func trimBelow(gs *groupState, t *topic, to uint64) {
+func trimBelow(gs *groupState, t *topic.Topic, to uint64) {
 	for _, g := range groupsOf(t).byInc { // map order does not matter
 		if g.ledger.low < to {
 			gs.audit(g).writeOff(to, proto.LostRemoved)
 		}
 	}
-	t.removeBelow(to)
+	t.RemoveBelow(to)
 }
 
 // ackedLooks limits the entries that one trim with ACKED examines. Every trim examines the pending
@@ -84,13 +85,13 @@ func trimBelow(gs *groupState, t *topic, to uint64) {
 const ackedLooks = 10_000
 
 // trimAcked removes the entries below an offset that every group has acknowledged.
-func trimAcked(gs *groupState, t *topic, to uint64, now int64) (n uint64, err error) {
+func trimAcked(gs *groupState, t *topic.Topic, to uint64, now int64) (n uint64, err error) {
 	for _, g := range groupsOf(t).byInc { // keep what any group has not received yet
 		next := g.next
 		if next < to && gs.Level >= feature.Level2 { // the group's last-delivered ID may be ahead of its cursor
-			b, i, err := gs.Topics.firstLive(t, g.cur, next, now, false)
+			b, i, err := gs.Topics.FirstLive(t, g.cur, next, now, false)
 			if err == nil && b != nil && !proto.Less(g.pos, b.StreamOf(i)) {
-				next, err = gs.Topics.offsetAfterID(t, g.pos)
+				next, err = gs.Topics.OffsetAfterID(t, g.pos)
 			}
 			if err != nil {
 				return 0, err
@@ -100,9 +101,9 @@ func trimAcked(gs *groupState, t *topic, to uint64, now int64) (n uint64, err er
 	}
 	var b *block.Block
 	var i uint32
-	off := t.first
+	off := t.First
 	for range ackedLooks {
-		if b, i, err = gs.Topics.firstLive(t, b, off, now, false); b == nil || err != nil {
+		if b, i, err = gs.Topics.FirstLive(t, b, off, now, false); b == nil || err != nil {
 			return n, err
 		}
 		off = b.Base + uint64(i)
@@ -121,7 +122,7 @@ func trimAcked(gs *groupState, t *topic, to uint64, now int64) (n uint64, err er
 }
 
 // needed reports whether some group has yet to receive or acknowledge a message.
-func needed(t *topic, b *block.Block, i uint32, now int64) bool {
+func needed(t *topic.Topic, b *block.Block, i uint32, now int64) bool {
 	off, dep := b.Base+uint64(i), b.Dep(i)
 	for _, g := range groupsOf(t).byInc { // map order does not matter
 		l := g.find(off)
@@ -140,7 +141,7 @@ func needed(t *topic, b *block.Block, i uint32, now int64) bool {
 }
 
 // dropRefs removes the live entries below an offset from every group's unacknowledged set (DELREF).
-func dropRefs(gs *groupState, t *topic, to uint64) {
+func dropRefs(gs *groupState, t *topic.Topic, to uint64) {
 	for _, inc := range order.SortedKeys(groupsOf(t).byInc) {
 		g := groupsOf(t).byInc[inc]
 		gs.fold(g)
@@ -155,7 +156,7 @@ func dropRefs(gs *groupState, t *topic, to uint64) {
 // that are full. They can never be delivered again, and would block the group forever. From level 3
 // on only live leases block a group, but the same thresholds limit what a capped stream leaves
 // behind.
-func dropTrimmedIfFull(gs *groupState, t *topic) {
+func dropTrimmedIfFull(gs *groupState, t *topic.Topic) {
 	most := limits.ParkedPerGroupMax
 	if gs.Level < feature.Level2 {
 		most = math.MaxInt
@@ -167,7 +168,7 @@ func dropTrimmedIfFull(gs *groupState, t *topic) {
 		if !pending && !parkedFull {
 			continue
 		}
-		n := g.removeAll(removal{to: t.first, lost: proto.LostRemoved, wanted: func(kind entryKind, consumer uint32) bool {
+		n := g.removeAll(removal{to: t.First, lost: proto.LostRemoved, wanted: func(kind entryKind, consumer uint32) bool {
 			return pending && (kind == kindWaiting || kind == kindLeased && consumer != 0) || parkedFull && kind == kindParked
 		}})
 		gs.DirtyBytes.Add(int64(24 * n))
@@ -221,9 +222,9 @@ func applyStreamDelete(sh *shardState, c *proto.StreamDelete, res *proto.Result)
 }
 
 // deleteEntry deletes an entry, handling references from pending lists as refs says.
-func deleteEntry(gs *groupState, t *topic, id proto.StreamID, refs proto.RefPolicy) (int8, error) {
+func deleteEntry(gs *groupState, t *topic.Topic, id proto.StreamID, refs proto.RefPolicy) (int8, error) {
 	now := gs.Stamp.Cluster
-	b, i, err := gs.Topics.entryAt(t, id, now)
+	b, i, err := gs.Topics.EntryAt(t, id, now)
 	if err != nil || b == nil {
 		if err == nil && refs == proto.DelRef && gs.Level >= feature.Level2 {
 			dropRefsTo(gs, t, id)
@@ -251,7 +252,7 @@ func deleteEntry(gs *groupState, t *topic, id proto.StreamID, refs proto.RefPoli
 }
 
 // dropRefsTo removes an already deleted entry from every group's pending list.
-func dropRefsTo(gs *groupState, t *topic, id proto.StreamID) {
+func dropRefsTo(gs *groupState, t *topic.Topic, id proto.StreamID) {
 	now := gs.Stamp.Cluster
 	for _, inc := range order.SortedKeys(groupsOf(t).byInc) {
 		g := groupsOf(t).byInc[inc]

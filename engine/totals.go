@@ -3,6 +3,7 @@ package engine
 import (
 	"tercet.dev/tercet/engine/internal/order"
 	"tercet.dev/tercet/engine/internal/proto"
+	"tercet.dev/tercet/engine/internal/topic"
 )
 
 // totalsTopics limits the topics that Totals visits each time it takes the lock, which blocks
@@ -17,10 +18,10 @@ const totalsBlocks = 256
 func totals(us *uploadState) proto.Totals {
 	us.DBMu.RLock()
 	defer us.DBMu.RUnlock()
-	us.Topics.warmCounts(&proto.Query{Kind: proto.QueryTopics})
+	us.Topics.WarmCounts(&proto.Query{Kind: proto.QueryTopics})
 	us.Mu.RLock()
-	incs := order.SortedKeys(us.Topics.byInc)
-	out := proto.Totals{Topics: len(us.Topics.topics), Uploads: len(us.uploads)}
+	incs := order.SortedKeys(us.Topics.ByInc)
+	out := proto.Totals{Topics: len(us.Topics.ByName), Uploads: len(us.uploads)}
 	us.Mu.RUnlock()
 	for len(incs) > 0 {
 		n := min(len(incs), totalsTopics)
@@ -31,31 +32,31 @@ func totals(us *uploadState) proto.Totals {
 }
 
 // addTotals adds the statistics of the given topics to out.
-func addTotals(ts *topicState, out *proto.Totals, incs []uint64) {
+func addTotals(ts *topic.Set, out *proto.Totals, incs []uint64) {
 	ts.Mu.Lock()
 	defer ts.Mu.Unlock()
 	defer ts.RecoverPageFault(nil)
 	now := ts.Stamp.Cluster
 	for _, inc := range incs {
-		t := ts.byInc[inc]
+		t := ts.ByInc[inc]
 		if t == nil {
 			continue // deleted meanwhile
 		}
 		out.Groups += len(groupsOf(t).groups)
-		out.Delayed += t.delayed
-		lowest := t.next
+		out.Delayed += t.Delayed
+		lowest := t.Next
 		for _, g := range groupsOf(t).byInc {
 			g.fold(now, foldAll)
-			lowest = min(lowest, max(g.next, t.first, t.gone))
+			lowest = min(lowest, max(g.next, t.First, t.Gone))
 			out.Ready += readyTotal(ts, g, now)
 			out.Inflight += uint64(g.inflight)
 			out.Parked += uint64(g.parkedCount)
 			out.Waiting += uint64(max(g.unsettled()-g.ahead-g.inflight, 0))
 		}
-		if lowest == t.next || ts.DB == nil {
+		if lowest == t.Next || ts.DB == nil {
 			continue
 		}
-		b, i, err := ts.firstLive(t, nil, lowest, now, false)
+		b, i, err := ts.FirstLive(t, nil, lowest, now, false)
 		if err != nil || b == nil {
 			continue
 		}
@@ -67,7 +68,7 @@ func addTotals(ts *topicState, out *proto.Totals, incs []uint64) {
 
 // readyTotal counts the live messages that a group has not received yet. It returns 0 if the store
 // cannot be read.
-func readyTotal(ts *topicState, g *group, now int64) uint64 {
+func readyTotal(ts *topic.Set, g *group, now int64) uint64 {
 	if ts.DB == nil {
 		return 0
 	}

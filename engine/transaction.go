@@ -401,7 +401,7 @@ func (t *Transaction) guard(c *proto.TransactionCommit) (err error) {
 		return err
 	}
 	c.StreamGuard = t.streams.guardAt(t.now)
-	if t.Conflict() || t.outdated() || t.streams.created > 0 && len(sh.Topics.topics)+t.streams.created > limits.TopicsMax ||
+	if t.Conflict() || t.outdated() || t.streams.created > 0 && len(sh.Topics.ByName)+t.streams.created > limits.TopicsMax ||
 		!guardHolds(sh, &c.StreamGuard) ||
 		slices.ContainsFunc(c.Requests, func(id proto.RequestID) bool { return !sh.awaited(id) }) ||
 		slices.ContainsFunc(t.uploads, func(id uint64) bool { return sh.Uploads.uploads[id] == nil }) {
@@ -409,8 +409,8 @@ func (t *Transaction) guard(c *proto.TransactionCommit) (err error) {
 	}
 	c.Rows = sh.Keyspace.rows.Hash
 	for _, name := range order.SortedKeys(t.streams.names) {
-		if topic := sh.Topics.topics[name]; topic != nil {
-			c.Streams = append(c.Streams, proto.Watch{Key: name, Version: topic.changed})
+		if topic := sh.Topics.ByName[name]; topic != nil {
+			c.Streams = append(c.Streams, proto.Watch{Key: name, Version: topic.Changed})
 		}
 	}
 	if c.Delta, err = rowbuf.EncodeCounters(c.Delta, t.delta, sh.Keyspace.rows); errors.Is(err, kv.ErrOvertaken) {

@@ -71,7 +71,7 @@ func commitHolds(sh *shardState, c *proto.TransactionCommit) bool {
 		}
 	}
 	for _, w := range c.Streams {
-		if t := sh.Topics.topics[w.Key]; t == nil || t.changed != w.Version {
+		if t := sh.Topics.ByName[w.Key]; t == nil || t.Changed != w.Version {
 			return false
 		}
 	}

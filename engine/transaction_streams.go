@@ -89,7 +89,7 @@ func applyStreamChanges(sh *shardState, changes []byte, end uint32) (err error) 
 		case changeDrop:
 			m.DropStream(kv.Split(r.Bytes()))
 		case changeExpire:
-			if name := r.Bytes(); sh.Topics.topics[string(name)] != nil {
+			if name := r.Bytes(); sh.Topics.ByName[string(name)] != nil {
 				db, key := kv.Split(name)
 				m.ExpireStream(db, key, kv.Expiry{At: r.Varint(), Wall: r.Varint()})
 			}

@@ -3,11 +3,12 @@ package engine
 import (
 	"tercet.dev/tercet/engine/internal/block"
 	"tercet.dev/tercet/engine/internal/proto"
+	"tercet.dev/tercet/engine/internal/topic"
 	"tercet.dev/tercet/internal/errs"
 )
 
 // undeliveredAnswer answers QueryGroupLimit and QueryNewestUndelivered.
-func undeliveredAnswer(gs *groupState, t *topic, q *proto.Query, now int64) (a proto.Answer, err error) {
+func undeliveredAnswer(gs *groupState, t *topic.Topic, q *proto.Query, now int64) (a proto.Answer, err error) {
 	g := groupsOf(t).groups[q.Group]
 	switch {
 	case g == nil:
@@ -27,7 +28,7 @@ func newestUndelivered(gs *groupState, g *group, dep uint64, now int64) (*proto.
 		return newestKeyed(gs, g, dep, now), nil
 	}
 	var newest *proto.Story
-	for low, high, from := uint64(0), g.topic.next, uint64(0); low < high; from = low + (high-low)/2 {
+	for low, high, from := uint64(0), g.topic.Next, uint64(0); low < high; from = low + (high-low)/2 {
 		var b *block.Block
 		var i uint32
 		var err error

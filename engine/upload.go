@@ -14,6 +14,7 @@ import (
 	"tercet.dev/tercet/engine/internal/pack"
 	"tercet.dev/tercet/engine/internal/proto"
 	"tercet.dev/tercet/engine/internal/store"
+	"tercet.dev/tercet/engine/internal/topic"
 	"tercet.dev/tercet/internal/codec"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/feature"
@@ -82,23 +83,23 @@ func applyUploadOpen(sh *shardState, r *proto.Reader, res *proto.Result) error {
 		res.Code, res.RetryAfter = errs.TooManyUploads, time.Second
 		return nil
 	}
-	t := &topic{} // the upload of a large XADD has no topic
+	t := &topic.Topic{} // the upload of a large XADD has no topic
 	if len(name) > 0 {
 		var code errs.Code
-		old := sh.Topics.topics[string(name)]
+		old := sh.Topics.ByName[string(name)]
 		if t, code = sh.ensureTopic(name); code != errs.OK {
 			res.Code = code
 			return nil
 		}
 		switch {
 		case old == nil:
-			t.made = sh.Index
-		case sh.Level >= feature.Level2 && t.published == 0:
+			t.CreatedByUpload = sh.Index
+		case sh.Level >= feature.Level2 && t.Published == 0:
 			// Change the topic's version, so that a pending deletion of it as unused fails.
-			unused := t.made == t.changed
-			sh.Topics.markChanged(t)
+			unused := t.CreatedByUpload == t.Changed
+			sh.Topics.MarkChanged(t)
 			if unused {
-				t.made = sh.Index
+				t.CreatedByUpload = sh.Index
 			}
 		}
 	} else if len(key)+len(deployment) > 0 {
@@ -118,7 +119,7 @@ func applyUploadOpen(sh *shardState, r *proto.Reader, res *proto.Result) error {
 		}
 	}
 	sh.Incarnations++
-	u := &upload{id: sh.Incarnations, topic: t.inc, intake: sh.Session, deadline: now + limits.UploadIdleMax.Milliseconds(), dirty: true}
+	u := &upload{id: sh.Incarnations, topic: t.Inc, intake: sh.Session, deadline: now + limits.UploadIdleMax.Milliseconds(), dirty: true}
 	sh.Uploads.uploads[u.id] = u
 	res.Upload = u.id
 	sh.DirtyBytes.Add(64)
@@ -145,8 +146,8 @@ func (us *uploadState) applyUploadPart(r *proto.Reader, end uint32, res *proto.R
 	if u.topic == 0 && us.Level >= feature.Level4 {
 		most = limits.TransactionRowBytesMax
 	}
-	if t := us.Topics.byInc[u.topic]; t != nil && t.settings.MessageBytesMax > 0 {
-		most = min(most, t.settings.MessageBytesMax)
+	if t := us.Topics.ByInc[u.topic]; t != nil && t.Settings.MessageBytesMax > 0 {
+		most = min(most, t.Settings.MessageBytesMax)
 	}
 	if u.bytes+int64(len(data)) > most {
 		res.Code = errs.MessageTooLarge
@@ -185,16 +186,16 @@ func applyUploadCommit(sh *shardState, r *proto.Reader, end uint32, res *proto.R
 	if res.Code = sh.Publisher.addRecord(&rec, start, size); res.Code != errs.OK {
 		return nil
 	}
-	if err := sh.Publisher.publish(sh.Topics.byInc[u.topic], res); err != nil || res.Code != errs.OK {
+	if err := sh.Publisher.publish(sh.Topics.ByInc[u.topic], res); err != nil || res.Code != errs.OK {
 		return err
 	}
-	sh.Uploads.endLarge(u, sh.Topics.byInc[u.topic], sh.Publisher.heads[0].retention, res)
+	sh.Uploads.endLarge(u, sh.Topics.ByInc[u.topic], sh.Publisher.heads[0].retention, res)
 	return nil
 }
 
 // endLarge ends an upload after an attempt to publish it to t. The parts are kept only if res says
 // that a new message was stored.
-func (us *uploadState) endLarge(u *upload, t *topic, retention uint32, res *proto.Result) {
+func (us *uploadState) endLarge(u *upload, t *topic.Topic, retention uint32, res *proto.Result) {
 	if res.Code != errs.OK || res.Published.ID(0).Kind == proto.KindDuplicate {
 		us.endUpload(u, true)
 		return
@@ -204,7 +205,7 @@ func (us *uploadState) endLarge(u *upload, t *topic, retention uint32, res *prot
 	if retention != 0 {
 		expiry = us.Stamp.Cluster + int64(retention)*1000
 	}
-	us.newLarge = append(us.newLarge, newLarge{t.inc, proto.Large{Topic: u.topic, Upload: u.id}, res.Published.ID(0), expiry})
+	us.newLarge = append(us.newLarge, newLarge{t.Inc, proto.Large{Topic: u.topic, Upload: u.id}, res.Published.ID(0), expiry})
 }
 
 func applyUploadAbort(sh *shardState, r *proto.Reader, res *proto.Result) {
@@ -227,8 +228,8 @@ func (us *uploadState) endUpload(u *upload, dead bool) {
 	us.removedUploads = append(us.removedUploads, u.id)
 	if dead {
 		us.deadParts = append(us.deadParts, deadParts{u.topic, u.id, u.id + 1})
-		if t := us.Topics.byInc[u.topic]; t != nil && us.Effects != nil && us.unused(t) {
-			us.Effects.Unused = append(us.Effects.Unused, proto.Watch{Key: t.name, Version: t.changed})
+		if t := us.Topics.ByInc[u.topic]; t != nil && us.Effects != nil && us.unused(t) {
+			us.Effects.Unused = append(us.Effects.Unused, proto.Watch{Key: t.Name, Version: t.Changed})
 		}
 	}
 	us.DirtyBytes.Add(32)
@@ -236,12 +237,12 @@ func (us *uploadState) endUpload(u *upload, dead bool) {
 
 // unused reports whether the topic was created by an upload and has no messages, groups or uploads.
 // Any later use, even in this entry, changes its version.
-func (us *uploadState) unused(t *topic) bool {
-	if us.Level < feature.Level2 || t.made != t.changed || t.made == us.Index || t.published > 0 || len(groupsOf(t).groups) > 0 {
+func (us *uploadState) unused(t *topic.Topic) bool {
+	if us.Level < feature.Level2 || t.CreatedByUpload != t.Changed || t.CreatedByUpload == us.Index || t.Published > 0 || len(groupsOf(t).groups) > 0 {
 		return false
 	}
 	for _, u := range us.uploads {
-		if u.topic == t.inc {
+		if u.topic == t.Inc {
 			return false
 		}
 	}
@@ -258,15 +259,15 @@ func (us *uploadState) endUploads(which func(u *upload) bool) {
 }
 
 // purgeParts drops the parts of all messages of a topic.
-func (us *uploadState) purgeParts(t *topic) {
+func (us *uploadState) purgeParts(t *topic.Topic) {
 	from := uint64(0)
 	for _, id := range order.SortedKeys(us.uploads) {
-		if us.uploads[id].topic == t.inc {
-			us.deadParts = append(us.deadParts, deadParts{t.inc, from, id})
+		if us.uploads[id].topic == t.Inc {
+			us.deadParts = append(us.deadParts, deadParts{t.Inc, from, id})
 			from = id + 1
 		}
 	}
-	us.deadParts = append(us.deadParts, deadParts{t.inc, from, us.Incarnations + 1})
+	us.deadParts = append(us.deadParts, deadParts{t.Inc, from, us.Incarnations + 1})
 }
 
 // putParts writes the current entry's upload parts and the index rows of its large messages.
@@ -333,7 +334,7 @@ func (us *uploadState) goneLarge(applied uint64, now int64) (gone []proto.Large,
 		l.large.Upload, _ = store.KeyPart(key, 0)
 		us.Mu.RLock()
 		defer us.Mu.RUnlock()
-		if t := us.Topics.byInc[l.topic]; t != nil {
+		if t := us.Topics.ByInc[l.topic]; t != nil {
 			if lives, err := us.Delays.messageExists(t, l.id, now); err != nil || lives {
 				return err
 			}
@@ -349,7 +350,7 @@ func (us *uploadState) dropLarge(batch *pebble.Batch, gone []proto.Large) {
 	us.Mu.Lock()
 	defer us.Mu.Unlock()
 	for _, l := range gone {
-		if us.Topics.keptUploads[l.Upload] {
+		if us.Topics.KeptUploads[l.Upload] {
 			continue
 		}
 		us.Packs.Loosen()
@@ -452,7 +453,7 @@ func parseUpload(id uint64, row []byte) (*upload, error) {
 // uploadState is the StatePart of the uploads.
 type uploadState struct {
 	*store.Store
-	Topics *topicState
+	Topics *topic.Set
 	Delays *delayState
 
 	// uploads are the uploads in progress, by ID.
@@ -520,7 +521,7 @@ func (us *uploadState) sweepLarge(batch *pebble.Batch, upto int64) error {
 		}
 		any = true
 		us.Mu.RLock()
-		kept := us.Topics.keptUploads[upload]
+		kept := us.Topics.KeptUploads[upload]
 		us.Mu.RUnlock()
 		if kept {
 			us.Put(batch, nil, store.RowLargeExpiry, keptAgain(upto), topic, upload)

@@ -337,7 +337,7 @@ func TestUploadLeavesNoTopic(t *testing.T) {
 		for _, w := range unused {
 			l.apply(&Exec{Ops: []ExecOp{{Command: &KeyDelete{Keys: []string{w.Key}}}}, Watches: []Watch{w}})
 		}
-		want(t, name+": gone", l.e.shard.Topics.topics["t"] == nil, c.gone)
+		want(t, name+": gone", l.e.shard.Topics.ByName["t"] == nil, c.gone)
 		l.close()
 	}
 }
@@ -358,7 +358,7 @@ func TestPartsAreNotKept(t *testing.T) {
 	}
 	entry := eb.Bytes()
 	l.append(logEntry{data: entry})
-	if n := l.e.shard.Topics.recentBytes; n == 0 || n > 1<<10 {
+	if n := l.e.shard.Topics.RecentBytes; n == 0 || n > 1<<10 {
 		t.Errorf("%d bytes are kept of an entry of %d", n, len(entry))
 	}
 	// Without the files only what is in memory can be read.

@@ -1,4 +1,4 @@
-package engine
+package topic
 
 import (
 	"sync"
@@ -6,15 +6,15 @@ import (
 	"tercet.dev/tercet/engine/internal/block"
 )
 
-// recentEntry is an entry kept in memory with the blocks made from it.
-type recentEntry struct {
-	bytes  int64
-	blocks []*block.Block
+// RecentEntry is an entry kept in memory with the blocks made from it.
+type RecentEntry struct {
+	Bytes  int64
+	Blocks []*block.Block
 }
 
 // cacheEntry adds an entry's blocks to the cache of recent entries and evicts the oldest entries if the cache is over its limit.
-func (ts *topicState) cacheEntry(entry []byte, blocks []*block.Block) {
-	if cap(entry) >= keepCopied {
+func (ts *Set) cacheEntry(entry []byte, blocks []*block.Block) {
+	if cap(entry) >= compactEntryBytesMin {
 		var bytes uint64
 		for _, b := range blocks {
 			if !b.Own {
@@ -27,31 +27,31 @@ func (ts *topicState) cacheEntry(entry []byte, blocks []*block.Block) {
 	}
 	var records int64
 	for _, b := range blocks {
-		t := ts.byInc[b.Topic]
-		t.recent = append(t.recent, b)
+		t := ts.ByInc[b.Topic]
+		t.Recent = append(t.Recent, b)
 		records += 4*int64(cap(b.Starts)) + block.HeaderBytes(b) // the header can be larger than a small message
 		if b.Own {
 			records += int64(cap(b.Data))
 		}
 	}
-	ts.recent = append(ts.recent, recentEntry{bytes: int64(cap(entry)) + records, blocks: blocks})
-	ts.recentBytes += int64(cap(entry)) + records
-	ts.trimRecent()
+	ts.Recent = append(ts.Recent, RecentEntry{Bytes: int64(cap(entry)) + records, Blocks: blocks})
+	ts.RecentBytes += int64(cap(entry)) + records
+	ts.TrimRecent()
 }
 
-// keepCopied is the entry size from which keep copies the records out of an entry that is mostly other data. Otherwise one small
+// compactEntryBytesMin is the entry size from which keep copies the records out of an entry that is mostly other data. Otherwise one small
 // message would pin the upload parts that share its entry.
-const keepCopied = 64 << 10
+const compactEntryBytesMin = 64 << 10
 
 // compactRecords copies the blocks' records into one new buffer, so that the blocks no longer reference the entry.
-func (ts *topicState) compactRecords(blocks []*block.Block, bytes uint64) []byte {
+func (ts *Set) compactRecords(blocks []*block.Block, bytes uint64) []byte {
 	out := make([]byte, 0, bytes)
 	for _, b := range blocks {
 		if b.Own {
 			continue
 		}
 		i := 0
-		for _, s := range ts.byInc[b.Topic].ranges {
+		for _, s := range ts.ByInc[b.Topic].Ranges {
 			for ; i < len(b.Starts) && b.Starts[i] < s.To; i++ {
 				b.Starts[i] += uint32(len(out)) - s.From
 			}
@@ -62,39 +62,39 @@ func (ts *topicState) compactRecords(blocks []*block.Block, bytes uint64) []byte
 	return out
 }
 
-// trimRecent evicts the oldest cached entries until the cache is within RecentBytes.
-func (ts *topicState) trimRecent() {
-	for ts.recentBytes > ts.Config.RecentBytes && ts.recentHead < len(ts.recent) {
-		old := &ts.recent[ts.recentHead]
-		for _, b := range old.blocks {
+// TrimRecent evicts the oldest cached entries until the cache is within RecentBytes.
+func (ts *Set) TrimRecent() {
+	for ts.RecentBytes > ts.Config.RecentBytes && ts.recentHead < len(ts.Recent) {
+		old := &ts.Recent[ts.recentHead]
+		for _, b := range old.Blocks {
 			b.Data, b.Starts = nil, nil // groups may still reference the header
-			t := ts.byInc[b.Topic]
+			t := ts.ByInc[b.Topic]
 			if t == nil {
 				continue // the topic has been deleted
 			}
-			t.recent[t.head] = nil
+			t.Recent[t.head] = nil
 			t.head++
-			if t.head > 32 && t.head > len(t.recent)/2 {
-				n := copy(t.recent, t.recent[t.head:])
-				clear(t.recent[n:])
-				t.recent, t.head = t.recent[:n], 0
+			if t.head > 32 && t.head > len(t.Recent)/2 {
+				n := copy(t.Recent, t.Recent[t.head:])
+				clear(t.Recent[n:])
+				t.Recent, t.head = t.Recent[:n], 0
 			}
 		}
-		ts.recentBytes -= old.bytes
-		*old = recentEntry{}
+		ts.RecentBytes -= old.Bytes
+		*old = RecentEntry{}
 		ts.recentHead++
 	}
-	if ts.recentHead > 64 && ts.recentHead > len(ts.recent)/2 {
-		n := copy(ts.recent, ts.recent[ts.recentHead:])
-		clear(ts.recent[n:])
-		ts.recent, ts.recentHead = ts.recent[:n], 0
+	if ts.recentHead > 64 && ts.recentHead > len(ts.Recent)/2 {
+		n := copy(ts.Recent, ts.Recent[ts.recentHead:])
+		clear(ts.Recent[n:])
+		ts.Recent, ts.recentHead = ts.Recent[:n], 0
 	}
 }
 
 // headerCache is a FIFO cache of decoded block headers.
 type headerCache struct {
 	mu    sync.Mutex
-	m     map[headerKey]*block.Block
+	M     map[headerKey]*block.Block
 	order []headerKey
 	head  int
 	bytes int64
@@ -106,26 +106,26 @@ type headerKey struct{ topic, base uint64 }
 func (c *headerCache) get(topic, base uint64) *block.Block {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	return c.m[headerKey{topic, base}]
+	return c.M[headerKey{topic, base}]
 }
 
 func (c *headerCache) put(b *block.Block) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	k := headerKey{b.Topic, b.Base}
-	if _, ok := c.m[k]; ok {
+	if _, ok := c.M[k]; ok {
 		return
 	}
-	if c.m == nil {
-		c.m = make(map[headerKey]*block.Block)
+	if c.M == nil {
+		c.M = make(map[headerKey]*block.Block)
 	}
-	c.m[k] = b
+	c.M[k] = b
 	c.order = append(c.order, k)
 	c.bytes += block.HeaderBytes(b)
 	for c.bytes > c.limit && c.head < len(c.order) {
 		old := c.order[c.head]
-		c.bytes -= block.HeaderBytes(c.m[old])
-		delete(c.m, old)
+		c.bytes -= block.HeaderBytes(c.M[old])
+		delete(c.M, old)
 		c.head++
 	}
 	if c.head > 256 && c.head > len(c.order)/2 {
@@ -134,14 +134,14 @@ func (c *headerCache) put(b *block.Block) {
 	}
 }
 
-func (c *headerCache) reset() {
+func (c *headerCache) Reset() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.m, c.order, c.head, c.bytes = nil, nil, 0, 0
+	c.M, c.order, c.head, c.bytes = nil, nil, 0, 0
 }
 
-// payloadCache is a FIFO cache of block payloads. Consumers of a backlog request each block many times.
-type payloadCache struct {
+// PayloadCache is a FIFO cache of block payloads. Consumers of a backlog request each block many times.
+type PayloadCache struct {
 	// reading holds striped locks, chosen by a hash of the block, that are held during a payload read. Lock order: reading, then mu.
 	reading [1 << readingBits]sync.Mutex
 
@@ -154,9 +154,9 @@ type payloadCache struct {
 
 const readingBits = 6
 
-// load returns a payload, from read if it is not cached. The consumers of a backlog reach each block together, so one reads it and
+// Load returns a payload, from read if it is not cached. The consumers of a backlog reach each block together, so one reads it and
 // the others wait. read must not take Engine.mu, which a waiter may hold.
-func (c *payloadCache) load(topic, base uint64, read func() ([]byte, error)) ([]byte, error) {
+func (c *PayloadCache) Load(topic, base uint64, read func() ([]byte, error)) ([]byte, error) {
 	if b := c.get(topic, base); b != nil {
 		return b, nil
 	}
@@ -174,13 +174,13 @@ func (c *payloadCache) load(topic, base uint64, read func() ([]byte, error)) ([]
 	return b, err
 }
 
-func (c *payloadCache) get(topic, base uint64) []byte {
+func (c *PayloadCache) get(topic, base uint64) []byte {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	return c.m[headerKey{topic, base}]
 }
 
-func (c *payloadCache) put(topic, base uint64, payload []byte) {
+func (c *PayloadCache) put(topic, base uint64, payload []byte) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	k := headerKey{topic, base}
@@ -200,7 +200,7 @@ func (c *payloadCache) put(topic, base uint64, payload []byte) {
 	}
 }
 
-func (c *payloadCache) reset(limit int64) {
+func (c *PayloadCache) Reset(limit int64) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.m, c.order, c.bytes, c.limit = nil, nil, 0, limit

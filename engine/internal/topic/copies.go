@@ -1,0 +1,230 @@
+package topic
+
+import (
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"iter"
+	"math/bits"
+
+	"github.com/cockroachdb/pebble/v2"
+
+	"tercet.dev/tercet/engine/internal/block"
+	"tercet.dev/tercet/engine/internal/order"
+	"tercet.dev/tercet/engine/internal/proto"
+	"tercet.dev/tercet/engine/internal/store"
+	"tercet.dev/tercet/internal/codec"
+	"tercet.dev/tercet/internal/feature"
+)
+
+// Bookkeeping for the copies of dead letters (kept.go). There may be millions, so each takes one bit of memory, and from feature level
+// 3 the index by message ID is in the store.
+
+// OffsetSet is a sparse bitmap of offsets, stored as a map of non-zero 64-bit words.
+type OffsetSet map[uint64]uint64
+
+const WordShift = 6
+
+func OffsetBit(off uint64) uint64 { return 1 << (off % (1 << WordShift)) }
+
+func (s OffsetSet) Has(off uint64) bool { return s[off>>WordShift]&OffsetBit(off) != 0 }
+
+func (s *OffsetSet) Add(word, mask uint64) {
+	if *s == nil {
+		*s = make(OffsetSet)
+	}
+	(*s)[word] |= mask
+}
+
+func (s OffsetSet) Remove(word, mask uint64) {
+	if rest := s[word] &^ mask; rest != 0 {
+		s[word] = rest
+	} else {
+		delete(s, word)
+	}
+}
+
+// OffsetsIn yields the offsets whose bits are set in mask, the value of the given word of an OffsetSet.
+func OffsetsIn(word, mask uint64) iter.Seq[uint64] {
+	return func(yield func(uint64) bool) {
+		for ; mask != 0 && yield(word<<WordShift+uint64(bits.TrailingZeros64(mask))); mask &= mask - 1 {
+		}
+	}
+}
+
+// recheckCopy makes the next checkpoint check whether a removed message's copy is still needed.
+func (t *Topic) recheckCopy(off uint64) {
+	if t.Copied.Has(off) {
+		t.Recheck.Add(off>>WordShift, OffsetBit(off))
+	}
+}
+
+// NoteCopy records that a message has a copy; upload is 0 unless the message is large. The next checkpoint rechecks the copy, because
+// the message may have been removed since, or the copy may belong to a checkpoint that a crash interrupted.
+func (ts *Set) NoteCopy(t *Topic, off, upload uint64) {
+	t.Copied.Add(off>>WordShift, OffsetBit(off))
+	t.Recheck.Add(off>>WordShift, OffsetBit(off))
+	if upload != 0 {
+		if t.CopyUploads == nil {
+			t.CopyUploads = make(map[uint64]uint64)
+		}
+		t.CopyUploads[off], ts.KeptUploads[upload] = upload, true
+	}
+}
+
+func (t *Topic) NoteUnindexed(id proto.MessageID, off uint64) {
+	if t.Unindexed == nil {
+		t.Unindexed = make(map[proto.MessageID]uint64)
+	}
+	t.Unindexed[id] = off
+}
+
+func AppendKeptID(b []byte, off, upload uint64) []byte {
+	return binary.AppendUvarint(binary.AppendUvarint(append(b, store.RowVersion), off), upload)
+}
+
+func parseKeptID(row []byte) (off, upload uint64, err error) {
+	r := proto.NewReader(row)
+	if v := r.Byte(); v != store.RowVersion {
+		return 0, 0, store.RowError(store.RowKeptID, v)
+	}
+	off, upload = r.Uvarint(), r.Uvarint()
+	return off, upload, r.Err()
+}
+
+// CopyOf returns the offset of the message with an ID, if there is a copy of it.
+func (ts *Set) CopyOf(t *Topic, id proto.MessageID) (off uint64, ok bool, err error) {
+	if off, ok = t.Unindexed[id]; ok || ts.Level < feature.Level3 || len(t.Copied) == 0 || id.Shard != ts.Config.Shard {
+		return off, ok, nil
+	}
+	defer ts.RecoverCorruption(&err)
+	row, closer, err := ts.DB.Get(ts.Layout.KeptIDKey(t.Inc, id))
+	if errors.Is(err, pebble.ErrNotFound) {
+		return 0, false, nil
+	}
+	if err != nil {
+		return 0, false, fmt.Errorf("engine: looking up a parked message: %w", err)
+	}
+	off, _, err = parseKeptID(row)
+	return off, err == nil, errors.Join(err, closer.Close())
+}
+
+// LoadCopies rebuilds the in-memory record of stored copies. From feature level 3 it reads only their index rows.
+func (ts *Set) LoadCopies() error {
+	kind := byte(store.RowKeptID)
+	if ts.Level < feature.Level3 {
+		kind = store.RowKept
+	}
+	return ts.Scan(kind, func(key, row []byte) error {
+		inc, _ := store.KeyPart(key, 0)
+		t := ts.ByInc[inc]
+		if t == nil {
+			return nil // the copy's topic is not in this checkpoint
+		}
+		if kind == store.RowKeptID {
+			off, upload, err := parseKeptID(row)
+			ts.NoteCopy(t, off, upload)
+			return err
+		}
+		var d proto.Delivery
+		off, _ := store.KeyPart(key, 1)
+		_, err := parseKept(row, &d, true)
+		ts.NoteCopy(t, off, proto.UploadOf(&d))
+		t.NoteUnindexed(d.ID, off)
+		return err
+	})
+}
+
+// Dead letters may outlive their block. Each checkpoint copies every dead letter that is retained past its message's expiry into its
+// own row, so that the block can be deleted on time. A message is dead-lettered before it expires, so the copy is never later than the
+// deletion. Copies are local to a node: reading from the block or from the copy gives the same result.
+
+// OffsetOf returns a message's offset by its ID, even if the message has expired and survives only as a dead letter. Its index rows
+// remain until a checkpoint has made the copy.
+func (ts *Set) OffsetOf(t *Topic, id proto.MessageID) (uint64, bool, error) {
+	b, i, err := ts.ByID(t, id)
+	if b != nil {
+		return b.Base + uint64(i), true, nil
+	}
+	if err != nil {
+		return 0, false, err
+	}
+	return ts.CopyOf(t, id)
+}
+
+// AppendKept encodes the copy of a dead letter: its IDs, publish time, deployment and contents.
+func AppendKept(b []byte, d *proto.Delivery, dep uint64) []byte {
+	b = append(b, store.RowVersion)
+	b = proto.AppendMessageID(b, d.ID)
+	b = proto.AppendStreamID(b, d.Stream)
+	b = codec.AppendVarint(b, d.PublishedAt)
+	b = binary.AppendUvarint(b, dep)
+	m := proto.NewMessage{ContentType: d.ContentType, Headers: d.Headers, Deployment: d.Deployment, Body: d.Body, Large: d.Large, Fields: proto.SourceOf(d).Fields}
+	return proto.AppendRecord(b, &m)
+}
+
+func parseKept(row []byte, d *proto.Delivery, contents bool) (dep uint64, err error) {
+	r := proto.NewReader(row)
+	if v := r.Byte(); v != store.RowVersion {
+		return 0, store.RowError(store.RowKept, v)
+	}
+	id, stream, published := r.MessageID(), r.StreamID(), r.Varint()
+	dep = r.Uvarint()
+	var rec proto.Record
+	proto.ParseRecord(&r, &rec)
+	if err := r.Err(); err != nil {
+		return 0, err
+	}
+	d.ID, d.Stream, d.PublishedAt, proto.SourceOf(d).Key = id, stream, published, rec.MessageKey()
+	if contents {
+		proto.FillDelivery(d, &rec)
+		d.Body = append(make([]byte, 0, len(d.Body)), d.Body...)
+		proto.SourceOf(d).Fields = proto.CloneFields(proto.SourceOf(d).Fields)
+	}
+	return dep, nil
+}
+
+// LoadKept fills a delivery from the copy of its message, if there is one.
+func (ts *Set) LoadKept(topic, off uint64, d *proto.Delivery, contents bool) (ok bool, err error) {
+	_, size, err := ts.readKept(topic, off, d, contents)
+	return size > 0, err
+}
+
+// readKept returns the message's deployment and the size of the copy, 0 without one.
+func (ts *Set) readKept(topic, off uint64, d *proto.Delivery, contents bool) (dep uint64, size uint32, err error) {
+	defer ts.RecoverCorruption(&err)
+	v, closer, err := ts.DB.Get(ts.Key(store.RowKept, topic, off))
+	if errors.Is(err, pebble.ErrNotFound) {
+		return 0, 0, nil
+	}
+	if err != nil {
+		return 0, 0, fmt.Errorf("engine: reading a parked message: %w", err)
+	}
+	size = uint32(len(v))
+	dep, err = parseKept(v, d, contents)
+	return dep, size, errors.Join(err, closer.Close())
+}
+
+// keptBlock builds a one-message block from a dead letter's copy, for use after the original block was deleted.
+func (ts *Set) keptBlock(t *Topic, off uint64) (*block.Block, error) {
+	var d proto.Delivery
+	dep, size, err := ts.readKept(t.Inc, off, &d, false)
+	if err != nil {
+		return nil, err
+	}
+	if size == 0 {
+		return nil, fmt.Errorf("engine: message at offset %d of topic %q is not stored", off, t.Name)
+	}
+	b := &block.Block{Topic: t.Inc, Base: off, Index: d.ID.Index, Wall: d.PublishedAt, Stream: d.Stream, Count: 1, Bytes: uint64(size)}
+	if d.ID.Kind == proto.KindDelayed {
+		b.Refs = []block.RefRun{{Index: d.ID.Index, Pos: d.ID.Pos, Count: 1, Wall: d.PublishedAt, Bytes: size, Dep: dep, Key: proto.SourceOf(&d).Key}}
+	} else {
+		b.Uniform, b.Runs = true, []block.PosRun{{Pos: d.ID.Pos, Count: 1}}
+		b.AddKey(proto.SourceOf(&d).Key)
+		if dep != 0 {
+			b.Deps = []block.DepRun{{Dep: dep}}
+		}
+	}
+	b.LastExpiry = order.Never
+	return b, nil
+}

@@ -1,0 +1,307 @@
+package topic
+
+import (
+	"maps"
+
+	"tercet.dev/tercet/engine/internal/block"
+	"tercet.dev/tercet/engine/internal/order"
+	"tercet.dev/tercet/engine/internal/proto"
+	"tercet.dev/tercet/engine/internal/store"
+)
+
+// rangeCount is the number and size of the live entries in a range of offsets. It is valid for
+// times in [from, until).
+type rangeCount struct {
+	n, bytes    uint64
+	from, until int64
+	// The range [first, to) and its number of marks when it was counted, to detect a stale count.
+	first, to, marks uint64
+}
+
+// countRange counts the live entries in [from, to) by examining each one.
+func (ts *Set) countRange(t *Topic, from, to uint64, now int64) (c rangeCount, err error) {
+	c.until = order.Never
+	for off := from; off < to; {
+		b, err := ts.BlockFor(t, off)
+		if err != nil {
+			return c, err
+		}
+		if b == nil {
+			break
+		}
+		if b.LastExpiry <= now {
+			c.from = max(c.from, b.LastExpiry)
+			off = b.End()
+			continue
+		}
+		for off = max(off, b.Base); off < min(b.End(), to); off++ {
+			switch at := b.Expiry(uint32(off - b.Base)); {
+			case t.Marked > 0 && t.Removed(off):
+			case at <= now:
+				c.from = max(c.from, at)
+			default:
+				c.n++
+				c.bytes += b.SizeOf(uint32(off - b.Base))
+				c.until = min(c.until, at)
+			}
+		}
+	}
+	return c, nil
+}
+
+// Length is the number of entries that exist at now.
+func (ts *Set) Length(t *Topic, now int64) (uint64, error) {
+	return ts.LiveBelow(t, t.Next, now)
+}
+
+// LiveBelow counts the entries below an offset that exist at now.
+func (ts *Set) LiveBelow(t *Topic, to uint64, now int64) (uint64, error) {
+	off := t.First
+	if t.Expires && !t.Mixed {
+		b, i, err := ts.FirstLive(t, nil, off, now, ts.Applying)
+		if err != nil || b == nil {
+			return 0, err
+		}
+		off = b.Base + uint64(i) // entries expire in order, so none after this one has expired
+	}
+	if !t.Mixed {
+		return max(to, off) - off - t.MarksIn(off, to), nil
+	}
+	ts.countMu.Lock()
+	defer ts.countMu.Unlock()
+	first := max(t.First, t.Gone) >> store.ChunkShift
+	n := uint64(0)
+	for key := first; key<<store.ChunkShift < to; key++ {
+		if to < min((key+1)<<store.ChunkShift, t.Next) {
+			c, err := ts.countRange(t, max(key<<store.ChunkShift, t.First, t.Gone), to, now)
+			return n + c.n, err
+		}
+		c, err := ts.countChunk(t, key, now)
+		if err != nil {
+			return 0, err
+		}
+		n += c
+	}
+	return n, nil
+}
+
+// countChunk counts the entries in a chunk of offsets that are live at now. Out-of-order expiry
+// makes that a full scan, so the count is cached until one of them expires or is removed. countMu
+// must be held.
+func (ts *Set) countChunk(t *Topic, key uint64, now int64) (uint64, error) {
+	from, to := max(key<<store.ChunkShift, t.First, t.Gone), min((key+1)<<store.ChunkShift, t.Next)
+	c := t.cachedCount(key, now)
+	if c.to < to {
+		more, err := ts.countRange(t, c.to, to, now)
+		if err != nil {
+			return 0, err
+		}
+		c = rangeCount{n: c.n + more.n, bytes: c.bytes + more.bytes, from: max(c.from, more.from), until: min(c.until, more.until),
+			first: from, to: to, marks: t.MarksIn(from, to)}
+		if t.counts == nil {
+			t.counts = make(map[uint64]rangeCount)
+		}
+		if first := max(t.First, t.Gone) >> store.ChunkShift; uint64(len(t.counts)) > t.Next>>store.ChunkShift-first+1 {
+			maps.DeleteFunc(t.counts, func(key uint64, _ rangeCount) bool { return key < first })
+		}
+		t.counts[key] = c
+	}
+	return c.n, nil
+}
+
+// OffsetAfter returns the offset after the first n entries that are live at now. At least n must
+// exist. It skips whole chunks by their counts and scans only the last one.
+func (ts *Set) OffsetAfter(t *Topic, n uint64, now int64) (off uint64, err error) {
+	var b *block.Block
+	var i uint32
+	off = t.First
+	if t.Expires {
+		if b, i, err = ts.FirstLive(t, nil, off, now, true); err != nil || b == nil {
+			return off, err
+		}
+		off = b.Base + uint64(i)
+	}
+	ts.countMu.Lock()
+	defer ts.countMu.Unlock()
+	for {
+		end := min((off>>store.ChunkShift+1)<<store.ChunkShift, t.Next)
+		live := end - off - t.MarksIn(off, end)
+		if t.Mixed {
+			if live, err = ts.countChunk(t, off>>store.ChunkShift, now); err != nil {
+				return off, err
+			}
+		}
+		if live >= n || end == t.Next {
+			break
+		}
+		n -= live
+		off = end
+	}
+	if !t.Mixed {
+		for ; n > 0; off++ {
+			if !t.Removed(off) {
+				n--
+			}
+		}
+		return off, nil
+	}
+	key := off >> store.ChunkShift
+	for range n {
+		if b, i, err = ts.FirstLive(t, b, off, now, false); err != nil || b == nil {
+			return off, err
+		}
+		off = b.Base + uint64(i) + 1
+	}
+	// XADD with MAXLEN gets here on every call, so update the cached count to avoid a rescan.
+	c := t.counts[key]
+	c.n, c.first, c.marks = c.n-n, off, t.MarksIn(off, c.to)
+	t.counts[key] = c
+	return off, nil
+}
+
+// Message counts exclude expired and removed messages, even those after a live one. If a topic's messages expire out of order
+// (Topic.Mixed), counting reads every block header, so countChunk caches the result per chunk of offsets.
+
+// LiveFrom counts the messages that are live at now, from off to the end of the topic. The message at off must be live.
+func (ts *Set) LiveFrom(t *Topic, off uint64, now int64) (uint64, error) {
+	if !t.Mixed {
+		return t.Next - off - t.MarksIn(off, t.Next), nil
+	}
+	ts.countMu.Lock()
+	defer ts.countMu.Unlock()
+	total := uint64(0)
+	for key := off >> store.ChunkShift; key<<store.ChunkShift < t.Next; key++ {
+		n, err := ts.countChunk(t, key, now)
+		if err != nil {
+			return 0, err
+		}
+		if from, to := max(key<<store.ChunkShift, t.First, t.Gone), min((key+1)<<store.ChunkShift, t.Next); off > from {
+			if n == to-from {
+				n = to - off
+			} else {
+				c, err := ts.countRange(t, off, to, now)
+				if err != nil {
+					return 0, err
+				}
+				n = c.n
+			}
+		}
+		total += n
+	}
+	return total, nil
+}
+
+// Depth returns the number of live messages from first, which must be live. It returns a cheap upper bound instead if that bound is at
+// most enough. Only Apply may call it.
+func (ts *Set) Depth(t *Topic, first, enough uint64) (uint64, error) {
+	if bound := min(t.Next-first, t.depth.live+t.Next-t.depth.next); bound <= enough {
+		return bound, nil
+	}
+	n, err := ts.LiveFrom(t, first, ts.Stamp.Cluster)
+	if err == nil {
+		t.depth = depthBound{n, t.Next}
+	}
+	return n, err
+}
+
+// WarmCounts fills the count caches of the topics that a query will count. It locks once per chunk, so that Apply is not blocked while
+// the headers of a large backlog are read. The caller holds DBMu.
+func (ts *Set) WarmCounts(q *proto.Query) {
+	var topics []*Topic
+	add := func(t *Topic) {
+		if t != nil && t.Mixed && t.Next-max(t.First, t.Gone) > store.ChunkMask {
+			topics = append(topics, t)
+		}
+	}
+	ts.Mu.RLock()
+	switch q.Kind {
+	case proto.QueryTopic, proto.QueryGroup, proto.QueryGroups:
+		add(ts.ByName[q.Topic])
+	case proto.QueryTopics:
+		for _, t := range ts.ByName {
+			add(t)
+		}
+	}
+	ts.Mu.RUnlock()
+	for _, t := range topics {
+		for key, more := uint64(0), true; more; key++ {
+			ts.Mu.RLock()
+			key = max(key, max(t.First, t.Gone)>>store.ChunkShift)
+			if more = ts.DB != nil && ts.ByInc[t.Inc] == t && key<<store.ChunkShift < t.Next; more {
+				ts.countMu.Lock()
+				_, err := ts.countChunk(t, key, max(q.Now, ts.Stamp.Cluster))
+				ts.countMu.Unlock()
+				more = err == nil // the query will hit the same error and report it
+			}
+			ts.Mu.RUnlock()
+		}
+	}
+}
+
+// storedScanMax limits how many offsets one call of StoredBytes scans block headers for.
+const storedScanMax = 1 << 19
+
+// StoredBytes implements Engine.StoredBytes.
+func (ts *Set) StoredBytes(topics []proto.TopicInfo, now int64) ([]uint64, error) {
+	ts.DBMu.RLock()
+	defer ts.DBMu.RUnlock()
+	if err := ts.Err(); err != nil {
+		return nil, err
+	}
+	sizes, budget := make([]uint64, len(topics)), int64(storedScanMax)
+	for i := range topics {
+		t := &topics[i]
+		visible := t.Next - t.First - t.Dead
+		var messages, bytes uint64
+		for key := t.First >> store.ChunkShift; visible > 0 && key<<store.ChunkShift < t.Next; key++ {
+			c, err := ts.measureChunk(t.Incarnation, key, now, &budget)
+			if err != nil {
+				return nil, err
+			}
+			messages, bytes = messages+c.n, bytes+c.bytes
+		}
+		average := float64(t.Bytes) / float64(max(t.Published, 1))
+		if messages > visible { // this replica has not applied a removal yet, or has applied later publishes
+			bytes = uint64(float64(bytes) * float64(visible) / float64(messages))
+		}
+		sizes[i] = bytes + uint64(float64(visible-min(messages, visible)+t.Delayed)*average)
+	}
+	return sizes, nil
+}
+
+// measureChunk returns the count and size of a chunk's live messages, and subtracts the offsets that it scans from budget. With no budget
+// left it returns only what is cached.
+func (ts *Set) measureChunk(inc, key uint64, now int64, budget *int64) (rangeCount, error) {
+	ts.Mu.RLock()
+	defer ts.Mu.RUnlock()
+	t := ts.ByInc[inc]
+	if ts.DB == nil || t == nil || key<<store.ChunkShift >= t.Next || (key+1)<<store.ChunkShift <= max(t.First, t.Gone) {
+		return rangeCount{}, nil
+	}
+	ts.countMu.Lock()
+	defer ts.countMu.Unlock()
+	now = max(now, ts.Stamp.Cluster)
+	cached := t.cachedCount(key, now)
+	if *budget <= 0 {
+		return cached, nil
+	}
+	if _, err := ts.countChunk(t, key, now); err != nil {
+		return rangeCount{}, err
+	}
+	c := t.cachedCount(key, now)
+	*budget -= int64(c.to - cached.to)
+	return c, nil
+}
+
+// StreamShape is a stream's first ID and length, from which a group's lag is computed.
+type StreamShape struct {
+	First  proto.StreamID
+	Length uint64
+}
+
+func (ts *Set) Shape(t *Topic, now int64) (s StreamShape, err error) {
+	if s.Length, err = ts.Length(t, now); err == nil {
+		s.First, err = ts.FirstID(t, now)
+	}
+	return s, err
+}

@@ -1,0 +1,566 @@
+package topic
+
+import (
+	"errors"
+	"fmt"
+	"sort"
+
+	"github.com/cockroachdb/pebble/v2"
+
+	"tercet.dev/tercet/engine/internal/block"
+	"tercet.dev/tercet/engine/internal/proto"
+	"tercet.dev/tercet/engine/internal/store"
+)
+
+// inMemory returns the in-memory block that contains off, or else the first one after off.
+func (t *Topic) inMemory(off uint64) *block.Block {
+	live := t.Recent[t.head:]
+	if n := len(live); n > 0 && off < live[n-1].End() {
+		if off >= live[n-1].Base {
+			return live[n-1]
+		}
+		return live[sort.Search(n, func(i int) bool { return live[i].End() > off })]
+	}
+	if t.Open != nil && off < t.Open.End() {
+		return t.Open
+	}
+	return nil
+}
+
+// memoryBase is the first offset whose block is in memory.
+func (t *Topic) memoryBase() uint64 {
+	if t.head < len(t.Recent) {
+		return t.Recent[t.head].Base
+	}
+	if t.Open != nil {
+		return t.Open.Base
+	}
+	return t.Next
+}
+
+// ReadAhead is the number of block headers fetched by one read of the store.
+const ReadAhead = 32
+
+// storedBlock returns the stored block that contains off, or else the first one after off and below bound, or nil. bound never exceeds the
+// topic's next offset as of the current entry, which hides rows written by later entries before a crash (I6).
+func (ts *Set) storedBlock(t *Topic, off, bound uint64) (found *block.Block, err error) {
+	defer ts.RecoverCorruption(&err)
+	off = max(off, t.Floor.Offset)
+	if ts.SeeLaterRows {
+		bound = 1<<64 - 1
+	}
+	if off >= bound {
+		return nil, nil
+	}
+	if b := ts.Headers.get(t.Inc, off); b != nil {
+		return b, nil
+	}
+	it, err := ts.DB.NewIter(&pebble.IterOptions{
+		LowerBound: ts.Key(store.RowBlock, t.Inc, t.Floor.Offset), UpperBound: ts.Key(store.RowBlock, t.Inc, bound)})
+	if err != nil {
+		return nil, fmt.Errorf("engine: reading block headers: %w", err)
+	}
+	defer func() { _ = it.Close() }()
+	if it.SeekLT(ts.Key(store.RowBlock, t.Inc, off+1)) {
+		b, err := ts.headerAt(t, it)
+		if err != nil {
+			return nil, err
+		}
+		if b.End() > off {
+			found = b
+			ts.Headers.put(b)
+		}
+	}
+	if it.Error() == nil && found == nil && it.SeekGE(ts.Key(store.RowBlock, t.Inc, off+1)) {
+		if found, err = ts.headerAt(t, it); err != nil {
+			return nil, err
+		}
+		ts.Headers.put(found)
+	}
+	for n := 1; found != nil && n < ReadAhead && it.Next(); n++ {
+		b, err := ts.headerAt(t, it)
+		if err != nil {
+			return nil, err
+		}
+		ts.Headers.put(b)
+	}
+	if err := it.Error(); err != nil {
+		return nil, fmt.Errorf("engine: reading block headers of topic %q: %w", t.Name, err)
+	}
+	return found, nil
+}
+
+func (ts *Set) headerAt(t *Topic, it *pebble.Iterator) (*block.Block, error) {
+	base, _ := store.KeyPart(it.Key(), 1)
+	v, err := it.ValueAndErr()
+	if err != nil {
+		return nil, fmt.Errorf("engine: reading a block header of topic %q: %w", t.Name, err)
+	}
+	b, err := block.Parse(t.Inc, base, v)
+	if err != nil {
+		return nil, fmt.Errorf("engine: block header of topic %q at offset %d: %w", t.Name, base, err)
+	}
+	if !ts.SeeLaterRows && b.Index > ts.Index {
+		return nil, fmt.Errorf("engine: block of entry %d in view of entry %d", b.Index, ts.Index)
+	}
+	return b, nil
+}
+
+// BlockFor returns the block that contains off, or else the first one after off, or nil at the end of the topic.
+func (ts *Set) BlockFor(t *Topic, off uint64) (*block.Block, error) {
+	if off >= t.Next && !ts.SeeLaterRows {
+		return nil, nil
+	}
+	base := t.memoryBase()
+	if off < base || ts.SeeLaterRows && off >= t.Next {
+		b, err := ts.storedBlock(t, off, base)
+		if b != nil || err != nil {
+			return b, err
+		}
+	}
+	return t.inMemory(off), nil
+}
+
+// FirstLive returns the block and in-block index of the first message at or after off that is live at now, or a nil block. hint is a
+// block to try first. If advance is set, the topic records that all earlier messages are expired or removed; only Apply may set it,
+// because its now is the entry's timestamp.
+func (ts *Set) FirstLive(t *Topic, hint *block.Block, off uint64, now int64, advance bool) (*block.Block, uint32, error) {
+	off = max(off, t.Gone, t.First)
+	dead := advance && off == max(t.Gone, t.First) // everything below off has expired or was removed
+	if hint == nil {
+		hint = t.front
+	}
+	for off < t.Next || ts.SeeLaterRows {
+		b := hint
+		if b == nil || off < b.Base || off >= b.End() {
+			var err error
+			if b, err = ts.BlockFor(t, off); err != nil {
+				return nil, 0, err
+			}
+			if b == nil {
+				break
+			}
+		}
+		if b.LastExpiry > now {
+			for i := uint32(max(off, b.Base) - b.Base); i < b.Count; i++ {
+				if b.Expiry(i) > now && (t.Marked == 0 || !t.Removed(b.Base+uint64(i))) {
+					if dead {
+						t.front = b
+					}
+					return b, i, nil
+				}
+			}
+		}
+		if dead && b != t.Open {
+			t.Gone = b.End()
+		}
+		off = b.End()
+	}
+	return nil, 0, nil
+}
+
+// BlockAt returns the block of a message that is known to be stored.
+func (ts *Set) BlockAt(t *Topic, hint *block.Block, off uint64) (*block.Block, uint32, error) {
+	if hint != nil && off >= hint.Base && off < hint.End() {
+		return hint, uint32(off - hint.Base), nil
+	}
+	b, err := ts.BlockFor(t, off)
+	if err != nil {
+		return nil, 0, err
+	}
+	if b == nil || off < b.Base {
+		if b, err = ts.keptBlock(t, off); err != nil {
+			return nil, 0, err
+		}
+	}
+	return b, uint32(off - b.Base), nil
+}
+
+// ByID finds a message of the topic by its ID. It returns a nil block if the message is not stored.
+func (ts *Set) ByID(t *Topic, id proto.MessageID) (*block.Block, uint32, error) {
+	if id.Shard != ts.Config.Shard || id.Kind == proto.KindDuplicate {
+		return nil, 0, nil
+	}
+	if id.Kind == proto.KindDelayed {
+		off, ok, err := ts.maturedOffset(t, id)
+		if err != nil || !ok || t.Removed(off) {
+			return nil, 0, err
+		}
+		b, err := ts.BlockFor(t, off)
+		if err != nil || b == nil || off < b.Base || b.Refs == nil {
+			return nil, 0, err
+		}
+		return b, uint32(off - b.Base), nil
+	}
+	if t.Open != nil && id.Index == t.Open.Index {
+		i, ok := t.Open.ByPos(id.Pos)
+		if !ok || t.Removed(t.Open.Base+uint64(i)) {
+			return nil, 0, nil
+		}
+		return t.Open, i, nil
+	}
+	// Rows of this and later entries may survive from before a crash. They must stay invisible until they are replayed.
+	if id.Index >= ts.Index && !ts.SeeLaterRows && (ts.Applying || id.Index > ts.Index) {
+		return nil, 0, nil
+	}
+	live := t.Recent[t.head:]
+	var b *block.Block
+	if n := len(live); n > 0 && id.Index >= live[0].Index {
+		k := sort.Search(n, func(i int) bool { return live[i].Index >= id.Index })
+		if k < n && live[k].Refs != nil {
+			k++ // an entry's reference block precedes its block of new messages
+		}
+		if k == n || live[k].Index != id.Index {
+			if !ts.SeeLaterRows {
+				return nil, 0, nil
+			}
+		} else {
+			b = live[k]
+		}
+	}
+	if b == nil {
+		v, closer, err := ts.DB.Get(ts.Key(store.RowByIndex, t.Inc, id.Index))
+		if errors.Is(err, pebble.ErrNotFound) {
+			return nil, 0, nil
+		}
+		if err != nil {
+			return nil, 0, fmt.Errorf("engine: reading the index row of entry %d: %w", id.Index, err)
+		}
+		r := proto.NewReader(v)
+		base := r.Uvarint()
+		bad := r.Err()
+		_ = closer.Close()
+		if bad != nil {
+			return nil, 0, fmt.Errorf("engine: index row of entry %d: %w", id.Index, bad)
+		}
+		if b, err = ts.BlockFor(t, base); err != nil {
+			return nil, 0, err
+		}
+		if b == nil || b.Base != base {
+			return nil, 0, nil // the block expired, and a checkpoint has deleted its header
+		}
+	}
+	i, ok := b.ByPos(id.Pos)
+	if !ok || t.Removed(b.Base+uint64(i)) {
+		return nil, 0, nil
+	}
+	return b, i, nil
+}
+
+// SeekID returns an offset at or shortly before the first live entry whose ID is at least id.
+func (ts *Set) SeekID(t *Topic, id proto.StreamID) (uint64, error) {
+	if t.Open != nil && t.Open.Count > 0 && !proto.Less(id, t.Open.Stream) {
+		return t.Open.Base + uint64(t.Open.SearchID(id)), nil
+	}
+	live := t.Recent[t.head:]
+	if k := sort.Search(len(live), func(i int) bool { return proto.Less(id, live[i].Stream) }); k > 0 {
+		return live[k-1].Base + uint64(live[k-1].SearchID(id)), nil
+	}
+	return ts.seekStored(t, id)
+}
+
+func (ts *Set) seekStored(t *Topic, id proto.StreamID) (off uint64, err error) {
+	defer ts.RecoverCorruption(&err)
+	start := max(t.First, t.Floor.Offset)
+	it, err := ts.DB.NewIter(&pebble.IterOptions{LowerBound: ts.Key(store.RowByStream, t.Inc), UpperBound: ts.Key(store.RowByStream, t.Inc+1)})
+	if err != nil {
+		return 0, fmt.Errorf("engine: reading the ID index: %w", err)
+	}
+	defer func() { _ = it.Close() }()
+	key := ts.Key(store.RowByStream, t.Inc, id.Ms, id.Seq, ^uint64(0))
+	for ok := it.SeekLT(key); ok; ok = it.Prev() {
+		base, _ := store.KeyPart(it.Key(), 3)
+		v, err := it.ValueAndErr()
+		if err != nil {
+			return 0, fmt.Errorf("engine: reading the ID index: %w", err)
+		}
+		r := proto.NewReader(v)
+		index := r.Uvarint()
+		if err := r.Err(); err != nil {
+			return 0, fmt.Errorf("engine: ID row %x: %w", it.Key(), err)
+		}
+		if !ts.SeeLaterRows && (index > ts.Index || ts.Applying && index == ts.Index) {
+			continue // written by a Raft entry that has not been replayed yet
+		}
+		if base < start {
+			return start, nil
+		}
+		b, err := ts.BlockFor(t, base)
+		if err != nil {
+			return 0, err
+		}
+		if b == nil || b.Base != base {
+			return max(base, start), nil // the block's header has been deleted
+		}
+		return max(base+uint64(b.SearchID(id)), start), nil
+	}
+	if err := it.Error(); err != nil {
+		return 0, fmt.Errorf("engine: reading the ID index: %w", err)
+	}
+	return start, nil
+}
+
+// FirstFromID returns the first entry that is live at now and whose ID is at least id, or a nil block.
+func (ts *Set) FirstFromID(t *Topic, id proto.StreamID, now int64) (*block.Block, uint32, error) {
+	off, err := ts.SeekID(t, id)
+	if err != nil {
+		return nil, 0, err
+	}
+	var b *block.Block
+	var i uint32
+	for {
+		if b, i, err = ts.FirstLive(t, b, off, now, false); b == nil || err != nil {
+			return nil, 0, err
+		}
+		if !proto.Less(b.StreamOf(i), id) {
+			return b, i, nil
+		}
+		off = b.Base + uint64(i) + 1
+	}
+}
+
+// EntryAt returns the entry with that ID, or a nil block if it is not live at now.
+func (ts *Set) EntryAt(t *Topic, id proto.StreamID, now int64) (*block.Block, uint32, error) {
+	b, i, err := ts.FirstFromID(t, id, now)
+	if err != nil || b == nil || b.StreamOf(i) != id {
+		return nil, 0, err
+	}
+	return b, i, nil
+}
+
+// blockBefore returns the last block that begins below off.
+func (ts *Set) blockBefore(t *Topic, off uint64) (b *block.Block, err error) {
+	defer ts.RecoverCorruption(&err)
+	if t.Open != nil && t.Open.Base < off {
+		return t.Open, nil
+	}
+	live := t.Recent[t.head:]
+	if k := sort.Search(len(live), func(i int) bool { return live[i].Base >= off }); k > 0 {
+		return live[k-1], nil
+	}
+	it, err := ts.DB.NewIter(&pebble.IterOptions{LowerBound: ts.Key(store.RowBlock, t.Inc, t.Floor.Offset), UpperBound: ts.Key(store.RowBlock, t.Inc, min(off, t.Next))})
+	if err != nil {
+		return nil, fmt.Errorf("engine: reading block headers: %w", err)
+	}
+	defer func() { _ = it.Close() }()
+	if !it.Last() {
+		return nil, it.Error()
+	}
+	return ts.headerAt(t, it)
+}
+
+// LastLive returns the last entry below off that is live at now, or a nil block.
+func (ts *Set) LastLive(t *Topic, hint *block.Block, off uint64, now int64) (*block.Block, uint32, error) {
+	for off > t.First {
+		b := hint
+		if b == nil || off <= b.Base || off > b.End() {
+			var err error
+			if b, err = ts.blockBefore(t, off); err != nil || b == nil {
+				return nil, 0, err
+			}
+		}
+		hint = nil
+		if b.LastExpiry > now {
+			for at := min(off, b.End()); at > b.Base; at-- {
+				i := uint32(at - 1 - b.Base)
+				if b.Expiry(i) > now && !t.Removed(at-1) {
+					return b, i, nil
+				}
+			}
+		}
+		off = b.Base
+	}
+	return nil, 0, nil
+}
+
+// NextOf returns the deployment's first message at or after off that is live at now, or a nil block.
+func (ts *Set) NextOf(t *Topic, dep, off uint64, now int64) (found *block.Block, at uint32, err error) {
+	defer ts.RecoverCorruption(&err)
+	off = max(off, t.Gone, t.First)
+	bound := t.Next
+	if t.Open != nil {
+		bound = t.Open.Base
+	}
+	within := func(b *block.Block) (uint32, bool) {
+		for i := uint32(max(off, b.Base) - b.Base); i < b.Count; {
+			if b.Dep(i) != dep {
+				i = b.DepEnd(i)
+				continue
+			}
+			if b.Expiry(i) > now && !t.Removed(b.Base+uint64(i)) {
+				return i, true
+			}
+			i++
+		}
+		return 0, false
+	}
+	if off < bound {
+		it, err := ts.DB.NewIter(&pebble.IterOptions{LowerBound: ts.Key(store.RowPosting, t.Inc, dep), UpperBound: ts.Key(store.RowPosting, t.Inc, dep, bound)})
+		if err != nil {
+			return nil, 0, fmt.Errorf("reading postings: %w", err)
+		}
+		defer func() { _ = it.Close() }()
+		valid := it.SeekLT(ts.Key(store.RowPosting, t.Inc, dep, off+1))
+		if !valid && it.Error() == nil {
+			valid = it.First()
+		}
+		for ; valid; valid = it.Next() {
+			base, _ := store.KeyPart(it.Key(), 2)
+			v, err := it.ValueAndErr()
+			if err != nil {
+				return nil, 0, fmt.Errorf("reading postings: %w", err)
+			}
+			r := proto.NewReader(v)
+			if ver := r.Byte(); ver != store.RowVersion {
+				return nil, 0, store.RowError(store.RowPosting, ver)
+			}
+			r.Uvarint()
+			last := int64(r.UpTo(1 << 61))
+			if err := r.Err(); err != nil {
+				return nil, 0, err
+			}
+			if last != 0 && last <= now {
+				continue
+			}
+			b, err := ts.BlockFor(t, base)
+			if err != nil {
+				return nil, 0, err
+			}
+			if b == nil || b.Base != base {
+				continue // the block has been deleted
+			}
+			if i, ok := within(b); ok {
+				return b, i, nil
+			}
+		}
+		if err := it.Error(); err != nil {
+			return nil, 0, fmt.Errorf("reading postings: %w", err)
+		}
+	}
+	if t.Open != nil && off < t.Open.End() {
+		if i, ok := within(t.Open); ok {
+			return t.Open, i, nil
+		}
+	}
+	return nil, 0, nil
+}
+
+// maturedOffset returns a delayed message's offset in the topic, if it has matured.
+func (ts *Set) maturedOffset(t *Topic, id proto.MessageID) (off uint64, ok bool, err error) {
+	if t.PurgedDelayed(id.Index, id.Pos) || id.Index > ts.Index && !ts.SeeLaterRows {
+		return 0, false, nil
+	}
+	defer ts.RecoverCorruption(&err)
+	it, err := ts.DB.NewIter(&pebble.IterOptions{LowerBound: ts.Key(store.RowPlace, t.Inc, id.Index), UpperBound: ts.Key(store.RowPlace, t.Inc, id.Index+1)})
+	if err != nil {
+		return 0, false, fmt.Errorf("reading the offset of a delayed message: %w", err)
+	}
+	defer func() { _ = it.Close() }()
+	// Scan backwards: one entry's messages may mature in several steps, and rows of later steps may survive from before a crash.
+	for valid := it.SeekLT(ts.Key(store.RowPlace, t.Inc, id.Index, uint64(id.Pos)+1)); valid; valid = it.Prev() {
+		pos, _ := store.KeyPart(it.Key(), 2)
+		v, err := it.ValueAndErr()
+		if err != nil {
+			return 0, false, fmt.Errorf("reading the offset of a delayed message: %w", err)
+		}
+		index, base, count, err := ParsePlace(v)
+		if err != nil {
+			return 0, false, err
+		}
+		if uint64(id.Pos)-pos < count {
+			return base + uint64(id.Pos) - pos, index <= ts.Index || ts.SeeLaterRows, nil
+		}
+	}
+	return 0, false, it.Error()
+}
+
+// ParsePlace decodes an R row: the index of the entry in which the messages matured, their first offset and their count.
+func ParsePlace(row []byte) (index, base, count uint64, err error) {
+	r := proto.NewReader(row)
+	if v := r.Byte(); v != store.RowVersion {
+		return 0, 0, 0, store.RowError(store.RowPlace, v)
+	}
+	index, base, count = r.Uvarint(), r.Uvarint(), r.Uvarint()
+	return index, base, count, r.Err()
+}
+
+// ResolveStart returns the cursor for a Start: the next offset to deliver, and the stream ID that precedes it.
+func (ts *Set) ResolveStart(t *Topic, s *proto.Start) (uint64, proto.StreamID, error) {
+	switch s.Kind {
+	case proto.StartBeginning:
+		return t.First, proto.StreamID{}, nil
+	case proto.StartEnd:
+		return t.Next, t.Last, nil
+	case proto.StartID:
+		next, err := ts.OffsetAfterID(t, s.ID)
+		return next, s.ID, err
+	}
+	now := ts.Stamp.Cluster
+	b, i, err := ts.FirstLive(t, nil, 0, now, false)
+	if err != nil {
+		return 0, proto.StreamID{}, err
+	}
+	lo, hi := t.Next, t.Next
+	if b != nil {
+		lo = b.Base + uint64(i)
+	}
+	for lo < hi {
+		mid := lo + (hi-lo)/2
+		b, err := ts.BlockFor(t, mid)
+		if err != nil {
+			return 0, proto.StreamID{}, err
+		}
+		if b == nil || b.Wall >= s.Time {
+			hi = mid
+		} else {
+			lo = max(mid+1, b.End())
+		}
+	}
+	// Replicas reclaim expired blocks at different times, so skip to the first unexpired message.
+	if b, i, err = ts.FirstLive(t, nil, lo, now, false); err != nil || b == nil {
+		return t.Next, t.Last, err
+	}
+	return b.Base + uint64(i), proto.PrevID(b.StreamOf(i)), nil
+}
+
+// FirstID returns the ID of the first entry that exists at now, 0-0 without one.
+func (ts *Set) FirstID(t *Topic, now int64) (proto.StreamID, error) {
+	b, i, err := ts.FirstLive(t, nil, t.First, now, ts.Applying)
+	if b == nil {
+		return proto.StreamID{}, err
+	}
+	return b.StreamOf(i), nil
+}
+
+// OffsetAfterID returns the offset of the first live entry with an ID above id, or the end of the log.
+func (ts *Set) OffsetAfterID(t *Topic, id proto.StreamID) (uint64, error) {
+	if !proto.Less(id, t.Last) {
+		return t.Next, nil
+	}
+	b, i, err := ts.FirstFromID(t, proto.NextID(id), ts.Stamp.Cluster)
+	if b == nil {
+		return t.Next, err
+	}
+	return b.Base + uint64(i), nil
+}
+
+func (ts *Set) StreamEntry(b *block.Block, i uint32) proto.StreamEntry {
+	if ts.Fork != nil {
+		ts.Fork.DependOn(b.Expiry(i))
+	}
+	s := proto.StreamEntry{ID: b.StreamOf(i)}
+	proto.LocationOf(&s).Topic, proto.LocationOf(&s).Offset = b.Topic, b.Base+uint64(i)
+	if b.Refs != nil {
+		r := b.Ref(i)
+		proto.LocationOf(&s).StagedIndex, proto.LocationOf(&s).StagedPos = r.Index, r.Pos+(i-r.From)
+	}
+	return s
+}
+
+// TopicAt returns the topic of that name that exists at now.
+func (ts *Set) TopicAt(name string, now int64) *Topic {
+	if t := ts.ByName[name]; t != nil && (t.ExpireAt == 0 || t.ExpireAt > now) {
+		return t
+	}
+	return nil
+}

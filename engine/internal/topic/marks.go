@@ -1,0 +1,315 @@
+package topic
+
+import (
+	"encoding/binary"
+	"fmt"
+	"math/bits"
+	"slices"
+
+	"github.com/cockroachdb/pebble/v2"
+
+	"tercet.dev/tercet/engine/internal/block"
+	"tercet.dev/tercet/engine/internal/order"
+	"tercet.dev/tercet/engine/internal/proto"
+	"tercet.dev/tercet/engine/internal/store"
+	"tercet.dev/tercet/internal/codec"
+)
+
+// This file gives stream commands access to a topic's log: look-up by stream ID, iteration in both
+// directions and deletion of single entries. Blocks are immutable. Deletions are recorded in
+// bitmaps (marks), which are checkpointed.
+//
+// Invariant I15: the IDs of live entries increase with their offsets, and none exceeds the topic's
+// last ID. After XSETID, the IDs of removed entries may be out of order. A search that starts at a
+// block whose first ID is not above the target still finds every live match, because no block with
+// a lower first ID can be written while such an entry is live.
+
+// streamState is a topic's state as a stream.
+type streamState struct {
+	// Marks has the deletion bitmaps for offsets from Topic.First on, and marked counts their set
+	// bits. Every offset below Topic.First is removed.
+	Marks  map[uint64]*markChunk
+	Marked uint64
+	// Added is entries-added, maxDeleted the greatest ID that XDEL removed.
+	Added      uint64
+	MaxDeleted proto.StreamID
+	// Changed is the raft index of the last change, for WATCH.
+	Changed uint64
+	// ExpireAt is the key's expiry in cluster time (0: never), expireWall the same in Unix time, as
+	// reported to clients.
+	ExpireAt, ExpireWall int64
+	// Rewound is set once XSETID has lowered the last ID. Blocks may then be out of ID order.
+	Rewound bool
+	// Expires is set once any message has a retention, and mixed once a message expires before an
+	// earlier one. TopExpiry is the latest expiry so far.
+	Expires, Mixed bool
+	TopExpiry      int64
+	// counts caches the number of live entries per chunk of offsets while mixed is set. countMu
+	// guards it.
+	counts map[uint64]rangeCount
+	// dropping is set while the removal of acknowledged messages from the head of the log is
+	// unfinished.
+	dropping bool
+
+	goneMarks []uint64 // stored bitmap rows that are now empty; the next checkpoint deletes them
+	dead      []uint64 // base offsets of blocks whose entries were all deleted since the last checkpoint
+	firstThen uint64   // Topic.First as of the last checkpoint
+}
+
+// markChunk is the deletion bitmap of 4096 consecutive offsets.
+type markChunk struct {
+	bits          [(store.ChunkMask + 1) / 64]uint64
+	n             uint64
+	dirty, stored bool
+}
+
+func (c *markChunk) has(low uint64) bool { return c.bits[low/64]&(1<<(low%64)) != 0 }
+
+// below counts the marks under low.
+func (c *markChunk) below(low uint64) uint64 {
+	n := 0
+	for i := range low / 64 {
+		n += bits.OnesCount64(c.bits[i])
+	}
+	if low%64 != 0 {
+		n += bits.OnesCount64(c.bits[low/64] & (1<<(low%64) - 1))
+	}
+	return uint64(n)
+}
+
+// Removed reports whether the entry at off was removed by XDEL or trimming.
+func (t *Topic) Removed(off uint64) bool {
+	if off < t.First {
+		return true
+	}
+	if t.Marked == 0 {
+		return false
+	}
+	c := t.Marks[off>>store.ChunkShift]
+	return c != nil && c.has(off&store.ChunkMask)
+}
+
+// MarksIn counts the marked offsets in [from, to).
+func (t *Topic) MarksIn(from, to uint64) uint64 {
+	if t.Marked == 0 || from >= to {
+		return 0
+	}
+	n := uint64(0)
+	count := func(key uint64, c *markChunk) {
+		lo, hi := uint64(0), uint64(store.ChunkMask+1)
+		if key == from>>store.ChunkShift {
+			lo = from & store.ChunkMask
+		}
+		if key == to>>store.ChunkShift {
+			hi = to & store.ChunkMask
+		}
+		if lo == 0 && hi == store.ChunkMask+1 {
+			n += c.n
+		} else if hi > lo {
+			n += c.below(hi) - c.below(lo)
+		}
+	}
+	first, last := from>>store.ChunkShift, to>>store.ChunkShift
+	if last-first > uint64(len(t.Marks)) {
+		for key, c := range t.Marks {
+			if key >= first && key <= last {
+				count(key, c)
+			}
+		}
+		return n
+	}
+	for key := first; key <= last; key++ {
+		if c := t.Marks[key]; c != nil {
+			count(key, c)
+		}
+	}
+	return n
+}
+
+// Mark records the removal of a live entry.
+func (t *Topic) Mark(off uint64) {
+	t.Dirty = true
+	t.recheckCopy(off)
+	if off == t.First { // advance the start of the log past it and any marked entries that follow
+		next := off + 1
+		for t.Removed(next) {
+			next++
+		}
+		t.RemoveBelow(next)
+		return
+	}
+	key, low := off>>store.ChunkShift, off&store.ChunkMask
+	t.ownMarks(key)
+	c := t.Marks[key]
+	if c == nil {
+		c = &markChunk{}
+		if t.Marks == nil {
+			t.Marks = make(map[uint64]*markChunk)
+		}
+		t.Marks[key] = c
+	}
+	c.bits[low/64] |= 1 << (low % 64)
+	c.n++
+	c.dirty = true
+	t.Marked++
+}
+
+// RemoveBelow notes that everything below off is removed.
+func (t *Topic) RemoveBelow(off uint64) {
+	if off <= t.First {
+		return
+	}
+	drop := func(key uint64, c *markChunk) {
+		t.Marked -= c.n
+		if c.stored {
+			t.goneMarks = append(t.goneMarks, key)
+		}
+		delete(t.Marks, key)
+	}
+	last := off >> store.ChunkShift
+	if t.Marked > 0 {
+		t.ownMarks(last)
+		if last-t.First>>store.ChunkShift > uint64(len(t.Marks)) {
+			for key, c := range t.Marks {
+				if key < last {
+					drop(key, c)
+				}
+			}
+			slices.Sort(t.goneMarks)
+		} else {
+			for key := t.First >> store.ChunkShift; key < last; key++ {
+				if c := t.Marks[key]; c != nil {
+					drop(key, c)
+				}
+			}
+		}
+		if c := t.Marks[last]; c != nil {
+			low := off & store.ChunkMask
+			n := c.below(low)
+			if n == c.n {
+				drop(last, c)
+			} else if n > 0 {
+				clear(c.bits[:low/64])
+				c.bits[low/64] &^= 1<<(low%64) - 1
+				c.n -= n
+				c.dirty = true
+				t.Marked -= n
+			}
+		}
+	}
+	t.First = off
+	t.Gone = max(t.Gone, off)
+	t.Dirty = true
+}
+
+func (c *markChunk) appendRow(b []byte) []byte {
+	b = append(b, store.RowVersion)
+	for _, w := range c.bits {
+		b = binary.AppendUvarint(b, w)
+	}
+	return b
+}
+
+func parseMarks(row []byte) (*markChunk, error) {
+	r := proto.NewReader(row)
+	if v := r.Byte(); v != store.RowVersion {
+		return nil, store.RowError(store.RowMarks, v)
+	}
+	c := &markChunk{stored: true}
+	for i := range c.bits {
+		c.bits[i] = r.Uvarint()
+		c.n += uint64(bits.OnesCount64(c.bits[i]))
+	}
+	if c.n == 0 {
+		r.Fail()
+	}
+	return c, r.Err()
+}
+
+// append encodes the fields that are stored in the topic's row. The marks have their own rows.
+func (s *streamState) append(b []byte) []byte {
+	b = append(b, proto.Flags(s.Rewound, s.Expires, s.Mixed, s.dropping))
+	b = binary.AppendUvarint(b, s.Added)
+	b = proto.AppendStreamID(b, s.MaxDeleted)
+	b = binary.AppendUvarint(b, s.Changed)
+	b = codec.AppendVarint(b, s.ExpireAt)
+	b = codec.AppendVarint(b, s.ExpireWall)
+	return codec.AppendVarint(b, s.TopExpiry)
+}
+
+func parseStreamPart(r *proto.Reader) streamState {
+	f := r.Flags(4)
+	return streamState{Rewound: f&1 != 0, Expires: f&2 != 0, Mixed: f&4 != 0, dropping: f&8 != 0, Added: r.Uvarint(), MaxDeleted: r.StreamID(),
+		Changed: r.Uvarint(), ExpireAt: r.Varint(), ExpireWall: r.Varint(), TopExpiry: r.Varint()}
+}
+
+// CountAdded updates the topic's counters for a newly added message with the given expiry.
+func (t *Topic) CountAdded(expiry int64) {
+	t.Added++
+	if expiry != order.Never {
+		t.Expires = true
+	}
+	if expiry < t.TopExpiry {
+		t.Mixed = true
+	}
+	t.TopExpiry = max(t.TopExpiry, expiry)
+}
+
+// cachedCount returns the cached count of a chunk if it holds at now, and otherwise that of an empty range at the chunk's start.
+func (t *Topic) cachedCount(key uint64, now int64) rangeCount {
+	from, to := max(key<<store.ChunkShift, t.First, t.Gone), min((key+1)<<store.ChunkShift, t.Next)
+	c := t.counts[key]
+	if c.first != from || c.marks != t.MarksIn(from, to) || now < c.from || now >= c.until {
+		return rangeCount{until: order.Never, to: from}
+	}
+	return c
+}
+
+// NoteDead schedules a block for deletion at the next checkpoint if all its entries are removed.
+// The open block is checked when its Raft entry ends. A block that starts below Topic.First is
+// deleted when the floor passes it.
+func (t *Topic) NoteDead(b *block.Block) {
+	if b != t.Open && b.Base >= t.First && t.AllRemoved(b) {
+		t.dead = append(t.dead, b.Base)
+	}
+}
+
+// AllRemoved reports whether every entry of a block was removed.
+func (t *Topic) AllRemoved(b *block.Block) bool {
+	from := max(b.Base, t.First)
+	return b.End() <= from || t.MarksIn(from, b.End()) == b.End()-from
+}
+
+// encodeMarks puts the changed marks of a topic into a checkpoint.
+func (ts *Set) encodeMarks(batch *pebble.Batch, t *Topic) {
+	for _, key := range t.goneMarks {
+		_ = batch.Delete(ts.Key(store.RowMarks, t.Inc, key), nil) // writes to an in-memory batch cannot fail
+	}
+	t.goneMarks = nil
+	for _, key := range order.SortedKeys(t.Marks) {
+		if c := t.Marks[key]; c.dirty {
+			c.dirty, c.stored = false, true
+			ts.Packs.Loosen() // partly deleted blocks may make a pack worth compacting
+			ts.Put(batch, c.appendRow(ts.RowBuf[:0]), store.RowMarks, t.Inc, key)
+		}
+	}
+}
+
+func (ts *Set) loadMarks(key, v []byte) error {
+	inc, _ := store.KeyPart(key, 0)
+	no, _ := store.KeyPart(key, 1)
+	t := ts.ByInc[inc]
+	if t == nil {
+		return fmt.Errorf("marks of unknown topic %d: %w", inc, proto.ErrMalformed)
+	}
+	c, err := parseMarks(v)
+	if err != nil {
+		return err
+	}
+	if t.Marks == nil {
+		t.Marks = make(map[uint64]*markChunk)
+	}
+	t.Marks[no] = c
+	t.Marked += c.n
+	return nil
+}

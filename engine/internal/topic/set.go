@@ -1,0 +1,117 @@
+package topic
+
+import (
+	"sync"
+
+	"github.com/cockroachdb/pebble/v2"
+
+	"tercet.dev/tercet/engine/internal/order"
+	"tercet.dev/tercet/engine/internal/store"
+)
+
+// Set holds a shard's topics and the caches of their blocks.
+type Set struct {
+	*store.Store
+	ByName map[string]*Topic
+	ByInc  map[uint64]*Topic
+	// RemovedTopics lists the deleted incarnations whose rows the next checkpoint deletes.
+	RemovedTopics []uint64
+	// Dropping holds the incarnations of the topics whose head has yet to be scanned for acknowledged messages to drop.
+	Dropping map[uint64]bool
+	// KeptUploads holds the large messages whose parts must outlive the message, because it is a dead letter.
+	KeptUploads map[uint64]bool
+	Open        []*Topic // the topics that the entry being applied has added a block to
+
+	Recent          []RecentEntry // the cached entries are recent[recentHead:]
+	recentHead      int
+	RecentBytes     int64
+	Headers         *headerCache
+	Payloads        PayloadCache
+	deploymentNames map[string]uint64 // caches the hashes of deployment names
+
+	// countMu guards Topic.counts, which queries fill too.
+	countMu sync.Mutex
+}
+
+// Reset forgets all topics.
+func (ts *Set) Reset() {
+	ts.ByName, ts.ByInc = make(map[string]*Topic), make(map[uint64]*Topic)
+	ts.Dropping, ts.KeptUploads = make(map[uint64]bool), make(map[uint64]bool)
+	ts.RemovedTopics, ts.Open = nil, nil
+	ts.Recent, ts.recentHead, ts.RecentBytes = nil, 0, 0
+	ts.Headers = &headerCache{limit: max(ts.Config.CacheBytes/8, 1<<20)}
+	ts.Payloads.Reset(max(ts.Config.CacheBytes/2, 1<<20))
+}
+
+// Load reads the topics of the last checkpoint.
+func (ts *Set) Load() error {
+	err := ts.Scan(store.RowTopic, func(key, v []byte) error {
+		inc, _ := store.KeyPart(key, 0)
+		t, err := ParseTopic(inc, v)
+		if err != nil {
+			return err
+		}
+		ts.ByName[t.Name], ts.ByInc[inc] = t, t
+		t.stagedFrom = t.FirstIndex // the checkpoint that wrote this row also deleted the earlier delayed messages
+		if t.dropping {
+			ts.Dropping[inc] = true
+		}
+		return nil
+	})
+	if err != nil {
+		return err
+	}
+	return ts.Scan(store.RowMarks, ts.loadMarks)
+}
+
+// LoadFloors reads where the stored blocks of each topic begin.
+func (ts *Set) LoadFloors() error {
+	ts.Swept = 0
+	return ts.Scan(store.RowFloor, func(key, v []byte) error {
+		inc, _ := store.KeyPart(key, 0)
+		f, err := ParseFloor(v)
+		if err != nil {
+			return err
+		}
+		if inc == 0 {
+			ts.Swept = int64(f.Offset)
+		} else if t := ts.ByInc[inc]; t != nil {
+			t.Floor, t.Gone = f, max(t.First, f.Offset)
+		}
+		return nil
+	})
+}
+
+// Save adds the changed topics to a checkpoint, and reports whether that deletes purged delayed messages.
+func (ts *Set) Save(batch *pebble.Batch) (purged bool, err error) {
+	for _, inc := range order.SortedWhere(ts.ByInc, func(t *Topic) bool { return t.Dirty || t.Cut.Offset > t.Floor.Offset }) {
+		t := ts.ByInc[inc]
+		if t.Dirty {
+			t.Dirty = false
+			ts.Put(batch, t.appendRow(ts.RowBuf[:0]), store.RowTopic, inc)
+			ts.encodeMarks(batch, t)
+			purged = ts.removePurged(batch, t) || purged
+		}
+		if t.Cut.Offset > t.Floor.Offset {
+			ts.Packs.Loosen()
+			if err := ts.removeBelow(batch, t, t.Cut); err != nil {
+				return false, err
+			}
+		}
+	}
+	return purged, nil
+}
+
+// MarkChanged gives t a new version, which aborts the transactions that watch it.
+func (ts *Set) MarkChanged(t *Topic) {
+	t.Changed, t.Dirty = ts.Index, true
+	ts.NoteKey(t.Name)
+	ts.DirtyBytes.Add(64)
+}
+
+// Has implements Engine.HasTopic.
+func (ts *Set) Has(name string) bool {
+	ts.Mu.RLock()
+	defer ts.Mu.RUnlock()
+	return ts.ByName[name] != nil
+}

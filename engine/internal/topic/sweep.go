@@ -1,0 +1,258 @@
+package topic
+
+import (
+	"errors"
+	"fmt"
+	"slices"
+
+	"github.com/cockroachdb/pebble/v2"
+
+	"tercet.dev/tercet/engine/internal/block"
+	"tercet.dev/tercet/engine/internal/order"
+	"tercet.dev/tercet/engine/internal/proto"
+	"tercet.dev/tercet/engine/internal/store"
+)
+
+// RemovedRanges merges the incarnations of deleted topics into ranges that contain no live topic.
+// Pebble handles a few long range deletions far better than the many short ones that FLUSHALL would
+// cause.
+func (ts *Set) RemovedRanges() (ranges [][2]uint64) {
+	if len(ts.RemovedTopics) == 0 {
+		return nil
+	}
+	slices.Sort(ts.RemovedTopics)
+	exist, last := order.SortedKeys(ts.ByInc), -1
+	for _, inc := range ts.RemovedTopics {
+		next, _ := slices.BinarySearch(exist, inc)
+		if next != last {
+			ranges = append(ranges, [2]uint64{inc})
+			last = next
+		}
+		ranges[len(ranges)-1][1] = inc + 1
+	}
+	return ranges
+}
+
+// removePurged deletes the delayed messages that were published before the topic's last purge.
+func (ts *Set) removePurged(batch *pebble.Batch, t *Topic) (removed bool) {
+	if t.FirstIndex <= t.stagedFrom {
+		return false
+	}
+	t.stagedFrom = t.FirstIndex
+	for _, kind := range []byte{store.RowStaged, store.RowStagedIndex, store.RowPlace} {
+		_ = batch.DeleteRange(ts.Key(kind, t.Inc), ts.Key(kind, t.Inc, t.FirstIndex), nil)
+	}
+	return true
+}
+
+// removeBelow deletes the rows of a topic's blocks below f, after their messages were explicitly
+// removed.
+func (ts *Set) removeBelow(batch *pebble.Batch, t *Topic, f Floor) error {
+	old := t.Floor
+	if err := ts.RemoveBlocks(batch, t.Inc, old, f, t.Rewound); err != nil {
+		return err
+	}
+	t.Floor = f
+	ts.Put(batch, f.AppendRow(nil), store.RowFloor, t.Inc)
+	return nil
+}
+
+// RemoveBlocks removes the rows of all blocks of a topic between two floors.
+func (ts *Set) RemoveBlocks(batch *pebble.Batch, inc uint64, from, to Floor, rewound bool) error {
+	switch {
+	case rewound:
+		// IDs are out of order, so a range deletion could hit the rows of live blocks.
+		if err := ts.removeIDs(batch, inc, from.Offset, to.Offset); err != nil {
+			return err
+		}
+	case proto.Less(from.Stream, to.Stream):
+		_ = batch.DeleteRange(ts.Key(store.RowByStream, inc, from.Stream.Ms, from.Stream.Seq), ts.Key(store.RowByStream, inc, to.Stream.Ms, to.Stream.Seq), nil)
+	}
+	_ = batch.DeleteRange(ts.Key(store.RowBlock, inc, from.Offset), ts.Key(store.RowBlock, inc, to.Offset), nil)
+	_ = batch.DeleteRange(ts.Key(store.RowByIndex, inc, from.Index), ts.Key(store.RowByIndex, inc, to.Index), nil)
+	return nil
+}
+
+// GoneBlocks are the blocks that a checkpoint deletes: those below the new floors, and the dead
+// ones by topic and base offset.
+type GoneBlocks struct {
+	Floors map[uint64]Floor
+	Dead   map[uint64]map[uint64]bool
+	// Staged are the delayed payloads that may now be unreferenced. The value is true if some of
+	// their messages may have become due.
+	Staged map[StagedEntry]bool
+	// Packs are the packs that held the blocks' payloads.
+	Packs map[uint64]bool
+}
+
+func (g *GoneBlocks) note(b *block.Block) {
+	g.Packs[b.At.Pack] = true
+	for i := range b.Refs {
+		g.Staged[StagedEntry{b.Topic, b.Refs[i].Index}] = true
+	}
+}
+
+// RaiseFloor returns a topic's new floor: the start of the first stored block that is not dead and
+// ends above first.
+func (ts *Set) RaiseFloor(inc uint64, old Floor, gone *GoneBlocks, first uint64, s *store.State) (Floor, error) {
+	it, err := ts.DB.NewIter(&pebble.IterOptions{LowerBound: ts.Key(store.RowBlock, inc, old.Offset), UpperBound: ts.Key(store.RowBlock, inc+1)})
+	if err != nil {
+		return old, fmt.Errorf("engine: reading block headers: %w", err)
+	}
+	defer func() { _ = it.Close() }()
+	f := old
+	for it.First(); it.Valid(); it.Next() {
+		base, _ := store.KeyPart(it.Key(), 1)
+		v, err := it.ValueAndErr()
+		if err != nil {
+			return old, fmt.Errorf("engine: reading a block header: %w", err)
+		}
+		b, err := block.Parse(inc, base, v)
+		if err != nil {
+			return old, fmt.Errorf("engine: block header at offset %d: %w", base, err)
+		}
+		if !gone.Dead[inc][base] && b.End() > first || b.Index > s.Index {
+			if f == old {
+				return old, nil
+			}
+			return Floor{Offset: base, Index: b.Index, Stream: b.Stream}, nil
+		}
+		gone.note(b)
+		f = Floor{Offset: b.End(), Index: b.Index + 1, Stream: proto.NextID(b.StreamOf(b.Count - 1))}
+	}
+	return f, it.Error()
+}
+
+// RemoveBlock removes the rows of one block.
+func (ts *Set) RemoveBlock(batch *pebble.Batch, inc, base uint64, gone *GoneBlocks) error {
+	key := ts.Key(store.RowBlock, inc, base)
+	v, closer, err := ts.DB.Get(key)
+	if errors.Is(err, pebble.ErrNotFound) {
+		return nil
+	}
+	if err != nil {
+		return fmt.Errorf("engine: reading a block header: %w", err)
+	}
+	b, err := block.Parse(inc, base, v)
+	_ = closer.Close()
+	if err != nil {
+		return fmt.Errorf("engine: block header at offset %d: %w", base, err)
+	}
+	gone.note(b)
+	_ = batch.Delete(key, nil)
+	if b.Refs == nil {
+		_ = batch.Delete(ts.Key(store.RowByIndex, inc, b.Index), nil)
+	}
+	_ = batch.Delete(ts.Key(store.RowByStream, inc, b.Stream.Ms, b.Stream.Seq, base), nil)
+	return nil
+}
+
+// EachStored visits the stored blocks that have a payload of their own. The block is reused after each visit.
+func (ts *Set) EachStored(visit func(b *block.Block) error) error {
+	b := new(block.Block)
+	return ts.Scan(store.RowBlock, func(key, row []byte) error {
+		topic, _ := store.KeyPart(key, 0)
+		base, _ := store.KeyPart(key, 1)
+		if err := b.Parse(topic, base, row); err != nil || b.At.Length == 0 {
+			return err
+		}
+		return visit(b)
+	})
+}
+
+// AliveIn counts the messages of a block that are neither expired nor removed. If n is not 0, dead marks the others, and is nil if there
+// are none.
+func (ts *Set) AliveIn(b *block.Block, now int64) (n uint32, dead []bool) {
+	ts.Mu.RLock()
+	defer ts.Mu.RUnlock()
+	t := ts.ByInc[b.Topic]
+	if t == nil || b.LastExpiry <= now || b.End() <= t.First {
+		return 0, nil
+	}
+	if b.Uniform && t.Marked == 0 && b.Base >= t.First {
+		return b.Count, nil
+	}
+	return t.AliveIn(b, now, true)
+}
+
+func (t *Topic) AliveIn(b *block.Block, now int64, which bool) (n uint32, dead []bool) {
+	for i := range b.Count {
+		if b.Expiry(i) > now && !t.Removed(b.Base+uint64(i)) {
+			n++
+			continue
+		}
+		if which && dead == nil {
+			dead = make([]bool, b.Count)
+		}
+		if which {
+			dead[i] = true
+		}
+	}
+	return n, dead
+}
+
+// AppendLiveRecords appends a payload with an empty record in place of each dead one.
+func AppendLiveRecords(dst, payload []byte, dead []bool) []byte {
+	if !slices.Contains(dead, true) {
+		return append(dst, payload...)
+	}
+	r := proto.NewReader(payload)
+	r.Byte()
+	r.Uvarint()
+	dst = append(dst, payload[:len(payload)-len(r.Rest)]...)
+	for i := range dead {
+		rest := r.Rest
+		r.Bytes()
+		if dead[i] {
+			dst = append(dst, 0)
+		} else {
+			dst = append(dst, rest[:len(rest)-len(r.Rest)]...)
+		}
+	}
+	return dst
+}
+
+// RemovedBlocks tells a checkpoint which of a topic's blocks have been removed.
+type RemovedBlocks struct {
+	First   uint64
+	Dead    []uint64
+	Rewound bool
+}
+
+// TakeRemoved collects, for a checkpoint, the topics that may have blocks to delete.
+func (ts *Set) TakeRemoved() map[uint64]RemovedBlocks {
+	out := make(map[uint64]RemovedBlocks)
+	for inc, t := range ts.ByInc {
+		if len(t.dead) > 0 || t.First > t.firstThen {
+			ts.Packs.Loosen()
+		}
+		t.firstThen = t.First
+		if len(t.dead) > 0 || t.First > t.Floor.Offset || t.Rewound {
+			out[inc] = RemovedBlocks{First: t.First, Dead: t.dead, Rewound: t.Rewound}
+			t.dead = nil
+		}
+	}
+	return out
+}
+
+// removeIDs deletes the ID index rows of the stored blocks that start in [from, to).
+func (ts *Set) removeIDs(batch *pebble.Batch, inc, from, to uint64) error {
+	it, err := ts.DB.NewIter(&pebble.IterOptions{LowerBound: ts.Key(store.RowBlock, inc, from), UpperBound: ts.Key(store.RowBlock, inc, to)})
+	if err != nil {
+		return fmt.Errorf("engine: reading block headers: %w", err)
+	}
+	defer func() { _ = it.Close() }()
+	for it.First(); it.Valid(); it.Next() {
+		base, _ := store.KeyPart(it.Key(), 1)
+		v, err := it.ValueAndErr()
+		if err != nil {
+			return fmt.Errorf("engine: reading a block header: %w", err)
+		}
+		b, err := block.Parse(inc, base, v)
+		if err != nil {
+			return fmt.Errorf("engine: block header at offset %d: %w", base, err)
+		}
+		_ = batch.Delete(ts.Key(store.RowByStream, inc, b.Stream.Ms, b.Stream.Seq, base), nil)
+	}
+	return it.Error()
+}

@@ -1,0 +1,223 @@
+package topic
+
+import (
+	"encoding/binary"
+	"fmt"
+
+	"github.com/cockroachdb/pebble/v2"
+
+	"tercet.dev/tercet/engine/internal/block"
+	"tercet.dev/tercet/engine/internal/order"
+	"tercet.dev/tercet/engine/internal/pack"
+	"tercet.dev/tercet/engine/internal/proto"
+	"tercet.dev/tercet/engine/internal/store"
+)
+
+// PutBlocks adds the headers and index rows of the entry's blocks to batch, and stores their payloads.
+func (ts *Set) PutBlocks(batch *pebble.Batch, entry []byte) ([]*block.Block, error) {
+	if len(ts.Open) == 0 {
+		return nil, nil
+	}
+	blocks := make([]*block.Block, 0, len(ts.Open))
+	for _, t := range ts.Open {
+		if err := ts.putBlock(batch, t, entry); err != nil {
+			return nil, err
+		}
+		blocks = append(blocks, t.Open)
+	}
+	ts.PutExpiries(batch, blocks, false)
+	return blocks, ts.Packs.End()
+}
+
+// CloseBlocks adds the blocks that PutBlocks returned to the cache of recent entries.
+func (ts *Set) CloseBlocks(entry []byte, blocks []*block.Block) {
+	stay := blocks[:0]
+	for _, t := range ts.Open {
+		b := t.Open
+		t.Open = nil
+		if ts.ByInc[t.Inc] != t {
+			continue // the same entry deleted the topic
+		}
+		stay = append(stay, b)
+		if t.Marked > 0 {
+			t.NoteDead(b)
+		}
+		if ts.Effects != nil {
+			ts.Effects.Appended = append(ts.Effects.Appended, t.Name)
+		}
+	}
+	if len(stay) > 0 {
+		ts.cacheEntry(entry, stay)
+	}
+}
+
+// putBlock copies the payload of a topic's open block to a pack, or leaves it in its WAL segment, and writes the block's rows. Each
+// row is written once and holds the entry's index or the payload's location.
+func (ts *Set) putBlock(batch *pebble.Batch, t *Topic, entry []byte) error {
+	b := t.Open
+	var ok bool
+	if b.At, ok = ts.leaveInLog(t, entry); !ok {
+		if err := ts.copyBlock(t, entry); err != nil {
+			return err
+		}
+	}
+	b.AddLive(ts.Packs.Lifetimes(b.At), ts.Stamp.Cluster, nil)
+	ts.Put(batch, binary.AppendUvarint(ts.RowBuf[:0], b.Base), store.RowByIndex, t.Inc, b.Index)
+	ts.PutHeader(batch, b)
+	return nil
+}
+
+// copyBlock copies the payload of a topic's open block to a pack.
+func (ts *Set) copyBlock(t *Topic, entry []byte) (err error) {
+	b := t.Open
+	b.At, err = ts.Packs.Append(b.Topic, b.Base, int(b.Bytes), b.LastExpiry, func(dst []byte) []byte {
+		dst = PayloadHead(dst, b.Count)
+		from := len(dst)
+		if b.Own {
+			dst = append(dst, b.Data...)
+		} else {
+			for _, s := range t.Ranges {
+				dst = append(dst, entry[s.From:s.To]...)
+			}
+		}
+		if n := len(dst) - from; n != int(b.Bytes) {
+			panic(fmt.Sprintf("engine: block of %d bytes has %d", b.Bytes, n)) // I4: sizes were counted from the same bytes
+		}
+		return dst
+	})
+	return err
+}
+
+// PutHeader writes a block's header and its index rows by stream ID and by deployment.
+func (ts *Set) PutHeader(batch *pebble.Batch, b *block.Block) {
+	ts.RowBuf = b.AppendRow(ts.RowBuf[:0])
+	ts.Put(batch, ts.RowBuf, store.RowBlock, b.Topic, b.Base)
+	ts.Put(batch, binary.AppendUvarint(ts.RowBuf[:0], b.Index), store.RowByStream, b.Topic, b.Stream.Ms, b.Stream.Seq, b.Base)
+	ts.putPostings(batch, b, b.Deployments())
+}
+
+// PutExpiries writes the expiry index rows of the entry's blocks, one row per tick. A checkpoint uses them to find blocks whose last
+// message has expired. matured is set for reference blocks, to keep their row keys distinct from those of the entry's other blocks.
+func (ts *Set) PutExpiries(batch *pebble.Batch, blocks []*block.Block, matured bool) {
+	ticks := make(map[uint64][]byte)
+	for _, b := range blocks {
+		if b.LastExpiry == order.Never {
+			continue
+		}
+		row := ticks[store.ExpiryTick(b.LastExpiry)]
+		if row == nil {
+			row = append(make([]byte, 0, 1+8*len(blocks)), store.RowVersion)
+		}
+		deps := b.Deployments()
+		row = binary.AppendUvarint(row, b.Topic)
+		row = binary.AppendUvarint(row, b.Base)
+		row = binary.AppendUvarint(row, uint64(len(deps)))
+		for _, d := range deps {
+			row = binary.LittleEndian.AppendUint64(row, d)
+		}
+		ticks[store.ExpiryTick(b.LastExpiry)] = row
+	}
+	for _, tick := range order.SortedKeys(ticks) {
+		ts.Put(batch, ticks[tick], store.RowExpiry, ExpiryKey(tick, ts.Index, matured)...)
+	}
+}
+
+func ExpiryKey(tick, index uint64, matured bool) []uint64 {
+	key := []uint64{tick, index, 0}
+	if matured {
+		key[2] = 1
+	}
+	return key
+}
+
+// Expiring is one block in an expiry index row. deps lists the deployments whose posting rows are deleted with the block.
+type Expiring struct {
+	Topic, Base uint64
+	Deps        []uint64
+}
+
+func ParseExpiry(row []byte) (blocks []Expiring, err error) {
+	r := proto.NewReader(row)
+	if v := r.Byte(); v != store.RowVersion {
+		return nil, store.RowError(store.RowExpiry, v)
+	}
+	for len(r.Rest) > 0 {
+		x := Expiring{Topic: r.Uvarint(), Base: r.Uvarint()}
+		for range r.Count(8) {
+			x.Deps = append(x.Deps, r.Uint64())
+		}
+		blocks = append(blocks, x)
+	}
+	return blocks, r.Err()
+}
+
+const (
+	// InLogBytes is the minimum size of a payload that stays in the WAL. Smaller entries waste space on partly filled disk blocks, so
+	// their payloads are copied next to each other instead.
+	InLogBytes = 16 << 10
+	// inLogSpread is the maximum ratio of the byte range that a payload spans in its entry to the payload's size. A read fetches the
+	// whole range.
+	inLogSpread = 4
+	// inLogTable is the minimum ratio of a payload's size to the size of the table that lists its byte ranges.
+	inLogTable = 64
+)
+
+// leaveInLog tries to leave the payload of the topic's open block in its WAL segment. It returns false if the payload must be copied.
+func (ts *Set) leaveInLog(t *Topic, entry []byte) (at pack.Place, ok bool) {
+	b := t.Open
+	if !ts.Packs.Leaves(b.Bytes) || b.Own {
+		return pack.Place{}, false
+	}
+	from, to := t.Ranges[0].From, t.Ranges[len(t.Ranges)-1].To
+	if uint64(to-from) > inLogSpread*b.Bytes {
+		return pack.Place{}, false
+	}
+	ts.RowBuf = pack.AppendRanges(ts.RowBuf[:0], t.Ranges)
+	if uint64(len(ts.RowBuf)) > b.Bytes/inLogTable {
+		return pack.Place{}, false
+	}
+	return ts.Packs.Link(ts.Index, entry[from:to], from, string(PayloadHead(nil, b.Count)), string(ts.RowBuf), b.LastExpiry)
+}
+
+// ScheduleDrop schedules a scan of the topic's head at the end of this entry, and of later ones until it is complete.
+func (ts *Set) ScheduleDrop(t *Topic) {
+	if t.Settings.DropAcknowledged {
+		ts.SetDropping(t, true)
+	}
+}
+
+func (ts *Set) SetDropping(t *Topic, on bool) {
+	if t.dropping == on {
+		return
+	}
+	t.dropping, t.Dirty = on, true
+	if on {
+		ts.Dropping[t.Inc] = true
+	} else {
+		delete(ts.Dropping, t.Inc)
+	}
+}
+
+// BlockOf returns the block that the current Raft entry adds to t, creating it with capacity for n
+// records if needed.
+func (ts *Set) BlockOf(t *Topic, n int) *block.Block {
+	if t.Open == nil {
+		t.Open = &block.Block{Topic: t.Inc, Base: t.Next, Index: ts.Index, Cluster: ts.Stamp.Cluster, Wall: ts.Stamp.Wall, Data: ts.Entry, Starts: make([]uint32, 0, n)}
+		t.Ranges = t.Ranges[:0]
+		ts.Open = append(ts.Open, t)
+	}
+	return t.Open
+}
+
+// putPostings writes the rows that index a block by deployment.
+func (ts *Set) putPostings(batch *pebble.Batch, b *block.Block, deps []uint64) {
+	last := uint64(0)
+	if b.LastExpiry != order.Never {
+		last = uint64(b.LastExpiry)
+	}
+	for _, d := range deps {
+		row := append(ts.RowBuf[:0], store.RowVersion)
+		row = binary.AppendUvarint(row, b.Index)
+		ts.Put(batch, binary.AppendUvarint(row, last), store.RowPosting, b.Topic, d, b.Base)
+	}
+}
