@@ -13,8 +13,8 @@ func (sh *shardState) writeEntry(entry []byte) error {
 			return err
 		}
 	}
-	if sh.Dedup.newKeys.Len() >= sh.Dedup.newKeysMax {
-		if err := sh.Dedup.spillKeys(); err != nil {
+	if sh.Dedup.NewKeys.Len() >= sh.Dedup.NewKeysMax {
+		if err := sh.Dedup.SpillKeys(); err != nil {
 			return err
 		}
 	}

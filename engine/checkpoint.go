@@ -46,10 +46,10 @@ func checkpointLocked(sh *shardState) (proto.Meta, error) {
 		sh.Fail(err)
 		return proto.Meta{}, err
 	}
-	nextKeys := dedup.NewTable(sh.Dedup.keysTaken) // sized from the previous checkpoint's key count
+	nextKeys := dedup.NewTable(sh.Dedup.KeysTaken) // sized from the previous checkpoint's key count
 	sh.Mu.Lock()
 	s := sh.CloneState()
-	sh.Dedup.newKeys, sh.Dedup.leavingKeys = nextKeys, sh.Dedup.newKeys
+	sh.Dedup.NewKeys, sh.Dedup.LeavingKeys = nextKeys, sh.Dedup.NewKeys
 	packs, err := sh.CheckpointPacks(batch, rewritten)
 	var copies copyWork
 	if err == nil {
@@ -78,7 +78,7 @@ func checkpointLocked(sh *shardState) (proto.Meta, error) {
 		return proto.Meta{}, err
 	}
 	// Idempotency keys are written first, so that a durable checkpoint implies that they are durable.
-	if err := sh.Dedup.saveKeys(s.Stamp.Cluster); err != nil {
+	if err := sh.Dedup.SaveKeys(s.Stamp.Cluster); err != nil {
 		sh.Fail(err)
 		return proto.Meta{}, err
 	}

@@ -22,6 +22,7 @@ import (
 	"tercet.dev/tercet/engine/internal/block"
 	"tercet.dev/tercet/engine/internal/dedup"
 	"tercet.dev/tercet/engine/internal/document"
+	"tercet.dev/tercet/engine/internal/idempotency"
 	"tercet.dev/tercet/engine/internal/pack"
 	"tercet.dev/tercet/engine/internal/proto"
 	"tercet.dev/tercet/engine/internal/session"
@@ -577,7 +578,7 @@ func FuzzRows(f *testing.F) {
 				t.Fatalf("change %+v came back as %+v: %v", x, again, err)
 			}
 		}
-		_ = parseKeys(b, dedup.Bucket{Class: 9, Epoch: 99}, func(*dedup.Entry) bool { return true })
+		_ = idempotency.ParseKeys(b, dedup.Bucket{Class: 9, Epoch: 99}, func(*dedup.Entry) bool { return true })
 		_, _ = document.ParseDocument(b)
 		_, _ = topic.ParseTopic(1, b)
 		_, _ = parseGroup(topic.New("t", 1), 1, b)

@@ -12,6 +12,7 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs/errorfs"
 
 	"tercet.dev/tercet/engine/internal/block"
+	"tercet.dev/tercet/engine/internal/idempotency"
 	"tercet.dev/tercet/engine/internal/order"
 	"tercet.dev/tercet/engine/internal/store"
 	"tercet.dev/tercet/internal/errs"
@@ -352,7 +353,7 @@ func crashRun(t testing.TB, seed uint64, entries, every int, broken breakRules) 
 	c := newCrasher(fs, rng, every)
 	o := Options{FS: errorfs.Wrap(fs, c), Dir: "engine", RecentBytes: []int64{-1, 2000, 1 << 20}[rng.IntN(3)], MemTableBytes: 256 << 10, CacheBytes: 1 << 20, packBytes: []int64{1, 4 << 10, 1 << 20}[rng.IntN(3)]}
 	o.residentSlots = []int{-1, -1, 100, 0}[rng.IntN(4)] // the workload's own engine evicted nothing
-	keysMax := 1 + int(seed%2)*newKeysMax                // half of the runs write keys with their entries, so that rows of later ones are there
+	keysMax := 1 + int(seed%2)*idempotency.NewKeysMax    // half of the runs write keys with their entries, so that rows of later ones are there
 	log := w.stays(&o, rng)
 	defer log.close()
 	e, err := Open(o)
@@ -360,7 +361,7 @@ func crashRun(t testing.TB, seed uint64, entries, every int, broken breakRules) 
 		return 0, err
 	}
 	broken.set(e)
-	e.shard.Dedup.newKeysMax = keysMax
+	e.shard.Dedup.NewKeysMax = keysMax
 	durable := func() uint64 { return e.Durable().Index }
 	c.mu.Lock()
 	c.durable = durable
@@ -406,7 +407,7 @@ func crashRun(t testing.TB, seed uint64, entries, every int, broken breakRules) 
 			return survived, fmt.Errorf("crash %d: %w", survived, err)
 		}
 		broken.set(e)
-		e.shard.Dedup.newKeysMax = keysMax
+		e.shard.Dedup.NewKeysMax = keysMax
 		rc.mu.Lock()
 		rc.durable = nil
 		points = append(points, rc.points...)

@@ -11,6 +11,7 @@ import (
 	"github.com/hashicorp/go-hclog"
 
 	"tercet.dev/tercet/engine/internal/document"
+	"tercet.dev/tercet/engine/internal/idempotency"
 	"tercet.dev/tercet/engine/internal/order"
 	"tercet.dev/tercet/engine/internal/proto"
 	"tercet.dev/tercet/engine/internal/session"
@@ -150,7 +151,7 @@ type publishState struct {
 	Topics *topic.Set
 	Groups *groupState
 	Delays *delayState
-	Dedup  *dedupState
+	Dedup  *idempotency.Keys
 
 	heads []recordHeadNote
 	// specials is empty if no message has options, and otherwise parallel to heads.
@@ -164,7 +165,7 @@ type shardState struct {
 	Documents *document.Tables
 	Topics    *topic.Set
 	Groups    *groupState
-	Dedup     *dedupState
+	Dedup     *idempotency.Keys
 	Delays    *delayState
 	Uploads   *uploadState
 	Keyspace  *keyspaceState
@@ -188,7 +189,7 @@ func newShard(c store.Config) *shardState {
 	st := store.New(c)
 	ts := &topic.Set{Store: st}
 	gs := newGroupState(ts)
-	ik := &dedupState{Store: st, newKeysMax: newKeysMax}
+	ik := &idempotency.Keys{Store: st, NewKeysMax: idempotency.NewKeysMax}
 	dq := &delayState{Store: st, Topics: ts, Groups: gs, changesMax: limits.DelayedChangesMax}
 	us := &uploadState{Store: st, Topics: ts, Delays: dq}
 	return &shardState{Store: st, Sessions: &session.Table{}, Documents: &document.Tables{Store: st}, Topics: ts, Groups: gs,

@@ -4,7 +4,6 @@ import (
 	"maps"
 	"slices"
 
-	"tercet.dev/tercet/engine/internal/dedup"
 	"tercet.dev/tercet/engine/internal/order"
 	"tercet.dev/tercet/engine/internal/proto"
 	"tercet.dev/tercet/engine/internal/store"
@@ -230,21 +229,6 @@ func (g *group) observe(l *lease) {
 	g.fork.Observed++
 	if g.fork.DependOn(l.expiry); l.state == leased && g.exhausted(l) {
 		g.fork.DependOn(l.deadline)
-	}
-}
-
-// shareKey lets the next command find an idempotency key that the source holds.
-func (ik *dedupState) shareKey(source *dedupState, t *topic.Topic, key string) {
-	if ik.newKeys == nil {
-		ik.newKeys = dedup.NewTable(0)
-	}
-	ik.leavingKeys, ik.keyFilters = source.leavingKeys, source.keyFilters
-	if t == nil {
-		return
-	}
-	h := ik.hashKey(t, nil, []byte(key))
-	if ref := source.newKeys.Find(h); ref != nil && ik.newKeys.Find(h) == nil {
-		ik.newKeys.Add(h, *ref)
 	}
 }
 

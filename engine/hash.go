@@ -11,6 +11,7 @@ import (
 
 	"tercet.dev/tercet/engine/internal/block"
 	"tercet.dev/tercet/engine/internal/dedup"
+	"tercet.dev/tercet/engine/internal/idempotency"
 	"tercet.dev/tercet/engine/internal/order"
 	"tercet.dev/tercet/engine/internal/proto"
 	"tercet.dev/tercet/engine/internal/store"
@@ -35,7 +36,7 @@ func fullHash(sh *shardState) (index uint64, hash uint64, err error) {
 	sh.Mu.Lock()
 	defer sh.Mu.Unlock()
 	defer sh.RecoverPageFault(&err)
-	if err := sh.Dedup.spillKeys(); err != nil {
+	if err := sh.Dedup.SpillKeys(); err != nil {
 		return sh.Index, 0, err
 	}
 	h := xxhash.New()
@@ -156,7 +157,7 @@ func keyRows(st *store.Store, visit func(key, value []byte) error, now int64) er
 		row = row[:0]
 		return nil
 	}
-	err := storedKeys(st.Scan, func(b dedup.Bucket, k *dedup.Entry) error {
+	err := idempotency.StoredKeys(st.Scan, func(b dedup.Bucket, k *dedup.Entry) error {
 		if len(row) > 0 && (b != at || k.Hash.Row() != row[0].Hash.Row()) {
 			if err := flush(); err != nil {
 				return err

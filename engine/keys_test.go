@@ -52,7 +52,7 @@ func TestKeysAfterCrash(t *testing.T) {
 	var held [][]MessageID
 	for round := range rounds {
 		if round == rounds-1 {
-			l.e.shard.Dedup.newKeysMax = 2 * perEntry // Apply itself writes some
+			l.e.shard.Dedup.NewKeysMax = 2 * perEntry // Apply itself writes some
 		}
 		for range 4 {
 			var some []string
@@ -135,7 +135,7 @@ func TestKeysAreSecret(t *testing.T) {
 	for _, secret := range []string{"0123456789abcdef", "1123456789abcdef"} {
 		l := openTest(t, Options{})
 		l.apply(&Init{ClusterID: "c", Secret: []byte(secret)}, &Publish{Topic: "t", Messages: []NewMessage{{Body: []byte("x")}}})
-		seen[l.e.shard.Dedup.hashKey(l.e.shard.Topics.ByName["t"], nil, []byte("key"))] = true
+		seen[l.e.shard.Dedup.HashKey(l.e.shard.Topics.ByName["t"], nil, []byte("key"))] = true
 		l.close()
 	}
 	if len(seen) != 2 {

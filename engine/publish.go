@@ -4,6 +4,7 @@ import (
 	"math"
 	"time"
 
+	"tercet.dev/tercet/engine/internal/idempotency"
 	"tercet.dev/tercet/engine/internal/pack"
 	"tercet.dev/tercet/engine/internal/proto"
 	"tercet.dev/tercet/engine/internal/topic"
@@ -295,7 +296,7 @@ func (pb *publishState) applyTopicLimits(t *topic.Topic) (errs.Code, error) {
 func (pb *publishState) countDuplicates(t *topic.Topic) (n int, err error) {
 	for i := range pb.specials {
 		if x := &pb.specials[i]; len(x.key) > 0 {
-			_, held, err := pb.Dedup.findKey(pb.Dedup.hashKey(t, x.deployment, x.key), pb.Stamp.Cluster)
+			_, held, err := pb.Dedup.FindKey(pb.Dedup.HashKey(t, x.deployment, x.key), pb.Stamp.Cluster)
 			if err != nil {
 				return 0, err
 			}
@@ -320,8 +321,8 @@ func (pb *publishState) classify(t *topic.Topic, res *proto.Result) (plain int, 
 			kind = proto.KindDelayed
 		}
 		if len(x.key) > 0 {
-			h := pb.Dedup.hashKey(t, x.deployment, x.key)
-			original, held, err := pb.Dedup.findKey(h, now)
+			h := pb.Dedup.HashKey(t, x.deployment, x.key)
+			original, held, err := pb.Dedup.FindKey(h, now)
 			if err != nil {
 				return 0, err
 			}
@@ -329,7 +330,7 @@ func (pb *publishState) classify(t *topic.Topic, res *proto.Result) (plain int, 
 				kind = proto.KindDuplicate
 				p.Originals = append(p.Originals, original)
 			} else {
-				pb.Dedup.holdKey(h, pb.Pos+uint32(i), kind, now, keyWindow(pb.heads[i].retention))
+				pb.Dedup.HoldKey(h, pb.Pos+uint32(i), kind, now, idempotency.KeyWindow(pb.heads[i].retention))
 			}
 		}
 		p.Kinds[i] = kind

@@ -349,7 +349,7 @@ func (s *Speculation) apply(f *fork, u *streamUse, c, run proto.Command, res *pr
 	}
 	add, adds := run.(*proto.StreamAdd)
 	if adds && add.Token != "" {
-		f.scratch.Dedup.shareKey(f.source.Dedup, before[0], add.Token)
+		f.scratch.Dedup.ShareKey(f.source.Dedup, before[0], add.Token)
 	}
 	if adds && add.Large != nil {
 		f.scratch.Uploads.shareUpload(f.source.Uploads, add.Large.Upload)

@@ -108,7 +108,7 @@ func applyUploadOpen(sh *shardState, r *proto.Reader, res *proto.Result) error {
 	}
 	now := sh.Stamp.Cluster
 	if len(key) > 0 {
-		original, held, err := sh.Dedup.findKey(sh.Dedup.hashKey(t, deployment, key), now)
+		original, held, err := sh.Dedup.FindKey(sh.Dedup.HashKey(t, deployment, key), now)
 		if err != nil {
 			return err
 		}

@@ -1,4 +1,4 @@
-package engine
+package idempotency
 
 import (
 	"cmp"
@@ -25,33 +25,33 @@ import (
 const (
 	// keyDirt is the memory used by a new key, which counts towards the checkpoint threshold.
 	keyDirt = 128
-	// newKeysMax is the number of unwritten keys at which Apply writes them itself. A checkpoint is requested at half that number.
-	newKeysMax = 1 << 19
+	// NewKeysMax is the number of unwritten keys at which Apply writes them itself. A checkpoint is requested at half that number.
+	NewKeysMax = 1 << 19
 	// keyRowsPerBatch keeps batches of keys small, so that one delays Apply's own batch by less than a millisecond.
 	keyRowsPerBatch = 512
 )
 
-// dedupState is the StatePart of the idempotency keys.
-type dedupState struct {
+// Keys is the StatePart of the idempotency keys.
+type Keys struct {
 	*store.Store
-	newKeysMax int // the constant, except in tests
-	// keyFilters holds a Bloom filter for each bucket of stored keys. newKeys holds the keys not yet written, and leavingKeys those that
+	NewKeysMax int // the constant, except in tests
+	// keyFilters holds a Bloom filter for each bucket of stored keys. NewKeys holds the keys not yet written, and LeavingKeys those that
 	// a checkpoint is writing.
 	keyFilters           map[dedup.Bucket]*dedup.Filter
-	newKeys, leavingKeys *dedup.Table
-	keysTaken            int // how many new idempotency keys the last checkpoint found
+	NewKeys, LeavingKeys *dedup.Table
+	KeysTaken            int // how many new idempotency keys the last checkpoint found
 }
 
-func (ik *dedupState) Reset() {
-	ik.keyFilters, ik.newKeys, ik.leavingKeys, ik.keysTaken = make(map[dedup.Bucket]*dedup.Filter), dedup.NewTable(0), nil, 0
+func (ik *Keys) Reset() {
+	ik.keyFilters, ik.NewKeys, ik.LeavingKeys, ik.KeysTaken = make(map[dedup.Bucket]*dedup.Filter), dedup.NewTable(0), nil, 0
 }
 
 // AppendHash appends nothing: which keys are in memory depends on when a node made its checkpoints. FullHash covers them.
-func (ik *dedupState) AppendHash(b []byte) []byte { return b }
+func (ik *Keys) AppendHash(b []byte) []byte { return b }
 
-// hashKey hashes an idempotency key with its topic and deployment. A purge changes the topic's number in the hash, which invalidates
+// HashKey hashes an idempotency key with its topic and deployment. A purge changes the topic's number in the hash, which invalidates
 // its keys. The cluster secret is mixed in, so that clients cannot choose keys that collide in a table, filter or row.
-func (ik *dedupState) hashKey(t *topic.Topic, deployment, key []byte) dedup.Hash {
+func (ik *Keys) HashKey(t *topic.Topic, deployment, key []byte) dedup.Hash {
 	b := ik.RowBuf[:0]
 	b = binary.BigEndian.AppendUint64(b, max(t.Inc, t.KeySpace)^ik.keySecret())
 	b = codec.AppendBytes(b, deployment)
@@ -61,16 +61,16 @@ func (ik *dedupState) hashKey(t *topic.Topic, deployment, key []byte) dedup.Hash
 	return dedup.Hash{Hi: binary.BigEndian.Uint64(sum[0:]), Lo: binary.BigEndian.Uint64(sum[8:])}
 }
 
-func (ik *dedupState) keySecret() uint64 {
+func (ik *Keys) keySecret() uint64 {
 	if len(ik.Secret) < 8 {
 		return 0 // the cluster is not bootstrapped yet
 	}
 	return binary.BigEndian.Uint64(ik.Secret)
 }
 
-// findKey returns the message that holds the key at now, if one does.
-func (ik *dedupState) findKey(h dedup.Hash, now int64) (proto.MessageID, bool, error) {
-	for _, t := range [...]*dedup.Table{ik.newKeys, ik.leavingKeys} {
+// FindKey returns the message that holds the key at now, if one does.
+func (ik *Keys) FindKey(h dedup.Hash, now int64) (proto.MessageID, bool, error) {
+	for _, t := range [...]*dedup.Table{ik.NewKeys, ik.LeavingKeys} {
 		if ref := t.Find(h); ref != nil && ref.Expiry > now {
 			return ik.heldBy(ref), true, nil
 		}
@@ -87,7 +87,7 @@ func (ik *dedupState) findKey(h dedup.Hash, now int64) (proto.MessageID, bool, e
 			return proto.MessageID{}, false, fmt.Errorf("reading a key: %w", err)
 		}
 		var found dedup.Ref
-		err = parseKeys(v, b, func(k *dedup.Entry) bool {
+		err = ParseKeys(v, b, func(k *dedup.Entry) bool {
 			if k.Hash == h {
 				found = k.Ref
 			}
@@ -104,38 +104,38 @@ func (ik *dedupState) findKey(h dedup.Hash, now int64) (proto.MessageID, bool, e
 	return proto.MessageID{}, false, nil
 }
 
-// holdKey notes that a message of the entry being applied holds the key.
-func (ik *dedupState) holdKey(h dedup.Hash, pos uint32, kind proto.MessageKind, now, window int64) {
-	ik.newKeys.Add(h, dedup.Ref{Index: ik.Index, Pos: pos, Kind: uint8(kind), Expiry: now + window, Class: uint8(dedup.Class(window))})
+// HoldKey notes that a message of the entry being applied holds the key.
+func (ik *Keys) HoldKey(h dedup.Hash, pos uint32, kind proto.MessageKind, now, window int64) {
+	ik.NewKeys.Add(h, dedup.Ref{Index: ik.Index, Pos: pos, Kind: uint8(kind), Expiry: now + window, Class: uint8(dedup.Class(window))})
 	ik.DirtyBytes.Add(keyDirt)
 }
 
-// keyWindow returns how long an idempotency key is held, in ms: its message's retention, or RetentionMax if it has none.
-func keyWindow(retention uint32) int64 {
+// KeyWindow returns how long an idempotency key is held, in ms: its message's retention, or RetentionMax if it has none.
+func KeyWindow(retention uint32) int64 {
 	if retention == 0 {
 		return limits.RetentionMax.Milliseconds()
 	}
 	return int64(retention) * 1000
 }
 
-// saveKeys writes leavingKeys for a checkpoint. It runs concurrently with Apply, which finds them in memory until they are written.
-func (ik *dedupState) saveKeys(now int64) error {
-	t := ik.leavingKeys
-	ik.keysTaken = t.Len()
+// SaveKeys writes LeavingKeys for a checkpoint. It runs concurrently with Apply, which finds them in memory until they are written.
+func (ik *Keys) SaveKeys(now int64) error {
+	t := ik.LeavingKeys
+	ik.KeysTaken = t.Len()
 	rows := t.Rows(now)
 	if err := ik.putKeys(t.Keys, rows); err != nil {
 		return err
 	}
 	ik.Mu.Lock()
 	ik.filterKeys(t.Keys, rows)
-	ik.leavingKeys = nil
+	ik.LeavingKeys = nil
 	ik.Mu.Unlock()
 	return nil
 }
 
-// spillKeys writes the new keys without waiting for a checkpoint. Rule 16(a) allows that: rows of later entries may exist at any time.
-func (ik *dedupState) spillKeys() error {
-	t := ik.newKeys
+// SpillKeys writes the new keys without waiting for a checkpoint. Rule 16(a) allows that: rows of later entries may exist at any time.
+func (ik *Keys) SpillKeys() error {
+	t := ik.NewKeys
 	rows := t.Rows(ik.Stamp.Cluster)
 	if err := ik.putKeys(t.Keys, rows); err != nil {
 		return err
@@ -146,7 +146,7 @@ func (ik *dedupState) spillKeys() error {
 }
 
 // putKeys merges keys into their rows. Pebble's merge operator joins the writes to a row when it reads or compacts.
-func (ik *dedupState) putKeys(keys []dedup.Entry, rows map[dedup.Bucket][]uint32) error {
+func (ik *Keys) putKeys(keys []dedup.Entry, rows map[dedup.Bucket][]uint32) error {
 	var row []byte
 	for b, places := range rows {
 		for len(places) > 0 {
@@ -170,7 +170,7 @@ func (ik *dedupState) putKeys(keys []dedup.Entry, rows map[dedup.Bucket][]uint32
 }
 
 // filterKeys adds keys that are in the store to the filters of their buckets.
-func (ik *dedupState) filterKeys(keys []dedup.Entry, rows map[dedup.Bucket][]uint32) {
+func (ik *Keys) filterKeys(keys []dedup.Entry, rows map[dedup.Bucket][]uint32) {
 	for b, places := range rows {
 		f := ik.keyFilters[b]
 		if f == nil {
@@ -185,8 +185,8 @@ func (ik *dedupState) filterKeys(keys []dedup.Entry, rows map[dedup.Bucket][]uin
 	}
 }
 
-// Save deletes the buckets that have expired as of the checkpoint. New keys are written by saveKeys, outside the lock.
-func (ik *dedupState) Save(w *store.CheckpointWriter) {
+// Save deletes the buckets that have expired as of the checkpoint. New keys are written by SaveKeys, outside the lock.
+func (ik *Keys) Save(w *store.CheckpointWriter) {
 	for b := range ik.keyFilters {
 		if b.Over(w.State.Stamp.Cluster) {
 			delete(ik.keyFilters, b)
@@ -196,7 +196,7 @@ func (ik *dedupState) Save(w *store.CheckpointWriter) {
 }
 
 // Load builds the filters from the stored rows. These may include keys of later entries, which only cause false positives.
-func (ik *dedupState) Load(scan store.ScanFunc) error {
+func (ik *Keys) Load(scan store.ScanFunc) error {
 	var at dedup.Bucket
 	var hashes []dedup.Hash
 	flush := func() {
@@ -210,7 +210,7 @@ func (ik *dedupState) Load(scan store.ScanFunc) error {
 		ik.keyFilters[at] = f
 		hashes = hashes[:0]
 	}
-	err := storedKeys(scan, func(b dedup.Bucket, k *dedup.Entry) error {
+	err := StoredKeys(scan, func(b dedup.Bucket, k *dedup.Entry) error {
 		if b != at {
 			flush()
 			at = b
@@ -222,8 +222,8 @@ func (ik *dedupState) Load(scan store.ScanFunc) error {
 	return err
 }
 
-// storedKeys visits all keys in the store, bucket by bucket.
-func storedKeys(scan store.ScanFunc, visit func(b dedup.Bucket, k *dedup.Entry) error) error {
+// StoredKeys visits all keys in the store, bucket by bucket.
+func StoredKeys(scan store.ScanFunc, visit func(b dedup.Bucket, k *dedup.Entry) error) error {
 	return scan(store.RowKey, func(key, row []byte) error {
 		class, _ := store.KeyPart(key, 0)
 		epoch, ok := store.KeyPart(key, 1)
@@ -232,7 +232,7 @@ func storedKeys(scan store.ScanFunc, visit func(b dedup.Bucket, k *dedup.Entry) 
 		}
 		b := dedup.Bucket{Class: class, Epoch: epoch}
 		var err error
-		bad := parseKeys(row, b, func(k *dedup.Entry) bool {
+		bad := ParseKeys(row, b, func(k *dedup.Entry) bool {
 			err = visit(b, k)
 			return err == nil
 		})
@@ -241,15 +241,30 @@ func storedKeys(scan store.ScanFunc, visit func(b dedup.Bucket, k *dedup.Entry) 
 }
 
 // heldBy returns the ID of the message that holds a key.
-func (ik *dedupState) heldBy(ref *dedup.Ref) proto.MessageID {
+func (ik *Keys) heldBy(ref *dedup.Ref) proto.MessageID {
 	return proto.MessageID{Shard: ik.Config.Shard, Kind: proto.MessageKind(ref.Kind), Index: ref.Index, Pos: ref.Pos}
 }
 
-// parseKeys is dedup.ParseRow with the engine's error for rows of a newer release.
-func parseKeys(row []byte, bucket dedup.Bucket, visit func(*dedup.Entry) bool) error {
+// ParseKeys is dedup.ParseRow with the engine's error for rows of a newer release.
+func ParseKeys(row []byte, bucket dedup.Bucket, visit func(*dedup.Entry) bool) error {
 	err := dedup.ParseRow(row, bucket, visit)
 	if v, ok := errors.AsType[dedup.VersionError](err); ok {
 		return store.RowError(store.RowKey, byte(v))
 	}
 	return err
+}
+
+// ShareKey lets the next command find an idempotency key that the source holds.
+func (ik *Keys) ShareKey(source *Keys, t *topic.Topic, key string) {
+	if ik.NewKeys == nil {
+		ik.NewKeys = dedup.NewTable(0)
+	}
+	ik.LeavingKeys, ik.keyFilters = source.LeavingKeys, source.keyFilters
+	if t == nil {
+		return
+	}
+	h := ik.HashKey(t, nil, []byte(key))
+	if ref := source.NewKeys.Find(h); ref != nil && ik.NewKeys.Find(h) == nil {
+		ik.NewKeys.Add(h, *ref)
+	}
 }
