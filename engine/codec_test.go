@@ -23,6 +23,7 @@ import (
 	"tercet.dev/tercet/engine/internal/dedup"
 	"tercet.dev/tercet/engine/internal/document"
 	"tercet.dev/tercet/engine/internal/idempotency"
+	"tercet.dev/tercet/engine/internal/ledger"
 	"tercet.dev/tercet/engine/internal/pack"
 	"tercet.dev/tercet/engine/internal/proto"
 	"tercet.dev/tercet/engine/internal/session"
@@ -148,7 +149,7 @@ func goldenVectors(t testing.TB) map[string][]byte {
 	losses := GroupInfo{Name: "g", Lost: Lost{N: [proto.LossReasons]uint64{1, 2, 3, 4, 5, 6, 7}}, LostAt: 8, Layers: &SettingsLayers{Own: GroupSettings{Park: true}, Override: GroupSettings{MaxDeliveries: 3}}}
 	out["answer losses"] = AppendAnswer(nil, &Answer{Groups: []GroupInfo{losses}})
 	accounted := newGroup(nil, "g", 1)
-	accounted.lost, accounted.ledger, accounted.override = losses.Lost, ledger{2, []credit{{4, 9, 3}}}, overrideState{losses.Layers, 10, true}
+	accounted.lost, accounted.ledger, accounted.override = losses.Lost, ledger.Ledger{Low: 2, Credits: []ledger.Credit{{From: 4, To: 9, N: 3}}}, overrideState{losses.Layers, 10, true}
 	out["row group level 4"] = accounted.appendRow(nil)
 	out["answer stream"] = AppendAnswer(nil, &Answer{Stream: sampleStreamAnswer()})
 	for name, r := range sampleStreamResults() {

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"tercet.dev/tercet/engine/internal/block"
+	"tercet.dev/tercet/engine/internal/ledger"
 	"tercet.dev/tercet/engine/internal/order"
 	"tercet.dev/tercet/engine/internal/proto"
 	"tercet.dev/tercet/engine/internal/store"
@@ -119,7 +120,7 @@ type group struct {
 	settings                            proto.GroupSettings // the effective settings, including overrides
 	override                            overrideState
 	lost                                proto.Lost
-	ledger                              ledger
+	ledger                              ledger.Ledger
 	parkedCount                         int // number of dead letters in the set
 	// noteBytes is the total size of the error texts in all chunks.
 	noteBytes int

@@ -2,6 +2,7 @@ package engine
 
 import (
 	"tercet.dev/tercet/engine/internal/block"
+	"tercet.dev/tercet/engine/internal/ledger"
 	"tercet.dev/tercet/engine/internal/order"
 	"tercet.dev/tercet/engine/internal/proto"
 	"tercet.dev/tercet/engine/internal/store"
@@ -23,7 +24,7 @@ func (g *group) lose(why proto.LossReason, n uint64) {
 // received records in the ledger that the group has received a message for the first time.
 func (g *group) received(off uint64) {
 	if g.accounts() {
-		g.ledger.take(off)
+		g.ledger.MarkOne(off)
 		g.dirty = true
 	}
 }
@@ -124,7 +125,7 @@ func (a auditor) firstLive(hint *block.Block, off uint64) (*block.Block, uint64)
 
 // frontier is the offset below which the group will receive no new message.
 func (a auditor) frontier() uint64 {
-	_, off := a.firstLive(a.g.cur, max(a.g.nearestCursor(), a.g.ledger.low))
+	_, off := a.firstLive(a.g.cur, max(a.g.nearestCursor(), a.g.ledger.Low))
 	return off
 }
 
@@ -142,7 +143,7 @@ func (a auditor) lost() (lost proto.Lost, last int64) {
 	if lost, last = g.lostAt(a.now), g.lastLoss; lost != g.lost {
 		last = a.now
 	}
-	if n := g.ledger.owed(a.frontier()); n > 0 {
+	if n := g.ledger.Unaccounted(a.frontier()); n > 0 {
 		proto.LossCounts(&lost)[proto.LostExpired] += n
 		last = max(last, min(a.now, g.topic.TopExpiry))
 	}
@@ -152,7 +153,7 @@ func (a auditor) lost() (lost proto.Lost, last int64) {
 // ScheduleDrop closes the ledger up to the frontier. Call it before delivering, so that a new delivery cannot cancel a loss that a query has
 // already reported.
 func (a auditor) catchUp() {
-	if len(a.g.ledger.credits) > 0 {
+	if len(a.g.ledger.Credits) > 0 {
 		a.writeOff(0, proto.NotLost)
 	}
 }
@@ -160,8 +161,8 @@ func (a auditor) catchUp() {
 // writeOff counts the undelivered messages below the frontier as expired, and those from there up to offset to as lost for reason why.
 func (a auditor) writeOff(to uint64, why proto.LossReason) {
 	if g := a.g; g.accounts() {
-		g.lose(proto.LostExpired, g.ledger.close(a.frontier()))
-		g.lose(why, g.ledger.close(to))
+		g.lose(proto.LostExpired, g.ledger.Close(a.frontier()))
+		g.lose(why, g.ledger.Close(to))
 		g.dirty = true
 	}
 }
@@ -174,8 +175,8 @@ func (a auditor) abandon(to uint64, why proto.LossReason) {
 		return
 	}
 	if live, exact := a.survey(); exact {
-		owed := g.ledger.owed(g.topic.Next)
-		g.lose(proto.LostExpired, owed-min(owed, live.owed(g.topic.Next)))
+		owed := g.ledger.Unaccounted(g.topic.Next)
+		g.lose(proto.LostExpired, owed-min(owed, live.Unaccounted(g.topic.Next)))
 		g.ledger = live
 	}
 	a.writeOff(to, why)
@@ -191,29 +192,29 @@ func (a auditor) open() {
 
 // survey builds a new ledger by scanning a bounded number of live messages. If more remain, exact is false, and it assumes that none of the
 // rest has expired and that everything below a deployment's cursor was delivered.
-func (a auditor) survey() (l ledger, exact bool) {
+func (a auditor) survey() (l ledger.Ledger, exact bool) {
 	g, t := a.g, a.g.topic
 	b, off := a.firstLive(nil, g.nearestCursor())
-	l.low = off
+	l.Low = off
 	if !t.Mixed && t.Marked == 0 && g.ahead == 0 && len(g.parts) == 0 {
 		return l, true
 	}
 	for blocks, left := looksMax, a.gs.ScanLimit(); b != nil && blocks > 0 && left > 0; left-- {
 		if !g.undelivered(b, uint32(off-b.Base), a.now) {
-			l.add(off, off+1, 1)
+			l.Add(off, off+1, 1)
 		}
 		dead := off + 1
 		if dead == b.End() {
 			blocks--
 		}
 		b, off = a.firstLive(b, dead)
-		l.add(dead, off, off-dead)
+		l.Add(dead, off, off-dead)
 	}
 	if b == nil {
 		return l, true
 	}
 	from := max(off, g.furthestCursor())
-	l.add(off, from, from-off)
+	l.Add(off, from, from-off)
 	given := t.MarksIn(from, t.Next)
 	for c := range g.chunksIn(from, t.Next) {
 		g.eachIn(c, from, t.Next, func(off uint64, entry *lease) {
@@ -222,7 +223,7 @@ func (a auditor) survey() (l ledger, exact bool) {
 			}
 		})
 	}
-	l.add(from, t.Next, given)
+	l.Add(from, t.Next, given)
 	return l, false
 }
 

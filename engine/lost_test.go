@@ -8,6 +8,7 @@ import (
 	"testing"
 	"time"
 
+	"tercet.dev/tercet/engine/internal/ledger"
 	"tercet.dev/tercet/engine/internal/proto"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/feature"
@@ -108,13 +109,13 @@ func TestBacklogWithoutConsumerIsCountedWhenItExpires(t *testing.T) {
 func TestLedgerNeverOvercounts(t *testing.T) {
 	const size = 20_000
 	r := rand.New(rand.NewPCG(1, 2))
-	var l ledger
+	var l ledger.Ledger
 	taken, counted, missed := make([]bool, size), uint64(0), uint64(0)
 	for low := 0; low < size; low += 10 {
 		for range 6 {
 			if off := low + r.IntN(2000); off < size && !taken[off] {
 				taken[off] = true
-				l.take(uint64(off))
+				l.MarkOne(uint64(off))
 			}
 		}
 		for _, ok := range taken[low : low+10] {
@@ -122,11 +123,11 @@ func TestLedgerNeverOvercounts(t *testing.T) {
 				missed++
 			}
 		}
-		if counted += l.close(uint64(low + 10)); counted > missed || missed-counted > 200 || len(l.credits) > creditsMax {
-			t.Fatalf("at %d: counted %d of %d with %d credits", low, counted, missed, len(l.credits))
+		if counted += l.Close(uint64(low + 10)); counted > missed || missed-counted > 200 || len(l.Credits) > ledger.CreditsMax {
+			t.Fatalf("at %d: counted %d of %d with %d credits", low, counted, missed, len(l.Credits))
 		}
-		in := proto.NewReader(l.append(nil))
-		if decoded := parseLedger(&in); !in.Done() || fmt.Sprint(decoded) != fmt.Sprint(l) {
+		in := proto.NewReader(l.Append(nil))
+		if decoded := ledger.Parse(&in); !in.Done() || fmt.Sprint(decoded) != fmt.Sprint(l) {
 			t.Fatalf("%v decodes to %v", l, decoded)
 		}
 	}

@@ -3,6 +3,7 @@ package engine
 import (
 	"encoding/binary"
 
+	"tercet.dev/tercet/engine/internal/ledger"
 	"tercet.dev/tercet/engine/internal/proto"
 	"tercet.dev/tercet/engine/internal/store"
 	"tercet.dev/tercet/engine/internal/topic"
@@ -14,7 +15,7 @@ func (g *group) appendRow(b []byte) []byte { return g.appendRowWith(b, g.lost) }
 
 func (g *group) appendRowWith(b []byte, lost proto.Lost) []byte {
 	more := !defaultSettings(&g.settings)
-	levelFour := lost != proto.Lost{} || g.ledger.low > 0 || len(g.ledger.credits) > 0 || g.override != overrideState{}
+	levelFour := lost != proto.Lost{} || g.ledger.Low > 0 || len(g.ledger.Credits) > 0 || g.override != overrideState{}
 	b = append(b, store.RowVersion, proto.Flags(more, len(g.parts) > 0, levelFour))
 	b = codec.AppendBytes(b, g.name)
 	b = proto.AppendStreamID(b, g.pos)
@@ -33,7 +34,7 @@ func (g *group) appendRowWith(b []byte, lost proto.Lost) []byte {
 		b = g.appendParts(b)
 	}
 	if levelFour {
-		b = g.override.append(g.ledger.append(proto.AppendLost(b, &lost)))
+		b = g.override.append(g.ledger.Append(proto.AppendLost(b, &lost)))
 	}
 	return g.streamGroup.append(b)
 }
@@ -59,7 +60,7 @@ func parseGroup(t *topic.Topic, inc uint64, row []byte) (*group, error) {
 		g.parseParts(&r)
 	}
 	if f&4 != 0 {
-		g.lost, g.ledger, g.override = r.Lost(), parseLedger(&r), parseOverride(&r)
+		g.lost, g.ledger, g.override = r.Lost(), ledger.Parse(&r), parseOverride(&r)
 	}
 	g.streamGroup = parseStreamGroup(&r)
 	return g, r.Err()

@@ -73,7 +73,7 @@ func trim(gs *groupState, t *topic.Topic, c *proto.Trim) (uint64, error) {
 // group.
 func trimBelow(gs *groupState, t *topic.Topic, to uint64) {
 	for _, g := range groupsOf(t).byInc { // map order does not matter
-		if g.ledger.low < to {
+		if g.ledger.Low < to {
 			gs.audit(g).writeOff(to, proto.LostRemoved)
 		}
 	}

@@ -1,0 +1,125 @@
+package ledger
+
+import (
+	"encoding/binary"
+	"slices"
+	"sort"
+
+	"tercet.dev/tercet/engine/internal/proto"
+)
+
+// Ledger records which offsets a group has received, so that those it never receives can be counted as lost. Neither the log nor the
+// unsettled set can tell that later: block headers and entries are deleted when their messages expire.
+//
+// Every offset below low is accounted for. Above it, credits count the offsets that were delivered out of log order or that the group is
+// not meant to receive. A group that reads in log order has no credits.
+type Ledger struct {
+	Low     uint64
+	Credits []Credit // sorted and disjoint
+}
+
+// Credit says that n offsets in [from, to) are accounted for.
+type Credit struct{ From, To, N uint64 }
+
+// CreditsMax bounds a ledger. Beyond it neighbouring credits merge, which delays the count of a loss but does not change the total.
+const CreditsMax = 64
+
+func (c Credit) full() bool { return c.N == c.To-c.From }
+
+// MarkOne marks one offset as accounted for.
+func (l *Ledger) MarkOne(off uint64) {
+	switch {
+	case off == l.Low && len(l.Credits) == 0:
+		l.Low++
+	case off >= l.Low:
+		i := sort.Search(len(l.Credits), func(i int) bool { return l.Credits[i].To > off })
+		if i < len(l.Credits) && l.Credits[i].From <= off {
+			c := &l.Credits[i]
+			c.N = min(c.N+1, c.To-c.From)
+			return
+		}
+		l.insert(i, Credit{off, off + 1, 1})
+	}
+}
+
+// Add marks n offsets in [from, to) as accounted for. The range must lie after all existing credits.
+func (l *Ledger) Add(from, to, n uint64) {
+	switch c := (Credit{from, to, n}); {
+	case n == 0:
+	case from == l.Low && c.full():
+		l.Low = to
+	default:
+		l.insert(len(l.Credits), c)
+	}
+}
+
+func (l *Ledger) insert(i int, c Credit) {
+	if i > 0 && l.Credits[i-1].To == c.From && l.Credits[i-1].full() && c.full() {
+		l.Credits[i-1].To, l.Credits[i-1].N = c.To, l.Credits[i-1].N+c.N
+		return
+	}
+	if l.Credits = slices.Insert(l.Credits, i, c); len(l.Credits) <= CreditsMax {
+		return
+	}
+	s, k := l.Credits, 0
+	for i := range s[1:] {
+		if s[i+1].To-s[i].From < s[k+1].To-s[k].From {
+			k = i
+		}
+	}
+	s[k].To, s[k].N = s[k+1].To, s[k].N+s[k+1].N
+	l.Credits = slices.Delete(s, k+1, k+2)
+}
+
+// Unaccounted counts the offsets below to that are not accounted for. If to splits a credit's range, the credit is assumed to cover the lower
+// part, so the result is a lower bound.
+func (l *Ledger) Unaccounted(to uint64) uint64 {
+	n := max(to, l.Low) - l.Low
+	for _, c := range l.Credits {
+		if c.From >= to {
+			break
+		}
+		n -= min(c.N, to-c.From)
+	}
+	return n
+}
+
+// Close marks all offsets below to as accounted for, and returns how many were not before.
+func (l *Ledger) Close(to uint64) uint64 {
+	n := l.Unaccounted(to)
+	l.Low = max(l.Low, to)
+	left := l.Credits[:0]
+	for _, c := range l.Credits {
+		if c.From < to {
+			c.From, c.N = to, c.N-min(c.N, to-c.From)
+		}
+		if c.N > 0 {
+			left = append(left, c)
+		}
+	}
+	l.Credits = left
+	return n
+}
+
+func (l *Ledger) Append(b []byte) []byte {
+	b = binary.AppendUvarint(binary.AppendUvarint(b, l.Low), uint64(len(l.Credits)))
+	at := l.Low
+	for _, c := range l.Credits {
+		for _, v := range [...]uint64{c.From - at, c.To - c.From, c.N} {
+			b = binary.AppendUvarint(b, v)
+		}
+		at = c.To
+	}
+	return b
+}
+
+func Parse(r *proto.Reader) Ledger {
+	l := Ledger{Low: r.UpTo(1 << 62)}
+	at := l.Low
+	for range r.UpTo(CreditsMax) {
+		from := at + r.UpTo(1<<62-at)
+		at = from + r.UpTo(1<<62-from)
+		l.Credits = append(l.Credits, Credit{from, at, r.UpTo(at - from)})
+	}
+	return l
+}
