@@ -8,6 +8,7 @@ import (
 	"testing"
 	"time"
 
+	"tercet.dev/tercet/engine/internal/group"
 	"tercet.dev/tercet/engine/internal/order"
 	"tercet.dev/tercet/engine/internal/proto"
 	"tercet.dev/tercet/internal/errs"
@@ -158,7 +159,7 @@ func (m *accountModel) delivered(g *accountGroup, ds []Delivery, visibility time
 }
 
 func (m *accountModel) stateOf(g *accountGroup, x *accountMessage) MessageState {
-	state, _ := groupsOf(m.a.e.shard.Topics.ByName["t"]).groups[g.name].stateOf(x.off, proto.Deployment(x.dep), m.a.now.Cluster)
+	state, _ := group.Of(m.a.e.shard.Topics.ByName["t"]).ByName[g.name].StateOf(x.off, proto.Deployment(x.dep), m.a.now.Cluster)
 	return state
 }
 
@@ -354,7 +355,7 @@ func (m *accountModel) step() {
 			m.b.open()
 		}
 	case op < 34:
-		groupsOf(m.b.e.shard.Topics.ByName["t"]).groups[g.name].keys, groupsOf(m.b.e.shard.Topics.ByName["t"]).groups[g.name].claims = nil, nil
+		group.Of(m.b.e.shard.Topics.ByName["t"]).ByName[g.name].Keys, group.Of(m.b.e.shard.Topics.ByName["t"]).ByName[g.name].Claims = nil, nil
 	case g.name == "valkey":
 		m.readStream(g)
 	case op < 58:

@@ -5,6 +5,7 @@ import (
 	"sort"
 
 	"tercet.dev/tercet/engine/internal/block"
+	"tercet.dev/tercet/engine/internal/group"
 	"tercet.dev/tercet/engine/internal/order"
 	"tercet.dev/tercet/engine/internal/proto"
 	"tercet.dev/tercet/engine/internal/topic"
@@ -105,7 +106,7 @@ func queryLocked(sh *shardState, q *proto.Query) (proto.Answer, []uint64, error)
 		return sh.Documents.Query(q, limit), nil, nil
 	}
 	if q.Kind == proto.QueryOverriddenGroups {
-		return overriddenGroups(sh.Groups.groups, q.From, limit), nil, nil
+		return group.OverriddenGroups(sh.Groups.All, q.From, limit), nil, nil
 	}
 	t := sh.Topics.ByName[q.Topic]
 	if t == nil {
@@ -119,21 +120,21 @@ func queryLocked(sh *shardState, q *proto.Query) (proto.Answer, []uint64, error)
 	}
 	switch q.Kind {
 	case proto.QueryPeek:
-		return peek(sh.Groups, t, groupsOf(t).groups[q.Group], q.Deployment, min(limit, limits.ReceiveBatchMax), now)
+		return peek(sh.Groups, t, group.Of(t).ByName[q.Group], q.Deployment, min(limit, limits.ReceiveBatchMax), now)
 	case proto.QueryBrowse:
-		g := groupsOf(t).groups[q.Group]
+		g := group.Of(t).ByName[q.Group]
 		if g == nil && q.Group != "" {
 			return a, nil, errs.New(errs.GroupNotFound, "consumer group %q not found", q.Group)
 		}
 		return browse(sh.Groups, t, g, q, limit, now)
 	case proto.QueryParked:
-		g := groupsOf(t).groups[q.Group]
+		g := group.Of(t).ByName[q.Group]
 		if g == nil {
 			return a, nil, errs.New(errs.GroupNotFound, "consumer group %q not found", q.Group)
 		}
 		return parkedAnswer(sh.Groups, g, q, limit, now)
 	case proto.QueryGroupKeys:
-		g := groupsOf(t).groups[q.Group]
+		g := group.Of(t).ByName[q.Group]
 		if g == nil {
 			return a, nil, errs.New(errs.GroupNotFound, "consumer group %q not found", q.Group)
 		}
@@ -158,7 +159,7 @@ func queryLocked(sh *shardState, q *proto.Query) (proto.Answer, []uint64, error)
 		a.Topics = []proto.TopicInfo{info}
 		return a, nil, err
 	case proto.QueryGroup:
-		g := groupsOf(t).groups[q.Group]
+		g := group.Of(t).ByName[q.Group]
 		if g == nil {
 			return a, nil, errs.New(errs.GroupNotFound, "consumer group %q not found", q.Group)
 		}
@@ -169,18 +170,18 @@ func queryLocked(sh *shardState, q *proto.Query) (proto.Answer, []uint64, error)
 		a.Groups = []proto.GroupInfo{info}
 		return a, nil, err
 	case proto.QueryGrant:
-		if g := groupsOf(t).groups[q.Group]; g != nil {
+		if g := group.Of(t).ByName[q.Group]; g != nil {
 			a = leaseAnswer(sh.Store, g, q.From, q.Max, now)
 		}
 		return a, nil, nil
 	case proto.QueryGroups:
-		names := order.SortedKeys(groupsOf(t).groups)
+		names := order.SortedKeys(group.Of(t).ByName)
 		for _, name := range names[sort.Search(len(names), func(i int) bool { return names[i] > q.After }):] {
 			if len(a.Groups) == limit {
 				a.More = true
 				break
 			}
-			info, err := groupInfo(sh.Groups, groupsOf(t).groups[name], "", now)
+			info, err := groupInfo(sh.Groups, group.Of(t).ByName[name], "", now)
 			if err != nil {
 				return a, nil, err
 			}
@@ -191,38 +192,25 @@ func queryLocked(sh *shardState, q *proto.Query) (proto.Answer, []uint64, error)
 	return a, nil, errs.New(errs.BadRequest, "query kind %d is not known", q.Kind)
 }
 
-// deliveryAt returns the metadata of the i-th message of b as a Delivery. If g is not nil, the receipt names that group.
-func (gs *groupState) deliveryAt(t *topic.Topic, g *group, b *block.Block, i uint32) proto.Delivery {
-	d := proto.Delivery{
-		ID:     b.ID(gs.Config.Shard, i),
-		Stream: b.StreamOf(i), PublishedAt: b.PublishedWall(i), ExpiresAt: b.WallExpiry(i),
-		Receipt: proto.Receipt{Shard: gs.Config.Shard, Topic: t.Inc, Offset: b.Base + uint64(i)},
-	}
-	if g != nil {
-		d.Receipt.Group = g.inc
-	}
-	return d
-}
-
-func peek(gs *groupState, t *topic.Topic, g *group, deployed string, limit int, now int64) (proto.Answer, []uint64, error) {
+func peek(gs *group.Set, t *topic.Topic, g *group.Group, deployed string, limit int, now int64) (proto.Answer, []uint64, error) {
 	var a proto.Answer
 	var sizes []uint64
 	add := func(b *block.Block, i uint32, count uint32) {
-		d := gs.deliveryAt(t, g, b, i)
+		d := gs.DeliveryAt(t, g, b, i)
 		d.Count = count + 1
 		d.LeaseUntil = gs.Stamp.Wall
 		a.Messages = append(a.Messages, d)
 		sizes = append(sizes, b.SizeOf(i))
 	}
 	if g != nil {
-		deployed = g.named(deployed)
+		deployed = g.DeploymentOrDefault(deployed)
 	}
 	dep := proto.Deployment(deployed)
-	if g != nil && byKey(&g.settings) {
+	if g != nil && group.ByKey(&g.Settings) {
 		a, sizes = peekKeyed(gs, g, dep, limit, now)
 		return a, sizes, nil
 	}
-	open := g == nil || !g.paused() && gs.hasRoomAt(g, now)
+	open := g == nil || !g.Paused() && gs.HasRoomAt(g, now)
 	room := func() bool { return open && len(a.Messages) < limit }
 	fresh := func(off uint64) (*block.Block, uint32, error) {
 		if g == nil {
@@ -235,7 +223,7 @@ func peek(gs *groupState, t *topic.Topic, g *group, deployed string, limit int, 
 		if err != nil {
 			return a, nil, err
 		}
-		if b == nil || g != nil && g.held(b, i) > now {
+		if b == nil || g != nil && g.Held(b, i) > now {
 			break
 		}
 		add(b, i, 0)
@@ -243,9 +231,9 @@ func peek(gs *groupState, t *topic.Topic, g *group, deployed string, limit int, 
 	}
 	off, held := uint64(0), false
 	if g != nil {
-		off = g.next
+		off = g.Next
 	}
-	if dep == 0 && g != nil && g.behind > 0 {
+	if dep == 0 && g != nil && g.Behind > 0 {
 		for from := uint64(0); room() && !held; from++ {
 			b, i, err := firstSkipped(gs, g, from, now)
 			if err != nil {
@@ -254,13 +242,13 @@ func peek(gs *groupState, t *topic.Topic, g *group, deployed string, limit int, 
 			if b == nil {
 				break
 			}
-			if held = g.held(b, i) > now; !held {
+			if held = g.Held(b, i) > now; !held {
 				add(b, i, 0)
 			}
 			from = b.Base + uint64(i)
 		}
 	}
-	for looks := looksMax; dep == 0 && !held && room(); {
+	for looks := group.SkipsMax; dep == 0 && !held && room(); {
 		b, i, err := gs.Topics.FirstLive(t, nil, off, now, false)
 		if err != nil {
 			return a, nil, err
@@ -270,7 +258,7 @@ func peek(gs *groupState, t *topic.Topic, g *group, deployed string, limit int, 
 		}
 		off = b.Base + uint64(i)
 		if g != nil {
-			if n := g.skips(b, i); n > 0 {
+			if n := g.Skips(b, i); n > 0 {
 				if looks--; looks == 0 {
 					break
 				}
@@ -278,32 +266,32 @@ func peek(gs *groupState, t *topic.Topic, g *group, deployed string, limit int, 
 				continue
 			}
 		}
-		if g == nil || (g.ahead == 0 || g.find(off) == nil) && proto.Less(g.pos, b.StreamOf(i)) {
-			if g != nil && g.held(b, i) > now {
+		if g == nil || (g.Ahead == 0 || g.Find(off) == nil) && proto.Less(g.Pos, b.StreamOf(i)) {
+			if g != nil && g.Held(b, i) > now {
 				break
 			}
 			add(b, i, 0)
 		}
 		off++
 	}
-	if g == nil || g.paused() || len(a.Messages) == limit || !open && gs.Level >= feature.Level3 {
+	if g == nil || g.Paused() || len(a.Messages) == limit || !open && gs.Level >= feature.Level3 {
 		return a, sizes, nil
 	}
-	for _, x := range g.dueRetries(dep, limit-len(a.Messages), now) {
-		l := g.find(x.Off)
-		b, i, err := gs.Topics.BlockAt(t, g.cur, x.Off)
+	for _, x := range g.DueRetries(dep, limit-len(a.Messages), now) {
+		l := g.Find(x.Off)
+		b, i, err := gs.Topics.BlockAt(t, g.Cur, x.Off)
 		if err != nil {
 			return a, nil, err
 		}
-		d := gs.redeliveryIn(b, i, g, l)
-		d.Receipt.Epoch, d.Count, d.LeaseUntil = 0, l.count+1, gs.Stamp.Wall
+		d := gs.RedeliveryIn(b, i, g, l)
+		d.Receipt.Epoch, d.Count, d.LeaseUntil = 0, l.Count+1, gs.Stamp.Wall
 		a.Messages = append(a.Messages, d)
 		sizes = append(sizes, b.SizeOf(i))
 	}
 	return a, sizes, nil
 }
 
-func browse(gs *groupState, t *topic.Topic, g *group, q *proto.Query, limit int, now int64) (proto.Answer, []uint64, error) {
+func browse(gs *group.Set, t *topic.Topic, g *group.Group, q *proto.Query, limit int, now int64) (proto.Answer, []uint64, error) {
 	from, looks := q.From, proto.BrowseScanMax
 	var a proto.Answer
 	var sizes []uint64
@@ -324,7 +312,7 @@ func browse(gs *groupState, t *topic.Topic, g *group, q *proto.Query, limit int,
 			from++
 			continue
 		}
-		a.Messages = append(a.Messages, gs.deliveryAt(t, nil, b, i))
+		a.Messages = append(a.Messages, gs.DeliveryAt(t, nil, b, i))
 		sizes = append(sizes, b.SizeOf(i))
 		from++
 	}
@@ -332,7 +320,7 @@ func browse(gs *groupState, t *topic.Topic, g *group, q *proto.Query, limit int,
 
 func topicInfo(ts *topic.Set, t *topic.Topic, now int64) (proto.TopicInfo, error) {
 	info := proto.TopicInfo{Name: t.Name, Incarnation: t.Inc, First: max(t.Floor.Offset, t.Gone, t.First), Next: t.Next, Last: t.Last,
-		Published: t.Published, Bytes: t.Bytes, Groups: len(groupsOf(t).groups), Delayed: t.Delayed, Settings: t.Settings}
+		Published: t.Published, Bytes: t.Bytes, Groups: len(group.Of(t).ByName), Delayed: t.Delayed, Settings: t.Settings}
 	b, i, err := ts.FirstLive(t, nil, 0, now, false)
 	if err != nil {
 		return info, err
@@ -351,18 +339,18 @@ func topicInfo(ts *topic.Set, t *topic.Topic, now int64) (proto.TopicInfo, error
 }
 
 // groupInfo returns a group's statistics, restricted to one deployment if deployed is set.
-func groupInfo(gs *groupState, g *group, deployed string, now int64) (proto.GroupInfo, error) {
-	t := g.topic
-	info := proto.GroupInfo{Topic: t.Name, Name: g.name, Incarnation: g.inc, Position: g.pos, Offset: g.next,
-		Delivered: g.delivered, Redelivered: g.redelivered, Acknowledged: g.acked, AgeMax: g.ages.greatest(now), CountMax: g.counts.greatest(now), Settings: g.settings}
+func groupInfo(gs *group.Set, g *group.Group, deployed string, now int64) (proto.GroupInfo, error) {
+	t := g.Topic
+	info := proto.GroupInfo{Topic: t.Name, Name: g.Name, Incarnation: g.Inc, Position: g.Pos, Offset: g.Next,
+		Delivered: g.Delivered, Redelivered: g.Redelivered, Acknowledged: g.Acked, AgeMax: g.Ages.Greatest(now), CountMax: g.Counts.Greatest(now), Settings: g.Settings}
 	info.Settings.ExcludeDeployments = slices.Clone(info.Settings.ExcludeDeployments) // the caller may modify the result
-	lost, last := auditor{gs, g, max(now-lossLag, gs.Stamp.Cluster)}.lost()
-	if info.Layers, info.Lost = proto.CloneLayers(g.override.layers), lost; last > 0 {
+	lost, last := group.Auditor{Gs: gs, G: g, Now: max(now-group.LossLag, gs.Stamp.Cluster)}.Lost()
+	if info.Layers, info.Lost = proto.CloneLayers(g.Override.Layers), lost; last > 0 {
 		info.LostAt = gs.WallWhen(last)
 	}
-	oldest := g.tally(&info, proto.Deployment(deployed), now)
+	oldest := g.Tally(&info, proto.Deployment(deployed), now)
 	var err error
-	if name := g.named(deployed); name != "" {
+	if name := g.DeploymentOrDefault(deployed); name != "" {
 		dep := proto.Deployment(name)
 		b, i, e1 := firstUndeliveredOf(gs, g, dep, order.Endless, now)
 		if e1 != nil {

@@ -9,6 +9,7 @@ import (
 
 	"github.com/cespare/xxhash/v2"
 
+	"tercet.dev/tercet/engine/internal/group"
 	"tercet.dev/tercet/engine/internal/order"
 	"tercet.dev/tercet/engine/internal/proto"
 	"tercet.dev/tercet/engine/internal/session"
@@ -119,12 +120,12 @@ func applyEntry(sh *shardState, index, term uint64, entry []byte, results []prot
 		if it.Intake != 0 && !res.Parked {
 			in.Record(it.Number, res)
 		}
-		sh.Groups.pager.trim()
+		sh.Groups.Pager.Trim()
 	}
 	if sh.Level >= feature.Level4 && !sh.fenced { // runs last, so that a transaction commits against the rows that the leader validated
 		sh.Keyspace.sweepKeys()
 	}
-	if err := sh.Groups.dropAcknowledged(); err != nil {
+	if err := sh.Groups.DropAcknowledged(); err != nil {
 		return results, err
 	}
 	if err := sh.writeEntry(entry); err != nil {
@@ -138,12 +139,12 @@ func applyEntry(sh *shardState, index, term uint64, entry []byte, results []prot
 			in.LastActive += sh.advance // an artificial clock advance must not make sessions time out
 		}
 	}
-	sh.Groups.foldNextGroup()
-	sh.Groups.recount()
+	sh.Groups.FoldNextGroup()
+	sh.Groups.Recount()
 	if err := reportDeliverable(sh.Groups); err != nil {
 		return results, err
 	}
-	sh.Groups.pager.trim()
+	sh.Groups.Pager.Trim()
 	sh.LogBytes.Add(int64(len(entry)))
 	sh.Keyspace.measure()
 	return results, nil
@@ -165,7 +166,7 @@ func (sh *shardState) begin(index, term uint64, entry []byte, fx *proto.Effects)
 	sh.Keyspace.rows.BeginEntry()
 	sh.Keyspace.budget, sh.Keyspace.rowBytesExempt = kv.Budget{Command: limits.StepWorkMax}, 0
 	sh.Topics.Open, sh.Delays.staging, sh.Uploads.newParts, sh.Uploads.newLarge = sh.Topics.Open[:0], sh.Delays.staging[:0], sh.Uploads.newParts[:0], sh.Uploads.newLarge[:0]
-	sh.Groups.begin()
+	sh.Groups.Begin()
 }
 
 func (sh *shardState) end() {
@@ -278,13 +279,13 @@ func applyInit(sh *shardState, r *proto.Reader, res *proto.Result) error {
 // skipCounters advances the counters after a forced recovery, so that numbers allocated by lost entries are not reused; an old receipt
 // could otherwise match another message's lease. The lost log indexes are reused, so message positions within an entry now start at
 // the next multiple of 2^24, which keeps new message IDs distinct from lost ones.
-func skipCounters(gs *groupState) {
+func skipCounters(gs *group.Set) {
 	gs.Incarnations += store.RecoverySkip
 	gs.IntakeCount += store.RecoverySkip
-	for _, g := range gs.groups {
+	for _, g := range gs.All {
 		if g != nil { // deleted groups leave a nil slot
-			g.epoch += store.RecoverySkip
-			g.dirty = true
+			g.Epoch += store.RecoverySkip
+			g.Dirty = true
 		}
 	}
 }
@@ -383,46 +384,6 @@ func (sh *shardState) ensureTopic(name []byte) (*topic.Topic, errs.Code) {
 		sh.Effects.Topics = true
 	}
 	return t, errs.OK
-}
-
-// ensure returns the group, creating it if needed, or the error code that prevents its creation.
-func (gs *groupState) ensure(t *topic.Topic, name []byte, latest bool) (*group, errs.Code) {
-	if g := groupsOf(t).groups[string(name)]; g != nil {
-		return g, errs.OK
-	}
-	if len(name) == 0 || len(name) > limits.KeyBytesMax {
-		return nil, errs.InvalidName
-	}
-	if len(groupsOf(t).groups) >= limits.GroupsPerTopicMax {
-		return nil, errs.TooManyGroups
-	}
-	gs.Incarnations++
-	g := newGroup(t, string(name), gs.Incarnations)
-	if latest {
-		g.pos, g.next = t.Last, t.Next
-	}
-	g.dirty = true
-	gs.add(t, g)
-	gs.audit(g).open()
-	if gs.Level >= feature.Level2 {
-		gs.Topics.MarkChanged(t)
-	}
-	gs.DirtyBytes.Add(int64(len(name)) + 64)
-	return g, errs.OK
-}
-
-// foldNextGroup cleans up expired state in one group per log entry, round-robin, so that idle groups also release memory.
-func (gs *groupState) foldNextGroup() {
-	if len(gs.groups) == 0 {
-		return
-	}
-	if gs.tidyAt >= len(gs.groups) {
-		gs.tidyAt = 0
-	}
-	if g := gs.groups[gs.tidyAt]; g != nil {
-		g.fold(gs.Stamp.Cluster, limits.FoldPerCommandMax)
-	}
-	gs.tidyAt++
 }
 
 func applyAdvance(sh *shardState, r *proto.Reader, res *proto.Result) {

@@ -470,16 +470,16 @@ func BenchmarkCheckpoint(b *testing.B) {
 		e.shard.Mu.Lock()
 		batch := e.shard.DB.NewBatch()
 		start := time.Now()
-		for _, c := range e.shard.Groups.groups[0].chunks {
-			c.dirty = true
+		for _, c := range e.shard.Groups.All[0].Chunks {
+			c.Dirty = true
 		}
-		e.shard.Groups.groups[0].dirty = true
+		e.shard.Groups.All[0].Dirty = true
 		encodeDirty(e.shard, batch)
 		locked += time.Since(start)
-		for _, c := range e.shard.Groups.groups[0].chunks {
-			c.dirty = true
+		for _, c := range e.shard.Groups.All[0].Chunks {
+			c.Dirty = true
 		}
-		e.shard.Groups.groups[0].dirty = true
+		e.shard.Groups.All[0].Dirty = true
 		e.shard.Mu.Unlock()
 		if err := batch.Close(); err != nil {
 			b.Fatal(err)

@@ -114,7 +114,7 @@ func checkpointLocked(sh *shardState) (proto.Meta, error) {
 	}
 	sh.Mu.Lock()
 	sh.Delays.leaving, sh.Delays.asked, sh.Delays.askedRuns = nil, topic.StagedEntry{}, nil
-	sh.Groups.pager.saved()
+	sh.Groups.Pager.Saved()
 	sh.Keyspace.rows.Release()
 	sh.Keyspace.frozen = nil
 	for inc, f := range floors {
@@ -153,7 +153,7 @@ func encodeDirty(sh *shardState, batch *pebble.Batch) error {
 		}
 	}
 	sh.Topics.RemovedTopics = nil
-	sh.Groups.saveRemoved(batch)
+	sh.Groups.SaveRemoved(batch)
 	if len(sh.Uploads.deadParts) > 0 {
 		sh.Packs.Loosen()
 	}
@@ -167,44 +167,7 @@ func encodeDirty(sh *shardState, batch *pebble.Batch) error {
 	}
 	sh.Delays.stagedPurged = sh.Delays.stagedPurged || purged
 	sh.Keyspace.encodeStrings(batch)
-	sh.Groups.save(batch)
+	sh.Groups.Save(batch)
 	sh.Put(batch, sh.State.AppendRow(sh.RowBuf[:0]), store.RowState)
 	return nil
-}
-
-// saveRemoved deletes the rows of deleted groups.
-func (gs *groupState) saveRemoved(batch *pebble.Batch) {
-	for _, ids := range gs.removedGroups {
-		if gs.Topics.ByInc[ids[0]] == nil {
-			continue // its rows were deleted with its topic
-		}
-		_ = batch.Delete(gs.Key(store.RowGroup, ids[0], ids[1]), nil)
-		for _, kind := range []byte{store.RowChunk, store.RowConsumer, store.RowTurn} {
-			_ = batch.DeleteRange(gs.Key(kind, ids[0], ids[1]), gs.Key(kind, ids[0], ids[1]+1), nil)
-		}
-	}
-	gs.removedGroups = nil
-}
-
-// save adds the changed groups to a checkpoint.
-func (gs *groupState) save(batch *pebble.Batch) {
-	for _, g := range gs.groups {
-		if g == nil {
-			continue
-		}
-		tinc := g.topic.Inc
-		g.foldDirty(gs.Stamp.Cluster)
-		for _, key := range g.gone {
-			_ = batch.Delete(gs.Key(store.RowChunk, tinc, g.inc, key), nil)
-		}
-		g.gone = nil
-		if !g.dirty {
-			continue
-		}
-		g.dirty = false
-		gs.Put(batch, g.appendRow(gs.RowBuf[:0]), store.RowGroup, tinc, g.inc)
-		gs.encodeConsumers(batch, g)
-		gs.encodeChunks(batch, g)
-		gs.encodeTurns(batch, g)
-	}
 }

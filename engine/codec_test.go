@@ -22,6 +22,7 @@ import (
 	"tercet.dev/tercet/engine/internal/block"
 	"tercet.dev/tercet/engine/internal/dedup"
 	"tercet.dev/tercet/engine/internal/document"
+	"tercet.dev/tercet/engine/internal/group"
 	"tercet.dev/tercet/engine/internal/idempotency"
 	"tercet.dev/tercet/engine/internal/ledger"
 	"tercet.dev/tercet/engine/internal/pack"
@@ -148,9 +149,9 @@ func goldenVectors(t testing.TB) map[string][]byte {
 	out["answer"] = AppendAnswer(nil, &a)
 	losses := GroupInfo{Name: "g", Lost: Lost{N: [proto.LossReasons]uint64{1, 2, 3, 4, 5, 6, 7}}, LostAt: 8, Layers: &SettingsLayers{Own: GroupSettings{Park: true}, Override: GroupSettings{MaxDeliveries: 3}}}
 	out["answer losses"] = AppendAnswer(nil, &Answer{Groups: []GroupInfo{losses}})
-	accounted := newGroup(nil, "g", 1)
-	accounted.lost, accounted.ledger, accounted.override = losses.Lost, ledger.Ledger{Low: 2, Credits: []ledger.Credit{{From: 4, To: 9, N: 3}}}, overrideState{losses.Layers, 10, true}
-	out["row group level 4"] = accounted.appendRow(nil)
+	accounted := group.New(nil, "g", 1)
+	accounted.Lost, accounted.Ledger, accounted.Override = losses.Lost, ledger.Ledger{Low: 2, Credits: []ledger.Credit{{From: 4, To: 9, N: 3}}}, group.OverrideState{Layers: losses.Layers, Revision: 10, Merged: true}
+	out["row group level 4"] = accounted.AppendRow(nil)
 	out["answer stream"] = AppendAnswer(nil, &Answer{Stream: sampleStreamAnswer()})
 	for name, r := range sampleStreamResults() {
 		out["result "+name] = AppendResult(nil, &r)
@@ -386,12 +387,15 @@ func TestClaimedLengths(t *testing.T) {
 		"query":   func(b []byte) error { _, err := DecodeQuery(b); return err },
 		"entry":   func(b []byte) error { _, err := InspectEntry(b); return err },
 		"block":   func(b []byte) error { _, err := block.Parse(1, 1, b); return err },
-		"chunk":   func(b []byte) error { _, err := parseChunk(newGroup(topic.New("t", 1), "g", 1), 0, b); return err },
-		"intake":  func(b []byte) error { _, err := session.ParseIntake(1, b); return err },
-		"topic":   func(b []byte) error { _, err := topic.ParseTopic(1, b); return err },
-		"group":   func(b []byte) error { _, err := parseGroup(topic.New("t", 1), 1, b); return err },
-		"state":   func(b []byte) error { _, err := store.ParseState(b); return err },
-		"floor":   func(b []byte) error { _, err := topic.ParseFloor(b); return err },
+		"chunk": func(b []byte) error {
+			_, err := group.ParseChunk(group.New(topic.New("t", 1), "g", 1), 0, b)
+			return err
+		},
+		"intake": func(b []byte) error { _, err := session.ParseIntake(1, b); return err },
+		"topic":  func(b []byte) error { _, err := topic.ParseTopic(1, b); return err },
+		"group":  func(b []byte) error { _, err := group.ParseGroup(topic.New("t", 1), 1, b); return err },
+		"state":  func(b []byte) error { _, err := store.ParseState(b); return err },
+		"floor":  func(b []byte) error { _, err := topic.ParseFloor(b); return err },
 	}
 	refused := 0
 	for name, v := range goldenVectors(t) {
@@ -552,10 +556,10 @@ func FuzzRows(f *testing.F) {
 				}
 			}
 		}
-		g := newGroup(topic.New("t", 1), "g", 2)
-		if x, err := parseChunk(g, 3, b); err == nil {
-			row := x.appendRow(nil, g, -1<<63)
-			if again, err := parseChunk(g, 3, row); row != nil && (err != nil || !reflect.DeepEqual(again, x)) {
+		g := group.New(topic.New("t", 1), "g", 2)
+		if x, err := group.ParseChunk(g, 3, b); err == nil {
+			row := x.AppendRow(nil, g, -1<<63)
+			if again, err := group.ParseChunk(g, 3, row); row != nil && (err != nil || !reflect.DeepEqual(again, x)) {
 				t.Fatalf("chunk %+v came back as %+v: %v", x, again, err)
 			}
 		}
@@ -582,7 +586,7 @@ func FuzzRows(f *testing.F) {
 		_ = idempotency.ParseKeys(b, dedup.Bucket{Class: 9, Epoch: 99}, func(*dedup.Entry) bool { return true })
 		_, _ = document.ParseDocument(b)
 		_, _ = topic.ParseTopic(1, b)
-		_, _ = parseGroup(topic.New("t", 1), 1, b)
+		_, _ = group.ParseGroup(topic.New("t", 1), 1, b)
 		_, _ = topic.ParseFloor(b)
 	})
 }

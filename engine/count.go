@@ -1,24 +1,27 @@
 package engine
 
-import "tercet.dev/tercet/engine/internal/topic"
+import (
+	"tercet.dev/tercet/engine/internal/group"
+	"tercet.dev/tercet/engine/internal/topic"
+)
 
 // undeliveredFrom is LiveFrom without the messages that the group has received by ID ahead of its cursor.
-func undeliveredFrom(ts *topic.Set, g *group, off uint64, now int64) (uint64, error) {
-	t := g.topic
+func undeliveredFrom(ts *topic.Set, g *group.Group, off uint64, now int64) (uint64, error) {
+	t := g.Topic
 	n, err := ts.LiveFrom(t, off, now)
-	if err != nil || g.ahead == 0 {
+	if err != nil || g.Ahead == 0 {
 		return n, err
 	}
 	ahead := uint64(0)
-	for c := range g.chunksIn(off, t.Next) {
-		if c.evicted() && c.base >= off && c.summary.current(now) && t.MarksIn(c.base, g.endOf(c)) == 0 {
-			if k, ok := g.aheadIn(c); ok {
+	for c := range g.ChunksIn(off, t.Next) {
+		if c.Evicted() && c.Base >= off && c.Summary.Current(now) && t.MarksIn(c.Base, g.EndOf(c)) == 0 {
+			if k, ok := g.AheadIn(c); ok {
 				ahead += uint64(k)
 				continue
 			}
 		}
-		g.eachIn(c, off, t.Next, func(at uint64, l *lease) {
-			if !g.passed(at, l.dep) && l.expiry > now && !t.Removed(at) {
+		g.EachIn(c, off, t.Next, func(at uint64, l *group.Lease) {
+			if !g.Passed(at, l.Dep) && l.Expiry > now && !t.Removed(at) {
 				ahead++
 			}
 		})

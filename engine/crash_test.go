@@ -306,11 +306,11 @@ func storeMutableNow(e *Engine) error {
 	}
 	batch := e.shard.DB.NewBatch()
 	defer func() { _ = batch.Close() }()
-	for _, g := range e.shard.Groups.groups {
+	for _, g := range e.shard.Groups.All {
 		if g == nil {
 			continue
 		}
-		e.shard.Put(batch, g.appendRow(nil), store.RowGroup, g.topic.Inc, g.inc)
+		e.shard.Put(batch, g.AppendRow(nil), store.RowGroup, g.Topic.Inc, g.Inc)
 	}
 	return batch.Commit(pebble.NoSync)
 }

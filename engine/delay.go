@@ -12,6 +12,7 @@ import (
 	"github.com/cockroachdb/pebble/v2"
 
 	"tercet.dev/tercet/engine/internal/block"
+	"tercet.dev/tercet/engine/internal/group"
 	"tercet.dev/tercet/engine/internal/order"
 	"tercet.dev/tercet/engine/internal/proto"
 	"tercet.dev/tercet/engine/internal/store"
@@ -125,9 +126,9 @@ const dueRecent = 1000
 // node, because nothing is delivered there without a request.
 func dueAnswer(sh *shardState, q *proto.Query, now int64) (a proto.Answer, err error) {
 	if q.Group != "" {
-		if t := sh.Topics.ByName[q.Topic]; t != nil && groupsOf(t).groups[q.Group] != nil {
-			g := groupsOf(t).groups[q.Group]
-			_, a.More = g.waits[g.named(q.Deployment)]
+		if t := sh.Topics.ByName[q.Topic]; t != nil && group.Of(t).ByName[q.Group] != nil {
+			g := group.Of(t).ByName[q.Group]
+			_, a.More = g.Waits[g.DeploymentOrDefault(q.Deployment)]
 		}
 		return a, nil
 	}
@@ -139,8 +140,8 @@ func dueAnswer(sh *shardState, q *proto.Query, now int64) (a proto.Answer, err e
 	}
 	a.Last = strconv.FormatInt(since, 10)
 	next := int64(order.Never)
-	for _, g := range sh.Groups.groups {
-		if g == nil || !g.parked || g.paused() {
+	for _, g := range sh.Groups.All {
+		if g == nil || !g.HasWaiters || g.Paused() {
 			continue
 		}
 		next = min(next, sh.Delays.delayNext)
@@ -160,74 +161,64 @@ func dueAnswer(sh *shardState, q *proto.Query, now int64) (a proto.Answer, err e
 }
 
 // nextDueOf is dueAnswer for one group. Ready is 1 if something is deliverable, Inflight counts leases granted after since.
-func nextDueOf(gs *groupState, g *group, since, now int64) (at int64, info proto.GroupInfo, err error) {
+func nextDueOf(gs *group.Set, g *group.Group, since, now int64) (at int64, info proto.GroupInfo, err error) {
 	at = order.Never
-	info = proto.GroupInfo{Topic: g.topic.Name, Name: g.name, Delivered: g.delivered, Acknowledged: g.acked}
+	info = proto.GroupInfo{Topic: g.Topic.Name, Name: g.Name, Delivered: g.Delivered, Acknowledged: g.Acked}
 	running := 0
-	g.each(func(off uint64, l *lease) {
-		v, ok := g.view(off, l, now)
-		if !ok || v.idle() || !g.awaited(v.dep) {
+	g.Each(func(off uint64, l *group.Lease) {
+		v, ok := g.View(off, l, now)
+		if !ok || v.Idle() || !g.Awaited(v.Dep) {
 			return
 		}
 		switch {
-		case v.state == leased && v.deadline > now:
-			at = min(at, v.deadline)
+		case v.State == group.Leased && v.Deadline > now:
+			at = min(at, v.Deadline)
 			running++
-			if v.granted > since {
+			if v.Granted > since {
 				info.Inflight++
 			}
-		case v.due() > now:
-			at = min(at, v.due())
+		case v.Due() > now:
+			at = min(at, v.Due())
 		default:
 			info.Ready = 1
 		}
 	})
-	for _, d := range g.waiting() {
+	for _, d := range g.AwaitedDeployments() {
 		b, i, err := firstUndeliveredFor(gs, g, d, now)
 		if err != nil {
 			return at, info, err
 		}
 		switch {
 		case b == nil:
-		case g.held(b, i) > now:
-			at = min(at, g.held(b, i))
-		case gs.hasRoom(g):
+		case g.Held(b, i) > now:
+			at = min(at, g.Held(b, i))
+		case gs.HasRoom(g):
 			info.Ready = 1
 		}
 	}
-	if byKey(&g.settings) {
+	if group.ByKey(&g.Settings) {
 		info.Ready, at = 0, min(at, nextKeyed(gs, g, now))
-		if slices.ContainsFunc(g.waiting(), func(d string) bool { return deliverableKeyed(gs, g, proto.Deployment(d), now) }) {
+		if slices.ContainsFunc(g.AwaitedDeployments(), func(d string) bool { return deliverableKeyed(gs, g, proto.Deployment(d), now) }) {
 			info.Ready = 1
 		}
 	}
-	if most := g.settings.MaxConcurrency; most > 0 && running >= most {
+	if most := g.Settings.MaxConcurrency; most > 0 && running >= most {
 		info.Ready = 0
 	}
 	return at, info, nil
 }
 
 // firstUndeliveredFor returns the first undelivered message for a receive with the given deployment, which may be empty.
-func firstUndeliveredFor(gs *groupState, g *group, deployed string, now int64) (b *block.Block, i uint32, err error) {
+func firstUndeliveredFor(gs *group.Set, g *group.Group, deployed string, now int64) (b *block.Block, i uint32, err error) {
 	if deployed != "" {
 		return firstUndeliveredOf(gs, g, proto.Deployment(deployed), order.Endless, now)
 	}
-	if g.behind > 0 {
+	if g.Behind > 0 {
 		if b, i, err = firstSkipped(gs, g, 0, now); b != nil || err != nil {
 			return b, i, err
 		}
 	}
-	return firstUndelivered(gs.Topics, g, g.next, now, false)
-}
-
-// awaited reports whether a current or past long poll on the group accepts messages of the deployment.
-func (g *group) awaited(dep uint64) bool {
-	for d := range g.waits {
-		if d == "" && !g.excluded(dep) || d != "" && proto.Deployment(d) == dep {
-			return true
-		}
-	}
-	return false
+	return firstUndelivered(gs.Topics, g, g.Next, now, false)
 }
 
 // mature makes the delayed messages that are due at the entry's timestamp deliverable. It stops after limits.MaturePerEntryMax
@@ -366,8 +357,8 @@ func (dq *delayState) matureRun(order []*topic.Topic, t *topic.Topic, run block.
 	t.Delayed -= min(t.Delayed, uint64(run.Count))
 	t.Dirty = true
 	if run.Expiry() <= now {
-		for _, g := range groupsOf(t).byInc {
-			g.lose(proto.LostExpired, uint64(run.Count))
+		for _, g := range group.Of(t).ByInc {
+			g.Lose(proto.LostExpired, uint64(run.Count))
 		}
 		return order
 	}
@@ -416,8 +407,8 @@ func (dq *delayState) placeMatured(order []*topic.Topic) error {
 		kept.Blocks = append(kept.Blocks, b)
 		kept.Bytes += block.HeaderBytes(b)
 		noticePublish(dq.Groups, t)
-		for _, g := range groupsOf(t).parked {
-			dq.Groups.recheckWaiters(g)
+		for _, g := range group.Of(t).Waiting {
+			dq.Groups.RecheckWaiters(g)
 		}
 		if dq.Effects != nil {
 			dq.Effects.Appended = append(dq.Effects.Appended, t.Name)

@@ -7,6 +7,7 @@ import (
 	"slices"
 
 	"tercet.dev/tercet/engine/internal/block"
+	"tercet.dev/tercet/engine/internal/group"
 	"tercet.dev/tercet/engine/internal/order"
 	"tercet.dev/tercet/engine/internal/proto"
 	"tercet.dev/tercet/engine/internal/store"
@@ -18,7 +19,7 @@ import (
 type delayState struct {
 	*store.Store
 	Topics *topic.Set
-	Groups *groupState
+	Groups *group.Set
 
 	// changes holds the rescheduled messages, and moved is a heap of them by due time. settled holds the messages that the next
 	// checkpoint removes from the rows; leaving holds those that the running checkpoint is removing, and is read-only.

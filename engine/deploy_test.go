@@ -7,6 +7,7 @@ import (
 	"testing"
 	"time"
 
+	"tercet.dev/tercet/engine/internal/group"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/feature"
 	"tercet.dev/tercet/internal/limits"
@@ -22,14 +23,14 @@ func deployed(dep string, n int) []NewMessage {
 	return out
 }
 
-// TestExcludedFollowUp: a receive that passes over what is other deployments' stops after looksMax runs; whoever
+// TestExcludedFollowUp: a receive that passes over what is other deployments' stops after SkipsMax runs; whoever
 // waits is told to go on, until it finds what is its own.
 func TestExcludedFollowUp(t *testing.T) {
 	fs := memfs.New()
 	l := openTest(t, Options{FS: fs})
 	defer func() { l.close() }()
 	l.apply(&GroupSet{Topic: "t", Group: "g", Create: true, Settings: &GroupSettings{ExcludeDeployments: []string{"x"}}})
-	for range 2*looksMax + 100 {
+	for range 2*group.SkipsMax + 100 {
 		l.apply(&Publish{Topic: "t", Messages: deployed("x", 3)})
 	}
 	l.apply(&Publish{Topic: "t", Messages: deployed("y", 1)})
@@ -70,8 +71,8 @@ func TestDeploymentsForgotten(t *testing.T) {
 		}
 		l.pass(10 * time.Second)
 	}
-	if g := groupsOf(l.e.shard.Topics.ByName["t"]).groups["g"]; len(g.parts) > 80 || g.live > 10 || g.ahead != 0 {
-		t.Errorf("%d cursors, %d entries, %d ahead", len(g.parts), g.live, g.ahead)
+	if g := group.Of(l.e.shard.Topics.ByName["t"]).ByName["g"]; len(g.Parts) > 80 || g.Live > 10 || g.Ahead != 0 {
+		t.Errorf("%d cursors, %d entries, %d ahead", len(g.Parts), g.Live, g.Ahead)
 	}
 }
 
@@ -88,8 +89,8 @@ func TestDeploymentAcknowledged(t *testing.T) {
 		}
 		l.apply(c)
 	}
-	if g := groupsOf(l.e.shard.Topics.ByName["t"]).groups["g"]; g.live != 0 || g.acked != 100 {
-		t.Errorf("%d entries are left of %d acknowledged", g.live, g.acked)
+	if g := group.Of(l.e.shard.Topics.ByName["t"]).ByName["g"]; g.Live != 0 || g.Acked != 100 {
+		t.Errorf("%d entries are left of %d acknowledged", g.Live, g.Acked)
 	}
 	if r := l.apply(&Receive{Topic: "t", Group: "g", Max: 10, Visibility: time.Hour})[0]; len(r.Deliveries) != 0 {
 		t.Errorf("without a deployment it came again: %+v", r.Deliveries)
@@ -109,14 +110,14 @@ func TestDeploymentBacklog(t *testing.T) {
 		}
 		return a.Groups[0].Ready
 	}
-	for range 3 * looksMax {
+	for range 3 * group.SkipsMax {
 		l.do(&Publish{Topic: "t", Messages: append(deployed("y", 1), deployed("x", 2)...)})
 	}
-	want(t, "ready", ready(), 6*looksMax)
-	for range looksMax {
+	want(t, "ready", ready(), 6*group.SkipsMax)
+	for range group.SkipsMax {
 		l.do(&Publish{Topic: "t", Messages: deployed("y", 1)})
 	}
-	want(t, "ready before another's messages", ready(), 6*looksMax)
+	want(t, "ready before another's messages", ready(), 6*group.SkipsMax)
 }
 
 // TestDeploymentLeavesNoBacklog: a group that is read by deployment alone is behind with nothing once it has acknowledged everything.
@@ -130,7 +131,7 @@ func TestDeploymentLeavesNoBacklog(t *testing.T) {
 			s.ExcludeDeployments = []string{excluded}
 		}
 		l.do(&GroupSet{Topic: "t", Group: "g", Create: true, Settings: s})
-		const n = 2*looksMax + 100
+		const n = 2*group.SkipsMax + 100
 		for range n {
 			l.do(&Publish{Topic: "t", Messages: deployed("x", 1)})
 		}
@@ -182,7 +183,7 @@ func TestDeploymentDeleted(t *testing.T) {
 }
 
 // TestDeploymentBehind (decision 23): a receive for a deployment finds its message behind many of another deployment, ten million in
-// a campaign, at once: it would give up after looksMax blocks if it looked at them. From then on it does what it does in an
+// a campaign, at once: it would give up after SkipsMax blocks if it looked at them. From then on it does what it does in an
 // empty topic.
 func TestDeploymentBehind(t *testing.T) {
 	before := 200_000
@@ -299,7 +300,7 @@ func TestWaitsAreForgotten(t *testing.T) {
 	for i := range 50 {
 		park(fmt.Sprint("dpl", i))
 	}
-	if n := len(groupsOf(l.e.shard.Topics.ByName["t"]).groups["g"].waits); n > waitsKept+1 {
+	if n := len(group.Of(l.e.shard.Topics.ByName["t"]).ByName["g"].Waits); n > waitsKept+1 {
 		t.Errorf("%d deployments are looked for", n)
 	}
 	waits[GroupRef{Topic: "t", Group: "g", Deployment: "dpl49"}] = true

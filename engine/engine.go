@@ -2,7 +2,6 @@ package engine
 
 import (
 	"cmp"
-	"fmt"
 	"slices"
 	"sync/atomic"
 
@@ -11,8 +10,8 @@ import (
 	"github.com/hashicorp/go-hclog"
 
 	"tercet.dev/tercet/engine/internal/document"
+	"tercet.dev/tercet/engine/internal/group"
 	"tercet.dev/tercet/engine/internal/idempotency"
-	"tercet.dev/tercet/engine/internal/order"
 	"tercet.dev/tercet/engine/internal/proto"
 	"tercet.dev/tercet/engine/internal/session"
 	"tercet.dev/tercet/engine/internal/store"
@@ -82,74 +81,11 @@ type Engine struct {
 	speculations speculationHost
 }
 
-// groupState holds a shard's consumer groups, and what they share: the memory budget, the limit on leases and the long polls' timers.
-type groupState struct {
-	*store.Store
-	Topics *topic.Set
-
-	groups     []*group // indexed by group.number; nil where a group was deleted
-	freeGroups []uint64 // the numbers of deleted groups
-	// removedGroups (topic, group) lists the deleted incarnations whose rows the next checkpoint deletes.
-	removedGroups [][2]uint64
-	slots         slotPool
-	pager         pager
-	crowd         crowd
-	past          pastLeases
-	due           order.Timers // groups with long polls, by the time at which a message next becomes deliverable
-	tidyAt        int          // number of the group that the next entry folds
-
-	// These limits are constants, except in tests.
-	unsettledMax, valkeyMax, consumersMax int
-
-	// The following fields are reused by each entry.
-
-	scratch []proto.Delivery // the deliveries of the running receive
-	done    []doneNote       // the messages acknowledged in topics that drop them
-	touched []*group         // the groups whose long polls have to be checked
-}
-
-// newGroupState returns an empty set with the default limits.
-func newGroupState(ts *topic.Set) *groupState {
-	return &groupState{Store: ts.Store, Topics: ts, crowd: crowd{always: limits.UnsettledAlways, most: limits.UnsettledPerShardMax},
-		unsettledMax: limits.UnsettledPerGroupMax, valkeyMax: limits.UnsettledPerValkeyGroupMax, consumersMax: limits.ConsumersPerGroupMax}
-}
-
-// reset forgets all groups.
-func (gs *groupState) reset() {
-	gs.groups, gs.removedGroups, gs.freeGroups, gs.touched = nil, nil, nil, nil
-	gs.crowd.held, gs.crowd.leases, gs.crowd.full = 0, 0, false
-	gs.slots, gs.pager = slotPool{}, pager{gs: gs}
-	gs.past = pastLeases{stamp: &gs.Stamp, last: make([]pastLease, pastLeasesMax)}
-	gs.due, gs.tidyAt = nil, 0
-}
-
-// begin prepares for an entry.
-func (gs *groupState) begin() { gs.touched, gs.done = gs.touched[:0], gs.done[:0] }
-
-// topicGroups holds the groups of one topic.
-type topicGroups struct {
-	groups map[string]*group
-	byInc  map[uint64]*group
-	parked []*group // the groups with long polls
-	keyed  []*group // the groups that deliver by key
-}
-
-// noGroups stands for the groups of a topic that has never had one. It is not written to.
-var noGroups topicGroups
-
-// groupsOf returns the groups of a topic.
-func groupsOf(t *topic.Topic) *topicGroups {
-	if groups, ok := t.Attached.(*topicGroups); ok {
-		return groups
-	}
-	return &noGroups
-}
-
 // publishState holds the messages of the running publish command between their validation and their addition to a topic.
 type publishState struct {
 	*store.Store
 	Topics *topic.Set
-	Groups *groupState
+	Groups *group.Set
 	Delays *delayState
 	Dedup  *idempotency.Keys
 
@@ -164,7 +100,7 @@ type shardState struct {
 	Sessions  *session.Table
 	Documents *document.Tables
 	Topics    *topic.Set
-	Groups    *groupState
+	Groups    *group.Set
 	Dedup     *idempotency.Keys
 	Delays    *delayState
 	Uploads   *uploadState
@@ -188,7 +124,7 @@ type shardState struct {
 func newShard(c store.Config) *shardState {
 	st := store.New(c)
 	ts := &topic.Set{Store: st}
-	gs := newGroupState(ts)
+	gs := group.NewSet(ts)
 	ik := &idempotency.Keys{Store: st, NewKeysMax: idempotency.NewKeysMax}
 	dq := &delayState{Store: st, Topics: ts, Groups: gs, changesMax: limits.DelayedChangesMax}
 	us := &uploadState{Store: st, Topics: ts, Delays: dq}
@@ -299,7 +235,7 @@ func (sh *shardState) resetMemory() {
 	sh.LogBytes.Store(0)
 	sh.DirtyBytes.Store(0)
 	sh.Topics.Reset()
-	sh.Groups.reset()
+	sh.Groups.Reset()
 	for _, p := range sh.parts() {
 		p.Reset()
 	}
@@ -330,7 +266,7 @@ func (sh *shardState) load() (err error) {
 	if err := sh.Topics.Load(); err != nil {
 		return err
 	}
-	if err := sh.Groups.load(); err != nil {
+	if err := sh.Groups.Load(); err != nil {
 		return err
 	}
 	if err := sh.Scan(store.RowString, sh.Keyspace.loadString); err != nil {
@@ -350,43 +286,12 @@ func (sh *shardState) load() (err error) {
 	if err := sh.Topics.LoadFloors(); err != nil {
 		return err
 	}
-	if err := sh.Groups.loadTurns(); err != nil {
+	if err := sh.Groups.LoadTurns(); err != nil {
 		return err
 	}
 	buildIndexes(sh.Groups)
-	sh.Groups.recount()
+	sh.Groups.Recount()
 	s := sh.CloneState()
 	sh.Durable.Store(&s)
-	return nil
-}
-
-// load reads the groups of the last checkpoint, with their consumers and unacknowledged messages.
-func (gs *groupState) load() error {
-	err := gs.Scan(store.RowGroup, func(key, v []byte) error {
-		tinc, _ := store.KeyPart(key, 0)
-		ginc, _ := store.KeyPart(key, 1)
-		t := gs.Topics.ByInc[tinc]
-		if t == nil {
-			return fmt.Errorf("group %d of unknown topic %d: %w", ginc, tinc, proto.ErrMalformed)
-		}
-		g, err := parseGroup(t, ginc, v)
-		if err != nil {
-			return err
-		}
-		gs.add(t, g)
-		return nil
-	})
-	if err != nil {
-		return err
-	}
-	if err := gs.Scan(store.RowConsumer, gs.loadConsumer); err != nil {
-		return err
-	}
-	if err := gs.Scan(store.RowChunk, gs.loadChunk); err != nil {
-		return err
-	}
-	for _, g := range gs.groups {
-		g.rebuild()
-	}
 	return nil
 }

@@ -1,9 +1,9 @@
 package engine
 
 import (
-	"maps"
 	"slices"
 
+	"tercet.dev/tercet/engine/internal/group"
 	"tercet.dev/tercet/engine/internal/order"
 	"tercet.dev/tercet/engine/internal/proto"
 	"tercet.dev/tercet/engine/internal/store"
@@ -41,7 +41,7 @@ type topicOrigin struct {
 
 // groupOrigin is the source of a copied group, and its version at the copy.
 type groupOrigin struct {
-	source  *group
+	source  *group.Group
 	version uint64
 }
 
@@ -56,21 +56,15 @@ func newFork(source *shardState) *fork {
 	sh.Fork, sh.Applying, sh.Keyspace.mirroring = &f.ForkReads, true, true
 	sh.Index, sh.Incarnations, sh.Level, sh.Secret, sh.Walls = forkNumbers, forkNumbers, source.Level, source.Secret, source.Walls
 	sh.Topics.InitCopy(source.Topics)
-	sh.Groups.initCopy(source.Groups)
+	sh.Groups.InitCopy(source.Groups)
 	return f
-}
-
-// initCopy prepares an empty set for copies of the groups in source.
-func (gs *groupState) initCopy(source *groupState) {
-	gs.pager.gs, gs.past.stamp = gs, &gs.Stamp
-	gs.crowd, gs.unsettledMax, gs.valkeyMax, gs.consumersMax = source.crowd, source.unsettledMax, source.valkeyMax, source.consumersMax
 }
 
 // release stops sharing chunks with the source's groups.
 func (f *fork) release() {
 	for _, g := range f.groups {
 		if f.copied(g.source) {
-			g.source.borrower = nil
+			g.source.Borrower = nil
 		}
 	}
 }
@@ -82,8 +76,8 @@ func (f *fork) outdated() bool {
 			return true
 		}
 	}
-	return len(f.groups) > 0 && f.source.Groups.crowd.full != f.scratch.Groups.crowd.full ||
-		slices.ContainsFunc(f.groups, func(g groupOrigin) bool { return g.source.version != g.version })
+	return len(f.groups) > 0 && f.source.Groups.Limit.Full != f.scratch.Groups.Limit.Full ||
+		slices.ContainsFunc(f.groups, func(g groupOrigin) bool { return g.source.Version != g.version })
 }
 
 // begin prepares for a script command that runs at now. The fork's clock never lags the source's, because the source may already have
@@ -114,13 +108,13 @@ func (f *fork) topic(name string) (*topic.Topic, error) {
 // uncopied counts the topic's groups that have not been copied from the source.
 func (f *fork) uncopied(t *topic.Topic) int {
 	if o := f.origins[t]; o != nil {
-		return len(groupsOf(o.source).groups) - o.copies
+		return len(group.Of(o.source).ByName) - o.copies
 	}
 	return 0
 }
 
-func (f *fork) copied(source *group) bool {
-	return source.borrower != nil && source.borrower.fork == &f.ForkReads
+func (f *fork) copied(source *group.Group) bool {
+	return source.Borrower != nil && source.Borrower.Fork == &f.ForkReads
 }
 
 // copyEarlyFor is how long, in milliseconds, forks keep copying a group before removals after a script used it following a removal.
@@ -133,19 +127,19 @@ const copyEarlyFor = 60_000
 // removal. The first such script is rerun.
 func (f *fork) copyGroup(t *topic.Topic, name string) (ok bool, err error) {
 	o := f.origins[t]
-	if o == nil || groupsOf(o.source).groups[name] == nil {
+	if o == nil || group.Of(o.source).ByName[name] == nil {
 		return true, nil
 	}
-	source := groupsOf(o.source).groups[name]
+	source := group.Of(o.source).ByName[name]
 	if o.removed {
-		source.copyEarly = f.scratch.Stamp.Cluster + copyEarlyFor
+		source.CopyEarly = f.scratch.Stamp.Cluster + copyEarlyFor
 	}
 	if f.copied(source) || o.removed {
 		return f.copied(source), nil
 	}
-	g, err := f.scratch.Groups.clone(t, source)
+	g, err := f.scratch.Groups.Clone(t, source)
 	if err == nil {
-		source.borrower, f.groups = g, append(f.groups, groupOrigin{source, source.version})
+		source.Borrower, f.groups = g, append(f.groups, groupOrigin{source, source.Version})
 		o.copies++
 	}
 	return true, err
@@ -158,8 +152,8 @@ func (f *fork) copyGroups(t *topic.Topic, all bool) (ok bool, err error) {
 		return true, nil
 	}
 	ok = true
-	for name, source := range groupsOf(o.source).groups {
-		if all || source.copyEarly > f.scratch.Stamp.Cluster {
+	for name, source := range group.Of(o.source).ByName {
+		if all || source.CopyEarly > f.scratch.Stamp.Cluster {
 			inTime, err := f.copyGroup(t, name)
 			if err != nil {
 				return false, err
@@ -168,68 +162,6 @@ func (f *fork) copyGroups(t *topic.Topic, all bool) (ok bool, err error) {
 		}
 	}
 	return ok, nil
-}
-
-// clone copies a group. The chunks' entries are shared with the source, copy-on-write.
-func (gs *groupState) clone(t *topic.Topic, source *group) (*group, error) {
-	gs.RowBuf = source.appendRow(gs.RowBuf[:0])
-	g, err := parseGroup(t, source.inc, gs.RowBuf)
-	if err != nil {
-		return nil, err
-	}
-	gs.add(t, g)
-	groupsOf(t).keyed = nil // no stream command reads the index of a keyed group, so XADD must not build it
-	g.live, g.ahead, g.inflight, g.parkedCount, g.settled = source.live, source.ahead, source.inflight, source.parkedCount, source.settled
-	g.indexed, g.noteBytes, g.kept, g.cur = source.indexed, source.noteBytes, maps.Clone(source.kept), source.cur
-	g.leaseEnds, g.pending = slices.Clone(source.leaseEnds), slices.Clone(source.pending)
-	g.ready, g.expiring = slices.Clone(source.ready), slices.Clone(source.expiring)
-	consumers := make([]consumer, 0, len(source.byNum))
-	for _, c := range source.byNum {
-		consumers = append(consumers, *c)
-		g.addConsumer(&consumers[len(consumers)-1])
-	}
-	chunks := make([]chunk, len(source.order))
-	g.order, g.chunks = slices.Clone(source.order), make(map[uint64]*chunk, len(chunks))
-	for i, key := range g.order {
-		c := &chunks[i]
-		*c = *source.chunks[key]
-		c.group, c.older, c.newer, c.cost, g.chunks[key] = g, nil, nil, 0, c
-		if c.borrowed = !c.evicted(); c.borrowed {
-			c.dirty = true // if the fork evicts it, the store may have another row by the time it is read back
-			gs.pager.link(c)
-		}
-	}
-	return g, nil
-}
-
-// own copies a resident chunk's entries if they are shared with a fork's source. Call it before accessing them.
-func (c *chunk) own() *chunk {
-	if c.borrowed {
-		c.slots, c.notes, c.borrowed = slices.Clone(c.slots), maps.Clone(c.notes), false
-	}
-	return c
-}
-
-// beforeFold gives a fork its own copy of the chunk at off before the source folds an entry in it. Folding is the only change to a
-// group that does not invalidate the fork.
-func (g *group) beforeFold(off uint64) {
-	if g.borrower == nil {
-		return
-	}
-	if c := g.borrower.chunk(off); c != nil {
-		c.own()
-	}
-}
-
-// observe records that the fork's running command depends on l staying in the pending list.
-func (g *group) observe(l *lease) {
-	if g.fork == nil {
-		return
-	}
-	g.fork.Observed++
-	if g.fork.DependOn(l.expiry); l.state == leased && g.exhausted(l) {
-		g.fork.DependOn(l.deadline)
-	}
 }
 
 // shareUpload lets the next command commit or abort one of the source's uploads, unless the fork has already done so.
@@ -281,7 +213,7 @@ func (f *fork) apply(c proto.Command, res *proto.Result) (addsData bool, err err
 	if err = command(sh, cmd, uint32(at), res); c.Kind() != proto.CmdStreamAdd || res.Code != errs.OK {
 		sh.Entry = sh.Entry[:at]
 	}
-	sh.Groups.pager.trim()
+	sh.Groups.Pager.Trim()
 	return proto.Stores(cmd), err
 }
 
@@ -297,10 +229,10 @@ func (f *fork) answer(q *proto.Query) (a proto.Answer, err error) {
 }
 
 // fold folds a group and clears its dirty flag, so that the flag then shows whether a command changed it.
-func (f *fork) fold(g *group) (err error) {
+func (f *fork) fold(g *group.Group) (err error) {
 	defer f.scratch.RecoverPageFault(&err)
-	f.scratch.Groups.fold(g)
-	g.dirty = false
+	f.scratch.Groups.Fold(g)
+	g.Dirty = false
 	return nil
 }
 

@@ -9,6 +9,7 @@ import (
 	"testing"
 	"time"
 
+	"tercet.dev/tercet/engine/internal/group"
 	"tercet.dev/tercet/engine/internal/proto"
 	"tercet.dev/tercet/internal/codec"
 	"tercet.dev/tercet/internal/errs"
@@ -411,9 +412,9 @@ func TestForkBesideFolding(t *testing.T) {
 	speculate(s.Speculation, &StreamAck{Key: "s", Group: "g", IDs: []StreamID{sid(first.Ms, 11)}})
 	l.pass(time.Second)
 	l.apply(&Tick{})
-	want(t, "the source's entries", groupsOf(l.e.shard.Topics.ByName["s"]).groups["g"].live, 4)
+	want(t, "the source's entries", group.Of(l.e.shard.Topics.ByName["s"]).ByName["g"].Live, 4)
 	want(t, "pending entries", pending(), 3)
-	want(t, "the copy's entries", groupsOf(s.streams.fork.scratch.Topics.ByName["s"]).groups["g"].live, 3)
+	want(t, "the copy's entries", group.Of(s.streams.fork.scratch.Topics.ByName["s"]).ByName["g"].Live, 3)
 	want(t, "code", l.apply(commitOfScript(t, s))[0].Code, errs.OK)
 }
 
@@ -467,7 +468,7 @@ func TestStreamsInScriptsAtLevelThree(t *testing.T) {
 	}
 	want(t, "kind", effects.Kind(), CmdScriptEffects)
 	l.apply(effects, readNewOf("s", "c", 1))
-	want(t, "the group's version", groupsOf(l.e.shard.Topics.ByName["s"]).groups["g"].version, 0)
+	want(t, "the group's version", group.Of(l.e.shard.Topics.ByName["s"]).ByName["g"].Version, 0)
 }
 
 func FuzzStreamGuard(f *testing.F) {

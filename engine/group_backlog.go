@@ -4,6 +4,7 @@ import (
 	"math"
 
 	"tercet.dev/tercet/engine/internal/block"
+	"tercet.dev/tercet/engine/internal/group"
 	"tercet.dev/tercet/engine/internal/order"
 	"tercet.dev/tercet/engine/internal/topic"
 )
@@ -16,8 +17,8 @@ const backlogSamples = 128
 // Unread messages of a retired deployment hold the group's cursor back while other deployments' cursors advance. Below the furthest
 // cursor, whether a message was delivered therefore depends on its deployment. That range is counted exactly for the given number of
 // blocks, and sampled beyond them.
-func countBacklog(ts *topic.Set, g *group, blocks int, now int64) (count, first uint64, err error) {
-	t, reach, off := g.topic, g.furthestCursor(), g.next
+func countBacklog(ts *topic.Set, g *group.Group, blocks int, now int64) (count, first uint64, err error) {
+	t, reach, off := g.Topic, g.FurthestCursor(), g.Next
 	first = order.Endless
 	var b *block.Block
 	for ; ; blocks-- {
@@ -29,7 +30,7 @@ func countBacklog(ts *topic.Set, g *group, blocks int, now int64) (count, first 
 			break
 		}
 		for ; off < min(b.End(), reach); off++ {
-			if g.undelivered(b, uint32(off-b.Base), now) {
+			if g.Undelivered(b, uint32(off-b.Base), now) {
 				count, first = count+1, min(first, off)
 			}
 		}
@@ -53,36 +54,19 @@ func countBacklog(ts *topic.Set, g *group, blocks int, now int64) (count, first 
 	return count, first, err
 }
 
-// furthestCursor returns the highest offset that the group's cursor or any deployment's cursor has reached.
-func (g *group) furthestCursor() uint64 {
-	reach := g.next
-	for _, p := range g.parts {
-		if reach = max(reach, p.next); p.excluded() {
-			reach = max(reach, p.open[len(p.open)-1].from)
-		}
-	}
-	return reach
-}
-
-// undelivered reports whether a message is live and the group has not received it.
-func (g *group) undelivered(b *block.Block, i uint32, now int64) bool {
-	off := b.Base + uint64(i)
-	return b.Expiry(i) > now && !g.topic.Removed(off) && !g.passed(off, b.Dep(i)) && (g.ahead == 0 || g.find(off) == nil)
-}
-
 // sampleBacklog estimates the number of undelivered messages with offsets in [from, to), and returns the lowest such offset sampled.
-func sampleBacklog(ts *topic.Set, g *group, from, to uint64, now int64) (count, first uint64, err error) {
+func sampleBacklog(ts *topic.Set, g *group.Group, from, to uint64, now int64) (count, first uint64, err error) {
 	first = order.Endless
 	n := min(to-from, backlogSamples)
 	for k := range n {
 		// Take one sample from each of n equal parts. Vary its position, because deployments may alternate in a fixed pattern.
 		_, within := math.Modf(float64(k) * math.Phi)
 		off := from + uint64((float64(k)+within)*float64(to-from)/float64(n))
-		b, err := ts.BlockFor(g.topic, off)
+		b, err := ts.BlockFor(g.Topic, off)
 		if err != nil {
 			return 0, order.Endless, err
 		}
-		if b != nil && b.Base <= off && g.undelivered(b, uint32(off-b.Base), now) {
+		if b != nil && b.Base <= off && g.Undelivered(b, uint32(off-b.Base), now) {
 			count, first = count+1, min(first, off)
 		}
 	}

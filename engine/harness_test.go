@@ -71,14 +71,14 @@ func (l *testLog) open() {
 		l.t.Fatal(err)
 	}
 	if l.unsettledMax > 0 {
-		e.shard.Groups.unsettledMax = l.unsettledMax
+		e.shard.Groups.UnsettledMax = l.unsettledMax
 	}
 	if l.changesMax > 0 {
 		e.shard.Delays.changesMax = l.changesMax
 	}
 	if l.most > 0 {
-		e.shard.Groups.crowd.always, e.shard.Groups.crowd.most = l.always, l.most
-		e.shard.Groups.recount()
+		e.shard.Groups.Limit.Allowance, e.shard.Groups.Limit.Limit = l.always, l.most
+		e.shard.Groups.Recount()
 	}
 	l.e = e
 	for _, en := range l.entries {

@@ -11,12 +11,12 @@ import (
 
 	"tercet.dev/tercet/engine/internal/block"
 	"tercet.dev/tercet/engine/internal/dedup"
+	"tercet.dev/tercet/engine/internal/group"
 	"tercet.dev/tercet/engine/internal/idempotency"
 	"tercet.dev/tercet/engine/internal/order"
 	"tercet.dev/tercet/engine/internal/proto"
 	"tercet.dev/tercet/engine/internal/store"
 	"tercet.dev/tercet/engine/internal/topic"
-	"tercet.dev/tercet/internal/codec"
 )
 
 // stateHash implements Engine.StateHash.
@@ -251,20 +251,7 @@ func appendCanonical(sh *shardState, b []byte) []byte {
 	b = binary.AppendUvarint(b, uint64(len(sh.Topics.ByInc)))
 	for _, inc := range order.SortedKeys(sh.Topics.ByInc) {
 		t := sh.Topics.ByInc[inc]
-		b = groupsOf(t).appendHash(t.AppendHash(b), now)
-	}
-	return b
-}
-
-// appendHash appends the groups as of now, in the canonical encoding that the state hash covers.
-func (s *topicGroups) appendHash(b []byte, now int64) []byte {
-	var row []byte
-	b = binary.AppendUvarint(b, uint64(len(s.byInc)))
-	for _, inc := range order.SortedKeys(s.byInc) {
-		g := s.byInc[inc]
-		row = g.appendRowWith(row[:0], g.lostAt(now))
-		b = codec.AppendBytes(binary.AppendUvarint(b, inc), row)
-		b = append(g.appendChunks(g.appendConsumers(b), now), 0)
+		b = group.Of(t).AppendHash(t.AppendHash(b), now)
 	}
 	return b
 }

@@ -8,39 +8,13 @@ import (
 	"github.com/cockroachdb/pebble/v2"
 
 	"tercet.dev/tercet/engine/internal/block"
+	"tercet.dev/tercet/engine/internal/group"
 	"tercet.dev/tercet/engine/internal/order"
 	"tercet.dev/tercet/engine/internal/proto"
 	"tercet.dev/tercet/engine/internal/store"
 	"tercet.dev/tercet/engine/internal/topic"
 	"tercet.dev/tercet/internal/feature"
 )
-
-// keep records that the entry at off is retained past its message's expiry.
-func (g *group) keep(off uint64) {
-	g.kept.Add(off>>topic.WordShift, topic.OffsetBit(off))
-	g.topic.Recheck.Add(off>>topic.WordShift, topic.OffsetBit(off))
-}
-
-// unkeep undoes keep for the entries with offsets in [from, to), which have been removed from the group.
-func (g *group) unkeep(from, to uint64) {
-	for ; from < to && len(g.kept) > 0; from = (from>>topic.WordShift + 1) << topic.WordShift {
-		word, mask := from>>topic.WordShift, ^(topic.OffsetBit(from) - 1)
-		if to>>topic.WordShift == word {
-			mask &= topic.OffsetBit(to) - 1
-		}
-		if mask &= g.kept[word]; mask != 0 {
-			g.kept.Remove(word, mask)
-			g.topic.Recheck.Add(word, mask)
-		}
-	}
-}
-
-// unkeepAll is unkeep for all entries of a deleted group.
-func (g *group) unkeepAll() {
-	for word, mask := range g.kept {
-		g.topic.Recheck.Add(word, mask)
-	}
-}
 
 // copyWord is one word of a topic's OffsetSet.
 type copyWord struct {
@@ -70,8 +44,8 @@ func mayKeep(t *topic.Topic) bool {
 	if len(t.Copied)+len(t.Recheck) > 0 {
 		return true
 	}
-	for _, g := range groupsOf(t).byInc {
-		if g.settings.ParkedRetention > 0 || len(g.kept) > 0 {
+	for _, g := range group.Of(t).ByInc {
+		if g.Settings.ParkedRetention > 0 || len(g.Kept) > 0 {
 			return true
 		}
 	}
@@ -79,16 +53,16 @@ func mayKeep(t *topic.Topic) bool {
 }
 
 // wordsToCheck lists the bitmap words in which copies may be missing or obsolete. Each mask holds the offsets that need a copy now.
-func wordsToCheck(gs *groupState) (words []copyWord, err error) {
+func wordsToCheck(gs *group.Set) (words []copyWord, err error) {
 	defer gs.RecoverPageFault(&err)
 	for _, inc := range order.SortedWhere(gs.Topics.ByInc, mayKeep) {
 		t := gs.Topics.ByInc[inc]
-		var parking []*group // the groups that retain dead letters past their expiry; usually few
-		for _, g := range groupsOf(t).byInc {
-			if g.settings.ParkedRetention > 0 {
-				gs.fold(g)
+		var parking []*group.Group // the groups that retain dead letters past their expiry; usually few
+		for _, g := range group.Of(t).ByInc {
+			if g.Settings.ParkedRetention > 0 {
+				gs.Fold(g)
 			}
-			if len(g.kept) > 0 {
+			if len(g.Kept) > 0 {
 				parking = append(parking, g)
 			}
 		}
@@ -103,7 +77,7 @@ func wordsToCheck(gs *groupState) (words []copyWord, err error) {
 		for _, word := range order.SortedKeys(t.Recheck) {
 			w := copyWord{topic: t, word: word}
 			for _, g := range parking {
-				w.mask |= g.kept[word]
+				w.mask |= g.Kept[word]
 			}
 			words = append(words, w)
 		}
@@ -123,7 +97,7 @@ func (w copyWord) needed() uint64 {
 }
 
 // missingCopies describes the messages that need a copy and have none.
-func missingCopies(gs *groupState, words []copyWord) ([]keptItem, error) {
+func missingCopies(gs *group.Set, words []copyWord) ([]keptItem, error) {
 	n := 0
 	for _, w := range words {
 		n += bits.OnesCount64(w.mask &^ w.topic.Copied[w.word])
@@ -140,7 +114,7 @@ func missingCopies(gs *groupState, words []copyWord) ([]keptItem, error) {
 			if b, i, err = gs.Topics.BlockAt(w.topic, b, off); err != nil {
 				return nil, err
 			}
-			items = append(items, keptItem{topic: w.topic, dep: b.Dep(i), d: gs.deliveryAt(w.topic, nil, b, i)})
+			items = append(items, keptItem{topic: w.topic, dep: b.Dep(i), d: gs.DeliveryAt(w.topic, nil, b, i)})
 		}
 	}
 	return items, nil
@@ -151,7 +125,7 @@ const earlyWords = 64
 
 // copyEarly makes most of the copies that the next checkpoint needs, a few thousand at a time, because one settings change can
 // dead-letter millions of messages. Their blocks exist until that checkpoint deletes them.
-func copyEarly(gs *groupState) error {
+func copyEarly(gs *group.Set) error {
 	gs.Mu.Lock()
 	words, err := wordsToCheck(gs)
 	gs.Mu.Unlock()
@@ -169,7 +143,7 @@ func copyEarly(gs *groupState) error {
 }
 
 // gatherCopies finds the copies that are missing or obsolete as of the checkpoint. mu is held.
-func gatherCopies(gs *groupState, batch *pebble.Batch) (work copyWork, err error) {
+func gatherCopies(gs *group.Set, batch *pebble.Batch) (work copyWork, err error) {
 	work.indexed = gs.Level >= feature.Level3
 	words, err := wordsToCheck(gs)
 	if err != nil {

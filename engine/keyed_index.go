@@ -3,9 +3,9 @@ package engine
 import (
 	"container/heap"
 	"math"
-	"slices"
 
 	"tercet.dev/tercet/engine/internal/block"
+	"tercet.dev/tercet/engine/internal/group"
 	"tercet.dev/tercet/engine/internal/order"
 	"tercet.dev/tercet/engine/internal/store"
 )
@@ -19,9 +19,9 @@ import (
 //
 // A failed read panics with a pageFault, as the pager's do.
 type keyIndex struct {
-	*keyChanges
-	gs *groupState
-	g  *group
+	*group.KeyChanges
+	gs *group.Set
+	g  *group.Group
 	// queues holds the first queue of each key. Messages without a key share key 0.
 	queues map[uint64]*keyQueue
 	// pending holds the group's leased messages and waiting retries, by offset.
@@ -46,7 +46,7 @@ type keyQueue struct {
 	backlog  []queuedMessage
 	// retries orders the waiting entries by due time, or by offset alone for an ordered key. It is cleaned lazily.
 	retries *order.Timers
-	next    rank
+	next    group.Rank
 	leases  int32
 	// slots holds the queue's 1-based positions in indexOf.all and in its deployment's heap; 0 means absent.
 	slots [2]int32
@@ -65,29 +65,10 @@ func queued(b *block.Block, i uint32) queuedMessage {
 func (m queuedMessage) offset() uint64 { return uint64(m >> 16) }
 func (m queuedMessage) base() uint64   { return m.offset() - uint64(uint16(m)) }
 
-// rank orders the next messages of all queues: by the time from which each is deliverable, then by the turn of its key.
-type rank struct {
-	at        int64
-	turn, off uint64
-}
-
-// noMessage is the rank of a queue that has nothing to deliver.
-var noMessage = rank{at: order.Never, off: order.Endless}
-
-func (a rank) before(b rank) bool {
-	switch {
-	case a.at != b.at:
-		return a.at < b.at
-	case a.turn != b.turn:
-		return a.turn < b.turn
-	}
-	return a.off < b.off
-}
-
 // describePending is the index's record of one leased message or waiting retry.
 type pendingEntry struct {
 	queue *keyQueue
-	kind  entryKind
+	kind  group.EntryKind
 	due   int64 // the due time of a waiting retry
 }
 
@@ -98,7 +79,7 @@ type queueHeap struct {
 }
 
 func (h *queueHeap) Len() int           { return len(h.queues) }
-func (h *queueHeap) Less(i, j int) bool { return h.queues[i].next.before(h.queues[j].next) }
+func (h *queueHeap) Less(i, j int) bool { return h.queues[i].next.Before(h.queues[j].next) }
 
 func (h *queueHeap) Swap(i, j int) {
 	s := h.queues
@@ -122,46 +103,31 @@ func (h *queueHeap) Pop() any {
 // place inserts or repositions a queue according to its rank, or removes it if it has no message.
 func (h *queueHeap) place(q *keyQueue) {
 	switch at := int(q.slots[h.slot]) - 1; {
-	case at >= 0 && q.next == noMessage:
+	case at >= 0 && q.next == group.NoMessage:
 		heap.Remove(h, at)
 	case at >= 0:
 		heap.Fix(h, at)
-	case q.next != noMessage:
+	case q.next != group.NoMessage:
 		heap.Push(h, q)
 	}
 }
 
 // indexOf folds a keyed group and returns its updated index. The caller holds the write lock. It invalidates every *lease.
-func indexOf(gs *groupState, g *group) *keyIndex {
-	g.fold(gs.Stamp.Cluster, foldAll)
-	if g.keys == nil {
-		g.keys = new(keyChanges)
-		g.keys.index = &keyIndex{keyChanges: g.keys, gs: gs, g: g, stale: true}
+func indexOf(gs *group.Set, g *group.Group) *keyIndex {
+	g.Fold(gs.Stamp.Cluster, group.FoldAll)
+	if g.Keys == nil {
+		g.Keys = new(group.KeyChanges)
+		g.Keys.Index = &keyIndex{KeyChanges: g.Keys, gs: gs, g: g, stale: true}
 	}
-	x := g.keys.index.(*keyIndex)
+	x := g.Keys.Index.(*keyIndex)
 	x.update()
 	return x
 }
 
-// entryChanged tells the index of a keyed group that the entry at an offset has changed or is gone.
-func (g *group) entryChanged(off uint64) {
-	if g.keys != nil {
-		g.keys.note(off)
-	}
-}
-
-func (x *keyChanges) note(off uint64) {
-	if n := len(x.changed); n == cap(x.changed) && n >= 1<<16 { // deduplicate: leases can be extended indefinitely without a receive that drains the list
-		slices.Sort(x.changed)
-		x.changed = slices.Grow(slices.Compact(x.changed), n/2)
-	}
-	x.changed = append(x.changed, off)
-}
-
 // update applies what has changed since the last call. The group is folded.
 func (x *keyIndex) update() {
-	if x.deleted {
-		x.deleted = false
+	if x.Deleted {
+		x.Deleted = false
 		x.forgetDeleted()
 	}
 	if x.reconcileAll(); x.stale {
@@ -191,14 +157,14 @@ func reuse[T any](list []T) []T {
 
 func (x *keyIndex) rebuild() {
 	g := x.g
-	x.changed, x.deleted = nil, false
-	*x = keyIndex{keyChanges: x.keyChanges, gs: x.gs, g: g, queues: make(map[uint64]*keyQueue), pending: make(map[uint64]pendingEntry),
+	x.Changed, x.Deleted = nil, false
+	*x = keyIndex{KeyChanges: x.KeyChanges, gs: x.gs, g: g, queues: make(map[uint64]*keyQueue), pending: make(map[uint64]pendingEntry),
 		byDeployment: make(map[uint64]*queueHeap), spanning: make(map[uint64]int64)}
-	x.enqueue(g.nearestCursor(), g.horizon, math.MaxInt, math.MaxInt)
-	for c := range g.chunksIn(0, order.Endless) {
-		if c.mayPend(x.gs.Stamp.Cluster) {
-			g.eachIn(c, 0, order.Endless, func(off uint64, l *lease) {
-				if l.kind().pending() {
+	x.enqueue(g.NearestCursor(), g.Horizon, math.MaxInt, math.MaxInt)
+	for c := range g.ChunksIn(0, order.Endless) {
+		if c.MayPend(x.gs.Stamp.Cluster) {
+			g.EachIn(c, 0, order.Endless, func(off uint64, l *group.Lease) {
+				if l.Kind().Pending() {
 					x.reconcile(off, l)
 				}
 			})
@@ -215,7 +181,7 @@ const (
 // enqueue adds at most room undelivered messages with offsets in [from, to), and returns the offset at which to continue. work is its
 // cost budget. Only live messages are charged, so every replica stops at the same message.
 func (x *keyIndex) enqueue(from, to uint64, room, work int) uint64 {
-	gs, t := x.gs, x.g.topic
+	gs, t := x.gs, x.g.Topic
 	for now := gs.Stamp.Cluster; from < to; {
 		b, i, err := gs.Topics.FirstLive(t, x.hint, from, now, false)
 		if store.MustRead(err); b == nil {
@@ -243,13 +209,13 @@ func (x *keyIndex) enqueue(from, to uint64, room, work int) uint64 {
 			q.backlog = append(q.backlog, queued(b, i))
 			room--
 		}
-		gs.pager.trimInApply()
+		gs.Pager.TrimInApply()
 	}
 	return to
 }
 
 func (x *keyIndex) undelivered(b *block.Block, i uint32) bool {
-	return x.g.undelivered(b, i, x.gs.Stamp.Cluster) && x.g.reaches(b, i)
+	return x.g.Undelivered(b, i, x.gs.Stamp.Cluster) && x.g.Reaches(b, i)
 }
 
 // queue returns the queue of a key and deployment, and creates it if need be.
@@ -260,7 +226,7 @@ func (x *keyIndex) queue(key, dep uint64) *keyQueue {
 			return q
 		}
 	}
-	q := &keyQueue{key: key, dep: dep, sibling: first, next: noMessage}
+	q := &keyQueue{key: key, dep: dep, sibling: first, next: group.NoMessage}
 	x.queues[key] = q
 	return q
 }
@@ -273,38 +239,38 @@ func (x *keyIndex) touch(q *keyQueue) {
 }
 
 func (x *keyIndex) reconcileAll() {
-	for len(x.changed) > 0 && !x.stale {
-		n := len(x.changed) - 1
-		off := x.changed[n]
-		x.changed = x.changed[:n]
-		x.reconcile(off, x.g.find(off))
-		x.gs.pager.trimInApply()
+	for len(x.Changed) > 0 && !x.stale {
+		n := len(x.Changed) - 1
+		off := x.Changed[n]
+		x.Changed = x.Changed[:n]
+		x.reconcile(off, x.g.Find(off))
+		x.gs.Pager.TrimInApply()
 	}
-	x.changed = reuse(x.changed)
+	x.Changed = reuse(x.Changed)
 }
 
 // reconcile makes the index agree with the entry at an offset. l is nil if there is none.
-func (x *keyIndex) reconcile(off uint64, l *lease) {
+func (x *keyIndex) reconcile(off uint64, l *group.Lease) {
 	old, known := x.pending[off]
 	if !known {
-		if old = (pendingEntry{queue: x.queueAt(off, l), kind: kindSettled}); old.queue == nil {
+		if old = (pendingEntry{queue: x.queueAt(off, l), kind: group.KindSettled}); old.queue == nil {
 			return
 		}
 	}
 	q := old.queue
-	if x.touch(q); old.kind == kindLeased {
+	if x.touch(q); old.kind == group.KindLeased {
 		q.leases--
 	}
 	switch {
-	case l == nil || !l.kind().pending():
+	case l == nil || !l.Kind().Pending():
 		delete(x.pending, off)
 		// XACK and DELCONSUMER make a message ahead of the cursor undelivered again.
-		x.stale = x.stale || l == nil && !x.g.passed(off, q.dep) && x.liveBlock(off) != nil
-	case l.running():
+		x.stale = x.stale || l == nil && !x.g.Passed(off, q.dep) && x.liveBlock(off) != nil
+	case l.Running():
 		q.leases++
-		x.pending[off] = pendingEntry{queue: q, kind: kindLeased}
-	case old.kind != kindWaiting || old.due != l.due():
-		p := pendingEntry{queue: q, kind: kindWaiting, due: l.due()}
+		x.pending[off] = pendingEntry{queue: q, kind: group.KindLeased}
+	case old.kind != group.KindWaiting || old.due != l.Due():
+		p := pendingEntry{queue: q, kind: group.KindWaiting, due: l.Due()}
 		x.pending[off] = p
 		if q.retries == nil {
 			q.retries = new(order.Timers)
@@ -315,15 +281,15 @@ func (x *keyIndex) reconcile(off uint64, l *lease) {
 
 // queueAt returns a message's queue, or nil if the message is gone and not pending. A pending entry whose message was removed is
 // treated as having no key, because some replicas have deleted its block.
-func (x *keyIndex) queueAt(off uint64, l *lease) *keyQueue {
+func (x *keyIndex) queueAt(off uint64, l *group.Lease) *keyQueue {
 	var b *block.Block
 	switch {
-	case l == nil || !l.kind().pending():
+	case l == nil || !l.Kind().Pending():
 		if b = x.liveBlock(off); b == nil {
 			return nil
 		}
-	case x.g.topic.Removed(off):
-		return x.queue(0, l.dep)
+	case x.g.Topic.Removed(off):
+		return x.queue(0, l.Dep)
 	default:
 		b = x.pendingBlock(off)
 	}
@@ -333,7 +299,7 @@ func (x *keyIndex) queueAt(off uint64, l *lease) *keyQueue {
 
 // pendingBlock returns the block of a pending entry's message, which must not have been removed.
 func (x *keyIndex) pendingBlock(off uint64) *block.Block {
-	b, _, err := x.gs.Topics.BlockAt(x.g.topic, x.hint, off)
+	b, _, err := x.gs.Topics.BlockAt(x.g.Topic, x.hint, off)
 	store.MustRead(err)
 	if b.LastExpiry != order.Never { // otherwise it may be built from a dead letter's copy, which lacks the message's times
 		x.hint = b
@@ -346,7 +312,7 @@ func (x *keyIndex) liveBlock(off uint64) *block.Block { return x.liveBlockFrom(o
 
 // liveBlockFrom is like liveBlock, but looks the block up by base, an earlier offset in the same block.
 func (x *keyIndex) liveBlockFrom(base, off uint64) *block.Block {
-	t, b := x.g.topic, x.hint
+	t, b := x.g.Topic, x.hint
 	if off < t.Gone || t.Removed(off) {
 		return nil
 	}
@@ -367,9 +333,9 @@ func (x *keyIndex) liveBlockFrom(base, off uint64) *block.Block {
 // forgetDeleted unblocks the keys whose pending messages have been removed from the topic.
 func (x *keyIndex) forgetDeleted() {
 	for off, p := range x.pending { // ranks are totally ordered, so map order does not affect the result
-		if p.queue.key != 0 && x.g.topic.Removed(off) {
+		if p.queue.key != 0 && x.g.Topic.Removed(off) {
 			x.reconcile(off, nil)
-			x.note(off)
+			x.Note(off)
 		}
 	}
 	for key := range x.spanning {
@@ -378,22 +344,22 @@ func (x *keyIndex) forgetDeleted() {
 }
 
 func (x *keyIndex) retryItem(off uint64, p pendingEntry) order.Timer {
-	if x.g.orders(p.queue.key) {
+	if x.g.Orders(p.queue.key) {
 		return order.Timer{Off: off}
 	}
 	return order.Timer{At: p.due, Off: off}
 }
 
 // firstRetry returns the rank of a queue's first waiting entry.
-func (x *keyIndex) firstRetry(q *keyQueue) rank {
+func (x *keyIndex) firstRetry(q *keyQueue) group.Rank {
 	for ; q.retries != nil && len(*q.retries) > 0; q.retries.Pop() {
 		t := (*q.retries)[0]
-		if p := x.pending[t.Off]; p.queue == q && p.kind == kindWaiting && x.retryItem(t.Off, p) == t {
-			return rank{at: p.due, off: t.Off}
+		if p := x.pending[t.Off]; p.queue == q && p.kind == group.KindWaiting && x.retryItem(t.Off, p) == t {
+			return group.Rank{At: p.due, Off: t.Off}
 		}
 	}
 	q.retries = nil
-	return noMessage
+	return group.NoMessage
 }
 
 // firstQueued returns a queue's first undelivered message. The block is nil without one.
@@ -417,15 +383,9 @@ func (x *keyIndex) queuedBlock(m queuedMessage) (*block.Block, uint32) {
 	return nil, 0
 }
 
-// deliverableFrom returns the earliest time at which a keyed group may deliver a block's messages. Unlike group.held, it never
-// decreases from one block to the next.
-func (g *group) deliverableFrom(b *block.Block) int64 {
-	return max(g.settings.NotBefore, b.Cluster+g.settings.InitialDelay.Milliseconds())
-}
-
 // spare is how many more leases a key may have.
 func (x *keyIndex) spare(key uint64) int {
-	n := x.g.keyLimit(key)
+	n := x.g.KeyLimit(key)
 	for q := x.queues[key]; q != nil; q = q.sibling {
 		n -= int(q.leases)
 	}
@@ -436,25 +396,25 @@ func (x *keyIndex) spare(key uint64) int {
 func (x *keyIndex) refresh(key uint64) {
 	first, open := x.queues[key], x.spare(key) > 0
 	var only *keyQueue
-	if delete(x.spanning, key); open && first.sibling != nil && x.g.orders(key) {
+	if delete(x.spanning, key); open && first.sibling != nil && x.g.Orders(key) {
 		only = x.oldest(first)
 	}
 	head := first
 	for link := &head; *link != nil; {
 		q := *link
 		next := x.firstRetry(q)
-		q.dirty, q.retry = false, next != noMessage
+		q.dirty, q.retry = false, next != group.NoMessage
 		switch {
 		case !open || only != nil && q != only:
-			next = noMessage
-		case !q.retry || !x.g.orders(key):
+			next = group.NoMessage
+		case !q.retry || !x.g.Orders(key):
 			if b, i := x.firstQueued(q); b != nil {
-				if fresh := (rank{at: x.g.deliverableFrom(b), off: b.Base + uint64(i)}); fresh.before(next) {
+				if fresh := (group.Rank{At: x.g.DeliverableFrom(b), Off: b.Base + uint64(i)}); fresh.Before(next) {
 					next, q.retry = fresh, false
 				}
 			}
 		}
-		x.setRank(q, x.g.turns.delay(key, next))
+		x.setRank(q, x.g.Turns.Delay(key, next))
 		if q.leases == 0 && q.retries == nil && len(q.backlog) == 0 {
 			*link = q.sibling
 		} else {
@@ -473,8 +433,8 @@ func (x *keyIndex) refresh(key uint64) {
 func (x *keyIndex) oldest(first *keyQueue) (only *keyQueue) {
 	lowest, expiry := uint64(order.Endless), int64(order.Never)
 	for q := first; q != nil; q = q.sibling {
-		if r := x.firstRetry(q); r.off < lowest {
-			only, lowest = q, r.off
+		if r := x.firstRetry(q); r.Off < lowest {
+			only, lowest = q, r.Off
 		}
 	}
 	if only != nil {
@@ -498,11 +458,11 @@ func (x *keyIndex) oldest(first *keyQueue) (only *keyQueue) {
 	return only
 }
 
-func (x *keyIndex) setRank(q *keyQueue, next rank) {
+func (x *keyIndex) setRank(q *keyQueue, next group.Rank) {
 	if q.next == next {
 		return
 	}
-	if q.next = next; !x.g.excluded(q.dep) {
+	if q.next = next; !x.g.Excluded(q.dep) {
 		x.all.place(q)
 	}
 	if q.dep == 0 {
@@ -532,7 +492,7 @@ func (x *keyIndex) ranked(dep uint64) []*keyQueue {
 // first returns the queue whose message a receive of a deployment gets next, nil without one. The message may not be due yet. It
 // invalidates every *lease.
 func (x *keyIndex) first(dep uint64) *keyQueue {
-	for x.update(); ; x.gs.pager.trimInApply() {
+	for x.update(); ; x.gs.Pager.TrimInApply() {
 		ranked := x.ranked(dep)
 		if len(ranked) == 0 {
 			return nil
@@ -548,7 +508,7 @@ func (x *keyIndex) first(dep uint64) *keyQueue {
 // nextAt returns when a receive for a deployment can next get a message, assuming that no lease ends first, or never.
 func (x *keyIndex) nextAt(dep uint64) int64 {
 	if q := x.first(dep); q != nil {
-		return q.next.at
+		return q.next.At
 	}
 	return order.Never
 }

@@ -10,6 +10,7 @@ import (
 	"testing"
 	"time"
 
+	"tercet.dev/tercet/engine/internal/group"
 	"tercet.dev/tercet/engine/internal/order"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/feature"
@@ -31,15 +32,17 @@ func eachKeyedSeed(t *testing.T, run func(t *testing.T, r *rand.Rand)) {
 
 // describeKeyed shows the groups of an engine with their indexes.
 func describeKeyed(e *Engine) (text string) {
-	for _, g := range e.shard.Groups.groups {
+	for _, g := range e.shard.Groups.All {
 		if g == nil {
 			continue
 		}
-		text += fmt.Sprintf("%s %+v\n next %d horizon %d end %d turns %v holders %v\n", g.topic.Name, g.settings, g.next, g.horizon, g.topic.Next, g.turns.of, g.claims)
-		g.each(func(off uint64, l *lease) { text += fmt.Sprintf(" %d:%d/%d/%d", off, l.kind(), l.count, l.claims) })
-		if g.keys != nil {
-			for _, key := range order.SortedKeys(g.keys.index.(*keyIndex).queues) {
-				for q := g.keys.index.(*keyIndex).queues[key]; q != nil; q = q.sibling {
+		text += fmt.Sprintf("%s %+v\n next %d horizon %d end %d turns %v holders %v\n", g.Topic.Name, g.Settings, g.Next, g.Horizon, g.Topic.Next, g.Turns.Of, g.Claims)
+		g.Each(func(off uint64, l *group.Lease) {
+			text += fmt.Sprintf(" %d:%d/%d/%d", off, l.Kind(), l.Count, l.Claims)
+		})
+		if g.Keys != nil {
+			for _, key := range order.SortedKeys(g.Keys.Index.(*keyIndex).queues) {
+				for q := g.Keys.Index.(*keyIndex).queues[key]; q != nil; q = q.sibling {
 					text += fmt.Sprintf("\n key %d of %d: %x %v %d %v", key%1000, q.dep%1000, q.backlog, q.retries, q.leases, q.next)
 				}
 			}
@@ -63,7 +66,7 @@ func keyedMessage(header, key string) NewMessage {
 type keyedModel struct {
 	settings GroupSettings
 	messages []*keyedModelMessage
-	turns    map[string]turn
+	turns    map[string]group.Turn
 	epoch    uint64
 }
 
@@ -115,32 +118,32 @@ func (m *keyedModel) blocked(at int) bool {
 // next returns the offset that a receive gets next, or -1.
 func (m *keyedModel) next(dep string, now int64) int {
 	// Each key and deployment offers its longest-waiting message.
-	offers := make(map[[2]string]rank)
+	offers := make(map[[2]string]group.Rank)
 	for i, x := range m.messages {
 		if x.state != StateAny && x.state != StateWaiting || dep != "" && x.dep != dep || m.blocked(i) {
 			continue
 		}
-		r := rank{at: x.published, off: uint64(i)}
+		r := group.Rank{At: x.published, Off: uint64(i)}
 		if x.state == StateWaiting {
-			r.at = x.until
+			r.At = x.until
 		}
-		if old, ok := offers[[2]string{x.key, x.dep}]; !ok || r.before(old) {
+		if old, ok := offers[[2]string{x.key, x.dep}]; !ok || r.Before(old) {
 			offers[[2]string{x.key, x.dep}] = r
 		}
 	}
-	best := noMessage
+	best := group.NoMessage
 	for of, r := range offers {
-		if t, ok := m.turns[of[0]]; ok && t.at >= r.at {
-			r.at, r.turn = t.at, t.epoch
+		if t, ok := m.turns[of[0]]; ok && t.At >= r.At {
+			r.At, r.Turn = t.At, t.Epoch
 		}
-		if r.before(best) {
+		if r.Before(best) {
 			best = r
 		}
 	}
-	if best.at > now {
+	if best.At > now {
 		return -1
 	}
-	return int(best.off)
+	return int(best.Off)
 }
 
 func (m *keyedModel) lease(x *keyedModelMessage, d Delivery, until int64) {
@@ -154,7 +157,7 @@ func (m *keyedModel) takeTurn(key string, now int64) {
 	if m.settings.Fair && slices.ContainsFunc(m.messages, func(x *keyedModelMessage) bool {
 		return x.key == key && (x.state == StateAny || x.state == StateWaiting)
 	}) {
-		m.turns[key] = turn{now, m.epoch}
+		m.turns[key] = group.Turn{At: now, Epoch: m.epoch}
 	}
 }
 
@@ -165,7 +168,7 @@ func TestKeyedModel(t *testing.T) {
 		l := openTest(t, Options{residentSlots: oneOf(r, -1, 0), pageShift: 2, RecentBytes: oneOf[int64](r, -1, 0)})
 		defer func() { l.close() }()
 		l.do(&Init{ClusterID: "c", Level: KeyLevel})
-		m := &keyedModel{turns: make(map[string]turn)}
+		m := &keyedModel{turns: make(map[string]group.Turn)}
 		configure := func() {
 			m.settings = oneOf(r, GroupSettings{Ordered: true}, GroupSettings{Ordered: true, Fair: true}, GroupSettings{Fair: true},
 				GroupSettings{KeyConcurrency: 2}, GroupSettings{Fair: true, KeyConcurrency: 1})
@@ -362,9 +365,9 @@ func TestKeyedReplicasAgree(t *testing.T) {
 					t.Fatalf("%+v: %v", q, err)
 				}
 			case op < 86:
-				for _, g := range b.e.shard.Groups.groups {
+				for _, g := range b.e.shard.Groups.All {
 					if g != nil {
-						g.keys, g.claims = nil, nil
+						g.Keys, g.Claims = nil, nil
 					}
 				}
 			case op < 89:

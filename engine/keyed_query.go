@@ -4,19 +4,20 @@ import (
 	"slices"
 
 	"tercet.dev/tercet/engine/internal/block"
+	"tercet.dev/tercet/engine/internal/group"
 	"tercet.dev/tercet/engine/internal/order"
 	"tercet.dev/tercet/engine/internal/proto"
 	"tercet.dev/tercet/internal/errs"
 )
 
 // usesKeyIndex reports whether a query may update the index of a keyed group, and so needs the write lock.
-func usesKeyIndex(gs *groupState, q *proto.Query) bool {
+func usesKeyIndex(gs *group.Set, q *proto.Query) bool {
 	switch q.Kind {
 	case proto.QueryDue:
 		return true
 	case proto.QueryPeek, proto.QueryNewestUndelivered, proto.QueryGroupKeys:
-		g, code := gs.find(q.Topic, q.Group)
-		return code == errs.OK && byKey(&g.settings)
+		g, code := gs.Find(q.Topic, q.Group)
+		return code == errs.OK && group.ByKey(&g.Settings)
 	default:
 		return false
 	}
@@ -31,12 +32,12 @@ func (x *keyIndex) upcoming(dep uint64, limit int, now int64) (found []*keyQueue
 	for frontier := []int{0}; len(frontier) > 0 && len(found) < limit; {
 		best := 0
 		for k, at := range frontier {
-			if ranked[at].next.before(ranked[frontier[best]].next) {
+			if ranked[at].next.Before(ranked[frontier[best]].next) {
 				best = k
 			}
 		}
 		at := frontier[best]
-		if frontier = slices.Delete(frontier, best, best+1); ranked[at].next.at > now {
+		if frontier = slices.Delete(frontier, best, best+1); ranked[at].next.At > now {
 			break
 		}
 		found = append(found, ranked[at])
@@ -49,9 +50,9 @@ func (x *keyIndex) upcoming(dep uint64, limit int, now int64) (found []*keyQueue
 
 // peekKeyed is peek for a keyed group. It lists messages whose leases have ended since the last entry, then the next message of each
 // key, then further messages of keys that allow more leases. A receive may return the same messages in another order.
-func peekKeyed(gs *groupState, g *group, dep uint64, limit int, now int64) (a proto.Answer, sizes []uint64) {
+func peekKeyed(gs *group.Set, g *group.Group, dep uint64, limit int, now int64) (a proto.Answer, sizes []uint64) {
 	x := indexOf(gs, g)
-	if g.paused() || !gs.hasRoomAt(g, now) {
+	if g.Paused() || !gs.HasRoomAt(g, now) {
 		return a, nil
 	}
 	shown := make(map[uint64]int)
@@ -61,13 +62,13 @@ func peekKeyed(gs *groupState, g *group, dep uint64, limit int, now int64) (a pr
 		shown[b.Key(i).ID()]++
 	}
 	retry := func(off uint64) {
-		if l := g.find(off); len(a.Messages) < limit && l.expiry > now && !g.topic.Removed(off) {
+		if l := g.Find(off); len(a.Messages) < limit && l.Expiry > now && !g.Topic.Removed(off) {
 			b := x.pendingBlock(off)
-			add(b, uint32(off-b.Base), gs.redeliveryIn(b, uint32(off-b.Base), g, l))
+			add(b, uint32(off-b.Base), gs.RedeliveryIn(b, uint32(off-b.Base), g, l))
 		}
 	}
-	for _, t := range g.dueRetries(dep, limit, now) {
-		if g.find(t.Off).running() {
+	for _, t := range g.DueRetries(dep, limit, now) {
+		if g.Find(t.Off).Running() {
 			retry(t.Off)
 		}
 	}
@@ -75,7 +76,7 @@ func peekKeyed(gs *groupState, g *group, dep uint64, limit int, now int64) (a pr
 	queues := x.upcoming(dep, limit, now)
 	for _, q := range queues {
 		if q.retry && shown[q.key] < x.spare(q.key) {
-			retry(q.next.off)
+			retry(q.next.Off)
 		}
 	}
 	for round := 0; len(queues) > 0 && round < proto.BrowseScanMax; round++ {
@@ -83,8 +84,8 @@ func peekKeyed(gs *groupState, g *group, dep uint64, limit int, now int64) (a pr
 			if len(a.Messages) == limit || round >= len(q.backlog) || shown[q.key] >= x.spare(q.key) {
 				return true
 			}
-			if b, i := x.queuedBlock(q.backlog[round]); b != nil && b.Expiry(i) > now && g.deliverableFrom(b) <= now {
-				add(b, i, gs.deliveryAt(g.topic, g, b, i))
+			if b, i := x.queuedBlock(q.backlog[round]); b != nil && b.Expiry(i) > now && g.DeliverableFrom(b) <= now {
+				add(b, i, gs.DeliveryAt(g.Topic, g, b, i))
 			}
 			return false
 		})
@@ -93,24 +94,24 @@ func peekKeyed(gs *groupState, g *group, dep uint64, limit int, now int64) (a pr
 }
 
 // newestKeyed is newestUndelivered for a keyed group. It looks at the end of the heap, where the latest ranks are.
-func newestKeyed(gs *groupState, g *group, dep uint64, now int64) (newest *proto.Story) {
+func newestKeyed(gs *group.Set, g *group.Group, dep uint64, now int64) (newest *proto.Story) {
 	x := indexOf(gs, g)
 	ranked := x.ranked(dep)
-	for _, q := range ranked[max(len(ranked)-looksMax, 0):] {
+	for _, q := range ranked[max(len(ranked)-group.SkipsMax, 0):] {
 		m := len(q.backlog) - 1
-		if m < 0 || q.retry && g.orders(q.key) {
+		if m < 0 || q.retry && g.Orders(q.key) {
 			continue
 		}
-		if g.orders(q.key) {
+		if g.Orders(q.key) {
 			m = 0
 		}
 		if newest != nil && q.backlog[m].offset() < newest.Message.Receipt.Offset {
 			continue
 		}
-		for least := max(m-looksMax, 0); m >= least; m-- { // scan backwards: earlier canaries may have received the newest messages by ID
-			if b, i := x.queuedBlock(q.backlog[m]); b != nil && g.deliverableFrom(b) <= now {
+		for least := max(m-group.SkipsMax, 0); m >= least; m-- { // scan backwards: earlier canaries may have received the newest messages by ID
+			if b, i := x.queuedBlock(q.backlog[m]); b != nil && g.DeliverableFrom(b) <= now {
 				if newest == nil || b.Base+uint64(i) > newest.Message.Receipt.Offset {
-					newest = &proto.Story{Message: gs.deliveryAt(g.topic, g, b, i), State: proto.StateReady}
+					newest = &proto.Story{Message: gs.DeliveryAt(g.Topic, g, b, i), State: proto.StateReady}
 				}
 				break
 			}
@@ -128,8 +129,8 @@ type keyTally struct {
 func (k *keyTally) messages() uint64 { return k.Ready + k.Inflight + k.Waiting }
 
 // keysAnswer answers QueryGroupKeys. It also returns one message per key, from which finishKeys reads the key's name.
-func keysAnswer(gs *groupState, g *group, limit int) (a proto.Answer) {
-	if !byKey(&g.settings) {
+func keysAnswer(gs *group.Set, g *group.Group, limit int) (a proto.Answer) {
+	if !group.ByKey(&g.Settings) {
 		return a
 	}
 	x := indexOf(gs, g)
@@ -151,7 +152,7 @@ func keysAnswer(gs *groupState, g *group, limit int) (a proto.Answer) {
 		for q := first; q != nil; q = q.sibling {
 			k.Ready += uint64(len(q.backlog))
 		}
-		if k.State != proto.KeyFailing && k.Ready+k.Waiting > 0 && k.Inflight >= uint64(g.keyLimit(key)) {
+		if k.State != proto.KeyFailing && k.Ready+k.Waiting > 0 && k.Inflight >= uint64(g.KeyLimit(key)) {
 			k.State = proto.KeyLimited
 		}
 		a.Next++
@@ -193,15 +194,15 @@ func (x *keyIndex) tallyPending() map[uint64]*keyTally {
 			k = &keyTally{key: p.queue.key, pending: off}
 			found[k.key] = k
 		}
-		failed := p.kind == kindWaiting
+		failed := p.kind == group.KindWaiting
 		if k.pending = min(k.pending, off); failed {
 			k.Waiting++
 		} else {
 			k.Inflight++
-			l, _ := x.g.locate(off)
-			failed = l != nil && l.attempts() > 1
+			l, _ := x.g.Locate(off)
+			failed = l != nil && l.Attempts() > 1
 		}
-		if failed && x.g.orders(k.key) {
+		if failed && x.g.Orders(k.key) {
 			k.State = proto.KeyFailing
 		}
 	}
@@ -212,16 +213,16 @@ func (x *keyIndex) tallyPending() map[uint64]*keyTally {
 func (x *keyIndex) describe(k *keyTally) (d proto.Delivery, ok bool) {
 	gs, g := x.gs, x.g
 	if k.pending != order.Endless {
-		b, l := x.pendingBlock(k.pending), g.find(k.pending)
-		d, ok = gs.redeliveryIn(b, uint32(k.pending-b.Base), g, l), true
-		if k.Count, k.Error = l.count, g.noteOf(k.pending, l); !l.running() && l.due() != order.Never {
-			k.NextAt = gs.WallAt(l.due())
+		b, l := x.pendingBlock(k.pending), g.Find(k.pending)
+		d, ok = gs.RedeliveryIn(b, uint32(k.pending-b.Base), g, l), true
+		if k.Count, k.Error = l.Count, g.RecordedError(k.pending, l); !l.Running() && l.Due() != order.Never {
+			k.NextAt = gs.WallAt(l.Due())
 		}
 	}
 	for q := x.queues[k.key]; q != nil && k.pending == order.Endless; q = q.sibling {
 		x.touch(q) // firstQueued may drop the message that determines q's rank
 		if b, i := x.firstQueued(q); b != nil && (!ok || b.Base+uint64(i) < d.Receipt.Offset) {
-			d, ok = gs.deliveryAt(g.topic, g, b, i), true
+			d, ok = gs.DeliveryAt(g.Topic, g, b, i), true
 		}
 	}
 	k.ID, k.PublishedAt = d.ID, d.PublishedAt

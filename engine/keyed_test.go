@@ -9,6 +9,7 @@ import (
 	"time"
 	"unsafe"
 
+	"tercet.dev/tercet/engine/internal/group"
 	"tercet.dev/tercet/engine/internal/store"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/feature"
@@ -214,7 +215,7 @@ func TestConcurrencyKeyCoalesces(t *testing.T) {
 func TestHandoffIsNotAFailure(t *testing.T) {
 	l := openBacklog(t, KeyLevel, Options{}, GroupSettings{MaxDeliveries: 2})
 	l.send(HeaderKey, "")
-	for i := range 2 * backoffFrom {
+	for i := range 2 * group.BackoffFrom {
 		ds, _ := l.take(1)
 		if len(ds) != 1 || int(ds[0].Count) != i+1 || int(ds[0].Handoffs) != i {
 			t.Fatalf("after %d handoffs: %+v", i, ds)
@@ -223,13 +224,13 @@ func TestHandoffIsNotAFailure(t *testing.T) {
 	}
 	l.restart()
 	ds, _ := l.take(1)
-	if r, err := DecodeResult(AppendResult(nil, &Result{Deliveries: ds})); err != nil || r.Deliveries[0].Handoffs != 2*backoffFrom {
+	if r, err := DecodeResult(AppendResult(nil, &Result{Deliveries: ds})); err != nil || r.Deliveries[0].Handoffs != 2*group.BackoffFrom {
 		t.Errorf("decoded: %+v, %v", r, err)
 	}
 	l.settle(Settle{Op: Release}, ds...)
 	ds, got := l.take(1)
 	want(t, "the second attempt, without backoff", got, "0")
-	groupsOf(l.e.shard.Topics.ByName["t"]).groups["g"].find(0).handoffs = limits.HandoffsMax
+	group.Of(l.e.shard.Topics.ByName["t"]).ByName["g"].Find(0).Handoffs = limits.HandoffsMax
 	want(t, "accepted beyond the limit", l.settle(Settle{Op: HandOff}, ds...).Count, int64(0))
 	_, got = l.take(1)
 	want(t, "after the last attempt", got, "")
@@ -270,7 +271,7 @@ func TestKeysNeedTheirLevel(t *testing.T) {
 
 // Every lease of every group pays for a larger entry.
 func TestLeaseSize(t *testing.T) {
-	if size := unsafe.Sizeof(lease{}); size > 80 {
+	if size := unsafe.Sizeof(group.Lease{}); size > 80 {
 		t.Errorf("a lease takes %d bytes", size)
 	}
 }

@@ -8,6 +8,7 @@ import (
 
 	"github.com/cespare/xxhash/v2"
 
+	"tercet.dev/tercet/engine/internal/group"
 	"tercet.dev/tercet/engine/internal/order"
 	"tercet.dev/tercet/engine/internal/proto"
 	"tercet.dev/tercet/engine/internal/rowbuf"
@@ -23,7 +24,7 @@ import (
 type keyspaceState struct {
 	*store.Store
 	Topics  *topic.Set
-	Groups  *groupState
+	Groups  *group.Set
 	Uploads *uploadState
 	// streams updates a topic after internal/kv has changed its header. Open sets it.
 	streams kv.Streams
@@ -210,7 +211,7 @@ func (ks *keyspaceState) migrateKeys() {
 		t := ks.Topics.ByInc[inc]
 		store.MustRead(k.PutStream(kv.Key{Name: []byte(t.Name)}, kv.Expiry{At: t.ExpireAt, Wall: t.ExpireWall}))
 		if kv.Qualified(t.Name) { // the name would be mistaken for a key of another database
-			ks.Groups.wakeAllWaiters(t)
+			ks.Groups.WakeAllWaiters(t)
 			t.Name, t.Dirty = kv.Qualify(0, t.Name), true
 			ks.scheduleExpiry(t.Inc, t.Name, t.ExpireAt)
 		}

@@ -8,6 +8,7 @@ import (
 	"testing"
 	"time"
 
+	"tercet.dev/tercet/engine/internal/group"
 	"tercet.dev/tercet/engine/internal/store"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/limits"
@@ -331,7 +332,7 @@ func TestParkedGoWithTheirMessages(t *testing.T) {
 	want(t, "given beside as many parked ones as there may be", receive(), 0)
 	l.do(&StreamTrim{Key: "s", Trim: Trim{By: TrimMaxLen, MaxLen: 1000}})
 	want(t, "given after XTRIM", receive() > 0, true)
-	parked := func() int { return groupsOf(l.e.shard.Topics.ByName["s"]).groups["g"].parkedCount }
+	parked := func() int { return group.Of(l.e.shard.Topics.ByName["s"]).ByName["g"].ParkedCount }
 	before := parked()
 	first := l.ask(Query{Kind: QueryStreamRange, Topic: "s", Stream: &StreamQuery{End: StreamIDMax, Count: 1}}).Reads[0].Entries[0].ID
 	l.do(&StreamDelete{Key: "s", IDs: []StreamID{first}})
@@ -355,8 +356,8 @@ func TestDeletedIsNotParked(t *testing.T) {
 		l.pass(time.Minute)
 		l.do(&Tick{})
 		again()
-		g := groupsOf(l.e.shard.Topics.ByName["s"]).groups["g"]
-		want(t, "parked and held", fmt.Sprint(g.parkedCount, g.live), "3 3")
+		g := group.Of(l.e.shard.Topics.ByName["s"]).ByName["g"]
+		want(t, "parked and held", fmt.Sprint(g.ParkedCount, g.Live), "3 3")
 	})
 }
 
@@ -370,7 +371,7 @@ func TestParkedAreNoCrowd(t *testing.T) {
 		held := func(what string, n int) {
 			t.Helper()
 			again()
-			want(t, "held with "+what, l.e.shard.Groups.crowd.held, n)
+			want(t, "held with "+what, l.e.shard.Groups.Limit.Held, n)
 		}
 		held("5 given", 5)
 		l.pass(time.Minute)

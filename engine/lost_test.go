@@ -8,6 +8,7 @@ import (
 	"testing"
 	"time"
 
+	"tercet.dev/tercet/engine/internal/group"
 	"tercet.dev/tercet/engine/internal/ledger"
 	"tercet.dev/tercet/engine/internal/proto"
 	"tercet.dev/tercet/internal/errs"
@@ -16,7 +17,7 @@ import (
 
 func (l backlogLog) info() GroupInfo {
 	l.t.Helper()
-	a, err := l.e.Query(Query{Kind: QueryGroup, Topic: "t", Group: "g", Now: l.now.Cluster + lossLag})
+	a, err := l.e.Query(Query{Kind: QueryGroup, Topic: "t", Group: "g", Now: l.now.Cluster + group.LossLag})
 	if err != nil {
 		l.t.Fatal(err)
 	}

@@ -114,7 +114,7 @@ func (m *model) counted(t *modelTopic, g *modelGroup) int {
 	return m.unsettled(t, g)
 }
 
-// hasRoomForRetry reports whether the group may lease a message again.
+// HasRoomForRetry reports whether the group may lease a message again.
 func (m *model) roomForRetry(t *modelTopic, g *modelGroup) bool { return !m.leasesOnly || m.room(t, g) }
 
 // recount finds out whether groups that hold more than they always may hold as much as they may together.

@@ -11,6 +11,7 @@ import (
 
 	"github.com/cockroachdb/pebble/v2"
 
+	"tercet.dev/tercet/engine/internal/group"
 	"tercet.dev/tercet/engine/internal/proto"
 	"tercet.dev/tercet/engine/internal/store"
 	"tercet.dev/tercet/engine/internal/topic"
@@ -46,7 +47,7 @@ func pageOne(r *rand.Rand, a, b *Options) {
 }
 
 // sameAnswers asks two engines everything that reads the unsettled set of a group.
-func sameAnswers(a, b *Engine, topic, group string, now int64) error {
+func sameAnswers(a, b *Engine, topic, groupName string, now int64) error {
 	all := StreamQuery{End: StreamIDMax, Count: 1000}
 	queries := []Query{
 		{Kind: QueryGroup}, {Kind: QueryGroup, Deployment: "x"}, {Kind: QueryParked, Max: 3}, {Kind: QueryParked, Max: 1000},
@@ -55,7 +56,7 @@ func sameAnswers(a, b *Engine, topic, group string, now int64) error {
 		{Kind: QueryPendingRange, Stream: &StreamQuery{End: StreamIDMax, Count: 1000, Consumer: HTTPConsumer}},
 	}
 	for _, q := range queries {
-		q.Topic, q.Group, q.Now = topic, group, now
+		q.Topic, q.Group, q.Now = topic, groupName, now
 		x, errX := a.Query(q)
 		y, errY := b.Query(q)
 		for _, groups := range [][]GroupInfo{x.Groups, y.Groups} {
@@ -68,10 +69,10 @@ func sameAnswers(a, b *Engine, topic, group string, now int64) error {
 			return fmt.Errorf("query %+v:\n%+v %+v, %w\n%+v %+v, %w", q, x, x.Stream, errX, y, y.Stream, errY)
 		}
 	}
-	if t := a.shard.Topics.ByName[topic]; t != nil && groupsOf(t).groups[group] != nil {
-		g, h := groupsOf(t).groups[group], groupsOf(b.shard.Topics.ByName[topic]).groups[group]
+	if t := a.shard.Topics.ByName[topic]; t != nil && group.Of(t).ByName[groupName] != nil {
+		g, h := group.Of(t).ByName[groupName], group.Of(b.shard.Topics.ByName[topic]).ByName[groupName]
 		for _, dep := range []uint64{0, proto.Deployment("x")} {
-			if x, y := fmt.Sprint(g.dueRetries(dep, 2, now), g.inflightAt(now)), fmt.Sprint(h.dueRetries(dep, 2, now), h.inflightAt(now)); x != y {
+			if x, y := fmt.Sprint(g.DueRetries(dep, 2, now), g.InflightAt(now)), fmt.Sprint(h.DueRetries(dep, 2, now), h.InflightAt(now)); x != y {
 				return fmt.Errorf("first retries and live leases: %s, %s", x, y)
 			}
 		}
@@ -168,7 +169,7 @@ func TestPoisonBlocksNothing(t *testing.T) {
 			want(t, "rows at level 3", rowCount(t, l.e, store.RowChunk), limits.UnsettledPerGroupMax>>store.PageShift+1)
 			want(t, "at level 3", l.receive(), "good #1")
 			want(t, "after it", l.receive(), c.end)
-			if n := l.e.shard.Groups.pager.slots; n > 4000+2 {
+			if n := l.e.shard.Groups.Pager.Slots; n > 4000+2 {
 				t.Errorf("%d slots are resident", n)
 			}
 		})
@@ -178,7 +179,7 @@ func TestPoisonBlocksNothing(t *testing.T) {
 // TestLiveLeasesAreLimited: retries count against the limit once they are leased again.
 func TestLiveLeasesAreLimited(t *testing.T) {
 	l := openBacklog(t, feature.Level3, Options{residentSlots: -1}, GroupSettings{})
-	l.e.shard.Groups.unsettledMax = 3
+	l.e.shard.Groups.UnsettledMax = 3
 	ids, _ := l.fail(3, 0, time.Second)
 	l.fail(3, 0, time.Second)
 	l.pass(time.Second)
@@ -330,7 +331,7 @@ func TestEvictionDuringCheckpoint(t *testing.T) {
 	want(t, "first retry", l.receive(), "poison #2")
 	batch := l.e.shard.DB.NewBatch()
 	defer func() { _ = batch.Close() }()
-	l.e.shard.Groups.encodeChunks(batch, l.e.shard.Groups.groups[0])
+	l.e.shard.Groups.EncodeChunks(batch, l.e.shard.Groups.All[0])
 
 	l.e.shard.Config.ResidentSlots = -1
 	l.apply(&Tick{})
@@ -339,7 +340,7 @@ func TestEvictionDuringCheckpoint(t *testing.T) {
 	if err := batch.Commit(pebble.NoSync); err != nil {
 		t.Fatal(err)
 	}
-	l.e.shard.Groups.pager.saved()
+	l.e.shard.Groups.Pager.Saved()
 	want(t, "after the commit", l.counts(), "3 unsettled, 2 in flight, 0 parked")
 	l.restart()
 }

@@ -6,6 +6,7 @@ import (
 	"slices"
 
 	"tercet.dev/tercet/engine/internal/block"
+	"tercet.dev/tercet/engine/internal/group"
 	"tercet.dev/tercet/engine/internal/order"
 	"tercet.dev/tercet/engine/internal/proto"
 	"tercet.dev/tercet/engine/internal/store"
@@ -14,7 +15,7 @@ import (
 )
 
 // tryWait implements Engine.Park.
-func tryWait(gs *groupState, r *proto.Receive, now proto.Stamp, register func()) (parked bool, err error) {
+func tryWait(gs *group.Set, r *proto.Receive, now proto.Stamp, register func()) (parked bool, err error) {
 	gs.Mu.Lock()
 	defer gs.Mu.Unlock()
 	defer gs.RecoverPageFault(&err)
@@ -31,14 +32,14 @@ func tryWait(gs *groupState, r *proto.Receive, now proto.Stamp, register func())
 	}
 	if register != nil {
 		register()
-		g := groupsOf(gs.Topics.ByName[r.Topic]).groups[r.Group]
+		g := group.Of(gs.Topics.ByName[r.Topic]).ByName[r.Group]
 		if proto.ProbeOf(r).Consumer != "" {
 			addWaiter(gs, g, "")
 		} else {
-			addWaiter(gs, g, g.named(r.Deployment))
+			addWaiter(gs, g, g.DeploymentOrDefault(r.Deployment))
 		}
 		for _, topic := range proto.ProbeOf(r).Others {
-			addWaiter(gs, groupsOf(gs.Topics.ByName[topic]).groups[r.Group], "")
+			addWaiter(gs, group.Of(gs.Topics.ByName[topic]).ByName[r.Group], "")
 		}
 	}
 	return true, nil
@@ -49,27 +50,27 @@ func tryWait(gs *groupState, r *proto.Receive, now proto.Stamp, register func())
 const seenEvery = 60_000
 
 // canWait reports whether a receive may wait for its group of a topic: the group exists, and nothing is deliverable.
-func canWait(gs *groupState, r *proto.Receive, topic string, now proto.Stamp) (bool, error) {
+func canWait(gs *group.Set, r *proto.Receive, topic string, now proto.Stamp) (bool, error) {
 	t := gs.Topics.ByName[topic]
-	if t == nil || groupsOf(t).groups[r.Group] == nil {
+	if t == nil || group.Of(t).ByName[r.Group] == nil {
 		return false, nil
 	}
-	g := groupsOf(t).groups[r.Group]
+	g := group.Of(t).ByName[r.Group]
 	if proto.ProbeOf(r).Consumer != "" {
-		c := g.consumers[proto.ProbeOf(r).Consumer]
-		if c == nil || byKey(&g.settings) && proto.ProbeOf(r).Claim == nil {
+		c := g.Consumers[proto.ProbeOf(r).Consumer]
+		if c == nil || group.ByKey(&g.Settings) && proto.ProbeOf(r).Claim == nil {
 			return false, nil // Apply must create the consumer or return an error
 		}
-		if now.Wall-c.seen >= seenEvery {
+		if now.Wall-c.Seen >= seenEvery {
 			return false, nil // let Apply refresh the consumer's last-seen time
 		}
-		c.polled = now.Wall
+		c.Polled = now.Wall
 	}
-	held := g.live
+	held := g.Live
 	if gs.Level >= feature.Level3 {
-		held = g.inflight
+		held = g.Inflight
 	}
-	if proto.ProbeOf(r).Claim == nil && !r.Park && held >= gs.unsettledLimit(g) {
+	if proto.ProbeOf(r).Claim == nil && !r.Park && held >= gs.UnsettledLimit(g) {
 		return false, nil // the group is at its limit: Apply returns that error
 	}
 	at := max(now.Cluster, gs.Stamp.Cluster)
@@ -78,14 +79,14 @@ func canWait(gs *groupState, r *proto.Receive, topic string, now proto.Stamp) (b
 	}
 	if proto.ProbeOf(r).Consumer != "" { // XREADGROUP ignores the group's deployment and concurrency limit
 		ok, err := readable(gs, g, at, false)
-		if ok || err != nil || gs.hasRoom(g) || g.paused() {
+		if ok || err != nil || gs.HasRoom(g) || g.Paused() {
 			return !ok && err == nil, err
 		}
-		b, _, err := firstUndelivered(gs.Topics, g, g.next, at, false)
+		b, _, err := firstUndelivered(gs.Topics, g, g.Next, at, false)
 		return b == nil, err // if a message exists but the group is full, Apply reports that and parks the read
 	}
-	if most := g.concurrency(r.MaxConcurrency); most <= 0 || g.inflightAtMost(at) < most {
-		ok, err := deliverable(gs, g, g.named(r.Deployment), at, false)
+	if most := g.Concurrency(r.MaxConcurrency); most <= 0 || g.LiveLeases(at) < most {
+		ok, err := deliverable(gs, g, g.DeploymentOrDefault(r.Deployment), at, false)
 		if err != nil || ok {
 			return false, err
 		}
@@ -97,11 +98,11 @@ func canWait(gs *groupState, r *proto.Receive, topic string, now proto.Stamp) (b
 
 // claimsNothing reports whether an XAUTOCLAIM would scan to the end of the pending list without finding an entry to claim or a deleted one
 // to drop.
-func claimsNothing(gs *groupState, g *group, c *proto.StreamAutoClaim, now int64) bool {
+func claimsNothing(gs *group.Set, g *group.Group, c *proto.StreamAutoClaim, now int64) bool {
 	_, scan := proto.AutoClaimBounds(c)
 	nothing := true
-	g.eachFrom(c.Start, nil, now, func(off uint64, l *lease) bool {
-		nothing = scan > 0 && !g.topic.Removed(off) && !gs.claimable(l, c.MinIdle, now)
+	g.EachFrom(c.Start, nil, now, func(off uint64, l *group.Lease) bool {
+		nothing = scan > 0 && !g.Topic.Removed(off) && !gs.Claimable(l, c.MinIdle, now)
 		scan--
 		return nothing
 	})
@@ -109,78 +110,78 @@ func claimsNothing(gs *groupState, g *group, c *proto.StreamAutoClaim, now int64
 }
 
 // nextDue implements Engine.NextDue.
-func nextDue(gs *groupState, topic, group string) (cluster int64, ok bool) {
+func nextDue(gs *group.Set, topic, groupName string) (cluster int64, ok bool) {
 	gs.Mu.Lock()
 	defer gs.Mu.Unlock()
 	defer gs.RecoverPageFault(nil)
 	t := gs.Topics.ByName[topic]
-	if t == nil || groupsOf(t).groups[group] == nil {
+	if t == nil || group.Of(t).ByName[groupName] == nil {
 		return 0, false
 	}
-	g := groupsOf(t).groups[group]
-	g.fold(gs.Stamp.Cluster, math.MaxInt)
+	g := group.Of(t).ByName[groupName]
+	g.Fold(gs.Stamp.Cluster, math.MaxInt)
 	at, err := nextEvent(gs, g, gs.Stamp.Cluster, false)
 	if err != nil {
 		gs.Fail(err)
 		return 0, false
 	}
-	g.told = at
-	return g.told, g.told != order.Never
+	g.ReportedDue = at
+	return g.ReportedDue, g.ReportedDue != order.Never
 }
 
 // addWaiter records that long polls on this node wait for the group and deployment.
-func addWaiter(gs *groupState, g *group, deployment string) {
-	if g.waits == nil {
-		g.waits = make(map[string]uint64)
+func addWaiter(gs *group.Set, g *group.Group, deployment string) {
+	if g.Waits == nil {
+		g.Waits = make(map[string]uint64)
 	}
-	g.waits[deployment] = gs.Index
-	if !g.parked {
-		g.parked = true
-		groupsOf(g.topic).parked = append(groupsOf(g.topic).parked, g)
+	g.Waits[deployment] = gs.Index
+	if !g.HasWaiters {
+		g.HasWaiters = true
+		group.Of(g.Topic).Waiting = append(group.Of(g.Topic).Waiting, g)
 	}
 	if gs.Applying {
-		gs.recheckWaiters(g)
+		gs.RecheckWaiters(g)
 	} else {
-		g.fold(gs.Stamp.Cluster, math.MaxInt)
+		g.Fold(gs.Stamp.Cluster, math.MaxInt)
 		at, err := nextEvent(gs, g, gs.Stamp.Cluster, false)
 		if err != nil {
 			gs.Fail(err)
 			return
 		}
-		gs.recheckWaitersAt(g, at)
+		gs.RecheckWaitersAt(g, at)
 	}
 }
 
 // nextEvent returns the next time at which a lease, retry or expiry of the group is due, or a message held back by a delay becomes
 // deliverable.
-func nextEvent(gs *groupState, g *group, now int64, apply bool) (int64, error) {
-	at := g.nextEvent()
-	if gs.crowd.full && g.counted() >= gs.crowd.always {
-		at = min(at, now+fullAgain)
+func nextEvent(gs *group.Set, g *group.Group, now int64, apply bool) (int64, error) {
+	at := g.NextEvent()
+	if gs.Limit.Full && g.Counted() >= gs.Limit.Allowance {
+		at = min(at, now+group.FullRecheckInterval)
 	}
-	if byKey(&g.settings) {
+	if group.ByKey(&g.Settings) {
 		return min(at, nextKeyed(gs, g, now)), nil
 	}
-	if g.settings.NotBefore <= now && g.settings.InitialDelay == 0 {
+	if g.Settings.NotBefore <= now && g.Settings.InitialDelay == 0 {
 		return at, nil
 	}
 	held := func(b *block.Block, i uint32, err error) error {
 		if err == nil && b != nil {
-			if h := g.held(b, i); h > now {
+			if h := g.Held(b, i); h > now {
 				at = min(at, h)
 			}
 		}
 		return err
 	}
-	if err := held(firstUndelivered(gs.Topics, g, g.next, now, apply)); err != nil {
+	if err := held(firstUndelivered(gs.Topics, g, g.Next, now, apply)); err != nil {
 		return 0, err
 	}
-	if g.behind > 0 {
+	if g.Behind > 0 {
 		if err := held(firstSkipped(gs, g, 0, now)); err != nil {
 			return 0, err
 		}
 	}
-	for _, d := range order.SortedKeys(g.waits) {
+	for _, d := range order.SortedKeys(g.Waits) {
 		if d == "" {
 			continue
 		}
@@ -191,52 +192,36 @@ func nextEvent(gs *groupState, g *group, now int64, apply bool) (int64, error) {
 	return at, nil
 }
 
-// named returns deployment, or the group's default deployment if it is empty.
-func (g *group) named(deployment string) string {
-	if deployment == "" {
-		return g.settings.Deployment
-	}
-	return deployment
-}
-
 // firstUndelivered returns the first live, undelivered message at or after off, or nil. The scan is bounded: after skipping too many excluded or
 // already delivered messages it returns the next one regardless, and a receive continues from there.
-func firstUndelivered(ts *topic.Set, g *group, off uint64, now int64, apply bool) (*block.Block, uint32, error) {
+func firstUndelivered(ts *topic.Set, g *group.Group, off uint64, now int64, apply bool) (*block.Block, uint32, error) {
 	return firstUnread(ts, g, off, now, false, apply)
 }
 
 // firstUnread implements fresh. With pending set, it also returns delivered messages that XREADGROUP would redeliver.
-func firstUnread(ts *topic.Set, g *group, off uint64, now int64, pending, apply bool) (*block.Block, uint32, error) {
-	for looks, skips := looksMax, ts.ScanLimit(); ; skips-- {
-		b, i, err := ts.FirstLive(g.topic, g.cur, off, now, apply)
+func firstUnread(ts *topic.Set, g *group.Group, off uint64, now int64, pending, apply bool) (*block.Block, uint32, error) {
+	for looks, skips := group.SkipsMax, ts.ScanLimit(); ; skips-- {
+		b, i, err := ts.FirstLive(g.Topic, g.Cur, off, now, apply)
 		if err != nil || b == nil {
 			return nil, 0, err
 		}
 		off = b.Base + uint64(i)
-		if n := g.skips(b, i); n > 0 {
+		if n := g.Skips(b, i); n > 0 {
 			if looks--; looks == 0 {
 				return b, i, nil
 			}
 			off += uint64(n)
 			continue
 		}
-		var l *lease
-		if g.ahead > 0 {
-			l = g.find(off)
+		var l *group.Lease
+		if g.Ahead > 0 {
+			l = g.Find(off)
 		}
-		if (l == nil || pending && !l.passedOver(now)) && proto.Less(g.pos, b.StreamOf(i)) || skips <= 0 {
+		if (l == nil || pending && !l.SkippedByRead(now)) && proto.Less(g.Pos, b.StreamOf(i)) || skips <= 0 {
 			return b, i, nil
 		}
 		off++
 	}
-}
-
-// waiting returns the deployments that long polls wait for, sorted.
-func (g *group) waiting() []string {
-	if _, all := g.waits[""]; all && len(g.waits) == 1 {
-		return onlyAll
-	}
-	return order.SortedKeys(g.waits)
 }
 
 // waitsKept is the number of awaited deployments above which pruneWaits prunes a group's list.
@@ -244,68 +229,45 @@ const waitsKept = 16
 
 // pruneWaits drops the deployments that no long poll waits for any more. It keeps those added by the current log entry, whose waiters are
 // not registered yet.
-func pruneWaits(st *store.Store, g *group) {
-	if len(g.waits) <= waitsKept || st.Effects.Waits == nil {
+func pruneWaits(st *store.Store, g *group.Group) {
+	if len(g.Waits) <= waitsKept || st.Effects.Waits == nil {
 		return
 	}
-	for d, at := range g.waits {
-		if d != "" && at < st.Index && !slices.ContainsFunc(g.appendRefs(nil, d), st.Effects.Waits) {
-			delete(g.waits, d)
+	for d, at := range g.Waits {
+		if d != "" && at < st.Index && !slices.ContainsFunc(g.AppendRefs(nil, d), st.Effects.Waits) {
+			delete(g.Waits, d)
 		}
 	}
-}
-
-var onlyAll = []string{""}
-
-// wakeWaiters wakes all long polls on this node that wait for the group.
-func (gs *groupState) wakeWaiters(g *group) {
-	if g.parked && gs.Effects != nil {
-		for _, d := range order.SortedKeys(g.waits) {
-			gs.Effects.Deliverable = g.appendRefs(gs.Effects.Deliverable, d)
-		}
-	}
-}
-
-// appendRefs appends the GroupRefs under which long polls for a deployment are registered. For the group's default deployment that includes
-// the ref without a deployment, used by XREADGROUP and by receives that name none.
-func (g *group) appendRefs(refs []proto.GroupRef, deployment string) []proto.GroupRef {
-	if deployment == "" || deployment == g.settings.Deployment {
-		refs = append(refs, proto.GroupRef{Topic: g.topic.Name, Group: g.name})
-	}
-	if deployment != "" {
-		refs = append(refs, proto.GroupRef{Topic: g.topic.Name, Group: g.name, Deployment: deployment})
-	}
-	return refs
 }
 
 // firstUndeliveredOf returns the first live, undelivered message of a deployment below offset end. Like fresh, its scan is bounded.
-func firstUndeliveredOf(gs *groupState, g *group, dep, end uint64, now int64) (*block.Block, uint32, error) {
+func firstUndeliveredOf(gs *group.Set, g *group.Group, dep, end uint64, now int64) (*block.Block, uint32, error) {
 	return firstUndeliveredWithin(gs, g, dep, 0, end, gs.ScanLimit(), now)
 }
 
-func firstUndeliveredFrom(gs *groupState, g *group, dep, off, end uint64, now int64) (*block.Block, uint32, error) {
+func firstUndeliveredFrom(gs *group.Set, g *group.Group, dep, off, end uint64, now int64) (*block.Block, uint32, error) {
 	return firstUndeliveredWithin(gs, g, dep, off, end, math.MaxInt, now)
 }
 
 // firstUndeliveredWithin returns the first live, undelivered message of a deployment in [off, end). After skipping skips delivered messages it returns
 // the next one regardless.
-func firstUndeliveredWithin(gs *groupState, g *group, dep, off, end uint64, skips int, now int64) (*block.Block, uint32, error) {
+func firstUndeliveredWithin(gs *group.Set, g *group.Group, dep, off, end uint64, skips int, now int64) (*block.Block, uint32, error) {
 	for ; ; off, skips = off+1, skips-1 {
-		b, i, after, err := gs.unreadOf(g, dep, off, now)
+		b, i, after, err := gs.UnreadOf(g, dep, off, now)
 		if err != nil || b == nil {
 			return nil, 0, err
 		}
 		if off = b.Base + uint64(i); off >= end {
 			return nil, 0, nil
 		}
-		if g.find(off) == nil && proto.Less(after, b.StreamOf(i)) || skips <= 0 {
+		if g.Find(off) == nil && proto.Less(after, b.StreamOf(i)) || skips <= 0 {
 			return b, i, nil
 		}
 	}
 }
 
 // firstSkipped returns the first message at or after off that the group's cursor skipped while its deployment was excluded, or nil.
-func firstSkipped(gs *groupState, g *group, off uint64, now int64) (*block.Block, uint32, error) {
+func firstSkipped(gs *group.Set, g *group.Group, off uint64, now int64) (*block.Block, uint32, error) {
 	l := leftBehind{from: off}
 	return l.next(gs, g, now)
 }
@@ -326,19 +288,19 @@ type behindHead struct {
 }
 
 // next returns the next message, or nil. The caller must have moved the cursor past the previous one.
-func (l *leftBehind) next(gs *groupState, g *group, now int64) (*block.Block, uint32, error) {
+func (l *leftBehind) next(gs *group.Set, g *group.Group, now int64) (*block.Block, uint32, error) {
 	var look []uint64
 	if !l.known {
-		look, l.known = order.SortedKeys(g.parts), true
+		look, l.known = order.SortedKeys(g.Parts), true
 	} else if len(l.heads) > 0 {
 		look, l.heads = []uint64{l.heads[0].dep}, l.heads[1:]
 	}
 	for _, dep := range look {
-		p := g.parts[dep]
-		if !p.behind() {
+		p := g.Parts[dep]
+		if !p.Behind() {
 			continue
 		}
-		b, i, err := firstUndeliveredFrom(gs, g, dep, l.from, p.end(), now)
+		b, i, err := firstUndeliveredFrom(gs, g, dep, l.from, p.End(), now)
 		if err != nil {
 			return nil, 0, err
 		}
@@ -353,57 +315,26 @@ func (l *leftBehind) next(gs *groupState, g *group, now int64) (*block.Block, ui
 	return l.heads[0].b, l.heads[0].i, nil
 }
 
-// passBehind advances the cursors of formerly excluded deployments to message at of block first, the earliest skipped message that remains.
-// With a nil first it closes their spans.
-func (g *group) passBehind(first *block.Block, at uint32) {
-	for dep, p := range g.parts {
-		if !p.behind() {
-			continue
-		}
-		end := p.end()
-		if first != nil {
-			end = min(end, first.Base+uint64(at))
-		}
-		g.pass(dep, p, end)
-	}
-}
-
-// recheckWaiters schedules the group's long polls to be rechecked at the end of the current log entry.
-func (gs *groupState) recheckWaiters(g *group) {
-	if gs.Effects != nil && g.touched != gs.Index {
-		g.touched = gs.Index
-		gs.touched = append(gs.touched, g)
-	}
-}
-
-// recheckWaitersAt schedules the group's long polls to be rechecked when cluster time reaches at.
-func (gs *groupState) recheckWaitersAt(g *group, at int64) {
-	if at < g.armed {
-		g.armed = at
-		gs.due.Push(order.Timer{At: at, Off: g.number})
-	}
-}
-
 // reportDeliverable adds to Effects the groups whose long polls on this node can now be served, and those whose next due time has moved earlier.
-func reportDeliverable(gs *groupState) error {
+func reportDeliverable(gs *group.Set) error {
 	if gs.Effects == nil {
 		return nil
 	}
 	now := gs.Stamp.Cluster
-	for len(gs.due) > 0 && gs.due[0].At <= now {
-		if g := gs.groups[gs.due[0].Off]; g != nil && g.armed == gs.due[0].At {
-			g.armed = order.Never
-			gs.recheckWaiters(g)
+	for len(gs.Due) > 0 && gs.Due[0].At <= now {
+		if g := gs.All[gs.Due[0].Off]; g != nil && g.ScheduledDue == gs.Due[0].At {
+			g.ScheduledDue = order.Never
+			gs.RecheckWaiters(g)
 		}
-		gs.due.Pop()
+		gs.Due.Pop()
 	}
-	for _, g := range gs.touched {
-		if !g.parked {
+	for _, g := range gs.Touched {
+		if !g.HasWaiters {
 			continue
 		}
-		g.fold(now, math.MaxInt)
+		g.Fold(now, math.MaxInt)
 		pruneWaits(gs.Store, g)
-		for _, d := range g.waiting() {
+		for _, d := range g.AwaitedDeployments() {
 			var ok bool
 			var err error
 			if d == "" {
@@ -415,21 +346,21 @@ func reportDeliverable(gs *groupState) error {
 				return err
 			}
 			if ok {
-				gs.Effects.Deliverable = g.appendRefs(gs.Effects.Deliverable, d)
+				gs.Effects.Deliverable = g.AppendRefs(gs.Effects.Deliverable, d)
 			}
 		}
 		at, err := nextEvent(gs, g, now, true)
 		if err != nil {
 			return err
 		}
-		gs.recheckWaitersAt(g, at)
-		if g.told <= now {
-			g.told = order.Never // the last reported due time has passed
+		gs.RecheckWaitersAt(g, at)
+		if g.ReportedDue <= now {
+			g.ReportedDue = order.Never // the last reported due time has passed
 		}
-		if at < g.told {
-			g.told = at
-			for _, d := range order.SortedKeys(g.waits) {
-				gs.Effects.Due = g.appendRefs(gs.Effects.Due, d)
+		if at < g.ReportedDue {
+			g.ReportedDue = at
+			for _, d := range order.SortedKeys(g.Waits) {
+				gs.Effects.Due = g.AppendRefs(gs.Effects.Due, d)
 			}
 		}
 	}
@@ -438,23 +369,23 @@ func reportDeliverable(gs *groupState) error {
 
 // deliverable reports whether a receive without a concurrency limit would get a message at now. deployed, if not empty, restricts it to
 // that deployment.
-func deliverable(gs *groupState, g *group, deployed string, now int64, apply bool) (bool, error) {
-	if g.paused() {
+func deliverable(gs *group.Set, g *group.Group, deployed string, now int64, apply bool) (bool, error) {
+	if g.Paused() {
 		return false, nil
 	}
-	if byKey(&g.settings) {
+	if group.ByKey(&g.Settings) {
 		return deliverableKeyed(gs, g, proto.Deployment(deployed), now), nil
 	}
-	if gs.hasRoom(g) {
+	if gs.HasRoom(g) {
 		var b *block.Block
 		var i uint32
 		var err error
 		if deployed == "" {
-			if g.behind > 0 {
+			if g.Behind > 0 {
 				b, i, err = firstSkipped(gs, g, 0, now)
 			}
 			if b == nil && err == nil {
-				b, i, err = firstUndelivered(gs.Topics, g, g.next, now, apply)
+				b, i, err = firstUndelivered(gs.Topics, g, g.Next, now, apply)
 			}
 		} else {
 			b, i, err = firstUndeliveredOf(gs, g, proto.Deployment(deployed), order.Endless, now)
@@ -462,24 +393,24 @@ func deliverable(gs *groupState, g *group, deployed string, now int64, apply boo
 		if err != nil {
 			return false, err
 		}
-		if b != nil && g.held(b, i) <= now {
+		if b != nil && g.Held(b, i) <= now {
 			return true, nil
 		}
 	}
-	if !gs.hasRoomForRetry(g) {
-		return g.nextRoom() <= now, nil
+	if !gs.HasRoomForRetry(g) {
+		return g.NextRoom() <= now, nil
 	}
 	if deployed != "" {
-		_, l := g.retryOf(proto.Deployment(deployed))
-		return l != nil || g.nextEvent() <= now, nil
+		_, l := g.RetryOf(proto.Deployment(deployed))
+		return l != nil || g.NextEvent() <= now, nil
 	}
-	_, l := g.retry()
-	return l != nil || g.nextEvent() <= now, nil
+	_, l := g.Retry()
+	return l != nil || g.NextEvent() <= now, nil
 }
 
 // readable reports whether XREADGROUP would return a message. It checks for redeliveries first, because the search for a new message would
 // have to scan past all of them.
-func readable(gs *groupState, g *group, now int64, apply bool) (bool, error) {
+func readable(gs *group.Set, g *group.Group, now int64, apply bool) (bool, error) {
 	if ok, err := hasRedelivery(gs.Topics, g, now, apply); ok || err != nil {
 		return ok, err
 	}
@@ -488,21 +419,12 @@ func readable(gs *groupState, g *group, now int64, apply bool) (bool, error) {
 
 // hasRedelivery reports whether XREADGROUP would redeliver a pending entry that lies ahead of the group's cursor, as happens after XGROUP SETID
 // to an earlier ID.
-func hasRedelivery(ts *topic.Set, g *group, now int64, apply bool) (bool, error) {
-	if g.ahead == 0 || g.behind > 0 || g.paused() || byKey(&g.settings) { // skipped messages of formerly excluded deployments come first, and may be delayed
+func hasRedelivery(ts *topic.Set, g *group.Group, now int64, apply bool) (bool, error) {
+	if g.Ahead == 0 || g.Behind > 0 || g.Paused() || group.ByKey(&g.Settings) { // skipped messages of formerly excluded deployments come first, and may be delayed
 		return false, nil
 	}
-	b, i, err := firstUnread(ts, g, g.next, now, true, apply)
+	b, i, err := firstUnread(ts, g, g.Next, now, true, apply)
 	// A new message found here is not a redelivery, and blocks those after it. If the scan stopped at its limit, report true so that a read
 	// continues it.
-	return b != nil && (g.skips(b, i) > 0 || g.find(b.Base+uint64(i)) != nil), err
-}
-
-// inflightAtMost returns the number of live leases at now. It scans them only if a lease end or expiry is due, and otherwise uses the
-// counter.
-func (g *group) inflightAtMost(now int64) int {
-	if g.nextRoom() <= now {
-		return g.inflightAt(now)
-	}
-	return g.inflight
+	return b != nil && (g.Skips(b, i) > 0 || g.Find(b.Base+uint64(i)) != nil), err
 }

@@ -4,6 +4,7 @@ import (
 	"math"
 	"time"
 
+	"tercet.dev/tercet/engine/internal/group"
 	"tercet.dev/tercet/engine/internal/idempotency"
 	"tercet.dev/tercet/engine/internal/pack"
 	"tercet.dev/tercet/engine/internal/proto"
@@ -188,8 +189,8 @@ func (pb *publishState) publishAt(t *topic.Topic, at proto.StreamID, res *proto.
 	t.Last = b.StreamOf(b.Count - 1)
 	t.Published += uint64(plain)
 	noticePublish(pb.Groups, t)
-	for _, g := range groupsOf(t).parked {
-		pb.Groups.recheckWaiters(g)
+	for _, g := range group.Of(t).Waiting {
+		pb.Groups.RecheckWaiters(g)
 	}
 	return nil
 }

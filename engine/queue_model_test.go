@@ -174,7 +174,7 @@ func (m *queueModel) fold(t *qTopic, g *qGroup) {
 	}
 }
 
-// noteAcknowledged has drop look at a message, if its topic asks for that by now.
+// NoteAcknowledged has drop look at a message, if its topic asks for that by now.
 func (m *queueModel) noteDone(t *qTopic, off int) {
 	if t.settings.DropAcknowledged {
 		m.done[t] = append(m.done[t], off)

@@ -12,6 +12,7 @@ import (
 	"github.com/cockroachdb/datadriven"
 	"github.com/cockroachdb/pebble/v2/vfs"
 
+	"tercet.dev/tercet/engine/internal/group"
 	"tercet.dev/tercet/engine/internal/order"
 	"tercet.dev/tercet/engine/internal/proto"
 	"tercet.dev/tercet/engine/internal/store"
@@ -331,7 +332,7 @@ func (s *scenario) query(d *datadriven.TestData, words func(int) []string, arg f
 		if g.Expiring > 0 {
 			fmt.Fprintf(out, " expiring %d", g.Expiring)
 		}
-		if !defaultSettings(&g.Settings) {
+		if !group.DefaultSettings(&g.Settings) {
 			fmt.Fprint(out, strings.Replace(fmt.Sprintf(" settings %+v", g.Settings), " Ordered:false Fair:false KeyConcurrency:0 Extra:{encoded:}", "", 1))
 		}
 		fmt.Fprintln(out)
@@ -674,8 +675,8 @@ func (s *scenario) command(d *datadriven.TestData, line string) Command {
 			rc.Topic, rc.Group = onum("topic", 0), onum("group", 0)
 			if t := e.shard.Topics.ByName[w[0]]; t != nil && rc.Topic == 0 {
 				rc.Topic = t.Inc
-				if g := groupsOf(t).groups[w[1]]; g != nil && rc.Group == 0 {
-					rc.Group = g.inc
+				if g := group.Of(t).ByName[w[1]]; g != nil && rc.Group == 0 {
+					rc.Group = g.Inc
 				}
 			}
 			c.Receipts = append(c.Receipts, rc)

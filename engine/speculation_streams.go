@@ -6,6 +6,7 @@ import (
 	"errors"
 	"strings"
 
+	"tercet.dev/tercet/engine/internal/group"
 	"tercet.dev/tercet/engine/internal/order"
 	"tercet.dev/tercet/engine/internal/proto"
 	"tercet.dev/tercet/engine/internal/store"
@@ -52,9 +53,9 @@ func (s *speculatedStreams) outdated() bool { return s.fork != nil && s.fork.out
 func (s *speculatedStreams) guardAt(now proto.Stamp) proto.StreamGuard {
 	guard := s.guard
 	if s.fork != nil {
-		guard.At, guard.Crowded = now, s.fork.scratch.Groups.crowd.full
+		guard.At, guard.Crowded = now, s.fork.scratch.Groups.Limit.Full
 		for _, g := range s.fork.groups {
-			guard.Groups = append(guard.Groups, proto.GroupVersion{Topic: g.source.topic.Inc, Group: g.source.inc, Version: g.version})
+			guard.Groups = append(guard.Groups, proto.GroupVersion{Topic: g.source.Topic.Inc, Group: g.source.Inc, Version: g.version})
 		}
 	}
 	return guard
@@ -259,14 +260,14 @@ func (s *Speculation) openGroups(f *fork, t *topic.Topic, u *streamUse) (err err
 		inTime, err = f.copyGroup(t, u.group)
 	}
 	// A new group counts against the topic's limit.
-	all := u.all || u.named && len(groupsOf(t).groups)+f.uncopied(t) >= limits.GroupsPerTopicMax && groupsOf(t).groups[u.group] == nil
+	all := u.all || u.named && len(group.Of(t).ByName)+f.uncopied(t) >= limits.GroupsPerTopicMax && group.Of(t).ByName[u.group] == nil
 	if inTime && err == nil && (all || u.removes) {
 		inTime, err = f.copyGroups(t, all)
 	}
 	if len(f.groups) > copies || !inTime {
 		s.streams.names[f.origins[t].source.Name] = true
 	}
-	if g := groupsOf(t).groups[u.group]; u.named && g != nil && err == nil {
+	if g := group.Of(t).ByName[u.group]; u.named && g != nil && err == nil {
 		err = f.fold(g)
 	}
 	if !inTime {
@@ -410,8 +411,8 @@ func (s *Speculation) noteChanges(u *streamUse, topics []*topic.Topic) (changed 
 		if t.Changed != 0 {
 			s.keys[t.Name] = true
 		}
-		g := groupsOf(t).groups[u.group]
-		changed = changed || t.Dirty || u.named && g != nil && g.dirty
+		g := group.Of(t).ByName[u.group]
+		changed = changed || t.Dirty || u.named && g != nil && g.Dirty
 	}
 	return changed
 }
@@ -433,8 +434,8 @@ func (s *Speculation) guardCommand(f *fork, u *streamUse, c proto.Command, topic
 			continue
 		}
 		// The result depends on the next lease end, which frees room in a full group and can add dead letters.
-		if g := groupsOf(t).groups[u.group]; g != nil && (!f.scratch.Groups.hasRoom(g) || c.Kind() == proto.CmdParked) {
-			f.DependOn(g.nextRoom())
+		if g := group.Of(t).ByName[u.group]; g != nil && (!f.scratch.Groups.HasRoom(g) || c.Kind() == proto.CmdParked) {
+			f.DependOn(g.NextRoom())
 		}
 	}
 	if f.Until != order.Never && !u.level3 {

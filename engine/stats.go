@@ -4,13 +4,14 @@ import (
 	"cmp"
 	"slices"
 
+	"tercet.dev/tercet/engine/internal/group"
 	"tercet.dev/tercet/engine/internal/proto"
 	"tercet.dev/tercet/engine/internal/topic"
 	"tercet.dev/tercet/internal/errs"
 )
 
 // stats implements Engine.Stats.
-func stats(gs *groupState, now int64) (topics []proto.TopicStats, wall int64, err error) {
+func stats(gs *group.Set, now int64) (topics []proto.TopicStats, wall int64, err error) {
 	gs.DBMu.RLock()
 	defer gs.DBMu.RUnlock()
 	if err := gs.Err(); err != nil {
@@ -32,7 +33,7 @@ func stats(gs *groupState, now int64) (topics []proto.TopicStats, wall int64, er
 	return topics, wall, nil
 }
 
-func appendStats(gs *groupState, topics []proto.TopicStats, incs []uint64, now int64) (_ []proto.TopicStats, err error) {
+func appendStats(gs *group.Set, topics []proto.TopicStats, incs []uint64, now int64) (_ []proto.TopicStats, err error) {
 	gs.Mu.RLock()
 	defer gs.Mu.RUnlock()
 	defer gs.RecoverPageFault(&err)
@@ -52,7 +53,7 @@ func appendStats(gs *groupState, topics []proto.TopicStats, incs []uint64, now i
 }
 
 // statsOf implements Engine.StatsOf.
-func statsOf(gs *groupState, topic string, now int64) (s proto.TopicStats, wall int64, err error) {
+func statsOf(gs *group.Set, topic string, now int64) (s proto.TopicStats, wall int64, err error) {
 	gs.DBMu.RLock()
 	defer gs.DBMu.RUnlock()
 	if err := gs.Err(); err != nil {
@@ -70,10 +71,10 @@ func statsOf(gs *groupState, topic string, now int64) (s proto.TopicStats, wall 
 	return s, gs.WallAt(now), err
 }
 
-func topicStats(gs *groupState, t *topic.Topic, now int64) (proto.TopicStats, error) {
+func topicStats(gs *group.Set, t *topic.Topic, now int64) (proto.TopicStats, error) {
 	s := proto.TopicStats{Name: t.Name, Incarnation: t.Inc, Published: t.Published, Delayed: t.Delayed, Paused: t.Settings.Paused,
-		Groups: make([]proto.GroupInfo, 0, len(groupsOf(t).groups))}
-	for _, g := range groupsOf(t).groups {
+		Groups: make([]proto.GroupInfo, 0, len(group.Of(t).ByName))}
+	for _, g := range group.Of(t).ByName {
 		info, err := groupInfo(gs, g, "", now)
 		if err != nil {
 			return s, err
@@ -85,7 +86,7 @@ func topicStats(gs *groupState, t *topic.Topic, now int64) (proto.TopicStats, er
 }
 
 // oldestOffset implements Engine.OldestOffset.
-func oldestOffset(gs *groupState, topic, group string, now int64) (uint64, error) {
+func oldestOffset(gs *group.Set, topic, groupName string, now int64) (uint64, error) {
 	gs.DBMu.RLock()
 	defer gs.DBMu.RUnlock()
 	if err := gs.Err(); err != nil {
@@ -94,17 +95,17 @@ func oldestOffset(gs *groupState, topic, group string, now int64) (uint64, error
 	gs.Mu.RLock()
 	defer gs.Mu.RUnlock()
 	t := gs.Topics.ByName[topic]
-	if t == nil || groupsOf(t).groups[group] == nil {
-		return 0, errs.New(errs.GroupNotFound, "consumer group %q not found", group)
+	if t == nil || group.Of(t).ByName[groupName] == nil {
+		return 0, errs.New(errs.GroupNotFound, "consumer group %q not found", groupName)
 	}
-	g := groupsOf(t).groups[group]
+	g := group.Of(t).ByName[groupName]
 	now = max(now, gs.Stamp.Cluster)
 	_, ready, err := readyOfAll(gs, g, now)
-	return min(ready, g.next, g.tally(new(proto.GroupInfo), 0, now)), err
+	return min(ready, g.Next, g.Tally(new(proto.GroupInfo), 0, now)), err
 }
 
 // consumers implements Engine.Consumers.
-func consumers(gs *groupState, topic string, now int64) map[string][]proto.ConsumerStats {
+func consumers(gs *group.Set, topic string, now int64) map[string][]proto.ConsumerStats {
 	gs.Mu.RLock()
 	defer gs.Mu.RUnlock()
 	t := gs.Topics.ByName[topic]
@@ -112,13 +113,13 @@ func consumers(gs *groupState, topic string, now int64) map[string][]proto.Consu
 		return nil
 	}
 	now = max(now, gs.Stamp.Cluster)
-	out := make(map[string][]proto.ConsumerStats, len(groupsOf(t).groups))
+	out := make(map[string][]proto.ConsumerStats, len(group.Of(t).ByName))
 	for key, c := range httpConsumers(gs, t, now) {
 		out[key.Group] = append(out[key.Group], *c)
 	}
-	for name, g := range groupsOf(t).groups {
-		if len(g.consumers) > 0 {
-			for _, c := range gs.consumerInfos(g, now) {
+	for name, g := range group.Of(t).ByName {
+		if len(g.Consumers) > 0 {
+			for _, c := range gs.ConsumerInfos(g, now) {
 				if c.Name != proto.HTTPConsumer {
 					out[name] = append(out[name], proto.ConsumerStats{Name: c.Name, Inflight: c.Pending, LastAt: c.SeenAt})
 				}
@@ -131,22 +132,22 @@ func consumers(gs *groupState, topic string, now int64) map[string][]proto.Consu
 
 type consumerKey struct{ Group, Name string }
 
-func httpConsumers(gs *groupState, t *topic.Topic, now int64) map[consumerKey]*proto.ConsumerStats {
+func httpConsumers(gs *group.Set, t *topic.Topic, now int64) map[consumerKey]*proto.ConsumerStats {
 	found := make(map[consumerKey]*proto.ConsumerStats)
-	var g *group
+	var g *group.Group
 	var c *proto.ConsumerStats
-	var previous *pastLease
-	for i := range gs.past.last {
-		p := &gs.past.last[i]
-		if p.by == nil {
+	var previous *group.PastLease
+	for i := range gs.Past.Last {
+		p := &gs.Past.Last[i]
+		if p.By == nil {
 			continue
 		}
-		if previous == nil || p.group != previous.group || p.by != previous.by { // consecutive leases usually come from one receive, so reuse the lookup
+		if previous == nil || p.Group != previous.Group || p.By != previous.By { // consecutive leases usually come from one receive, so reuse the lookup
 			previous = p
-			if g = groupsOf(t).byInc[p.group]; g != nil {
-				key := consumerKey{g.name, *p.by}
+			if g = group.Of(t).ByInc[p.Group]; g != nil {
+				key := consumerKey{g.Name, *p.By}
 				if c = found[key]; c == nil {
-					c = &proto.ConsumerStats{Name: *p.by, HTTP: true}
+					c = &proto.ConsumerStats{Name: *p.By, HTTP: true}
 					found[key] = c
 				}
 			}
@@ -154,14 +155,14 @@ func httpConsumers(gs *groupState, t *topic.Topic, now int64) map[consumerKey]*p
 		if g == nil {
 			continue
 		}
-		granted := p.granted
-		if p.until == 0 {
-			l := g.find(p.off)
-			if l == nil || l.epoch != p.epoch {
+		granted := p.Granted
+		if p.Until == 0 {
+			l := g.Find(p.Off)
+			if l == nil || l.Epoch != p.Epoch {
 				continue
 			}
-			granted = l.granted
-			if l.state == leased && l.deadline > now {
+			granted = l.Granted
+			if l.State == group.Leased && l.Deadline > now {
 				c.Inflight++
 			}
 		}

@@ -12,6 +12,7 @@ import (
 	"github.com/cockroachdb/pebble/v2"
 
 	"tercet.dev/tercet/engine/internal/block"
+	"tercet.dev/tercet/engine/internal/group"
 	"tercet.dev/tercet/engine/internal/order"
 	"tercet.dev/tercet/engine/internal/proto"
 	"tercet.dev/tercet/engine/internal/store"
@@ -19,52 +20,20 @@ import (
 	"tercet.dev/tercet/internal/errs"
 )
 
-// stateOf returns a message's state in the group at now, and its entry in the unacknowledged set,
-// if it has one.
-func (g *group) stateOf(off, dep uint64, now int64) (proto.MessageState, lease) {
-	if l := g.find(off); l != nil {
-		v, ok := g.view(off, l, now)
-		switch {
-		case !ok, v.state == settledAhead:
-			return proto.StateAcknowledged, v
-		case v.state == parked:
-			return proto.StateParked, v
-		case v.state == leased && v.deadline > now:
-			return proto.StateLeased, v
-		case v.due() > now:
-			return proto.StateWaiting, v
-		}
-		return proto.StateReady, v
-	}
-	if g.passed(off, dep) {
-		return proto.StateAcknowledged, lease{}
-	}
-	return proto.StateReady, lease{}
-}
-
-// lastError returns the error text of the latest release. For a parked message without one, it
-// returns the text of the reason for parking.
-func (g *group) lastError(off uint64, l *lease) string {
-	if text := g.noteOf(off, l); text != "" || l.state != parked || l.why > proto.ParkReasonLast {
-		return text
-	}
-	return proto.ParkReasons[l.why].Text
-}
-
 // leaseAnswer reports a message's current lease epoch in Next, and in More whether the message was
 // delivered more than most times. For an expired lease it fills in only Story.
-func leaseAnswer(st *store.Store, g *group, off uint64, most int, now int64) (a proto.Answer) {
-	if l := g.find(off); l != nil && l.state == leased {
-		if l.deadline > now {
-			a.Next, a.More = l.epoch, int64(l.count-l.base) > int64(most)
+func leaseAnswer(st *store.Store, g *group.Group, off uint64, most int, now int64) (a proto.Answer) {
+	if l := g.Find(off); l != nil && l.State == group.Leased {
+		if l.Deadline > now {
+			a.Next, a.More = l.Epoch, int64(l.Count-l.Base) > int64(most)
 		}
-		a.Story = &proto.Story{VisibleAt: st.WallAt(now), Groups: []proto.GroupStory{{Group: g.name, State: proto.StateLeased, Count: l.count, LeasedAt: st.WallAt(l.granted), LeasedUntil: st.WallAt(l.deadline)}}}
+		a.Story = &proto.Story{VisibleAt: st.WallAt(now), Groups: []proto.GroupStory{{Group: g.Name, State: proto.StateLeased, Count: l.Count, LeasedAt: st.WallAt(l.Granted), LeasedUntil: st.WallAt(l.Deadline)}}}
 	}
 	return a
 }
 
 // matchesMetadata applies the conditions that need no payload: publish time and state.
-func matchesMetadata(f *proto.MessageFilter, g *group, b *block.Block, i uint32, now int64) bool {
+func matchesMetadata(f *proto.MessageFilter, g *group.Group, b *block.Block, i uint32, now int64) bool {
 	if at := b.PublishedWall(i); f.Since != 0 && at < f.Since || f.Until != 0 && at >= f.Until {
 		return false
 	}
@@ -74,7 +43,7 @@ func matchesMetadata(f *proto.MessageFilter, g *group, b *block.Block, i uint32,
 	case g == nil:
 		return f.State == proto.StateReady
 	}
-	state, _ := g.stateOf(b.Base+uint64(i), b.Dep(i), now)
+	state, _ := g.StateOf(b.Base+uint64(i), b.Dep(i), now)
 	return state == f.State
 }
 
@@ -86,22 +55,22 @@ func matchesContent(f *proto.MessageFilter, d *proto.Delivery) bool {
 }
 
 // parkedAnswer lists a group's parked messages. The caller loads their payloads.
-func parkedAnswer(gs *groupState, g *group, q *proto.Query, limit int, now int64) (proto.Answer, []uint64, error) {
+func parkedAnswer(gs *group.Set, g *group.Group, q *proto.Query, limit int, now int64) (proto.Answer, []uint64, error) {
 	var a proto.Answer
 	var sizes []uint64
-	offs, next, err := gs.selectDeadLetters(g, &q.Parked, q.From, limit, now)
+	offs, next, err := gs.SelectDeadLetters(g, &q.Parked, q.From, limit, now)
 	if err != nil {
 		return a, nil, err
 	}
 	for _, off := range offs {
-		v, _ := g.view(off, g.find(off), now)
+		v, _ := g.View(off, g.Find(off), now)
 		d, size, err := unackedDelivery(gs, g, off, &v)
 		if err != nil {
 			return a, nil, err
 		}
-		d.Count = v.count
+		d.Count = v.Count
 		a.Messages = append(a.Messages, d)
-		a.Parked = append(a.Parked, proto.ParkedMessage{ParkedAt: gs.WallWhen(v.deadline), Reason: v.why, Error: g.lastError(off, &v)})
+		a.Parked = append(a.Parked, proto.ParkedMessage{ParkedAt: gs.WallWhen(v.Deadline), Reason: v.Why, Error: g.LastError(off, &v)})
 		sizes = append(sizes, size)
 	}
 	a.Next, a.More = next, next != 0
@@ -109,14 +78,14 @@ func parkedAnswer(gs *groupState, g *group, q *proto.Query, limit int, now int64
 }
 
 // unackedDelivery returns the Delivery of a message in the unacknowledged set, and an estimate of its size.
-func unackedDelivery(gs *groupState, g *group, off uint64, l *lease) (proto.Delivery, uint64, error) {
-	b, i, err := gs.Topics.BlockAt(g.topic, nil, off)
+func unackedDelivery(gs *group.Set, g *group.Group, off uint64, l *group.Lease) (proto.Delivery, uint64, error) {
+	b, i, err := gs.Topics.BlockAt(g.Topic, nil, off)
 	if err != nil {
 		return proto.Delivery{}, 0, err
 	}
-	d := gs.redeliveryIn(b, i, g, l)
-	if l.expiry != order.Never {
-		d.ExpiresAt = gs.WallAt(l.expiry)
+	d := gs.RedeliveryIn(b, i, g, l)
+	if l.Expiry != order.Never {
+		d.ExpiresAt = gs.WallAt(l.Expiry)
 	}
 	d.Receipt.Epoch, d.LeaseUntil = 0, 0
 	return d, b.SizeOf(i), nil
@@ -133,7 +102,7 @@ func timelineAnswer(sh *shardState, t *topic.Topic, q *proto.Query, now int64) (
 	if b == nil && err == nil {
 		off, copied, err = sh.Topics.CopyOf(t, id)
 	}
-	if copied = copied && err == nil && keepsDeadLetter(t, off); copied {
+	if copied = copied && err == nil && group.KeepsDeadLetter(t, off); copied {
 		b, i, err = sh.Topics.BlockAt(t, nil, off)
 	}
 	over := b != nil && (copied || b.Expiry(i) <= now) // expired, except in groups that parked it with a longer retention
@@ -147,48 +116,48 @@ func timelineAnswer(sh *shardState, t *topic.Topic, q *proto.Query, now int64) (
 		}
 		a.Messages = []proto.Delivery{d}
 		a.Story = &proto.Story{State: proto.StateDelayed, VisibleAt: sh.WallAt(due)}
-		for _, name := range order.SortedKeys(groupsOf(t).groups) {
+		for _, name := range order.SortedKeys(group.Of(t).ByName) {
 			a.Story.Groups = append(a.Story.Groups, proto.GroupStory{Group: name, State: proto.StateDelayed, NextAt: sh.WallAt(due)})
 		}
 		return a, nil
 	}
-	a.Messages = []proto.Delivery{sh.Groups.deliveryAt(t, nil, b, i)}
+	a.Messages = []proto.Delivery{sh.Groups.DeliveryAt(t, nil, b, i)}
 	off = b.Base + uint64(i)
 	a.Story = &proto.Story{State: proto.StateReady, VisibleAt: b.Wall}
 	if copied && b.Refs != nil {
 		a.Story.VisibleAt = 0 // the retained copy does not record this time
 	}
 	until := now
-	for _, name := range order.SortedKeys(groupsOf(t).groups) {
-		g := groupsOf(t).groups[name]
-		state, l := g.stateOf(off, b.Dep(i), now)
-		if over && (!l.kept || l.expiry <= now) {
+	for _, name := range order.SortedKeys(group.Of(t).ByName) {
+		g := group.Of(t).ByName[name]
+		state, l := g.StateOf(off, b.Dep(i), now)
+		if over && (!l.Kept || l.Expiry <= now) {
 			continue // expired in this group
 		}
-		until = max(until, l.expiry)
-		s := proto.GroupStory{Group: name, State: state, Count: l.count, Error: g.lastError(off, &l)}
-		if l.count > 0 {
-			s.LeasedAt = sh.WallWhen(l.granted)
+		until = max(until, l.Expiry)
+		s := proto.GroupStory{Group: name, State: state, Count: l.Count, Error: g.LastError(off, &l)}
+		if l.Count > 0 {
+			s.LeasedAt = sh.WallWhen(l.Granted)
 		}
-		if l.state == leased || l.state == released {
-			s.Consumer, s.By = g.holder(l.consumer), sh.Groups.past.by(g.inc, off, l.epoch)
+		if l.State == group.Leased || l.State == group.Released {
+			s.Consumer, s.By = g.Holder(l.Consumer), sh.Groups.Past.By(g.Inc, off, l.Epoch)
 		}
 		switch state {
 		case proto.StateLeased:
-			s.LeasedUntil = sh.WallAt(l.deadline)
-			s.NextAt = sh.WallAt(l.due())
+			s.LeasedUntil = sh.WallAt(l.Deadline)
+			s.NextAt = sh.WallAt(l.Due())
 		case proto.StateWaiting:
-			s.NextAt = sh.WallAt(l.due())
+			s.NextAt = sh.WallAt(l.Due())
 		case proto.StateParked:
-			s.ParkedAt, s.Reason = sh.WallWhen(l.deadline), l.why
+			s.ParkedAt, s.Reason = sh.WallWhen(l.Deadline), l.Why
 		case proto.StateReady:
-			if held := g.held(b, i); l.count == 0 && held > now {
+			if held := g.Held(b, i); l.Count == 0 && held > now {
 				s.NextAt = sh.WallAt(held)
 			}
 		case proto.StateAcknowledged:
-			if p := sh.Groups.past.place(g.inc, off); p.group == g.inc && p.off == off && p.until > 0 {
-				s.By = sh.Groups.past.by(g.inc, off, p.epoch)
-				s.Count, s.Consumer, s.LeasedAt, s.LeasedUntil = p.count, g.holder(p.consumer), sh.WallWhen(p.granted), sh.WallWhen(p.until)
+			if p := sh.Groups.Past.Slot(g.Inc, off); p.Group == g.Inc && p.Off == off && p.Until > 0 {
+				s.By = sh.Groups.Past.By(g.Inc, off, p.Epoch)
+				s.Count, s.Consumer, s.LeasedAt, s.LeasedUntil = p.Count, g.Holder(p.Consumer), sh.WallWhen(p.Granted), sh.WallWhen(p.Until)
 			}
 		case proto.StateAny, proto.StateDelayed:
 		}
@@ -223,7 +192,7 @@ func messageAnswer(sh *shardState, t *topic.Topic, q *proto.Query, now int64) (a
 	other := func(dep uint64) bool { return q.Deployment != "" && dep != proto.Deployment(q.Deployment) }
 	b, i, err := sh.Topics.ByID(t, q.ID)
 	if err == nil && (b == nil || b.Expiry(i) <= now) {
-		b, i, err = sh.Groups.expiredRouted(groupsOf(t).groups[q.Group], q.ID, now)
+		b, i, err = sh.Groups.ExpiredRouted(group.Of(t).ByName[q.Group], q.ID, now)
 	}
 	if err != nil {
 		return a, nil, err
@@ -235,12 +204,12 @@ func messageAnswer(sh *shardState, t *topic.Topic, q *proto.Query, now int64) (a
 		}
 		return refuse(errs.NotYetVisible, due)
 	}
-	off, g := b.Base+uint64(i), groupsOf(t).groups[q.Group]
-	state, l := proto.StateReady, lease{}
+	off, g := b.Base+uint64(i), group.Of(t).ByName[q.Group]
+	state, l := proto.StateReady, group.Lease{}
 	if g != nil {
-		state, l = g.stateOf(off, b.Dep(i), now)
+		state, l = g.StateOf(off, b.Dep(i), now)
 	}
-	count := l.count + 1
+	count := l.Count + 1
 	switch {
 	case other(b.Dep(i)):
 		return a, nil, errs.Of(errs.MessageNotFound)
@@ -248,21 +217,21 @@ func messageAnswer(sh *shardState, t *topic.Topic, q *proto.Query, now int64) (a
 		return refuse(errs.AlreadyAcknowledged, 0)
 	case state == proto.StateParked:
 		return refuse(errs.Parked, 0)
-	case state == proto.StateLeased && l.routed:
-		count = l.count // taking over a routed lease continues the same delivery
-	case t.Settings.Paused || g != nil && g.paused():
+	case state == proto.StateLeased && l.Routed:
+		count = l.Count // taking over a routed lease continues the same delivery
+	case t.Settings.Paused || g != nil && g.Paused():
 		return refuse(errs.Paused, 0)
 	case state == proto.StateLeased:
-		return refuse(errs.LeasedElsewhere, l.deadline)
+		return refuse(errs.LeasedElsewhere, l.Deadline)
 	case state == proto.StateWaiting:
-		return refuse(errs.NotYetVisible, l.due())
-	case g != nil && l.count == 0 && g.held(b, i) > now:
-		return refuse(errs.NotYetVisible, g.held(b, i))
+		return refuse(errs.NotYetVisible, l.Due())
+	case g != nil && l.Count == 0 && g.Held(b, i) > now:
+		return refuse(errs.NotYetVisible, g.Held(b, i))
 	}
-	d := sh.Groups.deliveryAt(t, g, b, i)
-	d.Count, d.Handoffs, d.LeaseUntil = count, l.handoffs, sh.Stamp.Wall
-	if l.kept && l.expiry != order.Never {
-		d.ExpiresAt = sh.WallAt(l.expiry)
+	d := sh.Groups.DeliveryAt(t, g, b, i)
+	d.Count, d.Handoffs, d.LeaseUntil = count, l.Handoffs, sh.Stamp.Wall
+	if l.Kept && l.Expiry != order.Never {
+		d.ExpiresAt = sh.WallAt(l.Expiry)
 	}
 	a.Messages = []proto.Delivery{d}
 	return a, nil, nil
@@ -312,17 +281,6 @@ func (us *uploadState) sumParts(l *proto.Large) (bytes int64, crc uint32, err er
 	return bytes, crc, nil
 }
 
-// holder returns the name of the consumer with that number, or "" if it has been deleted.
-func (g *group) holder(consumer uint32) string {
-	if consumer == 0 {
-		return proto.HTTPConsumer
-	}
-	if c := g.byNum[consumer]; c != nil {
-		return c.name
-	}
-	return ""
-}
-
 // finishAnswer shapes an answer for its query kind once the payloads are loaded, and drops messages that
 // were deleted meanwhile.
 func finishAnswer(a *proto.Answer, q *proto.Query) {
@@ -357,23 +315,23 @@ func finishAnswer(a *proto.Answer, q *proto.Query) {
 // rate is in messages per 1000 seconds. A message is reached once those before it have been
 // consumed at that rate and the group's settings no longer delay it. A paused or idle group reaches
 // none. The scan is bounded, and the result is extrapolated to the rest of the topic.
-func countExpiring(gs *groupState, g *group, deployed string, rate uint64, now int64) (uint64, error) {
-	t, dep := g.topic, proto.Deployment(g.named(deployed))
+func countExpiring(gs *group.Set, g *group.Group, deployed string, rate uint64, now int64) (uint64, error) {
+	t, dep := g.Topic, proto.Deployment(g.DeploymentOrDefault(deployed))
 	next := func(off uint64) (b *block.Block, i uint32, err error) {
 		if dep != 0 {
-			b, i, _, err = gs.unreadOf(g, dep, off, now)
+			b, i, _, err = gs.UnreadOf(g, dep, off, now)
 			return b, i, err
 		}
-		if off < g.next && g.behind > 0 {
+		if off < g.Next && g.Behind > 0 {
 			if b, i, err = firstSkipped(gs, g, off, now); b != nil || err != nil {
 				return b, i, err
 			}
 		}
-		return firstUndelivered(gs.Topics, g, max(off, g.next), now, false)
+		return firstUndelivered(gs.Topics, g, max(off, g.Next), now, false)
 	}
-	none := g.paused() || rate == proto.DrainNone
+	none := g.Paused() || rate == proto.DrainNone
 	var count, rank, first, off uint64
-	for looks := 2 * looksMax; looks > 0 && rank < 100*proto.BrowseScanMax; looks-- {
+	for looks := 2 * group.SkipsMax; looks > 0 && rank < 100*proto.BrowseScanMax; looks-- {
 		b, i, err := next(off)
 		if err != nil || b == nil {
 			return count, err
@@ -383,11 +341,11 @@ func countExpiring(gs *groupState, g *group, deployed string, rate uint64, now i
 		}
 		for ; i < b.Count; i++ {
 			x := b.Expiry(i)
-			if x <= now || !g.gives(dep, b, i) {
+			if x <= now || !g.WouldDeliver(dep, b, i) {
 				continue
 			}
 			rank++
-			reached := max(int64(rank*1_000_000/rate), g.held(b, i)-now)
+			reached := max(int64(rank*1_000_000/rate), g.Held(b, i)-now)
 			if x != order.Never && (none || reached >= x-now) {
 				count++
 			}
@@ -395,16 +353,6 @@ func countExpiring(gs *groupState, g *group, deployed string, rate uint64, now i
 		off = b.End()
 	}
 	return count * (t.Next - first) / max(off-first, 1), nil
-}
-
-// gives reports whether the group would deliver an unexpired message for the first time to a
-// receive for deployment dep (0 for a receive that names none).
-func (g *group) gives(dep uint64, b *block.Block, i uint32) bool {
-	off, of := b.Base+uint64(i), b.Dep(i)
-	if dep != 0 && of != dep || dep == 0 && g.excluded(of) || g.topic.Removed(off) || g.passed(off, of) || g.find(off) != nil {
-		return false
-	}
-	return g.reaches(b, i)
 }
 
 // delayedMessage returns a delayed message that is not yet due.

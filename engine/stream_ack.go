@@ -3,6 +3,7 @@ package engine
 import (
 	"math"
 
+	"tercet.dev/tercet/engine/internal/group"
 	"tercet.dev/tercet/engine/internal/order"
 	"tercet.dev/tercet/engine/internal/proto"
 	"tercet.dev/tercet/engine/internal/store"
@@ -23,15 +24,15 @@ func applyStreamAck(sh *shardState, c *proto.StreamAck, res *proto.Result) error
 	for i, id := range c.IDs {
 		status := proto.StatusNotFound
 		if g != nil {
-			if off, l := g.findID(id, sh.Stamp.Cluster); l != nil {
-				g.drop(off, l)
-				sh.Groups.noteAcknowledged(g, off)
-				g.acked++
-				g.dirty = true
+			if off, l := g.FindID(id, sh.Stamp.Cluster); l != nil {
+				g.Drop(off, l)
+				sh.Groups.NoteAcknowledged(g, off)
+				g.Acked++
+				g.Dirty = true
 				res.Count++
 				status = proto.StatusDeleted
 				if c.Delete {
-					deleted, err := deleteEntry(sh.Groups, g.topic, id, c.Refs)
+					deleted, err := deleteEntry(sh.Groups, g.Topic, id, c.Refs)
 					if err != nil {
 						return err
 					}
@@ -46,8 +47,8 @@ func applyStreamAck(sh *shardState, c *proto.StreamAck, res *proto.Result) error
 		}
 	}
 	sh.DirtyBytes.Add(24 * res.Count)
-	if g != nil && g.parked {
-		sh.Groups.recheckWaiters(g)
+	if g != nil && g.HasWaiters {
+		sh.Groups.RecheckWaiters(g)
 	}
 	return nil
 }
@@ -58,9 +59,9 @@ func applyStreamNack(sh *shardState, c *proto.StreamNack, res *proto.Result) err
 		res.Code = code
 		return nil
 	}
-	t, now, at := g.topic, sh.Stamp.Cluster, sh.CommandTime().Cluster
+	t, now, at := g.Topic, sh.Stamp.Cluster, sh.CommandTime().Cluster
 	for _, id := range c.IDs {
-		off, l := g.findID(id, now)
+		off, l := g.FindID(id, now)
 		if l == nil {
 			if !c.Force {
 				continue
@@ -69,19 +70,19 @@ func applyStreamNack(sh *shardState, c *proto.StreamNack, res *proto.Result) err
 			if err != nil {
 				return err
 			}
-			if b == nil || !sh.Groups.hasRoomByID(g) {
+			if b == nil || !sh.Groups.HasRoomByID(g) {
 				continue
 			}
 			off = b.Base + uint64(i)
-			if g.find(off) != nil {
+			if g.Find(off) != nil {
 				continue
 			}
-			l = g.put(off, b.Dep(i), id, b.Expiry(i))
-			g.take(off, l, nil, at, order.Never, 0)
-		} else if l.heldByHTTP(at) {
+			l = g.Put(off, b.Dep(i), id, b.Expiry(i))
+			g.Take(off, l, nil, at, order.Never, 0)
+		} else if l.HeldByHTTP(at) {
 			continue
 		}
-		count := l.count
+		count := l.Count
 		switch {
 		case c.RetryCount >= 0:
 			count = uint32(min(c.RetryCount, math.MaxUint32))
@@ -91,19 +92,19 @@ func applyStreamNack(sh *shardState, c *proto.StreamNack, res *proto.Result) err
 			count = math.MaxUint32
 		}
 		res.Count++
-		if l.count, l.base = count, min(l.base, count); g.exhausted(l) {
+		if l.Count, l.Base = count, min(l.Base, count); g.Exhausted(l) {
 			why := proto.ParkReleased
 			if c.Mode == proto.NackFatal {
 				why = proto.ParkRejected
 			}
-			g.exhaust(off, l, now, why)
+			g.Exhaust(off, l, now, why)
 			continue
 		}
 		releasePending(sh.Store, g, off, l, count)
 	}
 	sh.DirtyBytes.Add(48 * res.Count)
-	if g.parked {
-		sh.Groups.recheckWaiters(g)
+	if g.HasWaiters {
+		sh.Groups.RecheckWaiters(g)
 	}
 	return nil
 }
@@ -111,19 +112,19 @@ func applyStreamNack(sh *shardState, c *proto.StreamNack, res *proto.Result) err
 // releasePending releases a pending entry: it loses its owner and is due at once. The maximum count marks
 // a poison message, which is never redelivered automatically. It can be claimed at once, because
 // its delivery time is set to the Unix epoch, as on Valkey.
-func releasePending(st *store.Store, g *group, off uint64, l *lease, count uint32) {
+func releasePending(st *store.Store, g *group.Group, off uint64, l *group.Lease, count uint32) {
 	at := st.CommandTime()
-	if l.running() {
-		g.countInflight(-1)
+	if l.Running() {
+		g.CountInflight(-1)
 	}
-	g.own(off, l, nil)
-	g.epoch++
-	l.epoch = g.epoch
-	l.count = count
-	l.state, l.flags, l.deadline, l.routed = released, 0, at.Cluster, false
+	g.SetOwner(off, l, nil)
+	g.Epoch++
+	l.Epoch = g.Epoch
+	l.Count = count
+	l.State, l.Flags, l.Deadline, l.Routed = group.Released, 0, at.Cluster, false
 	if count == math.MaxUint32 && st.Level >= feature.Level2 {
-		l.granted, l.deadline = at.Cluster-at.Wall, order.Never
+		l.Granted, l.Deadline = at.Cluster-at.Wall, order.Never
 	}
-	g.touch(off)
-	g.schedule(&g.pending, order.Timer{At: l.deadline, Off: off})
+	g.Touch(off)
+	g.Schedule(&g.Pending, order.Timer{At: l.Deadline, Off: off})
 }

@@ -3,6 +3,7 @@ package engine
 import (
 	"math"
 
+	"tercet.dev/tercet/engine/internal/group"
 	"tercet.dev/tercet/engine/internal/order"
 	"tercet.dev/tercet/engine/internal/proto"
 	"tercet.dev/tercet/internal/errs"
@@ -11,36 +12,36 @@ import (
 
 // claim assigns a pending entry to consumer k. An entry that has reached the group's delivery limit
 // is parked instead, except with JUSTID (not a delivery) or RETRYCOUNT (which sets the count).
-func claim(gs *groupState, g *group, k *consumer, off uint64, l *lease, minIdle, granted int64, retry int64, justID bool, room *proto.ReplyBudget, out *[]proto.StreamEntry) error {
+func claim(gs *group.Set, g *group.Group, k *group.Consumer, off uint64, l *group.Lease, minIdle, granted int64, retry int64, justID bool, room *proto.ReplyBudget, out *[]proto.StreamEntry) error {
 	now, at := gs.Stamp.Cluster, gs.CommandTime().Cluster
-	if !gs.claimable(l, minIdle, at) {
+	if !gs.Claimable(l, minIdle, at) {
 		return nil
 	}
-	if !justID && retry < 0 && g.exhausted(l) {
-		g.exhaust(off, l, now, proto.ParkMaxDeliveries)
-		g.dirty = true
+	if !justID && retry < 0 && g.Exhausted(l) {
+		g.Exhaust(off, l, now, proto.ParkMaxDeliveries)
+		g.Dirty = true
 		gs.DirtyBytes.Add(48)
 		return nil
 	}
-	s, size := proto.StreamEntry{ID: l.stream}, uint64(0)
+	s, size := proto.StreamEntry{ID: l.Stream}, uint64(0)
 	if !justID {
-		b, i, err := gs.Topics.BlockAt(g.topic, nil, off)
+		b, i, err := gs.Topics.BlockAt(g.Topic, nil, off)
 		if err != nil {
 			return err
 		}
-		size = l.sizeIn(b, i)
+		size = l.SizeIn(b, i)
 		s = gs.Topics.StreamEntry(b, i)
 	}
 	room.ChargeEntry(size, true)
-	count := l.count
+	count := l.Count
 	switch {
 	case retry >= 0:
 		count = uint32(min(retry, math.MaxUint32))
 	case !justID:
 		count = min(count, math.MaxUint32-1) + 1
 	}
-	g.take(off, l, k, granted, g.pendingDeadline(at), count)
-	k.gotSome(g, gs.Stamp.Wall)
+	g.Take(off, l, k, granted, g.PendingDeadline(at), count)
+	k.MarkActive(g, gs.Stamp.Wall)
 	*out = append(*out, s)
 	gs.DirtyBytes.Add(48)
 	return nil
@@ -62,7 +63,7 @@ func applyStreamClaim(sh *shardState, c *proto.StreamClaim, res *proto.Result) e
 		res.Code = code
 		return nil
 	}
-	t, now, at := g.topic, sh.Stamp.Cluster, sh.CommandTime()
+	t, now, at := g.Topic, sh.Stamp.Cluster, sh.CommandTime()
 	granted := at.Cluster
 	if c.Idle >= 0 {
 		granted = at.Cluster - c.Idle
@@ -73,17 +74,17 @@ func applyStreamClaim(sh *shardState, c *proto.StreamClaim, res *proto.Result) e
 	if granted > at.Cluster || granted < at.Cluster-at.Wall {
 		granted = at.Cluster // the time was in the future or before the Unix epoch
 	}
-	if proto.Less(g.pos, c.LastID) {
-		if err := sh.Groups.setPosition(g, c.LastID, false); err != nil {
+	if proto.Less(g.Pos, c.LastID) {
+		if err := sh.Groups.SetPosition(g, c.LastID, false); err != nil {
 			return err
 		}
 	}
 	res.Stream = &proto.StreamResult{}
 	for _, id := range c.IDs {
-		off, l := g.findID(id, now)
+		off, l := g.FindID(id, now)
 		for l != nil && t.Removed(off) { // after XSETID, a newer entry may have the same ID
-			g.dropRemoved(off, l)
-			off, l = g.findID(id, now)
+			g.DropRemoved(off, l)
+			off, l = g.FindID(id, now)
 		}
 		b, i, err := sh.Topics.EntryAt(t, id, now)
 		if err != nil {
@@ -101,15 +102,15 @@ func applyStreamClaim(sh *shardState, c *proto.StreamClaim, res *proto.Result) e
 		}
 		minIdle, retry := c.MinIdle, c.RetryCount
 		switch {
-		case l == nil && (b == nil || !c.Force || !sh.Groups.hasRoomByID(g)):
+		case l == nil && (b == nil || !c.Force || !sh.Groups.HasRoomByID(g)):
 			continue
 		case l == nil:
 			off = b.Base + uint64(i)
-			if l = g.find(off); l != nil {
+			if l = g.Find(off); l != nil {
 				continue // already acknowledged ahead of the cursor
 			}
-			l = g.put(off, b.Dep(i), id, b.Expiry(i))
-			g.take(off, l, k, at.Cluster, order.Never, 1)
+			l = g.Put(off, b.Dep(i), id, b.Expiry(i))
+			g.Take(off, l, k, at.Cluster, order.Never, 1)
 			minIdle = 0 // the entry was not pending, so it has no idle time
 			if sh.Level >= feature.Level2 && retry < 0 && !c.JustID {
 				retry = 2 // Valkey's count; passing it also skips claim's delivery limit
@@ -119,19 +120,10 @@ func applyStreamClaim(sh *shardState, c *proto.StreamClaim, res *proto.Result) e
 			return err
 		}
 	}
-	if g.parked {
-		sh.Groups.recheckWaiters(g)
+	if g.HasWaiters {
+		sh.Groups.RecheckWaiters(g)
 	}
 	return nil
-}
-
-// claimable reports whether XCLAIM or XAUTOCLAIM may take a pending entry, given minIdle. A
-// released entry has no owner and always counts as idle long enough.
-func (gs *groupState) claimable(l *lease, minIdle, now int64) bool {
-	if gs.Level >= feature.Level2 && l.givenBack(now) {
-		return true
-	}
-	return !l.heldByHTTP(now) && l.idleAt(now) >= minIdle
 }
 
 func applyStreamAutoClaim(sh *shardState, c *proto.StreamAutoClaim, res *proto.Result) error {
@@ -150,7 +142,7 @@ func applyStreamAutoClaim(sh *shardState, c *proto.StreamAutoClaim, res *proto.R
 		res.Code = code
 		return nil
 	}
-	t, now, at := g.topic, sh.Stamp.Cluster, sh.CommandTime().Cluster
+	t, now, at := g.Topic, sh.Stamp.Cluster, sh.CommandTime().Cluster
 	count, scan := proto.AutoClaimBounds(c)
 	out := &proto.StreamResult{}
 	res.Stream = out
@@ -160,18 +152,18 @@ func applyStreamAutoClaim(sh *shardState, c *proto.StreamAutoClaim, res *proto.R
 	}
 	// Collect first and claim afterwards, because claiming changes the set being iterated.
 	var claims, gone []item
-	g.eachFrom(c.Start, nil, now, func(off uint64, l *lease) bool {
+	g.EachFrom(c.Start, nil, now, func(off uint64, l *group.Lease) bool {
 		if scan == 0 || count == 0 {
-			out.Next = l.stream
+			out.Next = l.Stream
 			return false
 		}
 		scan--
 		switch {
 		case t.Removed(off):
-			gone = append(gone, item{off, l.stream})
+			gone = append(gone, item{off, l.Stream})
 			count--
-		case sh.Groups.claimable(l, c.MinIdle, at):
-			claims = append(claims, item{off, l.stream})
+		case sh.Groups.Claimable(l, c.MinIdle, at):
+			claims = append(claims, item{off, l.Stream})
 			count--
 		}
 		return true
@@ -179,16 +171,16 @@ func applyStreamAutoClaim(sh *shardState, c *proto.StreamAutoClaim, res *proto.R
 	for _, it := range gone {
 		room.ChargeEntry(0, true)
 		out.Deleted = append(out.Deleted, it.id)
-		g.dropRemoved(it.off, g.find(it.off))
+		g.DropRemoved(it.off, g.Find(it.off))
 	}
 	for _, it := range claims {
-		l, size := g.find(it.off), uint64(0)
+		l, size := g.Find(it.off), uint64(0)
 		if room.Shared && !c.JustID {
 			b, i, err := sh.Topics.BlockAt(t, nil, it.off)
 			if err != nil {
 				return err
 			}
-			size = l.sizeIn(b, i)
+			size = l.SizeIn(b, i)
 		}
 		if !room.CanClaim(size) {
 			out.Next = it.id
@@ -198,8 +190,8 @@ func applyStreamAutoClaim(sh *shardState, c *proto.StreamAutoClaim, res *proto.R
 			return err
 		}
 	}
-	if g.parked {
-		sh.Groups.recheckWaiters(g)
+	if g.HasWaiters {
+		sh.Groups.RecheckWaiters(g)
 	}
 	return nil
 }

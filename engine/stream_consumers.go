@@ -1,8 +1,7 @@
 package engine
 
 import (
-	"math"
-
+	"tercet.dev/tercet/engine/internal/group"
 	"tercet.dev/tercet/engine/internal/order"
 	"tercet.dev/tercet/engine/internal/proto"
 	"tercet.dev/tercet/internal/errs"
@@ -15,9 +14,9 @@ func applyStreamGroup(sh *shardState, c *proto.StreamGroup, res *proto.Result) e
 		res.Code = code
 		return nil
 	}
-	var g *group
+	var g *group.Group
 	if t != nil {
-		g = groupsOf(t).groups[c.Group]
+		g = group.Of(t).ByName[c.Group]
 	}
 	if g == nil && (c.Op == proto.GroupSetID || c.Op == proto.GroupAddConsumer || c.Op == proto.GroupDelConsumer) {
 		res.Code = errs.GroupNotFound
@@ -28,7 +27,7 @@ func applyStreamGroup(sh *shardState, c *proto.StreamGroup, res *proto.Result) e
 		return nil
 	}
 	if g != nil && c.Op != proto.GroupCreate {
-		g.raiseVersion()
+		g.RaiseVersion()
 	}
 	switch c.Op {
 	case proto.GroupCreate:
@@ -45,14 +44,14 @@ func applyStreamGroup(sh *shardState, c *proto.StreamGroup, res *proto.Result) e
 				return nil
 			}
 		}
-		if len(groupsOf(t).groups) >= limits.GroupsPerTopicMax {
+		if len(group.Of(t).ByName) >= limits.GroupsPerTopicMax {
 			res.Code = errs.TooManyGroups
 			return nil
 		}
 		sh.Incarnations++
-		g = newGroup(t, c.Group, sh.Incarnations)
-		g.valkey, g.dirty = true, true
-		sh.Groups.add(t, g)
+		g = group.New(t, c.Group, sh.Incarnations)
+		g.Valkey, g.Dirty = true, true
+		sh.Groups.Add(t, g)
 		sh.DirtyBytes.Add(int64(len(c.Group)) + 64)
 		fallthrough
 	case proto.GroupSetID:
@@ -60,16 +59,16 @@ func applyStreamGroup(sh *shardState, c *proto.StreamGroup, res *proto.Result) e
 		if c.Last {
 			id = t.Last
 		}
-		g.entriesRead = max(c.EntriesRead, -1)
+		g.EntriesRead = max(c.EntriesRead, -1)
 		sh.Topics.MarkChanged(t)
-		if g.parked {
-			sh.Groups.recheckWaiters(g)
+		if g.HasWaiters {
+			sh.Groups.RecheckWaiters(g)
 		}
 		sh.Topics.ScheduleDrop(t)
-		return sh.Groups.setPosition(g, id, c.Op == proto.GroupCreate)
+		return sh.Groups.SetPosition(g, id, c.Op == proto.GroupCreate)
 	case proto.GroupDestroy:
 		if g != nil {
-			sh.Groups.drop(g)
+			sh.Groups.Drop(g)
 			res.Count = 1
 		}
 	case proto.GroupAddConsumer:
@@ -77,33 +76,31 @@ func applyStreamGroup(sh *shardState, c *proto.StreamGroup, res *proto.Result) e
 			res.Code = errs.TooManyConsumers
 			return nil
 		}
-		if g.consumers[c.Consumer] != nil {
+		if g.Consumers[c.Consumer] != nil {
 			return nil
 		}
-		g.consumerNamed(c.Consumer, sh.Stamp.Wall)
+		g.ConsumerNamed(c.Consumer, sh.Stamp.Wall)
 		res.Count = 1
 	case proto.GroupDelConsumer:
-		k := g.consumers[c.Consumer]
+		k := g.Consumers[c.Consumer]
 		if k == nil {
 			return nil
 		}
-		sh.Groups.fold(g)
-		n := g.removeAll(removal{to: order.Endless, owner: k.num, lost: proto.LostSkipped, wanted: func(kind entryKind, consumer uint32) bool { return kind.pending() && consumer == k.num }})
-		sh.Topics.ScheduleDrop(g.topic)
+		sh.Groups.Fold(g)
+		n := g.RemoveAll(group.Removal{To: order.Endless, Owner: k.Num, Lost: proto.LostSkipped, Wanted: func(kind group.EntryKind, consumer uint32) bool { return kind.Pending() && consumer == k.Num }})
+		sh.Topics.ScheduleDrop(g.Topic)
 		res.Count = int64(n)
-		g.forget(k)
+		g.DeleteConsumer(k)
 		sh.DirtyBytes.Add(int64(24 * n))
-		if g.parked {
-			sh.Groups.recheckWaiters(g)
+		if g.HasWaiters {
+			sh.Groups.RecheckWaiters(g)
 		}
 	}
 	return nil
 }
 
-func (gs *groupState) fold(g *group) { g.fold(gs.Stamp.Cluster, math.MaxInt) }
-
 // consumerFor returns the consumer for a read or claim, creating it if needed, or an error code.
-func consumerFor(gs *groupState, g *group, name string) (*consumer, errs.Code) {
+func consumerFor(gs *group.Set, g *group.Group, name string) (*group.Consumer, errs.Code) {
 	if name == proto.HTTPConsumer {
 		return nil, errs.ReservedConsumer
 	}
@@ -113,54 +110,37 @@ func consumerFor(gs *groupState, g *group, name string) (*consumer, errs.Code) {
 	if !admitsConsumer(gs, g, name) {
 		return nil, errs.TooManyConsumers
 	}
-	c, _ := g.consumerNamed(name, gs.Stamp.Wall)
+	c, _ := g.ConsumerNamed(name, gs.Stamp.Wall)
 	return c, errs.OK
 }
 
 // admitsConsumer reports whether the named consumer exists or can be created. A full group first
 // deletes its consumers with no pending entries, because some applications use a new name for each
 // request. A deleted consumer is recreated by its next read.
-func admitsConsumer(gs *groupState, g *group, name string) bool {
-	if g.consumers[name] != nil || len(g.consumers) < gs.consumersMax {
+func admitsConsumer(gs *group.Set, g *group.Group, name string) bool {
+	if g.Consumers[name] != nil || len(g.Consumers) < gs.ConsumersMax {
 		return true
 	}
-	gs.fold(g)
-	for _, name := range order.SortedWhere(g.consumers, func(k *consumer) bool { return k.pending == 0 }) {
-		g.forget(g.consumers[name])
+	gs.Fold(g)
+	for _, name := range order.SortedWhere(g.Consumers, func(k *group.Consumer) bool { return k.Pending == 0 }) {
+		g.DeleteConsumer(g.Consumers[name])
 	}
-	return len(g.consumers) < gs.consumersMax
-}
-
-// forget removes a consumer that has nothing pending.
-func (g *group) forget(k *consumer) {
-	delete(g.consumers, k.name)
-	delete(g.byNum, k.num)
-	if k.stored {
-		g.goneConsumers = append(g.goneConsumers, k.num)
-	}
-	g.dirty = true
-}
-
-// gotSome records that the consumer received an entry at time wall.
-func (c *consumer) gotSome(g *group, wall int64) {
-	if c.active != wall {
-		c.active, c.dirty, g.dirty = wall, true, true
-	}
+	return len(g.Consumers) < gs.ConsumersMax
 }
 
 // groupForUpdate looks up a group for a claim or acknowledgement and cleans up its expired leases. On
 // failure it returns nil and an error code.
-func groupForUpdate(sh *shardState, key, name string) (*group, errs.Code) {
+func groupForUpdate(sh *shardState, key, name string) (*group.Group, errs.Code) {
 	t, code := sh.Keyspace.findStream(key)
 	if t == nil {
 		return nil, code
 	}
-	g := groupsOf(t).groups[name]
+	g := group.Of(t).ByName[name]
 	if g == nil {
 		return nil, errs.GroupNotFound
 	}
-	g.raiseVersion()
-	sh.Groups.fold(g)
-	sh.Groups.audit(g).catchUp()
+	g.RaiseVersion()
+	sh.Groups.Fold(g)
+	sh.Groups.Audit(g).CatchUp()
 	return g, errs.OK
 }

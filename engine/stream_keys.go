@@ -174,19 +174,6 @@ func (ks *keyspaceState) stringAt(name string, now int64) *stringKey {
 	return nil
 }
 
-// wakeAllWaiters wakes the long-poll waiters of all of a topic's groups, under the topic's current
-// name.
-func (gs *groupState) wakeAllWaiters(t *topic.Topic) {
-	if len(groupsOf(t).parked) == 0 {
-		return
-	}
-	for _, g := range groupsOf(t).parked {
-		gs.wakeWaiters(g)
-		g.parked = false
-	}
-	groupsOf(t).parked = nil
-}
-
 func (ks *keyspaceState) dropString(s *stringKey) {
 	ks.NoteKey(s.name)
 	delete(ks.strings, s.name)
@@ -259,7 +246,7 @@ func applyKeyRename(sh *shardState, c *proto.KeyRename, res *proto.Result) {
 	sh.NoteKey(c.To)
 	sh.Keyspace.scanList = nil // the cached list has the old name under the same incarnation
 	if t := sh.Topics.ByName[c.From]; t != nil {
-		sh.Groups.wakeAllWaiters(t)
+		sh.Groups.WakeAllWaiters(t)
 		delete(sh.Topics.ByName, c.From)
 		t.Name, t.Dirty, t.Changed = c.To, true, sh.Index
 		sh.Topics.ByName[c.To] = t

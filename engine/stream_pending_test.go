@@ -10,6 +10,7 @@ import (
 
 	"github.com/cockroachdb/pebble/v2"
 
+	"tercet.dev/tercet/engine/internal/group"
 	"tercet.dev/tercet/engine/internal/proto"
 	"tercet.dev/tercet/engine/internal/store"
 	"tercet.dev/tercet/engine/internal/topic"
@@ -33,13 +34,13 @@ func TestNackOfRoutedLease(t *testing.T) {
 		l.pass(2 * time.Minute)
 		want(t, "XNACK", l.do(&StreamNack{Key: "s", Group: "g", Mode: NackFail, IDs: []StreamID{d.Stream}, RetryCount: -1}).Count, 1)
 		again()
-		g := groupsOf(l.e.shard.Topics.ByName["s"]).groups["g"]
-		g.find(0).routed = true
-		c, err := parseChunk(g, 0, g.chunks[0].appendRow(nil, g, l.now.Cluster))
-		if err != nil || c.slots[0].routed {
+		g := group.Of(l.e.shard.Topics.ByName["s"]).ByName["g"]
+		g.Find(0).Routed = true
+		c, err := group.ParseChunk(g, 0, g.Chunks[0].AppendRow(nil, g, l.now.Cluster))
+		if err != nil || c.Slots[0].Routed {
 			t.Errorf("a stored one is read as %+v, %v", c, err)
 		}
-		g.find(0).routed = false
+		g.Find(0).Routed = false
 		want(t, "given again", len(l.do(&Receive{Topic: "s", Group: "g", Max: 1, Visibility: time.Minute}).Deliveries), 1)
 	})
 }
@@ -81,7 +82,7 @@ func TestParkedOfDeletedConsumer(t *testing.T) {
 	l.checkpoint()
 	l.close()
 	l.open()
-	want(t, "parked", groupsOf(l.e.shard.Topics.ByName["q"]).groups["g"].parkedCount, 1)
+	want(t, "parked", group.Of(l.e.shard.Topics.ByName["q"]).ByName["g"].ParkedCount, 1)
 }
 
 // TestForcedClaimParks: what XCLAIM makes pending and the group gives up at once was parked now, whatever idle time was asked for.
@@ -196,10 +197,10 @@ func TestClaimPassesOver(t *testing.T) {
 		return showReads(r.Stream.Reads)
 	}
 	want(t, "claimed at once", claim(), "")
-	lease := groupsOf(l.e.shard.Topics.ByName["s"]).groups["g"].find(0)
-	lease.granted -= 60_000 // what nobody tells
+	lease := group.Of(l.e.shard.Topics.ByName["s"]).ByName["g"].Find(0)
+	lease.Granted -= 60_000 // what nobody tells
 	want(t, "claimed without a look", claim(), "")
-	lease.granted += 60_000
+	lease.Granted += 60_000
 	l.do(&StreamClaim{Key: "s", Group: "g", Consumer: "c", IDs: []StreamID{sid(2, 0)}, Idle: 70_000, Time: -1, RetryCount: -1, JustID: true})
 	want(t, "claimed when idle", claim(), "s: 2-0[v 1](70000,1)")
 	l.pass(time.Minute)
@@ -211,7 +212,7 @@ func TestAcknowledgedTakesNoMemory(t *testing.T) {
 	l := openTest(t, Options{})
 	defer l.close()
 	l.group(&StreamGroup{Op: GroupCreate, Key: "s", Group: "g", Create: true})
-	g := groupsOf(l.e.shard.Topics.ByName["s"]).groups["g"]
+	g := group.Of(l.e.shard.Topics.ByName["s"]).ByName["g"]
 	for range 100 {
 		l.do(&Publish{Topic: "s", Messages: messages(time.Hour, "1", "2", "3", "4", "5", "6", "7", "8", "9", "10")})
 		var ids []StreamID
@@ -219,11 +220,11 @@ func TestAcknowledgedTakesNoMemory(t *testing.T) {
 			ids = append(ids, s.ID)
 		}
 		want(t, "XACK", l.do(&StreamAck{Key: "s", Group: "g", IDs: ids[1:]}).Count, 9)
-		if len(g.expiring) > 2*g.live+75 {
-			t.Fatalf("%d items for %d entries", len(g.expiring), g.live)
+		if len(g.Expiring) > 2*g.Live+75 {
+			t.Fatalf("%d items for %d entries", len(g.Expiring), g.Live)
 		}
 	}
-	want(t, "pending", g.live, 100)
+	want(t, "pending", g.Live, 100)
 	l.pass(2 * time.Hour)
 	l.do(&Tick{})
 	want(t, "pending", l.pendings("s", "g"), "")
@@ -258,7 +259,7 @@ func TestMarksTakeNoMemory(t *testing.T) {
 		}
 		l.do(ack)
 		if round == 5 {
-			want(t, "parked", len(groupsOf(l.e.shard.Topics.ByName["q"]).groups["g"].kept), 1)
+			want(t, "parked", len(group.Of(l.e.shard.Topics.ByName["q"]).ByName["g"].Kept), 1)
 			l.pass(time.Hour)
 		}
 		l.pass(time.Minute)
@@ -287,7 +288,7 @@ func TestReadLooksAtWhatItGives(t *testing.T) {
 	if n := len(l.e.shard.Topics.Headers.M); n > 3*topic.ReadAhead {
 		t.Errorf("%d of %d blocks were looked at for two entries", n, 10*topic.ReadAhead)
 	}
-	want(t, "entries read", groupsOf(l.e.shard.Topics.ByName["s"]).groups["g"].entriesRead, 4)
+	want(t, "entries read", group.Of(l.e.shard.Topics.ByName["s"]).ByName["g"].EntriesRead, 4)
 }
 
 // TestDeadlinesTakeNoMemory: only the last deadline of a key, and the last due time of a delayed message, are kept.
@@ -571,7 +572,7 @@ func TestRoomIsAnnounced(t *testing.T) {
 func TestFullOfWhatIsGone(t *testing.T) {
 	for name, trim := range map[string]Trim{"trimmed": {By: TrimMaxLen, MaxLen: 3}, "deleted": {}} {
 		l := openTest(t, Options{})
-		l.e.shard.Groups.valkeyMax = 10
+		l.e.shard.Groups.ValkeyMax = 10
 		l.group(&StreamGroup{Op: GroupCreate, Key: "s", Group: "g", Create: true})
 		for i := range uint64(30) {
 			id := sid(i+1, 0)
@@ -690,12 +691,12 @@ func TestUnknownIDAfterRewind(t *testing.T) {
 		l.group(&StreamGroup{Op: GroupSetID, Key: "s", Group: "g", ID: sid(5, 0)})
 		want(t, "low ones", l.readGroup("s", "g", "c", 0), "s: 6-0[v low] 8-0[v low]")
 		again()
-		g := groupsOf(l.e.shard.Topics.ByName["s"]).groups["g"]
-		want(t, "chunks", len(g.chunks), chunks+1)
+		g := group.Of(l.e.shard.Topics.ByName["s"]).ByName["g"]
+		want(t, "chunks", len(g.Chunks), chunks+1)
 		for _, id := range []StreamID{sid(4, 0), sid(7, 0), {Ms: high.Ms, Seq: 5000}, {Ms: high.Ms + 1}} {
 			n := 0
-			for _, c := range g.chunks {
-				if c.covers(id) {
+			for _, c := range g.Chunks {
+				if c.Covers(id) {
 					n++
 				}
 			}

@@ -7,6 +7,7 @@ import (
 	"sort"
 
 	"tercet.dev/tercet/engine/internal/block"
+	"tercet.dev/tercet/engine/internal/group"
 	"tercet.dev/tercet/engine/internal/order"
 	"tercet.dev/tercet/engine/internal/proto"
 	"tercet.dev/tercet/engine/internal/store"
@@ -343,15 +344,15 @@ func backward(ts *topic.Set, t *topic.Topic, start, end proto.StreamID, count ui
 }
 
 // parkedEntries lists what a group has parked.
-func parkedEntries(gs *groupState, g *group, s *proto.StreamQuery, now int64, room *proto.ReplyBudget, out *proto.StreamAnswer) error {
-	offs, next, err := gs.selectDeadLetters(g, &proto.ParkedFilter{}, s.Cursor, int(min(max(s.Count, 1), limits.ParkedPerCommandMax)), now)
+func parkedEntries(gs *group.Set, g *group.Group, s *proto.StreamQuery, now int64, room *proto.ReplyBudget, out *proto.StreamAnswer) error {
+	offs, next, err := gs.SelectDeadLetters(g, &proto.ParkedFilter{}, s.Cursor, int(min(max(s.Count, 1), limits.ParkedPerCommandMax)), now)
 	if err != nil {
 		return err
 	}
 	out.Next = next
 	for _, off := range offs {
-		v, _ := g.view(off, g.find(off), now)
-		b, i, err := gs.Topics.BlockAt(g.topic, nil, off)
+		v, _ := g.View(off, g.Find(off), now)
+		b, i, err := gs.Topics.BlockAt(g.Topic, nil, off)
 		if err != nil {
 			return err
 		}
@@ -360,8 +361,8 @@ func parkedEntries(gs *groupState, g *group, s *proto.StreamQuery, now int64, ro
 			return nil
 		}
 		entry := gs.Topics.StreamEntry(b, i)
-		entry.Claimed, entry.Idle, entry.Count = true, max(now-v.deadline, 0), uint64(v.count)
-		out.Parked = append(out.Parked, proto.ParkedEntry{Entry: entry, Error: g.noteOf(off, &v)})
+		entry.Claimed, entry.Idle, entry.Count = true, max(now-v.Deadline, 0), uint64(v.Count)
+		out.Parked = append(out.Parked, proto.ParkedEntry{Entry: entry, Error: g.RecordedError(off, &v)})
 	}
 	return nil
 }
@@ -402,13 +403,13 @@ func answerTopic(sh *shardState, q *proto.Query, s *proto.StreamQuery, now int64
 		if err != nil {
 			return err
 		}
-		out.Info = &proto.StreamInfo{GroupCount: len(groupsOf(t).groups)}
-		for _, name := range order.SortedKeys(groupsOf(t).groups) {
-			out.Info.Groups = append(out.Info.Groups, streamGroupInfo(sh.Groups, groupsOf(t).groups[name], shape, now))
+		out.Info = &proto.StreamInfo{GroupCount: len(group.Of(t).ByName)}
+		for _, name := range order.SortedKeys(group.Of(t).ByName) {
+			out.Info.Groups = append(out.Info.Groups, streamGroupInfo(sh.Groups, group.Of(t).ByName[name], shape, now))
 		}
 		return nil
 	}
-	g := groupsOf(t).groups[q.Group]
+	g := group.Of(t).ByName[q.Group]
 	if g == nil {
 		return errs.Of(errs.GroupNotFound)
 	}
@@ -419,8 +420,8 @@ func answerTopic(sh *shardState, q *proto.Query, s *proto.StreamQuery, now int64
 			return err
 		}
 		info := streamGroupInfo(sh.Groups, g, shape, now)
-		info.Consumers = sh.Groups.consumerInfos(g, now)
-		out.Info = &proto.StreamInfo{GroupCount: len(groupsOf(t).groups), Groups: []proto.StreamGroupInfo{info}}
+		info.Consumers = sh.Groups.ConsumerInfos(g, now)
+		out.Info = &proto.StreamInfo{GroupCount: len(group.Of(t).ByName), Groups: []proto.StreamGroupInfo{info}}
 	case proto.QueryPending:
 		out.Pending = pendingSummary(sh.Store, g, now)
 	case proto.QueryPendingRange:
@@ -433,12 +434,12 @@ func answerTopic(sh *shardState, q *proto.Query, s *proto.StreamQuery, now int64
 	return nil
 }
 
-func streamInfo(gs *groupState, t *topic.Topic, s *proto.StreamQuery, now int64, room *proto.ReplyBudget) (*proto.StreamInfo, error) {
+func streamInfo(gs *group.Set, t *topic.Topic, s *proto.StreamQuery, now int64, room *proto.ReplyBudget) (*proto.StreamInfo, error) {
 	shape, err := gs.Topics.Shape(t, now)
 	if err != nil {
 		return nil, err
 	}
-	info := &proto.StreamInfo{Length: shape.Length, Last: t.Last, MaxDeleted: t.MaxDeleted, EntriesAdded: t.Added, FirstID: shape.First, GroupCount: len(groupsOf(t).groups),
+	info := &proto.StreamInfo{Length: shape.Length, Last: t.Last, MaxDeleted: t.MaxDeleted, EntriesAdded: t.Added, FirstID: shape.First, GroupCount: len(group.Of(t).ByName),
 		RadixKeys: (shape.Length + proto.ApproxRun - 1) / proto.ApproxRun}
 	info.RadixNodes = info.RadixKeys + 1
 	if !s.Full {
@@ -466,13 +467,13 @@ func streamInfo(gs *groupState, t *topic.Topic, s *proto.StreamQuery, now int64,
 	if limit == 0 {
 		limit = math.MaxUint64
 	}
-	for _, name := range order.SortedKeys(groupsOf(t).groups) {
-		g := groupsOf(t).groups[name]
+	for _, name := range order.SortedKeys(group.Of(t).ByName) {
+		g := group.Of(t).ByName[name]
 		f := streamGroupInfo(gs, g, shape, now)
 		f.Entries = pendingList(gs.Store, g, nil, proto.StreamIDMin, proto.StreamIDMax, limit, 0, now, room)
-		f.Consumers = gs.consumerInfos(g, now)
+		f.Consumers = gs.ConsumerInfos(g, now)
 		for i := range f.Consumers {
-			if c := g.consumers[f.Consumers[i].Name]; c != nil {
+			if c := g.Consumers[f.Consumers[i].Name]; c != nil {
 				f.Consumers[i].Entries = pendingList(gs.Store, g, c, proto.StreamIDMin, proto.StreamIDMax, limit, 0, now, room)
 			}
 		}
@@ -481,95 +482,42 @@ func streamInfo(gs *groupState, t *topic.Topic, s *proto.StreamQuery, now int64,
 	return info, nil
 }
 
-func streamGroupInfo(gs *groupState, g *group, s topic.StreamShape, now int64) proto.StreamGroupInfo {
-	counts := g.pendingBy(now)
+func streamGroupInfo(gs *group.Set, g *group.Group, s topic.StreamShape, now int64) proto.StreamGroupInfo {
+	counts := g.PendingBy(now)
 	total := uint64(0)
 	for _, n := range counts {
 		total += n
 	}
-	info := proto.StreamGroupInfo{Name: g.name, LastDelivered: g.pos, EntriesRead: g.entriesRead, Lag: gs.lag(g, s), Pending: total, ConsumerCount: len(g.consumers)}
+	info := proto.StreamGroupInfo{Name: g.Name, LastDelivered: g.Pos, EntriesRead: g.EntriesRead, Lag: gs.Lag(g, s), Pending: total, ConsumerCount: len(g.Consumers)}
 	if counts[0] > 0 {
 		info.ConsumerCount++
 	}
 	return info
 }
 
-// nobody is the consumer number for pending entries that were released or whose HTTP lease expired.
-const nobody = math.MaxUint32
-
-// pendingBy counts the pending entries of each consumer at now. Consumer 0 is the HTTP consumer.
-func (g *group) pendingBy(now int64) map[uint32]uint64 {
-	out := make(map[uint32]uint64)
-	if len(g.expiring) == 0 && g.settings.MaxDeliveries == 0 {
-		rest := g.pendingCount()
-		for num, c := range g.byNum {
-			if c.pending > 0 {
-				out[num] = uint64(c.pending)
-				rest -= c.pending
-			}
-		}
-		if rest == 0 {
-			return out
-		}
-		clear(out) // the owners of the rest depend on lease deadlines, so scan
+func describePending(st *store.Store, g *group.Group, l *group.Lease, now int64) proto.PendingEntry {
+	if l.Unowned(now) {
+		return proto.PendingEntry{ID: l.Stream, Idle: -1, Count: uint64(l.Count)}
 	}
-	g.countPending(out, now)
-	return out
-}
-
-// consumerInfos describes a group's consumers, sorted by name. The HTTP consumer is included while
-// it holds a lease.
-func (gs *groupState) consumerInfos(g *group, now int64) []proto.ConsumerInfo {
-	counts := g.pendingBy(now)
-	wall := gs.Stamp.Wall + now - gs.Stamp.Cluster
-	var out []proto.ConsumerInfo
-	for _, name := range order.SortedKeys(g.consumers) {
-		c := g.consumers[name]
-		seen := max(c.seen, c.polled)
-		f := proto.ConsumerInfo{Name: name, Pending: counts[c.num], SeenAt: seen, ActiveAt: c.active, Idle: max(wall-seen, 0), Inactive: -1}
-		if c.active >= 0 {
-			f.Inactive = max(wall-c.active, 0)
-		}
-		out = append(out, f)
-	}
-	if counts[0] > 0 {
-		f := proto.ConsumerInfo{Name: proto.HTTPConsumer, Pending: counts[0], SeenAt: wall, ActiveAt: wall}
-		i := sort.Search(len(out), func(i int) bool { return out[i].Name > f.Name })
-		out = slices.Insert(out, i, f)
-	}
-	return out
-}
-
-func (g *group) consumerName(num uint32) string {
-	if c := g.byNum[num]; c != nil {
-		return c.name
-	}
-	return proto.HTTPConsumer
-}
-
-func describePending(st *store.Store, g *group, l *lease, now int64) proto.PendingEntry {
-	if l.nobodys(now) {
-		return proto.PendingEntry{ID: l.stream, Idle: -1, Count: uint64(l.count)}
-	}
-	return proto.PendingEntry{ID: l.stream, Consumer: g.consumerName(l.consumer), Idle: max(now-l.granted, 0), DeliveredAt: st.WallAt(l.granted), Count: uint64(l.count)}
+	return proto.PendingEntry{ID: l.Stream, Consumer: g.ConsumerName(l.Consumer), Idle: max(now-l.Granted, 0), DeliveredAt: st.WallAt(l.Granted), Count: uint64(l.Count)}
 }
 
 // pendingList lists up to limit pending entries with IDs in [start, end] that have been idle for at
 // least idle ms. If c is not nil, it lists only that consumer's.
-func pendingList(st *store.Store, g *group, c *consumer, start, end proto.StreamID, limit uint64, idle, now int64, room *proto.ReplyBudget) []proto.PendingEntry {
+func pendingList(st *store.Store, g *group.Group, c *group.Consumer, start, end proto.StreamID, limit uint64, idle, now int64, room *proto.ReplyBudget) []proto.PendingEntry {
 	var out []proto.PendingEntry
 	if limit == 0 {
 		return nil
 	}
-	g.eachFrom(start, c, now, func(_ uint64, l *lease) bool {
-		if proto.Less(end, l.stream) {
-			return g.topic.Rewound
+	g.EachFrom(start, c, now, func(_ uint64, l *group.Lease) bool {
+		if proto.Less(end, l.Stream) {
+			return g.Topic.Rewound
 		}
-		if st.Level >= feature.Level2 && l.nobodys(now) {
+		if st.Level >= feature.Level2 && l.Unowned(now) {
 			if c != nil {
 				return true // an unowned entry is not listed under the HTTP consumer either
 			}
-		} else if now-l.granted < idle {
+		} else if now-l.Granted < idle {
 			return true
 		}
 		if !room.Charge(64, len(out) == 0) {
@@ -581,34 +529,34 @@ func pendingList(st *store.Store, g *group, c *consumer, start, end proto.Stream
 	return out
 }
 
-func pendingSummary(st *store.Store, g *group, now int64) *proto.PendingInfo {
+func pendingSummary(st *store.Store, g *group.Group, now int64) *proto.PendingInfo {
 	p := &proto.PendingInfo{}
-	counts := g.pendingBy(now)
+	counts := g.PendingBy(now)
 	for num, n := range counts {
 		p.Total += n
-		if num != nobody {
-			p.Consumers = append(p.Consumers, proto.ConsumerInfo{Name: g.consumerName(num), Pending: n})
+		if num != group.NoConsumer {
+			p.Consumers = append(p.Consumers, proto.ConsumerInfo{Name: g.ConsumerName(num), Pending: n})
 		}
 	}
 	sort.Slice(p.Consumers, func(i, j int) bool { return p.Consumers[i].Name < p.Consumers[j].Name })
 	if p.Total == 0 {
 		return p
 	}
-	g.eachFrom(proto.StreamIDMin, nil, now, func(_ uint64, l *lease) bool {
-		p.Min = l.stream
+	g.EachFrom(proto.StreamIDMin, nil, now, func(_ uint64, l *group.Lease) bool {
+		p.Min = l.Stream
 		return false
 	})
-	p.Max = g.lastPending(now)
+	p.Max = g.LastPending(now)
 	return p
 }
 
-func pendingRange(st *store.Store, g *group, s *proto.StreamQuery, now int64) *proto.PendingInfo {
+func pendingRange(st *store.Store, g *group.Group, s *proto.StreamQuery, now int64) *proto.PendingInfo {
 	p := &proto.PendingInfo{}
-	var c *consumer
+	var c *group.Consumer
 	if s.Consumer == proto.HTTPConsumer {
-		c = &consumer{} // number 0
+		c = &group.Consumer{} // number 0
 	} else if s.Consumer != "" {
-		if c = g.consumers[s.Consumer]; c == nil {
+		if c = g.Consumers[s.Consumer]; c == nil {
 			return p
 		}
 	}

@@ -5,6 +5,7 @@ import (
 	"slices"
 
 	"tercet.dev/tercet/engine/internal/block"
+	"tercet.dev/tercet/engine/internal/group"
 	"tercet.dev/tercet/engine/internal/order"
 	"tercet.dev/tercet/engine/internal/proto"
 	"tercet.dev/tercet/engine/internal/topic"
@@ -13,7 +14,7 @@ import (
 )
 
 func applyStreamReadGroup(sh *shardState, c *proto.StreamReadGroup, res *proto.Result) error {
-	groups := make([]*group, len(c.Streams))
+	groups := make([]*group.Group, len(c.Streams))
 	for i := range c.Streams {
 		t, code := sh.Keyspace.findStream(c.Streams[i].Key)
 		if code == errs.WrongType {
@@ -21,13 +22,13 @@ func applyStreamReadGroup(sh *shardState, c *proto.StreamReadGroup, res *proto.R
 			return nil
 		}
 		if t != nil {
-			groups[i] = groupsOf(t).groups[c.Group]
+			groups[i] = group.Of(t).ByName[c.Group]
 		}
 		if groups[i] == nil {
 			res.Code, res.Count = errs.GroupNotFound, int64(i)
 			return nil
 		}
-		if p := &c.Streams[i]; byKey(&groups[i].settings) && (p.New || p.ID == proto.StreamIDMax) {
+		if p := &c.Streams[i]; group.ByKey(&groups[i].Settings) && (p.New || p.ID == proto.StreamIDMax) {
 			res.Code = errs.KeyedGroup
 			return nil
 		}
@@ -38,9 +39,9 @@ func applyStreamReadGroup(sh *shardState, c *proto.StreamReadGroup, res *proto.R
 		return nil
 	}
 	// Check that every group accepts the consumer before delivering anything.
-	consumers := make([]*consumer, len(groups))
+	consumers := make([]*group.Consumer, len(groups))
 	for _, g := range groups {
-		if g.raiseVersion(); !admitsConsumer(sh.Groups, g, c.Consumer) {
+		if g.RaiseVersion(); !admitsConsumer(sh.Groups, g, c.Consumer) {
 			res.Code = errs.TooManyConsumers
 			return nil
 		}
@@ -66,8 +67,8 @@ func applyStreamReadGroup(sh *shardState, c *proto.StreamReadGroup, res *proto.R
 	full, cut := false, false
 	for i := range c.Streams {
 		p, g, k := &c.Streams[i], groups[i], consumers[i]
-		sh.Groups.fold(g)
-		sh.Groups.audit(g).catchUp()
+		sh.Groups.Fold(g)
+		sh.Groups.Audit(g).CatchUp()
 		read := proto.StreamRead{Key: p.Key, From: p.ID}
 		count := total
 		if c.Count > 0 {
@@ -93,8 +94,8 @@ func applyStreamReadGroup(sh *shardState, c *proto.StreamReadGroup, res *proto.R
 			out.Reads = append(out.Reads, read)
 		}
 		total -= uint64(len(read.Entries))
-		if g.parked {
-			sh.Groups.recheckWaiters(g)
+		if g.HasWaiters {
+			sh.Groups.RecheckWaiters(g)
 		}
 	}
 	if len(out.Reads) > 0 {
@@ -116,49 +117,40 @@ func applyStreamReadGroup(sh *shardState, c *proto.StreamReadGroup, res *proto.R
 	return nil
 }
 
-// pendingDeadline returns when an entry delivered now becomes due for redelivery: never, unless the
-// group has a visibility timeout.
-func (g *group) pendingDeadline(now int64) int64 {
-	if v := g.settings.Visibility.Milliseconds(); v > 0 {
-		return now + v
-	}
-	return order.Never
-}
-
 // readSkipped delivers messages that the group's cursor skipped while their deployment was excluded.
 // done means that the read must stop, and full that the group is at its limit of unacknowledged
 // messages.
-func readSkipped(gs *groupState, g *group, k *consumer, c *proto.StreamReadGroup, count uint64, read *proto.StreamRead, room *proto.ReplyBudget) (done, full bool, err error) {
+func readSkipped(gs *group.Set, g *group.Group, k *group.Consumer, c *proto.StreamReadGroup, count uint64, read *proto.StreamRead, room *proto.ReplyBudget) (done, full bool, err error) {
 	var left leftBehind
-	for now, at := gs.Stamp.Cluster, gs.CommandTime().Cluster; g.behind > 0 && uint64(len(read.Entries)) < count; {
+	for now, at := gs.Stamp.Cluster, gs.CommandTime().Cluster; g.Behind > 0 && uint64(len(read.Entries)) < count; {
 		b, i, err := left.next(gs, g, now)
 		if err != nil {
 			return false, false, err
 		}
-		if g.passBehind(b, i); b == nil {
+		if g.AdvanceSkipped(b, i); b == nil {
 			break
 		}
 		off, dep := b.Base+uint64(i), b.Dep(i)
 		switch {
-		case g.held(b, i) > at:
+		case g.Held(b, i) > at:
 			return true, false, nil
-		case !c.NoAck && !gs.hasRoom(g):
+		case !c.NoAck && !gs.HasRoom(g):
 			return false, true, nil
 		case !room.ChargeEntry(b.SizeOf(i), !room.NonEmpty):
 			read.Cut = true
 			return true, false, nil
 		}
-		g.pass(dep, g.parts[dep], off+1)
-		g.received(off)
-		g.entriesRead = -1
+		g.Pass(dep, g.Parts[dep], off+1)
+		g.Received(off)
+		g.EntriesRead = -1
 		read.Entries = append(read.Entries, gs.Topics.StreamEntry(b, i))
 		if c.NoAck {
 			continue
 		}
-		g.take(off, g.put(off, dep, b.StreamOf(i), b.Expiry(i)), k, at, g.pendingDeadline(at), 1)
-		g.ages.note(now, gs.Stamp.Wall-b.PublishedWall(i))
-		g.delivered++
-		k.gotSome(g, gs.Stamp.Wall)
+		g.Take(off, g.Put(off, dep, b.StreamOf(i), b.Expiry(i)), k, at, g.PendingDeadline(at), 1)
+		g.Ages.Note(now, gs.Stamp.Wall-b.PublishedWall(i))
+		g.Delivered++
+		k.MarkActive(g, gs.Stamp.Wall)
 		gs.DirtyBytes.Add(48)
 	}
 	return false, false, nil
@@ -169,12 +161,12 @@ const entriesAheadMax = 256
 
 // readNew implements XREADGROUP ">": it delivers new entries, then those due for redelivery. It
 // reports whether the group's limit of unacknowledged messages stopped it.
-func readNew(gs *groupState, g *group, k *consumer, c *proto.StreamReadGroup, count uint64, read *proto.StreamRead, room *proto.ReplyBudget) (limited bool, err error) {
-	t, now, at := g.topic, gs.Stamp.Cluster, gs.CommandTime().Cluster
+func readNew(gs *group.Set, g *group.Group, k *group.Consumer, c *proto.StreamReadGroup, count uint64, read *proto.StreamRead, room *proto.ReplyBudget) (limited bool, err error) {
+	t, now, at := g.Topic, gs.Stamp.Cluster, gs.CommandTime().Cluster
 	if c.NoAck {
 		gs.Topics.ScheduleDrop(t)
 	}
-	if g.paused() {
+	if g.Paused() {
 		count = 0
 	}
 	if c.Claim && count > 0 {
@@ -189,10 +181,10 @@ func readNew(gs *groupState, g *group, k *consumer, c *proto.StreamReadGroup, co
 	if done, full, err := readSkipped(gs, g, k, c, count, read, room); err != nil || done || full {
 		return full, err
 	}
-	if g.next < t.Next {
-		read.Entries = slices.Grow(read.Entries, int(min(count, t.Next-g.next, entriesAheadMax)))
+	if g.Next < t.Next {
+		read.Entries = slices.Grow(read.Entries, int(min(count, t.Next-g.Next, entriesAheadMax)))
 	}
-	for looks, skips := looksMax, gs.ScanLimit(); uint64(len(read.Entries)) < count && skips > 0; {
+	for looks, skips := group.SkipsMax, gs.ScanLimit(); uint64(len(read.Entries)) < count && skips > 0; {
 		b, i, err := atCursor(gs.Topics, g, now)
 		if err != nil {
 			return false, err
@@ -201,30 +193,30 @@ func readNew(gs *groupState, g *group, k *consumer, c *proto.StreamReadGroup, co
 			break
 		}
 		off, id := b.Base+uint64(i), b.StreamOf(i)
-		if n := g.skips(b, i); n > 0 { // skip messages of an excluded deployment
-			g.advance(off + uint64(n))
-			g.pos = b.StreamOf(i + n - 1)
-			g.entriesRead = -1
+		if n := g.Skips(b, i); n > 0 { // skip messages of an excluded deployment
+			g.Advance(off + uint64(n))
+			g.Pos = b.StreamOf(i + n - 1)
+			g.EntriesRead = -1
 			if looks--; looks == 0 {
 				break
 			}
 			continue
 		}
-		if !proto.Less(g.pos, id) {
-			g.skip(b, i, now)
-			g.advance(off + 1) // the group's position was set beyond this ID
+		if !proto.Less(g.Pos, id) {
+			g.Skip(b, i, now)
+			g.Advance(off + 1) // the group's position was set beyond this ID
 			continue
 		}
-		var l *lease
-		if g.ahead > 0 {
-			l = g.find(off)
+		var l *group.Lease
+		if g.Ahead > 0 {
+			l = g.Find(off)
 		}
-		if l == nil && g.held(b, i) > at {
+		if l == nil && g.Held(b, i) > at {
 			break
 		}
-		passed := l != nil && l.passedOver(at)
+		passed := l != nil && l.SkippedByRead(at)
 		if !passed {
-			if l == nil && !c.NoAck && !gs.hasRoom(g) {
+			if l == nil && !c.NoAck && !gs.HasRoom(g) {
 				limited = true
 				break
 			}
@@ -233,69 +225,69 @@ func readNew(gs *groupState, g *group, k *consumer, c *proto.StreamReadGroup, co
 				return false, nil
 			}
 		}
-		if err := gs.countRead(g, id, first); err != nil {
+		if err := gs.CountRead(g, id, first); err != nil {
 			return false, err
 		}
-		g.pos = id
-		g.advance(off + 1)
+		g.Pos = id
+		g.Advance(off + 1)
 		if passed {
 			skips--
 			continue
 		}
 		if l != nil {
-			l = g.find(off) // advance may have compacted the chunk, which invalidates l
+			l = g.Find(off) // advance may have compacted the chunk, which invalidates l
 		} else {
-			g.received(off)
+			g.Received(off)
 		}
 		read.Entries = append(read.Entries, gs.Topics.StreamEntry(b, i))
 		if c.NoAck {
 			continue
 		}
 		if l == nil {
-			l = g.put(off, b.Dep(i), id, b.Expiry(i))
+			l = g.Put(off, b.Dep(i), id, b.Expiry(i))
 		}
-		g.take(off, l, k, at, g.pendingDeadline(at), 1)
-		g.ages.note(now, gs.Stamp.Wall-b.PublishedWall(i))
-		g.delivered++
-		k.gotSome(g, gs.Stamp.Wall)
+		g.Take(off, l, k, at, g.PendingDeadline(at), 1)
+		g.Ages.Note(now, gs.Stamp.Wall-b.PublishedWall(i))
+		g.Delivered++
+		k.MarkActive(g, gs.Stamp.Wall)
 		gs.DirtyBytes.Add(48)
 	}
 	for uint64(len(read.Entries)) < count {
-		off, l := g.retry()
-		if l == nil || l.due() > at {
+		off, l := g.Retry()
+		if l == nil || l.Due() > at {
 			break
 		}
-		g.observe(l)
-		if !c.NoAck && !gs.hasRoomForRetry(g) {
+		g.Observe(l)
+		if !c.NoAck && !gs.HasRoomForRetry(g) {
 			return true, nil
 		}
 		if t.Removed(off) {
-			g.forfeit(off, l, proto.LostRemoved)
+			g.RemoveAsLost(off, l, proto.LostRemoved)
 			continue
 		}
-		b, i, err := gs.Topics.BlockAt(t, g.cur, off)
+		b, i, err := gs.Topics.BlockAt(t, g.Cur, off)
 		if err != nil {
 			return false, err
 		}
-		if !room.ChargeEntry(l.sizeIn(b, i), !room.NonEmpty) {
+		if !room.ChargeEntry(l.SizeIn(b, i), !room.NonEmpty) {
 			read.Cut = true
 			break
 		}
-		g.ready.Pop()
+		g.Ready.Pop()
 		again := gs.Topics.StreamEntry(b, i)
 		if c.Claim || c.ClaimIdle > 0 && gs.Level >= feature.Level2 {
-			again.Claimed, again.Idle, again.Count = true, l.idleAt(at), uint64(l.count)
+			again.Claimed, again.Idle, again.Count = true, l.IdleAt(at), uint64(l.Count)
 		}
 		read.Entries = append(read.Entries, again)
 		if c.NoAck {
-			g.remove(off, l)
+			g.Remove(off, l)
 			continue
 		}
-		g.take(off, l, k, at, g.pendingDeadline(at), min(l.count, math.MaxUint32-1)+1)
-		g.ages.note(now, gs.Stamp.Wall-b.PublishedWall(i))
-		g.delivered++
-		g.redelivered++
-		k.gotSome(g, gs.Stamp.Wall)
+		g.Take(off, l, k, at, g.PendingDeadline(at), min(l.Count, math.MaxUint32-1)+1)
+		g.Ages.Note(now, gs.Stamp.Wall-b.PublishedWall(i))
+		g.Delivered++
+		g.Redelivered++
+		k.MarkActive(g, gs.Stamp.Wall)
 		gs.DirtyBytes.Add(48)
 	}
 	return limited, nil
@@ -303,26 +295,26 @@ func readNew(gs *groupState, g *group, k *consumer, c *proto.StreamReadGroup, co
 
 // readIdle claims, in stream order, pending entries that have been idle for at least idle ms. The
 // pending list may be long, so it skips chunks whose oldest delivery is too recent.
-func readIdle(ts *topic.Set, g *group, k *consumer, idle int64, count uint64, read *proto.StreamRead, room *proto.ReplyBudget) error {
-	t, now, at := g.topic, ts.Stamp.Cluster, ts.CommandTime().Cluster
+func readIdle(ts *topic.Set, g *group.Group, k *group.Consumer, idle int64, count uint64, read *proto.StreamRead, room *proto.ReplyBudget) error {
+	t, now, at := g.Topic, ts.Stamp.Cluster, ts.CommandTime().Cluster
 	var offs []uint64
-	for c := range g.chunksIn(t.First, order.Endless) {
-		if !c.mayPend(now) || c.oldest > 0 && now-c.oldest < idle {
+	for c := range g.ChunksIn(t.First, order.Endless) {
+		if !c.MayPend(now) || c.Oldest > 0 && now-c.Oldest < idle {
 			continue
 		}
 		offs = offs[:0]
 		oldest := now
-		g.scanChunk(c, 0, func(off uint64, l *lease) bool {
-			if g.pends(l, now) && !t.Removed(off) {
-				oldest = min(oldest, l.granted)
-				if l.idleAt(at) >= idle && !l.heldByHTTP(at) {
+		g.ScanChunk(c, 0, func(off uint64, l *group.Lease) bool {
+			if g.IsPending(l, now) && !t.Removed(off) {
+				oldest = min(oldest, l.Granted)
+				if l.IdleAt(at) >= idle && !l.HeldByHTTP(at) {
 					offs = append(offs, off)
 				}
 			}
 			return uint64(len(offs)) < count
 		})
 		if len(offs) == 0 {
-			c.oldest = oldest
+			c.Oldest = oldest
 			continue
 		}
 		for _, off := range offs {
@@ -339,43 +331,43 @@ func readIdle(ts *topic.Set, g *group, k *consumer, idle int64, count uint64, re
 
 // claimIdle transfers an idle pending entry to k. It reports whether the reply budget prevented
 // that.
-func claimIdle(ts *topic.Set, g *group, k *consumer, off uint64, read *proto.StreamRead, room *proto.ReplyBudget) (cut bool, err error) {
-	now, at, l := ts.Stamp.Cluster, ts.CommandTime().Cluster, g.find(off)
-	if g.exhausted(l) {
-		g.exhaust(off, l, now, proto.ParkMaxDeliveries)
+func claimIdle(ts *topic.Set, g *group.Group, k *group.Consumer, off uint64, read *proto.StreamRead, room *proto.ReplyBudget) (cut bool, err error) {
+	now, at, l := ts.Stamp.Cluster, ts.CommandTime().Cluster, g.Find(off)
+	if g.Exhausted(l) {
+		g.Exhaust(off, l, now, proto.ParkMaxDeliveries)
 		return false, nil
 	}
-	b, i, err := ts.BlockAt(g.topic, nil, off)
+	b, i, err := ts.BlockAt(g.Topic, nil, off)
 	if err != nil {
 		return false, err
 	}
-	if !room.ChargeEntry(l.sizeIn(b, i), !room.NonEmpty) {
+	if !room.ChargeEntry(l.SizeIn(b, i), !room.NonEmpty) {
 		read.Cut = true
 		return true, nil
 	}
 	s := ts.StreamEntry(b, i)
-	s.Claimed, s.Idle, s.Count = true, l.idleAt(at), uint64(l.count)
+	s.Claimed, s.Idle, s.Count = true, l.IdleAt(at), uint64(l.Count)
 	read.Entries = append(read.Entries, s)
-	g.take(off, l, k, at, g.pendingDeadline(at), min(l.count, math.MaxUint32-1)+1)
-	k.gotSome(g, ts.Stamp.Wall)
+	g.Take(off, l, k, at, g.PendingDeadline(at), min(l.Count, math.MaxUint32-1)+1)
+	k.MarkActive(g, ts.Stamp.Wall)
 	ts.DirtyBytes.Add(48)
 	return false, nil
 }
 
 // readHistory redelivers the consumer's own pending entries with IDs above read.From.
-func readHistory(ts *topic.Set, g *group, k *consumer, count uint64, read *proto.StreamRead, room *proto.ReplyBudget) error {
-	t, now, at := g.topic, ts.Stamp.Cluster, ts.CommandTime().Cluster
+func readHistory(ts *topic.Set, g *group.Group, k *group.Consumer, count uint64, read *proto.StreamRead, room *proto.ReplyBudget) error {
+	t, now, at := g.Topic, ts.Stamp.Cluster, ts.CommandTime().Cluster
 	from, ok := proto.StreamID.Next(read.From)
-	if !ok || k.pending == 0 || count == 0 {
+	if !ok || k.Pending == 0 || count == 0 {
 		return nil
 	}
 	var hint *block.Block
 	var failed error
-	left := k.pending
-	g.eachFrom(from, k, now, func(off uint64, l *lease) bool {
+	left := k.Pending
+	g.EachFrom(from, k, now, func(off uint64, l *group.Lease) bool {
 		left--
 		if t.Removed(off) {
-			read.Entries = append(read.Entries, proto.StreamEntry{ID: l.stream, Deleted: true})
+			read.Entries = append(read.Entries, proto.StreamEntry{ID: l.Stream, Deleted: true})
 			return left > 0 && uint64(len(read.Entries)) < count
 		}
 		b, i, err := ts.BlockAt(t, hint, off)
@@ -384,12 +376,12 @@ func readHistory(ts *topic.Set, g *group, k *consumer, count uint64, read *proto
 			return false
 		}
 		hint = b
-		if !room.ChargeEntry(l.sizeIn(b, i), !room.NonEmpty) {
+		if !room.ChargeEntry(l.SizeIn(b, i), !room.NonEmpty) {
 			read.Cut = true
 			return false
 		}
 		read.Entries = append(read.Entries, ts.StreamEntry(b, i))
-		g.take(off, l, k, at, g.pendingDeadline(at), min(l.count, math.MaxUint32-1)+1)
+		g.Take(off, l, k, at, g.PendingDeadline(at), min(l.Count, math.MaxUint32-1)+1)
 		ts.DirtyBytes.Add(48)
 		return left > 0 && uint64(len(read.Entries)) < count
 	})

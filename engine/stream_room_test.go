@@ -6,6 +6,7 @@ import (
 	"strings"
 	"testing"
 
+	"tercet.dev/tercet/engine/internal/group"
 	"tercet.dev/tercet/engine/internal/store"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/feature"
@@ -162,7 +163,7 @@ func TestConsumersFirst(t *testing.T) {
 		l.add(key, sid(1, 0), "f", "v")
 		l.group(&StreamGroup{Op: GroupCreate, Key: key, Group: "g"})
 	}
-	l.e.shard.Groups.consumersMax = 3
+	l.e.shard.Groups.ConsumersMax = 3
 	for i := range uint64(3) {
 		l.add("b", sid(i+2, 0), "f", "v")
 		l.readGroup("b", "g", fmt.Sprint("c", i), 1)
@@ -170,7 +171,7 @@ func TestConsumersFirst(t *testing.T) {
 	both := &StreamReadGroup{Group: "g", Consumer: "new", Streams: []StreamPosition{{Key: "a", New: true}, {Key: "b", New: true}}}
 	want(t, "a new consumer", l.do(both).Code, errs.TooManyConsumers)
 	want(t, "pending", l.pendings("a", "g"), "")
-	want(t, "consumers", len(groupsOf(l.e.shard.Topics.ByName["a"]).groups["g"].consumers), 0)
+	want(t, "consumers", len(group.Of(l.e.shard.Topics.ByName["a"]).ByName["g"].Consumers), 0)
 	want(t, "XGROUP CREATECONSUMER", l.group(&StreamGroup{Op: GroupAddConsumer, Key: "b", Group: "g", Consumer: "new"}).Code, errs.TooManyConsumers)
 	both.Consumer = "c2"
 	want(t, "a known one", len(l.do(both).Stream.Reads), 2)
@@ -184,7 +185,7 @@ func TestConsumerForEachRequest(t *testing.T) {
 	for i := range uint64(10) {
 		id := sid(i+1, 0)
 		l.add("s", id, "f", "v")
-		l.e.shard.Groups.consumersMax = 3
+		l.e.shard.Groups.ConsumersMax = 3
 		want(t, "read", l.readGroup("s", "g", fmt.Sprint("c", i), 1), fmt.Sprintf("s: %d-0[f v]", id.Ms))
 		if i != 1 {
 			l.do(&StreamAck{Key: "s", Group: "g", IDs: []StreamID{id}})

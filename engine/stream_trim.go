@@ -4,6 +4,7 @@ import (
 	"math"
 
 	"tercet.dev/tercet/engine/internal/block"
+	"tercet.dev/tercet/engine/internal/group"
 	"tercet.dev/tercet/engine/internal/order"
 	"tercet.dev/tercet/engine/internal/proto"
 	"tercet.dev/tercet/engine/internal/topic"
@@ -13,7 +14,7 @@ import (
 )
 
 // trim trims a topic and returns the number of entries removed.
-func trim(gs *groupState, t *topic.Topic, c *proto.Trim) (uint64, error) {
+func trim(gs *group.Set, t *topic.Topic, c *proto.Trim) (uint64, error) {
 	now := gs.Stamp.Cluster
 	var n uint64
 	all := false
@@ -54,14 +55,14 @@ func trim(gs *groupState, t *topic.Topic, c *proto.Trim) (uint64, error) {
 		dropRefs(gs, t, to)
 		trimBelow(gs, t, to)
 	default:
-		for _, g := range groupsOf(t).byInc {
-			if g.settings.Park {
-				gs.fold(g) // park the entries that exhausted their deliveries before this trim
+		for _, g := range group.Of(t).ByInc {
+			if g.Settings.Park {
+				gs.Fold(g) // park the entries that exhausted their deliveries before this trim
 			}
 		}
 		trimBelow(gs, t, to)
 	}
-	gs.deletedFrom(t)
+	gs.DeletedFrom(t)
 	dropTrimmedIfFull(gs, t)
 	t.Changed, t.Dirty = gs.Index, true
 	gs.NoteKey(t.Name)
@@ -71,10 +72,10 @@ func trim(gs *groupState, t *topic.Topic, c *proto.Trim) (uint64, error) {
 
 // trimBelow removes the entries below an offset, and counts undelivered ones as lost for each
 // group.
-func trimBelow(gs *groupState, t *topic.Topic, to uint64) {
-	for _, g := range groupsOf(t).byInc { // map order does not matter
-		if g.ledger.Low < to {
-			gs.audit(g).writeOff(to, proto.LostRemoved)
+func trimBelow(gs *group.Set, t *topic.Topic, to uint64) {
+	for _, g := range group.Of(t).ByInc { // map order does not matter
+		if g.Ledger.Low < to {
+			gs.Audit(g).WriteOff(to, proto.LostRemoved)
 		}
 	}
 	t.RemoveBelow(to)
@@ -85,13 +86,13 @@ func trimBelow(gs *groupState, t *topic.Topic, to uint64) {
 const ackedLooks = 10_000
 
 // trimAcked removes the entries below an offset that every group has acknowledged.
-func trimAcked(gs *groupState, t *topic.Topic, to uint64, now int64) (n uint64, err error) {
-	for _, g := range groupsOf(t).byInc { // keep what any group has not received yet
-		next := g.next
+func trimAcked(gs *group.Set, t *topic.Topic, to uint64, now int64) (n uint64, err error) {
+	for _, g := range group.Of(t).ByInc { // keep what any group has not received yet
+		next := g.Next
 		if next < to && gs.Level >= feature.Level2 { // the group's last-delivered ID may be ahead of its cursor
-			b, i, err := gs.Topics.FirstLive(t, g.cur, next, now, false)
-			if err == nil && b != nil && !proto.Less(g.pos, b.StreamOf(i)) {
-				next, err = gs.Topics.OffsetAfterID(t, g.pos)
+			b, i, err := gs.Topics.FirstLive(t, g.Cur, next, now, false)
+			if err == nil && b != nil && !proto.Less(g.Pos, b.StreamOf(i)) {
+				next, err = gs.Topics.OffsetAfterID(t, g.Pos)
 			}
 			if err != nil {
 				return 0, err
@@ -110,8 +111,8 @@ func trimAcked(gs *groupState, t *topic.Topic, to uint64, now int64) (n uint64, 
 		if off >= to {
 			return n, nil
 		}
-		if !needed(t, b, i, now) {
-			if err := gs.remove(t, b, off); err != nil {
+		if !group.Needed(t, b, i, now) {
+			if err := gs.Remove(t, b, off); err != nil {
 				return n, err
 			}
 			n++
@@ -121,33 +122,14 @@ func trimAcked(gs *groupState, t *topic.Topic, to uint64, now int64) (n uint64, 
 	return n, nil
 }
 
-// needed reports whether some group has yet to receive or acknowledge a message.
-func needed(t *topic.Topic, b *block.Block, i uint32, now int64) bool {
-	off, dep := b.Base+uint64(i), b.Dep(i)
-	for _, g := range groupsOf(t).byInc { // map order does not matter
-		l := g.find(off)
-		if l == nil {
-			if !g.passed(off, dep) && (*g.level < feature.Level2 || g.reaches(b, i)) {
-				return true
-			}
-			continue
-		}
-		if v, ok := g.view(off, l, now); ok && v.state != settledAhead {
-			g.observe(l)
-			return true
-		}
-	}
-	return false
-}
-
 // dropRefs removes the live entries below an offset from every group's unacknowledged set (DELREF).
-func dropRefs(gs *groupState, t *topic.Topic, to uint64) {
-	for _, inc := range order.SortedKeys(groupsOf(t).byInc) {
-		g := groupsOf(t).byInc[inc]
-		gs.fold(g)
-		gs.DirtyBytes.Add(int64(24 * g.removeAll(removal{to: to, stored: true, lost: proto.LostRemoved})))
-		if g.parked {
-			gs.recheckWaiters(g)
+func dropRefs(gs *group.Set, t *topic.Topic, to uint64) {
+	for _, inc := range order.SortedKeys(group.Of(t).ByInc) {
+		g := group.Of(t).ByInc[inc]
+		gs.Fold(g)
+		gs.DirtyBytes.Add(int64(24 * g.RemoveAll(group.Removal{To: to, Stored: true, Lost: proto.LostRemoved})))
+		if g.HasWaiters {
+			gs.RecheckWaiters(g)
 		}
 	}
 }
@@ -156,24 +138,24 @@ func dropRefs(gs *groupState, t *topic.Topic, to uint64) {
 // that are full. They can never be delivered again, and would block the group forever. From level 3
 // on only live leases block a group, but the same thresholds limit what a capped stream leaves
 // behind.
-func dropTrimmedIfFull(gs *groupState, t *topic.Topic) {
+func dropTrimmedIfFull(gs *group.Set, t *topic.Topic) {
 	most := limits.ParkedPerGroupMax
 	if gs.Level < feature.Level2 {
 		most = math.MaxInt
 	}
-	for _, inc := range order.SortedWhere(groupsOf(t).byInc, func(g *group) bool { return g.unsettled() >= gs.unsettledLimit(g) || g.live >= most }) {
-		g := groupsOf(t).byInc[inc]
-		gs.fold(g)
-		pending, parkedFull := g.unsettled() >= gs.unsettledLimit(g), g.parkedCount >= most
+	for _, inc := range order.SortedWhere(group.Of(t).ByInc, func(g *group.Group) bool { return g.Unsettled() >= gs.UnsettledLimit(g) || g.Live >= most }) {
+		g := group.Of(t).ByInc[inc]
+		gs.Fold(g)
+		pending, parkedFull := g.Unsettled() >= gs.UnsettledLimit(g), g.ParkedCount >= most
 		if !pending && !parkedFull {
 			continue
 		}
-		n := g.removeAll(removal{to: t.First, lost: proto.LostRemoved, wanted: func(kind entryKind, consumer uint32) bool {
-			return pending && (kind == kindWaiting || kind == kindLeased && consumer != 0) || parkedFull && kind == kindParked
+		n := g.RemoveAll(group.Removal{To: t.First, Lost: proto.LostRemoved, Wanted: func(kind group.EntryKind, consumer uint32) bool {
+			return pending && (kind == group.KindWaiting || kind == group.KindLeased && consumer != 0) || parkedFull && kind == group.KindParked
 		}})
 		gs.DirtyBytes.Add(int64(24 * n))
-		if g.parked {
-			gs.recheckWaiters(g)
+		if g.HasWaiters {
+			gs.RecheckWaiters(g)
 		}
 	}
 }
@@ -222,7 +204,7 @@ func applyStreamDelete(sh *shardState, c *proto.StreamDelete, res *proto.Result)
 }
 
 // deleteEntry deletes an entry, handling references from pending lists as refs says.
-func deleteEntry(gs *groupState, t *topic.Topic, id proto.StreamID, refs proto.RefPolicy) (int8, error) {
+func deleteEntry(gs *group.Set, t *topic.Topic, id proto.StreamID, refs proto.RefPolicy) (int8, error) {
 	now := gs.Stamp.Cluster
 	b, i, err := gs.Topics.EntryAt(t, id, now)
 	if err != nil || b == nil {
@@ -232,36 +214,36 @@ func deleteEntry(gs *groupState, t *topic.Topic, id proto.StreamID, refs proto.R
 		return proto.StatusNotFound, err
 	}
 	off := b.Base + uint64(i)
-	if refs == proto.Acked && needed(t, b, i, now) {
+	if refs == proto.Acked && group.Needed(t, b, i, now) {
 		return proto.StatusKept, nil
 	}
-	for _, inc := range order.SortedKeys(groupsOf(t).byInc) {
-		g := groupsOf(t).byInc[inc]
-		gs.fold(g)
-		gs.audit(g).removing(b, i)
+	for _, inc := range order.SortedKeys(group.Of(t).ByInc) {
+		g := group.Of(t).ByInc[inc]
+		gs.Fold(g)
+		gs.Audit(g).BeforeRemove(b, i)
 		// A parked entry whose message is deleted could be neither listed nor redriven.
-		if l := g.find(off); l != nil && (refs == proto.DelRef || gs.Level >= feature.Level2 && l.state == parked) {
-			g.forfeit(off, l, proto.LostRemoved)
-			if g.parked {
-				gs.recheckWaiters(g)
+		if l := g.Find(off); l != nil && (refs == proto.DelRef || gs.Level >= feature.Level2 && l.State == group.Parked) {
+			g.RemoveAsLost(off, l, proto.LostRemoved)
+			if g.HasWaiters {
+				gs.RecheckWaiters(g)
 			}
 		}
 	}
-	gs.deletedFrom(t)
-	return proto.StatusDeleted, gs.removeEntry(t, b, i)
+	gs.DeletedFrom(t)
+	return proto.StatusDeleted, gs.RemoveEntry(t, b, i)
 }
 
 // dropRefsTo removes an already deleted entry from every group's pending list.
-func dropRefsTo(gs *groupState, t *topic.Topic, id proto.StreamID) {
+func dropRefsTo(gs *group.Set, t *topic.Topic, id proto.StreamID) {
 	now := gs.Stamp.Cluster
-	for _, inc := range order.SortedKeys(groupsOf(t).byInc) {
-		g := groupsOf(t).byInc[inc]
-		if off, l := g.findID(id, now); l != nil && !l.heldByHTTP(gs.CommandTime().Cluster) {
-			g.raiseVersion()
-			g.dropRemoved(off, l)
+	for _, inc := range order.SortedKeys(group.Of(t).ByInc) {
+		g := group.Of(t).ByInc[inc]
+		if off, l := g.FindID(id, now); l != nil && !l.HeldByHTTP(gs.CommandTime().Cluster) {
+			g.RaiseVersion()
+			g.DropRemoved(off, l)
 			gs.DirtyBytes.Add(24)
-			if g.parked {
-				gs.recheckWaiters(g)
+			if g.HasWaiters {
+				gs.RecheckWaiters(g)
 			}
 		}
 	}

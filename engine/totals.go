@@ -1,6 +1,7 @@
 package engine
 
 import (
+	"tercet.dev/tercet/engine/internal/group"
 	"tercet.dev/tercet/engine/internal/order"
 	"tercet.dev/tercet/engine/internal/proto"
 	"tercet.dev/tercet/engine/internal/topic"
@@ -42,16 +43,16 @@ func addTotals(ts *topic.Set, out *proto.Totals, incs []uint64) {
 		if t == nil {
 			continue // deleted meanwhile
 		}
-		out.Groups += len(groupsOf(t).groups)
+		out.Groups += len(group.Of(t).ByName)
 		out.Delayed += t.Delayed
 		lowest := t.Next
-		for _, g := range groupsOf(t).byInc {
-			g.fold(now, foldAll)
-			lowest = min(lowest, max(g.next, t.First, t.Gone))
+		for _, g := range group.Of(t).ByInc {
+			g.Fold(now, group.FoldAll)
+			lowest = min(lowest, max(g.Next, t.First, t.Gone))
 			out.Ready += readyTotal(ts, g, now)
-			out.Inflight += uint64(g.inflight)
-			out.Parked += uint64(g.parkedCount)
-			out.Waiting += uint64(max(g.unsettled()-g.ahead-g.inflight, 0))
+			out.Inflight += uint64(g.Inflight)
+			out.Parked += uint64(g.ParkedCount)
+			out.Waiting += uint64(max(g.Unsettled()-g.Ahead-g.Inflight, 0))
 		}
 		if lowest == t.Next || ts.DB == nil {
 			continue
@@ -68,7 +69,7 @@ func addTotals(ts *topic.Set, out *proto.Totals, incs []uint64) {
 
 // readyTotal counts the live messages that a group has not received yet. It returns 0 if the store
 // cannot be read.
-func readyTotal(ts *topic.Set, g *group, now int64) uint64 {
+func readyTotal(ts *topic.Set, g *group.Group, now int64) uint64 {
 	if ts.DB == nil {
 		return 0
 	}

@@ -5,6 +5,7 @@ import (
 	"testing"
 	"time"
 
+	"tercet.dev/tercet/engine/internal/group"
 	"tercet.dev/tercet/engine/internal/store"
 	"tercet.dev/tercet/internal/feature"
 )
@@ -58,7 +59,7 @@ func TestBacklogBehindRetiredDeployment(t *testing.T) {
 	l.apply(publish("old"), publish("old"), publish("old"))
 	serve(10)
 	backlog(3, 0)
-	serve(2 * looksMax)
+	serve(2 * group.SkipsMax)
 	backlog(3, 0)
 	serve(1000, publish("unread")) // beyond the blocks that are counted
 	l.apply(publish("new"))

@@ -10,6 +10,7 @@ import (
 
 	"github.com/cockroachdb/pebble/v2"
 
+	"tercet.dev/tercet/engine/internal/group"
 	"tercet.dev/tercet/engine/internal/order"
 	"tercet.dev/tercet/engine/internal/pack"
 	"tercet.dev/tercet/engine/internal/proto"
@@ -238,7 +239,7 @@ func (us *uploadState) endUpload(u *upload, dead bool) {
 // unused reports whether the topic was created by an upload and has no messages, groups or uploads.
 // Any later use, even in this entry, changes its version.
 func (us *uploadState) unused(t *topic.Topic) bool {
-	if us.Level < feature.Level2 || t.CreatedByUpload != t.Changed || t.CreatedByUpload == us.Index || t.Published > 0 || len(groupsOf(t).groups) > 0 {
+	if us.Level < feature.Level2 || t.CreatedByUpload != t.Changed || t.CreatedByUpload == us.Index || t.Published > 0 || len(group.Of(t).ByName) > 0 {
 		return false
 	}
 	for _, u := range us.uploads {

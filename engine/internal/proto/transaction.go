@@ -150,7 +150,7 @@ type StreamGuard struct {
 	// Until is the earliest cluster time at which a message that the commands used expires or
 	// exhausts its deliveries; 0 for never.
 	Until int64
-	// Crowded is the value of crowd.full that the script saw, which lowers the groups' limits. It
+	// Crowded is the value of shardLimit.Full that the script saw, which lowers the groups' limits. It
 	// is checked only if groups is not empty.
 	Crowded bool
 	Groups  []GroupVersion

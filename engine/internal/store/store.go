@@ -151,7 +151,7 @@ const (
 	ReclaimPressureEvery = 4_000
 )
 
-// A chunk of unacknowledged messages covers 1<<chunkShift consecutive offsets, like a chunk of removal marks. From feature level 3 it
+// A chunk of unacknowledged messages covers 1<<ChunkShift consecutive offsets, like a chunk of removal marks. From feature level 3 it
 // covers only 1<<pageShift, because chunks are the unit of paging and each retry that comes due out of order reads and writes one.
 const (
 	ChunkShift = 12

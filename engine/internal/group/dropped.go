@@ -1,4 +1,4 @@
-package engine
+package group
 
 import (
 	"slices"
@@ -22,15 +22,15 @@ type doneNote struct {
 	off   uint64
 }
 
-// noteAcknowledged queues a message that the group has finished with, for dropAcknowledged to check at the end of the entry.
-func (gs *groupState) noteAcknowledged(g *group, off uint64) {
-	if g.topic.Settings.DropAcknowledged {
-		gs.done = append(gs.done, doneNote{g.topic, off})
+// NoteAcknowledged queues a message that the group has finished with, for DropAcknowledged to check at the end of the entry.
+func (gs *Set) NoteAcknowledged(g *Group, off uint64) {
+	if g.Topic.Settings.DropAcknowledged {
+		gs.done = append(gs.done, doneNote{g.Topic, off})
 	}
 }
 
-// dropAcknowledged removes the messages that all groups have finished with, among those queued by noteAcknowledged and ScheduleDrop.
-func (gs *groupState) dropAcknowledged() error {
+// DropAcknowledged removes the messages that all groups have finished with, among those queued by NoteAcknowledged and ScheduleDrop.
+func (gs *Set) DropAcknowledged() error {
 	if len(gs.done) == 0 && len(gs.Topics.Dropping) == 0 {
 		return nil
 	}
@@ -55,8 +55,8 @@ func (gs *groupState) dropAcknowledged() error {
 					return err
 				}
 			}
-			if b != nil && off >= b.Base && b.Expiry(uint32(off-b.Base)) > now && !needed(t, b, uint32(off-b.Base), now) {
-				if err := gs.remove(t, b, off); err != nil {
+			if b != nil && off >= b.Base && b.Expiry(uint32(off-b.Base)) > now && !Needed(t, b, uint32(off-b.Base), now) {
+				if err := gs.Remove(t, b, off); err != nil {
 					return err
 				}
 			}
@@ -83,9 +83,9 @@ func (gs *groupState) dropAcknowledged() error {
 }
 
 // dropHead removes up to *left messages from the head of the topic, stopping at the first that a group still needs.
-func (gs *groupState) dropHead(t *topic.Topic, left *int) error {
+func (gs *Set) dropHead(t *topic.Topic, left *int) error {
 	now := gs.Stamp.Cluster
-	if len(groupsOf(t).byInc) == 0 {
+	if len(Of(t).ByInc) == 0 {
 		gs.Topics.SetDropping(t, false)
 		return nil
 	}
@@ -102,7 +102,7 @@ func (gs *groupState) dropHead(t *topic.Topic, left *int) error {
 			off = b.Base + uint64(i)
 		}
 		t.RemoveBelow(min(off, kept))
-		if b == nil || needed(t, b, i, now) {
+		if b == nil || Needed(t, b, i, now) {
 			gs.Topics.SetDropping(t, false)
 			return nil
 		}
@@ -110,7 +110,7 @@ func (gs *groupState) dropHead(t *topic.Topic, left *int) error {
 			gs.Topics.SetDropping(t, true)
 			return nil
 		}
-		if err := gs.remove(t, b, off); err != nil {
+		if err := gs.Remove(t, b, off); err != nil {
 			return err
 		}
 	}

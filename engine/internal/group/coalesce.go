@@ -1,4 +1,4 @@
-package engine
+package group
 
 import (
 	"maps"
@@ -42,39 +42,39 @@ func (x *keyClaims) coalesce(key, off uint64) {
 	x.listed += len(offs)
 }
 
-// claimKey is called after a message with a concurrency key is leased. errs.OK means that the lease now holds the key. Otherwise the
+// ClaimKey is called after a message with a concurrency key is leased. errs.OK means that the lease now holds the key. Otherwise the
 // lease is undone, l is invalid, and the message was coalesced (errs.Coalesced) or must wait (errs.KeyBusy).
-func (gs *groupState) claimKey(g *group, off uint64, l *lease, key uint64) errs.Code {
+func (gs *Set) ClaimKey(g *Group, off uint64, l *Lease, key uint64) errs.Code {
 	x := gs.claimsOf(g)
 	at, holder := x.holderOf(g, key)
 	if holder == nil {
-		l.claims, l.coalesced, x.holders[key] = 1, false, off
+		l.Claims, l.Coalesced, x.holders[key] = 1, false, off
 		return errs.OK
 	}
-	if g.delivered--; l.count > 1 {
-		g.redelivered--
+	if g.Delivered--; l.Count > 1 {
+		g.Redelivered--
 	}
-	if !l.coalesced { // if already coalesced, it was counted by this holder or predates it
-		if g.exhausted(holder) || holder.claims == math.MaxUint16 {
-			g.takeBack(off, l, gs.Stamp.Cluster+keyBusyRetry)
+	if !l.Coalesced { // if already coalesced, it was counted by this holder or predates it
+		if g.Exhausted(holder) || holder.Claims == math.MaxUint16 {
+			g.TakeBack(off, l, gs.Stamp.Cluster+keyBusyRetry)
 			return errs.KeyBusy
 		}
-		holder.claims++
-		g.touch(at)
+		holder.Claims++
+		g.Touch(at)
 	}
 	if gs.Level < feature.Level4 {
-		g.acknowledge(off, l)
-		gs.noteAcknowledged(g, off)
+		g.Acknowledge(off, l)
+		gs.NoteAcknowledged(g, off)
 		return errs.Coalesced
 	}
-	l.coalesced = true
+	l.Coalesced = true
 	x.coalesce(key, off)
-	g.takeBack(off, l, min(holder.deadline+1, holder.expiry)) // the holder's own retry comes first
+	g.TakeBack(off, l, min(holder.Deadline+1, holder.Expiry)) // the holder's own retry comes first
 	return errs.Coalesced
 }
 
-// cover acknowledges the messages coalesced under the key of a holder that was just acknowledged. It invalidates every *lease.
-func (gs *groupState) cover(g *group, holder uint64) {
+// Cover acknowledges the messages coalesced under the key of a holder that was just acknowledged. It invalidates every *lease.
+func (gs *Set) Cover(g *Group, holder uint64) {
 	if gs.Level < feature.Level4 {
 		return
 	}
@@ -87,40 +87,40 @@ func (gs *groupState) cover(g *group, holder uint64) {
 	x.listed -= len(offs)
 	delete(x.coalesced, key)
 	for _, off := range order.SortedKeys(offs) {
-		gs.pager.trim()
-		switch l := g.find(off); {
+		gs.Pager.Trim()
+		switch l := g.Find(off); {
 		case !g.awaitsCover(off, l):
 		case left == 0:
 			x.coalesce(key, off)
 		default:
 			left--
-			g.acknowledge(off, l)
-			gs.noteAcknowledged(g, off)
+			g.Acknowledge(off, l)
+			gs.NoteAcknowledged(g, off)
 		}
 	}
 	gs.DirtyBytes.Add(int64(24 * (coveredMax - left)))
 }
 
-// holdsKey reports whether a folded entry holds its message's concurrency key.
-func (g *group) holdsKey(off uint64, l *lease) bool {
-	return l != nil && l.claims > 0 && l.running() && !g.topic.Removed(off)
+// HoldsKey reports whether a folded entry holds its message's concurrency key.
+func (g *Group) HoldsKey(off uint64, l *Lease) bool {
+	return l != nil && l.Claims > 0 && l.Running() && !g.Topic.Removed(off)
 }
 
 // awaitsCover reports whether a folded entry is a coalesced message.
-func (g *group) awaitsCover(off uint64, l *lease) bool {
-	return l != nil && l.coalesced && l.state == released && !g.topic.Removed(off)
+func (g *Group) awaitsCover(off uint64, l *Lease) bool {
+	return l != nil && l.Coalesced && l.State == Released && !g.Topic.Removed(off)
 }
 
 // holderOf returns the lease that holds a key, or nil. The group must be folded.
-func (x *keyClaims) holderOf(g *group, key uint64) (uint64, *lease) {
-	if len(x.holders) > 2*g.inflight+64 {
+func (x *keyClaims) holderOf(g *Group, key uint64) (uint64, *Lease) {
+	if len(x.holders) > 2*g.Inflight+64 {
 		maps.DeleteFunc(x.holders, func(_, off uint64) bool {
-			l, evicted := g.locate(off)
-			return !g.holdsKey(off, l) && (evicted == nil || evicted.summary.leaseEnd == order.Never)
+			l, evicted := g.Locate(off)
+			return !g.HoldsKey(off, l) && (evicted == nil || evicted.Summary.leaseEnd == order.Never)
 		})
 	}
 	if off, ok := x.holders[key]; ok {
-		if l := g.find(off); g.holdsKey(off, l) {
+		if l := g.Find(off); g.HoldsKey(off, l) {
 			return off, l
 		}
 	}
@@ -128,29 +128,29 @@ func (x *keyClaims) holderOf(g *group, key uint64) (uint64, *lease) {
 }
 
 // claimsOf returns a folded group's concurrency key index, rebuilding it if it is missing or mostly stale.
-func (gs *groupState) claimsOf(g *group) *keyClaims {
-	if x := g.claims; x != nil && x.listed <= 2*g.live+64 {
+func (gs *Set) claimsOf(g *Group) *keyClaims {
+	if x := g.Claims; x != nil && x.listed <= 2*g.Live+64 {
 		return x
 	}
 	x := &keyClaims{holders: make(map[uint64]uint64), coalesced: make(map[uint64]map[uint64]struct{})}
-	for c := range g.chunksIn(0, order.Endless) {
-		if c.evicted() && c.summary.leaseEnd == order.Never && !c.summary.coalesced {
+	for c := range g.ChunksIn(0, order.Endless) {
+		if c.Evicted() && c.Summary.leaseEnd == order.Never && !c.Summary.coalesced {
 			continue
 		}
-		g.eachIn(c, 0, order.Endless, func(off uint64, l *lease) {
-			if g.holdsKey(off, l) {
+		g.EachIn(c, 0, order.Endless, func(off uint64, l *Lease) {
+			if g.HoldsKey(off, l) {
 				x.holders[gs.keyAt(g, off)] = off
 			} else if g.awaitsCover(off, l) {
 				x.coalesce(gs.keyAt(g, off), off)
 			}
 		})
 	}
-	g.claims = x
+	g.Claims = x
 	return x
 }
 
-func (gs *groupState) keyAt(g *group, off uint64) uint64 {
-	b, i, err := gs.Topics.BlockAt(g.topic, g.cur, off)
+func (gs *Set) keyAt(g *Group, off uint64) uint64 {
+	b, i, err := gs.Topics.BlockAt(g.Topic, g.Cur, off)
 	store.MustRead(err)
 	return b.Key(i).ID()
 }

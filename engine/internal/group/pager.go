@@ -1,4 +1,4 @@
-package engine
+package group
 
 import (
 	"bytes"
@@ -14,9 +14,9 @@ import (
 
 // pager decides which chunks of a shard's groups are resident. The zero value never evicts.
 type pager struct {
-	gs *groupState
-	// slots is the cost of all resident chunks.
-	slots int
+	gs *Set
+	// Slots is the cost of all resident chunks.
+	Slots int
 	// oldest and newest are the ends of the queue of resident chunks. Eviction is second chance: a used chunk goes to the back once.
 	oldest, newest *chunk
 	// saving lists the chunks in the checkpoint batch that is being committed.
@@ -27,10 +27,10 @@ type pager struct {
 
 // residency is the pager's part of a chunk.
 type residency struct {
-	group        *group
+	group        *Group
 	older, newer *chunk
-	// summary is set while the chunk is evicted.
-	summary *summary
+	// Summary is set while the chunk is evicted.
+	Summary *summary
 	// unsaved is the row of an evicted chunk until a checkpoint has put it into the store.
 	unsaved []byte
 	cost    int32
@@ -45,7 +45,7 @@ type chunkCopy struct {
 	chunk *chunk
 }
 
-func (c *chunk) evicted() bool { return c.summary != nil }
+func (c *chunk) Evicted() bool { return c.Summary != nil }
 
 // link puts a resident chunk at the back of the queue.
 func (p *pager) link(c *chunk) {
@@ -70,21 +70,21 @@ func (p *pager) unlink(c *chunk) {
 	} else {
 		p.newest = c.older
 	}
-	p.slots -= int(c.cost)
+	p.Slots -= int(c.cost)
 	c.older, c.newer, c.cost = nil, nil, 0
 }
 
 // charge updates the memory accounting after a resident chunk's capacity has changed.
 func (p *pager) charge(c *chunk) {
-	cost := cap(c.slots) + store.ChunkOverhead
-	p.slots += cost - int(c.cost)
+	cost := cap(c.Slots) + store.ChunkOverhead
+	p.Slots += cost - int(c.cost)
 	c.cost = int32(cost)
 }
 
 // forget takes the chunks of a deleted group out of the queue.
-func (p *pager) forget(g *group) {
-	for _, c := range g.chunks {
-		if !c.evicted() {
+func (p *pager) forget(g *Group) {
+	for _, c := range g.Chunks {
+		if !c.Evicted() {
 			p.unlink(c)
 		}
 	}
@@ -94,11 +94,11 @@ func (p *pager) over() bool {
 	if p.gs == nil || p.oldest == nil || p.gs.Level < feature.Level3 {
 		return false
 	}
-	return p.gs.Config.ResidentSlots < 0 || p.slots > p.gs.Config.ResidentSlots+p.gs.crowd.leases
+	return p.gs.Config.ResidentSlots < 0 || p.Slots > p.gs.Config.ResidentSlots+p.gs.Limit.leases
 }
 
-// trim evicts chunks until memory is within the budget. It invalidates every *lease.
-func (p *pager) trim() {
+// Trim evicts chunks until memory is within the budget. It invalidates every *lease.
+func (p *pager) Trim() {
 	for p.over() {
 		c := p.oldest
 		if !c.used {
@@ -111,10 +111,10 @@ func (p *pager) trim() {
 	}
 }
 
-// trimInApply calls trim only during Apply. It is for code shared with queries, which hold only the read lock.
-func (p *pager) trimInApply() {
+// TrimInApply calls trim only during Apply. It is for code shared with queries, which hold only the read lock.
+func (p *pager) TrimInApply() {
 	if p.gs != nil && p.gs.Applying {
-		p.trim()
+		p.Trim()
 	}
 }
 
@@ -133,30 +133,30 @@ func (p *pager) evict(c *chunk) {
 	if g.foldChunk(c, now); c.live == 0 {
 		return
 	}
-	row := c.appendRow(p.gs.RowBuf[:0], g, now)
+	row := c.AppendRow(p.gs.RowBuf[:0], g, now)
 	p.gs.RowBuf = row[:0]
-	if c.dirty || c.saving {
+	if c.Dirty || c.saving {
 		c.unsaved = bytes.Clone(row)
 		p.gs.DirtyBytes.Add(int64(len(row)))
 	}
 	p.unlink(c)
-	c.summary = c.summarize(now, xxhash.Sum64(row))
-	c.slots, c.notes = nil, nil
-	g.indexed += len(c.summary.classes) - c.live
+	c.Summary = c.summarize(now, xxhash.Sum64(row))
+	c.Slots, c.notes = nil, nil
+	g.indexed += len(c.Summary.classes) - c.live
 	g.indexSummary(c)
 	g.compactHeaps()
 }
 
 // pageIn makes an evicted chunk resident. The write lock is held.
 func (p *pager) pageIn(c *chunk) {
-	g, s, read := c.group, c.summary, p.read(c)
-	c.slots, c.notes, c.summary, c.unsaved, c.used = read.slots, read.notes, nil, nil, true
+	g, s, read := c.group, c.Summary, p.read(c)
+	c.Slots, c.notes, c.Summary, c.unsaved, c.used = read.Slots, read.notes, nil, nil, true
 	p.link(c)
 	g.indexed += c.live - len(s.classes)
-	for i := range c.slots {
-		l := &c.slots[i]
-		if !l.idle() && !l.running() && l.due() <= p.gs.Stamp.Cluster {
-			l.flags |= flagReady // paging in must not leave a folded group with work to fold
+	for i := range c.Slots {
+		l := &c.Slots[i]
+		if !l.Idle() && !l.Running() && l.Due() <= p.gs.Stamp.Cluster {
+			l.Flags |= flagReady // paging in must not leave a folded group with work to fold
 		}
 		g.index(c.offset(l), l)
 	}
@@ -164,7 +164,7 @@ func (p *pager) pageIn(c *chunk) {
 
 // open returns c with its entries loaded. During Apply it pages c in; otherwise it may return a read-only copy.
 func (p *pager) open(c *chunk) *chunk {
-	if !c.evicted() {
+	if !c.Evicted() {
 		return c.own()
 	}
 	if p.gs.Applying {
@@ -172,11 +172,11 @@ func (p *pager) open(c *chunk) *chunk {
 		return c
 	}
 	cache := &p.copies[c.key%uint64(len(p.copies))]
-	if last := cache.Load(); last != nil && last.of == c.summary {
+	if last := cache.Load(); last != nil && last.of == c.Summary {
 		return last.chunk
 	}
 	read := p.read(c)
-	cache.Store(&chunkCopy{of: c.summary, chunk: read})
+	cache.Store(&chunkCopy{of: c.Summary, chunk: read})
 	return read
 }
 
@@ -184,11 +184,11 @@ func (p *pager) open(c *chunk) *chunk {
 func (p *pager) read(c *chunk) *chunk {
 	read, err := p.decode(c)
 	if err != nil {
-		store.MustRead(fmt.Errorf("engine: reading unacknowledged messages of group %q at offset %d: %w", c.group.name, c.base, err))
+		store.MustRead(fmt.Errorf("engine: reading unacknowledged messages of group %q at offset %d: %w", c.group.Name, c.Base, err))
 	}
-	for i := range read.slots {
-		if l := &read.slots[i]; l.state == leased && l.deadline <= c.summary.at {
-			l.flags = flagLapsed
+	for i := range read.Slots {
+		if l := &read.Slots[i]; l.State == Leased && l.Deadline <= c.Summary.at {
+			l.Flags = flagLapsed
 		}
 	}
 	return read
@@ -201,23 +201,23 @@ func (p *pager) decode(c *chunk) (read *chunk, err error) {
 		if gs.DB == nil {
 			return nil, store.ErrClosed
 		}
-		stored, closer, getErr := gs.DB.Get(gs.Key(store.RowChunk, g.topic.Inc, g.inc, c.key))
+		stored, closer, getErr := gs.DB.Get(gs.Key(store.RowChunk, g.Topic.Inc, g.Inc, c.key))
 		if getErr != nil {
 			return nil, getErr
 		}
 		defer func() { err = errors.Join(err, closer.Close()) }()
 		row = stored
 	}
-	if xxhash.Sum64(row) != c.summary.hash {
+	if xxhash.Sum64(row) != c.Summary.hash {
 		return nil, &store.CorruptError{File: gs.Config.FS.PathJoin(gs.Config.Dir, store.GenerationName(gs.Gen)), Detail: "the row differs from the one that was evicted", Remedy: store.RemedyReplace}
 	}
-	return parseChunk(g, c.key, row)
+	return ParseChunk(g, c.key, row)
 }
 
-// saved releases the in-memory rows of evicted chunks once the checkpoint batch that holds them is committed.
-func (p *pager) saved() {
+// Saved releases the in-memory rows of evicted chunks once the checkpoint batch that holds them is committed.
+func (p *pager) Saved() {
 	for _, c := range p.saving {
-		if c.saving = false; !c.dirty {
+		if c.saving = false; !c.Dirty {
 			c.unsaved = nil
 		}
 	}

@@ -1,0 +1,465 @@
+package group
+
+import (
+	"encoding/binary"
+	"fmt"
+	"slices"
+
+	"github.com/cespare/xxhash/v2"
+	"github.com/cockroachdb/pebble/v2"
+
+	"tercet.dev/tercet/engine/internal/order"
+	"tercet.dev/tercet/engine/internal/proto"
+	"tercet.dev/tercet/engine/internal/store"
+	"tercet.dev/tercet/internal/codec"
+	"tercet.dev/tercet/internal/feature"
+)
+
+// chunk holds a group's unacknowledged messages for one range of offsets. slots is sorted by offset and keeps freed slots until there
+// are too many. slots and notes are nil while the chunk is evicted.
+type chunk struct {
+	key          uint64 // base >> Group.Shift
+	Base         uint64 // the first offset of the range
+	Slots        []Lease
+	notes        map[uint16]string // the last error text of each message that was released with one
+	live         int
+	consumerBits uint64 // bit n%64 is set if consumer n may have entries in this chunk
+	Oldest       int64  // lower bound on the delivery times of the pending entries; unknown if not positive
+
+	lowest, highest proto.StreamID // bounds on the stream IDs of the entries
+
+	residency
+	Dirty  bool // differs from its stored row
+	stored bool // has a stored row
+	// borrowed is set while the chunk of a fork shares its slots and notes with the source.
+	borrowed bool
+}
+
+func (c *chunk) offset(l *Lease) uint64 { return c.Base + uint64(l.low) }
+
+// EndOf is the first offset after a chunk's range.
+func (g *Group) EndOf(c *chunk) uint64 { return c.Base + 1<<g.Shift }
+
+// firstID returns a lower bound on the ID of the chunk's first entry. If IDs increase with offsets, it exceeds all IDs of earlier
+// chunks.
+func (c *chunk) firstID() proto.StreamID {
+	if c.Evicted() {
+		return c.lowest
+	}
+	return c.Slots[0].Stream
+}
+
+func (c *chunk) noteConsumer(num uint32) {
+	if num != 0 {
+		c.consumerBits |= 1 << (num & 63)
+	}
+}
+
+// mayHold reports whether a consumer may have entries in the chunk. Consumer 0, the HTTP protocol, owns only its live leases.
+func (c *chunk) mayHold(num uint32) bool {
+	if c.Evicted() {
+		return c.Summary.has(func(k entryClass) bool { return k.consumer == num && (num != 0 || k.kind == KindLeased) })
+	}
+	return num == 0 || c.consumerBits&(1<<(num&63)) != 0
+}
+
+func (c *chunk) setNote(low uint16, text string) {
+	if text == "" {
+		return
+	}
+	if c.notes == nil {
+		c.notes = make(map[uint16]string)
+	}
+	c.notes[low] = text
+}
+
+// noteOf is Group.RecordedError for an entry of a resident chunk.
+func (c *chunk) noteOf(l *Lease) string {
+	if !l.errorIsCurrent() {
+		return ""
+	}
+	return c.notes[l.low]
+}
+
+func (c *chunk) noteBytes() int {
+	n := 0
+	for _, text := range c.notes {
+		n += len(text)
+	}
+	return n
+}
+
+// extendIDBounds extends the chunk's ID bounds to include id. If first is set, it resets them to id.
+func (c *chunk) extendIDBounds(id proto.StreamID, first bool) {
+	if first || proto.Less(id, c.lowest) {
+		c.lowest = id
+	}
+	if first || proto.Less(c.highest, id) {
+		c.highest = id
+	}
+}
+
+func (c *chunk) Covers(id proto.StreamID) bool {
+	return !proto.Less(id, c.lowest) && !proto.Less(c.highest, id)
+}
+
+// at returns the index of the slot for offset low, or the index at which to insert it.
+func (c *chunk) at(low uint16) (int, bool) {
+	s := c.Slots
+	if len(s) == 0 {
+		return 0, false
+	}
+	// Fast path: slots are usually consecutive, so the index is the distance from the first slot.
+	if i := int(low) - int(s[0].low); i >= 0 && i < len(s) && s[i].low == low {
+		return i, true
+	}
+	if low > s[len(s)-1].low {
+		return len(s), false
+	}
+	return slices.BinarySearchFunc(s, low, func(l Lease, low uint16) int { return int(l.low) - int(low) })
+}
+
+func (c *chunk) find(low uint16) *Lease {
+	if i, ok := c.at(low); ok && c.Slots[i].State != slotFree {
+		return &c.Slots[i]
+	}
+	return nil
+}
+
+// AppendRow appends the stored form of a resident chunk as of now, or returns nil if the chunk is then empty. Expired entries are
+// omitted and the others are written as if folded, so that replicas that cleaned up at different times write the same bytes.
+func (c *chunk) AppendRow(b []byte, g *Group, now int64) []byte {
+	n := 0
+	more := false // whether any entry needs the optional fields
+	for i := range c.Slots {
+		l := &c.Slots[i]
+		if l.State == slotFree {
+			continue
+		}
+		if v, ok := g.View(c.offset(l), l, now); ok {
+			n++
+			more = more || v.Kept || l.Base != 0 || l.Dep != 0 || c.noteOf(&v) != ""
+		}
+	}
+	if n == 0 {
+		return nil
+	}
+	b = append(b, store.RowVersion, proto.Flags(more))
+	b = binary.AppendUvarint(b, uint64(n))
+	var low uint16
+	var granted int64
+	var epoch, ms uint64
+	for i := range c.Slots {
+		l := &c.Slots[i]
+		if l.State == slotFree {
+			continue
+		}
+		v, ok := g.View(c.offset(l), l, now)
+		if !ok {
+			continue
+		}
+		l = &v
+		b = binary.AppendUvarint(b, uint64(l.low-low))
+		state := byte(l.State)
+		if l.Routed {
+			state |= routedBit
+		}
+		if l.State == Parked {
+			state |= byte(l.Why) << whyShift
+		} else if l.Coalesced {
+			state |= coalescedBit
+		}
+		if l.Handoffs == 0 && l.Claims == 0 {
+			b = append(b, state)
+		} else {
+			b = binary.AppendUvarint(binary.AppendUvarint(append(b, state|countsBit), uint64(l.Handoffs)), uint64(l.Claims))
+		}
+		b = binary.AppendUvarint(b, uint64(l.Count))
+		b = binary.AppendUvarint(b, uint64(l.Consumer))
+		b = codec.AppendVarint(b, int64(l.Epoch-epoch))
+		b = codec.AppendVarint(b, l.Granted-granted)
+		b = appendTime(b, l.Deadline, l.Granted)
+		b = appendTime(b, l.Expiry, l.Granted)
+		b = codec.AppendVarint(b, int64(l.Stream.Ms-ms))
+		b = binary.AppendUvarint(b, l.Stream.Seq)
+		if more {
+			base := uint64(l.Base) << 1
+			if l.Kept {
+				base |= 1
+			}
+			b = binary.AppendUvarint(b, base)
+			b = binary.AppendUvarint(b, l.Dep)
+			b = codec.AppendBytes(b, c.noteOf(l))
+		}
+		low, granted, epoch, ms = l.low, l.Granted, l.Epoch, l.Stream.Ms
+	}
+	return b
+}
+
+// appendTime appends at as a difference from from. The value never has a special encoding.
+func appendTime(b []byte, at, from int64) []byte {
+	if at == order.Never {
+		return append(b, 1)
+	}
+	// The lowest bit marks never, so the zigzag value is shifted left by one.
+	d := at - from
+	return binary.AppendUvarint(b, (uint64(d<<1)^uint64(d>>63))<<1)
+}
+
+func parseTime(r *proto.Reader, from int64) int64 {
+	u := r.Uvarint()
+	if u&1 != 0 {
+		return order.Never
+	}
+	u >>= 1
+	return from + (int64(u>>1) ^ -int64(u&1))
+}
+
+// The stored state byte has three bits for the state, three for the dead-letter reason, one that says handoff and claim counts follow,
+// and one for a routed lease. In a released entry, the lowest bit of the reason marks a coalesced message.
+const (
+	coalescedBit = 1 << whyShift
+	stateMask    = 0x07
+	whyShift     = 3
+	whyMask      = 0x38
+	countsBit    = 0x40
+	routedBit    = 0x80
+)
+
+// ParseChunk reads the chunk of g with that key.
+func ParseChunk(g *Group, key uint64, row []byte) (*chunk, error) {
+	r := proto.NewReader(row)
+	if v := r.Byte(); v != store.RowVersion {
+		return nil, store.RowError(store.RowChunk, v)
+	}
+	more := r.Flags(1) != 0
+	n := r.Count(10)
+	mask := uint64(1)<<g.Shift - 1
+	if uint64(n) > mask+1 {
+		return nil, proto.ErrMalformed
+	}
+	c := &chunk{key: key, Base: key << g.Shift, Slots: make([]Lease, 0, n), stored: true}
+	var prev Lease
+	for i := range n {
+		d := r.UpTo(mask)
+		if i > 0 && d == 0 || uint64(prev.low)+d > mask {
+			return nil, proto.ErrMalformed
+		}
+		state := r.Byte()
+		var handoffs, claims uint16
+		if state&countsBit != 0 {
+			handoffs, claims = uint16(r.UpTo(1<<16-1)), uint16(r.UpTo(1<<16-1))
+		}
+		l := Lease{low: prev.low + uint16(d), State: leaseState(state & stateMask), Why: proto.ParkReason(state & whyMask >> whyShift), Routed: state&routedBit != 0, Count: uint32(r.UpTo(1<<32 - 1)), Consumer: uint32(r.UpTo(1<<32 - 1))}
+		l.Routed = l.Routed && l.State == Leased // older rows may have the bit set after XNACK
+		l.Handoffs, l.Claims = handoffs, claims
+		if l.State == Released && state&whyMask == coalescedBit {
+			l.Coalesced, l.Why = true, proto.ParkUnknown
+		}
+		l.Epoch = prev.Epoch + uint64(r.Varint())
+		l.Granted = prev.Granted + r.Varint()
+		l.Deadline = parseTime(&r, l.Granted)
+		l.Expiry = parseTime(&r, l.Granted)
+		l.Stream = proto.StreamID{Ms: prev.Stream.Ms + uint64(r.Varint()), Seq: r.Uvarint()}
+		if more {
+			base := r.UpTo(1<<33 - 1) // may exceed count in rows where count overflowed
+			l.Base, l.Kept = uint32(base>>1), base&1 != 0
+			l.Dep = r.Uvarint()
+			c.setNote(l.low, r.Text())
+		}
+		if r.Failed || state&countsBit != 0 && handoffs|claims == 0 || l.State == slotFree || l.State > Parked ||
+			l.Why > proto.ParkReasonLast || l.Why != proto.ParkUnknown && l.State != Parked {
+			return nil, proto.ErrMalformed
+		}
+		c.Slots = append(c.Slots, l)
+		prev = l
+	}
+	c.live = n
+	return c, r.Err()
+}
+
+// putChunk adds a resident chunk to the group without updating the group's entry counters.
+func (g *Group) putChunk(key uint64, c *chunk) {
+	c.key, c.Base, c.group, g.Chunks[key] = key, key<<g.Shift, g, c
+	if n := len(g.order); n == 0 || g.order[n-1] < key {
+		g.order = append(g.order, key)
+	} else {
+		i, _ := slices.BinarySearch(g.order, key)
+		g.order = slices.Insert(g.order, i, key)
+	}
+	g.pager.link(c)
+}
+
+// deleteChunk removes a chunk. The next checkpoint deletes its row.
+func (g *Group) deleteChunk(c *chunk) {
+	if c.stored {
+		g.gone = append(g.gone, c.key)
+	}
+	if !c.Evicted() {
+		g.pager.unlink(c)
+	}
+	delete(g.Chunks, c.key)
+	g.lastChunk.Store(nil)
+	if i, _ := slices.BinarySearch(g.order, c.key); i == 0 && len(g.order) > 64 {
+		g.order = g.order[1:] // avoids copying: a large set usually shrinks from the front
+	} else {
+		g.order = slices.Delete(g.order, i, i+1)
+	}
+}
+
+// ChunkShift returns log2 of the chunk size at the current feature level.
+func (gs *Set) ChunkShift() uint8 {
+	if gs.Level < feature.Level3 {
+		return store.ChunkShift
+	}
+	return gs.Config.PageShift
+}
+
+// Rechunk moves the entries into chunks of another size. Counters and heap items stay as they are.
+func (g *Group) Rechunk(shift uint8) {
+	old := slices.Collect(g.ChunksIn(0, order.Endless))
+	for _, c := range old {
+		g.deleteChunk(g.pager.open(c))
+	}
+	g.Shift, g.Dirty = shift, true
+	for _, from := range old {
+		for _, l := range from.Slots {
+			if l.State == slotFree {
+				continue
+			}
+			off, note := from.offset(&l), from.notes[l.low]
+			c := g.chunk(off)
+			if c == nil {
+				c = &chunk{Dirty: true}
+				g.putChunk(off>>shift, c)
+			}
+			l.low = uint16(off - c.Base)
+			c.extendIDBounds(l.Stream, c.live == 0)
+			c.noteConsumer(l.Consumer)
+			c.setNote(l.low, note)
+			c.Slots = append(c.Slots, l)
+			c.live++
+			g.pager.charge(c)
+		}
+		from.Slots = nil
+	}
+}
+
+// addChunk adds a chunk loaded from the store to the group and updates its counters. The next rebuild adds the heap items.
+func (g *Group) addChunk(key uint64, c *chunk) error {
+	g.putChunk(key, c)
+	g.noteBytes += c.noteBytes() // the limit is not checked: the rows may include notes that have since expired
+	g.Live += c.live
+	g.indexed += c.live
+	g.crowd.Held += c.live
+	for i := range c.Slots {
+		l := &c.Slots[i]
+		c.extendIDBounds(l.Stream, i == 0)
+		if !g.Passed(c.offset(l), l.Dep) {
+			g.Ahead++
+		}
+		if l.Kept {
+			g.keep(c.offset(l))
+		}
+		switch l.State {
+		case Leased:
+			g.CountInflight(1)
+		case Parked:
+			g.CountParked(1)
+		}
+		if l.State == SettledAhead {
+			g.Settled++
+		}
+		if l.Consumer != 0 {
+			c.noteConsumer(l.Consumer)
+			if owner := g.byNum[l.Consumer]; owner != nil {
+				owner.Pending++
+			} else {
+				return fmt.Errorf("an entry of unknown consumer %d: %w", l.Consumer, proto.ErrMalformed)
+			}
+		}
+	}
+	return nil
+}
+
+// loadChunk adds a stored chunk to its group.
+func (gs *Set) loadChunk(key, v []byte) error {
+	tinc, _ := store.KeyPart(key, 0)
+	ginc, _ := store.KeyPart(key, 1)
+	no, _ := store.KeyPart(key, 2)
+	t := gs.Topics.ByInc[tinc]
+	if t == nil || Of(t).ByInc[ginc] == nil {
+		return fmt.Errorf("unsettled messages of unknown group %d: %w", ginc, proto.ErrMalformed)
+	}
+	c, err := ParseChunk(Of(t).ByInc[ginc], no, v)
+	if err != nil {
+		return err
+	}
+	g := Of(t).ByInc[ginc]
+	if err := g.addChunk(no, c); err != nil || gs.Level < feature.Level3 {
+		return err
+	}
+	g.foldChunk(c, gs.Stamp.Cluster) // expired leases would count as live, and raise the pager's budget
+	gs.Pager.evictIfOver(c)
+	return nil
+}
+
+// foldDirty folds the chunks that a checkpoint is about to write. Rows are written in folded form, and the loss counters in the
+// group's row must agree with them.
+func (g *Group) foldDirty(now int64) {
+	if !g.Dirty || !g.countsLosses() || !g.Expiring.Due(now) && !g.leaseEnds.Due(now) {
+		return
+	}
+	for c := range g.ChunksIn(0, order.Endless) {
+		if c.Dirty && !c.Evicted() {
+			g.foldChunk(c, now)
+		}
+	}
+}
+
+// EncodeChunks puts the changed chunks of a group into a checkpoint.
+func (gs *Set) EncodeChunks(batch *pebble.Batch, g *Group) {
+	for c := range g.ChunksIn(0, order.Endless) {
+		if !c.Dirty {
+			continue
+		}
+		c.Dirty, c.saving = false, true
+		gs.Pager.saving = append(gs.Pager.saving, c)
+		row := c.unsaved
+		if !c.Evicted() {
+			if row = c.AppendRow(gs.RowBuf[:0], g, gs.Stamp.Cluster); row != nil {
+				gs.RowBuf = row[:0]
+			}
+		}
+		if row != nil {
+			gs.Put(batch, row, store.RowChunk, g.Topic.Inc, g.Inc, c.key)
+		} else if c.stored {
+			_ = batch.Delete(gs.Key(store.RowChunk, g.Topic.Inc, g.Inc, c.key), nil)
+		}
+		c.stored = row != nil
+	}
+}
+
+// appendChunks appends the canonical form of the group's unacknowledged messages for the state hash: each chunk's row as of now. From
+// feature level 3 it appends the row's hash instead, which an evicted chunk keeps in its summary.
+func (g *Group) appendChunks(b []byte, now int64) []byte {
+	var row []byte
+	for c := range g.ChunksIn(0, order.Endless) {
+		switch s := c.Summary; {
+		case s != nil && s.expired(now):
+			continue
+		case s != nil && s.Current(now):
+			b = binary.LittleEndian.AppendUint64(binary.AppendUvarint(b, c.key+1), s.hash)
+			continue
+		}
+		if row = g.pager.open(c).AppendRow(row[:0], g, now); len(row) == 0 {
+			continue
+		}
+		if b = binary.AppendUvarint(b, c.key+1); *g.level >= feature.Level3 {
+			b = binary.LittleEndian.AppendUint64(b, xxhash.Sum64(row))
+		} else {
+			b = codec.AppendBytes(b, row)
+		}
+	}
+	return b
+}

@@ -1,0 +1,76 @@
+package group
+
+import (
+	"maps"
+	"slices"
+
+	"tercet.dev/tercet/engine/internal/topic"
+)
+
+// InitCopy prepares an empty set for copies of the groups in source.
+func (gs *Set) InitCopy(source *Set) {
+	gs.Pager.gs, gs.Past.stamp = gs, &gs.Stamp
+	gs.Limit, gs.UnsettledMax, gs.ValkeyMax, gs.ConsumersMax = source.Limit, source.UnsettledMax, source.ValkeyMax, source.ConsumersMax
+}
+
+// Clone copies a group. The chunks' entries are shared with the source, copy-on-write.
+func (gs *Set) Clone(t *topic.Topic, source *Group) (*Group, error) {
+	gs.RowBuf = source.AppendRow(gs.RowBuf[:0])
+	g, err := ParseGroup(t, source.Inc, gs.RowBuf)
+	if err != nil {
+		return nil, err
+	}
+	gs.Add(t, g)
+	Of(t).Keyed = nil // no stream command reads the index of a keyed group, so XADD must not build it
+	g.Live, g.Ahead, g.Inflight, g.ParkedCount, g.Settled = source.Live, source.Ahead, source.Inflight, source.ParkedCount, source.Settled
+	g.indexed, g.noteBytes, g.Kept, g.Cur = source.indexed, source.noteBytes, maps.Clone(source.Kept), source.Cur
+	g.leaseEnds, g.Pending = slices.Clone(source.leaseEnds), slices.Clone(source.Pending)
+	g.Ready, g.Expiring = slices.Clone(source.Ready), slices.Clone(source.Expiring)
+	consumers := make([]Consumer, 0, len(source.byNum))
+	for _, c := range source.byNum {
+		consumers = append(consumers, *c)
+		g.addConsumer(&consumers[len(consumers)-1])
+	}
+	chunks := make([]chunk, len(source.order))
+	g.order, g.Chunks = slices.Clone(source.order), make(map[uint64]*chunk, len(chunks))
+	for i, key := range g.order {
+		c := &chunks[i]
+		*c = *source.Chunks[key]
+		c.group, c.older, c.newer, c.cost, g.Chunks[key] = g, nil, nil, 0, c
+		if c.borrowed = !c.Evicted(); c.borrowed {
+			c.Dirty = true // if the fork evicts it, the store may have another row by the time it is read back
+			gs.Pager.link(c)
+		}
+	}
+	return g, nil
+}
+
+// own copies a resident chunk's entries if they are shared with a fork's source. Call it before accessing them.
+func (c *chunk) own() *chunk {
+	if c.borrowed {
+		c.Slots, c.notes, c.borrowed = slices.Clone(c.Slots), maps.Clone(c.notes), false
+	}
+	return c
+}
+
+// beforeFold gives a fork its own copy of the chunk at off before the source folds an entry in it. Folding is the only change to a
+// group that does not invalidate the fork.
+func (g *Group) beforeFold(off uint64) {
+	if g.Borrower == nil {
+		return
+	}
+	if c := g.Borrower.chunk(off); c != nil {
+		c.own()
+	}
+}
+
+// Observe records that the fork's running command depends on l staying in the pending list.
+func (g *Group) Observe(l *Lease) {
+	if g.Fork == nil {
+		return
+	}
+	g.Fork.Observed++
+	if g.Fork.DependOn(l.Expiry); l.State == Leased && g.Exhausted(l) {
+		g.Fork.DependOn(l.Deadline)
+	}
+}

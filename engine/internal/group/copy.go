@@ -1,0 +1,195 @@
+package group
+
+import (
+	"cmp"
+	"slices"
+	"sort"
+
+	"tercet.dev/tercet/engine/internal/block"
+	"tercet.dev/tercet/engine/internal/order"
+	"tercet.dev/tercet/engine/internal/proto"
+	"tercet.dev/tercet/engine/internal/topic"
+	"tercet.dev/tercet/internal/limits"
+)
+
+// COPY of a stream. The copy is a new topic. The source's live entries become one block, whose
+// records are built here and appear in no Raft entry, and each group's pending list is rebuilt. All
+// of this happens in one apply step, so the size of a copy is limited.
+//
+// An entry that is pending but deleted from the stream keeps its ID: it gets a placeholder in the
+// block, in ID order, which is marked as removed at once.
+
+// CopyItem is an entry of the copy.
+type CopyItem struct {
+	ID     proto.StreamID
+	Off    uint64 // offset in the source topic
+	Dep    uint64
+	Expiry int64
+	Block  *block.Block // nil for an entry that is pending but deleted from the stream
+	At     uint32
+}
+
+// PlanCopy lists the entries to copy, in ID order. An item's index is its offset in the copy.
+type copyPlan struct {
+	Items []CopyItem
+	// Indexes into items: live has the entries still in the stream, byOff has all of them, sorted
+	// by source offset.
+	live, byOff []int
+}
+
+// newCursor maps a source cursor to the copy: it returns the new offset of the first live entry at or
+// after off.
+func (p *copyPlan) newCursor(off uint64) uint64 {
+	if off == order.Endless {
+		return off
+	}
+	if k := sort.Search(len(p.live), func(n int) bool { return p.Items[p.live[n]].Off >= off }); k < len(p.live) {
+		return uint64(p.live[k])
+	}
+	return uint64(len(p.Items))
+}
+
+// newOffset returns the new offset of the entry at source offset off, or false if it is not copied.
+func (p *copyPlan) newOffset(off uint64) (int, bool) {
+	k := sort.Search(len(p.byOff), func(n int) bool { return p.Items[p.byOff[n]].Off >= off })
+	if k == len(p.byOff) || p.Items[p.byOff[k]].Off != off {
+		return 0, false
+	}
+	return p.byOff[k], true
+}
+
+// PlanCopy lists the entries to copy from src, or returns nil if they exceed the limits. The
+// groups' expired leases must have been cleaned up.
+func (gs *Set) PlanCopy(src *topic.Topic) (*copyPlan, error) {
+	now := gs.Stamp.Cluster
+	var items []CopyItem
+	bytes := uint64(0)
+	var b *block.Block
+	var i uint32
+	var err error
+	for off := uint64(0); ; off++ {
+		if b, i, err = gs.Topics.FirstLive(src, b, off, now, false); err != nil {
+			return nil, err
+		}
+		if b == nil {
+			break
+		}
+		off = b.Base + uint64(i)
+		items = append(items, CopyItem{ID: b.StreamOf(i), Off: off, Dep: b.Dep(i), Expiry: b.Expiry(i), Block: b, At: i})
+		bytes += b.SizeOf(i)
+		if len(items) > limits.CopyEntriesMax || bytes > 2*limits.CopyBytesMax {
+			return nil, nil
+		}
+	}
+	count := len(items)
+	missing := make(map[uint64]bool)
+	for _, inc := range order.SortedKeys(Of(src).ByInc) {
+		g := Of(src).ByInc[inc]
+		if count += len(g.byNum) + g.Live + 1; count > 2*limits.CopyEntriesMax {
+			return nil, nil
+		}
+		g.Each(func(off uint64, l *Lease) {
+			if !missing[off] && src.Removed(off) && g.IsPending(l, now) {
+				missing[off] = true
+				items = append(items, CopyItem{ID: l.Stream, Off: off, Dep: l.Dep, Expiry: l.Expiry})
+			}
+		})
+	}
+	p := &copyPlan{Items: items, byOff: make([]int, len(items))}
+	if len(missing) > 0 {
+		slices.SortFunc(items, func(a, b CopyItem) int { return cmp.Or(a.ID.Compare(b.ID), cmp.Compare(a.Off, b.Off)) })
+	}
+	for k := range items {
+		p.byOff[k] = k
+		if items[k].Block != nil {
+			p.live = append(p.live, k)
+		}
+	}
+	slices.SortFunc(p.byOff, func(a, b int) int { return cmp.Compare(items[a].Off, items[b].Off) })
+	return p, nil
+}
+
+// CopyGroup copies the group from into topic t. Its expired leases must have been cleaned up.
+func (gs *Set) CopyGroup(t *topic.Topic, from *Group, p *copyPlan) error {
+	now := gs.Stamp.Cluster
+	gs.Incarnations++
+	g := New(t, from.Name, gs.Incarnations)
+	g.Pos, g.Next, g.Epoch = from.Pos, p.newCursor(from.Next), from.Epoch
+	g.Delivered, g.Redelivered, g.Acked = from.Delivered, from.Redelivered, from.Acked
+	g.Settings = from.Settings
+	g.Settings.ExcludeDeployments = slices.Clone(from.Settings.ExcludeDeployments)
+	g.indexExcludes()
+	g.Lost, _ = gs.Audit(from).Lost()
+	if g.Override.Merged = from.Override.Merged; from.Override.Layers != nil {
+		g.Override.Layers = proto.CloneLayers(from.Override.Layers) // the leader removes it unless a subscription matches the copy
+	}
+	g.Valkey, g.EntriesRead, g.consumerCount = from.Valkey, from.EntriesRead, from.consumerCount
+	for _, num := range from.consumerNumbers() {
+		k := from.byNum[num]
+		g.addConsumer(&Consumer{name: k.name, Num: k.Num, Seen: k.Seen, active: k.active, dirty: true})
+	}
+	for dep, old := range from.Parts {
+		n := &Partition{next: p.newCursor(old.next)}
+		for _, s := range old.Open {
+			s.from, s.to = p.newCursor(s.from), p.newCursor(s.to)
+			n.Open = append(n.Open, s)
+		}
+		if g.Parts == nil {
+			g.Parts = make(map[uint64]*Partition, len(from.Parts))
+		}
+		g.Parts[dep] = n
+	}
+	g.countBehind()
+	gs.Add(t, g)
+	if err := gs.copyLeases(g, from, p, now); err != nil {
+		return err
+	}
+	g.Rebuild()
+	gs.Audit(g).ResetLedger()
+	g.Dirty = true
+	gs.DirtyBytes.Add(int64(64 + len(g.Name) + 48*g.Live + 48*len(g.byNum)))
+	return nil
+}
+
+// copyLeases copies a group's unacknowledged set. Parked or acknowledged entries that were deleted
+// from the stream are left out.
+func (gs *Set) copyLeases(g, from *Group, p *copyPlan, now int64) error {
+	type placed struct {
+		off  uint64
+		l    Lease
+		note string
+	}
+	var all []placed
+	from.Each(func(off uint64, entry *Lease) {
+		l, ok := from.View(off, entry, now)
+		place, there := p.newOffset(off)
+		if !ok || !there {
+			return
+		}
+		it := &p.Items[place]
+		if it.Block == nil && l.Idle() {
+			return // the placeholder exists only for another group's pending list
+		}
+		to := uint64(place)
+		l.Flags, l.low = 0, uint16(to%(1<<g.Shift))
+		if it.Block != nil && !l.Kept && it.Expiry != order.Never {
+			l.Expiry = now + (it.Expiry-now+999)/1000*1000 // rounded up to seconds, like the copied record's retention
+		}
+		all = append(all, placed{to, l, from.RecordedError(off, &l)})
+	})
+	slices.SortFunc(all, func(a, b placed) int { return cmp.Compare(a.off, b.off) })
+	for len(all) > 0 {
+		key := all[0].off >> g.Shift
+		n := sort.Search(len(all), func(i int) bool { return all[i].off>>g.Shift > key })
+		c := &chunk{Slots: make([]Lease, 0, n), live: n, Dirty: true}
+		for i := range all[:n] {
+			c.Slots = append(c.Slots, all[i].l)
+			c.setNote(all[i].l.low, all[i].note)
+		}
+		if err := g.addChunk(key, c); err != nil {
+			return err
+		}
+		all = all[n:]
+	}
+	return nil
+}

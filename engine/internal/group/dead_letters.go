@@ -1,0 +1,255 @@
+package group
+
+import (
+	"strings"
+
+	"tercet.dev/tercet/engine/internal/block"
+	"tercet.dev/tercet/engine/internal/order"
+	"tercet.dev/tercet/engine/internal/proto"
+	"tercet.dev/tercet/engine/internal/topic"
+	"tercet.dev/tercet/internal/feature"
+	"tercet.dev/tercet/internal/limits"
+)
+
+// A message is spent when the lease of its last allowed delivery (MaxDeliveries) has expired. Nothing is written at that moment: the state
+// follows from the deadline, the count and the settings. Folding later converts the entry, and the canonical encoding always shows the
+// converted form, so replicas that fold at different times have equal state. A group is folded completely before its settings change.
+
+// spent reports whether the lease of the message's last allowed delivery ended by now, and before the message expired.
+func (g *Group) spent(l *Lease, now int64) bool {
+	most := g.Settings.MaxDeliveries
+	return most > 0 && l.State == Leased && l.Deadline <= now && l.Deadline < l.Expiry && l.Count-l.Base >= most
+}
+
+// keepsDeadLetter reports whether a message that is out of deliveries becomes a dead letter. A deleted message does not, since it could be neither
+// shown nor redriven.
+func (g *Group) keepsDeadLetter(off uint64) bool {
+	return g.Settings.Park && (*g.level < feature.Level2 || !g.Topic.Removed(off))
+}
+
+// asDeadLetter returns l converted to a dead letter.
+func (g *Group) asDeadLetter(l *Lease, why proto.ParkReason) Lease {
+	p := *l
+	p.State, p.Flags, p.Routed, p.Consumer, p.Why, p.Coalesced = Parked, 0, false, 0, why, false
+	if keep := g.Settings.ParkedRetention.Milliseconds(); keep > 0 && p.Expiry != order.Never {
+		if until := p.Deadline + keep; until > p.Expiry {
+			p.Expiry, p.Kept = until, true
+		}
+	}
+	return p
+}
+
+// giveUp turns an entry that is out of deliveries into a dead letter, or counts it as lost.
+func (g *Group) giveUp(off uint64, l *Lease, now int64, why proto.ParkReason) {
+	if !g.keepsDeadLetter(off) {
+		g.Lose(g.lossOnGiveUp(), 1)
+		if g.Passed(off, l.Dep) || l.Expiry <= now {
+			g.Remove(off, l)
+		} else {
+			g.settleAhead(off, l)
+		}
+		return
+	}
+	p := g.asDeadLetter(l, why)
+	if p.Expiry <= now {
+		g.RemoveAsLost(off, l, g.lossOnGiveUp())
+		return
+	}
+	if !p.errorIsCurrent() {
+		g.SetLastError(off, nil)
+	}
+	if l.Flags&flagLapsed == 0 {
+		g.CountInflight(-1)
+	}
+	if l.Consumer != 0 {
+		g.SetOwner(off, l, nil)
+	}
+	later := p.Expiry != l.Expiry
+	*l = p
+	g.Touch(off) // the stored row may name a consumer that is deleted later
+	if l.Kept {
+		g.keep(off)
+	}
+	g.CountParked(1)
+	if later {
+		g.Schedule(&g.Expiring, order.Timer{At: p.Expiry, Off: off})
+	}
+}
+
+// View returns the entry as it would be after folding up to now, and false if folding would remove it.
+func (g *Group) View(off uint64, l *Lease, now int64) (Lease, bool) {
+	v := *l
+	switch {
+	case !g.spent(l, now):
+	case g.keepsDeadLetter(off):
+		v = g.asDeadLetter(l, proto.ParkLeaseExpired)
+	case g.Passed(off, l.Dep):
+		return v, false
+	default:
+		v.State, v.Flags, v.Deadline, v.Routed, v.Consumer = SettledAhead, 0, order.Never, false, 0
+	}
+	return v, v.Expiry > now
+}
+
+// Park ends an entry's lease now and makes it a dead letter, or counts it as lost.
+func (g *Group) Park(off uint64, l *Lease, now int64, why proto.ParkReason) {
+	l.Deadline = now
+	g.giveUp(off, l, now, why)
+	g.Dirty = true
+	if g.Find(off) != nil {
+		g.Touch(off)
+	}
+}
+
+// Exhausted reports whether a pending entry has used all its allowed deliveries.
+func (g *Group) Exhausted(l *Lease) bool {
+	most := g.Settings.MaxDeliveries
+	return most > 0 && l.Count-l.Base >= most
+}
+
+// lastDelivery reports that the next delivery of an entry is the last that the group allows.
+func (g *Group) lastDelivery(l *Lease) bool {
+	most := g.Settings.MaxDeliveries
+	return most > 0 && l.Count-l.Base >= most-1
+}
+
+// Exhaust is park for an entry that is either leased or released.
+func (g *Group) Exhaust(off uint64, l *Lease, now int64, why proto.ParkReason) {
+	if l.State == Released {
+		l.State, l.Flags = Leased, flagLapsed // treat it as an expired lease
+	}
+	g.Park(off, l, now, why)
+}
+
+// errorIsCurrent reports whether the entry's stored error belongs to its last delivery. If a dead letter's last delivery ended without a release,
+// the error is from an earlier one.
+func (l *Lease) errorIsCurrent() bool {
+	return l.State != Parked || l.Why == proto.ParkUnknown || l.Why == proto.ParkReleased
+}
+
+// RecordedError returns the error text from the entry's last release, if any. l must be the entry's current view.
+func (g *Group) RecordedError(off uint64, l *Lease) string {
+	if c := g.chunk(off); c != nil && g.noteBytes > 0 && l.errorIsCurrent() {
+		return g.pager.open(c).notes[uint16(off-c.Base)]
+	}
+	return ""
+}
+
+// SetLastError stores the last error of a resident entry; empty text clears it. Text that would exceed the group's byte limit is dropped.
+func (g *Group) SetLastError(off uint64, text []byte) {
+	if g.noteBytes == 0 && len(text) == 0 {
+		return
+	}
+	c := g.chunk(off)
+	low := uint16(off - c.Base)
+	g.noteBytes -= len(c.notes[low])
+	delete(c.notes, low)
+	if g.noteBytes+len(text) <= limits.ReasonsPerGroupBytesMax {
+		c.setNote(low, string(text))
+		g.noteBytes += len(text)
+	}
+}
+
+// matchesFilter reports whether a dead letter satisfies the filter's time and error conditions.
+func matchesFilter(f *proto.ParkedFilter, g *Group, off uint64, l *Lease, wallWhen func(int64) int64) bool {
+	at := wallWhen(l.Deadline)
+	return (f.Since == 0 || at >= f.Since) && (f.Until == 0 || at < f.Until) && (f.Error == "" || strings.Contains(g.RecordedError(off, l), f.Error))
+}
+
+// parkedFrom visits the dead letters at or after offset from, in order, until visit returns false.
+func (g *Group) parkedFrom(from uint64, now int64, visit func(off uint64, l *Lease) bool) {
+	from = max(from, g.Topic.First)
+	for c := range g.ChunksIn(from, order.Endless) {
+		if c.mayBeParked(now) && !g.ScanChunk(c, from, func(off uint64, l *Lease) bool {
+			v, ok := g.View(off, l, now)
+			return !ok || v.State != Parked || g.Topic.Removed(off) || visit(off, &v)
+		}) {
+			return
+		}
+	}
+}
+
+// SelectDeadLetters returns the offsets of up to limit dead letters that match f, and the offset to resume from (0 at the end).
+func (gs *Set) SelectDeadLetters(g *Group, f *proto.ParkedFilter, from uint64, limit int, now int64) (offs []uint64, next uint64, err error) {
+	if len(f.IDs) > 0 || len(f.Streams) > 0 {
+		// Look the IDs up directly instead of scanning the dead letters.
+		seen := make(map[uint64]bool)
+		take := func(off uint64, l *Lease) {
+			if l == nil || seen[off] || off < from || len(offs) == limit || g.Topic.Removed(off) {
+				return
+			}
+			if v, ok := g.View(off, l, now); ok && v.State == Parked && matchesFilter(f, g, off, &v, gs.WallWhen) {
+				seen[off] = true
+				offs = append(offs, off)
+			}
+		}
+		for _, id := range f.IDs {
+			off, ok, err := gs.Topics.OffsetOf(g.Topic, id)
+			if err != nil {
+				return nil, 0, err
+			}
+			if ok {
+				take(off, g.Find(off))
+			}
+		}
+		for _, id := range f.Streams {
+			take(g.findWith(id, func(off uint64, l *Lease) bool {
+				v, ok := g.View(off, l, now)
+				return ok && v.State == Parked
+			}))
+		}
+		return offs, 0, nil
+	}
+	looks := gs.ScanLimit()
+	g.parkedFrom(from, now, func(off uint64, l *Lease) bool {
+		if looks--; looks < 0 {
+			next = off
+			return false
+		}
+		if !matchesFilter(f, g, off, l, gs.WallWhen) {
+			return true
+		}
+		if len(offs) == limit {
+			next = off
+			return false
+		}
+		offs = append(offs, off)
+		return true
+	})
+	return offs, next, nil
+}
+
+// keep records that the entry at off is retained past its message's expiry.
+func (g *Group) keep(off uint64) {
+	g.Kept.Add(off>>topic.WordShift, topic.OffsetBit(off))
+	g.Topic.Recheck.Add(off>>topic.WordShift, topic.OffsetBit(off))
+}
+
+// unkeep undoes keep for the entries with offsets in [from, to), which have been removed from the group.
+func (g *Group) unkeep(from, to uint64) {
+	for ; from < to && len(g.Kept) > 0; from = (from>>topic.WordShift + 1) << topic.WordShift {
+		word, mask := from>>topic.WordShift, ^(topic.OffsetBit(from) - 1)
+		if to>>topic.WordShift == word {
+			mask &= topic.OffsetBit(to) - 1
+		}
+		if mask &= g.Kept[word]; mask != 0 {
+			g.Kept.Remove(word, mask)
+			g.Topic.Recheck.Add(word, mask)
+		}
+	}
+}
+
+// unkeepAll is unkeep for all entries of a deleted group.
+func (g *Group) unkeepAll() {
+	for word, mask := range g.Kept {
+		g.Topic.Recheck.Add(word, mask)
+	}
+}
+
+// SizeIn is an estimate of the size of an entry's message, the same on every node.
+func (l *Lease) SizeIn(b *block.Block, i uint32) uint64 {
+	if l.Kept {
+		return keptBytes
+	}
+	return b.SizeOf(i)
+}

@@ -1,0 +1,403 @@
+package group
+
+import (
+	"encoding/binary"
+
+	"tercet.dev/tercet/engine/internal/block"
+	"tercet.dev/tercet/engine/internal/order"
+	"tercet.dev/tercet/engine/internal/proto"
+	"tercet.dev/tercet/internal/errs"
+	"tercet.dev/tercet/internal/limits"
+)
+
+// Partition is a group's delivery state for one deployment.
+type Partition struct {
+	// next is the deployment's cursor: the first offset not yet examined for it.
+	next uint64
+	// Open holds the offset ranges that the group's cursor skipped while the deployment was excluded. The deployment's messages in them
+	// are undelivered regardless of the cursors. The ranges are sorted and disjoint, and the last is endless while the exclusion lasts.
+	Open []span
+}
+
+// span is a range of offsets. after is the group's stream position when the span began; messages at or below it are not delivered.
+type span struct {
+	from, to uint64
+	after    proto.StreamID
+}
+
+// excluded reports whether receives without a deployment skip this deployment's messages.
+func (p *Partition) excluded() bool {
+	return len(p.Open) > 0 && p.Open[len(p.Open)-1].to == order.Endless
+}
+
+// Behind reports whether the deployment is no longer excluded but still has spans to deliver below the group's cursor.
+func (p *Partition) Behind() bool { return len(p.Open) > 0 && !p.excluded() }
+
+// Keeps reports whether off lies in a span, and so is undelivered regardless of the cursors.
+func (p *Partition) Keeps(off uint64) bool {
+	for i := range p.Open {
+		if s := &p.Open[i]; off < s.to {
+			return off >= s.from
+		}
+	}
+	return false
+}
+
+// Passed reports whether the group's cursor or the deployment's cursor has passed the message at off.
+func (g *Group) Passed(off, dep uint64) bool {
+	if dep == 0 || g.Parts == nil {
+		return off < g.Next
+	}
+	p := g.Parts[dep]
+	switch {
+	case p == nil:
+		return off < g.Next
+	case p.Keeps(off):
+		return false
+	}
+	return off < g.Next || off < p.next || p.excluded()
+}
+
+// Unread returns the first range of offsets at or after off that no cursor has passed for the deployment. Only messages with a stream
+// ID above after are deliverable in that range.
+func (g *Group) Unread(dep, off uint64) (from, to uint64, after proto.StreamID) {
+	if p := g.Parts[dep]; p != nil {
+		for i := range p.Open {
+			if s := &p.Open[i]; off < s.to {
+				return max(off, s.from), s.to, s.after
+			}
+		}
+		off = max(off, p.next)
+	}
+	return max(off, g.Next), order.Endless, g.Pos
+}
+
+// Reaches reports whether a message that no cursor has passed has a stream ID above the group's position, and so is deliverable.
+func (g *Group) Reaches(b *block.Block, i uint32) bool {
+	_, _, after := g.Unread(b.Dep(i), b.Base+uint64(i))
+	return proto.Less(after, b.StreamOf(i))
+}
+
+// UnreadOf returns the deployment's first live message at or after off that no cursor has passed, or a nil block. It also returns the
+// stream ID that the message must exceed to be deliverable. The group may already have received the message by ID.
+func (gs *Set) UnreadOf(g *Group, dep, off uint64, now int64) (*block.Block, uint32, proto.StreamID, error) {
+	for {
+		from, to, after := g.Unread(dep, off)
+		b, i, err := gs.Topics.NextOf(g.Topic, dep, from, now)
+		if err != nil || b == nil {
+			return nil, 0, after, err
+		}
+		if off = b.Base + uint64(i); off < to {
+			return b, i, after, nil
+		}
+	}
+}
+
+// End returns the end of the last span.
+func (p *Partition) End() uint64 { return p.Open[len(p.Open)-1].to }
+
+// Excluded reports whether receives without a deployment skip the messages of dep.
+func (g *Group) Excluded(dep uint64) bool {
+	return dep != 0 && g.excludes != nil && g.excludes[dep]
+}
+
+// indexExcludes rebuilds the set of excluded deployments from the group's settings.
+func (g *Group) indexExcludes() {
+	g.excludes = nil
+	for _, name := range g.Settings.ExcludeDeployments {
+		if g.excludes == nil {
+			g.excludes = make(map[uint64]bool)
+		}
+		g.excludes[proto.Deployment(name)] = true
+	}
+}
+
+// Skips returns how many messages, starting at the i-th, a receive without a deployment skips: those of an excluded deployment, or
+// those that their deployment's cursor has passed.
+func (g *Group) Skips(b *block.Block, i uint32) uint32 {
+	if g.excludes == nil && g.Parts == nil {
+		return 0
+	}
+	dep := b.Dep(i)
+	if dep == 0 {
+		return 0
+	}
+	end := b.DepEnd(i)
+	if g.Excluded(dep) {
+		return end - i
+	}
+	if p := g.Parts[dep]; p != nil && b.Base+uint64(i) < p.next {
+		return uint32(min(uint64(end), p.next-b.Base)) - i
+	}
+	return 0
+}
+
+// SkipsMax is the maximum number of runs of messages that one receive without a deployment skips. The next receive continues from
+// there.
+const SkipsMax = 1000
+
+// Partition returns the group's state for a deployment, creating it if needed, or the error code that prevents that. The group must be
+// folded.
+func (gs *Set) Partition(g *Group, dep uint64) (*Partition, errs.Code, error) {
+	if p := g.Parts[dep]; p != nil {
+		return p, errs.OK, nil
+	}
+	if len(g.Parts) >= 64 {
+		if err := gs.forgetParts(g); err != nil {
+			return nil, errs.OK, err
+		}
+	}
+	if len(g.Parts) >= limits.DeploymentsPerGroupMax {
+		return nil, errs.TooManyGroups, nil
+	}
+	if g.Parts == nil {
+		g.Parts = make(map[uint64]*Partition)
+	}
+	p := &Partition{}
+	g.Parts[dep] = p
+	g.Dirty = true
+	return p, errs.OK, nil
+}
+
+// Pass advances a deployment's cursor and spans to next. The messages passed must be delivered, gone or already acknowledged.
+func (g *Group) Pass(dep uint64, p *Partition, next uint64) {
+	first, _, _ := g.Unread(dep, 0)
+	if first >= next {
+		return
+	}
+	visit := func(off uint64, l *Lease) {
+		if l.Dep != dep || g.Passed(off, dep) {
+			return
+		}
+		if l.State == SettledAhead {
+			g.Remove(off, l)
+		} else {
+			g.Ahead--
+		}
+	}
+	if g.Ahead > 0 {
+		for c := range g.ChunksIn(first, next) {
+			if !c.Evicted() || c.Summary.has(func(k entryClass) bool { return k.dep == dep }) {
+				g.EachIn(c, first, next, visit)
+			}
+		}
+	}
+	was := p.Behind()
+	for len(p.Open) > 0 && p.Open[0].to <= next {
+		p.Open = p.Open[1:]
+	}
+	if len(p.Open) > 0 {
+		p.Open[0].from = max(p.Open[0].from, next)
+	} else {
+		p.Open = nil
+		p.next = max(p.next, next)
+	}
+	if was && !p.Behind() {
+		g.Behind--
+	}
+	g.Dirty = true
+}
+
+// PassGone advances a deployment's cursor to its first live message and returns that message, or a nil block.
+func (gs *Set) PassGone(g *Group, dep uint64, p *Partition) (*block.Block, uint32, error) {
+	b, i, _, err := gs.UnreadOf(g, dep, 0, gs.Stamp.Cluster)
+	switch {
+	case err != nil:
+	case b != nil:
+		g.Pass(dep, p, b.Base+uint64(i))
+	case p.Behind():
+		g.Pass(dep, p, p.End())
+	default:
+		g.Pass(dep, p, g.Topic.Next)
+	}
+	return b, i, err
+}
+
+// spansMax is the maximum number of past exclusions of one deployment that still have undelivered messages.
+const spansMax = 64
+
+// exclude applies the excluded deployments of s, before s becomes the group's settings. A newly excluded deployment gets an endless
+// span from the cursor, and the span of one that is no longer excluded ends at the cursor.
+func (gs *Set) exclude(g *Group, s *proto.GroupSettings) (errs.Code, error) {
+	wanted := make(map[uint64]bool, len(s.ExcludeDeployments))
+	for _, name := range s.ExcludeDeployments {
+		wanted[proto.Deployment(name)] = true
+	}
+	if len(wanted) == 0 && g.excludes == nil {
+		return errs.OK, nil
+	}
+	// Drop empty spans and redundant cursors first, so that they do not count against the limits.
+	for _, dep := range order.SortedKeys(g.Parts) {
+		p := g.Parts[dep]
+		if len(p.Open) == 0 {
+			continue
+		}
+		if _, _, err := gs.PassGone(g, dep, p); err != nil {
+			return errs.OK, err
+		}
+	}
+	if err := gs.forgetParts(g); err != nil {
+		return errs.OK, err
+	}
+	added := 0
+	for dep := range wanted {
+		switch p := g.Parts[dep]; {
+		case p == nil:
+			added++
+		case !p.excluded() && len(p.Open) >= spansMax:
+			return errs.Overloaded, nil
+		}
+	}
+	if len(g.Parts)+added > limits.DeploymentsPerGroupMax {
+		return errs.TooManyGroups, nil
+	}
+	if g.Parts == nil {
+		g.Parts = make(map[uint64]*Partition)
+	}
+	for dep := range wanted {
+		p := g.Parts[dep]
+		if p == nil {
+			p = &Partition{}
+			g.Parts[dep] = p
+		}
+		if p.excluded() {
+			continue
+		}
+		p.Open = append(p.Open, span{from: max(g.Next, p.next), to: order.Endless, after: g.Pos})
+		p.next = 0
+	}
+	for dep, p := range g.Parts {
+		if wanted[dep] || !p.excluded() {
+			continue
+		}
+		last := &p.Open[len(p.Open)-1]
+		if last.from < g.Next {
+			last.to = g.Next
+			continue
+		}
+		p.next = last.from
+		if p.Open = p.Open[:len(p.Open)-1]; len(p.Open) == 0 {
+			p.Open = nil
+		}
+	}
+	g.countBehind()
+	return errs.OK, nil
+}
+
+// ResetPartitions resets all deployment cursors after the group's cursor was repositioned. Excluded deployments stay excluded.
+func (g *Group) ResetPartitions() {
+	g.Parts, g.Behind = nil, 0
+	g.resetKeyed()
+	for dep := range g.excludes {
+		if g.Parts == nil {
+			g.Parts = make(map[uint64]*Partition)
+		}
+		g.Parts[dep] = &Partition{Open: []span{{from: g.Next, to: order.Endless, after: g.Pos}}}
+	}
+}
+
+func (g *Group) countBehind() {
+	g.Behind = 0
+	for _, p := range g.Parts {
+		if p.Behind() {
+			g.Behind++
+		}
+	}
+}
+
+// forgetParts drops redundant deployment cursors: those with no live message between the group's cursor and themselves.
+func (gs *Set) forgetParts(g *Group) error {
+	if len(g.Parts) == 0 {
+		return nil
+	}
+	b, i, err := gs.Topics.FirstLive(g.Topic, nil, g.Next, gs.Stamp.Cluster, false)
+	if err != nil {
+		return err
+	}
+	first := g.Topic.Next
+	if b != nil {
+		first = b.Base + uint64(i)
+	}
+	for d, p := range g.Parts {
+		if len(p.Open) == 0 && p.next <= first {
+			delete(g.Parts, d)
+		}
+	}
+	g.CountAhead() // dead letters that outlive their messages may have been passed only by a dropped cursor
+	return nil
+}
+
+func (g *Group) appendParts(b []byte) []byte {
+	b = binary.AppendUvarint(b, uint64(len(g.Parts)))
+	for _, d := range order.SortedKeys(g.Parts) {
+		p := g.Parts[d]
+		b = binary.LittleEndian.AppendUint64(b, d)
+		b = binary.AppendUvarint(b, p.next)
+		b = binary.AppendUvarint(b, uint64(len(p.Open)))
+		for _, s := range p.Open {
+			b = binary.AppendUvarint(b, s.from)
+			b = binary.AppendUvarint(b, s.to)
+			b = proto.AppendStreamID(b, s.after)
+		}
+	}
+	return b
+}
+
+func (g *Group) parseParts(r *proto.Reader) {
+	n := r.Count(10)
+	if n > 0 {
+		g.Parts = make(map[uint64]*Partition, n)
+	}
+	for range n {
+		d := r.Uint64()
+		p := &Partition{next: r.Uvarint()}
+		for range r.Count(4) {
+			s := span{from: r.Uvarint(), to: r.Uvarint(), after: r.StreamID()}
+			if k := len(p.Open); s.from > s.to || k > 0 && s.from < p.Open[k-1].to {
+				r.Fail()
+				return
+			}
+			p.Open = append(p.Open, s)
+		}
+		g.Parts[d] = p
+	}
+	if len(g.Parts) != n {
+		r.Fail()
+	}
+	g.countBehind()
+}
+
+// FurthestCursor returns the highest offset that the group's cursor or any deployment's cursor has reached.
+func (g *Group) FurthestCursor() uint64 {
+	reach := g.Next
+	for _, p := range g.Parts {
+		if reach = max(reach, p.next); p.excluded() {
+			reach = max(reach, p.Open[len(p.Open)-1].from)
+		}
+	}
+	return reach
+}
+
+// Undelivered reports whether a message is live and the group has not received it.
+func (g *Group) Undelivered(b *block.Block, i uint32, now int64) bool {
+	off := b.Base + uint64(i)
+	return b.Expiry(i) > now && !g.Topic.Removed(off) && !g.Passed(off, b.Dep(i)) && (g.Ahead == 0 || g.Find(off) == nil)
+}
+
+// AdvanceIn moves the group's cursor past the first n messages of b. The stream position follows unless it is already further ahead.
+func (g *Group) AdvanceIn(b *block.Block, n uint32) {
+	g.Advance(b.Base + uint64(n))
+	if id := b.StreamOf(n - 1); proto.Less(g.Pos, id) {
+		g.Pos, g.EntriesRead = id, -1
+	}
+}
+
+// Awaited reports whether a current or past long poll on the group accepts messages of the deployment.
+func (g *Group) Awaited(dep uint64) bool {
+	for d := range g.Waits {
+		if d == "" && !g.Excluded(dep) || d != "" && proto.Deployment(d) == dep {
+			return true
+		}
+	}
+	return false
+}

@@ -1,0 +1,142 @@
+package group
+
+import (
+	"math"
+	"slices"
+
+	"tercet.dev/tercet/engine/internal/block"
+	"tercet.dev/tercet/engine/internal/order"
+	"tercet.dev/tercet/engine/internal/proto"
+	"tercet.dev/tercet/engine/internal/topic"
+)
+
+// A keyed group (Ordered, Fair or KeyConcurrency) delivers out of log order. It uses the same state as a receive by ID: a message
+// delivered ahead of the cursor has an entry in the unsettled set, which remains after acknowledgement until the cursor passes it. A
+// message that waits for its key is simply undelivered, so counts, retention and paging need no special case. indexOf picks the next
+// message.
+
+// keyedGroup is a group's state for message keys.
+type keyedGroup struct {
+	// Horizon is the end of the look-ahead window: messages at or above this offset are not yet considered for delivery. It bounds the
+	// index's memory and the work of one command.
+	Horizon uint64
+	Turns   turns
+
+	// Keys and claims are local caches, nil until they are needed.
+	Keys   *KeyChanges
+	Claims *keyClaims
+}
+
+// KeyChanges tells a group's key index what has changed since its last update. Dropping it drops the index.
+type KeyChanges struct {
+	Changed []uint64 // the offsets whose entries have changed
+	Deleted bool     // XDEL or XTRIM has removed messages
+	Index   any      // only package keyed knows its type
+}
+
+// ByKey reports whether the settings make a group deliver by key.
+func ByKey(s *proto.GroupSettings) bool { return s.Ordered || s.Fair || s.KeyConcurrency > 0 }
+
+// Orders reports whether the messages of a key are delivered in publish order.
+func (g *Group) Orders(key uint64) bool { return key != 0 && g.Settings.Ordered }
+
+// KeyLimit returns the maximum number of live leases for a key.
+func (g *Group) KeyLimit(key uint64) int {
+	switch {
+	case g.Orders(key):
+		return 1
+	case key != 0 && g.Settings.KeyConcurrency > 0:
+		return g.Settings.KeyConcurrency
+	}
+	return math.MaxInt
+}
+
+// rekey updates the keyed state after a settings change. The index is kept if the change does not affect ranks, as with a pause.
+func (g *Group) rekey(old *proto.GroupSettings) {
+	s := &g.Settings
+	if s.Changes(old)&(proto.OnlyOrdered|proto.OnlyFair|proto.OnlyKeyConcurrency|proto.OnlyInitialDelay|proto.OnlyDeployment) != 0 || s.NotBefore != old.NotBefore {
+		g.Keys = nil
+	}
+	if !s.Fair {
+		g.Turns.Clear()
+	}
+	switch {
+	case ByKey(s) && !ByKey(old):
+		Of(g.Topic).Keyed = append(Of(g.Topic).Keyed, g)
+	case !ByKey(s) && ByKey(old):
+		g.unkey()
+	}
+}
+
+// unkey turns off delivery by key for the group.
+func (g *Group) unkey() {
+	Of(g.Topic).Keyed = slices.DeleteFunc(Of(g.Topic).Keyed, func(o *Group) bool { return o == g })
+	g.resetKeyed()
+}
+
+// resetKeyed discards the horizon, index and turns, so that delivery by key restarts at the cursor.
+func (g *Group) resetKeyed() {
+	g.Horizon, g.Keys = 0, nil
+	g.Turns.Clear()
+}
+
+// NearestCursor returns the offset below which the group's cursors have passed everything.
+func (g *Group) NearestCursor() uint64 {
+	low := g.Next
+	for _, p := range g.Parts {
+		if len(p.Open) > 0 {
+			low = min(low, p.Open[0].from)
+		}
+	}
+	return low
+}
+
+// DeletedFrom tells the keyed groups of a topic that XDEL or XTRIM removes messages, which may unblock keys.
+func (gs *Set) DeletedFrom(t *topic.Topic) {
+	for _, g := range Of(t).Keyed {
+		if g.Keys != nil {
+			g.Keys.Deleted = true
+		}
+		gs.RecheckWaiters(g)
+	}
+}
+
+// Rank orders the next messages of all queues: by the time from which each is deliverable, then by the turn of its key.
+type Rank struct {
+	At        int64
+	Turn, Off uint64
+}
+
+// NoMessage is the rank of a queue that has nothing to deliver.
+var NoMessage = Rank{At: order.Never, Off: order.Endless}
+
+func (a Rank) Before(b Rank) bool {
+	switch {
+	case a.At != b.At:
+		return a.At < b.At
+	case a.Turn != b.Turn:
+		return a.Turn < b.Turn
+	}
+	return a.Off < b.Off
+}
+
+// entryChanged tells the index of a keyed group that the entry at an offset has changed or is gone.
+func (g *Group) entryChanged(off uint64) {
+	if g.Keys != nil {
+		g.Keys.Note(off)
+	}
+}
+
+func (x *KeyChanges) Note(off uint64) {
+	if n := len(x.Changed); n == cap(x.Changed) && n >= 1<<16 { // deduplicate: leases can be extended indefinitely without a receive that drains the list
+		slices.Sort(x.Changed)
+		x.Changed = slices.Grow(slices.Compact(x.Changed), n/2)
+	}
+	x.Changed = append(x.Changed, off)
+}
+
+// DeliverableFrom returns the earliest time at which a keyed group may deliver a block's messages. Unlike Group.Held, it never
+// decreases from one block to the next.
+func (g *Group) DeliverableFrom(b *block.Block) int64 {
+	return max(g.Settings.NotBefore, b.Cluster+g.Settings.InitialDelay.Milliseconds())
+}

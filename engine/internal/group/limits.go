@@ -1,0 +1,103 @@
+package group
+
+import (
+	"tercet.dev/tercet/engine/internal/topic"
+	"tercet.dev/tercet/internal/feature"
+	"tercet.dev/tercet/internal/limits"
+)
+
+// Unacknowledged messages take memory on every node, so large groups share one limit (decision 17). While that limit is reached, a
+// group receives new messages only up to a small guaranteed allowance.
+
+// shardLimit counts the unacknowledged messages of all groups in a shard.
+type shardLimit struct {
+	// Held counts the entries of all groups except dead letters. If it included them, many dead letters would make every log entry scan
+	// all groups.
+	Held int
+	// leases counts the live leases. From feature level 3 only these count against the limit.
+	leases int
+	// Allowance is each group's guaranteed allowance; groups below it do not count against the limit. most is the limit for all other
+	// groups together.
+	Allowance, Limit int
+	// Full reports whether the limit was reached after the last applied entry. It is derived from replicated state and not stored.
+	Full bool
+}
+
+// FullRecheckInterval is how often, in ms, a long poll that is blocked by a limit checks again. Capacity freed by a log entry wakes it at once,
+// but capacity freed by expiry does not.
+const FullRecheckInterval = 1000
+
+// Recount updates shardLimit.Full, and wakes long polls if the shard is no longer full.
+func (gs *Set) Recount() {
+	c := &gs.Limit
+	was := c.Full
+	counted := c.Held
+	if gs.Level >= feature.Level3 {
+		counted = c.leases
+	}
+	c.Full = counted >= c.Limit && gs.countLargeGroups() >= c.Limit
+	if was && !c.Full {
+		for _, g := range gs.All {
+			if g != nil && g.HasWaiters {
+				gs.RecheckWaiters(g)
+			}
+		}
+	}
+}
+
+// countLargeGroups counts the entries of the groups that are at or above their guaranteed allowance. It folds them first, because replicas fold
+// at different times and an unfolded group overcounts.
+func (gs *Set) countLargeGroups() (held int) {
+	for _, g := range gs.All {
+		if g == nil || g.Live < gs.Limit.Allowance {
+			continue
+		}
+		g.Fold(gs.Stamp.Cluster, FoldAll)
+		if n := g.Counted(); n >= gs.Limit.Allowance {
+			held += n
+		}
+	}
+	return held
+}
+
+// HasLargeGroup reports whether any group of the topic is at or above its guaranteed allowance.
+func (gs *Set) HasLargeGroup(t *topic.Topic) bool {
+	for _, g := range Of(t).ByInc {
+		if g.Counted() >= gs.Limit.Allowance {
+			return true
+		}
+	}
+	return false
+}
+
+// AtLimit implements Engine.Full.
+func (gs *Set) AtLimit() bool {
+	gs.Mu.RLock()
+	defer gs.Mu.RUnlock()
+	return gs.Limit.Full
+}
+
+// HasRoom reports whether the group's limits allow the next new message in log order.
+//
+// At level 2, messages acknowledged ahead of the cursor count against the limit until the cursor passes them. A set
+// filled with those would block the group forever, so a few extra deliveries are allowed.
+func (gs *Set) HasRoom(g *Group) bool {
+	return gs.HasRoomByID(g) || gs.Level == feature.Level2 && g.ParkedCount < limits.ParkedPerGroupMax &&
+		g.Unsettled()-g.Settled < min(gs.Limit.Allowance, gs.groupLimit(g))
+}
+
+// HasRoomByID reports whether the group's limits allow the first delivery of a message by ID.
+func (gs *Set) HasRoomByID(g *Group) bool {
+	return g.Counted() < gs.UnsettledLimit(g) && (gs.Level >= feature.Level3 || g.ParkedCount < limits.ParkedPerGroupMax)
+}
+
+// HasRoomForRetry reports whether the group's limits allow a redelivery. Below level 3 they always do, because the message already counts
+// against them.
+func (gs *Set) HasRoomForRetry(g *Group) bool {
+	return gs.Level < feature.Level3 || gs.HasRoom(g)
+}
+
+// HasRoomAt is room for queries. They cannot remove expired leases, so it discounts those that have expired by now.
+func (gs *Set) HasRoomAt(g *Group, now int64) bool {
+	return gs.HasRoom(g) || gs.Level >= feature.Level3 && g.InflightAt(now) < gs.UnsettledLimit(g)
+}

@@ -1,0 +1,259 @@
+package group
+
+import (
+	"tercet.dev/tercet/engine/internal/block"
+	"tercet.dev/tercet/engine/internal/ledger"
+	"tercet.dev/tercet/engine/internal/order"
+	"tercet.dev/tercet/engine/internal/proto"
+	"tercet.dev/tercet/engine/internal/store"
+	"tercet.dev/tercet/internal/feature"
+)
+
+// countsLosses reports whether the group counts its losses.
+func (g *Group) countsLosses() bool { return *g.level >= feature.Level4 }
+
+func (g *Group) Lose(why proto.LossReason, n uint64) {
+	if n > 0 && why != proto.NotLost && g.countsLosses() {
+		proto.LossCounts(&g.Lost)[why] += n
+		if g.Dirty = true; !why.Requested() {
+			g.lastLoss = g.past.stamp.Cluster
+		}
+	}
+}
+
+// Received records in the ledger that the group has received a message for the first time.
+func (g *Group) Received(off uint64) {
+	if g.countsLosses() {
+		g.Ledger.MarkOne(off)
+		g.Dirty = true
+	}
+}
+
+// loseUndelivered counts an undelivered message as lost.
+func (g *Group) loseUndelivered(off uint64, why proto.LossReason) {
+	g.Received(off)
+	g.Lose(why, 1)
+}
+
+// Skip counts a message as skipped if it is still undelivered. Call it before moving a cursor past a message that XGROUP SETID has jumped
+// over.
+func (g *Group) Skip(b *block.Block, i uint32, now int64) {
+	if g.countsLosses() && g.Undelivered(b, i, now) {
+		g.loseUndelivered(b.Base+uint64(i), proto.LostSkipped)
+	}
+}
+
+// RemoveAsLost removes an entry and counts it as lost, unless it was acknowledged. The group must be folded.
+func (g *Group) RemoveAsLost(off uint64, l *Lease, why proto.LossReason) {
+	if l.State != SettledAhead {
+		g.Lose(why, 1)
+	}
+	g.Remove(off, l)
+}
+
+// lossOnExpiry is the reason under which an entry of this kind is counted when it expires.
+func (k EntryKind) lossOnExpiry() proto.LossReason {
+	switch k {
+	case KindParked:
+		return proto.LostDeadLetterExpired
+	case KindSettled:
+		return proto.NotLost
+	default:
+		return proto.LostExpired
+	}
+}
+
+// lossOnGiveUp returns the loss reason for an entry that used up its deliveries and is not kept as a dead letter. The result must not
+// depend on when the entry is folded.
+func (g *Group) lossOnGiveUp() proto.LossReason {
+	if g.Settings.Park {
+		return proto.LostDeadLetterExpired
+	}
+	return proto.LostMaxDeliveries
+}
+
+// lostAt returns the loss counters as they would be after folding the group up to now, without modifying the group.
+func (g *Group) lostAt(now int64) proto.Lost {
+	lost := g.Lost
+	if !g.countsLosses() || !g.Expiring.Due(now) && !g.leaseEnds.Due(now) {
+		return lost
+	}
+	add := func(why proto.LossReason, n uint64) {
+		if why != proto.NotLost {
+			proto.LossCounts(&lost)[why] += n
+		}
+	}
+	for c := range g.ChunksIn(0, order.Endless) {
+		switch s := c.Summary; {
+		case s != nil && s.expired(now):
+			for _, k := range s.classes {
+				add(k.kind.lossOnExpiry(), uint64(k.n))
+			}
+		case s == nil || !s.Current(now):
+			g.EachIn(c, 0, order.Endless, func(off uint64, l *Lease) {
+				switch v, there := g.View(off, l, now); {
+				case there && v.State != SettledAhead:
+				case g.spent(l, now):
+					add(g.lossOnGiveUp(), 1)
+				case !there:
+					add(l.Kind().lossOnExpiry(), 1)
+				}
+			})
+		}
+	}
+	return lost
+}
+
+// Auditor reconciles a group's ledger with its topic's log as of now. Its methods panic with a pageFault if a read fails.
+type Auditor struct {
+	Gs  *Set
+	G   *Group
+	Now int64
+}
+
+func (gs *Set) Audit(g *Group) Auditor { return Auditor{gs, g, gs.Stamp.Cluster} }
+
+// firstLive returns the block and offset of the first live message at or after off, or nil and the end of the log.
+func (a Auditor) firstLive(hint *block.Block, off uint64) (*block.Block, uint64) {
+	b, i, err := a.Gs.Topics.FirstLive(a.G.Topic, hint, off, a.Now, false)
+	store.MustRead(err)
+	if b == nil {
+		return nil, a.G.Topic.Next
+	}
+	return b, b.Base + uint64(i)
+}
+
+// frontier is the offset below which the group will receive no new message.
+func (a Auditor) frontier() uint64 {
+	_, off := a.firstLive(a.G.Cur, max(a.G.NearestCursor(), a.G.Ledger.Low))
+	return off
+}
+
+// LossLag is how many milliseconds in the past a query counts losses. A log entry that is timestamped but not yet applied may still
+// acknowledge a message, and the counters must never decrease.
+const LossLag = 250
+
+// Lost returns the group's loss counters, including undelivered messages that have expired. last is the approximate cluster time of the
+// last loss that no operator requested, or 0. It does not modify the group.
+func (a Auditor) Lost() (lost proto.Lost, last int64) {
+	g := a.G
+	if !g.countsLosses() {
+		return lost, 0
+	}
+	if lost, last = g.lostAt(a.Now), g.lastLoss; lost != g.Lost {
+		last = a.Now
+	}
+	if n := g.Ledger.Unaccounted(a.frontier()); n > 0 {
+		proto.LossCounts(&lost)[proto.LostExpired] += n
+		last = max(last, min(a.Now, g.Topic.TopExpiry))
+	}
+	return lost, last
+}
+
+// ScheduleDrop closes the ledger up to the frontier. Call it before delivering, so that a new delivery cannot cancel a loss that a query has
+// already reported.
+func (a Auditor) CatchUp() {
+	if len(a.G.Ledger.Credits) > 0 {
+		a.WriteOff(0, proto.NotLost)
+	}
+}
+
+// WriteOff counts the undelivered messages below the frontier as expired, and those from there up to offset to as lost for reason why.
+func (a Auditor) WriteOff(to uint64, why proto.LossReason) {
+	if g := a.G; g.countsLosses() {
+		g.Lose(proto.LostExpired, g.Ledger.Close(a.frontier()))
+		g.Lose(why, g.Ledger.Close(to))
+		g.Dirty = true
+	}
+}
+
+// Abandon is WriteOff for a command that moves the group's cursors and then calls open. It first counts the expired messages that follow a
+// live one, because open cannot distinguish them from messages that expired before the group existed.
+func (a Auditor) Abandon(to uint64, why proto.LossReason) {
+	g := a.G
+	if !g.countsLosses() {
+		return
+	}
+	if live, exact := a.buildLedger(); exact {
+		owed := g.Ledger.Unaccounted(g.Topic.Next)
+		g.Lose(proto.LostExpired, owed-min(owed, live.Unaccounted(g.Topic.Next)))
+		g.Ledger = live
+	}
+	a.WriteOff(to, why)
+}
+
+// ResetLedger resets the ledger, so that only the live, undelivered messages remain unaccounted for.
+func (a Auditor) ResetLedger() {
+	if g := a.G; g.countsLosses() {
+		g.Ledger, _ = a.buildLedger()
+		g.Dirty = true
+	}
+}
+
+// buildLedger builds a new ledger by scanning a bounded number of live messages. If more remain, exact is false, and it assumes that none of the
+// rest has expired and that everything below a deployment's cursor was delivered.
+func (a Auditor) buildLedger() (l ledger.Ledger, exact bool) {
+	g, t := a.G, a.G.Topic
+	b, off := a.firstLive(nil, g.NearestCursor())
+	l.Low = off
+	if !t.Mixed && t.Marked == 0 && g.Ahead == 0 && len(g.Parts) == 0 {
+		return l, true
+	}
+	for blocks, left := SkipsMax, a.Gs.ScanLimit(); b != nil && blocks > 0 && left > 0; left-- {
+		if !g.Undelivered(b, uint32(off-b.Base), a.Now) {
+			l.Add(off, off+1, 1)
+		}
+		dead := off + 1
+		if dead == b.End() {
+			blocks--
+		}
+		b, off = a.firstLive(b, dead)
+		l.Add(dead, off, off-dead)
+	}
+	if b == nil {
+		return l, true
+	}
+	from := max(off, g.FurthestCursor())
+	l.Add(off, from, from-off)
+	given := t.MarksIn(from, t.Next)
+	for c := range g.ChunksIn(from, t.Next) {
+		g.EachIn(c, from, t.Next, func(off uint64, entry *Lease) {
+			if _, there := g.View(off, entry, a.Now); there && !t.Removed(off) {
+				given++
+			}
+		})
+	}
+	l.Add(from, t.Next, given)
+	return l, false
+}
+
+// BeforeRemove counts a live message as removed if the group has not received it. Call it before deleting the message from the topic.
+func (a Auditor) BeforeRemove(b *block.Block, i uint32) {
+	if a.G.countsLosses() && a.G.Undelivered(b, i, a.Now) {
+		a.CatchUp()
+		a.G.loseUndelivered(b.Base+uint64(i), proto.LostRemoved)
+	}
+}
+
+// BeforeSeek prepares a folded group for a seek to offset to. It removes all pending entries except dead letters, and counts the messages that
+// will not be delivered again as skipped.
+func (a Auditor) BeforeSeek(to uint64) {
+	g := a.G
+	if !g.countsLosses() {
+		return
+	}
+	a.Abandon(to, proto.LostSkipped)
+	pending := func(kind EntryKind, _ uint32) bool { return kind.Pending() }
+	if len(g.Kept) > 0 {
+		g.Each(func(off uint64, l *Lease) {
+			if !l.Kept || l.Idle() {
+				return
+			}
+			if _, live := a.firstLive(nil, off); live != off { // a redriven dead letter that has outlived its message
+				g.RemoveAsLost(off, l, proto.LostSkipped)
+			}
+		})
+	}
+	g.RemoveAll(Removal{from: to, To: order.Endless, Wanted: pending, Stored: true, Lost: proto.NotLost})
+	g.RemoveAll(Removal{To: order.Endless, Wanted: pending, Lost: proto.LostSkipped})
+}

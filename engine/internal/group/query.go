@@ -1,0 +1,232 @@
+package group
+
+import (
+	"cmp"
+	"math"
+	"slices"
+
+	"tercet.dev/tercet/engine/internal/block"
+	"tercet.dev/tercet/engine/internal/order"
+	"tercet.dev/tercet/engine/internal/proto"
+)
+
+// Queries on a group's unacknowledged messages. They hold only the read lock, so they cannot fold; they call view to get each entry's
+// state at the query's time. An evicted chunk is counted from its summary, unless time has changed some of its entries without
+// expiring all of them.
+
+// scanAt calls summarized for each evicted chunk whose summary is still accurate at now, and visit for the entries of all other
+// chunks. If summarized returns false, that chunk's entries are visited too.
+func (g *Group) scanAt(now int64, summarized func(c *chunk) bool, visit func(off uint64, l *Lease)) {
+	for c := range g.ChunksIn(0, order.Endless) {
+		if s := c.Summary; s == nil || !s.expired(now) && !(s.Current(now) && summarized(c)) {
+			g.EachIn(c, 0, order.Endless, visit)
+		}
+	}
+}
+
+// DueRetries returns the first retries, at most limit, that a receive for a deployment (0: none) would deliver at now.
+func (g *Group) DueRetries(dep uint64, limit int, now int64) []order.Timer {
+	receives := func(of uint64) bool { return dep == 0 && !g.Excluded(of) || dep != 0 && of == dep }
+	var due []order.Timer
+	bound := order.Timer{At: now, Off: order.Endless} // only items before bound can be among the first limit
+	cut := func() {
+		slices.SortFunc(due, func(a, b order.Timer) int { return cmp.Or(cmp.Compare(a.At, b.At), cmp.Compare(a.Off, b.Off)) })
+		if len(due) > limit {
+			due, bound = due[:limit], due[limit]
+		}
+	}
+	g.scanAt(now, func(c *chunk) bool {
+		return !c.Summary.has(func(k entryClass) bool { return receives(k.dep) && c.firstRetry(&k).Before(bound) })
+	}, func(off uint64, l *Lease) {
+		if v, ok := g.View(off, l, now); ok && !v.Idle() && (order.Timer{At: v.Due(), Off: off}).Before(bound) && !g.Topic.Removed(off) && receives(l.Dep) {
+			if due = append(due, order.Timer{At: v.Due(), Off: off}); len(due) > 2*limit {
+				cut()
+			}
+		}
+	})
+	cut()
+	return due
+}
+
+// Tally adds the counts of the unsettled set at now to info, for one deployment unless only is 0. It returns the lowest pending offset
+// whose message is still stored, or never.
+func (g *Group) Tally(info *proto.GroupInfo, only uint64, now int64) uint64 {
+	t, oldest := g.Topic, uint64(order.Never)
+	counts := func(dep uint64) bool { return only == 0 || dep == only }
+	add := func(kind EntryKind, n int, count uint32) {
+		switch kind {
+		case KindParked:
+			info.Parked += n
+		case KindLeased:
+			info.Inflight += n
+			fallthrough
+		case KindWaiting:
+			info.Unsettled += n
+			if count != math.MaxUint32 { // XNACK FATAL sets the count to the maximum
+				info.CountMax = max(info.CountMax, int64(count))
+			}
+		case KindSettled:
+		}
+	}
+	g.scanAt(now, func(c *chunk) bool {
+		if oldest == order.Never && g.EndOf(c) > t.First && c.Summary.has(func(k entryClass) bool { return k.kind.Pending() && counts(k.dep) }) {
+			return false // read this chunk: it may contain the oldest pending message
+		}
+		for _, k := range c.Summary.classes {
+			if counts(k.dep) {
+				add(k.kind, int(k.n), k.countMax)
+			}
+		}
+		return true
+	}, func(off uint64, l *Lease) {
+		v, ok := g.View(off, l, now)
+		if !ok || !counts(l.Dep) {
+			return
+		}
+		if v.Deadline <= now {
+			v.Flags |= flagLapsed
+		}
+		if add(v.Kind(), 1, v.Count); !v.Idle() && !t.Removed(off) {
+			oldest = min(oldest, off)
+		}
+	})
+	return oldest
+}
+
+// InflightAt counts the leases that are live at now, without folding.
+func (g *Group) InflightAt(now int64) int {
+	n := 0
+	g.scanAt(now, func(c *chunk) bool {
+		for _, k := range c.Summary.classes {
+			if k.kind == KindLeased {
+				n += int(k.n)
+			}
+		}
+		return true
+	}, func(_ uint64, l *Lease) {
+		if l.State == Leased && l.Deadline > now && l.Expiry > now {
+			n++
+		}
+	})
+	return n
+}
+
+// countPending adds each consumer's number of pending entries at now to counts. Consumer 0 is the HTTP protocol.
+func (g *Group) countPending(counts map[uint32]uint64, now int64) {
+	g.scanAt(now, func(c *chunk) bool {
+		for _, k := range c.Summary.classes {
+			switch {
+			case k.kind == KindWaiting && k.consumer == 0:
+				counts[NoConsumer] += uint64(k.n)
+			case k.kind.Pending():
+				counts[k.consumer] += uint64(k.n)
+			}
+		}
+		return true
+	}, func(_ uint64, l *Lease) {
+		switch {
+		case !g.IsPending(l, now):
+		case l.Unowned(now):
+			counts[NoConsumer]++
+		default:
+			counts[l.Consumer]++
+		}
+	})
+}
+
+// LastPending returns the ID of the pending entry with the highest offset, 0-0 without one.
+func (g *Group) LastPending(now int64) proto.StreamID {
+	for _, key := range slices.Backward(g.order) {
+		c := g.Chunks[key]
+		if !c.MayPend(now) {
+			continue
+		}
+		slots := g.pager.open(c).Slots
+		for i := len(slots) - 1; i >= 0; i-- {
+			if g.IsPending(&slots[i], now) {
+				return slots[i].Stream
+			}
+		}
+	}
+	return proto.StreamID{}
+}
+
+// StateOf returns a message's state in the group at now, and its entry in the unacknowledged set,
+// if it has one.
+func (g *Group) StateOf(off, dep uint64, now int64) (proto.MessageState, Lease) {
+	if l := g.Find(off); l != nil {
+		v, ok := g.View(off, l, now)
+		switch {
+		case !ok, v.State == SettledAhead:
+			return proto.StateAcknowledged, v
+		case v.State == Parked:
+			return proto.StateParked, v
+		case v.State == Leased && v.Deadline > now:
+			return proto.StateLeased, v
+		case v.Due() > now:
+			return proto.StateWaiting, v
+		}
+		return proto.StateReady, v
+	}
+	if g.Passed(off, dep) {
+		return proto.StateAcknowledged, Lease{}
+	}
+	return proto.StateReady, Lease{}
+}
+
+// LastError returns the error text of the latest release. For a parked message without one, it
+// returns the text of the reason for parking.
+func (g *Group) LastError(off uint64, l *Lease) string {
+	if text := g.RecordedError(off, l); text != "" || l.State != Parked || l.Why > proto.ParkReasonLast {
+		return text
+	}
+	return proto.ParkReasons[l.Why].Text
+}
+
+// Holder returns the name of the consumer with that number, or "" if it has been deleted.
+func (g *Group) Holder(consumer uint32) string {
+	if consumer == 0 {
+		return proto.HTTPConsumer
+	}
+	if c := g.byNum[consumer]; c != nil {
+		return c.name
+	}
+	return ""
+}
+
+// WouldDeliver reports whether the group would deliver an unexpired message for the first time to a
+// receive for deployment dep (0 for a receive that names none).
+func (g *Group) WouldDeliver(dep uint64, b *block.Block, i uint32) bool {
+	off, of := b.Base+uint64(i), b.Dep(i)
+	if dep != 0 && of != dep || dep == 0 && g.Excluded(of) || g.Topic.Removed(off) || g.Passed(off, of) || g.Find(off) != nil {
+		return false
+	}
+	return g.Reaches(b, i)
+}
+
+// PendingBy counts the pending entries of each consumer at now. Consumer 0 is the HTTP consumer.
+func (g *Group) PendingBy(now int64) map[uint32]uint64 {
+	out := make(map[uint32]uint64)
+	if len(g.Expiring) == 0 && g.Settings.MaxDeliveries == 0 {
+		rest := g.pendingCount()
+		for num, c := range g.byNum {
+			if c.Pending > 0 {
+				out[num] = uint64(c.Pending)
+				rest -= c.Pending
+			}
+		}
+		if rest == 0 {
+			return out
+		}
+		clear(out) // the owners of the rest depend on lease deadlines, so scan
+	}
+	g.countPending(out, now)
+	return out
+}
+
+func (g *Group) ConsumerName(num uint32) string {
+	if c := g.byNum[num]; c != nil {
+		return c.name
+	}
+	return proto.HTTPConsumer
+}

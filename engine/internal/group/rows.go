@@ -1,0 +1,123 @@
+package group
+
+import (
+	"encoding/binary"
+	"fmt"
+
+	"github.com/cockroachdb/pebble/v2"
+
+	"tercet.dev/tercet/engine/internal/order"
+	"tercet.dev/tercet/engine/internal/proto"
+	"tercet.dev/tercet/engine/internal/store"
+	"tercet.dev/tercet/internal/codec"
+	"tercet.dev/tercet/internal/settings"
+)
+
+// SaveRemoved deletes the rows of deleted groups.
+func (gs *Set) SaveRemoved(batch *pebble.Batch) {
+	for _, ids := range gs.removedGroups {
+		if gs.Topics.ByInc[ids[0]] == nil {
+			continue // its rows were deleted with its topic
+		}
+		_ = batch.Delete(gs.Key(store.RowGroup, ids[0], ids[1]), nil)
+		for _, kind := range []byte{store.RowChunk, store.RowConsumer, store.RowTurn} {
+			_ = batch.DeleteRange(gs.Key(kind, ids[0], ids[1]), gs.Key(kind, ids[0], ids[1]+1), nil)
+		}
+	}
+	gs.removedGroups = nil
+}
+
+// Save adds the changed groups to a checkpoint.
+func (gs *Set) Save(batch *pebble.Batch) {
+	for _, g := range gs.All {
+		if g == nil {
+			continue
+		}
+		tinc := g.Topic.Inc
+		g.foldDirty(gs.Stamp.Cluster)
+		for _, key := range g.gone {
+			_ = batch.Delete(gs.Key(store.RowChunk, tinc, g.Inc, key), nil)
+		}
+		g.gone = nil
+		if !g.Dirty {
+			continue
+		}
+		g.Dirty = false
+		gs.Put(batch, g.AppendRow(gs.RowBuf[:0]), store.RowGroup, tinc, g.Inc)
+		gs.encodeConsumers(batch, g)
+		gs.EncodeChunks(batch, g)
+		gs.encodeTurns(batch, g)
+	}
+}
+
+func (g *Group) AppendRow(b []byte) []byte { return g.appendRowWith(b, g.Lost) }
+
+func (g *Group) appendRowWith(b []byte, lost proto.Lost) []byte {
+	more := !DefaultSettings(&g.Settings)
+	levelFour := lost != proto.Lost{} || g.Ledger.Low > 0 || len(g.Ledger.Credits) > 0 || g.Override != OverrideState{}
+	b = append(b, store.RowVersion, proto.Flags(more, len(g.Parts) > 0, levelFour))
+	b = codec.AppendBytes(b, g.Name)
+	b = proto.AppendStreamID(b, g.Pos)
+	b = binary.AppendUvarint(b, g.Next)
+	b = binary.AppendUvarint(b, g.Epoch)
+	b = binary.AppendUvarint(b, g.Delivered)
+	b = binary.AppendUvarint(b, g.Redelivered)
+	b = binary.AppendUvarint(b, g.Acked)
+	if more {
+		b = settings.AppendGroup(b, &g.Settings)
+	}
+	if ByKey(&g.Settings) {
+		b = binary.LittleEndian.AppendUint64(binary.AppendUvarint(b, g.Horizon), g.Turns.sum)
+	}
+	if len(g.Parts) > 0 {
+		b = g.appendParts(b)
+	}
+	if levelFour {
+		b = g.Override.append(g.Ledger.Append(proto.AppendLost(b, &lost)))
+	}
+	return g.streamGroup.append(b)
+}
+
+// Load reads the groups of the last checkpoint, with their consumers and unacknowledged messages.
+func (gs *Set) Load() error {
+	err := gs.Scan(store.RowGroup, func(key, v []byte) error {
+		tinc, _ := store.KeyPart(key, 0)
+		ginc, _ := store.KeyPart(key, 1)
+		t := gs.Topics.ByInc[tinc]
+		if t == nil {
+			return fmt.Errorf("group %d of unknown topic %d: %w", ginc, tinc, proto.ErrMalformed)
+		}
+		g, err := ParseGroup(t, ginc, v)
+		if err != nil {
+			return err
+		}
+		gs.Add(t, g)
+		return nil
+	})
+	if err != nil {
+		return err
+	}
+	if err := gs.Scan(store.RowConsumer, gs.loadConsumer); err != nil {
+		return err
+	}
+	if err := gs.Scan(store.RowChunk, gs.loadChunk); err != nil {
+		return err
+	}
+	for _, g := range gs.All {
+		g.Rebuild()
+	}
+	return nil
+}
+
+// AppendHash appends the groups as of now, in the canonical encoding that the state hash covers.
+func (s *TopicGroups) AppendHash(b []byte, now int64) []byte {
+	var row []byte
+	b = binary.AppendUvarint(b, uint64(len(s.ByInc)))
+	for _, inc := range order.SortedKeys(s.ByInc) {
+		g := s.ByInc[inc]
+		row = g.appendRowWith(row[:0], g.lostAt(now))
+		b = codec.AppendBytes(binary.AppendUvarint(b, inc), row)
+		b = append(g.appendChunks(g.appendConsumers(b), now), 0)
+	}
+	return b
+}

@@ -1,0 +1,126 @@
+package group
+
+import (
+	"iter"
+	"slices"
+
+	"tercet.dev/tercet/engine/internal/order"
+	"tercet.dev/tercet/engine/internal/proto"
+)
+
+// ChunksIn yields the chunks that overlap the offsets [from, to) in order, evicted ones too. The loop may delete the chunk it is given.
+func (g *Group) ChunksIn(from, to uint64) iter.Seq[*chunk] {
+	return func(yield func(*chunk) bool) {
+		for i, _ := slices.BinarySearch(g.order, from>>g.Shift); i < len(g.order); {
+			c := g.Chunks[g.order[i]]
+			if max(c.Base, from) >= to || !yield(c) {
+				return
+			}
+			if c.live > 0 {
+				i++
+			}
+		}
+	}
+}
+
+// ScanChunk visits a chunk's entries from an offset on, until visit returns false, and reports whether it reached the end. visit may
+// remove only the entry that it is given. A chunk that had to be paged in may be evicted again afterwards.
+func (g *Group) ScanChunk(c *chunk, from uint64, visit func(off uint64, l *Lease) bool) bool {
+	wasEvicted := c.Evicted()
+	open := g.pager.open(c)
+	i := 0
+	if from > c.Base {
+		i, _ = open.at(uint16(from - c.Base))
+	}
+	for ; i < len(open.Slots) && open.live > 0; i++ {
+		l, n := &open.Slots[i], len(open.Slots)
+		if l.State == slotFree {
+			continue
+		}
+		low := l.low
+		if !visit(c.offset(l), l) {
+			return false
+		}
+		if len(open.Slots) != n { // the removal compacted the slots, so find the position again
+			i, _ = open.at(low)
+			i--
+		}
+	}
+	if wasEvicted && open == c {
+		g.pager.evictIfOver(c)
+	}
+	return true
+}
+
+// Each visits the whole set in order. It reads every evicted chunk.
+func (g *Group) Each(visit func(off uint64, l *Lease)) {
+	for c := range g.ChunksIn(0, order.Endless) {
+		g.EachIn(c, 0, order.Endless, visit)
+	}
+}
+
+// EachIn visits the entries of a chunk with offsets in [from, to).
+func (g *Group) EachIn(c *chunk, from, to uint64, visit func(off uint64, l *Lease)) {
+	g.ScanChunk(c, from, func(off uint64, l *Lease) bool {
+		if off < to {
+			visit(off, l)
+		}
+		return off < to
+	})
+}
+
+// Removal selects the entries for RemoveAll to remove.
+type Removal struct {
+	from, To uint64
+	// Wanted filters by state and consumer; nil selects all. If it distinguishes live leases from other entries, the group must be
+	// folded.
+	Wanted func(kind EntryKind, consumer uint32) bool
+	// Owner, unless it is 0, is the only consumer that wanted selects: chunks without its entries are skipped.
+	Owner uint32
+	// Stored, if set, skips entries whose message has been removed from the topic.
+	Stored bool
+	// Lost is the reason under which the unacknowledged entries are counted. Unless it is NotLost, the group has to be folded.
+	Lost proto.LossReason
+}
+
+// RemoveAll removes the selected entries and returns their number. Evicted chunks are read only if a part of them is selected.
+func (g *Group) RemoveAll(r Removal) int {
+	wanted := func(kind EntryKind, consumer uint32) bool { return r.Wanted == nil || r.Wanted(kind, consumer) }
+	if r.Stored {
+		r.from = max(r.from, g.Topic.First)
+	}
+	n := 0
+	for c := range g.ChunksIn(r.from, r.To) {
+		if r.Owner != 0 && !c.mayHold(r.Owner) {
+			continue
+		}
+		if s := c.Summary; s != nil {
+			if !s.has(func(k entryClass) bool { return wanted(k.kind, k.consumer) }) {
+				continue
+			}
+			live, end := c.live, g.EndOf(c)
+			whole := r.from <= c.Base && end <= r.To && !(r.Stored && g.Topic.MarksIn(c.Base, end) > 0) &&
+				!s.has(func(k entryClass) bool { return !wanted(k.kind, k.consumer) })
+			if whole && g.discard(c, func(EntryKind) proto.LossReason { return r.Lost }) {
+				n += live
+				continue
+			}
+		}
+		g.EachIn(c, r.from, r.To, func(off uint64, l *Lease) {
+			if wanted(l.Kind(), l.Consumer) && !(r.Stored && g.Topic.Removed(off)) {
+				g.RemoveAsLost(off, l, r.Lost)
+				n++
+			}
+		})
+	}
+	return n
+}
+
+// firstOffset returns the offset of the group's first entry. The set must not be empty.
+func (g *Group) firstOffset() uint64 {
+	c := g.Chunks[g.order[0]]
+	if c.Evicted() {
+		return c.Base + uint64(c.Summary.classes[0].low)
+	}
+	return c.offset(&c.Slots[slices.IndexFunc(c.Slots, func(l Lease) bool { return l.State != slotFree })])
+}

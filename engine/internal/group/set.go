@@ -1,0 +1,139 @@
+package group
+
+import (
+	"slices"
+
+	"tercet.dev/tercet/engine/internal/order"
+	"tercet.dev/tercet/engine/internal/proto"
+	"tercet.dev/tercet/engine/internal/store"
+	"tercet.dev/tercet/engine/internal/topic"
+	"tercet.dev/tercet/internal/errs"
+	"tercet.dev/tercet/internal/feature"
+	"tercet.dev/tercet/internal/limits"
+)
+
+// Set holds a shard's consumer groups, and what they share: the memory budget, the limit on leases and the long polls' timers.
+type Set struct {
+	*store.Store
+	Topics *topic.Set
+
+	All        []*Group // indexed by Group.number; nil where a group was deleted
+	freeGroups []uint64 // the numbers of deleted groups
+	// removedGroups (topic, group) lists the deleted incarnations whose rows the next checkpoint deletes.
+	removedGroups [][2]uint64
+	slots         slotPool
+	Pager         pager
+	Limit         shardLimit
+	Past          pastLeases
+	Due           order.Timers // groups with long polls, by the time at which a message next becomes deliverable
+	foldAt        int          // number of the group that the next entry folds
+
+	// These limits are constants, except in tests.
+	UnsettledMax, ValkeyMax, ConsumersMax int
+
+	// The following fields are reused by each entry.
+
+	Scratch []proto.Delivery // the deliveries of the running receive
+	done    []doneNote       // the messages acknowledged in topics that drop them
+	Touched []*Group         // the groups whose long polls have to be checked
+}
+
+// NewSet returns an empty set with the default limits.
+func NewSet(ts *topic.Set) *Set {
+	return &Set{Store: ts.Store, Topics: ts, Limit: shardLimit{Allowance: limits.UnsettledAlways, Limit: limits.UnsettledPerShardMax},
+		UnsettledMax: limits.UnsettledPerGroupMax, ValkeyMax: limits.UnsettledPerValkeyGroupMax, ConsumersMax: limits.ConsumersPerGroupMax}
+}
+
+// Reset forgets all groups.
+func (gs *Set) Reset() {
+	gs.All, gs.removedGroups, gs.freeGroups, gs.Touched = nil, nil, nil, nil
+	gs.Limit.Held, gs.Limit.leases, gs.Limit.Full = 0, 0, false
+	gs.slots, gs.Pager = slotPool{}, pager{gs: gs}
+	gs.Past = pastLeases{stamp: &gs.Stamp, Last: make([]PastLease, pastLeasesMax)}
+	gs.Due, gs.foldAt = nil, 0
+}
+
+// Begin prepares for an entry.
+func (gs *Set) Begin() { gs.Touched, gs.done = gs.Touched[:0], gs.done[:0] }
+
+// TopicGroups holds the groups of one topic.
+type TopicGroups struct {
+	ByName  map[string]*Group
+	ByInc   map[uint64]*Group
+	Waiting []*Group // the groups with long polls
+	Keyed   []*Group // the groups that deliver by key
+}
+
+// noGroups stands for the groups of a topic that has never had one. It is not written to.
+var noGroups TopicGroups
+
+// Of returns the groups of a topic.
+func Of(t *topic.Topic) *TopicGroups {
+	if groups, ok := t.Attached.(*TopicGroups); ok {
+		return groups
+	}
+	return &noGroups
+}
+
+// Ensure returns the group, creating it if needed, or the error code that prevents its creation.
+func (gs *Set) Ensure(t *topic.Topic, name []byte, latest bool) (*Group, errs.Code) {
+	if g := Of(t).ByName[string(name)]; g != nil {
+		return g, errs.OK
+	}
+	if len(name) == 0 || len(name) > limits.KeyBytesMax {
+		return nil, errs.InvalidName
+	}
+	if len(Of(t).ByName) >= limits.GroupsPerTopicMax {
+		return nil, errs.TooManyGroups
+	}
+	gs.Incarnations++
+	g := New(t, string(name), gs.Incarnations)
+	if latest {
+		g.Pos, g.Next = t.Last, t.Next
+	}
+	g.Dirty = true
+	gs.Add(t, g)
+	gs.Audit(g).ResetLedger()
+	if gs.Level >= feature.Level2 {
+		gs.Topics.MarkChanged(t)
+	}
+	gs.DirtyBytes.Add(int64(len(name)) + 64)
+	return g, errs.OK
+}
+
+// FoldNextGroup cleans up expired state in one group per log entry, round-robin, so that idle groups also release memory.
+func (gs *Set) FoldNextGroup() {
+	if len(gs.All) == 0 {
+		return
+	}
+	if gs.foldAt >= len(gs.All) {
+		gs.foldAt = 0
+	}
+	if g := gs.All[gs.foldAt]; g != nil {
+		g.Fold(gs.Stamp.Cluster, limits.FoldPerCommandMax)
+	}
+	gs.foldAt++
+}
+
+// Drop deletes a group. It wakes this node's waiting receives, so that they retry on a new group of the same name.
+func (gs *Set) Drop(g *Group) {
+	gs.wakeWaiters(g)
+	g.HasWaiters = false
+	Of(g.Topic).Waiting = slices.DeleteFunc(Of(g.Topic).Waiting, func(o *Group) bool { return o == g })
+	delete(Of(g.Topic).ByName, g.Name)
+	delete(Of(g.Topic).ByInc, g.Inc)
+	g.unkeepAll()
+	g.unkey()
+	gs.Pager.forget(g)
+	g.Topic.Changed, g.Topic.Dirty = gs.Index, true
+	gs.NoteKey(g.Topic.Name)
+	gs.Touched = slices.DeleteFunc(gs.Touched, func(o *Group) bool { return o == g })
+	gs.All[g.number] = nil
+	gs.Limit.Held -= g.Unsettled()
+	gs.Limit.leases -= g.Inflight
+	g.crowd = &shardLimit{}
+	gs.freeGroups = append(gs.freeGroups, g.number)
+	gs.Topics.ScheduleDrop(g.Topic)
+	gs.removedGroups = append(gs.removedGroups, [2]uint64{g.Topic.Inc, g.Inc})
+	gs.DirtyBytes.Add(64)
+}

@@ -1,0 +1,124 @@
+package group
+
+import (
+	"cmp"
+	"encoding/binary"
+	"reflect"
+	"slices"
+
+	"tercet.dev/tercet/engine/internal/block"
+	"tercet.dev/tercet/engine/internal/order"
+	"tercet.dev/tercet/engine/internal/proto"
+	"tercet.dev/tercet/internal/codec"
+	"tercet.dev/tercet/internal/errs"
+	"tercet.dev/tercet/internal/limits"
+	"tercet.dev/tercet/internal/settings"
+)
+
+// Paused reports whether the group or its topic is paused.
+func (g *Group) Paused() bool { return g.Settings.Paused || g.Topic.Settings.Paused }
+
+// Concurrency returns the stricter of the group's concurrency limit and a receive's; 0 is no limit.
+func (g *Group) Concurrency(asked int) int {
+	switch own := g.Settings.MaxConcurrency; {
+	case own == 0:
+		return asked
+	case asked == 0:
+		return own
+	default:
+		return min(own, asked)
+	}
+}
+
+// Held returns the earliest cluster time for the first delivery of message i of b.
+func (g *Group) Held(b *block.Block, i uint32) int64 {
+	s := &g.Settings
+	if s.InitialDelay == 0 {
+		return s.NotBefore
+	}
+	return max(s.NotBefore, b.PublishedAt(i)+s.InitialDelay.Milliseconds())
+}
+
+func ValidGroupSettings(level uint32, s *proto.GroupSettings, also string) bool {
+	return settings.Groups.Accepts(level, s, s.Extra, also) && s.ParkedRetention <= limits.ParkedRetentionMax &&
+		len(s.Deployment) <= limits.NameBytesMax && (s.Deployment == "" || len(s.ExcludeDeployments) == 0) &&
+		len(s.ExcludeDeployments) <= limits.DeploymentsPerGroupMax &&
+		!slices.ContainsFunc(s.ExcludeDeployments, func(d string) bool { return d == "" || len(d) > limits.NameBytesMax })
+}
+
+// Configure sets a group's own settings and its override (nil for none). The group must be folded, and both settings resolved.
+func (gs *Set) Configure(g *Group, own, override *proto.GroupSettings) (errs.Code, error) {
+	var layers *proto.SettingsLayers
+	s := own
+	if override != nil {
+		layers = &proto.SettingsLayers{Own: *own, Override: *override}
+		if s = proto.EffectiveSettings(layers); !ValidGroupSettings(gs.Level, s, "") {
+			return errs.BadRequest, nil
+		}
+	}
+	if code, err := gs.exclude(g, s); code != errs.OK || err != nil {
+		return code, err
+	}
+	gs.wakeWaiters(g) // wake waiting receives under the old default deployment, which may change
+	g.Override.Layers = layers
+	g.set(s, gs.Stamp.Cluster)
+	return errs.OK, nil
+}
+
+// set replaces the effective settings. The group must be folded, and s resolved.
+func (g *Group) set(s *proto.GroupSettings, now int64) {
+	old := g.Settings
+	g.Settings = *s
+	g.indexExcludes()
+	g.rekey(&old)
+	// Rewrite the chunks as folded under the old settings, or a restart would fold their old rows under the new ones. Messages
+	// that have reached the new MaxDeliveries are parked or dropped now.
+	for c := range g.ChunksIn(0, order.Endless) {
+		if !c.Evicted() {
+			c.Dirty = true
+			g.foldChunk(c, now)
+		} else if most := s.MaxDeliveries; most > 0 && c.Summary.deliveries >= most {
+			g.foldEvicted(c, now)
+		}
+	}
+	g.Rebuild()
+}
+
+// DefaultSettings reports whether resolved settings are all zero. A group's row then omits them.
+func DefaultSettings(s *proto.GroupSettings) bool { return reflect.ValueOf(s).Elem().IsZero() }
+
+// OverrideState is a group's replicated state for GroupOverride.
+type OverrideState struct {
+	// Layers is nil while the group has no override: its effective settings are then its own.
+	Layers   *proto.SettingsLayers
+	Revision uint64
+	// Merged is set for a group created below level 4, until its first GroupOverride.
+	Merged bool
+}
+
+func (o *OverrideState) append(b []byte) []byte {
+	return proto.AppendLayers(binary.AppendUvarint(codec.AppendBool(b, o.Merged), o.Revision), o.Layers)
+}
+
+func parseOverride(r *proto.Reader) OverrideState {
+	return OverrideState{Merged: r.Bool(), Revision: r.Uvarint(), Layers: r.SettingsLayers()}
+}
+
+func (g *Group) OwnSettings() proto.GroupSettings {
+	if l := g.Override.Layers; l != nil {
+		return l.Own
+	}
+	return g.Settings
+}
+
+func OverriddenGroups(groups []*Group, from uint64, limit int) (a proto.Answer) {
+	groups = slices.DeleteFunc(slices.Clone(groups), func(g *Group) bool { return g == nil || g.Override.Layers == nil || g.Inc < from })
+	slices.SortFunc(groups, func(a, b *Group) int { return cmp.Compare(a.Inc, b.Inc) })
+	if a.More = len(groups) > limit; a.More {
+		groups, a.Next = groups[:limit], groups[limit].Inc
+	}
+	for _, g := range groups {
+		a.Groups = append(a.Groups, proto.GroupInfo{Topic: g.Topic.Name, Name: g.Name})
+	}
+	return a
+}

@@ -1,0 +1,203 @@
+package group
+
+import (
+	"math"
+	"slices"
+
+	"tercet.dev/tercet/engine/internal/order"
+	"tercet.dev/tercet/engine/internal/proto"
+)
+
+// summary is what stays in memory of an evicted chunk. It is enough to count its entries and find
+// its next deadline, expiry and retry without reading the row.
+type summary struct {
+	// at is the cluster time of the eviction. Leases that had expired by then were cleaned up.
+	at int64
+	// leaseEnd is the earliest deadline of a live lease, firstExpiry and lastExpiry bound the expiries.
+	leaseEnd, firstExpiry, lastExpiry int64
+	hash                              uint64 // of the row
+	classes                           []entryClass
+	noteBytes                         int32
+	// deliveries is the highest delivery count since a redrive among the expired leases. Lowering
+	// MaxDeliveries to it exhausts at least one of them.
+	deliveries uint32
+	coalesced  bool // at least one entry has coalesced messages
+}
+
+// EntryKind is the state of an entry after expired leases have been cleaned up.
+type EntryKind uint8
+
+const (
+	KindLeased  EntryKind = iota // a live lease
+	KindWaiting                  // released, or its lease has expired
+	KindParked
+	KindSettled // acknowledged ahead of the cursor
+)
+
+// Pending reports whether entries of this kind are in the Valkey pending list.
+func (k EntryKind) Pending() bool { return k <= KindWaiting }
+
+func (l *Lease) Kind() EntryKind {
+	switch {
+	case l.Running():
+		return KindLeased
+	case l.State == Parked:
+		return KindParked
+	case l.State == SettledAhead:
+		return KindSettled
+	}
+	return KindWaiting
+}
+
+// entryClass counts the entries of an evicted chunk that have the same kind, deployment and consumer.
+type entryClass struct {
+	dep uint64
+	// due and dueLow are the first retry of a waiting class, in delivery order. due is never if there is none.
+	due      int64
+	consumer uint32
+	countMax uint32 // the highest delivery count, without XNACK FATAL's mark
+	n        uint16
+	low      uint16 // position of the first entry in the chunk
+	dueLow   uint16
+	kind     EntryKind
+}
+
+// summarize returns the summary of a resident chunk whose leases are cleaned up to now. It also
+// recomputes the chunk's consumer, age and ID filters.
+func (c *chunk) summarize(now int64, hash uint64) *summary {
+	s := &summary{at: now, leaseEnd: order.Never, firstExpiry: order.Never, hash: hash, noteBytes: int32(c.noteBytes())}
+	c.consumerBits, c.Oldest = 0, now
+	for i := range c.Slots {
+		l := &c.Slots[i]
+		if l.State == slotFree {
+			continue
+		}
+		c.extendIDBounds(l.Stream, len(s.classes) == 0)
+		c.noteConsumer(l.Consumer)
+		s.firstExpiry, s.lastExpiry = min(s.firstExpiry, l.Expiry), max(s.lastExpiry, l.Expiry)
+		s.coalesced = s.coalesced || l.Coalesced
+		k := s.classOf(l)
+		k.n++
+		if l.Count != math.MaxUint32 {
+			k.countMax = max(k.countMax, l.Count)
+		}
+		if k.kind.Pending() {
+			c.Oldest = min(c.Oldest, l.Granted)
+		}
+		if k.kind == KindLeased {
+			s.leaseEnd = min(s.leaseEnd, l.Deadline)
+		}
+		if k.kind == KindWaiting && l.Due() < k.due {
+			k.due, k.dueLow = l.Due(), l.low
+		}
+		if k.kind == KindWaiting && l.State == Leased {
+			s.deliveries = max(s.deliveries, l.Count-l.Base)
+		}
+	}
+	return s
+}
+
+// classOf returns the class of an entry, adding it if the entry is its first.
+func (s *summary) classOf(l *Lease) *entryClass {
+	kind := l.Kind()
+	for i := len(s.classes) - 1; i >= 0; i-- {
+		if k := &s.classes[i]; k.kind == kind && k.dep == l.Dep && k.consumer == l.Consumer {
+			return k
+		}
+	}
+	s.classes = append(s.classes, entryClass{dep: l.Dep, due: order.Never, consumer: l.Consumer, low: l.low, kind: kind})
+	return &s.classes[len(s.classes)-1]
+}
+
+// Current reports that no lease has ended and no entry has expired by now: the classes and the hash still hold.
+func (s *summary) Current(now int64) bool { return now < min(s.leaseEnd, s.firstExpiry) }
+
+// expired reports whether all entries have expired by now. It is false if any is leased, because
+// the end of a lease may park an entry with a longer retention.
+func (s *summary) expired(now int64) bool { return s.lastExpiry <= now && s.leaseEnd == order.Never }
+
+func (s *summary) has(wanted func(k entryClass) bool) bool {
+	return slices.ContainsFunc(s.classes, wanted)
+}
+
+// MayPend reports whether a chunk may have pending entries at now.
+func (c *chunk) MayPend(now int64) bool {
+	return !c.Evicted() || !c.Summary.expired(now) && c.Summary.has(func(k entryClass) bool { return k.kind.Pending() })
+}
+
+// mayBeParked reports whether a chunk may have parked entries at now.
+func (c *chunk) mayBeParked(now int64) bool {
+	s := c.Summary
+	return s == nil || !s.expired(now) && (s.leaseEnd <= now || s.has(func(k entryClass) bool { return k.kind == KindParked }))
+}
+
+// firstRetry returns the timer for the earliest retry in one class of an evicted chunk.
+func (c *chunk) firstRetry(k *entryClass) order.Timer {
+	return order.Timer{At: k.due, Off: c.Base + uint64(k.dueLow)}
+}
+
+// classDue returns the class whose firstRetry is t, or nil if the timer is stale.
+func (c *chunk) classDue(t order.Timer) *entryClass {
+	for i := range c.Summary.classes {
+		if k := &c.Summary.classes[i]; c.firstRetry(k) == t {
+			return k
+		}
+	}
+	return nil
+}
+
+// AheadIn counts the entries of an evicted chunk that no cursor has passed. ok is false if the summary does not tell.
+func (g *Group) AheadIn(c *chunk) (n int, ok bool) {
+	for _, k := range c.Summary.classes {
+		first := c.Base + uint64(k.low)
+		if from, _, _ := g.Unread(k.dep, first); from >= g.EndOf(c) {
+			continue
+		}
+		if g.Parts[k.dep] != nil || first < g.Next {
+			return 0, false
+		}
+		n += int(k.n)
+	}
+	return n, true
+}
+
+// discard removes all entries of an evicted chunk without reading them. It reports false, and does nothing, if a cursor stands within it.
+// lost gives the reason under which unacknowledged entries of a kind are counted.
+func (g *Group) discard(c *chunk, lost func(EntryKind) proto.LossReason) bool {
+	ahead, ok := g.AheadIn(c)
+	if !ok {
+		return false
+	}
+	for _, k := range c.Summary.classes {
+		n := int(k.n)
+		if k.kind != KindSettled {
+			g.Lose(lost(k.kind), uint64(n))
+		}
+		switch k.kind {
+		case KindLeased:
+			g.CountInflight(-n)
+		case KindParked:
+			g.CountParked(-n)
+		case KindSettled:
+			g.Settled -= n
+		case KindWaiting:
+		}
+		if k.consumer != 0 {
+			g.byNum[k.consumer].Pending -= n
+		}
+	}
+	if g.Keys != nil && c.Summary.has(func(k entryClass) bool { return k.kind != KindSettled }) {
+		for off := c.Base; off < g.EndOf(c); off++ {
+			g.entryChanged(off)
+		}
+	}
+	g.Ahead -= ahead
+	g.Live -= c.live
+	g.crowd.Held -= c.live
+	g.indexed -= len(c.Summary.classes)
+	g.noteBytes -= int(c.Summary.noteBytes)
+	g.unkeep(c.Base, g.EndOf(c))
+	c.live, g.Dirty = 0, true
+	g.deleteChunk(c)
+	return true
+}

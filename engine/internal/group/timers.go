@@ -1,0 +1,250 @@
+package group
+
+import (
+	"tercet.dev/tercet/engine/internal/order"
+	"tercet.dev/tercet/engine/internal/proto"
+)
+
+// index pushes the heap items of a resident entry.
+func (g *Group) index(off uint64, l *Lease) {
+	if l.Expiry != order.Never {
+		g.Expiring.Push(order.Timer{At: l.Expiry, Off: off})
+	}
+	switch {
+	case l.Idle():
+	case l.Flags&flagReady != 0:
+		g.pushReady(order.Timer{At: l.Due(), Off: off}, l.Dep)
+	case l.Running():
+		g.leaseEnds.PushUnlessNever(order.Timer{At: l.Deadline, Off: off})
+	default:
+		g.Pending.PushUnlessNever(order.Timer{At: l.Due(), Off: off})
+	}
+}
+
+// indexSummary pushes the heap items of an evicted chunk.
+func (g *Group) indexSummary(c *chunk) {
+	s := c.Summary
+	g.Expiring.PushUnlessNever(order.Timer{At: s.firstExpiry, Off: c.Base})
+	g.leaseEnds.PushUnlessNever(order.Timer{At: s.leaseEnd, Off: c.Base})
+	for i := range s.classes {
+		if k := &s.classes[i]; k.due <= g.pager.gs.Stamp.Cluster {
+			g.pushReady(c.firstRetry(k), k.dep)
+		} else {
+			g.Pending.PushUnlessNever(c.firstRetry(k))
+		}
+	}
+}
+
+// Schedule pushes an item for an entry that has just changed.
+func (g *Group) Schedule(h *order.Timers, t order.Timer) {
+	if h.PushUnlessNever(t); g.overgrown(len(*h)) {
+		g.Rebuild()
+	}
+}
+
+// pushReady adds a deliverable entry to the group's ready heap, unless its deployment is excluded, and to its deployment's heap.
+func (g *Group) pushReady(t order.Timer, dep uint64) {
+	if !g.Excluded(dep) {
+		g.Ready.Push(t)
+	}
+	if dep != 0 {
+		if g.readyOf == nil {
+			g.readyOf = make(map[uint64]*order.Timers)
+		}
+		if g.readyOf[dep] == nil {
+			g.readyOf[dep] = &order.Timers{}
+		}
+		g.readyOf[dep].Push(t)
+		g.readyParts++
+	}
+}
+
+// overgrown reports whether a heap with that many items consists mostly of stale ones.
+func (g *Group) overgrown(items int) bool { return items > 2*g.indexed+64 }
+
+func (g *Group) compactHeaps() {
+	if g.overgrown(max(len(g.leaseEnds), len(g.Pending), len(g.Ready), len(g.Expiring), g.readyParts)) {
+		g.Rebuild()
+	}
+}
+
+// Rebuild recreates the heaps from the group's entries.
+func (g *Group) Rebuild() {
+	for _, h := range []*order.Timers{&g.leaseEnds, &g.Pending, &g.Ready, &g.Expiring} {
+		if *h = (*h)[:0]; cap(*h) > 4*g.indexed+4096 {
+			*h = nil // free the array: evicting the group's chunks has left it oversized
+		}
+	}
+	clear(g.readyOf)
+	g.readyParts = 0
+	for _, c := range g.Chunks {
+		if c.Evicted() {
+			g.indexSummary(c)
+		}
+		for i := range c.Slots {
+			if l := &c.Slots[i]; l.State != slotFree {
+				g.index(c.offset(l), l)
+			}
+		}
+	}
+}
+
+// Locate returns the resident entry at an offset, or else the evicted chunk that covers it, or neither. It reads nothing.
+func (g *Group) Locate(off uint64) (*Lease, *chunk) {
+	switch c := g.chunk(off); {
+	case c == nil:
+		return nil, nil
+	case c.Evicted():
+		return nil, c
+	default:
+		return c.own().find(uint16(off - c.Base)), nil
+	}
+}
+
+// The next three functions report whether an item of expiring, leaseEnds or pending still matches the entry or chunk from locate.
+
+func expiresAt(t order.Timer, l *Lease, c *chunk) bool {
+	return l != nil && l.Expiry == t.At || c != nil && c.Summary.firstExpiry == t.At
+}
+
+func leaseEndsAt(t order.Timer, l *Lease, c *chunk) bool {
+	return l != nil && l.Running() && l.Deadline == t.At || c != nil && c.Summary.leaseEnd == t.At
+}
+
+func comesDueAt(t order.Timer, l *Lease, c *chunk) bool {
+	return l != nil && l.Kind() == KindWaiting && l.Flags&flagReady == 0 && l.Due() == t.At || c != nil && c.classDue(t) != nil
+}
+
+// Fold processes the timed events up to now: expired leases, retries that became due, and expired messages. It handles roughly limit
+// events at most and returns the number handled. A command folds its group completely first, so results do not depend on when else
+// fold is called.
+func (g *Group) Fold(now int64, limit int) int {
+	n := 0
+	for n < limit {
+		h, holds := &g.Expiring, expiresAt
+		if !h.Due(now) {
+			h, holds = &g.leaseEnds, leaseEndsAt
+		}
+		if !h.Due(now) {
+			h, holds = &g.Pending, comesDueAt
+		}
+		if !h.Due(now) {
+			break
+		}
+		t := (*h)[0]
+		h.Pop()
+		switch l, c := g.Locate(t.Off); {
+		case !holds(t, l, c):
+		case l != nil:
+			g.foldEntry(t.Off, l, now)
+			n++
+		case h == &g.Pending:
+			g.pushReady(t, c.classDue(t).dep)
+			n++
+		default:
+			n += c.live
+			if !c.Summary.expired(now) || !g.discard(c, EntryKind.lossOnExpiry) {
+				g.foldEvicted(c, now)
+			}
+		}
+	}
+	if n > 0 {
+		g.compactHeaps()
+	}
+	return n
+}
+
+// foldEntry folds one resident entry.
+func (g *Group) foldEntry(off uint64, l *Lease, now int64) {
+	g.beforeFold(off)
+	switch {
+	case g.spent(l, now):
+		g.giveUp(off, l, now, proto.ParkLeaseExpired)
+		return
+	case l.Expiry <= now:
+		g.RemoveAsLost(off, l, l.Kind().lossOnExpiry())
+		return
+	case l.Running() && l.Deadline <= now:
+		l.Flags |= flagLapsed
+		g.entryChanged(off)
+		g.CountInflight(-1)
+		if due := l.Due(); due > now {
+			g.Pending.Push(order.Timer{At: due, Off: off})
+		}
+	}
+	if l.Kind() == KindWaiting && l.Flags&flagReady == 0 && l.Due() <= now {
+		l.Flags |= flagReady
+		g.pushReady(order.Timer{At: l.Due(), Off: off}, l.Dep)
+	}
+}
+
+// foldChunk folds all entries of a resident chunk.
+func (g *Group) foldChunk(c *chunk, now int64) {
+	g.EachIn(c, 0, order.Endless, func(off uint64, l *Lease) { g.foldEntry(off, l, now) })
+}
+
+func (g *Group) foldEvicted(c *chunk, now int64) {
+	g.pager.pageIn(c)
+	g.foldChunk(c, now)
+	g.pager.evictIfOver(c)
+}
+
+// Retry returns the first due retry, or nil. The group must be folded. It invalidates every other *lease.
+func (g *Group) Retry() (uint64, *Lease) {
+	g.pager.Trim()
+	off, l, _ := g.firstReady(&g.Ready)
+	return off, l
+}
+
+// RetryOf is retry for the messages of a deployment.
+func (g *Group) RetryOf(dep uint64) (uint64, *Lease) {
+	g.pager.Trim() // trim may rebuild the heaps, so call it before looking one up
+	h := g.readyOf[dep]
+	if h == nil {
+		return 0, nil
+	}
+	off, l, dropped := g.firstReady(h)
+	if g.readyParts -= dropped; l == nil {
+		delete(g.readyOf, dep)
+	}
+	return off, l
+}
+
+// firstReady returns the entry at the top of a ready heap, and how many obsolete items it dropped on the way.
+func (g *Group) firstReady(h *order.Timers) (off uint64, l *Lease, dropped int) {
+	for len(*h) > 0 {
+		t := (*h)[0]
+		switch l, c := g.Locate(t.Off); {
+		case l != nil && l.Flags&flagReady != 0 && l.Due() == t.At:
+			return t.Off, l, dropped
+		case c != nil && c.classDue(t) != nil:
+			g.pager.pageIn(c)
+		default:
+			h.Pop()
+			dropped++
+		}
+	}
+	return 0, nil, dropped
+}
+
+// earliest returns the time of a heap's first item that is not stale, or never.
+func (g *Group) earliest(h *order.Timers, holds func(order.Timer, *Lease, *chunk) bool) int64 {
+	for ; len(*h) > 0; h.Pop() {
+		t := (*h)[0]
+		if l, c := g.Locate(t.Off); holds(t, l, c) {
+			return t.At
+		}
+	}
+	return order.Never
+}
+
+// NextRoom returns the next time at which a lease ends or an entry expires in a folded group, or never. It is the same on all nodes.
+func (g *Group) NextRoom() int64 {
+	return min(g.earliest(&g.Expiring, expiresAt), g.earliest(&g.leaseEnds, leaseEndsAt))
+}
+
+// NextEvent returns the earlier of NextRoom and the time at which the next retry comes due. It misses retries queued behind a due one
+// of their class in an evicted chunk. From feature level 3 it can therefore differ between nodes, and must not be used in a result.
+func (g *Group) NextEvent() int64 {
+	return min(g.NextRoom(), g.earliest(&g.Pending, comesDueAt))
+}

@@ -1,0 +1,120 @@
+package group
+
+import (
+	"encoding/binary"
+	"fmt"
+
+	"github.com/cespare/xxhash/v2"
+	"github.com/cockroachdb/pebble/v2"
+
+	"tercet.dev/tercet/engine/internal/order"
+	"tercet.dev/tercet/engine/internal/proto"
+	"tercet.dev/tercet/engine/internal/store"
+)
+
+// Turn records the cluster time and epoch of a key's last delivery in a fair group. The key's next message ranks after everything that
+// was deliverable at that time. This gives round-robin delivery, with the first round in log order.
+type Turn struct {
+	At    int64
+	Epoch uint64
+}
+
+func (t Turn) appendRow(b []byte) []byte {
+	return binary.AppendUvarint(binary.AppendUvarint(append(b, store.RowVersion), uint64(t.At)), t.Epoch)
+}
+
+func (t Turn) hash(key uint64) uint64 {
+	var buf [32]byte
+	return xxhash.Sum64(t.appendRow(binary.LittleEndian.AppendUint64(buf[:0], key)))
+}
+
+// turns holds a fair group's turns by key, and is replicated. A key has a turn only if it had more messages waiting at its last
+// delivery.
+type turns struct {
+	Of map[uint64]Turn
+	// sum is the sum of the turns' hashes. It is stored in the group's row, so the state hash covers it.
+	sum uint64
+	// unsaved holds the keys whose rows are out of date. cleared is set if all the stored rows must be deleted.
+	unsaved map[uint64]struct{}
+	cleared bool
+}
+
+// Delay returns a message's rank once its key's turn is taken into account.
+func (s *turns) Delay(key uint64, r Rank) Rank {
+	if t, ok := s.Of[key]; ok && t.At >= r.At {
+		r.At, r.Turn = t.At, t.Epoch
+	}
+	return r
+}
+
+// Set replaces the turn of a key. The zero turn deletes it.
+func (s *turns) Set(key uint64, t Turn) {
+	old, had := s.Of[key]
+	if !had && t == (Turn{}) {
+		return
+	}
+	if s.Of == nil {
+		s.Of = make(map[uint64]Turn)
+	}
+	if s.unsaved == nil {
+		s.unsaved = make(map[uint64]struct{})
+	}
+	s.unsaved[key] = struct{}{}
+	if had {
+		s.sum -= old.hash(key)
+	}
+	if t == (Turn{}) {
+		delete(s.Of, key)
+		return
+	}
+	s.Of[key] = t
+	s.sum += t.hash(key)
+}
+
+func (s *turns) Clear() {
+	if s.Of != nil {
+		*s = turns{cleared: true}
+	}
+}
+
+// encodeTurns puts the changed turns of a group into a checkpoint.
+func (gs *Set) encodeTurns(batch *pebble.Batch, g *Group) {
+	s := &g.Turns
+	if s.cleared {
+		_ = batch.DeleteRange(gs.Key(store.RowTurn, g.Topic.Inc, g.Inc), gs.Key(store.RowTurn, g.Topic.Inc, g.Inc+1), nil)
+	}
+	for _, key := range order.SortedKeys(s.unsaved) {
+		if t, ok := s.Of[key]; ok {
+			gs.Put(batch, t.appendRow(gs.RowBuf[:0]), store.RowTurn, g.Topic.Inc, g.Inc, key)
+		} else {
+			_ = batch.Delete(gs.Key(store.RowTurn, g.Topic.Inc, g.Inc, key), nil)
+		}
+	}
+	s.unsaved, s.cleared = nil, false
+}
+
+// LoadTurns reads the turns of fair groups.
+func (gs *Set) LoadTurns() error {
+	err := gs.Scan(store.RowTurn, func(rowKey, row []byte) error {
+		topic, _ := store.KeyPart(rowKey, 0)
+		group, _ := store.KeyPart(rowKey, 1)
+		key, ok := store.KeyPart(rowKey, 2)
+		t := gs.Topics.ByInc[topic]
+		if !ok || t == nil || Of(t).ByInc[group] == nil {
+			return fmt.Errorf("turn of unknown group %d: %w", group, proto.ErrMalformed)
+		}
+		r := proto.NewReader(row)
+		if v := r.Byte(); v != store.RowVersion {
+			return store.RowError(store.RowTurn, v)
+		}
+		Of(t).ByInc[group].Turns.Set(key, Turn{int64(r.UpTo(1 << 61)), r.Uvarint()})
+		return r.Err()
+	})
+	if err != nil {
+		return err
+	}
+	for _, g := range gs.All {
+		g.Turns.unsaved = nil
+	}
+	return nil
+}
