@@ -4,6 +4,7 @@ import (
 	"slices"
 	"sort"
 
+	"tercet.dev/tercet/engine/internal/backlog"
 	"tercet.dev/tercet/engine/internal/block"
 	"tercet.dev/tercet/engine/internal/group"
 	"tercet.dev/tercet/engine/internal/order"
@@ -216,7 +217,7 @@ func peek(gs *group.Set, t *topic.Topic, g *group.Group, deployed string, limit 
 		if g == nil {
 			return gs.Topics.NextOf(t, dep, off, now)
 		}
-		return firstUndeliveredFrom(gs, g, dep, off, order.Endless, now)
+		return backlog.FirstUndeliveredFrom(gs, g, dep, off, order.Endless, now)
 	}
 	for off := uint64(0); dep != 0 && room(); off++ {
 		b, i, err := fresh(off)
@@ -235,7 +236,7 @@ func peek(gs *group.Set, t *topic.Topic, g *group.Group, deployed string, limit 
 	}
 	if dep == 0 && g != nil && g.Behind > 0 {
 		for from := uint64(0); room() && !held; from++ {
-			b, i, err := firstSkipped(gs, g, from, now)
+			b, i, err := backlog.FirstSkipped(gs, g, from, now)
 			if err != nil {
 				return a, nil, err
 			}
@@ -352,17 +353,17 @@ func groupInfo(gs *group.Set, g *group.Group, deployed string, now int64) (proto
 	var err error
 	if name := g.DeploymentOrDefault(deployed); name != "" {
 		dep := proto.Deployment(name)
-		b, i, e1 := firstUndeliveredOf(gs, g, dep, order.Endless, now)
+		b, i, e1 := backlog.FirstUndeliveredOf(gs, g, dep, order.Endless, now)
 		if e1 != nil {
 			return info, e1
 		}
 		if b != nil {
 			oldest = min(oldest, b.Base+uint64(i))
 		}
-		info.Ready, err = readyOf(gs, g, dep, now)
+		info.Ready, err = backlog.ReadyOf(gs, g, dep, now)
 	} else {
 		var first uint64
-		info.Ready, first, err = readyOfAll(gs, g, now)
+		info.Ready, first, err = backlog.ReadyOfAll(gs, g, now)
 		oldest = min(oldest, first)
 	}
 	if err != nil || oldest == order.Never {

@@ -11,6 +11,7 @@ import (
 
 	"github.com/cockroachdb/pebble/v2"
 
+	"tercet.dev/tercet/engine/internal/backlog"
 	"tercet.dev/tercet/engine/internal/block"
 	"tercet.dev/tercet/engine/internal/group"
 	"tercet.dev/tercet/engine/internal/order"
@@ -184,7 +185,7 @@ func nextDueOf(gs *group.Set, g *group.Group, since, now int64) (at int64, info 
 		}
 	})
 	for _, d := range g.AwaitedDeployments() {
-		b, i, err := firstUndeliveredFor(gs, g, d, now)
+		b, i, err := backlog.FirstUndeliveredFor(gs, g, d, now)
 		if err != nil {
 			return at, info, err
 		}
@@ -206,19 +207,6 @@ func nextDueOf(gs *group.Set, g *group.Group, since, now int64) (at int64, info 
 		info.Ready = 0
 	}
 	return at, info, nil
-}
-
-// firstUndeliveredFor returns the first undelivered message for a receive with the given deployment, which may be empty.
-func firstUndeliveredFor(gs *group.Set, g *group.Group, deployed string, now int64) (b *block.Block, i uint32, err error) {
-	if deployed != "" {
-		return firstUndeliveredOf(gs, g, proto.Deployment(deployed), order.Endless, now)
-	}
-	if g.Behind > 0 {
-		if b, i, err = firstSkipped(gs, g, 0, now); b != nil || err != nil {
-			return b, i, err
-		}
-	}
-	return firstUndelivered(gs.Topics, g, g.Next, now, false)
 }
 
 // mature makes the delayed messages that are due at the entry's timestamp deliverable. It stops after limits.MaturePerEntryMax

@@ -1,6 +1,7 @@
 package engine
 
 import (
+	"tercet.dev/tercet/engine/internal/backlog"
 	"tercet.dev/tercet/engine/internal/block"
 	"tercet.dev/tercet/engine/internal/group"
 	"tercet.dev/tercet/engine/internal/order"
@@ -21,7 +22,7 @@ func lookAheadRoom(ts *topic.Set, g *group.Group, exact bool) int {
 	undelivered := func(from uint64) (n uint64) {
 		b, i, err := ts.FirstLive(g.Topic, nil, from, ts.Stamp.Cluster, false)
 		if b != nil {
-			n, err = undeliveredFrom(ts, g, b.Base+uint64(i), ts.Stamp.Cluster)
+			n, err = backlog.UndeliveredFrom(ts, g, b.Base+uint64(i), ts.Stamp.Cluster)
 		}
 		store.MustRead(err)
 		return n
@@ -94,7 +95,7 @@ func receiveKeyed(gs *group.Set, g *group.Group, v *proto.ReceiveView, ds []prot
 func passKeyed(gs *group.Set, g *group.Group) error {
 	now := gs.Stamp.Cluster
 	for left := gs.ScanLimit(); left > 0; gs.Pager.Trim() {
-		b, from, err := atCursor(gs.Topics, g, now)
+		b, from, err := backlog.AtCursor(gs.Topics, g, now)
 		if err != nil {
 			return err
 		}
@@ -118,7 +119,7 @@ func passKeyed(gs *group.Set, g *group.Group) error {
 	if len(g.Parts) == 0 {
 		return nil
 	}
-	return skipDeliveredByID(gs, g, 0, now)
+	return backlog.SkipDeliveredByID(gs, g, 0, now)
 }
 
 // admits reports whether a keyed group may lease a message that is asked for by ID. It invalidates every *lease.

@@ -5,11 +5,10 @@ import (
 	"slices"
 	"time"
 
-	"tercet.dev/tercet/engine/internal/block"
+	"tercet.dev/tercet/engine/internal/backlog"
 	"tercet.dev/tercet/engine/internal/group"
 	"tercet.dev/tercet/engine/internal/order"
 	"tercet.dev/tercet/engine/internal/proto"
-	"tercet.dev/tercet/engine/internal/topic"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/feature"
 	"tercet.dev/tercet/internal/limits"
@@ -72,9 +71,9 @@ func applyReceive(sh *shardState, r *proto.Reader, res *proto.Result) error {
 		room = len(ds)
 	}
 	held := false
-	var left leftBehind
+	var left backlog.SkippedIterator
 	for g.Behind > 0 && !held && len(ds) < room && sh.Groups.HasRoom(g) {
-		b, i, err := left.next(sh.Groups, g, now)
+		b, i, err := left.Next(sh.Groups, g, now)
 		if err != nil {
 			return err
 		}
@@ -89,7 +88,7 @@ func applyReceive(sh *shardState, r *proto.Reader, res *proto.Result) error {
 		}
 	}
 	for looks, skips := group.SkipsMax, sh.ScanLimit(); !held && len(ds) < room && sh.Groups.HasRoom(g) && skips > 0; {
-		b, i, err := atCursor(sh.Topics, g, now)
+		b, i, err := backlog.AtCursor(sh.Topics, g, now)
 		if err != nil {
 			return err
 		}
@@ -195,43 +194,11 @@ func receiveDeployment(gs *group.Set, g *group.Group, v *proto.ReceiveView, ds [
 		ds = gs.DeliverNew(ds, g, b, i, v.Visibility)
 	}
 	if gs.Level >= feature.Level2 {
-		if err := followDeploymentCursors(gs.Topics, g, now); err != nil {
+		if err := backlog.FollowDeploymentCursors(gs.Topics, g, now); err != nil {
 			return ds, err
 		}
 	}
 	return appendRetries(gs, g, v, ds, room, bytes, func() (uint64, *group.Lease) { return g.RetryOf(dep) })
-}
-
-// atCursor returns the first live message at or after the group's cursor. If there is none, it moves the cursor to the end of the log.
-func atCursor(ts *topic.Set, g *group.Group, now int64) (*block.Block, uint32, error) {
-	b, i, err := ts.FirstLive(g.Topic, g.Cur, g.Next, now, true)
-	if err != nil {
-		return nil, 0, err
-	}
-	if g.Cur = b; b == nil && g.Next != g.Topic.Next {
-		g.Advance(g.Topic.Next)
-	}
-	return b, i, nil
-}
-
-// followDeploymentCursors moves the group's cursor past the messages that deployment cursors have passed, so that they no longer count as backlog.
-func followDeploymentCursors(ts *topic.Set, g *group.Group, now int64) error {
-	for range group.SkipsMax {
-		b, i, err := atCursor(ts, g, now)
-		if err != nil {
-			return err
-		}
-		if b == nil {
-			break
-		}
-		off := b.Base + uint64(i)
-		unread, _, _ := g.Unread(b.Dep(i), off)
-		if unread == off {
-			break
-		}
-		g.AdvanceIn(b, uint32(min(unread-b.Base, uint64(b.DepEnd(i)))))
-	}
-	return nil
 }
 
 // appendRetries appends redeliveries to ds, in the order that next returns them.
@@ -252,60 +219,6 @@ func appendRetries(gs *group.Set, g *group.Group, v *proto.ReceiveView, ds []pro
 		ds, fits = gs.DeliverAgain(ds, g, v, b, off, l, bytes, &oneLast)
 	}
 	return ds, nil
-}
-
-// skipDeliveredByID moves the cursors past messages that were delivered by ID. Otherwise a group that is only read by ID would keep every
-// acknowledged entry and eventually fill up. It stops at entries pending for a Valkey consumer, because XREADGROUP redelivers those.
-//
-// dep is the deployment of the requested message. Its cursor also advances, even past undelivered messages of other deployments.
-func skipDeliveredByID(gs *group.Set, g *group.Group, dep uint64, now int64) error {
-	given := func(b *block.Block, i uint32) bool {
-		l := g.Find(b.Base + uint64(i))
-		return l != nil && l.Consumer == 0
-	}
-	for range group.SkipsMax {
-		b, i, err := atCursor(gs.Topics, g, now)
-		if err != nil {
-			return err
-		}
-		if b == nil {
-			break
-		}
-		n := g.Skips(b, i)
-		if n == 0 {
-			if !given(b, i) {
-				g.Advance(b.Base + uint64(i)) // skip only the removed messages before it
-				break
-			}
-			n = 1
-		}
-		g.AdvanceIn(b, i+n)
-	}
-	var own *group.Partition
-	if g.Settled > 0 && dep != 0 && g.Unsettled() >= gs.UnsettledLimit(g) {
-		var err error
-		if own, _, err = gs.Partition(g, dep); err != nil { // own is nil if the group has too many deployments
-			return err
-		}
-	}
-	looks := group.SkipsMax
-	// Moving deployment cursors frees entries only if some are acknowledged ahead of the cursor.
-	for _, dep := range order.SortedWhere(g.Parts, func(p *group.Partition) bool { return g.Settled > 0 && (p == own || len(p.Open) > 0) }) {
-		for p := g.Parts[dep]; (p == own || len(p.Open) > 0) && looks > 0; looks-- {
-			b, i, err := gs.PassGone(g, dep, p)
-			if err != nil {
-				return err
-			}
-			if b == nil || !given(b, i) {
-				break
-			}
-			g.Pass(dep, p, b.Base+uint64(i)+1)
-		}
-	}
-	if g.HasWaiters {
-		gs.RecheckWaiters(g)
-	}
-	return nil
 }
 
 func applyReceiveID(sh *shardState, r *proto.Reader, res *proto.Result) error {
@@ -372,7 +285,7 @@ func receiveID(sh *shardState, v *proto.ReceiveIDView, res *proto.Result) error 
 		res.RetryAfter = time.Duration(until-now) * time.Millisecond
 	}
 	if l == nil && !keyed && sh.Level >= feature.Level2 && !g.Passed(off, b.Dep(i)) && g.Unsettled() >= sh.Groups.UnsettledLimit(g) {
-		if err := skipDeliveredByID(sh.Groups, g, b.Dep(i), now); err != nil {
+		if err := backlog.SkipDeliveredByID(sh.Groups, g, b.Dep(i), now); err != nil {
 			return err
 		}
 	}

@@ -1,10 +1,10 @@
 package engine
 
 import (
-	"cmp"
 	"math"
 	"slices"
 
+	"tercet.dev/tercet/engine/internal/backlog"
 	"tercet.dev/tercet/engine/internal/block"
 	"tercet.dev/tercet/engine/internal/group"
 	"tercet.dev/tercet/engine/internal/order"
@@ -82,7 +82,7 @@ func canWait(gs *group.Set, r *proto.Receive, topic string, now proto.Stamp) (bo
 		if ok || err != nil || gs.HasRoom(g) || g.Paused() {
 			return !ok && err == nil, err
 		}
-		b, _, err := firstUndelivered(gs.Topics, g, g.Next, at, false)
+		b, _, err := backlog.FirstUndelivered(gs.Topics, g, g.Next, at, false)
 		return b == nil, err // if a message exists but the group is full, Apply reports that and parks the read
 	}
 	if most := g.Concurrency(r.MaxConcurrency); most <= 0 || g.LiveLeases(at) < most {
@@ -173,11 +173,11 @@ func nextEvent(gs *group.Set, g *group.Group, now int64, apply bool) (int64, err
 		}
 		return err
 	}
-	if err := held(firstUndelivered(gs.Topics, g, g.Next, now, apply)); err != nil {
+	if err := held(backlog.FirstUndelivered(gs.Topics, g, g.Next, now, apply)); err != nil {
 		return 0, err
 	}
 	if g.Behind > 0 {
-		if err := held(firstSkipped(gs, g, 0, now)); err != nil {
+		if err := held(backlog.FirstSkipped(gs, g, 0, now)); err != nil {
 			return 0, err
 		}
 	}
@@ -185,43 +185,11 @@ func nextEvent(gs *group.Set, g *group.Group, now int64, apply bool) (int64, err
 		if d == "" {
 			continue
 		}
-		if err := held(firstUndeliveredOf(gs, g, proto.Deployment(d), order.Endless, now)); err != nil {
+		if err := held(backlog.FirstUndeliveredOf(gs, g, proto.Deployment(d), order.Endless, now)); err != nil {
 			return 0, err
 		}
 	}
 	return at, nil
-}
-
-// firstUndelivered returns the first live, undelivered message at or after off, or nil. The scan is bounded: after skipping too many excluded or
-// already delivered messages it returns the next one regardless, and a receive continues from there.
-func firstUndelivered(ts *topic.Set, g *group.Group, off uint64, now int64, apply bool) (*block.Block, uint32, error) {
-	return firstUnread(ts, g, off, now, false, apply)
-}
-
-// firstUnread implements fresh. With pending set, it also returns delivered messages that XREADGROUP would redeliver.
-func firstUnread(ts *topic.Set, g *group.Group, off uint64, now int64, pending, apply bool) (*block.Block, uint32, error) {
-	for looks, skips := group.SkipsMax, ts.ScanLimit(); ; skips-- {
-		b, i, err := ts.FirstLive(g.Topic, g.Cur, off, now, apply)
-		if err != nil || b == nil {
-			return nil, 0, err
-		}
-		off = b.Base + uint64(i)
-		if n := g.Skips(b, i); n > 0 {
-			if looks--; looks == 0 {
-				return b, i, nil
-			}
-			off += uint64(n)
-			continue
-		}
-		var l *group.Lease
-		if g.Ahead > 0 {
-			l = g.Find(off)
-		}
-		if (l == nil || pending && !l.SkippedByRead(now)) && proto.Less(g.Pos, b.StreamOf(i)) || skips <= 0 {
-			return b, i, nil
-		}
-		off++
-	}
 }
 
 // waitsKept is the number of awaited deployments above which pruneWaits prunes a group's list.
@@ -238,81 +206,6 @@ func pruneWaits(st *store.Store, g *group.Group) {
 			delete(g.Waits, d)
 		}
 	}
-}
-
-// firstUndeliveredOf returns the first live, undelivered message of a deployment below offset end. Like fresh, its scan is bounded.
-func firstUndeliveredOf(gs *group.Set, g *group.Group, dep, end uint64, now int64) (*block.Block, uint32, error) {
-	return firstUndeliveredWithin(gs, g, dep, 0, end, gs.ScanLimit(), now)
-}
-
-func firstUndeliveredFrom(gs *group.Set, g *group.Group, dep, off, end uint64, now int64) (*block.Block, uint32, error) {
-	return firstUndeliveredWithin(gs, g, dep, off, end, math.MaxInt, now)
-}
-
-// firstUndeliveredWithin returns the first live, undelivered message of a deployment in [off, end). After skipping skips delivered messages it returns
-// the next one regardless.
-func firstUndeliveredWithin(gs *group.Set, g *group.Group, dep, off, end uint64, skips int, now int64) (*block.Block, uint32, error) {
-	for ; ; off, skips = off+1, skips-1 {
-		b, i, after, err := gs.UnreadOf(g, dep, off, now)
-		if err != nil || b == nil {
-			return nil, 0, err
-		}
-		if off = b.Base + uint64(i); off >= end {
-			return nil, 0, nil
-		}
-		if g.Find(off) == nil && proto.Less(after, b.StreamOf(i)) || skips <= 0 {
-			return b, i, nil
-		}
-	}
-}
-
-// firstSkipped returns the first message at or after off that the group's cursor skipped while its deployment was excluded, or nil.
-func firstSkipped(gs *group.Set, g *group.Group, off uint64, now int64) (*block.Block, uint32, error) {
-	l := leftBehind{from: off}
-	return l.next(gs, g, now)
-}
-
-// leftBehind iterates in log order over the messages that firstSkipped finds. It caches each deployment's first message, because there may be
-// thousands of deployments and each step changes only one of them.
-type leftBehind struct {
-	from  uint64
-	heads []behindHead // sorted by offset; valid once known is set
-	known bool
-}
-
-// behindHead is a deployment's first skipped message.
-type behindHead struct {
-	off, dep uint64
-	b        *block.Block
-	i        uint32
-}
-
-// next returns the next message, or nil. The caller must have moved the cursor past the previous one.
-func (l *leftBehind) next(gs *group.Set, g *group.Group, now int64) (*block.Block, uint32, error) {
-	var look []uint64
-	if !l.known {
-		look, l.known = order.SortedKeys(g.Parts), true
-	} else if len(l.heads) > 0 {
-		look, l.heads = []uint64{l.heads[0].dep}, l.heads[1:]
-	}
-	for _, dep := range look {
-		p := g.Parts[dep]
-		if !p.Behind() {
-			continue
-		}
-		b, i, err := firstUndeliveredFrom(gs, g, dep, l.from, p.End(), now)
-		if err != nil {
-			return nil, 0, err
-		}
-		if b != nil {
-			l.heads = append(l.heads, behindHead{b.Base + uint64(i), dep, b, i})
-		}
-	}
-	if len(l.heads) == 0 {
-		return nil, 0, nil
-	}
-	slices.SortFunc(l.heads, func(a, b behindHead) int { return cmp.Compare(a.off, b.off) })
-	return l.heads[0].b, l.heads[0].i, nil
 }
 
 // reportDeliverable adds to Effects the groups whose long polls on this node can now be served, and those whose next due time has moved earlier.
@@ -382,13 +275,13 @@ func deliverable(gs *group.Set, g *group.Group, deployed string, now int64, appl
 		var err error
 		if deployed == "" {
 			if g.Behind > 0 {
-				b, i, err = firstSkipped(gs, g, 0, now)
+				b, i, err = backlog.FirstSkipped(gs, g, 0, now)
 			}
 			if b == nil && err == nil {
-				b, i, err = firstUndelivered(gs.Topics, g, g.Next, now, apply)
+				b, i, err = backlog.FirstUndelivered(gs.Topics, g, g.Next, now, apply)
 			}
 		} else {
-			b, i, err = firstUndeliveredOf(gs, g, proto.Deployment(deployed), order.Endless, now)
+			b, i, err = backlog.FirstUndeliveredOf(gs, g, proto.Deployment(deployed), order.Endless, now)
 		}
 		if err != nil {
 			return false, err
@@ -423,7 +316,7 @@ func hasRedelivery(ts *topic.Set, g *group.Group, now int64, apply bool) (bool, 
 	if g.Ahead == 0 || g.Behind > 0 || g.Paused() || group.ByKey(&g.Settings) { // skipped messages of formerly excluded deployments come first, and may be delayed
 		return false, nil
 	}
-	b, i, err := firstUnread(ts, g, g.Next, now, true, apply)
+	b, i, err := backlog.FirstUnread(ts, g, g.Next, now, true, apply)
 	// A new message found here is not a redelivery, and blocks those after it. If the scan stopped at its limit, report true so that a read
 	// continues it.
 	return b != nil && (g.Skips(b, i) > 0 || g.Find(b.Base+uint64(i)) != nil), err

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"slices"
 
+	"tercet.dev/tercet/engine/internal/backlog"
 	"tercet.dev/tercet/engine/internal/group"
 	"tercet.dev/tercet/engine/internal/proto"
 	"tercet.dev/tercet/engine/internal/topic"
@@ -100,7 +101,7 @@ func oldestOffset(gs *group.Set, topic, groupName string, now int64) (uint64, er
 	}
 	g := group.Of(t).ByName[groupName]
 	now = max(now, gs.Stamp.Cluster)
-	_, ready, err := readyOfAll(gs, g, now)
+	_, ready, err := backlog.ReadyOfAll(gs, g, now)
 	return min(ready, g.Next, g.Tally(new(proto.GroupInfo), 0, now)), err
 }
 

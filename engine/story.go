@@ -11,6 +11,7 @@ import (
 
 	"github.com/cockroachdb/pebble/v2"
 
+	"tercet.dev/tercet/engine/internal/backlog"
 	"tercet.dev/tercet/engine/internal/block"
 	"tercet.dev/tercet/engine/internal/group"
 	"tercet.dev/tercet/engine/internal/order"
@@ -323,11 +324,11 @@ func countExpiring(gs *group.Set, g *group.Group, deployed string, rate uint64, 
 			return b, i, err
 		}
 		if off < g.Next && g.Behind > 0 {
-			if b, i, err = firstSkipped(gs, g, off, now); b != nil || err != nil {
+			if b, i, err = backlog.FirstSkipped(gs, g, off, now); b != nil || err != nil {
 				return b, i, err
 			}
 		}
-		return firstUndelivered(gs.Topics, g, max(off, g.Next), now, false)
+		return backlog.FirstUndelivered(gs.Topics, g, max(off, g.Next), now, false)
 	}
 	none := g.Paused() || rate == proto.DrainNone
 	var count, rank, first, off uint64

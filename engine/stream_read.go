@@ -4,6 +4,7 @@ import (
 	"math"
 	"slices"
 
+	"tercet.dev/tercet/engine/internal/backlog"
 	"tercet.dev/tercet/engine/internal/block"
 	"tercet.dev/tercet/engine/internal/group"
 	"tercet.dev/tercet/engine/internal/order"
@@ -121,9 +122,9 @@ func applyStreamReadGroup(sh *shardState, c *proto.StreamReadGroup, res *proto.R
 // done means that the read must stop, and full that the group is at its limit of unacknowledged
 // messages.
 func readSkipped(gs *group.Set, g *group.Group, k *group.Consumer, c *proto.StreamReadGroup, count uint64, read *proto.StreamRead, room *proto.ReplyBudget) (done, full bool, err error) {
-	var left leftBehind
+	var left backlog.SkippedIterator
 	for now, at := gs.Stamp.Cluster, gs.CommandTime().Cluster; g.Behind > 0 && uint64(len(read.Entries)) < count; {
-		b, i, err := left.next(gs, g, now)
+		b, i, err := left.Next(gs, g, now)
 		if err != nil {
 			return false, false, err
 		}
@@ -185,7 +186,7 @@ func readNew(gs *group.Set, g *group.Group, k *group.Consumer, c *proto.StreamRe
 		read.Entries = slices.Grow(read.Entries, int(min(count, t.Next-g.Next, entriesAheadMax)))
 	}
 	for looks, skips := group.SkipsMax, gs.ScanLimit(); uint64(len(read.Entries)) < count && skips > 0; {
-		b, i, err := atCursor(gs.Topics, g, now)
+		b, i, err := backlog.AtCursor(gs.Topics, g, now)
 		if err != nil {
 			return false, err
 		}

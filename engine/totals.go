@@ -1,6 +1,7 @@
 package engine
 
 import (
+	"tercet.dev/tercet/engine/internal/backlog"
 	"tercet.dev/tercet/engine/internal/group"
 	"tercet.dev/tercet/engine/internal/order"
 	"tercet.dev/tercet/engine/internal/proto"
@@ -73,6 +74,6 @@ func readyTotal(ts *topic.Set, g *group.Group, now int64) uint64 {
 	if ts.DB == nil {
 		return 0
 	}
-	n, _, _ := countBacklog(ts, g, totalsBlocks, now)
+	n, _, _ := backlog.Count(ts, g, totalsBlocks, now)
 	return n
 }

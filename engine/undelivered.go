@@ -1,6 +1,7 @@
 package engine
 
 import (
+	"tercet.dev/tercet/engine/internal/backlog"
 	"tercet.dev/tercet/engine/internal/block"
 	"tercet.dev/tercet/engine/internal/group"
 	"tercet.dev/tercet/engine/internal/proto"
@@ -34,9 +35,9 @@ func newestUndelivered(gs *group.Set, g *group.Group, dep uint64, now int64) (*p
 		var i uint32
 		var err error
 		if dep == 0 {
-			b, i, err = firstUndelivered(gs.Topics, g, max(from, g.Next), now, false)
+			b, i, err = backlog.FirstUndelivered(gs.Topics, g, max(from, g.Next), now, false)
 		} else {
-			b, i, err = firstUndeliveredFrom(gs, g, dep, from, high, now)
+			b, i, err = backlog.FirstUndeliveredFrom(gs, g, dep, from, high, now)
 		}
 		if err != nil {
 			return nil, err

@@ -1,0 +1,158 @@
+package backlog
+
+import (
+	"errors"
+	"math"
+	"sort"
+
+	"tercet.dev/tercet/engine/internal/block"
+	"tercet.dev/tercet/engine/internal/group"
+	"tercet.dev/tercet/engine/internal/order"
+	"tercet.dev/tercet/engine/internal/proto"
+	"tercet.dev/tercet/engine/internal/topic"
+)
+
+// backlogSamples is the number of messages sampled to estimate a backlog that is too large to count.
+const backlogSamples = 128
+
+// Count counts the group's live, undelivered messages from its cursor on, and returns the first one's offset, or endless.
+//
+// Unread messages of a retired deployment hold the group's cursor back while other deployments' cursors advance. Below the furthest
+// cursor, whether a message was delivered therefore depends on its deployment. That range is counted exactly for the given number of
+// blocks, and sampled beyond them.
+func Count(ts *topic.Set, g *group.Group, blocks int, now int64) (count, first uint64, err error) {
+	t, reach, off := g.Topic, g.FurthestCursor(), g.Next
+	first = order.Endless
+	var b *block.Block
+	for ; ; blocks-- {
+		var i uint32
+		if b, i, err = ts.FirstLive(t, b, off, now, false); err != nil || b == nil {
+			return count, first, err
+		}
+		if off = b.Base + uint64(i); off >= reach || blocks == 0 {
+			break
+		}
+		for ; off < min(b.End(), reach); off++ {
+			if g.Undelivered(b, uint32(off-b.Base), now) {
+				count, first = count+1, min(first, off)
+			}
+		}
+	}
+	if off < reach {
+		n, at, err := sampleBacklog(ts, g, off, reach, now)
+		if err != nil {
+			return 0, order.Endless, err
+		}
+		count, first = count+n, min(first, at)
+		b, i, err := ts.FirstLive(t, nil, reach, now, false)
+		if err != nil || b == nil {
+			return count, first, err
+		}
+		off = b.Base + uint64(i)
+	}
+	n, err := UndeliveredFrom(ts, g, off, now)
+	if n > 0 {
+		count, first = count+n, min(first, off)
+	}
+	return count, first, err
+}
+
+// sampleBacklog estimates the number of undelivered messages with offsets in [from, to), and returns the lowest such offset sampled.
+func sampleBacklog(ts *topic.Set, g *group.Group, from, to uint64, now int64) (count, first uint64, err error) {
+	first = order.Endless
+	n := min(to-from, backlogSamples)
+	for k := range n {
+		// Take one sample from each of n equal parts. Vary its position, because deployments may alternate in a fixed pattern.
+		_, within := math.Modf(float64(k) * math.Phi)
+		off := from + uint64((float64(k)+within)*float64(to-from)/float64(n))
+		b, err := ts.BlockFor(g.Topic, off)
+		if err != nil {
+			return 0, order.Endless, err
+		}
+		if b != nil && b.Base <= off && g.Undelivered(b, uint32(off-b.Base), now) {
+			count, first = count+1, min(first, off)
+		}
+	}
+	return count * (to - from) / n, first, nil
+}
+
+// ReadyOf counts a deployment's undelivered messages in the group. It reads a bounded number of blocks and extrapolates over the rest.
+func ReadyOf(gs *group.Set, g *group.Group, dep uint64, now int64) (count uint64, err error) {
+	off, first := uint64(0), uint64(order.Endless)
+	for range 2 * group.SkipsMax {
+		b, i, after, err := gs.UnreadOf(g, dep, off, now)
+		if err != nil || b == nil {
+			return count, err
+		}
+		first = min(first, b.Base+uint64(i))
+		for ; i < b.Count; i++ {
+			at := b.Base + uint64(i)
+			if b.Dep(i) == dep && b.Expiry(i) > now && !g.Topic.Removed(at) && !g.Passed(at, dep) && g.Find(at) == nil && proto.Less(after, b.StreamOf(i)) {
+				count++
+			}
+		}
+		off = b.End()
+	}
+	rest := sort.Search(int(g.Topic.Next-off), func(n int) bool {
+		b, _, _, failed := gs.UnreadOf(g, dep, off+uint64(n), now)
+		err = errors.Join(err, failed)
+		return b == nil
+	})
+	return count + count*uint64(rest)/(off-first), err
+}
+
+// ReadyOfAll counts the group's undelivered messages in all deployments and returns the first one's offset. For each deployment with
+// spans it reads a bounded number of blocks below the group's cursor.
+func ReadyOfAll(gs *group.Set, g *group.Group, now int64) (count, first uint64, err error) {
+	t := g.Topic
+	first = order.Endless
+	note := func(off uint64, n uint64) {
+		count += n
+		first = min(first, off)
+	}
+	for _, dep := range order.SortedKeys(g.Parts) {
+		p := g.Parts[dep]
+		for off, looks := uint64(0), 2*group.SkipsMax; len(p.Open) > 0 && looks > 0; looks-- {
+			b, i, after, err := gs.UnreadOf(g, dep, off, now)
+			if err != nil {
+				return 0, 0, err
+			}
+			if b == nil || b.Base+uint64(i) >= g.Next {
+				break
+			}
+			for off = b.Base + uint64(i); off < min(b.End(), g.Next); off++ {
+				i := uint32(off - b.Base)
+				if b.Dep(i) == dep && b.Expiry(i) > now && !t.Removed(off) && p.Keeps(off) && g.Find(off) == nil && proto.Less(after, b.StreamOf(i)) {
+					note(off, 1)
+				}
+			}
+		}
+	}
+	n, at, err := Count(gs.Topics, g, 2*group.SkipsMax, now)
+	note(at, n)
+	return count, first, err
+}
+
+// UndeliveredFrom is LiveFrom without the messages that the group has received by ID ahead of its cursor.
+func UndeliveredFrom(ts *topic.Set, g *group.Group, off uint64, now int64) (uint64, error) {
+	t := g.Topic
+	n, err := ts.LiveFrom(t, off, now)
+	if err != nil || g.Ahead == 0 {
+		return n, err
+	}
+	ahead := uint64(0)
+	for c := range g.ChunksIn(off, t.Next) {
+		if c.Evicted() && c.Base >= off && c.Summary.Current(now) && t.MarksIn(c.Base, g.EndOf(c)) == 0 {
+			if k, ok := g.AheadIn(c); ok {
+				ahead += uint64(k)
+				continue
+			}
+		}
+		g.EachIn(c, off, t.Next, func(at uint64, l *group.Lease) {
+			if !g.Passed(at, l.Dep) && l.Expiry > now && !t.Removed(at) {
+				ahead++
+			}
+		})
+	}
+	return n - min(ahead, n), nil
+}
