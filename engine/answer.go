@@ -7,6 +7,7 @@ import (
 	"tercet.dev/tercet/engine/internal/backlog"
 	"tercet.dev/tercet/engine/internal/block"
 	"tercet.dev/tercet/engine/internal/group"
+	"tercet.dev/tercet/engine/internal/keyed"
 	"tercet.dev/tercet/engine/internal/order"
 	"tercet.dev/tercet/engine/internal/proto"
 	"tercet.dev/tercet/engine/internal/topic"
@@ -68,7 +69,7 @@ func (e *Engine) Query(q Query) (Answer, error) {
 
 // runQuery builds the answer without loading payloads. sizes holds the estimated size of each message.
 func runQuery(sh *shardState, q *proto.Query) (a proto.Answer, sizes []uint64, err error) {
-	if sh.Mu.RLock(); usesKeyIndex(sh.Groups, q) {
+	if sh.Mu.RLock(); keyed.UsesKeyIndex(sh.Groups, q) {
 		sh.Mu.RUnlock()
 		sh.Mu.Lock()
 		defer sh.Mu.Unlock()
@@ -139,7 +140,7 @@ func queryLocked(sh *shardState, q *proto.Query) (proto.Answer, []uint64, error)
 		if g == nil {
 			return a, nil, errs.New(errs.GroupNotFound, "consumer group %q not found", q.Group)
 		}
-		return keysAnswer(sh.Groups, g, min(limit, limits.ReceiveBatchMax)), nil, nil
+		return keyed.KeysAnswer(sh.Groups, g, min(limit, limits.ReceiveBatchMax)), nil, nil
 	case proto.QueryStory:
 		a, err := timelineAnswer(sh, t, q, now)
 		return a, nil, err
@@ -208,7 +209,7 @@ func peek(gs *group.Set, t *topic.Topic, g *group.Group, deployed string, limit 
 	}
 	dep := proto.Deployment(deployed)
 	if g != nil && group.ByKey(&g.Settings) {
-		a, sizes = peekKeyed(gs, g, dep, limit, now)
+		a, sizes = keyed.PeekKeyed(gs, g, dep, limit, now)
 		return a, sizes, nil
 	}
 	open := g == nil || !g.Paused() && gs.HasRoomAt(g, now)

@@ -14,6 +14,7 @@ import (
 	"tercet.dev/tercet/engine/internal/backlog"
 	"tercet.dev/tercet/engine/internal/block"
 	"tercet.dev/tercet/engine/internal/group"
+	"tercet.dev/tercet/engine/internal/keyed"
 	"tercet.dev/tercet/engine/internal/order"
 	"tercet.dev/tercet/engine/internal/proto"
 	"tercet.dev/tercet/engine/internal/store"
@@ -198,8 +199,8 @@ func nextDueOf(gs *group.Set, g *group.Group, since, now int64) (at int64, info 
 		}
 	}
 	if group.ByKey(&g.Settings) {
-		info.Ready, at = 0, min(at, nextKeyed(gs, g, now))
-		if slices.ContainsFunc(g.AwaitedDeployments(), func(d string) bool { return deliverableKeyed(gs, g, proto.Deployment(d), now) }) {
+		info.Ready, at = 0, min(at, keyed.NextKeyed(gs, g, now))
+		if slices.ContainsFunc(g.AwaitedDeployments(), func(d string) bool { return keyed.DeliverableKeyed(gs, g, proto.Deployment(d), now) }) {
 			info.Ready = 1
 		}
 	}
@@ -394,7 +395,7 @@ func (dq *delayState) placeMatured(order []*topic.Topic) error {
 		t.Recent = append(t.Recent, b)
 		kept.Blocks = append(kept.Blocks, b)
 		kept.Bytes += block.HeaderBytes(b)
-		noticePublish(dq.Groups, t)
+		keyed.NoticePublish(dq.Groups, t)
 		for _, g := range group.Of(t).Waiting {
 			dq.Groups.RecheckWaiters(g)
 		}

@@ -12,6 +12,7 @@ import (
 	"tercet.dev/tercet/engine/internal/document"
 	"tercet.dev/tercet/engine/internal/group"
 	"tercet.dev/tercet/engine/internal/idempotency"
+	"tercet.dev/tercet/engine/internal/keyed"
 	"tercet.dev/tercet/engine/internal/proto"
 	"tercet.dev/tercet/engine/internal/session"
 	"tercet.dev/tercet/engine/internal/store"
@@ -289,7 +290,7 @@ func (sh *shardState) load() (err error) {
 	if err := sh.Groups.LoadTurns(); err != nil {
 		return err
 	}
-	buildIndexes(sh.Groups)
+	keyed.BuildIndexes(sh.Groups)
 	sh.Groups.Recount()
 	s := sh.CloneState()
 	sh.Durable.Store(&s)

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"tercet.dev/tercet/engine/internal/group"
+	"tercet.dev/tercet/engine/internal/keyed"
 	"tercet.dev/tercet/engine/internal/order"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/feature"
@@ -41,9 +42,9 @@ func describeKeyed(e *Engine) (text string) {
 			text += fmt.Sprintf(" %d:%d/%d/%d", off, l.Kind(), l.Count, l.Claims)
 		})
 		if g.Keys != nil {
-			for _, key := range order.SortedKeys(g.Keys.Index.(*keyIndex).queues) {
-				for q := g.Keys.Index.(*keyIndex).queues[key]; q != nil; q = q.sibling {
-					text += fmt.Sprintf("\n key %d of %d: %x %v %d %v", key%1000, q.dep%1000, q.backlog, q.retries, q.leases, q.next)
+			for _, key := range order.SortedKeys(g.Keys.Index.(*keyed.Index).Queues) {
+				for q := g.Keys.Index.(*keyed.Index).Queues[key]; q != nil; q = q.Sibling {
+					text += fmt.Sprintf("\n key %d of %d: %x %v %d %v", key%1000, q.Dep%1000, q.Backlog, q.Retries, q.Leases, q.Next)
 				}
 			}
 		}

@@ -7,6 +7,7 @@ import (
 
 	"tercet.dev/tercet/engine/internal/backlog"
 	"tercet.dev/tercet/engine/internal/group"
+	"tercet.dev/tercet/engine/internal/keyed"
 	"tercet.dev/tercet/engine/internal/order"
 	"tercet.dev/tercet/engine/internal/proto"
 	"tercet.dev/tercet/internal/errs"
@@ -60,7 +61,7 @@ func applyReceive(sh *shardState, r *proto.Reader, res *proto.Result) error {
 	ds := sh.Groups.Scratch[:0]
 	switch {
 	case group.ByKey(&g.Settings):
-		if ds, err = receiveKeyed(sh.Groups, g, &v, ds, room, &bytes); err != nil {
+		if ds, err = keyed.ReceiveKeyed(sh.Groups, g, &v, ds, room, &bytes); err != nil {
 			return err
 		}
 		room = len(ds)
@@ -271,20 +272,20 @@ func receiveID(sh *shardState, v *proto.ReceiveIDView, res *proto.Result) error 
 	g.RaiseVersion()
 	g.Fold(now, math.MaxInt)
 	sh.Groups.Audit(g).CatchUp()
-	keyed := group.ByKey(&g.Settings)
-	if keyed {
-		if err := passKeyed(sh.Groups, g); err != nil {
+	byKey := group.ByKey(&g.Settings)
+	if byKey {
+		if err := keyed.PassKeyed(sh.Groups, g); err != nil {
 			return err
 		}
 	}
-	admitted := !keyed || admits(sh.Groups, g, b, i)
+	admitted := !byKey || keyed.Admits(sh.Groups, g, b, i)
 	off := b.Base + uint64(i)
 	l := g.Find(off)
 	wait := func(code errs.Code, until int64) {
 		res.Code = code
 		res.RetryAfter = time.Duration(until-now) * time.Millisecond
 	}
-	if l == nil && !keyed && sh.Level >= feature.Level2 && !g.Passed(off, b.Dep(i)) && g.Unsettled() >= sh.Groups.UnsettledLimit(g) {
+	if l == nil && !byKey && sh.Level >= feature.Level2 && !g.Passed(off, b.Dep(i)) && g.Unsettled() >= sh.Groups.UnsettledLimit(g) {
 		if err := backlog.SkipDeliveredByID(sh.Groups, g, b.Dep(i), now); err != nil {
 			return err
 		}

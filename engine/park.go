@@ -7,6 +7,7 @@ import (
 	"tercet.dev/tercet/engine/internal/backlog"
 	"tercet.dev/tercet/engine/internal/block"
 	"tercet.dev/tercet/engine/internal/group"
+	"tercet.dev/tercet/engine/internal/keyed"
 	"tercet.dev/tercet/engine/internal/order"
 	"tercet.dev/tercet/engine/internal/proto"
 	"tercet.dev/tercet/engine/internal/store"
@@ -160,7 +161,7 @@ func nextEvent(gs *group.Set, g *group.Group, now int64, apply bool) (int64, err
 		at = min(at, now+group.FullRecheckInterval)
 	}
 	if group.ByKey(&g.Settings) {
-		return min(at, nextKeyed(gs, g, now)), nil
+		return min(at, keyed.NextKeyed(gs, g, now)), nil
 	}
 	if g.Settings.NotBefore <= now && g.Settings.InitialDelay == 0 {
 		return at, nil
@@ -267,7 +268,7 @@ func deliverable(gs *group.Set, g *group.Group, deployed string, now int64, appl
 		return false, nil
 	}
 	if group.ByKey(&g.Settings) {
-		return deliverableKeyed(gs, g, proto.Deployment(deployed), now), nil
+		return keyed.DeliverableKeyed(gs, g, proto.Deployment(deployed), now), nil
 	}
 	if gs.HasRoom(g) {
 		var b *block.Block

@@ -6,6 +6,7 @@ import (
 
 	"tercet.dev/tercet/engine/internal/group"
 	"tercet.dev/tercet/engine/internal/idempotency"
+	"tercet.dev/tercet/engine/internal/keyed"
 	"tercet.dev/tercet/engine/internal/pack"
 	"tercet.dev/tercet/engine/internal/proto"
 	"tercet.dev/tercet/engine/internal/topic"
@@ -188,7 +189,7 @@ func (pb *publishState) publishAt(t *topic.Topic, at proto.StreamID, res *proto.
 	t.Next += uint64(plain)
 	t.Last = b.StreamOf(b.Count - 1)
 	t.Published += uint64(plain)
-	noticePublish(pb.Groups, t)
+	keyed.NoticePublish(pb.Groups, t)
 	for _, g := range group.Of(t).Waiting {
 		pb.Groups.RecheckWaiters(g)
 	}

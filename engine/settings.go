@@ -4,6 +4,7 @@ import (
 	"time"
 
 	"tercet.dev/tercet/engine/internal/group"
+	"tercet.dev/tercet/engine/internal/keyed"
 	"tercet.dev/tercet/engine/internal/order"
 	"tercet.dev/tercet/engine/internal/proto"
 	"tercet.dev/tercet/engine/internal/topic"
@@ -218,7 +219,7 @@ func (sh *shardState) groupToSet(topic, name string, create bool) (g *group.Grou
 func reconsider(gs *group.Set, g *group.Group) {
 	g.RaiseVersion()
 	if group.ByKey(&g.Settings) {
-		lookAhead(gs, g, false)
+		keyed.LookAhead(gs, g, false)
 	}
 	g.Dirty = true
 	gs.RecheckWaiters(g)

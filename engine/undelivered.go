@@ -4,6 +4,7 @@ import (
 	"tercet.dev/tercet/engine/internal/backlog"
 	"tercet.dev/tercet/engine/internal/block"
 	"tercet.dev/tercet/engine/internal/group"
+	"tercet.dev/tercet/engine/internal/keyed"
 	"tercet.dev/tercet/engine/internal/proto"
 	"tercet.dev/tercet/engine/internal/topic"
 	"tercet.dev/tercet/internal/errs"
@@ -27,7 +28,7 @@ func undeliveredAnswer(gs *group.Set, t *topic.Topic, q *proto.Query, now int64)
 // searched forwards, so it bisects the offsets.
 func newestUndelivered(gs *group.Set, g *group.Group, dep uint64, now int64) (*proto.Story, error) {
 	if group.ByKey(&g.Settings) {
-		return newestKeyed(gs, g, dep, now), nil
+		return keyed.NewestKeyed(gs, g, dep, now), nil
 	}
 	var newest *proto.Story
 	for low, high, from := uint64(0), g.Topic.Next, uint64(0); low < high; from = low + (high-low)/2 {

@@ -1,4 +1,4 @@
-package engine
+package keyed
 
 import (
 	"tercet.dev/tercet/engine/internal/backlog"
@@ -31,8 +31,8 @@ func lookAheadRoom(ts *topic.Set, g *group.Group, exact bool) int {
 	return most - int(all-min(beyond, all))
 }
 
-// lookAhead moves a keyed group's horizon towards the end of the log, and returns its index. Only Apply may call it.
-func lookAhead(gs *group.Set, g *group.Group, exact bool) *keyIndex {
+// LookAhead moves a keyed group's horizon towards the end of the log, and returns its index. Only Apply may call it.
+func LookAhead(gs *group.Set, g *group.Group, exact bool) *Index {
 	x := indexOf(gs, g)
 	if end := g.Topic.Next; g.Horizon < end {
 		if room := lookAheadRoom(gs.Topics, g, exact); room > 0 {
@@ -46,32 +46,32 @@ func lookAhead(gs *group.Set, g *group.Group, exact bool) *keyIndex {
 // lookAheadWork times scanLimit bounds the work of one lookAhead. That is about a million messages if they have few keys.
 const lookAheadWork = 16
 
-// noticePublish lets the keyed groups of a topic index its new messages while their block is in memory.
-func noticePublish(gs *group.Set, t *topic.Topic) {
+// NoticePublish lets the keyed groups of a topic index its new messages while their block is in memory.
+func NoticePublish(gs *group.Set, t *topic.Topic) {
 	for _, g := range group.Of(t).Keyed {
-		lookAhead(gs, g, false)
+		LookAhead(gs, g, false)
 	}
 }
 
-// receiveKeyed leases the next messages of a keyed group, both new ones and retries.
-func receiveKeyed(gs *group.Set, g *group.Group, v *proto.ReceiveView, ds []proto.Delivery, room int, bytes *proto.ReplyBudget) ([]proto.Delivery, error) {
+// ReceiveKeyed leases the next messages of a keyed group, both new ones and retries.
+func ReceiveKeyed(gs *group.Set, g *group.Group, v *proto.ReceiveView, ds []proto.Delivery, room int, bytes *proto.ReplyBudget) ([]proto.Delivery, error) {
 	now, dep := gs.Stamp.Cluster, gs.Topics.DeploymentOf(v.Deployment)
-	x := lookAhead(gs, g, false)
+	x := LookAhead(gs, g, false)
 	if g.Horizon < g.Topic.Next && x.nextAt(dep) > now && lookAheadRoom(gs.Topics, g, false) <= 0 {
-		lookAhead(gs, g, true)
+		LookAhead(gs, g, true)
 	}
 	for oneLast := false; len(ds) < room && gs.HasRoom(g); {
 		q := x.first(dep)
-		if q == nil || q.next.At > now {
+		if q == nil || q.Next.At > now {
 			break
 		}
-		off := q.next.Off
+		off := q.Next.Off
 		if !q.retry {
 			b, i := x.firstQueued(q)
 			if !bytes.Charge(b.SizeOf(i), !bytes.NonEmpty) {
 				break
 			}
-			q.backlog = q.backlog[1:]
+			q.Backlog = q.Backlog[1:]
 			x.pending[off] = pendingEntry{queue: q, kind: group.KindSettled} // saves a lookup in reconcile
 			g.EntriesRead = -1
 			ds = gs.DeliverNew(ds, g, b, i, v.Visibility)
@@ -88,11 +88,11 @@ func receiveKeyed(gs *group.Set, g *group.Group, v *proto.ReceiveView, ds []prot
 			x.takeTurn(q.key)
 		}
 	}
-	return ds, passKeyed(gs, g)
+	return ds, PassKeyed(gs, g)
 }
 
-// passKeyed advances a keyed group's cursors over the messages that it has delivered.
-func passKeyed(gs *group.Set, g *group.Group) error {
+// PassKeyed advances a keyed group's cursors over the messages that it has delivered.
+func PassKeyed(gs *group.Set, g *group.Group) error {
 	now := gs.Stamp.Cluster
 	for left := gs.ScanLimit(); left > 0; gs.Pager.Trim() {
 		b, from, err := backlog.AtCursor(gs.Topics, g, now)
@@ -122,28 +122,28 @@ func passKeyed(gs *group.Set, g *group.Group) error {
 	return backlog.SkipDeliveredByID(gs, g, 0, now)
 }
 
-// admits reports whether a keyed group may lease a message that is asked for by ID. It invalidates every *lease.
-func admits(gs *group.Set, g *group.Group, b *block.Block, i uint32) bool {
-	x, key := lookAhead(gs, g, false), b.Key(i).ID()
+// Admits reports whether a keyed group may lease a message that is asked for by ID. It invalidates every *lease.
+func Admits(gs *group.Set, g *group.Group, b *block.Block, i uint32) bool {
+	x, key := LookAhead(gs, g, false), b.Key(i).ID()
 	if x.spare(key) <= 0 {
 		return false
 	}
 	if !g.Orders(key) {
 		return true
 	}
-	if x.queues[key] != nil {
+	if x.Queues[key] != nil {
 		x.refresh(key)
 	}
-	for q := x.queues[key]; q != nil; q = q.sibling {
-		if q.next.Off == b.Base+uint64(i) {
+	for q := x.Queues[key]; q != nil; q = q.Sibling {
+		if q.Next.Off == b.Base+uint64(i) {
 			return true
 		}
 	}
 	return false
 }
 
-// deliverableKeyed is deliverable for a keyed group that is not paused.
-func deliverableKeyed(gs *group.Set, g *group.Group, dep uint64, now int64) bool {
+// DeliverableKeyed is deliverable for a keyed group that is not paused.
+func DeliverableKeyed(gs *group.Set, g *group.Group, dep uint64, now int64) bool {
 	x := indexOf(gs, g)
 	if g.NextRoom() <= now {
 		return true
@@ -151,8 +151,8 @@ func deliverableKeyed(gs *group.Set, g *group.Group, dep uint64, now int64) bool
 	return gs.HasRoom(g) && (x.nextAt(dep) <= now || x.expiries.Due(now) || g.Horizon < g.Topic.Next && lookAheadRoom(gs.Topics, g, true) > 0)
 }
 
-// nextKeyed returns the first time after now at which a keyed group's message becomes due for a waiting long poll, or never.
-func nextKeyed(gs *group.Set, g *group.Group, now int64) int64 {
+// NextKeyed returns the first time after now at which a keyed group's message becomes due for a waiting long poll, or never.
+func NextKeyed(gs *group.Set, g *group.Group, now int64) int64 {
 	x, at := indexOf(gs, g), int64(order.Never)
 	for _, d := range g.AwaitedDeployments() {
 		if next := x.nextAt(proto.Deployment(d)); next > now {

@@ -1,4 +1,4 @@
-package engine
+package keyed
 
 import (
 	"container/heap"
@@ -18,12 +18,12 @@ import (
 // query's later time.
 //
 // A failed read panics with a pageFault, as the pager's do.
-type keyIndex struct {
+type Index struct {
 	*group.KeyChanges
 	gs *group.Set
 	g  *group.Group
-	// queues holds the first queue of each key. Messages without a key share key 0.
-	queues map[uint64]*keyQueue
+	// Queues holds the first queue of each key. Messages without a key share key 0.
+	Queues map[uint64]*keyQueue
 	// pending holds the group's leased messages and waiting retries, by offset.
 	pending map[uint64]pendingEntry
 	// all ranks the queues for receives without a deployment. byDeployment ranks them for receives with one.
@@ -41,13 +41,13 @@ type keyIndex struct {
 
 // keyQueue holds the messages of one key and deployment.
 type keyQueue struct {
-	key, dep uint64
-	sibling  *keyQueue // the key's next queue
-	backlog  []queuedMessage
-	// retries orders the waiting entries by due time, or by offset alone for an ordered key. It is cleaned lazily.
-	retries *order.Timers
-	next    group.Rank
-	leases  int32
+	key, Dep uint64
+	Sibling  *keyQueue // the key's next queue
+	Backlog  []queuedMessage
+	// Retries orders the waiting entries by due time, or by offset alone for an ordered key. It is cleaned lazily.
+	Retries *order.Timers
+	Next    group.Rank
+	Leases  int32
 	// slots holds the queue's 1-based positions in indexOf.all and in its deployment's heap; 0 means absent.
 	slots [2]int32
 	retry bool // next is a retry
@@ -79,7 +79,7 @@ type queueHeap struct {
 }
 
 func (h *queueHeap) Len() int           { return len(h.queues) }
-func (h *queueHeap) Less(i, j int) bool { return h.queues[i].next.Before(h.queues[j].next) }
+func (h *queueHeap) Less(i, j int) bool { return h.queues[i].Next.Before(h.queues[j].Next) }
 
 func (h *queueHeap) Swap(i, j int) {
 	s := h.queues
@@ -103,29 +103,29 @@ func (h *queueHeap) Pop() any {
 // place inserts or repositions a queue according to its rank, or removes it if it has no message.
 func (h *queueHeap) place(q *keyQueue) {
 	switch at := int(q.slots[h.slot]) - 1; {
-	case at >= 0 && q.next == group.NoMessage:
+	case at >= 0 && q.Next == group.NoMessage:
 		heap.Remove(h, at)
 	case at >= 0:
 		heap.Fix(h, at)
-	case q.next != group.NoMessage:
+	case q.Next != group.NoMessage:
 		heap.Push(h, q)
 	}
 }
 
 // indexOf folds a keyed group and returns its updated index. The caller holds the write lock. It invalidates every *lease.
-func indexOf(gs *group.Set, g *group.Group) *keyIndex {
+func indexOf(gs *group.Set, g *group.Group) *Index {
 	g.Fold(gs.Stamp.Cluster, group.FoldAll)
 	if g.Keys == nil {
 		g.Keys = new(group.KeyChanges)
-		g.Keys.Index = &keyIndex{KeyChanges: g.Keys, gs: gs, g: g, stale: true}
+		g.Keys.Index = &Index{KeyChanges: g.Keys, gs: gs, g: g, stale: true}
 	}
-	x := g.Keys.Index.(*keyIndex)
+	x := g.Keys.Index.(*Index)
 	x.update()
 	return x
 }
 
 // update applies what has changed since the last call. The group is folded.
-func (x *keyIndex) update() {
+func (x *Index) update() {
 	if x.Deleted {
 		x.Deleted = false
 		x.forgetDeleted()
@@ -135,7 +135,7 @@ func (x *keyIndex) update() {
 	}
 	for now := x.gs.Stamp.Cluster; x.expiries.Due(now); x.expiries.Pop() {
 		if t := x.expiries[0]; x.spanning[t.Off] == t.At {
-			x.touch(x.queues[t.Off])
+			x.touch(x.Queues[t.Off])
 		}
 	}
 	for _, q := range x.dirty {
@@ -155,10 +155,10 @@ func reuse[T any](list []T) []T {
 	return list[:0]
 }
 
-func (x *keyIndex) rebuild() {
+func (x *Index) rebuild() {
 	g := x.g
 	x.Changed, x.Deleted = nil, false
-	*x = keyIndex{KeyChanges: x.KeyChanges, gs: x.gs, g: g, queues: make(map[uint64]*keyQueue), pending: make(map[uint64]pendingEntry),
+	*x = Index{KeyChanges: x.KeyChanges, gs: x.gs, g: g, Queues: make(map[uint64]*keyQueue), pending: make(map[uint64]pendingEntry),
 		byDeployment: make(map[uint64]*queueHeap), spanning: make(map[uint64]int64)}
 	x.enqueue(g.NearestCursor(), g.Horizon, math.MaxInt, math.MaxInt)
 	for c := range g.ChunksIn(0, order.Endless) {
@@ -180,7 +180,7 @@ const (
 
 // enqueue adds at most room undelivered messages with offsets in [from, to), and returns the offset at which to continue. work is its
 // cost budget. Only live messages are charged, so every replica stops at the same message.
-func (x *keyIndex) enqueue(from, to uint64, room, work int) uint64 {
+func (x *Index) enqueue(from, to uint64, room, work int) uint64 {
 	gs, t := x.gs, x.g.Topic
 	for now := gs.Stamp.Cluster; from < to; {
 		b, i, err := gs.Topics.FirstLive(t, x.hint, from, now, false)
@@ -200,13 +200,13 @@ func (x *keyIndex) enqueue(from, to uint64, room, work int) uint64 {
 			if work--; !x.undelivered(b, i) {
 				continue
 			}
-			if key, dep := b.Key(i).ID(), b.Dep(i); q == nil || q.key != key || q.dep != dep {
+			if key, dep := b.Key(i).ID(), b.Dep(i); q == nil || q.key != key || q.Dep != dep {
 				q, work = x.queue(key, dep), work-keyWork
 			}
-			if len(q.backlog) == 0 {
+			if len(q.Backlog) == 0 {
 				x.touch(q)
 			}
-			q.backlog = append(q.backlog, queued(b, i))
+			q.Backlog = append(q.Backlog, queued(b, i))
 			room--
 		}
 		gs.Pager.TrimInApply()
@@ -214,31 +214,31 @@ func (x *keyIndex) enqueue(from, to uint64, room, work int) uint64 {
 	return to
 }
 
-func (x *keyIndex) undelivered(b *block.Block, i uint32) bool {
+func (x *Index) undelivered(b *block.Block, i uint32) bool {
 	return x.g.Undelivered(b, i, x.gs.Stamp.Cluster) && x.g.Reaches(b, i)
 }
 
 // queue returns the queue of a key and deployment, and creates it if need be.
-func (x *keyIndex) queue(key, dep uint64) *keyQueue {
-	first := x.queues[key]
-	for q := first; q != nil; q = q.sibling {
-		if q.dep == dep {
+func (x *Index) queue(key, dep uint64) *keyQueue {
+	first := x.Queues[key]
+	for q := first; q != nil; q = q.Sibling {
+		if q.Dep == dep {
 			return q
 		}
 	}
-	q := &keyQueue{key: key, dep: dep, sibling: first, next: group.NoMessage}
-	x.queues[key] = q
+	q := &keyQueue{key: key, Dep: dep, Sibling: first, Next: group.NoMessage}
+	x.Queues[key] = q
 	return q
 }
 
-func (x *keyIndex) touch(q *keyQueue) {
+func (x *Index) touch(q *keyQueue) {
 	if !q.dirty {
 		q.dirty = true
 		x.dirty = append(x.dirty, q)
 	}
 }
 
-func (x *keyIndex) reconcileAll() {
+func (x *Index) reconcileAll() {
 	for len(x.Changed) > 0 && !x.stale {
 		n := len(x.Changed) - 1
 		off := x.Changed[n]
@@ -250,7 +250,7 @@ func (x *keyIndex) reconcileAll() {
 }
 
 // reconcile makes the index agree with the entry at an offset. l is nil if there is none.
-func (x *keyIndex) reconcile(off uint64, l *group.Lease) {
+func (x *Index) reconcile(off uint64, l *group.Lease) {
 	old, known := x.pending[off]
 	if !known {
 		if old = (pendingEntry{queue: x.queueAt(off, l), kind: group.KindSettled}); old.queue == nil {
@@ -259,29 +259,29 @@ func (x *keyIndex) reconcile(off uint64, l *group.Lease) {
 	}
 	q := old.queue
 	if x.touch(q); old.kind == group.KindLeased {
-		q.leases--
+		q.Leases--
 	}
 	switch {
 	case l == nil || !l.Kind().Pending():
 		delete(x.pending, off)
 		// XACK and DELCONSUMER make a message ahead of the cursor undelivered again.
-		x.stale = x.stale || l == nil && !x.g.Passed(off, q.dep) && x.liveBlock(off) != nil
+		x.stale = x.stale || l == nil && !x.g.Passed(off, q.Dep) && x.liveBlock(off) != nil
 	case l.Running():
-		q.leases++
+		q.Leases++
 		x.pending[off] = pendingEntry{queue: q, kind: group.KindLeased}
 	case old.kind != group.KindWaiting || old.due != l.Due():
 		p := pendingEntry{queue: q, kind: group.KindWaiting, due: l.Due()}
 		x.pending[off] = p
-		if q.retries == nil {
-			q.retries = new(order.Timers)
+		if q.Retries == nil {
+			q.Retries = new(order.Timers)
 		}
-		q.retries.Push(x.retryItem(off, p))
+		q.Retries.Push(x.retryItem(off, p))
 	}
 }
 
 // queueAt returns a message's queue, or nil if the message is gone and not pending. A pending entry whose message was removed is
 // treated as having no key, because some replicas have deleted its block.
-func (x *keyIndex) queueAt(off uint64, l *group.Lease) *keyQueue {
+func (x *Index) queueAt(off uint64, l *group.Lease) *keyQueue {
 	var b *block.Block
 	switch {
 	case l == nil || !l.Kind().Pending():
@@ -298,7 +298,7 @@ func (x *keyIndex) queueAt(off uint64, l *group.Lease) *keyQueue {
 }
 
 // pendingBlock returns the block of a pending entry's message, which must not have been removed.
-func (x *keyIndex) pendingBlock(off uint64) *block.Block {
+func (x *Index) pendingBlock(off uint64) *block.Block {
 	b, _, err := x.gs.Topics.BlockAt(x.g.Topic, x.hint, off)
 	store.MustRead(err)
 	if b.LastExpiry != order.Never { // otherwise it may be built from a dead letter's copy, which lacks the message's times
@@ -308,10 +308,10 @@ func (x *keyIndex) pendingBlock(off uint64) *block.Block {
 }
 
 // liveBlock returns the block of a message, nil if that has expired or was removed.
-func (x *keyIndex) liveBlock(off uint64) *block.Block { return x.liveBlockFrom(off, off) }
+func (x *Index) liveBlock(off uint64) *block.Block { return x.liveBlockFrom(off, off) }
 
 // liveBlockFrom is like liveBlock, but looks the block up by base, an earlier offset in the same block.
-func (x *keyIndex) liveBlockFrom(base, off uint64) *block.Block {
+func (x *Index) liveBlockFrom(base, off uint64) *block.Block {
 	t, b := x.g.Topic, x.hint
 	if off < t.Gone || t.Removed(off) {
 		return nil
@@ -331,7 +331,7 @@ func (x *keyIndex) liveBlockFrom(base, off uint64) *block.Block {
 }
 
 // forgetDeleted unblocks the keys whose pending messages have been removed from the topic.
-func (x *keyIndex) forgetDeleted() {
+func (x *Index) forgetDeleted() {
 	for off, p := range x.pending { // ranks are totally ordered, so map order does not affect the result
 		if p.queue.key != 0 && x.g.Topic.Removed(off) {
 			x.reconcile(off, nil)
@@ -339,11 +339,11 @@ func (x *keyIndex) forgetDeleted() {
 		}
 	}
 	for key := range x.spanning {
-		x.touch(x.queues[key])
+		x.touch(x.Queues[key])
 	}
 }
 
-func (x *keyIndex) retryItem(off uint64, p pendingEntry) order.Timer {
+func (x *Index) retryItem(off uint64, p pendingEntry) order.Timer {
 	if x.g.Orders(p.queue.key) {
 		return order.Timer{Off: off}
 	}
@@ -351,30 +351,30 @@ func (x *keyIndex) retryItem(off uint64, p pendingEntry) order.Timer {
 }
 
 // firstRetry returns the rank of a queue's first waiting entry.
-func (x *keyIndex) firstRetry(q *keyQueue) group.Rank {
-	for ; q.retries != nil && len(*q.retries) > 0; q.retries.Pop() {
-		t := (*q.retries)[0]
+func (x *Index) firstRetry(q *keyQueue) group.Rank {
+	for ; q.Retries != nil && len(*q.Retries) > 0; q.Retries.Pop() {
+		t := (*q.Retries)[0]
 		if p := x.pending[t.Off]; p.queue == q && p.kind == group.KindWaiting && x.retryItem(t.Off, p) == t {
 			return group.Rank{At: p.due, Off: t.Off}
 		}
 	}
-	q.retries = nil
+	q.Retries = nil
 	return group.NoMessage
 }
 
 // firstQueued returns a queue's first undelivered message. The block is nil without one.
-func (x *keyIndex) firstQueued(q *keyQueue) (*block.Block, uint32) {
-	for ; len(q.backlog) > 0; q.backlog = q.backlog[1:] {
-		if b, i := x.queuedBlock(q.backlog[0]); b != nil {
+func (x *Index) firstQueued(q *keyQueue) (*block.Block, uint32) {
+	for ; len(q.Backlog) > 0; q.Backlog = q.Backlog[1:] {
+		if b, i := x.queuedBlock(q.Backlog[0]); b != nil {
 			return b, i
 		}
 	}
-	q.backlog = nil
+	q.Backlog = nil
 	return nil, 0
 }
 
 // queuedBlock returns the block of a queued message, or nil if the message has since been delivered or is gone.
-func (x *keyIndex) queuedBlock(m queuedMessage) (*block.Block, uint32) {
+func (x *Index) queuedBlock(m queuedMessage) (*block.Block, uint32) {
 	if b := x.liveBlockFrom(m.base(), m.offset()); b != nil {
 		if i := uint32(m.offset() - b.Base); x.undelivered(b, i) {
 			return b, i
@@ -384,19 +384,19 @@ func (x *keyIndex) queuedBlock(m queuedMessage) (*block.Block, uint32) {
 }
 
 // spare is how many more leases a key may have.
-func (x *keyIndex) spare(key uint64) int {
+func (x *Index) spare(key uint64) int {
 	n := x.g.KeyLimit(key)
-	for q := x.queues[key]; q != nil; q = q.sibling {
-		n -= int(q.leases)
+	for q := x.Queues[key]; q != nil; q = q.Sibling {
+		n -= int(q.Leases)
 	}
 	return n
 }
 
 // refresh ranks the queues of a key, and deletes the empty ones.
-func (x *keyIndex) refresh(key uint64) {
-	first, open := x.queues[key], x.spare(key) > 0
+func (x *Index) refresh(key uint64) {
+	first, open := x.Queues[key], x.spare(key) > 0
 	var only *keyQueue
-	if delete(x.spanning, key); open && first.sibling != nil && x.g.Orders(key) {
+	if delete(x.spanning, key); open && first.Sibling != nil && x.g.Orders(key) {
 		only = x.oldest(first)
 	}
 	head := first
@@ -415,24 +415,24 @@ func (x *keyIndex) refresh(key uint64) {
 			}
 		}
 		x.setRank(q, x.g.Turns.Delay(key, next))
-		if q.leases == 0 && q.retries == nil && len(q.backlog) == 0 {
-			*link = q.sibling
+		if q.Leases == 0 && q.Retries == nil && len(q.Backlog) == 0 {
+			*link = q.Sibling
 		} else {
-			link = &q.sibling
+			link = &q.Sibling
 		}
 	}
 	switch {
 	case head == nil:
-		delete(x.queues, key)
+		delete(x.Queues, key)
 	case head != first:
-		x.queues[key] = head
+		x.Queues[key] = head
 	}
 }
 
 // oldest returns the queue with the next message of an ordered key: its first retry, or else its first undelivered message.
-func (x *keyIndex) oldest(first *keyQueue) (only *keyQueue) {
+func (x *Index) oldest(first *keyQueue) (only *keyQueue) {
 	lowest, expiry := uint64(order.Endless), int64(order.Never)
-	for q := first; q != nil; q = q.sibling {
+	for q := first; q != nil; q = q.Sibling {
 		if r := x.firstRetry(q); r.Off < lowest {
 			only, lowest = q, r.Off
 		}
@@ -440,7 +440,7 @@ func (x *keyIndex) oldest(first *keyQueue) (only *keyQueue) {
 	if only != nil {
 		return only
 	}
-	for q := first; q != nil; q = q.sibling {
+	for q := first; q != nil; q = q.Sibling {
 		if b, i := x.firstQueued(q); b != nil && b.Base+uint64(i) < lowest {
 			only, lowest, expiry = q, b.Base+uint64(i), b.Expiry(i)
 		}
@@ -458,28 +458,28 @@ func (x *keyIndex) oldest(first *keyQueue) (only *keyQueue) {
 	return only
 }
 
-func (x *keyIndex) setRank(q *keyQueue, next group.Rank) {
-	if q.next == next {
+func (x *Index) setRank(q *keyQueue, next group.Rank) {
+	if q.Next == next {
 		return
 	}
-	if q.next = next; !x.g.Excluded(q.dep) {
+	if q.Next = next; !x.g.Excluded(q.Dep) {
 		x.all.place(q)
 	}
-	if q.dep == 0 {
+	if q.Dep == 0 {
 		return
 	}
-	h := x.byDeployment[q.dep]
+	h := x.byDeployment[q.Dep]
 	if h == nil {
 		h = &queueHeap{slot: 1}
-		x.byDeployment[q.dep] = h
+		x.byDeployment[q.Dep] = h
 	}
 	if h.place(q); h.Len() == 0 {
-		delete(x.byDeployment, q.dep)
+		delete(x.byDeployment, q.Dep)
 	}
 }
 
 // ranked returns the heap that a receive of a deployment (0: none) takes from.
-func (x *keyIndex) ranked(dep uint64) []*keyQueue {
+func (x *Index) ranked(dep uint64) []*keyQueue {
 	if dep == 0 {
 		return x.all.queues
 	}
@@ -491,24 +491,57 @@ func (x *keyIndex) ranked(dep uint64) []*keyQueue {
 
 // first returns the queue whose message a receive of a deployment gets next, nil without one. The message may not be due yet. It
 // invalidates every *lease.
-func (x *keyIndex) first(dep uint64) *keyQueue {
+func (x *Index) first(dep uint64) *keyQueue {
 	for x.update(); ; x.gs.Pager.TrimInApply() {
 		ranked := x.ranked(dep)
 		if len(ranked) == 0 {
 			return nil
 		}
 		q := ranked[0]
-		next := q.next
-		if x.refresh(q.key); q.next == next && x.ranked(dep)[0] == q {
+		next := q.Next
+		if x.refresh(q.key); q.Next == next && x.ranked(dep)[0] == q {
 			return q
 		}
 	}
 }
 
 // nextAt returns when a receive for a deployment can next get a message, assuming that no lease ends first, or never.
-func (x *keyIndex) nextAt(dep uint64) int64 {
+func (x *Index) nextAt(dep uint64) int64 {
 	if q := x.first(dep); q != nil {
-		return q.next.At
+		return q.Next.At
 	}
 	return order.Never
+}
+
+// spareTurns is the slack in the limit on turns: a group may have twice as many turns as messages, plus spareTurns.
+const spareTurns = 1024
+
+// takeTurn moves a key to the back of the round after a delivery.
+func (x *Index) takeTurn(key uint64) {
+	g := x.g
+	if x.reconcileAll(); x.stale {
+		x.update()
+	}
+	var t group.Turn
+	for q := x.Queues[key]; q != nil && t == (group.Turn{}); q = q.Sibling {
+		if b, _ := x.firstQueued(q); b != nil || x.firstRetry(q) != group.NoMessage {
+			t = group.Turn{At: x.gs.Stamp.Cluster, Epoch: g.Epoch}
+		}
+		x.touch(q)
+	}
+	g.Turns.Set(key, t)
+	// Keys whose remaining messages expire leave their turns behind. Starting a new round frees them.
+	if n := len(g.Turns.Of) - spareTurns; n > 0 && n > 2*min(int(g.Topic.Next-g.NearestCursor())+g.Live, x.gs.Config.LookAhead) {
+		g.Turns.Clear()
+		x.stale = true
+	}
+}
+
+// BuildIndexes builds the key indexes of a loaded shard, so that the first receive after a start is not slow.
+func BuildIndexes(gs *group.Set) {
+	for _, g := range gs.All {
+		if group.ByKey(&g.Settings) {
+			indexOf(gs, g)
+		}
+	}
 }
