@@ -1,5 +1,7 @@
 package engine
 
+import "tercet.dev/tercet/engine/internal/waiter"
+
 // Poppable returns how many elements a key has at a cluster time, or -1 if it holds another type.
 func (e *Engine) Poppable(key PopKey, now int64) (int, error) { return poppable(e.shard, key, now) }
 
@@ -55,7 +57,7 @@ func (e *Engine) Load(ds []Delivery) error { return e.shard.Topics.LoadDeliverie
 //
 // If a group is at its limit and r.Park is not set, Park returns false so that Apply can return the error.
 func (e *Engine) Park(r *Receive, now Stamp, register func()) (parked bool, err error) {
-	return tryWait(e.shard.Groups, r, now, register)
+	return waiter.TryWait(e.shard.Groups, r, now, register)
 }
 
 // HasTopic reports whether a topic exists.
@@ -65,7 +67,7 @@ func (e *Engine) HasTopic(name string) bool { return e.shard.Topics.Has(name) }
 // then propose a waiting receive or a Tick. The time is after the last applied entry's; messages that are already deliverable are reported
 // by Park and Effects instead.
 func (e *Engine) NextDue(topic, group string) (cluster int64, ok bool) {
-	return nextDue(e.shard.Groups, topic, group)
+	return waiter.NextDue(e.shard.Groups, topic, group)
 }
 
 // SetDiskPressure tells the engine whether its disk is nearly full. Checkpoints then rewrite packs that they would otherwise leave.

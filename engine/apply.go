@@ -15,6 +15,7 @@ import (
 	"tercet.dev/tercet/engine/internal/session"
 	"tercet.dev/tercet/engine/internal/store"
 	"tercet.dev/tercet/engine/internal/topic"
+	"tercet.dev/tercet/engine/internal/waiter"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/feature"
 	"tercet.dev/tercet/internal/kv"
@@ -141,7 +142,7 @@ func applyEntry(sh *shardState, index, term uint64, entry []byte, results []prot
 	}
 	sh.Groups.FoldNextGroup()
 	sh.Groups.Recount()
-	if err := reportDeliverable(sh.Groups); err != nil {
+	if err := waiter.ReportDeliverable(sh.Groups); err != nil {
 		return results, err
 	}
 	sh.Groups.Pager.Trim()

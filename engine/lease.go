@@ -10,6 +10,7 @@ import (
 	"tercet.dev/tercet/engine/internal/keyed"
 	"tercet.dev/tercet/engine/internal/order"
 	"tercet.dev/tercet/engine/internal/proto"
+	"tercet.dev/tercet/engine/internal/waiter"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/feature"
 	"tercet.dev/tercet/internal/limits"
@@ -157,7 +158,7 @@ func applyReceive(sh *shardState, r *proto.Reader, res *proto.Result) error {
 	}
 	if v.Park {
 		res.Parked = true
-		addWaiter(sh.Groups, g, string(v.Deployment))
+		waiter.AddWaiter(sh.Groups, g, string(v.Deployment))
 	}
 	return nil
 }

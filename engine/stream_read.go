@@ -10,6 +10,7 @@ import (
 	"tercet.dev/tercet/engine/internal/order"
 	"tercet.dev/tercet/engine/internal/proto"
 	"tercet.dev/tercet/engine/internal/topic"
+	"tercet.dev/tercet/engine/internal/waiter"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/feature"
 )
@@ -112,7 +113,7 @@ func applyStreamReadGroup(sh *shardState, c *proto.StreamReadGroup, res *proto.R
 	if c.Park {
 		res.Parked = true
 		for _, g := range groups {
-			addWaiter(sh.Groups, g, "")
+			waiter.AddWaiter(sh.Groups, g, "")
 		}
 	}
 	return nil

@@ -1,4 +1,4 @@
-package engine
+package waiter
 
 import (
 	"math"
@@ -15,8 +15,8 @@ import (
 	"tercet.dev/tercet/internal/feature"
 )
 
-// tryWait implements Engine.Park.
-func tryWait(gs *group.Set, r *proto.Receive, now proto.Stamp, register func()) (parked bool, err error) {
+// TryWait implements Engine.Park.
+func TryWait(gs *group.Set, r *proto.Receive, now proto.Stamp, register func()) (parked bool, err error) {
 	gs.Mu.Lock()
 	defer gs.Mu.Unlock()
 	defer gs.RecoverPageFault(&err)
@@ -35,12 +35,12 @@ func tryWait(gs *group.Set, r *proto.Receive, now proto.Stamp, register func()) 
 		register()
 		g := group.Of(gs.Topics.ByName[r.Topic]).ByName[r.Group]
 		if proto.ProbeOf(r).Consumer != "" {
-			addWaiter(gs, g, "")
+			AddWaiter(gs, g, "")
 		} else {
-			addWaiter(gs, g, g.DeploymentOrDefault(r.Deployment))
+			AddWaiter(gs, g, g.DeploymentOrDefault(r.Deployment))
 		}
 		for _, topic := range proto.ProbeOf(r).Others {
-			addWaiter(gs, group.Of(gs.Topics.ByName[topic]).ByName[r.Group], "")
+			AddWaiter(gs, group.Of(gs.Topics.ByName[topic]).ByName[r.Group], "")
 		}
 	}
 	return true, nil
@@ -110,8 +110,8 @@ func claimsNothing(gs *group.Set, g *group.Group, c *proto.StreamAutoClaim, now 
 	return nothing
 }
 
-// nextDue implements Engine.NextDue.
-func nextDue(gs *group.Set, topic, groupName string) (cluster int64, ok bool) {
+// NextDue implements Engine.NextDue.
+func NextDue(gs *group.Set, topic, groupName string) (cluster int64, ok bool) {
 	gs.Mu.Lock()
 	defer gs.Mu.Unlock()
 	defer gs.RecoverPageFault(nil)
@@ -130,8 +130,8 @@ func nextDue(gs *group.Set, topic, groupName string) (cluster int64, ok bool) {
 	return g.ReportedDue, g.ReportedDue != order.Never
 }
 
-// addWaiter records that long polls on this node wait for the group and deployment.
-func addWaiter(gs *group.Set, g *group.Group, deployment string) {
+// AddWaiter records that long polls on this node wait for the group and deployment.
+func AddWaiter(gs *group.Set, g *group.Group, deployment string) {
 	if g.Waits == nil {
 		g.Waits = make(map[string]uint64)
 	}
@@ -193,13 +193,13 @@ func nextEvent(gs *group.Set, g *group.Group, now int64, apply bool) (int64, err
 	return at, nil
 }
 
-// waitsKept is the number of awaited deployments above which pruneWaits prunes a group's list.
-const waitsKept = 16
+// WaitsKept is the number of awaited deployments above which pruneWaits prunes a group's list.
+const WaitsKept = 16
 
 // pruneWaits drops the deployments that no long poll waits for any more. It keeps those added by the current log entry, whose waiters are
 // not registered yet.
 func pruneWaits(st *store.Store, g *group.Group) {
-	if len(g.Waits) <= waitsKept || st.Effects.Waits == nil {
+	if len(g.Waits) <= WaitsKept || st.Effects.Waits == nil {
 		return
 	}
 	for d, at := range g.Waits {
@@ -209,8 +209,8 @@ func pruneWaits(st *store.Store, g *group.Group) {
 	}
 }
 
-// reportDeliverable adds to Effects the groups whose long polls on this node can now be served, and those whose next due time has moved earlier.
-func reportDeliverable(gs *group.Set) error {
+// ReportDeliverable adds to Effects the groups whose long polls on this node can now be served, and those whose next due time has moved earlier.
+func ReportDeliverable(gs *group.Set) error {
 	if gs.Effects == nil {
 		return nil
 	}
