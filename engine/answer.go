@@ -147,13 +147,13 @@ func queryLocked(sh *shardState, q *proto.Query) (proto.Answer, []uint64, error)
 	case proto.QueryMessage:
 		return messageAnswer(sh, t, q, now)
 	case proto.QueryDelayed:
-		a, err := sh.Delays.delayedAnswer(t, q, limit, now)
+		a, err := sh.Delays.DelayedAnswer(t, q, limit, now)
 		return a, nil, err
 	case proto.QueryGroupLimit, proto.QueryNewestUndelivered:
 		a, err := undeliveredAnswer(sh.Groups, t, q, now)
 		return a, nil, err
 	case proto.QueryDelayedOf:
-		count, next, err := sh.Delays.countDelayed(t, proto.Deployment(q.Deployment), q.From, now)
+		count, next, err := sh.Delays.CountDelayed(t, proto.Deployment(q.Deployment), q.From, now)
 		a.Topics, a.Next = []proto.TopicInfo{{Name: t.Name, Delayed: count}}, next
 		return a, nil, err
 	case proto.QueryTopic:

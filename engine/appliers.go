@@ -48,7 +48,7 @@ func init() {
 		proto.CmdGroupDelete: parsing(infallible(applyGroupDelete)),
 		proto.CmdParked:      parsing(applyParked),
 		proto.CmdDelayed: func(sh *shardState, r proto.Reader, _ uint32, res *proto.Result) error {
-			return sh.Delays.applyDelayed(&r, res)
+			return sh.Delays.Change(&r, res)
 		},
 		proto.CmdUploadOpen: parsing(applyUploadOpen),
 		proto.CmdUploadPart: func(sh *shardState, r proto.Reader, end uint32, res *proto.Result) error {

@@ -73,7 +73,7 @@ func applyEntry(sh *shardState, index, term uint64, entry []byte, results []prot
 	if sh.Level < feature.Level4 {
 		sh.Keyspace.sweepKeys()
 	}
-	if err := sh.Delays.mature(); err != nil {
+	if err := sh.Delays.Mature(); err != nil {
 		return results, err
 	}
 	var it proto.EntryItem
@@ -166,7 +166,7 @@ func (sh *shardState) begin(index, term uint64, entry []byte, fx *proto.Effects)
 	sh.effectsApplied, sh.rowsBefore = 0, sh.Keyspace.rows.Hash
 	sh.Keyspace.rows.BeginEntry()
 	sh.Keyspace.budget, sh.Keyspace.rowBytesExempt = kv.Budget{Command: limits.StepWorkMax}, 0
-	sh.Topics.Open, sh.Delays.staging, sh.Uploads.newParts, sh.Uploads.newLarge = sh.Topics.Open[:0], sh.Delays.staging[:0], sh.Uploads.newParts[:0], sh.Uploads.newLarge[:0]
+	sh.Topics.Open, sh.Delays.Staging, sh.Uploads.newParts, sh.Uploads.newLarge = sh.Topics.Open[:0], sh.Delays.Staging[:0], sh.Uploads.newParts[:0], sh.Uploads.newLarge[:0]
 	sh.Groups.Begin()
 }
 

@@ -18,11 +18,11 @@ func (sh *shardState) writeEntry(entry []byte) error {
 			return err
 		}
 	}
-	if len(sh.Topics.Open) == 0 && len(sh.Delays.staging) == 0 && len(sh.Uploads.newParts) == 0 && len(sh.Uploads.newLarge) == 0 {
+	if len(sh.Topics.Open) == 0 && len(sh.Delays.Staging) == 0 && len(sh.Uploads.newParts) == 0 && len(sh.Uploads.newLarge) == 0 {
 		return nil
 	}
 	size := 128 * len(sh.Uploads.newParts)
-	for _, t := range sh.Delays.staging {
+	for _, t := range sh.Delays.Staging {
 		for i := range t.Staged {
 			size += int(t.Staged[i].Size) + 128
 		}
@@ -36,14 +36,14 @@ func (sh *shardState) writeEntry(entry []byte) error {
 	if err != nil {
 		return err
 	}
-	for _, t := range sh.Delays.staging {
-		sh.Delays.putStaged(batch, t, entry)
+	for _, t := range sh.Delays.Staging {
+		sh.Delays.PutStaged(batch, t, entry)
 		t.Staged = t.Staged[:0]
 	}
 	if err := sh.Uploads.putParts(batch); err != nil {
 		return err
 	}
-	sh.Delays.staging, sh.Uploads.newLarge = sh.Delays.staging[:0], sh.Uploads.newLarge[:0]
+	sh.Delays.Staging, sh.Uploads.newLarge = sh.Delays.Staging[:0], sh.Uploads.newLarge[:0]
 	clear(sh.Uploads.newParts) // they reference the entry's buffer
 	sh.Uploads.newParts = sh.Uploads.newParts[:0]
 	if err := batch.Commit(pebble.NoSync); err != nil {

@@ -55,8 +55,8 @@ func checkpointLocked(sh *shardState) (proto.Meta, error) {
 	if err == nil {
 		copies, err = gatherCopies(sh.Groups, batch)
 	}
-	settled := sh.Delays.removedChanges
-	sh.Delays.leaving, sh.Delays.settled = sh.Delays.settled, nil
+	settled := sh.Delays.RemovedChanges
+	sh.Delays.Leaving, sh.Delays.Settled = sh.Delays.Settled, nil
 	if err == nil {
 		err = encodeDirty(sh, batch)
 	}
@@ -83,7 +83,7 @@ func checkpointLocked(sh *shardState) (proto.Meta, error) {
 		return proto.Meta{}, err
 	}
 	sh.Uploads.dropLarge(batch, gone)
-	if err := sh.Delays.removeCancelledRows(batch, &s); err != nil {
+	if err := sh.Delays.RemoveCancelledRows(batch, &s); err != nil {
 		sh.Fail(err)
 		return proto.Meta{}, err
 	}
@@ -113,7 +113,7 @@ func checkpointLocked(sh *shardState) (proto.Meta, error) {
 		return proto.Meta{}, err
 	}
 	sh.Mu.Lock()
-	sh.Delays.leaving, sh.Delays.asked, sh.Delays.askedRuns = nil, topic.StagedEntry{}, nil
+	sh.Delays.Leaving, sh.Delays.Asked, sh.Delays.CachedRuns = nil, topic.StagedEntry{}, nil
 	sh.Groups.Pager.Saved()
 	sh.Keyspace.rows.Release()
 	sh.Keyspace.frozen = nil
@@ -129,7 +129,7 @@ func checkpointLocked(sh *shardState) (proto.Meta, error) {
 	packs.Finish()
 	sh.LogBytes.Add(-logBytes)
 	sh.DirtyBytes.Add(-dirt)
-	if err := sh.Delays.compactStaged(); err != nil {
+	if err := sh.Delays.CompactStaged(); err != nil {
 		err = fmt.Errorf("engine: compacting delayed messages: %w", err)
 		sh.Fail(err)
 		return proto.Meta{}, err
@@ -146,7 +146,7 @@ func encodeDirty(sh *shardState, batch *pebble.Batch) error {
 	}
 	sh.Keyspace.removedStrings = nil
 	for _, incs := range sh.Topics.RemovedRanges() {
-		sh.Delays.stagedPurged = true
+		sh.Delays.StagedPurged = true
 		sh.Packs.Loosen()
 		for _, kind := range store.TopicRows {
 			_ = batch.DeleteRange(sh.Key(kind, incs[0]), sh.Key(kind, incs[1]), nil)
@@ -165,7 +165,7 @@ func encodeDirty(sh *shardState, batch *pebble.Batch) error {
 	if err != nil {
 		return err
 	}
-	sh.Delays.stagedPurged = sh.Delays.stagedPurged || purged
+	sh.Delays.StagedPurged = sh.Delays.StagedPurged || purged
 	sh.Keyspace.encodeStrings(batch)
 	sh.Groups.Save(batch)
 	sh.Put(batch, sh.State.AppendRow(sh.RowBuf[:0]), store.RowState)

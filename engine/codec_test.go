@@ -21,6 +21,7 @@ import (
 
 	"tercet.dev/tercet/engine/internal/block"
 	"tercet.dev/tercet/engine/internal/dedup"
+	"tercet.dev/tercet/engine/internal/delay"
 	"tercet.dev/tercet/engine/internal/document"
 	"tercet.dev/tercet/engine/internal/group"
 	"tercet.dev/tercet/engine/internal/idempotency"
@@ -578,8 +579,8 @@ func FuzzRows(f *testing.F) {
 				t.Fatalf("runs %+v came back as %+v: %v", x, again, err)
 			}
 		}
-		if x, err := parseChange(delayKey{1, 2, 3}, b); err == nil {
-			if again, err := parseChange(delayKey{1, 2, 3}, x.appendRow(nil)); err != nil || !reflect.DeepEqual(again, x) {
+		if x, err := delay.ParseChange(delay.MessageRef{Topic: 1, Index: 2, Pos: 3}, b); err == nil {
+			if again, err := delay.ParseChange(delay.MessageRef{Topic: 1, Index: 2, Pos: 3}, x.AppendRow(nil)); err != nil || !reflect.DeepEqual(again, x) {
 				t.Fatalf("change %+v came back as %+v: %v", x, again, err)
 			}
 		}

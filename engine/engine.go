@@ -9,6 +9,7 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 	"github.com/hashicorp/go-hclog"
 
+	"tercet.dev/tercet/engine/internal/delay"
 	"tercet.dev/tercet/engine/internal/document"
 	"tercet.dev/tercet/engine/internal/group"
 	"tercet.dev/tercet/engine/internal/idempotency"
@@ -87,7 +88,7 @@ type publishState struct {
 	*store.Store
 	Topics *topic.Set
 	Groups *group.Set
-	Delays *delayState
+	Delays *delay.Set
 	Dedup  *idempotency.Keys
 
 	heads []recordHeadNote
@@ -103,7 +104,7 @@ type shardState struct {
 	Topics    *topic.Set
 	Groups    *group.Set
 	Dedup     *idempotency.Keys
-	Delays    *delayState
+	Delays    *delay.Set
 	Uploads   *uploadState
 	Keyspace  *keyspaceState
 	Publisher *publishState
@@ -127,7 +128,7 @@ func newShard(c store.Config) *shardState {
 	ts := &topic.Set{Store: st}
 	gs := group.NewSet(ts)
 	ik := &idempotency.Keys{Store: st, NewKeysMax: idempotency.NewKeysMax}
-	dq := &delayState{Store: st, Topics: ts, Groups: gs, changesMax: limits.DelayedChangesMax}
+	dq := &delay.Set{Store: st, Topics: ts, Groups: gs, ChangesMax: limits.DelayedChangesMax}
 	us := &uploadState{Store: st, Topics: ts, Delays: dq}
 	return &shardState{Store: st, Sessions: &session.Table{}, Documents: &document.Tables{Store: st}, Topics: ts, Groups: gs,
 		Dedup: ik, Delays: dq, Uploads: us, Keyspace: &keyspaceState{Store: st, Topics: ts, Groups: gs, Uploads: us},

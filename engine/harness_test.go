@@ -74,7 +74,7 @@ func (l *testLog) open() {
 		e.shard.Groups.UnsettledMax = l.unsettledMax
 	}
 	if l.changesMax > 0 {
-		e.shard.Delays.changesMax = l.changesMax
+		e.shard.Delays.ChangesMax = l.changesMax
 	}
 	if l.most > 0 {
 		e.shard.Groups.Limit.Allowance, e.shard.Groups.Limit.Limit = l.always, l.most

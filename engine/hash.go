@@ -11,6 +11,7 @@ import (
 
 	"tercet.dev/tercet/engine/internal/block"
 	"tercet.dev/tercet/engine/internal/dedup"
+	"tercet.dev/tercet/engine/internal/delay"
 	"tercet.dev/tercet/engine/internal/group"
 	"tercet.dev/tercet/engine/internal/idempotency"
 	"tercet.dev/tercet/engine/internal/order"
@@ -174,14 +175,14 @@ func keyRows(st *store.Store, visit func(key, value []byte) error, now int64) er
 
 // delayedRows visits the rows of delayed messages that have not matured. It shows them as the next checkpoint will leave them, because
 // another replica may already have made that checkpoint.
-func delayedRows(dq *delayState, visit func(key, value []byte) error, now int64) error {
+func delayedRows(dq *delay.Set, visit func(key, value []byte) error, now int64) error {
 	return dq.Scan(store.RowDue, func(key, v []byte) error {
 		at := store.DueOf(key)
 		t := dq.Topics.ByInc[at.Topic]
 		if t == nil || at.Index > dq.Index || !dq.Matured.Before(at) {
 			return nil
 		}
-		runs, err := dq.runsOf(store.RowDue, at.Topic, at.Index, v)
+		runs, err := dq.RunsOf(store.RowDue, at.Topic, at.Index, v)
 		if err != nil {
 			return err
 		}
@@ -199,7 +200,7 @@ func delayedRows(dq *delayState, visit func(key, value []byte) error, now int64)
 					return fmt.Errorf("engine: row %x: %w", key, err)
 				}
 				if kind == store.RowStagedIndex {
-					runs, err = dq.runsOf(kind, at.Topic, at.Index, v)
+					runs, err = dq.RunsOf(kind, at.Topic, at.Index, v)
 					v = block.AppendRuns(nil, r.Cluster, r.Wall, runs)
 				}
 				if err == nil {

@@ -242,7 +242,7 @@ func receiveID(sh *shardState, v *proto.ReceiveIDView, res *proto.Result) error 
 		return nil
 	}
 	if v.ID.Kind == proto.KindDuplicate {
-		live, err := sh.Delays.messageExists(t, v.ID.Original(), now)
+		live, err := sh.Delays.MessageExists(t, v.ID.Original(), now)
 		if live {
 			res.Code, res.Original = errs.Duplicate, v.ID.Original()
 		}
@@ -256,7 +256,7 @@ func receiveID(sh *shardState, v *proto.ReceiveIDView, res *proto.Result) error 
 		return err
 	}
 	if b == nil {
-		run, due, ok, err := sh.Delays.findDelayed(t, v.ID)
+		run, due, ok, err := sh.Delays.FindDelayed(t, v.ID)
 		if ok && run.Expiry() > now && (len(v.Deployment) == 0 || run.Dep == sh.Topics.DeploymentOf(v.Deployment)) {
 			res.Code, res.RetryAfter = errs.NotYetVisible, time.Duration(max(due-now, 1))*time.Millisecond
 		}

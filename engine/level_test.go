@@ -434,7 +434,7 @@ func TestGivenBackAndGone(t *testing.T) {
 // purged.
 func TestChangesLeaveRoom(t *testing.T) {
 	restarts(t, func(t *testing.T, l *testLog, again func()) {
-		l.changesMax, l.e.shard.Delays.changesMax = 10, 10
+		l.changesMax, l.e.shard.Delays.ChangesMax = 10, 10
 		l.do(&Init{ClusterID: "c", Secret: []byte("s"), Level: 2})
 		move := func(topic string) (n int) {
 			p := l.do(&Publish{Topic: topic, Messages: slices.Repeat([]NewMessage{{Delay: time.Hour, Retention: 2 * time.Hour}}, 20)}).Published
@@ -455,14 +455,14 @@ func TestChangesLeaveRoom(t *testing.T) {
 		want(t, "after a purge", move("c"), 10)
 		l.pass(time.Minute)
 		l.do(&Tick{})
-		want(t, "kept behind their time", l.e.shard.Delays.changes.n, 0)
+		want(t, "kept behind their time", l.e.shard.Delays.Changes.N, 0)
 	})
 }
 
 // TestCancelsLeaveRoom: a topic may cancel as many of its delayed messages as it likes, and the others mature as if those had never been.
 func TestCancelsLeaveRoom(t *testing.T) {
 	restarts(t, func(t *testing.T, l *testLog, again func()) {
-		l.changesMax, l.e.shard.Delays.changesMax = 2, 2
+		l.changesMax, l.e.shard.Delays.ChangesMax = 2, 2
 		l.do(&Init{ClusterID: "c", Secret: []byte("s"), Level: 2})
 		const n = 2 * limits.MaturePerEntryMax
 		var all []NewMessage
@@ -501,7 +501,7 @@ func TestCancelsLeaveRoom(t *testing.T) {
 		want(t, "visible", l.ask(Query{Kind: QueryStreamLen, Topic: "t"}).Count, n/2-(n/2+2)/3)
 		want(t, "delayed", l.e.shard.Topics.ByName["t"].Delayed, 0)
 		l.checkpoint()
-		want(t, "remembered", len(l.e.shard.Delays.settled)+len(l.e.shard.Delays.leaving)+l.e.shard.Delays.changes.n, 0)
+		want(t, "remembered", len(l.e.shard.Delays.Settled)+len(l.e.shard.Delays.Leaving)+l.e.shard.Delays.Changes.N, 0)
 		staged := 0
 		if err := l.e.shard.Scan(store.RowStaged, func(_, _ []byte) error { staged++; return nil }); err != nil {
 			t.Fatal(err)

@@ -148,7 +148,7 @@ func (pb *publishState) publishAt(t *topic.Topic, at proto.StreamID, res *proto.
 		if p.Kinds != nil && p.Kinds[i] != proto.KindPlain {
 			if p.Kinds[i] == proto.KindDelayed {
 				due := pb.Stamp.Cluster + int64(pb.specials[i].delay)*1000
-				pb.Delays.stage(t, topic.StagedMessage{Pos: pb.Pos, Start: h.start, Size: h.size, Whole: h.whole(), Due: due, Retention: h.retention,
+				pb.Delays.Stage(t, topic.StagedMessage{Pos: pb.Pos, Start: h.start, Size: h.size, Whole: h.whole(), Due: due, Retention: h.retention,
 					Dep: pb.Topics.DeploymentOf(pb.specials[i].deployment), Key: h.key})
 			}
 			pb.Pos++
@@ -344,16 +344,6 @@ func (pb *publishState) classify(t *topic.Topic, res *proto.Result) (plain int, 
 		p.Kinds = nil
 	}
 	return plain, nil
-}
-
-// messageExists reports whether a message exists and has not expired. It may still be delayed.
-func (dq *delayState) messageExists(t *topic.Topic, id proto.MessageID, now int64) (bool, error) {
-	b, i, err := dq.Topics.ByID(t, id)
-	if err != nil || b != nil {
-		return b != nil && b.Expiry(i) > now, err
-	}
-	run, _, ok, err := dq.findDelayed(t, id)
-	return ok && run.Expiry() > now, err
 }
 
 // idsNeeded returns how many stream IDs must remain to add n messages. It reserves one for each delayed message, which gets its ID when it is

@@ -82,12 +82,12 @@ func (sh *shardState) dropTopic(t *topic.Topic) {
 	for _, upload := range t.CopyUploads {
 		delete(sh.Topics.KeptUploads, upload)
 	}
-	sh.Delays.dropChanges(t.Inc)
+	sh.Delays.DropChanges(t.Inc)
 	sh.KeyCreatedOrDeleted(t.Name)
 	sh.NoteKey(t.Name)
 	// The open block is still written: earlier commands of this entry may have delivered messages whose payloads are yet to be loaded.
 	sh.Uploads.endUploads(func(u *upload) bool { return u.topic == t.Inc })
-	sh.Delays.unstage(t)
+	sh.Delays.Unstage(t)
 	sh.Topics.RemovedTopics = append(sh.Topics.RemovedTopics, t.Inc)
 	sh.DirtyBytes.Add(256)
 }
@@ -128,9 +128,9 @@ func (sh *shardState) purge(t *topic.Topic) {
 	}
 	t.Delayed = 0
 	if sh.Level >= feature.Level2 {
-		sh.Delays.unstage(t)
+		sh.Delays.Unstage(t)
 	}
-	sh.Delays.dropChanges(t.Inc)
+	sh.Delays.DropChanges(t.Inc)
 	sh.Uploads.purgeParts(t)
 	t.Dirty = true
 	for _, inc := range order.SortedKeys(group.Of(t).ByInc) {

@@ -3,13 +3,9 @@ package engine
 import (
 	"cmp"
 	"errors"
-	"fmt"
 	"hash/crc32"
-	"math"
 	"slices"
 	"time"
-
-	"github.com/cockroachdb/pebble/v2"
 
 	"tercet.dev/tercet/engine/internal/backlog"
 	"tercet.dev/tercet/engine/internal/block"
@@ -111,7 +107,7 @@ func timelineAnswer(sh *shardState, t *topic.Topic, q *proto.Query, now int64) (
 		return a, err
 	}
 	if b == nil {
-		d, due, ok, err := sh.Delays.delayedMessage(t, id, now)
+		d, due, ok, err := sh.Delays.DelayedMessage(t, id, now)
 		if err != nil || !ok {
 			return a, cmp.Or[error](err, errs.Of(errs.MessageNotFound))
 		}
@@ -183,7 +179,7 @@ func messageAnswer(sh *shardState, t *topic.Topic, q *proto.Query, now int64) (a
 		return a, nil, nil
 	}
 	if q.ID.Kind == proto.KindDuplicate {
-		live, err := sh.Delays.messageExists(t, q.ID.Original(), now)
+		live, err := sh.Delays.MessageExists(t, q.ID.Original(), now)
 		if err != nil || !live {
 			return a, nil, cmp.Or[error](err, errs.Of(errs.MessageNotFound))
 		}
@@ -199,7 +195,7 @@ func messageAnswer(sh *shardState, t *topic.Topic, q *proto.Query, now int64) (a
 		return a, nil, err
 	}
 	if b == nil {
-		run, due, ok, err := sh.Delays.findDelayed(t, q.ID)
+		run, due, ok, err := sh.Delays.FindDelayed(t, q.ID)
 		if err != nil || !ok || run.Expiry() <= now || other(run.Dep) {
 			return a, nil, cmp.Or[error](err, errs.Of(errs.MessageNotFound))
 		}
@@ -354,189 +350,4 @@ func countExpiring(gs *group.Set, g *group.Group, deployed string, rate uint64, 
 		off = b.End()
 	}
 	return count * (t.Next - first) / max(off-first, 1), nil
-}
-
-// delayedMessage returns a delayed message that is not yet due.
-func (dq *delayState) delayedMessage(t *topic.Topic, id proto.MessageID, now int64) (d proto.Delivery, due int64, ok bool, err error) {
-	run, due, ok, err := dq.findDelayed(t, id)
-	if err != nil || !ok || run.Expiry() <= now {
-		return d, 0, false, err
-	}
-	return dq.delayedDelivery(t, &run), due, true, nil
-}
-
-func (dq *delayState) delayedDelivery(t *topic.Topic, run *block.RefRun) proto.Delivery {
-	d := proto.Delivery{ID: proto.MessageID{Shard: dq.Config.Shard, Index: run.Index, Pos: run.Pos, Kind: proto.KindDelayed}, PublishedAt: run.Wall,
-		Receipt: proto.Receipt{Shard: dq.Config.Shard, Topic: t.Inc}}
-	if run.Retention != 0 {
-		d.ExpiresAt = run.Wall + int64(run.Retention)*1000
-	}
-	return d
-}
-
-// delayedAnswer lists a topic's delayed messages in order of due time. The due index is shared by
-// all topics and the scan of it is bounded, so a truncated page may be empty. It still has a
-// cursor.
-func (dq *delayState) delayedAnswer(t *topic.Topic, q *proto.Query, limit int, now int64) (a proto.Answer, err error) {
-	defer dq.RecoverCorruption(&err)
-	var after movedItem
-	if q.After != "" {
-		if _, err := fmt.Sscanf(q.After, "%d.%d.%d", &after.due, &after.key.index, &after.key.pos); err != nil {
-			return a, errs.New(errs.BadRequest, "%q is not a valid cursor for the list of delayed messages", q.After)
-		}
-	}
-	after.key.topic = t.Inc
-	var moved []movedItem
-	for k, c := range dq.changes.of[t.Inc] {
-		if m := (movedItem{c.due, k}); c.due != order.Never && after.before(m) && !t.PurgedDelayed(k.index, k.pos) {
-			moved = append(moved, m)
-		}
-	}
-	slices.SortFunc(moved, func(a, b movedItem) int {
-		if a.before(b) {
-			return -1
-		}
-		return 1
-	})
-	last, bytes := after, uint64(0)
-	cut := func() (proto.Answer, error) {
-		a.More, a.Last = true, fmt.Sprintf("%d.%d.%d", last.due, last.key.index, last.key.pos)
-		return a, nil
-	}
-	// add lists m unless it is expired or filtered out. It returns false if the page is full.
-	add := func(m movedItem, run block.RefRun) bool {
-		if at := run.Wall; run.Expiry() > now && (q.Filter.Since == 0 || at >= q.Filter.Since) && (q.Filter.Until == 0 || at < q.Filter.Until) {
-			size := proto.RecordSize(uint64(run.Bytes / run.Count))
-			if n := len(a.Messages); n == limit || n > 0 && bytes+size > proto.AnswerBytes {
-				return false
-			}
-			bytes += size
-			run.Pos, run.Count = m.key.pos, 1
-			d := dq.delayedDelivery(t, &run)
-			d.LeaseUntil = dq.WallAt(m.due) // the due time
-			a.Messages = append(a.Messages, d)
-		}
-		last = m
-		return true
-	}
-	// addMoved calls add for the rescheduled messages that sort before m.
-	addMoved := func(m movedItem) bool {
-		for len(moved) > 0 && moved[0].before(m) {
-			if !add(moved[0], dq.changes.find(moved[0].key).run) {
-				return false
-			}
-			moved = moved[1:]
-		}
-		return true
-	}
-	it, err := dq.DB.NewIter(&pebble.IterOptions{LowerBound: append(dq.Key(store.RowDue, uint64(dq.Matured.Due), dq.Matured.Topic, dq.Matured.Index), 0),
-		UpperBound: dq.KeyEnd(store.RowDue)})
-	if err != nil {
-		return a, fmt.Errorf("engine: reading due messages: %w", err)
-	}
-	defer func() { _ = it.Close() }()
-	looks := proto.BrowseScanMax
-	for valid := it.SeekGE(dq.Key(store.RowDue, uint64(after.due), t.Inc, after.key.index)); valid; {
-		at := store.DueOf(it.Key())
-		if at.Topic != t.Inc {
-			if at.Topic > t.Inc {
-				at.Due++
-			}
-			if looks--; looks < 0 {
-				if next := (movedItem{at.Due, delayKey{topic: t.Inc}}); addMoved(next) {
-					last = next
-				}
-				return cut()
-			}
-			valid = it.SeekGE(dq.Key(store.RowDue, uint64(at.Due), t.Inc))
-			continue
-		}
-		if at.Index > dq.Index {
-			valid = it.Next()
-			continue
-		}
-		v, err := it.ValueAndErr()
-		if err != nil {
-			return a, fmt.Errorf("engine: reading due messages: %w", err)
-		}
-		runs, err := dq.runsOf(store.RowDue, t.Inc, at.Index, v)
-		if err != nil {
-			return a, err
-		}
-		if looks <= 0 {
-			if next := (movedItem{at.Due, delayKey{t.Inc, at.Index - 1, math.MaxUint32}}); addMoved(next) {
-				last = next
-			}
-			return cut()
-		}
-		if len(runs) == 0 {
-			looks-- // a fully cancelled row counts too: there may be many
-		}
-		for _, run := range runs {
-			for k := range run.Count {
-				m := movedItem{at.Due, delayKey{t.Inc, at.Index, run.Pos + k}}
-				if !after.before(m) || dq.changes.find(m.key) != nil || t.PurgedDelayed(at.Index, m.key.pos) {
-					continue
-				}
-				if looks--; looks < 0 || !addMoved(m) || !add(m, run) {
-					return cut()
-				}
-			}
-		}
-		valid = it.Next()
-	}
-	if err := it.Error(); err != nil {
-		return a, fmt.Errorf("engine: reading due messages: %w", err)
-	}
-	if !addMoved(movedItem{due: order.Never}) {
-		return cut()
-	}
-	return a, nil
-}
-
-// countDelayed counts a topic's delayed messages for one deployment, starting at Raft index from. The
-// scan is bounded: next is the index to continue at, or 0 at the end.
-func (dq *delayState) countDelayed(t *topic.Topic, dep, from uint64, now int64) (count, next uint64, err error) {
-	defer dq.RecoverCorruption(&err)
-	if t.Delayed == 0 {
-		return 0, 0, nil
-	}
-	it, err := dq.DB.NewIter(&pebble.IterOptions{LowerBound: dq.Key(store.RowStagedIndex, t.Inc, from), UpperBound: dq.Key(store.RowStagedIndex, t.Inc, dq.Index+1)})
-	if err != nil {
-		return 0, 0, fmt.Errorf("engine: reading staged messages: %w", err)
-	}
-	defer func() { _ = it.Close() }()
-	looks := 10 * proto.BrowseScanMax
-	for it.First(); it.Valid(); it.Next() {
-		index, _ := store.KeyPart(it.Key(), 1)
-		if looks <= 0 {
-			return count, index, nil
-		}
-		v, err := it.ValueAndErr()
-		if err != nil {
-			return 0, 0, fmt.Errorf("engine: reading staged messages: %w", err)
-		}
-		runs, err := dq.runsOf(store.RowStagedIndex, t.Inc, index, v)
-		if err != nil {
-			return 0, 0, err
-		}
-		looks--
-		for _, run := range runs {
-			looks -= int(run.Count)
-			if run.Dep != dep || run.Expiry() <= now {
-				continue
-			}
-			waits := dq.Matured.Before(store.DueKey{Due: run.Due, Topic: t.Inc, Index: index})
-			for pos := run.Pos; pos < run.Pos+run.Count; pos++ {
-				c := dq.changes.find(delayKey{t.Inc, index, pos})
-				if !t.PurgedDelayed(index, pos) && (c == nil && waits || c != nil && c.due != order.Never) {
-					count++
-				}
-			}
-		}
-	}
-	if err := it.Error(); err != nil {
-		return 0, 0, fmt.Errorf("engine: reading staged messages: %w", err)
-	}
-	return count, 0, nil
 }

@@ -6,6 +6,7 @@ import (
 
 	"github.com/cockroachdb/pebble/v2"
 
+	"tercet.dev/tercet/engine/internal/delay"
 	"tercet.dev/tercet/engine/internal/order"
 	"tercet.dev/tercet/engine/internal/store"
 	"tercet.dev/tercet/engine/internal/topic"
@@ -15,11 +16,11 @@ import (
 // been removed, and returns the topics' new floors. Dead blocks at the head of a topic take one
 // range deletion per row kind; others are deleted one by one. Delayed payloads are deleted with the
 // last block that refers to them, or once their last reschedule or cancellation is resolved.
-func sweep(sh *shardState, batch *pebble.Batch, s *store.State, removed map[uint64]topic.RemovedBlocks, settled []delayKey) (floors map[uint64]topic.Floor, swept int64, err error) {
+func sweep(sh *shardState, batch *pebble.Batch, s *store.State, removed map[uint64]topic.RemovedBlocks, settled []delay.MessageRef) (floors map[uint64]topic.Floor, swept int64, err error) {
 	defer sh.RecoverCorruption(&err)
 	now := s.Stamp.Cluster
 	upto := max(now/store.ExpiryUnit, sh.Swept)
-	if upto == sh.Swept && len(removed) == 0 && len(settled) == 0 && len(sh.Delays.leaving) == 0 {
+	if upto == sh.Swept && len(removed) == 0 && len(settled) == 0 && len(sh.Delays.Leaving) == 0 {
 		return nil, sh.Swept, nil
 	}
 	// The base offsets of dead blocks.
@@ -55,11 +56,11 @@ func sweep(sh *shardState, batch *pebble.Batch, s *store.State, removed map[uint
 	floors = make(map[uint64]topic.Floor)
 	gone := topic.GoneBlocks{Floors: floors, Dead: make(map[uint64]map[uint64]bool), Staged: make(map[topic.StagedEntry]bool), Packs: make(map[uint64]bool)}
 	for _, k := range settled {
-		gone.Staged[topic.StagedEntry{Topic: k.topic, Index: k.index}] = true
+		gone.Staged[topic.StagedEntry{Topic: k.Topic, Index: k.Index}] = true
 	}
-	for _, of := range sh.Delays.leaving {
+	for _, of := range sh.Delays.Leaving {
 		for k := range of {
-			gone.Staged[topic.StagedEntry{Topic: k.topic, Index: k.index}] = true
+			gone.Staged[topic.StagedEntry{Topic: k.Topic, Index: k.Index}] = true
 		}
 	}
 	for _, inc := range order.SortedKeys(byTopic) {
@@ -102,10 +103,10 @@ func sweep(sh *shardState, batch *pebble.Batch, s *store.State, removed map[uint
 	sh.Mu.Lock()
 	sh.Packs.LoosenIn(gone.Packs)
 	sh.Mu.Unlock()
-	if err := sh.Delays.dropStaged(batch, &gone, s); err != nil {
+	if err := sh.Delays.DropStaged(batch, &gone, s); err != nil {
 		return nil, 0, err
 	}
-	if err := sh.Delays.sweepStaged(batch, upto); err != nil {
+	if err := sh.Delays.SweepStaged(batch, upto); err != nil {
 		return nil, 0, err
 	}
 	if err := sh.Uploads.sweepLarge(batch, upto); err != nil {

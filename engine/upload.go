@@ -10,6 +10,7 @@ import (
 
 	"github.com/cockroachdb/pebble/v2"
 
+	"tercet.dev/tercet/engine/internal/delay"
 	"tercet.dev/tercet/engine/internal/group"
 	"tercet.dev/tercet/engine/internal/order"
 	"tercet.dev/tercet/engine/internal/pack"
@@ -336,7 +337,7 @@ func (us *uploadState) goneLarge(applied uint64, now int64) (gone []proto.Large,
 		us.Mu.RLock()
 		defer us.Mu.RUnlock()
 		if t := us.Topics.ByInc[l.topic]; t != nil {
-			if lives, err := us.Delays.messageExists(t, l.id, now); err != nil || lives {
+			if lives, err := us.Delays.MessageExists(t, l.id, now); err != nil || lives {
 				return err
 			}
 		}
@@ -455,7 +456,7 @@ func parseUpload(id uint64, row []byte) (*upload, error) {
 type uploadState struct {
 	*store.Store
 	Topics *topic.Set
-	Delays *delayState
+	Delays *delay.Set
 
 	// uploads are the uploads in progress, by ID.
 	uploads        map[uint64]*upload

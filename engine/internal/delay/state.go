@@ -1,4 +1,4 @@
-package engine
+package delay
 
 import (
 	"cmp"
@@ -15,52 +15,52 @@ import (
 	"tercet.dev/tercet/internal/codec"
 )
 
-// delayState is the StatePart for delayed messages. It tracks reschedules and cancellations since their rows were written.
-type delayState struct {
+// Set is the StatePart for delayed messages. It tracks reschedules and cancellations since their rows were written.
+type Set struct {
 	*store.Store
 	Topics *topic.Set
 	Groups *group.Set
 
-	// changes holds the rescheduled messages, and moved is a heap of them by due time. settled holds the messages that the next
+	// Changes holds the rescheduled messages, and moved is a heap of them by due time. settled holds the messages that the next
 	// checkpoint removes from the rows; leaving holds those that the running checkpoint is removing, and is read-only.
-	changes          delayChanges
-	removedChanges   []delayKey
-	moved            []movedItem
-	settled, leaving settledDelays
-	// asked and askedRuns cache the last argument and result of stagedBy.
-	asked     topic.StagedEntry
-	askedRuns []block.RefRun
-	// delayNext is a lower bound on the next due time. It is 0 after loading, until mature computes it.
-	delayNext  int64
-	staging    []*topic.Topic // the topics that the entry being applied has added delayed messages to
-	changesMax int            // limits.DelayedChangesMax, except in tests
+	Changes          delayChanges
+	RemovedChanges   []MessageRef
+	Moved            []movedItem
+	Settled, Leaving settledDelays
+	// Asked and CachedRuns cache the last argument and result of stagedBy.
+	Asked      topic.StagedEntry
+	CachedRuns []block.RefRun
+	// DelayNext is a lower bound on the next due time. It is 0 after loading, until mature computes it.
+	DelayNext  int64
+	Staging    []*topic.Topic // the topics that the entry being applied has added delayed messages to
+	ChangesMax int            // limits.DelayedChangesMax, except in tests
 
-	// stagedRowCount is the number of delayed-payload rows at the last count, and stagedDeleted the number deleted since. stagedPurged is
+	// stagedRowCount is the number of delayed-payload rows at the last count, and stagedDeleted the number deleted since. StagedPurged is
 	// set after a range deletion. CheckpointMu guards all three.
 	stagedRowCount, stagedDeleted uint64
-	stagedPurged                  bool
+	StagedPurged                  bool
 }
 
-func (dq *delayState) Reset() {
-	dq.changes, dq.removedChanges, dq.moved, dq.settled, dq.leaving = delayChanges{}, nil, nil, nil, nil
-	dq.asked, dq.askedRuns, dq.delayNext = topic.StagedEntry{}, nil, order.Never
+func (dq *Set) Reset() {
+	dq.Changes, dq.RemovedChanges, dq.Moved, dq.Settled, dq.Leaving = delayChanges{}, nil, nil, nil, nil
+	dq.Asked, dq.CachedRuns, dq.DelayNext = topic.StagedEntry{}, nil, order.Never
 }
 
-func (dq *delayState) Load(scan store.ScanFunc) error {
-	dq.delayNext = 0
+func (dq *Set) Load(scan store.ScanFunc) error {
+	dq.DelayNext = 0
 	return scan(store.RowChange, dq.loadChange)
 }
 
-func (dq *delayState) Save(w *store.CheckpointWriter) {
-	for _, k := range dq.removedChanges {
-		w.Delete(store.RowChange, k.topic, k.index, uint64(k.pos))
+func (dq *Set) Save(w *store.CheckpointWriter) {
+	for _, k := range dq.RemovedChanges {
+		w.Delete(store.RowChange, k.Topic, k.Index, uint64(k.Pos))
 	}
-	dq.removedChanges = nil
-	for _, changes := range dq.changes.of {
+	dq.RemovedChanges = nil
+	for _, changes := range dq.Changes.of {
 		for k, c := range changes { // the keys differ, so their order in the batch does not matter
 			if c.dirty {
 				c.dirty, c.stored = false, true
-				w.Put(c.appendRow(nil), store.RowChange, k.topic, k.index, uint64(k.pos))
+				w.Put(c.AppendRow(nil), store.RowChange, k.Topic, k.Index, uint64(k.Pos))
 			}
 		}
 	}
@@ -69,10 +69,10 @@ func (dq *delayState) Save(w *store.CheckpointWriter) {
 	}
 }
 
-// delayKey identifies a delayed message.
-type delayKey struct {
-	topic, index uint64
-	pos          uint32
+// MessageRef identifies a delayed message.
+type MessageRef struct {
+	Topic, Index uint64
+	Pos          uint32
 }
 
 // delayChange records that a delayed message was rescheduled. It is kept until the message matures or is cancelled. Below feature
@@ -88,69 +88,69 @@ type delayChange struct {
 // movedItem is an item in the heap of rescheduled messages.
 type movedItem struct {
 	due int64
-	key delayKey
+	key MessageRef
 }
 
 func (a movedItem) before(b movedItem) bool {
-	x, y := store.DueKey{Due: a.due, Topic: a.key.topic, Index: a.key.index}, store.DueKey{Due: b.due, Topic: b.key.topic, Index: b.key.index}
-	return x.Before(y) || x == y && a.key.pos < b.key.pos
+	x, y := store.DueKey{Due: a.due, Topic: a.key.Topic, Index: a.key.Index}, store.DueKey{Due: b.due, Topic: b.key.Topic, Index: b.key.Index}
+	return x.Before(y) || x == y && a.key.Pos < b.key.Pos
 }
 
 // delayChanges holds the change records of all topics, indexed by topic.
 type delayChanges struct {
-	of map[uint64]map[delayKey]*delayChange
-	n  int
+	of map[uint64]map[MessageRef]*delayChange
+	N  int
 }
 
-func (s *delayChanges) find(k delayKey) *delayChange { return s.of[k.topic][k] }
+func (s *delayChanges) find(k MessageRef) *delayChange { return s.of[k.Topic][k] }
 
-func (s *delayChanges) add(k delayKey, c *delayChange) {
+func (s *delayChanges) add(k MessageRef, c *delayChange) {
 	if s.of == nil {
-		s.of = make(map[uint64]map[delayKey]*delayChange)
+		s.of = make(map[uint64]map[MessageRef]*delayChange)
 	}
-	if s.of[k.topic] == nil {
-		s.of[k.topic] = make(map[delayKey]*delayChange)
+	if s.of[k.Topic] == nil {
+		s.of[k.Topic] = make(map[MessageRef]*delayChange)
 	}
-	s.of[k.topic][k] = c
-	s.n++
+	s.of[k.Topic][k] = c
+	s.N++
 }
 
-func (s *delayChanges) remove(k delayKey) {
-	delete(s.of[k.topic], k)
-	if len(s.of[k.topic]) == 0 {
-		delete(s.of, k.topic)
+func (s *delayChanges) remove(k MessageRef) {
+	delete(s.of[k.Topic], k)
+	if len(s.of[k.Topic]) == 0 {
+		delete(s.of, k.Topic)
 	}
-	s.n--
+	s.N--
 }
 
 // keys returns the keys of all change records, sorted.
-func (s *delayChanges) keys() []delayKey {
-	keys := make([]delayKey, 0, s.n)
+func (s *delayChanges) keys() []MessageRef {
+	keys := make([]MessageRef, 0, s.N)
 	for _, topic := range order.SortedKeys(s.of) {
 		from := len(keys)
 		for k := range s.of[topic] {
 			keys = append(keys, k)
 		}
-		slices.SortFunc(keys[from:], func(a, b delayKey) int { return cmp.Or(cmp.Compare(a.index, b.index), cmp.Compare(a.pos, b.pos)) })
+		slices.SortFunc(keys[from:], func(a, b MessageRef) int { return cmp.Or(cmp.Compare(a.Index, b.Index), cmp.Compare(a.Pos, b.Pos)) })
 	}
 	return keys
 }
 
 // settledDelays holds, by topic, the delayed messages that must not mature at their original due time. The value is that time.
-type settledDelays map[uint64]map[delayKey]int64
+type settledDelays map[uint64]map[MessageRef]int64
 
-func (s *settledDelays) add(k delayKey, due int64) {
+func (s *settledDelays) add(k MessageRef, due int64) {
 	if *s == nil {
 		*s = make(settledDelays)
 	}
-	if (*s)[k.topic] == nil {
-		(*s)[k.topic] = make(map[delayKey]int64)
+	if (*s)[k.Topic] == nil {
+		(*s)[k.Topic] = make(map[MessageRef]int64)
 	}
-	(*s)[k.topic][k] = due
+	(*s)[k.Topic][k] = due
 }
 
-func (s settledDelays) has(k delayKey) bool {
-	_, ok := s[k.topic][k]
+func (s settledDelays) has(k MessageRef) bool {
+	_, ok := s[k.Topic][k]
 	return ok
 }
 
@@ -166,7 +166,7 @@ func (s settledDelays) without(topic uint64, runs []block.RefRun) []block.RefRun
 			one := r
 			one.Pos, one.Count, one.Bytes = pos, 1, r.Bytes/r.Count
 			switch k := len(left) - 1; {
-			case s.has(delayKey{topic, r.Index, pos}):
+			case s.has(MessageRef{topic, r.Index, pos}):
 			case k >= from && left[k].Follows(&one):
 				left[k].Count++
 				left[k].AddBytes(one.Bytes)
@@ -181,14 +181,14 @@ func (s settledDelays) without(topic uint64, runs []block.RefRun) []block.RefRun
 	return left
 }
 
-// runsOf parses a row of delayed messages and filters out those that a checkpoint has yet to remove.
-func (dq *delayState) runsOf(kind byte, topic, index uint64, row []byte) ([]block.RefRun, error) {
+// RunsOf parses a row of delayed messages and filters out those that a checkpoint has yet to remove.
+func (dq *Set) RunsOf(kind byte, topic, index uint64, row []byte) ([]block.RefRun, error) {
 	runs, err := block.ParseRuns(kind, index, row)
-	return dq.leaving.without(topic, dq.settled.without(topic, runs)), err
+	return dq.Leaving.without(topic, dq.Settled.without(topic, runs)), err
 }
 
-func (dq *delayState) pushMoved(m movedItem) {
-	s := append(dq.moved, m)
+func (dq *Set) pushMoved(m movedItem) {
+	s := append(dq.Moved, m)
 	for i := len(s) - 1; i > 0; {
 		p := (i - 1) / 2
 		if !s[i].before(s[p]) {
@@ -197,11 +197,11 @@ func (dq *delayState) pushMoved(m movedItem) {
 		s[i], s[p] = s[p], s[i]
 		i = p
 	}
-	dq.moved = s
-	dq.delayNext = min(dq.delayNext, m.due)
-	if len(dq.moved) > 2*dq.changes.n+64 { // most items are stale, because their messages were rescheduled again: rebuild the heap
-		dq.moved = dq.moved[:0]
-		for _, changes := range dq.changes.of {
+	dq.Moved = s
+	dq.DelayNext = min(dq.DelayNext, m.due)
+	if len(dq.Moved) > 2*dq.Changes.N+64 { // most items are stale, because their messages were rescheduled again: rebuild the heap
+		dq.Moved = dq.Moved[:0]
+		for _, changes := range dq.Changes.of {
 			for k, c := range changes {
 				if c.due != order.Never {
 					dq.pushMoved(movedItem{c.due, k})
@@ -211,8 +211,8 @@ func (dq *delayState) pushMoved(m movedItem) {
 	}
 }
 
-func (dq *delayState) popMoved() {
-	s := dq.moved
+func (dq *Set) popMoved() {
+	s := dq.Moved
 	n := len(s) - 1
 	s[0] = s[n]
 	s = s[:n]
@@ -230,14 +230,14 @@ func (dq *delayState) popMoved() {
 		s[i], s[c] = s[c], s[i]
 		i = c
 	}
-	dq.moved = s
+	dq.Moved = s
 }
 
 // firstMoved returns the rescheduled message that is due first, dropping stale heap items.
-func (dq *delayState) firstMoved() (movedItem, *delayChange) {
-	for len(dq.moved) > 0 {
-		m := dq.moved[0]
-		if c := dq.changes.find(m.key); c != nil && c.due == m.due {
+func (dq *Set) firstMoved() (movedItem, *delayChange) {
+	for len(dq.Moved) > 0 {
+		m := dq.Moved[0]
+		if c := dq.Changes.find(m.key); c != nil && c.due == m.due {
 			return m, c
 		}
 		dq.popMoved()
@@ -245,7 +245,7 @@ func (dq *delayState) firstMoved() (movedItem, *delayChange) {
 	return movedItem{}, nil
 }
 
-func (c *delayChange) appendRow(b []byte) []byte {
+func (c *delayChange) AppendRow(b []byte) []byte {
 	b = append(b, store.RowVersion, proto.Flags(c.cancelled, c.run.Key != 0))
 	b = binary.AppendUvarint(b, uint64(c.due))
 	for _, v := range []int64{c.run.Cluster, c.run.Wall, c.run.Due, int64(c.run.Retention), int64(c.run.Bytes)} {
@@ -254,14 +254,14 @@ func (c *delayChange) appendRow(b []byte) []byte {
 	return block.AppendRunKeys(binary.AppendUvarint(b, c.run.Dep), []block.RefRun{c.run})
 }
 
-func parseChange(k delayKey, row []byte) (*delayChange, error) {
+func ParseChange(k MessageRef, row []byte) (*delayChange, error) {
 	r := proto.NewReader(row)
 	if v := r.Byte(); v != store.RowVersion {
 		return nil, store.RowError(store.RowChange, v)
 	}
 	f := r.Flags(2)
 	c := &delayChange{stored: true, cancelled: f&1 != 0, due: int64(r.UpTo(order.Never))}
-	c.run = block.RefRun{Index: k.index, Pos: k.pos, Count: 1, Cluster: int64(r.UpTo(1 << 61)), Wall: int64(r.UpTo(1 << 61)), Due: int64(r.UpTo(1 << 61)),
+	c.run = block.RefRun{Index: k.Index, Pos: k.Pos, Count: 1, Cluster: int64(r.UpTo(1 << 61)), Wall: int64(r.UpTo(1 << 61)), Due: int64(r.UpTo(1 << 61)),
 		Retention: uint32(r.UpTo(math.MaxUint32)), Bytes: uint32(r.UpTo(math.MaxUint32)), Dep: r.Uvarint()}
 	if f&2 != 0 {
 		c.run.Key = proto.HashedKey(r.Uint64())
@@ -269,19 +269,19 @@ func parseChange(k delayKey, row []byte) (*delayChange, error) {
 	return c, r.Err()
 }
 
-func (dq *delayState) loadChange(key, row []byte) error {
+func (dq *Set) loadChange(key, row []byte) error {
 	topic, _ := store.KeyPart(key, 0)
 	index, _ := store.KeyPart(key, 1)
 	pos, ok := store.KeyPart(key, 2)
 	if !ok || pos > math.MaxUint32 {
 		return proto.ErrMalformed
 	}
-	k := delayKey{topic, index, uint32(pos)}
-	c, err := parseChange(k, row)
+	k := MessageRef{topic, index, uint32(pos)}
+	c, err := ParseChange(k, row)
 	if err != nil {
 		return err
 	}
-	dq.changes.add(k, c)
+	dq.Changes.add(k, c)
 	if c.due != order.Never {
 		dq.pushMoved(movedItem{c.due, k})
 	}
@@ -289,14 +289,14 @@ func (dq *delayState) loadChange(key, row []byte) error {
 }
 
 // AppendHash appends the canonical form of the change records for the state hash.
-func (dq *delayState) AppendHash(b []byte) []byte {
-	keys := dq.changes.keys()
+func (dq *Set) AppendHash(b []byte) []byte {
+	keys := dq.Changes.keys()
 	b = binary.AppendUvarint(b, uint64(len(keys)))
 	for _, k := range keys {
-		for _, v := range []uint64{k.topic, k.index, uint64(k.pos)} {
+		for _, v := range []uint64{k.Topic, k.Index, uint64(k.Pos)} {
 			b = binary.AppendUvarint(b, v)
 		}
-		b = codec.AppendBytes(b, dq.changes.find(k).appendRow(nil))
+		b = codec.AppendBytes(b, dq.Changes.find(k).AppendRow(nil))
 	}
 	return b
 }

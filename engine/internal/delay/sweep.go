@@ -1,8 +1,9 @@
-package engine
+package delay
 
 import (
 	"bytes"
 	"cmp"
+	"context"
 	"errors"
 	"fmt"
 	"slices"
@@ -16,11 +17,11 @@ import (
 	"tercet.dev/tercet/engine/internal/topic"
 )
 
-// removeCancelledRows rewrites the rows of delayed messages without those in e.leaving, which is forgotten after this checkpoint. A D row is kept
+// RemoveCancelledRows rewrites the rows of delayed messages without those in e.leaving, which is forgotten after this checkpoint. A D row is kept
 // even if it becomes empty, because the cursor must pass the same rows on every node.
-func (dq *delayState) removeCancelledRows(batch *pebble.Batch, s *store.State) (err error) {
+func (dq *Set) RemoveCancelledRows(batch *pebble.Batch, s *store.State) (err error) {
 	defer dq.RecoverCorruption(&err)
-	if len(dq.leaving) == 0 {
+	if len(dq.Leaving) == 0 {
 		return nil
 	}
 	staged, err := dq.RowIter(store.RowStagedIndex)
@@ -36,14 +37,14 @@ func (dq *delayState) removeCancelledRows(batch *pebble.Batch, s *store.State) (
 	rewrite := func(it *pebble.Iterator, kind byte, topic, index uint64, key []byte) error {
 		runs, err := runsAt(it, kind, index, key)
 		if err == nil && len(runs) > 0 { // no runs means that the row has expired
-			_ = batch.Set(key, block.AppendRuns(nil, runs[0].Cluster, runs[0].Wall, dq.leaving.without(topic, runs)), nil) // a write to an in-memory batch cannot fail
+			_ = batch.Set(key, block.AppendRuns(nil, runs[0].Cluster, runs[0].Wall, dq.Leaving.without(topic, runs)), nil) // a write to an in-memory batch cannot fail
 		}
 		return err
 	}
-	for _, topic := range order.SortedKeys(dq.leaving) {
-		places := make([]store.DueKey, 0, len(dq.leaving[topic]))
-		for k, due := range dq.leaving[topic] {
-			places = append(places, store.DueKey{Due: due, Topic: topic, Index: k.index})
+	for _, topic := range order.SortedKeys(dq.Leaving) {
+		places := make([]store.DueKey, 0, len(dq.Leaving[topic]))
+		for k, due := range dq.Leaving[topic] {
+			places = append(places, store.DueKey{Due: due, Topic: topic, Index: k.Index})
 		}
 		slices.SortFunc(places, func(a, b store.DueKey) int { return cmp.Or(cmp.Compare(a.Index, b.Index), cmp.Compare(a.Due, b.Due)) })
 		for i, at := range slices.Compact(places) {
@@ -78,8 +79,8 @@ func runsAt(it *pebble.Iterator, kind byte, index uint64, key []byte) ([]block.R
 	return runs, nil
 }
 
-// sweepStaged deletes expired delayed messages and their index rows.
-func (dq *delayState) sweepStaged(batch *pebble.Batch, upto int64) error {
+// SweepStaged deletes expired delayed messages and their index rows.
+func (dq *Set) SweepStaged(batch *pebble.Batch, upto int64) error {
 	from, to := dq.Key(store.RowStagedExpiry, uint64(dq.Swept)), dq.Key(store.RowStagedExpiry, uint64(upto)+1)
 	it, err := dq.DB.NewIter(&pebble.IterOptions{LowerBound: from, UpperBound: to})
 	if err != nil {
@@ -105,7 +106,7 @@ func (dq *delayState) sweepStaged(batch *pebble.Batch, upto int64) error {
 	return nil
 }
 
-func (dq *delayState) removeStaged(batch *pebble.Batch, x topic.StagedEntry, matured bool) {
+func (dq *Set) removeStaged(batch *pebble.Batch, x topic.StagedEntry, matured bool) {
 	dq.stagedDeleted++
 	_ = batch.Delete(dq.Key(store.RowStaged, x.Topic, x.Index), nil)
 	_ = batch.Delete(dq.Key(store.RowStagedIndex, x.Topic, x.Index), nil)
@@ -114,8 +115,8 @@ func (dq *delayState) removeStaged(batch *pebble.Batch, x topic.StagedEntry, mat
 	}
 }
 
-// dropStaged deletes the delayed-message rows of log entries that have no message left as of checkpoint s.
-func (dq *delayState) dropStaged(batch *pebble.Batch, gone *topic.GoneBlocks, s *store.State) error {
+// DropStaged deletes the delayed-message rows of log entries that have no message left as of checkpoint s.
+func (dq *Set) DropStaged(batch *pebble.Batch, gone *topic.GoneBlocks, s *store.State) error {
 	if len(gone.Staged) == 0 {
 		return nil
 	}
@@ -149,8 +150,8 @@ func (dq *delayState) dropStaged(batch *pebble.Batch, gone *topic.GoneBlocks, s 
 		}
 	}
 	dq.Mu.RLock()
-	for _, k := range dq.removedChanges {
-		delete(gone.Staged, topic.StagedEntry{Topic: k.topic, Index: k.index}) // it may not have matured as of s; the next checkpoint checks again
+	for _, k := range dq.RemovedChanges {
+		delete(gone.Staged, topic.StagedEntry{Topic: k.Topic, Index: k.Index}) // it may not have matured as of s; the next checkpoint checks again
 	}
 	dq.Mu.RUnlock()
 	for x, matured := range gone.Staged {
@@ -160,20 +161,20 @@ func (dq *delayState) dropStaged(batch *pebble.Batch, gone *topic.GoneBlocks, s 
 }
 
 // stagedWaits reports whether any delayed message of x may still be waiting to mature.
-func (dq *delayState) stagedWaits(staged *pebble.Iterator, x topic.StagedEntry, s *store.State) (bool, error) {
+func (dq *Set) stagedWaits(staged *pebble.Iterator, x topic.StagedEntry, s *store.State) (bool, error) {
 	runs, err := runsAt(staged, store.RowStagedIndex, x.Index, dq.Key(store.RowStagedIndex, x.Topic, x.Index))
 	if err != nil {
 		return false, err
 	}
 	dq.Mu.RLock()
 	defer dq.Mu.RUnlock()
-	for _, r := range dq.leaving.without(x.Topic, runs) {
+	for _, r := range dq.Leaving.without(x.Topic, runs) {
 		if s.Matured.Before(store.DueKey{Due: r.Due, Topic: x.Topic, Index: x.Index}) {
 			return true, nil
 		}
-		changes := dq.changes.of[x.Topic]
+		changes := dq.Changes.of[x.Topic]
 		for pos := r.Pos; len(changes) > 0 && pos < r.Pos+r.Count; pos++ {
-			if changes[delayKey{x.Topic, x.Index, pos}] != nil {
+			if changes[MessageRef{x.Topic, x.Index, pos}] != nil {
 				return true, nil
 			}
 		}
@@ -182,7 +183,7 @@ func (dq *delayState) stagedWaits(staged *pebble.Iterator, x topic.StagedEntry, 
 }
 
 // stagedReferenced reports whether any delayed message of x is referenced by a block that this checkpoint keeps.
-func (dq *delayState) stagedReferenced(places *pebble.Iterator, x topic.StagedEntry, gone *topic.GoneBlocks, s *store.State) (bool, error) {
+func (dq *Set) stagedReferenced(places *pebble.Iterator, x topic.StagedEntry, gone *topic.GoneBlocks, s *store.State) (bool, error) {
 	of := dq.Key(store.RowPlace, x.Topic, x.Index)
 	if gone.Staged[x] = places.SeekGE(of) && bytes.HasPrefix(places.Key(), of); !gone.Staged[x] {
 		return false, places.Error()
@@ -226,4 +227,32 @@ func (dq *delayState) stagedReferenced(places *pebble.Iterator, x topic.StagedEn
 		}
 	}
 	return false, errors.Join(places.Error(), blocks.Error())
+}
+
+// CompactStaged compacts the rows of delayed payloads if most of their disk space is garbage. An idle Pebble would not, because the values
+// are in blob files and the tables with the tombstones are tiny. It runs after a checkpoint, with CheckpointMu and DBMu held.
+func (dq *Set) CompactStaged() (err error) {
+	if !dq.StagedPurged && dq.stagedDeleted <= dq.stagedRowCount/4 {
+		return nil
+	}
+	defer dq.RecoverCorruption(&err)
+	stored := max(dq.RowBytes(store.RowStaged), dq.DB.Metrics().BlobFiles.ReferencedValueSize)
+	if stored < uint64(dq.Config.PackBytes)/4 {
+		return nil
+	}
+	it, err := dq.RowIter(store.RowStaged)
+	if err != nil {
+		return err
+	}
+	dq.stagedRowCount, dq.stagedDeleted, dq.StagedPurged = 0, 0, false
+	live := uint64(0)
+	for it.First(); it.Valid(); it.Next() {
+		value := it.LazyValue()
+		live += uint64(len(it.Key()) + value.Len())
+		dq.stagedRowCount++
+	}
+	if err := it.Close(); err != nil || stored <= 2*live || live > store.FreeBytes(dq.Config.FS, dq.Config.Dir)/2 {
+		return err
+	}
+	return dq.DB.Compact(context.Background(), dq.Key(store.RowStaged), dq.KeyEnd(store.RowStaged), false)
 }

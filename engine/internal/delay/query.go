@@ -1,0 +1,211 @@
+package delay
+
+import (
+	"fmt"
+	"math"
+	"slices"
+
+	"github.com/cockroachdb/pebble/v2"
+
+	"tercet.dev/tercet/engine/internal/block"
+	"tercet.dev/tercet/engine/internal/order"
+	"tercet.dev/tercet/engine/internal/proto"
+	"tercet.dev/tercet/engine/internal/store"
+	"tercet.dev/tercet/engine/internal/topic"
+	"tercet.dev/tercet/internal/errs"
+)
+
+// DelayedMessage returns a delayed message that is not yet due.
+func (dq *Set) DelayedMessage(t *topic.Topic, id proto.MessageID, now int64) (d proto.Delivery, due int64, ok bool, err error) {
+	run, due, ok, err := dq.FindDelayed(t, id)
+	if err != nil || !ok || run.Expiry() <= now {
+		return d, 0, false, err
+	}
+	return dq.delayedDelivery(t, &run), due, true, nil
+}
+
+func (dq *Set) delayedDelivery(t *topic.Topic, run *block.RefRun) proto.Delivery {
+	d := proto.Delivery{ID: proto.MessageID{Shard: dq.Config.Shard, Index: run.Index, Pos: run.Pos, Kind: proto.KindDelayed}, PublishedAt: run.Wall,
+		Receipt: proto.Receipt{Shard: dq.Config.Shard, Topic: t.Inc}}
+	if run.Retention != 0 {
+		d.ExpiresAt = run.Wall + int64(run.Retention)*1000
+	}
+	return d
+}
+
+// DelayedAnswer lists a topic's delayed messages in order of due time. The due index is shared by
+// all topics and the scan of it is bounded, so a truncated page may be empty. It still has a
+// cursor.
+func (dq *Set) DelayedAnswer(t *topic.Topic, q *proto.Query, limit int, now int64) (a proto.Answer, err error) {
+	defer dq.RecoverCorruption(&err)
+	var after movedItem
+	if q.After != "" {
+		if _, err := fmt.Sscanf(q.After, "%d.%d.%d", &after.due, &after.key.Index, &after.key.Pos); err != nil {
+			return a, errs.New(errs.BadRequest, "%q is not a valid cursor for the list of delayed messages", q.After)
+		}
+	}
+	after.key.Topic = t.Inc
+	var moved []movedItem
+	for k, c := range dq.Changes.of[t.Inc] {
+		if m := (movedItem{c.due, k}); c.due != order.Never && after.before(m) && !t.PurgedDelayed(k.Index, k.Pos) {
+			moved = append(moved, m)
+		}
+	}
+	slices.SortFunc(moved, func(a, b movedItem) int {
+		if a.before(b) {
+			return -1
+		}
+		return 1
+	})
+	last, bytes := after, uint64(0)
+	cut := func() (proto.Answer, error) {
+		a.More, a.Last = true, fmt.Sprintf("%d.%d.%d", last.due, last.key.Index, last.key.Pos)
+		return a, nil
+	}
+	// add lists m unless it is expired or filtered out. It returns false if the page is full.
+	add := func(m movedItem, run block.RefRun) bool {
+		if at := run.Wall; run.Expiry() > now && (q.Filter.Since == 0 || at >= q.Filter.Since) && (q.Filter.Until == 0 || at < q.Filter.Until) {
+			size := proto.RecordSize(uint64(run.Bytes / run.Count))
+			if n := len(a.Messages); n == limit || n > 0 && bytes+size > proto.AnswerBytes {
+				return false
+			}
+			bytes += size
+			run.Pos, run.Count = m.key.Pos, 1
+			d := dq.delayedDelivery(t, &run)
+			d.LeaseUntil = dq.WallAt(m.due) // the due time
+			a.Messages = append(a.Messages, d)
+		}
+		last = m
+		return true
+	}
+	// addMoved calls add for the rescheduled messages that sort before m.
+	addMoved := func(m movedItem) bool {
+		for len(moved) > 0 && moved[0].before(m) {
+			if !add(moved[0], dq.Changes.find(moved[0].key).run) {
+				return false
+			}
+			moved = moved[1:]
+		}
+		return true
+	}
+	it, err := dq.DB.NewIter(&pebble.IterOptions{LowerBound: append(dq.Key(store.RowDue, uint64(dq.Matured.Due), dq.Matured.Topic, dq.Matured.Index), 0),
+		UpperBound: dq.KeyEnd(store.RowDue)})
+	if err != nil {
+		return a, fmt.Errorf("engine: reading due messages: %w", err)
+	}
+	defer func() { _ = it.Close() }()
+	looks := proto.BrowseScanMax
+	for valid := it.SeekGE(dq.Key(store.RowDue, uint64(after.due), t.Inc, after.key.Index)); valid; {
+		at := store.DueOf(it.Key())
+		if at.Topic != t.Inc {
+			if at.Topic > t.Inc {
+				at.Due++
+			}
+			if looks--; looks < 0 {
+				if next := (movedItem{at.Due, MessageRef{Topic: t.Inc}}); addMoved(next) {
+					last = next
+				}
+				return cut()
+			}
+			valid = it.SeekGE(dq.Key(store.RowDue, uint64(at.Due), t.Inc))
+			continue
+		}
+		if at.Index > dq.Index {
+			valid = it.Next()
+			continue
+		}
+		v, err := it.ValueAndErr()
+		if err != nil {
+			return a, fmt.Errorf("engine: reading due messages: %w", err)
+		}
+		runs, err := dq.RunsOf(store.RowDue, t.Inc, at.Index, v)
+		if err != nil {
+			return a, err
+		}
+		if looks <= 0 {
+			if next := (movedItem{at.Due, MessageRef{t.Inc, at.Index - 1, math.MaxUint32}}); addMoved(next) {
+				last = next
+			}
+			return cut()
+		}
+		if len(runs) == 0 {
+			looks-- // a fully cancelled row counts too: there may be many
+		}
+		for _, run := range runs {
+			for k := range run.Count {
+				m := movedItem{at.Due, MessageRef{t.Inc, at.Index, run.Pos + k}}
+				if !after.before(m) || dq.Changes.find(m.key) != nil || t.PurgedDelayed(at.Index, m.key.Pos) {
+					continue
+				}
+				if looks--; looks < 0 || !addMoved(m) || !add(m, run) {
+					return cut()
+				}
+			}
+		}
+		valid = it.Next()
+	}
+	if err := it.Error(); err != nil {
+		return a, fmt.Errorf("engine: reading due messages: %w", err)
+	}
+	if !addMoved(movedItem{due: order.Never}) {
+		return cut()
+	}
+	return a, nil
+}
+
+// CountDelayed counts a topic's delayed messages for one deployment, starting at Raft index from. The
+// scan is bounded: next is the index to continue at, or 0 at the end.
+func (dq *Set) CountDelayed(t *topic.Topic, dep, from uint64, now int64) (count, next uint64, err error) {
+	defer dq.RecoverCorruption(&err)
+	if t.Delayed == 0 {
+		return 0, 0, nil
+	}
+	it, err := dq.DB.NewIter(&pebble.IterOptions{LowerBound: dq.Key(store.RowStagedIndex, t.Inc, from), UpperBound: dq.Key(store.RowStagedIndex, t.Inc, dq.Index+1)})
+	if err != nil {
+		return 0, 0, fmt.Errorf("engine: reading staged messages: %w", err)
+	}
+	defer func() { _ = it.Close() }()
+	looks := 10 * proto.BrowseScanMax
+	for it.First(); it.Valid(); it.Next() {
+		index, _ := store.KeyPart(it.Key(), 1)
+		if looks <= 0 {
+			return count, index, nil
+		}
+		v, err := it.ValueAndErr()
+		if err != nil {
+			return 0, 0, fmt.Errorf("engine: reading staged messages: %w", err)
+		}
+		runs, err := dq.RunsOf(store.RowStagedIndex, t.Inc, index, v)
+		if err != nil {
+			return 0, 0, err
+		}
+		looks--
+		for _, run := range runs {
+			looks -= int(run.Count)
+			if run.Dep != dep || run.Expiry() <= now {
+				continue
+			}
+			waits := dq.Matured.Before(store.DueKey{Due: run.Due, Topic: t.Inc, Index: index})
+			for pos := run.Pos; pos < run.Pos+run.Count; pos++ {
+				c := dq.Changes.find(MessageRef{t.Inc, index, pos})
+				if !t.PurgedDelayed(index, pos) && (c == nil && waits || c != nil && c.due != order.Never) {
+					count++
+				}
+			}
+		}
+	}
+	if err := it.Error(); err != nil {
+		return 0, 0, fmt.Errorf("engine: reading staged messages: %w", err)
+	}
+	return count, 0, nil
+}
+
+// MessageExists reports whether a message exists and has not expired. It may still be delayed.
+func (dq *Set) MessageExists(t *topic.Topic, id proto.MessageID, now int64) (bool, error) {
+	b, i, err := dq.Topics.ByID(t, id)
+	if err != nil || b != nil {
+		return b != nil && b.Expiry(i) > now, err
+	}
+	run, _, ok, err := dq.FindDelayed(t, id)
+	return ok && run.Expiry() > now, err
+}

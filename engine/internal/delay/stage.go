@@ -1,0 +1,409 @@
+package delay
+
+import (
+	"cmp"
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"slices"
+	"sort"
+
+	"github.com/cockroachdb/pebble/v2"
+
+	"tercet.dev/tercet/engine/internal/block"
+	"tercet.dev/tercet/engine/internal/group"
+	"tercet.dev/tercet/engine/internal/keyed"
+	"tercet.dev/tercet/engine/internal/order"
+	"tercet.dev/tercet/engine/internal/proto"
+	"tercet.dev/tercet/engine/internal/store"
+	"tercet.dev/tercet/engine/internal/topic"
+	"tercet.dev/tercet/internal/codec"
+	"tercet.dev/tercet/internal/errs"
+	"tercet.dev/tercet/internal/feature"
+	"tercet.dev/tercet/internal/limits"
+)
+
+// Stage adds a delayed message to the entry being applied.
+func (dq *Set) Stage(t *topic.Topic, m topic.StagedMessage) {
+	if len(t.Staged) == 0 {
+		dq.Staging = append(dq.Staging, t)
+	}
+	t.Staged = append(t.Staged, m)
+	t.Delayed++
+	t.Dirty = true
+	dq.DelayNext = min(dq.DelayNext, m.Due)
+}
+
+// stagedRuns groups the current entry's delayed messages for the topic into runs.
+func (dq *Set) stagedRuns(t *topic.Topic) []block.RefRun {
+	var runs []block.RefRun
+	for i := range t.Staged {
+		m := &t.Staged[i]
+		one := block.RefRun{Index: dq.Index, Pos: m.Pos, Count: 1, Cluster: dq.Stamp.Cluster, Wall: dq.Stamp.Wall, Due: m.Due, Retention: m.Retention, Bytes: m.Whole, Dep: m.Dep, Key: m.Key}
+		if k := len(runs) - 1; k >= 0 && runs[k].Follows(&one) {
+			runs[k].Count++
+			runs[k].AddBytes(one.Bytes)
+		} else {
+			runs = append(runs, one)
+		}
+	}
+	return runs
+}
+
+// PutStaged writes the rows for the current entry's delayed messages for the topic.
+func (dq *Set) PutStaged(batch *pebble.Batch, t *topic.Topic, entry []byte) {
+	runs := dq.stagedRuns(t)
+	size := 0
+	for i := range t.Staged {
+		size += int(t.Staged[i].Size) + codec.UvarintLen(uint64(t.Staged[i].Pos))
+	}
+	head := topic.PayloadHead(nil, uint32(len(t.Staged)))
+	op := batch.SetDeferred(3+16, len(head)+size)
+	dq.Layout.Append(op.Key[:0], store.RowStaged, t.Inc, dq.Index)
+	v := append(op.Value[:0], head...)
+	last := int64(0)
+	for i := range t.Staged {
+		m := &t.Staged[i]
+		v = binary.AppendUvarint(v, uint64(m.Pos))
+		v = append(v, entry[m.Start:m.Start+m.Size]...)
+	}
+	if len(v) != len(op.Value) {
+		panic(fmt.Sprintf("engine: staged messages of %d bytes have %d", len(op.Value), len(v))) // I4
+	}
+	_ = op.Finish()
+	dq.Put(batch, block.AppendRuns(dq.RowBuf[:0], dq.Stamp.Cluster, dq.Stamp.Wall, runs), store.RowStagedIndex, t.Inc, dq.Index)
+	// Write one row per due time, with its runs in position order.
+	slices.SortStableFunc(runs, func(a, b block.RefRun) int { return cmp.Compare(a.Due, b.Due) })
+	for i, from := range runs {
+		last = max(last, from.Expiry())
+		if i > 0 && runs[i-1].Due == from.Due {
+			continue
+		}
+		n := i + 1
+		for n < len(runs) && runs[n].Due == from.Due {
+			n++
+		}
+		dq.Put(batch, block.AppendRuns(dq.RowBuf[:0], dq.Stamp.Cluster, dq.Stamp.Wall, runs[i:n]), store.RowDue, uint64(from.Due), t.Inc, dq.Index)
+	}
+	if last != order.Never {
+		dq.Put(batch, nil, store.RowStagedExpiry, store.ExpiryTick(last), t.Inc, dq.Index)
+	}
+}
+
+// Unstage discards the current entry's delayed messages for the topic.
+func (dq *Set) Unstage(t *topic.Topic) {
+	if len(t.Staged) > 0 {
+		dq.Staging = slices.DeleteFunc(dq.Staging, func(o *topic.Topic) bool { return o == t })
+		t.Staged = nil
+	}
+}
+
+// Mature makes the delayed messages that are due at the entry's timestamp deliverable. It stops after limits.MaturePerEntryMax
+// messages, but always finishes the current row.
+func (dq *Set) Mature() (err error) {
+	now := dq.Stamp.Cluster
+	if dq.DelayNext > now {
+		return nil
+	}
+	defer dq.RecoverCorruption(&err)
+	it, err := dq.DB.NewIter(&pebble.IterOptions{LowerBound: append(dq.Key(store.RowDue, uint64(dq.Matured.Due), dq.Matured.Topic, dq.Matured.Index), 0),
+		UpperBound: dq.KeyEnd(store.RowDue)})
+	if err != nil {
+		return fmt.Errorf("reading due messages: %w", err)
+	}
+	defer func() { _ = it.Close() }()
+	valid := it.First()
+	var topics []*topic.Topic
+	// A checkpoint may or may not have removed cancelled messages from a row yet. To stay deterministic, count only the messages that
+	// mature, and at least one per row.
+	byRow := dq.Level >= feature.Level2
+	left := limits.MaturePerEntryMax
+	for {
+		at := store.DueKey{Due: order.Never}
+		if valid {
+			at = store.DueOf(it.Key())
+		}
+		m, c := dq.firstMoved()
+		isMoved := c != nil && !at.Before(store.DueKey{Due: m.due, Topic: m.key.Topic, Index: m.key.Index})
+		if isMoved {
+			at.Due = m.due
+		}
+		dq.DelayNext = at.Due
+		if at.Due > now || left <= 0 {
+			break
+		}
+		if isMoved {
+			left--
+			dq.popMoved()
+			if t := dq.Topics.ByInc[m.key.Topic]; t != nil && !t.PurgedDelayed(c.run.Index, c.run.Pos) {
+				topics = dq.matureRun(topics, t, c.run, now)
+			}
+			c.due, c.dirty = order.Never, true
+			dq.settleChange(m.key, c)
+			continue
+		}
+		v, err := it.ValueAndErr()
+		if err != nil {
+			return fmt.Errorf("reading due messages: %w", err)
+		}
+		runs, err := dq.RunsOf(store.RowDue, at.Topic, at.Index, v)
+		if err != nil {
+			return err
+		}
+		if at.Index >= dq.Index && !dq.SeeLaterRows {
+			return fmt.Errorf("due messages of entry %d in view of entry %d", at.Index, dq.Index)
+		}
+		t := dq.Topics.ByInc[at.Topic]
+		dq.Matured = at
+		n := 0
+		for _, run := range runs {
+			if !byRow {
+				left -= int(run.Count)
+			}
+			changes := dq.Changes.of[at.Topic]
+			if len(changes) == 0 && (t == nil || t.PurgedDelayed(run.Index, run.Pos+run.Count-1)) {
+				continue
+			}
+			// A purge may split a run. If the first message survived, the whole run did.
+			if len(changes) == 0 && !t.PurgedDelayed(run.Index, run.Pos) {
+				topics = dq.matureRun(topics, t, run, now)
+				n += int(run.Count)
+				continue
+			}
+			for k := range run.Count {
+				one := run
+				one.Pos, one.Count, one.Bytes = run.Pos+k, 1, run.Bytes/run.Count
+				key := MessageRef{at.Topic, run.Index, one.Pos}
+				if c := changes[key]; c != nil {
+					dq.settleChange(key, c)
+				} else if t != nil && !t.PurgedDelayed(one.Index, one.Pos) {
+					topics = dq.matureRun(topics, t, one, now)
+					n++
+				}
+			}
+		}
+		if byRow {
+			left -= max(n, 1)
+		}
+		valid = it.Next()
+	}
+	if err := it.Error(); err != nil {
+		return fmt.Errorf("reading due messages: %w", err)
+	}
+	return dq.placeMatured(topics)
+}
+
+// settleChange drops the change record of a message that was cancelled or has matured, once the record is no longer needed.
+func (dq *Set) settleChange(k MessageRef, c *delayChange) {
+	passed := !dq.Matured.Before(store.DueKey{Due: c.run.Due, Topic: k.Topic, Index: k.Index})
+	if c.due != order.Never || !passed && dq.Level < feature.Level2 {
+		return
+	}
+	dq.Changes.remove(k)
+	if passed || c.stored {
+		dq.RemovedChanges = append(dq.RemovedChanges, k)
+	}
+	if !passed {
+		dq.Settled.add(k, c.run.Due)
+	}
+}
+
+// DropChanges drops all change records of a deleted or purged topic, whose delayed messages will never be delivered.
+func (dq *Set) DropChanges(topic uint64) {
+	if dq.Level < feature.Level2 {
+		return
+	}
+	delete(dq.Settled, topic)
+	for k := range dq.Changes.of[topic] { // map order does not affect the state
+		dq.Changes.remove(k)
+		dq.RemovedChanges = append(dq.RemovedChanges, k)
+	}
+}
+
+// mayChange reports whether the topic may reschedule another delayed message. A topic may use at most as much of the shared limit as
+// remains free for other topics.
+func (dq *Set) mayChange(topic uint64) bool {
+	if dq.Level < feature.Level2 {
+		return dq.Changes.N < dq.ChangesMax
+	}
+	return dq.Changes.N+len(dq.Changes.of[topic]) < 2*dq.ChangesMax
+}
+
+// matureRun adds due messages to the topic's reference block for this entry.
+func (dq *Set) matureRun(order []*topic.Topic, t *topic.Topic, run block.RefRun, now int64) []*topic.Topic {
+	t.Delayed -= min(t.Delayed, uint64(run.Count))
+	t.Dirty = true
+	if run.Expiry() <= now {
+		for _, g := range group.Of(t).ByInc {
+			g.Lose(proto.LostExpired, uint64(run.Count))
+		}
+		return order
+	}
+	if t.Maturing == nil {
+		t.Maturing = &block.Block{Topic: t.Inc, Index: dq.Index, Cluster: dq.Stamp.Cluster, Wall: dq.Stamp.Wall}
+		order = append(order, t)
+	}
+	t.Maturing.AddRefs(run)
+	return order
+}
+
+// placeMatured appends the entry's reference blocks to their topics and writes their rows.
+func (dq *Set) placeMatured(order []*topic.Topic) error {
+	if len(order) == 0 {
+		return nil
+	}
+	batch := dq.DB.NewBatch()
+	defer func() { _ = batch.Close() }()
+	kept := topic.RecentEntry{}
+	for _, t := range order {
+		b := t.Maturing
+		t.Maturing = nil
+		id, ok := t.NextStreamID(uint64(dq.Stamp.Wall), uint64(b.Count))
+		if !ok {
+			continue // the stream has run out of IDs
+		}
+		b.Base, b.Stream = t.Next, id
+		dq.Topics.PutHeader(batch, b)
+		for i := range b.Refs {
+			r := &b.Refs[i]
+			row := append(dq.RowBuf[:0], store.RowVersion)
+			row = binary.AppendUvarint(row, dq.Index)
+			row = binary.AppendUvarint(row, b.Base+uint64(r.From))
+			row = binary.AppendUvarint(row, uint64(r.Count))
+			dq.Put(batch, row, store.RowPlace, t.Inc, r.Index, uint64(r.Pos))
+		}
+		t.Next += uint64(b.Count)
+		t.Last = b.StreamOf(b.Count - 1)
+		t.Changed, t.Dirty = dq.Index, true
+		for i := range b.Refs {
+			for range b.Refs[i].Count {
+				t.CountAdded(b.Refs[i].Expiry())
+			}
+		}
+		t.Recent = append(t.Recent, b)
+		kept.Blocks = append(kept.Blocks, b)
+		kept.Bytes += block.HeaderBytes(b)
+		keyed.NoticePublish(dq.Groups, t)
+		for _, g := range group.Of(t).Waiting {
+			dq.Groups.RecheckWaiters(g)
+		}
+		if dq.Effects != nil {
+			dq.Effects.Appended = append(dq.Effects.Appended, t.Name)
+		}
+	}
+	dq.Topics.PutExpiries(batch, kept.Blocks, true)
+	if err := batch.Commit(pebble.NoSync); err != nil {
+		return fmt.Errorf("writing matured messages: %w", err)
+	}
+	dq.Topics.Recent = append(dq.Topics.Recent, kept)
+	dq.Topics.RecentBytes += kept.Bytes
+	dq.Topics.TrimRecent()
+	return nil
+}
+
+// FindDelayed looks up a delayed message that has not matured, and returns a run of that one message and its current due time.
+func (dq *Set) FindDelayed(t *topic.Topic, id proto.MessageID) (run block.RefRun, due int64, ok bool, err error) {
+	if id.Kind != proto.KindDelayed || id.Shard != dq.Config.Shard || t.PurgedDelayed(id.Index, id.Pos) {
+		return run, 0, false, nil
+	}
+	var runs []block.RefRun
+	switch {
+	case dq.Applying && id.Index == dq.Index:
+		runs = dq.stagedRuns(t)
+	case id.Index > dq.Index:
+		return run, 0, false, nil
+	default:
+		if runs, err = dq.stagedBy(topic.StagedEntry{Topic: t.Inc, Index: id.Index}); err != nil {
+			return run, 0, false, err
+		}
+	}
+	i := sort.Search(len(runs), func(i int) bool { return runs[i].Pos+runs[i].Count > id.Pos })
+	if i == len(runs) || runs[i].Pos > id.Pos {
+		return run, 0, false, nil
+	}
+	run = runs[i]
+	run.Bytes /= run.Count
+	run.Pos, run.Count = id.Pos, 1
+	key := MessageRef{t.Inc, id.Index, id.Pos}
+	if c := dq.Changes.find(key); c != nil {
+		return run, c.due, c.due != order.Never, nil
+	}
+	if dq.Settled.has(key) || dq.Leaving.has(key) {
+		return run, order.Never, false, nil
+	}
+	return run, run.Due, dq.Matured.Before(store.DueKey{Due: run.Due, Topic: t.Inc, Index: id.Index}), nil
+}
+
+// stagedBy returns the delayed messages of an earlier entry, in position order. Apply caches the last result until the next
+// checkpoint, because a client that cancels one message of a batch often cancels the others too.
+func (dq *Set) stagedBy(x topic.StagedEntry) ([]block.RefRun, error) {
+	if dq.Asked == x {
+		return dq.CachedRuns, nil
+	}
+	v, closer, err := dq.DB.Get(dq.Key(store.RowStagedIndex, x.Topic, x.Index))
+	if errors.Is(err, pebble.ErrNotFound) {
+		return nil, nil
+	}
+	if err != nil {
+		return nil, fmt.Errorf("reading staged messages: %w", err)
+	}
+	runs, err := block.ParseRuns(store.RowStagedIndex, x.Index, v)
+	if err = errors.Join(err, closer.Close()); err == nil && dq.Applying {
+		dq.Asked, dq.CachedRuns = x, runs
+	}
+	return runs, err
+}
+
+func (dq *Set) Change(r *proto.Reader, res *proto.Result) error {
+	topic, id, cancel, delay := r.Text(), r.MessageID(), r.Flags(1) != 0, r.Duration()
+	if r.Err() != nil {
+		res.Code = errs.BadRequest
+		return nil
+	}
+	now := dq.Stamp.Cluster
+	res.Code = errs.MessageNotFound
+	t := dq.Topics.ByName[topic]
+	if t == nil {
+		return nil
+	}
+	run, _, ok, err := dq.FindDelayed(t, id)
+	if err != nil {
+		return err
+	}
+	if !ok {
+		b, i, err := dq.Topics.ByID(t, id)
+		if err == nil && b != nil && b.Expiry(i) > now {
+			res.Code = errs.Conflict
+		}
+		return err
+	}
+	if run.Expiry() <= now {
+		return nil
+	}
+	key := MessageRef{t.Inc, id.Index, id.Pos}
+	to := now + delay.Milliseconds()
+	c := dq.Changes.find(key)
+	switch {
+	case !cancel && to > run.Expiry():
+		res.Code = errs.BadRequest
+		return nil
+	case c == nil && (!cancel || dq.Level < feature.Level2) && !dq.mayChange(t.Inc):
+		res.Code = errs.Overloaded
+		return nil
+	case c == nil:
+		c = &delayChange{run: run}
+		dq.Changes.add(key, c)
+	}
+	res.Code = errs.OK
+	c.dirty, c.cancelled, c.due = true, cancel, to
+	if cancel {
+		c.due = order.Never
+		t.Delayed -= min(t.Delayed, 1)
+		t.Dirty = true
+		dq.settleChange(key, c)
+	} else {
+		dq.pushMoved(movedItem{to, key})
+	}
+	dq.DirtyBytes.Add(128)
+	return nil
+}
