@@ -52,7 +52,7 @@ func init() {
 		},
 		proto.CmdUploadOpen: parsing(applyUploadOpen),
 		proto.CmdUploadPart: func(sh *shardState, r proto.Reader, end uint32, res *proto.Result) error {
-			sh.Uploads.applyUploadPart(&r, end, res)
+			sh.Uploads.AddPart(&r, end, res)
 			return nil
 		},
 		proto.CmdUploadCommit: func(sh *shardState, r proto.Reader, end uint32, res *proto.Result) error {

@@ -15,6 +15,7 @@ import (
 	"tercet.dev/tercet/engine/internal/session"
 	"tercet.dev/tercet/engine/internal/store"
 	"tercet.dev/tercet/engine/internal/topic"
+	"tercet.dev/tercet/engine/internal/upload"
 	"tercet.dev/tercet/engine/internal/waiter"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/feature"
@@ -66,8 +67,8 @@ func applyEntry(sh *shardState, index, term uint64, entry []byte, results []prot
 	defer sh.end()
 	sh.RaiseStamp(head.Stamp)
 	sh.closeIdleSessions()
-	if len(sh.Uploads.uploads) > 0 {
-		sh.Uploads.endUploads(func(u *upload) bool { return u.deadline <= sh.Stamp.Cluster })
+	if len(sh.Uploads.ByID) > 0 {
+		sh.Uploads.EndUploads(func(u *upload.Upload) bool { return u.Deadline <= sh.Stamp.Cluster })
 	}
 	sh.expireKeys()
 	if sh.Level < feature.Level4 {
@@ -166,7 +167,7 @@ func (sh *shardState) begin(index, term uint64, entry []byte, fx *proto.Effects)
 	sh.effectsApplied, sh.rowsBefore = 0, sh.Keyspace.rows.Hash
 	sh.Keyspace.rows.BeginEntry()
 	sh.Keyspace.budget, sh.Keyspace.rowBytesExempt = kv.Budget{Command: limits.StepWorkMax}, 0
-	sh.Topics.Open, sh.Delays.Staging, sh.Uploads.newParts, sh.Uploads.newLarge = sh.Topics.Open[:0], sh.Delays.Staging[:0], sh.Uploads.newParts[:0], sh.Uploads.newLarge[:0]
+	sh.Topics.Open, sh.Delays.Staging, sh.Uploads.NewParts, sh.Uploads.NewLarge = sh.Topics.Open[:0], sh.Delays.Staging[:0], sh.Uploads.NewParts[:0], sh.Uploads.NewLarge[:0]
 	sh.Groups.Begin()
 }
 
@@ -249,7 +250,7 @@ func (sh *shardState) closeIdleSessions() {
 }
 
 func (sh *shardState) closeSession(id proto.IntakeID) {
-	sh.Uploads.endUploads(func(u *upload) bool { return u.intake == id })
+	sh.Uploads.EndUploads(func(u *upload.Upload) bool { return u.Intake == id })
 	delete(sh.Sessions.ByID, id)
 	sh.Sessions.Removed = append(sh.Sessions.Removed, id)
 }

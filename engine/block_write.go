@@ -18,10 +18,10 @@ func (sh *shardState) writeEntry(entry []byte) error {
 			return err
 		}
 	}
-	if len(sh.Topics.Open) == 0 && len(sh.Delays.Staging) == 0 && len(sh.Uploads.newParts) == 0 && len(sh.Uploads.newLarge) == 0 {
+	if len(sh.Topics.Open) == 0 && len(sh.Delays.Staging) == 0 && len(sh.Uploads.NewParts) == 0 && len(sh.Uploads.NewLarge) == 0 {
 		return nil
 	}
-	size := 128 * len(sh.Uploads.newParts)
+	size := 128 * len(sh.Uploads.NewParts)
 	for _, t := range sh.Delays.Staging {
 		for i := range t.Staged {
 			size += int(t.Staged[i].Size) + 128
@@ -40,12 +40,12 @@ func (sh *shardState) writeEntry(entry []byte) error {
 		sh.Delays.PutStaged(batch, t, entry)
 		t.Staged = t.Staged[:0]
 	}
-	if err := sh.Uploads.putParts(batch); err != nil {
+	if err := sh.Uploads.PutParts(batch); err != nil {
 		return err
 	}
-	sh.Delays.Staging, sh.Uploads.newLarge = sh.Delays.Staging[:0], sh.Uploads.newLarge[:0]
-	clear(sh.Uploads.newParts) // they reference the entry's buffer
-	sh.Uploads.newParts = sh.Uploads.newParts[:0]
+	sh.Delays.Staging, sh.Uploads.NewLarge = sh.Delays.Staging[:0], sh.Uploads.NewLarge[:0]
+	clear(sh.Uploads.NewParts) // they reference the entry's buffer
+	sh.Uploads.NewParts = sh.Uploads.NewParts[:0]
 	if err := batch.Commit(pebble.NoSync); err != nil {
 		return fmt.Errorf("writing blocks: %w", err)
 	}

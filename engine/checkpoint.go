@@ -82,7 +82,7 @@ func checkpointLocked(sh *shardState) (proto.Meta, error) {
 		sh.Fail(err)
 		return proto.Meta{}, err
 	}
-	sh.Uploads.dropLarge(batch, gone)
+	sh.Uploads.DropLarge(batch, gone)
 	if err := sh.Delays.RemoveCancelledRows(batch, &s); err != nil {
 		sh.Fail(err)
 		return proto.Meta{}, err
@@ -154,7 +154,7 @@ func encodeDirty(sh *shardState, batch *pebble.Batch) error {
 	}
 	sh.Topics.RemovedTopics = nil
 	sh.Groups.SaveRemoved(batch)
-	if len(sh.Uploads.deadParts) > 0 {
+	if len(sh.Uploads.DeadParts) > 0 {
 		sh.Packs.Loosen()
 	}
 	w := store.CheckpointWriter{Batch: batch, Keys: sh.Layout, State: &sh.State, Previous: cmp.Or(sh.Durable.Load(), &store.State{})}

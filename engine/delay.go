@@ -21,8 +21,8 @@ func (sh *shardState) NextTick() (cluster int64, ok bool) {
 	if len(sh.Topics.Dropping) > 0 {
 		at = sh.Stamp.Cluster
 	}
-	for _, u := range sh.Uploads.uploads {
-		at = min(at, u.deadline)
+	for _, u := range sh.Uploads.ByID {
+		at = min(at, u.Deadline)
 	}
 	if len(sh.Keyspace.expiries) > 0 {
 		at = min(at, sh.Keyspace.expiries[0].At)

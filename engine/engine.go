@@ -18,6 +18,7 @@ import (
 	"tercet.dev/tercet/engine/internal/session"
 	"tercet.dev/tercet/engine/internal/store"
 	"tercet.dev/tercet/engine/internal/topic"
+	"tercet.dev/tercet/engine/internal/upload"
 	"tercet.dev/tercet/internal/limits"
 )
 
@@ -105,7 +106,7 @@ type shardState struct {
 	Groups    *group.Set
 	Dedup     *idempotency.Keys
 	Delays    *delay.Set
-	Uploads   *uploadState
+	Uploads   *upload.Set
 	Keyspace  *keyspaceState
 	Publisher *publishState
 
@@ -129,7 +130,7 @@ func newShard(c store.Config) *shardState {
 	gs := group.NewSet(ts)
 	ik := &idempotency.Keys{Store: st, NewKeysMax: idempotency.NewKeysMax}
 	dq := &delay.Set{Store: st, Topics: ts, Groups: gs, ChangesMax: limits.DelayedChangesMax}
-	us := &uploadState{Store: st, Topics: ts, Delays: dq}
+	us := &upload.Set{Store: st, Topics: ts, Delays: dq}
 	return &shardState{Store: st, Sessions: &session.Table{}, Documents: &document.Tables{Store: st}, Topics: ts, Groups: gs,
 		Dedup: ik, Delays: dq, Uploads: us, Keyspace: &keyspaceState{Store: st, Topics: ts, Groups: gs, Uploads: us},
 		Publisher: &publishState{Store: st, Topics: ts, Groups: gs, Delays: dq, Dedup: ik}}

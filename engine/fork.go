@@ -9,7 +9,6 @@ import (
 	"tercet.dev/tercet/engine/internal/store"
 	"tercet.dev/tercet/engine/internal/topic"
 	"tercet.dev/tercet/internal/errs"
-	"tercet.dev/tercet/internal/limits"
 )
 
 // fork runs stream commands on private copies of an engine's topics and groups, using the engine's own appliers and queries. It
@@ -164,30 +163,10 @@ func (f *fork) copyGroups(t *topic.Topic, all bool) (ok bool, err error) {
 	return ok, nil
 }
 
-// shareUpload lets the next command commit or abort one of the source's uploads, unless the fork has already done so.
-func (us *uploadState) shareUpload(source *uploadState, id uint64) {
-	if u := source.uploads[id]; u != nil && !slices.Contains(us.removedUploads, id) {
-		own := *u
-		us.uploads = map[uint64]*upload{id: &own}
-	}
-}
-
-// addInMemory stores body as a fork-local upload for the next command to use.
-func (us *uploadState) addInMemory(body []byte) *proto.Large {
-	us.Incarnations++
-	u := &upload{id: us.Incarnations, bytes: int64(len(body))}
-	for data := range slices.Chunk(body, limits.PartBytes) {
-		us.newParts = append(us.newParts, part{upload: u.id, number: u.parts, data: data})
-		u.parts++
-	}
-	us.uploads = map[uint64]*upload{u.id: u}
-	return &proto.Large{Upload: u.id, Parts: u.parts, Bytes: u.bytes}
-}
-
 // loadPart is Engine.LoadPart for the uploads of the fork and of the source. It needs no lock.
 func (f *fork) loadPart(l proto.Large, number uint32) ([]byte, error) {
 	if l.Upload > forkNumbers {
-		return f.scratch.Uploads.partOf(l.Topic, l.Upload, number)
+		return f.scratch.Uploads.PartOf(l.Topic, l.Upload, number)
 	}
 	return f.source.Uploads.LoadPart(l, number)
 }

@@ -135,7 +135,7 @@ func (in *Install) verify(m proto.Meta) (*store.State, error) {
 			return err
 		})
 		if err == nil {
-			err = v.Uploads.eachPart(func(key []byte, index uint64, at pack.Place) error {
+			err = v.Uploads.EachPart(func(key []byte, index uint64, at pack.Place) error {
 				if index > s.Index {
 					return nil // written after the checkpoint; replay rewrites it
 				}

@@ -14,6 +14,7 @@ import (
 	"tercet.dev/tercet/engine/internal/rowbuf"
 	"tercet.dev/tercet/engine/internal/store"
 	"tercet.dev/tercet/engine/internal/topic"
+	"tercet.dev/tercet/engine/internal/upload"
 	"tercet.dev/tercet/internal/feature"
 	"tercet.dev/tercet/internal/kv"
 	"tercet.dev/tercet/internal/limits"
@@ -25,7 +26,7 @@ type keyspaceState struct {
 	*store.Store
 	Topics  *topic.Set
 	Groups  *group.Set
-	Uploads *uploadState
+	Uploads *upload.Set
 	// streams updates a topic after internal/kv has changed its header. Open sets it.
 	streams kv.Streams
 
@@ -100,7 +101,7 @@ func (ks *keyspaceState) Load(scan store.ScanFunc) error {
 		if ks.halt = parseHalt(&r); r.Err() != nil {
 			return r.Err()
 		}
-		return ks.Uploads.loadStagedRows(upload)
+		return ks.Uploads.LoadStagedRows(upload)
 	})
 }
 
@@ -123,7 +124,7 @@ func (ks *keyspaceState) AppendHash(b []byte) []byte {
 	if b = binary.LittleEndian.AppendUint64(b, ks.rows.Hash); ks.Level < feature.Level4 {
 		return b
 	}
-	return ks.halt.append(binary.AppendUvarint(b, ks.Uploads.staged.upload))
+	return ks.halt.append(binary.AppendUvarint(b, ks.Uploads.Staged.Upload))
 }
 
 // keyspaceAt returns a database at a cluster time. mu is held, exclusively if anything is to change.

@@ -12,6 +12,7 @@ import (
 	"tercet.dev/tercet/engine/internal/proto"
 	"tercet.dev/tercet/engine/internal/store"
 	"tercet.dev/tercet/engine/internal/topic"
+	"tercet.dev/tercet/engine/internal/upload"
 )
 
 // rewritePacks compacts mostly dead packs during a checkpoint. It copies the live records to a new pack and writes the updated block
@@ -20,7 +21,7 @@ import (
 //
 // A part of a large message counts as live while its row exists; parts that this checkpoint deletes are reclaimed by the next scan. gone
 // lists the large messages whose parts can be deleted.
-func rewritePacks(us *uploadState, batch *pebble.Batch) (rewritten map[uint64]bool, gone []proto.Large, err error) {
+func rewritePacks(us *upload.Set, batch *pebble.Batch) (rewritten map[uint64]bool, gone []proto.Large, err error) {
 	p := us.Packs
 	if us.Exporting() {
 		return nil, nil, nil // an export holds hard links to the packs, so no space would be freed
@@ -35,7 +36,7 @@ func rewritePacks(us *uploadState, batch *pebble.Batch) (rewritten map[uint64]bo
 	if scan == nil {
 		return nil, nil, nil
 	}
-	if gone, err = us.goneLarge(applied, now); err != nil {
+	if gone, err = us.GoneLarge(applied, now); err != nil {
 		return nil, nil, err
 	}
 	victims, err := packsToRewrite(us, scan, now, applied)
@@ -67,22 +68,22 @@ func rewritePacks(us *uploadState, batch *pebble.Batch) (rewritten map[uint64]bo
 		return nil
 	})
 	if err == nil {
-		err = us.eachPart(func(key []byte, index uint64, at pack.Place) error {
+		err = us.EachPart(func(key []byte, index uint64, at pack.Place) error {
 			if !victims[at.Pack] || index > applied {
 				return nil
 			}
 			topic, _ := store.KeyPart(key, 0)
-			upload, _ := store.KeyPart(key, 1)
-			part, err := p.Read(topic, upload, at)
+			uploadID, _ := store.KeyPart(key, 1)
+			part, err := p.Read(topic, uploadID, at)
 			if err != nil {
 				return err
 			}
-			at, err = parts.Append(topic, upload, len(part), order.Never, func(dst []byte) []byte { return append(dst, part...) })
+			at, err = parts.Append(topic, uploadID, len(part), order.Never, func(dst []byte) []byte { return append(dst, part...) })
 			if err != nil {
 				return err
 			}
-			addPart(parts.Lifetimes(), at)
-			_ = batch.Set(key, appendPart(nil, index, at), nil) // cannot fail
+			upload.AddPart(parts.Lifetimes(), at)
+			_ = batch.Set(key, upload.AppendPart(nil, index, at), nil) // cannot fail
 			return nil
 		})
 	}
@@ -93,7 +94,7 @@ func rewritePacks(us *uploadState, batch *pebble.Batch) (rewritten map[uint64]bo
 }
 
 // packsToRewrite finds the packs to be rewritten.
-func packsToRewrite(us *uploadState, scan *pack.Scan, now int64, applied uint64) (victims map[uint64]bool, err error) {
+func packsToRewrite(us *upload.Set, scan *pack.Scan, now int64, applied uint64) (victims map[uint64]bool, err error) {
 	err = us.Topics.EachStored(func(b *block.Block) error {
 		live := scan.Lifetimes(b.At)
 		if b.Index > applied {
@@ -105,9 +106,9 @@ func packsToRewrite(us *uploadState, scan *pack.Scan, now int64, applied uint64)
 		return nil
 	})
 	if err == nil {
-		err = us.eachPart(func(_ []byte, index uint64, at pack.Place) error {
+		err = us.EachPart(func(_ []byte, index uint64, at pack.Place) error {
 			if index <= applied {
-				addPart(scan.Lifetimes(at), at)
+				upload.AddPart(scan.Lifetimes(at), at)
 			}
 			return nil
 		})
@@ -119,20 +120,4 @@ func packsToRewrite(us *uploadState, scan *pack.Scan, now int64, applied uint64)
 	us.Mu.Lock()
 	defer us.Mu.Unlock()
 	return scan.Victims(now, us.Pressure.Load(), room)
-}
-
-// addPart counts the stored bytes of a part of a large message.
-func addPart(l *pack.Lifetimes, at pack.Place) {
-	l.Add(0, order.Never, at.Overhead()+uint64(at.Length))
-}
-
-// eachPart visits the rows of all parts.
-func (us *uploadState) eachPart(visit func(key []byte, index uint64, at pack.Place) error) error {
-	return us.Scan(store.RowPart, func(key, row []byte) error {
-		index, at, err := parsePart(row)
-		if err != nil {
-			return err
-		}
-		return visit(key, index, at)
-	})
 }

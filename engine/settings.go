@@ -8,6 +8,7 @@ import (
 	"tercet.dev/tercet/engine/internal/order"
 	"tercet.dev/tercet/engine/internal/proto"
 	"tercet.dev/tercet/engine/internal/topic"
+	"tercet.dev/tercet/engine/internal/upload"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/feature"
 	"tercet.dev/tercet/internal/settings"
@@ -86,7 +87,7 @@ func (sh *shardState) dropTopic(t *topic.Topic) {
 	sh.KeyCreatedOrDeleted(t.Name)
 	sh.NoteKey(t.Name)
 	// The open block is still written: earlier commands of this entry may have delivered messages whose payloads are yet to be loaded.
-	sh.Uploads.endUploads(func(u *upload) bool { return u.topic == t.Inc })
+	sh.Uploads.EndUploads(func(u *upload.Upload) bool { return u.Topic == t.Inc })
 	sh.Delays.Unstage(t)
 	sh.Topics.RemovedTopics = append(sh.Topics.RemovedTopics, t.Inc)
 	sh.DirtyBytes.Add(256)
@@ -131,7 +132,7 @@ func (sh *shardState) purge(t *topic.Topic) {
 		sh.Delays.Unstage(t)
 	}
 	sh.Delays.DropChanges(t.Inc)
-	sh.Uploads.purgeParts(t)
+	sh.Uploads.PurgeParts(t)
 	t.Dirty = true
 	for _, inc := range order.SortedKeys(group.Of(t).ByInc) {
 		g := group.Of(t).ByInc[inc]

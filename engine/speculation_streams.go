@@ -320,7 +320,7 @@ func (s *Speculation) Apply(c proto.Command) (res proto.Result, err error) {
 		run := c
 		if body != nil { // run it as an upload, so that reply limits see the size that it will have when applied
 			add := *c.(*proto.StreamAdd)
-			add.Large, add.ContentType, add.Fields = f.scratch.Uploads.addInMemory(body), contentType, nil
+			add.Large, add.ContentType, add.Fields = f.scratch.Uploads.AddInMemory(body), contentType, nil
 			run = &add
 		}
 		if err := s.apply(f, &u, c, run, &res); err != nil || res.Stream == nil {
@@ -353,7 +353,7 @@ func (s *Speculation) apply(f *fork, u *streamUse, c, run proto.Command, res *pr
 		f.scratch.Dedup.ShareKey(f.source.Dedup, before[0], add.Token)
 	}
 	if adds && add.Large != nil {
-		f.scratch.Uploads.shareUpload(f.source.Uploads, add.Large.Upload)
+		f.scratch.Uploads.ShareUpload(f.source.Uploads, add.Large.Upload)
 	}
 	addsData, err := f.apply(run, res)
 	if err != nil || len(before) == 0 {

@@ -249,7 +249,7 @@ func verifyAnswer(sh *shardState, q *proto.Query) (proto.Answer, error) {
 	if err = sh.Topics.LoadStored(a.Messages); err == nil {
 		s.Bytes, s.CRC = int64(len(d.Body)), crc32.Checksum(d.Body, proto.Castagnoli)
 		if d.Large != nil {
-			s.Bytes, s.CRC, err = sh.Uploads.sumParts(d.Large)
+			s.Bytes, s.CRC, err = sh.Uploads.SumParts(d.Large)
 		}
 	}
 	if c, damaged := errors.AsType[*store.CorruptError](err); damaged {
@@ -260,22 +260,6 @@ func verifyAnswer(sh *shardState, q *proto.Query) (proto.Answer, error) {
 		return proto.Answer{}, err
 	}
 	return proto.Answer{Story: s}, nil
-}
-
-// sumParts reads the parts of a large message from the disk and returns their size and checksum.
-func (us *uploadState) sumParts(l *proto.Large) (bytes int64, crc uint32, err error) {
-	for n := range l.Parts {
-		data, err := us.readPart(l.Topic, l.Upload, n, true)
-		if err != nil {
-			return 0, 0, err
-		}
-		if data == nil {
-			return 0, 0, errs.New(errs.Internal, "part %d of %d is missing on this node's disk", n+1, l.Parts)
-		}
-		bytes += int64(len(data))
-		crc = crc32.Update(crc, proto.Castagnoli, data)
-	}
-	return bytes, crc, nil
 }
 
 // finishAnswer shapes an answer for its query kind once the payloads are loaded, and drops messages that

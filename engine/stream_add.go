@@ -41,12 +41,12 @@ func applyStreamAdd(sh *shardState, in *proto.Reader, end uint32, res *proto.Res
 // applyLargeAdd adds an entry whose fields were uploaded in parts, and ends the upload.
 func applyLargeAdd(sh *shardState, v *proto.AddView, rec *proto.Record, res *proto.Result) error {
 	l := rec.Large(0)
-	u := sh.Uploads.uploads[l.Upload]
+	u := sh.Uploads.ByID[l.Upload]
 	switch {
-	case u == nil || u.topic != 0:
+	case u == nil || u.Topic != 0:
 		res.Code = errs.UploadNotFound
 		return nil
-	case l.Parts != u.parts || l.Bytes != u.bytes || l.CRC != u.crc:
+	case l.Parts != u.Parts || l.Bytes != u.Bytes || l.CRC != u.CRC:
 		res.Code = errs.Conflict
 		return nil
 	}
@@ -55,7 +55,7 @@ func applyLargeAdd(sh *shardState, v *proto.AddView, rec *proto.Record, res *pro
 			return err
 		}
 	}
-	sh.Uploads.endLarge(u, sh.Topics.ByName[string(v.Key)], sh.Publisher.heads[0].retention, res)
+	sh.Uploads.EndLarge(u, sh.Topics.ByName[string(v.Key)], sh.Publisher.heads[0].retention, res)
 	return nil
 }
 

@@ -1,7 +1,6 @@
 package engine
 
 import (
-	"errors"
 	"fmt"
 	"hash/crc32"
 
@@ -9,6 +8,7 @@ import (
 	"tercet.dev/tercet/engine/internal/order"
 	"tercet.dev/tercet/engine/internal/proto"
 	"tercet.dev/tercet/engine/internal/topic"
+	"tercet.dev/tercet/engine/internal/upload"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/limits"
 )
@@ -165,7 +165,7 @@ func copyEntries(sh *shardState, t, src *topic.Topic, items []group.CopyItem, re
 
 // copyParts duplicates the parts of a large message under a new upload ID. The copy will be the
 // next message that the current Raft entry adds.
-func copyParts(us *uploadState, t *topic.Topic, c *proto.RecordCopy) error {
+func copyParts(us *upload.Set, t *topic.Topic, c *proto.RecordCopy) error {
 	from := *c.Large
 	us.Incarnations++
 	l := c.Large
@@ -174,31 +174,17 @@ func copyParts(us *uploadState, t *topic.Topic, c *proto.RecordCopy) error {
 		l.Topic = t.Inc
 	}
 	for n := range l.Parts {
-		data, err := us.partOf(from.Topic, from.Upload, n)
+		data, err := us.PartOf(from.Topic, from.Upload, n)
 		if err != nil {
 			return fmt.Errorf("copying part %d of upload %d: %w", n, from.Upload, err)
 		}
 		l.CRC = crc32.Update(l.CRC, proto.Castagnoli, data)
-		us.newParts = append(us.newParts, part{topic: l.Topic, upload: l.Upload, number: n, data: data})
+		us.NewParts = append(us.NewParts, upload.Part{Topic: l.Topic, Upload: l.Upload, Number: n, Data: data})
 	}
 	expiry := int64(order.Never)
 	if c.Retention != 0 {
 		expiry = us.Stamp.Cluster + int64(c.Retention)*1000
 	}
-	us.newLarge = append(us.newLarge, newLarge{t.Inc, *l, proto.MessageID{Shard: us.Config.Shard, Index: us.Index, Pos: us.Pos, Kind: proto.KindPlain}, expiry})
+	us.NewLarge = append(us.NewLarge, upload.NewLarge{Topic: t.Inc, Large: *l, ID: proto.MessageID{Shard: us.Config.Shard, Index: us.Index, Pos: us.Pos, Kind: proto.KindPlain}, Expiry: expiry})
 	return nil
-}
-
-// partOf reads a part of a large message while applying.
-func (us *uploadState) partOf(topic, upload uint64, number uint32) (data []byte, err error) {
-	defer us.RecoverCorruption(&err)
-	for i := range us.newParts {
-		if p := &us.newParts[i]; p.topic == topic && p.upload == upload && p.number == number {
-			return p.data, nil
-		}
-	}
-	if data, err = us.readPart(topic, upload, number, false); err == nil && data == nil {
-		err = errors.New("not stored")
-	}
-	return data, err
 }

@@ -29,7 +29,7 @@ func applyExec(sh *shardState, in *proto.Reader, end uint32, res *proto.Result) 
 			res.Code = errs.BadRequest
 			return nil
 		}
-		if large && sh.Uploads.uploads[upload] == nil {
+		if large && sh.Uploads.ByID[upload] == nil {
 			res.Code = errs.UploadNotFound // all or nothing
 			return nil
 		}

@@ -13,6 +13,6 @@ func guardHolds(sh *shardState, g *proto.StreamGuard) bool {
 		t := sh.Topics.ByInc[v.Topic]
 		return t == nil || group.Of(t).ByInc[v.Group] == nil || group.Of(t).ByInc[v.Group].Version != v.Version || sh.Groups.Limit.Full != g.Crowded
 	}
-	ended := func(id uint64) bool { return sh.Uploads.uploads[id] == nil }
+	ended := func(id uint64) bool { return sh.Uploads.ByID[id] == nil }
 	return (g.Until == 0 || sh.Stamp.Cluster < g.Until) && !slices.ContainsFunc(g.Groups, changed) && !slices.ContainsFunc(g.Uploads, ended)
 }

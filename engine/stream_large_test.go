@@ -212,7 +212,7 @@ func TestEntriesInParts(t *testing.T) {
 				t.Fatal(r.Code)
 			}
 		}
-		if n := len(l.e.shard.Uploads.uploads); n != 0 {
+		if n := len(l.e.shard.Uploads.ByID); n != 0 {
 			t.Errorf("%d uploads are open", n)
 		}
 		perCopy := rowParts(text) + rowParts(binary)

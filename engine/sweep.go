@@ -109,7 +109,7 @@ func sweep(sh *shardState, batch *pebble.Batch, s *store.State, removed map[uint
 	if err := sh.Delays.SweepStaged(batch, upto); err != nil {
 		return nil, 0, err
 	}
-	if err := sh.Uploads.sweepLarge(batch, upto); err != nil {
+	if err := sh.Uploads.SweepLarge(batch, upto); err != nil {
 		return nil, 0, err
 	}
 	if upto > sh.Swept {

@@ -6,6 +6,7 @@ import (
 	"tercet.dev/tercet/engine/internal/order"
 	"tercet.dev/tercet/engine/internal/proto"
 	"tercet.dev/tercet/engine/internal/topic"
+	"tercet.dev/tercet/engine/internal/upload"
 )
 
 // totalsTopics limits the topics that Totals visits each time it takes the lock, which blocks
@@ -17,13 +18,13 @@ const totalsTopics = 256
 const totalsBlocks = 256
 
 // totals implements Engine.Totals.
-func totals(us *uploadState) proto.Totals {
+func totals(us *upload.Set) proto.Totals {
 	us.DBMu.RLock()
 	defer us.DBMu.RUnlock()
 	us.Topics.WarmCounts(&proto.Query{Kind: proto.QueryTopics})
 	us.Mu.RLock()
 	incs := order.SortedKeys(us.Topics.ByInc)
-	out := proto.Totals{Topics: len(us.Topics.ByName), Uploads: len(us.uploads)}
+	out := proto.Totals{Topics: len(us.Topics.ByName), Uploads: len(us.ByID)}
 	us.Mu.RUnlock()
 	for len(incs) > 0 {
 		n := min(len(incs), totalsTopics)

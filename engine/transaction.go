@@ -10,6 +10,7 @@ import (
 	"tercet.dev/tercet/engine/internal/order"
 	"tercet.dev/tercet/engine/internal/proto"
 	"tercet.dev/tercet/engine/internal/rowbuf"
+	"tercet.dev/tercet/engine/internal/upload"
 	"tercet.dev/tercet/internal/codec"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/kv"
@@ -163,7 +164,7 @@ func (t *Transaction) Run(cmd []byte, script func(*Speculation, []byte) []byte) 
 			return res, errs.Of(errs.BadRequest)
 		}
 		u := c.(*proto.Uploaded)
-		if cmd, err = t.sh.Uploads.loadUpload(u.Upload, u.Bytes); err != nil {
+		if cmd, err = t.sh.Uploads.LoadUpload(u.Upload, u.Bytes); err != nil {
 			return res, err
 		}
 		t.upload = u.Upload
@@ -313,16 +314,16 @@ func (t *Transaction) Large() bool {
 // Stage uploads what does not fit in the commit's Raft entry. propose must apply the given commands
 // in one entry.
 func (t *Transaction) Stage(propose func(cmds [][]byte) ([]proto.Result, error)) error {
-	upload := func(open proto.Command, write func(*uploader) error) (proto.Large, error) {
-		u, err := openUpload(propose, open)
+	send := func(open proto.Command, write func(*upload.Writer) error) (proto.Large, error) {
+		u, err := upload.NewWriter(propose, open)
 		if err != nil {
 			return proto.Large{}, err
 		}
-		t.uploads = append(t.uploads, u.large.Upload)
+		t.uploads = append(t.uploads, u.Large.Upload)
 		if err = write(u); err == nil {
-			err = u.close()
+			err = u.Close()
 		}
-		return u.large, err
+		return u.Large, err
 	}
 	if t.rows.Bytes() > inlineRowBytes {
 		if t.sh.Keyspace.buffered.Load() >= t.sh.Config.CheckpointDirtyBytes { // checkpoint now, so that Apply need not wait for one
@@ -330,14 +331,14 @@ func (t *Transaction) Stage(propose func(cmds [][]byte) ([]proto.Result, error))
 				return err
 			}
 		}
-		l, err := upload(&proto.StageOpen{}, func(u *uploader) error { return rowbuf.Drain(t.delta, u) })
+		l, err := send(&proto.StageOpen{}, func(u *upload.Writer) error { return rowbuf.Drain(t.delta, u) })
 		if t.staged = l.Upload; err != nil {
 			return err
 		}
 	}
 	for i := range t.large {
 		add := &t.large[i].add
-		l, err := upload(&proto.UploadOpen{}, func(u *uploader) (err error) {
+		l, err := send(&proto.UploadOpen{}, func(u *upload.Writer) (err error) {
 			add.ContentType, err = proto.WriteFields(u, add.Fields)
 			return err
 		})
@@ -347,7 +348,7 @@ func (t *Transaction) Stage(propose func(cmds [][]byte) ([]proto.Result, error))
 	}
 	for i := range t.requests {
 		if r := &t.requests[i]; r.large() {
-			l, err := upload(&proto.UploadOpen{}, func(u *uploader) error { _, err := u.Write(r.Result); return err })
+			l, err := send(&proto.UploadOpen{}, func(u *upload.Writer) error { _, err := u.Write(r.Result); return err })
 			if err != nil {
 				return err
 			}
@@ -404,7 +405,7 @@ func (t *Transaction) guard(c *proto.TransactionCommit) (err error) {
 	if t.Conflict() || t.outdated() || t.streams.created > 0 && len(sh.Topics.ByName)+t.streams.created > limits.TopicsMax ||
 		!guardHolds(sh, &c.StreamGuard) ||
 		slices.ContainsFunc(c.Requests, func(id proto.RequestID) bool { return !sh.awaited(id) }) ||
-		slices.ContainsFunc(t.uploads, func(id uint64) bool { return sh.Uploads.uploads[id] == nil }) {
+		slices.ContainsFunc(t.uploads, func(id uint64) bool { return sh.Uploads.ByID[id] == nil }) {
 		return errConflict
 	}
 	c.Rows = sh.Keyspace.rows.Hash

@@ -2,10 +2,10 @@ package engine
 
 import (
 	"bytes"
-	"fmt"
 
 	"tercet.dev/tercet/engine/internal/proto"
 	"tercet.dev/tercet/engine/internal/rowbuf"
+	"tercet.dev/tercet/engine/internal/upload"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/feature"
 	"tercet.dev/tercet/internal/kv"
@@ -29,12 +29,12 @@ func applyTransaction(sh *shardState, r proto.Reader, end uint32, res *proto.Res
 			sh.Keyspace.busyMarks.Add(1)
 		}
 	case *proto.StageOpen:
-		sh.Uploads.abortUpload(sh.Uploads.staged.upload)
+		sh.Uploads.AbortUpload(sh.Uploads.Staged.Upload)
 		open := proto.NewReader((&proto.UploadOpen{}).AppendTo(nil)[2:])
 		if err := applyUploadOpen(sh, &open, res); err != nil || res.Code != errs.OK {
 			return err
 		}
-		sh.Uploads.staged = stagedRows{res.Upload, rowbuf.NewStaged()}
+		sh.Uploads.Staged = upload.StagedRows{Upload: res.Upload, Delta: rowbuf.NewStaged()}
 	case *proto.TransactionCommit:
 		if sh.committed = commitHolds(sh, c); !sh.committed {
 			res.Code = errs.KeyChanged
@@ -48,21 +48,15 @@ func applyTransaction(sh *shardState, r proto.Reader, end uint32, res *proto.Res
 		} else if *res, err = proto.DecodeResult(bytes.Clone(c.Result)); err != nil || res.Parked || res.HasContents() {
 			*res = proto.Result{Code: errs.OutcomeUnknown}
 		} else {
-			sh.Uploads.abortUpload(c.Upload)
+			sh.Uploads.AbortUpload(c.Upload)
 		}
 	}
 	return nil
 }
 
-func (us *uploadState) abortUpload(id uint64) {
-	if u := us.uploads[id]; u != nil {
-		us.endUpload(u, true)
-	}
-}
-
 // commitHolds reports whether the commit's preconditions still hold.
 func commitHolds(sh *shardState, c *proto.TransactionCommit) bool {
-	if c.Rows != sh.Keyspace.rows.Hash || c.Staged != 0 && (c.Staged != sh.Uploads.staged.upload || !sh.Uploads.staged.delta.Complete()) {
+	if c.Rows != sh.Keyspace.rows.Hash || c.Staged != 0 && (c.Staged != sh.Uploads.Staged.Upload || !sh.Uploads.Staged.Delta.Complete()) {
 		return false
 	}
 	for _, id := range c.Requests {
@@ -96,15 +90,15 @@ func applyCommit(c *proto.TransactionCommit, sh *shardState, end uint32) error {
 	if sh.ScriptTime = (proto.Stamp{}); err != nil {
 		return err
 	}
-	if u := sh.Uploads.uploads[c.Staged]; u != nil {
-		if sh.Uploads.staged.delta.Len() <= copiedRowsMax && u.bytes <= copiedBytesMax {
-			sh.Uploads.staged.delta.CopyTo(rowWriter{sh})
+	if u := sh.Uploads.ByID[c.Staged]; u != nil {
+		if sh.Uploads.Staged.Delta.Len() <= copiedRowsMax && u.Bytes <= copiedBytesMax {
+			sh.Uploads.Staged.Delta.CopyTo(rowWriter{sh})
 		} else {
-			sh.Keyspace.rows.Splice(sh.Uploads.staged.delta, uint64(u.crc))
+			sh.Keyspace.rows.Splice(sh.Uploads.Staged.Delta, uint64(u.CRC))
 			sh.DirtyBytes.Add(sh.Config.CheckpointDirtyBytes)
 			sh.AllKeysChanged(1<<kv.Databases - 1)
 		}
-		sh.Uploads.endUpload(u, true)
+		sh.Uploads.EndUpload(u, true)
 	}
 	rowbuf.Decode(c.Delta, rowWriter{sh})
 	sh.Keyspace.sweeper.Expect(c.FirstExpiry)
@@ -130,52 +124,12 @@ func (w rowWriter) Delete(row []byte) {
 
 func (w rowWriter) Drop(prefix []byte) { w.sh.Keyspace.rows.Drop(prefix) }
 
-// delayedRows is the delta of a large transaction that has not committed. The upload is its durable form.
-type stagedRows struct {
-	upload uint64
-	delta  *rowbuf.Staged
-}
-
-// add must be called for each part of every upload.
-func (s *stagedRows) add(upload uint64, part []byte) {
-	if upload == s.upload {
-		s.delta.Add(part)
-	}
-}
-
-// end must be called when any upload ends.
-func (s *stagedRows) end(upload uint64) {
-	if upload == s.upload {
-		*s = stagedRows{}
-	}
-}
-
-// loadStagedRows rebuilds the delta from the upload's checkpointed parts.
-func (us *uploadState) loadStagedRows(upload uint64) error {
-	u := us.uploads[upload]
-	if u == nil {
-		return nil
-	}
-	us.staged = stagedRows{upload, rowbuf.NewStaged()}
-	for number := range u.parts {
-		part, err := us.readPart(0, upload, number, false)
-		if err != nil {
-			return err
-		}
-		if part == nil {
-			return fmt.Errorf("part %d of upload %d is missing: %w", number, upload, proto.ErrMalformed)
-		}
-		us.staged.delta.Add(part)
-	}
-	return nil
-}
-
 // unwrap implements Engine.Unwrap.
-func unwrap(us *uploadState, r *proto.Result) (proto.Result, error) {
+func unwrap(us *upload.Set, r *proto.Result) (proto.Result, error) {
 	if r.Upload == 0 {
 		return proto.DecodeResult(r.Stream.Value)
 	}
-	switch contents, err := us.loadUpload(r.Upload, r.Count); {
+	switch contents, err := us.LoadUpload(r.Upload, r.Count); {
 	case err != nil:
 		return proto.Result{}, err
 	case r.Stream != nil: // the upload holds only Stream.Value

@@ -1,4 +1,4 @@
-package engine
+package upload
 
 import (
 	"hash/crc32"
@@ -8,27 +8,27 @@ import (
 	"tercet.dev/tercet/internal/limits"
 )
 
-// uploader is the leader's side of an upload without a topic. It proposes one entry at a time, so other commands wait for one at most.
-type uploader struct {
+// Writer is the leader's side of an upload without a topic. It proposes one entry at a time, so other commands wait for one at most.
+type Writer struct {
 	propose func(cmds [][]byte) ([]proto.Result, error)
-	large   proto.Large
+	Large   proto.Large
 	part    []byte
 	pending [][]byte
 }
 
 const partsPerEntry = limits.EntryBytesTarget / limits.PartBytes
 
-func openUpload(propose func([][]byte) ([]proto.Result, error), open proto.Command) (*uploader, error) {
-	u := &uploader{propose: propose, pending: [][]byte{open.AppendTo(nil)}, part: make([]byte, 0, limits.PartBytes)}
+func NewWriter(propose func([][]byte) ([]proto.Result, error), open proto.Command) (*Writer, error) {
+	u := &Writer{propose: propose, pending: [][]byte{open.AppendTo(nil)}, part: make([]byte, 0, limits.PartBytes)}
 	results, err := u.send()
 	if err == nil {
-		u.large.Upload = results[0].Upload
+		u.Large.Upload = results[0].Upload
 	}
 	return u, err
 }
 
 // Write implements io.Writer.
-func (u *uploader) Write(b []byte) (int, error) {
+func (u *Writer) Write(b []byte) (int, error) {
 	for rest := b; len(rest) > 0; {
 		n := min(len(rest), limits.PartBytes-len(u.part))
 		if u.part, rest = append(u.part, rest[:n]...), rest[n:]; len(u.part) == limits.PartBytes {
@@ -43,16 +43,16 @@ func (u *uploader) Write(b []byte) (int, error) {
 	return len(b), nil
 }
 
-func (u *uploader) endPart() {
-	part := proto.UploadPart{Upload: u.large.Upload, Number: u.large.Parts, Data: u.part}
+func (u *Writer) endPart() {
+	part := proto.UploadPart{Upload: u.Large.Upload, Number: u.Large.Parts, Data: u.part}
 	u.pending = append(u.pending, part.AppendTo(make([]byte, 0, len(u.part)+32)))
-	u.large.Parts++
-	u.large.Bytes += int64(len(u.part))
-	u.large.CRC = crc32.Update(u.large.CRC, proto.Castagnoli, u.part)
+	u.Large.Parts++
+	u.Large.Bytes += int64(len(u.part))
+	u.Large.CRC = crc32.Update(u.Large.CRC, proto.Castagnoli, u.part)
 	u.part = u.part[:0]
 }
 
-func (u *uploader) close() (err error) {
+func (u *Writer) Close() (err error) {
 	if len(u.part) > 0 {
 		u.endPart()
 	}
@@ -62,7 +62,7 @@ func (u *uploader) close() (err error) {
 	return err
 }
 
-func (u *uploader) send() ([]proto.Result, error) {
+func (u *Writer) send() ([]proto.Result, error) {
 	results, err := u.propose(u.pending)
 	u.pending = nil
 	for i := range results {

@@ -1,0 +1,583 @@
+package upload
+
+import (
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"hash/crc32"
+	"math"
+	"slices"
+
+	"github.com/cockroachdb/pebble/v2"
+
+	"tercet.dev/tercet/engine/internal/delay"
+	"tercet.dev/tercet/engine/internal/group"
+	"tercet.dev/tercet/engine/internal/order"
+	"tercet.dev/tercet/engine/internal/pack"
+	"tercet.dev/tercet/engine/internal/proto"
+	"tercet.dev/tercet/engine/internal/rowbuf"
+	"tercet.dev/tercet/engine/internal/store"
+	"tercet.dev/tercet/engine/internal/topic"
+	"tercet.dev/tercet/internal/codec"
+	"tercet.dev/tercet/internal/errs"
+	"tercet.dev/tercet/internal/feature"
+	"tercet.dev/tercet/internal/limits"
+)
+
+// Large messages. An upload is replicated state. Its parts are stored in packs, each located by a
+// row (L). The commit publishes a record that names the upload instead of holding a body. Parts
+// bypass all caches, so a node's memory does not grow with their size.
+//
+// The next checkpoint deletes the parts of an upload that was aborted or whose commit was a
+// duplicate. A message's parts are deleted when it expires (rows H), with its topic, or some time
+// after it is removed (rows l).
+
+// Upload is a large message that is being uploaded.
+type Upload struct {
+	ID    uint64
+	Topic uint64
+	// Intake is the client session that opened the upload. Closing it aborts the upload.
+	Intake   proto.IntakeID
+	Parts    uint32
+	Bytes    int64
+	CRC      uint32
+	Deadline int64
+	// ended is set after a short part, which must be the last.
+	ended bool
+	Dirty bool
+}
+
+// Part is an upload part added by the Raft entry being applied.
+type Part struct {
+	Topic, Upload uint64
+	Number        uint32
+	Data          []byte
+	start         uint32 // offset of data in the entry; 0 for a part made by COPY
+}
+
+// deadParts schedules the deletion of the parts of a topic's uploads with IDs in [from, to).
+type deadParts struct{ topic, from, to uint64 }
+
+// NewLarge is an upload that the Raft entry being applied has published as a message.
+type NewLarge struct {
+	Topic  uint64
+	Large  proto.Large
+	ID     proto.MessageID
+	Expiry int64 // when its parts may be deleted
+}
+
+func (us *Set) AddPart(r *proto.Reader, end uint32, res *proto.Result) {
+	id, number, data := r.Uvarint(), uint32(r.UpTo(math.MaxUint32)), r.Bytes()
+	u := us.ByID[id]
+	switch {
+	case r.Err() != nil || len(data) == 0 || len(data) > limits.PartBytes:
+		res.Code = errs.BadRequest
+		return
+	case u == nil:
+		res.Code = errs.UploadNotFound
+		return
+	case number < u.Parts:
+		return
+	case number > u.Parts || u.ended:
+		res.Code = errs.Conflict
+		return
+	}
+	most := int64(limits.LargeMessageBytesMax)
+	if u.Topic == 0 && us.Level >= feature.Level4 {
+		most = limits.TransactionRowBytesMax
+	}
+	if t := us.Topics.ByInc[u.Topic]; t != nil && t.Settings.MessageBytesMax > 0 {
+		most = min(most, t.Settings.MessageBytesMax)
+	}
+	if u.Bytes+int64(len(data)) > most {
+		res.Code = errs.MessageTooLarge
+		return
+	}
+	us.NewParts = append(us.NewParts, Part{u.Topic, u.ID, number, data, end - uint32(len(data))})
+	us.Staged.add(u.ID, data)
+	u.Parts++
+	u.Bytes += int64(len(data))
+	u.CRC = crc32.Update(u.CRC, proto.Castagnoli, data)
+	u.ended = len(data) < limits.PartBytes
+	u.Deadline = us.Stamp.Cluster + limits.UploadIdleMax.Milliseconds()
+	u.Dirty = true
+}
+
+// EndLarge ends an upload after an attempt to publish it to t. The parts are kept only if res says
+// that a new message was stored.
+func (us *Set) EndLarge(u *Upload, t *topic.Topic, retention uint32, res *proto.Result) {
+	if res.Code != errs.OK || res.Published.ID(0).Kind == proto.KindDuplicate {
+		us.EndUpload(u, true)
+		return
+	}
+	us.EndUpload(u, false)
+	expiry := int64(order.Never)
+	if retention != 0 {
+		expiry = us.Stamp.Cluster + int64(retention)*1000
+	}
+	us.NewLarge = append(us.NewLarge, NewLarge{t.Inc, proto.Large{Topic: u.Topic, Upload: u.ID}, res.Published.ID(0), expiry})
+}
+
+// EndUpload removes an upload. If dead is set, it also schedules the deletion of its parts.
+func (us *Set) EndUpload(u *Upload, dead bool) {
+	delete(us.ByID, u.ID)
+	us.Staged.end(u.ID)
+	us.removedUploads = append(us.removedUploads, u.ID)
+	if dead {
+		us.DeadParts = append(us.DeadParts, deadParts{u.Topic, u.ID, u.ID + 1})
+		if t := us.Topics.ByInc[u.Topic]; t != nil && us.Effects != nil && us.unused(t) {
+			us.Effects.Unused = append(us.Effects.Unused, proto.Watch{Key: t.Name, Version: t.Changed})
+		}
+	}
+	us.DirtyBytes.Add(32)
+}
+
+// unused reports whether the topic was created by an upload and has no messages, groups or uploads.
+// Any later use, even in this entry, changes its version.
+func (us *Set) unused(t *topic.Topic) bool {
+	if us.Level < feature.Level2 || t.CreatedByUpload != t.Changed || t.CreatedByUpload == us.Index || t.Published > 0 || len(group.Of(t).ByName) > 0 {
+		return false
+	}
+	for _, u := range us.ByID {
+		if u.Topic == t.Inc {
+			return false
+		}
+	}
+	return true
+}
+
+// EndUploads aborts the uploads that match a predicate.
+func (us *Set) EndUploads(which func(u *Upload) bool) {
+	for _, u := range us.ByID { // map order does not matter
+		if which(u) {
+			us.EndUpload(u, true)
+		}
+	}
+}
+
+// PurgeParts drops the parts of all messages of a topic.
+func (us *Set) PurgeParts(t *topic.Topic) {
+	from := uint64(0)
+	for _, id := range order.SortedKeys(us.ByID) {
+		if us.ByID[id].Topic == t.Inc {
+			us.DeadParts = append(us.DeadParts, deadParts{t.Inc, from, id})
+			from = id + 1
+		}
+	}
+	us.DeadParts = append(us.DeadParts, deadParts{t.Inc, from, us.Incarnations + 1})
+}
+
+// PutParts writes the current entry's upload parts and the index rows of its large messages.
+func (us *Set) PutParts(batch *pebble.Batch) error {
+	for i := range us.NewParts {
+		p := &us.NewParts[i]
+		at, err := us.putPart(p)
+		if err != nil {
+			return err
+		}
+		AddPart(us.Packs.Lifetimes(at), at)
+		us.RowBuf = AppendPart(us.RowBuf[:0], us.Index, at)
+		us.Put(batch, us.RowBuf, store.RowPart, p.Topic, p.Upload, uint64(p.Number))
+	}
+	if err := us.Packs.EndParts(); err != nil {
+		return err
+	}
+	for _, l := range us.NewLarge {
+		if l.Expiry != order.Never {
+			us.Put(batch, nil, store.RowLargeExpiry, store.ExpiryTick(l.Expiry), l.Large.Topic, l.Large.Upload)
+		}
+		us.RowBuf = l.appendRow(us.RowBuf[:0], us.Index)
+		us.Put(batch, us.RowBuf, store.RowLarge, l.Large.Upload)
+	}
+	return nil
+}
+
+// putPart links to a part in the WAL if it can, and otherwise appends it to the pack of parts.
+func (us *Set) putPart(p *Part) (at pack.Place, err error) {
+	head := binary.AppendUvarint(nil, uint64(p.Number))
+	if p.start > 0 && us.Packs.Leaves(uint64(len(p.Data))) {
+		if at, ok := us.Packs.Link(us.Index, p.Data, p.start, string(head), "", order.Never); ok {
+			return at, nil
+		}
+	}
+	return us.Packs.AppendPart(p.Topic, p.Upload, len(p.Data), func(dst []byte) []byte { return append(append(dst, head...), p.Data...) })
+}
+
+// appendRow appends the row that maps an upload to its message.
+func (l *NewLarge) appendRow(b []byte, index uint64) []byte {
+	b = append(b, store.RowVersion)
+	for _, v := range []uint64{index, l.Topic, l.Large.Topic} {
+		b = binary.AppendUvarint(b, v)
+	}
+	return proto.AppendMessageID(b, l.ID)
+}
+
+func parseLargeRow(row []byte) (l NewLarge, index uint64, err error) {
+	r := proto.NewReader(row)
+	if v := r.Byte(); v != store.RowVersion {
+		return l, 0, store.RowError(store.RowLarge, v)
+	}
+	index, l.Topic, l.Large.Topic, l.ID = r.Uvarint(), r.Uvarint(), r.Uvarint(), r.MessageID()
+	return l, index, r.Err()
+}
+
+// GoneLarge lists the large messages, up to Raft index applied, that have expired or were removed.
+func (us *Set) GoneLarge(applied uint64, now int64) (gone []proto.Large, err error) {
+	err = us.Scan(store.RowLarge, func(key, row []byte) error {
+		l, index, err := parseLargeRow(row)
+		if err != nil || index > applied {
+			return err
+		}
+		l.Large.Upload, _ = store.KeyPart(key, 0)
+		us.Mu.RLock()
+		defer us.Mu.RUnlock()
+		if t := us.Topics.ByInc[l.Topic]; t != nil {
+			if lives, err := us.Delays.MessageExists(t, l.ID, now); err != nil || lives {
+				return err
+			}
+		}
+		gone = append(gone, l.Large)
+		return nil
+	})
+	return gone, err
+}
+
+// DropLarge removes the parts of messages that are gone, unless a group has parked them.
+func (us *Set) DropLarge(batch *pebble.Batch, gone []proto.Large) {
+	us.Mu.Lock()
+	defer us.Mu.Unlock()
+	for _, l := range gone {
+		if us.Topics.KeptUploads[l.Upload] {
+			continue
+		}
+		us.Packs.Loosen()
+		_ = batch.DeleteRange(us.Key(store.RowPart, l.Topic, l.Upload), us.Key(store.RowPart, l.Topic, l.Upload+1), nil)
+		_ = batch.Delete(us.Key(store.RowLarge, l.Upload), nil)
+	}
+}
+
+// LoadPart implements Engine.LoadPart.
+func (us *Set) LoadPart(l proto.Large, number uint32) (data []byte, err error) {
+	if err := us.Err(); err != nil {
+		return nil, err
+	}
+	us.DBMu.RLock()
+	defer us.DBMu.RUnlock()
+	defer us.RecoverCorruption(&err)
+	if number >= l.Parts {
+		return nil, errs.New(errs.BadRequest, "part %d of %d", number, l.Parts)
+	}
+	data, err = us.readPart(l.Topic, l.Upload, number, false)
+	if err != nil {
+		return nil, err
+	}
+	if data == nil {
+		return nil, errs.New(errs.MessageNotFound, "the message expired while it was being delivered")
+	}
+	want := int64(limits.PartBytes)
+	if number == l.Parts-1 {
+		want = l.Bytes - int64(number)*limits.PartBytes
+	}
+	if int64(len(data)) != want {
+		return nil, fmt.Errorf("engine: part %d of upload %d has %d bytes instead of %d: %w", number, l.Upload, len(data), want, proto.ErrMalformed)
+	}
+	return data, nil
+}
+
+// readPart reads a stored part, or returns nil if there is none. With disk it bypasses the caches.
+func (us *Set) readPart(topic, upload uint64, number uint32, disk bool) ([]byte, error) {
+	lookup := func() (pack.Place, error) {
+		v, closer, err := us.DB.Get(us.Key(store.RowPart, topic, upload, uint64(number)))
+		if errors.Is(err, pebble.ErrNotFound) {
+			return pack.Place{}, nil
+		}
+		if err != nil {
+			return pack.Place{}, fmt.Errorf("engine: reading part %d of upload %d: %w", number, upload, err)
+		}
+		_, at, err := parsePart(v)
+		return at, errors.Join(err, closer.Close())
+	}
+	at, err := lookup()
+	if err != nil || at.Length == 0 {
+		return nil, err
+	}
+	stored, err := us.ReadPack(topic, upload, at, disk, lookup)
+	if stored == nil || err != nil {
+		return nil, err
+	}
+	r := proto.NewReader(stored)
+	if n := r.Uvarint(); r.Failed || n != uint64(number) {
+		return nil, fmt.Errorf("engine: part %d of upload %d is part %d: %w", number, upload, n, proto.ErrMalformed)
+	}
+	return r.Rest, nil
+}
+
+// AppendPart appends a part's row: the Raft index that added it and its location in a pack.
+func AppendPart(b []byte, index uint64, at pack.Place) []byte {
+	b = append(b, store.RowVersion)
+	b = binary.AppendUvarint(b, index)
+	return at.Append(b)
+}
+
+func parsePart(row []byte) (index uint64, at pack.Place, err error) {
+	r := proto.NewReader(row)
+	if v := r.Byte(); v != store.RowVersion {
+		return 0, pack.Place{}, store.RowError(store.RowPart, v)
+	}
+	index = r.Uvarint()
+	at = pack.ReadPlace(&r.Reader)
+	return index, at, r.Err()
+}
+
+func (u *Upload) appendRow(b []byte) []byte {
+	b = append(b, store.RowVersion, proto.Flags(u.ended))
+	for _, v := range []uint64{u.Topic, uint64(u.Intake), uint64(u.Parts), uint64(u.Bytes), uint64(u.CRC), uint64(u.Deadline)} {
+		b = binary.AppendUvarint(b, v)
+	}
+	return b
+}
+
+func parseUpload(id uint64, row []byte) (*Upload, error) {
+	r := proto.NewReader(row)
+	if v := r.Byte(); v != store.RowVersion {
+		return nil, store.RowError(store.RowUpload, v)
+	}
+	u := &Upload{ID: id, ended: r.Flags(1) != 0, Topic: r.Uvarint(), Intake: proto.IntakeID(r.Uvarint()), Parts: uint32(r.UpTo(math.MaxUint32)),
+		Bytes: int64(r.UpTo(1 << 50)), CRC: uint32(r.UpTo(math.MaxUint32)), Deadline: int64(r.UpTo(1 << 61))}
+	return u, r.Err()
+}
+
+// Set is the StatePart of the uploads.
+type Set struct {
+	*store.Store
+	Topics *topic.Set
+	Delays *delay.Set
+
+	// ByID are the uploads in progress, by ID.
+	ByID           map[uint64]*Upload
+	removedUploads []uint64
+	DeadParts      []deadParts
+	// Staged is the upload that holds the rows of a large transaction. It is replicated from feature level 4.
+	Staged StagedRows
+	// NewParts and NewLarge are the parts and large messages that the entry being applied has added.
+	NewParts []Part
+	NewLarge []NewLarge
+}
+
+func (us *Set) Reset() {
+	us.ByID, us.removedUploads, us.DeadParts, us.Staged = make(map[uint64]*Upload), nil, nil, StagedRows{}
+}
+
+func (us *Set) Load(scan store.ScanFunc) error {
+	return scan(store.RowUpload, func(key, row []byte) (err error) {
+		id, _ := store.KeyPart(key, 0)
+		us.ByID[id], err = parseUpload(id, row)
+		return err
+	})
+}
+
+func (us *Set) Save(w *store.CheckpointWriter) {
+	for _, id := range us.removedUploads {
+		w.Delete(store.RowUpload, id)
+	}
+	for _, d := range us.DeadParts {
+		_ = w.Batch.DeleteRange(w.Keys.Key(store.RowPart, d.topic, d.from), w.Keys.Key(store.RowPart, d.topic, d.to), nil)
+	}
+	us.removedUploads, us.DeadParts = nil, nil
+	for _, id := range order.SortedKeys(us.ByID) {
+		if u := us.ByID[id]; u.Dirty {
+			u.Dirty = false
+			w.Put(u.appendRow(nil), store.RowUpload, id)
+		}
+	}
+}
+
+func (us *Set) AppendHash(b []byte) []byte {
+	b = binary.AppendUvarint(b, uint64(len(us.ByID)))
+	for _, id := range order.SortedKeys(us.ByID) {
+		b = binary.AppendUvarint(b, id)
+		b = codec.AppendBytes(b, us.ByID[id].appendRow(nil))
+	}
+	return b
+}
+
+// SweepLarge removes the parts of messages that have expired.
+func (us *Set) SweepLarge(batch *pebble.Batch, upto int64) error {
+	from, to := us.Key(store.RowLargeExpiry, uint64(us.Swept)), us.Key(store.RowLargeExpiry, uint64(upto)+1)
+	it, err := us.DB.NewIter(&pebble.IterOptions{LowerBound: from, UpperBound: to})
+	if err != nil {
+		return fmt.Errorf("engine: reading the expiry index: %w", err)
+	}
+	defer func() { _ = it.Close() }()
+	any := false
+	for it.First(); it.Valid(); it.Next() {
+		topic, _ := store.KeyPart(it.Key(), 1)
+		upload, ok := store.KeyPart(it.Key(), 2)
+		if !ok {
+			return fmt.Errorf("engine: expiry row %x: %w", it.Key(), proto.ErrMalformed)
+		}
+		any = true
+		us.Mu.RLock()
+		kept := us.Topics.KeptUploads[upload]
+		us.Mu.RUnlock()
+		if kept {
+			us.Put(batch, nil, store.RowLargeExpiry, keptRecheckTick(upto), topic, upload)
+			continue
+		}
+		_ = batch.DeleteRange(us.Key(store.RowPart, topic, upload), us.Key(store.RowPart, topic, upload+1), nil)
+	}
+	if err := it.Error(); err != nil {
+		return fmt.Errorf("engine: reading the expiry index: %w", err)
+	}
+	if any {
+		us.Mu.Lock()
+		us.Packs.Loosen()
+		us.Mu.Unlock()
+		_ = batch.DeleteRange(from, to, nil)
+	}
+	return nil
+}
+
+func (us *Set) AbortUpload(id uint64) {
+	if u := us.ByID[id]; u != nil {
+		us.EndUpload(u, true)
+	}
+}
+
+// delayedRows is the delta of a large transaction that has not committed. The upload is its durable form.
+type StagedRows struct {
+	Upload uint64
+	Delta  *rowbuf.Staged
+}
+
+// add must be called for each part of every upload.
+func (s *StagedRows) add(upload uint64, part []byte) {
+	if upload == s.Upload {
+		s.Delta.Add(part)
+	}
+}
+
+// end must be called when any upload ends.
+func (s *StagedRows) end(upload uint64) {
+	if upload == s.Upload {
+		*s = StagedRows{}
+	}
+}
+
+// LoadStagedRows rebuilds the delta from the upload's checkpointed parts.
+func (us *Set) LoadStagedRows(upload uint64) error {
+	u := us.ByID[upload]
+	if u == nil {
+		return nil
+	}
+	us.Staged = StagedRows{upload, rowbuf.NewStaged()}
+	for number := range u.Parts {
+		part, err := us.readPart(0, upload, number, false)
+		if err != nil {
+			return err
+		}
+		if part == nil {
+			return fmt.Errorf("part %d of upload %d is missing: %w", number, upload, proto.ErrMalformed)
+		}
+		us.Staged.Delta.Add(part)
+	}
+	return nil
+}
+
+// ReadUpload returns the first size bytes of an upload without a topic, or fewer if a checkpoint has deleted it.
+func (us *Set) ReadUpload(id uint64, size int64) ([]byte, error) {
+	contents := make([]byte, 0, size)
+	for number := uint32(0); int64(len(contents)) < size; number++ {
+		data, err := us.readPart(0, id, number, false)
+		if data == nil || err != nil {
+			return contents, err
+		}
+		contents = append(contents, data...)
+	}
+	return contents, nil
+}
+
+// LoadUpload is ReadUpload for a caller without locks.
+func (us *Set) LoadUpload(id uint64, size int64) (contents []byte, err error) {
+	us.DBMu.RLock()
+	defer us.DBMu.RUnlock()
+	if err := us.Err(); err != nil {
+		return nil, err
+	}
+	defer us.RecoverCorruption(&err)
+	if contents, err = us.ReadUpload(id, size); err == nil && int64(len(contents)) != size {
+		err = errs.Of(errs.UploadNotFound)
+	}
+	return contents, err
+}
+
+// ShareUpload lets the next command commit or abort one of the source's uploads, unless the fork has already done so.
+func (us *Set) ShareUpload(source *Set, id uint64) {
+	if u := source.ByID[id]; u != nil && !slices.Contains(us.removedUploads, id) {
+		own := *u
+		us.ByID = map[uint64]*Upload{id: &own}
+	}
+}
+
+// AddInMemory stores body as a fork-local upload for the next command to use.
+func (us *Set) AddInMemory(body []byte) *proto.Large {
+	us.Incarnations++
+	u := &Upload{ID: us.Incarnations, Bytes: int64(len(body))}
+	for data := range slices.Chunk(body, limits.PartBytes) {
+		us.NewParts = append(us.NewParts, Part{Upload: u.ID, Number: u.Parts, Data: data})
+		u.Parts++
+	}
+	us.ByID = map[uint64]*Upload{u.ID: u}
+	return &proto.Large{Upload: u.ID, Parts: u.Parts, Bytes: u.Bytes}
+}
+
+// SumParts reads the parts of a large message from the disk and returns their size and checksum.
+func (us *Set) SumParts(l *proto.Large) (bytes int64, crc uint32, err error) {
+	for n := range l.Parts {
+		data, err := us.readPart(l.Topic, l.Upload, n, true)
+		if err != nil {
+			return 0, 0, err
+		}
+		if data == nil {
+			return 0, 0, errs.New(errs.Internal, "part %d of %d is missing on this node's disk", n+1, l.Parts)
+		}
+		bytes += int64(len(data))
+		crc = crc32.Update(crc, proto.Castagnoli, data)
+	}
+	return bytes, crc, nil
+}
+
+// PartOf reads a part of a large message while applying.
+func (us *Set) PartOf(topic, upload uint64, number uint32) (data []byte, err error) {
+	defer us.RecoverCorruption(&err)
+	for i := range us.NewParts {
+		if p := &us.NewParts[i]; p.Topic == topic && p.Upload == upload && p.Number == number {
+			return p.Data, nil
+		}
+	}
+	if data, err = us.readPart(topic, upload, number, false); err == nil && data == nil {
+		err = errors.New("not stored")
+	}
+	return data, err
+}
+
+// AddPart counts the stored bytes of a part of a large message.
+func AddPart(l *pack.Lifetimes, at pack.Place) {
+	l.Add(0, order.Never, at.Overhead()+uint64(at.Length))
+}
+
+// EachPart visits the rows of all parts.
+func (us *Set) EachPart(visit func(key []byte, index uint64, at pack.Place) error) error {
+	return us.Scan(store.RowPart, func(key, row []byte) error {
+		index, at, err := parsePart(row)
+		if err != nil {
+			return err
+		}
+		return visit(key, index, at)
+	})
+}
+
+// keptRecheckTick returns the expiry index tick, one hour after upto, at which the parts of a large dead letter are checked again.
+func keptRecheckTick(upto int64) uint64 {
+	return uint64(min(upto+3600*1000/store.ExpiryUnit, math.MaxInt64))
+}
