@@ -30,7 +30,7 @@ func (e *Engine) Apply(index, term uint64, entry []byte, results []Result, fx *E
 	if fx != nil {
 		proto.ResetEffects(fx)
 	}
-	if e.shard.Keyspace.overfull.Load() {
+	if e.shard.Keyspace.Overfull.Load() {
 		if _, err := e.Checkpoint(); err != nil {
 			return results, err
 		}
@@ -72,7 +72,7 @@ func applyEntry(sh *shardState, index, term uint64, entry []byte, results []prot
 	}
 	sh.expireKeys()
 	if sh.Level < feature.Level4 {
-		sh.Keyspace.sweepKeys()
+		sh.Keyspace.SweepKeys()
 	}
 	if err := sh.Delays.Mature(); err != nil {
 		return results, err
@@ -125,7 +125,7 @@ func applyEntry(sh *shardState, index, term uint64, entry []byte, results []prot
 		sh.Groups.Pager.Trim()
 	}
 	if sh.Level >= feature.Level4 && !sh.fenced { // runs last, so that a transaction commits against the rows that the leader validated
-		sh.Keyspace.sweepKeys()
+		sh.Keyspace.SweepKeys()
 	}
 	if err := sh.Groups.DropAcknowledged(); err != nil {
 		return results, err
@@ -148,7 +148,7 @@ func applyEntry(sh *shardState, index, term uint64, entry []byte, results []prot
 	}
 	sh.Groups.Pager.Trim()
 	sh.LogBytes.Add(int64(len(entry)))
-	sh.Keyspace.measure()
+	sh.Keyspace.Measure()
 	return results, nil
 }
 
@@ -164,9 +164,9 @@ func (sh *shardState) begin(index, term uint64, entry []byte, fx *proto.Effects)
 	sh.Index, sh.Term = index, term
 	sh.Applying, sh.Entry, sh.Effects, sh.Pos = true, entry, fx, uint32(sh.Incarnations/store.RecoverySkip)<<24
 	sh.advance, sh.copied, sh.fenced, sh.committed = 0, 0, false, false
-	sh.effectsApplied, sh.rowsBefore = 0, sh.Keyspace.rows.Hash
-	sh.Keyspace.rows.BeginEntry()
-	sh.Keyspace.budget, sh.Keyspace.rowBytesExempt = kv.Budget{Command: limits.StepWorkMax}, 0
+	sh.effectsApplied, sh.rowsBefore = 0, sh.Keyspace.Rows.Hash
+	sh.Keyspace.Rows.BeginEntry()
+	sh.Keyspace.Budget, sh.Keyspace.RowBytesExempt = kv.Budget{Command: limits.StepWorkMax}, 0
 	sh.Topics.Open, sh.Delays.Staging, sh.Uploads.NewParts, sh.Uploads.NewLarge = sh.Topics.Open[:0], sh.Delays.Staging[:0], sh.Uploads.NewParts[:0], sh.Uploads.NewLarge[:0]
 	sh.Groups.Begin()
 }
@@ -370,7 +370,7 @@ func (sh *shardState) ensureTopic(name []byte) (*topic.Topic, errs.Code) {
 	if len(sh.Topics.ByName) >= limits.TopicsMax {
 		return nil, errs.TooManyTopics
 	}
-	if sh.Keyspace.holdsValue(string(name), sh.Stamp.Cluster) {
+	if sh.Keyspace.HoldsValue(string(name), sh.Stamp.Cluster) {
 		return nil, errs.WrongType
 	}
 	sh.Incarnations++
@@ -379,7 +379,7 @@ func (sh *shardState) ensureTopic(name []byte) (*topic.Topic, errs.Code) {
 	t.Changed = sh.Index
 	sh.NoteKey(t.Name)
 	sh.Topics.ByName[t.Name], sh.Topics.ByInc[t.Inc] = t, t
-	sh.Keyspace.addHeader(t)
+	sh.Keyspace.AddHeader(t)
 	sh.Absent = sh.Index
 	sh.DirtyBytes.Add(int64(len(name)) + 64)
 	if sh.Effects != nil {

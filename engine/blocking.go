@@ -1,6 +1,7 @@
 package engine
 
 import (
+	"tercet.dev/tercet/engine/internal/keyspace"
 	"tercet.dev/tercet/engine/internal/proto"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/feature"
@@ -21,14 +22,14 @@ func applyBlockingCall(sh *shardState, c *proto.BlockingCall, res *proto.Result)
 }
 
 // onlyWrongTypes reports whether some key of a pop holds another type, and none has elements for it.
-func onlyWrongTypes(ks *keyspaceState, c *proto.BlockingCall) (wrong bool) {
+func onlyWrongTypes(ks *keyspace.State, c *proto.BlockingCall) (wrong bool) {
 	row := kv.Lookup(c.Args[0])
 	if row.Awaits == kv.KindNone {
 		return false
 	}
 	names, _ := row.Wait(c.Args)
 	for _, name := range names {
-		kind := ks.stat(kv.Qualify(int(c.DB), name), ks.Stamp.Cluster).Kind
+		kind := ks.Stat(kv.Qualify(int(c.DB), name), ks.Stamp.Cluster).Kind
 		if kind == row.Awaits {
 			return false
 		}

@@ -50,9 +50,6 @@ func (k keyAccess) call(c *proto.Call, res *proto.Result) error {
 	return nil
 }
 
-// replyBytes bounds a reply that is made under the engine's lock. It holds the longest string of feature level 3.
-const replyBytes = kv.StringBytesMax + 64<<10
-
 // smallReply is the size up to which a reply does not count against its transaction's reply budget.
 const smallReply = 32
 

@@ -39,7 +39,7 @@ func checkpointLocked(sh *shardState) (proto.Meta, error) {
 		sh.Fail(err)
 		return proto.Meta{}, err
 	}
-	batch := sh.DB.NewBatchWithSize(int(sh.Keyspace.buffered.Load()))
+	batch := sh.DB.NewBatchWithSize(int(sh.Keyspace.Buffered.Load()))
 	defer func() { _ = batch.Close() }()
 	rewritten, gone, err := rewritePacks(sh.Uploads, batch)
 	if err != nil {
@@ -68,7 +68,7 @@ func checkpointLocked(sh *shardState) (proto.Meta, error) {
 		sh.Fail(err)
 		return proto.Meta{}, err
 	}
-	if err := sh.Keyspace.frozen.WriteTo(batch); err != nil {
+	if err := sh.Keyspace.Frozen.WriteTo(batch); err != nil {
 		err = fmt.Errorf("engine: writing the keyspace: %w", err)
 		sh.Fail(err)
 		return proto.Meta{}, err
@@ -115,8 +115,8 @@ func checkpointLocked(sh *shardState) (proto.Meta, error) {
 	sh.Mu.Lock()
 	sh.Delays.Leaving, sh.Delays.Asked, sh.Delays.CachedRuns = nil, topic.StagedEntry{}, nil
 	sh.Groups.Pager.Saved()
-	sh.Keyspace.rows.Release()
-	sh.Keyspace.frozen = nil
+	sh.Keyspace.Rows.Release()
+	sh.Keyspace.Frozen = nil
 	for inc, f := range floors {
 		if t := sh.Topics.ByInc[inc]; t != nil {
 			t.Floor = f
@@ -134,17 +134,17 @@ func checkpointLocked(sh *shardState) (proto.Meta, error) {
 		sh.Fail(err)
 		return proto.Meta{}, err
 	}
-	sh.Keyspace.compactKeyspace(s.Stamp.Cluster)
+	sh.Keyspace.CompactKeyspace(s.Stamp.Cluster)
 	return s.Meta(), nil
 }
 
 // encodeDirty adds every changed row to the batch, in sorted order, so that equal histories write equal batches. It blocks Apply, so
 // it sorts only the topics and strings that changed, not all of them.
 func encodeDirty(sh *shardState, batch *pebble.Batch) error {
-	for _, inc := range sh.Keyspace.removedStrings {
+	for _, inc := range sh.Keyspace.RemovedStrings {
 		_ = batch.Delete(sh.Key(store.RowString, inc), nil) // a write to an in-memory batch cannot fail
 	}
-	sh.Keyspace.removedStrings = nil
+	sh.Keyspace.RemovedStrings = nil
 	for _, incs := range sh.Topics.RemovedRanges() {
 		sh.Delays.StagedPurged = true
 		sh.Packs.Loosen()
@@ -166,7 +166,7 @@ func encodeDirty(sh *shardState, batch *pebble.Batch) error {
 		return err
 	}
 	sh.Delays.StagedPurged = sh.Delays.StagedPurged || purged
-	sh.Keyspace.encodeStrings(batch)
+	sh.Keyspace.EncodeStrings(batch)
 	sh.Groups.Save(batch)
 	sh.Put(batch, sh.State.AppendRow(sh.RowBuf[:0]), store.RowState)
 	return nil

@@ -13,7 +13,7 @@ func (sh *shardState) setLevel(level uint32) {
 	migrates := sh.Level < feature.Level3 && level >= feature.Level3
 	accounts := sh.Level < feature.Level4 && level >= feature.Level4
 	if sh.Level = level; migrates {
-		sh.Keyspace.migrateKeys()
+		sh.Keyspace.MigrateKeys()
 	}
 	sh.NoteWall(sh.Stamp.Cluster)
 	for _, g := range sh.Groups.All {

@@ -24,11 +24,11 @@ func (sh *shardState) NextTick() (cluster int64, ok bool) {
 	for _, u := range sh.Uploads.ByID {
 		at = min(at, u.Deadline)
 	}
-	if len(sh.Keyspace.expiries) > 0 {
-		at = min(at, sh.Keyspace.expiries[0].At)
+	if len(sh.Keyspace.Expiries) > 0 {
+		at = min(at, sh.Keyspace.Expiries[0].At)
 	}
 	if sh.Level >= feature.Level3 {
-		at = min(at, sh.Keyspace.sweeper.Next())
+		at = min(at, sh.Keyspace.Sweeper.Next())
 	}
 	return at, at != order.Never
 }

@@ -14,6 +14,7 @@ import (
 	"tercet.dev/tercet/engine/internal/group"
 	"tercet.dev/tercet/engine/internal/idempotency"
 	"tercet.dev/tercet/engine/internal/keyed"
+	"tercet.dev/tercet/engine/internal/keyspace"
 	"tercet.dev/tercet/engine/internal/proto"
 	"tercet.dev/tercet/engine/internal/session"
 	"tercet.dev/tercet/engine/internal/store"
@@ -107,7 +108,7 @@ type shardState struct {
 	Dedup     *idempotency.Keys
 	Delays    *delay.Set
 	Uploads   *upload.Set
-	Keyspace  *keyspaceState
+	Keyspace  *keyspace.State
 	Publisher *publishState
 
 	// The following fields describe the entry being applied.
@@ -132,7 +133,7 @@ func newShard(c store.Config) *shardState {
 	dq := &delay.Set{Store: st, Topics: ts, Groups: gs, ChangesMax: limits.DelayedChangesMax}
 	us := &upload.Set{Store: st, Topics: ts, Delays: dq}
 	return &shardState{Store: st, Sessions: &session.Table{}, Documents: &document.Tables{Store: st}, Topics: ts, Groups: gs,
-		Dedup: ik, Delays: dq, Uploads: us, Keyspace: &keyspaceState{Store: st, Topics: ts, Groups: gs, Uploads: us},
+		Dedup: ik, Delays: dq, Uploads: us, Keyspace: &keyspace.State{Store: st, Topics: ts, Groups: gs, Uploads: us},
 		Publisher: &publishState{Store: st, Topics: ts, Groups: gs, Delays: dq, Dedup: ik}}
 }
 
@@ -220,7 +221,7 @@ func (e *Engine) Intake(id IntakeID) bool {
 // NeedsCheckpoint reports whether enough log or dirty state has accumulated since the last checkpoint. The caller is responsible for
 // time-based checkpoints.
 func (e *Engine) NeedsCheckpoint() bool {
-	return e.shard.LogBytes.Load() >= e.shard.Config.CheckpointLogBytes || e.shard.DirtyBytes.Load()+e.shard.Keyspace.buffered.Load() >= e.shard.Config.CheckpointDirtyBytes
+	return e.shard.LogBytes.Load() >= e.shard.Config.CheckpointLogBytes || e.shard.DirtyBytes.Load()+e.shard.Keyspace.Buffered.Load() >= e.shard.Config.CheckpointDirtyBytes
 }
 
 // Metrics returns Pebble's metrics, or nil after Close.
@@ -272,11 +273,11 @@ func (sh *shardState) load() (err error) {
 	if err := sh.Groups.Load(); err != nil {
 		return err
 	}
-	if err := sh.Scan(store.RowString, sh.Keyspace.loadString); err != nil {
+	if err := sh.Scan(store.RowString, sh.Keyspace.LoadString); err != nil {
 		return err
 	}
 	for _, t := range sh.Topics.ByInc {
-		sh.Keyspace.scheduleExpiry(t.Inc, t.Name, t.ExpireAt)
+		sh.Keyspace.ScheduleExpiry(t.Inc, t.Name, t.ExpireAt)
 	}
 	for _, p := range sh.parts() {
 		if err := p.Load(sh.Scan); err != nil {

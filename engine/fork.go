@@ -52,7 +52,7 @@ func newFork(source *shardState) *fork {
 	sh := newShard(source.Config)
 	f := &fork{scratch: sh, source: source, began: source.Index, origins: map[*topic.Topic]*topicOrigin{}}
 	sh.Config.OnFatal, sh.Gen, sh.DB, sh.Packs = nil, source.Gen, source.DB, source.Packs
-	sh.Fork, sh.Applying, sh.Keyspace.mirroring = &f.ForkReads, true, true
+	sh.Fork, sh.Applying, sh.Keyspace.Mirroring = &f.ForkReads, true, true
 	sh.Index, sh.Incarnations, sh.Level, sh.Secret, sh.Walls = forkNumbers, forkNumbers, source.Level, source.Secret, source.Walls
 	sh.Topics.InitCopy(source.Topics)
 	sh.Groups.InitCopy(source.Groups)

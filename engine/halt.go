@@ -1,10 +1,9 @@
 package engine
 
 import (
-	"encoding/binary"
 	"math"
-	"slices"
 
+	"tercet.dev/tercet/engine/internal/keyspace"
 	"tercet.dev/tercet/engine/internal/proto"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/feature"
@@ -23,61 +22,24 @@ const stepArgumentsMax = 4096
 // stepReplyBytes bounds the replies to the key commands of an Exec that runs under the engine's lock.
 const stepReplyBytes = 1 << 20
 
-// halt lists the client sessions whose commands are returned to the leader unapplied. It ends with the Raft term, because sessions
-// resend all their outstanding commands to a new leader in order.
-type halt struct {
-	// term and index identify the last entry that halted a session.
-	term, index uint64
-	intakes     []proto.IntakeID
-}
-
-func (h *halt) covers(term uint64, id proto.IntakeID) bool {
-	return h.term == term && slices.Contains(h.intakes, id)
-}
-
-func (h *halt) add(term, index uint64, id proto.IntakeID) {
-	if h.term != term {
-		*h = halt{term: term}
-	}
-	h.index, h.intakes = index, append(h.intakes, id)
-}
-
-func (h *halt) append(b []byte) []byte {
-	for _, n := range [...]uint64{h.term, h.index, uint64(len(h.intakes))} {
-		b = binary.AppendUvarint(b, n)
-	}
-	for _, id := range h.intakes {
-		b = binary.AppendUvarint(b, uint64(id))
-	}
-	return b
-}
-
-func parseHalt(r *proto.Reader) halt {
-	h := halt{term: r.Uvarint(), index: r.Uvarint()}
-	for range r.Count(1) {
-		h.intakes = append(h.intakes, proto.IntakeID(r.Uvarint()))
-	}
-	return h
-}
-
 // clientCommand applies a command of the entry, unless its client session is halted or the command halts it.
 func clientCommand(sh *shardState, cmd []byte, at uint32, res *proto.Result) error {
 	if sh.Level < feature.Level4 || sh.Session == 0 || len(cmd) < 2 || proto.Kind(cmd[0]) == proto.CmdTransaction {
 		return command(sh, cmd, at, res)
 	}
 	kind, oversized := proto.Kind(cmd[0]), false
-	if !sh.Keyspace.halt.covers(sh.Term, sh.Session) {
+	if !sh.Keyspace.Halt.Covers(sh.Term, sh.Session) {
 		if kind != proto.CmdUploaded && kind != proto.CmdExec && !proto.KeyCommand(kind) {
 			return command(sh, cmd, at, res)
 		}
-		if sh.Keyspace.budget.Spent < limits.StepWorkMax {
+		if sh.Keyspace.Budget.Spent < limits.StepWorkMax {
 			fits, err := meteredCommand(sh, cmd, at, res)
 			if fits || err != nil {
 				return err
 			}
 			oversized = true
 		}
-		sh.Keyspace.halt.add(sh.Term, sh.Index, sh.Session)
+		sh.Keyspace.Halt.Add(sh.Term, sh.Index, sh.Session)
 	}
 	if *res = (proto.Result{Code: errs.Overloaded, Parked: true}); oversized {
 		res.Count = 1
@@ -87,7 +49,7 @@ func clientCommand(sh *shardState, cmd []byte, at uint32, res *proto.Result) err
 
 // meteredCommand applies a command if it is small enough. Otherwise it changes nothing.
 func meteredCommand(sh *shardState, cmd []byte, at uint32, res *proto.Result) (fits bool, err error) {
-	meter := &sh.Keyspace.budget
+	meter := &sh.Keyspace.Budget
 	switch kind := proto.Kind(cmd[0]); {
 	case kind == proto.CmdUploaded || proto.ArgumentCount(cmd) > stepArgumentsMax:
 		return false, nil
@@ -97,15 +59,15 @@ func meteredCommand(sh *shardState, cmd []byte, at uint32, res *proto.Result) (f
 		}
 		meter = &kv.Budget{Command: math.MaxInt} // unlimited: its reads run on one node only, so only the trial run is charged
 	}
-	sh.Keyspace.meter, sh.Keyspace.budget.Exceeded = meter, false
+	sh.Keyspace.Meter, sh.Keyspace.Budget.Exceeded = meter, false
 	err = command(sh, cmd, at, res)
-	sh.Keyspace.meter = nil
-	return !sh.Keyspace.budget.Exceeded, err
+	sh.Keyspace.Meter = nil
+	return !sh.Keyspace.Budget.Exceeded, err
 }
 
 // execFits reports whether an Exec's key commands fit the budget. It does a trial run on an overlay, because an Exec cannot stop
 // halfway.
-func execFits(ks *keyspaceState, r proto.Reader) (bool, error) {
+func execFits(ks *keyspace.State, r proto.Reader) (bool, error) {
 	r.ExecWatches()
 	var k keyAccess
 	replies := 0
@@ -122,10 +84,10 @@ func execFits(ks *keyspaceState, r proto.Reader) (bool, error) {
 			return false, nil
 		}
 		if k.Keyspace == nil {
-			k.Keyspace = ks.writer()
-			k.Rows, k.Streams, k.Sweeper, k.OnChange = kv.NewOverlay(ks.rows), noStreams{}, nil, nil
+			k.Keyspace = ks.Writer()
+			k.Rows, k.Streams, k.Sweeper, k.OnChange = kv.NewOverlay(ks.Rows), noStreams{}, nil, nil
 			k.Budget, k.Room = &kv.Budget{Command: limits.StepWorkMax}, stepReplyBytes
-			defer func() { ks.budget.Spent += max(2*k.Budget.Total-kv.SmallWork, 0) }()
+			defer func() { ks.Budget.Spent += max(2*k.Budget.Total-kv.SmallWork, 0) }()
 		}
 		result, err := k.run(op)
 		if err != nil {

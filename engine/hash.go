@@ -135,7 +135,7 @@ func logicalRows(sh *shardState, visit func(key, value []byte) error) (err error
 	if err := delayedRows(sh.Delays, visit, now); err != nil {
 		return err
 	}
-	if err := sh.Keyspace.rows.Each(visit); err != nil {
+	if err := sh.Keyspace.Rows.Each(visit); err != nil {
 		return err
 	}
 	return keyRows(sh.Store, visit, now)
@@ -248,7 +248,7 @@ func appendCanonical(sh *shardState, b []byte) []byte {
 	for _, p := range sh.parts() {
 		b = p.AppendHash(b)
 	}
-	b = sh.Keyspace.appendStrings(b)
+	b = sh.Keyspace.AppendStrings(b)
 	b = binary.AppendUvarint(b, uint64(len(sh.Topics.ByInc)))
 	for _, inc := range order.SortedKeys(sh.Topics.ByInc) {
 		t := sh.Topics.ByInc[inc]

@@ -26,7 +26,7 @@ func checkInvariants(sh *shardState) {
 	sh.Groups.CheckInvariants(assert)
 	for _, t := range sh.Topics.ByInc {
 		if sh.Level >= feature.Level3 {
-			s := sh.Keyspace.stat(t.Name, 0)
+			s := sh.Keyspace.Stat(t.Name, 0)
 			assert(s.Kind == kv.KindStream && s.Expiry == kv.Expiry{At: t.ExpireAt, Wall: t.ExpireWall}, "I22", t.Name, s)
 		}
 	}

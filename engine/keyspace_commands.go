@@ -6,6 +6,7 @@ import (
 	"math"
 	"time"
 
+	"tercet.dev/tercet/engine/internal/keyspace"
 	"tercet.dev/tercet/engine/internal/proto"
 	"tercet.dev/tercet/engine/internal/store"
 	"tercet.dev/tercet/internal/errs"
@@ -24,8 +25,8 @@ type keyAccess struct {
 
 // keyWriter returns the keyspace for a client's command in the entry being applied.
 func keyWriter(sh *shardState) keyAccess {
-	k := sh.Keyspace.writer()
-	k.Budget = sh.Keyspace.meter
+	k := sh.Keyspace.Writer()
+	k.Budget = sh.Keyspace.Meter
 	return keyAccess{k, sh}
 }
 
@@ -66,8 +67,8 @@ func (k keyAccess) apply(c proto.Command, res *proto.Result) error {
 
 // admit rejects a command that may write much more than its own size, once the entry or transaction has used up its write budget. That
 // bounds the write buffer, which only a checkpoint between entries can empty.
-func admit(ks *keyspaceState) error {
-	if ks.rows.EntryBytes()-ks.rowBytesExempt > ks.Config.EntryRowBytes {
+func admit(ks *keyspace.State) error {
+	if ks.Rows.EntryBytes()-ks.RowBytesExempt > ks.Config.EntryRowBytes {
 		return errs.Of(errs.Overloaded)
 	}
 	return nil
@@ -212,23 +213,23 @@ func (k keyAccess) getDelString(c *proto.StringGetDel, res *proto.Result) error 
 }
 
 // keyspaceStats is Engine.Keyspace from feature level 3 on.
-func keyspaceStats(ks *keyspaceState) proto.Keyspace {
-	out := proto.Keyspace{Expired: ks.expired}
+func keyspaceStats(ks *keyspace.State) proto.Keyspace {
+	out := proto.Keyspace{Expired: ks.Expired}
 	if ks.Err() != nil {
 		return out
 	}
-	k := ks.keyspaceAt(0, ks.Stamp.Cluster)
+	k := ks.KeyspaceAt(0, ks.Stamp.Cluster)
 	sampled, left := 0, 0.0
 	for db := range out.DBs {
 		keys, expiring, err := k.Count(db)
 		store.MustRead(err)
 		out.DBs[db] = proto.DatabaseSize{Keys: int(keys), Expiring: int(expiring)}
 		out.Keys, out.Expiring = out.Keys+int(keys), out.Expiring+int(expiring)
-		if expiring == 0 || sampled >= keyspaceSample {
+		if expiring == 0 || sampled >= keyspace.SampleSize {
 			continue
 		}
 		k.DB = db
-		_, _, err = k.Scan(kv.ScanStep{Count: keyspaceSample}, func(_ []byte, s kv.Stat) bool {
+		_, _, err = k.Scan(kv.ScanStep{Count: keyspace.SampleSize}, func(_ []byte, s kv.Stat) bool {
 			if s.Expiry.At != 0 {
 				sampled, left = sampled+1, left+float64(s.Expiry.At-k.Now)
 			}

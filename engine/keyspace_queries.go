@@ -6,6 +6,7 @@ import (
 	"errors"
 	"math"
 
+	"tercet.dev/tercet/engine/internal/keyspace"
 	"tercet.dev/tercet/engine/internal/proto"
 	"tercet.dev/tercet/engine/internal/rowbuf"
 	"tercet.dev/tercet/engine/internal/store"
@@ -22,7 +23,7 @@ func (k keyAccess) describe(name string, s kv.Stat) proto.KeyInfo {
 	case s.Kind == kv.KindStream:
 		info.Version = k.sh.Topics.ByName[name].Changed
 	default:
-		info.Version = k.sh.Keyspace.versionOf(name, s)
+		info.Version = k.sh.Keyspace.VersionOf(name, s)
 	}
 	if s.Expiry.At != 0 {
 		info.TTL, info.ExpiresAt = s.Expiry.At-k.Now, s.Expiry.Wall
@@ -106,7 +107,7 @@ func readSmall(sh *shardState, q *proto.Query, out *proto.StreamAnswer) (lapsed 
 		return 0, err
 	}
 	defer sh.RecoverPageFault(&err)
-	k := sh.Keyspace.keyspaceAt(0, max(q.Now, sh.Stamp.Cluster))
+	k := sh.Keyspace.KeyspaceAt(0, max(q.Now, sh.Stamp.Cluster))
 	k.Budget = &kv.Budget{Command: limits.StepWorkMax}
 	if err = (keyAccess{k, sh}).answer(q, out); k.Budget.Exceeded {
 		err = errLargeRead
@@ -115,16 +116,16 @@ func readSmall(sh *shardState, q *proto.Query, out *proto.StreamAnswer) (lapsed 
 }
 
 // readLarge answers a key query on a snapshot. One such read runs at a time, which bounds their memory.
-func readLarge(ks *keyspaceState, q *proto.Query, out *proto.StreamAnswer) (lapsed int64, err error) {
-	ks.largeRead.Lock()
-	defer ks.largeRead.Unlock()
+func readLarge(ks *keyspace.State, q *proto.Query, out *proto.StreamAnswer) (lapsed int64, err error) {
+	ks.LargeRead.Lock()
+	defer ks.LargeRead.Unlock()
 	ks.DBMu.RLock()
 	defer ks.DBMu.RUnlock()
 	if err := ks.Err(); err != nil {
 		return 0, err
 	}
 	ks.Mu.Lock()
-	k, snapshot := ks.keyspaceAt(0, max(q.Now, ks.Stamp.Cluster)), ks.rows.Snapshot()
+	k, snapshot := ks.KeyspaceAt(0, max(q.Now, ks.Stamp.Cluster)), ks.Rows.Snapshot()
 	ks.Mu.Unlock()
 	defer func() {
 		ks.Mu.Lock()

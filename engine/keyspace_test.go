@@ -168,7 +168,7 @@ func TestKeyCommands(t *testing.T) {
 		want(t, "GETDEL of an empty string", l.do(&StringGetDel{Key: "b"}).Stream.Value != nil, true)
 		want(t, "DEL", l.do(&KeyDelete{Keys: []string{twin, twin, "b", "list"}}).Count, 2)
 		again()
-		want(t, "sizes", l.e.Keyspace(), Keyspace{Keys: 2, Expired: l.e.shard.Keyspace.expired, DBs: [kv.Databases]DatabaseSize{2: {Keys: 2}}})
+		want(t, "sizes", l.e.Keyspace(), Keyspace{Keys: 2, Expired: l.e.shard.Keyspace.Expired, DBs: [kv.Databases]DatabaseSize{2: {Keys: 2}}})
 	})
 }
 
@@ -296,9 +296,9 @@ func TestDroppedRowsAreDeleted(t *testing.T) {
 			l.pushMany(0, "list", elements)
 			l.checkpoint()
 			l.pushMany(0, "list", 30)
-			before := l.e.shard.Keyspace.rows.Bytes()
+			before := l.e.shard.Keyspace.Rows.Bytes()
 			l.call(0, line)
-			if grown := l.e.shard.Keyspace.rows.Bytes() - before; grown > 1000 {
+			if grown := l.e.shard.Keyspace.Rows.Bytes() - before; grown > 1000 {
 				t.Errorf("%s of %d elements buffered %d bytes", line, elements, grown)
 			}
 			if l.checkpoint(); l.storedRows(store.RowKeyspace) > 4 {
@@ -373,8 +373,8 @@ func TestWriteBufferIsBounded(t *testing.T) {
 	asked := false
 	for range 30 {
 		l.pushMany(0, "list", 100)
-		if asked = asked || l.e.NeedsCheckpoint(); l.e.shard.Keyspace.rows.Bytes() > 2*bound {
-			t.Fatalf("%d bytes are buffered", l.e.shard.Keyspace.rows.Bytes())
+		if asked = asked || l.e.NeedsCheckpoint(); l.e.shard.Keyspace.Rows.Bytes() > 2*bound {
+			t.Fatalf("%d bytes are buffered", l.e.shard.Keyspace.Rows.Bytes())
 		}
 	}
 	want(t, "NeedsCheckpoint", asked, true)
@@ -438,13 +438,13 @@ func TestUnreadableKeyStopsTheEngine(t *testing.T) {
 	l.initLevel(feature.Level3)
 	l.calls(0, "set victim v -> OK")
 	var header []byte
-	l.e.shard.Keyspace.rows.Each(func(key, _ []byte) error {
+	l.e.shard.Keyspace.Rows.Each(func(key, _ []byte) error {
 		if strings.HasSuffix(string(key), "victim") {
 			header = slices.Clone(key)
 		}
 		return nil
 	})
-	l.e.shard.Keyspace.rows.Set(header, []byte{0xff})
+	l.e.shard.Keyspace.Rows.Set(header, []byte{0xff})
 	_, err := l.e.Apply(l.next(), 1, entryOf(l.now, []Command{&StreamAdd{Key: "victim", Fields: fieldsOf("a", "b")}}), nil, nil)
 	if err == nil || !errors.Is(err, l.e.Err()) {
 		t.Errorf("Apply gave %v, and the engine has %v", err, l.e.Err())

@@ -1,6 +1,7 @@
 package engine
 
 import (
+	"tercet.dev/tercet/engine/internal/keyspace"
 	"tercet.dev/tercet/engine/internal/proto"
 	"tercet.dev/tercet/engine/internal/store"
 )
@@ -9,7 +10,7 @@ import (
 func setDiskPressure(st *store.Store, on bool) { st.Pressure.Store(on) }
 
 // needsReclaim implements Engine.NeedsReclaim.
-func needsReclaim(ks *keyspaceState, now int64) bool {
+func needsReclaim(ks *keyspace.State, now int64) bool {
 	ks.DBMu.RLock()
 	defer ks.DBMu.RUnlock()
 	durable := ks.Durable.Load()
@@ -26,7 +27,7 @@ func needsReclaim(ks *keyspaceState, now int64) bool {
 	ks.Mu.RLock()
 	due := ks.Packs.Unfinished() && since >= store.ReclaimEvery/10 || since >= store.ReclaimEvery && (ks.Packs.Expired(now-store.ExpiryUnit) || ks.Packs.ScanDue(now, pressure))
 	ks.Mu.RUnlock()
-	return due || since >= store.ReclaimEvery && ks.keyspaceGarbage(now) || since >= store.ReclaimRowsEvery && (ks.AnyExpired(store.RowLargeExpiry, now) || ks.AnyExpired(store.RowStagedExpiry, now))
+	return due || since >= store.ReclaimEvery && ks.KeyspaceGarbage(now) || since >= store.ReclaimRowsEvery && (ks.AnyExpired(store.RowLargeExpiry, now) || ks.AnyExpired(store.RowStagedExpiry, now))
 }
 
 // diskUsage implements Engine.DiskUsage.

@@ -52,7 +52,7 @@ func applyScriptEffects(sh *shardState, r proto.Reader, end uint32, res *proto.R
 		res.Code = errs.BadRequest
 		return nil
 	}
-	k := sh.Keyspace.keyspaceAt(0, c.At.Cluster)
+	k := sh.Keyspace.KeyspaceAt(0, c.At.Cluster)
 	k.Wall, k.Room = c.At.Wall, math.MaxInt
 	if !upToDate(sh, k, c) {
 		res.Code, res.Parked = errs.KeyChanged, true

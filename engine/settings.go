@@ -75,10 +75,10 @@ func (sh *shardState) dropTopic(t *topic.Topic) {
 	}
 	if sh.Topics.ByName[t.Name] == t {
 		delete(sh.Topics.ByName, t.Name)
-		sh.Keyspace.deleteHeader(t)
+		sh.Keyspace.DeleteHeader(t)
 	}
 	delete(sh.Topics.ByInc, t.Inc)
-	delete(sh.Keyspace.byExpiry, t.Inc)
+	delete(sh.Keyspace.ByExpiry, t.Inc)
 	delete(sh.Topics.Dropping, t.Inc)
 	for _, upload := range t.CopyUploads {
 		delete(sh.Topics.KeptUploads, upload)

@@ -96,7 +96,7 @@ func (h *speculationHost) speculate(now proto.Stamp, txn *Transaction) *Speculat
 		txn.start(s, applied)
 		s.holding = false
 	}
-	s.hash = sh.Keyspace.rows.Hash
+	s.hash = sh.Keyspace.Rows.Hash
 	h.open.Store(s)
 	return s
 }
@@ -115,14 +115,14 @@ func (s *Speculation) lock() (kv.RowReader, error) {
 	case s.outdated():
 		s.err = errConflict
 	default:
-		return sh.Keyspace.rows, nil
+		return sh.Keyspace.Rows, nil
 	}
 	s.unlock()
 	return nil, s.err
 }
 
 func (s *Speculation) outdated() bool {
-	return s.stale || s.listed && s.sh.Keyspace.rows.Hash != s.hash
+	return s.stale || s.listed && s.sh.Keyspace.Rows.Hash != s.hash
 }
 
 func (s *Speculation) lockAlways() {
@@ -244,7 +244,7 @@ func (s *Speculation) Skip() {
 	clear(s.keys)
 	s.streams.reset()
 	s.effects, s.readBytes = proto.ScriptEffects{Reads: s.effects.Reads[:0], Writes: s.effects.Writes}, 0
-	s.hash, s.listed, s.stale = s.sh.Keyspace.rows.Hash, false, false
+	s.hash, s.listed, s.stale = s.sh.Keyspace.Rows.Hash, false, false
 }
 
 // locked runs one command under the engine's lock.
@@ -297,7 +297,7 @@ func (s *Speculation) read(db int, key []byte) {
 	if s.keys[name] = false; s.txn != nil || s.sh.Err() != nil {
 		return
 	}
-	s.applied.Rows, s.applied.Now = s.sh.Keyspace.rows, s.now.Cluster
+	s.applied.Rows, s.applied.Now = s.sh.Keyspace.Rows, s.now.Cluster
 	version, _ := keyVersion(s.sh.Topics, &s.applied, kv.Key{DB: db, Name: key})
 	s.effects.Reads = append(s.effects.Reads, proto.Watch{Key: name, Version: version})
 	s.readBytes += len(name) + 3 + binary.MaxVarintLen64
@@ -331,7 +331,7 @@ func (s *Speculation) Unchanged(watches []proto.Watch) (unchanged bool, err erro
 	err = s.locked(func() error {
 		for _, w := range watches {
 			s.read(kv.Split([]byte(w.Key)))
-			if s.keys[w.Key] || s.sh.Keyspace.version(w.Key, s.now.Cluster) != w.Version {
+			if s.keys[w.Key] || s.sh.Keyspace.Version(w.Key, s.now.Cluster) != w.Version {
 				return nil
 			}
 		}

@@ -6,13 +6,14 @@ import (
 
 	"github.com/cockroachdb/pebble/v2"
 
+	"tercet.dev/tercet/engine/internal/keyspace"
 	"tercet.dev/tercet/engine/internal/store"
 )
 
 // Open opens the store that CURRENT points to, creating the first one, and loads its checkpoint.
 func Open(o Options) (*Engine, error) {
 	e := &Engine{shard: newShard(o.config())}
-	e.shard.Keyspace.streams, e.speculations.sh = (*topicMirror)(e.shard), e.shard
+	e.shard.Keyspace.Streams, e.speculations.sh = (*topicMirror)(e.shard), e.shard
 	if err := openStore(e.shard); err != nil {
 		return nil, err
 	}
@@ -107,8 +108,8 @@ func openGeneration(sh *shardState, gen uint64) error {
 }
 
 // closeStore closes the files of the generation in use.
-func closeStore(ks *keyspaceState) error {
-	ks.compactor.stop()
+func closeStore(ks *keyspace.State) error {
+	ks.Compactor.Stop()
 	ks.Packs.Close()
 	return ks.DB.Close()
 }

@@ -64,7 +64,7 @@ func add(sh *shardState, v *proto.AddView, res *proto.Result) error {
 	t := sh.Topics.ByName[string(v.Key)]
 	if t == nil {
 		switch {
-		case sh.Keyspace.holdsValue(string(v.Key), sh.Stamp.Cluster):
+		case sh.Keyspace.HoldsValue(string(v.Key), sh.Stamp.Cluster):
 			res.Code = errs.WrongType
 		case v.NoCreate:
 			res.Code = errs.TopicNotFound
@@ -128,7 +128,7 @@ func addID(by proto.AddID, id, last proto.StreamID) (proto.StreamID, errs.Code) 
 }
 
 func applyStreamSetID(sh *shardState, c *proto.StreamSetID, res *proto.Result) error {
-	t, code := sh.Keyspace.findStream(c.Key)
+	t, code := sh.Keyspace.FindStream(c.Key)
 	if t == nil {
 		res.Code = code
 		return nil

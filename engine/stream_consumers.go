@@ -9,7 +9,7 @@ import (
 )
 
 func applyStreamGroup(sh *shardState, c *proto.StreamGroup, res *proto.Result) error {
-	t, code := sh.Keyspace.findStream(c.Key)
+	t, code := sh.Keyspace.FindStream(c.Key)
 	if t == nil && (code == errs.WrongType || c.Op != proto.GroupCreate || !c.Create) {
 		res.Code = code
 		return nil
@@ -131,7 +131,7 @@ func admitsConsumer(gs *group.Set, g *group.Group, name string) bool {
 // groupForUpdate looks up a group for a claim or acknowledgement and cleans up its expired leases. On
 // failure it returns nil and an error code.
 func groupForUpdate(sh *shardState, key, name string) (*group.Group, errs.Code) {
-	t, code := sh.Keyspace.findStream(key)
+	t, code := sh.Keyspace.FindStream(key)
 	if t == nil {
 		return nil, code
 	}

@@ -15,17 +15,17 @@ import (
 
 // applyKeyCopy is COPY.
 func applyKeyCopy(sh *shardState, c *proto.KeyCopy, res *proto.Result) error {
-	if !sh.Keyspace.exists(c.From) || c.From == c.To || sh.Keyspace.exists(c.To) && !c.Replace {
+	if !sh.Keyspace.Exists(c.From) || c.From == c.To || sh.Keyspace.Exists(c.To) && !c.Replace {
 		return nil
 	}
 	if !sh.ValidTopicName(c.To) {
 		res.Code = errs.InvalidName
 		return nil
 	}
-	if s := sh.Keyspace.strings[c.From]; s != nil {
-		set := &proto.StringSet{Key: c.To, Value: s.value, When: proto.Always}
-		if s.expireAt != 0 {
-			set.By = proto.Deadline{Set: true, Absolute: true, Ms: sh.Stamp.Wall + s.expireAt - sh.Stamp.Cluster}
+	if s := sh.Keyspace.Strings[c.From]; s != nil {
+		set := &proto.StringSet{Key: c.To, Value: s.Value, When: proto.Always}
+		if s.ExpireAt != 0 {
+			set.By = proto.Deadline{Set: true, Absolute: true, Ms: sh.Stamp.Wall + s.ExpireAt - sh.Stamp.Cluster}
 		}
 		applyStringSet(sh, set, res)
 		return nil
@@ -73,7 +73,7 @@ func applyKeyCopy(sh *shardState, c *proto.KeyCopy, res *proto.Result) error {
 	}
 	t.Last, t.Added, t.MaxDeleted = src.Last, src.Added, src.MaxDeleted
 	t.ExpireAt, t.ExpireWall = src.ExpireAt, src.ExpireWall
-	sh.Keyspace.scheduleExpiry(t.Inc, t.Name, t.ExpireAt)
+	sh.Keyspace.ScheduleExpiry(t.Inc, t.Name, t.ExpireAt)
 	for _, inc := range order.SortedKeys(group.Of(src).ByInc) {
 		if err := sh.Groups.CopyGroup(t, group.Of(src).ByInc[inc], plan); err != nil {
 			return err

@@ -35,7 +35,7 @@ func applyExec(sh *shardState, in *proto.Reader, end uint32, res *proto.Result) 
 		}
 	}
 	for _, w := range watches {
-		if sh.Keyspace.version(w.Key, sh.Stamp.Cluster) != w.Version {
+		if sh.Keyspace.Version(w.Key, sh.Stamp.Cluster) != w.Version {
 			res.Code = errs.KeyChanged
 			return nil
 		}
@@ -44,14 +44,14 @@ func applyExec(sh *shardState, in *proto.Reader, end uint32, res *proto.Result) 
 		res.Code = errs.Overloaded
 		return nil
 	}
-	sh.Keyspace.rowBytesExempt = sh.Keyspace.rows.EntryBytes() // so that other clients' commands cannot make it fail halfway
+	sh.Keyspace.RowBytesExempt = sh.Keyspace.Rows.EntryBytes() // so that other clients' commands cannot make it fail halfway
 	out := &proto.StreamResult{Exec: make([]proto.ExecResult, len(items))}
 	answers := sh.Effects != nil && sh.Effects.Answer
 	recorded := sh.Level >= feature.Level3 && !slices.ContainsFunc(items, proto.ExecItem.ReadsTopics)
 	// Writes and reads have separate reply budgets. The writes' budget affects replicated state,
 	// while reads may run only on the node that replies.
 	sh.ExecBudget = &proto.ReplyBudget{Left: proto.ExecReplyBytes, Shared: true}
-	defer func() { sh.ExecBudget, sh.Keyspace.rowBytesExempt = nil, 0 }()
+	defer func() { sh.ExecBudget, sh.Keyspace.RowBytesExempt = nil, 0 }()
 	reads := proto.ReplyBudget{Left: proto.AnswerBytes}
 	last := len(items) - 1 // index of the last write
 	for last >= 0 && items[last].Read {

@@ -304,7 +304,7 @@ func TestDeadlinesTakeNoMemory(t *testing.T) {
 		want(t, "EXPIRE", l.do(&KeyExpire{Key: "s", By: Deadline{Set: true, Ms: 3_600_000 + int64(i)}}).Count, 1)
 		want(t, "moved", l.do(&Delayed{Topic: "d", ID: id, Delay: time.Hour + time.Duration(i)*time.Millisecond}).Code, errs.OK)
 	}
-	if n, m := len(l.e.shard.Keyspace.expiries), len(l.e.shard.Delays.Moved); n > 70 || m > 70 {
+	if n, m := len(l.e.shard.Keyspace.Expiries), len(l.e.shard.Delays.Moved); n > 70 || m > 70 {
 		t.Errorf("%d and %d items for two keys and two messages", n, m)
 	}
 	received := func() int {
@@ -636,7 +636,7 @@ func TestScanKeepsItsList(t *testing.T) {
 				delete(left, k.Name)
 			}
 			next = a.Next
-			lists[l.e.shard.Keyspace.scanVersion] = true
+			lists[l.e.shard.Keyspace.ScanVersion] = true
 			set(fmt.Sprint("other", page))
 			l.do(&KeyDelete{Keys: []string{fmt.Sprint("other", page-1)}})
 		}

@@ -3,18 +3,17 @@ package engine
 import (
 	"errors"
 	"math"
-	"slices"
 	"sort"
 
 	"tercet.dev/tercet/engine/internal/block"
 	"tercet.dev/tercet/engine/internal/group"
+	"tercet.dev/tercet/engine/internal/keyspace"
 	"tercet.dev/tercet/engine/internal/order"
 	"tercet.dev/tercet/engine/internal/proto"
 	"tercet.dev/tercet/engine/internal/store"
 	"tercet.dev/tercet/engine/internal/topic"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/feature"
-	"tercet.dev/tercet/internal/glob"
 	"tercet.dev/tercet/internal/limits"
 )
 
@@ -48,8 +47,8 @@ func answerStream(sh *shardState, q *proto.Query, room *proto.ReplyBudget) (prot
 	now := max(q.Now, sh.Stamp.Cluster)
 	out := &proto.StreamAnswer{}
 	if q.Kind == proto.QueryCall || sh.Level >= feature.Level3 && proto.KeyQuery(q.Kind) {
-		k := sh.Keyspace.keyspaceAt(0, now)
-		k.Budget = sh.Keyspace.meter
+		k := sh.Keyspace.KeyspaceAt(0, now)
+		k.Budget = sh.Keyspace.Meter
 		return proto.Answer{Stream: out}, keyAccess{k, sh}.answer(q, out)
 	}
 	if sh.Level < feature.Level3 && q.DB != 0 {
@@ -65,33 +64,33 @@ func answerStream(sh *shardState, q *proto.Query, room *proto.ReplyBudget) (prot
 var errNotKeys = errs.New(errs.BadRequest, "the query is about one stream")
 
 // answerKeys answers queries about keys, and XREAD. It returns errNotKeys for other queries.
-func answerKeys(ks *keyspaceState, q *proto.Query, s *proto.StreamQuery, now int64, room *proto.ReplyBudget, out *proto.StreamAnswer) error {
+func answerKeys(ks *keyspace.State, q *proto.Query, s *proto.StreamQuery, now int64, room *proto.ReplyBudget, out *proto.StreamAnswer) error {
 	switch q.Kind {
 	case proto.QueryKeys:
 		for _, name := range s.Keys {
-			out.Keys = append(out.Keys, ks.keyInfo(name, now))
+			out.Keys = append(out.Keys, ks.KeyInfo(name, now))
 		}
 	case proto.QueryString:
 		if ks.Topics.TopicAt(q.Topic, now) != nil {
 			return errs.Of(errs.WrongType)
 		}
-		if k := ks.stringAt(q.Topic, now); k != nil {
-			out.Value = append([]byte{}, k.value...)
+		if k := ks.StringAt(q.Topic, now); k != nil {
+			out.Value = append([]byte{}, k.Value...)
 		}
 	case proto.QueryDBSize:
-		out.Count = uint64(len(ks.Topics.ByName) + len(ks.strings))
-		for _, name := range ks.byExpiry {
-			if ks.Topics.TopicAt(name, now) == nil && ks.stringAt(name, now) == nil {
+		out.Count = uint64(len(ks.Topics.ByName) + len(ks.Strings))
+		for _, name := range ks.ByExpiry {
+			if ks.Topics.TopicAt(name, now) == nil && ks.StringAt(name, now) == nil {
 				out.Count--
 			}
 		}
 	case proto.QueryScan:
-		return ks.scanKeys(s, now, out)
+		return ks.ScanKeys(s, now, out)
 	case proto.QueryRandomKey:
-		keys, _ := ks.sortedKeyspace(true, proto.AnswerWork(out))
+		keys, _ := ks.SortedKeyspace(true, proto.AnswerWork(out))
 		for n := 0; n < len(keys); n++ {
 			k := keys[(s.Cursor+uint64(n))%uint64(len(keys))]
-			if info := ks.keyInfo(k.name, now); info.Type != proto.KeyNone {
+			if info := ks.KeyInfo(k.Name, now); info.Type != proto.KeyNone {
 				out.Keys = append(out.Keys, info)
 				break
 			}
@@ -130,127 +129,19 @@ func answerKeys(ks *keyspaceState, q *proto.Query, s *proto.StreamQuery, now int
 	return nil
 }
 
-func (ks *keyspaceState) keyInfo(name string, now int64) proto.KeyInfo {
-	k := proto.KeyInfo{Name: name, TTL: -1, Version: ks.version(name, now)}
-	var at, wall int64
-	if t := ks.Topics.TopicAt(name, now); t != nil {
-		k.Type, at, wall = proto.KeyStream, t.ExpireAt, t.ExpireWall
-	} else if s := ks.stringAt(name, now); s != nil {
-		k.Type, at, wall = proto.KeyString, s.expireAt, s.expireWall
-	}
-	if at != 0 {
-		k.TTL, k.ExpiresAt = at-now, wall
-	}
-	return k
-}
-
-// keyName is a key and its incarnation. SCAN orders keys by incarnation, which is stable while a
-// key exists.
-type keyName struct {
-	inc  uint64
-	name string
-}
-
-// hasKey reports whether the key still exists with the same incarnation.
-func (ks *keyspaceState) hasKey(k keyName) bool {
-	if t := ks.Topics.ByName[k.name]; t != nil {
-		return t.Inc == k.inc
-	}
-	s := ks.strings[k.name]
-	return s != nil && s.inc == k.inc
-}
-
-// sortedKeyspace returns the keys sorted by incarnation. Unless whole is set, it may return a stale
-// cached list, which can include deleted keys and lack newer ones (all with higher incarnations).
-// Rebuilding the list adds its length to work.
-func (ks *keyspaceState) sortedKeyspace(whole bool, work *int) (keys []keyName, isWhole bool) {
-	ks.scanMu.Lock()
-	defer ks.scanMu.Unlock()
-	changing := ks.Applying && ks.Absent == ks.Index // keys can change again within this entry without a new version
-	whole = whole || ks.Applying                     // caches differ between replicas, whose results must not
-	isWhole = ks.scanVersion == ks.Absent && len(ks.scanList) == len(ks.Topics.ByName)+len(ks.strings) && !changing
-	if isWhole || !whole && len(ks.scanList) <= 2*(len(ks.Topics.ByName)+len(ks.strings)) && ks.scanList != nil {
-		return ks.scanList, isWhole
-	}
-	list := make([]keyName, 0, len(ks.Topics.ByName)+len(ks.strings))
-	*work += cap(list)
-	for name, t := range ks.Topics.ByName {
-		list = append(list, keyName{t.Inc, name})
-	}
-	for name, s := range ks.strings {
-		list = append(list, keyName{s.inc, name})
-	}
-	slices.SortFunc(list, func(a, b keyName) int {
-		if a.inc < b.inc {
-			return -1
-		}
-		return 1
-	})
-	if !changing {
-		ks.scanList, ks.scanVersion = list, ks.Absent
-	}
-	return list, true
-}
-
-// scanWork limits the pattern-matching steps of one SCAN call, because SCAN blocks Apply.
-const scanWork = 1 << 22
-
-func (ks *keyspaceState) scanKeys(s *proto.StreamQuery, now int64, out *proto.StreamAnswer) error {
-	keys, whole := ks.sortedKeyspace(s.Count == 0, proto.AnswerWork(out))
-	count := s.Count
-	if count == 0 {
-		count = math.MaxUint64
-	}
-	room := proto.ReplyBudget{Left: proto.AnswerBytes}
-	last, steps := s.Cursor, 0
-	defer func() { *proto.AnswerWork(out) += steps }()
-	behind := func() int { return sort.Search(len(keys), func(i int) bool { return keys[i].inc > last }) }
-	for i := behind(); ; i++ {
-		if i == len(keys) && !whole {
-			keys, whole = ks.sortedKeyspace(true, proto.AnswerWork(out))
-			i = behind()
-		}
-		if i == len(keys) {
-			return nil
-		}
-		k := keys[i]
-		if !ks.hasKey(k) {
-			continue // deleted keys do not count towards the page size
-		}
-		if count == 0 || steps >= scanWork {
-			out.Next = last
-			return nil
-		}
-		count--
-		steps++
-		info := proto.KeyInfo{}
-		if s.Match == "" || glob.MatchCounting(s.Match, k.name, &steps) {
-			info = ks.keyInfo(k.name, now)
-		}
-		if info.Type != proto.KeyNone && (s.Type == "" || s.Type == info.Type.String()) {
-			if !room.Charge(uint64(len(k.name))+32, len(out.Keys) == 0) {
-				out.Next = last
-				return nil
-			}
-			out.Keys = append(out.Keys, info)
-		}
-		last = k.inc
-	}
-}
-
 // streamAt returns the topic of a key for a query.
-func streamAt(ks *keyspaceState, key string, now int64) (*topic.Topic, error) {
+func streamAt(ks *keyspace.State, key string, now int64) (*topic.Topic, error) {
 	if t := ks.Topics.TopicAt(key, now); t != nil {
 		return t, nil
 	}
-	if ks.holdsValue(key, now) {
+	if ks.HoldsValue(key, now) {
 		return nil, errs.Of(errs.WrongType)
 	}
 	return nil, nil
 }
 
 // readStream is XREAD of one stream.
-func readStream(ks *keyspaceState, p *proto.StreamPosition, count uint64, now int64, room *proto.ReplyBudget) (proto.StreamRead, error) {
+func readStream(ks *keyspace.State, p *proto.StreamPosition, count uint64, now int64, room *proto.ReplyBudget) (proto.StreamRead, error) {
 	read := proto.StreamRead{Key: p.Key, From: p.ID}
 	t, err := streamAt(ks, p.Key, now)
 	switch {

@@ -18,7 +18,7 @@ import (
 func applyStreamReadGroup(sh *shardState, c *proto.StreamReadGroup, res *proto.Result) error {
 	groups := make([]*group.Group, len(c.Streams))
 	for i := range c.Streams {
-		t, code := sh.Keyspace.findStream(c.Streams[i].Key)
+		t, code := sh.Keyspace.FindStream(c.Streams[i].Key)
 		if code == errs.WrongType {
 			res.Code = code
 			return nil

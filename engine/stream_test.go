@@ -8,6 +8,7 @@ import (
 	"testing"
 	"time"
 
+	"tercet.dev/tercet/engine/internal/keyspace"
 	"tercet.dev/tercet/engine/internal/store"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/feature"
@@ -423,7 +424,7 @@ func TestKeyspace(t *testing.T) {
 		}
 		l.ask(Query{Kind: QueryScan, Stream: &StreamQuery{}})
 		l.do(&KeyDelete{Keys: []string{"s[1]", "k0", "k1", "k2"}})
-		want(t, "SCAN behind keys that are gone", fmt.Sprint(l.ask(Query{Kind: QueryScan, Stream: &StreamQuery{Count: 1}}).Keys), fmt.Sprint([]KeyInfo{l.e.shard.Keyspace.keyInfo("k3", 0)}))
+		want(t, "SCAN behind keys that are gone", fmt.Sprint(l.ask(Query{Kind: QueryScan, Stream: &StreamQuery{Count: 1}}).Keys), fmt.Sprint([]KeyInfo{l.e.shard.Keyspace.KeyInfo("k3", 0)}))
 		l.do(&Flush{})
 		l.do(&StringSet{Key: "only", Value: []byte("x")})
 		want(t, "SCAN after FLUSHALL", len(l.ask(Query{Kind: QueryScan, Stream: &StreamQuery{Count: 1}}).Keys), 1)
@@ -443,7 +444,7 @@ func TestKeyspace(t *testing.T) {
 func TestKeyspaceFigures(t *testing.T) {
 	l := openTest(t, Options{})
 	defer l.close()
-	const keys = 2 * keyspaceSample
+	const keys = 2 * keyspace.SampleSize
 	set := make([]Command, keys)
 	for _, by := range []Deadline{{Set: true, Ms: 500}, {Set: true, Absolute: true, Ms: 1 << 61}} {
 		for i := range set {

@@ -161,7 +161,7 @@ func dropTrimmedIfFull(gs *group.Set, t *topic.Topic) {
 }
 
 func applyStreamTrim(sh *shardState, c *proto.StreamTrim, res *proto.Result) error {
-	t, code := sh.Keyspace.findStream(c.Key)
+	t, code := sh.Keyspace.FindStream(c.Key)
 	if t == nil {
 		if code == errs.WrongType {
 			res.Code = code
@@ -174,7 +174,7 @@ func applyStreamTrim(sh *shardState, c *proto.StreamTrim, res *proto.Result) err
 }
 
 func applyStreamDelete(sh *shardState, c *proto.StreamDelete, res *proto.Result) error {
-	t, code := sh.Keyspace.findStream(c.Key)
+	t, code := sh.Keyspace.FindStream(c.Key)
 	if code == errs.WrongType {
 		res.Code = code
 		return nil

@@ -326,7 +326,7 @@ func (t *Transaction) Stage(propose func(cmds [][]byte) ([]proto.Result, error))
 		return u.Large, err
 	}
 	if t.rows.Bytes() > inlineRowBytes {
-		if t.sh.Keyspace.buffered.Load() >= t.sh.Config.CheckpointDirtyBytes { // checkpoint now, so that Apply need not wait for one
+		if t.sh.Keyspace.Buffered.Load() >= t.sh.Config.CheckpointDirtyBytes { // checkpoint now, so that Apply need not wait for one
 			if _, err := writeCheckpoint(t.sh); err != nil {
 				return err
 			}
@@ -408,13 +408,13 @@ func (t *Transaction) guard(c *proto.TransactionCommit) (err error) {
 		slices.ContainsFunc(t.uploads, func(id uint64) bool { return sh.Uploads.ByID[id] == nil }) {
 		return errConflict
 	}
-	c.Rows = sh.Keyspace.rows.Hash
+	c.Rows = sh.Keyspace.Rows.Hash
 	for _, name := range order.SortedKeys(t.streams.names) {
 		if topic := sh.Topics.ByName[name]; topic != nil {
 			c.Streams = append(c.Streams, proto.Watch{Key: name, Version: topic.Changed})
 		}
 	}
-	if c.Delta, err = rowbuf.EncodeCounters(c.Delta, t.delta, sh.Keyspace.rows); errors.Is(err, kv.ErrOvertaken) {
+	if c.Delta, err = rowbuf.EncodeCounters(c.Delta, t.delta, sh.Keyspace.Rows); errors.Is(err, kv.ErrOvertaken) {
 		return errConflict
 	}
 	return err

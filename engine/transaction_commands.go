@@ -3,6 +3,7 @@ package engine
 import (
 	"bytes"
 
+	"tercet.dev/tercet/engine/internal/keyspace"
 	"tercet.dev/tercet/engine/internal/proto"
 	"tercet.dev/tercet/engine/internal/rowbuf"
 	"tercet.dev/tercet/engine/internal/upload"
@@ -12,7 +13,7 @@ import (
 )
 
 // busyMarks implements Engine.BusyMarks.
-func busyMarks(ks *keyspaceState) uint64 { return ks.busyMarks.Load() }
+func busyMarks(ks *keyspace.State) uint64 { return ks.BusyMarks.Load() }
 
 func applyTransaction(sh *shardState, r proto.Reader, end uint32, res *proto.Result) error {
 	decoded := proto.DecodeTransaction(&r)
@@ -22,11 +23,11 @@ func applyTransaction(sh *shardState, r proto.Reader, end uint32, res *proto.Res
 	}
 	switch c := decoded.(type) {
 	case *proto.Fence:
-		if sh.fenced = true; c.Resume >= sh.Keyspace.halt.index {
-			sh.Keyspace.halt = halt{}
+		if sh.fenced = true; c.Resume >= sh.Keyspace.Halt.Index {
+			sh.Keyspace.Halt = keyspace.Halt{}
 		}
 		if c.Busy {
-			sh.Keyspace.busyMarks.Add(1)
+			sh.Keyspace.BusyMarks.Add(1)
 		}
 	case *proto.StageOpen:
 		sh.Uploads.AbortUpload(sh.Uploads.Staged.Upload)
@@ -56,7 +57,7 @@ func applyTransaction(sh *shardState, r proto.Reader, end uint32, res *proto.Res
 
 // commitHolds reports whether the commit's preconditions still hold.
 func commitHolds(sh *shardState, c *proto.TransactionCommit) bool {
-	if c.Rows != sh.Keyspace.rows.Hash || c.Staged != 0 && (c.Staged != sh.Uploads.Staged.Upload || !sh.Uploads.Staged.Delta.Complete()) {
+	if c.Rows != sh.Keyspace.Rows.Hash || c.Staged != 0 && (c.Staged != sh.Uploads.Staged.Upload || !sh.Uploads.Staged.Delta.Complete()) {
 		return false
 	}
 	for _, id := range c.Requests {
@@ -94,14 +95,14 @@ func applyCommit(c *proto.TransactionCommit, sh *shardState, end uint32) error {
 		if sh.Uploads.Staged.Delta.Len() <= copiedRowsMax && u.Bytes <= copiedBytesMax {
 			sh.Uploads.Staged.Delta.CopyTo(rowWriter{sh})
 		} else {
-			sh.Keyspace.rows.Splice(sh.Uploads.Staged.Delta, uint64(u.CRC))
+			sh.Keyspace.Rows.Splice(sh.Uploads.Staged.Delta, uint64(u.CRC))
 			sh.DirtyBytes.Add(sh.Config.CheckpointDirtyBytes)
 			sh.AllKeysChanged(1<<kv.Databases - 1)
 		}
 		sh.Uploads.EndUpload(u, true)
 	}
 	rowbuf.Decode(c.Delta, rowWriter{sh})
-	sh.Keyspace.sweeper.Expect(c.FirstExpiry)
+	sh.Keyspace.Sweeper.Expect(c.FirstExpiry)
 	return nil
 }
 
@@ -109,20 +110,20 @@ func applyCommit(c *proto.TransactionCommit, sh *shardState, end uint32) error {
 type rowWriter struct{ sh *shardState }
 
 func (w rowWriter) Set(row, value []byte) {
-	w.sh.Keyspace.rows.Set(row, value)
+	w.sh.Keyspace.Rows.Set(row, value)
 	if key, ok := kv.KeyOfRow(row); ok {
-		w.sh.Keyspace.keyChanged(key.DB, key.Name, kv.Kind(value[0]))
+		w.sh.Keyspace.KeyChanged(key.DB, key.Name, kv.Kind(value[0]))
 	}
 }
 
 func (w rowWriter) Delete(row []byte) {
-	w.sh.Keyspace.rows.Delete(row)
+	w.sh.Keyspace.Rows.Delete(row)
 	if key, ok := kv.KeyOfRow(row); ok {
-		w.sh.Keyspace.keyChanged(key.DB, key.Name, kv.KindNone)
+		w.sh.Keyspace.KeyChanged(key.DB, key.Name, kv.KindNone)
 	}
 }
 
-func (w rowWriter) Drop(prefix []byte) { w.sh.Keyspace.rows.Drop(prefix) }
+func (w rowWriter) Drop(prefix []byte) { w.sh.Keyspace.Rows.Drop(prefix) }
 
 // unwrap implements Engine.Unwrap.
 func unwrap(us *upload.Set, r *proto.Result) (proto.Result, error) {

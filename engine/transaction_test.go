@@ -342,7 +342,7 @@ func TestApplyStepIsBounded(t *testing.T) {
 				c = &Exec{Ops: []ExecOp{op, op, op}}
 			}
 			results := l.submit(c, c, c, c)
-			work, changed := l.e.shard.Keyspace.budget.Spent, l.e.shard.Keyspace.rows.EntryBytes()
+			work, changed := l.e.shard.Keyspace.Budget.Spent, l.e.shard.Keyspace.Rows.EntryBytes()
 			if work > 8*limits.StepWorkMax || changed > 8*limits.StepWorkMax {
 				t.Errorf("%.60q: an entry did %d MiB of work and changed %d MiB", args, work>>20, changed>>20)
 			}

@@ -35,7 +35,7 @@ type streamState struct {
 	MaxDeleted proto.StreamID
 	// Changed is the raft index of the last change, for WATCH.
 	Changed uint64
-	// ExpireAt is the key's expiry in cluster time (0: never), expireWall the same in Unix time, as
+	// ExpireAt is the key's expiry in cluster time (0: never), ExpireWall the same in Unix time, as
 	// reported to clients.
 	ExpireAt, ExpireWall int64
 	// Rewound is set once XSETID has lowered the last ID. Blocks may then be out of ID order.

@@ -1,4 +1,4 @@
-package engine
+package keyspace
 
 import (
 	"context"
@@ -24,9 +24,9 @@ type keyspaceCompactor struct {
 // limit is needed because Pebble may overestimate the garbage.
 const compactRate = 5 << 10
 
-// keyspaceGarbage reports whether compacting the keyspace is worthwhile at cluster time now. DBMu is held.
-func (ks *keyspaceState) keyspaceGarbage(now int64) bool {
-	c := &ks.compactor
+// KeyspaceGarbage reports whether compacting the keyspace is worthwhile at cluster time now. DBMu is held.
+func (ks *State) KeyspaceGarbage(now int64) bool {
+	c := &ks.Compactor
 	since := now - c.began.Load()
 	if c.settled.Load() || c.running.Load() || since < store.ReclaimEvery {
 		return false
@@ -44,13 +44,13 @@ func (ks *keyspaceState) keyspaceGarbage(now int64) bool {
 	return 2*urgency*garbage >= stored && stored-garbage <= store.FreeBytes(ks.Config.FS, ks.Config.Dir)/2
 }
 
-// compactKeyspace starts a compaction if one is worthwhile. It follows a checkpoint, with CheckpointMu and DBMu held, but later checkpoints
+// CompactKeyspace starts a compaction if one is worthwhile. It follows a checkpoint, with CheckpointMu and DBMu held, but later checkpoints
 // do not wait for it.
-func (ks *keyspaceState) compactKeyspace(now int64) {
-	if !ks.keyspaceGarbage(now) {
+func (ks *State) CompactKeyspace(now int64) {
+	if !ks.KeyspaceGarbage(now) {
 		return
 	}
-	c, db := &ks.compactor, ks.DB
+	c, db := &ks.Compactor, ks.DB
 	ctx, cancel := context.WithCancel(context.Background())
 	c.cancel = cancel
 	c.settled.Store(true)
@@ -67,8 +67,8 @@ func (ks *keyspaceState) compactKeyspace(now int64) {
 	})
 }
 
-// stop ends the running compaction before the store is closed.
-func (c *keyspaceCompactor) stop() {
+// Stop ends the running compaction before the store is closed.
+func (c *keyspaceCompactor) Stop() {
 	if c.cancel != nil {
 		c.cancel()
 	}

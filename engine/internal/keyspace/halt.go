@@ -1,0 +1,45 @@
+package keyspace
+
+import (
+	"encoding/binary"
+	"slices"
+
+	"tercet.dev/tercet/engine/internal/proto"
+)
+
+// Halt lists the client sessions whose commands are returned to the leader unapplied. It ends with the Raft term, because sessions
+// resend all their outstanding commands to a new leader in order.
+type Halt struct {
+	// term and index identify the last entry that halted a session.
+	term, Index uint64
+	intakes     []proto.IntakeID
+}
+
+func (h *Halt) Covers(term uint64, id proto.IntakeID) bool {
+	return h.term == term && slices.Contains(h.intakes, id)
+}
+
+func (h *Halt) Add(term, index uint64, id proto.IntakeID) {
+	if h.term != term {
+		*h = Halt{term: term}
+	}
+	h.Index, h.intakes = index, append(h.intakes, id)
+}
+
+func (h *Halt) append(b []byte) []byte {
+	for _, n := range [...]uint64{h.term, h.Index, uint64(len(h.intakes))} {
+		b = binary.AppendUvarint(b, n)
+	}
+	for _, id := range h.intakes {
+		b = binary.AppendUvarint(b, uint64(id))
+	}
+	return b
+}
+
+func parseHalt(r *proto.Reader) Halt {
+	h := Halt{term: r.Uvarint(), Index: r.Uvarint()}
+	for range r.Count(1) {
+		h.intakes = append(h.intakes, proto.IntakeID(r.Uvarint()))
+	}
+	return h
+}

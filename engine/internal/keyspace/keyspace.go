@@ -1,0 +1,242 @@
+package keyspace
+
+import (
+	"encoding/binary"
+	"slices"
+	"sync"
+	"sync/atomic"
+
+	"github.com/cespare/xxhash/v2"
+
+	"tercet.dev/tercet/engine/internal/group"
+	"tercet.dev/tercet/engine/internal/order"
+	"tercet.dev/tercet/engine/internal/proto"
+	"tercet.dev/tercet/engine/internal/rowbuf"
+	"tercet.dev/tercet/engine/internal/store"
+	"tercet.dev/tercet/engine/internal/topic"
+	"tercet.dev/tercet/engine/internal/upload"
+	"tercet.dev/tercet/internal/feature"
+	"tercet.dev/tercet/internal/kv"
+	"tercet.dev/tercet/internal/limits"
+)
+
+// State is the StatePart for the Valkey keyspace from feature level 3: the rows of internal/kv. Every key has a header row,
+// including topics. Below that level it is empty, and stream_keys.go implements the keyspace.
+type State struct {
+	*store.Store
+	Topics  *topic.Set
+	Groups  *group.Set
+	Uploads *upload.Set
+	// Streams updates a topic after internal/kv has changed its header. Open sets it.
+	Streams kv.Streams
+
+	Rows *rowbuf.Buffer
+	// Frozen is the write buffer that save handed to the running checkpoint.
+	Frozen  *rowbuf.Frozen
+	Sweeper kv.Sweeper
+	// onChange is Engine.KeyChanged, bound once.
+	onChange func(db int, key []byte, kind kv.Kind)
+	// Mirroring is set while a topic is updated to match a change that internal/kv made to its header.
+	Mirroring bool
+	// Buffered is the size of the write buffer after the last entry, for callers without Engine.mu.
+	Buffered atomic.Int64
+	// Overfull is set when Apply has to wait for a checkpoint.
+	Overfull atomic.Bool
+	// LargeRead is held during a read on a snapshot of the rows. It is locked before Engine.DBMu.
+	LargeRead sync.Mutex
+	// Halt is replicated, from feature level 4 on.
+	Halt Halt
+	// BusyMarks is what Engine.BusyMarks returns.
+	BusyMarks atomic.Uint64
+	// queries counts reads, to vary the seed of random reads, which are not replicated.
+	queries   atomic.Uint64
+	Compactor keyspaceCompactor
+
+	// Budget sums the work on keys of the entry being applied. meter is the budget of the running command, nil for the limits of feature level 3.
+	Budget kv.Budget
+	Meter  *kv.Budget
+	// RowBytesExempt is the number of bytes that the entry had written before the running transaction began.
+	RowBytesExempt int
+
+	// Expiries orders topics, and the strings below feature level 3, by expiry time.
+	Expiries order.Timers
+	ByExpiry map[uint64]string // incarnation -> current name, for keys with an expiry
+	Expired  uint64            // number of keys that have expired since the engine was opened
+
+	// Strings holds the string keys below feature level 3.
+	Strings        map[string]*StringKey
+	StringBytes    int64
+	RemovedStrings []uint64
+	// scanMu guards ScanList, the cached list of all keys for SCAN below feature level 3, and ScanVersion, the version that it reflects.
+	scanMu      sync.Mutex
+	ScanList    []keyName
+	ScanVersion uint64
+}
+
+func (ks *State) Reset() {
+	ks.Rows = rowbuf.New(ks.DB, ks.Key(store.RowKeyspace), int(ks.Config.CacheBytes/8))
+	ks.Frozen, ks.Sweeper, ks.onChange, ks.Halt = nil, kv.Sweeper{}, ks.KeyChanged, Halt{}
+	ks.Measure()
+	ks.resetKeys()
+}
+
+// Measure updates buffered and overfull. One transaction's delta may exceed bufferBytes by itself, so only a second delta makes Apply
+// wait.
+func (ks *State) Measure() {
+	deltas, since := ks.Rows.Spliced()
+	ks.Buffered.Store(ks.Rows.Bytes())
+	ks.Overfull.Store(deltas > 1 || since >= ks.Config.BufferBytes)
+}
+
+func (ks *State) Load(scan store.ScanFunc) error {
+	return scan(store.RowKeyspaceHash, func(_, row []byte) error {
+		r := proto.NewReader(row)
+		if v := r.Byte(); v != store.RowVersion {
+			return store.RowError(store.RowKeyspaceHash, v)
+		}
+		if ks.Rows.Hash = r.Uint64(); ks.Level < feature.Level4 {
+			return r.Err()
+		}
+		upload := r.Uvarint()
+		if ks.Halt = parseHalt(&r); r.Err() != nil {
+			return r.Err()
+		}
+		return ks.Uploads.LoadStagedRows(upload)
+	})
+}
+
+// Save only freezes the write buffer. The checkpoint encodes it after it has released Engine.mu.
+func (ks *State) Save(w *store.CheckpointWriter) {
+	if w.State.Level >= feature.Level3 {
+		w.Put(ks.AppendHash([]byte{store.RowVersion}), store.RowKeyspaceHash)
+	}
+	if ks.Rows.Bytes() > 0 {
+		ks.Compactor.settled.Store(false)
+	}
+	ks.Frozen = ks.Rows.Freeze()
+	ks.Measure()
+}
+
+func (ks *State) AppendHash(b []byte) []byte {
+	if ks.Level < feature.Level3 {
+		return b
+	}
+	if b = binary.LittleEndian.AppendUint64(b, ks.Rows.Hash); ks.Level < feature.Level4 {
+		return b
+	}
+	return ks.Halt.append(binary.AppendUvarint(b, ks.Uploads.Staged.Upload))
+}
+
+// KeyspaceAt returns a database at a cluster time. mu is held, exclusively if anything is to change.
+func (ks *State) KeyspaceAt(db int, now int64) *kv.Keyspace {
+	var seed [24]byte
+	binary.LittleEndian.PutUint64(seed[0:], ks.Chain)
+	binary.LittleEndian.PutUint64(seed[8:], ks.Rows.Hash)
+	if !ks.Applying {
+		binary.LittleEndian.PutUint64(seed[16:], ks.queries.Add(1))
+	}
+	return &kv.Keyspace{Rows: ks.Rows, Streams: ks.Streams, Sweeper: &ks.Sweeper, OnChange: ks.onChange, Level: ks.Level,
+		DB: db, Now: now, Wall: ks.Stamp.Wall + now - ks.Stamp.Cluster, Version: ks.Index, Seed: xxhash.Sum64(seed[:]), Room: replyBytes}
+}
+
+// Writer returns the keyspace as of the entry being applied.
+func (ks *State) Writer() *kv.Keyspace { return ks.KeyspaceAt(0, ks.Stamp.Cluster) }
+
+// Stat looks a qualified name up in the rows.
+func (ks *State) Stat(name string, now int64) kv.Stat {
+	s, err := ks.KeyspaceAt(0, now).Stat(store.KeyOf(name))
+	store.MustRead(err)
+	return s
+}
+
+// HoldsValue reports whether a key that is not a topic exists.
+func (ks *State) HoldsValue(name string, now int64) bool {
+	if ks.Level < feature.Level3 {
+		return ks.StringAt(name, now) != nil
+	}
+	if ks.Fork != nil {
+		return slices.Contains(ks.Fork.Values, name)
+	}
+	if ks.Mirroring { // the command that changes the header has checked the type
+		return false
+	}
+	kind := ks.Stat(name, now).Kind
+	return kind != kv.KindNone && kind != kv.KindStream
+}
+
+// KeyChanged reports a changed header to WATCH and in the Effects.
+func (ks *State) KeyChanged(db int, key []byte, kind kv.Kind) {
+	name := kv.Qualify(db, key)
+	ks.NoteKey(name)
+	if kind == kv.KindNone {
+		ks.Gone[store.AbsentBucket(name)] = ks.Index
+	}
+}
+
+// VersionOf is Engine.version for a key that is not a live topic.
+func (ks *State) VersionOf(name string, s kv.Stat) uint64 {
+	switch {
+	case s.Lapsed:
+		return s.Version | proto.LapsedVersion
+	case s.Kind == kv.KindNone:
+		return ks.Gone[store.AbsentBucket(name)]
+	}
+	return s.Version
+}
+
+// SweepKeys deletes expired keys. The bound grows with the entry, so that deletion keeps up with entries that create many keys.
+func (ks *State) SweepKeys() {
+	if ks.Level < feature.Level3 || ks.Sweeper.Next() > ks.Stamp.Cluster {
+		return
+	}
+	n, err := ks.Writer().Sweep(limits.ExpirePerEntryMax + len(ks.Entry)/32)
+	store.MustRead(err)
+	ks.Expired += uint64(n)
+}
+
+// MigrateKeys moves the keyspace of feature level 2 into the rows. Keys keep their versions, so a WATCH survives.
+func (ks *State) MigrateKeys() {
+	k := ks.Writer()
+	k.OnChange = nil
+	for _, name := range order.SortedKeys(ks.Strings) {
+		s := ks.Strings[name]
+		k.Version = s.Changed
+		store.MustRead(k.PutString(kv.Key{Name: []byte(name)}, s.Value, kv.Expiry{At: s.ExpireAt, Wall: s.ExpireWall}))
+		delete(ks.ByExpiry, s.Inc)
+		ks.RemovedStrings = append(ks.RemovedStrings, s.Inc)
+	}
+	ks.Strings, ks.StringBytes, ks.ScanList = make(map[string]*StringKey), 0, nil
+	k.Version = ks.Index
+	ks.Topics.ByName = make(map[string]*topic.Topic, len(ks.Topics.ByInc))
+	for _, inc := range order.SortedKeys(ks.Topics.ByInc) {
+		t := ks.Topics.ByInc[inc]
+		store.MustRead(k.PutStream(kv.Key{Name: []byte(t.Name)}, kv.Expiry{At: t.ExpireAt, Wall: t.ExpireWall}))
+		if kv.Qualified(t.Name) { // the name would be mistaken for a key of another database
+			ks.Groups.WakeAllWaiters(t)
+			t.Name, t.Dirty = kv.Qualify(0, t.Name), true
+			ks.ScheduleExpiry(t.Inc, t.Name, t.ExpireAt)
+		}
+		ks.Topics.ByName[t.Name] = t
+	}
+}
+
+// From feature level 3, a topic and its header in the keyspace are kept in sync (I22). The engine updates the header when it creates
+// or deletes a topic. topicMirror updates the topic when a command of internal/kv changes the header.
+
+// AddHeader writes the header of a new topic.
+func (ks *State) AddHeader(t *topic.Topic) {
+	if ks.Level >= feature.Level3 && !ks.Mirroring {
+		store.MustRead(ks.Writer().PutStream(store.KeyOf(t.Name), kv.Expiry{}))
+	}
+}
+
+// DeleteHeader deletes the header of a topic that has been removed from Engine.topics.
+func (ks *State) DeleteHeader(t *topic.Topic) {
+	if ks.Level >= feature.Level3 && !ks.Mirroring {
+		_, err := ks.Writer().Delete(store.KeyOf(t.Name))
+		store.MustRead(err)
+	}
+}
+
+// replyBytes bounds a reply that is made under the engine's lock. It holds the longest string of feature level 3.
+const replyBytes = kv.StringBytesMax + 64<<10

@@ -1,0 +1,300 @@
+package keyspace
+
+import (
+	"encoding/binary"
+	"math"
+	"slices"
+	"sort"
+
+	"github.com/cockroachdb/pebble/v2"
+
+	"tercet.dev/tercet/engine/internal/order"
+	"tercet.dev/tercet/engine/internal/proto"
+	"tercet.dev/tercet/engine/internal/store"
+	"tercet.dev/tercet/engine/internal/topic"
+	"tercet.dev/tercet/internal/codec"
+	"tercet.dev/tercet/internal/errs"
+	"tercet.dev/tercet/internal/feature"
+	"tercet.dev/tercet/internal/glob"
+)
+
+// This file implements Valkey's key commands (expiry, delete, rename) for topics and strings. From
+// feature level 3 on it handles only topics; see keyspace.go.
+//
+// Expiry is deterministic: each Raft entry first drops the keys that have expired by its timestamp.
+// A query compares deadlines with the reader's clock.
+
+// StringKey is a key that holds a string.
+type StringKey struct {
+	Name                 string
+	Inc                  uint64
+	Value                []byte
+	Changed              uint64
+	ExpireAt, ExpireWall int64
+	Dirty                bool
+}
+
+func (ks *State) resetKeys() {
+	ks.Strings, ks.StringBytes = make(map[string]*StringKey), 0
+	ks.ByExpiry = make(map[uint64]string)
+	ks.RemovedStrings, ks.Expiries = nil, nil
+	ks.ScanList, ks.ScanVersion = nil, 0
+}
+
+func (s *StringKey) Bytes() int64 { return int64(len(s.Name)+len(s.Value)) + 128 }
+
+func (s *StringKey) appendRow(b []byte) []byte {
+	b = append(b, store.RowVersion)
+	b = codec.AppendBytes(b, s.Name)
+	b = binary.AppendUvarint(b, s.Changed)
+	b = codec.AppendVarint(b, s.ExpireAt)
+	b = codec.AppendVarint(b, s.ExpireWall)
+	return codec.AppendBytes(b, s.Value)
+}
+
+func parseString(inc uint64, row []byte) (*StringKey, error) {
+	r := proto.NewReader(row)
+	if v := r.Byte(); v != store.RowVersion {
+		return nil, store.RowError(store.RowString, v)
+	}
+	s := &StringKey{Inc: inc, Name: r.Text(), Changed: r.Uvarint(), ExpireAt: r.Varint(), ExpireWall: r.Varint(), Value: slices.Clone(r.Bytes())}
+	return s, r.Err()
+}
+
+func (ks *State) LoadString(key, v []byte) error {
+	inc, _ := store.KeyPart(key, 0)
+	s, err := parseString(inc, v)
+	if err != nil {
+		return err
+	}
+	ks.Strings[s.Name] = s
+	ks.StringBytes += s.Bytes()
+	ks.ScheduleExpiry(inc, s.Name, s.ExpireAt)
+	return nil
+}
+
+// EncodeStrings puts changed strings into a checkpoint.
+func (ks *State) EncodeStrings(batch *pebble.Batch) {
+	for _, name := range order.SortedWhere(ks.Strings, func(s *StringKey) bool { return s.Dirty }) {
+		s := ks.Strings[name]
+		s.Dirty = false
+		ks.Put(batch, s.appendRow(nil), store.RowString, s.Inc)
+	}
+}
+
+// AppendStrings appends all strings in their canonical form.
+func (ks *State) AppendStrings(b []byte) []byte {
+	b = binary.AppendUvarint(b, uint64(len(ks.Strings)))
+	for _, name := range order.SortedKeys(ks.Strings) {
+		b = binary.AppendUvarint(b, ks.Strings[name].Inc)
+		b = ks.Strings[name].appendRow(b)
+	}
+	return b
+}
+
+// ScheduleExpiry schedules a key's expiry at cluster time at; 0 means never.
+func (ks *State) ScheduleExpiry(inc uint64, name string, at int64) {
+	if at == 0 {
+		delete(ks.ByExpiry, inc)
+		return
+	}
+	if len(ks.Expiries) > 2*len(ks.ByExpiry)+64 {
+		ks.rebuildExpiries()
+	}
+	ks.ByExpiry[inc] = name
+	ks.Expiries.Push(order.Timer{At: at, Off: inc})
+}
+
+// rebuildExpiries rebuilds the expiry heap without its stale timers.
+func (ks *State) rebuildExpiries() {
+	ks.Expiries = ks.Expiries[:0]
+	for inc, name := range ks.ByExpiry {
+		if t := ks.Topics.ByName[name]; t != nil && t.Inc == inc && t.ExpireAt != 0 {
+			ks.Expiries.Push(order.Timer{At: t.ExpireAt, Off: inc})
+		} else if s := ks.Strings[name]; s != nil && s.Inc == inc && s.ExpireAt != 0 {
+			ks.Expiries.Push(order.Timer{At: s.ExpireAt, Off: inc})
+		}
+	}
+}
+
+// SampleSize is the number of keys sampled for the average TTL. It is small because sampling
+// blocks Apply.
+const SampleSize = 1000
+
+// StringAt returns the string of that name that exists at now.
+func (ks *State) StringAt(name string, now int64) *StringKey {
+	if s := ks.Strings[name]; s != nil && (s.ExpireAt == 0 || s.ExpireAt > now) {
+		return s
+	}
+	return nil
+}
+
+func (ks *State) DropString(s *StringKey) {
+	ks.NoteKey(s.Name)
+	delete(ks.Strings, s.Name)
+	delete(ks.ByExpiry, s.Inc)
+	ks.StringBytes -= s.Bytes()
+	ks.RemovedStrings = append(ks.RemovedStrings, s.Inc)
+	ks.KeyCreatedOrDeleted(s.Name)
+}
+
+func (ks *State) Exists(name string) bool {
+	return ks.Topics.ByName[name] != nil || ks.Strings[name] != nil
+}
+
+// Version returns what WATCH compares: the Raft index of the key's last change. For a missing key
+// it is the last index at which any key in the same hash bucket was created or deleted.
+func (ks *State) Version(name string, now int64) uint64 {
+	if t := ks.Topics.TopicAt(name, now); t != nil {
+		return t.Changed
+	}
+	if ks.Level >= feature.Level3 {
+		return ks.VersionOf(name, ks.Stat(name, now))
+	}
+	if s := ks.StringAt(name, now); s != nil {
+		return s.Changed
+	}
+	if ks.Exists(name) {
+		return math.MaxUint64 // expired, but not dropped until the next entry
+	}
+	return ks.Gone[store.AbsentBucket(name)]
+}
+
+// Appended notifies blocked readers that the topic may have new entries.
+func (ks *State) Appended(t *topic.Topic) {
+	if ks.Effects != nil && t.Open == nil {
+		ks.Effects.Appended = append(ks.Effects.Appended, t.Name)
+	}
+}
+
+// ChangedKey marks t or s, whichever is not nil, as changed by the current entry.
+func (ks *State) ChangedKey(t *topic.Topic, s *StringKey) {
+	if t != nil {
+		t.Changed, t.Dirty = ks.Index, true
+		ks.NoteKey(t.Name)
+	}
+	if s != nil {
+		s.Changed, s.Dirty = ks.Index, true
+		ks.NoteKey(s.Name)
+	}
+	ks.DirtyBytes.Add(64)
+}
+
+// FindStream returns a key's topic, or nil and an error code if the key is missing or has another type.
+func (ks *State) FindStream(key string) (*topic.Topic, errs.Code) {
+	if t := ks.Topics.ByName[key]; t != nil {
+		return t, errs.OK
+	}
+	if ks.HoldsValue(key, ks.Stamp.Cluster) {
+		return nil, errs.WrongType
+	}
+	return nil, errs.TopicNotFound
+}
+
+func (ks *State) KeyInfo(name string, now int64) proto.KeyInfo {
+	k := proto.KeyInfo{Name: name, TTL: -1, Version: ks.Version(name, now)}
+	var at, wall int64
+	if t := ks.Topics.TopicAt(name, now); t != nil {
+		k.Type, at, wall = proto.KeyStream, t.ExpireAt, t.ExpireWall
+	} else if s := ks.StringAt(name, now); s != nil {
+		k.Type, at, wall = proto.KeyString, s.ExpireAt, s.ExpireWall
+	}
+	if at != 0 {
+		k.TTL, k.ExpiresAt = at-now, wall
+	}
+	return k
+}
+
+// keyName is a key and its incarnation. SCAN orders keys by incarnation, which is stable while a
+// key exists.
+type keyName struct {
+	inc  uint64
+	Name string
+}
+
+// hasKey reports whether the key still exists with the same incarnation.
+func (ks *State) hasKey(k keyName) bool {
+	if t := ks.Topics.ByName[k.Name]; t != nil {
+		return t.Inc == k.inc
+	}
+	s := ks.Strings[k.Name]
+	return s != nil && s.Inc == k.inc
+}
+
+// SortedKeyspace returns the keys sorted by incarnation. Unless whole is set, it may return a stale
+// cached list, which can include deleted keys and lack newer ones (all with higher incarnations).
+// Rebuilding the list adds its length to work.
+func (ks *State) SortedKeyspace(whole bool, work *int) (keys []keyName, isWhole bool) {
+	ks.scanMu.Lock()
+	defer ks.scanMu.Unlock()
+	changing := ks.Applying && ks.Absent == ks.Index // keys can change again within this entry without a new version
+	whole = whole || ks.Applying                     // caches differ between replicas, whose results must not
+	isWhole = ks.ScanVersion == ks.Absent && len(ks.ScanList) == len(ks.Topics.ByName)+len(ks.Strings) && !changing
+	if isWhole || !whole && len(ks.ScanList) <= 2*(len(ks.Topics.ByName)+len(ks.Strings)) && ks.ScanList != nil {
+		return ks.ScanList, isWhole
+	}
+	list := make([]keyName, 0, len(ks.Topics.ByName)+len(ks.Strings))
+	*work += cap(list)
+	for name, t := range ks.Topics.ByName {
+		list = append(list, keyName{t.Inc, name})
+	}
+	for name, s := range ks.Strings {
+		list = append(list, keyName{s.Inc, name})
+	}
+	slices.SortFunc(list, func(a, b keyName) int {
+		if a.inc < b.inc {
+			return -1
+		}
+		return 1
+	})
+	if !changing {
+		ks.ScanList, ks.ScanVersion = list, ks.Absent
+	}
+	return list, true
+}
+
+// scanWork limits the pattern-matching steps of one SCAN call, because SCAN blocks Apply.
+const scanWork = 1 << 22
+
+func (ks *State) ScanKeys(s *proto.StreamQuery, now int64, out *proto.StreamAnswer) error {
+	keys, whole := ks.SortedKeyspace(s.Count == 0, proto.AnswerWork(out))
+	count := s.Count
+	if count == 0 {
+		count = math.MaxUint64
+	}
+	room := proto.ReplyBudget{Left: proto.AnswerBytes}
+	last, steps := s.Cursor, 0
+	defer func() { *proto.AnswerWork(out) += steps }()
+	behind := func() int { return sort.Search(len(keys), func(i int) bool { return keys[i].inc > last }) }
+	for i := behind(); ; i++ {
+		if i == len(keys) && !whole {
+			keys, whole = ks.SortedKeyspace(true, proto.AnswerWork(out))
+			i = behind()
+		}
+		if i == len(keys) {
+			return nil
+		}
+		k := keys[i]
+		if !ks.hasKey(k) {
+			continue // deleted keys do not count towards the page size
+		}
+		if count == 0 || steps >= scanWork {
+			out.Next = last
+			return nil
+		}
+		count--
+		steps++
+		info := proto.KeyInfo{}
+		if s.Match == "" || glob.MatchCounting(s.Match, k.Name, &steps) {
+			info = ks.KeyInfo(k.Name, now)
+		}
+		if info.Type != proto.KeyNone && (s.Type == "" || s.Type == info.Type.String()) {
+			if !room.Charge(uint64(len(k.Name))+32, len(out.Keys) == 0) {
+				out.Next = last
+				return nil
+			}
+			out.Keys = append(out.Keys, info)
+		}
+		last = k.inc
+	}
+}
