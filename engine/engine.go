@@ -15,7 +15,7 @@ import (
 	"tercet.dev/tercet/engine/internal/idempotency"
 	"tercet.dev/tercet/engine/internal/keyed"
 	"tercet.dev/tercet/engine/internal/keyspace"
-	"tercet.dev/tercet/engine/internal/proto"
+	"tercet.dev/tercet/engine/internal/publish"
 	"tercet.dev/tercet/engine/internal/session"
 	"tercet.dev/tercet/engine/internal/store"
 	"tercet.dev/tercet/engine/internal/topic"
@@ -85,19 +85,6 @@ type Engine struct {
 	speculations speculationHost
 }
 
-// publishState holds the messages of the running publish command between their validation and their addition to a topic.
-type publishState struct {
-	*store.Store
-	Topics *topic.Set
-	Groups *group.Set
-	Delays *delay.Set
-	Dedup  *idempotency.Keys
-
-	heads []recordHeadNote
-	// specials is empty if no message has options, and otherwise parallel to heads.
-	specials []special
-}
-
 // shardState is the whole state of one shard.
 type shardState struct {
 	*store.Store
@@ -109,7 +96,7 @@ type shardState struct {
 	Delays    *delay.Set
 	Uploads   *upload.Set
 	Keyspace  *keyspace.State
-	Publisher *publishState
+	Publisher *publish.Publisher
 
 	// The following fields describe the entry being applied.
 
@@ -134,7 +121,7 @@ func newShard(c store.Config) *shardState {
 	us := &upload.Set{Store: st, Topics: ts, Delays: dq}
 	return &shardState{Store: st, Sessions: &session.Table{}, Documents: &document.Tables{Store: st}, Topics: ts, Groups: gs,
 		Dedup: ik, Delays: dq, Uploads: us, Keyspace: &keyspace.State{Store: st, Topics: ts, Groups: gs, Uploads: us},
-		Publisher: &publishState{Store: st, Topics: ts, Groups: gs, Delays: dq, Dedup: ik}}
+		Publisher: &publish.Publisher{Store: st, Topics: ts, Groups: gs, Delays: dq, Dedup: ik}}
 }
 
 // speculationHost starts speculations on a shard, and tells the open one what later entries change.
@@ -151,14 +138,6 @@ func (h *speculationHost) awaitEarlier(at int64) bool {
 	}
 	<-s.closed
 	return true
-}
-
-// recordHeadNote holds a record's location and metadata, saved while a publish is validated.
-type recordHeadNote struct {
-	start, size uint32
-	body        uint32
-	retention   uint32
-	key         proto.HashedKey
 }
 
 // Applied returns the index and term of the last applied entry.

@@ -10,7 +10,7 @@ import (
 func applyStreamAdd(sh *shardState, in *proto.Reader, end uint32, res *proto.Result) error {
 	var v proto.AddView
 	v.Parse(in)
-	sh.Publisher.beginPublish()
+	sh.Publisher.BeginPublish()
 	var rec proto.Record
 	for n := 0; n == 0 || len(in.Rest) > 0; n++ {
 		start := end - uint32(len(in.Rest))
@@ -18,7 +18,7 @@ func applyStreamAdd(sh *shardState, in *proto.Reader, end uint32, res *proto.Res
 		if in.Failed {
 			break
 		}
-		if code := sh.Publisher.addRecord(&rec, start, end-uint32(len(in.Rest))-start); res.Code == errs.OK {
+		if code := sh.Publisher.AddRecord(&rec, start, end-uint32(len(in.Rest))-start); res.Code == errs.OK {
 			res.Code = code
 		}
 	}
@@ -55,11 +55,11 @@ func applyLargeAdd(sh *shardState, v *proto.AddView, rec *proto.Record, res *pro
 			return err
 		}
 	}
-	sh.Uploads.EndLarge(u, sh.Topics.ByName[string(v.Key)], sh.Publisher.heads[0].retention, res)
+	sh.Uploads.EndLarge(u, sh.Topics.ByName[string(v.Key)], sh.Publisher.Records[0].Retention, res)
 	return nil
 }
 
-// add appends the entries that addRecord has collected.
+// add appends the entries that AddRecord has collected.
 func add(sh *shardState, v *proto.AddView, res *proto.Result) error {
 	t := sh.Topics.ByName[string(v.Key)]
 	if t == nil {
@@ -88,9 +88,9 @@ func add(sh *shardState, v *proto.AddView, res *proto.Result) error {
 			return nil
 		}
 	}
-	publish := sh.Publisher.publishAt
-	if len(sh.Publisher.heads) > 1 && t.Settings != (proto.TopicSettings{}) {
-		publish = sh.Publisher.publishEach
+	publish := sh.Publisher.PublishAt
+	if len(sh.Publisher.Records) > 1 && t.Settings != (proto.TopicSettings{}) {
+		publish = sh.Publisher.PublishEach
 	}
 	if err := publish(t, id, res); err != nil || res.Code != errs.OK {
 		return err
@@ -156,7 +156,7 @@ func applyStreamSetID(sh *shardState, c *proto.StreamSetID, res *proto.Result) e
 			return nil
 		}
 	}
-	if !proto.IdsLeft(c.ID, sh.Publisher.idsNeeded(t, 0)) {
+	if !proto.IdsLeft(c.ID, sh.Publisher.IdsNeeded(t, 0)) {
 		res.Code = errs.StreamExhausted
 		return nil
 	}

@@ -150,7 +150,7 @@ func copyEntries(sh *shardState, t, src *topic.Topic, items []group.CopyItem, re
 		t.CountAdded(b.Expiry(b.Count - 1))
 		if it.Block != nil {
 			t.Published++
-			t.Bytes += sh.Publisher.publishedSize(uint32(len(data)-start), uint32(c.Size()))
+			t.Bytes += sh.Publisher.PublishedSize(uint32(len(data)-start), uint32(c.Size()))
 		}
 	}
 	b.Data = data

@@ -93,14 +93,14 @@ func applyUploadCommit(sh *shardState, r *proto.Reader, end uint32, res *proto.R
 		res.Code = errs.Conflict
 		return nil
 	}
-	sh.Publisher.beginPublish()
-	if res.Code = sh.Publisher.addRecord(&rec, start, size); res.Code != errs.OK {
+	sh.Publisher.BeginPublish()
+	if res.Code = sh.Publisher.AddRecord(&rec, start, size); res.Code != errs.OK {
 		return nil
 	}
-	if err := sh.Publisher.publish(sh.Topics.ByInc[u.Topic], res); err != nil || res.Code != errs.OK {
+	if err := sh.Publisher.Publish(sh.Topics.ByInc[u.Topic], res); err != nil || res.Code != errs.OK {
 		return err
 	}
-	sh.Uploads.EndLarge(u, sh.Topics.ByInc[u.Topic], sh.Publisher.heads[0].retention, res)
+	sh.Uploads.EndLarge(u, sh.Topics.ByInc[u.Topic], sh.Publisher.Records[0].Retention, res)
 	return nil
 }
 

@@ -1,0 +1,345 @@
+package publish
+
+import (
+	"math"
+	"time"
+
+	"tercet.dev/tercet/engine/internal/delay"
+	"tercet.dev/tercet/engine/internal/group"
+	"tercet.dev/tercet/engine/internal/idempotency"
+	"tercet.dev/tercet/engine/internal/keyed"
+	"tercet.dev/tercet/engine/internal/pack"
+	"tercet.dev/tercet/engine/internal/proto"
+	"tercet.dev/tercet/engine/internal/store"
+	"tercet.dev/tercet/engine/internal/topic"
+	"tercet.dev/tercet/internal/errs"
+	"tercet.dev/tercet/internal/feature"
+	"tercet.dev/tercet/internal/limits"
+)
+
+// Publisher holds the messages of the running publish command between their validation and their addition to a topic.
+type Publisher struct {
+	*store.Store
+	Topics *topic.Set
+	Groups *group.Set
+	Delays *delay.Set
+	Dedup  *idempotency.Keys
+
+	Records []recordInfo
+	// options is empty if no message has options, and otherwise parallel to heads.
+	options []publishOptions
+}
+
+// recordInfo holds a record's location and metadata, saved while a publish is validated.
+type recordInfo struct {
+	start, size uint32
+	body        uint32
+	Retention   uint32
+	key         proto.HashedKey
+}
+
+// publishOptions holds the optional attributes of a message being published.
+type publishOptions struct {
+	delay           uint32 // seconds
+	byDefault       bool   // the retention is the topic's default
+	key, deployment []byte
+}
+
+// fullSize returns the message's size, including the parts of a large message.
+func (h *recordInfo) fullSize() uint32 { return max(h.size, h.body) }
+
+// PublishedSize is what a message adds to its topic's published bytes. Below level 4 the parts of a large message do not count.
+func (pb *Publisher) PublishedSize(record, whole uint32) uint64 {
+	if pb.Level < feature.Level4 {
+		return uint64(record)
+	}
+	return uint64(max(record, whole))
+}
+
+func (pb *Publisher) BeginPublish() {
+	pb.Records, pb.options = pb.Records[:0], pb.options[:0]
+}
+
+// AddRecord validates a record, apart from the topic's settings, and adds it to the pending publish (e.heads).
+func (pb *Publisher) AddRecord(rec *proto.Record, start, size uint32) (code errs.Code) {
+	body := len(rec.Body)
+	switch {
+	case rec.Flags&proto.RecordLarge != 0:
+		l, _ := proto.ParseLarge(rec.Body)
+		body = int(l.Bytes)
+		if body > limits.LargeMessageBytesMax {
+			code = errs.MessageTooLarge
+		}
+	case rec.Flags&proto.RecordFields != 0:
+		if body > limits.FieldsBytesMax {
+			code = errs.MessageTooLarge
+		}
+	case body > limits.MessageBytesMax:
+		code = errs.MessageTooLarge
+	}
+	if rec.Flags&(proto.RecordDelay|proto.RecordKey|proto.RecordDeployment|proto.RecordDefault) != 0 || len(pb.options) > 0 {
+		for len(pb.options) < len(pb.Records) {
+			pb.options = append(pb.options, publishOptions{})
+		}
+		switch {
+		case rec.Delay > math.MaxUint32, len(rec.Key) > limits.IdempotencyKeyBytesMax, len(rec.Deployment) > limits.NameBytesMax,
+			rec.Flags&proto.RecordDefault != 0 && rec.Retention != 0, rec.Delay > rec.Retention && rec.Retention > 0:
+			code = errs.BadRequest
+		}
+		pb.options = append(pb.options, publishOptions{delay: uint32(rec.Delay), byDefault: rec.Flags&proto.RecordDefault != 0, key: rec.Key, deployment: rec.Deployment})
+	}
+	pb.Records = append(pb.Records, recordInfo{start: start, size: size, body: uint32(body), Retention: uint32(min(rec.Retention, math.MaxUint32))})
+	if rec.Headers > 0 && pb.Level >= proto.KeyLevel {
+		pb.Records[len(pb.Records)-1].key = rec.MessageKey()
+	}
+	return code
+}
+
+// Publish appends the pending messages (e.heads) to the topic, all or none.
+func (pb *Publisher) Publish(t *topic.Topic, res *proto.Result) error {
+	return pb.PublishAt(t, proto.StreamID{}, res)
+}
+
+// PublishAt is publish with an explicit first stream ID, which must be above the topic's last. With 0-0 the ID is generated.
+func (pb *Publisher) PublishAt(t *topic.Topic, at proto.StreamID, res *proto.Result) error {
+	n := len(pb.Records)
+	if t.Settings != (proto.TopicSettings{}) || len(pb.options) > 0 {
+		if code, err := pb.applyTopicLimits(t); code != errs.OK || err != nil {
+			res.Code = code
+			return err
+		}
+	}
+	id, ok := t.NextStreamID(uint64(pb.CommandTime().Wall), pb.IdsNeeded(t, n))
+	if at != (proto.StreamID{}) {
+		id, ok = at, proto.IdsLeft(at, pb.IdsNeeded(t, 0))
+	}
+	if !ok {
+		res.Code = errs.StreamExhausted
+		return nil
+	}
+	// Validation is complete: the publish cannot be rejected after this point.
+	plain := n
+	if len(pb.options) > 0 {
+		var err error
+		if plain, err = pb.classify(t, res); err != nil {
+			return err
+		}
+	}
+	p := &res.Published
+	p.Shard, p.Index, p.Pos, p.Count = pb.Config.Shard, pb.Index, pb.Pos, uint32(n)
+	b := t.Open
+	if plain > 0 {
+		b = pb.Topics.BlockOf(t, plain)
+		p.Offset, p.Stream = b.End(), id
+	}
+	for i := range pb.Records {
+		h := &pb.Records[i]
+		if p.Kinds != nil && p.Kinds[i] != proto.KindPlain {
+			if p.Kinds[i] == proto.KindDelayed {
+				due := pb.Stamp.Cluster + int64(pb.options[i].delay)*1000
+				pb.Delays.Stage(t, topic.StagedMessage{Pos: pb.Pos, Start: h.start, Size: h.size, Whole: h.fullSize(), Due: due, Retention: h.Retention,
+					Dep: pb.Topics.DeploymentOf(pb.options[i].deployment), Key: h.key})
+			}
+			pb.Pos++
+			if p.Kinds[i] == proto.KindDelayed {
+				t.Published++
+				t.Bytes += pb.PublishedSize(h.size, h.fullSize())
+			}
+			continue
+		}
+		b.Add(pb.Pos, h.Retention, int(h.size), int(h.fullSize()))
+		b.AddID(id)
+		b.AddKey(h.key)
+		id.Seq++
+		if len(pb.options) > 0 {
+			b.AddDep(pb.Topics.DeploymentOf(pb.options[i].deployment))
+		} else if b.Deps != nil {
+			b.AddDep(0)
+		}
+		if b.Own {
+			b.Starts = append(b.Starts, b.OwnRecord(pb.Entry, h.start, h.size))
+		} else {
+			b.Starts = append(b.Starts, h.start)
+			if k := len(t.Ranges); k > 0 && t.Ranges[k-1].To == h.start {
+				t.Ranges[k-1].To = h.start + h.size
+			} else {
+				t.Ranges = append(t.Ranges, pack.Range{From: h.start, To: h.start + h.size})
+			}
+		}
+		t.Bytes += pb.PublishedSize(h.size, h.fullSize())
+		t.CountAdded(b.Expiry(b.Count - 1))
+		pb.Pos++
+	}
+	t.Changed = pb.Index
+	t.Dirty = true
+	if plain == 0 {
+		return nil
+	}
+	t.Next += uint64(plain)
+	t.Last = b.StreamOf(b.Count - 1)
+	t.Published += uint64(plain)
+	keyed.NoticePublish(pb.Groups, t)
+	for _, g := range group.Of(t).Waiting {
+		pb.Groups.RecheckWaiters(g)
+	}
+	return nil
+}
+
+// PublishEach publishes the pending messages one by one, so that the topic's settings can reject some and accept the rest.
+func (pb *Publisher) PublishEach(t *topic.Topic, _ proto.StreamID, res *proto.Result) error {
+	heads := pb.Records
+	defer func() { pb.Records = heads }()
+	id, ok := t.NextStreamID(uint64(pb.CommandTime().Wall), pb.IdsNeeded(t, len(heads)))
+	if !ok {
+		res.Code = errs.StreamExhausted
+		return nil
+	}
+	codes := make([]errs.Code, len(heads))
+	added := uint32(0)
+	for i := range heads {
+		pb.Records = heads[i : i+1]
+		var one proto.Result
+		if err := pb.PublishAt(t, id, &one); err != nil {
+			return err
+		}
+		if codes[i] = one.Code; one.Code != errs.OK {
+			continue
+		}
+		if added == 0 {
+			res.Published = one.Published
+		}
+		added++
+		id.Seq++
+	}
+	res.Published.Count = added
+	if added == 0 {
+		res.Code = codes[0]
+	}
+	if int(added) < len(heads) {
+		res.Codes = codes
+	}
+	return nil
+}
+
+// applyTopicLimits applies the topic's retention settings to the pending messages, and checks its size and depth limits.
+func (pb *Publisher) applyTopicLimits(t *topic.Topic) (errs.Code, error) {
+	s := &t.Settings
+	longest := uint32(min(int64(s.RetentionMax/time.Second), math.MaxUint32))
+	for i := range pb.Records {
+		h := &pb.Records[i]
+		if s.MessageBytesMax > 0 && int64(h.body) > s.MessageBytesMax {
+			return errs.MessageTooLarge, nil
+		}
+		if len(pb.options) > 0 && pb.options[i].byDefault {
+			h.Retention = uint32(limits.RetentionDefault / time.Second)
+			if s.RetentionDefault > 0 {
+				h.Retention = uint32(min(int64(s.RetentionDefault/time.Second), math.MaxUint32))
+			}
+		}
+		if h.Retention == 0 && s.RetentionDefault > 0 { // XADD without a retention
+			h.Retention = uint32(min(int64(s.RetentionDefault/time.Second), math.MaxUint32))
+		}
+		if longest > 0 && (h.Retention == 0 || h.Retention > longest) {
+			h.Retention = longest
+		}
+		if len(pb.options) > 0 && h.Retention > 0 && pb.options[i].delay > h.Retention {
+			return errs.BadRequest, nil
+		}
+	}
+	if s.DepthMax > 0 {
+		b, i, err := pb.Topics.FirstLive(t, nil, 0, pb.Stamp.Cluster, true)
+		if err != nil {
+			return errs.OK, err
+		}
+		held := t.Delayed + uint64(len(pb.Records))
+		switch {
+		case b == nil:
+		case pb.Level >= feature.Level3:
+			live, err := pb.Topics.Depth(t, b.Base+uint64(i), s.DepthMax-min(held, s.DepthMax))
+			if err != nil {
+				return errs.OK, err
+			}
+			held += live
+		default:
+			first := b.Base + uint64(i)
+			held += t.Next - first
+			if held > s.DepthMax && pb.Level >= feature.Level2 { // discount acknowledged messages that were dropped after the first live one
+				held -= t.Marked - t.MarksIn(t.First, first)
+			}
+		}
+		if held > s.DepthMax {
+			known, err := pb.countDuplicates(t)
+			if err != nil {
+				return errs.OK, err
+			}
+			if n := uint64(known); known < len(pb.Records) && held-n > s.DepthMax {
+				if pb.Level >= feature.Level2 {
+					pb.Topics.ScheduleDrop(t) // a full topic may get no acknowledgements, so check its head for messages that are now droppable
+				}
+				return errs.TopicFull, nil
+			}
+		}
+	}
+	return errs.OK, nil
+}
+
+// countDuplicates counts the pending messages that are duplicates by idempotency key. They do not add to the topic's depth.
+func (pb *Publisher) countDuplicates(t *topic.Topic) (n int, err error) {
+	for i := range pb.options {
+		if x := &pb.options[i]; len(x.key) > 0 {
+			_, held, err := pb.Dedup.FindKey(pb.Dedup.HashKey(t, x.deployment, x.key), pb.Stamp.Cluster)
+			if err != nil {
+				return 0, err
+			}
+			if held {
+				n++
+			}
+		}
+	}
+	return n, nil
+}
+
+// classify classifies each pending message as plain, delayed or duplicate, and records new idempotency keys. It returns the number of plain
+// messages.
+func (pb *Publisher) classify(t *topic.Topic, res *proto.Result) (plain int, err error) {
+	now := pb.Stamp.Cluster
+	p := &res.Published
+	p.Kinds = make([]proto.MessageKind, len(pb.Records))
+	for i := range pb.Records {
+		x := &pb.options[i]
+		kind := proto.KindPlain
+		if x.delay > 0 {
+			kind = proto.KindDelayed
+		}
+		if len(x.key) > 0 {
+			h := pb.Dedup.HashKey(t, x.deployment, x.key)
+			original, held, err := pb.Dedup.FindKey(h, now)
+			if err != nil {
+				return 0, err
+			}
+			if held {
+				kind = proto.KindDuplicate
+				p.Originals = append(p.Originals, original)
+			} else {
+				pb.Dedup.HoldKey(h, pb.Pos+uint32(i), kind, now, idempotency.KeyWindow(pb.Records[i].Retention))
+			}
+		}
+		p.Kinds[i] = kind
+		if kind == proto.KindPlain {
+			plain++
+		}
+	}
+	if plain == len(pb.Records) {
+		p.Kinds = nil
+	}
+	return plain, nil
+}
+
+// IdsNeeded returns how many stream IDs must remain to add n messages. It reserves one for each delayed message, which gets its ID when it is
+// due and would otherwise be lost.
+func (pb *Publisher) IdsNeeded(t *topic.Topic, n int) uint64 {
+	if pb.Level < feature.Level2 {
+		return uint64(n)
+	}
+	return uint64(n) + t.Delayed
+}
