@@ -10,6 +10,7 @@ import (
 	"tercet.dev/tercet/engine/internal/keyed"
 	"tercet.dev/tercet/engine/internal/order"
 	"tercet.dev/tercet/engine/internal/proto"
+	"tercet.dev/tercet/engine/internal/shard"
 	"tercet.dev/tercet/engine/internal/topic"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/feature"
@@ -68,7 +69,7 @@ func (e *Engine) Query(q Query) (Answer, error) {
 }
 
 // runQuery builds the answer without loading payloads. sizes holds the estimated size of each message.
-func runQuery(sh *shardState, q *proto.Query) (a proto.Answer, sizes []uint64, err error) {
+func runQuery(sh *shard.Shard, q *proto.Query) (a proto.Answer, sizes []uint64, err error) {
 	if sh.Mu.RLock(); keyed.UsesKeyIndex(sh.Groups, q) {
 		sh.Mu.RUnlock()
 		sh.Mu.Lock()
@@ -81,7 +82,7 @@ func runQuery(sh *shardState, q *proto.Query) (a proto.Answer, sizes []uint64, e
 }
 
 // queryLocked is query with mu held.
-func queryLocked(sh *shardState, q *proto.Query) (proto.Answer, []uint64, error) {
+func queryLocked(sh *shard.Shard, q *proto.Query) (proto.Answer, []uint64, error) {
 	now := max(q.Now, sh.Stamp.Cluster)
 	limit := min(max(q.Max, 1), browseMax)
 	var a proto.Answer

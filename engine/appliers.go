@@ -4,12 +4,13 @@ import (
 	"errors"
 
 	"tercet.dev/tercet/engine/internal/proto"
+	"tercet.dev/tercet/engine/internal/shard"
 	"tercet.dev/tercet/internal/errs"
 )
 
 // applier applies the body of a command, which ends at offset end of the entry. A returned error halts the node, so errors that a
 // client can cause are reported as a code in res instead.
-type applier func(sh *shardState, r proto.Reader, end uint32, res *proto.Result) error
+type applier func(sh *shard.Shard, r proto.Reader, end uint32, res *proto.Result) error
 
 // appliers is indexed by Kind. It is filled in init to avoid an initialization cycle with the transaction applier. Frequent kinds use
 // a direct call instead of an adapter, which keeps their reader on the stack.
@@ -19,17 +20,17 @@ func init() {
 	appliers = [256]applier{
 		proto.CmdInit:       parsing(applyInit),
 		proto.CmdOpenIntake: parsing(infallible(applyOpenIntake)),
-		proto.CmdTick:       func(*shardState, proto.Reader, uint32, *proto.Result) error { return nil },
-		proto.CmdPublish: func(sh *shardState, r proto.Reader, end uint32, res *proto.Result) error {
+		proto.CmdTick:       func(*shard.Shard, proto.Reader, uint32, *proto.Result) error { return nil },
+		proto.CmdPublish: func(sh *shard.Shard, r proto.Reader, end uint32, res *proto.Result) error {
 			return applyPublish(sh, &r, end, res)
 		},
-		proto.CmdReceive: func(sh *shardState, r proto.Reader, _ uint32, res *proto.Result) error {
+		proto.CmdReceive: func(sh *shard.Shard, r proto.Reader, _ uint32, res *proto.Result) error {
 			return applyReceive(sh, &r, res)
 		},
-		proto.CmdReceiveID: func(sh *shardState, r proto.Reader, _ uint32, res *proto.Result) error {
+		proto.CmdReceiveID: func(sh *shard.Shard, r proto.Reader, _ uint32, res *proto.Result) error {
 			return applyReceiveID(sh, &r, res)
 		},
-		proto.CmdSettle: func(sh *shardState, r proto.Reader, _ uint32, res *proto.Result) error {
+		proto.CmdSettle: func(sh *shard.Shard, r proto.Reader, _ uint32, res *proto.Result) error {
 			return applySettle(sh.Groups, &r, res)
 		},
 		proto.CmdShrink:  parsing(infallible(applyShrink)),
@@ -37,7 +38,7 @@ func init() {
 		proto.CmdAdvance: parsing(infallible(applyAdvance)),
 		proto.CmdLevel:   parsing(applyLevel),
 
-		proto.CmdDocument: func(sh *shardState, r proto.Reader, _ uint32, res *proto.Result) error {
+		proto.CmdDocument: func(sh *shard.Shard, r proto.Reader, _ uint32, res *proto.Result) error {
 			sh.Documents.Apply(&r, res)
 			return nil
 		},
@@ -47,22 +48,22 @@ func init() {
 		proto.CmdGroupSet:    parsing(applyGroupSet),
 		proto.CmdGroupDelete: parsing(infallible(applyGroupDelete)),
 		proto.CmdParked:      parsing(applyParked),
-		proto.CmdDelayed: func(sh *shardState, r proto.Reader, _ uint32, res *proto.Result) error {
+		proto.CmdDelayed: func(sh *shard.Shard, r proto.Reader, _ uint32, res *proto.Result) error {
 			return sh.Delays.Change(&r, res)
 		},
 		proto.CmdUploadOpen: parsing(applyUploadOpen),
-		proto.CmdUploadPart: func(sh *shardState, r proto.Reader, end uint32, res *proto.Result) error {
+		proto.CmdUploadPart: func(sh *shard.Shard, r proto.Reader, end uint32, res *proto.Result) error {
 			sh.Uploads.AddPart(&r, end, res)
 			return nil
 		},
-		proto.CmdUploadCommit: func(sh *shardState, r proto.Reader, end uint32, res *proto.Result) error {
+		proto.CmdUploadCommit: func(sh *shard.Shard, r proto.Reader, end uint32, res *proto.Result) error {
 			return applyUploadCommit(sh, &r, end, res)
 		},
 		proto.CmdUploadAbort:   parsing(infallible(applyUploadAbort)),
 		proto.CmdGroupOverride: decoded(applyGroupOverride),
 		proto.CmdHold:          applyHold,
 
-		proto.CmdStreamAdd: func(sh *shardState, r proto.Reader, end uint32, res *proto.Result) error {
+		proto.CmdStreamAdd: func(sh *shard.Shard, r proto.Reader, end uint32, res *proto.Result) error {
 			return applyStreamAdd(sh, &r, end, res)
 		},
 		proto.CmdStreamDelete:    decoded(applyStreamDelete),
@@ -81,7 +82,7 @@ func init() {
 		proto.CmdStringSet:       byLevel(infallible(applyStringSet)),
 		proto.CmdStringGetDel:    byLevel(infallible(applyStringGetDel)),
 		proto.CmdFlush:           byLevel(infallible(applyFlush)),
-		proto.CmdExec: func(sh *shardState, r proto.Reader, end uint32, res *proto.Result) error {
+		proto.CmdExec: func(sh *shard.Shard, r proto.Reader, end uint32, res *proto.Result) error {
 			return applyExec(sh, &r, end, res)
 		},
 
@@ -96,7 +97,7 @@ func init() {
 }
 
 // command applies one command that begins at offset at of the entry.
-func command(sh *shardState, cmd []byte, at uint32, res *proto.Result) error {
+func command(sh *shard.Shard, cmd []byte, at uint32, res *proto.Result) error {
 	kind, r, err := proto.OpenCommand(cmd)
 	if errors.Is(err, proto.ErrMalformed) {
 		res.Code = errs.BadRequest
@@ -109,15 +110,15 @@ func command(sh *shardState, cmd []byte, at uint32, res *proto.Result) error {
 }
 
 // parsing adapts a method that parses the body itself.
-func parsing(apply func(*shardState, *proto.Reader, *proto.Result) error) applier {
-	return func(sh *shardState, r proto.Reader, _ uint32, res *proto.Result) error { return apply(sh, &r, res) }
+func parsing(apply func(*shard.Shard, *proto.Reader, *proto.Result) error) applier {
+	return func(sh *shard.Shard, r proto.Reader, _ uint32, res *proto.Result) error { return apply(sh, &r, res) }
 }
 
 // decoded adapts a method that takes the decoded command.
-func decoded[C proto.Command](apply func(*shardState, C, *proto.Result) error) applier {
+func decoded[C proto.Command](apply func(*shard.Shard, C, *proto.Result) error) applier {
 	var none C
 	kind := &proto.Kinds[none.Kind()]
-	return func(sh *shardState, r proto.Reader, _ uint32, res *proto.Result) error {
+	return func(sh *shard.Shard, r proto.Reader, _ uint32, res *proto.Result) error {
 		c, err := kind.DecodeAll(r)
 		if err != nil {
 			res.Code = errs.BadRequest
@@ -128,8 +129,8 @@ func decoded[C proto.Command](apply func(*shardState, C, *proto.Result) error) a
 }
 
 // infallible adapts a method that cannot halt the node.
-func infallible[C any](apply func(*shardState, C, *proto.Result)) func(*shardState, C, *proto.Result) error {
-	return func(sh *shardState, c C, res *proto.Result) error {
+func infallible[C any](apply func(*shard.Shard, C, *proto.Result)) func(*shard.Shard, C, *proto.Result) error {
+	return func(sh *shard.Shard, c C, res *proto.Result) error {
 		apply(sh, c, res)
 		return nil
 	}

@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"math"
 	"slices"
-	"time"
 
 	"github.com/cespare/xxhash/v2"
 
@@ -13,14 +12,12 @@ import (
 	"tercet.dev/tercet/engine/internal/order"
 	"tercet.dev/tercet/engine/internal/proto"
 	"tercet.dev/tercet/engine/internal/session"
+	"tercet.dev/tercet/engine/internal/shard"
 	"tercet.dev/tercet/engine/internal/store"
-	"tercet.dev/tercet/engine/internal/topic"
 	"tercet.dev/tercet/engine/internal/upload"
 	"tercet.dev/tercet/engine/internal/waiter"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/feature"
-	"tercet.dev/tercet/internal/kv"
-	"tercet.dev/tercet/internal/limits"
 )
 
 // Apply applies a committed entry and appends one Result per command to results, in entry order. It must be called from one goroutine
@@ -50,27 +47,27 @@ func (e *Engine) Apply(index, term uint64, entry []byte, results []Result, fx *E
 		e.shard.Fail(err)
 		return results, err
 	}
-	if invariants && !e.shard.SeeLaterRows && e.shard.beforeStore == nil {
+	if invariants && !e.shard.SeeLaterRows && e.shard.BeforeStore == nil {
 		checkInvariants(e.shard)
 	}
 	return results, nil
 }
 
-func applyEntry(sh *shardState, index, term uint64, entry []byte, results []proto.Result, fx *proto.Effects) (_ []proto.Result, err error) {
+func applyEntry(sh *shard.Shard, index, term uint64, entry []byte, results []proto.Result, fx *proto.Effects) (_ []proto.Result, err error) {
 	defer sh.RecoverPageFault(&err)
 	r := proto.NewReader(entry)
 	head, err := proto.ParseEntryHead(&r)
 	if err != nil {
 		return results, err
 	}
-	sh.begin(index, term, entry, fx)
-	defer sh.end()
+	sh.Begin(index, term, entry, fx)
+	defer sh.End()
 	sh.RaiseStamp(head.Stamp)
-	sh.closeIdleSessions()
+	sh.CloseIdleSessions()
 	if len(sh.Uploads.ByID) > 0 {
 		sh.Uploads.EndUploads(func(u *upload.Upload) bool { return u.Deadline <= sh.Stamp.Cluster })
 	}
-	sh.expireKeys()
+	sh.ExpireKeys()
 	if sh.Level < feature.Level4 {
 		sh.Keyspace.SweepKeys()
 	}
@@ -124,21 +121,21 @@ func applyEntry(sh *shardState, index, term uint64, entry []byte, results []prot
 		}
 		sh.Groups.Pager.Trim()
 	}
-	if sh.Level >= feature.Level4 && !sh.fenced { // runs last, so that a transaction commits against the rows that the leader validated
+	if sh.Level >= feature.Level4 && !sh.Fenced { // runs last, so that a transaction commits against the rows that the leader validated
 		sh.Keyspace.SweepKeys()
 	}
 	if err := sh.Groups.DropAcknowledged(); err != nil {
 		return results, err
 	}
-	if err := sh.writeEntry(entry); err != nil {
+	if err := sh.WriteEntry(entry); err != nil {
 		return results, err
 	}
 	sh.Chain = chainHash(sh.Chain, index, entry)
-	sh.Stamp.Cluster += sh.advance
-	sh.Stamp.Wall += sh.advance
-	if sh.advance > 0 {
+	sh.Stamp.Cluster += sh.Advance
+	sh.Stamp.Wall += sh.Advance
+	if sh.Advance > 0 {
 		for _, in := range sh.Sessions.ByID {
-			in.LastActive += sh.advance // an artificial clock advance must not make sessions time out
+			in.LastActive += sh.Advance // an artificial clock advance must not make sessions time out
 		}
 	}
 	sh.Groups.FoldNextGroup()
@@ -158,22 +155,6 @@ func chainHash(chain, index uint64, entry []byte) uint64 {
 	binary.LittleEndian.PutUint64(head[8:], index)
 	binary.LittleEndian.PutUint64(head[16:], xxhash.Sum64(entry))
 	return xxhash.Sum64(head[:])
-}
-
-func (sh *shardState) begin(index, term uint64, entry []byte, fx *proto.Effects) {
-	sh.Index, sh.Term = index, term
-	sh.Applying, sh.Entry, sh.Effects, sh.Pos = true, entry, fx, uint32(sh.Incarnations/store.RecoverySkip)<<24
-	sh.advance, sh.copied, sh.fenced, sh.committed = 0, 0, false, false
-	sh.effectsApplied, sh.rowsBefore = 0, sh.Keyspace.Rows.Hash
-	sh.Keyspace.Rows.BeginEntry()
-	sh.Keyspace.Budget, sh.Keyspace.RowBytesExempt = kv.Budget{Command: limits.StepWorkMax}, 0
-	sh.Topics.Open, sh.Delays.Staging, sh.Uploads.NewParts, sh.Uploads.NewLarge = sh.Topics.Open[:0], sh.Delays.Staging[:0], sh.Uploads.NewParts[:0], sh.Uploads.NewLarge[:0]
-	sh.Groups.Begin()
-}
-
-func (sh *shardState) end() {
-	sh.Applying, sh.Entry, sh.Effects = false, nil, nil
-	sh.PublishLevelAndSecret()
 }
 
 // ApplyEmpty advances the applied index over an entry that has no commands, such as a Raft no-op.
@@ -240,22 +221,7 @@ func compare[T ~string](a, b T) int {
 	return 0
 }
 
-// closeIdleSessions closes the client sessions that have been idle for longer than IntakeSilenceMax.
-func (sh *shardState) closeIdleSessions() {
-	for id, in := range sh.Sessions.ByID { // I10. Sessions close independently, so map order does not affect the state.
-		if sh.Stamp.Cluster-in.LastActive > int64(limits.IntakeSilenceMax/time.Millisecond) {
-			sh.closeSession(id)
-		}
-	}
-}
-
-func (sh *shardState) closeSession(id proto.IntakeID) {
-	sh.Uploads.EndUploads(func(u *upload.Upload) bool { return u.Intake == id })
-	delete(sh.Sessions.ByID, id)
-	sh.Sessions.Removed = append(sh.Sessions.Removed, id)
-}
-
-func applyInit(sh *shardState, r *proto.Reader, res *proto.Result) error {
+func applyInit(sh *shard.Shard, r *proto.Reader, res *proto.Result) error {
 	id, secret, level, refound := r.Text(), r.Bytes(), r.UpTo(math.MaxUint32), r.Bool()
 	if r.Err() != nil || id == "" {
 		res.Code = errs.BadRequest
@@ -267,7 +233,7 @@ func applyInit(sh *shardState, r *proto.Reader, res *proto.Result) error {
 	switch {
 	case sh.ClusterID == "":
 		sh.ClusterID, sh.Secret = id, slices.Clone(secret)
-		sh.setLevel(uint32(level))
+		sh.SetLevel(uint32(level))
 	case refound:
 		sh.ClusterID = id
 		if len(secret) > 0 {
@@ -292,7 +258,7 @@ func skipCounters(gs *group.Set) {
 	}
 }
 
-func applyOpenIntake(sh *shardState, r *proto.Reader, res *proto.Result) {
+func applyOpenIntake(sh *shard.Shard, r *proto.Reader, res *proto.Result) {
 	node, nonce := proto.NodeID(r.Bytes()), r.Uvarint()
 	if r.Err() != nil || node == "" {
 		res.Code = errs.BadRequest
@@ -308,7 +274,7 @@ func applyOpenIntake(sh *shardState, r *proto.Reader, res *proto.Result) {
 			res.Intake, res.Repeat = id, true
 			continue
 		}
-		sh.closeSession(id)
+		sh.CloseSession(id)
 	}
 	if res.Intake != 0 {
 		return
@@ -319,7 +285,7 @@ func applyOpenIntake(sh *shardState, r *proto.Reader, res *proto.Result) {
 	res.Intake = id
 }
 
-func applyShrink(sh *shardState, r *proto.Reader, res *proto.Result) {
+func applyShrink(sh *shard.Shard, r *proto.Reader, res *proto.Result) {
 	node, epoch := proto.NodeID(r.Bytes()), r.Uvarint()
 	i := slices.Index(sh.InSync.Nodes, node)
 	switch {
@@ -335,7 +301,7 @@ func applyShrink(sh *shardState, r *proto.Reader, res *proto.Result) {
 	}
 }
 
-func applyExpand(sh *shardState, r *proto.Reader, res *proto.Result) {
+func applyExpand(sh *shard.Shard, r *proto.Reader, res *proto.Result) {
 	node, epoch := proto.NodeID(r.Bytes()), r.Uvarint()
 	switch {
 	case r.Err() != nil:
@@ -359,46 +325,17 @@ func setInSync(st *store.Store, nodes []proto.NodeID) {
 	}
 }
 
-// ensureTopic returns the topic, creating it if needed, or the error code that prevents its creation.
-func (sh *shardState) ensureTopic(name []byte) (*topic.Topic, errs.Code) {
-	if t := sh.Topics.ByName[string(name)]; t != nil {
-		return t, errs.OK
-	}
-	if !sh.ValidTopicName(string(name)) {
-		return nil, errs.InvalidName
-	}
-	if len(sh.Topics.ByName) >= limits.TopicsMax {
-		return nil, errs.TooManyTopics
-	}
-	if sh.Keyspace.HoldsValue(string(name), sh.Stamp.Cluster) {
-		return nil, errs.WrongType
-	}
-	sh.Incarnations++
-	t := topic.New(string(name), sh.Incarnations)
-	t.Dirty = true
-	t.Changed = sh.Index
-	sh.NoteKey(t.Name)
-	sh.Topics.ByName[t.Name], sh.Topics.ByInc[t.Inc] = t, t
-	sh.Keyspace.AddHeader(t)
-	sh.Absent = sh.Index
-	sh.DirtyBytes.Add(int64(len(name)) + 64)
-	if sh.Effects != nil {
-		sh.Effects.Topics = true
-	}
-	return t, errs.OK
-}
-
-func applyAdvance(sh *shardState, r *proto.Reader, res *proto.Result) {
+func applyAdvance(sh *shard.Shard, r *proto.Reader, res *proto.Result) {
 	ms := r.UpTo(proto.AdvanceLimit)
 	if r.Err() != nil {
 		res.Code = errs.BadRequest
 		return
 	}
 	// The advance takes effect with the next entry, so that all messages of an entry have the same timestamp.
-	sh.advance += int64(ms)
+	sh.Advance += int64(ms)
 }
 
-func applyLevel(sh *shardState, r *proto.Reader, res *proto.Result) error {
+func applyLevel(sh *shard.Shard, r *proto.Reader, res *proto.Result) error {
 	level := r.UpTo(math.MaxUint32)
 	if r.Err() != nil {
 		res.Code = errs.BadRequest
@@ -408,7 +345,7 @@ func applyLevel(sh *shardState, r *proto.Reader, res *proto.Result) error {
 		return &proto.UnknownError{What: "feature level", Value: level}
 	}
 	if uint32(level) > sh.Level {
-		sh.setLevel(uint32(level))
+		sh.SetLevel(uint32(level))
 	}
 	return nil
 }

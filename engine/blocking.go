@@ -3,12 +3,13 @@ package engine
 import (
 	"tercet.dev/tercet/engine/internal/keyspace"
 	"tercet.dev/tercet/engine/internal/proto"
+	"tercet.dev/tercet/engine/internal/shard"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/feature"
 	"tercet.dev/tercet/internal/kv"
 )
 
-func applyBlockingCall(sh *shardState, c *proto.BlockingCall, res *proto.Result) error {
+func applyBlockingCall(sh *shard.Shard, c *proto.BlockingCall, res *proto.Result) error {
 	if err := applyCall(sh, &c.Call, res); err != nil || res.Code != errs.OK {
 		return err
 	}
@@ -39,7 +40,7 @@ func onlyWrongTypes(ks *keyspace.State, c *proto.BlockingCall) (wrong bool) {
 }
 
 // poppable implements Engine.Poppable.
-func poppable(sh *shardState, key proto.PopKey, now int64) (int, error) {
+func poppable(sh *shard.Shard, key proto.PopKey, now int64) (int, error) {
 	length := "llen"
 	if key.Sorted {
 		length = "zcard"

@@ -2,6 +2,7 @@ package engine
 
 import (
 	"tercet.dev/tercet/engine/internal/proto"
+	"tercet.dev/tercet/engine/internal/shard"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/kv"
 )
@@ -22,7 +23,7 @@ func callable(level uint32, args [][]byte, write bool) (*kv.Command, error) {
 	}
 }
 
-func applyCall(sh *shardState, c *proto.Call, res *proto.Result) error {
+func applyCall(sh *shard.Shard, c *proto.Call, res *proto.Result) error {
 	return proto.RefuseWith(res, keyWriter(sh).call(c, res))
 }
 

@@ -8,18 +8,19 @@ import (
 
 	"tercet.dev/tercet/engine/internal/dedup"
 	"tercet.dev/tercet/engine/internal/proto"
+	"tercet.dev/tercet/engine/internal/shard"
 	"tercet.dev/tercet/engine/internal/store"
 	"tercet.dev/tercet/engine/internal/topic"
 )
 
 // writeCheckpoint implements Engine.Checkpoint.
-func writeCheckpoint(sh *shardState) (proto.Meta, error) {
+func writeCheckpoint(sh *shard.Shard) (proto.Meta, error) {
 	sh.CheckpointMu.Lock()
 	defer sh.CheckpointMu.Unlock()
 	return checkpointLocked(sh)
 }
 
-func checkpointLocked(sh *shardState) (proto.Meta, error) {
+func checkpointLocked(sh *shard.Shard) (proto.Meta, error) {
 	if err := sh.Err(); err != nil {
 		return proto.Meta{}, err
 	}
@@ -140,7 +141,7 @@ func checkpointLocked(sh *shardState) (proto.Meta, error) {
 
 // encodeDirty adds every changed row to the batch, in sorted order, so that equal histories write equal batches. It blocks Apply, so
 // it sorts only the topics and strings that changed, not all of them.
-func encodeDirty(sh *shardState, batch *pebble.Batch) error {
+func encodeDirty(sh *shard.Shard, batch *pebble.Batch) error {
 	for _, inc := range sh.Keyspace.RemovedStrings {
 		_ = batch.Delete(sh.Key(store.RowString, inc), nil) // a write to an in-memory batch cannot fail
 	}
@@ -158,7 +159,7 @@ func encodeDirty(sh *shardState, batch *pebble.Batch) error {
 		sh.Packs.Loosen()
 	}
 	w := store.CheckpointWriter{Batch: batch, Keys: sh.Layout, State: &sh.State, Previous: cmp.Or(sh.Durable.Load(), &store.State{})}
-	for _, p := range sh.parts() {
+	for _, p := range sh.Parts() {
 		p.Save(&w)
 	}
 	purged, err := sh.Topics.Save(batch)

@@ -293,9 +293,9 @@ func (b breakRules) set(e *Engine) {
 	e.shard.SeeLaterRows = b.visibility
 	switch {
 	case b.mutable:
-		e.shard.beforeStore = func() error { return storeMutableNow(e) }
+		e.shard.BeforeStore = func() error { return storeMutableNow(e) }
 	case b.removal:
-		e.shard.beforeStore = func() error { return removeNow(e) }
+		e.shard.BeforeStore = func() error { return removeNow(e) }
 	}
 }
 

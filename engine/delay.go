@@ -9,29 +9,9 @@ import (
 	"tercet.dev/tercet/engine/internal/keyed"
 	"tercet.dev/tercet/engine/internal/order"
 	"tercet.dev/tercet/engine/internal/proto"
+	"tercet.dev/tercet/engine/internal/shard"
 	"tercet.dev/tercet/internal/errs"
-	"tercet.dev/tercet/internal/feature"
 )
-
-// NextTick implements Engine.NextTick.
-func (sh *shardState) NextTick() (cluster int64, ok bool) {
-	sh.Mu.RLock()
-	defer sh.Mu.RUnlock()
-	at := sh.Delays.DelayNext
-	if len(sh.Topics.Dropping) > 0 {
-		at = sh.Stamp.Cluster
-	}
-	for _, u := range sh.Uploads.ByID {
-		at = min(at, u.Deadline)
-	}
-	if len(sh.Keyspace.Expiries) > 0 {
-		at = min(at, sh.Keyspace.Expiries[0].At)
-	}
-	if sh.Level >= feature.Level3 {
-		at = min(at, sh.Keyspace.Sweeper.Next())
-	}
-	return at, at != order.Never
-}
 
 // dueRecent is how long before the first QueryDue, in ms, a lease may have started and still count as work in progress.
 const dueRecent = 1000
@@ -39,7 +19,7 @@ const dueRecent = 1000
 // dueAnswer answers QueryDue. It returns the time until a message next becomes deliverable to a long poll, and the groups that have a
 // deliverable message or an open lease granted since just before the first query. It ignores groups that never had a long poll on this
 // node, because nothing is delivered there without a request.
-func dueAnswer(sh *shardState, q *proto.Query, now int64) (a proto.Answer, err error) {
+func dueAnswer(sh *shard.Shard, q *proto.Query, now int64) (a proto.Answer, err error) {
 	if q.Group != "" {
 		if t := sh.Topics.ByName[q.Topic]; t != nil && group.Of(t).ByName[q.Group] != nil {
 			g := group.Of(t).ByName[q.Group]

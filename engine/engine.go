@@ -9,17 +9,9 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 	"github.com/hashicorp/go-hclog"
 
-	"tercet.dev/tercet/engine/internal/delay"
-	"tercet.dev/tercet/engine/internal/document"
-	"tercet.dev/tercet/engine/internal/group"
-	"tercet.dev/tercet/engine/internal/idempotency"
-	"tercet.dev/tercet/engine/internal/keyed"
-	"tercet.dev/tercet/engine/internal/keyspace"
-	"tercet.dev/tercet/engine/internal/publish"
-	"tercet.dev/tercet/engine/internal/session"
+	"tercet.dev/tercet/engine/internal/shard"
 	"tercet.dev/tercet/engine/internal/store"
 	"tercet.dev/tercet/engine/internal/topic"
-	"tercet.dev/tercet/engine/internal/upload"
 	"tercet.dev/tercet/internal/limits"
 )
 
@@ -81,52 +73,13 @@ func (o Options) config() store.Config {
 
 // Engine is the state machine of one shard: see DESIGN.md beside this file.
 type Engine struct {
-	shard        *shardState
+	shard        *shard.Shard
 	speculations speculationHost
-}
-
-// shardState is the whole state of one shard.
-type shardState struct {
-	*store.Store
-	Sessions  *session.Table
-	Documents *document.Tables
-	Topics    *topic.Set
-	Groups    *group.Set
-	Dedup     *idempotency.Keys
-	Delays    *delay.Set
-	Uploads   *upload.Set
-	Keyspace  *keyspace.State
-	Publisher *publish.Publisher
-
-	// The following fields describe the entry being applied.
-
-	copied  int64 // bytes copied by COPY commands
-	advance int64 // milliseconds by which Advance commands move the clocks
-	// effectsApplied counts the script effects, and rowsBefore is the hash of the keyspace's rows before the entry.
-	effectsApplied, rowsBefore uint64
-	// fenced is set by a Fence, and committed by a transaction's commit.
-	fenced, committed bool
-
-	// beforeStore runs before each entry's rows are written. The crash tests use it to break rules 16(b) and (c) of DESIGN.md.
-	beforeStore func() error
-}
-
-// newShard connects the parts of an empty shard.
-func newShard(c store.Config) *shardState {
-	st := store.New(c)
-	ts := &topic.Set{Store: st}
-	gs := group.NewSet(ts)
-	ik := &idempotency.Keys{Store: st, NewKeysMax: idempotency.NewKeysMax}
-	dq := &delay.Set{Store: st, Topics: ts, Groups: gs, ChangesMax: limits.DelayedChangesMax}
-	us := &upload.Set{Store: st, Topics: ts, Delays: dq}
-	return &shardState{Store: st, Sessions: &session.Table{}, Documents: &document.Tables{Store: st}, Topics: ts, Groups: gs,
-		Dedup: ik, Delays: dq, Uploads: us, Keyspace: &keyspace.State{Store: st, Topics: ts, Groups: gs, Uploads: us},
-		Publisher: &publish.Publisher{Store: st, Topics: ts, Groups: gs, Delays: dq, Dedup: ik}}
 }
 
 // speculationHost starts speculations on a shard, and tells the open one what later entries change.
 type speculationHost struct {
-	sh   *shardState
+	sh   *shard.Shard
 	open atomic.Pointer[Speculation]
 }
 
@@ -211,70 +164,4 @@ func (e *Engine) Metrics() *pebble.Metrics {
 		return nil
 	}
 	return e.shard.DB.Metrics()
-}
-
-func (sh *shardState) resetMemory() {
-	sh.State = store.State{}
-	sh.LogBytes.Store(0)
-	sh.DirtyBytes.Store(0)
-	sh.Topics.Reset()
-	sh.Groups.Reset()
-	for _, p := range sh.parts() {
-		p.Reset()
-	}
-}
-
-// load reads the last checkpoint from the open store into memory.
-func (sh *shardState) load() (err error) {
-	defer sh.RecoverPageFault(&err)
-	sh.resetMemory()
-	var have bool
-	err = sh.Scan(store.RowState, func(key, v []byte) (err error) {
-		have = true
-		sh.State, err = store.ParseState(v)
-		return err
-	})
-	if err != nil {
-		return err
-	}
-	sh.PublishLevelAndSecret()
-	if !have {
-		sh.Durable.Store(nil)
-		sh.Swept = 0
-		return nil
-	}
-	if err := sh.Scan(store.RowPack, sh.LoadPack); err != nil {
-		return err
-	}
-	if err := sh.Topics.Load(); err != nil {
-		return err
-	}
-	if err := sh.Groups.Load(); err != nil {
-		return err
-	}
-	if err := sh.Scan(store.RowString, sh.Keyspace.LoadString); err != nil {
-		return err
-	}
-	for _, t := range sh.Topics.ByInc {
-		sh.Keyspace.ScheduleExpiry(t.Inc, t.Name, t.ExpireAt)
-	}
-	for _, p := range sh.parts() {
-		if err := p.Load(sh.Scan); err != nil {
-			return err
-		}
-	}
-	if err := sh.Topics.LoadCopies(); err != nil {
-		return err
-	}
-	if err := sh.Topics.LoadFloors(); err != nil {
-		return err
-	}
-	if err := sh.Groups.LoadTurns(); err != nil {
-		return err
-	}
-	keyed.BuildIndexes(sh.Groups)
-	sh.Groups.Recount()
-	s := sh.CloneState()
-	sh.Durable.Store(&s)
-	return nil
 }

@@ -10,6 +10,7 @@ import (
 
 	"tercet.dev/tercet/engine/internal/pack"
 	"tercet.dev/tercet/engine/internal/proto"
+	"tercet.dev/tercet/engine/internal/shard"
 	"tercet.dev/tercet/engine/internal/store"
 )
 
@@ -31,12 +32,12 @@ type ExportFile struct {
 }
 
 // exportSnapshot implements Engine.Export.
-func exportSnapshot(sh *shardState) (*Export, error) { return exportTo(sh, sh.ExportDir(), false) }
+func exportSnapshot(sh *shard.Shard) (*Export, error) { return exportTo(sh, sh.ExportDir(), false) }
 
 // exportBackup implements Engine.ExportBackup.
-func exportBackup(sh *shardState) (*Export, error) { return exportTo(sh, sh.BackupDir(), true) }
+func exportBackup(sh *shard.Shard) (*Export, error) { return exportTo(sh, sh.BackupDir(), true) }
 
-func exportTo(sh *shardState, dir string, fresh bool) (*Export, error) {
+func exportTo(sh *shard.Shard, dir string, fresh bool) (*Export, error) {
 	sh.CheckpointMu.Lock()
 	defer sh.CheckpointMu.Unlock()
 	if err := sh.Err(); err != nil {

@@ -6,6 +6,7 @@ import (
 	"tercet.dev/tercet/engine/internal/group"
 	"tercet.dev/tercet/engine/internal/order"
 	"tercet.dev/tercet/engine/internal/proto"
+	"tercet.dev/tercet/engine/internal/shard"
 	"tercet.dev/tercet/engine/internal/store"
 	"tercet.dev/tercet/engine/internal/topic"
 	"tercet.dev/tercet/internal/errs"
@@ -19,8 +20,8 @@ import (
 // memory with the source.
 type fork struct {
 	store.ForkReads
-	scratch *shardState
-	source  *shardState
+	scratch *shard.Shard
+	source  *shard.Shard
 	// began is the source's applied index when the fork was made.
 	began uint64
 	// origins has the origin of each copied topic, and groups lists the copied groups.
@@ -48,8 +49,8 @@ type groupOrigin struct {
 // every entry whose rows are in its store, so a fork has no later rows to hide (rule 16(a)).
 const forkNumbers = 1 << 60
 
-func newFork(source *shardState) *fork {
-	sh := newShard(source.Config)
+func newFork(source *shard.Shard) *fork {
+	sh := shard.New(source.Config)
 	f := &fork{scratch: sh, source: source, began: source.Index, origins: map[*topic.Topic]*topicOrigin{}}
 	sh.Config.OnFatal, sh.Gen, sh.DB, sh.Packs = nil, source.Gen, source.DB, source.Packs
 	sh.Fork, sh.Applying, sh.Keyspace.Mirroring = &f.ForkReads, true, true

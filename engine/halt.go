@@ -5,6 +5,7 @@ import (
 
 	"tercet.dev/tercet/engine/internal/keyspace"
 	"tercet.dev/tercet/engine/internal/proto"
+	"tercet.dev/tercet/engine/internal/shard"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/feature"
 	"tercet.dev/tercet/internal/kv"
@@ -23,7 +24,7 @@ const stepArgumentsMax = 4096
 const stepReplyBytes = 1 << 20
 
 // clientCommand applies a command of the entry, unless its client session is halted or the command halts it.
-func clientCommand(sh *shardState, cmd []byte, at uint32, res *proto.Result) error {
+func clientCommand(sh *shard.Shard, cmd []byte, at uint32, res *proto.Result) error {
 	if sh.Level < feature.Level4 || sh.Session == 0 || len(cmd) < 2 || proto.Kind(cmd[0]) == proto.CmdTransaction {
 		return command(sh, cmd, at, res)
 	}
@@ -48,7 +49,7 @@ func clientCommand(sh *shardState, cmd []byte, at uint32, res *proto.Result) err
 }
 
 // meteredCommand applies a command if it is small enough. Otherwise it changes nothing.
-func meteredCommand(sh *shardState, cmd []byte, at uint32, res *proto.Result) (fits bool, err error) {
+func meteredCommand(sh *shard.Shard, cmd []byte, at uint32, res *proto.Result) (fits bool, err error) {
 	meter := &sh.Keyspace.Budget
 	switch kind := proto.Kind(cmd[0]); {
 	case kind == proto.CmdUploaded || proto.ArgumentCount(cmd) > stepArgumentsMax:

@@ -16,12 +16,13 @@ import (
 	"tercet.dev/tercet/engine/internal/idempotency"
 	"tercet.dev/tercet/engine/internal/order"
 	"tercet.dev/tercet/engine/internal/proto"
+	"tercet.dev/tercet/engine/internal/shard"
 	"tercet.dev/tercet/engine/internal/store"
 	"tercet.dev/tercet/engine/internal/topic"
 )
 
 // stateHash implements Engine.StateHash.
-func stateHash(sh *shardState) (index uint64, hash uint64) {
+func stateHash(sh *shard.Shard) (index uint64, hash uint64) {
 	sh.Mu.RLock()
 	defer sh.Mu.RUnlock()
 	defer sh.RecoverPageFault(nil)
@@ -29,7 +30,7 @@ func stateHash(sh *shardState) (index uint64, hash uint64) {
 }
 
 // fullHash implements Engine.FullHash.
-func fullHash(sh *shardState) (index uint64, hash uint64, err error) {
+func fullHash(sh *shard.Shard) (index uint64, hash uint64, err error) {
 	sh.CheckpointMu.Lock() // keeps a checkpoint from writing idempotency keys meanwhile
 	defer sh.CheckpointMu.Unlock()
 	sh.DBMu.RLock()
@@ -55,7 +56,7 @@ func fullHash(sh *shardState) (index uint64, hash uint64, err error) {
 }
 
 // logicalRows visits the stored rows of all live blocks and their index rows, and checks that they are consistent.
-func logicalRows(sh *shardState, visit func(key, value []byte) error) (err error) {
+func logicalRows(sh *shard.Shard, visit func(key, value []byte) error) (err error) {
 	defer sh.RecoverCorruption(&err)
 	now := sh.Stamp.Cluster
 	get := func(kind byte, parts ...uint64) ([]byte, []byte, error) {
@@ -242,10 +243,10 @@ func listed(row []byte, b *block.Block) error {
 }
 
 // appendCanonical appends the canonical encoding of the replicated in-memory state, omitting everything that has expired.
-func appendCanonical(sh *shardState, b []byte) []byte {
+func appendCanonical(sh *shard.Shard, b []byte) []byte {
 	now := sh.Stamp.Cluster
 	b = sh.State.AppendReplicated(b)
-	for _, p := range sh.parts() {
+	for _, p := range sh.Parts() {
 		b = p.AppendHash(b)
 	}
 	b = sh.Keyspace.AppendStrings(b)

@@ -2,10 +2,11 @@ package engine
 
 import (
 	"tercet.dev/tercet/engine/internal/proto"
+	"tercet.dev/tercet/engine/internal/shard"
 	"tercet.dev/tercet/internal/errs"
 )
 
-func applyHold(sh *shardState, r proto.Reader, end uint32, res *proto.Result) error {
+func applyHold(sh *shard.Shard, r proto.Reader, end uint32, res *proto.Result) error {
 	v, publish, _ := r.Hold()
 	if r.Err() != nil || sh.Level < proto.KeyLevel {
 		res.Code = errs.BadRequest

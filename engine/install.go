@@ -12,19 +12,20 @@ import (
 	"tercet.dev/tercet/engine/internal/block"
 	"tercet.dev/tercet/engine/internal/pack"
 	"tercet.dev/tercet/engine/internal/proto"
+	"tercet.dev/tercet/engine/internal/shard"
 	"tercet.dev/tercet/engine/internal/store"
 )
 
 // Install receives a checkpoint from another node into a new generation beside the one in use.
 type Install struct {
-	sh   *shardState
+	sh   *shard.Shard
 	gen  uint64
 	dir  string
 	done bool
 }
 
 // beginInstall implements Engine.BeginInstall.
-func beginInstall(sh *shardState) (*Install, error) {
+func beginInstall(sh *shard.Shard) (*Install, error) {
 	sh.CheckpointMu.Lock()
 	defer sh.CheckpointMu.Unlock()
 	if err := sh.Err(); err != nil {
@@ -97,7 +98,7 @@ func (in *Install) Commit(m proto.Meta) error {
 
 // verify opens the new generation for reading and reads every row of it.
 func (in *Install) verify(m proto.Meta) (*store.State, error) {
-	v := newShard(in.sh.Config)
+	v := shard.New(in.sh.Config)
 	v.Config.OnFatal = nil
 	db, err := pebble.Open(in.dir, v.PebbleOptions(true))
 	if err != nil {
@@ -109,7 +110,7 @@ func (in *Install) verify(m proto.Meta) (*store.State, error) {
 	v.Packs = v.NewPacks(in.dir)
 	check := func() (err error) {
 		defer v.RecoverCorruption(&err)
-		if err := v.load(); err != nil {
+		if err := v.Load(); err != nil {
 			return err
 		}
 		if s = v.Durable.Load(); s == nil || s.Index != m.Index || s.Term != m.Term {

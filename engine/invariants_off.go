@@ -2,7 +2,9 @@
 
 package engine
 
+import "tercet.dev/tercet/engine/internal/shard"
+
 // invariants turns on the checks of DESIGN.md's numbered invariants after every entry.
 const invariants = false
 
-func checkInvariants(*shardState) {}
+func checkInvariants(*shard.Shard) {}

@@ -7,6 +7,7 @@ import (
 	"slices"
 
 	"tercet.dev/tercet/engine/internal/proto"
+	"tercet.dev/tercet/engine/internal/shard"
 	"tercet.dev/tercet/internal/feature"
 	"tercet.dev/tercet/internal/kv"
 	"tercet.dev/tercet/internal/limits"
@@ -16,7 +17,7 @@ import (
 const invariants = true
 
 // checkInvariants panics with the number of the first invariant that is violated. DESIGN.md lists the invariants.
-func checkInvariants(sh *shardState) {
+func checkInvariants(sh *shard.Shard) {
 	assert := func(ok bool, name string, args ...any) {
 		if !ok {
 			panic(fmt.Sprintf("engine: invariant %s does not hold after entry %d: %v", name, sh.Index, args))
@@ -32,7 +33,7 @@ func checkInvariants(sh *shardState) {
 	}
 	for id, in := range sh.Sessions.ByID {
 		assert(in.ID == id && uint64(id) <= sh.IntakeCount && in.Lowest <= in.High && in.High-in.Lowest <= limits.IntakeOpenMax, "I10", id)
-		assert(sh.Stamp.Cluster-in.LastActive <= sh.advance+limits.IntakeSilenceMax.Milliseconds(), "I10", id)
+		assert(sh.Stamp.Cluster-in.LastActive <= sh.Advance+limits.IntakeSilenceMax.Milliseconds(), "I10", id)
 	}
 	assert(slices.IsSorted(sh.InSync.Nodes), "I11", sh.InSync)
 	for _, n := range sh.InSync.Nodes {

@@ -8,6 +8,7 @@ import (
 
 	"tercet.dev/tercet/engine/internal/keyspace"
 	"tercet.dev/tercet/engine/internal/proto"
+	"tercet.dev/tercet/engine/internal/shard"
 	"tercet.dev/tercet/engine/internal/store"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/feature"
@@ -20,19 +21,19 @@ import (
 type keyAccess struct {
 	*kv.Keyspace
 	// e is set for the engine's own keyspace. Its lock is then held.
-	sh *shardState
+	sh *shard.Shard
 }
 
 // keyWriter returns the keyspace for a client's command in the entry being applied.
-func keyWriter(sh *shardState) keyAccess {
+func keyWriter(sh *shard.Shard) keyAccess {
 	k := sh.Keyspace.Writer()
 	k.Budget = sh.Keyspace.Meter
 	return keyAccess{k, sh}
 }
 
 // byLevel returns the applier of a key command. Below feature level 3 it calls old.
-func byLevel[C proto.Command](old func(*shardState, C, *proto.Result) error) applier {
-	return decoded(func(sh *shardState, c C, res *proto.Result) error {
+func byLevel[C proto.Command](old func(*shard.Shard, C, *proto.Result) error) applier {
+	return decoded(func(sh *shard.Shard, c C, res *proto.Result) error {
 		if sh.Level < feature.Level3 {
 			return old(sh, c, res)
 		}

@@ -9,6 +9,7 @@ import (
 	"tercet.dev/tercet/engine/internal/keyspace"
 	"tercet.dev/tercet/engine/internal/proto"
 	"tercet.dev/tercet/engine/internal/rowbuf"
+	"tercet.dev/tercet/engine/internal/shard"
 	"tercet.dev/tercet/engine/internal/store"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/kv"
@@ -97,7 +98,7 @@ func (e *Engine) queryKeys(q *Query) (Answer, error) {
 }
 
 // readSmall answers a key query under the lock, or fails with errLargeRead. lapsed is kv.Keyspace.Lapsed.
-func readSmall(sh *shardState, q *proto.Query, out *proto.StreamAnswer) (lapsed int64, err error) {
+func readSmall(sh *shard.Shard, q *proto.Query, out *proto.StreamAnswer) (lapsed int64, err error) {
 	if q.Stream != nil && len(q.Stream.Keys) > stepArgumentsMax {
 		return 0, errLargeRead
 	}

@@ -3,29 +3,30 @@ package engine
 import (
 	"tercet.dev/tercet/engine/internal/order"
 	"tercet.dev/tercet/engine/internal/proto"
+	"tercet.dev/tercet/engine/internal/shard"
 	"tercet.dev/tercet/engine/internal/store"
 	"tercet.dev/tercet/engine/internal/topic"
 	"tercet.dev/tercet/internal/kv"
 )
 
 // topicMirror implements kv.Streams.
-type topicMirror shardState
+type topicMirror shard.Shard
 
 // follow runs f, which changes topics, without changing their headers.
-func (m *topicMirror) follow(f func(sh *shardState)) {
+func (m *topicMirror) follow(f func(sh *shard.Shard)) {
 	m.Keyspace.Mirroring = true
-	f((*shardState)(m))
+	f((*shard.Shard)(m))
 	m.Keyspace.Mirroring = false
 }
 
 // DropStream implements kv.Streams.
 func (m *topicMirror) DropStream(db int, key []byte) {
-	m.follow(func(sh *shardState) { sh.dropKey(kv.Qualify(db, key)) })
+	m.follow(func(sh *shard.Shard) { sh.DropKey(kv.Qualify(db, key)) })
 }
 
 // ExpireStream implements kv.Streams.
 func (m *topicMirror) ExpireStream(db int, key []byte, expiry kv.Expiry) {
-	sh := (*shardState)(m)
+	sh := (*shard.Shard)(m)
 	t := sh.Topics.ByName[kv.Qualify(db, key)]
 	t.ExpireAt, t.ExpireWall = expiry.At, expiry.Wall
 	sh.Keyspace.ScheduleExpiry(t.Inc, t.Name, t.ExpireAt)
@@ -35,7 +36,7 @@ func (m *topicMirror) ExpireStream(db int, key []byte, expiry kv.Expiry) {
 // MoveStream implements kv.Streams.
 func (m *topicMirror) MoveStream(from, to kv.Key) error {
 	var res proto.Result
-	m.follow(func(sh *shardState) {
+	m.follow(func(sh *shard.Shard) {
 		applyKeyRename(sh, &proto.KeyRename{From: kv.Qualify(from.DB, from.Name), To: kv.Qualify(to.DB, to.Name)}, &res)
 	})
 	return proto.ErrorOf(res.Code)
@@ -44,7 +45,7 @@ func (m *topicMirror) MoveStream(from, to kv.Key) error {
 // CopyStream implements kv.Streams.
 func (m *topicMirror) CopyStream(from, to kv.Key) error {
 	var res proto.Result
-	m.follow(func(sh *shardState) {
+	m.follow(func(sh *shard.Shard) {
 		store.MustRead(applyKeyCopy(sh, &proto.KeyCopy{From: kv.Qualify(from.DB, from.Name), To: kv.Qualify(to.DB, to.Name), Replace: true}, &res))
 	})
 	return proto.ErrorOf(res.Code)
@@ -52,10 +53,10 @@ func (m *topicMirror) CopyStream(from, to kv.Key) error {
 
 // FlushStreams implements kv.Streams. It also reports the flush to WATCH and in Effects, because a flush does not call KeyChanged.
 func (m *topicMirror) FlushStreams(db int) {
-	m.follow(func(sh *shardState) {
+	m.follow(func(sh *shard.Shard) {
 		for _, name := range order.SortedWhere(sh.Topics.ByName, func(t *topic.Topic) bool { in, _ := kv.Split(t.Name); return in == db }) {
-			sh.dropTopic(sh.Topics.ByName[name])
+			sh.DropTopic(sh.Topics.ByName[name])
 		}
 	})
-	(*shardState)(m).AllKeysChanged(1 << db)
+	(*shard.Shard)(m).AllKeysChanged(1 << db)
 }

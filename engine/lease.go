@@ -10,13 +10,14 @@ import (
 	"tercet.dev/tercet/engine/internal/keyed"
 	"tercet.dev/tercet/engine/internal/order"
 	"tercet.dev/tercet/engine/internal/proto"
+	"tercet.dev/tercet/engine/internal/shard"
 	"tercet.dev/tercet/engine/internal/waiter"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/feature"
 	"tercet.dev/tercet/internal/limits"
 )
 
-func applyReceive(sh *shardState, r *proto.Reader, res *proto.Result) error {
+func applyReceive(sh *shard.Shard, r *proto.Reader, res *proto.Result) error {
 	var v proto.ReceiveView
 	v.Parse(r)
 	switch {
@@ -29,7 +30,7 @@ func applyReceive(sh *shardState, r *proto.Reader, res *proto.Result) error {
 			return nil
 		}
 	}
-	t, code := sh.ensureTopic(v.Topic)
+	t, code := sh.EnsureTopic(v.Topic)
 	if code != errs.OK {
 		res.Code = code
 		return nil
@@ -223,7 +224,7 @@ func appendRetries(gs *group.Set, g *group.Group, v *proto.ReceiveView, ds []pro
 	return ds, nil
 }
 
-func applyReceiveID(sh *shardState, r *proto.Reader, res *proto.Result) error {
+func applyReceiveID(sh *shard.Shard, r *proto.Reader, res *proto.Result) error {
 	var v proto.ReceiveIDView
 	v.Parse(r)
 	switch {
@@ -234,7 +235,7 @@ func applyReceiveID(sh *shardState, r *proto.Reader, res *proto.Result) error {
 	return receiveID(sh, &v, res)
 }
 
-func receiveID(sh *shardState, v *proto.ReceiveIDView, res *proto.Result) error {
+func receiveID(sh *shard.Shard, v *proto.ReceiveIDView, res *proto.Result) error {
 	now := sh.Stamp.Cluster
 	res.Code = errs.MessageNotFound
 	t := sh.Topics.ByName[string(v.Topic)]

@@ -3,16 +3,17 @@ package engine
 import (
 	"tercet.dev/tercet/engine/internal/group"
 	"tercet.dev/tercet/engine/internal/proto"
+	"tercet.dev/tercet/engine/internal/shard"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/feature"
 )
 
-func applyGroupOverride(sh *shardState, c *proto.GroupOverride, res *proto.Result) error {
+func applyGroupOverride(sh *shard.Shard, c *proto.GroupOverride, res *proto.Result) error {
 	if sh.Level < feature.Level4 || c.Settings != nil && !group.ValidGroupSettings(sh.Level, c.Settings, "") {
 		res.Code = errs.BadRequest
 		return nil
 	}
-	g, created, code := sh.groupToSet(c.Topic, c.Group, c.Settings != nil)
+	g, created, code := sh.GroupToSet(c.Topic, c.Group, c.Settings != nil)
 	if res.Code = code; code != errs.OK || c.Revision < g.Override.Revision {
 		return nil
 	}

@@ -220,7 +220,7 @@ func TestBulkChangesReadNoChunks(t *testing.T) {
 			l.apply(&GroupSet{Topic: "t", Group: "g", Settings: &GroupSettings{}})
 			l.fail(64, time.Hour, time.Minute)
 			l.loseChunks()
-			l.e.shard.beforeStore = func() error { return nil } // turns off the invariant checks, which read every chunk
+			l.e.shard.BeforeStore = func() error { return nil } // turns off the invariant checks, which read every chunk
 			l.pass(2 * time.Minute)
 			l.apply(&GroupSet{Topic: "t", Group: "g", Settings: &GroupSettings{MaxDeliveries: 1}}) // the retries come due
 			l.e.StateHash()
@@ -254,7 +254,7 @@ func TestLostChunkStopsTheEngine(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			l := openBacklog(t, feature.Level3, Options{residentSlots: -1}, GroupSettings{})
-			l.e.shard.beforeStore = func() error { return nil } // the invariant checks would cache a copy
+			l.e.shard.BeforeStore = func() error { return nil } // the invariant checks would cache a copy
 			l.fail(3, 0, 0)
 			l.loseChunks()
 			if err := use(l); !errors.Is(err, pebble.ErrNotFound) || l.e.Err() == nil {

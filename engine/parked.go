@@ -4,11 +4,12 @@ import (
 	"tercet.dev/tercet/engine/internal/group"
 	"tercet.dev/tercet/engine/internal/order"
 	"tercet.dev/tercet/engine/internal/proto"
+	"tercet.dev/tercet/engine/internal/shard"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/limits"
 )
 
-func applyParked(sh *shardState, r *proto.Reader, res *proto.Result) error {
+func applyParked(sh *shard.Shard, r *proto.Reader, res *proto.Result) error {
 	c := r.ParkedCommand()
 	if r.Err() != nil || c.Op != proto.Redrive && c.Op != proto.Drop || c.Max < 1 || len(c.Filter.IDs)+len(c.Filter.Streams) > limits.ParkedPerCommandMax {
 		res.Code = errs.BadRequest

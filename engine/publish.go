@@ -2,11 +2,12 @@ package engine
 
 import (
 	"tercet.dev/tercet/engine/internal/proto"
+	"tercet.dev/tercet/engine/internal/shard"
 	"tercet.dev/tercet/internal/errs"
 )
 
 // applyPublish appends messages to a topic. end is where the command ends in the entry.
-func applyPublish(sh *shardState, r *proto.Reader, end uint32, res *proto.Result) error {
+func applyPublish(sh *shard.Shard, r *proto.Reader, end uint32, res *proto.Result) error {
 	name := r.Bytes()
 	n := r.Count(proto.RecordBytesMin)
 	sh.Publisher.BeginPublish()
@@ -31,7 +32,7 @@ func applyPublish(sh *shardState, r *proto.Reader, end uint32, res *proto.Result
 	if res.Code != errs.OK {
 		return nil
 	}
-	t, code := sh.ensureTopic(name)
+	t, code := sh.EnsureTopic(name)
 	if code != errs.OK {
 		res.Code = code
 		return nil

@@ -4,6 +4,7 @@ import (
 	"math"
 
 	"tercet.dev/tercet/engine/internal/proto"
+	"tercet.dev/tercet/engine/internal/shard"
 	"tercet.dev/tercet/engine/internal/store"
 	"tercet.dev/tercet/engine/internal/topic"
 	"tercet.dev/tercet/internal/codec"
@@ -13,7 +14,7 @@ import (
 	"tercet.dev/tercet/internal/limits"
 )
 
-func refuseScript(_ *shardState, _ proto.Reader, _ uint32, res *proto.Result) error {
+func refuseScript(_ *shard.Shard, _ proto.Reader, _ uint32, res *proto.Result) error {
 	res.Code = errs.BadRequest
 	return nil
 }
@@ -33,8 +34,8 @@ func keyVersion(ts *topic.Set, k *kv.Keyspace, key kv.Key) (version uint64, expi
 }
 
 // upToDate reports whether everything that the scripts read is unchanged, so that their effects are still valid.
-func upToDate(sh *shardState, k *kv.Keyspace, c *proto.ScriptEffects) bool {
-	if c.Position != sh.effectsApplied || c.Listed && c.Rows != sh.rowsBefore || c.Streams > 0 && len(sh.Topics.ByName)+int(c.Streams) > limits.TopicsMax {
+func upToDate(sh *shard.Shard, k *kv.Keyspace, c *proto.ScriptEffects) bool {
+	if c.Position != sh.EffectsApplied || c.Listed && c.Rows != sh.RowsBefore || c.Streams > 0 && len(sh.Topics.ByName)+int(c.Streams) > limits.TopicsMax {
 		return false
 	}
 	for _, read := range c.Reads {
@@ -46,7 +47,7 @@ func upToDate(sh *shardState, k *kv.Keyspace, c *proto.ScriptEffects) bool {
 	return true
 }
 
-func applyScriptEffects(sh *shardState, r proto.Reader, end uint32, res *proto.Result) error {
+func applyScriptEffects(sh *shard.Shard, r proto.Reader, end uint32, res *proto.Result) error {
 	c := proto.DecodeScriptEffects(&r).(*proto.ScriptEffects)
 	if r.Err() != nil || sh.Level < feature.Level3 {
 		res.Code = errs.BadRequest
@@ -58,7 +59,7 @@ func applyScriptEffects(sh *shardState, r proto.Reader, end uint32, res *proto.R
 		res.Code, res.Parked = errs.KeyChanged, true
 		return nil
 	}
-	sh.effectsApplied++
+	sh.EffectsApplied++
 	end -= uint32(codec.UvarintLen(uint64(len(c.Reply))) + len(c.Reply))
 	for writes := proto.NewReader(c.Writes); len(writes.Rest) > 0; {
 		cmd := writes.Bytes()

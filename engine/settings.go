@@ -7,14 +7,13 @@ import (
 	"tercet.dev/tercet/engine/internal/keyed"
 	"tercet.dev/tercet/engine/internal/order"
 	"tercet.dev/tercet/engine/internal/proto"
-	"tercet.dev/tercet/engine/internal/topic"
-	"tercet.dev/tercet/engine/internal/upload"
+	"tercet.dev/tercet/engine/internal/shard"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/feature"
 	"tercet.dev/tercet/internal/settings"
 )
 
-func applyTopicSet(sh *shardState, r *proto.Reader, res *proto.Result) {
+func applyTopicSet(sh *shard.Shard, r *proto.Reader, res *proto.Result) {
 	c := r.TopicSet()
 	t := sh.Topics.ByName[c.Topic]
 	s := c.Settings
@@ -33,7 +32,7 @@ func applyTopicSet(sh *shardState, r *proto.Reader, res *proto.Result) {
 			res.Code = errs.TopicNotFound
 			return
 		}
-		if t, res.Code = sh.ensureTopic([]byte(c.Topic)); res.Code != errs.OK {
+		if t, res.Code = sh.EnsureTopic([]byte(c.Topic)); res.Code != errs.OK {
 			return
 		}
 	}
@@ -55,7 +54,7 @@ func validRetention(s *proto.TopicSettings) bool {
 	return s.RetentionDefault%time.Second == 0 && s.RetentionMax%time.Second == 0 && (s.RetentionMax == 0 || s.RetentionDefault <= s.RetentionMax)
 }
 
-func applyTopicDelete(sh *shardState, r *proto.Reader, res *proto.Result) {
+func applyTopicDelete(sh *shard.Shard, r *proto.Reader, res *proto.Result) {
 	name := r.Text()
 	t := sh.Topics.ByName[name]
 	switch {
@@ -64,36 +63,11 @@ func applyTopicDelete(sh *shardState, r *proto.Reader, res *proto.Result) {
 	case t == nil:
 		res.Code = errs.TopicNotFound
 	default:
-		sh.dropTopic(t)
+		sh.DropTopic(t)
 	}
 }
 
-// dropTopic deletes a topic with its groups. The next checkpoint deletes its rows.
-func (sh *shardState) dropTopic(t *topic.Topic) {
-	for _, inc := range order.SortedKeys(group.Of(t).ByInc) {
-		sh.Groups.Drop(group.Of(t).ByInc[inc])
-	}
-	if sh.Topics.ByName[t.Name] == t {
-		delete(sh.Topics.ByName, t.Name)
-		sh.Keyspace.DeleteHeader(t)
-	}
-	delete(sh.Topics.ByInc, t.Inc)
-	delete(sh.Keyspace.ByExpiry, t.Inc)
-	delete(sh.Topics.Dropping, t.Inc)
-	for _, upload := range t.CopyUploads {
-		delete(sh.Topics.KeptUploads, upload)
-	}
-	sh.Delays.DropChanges(t.Inc)
-	sh.KeyCreatedOrDeleted(t.Name)
-	sh.NoteKey(t.Name)
-	// The open block is still written: earlier commands of this entry may have delivered messages whose payloads are yet to be loaded.
-	sh.Uploads.EndUploads(func(u *upload.Upload) bool { return u.Topic == t.Inc })
-	sh.Delays.Unstage(t)
-	sh.Topics.RemovedTopics = append(sh.Topics.RemovedTopics, t.Inc)
-	sh.DirtyBytes.Add(256)
-}
-
-func applyPurge(sh *shardState, r *proto.Reader, res *proto.Result) {
+func applyPurge(sh *shard.Shard, r *proto.Reader, res *proto.Result) {
 	name := r.Text()
 	t := sh.Topics.ByName[name]
 	switch {
@@ -102,51 +76,11 @@ func applyPurge(sh *shardState, r *proto.Reader, res *proto.Result) {
 	case t == nil:
 		res.Code = errs.TopicNotFound
 	default:
-		sh.purge(t)
+		sh.Purge(t)
 	}
 }
 
-// purge removes all messages of a topic, including delayed ones.
-func (sh *shardState) purge(t *topic.Topic) {
-	for _, inc := range order.SortedKeys(group.Of(t).ByInc) {
-		g := group.Of(t).ByInc[inc]
-		sh.Groups.Fold(g)
-		sh.Groups.Audit(g).Abandon(t.Next, proto.LostPurged)
-		g.Lose(proto.LostPurged, t.Delayed)
-	}
-	t.RemoveBelow(t.Next)
-	t.FirstIndex, t.FirstPos = sh.Index, sh.Pos
-	t.Changed = sh.Index
-	sh.NoteKey(t.Name)
-	// The idempotency keys of purged messages can be used again. A key's row is never overwritten, so the topic hashes its keys
-	// with a new number.
-	sh.Incarnations++
-	t.KeySpace = sh.Incarnations
-	if b := t.Open; b != nil {
-		t.Cut = topic.Floor{Offset: b.Base, Index: b.Index, Stream: b.Stream}
-	} else {
-		t.Cut = topic.Floor{Offset: t.Next, Index: sh.Index, Stream: proto.NextID(t.Last)}
-	}
-	t.Delayed = 0
-	if sh.Level >= feature.Level2 {
-		sh.Delays.Unstage(t)
-	}
-	sh.Delays.DropChanges(t.Inc)
-	sh.Uploads.PurgeParts(t)
-	t.Dirty = true
-	for _, inc := range order.SortedKeys(group.Of(t).ByInc) {
-		g := group.Of(t).ByInc[inc]
-		g.RemoveAll(group.Removal{To: order.Endless, Lost: proto.LostPurged})
-		g.Rebuild()
-		g.Next, g.Pos = t.Next, t.Last
-		g.ResetPartitions()
-		g.Dirty = true
-		sh.Groups.RecheckWaiters(g)
-	}
-	sh.DirtyBytes.Add(256)
-}
-
-func applyGroupDelete(sh *shardState, r *proto.Reader, res *proto.Result) {
+func applyGroupDelete(sh *shard.Shard, r *proto.Reader, res *proto.Result) {
 	topic, name := r.Text(), r.Text()
 	if r.Err() != nil {
 		res.Code = errs.BadRequest
@@ -158,14 +92,14 @@ func applyGroupDelete(sh *shardState, r *proto.Reader, res *proto.Result) {
 	}
 }
 
-func applyGroupSet(sh *shardState, r *proto.Reader, res *proto.Result) error {
+func applyGroupSet(sh *shard.Shard, r *proto.Reader, res *proto.Result) error {
 	c := r.GroupSet()
 	// A release below KeyLevel cannot decode the two highest bits of the mask.
 	if r.Err() != nil || c.Settings != nil && (!group.ValidGroupSettings(sh.Level, c.Settings, c.Also) || sh.Level < proto.KeyLevel && c.Only >= proto.OnlyOrdered) {
 		res.Code = errs.BadRequest
 		return nil
 	}
-	g, created, code := sh.groupToSet(c.Topic, c.Group, c.Create)
+	g, created, code := sh.GroupToSet(c.Topic, c.Group, c.Create)
 	if res.Code = code; code != errs.OK {
 		return nil
 	}
@@ -202,18 +136,6 @@ func applyGroupSet(sh *shardState, r *proto.Reader, res *proto.Result) error {
 	}
 	reconsider(sh.Groups, g)
 	return nil
-}
-
-// groupToSet returns a group. With create, it creates a missing group and its topic.
-func (sh *shardState) groupToSet(topic, name string, create bool) (g *group.Group, created bool, code errs.Code) {
-	if g, code = sh.Groups.Find(topic, name); code == errs.OK || !create {
-		return g, false, code
-	}
-	t, code := sh.ensureTopic([]byte(topic))
-	if code == errs.OK {
-		g, code = sh.Groups.Ensure(t, []byte(name), false)
-	}
-	return g, true, code
 }
 
 // reconsider checks for newly deliverable messages after a group's position or settings have changed.

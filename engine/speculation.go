@@ -11,6 +11,7 @@ import (
 
 	"tercet.dev/tercet/engine/internal/proto"
 	"tercet.dev/tercet/engine/internal/rowbuf"
+	"tercet.dev/tercet/engine/internal/shard"
 	"tercet.dev/tercet/internal/codec"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/kv"
@@ -24,7 +25,7 @@ import (
 // The commands of a request are followed by Commit or Skip. A Speculation is not safe for concurrent use, and an engine has at most one.
 type Speculation struct {
 	host *speculationHost
-	sh   *shardState
+	sh   *shard.Shard
 	now  proto.Stamp
 	// overlay runs commands on the private rows. applied reads the applied state, to look up key versions.
 	overlay, applied kv.Keyspace

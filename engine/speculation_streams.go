@@ -72,7 +72,7 @@ type forkStreams Speculation
 
 func (o *forkStreams) DropStream(db int, key []byte) {
 	if f := o.streams.fork; f != nil {
-		f.scratch.dropKey(kv.Qualify(db, key))
+		f.scratch.DropKey(kv.Qualify(db, key))
 	}
 	o.streams.removals++
 }
@@ -110,7 +110,7 @@ func (o *forkStreams) FlushStreams(db int) {
 	if f := o.streams.fork; f != nil {
 		for name, t := range f.scratch.Topics.ByName {
 			if in, _ := kv.Split(name); in == db {
-				f.scratch.dropTopic(t)
+				f.scratch.DropTopic(t)
 			}
 		}
 	}
@@ -392,7 +392,7 @@ func (s *Speculation) apply(f *fork, u *streamUse, c, run proto.Command, res *pr
 // created writes the header of a stream that a command has created, or refuses the command if there are too many.
 func (s *Speculation) created(f *fork, t *topic.Topic, res *proto.Result) (bool, error) {
 	if s.streamsFull() {
-		f.scratch.dropTopic(t)
+		f.scratch.DropTopic(t)
 		*res = proto.Result{Code: errs.TooManyTopics}
 		return false, nil
 	}

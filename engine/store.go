@@ -7,12 +7,13 @@ import (
 	"github.com/cockroachdb/pebble/v2"
 
 	"tercet.dev/tercet/engine/internal/keyspace"
+	"tercet.dev/tercet/engine/internal/shard"
 	"tercet.dev/tercet/engine/internal/store"
 )
 
 // Open opens the store that CURRENT points to, creating the first one, and loads its checkpoint.
 func Open(o Options) (*Engine, error) {
-	e := &Engine{shard: newShard(o.config())}
+	e := &Engine{shard: shard.New(o.config())}
 	e.shard.Keyspace.Streams, e.speculations.sh = (*topicMirror)(e.shard), e.shard
 	if err := openStore(e.shard); err != nil {
 		return nil, err
@@ -21,7 +22,7 @@ func Open(o Options) (*Engine, error) {
 }
 
 // openStore opens the current generation, which it creates in an empty directory, and loads its checkpoint.
-func openStore(sh *shardState) error {
+func openStore(sh *shard.Shard) error {
 	o := &sh.Config
 	fs := o.FS
 	// An earlier process may have crashed after replacing CURRENT but before syncing the directory.
@@ -51,7 +52,7 @@ func openStore(sh *shardState) error {
 
 // createFirst creates the first generation and then CURRENT. A crash in between leaves a generation without a checkpoint, which is reused.
 // If a generation has a checkpoint, the missing CURRENT is reported as corruption.
-func createFirst(sh *shardState) (uint64, error) {
+func createFirst(sh *shard.Shard) (uint64, error) {
 	fs := sh.Config.FS
 	names, err := fs.List(sh.Config.Dir)
 	if err != nil {
@@ -89,7 +90,7 @@ func createFirst(sh *shardState) (uint64, error) {
 }
 
 // openGeneration opens a generation's store and loads its checkpoint.
-func openGeneration(sh *shardState, gen uint64) error {
+func openGeneration(sh *shard.Shard, gen uint64) error {
 	db, err := pebble.Open(sh.Config.FS.PathJoin(sh.Config.Dir, store.GenerationName(gen)), sh.PebbleOptions(false))
 	if err != nil {
 		return fmt.Errorf("engine: opening %s: %w", store.GenerationName(gen), err)
@@ -97,7 +98,7 @@ func openGeneration(sh *shardState, gen uint64) error {
 	sh.Packs.Close()
 	sh.DB, sh.Gen = db, gen
 	sh.Packs = sh.NewPacks(sh.Config.FS.PathJoin(sh.Config.Dir, store.GenerationName(gen)))
-	err = sh.load()
+	err = sh.Load()
 	if err == nil {
 		err = sh.Packs.RemoveUnlisted()
 	}

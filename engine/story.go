@@ -12,6 +12,7 @@ import (
 	"tercet.dev/tercet/engine/internal/group"
 	"tercet.dev/tercet/engine/internal/order"
 	"tercet.dev/tercet/engine/internal/proto"
+	"tercet.dev/tercet/engine/internal/shard"
 	"tercet.dev/tercet/engine/internal/store"
 	"tercet.dev/tercet/engine/internal/topic"
 	"tercet.dev/tercet/internal/errs"
@@ -90,7 +91,7 @@ func unackedDelivery(gs *group.Set, g *group.Group, off uint64, l *group.Lease) 
 
 // timelineAnswer returns a message's timeline. The caller loads the payload. An expired message is
 // still found if a group has parked it with a longer retention.
-func timelineAnswer(sh *shardState, t *topic.Topic, q *proto.Query, now int64) (proto.Answer, error) {
+func timelineAnswer(sh *shard.Shard, t *topic.Topic, q *proto.Query, now int64) (proto.Answer, error) {
 	var a proto.Answer
 	id := q.ID.Original()
 	b, i, err := sh.Topics.ByID(t, id)
@@ -170,7 +171,7 @@ func timelineAnswer(sh *shardState, t *topic.Topic, q *proto.Query, now int64) (
 }
 
 // messageAnswer returns what a receive by ID (applyReceiveID) would, without leasing the message.
-func messageAnswer(sh *shardState, t *topic.Topic, q *proto.Query, now int64) (a proto.Answer, sizes []uint64, err error) {
+func messageAnswer(sh *shard.Shard, t *topic.Topic, q *proto.Query, now int64) (a proto.Answer, sizes []uint64, err error) {
 	refuse := func(code errs.Code, until int64) (proto.Answer, []uint64, error) {
 		a := proto.Answer{Refusal: &proto.Result{Code: code}}
 		if until > 0 {
@@ -236,7 +237,7 @@ func messageAnswer(sh *shardState, t *topic.Topic, q *proto.Query, now int64) (a
 
 // verifyAnswer reads a message from this node's disk and returns its size and checksum. A large
 // message is read one part at a time.
-func verifyAnswer(sh *shardState, q *proto.Query) (proto.Answer, error) {
+func verifyAnswer(sh *shard.Shard, q *proto.Query) (proto.Answer, error) {
 	story := *q
 	story.Kind = proto.QueryStory
 	a, _, err := runQuery(sh, &story)

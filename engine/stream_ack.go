@@ -6,12 +6,13 @@ import (
 	"tercet.dev/tercet/engine/internal/group"
 	"tercet.dev/tercet/engine/internal/order"
 	"tercet.dev/tercet/engine/internal/proto"
+	"tercet.dev/tercet/engine/internal/shard"
 	"tercet.dev/tercet/engine/internal/store"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/feature"
 )
 
-func applyStreamAck(sh *shardState, c *proto.StreamAck, res *proto.Result) error {
+func applyStreamAck(sh *shard.Shard, c *proto.StreamAck, res *proto.Result) error {
 	g, code := groupForUpdate(sh, c.Key, c.Group)
 	if code == errs.WrongType {
 		res.Code = code
@@ -53,7 +54,7 @@ func applyStreamAck(sh *shardState, c *proto.StreamAck, res *proto.Result) error
 	return nil
 }
 
-func applyStreamNack(sh *shardState, c *proto.StreamNack, res *proto.Result) error {
+func applyStreamNack(sh *shard.Shard, c *proto.StreamNack, res *proto.Result) error {
 	g, code := groupForUpdate(sh, c.Key, c.Group)
 	if g == nil {
 		res.Code = code

@@ -2,12 +2,13 @@ package engine
 
 import (
 	"tercet.dev/tercet/engine/internal/proto"
+	"tercet.dev/tercet/engine/internal/shard"
 	"tercet.dev/tercet/internal/errs"
 )
 
 // applyStreamAdd applies one or more XADDs to one key. The records are at the end of the command
 // and are stored unchanged.
-func applyStreamAdd(sh *shardState, in *proto.Reader, end uint32, res *proto.Result) error {
+func applyStreamAdd(sh *shard.Shard, in *proto.Reader, end uint32, res *proto.Result) error {
 	var v proto.AddView
 	v.Parse(in)
 	sh.Publisher.BeginPublish()
@@ -39,7 +40,7 @@ func applyStreamAdd(sh *shardState, in *proto.Reader, end uint32, res *proto.Res
 }
 
 // applyLargeAdd adds an entry whose fields were uploaded in parts, and ends the upload.
-func applyLargeAdd(sh *shardState, v *proto.AddView, rec *proto.Record, res *proto.Result) error {
+func applyLargeAdd(sh *shard.Shard, v *proto.AddView, rec *proto.Record, res *proto.Result) error {
 	l := rec.Large(0)
 	u := sh.Uploads.ByID[l.Upload]
 	switch {
@@ -60,7 +61,7 @@ func applyLargeAdd(sh *shardState, v *proto.AddView, rec *proto.Record, res *pro
 }
 
 // add appends the entries that AddRecord has collected.
-func add(sh *shardState, v *proto.AddView, res *proto.Result) error {
+func add(sh *shard.Shard, v *proto.AddView, res *proto.Result) error {
 	t := sh.Topics.ByName[string(v.Key)]
 	if t == nil {
 		switch {
@@ -83,7 +84,7 @@ func add(sh *shardState, v *proto.AddView, res *proto.Result) error {
 		return nil
 	}
 	if t == nil {
-		if t, code = sh.ensureTopic(v.Key); code != errs.OK {
+		if t, code = sh.EnsureTopic(v.Key); code != errs.OK {
 			res.Code = code
 			return nil
 		}
@@ -127,7 +128,7 @@ func addID(by proto.AddID, id, last proto.StreamID) (proto.StreamID, errs.Code) 
 	return id, errs.OK
 }
 
-func applyStreamSetID(sh *shardState, c *proto.StreamSetID, res *proto.Result) error {
+func applyStreamSetID(sh *shard.Shard, c *proto.StreamSetID, res *proto.Result) error {
 	t, code := sh.Keyspace.FindStream(c.Key)
 	if t == nil {
 		res.Code = code

@@ -6,6 +6,7 @@ import (
 	"tercet.dev/tercet/engine/internal/group"
 	"tercet.dev/tercet/engine/internal/order"
 	"tercet.dev/tercet/engine/internal/proto"
+	"tercet.dev/tercet/engine/internal/shard"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/feature"
 )
@@ -47,7 +48,7 @@ func claim(gs *group.Set, g *group.Group, k *group.Consumer, off uint64, l *grou
 	return nil
 }
 
-func applyStreamClaim(sh *shardState, c *proto.StreamClaim, res *proto.Result) error {
+func applyStreamClaim(sh *shard.Shard, c *proto.StreamClaim, res *proto.Result) error {
 	g, code := groupForUpdate(sh, c.Key, c.Group)
 	if g == nil {
 		res.Code = code
@@ -126,7 +127,7 @@ func applyStreamClaim(sh *shardState, c *proto.StreamClaim, res *proto.Result) e
 	return nil
 }
 
-func applyStreamAutoClaim(sh *shardState, c *proto.StreamAutoClaim, res *proto.Result) error {
+func applyStreamAutoClaim(sh *shard.Shard, c *proto.StreamAutoClaim, res *proto.Result) error {
 	g, code := groupForUpdate(sh, c.Key, c.Group)
 	if g == nil {
 		res.Code = code

@@ -4,11 +4,12 @@ import (
 	"tercet.dev/tercet/engine/internal/group"
 	"tercet.dev/tercet/engine/internal/order"
 	"tercet.dev/tercet/engine/internal/proto"
+	"tercet.dev/tercet/engine/internal/shard"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/limits"
 )
 
-func applyStreamGroup(sh *shardState, c *proto.StreamGroup, res *proto.Result) error {
+func applyStreamGroup(sh *shard.Shard, c *proto.StreamGroup, res *proto.Result) error {
 	t, code := sh.Keyspace.FindStream(c.Key)
 	if t == nil && (code == errs.WrongType || c.Op != proto.GroupCreate || !c.Create) {
 		res.Code = code
@@ -40,7 +41,7 @@ func applyStreamGroup(sh *shardState, c *proto.StreamGroup, res *proto.Result) e
 			return nil
 		}
 		if t == nil {
-			if t, res.Code = sh.ensureTopic([]byte(c.Key)); t == nil {
+			if t, res.Code = sh.EnsureTopic([]byte(c.Key)); t == nil {
 				return nil
 			}
 		}
@@ -130,7 +131,7 @@ func admitsConsumer(gs *group.Set, g *group.Group, name string) bool {
 
 // groupForUpdate looks up a group for a claim or acknowledgement and cleans up its expired leases. On
 // failure it returns nil and an error code.
-func groupForUpdate(sh *shardState, key, name string) (*group.Group, errs.Code) {
+func groupForUpdate(sh *shard.Shard, key, name string) (*group.Group, errs.Code) {
 	t, code := sh.Keyspace.FindStream(key)
 	if t == nil {
 		return nil, code

@@ -7,6 +7,7 @@ import (
 	"tercet.dev/tercet/engine/internal/group"
 	"tercet.dev/tercet/engine/internal/order"
 	"tercet.dev/tercet/engine/internal/proto"
+	"tercet.dev/tercet/engine/internal/shard"
 	"tercet.dev/tercet/engine/internal/topic"
 	"tercet.dev/tercet/engine/internal/upload"
 	"tercet.dev/tercet/internal/errs"
@@ -14,7 +15,7 @@ import (
 )
 
 // applyKeyCopy is COPY.
-func applyKeyCopy(sh *shardState, c *proto.KeyCopy, res *proto.Result) error {
+func applyKeyCopy(sh *shard.Shard, c *proto.KeyCopy, res *proto.Result) error {
 	if !sh.Keyspace.Exists(c.From) || c.From == c.To || sh.Keyspace.Exists(c.To) && !c.Replace {
 		return nil
 	}
@@ -57,13 +58,13 @@ func applyKeyCopy(sh *shardState, c *proto.KeyCopy, res *proto.Result) error {
 	case bytes > limits.CopyBytesMax:
 		res.Code = errs.CopyTooLarge
 		return nil
-	case sh.copied > 0 && sh.copied+bytes > limits.CopyBytesMax:
+	case sh.Copied > 0 && sh.Copied+bytes > limits.CopyBytesMax:
 		res.Code = errs.Overloaded // other COPYs in this Raft entry have used up the budget
 		return nil
 	}
-	sh.copied += bytes
-	sh.dropKey(c.To)
-	t, code := sh.ensureTopic([]byte(c.To))
+	sh.Copied += bytes
+	sh.DropKey(c.To)
+	t, code := sh.EnsureTopic([]byte(c.To))
 	if t == nil {
 		return fmt.Errorf("copying a stream: %s", code) // unreachable: name and limit were checked above
 	}
@@ -121,7 +122,7 @@ func copyRecords(ts *topic.Set, src *topic.Topic, items []group.CopyItem) (recor
 }
 
 // copyEntries puts the entries of a copy into its block.
-func copyEntries(sh *shardState, t, src *topic.Topic, items []group.CopyItem, records []proto.RecordCopy) error {
+func copyEntries(sh *shard.Shard, t, src *topic.Topic, items []group.CopyItem, records []proto.RecordCopy) error {
 	if len(items) == 0 {
 		return nil
 	}

@@ -4,12 +4,13 @@ import (
 	"slices"
 
 	"tercet.dev/tercet/engine/internal/proto"
+	"tercet.dev/tercet/engine/internal/shard"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/feature"
 )
 
 // applyExec applies a transaction.
-func applyExec(sh *shardState, in *proto.Reader, end uint32, res *proto.Result) error {
+func applyExec(sh *shard.Shard, in *proto.Reader, end uint32, res *proto.Result) error {
 	x := *in
 	watches := x.ExecWatches()
 	n := x.Count(2)
@@ -116,7 +117,7 @@ const formOverhead = 16
 // readFits reports whether a read's complete result fits in room. If not, the rest of the
 // transaction must not run: a client that reads and then deletes would lose the entries it never
 // saw.
-func readFits(sh *shardState, it *proto.ExecItem, room *proto.ReplyBudget) (bool, error) {
+func readFits(sh *shard.Shard, it *proto.ExecItem, room *proto.ReplyBudget) (bool, error) {
 	q, err := proto.DecodeQuery(it.Bytes)
 	switch {
 	case err != nil:
@@ -145,7 +146,7 @@ func readFits(sh *shardState, it *proto.ExecItem, room *proto.ReplyBudget) (bool
 
 // execRead answers a read inside a transaction, from the state at that point. Once one read exceeds
 // room, all later ones fail without running, because a discarded result costs as much to compute.
-func execRead(sh *shardState, it *proto.ExecItem, r *proto.ExecResult, room *proto.ReplyBudget) error {
+func execRead(sh *shard.Shard, it *proto.ExecItem, r *proto.ExecResult, room *proto.ReplyBudget) error {
 	q, err := proto.DecodeQuery(it.Bytes)
 	settings := q.Kind == proto.QueryTopic || q.Kind == proto.QueryGroup && q.DrainRate == 0
 	switch {

@@ -6,30 +6,12 @@ import (
 	"tercet.dev/tercet/engine/internal/keyspace"
 	"tercet.dev/tercet/engine/internal/order"
 	"tercet.dev/tercet/engine/internal/proto"
+	"tercet.dev/tercet/engine/internal/shard"
 	"tercet.dev/tercet/engine/internal/store"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/feature"
 	"tercet.dev/tercet/internal/limits"
 )
-
-// expireKeys drops the keys that have expired by the current entry's timestamp.
-func (sh *shardState) expireKeys() {
-	for len(sh.Keyspace.Expiries) > 0 && sh.Keyspace.Expiries[0].At <= sh.Stamp.Cluster {
-		it := sh.Keyspace.Expiries[0]
-		sh.Keyspace.Expiries.Pop()
-		name, ok := sh.Keyspace.ByExpiry[it.Off]
-		if !ok {
-			continue
-		}
-		if t := sh.Topics.ByName[name]; t != nil && t.Inc == it.Off && t.ExpireAt == it.At {
-			sh.dropTopic(t)
-			sh.Keyspace.Expired++
-		} else if s := sh.Keyspace.Strings[name]; s != nil && s.Inc == it.Off && s.ExpireAt == it.At {
-			sh.Keyspace.DropString(s)
-			sh.Keyspace.Expired++
-		}
-	}
-}
 
 // describeKeyspace implements Engine.Keyspace.
 func describeKeyspace(ks *keyspace.State) proto.Keyspace {
@@ -58,28 +40,15 @@ func describeKeyspace(ks *keyspace.State) proto.Keyspace {
 	return k
 }
 
-// dropKey deletes the topic or string with this name and reports whether one existed.
-func (sh *shardState) dropKey(name string) bool {
-	if t := sh.Topics.ByName[name]; t != nil {
-		sh.dropTopic(t)
-		return true
-	}
-	if s := sh.Keyspace.Strings[name]; s != nil {
-		sh.Keyspace.DropString(s)
-		return true
-	}
-	return false
-}
-
-func applyKeyDelete(sh *shardState, c *proto.KeyDelete, res *proto.Result) {
+func applyKeyDelete(sh *shard.Shard, c *proto.KeyDelete, res *proto.Result) {
 	for _, name := range c.Keys {
-		if sh.dropKey(name) {
+		if sh.DropKey(name) {
 			res.Count++
 		}
 	}
 }
 
-func applyKeyRename(sh *shardState, c *proto.KeyRename, res *proto.Result) {
+func applyKeyRename(sh *shard.Shard, c *proto.KeyRename, res *proto.Result) {
 	switch {
 	case !sh.Keyspace.Exists(c.From):
 		res.Code = errs.TopicNotFound
@@ -94,7 +63,7 @@ func applyKeyRename(sh *shardState, c *proto.KeyRename, res *proto.Result) {
 	if c.From == c.To {
 		return
 	}
-	sh.dropKey(c.To)
+	sh.DropKey(c.To)
 	sh.NoteKey(c.From)
 	sh.NoteKey(c.To)
 	sh.Keyspace.ScanList = nil // the cached list has the old name under the same incarnation
@@ -121,7 +90,7 @@ func deadline(st *store.Store, d proto.Deadline) (cluster, wall int64) {
 	return proto.ResolveDeadline(d, st.Stamp)
 }
 
-func applyKeyExpire(sh *shardState, c *proto.KeyExpire, res *proto.Result) {
+func applyKeyExpire(sh *shard.Shard, c *proto.KeyExpire, res *proto.Result) {
 	t, s := sh.Topics.ByName[c.Key], sh.Keyspace.Strings[c.Key]
 	var at, wall *int64
 	var inc uint64
@@ -140,7 +109,7 @@ func applyKeyExpire(sh *shardState, c *proto.KeyExpire, res *proto.Result) {
 			return
 		}
 		if cluster <= sh.Stamp.Cluster {
-			sh.dropKey(c.Key)
+			sh.DropKey(c.Key)
 			res.Count = 1
 			return
 		}
@@ -153,7 +122,7 @@ func applyKeyExpire(sh *shardState, c *proto.KeyExpire, res *proto.Result) {
 	sh.Keyspace.ChangedKey(t, s)
 }
 
-func applyStringSet(sh *shardState, c *proto.StringSet, res *proto.Result) {
+func applyStringSet(sh *shard.Shard, c *proto.StringSet, res *proto.Result) {
 	t, s := sh.Topics.ByName[c.Key], sh.Keyspace.Strings[c.Key]
 	if c.Get {
 		if t != nil {
@@ -198,7 +167,7 @@ func applyStringSet(sh *shardState, c *proto.StringSet, res *proto.Result) {
 	}
 	res.Count = 1
 	if t != nil {
-		sh.dropTopic(t)
+		sh.DropTopic(t)
 	}
 	if at != 0 && at <= sh.Stamp.Cluster {
 		if s != nil {
@@ -228,7 +197,7 @@ func valueFits(st *store.Store, s *keyspace.StringKey) bool {
 	return room.Charge(uint64(len(s.Value)), !room.NonEmpty)
 }
 
-func applyStringGetDel(sh *shardState, c *proto.StringGetDel, res *proto.Result) {
+func applyStringGetDel(sh *shard.Shard, c *proto.StringGetDel, res *proto.Result) {
 	if sh.Topics.ByName[c.Key] != nil {
 		res.Code = errs.WrongType
 		return
@@ -243,9 +212,9 @@ func applyStringGetDel(sh *shardState, c *proto.StringGetDel, res *proto.Result)
 	}
 }
 
-func applyFlush(sh *shardState, _ *proto.Flush, _ *proto.Result) {
+func applyFlush(sh *shard.Shard, _ *proto.Flush, _ *proto.Result) {
 	for _, name := range order.SortedKeys(sh.Topics.ByName) {
-		sh.dropTopic(sh.Topics.ByName[name])
+		sh.DropTopic(sh.Topics.ByName[name])
 	}
 	for _, name := range order.SortedKeys(sh.Keyspace.Strings) {
 		sh.Keyspace.DropString(sh.Keyspace.Strings[name])

@@ -10,6 +10,7 @@ import (
 	"tercet.dev/tercet/engine/internal/keyspace"
 	"tercet.dev/tercet/engine/internal/order"
 	"tercet.dev/tercet/engine/internal/proto"
+	"tercet.dev/tercet/engine/internal/shard"
 	"tercet.dev/tercet/engine/internal/store"
 	"tercet.dev/tercet/engine/internal/topic"
 	"tercet.dev/tercet/internal/errs"
@@ -18,7 +19,7 @@ import (
 )
 
 // streamQuery answers a stream or key query and loads the entries' fields. DBMu must be held.
-func streamQuery(sh *shardState, q *proto.Query) (proto.Answer, error) {
+func streamQuery(sh *shard.Shard, q *proto.Query) (proto.Answer, error) {
 	a, err := lockedStreamAnswer(sh, q)
 	if err != nil {
 		return proto.Answer{}, err
@@ -30,7 +31,7 @@ func streamQuery(sh *shardState, q *proto.Query) (proto.Answer, error) {
 	return a, nil
 }
 
-func lockedStreamAnswer(sh *shardState, q *proto.Query) (a proto.Answer, err error) {
+func lockedStreamAnswer(sh *shard.Shard, q *proto.Query) (a proto.Answer, err error) {
 	sh.Mu.RLock()
 	defer sh.Mu.RUnlock()
 	defer sh.RecoverPageFault(&err)
@@ -39,7 +40,7 @@ func lockedStreamAnswer(sh *shardState, q *proto.Query) (a proto.Answer, err err
 
 // answerStream answers a query without changing state. It charges the entries' sizes to room but
 // does not load their fields. mu must be held.
-func answerStream(sh *shardState, q *proto.Query, room *proto.ReplyBudget) (proto.Answer, error) {
+func answerStream(sh *shard.Shard, q *proto.Query, room *proto.ReplyBudget) (proto.Answer, error) {
 	s := q.Stream
 	if s == nil {
 		s = &proto.StreamQuery{}
@@ -259,7 +260,7 @@ func parkedEntries(gs *group.Set, g *group.Group, s *proto.StreamQuery, now int6
 }
 
 // answerTopic answers queries about one stream.
-func answerTopic(sh *shardState, q *proto.Query, s *proto.StreamQuery, now int64, room *proto.ReplyBudget, out *proto.StreamAnswer) error {
+func answerTopic(sh *shard.Shard, q *proto.Query, s *proto.StreamQuery, now int64, room *proto.ReplyBudget, out *proto.StreamAnswer) error {
 	t, err := streamAt(sh.Keyspace, q.Topic, now)
 	if err != nil {
 		return err

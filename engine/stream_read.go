@@ -9,13 +9,14 @@ import (
 	"tercet.dev/tercet/engine/internal/group"
 	"tercet.dev/tercet/engine/internal/order"
 	"tercet.dev/tercet/engine/internal/proto"
+	"tercet.dev/tercet/engine/internal/shard"
 	"tercet.dev/tercet/engine/internal/topic"
 	"tercet.dev/tercet/engine/internal/waiter"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/feature"
 )
 
-func applyStreamReadGroup(sh *shardState, c *proto.StreamReadGroup, res *proto.Result) error {
+func applyStreamReadGroup(sh *shard.Shard, c *proto.StreamReadGroup, res *proto.Result) error {
 	groups := make([]*group.Group, len(c.Streams))
 	for i := range c.Streams {
 		t, code := sh.Keyspace.FindStream(c.Streams[i].Key)

@@ -7,6 +7,7 @@ import (
 	"tercet.dev/tercet/engine/internal/group"
 	"tercet.dev/tercet/engine/internal/order"
 	"tercet.dev/tercet/engine/internal/proto"
+	"tercet.dev/tercet/engine/internal/shard"
 	"tercet.dev/tercet/engine/internal/topic"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/feature"
@@ -160,7 +161,7 @@ func dropTrimmedIfFull(gs *group.Set, t *topic.Topic) {
 	}
 }
 
-func applyStreamTrim(sh *shardState, c *proto.StreamTrim, res *proto.Result) error {
+func applyStreamTrim(sh *shard.Shard, c *proto.StreamTrim, res *proto.Result) error {
 	t, code := sh.Keyspace.FindStream(c.Key)
 	if t == nil {
 		if code == errs.WrongType {
@@ -173,7 +174,7 @@ func applyStreamTrim(sh *shardState, c *proto.StreamTrim, res *proto.Result) err
 	return err
 }
 
-func applyStreamDelete(sh *shardState, c *proto.StreamDelete, res *proto.Result) error {
+func applyStreamDelete(sh *shard.Shard, c *proto.StreamDelete, res *proto.Result) error {
 	t, code := sh.Keyspace.FindStream(c.Key)
 	if code == errs.WrongType {
 		res.Code = code

@@ -8,6 +8,7 @@ import (
 
 	"tercet.dev/tercet/engine/internal/delay"
 	"tercet.dev/tercet/engine/internal/order"
+	"tercet.dev/tercet/engine/internal/shard"
 	"tercet.dev/tercet/engine/internal/store"
 	"tercet.dev/tercet/engine/internal/topic"
 )
@@ -16,7 +17,7 @@ import (
 // been removed, and returns the topics' new floors. Dead blocks at the head of a topic take one
 // range deletion per row kind; others are deleted one by one. Delayed payloads are deleted with the
 // last block that refers to them, or once their last reschedule or cancellation is resolved.
-func sweep(sh *shardState, batch *pebble.Batch, s *store.State, removed map[uint64]topic.RemovedBlocks, settled []delay.MessageRef) (floors map[uint64]topic.Floor, swept int64, err error) {
+func sweep(sh *shard.Shard, batch *pebble.Batch, s *store.State, removed map[uint64]topic.RemovedBlocks, settled []delay.MessageRef) (floors map[uint64]topic.Floor, swept int64, err error) {
 	defer sh.RecoverCorruption(&err)
 	now := s.Stamp.Cluster
 	upto := max(now/store.ExpiryUnit, sh.Swept)

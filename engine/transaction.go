@@ -148,7 +148,7 @@ func (t *Transaction) Cancel() { t.canceled.Store(true) }
 func (t *Transaction) Probe(intake proto.IntakeID, number uint64) []byte {
 	t.lockAlways()
 	defer t.unlock()
-	if t.sh.awaited(proto.RequestID{Intake: intake, Number: number}) {
+	if t.sh.Awaited(proto.RequestID{Intake: intake, Number: number}) {
 		return nil
 	}
 	return (&proto.TransactionOutcome{}).AppendTo(nil)
@@ -404,7 +404,7 @@ func (t *Transaction) guard(c *proto.TransactionCommit) (err error) {
 	c.StreamGuard = t.streams.guardAt(t.now)
 	if t.Conflict() || t.outdated() || t.streams.created > 0 && len(sh.Topics.ByName)+t.streams.created > limits.TopicsMax ||
 		!guardHolds(sh, &c.StreamGuard) ||
-		slices.ContainsFunc(c.Requests, func(id proto.RequestID) bool { return !sh.awaited(id) }) ||
+		slices.ContainsFunc(c.Requests, func(id proto.RequestID) bool { return !sh.Awaited(id) }) ||
 		slices.ContainsFunc(t.uploads, func(id uint64) bool { return sh.Uploads.ByID[id] == nil }) {
 		return errConflict
 	}

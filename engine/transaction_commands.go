@@ -6,6 +6,7 @@ import (
 	"tercet.dev/tercet/engine/internal/keyspace"
 	"tercet.dev/tercet/engine/internal/proto"
 	"tercet.dev/tercet/engine/internal/rowbuf"
+	"tercet.dev/tercet/engine/internal/shard"
 	"tercet.dev/tercet/engine/internal/upload"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/feature"
@@ -15,7 +16,7 @@ import (
 // busyMarks implements Engine.BusyMarks.
 func busyMarks(ks *keyspace.State) uint64 { return ks.BusyMarks.Load() }
 
-func applyTransaction(sh *shardState, r proto.Reader, end uint32, res *proto.Result) error {
+func applyTransaction(sh *shard.Shard, r proto.Reader, end uint32, res *proto.Result) error {
 	decoded := proto.DecodeTransaction(&r)
 	if r.Err() != nil || sh.Level < feature.Level4 {
 		res.Code = errs.BadRequest
@@ -23,7 +24,7 @@ func applyTransaction(sh *shardState, r proto.Reader, end uint32, res *proto.Res
 	}
 	switch c := decoded.(type) {
 	case *proto.Fence:
-		if sh.fenced = true; c.Resume >= sh.Keyspace.Halt.Index {
+		if sh.Fenced = true; c.Resume >= sh.Keyspace.Halt.Index {
 			sh.Keyspace.Halt = keyspace.Halt{}
 		}
 		if c.Busy {
@@ -37,14 +38,14 @@ func applyTransaction(sh *shardState, r proto.Reader, end uint32, res *proto.Res
 		}
 		sh.Uploads.Staged = upload.StagedRows{Upload: res.Upload, Delta: rowbuf.NewStaged()}
 	case *proto.TransactionCommit:
-		if sh.committed = commitHolds(sh, c); !sh.committed {
+		if sh.Committed = commitHolds(sh, c); !sh.Committed {
 			res.Code = errs.KeyChanged
 			return nil
 		}
 		return applyCommit(c, sh, end)
 	case *proto.TransactionOutcome:
 		var err error
-		if !sh.committed {
+		if !sh.Committed {
 			res.Code, res.Parked = errs.KeyChanged, true
 		} else if *res, err = proto.DecodeResult(bytes.Clone(c.Result)); err != nil || res.Parked || res.HasContents() {
 			*res = proto.Result{Code: errs.OutcomeUnknown}
@@ -56,12 +57,12 @@ func applyTransaction(sh *shardState, r proto.Reader, end uint32, res *proto.Res
 }
 
 // commitHolds reports whether the commit's preconditions still hold.
-func commitHolds(sh *shardState, c *proto.TransactionCommit) bool {
+func commitHolds(sh *shard.Shard, c *proto.TransactionCommit) bool {
 	if c.Rows != sh.Keyspace.Rows.Hash || c.Staged != 0 && (c.Staged != sh.Uploads.Staged.Upload || !sh.Uploads.Staged.Delta.Complete()) {
 		return false
 	}
 	for _, id := range c.Requests {
-		if !sh.awaited(id) {
+		if !sh.Awaited(id) {
 			return false
 		}
 	}
@@ -73,19 +74,13 @@ func commitHolds(sh *shardState, c *proto.TransactionCommit) bool {
 	return guardHolds(sh, &c.StreamGuard)
 }
 
-// awaited reports whether the request's client session can record a result for it and has none yet.
-func (sh *shardState) awaited(id proto.RequestID) bool {
-	in := sh.Sessions.ByID[id.Intake]
-	return in != nil && id.Number >= in.Lowest && in.InWindow(id.Number) && in.Find(id.Number) == nil
-}
-
 // A staged delta up to these sizes is copied into the write buffer. A larger one is spliced in, and its keys are not listed.
 const (
 	copiedRowsMax  = 8192
 	copiedBytesMax = 16 << 20
 )
 
-func applyCommit(c *proto.TransactionCommit, sh *shardState, end uint32) error {
+func applyCommit(c *proto.TransactionCommit, sh *shard.Shard, end uint32) error {
 	sh.ScriptTime = c.StreamGuard.At
 	err := applyStreamChanges(sh, c.Changes, end)
 	if sh.ScriptTime = (proto.Stamp{}); err != nil {
@@ -107,7 +102,7 @@ func applyCommit(c *proto.TransactionCommit, sh *shardState, end uint32) error {
 }
 
 // rowWriter applies the rows of a delta, and reports the keys whose headers they are.
-type rowWriter struct{ sh *shardState }
+type rowWriter struct{ sh *shard.Shard }
 
 func (w rowWriter) Set(row, value []byte) {
 	w.sh.Keyspace.Rows.Set(row, value)

@@ -4,6 +4,7 @@ import (
 	"encoding/binary"
 
 	"tercet.dev/tercet/engine/internal/proto"
+	"tercet.dev/tercet/engine/internal/shard"
 	"tercet.dev/tercet/engine/internal/store"
 	"tercet.dev/tercet/internal/codec"
 	"tercet.dev/tercet/internal/kv"
@@ -75,14 +76,14 @@ func appendCommandChange(b, cmd []byte) []byte {
 }
 
 // applyStreamChanges applies the changes, which end at offset end of the entry, without touching the headers.
-func applyStreamChanges(sh *shardState, changes []byte, end uint32) (err error) {
+func applyStreamChanges(sh *shard.Shard, changes []byte, end uint32) (err error) {
 	m := (*topicMirror)(sh)
 	for list := proto.NewReader(changes); len(list.Rest) > 0 && err == nil; {
 		r := proto.NewReader(list.Bytes())
 		switch r.Byte() {
 		case changeCommand:
 			if len(r.Rest) > 0 && proto.Kinds[r.Rest[0]].InExec && !proto.KeyCommand(proto.Kind(r.Rest[0])) {
-				m.follow(func(sh *shardState) {
+				m.follow(func(sh *shard.Shard) {
 					err = command(sh, r.Rest, end-uint32(len(list.Rest)+len(r.Rest)), new(proto.Result))
 				})
 			}

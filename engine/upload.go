@@ -4,6 +4,7 @@ import (
 	"time"
 
 	"tercet.dev/tercet/engine/internal/proto"
+	"tercet.dev/tercet/engine/internal/shard"
 	"tercet.dev/tercet/engine/internal/topic"
 	"tercet.dev/tercet/engine/internal/upload"
 	"tercet.dev/tercet/internal/errs"
@@ -11,7 +12,7 @@ import (
 	"tercet.dev/tercet/internal/limits"
 )
 
-func applyUploadOpen(sh *shardState, r *proto.Reader, res *proto.Result) error {
+func applyUploadOpen(sh *shard.Shard, r *proto.Reader, res *proto.Result) error {
 	name, key, deployment := r.Bytes(), r.Bytes(), r.Bytes()
 	if r.Err() != nil || len(key) > limits.IdempotencyKeyBytesMax || len(deployment) > limits.NameBytesMax {
 		res.Code = errs.BadRequest
@@ -35,7 +36,7 @@ func applyUploadOpen(sh *shardState, r *proto.Reader, res *proto.Result) error {
 	if len(name) > 0 {
 		var code errs.Code
 		old := sh.Topics.ByName[string(name)]
-		if t, code = sh.ensureTopic(name); code != errs.OK {
+		if t, code = sh.EnsureTopic(name); code != errs.OK {
 			res.Code = code
 			return nil
 		}
@@ -75,7 +76,7 @@ func applyUploadOpen(sh *shardState, r *proto.Reader, res *proto.Result) error {
 }
 
 // applyUploadCommit makes the message visible. end is where the command ends in the entry.
-func applyUploadCommit(sh *shardState, r *proto.Reader, end uint32, res *proto.Result) error {
+func applyUploadCommit(sh *shard.Shard, r *proto.Reader, end uint32, res *proto.Result) error {
 	id := r.Uvarint()
 	start, size := end-uint32(len(r.Rest)), uint32(len(r.Rest))
 	var rec proto.Record
@@ -104,7 +105,7 @@ func applyUploadCommit(sh *shardState, r *proto.Reader, end uint32, res *proto.R
 	return nil
 }
 
-func applyUploadAbort(sh *shardState, r *proto.Reader, res *proto.Result) {
+func applyUploadAbort(sh *shard.Shard, r *proto.Reader, res *proto.Result) {
 	id := r.Uvarint()
 	u := sh.Uploads.ByID[id]
 	switch {

@@ -5,13 +5,14 @@ import (
 	"slices"
 
 	"tercet.dev/tercet/engine/internal/proto"
+	"tercet.dev/tercet/engine/internal/shard"
 	"tercet.dev/tercet/engine/internal/upload"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/feature"
 	"tercet.dev/tercet/internal/limits"
 )
 
-func applyUploaded(sh *shardState, c *proto.Uploaded, res *proto.Result) error {
+func applyUploaded(sh *shard.Shard, c *proto.Uploaded, res *proto.Result) error {
 	u := sh.Uploads.ByID[c.Upload]
 	switch {
 	case c.Bytes > limits.BulkWriteBytesMax:

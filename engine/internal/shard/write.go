@@ -1,4 +1,4 @@
-package engine
+package shard
 
 import (
 	"fmt"
@@ -6,10 +6,10 @@ import (
 	"github.com/cockroachdb/pebble/v2"
 )
 
-// writeEntry writes the blocks, delayed messages and upload parts of the entry, and adds the blocks to the cache of recent entries.
-func (sh *shardState) writeEntry(entry []byte) error {
-	if sh.beforeStore != nil {
-		if err := sh.beforeStore(); err != nil {
+// WriteEntry writes the blocks, delayed messages and upload parts of the entry, and adds the blocks to the cache of recent entries.
+func (sh *Shard) WriteEntry(entry []byte) error {
+	if sh.BeforeStore != nil {
+		if err := sh.BeforeStore(); err != nil {
 			return err
 		}
 	}

@@ -1,0 +1,30 @@
+package shard
+
+import (
+	"time"
+
+	"tercet.dev/tercet/engine/internal/proto"
+	"tercet.dev/tercet/engine/internal/upload"
+	"tercet.dev/tercet/internal/limits"
+)
+
+// CloseIdleSessions closes the client sessions that have been idle for longer than IntakeSilenceMax.
+func (sh *Shard) CloseIdleSessions() {
+	for id, in := range sh.Sessions.ByID { // I10. Sessions close independently, so map order does not affect the state.
+		if sh.Stamp.Cluster-in.LastActive > int64(limits.IntakeSilenceMax/time.Millisecond) {
+			sh.CloseSession(id)
+		}
+	}
+}
+
+func (sh *Shard) CloseSession(id proto.IntakeID) {
+	sh.Uploads.EndUploads(func(u *upload.Upload) bool { return u.Intake == id })
+	delete(sh.Sessions.ByID, id)
+	sh.Sessions.Removed = append(sh.Sessions.Removed, id)
+}
+
+// Awaited reports whether the request's client session can record a result for it and has none yet.
+func (sh *Shard) Awaited(id proto.RequestID) bool {
+	in := sh.Sessions.ByID[id.Intake]
+	return in != nil && id.Number >= in.Lowest && in.InWindow(id.Number) && in.Find(id.Number) == nil
+}

@@ -1,0 +1,192 @@
+package shard
+
+import (
+	"tercet.dev/tercet/engine/internal/delay"
+	"tercet.dev/tercet/engine/internal/document"
+	"tercet.dev/tercet/engine/internal/group"
+	"tercet.dev/tercet/engine/internal/idempotency"
+	"tercet.dev/tercet/engine/internal/keyed"
+	"tercet.dev/tercet/engine/internal/keyspace"
+	"tercet.dev/tercet/engine/internal/order"
+	"tercet.dev/tercet/engine/internal/proto"
+	"tercet.dev/tercet/engine/internal/publish"
+	"tercet.dev/tercet/engine/internal/session"
+	"tercet.dev/tercet/engine/internal/store"
+	"tercet.dev/tercet/engine/internal/topic"
+	"tercet.dev/tercet/engine/internal/upload"
+	"tercet.dev/tercet/internal/feature"
+	"tercet.dev/tercet/internal/kv"
+	"tercet.dev/tercet/internal/limits"
+)
+
+// Shard is the whole state of one shard.
+type Shard struct {
+	*store.Store
+	Sessions  *session.Table
+	Documents *document.Tables
+	Topics    *topic.Set
+	Groups    *group.Set
+	Dedup     *idempotency.Keys
+	Delays    *delay.Set
+	Uploads   *upload.Set
+	Keyspace  *keyspace.State
+	Publisher *publish.Publisher
+
+	// The following fields describe the entry being applied.
+
+	Copied  int64 // bytes copied by COPY commands
+	Advance int64 // milliseconds by which Advance commands move the clocks
+	// EffectsApplied counts the script effects, and RowsBefore is the hash of the keyspace's rows before the entry.
+	EffectsApplied, RowsBefore uint64
+	// Fenced is set by a Fence, and committed by a transaction's commit.
+	Fenced, Committed bool
+
+	// BeforeStore runs before each entry's rows are written. The crash tests use it to break rules 16(b) and (c) of DESIGN.md.
+	BeforeStore func() error
+}
+
+// New connects the parts of an empty shard.
+func New(c store.Config) *Shard {
+	st := store.New(c)
+	ts := &topic.Set{Store: st}
+	gs := group.NewSet(ts)
+	ik := &idempotency.Keys{Store: st, NewKeysMax: idempotency.NewKeysMax}
+	dq := &delay.Set{Store: st, Topics: ts, Groups: gs, ChangesMax: limits.DelayedChangesMax}
+	us := &upload.Set{Store: st, Topics: ts, Delays: dq}
+	return &Shard{Store: st, Sessions: &session.Table{}, Documents: &document.Tables{Store: st}, Topics: ts, Groups: gs,
+		Dedup: ik, Delays: dq, Uploads: us, Keyspace: &keyspace.State{Store: st, Topics: ts, Groups: gs, Uploads: us},
+		Publisher: &publish.Publisher{Store: st, Topics: ts, Groups: gs, Delays: dq, Dedup: ik}}
+}
+
+func (sh *Shard) resetMemory() {
+	sh.State = store.State{}
+	sh.LogBytes.Store(0)
+	sh.DirtyBytes.Store(0)
+	sh.Topics.Reset()
+	sh.Groups.Reset()
+	for _, p := range sh.Parts() {
+		p.Reset()
+	}
+}
+
+// Load reads the last checkpoint from the open store into memory.
+func (sh *Shard) Load() (err error) {
+	defer sh.RecoverPageFault(&err)
+	sh.resetMemory()
+	var have bool
+	err = sh.Scan(store.RowState, func(key, v []byte) (err error) {
+		have = true
+		sh.State, err = store.ParseState(v)
+		return err
+	})
+	if err != nil {
+		return err
+	}
+	sh.PublishLevelAndSecret()
+	if !have {
+		sh.Durable.Store(nil)
+		sh.Swept = 0
+		return nil
+	}
+	if err := sh.Scan(store.RowPack, sh.LoadPack); err != nil {
+		return err
+	}
+	if err := sh.Topics.Load(); err != nil {
+		return err
+	}
+	if err := sh.Groups.Load(); err != nil {
+		return err
+	}
+	if err := sh.Scan(store.RowString, sh.Keyspace.LoadString); err != nil {
+		return err
+	}
+	for _, t := range sh.Topics.ByInc {
+		sh.Keyspace.ScheduleExpiry(t.Inc, t.Name, t.ExpireAt)
+	}
+	for _, p := range sh.Parts() {
+		if err := p.Load(sh.Scan); err != nil {
+			return err
+		}
+	}
+	if err := sh.Topics.LoadCopies(); err != nil {
+		return err
+	}
+	if err := sh.Topics.LoadFloors(); err != nil {
+		return err
+	}
+	if err := sh.Groups.LoadTurns(); err != nil {
+		return err
+	}
+	keyed.BuildIndexes(sh.Groups)
+	sh.Groups.Recount()
+	s := sh.CloneState()
+	sh.Durable.Store(&s)
+	return nil
+}
+
+// SetLevel changes the feature level and migrates every group's unacknowledged messages to that level's chunk size. The next
+// checkpoint writes the new rows and the level in one batch. The limits of level 2 bound the work.
+func (sh *Shard) SetLevel(level uint32) {
+	for _, g := range sh.Groups.All {
+		if g != nil {
+			sh.Groups.Fold(g) // leases that have already ended are handled by the old level's rules
+		}
+	}
+	migrates := sh.Level < feature.Level3 && level >= feature.Level3
+	accounts := sh.Level < feature.Level4 && level >= feature.Level4
+	if sh.Level = level; migrates {
+		sh.Keyspace.MigrateKeys()
+	}
+	sh.NoteWall(sh.Stamp.Cluster)
+	for _, g := range sh.Groups.All {
+		if g != nil && g.Shift != sh.Groups.ChunkShift() {
+			sh.DirtyBytes.Add(int64(24 * g.Live))
+			g.Rechunk(sh.Groups.ChunkShift())
+		}
+		if g != nil && accounts {
+			g.Override.Merged = true
+			sh.Groups.Audit(g).ResetLedger()
+		}
+	}
+}
+
+func (sh *Shard) Begin(index, term uint64, entry []byte, fx *proto.Effects) {
+	sh.Index, sh.Term = index, term
+	sh.Applying, sh.Entry, sh.Effects, sh.Pos = true, entry, fx, uint32(sh.Incarnations/store.RecoverySkip)<<24
+	sh.Advance, sh.Copied, sh.Fenced, sh.Committed = 0, 0, false, false
+	sh.EffectsApplied, sh.RowsBefore = 0, sh.Keyspace.Rows.Hash
+	sh.Keyspace.Rows.BeginEntry()
+	sh.Keyspace.Budget, sh.Keyspace.RowBytesExempt = kv.Budget{Command: limits.StepWorkMax}, 0
+	sh.Topics.Open, sh.Delays.Staging, sh.Uploads.NewParts, sh.Uploads.NewLarge = sh.Topics.Open[:0], sh.Delays.Staging[:0], sh.Uploads.NewParts[:0], sh.Uploads.NewLarge[:0]
+	sh.Groups.Begin()
+}
+
+func (sh *Shard) End() {
+	sh.Applying, sh.Entry, sh.Effects = false, nil, nil
+	sh.PublishLevelAndSecret()
+}
+
+// NextTick implements Engine.NextTick.
+func (sh *Shard) NextTick() (cluster int64, ok bool) {
+	sh.Mu.RLock()
+	defer sh.Mu.RUnlock()
+	at := sh.Delays.DelayNext
+	if len(sh.Topics.Dropping) > 0 {
+		at = sh.Stamp.Cluster
+	}
+	for _, u := range sh.Uploads.ByID {
+		at = min(at, u.Deadline)
+	}
+	if len(sh.Keyspace.Expiries) > 0 {
+		at = min(at, sh.Keyspace.Expiries[0].At)
+	}
+	if sh.Level >= feature.Level3 {
+		at = min(at, sh.Keyspace.Sweeper.Next())
+	}
+	return at, at != order.Never
+}
+
+// Parts lists the parts. Their order is part of the state hash, which replicas of different releases compare.
+func (sh *Shard) Parts() []store.StatePart {
+	return []store.StatePart{sh.Sessions, sh.Documents, sh.Delays, sh.Uploads, sh.Dedup, sh.Keyspace}
+}

@@ -1,0 +1,150 @@
+package shard
+
+import (
+	"tercet.dev/tercet/engine/internal/group"
+	"tercet.dev/tercet/engine/internal/order"
+	"tercet.dev/tercet/engine/internal/proto"
+	"tercet.dev/tercet/engine/internal/topic"
+	"tercet.dev/tercet/engine/internal/upload"
+	"tercet.dev/tercet/internal/errs"
+	"tercet.dev/tercet/internal/feature"
+	"tercet.dev/tercet/internal/limits"
+)
+
+// DropTopic deletes a topic with its groups. The next checkpoint deletes its rows.
+func (sh *Shard) DropTopic(t *topic.Topic) {
+	for _, inc := range order.SortedKeys(group.Of(t).ByInc) {
+		sh.Groups.Drop(group.Of(t).ByInc[inc])
+	}
+	if sh.Topics.ByName[t.Name] == t {
+		delete(sh.Topics.ByName, t.Name)
+		sh.Keyspace.DeleteHeader(t)
+	}
+	delete(sh.Topics.ByInc, t.Inc)
+	delete(sh.Keyspace.ByExpiry, t.Inc)
+	delete(sh.Topics.Dropping, t.Inc)
+	for _, upload := range t.CopyUploads {
+		delete(sh.Topics.KeptUploads, upload)
+	}
+	sh.Delays.DropChanges(t.Inc)
+	sh.KeyCreatedOrDeleted(t.Name)
+	sh.NoteKey(t.Name)
+	// The open block is still written: earlier commands of this entry may have delivered messages whose payloads are yet to be loaded.
+	sh.Uploads.EndUploads(func(u *upload.Upload) bool { return u.Topic == t.Inc })
+	sh.Delays.Unstage(t)
+	sh.Topics.RemovedTopics = append(sh.Topics.RemovedTopics, t.Inc)
+	sh.DirtyBytes.Add(256)
+}
+
+// Purge removes all messages of a topic, including delayed ones.
+func (sh *Shard) Purge(t *topic.Topic) {
+	for _, inc := range order.SortedKeys(group.Of(t).ByInc) {
+		g := group.Of(t).ByInc[inc]
+		sh.Groups.Fold(g)
+		sh.Groups.Audit(g).Abandon(t.Next, proto.LostPurged)
+		g.Lose(proto.LostPurged, t.Delayed)
+	}
+	t.RemoveBelow(t.Next)
+	t.FirstIndex, t.FirstPos = sh.Index, sh.Pos
+	t.Changed = sh.Index
+	sh.NoteKey(t.Name)
+	// The idempotency keys of purged messages can be used again. A key's row is never overwritten, so the topic hashes its keys
+	// with a new number.
+	sh.Incarnations++
+	t.KeySpace = sh.Incarnations
+	if b := t.Open; b != nil {
+		t.Cut = topic.Floor{Offset: b.Base, Index: b.Index, Stream: b.Stream}
+	} else {
+		t.Cut = topic.Floor{Offset: t.Next, Index: sh.Index, Stream: proto.NextID(t.Last)}
+	}
+	t.Delayed = 0
+	if sh.Level >= feature.Level2 {
+		sh.Delays.Unstage(t)
+	}
+	sh.Delays.DropChanges(t.Inc)
+	sh.Uploads.PurgeParts(t)
+	t.Dirty = true
+	for _, inc := range order.SortedKeys(group.Of(t).ByInc) {
+		g := group.Of(t).ByInc[inc]
+		g.RemoveAll(group.Removal{To: order.Endless, Lost: proto.LostPurged})
+		g.Rebuild()
+		g.Next, g.Pos = t.Next, t.Last
+		g.ResetPartitions()
+		g.Dirty = true
+		sh.Groups.RecheckWaiters(g)
+	}
+	sh.DirtyBytes.Add(256)
+}
+
+// GroupToSet returns a group. With create, it creates a missing group and its topic.
+func (sh *Shard) GroupToSet(topic, name string, create bool) (g *group.Group, created bool, code errs.Code) {
+	if g, code = sh.Groups.Find(topic, name); code == errs.OK || !create {
+		return g, false, code
+	}
+	t, code := sh.EnsureTopic([]byte(topic))
+	if code == errs.OK {
+		g, code = sh.Groups.Ensure(t, []byte(name), false)
+	}
+	return g, true, code
+}
+
+// ExpireKeys drops the keys that have expired by the current entry's timestamp.
+func (sh *Shard) ExpireKeys() {
+	for len(sh.Keyspace.Expiries) > 0 && sh.Keyspace.Expiries[0].At <= sh.Stamp.Cluster {
+		it := sh.Keyspace.Expiries[0]
+		sh.Keyspace.Expiries.Pop()
+		name, ok := sh.Keyspace.ByExpiry[it.Off]
+		if !ok {
+			continue
+		}
+		if t := sh.Topics.ByName[name]; t != nil && t.Inc == it.Off && t.ExpireAt == it.At {
+			sh.DropTopic(t)
+			sh.Keyspace.Expired++
+		} else if s := sh.Keyspace.Strings[name]; s != nil && s.Inc == it.Off && s.ExpireAt == it.At {
+			sh.Keyspace.DropString(s)
+			sh.Keyspace.Expired++
+		}
+	}
+}
+
+// DropKey deletes the topic or string with this name and reports whether one existed.
+func (sh *Shard) DropKey(name string) bool {
+	if t := sh.Topics.ByName[name]; t != nil {
+		sh.DropTopic(t)
+		return true
+	}
+	if s := sh.Keyspace.Strings[name]; s != nil {
+		sh.Keyspace.DropString(s)
+		return true
+	}
+	return false
+}
+
+// EnsureTopic returns the topic, creating it if needed, or the error code that prevents its creation.
+func (sh *Shard) EnsureTopic(name []byte) (*topic.Topic, errs.Code) {
+	if t := sh.Topics.ByName[string(name)]; t != nil {
+		return t, errs.OK
+	}
+	if !sh.ValidTopicName(string(name)) {
+		return nil, errs.InvalidName
+	}
+	if len(sh.Topics.ByName) >= limits.TopicsMax {
+		return nil, errs.TooManyTopics
+	}
+	if sh.Keyspace.HoldsValue(string(name), sh.Stamp.Cluster) {
+		return nil, errs.WrongType
+	}
+	sh.Incarnations++
+	t := topic.New(string(name), sh.Incarnations)
+	t.Dirty = true
+	t.Changed = sh.Index
+	sh.NoteKey(t.Name)
+	sh.Topics.ByName[t.Name], sh.Topics.ByInc[t.Inc] = t, t
+	sh.Keyspace.AddHeader(t)
+	sh.Absent = sh.Index
+	sh.DirtyBytes.Add(int64(len(name)) + 64)
+	if sh.Effects != nil {
+		sh.Effects.Topics = true
+	}
+	return t, errs.OK
+}
