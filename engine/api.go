@@ -1,6 +1,9 @@
 package engine
 
-import "tercet.dev/tercet/engine/internal/waiter"
+import (
+	"tercet.dev/tercet/engine/internal/queue"
+	"tercet.dev/tercet/engine/internal/waiter"
+)
 
 // Poppable returns how many elements a key has at a cluster time, or -1 if it holds another type.
 func (e *Engine) Poppable(key PopKey, now int64) (int, error) { return poppable(e.shard, key, now) }
@@ -83,23 +86,23 @@ func (e *Engine) DiskUsage(now int64) DiskUsage { return diskUsage(e.shard.Store
 // Stats returns the counters of all topics, in no particular order, and the wall time in Unix ms that corresponds to cluster time now.
 // Apply may run between batches of topics, so the result is not a consistent snapshot.
 func (e *Engine) Stats(now int64) (topics []TopicStats, wall int64, err error) {
-	return stats(e.shard.Groups, now)
+	return queue.Stats(e.shard.Groups, now)
 }
 
 // StatsOf is Stats for one topic.
 func (e *Engine) StatsOf(topic string, now int64) (s TopicStats, wall int64, err error) {
-	return statsOf(e.shard.Groups, topic, now)
+	return queue.StatsOf(e.shard.Groups, topic, now)
 }
 
 // OldestOffset returns the offset of a group's oldest unacknowledged message, dead letters aside, or the group's position if it has none.
 func (e *Engine) OldestOffset(topic, group string, now int64) (uint64, error) {
-	return oldestOffset(e.shard.Groups, topic, group, now)
+	return queue.OldestOffset(e.shard.Groups, topic, group, now)
 }
 
 // Consumers lists the consumers of each group of a topic, by group name. HTTP consumers are not replicated state: they come from the
 // latest deliveries that this node has applied since it started.
 func (e *Engine) Consumers(topic string, now int64) map[string][]ConsumerStats {
-	return consumers(e.shard.Groups, topic, now)
+	return queue.Consumers(e.shard.Groups, topic, now)
 }
 
 // StoredBytes returns the approximate size of the visible and delayed messages of each topic, at cluster time now. topics may come from
@@ -121,7 +124,7 @@ func (e *Engine) LoadResult(r *Result) error { return e.shard.Topics.LoadResult(
 
 // Totals returns statistics summed over all topics and groups. It lets Apply run between batches of
 // topics, so the result is not a consistent snapshot.
-func (e *Engine) Totals() Totals { return totals(e.shard.Uploads) }
+func (e *Engine) Totals() Totals { return queue.Totals(e.shard.Uploads) }
 
 // BusyMarks counts the fences with Busy that this node has applied. It does not block on Apply.
 func (e *Engine) BusyMarks() uint64 { return busyMarks(e.shard.Keyspace) }

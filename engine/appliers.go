@@ -4,6 +4,7 @@ import (
 	"errors"
 
 	"tercet.dev/tercet/engine/internal/proto"
+	"tercet.dev/tercet/engine/internal/queue"
 	"tercet.dev/tercet/engine/internal/shard"
 	"tercet.dev/tercet/internal/errs"
 )
@@ -22,16 +23,16 @@ func init() {
 		proto.CmdOpenIntake: parsing(infallible(applyOpenIntake)),
 		proto.CmdTick:       func(*shard.Shard, proto.Reader, uint32, *proto.Result) error { return nil },
 		proto.CmdPublish: func(sh *shard.Shard, r proto.Reader, end uint32, res *proto.Result) error {
-			return applyPublish(sh, &r, end, res)
+			return queue.Publish(sh, &r, end, res)
 		},
 		proto.CmdReceive: func(sh *shard.Shard, r proto.Reader, _ uint32, res *proto.Result) error {
-			return applyReceive(sh, &r, res)
+			return queue.Receive(sh, &r, res)
 		},
 		proto.CmdReceiveID: func(sh *shard.Shard, r proto.Reader, _ uint32, res *proto.Result) error {
-			return applyReceiveID(sh, &r, res)
+			return queue.ReceiveID(sh, &r, res)
 		},
 		proto.CmdSettle: func(sh *shard.Shard, r proto.Reader, _ uint32, res *proto.Result) error {
-			return applySettle(sh.Groups, &r, res)
+			return queue.Settle(sh.Groups, &r, res)
 		},
 		proto.CmdShrink:  parsing(infallible(applyShrink)),
 		proto.CmdExpand:  parsing(infallible(applyExpand)),
@@ -42,25 +43,25 @@ func init() {
 			sh.Documents.Apply(&r, res)
 			return nil
 		},
-		proto.CmdTopicSet:    parsing(infallible(applyTopicSet)),
-		proto.CmdTopicDelete: parsing(infallible(applyTopicDelete)),
-		proto.CmdPurge:       parsing(infallible(applyPurge)),
-		proto.CmdGroupSet:    parsing(applyGroupSet),
-		proto.CmdGroupDelete: parsing(infallible(applyGroupDelete)),
-		proto.CmdParked:      parsing(applyParked),
+		proto.CmdTopicSet:    parsing(infallible(queue.SetTopic)),
+		proto.CmdTopicDelete: parsing(infallible(queue.DeleteTopic)),
+		proto.CmdPurge:       parsing(infallible(queue.Purge)),
+		proto.CmdGroupSet:    parsing(queue.SetGroup),
+		proto.CmdGroupDelete: parsing(infallible(queue.DeleteGroup)),
+		proto.CmdParked:      parsing(queue.ChangeDeadLetters),
 		proto.CmdDelayed: func(sh *shard.Shard, r proto.Reader, _ uint32, res *proto.Result) error {
 			return sh.Delays.Change(&r, res)
 		},
-		proto.CmdUploadOpen: parsing(applyUploadOpen),
+		proto.CmdUploadOpen: parsing(queue.OpenUpload),
 		proto.CmdUploadPart: func(sh *shard.Shard, r proto.Reader, end uint32, res *proto.Result) error {
 			sh.Uploads.AddPart(&r, end, res)
 			return nil
 		},
 		proto.CmdUploadCommit: func(sh *shard.Shard, r proto.Reader, end uint32, res *proto.Result) error {
-			return applyUploadCommit(sh, &r, end, res)
+			return queue.CommitUpload(sh, &r, end, res)
 		},
-		proto.CmdUploadAbort:   parsing(infallible(applyUploadAbort)),
-		proto.CmdGroupOverride: decoded(applyGroupOverride),
+		proto.CmdUploadAbort:   parsing(infallible(queue.AbortUpload)),
+		proto.CmdGroupOverride: decoded(queue.OverrideGroup),
 		proto.CmdHold:          applyHold,
 
 		proto.CmdStreamAdd: func(sh *shard.Shard, r proto.Reader, end uint32, res *proto.Result) error {

@@ -6,6 +6,7 @@ import (
 	"tercet.dev/tercet/engine/internal/group"
 	"tercet.dev/tercet/engine/internal/order"
 	"tercet.dev/tercet/engine/internal/proto"
+	"tercet.dev/tercet/engine/internal/queue"
 	"tercet.dev/tercet/engine/internal/shard"
 	"tercet.dev/tercet/engine/internal/store"
 	"tercet.dev/tercet/engine/internal/topic"
@@ -202,7 +203,7 @@ func (f *fork) answer(q *proto.Query) (a proto.Answer, err error) {
 	sh := f.scratch
 	defer sh.RecoverPageFault(&err)
 	if q.Kind < proto.QueryStreamFirst {
-		a, _, err = queryLocked(sh, q)
+		a, _, err = queue.QueryLocked(sh, q)
 		return a, err
 	}
 	return answerStream(sh, q, &proto.ReplyBudget{Left: proto.AnswerBytes})

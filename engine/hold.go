@@ -2,6 +2,7 @@ package engine
 
 import (
 	"tercet.dev/tercet/engine/internal/proto"
+	"tercet.dev/tercet/engine/internal/queue"
 	"tercet.dev/tercet/engine/internal/shard"
 	"tercet.dev/tercet/internal/errs"
 )
@@ -17,7 +18,7 @@ func applyHold(sh *shard.Shard, r proto.Reader, end uint32, res *proto.Result) e
 	}
 	received := proto.Result{Code: errs.Duplicate}
 	if v.ID = res.Published.ID(0); v.ID.Kind != proto.KindDuplicate {
-		if err := receiveID(sh, &v, &received); err != nil {
+		if err := queue.ReceiveMessage(sh, &v, &received); err != nil {
 			return err
 		}
 	}

@@ -4,6 +4,7 @@ import (
 	"slices"
 
 	"tercet.dev/tercet/engine/internal/proto"
+	"tercet.dev/tercet/engine/internal/queue"
 	"tercet.dev/tercet/engine/internal/shard"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/feature"
@@ -160,7 +161,7 @@ func execRead(sh *shard.Shard, it *proto.ExecItem, r *proto.ExecResult, room *pr
 	q.Now = sh.Stamp.Cluster
 	var a proto.Answer
 	if settings {
-		a, _, err = queryLocked(sh, &q)
+		a, _, err = queue.QueryLocked(sh, &q)
 	} else if a, err = answerStream(sh, &q, &proto.ReplyBudget{Left: proto.AnswerBytes}); err == nil {
 		err = sh.Topics.LoadEntriesLocked(proto.AnswerEntries(a.Stream))
 	}

@@ -5,6 +5,7 @@ import (
 
 	"tercet.dev/tercet/engine/internal/keyspace"
 	"tercet.dev/tercet/engine/internal/proto"
+	"tercet.dev/tercet/engine/internal/queue"
 	"tercet.dev/tercet/engine/internal/rowbuf"
 	"tercet.dev/tercet/engine/internal/shard"
 	"tercet.dev/tercet/engine/internal/upload"
@@ -33,7 +34,7 @@ func applyTransaction(sh *shard.Shard, r proto.Reader, end uint32, res *proto.Re
 	case *proto.StageOpen:
 		sh.Uploads.AbortUpload(sh.Uploads.Staged.Upload)
 		open := proto.NewReader((&proto.UploadOpen{}).AppendTo(nil)[2:])
-		if err := applyUploadOpen(sh, &open, res); err != nil || res.Code != errs.OK {
+		if err := queue.OpenUpload(sh, &open, res); err != nil || res.Code != errs.OK {
 			return err
 		}
 		sh.Uploads.Staged = upload.StagedRows{Upload: res.Upload, Delta: rowbuf.NewStaged()}

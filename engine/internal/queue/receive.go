@@ -1,4 +1,4 @@
-package engine
+package queue
 
 import (
 	"math"
@@ -17,7 +17,7 @@ import (
 	"tercet.dev/tercet/internal/limits"
 )
 
-func applyReceive(sh *shard.Shard, r *proto.Reader, res *proto.Result) error {
+func Receive(sh *shard.Shard, r *proto.Reader, res *proto.Result) error {
 	var v proto.ReceiveView
 	v.Parse(r)
 	switch {
@@ -224,7 +224,7 @@ func appendRetries(gs *group.Set, g *group.Group, v *proto.ReceiveView, ds []pro
 	return ds, nil
 }
 
-func applyReceiveID(sh *shard.Shard, r *proto.Reader, res *proto.Result) error {
+func ReceiveID(sh *shard.Shard, r *proto.Reader, res *proto.Result) error {
 	var v proto.ReceiveIDView
 	v.Parse(r)
 	switch {
@@ -232,10 +232,10 @@ func applyReceiveID(sh *shard.Shard, r *proto.Reader, res *proto.Result) error {
 		res.Code = errs.BadRequest
 		return nil
 	}
-	return receiveID(sh, &v, res)
+	return ReceiveMessage(sh, &v, res)
 }
 
-func receiveID(sh *shard.Shard, v *proto.ReceiveIDView, res *proto.Result) error {
+func ReceiveMessage(sh *shard.Shard, v *proto.ReceiveIDView, res *proto.Result) error {
 	now := sh.Stamp.Cluster
 	res.Code = errs.MessageNotFound
 	t := sh.Topics.ByName[string(v.Topic)]
@@ -354,7 +354,7 @@ func receiveID(sh *shard.Shard, v *proto.ReceiveIDView, res *proto.Result) error
 	return nil
 }
 
-func applySettle(gs *group.Set, r *proto.Reader, res *proto.Result) error {
+func Settle(gs *group.Set, r *proto.Reader, res *proto.Result) error {
 	var v proto.SettleView
 	v.Parse(r)
 	switch {

@@ -1,4 +1,4 @@
-package engine
+package queue
 
 import (
 	"time"
@@ -12,7 +12,7 @@ import (
 	"tercet.dev/tercet/internal/limits"
 )
 
-func applyUploadOpen(sh *shard.Shard, r *proto.Reader, res *proto.Result) error {
+func OpenUpload(sh *shard.Shard, r *proto.Reader, res *proto.Result) error {
 	name, key, deployment := r.Bytes(), r.Bytes(), r.Bytes()
 	if r.Err() != nil || len(key) > limits.IdempotencyKeyBytesMax || len(deployment) > limits.NameBytesMax {
 		res.Code = errs.BadRequest
@@ -75,8 +75,8 @@ func applyUploadOpen(sh *shard.Shard, r *proto.Reader, res *proto.Result) error 
 	return nil
 }
 
-// applyUploadCommit makes the message visible. end is where the command ends in the entry.
-func applyUploadCommit(sh *shard.Shard, r *proto.Reader, end uint32, res *proto.Result) error {
+// CommitUpload makes the message visible. end is where the command ends in the entry.
+func CommitUpload(sh *shard.Shard, r *proto.Reader, end uint32, res *proto.Result) error {
 	id := r.Uvarint()
 	start, size := end-uint32(len(r.Rest)), uint32(len(r.Rest))
 	var rec proto.Record
@@ -105,7 +105,7 @@ func applyUploadCommit(sh *shard.Shard, r *proto.Reader, end uint32, res *proto.
 	return nil
 }
 
-func applyUploadAbort(sh *shard.Shard, r *proto.Reader, res *proto.Result) {
+func AbortUpload(sh *shard.Shard, r *proto.Reader, res *proto.Result) {
 	id := r.Uvarint()
 	u := sh.Uploads.ByID[id]
 	switch {
@@ -116,4 +116,38 @@ func applyUploadAbort(sh *shard.Shard, r *proto.Reader, res *proto.Result) {
 	default:
 		sh.Uploads.EndUpload(u, true)
 	}
+}
+
+// Publish appends messages to a topic. end is where the command ends in the entry.
+func Publish(sh *shard.Shard, r *proto.Reader, end uint32, res *proto.Result) error {
+	name := r.Bytes()
+	n := r.Count(proto.RecordBytesMin)
+	sh.Publisher.BeginPublish()
+	var rec proto.Record
+	for range n {
+		size := len(r.Rest)
+		start := end - uint32(size)
+		proto.ParseRecord(r, &rec)
+		if r.Failed {
+			break
+		}
+		if code := sh.Publisher.AddRecord(&rec, start, uint32(size-len(r.Rest))); code != errs.OK && res.Code == errs.OK {
+			res.Code = code
+		}
+		if rec.Flags&proto.RecordLarge != 0 {
+			res.Code = errs.BadRequest
+		}
+	}
+	if r.Err() != nil || n == 0 {
+		res.Code = errs.BadRequest
+	}
+	if res.Code != errs.OK {
+		return nil
+	}
+	t, code := sh.EnsureTopic(name)
+	if code != errs.OK {
+		res.Code = code
+		return nil
+	}
+	return sh.Publisher.Publish(t, res)
 }

@@ -1,4 +1,4 @@
-package engine
+package queue
 
 import (
 	"tercet.dev/tercet/engine/internal/backlog"
@@ -9,16 +9,16 @@ import (
 	"tercet.dev/tercet/engine/internal/upload"
 )
 
-// totalsTopics limits the topics that Totals visits each time it takes the lock, which blocks
+// TotalsBatchTopics limits the topics that Totals visits each time it takes the lock, which blocks
 // Apply.
-const totalsTopics = 256
+const TotalsBatchTopics = 256
 
 // totalsBlocks is how many blocks are counted exactly for a group that is read by deployment. The
 // rest is sampled.
 const totalsBlocks = 256
 
-// totals implements Engine.Totals.
-func totals(us *upload.Set) proto.Totals {
+// Totals implements Engine.Totals.
+func Totals(us *upload.Set) proto.Totals {
 	us.DBMu.RLock()
 	defer us.DBMu.RUnlock()
 	us.Topics.WarmCounts(&proto.Query{Kind: proto.QueryTopics})
@@ -27,7 +27,7 @@ func totals(us *upload.Set) proto.Totals {
 	out := proto.Totals{Topics: len(us.Topics.ByName), Uploads: len(us.ByID)}
 	us.Mu.RUnlock()
 	for len(incs) > 0 {
-		n := min(len(incs), totalsTopics)
+		n := min(len(incs), TotalsBatchTopics)
 		addTotals(us.Topics, &out, incs[:n])
 		incs = incs[n:]
 	}

@@ -1,4 +1,4 @@
-package engine
+package queue
 
 import (
 	"cmp"
@@ -170,7 +170,7 @@ func timelineAnswer(sh *shard.Shard, t *topic.Topic, q *proto.Query, now int64) 
 	return a, nil
 }
 
-// messageAnswer returns what a receive by ID (applyReceiveID) would, without leasing the message.
+// messageAnswer returns what a receive by ID (ReceiveID) would, without leasing the message.
 func messageAnswer(sh *shard.Shard, t *topic.Topic, q *proto.Query, now int64) (a proto.Answer, sizes []uint64, err error) {
 	refuse := func(code errs.Code, until int64) (proto.Answer, []uint64, error) {
 		a := proto.Answer{Refusal: &proto.Result{Code: code}}
@@ -235,12 +235,12 @@ func messageAnswer(sh *shard.Shard, t *topic.Topic, q *proto.Query, now int64) (
 	return a, nil, nil
 }
 
-// verifyAnswer reads a message from this node's disk and returns its size and checksum. A large
+// VerifyAnswer reads a message from this node's disk and returns its size and checksum. A large
 // message is read one part at a time.
-func verifyAnswer(sh *shard.Shard, q *proto.Query) (proto.Answer, error) {
+func VerifyAnswer(sh *shard.Shard, q *proto.Query) (proto.Answer, error) {
 	story := *q
 	story.Kind = proto.QueryStory
-	a, _, err := runQuery(sh, &story)
+	a, _, err := Query(sh, &story)
 	if err != nil {
 		return proto.Answer{}, err
 	}
@@ -261,36 +261,6 @@ func verifyAnswer(sh *shard.Shard, q *proto.Query) (proto.Answer, error) {
 		return proto.Answer{}, err
 	}
 	return proto.Answer{Story: s}, nil
-}
-
-// finishAnswer shapes an answer for its query kind once the payloads are loaded, and drops messages that
-// were deleted meanwhile.
-func finishAnswer(a *proto.Answer, q *proto.Query) {
-	switch {
-	case a.Keys != nil:
-		finishKeys(a)
-	case a.Parked != nil:
-		n := 0
-		for i := range a.Messages { // a.Parked is longer if the answer was truncated
-			if !a.Messages[i].Gone {
-				a.Parked[n] = a.Parked[i]
-				a.Parked[n].Delivery = a.Messages[i]
-				n++
-			}
-		}
-		a.Parked, a.Messages = a.Parked[:n], nil
-	case a.Story != nil:
-		if len(a.Messages) == 1 && !a.Messages[0].Gone {
-			m := a.Messages[0]
-			a.Story.Message, a.Story.Bytes, a.Story.CRC = m, int64(len(m.Body)), crc32.Checksum(m.Body, proto.Castagnoli)
-			if m.Large != nil {
-				a.Story.Bytes, a.Story.CRC = m.Large.Bytes, m.Large.CRC
-			}
-		}
-		a.Messages = nil
-	default:
-		a.Messages = slices.DeleteFunc(a.Messages, func(d proto.Delivery) bool { return d.Gone || !matchesContent(&q.Filter, &d) })
-	}
 }
 
 // countExpiring estimates how many of a group's undelivered messages will expire before it reaches them.

@@ -1,4 +1,4 @@
-package engine
+package queue
 
 import (
 	"tercet.dev/tercet/engine/internal/group"
@@ -9,7 +9,7 @@ import (
 	"tercet.dev/tercet/internal/limits"
 )
 
-func applyParked(sh *shard.Shard, r *proto.Reader, res *proto.Result) error {
+func ChangeDeadLetters(sh *shard.Shard, r *proto.Reader, res *proto.Result) error {
 	c := r.ParkedCommand()
 	if r.Err() != nil || c.Op != proto.Redrive && c.Op != proto.Drop || c.Max < 1 || len(c.Filter.IDs)+len(c.Filter.Streams) > limits.ParkedPerCommandMax {
 		res.Code = errs.BadRequest

@@ -1,4 +1,4 @@
-package engine
+package queue
 
 import (
 	"tercet.dev/tercet/engine/internal/backlog"

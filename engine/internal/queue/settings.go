@@ -1,4 +1,4 @@
-package engine
+package queue
 
 import (
 	"time"
@@ -13,7 +13,7 @@ import (
 	"tercet.dev/tercet/internal/settings"
 )
 
-func applyTopicSet(sh *shard.Shard, r *proto.Reader, res *proto.Result) {
+func SetTopic(sh *shard.Shard, r *proto.Reader, res *proto.Result) {
 	c := r.TopicSet()
 	t := sh.Topics.ByName[c.Topic]
 	s := c.Settings
@@ -54,7 +54,7 @@ func validRetention(s *proto.TopicSettings) bool {
 	return s.RetentionDefault%time.Second == 0 && s.RetentionMax%time.Second == 0 && (s.RetentionMax == 0 || s.RetentionDefault <= s.RetentionMax)
 }
 
-func applyTopicDelete(sh *shard.Shard, r *proto.Reader, res *proto.Result) {
+func DeleteTopic(sh *shard.Shard, r *proto.Reader, res *proto.Result) {
 	name := r.Text()
 	t := sh.Topics.ByName[name]
 	switch {
@@ -67,7 +67,7 @@ func applyTopicDelete(sh *shard.Shard, r *proto.Reader, res *proto.Result) {
 	}
 }
 
-func applyPurge(sh *shard.Shard, r *proto.Reader, res *proto.Result) {
+func Purge(sh *shard.Shard, r *proto.Reader, res *proto.Result) {
 	name := r.Text()
 	t := sh.Topics.ByName[name]
 	switch {
@@ -80,7 +80,7 @@ func applyPurge(sh *shard.Shard, r *proto.Reader, res *proto.Result) {
 	}
 }
 
-func applyGroupDelete(sh *shard.Shard, r *proto.Reader, res *proto.Result) {
+func DeleteGroup(sh *shard.Shard, r *proto.Reader, res *proto.Result) {
 	topic, name := r.Text(), r.Text()
 	if r.Err() != nil {
 		res.Code = errs.BadRequest
@@ -92,7 +92,7 @@ func applyGroupDelete(sh *shard.Shard, r *proto.Reader, res *proto.Result) {
 	}
 }
 
-func applyGroupSet(sh *shard.Shard, r *proto.Reader, res *proto.Result) error {
+func SetGroup(sh *shard.Shard, r *proto.Reader, res *proto.Result) error {
 	c := r.GroupSet()
 	// A release below KeyLevel cannot decode the two highest bits of the mask.
 	if r.Err() != nil || c.Settings != nil && (!group.ValidGroupSettings(sh.Level, c.Settings, c.Also) || sh.Level < proto.KeyLevel && c.Only >= proto.OnlyOrdered) {
@@ -146,4 +146,37 @@ func reconsider(gs *group.Set, g *group.Group) {
 	}
 	g.Dirty = true
 	gs.RecheckWaiters(g)
+}
+
+func OverrideGroup(sh *shard.Shard, c *proto.GroupOverride, res *proto.Result) error {
+	if sh.Level < feature.Level4 || c.Settings != nil && !group.ValidGroupSettings(sh.Level, c.Settings, "") {
+		res.Code = errs.BadRequest
+		return nil
+	}
+	g, created, code := sh.GroupToSet(c.Topic, c.Group, c.Settings != nil)
+	if res.Code = code; code != errs.OK || c.Revision < g.Override.Revision {
+		return nil
+	}
+	sh.Groups.Fold(g)
+	old := proto.SettingsLayers{Own: g.Settings}
+	if g.Override.Layers != nil {
+		old = *g.Override.Layers
+	} else if g.Override.Merged && c.Merged != nil {
+		old = proto.Unmerge(g.Settings, c.Merged)
+	}
+	var override *proto.GroupSettings
+	if s := c.Settings; s != nil {
+		if s.NotBefore = 0; created || g.Override.Layers == nil && !g.Override.Merged {
+			s.StartDelay = s.InitialDelay
+		} else if s.InitialDelay == old.Override.InitialDelay {
+			s.NotBefore = old.Override.NotBefore
+		}
+		override = proto.ResolveSettings(s, sh.Stamp.Cluster)
+	}
+	var err error
+	if res.Code, err = sh.Groups.Configure(g, &old.Own, override); res.Code == errs.OK && err == nil {
+		g.Override.Revision, g.Override.Merged = c.Revision, false
+	}
+	reconsider(sh.Groups, g)
+	return err
 }
