@@ -1,12 +1,15 @@
 package engine
 
 import (
+	"tercet.dev/tercet/engine/internal/keys"
 	"tercet.dev/tercet/engine/internal/queue"
 	"tercet.dev/tercet/engine/internal/waiter"
 )
 
 // Poppable returns how many elements a key has at a cluster time, or -1 if it holds another type.
-func (e *Engine) Poppable(key PopKey, now int64) (int, error) { return poppable(e.shard, key, now) }
+func (e *Engine) Poppable(key PopKey, now int64) (int, error) {
+	return keys.Poppable(e.shard, key, now)
+}
 
 // Checkpoint writes the changed state, the deletions of dead rows and the applied index in one atomic batch, and waits until it is on
 // disk. The log below that index is then no longer needed. It may run concurrently with Apply, which it blocks only while encoding.
@@ -115,7 +118,7 @@ func (e *Engine) StoredBytes(topics []TopicInfo, now int64) ([]uint64, error) {
 }
 
 // Keyspace returns key statistics as of the last applied entry.
-func (e *Engine) Keyspace() Keyspace { return describeKeyspace(e.shard.Keyspace) }
+func (e *Engine) Keyspace() Keyspace { return keys.DescribeKeyspace(e.shard.Keyspace) }
 
 // LoadResult loads the payloads of a result's deliveries and stream entries. An entry whose payload
 // a checkpoint has removed meanwhile stays pending and is omitted. In a read of a consumer's

@@ -3,6 +3,7 @@ package engine
 import (
 	"errors"
 
+	"tercet.dev/tercet/engine/internal/keys"
 	"tercet.dev/tercet/engine/internal/proto"
 	"tercet.dev/tercet/engine/internal/queue"
 	"tercet.dev/tercet/engine/internal/shard"
@@ -76,20 +77,20 @@ func init() {
 		proto.CmdStreamClaim:     decoded(applyStreamClaim),
 		proto.CmdStreamAutoClaim: decoded(applyStreamAutoClaim),
 		proto.CmdStreamNack:      decoded(applyStreamNack),
-		proto.CmdKeyDelete:       byLevel(infallible(applyKeyDelete)),
-		proto.CmdKeyRename:       byLevel(infallible(applyKeyRename)),
-		proto.CmdKeyCopy:         byLevel(applyKeyCopy),
-		proto.CmdKeyExpire:       byLevel(infallible(applyKeyExpire)),
-		proto.CmdStringSet:       byLevel(infallible(applyStringSet)),
-		proto.CmdStringGetDel:    byLevel(infallible(applyStringGetDel)),
-		proto.CmdFlush:           byLevel(infallible(applyFlush)),
+		proto.CmdKeyDelete:       byLevel(infallible(keys.Delete)),
+		proto.CmdKeyRename:       byLevel(infallible(keys.Rename)),
+		proto.CmdKeyCopy:         byLevel(keys.Copy),
+		proto.CmdKeyExpire:       byLevel(infallible(keys.Expire)),
+		proto.CmdStringSet:       byLevel(infallible(keys.SetString)),
+		proto.CmdStringGetDel:    byLevel(infallible(keys.GetDelString)),
+		proto.CmdFlush:           byLevel(infallible(keys.Flush)),
 		proto.CmdExec: func(sh *shard.Shard, r proto.Reader, end uint32, res *proto.Result) error {
 			return applyExec(sh, &r, end, res)
 		},
 
 		proto.CmdUploaded:     decoded(applyUploaded),
-		proto.CmdBlockingCall: decoded(applyBlockingCall),
-		proto.CmdCall:         decoded(applyCall),
+		proto.CmdBlockingCall: decoded(keys.BlockingCall),
+		proto.CmdCall:         decoded(keys.Call),
 
 		proto.CmdScript:        refuseScript,
 		proto.CmdScriptEffects: applyScriptEffects,

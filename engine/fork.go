@@ -4,6 +4,7 @@ import (
 	"slices"
 
 	"tercet.dev/tercet/engine/internal/group"
+	"tercet.dev/tercet/engine/internal/keys"
 	"tercet.dev/tercet/engine/internal/order"
 	"tercet.dev/tercet/engine/internal/proto"
 	"tercet.dev/tercet/engine/internal/queue"
@@ -178,7 +179,7 @@ func (f *fork) copyStream(t *topic.Topic, to string) (err error) {
 	defer f.scratch.RecoverPageFault(&err)
 	f.showRecords(t)
 	var res proto.Result
-	if err := applyKeyCopy(f.scratch, &proto.KeyCopy{From: t.Name, To: to, Replace: true}, &res); err != nil {
+	if err := keys.Copy(f.scratch, &proto.KeyCopy{From: t.Name, To: to, Replace: true}, &res); err != nil {
 		return err
 	}
 	return proto.ErrorOf(res.Code)

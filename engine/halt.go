@@ -3,6 +3,7 @@ package engine
 import (
 	"math"
 
+	"tercet.dev/tercet/engine/internal/keys"
 	"tercet.dev/tercet/engine/internal/keyspace"
 	"tercet.dev/tercet/engine/internal/proto"
 	"tercet.dev/tercet/engine/internal/shard"
@@ -11,14 +12,6 @@ import (
 	"tercet.dev/tercet/internal/kv"
 	"tercet.dev/tercet/internal/limits"
 )
-
-// From feature level 4, the work of an entry's key commands is bounded. A command that would exceed the bound has no effect and halts
-// its client session. The session's later commands then have no effect either, which keeps pipelines in order. The leader runs them in
-// a Transaction and ends the halt with a Fence.
-
-// stepArgumentsMax is the maximum number of arguments of a command that runs under the engine's lock. It is needed because the work
-// budget is not checked after a command's first write.
-const stepArgumentsMax = 4096
 
 // stepReplyBytes bounds the replies to the key commands of an Exec that runs under the engine's lock.
 const stepReplyBytes = 1 << 20
@@ -52,7 +45,7 @@ func clientCommand(sh *shard.Shard, cmd []byte, at uint32, res *proto.Result) er
 func meteredCommand(sh *shard.Shard, cmd []byte, at uint32, res *proto.Result) (fits bool, err error) {
 	meter := &sh.Keyspace.Budget
 	switch kind := proto.Kind(cmd[0]); {
-	case kind == proto.CmdUploaded || proto.ArgumentCount(cmd) > stepArgumentsMax:
+	case kind == proto.CmdUploaded || proto.ArgumentCount(cmd) > keys.StepArgumentsMax:
 		return false, nil
 	case kind == proto.CmdExec:
 		if fits, err := execFits(sh.Keyspace, proto.NewReader(cmd[2:])); !fits || err != nil {
@@ -70,7 +63,7 @@ func meteredCommand(sh *shard.Shard, cmd []byte, at uint32, res *proto.Result) (
 // halfway.
 func execFits(ks *keyspace.State, r proto.Reader) (bool, error) {
 	r.ExecWatches()
-	var k keyAccess
+	var k keys.Access
 	replies := 0
 	for range r.Count(2) {
 		it := r.ExecItem()
@@ -81,7 +74,7 @@ func execFits(ks *keyspace.State, r proto.Reader) (bool, error) {
 		if err != nil {
 			return true, nil // applyExec refuses it
 		}
-		if !it.Read && proto.ArgumentCount(it.Bytes) > stepArgumentsMax || it.Read && op.Query.Stream != nil && len(op.Query.Stream.Keys) > stepArgumentsMax {
+		if !it.Read && proto.ArgumentCount(it.Bytes) > keys.StepArgumentsMax || it.Read && op.Query.Stream != nil && len(op.Query.Stream.Keys) > keys.StepArgumentsMax {
 			return false, nil
 		}
 		if k.Keyspace == nil {
@@ -90,7 +83,7 @@ func execFits(ks *keyspace.State, r proto.Reader) (bool, error) {
 			k.Budget, k.Room = &kv.Budget{Command: limits.StepWorkMax}, stepReplyBytes
 			defer func() { ks.Budget.Spent += max(2*k.Budget.Total-kv.SmallWork, 0) }()
 		}
-		result, err := k.run(op)
+		result, err := k.RunOp(op)
 		if err != nil {
 			return false, err
 		}
@@ -99,19 +92,6 @@ func execFits(ks *keyspace.State, r proto.Reader) (bool, error) {
 		}
 	}
 	return true, nil
-}
-
-// run applies a key command or answers a key query of an Exec. An error is fatal.
-func (k keyAccess) run(op proto.ExecOp) (r proto.ExecResult, err error) {
-	if op.Query == nil {
-		err = k.apply(op.Command, &r.Result)
-	} else {
-		out := &proto.StreamAnswer{}
-		if err = k.answer(op.Query, out); err == nil {
-			r.Answer = &proto.Answer{Stream: out}
-		}
-	}
-	return r, proto.RefuseWith(&r.Result, err)
 }
 
 // noStreams is a no-op kv.Streams for trial runs.

@@ -1,89 +1,19 @@
 package engine
 
 import (
-	"bytes"
-	"cmp"
 	"errors"
-	"math"
 
-	"tercet.dev/tercet/engine/internal/keyspace"
-	"tercet.dev/tercet/engine/internal/proto"
-	"tercet.dev/tercet/engine/internal/rowbuf"
-	"tercet.dev/tercet/engine/internal/shard"
-	"tercet.dev/tercet/engine/internal/store"
-	"tercet.dev/tercet/internal/errs"
-	"tercet.dev/tercet/internal/kv"
-	"tercet.dev/tercet/internal/limits"
+	"tercet.dev/tercet/engine/internal/keys"
 )
-
-// describe returns the KeyInfo for a qualified name. Version is set only for the engine's own keyspace, not for a snapshot or overlay.
-func (k keyAccess) describe(name string, s kv.Stat) proto.KeyInfo {
-	info := proto.KeyInfo{Name: name, Type: proto.KeyTypes[s.Kind], TTL: -1}
-	switch {
-	case k.sh == nil:
-	case s.Kind == kv.KindStream:
-		info.Version = k.sh.Topics.ByName[name].Changed
-	default:
-		info.Version = k.sh.Keyspace.VersionOf(name, s)
-	}
-	if s.Expiry.At != 0 {
-		info.TTL, info.ExpiresAt = s.Expiry.At-k.Now, s.Expiry.Wall
-	}
-	return info
-}
-
-// answer runs a query whose kind satisfies KeyQuery.
-func (k keyAccess) answer(q *proto.Query, out *proto.StreamAnswer) (err error) {
-	s := cmp.Or(q.Stream, &proto.StreamQuery{})
-	k.DB = int(q.DB)
-	list := func(key []byte, stat kv.Stat) {
-		info := k.describe(kv.Qualify(k.DB, key), stat)
-		info.Name = string(key)
-		out.Keys = append(out.Keys, info)
-	}
-	var stat kv.Stat
-	switch q.Kind {
-	case proto.QueryCall:
-		return k.answerCall(s.Keys, out)
-	case proto.QueryKeys:
-		for i := 0; i < len(s.Keys) && err == nil; i++ {
-			stat, err = k.Stat(store.KeyOf(s.Keys[i]))
-			out.Keys = append(out.Keys, k.describe(s.Keys[i], stat))
-		}
-	case proto.QueryString:
-		out.Value, err = k.String(store.KeyOf(q.Topic))
-		out.Value = bytes.Clone(out.Value)
-	case proto.QueryDBSize:
-		out.Count, _, err = k.Count(k.DB)
-	case proto.QueryScan:
-		room := proto.ReplyBudget{Left: proto.AnswerBytes - 2*limits.KeyBytesMax}
-		step := kv.ScanStep{Cursor: s.Cursor, Count: cmp.Or(s.Count, math.MaxUint64), Match: s.Match, Kind: s.Type}
-		out.Next, *proto.AnswerWork(out), err = k.Scan(step, func(key []byte, stat kv.Stat) bool {
-			list(key, stat)
-			return room.Charge(uint64(len(key))+32, false)
-		})
-	default:
-		k.Seed = s.Cursor
-		var key []byte
-		if key, err = k.RandomKey(); key != nil {
-			stat, err = k.Stat(kv.Key{DB: k.DB, Name: key})
-			list(key, stat)
-		}
-	}
-	return err
-}
-
-// errLargeRead says that a read exceeds limits.StepWorkMax.
-var errLargeRead = errs.New(errs.ReplyTooLarge, "the read is too large to be forwarded: send it to the leader")
 
 // queryKeys answers a key query outside a transaction: under the lock if it is small, otherwise on a snapshot.
 func (e *Engine) queryKeys(q *Query) (Answer, error) {
 	for {
 		out := &StreamAnswer{}
-		lapsed, err := readSmall(e.shard, q, out)
-		if errors.Is(err, errLargeRead) && q.Max == 0 {
+		lapsed, err := keys.ReadSmall(e.shard, q, out)
+		if errors.Is(err, keys.ErrLargeRead) && q.Max == 0 {
 			*out = StreamAnswer{}
-			lapsed, err = readLarge(e.shard.Keyspace, q, out)
+			lapsed, err = keys.ReadLarge(e.shard.Keyspace, q, out)
 		}
 		// A running transaction takes effect as of its start, so it may still extend a key that this read saw as expired. Wait for it and
 		// retry.
@@ -95,49 +25,4 @@ func (e *Engine) queryKeys(q *Query) (Answer, error) {
 		}
 		return Answer{Stream: out}, nil
 	}
-}
-
-// readSmall answers a key query under the lock, or fails with errLargeRead. lapsed is kv.Keyspace.Lapsed.
-func readSmall(sh *shard.Shard, q *proto.Query, out *proto.StreamAnswer) (lapsed int64, err error) {
-	if q.Stream != nil && len(q.Stream.Keys) > stepArgumentsMax {
-		return 0, errLargeRead
-	}
-	sh.Mu.RLock()
-	defer sh.Mu.RUnlock()
-	if err := sh.Err(); err != nil {
-		return 0, err
-	}
-	defer sh.RecoverPageFault(&err)
-	k := sh.Keyspace.KeyspaceAt(0, max(q.Now, sh.Stamp.Cluster))
-	k.Budget = &kv.Budget{Command: limits.StepWorkMax}
-	if err = (keyAccess{k, sh}).answer(q, out); k.Budget.Exceeded {
-		err = errLargeRead
-	}
-	return k.Lapsed, err
-}
-
-// readLarge answers a key query on a snapshot. One such read runs at a time, which bounds their memory.
-func readLarge(ks *keyspace.State, q *proto.Query, out *proto.StreamAnswer) (lapsed int64, err error) {
-	ks.LargeRead.Lock()
-	defer ks.LargeRead.Unlock()
-	ks.DBMu.RLock()
-	defer ks.DBMu.RUnlock()
-	if err := ks.Err(); err != nil {
-		return 0, err
-	}
-	ks.Mu.Lock()
-	k, snapshot := ks.KeyspaceAt(0, max(q.Now, ks.Stamp.Cluster)), ks.Rows.Snapshot()
-	ks.Mu.Unlock()
-	defer func() {
-		ks.Mu.Lock()
-		defer ks.Mu.Unlock()
-		err = cmp.Or(err, snapshot.Close())
-	}()
-	k.Rows = kv.NewOverlay(&rowbuf.Guarded{Unlock: ks.Mu.RUnlock, Lock: func() (kv.RowReader, error) {
-		ks.Mu.RLock()
-		return snapshot, nil
-	}})
-	k.Budget, k.Room = &kv.Budget{Command: limits.CommandWorkMax}, limits.TransactionBytesMax
-	err = keyAccess{Keyspace: k}.answer(q, out)
-	return k.Lapsed, err
 }

@@ -3,6 +3,7 @@ package engine
 import (
 	"math"
 
+	"tercet.dev/tercet/engine/internal/keys"
 	"tercet.dev/tercet/engine/internal/proto"
 	"tercet.dev/tercet/engine/internal/shard"
 	"tercet.dev/tercet/engine/internal/store"
@@ -83,7 +84,7 @@ func applyCallOn(st *store.Store, k *kv.Keyspace, encoded []byte) error {
 	if err == nil {
 		c := decoded.(*proto.Call)
 		var cmd *kv.Command
-		if cmd, err = callable(st.Level, c.Args, true); err == nil {
+		if cmd, err = keys.Callable(st.Level, c.Args, true); err == nil {
 			k.DB = int(c.DB)
 			if _, err = k.Run(cmd, c.Args); errs.CodeOf(err) == errs.Internal {
 				return err

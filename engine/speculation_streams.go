@@ -7,6 +7,7 @@ import (
 	"strings"
 
 	"tercet.dev/tercet/engine/internal/group"
+	"tercet.dev/tercet/engine/internal/keys"
 	"tercet.dev/tercet/engine/internal/order"
 	"tercet.dev/tercet/engine/internal/proto"
 	"tercet.dev/tercet/engine/internal/store"
@@ -86,7 +87,7 @@ func (o *forkStreams) MoveStream(from, to kv.Key) error {
 		return err
 	}
 	var res proto.Result
-	applyKeyRename(f.scratch, &proto.KeyRename{From: name, To: kv.Qualify(to.DB, to.Name)}, &res)
+	keys.Rename(f.scratch, &proto.KeyRename{From: name, To: kv.Qualify(to.DB, to.Name)}, &res)
 	o.streams.removals++
 	return proto.ErrorOf(res.Code)
 }

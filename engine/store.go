@@ -6,6 +6,7 @@ import (
 
 	"github.com/cockroachdb/pebble/v2"
 
+	"tercet.dev/tercet/engine/internal/keys"
 	"tercet.dev/tercet/engine/internal/keyspace"
 	"tercet.dev/tercet/engine/internal/shard"
 	"tercet.dev/tercet/engine/internal/store"
@@ -14,7 +15,7 @@ import (
 // Open opens the store that CURRENT points to, creating the first one, and loads its checkpoint.
 func Open(o Options) (*Engine, error) {
 	e := &Engine{shard: shard.New(o.config())}
-	e.shard.Keyspace.Streams, e.speculations.sh = (*topicMirror)(e.shard), e.shard
+	e.shard.Keyspace.Streams, e.speculations.sh = (*keys.Mirror)(e.shard), e.shard
 	if err := openStore(e.shard); err != nil {
 		return nil, err
 	}

@@ -3,6 +3,7 @@ package engine
 import (
 	"slices"
 
+	"tercet.dev/tercet/engine/internal/keys"
 	"tercet.dev/tercet/engine/internal/proto"
 	"tercet.dev/tercet/engine/internal/queue"
 	"tercet.dev/tercet/engine/internal/shard"
@@ -42,7 +43,7 @@ func applyExec(sh *shard.Shard, in *proto.Reader, end uint32, res *proto.Result)
 			return nil
 		}
 	}
-	if admit(sh.Keyspace) != nil {
+	if keys.Admit(sh.Keyspace) != nil {
 		res.Code = errs.Overloaded
 		return nil
 	}

@@ -7,6 +7,7 @@ import (
 
 	"tercet.dev/tercet/engine/internal/block"
 	"tercet.dev/tercet/engine/internal/group"
+	"tercet.dev/tercet/engine/internal/keys"
 	"tercet.dev/tercet/engine/internal/keyspace"
 	"tercet.dev/tercet/engine/internal/order"
 	"tercet.dev/tercet/engine/internal/proto"
@@ -50,7 +51,7 @@ func answerStream(sh *shard.Shard, q *proto.Query, room *proto.ReplyBudget) (pro
 	if q.Kind == proto.QueryCall || sh.Level >= feature.Level3 && proto.KeyQuery(q.Kind) {
 		k := sh.Keyspace.KeyspaceAt(0, now)
 		k.Budget = sh.Keyspace.Meter
-		return proto.Answer{Stream: out}, keyAccess{k, sh}.answer(q, out)
+		return proto.Answer{Stream: out}, keys.Access{Keyspace: k, Sh: sh}.Answer(q, out)
 	}
 	if sh.Level < feature.Level3 && q.DB != 0 {
 		return proto.Answer{Stream: out}, errs.Of(errs.Unsupported)

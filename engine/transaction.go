@@ -7,6 +7,7 @@ import (
 	"slices"
 	"strings"
 
+	"tercet.dev/tercet/engine/internal/keys"
 	"tercet.dev/tercet/engine/internal/order"
 	"tercet.dev/tercet/engine/internal/proto"
 	"tercet.dev/tercet/engine/internal/rowbuf"
@@ -228,7 +229,7 @@ func (t *Transaction) runOp(op proto.ExecOp) (r proto.ExecResult, err error) {
 			}
 			before := t.changes
 			t.overlay.Seed = rand.Uint64()
-			r, err = keyAccess{Keyspace: &t.overlay}.run(op)
+			r, err = keys.Access{Keyspace: &t.overlay}.RunOp(op)
 			if t.changes != before {
 				t.classify(op.Command)
 			}

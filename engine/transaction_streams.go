@@ -3,6 +3,7 @@ package engine
 import (
 	"encoding/binary"
 
+	"tercet.dev/tercet/engine/internal/keys"
 	"tercet.dev/tercet/engine/internal/proto"
 	"tercet.dev/tercet/engine/internal/shard"
 	"tercet.dev/tercet/engine/internal/store"
@@ -77,13 +78,13 @@ func appendCommandChange(b, cmd []byte) []byte {
 
 // applyStreamChanges applies the changes, which end at offset end of the entry, without touching the headers.
 func applyStreamChanges(sh *shard.Shard, changes []byte, end uint32) (err error) {
-	m := (*topicMirror)(sh)
+	m := (*keys.Mirror)(sh)
 	for list := proto.NewReader(changes); len(list.Rest) > 0 && err == nil; {
 		r := proto.NewReader(list.Bytes())
 		switch r.Byte() {
 		case changeCommand:
 			if len(r.Rest) > 0 && proto.Kinds[r.Rest[0]].InExec && !proto.KeyCommand(proto.Kind(r.Rest[0])) {
-				m.follow(func(sh *shard.Shard) {
+				m.Follow(func(sh *shard.Shard) {
 					err = command(sh, r.Rest, end-uint32(len(list.Rest)+len(r.Rest)), new(proto.Result))
 				})
 			}

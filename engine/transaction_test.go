@@ -8,6 +8,7 @@ import (
 	"testing"
 	"time"
 
+	"tercet.dev/tercet/engine/internal/keys"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/feature"
 	"tercet.dev/tercet/internal/kv"
@@ -408,7 +409,7 @@ func TestReadOfALapsedKeyWaitsForTheTransaction(t *testing.T) {
 	l.pass(time.Second)
 	l.apply(&Fence{})
 	q := readOf("get lock")
-	if lapsed, err := readSmall(l.e.shard, q, &StreamAnswer{}); err != nil || lapsed <= txn.Now().Cluster {
+	if lapsed, err := keys.ReadSmall(l.e.shard, q, &StreamAnswer{}); err != nil || lapsed <= txn.Now().Cluster {
 		t.Fatalf("the key has not lapsed: %d, %v", lapsed, err)
 	}
 	got := make(chan Answer)

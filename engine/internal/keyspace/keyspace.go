@@ -221,7 +221,7 @@ func (ks *State) MigrateKeys() {
 }
 
 // From feature level 3, a topic and its header in the keyspace are kept in sync (I22). The engine updates the header when it creates
-// or deletes a topic. topicMirror updates the topic when a command of internal/kv changes the header.
+// or deletes a topic. Mirror updates the topic when a command of internal/kv changes the header.
 
 // AddHeader writes the header of a new topic.
 func (ks *State) AddHeader(t *topic.Topic) {

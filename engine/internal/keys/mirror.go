@@ -1,4 +1,4 @@
-package engine
+package keys
 
 import (
 	"tercet.dev/tercet/engine/internal/order"
@@ -9,23 +9,23 @@ import (
 	"tercet.dev/tercet/internal/kv"
 )
 
-// topicMirror implements kv.Streams.
-type topicMirror shard.Shard
+// Mirror implements kv.Streams.
+type Mirror shard.Shard
 
-// follow runs f, which changes topics, without changing their headers.
-func (m *topicMirror) follow(f func(sh *shard.Shard)) {
+// Follow runs f, which changes topics, without changing their headers.
+func (m *Mirror) Follow(f func(sh *shard.Shard)) {
 	m.Keyspace.Mirroring = true
 	f((*shard.Shard)(m))
 	m.Keyspace.Mirroring = false
 }
 
 // DropStream implements kv.Streams.
-func (m *topicMirror) DropStream(db int, key []byte) {
-	m.follow(func(sh *shard.Shard) { sh.DropKey(kv.Qualify(db, key)) })
+func (m *Mirror) DropStream(db int, key []byte) {
+	m.Follow(func(sh *shard.Shard) { sh.DropKey(kv.Qualify(db, key)) })
 }
 
 // ExpireStream implements kv.Streams.
-func (m *topicMirror) ExpireStream(db int, key []byte, expiry kv.Expiry) {
+func (m *Mirror) ExpireStream(db int, key []byte, expiry kv.Expiry) {
 	sh := (*shard.Shard)(m)
 	t := sh.Topics.ByName[kv.Qualify(db, key)]
 	t.ExpireAt, t.ExpireWall = expiry.At, expiry.Wall
@@ -34,26 +34,26 @@ func (m *topicMirror) ExpireStream(db int, key []byte, expiry kv.Expiry) {
 }
 
 // MoveStream implements kv.Streams.
-func (m *topicMirror) MoveStream(from, to kv.Key) error {
+func (m *Mirror) MoveStream(from, to kv.Key) error {
 	var res proto.Result
-	m.follow(func(sh *shard.Shard) {
-		applyKeyRename(sh, &proto.KeyRename{From: kv.Qualify(from.DB, from.Name), To: kv.Qualify(to.DB, to.Name)}, &res)
+	m.Follow(func(sh *shard.Shard) {
+		Rename(sh, &proto.KeyRename{From: kv.Qualify(from.DB, from.Name), To: kv.Qualify(to.DB, to.Name)}, &res)
 	})
 	return proto.ErrorOf(res.Code)
 }
 
 // CopyStream implements kv.Streams.
-func (m *topicMirror) CopyStream(from, to kv.Key) error {
+func (m *Mirror) CopyStream(from, to kv.Key) error {
 	var res proto.Result
-	m.follow(func(sh *shard.Shard) {
-		store.MustRead(applyKeyCopy(sh, &proto.KeyCopy{From: kv.Qualify(from.DB, from.Name), To: kv.Qualify(to.DB, to.Name), Replace: true}, &res))
+	m.Follow(func(sh *shard.Shard) {
+		store.MustRead(Copy(sh, &proto.KeyCopy{From: kv.Qualify(from.DB, from.Name), To: kv.Qualify(to.DB, to.Name), Replace: true}, &res))
 	})
 	return proto.ErrorOf(res.Code)
 }
 
 // FlushStreams implements kv.Streams. It also reports the flush to WATCH and in Effects, because a flush does not call KeyChanged.
-func (m *topicMirror) FlushStreams(db int) {
-	m.follow(func(sh *shard.Shard) {
+func (m *Mirror) FlushStreams(db int) {
+	m.Follow(func(sh *shard.Shard) {
 		for _, name := range order.SortedWhere(sh.Topics.ByName, func(t *topic.Topic) bool { in, _ := kv.Split(t.Name); return in == db }) {
 			sh.DropTopic(sh.Topics.ByName[name])
 		}

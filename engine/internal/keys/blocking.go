@@ -1,4 +1,4 @@
-package engine
+package keys
 
 import (
 	"tercet.dev/tercet/engine/internal/keyspace"
@@ -9,8 +9,8 @@ import (
 	"tercet.dev/tercet/internal/kv"
 )
 
-func applyBlockingCall(sh *shard.Shard, c *proto.BlockingCall, res *proto.Result) error {
-	if err := applyCall(sh, &c.Call, res); err != nil || res.Code != errs.OK {
+func BlockingCall(sh *shard.Shard, c *proto.BlockingCall, res *proto.Result) error {
+	if err := Call(sh, &c.Call, res); err != nil || res.Code != errs.OK {
 		return err
 	}
 	switch reply := (kv.Value{Type: kv.Type(res.Stream.Value[0])}); {
@@ -39,15 +39,15 @@ func onlyWrongTypes(ks *keyspace.State, c *proto.BlockingCall) (wrong bool) {
 	return wrong
 }
 
-// poppable implements Engine.Poppable.
-func poppable(sh *shard.Shard, key proto.PopKey, now int64) (int, error) {
+// Poppable implements Engine.Poppable.
+func Poppable(sh *shard.Shard, key proto.PopKey, now int64) (int, error) {
 	length := "llen"
 	if key.Sorted {
 		length = "zcard"
 	}
 	db, name := kv.Split(key.Name)
 	var out proto.StreamAnswer // not through Query, which may wait for a transaction
-	_, err := readSmall(sh, &proto.Query{Kind: proto.QueryCall, DB: uint8(db), Now: now, Stream: &proto.StreamQuery{Keys: []string{length, name}}}, &out)
+	_, err := ReadSmall(sh, &proto.Query{Kind: proto.QueryCall, DB: uint8(db), Now: now, Stream: &proto.StreamQuery{Keys: []string{length, name}}}, &out)
 	if errs.CodeOf(err) == errs.WrongType {
 		return -1, nil
 	}

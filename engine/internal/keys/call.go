@@ -1,4 +1,4 @@
-package engine
+package keys
 
 import (
 	"tercet.dev/tercet/engine/internal/proto"
@@ -7,9 +7,9 @@ import (
 	"tercet.dev/tercet/internal/kv"
 )
 
-// callable looks up the command that args name. An unknown name gets the same error as a command of a higher feature level, so that
+// Callable looks up the command that args name. An unknown name gets the same error as a command of a higher feature level, so that
 // releases with different command tables produce the same result.
-func callable(level uint32, args [][]byte, write bool) (*kv.Command, error) {
+func Callable(level uint32, args [][]byte, write bool) (*kv.Command, error) {
 	if len(args) == 0 {
 		return nil, errs.Of(errs.BadRequest)
 	}
@@ -23,12 +23,12 @@ func callable(level uint32, args [][]byte, write bool) (*kv.Command, error) {
 	}
 }
 
-func applyCall(sh *shard.Shard, c *proto.Call, res *proto.Result) error {
-	return proto.RefuseWith(res, keyWriter(sh).call(c, res))
+func Call(sh *shard.Shard, c *proto.Call, res *proto.Result) error {
+	return proto.RefuseWith(res, Writer(sh).call(c, res))
 }
 
-func (k keyAccess) call(c *proto.Call, res *proto.Result) error {
-	cmd, err := callable(k.Level, c.Args, true)
+func (k Access) call(c *proto.Call, res *proto.Result) error {
+	cmd, err := Callable(k.Level, c.Args, true)
 	if err == nil && (cmd.Stores() || cmd.Name == "move") { // MOVE copies a large key
 		err = k.admit()
 	}
@@ -54,12 +54,12 @@ func (k keyAccess) call(c *proto.Call, res *proto.Result) error {
 // smallReply is the size up to which a reply does not count against its transaction's reply budget.
 const smallReply = 32
 
-func (k keyAccess) answerCall(words []string, out *proto.StreamAnswer) error {
+func (k Access) answerCall(words []string, out *proto.StreamAnswer) error {
 	args := make([][]byte, len(words))
 	for i, word := range words {
 		args[i] = []byte(word)
 	}
-	cmd, err := callable(k.Level, args, false)
+	cmd, err := Callable(k.Level, args, false)
 	if err != nil {
 		return err
 	}

@@ -1,4 +1,4 @@
-package engine
+package keys
 
 import (
 	"slices"
@@ -13,8 +13,8 @@ import (
 	"tercet.dev/tercet/internal/limits"
 )
 
-// describeKeyspace implements Engine.Keyspace.
-func describeKeyspace(ks *keyspace.State) proto.Keyspace {
+// DescribeKeyspace implements Engine.Keyspace.
+func DescribeKeyspace(ks *keyspace.State) proto.Keyspace {
 	ks.Mu.RLock()
 	defer ks.Mu.RUnlock()
 	defer ks.RecoverPageFault(nil)
@@ -40,7 +40,7 @@ func describeKeyspace(ks *keyspace.State) proto.Keyspace {
 	return k
 }
 
-func applyKeyDelete(sh *shard.Shard, c *proto.KeyDelete, res *proto.Result) {
+func Delete(sh *shard.Shard, c *proto.KeyDelete, res *proto.Result) {
 	for _, name := range c.Keys {
 		if sh.DropKey(name) {
 			res.Count++
@@ -48,7 +48,7 @@ func applyKeyDelete(sh *shard.Shard, c *proto.KeyDelete, res *proto.Result) {
 	}
 }
 
-func applyKeyRename(sh *shard.Shard, c *proto.KeyRename, res *proto.Result) {
+func Rename(sh *shard.Shard, c *proto.KeyRename, res *proto.Result) {
 	switch {
 	case !sh.Keyspace.Exists(c.From):
 		res.Code = errs.TopicNotFound
@@ -90,7 +90,7 @@ func deadline(st *store.Store, d proto.Deadline) (cluster, wall int64) {
 	return proto.ResolveDeadline(d, st.Stamp)
 }
 
-func applyKeyExpire(sh *shard.Shard, c *proto.KeyExpire, res *proto.Result) {
+func Expire(sh *shard.Shard, c *proto.KeyExpire, res *proto.Result) {
 	t, s := sh.Topics.ByName[c.Key], sh.Keyspace.Strings[c.Key]
 	var at, wall *int64
 	var inc uint64
@@ -122,7 +122,7 @@ func applyKeyExpire(sh *shard.Shard, c *proto.KeyExpire, res *proto.Result) {
 	sh.Keyspace.ChangedKey(t, s)
 }
 
-func applyStringSet(sh *shard.Shard, c *proto.StringSet, res *proto.Result) {
+func SetString(sh *shard.Shard, c *proto.StringSet, res *proto.Result) {
 	t, s := sh.Topics.ByName[c.Key], sh.Keyspace.Strings[c.Key]
 	if c.Get {
 		if t != nil {
@@ -197,7 +197,7 @@ func valueFits(st *store.Store, s *keyspace.StringKey) bool {
 	return room.Charge(uint64(len(s.Value)), !room.NonEmpty)
 }
 
-func applyStringGetDel(sh *shard.Shard, c *proto.StringGetDel, res *proto.Result) {
+func GetDelString(sh *shard.Shard, c *proto.StringGetDel, res *proto.Result) {
 	if sh.Topics.ByName[c.Key] != nil {
 		res.Code = errs.WrongType
 		return
@@ -212,7 +212,7 @@ func applyStringGetDel(sh *shard.Shard, c *proto.StringGetDel, res *proto.Result
 	}
 }
 
-func applyFlush(sh *shard.Shard, _ *proto.Flush, _ *proto.Result) {
+func Flush(sh *shard.Shard, _ *proto.Flush, _ *proto.Result) {
 	for _, name := range order.SortedKeys(sh.Topics.ByName) {
 		sh.DropTopic(sh.Topics.ByName[name])
 	}

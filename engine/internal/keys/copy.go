@@ -1,4 +1,4 @@
-package engine
+package keys
 
 import (
 	"fmt"
@@ -14,8 +14,8 @@ import (
 	"tercet.dev/tercet/internal/limits"
 )
 
-// applyKeyCopy is COPY.
-func applyKeyCopy(sh *shard.Shard, c *proto.KeyCopy, res *proto.Result) error {
+// Copy is COPY.
+func Copy(sh *shard.Shard, c *proto.KeyCopy, res *proto.Result) error {
 	if !sh.Keyspace.Exists(c.From) || c.From == c.To || sh.Keyspace.Exists(c.To) && !c.Replace {
 		return nil
 	}
@@ -28,7 +28,7 @@ func applyKeyCopy(sh *shard.Shard, c *proto.KeyCopy, res *proto.Result) error {
 		if s.ExpireAt != 0 {
 			set.By = proto.Deadline{Set: true, Absolute: true, Ms: sh.Stamp.Wall + s.ExpireAt - sh.Stamp.Cluster}
 		}
-		applyStringSet(sh, set, res)
+		SetString(sh, set, res)
 		return nil
 	}
 	if sh.Topics.ByName[c.To] == nil && len(sh.Topics.ByName) >= limits.TopicsMax {

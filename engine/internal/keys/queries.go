@@ -1,0 +1,129 @@
+package keys
+
+import (
+	"bytes"
+	"cmp"
+	"math"
+
+	"tercet.dev/tercet/engine/internal/keyspace"
+	"tercet.dev/tercet/engine/internal/proto"
+	"tercet.dev/tercet/engine/internal/rowbuf"
+	"tercet.dev/tercet/engine/internal/shard"
+	"tercet.dev/tercet/engine/internal/store"
+	"tercet.dev/tercet/internal/errs"
+	"tercet.dev/tercet/internal/kv"
+	"tercet.dev/tercet/internal/limits"
+)
+
+// describe returns the KeyInfo for a qualified name. Version is set only for the engine's own keyspace, not for a snapshot or overlay.
+func (k Access) describe(name string, s kv.Stat) proto.KeyInfo {
+	info := proto.KeyInfo{Name: name, Type: proto.KeyTypes[s.Kind], TTL: -1}
+	switch {
+	case k.Sh == nil:
+	case s.Kind == kv.KindStream:
+		info.Version = k.Sh.Topics.ByName[name].Changed
+	default:
+		info.Version = k.Sh.Keyspace.VersionOf(name, s)
+	}
+	if s.Expiry.At != 0 {
+		info.TTL, info.ExpiresAt = s.Expiry.At-k.Now, s.Expiry.Wall
+	}
+	return info
+}
+
+// Answer runs a query whose kind satisfies KeyQuery.
+func (k Access) Answer(q *proto.Query, out *proto.StreamAnswer) (err error) {
+	s := cmp.Or(q.Stream, &proto.StreamQuery{})
+	k.DB = int(q.DB)
+	list := func(key []byte, stat kv.Stat) {
+		info := k.describe(kv.Qualify(k.DB, key), stat)
+		info.Name = string(key)
+		out.Keys = append(out.Keys, info)
+	}
+	var stat kv.Stat
+	switch q.Kind {
+	case proto.QueryCall:
+		return k.answerCall(s.Keys, out)
+	case proto.QueryKeys:
+		for i := 0; i < len(s.Keys) && err == nil; i++ {
+			stat, err = k.Stat(store.KeyOf(s.Keys[i]))
+			out.Keys = append(out.Keys, k.describe(s.Keys[i], stat))
+		}
+	case proto.QueryString:
+		out.Value, err = k.String(store.KeyOf(q.Topic))
+		out.Value = bytes.Clone(out.Value)
+	case proto.QueryDBSize:
+		out.Count, _, err = k.Count(k.DB)
+	case proto.QueryScan:
+		room := proto.ReplyBudget{Left: proto.AnswerBytes - 2*limits.KeyBytesMax}
+		step := kv.ScanStep{Cursor: s.Cursor, Count: cmp.Or(s.Count, math.MaxUint64), Match: s.Match, Kind: s.Type}
+		out.Next, *proto.AnswerWork(out), err = k.Scan(step, func(key []byte, stat kv.Stat) bool {
+			list(key, stat)
+			return room.Charge(uint64(len(key))+32, false)
+		})
+	default:
+		k.Seed = s.Cursor
+		var key []byte
+		if key, err = k.RandomKey(); key != nil {
+			stat, err = k.Stat(kv.Key{DB: k.DB, Name: key})
+			list(key, stat)
+		}
+	}
+	return err
+}
+
+// ErrLargeRead says that a read exceeds limits.StepWorkMax.
+var ErrLargeRead = errs.New(errs.ReplyTooLarge, "the read is too large to be forwarded: send it to the leader")
+
+// ReadSmall answers a key query under the lock, or fails with ErrLargeRead. lapsed is kv.Keyspace.Lapsed.
+func ReadSmall(sh *shard.Shard, q *proto.Query, out *proto.StreamAnswer) (lapsed int64, err error) {
+	if q.Stream != nil && len(q.Stream.Keys) > StepArgumentsMax {
+		return 0, ErrLargeRead
+	}
+	sh.Mu.RLock()
+	defer sh.Mu.RUnlock()
+	if err := sh.Err(); err != nil {
+		return 0, err
+	}
+	defer sh.RecoverPageFault(&err)
+	k := sh.Keyspace.KeyspaceAt(0, max(q.Now, sh.Stamp.Cluster))
+	k.Budget = &kv.Budget{Command: limits.StepWorkMax}
+	if err = (Access{k, sh}).Answer(q, out); k.Budget.Exceeded {
+		err = ErrLargeRead
+	}
+	return k.Lapsed, err
+}
+
+// ReadLarge answers a key query on a snapshot. One such read runs at a time, which bounds their memory.
+func ReadLarge(ks *keyspace.State, q *proto.Query, out *proto.StreamAnswer) (lapsed int64, err error) {
+	ks.LargeRead.Lock()
+	defer ks.LargeRead.Unlock()
+	ks.DBMu.RLock()
+	defer ks.DBMu.RUnlock()
+	if err := ks.Err(); err != nil {
+		return 0, err
+	}
+	ks.Mu.Lock()
+	k, snapshot := ks.KeyspaceAt(0, max(q.Now, ks.Stamp.Cluster)), ks.Rows.Snapshot()
+	ks.Mu.Unlock()
+	defer func() {
+		ks.Mu.Lock()
+		defer ks.Mu.Unlock()
+		err = cmp.Or(err, snapshot.Close())
+	}()
+	k.Rows = kv.NewOverlay(&rowbuf.Guarded{Unlock: ks.Mu.RUnlock, Lock: func() (kv.RowReader, error) {
+		ks.Mu.RLock()
+		return snapshot, nil
+	}})
+	k.Budget, k.Room = &kv.Budget{Command: limits.CommandWorkMax}, limits.TransactionBytesMax
+	err = Access{Keyspace: k}.Answer(q, out)
+	return k.Lapsed, err
+}
+
+// From feature level 4, the work of an entry's key commands is bounded. A command that would exceed the bound has no effect and halts
+// its client session. The session's later commands then have no effect either, which keeps pipelines in order. The leader runs them in
+// a Transaction and ends the halt with a Fence.
+
+// StepArgumentsMax is the maximum number of arguments of a command that runs under the engine's lock. It is needed because the work
+// budget is not checked after a command's first write.
+const StepArgumentsMax = 4096
