@@ -3,6 +3,7 @@ package engine
 import (
 	"tercet.dev/tercet/engine/internal/proto"
 	"tercet.dev/tercet/engine/internal/queue"
+	"tercet.dev/tercet/engine/internal/stream"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/feature"
 )
@@ -19,7 +20,7 @@ func (e *Engine) Query(q Query) (Answer, error) {
 	}
 	switch {
 	case q.Kind >= proto.QueryStreamFirst:
-		return streamQuery(e.shard, &q)
+		return stream.Query(e.shard, &q)
 	case q.Kind == QueryVerify:
 		return queue.VerifyAnswer(e.shard, &q)
 	}

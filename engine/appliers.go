@@ -7,6 +7,7 @@ import (
 	"tercet.dev/tercet/engine/internal/proto"
 	"tercet.dev/tercet/engine/internal/queue"
 	"tercet.dev/tercet/engine/internal/shard"
+	"tercet.dev/tercet/engine/internal/stream"
 	"tercet.dev/tercet/internal/errs"
 )
 
@@ -66,17 +67,17 @@ func init() {
 		proto.CmdHold:          applyHold,
 
 		proto.CmdStreamAdd: func(sh *shard.Shard, r proto.Reader, end uint32, res *proto.Result) error {
-			return applyStreamAdd(sh, &r, end, res)
+			return stream.Add(sh, &r, end, res)
 		},
-		proto.CmdStreamDelete:    decoded(applyStreamDelete),
-		proto.CmdStreamTrim:      decoded(applyStreamTrim),
-		proto.CmdStreamSetID:     decoded(applyStreamSetID),
-		proto.CmdStreamGroup:     decoded(applyStreamGroup),
-		proto.CmdStreamReadGroup: decoded(applyStreamReadGroup),
-		proto.CmdStreamAck:       decoded(applyStreamAck),
-		proto.CmdStreamClaim:     decoded(applyStreamClaim),
-		proto.CmdStreamAutoClaim: decoded(applyStreamAutoClaim),
-		proto.CmdStreamNack:      decoded(applyStreamNack),
+		proto.CmdStreamDelete:    decoded(stream.Delete),
+		proto.CmdStreamTrim:      decoded(stream.Trim),
+		proto.CmdStreamSetID:     decoded(stream.SetID),
+		proto.CmdStreamGroup:     decoded(stream.ChangeGroup),
+		proto.CmdStreamReadGroup: decoded(stream.ReadGroup),
+		proto.CmdStreamAck:       decoded(stream.Ack),
+		proto.CmdStreamClaim:     decoded(stream.Claim),
+		proto.CmdStreamAutoClaim: decoded(stream.AutoClaim),
+		proto.CmdStreamNack:      decoded(stream.Nack),
 		proto.CmdKeyDelete:       byLevel(infallible(keys.Delete)),
 		proto.CmdKeyRename:       byLevel(infallible(keys.Rename)),
 		proto.CmdKeyCopy:         byLevel(keys.Copy),

@@ -10,6 +10,7 @@ import (
 	"tercet.dev/tercet/engine/internal/queue"
 	"tercet.dev/tercet/engine/internal/shard"
 	"tercet.dev/tercet/engine/internal/store"
+	"tercet.dev/tercet/engine/internal/stream"
 	"tercet.dev/tercet/engine/internal/topic"
 	"tercet.dev/tercet/internal/errs"
 )
@@ -207,7 +208,7 @@ func (f *fork) answer(q *proto.Query) (a proto.Answer, err error) {
 		a, _, err = queue.QueryLocked(sh, q)
 		return a, err
 	}
-	return answerStream(sh, q, &proto.ReplyBudget{Left: proto.AnswerBytes})
+	return stream.AnswerStream(sh, q, &proto.ReplyBudget{Left: proto.AnswerBytes})
 }
 
 // fold folds a group and clears its dirty flag, so that the flag then shows whether a command changed it.

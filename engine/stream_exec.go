@@ -7,6 +7,7 @@ import (
 	"tercet.dev/tercet/engine/internal/proto"
 	"tercet.dev/tercet/engine/internal/queue"
 	"tercet.dev/tercet/engine/internal/shard"
+	"tercet.dev/tercet/engine/internal/stream"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/feature"
 )
@@ -130,7 +131,7 @@ func readFits(sh *shard.Shard, it *proto.ExecItem, room *proto.ReplyBudget) (boo
 		return true, nil
 	}
 	q.Now = sh.Stamp.Cluster
-	a, err := answerStream(sh, &q, room)
+	a, err := stream.AnswerStream(sh, &q, room)
 	if err != nil {
 		if errs.CodeOf(err) == errs.Internal {
 			return false, err
@@ -163,7 +164,7 @@ func execRead(sh *shard.Shard, it *proto.ExecItem, r *proto.ExecResult, room *pr
 	var a proto.Answer
 	if settings {
 		a, _, err = queue.QueryLocked(sh, &q)
-	} else if a, err = answerStream(sh, &q, &proto.ReplyBudget{Left: proto.AnswerBytes}); err == nil {
+	} else if a, err = stream.AnswerStream(sh, &q, &proto.ReplyBudget{Left: proto.AnswerBytes}); err == nil {
 		err = sh.Topics.LoadEntriesLocked(proto.AnswerEntries(a.Stream))
 	}
 	var refused *errs.Error

@@ -1,4 +1,4 @@
-package engine
+package stream
 
 import (
 	"tercet.dev/tercet/engine/internal/proto"
@@ -6,9 +6,9 @@ import (
 	"tercet.dev/tercet/internal/errs"
 )
 
-// applyStreamAdd applies one or more XADDs to one key. The records are at the end of the command
+// Add applies one or more XADDs to one key. The records are at the end of the command
 // and are stored unchanged.
-func applyStreamAdd(sh *shard.Shard, in *proto.Reader, end uint32, res *proto.Result) error {
+func Add(sh *shard.Shard, in *proto.Reader, end uint32, res *proto.Result) error {
 	var v proto.AddView
 	v.Parse(in)
 	sh.Publisher.BeginPublish()
@@ -128,7 +128,7 @@ func addID(by proto.AddID, id, last proto.StreamID) (proto.StreamID, errs.Code) 
 	return id, errs.OK
 }
 
-func applyStreamSetID(sh *shard.Shard, c *proto.StreamSetID, res *proto.Result) error {
+func SetID(sh *shard.Shard, c *proto.StreamSetID, res *proto.Result) error {
 	t, code := sh.Keyspace.FindStream(c.Key)
 	if t == nil {
 		res.Code = code

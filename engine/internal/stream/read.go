@@ -1,4 +1,4 @@
-package engine
+package stream
 
 import (
 	"math"
@@ -16,7 +16,7 @@ import (
 	"tercet.dev/tercet/internal/feature"
 )
 
-func applyStreamReadGroup(sh *shard.Shard, c *proto.StreamReadGroup, res *proto.Result) error {
+func ReadGroup(sh *shard.Shard, c *proto.StreamReadGroup, res *proto.Result) error {
 	groups := make([]*group.Group, len(c.Streams))
 	for i := range c.Streams {
 		t, code := sh.Keyspace.FindStream(c.Streams[i].Key)
@@ -159,8 +159,8 @@ func readSkipped(gs *group.Set, g *group.Group, k *group.Consumer, c *proto.Stre
 	return false, false, nil
 }
 
-// entriesAheadMax limits how many entries a read preallocates.
-const entriesAheadMax = 256
+// entriesPreallocMax limits how many entries a read preallocates.
+const entriesPreallocMax = 256
 
 // readNew implements XREADGROUP ">": it delivers new entries, then those due for redelivery. It
 // reports whether the group's limit of unacknowledged messages stopped it.
@@ -185,7 +185,7 @@ func readNew(gs *group.Set, g *group.Group, k *group.Consumer, c *proto.StreamRe
 		return full, err
 	}
 	if g.Next < t.Next {
-		read.Entries = slices.Grow(read.Entries, int(min(count, t.Next-g.Next, entriesAheadMax)))
+		read.Entries = slices.Grow(read.Entries, int(min(count, t.Next-g.Next, entriesPreallocMax)))
 	}
 	for looks, skips := group.SkipsMax, gs.ScanLimit(); uint64(len(read.Entries)) < count && skips > 0; {
 		b, i, err := backlog.AtCursor(gs.Topics, g, now)

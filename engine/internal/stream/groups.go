@@ -1,4 +1,4 @@
-package engine
+package stream
 
 import (
 	"tercet.dev/tercet/engine/internal/group"
@@ -9,7 +9,7 @@ import (
 	"tercet.dev/tercet/internal/limits"
 )
 
-func applyStreamGroup(sh *shard.Shard, c *proto.StreamGroup, res *proto.Result) error {
+func ChangeGroup(sh *shard.Shard, c *proto.StreamGroup, res *proto.Result) error {
 	t, code := sh.Keyspace.FindStream(c.Key)
 	if t == nil && (code == errs.WrongType || c.Op != proto.GroupCreate || !c.Create) {
 		res.Code = code

@@ -1,4 +1,4 @@
-package engine
+package stream
 
 import (
 	"errors"
@@ -19,8 +19,8 @@ import (
 	"tercet.dev/tercet/internal/limits"
 )
 
-// streamQuery answers a stream or key query and loads the entries' fields. DBMu must be held.
-func streamQuery(sh *shard.Shard, q *proto.Query) (proto.Answer, error) {
+// Query answers a stream or key query and loads the entries' fields. DBMu must be held.
+func Query(sh *shard.Shard, q *proto.Query) (proto.Answer, error) {
 	a, err := lockedStreamAnswer(sh, q)
 	if err != nil {
 		return proto.Answer{}, err
@@ -36,12 +36,12 @@ func lockedStreamAnswer(sh *shard.Shard, q *proto.Query) (a proto.Answer, err er
 	sh.Mu.RLock()
 	defer sh.Mu.RUnlock()
 	defer sh.RecoverPageFault(&err)
-	return answerStream(sh, q, &proto.ReplyBudget{Left: proto.AnswerBytes})
+	return AnswerStream(sh, q, &proto.ReplyBudget{Left: proto.AnswerBytes})
 }
 
-// answerStream answers a query without changing state. It charges the entries' sizes to room but
+// AnswerStream answers a query without changing state. It charges the entries' sizes to room but
 // does not load their fields. mu must be held.
-func answerStream(sh *shard.Shard, q *proto.Query, room *proto.ReplyBudget) (proto.Answer, error) {
+func AnswerStream(sh *shard.Shard, q *proto.Query, room *proto.ReplyBudget) (proto.Answer, error) {
 	s := q.Stream
 	if s == nil {
 		s = &proto.StreamQuery{}

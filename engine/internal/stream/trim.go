@@ -1,4 +1,4 @@
-package engine
+package stream
 
 import (
 	"math"
@@ -82,9 +82,9 @@ func trimBelow(gs *group.Set, t *topic.Topic, to uint64) {
 	t.RemoveBelow(to)
 }
 
-// ackedLooks limits the entries that one trim with ACKED examines. Every trim examines the pending
+// ackedScanMax limits the entries that one trim with ACKED examines. Every trim examines the pending
 // ones again.
-const ackedLooks = 10_000
+const ackedScanMax = 10_000
 
 // trimAcked removes the entries below an offset that every group has acknowledged.
 func trimAcked(gs *group.Set, t *topic.Topic, to uint64, now int64) (n uint64, err error) {
@@ -104,7 +104,7 @@ func trimAcked(gs *group.Set, t *topic.Topic, to uint64, now int64) (n uint64, e
 	var b *block.Block
 	var i uint32
 	off := t.First
-	for range ackedLooks {
+	for range ackedScanMax {
 		if b, i, err = gs.Topics.FirstLive(t, b, off, now, false); b == nil || err != nil {
 			return n, err
 		}
@@ -161,7 +161,7 @@ func dropTrimmedIfFull(gs *group.Set, t *topic.Topic) {
 	}
 }
 
-func applyStreamTrim(sh *shard.Shard, c *proto.StreamTrim, res *proto.Result) error {
+func Trim(sh *shard.Shard, c *proto.StreamTrim, res *proto.Result) error {
 	t, code := sh.Keyspace.FindStream(c.Key)
 	if t == nil {
 		if code == errs.WrongType {
@@ -174,7 +174,7 @@ func applyStreamTrim(sh *shard.Shard, c *proto.StreamTrim, res *proto.Result) er
 	return err
 }
 
-func applyStreamDelete(sh *shard.Shard, c *proto.StreamDelete, res *proto.Result) error {
+func Delete(sh *shard.Shard, c *proto.StreamDelete, res *proto.Result) error {
 	t, code := sh.Keyspace.FindStream(c.Key)
 	if code == errs.WrongType {
 		res.Code = code

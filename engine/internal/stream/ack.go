@@ -1,4 +1,4 @@
-package engine
+package stream
 
 import (
 	"math"
@@ -12,7 +12,7 @@ import (
 	"tercet.dev/tercet/internal/feature"
 )
 
-func applyStreamAck(sh *shard.Shard, c *proto.StreamAck, res *proto.Result) error {
+func Ack(sh *shard.Shard, c *proto.StreamAck, res *proto.Result) error {
 	g, code := groupForUpdate(sh, c.Key, c.Group)
 	if code == errs.WrongType {
 		res.Code = code
@@ -54,7 +54,7 @@ func applyStreamAck(sh *shard.Shard, c *proto.StreamAck, res *proto.Result) erro
 	return nil
 }
 
-func applyStreamNack(sh *shard.Shard, c *proto.StreamNack, res *proto.Result) error {
+func Nack(sh *shard.Shard, c *proto.StreamNack, res *proto.Result) error {
 	g, code := groupForUpdate(sh, c.Key, c.Group)
 	if g == nil {
 		res.Code = code
