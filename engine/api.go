@@ -1,6 +1,7 @@
 package engine
 
 import (
+	"tercet.dev/tercet/engine/internal/apply"
 	"tercet.dev/tercet/engine/internal/keys"
 	"tercet.dev/tercet/engine/internal/queue"
 	"tercet.dev/tercet/engine/internal/waiter"
@@ -130,11 +131,11 @@ func (e *Engine) LoadResult(r *Result) error { return e.shard.Topics.LoadResult(
 func (e *Engine) Totals() Totals { return queue.Totals(e.shard.Uploads) }
 
 // BusyMarks counts the fences with Busy that this node has applied. It does not block on Apply.
-func (e *Engine) BusyMarks() uint64 { return busyMarks(e.shard.Keyspace) }
+func (e *Engine) BusyMarks() uint64 { return apply.BusyMarks(e.shard.Keyspace) }
 
 // Unwrap returns the result that a wrapped one stands for. If r.Upload is not 0, this engine must have applied the entry of r, and the
 // caller aborts the upload afterwards.
-func (e *Engine) Unwrap(r *Result) (Result, error) { return unwrap(e.shard.Uploads, r) }
+func (e *Engine) Unwrap(r *Result) (Result, error) { return apply.Unwrap(e.shard.Uploads, r) }
 
 // LoadPart returns one part of a large message's body; number is from 0 to Parts-1, and all parts but the last have
 // limits.PartBytes. A message that expired meanwhile is errs.MessageNotFound. It may be called from any goroutine, on

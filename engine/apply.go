@@ -1,23 +1,11 @@
 package engine
 
 import (
-	"encoding/binary"
 	"fmt"
-	"math"
 	"slices"
 
-	"github.com/cespare/xxhash/v2"
-
-	"tercet.dev/tercet/engine/internal/group"
-	"tercet.dev/tercet/engine/internal/order"
+	"tercet.dev/tercet/engine/internal/apply"
 	"tercet.dev/tercet/engine/internal/proto"
-	"tercet.dev/tercet/engine/internal/session"
-	"tercet.dev/tercet/engine/internal/shard"
-	"tercet.dev/tercet/engine/internal/store"
-	"tercet.dev/tercet/engine/internal/upload"
-	"tercet.dev/tercet/engine/internal/waiter"
-	"tercet.dev/tercet/internal/errs"
-	"tercet.dev/tercet/internal/feature"
 )
 
 // Apply applies a committed entry and appends one Result per command to results, in entry order. It must be called from one goroutine
@@ -40,121 +28,17 @@ func (e *Engine) Apply(index, term uint64, entry []byte, results []Result, fx *E
 	if index <= e.shard.Index {
 		return results, nil
 	}
-	results, err := applyEntry(e.shard, index, term, entry, results, fx)
+	results, err := apply.Entry(e.shard, index, term, entry, results, fx)
 	e.speculations.invalidate(fx)
 	if err != nil {
 		err = fmt.Errorf("engine: applying entry %d: %w", index, err)
 		e.shard.Fail(err)
 		return results, err
 	}
-	if invariants && !e.shard.SeeLaterRows && e.shard.BeforeStore == nil {
-		checkInvariants(e.shard)
+	if apply.Invariants && !e.shard.SeeLaterRows && e.shard.BeforeStore == nil {
+		apply.CheckInvariants(e.shard)
 	}
 	return results, nil
-}
-
-func applyEntry(sh *shard.Shard, index, term uint64, entry []byte, results []proto.Result, fx *proto.Effects) (_ []proto.Result, err error) {
-	defer sh.RecoverPageFault(&err)
-	r := proto.NewReader(entry)
-	head, err := proto.ParseEntryHead(&r)
-	if err != nil {
-		return results, err
-	}
-	sh.Begin(index, term, entry, fx)
-	defer sh.End()
-	sh.RaiseStamp(head.Stamp)
-	sh.CloseIdleSessions()
-	if len(sh.Uploads.ByID) > 0 {
-		sh.Uploads.EndUploads(func(u *upload.Upload) bool { return u.Deadline <= sh.Stamp.Cluster })
-	}
-	sh.ExpireKeys()
-	if sh.Level < feature.Level4 {
-		sh.Keyspace.SweepKeys()
-	}
-	if err := sh.Delays.Mature(); err != nil {
-		return results, err
-	}
-	var it proto.EntryItem
-	var in *session.Session
-	for {
-		ok, err := proto.NextItem(&r, &it)
-		if err != nil {
-			return results, err
-		}
-		if !ok {
-			break
-		}
-		if it.Opened {
-			if in = sh.Sessions.ByID[it.Intake]; in != nil {
-				in.LastActive = sh.Stamp.Cluster
-				in.DropResultsBelow(it.Lowest)
-			}
-		}
-		results = append(results, proto.Result{})
-		res := &results[len(results)-1]
-		if it.Intake != 0 {
-			// Look the session up again: it may have been opened earlier in this same entry.
-			if in == nil || in.ID != it.Intake {
-				in = sh.Sessions.ByID[it.Intake]
-			}
-			if in == nil || it.Number < in.Lowest {
-				res.Code = errs.IntakeClosed
-				continue
-			}
-			if o := in.Find(it.Number); o != nil {
-				*res = o.Result()
-				res.Repeat = true
-				continue
-			}
-			if !in.InWindow(it.Number) {
-				res.Code = errs.Overloaded
-				continue
-			}
-		}
-		at := uint32(len(entry) - len(r.Rest) - len(it.Command))
-		sh.Session = it.Intake
-		if err := clientCommand(sh, it.Command, at, res); err != nil {
-			return results, err
-		}
-		if it.Intake != 0 && !res.Parked {
-			in.Record(it.Number, res)
-		}
-		sh.Groups.Pager.Trim()
-	}
-	if sh.Level >= feature.Level4 && !sh.Fenced { // runs last, so that a transaction commits against the rows that the leader validated
-		sh.Keyspace.SweepKeys()
-	}
-	if err := sh.Groups.DropAcknowledged(); err != nil {
-		return results, err
-	}
-	if err := sh.WriteEntry(entry); err != nil {
-		return results, err
-	}
-	sh.Chain = chainHash(sh.Chain, index, entry)
-	sh.Stamp.Cluster += sh.Advance
-	sh.Stamp.Wall += sh.Advance
-	if sh.Advance > 0 {
-		for _, in := range sh.Sessions.ByID {
-			in.LastActive += sh.Advance // an artificial clock advance must not make sessions time out
-		}
-	}
-	sh.Groups.FoldNextGroup()
-	sh.Groups.Recount()
-	if err := waiter.ReportDeliverable(sh.Groups); err != nil {
-		return results, err
-	}
-	sh.Groups.Pager.Trim()
-	sh.LogBytes.Add(int64(len(entry)))
-	sh.Keyspace.Measure()
-	return results, nil
-}
-
-func chainHash(chain, index uint64, entry []byte) uint64 {
-	var head [24]byte
-	binary.LittleEndian.PutUint64(head[0:], chain)
-	binary.LittleEndian.PutUint64(head[8:], index)
-	binary.LittleEndian.PutUint64(head[16:], xxhash.Sum64(entry))
-	return xxhash.Sum64(head[:])
 }
 
 // ApplyEmpty advances the applied index over an entry that has no commands, such as a Raft no-op.
@@ -187,7 +71,7 @@ func (e *Engine) ApplyConfiguration(index, term uint64, encoded []byte, members 
 	e.shard.Index, e.shard.Term = index, term
 	e.shard.Configuration, e.shard.ConfigurationIndex = slices.Clone(encoded), index
 	e.shard.Members = slices.Clone(members)
-	slices.SortFunc(e.shard.Members, func(a, b Member) int { return compare(a.ID, b.ID) })
+	slices.SortFunc(e.shard.Members, func(a, b Member) int { return apply.Compare(a.ID, b.ID) })
 	var voters []NodeID
 	for _, m := range e.shard.Members {
 		if m.Voter {
@@ -203,149 +87,10 @@ func (e *Engine) ApplyConfiguration(index, term uint64, encoded []byte, members 
 	if changed {
 		e.shard.InSync = InSync{Epoch: e.shard.InSync.Epoch + 1, Nodes: set}
 	}
-	e.shard.Chain = chainHash(e.shard.Chain, index, encoded)
+	e.shard.Chain = apply.ChainHash(e.shard.Chain, index, encoded)
 	if fx != nil {
 		fx.Configuration, fx.InSync = true, changed
 	}
 	e.shard.LogBytes.Add(int64(len(encoded)))
-	return nil
-}
-
-func compare[T ~string](a, b T) int {
-	switch {
-	case a < b:
-		return -1
-	case a > b:
-		return 1
-	}
-	return 0
-}
-
-func applyInit(sh *shard.Shard, r *proto.Reader, res *proto.Result) error {
-	id, secret, level, refound := r.Text(), r.Bytes(), r.UpTo(math.MaxUint32), r.Bool()
-	if r.Err() != nil || id == "" {
-		res.Code = errs.BadRequest
-		return nil
-	}
-	if level > feature.Max {
-		return &proto.UnknownError{What: "feature level", Value: level}
-	}
-	switch {
-	case sh.ClusterID == "":
-		sh.ClusterID, sh.Secret = id, slices.Clone(secret)
-		sh.SetLevel(uint32(level))
-	case refound:
-		sh.ClusterID = id
-		if len(secret) > 0 {
-			sh.Secret = slices.Clone(secret)
-		}
-		skipCounters(sh.Groups)
-	}
-	return nil
-}
-
-// skipCounters advances the counters after a forced recovery, so that numbers allocated by lost entries are not reused; an old receipt
-// could otherwise match another message's lease. The lost log indexes are reused, so message positions within an entry now start at
-// the next multiple of 2^24, which keeps new message IDs distinct from lost ones.
-func skipCounters(gs *group.Set) {
-	gs.Incarnations += store.RecoverySkip
-	gs.IntakeCount += store.RecoverySkip
-	for _, g := range gs.All {
-		if g != nil { // deleted groups leave a nil slot
-			g.Epoch += store.RecoverySkip
-			g.Dirty = true
-		}
-	}
-}
-
-func applyOpenIntake(sh *shard.Shard, r *proto.Reader, res *proto.Result) {
-	node, nonce := proto.NodeID(r.Bytes()), r.Uvarint()
-	if r.Err() != nil || node == "" {
-		res.Code = errs.BadRequest
-		return
-	}
-	for _, id := range order.SortedKeys(sh.Sessions.ByID) {
-		in := sh.Sessions.ByID[id]
-		if in.Node != node {
-			continue
-		}
-		if in.Nonce == nonce {
-			in.LastActive = sh.Stamp.Cluster
-			res.Intake, res.Repeat = id, true
-			continue
-		}
-		sh.CloseSession(id)
-	}
-	if res.Intake != 0 {
-		return
-	}
-	sh.IntakeCount++
-	id := proto.IntakeID(sh.IntakeCount)
-	sh.Sessions.ByID[id] = &session.Session{ID: id, Node: node, Nonce: nonce, LastActive: sh.Stamp.Cluster}
-	res.Intake = id
-}
-
-func applyShrink(sh *shard.Shard, r *proto.Reader, res *proto.Result) {
-	node, epoch := proto.NodeID(r.Bytes()), r.Uvarint()
-	i := slices.Index(sh.InSync.Nodes, node)
-	switch {
-	case r.Err() != nil:
-		res.Code = errs.BadRequest
-	case epoch != sh.InSync.Epoch:
-		res.Code = errs.Conflict
-	case i < 0:
-	case len(sh.InSync.Nodes) == 1:
-		res.Code = errs.Precondition
-	default:
-		setInSync(sh.Store, slices.Delete(slices.Clone(sh.InSync.Nodes), i, i+1))
-	}
-}
-
-func applyExpand(sh *shard.Shard, r *proto.Reader, res *proto.Result) {
-	node, epoch := proto.NodeID(r.Bytes()), r.Uvarint()
-	switch {
-	case r.Err() != nil:
-		res.Code = errs.BadRequest
-	case epoch != sh.InSync.Epoch:
-		res.Code = errs.Conflict
-	case slices.Contains(sh.InSync.Nodes, node):
-	case !slices.Contains(sh.Members, proto.Member{ID: node, Voter: true}):
-		res.Code = errs.Precondition
-	default:
-		set := append(slices.Clone(sh.InSync.Nodes), node)
-		slices.Sort(set)
-		setInSync(sh.Store, set)
-	}
-}
-
-func setInSync(st *store.Store, nodes []proto.NodeID) {
-	st.InSync = proto.InSync{Epoch: st.InSync.Epoch + 1, Nodes: nodes}
-	if st.Effects != nil {
-		st.Effects.InSync = true
-	}
-}
-
-func applyAdvance(sh *shard.Shard, r *proto.Reader, res *proto.Result) {
-	ms := r.UpTo(proto.AdvanceLimit)
-	if r.Err() != nil {
-		res.Code = errs.BadRequest
-		return
-	}
-	// The advance takes effect with the next entry, so that all messages of an entry have the same timestamp.
-	sh.Advance += int64(ms)
-}
-
-func applyLevel(sh *shard.Shard, r *proto.Reader, res *proto.Result) error {
-	level := r.UpTo(math.MaxUint32)
-	if r.Err() != nil {
-		res.Code = errs.BadRequest
-		return nil
-	}
-	if level > feature.Max {
-		return &proto.UnknownError{What: "feature level", Value: level}
-	}
-	if uint32(level) > sh.Level {
-		sh.SetLevel(uint32(level))
-	}
 	return nil
 }

@@ -3,6 +3,7 @@ package engine
 import (
 	"slices"
 
+	"tercet.dev/tercet/engine/internal/apply"
 	"tercet.dev/tercet/engine/internal/group"
 	"tercet.dev/tercet/engine/internal/keys"
 	"tercet.dev/tercet/engine/internal/order"
@@ -193,7 +194,7 @@ func (f *fork) apply(c proto.Command, res *proto.Result) (addsData bool, err err
 	at := len(sh.Entry)
 	sh.Entry = c.AppendTo(sh.Entry)
 	cmd := sh.Entry[at:]
-	if err = command(sh, cmd, uint32(at), res); c.Kind() != proto.CmdStreamAdd || res.Code != errs.OK {
+	if err = apply.Command(sh, cmd, uint32(at), res); c.Kind() != proto.CmdStreamAdd || res.Code != errs.OK {
 		sh.Entry = sh.Entry[:at]
 	}
 	sh.Groups.Pager.Trim()

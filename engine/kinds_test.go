@@ -7,6 +7,7 @@ import (
 	"strconv"
 	"testing"
 
+	"tercet.dev/tercet/engine/internal/apply"
 	"tercet.dev/tercet/engine/internal/proto"
 )
 
@@ -37,8 +38,8 @@ func TestKindTablesHaveNoGap(t *testing.T) {
 		}
 	}
 	for k, name := range declared {
-		if want := name != ""; (proto.Kinds[k].Decode != nil) != want || (appliers[k] != nil) != want || sampled[k] != want {
-			t.Errorf("kind %d %s: row in kinds %t, row in appliers %t, sample %t", k, name, proto.Kinds[k].Decode != nil, appliers[k] != nil, sampled[k])
+		if want := name != ""; (proto.Kinds[k].Decode != nil) != want || (apply.Appliers[k] != nil) != want || sampled[k] != want {
+			t.Errorf("kind %d %s: row in kinds %t, row in appliers %t, sample %t", k, name, proto.Kinds[k].Decode != nil, apply.Appliers[k] != nil, sampled[k])
 		}
 	}
 }

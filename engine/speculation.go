@@ -9,6 +9,7 @@ import (
 	"sync"
 	"sync/atomic"
 
+	"tercet.dev/tercet/engine/internal/apply"
 	"tercet.dev/tercet/engine/internal/proto"
 	"tercet.dev/tercet/engine/internal/rowbuf"
 	"tercet.dev/tercet/engine/internal/shard"
@@ -299,7 +300,7 @@ func (s *Speculation) read(db int, key []byte) {
 		return
 	}
 	s.applied.Rows, s.applied.Now = s.sh.Keyspace.Rows, s.now.Cluster
-	version, _ := keyVersion(s.sh.Topics, &s.applied, kv.Key{DB: db, Name: key})
+	version, _ := apply.KeyVersion(s.sh.Topics, &s.applied, kv.Key{DB: db, Name: key})
 	s.effects.Reads = append(s.effects.Reads, proto.Watch{Key: name, Version: version})
 	s.readBytes += len(name) + 3 + binary.MaxVarintLen64
 }

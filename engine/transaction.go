@@ -7,6 +7,7 @@ import (
 	"slices"
 	"strings"
 
+	"tercet.dev/tercet/engine/internal/apply"
 	"tercet.dev/tercet/engine/internal/keys"
 	"tercet.dev/tercet/engine/internal/order"
 	"tercet.dev/tercet/engine/internal/proto"
@@ -404,7 +405,7 @@ func (t *Transaction) guard(c *proto.TransactionCommit) (err error) {
 	}
 	c.StreamGuard = t.streams.guardAt(t.now)
 	if t.Conflict() || t.outdated() || t.streams.created > 0 && len(sh.Topics.ByName)+t.streams.created > limits.TopicsMax ||
-		!guardHolds(sh, &c.StreamGuard) ||
+		!apply.GuardHolds(sh, &c.StreamGuard) ||
 		slices.ContainsFunc(c.Requests, func(id proto.RequestID) bool { return !sh.Awaited(id) }) ||
 		slices.ContainsFunc(t.uploads, func(id uint64) bool { return sh.Uploads.ByID[id] == nil }) {
 		return errConflict

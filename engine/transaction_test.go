@@ -8,6 +8,7 @@ import (
 	"testing"
 	"time"
 
+	"tercet.dev/tercet/engine/internal/apply"
 	"tercet.dev/tercet/engine/internal/keys"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/feature"
@@ -240,7 +241,7 @@ func TestStagedTransactionSurvivesRestarts(t *testing.T) {
 	missing := leader.watch("k17")
 	value := strings.Repeat("v", 200)
 	txn := leader.e.BeginTransaction(leader.now)
-	leader.add(txn, &Exec{Ops: []ExecOp{{Command: callOf(manyArguments("mset", 2*copiedRowsMax, "k# "+value))}, {Command: callOf("pexpire k1 5")},
+	leader.add(txn, &Exec{Ops: []ExecOp{{Command: callOf(manyArguments("mset", 2*apply.CopiedRowsMax, "k# "+value))}, {Command: callOf("pexpire k1 5")},
 		{Query: readOf(manyArguments("mget", 2000, "k#"))}}})
 	leader.stage(txn)
 	follow()
@@ -260,7 +261,7 @@ func TestStagedTransactionSurvivesRestarts(t *testing.T) {
 	leader.apply(&Tick{})
 	follow()
 	for _, l := range []*leaderLog{leader, replica} {
-		l.calls(0, fmt.Sprint("dbsize -> ", 2*copiedRowsMax-1), "get k17 -> "+value)
+		l.calls(0, fmt.Sprint("dbsize -> ", 2*apply.CopiedRowsMax-1), "get k17 -> "+value)
 	}
 }
 

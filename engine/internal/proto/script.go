@@ -47,7 +47,7 @@ type ScriptEffects struct {
 	Rows   uint64
 	// Streams is how many streams the writes create.
 	Streams uint64
-	// Reads are the keys that no earlier effects of the speculation have read, with their keyVersion.
+	// Reads are the keys that no earlier effects of the speculation have read, with their KeyVersion.
 	Reads []Watch
 	// Writes are length-prefixed commands.
 	Writes []byte

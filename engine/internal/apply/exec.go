@@ -1,6 +1,7 @@
-package engine
+package apply
 
 import (
+	"fmt"
 	"slices"
 
 	"tercet.dev/tercet/engine/internal/keys"
@@ -8,8 +9,10 @@ import (
 	"tercet.dev/tercet/engine/internal/queue"
 	"tercet.dev/tercet/engine/internal/shard"
 	"tercet.dev/tercet/engine/internal/stream"
+	"tercet.dev/tercet/engine/internal/upload"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/feature"
+	"tercet.dev/tercet/internal/limits"
 )
 
 // applyExec applies a transaction.
@@ -97,7 +100,7 @@ func applyExec(sh *shard.Shard, in *proto.Reader, end uint32, res *proto.Result)
 			continue
 		}
 		changed = true
-		if err := command(sh, it.Bytes, end-uint32(it.At), &r.Result); err != nil {
+		if err := Command(sh, it.Bytes, end-uint32(it.At), &r.Result); err != nil {
 			return err
 		}
 		if r.Result.Stream != nil && answers {
@@ -114,8 +117,8 @@ func applyExec(sh *shard.Shard, in *proto.Reader, end uint32, res *proto.Result)
 	return nil
 }
 
-// formOverhead is the reply size of the field names added to a message published over HTTP.
-const formOverhead = 16
+// fieldNamesOverhead is the reply size of the field names added to a message published over HTTP.
+const fieldNamesOverhead = 16
 
 // readFits reports whether a read's complete result fits in room. If not, the rest of the
 // transaction must not run: a client that reads and then deletes would lose the entries it never
@@ -140,7 +143,7 @@ func readFits(sh *shard.Shard, it *proto.ExecItem, room *proto.ReplyBudget) (boo
 	}
 	for i := range a.Stream.Reads {
 		read := &a.Stream.Reads[i]
-		if room.Left -= int64(len(read.Entries)) * formOverhead; read.Cut || room.Left < 0 {
+		if room.Left -= int64(len(read.Entries)) * fieldNamesOverhead; read.Cut || room.Left < 0 {
 			return false, nil
 		}
 	}
@@ -186,4 +189,35 @@ func execRead(sh *shard.Shard, it *proto.ExecItem, r *proto.ExecResult, room *pr
 		room.Left -= int64(*proto.AnswerWork(a.Stream)) // keys examined count against the budget too
 	}
 	return nil
+}
+
+func applyUploaded(sh *shard.Shard, c *proto.Uploaded, res *proto.Result) error {
+	u := sh.Uploads.ByID[c.Upload]
+	switch {
+	case c.Bytes > limits.BulkWriteBytesMax:
+		res.Code = errs.BadRequest
+		return nil
+	case sh.Level < feature.Level3:
+		res.Code = errs.Unsupported
+		return nil
+	case u == nil || u.Topic != 0:
+		res.Code = errs.UploadNotFound
+		return nil
+	case u.Bytes != c.Bytes || slices.ContainsFunc(sh.Uploads.NewParts, func(p upload.Part) bool { return p.Upload == u.ID }):
+		res.Code = errs.Conflict
+		return nil
+	}
+	cmd, err := sh.Uploads.ReadUpload(u.ID, u.Bytes)
+	if err != nil {
+		return err
+	}
+	if int64(len(cmd)) != u.Bytes {
+		return fmt.Errorf("upload %d has %d bytes instead of %d: %w", u.ID, len(cmd), u.Bytes, proto.ErrMalformed)
+	}
+	sh.Uploads.EndUpload(u, true)
+	if !proto.Uploadable(cmd) {
+		res.Code = errs.BadRequest
+		return nil
+	}
+	return Command(sh, cmd, 0, res)
 }

@@ -1,6 +1,6 @@
 //go:build invariants
 
-package engine
+package apply
 
 import (
 	"fmt"
@@ -13,11 +13,11 @@ import (
 	"tercet.dev/tercet/internal/limits"
 )
 
-// invariants turns on the checks of DESIGN.md's numbered invariants after every entry.
-const invariants = true
+// Invariants turns on the checks of DESIGN.md's numbered invariants after every entry.
+const Invariants = true
 
-// checkInvariants panics with the number of the first invariant that is violated. DESIGN.md lists the invariants.
-func checkInvariants(sh *shard.Shard) {
+// CheckInvariants panics with the number of the first invariant that is violated. DESIGN.md lists the invariants.
+func CheckInvariants(sh *shard.Shard) {
 	assert := func(ok bool, name string, args ...any) {
 		if !ok {
 			panic(fmt.Sprintf("engine: invariant %s does not hold after entry %d: %v", name, sh.Index, args))

@@ -1,21 +1,25 @@
-package engine
+package apply
 
 import (
 	"bytes"
+	"slices"
 
+	"tercet.dev/tercet/engine/internal/group"
+	"tercet.dev/tercet/engine/internal/keys"
 	"tercet.dev/tercet/engine/internal/keyspace"
 	"tercet.dev/tercet/engine/internal/proto"
 	"tercet.dev/tercet/engine/internal/queue"
 	"tercet.dev/tercet/engine/internal/rowbuf"
 	"tercet.dev/tercet/engine/internal/shard"
+	"tercet.dev/tercet/engine/internal/store"
 	"tercet.dev/tercet/engine/internal/upload"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/feature"
 	"tercet.dev/tercet/internal/kv"
 )
 
-// busyMarks implements Engine.BusyMarks.
-func busyMarks(ks *keyspace.State) uint64 { return ks.BusyMarks.Load() }
+// BusyMarks implements Engine.BusyMarks.
+func BusyMarks(ks *keyspace.State) uint64 { return ks.BusyMarks.Load() }
 
 func applyTransaction(sh *shard.Shard, r proto.Reader, end uint32, res *proto.Result) error {
 	decoded := proto.DecodeTransaction(&r)
@@ -72,12 +76,12 @@ func commitHolds(sh *shard.Shard, c *proto.TransactionCommit) bool {
 			return false
 		}
 	}
-	return guardHolds(sh, &c.StreamGuard)
+	return GuardHolds(sh, &c.StreamGuard)
 }
 
 // A staged delta up to these sizes is copied into the write buffer. A larger one is spliced in, and its keys are not listed.
 const (
-	copiedRowsMax  = 8192
+	CopiedRowsMax  = 8192
 	copiedBytesMax = 16 << 20
 )
 
@@ -88,7 +92,7 @@ func applyCommit(c *proto.TransactionCommit, sh *shard.Shard, end uint32) error 
 		return err
 	}
 	if u := sh.Uploads.ByID[c.Staged]; u != nil {
-		if sh.Uploads.Staged.Delta.Len() <= copiedRowsMax && u.Bytes <= copiedBytesMax {
+		if sh.Uploads.Staged.Delta.Len() <= CopiedRowsMax && u.Bytes <= copiedBytesMax {
 			sh.Uploads.Staged.Delta.CopyTo(rowWriter{sh})
 		} else {
 			sh.Keyspace.Rows.Splice(sh.Uploads.Staged.Delta, uint64(u.CRC))
@@ -121,8 +125,8 @@ func (w rowWriter) Delete(row []byte) {
 
 func (w rowWriter) Drop(prefix []byte) { w.sh.Keyspace.Rows.Drop(prefix) }
 
-// unwrap implements Engine.Unwrap.
-func unwrap(us *upload.Set, r *proto.Result) (proto.Result, error) {
+// Unwrap implements Engine.Unwrap.
+func Unwrap(us *upload.Set, r *proto.Result) (proto.Result, error) {
 	if r.Upload == 0 {
 		return proto.DecodeResult(r.Stream.Value)
 	}
@@ -134,4 +138,61 @@ func unwrap(us *upload.Set, r *proto.Result) (proto.Result, error) {
 	default:
 		return proto.DecodeResult(contents)
 	}
+}
+
+// A transaction replicates the headers of streams as rows, and their contents as a list of changes, each with its length:
+//
+//	command  1 | stream command
+//	drop     2 | name
+//	expire   3 | name | cluster ms | wall ms
+//	move     4 | from | to
+//	copy     5 | from | to
+//	flush    6 | database u8
+const (
+	ChangeCommand = 1 + iota
+	ChangeDrop
+	ChangeExpire
+	ChangeMove
+	ChangeCopy
+	ChangeFlush
+)
+
+// applyStreamChanges applies the changes, which end at offset end of the entry, without touching the headers.
+func applyStreamChanges(sh *shard.Shard, changes []byte, end uint32) (err error) {
+	m := (*keys.Mirror)(sh)
+	for list := proto.NewReader(changes); len(list.Rest) > 0 && err == nil; {
+		r := proto.NewReader(list.Bytes())
+		switch r.Byte() {
+		case ChangeCommand:
+			if len(r.Rest) > 0 && proto.Kinds[r.Rest[0]].InExec && !proto.KeyCommand(proto.Kind(r.Rest[0])) {
+				m.Follow(func(sh *shard.Shard) {
+					err = Command(sh, r.Rest, end-uint32(len(list.Rest)+len(r.Rest)), new(proto.Result))
+				})
+			}
+		case ChangeDrop:
+			m.DropStream(kv.Split(r.Bytes()))
+		case ChangeExpire:
+			if name := r.Bytes(); sh.Topics.ByName[string(name)] != nil {
+				db, key := kv.Split(name)
+				m.ExpireStream(db, key, kv.Expiry{At: r.Varint(), Wall: r.Varint()})
+			}
+		case ChangeMove: // the leader has already validated moves and copies
+			_ = m.MoveStream(store.KeyOf(r.Text()), store.KeyOf(r.Text()))
+		case ChangeCopy:
+			_ = m.CopyStream(store.KeyOf(r.Text()), store.KeyOf(r.Text()))
+		case ChangeFlush:
+			m.FlushStreams(int(r.UpTo(kv.Databases - 1)))
+		}
+	}
+	return err
+}
+
+// GuardHolds evaluates the guard as of the engine's stamp.
+func GuardHolds(sh *shard.Shard, g *proto.StreamGuard) bool {
+	changed := func(v proto.GroupVersion) bool {
+		t := sh.Topics.ByInc[v.Topic]
+		return t == nil || group.Of(t).ByInc[v.Group] == nil || group.Of(t).ByInc[v.Group].Version != v.Version || sh.Groups.Limit.Full != g.Crowded
+	}
+	ended := func(id uint64) bool { return sh.Uploads.ByID[id] == nil }
+	return (g.Until == 0 || sh.Stamp.Cluster < g.Until) && !slices.ContainsFunc(g.Groups, changed) && !slices.ContainsFunc(g.Uploads, ended)
 }

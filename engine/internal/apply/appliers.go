@@ -1,4 +1,4 @@
-package engine
+package apply
 
 import (
 	"errors"
@@ -9,18 +9,19 @@ import (
 	"tercet.dev/tercet/engine/internal/shard"
 	"tercet.dev/tercet/engine/internal/stream"
 	"tercet.dev/tercet/internal/errs"
+	"tercet.dev/tercet/internal/feature"
 )
 
 // applier applies the body of a command, which ends at offset end of the entry. A returned error halts the node, so errors that a
 // client can cause are reported as a code in res instead.
 type applier func(sh *shard.Shard, r proto.Reader, end uint32, res *proto.Result) error
 
-// appliers is indexed by Kind. It is filled in init to avoid an initialization cycle with the transaction applier. Frequent kinds use
+// Appliers is indexed by Kind. It is filled in init to avoid an initialization cycle with the transaction applier. Frequent kinds use
 // a direct call instead of an adapter, which keeps their reader on the stack.
-var appliers [256]applier
+var Appliers [256]applier
 
 func init() {
-	appliers = [256]applier{
+	Appliers = [256]applier{
 		proto.CmdInit:       parsing(applyInit),
 		proto.CmdOpenIntake: parsing(infallible(applyOpenIntake)),
 		proto.CmdTick:       func(*shard.Shard, proto.Reader, uint32, *proto.Result) error { return nil },
@@ -99,8 +100,8 @@ func init() {
 	}
 }
 
-// command applies one command that begins at offset at of the entry.
-func command(sh *shard.Shard, cmd []byte, at uint32, res *proto.Result) error {
+// Command applies one command that begins at offset at of the entry.
+func Command(sh *shard.Shard, cmd []byte, at uint32, res *proto.Result) error {
 	kind, r, err := proto.OpenCommand(cmd)
 	if errors.Is(err, proto.ErrMalformed) {
 		res.Code = errs.BadRequest
@@ -109,7 +110,7 @@ func command(sh *shard.Shard, cmd []byte, at uint32, res *proto.Result) error {
 	if err != nil {
 		return err
 	}
-	return appliers[kind](sh, r, at+uint32(len(cmd)), res)
+	return Appliers[kind](sh, r, at+uint32(len(cmd)), res)
 }
 
 // parsing adapts a method that parses the body itself.
@@ -137,4 +138,33 @@ func infallible[C any](apply func(*shard.Shard, C, *proto.Result)) func(*shard.S
 		apply(sh, c, res)
 		return nil
 	}
+}
+
+func applyHold(sh *shard.Shard, r proto.Reader, end uint32, res *proto.Result) error {
+	v, publish, _ := r.Hold()
+	if r.Err() != nil || sh.Level < proto.KeyLevel {
+		res.Code = errs.BadRequest
+		return nil
+	}
+	if err := Command(sh, publish, end-uint32(len(publish)), res); err != nil || res.Code != errs.OK {
+		return err
+	}
+	received := proto.Result{Code: errs.Duplicate}
+	if v.ID = res.Published.ID(0); v.ID.Kind != proto.KindDuplicate {
+		if err := queue.ReceiveMessage(sh, &v, &received); err != nil {
+			return err
+		}
+	}
+	res.Codes, res.Deliveries = []errs.Code{received.Code}, received.Deliveries
+	return nil
+}
+
+// byLevel returns the applier of a key command. Below feature level 3 it calls old.
+func byLevel[C proto.Command](old func(*shard.Shard, C, *proto.Result) error) applier {
+	return decoded(func(sh *shard.Shard, c C, res *proto.Result) error {
+		if sh.Level < feature.Level3 {
+			return old(sh, c, res)
+		}
+		return proto.RefuseWith(res, keys.Writer(sh).Apply(c, res))
+	})
 }

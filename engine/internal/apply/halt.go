@@ -1,4 +1,4 @@
-package engine
+package apply
 
 import (
 	"math"
@@ -19,12 +19,12 @@ const stepReplyBytes = 1 << 20
 // clientCommand applies a command of the entry, unless its client session is halted or the command halts it.
 func clientCommand(sh *shard.Shard, cmd []byte, at uint32, res *proto.Result) error {
 	if sh.Level < feature.Level4 || sh.Session == 0 || len(cmd) < 2 || proto.Kind(cmd[0]) == proto.CmdTransaction {
-		return command(sh, cmd, at, res)
+		return Command(sh, cmd, at, res)
 	}
 	kind, oversized := proto.Kind(cmd[0]), false
 	if !sh.Keyspace.Halt.Covers(sh.Term, sh.Session) {
 		if kind != proto.CmdUploaded && kind != proto.CmdExec && !proto.KeyCommand(kind) {
-			return command(sh, cmd, at, res)
+			return Command(sh, cmd, at, res)
 		}
 		if sh.Keyspace.Budget.Spent < limits.StepWorkMax {
 			fits, err := meteredCommand(sh, cmd, at, res)
@@ -54,7 +54,7 @@ func meteredCommand(sh *shard.Shard, cmd []byte, at uint32, res *proto.Result) (
 		meter = &kv.Budget{Command: math.MaxInt} // unlimited: its reads run on one node only, so only the trial run is charged
 	}
 	sh.Keyspace.Meter, sh.Keyspace.Budget.Exceeded = meter, false
-	err = command(sh, cmd, at, res)
+	err = Command(sh, cmd, at, res)
 	sh.Keyspace.Meter = nil
 	return !sh.Keyspace.Budget.Exceeded, err
 }

@@ -1,4 +1,4 @@
-package engine
+package apply
 
 import (
 	"math"
@@ -20,9 +20,9 @@ func refuseScript(_ *shard.Shard, _ proto.Reader, _ uint32, res *proto.Result) e
 	return nil
 }
 
-// keyVersion returns a number that changes whenever a key does, and 0 for a missing key. Unlike WATCH, a script does not care
+// KeyVersion returns a number that changes whenever a key does, and 0 for a missing key. Unlike WATCH, a script does not care
 // whether a missing key has existed in between.
-func keyVersion(ts *topic.Set, k *kv.Keyspace, key kv.Key) (version uint64, expiresAt int64) {
+func KeyVersion(ts *topic.Set, k *kv.Keyspace, key kv.Key) (version uint64, expiresAt int64) {
 	stat, err := k.Stat(key)
 	store.MustRead(err)
 	switch stat.Kind {
@@ -40,7 +40,7 @@ func upToDate(sh *shard.Shard, k *kv.Keyspace, c *proto.ScriptEffects) bool {
 		return false
 	}
 	for _, read := range c.Reads {
-		version, expiresAt := keyVersion(sh.Topics, k, store.KeyOf(read.Key))
+		version, expiresAt := KeyVersion(sh.Topics, k, store.KeyOf(read.Key))
 		if version != read.Version || expiresAt != 0 && expiresAt <= sh.Stamp.Cluster {
 			return false
 		}
@@ -68,7 +68,7 @@ func applyScriptEffects(sh *shard.Shard, r proto.Reader, end uint32, res *proto.
 		if proto.Kind(cmd[0]) == proto.CmdCall {
 			err = applyCallOn(sh.Store, k, cmd)
 		} else {
-			err = command(sh, cmd, end-uint32(len(writes.Rest)+len(cmd)), new(proto.Result))
+			err = Command(sh, cmd, end-uint32(len(writes.Rest)+len(cmd)), new(proto.Result))
 		}
 		if err != nil {
 			return err
