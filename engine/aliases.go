@@ -4,6 +4,7 @@ import (
 	"io"
 	"time"
 
+	"tercet.dev/tercet/engine/internal/checkpoint"
 	"tercet.dev/tercet/engine/internal/proto"
 	"tercet.dev/tercet/engine/internal/store"
 )
@@ -11,6 +12,9 @@ import (
 // The types, constants and functions of this file are defined and documented in the packages below engine.
 
 type (
+	Export          = checkpoint.Export
+	ExportFile      = checkpoint.ExportFile
+	Install         = checkpoint.Install
 	BlockingCall    = proto.BlockingCall
 	PopKey          = proto.PopKey
 	Call            = proto.Call

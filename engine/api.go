@@ -2,6 +2,7 @@ package engine
 
 import (
 	"tercet.dev/tercet/engine/internal/apply"
+	"tercet.dev/tercet/engine/internal/checkpoint"
 	"tercet.dev/tercet/engine/internal/keys"
 	"tercet.dev/tercet/engine/internal/queue"
 	"tercet.dev/tercet/engine/internal/waiter"
@@ -15,7 +16,7 @@ func (e *Engine) Poppable(key PopKey, now int64) (int, error) {
 // Checkpoint writes the changed state, the deletions of dead rows and the applied index in one atomic batch, and waits until it is on
 // disk. The log below that index is then no longer needed. It may run concurrently with Apply, which it blocks only while encoding.
 // Rows of entries applied meanwhile may reach the disk with it; replay tolerates that (rule 16(a) in DESIGN.md).
-func (e *Engine) Checkpoint() (Meta, error) { return writeCheckpoint(e.shard) }
+func (e *Engine) Checkpoint() (Meta, error) { return checkpoint.Write(e.shard) }
 
 // Full reports whether the shard has reached its limit of unacknowledged messages. Groups then receive new messages only up to a small
 // guaranteed allowance.
@@ -37,21 +38,23 @@ func (e *Engine) Durable() Meta { return e.shard.DurableMeta() }
 
 // Export copies the durable checkpoint, making one first if there is none. Close deletes the copy. Only one export exists at a time: a
 // previous one that was left open is deleted, so that leaked exports cannot fill the disk.
-func (e *Engine) Export() (*Export, error) { return exportSnapshot(e.shard) }
+func (e *Engine) Export() (*Export, error) { return checkpoint.ExportSnapshot(e.shard) }
 
 // ExportBackup makes a new checkpoint and exports it. The result can be open at the same time as one from Export.
-func (e *Engine) ExportBackup() (*Export, error) { return exportBackup(e.shard) }
+func (e *Engine) ExportBackup() (*Export, error) { return checkpoint.ExportBackup(e.shard) }
 
 // StateHash returns the applied index and a hash that must be equal on all replicas at that index. It covers the entries applied so
 // far and the state in memory. It reads an evicted chunk only if a lease or message in it has expired since it was last folded.
-func (e *Engine) StateHash() (index uint64, hash uint64) { return stateHash(e.shard) }
+func (e *Engine) StateHash() (index uint64, hash uint64) { return checkpoint.StateHash(e.shard) }
 
 // FullHash is StateHash plus the stored rows of all applied entries that still have a live message. It reads the whole store and
 // blocks Apply, so it is meant for tests and diagnosis.
-func (e *Engine) FullHash() (index uint64, hash uint64, err error) { return fullHash(e.shard) }
+func (e *Engine) FullHash() (index uint64, hash uint64, err error) {
+	return checkpoint.FullHash(e.shard)
+}
 
 // BeginInstall creates an empty new generation. Only one install runs at a time: the remains of an earlier one are removed.
-func (e *Engine) BeginInstall() (*Install, error) { return beginInstall(e.shard) }
+func (e *Engine) BeginInstall() (*Install, error) { return checkpoint.BeginInstall(e.shard) }
 
 // Load reads the payloads of deliveries returned by Apply or Query. It is safe for concurrent use. Bodies may point into the engine's
 // caches and must not be modified. A message that was deleted in the meantime is marked Gone; Load still loads the others and then returns
@@ -78,14 +81,14 @@ func (e *Engine) NextDue(topic, group string) (cluster int64, ok bool) {
 }
 
 // SetDiskPressure tells the engine whether its disk is nearly full. Checkpoints then rewrite packs that they would otherwise leave.
-func (e *Engine) SetDiskPressure(on bool) { setDiskPressure(e.shard.Store, on) }
+func (e *Engine) SetDiskPressure(on bool) { checkpoint.SetDiskPressure(e.shard.Store, on) }
 
 // NeedsReclaim reports whether a checkpoint as of cluster time now would free disk space. The engine's time advances only with entries,
 // so the caller proposes a Tick first.
-func (e *Engine) NeedsReclaim(now int64) bool { return needsReclaim(e.shard.Keyspace, now) }
+func (e *Engine) NeedsReclaim(now int64) bool { return checkpoint.NeedsReclaim(e.shard.Keyspace, now) }
 
 // DiskUsage returns the disk usage at cluster time now. It reads no rows.
-func (e *Engine) DiskUsage(now int64) DiskUsage { return diskUsage(e.shard.Store, now) }
+func (e *Engine) DiskUsage(now int64) DiskUsage { return checkpoint.DiskUsage(e.shard.Store, now) }
 
 // Stats returns the counters of all topics, in no particular order, and the wall time in Unix ms that corresponds to cluster time now.
 // Apply may run between batches of topics, so the result is not a consistent snapshot.

@@ -14,6 +14,8 @@ import (
 	"time"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
+
+	"tercet.dev/tercet/engine/internal/checkpoint"
 )
 
 // publishEntry is an entry of n messages of size bytes each in one publish command per message, as the
@@ -474,7 +476,7 @@ func BenchmarkCheckpoint(b *testing.B) {
 			c.Dirty = true
 		}
 		e.shard.Groups.All[0].Dirty = true
-		encodeDirty(e.shard, batch)
+		checkpoint.EncodeDirty(e.shard, batch)
 		locked += time.Since(start)
 		for _, c := range e.shard.Groups.All[0].Chunks {
 			c.Dirty = true

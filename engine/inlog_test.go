@@ -15,6 +15,7 @@ import (
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 
+	"tercet.dev/tercet/engine/internal/checkpoint"
 	"tercet.dev/tercet/engine/internal/pack"
 	"tercet.dev/tercet/internal/limits"
 )
@@ -387,7 +388,7 @@ func TestSegmentsBesideApply(t *testing.T) {
 	}
 	stays := func(what string, counted uint64) {
 		t.Helper()
-		if victims, err := packsToRewrite(l.e.shard.Uploads, l.e.shard.Packs.BeginScan(), l.now.Cluster, counted); len(victims) > 0 || err != nil {
+		if victims, err := checkpoint.PacksToRewrite(l.e.shard.Uploads, l.e.shard.Packs.BeginScan(), l.now.Cluster, counted); len(victims) > 0 || err != nil {
 			t.Errorf("%s: %v would go, %v", what, victims, err)
 		}
 	}

@@ -10,6 +10,7 @@ import (
 
 	"github.com/cockroachdb/pebble/v2"
 
+	"tercet.dev/tercet/engine/internal/checkpoint"
 	"tercet.dev/tercet/engine/internal/group"
 	"tercet.dev/tercet/engine/internal/proto"
 	"tercet.dev/tercet/engine/internal/store"
@@ -394,8 +395,8 @@ func TestKeptCopies(t *testing.T) {
 		allocated := testing.AllocsPerRun(10, func() {
 			batch := l.e.shard.DB.NewBatch()
 			defer func() { _ = batch.Close() }()
-			if work, err := gatherCopies(l.e.shard.Groups, batch); err != nil || len(work.missing) > 0 {
-				t.Fatal(len(work.missing), err)
+			if work, err := checkpoint.GatherCopies(l.e.shard.Groups, batch); err != nil || len(work.Missing) > 0 {
+				t.Fatal(len(work.Missing), err)
 			}
 		})
 		if allocated > 10 {
@@ -596,7 +597,7 @@ func TestSweepOfDeletedTopic(t *testing.T) {
 	s := l.e.shard.CloneState()
 	l.do(&TopicDelete{Topic: "t"})
 	batch := l.e.shard.DB.NewBatch()
-	if _, _, err := sweep(l.e.shard, batch, &s, nil, nil); err != nil {
+	if _, _, err := checkpoint.Sweep(l.e.shard, batch, &s, nil, nil); err != nil {
 		t.Fatal(err)
 	}
 	if err := batch.Commit(pebble.NoSync); err != nil {
@@ -664,7 +665,7 @@ func TestManyTopicsGo(t *testing.T) {
 	l.checkpoint()
 	want(t, "deleted", l.do(gone).Count, 99)
 	batch := l.e.shard.DB.NewBatch()
-	if err := encodeDirty(l.e.shard, batch); err != nil {
+	if err := checkpoint.EncodeDirty(l.e.shard, batch); err != nil {
 		t.Fatal(err)
 	}
 	if n := batch.Count(); n > 99 {

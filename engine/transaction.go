@@ -8,6 +8,7 @@ import (
 	"strings"
 
 	"tercet.dev/tercet/engine/internal/apply"
+	"tercet.dev/tercet/engine/internal/checkpoint"
 	"tercet.dev/tercet/engine/internal/keys"
 	"tercet.dev/tercet/engine/internal/order"
 	"tercet.dev/tercet/engine/internal/proto"
@@ -329,7 +330,7 @@ func (t *Transaction) Stage(propose func(cmds [][]byte) ([]proto.Result, error))
 	}
 	if t.rows.Bytes() > inlineRowBytes {
 		if t.sh.Keyspace.Buffered.Load() >= t.sh.Config.CheckpointDirtyBytes { // checkpoint now, so that Apply need not wait for one
-			if _, err := writeCheckpoint(t.sh); err != nil {
+			if _, err := checkpoint.Write(t.sh); err != nil {
 				return err
 			}
 		}

@@ -1,4 +1,4 @@
-package engine
+package checkpoint
 
 import (
 	"errors"
@@ -31,11 +31,11 @@ type ExportFile struct {
 	Size int64
 }
 
-// exportSnapshot implements Engine.Export.
-func exportSnapshot(sh *shard.Shard) (*Export, error) { return exportTo(sh, sh.ExportDir(), false) }
+// ExportSnapshot implements Engine.Export.
+func ExportSnapshot(sh *shard.Shard) (*Export, error) { return exportTo(sh, sh.ExportDir(), false) }
 
-// exportBackup implements Engine.ExportBackup.
-func exportBackup(sh *shard.Shard) (*Export, error) { return exportTo(sh, sh.BackupDir(), true) }
+// ExportBackup implements Engine.ExportBackup.
+func ExportBackup(sh *shard.Shard) (*Export, error) { return exportTo(sh, sh.BackupDir(), true) }
 
 func exportTo(sh *shard.Shard, dir string, fresh bool) (*Export, error) {
 	sh.CheckpointMu.Lock()

@@ -1,4 +1,4 @@
-package engine
+package checkpoint
 
 import (
 	"tercet.dev/tercet/engine/internal/keyspace"
@@ -6,11 +6,11 @@ import (
 	"tercet.dev/tercet/engine/internal/store"
 )
 
-// setDiskPressure implements Engine.SetDiskPressure.
-func setDiskPressure(st *store.Store, on bool) { st.Pressure.Store(on) }
+// SetDiskPressure implements Engine.SetDiskPressure.
+func SetDiskPressure(st *store.Store, on bool) { st.Pressure.Store(on) }
 
-// needsReclaim implements Engine.NeedsReclaim.
-func needsReclaim(ks *keyspace.State, now int64) bool {
+// NeedsReclaim implements Engine.NeedsReclaim.
+func NeedsReclaim(ks *keyspace.State, now int64) bool {
 	ks.DBMu.RLock()
 	defer ks.DBMu.RUnlock()
 	durable := ks.Durable.Load()
@@ -30,8 +30,8 @@ func needsReclaim(ks *keyspace.State, now int64) bool {
 	return due || since >= store.ReclaimEvery && ks.KeyspaceGarbage(now) || since >= store.ReclaimRowsEvery && (ks.AnyExpired(store.RowLargeExpiry, now) || ks.AnyExpired(store.RowStagedExpiry, now))
 }
 
-// diskUsage implements Engine.DiskUsage.
-func diskUsage(st *store.Store, now int64) proto.DiskUsage {
+// DiskUsage implements Engine.DiskUsage.
+func DiskUsage(st *store.Store, now int64) proto.DiskUsage {
 	st.DBMu.RLock()
 	defer st.DBMu.RUnlock()
 	if st.DB == nil {

@@ -1,4 +1,4 @@
-package engine
+package checkpoint
 
 import (
 	"errors"
@@ -39,7 +39,7 @@ func rewritePacks(us *upload.Set, batch *pebble.Batch) (rewritten map[uint64]boo
 	if gone, err = us.GoneLarge(applied, now); err != nil {
 		return nil, nil, err
 	}
-	victims, err := packsToRewrite(us, scan, now, applied)
+	victims, err := PacksToRewrite(us, scan, now, applied)
 	if err != nil || len(victims) == 0 {
 		return nil, gone, err
 	}
@@ -93,8 +93,8 @@ func rewritePacks(us *upload.Set, batch *pebble.Batch) (rewritten map[uint64]boo
 	return victims, gone, nil
 }
 
-// packsToRewrite finds the packs to be rewritten.
-func packsToRewrite(us *upload.Set, scan *pack.Scan, now int64, applied uint64) (victims map[uint64]bool, err error) {
+// PacksToRewrite finds the packs to be rewritten.
+func PacksToRewrite(us *upload.Set, scan *pack.Scan, now int64, applied uint64) (victims map[uint64]bool, err error) {
 	err = us.Topics.EachStored(func(b *block.Block) error {
 		live := scan.Lifetimes(b.At)
 		if b.Index > applied {

@@ -1,4 +1,4 @@
-package engine
+package checkpoint
 
 import (
 	"fmt"
@@ -13,11 +13,11 @@ import (
 	"tercet.dev/tercet/engine/internal/topic"
 )
 
-// sweep adds to the checkpoint of s the deletion of every block whose messages have all expired or
+// Sweep adds to the checkpoint of s the deletion of every block whose messages have all expired or
 // been removed, and returns the topics' new floors. Dead blocks at the head of a topic take one
 // range deletion per row kind; others are deleted one by one. Delayed payloads are deleted with the
 // last block that refers to them, or once their last reschedule or cancellation is resolved.
-func sweep(sh *shard.Shard, batch *pebble.Batch, s *store.State, removed map[uint64]topic.RemovedBlocks, settled []delay.MessageRef) (floors map[uint64]topic.Floor, swept int64, err error) {
+func Sweep(sh *shard.Shard, batch *pebble.Batch, s *store.State, removed map[uint64]topic.RemovedBlocks, settled []delay.MessageRef) (floors map[uint64]topic.Floor, swept int64, err error) {
 	defer sh.RecoverCorruption(&err)
 	now := s.Stamp.Cluster
 	upto := max(now/store.ExpiryUnit, sh.Swept)

@@ -1,4 +1,4 @@
-package engine
+package checkpoint
 
 import (
 	"cmp"
@@ -13,8 +13,8 @@ import (
 	"tercet.dev/tercet/engine/internal/topic"
 )
 
-// writeCheckpoint implements Engine.Checkpoint.
-func writeCheckpoint(sh *shard.Shard) (proto.Meta, error) {
+// Write implements Engine.Checkpoint.
+func Write(sh *shard.Shard) (proto.Meta, error) {
 	sh.CheckpointMu.Lock()
 	defer sh.CheckpointMu.Unlock()
 	return checkpointLocked(sh)
@@ -54,12 +54,12 @@ func checkpointLocked(sh *shard.Shard) (proto.Meta, error) {
 	packs, err := sh.CheckpointPacks(batch, rewritten)
 	var copies copyWork
 	if err == nil {
-		copies, err = gatherCopies(sh.Groups, batch)
+		copies, err = GatherCopies(sh.Groups, batch)
 	}
 	settled := sh.Delays.RemovedChanges
 	sh.Delays.Leaving, sh.Delays.Settled = sh.Delays.Settled, nil
 	if err == nil {
-		err = encodeDirty(sh, batch)
+		err = EncodeDirty(sh, batch)
 	}
 	removed := sh.Topics.TakeRemoved()
 	logBytes, dirt := sh.LogBytes.Load(), sh.DirtyBytes.Load()
@@ -88,7 +88,7 @@ func checkpointLocked(sh *shard.Shard) (proto.Meta, error) {
 		sh.Fail(err)
 		return proto.Meta{}, err
 	}
-	floors, swept, err := sweep(sh, batch, &s, removed, settled)
+	floors, swept, err := Sweep(sh, batch, &s, removed, settled)
 	if err != nil {
 		sh.Fail(err)
 		return proto.Meta{}, err
@@ -139,9 +139,9 @@ func checkpointLocked(sh *shard.Shard) (proto.Meta, error) {
 	return s.Meta(), nil
 }
 
-// encodeDirty adds every changed row to the batch, in sorted order, so that equal histories write equal batches. It blocks Apply, so
+// EncodeDirty adds every changed row to the batch, in sorted order, so that equal histories write equal batches. It blocks Apply, so
 // it sorts only the topics and strings that changed, not all of them.
-func encodeDirty(sh *shard.Shard, batch *pebble.Batch) error {
+func EncodeDirty(sh *shard.Shard, batch *pebble.Batch) error {
 	for _, inc := range sh.Keyspace.RemovedStrings {
 		_ = batch.Delete(sh.Key(store.RowString, inc), nil) // a write to an in-memory batch cannot fail
 	}

@@ -1,4 +1,4 @@
-package engine
+package checkpoint
 
 import (
 	"cmp"
@@ -21,16 +21,16 @@ import (
 	"tercet.dev/tercet/engine/internal/topic"
 )
 
-// stateHash implements Engine.StateHash.
-func stateHash(sh *shard.Shard) (index uint64, hash uint64) {
+// StateHash implements Engine.StateHash.
+func StateHash(sh *shard.Shard) (index uint64, hash uint64) {
 	sh.Mu.RLock()
 	defer sh.Mu.RUnlock()
 	defer sh.RecoverPageFault(nil)
 	return sh.Index, xxhash.Sum64(appendCanonical(sh, nil))
 }
 
-// fullHash implements Engine.FullHash.
-func fullHash(sh *shard.Shard) (index uint64, hash uint64, err error) {
+// FullHash implements Engine.FullHash.
+func FullHash(sh *shard.Shard) (index uint64, hash uint64, err error) {
 	sh.CheckpointMu.Lock() // keeps a checkpoint from writing idempotency keys meanwhile
 	defer sh.CheckpointMu.Unlock()
 	sh.DBMu.RLock()

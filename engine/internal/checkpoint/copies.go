@@ -1,4 +1,4 @@
-package engine
+package checkpoint
 
 import (
 	"fmt"
@@ -31,7 +31,7 @@ type keptItem struct {
 
 // copyWork lists the dead-letter copies that a checkpoint must create, delete or index.
 type copyWork struct {
-	missing []keptItem
+	Missing []keptItem
 	// obsolete lists the copies that are no longer needed as of the checkpoint.
 	obsolete []copyWord
 	// indexed is set from feature level 3. migrated lists the topics whose unindexed copies get index rows in this checkpoint.
@@ -120,8 +120,8 @@ func missingCopies(gs *group.Set, words []copyWord) ([]keptItem, error) {
 	return items, nil
 }
 
-// earlyWords is the number of bitmap words that copyEarly processes per acquisition of the lock that blocks Apply.
-const earlyWords = 64
+// EarlyWords is the number of bitmap words that copyEarly processes per acquisition of the lock that blocks Apply.
+const EarlyWords = 64
 
 // copyEarly makes most of the copies that the next checkpoint needs, a few thousand at a time, because one settings change can
 // dead-letter millions of messages. Their blocks exist until that checkpoint deletes them.
@@ -129,11 +129,11 @@ func copyEarly(gs *group.Set) error {
 	gs.Mu.Lock()
 	words, err := wordsToCheck(gs)
 	gs.Mu.Unlock()
-	for ; err == nil && len(words) > earlyWords; words = words[earlyWords:] {
+	for ; err == nil && len(words) > EarlyWords; words = words[EarlyWords:] {
 		var work copyWork
 		gs.Mu.Lock()
 		work.indexed = gs.Level >= feature.Level3
-		work.missing, err = missingCopies(gs, words[:earlyWords])
+		work.Missing, err = missingCopies(gs, words[:EarlyWords])
 		gs.Mu.Unlock()
 		if err == nil {
 			err = writeCopies(gs.Topics, &work)
@@ -142,8 +142,8 @@ func copyEarly(gs *group.Set) error {
 	return err
 }
 
-// gatherCopies finds the copies that are missing or obsolete as of the checkpoint. mu is held.
-func gatherCopies(gs *group.Set, batch *pebble.Batch) (work copyWork, err error) {
+// GatherCopies finds the copies that are missing or obsolete as of the checkpoint. mu is held.
+func GatherCopies(gs *group.Set, batch *pebble.Batch) (work copyWork, err error) {
 	work.indexed = gs.Level >= feature.Level3
 	words, err := wordsToCheck(gs)
 	if err != nil {
@@ -169,7 +169,7 @@ func gatherCopies(gs *group.Set, batch *pebble.Batch) (work copyWork, err error)
 			_ = batch.Set(gs.Layout.KeptIDKey(inc, id), topic.AppendKeptID(nil, off, t.CopyUploads[off]), nil) // a write to an in-memory batch cannot fail
 		}
 	}
-	work.missing, err = missingCopies(gs, words)
+	work.Missing, err = missingCopies(gs, words)
 	return work, err
 }
 
@@ -191,12 +191,12 @@ func commitCopies(batch *pebble.Batch, last bool) error {
 // writeCopies writes the missing copies, without holding mu. Its batches precede the checkpoint's, so they are durable if the
 // checkpoint is.
 func writeCopies(ts *topic.Set, work *copyWork) error {
-	if len(work.missing) == 0 {
+	if len(work.Missing) == 0 {
 		return nil
 	}
 	batch := ts.DB.NewBatch()
 	defer func() { _ = batch.Close() }()
-	for items := range slices.Chunk(work.missing, 64) {
+	for items := range slices.Chunk(work.Missing, 64) {
 		ds := make([]proto.Delivery, len(items))
 		for i := range items {
 			ds[i] = items[i].d

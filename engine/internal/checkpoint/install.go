@@ -1,0 +1,170 @@
+package checkpoint
+
+import (
+	"errors"
+	"fmt"
+	"io"
+	"strings"
+
+	"github.com/cockroachdb/pebble/v2"
+	"github.com/cockroachdb/pebble/v2/vfs"
+
+	"tercet.dev/tercet/engine/internal/block"
+	"tercet.dev/tercet/engine/internal/pack"
+	"tercet.dev/tercet/engine/internal/proto"
+	"tercet.dev/tercet/engine/internal/shard"
+	"tercet.dev/tercet/engine/internal/store"
+)
+
+// Install receives a checkpoint from another node into a new generation beside the one in use.
+type Install struct {
+	sh   *shard.Shard
+	gen  uint64
+	dir  string
+	done bool
+}
+
+// BeginInstall implements Engine.BeginInstall.
+func BeginInstall(sh *shard.Shard) (*Install, error) {
+	sh.CheckpointMu.Lock()
+	defer sh.CheckpointMu.Unlock()
+	if err := sh.Err(); err != nil {
+		return nil, err
+	}
+	if sh.Installed != nil {
+		return nil, errors.New("engine: an installed snapshot has not been opened yet")
+	}
+	if err := sh.RemoveGenerations(sh.Gen); err != nil {
+		return nil, err
+	}
+	in := &Install{sh: sh, gen: sh.Gen + 1}
+	in.dir = sh.Config.FS.PathJoin(sh.Config.Dir, store.GenerationName(in.gen))
+	if err := store.MkdirSync(sh.Config.FS, in.dir); err != nil {
+		return nil, err
+	}
+	return in, nil
+}
+
+// Create creates a file of the new generation. Closing it syncs it.
+func (in *Install) Create(name string) (io.WriteCloser, error) {
+	fs := in.sh.Config.FS
+	if in.done {
+		return nil, errors.New("engine: the install has ended")
+	}
+	if name == "" || name == "." || name == ".." || fs.PathBase(name) != name || strings.ContainsAny(name, `/\`) || strings.ContainsRune(name, 0) {
+		return nil, fmt.Errorf("engine: %q is not a file name", name)
+	}
+	f, err := fs.Create(fs.PathJoin(in.dir, name), vfs.WriteCategoryUnspecified)
+	if err != nil {
+		return nil, fmt.Errorf("engine: creating %s: %w", name, err)
+	}
+	return syncedFile{f}, nil
+}
+
+type syncedFile struct{ vfs.File }
+
+// Close implements io.Closer.
+func (f syncedFile) Close() error { return errors.Join(f.Sync(), f.File.Close()) }
+
+// Commit verifies all checksums of the new generation and that it is checkpoint m, syncs it, and points CURRENT to it. From then on it
+// is the engine's state, even after a crash. Reopen loads it.
+func (in *Install) Commit(m proto.Meta) error {
+	sh := in.sh
+	sh.CheckpointMu.Lock()
+	defer sh.CheckpointMu.Unlock()
+	if in.done {
+		return errors.New("engine: the install has ended")
+	}
+	s, err := in.verify(m)
+	if err != nil {
+		return err
+	}
+	fs := sh.Config.FS
+	if err := store.SyncDir(fs, in.dir); err != nil {
+		return err
+	}
+	if err := store.WriteCurrent(fs, sh.Config.Dir, in.gen); err != nil {
+		if gen, ok, unread := store.ReadCurrent(fs, sh.Config.Dir); unread != nil || !ok || gen != sh.Gen {
+			in.done = true // Abort must not remove a generation that CURRENT may point to
+			sh.Fail(err)   // it is unknown which generation a restart would open
+		}
+		return err
+	}
+	in.done = true
+	sh.Installed = s
+	sh.Durable.Store(s)
+	return nil
+}
+
+// verify opens the new generation for reading and reads every row of it.
+func (in *Install) verify(m proto.Meta) (*store.State, error) {
+	v := shard.New(in.sh.Config)
+	v.Config.OnFatal = nil
+	db, err := pebble.Open(in.dir, v.PebbleOptions(true))
+	if err != nil {
+		return nil, fmt.Errorf("engine: opening the received snapshot: %w", err)
+	}
+	v.DB = db
+	var s *store.State
+	v.Gen = in.gen
+	v.Packs = v.NewPacks(in.dir)
+	check := func() (err error) {
+		defer v.RecoverCorruption(&err)
+		if err := v.Load(); err != nil {
+			return err
+		}
+		if s = v.Durable.Load(); s == nil || s.Index != m.Index || s.Term != m.Term {
+			return fmt.Errorf("the received snapshot is not the checkpoint of entry %d, term %d", m.Index, m.Term)
+		}
+		it, err := db.NewIter(nil)
+		if err != nil {
+			return err
+		}
+		for it.First(); it.Valid(); it.Next() {
+			if _, err := it.ValueAndErr(); err != nil {
+				return errors.Join(err, it.Close())
+			}
+		}
+		if err := errors.Join(it.Error(), it.Close()); err != nil {
+			return err
+		}
+		err = v.Topics.EachStored(func(b *block.Block) error {
+			if b.Index > s.Index {
+				return nil // written after the checkpoint; replay rewrites it
+			}
+			_, err := v.Packs.Read(b.Topic, b.Base, b.At)
+			return err
+		})
+		if err == nil {
+			err = v.Uploads.EachPart(func(key []byte, index uint64, at pack.Place) error {
+				if index > s.Index {
+					return nil // written after the checkpoint; replay rewrites it
+				}
+				topic, _ := store.KeyPart(key, 0)
+				upload, _ := store.KeyPart(key, 1)
+				_, err := v.Packs.Read(topic, upload, at)
+				return err
+			})
+		}
+		return errors.Join(err, v.Err())
+	}
+	if err := errors.Join(check(), CloseStore(v.Keyspace)); err != nil {
+		return nil, fmt.Errorf("engine: verifying the received snapshot: %w", err)
+	}
+	return s, nil
+}
+
+// Abort drops the new generation. After Commit it does nothing.
+func (in *Install) Abort() error {
+	sh := in.sh
+	sh.CheckpointMu.Lock()
+	defer sh.CheckpointMu.Unlock()
+	if in.done {
+		return nil
+	}
+	in.done = true
+	if err := sh.Config.FS.RemoveAll(in.dir); err != nil {
+		return fmt.Errorf("engine: removing an aborted install: %w", err)
+	}
+	return nil
+}

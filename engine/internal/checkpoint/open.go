@@ -1,0 +1,106 @@
+package checkpoint
+
+import (
+	"errors"
+	"fmt"
+
+	"github.com/cockroachdb/pebble/v2"
+
+	"tercet.dev/tercet/engine/internal/keyspace"
+	"tercet.dev/tercet/engine/internal/shard"
+	"tercet.dev/tercet/engine/internal/store"
+)
+
+// OpenStore opens the current generation, which it creates in an empty directory, and loads its checkpoint.
+func OpenStore(sh *shard.Shard) error {
+	o := &sh.Config
+	fs := o.FS
+	// An earlier process may have crashed after replacing CURRENT but before syncing the directory.
+	if err := errors.Join(store.MkdirSync(fs, o.Dir), store.SyncDir(fs, o.Dir)); err != nil {
+		return err
+	}
+	gen, ok, err := store.ReadCurrent(fs, o.Dir)
+	if err != nil {
+		return err
+	}
+	if !ok {
+		if gen, err = createFirst(sh); err != nil {
+			return err
+		}
+	}
+	if err := sh.RemoveLeftovers(gen); err != nil {
+		return err
+	}
+	if err := OpenGeneration(sh, gen); err != nil {
+		return sh.AsCorruption(gen, err)
+	}
+	if err := sh.CheckDurable(); err != nil {
+		return errors.Join(err, CloseStore(sh.Keyspace))
+	}
+	return nil
+}
+
+// createFirst creates the first generation and then CURRENT. A crash in between leaves a generation without a checkpoint, which is reused.
+// If a generation has a checkpoint, the missing CURRENT is reported as corruption.
+func createFirst(sh *shard.Shard) (uint64, error) {
+	fs := sh.Config.FS
+	names, err := fs.List(sh.Config.Dir)
+	if err != nil {
+		return 0, fmt.Errorf("engine: listing %s: %w", sh.Config.Dir, err)
+	}
+	for _, name := range names {
+		if _, ok := store.GenerationNumber(name); !ok {
+			continue
+		}
+		if name != store.GenerationName(1) {
+			return 0, &store.CorruptError{File: fs.PathJoin(sh.Config.Dir, store.CurrentFile), Detail: "missing, though " + name + " exists", Remedy: store.RemedyReplace}
+		}
+		if err := OpenGeneration(sh, 1); err != nil {
+			return 0, err
+		}
+		held := sh.Durable.Load()
+		if err := CloseStore(sh.Keyspace); err != nil {
+			return 0, fmt.Errorf("engine: closing %s: %w", name, err)
+		}
+		if held != nil {
+			return 0, &store.CorruptError{File: fs.PathJoin(sh.Config.Dir, store.CurrentFile), Detail: "missing, though " + name + " holds a checkpoint", Remedy: store.RemedyReplace}
+		}
+		return 1, store.WriteCurrent(fs, sh.Config.Dir, 1)
+	}
+	if err := OpenGeneration(sh, 1); err != nil {
+		return 0, err
+	}
+	if err := CloseStore(sh.Keyspace); err != nil {
+		return 0, fmt.Errorf("engine: creating the store: %w", err)
+	}
+	if err := store.SyncDir(fs, fs.PathJoin(sh.Config.Dir, store.GenerationName(1))); err != nil {
+		return 0, err
+	}
+	return 1, store.WriteCurrent(fs, sh.Config.Dir, 1)
+}
+
+// OpenGeneration opens a generation's store and loads its checkpoint.
+func OpenGeneration(sh *shard.Shard, gen uint64) error {
+	db, err := pebble.Open(sh.Config.FS.PathJoin(sh.Config.Dir, store.GenerationName(gen)), sh.PebbleOptions(false))
+	if err != nil {
+		return fmt.Errorf("engine: opening %s: %w", store.GenerationName(gen), err)
+	}
+	sh.Packs.Close()
+	sh.DB, sh.Gen = db, gen
+	sh.Packs = sh.NewPacks(sh.Config.FS.PathJoin(sh.Config.Dir, store.GenerationName(gen)))
+	err = sh.Load()
+	if err == nil {
+		err = sh.Packs.RemoveUnlisted()
+	}
+	if err != nil {
+		return errors.Join(err, CloseStore(sh.Keyspace))
+	}
+	return nil
+}
+
+// CloseStore closes the files of the generation in use.
+func CloseStore(ks *keyspace.State) error {
+	ks.Compactor.Stop()
+	ks.Packs.Close()
+	return ks.DB.Close()
+}
