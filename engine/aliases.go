@@ -6,6 +6,7 @@ import (
 
 	"tercet.dev/tercet/engine/internal/checkpoint"
 	"tercet.dev/tercet/engine/internal/proto"
+	"tercet.dev/tercet/engine/internal/speculation"
 	"tercet.dev/tercet/engine/internal/store"
 )
 
@@ -145,6 +146,8 @@ type (
 	Meta            = proto.Meta
 	InSync          = proto.InSync
 	Member          = proto.Member
+	Speculation     = speculation.Speculation
+	Transaction     = speculation.Transaction
 	CorruptError    = store.CorruptError
 	Log             = store.Log
 )

@@ -29,7 +29,7 @@ func (e *Engine) Apply(index, term uint64, entry []byte, results []Result, fx *E
 		return results, nil
 	}
 	results, err := apply.Entry(e.shard, index, term, entry, results, fx)
-	e.speculations.invalidate(fx)
+	e.speculations.Invalidate(fx)
 	if err != nil {
 		err = fmt.Errorf("engine: applying entry %d: %w", index, err)
 		e.shard.Fail(err)

@@ -1,96 +1,18 @@
 package engine
 
 import (
-	"cmp"
 	"slices"
-	"sync/atomic"
 
 	"github.com/cockroachdb/pebble/v2"
-	"github.com/cockroachdb/pebble/v2/vfs"
-	"github.com/hashicorp/go-hclog"
 
 	"tercet.dev/tercet/engine/internal/shard"
-	"tercet.dev/tercet/engine/internal/store"
-	"tercet.dev/tercet/engine/internal/topic"
-	"tercet.dev/tercet/internal/limits"
+	"tercet.dev/tercet/engine/internal/speculation"
 )
-
-// Options configures an Engine.
-type Options struct {
-	// Dir is the directory that holds the store's generation directories.
-	Dir string
-	// FS is the file system; nil is the operating system's.
-	FS vfs.FS
-	// Shard is this state machine's shard number.
-	Shard uint16
-	// CacheBytes is the size of Pebble's block cache (default 64 MiB). MemTableBytes is the size of one memtable (32 MiB; up to four
-	// exist while a flush lags). RecentBytes limits the cache of recent entries, from which new messages are delivered without a disk
-	// read (64 MiB; negative disables it).
-	CacheBytes, MemTableBytes, RecentBytes int64
-	// CheckpointLogBytes and CheckpointDirtyBytes are the thresholds of NeedsCheckpoint (default 128 MiB and 32 MiB).
-	CheckpointLogBytes, CheckpointDirtyBytes int64
-	Logger                                   hclog.Logger
-	// OnFatal, if set, is called with the first fatal error, such as corruption or a failed background write. From then on Apply,
-	// Checkpoint and Load return that error. It must not call back into the Engine.
-	OnFatal func(error)
-	// Spawn runs a function concurrently; the engine uses it for background file writes. The default runs it synchronously.
-	Spawn func(func())
-
-	// Log, if set, lets payloads of at least InLogBytes (default 16 KiB) stay in the WAL. If it is nil, all payloads are copied.
-	Log        Log
-	InLogBytes int64
-
-	// For tests: see the store's Config.
-	residentSlots, scanLimit int
-	pageShift                uint8
-	lookAhead                int // limits.KeyLookAheadMax, for tests
-	entryRowBytes            int // limits.RowBytesPerEntryMax, for tests
-
-	bufferBytes int64  // replaces the constant; for tests
-	packBytes   int64  // the maximum size of a pack; for tests
-	fatal       func() // for tests: called instead of panicking on a fatal Pebble error; must not return
-}
-
-// config fills in the defaults.
-func (o Options) config() store.Config {
-	if o.FS == nil {
-		o.FS = vfs.Default
-	}
-	if o.Spawn == nil {
-		o.Spawn = func(f func()) { f() }
-	}
-	if o.Logger == nil {
-		o.Logger = hclog.NewNullLogger()
-	}
-	return store.Config{Dir: o.Dir, FS: o.FS, Shard: o.Shard, Logger: o.Logger, OnFatal: o.OnFatal, Spawn: o.Spawn, Log: o.Log,
-		CacheBytes: cmp.Or(o.CacheBytes, 64<<20), MemTableBytes: cmp.Or(o.MemTableBytes, 32<<20), RecentBytes: cmp.Or(o.RecentBytes, 64<<20),
-		CheckpointLogBytes: cmp.Or(o.CheckpointLogBytes, 128<<20), CheckpointDirtyBytes: cmp.Or(o.CheckpointDirtyBytes, 32<<20),
-		InLogBytes: cmp.Or(o.InLogBytes, topic.InLogBytes), PackBytes: cmp.Or(o.packBytes, store.PackBytes), BufferBytes: cmp.Or(o.bufferBytes, store.BufferBytes),
-		ResidentSlots: cmp.Or(o.residentSlots, store.ResidentSlots), PageShift: cmp.Or(o.pageShift, store.PageShift),
-		ScanLimit: cmp.Or(o.scanLimit, limits.ScannedPerCommandMax), LookAhead: cmp.Or(o.lookAhead, limits.KeyLookAheadMax),
-		EntryRowBytes: cmp.Or(o.entryRowBytes, limits.RowBytesPerEntryMax), Fatal: o.fatal}
-}
 
 // Engine is the state machine of one shard: see DESIGN.md beside this file.
 type Engine struct {
 	shard        *shard.Shard
-	speculations speculationHost
-}
-
-// speculationHost starts speculations on a shard, and tells the open one what later entries change.
-type speculationHost struct {
-	sh   *shard.Shard
-	open atomic.Pointer[Speculation]
-}
-
-// awaitEarlier waits for the open transaction if it began before cluster time at, and reports whether it did.
-func (h *speculationHost) awaitEarlier(at int64) bool {
-	s := h.open.Load()
-	if s == nil || s.txn == nil || at <= s.now.Cluster {
-		return false
-	}
-	<-s.closed
-	return true
+	speculations speculation.Host
 }
 
 // Applied returns the index and term of the last applied entry.
@@ -164,4 +86,12 @@ func (e *Engine) Metrics() *pebble.Metrics {
 		return nil
 	}
 	return e.shard.DB.Metrics()
+}
+
+// Speculate starts a speculation whose writes are replicated as commands, as feature level 3 requires. The caller must close it.
+func (e *Engine) Speculate(now Stamp) *Speculation { return e.speculations.Speculate(now, nil) }
+
+// BeginTransaction starts a transaction, which the caller must close once its commit has been applied or given up.
+func (e *Engine) BeginTransaction(now Stamp) *Transaction {
+	return e.speculations.BeginTransaction(now)
 }

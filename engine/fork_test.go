@@ -414,7 +414,7 @@ func TestForkBesideFolding(t *testing.T) {
 	l.apply(&Tick{})
 	want(t, "the source's entries", group.Of(l.e.shard.Topics.ByName["s"]).ByName["g"].Live, 4)
 	want(t, "pending entries", pending(), 3)
-	want(t, "the copy's entries", group.Of(s.streams.fork.scratch.Topics.ByName["s"]).ByName["g"].Live, 3)
+	want(t, "the copy's entries", group.Of(s.StreamState.Fork.Scratch.Topics.ByName["s"]).ByName["g"].Live, 3)
 	want(t, "code", l.apply(commitOfScript(t, s))[0].Code, errs.OK)
 }
 

@@ -167,7 +167,7 @@ func TestTransactionEqualsApply(t *testing.T) {
 			}
 			txn.Rollback()
 		}
-		if !txn.listed {
+		if !txn.Listed {
 			line := []string{"rpush other# " + strings.Repeat("v", 5000), "del other#", "pexpire other# 1000000"}[r.IntN(3)]
 			line = strings.ReplaceAll(line, "#", fmt.Sprint(r.IntN(3)))
 			want(t, line, ours.direct(line), plain.direct(line))

@@ -1,4 +1,4 @@
-package engine
+package speculation
 
 import (
 	"bytes"
@@ -73,15 +73,10 @@ const (
 	inlineResultBytes = 192 << 10
 )
 
-// BeginTransaction starts a transaction, which the caller must close once its commit has been applied or given up.
-func (e *Engine) BeginTransaction(now Stamp) *Transaction {
-	return e.speculations.beginTransaction(now)
-}
-
-// beginTransaction implements Engine.BeginTransaction.
-func (h *speculationHost) beginTransaction(now proto.Stamp) *Transaction {
+// BeginTransaction implements Engine.BeginTransaction.
+func (h *Host) BeginTransaction(now proto.Stamp) *Transaction {
 	t := &Transaction{budget: kv.Budget{Command: limits.CommandWorkMax}, sweeper: kv.IdleSweeper()}
-	h.speculate(now, t)
+	h.Speculate(now, t)
 	return t
 }
 
@@ -404,15 +399,15 @@ func (t *Transaction) guard(c *proto.TransactionCommit) (err error) {
 	if err := sh.Err(); err != nil {
 		return err
 	}
-	c.StreamGuard = t.streams.guardAt(t.now)
-	if t.Conflict() || t.outdated() || t.streams.created > 0 && len(sh.Topics.ByName)+t.streams.created > limits.TopicsMax ||
+	c.StreamGuard = t.StreamState.guardAt(t.now)
+	if t.Conflict() || t.outdated() || t.StreamState.created > 0 && len(sh.Topics.ByName)+t.StreamState.created > limits.TopicsMax ||
 		!apply.GuardHolds(sh, &c.StreamGuard) ||
 		slices.ContainsFunc(c.Requests, func(id proto.RequestID) bool { return !sh.Awaited(id) }) ||
 		slices.ContainsFunc(t.uploads, func(id uint64) bool { return sh.Uploads.ByID[id] == nil }) {
 		return errConflict
 	}
 	c.Rows = sh.Keyspace.Rows.Hash
-	for _, name := range order.SortedKeys(t.streams.names) {
+	for _, name := range order.SortedKeys(t.StreamState.names) {
 		if topic := sh.Topics.ByName[name]; topic != nil {
 			c.Streams = append(c.Streams, proto.Watch{Key: name, Version: topic.Changed})
 		}

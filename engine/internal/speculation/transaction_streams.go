@@ -1,4 +1,4 @@
-package engine
+package speculation
 
 import (
 	"encoding/binary"

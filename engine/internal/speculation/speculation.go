@@ -1,4 +1,4 @@
-package engine
+package speculation
 
 import (
 	"cmp"
@@ -25,7 +25,7 @@ import (
 //
 // The commands of a request are followed by Commit or Skip. A Speculation is not safe for concurrent use, and an engine has at most one.
 type Speculation struct {
-	host *speculationHost
+	host *Host
 	sh   *shard.Shard
 	now  proto.Stamp
 	// overlay runs commands on the private rows. applied reads the applied state, to look up key versions.
@@ -46,10 +46,10 @@ type Speculation struct {
 	stale bool
 
 	// hash is the keyspace's hash when the speculation began. listed is set once a command has depended on all keys.
-	hash    uint64
-	listed  bool
-	streams speculatedStreams
-	changes int
+	hash        uint64
+	Listed      bool
+	StreamState speculatedStreams
+	changes     int
 
 	// effects are the current request's effects. readBytes bounds the encoded size of their reads, and stores is set if they add data.
 	effects   proto.ScriptEffects
@@ -76,12 +76,9 @@ var (
 // writeBuffers pools the buffers for ScriptEffects.Writes.
 var writeBuffers = sync.Pool{New: func() any { return new([]byte) }}
 
-// Speculate starts a speculation whose writes are replicated as commands, as feature level 3 requires. The caller must close it.
-func (e *Engine) Speculate(now Stamp) *Speculation { return e.speculations.speculate(now, nil) }
-
-func (h *speculationHost) speculate(now proto.Stamp, txn *Transaction) *Speculation {
-	sh := h.sh
-	s := &Speculation{sh: sh, host: h, txn: txn, closed: make(chan struct{}), keys: map[string]bool{}, streams: speculatedStreams{names: map[string]bool{}}}
+func (h *Host) Speculate(now proto.Stamp, txn *Transaction) *Speculation {
+	sh := h.Sh
+	s := &Speculation{sh: sh, host: h, txn: txn, closed: make(chan struct{}), keys: map[string]bool{}, StreamState: speculatedStreams{names: map[string]bool{}}}
 	s.effects.Writes = (*writeBuffers.Get().(*[]byte))[:0]
 	sh.Mu.RLock()
 	defer sh.Mu.RUnlock()
@@ -124,7 +121,7 @@ func (s *Speculation) lock() (kv.RowReader, error) {
 }
 
 func (s *Speculation) outdated() bool {
-	return s.stale || s.listed && s.sh.Keyspace.Rows.Hash != s.hash
+	return s.stale || s.Listed && s.sh.Keyspace.Rows.Hash != s.hash
 }
 
 func (s *Speculation) lockAlways() {
@@ -142,7 +139,7 @@ func (s *Speculation) unlock() {
 // Close ends the speculation.
 func (s *Speculation) Close() {
 	s.host.open.CompareAndSwap(s, nil)
-	if f := s.streams.fork; f != nil && len(f.groups) > 0 {
+	if f := s.StreamState.Fork; f != nil && len(f.groups) > 0 {
 		s.sh.Mu.RLock()
 		f.release()
 		s.sh.Mu.RUnlock()
@@ -153,14 +150,14 @@ func (s *Speculation) Close() {
 	writeBuffers.Put(&writes)
 }
 
-// invalidate marks the speculation stale if fx changes anything that it has read. A nil fx means that everything changed. The caller holds
+// Invalidate marks the speculation stale if fx changes anything that it has read. A nil fx means that everything changed. The caller holds
 // the engine's lock.
-func (h *speculationHost) invalidate(fx *proto.Effects) {
+func (h *Host) Invalidate(fx *proto.Effects) {
 	s := h.open.Load()
 	if s == nil {
 		return
 	}
-	if s.stale = s.stale || fx == nil || fx.Flushed != 0 || s.streams.outdated(); s.stale {
+	if s.stale = s.stale || fx == nil || fx.Flushed != 0 || s.StreamState.outdated(); s.stale {
 		return
 	}
 	for _, names := range [...][]string{fx.Keys, fx.Appended} {
@@ -205,10 +202,10 @@ func (s *Speculation) Work() int {
 }
 
 // Streams returns the names that stream commands have used, each with whether they have used its groups. The map grows until Close.
-func (s *Speculation) Streams() map[string]bool { return s.streams.names }
+func (s *Speculation) Streams() map[string]bool { return s.StreamState.names }
 
 // StreamRemovals returns a number that rises when a command removes entries of a stream, or deletes, renames or expires one.
-func (s *Speculation) StreamRemovals() int { return s.streams.removals }
+func (s *Speculation) StreamRemovals() int { return s.StreamState.removals }
 
 // Begin sets the point that Rollback returns to.
 func (s *Speculation) Begin() {
@@ -244,9 +241,9 @@ func (s *Speculation) Skip() {
 	s.sh.Mu.RLock()
 	defer s.sh.Mu.RUnlock()
 	clear(s.keys)
-	s.streams.reset()
+	s.StreamState.reset()
 	s.effects, s.readBytes = proto.ScriptEffects{Reads: s.effects.Reads[:0], Writes: s.effects.Writes}, 0
-	s.hash, s.listed, s.stale = s.sh.Keyspace.Rows.Hash, false, false
+	s.hash, s.Listed, s.stale = s.sh.Keyspace.Rows.Hash, false, false
 }
 
 // locked runs one command under the engine's lock.
@@ -379,7 +376,7 @@ func dependsOnAllKeys(command string) bool {
 
 // list makes the speculation depend on all keys.
 func (s *Speculation) list() error {
-	s.listed, s.effects.Listed, s.effects.Rows = true, true, s.hash
+	s.Listed, s.effects.Listed, s.effects.Rows = true, true, s.hash
 	return s.locked(func() error { return nil })
 }
 
@@ -396,4 +393,20 @@ func replicated(args [][]byte, reply *kv.Value) [][]byte {
 		args = append(args, reply.Items[i].Bytes)
 	}
 	return args
+}
+
+// Host starts speculations on a shard, and tells the open one what later entries change.
+type Host struct {
+	Sh   *shard.Shard
+	open atomic.Pointer[Speculation]
+}
+
+// AwaitEarlier waits for the open transaction if it began before cluster time at, and reports whether it did.
+func (h *Host) AwaitEarlier(at int64) bool {
+	s := h.open.Load()
+	if s == nil || s.txn == nil || at <= s.now.Cluster {
+		return false
+	}
+	<-s.closed
+	return true
 }

@@ -1,0 +1,132 @@
+package engine
+
+import (
+	"cmp"
+	"fmt"
+
+	"github.com/cockroachdb/pebble/v2/vfs"
+	"github.com/hashicorp/go-hclog"
+
+	"tercet.dev/tercet/engine/internal/checkpoint"
+	"tercet.dev/tercet/engine/internal/keys"
+	"tercet.dev/tercet/engine/internal/shard"
+	"tercet.dev/tercet/engine/internal/store"
+	"tercet.dev/tercet/engine/internal/topic"
+	"tercet.dev/tercet/internal/limits"
+)
+
+// Options configures an Engine.
+type Options struct {
+	// Dir is the directory that holds the store's generation directories.
+	Dir string
+	// FS is the file system; nil is the operating system's.
+	FS vfs.FS
+	// Shard is this state machine's shard number.
+	Shard uint16
+	// CacheBytes is the size of Pebble's block cache (default 64 MiB). MemTableBytes is the size of one memtable (32 MiB; up to four
+	// exist while a flush lags). RecentBytes limits the cache of recent entries, from which new messages are delivered without a disk
+	// read (64 MiB; negative disables it).
+	CacheBytes, MemTableBytes, RecentBytes int64
+	// CheckpointLogBytes and CheckpointDirtyBytes are the thresholds of NeedsCheckpoint (default 128 MiB and 32 MiB).
+	CheckpointLogBytes, CheckpointDirtyBytes int64
+	Logger                                   hclog.Logger
+	// OnFatal, if set, is called with the first fatal error, such as corruption or a failed background write. From then on Apply,
+	// Checkpoint and Load return that error. It must not call back into the Engine.
+	OnFatal func(error)
+	// Spawn runs a function concurrently; the engine uses it for background file writes. The default runs it synchronously.
+	Spawn func(func())
+
+	// Log, if set, lets payloads of at least InLogBytes (default 16 KiB) stay in the WAL. If it is nil, all payloads are copied.
+	Log        Log
+	InLogBytes int64
+
+	// For tests: see the store's Config.
+	residentSlots, scanLimit int
+	pageShift                uint8
+	lookAhead                int // limits.KeyLookAheadMax, for tests
+	entryRowBytes            int // limits.RowBytesPerEntryMax, for tests
+
+	bufferBytes int64  // replaces the constant; for tests
+	packBytes   int64  // the maximum size of a pack; for tests
+	fatal       func() // for tests: called instead of panicking on a fatal Pebble error; must not return
+}
+
+// config fills in the defaults.
+func (o Options) config() store.Config {
+	if o.FS == nil {
+		o.FS = vfs.Default
+	}
+	if o.Spawn == nil {
+		o.Spawn = func(f func()) { f() }
+	}
+	if o.Logger == nil {
+		o.Logger = hclog.NewNullLogger()
+	}
+	return store.Config{Dir: o.Dir, FS: o.FS, Shard: o.Shard, Logger: o.Logger, OnFatal: o.OnFatal, Spawn: o.Spawn, Log: o.Log,
+		CacheBytes: cmp.Or(o.CacheBytes, 64<<20), MemTableBytes: cmp.Or(o.MemTableBytes, 32<<20), RecentBytes: cmp.Or(o.RecentBytes, 64<<20),
+		CheckpointLogBytes: cmp.Or(o.CheckpointLogBytes, 128<<20), CheckpointDirtyBytes: cmp.Or(o.CheckpointDirtyBytes, 32<<20),
+		InLogBytes: cmp.Or(o.InLogBytes, topic.InLogBytes), PackBytes: cmp.Or(o.packBytes, store.PackBytes), BufferBytes: cmp.Or(o.bufferBytes, store.BufferBytes),
+		ResidentSlots: cmp.Or(o.residentSlots, store.ResidentSlots), PageShift: cmp.Or(o.pageShift, store.PageShift),
+		ScanLimit: cmp.Or(o.scanLimit, limits.ScannedPerCommandMax), LookAhead: cmp.Or(o.lookAhead, limits.KeyLookAheadMax),
+		EntryRowBytes: cmp.Or(o.entryRowBytes, limits.RowBytesPerEntryMax), Fatal: o.fatal}
+}
+
+// Reopen closes the current generation and opens the one that Install.Commit switched to. It must not run concurrently with Apply.
+func (e *Engine) Reopen() error {
+	e.shard.CheckpointMu.Lock()
+	defer e.shard.CheckpointMu.Unlock()
+	gen, ok, err := store.ReadCurrent(e.shard.Config.FS, e.shard.Config.Dir)
+	if err != nil {
+		return err
+	}
+	if !ok {
+		return &CorruptError{File: e.shard.Config.FS.PathJoin(e.shard.Config.Dir, store.CurrentFile), Detail: "missing", Remedy: store.RemedyReplace}
+	}
+	e.shard.DBMu.Lock()
+	defer e.shard.DBMu.Unlock()
+	e.shard.Mu.Lock()
+	defer e.shard.Mu.Unlock()
+	e.speculations.Invalidate(nil)
+	if e.shard.DB != nil {
+		if err := checkpoint.CloseStore(e.shard.Keyspace); err != nil {
+			e.shard.Config.Logger.Warn("closing the replaced state", "error", err)
+		}
+		e.shard.DB = nil
+	}
+	if err := checkpoint.OpenGeneration(e.shard, gen); err != nil {
+		e.shard.Fail(err)
+		return err
+	}
+	e.shard.Installed = nil
+	return e.shard.RemoveGenerations(gen)
+}
+
+// Open opens the store that CURRENT points to, creating the first one, and loads its checkpoint.
+func Open(o Options) (*Engine, error) {
+	e := &Engine{shard: shard.New(o.config())}
+	e.shard.Keyspace.Streams, e.speculations.Sh = (*keys.Mirror)(e.shard), e.shard
+	if err := checkpoint.OpenStore(e.shard); err != nil {
+		return nil, err
+	}
+	return e, nil
+}
+
+// Close closes the store without a checkpoint. Entries applied since the last checkpoint must be replayed from the log.
+func (e *Engine) Close() error {
+	e.shard.CheckpointMu.Lock()
+	defer e.shard.CheckpointMu.Unlock()
+	e.shard.DBMu.Lock()
+	defer e.shard.DBMu.Unlock()
+	e.shard.Mu.Lock()
+	defer e.shard.Mu.Unlock()
+	if e.shard.DB == nil {
+		return nil
+	}
+	err := checkpoint.CloseStore(e.shard.Keyspace)
+	e.shard.DB = nil
+	e.shard.Failed.CompareAndSwap(nil, &store.Failure{Err: ErrClosed})
+	if err != nil {
+		return fmt.Errorf("engine: closing the store: %w", err)
+	}
+	return nil
+}
