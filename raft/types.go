@@ -102,6 +102,8 @@ type Config struct {
 	// MemoryBudget bounds caches, memtables, the log's ring and the queues together (default: a quarter of
 	// the memory this process may use, at most 1 GiB).
 	MemoryBudget int64
+	// Repair makes the node repair damaged data from the other nodes. Without it, damage that a read finds stops the node.
+	Repair bool
 	// VirtualClock allows engine.Advance commands.
 	VirtualClock bool
 

@@ -15,6 +15,7 @@ import (
 	"syscall"
 
 	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/internal/repairlog"
 	"tercet.dev/tercet/wal/disk"
 )
 
@@ -23,6 +24,7 @@ import (
 //	lock          held by the process that uses the directory
 //	node.json     the node's identity: written at creation, and again when the cluster ID is known
 //	members.json  a cache of the other members' zones and addresses; safe to lose
+//	repairs.json  the record of scrubs and repairs; safe to lose
 //	removed       empty; exists once the node has learned of its removal from the cluster
 //	wal/          the write-ahead log
 //	engine/       the store
@@ -30,6 +32,7 @@ const (
 	lockName     = "lock"
 	IdentityName = "node.json"
 	MembersName  = "members.json"
+	RepairsName  = "repairs.json"
 	RemovedName  = "removed"
 	WALDirName   = "wal"
 	StoreDirName = "engine"
@@ -82,6 +85,8 @@ type Dir struct {
 	path     string
 	lock     io.Closer
 	Identity Identity
+	// Repairs is the record of scrubs and repairs. Open sets it.
+	Repairs *repairlog.Journal
 }
 
 // Open locks the directory at path and reads or creates its identity.
@@ -94,6 +99,8 @@ func Open(fs disk.FS, path, name string) (*Dir, error) {
 		_ = d.Close()
 		return nil, err
 	}
+	saved, _ := ReadFile(fs, d.Join(RepairsName)) // a missing or unreadable record starts empty
+	d.Repairs = repairlog.Open(saved, func(b []byte) error { return WriteFile(fs, d.Join(RepairsName), b) })
 	return d, nil
 }
 
