@@ -11,6 +11,7 @@ import (
 
 	"tercet.dev/tercet/engine/internal/group"
 	"tercet.dev/tercet/engine/internal/proto"
+	"tercet.dev/tercet/engine/internal/speculation"
 	"tercet.dev/tercet/internal/codec"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/feature"
@@ -414,7 +415,7 @@ func TestForkBesideFolding(t *testing.T) {
 	l.apply(&Tick{})
 	want(t, "the source's entries", group.Of(l.e.shard.Topics.ByName["s"]).ByName["g"].Live, 4)
 	want(t, "pending entries", pending(), 3)
-	want(t, "the copy's entries", group.Of(s.StreamState.Fork.Scratch.Topics.ByName["s"]).ByName["g"].Live, 3)
+	want(t, "the copy's entries", group.Of(speculation.ForkedTopic(s.Speculation, "s")).ByName["g"].Live, 3)
 	want(t, "code", l.apply(commitOfScript(t, s))[0].Code, errs.OK)
 }
 

@@ -162,3 +162,11 @@ func messages(retention time.Duration, bodies ...string) []NewMessage {
 	}
 	return out
 }
+
+func fieldsOf(words ...string) [][]byte {
+	out := [][]byte{}
+	for _, w := range words {
+		out = append(out, []byte(w))
+	}
+	return out
+}

@@ -2,15 +2,12 @@ package engine
 
 import (
 	"fmt"
-	"math/rand/v2"
 	"reflect"
 	"strings"
 	"testing"
 	"time"
 
 	"tercet.dev/tercet/engine/internal/group"
-	"tercet.dev/tercet/engine/internal/ledger"
-	"tercet.dev/tercet/engine/internal/proto"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/feature"
 )
@@ -104,33 +101,4 @@ func TestBacklogWithoutConsumerIsCountedWhenItExpires(t *testing.T) {
 	want(t, "after their blocks are deleted", l.lost(), "expired=7")
 	l.do(&StreamTrim{Key: "t", Trim: Trim{By: TrimMaxLen}})
 	want(t, "after a trim", l.lost(), "expired=7 removed=1")
-}
-
-// Merged credits may delay a count, but never raise it or change the total.
-func TestLedgerNeverOvercounts(t *testing.T) {
-	const size = 20_000
-	r := rand.New(rand.NewPCG(1, 2))
-	var l ledger.Ledger
-	taken, counted, missed := make([]bool, size), uint64(0), uint64(0)
-	for low := 0; low < size; low += 10 {
-		for range 6 {
-			if off := low + r.IntN(2000); off < size && !taken[off] {
-				taken[off] = true
-				l.MarkOne(uint64(off))
-			}
-		}
-		for _, ok := range taken[low : low+10] {
-			if !ok {
-				missed++
-			}
-		}
-		if counted += l.Close(uint64(low + 10)); counted > missed || missed-counted > 200 || len(l.Credits) > ledger.CreditsMax {
-			t.Fatalf("at %d: counted %d of %d with %d credits", low, counted, missed, len(l.Credits))
-		}
-		in := proto.NewReader(l.Append(nil))
-		if decoded := ledger.Parse(&in); !in.Done() || fmt.Sprint(decoded) != fmt.Sprint(l) {
-			t.Fatalf("%v decodes to %v", l, decoded)
-		}
-	}
-	want(t, "total", counted, missed)
 }

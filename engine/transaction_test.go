@@ -10,6 +10,7 @@ import (
 
 	"tercet.dev/tercet/engine/internal/apply"
 	"tercet.dev/tercet/engine/internal/keys"
+	"tercet.dev/tercet/engine/internal/speculation"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/feature"
 	"tercet.dev/tercet/internal/kv"
@@ -167,7 +168,7 @@ func TestTransactionEqualsApply(t *testing.T) {
 			}
 			txn.Rollback()
 		}
-		if !txn.Listed {
+		if !speculation.HasListedKeys(txn.Speculation) {
 			line := []string{"rpush other# " + strings.Repeat("v", 5000), "del other#", "pexpire other# 1000000"}[r.IntN(3)]
 			line = strings.ReplaceAll(line, "#", fmt.Sprint(r.IntN(3)))
 			want(t, line, ours.direct(line), plain.direct(line))

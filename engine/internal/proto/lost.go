@@ -44,15 +44,15 @@ func (r LossReason) String() string {
 func (r LossReason) Requested() bool { return r == LostPurged || r == LostSkipped || r == LostDropped }
 
 // Lost counts the messages that left a group without an acknowledgement, from feature level 4 on.
-type Lost struct{ N [LossReasons]uint64 }
+type Lost struct{ n [LossReasons]uint64 }
 
 // LossCounts returns the counters of l, indexed by LossReason.
-func LossCounts(l *Lost) *[LossReasons]uint64 { return &l.N }
+func LossCounts(l *Lost) *[LossReasons]uint64 { return &l.n }
 
 // All yields every reason with its count.
 func (l Lost) All() iter.Seq2[LossReason, uint64] {
 	return func(yield func(LossReason, uint64) bool) {
-		for why, n := range l.N {
+		for why, n := range l.n {
 			if !yield(LossReason(why), n) {
 				return
 			}
@@ -62,7 +62,7 @@ func (l Lost) All() iter.Seq2[LossReason, uint64] {
 
 // Total is the sum over all reasons.
 func (l Lost) Total() (total uint64) {
-	for _, n := range l.N {
+	for _, n := range l.n {
 		total += n
 	}
 	return total
@@ -70,7 +70,7 @@ func (l Lost) Total() (total uint64) {
 
 func AppendLost(b []byte, l *Lost) []byte {
 	b = append(b, LossReasons)
-	for _, n := range l.N {
+	for _, n := range l.n {
 		b = binary.AppendUvarint(b, n)
 	}
 	return b
@@ -78,7 +78,7 @@ func AppendLost(b []byte, l *Lost) []byte {
 
 func (r *Reader) Lost() (l Lost) {
 	for why := range r.UpTo(LossReasons) {
-		l.N[why] = r.Uvarint()
+		l.n[why] = r.Uvarint()
 	}
 	return l
 }

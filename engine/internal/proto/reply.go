@@ -57,7 +57,7 @@ func (a *ReplyBudget) CanClaim(size uint64) bool {
 func LimitLargeEntries(s *StreamResult) {
 	sum := func(list []*StreamEntry) (n int64) {
 		for _, entry := range list {
-			if l := entry.Location.Large; l.Fields || l.Bytes <= limits.StreamEntryBytesMax { // for a larger message only the size is returned
+			if l := entry.location.Large; l.Fields || l.Bytes <= limits.StreamEntryBytesMax { // for a larger message only the size is returned
 				n += l.Bytes
 			}
 		}
@@ -153,7 +153,7 @@ func (it ExecItem) ReadsTopics() bool {
 // HasUnrecordedReads reports whether a transaction's result has reads that were not recorded, and so cannot
 // be returned to a retry.
 func HasUnrecordedReads(s *StreamResult) bool {
-	return s != nil && slices.ContainsFunc(s.Exec, func(x ExecResult) bool { return x.Read })
+	return s != nil && slices.ContainsFunc(s.Exec, func(x ExecResult) bool { return x.unrecorded })
 }
 
 // ValueBytes returns the approximate size of the values and key names in a result.

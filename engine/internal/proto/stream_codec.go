@@ -566,7 +566,7 @@ func (s *StreamResult) append(b []byte) []byte {
 		b = binary.AppendUvarint(b, uint64(len(s.Exec)))
 		for i := range s.Exec {
 			x := &s.Exec[i]
-			b = append(b, Bit(x.Read, 1)|Bit(x.Answer != nil, 2))
+			b = append(b, Bit(x.unrecorded, 1)|Bit(x.Answer != nil, 2))
 			b = codec.AppendBytes(b, AppendResult(nil, &x.Result))
 			if x.Answer != nil {
 				b = codec.AppendBytes(b, AppendAnswer(nil, x.Answer))
@@ -606,7 +606,7 @@ func (r *Reader) streamResult(depth int) *StreamResult {
 		for range r.Count(2) {
 			f := r.Flags(2)
 			in := r.nested()
-			x := ExecResult{Read: f&1 != 0, Result: in.result(depth + 1)}
+			x := ExecResult{unrecorded: f&1 != 0, Result: in.result(depth + 1)}
 			if !in.Done() {
 				r.Fail()
 			}
@@ -644,7 +644,7 @@ func WithoutPayloads(s *StreamResult) *StreamResult {
 	c.Entries = entriesWithoutPayloads(s.Entries)
 	c.Exec = slices.Clone(s.Exec)
 	for i := range c.Exec {
-		if c.Exec[i].Read {
+		if c.Exec[i].unrecorded {
 			c.Exec[i].Answer = nil
 		}
 		c.Exec[i].Result.Stream = WithoutPayloads(c.Exec[i].Result.Stream)
@@ -655,7 +655,7 @@ func WithoutPayloads(s *StreamResult) *StreamResult {
 func entriesWithoutPayloads(list []StreamEntry) []StreamEntry {
 	out := slices.Clone(list)
 	for i := range out {
-		out[i].Fields, out[i].Location.Loaded, out[i].Location.Large = nil, false, nil
+		out[i].Fields, out[i].location.Loaded, out[i].location.Large = nil, false, nil
 	}
 	return out
 }
@@ -705,23 +705,23 @@ func appendStreamEntries(b []byte, list []StreamEntry) []byte {
 	for i := range list {
 		s := &list[i]
 		b = AppendStreamID(b, s.ID)
-		b = append(b, Bit(s.Deleted, entryDeleted)|Bit(s.Claimed, entryClaimed)|Bit(s.Location.Loaded, entryLoaded)|Bit(s.Location.StagedIndex != 0, entryStaged)|Bit(s.Location.Large != nil, entryLarge))
+		b = append(b, Bit(s.Deleted, entryDeleted)|Bit(s.Claimed, entryClaimed)|Bit(s.location.Loaded, entryLoaded)|Bit(s.location.StagedIndex != 0, entryStaged)|Bit(s.location.Large != nil, entryLarge))
 		if s.Claimed {
 			b = codec.AppendVarint(b, s.Idle)
 			b = binary.AppendUvarint(b, s.Count)
 		}
-		b = binary.AppendUvarint(b, s.Location.Topic)
-		b = binary.AppendUvarint(b, s.Location.Offset)
-		if s.Location.StagedIndex != 0 {
-			b = binary.AppendUvarint(b, s.Location.StagedIndex)
-			b = binary.AppendUvarint(b, uint64(s.Location.StagedPos))
+		b = binary.AppendUvarint(b, s.location.Topic)
+		b = binary.AppendUvarint(b, s.location.Offset)
+		if s.location.StagedIndex != 0 {
+			b = binary.AppendUvarint(b, s.location.StagedIndex)
+			b = binary.AppendUvarint(b, uint64(s.location.StagedPos))
 		}
-		if s.Location.Loaded {
+		if s.location.Loaded {
 			b = AppendFields(b, s.Fields)
 		}
-		if s.Location.Large != nil {
-			b = binary.AppendUvarint(b, s.Location.Index)
-			b = s.Location.Large.appendWhole(b)
+		if s.location.Large != nil {
+			b = binary.AppendUvarint(b, s.location.Index)
+			b = s.location.Large.appendWhole(b)
 		}
 	}
 	return b
@@ -736,15 +736,15 @@ func (r *Reader) streamEntries() []StreamEntry {
 	for range n {
 		s := StreamEntry{ID: r.StreamID()}
 		f := r.Flags(entryFlags)
-		s.Deleted, s.Claimed, s.Location.Loaded = f&entryDeleted != 0, f&entryClaimed != 0, f&entryLoaded != 0
+		s.Deleted, s.Claimed, s.location.Loaded = f&entryDeleted != 0, f&entryClaimed != 0, f&entryLoaded != 0
 		if s.Claimed {
 			s.Idle, s.Count = r.Varint(), r.Uvarint()
 		}
-		s.Location.Topic, s.Location.Offset = r.Uvarint(), r.Uvarint()
+		s.location.Topic, s.location.Offset = r.Uvarint(), r.Uvarint()
 		if f&entryStaged != 0 {
-			s.Location.StagedIndex, s.Location.StagedPos = r.Uvarint(), uint32(r.UpTo(1<<32-1))
+			s.location.StagedIndex, s.location.StagedPos = r.Uvarint(), uint32(r.UpTo(1<<32-1))
 		}
-		if s.Location.Loaded {
+		if s.location.Loaded {
 			k := r.Count(1)
 			if k > 0 {
 				s.Fields = make([][]byte, k)
@@ -754,8 +754,8 @@ func (r *Reader) streamEntries() []StreamEntry {
 			}
 		}
 		if f&entryLarge != 0 {
-			s.Location.Index = r.Uvarint()
-			s.Location.Large = r.large()
+			s.location.Index = r.Uvarint()
+			s.location.Large = r.large()
 		}
 		if r.Failed {
 			return nil

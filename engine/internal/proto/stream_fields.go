@@ -401,10 +401,10 @@ func CloneFields(fields [][]byte) [][]byte {
 func EntryDeliveries(list []*StreamEntry) ([]Delivery, []*StreamEntry) {
 	ds, todo := make([]Delivery, 0, len(list)), make([]*StreamEntry, 0, len(list))
 	for _, s := range list {
-		if s.Location.Topic != 0 && !s.Location.Loaded && !s.Deleted {
-			d := Delivery{Receipt: Receipt{Topic: s.Location.Topic, Offset: s.Location.Offset}, source: deliverySource{asFields: true}}
-			if s.Location.StagedIndex != 0 {
-				d.ID = MessageID{Index: s.Location.StagedIndex, Pos: s.Location.StagedPos, Kind: KindDelayed}
+		if s.location.Topic != 0 && !s.location.Loaded && !s.Deleted {
+			d := Delivery{Receipt: Receipt{Topic: s.location.Topic, Offset: s.location.Offset}, source: deliverySource{asFields: true}}
+			if s.location.StagedIndex != 0 {
+				d.ID = MessageID{Index: s.location.StagedIndex, Pos: s.location.StagedPos, Kind: KindDelayed}
 			}
 			ds = append(ds, d)
 			todo = append(todo, s)
@@ -418,14 +418,14 @@ func LoadedEntries(ds []Delivery, todo []*StreamEntry, err error) error {
 		return err
 	}
 	for i, s := range todo {
-		s.Location.Loaded = true
+		s.location.Loaded = true
 		if ds[i].Gone {
 			s.Deleted = true
 			continue
 		}
 		s.Fields = ds[i].source.Fields
 		if ds[i].Large != nil {
-			s.Location.Large, s.Location.Index = ds[i].Large, ds[i].source.Index
+			s.location.Large, s.location.Index = ds[i].Large, ds[i].source.Index
 		}
 	}
 	return nil
@@ -454,12 +454,12 @@ func (a *Answer) InParts() []*StreamEntry {
 	if a.Stream == nil {
 		return nil
 	}
-	return slices.DeleteFunc(AnswerEntries(a.Stream), func(s *StreamEntry) bool { return s.Location.Large == nil })
+	return slices.DeleteFunc(AnswerEntries(a.Stream), func(s *StreamEntry) bool { return s.location.Large == nil })
 }
 
 func appendInParts(out []*StreamEntry, list []StreamEntry) []*StreamEntry {
 	for i := range list {
-		if list[i].Location.Large != nil {
+		if list[i].location.Large != nil {
 			out = append(out, &list[i])
 		}
 	}
@@ -469,20 +469,20 @@ func appendInParts(out []*StreamEntry, list []StreamEntry) []*StreamEntry {
 // Parts returns the Delivery to pass to Engine.LoadPart for a large entry, and nil for other
 // entries. Fields is incomplete until SetBody is called.
 func (s *StreamEntry) Parts() *Delivery {
-	if s.Location.Large == nil {
+	if s.location.Large == nil {
 		return nil
 	}
-	return &Delivery{ID: MessageID{Index: s.Location.Index}, Large: s.Location.Large}
+	return &Delivery{ID: MessageID{Index: s.location.Index}, Large: s.location.Large}
 }
 
 // SetBody completes a large entry's fields from its concatenated parts. It takes ownership of body.
 func (s *StreamEntry) SetBody(body []byte) (err error) {
-	if s.Location.Large.Fields {
+	if s.location.Large.Fields {
 		s.Fields, err = ReadFields(body)
 	} else {
 		s.Fields = s.Fields[2:] // drop the FieldBodyBytes field
 		s.Fields[1] = body
 	}
-	s.Location.Large = nil
+	s.location.Large = nil
 	return err
 }

@@ -409,11 +409,11 @@ type ExecResult struct {
 	Result Result
 	Answer *Answer
 
-	Read bool // a read whose answer is not recorded; set on every node, also where it is not answered
+	unrecorded bool // a read whose answer is not recorded; set on every node, also where it is not answered
 }
 
 // Unrecorded returns whether r is a read whose answer the client session does not record.
-func Unrecorded(r *ExecResult) *bool { return &r.Read }
+func Unrecorded(r *ExecResult) *bool { return &r.unrecorded }
 
 // StreamRead is the result of reading one stream.
 type StreamRead struct {
@@ -447,7 +447,7 @@ type StreamEntry struct {
 	Idle  int64
 	Count uint64
 
-	Location EntryLocation
+	location EntryLocation
 }
 
 // EntryLocation tells Load where the fields of a stream entry are. It is not public API.
@@ -466,7 +466,7 @@ type EntryLocation struct {
 }
 
 // LocationOf returns the private fields of s.
-func LocationOf(s *StreamEntry) *EntryLocation { return &s.Location }
+func LocationOf(s *StreamEntry) *EntryLocation { return &s.location }
 
 // The stream and key queries. Query.Topic is the key and Query.Group the group. Other arguments are
 // in Query.Stream, which may be nil. Errors are *errs.Error with the codes listed above.

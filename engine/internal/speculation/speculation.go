@@ -47,8 +47,8 @@ type Speculation struct {
 
 	// hash is the keyspace's hash when the speculation began. listed is set once a command has depended on all keys.
 	hash        uint64
-	Listed      bool
-	StreamState speculatedStreams
+	listed      bool
+	streamState speculatedStreams
 	changes     int
 
 	// effects are the current request's effects. readBytes bounds the encoded size of their reads, and stores is set if they add data.
@@ -78,7 +78,7 @@ var writeBuffers = sync.Pool{New: func() any { return new([]byte) }}
 
 func (h *Host) Speculate(now proto.Stamp, txn *Transaction) *Speculation {
 	sh := h.Sh
-	s := &Speculation{sh: sh, host: h, txn: txn, closed: make(chan struct{}), keys: map[string]bool{}, StreamState: speculatedStreams{names: map[string]bool{}}}
+	s := &Speculation{sh: sh, host: h, txn: txn, closed: make(chan struct{}), keys: map[string]bool{}, streamState: speculatedStreams{names: map[string]bool{}}}
 	s.effects.Writes = (*writeBuffers.Get().(*[]byte))[:0]
 	sh.Mu.RLock()
 	defer sh.Mu.RUnlock()
@@ -121,7 +121,7 @@ func (s *Speculation) lock() (kv.RowReader, error) {
 }
 
 func (s *Speculation) outdated() bool {
-	return s.stale || s.Listed && s.sh.Keyspace.Rows.Hash != s.hash
+	return s.stale || s.listed && s.sh.Keyspace.Rows.Hash != s.hash
 }
 
 func (s *Speculation) lockAlways() {
@@ -139,7 +139,7 @@ func (s *Speculation) unlock() {
 // Close ends the speculation.
 func (s *Speculation) Close() {
 	s.host.open.CompareAndSwap(s, nil)
-	if f := s.StreamState.Fork; f != nil && len(f.groups) > 0 {
+	if f := s.streamState.Fork; f != nil && len(f.groups) > 0 {
 		s.sh.Mu.RLock()
 		f.release()
 		s.sh.Mu.RUnlock()
@@ -157,7 +157,7 @@ func (h *Host) Invalidate(fx *proto.Effects) {
 	if s == nil {
 		return
 	}
-	if s.stale = s.stale || fx == nil || fx.Flushed != 0 || s.StreamState.outdated(); s.stale {
+	if s.stale = s.stale || fx == nil || fx.Flushed != 0 || s.streamState.outdated(); s.stale {
 		return
 	}
 	for _, names := range [...][]string{fx.Keys, fx.Appended} {
@@ -202,10 +202,10 @@ func (s *Speculation) Work() int {
 }
 
 // Streams returns the names that stream commands have used, each with whether they have used its groups. The map grows until Close.
-func (s *Speculation) Streams() map[string]bool { return s.StreamState.names }
+func (s *Speculation) Streams() map[string]bool { return s.streamState.names }
 
 // StreamRemovals returns a number that rises when a command removes entries of a stream, or deletes, renames or expires one.
-func (s *Speculation) StreamRemovals() int { return s.StreamState.removals }
+func (s *Speculation) StreamRemovals() int { return s.streamState.removals }
 
 // Begin sets the point that Rollback returns to.
 func (s *Speculation) Begin() {
@@ -241,9 +241,9 @@ func (s *Speculation) Skip() {
 	s.sh.Mu.RLock()
 	defer s.sh.Mu.RUnlock()
 	clear(s.keys)
-	s.StreamState.reset()
+	s.streamState.reset()
 	s.effects, s.readBytes = proto.ScriptEffects{Reads: s.effects.Reads[:0], Writes: s.effects.Writes}, 0
-	s.hash, s.Listed, s.stale = s.sh.Keyspace.Rows.Hash, false, false
+	s.hash, s.listed, s.stale = s.sh.Keyspace.Rows.Hash, false, false
 }
 
 // locked runs one command under the engine's lock.
@@ -376,7 +376,7 @@ func dependsOnAllKeys(command string) bool {
 
 // list makes the speculation depend on all keys.
 func (s *Speculation) list() error {
-	s.Listed, s.effects.Listed, s.effects.Rows = true, true, s.hash
+	s.listed, s.effects.Listed, s.effects.Rows = true, true, s.hash
 	return s.locked(func() error { return nil })
 }
 

@@ -72,23 +72,23 @@ var errStreamsLevel = errs.New(errs.Unsupported, "in a script, this stream comma
 type forkStreams Speculation
 
 func (o *forkStreams) DropStream(db int, key []byte) {
-	if f := o.StreamState.Fork; f != nil {
+	if f := o.streamState.Fork; f != nil {
 		f.Scratch.DropKey(kv.Qualify(db, key))
 	}
-	o.StreamState.removals++
+	o.streamState.removals++
 }
 
-func (o *forkStreams) ExpireStream(int, []byte, kv.Expiry) { o.StreamState.removals++ }
+func (o *forkStreams) ExpireStream(int, []byte, kv.Expiry) { o.streamState.removals++ }
 
 func (o *forkStreams) MoveStream(from, to kv.Key) error {
 	f, name := (*Speculation)(o).fork(), kv.Qualify(from.DB, from.Name)
-	o.StreamState.use(name)
+	o.streamState.use(name)
 	if _, err := f.topic(name); err != nil {
 		return err
 	}
 	var res proto.Result
 	keys.Rename(f.Scratch, &proto.KeyRename{From: name, To: kv.Qualify(to.DB, to.Name)}, &res)
-	o.StreamState.removals++
+	o.streamState.removals++
 	return proto.ErrorOf(res.Code)
 }
 
@@ -102,13 +102,13 @@ func (o *forkStreams) CopyStream(from, to kv.Key) error {
 		case s.streamsFull():
 			return errs.Of(errs.TooManyTopics)
 		}
-		s.StreamState.created++
+		s.streamState.created++
 		return f.copyStream(topics[0], kv.Qualify(to.DB, to.Name))
 	})
 }
 
 func (o *forkStreams) FlushStreams(db int) {
-	if f := o.StreamState.Fork; f != nil {
+	if f := o.streamState.Fork; f != nil {
 		for name, t := range f.Scratch.Topics.ByName {
 			if in, _ := kv.Split(name); in == db {
 				f.Scratch.DropTopic(t)
@@ -118,16 +118,16 @@ func (o *forkStreams) FlushStreams(db int) {
 }
 
 func (s *Speculation) streamsFull() bool {
-	return len(s.sh.Topics.ByName)+s.StreamState.created >= limits.TopicsMax
+	return len(s.sh.Topics.ByName)+s.streamState.created >= limits.TopicsMax
 }
 
 // fork returns the fork, ready for a command.
 func (s *Speculation) fork() *fork {
-	if s.StreamState.Fork == nil {
-		s.StreamState.Fork = newFork(s.sh)
+	if s.streamState.Fork == nil {
+		s.streamState.Fork = newFork(s.sh)
 	}
-	s.StreamState.Fork.begin(s.now)
-	return s.StreamState.Fork
+	s.streamState.Fork.begin(s.now)
+	return s.streamState.Fork
 }
 
 // streamUse describes the state that must be copied into the fork for a command or query.
@@ -241,7 +241,7 @@ func (s *Speculation) prepare(f *fork, u *streamUse, topics []*topic.Topic) ([]*
 }
 
 func (s *Speculation) openStream(f *fork, name string) (*topic.Topic, error) {
-	s.StreamState.use(name)
+	s.streamState.use(name)
 	if f.Scratch.Topics.ByName[name] != nil {
 		return f.topic(name)
 	}
@@ -266,7 +266,7 @@ func (s *Speculation) openGroups(f *fork, t *topic.Topic, u *streamUse) (err err
 		inTime, err = f.copyGroups(t, all)
 	}
 	if len(f.groups) > copies || !inTime {
-		s.StreamState.names[f.origins[t].source.Name] = true
+		s.streamState.names[f.origins[t].source.Name] = true
 	}
 	if g := group.Of(t).ByName[u.group]; u.named && g != nil && err == nil {
 		err = f.fold(g)
@@ -381,7 +381,7 @@ func (s *Speculation) apply(f *fork, u *streamUse, c, run proto.Command, res *pr
 		o.removed = true
 	}
 	if removed {
-		s.StreamState.removals++
+		s.streamState.removals++
 	}
 	if c, err = replicatedStream(f, t, c, res, removed); err == nil {
 		s.guardCommand(f, u, c, before)
@@ -397,7 +397,7 @@ func (s *Speculation) created(f *fork, t *topic.Topic, res *proto.Result) (bool,
 		*res = proto.Result{Code: errs.TooManyTopics}
 		return false, nil
 	}
-	s.StreamState.created++
+	s.streamState.created++
 	s.effects.Streams++
 	err := s.overlay.PutStream(store.KeyOf(t.Name), kv.Expiry{})
 	return err == nil, err
@@ -426,7 +426,7 @@ func dropsReferences(c proto.Command) bool {
 
 // guardCommand adds to the guard what a recorded command depends on.
 func (s *Speculation) guardCommand(f *fork, u *streamUse, c proto.Command, topics []*topic.Topic) {
-	guard := &s.StreamState.guard
+	guard := &s.streamState.guard
 	if add, ok := c.(*proto.StreamAdd); ok && add.Large != nil {
 		guard.Uploads = append(guard.Uploads, add.Large.Upload)
 	}
@@ -608,7 +608,7 @@ func (s *Speculation) loadParts(entry *proto.StreamEntry) error {
 	}
 	body := make([]byte, 0, l.Bytes)
 	for number := range l.Parts {
-		part, err := s.StreamState.Fork.loadPart(l, number)
+		part, err := s.streamState.Fork.loadPart(l, number)
 		if err != nil {
 			return err
 		}

@@ -399,15 +399,15 @@ func (t *Transaction) guard(c *proto.TransactionCommit) (err error) {
 	if err := sh.Err(); err != nil {
 		return err
 	}
-	c.StreamGuard = t.StreamState.guardAt(t.now)
-	if t.Conflict() || t.outdated() || t.StreamState.created > 0 && len(sh.Topics.ByName)+t.StreamState.created > limits.TopicsMax ||
+	c.StreamGuard = t.streamState.guardAt(t.now)
+	if t.Conflict() || t.outdated() || t.streamState.created > 0 && len(sh.Topics.ByName)+t.streamState.created > limits.TopicsMax ||
 		!apply.GuardHolds(sh, &c.StreamGuard) ||
 		slices.ContainsFunc(c.Requests, func(id proto.RequestID) bool { return !sh.Awaited(id) }) ||
 		slices.ContainsFunc(t.uploads, func(id uint64) bool { return sh.Uploads.ByID[id] == nil }) {
 		return errConflict
 	}
 	c.Rows = sh.Keyspace.Rows.Hash
-	for _, name := range order.SortedKeys(t.StreamState.names) {
+	for _, name := range order.SortedKeys(t.streamState.names) {
 		if topic := sh.Topics.ByName[name]; topic != nil {
 			c.Streams = append(c.Streams, proto.Watch{Key: name, Version: topic.Changed})
 		}

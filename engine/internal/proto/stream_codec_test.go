@@ -1,11 +1,11 @@
-package engine
+package proto
 
 import (
 	"reflect"
+	"strings"
 	"testing"
 	"time"
 
-	"tercet.dev/tercet/engine/internal/proto"
 	"tercet.dev/tercet/internal/codec"
 	"tercet.dev/tercet/internal/errs"
 )
@@ -18,13 +18,15 @@ func fieldsOf(words ...string) [][]byte {
 	return out
 }
 
+func callOf(line string) *Call { return &Call{Args: fieldsOf(strings.Fields(line)...)} }
+
 func sampleStreamCommands() map[string]Command {
 	id := func(ms, seq uint64) StreamID { return StreamID{Ms: ms, Seq: seq} }
 	return map[string]Command{
 		"xadd": &StreamAdd{Key: "s", Fields: fieldsOf("name", "v", "name", "")},
 		"xadd everything": &StreamAdd{Key: "s", By: AddExplicit, ID: id(1<<60, 2), NoCreate: true, Trim: Trim{By: TrimMaxLen, MaxLen: 10000, Approx: true, Limit: 100, Refs: Acked},
 			Token: "p i", Delay: time.Minute, Retention: time.Hour, Fields: fieldsOf()},
-		"xadd large":   &StreamAdd{Key: "s", Large: &Large{Upload: 3, Parts: 4, Bytes: 1 << 20, CRC: 5, Fields: true}, ContentType: proto.FieldsContentType},
+		"xadd large":   &StreamAdd{Key: "s", Large: &Large{Upload: 3, Parts: 4, Bytes: 1 << 20, CRC: 5, Fields: true}, ContentType: FieldsContentType},
 		"xadd several": &StreamAdd{Key: "s", Retention: time.Hour, Fields: fieldsOf("a", "1"), More: [][][]byte{fieldsOf("a", "2"), fieldsOf()}},
 		"xadd seq":     &StreamAdd{Key: "s", By: AddAutoSeq, ID: id(7, 0), Trim: Trim{By: TrimMinID, MinID: id(3, 4)}, Fields: fieldsOf("a", "\x00\xff")},
 		"xdel":         &StreamDelete{Key: "s", IDs: []StreamID{id(1, 2), id(3, 4)}},
@@ -53,7 +55,7 @@ func sampleStreamCommands() map[string]Command {
 		"uploaded":   &Uploaded{Upload: 7, Bytes: 5 << 20},
 		"blpop":      &BlockingCall{Call: Call{DB: 1, Args: fieldsOf("blpop", "k", "0")}},
 		"script":     &Script{Request: []byte("request")},
-		"effects": &proto.ScriptEffects{Position: 1, At: Stamp{Cluster: 2, Wall: 3}, Listed: true, Rows: 4, Streams: 5, Reads: []Watch{{Key: "k", Version: 6}},
+		"effects": &ScriptEffects{Position: 1, At: Stamp{Cluster: 2, Wall: 3}, Listed: true, Rows: 4, Streams: 5, Reads: []Watch{{Key: "k", Version: 6}},
 			Writes: codec.AppendBytes(nil, callOf("incr k").AppendTo(nil)), Reply: []byte("reply")},
 		"flush": &Flush{},
 		"exec": &Exec{Watches: []Watch{{Key: "k", Version: 9}}, Ops: []ExecOp{{Command: &StreamAdd{Key: "s", Fields: fieldsOf("a", "b")}},
@@ -62,14 +64,14 @@ func sampleStreamCommands() map[string]Command {
 }
 
 func sampleStreamResults() map[string]Result {
-	e := StreamEntry{ID: StreamID{Ms: 1, Seq: 2}, Fields: fieldsOf("a", "b"), Claimed: true, Idle: 5, Count: 6, Location: proto.EntryLocation{Topic: 7, Offset: 8, Loaded: true}}
-	large := StreamEntry{ID: StreamID{Ms: 1, Seq: 3}, Location: proto.EntryLocation{Topic: 7, Offset: 9, Loaded: true, Index: 10, Large: &Large{Topic: 1, Upload: 2, Parts: 3, Bytes: 4, CRC: 5, Fields: true}}}
+	e := StreamEntry{ID: StreamID{Ms: 1, Seq: 2}, Fields: fieldsOf("a", "b"), Claimed: true, Idle: 5, Count: 6, location: EntryLocation{Topic: 7, Offset: 8, Loaded: true}}
+	large := StreamEntry{ID: StreamID{Ms: 1, Seq: 3}, location: EntryLocation{Topic: 7, Offset: 9, Loaded: true, Index: 10, Large: &Large{Topic: 1, Upload: 2, Parts: 3, Bytes: 4, CRC: 5, Fields: true}}}
 	return map[string]Result{
 		"count": {Count: -1},
 		"large": {Stream: &StreamResult{Entries: []StreamEntry{large}}},
 		"stream": {Count: 3, Stream: &StreamResult{Reads: []StreamRead{{Key: "s", From: StreamID{Ms: 3, Seq: 4}, Cut: true, Entries: []StreamEntry{e, {ID: StreamID{Ms: 9, Seq: 9}, Deleted: true}}}},
 			Entries: []StreamEntry{e}, Deleted: []StreamID{{Ms: 5, Seq: 6}}, Next: StreamID{Ms: 7, Seq: 8}, Statuses: []int8{-1, 2}, Value: []byte{}}},
-		"exec": {Stream: &StreamResult{Exec: []ExecResult{{Result: Result{Code: errs.WrongType}}, {Read: true, Answer: &Answer{Stream: &StreamAnswer{Count: 4}}},
+		"exec": {Stream: &StreamResult{Exec: []ExecResult{{Result: Result{Code: errs.WrongType}}, {unrecorded: true, Answer: &Answer{Stream: &StreamAnswer{Count: 4}}},
 			{Result: Result{Stream: &StreamResult{Value: []byte("v")}}}}}},
 	}
 }

@@ -1,4 +1,4 @@
-package engine
+package proto
 
 import (
 	"os"
@@ -6,14 +6,10 @@ import (
 	"regexp"
 	"strconv"
 	"testing"
-
-	"tercet.dev/tercet/engine/internal/apply"
-	"tercet.dev/tercet/engine/internal/proto"
 )
 
-// TestKindTablesHaveNoGap: every Kind that the source declares has a row in both tables and a sample for the codec tests, and no
-// other number has a row.
-func TestKindTablesHaveNoGap(t *testing.T) {
+// TestKindTableHasNoGap checks that exactly the declared kinds have a row in the table and a sample for the codec tests.
+func TestKindTableHasNoGap(t *testing.T) {
 	var declared [256]string
 	files, _ := filepath.Glob("*.go")
 	constant := regexp.MustCompile(`(?m)^(?:\t|const )(Cmd\w+) +Kind = (\d+)`)
@@ -38,8 +34,8 @@ func TestKindTablesHaveNoGap(t *testing.T) {
 		}
 	}
 	for k, name := range declared {
-		if want := name != ""; (proto.Kinds[k].Decode != nil) != want || (apply.Appliers[k] != nil) != want || sampled[k] != want {
-			t.Errorf("kind %d %s: row in kinds %t, row in appliers %t, sample %t", k, name, proto.Kinds[k].Decode != nil, apply.Appliers[k] != nil, sampled[k])
+		if want := name != ""; (Kinds[k].Decode != nil) != want || sampled[k] != want {
+			t.Errorf("kind %d %s: row in kinds %t, sample %t", k, name, Kinds[k].Decode != nil, sampled[k])
 		}
 	}
 }

@@ -1,10 +1,9 @@
-package engine
+package proto
 
 import (
 	"strings"
 	"testing"
 
-	"tercet.dev/tercet/engine/internal/proto"
 	"tercet.dev/tercet/internal/codec"
 )
 
@@ -40,7 +39,7 @@ func TestConsumes(t *testing.T) {
 		"set k v":                                               producer,
 		"set cache " + strings.Repeat("v", 300) + " ex 5":       producer,
 	} {
-		exec, script := new(Exec), new(proto.ScriptEffects)
+		exec, script := new(Exec), new(ScriptEffects)
 		for line := range strings.SplitSeq(lines, "; ") {
 			exec.Ops = append(exec.Ops, ExecOp{Command: callOf(line)})
 			script.Writes = codec.AppendBytes(script.Writes, callOf(line).AppendTo(nil))

@@ -1,21 +1,21 @@
-package engine
+package session
 
 import (
 	"bytes"
 	"testing"
 	"time"
 
-	"tercet.dev/tercet/engine/internal/session"
+	"tercet.dev/tercet/engine/internal/proto"
 	"tercet.dev/tercet/internal/errs"
 )
 
-// TestOutcome: what an intake keeps of a result is all of it but for contents, in whichever form it is kept.
+// TestOutcome: a stored result round-trips, apart from payloads, in the compact form and in the encoded one.
 func TestOutcome(t *testing.T) {
-	grants := []Delivery{{ID: MessageID{Index: 7, Pos: 3}, Receipt: Receipt{Topic: 1, Group: 2, Offset: 9, Epoch: 4}, Stream: StreamID{Ms: 5, Seq: 6}, Count: 2, PublishedAt: 10, ExpiresAt: 11, LeaseUntil: 12}}
-	for name, r := range map[string]Result{
+	grants := []proto.Delivery{{ID: proto.MessageID{Index: 7, Pos: 3}, Receipt: proto.Receipt{Topic: 1, Group: 2, Offset: 9, Epoch: 4}, Stream: proto.StreamID{Ms: 5, Seq: 6}, Count: 2, PublishedAt: 10, ExpiresAt: 11, LeaseUntil: 12}}
+	for name, r := range map[string]proto.Result{
 		"nothing":                  {},
 		"refused":                  {Code: errs.InvalidName},
-		"published":                {Published: Published{Index: 3, Pos: 1, Count: 2, Offset: 8, Stream: StreamID{Ms: 1, Seq: 2}}},
+		"published":                {Published: proto.Published{Index: 3, Pos: 1, Count: 2, Offset: 8, Stream: proto.StreamID{Ms: 1, Seq: 2}}},
 		"given":                    {Deliveries: grants},
 		"acknowledged":             {Codes: make([]errs.Code, 10)},
 		"acknowledged in part":     {Codes: []errs.Code{errs.OK, errs.NotHolder, errs.OK}},
@@ -23,10 +23,10 @@ func TestOutcome(t *testing.T) {
 		"too many under way":       {Code: errs.ConcurrencyLimit, RetryAfter: time.Second, Inflight: 5},
 		"given and something more": {Deliveries: grants, RetryAfter: time.Second},
 	} {
-		var o session.Outcome
+		var o Outcome
 		o.Set(&r)
 		back := o.Result()
-		if want, got := AppendResult(nil, &r), AppendResult(nil, &back); !bytes.Equal(want, got) {
+		if want, got := proto.AppendResult(nil, &r), proto.AppendResult(nil, &back); !bytes.Equal(want, got) {
 			t.Errorf("%s: %+v came back as %+v", name, r, back)
 		}
 		if len(back.Codes) > 0 {
