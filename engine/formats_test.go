@@ -183,9 +183,9 @@ func TestClaimedLengths(t *testing.T) {
 			_, err := group.ParseChunk(group.New(topic.New("t", 1), "g", 1), 0, b)
 			return err
 		},
-		"intake": func(b []byte) error { _, err := session.ParseIntake(1, b); return err },
-		"topic":  func(b []byte) error { _, err := topic.ParseTopic(1, b); return err },
-		"group":  func(b []byte) error { _, err := group.ParseGroup(topic.New("t", 1), 1, b); return err },
+		"intake": func(b []byte) error { _, err := session.Parse(1, b); return err },
+		"topic":  func(b []byte) error { _, err := topic.Parse(1, b); return err },
+		"group":  func(b []byte) error { _, err := group.Parse(topic.New("t", 1), 1, b); return err },
 		"state":  func(b []byte) error { _, err := store.ParseState(b); return err },
 		"floor":  func(b []byte) error { _, err := topic.ParseFloor(b); return err },
 	}
@@ -235,8 +235,8 @@ func FuzzRows(f *testing.F) {
 				t.Fatalf("chunk %+v came back as %+v: %v", x, again, err)
 			}
 		}
-		if x, err := session.ParseIntake(1, b); err == nil {
-			if again, err := session.ParseIntake(1, x.AppendRow(nil)); err != nil || !bytes.Equal(again.AppendRow(nil), x.AppendRow(nil)) {
+		if x, err := session.Parse(1, b); err == nil {
+			if again, err := session.Parse(1, x.AppendRow(nil)); err != nil || !bytes.Equal(again.AppendRow(nil), x.AppendRow(nil)) {
 				t.Fatalf("intake came back differently: %v", err)
 			}
 		}
@@ -256,9 +256,9 @@ func FuzzRows(f *testing.F) {
 			}
 		}
 		_ = idempotency.ParseKeys(b, dedup.Bucket{Class: 9, Epoch: 99}, func(*dedup.Entry) bool { return true })
-		_, _ = document.ParseDocument(b)
-		_, _ = topic.ParseTopic(1, b)
-		_, _ = group.ParseGroup(topic.New("t", 1), 1, b)
+		_, _ = document.Parse(b)
+		_, _ = topic.Parse(1, b)
+		_, _ = group.Parse(topic.New("t", 1), 1, b)
 		_, _ = topic.ParseFloor(b)
 	})
 }

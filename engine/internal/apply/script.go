@@ -54,7 +54,7 @@ func applyScriptEffects(sh *shard.Shard, r proto.Reader, end uint32, res *proto.
 		res.Code = errs.BadRequest
 		return nil
 	}
-	k := sh.Keyspace.KeyspaceAt(0, c.At.Cluster)
+	k := sh.Keyspace.At(0, c.At.Cluster)
 	k.Wall, k.Room = c.At.Wall, math.MaxInt
 	if !upToDate(sh, k, c) {
 		res.Code, res.Parked = errs.KeyChanged, true

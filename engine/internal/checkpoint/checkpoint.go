@@ -135,7 +135,7 @@ func checkpointLocked(sh *shard.Shard) (proto.Meta, error) {
 		sh.Fail(err)
 		return proto.Meta{}, err
 	}
-	sh.Keyspace.CompactKeyspace(s.Stamp.Cluster)
+	sh.Keyspace.Compact(s.Stamp.Cluster)
 	return s.Meta(), nil
 }
 

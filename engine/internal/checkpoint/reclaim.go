@@ -27,7 +27,7 @@ func NeedsReclaim(ks *keyspace.State, now int64) bool {
 	ks.Mu.RLock()
 	due := ks.Packs.Unfinished() && since >= store.ReclaimEvery/10 || since >= store.ReclaimEvery && (ks.Packs.Expired(now-store.ExpiryUnit) || ks.Packs.ScanDue(now, pressure))
 	ks.Mu.RUnlock()
-	return due || since >= store.ReclaimEvery && ks.KeyspaceGarbage(now) || since >= store.ReclaimRowsEvery && (ks.AnyExpired(store.RowLargeExpiry, now) || ks.AnyExpired(store.RowStagedExpiry, now))
+	return due || since >= store.ReclaimEvery && ks.Garbage(now) || since >= store.ReclaimRowsEvery && (ks.AnyExpired(store.RowLargeExpiry, now) || ks.AnyExpired(store.RowStagedExpiry, now))
 }
 
 // DiskUsage implements Engine.DiskUsage.

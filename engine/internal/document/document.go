@@ -92,7 +92,7 @@ func (d *document) appendRow(b []byte) []byte {
 	return append(b, d.value...)
 }
 
-func ParseDocument(row []byte) (*document, error) {
+func Parse(row []byte) (*document, error) {
 	r := proto.NewReader(row)
 	if v := r.Byte(); v != store.RowVersion {
 		return nil, store.RowError(store.RowDocument, v)
@@ -151,7 +151,7 @@ func (dt *Tables) loadDocument(rowKey, row []byte) error {
 	if !ok {
 		return proto.ErrMalformed
 	}
-	d, err := ParseDocument(row)
+	d, err := Parse(row)
 	if err != nil {
 		return err
 	}

@@ -621,7 +621,7 @@ func (gs *Set) Remove(t *topic.Topic, b *block.Block, off uint64) error {
 	return nil
 }
 
-func ParseGroup(t *topic.Topic, inc uint64, row []byte) (*Group, error) {
+func Parse(t *topic.Topic, inc uint64, row []byte) (*Group, error) {
 	r := proto.NewReader(row)
 	if v := r.Byte(); v != store.RowVersion {
 		return nil, store.RowError(store.RowGroup, v)
@@ -650,7 +650,7 @@ func ParseGroup(t *topic.Topic, inc uint64, row []byte) (*Group, error) {
 
 func (gs *Set) Add(t *topic.Topic, g *Group) {
 	if t.Attached == nil {
-		t.Attached = &TopicGroups{ByName: make(map[string]*Group), ByInc: make(map[uint64]*Group)}
+		t.Attached = &List{ByName: make(map[string]*Group), ByInc: make(map[uint64]*Group)}
 	}
 	Of(t).ByName[g.Name] = g
 	Of(t).ByInc[g.Inc] = g

@@ -87,7 +87,7 @@ func (gs *Set) Load() error {
 		if t == nil {
 			return fmt.Errorf("group %d of unknown topic %d: %w", ginc, tinc, proto.ErrMalformed)
 		}
-		g, err := ParseGroup(t, ginc, v)
+		g, err := Parse(t, ginc, v)
 		if err != nil {
 			return err
 		}
@@ -110,7 +110,7 @@ func (gs *Set) Load() error {
 }
 
 // AppendHash appends the groups as of now, in the canonical encoding that the state hash covers.
-func (s *TopicGroups) AppendHash(b []byte, now int64) []byte {
+func (s *List) AppendHash(b []byte, now int64) []byte {
 	var row []byte
 	b = binary.AppendUvarint(b, uint64(len(s.ByInc)))
 	for _, inc := range order.SortedKeys(s.ByInc) {

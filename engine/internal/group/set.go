@@ -56,8 +56,8 @@ func (gs *Set) Reset() {
 // Begin prepares for an entry.
 func (gs *Set) Begin() { gs.Touched, gs.done = gs.Touched[:0], gs.done[:0] }
 
-// TopicGroups holds the groups of one topic.
-type TopicGroups struct {
+// List holds the groups of one topic.
+type List struct {
 	ByName  map[string]*Group
 	ByInc   map[uint64]*Group
 	Waiting []*Group // the groups with long polls
@@ -65,11 +65,11 @@ type TopicGroups struct {
 }
 
 // noGroups stands for the groups of a topic that has never had one. It is not written to.
-var noGroups TopicGroups
+var noGroups List
 
 // Of returns the groups of a topic.
-func Of(t *topic.Topic) *TopicGroups {
-	if groups, ok := t.Attached.(*TopicGroups); ok {
+func Of(t *topic.Topic) *List {
+	if groups, ok := t.Attached.(*List); ok {
 		return groups
 	}
 	return &noGroups

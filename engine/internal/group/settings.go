@@ -39,7 +39,7 @@ func (g *Group) Held(b *block.Block, i uint32) int64 {
 	return max(s.NotBefore, b.PublishedAt(i)+s.InitialDelay.Milliseconds())
 }
 
-func ValidGroupSettings(level uint32, s *proto.GroupSettings, also string) bool {
+func ValidSettings(level uint32, s *proto.GroupSettings, also string) bool {
 	return settings.Groups.Accepts(level, s, s.Extra, also) && s.ParkedRetention <= limits.ParkedRetentionMax &&
 		len(s.Deployment) <= limits.NameBytesMax && (s.Deployment == "" || len(s.ExcludeDeployments) == 0) &&
 		len(s.ExcludeDeployments) <= limits.DeploymentsPerGroupMax &&
@@ -52,7 +52,7 @@ func (gs *Set) Configure(g *Group, own, override *proto.GroupSettings) (errs.Cod
 	s := own
 	if override != nil {
 		layers = &proto.SettingsLayers{Own: *own, Override: *override}
-		if s = proto.EffectiveSettings(layers); !ValidGroupSettings(gs.Level, s, "") {
+		if s = proto.EffectiveSettings(layers); !ValidSettings(gs.Level, s, "") {
 			return errs.BadRequest, nil
 		}
 	}

@@ -48,9 +48,9 @@ func (x *Index) upcoming(dep uint64, limit int, now int64) (found []*keyQueue) {
 	return found
 }
 
-// PeekKeyed is peek for a keyed group. It lists messages whose leases have ended since the last entry, then the next message of each
+// Peek is peek for a keyed group. It lists messages whose leases have ended since the last entry, then the next message of each
 // key, then further messages of keys that allow more leases. A receive may return the same messages in another order.
-func PeekKeyed(gs *group.Set, g *group.Group, dep uint64, limit int, now int64) (a proto.Answer, sizes []uint64) {
+func Peek(gs *group.Set, g *group.Group, dep uint64, limit int, now int64) (a proto.Answer, sizes []uint64) {
 	x := indexOf(gs, g)
 	if g.Paused() || !gs.HasRoomAt(g, now) {
 		return a, nil
@@ -93,8 +93,8 @@ func PeekKeyed(gs *group.Set, g *group.Group, dep uint64, limit int, now int64) 
 	return a, sizes
 }
 
-// NewestKeyed is newestUndelivered for a keyed group. It looks at the end of the heap, where the latest ranks are.
-func NewestKeyed(gs *group.Set, g *group.Group, dep uint64, now int64) (newest *proto.Story) {
+// Newest is newestUndelivered for a keyed group. It looks at the end of the heap, where the latest ranks are.
+func Newest(gs *group.Set, g *group.Group, dep uint64, now int64) (newest *proto.Story) {
 	x := indexOf(gs, g)
 	ranked := x.ranked(dep)
 	for _, q := range ranked[max(len(ranked)-group.SkipsMax, 0):] {

@@ -53,8 +53,8 @@ func NoticePublish(gs *group.Set, t *topic.Topic) {
 	}
 }
 
-// ReceiveKeyed leases the next messages of a keyed group, both new ones and retries.
-func ReceiveKeyed(gs *group.Set, g *group.Group, v *proto.ReceiveView, ds []proto.Delivery, room int, bytes *proto.ReplyBudget) ([]proto.Delivery, error) {
+// Receive leases the next messages of a keyed group, both new ones and retries.
+func Receive(gs *group.Set, g *group.Group, v *proto.ReceiveView, ds []proto.Delivery, room int, bytes *proto.ReplyBudget) ([]proto.Delivery, error) {
 	now, dep := gs.Stamp.Cluster, gs.Topics.DeploymentOf(v.Deployment)
 	x := LookAhead(gs, g, false)
 	if g.Horizon < g.Topic.Next && x.nextAt(dep) > now && lookAheadRoom(gs.Topics, g, false) <= 0 {
@@ -88,11 +88,11 @@ func ReceiveKeyed(gs *group.Set, g *group.Group, v *proto.ReceiveView, ds []prot
 			x.takeTurn(q.key)
 		}
 	}
-	return ds, PassKeyed(gs, g)
+	return ds, Pass(gs, g)
 }
 
-// PassKeyed advances a keyed group's cursors over the messages that it has delivered.
-func PassKeyed(gs *group.Set, g *group.Group) error {
+// Pass advances a keyed group's cursors over the messages that it has delivered.
+func Pass(gs *group.Set, g *group.Group) error {
 	now := gs.Stamp.Cluster
 	for left := gs.ScanLimit(); left > 0; gs.Pager.Trim() {
 		b, from, err := backlog.AtCursor(gs.Topics, g, now)
@@ -142,8 +142,8 @@ func Admits(gs *group.Set, g *group.Group, b *block.Block, i uint32) bool {
 	return false
 }
 
-// DeliverableKeyed is deliverable for a keyed group that is not paused.
-func DeliverableKeyed(gs *group.Set, g *group.Group, dep uint64, now int64) bool {
+// Deliverable is deliverable for a keyed group that is not paused.
+func Deliverable(gs *group.Set, g *group.Group, dep uint64, now int64) bool {
 	x := indexOf(gs, g)
 	if g.NextRoom() <= now {
 		return true
@@ -151,8 +151,8 @@ func DeliverableKeyed(gs *group.Set, g *group.Group, dep uint64, now int64) bool
 	return gs.HasRoom(g) && (x.nextAt(dep) <= now || x.expiries.Due(now) || g.Horizon < g.Topic.Next && lookAheadRoom(gs.Topics, g, true) > 0)
 }
 
-// NextKeyed returns the first time after now at which a keyed group's message becomes due for a waiting long poll, or never.
-func NextKeyed(gs *group.Set, g *group.Group, now int64) int64 {
+// Next returns the first time after now at which a keyed group's message becomes due for a waiting long poll, or never.
+func Next(gs *group.Set, g *group.Group, now int64) int64 {
 	x, at := indexOf(gs, g), int64(order.Never)
 	for _, d := range g.AwaitedDeployments() {
 		if next := x.nextAt(proto.Deployment(d)); next > now {

@@ -208,7 +208,7 @@ func keyspaceStats(ks *keyspace.State) proto.Keyspace {
 	if ks.Err() != nil {
 		return out
 	}
-	k := ks.KeyspaceAt(0, ks.Stamp.Cluster)
+	k := ks.At(0, ks.Stamp.Cluster)
 	sampled, left := 0, 0.0
 	for db := range out.DBs {
 		keys, expiring, err := k.Count(db)

@@ -13,8 +13,8 @@ import (
 	"tercet.dev/tercet/internal/limits"
 )
 
-// DescribeKeyspace implements Engine.Keyspace.
-func DescribeKeyspace(ks *keyspace.State) proto.Keyspace {
+// Stats implements Engine.Keyspace.
+func Stats(ks *keyspace.State) proto.Keyspace {
 	ks.Mu.RLock()
 	defer ks.Mu.RUnlock()
 	defer ks.RecoverPageFault(nil)

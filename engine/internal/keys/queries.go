@@ -86,7 +86,7 @@ func ReadSmall(sh *shard.Shard, q *proto.Query, out *proto.StreamAnswer) (lapsed
 		return 0, err
 	}
 	defer sh.RecoverPageFault(&err)
-	k := sh.Keyspace.KeyspaceAt(0, max(q.Now, sh.Stamp.Cluster))
+	k := sh.Keyspace.At(0, max(q.Now, sh.Stamp.Cluster))
 	k.Budget = &kv.Budget{Command: limits.StepWorkMax}
 	if err = (Access{k, sh}).Answer(q, out); k.Budget.Exceeded {
 		err = ErrLargeRead
@@ -104,7 +104,7 @@ func ReadLarge(ks *keyspace.State, q *proto.Query, out *proto.StreamAnswer) (lap
 		return 0, err
 	}
 	ks.Mu.Lock()
-	k, snapshot := ks.KeyspaceAt(0, max(q.Now, ks.Stamp.Cluster)), ks.Rows.Snapshot()
+	k, snapshot := ks.At(0, max(q.Now, ks.Stamp.Cluster)), ks.Rows.Snapshot()
 	ks.Mu.Unlock()
 	defer func() {
 		ks.Mu.Lock()

@@ -24,8 +24,8 @@ type keyspaceCompactor struct {
 // limit is needed because Pebble may overestimate the garbage.
 const compactRate = 5 << 10
 
-// KeyspaceGarbage reports whether compacting the keyspace is worthwhile at cluster time now. DBMu is held.
-func (ks *State) KeyspaceGarbage(now int64) bool {
+// Garbage reports whether compacting the keyspace is worthwhile at cluster time now. DBMu is held.
+func (ks *State) Garbage(now int64) bool {
 	c := &ks.Compactor
 	since := now - c.began.Load()
 	if c.settled.Load() || c.running.Load() || since < store.ReclaimEvery {
@@ -44,10 +44,10 @@ func (ks *State) KeyspaceGarbage(now int64) bool {
 	return 2*urgency*garbage >= stored && stored-garbage <= store.FreeBytes(ks.Config.FS, ks.Config.Dir)/2
 }
 
-// CompactKeyspace starts a compaction if one is worthwhile. It follows a checkpoint, with CheckpointMu and DBMu held, but later checkpoints
+// Compact starts a compaction if one is worthwhile. It follows a checkpoint, with CheckpointMu and DBMu held, but later checkpoints
 // do not wait for it.
-func (ks *State) CompactKeyspace(now int64) {
-	if !ks.KeyspaceGarbage(now) {
+func (ks *State) Compact(now int64) {
+	if !ks.Garbage(now) {
 		return
 	}
 	c, db := &ks.Compactor, ks.DB

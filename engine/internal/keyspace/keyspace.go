@@ -127,8 +127,8 @@ func (ks *State) AppendHash(b []byte) []byte {
 	return ks.Halt.append(binary.AppendUvarint(b, ks.Uploads.Staged.Upload))
 }
 
-// KeyspaceAt returns a database at a cluster time. mu is held, exclusively if anything is to change.
-func (ks *State) KeyspaceAt(db int, now int64) *kv.Keyspace {
+// At returns a database at a cluster time. mu is held, exclusively if anything is to change.
+func (ks *State) At(db int, now int64) *kv.Keyspace {
 	var seed [24]byte
 	binary.LittleEndian.PutUint64(seed[0:], ks.Chain)
 	binary.LittleEndian.PutUint64(seed[8:], ks.Rows.Hash)
@@ -140,11 +140,11 @@ func (ks *State) KeyspaceAt(db int, now int64) *kv.Keyspace {
 }
 
 // Writer returns the keyspace as of the entry being applied.
-func (ks *State) Writer() *kv.Keyspace { return ks.KeyspaceAt(0, ks.Stamp.Cluster) }
+func (ks *State) Writer() *kv.Keyspace { return ks.At(0, ks.Stamp.Cluster) }
 
 // Stat looks a qualified name up in the rows.
 func (ks *State) Stat(name string, now int64) kv.Stat {
-	s, err := ks.KeyspaceAt(0, now).Stat(store.KeyOf(name))
+	s, err := ks.At(0, now).Stat(store.KeyOf(name))
 	store.MustRead(err)
 	return s
 }

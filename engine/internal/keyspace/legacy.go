@@ -145,7 +145,7 @@ func (ks *State) Exists(name string) bool {
 // Version returns what WATCH compares: the Raft index of the key's last change. For a missing key
 // it is the last index at which any key in the same hash bucket was created or deleted.
 func (ks *State) Version(name string, now int64) uint64 {
-	if t := ks.Topics.TopicAt(name, now); t != nil {
+	if t := ks.Topics.ByNameAt(name, now); t != nil {
 		return t.Changed
 	}
 	if ks.Level >= feature.Level3 {
@@ -194,7 +194,7 @@ func (ks *State) FindStream(key string) (*topic.Topic, errs.Code) {
 func (ks *State) KeyInfo(name string, now int64) proto.KeyInfo {
 	k := proto.KeyInfo{Name: name, TTL: -1, Version: ks.Version(name, now)}
 	var at, wall int64
-	if t := ks.Topics.TopicAt(name, now); t != nil {
+	if t := ks.Topics.ByNameAt(name, now); t != nil {
 		k.Type, at, wall = proto.KeyStream, t.ExpireAt, t.ExpireWall
 	} else if s := ks.StringAt(name, now); s != nil {
 		k.Type, at, wall = proto.KeyString, s.ExpireAt, s.ExpireWall
@@ -221,10 +221,10 @@ func (ks *State) hasKey(k keyName) bool {
 	return s != nil && s.Inc == k.inc
 }
 
-// SortedKeyspace returns the keys sorted by incarnation. Unless whole is set, it may return a stale
+// SortedNames returns the keys sorted by incarnation. Unless whole is set, it may return a stale
 // cached list, which can include deleted keys and lack newer ones (all with higher incarnations).
 // Rebuilding the list adds its length to work.
-func (ks *State) SortedKeyspace(whole bool, work *int) (keys []keyName, isWhole bool) {
+func (ks *State) SortedNames(whole bool, work *int) (keys []keyName, isWhole bool) {
 	ks.scanMu.Lock()
 	defer ks.scanMu.Unlock()
 	changing := ks.Applying && ks.Absent == ks.Index // keys can change again within this entry without a new version
@@ -257,7 +257,7 @@ func (ks *State) SortedKeyspace(whole bool, work *int) (keys []keyName, isWhole 
 const scanWork = 1 << 22
 
 func (ks *State) ScanKeys(s *proto.StreamQuery, now int64, out *proto.StreamAnswer) error {
-	keys, whole := ks.SortedKeyspace(s.Count == 0, proto.AnswerWork(out))
+	keys, whole := ks.SortedNames(s.Count == 0, proto.AnswerWork(out))
 	count := s.Count
 	if count == 0 {
 		count = math.MaxUint64
@@ -268,7 +268,7 @@ func (ks *State) ScanKeys(s *proto.StreamQuery, now int64, out *proto.StreamAnsw
 	behind := func() int { return sort.Search(len(keys), func(i int) bool { return keys[i].inc > last }) }
 	for i := behind(); ; i++ {
 		if i == len(keys) && !whole {
-			keys, whole = ks.SortedKeyspace(true, proto.AnswerWork(out))
+			keys, whole = ks.SortedNames(true, proto.AnswerWork(out))
 			i = behind()
 		}
 		if i == len(keys) {

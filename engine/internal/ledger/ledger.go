@@ -21,8 +21,8 @@ type Ledger struct {
 // Credit says that n offsets in [from, to) are accounted for.
 type Credit struct{ From, To, N uint64 }
 
-// CreditsMax bounds a ledger. Beyond it neighbouring credits merge, which delays the count of a loss but does not change the total.
-const CreditsMax = 64
+// creditsMax bounds a ledger. Beyond it neighbouring credits merge, which delays the count of a loss but does not change the total.
+const creditsMax = 64
 
 func (c Credit) full() bool { return c.N == c.To-c.From }
 
@@ -58,7 +58,7 @@ func (l *Ledger) insert(i int, c Credit) {
 		l.Credits[i-1].To, l.Credits[i-1].N = c.To, l.Credits[i-1].N+c.N
 		return
 	}
-	if l.Credits = slices.Insert(l.Credits, i, c); len(l.Credits) <= CreditsMax {
+	if l.Credits = slices.Insert(l.Credits, i, c); len(l.Credits) <= creditsMax {
 		return
 	}
 	s, k := l.Credits, 0
@@ -116,7 +116,7 @@ func (l *Ledger) Append(b []byte) []byte {
 func Parse(r *proto.Reader) Ledger {
 	l := Ledger{Low: r.UpTo(1 << 62)}
 	at := l.Low
-	for range r.UpTo(CreditsMax) {
+	for range r.UpTo(creditsMax) {
 		from := at + r.UpTo(1<<62-at)
 		at = from + r.UpTo(1<<62-from)
 		l.Credits = append(l.Credits, Credit{from, at, r.UpTo(at - from)})

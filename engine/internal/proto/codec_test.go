@@ -123,7 +123,7 @@ func goldenVectors() map[string][]byte {
 			Groups: []GroupStory{{Group: "g", State: StateParked, Count: 3, LeasedAt: 1, LeasedUntil: 2, NextAt: 3, ParkedAt: 4, Reason: ParkLeaseExpired, Error: "x", Consumer: "y", By: "z"}}},
 		Last: "after", Refusal: &Result{Code: errs.NotYetVisible, RetryAfter: time.Second}}
 	out["answer"] = AppendAnswer(nil, &a)
-	losses := GroupInfo{Name: "g", Lost: Lost{n: [LossReasons]uint64{1, 2, 3, 4, 5, 6, 7}}, LostAt: 8, Layers: &SettingsLayers{Own: GroupSettings{Park: true}, Override: GroupSettings{MaxDeliveries: 3}}}
+	losses := GroupInfo{Name: "g", Lost: Lost{n: [lossReasons]uint64{1, 2, 3, 4, 5, 6, 7}}, LostAt: 8, Layers: &SettingsLayers{Own: GroupSettings{Park: true}, Override: GroupSettings{MaxDeliveries: 3}}}
 	out["answer losses"] = AppendAnswer(nil, &Answer{Groups: []GroupInfo{losses}})
 	out["answer stream"] = AppendAnswer(nil, &Answer{Stream: sampleStreamAnswer()})
 	for name, r := range sampleStreamResults() {

@@ -25,16 +25,16 @@ const (
 	// LostDropped: it was a dead letter that was dropped.
 	LostDropped
 
-	LossReasons = iota
+	lossReasons = iota
 	// NotLost marks a removal from the unsettled set that is not a loss, for example because the message will be delivered again.
-	NotLost LossReason = LossReasons
+	NotLost LossReason = lossReasons
 )
 
-var lossNames = [LossReasons]string{"expired", "max_deliveries", "dead_letter_expired", "removed", "purged", "skipped", "dropped"}
+var lossNames = [lossReasons]string{"expired", "max_deliveries", "dead_letter_expired", "removed", "purged", "skipped", "dropped"}
 
 // String returns the reason's stable name.
 func (r LossReason) String() string {
-	if r >= LossReasons {
+	if r >= lossReasons {
 		return "unknown"
 	}
 	return lossNames[r]
@@ -44,10 +44,10 @@ func (r LossReason) String() string {
 func (r LossReason) Requested() bool { return r == LostPurged || r == LostSkipped || r == LostDropped }
 
 // Lost counts the messages that left a group without an acknowledgement, from feature level 4 on.
-type Lost struct{ n [LossReasons]uint64 }
+type Lost struct{ n [lossReasons]uint64 }
 
 // LossCounts returns the counters of l, indexed by LossReason.
-func LossCounts(l *Lost) *[LossReasons]uint64 { return &l.n }
+func LossCounts(l *Lost) *[lossReasons]uint64 { return &l.n }
 
 // All yields every reason with its count.
 func (l Lost) All() iter.Seq2[LossReason, uint64] {
@@ -69,7 +69,7 @@ func (l Lost) Total() (total uint64) {
 }
 
 func AppendLost(b []byte, l *Lost) []byte {
-	b = append(b, LossReasons)
+	b = append(b, lossReasons)
 	for _, n := range l.n {
 		b = binary.AppendUvarint(b, n)
 	}
@@ -77,7 +77,7 @@ func AppendLost(b []byte, l *Lost) []byte {
 }
 
 func (r *Reader) Lost() (l Lost) {
-	for why := range r.UpTo(LossReasons) {
+	for why := range r.UpTo(lossReasons) {
 		l.n[why] = r.Uvarint()
 	}
 	return l

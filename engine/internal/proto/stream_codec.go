@@ -655,7 +655,7 @@ func WithoutPayloads(s *StreamResult) *StreamResult {
 func entriesWithoutPayloads(list []StreamEntry) []StreamEntry {
 	out := slices.Clone(list)
 	for i := range out {
-		out[i].Fields, out[i].location.Loaded, out[i].location.Large = nil, false, nil
+		out[i].Fields, out[i].location.loaded, out[i].location.Large = nil, false, nil
 	}
 	return out
 }
@@ -705,7 +705,7 @@ func appendStreamEntries(b []byte, list []StreamEntry) []byte {
 	for i := range list {
 		s := &list[i]
 		b = AppendStreamID(b, s.ID)
-		b = append(b, Bit(s.Deleted, entryDeleted)|Bit(s.Claimed, entryClaimed)|Bit(s.location.Loaded, entryLoaded)|Bit(s.location.StagedIndex != 0, entryStaged)|Bit(s.location.Large != nil, entryLarge))
+		b = append(b, Bit(s.Deleted, entryDeleted)|Bit(s.Claimed, entryClaimed)|Bit(s.location.loaded, entryLoaded)|Bit(s.location.StagedIndex != 0, entryStaged)|Bit(s.location.Large != nil, entryLarge))
 		if s.Claimed {
 			b = codec.AppendVarint(b, s.Idle)
 			b = binary.AppendUvarint(b, s.Count)
@@ -716,11 +716,11 @@ func appendStreamEntries(b []byte, list []StreamEntry) []byte {
 			b = binary.AppendUvarint(b, s.location.StagedIndex)
 			b = binary.AppendUvarint(b, uint64(s.location.StagedPos))
 		}
-		if s.location.Loaded {
+		if s.location.loaded {
 			b = AppendFields(b, s.Fields)
 		}
 		if s.location.Large != nil {
-			b = binary.AppendUvarint(b, s.location.Index)
+			b = binary.AppendUvarint(b, s.location.index)
 			b = s.location.Large.appendWhole(b)
 		}
 	}
@@ -736,7 +736,7 @@ func (r *Reader) streamEntries() []StreamEntry {
 	for range n {
 		s := StreamEntry{ID: r.StreamID()}
 		f := r.Flags(entryFlags)
-		s.Deleted, s.Claimed, s.location.Loaded = f&entryDeleted != 0, f&entryClaimed != 0, f&entryLoaded != 0
+		s.Deleted, s.Claimed, s.location.loaded = f&entryDeleted != 0, f&entryClaimed != 0, f&entryLoaded != 0
 		if s.Claimed {
 			s.Idle, s.Count = r.Varint(), r.Uvarint()
 		}
@@ -744,7 +744,7 @@ func (r *Reader) streamEntries() []StreamEntry {
 		if f&entryStaged != 0 {
 			s.location.StagedIndex, s.location.StagedPos = r.Uvarint(), uint32(r.UpTo(1<<32-1))
 		}
-		if s.location.Loaded {
+		if s.location.loaded {
 			k := r.Count(1)
 			if k > 0 {
 				s.Fields = make([][]byte, k)
@@ -754,7 +754,7 @@ func (r *Reader) streamEntries() []StreamEntry {
 			}
 		}
 		if f&entryLarge != 0 {
-			s.location.Index = r.Uvarint()
+			s.location.index = r.Uvarint()
 			s.location.Large = r.large()
 		}
 		if r.Failed {

@@ -64,8 +64,8 @@ func sampleStreamCommands() map[string]Command {
 }
 
 func sampleStreamResults() map[string]Result {
-	e := StreamEntry{ID: StreamID{Ms: 1, Seq: 2}, Fields: fieldsOf("a", "b"), Claimed: true, Idle: 5, Count: 6, location: EntryLocation{Topic: 7, Offset: 8, Loaded: true}}
-	large := StreamEntry{ID: StreamID{Ms: 1, Seq: 3}, location: EntryLocation{Topic: 7, Offset: 9, Loaded: true, Index: 10, Large: &Large{Topic: 1, Upload: 2, Parts: 3, Bytes: 4, CRC: 5, Fields: true}}}
+	e := StreamEntry{ID: StreamID{Ms: 1, Seq: 2}, Fields: fieldsOf("a", "b"), Claimed: true, Idle: 5, Count: 6, location: EntryLocation{Topic: 7, Offset: 8, loaded: true}}
+	large := StreamEntry{ID: StreamID{Ms: 1, Seq: 3}, location: EntryLocation{Topic: 7, Offset: 9, loaded: true, index: 10, Large: &Large{Topic: 1, Upload: 2, Parts: 3, Bytes: 4, CRC: 5, Fields: true}}}
 	return map[string]Result{
 		"count": {Count: -1},
 		"large": {Stream: &StreamResult{Entries: []StreamEntry{large}}},

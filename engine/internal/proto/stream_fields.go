@@ -401,7 +401,7 @@ func CloneFields(fields [][]byte) [][]byte {
 func EntryDeliveries(list []*StreamEntry) ([]Delivery, []*StreamEntry) {
 	ds, todo := make([]Delivery, 0, len(list)), make([]*StreamEntry, 0, len(list))
 	for _, s := range list {
-		if s.location.Topic != 0 && !s.location.Loaded && !s.Deleted {
+		if s.location.Topic != 0 && !s.location.loaded && !s.Deleted {
 			d := Delivery{Receipt: Receipt{Topic: s.location.Topic, Offset: s.location.Offset}, source: deliverySource{asFields: true}}
 			if s.location.StagedIndex != 0 {
 				d.ID = MessageID{Index: s.location.StagedIndex, Pos: s.location.StagedPos, Kind: KindDelayed}
@@ -418,14 +418,14 @@ func LoadedEntries(ds []Delivery, todo []*StreamEntry, err error) error {
 		return err
 	}
 	for i, s := range todo {
-		s.location.Loaded = true
+		s.location.loaded = true
 		if ds[i].Gone {
 			s.Deleted = true
 			continue
 		}
 		s.Fields = ds[i].source.Fields
 		if ds[i].Large != nil {
-			s.location.Large, s.location.Index = ds[i].Large, ds[i].source.Index
+			s.location.Large, s.location.index = ds[i].Large, ds[i].source.Index
 		}
 	}
 	return nil
@@ -472,7 +472,7 @@ func (s *StreamEntry) Parts() *Delivery {
 	if s.location.Large == nil {
 		return nil
 	}
-	return &Delivery{ID: MessageID{Index: s.location.Index}, Large: s.location.Large}
+	return &Delivery{ID: MessageID{Index: s.location.index}, Large: s.location.Large}
 }
 
 // SetBody completes a large entry's fields from its concatenated parts. It takes ownership of body.

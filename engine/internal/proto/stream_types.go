@@ -458,11 +458,11 @@ type EntryLocation struct {
 	// others.
 	StagedIndex uint64
 	StagedPos   uint32
-	Loaded      bool
+	loaded      bool
 	// Large describes the parts of a large entry. A node has them once it has applied Raft index
 	// index.
 	Large *Large
-	Index uint64
+	index uint64
 }
 
 // LocationOf returns the private fields of s.
@@ -768,5 +768,5 @@ func PrevID(id StreamID) StreamID {
 // before the expiry and after the deletion.
 const LapsedVersion = 1 << 63
 
-// IdsLeft reports whether at least n stream IDs exist above id.
-func IdsLeft(id StreamID, n uint64) bool { return id.Ms < math.MaxUint64 || id.Seq <= math.MaxUint64-n }
+// IDsLeft reports whether at least n stream IDs exist above id.
+func IDsLeft(id StreamID, n uint64) bool { return id.Ms < math.MaxUint64 || id.Seq <= math.MaxUint64-n }

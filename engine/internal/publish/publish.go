@@ -109,9 +109,9 @@ func (pb *Publisher) PublishAt(t *topic.Topic, at proto.StreamID, res *proto.Res
 			return err
 		}
 	}
-	id, ok := t.NextStreamID(uint64(pb.CommandTime().Wall), pb.IdsNeeded(t, n))
+	id, ok := t.NextStreamID(uint64(pb.CommandTime().Wall), pb.IDsNeeded(t, n))
 	if at != (proto.StreamID{}) {
-		id, ok = at, proto.IdsLeft(at, pb.IdsNeeded(t, 0))
+		id, ok = at, proto.IDsLeft(at, pb.IDsNeeded(t, 0))
 	}
 	if !ok {
 		res.Code = errs.StreamExhausted
@@ -189,7 +189,7 @@ func (pb *Publisher) PublishAt(t *topic.Topic, at proto.StreamID, res *proto.Res
 func (pb *Publisher) PublishEach(t *topic.Topic, _ proto.StreamID, res *proto.Result) error {
 	heads := pb.Records
 	defer func() { pb.Records = heads }()
-	id, ok := t.NextStreamID(uint64(pb.CommandTime().Wall), pb.IdsNeeded(t, len(heads)))
+	id, ok := t.NextStreamID(uint64(pb.CommandTime().Wall), pb.IDsNeeded(t, len(heads)))
 	if !ok {
 		res.Code = errs.StreamExhausted
 		return nil
@@ -335,9 +335,9 @@ func (pb *Publisher) classify(t *topic.Topic, res *proto.Result) (plain int, err
 	return plain, nil
 }
 
-// IdsNeeded returns how many stream IDs must remain to add n messages. It reserves one for each delayed message, which gets its ID when it is
+// IDsNeeded returns how many stream IDs must remain to add n messages. It reserves one for each delayed message, which gets its ID when it is
 // due and would otherwise be lost.
-func (pb *Publisher) IdsNeeded(t *topic.Topic, n int) uint64 {
+func (pb *Publisher) IDsNeeded(t *topic.Topic, n int) uint64 {
 	if pb.Level < feature.Level2 {
 		return uint64(n)
 	}

@@ -163,7 +163,7 @@ func peek(gs *group.Set, t *topic.Topic, g *group.Group, deployed string, limit 
 	}
 	dep := proto.Deployment(deployed)
 	if g != nil && group.ByKey(&g.Settings) {
-		a, sizes = keyed.PeekKeyed(gs, g, dep, limit, now)
+		a, sizes = keyed.Peek(gs, g, dep, limit, now)
 		return a, sizes, nil
 	}
 	open := g == nil || !g.Paused() && gs.HasRoomAt(g, now)

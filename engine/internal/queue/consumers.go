@@ -20,7 +20,7 @@ func Consumers(gs *group.Set, topic string, now int64) map[string][]proto.Consum
 	now = max(now, gs.Stamp.Cluster)
 	out := make(map[string][]proto.ConsumerStats, len(group.Of(t).ByName))
 	for key, c := range httpConsumers(gs, t, now) {
-		out[key.Group] = append(out[key.Group], *c)
+		out[key.group] = append(out[key.group], *c)
 	}
 	for name, g := range group.Of(t).ByName {
 		if len(g.Consumers) > 0 {
@@ -35,7 +35,7 @@ func Consumers(gs *group.Set, topic string, now int64) map[string][]proto.Consum
 	return out
 }
 
-type consumerKey struct{ Group, Name string }
+type consumerKey struct{ group, name string }
 
 func httpConsumers(gs *group.Set, t *topic.Topic, now int64) map[consumerKey]*proto.ConsumerStats {
 	found := make(map[consumerKey]*proto.ConsumerStats)

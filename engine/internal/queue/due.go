@@ -92,8 +92,8 @@ func nextDueOf(gs *group.Set, g *group.Group, since, now int64) (at int64, info 
 		}
 	}
 	if group.ByKey(&g.Settings) {
-		info.Ready, at = 0, min(at, keyed.NextKeyed(gs, g, now))
-		if slices.ContainsFunc(g.AwaitedDeployments(), func(d string) bool { return keyed.DeliverableKeyed(gs, g, proto.Deployment(d), now) }) {
+		info.Ready, at = 0, min(at, keyed.Next(gs, g, now))
+		if slices.ContainsFunc(g.AwaitedDeployments(), func(d string) bool { return keyed.Deliverable(gs, g, proto.Deployment(d), now) }) {
 			info.Ready = 1
 		}
 	}

@@ -63,7 +63,7 @@ func Receive(sh *shard.Shard, r *proto.Reader, res *proto.Result) error {
 	ds := sh.Groups.Scratch[:0]
 	switch {
 	case group.ByKey(&g.Settings):
-		if ds, err = keyed.ReceiveKeyed(sh.Groups, g, &v, ds, room, &bytes); err != nil {
+		if ds, err = keyed.Receive(sh.Groups, g, &v, ds, room, &bytes); err != nil {
 			return err
 		}
 		room = len(ds)
@@ -159,7 +159,7 @@ func Receive(sh *shard.Shard, r *proto.Reader, res *proto.Result) error {
 	}
 	if v.Park {
 		res.Parked = true
-		waiter.AddWaiter(sh.Groups, g, string(v.Deployment))
+		waiter.Add(sh.Groups, g, string(v.Deployment))
 	}
 	return nil
 }
@@ -276,7 +276,7 @@ func ReceiveMessage(sh *shard.Shard, v *proto.ReceiveIDView, res *proto.Result) 
 	sh.Groups.Audit(g).CatchUp()
 	byKey := group.ByKey(&g.Settings)
 	if byKey {
-		if err := keyed.PassKeyed(sh.Groups, g); err != nil {
+		if err := keyed.Pass(sh.Groups, g); err != nil {
 			return err
 		}
 	}

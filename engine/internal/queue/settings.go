@@ -95,7 +95,7 @@ func DeleteGroup(sh *shard.Shard, r *proto.Reader, res *proto.Result) {
 func SetGroup(sh *shard.Shard, r *proto.Reader, res *proto.Result) error {
 	c := r.GroupSet()
 	// A release below KeyLevel cannot decode the two highest bits of the mask.
-	if r.Err() != nil || c.Settings != nil && (!group.ValidGroupSettings(sh.Level, c.Settings, c.Also) || sh.Level < proto.KeyLevel && c.Only >= proto.OnlyOrdered) {
+	if r.Err() != nil || c.Settings != nil && (!group.ValidSettings(sh.Level, c.Settings, c.Also) || sh.Level < proto.KeyLevel && c.Only >= proto.OnlyOrdered) {
 		res.Code = errs.BadRequest
 		return nil
 	}
@@ -149,7 +149,7 @@ func reconsider(gs *group.Set, g *group.Group) {
 }
 
 func OverrideGroup(sh *shard.Shard, c *proto.GroupOverride, res *proto.Result) error {
-	if sh.Level < feature.Level4 || c.Settings != nil && !group.ValidGroupSettings(sh.Level, c.Settings, "") {
+	if sh.Level < feature.Level4 || c.Settings != nil && !group.ValidSettings(sh.Level, c.Settings, "") {
 		res.Code = errs.BadRequest
 		return nil
 	}

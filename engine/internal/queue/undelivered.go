@@ -28,7 +28,7 @@ func undeliveredAnswer(gs *group.Set, t *topic.Topic, q *proto.Query, now int64)
 // searched forwards, so it bisects the offsets.
 func newestUndelivered(gs *group.Set, g *group.Group, dep uint64, now int64) (*proto.Story, error) {
 	if group.ByKey(&g.Settings) {
-		return keyed.NewestKeyed(gs, g, dep, now), nil
+		return keyed.Newest(gs, g, dep, now), nil
 	}
 	var newest *proto.Story
 	for low, high, from := uint64(0), g.Topic.Next, uint64(0); low < high; from = low + (high-low)/2 {

@@ -23,11 +23,11 @@ type Session struct {
 	Lowest     uint64
 	// High is one more than the highest number with a result; slots is a ring indexed by number.
 	High  uint64
-	slots []Outcome
+	slots []outcome
 }
 
-// Outcome is a recorded result, without payloads.
-type Outcome struct {
+// outcome is a recorded result, without payloads.
+type outcome struct {
 	kind outcomeKind
 	code errs.Code
 	// acked is the number of receipts of a Settle in which all of them succeeded.
@@ -61,8 +61,8 @@ type grantRecord struct {
 	published, expires, leasedTo int64
 }
 
-func (o *Outcome) Set(r *proto.Result) {
-	*o = Outcome{kind: outcomeDone, code: r.Code, published: r.Published, count: r.Count}
+func (o *outcome) set(r *proto.Result) {
+	*o = outcome{kind: outcomeDone, code: r.Code, published: r.Published, count: r.Count}
 	plain := r.Intake == 0 && r.RetryAfter == 0 && r.Inflight == 0 && r.ExpiresAt == 0 && r.Original == (proto.MessageID{}) &&
 		r.Revision == 0 && r.Next == 0 && r.Upload == 0 && r.Stream == nil
 	if plain && len(r.Deliveries) == 0 && !slices.ContainsFunc(r.Codes, func(c errs.Code) bool { return c != errs.OK }) {
@@ -90,7 +90,7 @@ func (o *Outcome) Set(r *proto.Result) {
 	o.more = m
 }
 
-func (o *Outcome) Result() proto.Result {
+func (o *outcome) Result() proto.Result {
 	r := proto.Result{Code: o.code, Published: o.published, Count: o.count}
 	if o.acked > 0 {
 		r.Codes = make([]errs.Code, o.acked)
@@ -119,7 +119,7 @@ func (in *Session) DropResultsBelow(lowest uint64) {
 		return
 	}
 	for n := in.Lowest; n < min(lowest, in.High); n++ {
-		*in.slot(n) = Outcome{}
+		*in.slot(n) = outcome{}
 	}
 	in.Lowest = lowest
 	in.High = max(in.High, lowest)
@@ -128,10 +128,10 @@ func (in *Session) DropResultsBelow(lowest uint64) {
 	}
 }
 
-func (in *Session) slot(n uint64) *Outcome { return &in.slots[n&uint64(len(in.slots)-1)] }
+func (in *Session) slot(n uint64) *outcome { return &in.slots[n&uint64(len(in.slots)-1)] }
 
 // Find returns the recorded outcome of a number.
-func (in *Session) Find(n uint64) *Outcome {
+func (in *Session) Find(n uint64) *outcome {
 	if n < in.Lowest || n >= in.High {
 		return nil
 	}
@@ -153,12 +153,12 @@ func (in *Session) Record(n uint64, r *proto.Result) {
 			size *= 2
 		}
 		old := *in
-		in.slots = make([]Outcome, size)
+		in.slots = make([]outcome, size)
 		for k := old.Lowest; k < old.High; k++ {
 			*in.slot(k) = *old.slot(k)
 		}
 	}
-	in.slot(n).Set(r)
+	in.slot(n).set(r)
 	in.High = max(in.High, n+1)
 }
 
@@ -187,7 +187,7 @@ func (in *Session) AppendRow(b []byte) []byte {
 	return b
 }
 
-func ParseIntake(id proto.IntakeID, row []byte) (*Session, error) {
+func Parse(id proto.IntakeID, row []byte) (*Session, error) {
 	r := proto.NewReader(row)
 	if r.Byte() != intakeRowVersion {
 		return nil, proto.ErrMalformed
@@ -218,7 +218,7 @@ func ParseIntake(id proto.IntakeID, row []byte) (*Session, error) {
 	if high > in.High {
 		if need := high - in.Lowest; need > uint64(len(in.slots)) {
 			in.Record(high-1, &proto.Result{})
-			*in.slot(high - 1) = Outcome{}
+			*in.slot(high - 1) = outcome{}
 		}
 		in.High = high
 	}
@@ -237,7 +237,7 @@ func (s *Table) Reset() { *s = Table{ByID: make(map[proto.IntakeID]*Session)} }
 func (s *Table) Load(scan store.ScanFunc) error {
 	return scan(store.RowIntake, func(key, row []byte) (err error) {
 		id, _ := store.KeyPart(key, 0)
-		s.ByID[proto.IntakeID(id)], err = ParseIntake(proto.IntakeID(id), row)
+		s.ByID[proto.IntakeID(id)], err = Parse(proto.IntakeID(id), row)
 		return err
 	})
 }

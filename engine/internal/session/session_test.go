@@ -23,8 +23,8 @@ func TestOutcome(t *testing.T) {
 		"too many under way":       {Code: errs.ConcurrencyLimit, RetryAfter: time.Second, Inflight: 5},
 		"given and something more": {Deliveries: grants, RetryAfter: time.Second},
 	} {
-		var o Outcome
-		o.Set(&r)
+		var o outcome
+		o.set(&r)
 		back := o.Result()
 		if want, got := proto.AppendResult(nil, &r), proto.AppendResult(nil, &back); !bytes.Equal(want, got) {
 			t.Errorf("%s: %+v came back as %+v", name, r, back)

@@ -24,7 +24,7 @@ import (
 // memory with the source.
 type fork struct {
 	store.ForkReads
-	Scratch *shard.Shard
+	scratch *shard.Shard
 	source  *shard.Shard
 	// began is the source's applied index when the fork was made.
 	began uint64
@@ -55,7 +55,7 @@ const forkNumbers = 1 << 60
 
 func newFork(source *shard.Shard) *fork {
 	sh := shard.New(source.Config)
-	f := &fork{Scratch: sh, source: source, began: source.Index, origins: map[*topic.Topic]*topicOrigin{}}
+	f := &fork{scratch: sh, source: source, began: source.Index, origins: map[*topic.Topic]*topicOrigin{}}
 	sh.Config.OnFatal, sh.Gen, sh.DB, sh.Packs = nil, source.Gen, source.DB, source.Packs
 	sh.Fork, sh.Applying, sh.Keyspace.Mirroring = &f.ForkReads, true, true
 	sh.Index, sh.Incarnations, sh.Level, sh.Secret, sh.Walls = forkNumbers, forkNumbers, source.Level, source.Secret, source.Walls
@@ -80,25 +80,25 @@ func (f *fork) outdated() bool {
 			return true
 		}
 	}
-	return len(f.groups) > 0 && f.source.Groups.Limit.Full != f.Scratch.Groups.Limit.Full ||
+	return len(f.groups) > 0 && f.source.Groups.Limit.Full != f.scratch.Groups.Limit.Full ||
 		slices.ContainsFunc(f.groups, func(g groupOrigin) bool { return g.source.Version != g.version })
 }
 
 // begin prepares for a script command that runs at now. The fork's clock never lags the source's, because the source may already have
 // folded groups and deleted expired blocks up to its own time.
 func (f *fork) begin(now proto.Stamp) {
-	sh, applied := f.Scratch, f.source.Stamp
+	sh, applied := f.scratch, f.source.Stamp
 	sh.ScriptTime, sh.Stamp = now, proto.Stamp{Cluster: max(now.Cluster, applied.Cluster), Wall: max(now.Wall, applied.Wall)}
 	f.ForkReads = store.ForkReads{Now: sh.Stamp.Cluster, Values: f.Values[:0], Until: order.Never}
 }
 
 // topic returns the fork's copy of the named topic, copying it on first use. The topic must exist in the fork or the source.
 func (f *fork) topic(name string) (*topic.Topic, error) {
-	t := f.Scratch.Topics.ByName[name]
+	t := f.scratch.Topics.ByName[name]
 	if t == nil {
 		var err error
 		source := f.source.Topics.ByName[name]
-		if t, err = f.Scratch.Topics.Clone(f.source.Topics, source); err != nil {
+		if t, err = f.scratch.Topics.Clone(f.source.Topics, source); err != nil {
 			return nil, err
 		}
 		f.origins[t] = &topicOrigin{source: source, changed: source.Changed, first: source.First}
@@ -136,12 +136,12 @@ func (f *fork) copyGroup(t *topic.Topic, name string) (ok bool, err error) {
 	}
 	source := group.Of(o.source).ByName[name]
 	if o.removed {
-		source.CopyEarly = f.Scratch.Stamp.Cluster + copyEarlyFor
+		source.CopyEarly = f.scratch.Stamp.Cluster + copyEarlyFor
 	}
 	if f.copied(source) || o.removed {
 		return f.copied(source), nil
 	}
-	g, err := f.Scratch.Groups.Clone(t, source)
+	g, err := f.scratch.Groups.Clone(t, source)
 	if err == nil {
 		source.Borrower, f.groups = g, append(f.groups, groupOrigin{source, source.Version})
 		o.copies++
@@ -157,7 +157,7 @@ func (f *fork) copyGroups(t *topic.Topic, all bool) (ok bool, err error) {
 	}
 	ok = true
 	for name, source := range group.Of(o.source).ByName {
-		if all || source.CopyEarly > f.Scratch.Stamp.Cluster {
+		if all || source.CopyEarly > f.scratch.Stamp.Cluster {
 			inTime, err := f.copyGroup(t, name)
 			if err != nil {
 				return false, err
@@ -171,17 +171,17 @@ func (f *fork) copyGroups(t *topic.Topic, all bool) (ok bool, err error) {
 // loadPart is Engine.LoadPart for the uploads of the fork and of the source. It needs no lock.
 func (f *fork) loadPart(l proto.Large, number uint32) ([]byte, error) {
 	if l.Upload > forkNumbers {
-		return f.Scratch.Uploads.PartOf(l.Topic, l.Upload, number)
+		return f.scratch.Uploads.PartOf(l.Topic, l.Upload, number)
 	}
 	return f.source.Uploads.LoadPart(l, number)
 }
 
 // copyStream runs COPY on a stream. The topic's groups must already be copied into the fork.
 func (f *fork) copyStream(t *topic.Topic, to string) (err error) {
-	defer f.Scratch.RecoverPageFault(&err)
+	defer f.scratch.RecoverPageFault(&err)
 	f.bindOpenBlock(t)
 	var res proto.Result
-	if err := keys.Copy(f.Scratch, &proto.KeyCopy{From: t.Name, To: to, Replace: true}, &res); err != nil {
+	if err := keys.Copy(f.scratch, &proto.KeyCopy{From: t.Name, To: to, Replace: true}, &res); err != nil {
 		return err
 	}
 	return proto.ErrorOf(res.Code)
@@ -189,7 +189,7 @@ func (f *fork) copyStream(t *topic.Topic, to string) (err error) {
 
 // apply runs a command, and returns its CommandInfo.Stores. The records of a StreamAdd stay in the fork's entry.
 func (f *fork) apply(c proto.Command, res *proto.Result) (addsData bool, err error) {
-	sh := f.Scratch
+	sh := f.scratch
 	defer sh.RecoverPageFault(&err)
 	at := len(sh.Entry)
 	sh.Entry = c.AppendTo(sh.Entry)
@@ -203,7 +203,7 @@ func (f *fork) apply(c proto.Command, res *proto.Result) (addsData bool, err err
 
 // answer runs a query without loading the payloads of stream entries.
 func (f *fork) answer(q *proto.Query) (a proto.Answer, err error) {
-	sh := f.Scratch
+	sh := f.scratch
 	defer sh.RecoverPageFault(&err)
 	if q.Kind < proto.QueryStreamFirst {
 		a, _, err = queue.QueryLocked(sh, q)
@@ -214,8 +214,8 @@ func (f *fork) answer(q *proto.Query) (a proto.Answer, err error) {
 
 // fold folds a group and clears its dirty flag, so that the flag then shows whether a command changed it.
 func (f *fork) fold(g *group.Group) (err error) {
-	defer f.Scratch.RecoverPageFault(&err)
-	f.Scratch.Groups.Fold(g)
+	defer f.scratch.RecoverPageFault(&err)
+	f.scratch.Groups.Fold(g)
 	g.Dirty = false
 	return nil
 }
@@ -224,13 +224,13 @@ func (f *fork) fold(g *group.Group) (err error) {
 // block.
 func (f *fork) bindOpenBlock(t *topic.Topic) {
 	if t.Open != nil && !t.Open.Own {
-		t.Open.Data = f.Scratch.Entry
+		t.Open.Data = f.scratch.Entry
 	}
 }
 
 // loadAdded fills the fields of the entries that were added in the fork. The source loads the others.
 func (f *fork) loadAdded(list []*proto.StreamEntry) error {
-	sh := f.Scratch
+	sh := f.scratch
 	var added []*proto.StreamEntry
 	for _, s := range list {
 		if t := sh.Topics.ByInc[proto.LocationOf(s).Topic]; t != nil && t.Open != nil && proto.LocationOf(s).Offset >= t.Open.Base {

@@ -9,5 +9,5 @@ func HasListedKeys(s *Speculation) bool { return s.listed }
 
 // ForkedTopic returns the private copy of a topic that s has changed.
 func ForkedTopic(s *Speculation, name string) *topic.Topic {
-	return s.streamState.Fork.Scratch.Topics.ByName[name]
+	return s.streamState.fork.scratch.Topics.ByName[name]
 }

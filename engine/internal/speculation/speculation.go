@@ -139,7 +139,7 @@ func (s *Speculation) unlock() {
 // Close ends the speculation.
 func (s *Speculation) Close() {
 	s.host.open.CompareAndSwap(s, nil)
-	if f := s.streamState.Fork; f != nil && len(f.groups) > 0 {
+	if f := s.streamState.fork; f != nil && len(f.groups) > 0 {
 		s.sh.Mu.RLock()
 		f.release()
 		s.sh.Mu.RUnlock()

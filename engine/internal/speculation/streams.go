@@ -23,8 +23,8 @@ import (
 
 // speculatedStreams is the stream state of a Speculation.
 type speculatedStreams struct {
-	// Fork is made by the first command that needs it.
-	Fork *fork
+	// fork is made by the first command that needs it.
+	fork *fork
 	// names maps each key that stream commands have used to whether they used its groups. Entries are never removed.
 	names map[string]bool
 	// guard holds the preconditions of the recorded commands, other than the versions of the fork's groups.
@@ -35,10 +35,10 @@ type speculatedStreams struct {
 
 // reset drops the fork. The engine's lock is held.
 func (s *speculatedStreams) reset() {
-	if s.Fork != nil {
-		s.Fork.release()
+	if s.fork != nil {
+		s.fork.release()
 	}
-	s.Fork, s.guard = nil, proto.StreamGuard{}
+	s.fork, s.guard = nil, proto.StreamGuard{}
 }
 
 func (s *speculatedStreams) use(name string) {
@@ -48,14 +48,14 @@ func (s *speculatedStreams) use(name string) {
 }
 
 // outdated reports whether an entry has changed a topic or group that was used.
-func (s *speculatedStreams) outdated() bool { return s.Fork != nil && s.Fork.outdated() }
+func (s *speculatedStreams) outdated() bool { return s.fork != nil && s.fork.outdated() }
 
 // guardAt returns the preconditions for committing a transaction that ran at now.
 func (s *speculatedStreams) guardAt(now proto.Stamp) proto.StreamGuard {
 	guard := s.guard
-	if s.Fork != nil {
-		guard.At, guard.Crowded = now, s.Fork.Scratch.Groups.Limit.Full
-		for _, g := range s.Fork.groups {
+	if s.fork != nil {
+		guard.At, guard.Crowded = now, s.fork.scratch.Groups.Limit.Full
+		for _, g := range s.fork.groups {
 			guard.Groups = append(guard.Groups, proto.GroupVersion{Topic: g.source.Topic.Inc, Group: g.source.Inc, Version: g.version})
 		}
 	}
@@ -72,8 +72,8 @@ var errStreamsLevel = errs.New(errs.Unsupported, "in a script, this stream comma
 type forkStreams Speculation
 
 func (o *forkStreams) DropStream(db int, key []byte) {
-	if f := o.streamState.Fork; f != nil {
-		f.Scratch.DropKey(kv.Qualify(db, key))
+	if f := o.streamState.fork; f != nil {
+		f.scratch.DropKey(kv.Qualify(db, key))
 	}
 	o.streamState.removals++
 }
@@ -87,7 +87,7 @@ func (o *forkStreams) MoveStream(from, to kv.Key) error {
 		return err
 	}
 	var res proto.Result
-	keys.Rename(f.Scratch, &proto.KeyRename{From: name, To: kv.Qualify(to.DB, to.Name)}, &res)
+	keys.Rename(f.scratch, &proto.KeyRename{From: name, To: kv.Qualify(to.DB, to.Name)}, &res)
 	o.streamState.removals++
 	return proto.ErrorOf(res.Code)
 }
@@ -108,10 +108,10 @@ func (o *forkStreams) CopyStream(from, to kv.Key) error {
 }
 
 func (o *forkStreams) FlushStreams(db int) {
-	if f := o.streamState.Fork; f != nil {
-		for name, t := range f.Scratch.Topics.ByName {
+	if f := o.streamState.fork; f != nil {
+		for name, t := range f.scratch.Topics.ByName {
 			if in, _ := kv.Split(name); in == db {
-				f.Scratch.DropTopic(t)
+				f.scratch.DropTopic(t)
 			}
 		}
 	}
@@ -123,11 +123,11 @@ func (s *Speculation) streamsFull() bool {
 
 // fork returns the fork, ready for a command.
 func (s *Speculation) fork() *fork {
-	if s.streamState.Fork == nil {
-		s.streamState.Fork = newFork(s.sh)
+	if s.streamState.fork == nil {
+		s.streamState.fork = newFork(s.sh)
 	}
-	s.streamState.Fork.begin(s.now)
-	return s.streamState.Fork
+	s.streamState.fork.begin(s.now)
+	return s.streamState.fork
 }
 
 // streamUse describes the state that must be copied into the fork for a command or query.
@@ -242,7 +242,7 @@ func (s *Speculation) prepare(f *fork, u *streamUse, topics []*topic.Topic) ([]*
 
 func (s *Speculation) openStream(f *fork, name string) (*topic.Topic, error) {
 	s.streamState.use(name)
-	if f.Scratch.Topics.ByName[name] != nil {
+	if f.scratch.Topics.ByName[name] != nil {
 		return f.topic(name)
 	}
 	switch stat, err := s.overlay.Stat(store.KeyOf(name)); {
@@ -298,7 +298,7 @@ func (s *Speculation) onFork(run func(f *fork) error) error {
 		s.spend(streamCommandWork + pendingEntryWork*f.Observed)
 		// A failed chunk read counts as a conflict if entries were applied meanwhile, because a checkpoint may have replaced the chunk's
 		// row.
-		if errors.Is(err, errConflict) || f.Scratch.Err() != nil && s.sh.Index != f.began {
+		if errors.Is(err, errConflict) || f.scratch.Err() != nil && s.sh.Index != f.began {
 			s.err = errConflict
 			return nil
 		}
@@ -321,7 +321,7 @@ func (s *Speculation) Apply(c proto.Command) (res proto.Result, err error) {
 		run := c
 		if body != nil { // run it as an upload, so that reply limits see the size that it will have when applied
 			add := *c.(*proto.StreamAdd)
-			add.Large, add.ContentType, add.Fields = f.Scratch.Uploads.AddInMemory(body), contentType, nil
+			add.Large, add.ContentType, add.Fields = f.scratch.Uploads.AddInMemory(body), contentType, nil
 			run = &add
 		}
 		if err := s.apply(f, &u, c, run, &res); err != nil || res.Stream == nil {
@@ -351,16 +351,16 @@ func (s *Speculation) apply(f *fork, u *streamUse, c, run proto.Command, res *pr
 	}
 	add, adds := run.(*proto.StreamAdd)
 	if adds && add.Token != "" {
-		f.Scratch.Dedup.ShareKey(f.source.Dedup, before[0], add.Token)
+		f.scratch.Dedup.ShareKey(f.source.Dedup, before[0], add.Token)
 	}
 	if adds && add.Large != nil {
-		f.Scratch.Uploads.ShareUpload(f.source.Uploads, add.Large.Upload)
+		f.scratch.Uploads.ShareUpload(f.source.Uploads, add.Large.Upload)
 	}
 	addsData, err := f.apply(run, res)
 	if err != nil || len(before) == 0 {
 		return err
 	}
-	t := f.Scratch.Topics.ByName[u.keys[0]]
+	t := f.scratch.Topics.ByName[u.keys[0]]
 	if t == nil {
 		return nil
 	}
@@ -393,7 +393,7 @@ func (s *Speculation) apply(f *fork, u *streamUse, c, run proto.Command, res *pr
 // created writes the header of a stream that a command has created, or refuses the command if there are too many.
 func (s *Speculation) created(f *fork, t *topic.Topic, res *proto.Result) (bool, error) {
 	if s.streamsFull() {
-		f.Scratch.DropTopic(t)
+		f.scratch.DropTopic(t)
 		*res = proto.Result{Code: errs.TooManyTopics}
 		return false, nil
 	}
@@ -435,7 +435,7 @@ func (s *Speculation) guardCommand(f *fork, u *streamUse, c proto.Command, topic
 			continue
 		}
 		// The result depends on the next lease end, which frees room in a full group and can add dead letters.
-		if g := group.Of(t).ByName[u.group]; g != nil && (!f.Scratch.Groups.HasRoom(g) || c.Kind() == proto.CmdParked) {
+		if g := group.Of(t).ByName[u.group]; g != nil && (!f.scratch.Groups.HasRoom(g) || c.Kind() == proto.CmdParked) {
 			f.DependOn(g.NextRoom())
 		}
 	}
@@ -470,7 +470,7 @@ func replicatedTrim(f *fork, t *topic.Topic, trim proto.Trim, removed bool) (pro
 	case !t.Expires || trim.Refs == proto.Acked:
 		return trim, nil
 	}
-	first, err := f.Scratch.Topics.FirstID(t, f.Scratch.Stamp.Cluster)
+	first, err := f.scratch.Topics.FirstID(t, f.scratch.Stamp.Cluster)
 	if first == (proto.StreamID{}) {
 		return proto.Trim{By: proto.TrimMaxLen, Refs: trim.Refs}, err
 	}
@@ -608,7 +608,7 @@ func (s *Speculation) loadParts(entry *proto.StreamEntry) error {
 	}
 	body := make([]byte, 0, l.Bytes)
 	for number := range l.Parts {
-		part, err := s.streamState.Fork.loadPart(l, number)
+		part, err := s.streamState.fork.loadPart(l, number)
 		if err != nil {
 			return err
 		}

@@ -157,7 +157,7 @@ func SetID(sh *shard.Shard, c *proto.StreamSetID, res *proto.Result) error {
 			return nil
 		}
 	}
-	if !proto.IdsLeft(c.ID, sh.Publisher.IdsNeeded(t, 0)) {
+	if !proto.IDsLeft(c.ID, sh.Publisher.IDsNeeded(t, 0)) {
 		res.Code = errs.StreamExhausted
 		return nil
 	}

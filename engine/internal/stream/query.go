@@ -49,7 +49,7 @@ func AnswerStream(sh *shard.Shard, q *proto.Query, room *proto.ReplyBudget) (pro
 	now := max(q.Now, sh.Stamp.Cluster)
 	out := &proto.StreamAnswer{}
 	if q.Kind == proto.QueryCall || sh.Level >= feature.Level3 && proto.KeyQuery(q.Kind) {
-		k := sh.Keyspace.KeyspaceAt(0, now)
+		k := sh.Keyspace.At(0, now)
 		k.Budget = sh.Keyspace.Meter
 		return proto.Answer{Stream: out}, keys.Access{Keyspace: k, Sh: sh}.Answer(q, out)
 	}
@@ -73,7 +73,7 @@ func answerKeys(ks *keyspace.State, q *proto.Query, s *proto.StreamQuery, now in
 			out.Keys = append(out.Keys, ks.KeyInfo(name, now))
 		}
 	case proto.QueryString:
-		if ks.Topics.TopicAt(q.Topic, now) != nil {
+		if ks.Topics.ByNameAt(q.Topic, now) != nil {
 			return errs.Of(errs.WrongType)
 		}
 		if k := ks.StringAt(q.Topic, now); k != nil {
@@ -82,14 +82,14 @@ func answerKeys(ks *keyspace.State, q *proto.Query, s *proto.StreamQuery, now in
 	case proto.QueryDBSize:
 		out.Count = uint64(len(ks.Topics.ByName) + len(ks.Strings))
 		for _, name := range ks.ByExpiry {
-			if ks.Topics.TopicAt(name, now) == nil && ks.StringAt(name, now) == nil {
+			if ks.Topics.ByNameAt(name, now) == nil && ks.StringAt(name, now) == nil {
 				out.Count--
 			}
 		}
 	case proto.QueryScan:
 		return ks.ScanKeys(s, now, out)
 	case proto.QueryRandomKey:
-		keys, _ := ks.SortedKeyspace(true, proto.AnswerWork(out))
+		keys, _ := ks.SortedNames(true, proto.AnswerWork(out))
 		for n := 0; n < len(keys); n++ {
 			k := keys[(s.Cursor+uint64(n))%uint64(len(keys))]
 			if info := ks.KeyInfo(k.Name, now); info.Type != proto.KeyNone {
@@ -133,7 +133,7 @@ func answerKeys(ks *keyspace.State, q *proto.Query, s *proto.StreamQuery, now in
 
 // streamAt returns the topic of a key for a query.
 func streamAt(ks *keyspace.State, key string, now int64) (*topic.Topic, error) {
-	if t := ks.Topics.TopicAt(key, now); t != nil {
+	if t := ks.Topics.ByNameAt(key, now); t != nil {
 		return t, nil
 	}
 	if ks.HoldsValue(key, now) {

@@ -114,7 +114,7 @@ func ReadGroup(sh *shard.Shard, c *proto.StreamReadGroup, res *proto.Result) err
 	if c.Park {
 		res.Parked = true
 		for _, g := range groups {
-			waiter.AddWaiter(sh.Groups, g, "")
+			waiter.Add(sh.Groups, g, "")
 		}
 	}
 	return nil

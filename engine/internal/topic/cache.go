@@ -140,8 +140,8 @@ func (c *headerCache) Reset() {
 	c.M, c.order, c.head, c.bytes = nil, nil, 0, 0
 }
 
-// PayloadCache is a FIFO cache of block payloads. Consumers of a backlog request each block many times.
-type PayloadCache struct {
+// payloadCache is a FIFO cache of block payloads. Consumers of a backlog request each block many times.
+type payloadCache struct {
 	// reading holds striped locks, chosen by a hash of the block, that are held during a payload read. Lock order: reading, then mu.
 	reading [1 << readingBits]sync.Mutex
 
@@ -154,9 +154,9 @@ type PayloadCache struct {
 
 const readingBits = 6
 
-// Load returns a payload, from read if it is not cached. The consumers of a backlog reach each block together, so one reads it and
+// load returns a payload, from read if it is not cached. The consumers of a backlog reach each block together, so one reads it and
 // the others wait. read must not take Engine.mu, which a waiter may hold.
-func (c *PayloadCache) Load(topic, base uint64, read func() ([]byte, error)) ([]byte, error) {
+func (c *payloadCache) load(topic, base uint64, read func() ([]byte, error)) ([]byte, error) {
 	if b := c.get(topic, base); b != nil {
 		return b, nil
 	}
@@ -174,13 +174,13 @@ func (c *PayloadCache) Load(topic, base uint64, read func() ([]byte, error)) ([]
 	return b, err
 }
 
-func (c *PayloadCache) get(topic, base uint64) []byte {
+func (c *payloadCache) get(topic, base uint64) []byte {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	return c.m[headerKey{topic, base}]
 }
 
-func (c *PayloadCache) put(topic, base uint64, payload []byte) {
+func (c *payloadCache) put(topic, base uint64, payload []byte) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	k := headerKey{topic, base}
@@ -200,7 +200,7 @@ func (c *PayloadCache) put(topic, base uint64, payload []byte) {
 	}
 }
 
-func (c *PayloadCache) Reset(limit int64) {
+func (c *payloadCache) Reset(limit int64) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.m, c.order, c.bytes, c.limit = nil, nil, 0, limit

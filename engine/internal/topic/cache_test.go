@@ -11,9 +11,9 @@ import (
 
 func TestPayloadIsReadOnce(t *testing.T) {
 	const consumers = 8
-	var cache PayloadCache
+	var cache payloadCache
 	cache.Reset(1 << 20)
-	if _, err := cache.Load(1, 0, func() ([]byte, error) { return nil, proto.ErrMalformed }); !errors.Is(err, proto.ErrMalformed) {
+	if _, err := cache.load(1, 0, func() ([]byte, error) { return nil, proto.ErrMalformed }); !errors.Is(err, proto.ErrMalformed) {
 		t.Fatalf("a failed read gave %v", err)
 	}
 	var reads atomic.Int32
@@ -22,7 +22,7 @@ func TestPayloadIsReadOnce(t *testing.T) {
 	for range consumers {
 		all.Go(func() {
 			started.Done()
-			b, err := cache.Load(1, 0, func() ([]byte, error) {
+			b, err := cache.load(1, 0, func() ([]byte, error) {
 				reads.Add(1)
 				started.Wait()
 				return []byte("payload"), nil

@@ -10,7 +10,7 @@ func (ts *Set) InitCopy(source *Set) {
 // Clone copies a topic without its groups. It shares the removal marks until it changes them.
 func (ts *Set) Clone(from *Set, source *Topic) (*Topic, error) {
 	ts.RowBuf = source.appendRow(ts.RowBuf[:0])
-	t, err := ParseTopic(source.Inc, ts.RowBuf)
+	t, err := Parse(source.Inc, ts.RowBuf)
 	if err != nil {
 		return nil, err
 	}

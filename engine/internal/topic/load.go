@@ -231,7 +231,7 @@ func (ts *Set) Payload(topic, base uint64, at pack.Place, disk bool) ([]byte, er
 	if disk {
 		return ts.readPayload(topic, base, at, true)
 	}
-	return ts.Payloads.Load(topic, base, func() ([]byte, error) { return ts.readPayload(topic, base, at, false) })
+	return ts.Payloads.load(topic, base, func() ([]byte, error) { return ts.readPayload(topic, base, at, false) })
 }
 
 // readPayload is payload without the cache.

@@ -26,7 +26,7 @@ type Set struct {
 	recentHead      int
 	RecentBytes     int64
 	Headers         *headerCache
-	Payloads        PayloadCache
+	Payloads        payloadCache
 	deploymentNames map[string]uint64 // caches the hashes of deployment names
 
 	// countMu guards Topic.counts, which queries fill too.
@@ -47,7 +47,7 @@ func (ts *Set) Reset() {
 func (ts *Set) Load() error {
 	err := ts.Scan(store.RowTopic, func(key, v []byte) error {
 		inc, _ := store.KeyPart(key, 0)
-		t, err := ParseTopic(inc, v)
+		t, err := Parse(inc, v)
 		if err != nil {
 			return err
 		}

@@ -82,7 +82,7 @@ func (t *Topic) appendRow(b []byte) []byte {
 	return t.streamState.append(b)
 }
 
-func ParseTopic(inc uint64, row []byte) (*Topic, error) {
+func Parse(inc uint64, row []byte) (*Topic, error) {
 	r := proto.NewReader(row)
 	if v := r.Byte(); v != store.RowVersion {
 		return nil, store.RowError(store.RowTopic, v)

@@ -35,12 +35,12 @@ func TryWait(gs *group.Set, r *proto.Receive, now proto.Stamp, register func()) 
 		register()
 		g := group.Of(gs.Topics.ByName[r.Topic]).ByName[r.Group]
 		if proto.ProbeOf(r).Consumer != "" {
-			AddWaiter(gs, g, "")
+			Add(gs, g, "")
 		} else {
-			AddWaiter(gs, g, g.DeploymentOrDefault(r.Deployment))
+			Add(gs, g, g.DeploymentOrDefault(r.Deployment))
 		}
 		for _, topic := range proto.ProbeOf(r).Others {
-			AddWaiter(gs, group.Of(gs.Topics.ByName[topic]).ByName[r.Group], "")
+			Add(gs, group.Of(gs.Topics.ByName[topic]).ByName[r.Group], "")
 		}
 	}
 	return true, nil
@@ -130,8 +130,8 @@ func NextDue(gs *group.Set, topic, groupName string) (cluster int64, ok bool) {
 	return g.ReportedDue, g.ReportedDue != order.Never
 }
 
-// AddWaiter records that long polls on this node wait for the group and deployment.
-func AddWaiter(gs *group.Set, g *group.Group, deployment string) {
+// Add records that long polls on this node wait for the group and deployment.
+func Add(gs *group.Set, g *group.Group, deployment string) {
 	if g.Waits == nil {
 		g.Waits = make(map[string]uint64)
 	}
@@ -161,7 +161,7 @@ func nextEvent(gs *group.Set, g *group.Group, now int64, apply bool) (int64, err
 		at = min(at, now+group.FullRecheckInterval)
 	}
 	if group.ByKey(&g.Settings) {
-		return min(at, keyed.NextKeyed(gs, g, now)), nil
+		return min(at, keyed.Next(gs, g, now)), nil
 	}
 	if g.Settings.NotBefore <= now && g.Settings.InitialDelay == 0 {
 		return at, nil
@@ -268,7 +268,7 @@ func deliverable(gs *group.Set, g *group.Group, deployed string, now int64, appl
 		return false, nil
 	}
 	if group.ByKey(&g.Settings) {
-		return keyed.DeliverableKeyed(gs, g, proto.Deployment(deployed), now), nil
+		return keyed.Deliverable(gs, g, proto.Deployment(deployed), now), nil
 	}
 	if gs.HasRoom(g) {
 		var b *block.Block
