@@ -64,21 +64,9 @@ func init() {
 			return queue.CommitUpload(sh, &r, end, res)
 		},
 		proto.CmdUploadAbort:   parsing(infallible(queue.AbortUpload)),
-		proto.CmdGroupOverride: decoded(queue.OverrideGroup),
+		proto.CmdGroupOverride: proto.Decoded(queue.OverrideGroup),
 		proto.CmdHold:          applyHold,
 
-		proto.CmdStreamAdd: func(sh *shard.Shard, r proto.Reader, end uint32, res *proto.Result) error {
-			return stream.Add(sh, &r, end, res)
-		},
-		proto.CmdStreamDelete:    decoded(stream.Delete),
-		proto.CmdStreamTrim:      decoded(stream.Trim),
-		proto.CmdStreamSetID:     decoded(stream.SetID),
-		proto.CmdStreamGroup:     decoded(stream.ChangeGroup),
-		proto.CmdStreamReadGroup: decoded(stream.ReadGroup),
-		proto.CmdStreamAck:       decoded(stream.Ack),
-		proto.CmdStreamClaim:     decoded(stream.Claim),
-		proto.CmdStreamAutoClaim: decoded(stream.AutoClaim),
-		proto.CmdStreamNack:      decoded(stream.Nack),
 		proto.CmdKeyDelete:       byLevel(infallible(keys.Delete)),
 		proto.CmdKeyRename:       byLevel(infallible(keys.Rename)),
 		proto.CmdKeyCopy:         byLevel(keys.Copy),
@@ -90,13 +78,16 @@ func init() {
 			return applyExec(sh, &r, end, res)
 		},
 
-		proto.CmdUploaded:     decoded(applyUploaded),
-		proto.CmdBlockingCall: decoded(keys.BlockingCall),
-		proto.CmdCall:         decoded(keys.Call),
+		proto.CmdUploaded:     proto.Decoded(applyUploaded),
+		proto.CmdBlockingCall: proto.Decoded(keys.BlockingCall),
+		proto.CmdCall:         proto.Decoded(keys.Call),
 
 		proto.CmdScript:        refuseScript,
 		proto.CmdScriptEffects: applyScriptEffects,
 		proto.CmdTransaction:   applyTransaction,
+	}
+	for kind, c := range stream.Commands {
+		Appliers[kind] = c.Apply
 	}
 }
 
@@ -118,19 +109,7 @@ func parsing(apply func(*shard.Shard, *proto.Reader, *proto.Result) error) appli
 	return func(sh *shard.Shard, r proto.Reader, _ uint32, res *proto.Result) error { return apply(sh, &r, res) }
 }
 
-// decoded adapts a method that takes the decoded command.
-func decoded[C proto.Command](apply func(*shard.Shard, C, *proto.Result) error) applier {
-	var none C
-	kind := &proto.Kinds[none.Kind()]
-	return func(sh *shard.Shard, r proto.Reader, _ uint32, res *proto.Result) error {
-		c, err := kind.DecodeAll(r)
-		if err != nil {
-			res.Code = errs.BadRequest
-			return nil
-		}
-		return apply(sh, c.(C), res)
-	}
-}
+
 
 // infallible adapts a method that cannot halt the node.
 func infallible[C any](apply func(*shard.Shard, C, *proto.Result)) func(*shard.Shard, C, *proto.Result) error {
@@ -161,7 +140,7 @@ func applyHold(sh *shard.Shard, r proto.Reader, end uint32, res *proto.Result) e
 
 // byLevel returns the applier of a key command. Below feature level 3 it calls old.
 func byLevel[C proto.Command](old func(*shard.Shard, C, *proto.Result) error) applier {
-	return decoded(func(sh *shard.Shard, c C, res *proto.Result) error {
+	return proto.Decoded(func(sh *shard.Shard, c C, res *proto.Result) error {
 		if sh.Level < feature.Level3 {
 			return old(sh, c, res)
 		}

@@ -3,6 +3,7 @@ package proto
 import (
 	"fmt"
 
+	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/feature"
 	"tercet.dev/tercet/internal/kv"
 )
@@ -67,21 +68,21 @@ func init() {
 		CmdHold:          {Decode: decodeHold, route: byGroup, level: KeyLevel, Stores: always},
 
 		CmdStreamAdd:       {Decode: decodeStreamAdd, inspect: inspectStreamAdd, level: 1, Stores: always, InExec: true},
-		CmdStreamDelete:    {Decode: decodeStreamDelete, level: 1, InExec: true},
-		CmdStreamTrim:      {Decode: decodeStreamTrim, level: 1, InExec: true},
-		CmdStreamSetID:     {Decode: decodeStreamSetID, level: 1, Stores: always, InExec: true},
-		CmdStreamGroup:     {Decode: decodeStreamGroup, level: 1, Stores: groupOpStores, InExec: true},
-		CmdStreamReadGroup: {Decode: decodeStreamReadGroup, inspect: inspectStreamReadGroup, level: 1, InExec: true},
-		CmdStreamAck:       {Decode: decodeStreamAck, level: 1, InExec: true},
-		CmdStreamClaim:     {Decode: decodeStreamClaim, level: 1, InExec: true},
-		CmdStreamAutoClaim: {Decode: decodeStreamAutoClaim, level: 1, InExec: true},
-		CmdStreamNack:      {Decode: decodeStreamNack, level: 1, InExec: true},
-		CmdKeyDelete:       {Decode: decodeKeyDelete, level: 1, writesKeys: true, InExec: true},
-		CmdKeyRename:       {Decode: decodeKeyRename, level: 1, Stores: always, writesKeys: true, InExec: true},
-		CmdKeyCopy:         {Decode: decodeKeyCopy, level: 1, Stores: always, writesKeys: true, InExec: true},
-		CmdKeyExpire:       {Decode: decodeKeyExpire, level: 1, writesKeys: true, InExec: true},
-		CmdStringSet:       {Decode: decodeStringSet, level: 1, Stores: always, writesKeys: true, InExec: true},
-		CmdStringGetDel:    {Decode: decodeStringGetDel, level: 1, writesKeys: true, InExec: true},
+		CmdStreamDelete:    {Decode: decodeLayout[StreamDelete], level: 1, InExec: true},
+		CmdStreamTrim:      {Decode: decodeLayout[StreamTrim], level: 1, InExec: true},
+		CmdStreamSetID:     {Decode: decodeLayout[StreamSetID], level: 1, Stores: always, InExec: true},
+		CmdStreamGroup:     {Decode: decodeLayout[StreamGroup], level: 1, Stores: groupOpStores, InExec: true},
+		CmdStreamReadGroup: {Decode: decodeLayout[StreamReadGroup], inspect: inspectStreamReadGroup, level: 1, InExec: true},
+		CmdStreamAck:       {Decode: decodeLayout[StreamAck], level: 1, InExec: true},
+		CmdStreamClaim:     {Decode: decodeLayout[StreamClaim], level: 1, InExec: true},
+		CmdStreamAutoClaim: {Decode: decodeLayout[StreamAutoClaim], level: 1, InExec: true},
+		CmdStreamNack:      {Decode: decodeLayout[StreamNack], level: 1, InExec: true},
+		CmdKeyDelete:       {Decode: decodeLayout[KeyDelete], level: 1, writesKeys: true, InExec: true},
+		CmdKeyRename:       {Decode: decodeLayout[KeyRename], level: 1, Stores: always, writesKeys: true, InExec: true},
+		CmdKeyCopy:         {Decode: decodeLayout[KeyCopy], level: 1, Stores: always, writesKeys: true, InExec: true},
+		CmdKeyExpire:       {Decode: decodeLayout[KeyExpire], level: 1, writesKeys: true, InExec: true},
+		CmdStringSet:       {Decode: decodeLayout[StringSet], level: 1, Stores: always, writesKeys: true, InExec: true},
+		CmdStringGetDel:    {Decode: decodeLayout[StringGetDel], level: 1, writesKeys: true, InExec: true},
 		CmdFlush:           {Decode: decodeFlush, level: 1, writesKeys: true, InExec: true},
 		CmdExec:            {Decode: decodeExec, inspect: inspectExec, level: 1},
 
@@ -203,4 +204,18 @@ func Inspect(cmd []byte) (CommandInfo, error) {
 	info.Kind, info.Stores = k, info.Stores || Stores(cmd)
 	info.WritesKeys = info.WritesKeys || Kinds[k].writesKeys
 	return info, nil
+}
+
+// Decoded turns a function of a decoded command into one of its encoded body. A malformed body gives errs.BadRequest.
+func Decoded[S any, C Command](apply func(S, C, *Result) error) func(state S, r Reader, end uint32, res *Result) error {
+	var none C
+	kind := &Kinds[none.Kind()]
+	return func(state S, r Reader, _ uint32, res *Result) error {
+		c, err := kind.DecodeAll(r)
+		if err != nil {
+			res.Code = errs.BadRequest
+			return nil
+		}
+		return apply(state, c.(C), res)
+	}
 }

@@ -13,50 +13,35 @@ import (
 // Kind implements Command.
 func (c *StreamAdd) Kind() Kind { return CmdStreamAdd }
 
-// Kind implements Command.
-func (c *StreamDelete) Kind() Kind { return CmdStreamDelete }
 
-// Kind implements Command.
-func (c *StreamTrim) Kind() Kind { return CmdStreamTrim }
 
-// Kind implements Command.
-func (c *StreamSetID) Kind() Kind { return CmdStreamSetID }
 
-// Kind implements Command.
-func (c *StreamGroup) Kind() Kind { return CmdStreamGroup }
 
-// Kind implements Command.
-func (c *StreamReadGroup) Kind() Kind { return CmdStreamReadGroup }
 
-// Kind implements Command.
-func (c *StreamAck) Kind() Kind { return CmdStreamAck }
 
-// Kind implements Command.
-func (c *StreamClaim) Kind() Kind { return CmdStreamClaim }
 
-// Kind implements Command.
-func (c *StreamAutoClaim) Kind() Kind { return CmdStreamAutoClaim }
 
-// Kind implements Command.
-func (c *StreamNack) Kind() Kind { return CmdStreamNack }
 
-// Kind implements Command.
-func (c *KeyDelete) Kind() Kind { return CmdKeyDelete }
 
-// Kind implements Command.
-func (c *KeyRename) Kind() Kind { return CmdKeyRename }
 
-// Kind implements Command.
-func (c *KeyCopy) Kind() Kind { return CmdKeyCopy }
 
-// Kind implements Command.
-func (c *KeyExpire) Kind() Kind { return CmdKeyExpire }
 
-// Kind implements Command.
-func (c *StringSet) Kind() Kind { return CmdStringSet }
 
-// Kind implements Command.
-func (c *StringGetDel) Kind() Kind { return CmdStringGetDel }
+
+
+
+
+
+
+
+
+
+
+
+
+
+
+
 
 // Kind implements Command.
 func (c *Flush) Kind() Kind { return CmdFlush }
@@ -234,53 +219,15 @@ func (v *AddView) walk(r *Reader, rec *Record) (n int) {
 	return n
 }
 
-// AppendTo implements Command.
-func (c *StreamDelete) AppendTo(b []byte) []byte {
-	b = append(b, byte(CmdStreamDelete), commandVersion)
-	b = codec.AppendBytes(b, c.Key)
-	b = append(b, Bit(c.Each, 1), byte(c.Refs))
-	return appendStreamIDs(b, c.IDs)
-}
 
-// AppendTo implements Command.
-func (c *StreamTrim) AppendTo(b []byte) []byte {
-	b = append(b, byte(CmdStreamTrim), commandVersion)
-	b = codec.AppendBytes(b, c.Key)
-	return c.Trim.append(b)
-}
 
-// AppendTo implements Command.
-func (c *StreamSetID) AppendTo(b []byte) []byte {
-	b = append(b, byte(CmdStreamSetID), commandVersion)
-	b = codec.AppendBytes(b, c.Key)
-	b = AppendStreamID(b, c.ID)
-	b = codec.AppendVarint(b, c.EntriesAdded)
-	return AppendStreamID(b, c.MaxDeleted)
-}
 
-// AppendTo implements Command.
-func (c *StreamGroup) AppendTo(b []byte) []byte {
-	b = append(b, byte(CmdStreamGroup), commandVersion, byte(c.Op))
-	b = codec.AppendBytes(b, c.Key)
-	b = codec.AppendBytes(b, c.Group)
-	b = codec.AppendBytes(b, c.Consumer)
-	b = append(b, Bit(c.Last, 1)|Bit(c.Create, 2))
-	b = AppendStreamID(b, c.ID)
-	return codec.AppendVarint(b, c.EntriesRead)
-}
 
-// AppendTo implements Command.
-func (c *StreamReadGroup) AppendTo(b []byte) []byte {
-	b = append(b, byte(CmdStreamReadGroup), commandVersion)
-	b = codec.AppendBytes(b, c.Group)
-	b = codec.AppendBytes(b, c.Consumer)
-	b = appendPositions(b, c.Streams)
-	b = binary.AppendUvarint(b, c.Count)
-	b = binary.AppendUvarint(b, c.Total)
-	b = binary.AppendUvarint(b, c.Size)
-	b = codec.AppendVarint(b, c.ClaimIdle)
-	return append(b, Bit(c.NoAck, 1)|Bit(c.Park, 2)|Bit(c.Claim, 4))
-}
+
+
+
+
+
 
 func appendPositions(b []byte, list []StreamPosition) []byte {
 	b = binary.AppendUvarint(b, uint64(len(list)))
@@ -308,109 +255,31 @@ func (r *Reader) positions() []StreamPosition {
 	return out
 }
 
-// AppendTo implements Command.
-func (c *StreamAck) AppendTo(b []byte) []byte {
-	b = append(b, byte(CmdStreamAck), commandVersion)
-	b = codec.AppendBytes(b, c.Key)
-	b = codec.AppendBytes(b, c.Group)
-	b = append(b, Bit(c.Delete, 1)|Bit(c.Each, 2), byte(c.Refs))
-	return appendStreamIDs(b, c.IDs)
-}
 
-// AppendTo implements Command.
-func (c *StreamClaim) AppendTo(b []byte) []byte {
-	b = append(b, byte(CmdStreamClaim), commandVersion)
-	b = codec.AppendBytes(b, c.Key)
-	b = codec.AppendBytes(b, c.Group)
-	b = codec.AppendBytes(b, c.Consumer)
-	b = codec.AppendVarint(b, c.MinIdle)
-	b = appendStreamIDs(b, c.IDs)
-	b = codec.AppendVarint(b, c.Idle)
-	b = codec.AppendVarint(b, c.Time)
-	b = codec.AppendVarint(b, c.RetryCount)
-	b = append(b, Bit(c.Force, 1)|Bit(c.JustID, 2))
-	return AppendStreamID(b, c.LastID)
-}
 
-// AppendTo implements Command.
-func (c *StreamAutoClaim) AppendTo(b []byte) []byte {
-	b = append(b, byte(CmdStreamAutoClaim), commandVersion)
-	b = codec.AppendBytes(b, c.Key)
-	b = codec.AppendBytes(b, c.Group)
-	b = codec.AppendBytes(b, c.Consumer)
-	b = codec.AppendVarint(b, c.MinIdle)
-	b = AppendStreamID(b, c.Start)
-	b = binary.AppendUvarint(b, c.Count)
-	return append(b, Bit(c.JustID, 1))
-}
 
-// AppendTo implements Command.
-func (c *StreamNack) AppendTo(b []byte) []byte {
-	b = append(b, byte(CmdStreamNack), commandVersion)
-	b = codec.AppendBytes(b, c.Key)
-	b = codec.AppendBytes(b, c.Group)
-	b = append(b, byte(c.Mode), Bit(c.Force, 1))
-	b = codec.AppendVarint(b, c.RetryCount)
-	return appendStreamIDs(b, c.IDs)
-}
 
-// AppendTo implements Command.
-func (c *KeyDelete) AppendTo(b []byte) []byte {
-	return appendStrings(append(b, byte(CmdKeyDelete), commandVersion), c.Keys)
-}
 
-// AppendTo implements Command.
-func (c *KeyRename) AppendTo(b []byte) []byte {
-	b = append(b, byte(CmdKeyRename), commandVersion)
-	b = codec.AppendBytes(b, c.From)
-	b = codec.AppendBytes(b, c.To)
-	return codec.AppendBool(b, c.KeepTarget)
-}
 
-// AppendTo implements Command.
-func (c *KeyCopy) AppendTo(b []byte) []byte {
-	b = append(b, byte(CmdKeyCopy), commandVersion)
-	b = codec.AppendBytes(b, c.From)
-	b = codec.AppendBytes(b, c.To)
-	return codec.AppendBool(b, c.Replace)
-}
 
-func (d *Deadline) append(b []byte) []byte {
-	return codec.AppendVarint(append(b, Bit(d.Set, 1)|Bit(d.Absolute, 2)), d.Ms)
-}
 
-func (r *Reader) deadline() Deadline {
-	f := r.Flags(2)
-	return Deadline{Set: f&1 != 0, Absolute: f&2 != 0, Ms: r.Varint()}
-}
 
-func (r *Reader) when(last When) When {
-	w := When(r.Byte())
-	if w > last {
-		r.Fail()
-	}
-	return w
-}
 
-// AppendTo implements Command.
-func (c *KeyExpire) AppendTo(b []byte) []byte {
-	b = append(b, byte(CmdKeyExpire), commandVersion)
-	b = codec.AppendBytes(b, c.Key)
-	return append(c.By.append(b), byte(c.When))
-}
 
-// AppendTo implements Command.
-func (c *StringSet) AppendTo(b []byte) []byte {
-	b = append(b, byte(CmdStringSet), commandVersion)
-	b = codec.AppendBytes(b, c.Key)
-	b = append(c.By.append(b), Bit(c.KeepTTL, 1)|Bit(c.Get, 2), byte(c.When))
-	return codec.AppendBytes(b, c.Value)
-}
 
-// AppendTo implements Command.
-func (c *StringGetDel) AppendTo(b []byte) []byte {
-	return codec.AppendBytes(append(b, byte(CmdStringGetDel), commandVersion), c.Key)
-}
+
+
+
+
+
+
+
+
+
+
+
+
+
 
 // AppendTo implements Command.
 func (c *Flush) AppendTo(b []byte) []byte { return append(b, byte(CmdFlush), commandVersion) }
@@ -987,87 +856,35 @@ func decodeStreamAdd(r *Reader) Command {
 	return add
 }
 
-func decodeStreamDelete(r *Reader) Command {
-	return &StreamDelete{Key: r.Text(), Each: r.Bool(), Refs: r.refs(), IDs: r.streamIDs()}
-}
 
-func decodeStreamTrim(r *Reader) Command { return &StreamTrim{Key: r.Text(), Trim: r.trim()} }
 
-func decodeStreamSetID(r *Reader) Command {
-	return &StreamSetID{Key: r.Text(), ID: r.StreamID(), EntriesAdded: r.Varint(), MaxDeleted: r.StreamID()}
-}
 
-func decodeStreamGroup(r *Reader) Command {
-	g := &StreamGroup{Op: GroupOp(r.Byte()), Key: r.Text(), Group: r.Text(), Consumer: r.Text()}
-	f := r.Flags(2)
-	g.Last, g.Create = f&1 != 0, f&2 != 0
-	g.ID, g.EntriesRead = r.StreamID(), r.Varint()
-	if g.Op < GroupCreate || g.Op > GroupDelConsumer {
-		r.Fail()
-	}
-	return g
-}
 
-func decodeStreamReadGroup(r *Reader) Command {
-	g := &StreamReadGroup{Group: r.Text(), Consumer: r.Text(), Streams: r.positions(), Count: r.Uvarint(), Total: r.Uvarint(), Size: r.Uvarint(), ClaimIdle: r.Varint()}
-	f := r.Flags(3)
-	g.NoAck, g.Park, g.Claim = f&1 != 0, f&2 != 0, f&4 != 0
-	if len(g.Streams) == 0 || g.Park && !g.canWait() {
-		r.Fail()
-	}
-	return g
-}
 
-func decodeStreamAck(r *Reader) Command {
-	m := &StreamAck{Key: r.Text(), Group: r.Text()}
-	f := r.Flags(2)
-	m.Delete, m.Each, m.Refs, m.IDs = f&1 != 0, f&2 != 0, r.refs(), r.streamIDs()
-	return m
-}
 
-func decodeStreamClaim(r *Reader) Command {
-	m := &StreamClaim{Key: r.Text(), Group: r.Text(), Consumer: r.Text(), MinIdle: r.Varint(), IDs: r.streamIDs(), Idle: r.Varint(), Time: r.Varint(), RetryCount: r.Varint()}
-	f := r.Flags(2)
-	m.Force, m.JustID = f&1 != 0, f&2 != 0
-	m.LastID = r.StreamID()
-	return m
-}
 
-func decodeStreamAutoClaim(r *Reader) Command {
-	return &StreamAutoClaim{Key: r.Text(), Group: r.Text(), Consumer: r.Text(), MinIdle: r.Varint(), Start: r.StreamID(), Count: r.Uvarint(), JustID: r.Bool()}
-}
 
-func decodeStreamNack(r *Reader) Command {
-	m := &StreamNack{Key: r.Text(), Group: r.Text(), Mode: NackMode(r.Byte()), Force: r.Bool(), RetryCount: r.Varint(), IDs: r.streamIDs()}
-	if m.Mode > NackFatal {
-		r.Fail()
-	}
-	return m
-}
 
-func decodeKeyDelete(r *Reader) Command { return &KeyDelete{Keys: r.strings()} }
 
-func decodeKeyRename(r *Reader) Command {
-	return &KeyRename{From: r.Text(), To: r.Text(), KeepTarget: r.Bool()}
-}
 
-func decodeKeyCopy(r *Reader) Command {
-	return &KeyCopy{From: r.Text(), To: r.Text(), Replace: r.Bool()}
-}
 
-func decodeKeyExpire(r *Reader) Command {
-	return &KeyExpire{Key: r.Text(), By: r.deadline(), When: r.when(IfSooner)}
-}
 
-func decodeStringSet(r *Reader) Command {
-	s := &StringSet{Key: r.Text(), By: r.deadline()}
-	f := r.Flags(2)
-	s.KeepTTL, s.Get = f&1 != 0, f&2 != 0
-	s.When, s.Value = r.when(IfPresent), slices.Clone(r.Bytes())
-	return s
-}
 
-func decodeStringGetDel(r *Reader) Command { return &StringGetDel{Key: r.Text()} }
+
+
+
+
+
+
+
+
+
+
+
+
+
+
+
 
 func decodeFlush(_ *Reader) Command { return &Flush{} }
 
@@ -1096,7 +913,7 @@ func inspectStreamAdd(r Reader) (CommandInfo, error) {
 }
 
 func inspectStreamReadGroup(r Reader) (info CommandInfo, err error) {
-	if g := decodeStreamReadGroup(&r).(*StreamReadGroup); r.Done() && g.canWait() {
+	if g := new(StreamReadGroup); g.layout(coder{r: &r}).r.Done() && g.canWait() {
 		info.Topic, info.Group, info.Consumer = []byte(g.Streams[0].Key), []byte(g.Group), []byte(g.Consumer)
 		info.Max, info.Park, info.Others = int(min(g.Count, 1<<20)), g.Park, g.otherKeys()
 	}

@@ -166,6 +166,14 @@ type StreamDelete struct {
 	Refs RefPolicy
 }
 
+// Kind implements Command.
+func (c *StreamDelete) Kind() Kind { return CmdStreamDelete }
+
+// AppendTo implements Command.
+func (c *StreamDelete) AppendTo(b []byte) []byte { return c.layout(encoder(b, c.Kind())).b }
+
+func (c *StreamDelete) layout(f coder) coder { return f.text(&c.Key).flags(&c.Each).enum((*uint8)(&c.Refs), 0, uint8(Acked)).ids(&c.IDs) }
+
 // The statuses of XDELEX and XACKDEL.
 const (
 	StatusNotFound int8 = -1
@@ -179,6 +187,14 @@ type StreamTrim struct {
 	Trim Trim
 }
 
+// Kind implements Command.
+func (c *StreamTrim) Kind() Kind { return CmdStreamTrim }
+
+// AppendTo implements Command.
+func (c *StreamTrim) AppendTo(b []byte) []byte { return c.layout(encoder(b, c.Kind())).b }
+
+func (c *StreamTrim) layout(f coder) coder { return f.text(&c.Key).trim(&c.Trim) }
+
 // StreamSetID sets a stream's last ID.
 type StreamSetID struct {
 	Key string
@@ -188,6 +204,14 @@ type StreamSetID struct {
 	// MaxDeleted replaces the greatest deleted ID unless it is 0-0.
 	MaxDeleted StreamID
 }
+
+// Kind implements Command.
+func (c *StreamSetID) Kind() Kind { return CmdStreamSetID }
+
+// AppendTo implements Command.
+func (c *StreamSetID) AppendTo(b []byte) []byte { return c.layout(encoder(b, c.Kind())).b }
+
+func (c *StreamSetID) layout(f coder) coder { return f.text(&c.Key).id(&c.ID).varint(&c.EntriesAdded).id(&c.MaxDeleted) }
 
 // GroupOp is what a StreamGroup does.
 type GroupOp uint8
@@ -212,6 +236,17 @@ type StreamGroup struct {
 	Create bool
 	// EntriesRead sets the group's counter; negative means unknown.
 	EntriesRead int64
+}
+
+// Kind implements Command.
+func (c *StreamGroup) Kind() Kind { return CmdStreamGroup }
+
+// AppendTo implements Command.
+func (c *StreamGroup) AppendTo(b []byte) []byte { return c.layout(encoder(b, c.Kind())).b }
+
+func (c *StreamGroup) layout(f coder) coder {
+	return f.enum((*uint8)(&c.Op), uint8(GroupCreate), uint8(GroupDelConsumer)).text(&c.Key, &c.Group, &c.Consumer).
+		flags(&c.Last, &c.Create).id(&c.ID).varint(&c.EntriesRead)
 }
 
 // StreamPosition is one stream of a read and where in it to begin.
@@ -244,6 +279,20 @@ type StreamReadGroup struct {
 	Park bool
 }
 
+// Kind implements Command.
+func (c *StreamReadGroup) Kind() Kind { return CmdStreamReadGroup }
+
+// AppendTo implements Command.
+func (c *StreamReadGroup) AppendTo(b []byte) []byte { return c.layout(encoder(b, c.Kind())).b }
+
+func (c *StreamReadGroup) layout(f coder) coder {
+	f = f.text(&c.Group, &c.Consumer).positions(&c.Streams).uvarint(&c.Count, &c.Total, &c.Size).varint(&c.ClaimIdle).flags(&c.NoAck, &c.Park, &c.Claim)
+	if f.r != nil && (len(c.Streams) == 0 || c.Park && !c.canWait()) {
+		f.r.Fail()
+	}
+	return f
+}
+
 // StreamAck is XACK: Result.Count is the number of entries acknowledged. Delete (XACKDEL) also
 // removes them from the stream, subject to Refs. With Delete or Each, Result.Stream.Statuses has
 // one status per ID, where StatusDeleted means acknowledged.
@@ -252,6 +301,16 @@ type StreamAck struct {
 	IDs          []StreamID
 	Delete, Each bool
 	Refs         RefPolicy
+}
+
+// Kind implements Command.
+func (c *StreamAck) Kind() Kind { return CmdStreamAck }
+
+// AppendTo implements Command.
+func (c *StreamAck) AppendTo(b []byte) []byte { return c.layout(encoder(b, c.Kind())).b }
+
+func (c *StreamAck) layout(f coder) coder {
+	return f.text(&c.Key, &c.Group).flags(&c.Delete, &c.Each).enum((*uint8)(&c.Refs), 0, uint8(Acked)).ids(&c.IDs)
 }
 
 // StreamClaim is XCLAIM: Result.Stream.Entries are the claimed entries.
@@ -269,6 +328,17 @@ type StreamClaim struct {
 	LastID StreamID
 }
 
+// Kind implements Command.
+func (c *StreamClaim) Kind() Kind { return CmdStreamClaim }
+
+// AppendTo implements Command.
+func (c *StreamClaim) AppendTo(b []byte) []byte { return c.layout(encoder(b, c.Kind())).b }
+
+func (c *StreamClaim) layout(f coder) coder {
+	return f.text(&c.Key, &c.Group, &c.Consumer).varint(&c.MinIdle).ids(&c.IDs).varint(&c.Idle, &c.Time, &c.RetryCount).
+		flags(&c.Force, &c.JustID).id(&c.LastID)
+}
+
 // StreamAutoClaim is XAUTOCLAIM: Result.Stream has Entries, Deleted and Next (0-0 at the end).
 type StreamAutoClaim struct {
 	Key, Group, Consumer string
@@ -276,6 +346,16 @@ type StreamAutoClaim struct {
 	Start                StreamID
 	Count                uint64 // at least 1
 	JustID               bool
+}
+
+// Kind implements Command.
+func (c *StreamAutoClaim) Kind() Kind { return CmdStreamAutoClaim }
+
+// AppendTo implements Command.
+func (c *StreamAutoClaim) AppendTo(b []byte) []byte { return c.layout(encoder(b, c.Kind())).b }
+
+func (c *StreamAutoClaim) layout(f coder) coder {
+	return f.text(&c.Key, &c.Group, &c.Consumer).varint(&c.MinIdle).id(&c.Start).uvarint(&c.Count).flags(&c.JustID)
 }
 
 // NackMode says how XNACK changes the delivery count.
@@ -301,8 +381,26 @@ type StreamNack struct {
 	Force bool
 }
 
+// Kind implements Command.
+func (c *StreamNack) Kind() Kind { return CmdStreamNack }
+
+// AppendTo implements Command.
+func (c *StreamNack) AppendTo(b []byte) []byte { return c.layout(encoder(b, c.Kind())).b }
+
+func (c *StreamNack) layout(f coder) coder {
+	return f.text(&c.Key, &c.Group).enum((*uint8)(&c.Mode), 0, uint8(NackFatal)).flags(&c.Force).varint(&c.RetryCount).ids(&c.IDs)
+}
+
 // KeyDelete is DEL and UNLINK: Result.Count is the number of keys removed.
 type KeyDelete struct{ Keys []string }
+
+// Kind implements Command.
+func (c *KeyDelete) Kind() Kind { return CmdKeyDelete }
+
+// AppendTo implements Command.
+func (c *KeyDelete) AppendTo(b []byte) []byte { return c.layout(encoder(b, c.Kind())).b }
+
+func (c *KeyDelete) layout(f coder) coder { return f.texts(&c.Keys) }
 
 // KeyRename is RENAME, or RENAMENX with KeepTarget; Result.Count is 1 if it was done.
 type KeyRename struct {
@@ -310,11 +408,27 @@ type KeyRename struct {
 	KeepTarget bool
 }
 
+// Kind implements Command.
+func (c *KeyRename) Kind() Kind { return CmdKeyRename }
+
+// AppendTo implements Command.
+func (c *KeyRename) AppendTo(b []byte) []byte { return c.layout(encoder(b, c.Kind())).b }
+
+func (c *KeyRename) layout(f coder) coder { return f.text(&c.From, &c.To).flags(&c.KeepTarget) }
+
 // KeyCopy is COPY; Result.Count is 1 if it was done.
 type KeyCopy struct {
 	From, To string
 	Replace  bool
 }
+
+// Kind implements Command.
+func (c *KeyCopy) Kind() Kind { return CmdKeyCopy }
+
+// AppendTo implements Command.
+func (c *KeyCopy) AppendTo(b []byte) []byte { return c.layout(encoder(b, c.Kind())).b }
+
+func (c *KeyCopy) layout(f coder) coder { return f.text(&c.From, &c.To).flags(&c.Replace) }
 
 // When is the condition of an EXPIRE or SET.
 type When uint8
@@ -345,6 +459,16 @@ type KeyExpire struct {
 	When When
 }
 
+// Kind implements Command.
+func (c *KeyExpire) Kind() Kind { return CmdKeyExpire }
+
+// AppendTo implements Command.
+func (c *KeyExpire) AppendTo(b []byte) []byte { return c.layout(encoder(b, c.Kind())).b }
+
+func (c *KeyExpire) layout(f coder) coder {
+	return f.text(&c.Key).flags(&c.By.Set, &c.By.Absolute).varint(&c.By.Ms).enum((*uint8)(&c.When), 0, uint8(IfSooner))
+}
+
 // StringSet is SET. Result.Count is 1 if it was done. With Get, Result.Stream.Value is the old value, nil if there was
 // no key, and errs.WrongType refuses a key that holds no string.
 type StringSet struct {
@@ -356,8 +480,27 @@ type StringSet struct {
 	Get     bool
 }
 
+// Kind implements Command.
+func (c *StringSet) Kind() Kind { return CmdStringSet }
+
+// AppendTo implements Command.
+func (c *StringSet) AppendTo(b []byte) []byte { return c.layout(encoder(b, c.Kind())).b }
+
+func (c *StringSet) layout(f coder) coder {
+	return f.text(&c.Key).flags(&c.By.Set, &c.By.Absolute).varint(&c.By.Ms).flags(&c.KeepTTL, &c.Get).
+		enum((*uint8)(&c.When), 0, uint8(IfPresent)).bytes(&c.Value)
+}
+
 // StringGetDel is GETDEL: Result.Stream.Value is nil if there was no key.
 type StringGetDel struct{ Key string }
+
+// Kind implements Command.
+func (c *StringGetDel) Kind() Kind { return CmdStringGetDel }
+
+// AppendTo implements Command.
+func (c *StringGetDel) AppendTo(b []byte) []byte { return c.layout(encoder(b, c.Kind())).b }
+
+func (c *StringGetDel) layout(f coder) coder { return f.text(&c.Key) }
 
 // Flush is FLUSHALL: it deletes every key of every database, including topics created over HTTP.
 // Documents are kept.

@@ -11,6 +11,7 @@ import (
 	"tercet.dev/tercet/engine/internal/order"
 	"tercet.dev/tercet/engine/internal/proto"
 	"tercet.dev/tercet/engine/internal/store"
+	"tercet.dev/tercet/engine/internal/stream"
 	"tercet.dev/tercet/engine/internal/topic"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/feature"
@@ -95,7 +96,7 @@ func (o *forkStreams) MoveStream(from, to kv.Key) error {
 func (o *forkStreams) CopyStream(from, to kv.Key) error {
 	s := (*Speculation)(o)
 	return s.onFork(func(f *fork) error {
-		topics, err := s.prepare(f, &streamUse{keys: []string{kv.Qualify(from.DB, from.Name)}, all: true}, nil)
+		topics, err := s.prepare(f, &stream.Use{Keys: []string{kv.Qualify(from.DB, from.Name)}, All: true}, nil)
 		switch {
 		case err != nil:
 			return err
@@ -130,103 +131,36 @@ func (s *Speculation) fork() *fork {
 	return s.streamState.fork
 }
 
-// streamUse describes the state that must be copied into the fork for a command or query.
-type streamUse struct {
-	keys []string
-	// group is the consumer group used in each stream. It is valid only if named is set.
-	group string
-	named bool
-	// all is set if all groups are used, and removes if entries may be removed.
-	all, removes bool
-	// level3 is set if scripts may run the command at feature level 3, where effects have no StreamGuard and apply at the log entry's time.
-	level3 bool
-}
-
-func ofGroup(key, group string) streamUse {
-	return streamUse{keys: []string{key}, group: group, named: true}
-}
-
-func ofRemoval(key string, refs proto.RefPolicy) streamUse {
-	return streamUse{keys: []string{key}, removes: true, all: refs == proto.Acked, level3: refs != proto.Acked}
-}
-
-func keysOf(positions []proto.StreamPosition) []string {
-	keys := make([]string, len(positions))
-	for i := range positions {
-		keys[i] = positions[i].Key
-	}
-	return keys
-}
-
-func commandUse(c proto.Command) (u streamUse, err error) {
+// commandUse returns what a command uses, or an error if scripts cannot run it.
+func commandUse(c proto.Command) (stream.Use, error) {
 	switch c := c.(type) {
 	case *proto.StreamAdd:
-		u = ofRemoval(c.Key, c.Trim.Refs)
-		u.removes, u.all = c.Trim.By != proto.TrimNone, u.all && c.Trim.By != proto.TrimNone
-		u.level3 = u.level3 && c.Token == "" && c.Retention == 0 && c.Large == nil
 		if c.Delay != 0 { // the reply is a message ID, which contains a log index that is not known yet
-			err = notFromScripts("XADD with DELAY")
+			return stream.Use{}, notFromScripts("XADD with DELAY")
 		} else if len(c.More) > 0 {
-			err = errs.Of(errs.BadRequest)
+			return stream.Use{}, errs.Of(errs.BadRequest)
 		}
-	case *proto.StreamTrim:
-		u = ofRemoval(c.Key, c.Trim.Refs)
-	case *proto.StreamDelete:
-		u = ofRemoval(c.Key, c.Refs)
-	case *proto.StreamSetID:
-		u.keys = []string{c.Key}
 	case *proto.TopicSet:
-		u.keys = []string{c.Topic}
-	case *proto.StreamGroup:
-		u = ofGroup(c.Key, c.Group)
-	case *proto.StreamReadGroup:
-		u = streamUse{keys: keysOf(c.Streams), group: c.Group, named: true}
-	case *proto.StreamAck:
-		u = ofGroup(c.Key, c.Group)
-		u.removes, u.all = c.Delete, c.Delete && c.Refs == proto.Acked
-	case *proto.StreamClaim:
-		u = ofGroup(c.Key, c.Group)
-	case *proto.StreamAutoClaim:
-		u = ofGroup(c.Key, c.Group)
-	case *proto.StreamNack:
-		u = ofGroup(c.Key, c.Group)
+		return stream.Use{Keys: []string{c.Topic}}, nil
 	case *proto.GroupSet:
-		u = ofGroup(c.Topic, c.Group)
+		return stream.OfGroup(c.Topic, c.Group), nil
 	case *proto.Parked:
-		u = ofGroup(c.Topic, c.Group)
+		return stream.OfGroup(c.Topic, c.Group), nil
 	case *proto.Delayed:
-		err = notFromScripts("changing a delayed entry")
-	default:
-		err = errs.Of(errs.BadRequest)
+		return stream.Use{}, notFromScripts("changing a delayed entry")
 	}
-	return u, err
-}
-
-func queryUse(q *proto.Query) (u streamUse, err error) {
-	u.keys = []string{q.Topic}
-	switch q.Kind {
-	case proto.QueryStreamRange, proto.QueryStreamLen:
-		u.level3 = true
-	case proto.QueryStreamRead:
-		u = streamUse{keys: keysOf(q.Stream.Streams), level3: true}
-	case proto.QueryStreamInfo:
-		u.all = q.Stream != nil && q.Stream.Full
-	case proto.QueryStreamGroups, proto.QueryTopic:
-		u.all = true
-	case proto.QueryStreamConsumers, proto.QueryPending, proto.QueryPendingRange, proto.QueryStreamParked, proto.QueryGroup:
-		u = ofGroup(q.Topic, q.Group)
-	default:
-		err = errs.Of(errs.BadRequest)
+	if row, ok := stream.Commands[c.Kind()]; ok {
+		return row.Use(c), nil
 	}
-	return u, err
+	return stream.Use{}, errs.Of(errs.BadRequest)
 }
 
 // prepare copies into the fork what a command uses. It returns the topic of each key in topics, nil for a key that holds none.
-func (s *Speculation) prepare(f *fork, u *streamUse, topics []*topic.Topic) ([]*topic.Topic, error) {
-	if !u.level3 && s.txn == nil {
+func (s *Speculation) prepare(f *fork, u *stream.Use, topics []*topic.Topic) ([]*topic.Topic, error) {
+	if !u.Level3 && s.txn == nil {
 		return nil, errStreamsLevel
 	}
-	for _, name := range u.keys {
+	for _, name := range u.Keys {
 		t, err := s.openStream(f, name)
 		if err != nil {
 			return nil, err
@@ -255,20 +189,20 @@ func (s *Speculation) openStream(f *fork, name string) (*topic.Topic, error) {
 	return f.topic(name)
 }
 
-func (s *Speculation) openGroups(f *fork, t *topic.Topic, u *streamUse) (err error) {
+func (s *Speculation) openGroups(f *fork, t *topic.Topic, u *stream.Use) (err error) {
 	inTime, copies := true, len(f.groups)
-	if u.named {
-		inTime, err = f.copyGroup(t, u.group)
+	if u.Named {
+		inTime, err = f.copyGroup(t, u.Group)
 	}
 	// A new group counts against the topic's limit.
-	all := u.all || u.named && len(group.Of(t).ByName)+f.uncopied(t) >= limits.GroupsPerTopicMax && group.Of(t).ByName[u.group] == nil
-	if inTime && err == nil && (all || u.removes) {
+	all := u.All || u.Named && len(group.Of(t).ByName)+f.uncopied(t) >= limits.GroupsPerTopicMax && group.Of(t).ByName[u.Group] == nil
+	if inTime && err == nil && (all || u.Removes) {
 		inTime, err = f.copyGroups(t, all)
 	}
 	if len(f.groups) > copies || !inTime {
 		s.streamState.names[f.origins[t].source.Name] = true
 	}
-	if g := group.Of(t).ByName[u.group]; u.named && g != nil && err == nil {
+	if g := group.Of(t).ByName[u.Group]; u.Named && g != nil && err == nil {
 		err = f.fold(g)
 	}
 	if !inTime {
@@ -338,7 +272,7 @@ func (s *Speculation) Apply(c proto.Command) (res proto.Result, err error) {
 }
 
 // apply executes run in the fork, and records c if it changed something. run is c itself, or its upload form for a large XADD.
-func (s *Speculation) apply(f *fork, u *streamUse, c, run proto.Command, res *proto.Result) error {
+func (s *Speculation) apply(f *fork, u *stream.Use, c, run proto.Command, res *proto.Result) error {
 	before, err := s.prepare(f, u, make([]*topic.Topic, 0, 1))
 	if err != nil {
 		return err
@@ -360,7 +294,7 @@ func (s *Speculation) apply(f *fork, u *streamUse, c, run proto.Command, res *pr
 	if err != nil || len(before) == 0 {
 		return err
 	}
-	t := f.scratch.Topics.ByName[u.keys[0]]
+	t := f.scratch.Topics.ByName[u.Keys[0]]
 	if t == nil {
 		return nil
 	}
@@ -373,7 +307,7 @@ func (s *Speculation) apply(f *fork, u *streamUse, c, run proto.Command, res *pr
 	if adds && (res.Code != errs.OK || res.Published.ID(0).Kind == proto.KindDuplicate) {
 		return nil
 	}
-	removed := u.removes && t.First+t.Marked != gone
+	removed := u.Removes && t.First+t.Marked != gone
 	if !s.noteChanges(u, before) && !dropsReferences(c) {
 		return nil
 	}
@@ -404,7 +338,7 @@ func (s *Speculation) created(f *fork, t *topic.Topic, res *proto.Result) (bool,
 }
 
 // noteChanges reports whether a command changed any of its topics or groups, and marks changed topics as written for WATCH.
-func (s *Speculation) noteChanges(u *streamUse, topics []*topic.Topic) (changed bool) {
+func (s *Speculation) noteChanges(u *stream.Use, topics []*topic.Topic) (changed bool) {
 	for _, t := range topics {
 		if t == nil {
 			continue
@@ -412,8 +346,8 @@ func (s *Speculation) noteChanges(u *streamUse, topics []*topic.Topic) (changed 
 		if t.Changed != 0 {
 			s.keys[t.Name] = true
 		}
-		g := group.Of(t).ByName[u.group]
-		changed = changed || t.Dirty || u.named && g != nil && g.Dirty
+		g := group.Of(t).ByName[u.Group]
+		changed = changed || t.Dirty || u.Named && g != nil && g.Dirty
 	}
 	return changed
 }
@@ -425,21 +359,21 @@ func dropsReferences(c proto.Command) bool {
 }
 
 // guardCommand adds to the guard what a recorded command depends on.
-func (s *Speculation) guardCommand(f *fork, u *streamUse, c proto.Command, topics []*topic.Topic) {
+func (s *Speculation) guardCommand(f *fork, u *stream.Use, c proto.Command, topics []*topic.Topic) {
 	guard := &s.streamState.guard
 	if add, ok := c.(*proto.StreamAdd); ok && add.Large != nil {
 		guard.Uploads = append(guard.Uploads, add.Large.Upload)
 	}
 	for _, t := range topics {
-		if t == nil || !u.named {
+		if t == nil || !u.Named {
 			continue
 		}
 		// The result depends on the next lease end, which frees room in a full group and can add dead letters.
-		if g := group.Of(t).ByName[u.group]; g != nil && (!f.scratch.Groups.HasRoom(g) || c.Kind() == proto.CmdParked) {
+		if g := group.Of(t).ByName[u.Group]; g != nil && (!f.scratch.Groups.HasRoom(g) || c.Kind() == proto.CmdParked) {
 			f.DependOn(g.NextRoom())
 		}
 	}
-	if f.Until != order.Never && !u.level3 {
+	if f.Until != order.Never && !u.Level3 {
 		guard.Until = min(f.Until, cmp.Or(guard.Until, order.Never))
 	}
 }
@@ -524,7 +458,7 @@ func (s *Speculation) keyTypes(names []string) (proto.Answer, error) {
 
 // query runs a query once. The result may be truncated at the size limit of one Answer.
 func (s *Speculation) query(q *proto.Query) (a proto.Answer, err error) {
-	u, err := queryUse(q)
+	u, err := stream.UseOfQuery(q)
 	if err != nil {
 		return a, err
 	}

@@ -12,7 +12,7 @@ import (
 	"tercet.dev/tercet/internal/feature"
 )
 
-func Ack(sh *shard.Shard, c *proto.StreamAck, res *proto.Result) error {
+func applyAck(sh *shard.Shard, c *proto.StreamAck, res *proto.Result) error {
 	g, code := groupForUpdate(sh, c.Key, c.Group)
 	if code == errs.WrongType {
 		res.Code = code
@@ -54,7 +54,7 @@ func Ack(sh *shard.Shard, c *proto.StreamAck, res *proto.Result) error {
 	return nil
 }
 
-func Nack(sh *shard.Shard, c *proto.StreamNack, res *proto.Result) error {
+func applyNack(sh *shard.Shard, c *proto.StreamNack, res *proto.Result) error {
 	g, code := groupForUpdate(sh, c.Key, c.Group)
 	if g == nil {
 		res.Code = code

@@ -6,9 +6,9 @@ import (
 	"tercet.dev/tercet/internal/errs"
 )
 
-// Add applies one or more XADDs to one key. The records are at the end of the command
+// applyAdd applies one or more XADDs to one key. The records are at the end of the command
 // and are stored unchanged.
-func Add(sh *shard.Shard, in *proto.Reader, end uint32, res *proto.Result) error {
+func applyAdd(sh *shard.Shard, in *proto.Reader, end uint32, res *proto.Result) error {
 	var v proto.AddView
 	v.Parse(in)
 	sh.Publisher.BeginPublish()
@@ -128,7 +128,7 @@ func addID(by proto.AddID, id, last proto.StreamID) (proto.StreamID, errs.Code) 
 	return id, errs.OK
 }
 
-func SetID(sh *shard.Shard, c *proto.StreamSetID, res *proto.Result) error {
+func applySetID(sh *shard.Shard, c *proto.StreamSetID, res *proto.Result) error {
 	t, code := sh.Keyspace.FindStream(c.Key)
 	if t == nil {
 		res.Code = code

@@ -48,7 +48,7 @@ func claim(gs *group.Set, g *group.Group, k *group.Consumer, off uint64, l *grou
 	return nil
 }
 
-func Claim(sh *shard.Shard, c *proto.StreamClaim, res *proto.Result) error {
+func applyClaim(sh *shard.Shard, c *proto.StreamClaim, res *proto.Result) error {
 	g, code := groupForUpdate(sh, c.Key, c.Group)
 	if g == nil {
 		res.Code = code
@@ -127,7 +127,7 @@ func Claim(sh *shard.Shard, c *proto.StreamClaim, res *proto.Result) error {
 	return nil
 }
 
-func AutoClaim(sh *shard.Shard, c *proto.StreamAutoClaim, res *proto.Result) error {
+func applyAutoClaim(sh *shard.Shard, c *proto.StreamAutoClaim, res *proto.Result) error {
 	g, code := groupForUpdate(sh, c.Key, c.Group)
 	if g == nil {
 		res.Code = code

@@ -9,7 +9,7 @@ import (
 	"tercet.dev/tercet/internal/limits"
 )
 
-func ChangeGroup(sh *shard.Shard, c *proto.StreamGroup, res *proto.Result) error {
+func applyGroup(sh *shard.Shard, c *proto.StreamGroup, res *proto.Result) error {
 	t, code := sh.Keyspace.FindStream(c.Key)
 	if t == nil && (code == errs.WrongType || c.Op != proto.GroupCreate || !c.Create) {
 		res.Code = code

@@ -16,7 +16,7 @@ import (
 	"tercet.dev/tercet/internal/feature"
 )
 
-func ReadGroup(sh *shard.Shard, c *proto.StreamReadGroup, res *proto.Result) error {
+func applyReadGroup(sh *shard.Shard, c *proto.StreamReadGroup, res *proto.Result) error {
 	groups := make([]*group.Group, len(c.Streams))
 	for i := range c.Streams {
 		t, code := sh.Keyspace.FindStream(c.Streams[i].Key)

@@ -161,7 +161,7 @@ func dropTrimmedIfFull(gs *group.Set, t *topic.Topic) {
 	}
 }
 
-func Trim(sh *shard.Shard, c *proto.StreamTrim, res *proto.Result) error {
+func applyTrim(sh *shard.Shard, c *proto.StreamTrim, res *proto.Result) error {
 	t, code := sh.Keyspace.FindStream(c.Key)
 	if t == nil {
 		if code == errs.WrongType {
@@ -174,7 +174,7 @@ func Trim(sh *shard.Shard, c *proto.StreamTrim, res *proto.Result) error {
 	return err
 }
 
-func Delete(sh *shard.Shard, c *proto.StreamDelete, res *proto.Result) error {
+func applyDelete(sh *shard.Shard, c *proto.StreamDelete, res *proto.Result) error {
 	t, code := sh.Keyspace.FindStream(c.Key)
 	if code == errs.WrongType {
 		res.Code = code
