@@ -67,13 +67,13 @@ func init() {
 		proto.CmdGroupOverride: proto.Decoded(queue.OverrideGroup),
 		proto.CmdHold:          applyHold,
 
-		proto.CmdKeyDelete:       byLevel(infallible(keys.Delete)),
-		proto.CmdKeyRename:       byLevel(infallible(keys.Rename)),
-		proto.CmdKeyCopy:         byLevel(keys.Copy),
-		proto.CmdKeyExpire:       byLevel(infallible(keys.Expire)),
-		proto.CmdStringSet:       byLevel(infallible(keys.SetString)),
-		proto.CmdStringGetDel:    byLevel(infallible(keys.GetDelString)),
-		proto.CmdFlush:           byLevel(infallible(keys.Flush)),
+		proto.CmdKeyDelete:    byLevel(infallible(keys.Delete)),
+		proto.CmdKeyRename:    byLevel(infallible(keys.Rename)),
+		proto.CmdKeyCopy:      byLevel(keys.Copy),
+		proto.CmdKeyExpire:    byLevel(infallible(keys.Expire)),
+		proto.CmdStringSet:    byLevel(infallible(keys.SetString)),
+		proto.CmdStringGetDel: byLevel(infallible(keys.GetDelString)),
+		proto.CmdFlush:        byLevel(infallible(keys.Flush)),
 		proto.CmdExec: func(sh *shard.Shard, r proto.Reader, end uint32, res *proto.Result) error {
 			return applyExec(sh, &r, end, res)
 		},
@@ -108,8 +108,6 @@ func Command(sh *shard.Shard, cmd []byte, at uint32, res *proto.Result) error {
 func parsing(apply func(*shard.Shard, *proto.Reader, *proto.Result) error) applier {
 	return func(sh *shard.Shard, r proto.Reader, _ uint32, res *proto.Result) error { return apply(sh, &r, res) }
 }
-
-
 
 // infallible adapts a method that cannot halt the node.
 func infallible[C any](apply func(*shard.Shard, C, *proto.Result)) func(*shard.Shard, C, *proto.Result) error {

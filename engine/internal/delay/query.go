@@ -33,15 +33,22 @@ func (dq *Set) delayedDelivery(t *topic.Topic, run *block.RefRun) proto.Delivery
 	return d
 }
 
-// DelayedAnswer lists a topic's delayed messages in order of due time. The due index is shared by
+// A Page is part of the list of a topic's delayed messages. Their LeaseUntil is the due time.
+type Page struct {
+	Messages []proto.Delivery
+	More     bool
+	Last     string // the cursor for the next page
+}
+
+// List lists a topic's delayed messages in order of due time. The due index is shared by
 // all topics and the scan of it is bounded, so a truncated page may be empty. It still has a
 // cursor.
-func (dq *Set) DelayedAnswer(t *topic.Topic, q *proto.Query, limit int, now int64) (a proto.Answer, err error) {
+func (dq *Set) List(t *topic.Topic, cursor string, filter *proto.MessageFilter, limit int, now int64) (a Page, err error) {
 	defer dq.RecoverCorruption(&err)
 	var after movedItem
-	if q.After != "" {
-		if _, err := fmt.Sscanf(q.After, "%d.%d.%d", &after.due, &after.key.Index, &after.key.Pos); err != nil {
-			return a, errs.New(errs.BadRequest, "%q is not a valid cursor for the list of delayed messages", q.After)
+	if cursor != "" {
+		if _, err := fmt.Sscanf(cursor, "%d.%d.%d", &after.due, &after.key.Index, &after.key.Pos); err != nil {
+			return a, errs.New(errs.BadRequest, "%q is not a valid cursor for the list of delayed messages", cursor)
 		}
 	}
 	after.key.Topic = t.Inc
@@ -58,13 +65,13 @@ func (dq *Set) DelayedAnswer(t *topic.Topic, q *proto.Query, limit int, now int6
 		return 1
 	})
 	last, bytes := after, uint64(0)
-	cut := func() (proto.Answer, error) {
+	cut := func() (Page, error) {
 		a.More, a.Last = true, fmt.Sprintf("%d.%d.%d", last.due, last.key.Index, last.key.Pos)
 		return a, nil
 	}
 	// add lists m unless it is expired or filtered out. It returns false if the page is full.
 	add := func(m movedItem, run block.RefRun) bool {
-		if at := run.Wall; run.Expiry() > now && (q.Filter.Since == 0 || at >= q.Filter.Since) && (q.Filter.Until == 0 || at < q.Filter.Until) {
+		if at := run.Wall; run.Expiry() > now && (filter.Since == 0 || at >= filter.Since) && (filter.Until == 0 || at < filter.Until) {
 			size := proto.RecordSize(uint64(run.Bytes / run.Count))
 			if n := len(a.Messages); n == limit || n > 0 && bytes+size > proto.AnswerBytes {
 				return false

@@ -177,31 +177,24 @@ func (dt *Tables) AppendHash(b []byte) []byte {
 	return append(b, 0)
 }
 
-// Query answers QueryDocuments.
-func (dt *Tables) Query(q *proto.Query, limit int) proto.Answer {
-	var a proto.Answer
-	t := dt.documents[q.Table]
-	if t == nil {
-		return a
+// List returns the document key of a table. If key is empty, it returns up to limit documents that follow after, in key order.
+func (dt *Tables) List(table, key, after string, limit int) (list []proto.StoredDocument, more bool) {
+	t := dt.documents[table]
+	if t == nil || key != "" && t.docs[key] == nil {
+		return nil, false
 	}
-	one := func(key string) proto.StoredDocument {
-		d := t.docs[key]
-		return proto.StoredDocument{Table: q.Table, Key: key, Value: d.value, Revision: d.revision}
+	keys := []string{key}
+	if key == "" {
+		keys = order.SortedKeys(t.docs)
+		keys = keys[sort.Search(len(keys), func(i int) bool { return keys[i] > after }):]
 	}
-	if q.Key != "" {
-		if t.docs[q.Key] != nil {
-			a.Documents = []proto.StoredDocument{one(q.Key)}
-		}
-		return a
-	}
-	keys := order.SortedKeys(t.docs)
 	size := 0
-	for _, key := range keys[sort.Search(len(keys), func(i int) bool { return keys[i] > q.After }):] {
-		if size += len(key) + len(t.docs[key].value); len(a.Documents) == limit || size > proto.AnswerBytes && len(a.Documents) > 0 {
-			a.More = true
-			break
+	for _, key := range keys {
+		d := t.docs[key]
+		if size += len(key) + len(d.value); len(list) == limit || size > proto.AnswerBytes && len(list) > 0 {
+			return list, true
 		}
-		a.Documents = append(a.Documents, one(key))
+		list = append(list, proto.StoredDocument{Table: table, Key: key, Value: d.value, Revision: d.revision})
 	}
-	return a
+	return list, false
 }

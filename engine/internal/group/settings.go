@@ -1,7 +1,6 @@
 package group
 
 import (
-	"cmp"
 	"encoding/binary"
 	"reflect"
 	"slices"
@@ -109,16 +108,4 @@ func (g *Group) OwnSettings() proto.GroupSettings {
 		return l.Own
 	}
 	return g.Settings
-}
-
-func OverriddenGroups(groups []*Group, from uint64, limit int) (a proto.Answer) {
-	groups = slices.DeleteFunc(slices.Clone(groups), func(g *Group) bool { return g == nil || g.Override.Layers == nil || g.Inc < from })
-	slices.SortFunc(groups, func(a, b *Group) int { return cmp.Compare(a.Inc, b.Inc) })
-	if a.More = len(groups) > limit; a.More {
-		groups, a.Next = groups[:limit], groups[limit].Inc
-	}
-	for _, g := range groups {
-		a.Groups = append(a.Groups, proto.GroupInfo{Topic: g.Topic.Name, Name: g.Name})
-	}
-	return a
 }

@@ -50,19 +50,19 @@ func (x *Index) upcoming(dep uint64, limit int, now int64) (found []*keyQueue) {
 
 // Peek is peek for a keyed group. It lists messages whose leases have ended since the last entry, then the next message of each
 // key, then further messages of keys that allow more leases. A receive may return the same messages in another order.
-func Peek(gs *group.Set, g *group.Group, dep uint64, limit int, now int64) (a proto.Answer, sizes []uint64) {
+func Peek(gs *group.Set, g *group.Group, dep uint64, limit int, now int64) (messages []proto.Delivery, sizes []uint64) {
 	x := indexOf(gs, g)
 	if g.Paused() || !gs.HasRoomAt(g, now) {
-		return a, nil
+		return nil, nil
 	}
 	shown := make(map[uint64]int)
 	add := func(b *block.Block, i uint32, d proto.Delivery) {
 		d.Receipt.Epoch, d.Count, d.LeaseUntil = 0, d.Count+1, gs.Stamp.Wall
-		a.Messages, sizes = append(a.Messages, d), append(sizes, b.SizeOf(i))
+		messages, sizes = append(messages, d), append(sizes, b.SizeOf(i))
 		shown[b.Key(i).ID()]++
 	}
 	retry := func(off uint64) {
-		if l := g.Find(off); len(a.Messages) < limit && l.Expiry > now && !g.Topic.Removed(off) {
+		if l := g.Find(off); len(messages) < limit && l.Expiry > now && !g.Topic.Removed(off) {
 			b := x.pendingBlock(off)
 			add(b, uint32(off-b.Base), gs.RedeliveryIn(b, uint32(off-b.Base), g, l))
 		}
@@ -81,7 +81,7 @@ func Peek(gs *group.Set, g *group.Group, dep uint64, limit int, now int64) (a pr
 	}
 	for round := 0; len(queues) > 0 && round < proto.BrowseScanMax; round++ {
 		queues = slices.DeleteFunc(queues, func(q *keyQueue) bool {
-			if len(a.Messages) == limit || round >= len(q.Backlog) || shown[q.key] >= x.spare(q.key) {
+			if len(messages) == limit || round >= len(q.Backlog) || shown[q.key] >= x.spare(q.key) {
 				return true
 			}
 			if b, i := x.queuedBlock(q.Backlog[round]); b != nil && b.Expiry(i) > now && g.DeliverableFrom(b) <= now {
@@ -90,7 +90,7 @@ func Peek(gs *group.Set, g *group.Group, dep uint64, limit int, now int64) (a pr
 			return false
 		})
 	}
-	return a, sizes
+	return messages, sizes
 }
 
 // Newest is newestUndelivered for a keyed group. It looks at the end of the heap, where the latest ranks are.
@@ -128,8 +128,16 @@ type keyTally struct {
 
 func (k *keyTally) messages() uint64 { return k.Ready + k.Inflight + k.Waiting }
 
-// KeysAnswer answers QueryGroupKeys. It also returns one message per key, from which finishKeys reads the key's name.
-func KeysAnswer(gs *group.Set, g *group.Group, limit int) (a proto.Answer) {
+// A Summary describes the busiest and the blocked keys of a group.
+type Summary struct {
+	Keys []proto.GroupKey
+	// Messages holds one message of each key. Only its payload has the key's name.
+	Messages []proto.Delivery
+	Total    uint64 // number of keys in the index
+}
+
+// Summarize returns up to limit of the busiest keys, and up to limit blocked ones.
+func Summarize(gs *group.Set, g *group.Group, limit int) (a Summary) {
 	if !group.ByKey(&g.Settings) {
 		return a
 	}
@@ -155,7 +163,7 @@ func KeysAnswer(gs *group.Set, g *group.Group, limit int) (a proto.Answer) {
 		if k.State != proto.KeyFailing && k.Ready+k.Waiting > 0 && k.Inflight >= uint64(g.KeyLimit(key)) {
 			k.State = proto.KeyLimited
 		}
-		a.Next++
+		a.Total++
 		if busiest = keepFirst(busiest, &k, limit, busier); k.State != proto.KeyActive {
 			blocked = keepFirst(blocked, &k, limit, stucker)
 		}

@@ -108,9 +108,13 @@ func (f coder) id(v *StreamID) coder { return code(f, v, (*Reader).StreamID, App
 
 func (f coder) ids(v *[]StreamID) coder { return code(f, v, (*Reader).streamIDs, appendStreamIDs) }
 
-func (f coder) positions(v *[]StreamPosition) coder { return code(f, v, (*Reader).positions, appendPositions) }
+func (f coder) positions(v *[]StreamPosition) coder {
+	return code(f, v, (*Reader).positions, appendPositions)
+}
 
-func (f coder) trim(v *Trim) coder { return code(f, v, (*Reader).trim, func(b []byte, t Trim) []byte { return t.append(b) }) }
+func (f coder) trim(v *Trim) coder {
+	return code(f, v, (*Reader).trim, func(b []byte, t Trim) []byte { return t.append(b) })
+}
 
 // code codes a field whose type has its own pair of functions.
 func code[T any](f coder, v *T, read func(*Reader) T, write func([]byte, T) []byte) coder {

@@ -13,36 +13,6 @@ import (
 // Kind implements Command.
 func (c *StreamAdd) Kind() Kind { return CmdStreamAdd }
 
-
-
-
-
-
-
-
-
-
-
-
-
-
-
-
-
-
-
-
-
-
-
-
-
-
-
-
-
-
-
 // Kind implements Command.
 func (c *Flush) Kind() Kind { return CmdFlush }
 
@@ -219,16 +189,6 @@ func (v *AddView) walk(r *Reader, rec *Record) (n int) {
 	return n
 }
 
-
-
-
-
-
-
-
-
-
-
 func appendPositions(b []byte, list []StreamPosition) []byte {
 	b = binary.AppendUvarint(b, uint64(len(list)))
 	for i := range list {
@@ -254,32 +214,6 @@ func (r *Reader) positions() []StreamPosition {
 	}
 	return out
 }
-
-
-
-
-
-
-
-
-
-
-
-
-
-
-
-
-
-
-
-
-
-
-
-
-
-
 
 // AppendTo implements Command.
 func (c *Flush) AppendTo(b []byte) []byte { return append(b, byte(CmdFlush), commandVersion) }
@@ -855,36 +789,6 @@ func decodeStreamAdd(r *Reader) Command {
 	}
 	return add
 }
-
-
-
-
-
-
-
-
-
-
-
-
-
-
-
-
-
-
-
-
-
-
-
-
-
-
-
-
-
-
 
 func decodeFlush(_ *Reader) Command { return &Flush{} }
 

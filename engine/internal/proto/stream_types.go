@@ -172,7 +172,9 @@ func (c *StreamDelete) Kind() Kind { return CmdStreamDelete }
 // AppendTo implements Command.
 func (c *StreamDelete) AppendTo(b []byte) []byte { return c.layout(encoder(b, c.Kind())).b }
 
-func (c *StreamDelete) layout(f coder) coder { return f.text(&c.Key).flags(&c.Each).enum((*uint8)(&c.Refs), 0, uint8(Acked)).ids(&c.IDs) }
+func (c *StreamDelete) layout(f coder) coder {
+	return f.text(&c.Key).flags(&c.Each).enum((*uint8)(&c.Refs), 0, uint8(Acked)).ids(&c.IDs)
+}
 
 // The statuses of XDELEX and XACKDEL.
 const (
@@ -211,7 +213,9 @@ func (c *StreamSetID) Kind() Kind { return CmdStreamSetID }
 // AppendTo implements Command.
 func (c *StreamSetID) AppendTo(b []byte) []byte { return c.layout(encoder(b, c.Kind())).b }
 
-func (c *StreamSetID) layout(f coder) coder { return f.text(&c.Key).id(&c.ID).varint(&c.EntriesAdded).id(&c.MaxDeleted) }
+func (c *StreamSetID) layout(f coder) coder {
+	return f.text(&c.Key).id(&c.ID).varint(&c.EntriesAdded).id(&c.MaxDeleted)
+}
 
 // GroupOp is what a StreamGroup does.
 type GroupOp uint8

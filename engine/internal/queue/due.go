@@ -16,24 +16,40 @@ import (
 // dueRecent is how long before the first QueryDue, in ms, a lease may have started and still count as work in progress.
 const dueRecent = 1000
 
-// dueAnswer answers QueryDue. It returns the time until a message next becomes deliverable to a long poll, and the groups that have a
+// dueRequest supports the virtual clock. With a group, it asks only whether a consumer waits, or has waited, on it.
+type dueRequest struct {
+	target
+	since string // dueResult.since of the first query, or empty
+}
+
+type dueResult struct {
+	awaited bool
+	groups  []proto.GroupInfo
+	wait    uint64 // milliseconds until the next timer plus 1, or 0 if there is none
+	since   string
+}
+
+func (d dueResult) answer() (proto.Answer, []uint64) {
+	return proto.Answer{More: d.awaited, Groups: d.groups, Next: d.wait, Last: d.since}, nil
+}
+
+// run returns the time until a message next becomes deliverable to a long poll, and the groups that have a
 // deliverable message or an open lease granted since just before the first query. It ignores groups that never had a long poll on this
 // node, because nothing is delivered there without a request.
-func dueAnswer(sh *shard.Shard, q *proto.Query, now int64) (a proto.Answer, err error) {
-	if q.Group != "" {
-		if t := sh.Topics.ByName[q.Topic]; t != nil && group.Of(t).ByName[q.Group] != nil {
-			g := group.Of(t).ByName[q.Group]
-			_, a.More = g.Waits[g.DeploymentOrDefault(q.Deployment)]
+func (r dueRequest) run(sh *shard.Shard, now int64) (a dueResult, err error) {
+	if r.group != "" {
+		if _, g, _ := r.find(sh); g != nil {
+			_, a.awaited = g.Waits[g.DeploymentOrDefault(r.deployment)]
 		}
 		return a, nil
 	}
 	since := now - dueRecent
-	if q.After != "" {
-		if since, err = strconv.ParseInt(q.After, 10, 64); err != nil {
-			return a, errs.New(errs.BadRequest, "%q is not a valid cluster time", q.After)
+	if r.since != "" {
+		if since, err = strconv.ParseInt(r.since, 10, 64); err != nil {
+			return a, errs.New(errs.BadRequest, "%q is not a valid cluster time", r.since)
 		}
 	}
-	a.Last = strconv.FormatInt(since, 10)
+	a.since = strconv.FormatInt(since, 10)
 	next := int64(order.Never)
 	for _, g := range sh.Groups.All {
 		if g == nil || !g.HasWaiters || g.Paused() {
@@ -46,16 +62,16 @@ func dueAnswer(sh *shard.Shard, q *proto.Query, now int64) (a proto.Answer, err 
 		}
 		next = min(next, at)
 		if info.Ready > 0 || info.Inflight > 0 {
-			a.Groups = append(a.Groups, info)
+			a.groups = append(a.groups, info)
 		}
 	}
 	if next != order.Never {
-		a.Next = uint64(max(next-now, 0)) + 1
+		a.wait = uint64(max(next-now, 0)) + 1
 	}
 	return a, nil
 }
 
-// nextDueOf is dueAnswer for one group. Ready is 1 if something is deliverable, Inflight counts leases granted after since.
+// nextDueOf is dueRequest.run for one group. Ready is 1 if something is deliverable, Inflight counts leases granted after since.
 func nextDueOf(gs *group.Set, g *group.Group, since, now int64) (at int64, info proto.GroupInfo, err error) {
 	at = order.Never
 	info = proto.GroupInfo{Topic: g.Topic.Name, Name: g.Name, Delivered: g.Delivered, Acknowledged: g.Acked}

@@ -6,20 +6,33 @@ import (
 	"tercet.dev/tercet/engine/internal/group"
 	"tercet.dev/tercet/engine/internal/keyed"
 	"tercet.dev/tercet/engine/internal/proto"
-	"tercet.dev/tercet/engine/internal/topic"
+	"tercet.dev/tercet/engine/internal/shard"
 	"tercet.dev/tercet/internal/errs"
 )
 
-// undeliveredAnswer answers QueryGroupLimit and QueryNewestUndelivered.
-func undeliveredAnswer(gs *group.Set, t *topic.Topic, q *proto.Query, now int64) (a proto.Answer, err error) {
-	g := group.Of(t).ByName[q.Group]
+// undeliveredRequest asks whether a limit keeps a group from receiving new messages and, with newest, for the last one it could receive.
+type undeliveredRequest struct {
+	target
+	newest bool
+}
+
+type undeliveredResult struct {
+	refusal *proto.Result
+	newest  *proto.Story
+}
+
+func (u undeliveredResult) answer() (proto.Answer, []uint64) {
+	return proto.Answer{Refusal: u.refusal, Story: u.newest}, nil
+}
+
+func (r undeliveredRequest) run(sh *shard.Shard, now int64) (a undeliveredResult, _ error) {
+	_, g, err := r.find(sh)
 	switch {
-	case g == nil:
-		return a, errs.New(errs.GroupNotFound, "consumer group %q not found", q.Group)
-	case !gs.HasRoomAt(g, now):
-		a.Refusal = &proto.Result{Code: errs.UnsettledLimit}
-	case q.Kind == proto.QueryNewestUndelivered && !g.Paused():
-		a.Story, err = newestUndelivered(gs, g, proto.Deployment(g.DeploymentOrDefault(q.Deployment)), now)
+	case err != nil:
+	case !sh.Groups.HasRoomAt(g, now):
+		a.refusal = &proto.Result{Code: errs.UnsettledLimit}
+	case r.newest && !g.Paused():
+		a.newest, err = newestUndelivered(sh.Groups, g, proto.Deployment(g.DeploymentOrDefault(r.deployment)), now)
 	}
 	return a, err
 }

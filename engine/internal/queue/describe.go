@@ -1,0 +1,269 @@
+package queue
+
+import (
+	"cmp"
+	"slices"
+	"sort"
+
+	"tercet.dev/tercet/engine/internal/backlog"
+	"tercet.dev/tercet/engine/internal/block"
+	"tercet.dev/tercet/engine/internal/group"
+	"tercet.dev/tercet/engine/internal/keyed"
+	"tercet.dev/tercet/engine/internal/order"
+	"tercet.dev/tercet/engine/internal/proto"
+	"tercet.dev/tercet/engine/internal/shard"
+	"tercet.dev/tercet/engine/internal/topic"
+	"tercet.dev/tercet/internal/feature"
+	"tercet.dev/tercet/internal/limits"
+)
+
+// topicPage is the result of topicRequest and topicsRequest.
+type topicPage struct {
+	topics []proto.TopicInfo
+	more   bool
+}
+
+func (p topicPage) answer() (proto.Answer, []uint64) {
+	return proto.Answer{Topics: p.topics, More: p.more}, nil
+}
+
+type topicRequest struct{ name string }
+
+func (r topicRequest) run(sh *shard.Shard, now int64) (topicPage, error) {
+	t, err := findTopic(sh, r.name)
+	if err != nil {
+		return topicPage{}, err
+	}
+	info, err := topicInfo(sh.Topics, t, now)
+	return topicPage{topics: []proto.TopicInfo{info}}, err
+}
+
+type topicsRequest struct {
+	after string
+	limit int
+}
+
+func (r topicsRequest) run(sh *shard.Shard, now int64) (p topicPage, err error) {
+	names := order.SortedWhere(sh.Topics.ByName, func(t *topic.Topic) bool { return !sh.Hidden(t.Name) })
+	p.topics, p.more, err = page(names, r.after, r.limit, func(name string) (proto.TopicInfo, error) {
+		return topicInfo(sh.Topics, sh.Topics.ByName[name], now)
+	})
+	return p, err
+}
+
+// page describes up to limit of the sorted names that follow after.
+func page[T any](names []string, after string, limit int, describe func(name string) (T, error)) (items []T, more bool, err error) {
+	names = names[sort.Search(len(names), func(i int) bool { return names[i] > after }):]
+	for _, name := range names[:min(len(names), limit)] {
+		item, err := describe(name)
+		if err != nil {
+			return nil, false, err
+		}
+		items = append(items, item)
+	}
+	return items, len(names) > limit, nil
+}
+
+// groupPage is the result of groupRequest, groupsRequest and overriddenRequest.
+type groupPage struct {
+	groups []proto.GroupInfo
+	more   bool
+	next   uint64 // the incarnation at which an overriddenRequest continues
+}
+
+func (p groupPage) answer() (proto.Answer, []uint64) {
+	return proto.Answer{Groups: p.groups, More: p.more, Next: p.next}, nil
+}
+
+type groupRequest struct {
+	target
+	drainRate uint64
+}
+
+func (r groupRequest) run(sh *shard.Shard, now int64) (groupPage, error) {
+	_, g, err := r.find(sh)
+	if err != nil {
+		return groupPage{}, err
+	}
+	info, err := groupInfo(sh.Groups, g, r.deployment, now)
+	if err == nil && r.drainRate > 0 {
+		info.Expiring, err = countExpiring(sh.Groups, g, r.deployment, r.drainRate, now)
+	}
+	return groupPage{groups: []proto.GroupInfo{info}}, err
+}
+
+type groupsRequest struct {
+	topic, after string
+	limit        int
+}
+
+func (r groupsRequest) run(sh *shard.Shard, now int64) (p groupPage, err error) {
+	t, err := findTopic(sh, r.topic)
+	if err != nil {
+		return p, err
+	}
+	groups := group.Of(t).ByName
+	p.groups, p.more, err = page(order.SortedKeys(groups), r.after, r.limit, func(name string) (proto.GroupInfo, error) {
+		return groupInfo(sh.Groups, groups[name], "", now)
+	})
+	return p, err
+}
+
+// overriddenRequest lists the names of the groups that have an override, by incarnation.
+type overriddenRequest struct {
+	from  uint64
+	limit int
+}
+
+func (r overriddenRequest) run(sh *shard.Shard, _ int64) (p groupPage, _ error) {
+	groups := slices.DeleteFunc(slices.Clone(sh.Groups.All), func(g *group.Group) bool { return g == nil || g.Override.Layers == nil || g.Inc < r.from })
+	slices.SortFunc(groups, func(a, b *group.Group) int { return cmp.Compare(a.Inc, b.Inc) })
+	if p.more = len(groups) > r.limit; p.more {
+		groups, p.next = groups[:r.limit], groups[r.limit].Inc
+	}
+	for _, g := range groups {
+		p.groups = append(p.groups, proto.GroupInfo{Topic: g.Topic.Name, Name: g.Name})
+	}
+	return p, nil
+}
+
+type keysRequest struct {
+	target
+	limit int
+}
+
+type keysResult keyed.Summary
+
+func (s keysResult) answer() (proto.Answer, []uint64) {
+	return proto.Answer{Keys: s.Keys, Messages: s.Messages, Next: s.Total}, nil
+}
+
+func (r keysRequest) run(sh *shard.Shard, _ int64) (keysResult, error) {
+	_, g, err := r.find(sh)
+	if err != nil {
+		return keysResult{}, err
+	}
+	return keysResult(keyed.Summarize(sh.Groups, g, min(r.limit, limits.ReceiveBatchMax))), nil
+}
+
+// documentsRequest asks for the document key, or without one for the documents that follow after.
+type documentsRequest struct {
+	table, key, after string
+	limit             int
+}
+
+type documentPage struct {
+	documents []proto.StoredDocument
+	more      bool
+}
+
+func (p documentPage) answer() (proto.Answer, []uint64) {
+	return proto.Answer{Documents: p.documents, More: p.more}, nil
+}
+
+func (r documentsRequest) run(sh *shard.Shard, _ int64) (p documentPage, _ error) {
+	p.documents, p.more = sh.Documents.List(r.table, r.key, r.after, r.limit)
+	return p, nil
+}
+
+func topicInfo(ts *topic.Set, t *topic.Topic, now int64) (proto.TopicInfo, error) {
+	info := proto.TopicInfo{Name: t.Name, Incarnation: t.Inc, First: max(t.Floor.Offset, t.Gone, t.First), Next: t.Next, Last: t.Last,
+		Published: t.Published, Bytes: t.Bytes, Groups: len(group.Of(t).ByName), Delayed: t.Delayed, Settings: t.Settings}
+	b, i, err := ts.FirstLive(t, nil, 0, now, false)
+	if err != nil {
+		return info, err
+	}
+	if b == nil {
+		info.First = t.Next
+		return info, nil
+	}
+	info.First, info.OldestAt = b.Base+uint64(i), b.PublishedWall(i)
+	if ts.Level < feature.Level3 {
+		return info, nil
+	}
+	live, err := ts.LiveFrom(t, info.First, now)
+	info.Dead = t.Next - info.First - live
+	return info, err
+}
+
+// groupInfo returns a group's statistics, restricted to one deployment if deployed is set.
+func groupInfo(gs *group.Set, g *group.Group, deployed string, now int64) (proto.GroupInfo, error) {
+	t := g.Topic
+	info := proto.GroupInfo{Topic: t.Name, Name: g.Name, Incarnation: g.Inc, Position: g.Pos, Offset: g.Next,
+		Delivered: g.Delivered, Redelivered: g.Redelivered, Acknowledged: g.Acked, AgeMax: g.Ages.Greatest(now), CountMax: g.Counts.Greatest(now), Settings: g.Settings}
+	info.Settings.ExcludeDeployments = slices.Clone(info.Settings.ExcludeDeployments) // the caller may modify the result
+	lost, last := group.Auditor{Gs: gs, G: g, Now: max(now-group.LossLag, gs.Stamp.Cluster)}.Lost()
+	if info.Layers, info.Lost = proto.CloneLayers(g.Override.Layers), lost; last > 0 {
+		info.LostAt = gs.WallWhen(last)
+	}
+	oldest := g.Tally(&info, proto.Deployment(deployed), now)
+	var err error
+	if name := g.DeploymentOrDefault(deployed); name != "" {
+		dep := proto.Deployment(name)
+		b, i, e1 := backlog.FirstUndeliveredOf(gs, g, dep, order.Endless, now)
+		if e1 != nil {
+			return info, e1
+		}
+		if b != nil {
+			oldest = min(oldest, b.Base+uint64(i))
+		}
+		info.Ready, err = backlog.ReadyOf(gs, g, dep, now)
+	} else {
+		var first uint64
+		info.Ready, first, err = backlog.ReadyOfAll(gs, g, now)
+		oldest = min(oldest, first)
+	}
+	if err != nil || oldest == order.Never {
+		return info, err
+	}
+	b, i, err := gs.Topics.BlockAt(t, nil, oldest)
+	if err != nil {
+		return info, err
+	}
+	info.OldestAt = b.PublishedWall(i)
+	return info, nil
+}
+
+// countExpiring estimates how many of a group's undelivered messages will expire before it reaches them.
+// rate is in messages per 1000 seconds. A message is reached once those before it have been
+// consumed at that rate and the group's settings no longer delay it. A paused or idle group reaches
+// none. The scan is bounded, and the result is extrapolated to the rest of the topic.
+func countExpiring(gs *group.Set, g *group.Group, deployed string, rate uint64, now int64) (uint64, error) {
+	t, dep := g.Topic, proto.Deployment(g.DeploymentOrDefault(deployed))
+	next := func(off uint64) (b *block.Block, i uint32, err error) {
+		if dep != 0 {
+			b, i, _, err = gs.UnreadOf(g, dep, off, now)
+			return b, i, err
+		}
+		if off < g.Next && g.Behind > 0 {
+			if b, i, err = backlog.FirstSkipped(gs, g, off, now); b != nil || err != nil {
+				return b, i, err
+			}
+		}
+		return backlog.FirstUndelivered(gs.Topics, g, max(off, g.Next), now, false)
+	}
+	none := g.Paused() || rate == proto.DrainNone
+	var count, rank, first, off uint64
+	for looks := 2 * group.SkipsMax; looks > 0 && rank < 100*proto.BrowseScanMax; looks-- {
+		b, i, err := next(off)
+		if err != nil || b == nil {
+			return count, err
+		}
+		if rank == 0 {
+			first = b.Base + uint64(i)
+		}
+		for ; i < b.Count; i++ {
+			x := b.Expiry(i)
+			if x <= now || !g.WouldDeliver(dep, b, i) {
+				continue
+			}
+			rank++
+			reached := max(int64(rank*1_000_000/rate), g.Held(b, i)-now)
+			if x != order.Never && (none || reached >= x-now) {
+				count++
+			}
+		}
+		off = b.End()
+	}
+	return count * (t.Next - first) / max(off-first, 1), nil
+}

@@ -1,0 +1,299 @@
+package queue
+
+import (
+	"slices"
+
+	"tercet.dev/tercet/engine/internal/backlog"
+	"tercet.dev/tercet/engine/internal/block"
+	"tercet.dev/tercet/engine/internal/delay"
+	"tercet.dev/tercet/engine/internal/group"
+	"tercet.dev/tercet/engine/internal/keyed"
+	"tercet.dev/tercet/engine/internal/order"
+	"tercet.dev/tercet/engine/internal/proto"
+	"tercet.dev/tercet/engine/internal/shard"
+	"tercet.dev/tercet/internal/feature"
+	"tercet.dev/tercet/internal/limits"
+)
+
+// messagePage is the result of peekRequest and browseRequest.
+type messagePage struct {
+	messages []proto.Delivery
+	sizes    []uint64
+	next     uint64 // the offset at which the list continues, if more is set
+	more     bool
+}
+
+func (p messagePage) answer() (proto.Answer, []uint64) {
+	return proto.Answer{Messages: p.messages, Next: p.next, More: p.more}, p.sizes
+}
+
+// peekRequest asks what a receive would return. A group that does not exist counts as a new one.
+type peekRequest struct {
+	target
+	limit int
+}
+
+func (r peekRequest) run(sh *shard.Shard, now int64) (p messagePage, _ error) {
+	gs, deployed, limit := sh.Groups, r.deployment, min(r.limit, limits.ReceiveBatchMax)
+	t, g, _ := r.find(sh)
+	if t == nil {
+		return p, nil
+	}
+	add := func(b *block.Block, i uint32, count uint32) {
+		d := gs.DeliveryAt(t, g, b, i)
+		d.Count = count + 1
+		d.LeaseUntil = gs.Stamp.Wall
+		p.messages = append(p.messages, d)
+		p.sizes = append(p.sizes, b.SizeOf(i))
+	}
+	if g != nil {
+		deployed = g.DeploymentOrDefault(deployed)
+	}
+	dep := proto.Deployment(deployed)
+	if g != nil && group.ByKey(&g.Settings) {
+		p.messages, p.sizes = keyed.Peek(gs, g, dep, limit, now)
+		return p, nil
+	}
+	open := g == nil || !g.Paused() && gs.HasRoomAt(g, now)
+	room := func() bool { return open && len(p.messages) < limit }
+	fresh := func(off uint64) (*block.Block, uint32, error) {
+		if g == nil {
+			return gs.Topics.NextOf(t, dep, off, now)
+		}
+		return backlog.FirstUndeliveredFrom(gs, g, dep, off, order.Endless, now)
+	}
+	for off := uint64(0); dep != 0 && room(); off++ {
+		b, i, err := fresh(off)
+		if err != nil {
+			return p, err
+		}
+		if b == nil || g != nil && g.Held(b, i) > now {
+			break
+		}
+		add(b, i, 0)
+		off = b.Base + uint64(i)
+	}
+	off, held := uint64(0), false
+	if g != nil {
+		off = g.Next
+	}
+	if dep == 0 && g != nil && g.Behind > 0 {
+		for from := uint64(0); room() && !held; from++ {
+			b, i, err := backlog.FirstSkipped(gs, g, from, now)
+			if err != nil {
+				return p, err
+			}
+			if b == nil {
+				break
+			}
+			if held = g.Held(b, i) > now; !held {
+				add(b, i, 0)
+			}
+			from = b.Base + uint64(i)
+		}
+	}
+	for looks := group.SkipsMax; dep == 0 && !held && room(); {
+		b, i, err := gs.Topics.FirstLive(t, nil, off, now, false)
+		if err != nil {
+			return p, err
+		}
+		if b == nil {
+			break
+		}
+		off = b.Base + uint64(i)
+		if g != nil {
+			if n := g.Skips(b, i); n > 0 {
+				if looks--; looks == 0 {
+					break
+				}
+				off += uint64(n)
+				continue
+			}
+		}
+		if g == nil || (g.Ahead == 0 || g.Find(off) == nil) && proto.Less(g.Pos, b.StreamOf(i)) {
+			if g != nil && g.Held(b, i) > now {
+				break
+			}
+			add(b, i, 0)
+		}
+		off++
+	}
+	if g == nil || g.Paused() || len(p.messages) == limit || !open && gs.Level >= feature.Level3 {
+		return p, nil
+	}
+	for _, x := range g.DueRetries(dep, limit-len(p.messages), now) {
+		l := g.Find(x.Off)
+		b, i, err := gs.Topics.BlockAt(t, g.Cur, x.Off)
+		if err != nil {
+			return p, err
+		}
+		d := gs.RedeliveryIn(b, i, g, l)
+		d.Receipt.Epoch, d.Count, d.LeaseUntil = 0, l.Count+1, gs.Stamp.Wall
+		p.messages = append(p.messages, d)
+		p.sizes = append(p.sizes, b.SizeOf(i))
+	}
+	return p, nil
+}
+
+// browseRequest lists stored messages. The group is optional, and only the filter on states uses it.
+type browseRequest struct {
+	target
+	filter *proto.MessageFilter
+	from   uint64
+	limit  int
+}
+
+func (r browseRequest) run(sh *shard.Shard, now int64) (p messagePage, _ error) {
+	t, g, err := r.find(sh)
+	if t == nil || g == nil && r.group != "" {
+		return p, err
+	}
+	from, looks := r.from, proto.BrowseScanMax
+	var hint *block.Block
+	for {
+		b, i, err := sh.Topics.FirstLive(t, hint, from, now, false)
+		if err != nil || b == nil {
+			return p, err
+		}
+		hint = b
+		from = b.Base + uint64(i)
+		if len(p.messages) == r.limit || looks == 0 {
+			p.next, p.more = from, true
+			return p, nil
+		}
+		looks--
+		if !matchesMetadata(r.filter, g, b, i, now) {
+			from++
+			continue
+		}
+		p.messages = append(p.messages, sh.Groups.DeliveryAt(t, nil, b, i))
+		p.sizes = append(p.sizes, b.SizeOf(i))
+		from++
+	}
+}
+
+// matchesContent applies the header condition, which needs the loaded message.
+func matchesContent(f *proto.MessageFilter, d *proto.Delivery) bool {
+	return f.Header == "" || slices.ContainsFunc(d.Headers, func(h proto.Header) bool {
+		return h.Name == f.Header && (f.Value == "" || h.Value == f.Value)
+	})
+}
+
+// matchesMetadata applies the conditions that need no payload: publish time and state.
+func matchesMetadata(f *proto.MessageFilter, g *group.Group, b *block.Block, i uint32, now int64) bool {
+	if at := b.PublishedWall(i); f.Since != 0 && at < f.Since || f.Until != 0 && at >= f.Until {
+		return false
+	}
+	switch {
+	case f.State == proto.StateAny:
+		return true
+	case g == nil:
+		return f.State == proto.StateReady
+	}
+	state, _ := g.StateOf(b.Base+uint64(i), b.Dep(i), now)
+	return state == f.State
+}
+
+type deadLettersRequest struct {
+	target
+	filter *proto.ParkedFilter
+	from   uint64
+	limit  int
+}
+
+// deadLetterPage has the dead letters' messages apart, until FinishAnswer has their payloads.
+type deadLetterPage struct {
+	messagePage
+	parked []proto.ParkedMessage
+}
+
+func (p deadLetterPage) answer() (proto.Answer, []uint64) {
+	a, sizes := p.messagePage.answer()
+	a.Parked = p.parked
+	return a, sizes
+}
+
+func (r deadLettersRequest) run(sh *shard.Shard, now int64) (p deadLetterPage, _ error) {
+	_, g, err := r.find(sh)
+	if err != nil {
+		return p, err
+	}
+	gs := sh.Groups
+	offs, next, err := gs.SelectDeadLetters(g, r.filter, r.from, r.limit, now)
+	if err != nil {
+		return p, err
+	}
+	for _, off := range offs {
+		v, _ := g.View(off, g.Find(off), now)
+		d, size, err := unackedDelivery(gs, g, off, &v)
+		if err != nil {
+			return p, err
+		}
+		d.Count = v.Count
+		p.messages = append(p.messages, d)
+		p.parked = append(p.parked, proto.ParkedMessage{ParkedAt: gs.WallWhen(v.Deadline), Reason: v.Why, Error: g.LastError(off, &v)})
+		p.sizes = append(p.sizes, size)
+	}
+	p.next, p.more = next, next != 0
+	return p, nil
+}
+
+// unackedDelivery returns the Delivery of a message in the unacknowledged set, and an estimate of its size.
+func unackedDelivery(gs *group.Set, g *group.Group, off uint64, l *group.Lease) (proto.Delivery, uint64, error) {
+	b, i, err := gs.Topics.BlockAt(g.Topic, nil, off)
+	if err != nil {
+		return proto.Delivery{}, 0, err
+	}
+	d := gs.RedeliveryIn(b, i, g, l)
+	if l.Expiry != order.Never {
+		d.ExpiresAt = gs.WallAt(l.Expiry)
+	}
+	d.Receipt.Epoch, d.LeaseUntil = 0, 0
+	return d, b.SizeOf(i), nil
+}
+
+type delayedRequest struct {
+	topic, cursor string
+	filter        *proto.MessageFilter
+	limit         int
+}
+
+type delayedPage delay.Page
+
+func (p delayedPage) answer() (proto.Answer, []uint64) {
+	return proto.Answer{Messages: p.Messages, More: p.More, Last: p.Last}, nil
+}
+
+func (r delayedRequest) run(sh *shard.Shard, now int64) (delayedPage, error) {
+	t, err := findTopic(sh, r.topic)
+	if err != nil {
+		return delayedPage{}, err
+	}
+	p, err := sh.Delays.List(t, r.cursor, r.filter, r.limit, now)
+	return delayedPage(p), err
+}
+
+// delayedCountRequest counts the delayed messages of a deployment that were published from Raft index from on.
+type delayedCountRequest struct {
+	target
+	from uint64
+}
+
+type delayedCount struct {
+	topic string
+	count uint64
+	next  uint64 // the index at which counting continues, or 0 at the end
+}
+
+func (c delayedCount) answer() (proto.Answer, []uint64) {
+	return proto.Answer{Topics: []proto.TopicInfo{{Name: c.topic, Delayed: c.count}}, Next: c.next}, nil
+}
+
+func (r delayedCountRequest) run(sh *shard.Shard, now int64) (delayedCount, error) {
+	t, err := findTopic(sh, r.topic)
+	if err != nil {
+		return delayedCount{}, err
+	}
+	count, next, err := sh.Delays.CountDelayed(t, proto.Deployment(r.deployment), r.from, now)
+	return delayedCount{t.Name, count, next}, err
+}
