@@ -1,6 +1,7 @@
 package engine
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 
@@ -71,7 +72,7 @@ func (e *Engine) ApplyConfiguration(index, term uint64, encoded []byte, members 
 	e.shard.Index, e.shard.Term = index, term
 	e.shard.Configuration, e.shard.ConfigurationIndex = slices.Clone(encoded), index
 	e.shard.Members = slices.Clone(members)
-	slices.SortFunc(e.shard.Members, func(a, b Member) int { return apply.Compare(a.ID, b.ID) })
+	slices.SortFunc(e.shard.Members, func(a, b Member) int { return cmp.Compare(a.ID, b.ID) })
 	var voters []NodeID
 	for _, m := range e.shard.Members {
 		if m.Voter {

@@ -19,6 +19,8 @@ import (
 	"tercet.dev/tercet/internal/feature"
 )
 
+// Entry applies the commands of one log entry and appends their results to results. The caller holds Mu exclusively. An error leaves the
+// entry half applied, so the engine must stop.
 func Entry(sh *shard.Shard, index, term uint64, entry []byte, results []proto.Result, fx *proto.Effects) (_ []proto.Result, err error) {
 	defer sh.RecoverPageFault(&err)
 	r := proto.NewReader(entry)
@@ -115,22 +117,13 @@ func Entry(sh *shard.Shard, index, term uint64, entry []byte, results []proto.Re
 	return results, nil
 }
 
+// ChainHash extends the running hash of the applied entries by one entry.
 func ChainHash(chain, index uint64, entry []byte) uint64 {
 	var head [24]byte
 	binary.LittleEndian.PutUint64(head[0:], chain)
 	binary.LittleEndian.PutUint64(head[8:], index)
 	binary.LittleEndian.PutUint64(head[16:], xxhash.Sum64(entry))
 	return xxhash.Sum64(head[:])
-}
-
-func Compare[T ~string](a, b T) int {
-	switch {
-	case a < b:
-		return -1
-	case a > b:
-		return 1
-	}
-	return 0
 }
 
 func applyInit(sh *shard.Shard, r *proto.Reader, res *proto.Result) error {

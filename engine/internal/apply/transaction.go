@@ -18,7 +18,7 @@ import (
 	"tercet.dev/tercet/internal/kv"
 )
 
-// BusyMarks implements Engine.BusyMarks.
+// BusyMarks returns how many fences with Busy this node has applied. It takes no lock.
 func BusyMarks(ks *keyspace.State) uint64 { return ks.BusyMarks.Load() }
 
 func applyTransaction(sh *shard.Shard, r proto.Reader, end uint32, res *proto.Result) error {
@@ -125,7 +125,7 @@ func (w rowWriter) Delete(row []byte) {
 
 func (w rowWriter) Drop(prefix []byte) { w.sh.Keyspace.Rows.Drop(prefix) }
 
-// Unwrap implements Engine.Unwrap.
+// Unwrap decodes the result that proto.Wrap or a transaction put into r, reading it from r's upload if it has one.
 func Unwrap(us *upload.Set, r *proto.Result) (proto.Result, error) {
 	if r.Upload == 0 {
 		return proto.DecodeResult(r.Stream.Value)

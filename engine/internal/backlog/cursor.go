@@ -49,6 +49,8 @@ func FirstUndeliveredOf(gs *group.Set, g *group.Group, dep, end uint64, now int6
 	return firstUndeliveredWithin(gs, g, dep, 0, end, gs.ScanLimit(), now)
 }
 
+// FirstUndeliveredFrom returns the block and position of the group's first undelivered message with an offset in [off, end), or a nil
+// block. A nonzero dep restricts it to that deployment.
 func FirstUndeliveredFrom(gs *group.Set, g *group.Group, dep, off, end uint64, now int64) (*block.Block, uint32, error) {
 	return firstUndeliveredWithin(gs, g, dep, off, end, math.MaxInt, now)
 }

@@ -51,6 +51,7 @@ type Block struct {
 	Own    bool
 }
 
+// End returns the offset after the block's last message.
 func (b *Block) End() uint64 { return b.Base + uint64(b.Count) }
 
 // retentionOf returns the i-th message's retention in seconds, or 0 if it never expires.
@@ -113,6 +114,7 @@ func (b *Block) PublishedWall(i uint32) int64 {
 	return b.Wall
 }
 
+// StreamOf returns the stream ID of message i.
 func (b *Block) StreamOf(i uint32) proto.StreamID {
 	if b.ids != nil {
 		return b.ids[i]
@@ -272,6 +274,7 @@ func (b *Block) AppendHeader(dst []byte) []byte {
 	return b.appendKeys(dst)
 }
 
+// Parse decodes the header row of the block that starts at offset base of a topic.
 func Parse(topic, base uint64, row []byte) (*Block, error) {
 	b := new(Block)
 	if err := b.Parse(topic, base, row); err != nil {
@@ -447,6 +450,7 @@ func (b *Block) OwnRecord(entry []byte, start, size uint32) uint32 {
 	return at
 }
 
+// HeaderBytes estimates the memory that a decoded header takes, for the header cache's budget.
 func HeaderBytes(b *Block) int64 {
 	return 312 + 4*int64(cap(b.Retention)+cap(b.sizes)) + 8*int64(len(b.Runs)+cap(b.keys)) + 16*int64(cap(b.ids))
 }

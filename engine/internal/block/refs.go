@@ -23,6 +23,7 @@ type RefRun struct {
 	From          uint32
 }
 
+// Expiry returns the cluster time at which the run's messages expire, or order.Never.
 func (r *RefRun) Expiry() int64 {
 	if r.Retention == 0 {
 		return order.Never
@@ -30,6 +31,7 @@ func (r *RefRun) Expiry() int64 {
 	return r.Cluster + int64(r.Retention)*1000
 }
 
+// AddBytes adds n to Bytes, saturating.
 func (r *RefRun) AddBytes(n uint32) { r.Bytes += min(n, math.MaxUint32-r.Bytes) }
 
 // Follows reports whether o directly continues the run r.
@@ -55,6 +57,7 @@ func AppendRuns(b []byte, cluster, wall int64, runs []RefRun) []byte {
 	return AppendRunKeys(b, runs)
 }
 
+// ParseRuns decodes what AppendRuns wrote for the log entry at index. kind is the row's kind, for errors.
 func ParseRuns(kind byte, index uint64, row []byte) ([]RefRun, error) {
 	r := proto.NewReader(row)
 	if v := r.Byte(); v != store.RowVersion {

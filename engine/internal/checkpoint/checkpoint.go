@@ -13,7 +13,7 @@ import (
 	"tercet.dev/tercet/engine/internal/topic"
 )
 
-// Write implements Engine.Checkpoint.
+// Write makes a checkpoint and waits until it is durable. It blocks Apply only while it encodes the changed state.
 func Write(sh *shard.Shard) (proto.Meta, error) {
 	sh.CheckpointMu.Lock()
 	defer sh.CheckpointMu.Unlock()

@@ -31,10 +31,11 @@ type ExportFile struct {
 	Size int64
 }
 
-// ExportSnapshot implements Engine.Export.
+// ExportSnapshot exports the durable checkpoint for a Raft snapshot, making one first if there is none. It replaces the previous such
+// export.
 func ExportSnapshot(sh *shard.Shard) (*Export, error) { return exportTo(sh, sh.ExportDir(), false) }
 
-// ExportBackup implements Engine.ExportBackup.
+// ExportBackup makes a new checkpoint and exports it. It has a directory of its own, so it can be open beside a snapshot's export.
 func ExportBackup(sh *shard.Shard) (*Export, error) { return exportTo(sh, sh.BackupDir(), true) }
 
 func exportTo(sh *shard.Shard, dir string, fresh bool) (*Export, error) {

@@ -21,7 +21,7 @@ import (
 	"tercet.dev/tercet/engine/internal/topic"
 )
 
-// StateHash implements Engine.StateHash.
+// StateHash returns the applied index and the hash of the replicated state in memory, which is equal on all replicas at that index.
 func StateHash(sh *shard.Shard) (index uint64, hash uint64) {
 	sh.Mu.RLock()
 	defer sh.Mu.RUnlock()
@@ -29,7 +29,7 @@ func StateHash(sh *shard.Shard) (index uint64, hash uint64) {
 	return sh.Index, xxhash.Sum64(appendCanonical(sh, nil))
 }
 
-// FullHash implements Engine.FullHash.
+// FullHash is StateHash plus the stored rows that still have a live message. It reads the whole store and blocks Apply.
 func FullHash(sh *shard.Shard) (index uint64, hash uint64, err error) {
 	sh.CheckpointMu.Lock() // keeps a checkpoint from writing idempotency keys meanwhile
 	defer sh.CheckpointMu.Unlock()

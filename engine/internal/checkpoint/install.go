@@ -24,7 +24,7 @@ type Install struct {
 	done bool
 }
 
-// BeginInstall implements Engine.BeginInstall.
+// BeginInstall creates an empty generation to receive a snapshot, and removes the remains of an earlier install.
 func BeginInstall(sh *shard.Shard) (*Install, error) {
 	sh.CheckpointMu.Lock()
 	defer sh.CheckpointMu.Unlock()

@@ -6,10 +6,10 @@ import (
 	"tercet.dev/tercet/engine/internal/store"
 )
 
-// SetDiskPressure implements Engine.SetDiskPressure.
+// SetDiskPressure records whether the disk is nearly full. Checkpoints then rewrite packs that they would otherwise leave.
 func SetDiskPressure(st *store.Store, on bool) { st.Pressure.Store(on) }
 
-// NeedsReclaim implements Engine.NeedsReclaim.
+// NeedsReclaim reports whether a checkpoint as of cluster time now would free disk space, and the last one is old enough.
 func NeedsReclaim(ks *keyspace.State, now int64) bool {
 	ks.DBMu.RLock()
 	defer ks.DBMu.RUnlock()
@@ -30,7 +30,7 @@ func NeedsReclaim(ks *keyspace.State, now int64) bool {
 	return due || since >= store.ReclaimEvery && ks.Garbage(now) || since >= store.ReclaimRowsEvery && (ks.AnyExpired(store.RowLargeExpiry, now) || ks.AnyExpired(store.RowStagedExpiry, now))
 }
 
-// DiskUsage implements Engine.DiskUsage.
+// DiskUsage estimates the live and the stored bytes at cluster time now. It reads no rows.
 func DiskUsage(st *store.Store, now int64) proto.DiskUsage {
 	st.DBMu.RLock()
 	defer st.DBMu.RUnlock()

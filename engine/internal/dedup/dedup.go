@@ -108,4 +108,5 @@ const rowVersion = 2
 // VersionError is the version of a row that this release cannot read.
 type VersionError byte
 
+// Error implements error.
 func (v VersionError) Error() string { return fmt.Sprintf("dedup: unknown row version %d", byte(v)) }

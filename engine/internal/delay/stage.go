@@ -354,6 +354,7 @@ func (dq *Set) stagedBy(x topic.StagedEntry) ([]block.RefRun, error) {
 	return runs, err
 }
 
+// Change applies a Delayed command, which cancels or reschedules a message. A message that has already matured gives errs.Conflict.
 func (dq *Set) Change(r *proto.Reader, res *proto.Result) error {
 	topic, id, cancel, delay := r.Text(), r.MessageID(), r.Flags(1) != 0, r.Duration()
 	if r.Err() != nil {

@@ -41,16 +41,19 @@ type Set struct {
 	StagedPurged                  bool
 }
 
+// Reset forgets all cancellations, reschedules and cached runs.
 func (dq *Set) Reset() {
 	dq.Changes, dq.RemovedChanges, dq.Moved, dq.Settled, dq.Leaving = delayChanges{}, nil, nil, nil, nil
 	dq.Asked, dq.CachedRuns, dq.DelayNext = topic.StagedEntry{}, nil, order.Never
 }
 
+// Load reads the cancellations and reschedules of the last checkpoint.
 func (dq *Set) Load(scan store.ScanFunc) error {
 	dq.DelayNext = 0
 	return scan(store.RowChange, dq.loadChange)
 }
 
+// Save writes the changed cancellations and reschedules, and deletes the due rows that have matured since the last checkpoint.
 func (dq *Set) Save(w *store.CheckpointWriter) {
 	for _, k := range dq.RemovedChanges {
 		w.Delete(store.RowChange, k.Topic, k.Index, uint64(k.Pos))
@@ -254,6 +257,7 @@ func (c *delayChange) AppendRow(b []byte) []byte {
 	return block.AppendRunKeys(binary.AppendUvarint(b, c.run.Dep), []block.RefRun{c.run})
 }
 
+// ParseChange decodes the row that records the cancellation or new due time of message k.
 func ParseChange(k MessageRef, row []byte) (*delayChange, error) {
 	r := proto.NewReader(row)
 	if v := r.Byte(); v != store.RowVersion {

@@ -34,6 +34,7 @@ func validName(name []byte, limit int) bool {
 	return len(name) > 0 && len(name) <= limit && utf8.Valid(name) && !slices.Contains(name, 0)
 }
 
+// Apply applies a Document command, which writes or deletes one document, optionally on a condition.
 func (dt *Tables) Apply(r *proto.Reader, res *proto.Result) {
 	f := r.Flags(2)
 	ifAbsent, remove := f&1 != 0, f&2 != 0
@@ -92,6 +93,7 @@ func (d *document) appendRow(b []byte) []byte {
 	return append(b, d.value...)
 }
 
+// Parse decodes a document's row.
 func Parse(row []byte) (*document, error) {
 	r := proto.NewReader(row)
 	if v := r.Byte(); v != store.RowVersion {
@@ -123,12 +125,15 @@ type Tables struct {
 	removedDocuments []documentName
 }
 
+// Reset removes all documents from memory.
 func (dt *Tables) Reset() {
 	dt.documents, dt.removedDocuments = make(map[string]*documentTable), nil
 }
 
+// Load reads the documents of the last checkpoint.
 func (dt *Tables) Load(scan store.ScanFunc) error { return scan(store.RowDocument, dt.loadDocument) }
 
+// Save writes the documents that changed since the last checkpoint, and deletes the removed ones.
 func (dt *Tables) Save(w *store.CheckpointWriter) {
 	for _, n := range dt.removedDocuments {
 		_ = w.Batch.Delete(w.Keys.DocumentKey(n.table, n.key), nil) // deletions come first, because the name may have been reused

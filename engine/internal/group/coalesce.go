@@ -24,7 +24,7 @@ const keyBusyRetry = 1000
 // over several failed deliveries, is delivered normally.
 const coveredMax = math.MaxUint16
 
-// claimsOf is a local index of a group's concurrency keys. It may list entries that have changed since.
+// keyClaims is a local index of a group's concurrency keys. It may list entries that have changed since.
 type keyClaims struct {
 	holders   map[uint64]uint64              // the offset of each key's holder
 	coalesced map[uint64]map[uint64]struct{} // the offsets of each key's coalesced messages

@@ -29,7 +29,7 @@ type CopyItem struct {
 	At     uint32
 }
 
-// PlanCopy lists the entries to copy, in ID order. An item's index is its offset in the copy.
+// copyPlan lists the entries to copy, in ID order. An item's index is its offset in the copy.
 type copyPlan struct {
 	Items []CopyItem
 	// Indexes into items: live has the entries still in the stream, byOff has all of them, sorted
@@ -58,7 +58,7 @@ func (p *copyPlan) newOffset(off uint64) (int, bool) {
 	return p.byOff[k], true
 }
 
-// PlanCopy lists the entries to copy from src, or returns nil if they exceed the limits. The
+// copyPlan lists the entries to copy from src, or returns nil if they exceed the limits. The
 // groups' expired leases must have been cleaned up.
 func (gs *Set) PlanCopy(src *topic.Topic) (*copyPlan, error) {
 	now := gs.Stamp.Cluster

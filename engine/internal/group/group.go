@@ -163,6 +163,7 @@ type Group struct {
 	lastLoss  int64 // time of the last loss that no command requested, such as an expiry
 }
 
+// New returns an empty group at the start of t, with the incarnation inc. Set.Add registers it.
 func New(t *topic.Topic, name string, inc uint64) *Group {
 	return &Group{Topic: t, Name: name, Inc: inc, Chunks: make(map[uint64]*chunk), Shift: store.ChunkShift, pool: &slotPool{}, pager: &pager{}, crowd: &shardLimit{}, level: new(uint32), ScheduledDue: order.Never, ReportedDue: order.Never, streamGroup: streamGroup{EntriesRead: -1}}
 }
@@ -621,6 +622,7 @@ func (gs *Set) Remove(t *topic.Topic, b *block.Block, off uint64) error {
 	return nil
 }
 
+// Parse decodes the row of a group of t. Its chunks and consumers have rows of their own.
 func Parse(t *topic.Topic, inc uint64, row []byte) (*Group, error) {
 	r := proto.NewReader(row)
 	if v := r.Byte(); v != store.RowVersion {
@@ -648,6 +650,7 @@ func Parse(t *topic.Topic, inc uint64, row []byte) (*Group, error) {
 	return g, r.Err()
 }
 
+// Add registers g with its topic and with the shard's pager, limit and list of groups.
 func (gs *Set) Add(t *topic.Topic, g *Group) {
 	if t.Attached == nil {
 		t.Attached = &List{ByName: make(map[string]*Group), ByInc: make(map[uint64]*Group)}
@@ -726,4 +729,5 @@ func (gs *Set) Find(topic, name string) (*Group, errs.Code) {
 	return g, errs.OK
 }
 
+// Fold applies to g all lease ends, due retries and expiries up to the current entry's time.
 func (gs *Set) Fold(g *Group) { g.Fold(gs.Stamp.Cluster, math.MaxInt) }

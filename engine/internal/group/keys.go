@@ -110,6 +110,7 @@ type Rank struct {
 // NoMessage is the rank of a queue that has nothing to deliver.
 var NoMessage = Rank{At: order.Never, Off: order.Endless}
 
+// Before reports whether the message ranked a is delivered before the one ranked b.
 func (a Rank) Before(b Rank) bool {
 	switch {
 	case a.At != b.At:
@@ -127,6 +128,7 @@ func (g *Group) entryChanged(off uint64) {
 	}
 }
 
+// Note records that the entry at offset off has changed, so that the key index reads it again.
 func (x *KeyChanges) Note(off uint64) {
 	if n := len(x.Changed); n == cap(x.Changed) && n >= 1<<16 { // deduplicate: leases can be extended indefinitely without a receive that drains the list
 		slices.Sort(x.Changed)

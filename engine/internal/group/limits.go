@@ -70,7 +70,7 @@ func (gs *Set) HasLargeGroup(t *topic.Topic) bool {
 	return false
 }
 
-// AtLimit implements Engine.Full.
+// AtLimit reports whether the shard has reached its limit of unacknowledged messages. It takes Mu.
 func (gs *Set) AtLimit() bool {
 	gs.Mu.RLock()
 	defer gs.Mu.RUnlock()

@@ -12,6 +12,7 @@ import (
 // countsLosses reports whether the group counts its losses.
 func (g *Group) countsLosses() bool { return *g.level >= feature.Level4 }
 
+// Lose counts n messages as lost for a reason. It does nothing below feature level 4.
 func (g *Group) Lose(why proto.LossReason, n uint64) {
 	if n > 0 && why != proto.NotLost && g.countsLosses() {
 		proto.LossCounts(&g.Lost)[why] += n
@@ -111,6 +112,7 @@ type Auditor struct {
 	Now int64
 }
 
+// Audit returns the Auditor of g as of the current entry.
 func (gs *Set) Audit(g *Group) Auditor { return Auditor{gs, g, gs.Stamp.Cluster} }
 
 // firstLive returns the block and offset of the first live message at or after off, or nil and the end of the log.
@@ -150,7 +152,7 @@ func (a Auditor) Lost() (lost proto.Lost, last int64) {
 	return lost, last
 }
 
-// ScheduleDrop closes the ledger up to the frontier. Call it before delivering, so that a new delivery cannot cancel a loss that a query has
+// CatchUp closes the ledger up to the frontier. Call it before delivering, so that a new delivery cannot cancel a loss that a query has
 // already reported.
 func (a Auditor) CatchUp() {
 	if len(a.G.Ledger.Credits) > 0 {

@@ -224,6 +224,7 @@ func (g *Group) PendingBy(now int64) map[uint32]uint64 {
 	return out
 }
 
+// ConsumerName returns the name of the consumer with that number, or proto.HTTPConsumer if it has none.
 func (g *Group) ConsumerName(num uint32) string {
 	if c := g.byNum[num]; c != nil {
 		return c.name

@@ -50,6 +50,7 @@ func (gs *Set) Save(batch *pebble.Batch) {
 	}
 }
 
+// AppendRow appends the group's checkpoint row, which Parse decodes.
 func (g *Group) AppendRow(b []byte) []byte { return g.appendRowWith(b, g.Lost) }
 
 func (g *Group) appendRowWith(b []byte, lost proto.Lost) []byte {

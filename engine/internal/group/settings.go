@@ -38,6 +38,7 @@ func (g *Group) Held(b *block.Block, i uint32) int64 {
 	return max(s.NotBefore, b.PublishedAt(i)+s.InitialDelay.Milliseconds())
 }
 
+// ValidSettings reports whether s is within its limits and allowed at a feature level. also is the Also field of a GroupSet.
 func ValidSettings(level uint32, s *proto.GroupSettings, also string) bool {
 	return settings.Groups.Accepts(level, s, s.Extra, also) && s.ParkedRetention <= limits.ParkedRetentionMax &&
 		len(s.Deployment) <= limits.NameBytesMax && (s.Deployment == "" || len(s.ExcludeDeployments) == 0) &&
@@ -103,6 +104,7 @@ func parseOverride(r *proto.Reader) OverrideState {
 	return OverrideState{Merged: r.Bool(), Revision: r.Uvarint(), Layers: r.SettingsLayers()}
 }
 
+// OwnSettings returns the settings that GroupSet gave the group, without the override of its subscriptions.
 func (g *Group) OwnSettings() proto.GroupSettings {
 	if l := g.Override.Layers; l != nil {
 		return l.Own

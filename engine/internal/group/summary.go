@@ -37,6 +37,7 @@ const (
 // Pending reports whether entries of this kind are in the Valkey pending list.
 func (k EntryKind) Pending() bool { return k <= KindWaiting }
 
+// Kind classifies the entry for the counts in a chunk's summary.
 func (l *Lease) Kind() EntryKind {
 	switch {
 	case l.Running():

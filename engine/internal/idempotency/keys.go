@@ -42,6 +42,7 @@ type Keys struct {
 	KeysTaken            int // how many new idempotency keys the last checkpoint found
 }
 
+// Reset drops the Bloom filters and the keys in memory.
 func (ik *Keys) Reset() {
 	ik.keyFilters, ik.NewKeys, ik.LeavingKeys, ik.KeysTaken = make(map[dedup.Bucket]*dedup.Filter), dedup.NewTable(0), nil, 0
 }

@@ -10,7 +10,7 @@ import (
 	"tercet.dev/tercet/engine/internal/store"
 )
 
-// indexOf finds the next message of a keyed group. It is a local cache of the log below the group's horizon, the unsettled set and the
+// Index finds the next message of a keyed group. It is a local cache of the log below the group's horizon, the unsettled set and the
 // turns, and can be dropped and rebuilt at any time without changing a result.
 //
 // A queue may still list messages that have expired, were removed or were received by ID. Such a message ranks no later than its
@@ -48,7 +48,7 @@ type keyQueue struct {
 	Retries *order.Timers
 	Next    group.Rank
 	Leases  int32
-	// slots holds the queue's 1-based positions in indexOf.all and in its deployment's heap; 0 means absent.
+	// slots holds the queue's 1-based positions in Index.all and in its deployment's heap; 0 means absent.
 	slots [2]int32
 	retry bool // next is a retry
 	dirty bool
@@ -65,7 +65,7 @@ func queued(b *block.Block, i uint32) queuedMessage {
 func (m queuedMessage) offset() uint64 { return uint64(m >> 16) }
 func (m queuedMessage) base() uint64   { return m.offset() - uint64(uint16(m)) }
 
-// describePending is the index's record of one leased message or waiting retry.
+// pendingEntry is the index's record of one leased message or waiting retry.
 type pendingEntry struct {
 	queue *keyQueue
 	kind  group.EntryKind

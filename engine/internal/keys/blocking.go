@@ -9,6 +9,8 @@ import (
 	"tercet.dev/tercet/internal/kv"
 )
 
+// BlockingCall applies a blocking command such as BLPOP once. If it finds nothing to pop, it sets res.Parked, and the leader lets the
+// client wait.
 func BlockingCall(sh *shard.Shard, c *proto.BlockingCall, res *proto.Result) error {
 	if err := Call(sh, &c.Call, res); err != nil || res.Code != errs.OK {
 		return err
@@ -39,7 +41,7 @@ func onlyWrongTypes(ks *keyspace.State, c *proto.BlockingCall) (wrong bool) {
 	return wrong
 }
 
-// Poppable implements Engine.Poppable.
+// Poppable returns how many elements a list or sorted set has at cluster time now, or -1 if the key holds another type.
 func Poppable(sh *shard.Shard, key proto.PopKey, now int64) (int, error) {
 	length := "llen"
 	if key.Sorted {

@@ -13,7 +13,7 @@ import (
 	"tercet.dev/tercet/internal/limits"
 )
 
-// Stats implements Engine.Keyspace.
+// Stats returns the number of keys and their expiry statistics as of the last applied entry.
 func Stats(ks *keyspace.State) proto.Keyspace {
 	ks.Mu.RLock()
 	defer ks.Mu.RUnlock()
@@ -40,6 +40,7 @@ func Stats(ks *keyspace.State) proto.Keyspace {
 	return k
 }
 
+// Delete applies DEL below feature level 3.
 func Delete(sh *shard.Shard, c *proto.KeyDelete, res *proto.Result) {
 	for _, name := range c.Keys {
 		if sh.DropKey(name) {
@@ -48,6 +49,7 @@ func Delete(sh *shard.Shard, c *proto.KeyDelete, res *proto.Result) {
 	}
 }
 
+// Rename applies RENAME and RENAMENX below feature level 3.
 func Rename(sh *shard.Shard, c *proto.KeyRename, res *proto.Result) {
 	switch {
 	case !sh.Keyspace.Exists(c.From):
@@ -90,6 +92,7 @@ func deadline(st *store.Store, d proto.Deadline) (cluster, wall int64) {
 	return proto.ResolveDeadline(d, st.Stamp)
 }
 
+// Expire applies EXPIRE and PERSIST below feature level 3.
 func Expire(sh *shard.Shard, c *proto.KeyExpire, res *proto.Result) {
 	t, s := sh.Topics.ByName[c.Key], sh.Keyspace.Strings[c.Key]
 	var at, wall *int64
@@ -122,6 +125,7 @@ func Expire(sh *shard.Shard, c *proto.KeyExpire, res *proto.Result) {
 	sh.Keyspace.ChangedKey(t, s)
 }
 
+// SetString applies SET below feature level 3.
 func SetString(sh *shard.Shard, c *proto.StringSet, res *proto.Result) {
 	t, s := sh.Topics.ByName[c.Key], sh.Keyspace.Strings[c.Key]
 	if c.Get {
@@ -197,6 +201,7 @@ func valueFits(st *store.Store, s *keyspace.StringKey) bool {
 	return room.Charge(uint64(len(s.Value)), !room.NonEmpty)
 }
 
+// GetDelString applies GETDEL below feature level 3.
 func GetDelString(sh *shard.Shard, c *proto.StringGetDel, res *proto.Result) {
 	if sh.Topics.ByName[c.Key] != nil {
 		res.Code = errs.WrongType
@@ -212,6 +217,7 @@ func GetDelString(sh *shard.Shard, c *proto.StringGetDel, res *proto.Result) {
 	}
 }
 
+// Flush deletes all topics and strings, below feature level 3.
 func Flush(sh *shard.Shard, _ *proto.Flush, _ *proto.Result) {
 	for _, name := range order.SortedKeys(sh.Topics.ByName) {
 		sh.DropTopic(sh.Topics.ByName[name])

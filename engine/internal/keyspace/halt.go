@@ -15,10 +15,12 @@ type Halt struct {
 	intakes     []proto.IntakeID
 }
 
+// Covers reports whether the session is halted in that term.
 func (h *Halt) Covers(term uint64, id proto.IntakeID) bool {
 	return h.term == term && slices.Contains(h.intakes, id)
 }
 
+// Add halts a session from the entry at index. The sessions halted in an earlier term are forgotten.
 func (h *Halt) Add(term, index uint64, id proto.IntakeID) {
 	if h.term != term {
 		*h = Halt{term: term}

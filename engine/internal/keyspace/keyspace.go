@@ -73,6 +73,7 @@ type State struct {
 	ScanVersion uint64
 }
 
+// Reset starts an empty write buffer over the open database, and forgets the keys in memory.
 func (ks *State) Reset() {
 	ks.Rows = rowbuf.New(ks.DB, ks.Key(store.RowKeyspace), int(ks.Config.CacheBytes/8))
 	ks.Frozen, ks.Sweeper, ks.onChange, ks.Halt = nil, kv.Sweeper{}, ks.KeyChanged, Halt{}
@@ -88,6 +89,7 @@ func (ks *State) Measure() {
 	ks.Overfull.Store(deltas > 1 || since >= ks.Config.BufferBytes)
 }
 
+// Load reads the rolling hash of the last checkpoint, and from feature level 4 the halt and the staged transaction.
 func (ks *State) Load(scan store.ScanFunc) error {
 	return scan(store.RowKeyspaceHash, func(_, row []byte) error {
 		r := proto.NewReader(row)
@@ -117,6 +119,7 @@ func (ks *State) Save(w *store.CheckpointWriter) {
 	ks.Measure()
 }
 
+// AppendHash appends what Load reads. The rolling hash stands in for the rows.
 func (ks *State) AppendHash(b []byte) []byte {
 	if ks.Level < feature.Level3 {
 		return b

@@ -41,6 +41,7 @@ func (ks *State) resetKeys() {
 	ks.ScanList, ks.ScanVersion = nil, 0
 }
 
+// Bytes returns the size that the string counts against the limit on all strings. It is part of the replicated behaviour.
 func (s *StringKey) Bytes() int64 { return int64(len(s.Name)+len(s.Value)) + 128 }
 
 func (s *StringKey) appendRow(b []byte) []byte {
@@ -61,6 +62,7 @@ func parseString(inc uint64, row []byte) (*StringKey, error) {
 	return s, r.Err()
 }
 
+// LoadString adds the string in a checkpoint row to memory.
 func (ks *State) LoadString(key, v []byte) error {
 	inc, _ := store.KeyPart(key, 0)
 	s, err := parseString(inc, v)
@@ -129,6 +131,7 @@ func (ks *State) StringAt(name string, now int64) *StringKey {
 	return nil
 }
 
+// DropString deletes a string. The next checkpoint deletes its row.
 func (ks *State) DropString(s *StringKey) {
 	ks.NoteKey(s.Name)
 	delete(ks.Strings, s.Name)
@@ -138,6 +141,7 @@ func (ks *State) DropString(s *StringKey) {
 	ks.KeyCreatedOrDeleted(s.Name)
 }
 
+// Exists reports whether a topic or a string has that name, below feature level 3.
 func (ks *State) Exists(name string) bool {
 	return ks.Topics.ByName[name] != nil || ks.Strings[name] != nil
 }
@@ -191,6 +195,7 @@ func (ks *State) FindStream(key string) (*topic.Topic, errs.Code) {
 	return nil, errs.TopicNotFound
 }
 
+// KeyInfo returns a key's type, expiry and version at cluster time now, below feature level 3.
 func (ks *State) KeyInfo(name string, now int64) proto.KeyInfo {
 	k := proto.KeyInfo{Name: name, TTL: -1, Version: ks.Version(name, now)}
 	var at, wall int64
@@ -256,6 +261,7 @@ func (ks *State) SortedNames(whole bool, work *int) (keys []keyName, isWhole boo
 // scanWork limits the pattern-matching steps of one SCAN call, because SCAN blocks Apply.
 const scanWork = 1 << 22
 
+// ScanKeys answers SCAN, or KEYS if s.Count is 0, below feature level 3. The cursor is the last incarnation visited.
 func (ks *State) ScanKeys(s *proto.StreamQuery, now int64, out *proto.StreamAnswer) error {
 	keys, whole := ks.SortedNames(s.Count == 0, proto.AnswerWork(out))
 	count := s.Count

@@ -101,6 +101,7 @@ func (l *Ledger) Close(to uint64) uint64 {
 	return n
 }
 
+// Append appends the ledger's encoding, which is part of the group's row.
 func (l *Ledger) Append(b []byte) []byte {
 	b = binary.AppendUvarint(binary.AppendUvarint(b, l.Low), uint64(len(l.Credits)))
 	at := l.Low
@@ -113,6 +114,7 @@ func (l *Ledger) Append(b []byte) []byte {
 	return b
 }
 
+// Parse decodes what Ledger.Append wrote. An error is left in r.
 func Parse(r *proto.Reader) Ledger {
 	l := Ledger{Low: r.UpTo(1 << 62)}
 	at := l.Low

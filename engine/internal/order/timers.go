@@ -10,12 +10,14 @@ type Timer struct {
 	Off uint64
 }
 
+// Before orders timers by time, then by offset.
 func (a Timer) Before(b Timer) bool { return a.At < b.At || a.At == b.At && a.Off < b.Off }
 
 // Timers is a binary min-heap ordered by (at, off). Stale items are not removed, so the caller must check each popped item against its
 // lease.
 type Timers []Timer
 
+// Push adds a timer to the heap.
 func (h *Timers) Push(t Timer) {
 	s := append(*h, t)
 	i := len(s) - 1
@@ -30,6 +32,7 @@ func (h *Timers) Push(t Timer) {
 	*h = s
 }
 
+// Pop removes the earliest timer. The heap must not be empty.
 func (h *Timers) Pop() {
 	s := *h
 	n := len(s) - 1
@@ -53,10 +56,12 @@ func (h *Timers) Pop() {
 	*h = s
 }
 
+// PushUnlessNever adds a timer unless its time is Never.
 func (h *Timers) PushUnlessNever(t Timer) {
 	if t.At != Never {
 		h.Push(t)
 	}
 }
 
+// Due reports whether the earliest timer is at or before now.
 func (h Timers) Due(now int64) bool { return len(h) > 0 && h[0].At <= now }

@@ -163,6 +163,7 @@ func decodeUploaded(r *Reader) Command {
 	return &Uploaded{Upload: r.Uvarint(), Bytes: int64(r.UpTo(limits.TransactionBytesMax))}
 }
 
+// Uploadable reports whether an encoded command may be sent as an upload (see Uploaded): a Call, or an Exec that adds no messages.
 func Uploadable(cmd []byte) bool {
 	kind, r, err := OpenCommand(cmd)
 	if err != nil || kind != CmdExec {

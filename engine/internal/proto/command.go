@@ -405,6 +405,7 @@ func (c *Level) AppendTo(b []byte) []byte {
 	return binary.AppendUvarint(b, uint64(c.Level))
 }
 
+// AppendMessageID appends the binary form of id. Sealer makes the text that clients see.
 func AppendMessageID(b []byte, id MessageID) []byte {
 	b = binary.AppendUvarint(b, uint64(id.Shard))
 	b = binary.AppendUvarint(b, id.Index)
@@ -418,6 +419,7 @@ func AppendMessageID(b []byte, id MessageID) []byte {
 	return b
 }
 
+// MessageID reads what AppendMessageID wrote.
 func (r *Reader) MessageID() MessageID {
 	id := MessageID{Shard: uint16(r.UpTo(1<<16 - 1)), Index: r.Uvarint(), Pos: uint32(r.UpTo(1<<32 - 1)), Kind: MessageKind(r.Byte())}
 	if id.Kind == KindDuplicate {
@@ -437,6 +439,7 @@ func (rc Receipt) append(b []byte) []byte {
 	return binary.AppendUvarint(b, rc.Epoch)
 }
 
+// Receipt reads the binary form of a receipt.
 func (r *Reader) Receipt() Receipt {
 	return Receipt{Shard: uint16(r.UpTo(1<<16 - 1)), Topic: r.Uvarint(), Group: r.Uvarint(), Offset: r.Uvarint(), Epoch: r.Uvarint()}
 }
@@ -459,6 +462,7 @@ type ReceiveView struct {
 	Latest, Park, Existing   bool
 }
 
+// Parse reads the body of a Receive. An error is left in r.
 func (v *ReceiveView) Parse(r *Reader) {
 	v.Topic, v.Group = r.Bytes(), r.Bytes()
 	v.Max = int(r.UpTo(1 << 20))
@@ -473,6 +477,7 @@ func (v *ReceiveView) Parse(r *Reader) {
 	v.By = r.by()
 }
 
+// ReceiveIDView is a ReceiveID decoded without allocating. Its slices point into the command, and Visibility is in milliseconds.
 type ReceiveIDView struct {
 	Topic, Group, Deployment []byte
 	By                       []byte
@@ -481,6 +486,7 @@ type ReceiveIDView struct {
 	Visibility               int64
 }
 
+// Parse reads the body of a ReceiveID. An error is left in r.
 func (v *ReceiveIDView) Parse(r *Reader) {
 	v.Topic, v.Group = r.Bytes(), r.Bytes()
 	v.ID = r.MessageID()
@@ -499,6 +505,7 @@ type SettleView struct {
 	Coalesced                        uint32
 }
 
+// Parse reads the body of a Settle up to its receipts, of which Count follow in r.
 func (v *SettleView) Parse(r *Reader) {
 	v.Topic, v.Group = r.Bytes(), r.Bytes()
 	v.Op = SettleOp(r.Byte())

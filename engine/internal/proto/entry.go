@@ -74,6 +74,8 @@ type entryHead struct {
 	Stamp Stamp
 }
 
+// ParseEntryHead reads the version, feature level and stamp that start an entry. A version or level that this release lacks gives an
+// *UnknownError.
 func ParseEntryHead(r *Reader) (entryHead, error) {
 	var h entryHead
 	v := r.Byte()

@@ -68,6 +68,7 @@ func (l Lost) Total() (total uint64) {
 	return total
 }
 
+// AppendLost appends the number of loss reasons and a count for each.
 func AppendLost(b []byte, l *Lost) []byte {
 	b = append(b, lossReasons)
 	for _, n := range l.n {
@@ -76,6 +77,7 @@ func AppendLost(b []byte, l *Lost) []byte {
 	return b
 }
 
+// Lost reads what AppendLost wrote.
 func (r *Reader) Lost() (l Lost) {
 	for why := range r.UpTo(lossReasons) {
 		l.n[why] = r.Uvarint()

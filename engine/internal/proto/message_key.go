@@ -22,11 +22,15 @@ const (
 // it, so Apply schedules by key without reading payloads.
 type HashedKey uint64
 
-func (k HashedKey) ID() uint64      { return uint64(k &^ 1) }
+// ID returns the key's hash without the concurrency bit.
+func (k HashedKey) ID() uint64 { return uint64(k &^ 1) }
+
+// Coalesces reports whether the key is a concurrency key.
 func (k HashedKey) Coalesces() bool { return k&1 != 0 }
 
 func hashMessageKey(name []byte) HashedKey { return HashedKey(max(Deployment(name)&^1, 2)) }
 
+// MessageKey returns the hash of the key in the record's headers, or 0 if it has none.
 func (rec *Record) MessageKey() (key HashedKey) {
 	in := NewReader(rec.headerBytes)
 	for range rec.Headers {

@@ -68,6 +68,8 @@ func (g *GroupInfo) OwnSettings() GroupSettings {
 	return g.Settings
 }
 
+// EffectiveSettings returns the group's own settings with the nonzero values of its override applied. Excluded deployments add up, and the
+// later NotBefore wins.
 func EffectiveSettings(l *SettingsLayers) *GroupSettings {
 	s, o := l.Own, &l.Override
 	settings.Subscriptions().Nonzero(o).Copy(&s, o)
@@ -76,6 +78,7 @@ func EffectiveSettings(l *SettingsLayers) *GroupSettings {
 	return ResolveSettings(&s, 0)
 }
 
+// CloneLayers returns a deep copy of l, which may be nil.
 func CloneLayers(l *SettingsLayers) *SettingsLayers {
 	if l == nil {
 		return nil
@@ -83,6 +86,7 @@ func CloneLayers(l *SettingsLayers) *SettingsLayers {
 	return &SettingsLayers{*ResolveSettings(&l.Own, 0), *ResolveSettings(&l.Override, 0)}
 }
 
+// AppendLayers appends l, which may be nil.
 func AppendLayers(b []byte, l *SettingsLayers) []byte {
 	if b = codec.AppendBool(b, l != nil); l == nil {
 		return b
@@ -90,6 +94,7 @@ func AppendLayers(b []byte, l *SettingsLayers) []byte {
 	return settings.AppendGroup(settings.AppendGroup(b, &l.Own), &l.Override)
 }
 
+// SettingsLayers reads what AppendLayers wrote.
 func (r *Reader) SettingsLayers() *SettingsLayers {
 	if !r.Bool() {
 		return nil

@@ -8,11 +8,12 @@ import (
 	"tercet.dev/tercet/internal/settings"
 )
 
-// Durations in settings are encoded in milliseconds; those of messages and leases in seconds.
+// appendMillis appends a duration in milliseconds. Those of messages and leases are encoded in seconds instead.
 func appendMillis(b []byte, d time.Duration) []byte {
 	return binary.AppendUvarint(b, uint64(max(d, 0)/time.Millisecond))
 }
 
+// Duration reads a duration in milliseconds.
 func (r *Reader) Duration() time.Duration {
 	return time.Duration(r.UpTo(AdvanceLimit)) * time.Millisecond
 }
@@ -89,6 +90,7 @@ func (c *TopicSet) AppendTo(b []byte) []byte {
 	return b
 }
 
+// TopicSet reads the body of a TopicSet command.
 func (r *Reader) TopicSet() *TopicSet {
 	c := &TopicSet{Topic: r.Text()}
 	f := r.Flags(2)
@@ -128,6 +130,7 @@ func (c *GroupSet) AppendTo(b []byte) []byte {
 	return b
 }
 
+// GroupSet reads the body of a GroupSet command.
 func (r *Reader) GroupSet() *GroupSet {
 	c := &GroupSet{Topic: r.Text(), Group: r.Text()}
 	f := r.Flags(3)
@@ -178,6 +181,7 @@ func (r *Reader) parkedFilter() ParkedFilter {
 	return ParkedFilter{IDs: r.ids(), Streams: r.streamIDs(), Error: r.Text(), Since: r.Varint(), Until: r.Varint()}
 }
 
+// ParkedCommand reads the body of a Parked command.
 func (r *Reader) ParkedCommand() *Parked {
 	c := &Parked{Topic: r.Text(), Group: r.Text(), Op: ParkedOp(r.Byte()), DryRun: r.Flags(1) != 0, Max: int(r.UpTo(1 << 31)), From: r.Uvarint()}
 	c.Filter = r.parkedFilter()

@@ -299,6 +299,7 @@ const (
 	ParkReasonLast = ParkMaxDeliveries
 )
 
+// ParkReasons has each ParkReason's name in the API, and the error text of a dead letter that has none of its own.
 var ParkReasons = [...]struct{ name, Text string }{
 	ParkUnknown:       {"", ""},
 	ParkLeaseExpired:  {"lease_expired", "the lease ran out"},
@@ -407,6 +408,8 @@ func ResolveSettings(s *GroupSettings, now int64) *GroupSettings {
 	return &out
 }
 
+// TopicSettings reads a topic's settings in the encoding of package settings.
 func (r *Reader) TopicSettings() TopicSettings { return settings.ReadTopic(&r.Reader) }
 
+// GroupSettings reads a group's settings in the encoding of package settings.
 func (r *Reader) GroupSettings() GroupSettings { return settings.ReadGroup(&r.Reader) }

@@ -8,6 +8,7 @@ var ErrMalformed = codec.ErrMalformed
 // Reader adds the decoders of the engine's types to codec.Reader.
 type Reader struct{ codec.Reader }
 
+// NewReader returns a Reader over b.
 func NewReader(b []byte) Reader { return Reader{codec.Reader{Rest: b}} }
 
 // nested returns a reader of the next length-prefixed field. It inherits a failure of r.

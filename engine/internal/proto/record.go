@@ -41,6 +41,7 @@ func (c *RecordCopy) Take(rec *Record) {
 	c.body = append(b[len(b):], rec.Body...)
 }
 
+// Size returns the size of the copy, including the parts of a large message.
 func (c *RecordCopy) Size() int64 {
 	n := int64(len(c.inner) + len(c.body))
 	if c.Large != nil {
@@ -49,6 +50,7 @@ func (c *RecordCopy) Size() int64 {
 	return n
 }
 
+// Append appends the copy as a record.
 func (c *RecordCopy) Append(b []byte) []byte {
 	body := c.body
 	if c.Large != nil {
@@ -107,6 +109,7 @@ func FillDelivery(d *Delivery, rec *Record) {
 // Castagnoli is the CRC table for message bodies.
 var Castagnoli = crc32.MakeTable(crc32.Castagnoli)
 
+// UploadOf returns the upload that holds the body of a large message, or 0 for any other message.
 func UploadOf(d *Delivery) uint64 {
 	if d.Large == nil {
 		return 0

@@ -184,6 +184,7 @@ func RefuseWith(res *Result, err error) error {
 // Answer.Next, even if none matched.
 const BrowseScanMax = 10_000
 
+// ErrorOf returns the error for a result's code, or nil for errs.OK.
 func ErrorOf(code errs.Code) error {
 	if code == errs.OK {
 		return nil

@@ -210,6 +210,7 @@ func (r *Reader) millis() time.Duration {
 	return time.Duration(ms) * time.Millisecond
 }
 
+// AppendStreamID appends the two numbers of a stream ID.
 func AppendStreamID(b []byte, id StreamID) []byte {
 	b = binary.AppendUvarint(b, id.Ms)
 	return binary.AppendUvarint(b, id.Seq)
@@ -226,6 +227,7 @@ func NextID(id StreamID) StreamID {
 	return id
 }
 
+// StreamID reads what AppendStreamID wrote.
 func (r *Reader) StreamID() StreamID { return StreamID{Ms: r.Uvarint(), Seq: r.Uvarint()} }
 
 func appendDeliveries(b []byte, ds []Delivery) []byte {

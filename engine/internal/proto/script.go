@@ -54,8 +54,10 @@ type ScriptEffects struct {
 	Reply  []byte
 }
 
+// Kind implements Command.
 func (c *ScriptEffects) Kind() Kind { return CmdScriptEffects }
 
+// AppendTo implements Command.
 func (c *ScriptEffects) AppendTo(b []byte) []byte {
 	b = append(b, byte(CmdScriptEffects), commandVersion)
 	for _, n := range [...]uint64{c.Position, uint64(c.At.Cluster), uint64(c.At.Wall), c.Rows, c.Streams} {
@@ -68,6 +70,7 @@ func (c *ScriptEffects) AppendTo(b []byte) []byte {
 	return codec.AppendBytes(codec.AppendBytes(b, c.Writes), c.Reply)
 }
 
+// DecodeScriptEffects reads the body of a ScriptEffects, and fails r if it has a command that scripts cannot write.
 func DecodeScriptEffects(r *Reader) Command {
 	c := &ScriptEffects{Position: r.Uvarint(), At: Stamp{Cluster: int64(r.UpTo(1 << 60)), Wall: int64(r.UpTo(1 << 60))}, Rows: r.Uvarint(),
 		Streams: r.UpTo(limits.TopicsMax), Listed: r.Bool(), Reads: r.ExecWatches(), Writes: r.Bytes(), Reply: r.Bytes()}

@@ -19,6 +19,7 @@ func (c *Flush) Kind() Kind { return CmdFlush }
 // Kind implements Command.
 func (c *Exec) Kind() Kind { return CmdExec }
 
+// FieldsLen returns the number of bytes that AppendFields appends.
 func FieldsLen(fields [][]byte) int {
 	n := codec.UvarintLen(uint64(len(fields)))
 	for _, f := range fields {
@@ -77,6 +78,7 @@ func (r *Reader) streamIDs() []StreamID {
 	return out
 }
 
+// Bit returns flag if on is set, and otherwise 0.
 func Bit(on bool, flag byte) byte {
 	if on {
 		return flag
@@ -157,6 +159,7 @@ type AddView struct {
 	retention uint64
 }
 
+// Parse reads the body of a StreamAdd up to its records. An error is left in r.
 func (v *AddView) Parse(r *Reader) {
 	v.Key = r.Bytes()
 	f := r.Flags(3)
@@ -260,6 +263,7 @@ func (r *Reader) ExecWatches() []Watch {
 	return out
 }
 
+// ExecItem reads the next operation of an Exec without decoding it.
 func (r *Reader) ExecItem() ExecItem {
 	it := ExecItem{Read: r.Bool()}
 	n := r.Uvarint()
@@ -268,6 +272,7 @@ func (r *Reader) ExecItem() ExecItem {
 	return it
 }
 
+// Decode decodes the operation. A command that is not allowed in a transaction, such as a blocking read, gives ErrMalformed.
 func (it *ExecItem) Decode() (ExecOp, error) {
 	if it.Read {
 		q, err := DecodeQuery(it.Bytes)

@@ -398,6 +398,8 @@ func CloneFields(fields [][]byte) [][]byte {
 	return fields
 }
 
+// EntryDeliveries returns a delivery to load for each entry of list that lacks its fields, and those entries. LoadedEntries takes both
+// afterwards.
 func EntryDeliveries(list []*StreamEntry) ([]Delivery, []*StreamEntry) {
 	ds, todo := make([]Delivery, 0, len(list)), make([]*StreamEntry, 0, len(list))
 	for _, s := range list {
@@ -413,6 +415,8 @@ func EntryDeliveries(list []*StreamEntry) ([]Delivery, []*StreamEntry) {
 	return ds, todo
 }
 
+// LoadedEntries copies the loaded fields of ds into the entries in todo, and marks those that are gone as deleted. err is the load's error,
+// which it returns unless it only reports a missing message.
 func LoadedEntries(ds []Delivery, todo []*StreamEntry, err error) error {
 	if err != nil && errs.CodeOf(err) != errs.MessageNotFound {
 		return err

@@ -71,6 +71,7 @@ func (id StreamID) Compare(o StreamID) int {
 	return 0
 }
 
+// Less reports whether id comes before o.
 func Less(id StreamID, o StreamID) bool { return id.Ms < o.Ms || id.Ms == o.Ms && id.Seq < o.Seq }
 
 // Next returns the lowest ID above id. It returns false for StreamIDMax.
@@ -842,6 +843,7 @@ func ResultEntries(s *StreamResult) []*StreamEntry {
 	return out
 }
 
+// ResolveDeadline converts a relative or absolute deadline to cluster time and wall time, as of now.
 func ResolveDeadline(d Deadline, now Stamp) (cluster, wall int64) {
 	const far = int64(1) << 60
 	ms := min(max(d.Ms, -far), far)

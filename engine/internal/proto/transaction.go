@@ -49,7 +49,10 @@ func appendStep(b []byte, step byte) []byte {
 // upload.
 type StageOpen struct{}
 
-func (*StageOpen) Kind() Kind               { return CmdTransaction }
+// Kind implements Command.
+func (*StageOpen) Kind() Kind { return CmdTransaction }
+
+// AppendTo implements Command.
 func (*StageOpen) AppendTo(b []byte) []byte { return appendStep(b, stepStage) }
 
 // RequestID names a command by its intake and number.
@@ -77,8 +80,10 @@ type TransactionCommit struct {
 	Changes []byte
 }
 
+// Kind implements Command.
 func (c *TransactionCommit) Kind() Kind { return CmdTransaction }
 
+// AppendTo implements Command.
 func (c *TransactionCommit) AppendTo(b []byte) []byte {
 	b = binary.LittleEndian.AppendUint64(appendStep(b, stepCommit), c.Rows)
 	for _, n := range [...]uint64{c.Staged, uint64(max(c.FirstExpiry, 0)), uint64(len(c.Requests))} {
@@ -102,12 +107,15 @@ type TransactionOutcome struct {
 	Result []byte
 }
 
+// Kind implements Command.
 func (c *TransactionOutcome) Kind() Kind { return CmdTransaction }
 
+// AppendTo implements Command.
 func (c *TransactionOutcome) AppendTo(b []byte) []byte {
 	return append(binary.AppendUvarint(appendStep(b, stepOutcome), c.Upload), c.Result...)
 }
 
+// DecodeTransaction reads the body of a CmdTransaction, whose first byte selects Fence, StageOpen, TransactionCommit or TransactionOutcome.
 func DecodeTransaction(r *Reader) Command {
 	switch r.Byte() {
 	case stepFence:
@@ -160,6 +168,7 @@ type StreamGuard struct {
 // GroupVersion names a group by its incarnation and that of its topic.
 type GroupVersion struct{ Topic, Group, Version uint64 }
 
+// AppendTo appends the guard. A guard without a time appends nothing.
 func (g *StreamGuard) AppendTo(b []byte) []byte {
 	if g.At == (Stamp{}) {
 		return b

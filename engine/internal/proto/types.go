@@ -461,6 +461,7 @@ func (r *Receive) Bound() int {
 	return r.MaxConcurrency
 }
 
+// ResetEffects empties fx and keeps its slices for reuse.
 func ResetEffects(fx *Effects) {
 	fx.Deliverable, fx.Due = fx.Deliverable[:0], fx.Due[:0]
 	fx.Appended, fx.Keys, fx.Documents = fx.Appended[:0], fx.Keys[:0], fx.Documents[:0]

@@ -56,6 +56,7 @@ func (pb *Publisher) PublishedSize(record, whole uint32) uint64 {
 	return uint64(max(record, whole))
 }
 
+// BeginPublish starts a publish. AddRecord then adds its messages, and Publish stores them.
 func (pb *Publisher) BeginPublish() {
 	pb.Records, pb.options = pb.Records[:0], pb.options[:0]
 }

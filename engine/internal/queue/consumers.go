@@ -9,7 +9,8 @@ import (
 	"tercet.dev/tercet/engine/internal/topic"
 )
 
-// Consumers implements Engine.Consumers.
+// Consumers lists the HTTP and stream consumers of each group of a topic, by group name. HTTP consumers are known only from this node's
+// latest deliveries.
 func Consumers(gs *group.Set, topic string, now int64) map[string][]proto.ConsumerStats {
 	gs.Mu.RLock()
 	defer gs.Mu.RUnlock()

@@ -9,6 +9,7 @@ import (
 	"tercet.dev/tercet/internal/limits"
 )
 
+// ChangeDeadLetters applies a Parked command, which redrives or drops the dead letters that match a filter.
 func ChangeDeadLetters(sh *shard.Shard, r *proto.Reader, res *proto.Result) error {
 	c := r.ParkedCommand()
 	if r.Err() != nil || c.Op != proto.Redrive && c.Op != proto.Drop || c.Max < 1 || len(c.Filter.IDs)+len(c.Filter.Streams) > limits.ParkedPerCommandMax {

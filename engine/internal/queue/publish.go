@@ -12,6 +12,7 @@ import (
 	"tercet.dev/tercet/internal/limits"
 )
 
+// OpenUpload applies an UploadOpen command, which starts the upload of a large message.
 func OpenUpload(sh *shard.Shard, r *proto.Reader, res *proto.Result) error {
 	name, key, deployment := r.Bytes(), r.Bytes(), r.Bytes()
 	if r.Err() != nil || len(key) > limits.IdempotencyKeyBytesMax || len(deployment) > limits.NameBytesMax {
@@ -105,6 +106,7 @@ func CommitUpload(sh *shard.Shard, r *proto.Reader, end uint32, res *proto.Resul
 	return nil
 }
 
+// AbortUpload applies an UploadAbort command, which ends an upload and discards its parts.
 func AbortUpload(sh *shard.Shard, r *proto.Reader, res *proto.Result) {
 	id := r.Uvarint()
 	u := sh.Uploads.ByID[id]

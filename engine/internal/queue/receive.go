@@ -17,6 +17,8 @@ import (
 	"tercet.dev/tercet/internal/limits"
 )
 
+// Receive applies a Receive command, which leases the group's next deliverable messages. It creates the topic and the group unless the
+// command requires them to exist.
 func Receive(sh *shard.Shard, r *proto.Reader, res *proto.Result) error {
 	var v proto.ReceiveView
 	v.Parse(r)
@@ -224,6 +226,7 @@ func appendRetries(gs *group.Set, g *group.Group, v *proto.ReceiveView, ds []pro
 	return ds, nil
 }
 
+// ReceiveID applies a ReceiveID command.
 func ReceiveID(sh *shard.Shard, r *proto.Reader, res *proto.Result) error {
 	var v proto.ReceiveIDView
 	v.Parse(r)
@@ -235,6 +238,7 @@ func ReceiveID(sh *shard.Shard, r *proto.Reader, res *proto.Result) error {
 	return ReceiveMessage(sh, &v, res)
 }
 
+// ReceiveMessage leases one message by its ID, for ReceiveID and Hold.
 func ReceiveMessage(sh *shard.Shard, v *proto.ReceiveIDView, res *proto.Result) error {
 	now := sh.Stamp.Cluster
 	res.Code = errs.MessageNotFound
@@ -354,6 +358,7 @@ func ReceiveMessage(sh *shard.Shard, v *proto.ReceiveIDView, res *proto.Result) 
 	return nil
 }
 
+// Settle applies a Settle command: it acknowledges, extends or releases the lease of each receipt, and returns a code for each.
 func Settle(gs *group.Set, r *proto.Reader, res *proto.Result) error {
 	var v proto.SettleView
 	v.Parse(r)

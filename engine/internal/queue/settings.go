@@ -13,6 +13,7 @@ import (
 	"tercet.dev/tercet/internal/settings"
 )
 
+// SetTopic applies a TopicSet command, which creates a topic or changes its settings.
 func SetTopic(sh *shard.Shard, r *proto.Reader, res *proto.Result) {
 	c := r.TopicSet()
 	t := sh.Topics.ByName[c.Topic]
@@ -54,6 +55,7 @@ func validRetention(s *proto.TopicSettings) bool {
 	return s.RetentionDefault%time.Second == 0 && s.RetentionMax%time.Second == 0 && (s.RetentionMax == 0 || s.RetentionDefault <= s.RetentionMax)
 }
 
+// DeleteTopic applies a TopicDelete command, which removes a topic with its messages and groups.
 func DeleteTopic(sh *shard.Shard, r *proto.Reader, res *proto.Result) {
 	name := r.Text()
 	t := sh.Topics.ByName[name]
@@ -67,6 +69,7 @@ func DeleteTopic(sh *shard.Shard, r *proto.Reader, res *proto.Result) {
 	}
 }
 
+// Purge applies a Purge command, which removes a topic's messages and keeps its groups and settings.
 func Purge(sh *shard.Shard, r *proto.Reader, res *proto.Result) {
 	name := r.Text()
 	t := sh.Topics.ByName[name]
@@ -80,6 +83,7 @@ func Purge(sh *shard.Shard, r *proto.Reader, res *proto.Result) {
 	}
 }
 
+// DeleteGroup applies a GroupDelete command.
 func DeleteGroup(sh *shard.Shard, r *proto.Reader, res *proto.Result) {
 	topic, name := r.Text(), r.Text()
 	if r.Err() != nil {
@@ -92,6 +96,7 @@ func DeleteGroup(sh *shard.Shard, r *proto.Reader, res *proto.Result) {
 	}
 }
 
+// SetGroup applies a GroupSet command, which creates a group, moves its cursor or changes its settings. A seek keeps the dead letters.
 func SetGroup(sh *shard.Shard, r *proto.Reader, res *proto.Result) error {
 	c := r.GroupSet()
 	// A release below KeyLevel cannot decode the two highest bits of the mask.
@@ -148,6 +153,8 @@ func reconsider(gs *group.Set, g *group.Group) {
 	gs.RecheckWaiters(g)
 }
 
+// OverrideGroup applies a GroupOverride command, which sets or removes the settings that push subscriptions ask for. A lower revision than
+// the group's is ignored.
 func OverrideGroup(sh *shard.Shard, c *proto.GroupOverride, res *proto.Result) error {
 	if sh.Level < feature.Level4 || c.Settings != nil && !group.ValidSettings(sh.Level, c.Settings, "") {
 		res.Code = errs.BadRequest

@@ -11,7 +11,8 @@ import (
 	"tercet.dev/tercet/internal/errs"
 )
 
-// Stats implements Engine.Stats.
+// Stats returns the counters of all topics, in no particular order, and the wall time at cluster time now. Apply may run between batches of
+// topics.
 func Stats(gs *group.Set, now int64) (topics []proto.TopicStats, wall int64, err error) {
 	gs.DBMu.RLock()
 	defer gs.DBMu.RUnlock()
@@ -53,7 +54,7 @@ func appendStats(gs *group.Set, topics []proto.TopicStats, incs []uint64, now in
 	return topics, nil
 }
 
-// StatsOf implements Engine.StatsOf.
+// StatsOf is Stats for one topic.
 func StatsOf(gs *group.Set, topic string, now int64) (s proto.TopicStats, wall int64, err error) {
 	gs.DBMu.RLock()
 	defer gs.DBMu.RUnlock()
@@ -86,7 +87,7 @@ func topicStats(gs *group.Set, t *topic.Topic, now int64) (proto.TopicStats, err
 	return s, nil
 }
 
-// OldestOffset implements Engine.OldestOffset.
+// OldestOffset returns the offset of a group's oldest unacknowledged message, dead letters aside, or its cursor if it has none.
 func OldestOffset(gs *group.Set, topic, groupName string, now int64) (uint64, error) {
 	gs.DBMu.RLock()
 	defer gs.DBMu.RUnlock()

@@ -17,7 +17,7 @@ const TotalsBatchTopics = 256
 // rest is sampled.
 const totalsBlocks = 256
 
-// Totals implements Engine.Totals.
+// Totals sums the statistics of all topics and groups. Apply may run between batches of topics.
 func Totals(us *upload.Set) proto.Totals {
 	us.DBMu.RLock()
 	defer us.DBMu.RUnlock()

@@ -164,6 +164,7 @@ func (in *Session) Record(n uint64, r *proto.Result) {
 
 const intakeRowVersion = 1
 
+// AppendRow appends the session's checkpoint row, which includes its recorded results.
 func (in *Session) AppendRow(b []byte) []byte {
 	b = append(b, intakeRowVersion)
 	b = codec.AppendBytes(b, in.Node)
@@ -187,6 +188,7 @@ func (in *Session) AppendRow(b []byte) []byte {
 	return b
 }
 
+// Parse decodes what Session.AppendRow wrote.
 func Parse(id proto.IntakeID, row []byte) (*Session, error) {
 	r := proto.NewReader(row)
 	if r.Byte() != intakeRowVersion {
@@ -232,8 +234,10 @@ type Table struct {
 	Removed []proto.IntakeID
 }
 
+// Reset removes all sessions from memory.
 func (s *Table) Reset() { *s = Table{ByID: make(map[proto.IntakeID]*Session)} }
 
+// Load reads the sessions of the last checkpoint.
 func (s *Table) Load(scan store.ScanFunc) error {
 	return scan(store.RowIntake, func(key, row []byte) (err error) {
 		id, _ := store.KeyPart(key, 0)
@@ -242,6 +246,7 @@ func (s *Table) Load(scan store.ScanFunc) error {
 	})
 }
 
+// Save writes every open session and deletes the closed ones.
 func (s *Table) Save(w *store.CheckpointWriter) {
 	for _, id := range s.Removed {
 		w.Delete(store.RowIntake, uint64(id))
@@ -252,6 +257,7 @@ func (s *Table) Save(w *store.CheckpointWriter) {
 	}
 }
 
+// AppendHash appends the rows of all sessions, in order of ID.
 func (s *Table) AppendHash(b []byte) []byte {
 	b = binary.AppendUvarint(b, uint64(len(s.ByID)))
 	for _, id := range order.SortedKeys(s.ByID) {

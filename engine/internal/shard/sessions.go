@@ -17,6 +17,7 @@ func (sh *Shard) CloseIdleSessions() {
 	}
 }
 
+// CloseSession removes a client session and aborts its uploads.
 func (sh *Shard) CloseSession(id proto.IntakeID) {
 	sh.Uploads.EndUploads(func(u *upload.Upload) bool { return u.Intake == id })
 	delete(sh.Sessions.ByID, id)

@@ -150,6 +150,8 @@ func (sh *Shard) SetLevel(level uint32) {
 	}
 }
 
+// Begin starts an entry: it sets the applied index and resets the per-entry state and budgets of all packages. The caller holds Mu until
+// End.
 func (sh *Shard) Begin(index, term uint64, entry []byte, fx *proto.Effects) {
 	sh.Index, sh.Term = index, term
 	sh.Applying, sh.Entry, sh.Effects, sh.Pos = true, entry, fx, uint32(sh.Incarnations/store.RecoverySkip)<<24
@@ -161,12 +163,14 @@ func (sh *Shard) Begin(index, term uint64, entry []byte, fx *proto.Effects) {
 	sh.Groups.Begin()
 }
 
+// End drops the references to the entry, and publishes the feature level and the secret to readers that take no lock.
 func (sh *Shard) End() {
 	sh.Applying, sh.Entry, sh.Effects = false, nil, nil
 	sh.PublishLevelAndSecret()
 }
 
-// NextTick implements Engine.NextTick.
+// NextTick returns the cluster time at which background work next needs a log entry: a delayed message, an upload's timeout, acknowledged
+// messages to drop, or a key's expiry.
 func (sh *Shard) NextTick() (cluster int64, ok bool) {
 	sh.Mu.RLock()
 	defer sh.Mu.RUnlock()

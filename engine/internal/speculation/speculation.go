@@ -76,6 +76,8 @@ var (
 // writeBuffers pools the buffers for ScriptEffects.Writes.
 var writeBuffers = sync.Pool{New: func() any { return new([]byte) }}
 
+// Speculate starts a speculation at now, or at the last entry's time if that is later. With a nil txn its writes are replicated as
+// commands, otherwise as rows. The caller must close it.
 func (h *Host) Speculate(now proto.Stamp, txn *Transaction) *Speculation {
 	sh := h.Sh
 	s := &Speculation{sh: sh, host: h, txn: txn, closed: make(chan struct{}), keys: map[string]bool{}, streamState: speculatedStreams{names: map[string]bool{}}}

@@ -24,8 +24,8 @@ func (e *CorruptError) Error() string {
 	return text
 }
 
-// damaged, when deferred, turns a panic into a *CorruptError and stops the engine. Pebble panics on some damaged blob files. Use it only
-// around store reads, so that it hides no other panic.
+// RecoverCorruption, when deferred, turns a panic into a *CorruptError and stops the engine. Pebble panics on some damaged blob files. Use
+// it only around store reads, so that it hides no other panic.
 func (st *Store) RecoverCorruption(err *error) {
 	if p := recover(); p != nil {
 		*err = &CorruptError{File: st.Config.FS.PathJoin(st.Config.Dir, GenerationName(st.Gen)), Detail: fmt.Sprint("reading failed: ", p), Remedy: RemedyReplace}
@@ -33,6 +33,7 @@ func (st *Store) RecoverCorruption(err *error) {
 	}
 }
 
+// RemedyReplace is the CorruptError.Remedy for damage that this node cannot repair.
 const RemedyReplace = "replace this node from the others: tercet cluster replace NODE"
 
 // AsCorruption turns an error from opening a generation into a *CorruptError if its files are damaged or missing.
@@ -68,6 +69,7 @@ func (st *Store) RecoverPageFault(err *error) {
 	}
 }
 
+// Failure holds the error that stopped the engine, so that it can be stored atomically.
 type Failure struct{ Err error }
 
 // Fail records the first fatal error. Later calls of Apply, Checkpoint and Load return it.
@@ -80,7 +82,7 @@ func (st *Store) Fail(err error) {
 	}
 }
 
-// Err implements Engine.Err.
+// Err returns the error that stopped the engine, or nil. It takes no lock.
 func (st *Store) Err() error {
 	if f := st.Failed.Load(); f != nil {
 		return f.Err

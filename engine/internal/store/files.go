@@ -87,6 +87,7 @@ func writeFile(fs vfs.FS, dir, name, text string) error {
 
 func isNotExist(err error) bool { return errors.Is(err, fs.ErrNotExist) }
 
+// SyncDir makes the entries of a directory durable.
 func SyncDir(fs vfs.FS, dir string) error {
 	d, err := fs.OpenDir(dir)
 	if err != nil {

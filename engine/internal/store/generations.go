@@ -18,8 +18,10 @@ const (
 	exportPrefix     = "export-"
 )
 
+// GenerationName returns the directory name of generation n.
 func GenerationName(n uint64) string { return fmt.Sprintf("%s%06d", GenerationPrefix, n) }
 
+// GenerationNumber is the inverse of GenerationName. It reports false for any other name.
 func GenerationNumber(name string) (uint64, bool) {
 	digits, ok := strings.CutPrefix(name, GenerationPrefix)
 	if !ok || len(digits) < 6 {
@@ -36,6 +38,8 @@ func (st *Store) WriteDurable(s *State) error {
 	return writeFile(st.Config.FS, st.Config.Dir, durableFile, fmt.Sprintf("%s %016x\n", line, xxhash.Sum64String(line)))
 }
 
+// CheckDurable returns a *CorruptError if the DURABLE file is damaged, or names a later checkpoint than the one loaded. Pebble opens an
+// older state without an error when its manifest is damaged.
 func (st *Store) CheckDurable() error {
 	path := st.Config.FS.PathJoin(st.Config.Dir, durableFile)
 	text, err := readFile(st.Config.FS, path)
@@ -103,9 +107,12 @@ func WriteCurrent(fs vfs.FS, dir string, gen uint64) error {
 	return writeFile(fs, dir, CurrentFile, GenerationName(gen)+"\n")
 }
 
+// ExportDir returns the directory of a snapshot's export.
 func (st *Store) ExportDir() string {
 	return st.Config.FS.PathJoin(st.Config.Dir, exportPrefix+"000001")
 }
+
+// BackupDir returns the directory of a backup's export.
 func (st *Store) BackupDir() string {
 	return st.Config.FS.PathJoin(st.Config.Dir, exportPrefix+"000002")
 }
@@ -118,6 +125,7 @@ func (st *Store) Exporting() bool {
 	})
 }
 
+// RemoveGenerations deletes the directories of all generations except keep.
 func (st *Store) RemoveGenerations(keep uint64) error {
 	names, err := st.Config.FS.List(st.Config.Dir)
 	if err != nil {

@@ -48,6 +48,7 @@ const (
 var TopicRows = []byte{RowBlock, RowByIndex, RowByStream, RowTopic, RowGroup, RowChunk, RowFloor, RowStaged, RowStagedIndex, RowPlace, RowPart, RowPosting, RowKept,
 	RowKeptID, RowTurn, RowMarks, RowConsumer}
 
+// RowVersion is the first byte of most rows' values.
 const RowVersion = 1
 
 // keyLayout builds keys of one shard.
@@ -75,6 +76,7 @@ func KeyPart(key []byte, i int) (uint64, bool) {
 	return binary.BigEndian.Uint64(key[at:]), true
 }
 
+// RowError returns the error for a row with a version that this release does not know.
 func RowError(kind byte, version byte) error {
 	return &proto.UnknownError{What: fmt.Sprintf("version of row kind %c", kind), Value: uint64(version)}
 }

@@ -23,6 +23,7 @@ func (st *Store) NewPacks(dir string) *pack.Set {
 		}})
 }
 
+// LoadPack registers the pack that a checkpoint row lists.
 func (st *Store) LoadPack(key, row []byte) error {
 	r := proto.NewReader(row)
 	if v := r.Byte(); v != RowVersion {

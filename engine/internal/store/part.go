@@ -26,10 +26,12 @@ type CheckpointWriter struct {
 	State, Previous *State
 }
 
+// Put sets the row of a kind whose key has the given parts.
 func (w *CheckpointWriter) Put(value []byte, kind byte, parts ...uint64) {
 	_ = w.Batch.Set(w.Keys.Key(kind, parts...), value, nil)
 }
 
+// Delete deletes the row of a kind whose key has the given parts.
 func (w *CheckpointWriter) Delete(kind byte, parts ...uint64) {
 	_ = w.Batch.Delete(w.Keys.Key(kind, parts...), nil)
 }

@@ -20,6 +20,8 @@ const storeFormat = pebble.FormatValueSeparation
 // memTablesMax is the number of memtables at which Pebble stalls writes.
 const memTablesMax = 4
 
+// PebbleOptions returns the options with which every generation is opened. Pebble's own WAL is off, because the Raft log is replayed
+// instead.
 func (st *Store) PebbleOptions(readOnly bool) *pebble.Options {
 	o := &pebble.Options{
 		FS:                          FS{st.Config.FS},
@@ -165,6 +167,7 @@ func (st *Store) RowIter(kind byte) (*pebble.Iterator, error) {
 	return it, nil
 }
 
+// Put adds a row to a batch, building its key in place without allocating.
 func (st *Store) Put(batch *pebble.Batch, value []byte, kind byte, parts ...uint64) {
 	op := batch.SetDeferred(3+8*len(parts), len(value))
 	st.Layout.Append(op.Key[:0], kind, parts...)

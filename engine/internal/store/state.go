@@ -42,6 +42,7 @@ type State struct {
 	Walls   wallHistory
 }
 
+// AppendRow appends the state row, which ParseState decodes.
 func (s *State) AppendRow(b []byte) []byte {
 	b = append(b, RowVersion)
 	b = binary.AppendUvarint(b, s.Index)
@@ -87,6 +88,7 @@ func (s *State) AppendReplicated(b []byte) []byte {
 	return b
 }
 
+// ParseState decodes the state row.
 func ParseState(row []byte) (State, error) {
 	r := proto.NewReader(row)
 	if v := r.Byte(); v != RowVersion {
@@ -126,6 +128,7 @@ func ParseState(row []byte) (State, error) {
 	return s, nil
 }
 
+// Meta returns the log position and the Raft configuration of s.
 func (s *State) Meta() proto.Meta {
 	return proto.Meta{Index: s.Index, Term: s.Term, Configuration: s.Configuration, ConfigurationIndex: s.ConfigurationIndex}
 }
@@ -143,6 +146,7 @@ type DueKey struct {
 	Topic, Index uint64
 }
 
+// Before reports whether k sorts before o, as their rows do.
 func (k DueKey) Before(o DueKey) bool {
 	switch {
 	case k.Due != o.Due:
@@ -153,6 +157,7 @@ func (k DueKey) Before(o DueKey) bool {
 	return k.Index < o.Index
 }
 
+// DueOf decodes the key of a due row.
 func DueOf(key []byte) DueKey {
 	due, _ := KeyPart(key, 0)
 	topic, _ := KeyPart(key, 1)
@@ -192,6 +197,7 @@ func (st *Store) PublishLevelAndSecret() {
 	}
 }
 
+// CloneState returns a copy of State that later entries do not change.
 func (st *Store) CloneState() State {
 	s := st.State
 	s.Secret = slices.Clone(s.Secret)

@@ -112,10 +112,10 @@ type ForkReads struct {
 	Observed int
 }
 
-// CurrentLevel implements Engine.Level.
+// CurrentLevel returns the feature level as of the last entry. It takes no lock.
 func (st *Store) CurrentLevel() uint32 { return st.levelSeen.Load() }
 
-// DurableMeta implements Engine.Durable.
+// DurableMeta returns the log position of the durable checkpoint, or the zero Meta if there is none. It takes no lock.
 func (st *Store) DurableMeta() proto.Meta {
 	if s := st.Durable.Load(); s != nil {
 		return s.Meta()

@@ -30,6 +30,7 @@ const (
 	WallStepsMax = 256
 )
 
+// Distance returns the absolute difference of two times.
 func Distance(a, b int64) int64 { return max(a-b, b-a) }
 
 // with returns the history with a step added, unless that is within the tolerance.

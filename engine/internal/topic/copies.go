@@ -23,12 +23,16 @@ import (
 // OffsetSet is a sparse bitmap of offsets, stored as a map of non-zero 64-bit words.
 type OffsetSet map[uint64]uint64
 
+// WordShift is log2 of the offsets in one word of an OffsetSet.
 const WordShift = 6
 
+// OffsetBit returns the bit of an offset within its word.
 func OffsetBit(off uint64) uint64 { return 1 << (off % (1 << WordShift)) }
 
+// Has reports whether the set contains off.
 func (s OffsetSet) Has(off uint64) bool { return s[off>>WordShift]&OffsetBit(off) != 0 }
 
+// Add sets the bits of mask in a word.
 func (s *OffsetSet) Add(word, mask uint64) {
 	if *s == nil {
 		*s = make(OffsetSet)
@@ -36,6 +40,7 @@ func (s *OffsetSet) Add(word, mask uint64) {
 	(*s)[word] |= mask
 }
 
+// Remove clears the bits of mask in a word.
 func (s OffsetSet) Remove(word, mask uint64) {
 	if rest := s[word] &^ mask; rest != 0 {
 		s[word] = rest
@@ -72,6 +77,7 @@ func (ts *Set) NoteCopy(t *Topic, off, upload uint64) {
 	}
 }
 
+// NoteUnindexed remembers the offset of a dead letter's copy that has no row by message ID.
 func (t *Topic) NoteUnindexed(id proto.MessageID, off uint64) {
 	if t.Unindexed == nil {
 		t.Unindexed = make(map[proto.MessageID]uint64)
@@ -79,6 +85,7 @@ func (t *Topic) NoteUnindexed(id proto.MessageID, off uint64) {
 	t.Unindexed[id] = off
 }
 
+// AppendKeptID appends the value of the row that finds a dead letter's copy by message ID.
 func AppendKeptID(b []byte, off, upload uint64) []byte {
 	return binary.AppendUvarint(binary.AppendUvarint(append(b, store.RowVersion), off), upload)
 }

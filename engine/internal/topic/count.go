@@ -241,7 +241,8 @@ func (ts *Set) WarmCounts(q *proto.Query) {
 // storedScanMax limits how many offsets one call of StoredBytes scans block headers for.
 const storedScanMax = 1 << 19
 
-// StoredBytes implements Engine.StoredBytes.
+// StoredBytes estimates the size of each topic's visible and delayed messages at cluster time now. One call reads a bounded number of block
+// headers, and uses the average size for the rest.
 func (ts *Set) StoredBytes(topics []proto.TopicInfo, now int64) ([]uint64, error) {
 	ts.DBMu.RLock()
 	defer ts.DBMu.RUnlock()
@@ -299,6 +300,7 @@ type StreamShape struct {
 	Length uint64
 }
 
+// Shape returns a stream's length and first ID at cluster time now.
 func (ts *Set) Shape(t *Topic, now int64) (s StreamShape, err error) {
 	if s.Length, err = ts.Length(t, now); err == nil {
 		s.First, err = ts.FirstID(t, now)

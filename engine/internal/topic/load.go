@@ -14,7 +14,8 @@ import (
 	"tercet.dev/tercet/internal/errs"
 )
 
-// LoadDeliveries implements Engine.Load.
+// LoadDeliveries reads the payloads of ds. It takes the locks itself. A message that has been deleted is marked Gone and gives
+// errs.MessageNotFound, after the others are loaded.
 func (ts *Set) LoadDeliveries(ds []proto.Delivery) error {
 	ts.DBMu.RLock()
 	defer ts.DBMu.RUnlock()
@@ -313,7 +314,7 @@ func (ts *Set) LoadEntriesLocked(list []*proto.StreamEntry) error {
 	return proto.LoadedEntries(ds, todo, err)
 }
 
-// LoadResult implements Engine.LoadResult.
+// LoadResult reads the payloads of a result's deliveries and stream entries. It takes the locks itself.
 func (ts *Set) LoadResult(r *proto.Result) error {
 	ts.DBMu.RLock()
 	defer ts.DBMu.RUnlock()

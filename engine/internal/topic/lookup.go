@@ -544,6 +544,7 @@ func (ts *Set) OffsetAfterID(t *Topic, id proto.StreamID) (uint64, error) {
 	return b.Base + uint64(i), nil
 }
 
+// StreamEntry returns message i of a block as a stream entry whose fields are still to be loaded.
 func (ts *Set) StreamEntry(b *block.Block, i uint32) proto.StreamEntry {
 	if ts.Fork != nil {
 		ts.Fork.DependOn(b.Expiry(i))

@@ -109,7 +109,7 @@ func (ts *Set) MarkChanged(t *Topic) {
 	ts.DirtyBytes.Add(64)
 }
 
-// Has implements Engine.HasTopic.
+// Has reports whether a topic exists. It takes Mu.
 func (ts *Set) Has(name string) bool {
 	ts.Mu.RLock()
 	defer ts.Mu.RUnlock()

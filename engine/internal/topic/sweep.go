@@ -175,6 +175,8 @@ func (ts *Set) AliveIn(b *block.Block, now int64) (n uint32, dead []bool) {
 	return t.AliveIn(b, now, true)
 }
 
+// AliveIn counts the messages of a block that are neither expired nor removed. If which is set, dead marks the others, and is nil if there
+// are none.
 func (t *Topic) AliveIn(b *block.Block, now int64, which bool) (n uint32, dead []bool) {
 	for i := range b.Count {
 		if b.Expiry(i) > now && !t.Removed(b.Base+uint64(i)) {

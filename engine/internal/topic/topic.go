@@ -64,6 +64,7 @@ type Topic struct {
 	borrowed        borrowedMarks
 }
 
+// New returns an empty topic with the incarnation inc.
 func New(name string, inc uint64) *Topic {
 	return &Topic{Name: name, Inc: inc}
 }
@@ -82,6 +83,7 @@ func (t *Topic) appendRow(b []byte) []byte {
 	return t.streamState.append(b)
 }
 
+// Parse decodes a topic's checkpoint row.
 func Parse(inc uint64, row []byte) (*Topic, error) {
 	r := proto.NewReader(row)
 	if v := r.Byte(); v != store.RowVersion {
@@ -199,6 +201,7 @@ type Floor struct {
 	Stream        proto.StreamID
 }
 
+// AppendRow appends the floor's row, which ParseFloor decodes.
 func (f Floor) AppendRow(b []byte) []byte {
 	b = append(b, store.RowVersion)
 	b = binary.AppendUvarint(b, f.Offset)
@@ -206,6 +209,7 @@ func (f Floor) AppendRow(b []byte) []byte {
 	return proto.AppendStreamID(b, f.Stream)
 }
 
+// ParseFloor decodes the floor row of a topic.
 func ParseFloor(row []byte) (Floor, error) {
 	r := proto.NewReader(row)
 	if v := r.Byte(); v != store.RowVersion {

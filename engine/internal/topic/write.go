@@ -122,6 +122,8 @@ func (ts *Set) PutExpiries(batch *pebble.Batch, blocks []*block.Block, matured b
 	}
 }
 
+// ExpiryKey returns the key parts of the row that lists an entry's blocks that expire at tick. Blocks of matured messages have a row of
+// their own.
 func ExpiryKey(tick, index uint64, matured bool) []uint64 {
 	key := []uint64{tick, index, 0}
 	if matured {
@@ -136,6 +138,7 @@ type Expiring struct {
 	Deps        []uint64
 }
 
+// ParseExpiry decodes the blocks that an expiry row lists.
 func ParseExpiry(row []byte) (blocks []Expiring, err error) {
 	r := proto.NewReader(row)
 	if v := r.Byte(); v != store.RowVersion {
@@ -186,6 +189,7 @@ func (ts *Set) ScheduleDrop(t *Topic) {
 	}
 }
 
+// SetDropping records whether t has acknowledged messages left to drop, which later entries then continue with.
 func (ts *Set) SetDropping(t *Topic, on bool) {
 	if t.dropping == on {
 		return

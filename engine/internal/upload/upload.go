@@ -66,6 +66,7 @@ type NewLarge struct {
 	Expiry int64 // when its parts may be deleted
 }
 
+// AddPart applies an UploadPart command. Parts must arrive in order, and a repeated one is ignored.
 func (us *Set) AddPart(r *proto.Reader, end uint32, res *proto.Result) {
 	id, number, data := r.Uvarint(), uint32(r.UpTo(math.MaxUint32)), r.Bytes()
 	u := us.ByID[id]
@@ -256,7 +257,7 @@ func (us *Set) DropLarge(batch *pebble.Batch, gone []proto.Large) {
 	}
 }
 
-// LoadPart implements Engine.LoadPart.
+// LoadPart reads one part of a large message. It takes the locks itself. A message that has expired gives errs.MessageNotFound.
 func (us *Set) LoadPart(l proto.Large, number uint32) (data []byte, err error) {
 	if err := us.Err(); err != nil {
 		return nil, err
@@ -364,10 +365,12 @@ type Set struct {
 	NewLarge []NewLarge
 }
 
+// Reset forgets all uploads and the staged transaction.
 func (us *Set) Reset() {
 	us.ByID, us.removedUploads, us.DeadParts, us.Staged = make(map[uint64]*Upload), nil, nil, StagedRows{}
 }
 
+// Load reads the open uploads of the last checkpoint.
 func (us *Set) Load(scan store.ScanFunc) error {
 	return scan(store.RowUpload, func(key, row []byte) (err error) {
 		id, _ := store.KeyPart(key, 0)
@@ -376,6 +379,7 @@ func (us *Set) Load(scan store.ScanFunc) error {
 	})
 }
 
+// Save writes the changed uploads, and deletes the ended ones and the parts that are no longer needed.
 func (us *Set) Save(w *store.CheckpointWriter) {
 	for _, id := range us.removedUploads {
 		w.Delete(store.RowUpload, id)
@@ -392,6 +396,7 @@ func (us *Set) Save(w *store.CheckpointWriter) {
 	}
 }
 
+// AppendHash appends the rows of all open uploads, in order of ID.
 func (us *Set) AppendHash(b []byte) []byte {
 	b = binary.AppendUvarint(b, uint64(len(us.ByID)))
 	for _, id := range order.SortedKeys(us.ByID) {
@@ -438,13 +443,14 @@ func (us *Set) SweepLarge(batch *pebble.Batch, upto int64) error {
 	return nil
 }
 
+// AbortUpload ends an upload, if it exists, and discards its parts.
 func (us *Set) AbortUpload(id uint64) {
 	if u := us.ByID[id]; u != nil {
 		us.EndUpload(u, true)
 	}
 }
 
-// delayedRows is the delta of a large transaction that has not committed. The upload is its durable form.
+// StagedRows is the delta of a large transaction that has not committed. The upload is its durable form.
 type StagedRows struct {
 	Upload uint64
 	Delta  *rowbuf.Staged

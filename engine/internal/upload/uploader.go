@@ -18,6 +18,7 @@ type Writer struct {
 
 const partsPerEntry = limits.EntryBytesTarget / limits.PartBytes
 
+// NewWriter proposes open, the command that starts the upload, and returns a Writer for its contents.
 func NewWriter(propose func([][]byte) ([]proto.Result, error), open proto.Command) (*Writer, error) {
 	u := &Writer{propose: propose, pending: [][]byte{open.AppendTo(nil)}, part: make([]byte, 0, limits.PartBytes)}
 	results, err := u.send()
@@ -52,6 +53,7 @@ func (u *Writer) endPart() {
 	u.part = u.part[:0]
 }
 
+// Close proposes the remaining parts. The upload stays open for the command that uses it.
 func (u *Writer) Close() (err error) {
 	if len(u.part) > 0 {
 		u.endPart()

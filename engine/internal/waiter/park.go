@@ -15,7 +15,8 @@ import (
 	"tercet.dev/tercet/internal/feature"
 )
 
-// TryWait implements Engine.Park.
+// TryWait reports whether a receive would find nothing at now and can wait as a long poll. If so, it calls register under Mu and marks the
+// groups as awaited, so that Effects reports the next deliverable message. With a nil register it only checks.
 func TryWait(gs *group.Set, r *proto.Receive, now proto.Stamp, register func()) (parked bool, err error) {
 	gs.Mu.Lock()
 	defer gs.Mu.Unlock()
@@ -110,7 +111,7 @@ func claimsNothing(gs *group.Set, g *group.Group, c *proto.StreamAutoClaim, now 
 	return nothing
 }
 
-// NextDue implements Engine.NextDue.
+// NextDue returns the next cluster time at which a message of the group becomes deliverable or one of its leases ends.
 func NextDue(gs *group.Set, topic, groupName string) (cluster int64, ok bool) {
 	gs.Mu.Lock()
 	defer gs.Mu.Unlock()
