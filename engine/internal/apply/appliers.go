@@ -104,12 +104,12 @@ func Command(sh *shard.Shard, cmd []byte, at uint32, res *proto.Result) error {
 	return Appliers[kind](sh, r, at+uint32(len(cmd)), res)
 }
 
-// parsing adapts a method that parses the body itself.
+// parsing adapts a function that parses the body itself.
 func parsing(apply func(*shard.Shard, *proto.Reader, *proto.Result) error) applier {
 	return func(sh *shard.Shard, r proto.Reader, _ uint32, res *proto.Result) error { return apply(sh, &r, res) }
 }
 
-// infallible adapts a method that cannot halt the node.
+// infallible adapts a function that cannot halt the node.
 func infallible[C any](apply func(*shard.Shard, C, *proto.Result)) func(*shard.Shard, C, *proto.Result) error {
 	return func(sh *shard.Shard, c C, res *proto.Result) error {
 		apply(sh, c, res)

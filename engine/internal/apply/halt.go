@@ -13,6 +13,10 @@ import (
 	"tercet.dev/tercet/internal/limits"
 )
 
+// From feature level 4, the work of an entry's key commands is bounded. A command that would exceed the bound has no effect and halts
+// its client session. The session's later commands then have no effect either, which keeps pipelines in order. The leader runs them in
+// a Transaction and ends the halt with a Fence.
+
 // stepReplyBytes bounds the replies to the key commands of an Exec that runs under the engine's lock.
 const stepReplyBytes = 1 << 20
 

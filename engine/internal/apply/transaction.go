@@ -125,7 +125,7 @@ func (w rowWriter) Delete(row []byte) {
 
 func (w rowWriter) Drop(prefix []byte) { w.sh.Keyspace.Rows.Drop(prefix) }
 
-// Unwrap decodes the result that proto.Wrap or a transaction put into r, reading it from r's upload if it has one.
+// Unwrap returns the result that a wrapped one stands for, reading it from r's upload if it has one.
 func Unwrap(us *upload.Set, r *proto.Result) (proto.Result, error) {
 	if r.Upload == 0 {
 		return proto.DecodeResult(r.Stream.Value)

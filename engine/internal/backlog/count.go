@@ -15,7 +15,7 @@ import (
 // backlogSamples is the number of messages sampled to estimate a backlog that is too large to count.
 const backlogSamples = 128
 
-// Count counts the group's live, undelivered messages from its cursor on, and returns the first one's offset, or endless.
+// Count counts the group's live, undelivered messages from its cursor on, and returns the first one's offset, or order.Endless.
 //
 // Unread messages of a retired deployment hold the group's cursor back while other deployments' cursors advance. Below the furthest
 // cursor, whether a message was delivered therefore depends on its deployment. That range is counted exactly for the given number of
@@ -133,7 +133,7 @@ func ReadyOfAll(gs *group.Set, g *group.Group, now int64) (count, first uint64, 
 	return count, first, err
 }
 
-// UndeliveredFrom is LiveFrom without the messages that the group has received by ID ahead of its cursor.
+// UndeliveredFrom is topic.Set.LiveFrom without the messages that the group has received by ID ahead of its cursor.
 func UndeliveredFrom(ts *topic.Set, g *group.Group, off uint64, now int64) (uint64, error) {
 	t := g.Topic
 	n, err := ts.LiveFrom(t, off, now)

@@ -18,7 +18,7 @@ func FirstUndelivered(ts *topic.Set, g *group.Group, off uint64, now int64, appl
 	return FirstUnread(ts, g, off, now, false, apply)
 }
 
-// FirstUnread implements fresh. With pending set, it also returns delivered messages that XREADGROUP would redeliver.
+// FirstUnread is FirstUndelivered, but with pending set it also returns delivered messages that XREADGROUP would redeliver.
 func FirstUnread(ts *topic.Set, g *group.Group, off uint64, now int64, pending, apply bool) (*block.Block, uint32, error) {
 	for looks, skips := group.SkipsMax, ts.ScanLimit(); ; skips-- {
 		b, i, err := ts.FirstLive(g.Topic, g.Cur, off, now, apply)
@@ -44,13 +44,13 @@ func FirstUnread(ts *topic.Set, g *group.Group, off uint64, now int64, pending, 
 	}
 }
 
-// FirstUndeliveredOf returns the first live, undelivered message of a deployment below offset end. Like fresh, its scan is bounded.
+// FirstUndeliveredOf returns the first live, undelivered message of a deployment below offset end. Its scan is bounded.
 func FirstUndeliveredOf(gs *group.Set, g *group.Group, dep, end uint64, now int64) (*block.Block, uint32, error) {
 	return firstUndeliveredWithin(gs, g, dep, 0, end, gs.ScanLimit(), now)
 }
 
-// FirstUndeliveredFrom returns the block and position of the group's first undelivered message with an offset in [off, end), or a nil
-// block. A nonzero dep restricts it to that deployment.
+// FirstUndeliveredFrom returns the first live, undelivered message of a deployment in [off, end), or a nil block. Its scan is
+// not bounded.
 func FirstUndeliveredFrom(gs *group.Set, g *group.Group, dep, off, end uint64, now int64) (*block.Block, uint32, error) {
 	return firstUndeliveredWithin(gs, g, dep, off, end, math.MaxInt, now)
 }

@@ -20,12 +20,12 @@ type Block struct {
 	Topic         uint64
 	Base          uint64
 	Count         uint32
-	Uniform       bool // all messages have retention0
+	Uniform       bool // all messages have the same retention
 	retention0    uint32
 	Index         uint64
 	Cluster, Wall int64 // the entry's timestamps, in milliseconds
 	Stream        proto.StreamID
-	ids           []proto.StreamID // every message's ID; set only if the IDs are not consecutive from stream
+	ids           []proto.StreamID // every message's ID; set only if the IDs are not consecutive from Stream
 	Bytes         uint64           // total size of the records
 	LastExpiry    int64            // cluster time at which the last message expires
 	Retention     []uint32
@@ -34,17 +34,17 @@ type Block struct {
 	// sizes holds each message's approximate size, including the parts of large messages. It is set only if a message exceeds sizeTableThreshold.
 	sizes []uint32
 
-	// Refs is set in a reference block, and points to the delayed messages that became due. retention and runs are then empty.
+	// Refs is set in a reference block, and points to the delayed messages that became due. Retention and Runs are then empty.
 	Refs []RefRun
-	// Deps holds the messages' deployments, or nil if they have none. A reference block keeps them in refs.
+	// Deps holds the messages' deployments, or nil if they have none. A reference block keeps them in Refs.
 	Deps []DepRun
-	// keys holds the messages' keys, or nil if they have none. A reference block keeps them in refs.
+	// keys holds the messages' keys, or nil if they have none. A reference block keeps them in Refs.
 	keys []proto.HashedKey
 
 	// At is the payload's location at the time the header was written or read. Reference blocks have no payload.
 	At pack.Place
 
-	// Data is the log entry while it is cached in memory, and starts holds each record's offset in it. own is set for a block created by
+	// Data is the log entry while it is cached in memory, and Starts holds each record's offset in it. Own is set for a block created by
 	// COPY, whose data is a separate buffer.
 	Data   []byte
 	Starts []uint32

@@ -13,7 +13,7 @@ import (
 // skip the deployments that the group excludes, and the skipped offsets are recorded as spans for later delivery. A deployment is
 // identified by 64 bits of the SHA-256 of its name; 0 means none.
 
-// DepRun is a run of a block's messages that belong to one deployment, starting at index from.
+// DepRun is a run of a block's messages that belong to one deployment, starting at index From.
 type DepRun struct {
 	Dep  uint64
 	from uint32

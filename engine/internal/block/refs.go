@@ -9,7 +9,7 @@ import (
 	"tercet.dev/tercet/engine/internal/store"
 )
 
-// RefRun is a run of delayed messages from one entry, with consecutive positions and equal properties. In a reference block, from is
+// RefRun is a run of delayed messages from one entry, with consecutive positions and equal properties. In a reference block, From is
 // the index of the run's first message in the block.
 type RefRun struct {
 	Index         uint64

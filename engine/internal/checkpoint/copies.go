@@ -16,6 +16,10 @@ import (
 	"tercet.dev/tercet/internal/feature"
 )
 
+// Dead letters may outlive their block. Each checkpoint copies every dead letter that is retained past its message's expiry into its
+// own row, so that the block can be deleted on time. A message is dead-lettered before it expires, so the copy is never later than the
+// deletion. Copies are local to a node: reading from the block or from the copy gives the same result.
+
 // copyWord is one word of a topic's OffsetSet.
 type copyWord struct {
 	topic      *topic.Topic
@@ -142,7 +146,7 @@ func copyEarly(gs *group.Set) error {
 	return err
 }
 
-// GatherCopies finds the copies that are missing or obsolete as of the checkpoint. mu is held.
+// GatherCopies finds the copies that are missing or obsolete as of the checkpoint. Mu is held.
 func GatherCopies(gs *group.Set, batch *pebble.Batch) (work copyWork, err error) {
 	work.indexed = gs.Level >= feature.Level3
 	words, err := wordsToCheck(gs)
@@ -188,7 +192,7 @@ func commitCopies(batch *pebble.Batch, last bool) error {
 	return nil
 }
 
-// writeCopies writes the missing copies, without holding mu. Its batches precede the checkpoint's, so they are durable if the
+// writeCopies writes the missing copies, without holding Mu. Its batches precede the checkpoint's, so they are durable if the
 // checkpoint is.
 func writeCopies(ts *topic.Set, work *copyWork) error {
 	if len(work.Missing) == 0 {
@@ -229,7 +233,7 @@ func writeCopies(ts *topic.Set, work *copyWork) error {
 	return commitCopies(batch, true)
 }
 
-// dropCopies deletes the obsolete copies, without holding mu. Its batches follow the checkpoint's, so they are durable only if the
+// dropCopies deletes the obsolete copies, without holding Mu. Its batches follow the checkpoint's, so they are durable only if the
 // checkpoint is. Copies left behind by a crash are found at the next start.
 func dropCopies(ts *topic.Set, work *copyWork) error {
 	ts.Mu.Lock()

@@ -6,6 +6,9 @@ import (
 	"tercet.dev/tercet/engine/internal/store"
 )
 
+// Disk space is reclaimed by checkpoints: they delete expired packs, rewrite those that are mostly dead, and compact the rows of delayed
+// messages. This file tells the engine's owner when a checkpoint is worth making for that alone.
+
 // SetDiskPressure records whether the disk is nearly full. Checkpoints then rewrite packs that they would otherwise leave.
 func SetDiskPressure(st *store.Store, on bool) { st.Pressure.Store(on) }
 

@@ -15,14 +15,14 @@ import (
 	"tercet.dev/tercet/internal/codec"
 )
 
-// Set is the StatePart for delayed messages. It tracks reschedules and cancellations since their rows were written.
+// Set is the store.StatePart for delayed messages. It tracks reschedules and cancellations since their rows were written.
 type Set struct {
 	*store.Store
 	Topics *topic.Set
 	Groups *group.Set
 
-	// Changes holds the rescheduled messages, and moved is a heap of them by due time. settled holds the messages that the next
-	// checkpoint removes from the rows; leaving holds those that the running checkpoint is removing, and is read-only.
+	// Changes holds the rescheduled messages, and Moved is a heap of them by due time. Settled holds the messages that the next
+	// checkpoint removes from the rows; Leaving holds those that the running checkpoint is removing, and is read-only.
 	Changes          delayChanges
 	RemovedChanges   []MessageRef
 	Moved            []movedItem
@@ -30,7 +30,7 @@ type Set struct {
 	// Asked and CachedRuns cache the last argument and result of stagedBy.
 	Asked      topic.StagedEntry
 	CachedRuns []block.RefRun
-	// DelayNext is a lower bound on the next due time. It is 0 after loading, until mature computes it.
+	// DelayNext is a lower bound on the next due time. It is 0 after loading, until Mature computes it.
 	DelayNext  int64
 	Staging    []*topic.Topic // the topics that the entry being applied has added delayed messages to
 	ChangesMax int            // limits.DelayedChangesMax, except in tests
@@ -81,8 +81,8 @@ type MessageRef struct {
 // delayChange records that a delayed message was rescheduled. It is kept until the message matures or is cancelled. Below feature
 // level 2 it also records cancellations, and is kept until the cursor has passed the original due time too.
 type delayChange struct {
-	run       block.RefRun // just this message; run.due is the original due time
-	due       int64        // the new due time; never if the message was cancelled or has matured
+	run       block.RefRun // just this message; run.Due is the original due time
+	due       int64        // the new due time; order.Never if the message was cancelled or has matured
 	cancelled bool
 
 	dirty, stored bool

@@ -17,7 +17,7 @@ import (
 	"tercet.dev/tercet/engine/internal/topic"
 )
 
-// RemoveCancelledRows rewrites the rows of delayed messages without those in e.leaving, which is forgotten after this checkpoint. A D row is kept
+// RemoveCancelledRows rewrites the rows of delayed messages without those in Leaving, which is forgotten after this checkpoint. A D row is kept
 // even if it becomes empty, because the cursor must pass the same rows on every node.
 func (dq *Set) RemoveCancelledRows(batch *pebble.Batch, s *store.State) (err error) {
 	defer dq.RecoverCorruption(&err)

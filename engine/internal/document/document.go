@@ -117,7 +117,7 @@ func splitDocumentKey(row []byte) (table, key string, ok bool) {
 	return string(rest[:i]), string(rest[i+1:]), true
 }
 
-// Tables is the StatePart of the documents.
+// Tables is the store.StatePart of the documents.
 type Tables struct {
 	*store.Store
 	// documents holds the replicated configuration tables by name.

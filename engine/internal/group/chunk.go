@@ -15,10 +15,10 @@ import (
 	"tercet.dev/tercet/internal/feature"
 )
 
-// chunk holds a group's unacknowledged messages for one range of offsets. slots is sorted by offset and keeps freed slots until there
-// are too many. slots and notes are nil while the chunk is evicted.
+// chunk holds a group's unacknowledged messages for one range of offsets. Slots is sorted by offset and keeps freed slots until there
+// are too many. Slots and notes are nil while the chunk is evicted.
 type chunk struct {
-	key          uint64 // base >> Group.Shift
+	key          uint64 // Base >> Group.Shift
 	Base         uint64 // the first offset of the range
 	Slots        []Lease
 	notes        map[uint16]string // the last error text of each message that was released with one
@@ -196,12 +196,12 @@ func (c *chunk) AppendRow(b []byte, g *Group, now int64) []byte {
 	return b
 }
 
-// appendTime appends at as a difference from from. The value never has a special encoding.
+// appendTime appends at as a difference from from. order.Never has a special encoding.
 func appendTime(b []byte, at, from int64) []byte {
 	if at == order.Never {
 		return append(b, 1)
 	}
-	// The lowest bit marks never, so the zigzag value is shifted left by one.
+	// The lowest bit marks order.Never, so the zigzag value is shifted left by one.
 	d := at - from
 	return binary.AppendUvarint(b, (uint64(d<<1)^uint64(d>>63))<<1)
 }
@@ -345,7 +345,7 @@ func (g *Group) Rechunk(shift uint8) {
 	}
 }
 
-// addChunk adds a chunk loaded from the store to the group and updates its counters. The next rebuild adds the heap items.
+// addChunk adds a chunk loaded from the store to the group and updates its counters. The next Rebuild adds the heap items.
 func (g *Group) addChunk(key uint64, c *chunk) error {
 	g.putChunk(key, c)
 	g.noteBytes += c.noteBytes() // the limit is not checked: the rows may include notes that have since expired

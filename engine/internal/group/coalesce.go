@@ -73,7 +73,7 @@ func (gs *Set) ClaimKey(g *Group, off uint64, l *Lease, key uint64) errs.Code {
 	return errs.Coalesced
 }
 
-// Cover acknowledges the messages coalesced under the key of a holder that was just acknowledged. It invalidates every *lease.
+// Cover acknowledges the messages coalesced under the key of a holder that was just acknowledged. It invalidates every *Lease.
 func (gs *Set) Cover(g *Group, holder uint64) {
 	if gs.Level < feature.Level4 {
 		return

@@ -12,13 +12,6 @@ import (
 	"tercet.dev/tercet/internal/limits"
 )
 
-// COPY of a stream. The copy is a new topic. The source's live entries become one block, whose
-// records are built here and appear in no Raft entry, and each group's pending list is rebuilt. All
-// of this happens in one apply step, so the size of a copy is limited.
-//
-// An entry that is pending but deleted from the stream keeps its ID: it gets a placeholder in the
-// block, in ID order, which is marked as removed at once.
-
 // CopyItem is an entry of the copy.
 type CopyItem struct {
 	ID     proto.StreamID
@@ -32,7 +25,7 @@ type CopyItem struct {
 // copyPlan lists the entries to copy, in ID order. An item's index is its offset in the copy.
 type copyPlan struct {
 	Items []CopyItem
-	// Indexes into items: live has the entries still in the stream, byOff has all of them, sorted
+	// Indexes into Items: live has the entries still in the stream, byOff has all of them, sorted
 	// by source offset.
 	live, byOff []int
 }
@@ -58,7 +51,7 @@ func (p *copyPlan) newOffset(off uint64) (int, bool) {
 	return p.byOff[k], true
 }
 
-// copyPlan lists the entries to copy from src, or returns nil if they exceed the limits. The
+// PlanCopy lists the entries to copy from src, or returns nil if they exceed the limits. The
 // groups' expired leases must have been cleaned up.
 func (gs *Set) PlanCopy(src *topic.Topic) (*copyPlan, error) {
 	now := gs.Stamp.Cluster

@@ -113,7 +113,7 @@ func (g *Group) lastDelivery(l *Lease) bool {
 	return most > 0 && l.Count-l.Base >= most-1
 }
 
-// Exhaust is park for an entry that is either leased or released.
+// Exhaust is Park for an entry that is either leased or released.
 func (g *Group) Exhaust(off uint64, l *Lease, now int64, why proto.ParkReason) {
 	if l.State == Released {
 		l.State, l.Flags = Leased, flagLapsed // treat it as an expired lease

@@ -15,7 +15,7 @@ type Partition struct {
 	// next is the deployment's cursor: the first offset not yet examined for it.
 	next uint64
 	// Open holds the offset ranges that the group's cursor skipped while the deployment was excluded. The deployment's messages in them
-	// are undelivered regardless of the cursors. The ranges are sorted and disjoint, and the last is endless while the exclusion lasts.
+	// are undelivered regardless of the cursors. The ranges are sorted and disjoint, and the last ends at order.Endless while the exclusion lasts.
 	Open []span
 }
 

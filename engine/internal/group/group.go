@@ -18,8 +18,8 @@ import (
 
 // Lease is one entry of a group's unsettled set: a message that was delivered to the group and is not yet acknowledged.
 type Lease struct {
-	// Granted is the time of the last delivery. deadline is when the lease ends or, for a released message, when it becomes deliverable.
-	// expiry is when the message expires. All are in cluster time.
+	// Granted is the time of the last delivery. Deadline is when the lease ends or, for a released message, when it becomes deliverable.
+	// Expiry is when the message expires. All are in cluster time.
 	Granted, Deadline, Expiry int64
 	Stream                    proto.StreamID
 	// Epoch is the group-wide sequence number of this message's latest lease.
@@ -37,7 +37,7 @@ type Lease struct {
 	Flags  uint8 // set by folding; local to the node, so not stored or hashed
 	// Routed is set if a ReceiveID may take over the lease (see Route).
 	Routed bool
-	Why    proto.ParkReason // the dead-letter reason, if state is parked
+	Why    proto.ParkReason // the dead-letter reason, if State is Parked
 	// Coalesced marks a released entry that is acknowledged together with the next holder of its concurrency key.
 	Coalesced bool
 }
@@ -46,14 +46,14 @@ type leaseState uint8
 
 const (
 	slotFree leaseState = 0
-	// Leased: held by a consumer until deadline.
+	// Leased: held by a consumer until Deadline.
 	Leased leaseState = 1
-	// Released: returned by the consumer, and deliverable again from deadline.
+	// Released: returned by the consumer, and deliverable again from Deadline.
 	Released leaseState = 2
 	// SettledAhead: received by ID and acknowledged before the group's cursor reached it. It stays in the set until the cursor passes,
 	// so that it is not delivered again.
 	SettledAhead leaseState = 3
-	// Parked: dead-lettered at the time in deadline. It stays until it is redriven, is dropped or expires, which may be later than the
+	// Parked: dead-lettered at the time in Deadline. It stays until it is redriven, is dropped or expires, which may be later than the
 	// message's own expiry.
 	Parked leaseState = 4
 )
@@ -102,7 +102,7 @@ type Group struct {
 	Name  string
 	Inc   uint64
 
-	// Pos is the stream ID of the last message that the cursor passed. next caches the cursor as an offset: the first not yet examined.
+	// Pos is the stream ID of the last message that the cursor passed. Next caches the cursor as an offset: the first not yet examined.
 	Pos  proto.StreamID
 	Next uint64
 	// Epoch counts the leases granted. It never decreases, so receipts are unique.
@@ -115,7 +115,7 @@ type Group struct {
 	Inflight                            int                   // number of leases not yet marked as expired
 	leaseEnds, Pending, Ready, Expiring order.Timers
 	indexed                             int      // number of things that can have heap items: resident entries, and the classes of evicted chunks
-	Shift                               uint8    // a chunk covers 1<<shift offsets
+	Shift                               uint8    // a chunk covers 1<<Shift offsets
 	gone                                []uint64 // keys of deleted chunks whose rows the next checkpoint deletes
 	Dirty                               bool
 	Settings                            proto.GroupSettings // the effective settings, including overrides
@@ -131,7 +131,7 @@ type Group struct {
 	// skip.
 	Parts    map[uint64]*Partition
 	excludes map[uint64]bool
-	Behind   int // number of formerly excluded deployments with undelivered messages below next
+	Behind   int // number of formerly excluded deployments with undelivered messages below Next
 	// readyOf holds a ready heap for each deployment; readyParts is the total number of items in them.
 	readyOf    map[uint64]*order.Timers
 	readyParts int
@@ -148,15 +148,15 @@ type Group struct {
 	Cur          *block.Block // the block that last contained the cursor; a lookup hint
 	HasWaiters   bool         // a long poll has waited for this group on this node; stays set after the poll ends
 	ReportedDue  int64        // the due time last reported by NextDue or in Effects
-	ScheduledDue int64        // the group's earliest time in the engine's due heap
-	number       uint64       // index in Engine.groups
+	ScheduledDue int64        // the group's earliest time in Set.Due
+	number       uint64       // index in Set.All
 	touched      uint64       // index of the last entry that queued the group for a deliverability check
-	// Ages tracks the recent peak of message age at delivery, in milliseconds. counts tracks the recent peak of the delivery counts of
+	// Ages tracks the recent peak of message age at delivery, in milliseconds. Counts tracks the recent peak of the delivery counts of
 	// finished messages.
 	Ages, Counts peak
 	past         *pastLeases
-	// Fork is set in a fork's groups, and borrower is a fork's copy of this group. Until the time copyEarly, a fork copies this group
-	// before it removes entries. Only the speculation's goroutine writes borrower and copyEarly, under the read lock.
+	// Fork is set in a fork's groups, and Borrower is a fork's copy of this group. Until the time CopyEarly, a fork copies this group
+	// before it removes entries. Only the speculation's goroutine writes Borrower and CopyEarly, under the read lock.
 	Fork      *store.ForkReads
 	Borrower  *Group
 	CopyEarly int64
@@ -414,7 +414,7 @@ func (g *Group) settleAhead(off uint64, l *Lease) {
 	g.Touch(off)
 }
 
-// PastLease records a message's last lease. Until the group has finished with the message, only the consumer name, by, is filled in.
+// PastLease records a message's last lease. Until the group has finished with the message, only the consumer name, By, is filled in.
 type PastLease struct {
 	Group, Off, Epoch uint64
 	By                *string
@@ -557,7 +557,7 @@ func (gs *Set) Redelivery(g *Group, off uint64, l *Lease) (proto.Delivery, error
 	return gs.RedeliveryIn(b, i, g, l), nil
 }
 
-// RedeliveryIn is again for a message whose block is known.
+// RedeliveryIn is Redelivery for a message whose block is known.
 func (gs *Set) RedeliveryIn(b *block.Block, i uint32, g *Group, l *Lease) proto.Delivery {
 	d := gs.DeliveryAt(g.Topic, g, b, i)
 	d.Receipt.Epoch = l.Epoch
@@ -588,7 +588,7 @@ func (gs *Set) firstKept(t *topic.Topic) uint64 {
 	return first
 }
 
-// RemoveEntry deletes a live entry as XDEL does, updating maxDeleted.
+// RemoveEntry deletes a live entry as XDEL does, updating MaxDeleted.
 func (gs *Set) RemoveEntry(t *topic.Topic, b *block.Block, i uint32) error {
 	id := b.StreamOf(i)
 	if proto.Less(t.MaxDeleted, id) {
@@ -638,7 +638,7 @@ func Parse(t *topic.Topic, inc uint64, row []byte) (*Group, error) {
 	}
 	if ByKey(&g.Settings) {
 		g.Horizon = r.Uvarint()
-		r.Uint64() // loadKeyed computes the sum from the turns
+		r.Uint64() // LoadTurns computes the sum from the turns
 	}
 	if f&2 != 0 {
 		g.parseParts(&r)
@@ -713,7 +713,7 @@ func (gs *Set) delivery(b *block.Block, i uint32, g *Group, l *Lease) proto.Deli
 	}
 }
 
-// FoldAll is the work budget with which fold runs to completion.
+// FoldAll is the work budget with which Group.Fold runs to completion.
 const FoldAll = math.MaxInt
 
 // Find returns a group, or TopicNotFound or GroupNotFound.

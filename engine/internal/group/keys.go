@@ -12,7 +12,7 @@ import (
 
 // A keyed group (Ordered, Fair or KeyConcurrency) delivers out of log order. It uses the same state as a receive by ID: a message
 // delivered ahead of the cursor has an entry in the unsettled set, which remains after acknowledgement until the cursor passes it. A
-// message that waits for its key is simply undelivered, so counts, retention and paging need no special case. indexOf picks the next
+// message that waits for its key is simply undelivered, so counts, retention and paging need no special case. Package keyed picks the next
 // message.
 
 // keyedGroup is a group's state for message keys.
@@ -22,7 +22,7 @@ type keyedGroup struct {
 	Horizon uint64
 	Turns   turns
 
-	// Keys and claims are local caches, nil until they are needed.
+	// Keys and Claims are local caches, nil until they are needed.
 	Keys   *KeyChanges
 	Claims *keyClaims
 }

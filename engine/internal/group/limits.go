@@ -16,7 +16,7 @@ type shardLimit struct {
 	Held int
 	// leases counts the live leases. From feature level 3 only these count against the limit.
 	leases int
-	// Allowance is each group's guaranteed allowance; groups below it do not count against the limit. most is the limit for all other
+	// Allowance is each group's guaranteed allowance; groups below it do not count against the limit. Limit applies to all other
 	// groups together.
 	Allowance, Limit int
 	// Full reports whether the limit was reached after the last applied entry. It is derived from replicated state and not stored.
@@ -97,7 +97,7 @@ func (gs *Set) HasRoomForRetry(g *Group) bool {
 	return gs.Level < feature.Level3 || gs.HasRoom(g)
 }
 
-// HasRoomAt is room for queries. They cannot remove expired leases, so it discounts those that have expired by now.
+// HasRoomAt is HasRoom for queries. They cannot remove expired leases, so it discounts those that have expired by now.
 func (gs *Set) HasRoomAt(g *Group, now int64) bool {
 	return gs.HasRoom(g) || gs.Level >= feature.Level3 && g.InflightAt(now) < gs.UnsettledLimit(g)
 }

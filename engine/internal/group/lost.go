@@ -105,7 +105,7 @@ func (g *Group) lostAt(now int64) proto.Lost {
 	return lost
 }
 
-// Auditor reconciles a group's ledger with its topic's log as of now. Its methods panic with a pageFault if a read fails.
+// Auditor reconciles a group's ledger with its topic's log as of now. Its methods panic if a read fails: see store.Store.RecoverPageFault.
 type Auditor struct {
 	Gs  *Set
 	G   *Group
@@ -169,8 +169,8 @@ func (a Auditor) WriteOff(to uint64, why proto.LossReason) {
 	}
 }
 
-// Abandon is WriteOff for a command that moves the group's cursors and then calls open. It first counts the expired messages that follow a
-// live one, because open cannot distinguish them from messages that expired before the group existed.
+// Abandon is WriteOff for a command that moves the group's cursors and then calls ResetLedger. It first counts the expired messages that follow a
+// live one, because ResetLedger cannot distinguish them from messages that expired before the group existed.
 func (a Auditor) Abandon(to uint64, why proto.LossReason) {
 	g := a.G
 	if !g.countsLosses() {

@@ -12,6 +12,14 @@ import (
 	"tercet.dev/tercet/internal/feature"
 )
 
+// Paging of unsettled sets. From feature level 3 on, the number of waiting retries and dead letters is not limited, so memory holds only
+// recently used chunks. The others are evicted: their entries are in the chunk's row, and a summary stays behind.
+//
+// Which chunks are resident is local to a node, like folding. No result, stored row or hash depends on it.
+//
+// A *Lease points into a resident chunk, so chunks are evicted only where no such pointer is held: in Trim, and in evictIfOver for a chunk
+// that the caller has just paged in.
+
 // pager decides which chunks of a shard's groups are resident. The zero value never evicts.
 type pager struct {
 	gs *Set
@@ -97,7 +105,7 @@ func (p *pager) over() bool {
 	return p.gs.Config.ResidentSlots < 0 || p.Slots > p.gs.Config.ResidentSlots+p.gs.Limit.leases
 }
 
-// Trim evicts chunks until memory is within the budget. It invalidates every *lease.
+// Trim evicts chunks until memory is within the budget. It invalidates every *Lease.
 func (p *pager) Trim() {
 	for p.over() {
 		c := p.oldest
@@ -111,7 +119,7 @@ func (p *pager) Trim() {
 	}
 }
 
-// TrimInApply calls trim only during Apply. It is for code shared with queries, which hold only the read lock.
+// TrimInApply calls Trim only during Apply. It is for code shared with queries, which hold only the read lock.
 func (p *pager) TrimInApply() {
 	if p.gs != nil && p.gs.Applying {
 		p.Trim()

@@ -220,7 +220,7 @@ func (g *Group) chunkFor(id proto.StreamID) int {
 }
 
 // findWith returns the entry of the unacknowledged set that has this ID and satisfies wanted, or
-// nil. It invalidates every other *lease.
+// nil. It invalidates every other *Lease.
 func (g *Group) findWith(id proto.StreamID, wanted func(off uint64, l *Lease) bool) (uint64, *Lease) {
 	g.pager.TrimInApply()
 	// If IDs are out of order, the result of a binary search depends on which chunks are evicted.
@@ -307,7 +307,7 @@ func (g *Group) Put(off, dep uint64, stream proto.StreamID, expiry int64) *Lease
 	l.Expiry = expiry
 	if expiry != order.Never {
 		if g.overgrown(len(g.Expiring)) {
-			g.Rebuild() // the new entry has no state yet, so rebuild adds no timer for it
+			g.Rebuild() // the new entry has no state yet, so Rebuild adds no timer for it
 		}
 		g.Expiring.Push(order.Timer{At: expiry, Off: off})
 	}
@@ -355,7 +355,7 @@ func (g *Group) Drop(off uint64, l *Lease) {
 	g.Remove(off, l)
 }
 
-// DropRemoved is drop for a pending entry whose message was removed from the topic.
+// DropRemoved is Drop for a pending entry whose message was removed from the topic.
 func (g *Group) DropRemoved(off uint64, l *Lease) {
 	g.Lose(proto.LostRemoved, 1)
 	g.Drop(off, l)

@@ -10,7 +10,7 @@ import (
 	"tercet.dev/tercet/engine/internal/proto"
 )
 
-// Queries on a group's unacknowledged messages. They hold only the read lock, so they cannot fold; they call view to get each entry's
+// Queries on a group's unacknowledged messages. They hold only the read lock, so they cannot fold; they call View to get each entry's
 // state at the query's time. An evicted chunk is counted from its summary, unless time has changed some of its entries without
 // expiring all of them.
 
@@ -49,7 +49,7 @@ func (g *Group) DueRetries(dep uint64, limit int, now int64) []order.Timer {
 }
 
 // Tally adds the counts of the unsettled set at now to info, for one deployment unless only is 0. It returns the lowest pending offset
-// whose message is still stored, or never.
+// whose message is still stored, or order.Never.
 func (g *Group) Tally(info *proto.GroupInfo, only uint64, now int64) uint64 {
 	t, oldest := g.Topic, uint64(order.Never)
 	counts := func(dep uint64) bool { return only == 0 || dep == only }

@@ -75,7 +75,7 @@ type Removal struct {
 	// Wanted filters by state and consumer; nil selects all. If it distinguishes live leases from other entries, the group must be
 	// folded.
 	Wanted func(kind EntryKind, consumer uint32) bool
-	// Owner, unless it is 0, is the only consumer that wanted selects: chunks without its entries are skipped.
+	// Owner, unless it is 0, is the only consumer that Wanted selects: chunks without its entries are skipped.
 	Owner uint32
 	// Stored, if set, skips entries whose message has been removed from the topic.
 	Stored bool

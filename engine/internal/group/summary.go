@@ -53,7 +53,7 @@ func (l *Lease) Kind() EntryKind {
 // entryClass counts the entries of an evicted chunk that have the same kind, deployment and consumer.
 type entryClass struct {
 	dep uint64
-	// due and dueLow are the first retry of a waiting class, in delivery order. due is never if there is none.
+	// due and dueLow are the first retry of a waiting class, in delivery order. due is order.Never if there is none.
 	due      int64
 	consumer uint32
 	countMax uint32 // the highest delivery count, without XNACK FATAL's mark

@@ -5,6 +5,10 @@ import (
 	"tercet.dev/tercet/engine/internal/proto"
 )
 
+// A group has four lazily cleaned heaps: leaseEnds, Pending (retries that are not due yet), Ready (retries that are due; readyOf adds
+// one such heap per deployment) and Expiring. Each resident entry has its own items. An evicted chunk has one item for its first lease
+// end, one for its first expiry and one for the first retry of each class, so its retries come due without a disk read.
+
 // index pushes the heap items of a resident entry.
 func (g *Group) index(off uint64, l *Lease) {
 	if l.Expiry != order.Never {
@@ -101,7 +105,7 @@ func (g *Group) Locate(off uint64) (*Lease, *chunk) {
 	}
 }
 
-// The next three functions report whether an item of expiring, leaseEnds or pending still matches the entry or chunk from locate.
+// The next three functions report whether an item of Expiring, leaseEnds or Pending still matches the entry or chunk from Locate.
 
 func expiresAt(t order.Timer, l *Lease, c *chunk) bool {
 	return l != nil && l.Expiry == t.At || c != nil && c.Summary.firstExpiry == t.At
@@ -117,7 +121,7 @@ func comesDueAt(t order.Timer, l *Lease, c *chunk) bool {
 
 // Fold processes the timed events up to now: expired leases, retries that became due, and expired messages. It handles roughly limit
 // events at most and returns the number handled. A command folds its group completely first, so results do not depend on when else
-// fold is called.
+// Fold is called.
 func (g *Group) Fold(now int64, limit int) int {
 	n := 0
 	for n < limit {
@@ -189,16 +193,16 @@ func (g *Group) foldEvicted(c *chunk, now int64) {
 	g.pager.evictIfOver(c)
 }
 
-// Retry returns the first due retry, or nil. The group must be folded. It invalidates every other *lease.
+// Retry returns the first due retry, or nil. The group must be folded. It invalidates every other *Lease.
 func (g *Group) Retry() (uint64, *Lease) {
 	g.pager.Trim()
 	off, l, _ := g.firstReady(&g.Ready)
 	return off, l
 }
 
-// RetryOf is retry for the messages of a deployment.
+// RetryOf is Retry for the messages of a deployment.
 func (g *Group) RetryOf(dep uint64) (uint64, *Lease) {
-	g.pager.Trim() // trim may rebuild the heaps, so call it before looking one up
+	g.pager.Trim() // Trim may rebuild the heaps, so call it before looking one up
 	h := g.readyOf[dep]
 	if h == nil {
 		return 0, nil
@@ -227,7 +231,7 @@ func (g *Group) firstReady(h *order.Timers) (off uint64, l *Lease, dropped int) 
 	return 0, nil, dropped
 }
 
-// earliest returns the time of a heap's first item that is not stale, or never.
+// earliest returns the time of a heap's first item that is not stale, or order.Never.
 func (g *Group) earliest(h *order.Timers, holds func(order.Timer, *Lease, *chunk) bool) int64 {
 	for ; len(*h) > 0; h.Pop() {
 		t := (*h)[0]
@@ -238,7 +242,7 @@ func (g *Group) earliest(h *order.Timers, holds func(order.Timer, *Lease, *chunk
 	return order.Never
 }
 
-// NextRoom returns the next time at which a lease ends or an entry expires in a folded group, or never. It is the same on all nodes.
+// NextRoom returns the next time at which a lease ends or an entry expires in a folded group, or order.Never. It is the same on all nodes.
 func (g *Group) NextRoom() int64 {
 	return min(g.earliest(&g.Expiring, expiresAt), g.earliest(&g.leaseEnds, leaseEndsAt))
 }

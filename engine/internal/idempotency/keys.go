@@ -17,11 +17,6 @@ import (
 	"tercet.dev/tercet/internal/limits"
 )
 
-// Idempotency keys. New keys stay in memory until the next checkpoint, which writes them in K rows of many keys each. Writing each key
-// at once, or to its own row, would at least double the cost of a publish. Rows are grouped in buckets by retention class and expiry,
-// and a bucket is deleted as a whole. An in-memory Bloom filter per bucket avoids most reads for absent keys. Every filter hit is
-// verified against the row, so the filters, which are rebuilt at each start, cannot affect results.
-
 const (
 	// keyDirt is the memory used by a new key, which counts towards the checkpoint threshold.
 	keyDirt = 128
@@ -31,7 +26,7 @@ const (
 	keyRowsPerBatch = 512
 )
 
-// Keys is the StatePart of the idempotency keys.
+// Keys is the store.StatePart of the idempotency keys.
 type Keys struct {
 	*store.Store
 	NewKeysMax int // the constant, except in tests

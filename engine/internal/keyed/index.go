@@ -17,7 +17,7 @@ import (
 // successor, so it reaches the top in time for the method first to skip it. The index always uses the last entry's timestamp, never a
 // query's later time.
 //
-// A failed read panics with a pageFault, as the pager's do.
+// A failed read panics, as the pager's do: see store.Store.RecoverPageFault.
 type Index struct {
 	*group.KeyChanges
 	gs *group.Set
@@ -50,7 +50,7 @@ type keyQueue struct {
 	Leases  int32
 	// slots holds the queue's 1-based positions in Index.all and in its deployment's heap; 0 means absent.
 	slots [2]int32
-	retry bool // next is a retry
+	retry bool // Next is a retry
 	dirty bool
 }
 
@@ -112,7 +112,7 @@ func (h *queueHeap) place(q *keyQueue) {
 	}
 }
 
-// indexOf folds a keyed group and returns its updated index. The caller holds the write lock. It invalidates every *lease.
+// indexOf folds a keyed group and returns its updated index. The caller holds the write lock. It invalidates every *Lease.
 func indexOf(gs *group.Set, g *group.Group) *Index {
 	g.Fold(gs.Stamp.Cluster, group.FoldAll)
 	if g.Keys == nil {
@@ -490,7 +490,7 @@ func (x *Index) ranked(dep uint64) []*keyQueue {
 }
 
 // first returns the queue whose message a receive of a deployment gets next, nil without one. The message may not be due yet. It
-// invalidates every *lease.
+// invalidates every *Lease.
 func (x *Index) first(dep uint64) *keyQueue {
 	for x.update(); ; x.gs.Pager.TrimInApply() {
 		ranked := x.ranked(dep)
@@ -505,7 +505,7 @@ func (x *Index) first(dep uint64) *keyQueue {
 	}
 }
 
-// nextAt returns when a receive for a deployment can next get a message, assuming that no lease ends first, or never.
+// nextAt returns when a receive for a deployment can next get a message, assuming that no lease ends first, or order.Never.
 func (x *Index) nextAt(dep uint64) int64 {
 	if q := x.first(dep); q != nil {
 		return q.Next.At

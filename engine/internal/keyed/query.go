@@ -48,7 +48,7 @@ func (x *Index) upcoming(dep uint64, limit int, now int64) (found []*keyQueue) {
 	return found
 }
 
-// Peek is peek for a keyed group. It lists messages whose leases have ended since the last entry, then the next message of each
+// Peek answers QueryPeek for a keyed group. It lists messages whose leases have ended since the last entry, then the next message of each
 // key, then further messages of keys that allow more leases. A receive may return the same messages in another order.
 func Peek(gs *group.Set, g *group.Group, dep uint64, limit int, now int64) (messages []proto.Delivery, sizes []uint64) {
 	x := indexOf(gs, g)
@@ -93,7 +93,7 @@ func Peek(gs *group.Set, g *group.Group, dep uint64, limit int, now int64) (mess
 	return messages, sizes
 }
 
-// Newest is newestUndelivered for a keyed group. It looks at the end of the heap, where the latest ranks are.
+// Newest returns the last undelivered message that a keyed group could receive now. It looks at the end of the heap, where the latest ranks are.
 func Newest(gs *group.Set, g *group.Group, dep uint64, now int64) (newest *proto.Story) {
 	x := indexOf(gs, g)
 	ranked := x.ranked(dep)

@@ -43,7 +43,7 @@ func LookAhead(gs *group.Set, g *group.Group, exact bool) *Index {
 	return x
 }
 
-// lookAheadWork times scanLimit bounds the work of one lookAhead. That is about a million messages if they have few keys.
+// lookAheadWork times Config.ScanLimit bounds the work of one LookAhead. That is about a million messages if they have few keys.
 const lookAheadWork = 16
 
 // NoticePublish lets the keyed groups of a topic index its new messages while their block is in memory.
@@ -122,7 +122,7 @@ func Pass(gs *group.Set, g *group.Group) error {
 	return backlog.SkipDeliveredByID(gs, g, 0, now)
 }
 
-// Admits reports whether a keyed group may lease a message that is asked for by ID. It invalidates every *lease.
+// Admits reports whether a keyed group may lease a message that is asked for by ID. It invalidates every *Lease.
 func Admits(gs *group.Set, g *group.Group, b *block.Block, i uint32) bool {
 	x, key := LookAhead(gs, g, false), b.Key(i).ID()
 	if x.spare(key) <= 0 {
@@ -142,7 +142,7 @@ func Admits(gs *group.Set, g *group.Group, b *block.Block, i uint32) bool {
 	return false
 }
 
-// Deliverable is deliverable for a keyed group that is not paused.
+// Deliverable reports whether a receive from a keyed group that is not paused would get a message at now.
 func Deliverable(gs *group.Set, g *group.Group, dep uint64, now int64) bool {
 	x := indexOf(gs, g)
 	if g.NextRoom() <= now {
@@ -151,7 +151,7 @@ func Deliverable(gs *group.Set, g *group.Group, dep uint64, now int64) bool {
 	return gs.HasRoom(g) && (x.nextAt(dep) <= now || x.expiries.Due(now) || g.Horizon < g.Topic.Next && lookAheadRoom(gs.Topics, g, true) > 0)
 }
 
-// Next returns the first time after now at which a keyed group's message becomes due for a waiting long poll, or never.
+// Next returns the first time after now at which a keyed group's message becomes due for a waiting long poll, or order.Never.
 func Next(gs *group.Set, g *group.Group, now int64) int64 {
 	x, at := indexOf(gs, g), int64(order.Never)
 	for _, d := range g.AwaitedDeployments() {

@@ -19,7 +19,7 @@ import (
 // or an overlay.
 type Access struct {
 	*kv.Keyspace
-	// e is set for the engine's own keyspace. Its lock is then held.
+	// Sh is set for the engine's own keyspace. Its lock is then held.
 	Sh *shard.Shard
 }
 
@@ -202,7 +202,7 @@ func (k Access) getDelString(c *proto.StringGetDel, res *proto.Result) error {
 	return err
 }
 
-// keyspaceStats is Engine.Keyspace from feature level 3 on.
+// keyspaceStats is Stats from feature level 3 on.
 func keyspaceStats(ks *keyspace.State) proto.Keyspace {
 	out := proto.Keyspace{Expired: ks.Expired}
 	if ks.Err() != nil {

@@ -14,7 +14,14 @@ import (
 	"tercet.dev/tercet/internal/limits"
 )
 
-// Copy is COPY.
+// COPY of a stream. The copy is a new topic. The source's live entries become one block, whose
+// records are built here and appear in no Raft entry, and each group's pending list is rebuilt. All
+// of this happens in one apply step, so the size of a copy is limited.
+//
+// An entry that is pending but deleted from the stream keeps its ID: it gets a placeholder in the
+// block, in ID order, which is marked as removed at once.
+
+// Copy applies COPY to a stream, or below feature level 3 also to a string.
 func Copy(sh *shard.Shard, c *proto.KeyCopy, res *proto.Result) error {
 	if !sh.Keyspace.Exists(c.From) || c.From == c.To || sh.Keyspace.Exists(c.To) && !c.Replace {
 		return nil

@@ -9,7 +9,7 @@ import (
 	"tercet.dev/tercet/internal/kv"
 )
 
-// Mirror implements kv.Streams.
+// Mirror is the kv.Streams of the applied state: it updates a topic when a command of internal/kv changes the topic's header.
 type Mirror shard.Shard
 
 // Follow runs f, which changes topics, without changing their headers.

@@ -120,10 +120,6 @@ func ReadLarge(ks *keyspace.State, q *proto.Query, out *proto.StreamAnswer) (lap
 	return k.Lapsed, err
 }
 
-// From feature level 4, the work of an entry's key commands is bounded. A command that would exceed the bound has no effect and halts
-// its client session. The session's later commands then have no effect either, which keeps pipelines in order. The leader runs them in
-// a Transaction and ends the halt with a Fence.
-
 // StepArgumentsMax is the maximum number of arguments of a command that runs under the engine's lock. It is needed because the work
 // budget is not checked after a command's first write.
 const StepArgumentsMax = 4096

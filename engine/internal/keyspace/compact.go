@@ -15,7 +15,7 @@ type keyspaceCompactor struct {
 	// settled is set if no checkpoint has written keyspace rows since the last compaction began. began is that cluster time.
 	settled, running atomic.Bool
 	began            atomic.Int64
-	// cancel ends the running compaction. Engine.CheckpointMu guards it.
+	// cancel ends the running compaction. CheckpointMu guards it.
 	cancel context.CancelFunc
 	done   sync.WaitGroup
 }

@@ -10,7 +10,7 @@ import (
 // Halt lists the client sessions whose commands are returned to the leader unapplied. It ends with the Raft term, because sessions
 // resend all their outstanding commands to a new leader in order.
 type Halt struct {
-	// term and index identify the last entry that halted a session.
+	// term and Index identify the last entry that halted a session.
 	term, Index uint64
 	intakes     []proto.IntakeID
 }

@@ -20,39 +20,39 @@ import (
 	"tercet.dev/tercet/internal/limits"
 )
 
-// State is the StatePart for the Valkey keyspace from feature level 3: the rows of internal/kv. Every key has a header row,
-// including topics. Below that level it is empty, and stream_keys.go implements the keyspace.
+// State is the store.StatePart for the Valkey keyspace from feature level 3: the rows of internal/kv. Every key has a header row,
+// including topics. Below that level it is empty, and legacy.go implements the keyspace.
 type State struct {
 	*store.Store
 	Topics  *topic.Set
 	Groups  *group.Set
 	Uploads *upload.Set
-	// Streams updates a topic after internal/kv has changed its header. Open sets it.
+	// Streams updates a topic after internal/kv has changed its header. engine.Open sets it.
 	Streams kv.Streams
 
 	Rows *rowbuf.Buffer
-	// Frozen is the write buffer that save handed to the running checkpoint.
+	// Frozen is the write buffer that Save handed to the running checkpoint.
 	Frozen  *rowbuf.Frozen
 	Sweeper kv.Sweeper
-	// onChange is Engine.KeyChanged, bound once.
+	// onChange is KeyChanged, bound once.
 	onChange func(db int, key []byte, kind kv.Kind)
 	// Mirroring is set while a topic is updated to match a change that internal/kv made to its header.
 	Mirroring bool
-	// Buffered is the size of the write buffer after the last entry, for callers without Engine.mu.
+	// Buffered is the size of the write buffer after the last entry, for callers without Mu.
 	Buffered atomic.Int64
 	// Overfull is set when Apply has to wait for a checkpoint.
 	Overfull atomic.Bool
-	// LargeRead is held during a read on a snapshot of the rows. It is locked before Engine.DBMu.
+	// LargeRead is held during a read on a snapshot of the rows. It is locked before DBMu.
 	LargeRead sync.Mutex
 	// Halt is replicated, from feature level 4 on.
 	Halt Halt
-	// BusyMarks is what Engine.BusyMarks returns.
+	// BusyMarks counts the fences with Busy that this node has applied.
 	BusyMarks atomic.Uint64
 	// queries counts reads, to vary the seed of random reads, which are not replicated.
 	queries   atomic.Uint64
 	Compactor keyspaceCompactor
 
-	// Budget sums the work on keys of the entry being applied. meter is the budget of the running command, nil for the limits of feature level 3.
+	// Budget sums the work on keys of the entry being applied. Meter is the budget of the running command, nil for the limits of feature level 3.
 	Budget kv.Budget
 	Meter  *kv.Budget
 	// RowBytesExempt is the number of bytes that the entry had written before the running transaction began.
@@ -81,7 +81,7 @@ func (ks *State) Reset() {
 	ks.resetKeys()
 }
 
-// Measure updates buffered and overfull. One transaction's delta may exceed bufferBytes by itself, so only a second delta makes Apply
+// Measure updates Buffered and Overfull. One transaction's delta may exceed Config.BufferBytes by itself, so only a second delta makes Apply
 // wait.
 func (ks *State) Measure() {
 	deltas, since := ks.Rows.Spliced()
@@ -107,7 +107,7 @@ func (ks *State) Load(scan store.ScanFunc) error {
 	})
 }
 
-// Save only freezes the write buffer. The checkpoint encodes it after it has released Engine.mu.
+// Save only freezes the write buffer. The checkpoint encodes it after it has released Mu.
 func (ks *State) Save(w *store.CheckpointWriter) {
 	if w.State.Level >= feature.Level3 {
 		w.Put(ks.AppendHash([]byte{store.RowVersion}), store.RowKeyspaceHash)
@@ -130,7 +130,7 @@ func (ks *State) AppendHash(b []byte) []byte {
 	return ks.Halt.append(binary.AppendUvarint(b, ks.Uploads.Staged.Upload))
 }
 
-// At returns a database at a cluster time. mu is held, exclusively if anything is to change.
+// At returns a database at a cluster time. Mu is held, exclusively if anything is to change.
 func (ks *State) At(db int, now int64) *kv.Keyspace {
 	var seed [24]byte
 	binary.LittleEndian.PutUint64(seed[0:], ks.Chain)
@@ -176,7 +176,7 @@ func (ks *State) KeyChanged(db int, key []byte, kind kv.Kind) {
 	}
 }
 
-// VersionOf is Engine.version for a key that is not a live topic.
+// VersionOf is Version for a key that is not a live topic.
 func (ks *State) VersionOf(name string, s kv.Stat) uint64 {
 	switch {
 	case s.Lapsed:
@@ -224,7 +224,7 @@ func (ks *State) MigrateKeys() {
 }
 
 // From feature level 3, a topic and its header in the keyspace are kept in sync (I22). The engine updates the header when it creates
-// or deletes a topic. Mirror updates the topic when a command of internal/kv changes the header.
+// or deletes a topic. keys.Mirror updates the topic when a command of internal/kv changes the header.
 
 // AddHeader writes the header of a new topic.
 func (ks *State) AddHeader(t *topic.Topic) {
@@ -233,7 +233,7 @@ func (ks *State) AddHeader(t *topic.Topic) {
 	}
 }
 
-// DeleteHeader deletes the header of a topic that has been removed from Engine.topics.
+// DeleteHeader deletes the header of a topic that has been removed from Topics.
 func (ks *State) DeleteHeader(t *topic.Topic) {
 	if ks.Level >= feature.Level3 && !ks.Mirroring {
 		_, err := ks.Writer().Delete(store.KeyOf(t.Name))

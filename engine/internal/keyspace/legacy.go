@@ -18,7 +18,7 @@ import (
 	"tercet.dev/tercet/internal/glob"
 )
 
-// This file implements Valkey's key commands (expiry, delete, rename) for topics and strings. From
+// This file holds the keys that are in memory, topics and strings, with their expiry. From
 // feature level 3 on it handles only topics; see keyspace.go.
 //
 // Expiry is deterministic: each Raft entry first drops the keys that have expired by its timestamp.

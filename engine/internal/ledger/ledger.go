@@ -11,14 +11,14 @@ import (
 // Ledger records which offsets a group has received, so that those it never receives can be counted as lost. Neither the log nor the
 // unsettled set can tell that later: block headers and entries are deleted when their messages expire.
 //
-// Every offset below low is accounted for. Above it, credits count the offsets that were delivered out of log order or that the group is
+// Every offset below Low is accounted for. Above it, credits count the offsets that were delivered out of log order or that the group is
 // not meant to receive. A group that reads in log order has no credits.
 type Ledger struct {
 	Low     uint64
 	Credits []Credit // sorted and disjoint
 }
 
-// Credit says that n offsets in [from, to) are accounted for.
+// Credit says that N offsets in [From, To) are accounted for.
 type Credit struct{ From, To, N uint64 }
 
 // creditsMax bounds a ledger. Beyond it neighbouring credits merge, which delays the count of a loss but does not change the total.

@@ -25,7 +25,7 @@ func SortedWhere[K ~uint64 | ~string, V any](m map[K]V, wanted func(V) bool) []K
 	return keys
 }
 
-// Endless is the end of the span of an excluded deployment.
+// Endless is the offset that means "no end" or "none".
 const Endless = math.MaxUint64
 
 // Never is the deadline or expiry that means "none".

@@ -1,10 +1,6 @@
 package order
 
-// A group has four lazily cleaned heaps: leaseEnds, pending (retries that are not due yet), ready (retries that are due; readyOf adds
-// one such heap per deployment) and expiring. Each resident entry has its own items. An evicted chunk has one item for its first lease
-// end, one for its first expiry and one for the first retry of each class, so its retries come due without a disk read.
-
-// Timer is a heap item: an event for the message at offset off, at time at.
+// Timer is a heap item: an event for the message at offset Off, at time At.
 type Timer struct {
 	At  int64
 	Off uint64
@@ -13,8 +9,8 @@ type Timer struct {
 // Before orders timers by time, then by offset.
 func (a Timer) Before(b Timer) bool { return a.At < b.At || a.At == b.At && a.Off < b.Off }
 
-// Timers is a binary min-heap ordered by (at, off). Stale items are not removed, so the caller must check each popped item against its
-// lease.
+// Timers is a binary min-heap ordered by (At, Off). Stale items are not removed, so the caller must check each popped item against the
+// state that it refers to.
 type Timers []Timer
 
 // Push adds a timer to the heap.

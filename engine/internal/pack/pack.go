@@ -139,7 +139,7 @@ type Set struct {
 	fs    vfs.FS
 	queue *packQueue
 
-	// Guarded by Engine.mu.
+	// Guarded by store.Store.Mu.
 
 	list map[uint64]*pack
 	// cur receives the payloads of blocks, and parts the parts of large messages.
@@ -154,7 +154,7 @@ type Set struct {
 	segment uint64
 	copies  bool
 
-	// Guarded by Engine.cpMu.
+	// Guarded by store.Store.CheckpointMu.
 
 	durable []pack // the packs that the durable checkpoint lists
 

@@ -178,7 +178,7 @@ func Uploadable(cmd []byte) bool {
 	return true
 }
 
-// KeyQuery reports whether Access answers queries of that kind.
+// KeyQuery reports whether keys.Access answers queries of that kind.
 func KeyQuery(kind QueryKind) bool {
 	switch kind {
 	case QueryCall, QueryKeys, QueryString, QueryDBSize, QueryScan, QueryRandomKey:
@@ -205,7 +205,7 @@ func ArgumentCount(cmd []byte) uint64 {
 	}
 }
 
-// KeyCommand reports whether Access applies commands of that kind.
+// KeyCommand reports whether keys.Access applies commands of that kind.
 func KeyCommand(kind Kind) bool {
 	switch kind {
 	case CmdCall, CmdBlockingCall, CmdKeyDelete, CmdKeyRename, CmdKeyCopy, CmdKeyExpire, CmdStringSet, CmdStringGetDel, CmdFlush:

@@ -477,7 +477,7 @@ func (v *ReceiveView) Parse(r *Reader) {
 	v.By = r.by()
 }
 
-// ReceiveIDView is a ReceiveID decoded without allocating. Its slices point into the command, and Visibility is in milliseconds.
+// ReceiveIDView is a ReceiveID parsed without copying, like ReceiveView.
 type ReceiveIDView struct {
 	Topic, Group, Deployment []byte
 	By                       []byte
@@ -496,7 +496,7 @@ func (v *ReceiveIDView) Parse(r *Reader) {
 	v.By = r.by()
 }
 
-// SettleView is a Settle parsed without copying. parse leaves the reader at the first of count receipts.
+// SettleView is a Settle parsed without copying. Its names point into the entry.
 type SettleView struct {
 	Topic, Group, Deployment, Reason []byte
 	Op                               SettleOp
@@ -539,7 +539,7 @@ func WithPark(cmd []byte, park bool) ([]byte, error) {
 // ParkStreamsMax is the maximum number of streams in a blocking StreamReadGroup.
 const ParkStreamsMax = 1024
 
-// ParkProbe converts an encoded Receive, StreamReadGroup or StreamAutoClaim to the argument of Park. It returns nil if the command's
+// ParkProbe converts an encoded Receive, StreamReadGroup or StreamAutoClaim to the argument of Engine.Park. It returns nil if the command's
 // result cannot be predicted without applying it.
 func ParkProbe(cmd []byte) *Receive {
 	info, err := Inspect(cmd)

@@ -8,11 +8,11 @@ import (
 	"tercet.dev/tercet/internal/kv"
 )
 
-// kindInfo describes the encoding of one Kind. The table appliers says how it is applied.
+// kindInfo describes the encoding of one Kind. apply.Appliers says how it is applied.
 type kindInfo struct {
 	// Decode reads the body of a command. A malformed body fails the reader.
 	Decode func(r *Reader) Command
-	// inspect checks the body without building the command; without it, Inspect uses decode and route. It takes the reader by
+	// inspect checks the body without building the command; without it, Inspect uses Decode and route. It takes the reader by
 	// value, because a pointer passed through a function value would move the reader to the heap.
 	inspect func(r Reader) (CommandInfo, error)
 	route   routing

@@ -214,7 +214,7 @@ type Large struct {
 	Parts         uint32
 	Bytes         int64
 	CRC           uint32
-	// Fields is set if the content is the fields of an XADD entry, encoded by FieldsWriter.
+	// Fields is set if the content is the fields of an XADD entry, encoded by WriteFields.
 	Fields bool
 }
 

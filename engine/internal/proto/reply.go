@@ -8,7 +8,7 @@ import (
 	"tercet.dev/tercet/internal/limits"
 )
 
-// ReplyBudget is a reply budget: the bytes of entries that one command, or a whole transaction, may
+// ReplyBudget is the number of bytes of entries that one command, or a whole transaction, may
 // still return.
 type ReplyBudget struct {
 	Left     int64
@@ -38,7 +38,7 @@ func (a *ReplyBudget) Charge(size uint64, first bool) bool {
 	return true
 }
 
-// ChargeEntry is take for an entry with a record of that size.
+// ChargeEntry is Charge for an entry with a record of that size.
 func (a *ReplyBudget) ChargeEntry(size uint64, first bool) bool {
 	return a.Charge(size+entryOverhead, first)
 }

@@ -34,7 +34,7 @@ func decodeScript(r *Reader) Command { return &Script{Request: r.Take(uint64(len
 func ScriptRequest(cmd []byte) []byte { return cmd[2:] }
 
 // ScriptEffects holds the reads, writes and reply of one request's scripts. If the keys that they read are unchanged, Apply performs the
-// writes and returns reply. Otherwise it changes nothing and sets Result.Parked, so that the leader can reuse the sequence number.
+// writes and returns Reply. Otherwise it changes nothing and sets Result.Parked, so that the leader can reuse the sequence number.
 //
 //	position | cluster ms | wall ms | rows | streams | listed u8 | n | (name, version) × n | writes | reply
 type ScriptEffects struct {
@@ -42,7 +42,7 @@ type ScriptEffects struct {
 	Position uint64
 	// At is the time at which the scripts ran, and at which their data commands are applied.
 	At Stamp
-	// Listed is set if a script listed or counted keys. The keyspace's hash at the start of this entry must then equal rows.
+	// Listed is set if a script listed or counted keys. The keyspace's hash at the start of this entry must then equal Rows.
 	Listed bool
 	Rows   uint64
 	// Streams is how many streams the writes create.

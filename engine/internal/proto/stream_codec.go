@@ -154,7 +154,7 @@ type AddView struct {
 	NoCreate bool
 	ID       StreamID
 	Trim     Trim
-	// Flags and retention are the first record's.
+	// Flags and retention are those of the first record.
 	Flags     byte
 	retention uint64
 }
@@ -245,7 +245,7 @@ func (c *Exec) AppendTo(b []byte) []byte {
 	return b
 }
 
-// ExecItem is one command of an encoded transaction. at is its distance in bytes from the end of
+// ExecItem is one command of an encoded transaction. At is its distance in bytes from the end of
 // the Exec.
 type ExecItem struct {
 	Read  bool
@@ -288,7 +288,7 @@ func (it *ExecItem) Decode() (ExecOp, error) {
 	return ExecOp{Command: c}, err
 }
 
-// Check validates the item as decode would. For an XADD of a large entry it also returns the upload
+// Check validates the item as Decode would. For an XADD of a large entry it also returns the upload
 // ID. It does not allocate a StreamAdd, because a transaction may hold thousands.
 func (it *ExecItem) Check() (upload uint64, large bool, err error) {
 	if it.Read || len(it.Bytes) == 0 || Kind(it.Bytes[0]) != CmdStreamAdd {

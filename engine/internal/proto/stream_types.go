@@ -600,7 +600,7 @@ type StreamEntry struct {
 
 // EntryLocation tells Load where the fields of a stream entry are. It is not public API.
 type EntryLocation struct {
-	// Topic and offset tell Load where the fields are. topic is 0 if there is nothing to load.
+	// Topic and Offset locate the message. Topic is 0 if there is nothing to load.
 	Topic, Offset uint64
 	// StagedIndex and StagedPos locate the record of a delayed message. StagedIndex is 0 for
 	// others.

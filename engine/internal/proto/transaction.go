@@ -55,7 +55,7 @@ func (*StageOpen) Kind() Kind { return CmdTransaction }
 // AppendTo implements Command.
 func (*StageOpen) AppendTo(b []byte) []byte { return appendStep(b, stepStage) }
 
-// RequestID names a command by its intake and number.
+// RequestID names a command by its client session and number.
 type RequestID struct {
 	Intake IntakeID
 	Number uint64
@@ -76,7 +76,7 @@ type TransactionCommit struct {
 	Streams     []Watch
 	StreamGuard StreamGuard
 	Delta       []byte
-	// Changes are the changes of streams: see streamRecorder. They come last, because new entries are stored from the log entry.
+	// Changes are the changes of streams: see apply.ChangeCommand. They come last, because new entries are stored from the log entry.
 	Changes []byte
 }
 
@@ -153,13 +153,13 @@ func Wrap(r Result) Result {
 //
 //	cluster ms | wall ms | until | crowded u8 | n | (topic, group, version) × n | n | upload × n
 type StreamGuard struct {
-	// At is the script's time, at which the commands are applied: see CommandTime.
+	// At is the script's time, at which the commands are applied: see store.Store.CommandTime.
 	At Stamp
 	// Until is the earliest cluster time at which a message that the commands used expires or
 	// exhausts its deliveries; 0 for never.
 	Until int64
-	// Crowded is the value of shardLimit.Full that the script saw, which lowers the groups' limits. It
-	// is checked only if groups is not empty.
+	// Crowded is set if the script saw the shard at its limit of unacknowledged messages, which lowers the groups' limits. It
+	// is checked only if Groups is not empty.
 	Crowded bool
 	Groups  []GroupVersion
 	Uploads []uint64

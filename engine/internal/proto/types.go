@@ -364,7 +364,7 @@ type Delivery struct {
 
 // deliverySource tells Load where and how to read a message. It is not public API.
 type deliverySource struct {
-	// asFields makes Load fill fields, with alternating names and values, instead of Body.
+	// asFields makes Load fill Fields, with alternating names and values, instead of Body.
 	asFields bool
 	Fields   [][]byte
 	// Index is the Raft index of the entry that carried the record.

@@ -26,7 +26,7 @@ type Publisher struct {
 	Dedup  *idempotency.Keys
 
 	Records []recordInfo
-	// options is empty if no message has options, and otherwise parallel to heads.
+	// options is empty if no message has options, and otherwise parallel to Records.
 	options []publishOptions
 }
 
@@ -61,7 +61,7 @@ func (pb *Publisher) BeginPublish() {
 	pb.Records, pb.options = pb.Records[:0], pb.options[:0]
 }
 
-// AddRecord validates a record, apart from the topic's settings, and adds it to the pending publish (e.heads).
+// AddRecord validates a record, apart from the topic's settings, and adds it to the pending publish.
 func (pb *Publisher) AddRecord(rec *proto.Record, start, size uint32) (code errs.Code) {
 	body := len(rec.Body)
 	switch {
@@ -96,12 +96,12 @@ func (pb *Publisher) AddRecord(rec *proto.Record, start, size uint32) (code errs
 	return code
 }
 
-// Publish appends the pending messages (e.heads) to the topic, all or none.
+// Publish appends the pending messages to the topic, all or none.
 func (pb *Publisher) Publish(t *topic.Topic, res *proto.Result) error {
 	return pb.PublishAt(t, proto.StreamID{}, res)
 }
 
-// PublishAt is publish with an explicit first stream ID, which must be above the topic's last. With 0-0 the ID is generated.
+// PublishAt is Publish with an explicit first stream ID, which must be above the topic's last. With 0-0 the ID is generated.
 func (pb *Publisher) PublishAt(t *topic.Topic, at proto.StreamID, res *proto.Result) error {
 	n := len(pb.Records)
 	if t.Settings != (proto.TopicSettings{}) || len(pb.options) > 0 {

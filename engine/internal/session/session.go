@@ -144,7 +144,7 @@ func (in *Session) Find(n uint64) *outcome {
 // InWindow reports whether command number n is within the session's window of outstanding commands.
 func (in *Session) InWindow(n uint64) bool { return n-in.Lowest < limits.IntakeOpenMax }
 
-// Record stores the result of command n, which must be within the window (see room).
+// Record stores the result of command n, which must be within the window (see InWindow).
 func (in *Session) Record(n uint64, r *proto.Result) {
 	need := n - in.Lowest + 1
 	if need > uint64(len(in.slots)) {
@@ -216,7 +216,7 @@ func Parse(id proto.IntakeID, row []byte) (*Session, error) {
 	if r.Failed {
 		return nil, proto.ErrMalformed
 	}
-	// Grow the ring to cover all numbers below high, even those without a result.
+	// Grow the ring to cover all numbers below High, even those without a result.
 	if high > in.High {
 		if need := high - in.Lowest; need > uint64(len(in.slots)) {
 			in.Record(high-1, &proto.Result{})
@@ -227,7 +227,7 @@ func Parse(id proto.IntakeID, row []byte) (*Session, error) {
 	return in, nil
 }
 
-// Table is the StatePart for client sessions.
+// Table is the store.StatePart for client sessions.
 type Table struct {
 	ByID map[proto.IntakeID]*Session
 	// Removed lists the closed sessions whose rows the next checkpoint deletes.

@@ -38,7 +38,7 @@ type Shard struct {
 	Advance int64 // milliseconds by which Advance commands move the clocks
 	// EffectsApplied counts the script effects, and RowsBefore is the hash of the keyspace's rows before the entry.
 	EffectsApplied, RowsBefore uint64
-	// Fenced is set by a Fence, and committed by a transaction's commit.
+	// Fenced is set by a Fence, and Committed by a transaction's commit.
 	Fenced, Committed bool
 
 	// BeforeStore runs before each entry's rows are written. The crash tests use it to break rules 16(b) and (c) of DESIGN.md.
@@ -190,7 +190,7 @@ func (sh *Shard) NextTick() (cluster int64, ok bool) {
 	return at, at != order.Never
 }
 
-// Parts lists the parts. Their order is part of the state hash, which replicas of different releases compare.
+// Parts lists the packages that implement store.StatePart. Their order is part of the state hash, which replicas of different releases compare.
 func (sh *Shard) Parts() []store.StatePart {
 	return []store.StatePart{sh.Sessions, sh.Documents, sh.Delays, sh.Uploads, sh.Dedup, sh.Keyspace}
 }

@@ -18,7 +18,7 @@ const (
 	RowGroup        = 'G' // topic, group -> group; checkpoint
 	RowChunk        = 'U' // topic, group, chunk -> unsettled messages; checkpoint
 	RowTurn         = 't' // topic, group, key -> the key's last delivery in a fair group; checkpoint
-	RowIntake       = 'N' // intake -> intake; checkpoint
+	RowIntake       = 'N' // session ID -> client session; checkpoint
 	RowState        = 'S' // applied index and other shard-wide state; checkpoint
 	RowKey          = 'K' // class, bucket, hash prefix -> idempotency keys; checkpoints merge in new keys
 	RowDue          = 'D' // due time, topic, raft index -> delayed messages; checkpoints remove the cancelled and rescheduled ones

@@ -34,7 +34,7 @@ func (st *Store) LoadPack(key, row []byte) error {
 }
 
 // CheckpointPacks writes the list of packs to a checkpoint's batch, and removes from it the packs that have fully expired or are in rewritten.
-// The caller holds mu.
+// The caller holds Mu.
 func (st *Store) CheckpointPacks(batch *pebble.Batch, rewritten map[uint64]bool) (*pack.Checkpoint, error) {
 	expired := max(st.Stamp.Cluster/ExpiryUnit, st.Swept) * ExpiryUnit
 	return st.Packs.Checkpoint(expired, rewritten, func(number uint64, row []byte) {

@@ -2,8 +2,8 @@ package store
 
 import "github.com/cockroachdb/pebble/v2"
 
-// A StatePart is a piece of the replicated state that owns its memory and its checkpoint rows. To add one, give it a field and a place in
-// parts.
+// A StatePart is a piece of the replicated state that owns its memory and its checkpoint rows. To add one, give it a field in
+// shard.Shard and a place in Shard.Parts.
 type StatePart interface {
 	// Reset empties the part.
 	Reset()
@@ -22,7 +22,7 @@ type ScanFunc func(kind byte, visit func(key, value []byte) error) error
 type CheckpointWriter struct {
 	Batch *pebble.Batch
 	Keys  keyLayout
-	// State is the state being checkpointed, and previous that of the last durable checkpoint.
+	// State is the state being checkpointed, and Previous that of the last durable checkpoint.
 	State, Previous *State
 }
 

@@ -27,9 +27,9 @@ type State struct {
 	Secret      []byte
 	// Chain is the rolling hash over all entries applied.
 	Chain uint64
-	// Incarnations numbers topics and groups, IntakeCount numbers intakes. Neither number is used twice.
+	// Incarnations numbers topics and groups, IntakeCount numbers client sessions. Neither number is used twice.
 	Incarnations, IntakeCount uint64
-	// Absent is the index of the last entry that created or deleted a key. gone holds the same per hash slot of key names, and serves as
+	// Absent is the index of the last entry that created or deleted a key. Gone holds the same per hash slot of key names, and serves as
 	// the WATCH version of a missing key.
 	Absent             uint64
 	Gone               [goneSlots]uint64
@@ -133,13 +133,6 @@ func (s *State) Meta() proto.Meta {
 	return proto.Meta{Index: s.Index, Term: s.Term, Configuration: s.Configuration, ConfigurationIndex: s.ConfigurationIndex}
 }
 
-// Delayed messages. An entry's delayed messages are staged in Pebble: their records by topic and Raft index (Q rows), a summary (Z),
-// and one row per due time (D). A replicated cursor over D records which have matured, that is, become deliverable. Before its
-// commands are applied, each entry matures a bounded number of due messages in (due, topic, Raft index) order. They get a reference
-// block in the topic's log and rows that map their IDs to offsets (R); payloads are not read or copied. Rescheduled messages are
-// tracked in memory and checkpointed. The next checkpoint removes from the rows any message that was cancelled, or that matured before
-// its original due time.
-
 // DueKey is the sort key by which delayed messages mature.
 type DueKey struct {
 	Due          int64
@@ -188,7 +181,7 @@ func (st *Store) AllKeysChanged(databases uint16) {
 	}
 }
 
-// PublishLevelAndSecret updates the copies of the level and secret that are read without mu.
+// PublishLevelAndSecret updates the copies of the level and secret that are read without Mu.
 func (st *Store) PublishLevelAndSecret() {
 	st.levelSeen.Store(st.Level)
 	if seen := st.SecretSeen.Load(); seen == nil || !bytes.Equal(*seen, st.Secret) {

@@ -40,7 +40,7 @@ type Config struct {
 // Store is a shard's Pebble database and payload files, its locks, and the state that belongs to no topic. The other state
 // packages embed it.
 //
-// Lock order: CheckpointMu, DBMu, mu.
+// Lock order: CheckpointMu, DBMu, Mu.
 type Store struct {
 	Config Config
 	Layout keyLayout
@@ -54,7 +54,7 @@ type Store struct {
 	Swept     int64       // expired blocks up to this tick have been removed
 	Pressure  atomic.Bool // the disk is nearly full
 
-	// DBMu is read-locked to read the database outside mu, and write-locked while the database is replaced.
+	// DBMu is read-locked to read the database outside Mu, and write-locked while the database is replaced.
 	DBMu sync.RWMutex
 
 	// Mu guards the fields below, and the state of all other packages.
@@ -63,7 +63,7 @@ type Store struct {
 	Packs *pack.Set
 
 	State
-	// levelSeen and SecretSeen are copies of the level and secret as of the last entry, for readers that do not hold mu.
+	// levelSeen and SecretSeen are copies of the level and secret as of the last entry, for readers that do not hold Mu.
 	levelSeen  atomic.Uint32
 	SecretSeen atomic.Pointer[[]byte]
 
@@ -86,7 +86,7 @@ type Store struct {
 	DirtyBytes atomic.Int64 // estimated size of the next checkpoint's batch
 
 	Failed  atomic.Pointer[Failure]
-	failure chan struct{} // closed when failed is set
+	failure chan struct{} // closed when Failed is set
 	flushed chan struct{} // signalled when Pebble has flushed
 
 	// SeeLaterRows breaks rule 16(a) of DESIGN.md. It is a negative control for the crash tests.
@@ -123,23 +123,12 @@ func (st *Store) DurableMeta() proto.Meta {
 	return proto.Meta{}
 }
 
-// Paging of unsettled sets. From feature level 3 on, the number of waiting retries and dead letters is not limited, so memory holds only
-// recently used chunks. The others are evicted: their entries are in the chunk's row, and a summary stays behind (summary.go).
-//
-// Which chunks are resident is local to a node, like folding. No result, stored row or hash depends on it.
-//
-// A *lease points into a resident chunk, so chunks are evicted only where no such pointer is held: in trim, and in evictIfOver for a chunk
-// that the caller has just paged in.
-
 const (
 	// ResidentSlots is the default budget of resident slots, on top of one for each live lease: about 65 MiB with their heap items.
 	ResidentSlots = 1 << 19
 	// ChunkOverhead is the fixed memory cost of a resident chunk, measured in slots.
 	ChunkOverhead = 4
 )
-
-// Disk space is reclaimed by checkpoints: they delete expired packs, rewrite those that are mostly dead, and compact the rows of delayed
-// messages. This file tells the engine's owner when a checkpoint is worth making for that alone.
 
 // The minimum intervals between a durable checkpoint and one made to reclaim space, in milliseconds of cluster time.
 const (
@@ -152,7 +141,7 @@ const (
 )
 
 // A chunk of unacknowledged messages covers 1<<ChunkShift consecutive offsets, like a chunk of removal marks. From feature level 3 it
-// covers only 1<<pageShift, because chunks are the unit of paging and each retry that comes due out of order reads and writes one.
+// covers only 1<<PageShift, because chunks are the unit of paging and each retry that comes due out of order reads and writes one.
 const (
 	ChunkShift = 12
 	ChunkMask  = 1<<ChunkShift - 1

@@ -40,7 +40,7 @@ func lockedStreamAnswer(sh *shard.Shard, q *proto.Query) (a proto.Answer, err er
 }
 
 // AnswerStream answers a query without changing state. It charges the entries' sizes to room but
-// does not load their fields. mu must be held.
+// does not load their fields. Mu must be held.
 func AnswerStream(sh *shard.Shard, q *proto.Query, room *proto.ReplyBudget) (proto.Answer, error) {
 	s := q.Stream
 	if s == nil {

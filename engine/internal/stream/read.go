@@ -238,7 +238,7 @@ func readNew(gs *group.Set, g *group.Group, k *group.Consumer, c *proto.StreamRe
 			continue
 		}
 		if l != nil {
-			l = g.Find(off) // advance may have compacted the chunk, which invalidates l
+			l = g.Find(off) // Advance may have compacted the chunk, which invalidates l
 		} else {
 			g.Received(off)
 		}

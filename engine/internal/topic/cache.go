@@ -39,7 +39,7 @@ func (ts *Set) cacheEntry(entry []byte, blocks []*block.Block) {
 	ts.TrimRecent()
 }
 
-// compactEntryBytesMin is the entry size from which keep copies the records out of an entry that is mostly other data. Otherwise one small
+// compactEntryBytesMin is the entry size from which cacheEntry copies the records out of an entry that is mostly other data. Otherwise one small
 // message would pin the upload parts that share its entry.
 const compactEntryBytesMin = 64 << 10
 
@@ -155,7 +155,7 @@ type payloadCache struct {
 const readingBits = 6
 
 // load returns a payload, from read if it is not cached. The consumers of a backlog reach each block together, so one reads it and
-// the others wait. read must not take Engine.mu, which a waiter may hold.
+// the others wait. read must not take Store.Mu, which a waiter may hold.
 func (c *payloadCache) load(topic, base uint64, read func() ([]byte, error)) ([]byte, error) {
 	if b := c.get(topic, base); b != nil {
 		return b, nil

@@ -17,7 +17,7 @@ import (
 	"tercet.dev/tercet/internal/feature"
 )
 
-// Bookkeeping for the copies of dead letters (kept.go). There may be millions, so each takes one bit of memory, and from feature level
+// Bookkeeping for the copies of dead letters (see package checkpoint). There may be millions, so each takes one bit of memory, and from feature level
 // 3 the index by message ID is in the store.
 
 // OffsetSet is a sparse bitmap of offsets, stored as a map of non-zero 64-bit words.
@@ -141,10 +141,6 @@ func (ts *Set) LoadCopies() error {
 		return err
 	})
 }
-
-// Dead letters may outlive their block. Each checkpoint copies every dead letter that is retained past its message's expiry into its
-// own row, so that the block can be deleted on time. A message is dead-lettered before it expires, so the copy is never later than the
-// deletion. Copies are local to a node: reading from the block or from the copy gives the same result.
 
 // OffsetOf returns a message's offset by its ID, even if the message has expired and survives only as a dead letter. Its index rows
 // remain until a checkpoint has made the copy.

@@ -22,7 +22,7 @@ func (ts *Set) LoadDeliveries(ds []proto.Delivery) error {
 	return ts.LoadAll(ds)
 }
 
-// LoadAll is Load with DBMu held.
+// LoadAll is LoadDeliveries with DBMu held.
 func (ts *Set) LoadAll(ds []proto.Delivery) error {
 	if err := ts.Err(); err != nil {
 		return err
@@ -36,7 +36,7 @@ func (ts *Set) LoadAll(ds []proto.Delivery) error {
 	return ts.LoadStored(ds)
 }
 
-// LoadRecent loads the deliveries whose log entries are still cached, and reports whether any others remain. The caller holds mu.
+// LoadRecent loads the deliveries whose log entries are still cached, and reports whether any others remain. The caller holds Mu.
 func (ts *Set) LoadRecent(ds []proto.Delivery) (cold bool, err error) {
 	for i := range ds {
 		d := &ds[i]
@@ -235,7 +235,7 @@ func (ts *Set) Payload(topic, base uint64, at pack.Place, disk bool) ([]byte, er
 	return ts.Payloads.load(topic, base, func() ([]byte, error) { return ts.readPayload(topic, base, at, false) })
 }
 
-// readPayload is payload without the cache.
+// readPayload is Payload without the cache.
 func (ts *Set) readPayload(topic, base uint64, at pack.Place, disk bool) ([]byte, error) {
 	if at.Length == 0 {
 		return nil, nil

@@ -15,9 +15,8 @@ import (
 	"tercet.dev/tercet/internal/codec"
 )
 
-// This file gives stream commands access to a topic's log: look-up by stream ID, iteration in both
-// directions and deletion of single entries. Blocks are immutable. Deletions are recorded in
-// bitmaps (marks), which are checkpointed.
+// Blocks are immutable, so the deletion of single entries is recorded in bitmaps (marks), which are
+// checkpointed.
 //
 // Invariant I15: the IDs of live entries increase with their offsets, and none exceeds the topic's
 // last ID. After XSETID, the IDs of removed entries may be out of order. A search that starts at a
@@ -26,11 +25,11 @@ import (
 
 // streamState is a topic's state as a stream.
 type streamState struct {
-	// Marks has the deletion bitmaps for offsets from Topic.First on, and marked counts their set
+	// Marks has the deletion bitmaps for offsets from Topic.First on, and Marked counts their set
 	// bits. Every offset below Topic.First is removed.
 	Marks  map[uint64]*markChunk
 	Marked uint64
-	// Added is entries-added, maxDeleted the greatest ID that XDEL removed.
+	// Added is entries-added, MaxDeleted the greatest ID that XDEL removed.
 	Added      uint64
 	MaxDeleted proto.StreamID
 	// Changed is the raft index of the last change, for WATCH.
@@ -40,11 +39,11 @@ type streamState struct {
 	ExpireAt, ExpireWall int64
 	// Rewound is set once XSETID has lowered the last ID. Blocks may then be out of ID order.
 	Rewound bool
-	// Expires is set once any message has a retention, and mixed once a message expires before an
+	// Expires is set once any message has a retention, and Mixed once a message expires before an
 	// earlier one. TopExpiry is the latest expiry so far.
 	Expires, Mixed bool
 	TopExpiry      int64
-	// counts caches the number of live entries per chunk of offsets while mixed is set. countMu
+	// counts caches the number of live entries per chunk of offsets while Mixed is set. countMu
 	// guards it.
 	counts map[uint64]rangeCount
 	// dropping is set while the removal of acknowledged messages from the head of the log is

@@ -22,7 +22,7 @@ type Set struct {
 	KeptUploads map[uint64]bool
 	Open        []*Topic // the topics that the entry being applied has added a block to
 
-	Recent          []RecentEntry // the cached entries are recent[recentHead:]
+	Recent          []RecentEntry // the cached entries are Recent[recentHead:]
 	recentHead      int
 	RecentBytes     int64
 	Headers         *headerCache

@@ -13,14 +13,14 @@ import (
 	"tercet.dev/tercet/internal/settings"
 )
 
-// Topic is one topic's log and groups.
+// Topic is one topic's log. group.Of returns its groups.
 type Topic struct {
 	Name string
 	Inc  uint64
-	// Next is the offset of the next message, and last the highest stream ID assigned.
+	// Next is the offset of the next message, and Last the highest stream ID assigned.
 	Next uint64
 	Last proto.StreamID
-	// Published and bytes count everything ever published.
+	// Published and Bytes count everything ever published.
 	Published, Bytes uint64
 	Dirty            bool
 	streamState
@@ -44,7 +44,7 @@ type Topic struct {
 	depth    depthBound
 	// Delayed counts messages that are not visible yet.
 	Delayed uint64
-	// Caches for finding the first live message: every offset below gone is expired or removed, and
+	// Caches for finding the first live message: every offset below Gone is expired or removed, and
 	// front is the block where it was last found.
 	Gone  uint64
 	front *block.Block
@@ -184,7 +184,7 @@ func (t *Topic) parseMore(r *proto.Reader) {
 
 // keptCopies tracks the copies of a topic's dead letters.
 type keptCopies struct {
-	// Copied holds the offsets that have a copy. recheck holds those for which the next checkpoint may have to create or delete one.
+	// Copied holds the offsets that have a copy. Recheck holds those for which the next checkpoint may have to create or delete one.
 	Copied, Recheck OffsetSet
 	// CopiesFrom is the topic's first offset when a checkpoint last looked for copies of trimmed messages.
 	CopiesFrom uint64

@@ -132,7 +132,7 @@ func ExpiryKey(tick, index uint64, matured bool) []uint64 {
 	return key
 }
 
-// Expiring is one block in an expiry index row. deps lists the deployments whose posting rows are deleted with the block.
+// Expiring is one block in an expiry index row. Deps lists the deployments whose posting rows are deleted with the block.
 type Expiring struct {
 	Topic, Base uint64
 	Deps        []uint64

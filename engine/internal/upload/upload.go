@@ -24,14 +24,6 @@ import (
 	"tercet.dev/tercet/internal/limits"
 )
 
-// Large messages. An upload is replicated state. Its parts are stored in packs, each located by a
-// row (L). The commit publishes a record that names the upload instead of holding a body. Parts
-// bypass all caches, so a node's memory does not grow with their size.
-//
-// The next checkpoint deletes the parts of an upload that was aborted or whose commit was a
-// duplicate. A message's parts are deleted when it expires (rows H), with its topic, or some time
-// after it is removed (rows l).
-
 // Upload is a large message that is being uploaded.
 type Upload struct {
 	ID    uint64
@@ -348,13 +340,13 @@ func parseUpload(id uint64, row []byte) (*Upload, error) {
 	return u, r.Err()
 }
 
-// Set is the StatePart of the uploads.
+// Set is the store.StatePart of the uploads.
 type Set struct {
 	*store.Store
 	Topics *topic.Set
 	Delays *delay.Set
 
-	// ByID are the uploads in progress, by ID.
+	// ByID holds the uploads in progress.
 	ByID           map[uint64]*Upload
 	removedUploads []uint64
 	DeadParts      []deadParts

@@ -1,0 +1,6 @@
+// Package checkpoint makes the state durable and frees disk space. It writes checkpoints, opens the store from the last one, exports and
+// installs snapshots, and computes the state hashes.
+//
+// A checkpoint is one atomic batch with all changed mutable state and the applied index. Only a checkpoint deletes rows, and only those
+// that are dead as of its own stamp (I13). A pack is deleted only once a durable checkpoint no longer lists it (I17).
+package checkpoint

@@ -1,0 +1,9 @@
+// Package proto defines the engine's commands, results, queries and answers, and their encodings. It holds no state.
+//
+// Encoded commands are in the Raft log, and the rest travels between nodes of different releases. Numbers are therefore append-only and
+// a released encoding never changes; testdata/golden.txt has a vector of each. Decoders accept arbitrary bytes, and never allocate what
+// a length field merely claims.
+//
+// Package engine aliases most of these types, so their exported fields and methods are public API. What only the engine needs is a
+// function here, such as SourceOf.
+package proto
