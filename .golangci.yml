@@ -31,6 +31,30 @@ linters:
             - {pkg: tercet.dev/tercet/wal, desc: engine and wal do not know each other}
             - {pkg: tercet.dev/tercet/raft, desc: imports point down}
             - {pkg: tercet.dev/tercet/server, desc: imports point down}
+        # The engine's packages, lowest first. Each rule keeps one of them from being imported by those before it.
+        engine-proto: {files: ["**/engine/internal/order/*"], deny: [{pkg: tercet.dev/tercet/engine/internal/proto$}]}
+        engine-store: {files: ["**/engine/internal/{order,proto}/*"], deny: [{pkg: tercet.dev/tercet/engine/internal/store$}]}
+        engine-block: {files: ["**/engine/internal/{order,proto,store}/*"], deny: [{pkg: tercet.dev/tercet/engine/internal/block$}]}
+        engine-session: {files: ["**/engine/internal/{order,proto,store,block}/*"], deny: [{pkg: tercet.dev/tercet/engine/internal/session$}]}
+        engine-document: {files: ["**/engine/internal/{order,proto,store,block,session}/*"], deny: [{pkg: tercet.dev/tercet/engine/internal/document$}]}
+        engine-topic: {files: ["**/engine/internal/{order,proto,store,block,session,document}/*"], deny: [{pkg: tercet.dev/tercet/engine/internal/topic$}]}
+        engine-idempotency: {files: ["**/engine/internal/{order,proto,store,block,session,document,topic}/*"], deny: [{pkg: tercet.dev/tercet/engine/internal/idempotency$}]}
+        engine-ledger: {files: ["**/engine/internal/{order,proto,store,block,session,document,topic,idempotency}/*"], deny: [{pkg: tercet.dev/tercet/engine/internal/ledger$}]}
+        engine-group: {files: ["**/engine/internal/{order,proto,store,block,session,document,topic,idempotency,ledger}/*"], deny: [{pkg: tercet.dev/tercet/engine/internal/group$}]}
+        engine-backlog: {files: ["**/engine/internal/{order,proto,store,block,session,document,topic,idempotency,ledger,group}/*"], deny: [{pkg: tercet.dev/tercet/engine/internal/backlog$}]}
+        engine-keyed: {files: ["**/engine/internal/{order,proto,store,block,session,document,topic,idempotency,ledger,group,backlog}/*"], deny: [{pkg: tercet.dev/tercet/engine/internal/keyed$}]}
+        engine-waiter: {files: ["**/engine/internal/{order,proto,store,block,session,document,topic,idempotency,ledger,group,backlog,keyed}/*"], deny: [{pkg: tercet.dev/tercet/engine/internal/waiter$}]}
+        engine-delay: {files: ["**/engine/internal/{order,proto,store,block,session,document,topic,idempotency,ledger,group,backlog,keyed,waiter}/*"], deny: [{pkg: tercet.dev/tercet/engine/internal/delay$}]}
+        engine-upload: {files: ["**/engine/internal/*/*", "!**/engine/internal/{upload,keyspace,publish,shard,queue,keys,stream,apply,checkpoint,speculation}/*"], deny: [{pkg: tercet.dev/tercet/engine/internal/upload$}]}
+        engine-keyspace: {files: ["**/engine/internal/*/*", "!**/engine/internal/{keyspace,publish,shard,queue,keys,stream,apply,checkpoint,speculation}/*"], deny: [{pkg: tercet.dev/tercet/engine/internal/keyspace$}]}
+        engine-publish: {files: ["**/engine/internal/*/*", "!**/engine/internal/{publish,shard,queue,keys,stream,apply,checkpoint,speculation}/*"], deny: [{pkg: tercet.dev/tercet/engine/internal/publish$}]}
+        engine-shard: {files: ["**/engine/internal/*/*", "!**/engine/internal/{shard,queue,keys,stream,apply,checkpoint,speculation}/*"], deny: [{pkg: tercet.dev/tercet/engine/internal/shard$}]}
+        engine-queue: {files: ["**/engine/internal/*/*", "!**/engine/internal/{queue,keys,stream,apply,checkpoint,speculation}/*"], deny: [{pkg: tercet.dev/tercet/engine/internal/queue$}]}
+        engine-keys: {files: ["**/engine/internal/*/*", "!**/engine/internal/{keys,stream,apply,checkpoint,speculation}/*"], deny: [{pkg: tercet.dev/tercet/engine/internal/keys$}]}
+        engine-stream: {files: ["**/engine/internal/*/*", "!**/engine/internal/{stream,apply,checkpoint,speculation}/*"], deny: [{pkg: tercet.dev/tercet/engine/internal/stream$}]}
+        engine-apply: {files: ["**/engine/internal/*/*", "!**/engine/internal/{apply,checkpoint,speculation}/*"], deny: [{pkg: tercet.dev/tercet/engine/internal/apply$}]}
+        engine-checkpoint: {files: ["**/engine/internal/*/*", "!**/engine/internal/{checkpoint,speculation}/*"], deny: [{pkg: tercet.dev/tercet/engine/internal/checkpoint$}]}
+        engine-speculation: {files: ["**/engine/internal/*/*", "!**/engine/internal/speculation/*"], deny: [{pkg: tercet.dev/tercet/engine/internal/speculation$}]}
         codec:
           files: ["**/internal/codec/**"]
           allow: [$gostd]
@@ -190,6 +214,9 @@ linters:
       # A test whose setup fails shows it in what it asserts.
       - path: _test\.go$
         linters: [errcheck]
+      # The aliases are documented where they are defined.
+      - path: ^engine/aliases\.go$
+        linters: [revive]
       # Helpers that hand the answer to their caller, who reads and closes it.
       - path: (_test\.go$|^server/servertest/|^test/)
         linters: [bodyclose]
