@@ -72,6 +72,19 @@ func (dq *Set) Save(w *store.CheckpointWriter) {
 	}
 }
 
+// AppendHash appends the canonical form of the change records for the state hash.
+func (dq *Set) AppendHash(b []byte) []byte {
+	keys := dq.Changes.keys()
+	b = binary.AppendUvarint(b, uint64(len(keys)))
+	for _, k := range keys {
+		for _, v := range []uint64{k.Topic, k.Index, uint64(k.Pos)} {
+			b = binary.AppendUvarint(b, v)
+		}
+		b = codec.AppendBytes(b, dq.Changes.find(k).AppendRow(nil))
+	}
+	return b
+}
+
 // MessageRef identifies a delayed message.
 type MessageRef struct {
 	Topic, Index uint64
@@ -290,17 +303,4 @@ func (dq *Set) loadChange(key, row []byte) error {
 		dq.pushMoved(movedItem{c.due, k})
 	}
 	return nil
-}
-
-// AppendHash appends the canonical form of the change records for the state hash.
-func (dq *Set) AppendHash(b []byte) []byte {
-	keys := dq.Changes.keys()
-	b = binary.AppendUvarint(b, uint64(len(keys)))
-	for _, k := range keys {
-		for _, v := range []uint64{k.Topic, k.Index, uint64(k.Pos)} {
-			b = binary.AppendUvarint(b, v)
-		}
-		b = codec.AppendBytes(b, dq.Changes.find(k).AppendRow(nil))
-	}
-	return b
 }

@@ -14,6 +14,14 @@ import (
 	"tercet.dev/tercet/internal/limits"
 )
 
+// Tables is the store.StatePart of the documents.
+type Tables struct {
+	*store.Store
+	// documents holds the replicated configuration tables by name.
+	documents        map[string]*documentTable
+	removedDocuments []documentName
+}
+
 // document is one replicated value in a table. Like all mutable state, it lives in memory and is saved by checkpoints.
 type document struct {
 	value    []byte
@@ -115,14 +123,6 @@ func splitDocumentKey(row []byte) (table, key string, ok bool) {
 		return "", "", false
 	}
 	return string(rest[:i]), string(rest[i+1:]), true
-}
-
-// Tables is the store.StatePart of the documents.
-type Tables struct {
-	*store.Store
-	// documents holds the replicated configuration tables by name.
-	documents        map[string]*documentTable
-	removedDocuments []documentName
 }
 
 // Reset removes all documents from memory.

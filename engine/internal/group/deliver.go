@@ -4,7 +4,9 @@ import (
 	"slices"
 
 	"tercet.dev/tercet/engine/internal/block"
+	"tercet.dev/tercet/engine/internal/order"
 	"tercet.dev/tercet/engine/internal/proto"
+	"tercet.dev/tercet/engine/internal/topic"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/feature"
 	"tercet.dev/tercet/internal/limits"
@@ -58,3 +60,51 @@ func (gs *Set) ExpiredRouted(g *Group, id proto.MessageID, now int64) (*block.Bl
 	}
 	return gs.Topics.BlockAt(g.Topic, nil, off)
 }
+
+// DeliveryAt returns the metadata of the i-th message of b as a Delivery. If g is not nil, the receipt names that group.
+func (gs *Set) DeliveryAt(t *topic.Topic, g *Group, b *block.Block, i uint32) proto.Delivery {
+	d := proto.Delivery{
+		ID:     b.ID(gs.Config.Shard, i),
+		Stream: b.StreamOf(i), PublishedAt: b.PublishedWall(i), ExpiresAt: b.WallExpiry(i),
+		Receipt: proto.Receipt{Shard: gs.Config.Shard, Topic: t.Inc, Offset: b.Base + uint64(i)},
+	}
+	if g != nil {
+		d.Receipt.Group = g.Inc
+	}
+	return d
+}
+
+func (gs *Set) delivery(b *block.Block, i uint32, g *Group, l *Lease) proto.Delivery {
+	off := b.Base + uint64(i)
+	return proto.Delivery{
+		ID:      b.ID(gs.Config.Shard, i),
+		Receipt: proto.Receipt{Shard: gs.Config.Shard, Topic: g.Topic.Inc, Group: g.Inc, Offset: off, Epoch: l.Epoch},
+		Stream:  b.StreamOf(i), Count: l.Count,
+		PublishedAt: b.PublishedWall(i), ExpiresAt: b.WallExpiry(i), LeaseUntil: gs.Stamp.Wall + l.Deadline - l.Granted,
+	}
+}
+
+// Redelivery builds the Delivery for an unacknowledged message from its lease and its block or dead-letter copy.
+func (gs *Set) Redelivery(g *Group, off uint64, l *Lease) (proto.Delivery, error) {
+	b, i, err := gs.Topics.BlockAt(g.Topic, g.Cur, off)
+	if err != nil {
+		return proto.Delivery{}, err
+	}
+	return gs.RedeliveryIn(b, i, g, l), nil
+}
+
+// RedeliveryIn is Redelivery for a message whose block is known.
+func (gs *Set) RedeliveryIn(b *block.Block, i uint32, g *Group, l *Lease) proto.Delivery {
+	d := gs.DeliveryAt(g.Topic, g, b, i)
+	d.Receipt.Epoch = l.Epoch
+	d.Count, d.Handoffs = l.Count, l.Handoffs
+	if l.Kept && l.Expiry != order.Never {
+		d.ExpiresAt = gs.WallAt(l.Expiry)
+	}
+	d.LeaseUntil = gs.Stamp.Wall + l.Deadline - l.Granted
+	return d
+}
+
+// keptBytes is the size assumed for a message retained past its expiry when a response's size is limited. The real size is in its
+// block, which some nodes may have deleted. The value is large enough that a response of only maximum-size messages fits in a frame.
+const keptBytes = 1 << 20

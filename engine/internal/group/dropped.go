@@ -5,6 +5,7 @@ import (
 
 	"tercet.dev/tercet/engine/internal/block"
 	"tercet.dev/tercet/engine/internal/order"
+	"tercet.dev/tercet/engine/internal/proto"
 	"tercet.dev/tercet/engine/internal/topic"
 	"tercet.dev/tercet/internal/feature"
 	"tercet.dev/tercet/internal/limits"
@@ -114,4 +115,85 @@ func (gs *Set) dropHead(t *topic.Topic, left *int) error {
 			return err
 		}
 	}
+}
+
+// Needed reports whether some group has yet to receive or acknowledge a message.
+func Needed(t *topic.Topic, b *block.Block, i uint32, now int64) bool {
+	off, dep := b.Base+uint64(i), b.Dep(i)
+	for _, g := range Of(t).ByInc { // map order does not matter
+		l := g.Find(off)
+		if l == nil {
+			if !g.Passed(off, dep) && (*g.level < feature.Level2 || g.Reaches(b, i)) {
+				return true
+			}
+			continue
+		}
+		if v, ok := g.View(off, l, now); ok && v.State != SettledAhead {
+			g.Observe(l)
+			return true
+		}
+	}
+	return false
+}
+
+// KeepsDeadLetter reports whether any group retains the message at off past its expiry.
+func KeepsDeadLetter(t *topic.Topic, off uint64) bool {
+	if t.Removed(off) {
+		return false
+	}
+	for _, g := range Of(t).ByName {
+		if g.Kept.Has(off) {
+			return true
+		}
+	}
+	return false
+}
+
+// firstKept returns a lower bound on the offsets that groups retain past their expiry. The topic's first offset must not move beyond
+// it, or those messages would count as removed.
+func (gs *Set) firstKept(t *topic.Topic) uint64 {
+	first := t.Next
+	for _, g := range Of(t).ByInc {
+		if len(g.Kept) > 0 || g.Settings.Park && g.Settings.ParkedRetention > 0 {
+			gs.Fold(g)
+		}
+		if len(g.Kept) > 0 {
+			first = min(first, g.firstOffset())
+		}
+	}
+	return first
+}
+
+// RemoveEntry deletes a live entry as XDEL does, updating MaxDeleted.
+func (gs *Set) RemoveEntry(t *topic.Topic, b *block.Block, i uint32) error {
+	id := b.StreamOf(i)
+	if proto.Less(t.MaxDeleted, id) {
+		t.MaxDeleted = id
+	}
+	gs.NoteKey(t.Name)
+	return gs.Remove(t, b, b.Base+uint64(i))
+}
+
+// Remove marks an entry as removed. Whenever that adds a bitmap chunk, it also advances the start
+// of the log past expired entries and frees their marks. Otherwise one expired entry that is never
+// deleted would keep all later marks forever.
+func (gs *Set) Remove(t *topic.Topic, b *block.Block, off uint64) error {
+	chunks := len(t.Marks)
+	t.Mark(off)
+	t.NoteDead(b)
+	t.Changed = gs.Index
+	gs.DirtyBytes.Add(8)
+	if len(t.Marks) <= chunks {
+		return nil
+	}
+	b, i, err := gs.Topics.FirstLive(t, nil, 0, gs.Stamp.Cluster, true)
+	if err != nil {
+		return err
+	}
+	first := t.Next
+	if b != nil {
+		first = b.Base + uint64(i)
+	}
+	t.RemoveBelow(min(first, gs.firstKept(t)))
+	return nil
 }

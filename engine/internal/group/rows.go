@@ -6,9 +6,11 @@ import (
 
 	"github.com/cockroachdb/pebble/v2"
 
+	"tercet.dev/tercet/engine/internal/ledger"
 	"tercet.dev/tercet/engine/internal/order"
 	"tercet.dev/tercet/engine/internal/proto"
 	"tercet.dev/tercet/engine/internal/store"
+	"tercet.dev/tercet/engine/internal/topic"
 	"tercet.dev/tercet/internal/codec"
 	"tercet.dev/tercet/internal/settings"
 )
@@ -77,6 +79,34 @@ func (g *Group) appendRowWith(b []byte, lost proto.Lost) []byte {
 		b = g.Override.append(g.Ledger.Append(proto.AppendLost(b, &lost)))
 	}
 	return g.streamGroup.append(b)
+}
+
+// Parse decodes the row of a group of t. Its chunks and consumers have rows of their own.
+func Parse(t *topic.Topic, inc uint64, row []byte) (*Group, error) {
+	r := proto.NewReader(row)
+	if v := r.Byte(); v != store.RowVersion {
+		return nil, store.RowError(store.RowGroup, v)
+	}
+	f := r.Flags(3)
+	g := New(t, r.Text(), inc)
+	g.Pos, g.Next, g.Epoch = r.StreamID(), r.Uvarint(), r.Uvarint()
+	g.Delivered, g.Redelivered, g.Acked = r.Uvarint(), r.Uvarint(), r.Uvarint()
+	if f&1 != 0 {
+		g.Settings = r.GroupSettings()
+		g.indexExcludes()
+	}
+	if ByKey(&g.Settings) {
+		g.Horizon = r.Uvarint()
+		r.Uint64() // LoadTurns computes the sum from the turns
+	}
+	if f&2 != 0 {
+		g.parseParts(&r)
+	}
+	if f&4 != 0 {
+		g.Lost, g.Ledger, g.Override = r.Lost(), ledger.Parse(&r), parseOverride(&r)
+	}
+	g.streamGroup = parseStreamGroup(&r)
+	return g, r.Err()
 }
 
 // Load reads the groups of the last checkpoint, with their consumers and unacknowledged messages.

@@ -75,6 +75,40 @@ func Of(t *topic.Topic) *List {
 	return &noGroups
 }
 
+// Find returns a group, or TopicNotFound or GroupNotFound.
+func (gs *Set) Find(topic, name string) (*Group, errs.Code) {
+	t := gs.Topics.ByName[topic]
+	if t == nil {
+		return nil, errs.TopicNotFound
+	}
+	g := Of(t).ByName[name]
+	if g == nil {
+		return nil, errs.GroupNotFound
+	}
+	return g, errs.OK
+}
+
+// Add registers g with its topic and with the shard's pager, limit and list of groups.
+func (gs *Set) Add(t *topic.Topic, g *Group) {
+	if t.Attached == nil {
+		t.Attached = &List{ByName: make(map[string]*Group), ByInc: make(map[uint64]*Group)}
+	}
+	Of(t).ByName[g.Name] = g
+	Of(t).ByInc[g.Inc] = g
+	g.pool, g.crowd, g.past, g.level = &gs.slots, &gs.Limit, &gs.Past, &gs.Level
+	g.pager, g.Shift, g.Fork = &gs.Pager, gs.ChunkShift(), gs.Fork
+	gs.Limit.Held += g.Unsettled()
+	g.rekey(&proto.GroupSettings{})
+	if n := len(gs.freeGroups); n > 0 {
+		g.number = gs.freeGroups[n-1]
+		gs.freeGroups = gs.freeGroups[:n-1]
+		gs.All[g.number] = g
+		return
+	}
+	g.number = uint64(len(gs.All))
+	gs.All = append(gs.All, g)
+}
+
 // Ensure returns the group, creating it if needed, or the error code that prevents its creation.
 func (gs *Set) Ensure(t *topic.Topic, name []byte, latest bool) (*Group, errs.Code) {
 	if g := Of(t).ByName[string(name)]; g != nil {

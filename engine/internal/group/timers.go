@@ -1,6 +1,8 @@
 package group
 
 import (
+	"math"
+
 	"tercet.dev/tercet/engine/internal/order"
 	"tercet.dev/tercet/engine/internal/proto"
 )
@@ -118,6 +120,12 @@ func leaseEndsAt(t order.Timer, l *Lease, c *chunk) bool {
 func comesDueAt(t order.Timer, l *Lease, c *chunk) bool {
 	return l != nil && l.Kind() == KindWaiting && l.Flags&flagReady == 0 && l.Due() == t.At || c != nil && c.classDue(t) != nil
 }
+
+// FoldAll is the work budget with which Group.Fold runs to completion.
+const FoldAll = math.MaxInt
+
+// Fold applies to g all lease ends, due retries and expiries up to the current entry's time.
+func (gs *Set) Fold(g *Group) { g.Fold(gs.Stamp.Cluster, math.MaxInt) }
 
 // Fold processes the timed events up to now: expired leases, retries that became due, and expired messages. It handles roughly limit
 // events at most and returns the number handled. A command folds its group completely first, so results do not depend on when else

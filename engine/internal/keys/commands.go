@@ -11,6 +11,7 @@ import (
 	"tercet.dev/tercet/engine/internal/shard"
 	"tercet.dev/tercet/engine/internal/store"
 	"tercet.dev/tercet/internal/errs"
+	"tercet.dev/tercet/internal/feature"
 	"tercet.dev/tercet/internal/kv"
 	"tercet.dev/tercet/internal/limits"
 )
@@ -200,6 +201,33 @@ func (k Access) getDelString(c *proto.StringGetDel, res *proto.Result) error {
 	}
 	_, err := k.Delete(key)
 	return err
+}
+
+// Stats returns the number of keys and their expiry statistics as of the last applied entry.
+func Stats(ks *keyspace.State) proto.Keyspace {
+	ks.Mu.RLock()
+	defer ks.Mu.RUnlock()
+	defer ks.RecoverPageFault(nil)
+	if ks.Level >= feature.Level3 {
+		return keyspaceStats(ks)
+	}
+	k := proto.Keyspace{Keys: len(ks.Topics.ByName) + len(ks.Strings), Expiring: len(ks.ByExpiry), Expired: ks.Expired}
+	k.DBs[0] = proto.DatabaseSize{Keys: k.Keys, Expiring: k.Expiring}
+	looked, left := 0, 0.0
+	for _, name := range ks.ByExpiry { // map order is fine: this statistic does not affect replicated state
+		at := ks.Stamp.Cluster
+		if t := ks.Topics.ByName[name]; t != nil {
+			at = t.ExpireAt
+		} else if s := ks.Strings[name]; s != nil {
+			at = s.ExpireAt
+		}
+		left += float64(at - ks.Stamp.Cluster)
+		if looked++; looked == keyspace.SampleSize {
+			break
+		}
+	}
+	k.TTL = averageTTL(left, looked)
+	return k
 }
 
 // keyspaceStats is Stats from feature level 3 on.

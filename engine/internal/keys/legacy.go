@@ -9,36 +9,8 @@ import (
 	"tercet.dev/tercet/engine/internal/shard"
 	"tercet.dev/tercet/engine/internal/store"
 	"tercet.dev/tercet/internal/errs"
-	"tercet.dev/tercet/internal/feature"
 	"tercet.dev/tercet/internal/limits"
 )
-
-// Stats returns the number of keys and their expiry statistics as of the last applied entry.
-func Stats(ks *keyspace.State) proto.Keyspace {
-	ks.Mu.RLock()
-	defer ks.Mu.RUnlock()
-	defer ks.RecoverPageFault(nil)
-	if ks.Level >= feature.Level3 {
-		return keyspaceStats(ks)
-	}
-	k := proto.Keyspace{Keys: len(ks.Topics.ByName) + len(ks.Strings), Expiring: len(ks.ByExpiry), Expired: ks.Expired}
-	k.DBs[0] = proto.DatabaseSize{Keys: k.Keys, Expiring: k.Expiring}
-	looked, left := 0, 0.0
-	for _, name := range ks.ByExpiry { // map order is fine: this statistic does not affect replicated state
-		at := ks.Stamp.Cluster
-		if t := ks.Topics.ByName[name]; t != nil {
-			at = t.ExpireAt
-		} else if s := ks.Strings[name]; s != nil {
-			at = s.ExpireAt
-		}
-		left += float64(at - ks.Stamp.Cluster)
-		if looked++; looked == keyspace.SampleSize {
-			break
-		}
-	}
-	k.TTL = averageTTL(left, looked)
-	return k
-}
 
 // Delete applies DEL below feature level 3.
 func Delete(sh *shard.Shard, c *proto.KeyDelete, res *proto.Result) {

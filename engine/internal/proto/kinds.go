@@ -143,11 +143,11 @@ func DecodeCommand(cmd []byte) (Command, error) {
 	if err != nil {
 		return nil, err
 	}
-	return Kinds[k].DecodeAll(r)
+	return Kinds[k].decodeAll(r)
 }
 
-// DecodeAll decodes a body and checks that nothing follows it.
-func (k *kindInfo) DecodeAll(r Reader) (Command, error) {
+// decodeAll decodes a body and checks that nothing follows it.
+func (k *kindInfo) decodeAll(r Reader) (Command, error) {
 	c := k.Decode(&r)
 	if err := r.Err(); err != nil {
 		return nil, err
@@ -190,7 +190,7 @@ func Inspect(cmd []byte) (CommandInfo, error) {
 	if kind := &Kinds[k]; kind.inspect != nil {
 		info, err = kind.inspect(r)
 	} else {
-		_, err = kind.DecodeAll(r)
+		_, err = kind.decodeAll(r)
 		if kind.route >= byTopic {
 			info.Topic = r.Bytes()
 		}
@@ -211,7 +211,7 @@ func Decoded[S any, C Command](apply func(S, C, *Result) error) func(state S, r 
 	var none C
 	kind := &Kinds[none.Kind()]
 	return func(state S, r Reader, _ uint32, res *Result) error {
-		c, err := kind.DecodeAll(r)
+		c, err := kind.decodeAll(r)
 		if err != nil {
 			res.Code = errs.BadRequest
 			return nil

@@ -3,9 +3,196 @@ package proto
 import (
 	"encoding/binary"
 	"hash/crc32"
+	"time"
 
 	"tercet.dev/tercet/internal/codec"
 )
+
+// Flags of a message record.
+const (
+	RecordDelay      = 1 << 0
+	RecordKey        = 1 << 1
+	RecordDeployment = 1 << 2
+	recordHeaders    = 1 << 3
+	RecordFields     = 1 << 4 // the body holds Valkey field-value pairs
+	RecordLarge      = 1 << 5 // the body is a reference to the parts of a large message
+	RecordDefault    = 1 << 6 // the retention is the topic's default
+	recordKnownFlags = RecordDelay | RecordKey | RecordDeployment | recordHeaders | RecordFields | RecordLarge | RecordDefault
+)
+
+// RecordBytesMin is the size of the smallest record: size, flags, retention, content type length.
+const RecordBytesMin = 4
+
+// retentionLimit bounds retentions and delays, in seconds, so that adding them to a time cannot overflow.
+const retentionLimit = 1 << 33
+
+// AppendRecord appends the message's record, which is used both in commands and in storage: size, flags, retention, optional fields,
+// content type, headers, and the body as the remaining bytes.
+func AppendRecord(b []byte, m *NewMessage) []byte {
+	var flags byte
+	n := 1 + codec.UvarintLen(seconds(m.Retention))
+	if m.Delay > 0 {
+		flags |= RecordDelay
+		n += codec.UvarintLen(seconds(m.Delay))
+	}
+	if m.Key != "" {
+		flags |= RecordKey
+		n += codec.UvarintLen(uint64(len(m.Key))) + len(m.Key)
+	}
+	if m.Deployment != "" {
+		flags |= RecordDeployment
+		n += codec.UvarintLen(uint64(len(m.Deployment))) + len(m.Deployment)
+	}
+	if m.Fields != nil || m.Large != nil && m.Large.Fields {
+		flags |= RecordFields
+	}
+	n += codec.UvarintLen(uint64(len(m.ContentType))) + len(m.ContentType)
+	if len(m.Headers) > 0 {
+		flags |= recordHeaders
+		n += codec.UvarintLen(uint64(len(m.Headers)))
+		for _, h := range m.Headers {
+			n += codec.UvarintLen(uint64(len(h.Name))) + len(h.Name) + codec.UvarintLen(uint64(len(h.Value))) + len(h.Value)
+		}
+	}
+	if m.RetentionDefault {
+		flags |= RecordDefault
+	}
+	switch {
+	case m.Large != nil:
+		flags |= RecordLarge
+		n += m.Large.size()
+	case m.Fields != nil:
+		n += FieldsLen(m.Fields)
+	default:
+		n += len(m.Body)
+	}
+	b = binary.AppendUvarint(b, uint64(n))
+	b = append(b, flags)
+	b = binary.AppendUvarint(b, seconds(m.Retention))
+	if m.Delay > 0 {
+		b = binary.AppendUvarint(b, seconds(m.Delay))
+	}
+	if m.Key != "" {
+		b = codec.AppendBytes(b, m.Key)
+	}
+	if m.Deployment != "" {
+		b = codec.AppendBytes(b, m.Deployment)
+	}
+	b = codec.AppendBytes(b, m.ContentType)
+	if len(m.Headers) > 0 {
+		b = binary.AppendUvarint(b, uint64(len(m.Headers)))
+		for _, h := range m.Headers {
+			b = codec.AppendBytes(b, h.Name)
+			b = codec.AppendBytes(b, h.Value)
+		}
+	}
+	if m.Large != nil {
+		return m.Large.append(b)
+	}
+	if m.Fields != nil {
+		return AppendFields(b, m.Fields)
+	}
+	return append(b, m.Body...)
+}
+
+// Record is a parsed message record. Its slices point into the encoded bytes.
+type Record struct {
+	Flags       byte
+	Retention   uint64 // seconds, 0 for none
+	Delay       uint64 // seconds
+	Key         []byte
+	Deployment  []byte
+	contentType []byte
+	Headers     int    // number of headers
+	headerBytes []byte // the encoded headers, followed by the body
+	Body        []byte
+}
+
+// recordHead reads the flags and retention of the next record in r, and advances r past the record. rest holds the record's bytes
+// after the retention.
+func recordHead(r *Reader) (flags byte, retention uint64, rest Reader) {
+	rest = r.nested()
+	flags = rest.Byte()
+	retention = rest.UpTo(retentionLimit)
+	if rest.Failed || flags&^recordKnownFlags != 0 {
+		r.Fail()
+	}
+	return flags, retention, rest
+}
+
+// ParseRecord parses the next record in r. Headers are validated but left encoded.
+func ParseRecord(r *Reader, rec *Record) {
+	*rec = Record{}
+	var in Reader
+	rec.Flags, rec.Retention, in = recordHead(r)
+	if rec.Flags&RecordDelay != 0 {
+		rec.Delay = in.UpTo(retentionLimit)
+	}
+	if rec.Flags&RecordKey != 0 {
+		rec.Key = in.Bytes()
+	}
+	if rec.Flags&RecordDeployment != 0 {
+		rec.Deployment = in.Bytes()
+	}
+	rec.contentType = in.Bytes()
+	if rec.Flags&recordHeaders != 0 {
+		rec.Headers = in.Count(2)
+		rec.headerBytes = in.Rest
+		for range rec.Headers {
+			in.Bytes()
+			in.Bytes()
+		}
+	}
+	if in.Failed || rec.Flags&(RecordFields|RecordLarge) == RecordFields && !checkFields(in.Rest) {
+		r.Fail()
+		return
+	}
+	rec.Body = in.Rest
+	if rec.Flags&RecordLarge != 0 {
+		if _, ok := ParseLarge(rec.Body); !ok {
+			r.Fail()
+		}
+	}
+}
+
+func (rec *Record) message() NewMessage {
+	m := NewMessage{
+		ContentType: string(rec.contentType), Retention: time.Duration(rec.Retention) * time.Second,
+		Delay: time.Duration(rec.Delay) * time.Second, Key: string(rec.Key), Deployment: string(rec.Deployment), Body: rec.Body,
+	}
+	m.Headers = rec.decodeHeaders()
+	m.RetentionDefault = rec.Flags&RecordDefault != 0
+	switch {
+	case rec.Flags&RecordLarge != 0:
+		l := rec.Large(0)
+		m.Body, m.Large = nil, &l
+	case rec.Flags&RecordFields != 0:
+		m.Fields, m.Body = decodeFields(rec.Body), nil
+	}
+	return m
+}
+
+// Large decodes the reference to the parts in a record with RecordLarge. The parts of an XADD entry are stored under topic 0, because
+// the stream may not have existed when they were uploaded.
+func (rec *Record) Large(topic uint64) Large {
+	l, _ := ParseLarge(rec.Body)
+	if l.Fields = rec.Flags&RecordFields != 0; !l.Fields {
+		l.Topic = topic
+	}
+	return l
+}
+
+func (rec *Record) decodeHeaders() []Header {
+	if rec.Headers == 0 {
+		return nil
+	}
+	in := NewReader(rec.headerBytes)
+	out := make([]Header, rec.Headers)
+	for i := range out {
+		out[i] = Header{Name: in.Text(), Value: in.Text()}
+	}
+	return out
+}
 
 // RecordCopy receives a loaded record and rewrites it for the copy: without delay and key, and with
 // a new retention.

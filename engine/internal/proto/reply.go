@@ -4,7 +4,6 @@ import (
 	"slices"
 
 	"tercet.dev/tercet/internal/errs"
-	"tercet.dev/tercet/internal/kv"
 	"tercet.dev/tercet/internal/limits"
 )
 
@@ -116,11 +115,6 @@ func AnswerEntries(a *StreamAnswer) []*StreamEntry {
 		}
 	}
 	return out
-}
-
-// String returns the type name as TYPE reports it.
-func (k KeyType) String() string {
-	return kv.Kind(max(slices.Index(KeyTypes[:], k), 0)).String()
 }
 
 // AnswerBytes is the size at which a list of messages is truncated, so that an Answer fits in one frame.

@@ -216,17 +216,6 @@ func AppendStreamID(b []byte, id StreamID) []byte {
 	return binary.AppendUvarint(b, id.Seq)
 }
 
-// NextID returns the ID after id, or id itself if it is the maximum.
-func NextID(id StreamID) StreamID {
-	switch {
-	case id.Seq != math.MaxUint64:
-		return StreamID{Ms: id.Ms, Seq: id.Seq + 1}
-	case id.Ms != math.MaxUint64:
-		return StreamID{Ms: id.Ms + 1}
-	}
-	return id
-}
-
 // StreamID reads what AppendStreamID wrote.
 func (r *Reader) StreamID() StreamID { return StreamID{Ms: r.Uvarint(), Seq: r.Uvarint()} }
 

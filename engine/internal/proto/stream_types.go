@@ -4,6 +4,8 @@ import (
 	"math"
 	"slices"
 	"time"
+
+	"tercet.dev/tercet/internal/kv"
 )
 
 // The commands of the Valkey front end, which parses arguments and formats replies. The engine
@@ -709,6 +711,11 @@ type ParkedEntry struct {
 // KeyType is what a key holds.
 type KeyType uint8
 
+// String returns the type name as TYPE reports it.
+func (k KeyType) String() string {
+	return kv.Kind(max(slices.Index(KeyTypes[:], k), 0)).String()
+}
+
 // The types of keys.
 const (
 	KeyNone      KeyType = 0
@@ -900,6 +907,17 @@ func TrimCount(t *Trim, n uint64, all bool) uint64 {
 		n -= n % ApproxRun
 	}
 	return n
+}
+
+// NextID returns the ID after id, or id itself if it is the maximum.
+func NextID(id StreamID) StreamID {
+	switch {
+	case id.Seq != math.MaxUint64:
+		return StreamID{Ms: id.Ms, Seq: id.Seq + 1}
+	case id.Ms != math.MaxUint64:
+		return StreamID{Ms: id.Ms + 1}
+	}
+	return id
 }
 
 // PrevID returns the highest ID below id, or id itself for 0-0.

@@ -148,6 +148,13 @@ func Wrap(r Result) Result {
 	return r
 }
 
+// Halted reports whether the command had no effect and is left to the leader. If it is oversized, it needs a Transaction. Otherwise it
+// may be proposed again.
+func (r *Result) Halted() (halted, oversized bool) {
+	halted = r.Parked && r.Code == errs.Overloaded
+	return halted, halted && r.Count != 0
+}
+
 // StreamGuard is the condition under which a script's recorded stream commands have the results that the script saw, beyond the versions
 // of their keys. The zero value always holds, and its encoding is empty.
 //
@@ -204,11 +211,4 @@ func (r *Reader) StreamGuard() (g StreamGuard) {
 		r.Fail()
 	}
 	return g
-}
-
-// Halted reports whether the command had no effect and is left to the leader. If it is oversized, it needs a Transaction. Otherwise it
-// may be proposed again.
-func (r *Result) Halted() (halted, oversized bool) {
-	halted = r.Parked && r.Code == errs.Overloaded
-	return halted, halted && r.Count != 0
 }

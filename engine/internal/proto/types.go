@@ -174,6 +174,24 @@ type streamProbe struct {
 // ProbeOf returns the private fields of r.
 func ProbeOf(r *Receive) *streamProbe { return &r.probe }
 
+// Refs returns the groups that a receive waits on. Only a StreamReadGroup of several streams has more than one.
+func (r *Receive) Refs() []GroupRef {
+	refs := []GroupRef{{Topic: r.Topic, Group: r.Group, Deployment: r.Deployment}}
+	for _, topic := range r.probe.Others {
+		refs = append(refs, GroupRef{Topic: topic, Group: r.Group})
+	}
+	return refs
+}
+
+// Bound returns the receive's own concurrency limit: 0 for none, or -1 for a StreamReadGroup, which ignores such limits. Waiters with the
+// same group, deployment and Bound become ready at the same time.
+func (r *Receive) Bound() int {
+	if r.probe.Consumer != "" {
+		return -1
+	}
+	return r.MaxConcurrency
+}
+
 // ReceiveID leases one message by its ID.
 type ReceiveID struct {
 	Topic, Group   string
@@ -417,6 +435,14 @@ type Effects struct {
 	Waits func(GroupRef) bool
 }
 
+// ResetEffects empties fx and keeps its slices for reuse.
+func ResetEffects(fx *Effects) {
+	fx.Deliverable, fx.Due = fx.Deliverable[:0], fx.Due[:0]
+	fx.Appended, fx.Keys, fx.Documents = fx.Appended[:0], fx.Keys[:0], fx.Documents[:0]
+	fx.Unused, fx.Flushed = fx.Unused[:0], 0
+	fx.Topics, fx.InSync, fx.Configuration = false, false, false
+}
+
 // GroupRef names a group and, for receives that name one, the deployment they wait for.
 type GroupRef struct{ Topic, Group, Deployment string }
 
@@ -441,30 +467,4 @@ type InSync struct {
 type Member struct {
 	ID    NodeID
 	Voter bool
-}
-
-// Refs returns the groups that a receive waits on. Only a StreamReadGroup of several streams has more than one.
-func (r *Receive) Refs() []GroupRef {
-	refs := []GroupRef{{Topic: r.Topic, Group: r.Group, Deployment: r.Deployment}}
-	for _, topic := range r.probe.Others {
-		refs = append(refs, GroupRef{Topic: topic, Group: r.Group})
-	}
-	return refs
-}
-
-// Bound returns the receive's own concurrency limit: 0 for none, or -1 for a StreamReadGroup, which ignores such limits. Waiters with the
-// same group, deployment and Bound become ready at the same time.
-func (r *Receive) Bound() int {
-	if r.probe.Consumer != "" {
-		return -1
-	}
-	return r.MaxConcurrency
-}
-
-// ResetEffects empties fx and keeps its slices for reuse.
-func ResetEffects(fx *Effects) {
-	fx.Deliverable, fx.Due = fx.Deliverable[:0], fx.Due[:0]
-	fx.Appended, fx.Keys, fx.Documents = fx.Appended[:0], fx.Keys[:0], fx.Documents[:0]
-	fx.Unused, fx.Flushed = fx.Unused[:0], 0
-	fx.Topics, fx.InSync, fx.Configuration = false, false, false
 }

@@ -4,14 +4,12 @@ import (
 	"cmp"
 	"encoding/binary"
 	"errors"
-	"math"
 	"math/rand/v2"
 	"sync"
 	"sync/atomic"
 
 	"tercet.dev/tercet/engine/internal/apply"
 	"tercet.dev/tercet/engine/internal/proto"
-	"tercet.dev/tercet/engine/internal/rowbuf"
 	"tercet.dev/tercet/engine/internal/shard"
 	"tercet.dev/tercet/internal/codec"
 	"tercet.dev/tercet/internal/errs"
@@ -76,32 +74,6 @@ var (
 // writeBuffers pools the buffers for ScriptEffects.Writes.
 var writeBuffers = sync.Pool{New: func() any { return new([]byte) }}
 
-// Speculate starts a speculation at now, or at the last entry's time if that is later. With a nil txn its writes are replicated as
-// commands, otherwise as rows. The caller must close it.
-func (h *Host) Speculate(now proto.Stamp, txn *Transaction) *Speculation {
-	sh := h.Sh
-	s := &Speculation{sh: sh, host: h, txn: txn, closed: make(chan struct{}), keys: map[string]bool{}, streamState: speculatedStreams{names: map[string]bool{}}}
-	s.effects.Writes = (*writeBuffers.Get().(*[]byte))[:0]
-	sh.Mu.RLock()
-	defer sh.Mu.RUnlock()
-	s.now = proto.Stamp{Cluster: max(now.Cluster, sh.Stamp.Cluster), Wall: max(now.Wall, sh.Stamp.Wall)}
-	s.overlay = kv.Keyspace{Streams: (*forkStreams)(s), Now: s.now.Cluster, Wall: s.now.Wall, Version: math.MaxInt64,
-		Room: speculationReplyBytes, OnRead: s.read, OnChange: s.changed, Level: sh.Level, InScript: true}
-	s.overlay.Streams = &streamRecorder{s, s.overlay.Streams}
-	applied := &rowbuf.Guarded{Lock: s.lock, Unlock: s.unlock}
-	if txn == nil {
-		s.rows = kv.NewScratch(applied)
-		s.overlay.Rows = s.rows
-	} else {
-		s.holding = true
-		txn.start(s, applied)
-		s.holding = false
-	}
-	s.hash = sh.Keyspace.Rows.Hash
-	h.open.Store(s)
-	return s
-}
-
 // speculationReplyBytes bounds the reply to one command of a speculation that is not a Transaction.
 const speculationReplyBytes = 64 << 20
 
@@ -150,26 +122,6 @@ func (s *Speculation) Close() {
 	writes := s.effects.Writes
 	s.effects.Writes = nil
 	writeBuffers.Put(&writes)
-}
-
-// Invalidate marks the speculation stale if fx changes anything that it has read. A nil fx means that everything changed. The caller holds
-// the engine's lock.
-func (h *Host) Invalidate(fx *proto.Effects) {
-	s := h.open.Load()
-	if s == nil {
-		return
-	}
-	if s.stale = s.stale || fx == nil || fx.Flushed != 0 || s.streamState.outdated(); s.stale {
-		return
-	}
-	for _, names := range [...][]string{fx.Keys, fx.Appended} {
-		for _, name := range names {
-			if _, read := s.keys[name]; read {
-				s.stale = true
-				return
-			}
-		}
-	}
 }
 
 // Now returns the time at which the commands run.
@@ -395,20 +347,4 @@ func replicated(args [][]byte, reply *kv.Value) [][]byte {
 		args = append(args, reply.Items[i].Bytes)
 	}
 	return args
-}
-
-// Host starts speculations on a shard, and tells the open one what later entries change.
-type Host struct {
-	Sh   *shard.Shard
-	open atomic.Pointer[Speculation]
-}
-
-// AwaitEarlier waits for the open transaction if it began before cluster time at, and reports whether it did.
-func (h *Host) AwaitEarlier(at int64) bool {
-	s := h.open.Load()
-	if s == nil || s.txn == nil || at <= s.now.Cluster {
-		return false
-	}
-	<-s.closed
-	return true
 }

@@ -73,14 +73,6 @@ const (
 	inlineResultBytes = 192 << 10
 )
 
-// BeginTransaction starts a speculation whose writes are replicated as rows. The caller closes it once its commit has been applied or given
-// up.
-func (h *Host) BeginTransaction(now proto.Stamp) *Transaction {
-	t := &Transaction{budget: kv.Budget{Command: limits.CommandWorkMax}, sweeper: kv.IdleSweeper()}
-	h.Speculate(now, t)
-	return t
-}
-
 func (t *Transaction) start(s *Speculation, applied kv.RowReader) {
 	t.Speculation = s
 	t.delta, s.err = kv.NewTransaction(applied)

@@ -101,17 +101,6 @@ func New(c Config) *Store {
 // Key returns the key of a row.
 func (st *Store) Key(kind byte, parts ...uint64) []byte { return st.Layout.Key(kind, parts...) }
 
-// ForkReads records what the result of a script's stream command depends on, apart from the versions of topics and groups.
-type ForkReads struct {
-	Now int64 // cluster time of the command
-	// Values lists the command's keys that hold a non-stream type.
-	Values []string
-	// Until is the cluster time at which the result may become invalid, because a message that it used expires or runs out of deliveries.
-	Until int64
-	// Observed counts the pending entries that the command has looked at.
-	Observed int
-}
-
 // CurrentLevel returns the feature level as of the last entry. It takes no lock.
 func (st *Store) CurrentLevel() uint32 { return st.levelSeen.Load() }
 
@@ -123,11 +112,40 @@ func (st *Store) DurableMeta() proto.Meta {
 	return proto.Meta{}
 }
 
+// ForkReads records what the result of a script's stream command depends on, apart from the versions of topics and groups.
+type ForkReads struct {
+	Now int64 // cluster time of the command
+	// Values lists the command's keys that hold a non-stream type.
+	Values []string
+	// Until is the cluster time at which the result may become invalid, because a message that it used expires or runs out of deliveries.
+	Until int64
+	// Observed counts the pending entries that the command has looked at.
+	Observed int
+}
+
+// DependOn notes a cluster time at which the result of the running command changes.
+func (f *ForkReads) DependOn(at int64) {
+	if at > f.Now {
+		f.Until = min(f.Until, at)
+	}
+}
+
+// BufferBytes is the size of the write buffer at which Apply waits for a checkpoint. NeedsCheckpoint asks for one much earlier.
+const BufferBytes = 96 << 20
+
 const (
 	// ResidentSlots is the default budget of resident slots, on top of one for each live lease: about 65 MiB with their heap items.
 	ResidentSlots = 1 << 19
 	// ChunkOverhead is the fixed memory cost of a resident chunk, measured in slots.
 	ChunkOverhead = 4
+)
+
+// A chunk of unacknowledged messages covers 1<<ChunkShift consecutive offsets, like a chunk of removal marks. From feature level 3 it
+// covers only 1<<PageShift, because chunks are the unit of paging and each retry that comes due out of order reads and writes one.
+const (
+	ChunkShift = 12
+	ChunkMask  = 1<<ChunkShift - 1
+	PageShift  = 9
 )
 
 // The minimum intervals between a durable checkpoint and one made to reclaim space, in milliseconds of cluster time.
@@ -139,21 +157,3 @@ const (
 	// ReclaimPressureEvery is the interval under disk pressure, when checkpoints are made unconditionally.
 	ReclaimPressureEvery = 4_000
 )
-
-// A chunk of unacknowledged messages covers 1<<ChunkShift consecutive offsets, like a chunk of removal marks. From feature level 3 it
-// covers only 1<<PageShift, because chunks are the unit of paging and each retry that comes due out of order reads and writes one.
-const (
-	ChunkShift = 12
-	ChunkMask  = 1<<ChunkShift - 1
-	PageShift  = 9
-)
-
-// DependOn notes a cluster time at which the result of the running command changes.
-func (f *ForkReads) DependOn(at int64) {
-	if at > f.Now {
-		f.Until = min(f.Until, at)
-	}
-}
-
-// BufferBytes is the size of the write buffer at which Apply waits for a checkpoint. NeedsCheckpoint asks for one much earlier.
-const BufferBytes = 96 << 20

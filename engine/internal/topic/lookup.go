@@ -557,11 +557,3 @@ func (ts *Set) StreamEntry(b *block.Block, i uint32) proto.StreamEntry {
 	}
 	return s
 }
-
-// ByNameAt returns the topic of that name that exists at now.
-func (ts *Set) ByNameAt(name string, now int64) *Topic {
-	if t := ts.ByName[name]; t != nil && (t.ExpireAt == 0 || t.ExpireAt > now) {
-		return t
-	}
-	return nil
-}

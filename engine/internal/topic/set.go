@@ -115,3 +115,11 @@ func (ts *Set) Has(name string) bool {
 	defer ts.Mu.RUnlock()
 	return ts.ByName[name] != nil
 }
+
+// ByNameAt returns the topic of that name that exists at now.
+func (ts *Set) ByNameAt(name string, now int64) *Topic {
+	if t := ts.ByName[name]; t != nil && (t.ExpireAt == 0 || t.ExpireAt > now) {
+		return t
+	}
+	return nil
+}

@@ -10,15 +10,12 @@ import (
 
 	"github.com/cockroachdb/pebble/v2"
 
-	"tercet.dev/tercet/engine/internal/delay"
 	"tercet.dev/tercet/engine/internal/group"
 	"tercet.dev/tercet/engine/internal/order"
 	"tercet.dev/tercet/engine/internal/pack"
 	"tercet.dev/tercet/engine/internal/proto"
-	"tercet.dev/tercet/engine/internal/rowbuf"
 	"tercet.dev/tercet/engine/internal/store"
 	"tercet.dev/tercet/engine/internal/topic"
-	"tercet.dev/tercet/internal/codec"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/feature"
 	"tercet.dev/tercet/internal/limits"
@@ -340,64 +337,6 @@ func parseUpload(id uint64, row []byte) (*Upload, error) {
 	return u, r.Err()
 }
 
-// Set is the store.StatePart of the uploads.
-type Set struct {
-	*store.Store
-	Topics *topic.Set
-	Delays *delay.Set
-
-	// ByID holds the uploads in progress.
-	ByID           map[uint64]*Upload
-	removedUploads []uint64
-	DeadParts      []deadParts
-	// Staged is the upload that holds the rows of a large transaction. It is replicated from feature level 4.
-	Staged StagedRows
-	// NewParts and NewLarge are the parts and large messages that the entry being applied has added.
-	NewParts []Part
-	NewLarge []NewLarge
-}
-
-// Reset forgets all uploads and the staged transaction.
-func (us *Set) Reset() {
-	us.ByID, us.removedUploads, us.DeadParts, us.Staged = make(map[uint64]*Upload), nil, nil, StagedRows{}
-}
-
-// Load reads the open uploads of the last checkpoint.
-func (us *Set) Load(scan store.ScanFunc) error {
-	return scan(store.RowUpload, func(key, row []byte) (err error) {
-		id, _ := store.KeyPart(key, 0)
-		us.ByID[id], err = parseUpload(id, row)
-		return err
-	})
-}
-
-// Save writes the changed uploads, and deletes the ended ones and the parts that are no longer needed.
-func (us *Set) Save(w *store.CheckpointWriter) {
-	for _, id := range us.removedUploads {
-		w.Delete(store.RowUpload, id)
-	}
-	for _, d := range us.DeadParts {
-		_ = w.Batch.DeleteRange(w.Keys.Key(store.RowPart, d.topic, d.from), w.Keys.Key(store.RowPart, d.topic, d.to), nil)
-	}
-	us.removedUploads, us.DeadParts = nil, nil
-	for _, id := range order.SortedKeys(us.ByID) {
-		if u := us.ByID[id]; u.Dirty {
-			u.Dirty = false
-			w.Put(u.appendRow(nil), store.RowUpload, id)
-		}
-	}
-}
-
-// AppendHash appends the rows of all open uploads, in order of ID.
-func (us *Set) AppendHash(b []byte) []byte {
-	b = binary.AppendUvarint(b, uint64(len(us.ByID)))
-	for _, id := range order.SortedKeys(us.ByID) {
-		b = binary.AppendUvarint(b, id)
-		b = codec.AppendBytes(b, us.ByID[id].appendRow(nil))
-	}
-	return b
-}
-
 // SweepLarge removes the parts of messages that have expired.
 func (us *Set) SweepLarge(batch *pebble.Batch, upto int64) error {
 	from, to := us.Key(store.RowLargeExpiry, uint64(us.Swept)), us.Key(store.RowLargeExpiry, uint64(upto)+1)
@@ -440,46 +379,6 @@ func (us *Set) AbortUpload(id uint64) {
 	if u := us.ByID[id]; u != nil {
 		us.EndUpload(u, true)
 	}
-}
-
-// StagedRows is the delta of a large transaction that has not committed. The upload is its durable form.
-type StagedRows struct {
-	Upload uint64
-	Delta  *rowbuf.Staged
-}
-
-// add must be called for each part of every upload.
-func (s *StagedRows) add(upload uint64, part []byte) {
-	if upload == s.Upload {
-		s.Delta.Add(part)
-	}
-}
-
-// end must be called when any upload ends.
-func (s *StagedRows) end(upload uint64) {
-	if upload == s.Upload {
-		*s = StagedRows{}
-	}
-}
-
-// LoadStagedRows rebuilds the delta from the upload's checkpointed parts.
-func (us *Set) LoadStagedRows(upload uint64) error {
-	u := us.ByID[upload]
-	if u == nil {
-		return nil
-	}
-	us.Staged = StagedRows{upload, rowbuf.NewStaged()}
-	for number := range u.Parts {
-		part, err := us.readPart(0, upload, number, false)
-		if err != nil {
-			return err
-		}
-		if part == nil {
-			return fmt.Errorf("part %d of upload %d is missing: %w", number, upload, proto.ErrMalformed)
-		}
-		us.Staged.Delta.Add(part)
-	}
-	return nil
 }
 
 // ReadUpload returns the first size bytes of an upload without a topic, or fewer if a checkpoint has deleted it.

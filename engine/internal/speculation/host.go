@@ -1,0 +1,82 @@
+package speculation
+
+import (
+	"math"
+	"sync/atomic"
+
+	"tercet.dev/tercet/engine/internal/proto"
+	"tercet.dev/tercet/engine/internal/rowbuf"
+	"tercet.dev/tercet/engine/internal/shard"
+	"tercet.dev/tercet/internal/kv"
+	"tercet.dev/tercet/internal/limits"
+)
+
+// Host starts speculations on a shard, and tells the open one what later entries change.
+type Host struct {
+	Sh   *shard.Shard
+	open atomic.Pointer[Speculation]
+}
+
+// Speculate starts a speculation at now, or at the last entry's time if that is later. With a nil txn its writes are replicated as
+// commands, otherwise as rows. The caller must close it.
+func (h *Host) Speculate(now proto.Stamp, txn *Transaction) *Speculation {
+	sh := h.Sh
+	s := &Speculation{sh: sh, host: h, txn: txn, closed: make(chan struct{}), keys: map[string]bool{}, streamState: speculatedStreams{names: map[string]bool{}}}
+	s.effects.Writes = (*writeBuffers.Get().(*[]byte))[:0]
+	sh.Mu.RLock()
+	defer sh.Mu.RUnlock()
+	s.now = proto.Stamp{Cluster: max(now.Cluster, sh.Stamp.Cluster), Wall: max(now.Wall, sh.Stamp.Wall)}
+	s.overlay = kv.Keyspace{Streams: (*forkStreams)(s), Now: s.now.Cluster, Wall: s.now.Wall, Version: math.MaxInt64,
+		Room: speculationReplyBytes, OnRead: s.read, OnChange: s.changed, Level: sh.Level, InScript: true}
+	s.overlay.Streams = &streamRecorder{s, s.overlay.Streams}
+	applied := &rowbuf.Guarded{Lock: s.lock, Unlock: s.unlock}
+	if txn == nil {
+		s.rows = kv.NewScratch(applied)
+		s.overlay.Rows = s.rows
+	} else {
+		s.holding = true
+		txn.start(s, applied)
+		s.holding = false
+	}
+	s.hash = sh.Keyspace.Rows.Hash
+	h.open.Store(s)
+	return s
+}
+
+// BeginTransaction starts a speculation whose writes are replicated as rows. The caller closes it once its commit has been applied or given
+// up.
+func (h *Host) BeginTransaction(now proto.Stamp) *Transaction {
+	t := &Transaction{budget: kv.Budget{Command: limits.CommandWorkMax}, sweeper: kv.IdleSweeper()}
+	h.Speculate(now, t)
+	return t
+}
+
+// Invalidate marks the speculation stale if fx changes anything that it has read. A nil fx means that everything changed. The caller holds
+// the engine's lock.
+func (h *Host) Invalidate(fx *proto.Effects) {
+	s := h.open.Load()
+	if s == nil {
+		return
+	}
+	if s.stale = s.stale || fx == nil || fx.Flushed != 0 || s.streamState.outdated(); s.stale {
+		return
+	}
+	for _, names := range [...][]string{fx.Keys, fx.Appended} {
+		for _, name := range names {
+			if _, read := s.keys[name]; read {
+				s.stale = true
+				return
+			}
+		}
+	}
+}
+
+// AwaitEarlier waits for the open transaction if it began before cluster time at, and reports whether it did.
+func (h *Host) AwaitEarlier(at int64) bool {
+	s := h.open.Load()
+	if s == nil || s.txn == nil || at <= s.now.Cluster {
+		return false
+	}
+	<-s.closed
+	return true
+}
