@@ -7,12 +7,12 @@ import (
 	"io"
 	"io/fs"
 	"maps"
-	"net/http"
-	"os"
 	"path/filepath"
 	"slices"
-	"strings"
+	"syscall"
 	"time"
+
+	"tercet.dev/tercet/internal/launch"
 )
 
 // The campaigns are long runs that end in one figure: what a backlog costs, what acknowledged messages before the
@@ -108,7 +108,7 @@ func restart(ctx context.Context, s *Subject, n SubjectNode) (time.Duration, err
 	ctx, cancel := context.WithTimeout(ctx, restartPatience)
 	defer cancel()
 	old := s.Pids()[n.ID]
-	if err := signalProcess(old, os.Kill); err != nil {
+	if err := signalProcess(old, syscall.SIGKILL); err != nil {
 		return 0, err
 	}
 	var started time.Time
@@ -116,24 +116,11 @@ func restart(ctx context.Context, s *Subject, n SubjectNode) (time.Duration, err
 		if pid := s.Pids()[n.ID]; started.IsZero() && pid != 0 && pid != old {
 			started = time.Now()
 		}
-		if !started.IsZero() && ready(ctx, n.HTTP) {
+		if !started.IsZero() && launch.Default.Ready(ctx, "http://"+n.HTTP) == nil {
 			return time.Since(started), nil
 		}
 	}
 	return 0, fmt.Errorf("server %s is not ready again: %w", n.ID, ctx.Err())
-}
-
-func ready(ctx context.Context, addr string) bool {
-	req, err := http.NewRequestWithContext(ctx, http.MethodGet, "http://"+addr+"/readyz", nil)
-	if err != nil {
-		return false
-	}
-	resp, err := administration.Do(req)
-	if err != nil {
-		return false
-	}
-	resp.Body.Close()
-	return resp.StatusCode == http.StatusOK
 }
 
 // DiskUsage is the space that the files below dir take, as du counts it.
@@ -155,13 +142,8 @@ func DiskUsage(dir string) (sum int64, err error) {
 
 // Text writes the report for people.
 func (r *BacklogReport) Text(w io.Writer) error {
-	var b strings.Builder
-	row := func(name, format string, args ...any) {
-		fmt.Fprintf(&b, "%-10s  "+format+"\n", append([]any{name}, args...)...)
-	}
-	if r.Command != "" {
-		row("command", "%s", r.Command)
-	}
+	b := newTable(r.Command)
+	row := b.row
 	row("filled", "%s messages of %s in %s, %s a second", FormatCount(float64(r.Workload.Messages)),
 		FormatBytes(int64(r.Workload.Size)), r.FilledIn.Round(time.Millisecond), FormatCount(r.MessagesPerSecond))
 	for _, n := range r.Nodes {
@@ -291,13 +273,8 @@ func (t *roundTrip) close() {
 
 // Text writes the report for people.
 func (r *DrainedReport) Text(w io.Writer) error {
-	var b strings.Builder
-	row := func(name, format string, args ...any) {
-		fmt.Fprintf(&b, "%-10s  "+format+"\n", append([]any{name}, args...)...)
-	}
-	if r.Command != "" {
-		row("command", "%s", r.Command)
-	}
+	b := newTable(r.Command)
+	row := b.row
 	row("filled", "%s messages of %s at %s a second, acknowledged at %s a second", FormatCount(float64(r.Workload.Messages)),
 		FormatBytes(int64(r.Workload.Size)), FormatCount(r.FillPerSecond), FormatCount(r.DrainPerSecond))
 	row("drained", "receive %s", latencies(r.Drained))
@@ -368,13 +345,8 @@ func Expiry(ctx context.Context, s *Subject, w Workload, wait time.Duration, pro
 
 // Text writes the report for people.
 func (r *ExpiryReport) Text(w io.Writer) error {
-	var b strings.Builder
-	row := func(name, format string, args ...any) {
-		fmt.Fprintf(&b, "%-10s  "+format+"\n", append([]any{name}, args...)...)
-	}
-	if r.Command != "" {
-		row("command", "%s", r.Command)
-	}
+	b := newTable(r.Command)
+	row := b.row
 	row("published", "%s in %s, %s/s, retention %s", FormatBytes(r.Payload), r.FilledIn.Round(time.Millisecond),
 		FormatBytes(int64(r.BytesPerSecond)), r.Workload.Retention)
 	for _, id := range slices.Sorted(maps.Keys(r.End)) {

@@ -5,10 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"maps"
-	"os"
 	"slices"
-	"strings"
 	"sync"
 	"time"
 
@@ -29,10 +26,11 @@ const (
 	PauseLeader Disruption = "pause-leader"
 )
 
+var disruptionFaults = map[Disruption]FaultKind{KillLeader: FaultKill, KillFollower: FaultKill, TermLeader: faultTerminate, PauseLeader: FaultPause}
+
 // ParseDisruption checks a disruption's name.
 func ParseDisruption(s string) (Disruption, error) {
-	switch d := Disruption(s); d {
-	case KillLeader, KillFollower, TermLeader, PauseLeader:
+	if d := Disruption(s); disruptionFaults[d] != "" {
 		return d, nil
 	}
 	return "", fmt.Errorf("%q: want %s, %s, %s or %s", s, KillLeader, KillFollower, TermLeader, PauseLeader)
@@ -89,27 +87,14 @@ type TimelineStep struct {
 	Longest time.Duration `json:"longest"`
 }
 
-// signaller sends signals to processes; it is replaced in tests.
-type signaller func(pid int, s os.Signal) error
-
-func signalProcess(pid int, s os.Signal) error {
-	p, err := os.FindProcess(pid)
-	if err != nil {
-		return err
-	}
-	return p.Signal(s)
-}
-
 // Disrupt publishes stamped messages to all servers, does d to one of them halfway, and accounts for every message
 // afterwards. The servers are expected to be started again by whoever started them.
 func Disrupt(ctx context.Context, s *Subject, w Workload, d Disruption) (*DisruptReport, error) {
-	w.Stamped, w.Batch, w.Consumers = true, 1, 0
-	if err := w.Validate(); err != nil {
+	load, err := newFaultLoad(s, w)
+	if err != nil {
 		return nil, err
 	}
-	if s.Pids == nil {
-		return nil, errors.New("the bench disrupts only servers that it started")
-	}
+	w = load.Workload
 	cluster, err := s.waitLeader(ctx)
 	if err != nil {
 		return nil, err
@@ -130,33 +115,9 @@ func Disrupt(ctx context.Context, s *Subject, w Workload, d Disruption) (*Disrup
 		return nil, fmt.Errorf("the leader %s is none of the servers", r.Victim)
 	}
 
-	ledger := NewLedger()
 	watch := newGapWatch(len(s.Nodes), victim)
-	driver := &HTTPDriver{Addrs: s.httpAddrs(), Workload: w, Timeout: disruptedTimeout}
-	if err := driver.Prepare(); err != nil {
-		return nil, err
-	}
-	disrupted := make(chan error, 1)
-	ctx, cancel := context.WithCancel(ctx)
-	defer cancel()
-	_, err = Run(ctx, w, driver, Hooks{
-		Begin: func() {
-			go func() {
-				pause(ctx, w.Duration/3)
-				disrupted <- disrupt(ctx, s, d, r.Victim, watch, signalProcess)
-			}()
-		},
-		Published: func(i int, ack Ack, err error) {
-			watch.published(i, time.Now(), err)
-			if err == nil {
-				ledger.Acknowledged(ack.Stamp)
-			}
-		},
-	})
-	if err != nil {
-		return nil, err
-	}
-	if err := <-disrupted; err != nil {
+	hooks := Hooks{Published: func(i int, _ Ack, err error) { watch.published(i, time.Now(), err) }}
+	if _, err := load.run(ctx, hooks, func(ctx context.Context) error { return disrupt(ctx, s, w.Duration/3, d, r.Victim, watch) }); err != nil {
 		return nil, err
 	}
 	ended := time.Now()
@@ -171,37 +132,25 @@ func Disrupt(ctx context.Context, s *Subject, w Workload, d Disruption) (*Disrup
 		}
 	}
 	r.NewLeader = after.Leader
-	if err := account(ctx, s, w, "account", ledger); err != nil {
+	if err := account(ctx, s, w, "account", load.ledger); err != nil {
 		return r, err
 	}
-	r.Balance = ledger.Balance()
+	r.Balance = load.ledger.Balance()
 	r.StateHashes, r.Equal = s.stateHashes(ctx)
 	return r, nil
 }
 
-// disrupt does it to the victim and ends it.
-func disrupt(ctx context.Context, s *Subject, d Disruption, victim string, watch *gapWatch, send signaller) error {
-	if err := ctx.Err(); err != nil {
-		return err
+// disrupt waits for the delay and then injects d into the victim.
+func disrupt(ctx context.Context, s *Subject, delay time.Duration, d Disruption, victim string, watch *gapWatch) error {
+	if pause(ctx, delay); ctx.Err() != nil {
+		return ctx.Err()
 	}
-	pid := s.Pids()[victim]
-	if pid == 0 {
-		return fmt.Errorf("server %s does not run", victim)
+	pids := s.Pids()
+	if pids[victim] == 0 {
+		return fmt.Errorf("node %s is not running", victim)
 	}
 	watch.disrupt(time.Now())
-	switch d {
-	case KillLeader, KillFollower:
-		return send(pid, os.Kill)
-	case TermLeader:
-		return send(pid, terminate)
-	case PauseLeader:
-		if err := send(pid, stopProcess); err != nil {
-			return err
-		}
-		pause(ctx, pauseTime)
-		return send(pid, continueProcess)
-	}
-	return fmt.Errorf("disruption %q", d)
+	return inject(ctx, FaultDone{Kind: disruptionFaults[d], Victims: []string{victim}, For: pauseTime}, pids, nil)
 }
 
 // gapWatch finds the longest time without an acknowledgement. Publishers whose first server is the victim are kept
@@ -378,17 +327,9 @@ func (s *Subject) stateHashes(ctx context.Context) (hashes map[string]string, eq
 
 // Text writes the report for people.
 func (r *DisruptReport) Text(w io.Writer) error {
-	var b strings.Builder
-	row := func(name, format string, args ...any) {
-		fmt.Fprintf(&b, "%-10s  "+format+"\n", append([]any{name}, args...)...)
-	}
-	if r.Command != "" {
-		row("command", "%s", r.Command)
-	}
-	m := r.Machine
-	row("machine", "%d × %s, Linux %s, %s; %s", m.CPUs, m.CPU, m.Kernel, m.Filesystem, r.At.UTC().Format(time.RFC3339))
-	row("load", "%d publishers via http on all servers, %s each, for %s", r.Workload.Publishers, FormatBytes(int64(r.Workload.Size)),
-		r.Workload.Duration)
+	b := newTable(r.Command)
+	row := b.row
+	b.setup(r.Machine, r.At, r.Workload)
 	row("done", "%s, to %s; leader before %s, after %s", r.Disruption, r.Victim, r.Leader, r.NewLeader)
 	row("gap", "%d ms without an acknowledgement by the other servers (before it %d ms)", r.Gap.Milliseconds(),
 		r.GapBefore.Milliseconds())
@@ -405,17 +346,8 @@ func (r *DisruptReport) Text(w io.Writer) error {
 	} else {
 		row("in sync", "not all zones, "+inSyncPatience.String()+" after the load ended")
 	}
-	row("account", "%s acknowledged, lost=%d, %d duplicates, %d found without an acknowledgement",
-		FormatCount(float64(r.Balance.Acknowledged)), r.Balance.Lost, r.Balance.Duplicates, r.Balance.Unacknowledged)
-	agree := "agree"
-	if !r.Equal {
-		agree = "do not agree"
-	}
-	var hashes []string
-	for _, id := range slices.Sorted(maps.Keys(r.StateHashes)) {
-		hashes = append(hashes, id+" "+r.StateHashes[id])
-	}
-	row("replicas", "%s: %s", agree, strings.Join(hashes, ", "))
+	b.balance("account", r.Balance)
+	b.replicas(r.StateHashes, r.Equal)
 	_, err := io.WriteString(w, b.String())
 	return err
 }

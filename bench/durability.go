@@ -7,7 +7,6 @@ import (
 	"io"
 	"maps"
 	"math/rand/v2"
-	"os"
 	"slices"
 	"strings"
 	"sync"
@@ -124,45 +123,24 @@ const (
 // Durability publishes under faults and then accounts for every message: through the healed cluster, and in each zone
 // alone. The servers are expected to be started again by whoever started them, once their volumes are back.
 func Durability(ctx context.Context, s *Subject, p DurabilityPlan) (*DurabilityReport, error) {
-	w := p.Workload
-	w.Stamped, w.Batch, w.Consumers = true, 1, 0
-	if err := w.Validate(); err != nil {
-		return nil, err
-	}
-	if s.Pids == nil {
-		return nil, errors.New("the bench breaks only servers that it started")
-	}
-	r := &DurabilityReport{At: time.Now(), Machine: ThisMachine(s.Dir), Workload: w, Seed: p.Seed, Failed: map[string]int64{}}
-	ledger, watch := NewLedger(), &silence{from: unavailableFrom}
-	driver := &HTTPDriver{Addrs: s.httpAddrs(), Workload: w, Timeout: disruptedTimeout}
-	if err := driver.Prepare(); err != nil {
-		return nil, err
-	}
-	ctx, cancel := context.WithCancel(ctx)
-	defer cancel()
-	loading, stop := context.WithCancel(ctx)
-	faults := make(chan error, 1)
-	var result *Result
-	var err error
-	result, err = Run(ctx, w, driver, Hooks{
-		Progress: p.Progress,
-		Begin: func() {
-			began := time.Now()
-			go func() { faults <- p.breakAll(loading, s, began, r) }()
-		},
-		End: stop,
-		Published: func(_ int, ack Ack, err error) {
-			if err == nil {
-				watch.acknowledged(time.Now())
-				ledger.Acknowledged(ack.Stamp)
-			}
-		},
-	})
-	stop()
+	load, err := newFaultLoad(s, p.Workload)
 	if err != nil {
 		return nil, err
 	}
-	if err := <-faults; err != nil {
+	w, ledger, watch := load.Workload, load.ledger, &silence{from: unavailableFrom}
+	r := &DurabilityReport{At: time.Now(), Machine: ThisMachine(s.Dir), Workload: w, Seed: p.Seed}
+	loading, stop := context.WithCancel(ctx)
+	defer stop()
+	result, err := load.run(ctx, Hooks{
+		Progress: p.Progress,
+		End:      stop,
+		Published: func(_ int, _ Ack, err error) {
+			if err == nil {
+				watch.acknowledged(time.Now())
+			}
+		},
+	}, func(context.Context) error { return p.breakAll(loading, s, time.Now(), r) })
+	if err != nil {
 		return nil, err
 	}
 	r.Failed = result.Failed
@@ -227,7 +205,7 @@ func (p *DurabilityPlan) breakAll(ctx context.Context, s *Subject, began time.Ti
 			continue
 		}
 		p.notice("%s: %s of %s", f.At.Round(100*time.Millisecond), f.Kind, strings.Join(f.Victims, ", "))
-		if err := p.carryOut(ctx, f, pids); err != nil {
+		if err := inject(ctx, f, pids, p.Volumes); err != nil {
 			return fmt.Errorf("%s of %v: %w", f.Kind, f.Victims, err)
 		}
 		r.Faults = append(r.Faults, f)
@@ -249,38 +227,6 @@ func victims(choose *rand.Rand, s *Subject) []string {
 		return slices.Delete(all, i, i+1)
 	}
 	return all[i : i+1]
-}
-
-// carryOut does one fault and ends it. A process that ended meanwhile is no error.
-func (p *DurabilityPlan) carryOut(ctx context.Context, f FaultDone, pids map[string]int) error {
-	send := func(id string, sig os.Signal) error {
-		if err := signalProcess(pids[id], sig); err != nil && !errors.Is(err, os.ErrProcessDone) {
-			return err
-		}
-		return nil
-	}
-	each := func(do func(id string) error) error {
-		var failed error
-		for _, id := range f.Victims {
-			failed = errors.Join(failed, do(id))
-		}
-		return failed
-	}
-	switch f.Kind {
-	case FaultKill:
-		return each(func(id string) error { return send(id, os.Kill) })
-	case FaultPause:
-		err := each(func(id string) error { return send(id, stopProcess) })
-		pause(ctx, f.For)
-		return errors.Join(err, each(func(id string) error { return send(id, continueProcess) }))
-	case FaultPower:
-		// Stopped first, so that no answer leaves a server whose disk has forgotten what it says.
-		err := each(func(id string) error { return send(id, stopProcess) })
-		err = errors.Join(err, each(func(id string) error { return p.Volumes[id].cut() }))
-		err = errors.Join(err, each(func(id string) error { return send(id, os.Kill) }))
-		return errors.Join(err, each(func(id string) error { return p.Volumes[id].restore(ctx) }))
-	}
-	return fmt.Errorf("fault %q", f.Kind)
 }
 
 // silence measures times without acknowledgements.
@@ -331,39 +277,19 @@ func (r *DurabilityReport) GapsText() string {
 
 // Text writes the report for people.
 func (r *DurabilityReport) Text(w io.Writer) error {
-	var b strings.Builder
-	row := func(name, format string, args ...any) {
-		fmt.Fprintf(&b, "%-10s  "+format+"\n", append([]any{name}, args...)...)
-	}
-	if r.Command != "" {
-		row("command", "%s", r.Command)
-	}
-	m := r.Machine
-	row("machine", "%d × %s, Linux %s, %s; %s", m.CPUs, m.CPU, m.Kernel, m.Filesystem, r.At.UTC().Format(time.RFC3339))
-	row("load", "%d publishers via http on all servers, %s each, for %s", r.Workload.Publishers, FormatBytes(int64(r.Workload.Size)),
-		r.Workload.Duration)
+	b := newTable(r.Command)
+	row := b.row
+	b.setup(r.Machine, r.At, r.Workload)
 	row("faults", "%s", r.FaultsText())
 	row("gaps", "%s", r.GapsText())
 	if len(r.Failed) > 0 {
 		row("failed", "%s", failuresText(r.Failed))
 	}
-	balance := func(name string, b Balance) {
-		row(name, "%s acknowledged, lost=%d, %d duplicates, %d found without an acknowledgement", FormatCount(float64(b.Acknowledged)),
-			b.Lost, b.Duplicates, b.Unacknowledged)
-	}
-	balance("cluster", r.Balance)
+	b.balance("cluster", r.Balance)
 	for _, z := range r.Zones {
-		balance(z.Node+" alone", z.Balance)
+		b.balance(z.Node+" alone", z.Balance)
 	}
-	agree := "agree"
-	if !r.Equal {
-		agree = "do not agree"
-	}
-	var hashes []string
-	for _, id := range slices.Sorted(maps.Keys(r.StateHashes)) {
-		hashes = append(hashes, id+" "+r.StateHashes[id])
-	}
-	row("replicas", "%s: %s", agree, strings.Join(hashes, ", "))
+	b.replicas(r.StateHashes, r.Equal)
 	_, err := io.WriteString(w, b.String())
 	return err
 }

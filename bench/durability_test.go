@@ -127,7 +127,7 @@ func TestVolume(t *testing.T) {
 	if err := v.Await(gone); err == nil {
 		t.Error("a volume without a disk is not there")
 	}
-	if err := v.restore(t.Context()); err != nil {
+	if err := v.restore(); err != nil {
 		t.Fatal(err)
 	}
 	if err := v.Await(t.Context()); err != nil {

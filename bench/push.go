@@ -12,6 +12,7 @@ import (
 	"sync"
 	"time"
 
+	"tercet.dev/tercet/internal/launch"
 	"tercet.dev/tercet/internal/limits"
 	"tercet.dev/tercet/server/wire"
 )
@@ -113,7 +114,7 @@ func (d *PushDriver) admin(method, path string, body, into any) error {
 	if d.Token != "" {
 		req.Header.Set("Authorization", "Bearer "+d.Token)
 	}
-	resp, err := (&http.Client{Transport: administration.Transport}).Do(req) // its time may be too short for an election
+	resp, err := (&http.Client{Transport: launch.Default.HTTP.Transport}).Do(req) // no timeout: an election may be under way
 	if err != nil {
 		return err
 	}

@@ -190,23 +190,18 @@ func PushDisrupted(ctx context.Context, s *Subject, w Workload, d Disruption, pr
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	watch := newGapWatch(1, -1) // one stream of pushes, and no victim among its clients
-	disrupted := make(chan error, 1)
+	begin, wait := inBackground(func() error { return disrupt(ctx, s, w.Duration/3, d, leader.ID, watch) })
 	driver := &PushDriver{HTTPDriver: HTTPDriver{Addrs: others, Workload: w, Timeout: disruptedTimeout}}
 	res, err := runPrepared(ctx, w, driver, Hooks{
 		Progress: progress,
-		Begin: func() {
-			go func() {
-				pause(ctx, w.Duration/3)
-				disrupted <- disrupt(ctx, s, d, leader.ID, watch, signalProcess)
-			}()
-		},
+		Begin:    begin,
 		Received: func(int, []byte) { watch.published(0, time.Now(), nil) },
 	})
 	ended := time.Now()
 	if err := errors.Join(err, driver.Close()); err != nil {
 		return r, err
 	}
-	if err := <-disrupted; err != nil {
+	if err := wait(); err != nil {
 		return r, err
 	}
 	if !watch.last.After(watch.disrupted) {

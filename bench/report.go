@@ -122,10 +122,8 @@ const crowded = 0.6
 
 // Text writes the report for people.
 func (r *Report) Text(w io.Writer) error {
-	var b strings.Builder
-	row := func(name, format string, args ...any) {
-		fmt.Fprintf(&b, "%-10s  "+format+"\n", append([]any{name}, args...)...)
-	}
+	b := newTable("")
+	row := b.row
 	r.heading(row)
 	if r.Workload.Publishers > 0 {
 		row("published", "%s messages at %s a second, %s/s of bodies", FormatCount(float64(r.Result.Messages)),

@@ -4,12 +4,13 @@ import (
 	"encoding/json"
 	"errors"
 	"math"
-	"os"
+	"os/exec"
 	"strings"
 	"testing"
 	"time"
 
 	"tercet.dev/tercet/internal/errs"
+	"tercet.dev/tercet/internal/launch"
 )
 
 func TestParseMetrics(t *testing.T) {
@@ -232,23 +233,20 @@ func TestDisruptSignals(t *testing.T) {
 	for d, want := range map[Disruption]string{
 		KillLeader: "killed", KillFollower: "killed", TermLeader: "terminated",
 	} {
-		var sent []string
-		s := &Subject{Pids: func() map[string]int { return map[string]int{"n1": 7} }}
-		send := func(pid int, sig os.Signal) error {
-			if pid != 7 {
-				t.Errorf("signal for %d", pid)
-			}
-			sent = append(sent, sig.String())
-			return nil
-		}
-		watch := newGapWatch(3, 0)
-		if err := disrupt(t.Context(), s, d, "n1", watch, send); err != nil {
+		p, err := launch.Start(exec.Command("sleep", "600"), "")
+		if err != nil {
 			t.Fatal(err)
 		}
-		if strings.Join(sent, " ") != want || watch.disrupted.IsZero() {
-			t.Errorf("%s sent %v", d, sent)
+		defer p.Kill()
+		s := &Subject{Pids: func() map[string]int { return map[string]int{"n1": p.PID} }}
+		watch := newGapWatch(3, 0)
+		if err := disrupt(t.Context(), s, 0, d, "n1", watch); err != nil {
+			t.Fatal(err)
 		}
-		if err := disrupt(t.Context(), s, d, "n2", watch, send); err == nil {
+		if state, _ := p.Wait(); state.String() != "signal: "+want || watch.disrupted.IsZero() {
+			t.Errorf("%s ended the process with %v", d, state)
+		}
+		if err := disrupt(t.Context(), s, 0, d, "n2", watch); err == nil {
 			t.Error("a server that does not run was disrupted")
 		}
 	}

@@ -2,19 +2,19 @@ package bench
 
 import (
 	"bufio"
+	"bytes"
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
 	"maps"
-	"net/http"
 	"strconv"
 	"strings"
 	"time"
 
 	"golang.org/x/sync/errgroup"
 
+	"tercet.dev/tercet/internal/launch"
 	"tercet.dev/tercet/server/wire"
 )
 
@@ -76,26 +76,9 @@ func (s *Subject) identify(ctx context.Context) error {
 	return nil
 }
 
-// administration is the client for everything but load.
-var administration = &http.Client{
-	Timeout: 2 * time.Second, Transport: &http.Transport{DisableKeepAlives: true},
-}
-
-// getJSON asks one server.
+// getJSON decodes the response to a GET from the node at addr.
 func getJSON(ctx context.Context, addr, path string, into any) error {
-	req, err := http.NewRequestWithContext(ctx, http.MethodGet, "http://"+addr+path, nil)
-	if err != nil {
-		return err
-	}
-	resp, err := administration.Do(req)
-	if err != nil {
-		return err
-	}
-	defer resp.Body.Close()
-	if resp.StatusCode != http.StatusOK {
-		return fmt.Errorf("GET %s: %s", path, resp.Status)
-	}
-	return json.NewDecoder(io.LimitReader(resp.Body, 1<<20)).Decode(into)
+	return launch.Default.JSON(ctx, "http://"+addr+path, into)
 }
 
 // cluster returns the cluster document of the leader, or of a server that knows of one if the leader is none of the
@@ -190,19 +173,11 @@ func ReadCounters(ctx context.Context, addr string) (Counters, error) {
 	if err := getJSON(ctx, addr, "/v1/node", &node); err != nil {
 		return Counters{}, err
 	}
-	req, err := http.NewRequestWithContext(ctx, http.MethodGet, "http://"+addr+"/metrics", nil)
+	page, err := launch.Default.Get(ctx, "http://"+addr+"/metrics")
 	if err != nil {
 		return Counters{}, err
 	}
-	resp, err := administration.Do(req)
-	if err != nil {
-		return Counters{}, err
-	}
-	defer resp.Body.Close()
-	if resp.StatusCode != http.StatusOK {
-		return Counters{}, fmt.Errorf("GET /metrics: %s", resp.Status)
-	}
-	values, err := parseMetrics(resp.Body, metricSyncs, metricSyncSeconds, metricSyncBytes)
+	values, err := parseMetrics(bytes.NewReader(page), metricSyncs, metricSyncSeconds, metricSyncBytes)
 	return Counters{
 		Syncs: values[metricSyncs], SyncSeconds: values[metricSyncSeconds], SyncBytes: values[metricSyncBytes],
 		Applied: float64(node.AppliedIndex),

@@ -69,7 +69,7 @@ func (f floor) start(ctx context.Context, h *host, dir string) (cluster, error) 
 		p, err := h.start(filepath.Join(dir, name), name, nil, binary, args...)
 		if err == nil {
 			c.processes = append(c.processes, p)
-			err = p.await(ctx, "it listened", func() error { return dialable(addr) })
+			err = p.Await(ctx, "it listens", func() error { return dialable(addr) })
 		}
 		if err != nil {
 			c.stop()

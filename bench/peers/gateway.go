@@ -6,7 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"net"
-	"net/http"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -16,6 +15,7 @@ import (
 	"time"
 
 	"tercet.dev/tercet/bench"
+	"tercet.dev/tercet/internal/launch"
 )
 
 // gatewayShape says how long the figures of the gateway take.
@@ -86,7 +86,7 @@ func (g *gatewayBench) server(ctx context.Context, name, cpu string) (*process, 
 	if err != nil {
 		return nil, "", err
 	}
-	return p, addr, p.await(ctx, "it answered", func() error {
+	return p, addr, p.Await(ctx, "it answers", func() error {
 		_, err := redisCommand(ctx, addr, "PING")
 		return err
 	})
@@ -104,7 +104,7 @@ func (g *gatewayBench) measure(ctx context.Context, w bench.Workload, d prepared
 	read := func(at int) {
 		for i, p := range []*process{server, between} {
 			if p != nil {
-				if u, err := bench.ReadProcess(p.pid()); err == nil {
+				if u, err := bench.ReadProcess(p.PID); err == nil {
 					cpu[i][at] = u.CPU()
 				}
 			}
@@ -159,18 +159,7 @@ func (g *gatewayBench) operations(ctx context.Context) error {
 		return err
 	}
 	defer gate.stop(time.Second)
-	err = gate.await(ctx, "it was ready", func() error {
-		resp, err := http.Get("http://" + front + "/readyz")
-		if err != nil {
-			return err
-		}
-		defer resp.Body.Close()
-		if resp.StatusCode != http.StatusOK {
-			return errors.New(resp.Status)
-		}
-		return nil
-	})
-	if err != nil {
+	if err := gate.Await(ctx, "it is ready", func() error { return launch.Default.Ready(ctx, "http://"+front) }); err != nil {
 		return err
 	}
 	g.table.WriteString("\n| operation | | p50 | p99 | messages/s | server, CPU a message | gateway, CPU a message |\n|---|---|---|---|---|---|---|\n")
@@ -274,7 +263,7 @@ func (g *gatewayBench) passed(ctx context.Context, where, others, own string) er
 		return err
 	}
 	defer node.stop(5 * time.Second)
-	if err := node.await(ctx, "it served", func() error {
+	if err := node.Await(ctx, "it serves", func() error {
 		_, err := redisCommand(ctx, front, "XADD", "kept-probe", "*", "a", "b")
 		return err
 	}); err != nil {
@@ -332,7 +321,7 @@ func (g *gatewayBench) haproxy(ctx context.Context, binary, addr, server string)
 	if err != nil {
 		return nil, err
 	}
-	return p, p.await(ctx, "it served", func() error {
+	return p, p.Await(ctx, "it serves", func() error {
 		_, err := redisCommand(ctx, addr, "PING")
 		return err
 	})

@@ -87,7 +87,7 @@ cluster { name: bench, listen: "%s", advertise: %q, routes: [%q, %q] }
 		c.processes, c.urls[name] = append(c.processes, p), "nats://"+loopback(ports[2*i])
 	}
 	// A stream of three replicas can be made when the servers have found each other and elected a leader.
-	err = c.processes[0].await(ctx, "a stream with three replicas could be made", func() error {
+	err = c.processes[0].Await(ctx, "a stream with three replicas can be created", func() error {
 		return c.connected(c.urls["nats1"], func(_ *natsgo.Conn, js jetstream.JetStream) error {
 			ctx, cancel := context.WithTimeout(ctx, 2*time.Second)
 			defer cancel()

@@ -17,6 +17,7 @@ import (
 	amqp "github.com/rabbitmq/amqp091-go"
 
 	"tercet.dev/tercet/bench"
+	"tercet.dev/tercet/internal/launch"
 )
 
 // rabbitMQ is quorum queues on three nodes, with publisher confirms. Its emulator does not busy-wait.
@@ -101,7 +102,7 @@ func (r rabbitMQ) start(ctx context.Context, h *host, dir string) (cluster, erro
 	if err != nil {
 		return nil, err
 	}
-	if err := c.epmd.await(ctx, "it listened", func() error { return dialable(loopback(ports[0])) }); err != nil {
+	if err := c.epmd.Await(ctx, "it listens", func() error { return dialable(loopback(ports[0])) }); err != nil {
 		return fail(err)
 	}
 	files := map[string]string{".erlang.cookie": "tercetbench", "enabled_plugins": "[].\n", "env.conf": ""}
@@ -145,7 +146,7 @@ func (r rabbitMQ) start(ctx context.Context, h *host, dir string) (cluster, erro
 		c.nodes = append(c.nodes, p)
 		c.urls = append(c.urls, fmt.Sprintf("amqp://guest:guest@%s/", loopback(ports[2*i+1])))
 		// One after the other: the first makes the cluster, and the others join what they find.
-		err = p.await(ctx, "it took connections", func() error {
+		err = p.Await(ctx, "it accepts connections", func() error {
 			conn, err := amqp.DialConfig(c.urls[i], amqp.Config{Heartbeat: time.Minute, Locale: "en_US", Dial: amqp.DefaultDial(2 * time.Second)})
 			if err != nil {
 				return err
@@ -158,7 +159,7 @@ func (r rabbitMQ) start(ctx context.Context, h *host, dir string) (cluster, erro
 		if err != nil {
 			return fail(err)
 		}
-		if c.beams[name], err = childNamed(p.pid(), "beam.smp"); err != nil {
+		if c.beams[name], err = childNamed(p.PID, "beam.smp"); err != nil {
 			return fail(err)
 		}
 	}
@@ -171,12 +172,12 @@ func (r rabbitMQ) start(ctx context.Context, h *host, dir string) (cluster, erro
 		return fail(err)
 	}
 	select {
-	case <-p.done:
+	case <-p.Done():
 	case <-ctx.Done():
 		p.stop(0)
 	}
-	if p.err != nil {
-		return fail(fmt.Errorf("the nodes did not find each other: %w: %s", p.err, p.tail()))
+	if _, err := p.Wait(); err != nil {
+		return fail(fmt.Errorf("the nodes did not find each other: %w: %s", err, launch.Tail(p.Log, 10)))
 	}
 	return c, nil
 }

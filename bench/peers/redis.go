@@ -77,13 +77,13 @@ func (r redis) start(ctx context.Context, h *host, dir string) (cluster, error) 
 			return nil, err
 		}
 		c.processes, c.addrs = append(c.processes, p), append(c.addrs, loopback(port))
-		if err := p.await(ctx, "it listened", func() error { return dialable(loopback(port)) }); err != nil {
+		if err := p.Await(ctx, "it listens", func() error { return dialable(loopback(port)) }); err != nil {
 			c.stop()
 			return nil, err
 		}
 	}
 	// The replicas have to have caught up once before WAIT means anything.
-	err = c.processes[0].await(ctx, "its replicas had caught up", func() error {
+	err = c.processes[0].Await(ctx, "its replicas have caught up", func() error {
 		reply, err := redisCommand(ctx, c.addrs[0], "WAIT", strconv.Itoa(redisReplicas), "1000")
 		if err == nil && reply != ":"+strconv.Itoa(redisReplicas) {
 			err = fmt.Errorf("WAIT answers %s", reply)
@@ -146,7 +146,7 @@ func (c *redisCluster) pids() map[string]int { return pidsOf(c.processes) }
 func pidsOf(ps []*process) map[string]int {
 	pids := map[string]int{}
 	for _, p := range ps {
-		pids[p.name] = p.pid()
+		pids[p.name] = p.PID
 	}
 	return pids
 }

@@ -13,6 +13,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"tercet.dev/tercet/bench"
+	"tercet.dev/tercet/internal/launch"
 )
 
 const (
@@ -103,16 +104,16 @@ func soakGauges(c *tercetCluster, dir string, load *soakLoad) []*gauge {
 	var all []*gauge
 	for _, p := range c.processes {
 		all = append(all, &gauge{name: p.name + " memory", unit: "MiB", share: 0.1, slack: 8, read: func() (float64, error) {
-			u, err := bench.ReadProcess(p.pid())
+			u, err := bench.ReadProcess(p.PID)
 			if err != nil {
-				return 0, fmt.Errorf("%w; its log ends with: %s", err, p.tail())
+				return 0, fmt.Errorf("%w; its log ends with: %s", err, launch.Tail(p.Log, 10))
 			}
 			return float64(u.RSS) / mib, nil
 		}}, &gauge{name: p.name + " disk", unit: "MiB", share: 0.1, slack: 64, read: func() (float64, error) {
 			n, err := bench.DiskUsage(filepath.Join(dir, p.name))
 			return float64(n) / mib, err
 		}}, &gauge{name: p.name + " files", unit: "descriptors", share: 0.1, slack: 4, read: func() (float64, error) {
-			open, err := os.ReadDir(fmt.Sprintf("/proc/%d/fd", p.pid()))
+			open, err := os.ReadDir(fmt.Sprintf("/proc/%d/fd", p.PID))
 			return float64(len(open)), err
 		}})
 	}

@@ -2,7 +2,6 @@ package main
 
 import (
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"net/http"
@@ -10,6 +9,7 @@ import (
 	"time"
 
 	"tercet.dev/tercet/bench"
+	"tercet.dev/tercet/internal/launch"
 )
 
 // tercet is the program under test, or bench/baseline, which is started in the same way.
@@ -44,9 +44,6 @@ type tercetCluster struct {
 	text      string
 }
 
-// The zones of the nodes n1, n2, n3.
-var tercetZones = [3]string{"a", "b", "c"}
-
 func (t tercet) start(ctx context.Context, h *host, dir string) (cluster, error) {
 	binary, err := which(t.binary)
 	if err != nil {
@@ -66,16 +63,14 @@ func (t tercet) start(ctx context.Context, h *host, dir string) (cluster, error)
 		peers = append(peers, fmt.Sprintf("n%d=%s", i+1, addr))
 	}
 	for i := range 3 {
-		id, own := fmt.Sprintf("n%d", i+1), ports[4*i:4*i+4]
-		args := []string{
-			"server", "--node-id", id, "--zone", tercetZones[i], "--data", dir + "/" + id, "--peer", loopback(own[0]),
-			"--http", loopback(own[1]), "--bench-listen", loopback(own[2]), "--peers", strings.Join(peers, ","),
-		}
+		n, own := launch.NewNode(dir, i), ports[4*i:4*i+4]
+		n.Peer, n.HTTP = loopback(own[0]), loopback(own[1])
+		args := append(n.Arguments(), "--bench-listen", loopback(own[2]), "--peers", strings.Join(peers, ","))
 		if t.valkey {
 			args = append(args, "--valkey", loopback(own[3]), "--push-allow", "127.0.0.0/8")
 			c.valkey = append(c.valkey, loopback(own[3]))
 		}
-		p, err := h.start(dir, id, nil, binary, append(args, t.extra...)...)
+		p, err := h.start(dir, n.ID, nil, binary, append(args, t.extra...)...)
 		if err != nil {
 			c.stop()
 			return nil, err
@@ -83,53 +78,21 @@ func (t tercet) start(ctx context.Context, h *host, dir string) (cluster, error)
 		c.processes = append(c.processes, p)
 		c.http, c.endpoints = append(c.http, loopback(own[1])), append(c.endpoints, loopback(own[2]))
 	}
-	for i, p := range c.processes {
-		err := p.await(ctx, "all zones were in sync", func() error {
-			var doc clusterDocument
-			if err := getJSON(ctx, c.http[i], "/v1/cluster", &doc); err != nil {
-				return err
-			}
-			if len(doc.InSync) < 3 || doc.Leader == "" {
-				return fmt.Errorf("leader %q, in sync %v", doc.Leader, doc.InSync)
-			}
-			return nil
-		})
+	urls := []string{"http://" + c.http[0], "http://" + c.http[1], "http://" + c.http[2]}
+	for _, p := range c.processes {
+		err := p.Await(ctx, "all zones are in sync", func() error { _, err := launch.Default.InSync(ctx, urls, nil); return err })
 		if err != nil {
 			c.stop()
 			return nil, err
 		}
 	}
 	var node struct{ Version string }
-	if err := getJSON(ctx, c.http[0], "/v1/node", &node); err != nil {
+	if err := launch.Default.JSON(ctx, urls[0]+"/v1/node", &node); err != nil {
 		c.stop()
 		return nil, err
 	}
 	c.text = strings.Replace(t.as, sysTercet, "Tercet", 1) + " " + node.Version
 	return c, nil
-}
-
-type clusterDocument struct {
-	Leader string
-	InSync []string
-}
-
-// getJSON asks a server.
-func getJSON(ctx context.Context, addr, path string, into any) error {
-	ctx, cancel := context.WithTimeout(ctx, 2*time.Second)
-	defer cancel()
-	req, err := http.NewRequestWithContext(ctx, http.MethodGet, "http://"+addr+path, nil)
-	if err != nil {
-		return err
-	}
-	resp, err := http.DefaultClient.Do(req)
-	if err != nil {
-		return err
-	}
-	defer resp.Body.Close()
-	if resp.StatusCode != http.StatusOK {
-		return fmt.Errorf("GET %s: %s", path, resp.Status)
-	}
-	return json.NewDecoder(resp.Body).Decode(into)
 }
 
 func (c *tercetCluster) version() string      { return c.text }
@@ -143,8 +106,8 @@ func (c *tercetCluster) leader(ctx context.Context) (int, error) {
 	for {
 		failed := errors.New("no server leads")
 		for _, addr := range c.http {
-			var doc clusterDocument
-			if err := getJSON(ctx, addr, "/v1/cluster", &doc); err != nil {
+			var doc launch.Status
+			if err := launch.Default.JSON(ctx, "http://"+addr+"/v1/cluster", &doc); err != nil {
 				failed = err
 				continue
 			}

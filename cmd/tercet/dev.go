@@ -17,6 +17,7 @@ import (
 
 	"tercet.dev/tercet/cmd/tercet/internal/cli"
 	"tercet.dev/tercet/cmd/tercet/internal/local"
+	"tercet.dev/tercet/internal/launch"
 )
 
 // devOptions are the flags of `tercet dev`.
@@ -216,7 +217,7 @@ func (a *app) stopDev(clusters devClusters) error {
 }
 
 // describeCluster returns the document of the i-th cluster.
-func (o *devOptions) describeCluster(i int, cluster *local.Cluster, s local.Status) devDocument {
+func (o *devOptions) describeCluster(i int, cluster *local.Cluster, s launch.Status) devDocument {
 	doc := devDocument{Data: o.dataOf(i), Leader: s.Leader, InSync: s.InSync}
 	if len(o.regions) > 0 {
 		doc.Region = o.regions[i]
@@ -228,7 +229,7 @@ func (o *devOptions) describeCluster(i int, cluster *local.Cluster, s local.Stat
 	return doc
 }
 
-func (a *app) printDev(clusters devClusters, o devOptions, statuses []local.Status) error {
+func (a *app) printDev(clusters devClusters, o devOptions, statuses []launch.Status) error {
 	doc := o.describeCluster(0, clusters[0], statuses[0])
 	for i := 1; i < len(clusters); i++ {
 		doc.Neighbours = append(doc.Neighbours, o.describeCluster(i, clusters[i], statuses[i]))

@@ -15,6 +15,7 @@ import (
 	"tercet.dev/tercet/cmd/tercet/internal/local"
 	"tercet.dev/tercet/internal/app/client"
 	"tercet.dev/tercet/internal/app/region"
+	"tercet.dev/tercet/internal/launch"
 	"tercet.dev/tercet/server/wire"
 )
 
@@ -121,7 +122,7 @@ func (d devClusters) failed(ctx context.Context) <-chan error {
 }
 
 // wait returns when all zones are in sync and every node can fail over to the other regions.
-func (d devClusters) wait(ctx context.Context, token string) (statuses []local.Status, err error) {
+func (d devClusters) wait(ctx context.Context, token string) (statuses []launch.Status, err error) {
 	for _, c := range d {
 		s, e := c.WaitInSync(ctx)
 		if e != nil && !errors.Is(e, local.ErrToken) {

@@ -65,18 +65,12 @@ func newCgroup(tb testing.TB, controller string) *Cgroup {
 		g.write(filepath.Join(parent, "cgroup.subtree_control"), "+"+controller)
 	}
 	g.dir = filepath.Join(parent, fmt.Sprintf("tercet-test-%d-%d", os.Getpid(), cgroups.Add(1)))
-	if text, err := tool("mkdir", g.dir); err != nil {
-		tb.Fatalf("this test needs a control group: %v\n%s\nRun it as root, on a machine with cgroups.", err, text)
+	if err := asRoot("mkdir", g.dir); err != nil {
+		tb.Fatalf("this test needs a control group: %v\nRun it as root, on a machine with cgroups.", err)
 	}
 	// Processes that were started later have been killed then. The kernel lets go of a group a moment after its last one.
 	tb.Cleanup(func() {
-		if err := Poll(Patience(graceOfCgroup), func() error {
-			text, err := tool("rmdir", g.dir)
-			if err != nil {
-				return fmt.Errorf("%w: %s", err, text)
-			}
-			return nil
-		}); err != nil {
+		if err := Poll(Patience(graceOfCgroup), func() error { return asRoot("rmdir", g.dir) }); err != nil {
 			tb.Errorf("remove %s: %v", g.dir, err)
 		}
 	})
@@ -88,8 +82,8 @@ func (g *Cgroup) Wrap() []string {
 	g.tb.Helper()
 	procs := filepath.Join(g.dir, "cgroup.procs")
 	if os.Geteuid() != 0 {
-		if text, err := tool("chown", fmt.Sprint(os.Geteuid()), g.dir, procs); err != nil {
-			g.tb.Fatalf("chown %s: %v\n%s", procs, err, text)
+		if err := asRoot("chown", fmt.Sprint(os.Geteuid()), g.dir, procs); err != nil {
+			g.tb.Fatalf("chown %s: %v", procs, err)
 		}
 	}
 	return []string{"sh", "-c", "echo $$ > " + procs + ` && exec "$@"`, "sh"}
@@ -140,8 +134,8 @@ func (g *Cgroup) set(file, value string) {
 
 func (g *Cgroup) write(file, value string) {
 	g.tb.Helper()
-	if text, err := tool("sh", "-c", `echo "$1" > "$2"`, "sh", value, file); err != nil {
-		g.tb.Fatalf("write %q to %s: %v\n%s\nRun this test as root, on a machine with cgroups.", value, file, err, text)
+	if err := asRoot("sh", "-c", `echo "$1" > "$2"`, "sh", value, file); err != nil {
+		g.tb.Fatalf("write %q to %s: %v\nRun this test as root, on a machine with cgroups.", value, file, err)
 	}
 }
 
@@ -149,8 +143,6 @@ func (g *Cgroup) write(file, value string) {
 func (f *Filesystem) device() string {
 	f.tb.Helper()
 	var st syscall.Stat_t
-	if err := syscall.Stat(f.Dir, &st); err != nil {
-		f.tb.Fatal(err)
-	}
+	f.must(syscall.Stat(f.Dir, &st))
 	return fmt.Sprintf("%d:%d", unix.Major(st.Dev), unix.Minor(st.Dev))
 }

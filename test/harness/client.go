@@ -48,7 +48,9 @@ type Client struct {
 func (n *Node) NewClient() *Client {
 	c := NewClient(n.URL())
 	c.Header = make(http.Header)
-	n.c.authorize(c.Header)
+	if token := n.c.opts.Token; token != "" {
+		c.Header.Set("Authorization", "Bearer "+token)
+	}
 	if secure := n.c.opts.TLS; secure != nil {
 		t := c.http.Transport.(*http.Transport)
 		t.TLSClientConfig, t.ForceAttemptHTTP2 = secure.Client, true

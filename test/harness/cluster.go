@@ -10,12 +10,13 @@ import (
 	"net/http"
 	"os"
 	"path/filepath"
-	"slices"
 	"strings"
 	"sync"
 	"syscall"
 	"testing"
 	"time"
+
+	"tercet.dev/tercet/internal/launch"
 )
 
 // Options say what cluster to start. The zero value is three nodes with the product's defaults.
@@ -47,8 +48,8 @@ type Cluster struct {
 	Dir   string
 	Nodes []*Node
 
-	opts Options
-	http *http.Client
+	opts   Options
+	client launch.Client
 }
 
 // A Node is one member: a data directory, addresses, and at most one process at a time.
@@ -118,7 +119,8 @@ func New(tb testing.TB, opts Options) *Cluster {
 	if opts.TLS != nil {
 		transport.TLSClientConfig = opts.TLS.Client
 	}
-	c := &Cluster{TB: tb, Dir: dir, opts: opts, http: &http.Client{Transport: transport}}
+	c := &Cluster{TB: tb, Dir: dir, opts: opts}
+	c.client = launch.Client{HTTP: &http.Client{Transport: transport, Timeout: requestTimeout}, Token: opts.Token}
 	// Registered before any process's own clean-up, so it runs after them.
 	tb.Cleanup(func() {
 		c.scanLogs()
@@ -134,15 +136,14 @@ func New(tb testing.TB, opts Options) *Cluster {
 		}
 	})
 	for i := range opts.Nodes {
-		id := fmt.Sprintf("n%d", i+1)
+		spec := launch.NewNode(dir, i)
 		n := &Node{
-			ID: id, Zone: string(rune('a' + i)),
-			Data: filepath.Join(dir, id), Log: filepath.Join(dir, id+".log"),
+			ID: spec.ID, Zone: spec.Zone, Data: spec.Data, Log: spec.Log,
 			HTTP: FreeAddr(tb), Peer: FreeAddr(tb), Valkey: FreeAddr(tb),
 			Binary: opts.Binary, c: c,
 		}
 		if opts.DataDir != nil {
-			n.Data = opts.DataDir(id)
+			n.Data = opts.DataDir(n.ID)
 		}
 		c.Nodes = append(c.Nodes, n)
 	}
@@ -190,14 +191,7 @@ func (c *Cluster) printLogs() {
 		if _, err := os.Stat(n.Log); err != nil {
 			continue
 		}
-		c.TB.Logf("end of %s's log:\n%s", n.ID, tail(n.Log, 60))
-	}
-}
-
-// authorize adds the cluster's token, if there is one.
-func (c *Cluster) authorize(h http.Header) {
-	if c.opts.Token != "" {
-		h.Set("Authorization", "Bearer "+c.opts.Token)
+		c.TB.Logf("end of %s's log:\n%s", n.ID, launch.Tail(n.Log, 60))
 	}
 }
 
@@ -232,8 +226,7 @@ func (c *Cluster) Peers() string {
 
 // Arguments is the node's command line without the program, and without what says whom to form a cluster with.
 func (n *Node) Arguments() []string {
-	args := []string{"server", "--node-id", n.ID, "--zone", n.Zone, "--data", n.Data,
-		"--http", n.HTTP, "--peer", n.Peer, "--valkey", n.Valkey}
+	args := launch.Node{ID: n.ID, Zone: n.Zone, Data: n.Data, HTTP: n.HTTP, Peer: n.Peer, Valkey: n.Valkey}.Arguments()
 	if c := n.c.opts.TLS; c != nil {
 		args = append(args, "--tls-cert", c.ServerCert, "--tls-key", c.ServerKey)
 	}
@@ -386,34 +379,12 @@ func (n *Node) URL() string {
 	return "http://" + n.HTTP
 }
 
-// answerMax bounds a look at a node, against hanging: a machine that is busy, or whose disk stalls, takes seconds.
-const answerMax = 20 * time.Second
+// requestTimeout bounds a status request. A busy machine or a stalled disk can take seconds.
+const requestTimeout = 20 * time.Second
 
-// get decodes the answer of a GET into out, which may be nil. Any status but 200 is an error.
+// get decodes the response to a GET into out, which may be nil. Any status but 200 is an error.
 func (n *Node) get(path string, out any) error {
-	ctx, cancel := context.WithTimeout(context.Background(), answerMax)
-	defer cancel()
-	req, err := http.NewRequestWithContext(ctx, http.MethodGet, n.URL()+path, nil)
-	if err != nil {
-		return err
-	}
-	n.c.authorize(req.Header)
-	resp, err := n.c.http.Do(req)
-	if err != nil {
-		return err
-	}
-	defer resp.Body.Close()
-	var body bytes.Buffer
-	if _, err := body.ReadFrom(resp.Body); err != nil {
-		return err
-	}
-	if resp.StatusCode != http.StatusOK {
-		return fmt.Errorf("%s %s: %s: %s", n.ID, path, resp.Status, bytes.TrimSpace(body.Bytes()))
-	}
-	if out == nil {
-		return nil
-	}
-	return json.Unmarshal(body.Bytes(), out)
+	return n.c.client.JSON(context.Background(), n.URL()+path, out)
 }
 
 // Status asks the node about itself.
@@ -436,23 +407,13 @@ func (n *Node) Ready() error { return n.get("/readyz", nil) }
 // Live asks /livez.
 func (n *Node) Live() error { return n.get("/livez", nil) }
 
-// Metrics returns /metrics as text.
+// Metrics returns the body of /metrics, whatever the status.
 func (n *Node) Metrics() (string, error) {
-	ctx, cancel := context.WithTimeout(context.Background(), answerMax)
-	defer cancel()
-	req, err := http.NewRequestWithContext(ctx, http.MethodGet, n.URL()+"/metrics", nil)
-	if err != nil {
-		return "", err
+	body, err := n.c.client.Get(context.Background(), n.URL()+"/metrics")
+	if errors.As(err, new(*launch.StatusError)) {
+		err = nil
 	}
-	n.c.authorize(req.Header)
-	resp, err := n.c.http.Do(req)
-	if err != nil {
-		return "", err
-	}
-	defer resp.Body.Close()
-	var body bytes.Buffer
-	_, err = body.ReadFrom(resp.Body)
-	return body.String(), err
+	return string(body), err
 }
 
 // WaitReady waits until the node answers /readyz with 200, and fails the test if its process ends instead.
@@ -461,7 +422,7 @@ func (n *Node) WaitReady() {
 	Until(n.c.TB, 20*time.Second, n.ID+" to be ready", func() error {
 		if !n.Process().Alive() {
 			code, _ := n.Process().WaitExit(0)
-			n.c.TB.Fatalf("%s ended with %d:\n%s", n.ID, code, tail(n.Log, 20))
+			n.c.TB.Fatalf("%s ended with %d:\n%s", n.ID, code, launch.Tail(n.Log, 20))
 		}
 		return n.Ready()
 	})
@@ -540,29 +501,20 @@ func (c *Cluster) Followers() (followers []*Node, leader *Node) {
 // ended by itself fails the test.
 func (c *Cluster) WaitInSync(zones ...string) {
 	c.TB.Helper()
-	want := slices.Sorted(slices.Values(zones))
-	Until(c.TB, 30*time.Second, fmt.Sprintf("zones %v to be in sync", want), func() error {
+	Until(c.TB, 30*time.Second, fmt.Sprintf("zones %v to be in sync", zones), func() error {
 		for _, n := range c.Nodes {
 			if p := n.Process(); p != nil && !p.Alive() {
 				if code, err := p.WaitExit(0); err == nil && code > 0 {
-					c.TB.Fatalf("%s has ended with %d:\n%s", n.ID, code, tail(n.Log, 5))
+					c.TB.Fatalf("%s has ended with %d:\n%s", n.ID, code, launch.Tail(n.Log, 5))
 				}
 			}
 		}
+		var urls []string
 		for _, n := range c.Up() {
-			if err := n.Ready(); err != nil {
-				return err
-			}
-			s, err := n.Cluster()
-			if err != nil {
-				return err
-			}
-			if got := slices.Sorted(slices.Values(s.InSync)); !slices.Equal(got, want) {
-				return fmt.Errorf("%s reports %v", n.ID, got)
-			}
+			urls = append(urls, n.URL())
 		}
-		if len(c.Up()) == 0 {
-			return errors.New("no node runs")
+		if _, err := c.client.InSync(context.Background(), urls, zones); err != nil {
+			return err
 		}
 		_, err := c.FindLeader()
 		return err

@@ -1,18 +1,16 @@
 package harness
 
 import (
+	"context"
 	"fmt"
 	"os"
 	"os/exec"
 	"path/filepath"
-	"strconv"
-	"strings"
 	"syscall"
 	"testing"
 
-	"golang.org/x/sys/unix"
-
 	"tercet.dev/tercet/internal/testenv"
+	"tercet.dev/tercet/internal/volume"
 )
 
 // A Filesystem is a small file system of its own, whose disk can fill up, hang, and lose power.
@@ -22,8 +20,7 @@ type Filesystem struct {
 	// Kind says what it is: ext4 on a loop device, or tmpfs, which can only fill up.
 	Kind string
 
-	tb    testing.TB
-	image string
+	tb testing.TB
 }
 
 // MountExt4 mounts an empty ext4 of this size from an image on a loop device, for the time of the test. It needs
@@ -31,28 +28,25 @@ type Filesystem struct {
 func MountExt4(tb testing.TB, bytes int64) *Filesystem {
 	tb.Helper()
 	f := newFilesystem(tb)
-	if err := f.mountImage(bytes); err != nil {
+	if err := volume.Create(tb.Context(), f.Dir, bytes); err != nil {
 		tb.Fatalf("this test needs an ext4 on a loop device: %v\nRun it as root, on a machine with loop devices.", err)
 	}
-	return f
+	return f.mounted("ext4")
 }
 
 // MountSmall is MountExt4 where there are loop devices, and a tmpfs of the same size elsewhere (in a container, say).
 func MountSmall(tb testing.TB, bytes int64) *Filesystem {
 	tb.Helper()
 	f := newFilesystem(tb)
-	if err := f.mountImage(bytes); err != nil {
-		tb.Logf("no ext4 on a loop device, a tmpfs instead: %v", err)
-		if text, err := tool("mount", "-t", "tmpfs", "-o", fmt.Sprintf("size=%d", bytes), "tercet-test", f.Dir); err != nil {
-			tb.Fatalf("mount a tmpfs: %v\n%s", err, text)
-		}
-		f.Kind = "tmpfs"
-		f.atEnd()
-		if err := f.own(); err != nil {
-			tb.Fatal(err)
-		}
+	err := volume.Create(tb.Context(), f.Dir, bytes)
+	if err == nil {
+		return f.mounted("ext4")
 	}
-	return f
+	tb.Logf("no ext4 on a loop device, a tmpfs instead: %v", err)
+	if err := volume.Mount(tb.Context(), f.Dir, "-t", "tmpfs", "-o", fmt.Sprintf("size=%d", bytes), "tercet-test"); err != nil {
+		tb.Fatal(err)
+	}
+	return f.mounted("tmpfs")
 }
 
 func newFilesystem(tb testing.TB) *Filesystem {
@@ -65,74 +59,39 @@ func newFilesystem(tb testing.TB) *Filesystem {
 	if err != nil {
 		tb.Fatal(err)
 	}
-	// Runs after atEnd's.
+	// Runs after the unmount.
 	tb.Cleanup(func() {
 		if err := os.RemoveAll(base); err != nil {
 			tb.Errorf("remove %s: %v", base, err)
 		}
 	})
-	f := &Filesystem{tb: tb, Dir: filepath.Join(base, "mnt"), image: filepath.Join(base, "image")}
-	if err := os.Mkdir(f.Dir, 0o700); err != nil {
-		tb.Fatal(err)
-	}
+	return &Filesystem{tb: tb, Dir: filepath.Join(base, "mnt")}
+}
+
+// mounted records the kind and unmounts when the test ends, after the processes started later have been killed.
+func (f *Filesystem) mounted(kind string) *Filesystem {
+	f.Kind = kind
+	f.tb.Cleanup(func() {
+		if err := volume.Unmount(f.Dir); err != nil {
+			f.tb.Error(err)
+		}
+	})
 	return f
 }
 
-func (f *Filesystem) mountImage(bytes int64) error {
-	image, err := os.Create(f.image)
+// must fails the test if err is not nil.
+func (f *Filesystem) must(err error) {
+	f.tb.Helper()
 	if err != nil {
-		return err
+		f.tb.Fatal(err)
 	}
-	err = image.Truncate(bytes)
-	image.Close()
-	if err != nil {
-		return err
-	}
-	if text, err := tool("mkfs.ext4", "-q", "-F", "-m", "0", f.image); err != nil {
-		return fmt.Errorf("mkfs.ext4: %w\n%s", err, text)
-	}
-	if err := f.mount(); err != nil {
-		return err
-	}
-	f.Kind = "ext4"
-	f.atEnd()
-	return nil
-}
-
-func (f *Filesystem) mount() error {
-	if text, err := tool("mount", "-o", "loop", f.image, f.Dir); err != nil {
-		return fmt.Errorf("mount -o loop: %w\n%s", err, text)
-	}
-	return f.own()
-}
-
-// own gives the mounted directory to the user who runs the tests.
-func (f *Filesystem) own() error {
-	if os.Geteuid() == 0 {
-		return nil
-	}
-	if text, err := tool("chown", strconv.Itoa(os.Geteuid()), f.Dir); err != nil {
-		return fmt.Errorf("chown %s: %w\n%s", f.Dir, err, text)
-	}
-	return nil
-}
-
-// atEnd has the file system unmounted when the test ends. Processes that were started later have been killed then.
-func (f *Filesystem) atEnd() {
-	f.tb.Cleanup(func() {
-		if text, err := tool("umount", f.Dir); err != nil {
-			f.tb.Errorf("umount %s: %v\n%s", f.Dir, err, text)
-		}
-	})
 }
 
 // Free returns what may still be written.
 func (f *Filesystem) Free() int64 {
 	f.tb.Helper()
 	var st syscall.Statfs_t
-	if err := syscall.Statfs(f.Dir, &st); err != nil {
-		f.tb.Fatal(err)
-	}
+	f.must(syscall.Statfs(f.Dir, &st))
 	return int64(st.Bavail) * st.Bsize
 }
 
@@ -141,9 +100,7 @@ func (f *Filesystem) Fill(leave int64) (giveBack func()) {
 	f.tb.Helper()
 	path := filepath.Join(f.Dir, "ballast")
 	file, err := os.OpenFile(path, os.O_CREATE|os.O_WRONLY, 0o600)
-	if err != nil {
-		f.tb.Fatal(err)
-	}
+	f.must(err)
 	defer file.Close()
 	if bytes := f.Free() - leave; bytes > 0 {
 		if err := syscall.Fallocate(int(file.Fd()), 0, 0, bytes); err != nil {
@@ -162,47 +119,29 @@ func (f *Filesystem) Fill(leave int64) (giveBack func()) {
 // test.
 func (f *Filesystem) Freeze() {
 	f.tb.Helper()
-	if text, err := tool("fsfreeze", "--freeze", f.Dir); err != nil {
-		f.tb.Fatalf("fsfreeze: %v\n%s", err, text)
-	}
+	f.must(asRoot("fsfreeze", "--freeze", f.Dir))
 	// A process that hangs in a write cannot be killed: this must run before the processes' own clean-up, so it
 	// is registered as late as possible.
-	f.tb.Cleanup(f.thaw)
+	f.tb.Cleanup(f.Thaw)
 }
 
 // Thaw ends Freeze.
-func (f *Filesystem) Thaw() { f.thaw() }
-
-func (f *Filesystem) thaw() {
-	// An error means that it is not frozen.
-	_, _ = tool("fsfreeze", "--unfreeze", f.Dir)
+func (f *Filesystem) Thaw() {
+	_ = asRoot("fsfreeze", "--unfreeze", f.Dir) // fails if it is not frozen
 }
-
-// ext4Shutdown is the ioctl that cuts a file system off from its disk, noLogFlush its flag for not even writing
-// the journal out.
-const (
-	ext4Shutdown = 0x8004587d
-	noLogFlush   = 2
-)
 
 // CutPower makes the file system forget what was not synced: nothing reaches its disk any more. The processes that
 // use it must be killed, and then Restore called.
 func (f *Filesystem) CutPower() {
 	f.tb.Helper()
 	if os.Geteuid() == 0 {
-		if err := shutdown(f.Dir); err != nil {
-			f.tb.Fatal(err)
-		}
+		f.must(volume.Cut(f.Dir))
 		return
 	}
-	// The call needs root, and no program of the system makes it: this one does, see init.
+	// The ioctl needs root and no system program issues it, so run this test binary through sudo. See init.
 	self, err := os.Executable()
-	if err != nil {
-		f.tb.Fatal(err)
-	}
-	if text, err := tool(self, argShutdown, f.Dir); err != nil {
-		f.tb.Fatalf("shut the file system %s down: %v\n%s", f.Dir, err, text)
-	}
+	f.must(err)
+	f.must(asRoot(self, argShutdown, f.Dir))
 }
 
 // argShutdown makes a test binary, run by root, shut a file system down and do nothing else.
@@ -210,7 +149,7 @@ const argShutdown = "shut-filesystem-down"
 
 func init() {
 	if len(os.Args) == 3 && os.Args[1] == argShutdown {
-		if err := shutdown(os.Args[2]); err != nil {
+		if err := volume.Cut(os.Args[2]); err != nil {
 			fmt.Fprintln(os.Stderr, err)
 			os.Exit(1)
 		}
@@ -218,42 +157,13 @@ func init() {
 	}
 }
 
-func shutdown(path string) error {
-	dir, err := os.Open(path)
-	if err != nil {
-		return err
-	}
-	defer dir.Close()
-	if err := unix.IoctlSetPointerInt(int(dir.Fd()), ext4Shutdown, noLogFlush); err != nil {
-		return fmt.Errorf("shut the file system %s down: %w", path, err)
-	}
-	return nil
-}
-
 // Restore mounts the file system again after CutPower, as a machine does that has power again.
 func (f *Filesystem) Restore() {
 	f.tb.Helper()
-	if text, err := tool("umount", f.Dir); err != nil {
-		f.tb.Fatalf("umount %s: %v\n%s", f.Dir, err, text)
-	}
-	if err := f.mount(); err != nil {
-		f.tb.Fatal(err)
-	}
+	f.must(volume.Restore(f.Dir))
 }
 
-// tool runs a program of the system as root. It may live where an ordinary user's path does not lead.
-func tool(name string, args ...string) (string, error) {
-	path := name
-	for _, dir := range []string{"/usr/sbin", "/sbin", "/usr/bin", "/bin"} {
-		if _, err := os.Stat(filepath.Join(dir, name)); err == nil && !filepath.IsAbs(name) {
-			path = filepath.Join(dir, name)
-			break
-		}
-	}
-	argv := append([]string{path}, args...)
-	if os.Geteuid() != 0 {
-		argv = append([]string{"sudo", "-n"}, argv...)
-	}
-	out, err := exec.Command(argv[0], argv[1:]...).CombinedOutput()
-	return strings.TrimSpace(string(out)), err
+// asRoot does not use the test's context, because clean-ups call it too.
+func asRoot(name string, args ...string) error {
+	return volume.AsRoot(context.Background(), name, args...)
 }

@@ -7,9 +7,6 @@ import (
 	"tercet.dev/tercet/internal/freeport"
 )
 
-// freePort returns a loopback port on which nothing listens.
-func freePort(tb testing.TB) int { return FreePorts(tb, 1) }
-
 // FreePorts returns the first of n loopback ports in a row on which nothing listens, nor will until the tests of this
 // binary have ended: a node that was killed finds its port free when it comes back.
 func FreePorts(tb testing.TB, n int) int {
@@ -22,4 +19,4 @@ func FreePorts(tb testing.TB, n int) int {
 }
 
 // FreeAddr returns a loopback address on which nothing listens.
-func FreeAddr(tb testing.TB) string { return fmt.Sprintf("127.0.0.1:%d", freePort(tb)) }
+func FreeAddr(tb testing.TB) string { return fmt.Sprintf("127.0.0.1:%d", FreePorts(tb, 1)) }

@@ -1,11 +1,9 @@
 package benchcmd
 
 import (
-	"bytes"
 	"context"
 	"errors"
 	"fmt"
-	"net/http"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -17,6 +15,7 @@ import (
 	"tercet.dev/tercet/bench"
 	"tercet.dev/tercet/cmd/tercet/internal/cli"
 	"tercet.dev/tercet/internal/freeport"
+	"tercet.dev/tercet/internal/launch"
 	"tercet.dev/tercet/internal/limits"
 	"tercet.dev/tercet/raft"
 )
@@ -165,44 +164,17 @@ func startAlone(ctx context.Context, binary, data, node string) (*bench.Subject,
 	if err != nil {
 		return nil, nil, err
 	}
-	var log bytes.Buffer
-	cmd := exec.CommandContext(ctx, binary, "server", "--node-id", node, "--data", data, "--http", httpAddr, "--peer", peerAddr)
-	cmd.Stderr = &log
-	if err := cmd.Start(); err != nil {
+	cmd := exec.Command(binary, "server", "--node-id", node, "--data", data, "--http", httpAddr, "--peer", peerAddr)
+	cmd.Env = launch.Environment()
+	p, err := launch.Start(cmd, data+"-alone.log")
+	if err != nil {
 		return nil, nil, err
 	}
-	var result error
-	done := make(chan struct{})
-	go func() { defer close(done); result = cmd.Wait() }()
-	stop := func() {
-		_ = cmd.Process.Kill() // it may have ended
-		<-done
-	}
-	wait, cancel := context.WithTimeout(ctx, time.Minute)
+	ctx, cancel := context.WithTimeout(ctx, time.Minute)
 	defer cancel()
-	for !isReady(wait, httpAddr) {
-		select {
-		case <-done:
-			return nil, nil, fmt.Errorf("the server ended: %w: %s", result, log.Bytes())
-		case <-wait.Done():
-			stop()
-			return nil, nil, fmt.Errorf("the server is not ready: %w: %s", wait.Err(), log.Bytes())
-		case <-time.After(20 * time.Millisecond):
-		}
+	if err := p.Await(ctx, "the node is ready", func() error { return launch.Default.Ready(ctx, "http://"+httpAddr) }); err != nil {
+		p.Kill()
+		return nil, nil, err
 	}
-	return &bench.Subject{Variant: "tercet", Nodes: []bench.SubjectNode{{ID: node, HTTP: httpAddr, Data: data}}}, stop, nil
-}
-
-// isReady asks a server.
-func isReady(ctx context.Context, addr string) bool {
-	req, err := http.NewRequestWithContext(ctx, http.MethodGet, "http://"+addr+"/readyz", nil)
-	if err != nil {
-		return false
-	}
-	resp, err := http.DefaultClient.Do(req)
-	if err != nil {
-		return false
-	}
-	resp.Body.Close()
-	return resp.StatusCode == http.StatusOK
+	return &bench.Subject{Variant: "tercet", Nodes: []bench.SubjectNode{{ID: node, HTTP: httpAddr, Data: data}}}, p.Kill, nil
 }

@@ -6,7 +6,6 @@ import (
 	"bufio"
 	"bytes"
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
@@ -15,7 +14,6 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
-	"runtime"
 	"strconv"
 	"strings"
 	"sync"
@@ -24,6 +22,7 @@ import (
 	"time"
 
 	"tercet.dev/tercet/internal/freeport"
+	"tercet.dev/tercet/internal/launch"
 	"tercet.dev/tercet/server"
 )
 
@@ -35,12 +34,7 @@ const (
 	stopPatience = 15 * time.Second
 	// lastStopPatience bounds the drain of the last node alone.
 	lastStopPatience = 500 * time.Millisecond
-	// pollEvery is the pace of the readiness poll.
-	pollEvery = 50 * time.Millisecond
 )
-
-// zones are the zones of the nodes n1, n2, n3.
-var zones = [3]string{"a", "b", "c"}
 
 // Options say how to run the cluster.
 type Options struct {
@@ -68,14 +62,13 @@ type Options struct {
 // Node is one node of the cluster.
 type Node struct {
 	ID, Zone string
-	// HTTP is the base URL, Peer the node-to-node address, LogFile where the node's log goes. PidFile holds the
-	// id of the node's present process.
-	HTTP, Peer, LogFile, PidFile string
+	// HTTP is the base URL. Peer is the address for other nodes, and Valkey that for Valkey clients, or empty.
+	HTTP, Peer, Valkey string
+	// PidFile holds the ID of the node's current process.
+	LogFile, PidFile string
 
-	// Valkey is the address for Valkey clients, empty for none.
-	Valkey string
-
-	httpPort, peerPort, valkeyPort int
+	// spec has the listen addresses, which name no host.
+	spec launch.Node
 }
 
 // Cluster is a running local cluster.
@@ -89,23 +82,16 @@ type Cluster struct {
 	closeOnce sync.Once
 	// failed receives the first reason why the cluster cannot go on.
 	failed chan error
-	spawns chan spawn
 	done   sync.WaitGroup
 	// formed is set once all zones have been in sync.
 	formed atomic.Bool
 
 	mu struct {
 		sync.Mutex
-		processes [3]*os.Process
+		processes [3]*launch.Process
 		// refusals are what the nodes said that refuse to start.
 		refusals [3]string
 	}
-}
-
-// spawn asks the starter for a child process.
-type spawn struct {
-	cmd    *exec.Cmd
-	result chan error
 }
 
 // ExitError is a child that ended for a reason that starting it again cannot cure.
@@ -149,15 +135,13 @@ func Start(opts Options) (*Cluster, error) {
 	if opts.RestartAfter == 0 {
 		opts.RestartAfter = restartAfterDefault
 	}
-	c := &Cluster{opts: opts, stopping: make(chan struct{}), failed: make(chan error, 1), spawns: make(chan spawn)}
+	c := &Cluster{opts: opts, stopping: make(chan struct{}), failed: make(chan error, 1)}
 	if err := c.choosePorts(); err != nil {
 		return nil, err
 	}
 	if err := os.MkdirAll(opts.Data, 0o700); err != nil {
 		return nil, err
 	}
-	c.done.Add(1)
-	go c.starter()
 	for i := range c.Nodes {
 		if err := c.startNode(i); err != nil {
 			c.Stop()
@@ -168,60 +152,49 @@ func Start(opts Options) (*Cluster, error) {
 }
 
 // choosePorts fills in the nodes and makes sure that nobody listens on their ports.
-func (c *Cluster) choosePorts() error {
+func (c *Cluster) choosePorts() (err error) {
 	var free []net.Listener
 	defer func() {
 		for _, l := range free {
 			l.Close()
 		}
 	}()
-	choose := func(flag string, first, i int) (int, error) {
+	choose := func(flag string, first, i int, id string) (addr string, err error) {
 		port := first + i
 		if first == 0 {
-			chosen, err := freeport.Choose(1)
-			if err != nil {
-				return 0, err
+			if port, err = freeport.Choose(1); err != nil {
+				return "", err
 			}
-			port = chosen
 		}
-		ls, err := server.Listen(context.Background(), net.JoinHostPort("", strconv.Itoa(port)))
+		addr = ":" + strconv.Itoa(port)
+		ls, err := server.Listen(context.Background(), addr)
 		if err != nil {
-			return 0, &PortError{flag, first, port, nodeID(i), err}
+			return "", &PortError{flag, first, port, id, err}
 		}
 		free = append(free, ls...)
-		return ls[0].Addr().(*net.TCPAddr).Port, nil
+		return addr, nil
 	}
+	const host = "127.0.0.1"
 	for i := range c.Nodes {
-		httpPort, err := choose("--http-port", c.opts.HTTPPort, i)
-		if err != nil {
+		spec := launch.NewNode(c.opts.Data, i)
+		if spec.HTTP, err = choose("--http-port", c.opts.HTTPPort, i, spec.ID); err != nil {
 			return err
 		}
-		peerPort, err := choose("--peer-port", c.opts.PeerPort, i)
-		if err != nil {
+		if spec.Peer, err = choose("--peer-port", c.opts.PeerPort, i, spec.ID); err != nil {
 			return err
 		}
-		valkeyPort, valkey := 0, ""
+		n := Node{ID: spec.ID, Zone: spec.Zone, HTTP: "http://" + host + spec.HTTP, Peer: host + spec.Peer, LogFile: spec.Log, PidFile: spec.Data + ".pid"}
 		if c.opts.ValkeyPort != 0 {
-			if valkeyPort, err = choose("--valkey-port", c.opts.ValkeyPort, i); err != nil {
+			if spec.Valkey, err = choose("--valkey-port", c.opts.ValkeyPort, i, spec.ID); err != nil {
 				return err
 			}
-			valkey = fmt.Sprintf("127.0.0.1:%d", valkeyPort)
+			n.Valkey = host + spec.Valkey
 		}
-		id := nodeID(i)
-		c.Nodes[i] = Node{
-			ID: id, Zone: zones[i],
-			HTTP:     fmt.Sprintf("http://127.0.0.1:%d", httpPort),
-			Peer:     fmt.Sprintf("127.0.0.1:%d", peerPort),
-			LogFile:  filepath.Join(c.opts.Data, id+".log"),
-			PidFile:  filepath.Join(c.opts.Data, id+".pid"),
-			Valkey:   valkey,
-			httpPort: httpPort, peerPort: peerPort, valkeyPort: valkeyPort,
-		}
+		n.spec = spec
+		c.Nodes[i] = n
 	}
 	return nil
 }
-
-func nodeID(i int) string { return "n" + strconv.Itoa(i+1) }
 
 // arguments is the command line of node i.
 func (c *Cluster) arguments(i int) []string {
@@ -229,122 +202,81 @@ func (c *Cluster) arguments(i int) []string {
 	for j, n := range c.Nodes {
 		peers[j] = n.ID + "=" + n.Peer
 	}
-	n := c.Nodes[i]
-	args := []string{
-		"server", "--node-id", n.ID, "--zone", n.Zone,
-		"--data", filepath.Join(c.opts.Data, n.ID),
-		"--http", ":" + strconv.Itoa(n.httpPort),
-		"--peer", ":" + strconv.Itoa(n.peerPort),
-		"--peers", strings.Join(peers, ","),
-	}
-	if n.valkeyPort != 0 {
-		args = append(args, "--valkey", ":"+strconv.Itoa(n.valkeyPort))
-	}
+	args := append(c.Nodes[i].spec.Arguments(), "--peers", strings.Join(peers, ","))
 	if c.opts.Args != nil {
 		args = append(args, c.opts.Args(i)...)
 	}
 	return args
 }
 
-// starter starts all children from one thread that lives as long as the process: the kernel ties a child's
-// death signal to the thread that made it.
-func (c *Cluster) starter() {
-	defer c.done.Done()
-	runtime.LockOSThread()
-	for {
-		select {
-		case s := <-c.spawns:
-			s.result <- s.cmd.Start()
-		case <-c.stopping:
-			// Not unlocked, and not before the children have ended: ending this goroutine ends its thread.
-			c.waitForProcesses()
-			return
-		}
-	}
-}
-
-// startNode starts node i and the goroutine that minds it.
+// startNode starts node i and the goroutine that supervises it.
 func (c *Cluster) startNode(i int) error {
 	n := c.Nodes[i]
-	log, err := os.OpenFile(n.LogFile, os.O_CREATE|os.O_WRONLY|os.O_APPEND, 0o600)
-	if err != nil {
-		return err
-	}
 	cmd := exec.Command(c.opts.Binary, c.arguments(i)...)
-	cmd.Env = append(environment(), c.opts.Env...)
-	cmd.SysProcAttr = childAttributes()
-	pipe, err := cmd.StderrPipe()
+	cmd.Env = append(launch.Environment(), c.opts.Env...)
+	log, err := launch.OpenLog(n.LogFile)
+	if err != nil {
+		return err
+	}
+	pipe, stderr := io.Pipe()
+	cmd.Stderr = stderr
+	p, err := c.spawn(i, cmd)
 	if err != nil {
 		log.Close()
 		return err
 	}
-	s := spawn{cmd, make(chan error, 1)}
-	select {
-	case c.spawns <- s:
-		err = <-s.result
-	case <-c.stopping:
-		err = errStopping
-	}
-	if err != nil {
-		log.Close()
-		return err
-	}
-	c.mu.Lock()
-	c.mu.processes[i] = cmd.Process
-	c.mu.Unlock()
-	if err := os.WriteFile(n.PidFile, []byte(strconv.Itoa(cmd.Process.Pid)+"\n"), 0o600); err != nil {
+	if err := os.WriteFile(n.PidFile, []byte(strconv.Itoa(p.PID)+"\n"), 0o600); err != nil {
 		c.notice("node %s: %v", n.ID, err)
 	}
-	// A Stop that came in between has not seen this child.
-	select {
-	case <-c.stopping:
-		_ = cmd.Process.Signal(syscall.SIGTERM)
-	default:
-	}
-	c.done.Add(1)
-	go c.mind(i, cmd, pipe, log)
+	c.done.Go(func() {
+		<-p.Done()
+		stderr.Close()
+	})
+	c.done.Go(func() {
+		last := c.copyLog(n, pipe, log)
+		log.Close()
+		os.Remove(n.PidFile)
+		c.exited(i, p, last)
+	})
 	return nil
 }
 
 var errStopping = errors.New("the cluster is being stopped")
 
-// environment is that of the children: ours without the settings, which are meant for this process.
-func environment() []string {
-	var env []string
-	for _, v := range os.Environ() {
-		if !strings.HasPrefix(v, "TERCET_") {
-			env = append(env, v)
-		}
+// spawn starts the process of node i. It holds the lock, so that Stop and Kill either see the process or prevent it.
+func (c *Cluster) spawn(i int, cmd *exec.Cmd) (p *launch.Process, err error) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.isStopping() {
+		return nil, errStopping
 	}
-	return env
+	c.mu.processes[i], err = launch.Start(cmd, "")
+	return c.mu.processes[i], err
 }
 
-// mind copies a child's log, waits for its end, and starts it again.
-func (c *Cluster) mind(i int, cmd *exec.Cmd, pipe io.Reader, log *os.File) {
-	defer c.done.Done()
-	n := c.Nodes[i]
-	last := c.copyLog(n, pipe, log)
-	err := cmd.Wait()
-	log.Close()
-	c.mu.Lock()
-	c.mu.processes[i] = nil
-	c.mu.Unlock()
-	os.Remove(n.PidFile)
+func (c *Cluster) isStopping() bool {
 	select {
 	case <-c.stopping:
-		return
+		return true
 	default:
+		return false
 	}
-	reason := "exit status 0"
-	if err != nil {
-		reason = err.Error()
+}
+
+// exited restarts node i after its process p has exited, or fails the cluster. last is what copyLog returned.
+func (c *Cluster) exited(i int, p *launch.Process, last string) {
+	if c.isStopping() {
+		return
 	}
+	n := c.Nodes[i]
+	state, _ := p.Wait()
+	reason := state.String()
 	if strings.HasPrefix(last, "tercet: ") {
 		reason += ": " + strings.TrimPrefix(last, "tercet: ")
 	}
 	// A node that ends by itself before the cluster has ever been whole, or that refuses to start, would do so
 	// again. The other two go on without it: what they hold can be reached, and so can whatever lets this one in again.
-	code := cmd.ProcessState.ExitCode()
+	code := state.ExitCode()
 	refused := code == 2 || code == 4 || code > 0 && !c.formed.Load()
 	if !c.opts.Restart || refused && (!c.othersRun(i) || code != 4 && !c.formed.Load()) {
 		c.fail(&ExitError{Node: n.ID, Code: code, Message: reason})
@@ -404,12 +336,7 @@ func (c *Cluster) alarming(line string) bool {
 	if strings.HasPrefix(line, "panic:") || strings.HasPrefix(line, "fatal error:") {
 		return true
 	}
-	select {
-	case <-c.stopping:
-		return false
-	default:
-	}
-	if !c.formed.Load() || strings.Contains(line, "tercet.raft.hraft: ") || strings.Contains(line, "tercet.raft.peer: cannot connect") {
+	if c.isStopping() || !c.formed.Load() || strings.Contains(line, "tercet.raft.hraft: ") || strings.Contains(line, "tercet.raft.peer: cannot connect") {
 		return false
 	}
 	for _, mark := range []string{"[WARN]", "[ERROR]", `"@level":"warn"`, `"@level":"error"`} {
@@ -442,8 +369,8 @@ func (c *Cluster) Pids() [3]int {
 	defer c.mu.Unlock()
 	var pids [3]int
 	for i, p := range c.mu.processes {
-		if p != nil {
-			pids[i] = p.Pid
+		if p.Alive() {
+			pids[i] = p.PID
 		}
 	}
 	return pids
@@ -455,7 +382,7 @@ func (c *Cluster) othersRun(i int) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	for j, p := range c.mu.processes {
-		if j != i && p == nil && c.mu.refusals[j] != "" {
+		if j != i && !p.Alive() && c.mu.refusals[j] != "" {
 			return false
 		}
 	}
@@ -470,80 +397,32 @@ func (c *Cluster) refusal(i int, reason string) (news bool) {
 	return news
 }
 
-// Status is what the cluster document says, as far as it matters here.
-type Status struct {
-	Leader string   `json:"leader"`
-	InSync []string `json:"inSync"`
-}
-
 // ErrToken is what WaitInSync ends with when the nodes are ready and say no more without a token.
 var ErrToken = errors.New("the cluster has tokens, and none that it takes was given")
 
 // WaitInSync waits until a leader is known, all three zones are in sync, and every node is ready: one that has just
 // started still refuses what it cannot judge yet.
-func (c *Cluster) WaitInSync(ctx context.Context) (Status, error) {
-	client := &http.Client{Timeout: 2 * time.Second, Transport: &http.Transport{DisableKeepAlives: true}}
+func (c *Cluster) WaitInSync(ctx context.Context) (launch.Status, error) {
+	client := launch.Client{HTTP: launch.Default.HTTP, Token: c.opts.Token}
 	for {
-		s, err := c.status(ctx, client)
-		if errors.Is(err, ErrToken) && c.ready(ctx, client) {
+		s, err := client.InSync(ctx, []string{c.Nodes[0].HTTP, c.Nodes[1].HTTP, c.Nodes[2].HTTP}, nil)
+		var status *launch.StatusError
+		if errors.As(err, &status) && (status.Code == http.StatusUnauthorized || status.Code == http.StatusForbidden) {
+			err = ErrToken
+		}
+		if err == nil || errors.Is(err, ErrToken) {
 			c.formed.Store(true)
 			return s, err
-		}
-		if err == nil && s.Leader != "" && len(s.InSync) == len(c.Nodes) && c.ready(ctx, client) {
-			c.formed.Store(true)
-			return s, nil
 		}
 		select {
 		case <-ctx.Done():
-			return s, fmt.Errorf("the zones did not come in sync (now: %v): %w", s.InSync, context.Cause(ctx))
+			return s, fmt.Errorf("the zones did not come in sync (%s): %w", err.Error(), context.Cause(ctx))
 		case err := <-c.failed:
 			c.fail(err) // for Failed, too
 			return s, err
-		case <-time.After(pollEvery):
+		case <-time.After(launch.PollInterval):
 		}
 	}
-}
-
-// ready reports whether every node says that it is.
-func (c *Cluster) ready(ctx context.Context, client *http.Client) bool {
-	for _, n := range c.Nodes {
-		req, err := http.NewRequestWithContext(ctx, http.MethodGet, n.HTTP+"/readyz", nil)
-		if err != nil {
-			return false
-		}
-		resp, err := client.Do(req)
-		if err != nil {
-			return false
-		}
-		resp.Body.Close()
-		if resp.StatusCode != http.StatusOK {
-			return false
-		}
-	}
-	return true
-}
-
-func (c *Cluster) status(ctx context.Context, client *http.Client) (Status, error) {
-	var s Status
-	req, err := http.NewRequestWithContext(ctx, http.MethodGet, c.Nodes[0].HTTP+"/v1/cluster", nil)
-	if err != nil {
-		return s, err
-	}
-	if c.opts.Token != "" {
-		req.Header.Set("Authorization", "Bearer "+c.opts.Token)
-	}
-	resp, err := client.Do(req)
-	if err != nil {
-		return s, err
-	}
-	defer resp.Body.Close()
-	if resp.StatusCode == http.StatusUnauthorized || resp.StatusCode == http.StatusForbidden {
-		return s, ErrToken
-	}
-	if resp.StatusCode != http.StatusOK {
-		return s, fmt.Errorf("GET /v1/cluster: %s", resp.Status)
-	}
-	return s, json.NewDecoder(io.LimitReader(resp.Body, 1<<20)).Decode(&s)
 }
 
 // Stop drains and ends the processes one after the other and waits for them. It may be called more than once.
@@ -551,7 +430,7 @@ func (c *Cluster) Stop() { c.stopOnce.Do(c.stop) }
 
 func (c *Cluster) stop() {
 	c.closeOnce.Do(func() { close(c.stopping) })
-	tick := time.NewTicker(pollEvery / 5)
+	tick := time.NewTicker(launch.PollInterval / 5)
 	defer tick.Stop()
 	patience := time.After(stopPatience)
 	// One by one: a node hands over to those that are left. The last one has nobody to hand over to, and would only
@@ -583,22 +462,12 @@ func (c *Cluster) Kill() {
 }
 
 // signal sends a signal to those of the nodes that run.
-func (c *Cluster) signal(s os.Signal, nodes ...int) {
+func (c *Cluster) signal(s syscall.Signal, nodes ...int) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	for _, i := range nodes {
 		if p := c.mu.processes[i]; p != nil {
-			_ = p.Signal(s) // it may have ended by itself
+			_ = p.Signal(s) // fails only for an invalid signal
 		}
-	}
-}
-
-// waitForProcesses returns when no child runs any more.
-func (c *Cluster) waitForProcesses() {
-	for {
-		if c.Pids() == [3]int{} {
-			return
-		}
-		time.Sleep(pollEvery)
 	}
 }

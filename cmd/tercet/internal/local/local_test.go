@@ -19,6 +19,8 @@ import (
 	"time"
 
 	"go.uber.org/goleak"
+
+	"tercet.dev/tercet/internal/launch"
 )
 
 // childMode makes the test binary play a `tercet server`: "serve" answers as a node in sync until SIGTERM,
@@ -140,7 +142,7 @@ func TestToken(t *testing.T) {
 	}
 }
 
-func waitInSync(t *testing.T, c *Cluster) Status {
+func waitInSync(t *testing.T, c *Cluster) launch.Status {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(context.Background(), 2*time.Minute)
 	defer cancel()

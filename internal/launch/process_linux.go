@@ -1,8 +1,8 @@
-package harness
+package launch
 
 import "syscall"
 
-// attributes keep the terminal's signals from a child and have the kernel kill it should the test binary die.
+// attributes puts a child in its own process group and has the kernel kill it if the parent dies.
 func attributes() *syscall.SysProcAttr {
 	return &syscall.SysProcAttr{Setpgid: true, Pdeathsig: syscall.SIGKILL}
 }

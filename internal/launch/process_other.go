@@ -1,10 +1,10 @@
 //go:build unix && !linux
 
-package harness
+package launch
 
 import "syscall"
 
-// attributes keep the terminal's signals from a child.
+// attributes puts a child in its own process group.
 func attributes() *syscall.SysProcAttr {
 	return &syscall.SysProcAttr{Setpgid: true}
 }

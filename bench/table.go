@@ -1,0 +1,48 @@
+package bench
+
+import (
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+	"time"
+)
+
+// table builds the text form of a report: one labelled row per line.
+type table struct{ strings.Builder }
+
+// newTable starts with the command line, unless that is empty.
+func newTable(command string) *table {
+	t := new(table)
+	if command != "" {
+		t.row("command", "%s", command)
+	}
+	return t
+}
+
+func (t *table) row(label, format string, args ...any) {
+	fmt.Fprintf(t, "%-10s  %s\n", label, fmt.Sprintf(format, args...))
+}
+
+// setup describes the machine and the load of a run with faults.
+func (t *table) setup(m Machine, at time.Time, w Workload) {
+	t.row("machine", "%d × %s, Linux %s, %s; %s", m.CPUs, m.CPU, m.Kernel, m.Filesystem, at.UTC().Format(time.RFC3339))
+	t.row("load", "%d publishers via http on all servers, %s each, for %s", w.Publishers, FormatBytes(int64(w.Size)), w.Duration)
+}
+
+func (t *table) balance(label string, b Balance) {
+	t.row(label, "%s acknowledged, lost=%d, %d duplicates, %d found without an acknowledgement",
+		FormatCount(float64(b.Acknowledged)), b.Lost, b.Duplicates, b.Unacknowledged)
+}
+
+func (t *table) replicas(hashes map[string]string, equal bool) {
+	agree := "agree"
+	if !equal {
+		agree = "do not agree"
+	}
+	var all []string
+	for _, id := range slices.Sorted(maps.Keys(hashes)) {
+		all = append(all, id+" "+hashes[id])
+	}
+	t.row("replicas", "%s: %s", agree, strings.Join(all, ", "))
+}
