@@ -17,6 +17,7 @@ import (
 
 	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/internal/errs"
+	"tercet.dev/tercet/internal/testenv"
 	"tercet.dev/tercet/raft"
 )
 
@@ -185,19 +186,9 @@ func start(t testing.TB, o Options) (*Server, string) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	l, err := net.Listen("tcp", "127.0.0.1:0")
-	if err != nil {
-		t.Fatal(err)
-	}
-	served := make(chan error, 1)
-	go func() { served <- s.Serve(l) }()
-	t.Cleanup(func() {
-		s.Close()
-		if err := <-served; err != nil {
-			t.Errorf("serve: %v", err)
-		}
-	})
-	return s, l.Addr().String()
+	addr := testenv.Serve(t, s.Serve)
+	t.Cleanup(func() { s.Close() })
+	return s, addr
 }
 
 // client is a connection of a test.

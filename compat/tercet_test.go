@@ -3,12 +3,12 @@ package compat
 import (
 	"context"
 	"io"
-	"net"
 	"net/http"
 	"strings"
 	"testing"
 	"time"
 
+	"tercet.dev/tercet/internal/testenv"
 	"tercet.dev/tercet/raft"
 	"tercet.dev/tercet/server"
 	"tercet.dev/tercet/server/servertest"
@@ -21,12 +21,7 @@ func queueServer(t *testing.T, node *raft.Node) func(method, path, body string) 
 	if err != nil {
 		t.Fatal(err)
 	}
-	l, err := net.Listen("tcp", "127.0.0.1:0")
-	if err != nil {
-		t.Fatal(err)
-	}
-	served := make(chan error, 1)
-	go func() { served <- s.Serve(l) }()
+	addr := testenv.Serve(t, s.Serve)
 	httpClient := &http.Client{Transport: &http.Transport{}, Timeout: time.Minute}
 	t.Cleanup(func() {
 		httpClient.CloseIdleConnections()
@@ -35,13 +30,10 @@ func queueServer(t *testing.T, node *raft.Node) func(method, path, body string) 
 		if err := s.Shutdown(ctx); err != nil {
 			t.Errorf("shutdown: %v", err)
 		}
-		if err := <-served; err != nil {
-			t.Errorf("serve: %v", err)
-		}
 	})
 	return func(method, path, body string) string {
 		t.Helper()
-		req, err := http.NewRequest(method, "http://"+l.Addr().String()+path, strings.NewReader(body))
+		req, err := http.NewRequest(method, "http://"+addr+path, strings.NewReader(body))
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"net"
 	"os/exec"
 	"slices"
 	"strconv"
@@ -56,14 +55,9 @@ func startTercet(t *testing.T) *server {
 	if err != nil {
 		t.Fatal(err)
 	}
-	l, err := net.Listen("tcp", "127.0.0.1:0")
-	if err != nil {
-		t.Fatal(err)
-	}
-	served := make(chan error, 1)
-	go func() { served <- port.Serve(l) }()
-	t.Cleanup(func() { port.Close(); <-served })
-	return dial(t, gateway.Target{Addr: l.Addr().String()})
+	addr := testenv.Serve(t, port.Serve)
+	t.Cleanup(func() { port.Close() })
+	return dial(t, gateway.Target{Addr: addr})
 }
 
 func freePort(t *testing.T) string {
