@@ -3,21 +3,16 @@ package compat
 import (
 	"bufio"
 	"context"
-	"crypto/ecdsa"
-	"crypto/elliptic"
-	"crypto/rand"
 	"crypto/tls"
-	"crypto/x509"
-	"crypto/x509/pkix"
 	"io"
-	"math/big"
-	"net"
 	"net/http"
 	"strings"
 	"testing"
 	"time"
 
 	"tercet.dev/tercet/compat/acl"
+	"tercet.dev/tercet/internal/testcert"
+	"tercet.dev/tercet/internal/testenv"
 	"tercet.dev/tercet/raft"
 	"tercet.dev/tercet/server"
 	"tercet.dev/tercet/server/servertest"
@@ -30,12 +25,7 @@ func serveUsers(t *testing.T, node *raft.Node, from string) func(method, path, b
 	if err != nil {
 		t.Fatal(err)
 	}
-	l, err := net.Listen("tcp", "127.0.0.1:0")
-	if err != nil {
-		t.Fatal(err)
-	}
-	served := make(chan error, 1)
-	go func() { served <- s.Serve(l) }()
+	addr := testenv.Serve(t, s.Serve)
 	web := &http.Client{Transport: &http.Transport{DisableKeepAlives: true}}
 	t.Cleanup(func() {
 		ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
@@ -43,13 +33,10 @@ func serveUsers(t *testing.T, node *raft.Node, from string) func(method, path, b
 		if err := s.Shutdown(ctx); err != nil {
 			t.Errorf("shutdown: %v", err)
 		}
-		if err := <-served; err != nil {
-			t.Errorf("serve: %v", err)
-		}
 	})
 	return func(method, path, body string) (int, string) {
 		t.Helper()
-		req, err := http.NewRequest(method, "http://"+l.Addr().String()+path, strings.NewReader(body))
+		req, err := http.NewRequest(method, "http://"+addr+path, strings.NewReader(body))
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -126,60 +113,23 @@ func TestUsersOverHTTP(t *testing.T) {
 	}
 }
 
-// testCA signs certificates.
-type testCA struct {
-	cert *x509.Certificate
-	key  *ecdsa.PrivateKey
-	pool *x509.CertPool
-}
-
-func (a *testCA) issue(t *testing.T, name string) tls.Certificate {
-	t.Helper()
-	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
-	if err != nil {
-		t.Fatal(err)
-	}
-	template := &x509.Certificate{
-		SerialNumber: big.NewInt(time.Now().UnixNano()), Subject: pkix.Name{CommonName: name}, NotBefore: time.Now().Add(-time.Hour), NotAfter: time.Now().Add(time.Hour),
-		IsCA: a.cert == nil, BasicConstraintsValid: true, KeyUsage: x509.KeyUsageDigitalSignature | x509.KeyUsageCertSign,
-		ExtKeyUsage: []x509.ExtKeyUsage{x509.ExtKeyUsageClientAuth, x509.ExtKeyUsageServerAuth}, IPAddresses: []net.IP{net.IPv4(127, 0, 0, 1)},
-	}
-	parent, signer := a.cert, a.key
-	if parent == nil {
-		parent, signer = template, key
-	}
-	der, err := x509.CreateCertificate(rand.Reader, template, parent, &key.PublicKey, signer)
-	if err != nil {
-		t.Fatal(err)
-	}
-	if a.cert == nil {
-		if a.cert, err = x509.ParseCertificate(der); err != nil {
-			t.Fatal(err)
-		}
-		a.key, a.pool = key, x509.NewCertPool()
-		a.pool.AddCert(a.cert)
-	}
-	return tls.Certificate{Certificate: [][]byte{der}, PrivateKey: key}
-}
-
 // TestCertificateUsers: with CertificateUsers a client is the user that its certificate names, if that one is on.
 func TestCertificateUsers(t *testing.T) {
-	a := &testCA{}
-	a.issue(t, "authority")
+	a := testcert.New(t, t.TempDir())
 	users, err := acl.Parse(strings.NewReader("user alice on >secret ~* +@all\nuser bob off ~* +@all\nuser default off\n"))
 	if err != nil {
 		t.Fatal(err)
 	}
-	config := &tls.Config{Certificates: []tls.Certificate{a.issue(t, "node")}, ClientCAs: a.pool, ClientAuth: tls.VerifyClientCertIfGiven}
+	config := &tls.Config{Certificates: []tls.Certificate{a.Issue("node", "127.0.0.1").TLS}, ClientCAs: a.Pool, ClientAuth: tls.VerifyClientCertIfGiven}
 	for _, mapped := range []bool{true, false} {
 		_, addr := start(t, Options{Users: users, UsersFrom: "users.acl", TLS: config, CertificateUsers: mapped})
 		for name, want := range map[string]string{"alice": "$5|alice", "bob": "-NOAUTH Authentication required.", "nobody": "-NOAUTH Authentication required.", "": "-NOAUTH Authentication required."} {
 			if !mapped {
 				want = "-NOAUTH Authentication required."
 			}
-			client0 := &tls.Config{RootCAs: a.pool, ServerName: "127.0.0.1"}
+			client0 := &tls.Config{RootCAs: a.Pool, ServerName: "127.0.0.1"}
 			if name != "" {
-				client0.Certificates = []tls.Certificate{a.issue(t, name)}
+				client0.Certificates = []tls.Certificate{a.Issue(name).TLS}
 			}
 			nc, err := tls.Dial("tcp", addr, client0)
 			if err != nil {

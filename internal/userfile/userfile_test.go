@@ -2,10 +2,8 @@ package userfile
 
 import (
 	"bufio"
-	"crypto/ed25519"
 	"crypto/x509"
 	"encoding/binary"
-	"encoding/pem"
 	"io"
 	"os"
 	"path/filepath"
@@ -14,6 +12,8 @@ import (
 	"testing/iotest"
 	"time"
 	"unicode/utf16"
+
+	"tercet.dev/tercet/internal/testcert"
 )
 
 func inUTF16(order binary.AppendByteOrder, text string) string {
@@ -87,20 +87,8 @@ func TestSecret(t *testing.T) {
 }
 
 func TestPEM(t *testing.T) {
-	public, private, err := ed25519.GenerateKey(nil)
-	if err != nil {
-		t.Fatal(err)
-	}
-	der, err := x509.CreateCertificate(strings.NewReader(strings.Repeat("\x01", 64)), &x509.Certificate{}, &x509.Certificate{}, public, private)
-	if err != nil {
-		t.Fatal(err)
-	}
-	keyDER, err := x509.MarshalPKCS8PrivateKey(private)
-	if err != nil {
-		t.Fatal(err)
-	}
-	cert := string(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: der}))
-	key := strings.ReplaceAll(string(pem.EncodeToMemory(&pem.Block{Type: "PRIVATE KEY", Bytes: keyDER})), "\n", "\r\n")
+	ca := testcert.New(t, t.TempDir())
+	der, cert, key := ca.TLS.Leaf.Raw, string(ca.CertPEM), strings.ReplaceAll(string(ca.KeyPEM), "\n", "\r\n")
 	pair, err := KeyPair(write(t, BOM+cert+BOM+cert), write(t, inUTF16(binary.LittleEndian, key)))
 	if err != nil || len(pair.Certificate) != 2 {
 		t.Errorf("a chain of %d, %v", len(pair.Certificate), err)

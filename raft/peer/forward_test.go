@@ -2,19 +2,13 @@ package peer
 
 import (
 	"context"
-	"crypto/ecdsa"
-	"crypto/elliptic"
-	crand "crypto/rand"
 	"crypto/tls"
-	"crypto/x509"
-	"crypto/x509/pkix"
 	"errors"
 	"fmt"
-	"math/big"
-	"net"
 	"sync"
 	"testing"
-	"time"
+
+	"tercet.dev/tercet/internal/testcert"
 )
 
 type tlsState = *tls.ConnectionState
@@ -227,49 +221,15 @@ func TestIntroduction(t *testing.T) {
 	}
 }
 
-// certificates makes a small authority and a configuration for both ends of a connection with a certificate of it.
+// certificates returns two configurations that trust one authority. The certificate of foreign is from another.
 func certificates(t *testing.T) (good, foreign *tls.Config) {
 	t.Helper()
-	authority := func() (*x509.Certificate, *ecdsa.PrivateKey, *x509.CertPool) {
-		key, err := ecdsa.GenerateKey(elliptic.P256(), crand.Reader)
-		if err != nil {
-			t.Fatal(err)
-		}
-		template := &x509.Certificate{SerialNumber: big.NewInt(1), Subject: pkix.Name{CommonName: "authority"}, IsCA: true,
-			NotAfter: time.Now().Add(time.Hour), KeyUsage: x509.KeyUsageCertSign, BasicConstraintsValid: true}
-		der, err := x509.CreateCertificate(crand.Reader, template, template, &key.PublicKey, key)
-		if err != nil {
-			t.Fatal(err)
-		}
-		cert, err := x509.ParseCertificate(der)
-		if err != nil {
-			t.Fatal(err)
-		}
-		pool := x509.NewCertPool()
-		pool.AddCert(cert)
-		return cert, key, pool
-	}
-	ca, caKey, pool := authority()
-	leaf := func(parent *x509.Certificate, parentKey *ecdsa.PrivateKey) tls.Certificate {
-		key, err := ecdsa.GenerateKey(elliptic.P256(), crand.Reader)
-		if err != nil {
-			t.Fatal(err)
-		}
-		template := &x509.Certificate{SerialNumber: big.NewInt(2), NotAfter: time.Now().Add(time.Hour),
-			IPAddresses: []net.IP{net.IPv4(127, 0, 0, 1)},
-			ExtKeyUsage: []x509.ExtKeyUsage{x509.ExtKeyUsageClientAuth, x509.ExtKeyUsageServerAuth}}
-		der, err := x509.CreateCertificate(crand.Reader, template, parent, &key.PublicKey, parentKey)
-		if err != nil {
-			t.Fatal(err)
-		}
-		return tls.Certificate{Certificate: [][]byte{der}, PrivateKey: key}
-	}
-	config := func(c tls.Certificate) *tls.Config {
-		return &tls.Config{Certificates: []tls.Certificate{c}, RootCAs: pool, ClientCAs: pool,
+	ca := testcert.New(t, t.TempDir())
+	config := func(issuer *testcert.Authority) *tls.Config {
+		return &tls.Config{Certificates: []tls.Certificate{issuer.Issue("node", "127.0.0.1").TLS}, RootCAs: ca.Pool, ClientCAs: ca.Pool,
 			ClientAuth: tls.RequireAndVerifyClientCert, MinVersion: tls.VersionTLS13}
 	}
-	other, otherKey, _ := authority()
-	return config(leaf(ca, caKey)), config(leaf(other, otherKey))
+	return config(ca), config(testcert.New(t, t.TempDir()))
 }
 
 func TestTLS(t *testing.T) {

@@ -2,17 +2,10 @@ package push
 
 import (
 	"context"
-	"crypto/ecdsa"
-	"crypto/elliptic"
-	"crypto/rand"
 	"crypto/sha256"
 	"crypto/tls"
-	"crypto/x509"
-	"crypto/x509/pkix"
-	"encoding/pem"
 	"errors"
 	"fmt"
-	"math/big"
 	"math/bits"
 	"net"
 	"net/http"
@@ -25,6 +18,7 @@ import (
 	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/freeport"
+	"tercet.dev/tercet/internal/testcert"
 	"tercet.dev/tercet/raft"
 	"tercet.dev/tercet/server"
 	"tercet.dev/tercet/server/auth"
@@ -348,52 +342,14 @@ func TestForbiddenTargets(t *testing.T) {
 	}
 }
 
-// pair makes a certificate and its key in PEM, signed by the parent or by itself.
-func pair(t *testing.T, name string, parent *x509.Certificate, signer *ecdsa.PrivateKey) (certPEM, keyPEM string, cert *x509.Certificate, key *ecdsa.PrivateKey) {
-	t.Helper()
-	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
-	if err != nil {
-		t.Fatal(err)
-	}
-	template := &x509.Certificate{
-		SerialNumber: big.NewInt(time.Now().UnixNano()), Subject: pkix.Name{CommonName: name}, NotBefore: time.Now().Add(-time.Hour), NotAfter: time.Now().Add(time.Hour),
-		IsCA: parent == nil, BasicConstraintsValid: true, KeyUsage: x509.KeyUsageDigitalSignature | x509.KeyUsageCertSign,
-		ExtKeyUsage: []x509.ExtKeyUsage{x509.ExtKeyUsageClientAuth, x509.ExtKeyUsageServerAuth}, IPAddresses: []net.IP{net.IPv4(127, 0, 0, 1)},
-	}
-	if parent == nil {
-		parent, signer = template, key
-	}
-	der, err := x509.CreateCertificate(rand.Reader, template, parent, &key.PublicKey, signer)
-	if err != nil {
-		t.Fatal(err)
-	}
-	if cert, err = x509.ParseCertificate(der); err != nil {
-		t.Fatal(err)
-	}
-	raw, err := x509.MarshalPKCS8PrivateKey(key)
-	if err != nil {
-		t.Fatal(err)
-	}
-	certPEM = string(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: der}))
-	keyPEM = string(pem.EncodeToMemory(&pem.Block{Type: "PRIVATE KEY", Bytes: raw}))
-	return certPEM, keyPEM, cert, key
-}
-
 // A push presents its certificate, and goes only to an endpoint whose own is the right authority's.
 func TestClientCertificate(t *testing.T) {
 	r := newRig(t)
-	caPEM, _, ca, caKey := pair(t, "authority", nil, nil)
-	serverCert, serverKey, _, _ := pair(t, "endpoint", ca, caKey)
-	clientCert, clientKey, _, _ := pair(t, "tercet", ca, caKey)
-	serverPair, err := tls.X509KeyPair([]byte(serverCert), []byte(serverKey))
-	if err != nil {
-		t.Fatal(err)
-	}
-	pool := x509.NewCertPool()
-	pool.AddCert(ca)
+	ca := testcert.New(t, t.TempDir())
+	endpoint, pusher := ca.Issue("endpoint", "127.0.0.1"), ca.Issue("tercet")
 	app := &testEndpointServer{t: t, requests: make(chan *pushed, 10), closing: make(chan struct{})}
 	app.Server = httptest.NewUnstartedServer(app)
-	app.TLS = &tls.Config{Certificates: []tls.Certificate{serverPair}, ClientCAs: pool, ClientAuth: tls.RequireAndVerifyClientCert}
+	app.TLS = &tls.Config{Certificates: []tls.Certificate{endpoint.TLS}, ClientCAs: ca.Pool, ClientAuth: tls.RequireAndVerifyClientCert}
 	app.Config.ErrorLog = r.d.log.StandardLogger(nil)
 	app.StartTLS()
 	t.Cleanup(app.stop)
@@ -406,7 +362,7 @@ func TestClientCertificate(t *testing.T) {
 		t.Errorf("%+v", st)
 	}
 	with := base
-	with.ClientCertificate, with.ClientKey, with.CACertificate = clientCert, clientKey, caPEM
+	with.ClientCertificate, with.ClientKey, with.CACertificate = string(pusher.CertPEM), string(pusher.KeyPEM), string(ca.CertPEM)
 	s = r.create(with)
 	if s.ClientKey != "" || s.BearerToken != "" {
 		t.Error("a secret is shown")

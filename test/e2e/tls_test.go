@@ -2,17 +2,10 @@ package e2e
 
 import (
 	"bytes"
-	"crypto/ecdsa"
-	"crypto/elliptic"
-	"crypto/rand"
 	"crypto/tls"
-	"crypto/x509"
-	"crypto/x509/pkix"
-	"encoding/pem"
 	"errors"
 	"fmt"
 	"io"
-	"math/big"
 	"net"
 	"net/http"
 	"net/http/httptest"
@@ -23,85 +16,10 @@ import (
 	"testing"
 	"time"
 
+	"tercet.dev/tercet/internal/testcert"
 	"tercet.dev/tercet/internal/testenv"
 	"tercet.dev/tercet/test/harness"
 )
-
-// authority signs certificates, as an operator's does.
-type authority struct {
-	t    *testing.T
-	dir  string
-	cert *x509.Certificate
-	key  *ecdsa.PrivateKey
-	next int64
-}
-
-func newAuthority(t *testing.T) *authority {
-	t.Helper()
-	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
-	if err != nil {
-		t.Fatal(err)
-	}
-	a := &authority{t: t, dir: t.TempDir(), key: key, next: 2, cert: &x509.Certificate{
-		SerialNumber: big.NewInt(1), Subject: pkix.Name{CommonName: "an operator's"}, IsCA: true, BasicConstraintsValid: true,
-		KeyUsage: x509.KeyUsageCertSign, NotBefore: time.Now().Add(-time.Hour), NotAfter: time.Now().Add(24 * time.Hour)}}
-	der, err := x509.CreateCertificate(rand.Reader, a.cert, a.cert, &key.PublicKey, key)
-	if err != nil {
-		t.Fatal(err)
-	}
-	if a.cert, err = x509.ParseCertificate(der); err != nil {
-		t.Fatal(err)
-	}
-	a.write("ca.pem", "CERTIFICATE", der)
-	return a
-}
-
-func (a *authority) path(name string) string { return filepath.Join(a.dir, name) }
-
-func (a *authority) write(name, kind string, der []byte) {
-	a.t.Helper()
-	// In one step, as whoever replaces a file in use does.
-	tmp := a.path(name + ".new")
-	if err := os.WriteFile(tmp, pem.EncodeToMemory(&pem.Block{Type: kind, Bytes: der}), 0o600); err != nil {
-		a.t.Fatal(err)
-	}
-	if err := os.Rename(tmp, a.path(name)); err != nil {
-		a.t.Fatal(err)
-	}
-}
-
-// issue writes FILE.pem and FILE.key for these names and 127.0.0.1, and returns the certificate's serial number.
-func (a *authority) issue(file string, names ...string) int64 {
-	a.t.Helper()
-	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
-	if err != nil {
-		a.t.Fatal(err)
-	}
-	a.next++
-	cert, err := x509.CreateCertificate(rand.Reader, &x509.Certificate{SerialNumber: big.NewInt(a.next), Subject: pkix.Name{CommonName: file}, DNSNames: names,
-		IPAddresses: []net.IP{net.IPv4(127, 0, 0, 1)}, NotBefore: time.Now().Add(-time.Hour), NotAfter: time.Now().Add(12 * time.Hour)}, a.cert, &key.PublicKey, a.key)
-	if err != nil {
-		a.t.Fatal(err)
-	}
-	der, err := x509.MarshalECPrivateKey(key)
-	if err != nil {
-		a.t.Fatal(err)
-	}
-	a.write(file+".key", "EC PRIVATE KEY", der)
-	a.write(file+".pem", "CERTIFICATE", cert)
-	return a.next
-}
-
-func (a *authority) pool() *x509.CertPool {
-	p := x509.NewCertPool()
-	p.AddCert(a.cert)
-	return p
-}
-
-// peerArgs are a node's certificate for the other nodes, by files.
-func (a *authority) peerArgs(id string) []string {
-	return []string{"--peer-tls-cert", a.path(id + ".pem"), "--peer-tls-key", a.path(id + ".key"), "--peer-tls-ca", a.path("ca.pem")}
-}
 
 // refusesStrangers fails the test unless a node's peer address is closed to everybody without a certificate, however they
 // try.
@@ -345,9 +263,10 @@ func TestRotateAuthority(t *testing.T) {
 func TestPeerCertificateFiles(t *testing.T) {
 	testenv.Integration(t)
 	beside(t)
-	ours := newAuthority(t)
+	ours, peerArgs := testcert.New(t, t.TempDir()), map[string][]string{}
 	for _, id := range []string{"n1", "n2", "n3", "n4"} {
-		ours.issue(id, id)
+		pair := ours.Issue(id, id, "127.0.0.1")
+		peerArgs[id] = []string{"--peer-tls-cert", pair.CertFile, "--peer-tls-key", pair.KeyFile, "--peer-tls-ca", ours.CertFile}
 	}
 	c := harness.New(t, harness.Options{Nodes: 4})
 	var peers []string
@@ -355,7 +274,7 @@ func TestPeerCertificateFiles(t *testing.T) {
 		peers = append(peers, n.ID+"="+n.Peer)
 	}
 	for _, n := range c.Nodes[:3] {
-		n.StartWith(append(ours.peerArgs(n.ID), "--peers", strings.Join(peers, ","))...)
+		n.StartWith(append(peerArgs[n.ID], "--peers", strings.Join(peers, ","))...)
 	}
 	c.WaitInSync("a", "b", "c")
 	n1, n4 := c.Nodes[0], c.Nodes[3]
@@ -365,7 +284,7 @@ func TestPeerCertificateFiles(t *testing.T) {
 		t.Errorf("a join token where certificates are files: exit %d: %s", code, errs)
 	}
 
-	serial := ours.issue("n1", "n1")
+	serial := ours.Issue("n1", "n1", "127.0.0.1").Serial
 	shown := int64(0)
 	conn, err := tls.Dial("tcp", n1.Peer, &tls.Config{InsecureSkipVerify: true, VerifyConnection: func(s tls.ConnectionState) error {
 		shown = s.PeerCertificates[0].SerialNumber.Int64()
@@ -381,7 +300,7 @@ func TestPeerCertificateFiles(t *testing.T) {
 	if _, errs, code := tercet(t, time.Minute, "cluster", "add", "n4", "--server", n1.URL()); code != 0 {
 		t.Fatalf("add n4: exit %d: %s", code, errs)
 	}
-	n4.StartWith(append(ours.peerArgs("n3"), "--join", n1.Peer)...)
+	n4.StartWith(append(peerArgs["n3"], "--join", n1.Peer)...)
 	harness.Until(t, time.Minute, "n4 to be refused with n3's certificate", func() error {
 		log, err := os.ReadFile(n1.Log)
 		if err != nil || !bytes.Contains(log, []byte("not for node n4")) {
@@ -391,7 +310,7 @@ func TestPeerCertificateFiles(t *testing.T) {
 	})
 	n4.Kill()
 	n4.Wipe()
-	n4.StartWith(append(ours.peerArgs("n4"), "--join", n1.Peer)...)
+	n4.StartWith(append(peerArgs["n4"], "--join", n1.Peer)...)
 	c.WaitInSync("a", "b", "c", "d")
 	worksThrough(t, n4, n1, "after")
 	c.EqualHashes()
@@ -402,11 +321,11 @@ func TestPeerCertificateFiles(t *testing.T) {
 func TestHTTPS(t *testing.T) {
 	testenv.Integration(t)
 	beside(t)
-	ours := newAuthority(t)
-	ours.issue("http", "localhost")
-	secure := &tls.Config{RootCAs: ours.pool()}
+	ours := testcert.New(t, t.TempDir())
+	pair := ours.Issue("http", "localhost", "127.0.0.1")
+	secure := &tls.Config{RootCAs: ours.Pool}
 	c := harness.Start(t, harness.Options{Args: pushArgs,
-		TLS: &harness.Certificates{CA: ours.path("ca.pem"), ServerCert: ours.path("http.pem"), ServerKey: ours.path("http.key"), Client: secure}})
+		TLS: &harness.Certificates{CA: ours.CertFile, ServerCert: pair.CertFile, ServerKey: pair.KeyFile, Client: secure}})
 	followers, leader := c.Followers()
 
 	for _, n := range []*harness.Node{leader, followers[0]} {
@@ -450,7 +369,7 @@ func TestHTTPS(t *testing.T) {
 			}
 		}
 		// Clients of HTTP/1.1 are served as before.
-		one := &http.Client{Transport: &http.Transport{TLSClientConfig: &tls.Config{RootCAs: ours.pool(), NextProtos: []string{"http/1.1"}}}}
+		one := &http.Client{Transport: &http.Transport{TLSClientConfig: &tls.Config{RootCAs: ours.Pool, NextProtos: []string{"http/1.1"}}}}
 		res, err := one.Post(n.URL()+"/api/v3/topic/one", "text/plain", strings.NewReader("x"))
 		if err != nil || res.StatusCode != http.StatusCreated || res.ProtoMajor != 1 {
 			t.Errorf("HTTP/1.1: %v, %v", res, err)
@@ -485,14 +404,14 @@ func TestHTTPS(t *testing.T) {
 	}
 
 	// The command line trusts the authority that it is given, and no other.
-	if out, errs, code := tercet(t, time.Minute, "cluster", "status", "--server", leader.URL(), "--ca", ours.path("ca.pem")); code != 0 {
+	if out, errs, code := tercet(t, time.Minute, "cluster", "status", "--server", leader.URL(), "--ca", ours.CertFile); code != 0 {
 		t.Errorf("the command line over TLS: exit %d: %s%s", code, out, errs)
 	}
 	if _, errs, code := tercet(t, time.Minute, "cluster", "status", "--server", leader.URL()); code == 0 {
 		t.Errorf("the command line trusts an unknown authority: %s", errs)
 	}
 
-	serial := ours.issue("http", "localhost")
+	serial := ours.Issue("http", "localhost", "127.0.0.1").Serial
 	if err := leader.Process().Signal(syscall.SIGHUP); err != nil {
 		t.Fatal(err)
 	}

@@ -22,6 +22,7 @@ import (
 
 	"github.com/go-jose/go-jose/v4"
 
+	"tercet.dev/tercet/internal/testcert"
 	"tercet.dev/tercet/internal/testenv"
 	"tercet.dev/tercet/test/harness"
 )
@@ -33,12 +34,7 @@ func TestTokens(t *testing.T) {
 	testenv.Integration(t)
 	t.Parallel()
 	harness.InstallPackages(t, "sdk")
-	ca := newAuthority(t)
-	ca.issue("issuer")
-	keyPair, err := tls.LoadX509KeyPair(ca.path("issuer.pem"), ca.path("issuer.key"))
-	if err != nil {
-		t.Fatal(err)
-	}
+	ca := testcert.New(t, t.TempDir())
 	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
 	if err != nil {
 		t.Fatal(err)
@@ -48,7 +44,7 @@ func TestTokens(t *testing.T) {
 		fetches.Add(1)
 		_ = json.NewEncoder(w).Encode(jose.JSONWebKeySet{Keys: []jose.JSONWebKey{{KeyID: "k1", Key: &key.PublicKey, Use: "sig"}}})
 	}))
-	issuer.TLS = &tls.Config{Certificates: []tls.Certificate{keyPair}}
+	issuer.TLS = &tls.Config{Certificates: []tls.Certificate{ca.Issue("issuer", "127.0.0.1").TLS}}
 	issuer.StartTLS()
 	t.Cleanup(issuer.Close)
 
@@ -67,7 +63,7 @@ func TestTokens(t *testing.T) {
 	}
 	c := harness.Start(t, harness.Options{
 		Args: []string{"--config", config}, Token: "all-secret",
-		Wrap: func(string) []string { return []string{"env", "SSL_CERT_FILE=" + ca.path("ca.pem")} },
+		Wrap: func(string) []string { return []string{"env", "SSL_CERT_FILE=" + ca.CertFile} },
 	})
 
 	jwt := func(alg jose.SignatureAlgorithm, kid string, key any, change func(map[string]any)) string {

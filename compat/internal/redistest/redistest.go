@@ -14,6 +14,7 @@ import (
 	"github.com/valkey-io/valkey-go"
 
 	"tercet.dev/tercet/internal/freeport"
+	"tercet.dev/tercet/internal/testcert"
 	"tercet.dev/tercet/internal/testenv"
 )
 
@@ -157,4 +158,12 @@ func Until(t *testing.T, limit time.Duration, what string, f func() error) {
 		case <-tick.C:
 		}
 	}
+}
+
+// Certificates returns the files of a new CA and of a certificate and key for localhost, but not for 127.0.0.1.
+func Certificates(t *testing.T) (ca, cert, key string) {
+	t.Helper()
+	authority := testcert.New(t, t.TempDir())
+	pair := authority.Issue("localhost", "localhost")
+	return authority.CertFile, pair.CertFile, pair.KeyFile
 }
