@@ -134,6 +134,10 @@ func (r *Replica) Start() (err error) {
 	if r.Raft, err = hraft.NewRaft(r.raftConfig(), r.machine, r.Log, r.Log, r.snaps, r.trans.Load()); err != nil {
 		return fmt.Errorf("starting raft: %w", err)
 	}
+	// A single node has no leader to wait for. Only tests, which have a virtual clock, start often enough for this to matter.
+	if r.cfg.VirtualClock && len(r.Raft.GetConfiguration().Configuration().Servers) == 1 {
+		r.campaign()
+	}
 	r.started.Store(true)
 	r.tasks.Go(r.leadership)
 	r.tasks.Go(r.checkpoints)
