@@ -15,8 +15,8 @@ import (
 	"tercet.dev/tercet/internal/launch"
 )
 
-// The campaigns are long runs that end in one figure: what a backlog costs, what acknowledged messages before the
-// cursor cost, what expired messages leave behind.
+// This file has the long runs: the cost of a backlog, the cost of acknowledged messages behind the cursor, and the disk space
+// left after expiry.
 
 // Fill publishes w.Messages messages through the leader's endpoint.
 func Fill(ctx context.Context, s *Subject, w Workload, progress func(published, acknowledged int64)) (*Result, error) {
@@ -26,12 +26,12 @@ func Fill(ctx context.Context, s *Subject, w Workload, progress func(published, 
 	}
 	leader, ok := s.node(cluster.Leader)
 	if !ok || leader.Endpoint == "" {
-		return nil, errors.New("the leader is no server that the bench started")
+		return nil, errors.New("the leader was not started by the benchmark")
 	}
 	return RunRemote(ctx, leader.Endpoint, w, Hooks{Progress: progress})
 }
 
-// BacklogReport says what a backlog costs a node.
+// BacklogReport gives each node's memory, disk space and restart time with a backlog.
 type BacklogReport struct {
 	Command  string    `json:"command,omitempty"`
 	Version  string    `json:"version,omitempty"`
@@ -53,12 +53,12 @@ type BacklogNode struct {
 	RSSRestarted int64 `json:"rssRestarted"`
 	// Data is the size of the data directory.
 	Data int64 `json:"data"`
-	// Ready is how long it took from the new process's start until /readyz said yes after kill -9.
+	// Ready is the time from the start of the new process until /readyz succeeded.
 	Ready time.Duration `json:"ready"`
 }
 
-// Backlog fills a topic and then kills one server after the other with SIGKILL, timing how long each takes until it
-// is ready again. Whoever started the servers has to start them again.
+// Backlog fills a topic, then kills each node in turn and measures how long it takes to become ready. The caller must restart
+// nodes that exit.
 func Backlog(ctx context.Context, s *Subject, w Workload, progress func(published, acknowledged int64)) (*BacklogReport, error) {
 	if s.Pids == nil {
 		return nil, errors.New("the bench kills only servers that it started")
@@ -100,12 +100,12 @@ func Backlog(ctx context.Context, s *Subject, w Workload, progress func(publishe
 	return r, nil
 }
 
-// restartPatience bounds the wait for a killed server.
-const restartPatience = 5 * time.Minute
+// restartTimeout bounds the wait for a killed server.
+const restartTimeout = 5 * time.Minute
 
-// restart kills a server and returns how long its successor took to be ready.
+// restart kills a node and returns how long its new process took to become ready.
 func restart(ctx context.Context, s *Subject, n SubjectNode) (time.Duration, error) {
-	ctx, cancel := context.WithTimeout(ctx, restartPatience)
+	ctx, cancel := context.WithTimeout(ctx, restartTimeout)
 	defer cancel()
 	old := s.Pids()[n.ID]
 	if err := signalProcess(old, syscall.SIGKILL); err != nil {
@@ -140,7 +140,7 @@ func DiskUsage(dir string) (sum int64, err error) {
 	return sum, err
 }
 
-// Text writes the report for people.
+// Text writes the report as text.
 func (r *BacklogReport) Text(w io.Writer) error {
 	b := newTable(r.Command)
 	row := b.row
@@ -165,13 +165,13 @@ type DrainedReport struct {
 	At       time.Time `json:"at"`
 	Machine  Machine   `json:"machine"`
 	Workload Workload  `json:"workload"`
-	// Filled and Drained are how the acknowledged messages came to be.
+	// FillPerSecond and DrainPerSecond are the rates at which the messages were published and acknowledged.
 	FillPerSecond  float64 `json:"fillPerSecond"`
 	DrainPerSecond float64 `json:"drainPerSecond"`
-	// Of one message by one receive, in topics with and without acknowledged messages before the cursor.
+	// Drained and Empty are the latencies of single-message receives, with and without acknowledged messages behind the cursor.
 	Drained Percentiles `json:"drained"`
 	Empty   Percentiles `json:"empty"`
-	// Ratio is the median with over the median without.
+	// Ratio is the median of Drained divided by that of Empty.
 	Ratio float64 `json:"ratio"`
 }
 
@@ -190,7 +190,7 @@ func Drained(ctx context.Context, s *Subject, w Workload, progress func(publishe
 	}
 	drain := w
 	drain.Publishers = 0
-	// A few requests more than asked for may have been under way when the fill was complete.
+	// The fill may have overshot by the requests that were in flight.
 	drain.Messages = max(w.Messages, filled.Messages)
 	drained, err := Fill(ctx, s, drain, progress)
 	if err != nil {
@@ -271,7 +271,7 @@ func (t *roundTrip) close() {
 	t.consumer.Close()
 }
 
-// Text writes the report for people.
+// Text writes the report as text.
 func (r *DrainedReport) Text(w io.Writer) error {
 	b := newTable(r.Command)
 	row := b.row
@@ -284,19 +284,18 @@ func (r *DrainedReport) Text(w io.Writer) error {
 	return err
 }
 
-// ExpiryReport says what expired messages leave on the disk.
+// ExpiryReport gives the disk space in use before and after messages expire.
 type ExpiryReport struct {
 	Command  string    `json:"command,omitempty"`
 	Version  string    `json:"version,omitempty"`
 	At       time.Time `json:"at"`
 	Machine  Machine   `json:"machine"`
 	Workload Workload  `json:"workload"`
-	// Payload is how many bytes of bodies were published, at so many bytes a second.
+	// Payload is the total size of the published bodies in bytes.
 	Payload        int64         `json:"payload"`
 	FilledIn       time.Duration `json:"filledIn"`
 	BytesPerSecond float64       `json:"bytesPerSecond"`
-	// Sizes are those of the data directories by node: when the last message was published, at their largest, and
-	// at the end, when all messages have been expired for Waited.
+	// The size of each node's data directory after the last publish, at its peak, and Waited after the last message expired.
 	Filled map[string]int64 `json:"filled"`
 	Peak   map[string]int64 `json:"peak"`
 	End    map[string]int64 `json:"end"`
@@ -343,7 +342,7 @@ func Expiry(ctx context.Context, s *Subject, w Workload, wait time.Duration, pro
 	return r, errors.Join(ctx.Err(), sizes(r.End))
 }
 
-// Text writes the report for people.
+// Text writes the report as text.
 func (r *ExpiryReport) Text(w io.Writer) error {
 	b := newTable(r.Command)
 	row := b.row

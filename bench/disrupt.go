@@ -12,7 +12,7 @@ import (
 	"tercet.dev/tercet/server/wire"
 )
 
-// Disruption is what is done to a cluster under load.
+// Disruption is a single fault that is injected under load.
 type Disruption string
 
 // The disruptions.
@@ -39,17 +39,17 @@ func ParseDisruption(s string) (Disruption, error) {
 // pauseTime is how long PauseLeader stops the leader.
 const pauseTime = 10 * time.Second
 
-// disruptedTimeout bounds a request of a disrupted run: a client of a stopped server goes to another one then.
+// disruptedTimeout is the request timeout during faults. After it, a client of a paused node moves to another.
 const disruptedTimeout = 5 * time.Second
 
-// DisruptReport says what clients saw of a disruption.
+// DisruptReport describes a disruption as clients saw it.
 type DisruptReport struct {
 	Command    string     `json:"command,omitempty"`
 	Version    string     `json:"version,omitempty"`
 	At         time.Time  `json:"at"`
 	Machine    Machine    `json:"machine"`
 	Disruption Disruption `json:"disruption"`
-	// Victim is the server it was done to, Leader who led before and NewLeader after.
+	// Victim is the disrupted node. Leader and NewLeader are the leaders before and after.
 	Victim    string   `json:"victim"`
 	Leader    string   `json:"leader"`
 	NewLeader string   `json:"newLeader"`
@@ -60,18 +60,17 @@ type DisruptReport struct {
 	GapBefore time.Duration `json:"gapBefore"`
 	// Longest is the longest time that a publish through another server took.
 	Longest time.Duration `json:"longest"`
-	// Timeline counts answers in steps of TimelineStep since the load began, and DisruptedAt is on it.
+	// Timeline counts responses per TimelineEvery. It and DisruptedAt count from the start of the load.
 	Timeline    []TimelineStep `json:"timeline"`
 	DisruptedAt time.Duration  `json:"disruptedAt"`
 	// Failed counts requests by error: at the other servers, and at the victim.
 	Failed       map[string]int64 `json:"failed"`
 	FailedVictim map[string]int64 `json:"failedVictim"`
-	// Balance is the account of every message, made by receiving all of them afterwards.
+	// Balance compares the acknowledged messages with those received afterwards.
 	Balance Balance `json:"balance"`
-	// InSyncAgain is how long it took until all zones were in sync again, from the disruption's end. Negative: they
-	// were not.
+	// InSyncAgain is the time from the end of the load until all zones were in sync, or negative if they never were.
 	InSyncAgain time.Duration `json:"inSyncAgain"`
-	// StateHashes are the replicas', at the same applied index. Equal is set if they agree.
+	// StateHashes holds each replica's state hash at one applied index. Equal is set if they agree.
 	StateHashes map[string]string `json:"stateHashes"`
 	Equal       bool              `json:"equal"`
 }
@@ -79,16 +78,16 @@ type DisruptReport struct {
 // TimelineEvery is the length of a step of a timeline.
 const TimelineEvery = 100 * time.Millisecond
 
-// TimelineStep counts the answers of a tenth of a second, those of the victim included.
+// TimelineStep counts the responses of all nodes, including the victim, in one step.
 type TimelineStep struct {
 	Acknowledged int64 `json:"acknowledged"`
 	Failed       int64 `json:"failed,omitempty"`
-	// Longest is the longest time that a publish took which was acknowledged in this step.
+	// Longest is the highest latency of a publish that was acknowledged in this step.
 	Longest time.Duration `json:"longest"`
 }
 
-// Disrupt publishes stamped messages to all servers, does d to one of them halfway, and accounts for every message
-// afterwards. The servers are expected to be started again by whoever started them.
+// Disrupt publishes stamped messages to all nodes, injects d after a third of the duration, and then checks that every
+// acknowledged message is there. The caller must restart nodes that exit.
 func Disrupt(ctx context.Context, s *Subject, w Workload, d Disruption) (*DisruptReport, error) {
 	load, err := newFaultLoad(s, w)
 	if err != nil {
@@ -153,8 +152,8 @@ func disrupt(ctx context.Context, s *Subject, delay time.Duration, d Disruption,
 	return inject(ctx, FaultDone{Kind: disruptionFaults[d], Victims: []string{victim}, For: pauseTime}, pids, nil)
 }
 
-// gapWatch finds the longest time without an acknowledgement. Publishers whose first server is the victim are kept
-// apart: what they see depends on how soon they turn to another one.
+// gapWatch finds the longest time without an acknowledgement. It ignores publishers that start at the victim, because their gap
+// depends on their own timeout.
 type gapWatch struct {
 	mu     sync.Mutex
 	nodes  int
@@ -162,11 +161,11 @@ type gapWatch struct {
 
 	began     time.Time // of the load
 	timeline  []TimelineStep
-	last      time.Time // acknowledgement by another server
+	last      time.Time // latest acknowledgement by a node other than the victim
 	disrupted time.Time
 	gap       [2]time.Duration // before and after the disruption
 	longest   time.Duration
-	sent      map[int]time.Time // when each publisher got its last answer, and so sent what it waits for now
+	sent      map[int]time.Time // when each publisher sent its current request
 	failed    [2]map[string]int64
 }
 
@@ -182,7 +181,7 @@ func (g *gapWatch) disrupt(at time.Time) {
 	g.disrupted = at
 }
 
-// published takes note of an answer to publisher i.
+// published records a response to publisher i.
 func (g *gapWatch) published(i int, at time.Time, err error) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -209,7 +208,7 @@ func (g *gapWatch) published(i int, at time.Time, err error) {
 // timelineMax bounds a timeline: an hour.
 const timelineMax = int(time.Hour / TimelineEvery)
 
-// step enters an answer to publisher i in the timeline.
+// step adds a response to publisher i to the timeline.
 func (g *gapWatch) step(i int, at time.Time, err error) {
 	n := int(at.Sub(g.began) / TimelineEvery)
 	if n < 0 || n >= timelineMax {
@@ -243,7 +242,7 @@ func (g *gapWatch) close(at time.Time) {
 	}
 }
 
-// fill reports. A gap that lasts until the end counts as well.
+// fill writes the results to r. A gap that is still open counts until end.
 func (g *gapWatch) fill(r *DisruptReport, end time.Time) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -253,13 +252,13 @@ func (g *gapWatch) fill(r *DisruptReport, end time.Time) {
 	r.Timeline, r.DisruptedAt = g.timeline, g.disrupted.Sub(g.began)
 }
 
-// The consumers that account for a run's messages, and how long they look for one that is missing.
+// The number of consumers that read back a run's messages, and how long they wait for a missing one.
 const (
 	accountConsumers = 16
-	accountPatience  = 75 * time.Second // longer than a lease
+	accountTimeout   = 75 * time.Second // longer than a lease
 )
 
-// account receives and acknowledges everything in the topic, as a group that has not been there before.
+// account receives and acknowledges the whole topic with a new consumer group, and records each message in the ledger.
 func account(ctx context.Context, s *Subject, w Workload, group string, ledger *Ledger) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
@@ -286,10 +285,9 @@ func account(ctx context.Context, s *Subject, w Workload, group string, ledger *
 		if acknowledged != last {
 			last, lastAt = acknowledged, time.Now()
 		}
-		// All are there: what else there is comes at once or never. Otherwise leases of an earlier attempt may have
-		// to run out first.
+		// If nothing is missing, wait only briefly for duplicates. Otherwise the lease of a failed receive may have to expire first.
 		quiet := time.Since(lastAt)
-		if quiet > 3*time.Second && ledger.Missing() == 0 || quiet > accountPatience {
+		if quiet > 3*time.Second && ledger.Missing() == 0 || quiet > accountTimeout {
 			cancel()
 		}
 	}})
@@ -301,7 +299,7 @@ func account(ctx context.Context, s *Subject, w Workload, group string, ledger *
 	return bad
 }
 
-// stateHashes asks all servers for their state's hash until they answer for the same applied index.
+// stateHashes polls all nodes until they report the same applied index, and returns their state hashes.
 func (s *Subject) stateHashes(ctx context.Context) (hashes map[string]string, equal bool) {
 	for range 1000 {
 		nodes := map[string]wire.Node{}
@@ -325,7 +323,7 @@ func (s *Subject) stateHashes(ctx context.Context) (hashes map[string]string, eq
 	return hashes, false
 }
 
-// Text writes the report for people.
+// Text writes the report as text.
 func (r *DisruptReport) Text(w io.Writer) error {
 	b := newTable(r.Command)
 	row := b.row
@@ -344,7 +342,7 @@ func (r *DisruptReport) Text(w io.Writer) error {
 	if r.InSyncAgain >= 0 {
 		row("in sync", "all zones, %s after the load ended", r.InSyncAgain.Round(time.Millisecond))
 	} else {
-		row("in sync", "not all zones, "+inSyncPatience.String()+" after the load ended")
+		row("in sync", "not all zones, "+inSyncTimeout.String()+" after the load ended")
 	}
 	b.balance("account", r.Balance)
 	b.replicas(r.StateHashes, r.Equal)

@@ -13,7 +13,7 @@ import (
 	"time"
 )
 
-// FaultKind is what is done to servers under load, again and again.
+// FaultKind is a kind of fault that Durability injects repeatedly.
 type FaultKind string
 
 // The faults.
@@ -22,7 +22,7 @@ const (
 	FaultKill FaultKind = "kill"
 	// FaultPause stops processes with SIGSTOP for a while.
 	FaultPause FaultKind = "pause"
-	// FaultPower cuts servers off from their disks and ends them: what was not synced is gone.
+	// FaultPower simulates power loss: it kills nodes and discards their unsynced writes.
 	FaultPower FaultKind = "power"
 )
 
@@ -43,27 +43,26 @@ func ParseFaults(names []string) ([]FaultKind, error) {
 	return kinds, nil
 }
 
-// DurabilityPlan says how durability is put to the test.
+// DurabilityPlan configures Durability.
 type DurabilityPlan struct {
-	// Workload is published, stamped, by clients of all servers. Its Duration is the time under faults.
+	// Workload is published to all nodes, with stamps. Faults are injected for its Duration.
 	Workload Workload
-	// Faults take turns at random, one begins Every so often. Seed decides which, and whom they hit.
+	// Faults are chosen at random, with a pause of Every between them. Seed determines the kinds and the victims.
 	Faults []FaultKind
 	Every  time.Duration
 	Seed   uint64
 	// Volumes hold the servers' data by node id; FaultPower needs them.
 	Volumes map[string]*Volume
-	// Alone ends the cluster, which is of no more use then, and starts what one zone holds as a cluster of its own.
-	// stop ends that.
+	// Alone stops the cluster for good and starts one node's data as a single-node cluster, until stop is called.
 	Alone func(ctx context.Context, node string) (s *Subject, stop func(), err error)
 	// Progress is called about once a second while the load runs, Notice for each event.
 	Progress func(published, acknowledged int64)
 	Notice   func(line string)
 }
 
-// FaultDone is one fault as it was carried out.
+// FaultDone records one injected fault.
 type FaultDone struct {
-	// At counts from the begin of the load.
+	// At counts from the start of the load.
 	At      time.Duration `json:"at"`
 	Kind    FaultKind     `json:"kind"`
 	Victims []string      `json:"victims"`
@@ -71,7 +70,7 @@ type FaultDone struct {
 	For time.Duration `json:"for,omitempty"`
 }
 
-// DurabilityReport is the proof.
+// DurabilityReport is the result of Durability.
 type DurabilityReport struct {
 	Command  string      `json:"command,omitempty"`
 	Version  string      `json:"version,omitempty"`
@@ -82,21 +81,21 @@ type DurabilityReport struct {
 	Faults   []FaultDone `json:"faults"`
 	// Failed counts requests by error: refused, or of unknown outcome.
 	Failed map[string]int64 `json:"failed"`
-	// Longest is the longest time in which no server acknowledged anything, Unavailable the sum of those of
-	// unavailableFrom and more, Gaps their number.
+	// Longest is the longest time without an acknowledgement. Unavailable is the sum of all such gaps of at least 250 ms, and Gaps
+	// is their number.
 	Longest     time.Duration `json:"longest"`
 	Unavailable time.Duration `json:"unavailable"`
 	Gaps        int           `json:"gaps"`
-	// Balance is the account by a consumer group of the healed cluster.
+	// Balance compares the acknowledged messages with those received from the recovered cluster.
 	Balance Balance `json:"balance"`
-	// Zones are the accounts of what each zone holds by itself.
+	// Zones makes the same comparison for each zone alone.
 	Zones []ZoneBalance `json:"zones"`
-	// StateHashes are the replicas', at the same applied index. Equal is set if they agree.
+	// StateHashes holds each replica's state hash at one applied index. Equal is set if they agree.
 	StateHashes map[string]string `json:"stateHashes"`
 	Equal       bool              `json:"equal"`
 }
 
-// ZoneBalance is the account of one zone alone.
+// ZoneBalance is the Balance of one zone started alone.
 type ZoneBalance struct {
 	Node string `json:"node"`
 	Balance
@@ -111,17 +110,17 @@ func (r *DurabilityReport) Lost() int64 {
 	return lost
 }
 
-// unavailableFrom is the length from which a time without acknowledgements counts as a gap.
+// unavailableFrom is the shortest time without acknowledgements that counts as a gap.
 const unavailableFrom = 250 * time.Millisecond
 
-// The lengths of pauses: from one that nobody minds to one in which leadership moves on.
+// Pauses range from too short for an election to long enough for one.
 const (
 	pauseMin = 500 * time.Millisecond
 	pauseMax = 6 * time.Second
 )
 
-// Durability publishes under faults and then accounts for every message: through the healed cluster, and in each zone
-// alone. The servers are expected to be started again by whoever started them, once their volumes are back.
+// Durability publishes during faults, and then checks that every acknowledged message is in the recovered cluster and in each
+// zone alone. The caller must restart nodes that exit, after their volumes are remounted.
 func Durability(ctx context.Context, s *Subject, p DurabilityPlan) (*DurabilityReport, error) {
 	load, err := newFaultLoad(s, p.Workload)
 	if err != nil {
@@ -139,13 +138,13 @@ func Durability(ctx context.Context, s *Subject, p DurabilityPlan) (*DurabilityR
 				watch.acknowledged(time.Now())
 			}
 		},
-	}, func(context.Context) error { return p.breakAll(loading, s, time.Now(), r) })
+	}, func(context.Context) error { return p.injectAll(loading, s, time.Now(), r) })
 	if err != nil {
 		return nil, err
 	}
 	r.Failed = result.Failed
 	r.Longest, r.Unavailable, r.Gaps = watch.longest, watch.sum, watch.gaps
-	p.notice("the load is over, the cluster heals")
+	p.notice("the load has ended; waiting for the cluster to recover")
 	if _, err := s.waitInSync(ctx); err != nil {
 		return r, err
 	}
@@ -155,7 +154,7 @@ func Durability(ctx context.Context, s *Subject, p DurabilityPlan) (*DurabilityR
 	r.Balance = ledger.Balance()
 	r.StateHashes, r.Equal = s.stateHashes(ctx)
 	for _, n := range s.Nodes {
-		p.notice("what does the zone of %s hold alone?", n.ID)
+		p.notice("checking the zone of %s alone", n.ID)
 		b, err := p.alone(ctx, n.ID, w, ledger)
 		if err != nil {
 			return r, fmt.Errorf("the zone of %s: %w", n.ID, err)
@@ -171,7 +170,7 @@ func (p *DurabilityPlan) notice(format string, args ...any) {
 	}
 }
 
-// alone accounts for the messages by a consumer group of one zone started alone.
+// alone starts one zone by itself and compares its messages with the acknowledged ones.
 func (p *DurabilityPlan) alone(ctx context.Context, node string, w Workload, ledger *Ledger) (Balance, error) {
 	s, stop, err := p.Alone(ctx, node)
 	if err != nil {
@@ -185,8 +184,8 @@ func (p *DurabilityPlan) alone(ctx context.Context, node string, w Workload, led
 	return own.Balance(), nil
 }
 
-// breakAll carries out faults until the context ends, and heals what they left.
-func (p *DurabilityPlan) breakAll(ctx context.Context, s *Subject, began time.Time, r *DurabilityReport) error {
+// injectAll injects random faults until ctx ends.
+func (p *DurabilityPlan) injectAll(ctx context.Context, s *Subject, began time.Time, r *DurabilityReport) error {
 	choose := rand.New(rand.NewPCG(p.Seed, 0))
 	for {
 		pause(ctx, p.Every)
@@ -199,7 +198,7 @@ func (p *DurabilityPlan) breakAll(ctx context.Context, s *Subject, began time.Ti
 		}
 		f.At = time.Since(began)
 		pids := s.Pids()
-		// Who does not run at the moment is on its way back from the fault before.
+		// Skip nodes that are still restarting after the previous fault.
 		f.Victims = slices.DeleteFunc(f.Victims, func(id string) bool { return pids[id] == 0 })
 		if len(f.Victims) == 0 {
 			continue
@@ -212,8 +211,8 @@ func (p *DurabilityPlan) breakAll(ctx context.Context, s *Subject, began time.Ti
 	}
 }
 
-// victims draws one server mostly, all of them in one of five cases, and all but one in another: a majority, without which
-// the one that is left must not acknowledge anything.
+// victims picks all nodes with probability 1/5, all but one with probability 1/5, and otherwise one. With all but one down, the
+// remaining node must not acknowledge anything.
 func victims(choose *rand.Rand, s *Subject) []string {
 	var all []string
 	for _, n := range s.Nodes {
@@ -229,7 +228,7 @@ func victims(choose *rand.Rand, s *Subject) []string {
 	return all[i : i+1]
 }
 
-// silence measures times without acknowledgements.
+// silence measures the gaps between acknowledgements.
 type silence struct {
 	from time.Duration
 
@@ -240,7 +239,7 @@ type silence struct {
 	gaps    int
 }
 
-// acknowledged takes note of one.
+// acknowledged records an acknowledgement.
 func (s *silence) acknowledged(at time.Time) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -256,7 +255,7 @@ func (s *silence) acknowledged(at time.Time) {
 	}
 }
 
-// FaultsText says how often which fault hit how many servers.
+// FaultsText summarizes the faults by kind and number of victims.
 func (r *DurabilityReport) FaultsText() string {
 	counts := map[string]int{}
 	for _, f := range r.Faults {
@@ -269,13 +268,13 @@ func (r *DurabilityReport) FaultsText() string {
 	return fmt.Sprintf("%d with seed %d: %s", len(r.Faults), r.Seed, strings.Join(kinds, ", "))
 }
 
-// GapsText says for how long nothing was acknowledged.
+// GapsText summarizes the gaps between acknowledgements.
 func (r *DurabilityReport) GapsText() string {
 	return fmt.Sprintf("%d of %d ms and more without an acknowledgement, %.1f s together, the longest %d ms", r.Gaps,
 		unavailableFrom.Milliseconds(), r.Unavailable.Seconds(), r.Longest.Milliseconds())
 }
 
-// Text writes the report for people.
+// Text writes the report as text.
 func (r *DurabilityReport) Text(w io.Writer) error {
 	b := newTable(r.Command)
 	row := b.row

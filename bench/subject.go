@@ -20,11 +20,11 @@ import (
 
 // Subject is the cluster that is measured.
 type Subject struct {
-	// Variant names it in reports: "tercet", or what it is compared with.
+	// Variant is its name in reports: "tercet" or that of a baseline.
 	Variant string
 	Nodes   []SubjectNode
-	// Pids returns the servers' processes by node id. It is nil for a cluster that the bench did not start; there
-	// is no account of CPU then, and nothing to kill.
+	// Pids returns the process IDs by node ID. It is nil for a cluster that the benchmark did not start, which rules out CPU
+	// accounting and faults.
 	Pids func() map[string]int
 	// Dir is the directory that holds the servers' data, empty if it is not on this machine. Probes run there.
 	Dir string
@@ -35,8 +35,7 @@ type Subject struct {
 // SubjectNode is one server.
 type SubjectNode struct {
 	ID string
-	// HTTP is the address of its HTTP server, RESP that of its Valkey port and Endpoint that of its Endpoint, if it
-	// has them.
+	// HTTP, RESP and Endpoint are the addresses of its HTTP port, Valkey port and Endpoint. The last two may be empty.
 	HTTP, RESP, Endpoint string
 	// Data is its data directory, if it is on this machine.
 	Data string
@@ -60,7 +59,7 @@ func (s *Subject) node(id string) (SubjectNode, bool) {
 	return SubjectNode{}, false
 }
 
-// identify asks the servers whose id is not known for it.
+// identify fills in the missing node IDs.
 func (s *Subject) identify(ctx context.Context) error {
 	for i := range s.Nodes {
 		n := &s.Nodes[i]
@@ -81,8 +80,8 @@ func getJSON(ctx context.Context, addr, path string, into any) error {
 	return launch.Default.JSON(ctx, "http://"+addr+path, into)
 }
 
-// cluster returns the cluster document of the leader, or of a server that knows of one if the leader is none of the
-// servers. What another server says may be old: it has just been started, or is cut off.
+// cluster returns the leader's cluster status. It accepts a follower's only if the leader is not among s.Nodes, because a
+// follower that has just started or is partitioned may report stale data.
 func (s *Subject) cluster(ctx context.Context) (wire.Cluster, error) {
 	var failed []error
 	var other wire.Cluster
@@ -104,12 +103,12 @@ func (s *Subject) cluster(ctx context.Context) (wire.Cluster, error) {
 	return other, nil
 }
 
-// leaderPatience bounds the wait for a leader: an election, or a server that has just been started.
-const leaderPatience = 30 * time.Second
+// leaderTimeout bounds the wait for a leader: an election, or a server that has just been started.
+const leaderTimeout = 30 * time.Second
 
-// waitLeader is cluster with patience.
+// waitLeader polls cluster until it succeeds.
 func (s *Subject) waitLeader(ctx context.Context) (wire.Cluster, error) {
-	ctx, cancel := context.WithTimeout(ctx, leaderPatience)
+	ctx, cancel := context.WithTimeout(ctx, leaderTimeout)
 	defer cancel()
 	for {
 		c, err := s.cluster(ctx)
@@ -123,12 +122,12 @@ func (s *Subject) waitLeader(ctx context.Context) (wire.Cluster, error) {
 	}
 }
 
-// inSyncPatience bounds the wait for all zones: a restarted server has to catch up, and be stable for a while.
-const inSyncPatience = 2 * time.Minute
+// inSyncTimeout bounds the wait for all zones: a restarted server has to catch up, and be stable for a while.
+const inSyncTimeout = 2 * time.Minute
 
 // waitInSync waits until a leader is known that counts as many zones as there are servers.
 func (s *Subject) waitInSync(ctx context.Context) (wire.Cluster, error) {
-	ctx, cancel := context.WithTimeout(ctx, inSyncPatience)
+	ctx, cancel := context.WithTimeout(ctx, inSyncTimeout)
 	defer cancel()
 	for {
 		c, err := s.cluster(ctx)
@@ -142,7 +141,7 @@ func (s *Subject) waitInSync(ctx context.Context) (wire.Cluster, error) {
 	}
 }
 
-// Counters are a server's, as its metrics show them.
+// Counters are read from a node's metrics.
 type Counters struct {
 	// Syncs of the log, the seconds they took together, and the bytes they wrote.
 	Syncs       float64 `json:"syncs"`
@@ -167,7 +166,7 @@ const (
 	metricSyncBytes   = "tercet_wal_synced_bytes_total"
 )
 
-// ReadCounters asks the server with an HTTP address.
+// ReadCounters reads the counters of the node with the given HTTP address.
 func ReadCounters(ctx context.Context, addr string) (Counters, error) {
 	var node wire.Node
 	if err := getJSON(ctx, addr, "/v1/node", &node); err != nil {

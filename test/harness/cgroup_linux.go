@@ -15,7 +15,7 @@ import (
 	"tercet.dev/tercet/internal/testenv"
 )
 
-// A Cgroup is a control group of its own, of version 1 or 2, for the time of the test.
+// A Cgroup is a version 1 or version 2 control group that is removed when the test ends.
 type Cgroup struct {
 	tb  testing.TB
 	dir string
@@ -24,13 +24,13 @@ type Cgroup struct {
 
 const (
 	cgroupRoot    = "/sys/fs/cgroup"
-	graceOfCgroup = 5 * time.Second
+	cgroupTimeout = 5 * time.Second
 )
 
 var cgroups atomic.Int64
 
-// MemoryCgroup makes a group whose processes may use so much memory. It needs root and cgroups that may be written to.
-// Without them the test fails and says so: a skipped test would look like a passed one.
+// MemoryCgroup creates a group with a memory limit. Without root and writable cgroups the test fails, because a skipped test
+// would go unnoticed.
 func MemoryCgroup(tb testing.TB, bytes int64) *Cgroup {
 	tb.Helper()
 	g := newCgroup(tb, "memory")
@@ -49,7 +49,7 @@ func DiskCgroup(tb testing.TB) *Cgroup {
 	return newCgroup(tb, map[bool]string{true: "io", false: "blkio"}[unified()])
 }
 
-// unified reports whether the machine has version 2 of cgroups, and nothing else.
+// unified reports whether the machine uses only cgroups version 2.
 func unified() bool {
 	_, err := os.Stat(filepath.Join(cgroupRoot, "cgroup.controllers"))
 	return err == nil
@@ -68,16 +68,16 @@ func newCgroup(tb testing.TB, controller string) *Cgroup {
 	if err := asRoot("mkdir", g.dir); err != nil {
 		tb.Fatalf("this test needs a control group: %v\nRun it as root, on a machine with cgroups.", err)
 	}
-	// Processes that were started later have been killed then. The kernel lets go of a group a moment after its last one.
+	// This runs after the processes started later have been killed. The group stays busy briefly after its last process exits.
 	tb.Cleanup(func() {
-		if err := Poll(Patience(graceOfCgroup), func() error { return asRoot("rmdir", g.dir) }); err != nil {
+		if err := Poll(Patience(cgroupTimeout), func() error { return asRoot("rmdir", g.dir) }); err != nil {
 			tb.Errorf("remove %s: %v", g.dir, err)
 		}
 	})
 	return g
 }
 
-// Wrap is what a command line has to begin with for its process to be in the group from the start.
+// Wrap returns a command-line prefix that starts a process inside the group.
 func (g *Cgroup) Wrap() []string {
 	g.tb.Helper()
 	procs := filepath.Join(g.dir, "cgroup.procs")
@@ -95,7 +95,7 @@ func (g *Cgroup) Add(p *Process) {
 	g.set("cgroup.procs", fmt.Sprint(p.PID))
 }
 
-// Throttle lets the group's processes write only so many bytes, in so many operations, to a file system in a second.
+// Throttle limits the group's writes to a file system, in bytes and operations per second.
 func (g *Cgroup) Throttle(f *Filesystem, bytes, operations int64) {
 	g.tb.Helper()
 	device := f.device()
@@ -107,7 +107,7 @@ func (g *Cgroup) Throttle(f *Filesystem, bytes, operations int64) {
 	g.set("blkio.throttle.write_iops_device", fmt.Sprintf("%s %d", device, operations))
 }
 
-// Killed returns how many of the group's processes the kernel has killed for want of memory.
+// Killed returns the group's number of OOM kills.
 func (g *Cgroup) Killed() string {
 	g.tb.Helper()
 	file := "memory.oom_control"

@@ -19,24 +19,23 @@ import (
 	"tercet.dev/tercet/internal/launch"
 )
 
-// Options say what cluster to start. The zero value is three nodes with the product's defaults.
+// Options configure a cluster. The zero value is three nodes with default settings.
 type Options struct {
-	// Nodes is their number (default 3), in zones a, b, c…
+	// Nodes is the number of nodes (default 3), in zones a, b, c…
 	Nodes int
 	// Binary is the program that the nodes start with (default: the one under test).
 	Binary string
-	// Args are further arguments of every `tercet server`.
+	// Args are extra arguments for every `tercet server`.
 	Args []string
-	// NodeArgs returns further arguments of one node; nil for none.
+	// NodeArgs, if set, returns extra arguments for one node.
 	NodeArgs func(id string) []string
-	// DataDir returns a node's data directory; nil for one below the cluster's own.
+	// DataDir, if set, returns a node's data directory. The default is below Cluster.Dir.
 	DataDir func(id string) string
-	// Wrap returns what one node's command line begins with; nil for nothing. What it names has to become the node.
+	// Wrap, if set, returns a prefix for one node's command line. That program must exec the node, so that signals reach it.
 	Wrap func(id string) []string
-	// TLS is spoken on the HTTP and Valkey ports with the server's certificate of these; nil for none. That clients have to
-	// have certificates as well is up to Args.
+	// TLS, if set, enables TLS on the HTTP and Valkey ports. Use Args to require client certificates.
 	TLS *Certificates
-	// Token is what the harness itself shows to nodes that ask for one, and clients made by NewClient do.
+	// Token is the bearer token of the harness's own requests and of clients from NewClient.
 	Token string
 }
 
@@ -55,7 +54,7 @@ type Cluster struct {
 // A Node is one member: a data directory, addresses, and at most one process at a time.
 type Node struct {
 	ID, Zone string
-	// Data is its data directory, Log the file its processes print into.
+	// Data is the data directory and Log the log file.
 	Data, Log string
 	// HTTP, Peer and Valkey are its addresses, host:port.
 	HTTP, Peer, Valkey string
@@ -69,7 +68,7 @@ type Node struct {
 	paused bool
 }
 
-// NodeStatus is what GET /v1/node answers.
+// NodeStatus is the response to GET /v1/node.
 type NodeStatus struct {
 	ID           string          `json:"id"`
 	Zone         string          `json:"zone"`
@@ -80,7 +79,7 @@ type NodeStatus struct {
 	Version      string          `json:"version"`
 }
 
-// ClusterStatus is what GET /v1/cluster answers.
+// ClusterStatus is the response to GET /v1/cluster.
 type ClusterStatus struct {
 	ClusterID  string   `json:"clusterId"`
 	Term       uint64   `json:"term"`
@@ -224,7 +223,7 @@ func (c *Cluster) Peers() string {
 	return strings.Join(peers, ",")
 }
 
-// Arguments is the node's command line without the program, and without what says whom to form a cluster with.
+// Arguments returns the node's command line without the program name and without --peers or --join.
 func (n *Node) Arguments() []string {
 	args := launch.Node{ID: n.ID, Zone: n.Zone, Data: n.Data, HTTP: n.HTTP, Peer: n.Peer, Valkey: n.Valkey}.Arguments()
 	if c := n.c.opts.TLS; c != nil {
@@ -289,8 +288,7 @@ func (n *Node) Stop() {
 	n.c.TB.Logf("%s drained and stopped in %v", n.ID, time.Since(start).Round(time.Millisecond))
 }
 
-// Pause stops the node's process with SIGSTOP, Resume lets it go on. It returns when all threads stand still: until then they
-// may answer others.
+// Pause sends SIGSTOP and waits until all threads have stopped, because until then the node may still respond.
 func (n *Node) Pause() {
 	n.c.TB.Helper()
 	n.signal(syscall.SIGSTOP)
@@ -312,7 +310,7 @@ func stopped(pid int) bool {
 		if errors.Is(err, fs.ErrNotExist) || errors.Is(err, syscall.ESRCH) {
 			continue // the thread has ended
 		}
-		// The state stands behind the program's name in parentheses.
+		// The state follows the program name, which is in parentheses.
 		_, state, _ := strings.Cut(string(stat), ") ")
 		if err != nil || !strings.HasPrefix(state, "T") {
 			return false
@@ -321,7 +319,7 @@ func stopped(pid int) bool {
 	return err == nil && len(stats) > 0
 }
 
-// Resume lets a paused node go on.
+// Resume sends SIGCONT to a paused node.
 func (n *Node) Resume() {
 	n.c.TB.Helper()
 	n.signal(syscall.SIGCONT)
@@ -371,7 +369,7 @@ func (n *Node) DataBytes() int64 {
 	return total
 }
 
-// URL is the base of the node's HTTP surface.
+// URL returns the node's base URL.
 func (n *Node) URL() string {
 	if n.c.opts.TLS != nil {
 		return "https://" + n.HTTP
@@ -387,24 +385,24 @@ func (n *Node) get(path string, out any) error {
 	return n.c.client.JSON(context.Background(), n.URL()+path, out)
 }
 
-// Status asks the node about itself.
+// Status gets /v1/node.
 func (n *Node) Status() (NodeStatus, error) {
 	var s NodeStatus
 	err := n.get("/v1/node", &s)
 	return s, err
 }
 
-// Cluster asks the node about the cluster.
+// Cluster gets /v1/cluster.
 func (n *Node) Cluster() (ClusterStatus, error) {
 	var s ClusterStatus
 	err := n.get("/v1/cluster", &s)
 	return s, err
 }
 
-// Ready asks /readyz.
+// Ready gets /readyz.
 func (n *Node) Ready() error { return n.get("/readyz", nil) }
 
-// Live asks /livez.
+// Live gets /livez.
 func (n *Node) Live() error { return n.get("/livez", nil) }
 
 // Metrics returns the body of /metrics, whatever the status.
@@ -439,7 +437,7 @@ func (c *Cluster) Up() []*Node {
 	return up
 }
 
-// FindLeader returns the leader if all running nodes name the same one in the same term and it says so itself.
+// FindLeader returns the leader if all running nodes agree on it and on the term, and its own role is leader.
 func (c *Cluster) FindLeader() (*Node, error) {
 	var (
 		name string

@@ -1,14 +1,10 @@
-// Package harness runs real tercet processes for tests: it builds the binary once, starts clusters of three
-// nodes on free loopback ports with data directories of their own, breaks them (kill, stop, pause, wipe, fill
-// the disk), and waits for conditions.
+// Package harness runs real tercet processes for tests. It builds the binary once, starts clusters on free loopback ports,
+// injects faults (kill, stop, pause, wipe, full disk, power loss) and waits for conditions.
 //
-// Nothing here sleeps to be on the safe side. [Until] polls a condition against a deadline and says what the
-// condition last looked like when it fails.
+// Tests do not sleep to synchronize: [Until] polls a condition and reports its last error if the deadline passes.
 //
-// No process outlives the test binary: each child has the kernel's parent-death signal set and is killed by
-// its process id when the test that started it ends. When a test failed, the end of each node's log is
-// printed.
+// Each child is killed when its test ends, or by the kernel if the test binary dies. A failed test prints the end of each
+// node's log.
 //
-// The package speaks to nodes only through what docs and specifications promise (flags, signals, HTTP), so
-// that a test is evidence about the product and not about its insides.
+// The package uses only the documented interfaces of a node: flags, signals and HTTP.
 package harness

@@ -13,18 +13,18 @@ import (
 	"tercet.dev/tercet/internal/volume"
 )
 
-// A Filesystem is a small file system of its own, whose disk can fill up, hang, and lose power.
+// A Filesystem is a small mounted file system that a test can fill, freeze or cut the power of.
 type Filesystem struct {
 	// Dir is where it is mounted.
 	Dir string
-	// Kind says what it is: ext4 on a loop device, or tmpfs, which can only fill up.
+	// Kind is "ext4" or "tmpfs". A tmpfs supports only Free and Fill.
 	Kind string
 
 	tb testing.TB
 }
 
-// MountExt4 mounts an empty ext4 of this size from an image on a loop device, for the time of the test. It needs
-// root and a loop device. Without them the test fails and says so: a skipped test would look like a passed one.
+// MountExt4 mounts an empty ext4 of the given size until the test ends. Without root and a loop device the test fails, because
+// a skipped test would go unnoticed.
 func MountExt4(tb testing.TB, bytes int64) *Filesystem {
 	tb.Helper()
 	f := newFilesystem(tb)
@@ -34,7 +34,7 @@ func MountExt4(tb testing.TB, bytes int64) *Filesystem {
 	return f.mounted("ext4")
 }
 
-// MountSmall is MountExt4 where there are loop devices, and a tmpfs of the same size elsewhere (in a container, say).
+// MountSmall is like MountExt4, but falls back to a tmpfs where there are no loop devices, such as in a container.
 func MountSmall(tb testing.TB, bytes int64) *Filesystem {
 	tb.Helper()
 	f := newFilesystem(tb)
@@ -87,7 +87,7 @@ func (f *Filesystem) must(err error) {
 	}
 }
 
-// Free returns what may still be written.
+// Free returns the available space in bytes.
 func (f *Filesystem) Free() int64 {
 	f.tb.Helper()
 	var st syscall.Statfs_t
@@ -95,7 +95,7 @@ func (f *Filesystem) Free() int64 {
 	return int64(st.Bavail) * st.Bsize
 }
 
-// Fill takes all but this much of the free space away. The function it returns gives it back.
+// Fill allocates all free space except leave bytes. The returned function releases it.
 func (f *Filesystem) Fill(leave int64) (giveBack func()) {
 	f.tb.Helper()
 	path := filepath.Join(f.Dir, "ballast")
@@ -115,13 +115,11 @@ func (f *Filesystem) Fill(leave int64) (giveBack func()) {
 	}
 }
 
-// Freeze makes every write and sync hang, as a disk does that no longer answers. Thaw ends it, or the end of the
-// test.
+// Freeze blocks every write and sync, like a stalled disk, until Thaw or the end of the test.
 func (f *Filesystem) Freeze() {
 	f.tb.Helper()
 	f.must(asRoot("fsfreeze", "--freeze", f.Dir))
-	// A process that hangs in a write cannot be killed: this must run before the processes' own clean-up, so it
-	// is registered as late as possible.
+	// A process blocked in a write cannot be killed. Clean-ups run in reverse order, so this one runs before the kills.
 	f.tb.Cleanup(f.Thaw)
 }
 
@@ -130,8 +128,7 @@ func (f *Filesystem) Thaw() {
 	_ = asRoot("fsfreeze", "--unfreeze", f.Dir) // fails if it is not frozen
 }
 
-// CutPower makes the file system forget what was not synced: nothing reaches its disk any more. The processes that
-// use it must be killed, and then Restore called.
+// CutPower discards all unsynced writes and fails later ones. Kill the processes that use the file system, then call Restore.
 func (f *Filesystem) CutPower() {
 	f.tb.Helper()
 	if os.Geteuid() == 0 {
@@ -144,7 +141,7 @@ func (f *Filesystem) CutPower() {
 	f.must(asRoot(self, argShutdown, f.Dir))
 }
 
-// argShutdown makes a test binary, run by root, shut a file system down and do nothing else.
+// argShutdown is the argument that makes a test binary cut a file system's power and exit.
 const argShutdown = "shut-filesystem-down"
 
 func init() {
@@ -157,7 +154,7 @@ func init() {
 	}
 }
 
-// Restore mounts the file system again after CutPower, as a machine does that has power again.
+// Restore remounts the file system after CutPower.
 func (f *Filesystem) Restore() {
 	f.tb.Helper()
 	f.must(volume.Restore(f.Dir))

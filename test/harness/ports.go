@@ -7,8 +7,8 @@ import (
 	"tercet.dev/tercet/internal/freeport"
 )
 
-// FreePorts returns the first of n loopback ports in a row on which nothing listens, nor will until the tests of this
-// binary have ended: a node that was killed finds its port free when it comes back.
+// FreePorts returns the first of n consecutive free loopback ports. They stay reserved until the test binary exits, so a
+// restarted node can use its ports again.
 func FreePorts(tb testing.TB, n int) int {
 	tb.Helper()
 	port, err := freeport.Choose(n)

@@ -11,7 +11,7 @@ import (
 	"tercet.dev/tercet/internal/launch"
 )
 
-// A Process is one run of a program: of a node, or of a command that a test talks to. Its output goes to a file.
+// A Process is one run of a node or another program. Its output goes to a file.
 type Process struct {
 	// PID is its process id.
 	PID int
@@ -45,7 +45,7 @@ func (p *Process) Signal(sig syscall.Signal) error { return p.child.Signal(sig) 
 // Kill sends SIGKILL and waits for the process to exit.
 func (p *Process) Kill() { p.child.Kill() }
 
-// WaitExit returns the exit code once the process has ended by itself, -1 for one that a signal ended.
+// WaitExit waits for the process to exit and returns the exit code, or -1 if a signal killed it.
 func (p *Process) WaitExit(deadline time.Duration) (int, error) {
 	timer := time.NewTimer(Patience(deadline))
 	defer timer.Stop()
@@ -58,7 +58,7 @@ func (p *Process) WaitExit(deadline time.Duration) (int, error) {
 	}
 }
 
-// CPU returns the processor time that the ended process used, 0 while it runs.
+// CPU returns the CPU time of the exited process, or 0 while it runs.
 func (p *Process) CPU() time.Duration {
 	if p.Alive() {
 		return 0

@@ -8,7 +8,7 @@ import (
 	"tercet.dev/tercet/internal/testcert"
 )
 
-// Certificates are an authority and what it has signed, as files and for this process.
+// Certificates holds the files of a test CA and of a server and a client certificate.
 type Certificates struct {
 	// CA is the authority; ServerCert and ServerKey are for 127.0.0.1 and localhost, ClientCert and ClientKey for clients.
 	CA, ServerCert, ServerKey, ClientCert, ClientKey string

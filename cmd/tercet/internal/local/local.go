@@ -1,5 +1,5 @@
-// Package local runs a three-node cluster on this machine: one child process of a tercet binary per zone. It
-// is what `tercet dev` and `tercet bench` stand on.
+// Package local runs and supervises a three-node cluster on this machine, one child process per zone, for `tercet dev` and
+// `tercet bench`.
 package local
 
 import (
@@ -27,35 +27,34 @@ import (
 )
 
 const (
-	// restartAfterDefault is how long a child that died stays away: long enough to watch the other two go on
-	// without it.
+	// restartAfterDefault is the delay before a restart. It is long enough to watch the other two nodes carry on.
 	restartAfterDefault = 2 * time.Second
-	// stopPatience bounds the drain of all children; what still runs then is killed, which loses nothing.
-	stopPatience = 15 * time.Second
-	// lastStopPatience bounds the drain of the last node alone.
-	lastStopPatience = 500 * time.Millisecond
+	// stopTimeout bounds the drain of all nodes. They are then killed, which loses no acknowledged message.
+	stopTimeout = 15 * time.Second
+	// lastStopTimeout bounds the drain of the last node.
+	lastStopTimeout = 500 * time.Millisecond
 )
 
-// Options say how to run the cluster.
+// Options configure the cluster.
 type Options struct {
-	// Binary is the tercet to start.
+	// Binary is the path of the tercet program.
 	Binary string
 	// Data holds a directory and a log file per node.
 	Data string
-	// Env is added to the nodes' environment: settings that do not belong on a command line.
+	// Env is added to the nodes' environment, for settings such as secrets that must not appear on a command line.
 	Env []string
-	// HTTPPort and PeerPort are those of the first node; the others count up. 0 picks free ports.
+	// HTTPPort and PeerPort are the first node's ports; the other nodes use the next ones. 0 picks free ports.
 	HTTPPort, PeerPort int
-	// ValkeyPort is that of the first node; 0 opens no such port.
+	// ValkeyPort is the first node's Valkey port. 0 disables it.
 	ValkeyPort int
-	// Token is presented to the nodes; a cluster without tokens needs none.
+	// Token is the bearer token for status requests, if the cluster needs one.
 	Token string
-	// Args returns further arguments of node i's `tercet server`; it is called again for a restart.
+	// Args returns extra arguments for node i. It is called before every start, and may block.
 	Args func(i int) []string
-	// Restart starts a child again that died, after RestartAfter (default 2 s).
+	// Restart restarts a node that exited, after RestartAfter (default 2 s).
 	Restart      bool
 	RestartAfter time.Duration
-	// Notice receives one line per event that a person should see.
+	// Notice receives messages for the user, one line each.
 	Notice func(line string)
 }
 
@@ -80,7 +79,7 @@ type Cluster struct {
 	stopOnce sync.Once
 	// closeOnce closes stopping.
 	closeOnce sync.Once
-	// failed receives the first reason why the cluster cannot go on.
+	// failed receives the first fatal error.
 	failed chan error
 	done   sync.WaitGroup
 	// formed is set once all zones have been in sync.
@@ -89,16 +88,16 @@ type Cluster struct {
 	mu struct {
 		sync.Mutex
 		processes [3]*launch.Process
-		// refusals are what the nodes said that refuse to start.
+		// refusals holds, for each node that refuses to start, its error message.
 		refusals [3]string
 	}
 }
 
-// ExitError is a child that ended for a reason that starting it again cannot cure.
+// ExitError reports a node that exited and is not restarted.
 type ExitError struct {
 	Node string
 	Code int
-	// Message says how the child ended, and why where it said so.
+	// Message is the exit status, followed by the node's error message if it printed one.
 	Message string
 }
 
@@ -107,9 +106,9 @@ func (e *ExitError) Error() string {
 	return fmt.Sprintf("node %s: %s", e.Node, e.Message)
 }
 
-// PortError is a port that something else listens on.
+// PortError reports a port that is in use.
 type PortError struct {
-	// Flag is the flag that says which ports to use, First its value.
+	// Flag is the flag that sets the ports, and First is its value.
 	Flag  string
 	First int
 	Port  int
@@ -151,7 +150,7 @@ func Start(opts Options) (*Cluster, error) {
 	return c, nil
 }
 
-// choosePorts fills in the nodes and makes sure that nobody listens on their ports.
+// choosePorts fills in the nodes and checks that their ports are free.
 func (c *Cluster) choosePorts() (err error) {
 	var free []net.Listener
 	defer func() {
@@ -274,8 +273,9 @@ func (c *Cluster) exited(i int, p *launch.Process, last string) {
 	if strings.HasPrefix(last, "tercet: ") {
 		reason += ": " + strings.TrimPrefix(last, "tercet: ")
 	}
-	// A node that ends by itself before the cluster has ever been whole, or that refuses to start, would do so
-	// again. The other two go on without it: what they hold can be reached, and so can whatever lets this one in again.
+	// Exit codes 2 (usage) and 4 (precondition), and any failure before the cluster has formed, will recur after a restart. If the
+	// other two nodes run, keep them up: they serve the data and the commands that readmit this node. Before the cluster has
+	// formed, that applies only to code 4.
 	code := state.ExitCode()
 	refused := code == 2 || code == 4 || code > 0 && !c.formed.Load()
 	if !c.opts.Restart || refused && (!c.othersRun(i) || code != 4 && !c.formed.Load()) {
@@ -286,9 +286,9 @@ func (c *Cluster) exited(i int, p *launch.Process, last string) {
 		c.refusal(i, "")
 		c.notice("node %s (zone %s) ended: %s; starting it again in %s", n.ID, n.Zone, reason, c.opts.RestartAfter)
 	} else if c.refusal(i, reason) {
-		c.notice("node %s (zone %s) refuses to start: %s; the others go on, and it is tried every %s", n.ID, n.Zone, reason, c.opts.RestartAfter)
+		c.notice("node %s (zone %s) refuses to start: %s; the other nodes keep running; retrying every %s", n.ID, n.Zone, reason, c.opts.RestartAfter)
 		if strings.Contains(reason, "tercet cluster replace ") {
-			c.notice("here this is enough: tercet cluster replace %s && rm -r %s", n.ID, filepath.Join(c.opts.Data, n.ID))
+			c.notice("to fix it here, run: tercet cluster replace %s && rm -r %s", n.ID, filepath.Join(c.opts.Data, n.ID))
 		}
 	}
 	select {
@@ -307,7 +307,8 @@ func (c *Cluster) exited(i int, p *launch.Process, last string) {
 	}
 }
 
-// copyLog writes the child's log to its file and shows warnings. It returns the last line.
+// copyLog copies the node's output to its log file and passes warnings to Notice. It returns the last error message ("tercet:
+// …") or, if there was none, the last line.
 func (c *Cluster) copyLog(n Node, pipe io.Reader, log io.Writer) string {
 	last := ""
 	r := bufio.NewReaderSize(pipe, 64<<10)
@@ -329,9 +330,8 @@ func (c *Cluster) copyLog(n Node, pipe io.Reader, log io.Writer) string {
 	}
 }
 
-// alarming tells lines that belong on the terminal: crashes, and warnings that are none of the ordinary course of things.
-// While nodes come and go together they miss each other, and elections are what a killed node is followed by; the log
-// files have it all.
+// alarming reports whether a log line is shown on the terminal: crashes and unexpected warnings are. Warnings during start-up
+// and shutdown, elections and failed connections to peers are expected, and go only to the log file.
 func (c *Cluster) alarming(line string) bool {
 	if strings.HasPrefix(line, "panic:") || strings.HasPrefix(line, "fatal error:") {
 		return true
@@ -360,10 +360,10 @@ func (c *Cluster) fail(err error) {
 	}
 }
 
-// Failed delivers the reason when the cluster cannot go on by itself.
+// Failed delivers the error that makes the cluster unusable.
 func (c *Cluster) Failed() <-chan error { return c.failed }
 
-// Pids returns the nodes' process ids, 0 for one that is away.
+// Pids returns the nodes' process IDs, with 0 for a node that is not running.
 func (c *Cluster) Pids() [3]int {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -376,8 +376,7 @@ func (c *Cluster) Pids() [3]int {
 	return pids
 }
 
-// othersRun reports whether the two nodes beside i run, or will again: one that was killed is on its way back, one that refuses
-// is not.
+// othersRun reports whether both other nodes are running or about to be restarted, that is, neither refuses to start.
 func (c *Cluster) othersRun(i int) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -389,19 +388,19 @@ func (c *Cluster) othersRun(i int) bool {
 	return true
 }
 
-// refusal notes why node i does not start, and reports whether that is news.
-func (c *Cluster) refusal(i int, reason string) (news bool) {
+// refusal records why node i does not start, and reports whether the reason changed.
+func (c *Cluster) refusal(i int, reason string) (changed bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	news, c.mu.refusals[i] = reason != c.mu.refusals[i], reason
-	return news
+	changed, c.mu.refusals[i] = reason != c.mu.refusals[i], reason
+	return changed
 }
 
-// ErrToken is what WaitInSync ends with when the nodes are ready and say no more without a token.
-var ErrToken = errors.New("the cluster has tokens, and none that it takes was given")
+// ErrToken is returned by WaitInSync if the nodes are ready but refuse the status request.
+var ErrToken = errors.New("the cluster requires a token, and no valid one was given")
 
-// WaitInSync waits until a leader is known, all three zones are in sync, and every node is ready: one that has just
-// started still refuses what it cannot judge yet.
+// WaitInSync waits until every node is ready, a leader is known and all three zones are in sync. Readiness matters because a
+// node that has just started refuses requests until it has loaded the cluster's tokens.
 func (c *Cluster) WaitInSync(ctx context.Context) (launch.Status, error) {
 	client := launch.Client{HTTP: launch.Default.HTTP, Token: c.opts.Token}
 	for {
@@ -425,29 +424,28 @@ func (c *Cluster) WaitInSync(ctx context.Context) (launch.Status, error) {
 	}
 }
 
-// Stop drains and ends the processes one after the other and waits for them. It may be called more than once.
+// Stop drains and stops the nodes and waits for them. It may be called more than once.
 func (c *Cluster) Stop() { c.stopOnce.Do(c.stop) }
 
 func (c *Cluster) stop() {
 	c.closeOnce.Do(func() { close(c.stopping) })
 	tick := time.NewTicker(launch.PollInterval / 5)
 	defer tick.Stop()
-	patience := time.After(stopPatience)
-	// One by one: a node hands over to those that are left. The last one has nobody to hand over to, and would only
-	// find that out; told twice, it goes at once.
+	timeout := time.After(stopTimeout)
+	// Stop one node at a time, so that each can hand over to the others. The last cannot, so a second SIGTERM cuts its drain short.
 	for i := len(c.Nodes) - 1; i >= 0; i-- {
 		c.signal(syscall.SIGTERM, i)
-		var lastPatience <-chan time.Time
+		var lastTimeout <-chan time.Time
 		if i == 0 {
-			lastPatience = time.After(lastStopPatience)
+			lastTimeout = time.After(lastStopTimeout)
 		}
 		for c.Pids()[i] != 0 {
 			select {
 			case <-tick.C:
-			case <-lastPatience:
+			case <-lastTimeout:
 				c.signal(syscall.SIGTERM, i)
-			case <-patience:
-				c.notice("some nodes did not stop within %s and are killed the nodes; no acknowledged message is lost", stopPatience)
+			case <-timeout:
+				c.notice("some nodes did not stop within %s and were killed; no acknowledged message is lost", stopTimeout)
 				c.Kill()
 			}
 		}
@@ -455,13 +453,13 @@ func (c *Cluster) stop() {
 	c.done.Wait()
 }
 
-// Kill ends all processes at once. Stop then waits for them.
+// Kill kills all nodes. Call Stop to wait for them.
 func (c *Cluster) Kill() {
 	c.closeOnce.Do(func() { close(c.stopping) })
 	c.signal(syscall.SIGKILL, 0, 1, 2)
 }
 
-// signal sends a signal to those of the nodes that run.
+// signal sends a signal to the given nodes, if they are running.
 func (c *Cluster) signal(s syscall.Signal, nodes ...int) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
