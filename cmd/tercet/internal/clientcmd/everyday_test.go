@@ -35,7 +35,7 @@ func startNode(t *testing.T) string {
 	}
 	node, err := raft.Start(t.Context(), raft.Config{
 		Name: "n1", Zone: "a", Dir: t.TempDir(), PeerAddr: l.Addr().String(), PeerListeners: []net.Listener{l},
-		WALSegmentSize: 4 << 20,
+		WALSegmentSize: 4 << 20, VirtualClock: true,
 	})
 	if err != nil {
 		t.Fatal(err)

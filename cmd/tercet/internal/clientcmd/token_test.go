@@ -30,7 +30,7 @@ func startSecured(t *testing.T) string {
 		t.Fatal(err)
 	}
 	node, err := raft.Start(t.Context(), raft.Config{
-		Name: "n1", Zone: "a", Dir: t.TempDir(), PeerAddr: l.Addr().String(), PeerListeners: []net.Listener{l}, WALSegmentSize: 4 << 20,
+		Name: "n1", Zone: "a", Dir: t.TempDir(), PeerAddr: l.Addr().String(), PeerListeners: []net.Listener{l}, WALSegmentSize: 4 << 20, VirtualClock: true,
 	})
 	if err != nil {
 		t.Fatal(err)
