@@ -173,6 +173,8 @@ func TestDifferentialData(t *testing.T) {
 		server := runRedis(t, kvtest.ServerPath(t, program))
 		if testenv.Campaign() {
 			sequences *= 30
+		} else if testing.Short() {
+			sequences /= 2
 		}
 		for one := seed; one < seed+sequences; one++ {
 			r := rand.New(rand.NewPCG(one, 0))

@@ -1020,6 +1020,8 @@ func TestDifferential(t *testing.T) {
 	sequences, length := 6, 250
 	if campaign() {
 		sequences, length = 350, 400
+	} else if testing.Short() {
+		sequences = 3 // one per pipeline depth
 	}
 	seed := testenv.Seed(t)
 	if os.Getenv("TERCET_SEED") == strconv.FormatUint(seed, 10) {

@@ -48,6 +48,8 @@ func TestLargeLeaderLost(t *testing.T) {
 		for n := range parts + 2 {
 			at = append(at, n)
 		}
+	} else if testing.Short() {
+		at = at[1:2]
 	}
 	for _, lost := range at {
 		t.Run(fmt.Sprint("step ", lost), func(t *testing.T) {

@@ -253,6 +253,8 @@ func TestDifferentialStreamScripts(t *testing.T) {
 	seed, sequences := testenv.Seed(t), uint64(6)
 	if testenv.Campaign() {
 		sequences = 200
+	} else if testing.Short() {
+		sequences = 3 // one per pipeline depth
 	}
 	for one := seed; one < seed+sequences; one++ {
 		v3, pipeline := one%2 == 1, []int{1, 7, 50}[one%3]

@@ -49,6 +49,7 @@ func bulkReply(s string) string { return fmt.Sprintf("$%d|%s", len(s), s) }
 
 // Values, requests and replies above the size of a log entry and of a frame, through a follower.
 func TestValuesLargerThanAnEntry(t *testing.T) {
+	testenv.Bulk(t)
 	t.Parallel()
 	_, _, addrs := threeServers(t, Limits{})
 	c, worker := dial(t, addrs[1]), dial(t, addrs[2])
@@ -70,6 +71,7 @@ func TestValuesLargerThanAnEntry(t *testing.T) {
 
 func TestLargestValue(t *testing.T) {
 	testenv.Integration(t)
+	testenv.Bulk(t)
 	_, _, addrs := threeServers(t, Limits{})
 	value := strings.Repeat("v", limits.LargeValueBytesMax)
 	c := dial(t, addrs[1])

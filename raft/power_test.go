@@ -157,6 +157,7 @@ func TestPowerLosses(t *testing.T) {
 // Decision 2: the power fails at some moment of a snapshot's installation, again and again. Whatever the disk kept, the
 // node starts, catches up, and has the others' state.
 func TestPowerLossDuringInstall(t *testing.T) {
+	testenv.Bulk(t)
 	seed := testSeed(t)
 	losses := 4
 	if campaign() {

@@ -13,6 +13,7 @@ import (
 
 	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/internal/errs"
+	"tercet.dev/tercet/internal/testenv"
 	"tercet.dev/tercet/raft"
 	"tercet.dev/tercet/server/wire"
 )
@@ -204,6 +205,7 @@ func TestTopicsAndBrowse(t *testing.T) {
 
 // TestTopicMetricsTruncated has more groups than one page, and more than one scrape: it says when some are left out.
 func TestTopicMetricsTruncated(t *testing.T) {
+	testenv.Bulk(t)
 	for groups, truncated := range map[int]string{2500: "0", groupMetricsMax: "0", groupMetricsMax + 1: "1"} {
 		backend := &fakeBackend{query: func(_ context.Context, q engine.Query) (a engine.Answer, _ error) {
 			if q.Kind == engine.QueryTopic {

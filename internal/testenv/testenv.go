@@ -20,6 +20,15 @@ func Integration(tb testing.TB) {
 	}
 }
 
+// Bulk skips the test with -short, which `make race` sets. Call it in a test that is slow under the race detector because
+// of its size, if smaller tests run the same code concurrently. The test still runs in the other CI steps.
+func Bulk(tb testing.TB) {
+	tb.Helper()
+	if testing.Short() {
+		tb.Skip("too large for -short")
+	}
+}
+
 // Requires fails the test under `make test`, which sets TERCET_TEST_ONLY_GO. Helpers that use another program or root
 // call it, so that such a dependency is noticed on machines that happen to satisfy it.
 func Requires(tb testing.TB, what string) {

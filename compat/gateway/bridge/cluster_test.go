@@ -593,9 +593,7 @@ func TestMigrateAndBack(t *testing.T) {
 // TestTooLarge copies an entry that the cluster does not take: the copy ends right before it, and says so each time.
 func TestTooLarge(t *testing.T) {
 	testenv.Integration(t)
-	if testing.Short() {
-		t.Skip("copies a very large entry")
-	}
+	testenv.Bulk(t)
 	cluster := harness.Start(t, harness.Options{})
 	server := redistest.Start(t)
 	c := server.Client()
