@@ -73,7 +73,7 @@ func TestRuns(t *testing.T) {
 		{"trimming", "XADD a MAXLEN 5 * f 1;XADD a MAXLEN 5 * f 2;XADD a MAXLEN 6 * f 3;XADD a NOMKSTREAM * f 4", "a2 a1 a1", "0 1 2 3"},
 		{"an error between", "XADD a * f 1;XADD a * f;XADD a * f 2", "a1 a1", "0 -ERR 1"},
 		{"a reply between", "XADD a * f 1;PING;XADD a * f 2", "a1 a1", "0 +PONG 1"},
-		{"a command between", "XADD a * f 1;XDEL a 1-1;XADD a * f 2", "a1 *engine.StreamDelete a1", "0 :0 1"},
+		{"a command between", "XADD a * f 1;XDEL a 1-1;XADD a * f 2", "a1 *proto.StreamDelete a1", "0 :0 1"},
 		{"silence", "XADD a * f 1;CLIENT REPLY SKIP;XADD a * f 2;XADD a * f 3", "a1 a1 a1", "0 2"},
 		{"refused in part", "XADD part * f 1;XADD part * f 2;XADD part * f 3", "part3", "0 -ERR 1"},
 		{"an XACK", "XACK a g 1", "ackg1", ":1"},
