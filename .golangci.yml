@@ -83,6 +83,11 @@ linters:
           files: ["**/server/**", "!**/server/node/**", "!**/server/client/**", "!$test"]
           deny:
             - {pkg: tercet.dev/tercet/internal/app, desc: imports point down}
+        server-request:
+          files: ["**/server/internal/request/**"]
+          deny:
+            - {pkg: tercet.dev/tercet/server$, desc: imports point down}
+            - {pkg: tercet.dev/tercet/server/internal, desc: imports point down}
         httpconn:
           files: ["**/server/internal/httpconn/**"]
           allow: [$gostd, github.com/hashicorp/go-hclog, golang.org/x/sys/unix, tercet.dev/tercet/server/wire]

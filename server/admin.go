@@ -1,5 +1,7 @@
 package server
 
+import "tercet.dev/tercet/server/internal/request"
+
 // ownPaths are the paths below /v1 that the server itself answers.
 func ownPaths() (paths adminPaths, err error) {
 	for _, r := range []struct {
@@ -24,7 +26,7 @@ func ownPaths() (paths adminPaths, err error) {
 		{"POST", "/v1/tokens", Admin, (*exchange).createToken},
 		{"DELETE", "/v1/tokens/{name}", Admin, (*exchange).revokeToken},
 
-		{"GET", "/v1/topics", Observe | someTopics, (*exchange).listTopics},
+		{"GET", "/v1/topics", Observe | request.SomeTopics, (*exchange).listTopics},
 		{"GET", "/v1/topics/{topic}", Observe, (*exchange).showTopic},
 		{"PUT", "/v1/topics/{topic}", Admin, (*exchange).createTopic},
 		{"PATCH", "/v1/topics/{topic}", Admin, (*exchange).changeTopic},

@@ -14,6 +14,7 @@ import (
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/raft"
 	"tercet.dev/tercet/server/auth"
+	"tercet.dev/tercet/server/internal/request"
 	"tercet.dev/tercet/server/wire"
 )
 
@@ -172,7 +173,7 @@ func TestRateLimits(t *testing.T) {
 				}
 				expect(t, r, 429, c.code)
 				after := r.header.Get("Retry-After")
-				if n, ok := decimal(after); !ok || int(n) < c.low || int(n) > c.high {
+				if n, ok := request.ParseDecimal(after); !ok || int(n) < c.low || int(n) > c.high {
 					t.Errorf("Retry-After: %q", after)
 				}
 				break

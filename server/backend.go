@@ -52,15 +52,8 @@ type topicSizer interface {
 	StoredBytes(topics []engine.TopicInfo) ([]uint64, error)
 }
 
-// asker is a Backend of several nodes, the servers of which ask the one of the node that leads.
-type asker interface {
-	OnAsk(subject string, answer func(question []byte) ([]byte, error))
-	AskLeader(ctx context.Context, subject string, question []byte) ([]byte, error)
-}
-
 var (
 	_ Backend      = (*raft.Node)(nil)
-	_ asker        = (*raft.Node)(nil)
 	_ finalizer    = (*raft.Node)(nil)
 	_ zoneSetter   = (*raft.Node)(nil)
 	_ topicSizer   = (*raft.Node)(nil)

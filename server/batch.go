@@ -8,6 +8,7 @@ import (
 	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/limits"
+	"tercet.dev/tercet/server/internal/request"
 	"tercet.dev/tercet/server/wire"
 )
 
@@ -53,7 +54,7 @@ func (b *batch) reset() {
 // sendBatch answers POST /api/v3/topic/{topic}/batch: 1 to 100 messages, which are judged one by one. What fits one entry is
 // stored all together, unless the topic refuses some of it. A body that is malformed or ends early stores nothing.
 func (x *exchange) sendBatch() {
-	h := x.r.Header
+	h := x.R.Header
 	require, e := requireOf(h)
 	if e != nil {
 		x.fail(e)
@@ -61,7 +62,7 @@ func (x *exchange) sendBatch() {
 	}
 	boundary, e := batchForm(h)
 	if e == nil {
-		e = x.decodeBody()
+		e = x.DecodeBody()
 	}
 	if e != nil {
 		x.fail(e)
@@ -75,25 +76,25 @@ func (x *exchange) sendBatch() {
 		return
 	}
 	b.bodyMax, b.dropped, b.regional, b.unknown = x.s.batchBodyMax, x.s.dropped, x.regional, &x.s.unknown
-	if x.s.spool != "" && x.r.ContentLength > limits.BatchBytesMax {
+	if x.s.spool != "" && x.R.ContentLength > limits.BatchBytesMax {
 		x.sendSpooled(b, nil, boundary, require)
 		return
 	}
 	// It starts with a buffer that the last batch may have left: what is announced may never come.
-	buf := getBuffer(smallBuffer + 1)
-	defer putBuffer(buf)
-	buf.b, e = x.readRaw(buf.b, limits.BatchBytesMax)
+	buf := request.GetBuffer(request.SmallBuffer + 1)
+	defer request.PutBuffer(buf)
+	buf.B, e = x.ReadRaw(buf.B, limits.BatchBytesMax)
 	if e != nil && e.Code == errs.MessageTooLarge && x.s.spool != "" {
 		// A body of unknown length that turns out to be large: what has been read is its beginning.
-		x.close = false
-		x.sendSpooled(b, buf.b, boundary, require)
+		x.CloseConn = false
+		x.sendSpooled(b, buf.B, boundary, require)
 		return
 	}
 	if e == nil {
-		e = b.parse(memory(buf.b), boundary)
+		e = b.parse(memory(buf.B), boundary)
 	}
 	if e == nil {
-		e = x.meter(len(buf.b))
+		e = x.meter(len(buf.B))
 	}
 	if e != nil {
 		x.fail(e)
@@ -101,24 +102,24 @@ func (x *exchange) sendBatch() {
 	}
 	switch {
 	case b.large():
-		if e := x.holdSlot(); e != nil {
+		if e := x.TakeSlot(); e != nil {
 			x.fail(e)
 			return
 		}
-		if e := x.storeSeveral(b, memory(buf.b), require); e != nil {
+		if e := x.storeSeveral(b, memory(buf.B), require); e != nil {
 			x.fail(e)
 			return
 		}
 	case len(b.messages) > 0:
-		publish := engine.Publish{Topic: x.topic, Messages: b.messages}
-		command := publish.AppendTo(make([]byte, 0, len(buf.b)+len(b.messages)*64+len(x.topic)+16))
+		publish := engine.Publish{Topic: x.Topic, Messages: b.messages}
+		command := publish.AppendTo(make([]byte, 0, len(buf.B)+len(b.messages)*64+len(x.Topic)+16))
 		if len(command) > limits.EntryBytesMax-engine.EntryOverhead-64 {
 			x.fail(errs.New(errs.MessageTooLarge, "the batch has %d bytes once encoded; the limit is %d", len(command), limits.EntryBytesMax))
 			return
 		}
 		reply, e := x.publish(command, require)
 		if e != nil && refused(e) {
-			e = x.storeSeveral(b, memory(buf.b), require)
+			e = x.storeSeveral(b, memory(buf.B), require)
 		} else if e == nil {
 			x.published(reply, 0)
 			for i := range b.messages {
@@ -140,28 +141,28 @@ func refused(e *errs.Error) bool {
 }
 
 // answerBatch says what became of each message.
-func (x *exchange) answerBatch(b *batch, buf *buffer) {
+func (x *exchange) answerBatch(b *batch, buf *request.Buffer) {
 	if b.regional.deferring() {
 		b.finishDeferred()
 	}
 	x.warnOfDelays(b.messages[:len(b.ids)]...)
-	head := x.w.Header()
-	head[wire.HeaderRequestID] = []string{x.requestID()}
-	sealer, e := x.sealer()
+	head := x.W.Header()
+	head[wire.HeaderRequestID] = []string{x.RequestID()}
+	sealer, e := x.Sealer()
 	if e != nil {
 		x.fail(e)
 		return
 	}
-	if parseAccept(x.r.Header["Accept"]).batch {
+	if parseAccept(x.R.Header["Accept"]).batch {
 		head["Content-Type"] = batchType
-		buf.b = b.appendFrames(buf.b[:0], sealer)
+		buf.B = b.appendFrames(buf.B[:0], sealer)
 	} else {
-		head["Content-Type"] = jsonType
-		buf.b = b.appendJSON(buf.b[:0], sealer)
+		head["Content-Type"] = request.JSONType
+		buf.B = b.appendJSON(buf.B[:0], sealer)
 	}
-	head["Content-Length"] = []string{strconv.Itoa(len(buf.b))}
-	x.w.WriteHeader(http.StatusOK)
-	x.w.Write(buf.b)
+	head["Content-Length"] = []string{strconv.Itoa(len(buf.B))}
+	x.W.WriteHeader(http.StatusOK)
+	x.W.Write(buf.B)
 }
 
 // appendJSON appends the JSON answer.
@@ -184,11 +185,11 @@ func (b *batch) appendJSON(dst []byte, sealer *engine.Sealer) []byte {
 			continue
 		}
 		dst = append(dst, `{"status":"failed","statusCode":`...)
-		dst = strconv.AppendInt(dst, int64(status(e, true)), 10)
+		dst = strconv.AppendInt(dst, int64(request.Status(e, true)), 10)
 		dst = append(dst, `,"code":"`...)
 		dst = append(dst, e.Code.String()...)
 		dst = append(dst, `","error":`...)
-		dst = appendJSON(dst, e.Text())
+		dst = request.AppendJSON(dst, e.Text())
 		dst = append(dst, `,"retryable":`...)
 		dst = strconv.AppendBool(dst, retryable(e))
 		dst = append(dst, '}')
@@ -212,7 +213,7 @@ func (b *batch) appendFrames(dst []byte, sealer *engine.Sealer) []byte {
 			continue
 		}
 		head = append(head[:0], "status: "...)
-		head = strconv.AppendInt(head, int64(status(e, true)), 10)
+		head = strconv.AppendInt(head, int64(request.Status(e, true)), 10)
 		head = append(head, "\ncode: "...)
 		head = append(head, e.Code.String()...)
 		head = append(head, '\n')

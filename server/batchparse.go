@@ -11,6 +11,7 @@ import (
 	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/limits"
+	"tercet.dev/tercet/server/internal/request"
 	"tercet.dev/tercet/server/wire"
 )
 
@@ -31,7 +32,7 @@ func batchForm(h http.Header) (boundary string, e *errs.Error) {
 		return "", nil
 	}
 	boundary = params["boundary"]
-	if err != nil || media != mediaMultipart || len(boundary) == 0 || len(boundary) > 70 || !validValue(boundary) {
+	if err != nil || media != mediaMultipart || len(boundary) == 0 || len(boundary) > 70 || !request.ValidValue(boundary) {
 		return "", errs.New(errs.InvalidHeader, "Content-Type must be %s with a boundary of 1 to 70 characters, or %s", mediaMultipart, mediaBatch)
 	}
 	return boundary, nil
@@ -123,7 +124,7 @@ func (b *batch) parseHead(head []byte) *errs.Error {
 			if e := p.set(canonical, text); e != nil {
 				return e
 			}
-		case !validToken(string(name)) || !validValue(string(value)):
+		case !request.ValidToken(string(name)) || !request.ValidValue(string(value)):
 			return errs.New(errs.InvalidHeader, "the message has a malformed header line")
 		default:
 			if canonical = textproto.CanonicalMIMEHeaderKey(string(name)); !stored(canonical) || b.dropped.has(canonical) {

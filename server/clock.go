@@ -34,7 +34,7 @@ func (x *exchange) advanceClock() {
 		return
 	}
 	var a wire.Advance
-	if e := x.readJSON(&a); e != nil {
+	if e := x.ReadJSON(&a); e != nil {
 		x.fail(e)
 		return
 	}
@@ -50,7 +50,7 @@ func (x *exchange) advanceClock() {
 		x.fail(errs.New(errs.InvalidBody, "waitSeconds must be from 0 to %d", handlersMax))
 		return
 	}
-	_ = http.NewResponseController(x.w).SetWriteDeadline(time.Time{})
+	_ = http.NewResponseController(x.W).SetWriteDeadline(time.Time{})
 	w := clockWalk{x: x, left: time.Duration(a.Seconds) * time.Second, wait: time.Duration(wait) * time.Second, until: time.Now().Add(advancePatience),
 		groups: make(map[engine.GroupRef]*attention)}
 	w.least = w.left / advanceStops
@@ -58,7 +58,7 @@ func (x *exchange) advanceClock() {
 		x.fail(e)
 		return
 	}
-	x.answerJSON(a)
+	x.WriteOK(a)
 }
 
 // clockWalk moves the virtual clock from one time at which something is due to the next, so that what happens in between
@@ -105,7 +105,7 @@ func (w *clockWalk) run() *errs.Error {
 			}
 			continue
 		case w.busy(&due, pushing):
-			if !w.x.pause(clockLook) {
+			if !w.x.Sleep(clockLook) {
 				return errs.Of(errs.RequestTimeout)
 			}
 			continue
@@ -128,14 +128,14 @@ func (w *clockWalk) run() *errs.Error {
 }
 
 func (w *clockWalk) propose(c engine.Command) *errs.Error {
-	_, e := w.x.propose(raft.Proposal{Command: c.AppendTo(nil)})
+	_, e := w.x.Propose(raft.Proposal{Command: c.AppendTo(nil)})
 	return e
 }
 
 func (w *clockWalk) look() (engine.Answer, *errs.Error) {
-	ctx, cancel := w.x.commandContext()
+	ctx, cancel := w.x.CommandContext()
 	defer cancel()
-	due, e := w.x.look(ctx, engine.Query{Kind: engine.QueryDue, After: w.begun})
+	due, e := w.x.Query(ctx, engine.Query{Kind: engine.QueryDue, After: w.begun})
 	if w.begun == "" {
 		w.begun = due.Last
 	}
@@ -184,7 +184,7 @@ func (a *attention) waited(now time.Time) time.Duration {
 
 // pushing reports whether an extension is in the middle of something that the virtual clock waits for.
 func (x *exchange) pushing() bool {
-	ctx, cancel := x.commandContext()
+	ctx, cancel := x.CommandContext()
 	defer cancel()
 	for _, busy := range x.s.busy {
 		if busy(ctx) {

@@ -7,6 +7,7 @@ import (
 
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/raft"
+	"tercet.dev/tercet/server/internal/request"
 	"tercet.dev/tercet/server/wire"
 )
 
@@ -21,14 +22,14 @@ func (x *exchange) version(st *raft.Status) string {
 func (x *exchange) showNode() {
 	st := x.s.backend.Status()
 	index, hash := x.s.backend.StateHash()
-	x.answerJSON(wire.Node{
+	x.WriteOK(wire.Node{
 		ID: st.ID, Zone: st.Zone, Role: string(st.Role), Incarnation: st.Incarnation, AppliedIndex: index,
-		StateHash: fmt.Sprintf("%016x", hash), Version: x.version(&st), Draining: st.Draining || x.s.Draining(),
+		StateHash: fmt.Sprintf("%016x", hash), Version: x.version(&st), Draining: st.Draining || x.Draining(),
 	})
 }
 
 // showCluster answers GET /v1/cluster.
-func (x *exchange) showCluster() { x.answerJSON(clusterOf(x.s.backend.Status())) }
+func (x *exchange) showCluster() { x.WriteOK(clusterOf(x.s.backend.Status())) }
 
 func clusterOf(st raft.Status) wire.Cluster {
 	c := wire.Cluster{
@@ -51,11 +52,11 @@ func clusterOf(st raft.Status) wire.Cluster {
 // member carries out a change of the member that a request names. A new member is only invited: catching it up is not
 // waited for.
 func (x *exchange) member(name string, change func(context.Context, string) error) {
-	if !validName(name) {
+	if !request.ValidName(name) {
 		x.fail(errs.New(errs.InvalidName, "the node id is not valid"))
 		return
 	}
-	ctx, cancel := x.commandContext()
+	ctx, cancel := x.CommandContext()
 	defer cancel()
 	if err := change(ctx, name); err != nil {
 		x.fail(errs.From(err))
@@ -67,7 +68,7 @@ func (x *exchange) member(name string, change func(context.Context, string) erro
 // addMember answers POST /v1/cluster/members {"id"}.
 func (x *exchange) addMember() {
 	var m wire.Member
-	if e := x.readJSON(&m); e != nil {
+	if e := x.ReadJSON(&m); e != nil {
 		x.fail(e)
 		return
 	}
@@ -75,23 +76,23 @@ func (x *exchange) addMember() {
 }
 
 // removeMember answers DELETE /v1/cluster/members/{id}.
-func (x *exchange) removeMember() { x.member(x.param("id"), x.s.backend.RemoveMember) }
+func (x *exchange) removeMember() { x.member(x.Param("id"), x.s.backend.RemoveMember) }
 
 // replaceMember answers POST /v1/cluster/members/{id}/replace.
-func (x *exchange) replaceMember() { x.member(x.param("id"), x.s.backend.ReplaceMember) }
+func (x *exchange) replaceMember() { x.member(x.Param("id"), x.s.backend.ReplaceMember) }
 
 // transfer answers POST /v1/cluster/transfer {"id"}; without an id the most advanced node is chosen.
 func (x *exchange) transfer() {
 	var m wire.Member
-	if e := x.readJSON(&m); e != nil {
+	if e := x.ReadJSON(&m); e != nil {
 		x.fail(e)
 		return
 	}
-	if m.ID != "" && !validName(m.ID) {
+	if m.ID != "" && !request.ValidName(m.ID) {
 		x.fail(errs.New(errs.InvalidName, "the node id is not valid"))
 		return
 	}
-	ctx, cancel := x.commandContext()
+	ctx, cancel := x.CommandContext()
 	defer cancel()
 	before := x.s.backend.Status().Leader
 	if err := x.s.backend.TransferLeadership(ctx, m.ID); err != nil {
@@ -132,7 +133,7 @@ func (x *exchange) finalize() {
 		x.fail(errs.Of(errs.Unsupported))
 		return
 	}
-	ctx, cancel := x.commandContext()
+	ctx, cancel := x.CommandContext()
 	defer cancel()
 	if err := b.Finalize(ctx); err != nil {
 		x.fail(errs.From(err))
@@ -149,11 +150,11 @@ func (x *exchange) setZones() {
 		return
 	}
 	var z wire.Zones
-	if e := x.readJSON(&z); e != nil {
+	if e := x.ReadJSON(&z); e != nil {
 		x.fail(e)
 		return
 	}
-	ctx, cancel := x.commandContext()
+	ctx, cancel := x.CommandContext()
 	defer cancel()
 	if err := b.SetIntendedZones(ctx, z.Zones); err != nil {
 		x.fail(errs.From(err))

@@ -9,6 +9,7 @@ import (
 
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/raft"
+	"tercet.dev/tercet/server/internal/request"
 	"tercet.dev/tercet/server/wire"
 )
 
@@ -78,29 +79,29 @@ const (
 
 // routeContact routes below /api/messages/.
 func (x *exchange) routeContact(name string) (handler, Access, *errs.Error) {
-	x.topic = x.s.contact.Topic()
+	x.Topic = x.s.contact.Topic()
 	switch name {
 	case "produce":
-		return x.methods(opSend, Publish, http.MethodPost, (*exchange).contactProduce)
+		return x.methods(request.OpSend, Publish, http.MethodPost, (*exchange).contactProduce)
 	case "consume":
-		return x.methods(opReceive, Receive, http.MethodGet, (*exchange).contactConsume)
+		return x.methods(request.OpReceive, Receive, http.MethodGet, (*exchange).contactConsume)
 	case "acknowledge":
-		return x.methods(opAcknowledge, Receive, http.MethodPost, (*exchange).contactAcknowledge)
+		return x.methods(request.OpAcknowledge, Receive, http.MethodPost, (*exchange).contactAcknowledge)
 	}
-	x.op = opOther
+	x.Op = request.OpOther
 	return nil, 0, errs.Of(errs.NotFound)
 }
 
 // readContact reads the body as a JSON object. Members that nobody asked for are passed over, as the template does; the
 // content type is not looked at, since curl's default is a form's.
 func (x *exchange) readContact(document any) *errs.Error {
-	buf := getBuffer(0)
-	defer putBuffer(buf)
+	buf := request.GetBuffer(0)
+	defer request.PutBuffer(buf)
 	var e *errs.Error
-	if buf.b, e = x.readBody(buf.b, contactBodyMax); e != nil {
+	if buf.B, e = x.ReadBody(buf.B, contactBodyMax); e != nil {
 		return e
 	}
-	if err := json.Unmarshal(buf.b, document); err != nil {
+	if err := json.Unmarshal(buf.B, document); err != nil {
 		return errs.New(errs.InvalidBody, "the body is not a JSON object: %v", err)
 	}
 	return nil
@@ -112,12 +113,12 @@ func (x *exchange) answerContact(status int, document any) {
 		x.fail(errs.New(errs.Internal, "%v", err))
 		return
 	}
-	h := x.w.Header()
-	h["Content-Type"] = jsonType
-	h["Cache-Control"] = noStore
-	h[wire.HeaderRequestID] = []string{x.requestID()}
-	x.w.WriteHeader(status)
-	x.w.Write(b)
+	h := x.W.Header()
+	h["Content-Type"] = request.JSONType
+	h["Cache-Control"] = request.NoStore
+	h[wire.HeaderRequestID] = []string{x.RequestID()}
+	x.W.WriteHeader(status)
+	x.W.Write(b)
 }
 
 func (x *exchange) contactProduce() {
@@ -145,11 +146,11 @@ func (x *exchange) contactProduce() {
 		x.fail(e)
 		return
 	}
-	if e := x.holdSlot(); e != nil {
+	if e := x.TakeSlot(); e != nil {
 		x.fail(e)
 		return
 	}
-	ctx, cancel := x.commandContext()
+	ctx, cancel := x.CommandContext()
 	defer cancel()
 	id, stored, err := x.s.contact.Produce(ctx, m)
 	if err != nil {
@@ -164,19 +165,19 @@ func (x *exchange) contactProduce() {
 }
 
 func (x *exchange) contactConsume() {
-	consumer := x.r.URL.Query().Get("consumer")
+	consumer := x.R.URL.Query().Get("consumer")
 	if consumer == "" {
 		consumer = contactConsumer
 	}
-	if !validName(consumer) {
+	if !request.ValidName(consumer) {
 		x.fail(errs.New(errs.InvalidName, "consumer is not valid"))
 		return
 	}
-	if e := x.holdSlot(); e != nil {
+	if e := x.TakeSlot(); e != nil {
 		x.fail(e)
 		return
 	}
-	ctx, cancel := x.commandContext()
+	ctx, cancel := x.CommandContext()
 	defer cancel()
 	d, err := x.s.contact.Consume(ctx, consumer)
 	if err != nil {
@@ -200,11 +201,11 @@ func (x *exchange) contactAcknowledge() {
 		x.fail(errs.New(errs.InvalidBody, "messageId is required"))
 		return
 	}
-	if e := x.holdSlot(); e != nil {
+	if e := x.TakeSlot(); e != nil {
 		x.fail(e)
 		return
 	}
-	ctx, cancel := x.commandContext()
+	ctx, cancel := x.CommandContext()
 	defer cancel()
 	n, err := x.s.contact.Acknowledge(ctx, m.ID)
 	if err != nil {

@@ -7,16 +7,9 @@ import (
 
 	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/internal/limits"
-	"tercet.dev/tercet/raft"
+	"tercet.dev/tercet/server/internal/request"
 	"tercet.dev/tercet/server/wire"
 )
-
-// staleReader is a Backend that can read its own state without asking the leader.
-type staleReader interface {
-	StaleQuery(q engine.Query) (engine.Answer, error)
-}
-
-var _ staleReader = (*raft.Node)(nil)
 
 // warnOfDelays sets the warning header if a message expires at the moment its delay ends. Retention counts from the publish,
 // and the protocol accepts a delay that equals it.
@@ -44,7 +37,7 @@ func (x *exchange) warnOfDelays(messages ...engine.NewMessage) {
 	if len(messages) > 1 {
 		subject = fmt.Sprintf("%d of %d messages", lost, len(messages))
 	}
-	x.w.Header()[wire.HeaderWarning] = []string{fmt.Sprintf(
+	x.W.Header()[wire.HeaderWarning] = []string{fmt.Sprintf(
 		"%s will expire undelivered: the delay of %d s equals the retention, which counts from the publish; set a longer retention",
 		subject, delay/time.Second)}
 }
@@ -52,8 +45,8 @@ func (x *exchange) warnOfDelays(messages ...engine.NewMessage) {
 // topicSettings returns the topic's settings as this node has applied them, or the defaults. A warning is not worth a round
 // trip to the leader.
 func (x *exchange) topicSettings() *engine.TopicSettings {
-	if b, ok := x.s.backend.(staleReader); ok {
-		if a, err := b.StaleQuery(engine.Query{Kind: engine.QueryTopic, Topic: x.topic, Max: 1}); err == nil && len(a.Topics) == 1 {
+	if b, ok := x.s.backend.(request.StaleReader); ok {
+		if a, err := b.StaleQuery(engine.Query{Kind: engine.QueryTopic, Topic: x.Topic, Max: 1}); err == nil && len(a.Topics) == 1 {
 			return &a.Topics[0].Settings
 		}
 	}

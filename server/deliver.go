@@ -15,7 +15,14 @@ import (
 	"tercet.dev/tercet/internal/latin1"
 	"tercet.dev/tercet/internal/limits"
 	"tercet.dev/tercet/raft"
+	"tercet.dev/tercet/server/internal/request"
 	"tercet.dev/tercet/server/wire"
+)
+
+// Content-Type values of responses. net/http only reads them.
+var (
+	ndjsonType = []string{wire.MediaNDJSON}
+	batchType  = []string{wire.MediaBatch}
 )
 
 // flushAfter is how many bytes may wait for company: an answer of small messages is one write, a large message is
@@ -46,28 +53,28 @@ func (x *exchange) deliver(f form, messages []engine.Delivery) {
 			}
 		}
 	}
-	h := x.w.Header()
-	h[wire.HeaderRequestID] = []string{x.requestID()}
+	h := x.W.Header()
+	h[wire.HeaderRequestID] = []string{x.RequestID()}
 	if n == 0 {
-		x.w.WriteHeader(http.StatusNoContent)
+		x.W.WriteHeader(http.StatusNoContent)
 		return
 	}
-	sealer, e := x.sealer()
+	sealer, e := x.Sealer()
 	if e != nil {
 		x.fail(e)
 		return
 	}
-	x.chargeBytes(size)
-	h["Cache-Control"] = noStore
-	h["X-Content-Type-Options"] = noSniff
+	x.ChargeBytes(size)
+	h["Cache-Control"] = request.NoStore
+	h["X-Content-Type-Options"] = request.NoSniff
 	m := messageWriter{x: x, f: f, sealer: sealer, flushAt: flushAfter}
-	room := smallBuffer
+	room := request.SmallBuffer
 	if f == formFrames && buffered > flushAfter {
 		m.flushAt, room = flushFramesAfter, min(buffered, flushFramesAfter+2*flushAfter)
-		x.chargeBytes(int64(room))
+		x.ChargeBytes(int64(room))
 	}
-	m.buf = getBuffer(room)
-	defer putBuffer(m.buf)
+	m.buf = request.GetBuffer(room)
+	defer request.PutBuffer(m.buf)
 	switch f {
 	case formMultipart:
 		m.boundary = newBoundary()
@@ -82,7 +89,7 @@ func (x *exchange) deliver(f form, messages []engine.Delivery) {
 			continue
 		}
 		if err := m.write(&messages[i]); err != nil {
-			x.outcome = outcomeGone
+			x.Outcome = request.OutcomeGone
 			if m.late {
 				x.takeBack(messages[i:])
 			}
@@ -90,15 +97,15 @@ func (x *exchange) deliver(f form, messages []engine.Delivery) {
 		}
 	}
 	if err := m.end(); err != nil {
-		x.outcome = outcomeGone
+		x.Outcome = request.OutcomeGone
 	}
 }
 
 // takeBack makes messages deliverable again of which the client was sent nothing: it was no delivery. Where that cannot be done their leases
 // run out.
 func (x *exchange) takeBack(messages []engine.Delivery) {
-	settle := engine.Settle{Topic: x.topic, Group: x.group, Op: engine.TakeBack}
-	if x.op == opReceiveID {
+	settle := engine.Settle{Topic: x.Topic, Group: x.Group, Op: engine.TakeBack}
+	if x.Op == request.OpReceiveID {
 		settle.Op = engine.Extend // by no time: a lease that it took over is a delivery of the push that had it
 	}
 	for i := range messages {
@@ -109,14 +116,14 @@ func (x *exchange) takeBack(messages []engine.Delivery) {
 	if len(settle.Receipts) == 0 {
 		return
 	}
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(x.r.Context()), abortPatience)
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(x.R.Context()), abortPatience)
 	defer cancel()
 	reply, err := x.s.backend.Propose(ctx, raft.Proposal{Command: settle.AppendTo(nil)})
 	if err == nil && reply.Code != errs.OK {
 		err = errs.Of(reply.Code)
 	}
 	if err != nil {
-		x.s.log.Debug("messages that could not be sent stay leased", "request_id", x.requestID(), "error", err)
+		x.Log.Debug("messages that could not be sent stay leased", "request_id", x.RequestID(), "error", err)
 	}
 }
 
@@ -134,7 +141,7 @@ type messageWriter struct {
 	f        form
 	sealer   *engine.Sealer
 	boundary string
-	buf      *buffer
+	buf      *request.Buffer
 	flushAt  int
 	written  int
 	head     []byte
@@ -147,7 +154,7 @@ type messageWriter struct {
 // write writes one message.
 func (m *messageWriter) write(d *engine.Delivery) error {
 	m.written++
-	b := m.buf.b
+	b := m.buf.B
 	switch m.f {
 	case formMultipart:
 		if m.written > 1 {
@@ -169,26 +176,26 @@ func (m *messageWriter) write(d *engine.Delivery) error {
 		b = m.appendLine(b, d)
 	}
 	if d.Large != nil {
-		m.buf.b = b
+		m.buf.B = b
 		return m.writeLarge(d)
 	}
 	if m.f == formNDJSON {
-		m.buf.b = b
+		m.buf.B = b
 		return m.flush(false)
 	}
 	if len(d.Body) < flushAfter {
-		m.buf.b = append(b, d.Body...)
+		m.buf.B = append(b, d.Body...)
 		return m.flush(false)
 	}
 	// A large body goes to the connection from where it is.
-	m.buf.b = b
+	m.buf.B = b
 	if err := m.flush(true); err != nil {
 		return err
 	}
 	if err := m.send(d.Body); err != nil {
 		return err
 	}
-	return http.NewResponseController(m.x.w).Flush()
+	return http.NewResponseController(m.x.W).Flush()
 }
 
 // send hands bytes to the connection piece by piece. Each has a deadline from the minimum rate: one for all of a large answer
@@ -196,8 +203,8 @@ func (m *messageWriter) write(d *engine.Delivery) error {
 func (m *messageWriter) send(b []byte) error {
 	for len(b) > 0 {
 		n := min(len(b), limits.PartBytes)
-		m.x.writeDeadline(int64(n))
-		if _, err := m.x.w.Write(b[:n]); err != nil {
+		m.x.SetWriteDeadline(int64(n))
+		if _, err := m.x.W.Write(b[:n]); err != nil {
 			return err
 		}
 		b = b[n:]
@@ -207,31 +214,31 @@ func (m *messageWriter) send(b []byte) error {
 
 // flush hands over what is buffered once it is worth it, or in any case.
 func (m *messageWriter) flush(always bool) error {
-	if len(m.buf.b) < m.flushAt && !always || len(m.buf.b) == 0 {
+	if len(m.buf.B) < m.flushAt && !always || len(m.buf.B) == 0 {
 		return nil
 	}
 	m.sent = true
-	err := m.send(m.buf.b)
-	m.buf.b = m.buf.b[:0]
+	err := m.send(m.buf.B)
+	m.buf.B = m.buf.B[:0]
 	if err != nil || always {
 		return err
 	}
-	return http.NewResponseController(m.x.w).Flush()
+	return http.NewResponseController(m.x.W).Flush()
 }
 
 // end closes the answer. Nothing may follow the last delimiter of a multipart answer, not even a line end: the
 // public client's parser takes it for an error when it arrives in a packet of its own.
 func (m *messageWriter) end() error {
-	b := m.buf.b
+	b := m.buf.B
 	if m.f == formMultipart {
 		b = append(b, "\r\n--"...)
 		b = append(b, m.boundary...)
 		b = append(b, '-', '-')
 	}
-	m.buf.b = b
+	m.buf.B = b
 	if !m.sent {
 		// The whole answer at once: no chunks.
-		m.x.w.Header()["Content-Length"] = []string{strconv.Itoa(len(b))}
+		m.x.W.Header()["Content-Length"] = []string{strconv.Itoa(len(b))}
 	}
 	return m.flush(true)
 }
@@ -244,7 +251,7 @@ func (m *messageWriter) appendHead(b []byte, d *engine.Delivery, eol string) []b
 		b = append(b, value...)
 		b = append(b, eol...)
 	}
-	line("Content-Type", contentType(d))
+	line("Content-Type", request.ContentType(d))
 	b = m.sealer.AppendMessageID(append(b, wire.HeaderMessageID+": "...), d.ID)
 	b = append(b, eol...)
 	b = m.sealer.AppendReceipt(append(b, wire.HeaderReceipt+": "...), d.Receipt)
@@ -266,19 +273,11 @@ func (m *messageWriter) appendHead(b []byte, d *engine.Delivery, eol string) []b
 	room := limits.HeaderBytesMax
 	for _, h := range d.Headers {
 		// What was checked on the way in is checked again on the way out: the other protocol stores here too.
-		if room -= len(h.Name) + len(h.Value); room >= 0 && validToken(h.Name) && validValue(h.Value) && !ofDelivery(h.Name) {
+		if room -= len(h.Name) + len(h.Value); room >= 0 && request.ValidToken(h.Name) && request.ValidValue(h.Value) && !ofDelivery(h.Name) {
 			line(h.Name, h.Value)
 		}
 	}
 	return b
-}
-
-// contentType is the message's content type, or the default for one that could break the answer's form.
-func contentType(d *engine.Delivery) string {
-	if d.ContentType == "" || len(d.ContentType) > limits.ContentTypeBytesMax || !validValue(d.ContentType) {
-		return wire.MediaOctets
-	}
-	return d.ContentType
 }
 
 // appendLine appends a message as a line of JSON.
@@ -300,17 +299,17 @@ func (m *messageWriter) appendLine(b []byte, d *engine.Delivery) []byte {
 		b = wire.AppendTime(b, d.ExpiresAt)
 	}
 	b = append(b, `","contentType":`...)
-	b = appendJSON(b, contentType(d))
+	b = request.AppendJSON(b, request.ContentType(d))
 	if len(d.Headers) > 0 {
 		b = append(b, `,"headers":{`...)
-		headers := headersOf(d.Headers)
+		headers := request.HeaderMap(d.Headers)
 		for i, name := range slices.Sorted(maps.Keys(headers)) {
 			if i > 0 {
 				b = append(b, ',')
 			}
-			b = appendJSON(b, name)
+			b = request.AppendJSON(b, name)
 			b = append(b, ':')
-			b = appendJSON(b, latin1.ToUTF8(headers[name]))
+			b = request.AppendJSON(b, latin1.ToUTF8(headers[name]))
 		}
 		b = append(b, '}')
 	}

@@ -11,6 +11,8 @@ import (
 	"testing"
 
 	"github.com/prometheus/client_golang/prometheus"
+
+	"tercet.dev/tercet/server/internal/request"
 )
 
 // TestReference checks that docs/http.md names every header of the protocol, every metric, operation and outcome.
@@ -48,11 +50,11 @@ func TestReference(t *testing.T) {
 	if n < 20 {
 		t.Errorf("only %d constants were found", n)
 	}
-	for _, name := range opNames {
-		named("operation", "`"+name+"`")
+	for op := range request.OpCount {
+		named("operation", "`"+op.String()+"`")
 	}
-	for _, name := range outcomeNames {
-		named("outcome", "`"+name+"`")
+	for outcome := range request.OutcomeCount {
+		named("outcome", "`"+outcome.String()+"`")
 	}
 	registry := prometheus.NewRegistry()
 	if _, err := New(Options{Backend: &fakeBackend{}, Registerer: registry, Gatherer: registry}); err != nil {
@@ -85,7 +87,7 @@ func TestLimitsPage(t *testing.T) {
 		"application headers of one message":             strconv.Itoa(messageHeadersMax),
 		"request line and headers":                       strconv.Itoa((headerBytesMax+4<<10)>>10) + " KiB",
 		"body of a visibility change":                    strconv.Itoa(extendBodyMax>>10) + " KiB",
-		"body of an administrative request":              strconv.Itoa(adminBodyMax>>10) + " KiB",
+		"body of an administrative request":              strconv.Itoa(request.JSONBodyMax>>10) + " KiB",
 		"time to send the request headers":               strconv.FormatFloat(l.HeaderTimeout.Seconds(), 'f', -1, 64) + " s",
 		"time for the first byte of a connection":        strconv.FormatFloat(l.FirstByteTimeout.Seconds(), 'f', -1, 64) + " s",
 		"idle time between requests":                     strconv.FormatFloat(l.IdleTimeout.Minutes(), 'f', -1, 64) + " min",

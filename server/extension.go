@@ -7,6 +7,7 @@ import (
 
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/server/auth"
+	"tercet.dev/tercet/server/internal/request"
 )
 
 // An Extension adds paths below /v1 that another part of the node answers. They go through the same checks as the
@@ -40,24 +41,24 @@ type Route struct {
 }
 
 // Call is one request to a Route.
-type Call struct{ x *exchange }
+type Call struct{ x *request.Context }
 
 // Context ends when the client has gone or the time for a command is over.
-func (c *Call) Context() context.Context { return c.x.r.Context() }
+func (c *Call) Context() context.Context { return c.x.R.Context() }
 
 // Request returns the request. Its body is read with Decode.
-func (c *Call) Request() *http.Request { return c.x.r }
+func (c *Call) Request() *http.Request { return c.x.R }
 
 // Param returns a variable of the pattern, decoded.
-func (c *Call) Param(name string) string { return c.x.param(name) }
+func (c *Call) Param(name string) string { return c.x.Param(name) }
 
 // Query returns the parameters behind the question mark; those that are not well formed are left out.
-func (c *Call) Query() url.Values { return c.x.r.URL.Query() }
+func (c *Call) Query() url.Values { return c.x.R.URL.Query() }
 
 // Decode reads the body as one JSON object into a struct and refuses members that it does not have. It may be called
 // once.
 func (c *Call) Decode(document any) error {
-	if e := c.x.readJSON(document); e != nil {
+	if e := c.x.ReadJSON(document); e != nil {
 		return e
 	}
 	return nil
@@ -66,41 +67,41 @@ func (c *Call) Decode(document any) error {
 // Allows returns an error unless the client has the access to all topics of a pattern: a name, or a prefix followed by
 // an asterisk.
 func (c *Call) Allows(access Access, pattern string) error {
-	if !c.x.principal.AllowsPattern(access, pattern) {
-		return forbidden(access, pattern)
+	if !c.x.Principal.AllowsPattern(access, pattern) {
+		return request.Forbidden(access, pattern)
 	}
 	return nil
 }
 
 // Principal is who asks; nil while no authentication is configured.
-func (c *Call) Principal() *auth.Principal { return c.x.principal }
+func (c *Call) Principal() *auth.Principal { return c.x.Principal }
 
 // pagesPrefix is where the files of Extension.Pages are.
 const pagesPrefix = "/console/"
 
-func (x *exchange) servePage() { x.s.pages.ServeHTTP(x.w, x.r) }
+func (x *exchange) servePage() { x.s.pages.ServeHTTP(x.W, x.R) }
 
 // handler wraps the route's for the server.
 func (r *Route) handler() handler {
 	return func(x *exchange) {
-		if e := x.holdSlot(); e != nil {
+		if e := x.TakeSlot(); e != nil {
 			x.fail(e)
 			return
 		}
-		request := x.r.Context()
-		ctx, cancel := x.commandContext()
+		parent := x.R.Context()
+		ctx, cancel := x.CommandContext()
 		defer cancel()
-		x.r = x.r.WithContext(ctx)
-		status, document, err := r.Handle(&Call{x})
+		x.R = x.R.WithContext(ctx)
+		status, document, err := r.Handle(&Call{&x.Context})
 		switch stream, streamed := document.(Stream); {
 		case err != nil:
 			x.fail(errs.From(err))
 		case streamed:
-			x.respondStream(request, status, stream)
+			x.respondStream(parent, status, stream)
 		case status == http.StatusNoContent:
-			x.noContent()
+			x.WriteNoContent()
 		default:
-			x.answerStatus(status, document)
+			x.WriteJSON(status, document)
 		}
 	}
 }

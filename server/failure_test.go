@@ -19,6 +19,7 @@ import (
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/limits"
 	"tercet.dev/tercet/raft"
+	"tercet.dev/tercet/server/internal/request"
 	"tercet.dev/tercet/server/servertest"
 	"tercet.dev/tercet/server/wire"
 )
@@ -95,7 +96,7 @@ func TestRequestBound(t *testing.T) {
 	expect(t, call(t, "GET", base+"/livez", nil), 200, "")
 	close(b.release)
 	wg.Wait()
-	waitFor(t, func() bool { return s.load.requests.Load() == 0 && s.load.bytes.Load() == 0 })
+	waitFor(t, func() bool { return s.env.Load.Requests.Load() == 0 && s.env.Load.Bytes.Load() == 0 })
 }
 
 // Bodies above the bound of bytes are refused before they are read; what is held follows what has arrived.
@@ -106,7 +107,7 @@ func TestByteBound(t *testing.T) {
 	done := make(chan reply, 1)
 	go func() { done <- call(t, "POST", base+"/api/v3/topic/t", body) }()
 	<-b.entered
-	if held := s.load.bytes.Load(); held != int64(len(body)) {
+	if held := s.env.Load.Bytes.Load(); held != int64(len(body)) {
 		t.Errorf("%d bytes held for a body of %d", held, len(body))
 	}
 	expect(t, call(t, "POST", base+"/api/v3/topic/t", body), 429, "overloaded")
@@ -121,7 +122,7 @@ func TestByteBound(t *testing.T) {
 		conns = append(conns, conn)
 		fmt.Fprintf(conn, "POST /api/v3/topic/t HTTP/1.1\r\nHost: %s\r\nContent-Length: %d\r\n\r\nx", host, limits.MessageBytesMax)
 	}
-	waitFor(t, func() bool { return s.load.bytes.Load() == int64(len(body)+20*bodyPiece) })
+	waitFor(t, func() bool { return s.env.Load.Bytes.Load() == int64(len(body)+20*request.FirstRead) })
 	for _, conn := range conns {
 		conn.Close()
 	}
@@ -129,13 +130,13 @@ func TestByteBound(t *testing.T) {
 	if r := <-done; r.status != 201 {
 		t.Errorf("within the bound: %v", r)
 	}
-	waitFor(t, func() bool { return s.load.bytes.Load() == 0 })
+	waitFor(t, func() bool { return s.env.Load.Bytes.Load() == 0 })
 	expect(t, call(t, "POST", base+"/api/v3/topic/t", body), 201, "")
 	// Slow clients that hold all there is do not keep small bodies out.
-	s.load.bytes.Add(1 << 20)
+	s.env.Load.Bytes.Add(1 << 20)
 	expect(t, call(t, "POST", base+"/api/v3/topic/t", body), 429, "overloaded")
-	expect(t, call(t, "POST", base+"/api/v3/topic/t", body[:bodyPiece]), 201, "")
-	s.load.bytes.Add(-1 << 20)
+	expect(t, call(t, "POST", base+"/api/v3/topic/t", body[:request.FirstRead]), 201, "")
+	s.env.Load.Bytes.Add(-1 << 20)
 }
 
 func TestConnectionBound(t *testing.T) {
@@ -180,7 +181,7 @@ func TestSlowClients(t *testing.T) {
 		TransferGrace: 500 * time.Millisecond, TransferRate: 1 << 20,
 	}})
 	servertest.Slow(t, servertest.Target{URL: base})
-	waitFor(t, func() bool { return s.load.bytes.Load() == 0 && s.conns.Open() == 0 })
+	waitFor(t, func() bool { return s.env.Load.Bytes.Load() == 0 && s.conns.Open() == 0 })
 }
 
 // TestReaderThatNeverReads: a reader that takes nothing has the time for a piece of its answer and not for all of it, which would
@@ -201,10 +202,10 @@ func TestReaderThatNeverReads(t *testing.T) {
 	defer conn.Close()
 	conn.(*net.TCPConn).SetReadBuffer(4 << 10)
 	fmt.Fprintf(conn, "POST /api/v3/topic/t/consumer/g HTTP/1.1\r\nHost: %s\r\nAccept: multipart/mixed\r\nVqs-Max-Messages: %d\r\n\r\n", host, messages)
-	waitFor(t, func() bool { return s.load.bytes.Load() == int64(messages*len(body)) })
+	waitFor(t, func() bool { return s.env.Load.Bytes.Load() == int64(messages*len(body)) })
 	sendMessage(t, base, "beside", []byte("x"))
 	http.DefaultTransport.(*http.Transport).CloseIdleConnections()
-	waitFor(t, func() bool { return s.load.bytes.Load() == 0 && s.conns.Open() == 0 })
+	waitFor(t, func() bool { return s.env.Load.Bytes.Load() == 0 && s.conns.Open() == 0 })
 	manager{t, base}.advance(time.Hour)
 	if got := receiveMessages(t, base, "t", "g", wire.MediaMultipart, wire.HeaderMaxMessages, "10"); len(got) != messages {
 		t.Errorf("%d messages came again, want %d", len(got), messages)
@@ -224,7 +225,7 @@ func TestStalledClientsDisturbNobody(t *testing.T) {
 		defer conn.Close()
 		fmt.Fprintf(conn, "POST /api/v3/topic/t HTTP/1.1\r\nHost: %s\r\nContent-Length: 1000000\r\n\r\nx", host)
 	}
-	waitFor(t, func() bool { return s.load.bytes.Load() >= clients*bodyPiece })
+	waitFor(t, func() bool { return s.env.Load.Bytes.Load() >= clients*request.FirstRead })
 	for range 100 {
 		expect(t, call(t, "POST", base+"/api/v3/topic/t", []byte("x")), 201, "")
 	}
@@ -382,7 +383,7 @@ func TestWaitEndsWithItsClient(t *testing.T) {
 	if err := <-failed; !errors.Is(err, context.Canceled) {
 		t.Errorf("the client saw %v", err)
 	}
-	waitFor(t, func() bool { return s.load.waits.Load() == 0 })
+	waitFor(t, func() bool { return s.env.Load.Waits.Load() == 0 })
 }
 
 // A client that hangs up ends its command, while that waits for a leader for instance.
@@ -397,7 +398,7 @@ func TestCommandEndsWithItsClient(t *testing.T) {
 	fmt.Fprintf(conn, "POST /api/v3/topic/t HTTP/1.1\r\nHost: %s\r\nContent-Length: 1\r\n\r\nx", host)
 	<-b.entered
 	conn.Close()
-	waitFor(t, func() bool { return s.load.requests.Load() == 0 && s.conns.Open() == 0 })
+	waitFor(t, func() bool { return s.env.Load.Requests.Load() == 0 && s.conns.Open() == 0 })
 }
 
 // A wait is not cut short by the deadline that was meant for the request's arrival.
@@ -409,7 +410,7 @@ func TestWaitOutlastsBodyTimeout(t *testing.T) {
 	go func() {
 		got <- call(t, "POST", base+"/api/v3/topic/t/consumer/g", nil, "Accept", wire.MediaMultipart, wire.HeaderWait, "60")
 	}()
-	waitFor(t, func() bool { return s.load.waits.Load() == 1 && time.Since(begun) > 200*time.Millisecond })
+	waitFor(t, func() bool { return s.env.Load.Waits.Load() == 1 && time.Since(begun) > 200*time.Millisecond })
 	sendMessage(t, base, "t", []byte("x"))
 	expect(t, <-got, 200, "")
 }

@@ -8,18 +8,18 @@ import (
 
 // readCoverage makes an acknowledgement cover the coalesced messages that its request names.
 func (x *exchange) readCoverage(s *engine.Settle) *errs.Error {
-	n, e := numberOf(x.r.Header, wire.HeaderIfCoalesced, 0, concurrencyMax, 0)
+	n, e := numberOf(x.R.Header, wire.HeaderIfCoalesced, 0, concurrencyMax, 0)
 	if e != nil || n == 0 {
 		return e
 	}
 	s.Op, s.Coalesced = engine.AcknowledgeCoalesced, uint32(n)
-	return x.s.needKeys(wire.HeaderIfCoalesced)
+	return x.NeedKeys(wire.HeaderIfCoalesced)
 }
 
 // readHandoff makes a visibility change a handoff if its request asks for that and it ends the lease now. asked reports that the
 // response has to say what became of the handoff.
 func (x *exchange) readHandoff(s *engine.Settle) (asked bool, e *errs.Error) {
-	n, e := numberOf(x.r.Header, wire.HeaderHandoff, 0, 1, 0)
+	n, e := numberOf(x.R.Header, wire.HeaderHandoff, 0, 1, 0)
 	if e != nil || n == 0 {
 		return false, e
 	}

@@ -7,6 +7,7 @@ import (
 
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/limits"
+	"tercet.dev/tercet/server/internal/request"
 )
 
 // one returns the single value of a header. Two occurrences are refused even when they agree: a proxy in
@@ -22,24 +23,9 @@ func one(h http.Header, name string) (value string, present bool, e *errs.Error)
 	return "", false, errs.New(errs.InvalidHeader, "%s appears more than once", name)
 }
 
-// decimal reads an unsigned decimal number: digits only, no sign, no spaces, no exponent.
-func decimal(s string) (v int64, ok bool) {
-	if len(s) == 0 || len(s) > 18 {
-		return 0, false
-	}
-	for i := 0; i < len(s); i++ {
-		c := s[i] - '0'
-		if c > 9 {
-			return 0, false
-		}
-		v = v*10 + int64(c)
-	}
-	return v, true
-}
-
 // number checks a numeric header's value against its bounds.
 func number(name, value string, low, high int64) (int64, *errs.Error) {
-	v, ok := decimal(value)
+	v, ok := request.ParseDecimal(value)
 	if !ok || v < low || v > high {
 		return 0, errs.New(errs.InvalidHeader, "%s must be a whole number from %d to %d, in decimal digits", name, low, high)
 	}
@@ -55,53 +41,6 @@ func numberOf(h http.Header, name string, low, high, absent int64) (int64, *errs
 	return number(name, value, low, high)
 }
 
-// validName reports whether s may name a topic, a consumer group or a deployment.
-func validName(s string) bool {
-	if len(s) == 0 || len(s) > limits.NameBytesMax {
-		return false
-	}
-	for i := 0; i < len(s); i++ {
-		if nameBytes[s[i]] == 0 {
-			return false
-		}
-	}
-	return true
-}
-
-var nameBytes = func() (t [256]byte) {
-	for _, c := range "ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789_-" {
-		t[c] = 1
-	}
-	return t
-}()
-
-// tokenBytes are the bytes of a token (RFC 9110, 5.6.2): header names and the halves of a media type.
-var tokenBytes = func() (t [256]byte) {
-	for _, c := range "ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789!#$%&'*+-.^_`|~" {
-		t[c] = 1
-	}
-	return t
-}()
-
-func validToken(s string) bool {
-	for i := 0; i < len(s); i++ {
-		if tokenBytes[s[i]] == 0 {
-			return false
-		}
-	}
-	return len(s) > 0
-}
-
-// validValue reports whether s may stand as a header value: visible ASCII, spaces, tabs, and bytes above.
-func validValue(s string) bool {
-	for i := 0; i < len(s); i++ {
-		if c := s[i]; c < 0x20 && c != '\t' || c == 0x7f {
-			return false
-		}
-	}
-	return true
-}
-
 // checkContentType refuses what could not be given back as a Content-Type of a part.
 func checkContentType(s string) *errs.Error {
 	if len(s) > limits.ContentTypeBytesMax {
@@ -109,11 +48,11 @@ func checkContentType(s string) *errs.Error {
 	}
 	media, params, _ := strings.Cut(s, ";")
 	kind, sub, _ := strings.Cut(strings.TrimRight(media, " \t"), "/")
-	ok := validToken(kind) && validToken(sub)
+	ok := request.ValidToken(kind) && request.ValidToken(sub)
 	if ok && params != "" {
 		// The parser of the standard library is for the rare rest; it also refuses repeated parameters.
 		_, _, err := mime.ParseMediaType(s)
-		ok = err == nil && validValue(s)
+		ok = err == nil && request.ValidValue(s)
 	}
 	for i := 0; ok && i < len(s); i++ {
 		ok = s[i] < 0x80

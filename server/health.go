@@ -10,6 +10,7 @@ import (
 
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/raft"
+	"tercet.dev/tercet/server/internal/request"
 	"tercet.dev/tercet/server/wire"
 )
 
@@ -40,7 +41,7 @@ func (x *exchange) livez() { x.report(check{"live", x.s.backend.Live()}) }
 // readyz answers whether requests should be sent here. With ?insync, it also answers whether another node may be restarted.
 func (x *exchange) readyz() {
 	checks := x.s.checks()
-	if x.r.URL.Query().Has("insync") {
+	if x.R.URL.Query().Has("insync") {
 		checks = append(checks, check{"insync", checkInSync(x.s.backend.Status())})
 	}
 	x.report(checks...)
@@ -56,7 +57,7 @@ func checkInSync(s raft.Status) error {
 
 // healthz is readyz, and with ?verbose a line per check.
 func (x *exchange) healthz() {
-	if _, verbose := x.r.URL.Query()["verbose"]; !verbose {
+	if _, verbose := x.R.URL.Query()["verbose"]; !verbose {
 		x.readyz()
 		return
 	}
@@ -86,18 +87,18 @@ func (x *exchange) report(checks ...check) {
 
 func (x *exchange) plain(status int, text string) {
 	if status != http.StatusOK {
-		x.outcome = outcomeUnavailable
+		x.Outcome = request.OutcomeUnavailable
 	}
-	h := x.w.Header()
+	h := x.W.Header()
 	h["Content-Type"] = plainType
-	h["Cache-Control"] = noStore
-	h["X-Content-Type-Options"] = noSniff
-	h[wire.HeaderRequestID] = []string{x.requestID()}
-	x.w.WriteHeader(status)
-	io.WriteString(x.w, text)
+	h["Cache-Control"] = request.NoStore
+	h["X-Content-Type-Options"] = request.NoSniff
+	h[wire.HeaderRequestID] = []string{x.RequestID()}
+	x.W.WriteHeader(status)
+	io.WriteString(x.W, text)
 }
 
 // showMetrics answers /metrics.
 func (x *exchange) showMetrics() {
-	promhttp.HandlerFor(x.s.gatherer, promhttp.HandlerOpts{ErrorHandling: promhttp.ContinueOnError}).ServeHTTP(x.w, x.r)
+	promhttp.HandlerFor(x.s.gatherer, promhttp.HandlerOpts{ErrorHandling: promhttp.ContinueOnError}).ServeHTTP(x.W, x.R)
 }

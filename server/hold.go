@@ -8,6 +8,7 @@ import (
 	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/raft"
+	"tercet.dev/tercet/server/internal/request"
 	"tercet.dev/tercet/server/wire"
 )
 
@@ -26,7 +27,7 @@ func holdOf(h http.Header, m *engine.NewMessage) (*hold, *errs.Error) {
 	if e != nil || !present && h[wire.HeaderHoldVisibility] == nil {
 		return nil, e
 	}
-	if !validName(group) {
+	if !request.ValidName(group) {
 		return nil, errs.New(errs.InvalidHeader, "%s must be the name of a consumer group", wire.HeaderHoldGroup)
 	}
 	seconds, e := numberOf(h, wire.HeaderHoldVisibility, 1, visibilityMax, holdDefault)
@@ -48,13 +49,13 @@ func (x *exchange) beginHold(h *hold, deployment string) *errs.Error {
 	if !available {
 		return e
 	}
-	if !x.principal.Allows(Receive, x.topic) {
+	if !x.Principal.Allows(Receive, x.Topic) {
 		return holdForbidden()
 	}
-	ctx, cancel := x.commandContext()
+	ctx, cancel := x.CommandContext()
 	defer cancel()
 	for _, check := range x.s.holdChecks {
-		if err := check(ctx, x.topic, h.group, deployment); err != nil {
+		if err := check(ctx, x.Topic, h.group, deployment); err != nil {
 			return errs.From(err)
 		}
 	}
@@ -71,7 +72,7 @@ func (x *exchange) withHold(publish engine.Command) engine.Command {
 	if x.hold == nil {
 		return publish
 	}
-	return &engine.Hold{Topic: x.topic, Group: x.hold.group, Visibility: x.hold.visibility, By: x.who(), Publish: publish}
+	return &engine.Hold{Topic: x.Topic, Group: x.hold.group, Visibility: x.hold.visibility, By: x.who(), Publish: publish}
 }
 
 // answerHeld answers a send with a hold.
@@ -84,17 +85,17 @@ func (x *exchange) answerHeld(reply raft.Reply, sealer *engine.Sealer) {
 	case len(reply.Deliveries) > 0:
 		d := &reply.Deliveries[0]
 		h.Status, h.ReceiptHandle, h.DeliveryCount = "held", sealer.Receipt(d.Receipt), d.Count
-		h.LeaseExpiresAt, h.CreatedAt, h.ExpiresAt = timeText(d.LeaseUntil), timeText(d.PublishedAt), timeText(d.ExpiresAt)
+		h.LeaseExpiresAt, h.CreatedAt, h.ExpiresAt = request.FormatTime(d.LeaseUntil), request.FormatTime(d.PublishedAt), request.FormatTime(d.ExpiresAt)
 	default:
 		h.Status = notHeld(reply.Codes[0])
 	}
 	out := x.published(reply, 2)
 	out.set(wire.HeaderMessageID, sent.MessageID)
-	out.set(wire.HeaderRequestID, x.requestID())
-	x.w.Header()["Content-Type"], x.w.Header()["Cache-Control"] = jsonType, noStore
-	x.w.WriteHeader(http.StatusCreated)
+	out.set(wire.HeaderRequestID, x.RequestID())
+	x.W.Header()["Content-Type"], x.W.Header()["Cache-Control"] = request.JSONType, request.NoStore
+	x.W.WriteHeader(http.StatusCreated)
 	body, _ := json.Marshal(sent) // strings and a number
-	x.w.Write(body)
+	x.W.Write(body)
 }
 
 // notHeld is the SDK's name for the reason that a message was not leased to its sender.

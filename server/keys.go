@@ -8,40 +8,15 @@ import (
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/latin1"
 	"tercet.dev/tercet/internal/limits"
-	"tercet.dev/tercet/raft"
+	"tercet.dev/tercet/server/internal/request"
 	"tercet.dev/tercet/server/wire"
 )
-
-// leveled is a Backend that has a feature level: a cluster, and not the gateway.
-type leveled interface{ FeatureLevel() uint32 }
-
-var _ leveled = (*raft.Node)(nil)
-
-// needKeys returns an error unless the backend supports message keys.
-func (s *Server) needKeys(what string) *errs.Error { return s.needLevel(engine.KeyLevel, what) }
-
-// needLevel returns an error unless the backend has reached a feature level. what names the feature that needs it.
-func (s *Server) needLevel(need uint32, what string) *errs.Error {
-	b, ok := s.backend.(leveled)
-	if !ok {
-		e := errs.New(errs.Unsupported, "the gateway does not support %s", what)
-		e.Hint = "omit it, or use a Tercet cluster"
-		return e
-	}
-	switch level := b.FeatureLevel(); {
-	case level == 0:
-		return errs.New(errs.NoLeader, "this node has not joined its cluster yet")
-	case level < need:
-		return errs.New(errs.Unsupported, "%s needs feature level %d, and the cluster is at %d: upgrade all nodes, then run tercet cluster finalize", what, need, level)
-	}
-	return nil
-}
 
 // wantKeys is needKeys for a header that the last release ignored. So does a cluster until it is finalized, or an upgrade would
 // break the clients that send it. It is counted and logged like an unknown one.
 func (s *Server) wantKeys(header string) (available bool, e *errs.Error) {
-	e = s.needKeys(header)
-	if _, cluster := s.backend.(leveled); cluster && e != nil && e.Code == errs.Unsupported {
+	e = s.env.NeedKeys(header)
+	if _, cluster := s.backend.(request.Leveled); cluster && e != nil && e.Code == errs.Unsupported {
 		s.unknown.note(header)
 		return false, nil
 	}
@@ -59,14 +34,14 @@ func (s *Server) checkKey(m *engine.NewMessage) (dropped bool, e *errs.Error) {
 		m.Headers, dropped = m.Headers[:len(m.Headers)-1], true
 	}
 	if endsWith(engine.HeaderKey) {
-		e = s.needKeys(wire.HeaderKey)
+		e = s.env.NeedKeys(wire.HeaderKey)
 	}
 	return dropped, e
 }
 
 // setKey takes the value of wire.HeaderKey or wire.HeaderConcurrencyKey.
 func (p *messageHead) setKey(name, value string) *errs.Error {
-	if len(value) == 0 || len(value) > limits.MessageKeyBytesMax || !validValue(value) {
+	if len(value) == 0 || len(value) > limits.MessageKeyBytesMax || !request.ValidValue(value) {
 		return errs.New(errs.InvalidHeader, "%s must have 1 to %d bytes and no control characters", name, limits.MessageKeyBytesMax)
 	}
 	if value = canonicalKey(value, limits.MessageKeyBytesMax); name == wire.HeaderKey {
@@ -105,12 +80,12 @@ const keysListed = 20
 
 // listKeys answers GET /v1/topics/{topic}/groups/{group}/keys.
 func (x *exchange) listKeys() {
-	if e := x.s.needKeys("the list of a group's keys"); e != nil {
+	if e := x.NeedKeys("the list of a group's keys"); e != nil {
 		x.fail(e)
 		return
 	}
-	answer, e := x.ask(engine.Query{Kind: engine.QueryGroupKeys, Topic: x.topic, Group: x.group, Max: keysListed})
-	sealer, noSealer := x.sealer()
+	answer, e := x.QueryInSlot(engine.Query{Kind: engine.QueryGroupKeys, Topic: x.Topic, Group: x.Group, Max: keysListed})
+	sealer, noSealer := x.Sealer()
 	if e = cmp.Or(e, noSealer); e != nil {
 		x.fail(e)
 		return
@@ -120,7 +95,7 @@ func (x *exchange) listKeys() {
 		for _, k := range answer.Keys {
 			if k.State >= least && len(out) < keysListed {
 				out = append(out, wire.GroupKey{Key: k.Key, State: k.State.String(), Ready: k.Ready, Inflight: k.Inflight, Returned: k.Waiting,
-					MessageID: sealer.MessageID(k.ID), OldestAt: timeText(k.PublishedAt), DeliveryCount: k.Count, NextAt: timeText(k.NextAt), LastError: k.Error})
+					MessageID: sealer.MessageID(k.ID), OldestAt: request.FormatTime(k.PublishedAt), DeliveryCount: k.Count, NextAt: request.FormatTime(k.NextAt), LastError: k.Error})
 			}
 		}
 		return out
@@ -132,5 +107,5 @@ func (x *exchange) listKeys() {
 	out.Busiest = list(engine.KeyActive)
 	slices.SortStableFunc(answer.Keys, func(a, b engine.GroupKey) int { return cmp.Compare(b.State, a.State) })
 	out.Blocked = list(engine.KeyLimited)
-	x.answerJSON(out)
+	x.WriteOK(out)
 }

@@ -12,6 +12,7 @@ import (
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/limits"
 	"tercet.dev/tercet/raft"
+	"tercet.dev/tercet/server/internal/request"
 )
 
 var castagnoli = crc32.MakeTable(crc32.Castagnoli)
@@ -31,13 +32,13 @@ type partLoader interface {
 // takes does not depend on its size. begun is what has been read of the body; the rest follows from the connection.
 // Nothing is visible before the commit, so whatever goes wrong earlier has not happened.
 func (x *exchange) sendLarge(msg engine.NewMessage, begun []byte, require raft.Require) {
-	u := upload{x: x, require: require, msg: msg, from: x.r.Body, length: x.r.ContentLength, client: true}
+	u := upload{x: x, require: require, msg: msg, from: x.R.Body, length: x.R.ContentLength, client: true}
 	if e := u.run(begun); e != nil {
-		x.writeDeadline(0)
+		x.SetWriteDeadline(0)
 		x.fail(e)
 		return
 	}
-	x.writeDeadline(0)
+	x.SetWriteDeadline(0)
 	x.answerSent(u.reply, make([]byte, 0, 128))
 }
 
@@ -62,21 +63,21 @@ type upload struct {
 
 func (u *upload) run(begun []byte) *errs.Error {
 	x := u.x
-	if length := x.r.ContentLength; length > x.s.largeMax {
-		x.close = true
+	if length := x.R.ContentLength; length > x.s.largeMax {
+		x.CloseConn = true
 		return errs.New(errs.MessageTooLarge, "the body has %d bytes; the limit is %d", length, x.s.largeMax)
 	} else if length > 0 {
 		if e := x.meter(int(length)); e != nil {
-			x.close = true
+			x.CloseConn = true
 			return e
 		}
 	}
-	if e := x.holdBytes(largeMemory); e != nil {
-		x.close = true
+	if e := x.ReserveBytes(largeMemory); e != nil {
+		x.CloseConn = true
 		return e
 	}
-	if e := x.holdSlot(); e != nil {
-		x.close = true
+	if e := x.TakeSlot(); e != nil {
+		x.CloseConn = true
 		return e
 	}
 	return u.store(begun)
@@ -95,9 +96,9 @@ func (u *upload) steps(begun []byte) *errs.Error {
 	x := u.x
 	// With a known key this is the whole publish, and its answer promises what was asked for; else it is refused here, before
 	// the body was sent, if that cannot be had.
-	reply, e := u.propose(&engine.UploadOpen{Topic: x.topic, Key: u.msg.Key, Deployment: u.msg.Deployment}, u.require)
+	reply, e := u.propose(&engine.UploadOpen{Topic: x.Topic, Key: u.msg.Key, Deployment: u.msg.Deployment}, u.require)
 	if e != nil {
-		x.close = x.close || u.client
+		x.CloseConn = x.CloseConn || u.client
 		return u.nothing(e)
 	}
 	if reply.Published.Count == 1 {
@@ -110,7 +111,7 @@ func (u *upload) steps(begun []byte) *errs.Error {
 	}
 	u.id = reply.Upload
 	if e := u.body(begun); e != nil {
-		x.close = x.close || u.client
+		x.CloseConn = x.CloseConn || u.client
 		return e
 	}
 	if u.client && u.length < 0 {
@@ -155,7 +156,7 @@ func (u *upload) body(begun []byte) *errs.Error {
 			} else if err != nil && !u.client {
 				return errs.New(errs.Internal, "cannot read the temporary file of a large batch").With(err)
 			} else if err != nil {
-				return bodyError(err)
+				return request.BodyError(err)
 			}
 			if !ended { // a deadline behind the body would end the request
 				u.pace(since, len(part))
@@ -165,7 +166,7 @@ func (u *upload) body(begun []byte) *errs.Error {
 			return errs.New(errs.MessageTooLarge, "the body has more than %d bytes", u.x.s.largeMax)
 		}
 		if ended && u.length >= 0 && u.bytes+int64(len(part)) != u.length {
-			return bodyError(io.ErrUnexpectedEOF)
+			return request.BodyError(io.ErrUnexpectedEOF)
 		}
 		if len(part) == 0 {
 			break
@@ -187,28 +188,28 @@ func (u *upload) pace(since time.Time, got int) {
 	if !u.client {
 		return
 	}
-	l := &u.x.s.limits
+	l := u.x.Env
 	need := time.Duration(got) * time.Second / time.Duration(l.TransferRate)
-	u.x.readDeadline(since.Add(l.TransferGrace + need))
+	u.x.SetReadDeadline(since.Add(l.TransferGrace + need))
 }
 
 // discard reads the rest of the body and forgets it.
 func (u *upload) discard() *errs.Error {
-	buf := getBuffer(bodyPacedBuffer)
-	defer putBuffer(buf)
+	buf := request.GetBuffer(bodyPacedBuffer)
+	defer request.PutBuffer(buf)
 	for {
 		u.pace(time.Now(), 0)
-		n, err := u.x.r.Body.Read(buf.b[:cap(buf.b)])
+		n, err := u.x.R.Body.Read(buf.B[:cap(buf.B)])
 		if u.bytes += int64(n); u.bytes > u.x.s.largeMax {
-			u.x.close = true
+			u.x.CloseConn = true
 			return errs.New(errs.MessageTooLarge, "the body has more than %d bytes", u.x.s.largeMax)
 		}
 		if err == io.EOF {
 			return nil
 		}
 		if err != nil {
-			u.x.close = true
-			return bodyError(err)
+			u.x.CloseConn = true
+			return request.BodyError(err)
 		}
 	}
 }
@@ -218,7 +219,7 @@ const bodyPacedBuffer = 32 << 10
 
 // abort drops the upload, whether or not the client is still there.
 func (u *upload) abort() {
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(u.x.r.Context()), abortPatience)
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(u.x.R.Context()), abortPatience)
 	defer cancel()
 	command := engine.UploadAbort{Upload: u.id}
 	reply, err := u.x.s.backend.Propose(ctx, raft.Proposal{Command: command.AppendTo(nil), Require: raft.Majority})
@@ -226,7 +227,7 @@ func (u *upload) abort() {
 		err = errs.Of(reply.Code)
 	}
 	if err != nil {
-		u.x.s.log.Debug("an upload that broke off ends by its deadline", "request_id", u.x.requestID(), "error", err)
+		u.x.Log.Debug("an upload that broke off ends by its deadline", "request_id", u.x.RequestID(), "error", err)
 	}
 }
 
@@ -239,14 +240,14 @@ func (m *messageWriter) largeBody(w io.Writer, d *engine.Delivery) error {
 	}
 	crc, bytes := uint32(0), int64(0)
 	for number := range d.Large.Parts {
-		ctx, cancel := m.x.commandContext()
+		ctx, cancel := m.x.CommandContext()
 		part, err := parts.LoadPart(ctx, d, number)
 		cancel()
 		if err != nil {
 			m.late = number == 0 && errs.CodeOf(err) == errs.RequestTimeout
 			return err
 		}
-		m.x.writeDeadline(int64(len(part)))
+		m.x.SetWriteDeadline(int64(len(part)))
 		crc = crc32.Update(crc, castagnoli, part)
 		bytes += int64(len(part))
 		if _, err := w.Write(part); err != nil {
@@ -267,25 +268,25 @@ func (m *messageWriter) writeLarge(d *engine.Delivery) error {
 	}
 	m.sent = true
 	// The messages before it must not wait for its parts, nor go under with the connection if those don't come.
-	err := http.NewResponseController(m.x.w).Flush()
+	err := http.NewResponseController(m.x.W).Flush()
 	if err != nil {
 		return err
 	}
 	if m.f == formNDJSON {
-		enc := base64.NewEncoder(base64.StdEncoding, m.x.w)
+		enc := base64.NewEncoder(base64.StdEncoding, m.x.W)
 		if err = m.largeBody(enc, d); err == nil {
 			err = enc.Close()
 		}
-		m.buf.b = append(m.buf.b, '"', '}', '\n')
+		m.buf.B = append(m.buf.B, '"', '}', '\n')
 	} else {
-		err = m.largeBody(m.x.w, d)
+		err = m.largeBody(m.x.W, d)
 	}
 	if err != nil {
-		if m.x.r.Context().Err() == nil {
-			m.x.s.log.Warn("the response with a large message was cut off", "request_id", m.x.requestID(), "error", err)
+		if m.x.R.Context().Err() == nil {
+			m.x.Log.Warn("the response with a large message was cut off", "request_id", m.x.RequestID(), "error", err)
 		}
-		m.x.aborted = true
+		m.x.Aborted = true
 		return err
 	}
-	return http.NewResponseController(m.x.w).Flush()
+	return http.NewResponseController(m.x.W).Flush()
 }

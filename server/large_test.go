@@ -209,7 +209,7 @@ func TestLargeRefused(t *testing.T) {
 	if got := receiveMessages(t, base, "t", "g", wire.MediaNDJSON, wire.HeaderMaxMessages, "10"); len(got) != 1 {
 		t.Errorf("%d messages are there, want the one that was sent whole", len(got))
 	}
-	waitFor(t, func() bool { return s.load.bytes.Load() == 0 && s.load.requests.Load() == 0 })
+	waitFor(t, func() bool { return s.env.Load.Bytes.Load() == 0 && s.env.Load.Requests.Load() == 0 })
 }
 
 // TestLargeDurability: a message in parts under a known key is acknowledged as asked for, too.

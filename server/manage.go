@@ -7,6 +7,7 @@ import (
 
 	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/internal/errs"
+	"tercet.dev/tercet/server/internal/request"
 	"tercet.dev/tercet/server/wire"
 )
 
@@ -50,7 +51,7 @@ func (x *exchange) startOf(ctx context.Context, w wire.Start) (s engine.Start, e
 
 // beforeMessage is the place in the topic that a message stands behind.
 func (x *exchange) beforeMessage(ctx context.Context, text string) (at engine.StreamID, e *errs.Error) {
-	sealer, e := x.sealer()
+	sealer, e := x.Sealer()
 	if e != nil {
 		return at, e
 	}
@@ -58,7 +59,7 @@ func (x *exchange) beforeMessage(ctx context.Context, text string) (at engine.St
 	if err != nil {
 		return at, errs.From(err)
 	}
-	answer, e := x.look(ctx, engine.Query{Kind: engine.QueryStory, Topic: x.topic, ID: id.Original(), Max: 1})
+	answer, e := x.Query(ctx, engine.Query{Kind: engine.QueryStory, Topic: x.Topic, ID: id.Original(), Max: 1})
 	switch {
 	case e != nil:
 		return at, e
@@ -74,45 +75,25 @@ func (x *exchange) beforeMessage(ctx context.Context, text string) (at engine.St
 // manage runs an administrative change within the request's time and one of the slots for commands, and answers with
 // what it returns.
 func (x *exchange) manage(do func(ctx context.Context) (document any, e *errs.Error)) {
-	if e := x.holdSlot(); e != nil {
+	if e := x.TakeSlot(); e != nil {
 		x.fail(e)
 		return
 	}
-	ctx, cancel := x.commandContext()
+	ctx, cancel := x.CommandContext()
 	defer cancel()
 	document, e := do(ctx)
 	switch {
 	case e != nil:
 		x.fail(e)
 	case document == nil:
-		x.noContent()
+		x.WriteNoContent()
 	default:
-		x.answerJSON(document)
+		x.WriteOK(document)
 	}
-}
-
-// look reads the engine's state while a slot is held.
-func (x *exchange) look(ctx context.Context, q engine.Query) (engine.Answer, *errs.Error) {
-	answer, err := x.readState(ctx, q)
-	if err != nil {
-		return answer, errs.From(err)
-	}
-	return answer, nil
-}
-
-func (x *exchange) lookTopic(ctx context.Context) (*engine.TopicInfo, *errs.Error) {
-	answer, e := x.look(ctx, engine.Query{Kind: engine.QueryTopic, Topic: x.topic, Max: 1})
-	if e == nil && len(answer.Topics) == 0 {
-		e = errs.Of(errs.TopicNotFound)
-	}
-	if e != nil {
-		return nil, e
-	}
-	return &answer.Topics[0], nil
 }
 
 func (x *exchange) lookGroup(ctx context.Context) (*engine.GroupInfo, *errs.Error) {
-	answer, e := x.look(ctx, engine.Query{Kind: engine.QueryGroup, Topic: x.topic, Group: x.group, Max: 1})
+	answer, e := x.Query(ctx, engine.Query{Kind: engine.QueryGroup, Topic: x.Topic, Group: x.Group, Max: 1})
 	if e == nil && len(answer.Groups) == 0 {
 		e = errs.Of(errs.GroupNotFound)
 	}
@@ -123,7 +104,7 @@ func (x *exchange) lookGroup(ctx context.Context) (*engine.GroupInfo, *errs.Erro
 }
 
 func (x *exchange) answerTopic(ctx context.Context) (any, *errs.Error) {
-	t, e := x.lookTopic(ctx)
+	t, e := x.QueryTopic(ctx)
 	if e != nil {
 		return nil, e
 	}
@@ -161,14 +142,14 @@ func (x *exchange) setTopic(create bool, change []byte) {
 	}
 	x.manage(func(ctx context.Context) (any, *errs.Error) {
 		var old engine.TopicSettings
-		t, e := x.lookTopic(ctx)
+		t, e := x.QueryTopic(ctx)
 		switch {
 		case e == nil:
 			old = t.Settings
 		case !create || e.Code != errs.TopicNotFound:
 			return nil, e
 		}
-		command := &engine.TopicSet{Topic: x.topic, Create: create}
+		command := &engine.TopicSet{Topic: x.Topic, Create: create}
 		if e := x.s.patchTopic(command, old, change); e != nil {
 			return nil, e
 		}
@@ -194,7 +175,7 @@ func (x *exchange) purgeTopic() {
 		return
 	}
 	x.manage(func(ctx context.Context) (any, *errs.Error) {
-		if e := x.command(ctx, &engine.Purge{Topic: x.topic}); e != nil {
+		if e := x.command(ctx, &engine.Purge{Topic: x.Topic}); e != nil {
 			return nil, e
 		}
 		return changed(x.answerTopic(ctx))
@@ -204,7 +185,7 @@ func (x *exchange) purgeTopic() {
 // deleteTopic answers DELETE /v1/topics/{topic}.
 func (x *exchange) deleteTopic() {
 	x.manage(func(ctx context.Context) (any, *errs.Error) {
-		return nil, x.command(ctx, &engine.TopicDelete{Topic: x.topic})
+		return nil, x.command(ctx, &engine.TopicDelete{Topic: x.Topic})
 	})
 }
 
@@ -217,7 +198,7 @@ func (x *exchange) createGroup() {
 		return
 	}
 	var in wire.NewGroup
-	if e = decodeOver(body, &in); e != nil {
+	if e = request.Decode(body, &in); e != nil {
 		x.fail(e)
 		return
 	}
@@ -234,7 +215,7 @@ func (x *exchange) createGroup() {
 		if e != nil && (g == nil || e.Code != errs.MessageNotFound) { // a group outlives the message that it was made at
 			return nil, e
 		}
-		command := &engine.GroupSet{Topic: x.topic, Group: x.group, Create: e == nil, Start: start}
+		command := &engine.GroupSet{Topic: x.Topic, Group: x.Group, Create: e == nil, Start: start}
 		if len(in.Settings) > 0 {
 			if e := x.s.patchGroup(command, old, in.Settings); e != nil {
 				return nil, e
@@ -270,7 +251,7 @@ func (x *exchange) setGroup(change []byte) {
 		if e != nil {
 			return nil, e
 		}
-		command := &engine.GroupSet{Topic: x.topic, Group: x.group}
+		command := &engine.GroupSet{Topic: x.Topic, Group: x.Group}
 		if e := x.s.patchGroup(command, g.OwnSettings(), change); e != nil {
 			return nil, e
 		}
@@ -284,7 +265,7 @@ func (x *exchange) setGroup(change []byte) {
 // seekGroup answers POST /v1/topics/{topic}/groups/{group}/seek.
 func (x *exchange) seekGroup() {
 	var in wire.Start
-	if e := x.readJSON(&in); e != nil {
+	if e := x.ReadJSON(&in); e != nil {
 		x.fail(e)
 		return
 	}
@@ -297,7 +278,7 @@ func (x *exchange) seekGroup() {
 		if e != nil {
 			return nil, e
 		}
-		if e := x.command(ctx, &engine.GroupSet{Topic: x.topic, Group: x.group, Seek: true, Start: start}); e != nil {
+		if e := x.command(ctx, &engine.GroupSet{Topic: x.Topic, Group: x.Group, Seek: true, Start: start}); e != nil {
 			return nil, e
 		}
 		return changed(x.answerGroup(ctx))
@@ -307,6 +288,6 @@ func (x *exchange) seekGroup() {
 // deleteGroup answers DELETE /v1/topics/{topic}/groups/{group}.
 func (x *exchange) deleteGroup() {
 	x.manage(func(ctx context.Context) (any, *errs.Error) {
-		return nil, x.command(ctx, &engine.GroupDelete{Topic: x.topic, Group: x.group})
+		return nil, x.command(ctx, &engine.GroupDelete{Topic: x.Topic, Group: x.Group})
 	})
 }

@@ -19,6 +19,7 @@ import (
 	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/raft"
+	"tercet.dev/tercet/server/internal/request"
 	"tercet.dev/tercet/server/servertest"
 	"tercet.dev/tercet/server/wire"
 )
@@ -600,7 +601,7 @@ func TestDelayed(t *testing.T) {
 	}
 	r := call(t, "POST", base+"/api/v3/topic/orders/consumer/g/id/"+ids["a"], nil, "Accept", wire.MediaMultipart)
 	expect(t, r, 409, "not_yet_visible")
-	if after, ok := decimal(r.header.Get("Retry-After")); !ok || time.Duration(after)*time.Second < time.Minute-time.Since(begun) || after > 60 {
+	if after, ok := request.ParseDecimal(r.header.Get("Retry-After")); !ok || time.Duration(after)*time.Second < time.Minute-time.Since(begun) || after > 60 {
 		t.Errorf("Retry-After: %s", r.header.Get("Retry-After"))
 	}
 	var page wire.Messages

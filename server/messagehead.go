@@ -9,6 +9,7 @@ import (
 	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/limits"
+	"tercet.dev/tercet/server/internal/request"
 	"tercet.dev/tercet/server/wire"
 )
 
@@ -83,7 +84,7 @@ func (p *messageHead) set(name, value string) (e *errs.Error) {
 	case wire.HeaderDelay:
 		p.delay, e = number(name, value, 0, delayMax)
 	case wire.HeaderIdempotencyKey:
-		if len(value) == 0 || len(value) > limits.IdempotencyKeyBytesMax || !validValue(value) {
+		if len(value) == 0 || len(value) > limits.IdempotencyKeyBytesMax || !request.ValidValue(value) {
 			return errs.New(errs.InvalidHeader, "%s must have 1 to %d bytes and no control characters", name, limits.IdempotencyKeyBytesMax)
 		}
 		p.msg.Key = canonicalKey(value, limits.IdempotencyKeyBytesMax)
@@ -96,7 +97,7 @@ func (p *messageHead) set(name, value string) (e *errs.Error) {
 }
 
 func deploymentOf(value string) (string, *errs.Error) {
-	if !validName(value) {
+	if !request.ValidName(value) {
 		return "", errs.New(errs.InvalidHeader, "%s must have 1 to %d characters from A-Z a-z 0-9 _ -", wire.HeaderDeployment, limits.NameBytesMax)
 	}
 	return value, nil

@@ -11,6 +11,7 @@ import (
 
 	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/internal/errs"
+	"tercet.dev/tercet/server/internal/request"
 	"tercet.dev/tercet/server/wire"
 )
 
@@ -46,7 +47,7 @@ func browseFilter(q url.Values) (f engine.MessageFilter, e *errs.Error) {
 		return f, e
 	}
 	f.Header, f.Value = strings.ToLower(q.Get("header")), q.Get("value")
-	if f.Header == "" && f.Value != "" || f.Header != "" && !validToken(f.Header) {
+	if f.Header == "" && f.Value != "" || f.Header != "" && !request.ValidToken(f.Header) {
 		return f, errs.New(errs.BadRequest, "header must be a valid header name, and value needs header")
 	}
 	return f, nil
@@ -70,16 +71,16 @@ func (x *exchange) browse() {
 		x.fail(e)
 		return
 	}
-	query := engine.Query{Kind: engine.QueryBrowse, Topic: x.topic, Group: q.Get("group"), From: from, Max: limit, Filter: filter}
+	query := engine.Query{Kind: engine.QueryBrowse, Topic: x.Topic, Group: q.Get("group"), From: from, Max: limit, Filter: filter}
 	if filter.State == engine.StateDelayed {
 		query.Kind, query.After = engine.QueryDelayed, q.Get("after")
 	}
-	answer, e := x.ask(query)
+	answer, e := x.QueryInSlot(query)
 	if e != nil {
 		x.fail(e)
 		return
 	}
-	sealer, e := x.sealer()
+	sealer, e := x.Sealer()
 	if e != nil {
 		x.fail(e)
 		return
@@ -94,17 +95,17 @@ func (x *exchange) browse() {
 		if d.Gone {
 			continue
 		}
-		x.chargeBytes(int64(len(d.Body)))
+		x.ChargeBytes(int64(len(d.Body)))
 		out.Messages = append(out.Messages, browsed(sealer, d, bodies))
 	}
-	x.answerJSON(out)
+	x.WriteOK(out)
 }
 
 // browsed is a message as an administrator sees it.
 func browsed(sealer *engine.Sealer, d *engine.Delivery, body bool) wire.BrowsedMessage {
 	m := wire.BrowsedMessage{
-		MessageID: sealer.MessageID(d.ID), Offset: d.Receipt.Offset, Timestamp: timeText(d.PublishedAt), ExpiresAt: timeText(d.ExpiresAt),
-		ContentType: contentType(d), DeploymentID: d.Deployment, Bytes: int64(len(d.Body)), Headers: headersOf(d.Headers),
+		MessageID: sealer.MessageID(d.ID), Offset: d.Receipt.Offset, Timestamp: request.FormatTime(d.PublishedAt), ExpiresAt: request.FormatTime(d.ExpiresAt),
+		ContentType: request.ContentType(d), DeploymentID: d.Deployment, Bytes: int64(len(d.Body)), Headers: request.HeaderMap(d.Headers),
 	}
 	switch {
 	case d.Large != nil:
@@ -115,30 +116,13 @@ func browsed(sealer *engine.Sealer, d *engine.Delivery, body bool) wire.BrowsedM
 	return m
 }
 
-// headersOf is a message's headers as a JSON object. The values of several with one name are joined with commas, which
-// in HTTP means the same.
-func headersOf(list []engine.Header) map[string]string {
-	if len(list) == 0 {
-		return nil
-	}
-	out := make(map[string]string, len(list))
-	for _, h := range list {
-		if before, ok := out[h.Name]; ok {
-			out[h.Name] = before + ", " + h.Value
-			continue
-		}
-		out[h.Name] = h.Value
-	}
-	return out
-}
-
 // messageID reads the message the path names.
 func (x *exchange) messageID() (engine.MessageID, *engine.Sealer, *errs.Error) {
-	sealer, e := x.sealer()
+	sealer, e := x.Sealer()
 	if e != nil {
 		return engine.MessageID{}, nil, e
 	}
-	id, err := sealer.ParseMessageID(x.param("messageId"))
+	id, err := sealer.ParseMessageID(x.Param("messageId"))
 	if err != nil {
 		return engine.MessageID{}, nil, errs.From(err)
 	}
@@ -152,21 +136,21 @@ func (x *exchange) showStory() {
 		x.fail(e)
 		return
 	}
-	verify := x.r.URL.Query().Get("verify")
+	verify := x.R.URL.Query().Get("verify")
 	if verify != "" && verify != "true" && verify != "false" {
 		x.fail(errs.New(errs.BadRequest, "verify must be true or false"))
 		return
 	}
 	x.manage(func(ctx context.Context) (any, *errs.Error) {
-		query := engine.Query{Kind: engine.QueryStory, Topic: x.topic, ID: id.Original(), Max: 1}
-		answer, e := x.look(ctx, query)
+		query := engine.Query{Kind: engine.QueryStory, Topic: x.Topic, ID: id.Original(), Max: 1}
+		answer, e := x.Query(ctx, query)
 		if e == nil && answer.Story == nil {
 			e = errs.Of(errs.MessageNotFound)
 		}
 		if e != nil {
 			return nil, e
 		}
-		out := storyOf(x.topic, sealer, answer.Story)
+		out := storyOf(x.Topic, sealer, answer.Story)
 		if id.Kind == engine.KindDuplicate {
 			out.MessageID, out.DuplicateOf = sealer.MessageID(id), out.MessageID
 		}
@@ -189,8 +173,8 @@ func (x *exchange) showStory() {
 func storyOf(topic string, sealer *engine.Sealer, s *engine.Story) wire.Story {
 	d := &s.Message
 	out := wire.Story{
-		MessageID: sealer.MessageID(d.ID), Topic: topic, State: "visible", Offset: d.Receipt.Offset, PublishedAt: timeText(d.PublishedAt), VisibleAt: timeText(s.VisibleAt),
-		ExpiresAt: timeText(d.ExpiresAt), ContentType: contentType(d), DeploymentID: d.Deployment, Headers: headersOf(d.Headers), Bytes: s.Bytes, CRC32C: crcText(s.CRC),
+		MessageID: sealer.MessageID(d.ID), Topic: topic, State: "visible", Offset: d.Receipt.Offset, PublishedAt: request.FormatTime(d.PublishedAt), VisibleAt: request.FormatTime(s.VisibleAt),
+		ExpiresAt: request.FormatTime(d.ExpiresAt), ContentType: request.ContentType(d), DeploymentID: d.Deployment, Headers: request.HeaderMap(d.Headers), Bytes: s.Bytes, CRC32C: crcText(s.CRC),
 		Groups: make([]wire.GroupStory, 0, len(s.Groups)),
 	}
 	if s.State == engine.StateDelayed {
@@ -198,8 +182,8 @@ func storyOf(topic string, sealer *engine.Sealer, s *engine.Story) wire.Story {
 	}
 	for _, g := range s.Groups {
 		out.Groups = append(out.Groups, wire.GroupStory{
-			Group: g.Group, State: g.State.String(), Deliveries: g.Count, Consumer: g.Consumer, By: g.By, LeasedAt: timeText(g.LeasedAt), LeasedUntil: timeText(g.LeasedUntil), NextAt: timeText(g.NextAt),
-			ParkedAt: timeText(g.ParkedAt), Reason: g.Reason.String(), LastError: g.Error,
+			Group: g.Group, State: g.State.String(), Deliveries: g.Count, Consumer: g.Consumer, By: g.By, LeasedAt: request.FormatTime(g.LeasedAt), LeasedUntil: request.FormatTime(g.LeasedUntil), NextAt: request.FormatTime(g.NextAt),
+			ParkedAt: request.FormatTime(g.ParkedAt), Reason: g.Reason.String(), LastError: g.Error,
 		})
 	}
 	return out
@@ -259,7 +243,7 @@ func (x *exchange) cancelDelayed() { x.changeDelayed(engine.Delayed{Cancel: true
 // moveDelayed answers PATCH /v1/topics/{topic}/messages/{messageId} {"delaySeconds"}.
 func (x *exchange) moveDelayed() {
 	var in wire.Move
-	if e := x.readJSON(&in); e != nil {
+	if e := x.ReadJSON(&in); e != nil {
 		x.fail(e)
 		return
 	}
@@ -276,7 +260,7 @@ func (x *exchange) changeDelayed(change engine.Delayed) {
 		x.fail(e)
 		return
 	}
-	change.Topic, change.ID = x.topic, id.Original()
+	change.Topic, change.ID = x.Topic, id.Original()
 	x.manage(func(ctx context.Context) (any, *errs.Error) {
 		e := x.command(ctx, &change)
 		switch {

@@ -9,16 +9,16 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/server/internal/request"
 )
 
 // metrics are the server's own series. Labels take few values, all known here; topics never are one.
 type metrics struct {
 	durations *prometheus.HistogramVec
 	// observers remembers the histogram of each pair, so that a request looks nothing up.
-	observers [opCount][outcomeCount]atomic.Pointer[prometheus.Observer]
+	observers [request.OpCount][request.OutcomeCount]atomic.Pointer[prometheus.Observer]
 	publishes *prometheus.CounterVec
 	zones     [8]atomic.Pointer[prometheus.Counter]
-	refused   struct{ requests, bytes atomic.Uint64 }
 }
 
 // durationBuckets span a cached read and a request that sat through an election.
@@ -48,15 +48,15 @@ func newMetrics(reg prometheus.Registerer, s *Server) (*metrics, error) {
 	}
 	for _, c := range []prometheus.Collector{
 		m.durations, m.publishes,
-		refused("connections", s.conns.Refused), refused("requests", m.refused.requests.Load), refused("bytes", m.refused.bytes.Load),
+		refused("connections", s.conns.Refused), refused("requests", s.env.Load.RefusedRequests.Load), refused("bytes", s.env.Load.RefusedBytes.Load),
 		prometheus.NewGaugeFunc(prometheus.GaugeOpts{Name: "tercet_http_connections", Help: "Open HTTP connections."}, func() float64 { return float64(s.conns.Open()) }),
 		prometheus.NewCounterFunc(prometheus.CounterOpts{
 			Name: "tercet_http_unknown_headers_total",
 			Help: "Vqs-* request headers that this release does not know and has ignored. The log has their names.",
 		}, func() float64 { return float64(s.unknown.count.Load()) }),
-		gauge("tercet_http_inflight_bytes", "Bytes of request and response bodies in memory.", &s.load.bytes),
-		gauge("tercet_http_inflight_requests", "Requests whose command is in progress.", &s.load.requests),
-		gauge("tercet_http_waiting_receives", "Receives that may wait for messages.", &s.load.waits),
+		gauge("tercet_http_inflight_bytes", "Bytes of request and response bodies in memory.", &s.env.Load.Bytes),
+		gauge("tercet_http_inflight_requests", "Requests whose command is in progress.", &s.env.Load.Requests),
+		gauge("tercet_http_waiting_receives", "Receives that may wait for messages.", &s.env.Load.Waits),
 	} {
 		if err := reg.Register(c); err != nil {
 			return nil, err
@@ -67,9 +67,9 @@ func newMetrics(reg prometheus.Registerer, s *Server) (*metrics, error) {
 			return nil, err
 		}
 	}
-	for o := range opCount {
-		if o != opReceiveWait {
-			m.observer(o, outcomeOK)
+	for o := range request.OpCount {
+		if o != request.OpReceiveWait {
+			m.observer(o, request.OutcomeOK)
 		}
 	}
 	for zones := 1; zones <= 3; zones++ {
@@ -78,22 +78,22 @@ func newMetrics(reg prometheus.Registerer, s *Server) (*metrics, error) {
 	return m, nil
 }
 
-func (m *metrics) observer(o op, out outcome) prometheus.Observer {
+func (m *metrics) observer(o request.Op, out request.Outcome) prometheus.Observer {
 	slot := &m.observers[o][out]
 	if p := slot.Load(); p != nil {
 		return *p
 	}
-	obs := m.durations.WithLabelValues(opNames[o], outcomeNames[out])
+	obs := m.durations.WithLabelValues(o.String(), out.String())
 	slot.Store(&obs)
 	return obs
 }
 
 // observe records a request that is over.
 func (m *metrics) observe(x *exchange) {
-	if x.waits && x.outcome == outcomeOK {
+	if x.LongPoll && x.Outcome == request.OutcomeOK {
 		return
 	}
-	m.observer(x.op, x.outcome).Observe(time.Since(x.start).Seconds())
+	m.observer(x.Op, x.Outcome).Observe(time.Since(x.Start).Seconds())
 }
 
 // published counts n messages that zones zones held when they were acknowledged.

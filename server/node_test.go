@@ -10,6 +10,7 @@ import (
 	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/raft"
 	"tercet.dev/tercet/server/auth"
+	"tercet.dev/tercet/server/internal/request"
 	"tercet.dev/tercet/server/servertest"
 )
 
@@ -60,7 +61,7 @@ func TestLimitsOfAllNodes(t *testing.T) {
 				for i := range 9 {
 					begun := time.Now()
 					replies = append(replies, call(t, "POST", urls[i%3]+"/api/v3/topic/t", make([]byte, 10), "Authorization", fmt.Sprintf("Bearer good%d-secret", token)))
-					slow = slow || time.Since(begun) >= meterTimeout
+					slow = slow || time.Since(begun) >= request.MeterTimeout
 				}
 				if slow || nodes[0].Status().Term != term {
 					continue

@@ -10,6 +10,7 @@ import (
 
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/settings"
+	"tercet.dev/tercet/server/internal/request"
 	"tercet.dev/tercet/server/wire"
 )
 
@@ -91,12 +92,12 @@ func (x *exchange) showOpenAPI(media string, form func(openAPI) []byte) {
 		x.fail(errs.Of(errs.Internal).With(err))
 		return
 	}
-	h := x.w.Header()
+	h := x.W.Header()
 	h["Content-Type"] = []string{media}
-	h["X-Content-Type-Options"] = noSniff
-	h[wire.HeaderRequestID] = []string{x.requestID()}
-	x.w.WriteHeader(http.StatusOK)
-	if x.r.Method != http.MethodHead {
-		x.w.Write(form(o))
+	h["X-Content-Type-Options"] = request.NoSniff
+	h[wire.HeaderRequestID] = []string{x.RequestID()}
+	x.W.WriteHeader(http.StatusOK)
+	if x.R.Method != http.MethodHead {
+		x.W.Write(form(o))
 	}
 }

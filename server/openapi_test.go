@@ -15,6 +15,7 @@ import (
 	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/internal/settings"
 	"tercet.dev/tercet/server/auth"
+	"tercet.dev/tercet/server/internal/request"
 	"tercet.dev/tercet/server/wire"
 )
 
@@ -114,8 +115,8 @@ func TestOpenAPIRoutes(t *testing.T) {
 			}
 			method := strings.ToUpper(key)
 			path := strings.NewReplacer("{topic}", "t", "{group}", "g", "{id}", "i", "{name}", "n", "{messageId}", "m", "{receiptHandle}", "r").Replace(pattern)
-			x := &exchange{s: s, r: &http.Request{Method: method}}
-			x.r.URL = mustURL(t, path)
+			x := &exchange{s: s, Context: request.Context{R: &http.Request{Method: method}}}
+			x.R.URL = mustURL(t, path)
 			if handle, _, e := x.route(); e != nil || handle == nil {
 				t.Errorf("openapi.yaml has %s %s, which no route answers: %v", method, pattern, e)
 			}

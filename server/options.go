@@ -2,10 +2,13 @@ package server
 
 import (
 	"crypto/tls"
+	"net/http"
 	"time"
 
 	"github.com/hashicorp/go-hclog"
 	"github.com/prometheus/client_golang/prometheus"
+
+	"tercet.dev/tercet/server/auth"
 )
 
 // Options are what a Server is made with. Backend is required; the zero value of everything else means its
@@ -103,4 +106,28 @@ func (l *Limits) setDefaults() {
 		l.TransferRate = 8 << 10
 	}
 	defTime(&l.RequestTimeout, 15*time.Second)
+}
+
+// Access is what a request wants to do.
+type Access = auth.Access
+
+// The kinds of access. Health probes and the OpenAPI document ask for none.
+const (
+	Publish = auth.Publish
+	Receive = auth.Receive
+	Admin   = auth.Admin
+	Monitor = auth.Monitor
+	Look    = auth.Look
+	Observe = auth.Observe
+)
+
+// An Authorizer tells who makes a request. *auth.Authenticator is one.
+type Authorizer interface {
+	// Authenticate returns whose request it is, nil while nobody has to say who they are, or an *errs.Error of code
+	// Unauthorized. What they may do is the server's to check.
+	Authenticate(r *http.Request) (*auth.Principal, error)
+	// Required reports whether requests without credentials are refused.
+	Required() bool
+	// Ready returns nil once it can tell: until then the node is not ready.
+	Ready() error
 }

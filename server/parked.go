@@ -9,6 +9,7 @@ import (
 	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/limits"
+	"tercet.dev/tercet/server/internal/request"
 	"tercet.dev/tercet/server/wire"
 )
 
@@ -38,12 +39,12 @@ func (x *exchange) listParked() {
 		x.fail(e)
 		return
 	}
-	answer, e := x.ask(engine.Query{Kind: engine.QueryParked, Topic: x.topic, Group: x.group, From: from, Max: limit, Parked: filter})
+	answer, e := x.QueryInSlot(engine.Query{Kind: engine.QueryParked, Topic: x.Topic, Group: x.Group, From: from, Max: limit, Parked: filter})
 	if e != nil {
 		x.fail(e)
 		return
 	}
-	sealer, e := x.sealer()
+	sealer, e := x.Sealer()
 	if e != nil {
 		x.fail(e)
 		return
@@ -52,12 +53,12 @@ func (x *exchange) listParked() {
 	out := wire.Parked{Messages: make([]wire.ParkedMessage, 0, len(answer.Parked)), Next: answer.Next}
 	for i := range answer.Parked {
 		p := &answer.Parked[i]
-		x.chargeBytes(int64(len(p.Delivery.Body)))
+		x.ChargeBytes(int64(len(p.Delivery.Body)))
 		out.Messages = append(out.Messages, wire.ParkedMessage{
-			BrowsedMessage: browsed(sealer, &p.Delivery, bodies), Deliveries: p.Delivery.Count, ParkedAt: timeText(p.ParkedAt), Reason: p.Reason.String(), LastError: p.Error,
+			BrowsedMessage: browsed(sealer, &p.Delivery, bodies), Deliveries: p.Delivery.Count, ParkedAt: request.FormatTime(p.ParkedAt), Reason: p.Reason.String(), LastError: p.Error,
 		})
 	}
-	x.answerJSON(out)
+	x.WriteOK(out)
 }
 
 // redriveParked answers POST …/parked/redrive, dropParked …/parked/drop.
@@ -73,10 +74,10 @@ func (x *exchange) parkedChange(op engine.ParkedOp) (in wire.ParkedChange, c eng
 	if e != nil {
 		return in, c, e
 	}
-	if e = decodeOver(body, &in); e != nil {
+	if e = request.Decode(body, &in); e != nil {
 		return in, c, e
 	}
-	c = engine.Parked{Topic: x.topic, Group: x.group, Op: op, DryRun: in.DryRun}
+	c = engine.Parked{Topic: x.Topic, Group: x.Group, Op: op, DryRun: in.DryRun}
 	c.Filter.Error = in.Error
 	if c.Filter.Since, e = timeOf("since", in.Since); e != nil {
 		return in, c, e
@@ -87,7 +88,7 @@ func (x *exchange) parkedChange(op engine.ParkedOp) (in wire.ParkedChange, c eng
 	if len(in.MessageIDs) > parkedIDsMax {
 		return in, c, errs.New(errs.InvalidBody, "messageIds has more than %d entries", parkedIDsMax)
 	}
-	sealer, e := x.sealer()
+	sealer, e := x.Sealer()
 	if e != nil {
 		return in, c, e
 	}
@@ -118,7 +119,7 @@ func (x *exchange) changeParked(op engine.ParkedOp) {
 		x.fail(e)
 		return
 	}
-	_ = http.NewResponseController(x.w).SetWriteDeadline(time.Time{})
+	_ = http.NewResponseController(x.W).SetWriteDeadline(time.Time{})
 	out := wire.ParkedChanged{DryRun: in.DryRun}
 	ids := command.Filter.IDs
 	for {
@@ -135,7 +136,7 @@ func (x *exchange) changeParked(op engine.ParkedOp) {
 			n := min(step, len(ids))
 			command.Filter.IDs, ids = ids[:n], ids[n:]
 		}
-		ctx, cancel := x.commandContext()
+		ctx, cancel := x.CommandContext()
 		reply, e := x.commandReply(ctx, &command)
 		cancel()
 		if e != nil {
@@ -149,13 +150,13 @@ func (x *exchange) changeParked(op engine.ParkedOp) {
 		}
 		if in.RatePerSecond > 0 && !in.DryRun {
 			pause := time.Duration(float64(reply.Count) / float64(in.RatePerSecond) * float64(time.Second))
-			if !x.pause(pause) {
+			if !x.Sleep(pause) {
 				x.fail(endedEarly(errs.Of(errs.Draining), op, &out))
 				return
 			}
 		}
 	}
-	x.answerJSON(out)
+	x.WriteOK(out)
 }
 
 // endedEarly is the error of a change that has not come to its end. Once it has changed something it is not to be
@@ -172,17 +173,4 @@ func endedEarly(e *errs.Error, op engine.ParkedOp, sofar *wire.ParkedChanged) *e
 	early.Hint = "repeat the request for the remaining messages"
 	early.Fields = map[string]any{"count": sofar.Count}
 	return early
-}
-
-// pause waits, and reports whether there is anybody left to go on for.
-func (x *exchange) pause(d time.Duration) bool {
-	timer := time.NewTimer(d)
-	defer timer.Stop()
-	select {
-	case <-timer.C:
-		return true
-	case <-x.r.Context().Done():
-	case <-x.s.drained.Done():
-	}
-	return false
 }

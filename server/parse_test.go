@@ -16,11 +16,11 @@ import (
 	"strconv"
 	"strings"
 	"testing"
-	"unicode/utf8"
 
 	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/limits"
+	"tercet.dev/tercet/server/internal/request"
 	"tercet.dev/tercet/server/wire"
 )
 
@@ -30,7 +30,7 @@ func FuzzDecimal(f *testing.F) {
 		f.Add(s)
 	}
 	f.Fuzz(func(t *testing.T, s string) {
-		v, ok := decimal(s)
+		v, ok := request.ParseDecimal(s)
 		digits := s != "" && strings.Trim(s, "0123456789") == ""
 		if ok && !digits {
 			t.Fatalf("%q was read as %d", s, v)
@@ -173,11 +173,11 @@ func checkBatch(t *testing.T, b *batch) {
 		t.Fatalf("%d messages and %d good verdicts", len(b.messages), good)
 	}
 	for _, m := range b.messages {
-		if !validValue(m.ContentType) || m.ContentType == "" || !m.RetentionDefault && m.Retention < limits.RetentionMin || m.Retention > limits.RetentionMax || m.Delay < 0 || !m.RetentionDefault && m.Delay > m.Retention {
+		if !request.ValidValue(m.ContentType) || m.ContentType == "" || !m.RetentionDefault && m.Retention < limits.RetentionMin || m.Retention > limits.RetentionMax || m.Delay < 0 || !m.RetentionDefault && m.Delay > m.Retention {
 			t.Fatalf("accepted: %+v", m)
 		}
 		for _, h := range m.Headers {
-			if !validToken(h.Name) || !validValue(h.Value) || strings.ToLower(h.Name) != h.Name {
+			if !request.ValidToken(h.Name) || !request.ValidValue(h.Value) || strings.ToLower(h.Name) != h.Name {
 				t.Fatalf("accepted the header %+v", h)
 			}
 		}
@@ -246,13 +246,13 @@ func FuzzPath(f *testing.F) {
 		if err != nil {
 			return
 		}
-		x := &exchange{s: s, r: &http.Request{Method: method, URL: u, Header: http.Header{}}}
+		x := &exchange{s: s, Context: request.Context{R: &http.Request{Method: method, URL: u, Header: http.Header{}}}}
 		h, _, e := x.route()
 		if (h == nil) == (e == nil) {
 			t.Fatalf("%s %s: handler %v, error %v", method, path, h != nil, e)
 		}
-		if h != nil && x.op != opAdmin && x.op != opHealth && x.op != opOther && (!validName(x.topic) || x.group != "" && !validName(x.group)) {
-			t.Fatalf("%s %s: topic %q, group %q", method, path, x.topic, x.group)
+		if h != nil && x.Op != request.OpAdmin && x.Op != request.OpHealth && x.Op != request.OpOther && (!request.ValidName(x.Topic) || x.Group != "" && !request.ValidName(x.Group)) {
+			t.Fatalf("%s %s: topic %q, group %q", method, path, x.Topic, x.Group)
 		}
 	})
 }
@@ -269,22 +269,6 @@ func FuzzReceiptText(f *testing.F) {
 		}
 		if id, err := sealer.ParseMessageID(text); err == nil && sealer.MessageID(id) != text {
 			t.Fatalf("%q was read as %+v, which is %q", text, id, sealer.MessageID(id))
-		}
-	})
-}
-
-// FuzzJSONString: what we write as a string, the standard library reads as the same one.
-func FuzzJSONString(f *testing.F) {
-	for _, s := range []string{"", "a", `"\`, "\x00\x1f\x7f\n\r\t", "\u2028<>&", "\xff\xfe", "é"} {
-		f.Add(s)
-	}
-	f.Fuzz(func(t *testing.T, s string) {
-		var got string
-		if err := json.Unmarshal(appendJSON(nil, s), &got); err != nil {
-			t.Fatalf("%q: %v", s, err)
-		}
-		if want := strings.ToValidUTF8(s, "\ufffd"); utf8.ValidString(s) && got != want {
-			t.Fatalf("%q came back as %q", s, got)
 		}
 	})
 }

@@ -7,10 +7,8 @@ import (
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/kv"
 	"tercet.dev/tercet/internal/limits"
+	"tercet.dev/tercet/server/internal/request"
 )
-
-// adminSegmentsMax bounds the segments of a path below /v1.
-const adminSegmentsMax = 7
 
 // adminPath is one path below /v1 and what its methods do.
 type adminPath struct {
@@ -34,8 +32,8 @@ type adminPaths []*adminPath
 func (p *adminPaths) add(method, pattern string, access Access, h handler) error {
 	rest, ok := strings.CutPrefix(pattern, adminPrefix)
 	segments := strings.Split(rest, "/")
-	if !ok || len(segments) > adminSegmentsMax || rest == "" {
-		return fmt.Errorf("route %s %s: want a path below %s of at most %d segments", method, pattern, adminPrefix, adminSegmentsMax)
+	if !ok || len(segments) > request.SegmentsMax || rest == "" {
+		return fmt.Errorf("route %s %s: want a path below %s of at most %d segments", method, pattern, adminPrefix, request.SegmentsMax)
 	}
 	var at *adminPath
 	for _, known := range *p {
@@ -102,63 +100,41 @@ next:
 
 // routeAdmin routes below /v1/. A topic here may be any key of the Valkey front end, percent-encoded.
 func (x *exchange) routeAdmin(rest string, escaped bool) (handler, Access, *errs.Error) {
-	var seg [adminSegmentsMax]string
+	seg := &x.Segments
 	n := segments(rest, escaped, seg[:])
 	var path *adminPath
 	if n > 0 {
 		path = x.s.paths.find(seg[:n])
 	}
 	if path == nil {
-		x.op = opOther
+		x.Op = request.OpOther
 		return nil, 0, errs.Of(errs.NotFound)
 	}
-	x.op, x.path = opAdmin, path
-	m, ok := path.methods[x.r.Method]
+	x.Op, x.Pattern, x.Template = request.OpAdmin, path.pattern, path.segments
+	m, ok := path.methods[x.R.Method]
 	if !ok {
-		x.allow = path.allow
+		x.Allow = path.allow
 		return nil, 0, errs.New(errs.MethodNotAllowed, "the path allows only %s", path.allow)
 	}
 	for i, s := range path.segments {
-		if !variable(s) {
-			continue
-		}
-		x.params = append(x.params, seg[i])
 		switch s {
 		case "{topic}":
-			x.topic = seg[i]
-			if len(x.topic) == 0 || len(x.topic) > limits.KeyBytesMax {
+			x.Topic = seg[i]
+			if len(x.Topic) == 0 || len(x.Topic) > limits.KeyBytesMax {
 				return nil, 0, errs.New(errs.InvalidName, "a topic name must have 1 to %d bytes", limits.KeyBytesMax)
 			}
-			if kv.Qualified(x.topic) {
+			if kv.Qualified(x.Topic) {
 				return nil, 0, errs.New(errs.InvalidName, "the topic name is reserved for Valkey databases other than 0")
 			}
 		case "{group}":
-			x.group = seg[i]
-			if len(x.group) == 0 || len(x.group) > limits.KeyBytesMax {
+			x.Group = seg[i]
+			if len(x.Group) == 0 || len(x.Group) > limits.KeyBytesMax {
 				return nil, 0, errs.New(errs.InvalidName, "a consumer group name must have 1 to %d bytes", limits.KeyBytesMax)
 			}
 		}
 	}
-	if m.access == Receive && x.s.regions != nil && x.s.regions.HasNeighbours() && strings.HasPrefix(x.topic, limits.OutboxPrefix) {
+	if m.access == Receive && x.s.regions != nil && x.s.regions.HasNeighbours() && strings.HasPrefix(x.Topic, limits.OutboxPrefix) {
 		m.access = Admin // another region's messages are not for this one's consumers
 	}
 	return m.handle, m.access, nil
-}
-
-// param returns a variable of the path, decoded; the empty string when the path has none of that name.
-func (x *exchange) param(name string) string {
-	if x.path == nil {
-		return ""
-	}
-	i := 0
-	for _, s := range x.path.segments {
-		if !variable(s) {
-			continue
-		}
-		if s[1:len(s)-1] == name {
-			return x.params[i]
-		}
-		i++
-	}
-	return ""
 }

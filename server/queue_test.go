@@ -859,12 +859,12 @@ func TestLongPoll(t *testing.T) {
 	go func() {
 		got <- receiveMessages(t, base, "poll", "g", wire.MediaMultipart, wire.HeaderWait, "60")
 	}()
-	waitFor(t, func() bool { return s.load.waits.Load() == 1 })
+	waitFor(t, func() bool { return s.env.Load.Waits.Load() == 1 })
 	sendMessage(t, base, "poll", []byte("x"))
 	if m := <-got; len(m) != 1 || string(m[0].body) != "x" {
 		t.Fatalf("the wait ended with %v", m)
 	}
-	waitFor(t, func() bool { return s.load.waits.Load() == 0 })
+	waitFor(t, func() bool { return s.env.Load.Waits.Load() == 0 })
 	if got := receiveMessages(t, base, "poll", "g", wire.MediaMultipart, wire.HeaderWait, "0"); got != nil {
 		t.Errorf("without a wait: %v", got)
 	}

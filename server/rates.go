@@ -72,9 +72,9 @@ func (r *rates) compare(key engine.GroupRef, now sample) (base sample, ok bool) 
 
 // groupRates answers how a group gets on. It returns the group as of the last look.
 func (x *exchange) groupRates(ctx context.Context) (*engine.GroupInfo, *wire.GroupRates, *errs.Error) {
-	key := engine.GroupRef{Topic: x.topic, Group: x.group}
+	key := engine.GroupRef{Topic: x.Topic, Group: x.Group}
 	for {
-		t, e := x.lookTopic(ctx)
+		t, e := x.QueryTopic(ctx)
 		if e != nil {
 			return nil, nil, e
 		}
@@ -117,7 +117,7 @@ func (x *exchange) groupRates(ctx context.Context) (*engine.GroupInfo, *wire.Gro
 		if drain == 0 {
 			drain = engine.DrainNone
 		}
-		answer, e := x.look(ctx, engine.Query{Kind: engine.QueryGroup, Topic: x.topic, Group: x.group, Max: 1, DrainRate: drain})
+		answer, e := x.Query(ctx, engine.Query{Kind: engine.QueryGroup, Topic: x.Topic, Group: x.Group, Max: 1, DrainRate: drain})
 		if e != nil {
 			return nil, nil, e
 		}

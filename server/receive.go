@@ -10,6 +10,7 @@ import (
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/limits"
 	"tercet.dev/tercet/raft"
+	"tercet.dev/tercet/server/internal/request"
 	"tercet.dev/tercet/server/wire"
 )
 
@@ -97,23 +98,23 @@ func deliveryOf(h http.Header, byID bool) (d delivery, e *errs.Error) {
 
 // receive answers POST /api/v3/topic/{topic}/consumer/{group}.
 func (x *exchange) receive() {
-	d, e := deliveryOf(x.r.Header, false)
+	d, e := deliveryOf(x.R.Header, false)
 	if e != nil {
 		x.fail(e)
 		return
 	}
 	if d.visibility == 0 {
-		x.op = opPeek
-		x.query(d, engine.Query{Kind: engine.QueryPeek, Topic: x.topic, Group: x.group, Max: int(d.max), Deployment: d.deployment})
+		x.Op = request.OpPeek
+		x.query(d, engine.Query{Kind: engine.QueryPeek, Topic: x.Topic, Group: x.Group, Max: int(d.max), Deployment: d.deployment})
 		return
 	}
 	receive := engine.Receive{
-		Topic: x.topic, Group: x.group, Max: int(d.max), Visibility: time.Duration(d.visibility) * time.Second,
+		Topic: x.Topic, Group: x.Group, Max: int(d.max), Visibility: time.Duration(d.visibility) * time.Second,
 		MaxConcurrency: int(d.concurrency), Deployment: d.deployment, Latest: d.latest, By: x.who(),
 	}
-	proposal := raft.Proposal{Command: receive.AppendTo(make([]byte, 0, len(x.topic)+len(x.group)+len(d.deployment)+32))}
+	proposal := raft.Proposal{Command: receive.AppendTo(make([]byte, 0, len(x.Topic)+len(x.Group)+len(d.deployment)+32))}
 	if d.wait > 0 {
-		x.op, x.waits = opReceiveWait, true
+		x.Op, x.LongPoll = request.OpReceiveWait, true
 		proposal.Wait = time.Duration(d.wait) * time.Second
 	}
 	messages, e := x.grant(proposal)
@@ -122,12 +123,12 @@ func (x *exchange) receive() {
 
 // receiveID answers POST /api/v3/topic/{topic}/consumer/{group}/id/{messageId}.
 func (x *exchange) receiveID() {
-	d, e := deliveryOf(x.r.Header, true)
+	d, e := deliveryOf(x.R.Header, true)
 	if e != nil {
 		x.fail(e)
 		return
 	}
-	sealer, e := x.sealer()
+	sealer, e := x.Sealer()
 	if e != nil {
 		x.fail(e)
 		return
@@ -138,15 +139,15 @@ func (x *exchange) receiveID() {
 		return
 	}
 	if d.visibility == 0 {
-		x.op = opPeek
-		x.query(d, engine.Query{Kind: engine.QueryMessage, Topic: x.topic, Group: x.group, ID: id, Deployment: d.deployment, Max: 1})
+		x.Op = request.OpPeek
+		x.query(d, engine.Query{Kind: engine.QueryMessage, Topic: x.Topic, Group: x.Group, ID: id, Deployment: d.deployment, Max: 1})
 		return
 	}
 	receive := engine.ReceiveID{
-		Topic: x.topic, Group: x.group, ID: id, Visibility: time.Duration(d.visibility) * time.Second,
+		Topic: x.Topic, Group: x.Group, ID: id, Visibility: time.Duration(d.visibility) * time.Second,
 		MaxConcurrency: int(d.concurrency), Deployment: d.deployment, By: x.who(),
 	}
-	messages, e := x.grant(raft.Proposal{Command: receive.AppendTo(make([]byte, 0, len(x.topic)+len(x.group)+len(d.deployment)+64))})
+	messages, e := x.grant(raft.Proposal{Command: receive.AppendTo(make([]byte, 0, len(x.Topic)+len(x.Group)+len(d.deployment)+64))})
 	if e != nil && e.Code == errs.MessageNotFound && d.deployment != "" && x.handedOver(id) {
 		receive.Deployment, x.receiptEnd = "", wire.HandedOver
 		messages, e = x.grant(raft.Proposal{Command: receive.AppendTo(nil)})
@@ -156,23 +157,23 @@ func (x *exchange) receiveID() {
 
 // who names who asks, for the story of the messages they are given: a token, or an address without one.
 func (x *exchange) who() string {
-	if x.principal != nil {
-		return x.principal.Name[:min(len(x.principal.Name), limits.NameBytesMax)]
+	if x.Principal != nil {
+		return x.Principal.Name[:min(len(x.Principal.Name), limits.NameBytesMax)]
 	}
-	host, _, _ := net.SplitHostPort(x.r.RemoteAddr)
+	host, _, _ := net.SplitHostPort(x.R.RemoteAddr)
 	return host
 }
 
 // handedOver reports whether a message was pushed to this group, and waits for whoever was told of it.
 func (x *exchange) handedOver(id engine.MessageID) bool {
-	ctx, cancel := x.commandContext()
+	ctx, cancel := x.CommandContext()
 	defer cancel()
-	answer, e := x.look(ctx, engine.Query{Kind: engine.QueryMessage, Topic: x.topic, Group: x.group, ID: id, Max: 1})
+	answer, e := x.Query(ctx, engine.Query{Kind: engine.QueryMessage, Topic: x.Topic, Group: x.Group, ID: id, Max: 1})
 	if e != nil || answer.Refusal != nil || len(answer.Messages) == 0 {
 		return false
 	}
 	// Under any other lease it would have been refused.
-	answer, e = x.look(ctx, engine.Query{Kind: engine.QueryGrant, Topic: x.topic, Group: x.group, From: answer.Messages[0].Receipt.Offset})
+	answer, e = x.Query(ctx, engine.Query{Kind: engine.QueryGrant, Topic: x.Topic, Group: x.Group, From: answer.Messages[0].Receipt.Offset})
 	return e == nil && answer.Next != 0
 }
 
@@ -187,43 +188,43 @@ func (x *exchange) granted(f form, messages []engine.Delivery, e *errs.Error) {
 
 // grant has a receive carried out.
 func (x *exchange) grant(p raft.Proposal) ([]engine.Delivery, *errs.Error) {
-	if e := x.named(); e != nil {
+	if e := x.CheckJoined(); e != nil {
 		return nil, e
 	}
-	if e := x.holdSlot(); e != nil {
+	if e := x.TakeSlot(); e != nil {
 		return nil, e
 	}
-	ctx, cancel := context.WithTimeout(x.r.Context(), x.s.limits.RequestTimeout+p.Wait)
+	ctx, cancel := context.WithTimeout(x.R.Context(), x.RequestTimeout+p.Wait)
 	defer cancel()
 	if p.Wait > 0 {
-		p.Stop = x.s.drained.Done()
+		p.Stop = x.Drained.Done()
 	}
 	reply, err := x.s.backend.Propose(ctx, p)
 	switch {
-	case err == nil && reply.Code == errs.OK && len(reply.Deliveries) == 0 && p.Wait > 0 && x.s.Draining():
+	case err == nil && reply.Code == errs.OK && len(reply.Deliveries) == 0 && p.Wait > 0 && x.Draining():
 		return nil, errs.New(errs.Draining, "the node is shutting down and has ended the long poll")
 	case err != nil:
 		return nil, errs.From(err)
 	case reply.Code != errs.OK:
-		return nil, x.resultError(&reply.Result)
+		return nil, x.ResultError(&reply.Result)
 	}
 	return reply.Deliveries, nil
 }
 
 // query answers a request that looks and takes nothing.
 func (x *exchange) query(d delivery, q engine.Query) {
-	if e := x.holdSlot(); e != nil {
+	if e := x.TakeSlot(); e != nil {
 		x.fail(e)
 		return
 	}
-	ctx, cancel := x.commandContext()
+	ctx, cancel := x.CommandContext()
 	defer cancel()
 	answer, err := x.s.backend.Query(ctx, q)
 	switch {
 	case err != nil:
 		x.fail(errs.From(err))
 	case answer.Refusal != nil:
-		x.fail(x.resultError(answer.Refusal))
+		x.fail(x.ResultError(answer.Refusal))
 	default:
 		x.deliver(d.form, answer.Messages)
 	}

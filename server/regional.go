@@ -11,6 +11,7 @@ import (
 	"tercet.dev/tercet/internal/forward"
 	"tercet.dev/tercet/internal/limits"
 	"tercet.dev/tercet/raft"
+	"tercet.dev/tercet/server/internal/request"
 	"tercet.dev/tercet/server/wire"
 )
 
@@ -45,9 +46,9 @@ func (r *regional) batchMax() int {
 }
 
 func (r *regional) beginRelocation() *errs.Error {
-	ctx, cancel := r.x.commandContext()
+	ctx, cancel := r.x.CommandContext()
 	defer cancel()
-	switch t, e := r.x.lookTopic(ctx); {
+	switch t, e := r.x.QueryTopic(ctx); {
 	case e == nil:
 		r.topic = &t.Settings
 	case e.Code == errs.TopicNotFound:
@@ -74,7 +75,7 @@ func (r *regional) prepare(m engine.NewMessage, index int, size int64, head []by
 		r.unreserved.Bytes += size
 	case r.topic != nil:
 		if caller := r.header(head, forward.HeaderCaller); caller != r.allowed || caller == "" {
-			if _, e := r.x.s.regions.Caller(caller, r.x.topic); e != nil {
+			if _, e := r.x.s.regions.Caller(caller, r.x.Topic); e != nil {
 				return m, e
 			}
 			r.allowed = caller
@@ -90,8 +91,8 @@ func (r *regional) prepare(m engine.NewMessage, index int, size int64, head []by
 
 // values returns the values of a header of the message: from its head in a batch, else from the request.
 func (r *regional) values(head []byte, name string) (values []string) {
-	if r.x.op != opBatch {
-		return r.x.r.Header[name]
+	if r.x.Op != request.OpBatch {
+		return r.x.R.Header[name]
 	}
 	for line := range bytes.Lines(head) {
 		if len(line) > len(name) && line[len(name)] == ':' && bytes.EqualFold(line[:len(name)], []byte(name)) {
@@ -111,10 +112,10 @@ func (r *regional) header(head []byte, name string) string {
 
 // reserve counts the prepared messages against the quota. body is the size of the request's body.
 func (r *regional) reserve(body int) *errs.Error {
-	if r.x.op == opSend {
+	if r.x.Op == request.OpSend {
 		r.unreserved.Bytes += int64(body)
 	}
-	return r.home.Reserve(r.x.r.Context(), r.unreserved)
+	return r.home.Reserve(r.x.R.Context(), r.unreserved)
 }
 
 // outcome corrects an error that invites a retry although another region may have stored the message.
@@ -129,10 +130,10 @@ func (r *regional) outcome(e *errs.Error) *errs.Error {
 func (x *exchange) answerDeferred(reply raft.Reply) {
 	x.regional.home.CountDeferred(1)
 	out := x.published(reply, 1)
-	out.set(wire.HeaderRequestID, x.requestID())
-	x.w.Header()["Content-Type"] = jsonType
-	x.w.WriteHeader(http.StatusAccepted)
-	x.w.Write([]byte(`{"deferred":true}`))
+	out.set(wire.HeaderRequestID, x.RequestID())
+	x.W.Header()["Content-Type"] = request.JSONType
+	x.W.WriteHeader(http.StatusAccepted)
+	x.W.Write([]byte(`{"deferred":true}`))
 }
 
 // finishDeferred completes the results of a batch that was stored in an outbox.

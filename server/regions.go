@@ -18,6 +18,7 @@ import (
 	"tercet.dev/tercet/internal/limits"
 	"tercet.dev/tercet/server/auth"
 	"tercet.dev/tercet/server/internal/httpconn"
+	"tercet.dev/tercet/server/internal/request"
 	"tercet.dev/tercet/server/wire"
 )
 
@@ -53,7 +54,7 @@ type regionRouter interface {
 // routeLocal routes below /api/v3/topic/ of the local region.
 func (x *exchange) routeLocal(rest string, escaped bool) (handler, Access, *errs.Error) {
 	h, access, e := x.routeTopic(rest, escaped)
-	if e == nil && x.s.leaderless.Load() && x.op.publishes() {
+	if e == nil && x.s.leaderless.Load() && x.Op.Publishes() {
 		return (*exchange).publishLeaderless, 0, nil
 	}
 	return h, access, e
@@ -67,12 +68,12 @@ func (x *exchange) routeRegion(rest string, escaped bool) (handler, Access, *err
 		return nil, 0, errs.Of(errs.NotFound)
 	}
 	local := name == x.s.regions.Local()
-	if local && x.r.Header[forward.HeaderCaller] == nil && x.r.Header[forward.HeaderRelocation] == nil {
+	if local && x.R.Header[forward.HeaderCaller] == nil && x.R.Header[forward.HeaderRelocation] == nil {
 		return x.routeLocal(rest, escaped)
 	}
 	h, access, e := x.routeTopic(rest, escaped)
 	switch {
-	case e != nil, local && !x.op.publishes():
+	case e != nil, local && !x.Op.Publishes():
 		return h, access, e
 	case local:
 		return (*exchange).publishFromNeighbour, 0, nil
@@ -81,10 +82,10 @@ func (x *exchange) routeRegion(rest string, escaped bool) (handler, Access, *err
 	if e != nil {
 		return nil, 0, e
 	}
-	if x.op == opAcknowledge || x.op == opExtend {
+	if x.Op == request.OpAcknowledge || x.Op == request.OpExtend {
 		return func(x *exchange) { x.settleForNeighbour(name, home) }, 0, nil
 	}
-	if !x.op.publishes() {
+	if !x.Op.Publishes() {
 		e = errs.New(errs.BadRequest, "this cluster is region %s, and forwards only publishes and changes of leases to region %s", x.s.regions.Local(), name)
 		e.Hint = "send receives to the nodes of the message's own region"
 		return nil, 0, e
@@ -94,20 +95,12 @@ func (x *exchange) routeRegion(rest string, escaped bool) (handler, Access, *err
 
 // publishHere stores a send or a batch in this cluster.
 func (x *exchange) publishHere() {
-	x.s.unknown.check(x.r.Header)
-	if x.op == opBatch {
+	x.s.unknown.check(x.R.Header)
+	if x.Op == request.OpBatch {
 		x.sendBatch()
 	} else {
 		x.send()
 	}
-}
-
-// authorizeHere applies the local rules, if there are any.
-func (x *exchange) authorizeHere(access Access) *errs.Error {
-	if x.s.authorizer == nil {
-		return nil
-	}
-	return x.authorize(access)
 }
 
 // publishFromNeighbour stores what a neighbour forwards or relocates to this region.
@@ -123,10 +116,10 @@ func (x *exchange) admitNeighbour() *errs.Error {
 	if x.s.regions.Isolated() {
 		return errs.New(errs.NoLeader, "this node has no quorum")
 	}
-	topic := x.topic
-	x.topic = "" // speaking for others needs a scope without a topic restriction
-	e := x.authorizeHere(auth.Region | Admin)
-	x.topic = topic
+	topic := x.Topic
+	x.Topic = "" // speaking for others needs a scope without a topic restriction
+	e := x.Authorize(auth.Region | Admin)
+	x.Topic = topic
 	if e != nil && e.Code == errs.Forbidden { // 403 would be taken for a refusal of the publisher
 		return errs.New(errs.Unauthorized, "a neighbouring region needs a token with the scope region")
 	}
@@ -136,14 +129,14 @@ func (x *exchange) admitNeighbour() *errs.Error {
 	if x.regional, e = newRegional(x); e != nil {
 		return e
 	}
-	if x.r.Header[forward.HeaderRelocation] != nil {
-		x.principal = nil // the neighbour has counted the messages against their publishers' limits
+	if x.R.Header[forward.HeaderRelocation] != nil {
+		x.Principal = nil // the neighbour has counted the messages against their publishers' limits
 		return x.regional.beginRelocation()
 	}
-	if x.principal, e = x.s.regions.Caller(x.r.Header.Get(forward.HeaderCaller), topic); e != nil {
+	if x.Principal, e = x.s.regions.Caller(x.R.Header.Get(forward.HeaderCaller), topic); e != nil {
 		return e
 	}
-	return x.countRequest()
+	return x.CountRequest()
 }
 
 // publishForNeighbour forwards a publish to its home region, or defers it if that is unavailable.
@@ -156,8 +149,8 @@ func (x *exchange) publishForNeighbour(region string, home forward.Neighbour) {
 		x.fail(e)
 		return
 	}
-	r := *x.r
-	envelope := forward.Envelope{Topic: x.topic, Caller: caller, AllZones: r.Header.Get(wire.HeaderDurability) == "all"}
+	r := *x.R
+	envelope := forward.Envelope{Topic: x.Topic, Caller: caller, AllZones: r.Header.Get(wire.HeaderDurability) == "all"}
 	if home.Up() {
 		p, e := x.outgoing(region)
 		if e != nil {
@@ -170,12 +163,12 @@ func (x *exchange) publishForNeighbour(region string, home forward.Neighbour) {
 			return
 		}
 		envelope.Forwarding = time.Since(begun)
-		r.Body, x.start = io.NopCloser(bytes.NewReader(p.Buffered)), time.Now()
+		r.Body, x.Start = io.NopCloser(bytes.NewReader(p.Buffered)), time.Now()
 		if p.Rest != nil {
-			r.Body = io.NopCloser(io.MultiReader(r.Body, x.r.Body))
+			r.Body = io.NopCloser(io.MultiReader(r.Body, x.R.Body))
 		}
 	}
-	if e = home.CheckDeferral(x.topic); e == nil {
+	if e = home.CheckDeferral(x.Topic); e == nil {
 		e = checkResidency(r.Header[wire.HeaderResidency], region)
 	}
 	if e != nil {
@@ -183,7 +176,7 @@ func (x *exchange) publishForNeighbour(region string, home forward.Neighbour) {
 		return
 	}
 	x.regional.homeName, x.regional.home, x.regional.envelope = region, home, envelope
-	x.r, x.topic = &r, home.Outbox()
+	x.R, x.Topic = &r, home.Outbox()
 	x.publishHere()
 }
 
@@ -192,13 +185,13 @@ func (x *exchange) publishForNeighbour(region string, home forward.Neighbour) {
 func (x *exchange) settleForNeighbour(region string, home forward.Neighbour) {
 	var e *errs.Error
 	credentials := []string{} // not nil, which would make it the cluster's own request
-	switch principal, err := x.s.regions.Authenticate(region, x.r, httpconn.TLSState(x.r)); {
+	switch principal, err := x.s.regions.Authenticate(region, x.R, httpconn.TLSState(x.R)); {
 	case err != nil:
 		e = errs.From(err)
 	case principal == nil:
-		e = x.authorizeHere(Receive | auth.Region | Admin)
+		e = x.Authorize(Receive | auth.Region | Admin)
 	default:
-		credentials = x.r.Header["Authorization"]
+		credentials = x.R.Header["Authorization"]
 	}
 	var p *forward.Request
 	if x.regional = (&regional{x: x}); e == nil {
@@ -209,7 +202,7 @@ func (x *exchange) settleForNeighbour(region string, home forward.Neighbour) {
 		return
 	}
 	p.Header["Authorization"] = credentials
-	res := home.Forward(x.r.Context(), p)
+	res := home.Forward(x.R.Context(), p)
 	switch {
 	case p.Uncertain && (res == nil || res.Status/100 != 2): // a repeated acknowledgement finds no lease
 		x.fail(errs.New(errs.OutcomeUnknown, "a node of region %s stopped responding, and may have changed the lease", region))
@@ -220,29 +213,29 @@ func (x *exchange) settleForNeighbour(region string, home forward.Neighbour) {
 
 // authorizeAs applies the home region's rules to a publish and returns the caller to name there.
 func (x *exchange) authorizeAs(region string) (caller string, e *errs.Error) {
-	p, err := x.s.regions.Authenticate(region, x.r, httpconn.TLSState(x.r))
+	p, err := x.s.regions.Authenticate(region, x.R, httpconn.TLSState(x.R))
 	switch {
 	case err != nil:
 		return "", errs.From(err)
 	case p == nil: // that the home is open does not open this cluster
-		return x.s.regions.CallerOf(nil), x.authorizeHere(Publish | auth.Region | Admin)
-	case !p.Allows(Publish, x.topic):
-		return "", forbidden(Publish, x.topic)
-	case x.r.Header[wire.HeaderHoldGroup] != nil && !p.Allows(Receive, x.topic):
+		return x.s.regions.CallerOf(nil), x.Authorize(Publish | auth.Region | Admin)
+	case !p.Allows(Publish, x.Topic):
+		return "", request.Forbidden(Publish, x.Topic)
+	case x.R.Header[wire.HeaderHoldGroup] != nil && !p.Allows(Receive, x.Topic):
 		return "", holdForbidden()
 	}
-	x.principal = p
-	return x.s.regions.CallerOf(p), x.countRequest()
+	x.Principal = p
+	return x.s.regions.CallerOf(p), x.CountRequest()
 }
 
 // publishLeaderless waits for an election, and hands the publish to a neighbour if there is no quorum to hold one.
 func (x *exchange) publishLeaderless() {
 	regions := x.s.regions
-	ctx, cancel := x.commandContext()
+	ctx, cancel := x.CommandContext()
 	regions.AwaitElection(ctx)
 	cancel()
-	x.start = time.Now() // the wait does not count against the client's transfer rate
-	e := x.authorizeHere(Publish)
+	x.Start = time.Now() // the wait does not count against the client's transfer rate
+	e := x.Authorize(Publish)
 	if e == nil && !regions.Isolated() {
 		x.publishHere()
 		return
@@ -259,9 +252,9 @@ func (x *exchange) publishLeaderless() {
 // handOver relays a local publish to a neighbour. It responds unless it returns an error.
 func (x *exchange) handOver() *errs.Error {
 	regions := x.s.regions
-	e := regions.CheckHandOver(x.topic)
+	e := regions.CheckHandOver(x.Topic)
 	if e == nil {
-		e = checkResidency(x.r.Header[wire.HeaderResidency], regions.Local())
+		e = checkResidency(x.R.Header[wire.HeaderResidency], regions.Local())
 	}
 	if e == nil {
 		x.regional, e = newRegional(x)
@@ -275,12 +268,12 @@ func (x *exchange) handOver() *errs.Error {
 	}
 	if x.s.authorizer != nil && x.s.authorizer.Required() {
 		// Never nil, which would make it the cluster's own request.
-		p.Header["Authorization"] = append([]string{}, x.r.Header["Authorization"]...)
+		p.Header["Authorization"] = append([]string{}, x.R.Header["Authorization"]...)
 	}
 	// The sender could not acknowledge a hold at this node.
 	delete(p.Header, wire.HeaderHoldGroup)
 	delete(p.Header, wire.HeaderHoldVisibility)
-	if x.relay(p, regions.HandOver(x.r.Context(), p)) {
+	if x.relay(p, regions.HandOver(x.R.Context(), p)) {
 		return nil
 	}
 	return errs.New(errs.NoLeader, "this node has no quorum, and no neighbouring region is available")
@@ -302,31 +295,31 @@ func checkResidency(values []string, home string) *errs.Error {
 // outgoing prepares the request for another region. A body that fits one log entry is buffered, so that it can be sent again or
 // deferred. A larger one is streamed.
 func (x *exchange) outgoing(home string) (*forward.Request, *errs.Error) {
-	_, path, _ := strings.Cut(x.r.URL.EscapedPath(), topicPrefix)
-	p := &forward.Request{Home: home, Method: x.r.Method, Path: path, Length: x.r.ContentLength, Header: http.Header{}}
-	for name, values := range x.r.Header {
+	_, path, _ := strings.Cut(x.R.URL.EscapedPath(), topicPrefix)
+	p := &forward.Request{Home: home, Method: x.R.Method, Path: path, Length: x.R.ContentLength, Header: http.Header{}}
+	for name, values := range x.R.Header {
 		switch {
 		case name == forward.HeaderRelocation, name == forward.HeaderCaller:
-		case name == "Content-Type", name == "Accept", protocolHeader(name), stored(name) && !x.s.dropped.has(name) && !hopByHop(x.r.Header, name):
+		case name == "Content-Type", name == "Accept", protocolHeader(name), stored(name) && !x.s.dropped.has(name) && !hopByHop(x.R.Header, name):
 			p.Header[name] = values
 		}
 	}
-	p.Header.Set(wire.HeaderRequestID, x.requestID())
-	if x.op.publishes() {
+	p.Header.Set(wire.HeaderRequestID, x.RequestID())
+	if x.Op.Publishes() {
 		p.Header.Set(forward.HeaderPublishID, x.regional.id)
 	}
 	most := limits.MessageBytesMax
-	if x.op == opBatch {
+	if x.Op == request.OpBatch {
 		most = limits.BatchBytesMax
 	}
-	closing := x.close
+	closing := x.CloseConn
 	var e *errs.Error
 	// Not a pooled buffer: the transport may still read it after the response.
-	if p.Buffered, e = x.readRaw(nil, most); e != nil && e.Code == errs.MessageTooLarge {
-		x.close, p.Rest, e = closing, &pacedBody{x: x, got: int64(len(p.Buffered))}, nil
+	if p.Buffered, e = x.ReadRaw(nil, most); e != nil && e.Code == errs.MessageTooLarge {
+		x.CloseConn, p.Rest, e = closing, &pacedBody{x: x, got: int64(len(p.Buffered))}, nil
 	}
 	if e == nil {
-		e = x.holdSlot()
+		e = x.TakeSlot()
 	}
 	return p, e
 }
@@ -342,9 +335,9 @@ type pacedBody struct {
 }
 
 func (b *pacedBody) Read(p []byte) (int, error) {
-	l := &b.x.s.limits
-	b.x.readDeadline(b.x.start.Add(l.TransferGrace + time.Duration(b.got)*time.Second/time.Duration(l.TransferRate)))
-	n, err := b.x.r.Body.Read(p)
+	l := b.x.Env
+	b.x.SetReadDeadline(b.x.Start.Add(l.TransferGrace + time.Duration(b.got)*time.Second/time.Duration(l.TransferRate)))
+	n, err := b.x.R.Body.Read(p)
 	b.got += int64(n)
 	return n, err
 }
@@ -353,21 +346,21 @@ func (b *pacedBody) Read(p []byte) (int, error) {
 func (x *exchange) relay(p *forward.Request, res *forward.Response) (responded bool) {
 	x.regional.uncertain = p.Uncertain
 	if p.Rest != nil {
-		x.writeDeadline(0)
+		x.SetWriteDeadline(0)
 	}
 	switch {
 	case p.ReadErr != nil:
-		x.close = true
-		x.fail(bodyError(p.ReadErr))
+		x.CloseConn = true
+		x.fail(request.BodyError(p.ReadErr))
 	case res == nil && p.Consumed:
-		x.close = true
+		x.CloseConn = true
 		x.fail(errs.New(errs.RegionUnavailable, "the other region became unavailable during the upload"))
 	case res == nil:
 		return false
 	case res.Status == http.StatusTooManyRequests && p.Uncertain:
 		x.fail(errs.Of(errs.RegionUnavailable))
 	default:
-		h := x.w.Header()
+		h := x.W.Header()
 		for name, values := range res.Header {
 			if protocolHeader(name) || relayedHeaders[name] {
 				h[name] = values
@@ -377,12 +370,12 @@ func (x *exchange) relay(p *forward.Request, res *forward.Response) (responded b
 			h["Content-Length"] = []string{strconv.Itoa(len(res.Body))}
 		}
 		if res.Status == http.StatusTooManyRequests {
-			x.outcome = outcomeThrottled
+			x.Outcome = request.OutcomeThrottled
 		} else if res.Status >= http.StatusBadRequest {
-			x.outcome = outcomeRefused
+			x.Outcome = request.OutcomeRefused
 		}
-		x.w.WriteHeader(res.Status)
-		x.w.Write(res.Body)
+		x.W.WriteHeader(res.Status)
+		x.W.Write(res.Body)
 	}
 	return true
 }
@@ -393,10 +386,10 @@ var relayedHeaders = map[string]bool{
 
 // newRegional begins a publish that involves another region. It keeps the publish ID of an earlier hop.
 func newRegional(x *exchange) (*regional, *errs.Error) {
-	id, present, e := one(x.r.Header, forward.HeaderPublishID)
+	id, present, e := one(x.R.Header, forward.HeaderPublishID)
 	if !present {
 		id = rand.Text()
-	} else if !saneID(id) {
+	} else if !request.ValidID(id) {
 		e = errs.New(errs.InvalidHeader, "%s must have 1 to 128 visible characters", forward.HeaderPublishID)
 	}
 	return &regional{x: x, id: id}, e

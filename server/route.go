@@ -7,6 +7,7 @@ import (
 	"strings"
 
 	"tercet.dev/tercet/internal/errs"
+	"tercet.dev/tercet/server/internal/request"
 )
 
 // handler answers a request whose path, host and rights have been checked.
@@ -22,8 +23,8 @@ const (
 func (x *exchange) route() (handler, Access, *errs.Error) {
 	// RawPath is set when the path holds an escape that decoding would hide, %2F above all. Splitting comes
 	// first and decoding second.
-	path, escaped := x.r.URL.Path, false
-	if raw := x.r.URL.RawPath; raw != "" {
+	path, escaped := x.R.URL.Path, false
+	if raw := x.R.URL.RawPath; raw != "" {
 		path, escaped = raw, true
 	}
 	if rest, ok := strings.CutPrefix(path, topicPrefix); ok {
@@ -39,33 +40,33 @@ func (x *exchange) route() (handler, Access, *errs.Error) {
 		return x.routeAdmin(rest, escaped)
 	}
 	if x.s.pages != nil && (path == "/" || strings.HasPrefix(path, pagesPrefix)) {
-		return x.methods(opOther, 0, "GET, HEAD", (*exchange).servePage)
+		return x.methods(request.OpOther, 0, "GET, HEAD", (*exchange).servePage)
 	}
 	switch path {
 	case "/livez":
-		return x.methods(opHealth, 0, "GET, HEAD", (*exchange).livez)
+		return x.methods(request.OpHealth, 0, "GET, HEAD", (*exchange).livez)
 	case "/readyz":
-		return x.methods(opHealth, 0, "GET, HEAD", (*exchange).readyz)
+		return x.methods(request.OpHealth, 0, "GET, HEAD", (*exchange).readyz)
 	case "/healthz":
-		return x.methods(opHealth, 0, "GET, HEAD", (*exchange).healthz)
+		return x.methods(request.OpHealth, 0, "GET, HEAD", (*exchange).healthz)
 	case "/metrics":
-		return x.methods(opOther, Observe, "GET, HEAD", (*exchange).showMetrics)
+		return x.methods(request.OpOther, Observe, "GET, HEAD", (*exchange).showMetrics)
 	case "/metrics/topics":
-		return x.methods(opOther, Observe|someTopics, "GET, HEAD", (*exchange).topicMetrics)
+		return x.methods(request.OpOther, Observe|request.SomeTopics, "GET, HEAD", (*exchange).topicMetrics)
 	case "/":
-		return x.methods(opOther, Observe, "GET, HEAD", (*exchange).statusPage)
+		return x.methods(request.OpOther, Observe, "GET, HEAD", (*exchange).statusPage)
 	}
-	x.op = opOther
+	x.Op = request.OpOther
 	return nil, 0, errs.Of(errs.NotFound)
 }
 
 // methods refuses a method that the path does not take. allow is the value of the Allow header.
-func (x *exchange) methods(o op, access Access, allow string, h handler) (handler, Access, *errs.Error) {
-	x.op = o
-	if m := x.r.Method; m == allow || strings.Contains(allow, ", ") && methodIn(m, allow) {
+func (x *exchange) methods(o request.Op, access Access, allow string, h handler) (handler, Access, *errs.Error) {
+	x.Op = o
+	if m := x.R.Method; m == allow || strings.Contains(allow, ", ") && methodIn(m, allow) {
 		return h, access, nil
 	}
-	x.allow = allow
+	x.Allow = allow
 	return nil, 0, errs.New(errs.MethodNotAllowed, "the path allows only %s", allow)
 }
 
@@ -104,50 +105,50 @@ func segments(path string, escaped bool, out []string) int {
 func (x *exchange) routeTopic(rest string, escaped bool) (handler, Access, *errs.Error) {
 	var seg [6]string
 	n := segments(rest, escaped, seg[:])
-	x.topic = seg[0]
+	x.Topic = seg[0]
 	var h handler
 	var access Access
 	var e *errs.Error
 	switch {
 	case n == 1:
-		h, access, e = x.methods(opSend, Publish, "POST", (*exchange).send)
+		h, access, e = x.methods(request.OpSend, Publish, "POST", (*exchange).send)
 	case n == 2 && seg[1] == "batch":
-		h, access, e = x.methods(opBatch, Publish, "POST", (*exchange).sendBatch)
+		h, access, e = x.methods(request.OpBatch, Publish, "POST", (*exchange).sendBatch)
 	case n >= 3 && seg[1] == "consumer":
-		x.group = seg[2]
+		x.Group = seg[2]
 		switch {
 		case n == 3:
-			h, access, e = x.methods(opReceive, Receive, "POST", (*exchange).receive)
+			h, access, e = x.methods(request.OpReceive, Receive, "POST", (*exchange).receive)
 		case n == 4 && seg[3] == "acknowledge":
-			h, access, e = x.methods(opAcknowledge, Receive, "POST", (*exchange).acknowledgeMany)
+			h, access, e = x.methods(request.OpAcknowledge, Receive, "POST", (*exchange).acknowledgeMany)
 		case n == 4 && seg[3] == "extend":
-			h, access, e = x.methods(opExtend, Receive, "POST", (*exchange).extendMany)
+			h, access, e = x.methods(request.OpExtend, Receive, "POST", (*exchange).extendMany)
 		case n == 5 && seg[3] == "id":
 			x.tail = seg[4]
-			h, access, e = x.methods(opReceiveID, Receive, "POST", (*exchange).receiveID)
+			h, access, e = x.methods(request.OpReceiveID, Receive, "POST", (*exchange).receiveID)
 		case n == 5 && seg[3] == "lease":
 			x.tail = seg[4]
-			if x.r.Method == http.MethodPatch {
-				h, access, e = x.methods(opExtend, Receive, "PATCH", (*exchange).extend)
+			if x.R.Method == http.MethodPatch {
+				h, access, e = x.methods(request.OpExtend, Receive, "PATCH", (*exchange).extend)
 			} else {
-				h, access, e = x.methods(opAcknowledge, Receive, "DELETE, PATCH", (*exchange).acknowledge)
+				h, access, e = x.methods(request.OpAcknowledge, Receive, "DELETE, PATCH", (*exchange).acknowledge)
 			}
 		case n == 6 && seg[3] == "lease" && seg[5] == "visibility":
 			x.tail = seg[4]
-			h, access, e = x.methods(opExtend, Receive, "PATCH", (*exchange).extend)
+			h, access, e = x.methods(request.OpExtend, Receive, "PATCH", (*exchange).extend)
 		}
 	}
 	if e != nil {
 		return nil, 0, e
 	}
 	if h == nil {
-		x.op = opOther
+		x.Op = request.OpOther
 		return nil, 0, errs.Of(errs.NotFound)
 	}
-	if !validName(x.topic) {
+	if !request.ValidName(x.Topic) {
 		return nil, 0, errs.New(errs.InvalidName, "the topic's name is not valid")
 	}
-	if n >= 3 && !validName(x.group) {
+	if n >= 3 && !request.ValidName(x.Group) {
 		return nil, 0, errs.New(errs.InvalidName, "the consumer group's name is not valid")
 	}
 	return h, access, nil

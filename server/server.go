@@ -2,8 +2,6 @@ package server
 
 import (
 	"context"
-	"crypto/rand"
-	"encoding/hex"
 	"errors"
 	"fmt"
 	"net"
@@ -16,8 +14,8 @@ import (
 
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/limits"
-	"tercet.dev/tercet/server/auth"
 	"tercet.dev/tercet/server/internal/httpconn"
+	"tercet.dev/tercet/server/internal/request"
 )
 
 // headerBytesMax bounds a request's head. net/http allows 4 KiB more than it is told.
@@ -30,6 +28,7 @@ const headerBytesMax = 60 << 10
 // node's Leave (nothing depends on it any more, requests are passed on), Linger (clients learn to go elsewhere),
 // Shutdown (no new requests, those in flight finish) with the node's Drain, and the node's Close.
 type Server struct {
+	env          request.Env
 	backend      Backend
 	version      string
 	log          hclog.Logger
@@ -39,7 +38,6 @@ type Server struct {
 	dropped      headerSet
 	tokenWarning func() string
 	hostSeen     atomic.Pointer[string]
-	keyed        atomic.Pointer[keyed]
 	paths        adminPaths
 	pages        http.Handler
 	contact      ContactStore
@@ -56,18 +54,13 @@ type Server struct {
 	virtual      bool
 	busy         []func(context.Context) bool
 	holdChecks   []func(ctx context.Context, topic, group, deployment string) error
-	limits       Limits
-	meters       auth.Meters
-	load         load
-	metrics      *metrics
-	conns        *httpconn.Server
+	// spooled counts the batches that are in temporary files.
+	spooled atomic.Int64
+	metrics *metrics
+	conns   *httpconn.Server
 
-	idPrefix string
-	idNext   atomic.Uint64
-
-	// drained is done once Drain was called; waiting receives end with it.
-	drained context.Context
-	drain   context.CancelCauseFunc
+	// drain ends env.Drained.
+	drain context.CancelCauseFunc
 }
 
 // errDraining is the cause of waits that Drain ends.
@@ -90,6 +83,11 @@ func New(o Options) (*Server, error) {
 		o.Registerer, o.Gatherer = registry, registry
 	}
 	s := &Server{
+		env: request.Env{
+			Backend: o.Backend, Log: o.Logger, Authorizer: o.Authorizer,
+			RequestTimeout: o.Limits.RequestTimeout, TransferGrace: o.Limits.TransferGrace, TransferRate: o.Limits.TransferRate,
+			Load: request.Load{RequestsMax: int64(o.Limits.Requests), WaitsMax: int64(o.Limits.Waits), BytesMax: o.Limits.InflightBytes},
+		},
 		backend:      o.Backend,
 		version:      o.Version,
 		log:          o.Logger,
@@ -105,7 +103,6 @@ func New(o Options) (*Server, error) {
 		leaderless:   new(atomic.Bool),
 		unknown:      unknownHeaders{log: o.Logger},
 		virtual:      o.VirtualClock,
-		limits:       o.Limits,
 	}
 	if s.spool != "" {
 		s.batchBodyMax = s.largeMax
@@ -116,9 +113,6 @@ func New(o Options) (*Server, error) {
 	var err error
 	if s.paths, err = ownPaths(); err != nil {
 		return nil, fmt.Errorf("server: %w", err)
-	}
-	if b, ok := o.Backend.(asker); ok {
-		b.OnAsk(meterSubject, s.meters.Answer)
 	}
 	for _, extension := range o.Extensions {
 		if extension.Pages != nil {
@@ -134,7 +128,7 @@ func New(o Options) (*Server, error) {
 			r := &extension.Routes[i]
 			access := r.Access
 			if r.Scoped {
-				access |= someTopics
+				access |= request.SomeTopics
 			}
 			if err := s.paths.add(r.Method, r.Pattern, access, r.handler()); err != nil {
 				return nil, fmt.Errorf("server: %w", err)
@@ -142,22 +136,19 @@ func New(o Options) (*Server, error) {
 		}
 	}
 	s.openAPI = sync.OnceValues(func() (openAPI, error) { return assembleOpenAPI(o.Extensions) })
-	s.load.init(&s.limits)
 	for _, h := range o.PublicHosts {
 		s.hosts[normalHost(h)] = true
 	}
-	var random [5]byte
-	rand.Read(random[:])
-	s.idPrefix = hex.EncodeToString(random[:]) + "-"
-	s.drained, s.drain = context.WithCancelCause(context.Background())
+	s.env.Drained, s.drain = context.WithCancelCause(context.Background())
+	s.env.Init()
 	s.conns = httpconn.New(httpconn.Config{
 		Handler: s.ServeHTTP, DirectPrefix: topicPrefix, Log: s.log, TLS: o.TLS, H2C: o.H2C,
-		Connections: s.limits.Connections, ConnectionsPerAddr: s.limits.ConnectionsPerAddr, HeaderBytesMax: headerBytesMax,
-		FirstByteTimeout: s.limits.FirstByteTimeout, HeaderTimeout: s.limits.HeaderTimeout, BodyTimeout: s.limits.BodyTimeout, IdleTimeout: s.limits.IdleTimeout,
-		WriteTimeout:   waitMax + s.limits.RequestTimeout + s.limits.BodyTimeout + s.limits.TransferGrace,
+		Connections: o.Limits.Connections, ConnectionsPerAddr: o.Limits.ConnectionsPerAddr, HeaderBytesMax: headerBytesMax,
+		FirstByteTimeout: o.Limits.FirstByteTimeout, HeaderTimeout: o.Limits.HeaderTimeout, BodyTimeout: o.Limits.BodyTimeout, IdleTimeout: o.Limits.IdleTimeout,
+		WriteTimeout:   waitMax + o.Limits.RequestTimeout + o.Limits.BodyTimeout + o.Limits.TransferGrace,
 		HandshakeGrace: handshakeGrace,
-		TooMany:        rawError(errs.Overloaded, "too many connections to this node", "close idle connections, or use other nodes"),
-		PlainHTTP:      rawError(errs.BadRequest, "this port requires TLS", "use https:// in the address"),
+		TooMany:        request.RawError(errs.Overloaded, "too many connections to this node", "close idle connections, or use other nodes"),
+		PlainHTTP:      request.RawError(errs.BadRequest, "this port requires TLS", "use https:// in the address"),
 	})
 	if s.metrics, err = newMetrics(o.Registerer, s); err != nil {
 		return nil, fmt.Errorf("server: %w", err)

@@ -4,6 +4,7 @@ import (
 	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/settings"
+	"tercet.dev/tercet/server/internal/request"
 	"tercet.dev/tercet/server/wire"
 )
 
@@ -24,7 +25,7 @@ func patchSettings[W any](s *Server, table settings.Table, current any, body []b
 	var before, after W
 	table.Copy(&before, current)
 	table.Copy(&after, current)
-	if e := decodeOver(body, &settings.Document{Table: table, Struct: &after, Strict: true}); e != nil {
+	if e := request.Decode(body, &settings.Document{Table: table, Struct: &after, Strict: true}); e != nil {
 		return nil, e
 	}
 	changed := table.Changed(&before, &after)
@@ -33,7 +34,7 @@ func patchSettings[W any](s *Server, table settings.Table, current any, body []b
 			return nil, errs.New(errs.InvalidBody, "%v", err)
 		}
 		if setting.Level > 0 {
-			if e := s.needLevel(setting.Level, setting.Name); e != nil {
+			if e := s.env.NeedLevel(setting.Level, setting.Name); e != nil {
 				return nil, e
 			}
 		}

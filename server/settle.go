@@ -15,6 +15,7 @@ import (
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/limits"
 	"tercet.dev/tercet/raft"
+	"tercet.dev/tercet/server/internal/request"
 	"tercet.dev/tercet/server/wire"
 )
 
@@ -29,8 +30,8 @@ func (x *exchange) acknowledge() {
 		x.fail(e)
 		return
 	}
-	x.w.Header()[wire.HeaderRequestID] = []string{x.requestID()}
-	x.w.WriteHeader(http.StatusNoContent)
+	x.W.Header()[wire.HeaderRequestID] = []string{x.RequestID()}
+	x.W.WriteHeader(http.StatusNoContent)
 }
 
 // extendBodyMax bounds the body of a visibility change.
@@ -38,14 +39,14 @@ const extendBodyMax = 4 << 10
 
 // extend answers PATCH on a lease, with and without /visibility.
 func (x *exchange) extend() {
-	buf := getBuffer(0)
-	defer putBuffer(buf)
+	buf := request.GetBuffer(0)
+	defer request.PutBuffer(buf)
 	var e *errs.Error
-	if buf.b, e = x.readBody(buf.b, extendBodyMax); e != nil {
+	if buf.B, e = x.ReadBody(buf.B, extendBodyMax); e != nil {
 		x.fail(e)
 		return
 	}
-	in, e := parseExtend(buf.b)
+	in, e := parseExtend(buf.B)
 	if e != nil {
 		x.fail(e)
 		return
@@ -67,19 +68,18 @@ func (x *exchange) extend() {
 		x.fail(e)
 		return
 	}
-	h := x.w.Header()
-	h[wire.HeaderRequestID] = []string{x.requestID()}
-	h["Content-Type"] = jsonType
+	h := x.W.Header()
+	h[wire.HeaderRequestID] = []string{x.RequestID()}
+	h["Content-Type"] = request.JSONType
 	if handoff {
 		h[wire.HeaderHandoff] = []string{handoffOutcome(&settle, accepted)}
 	}
-	io.WriteString(x.w, `{"success":true}`)
+	io.WriteString(x.W, `{"success":true}`)
 }
 
 // acknowledgeMany answers POST /api/v3/topic/{topic}/consumer/{group}/acknowledge.
 func (x *exchange) acknowledgeMany() {
-	var in wire.Leases
-	e := x.readJSON(&in)
+	in, e := x.readLeases()
 	if e == nil && (in.VisibilityTimeoutSeconds != nil || in.Release || in.Reason != "") {
 		e = errs.New(errs.InvalidBody, "an acknowledgement takes only receiptHandles")
 	}
@@ -88,6 +88,20 @@ func (x *exchange) acknowledgeMany() {
 		return
 	}
 	x.settleMany(in.ReceiptHandles, engine.Settle{Op: engine.Acknowledge})
+}
+
+// readLeases reads the body of a request that changes several leases.
+func (x *exchange) readLeases() (in wire.Leases, e *errs.Error) {
+	buf := request.GetBuffer(0)
+	defer request.PutBuffer(buf)
+	if buf.B, e = x.ReadBody(buf.B, request.JSONBodyMax); e != nil {
+		return in, e
+	}
+	if handles, plain := plainHandles(string(buf.B)); plain {
+		return wire.Leases{ReceiptHandles: handles}, nil
+	}
+	e = request.DecodeUTF8(buf.B, &in)
+	return in, e
 }
 
 // plainHandles reads the body of an acknowledgement as programs write it, with nothing but the handles: it comes for every
@@ -101,13 +115,13 @@ func plainHandles(body string) (handles []string, ok bool) {
 		return nil, false
 	}
 	handles = strings.Split(body, `","`)
-	return handles, !slices.ContainsFunc(handles, func(h string) bool { return !validName(strings.TrimSuffix(h, wire.HandedOver)) })
+	return handles, !slices.ContainsFunc(handles, func(h string) bool { return !request.ValidName(strings.TrimSuffix(h, wire.HandedOver)) })
 }
 
 // extendMany answers POST /api/v3/topic/{topic}/consumer/{group}/extend.
 func (x *exchange) extendMany() {
-	var in wire.Leases
-	if e := x.readJSON(&in); e != nil {
+	in, e := x.readLeases()
+	if e != nil {
 		x.fail(e)
 		return
 	}
@@ -134,7 +148,7 @@ func (x *exchange) settleMany(handles []string, s engine.Settle) {
 		return
 	}
 	e := x.settleFor(&s)
-	sealer, e2 := x.sealer()
+	sealer, e2 := x.Sealer()
 	if e = cmp.Or(e, e2); e != nil {
 		x.fail(e)
 		return
@@ -157,11 +171,11 @@ func (x *exchange) settleMany(handles []string, s engine.Settle) {
 		}
 	}
 	if len(asked) > 0 {
-		if e = x.holdSlot(); e != nil {
+		if e = x.TakeSlot(); e != nil {
 			x.fail(e)
 			return
 		}
-		reply, e := x.propose(raft.Proposal{Command: s.AppendTo(nil)})
+		reply, e := x.Propose(raft.Proposal{Command: s.AppendTo(nil)})
 		if e == nil && len(reply.Codes) != len(asked) {
 			e = errs.New(errs.Internal, "%d outcomes for %d leases", len(reply.Codes), len(asked))
 		}
@@ -181,13 +195,13 @@ func (x *exchange) settleMany(handles []string, s engine.Settle) {
 		}
 		out.Failed = append(out.Failed, wire.SettleFailure{ReceiptHandle: handles[i], Code: code.String(), Error: errs.Of(code).Text()})
 	}
-	x.answerJSON(out)
+	x.WriteOK(out)
 }
 
 // settleFor names the group in a command, and the deployment that the request is limited to.
 func (x *exchange) settleFor(s *engine.Settle) *errs.Error {
-	s.Topic, s.Group = x.topic, x.group
-	value, present, e := one(x.r.Header, wire.HeaderDeployment)
+	s.Topic, s.Group = x.Topic, x.Group
+	value, present, e := one(x.R.Header, wire.HeaderDeployment)
 	if e == nil && present {
 		s.Deployment, e = deploymentOf(value)
 	}
@@ -199,7 +213,7 @@ func (x *exchange) settle(s engine.Settle) (int64, *errs.Error) {
 	if e := x.settleFor(&s); e != nil {
 		return 0, e
 	}
-	sealer, e := x.sealer()
+	sealer, e := x.Sealer()
 	if e != nil {
 		return 0, e
 	}
@@ -217,16 +231,16 @@ func (x *exchange) settle(s engine.Settle) (int64, *errs.Error) {
 	}
 	receipts := [1]engine.Receipt{receipt}
 	s.Receipts = receipts[:]
-	if e := x.holdSlot(); e != nil {
+	if e := x.TakeSlot(); e != nil {
 		return 0, e
 	}
-	reply, e := x.propose(raft.Proposal{Command: s.AppendTo(make([]byte, 0, len(x.topic)+len(x.group)+len(s.Deployment)+64))})
+	reply, e := x.Propose(raft.Proposal{Command: s.AppendTo(make([]byte, 0, len(x.Topic)+len(x.Group)+len(s.Deployment)+64))})
 	if e != nil {
 		return 0, e
 	}
 	if len(reply.Codes) == 1 && reply.Codes[0] != errs.OK {
 		reply.Code = reply.Codes[0]
-		return 0, x.resultError(&reply.Result)
+		return 0, x.ResultError(&reply.Result)
 	}
 	return reply.Count, nil
 }
@@ -313,5 +327,5 @@ func jsonInteger(s string) (int64, bool) {
 	if len(s) > 1 && strings.HasPrefix(s, "0") {
 		return 0, false
 	}
-	return decimal(s)
+	return request.ParseDecimal(s)
 }

@@ -12,6 +12,7 @@ import (
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/limits"
 	"tercet.dev/tercet/raft"
+	"tercet.dev/tercet/server/internal/request"
 )
 
 // A batch that is larger than what one entry takes is put aside in a file until it is known to be whole, and then stored
@@ -100,55 +101,54 @@ func (s *spool) reader(at extent) io.Reader { return io.NewSectionReader(s.f, at
 
 // sendSpooled goes on with a batch that is not held in memory. begun is what has been read of the body.
 func (x *exchange) sendSpooled(b *batch, begun []byte, boundary string, require raft.Require) {
-	load := &x.s.load
-	if !take(&load.spooled, 1, spoolsMax) {
-		x.s.metrics.refused.bytes.Add(1)
-		x.close = true
+	if !request.TryAdd(&x.s.spooled, 1, spoolsMax) {
+		x.Load.RefusedBytes.Add(1)
+		x.CloseConn = true
 		x.fail(errs.New(errs.Overloaded, "this node is already receiving %d large batches", spoolsMax))
 		return
 	}
-	defer load.spooled.Add(-1)
+	defer x.s.spooled.Add(-1)
 	src, e := x.spool(begun)
 	if e != nil {
-		x.close = true
+		x.CloseConn = true
 		x.fail(e)
 		return
 	}
 	defer src.f.Close()
 	// Storing it takes as many steps as it takes.
-	_ = http.NewResponseController(x.w).SetWriteDeadline(time.Time{})
+	_ = http.NewResponseController(x.W).SetWriteDeadline(time.Time{})
 	if e = b.parse(src, boundary); e == nil {
 		e = x.meter(int(src.length))
 	}
 	if e == nil {
-		e = x.holdSlot()
+		e = x.TakeSlot()
 	}
 	if e == nil {
 		e = x.storeSeveral(b, src, require)
 	}
-	x.writeDeadline(0)
+	x.SetWriteDeadline(0)
 	if e != nil {
 		x.fail(e)
 		return
 	}
-	buf := getBuffer(0)
-	defer putBuffer(buf)
+	buf := request.GetBuffer(0)
+	defer request.PutBuffer(buf)
 	x.answerBatch(b, buf)
 }
 
 // spool reads the body into a file.
 func (x *exchange) spool(begun []byte) (*spool, *errs.Error) {
-	if length := x.r.ContentLength; length > limits.LargeBatchBytesMax {
+	if length := x.R.ContentLength; length > limits.LargeBatchBytesMax {
 		return nil, errs.New(errs.MessageTooLarge, "the body has %d bytes; the limit is %d", length, limits.LargeBatchBytesMax)
 	}
 	st := x.s.backend.Status()
 	for i := range st.Nodes {
 		// Half of what is free stays for the log and the store, which a full disk stops.
-		if n := &st.Nodes[i]; n.ID == st.ID && n.DiskFree > 0 && n.DiskFree/2 < x.s.load.spooled.Load()*limits.LargeBatchBytesMax {
+		if n := &st.Nodes[i]; n.ID == st.ID && n.DiskFree > 0 && n.DiskFree/2 < x.s.spooled.Load()*limits.LargeBatchBytesMax {
 			return nil, errs.New(errs.DiskFull, "this node's disk has no room for another large batch")
 		}
 	}
-	if e := x.holdBytes(spoolMemory); e != nil {
+	if e := x.ReserveBytes(spoolMemory); e != nil {
 		return nil, e
 	}
 	failed := func(err error) *errs.Error {
@@ -175,18 +175,18 @@ func (x *exchange) spool(begun []byte) (*spool, *errs.Error) {
 		if ended {
 			break
 		}
-		got := time.Duration(s.length) * time.Second / time.Duration(x.s.limits.TransferRate)
-		x.readDeadline(x.start.Add(x.s.limits.TransferGrace + got))
-		n, err := x.r.Body.Read(s.window)
+		got := time.Duration(s.length) * time.Second / time.Duration(x.TransferRate)
+		x.SetReadDeadline(x.Start.Add(x.TransferGrace + got))
+		n, err := x.R.Body.Read(s.window)
 		if ended = err == io.EOF; err != nil && !ended {
 			f.Close()
-			return nil, bodyError(err)
+			return nil, request.BodyError(err)
 		}
 		piece = s.window[:n]
 	}
-	if x.r.ContentLength >= 0 && s.length != x.r.ContentLength {
+	if x.R.ContentLength >= 0 && s.length != x.R.ContentLength {
 		f.Close()
-		return nil, bodyError(io.ErrUnexpectedEOF)
+		return nil, request.BodyError(io.ErrUnexpectedEOF)
 	}
 	return s, nil
 }
@@ -275,8 +275,8 @@ func (x *exchange) storeSome(b *batch, src source, at, end int, require raft.Req
 		}
 		b.messages[i].Body = bodies[from:len(bodies):len(bodies)]
 	}
-	publish := engine.Publish{Topic: x.topic, Messages: b.messages[at:end]}
-	reply, e := x.store(publish.AppendTo(make([]byte, 0, len(bodies)+(end-at)*64+len(x.topic)+16)), require)
+	publish := engine.Publish{Topic: x.Topic, Messages: b.messages[at:end]}
+	reply, e := x.store(publish.AppendTo(make([]byte, 0, len(bodies)+(end-at)*64+len(x.Topic)+16)), require)
 	for i := at; i < end; i++ {
 		b.messages[i].Body = nil
 	}

@@ -9,6 +9,7 @@ import (
 
 	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/raft"
+	"tercet.dev/tercet/server/internal/request"
 	"tercet.dev/tercet/server/wire"
 )
 
@@ -51,25 +52,25 @@ func (x *exchange) statusPage() {
 			data.Voters++
 		}
 	}
-	answer, e := x.ask(engine.Query{Kind: engine.QueryTopics, Max: statusTopicsMax})
+	answer, e := x.QueryInSlot(engine.Query{Kind: engine.QueryTopics, Max: statusTopicsMax})
 	if e != nil {
 		data.TopicErr = e.Text()
 	}
 	data.Topics, data.More = answer.Topics, answer.More
 	var page bytes.Buffer
 	if err := statusTemplate.Execute(&page, data); err != nil {
-		x.s.log.Error("the status page could not be rendered", "error", err)
+		x.Log.Error("the status page could not be rendered", "error", err)
 	}
-	h := x.w.Header()
+	h := x.W.Header()
 	h["Content-Type"] = []string{"text/html; charset=utf-8"}
 	h["Content-Security-Policy"] = []string{statusPolicy}
-	h["X-Content-Type-Options"] = noSniff
+	h["X-Content-Type-Options"] = request.NoSniff
 	h["X-Frame-Options"] = []string{"DENY"}
 	h["Referrer-Policy"] = []string{"no-referrer"}
-	h["Cache-Control"] = noStore
-	h[wire.HeaderRequestID] = []string{x.requestID()}
-	x.w.WriteHeader(http.StatusOK)
-	if x.r.Method != http.MethodHead {
-		x.w.Write(page.Bytes())
+	h["Cache-Control"] = request.NoStore
+	h[wire.HeaderRequestID] = []string{x.RequestID()}
+	x.W.WriteHeader(http.StatusOK)
+	if x.R.Method != http.MethodHead {
+		x.W.Write(page.Bytes())
 	}
 }

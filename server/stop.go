@@ -13,7 +13,7 @@ const handshakeGrace = 50 * time.Millisecond
 func (s *Server) Drain() { s.drain(errDraining) }
 
 // Draining reports whether Drain was called.
-func (s *Server) Draining() bool { return s.drained.Err() != nil }
+func (s *Server) Draining() bool { return s.env.Draining() }
 
 // Linger goes on serving while a connection is open, until ctx ends at the latest. It implies Drain, so a client that
 // uses its connection at all learns that it is to open another one, elsewhere if it can. Closing an idle connection

@@ -5,6 +5,8 @@ import (
 	"net/http"
 	"net/textproto"
 	"strings"
+
+	"tercet.dev/tercet/server/internal/request"
 )
 
 // transportHeaders describe the connection, the client or the request rather than the message.
@@ -80,7 +82,7 @@ func (s headerSet) has(name string) bool {
 // CheckDropHeaders validates a value for Options.DropHeaders.
 func CheckDropHeaders(patterns []string) error {
 	for _, pattern := range patterns {
-		if !validToken(pattern) || strings.Contains(strings.TrimSuffix(pattern, "*"), "*") {
+		if !request.ValidToken(pattern) || strings.Contains(strings.TrimSuffix(pattern, "*"), "*") {
 			return fmt.Errorf("%q: want a header name, or a prefix followed by one *", pattern)
 		}
 	}

@@ -5,6 +5,7 @@ import (
 	"io"
 	"net/http"
 
+	"tercet.dev/tercet/server/internal/request"
 	"tercet.dev/tercet/server/wire"
 )
 
@@ -16,17 +17,17 @@ type Stream func(ctx context.Context, w io.Writer) error
 func (x *exchange) respondStream(ctx context.Context, status int, stream Stream) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	defer context.AfterFunc(x.s.drained, cancel)()
-	h := x.w.Header()
+	defer context.AfterFunc(x.Drained, cancel)()
+	h := x.W.Header()
 	h.Set("Content-Type", "application/octet-stream")
 	h.Set("X-Accel-Buffering", "no") // nginx would spool the response to its own disk
-	h["Cache-Control"] = noStore
-	h["X-Content-Type-Options"] = noSniff
-	h[wire.HeaderRequestID] = []string{x.requestID()}
-	x.w.WriteHeader(status)
+	h["Cache-Control"] = request.NoStore
+	h["X-Content-Type-Options"] = request.NoSniff
+	h[wire.HeaderRequestID] = []string{x.RequestID()}
+	x.W.WriteHeader(status)
 	if err := stream(ctx, streamWriter{x}); err != nil {
-		x.s.log.Warn("response aborted", "path", x.path.pattern, "request_id", x.requestID(), "error", err)
-		x.aborted = true
+		x.Log.Warn("response aborted", "path", x.Pattern, "request_id", x.RequestID(), "error", err)
+		x.Aborted = true
 	}
 }
 
@@ -38,10 +39,10 @@ const streamWriteMin = 1 << 20
 type streamWriter struct{ x *exchange }
 
 func (w streamWriter) Write(p []byte) (int, error) {
-	w.x.writeDeadline(int64(max(len(p), streamWriteMin)))
-	n, err := w.x.w.Write(p)
+	w.x.SetWriteDeadline(int64(max(len(p), streamWriteMin)))
+	n, err := w.x.W.Write(p)
 	if err != nil {
 		return n, err
 	}
-	return n, http.NewResponseController(w.x.w).Flush()
+	return n, http.NewResponseController(w.x.W).Flush()
 }

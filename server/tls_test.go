@@ -74,8 +74,8 @@ func TestHTTP2(t *testing.T) {
 	s, base := start(t, Options{Backend: newNode(t), TLS: &tls.Config{Certificates: []tls.Certificate{certificate}, NextProtos: []string{"h2", "http/1.1"}}})
 	servertest.HTTP2(t, servertest.Target{URL: strings.Replace(base, "http:", "https:", 1), TLS: &tls.Config{RootCAs: roots}})
 	waitFor(t, func() bool {
-		l := &s.load
-		return l.requests.Load() == 0 && l.waits.Load() == 0 && l.bytes.Load() == 0 && s.conns.Open() == 0
+		l := &s.env.Load
+		return l.Requests.Load() == 0 && l.Waits.Load() == 0 && l.Bytes.Load() == 0 && s.conns.Open() == 0
 	})
 }
 

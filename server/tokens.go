@@ -45,7 +45,7 @@ const (
 
 // listTokens answers GET /v1/tokens.
 func (x *exchange) listTokens() {
-	ctx, cancel := x.commandContext()
+	ctx, cancel := x.CommandContext()
 	defer cancel()
 	stored, e := x.storedTokens(ctx)
 	if e != nil {
@@ -60,13 +60,13 @@ func (x *exchange) listTokens() {
 	for i := range configured {
 		out.Tokens = append(out.Tokens, tokenOf(&configured[i], tokenOfConfiguration))
 	}
-	x.answerJSON(out)
+	x.WriteOK(out)
 }
 
 // createToken answers POST /v1/tokens.
 func (x *exchange) createToken() {
 	var in wire.NewToken
-	if e := x.readJSON(&in); e != nil {
+	if e := x.ReadJSON(&in); e != nil {
 		x.fail(e)
 		return
 	}
@@ -93,7 +93,7 @@ func (x *exchange) createToken() {
 		x.fail(e)
 		return
 	}
-	ctx, cancel := x.commandContext()
+	ctx, cancel := x.CommandContext()
 	defer cancel()
 	if !x.s.authorizer.Required() && (!t.Everything(Admin) || !t.Expires.IsZero()) {
 		e := errs.New(errs.Precondition, "the first token must be a non-expiring admin token for all topics, because it turns authentication on")
@@ -119,7 +119,7 @@ func (x *exchange) createToken() {
 	if x.s.tokenWarning != nil {
 		out.Warning = x.s.tokenWarning()
 	}
-	x.answerStatus(http.StatusCreated, out)
+	x.WriteJSON(http.StatusCreated, out)
 }
 
 // monitorLevel is the feature level from which every node knows the scopes monitor and region.
@@ -153,15 +153,15 @@ func (x *exchange) commandReply(ctx context.Context, c engine.Command) (raft.Rep
 		return reply, errs.From(err)
 	}
 	if reply.Code != errs.OK {
-		return reply, x.resultError(&reply.Result)
+		return reply, x.ResultError(&reply.Result)
 	}
 	return reply, nil
 }
 
 // revokeToken answers DELETE /v1/tokens/{name}.
 func (x *exchange) revokeToken() {
-	name := x.param("name")
-	ctx, cancel := x.commandContext()
+	name := x.Param("name")
+	ctx, cancel := x.CommandContext()
 	defer cancel()
 	stored, e := x.storedTokens(ctx)
 	if e != nil {
@@ -174,7 +174,7 @@ func (x *exchange) revokeToken() {
 	// One that expires leaves nobody when it has.
 	administers := func(t auth.Token) bool { return t.Everything(Admin) && t.Expires.IsZero() }
 	administered := others || slices.ContainsFunc(left, administers) || slices.ContainsFunc(configured, administers)
-	open := x.r.URL.Query().Get("open")
+	open := x.R.URL.Query().Get("open")
 	switch {
 	case !found:
 		e = errs.New(errs.NotFound, "the cluster has no token of that name")
@@ -195,5 +195,5 @@ func (x *exchange) revokeToken() {
 		x.fail(e)
 		return
 	}
-	x.noContent()
+	x.WriteNoContent()
 }

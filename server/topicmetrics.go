@@ -19,13 +19,13 @@ const (
 // topicMetrics answers /metrics/topics?match=PATTERN: series per topic and group, which /metrics never has. The
 // pattern is a name, or a prefix followed by an asterisk.
 func (x *exchange) topicMetrics() {
-	pattern := x.r.URL.Query().Get("match")
+	pattern := x.R.URL.Query().Get("match")
 	if pattern == "" {
 		x.fail(errs.New(errs.BadRequest, "match is required: ?match=orders or ?match=order-*"))
 		return
 	}
 	prefix, wild := strings.CutSuffix(pattern, "*")
-	ctx, cancel := x.commandContext()
+	ctx, cancel := x.CommandContext()
 	defer cancel()
 	q := engine.Query{Kind: engine.QueryTopic, Topic: pattern, Max: 1}
 	if wild {
@@ -43,7 +43,7 @@ func (x *exchange) topicMetrics() {
 		c.cut = last < prefix || strings.HasPrefix(last, prefix)
 	}
 	for _, t := range answer.Topics {
-		if wild && !strings.HasPrefix(t.Name, prefix) || !wild && t.Name != pattern || !x.principal.Allows(Observe, t.Name) {
+		if wild && !strings.HasPrefix(t.Name, prefix) || !wild && t.Name != pattern || !x.Principal.Allows(Observe, t.Name) {
 			continue
 		}
 		c.topics = append(c.topics, t)
@@ -66,7 +66,7 @@ func (x *exchange) topicMetrics() {
 		x.fail(errs.Of(errs.Internal).With(err))
 		return
 	}
-	promhttp.HandlerFor(registry, promhttp.HandlerOpts{}).ServeHTTP(x.w, x.r)
+	promhttp.HandlerFor(registry, promhttp.HandlerOpts{}).ServeHTTP(x.W, x.R)
 }
 
 // before returns a name behind which every name with the prefix comes, and few others.

@@ -5,22 +5,9 @@ import (
 
 	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/internal/errs"
+	"tercet.dev/tercet/server/internal/request"
 	"tercet.dev/tercet/server/wire"
 )
-
-// ask reads the engine's state.
-func (x *exchange) ask(q engine.Query) (engine.Answer, *errs.Error) {
-	if e := x.holdSlot(); e != nil {
-		return engine.Answer{}, e
-	}
-	ctx, cancel := x.commandContext()
-	defer cancel()
-	answer, err := x.readState(ctx, q)
-	if err != nil {
-		return answer, errs.From(err)
-	}
-	return answer, nil
-}
 
 // listTopics answers GET /v1/topics?after=&limit=.
 func (x *exchange) listTopics() {
@@ -31,14 +18,14 @@ func (x *exchange) listTopics() {
 	}
 	var topics []engine.TopicInfo
 	for after, most := q.Get("after"), limit; ; most = pageMax { // a token may see few of very many
-		answer, e := x.ask(engine.Query{Kind: engine.QueryTopics, After: after, Max: most})
+		answer, e := x.QueryInSlot(engine.Query{Kind: engine.QueryTopics, After: after, Max: most})
 		if e != nil {
 			x.fail(e)
 			return
 		}
 		for i := range answer.Topics {
 			after = answer.Topics[i].Name
-			if !x.principal.Allows(Observe, after) {
+			if !x.Principal.Allows(Observe, after) {
 				continue
 			}
 			if topics = append(topics, answer.Topics[i]); len(topics) == limit {
@@ -46,12 +33,12 @@ func (x *exchange) listTopics() {
 				if answer.More || i+1 < len(answer.Topics) {
 					out.Next = nextAfter(after) // a name that may be seen
 				}
-				x.answerJSON(out)
+				x.WriteOK(out)
 				return
 			}
 		}
 		if !answer.More {
-			x.answerJSON(wire.Topics{Topics: describeTopics(x.s.backend, topics...)})
+			x.WriteOK(wire.Topics{Topics: describeTopics(x.s.backend, topics...)})
 			return
 		}
 	}
@@ -59,7 +46,7 @@ func (x *exchange) listTopics() {
 
 // showTopic answers GET /v1/topics/{topic}.
 func (x *exchange) showTopic() {
-	answer, e := x.ask(engine.Query{Kind: engine.QueryTopic, Topic: x.topic, Max: 1})
+	answer, e := x.QueryInSlot(engine.Query{Kind: engine.QueryTopic, Topic: x.Topic, Max: 1})
 	if e == nil && len(answer.Topics) == 0 {
 		e = errs.Of(errs.TopicNotFound)
 	}
@@ -67,7 +54,7 @@ func (x *exchange) showTopic() {
 		x.fail(e)
 		return
 	}
-	x.answerJSON(describeTopics(x.s.backend, answer.Topics[0])[0])
+	x.WriteOK(describeTopics(x.s.backend, answer.Topics[0])[0])
 }
 
 // listGroups answers GET /v1/topics/{topic}/groups?after=&limit=.
@@ -77,7 +64,7 @@ func (x *exchange) listGroups() {
 		x.fail(e)
 		return
 	}
-	answer, e := x.ask(engine.Query{Kind: engine.QueryGroups, Topic: x.topic, After: q.Get("after"), Max: limit})
+	answer, e := x.QueryInSlot(engine.Query{Kind: engine.QueryGroups, Topic: x.Topic, After: q.Get("after"), Max: limit})
 	if e != nil {
 		x.fail(e)
 		return
@@ -89,13 +76,13 @@ func (x *exchange) listGroups() {
 	if n := len(out.Groups); answer.More && n > 0 {
 		out.Next = nextAfter(out.Groups[n-1].Name)
 	}
-	x.answerJSON(out)
+	x.WriteOK(out)
 }
 
 // showGroup answers GET /v1/topics/{topic}/groups/{group}. The first look at a group takes a moment, for its rates.
 func (x *exchange) showGroup() {
 	x.manage(func(ctx context.Context) (any, *errs.Error) {
-		if x.r.URL.Query().Get("rates") == "false" {
+		if x.R.URL.Query().Get("rates") == "false" {
 			return x.answerGroup(ctx)
 		}
 		g, rates, e := x.groupRates(ctx)
@@ -126,7 +113,7 @@ func describeTopics(b Backend, topics ...engine.TopicInfo) []wire.Topic {
 func topicOf(t *engine.TopicInfo) wire.Topic {
 	return wire.Topic{
 		Name: t.Name, FirstOffset: t.First, NextOffset: t.Next, Stored: t.Next - t.First - t.Dead, Published: t.Published, PublishedBytes: t.Bytes,
-		Groups: t.Groups, Delayed: t.Delayed, OldestAt: timeText(t.OldestAt), Settings: topicSettingsOf(&t.Settings),
+		Groups: t.Groups, Delayed: t.Delayed, OldestAt: request.FormatTime(t.OldestAt), Settings: topicSettingsOf(&t.Settings),
 	}
 }
 
@@ -134,8 +121,8 @@ func groupOf(g *engine.GroupInfo) wire.Group {
 	out := wire.Group{
 		Topic: g.Topic, Name: g.Name, NextOffset: g.Offset, Depth: g.Ready + uint64(g.Unsettled), Ready: g.Ready, Inflight: g.Inflight,
 		Returned: g.Unsettled - g.Inflight, Parked: g.Parked, Delivered: g.Delivered, Redelivered: g.Redelivered, Acknowledged: g.Acknowledged,
-		OldestAt: timeText(g.OldestAt), Settings: groupSettingsOf(&g.Settings),
-		Lost: g.Lost.Total(), LastLostAt: timeText(g.LostAt),
+		OldestAt: request.FormatTime(g.OldestAt), Settings: groupSettingsOf(&g.Settings),
+		Lost: g.Lost.Total(), LastLostAt: request.FormatTime(g.LostAt),
 	}
 	for why, n := range g.Lost.All() {
 		if n == 0 {

@@ -1,4 +1,4 @@
-package server
+package request
 
 import (
 	"compress/gzip"
@@ -14,11 +14,11 @@ import (
 // gzipMemory is about what a gzip.Reader allocates.
 const gzipMemory = 48 << 10
 
-// decodeBody undoes the Content-Encoding of a body that the server parses. Size limits then apply to the decoded bytes. The
+// DecodeBody undoes the Content-Encoding of a body that the server parses. Size limits then apply to the decoded bytes. The
 // body of a send is never decoded: it is the message.
-func (x *exchange) decodeBody() *errs.Error {
-	values := x.r.Header["Content-Encoding"]
-	if len(values) == 0 || x.r.ContentLength == 0 {
+func (x *Context) DecodeBody() *errs.Error {
+	values := x.R.Header["Content-Encoding"]
+	if len(values) == 0 || x.R.ContentLength == 0 {
 		return nil
 	}
 	switch encoding := strings.ToLower(strings.Join(values, ", ")); encoding {
@@ -28,12 +28,12 @@ func (x *exchange) decodeBody() *errs.Error {
 	default:
 		return errs.New(errs.InvalidHeader, "Content-Encoding %.40q is not supported: use gzip or none", encoding)
 	}
-	if e := x.holdBytes(gzipMemory); e != nil {
+	if e := x.ReserveBytes(gzipMemory); e != nil {
 		return e
 	}
-	r := *x.r // the direct loop reuses the original
-	r.Body, r.ContentLength = &gzipBody{raw: rawBody{r: http.MaxBytesReader(nil, x.r.Body, limits.LargeBatchBytesMax)}}, -1
-	x.r = &r
+	r := *x.R // the direct loop reuses the original
+	r.Body, r.ContentLength = &gzipBody{raw: rawBody{r: http.MaxBytesReader(nil, x.R.Body, limits.LargeBatchBytesMax)}}, -1
+	x.R = &r
 	return nil
 }
 

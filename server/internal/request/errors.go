@@ -1,4 +1,4 @@
-package server
+package request
 
 import (
 	"context"
@@ -20,12 +20,12 @@ import (
 // are over in about that long, and Retry-After has no finer unit.
 const retryAfterDefault = time.Second
 
-// status returns the HTTP status an error travels under.
+// Status returns the HTTP status an error travels under.
 //
 // For a publish, decision 27 holds: whatever was refused before it was proposed is 429, whatever has an unknown
-// outcome is 500, or 504 when it was our own deadline that passed. 502 and 503 never appear, since the public
+// Outcome is 500, or 504 when it was our own deadline that passed. 502 and 503 never appear, since the public
 // client reads them as something else.
-func status(e *errs.Error, publish bool) int {
+func Status(e *errs.Error, publish bool) int {
 	info := e.Code.Info()
 	if info.Outcome == errs.Unknown {
 		if errors.Is(e.Cause, context.DeadlineExceeded) {
@@ -39,28 +39,27 @@ func status(e *errs.Error, publish bool) int {
 	return info.Status
 }
 
-// fail answers with an error. It may be called once, before anything else was written.
-func (x *exchange) fail(e *errs.Error) {
-	e = x.regional.outcome(e)
+// Fail answers with an error. It may be called once, before anything else was written.
+func (x *Context) Fail(e *errs.Error) {
 	if e.Outcome() == errs.None {
 		x.unmeter()
 	}
-	st := status(e, x.op.publishes())
-	x.outcome = outcomeOf(e, st)
-	if x.outcome == outcomeUnknown && x.r.Context().Err() == nil {
-		x.s.log.Warn("request ended with an unknown outcome", "op", x.op.String(), "code", e.Code.String(),
-			"request_id", x.requestID(), "error", e.Error())
+	st := Status(e, x.Op.Publishes())
+	x.Outcome = outcomeOf(e, st)
+	if x.Outcome == OutcomeUnknown && x.R.Context().Err() == nil {
+		x.Log.Warn("request ended with an unknown outcome", "op", x.Op.String(), "code", e.Code.String(),
+			"request_id", x.RequestID(), "error", e.Error())
 	}
-	h := x.w.Header()
+	h := x.W.Header()
 	clear(h) // what a success would have said
-	h["Content-Type"] = jsonType
-	h["Cache-Control"] = noStore
-	h["X-Content-Type-Options"] = noSniff
+	h["Content-Type"] = JSONType
+	h["Cache-Control"] = NoStore
+	h["X-Content-Type-Options"] = NoSniff
 	if s := e.Code.Info().Status; e.RetryAfter > 0 || st == http.StatusTooManyRequests || s == http.StatusServiceUnavailable {
 		h["Retry-After"] = []string{strconv.FormatInt(retrySeconds(e.RetryAfter), 10)}
 	}
 	if e.Code == errs.MethodNotAllowed {
-		h["Allow"] = []string{x.allow}
+		h["Allow"] = []string{x.Allow}
 	}
 	if n, ok := e.Fields["coalescedCount"].(int64); ok {
 		h[wire.HeaderErrorCode], h[wire.HeaderCoalesced] = []string{e.Code.String()}, []string{strconv.FormatInt(n, 10)}
@@ -68,18 +67,18 @@ func (x *exchange) fail(e *errs.Error) {
 	if e.Code == errs.Unauthorized {
 		h["Www-Authenticate"] = []string{"Bearer"}
 	}
-	if x.close || st == http.StatusRequestTimeout || st == http.StatusRequestEntityTooLarge {
-		h["Connection"] = connectionClose
+	if x.CloseConn || st == http.StatusRequestTimeout || st == http.StatusRequestEntityTooLarge {
+		h["Connection"] = ConnectionClose
 	}
-	id := x.requestID()
+	id := x.RequestID()
 	h[wire.HeaderRequestID] = []string{id}
-	buf := getBuffer(512)
-	defer putBuffer(buf)
-	buf.b = appendError(buf.b, e, id)
-	h["Content-Length"] = []string{strconv.Itoa(len(buf.b))}
-	x.w.WriteHeader(st)
-	if x.r.Method != http.MethodHead {
-		x.w.Write(buf.b)
+	buf := GetBuffer(512)
+	defer PutBuffer(buf)
+	buf.B = appendError(buf.B, e, id)
+	h["Content-Length"] = []string{strconv.Itoa(len(buf.B))}
+	x.W.WriteHeader(st)
+	if x.R.Method != http.MethodHead {
+		x.W.Write(buf.B)
 	}
 }
 
@@ -99,15 +98,15 @@ func appendError(b []byte, e *errs.Error, requestID string) []byte {
 		hint = info.Hint
 	}
 	b = append(b, `{"error":`...)
-	b = appendJSON(b, e.Text())
+	b = AppendJSON(b, e.Text())
 	b = append(b, `,"code":"`...)
 	b = append(b, info.Name...)
 	b = append(b, `","outcome":"`...)
 	b = append(b, info.Outcome...)
 	b = append(b, `","hint":`...)
-	b = appendJSON(b, hint)
+	b = AppendJSON(b, hint)
 	b = append(b, `,"requestId":`...)
-	b = appendJSON(b, requestID)
+	b = AppendJSON(b, requestID)
 	if len(e.Fields) > 0 {
 		names := make([]string, 0, len(e.Fields))
 		for name := range e.Fields {
@@ -120,7 +119,7 @@ func appendError(b []byte, e *errs.Error, requestID string) []byte {
 				continue
 			}
 			b = append(b, ',')
-			b = appendJSON(b, name)
+			b = AppendJSON(b, name)
 			b = append(b, ':')
 			b = append(b, value...)
 		}
@@ -128,9 +127,9 @@ func appendError(b []byte, e *errs.Error, requestID string) []byte {
 	return append(b, '}', '\n')
 }
 
-// appendJSON appends s as a JSON string. Invalid UTF-8 becomes U+FFFD; <, > and & stay as they are, since the
+// AppendJSON appends s as a JSON string. Invalid UTF-8 becomes U+FFFD; <, > and & stay as they are, since the
 // answers are never read as HTML.
-func appendJSON(b []byte, s string) []byte {
+func AppendJSON(b []byte, s string) []byte {
 	const hex = "0123456789abcdef"
 	b = append(b, '"')
 	for i := 0; i < len(s); {
@@ -164,8 +163,8 @@ func appendJSON(b []byte, s string) []byte {
 	return append(b, '"')
 }
 
-// rawError is a complete HTTP/1.1 error response, for a connection that is closed before a request is read.
-func rawError(code errs.Code, message, hint string) []byte {
+// RawError is a complete HTTP/1.1 error response, for a connection that is closed before a request is read.
+func RawError(code errs.Code, message, hint string) []byte {
 	body := appendError(nil, &errs.Error{Code: code, Message: message, Hint: hint}, "")
 	st, retry := code.Info().Status, ""
 	if st == http.StatusTooManyRequests {

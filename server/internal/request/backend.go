@@ -1,0 +1,160 @@
+package request
+
+import (
+	"bytes"
+	"context"
+	"net/http"
+
+	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/internal/errs"
+	"tercet.dev/tercet/raft"
+	"tercet.dev/tercet/server/wire"
+)
+
+// Backend is the part of server.Backend that both APIs use.
+type Backend interface {
+	Propose(ctx context.Context, p raft.Proposal) (raft.Reply, error)
+	Query(ctx context.Context, q engine.Query) (engine.Answer, error)
+	Secret() []byte
+}
+
+// asker is a Backend of several nodes, the servers of which ask the one of the node that leads.
+type asker interface {
+	OnAsk(subject string, answer func(question []byte) ([]byte, error))
+	AskLeader(ctx context.Context, subject string, question []byte) ([]byte, error)
+}
+
+// StaleReader is a Backend that can read its own state without asking the leader.
+type StaleReader interface {
+	StaleQuery(q engine.Query) (engine.Answer, error)
+}
+
+// Leveled is a Backend that has a feature level: a cluster, and not the gateway.
+type Leveled interface{ FeatureLevel() uint32 }
+
+var (
+	_ asker       = (*raft.Node)(nil)
+	_ StaleReader = (*raft.Node)(nil)
+	_ Leveled     = (*raft.Node)(nil)
+)
+
+// NeedKeys returns an error unless the backend supports message keys.
+func (env *Env) NeedKeys(what string) *errs.Error { return env.NeedLevel(engine.KeyLevel, what) }
+
+// NeedLevel returns an error unless the backend has reached a feature level. what names the feature that needs it.
+func (env *Env) NeedLevel(need uint32, what string) *errs.Error {
+	b, ok := env.Backend.(Leveled)
+	if !ok {
+		e := errs.New(errs.Unsupported, "the gateway does not support %s", what)
+		e.Hint = "omit it, or use a Tercet cluster"
+		return e
+	}
+	switch level := b.FeatureLevel(); {
+	case level == 0:
+		return errs.New(errs.NoLeader, "this node has not joined its cluster yet")
+	case level < need:
+		return errs.New(errs.Unsupported, "%s needs feature level %d, and the cluster is at %d: upgrade all nodes, then run tercet cluster finalize", what, need, level)
+	}
+	return nil
+}
+
+// Propose has a command carried out within the request's time. A refusal by the engine is returned as an error.
+func (x *Context) Propose(p raft.Proposal) (raft.Reply, *errs.Error) {
+	p.Timeout = x.RequestTimeout
+	reply, err := x.Backend.Propose(x.R.Context(), p)
+	if err != nil {
+		return reply, errs.From(err)
+	}
+	if reply.Code != errs.OK {
+		return reply, x.ResultError(&reply.Result)
+	}
+	return reply, nil
+}
+
+// ResultError is the error of a result that refuses.
+func (x *Context) ResultError(r *engine.Result) *errs.Error {
+	e := errs.Of(r.Code)
+	e.RetryAfter = r.RetryAfter
+	switch r.Code {
+	case errs.ConcurrencyLimit, errs.UnsettledLimit:
+		e.Fields = map[string]any{"currentInflight": r.Inflight}
+		if r.Count > 0 {
+			e.Fields["maxConcurrency"] = r.Count
+		}
+	case errs.Duplicate:
+		if sealer, e2 := x.Sealer(); e2 == nil {
+			e.Fields = map[string]any{"originalMessageId": sealer.MessageID(r.Original)}
+		}
+	case errs.CoalescedPending:
+		e.Fields = map[string]any{"coalescedCount": r.Count}
+	case errs.ExtendPastExpiry:
+		e.Fields = map[string]any{"messageExpiresAt": string(wire.AppendTime(nil, r.ExpiresAt))}
+	}
+	return e
+}
+
+// Query reads the engine's state. A GET with ?stale=true reads this node's copy, which needs no quorum and may lack recent changes.
+func (x *Context) Query(ctx context.Context, q engine.Query) (answer engine.Answer, e *errs.Error) {
+	var err error
+	if b, ok := x.Backend.(StaleReader); ok && x.R.Method == http.MethodGet && x.R.URL.Query().Get("stale") == "true" {
+		answer, err = b.StaleQuery(q)
+	} else {
+		answer, err = x.Backend.Query(ctx, q)
+	}
+	if err != nil {
+		e = errs.From(err)
+	}
+	return answer, e
+}
+
+// QueryInSlot takes a command slot and runs Query under the request timeout.
+func (x *Context) QueryInSlot(q engine.Query) (engine.Answer, *errs.Error) {
+	if e := x.TakeSlot(); e != nil {
+		return engine.Answer{}, e
+	}
+	ctx, cancel := x.CommandContext()
+	defer cancel()
+	return x.Query(ctx, q)
+}
+
+// QueryTopic reads the topic that the path names.
+func (x *Context) QueryTopic(ctx context.Context) (*engine.TopicInfo, *errs.Error) {
+	answer, e := x.Query(ctx, engine.Query{Kind: engine.QueryTopic, Topic: x.Topic, Max: 1})
+	if e == nil && len(answer.Topics) == 0 {
+		e = errs.Of(errs.TopicNotFound)
+	}
+	if e != nil {
+		return nil, e
+	}
+	return &answer.Topics[0], nil
+}
+
+// Sealer returns what turns message IDs and receipts into text. It changes only when a node first learns the
+// secret.
+func (x *Context) Sealer() (*engine.Sealer, *errs.Error) {
+	secret := x.Backend.Secret()
+	if k := x.keyed.Load(); k != nil && bytes.Equal(k.secret, secret) {
+		return k.sealer, nil
+	}
+	if len(secret) == 0 {
+		return nil, errs.New(errs.NoLeader, "this node has not joined its cluster yet")
+	}
+	k := &keyed{secret: bytes.Clone(secret), sealer: engine.NewSealer(secret)}
+	x.keyed.Store(k)
+	return k.sealer, nil
+}
+
+// CheckJoined refuses what its answer could not name. A node that has met its cluster knows it from then on.
+func (x *Context) CheckJoined() *errs.Error {
+	if x.keyed.Load() != nil {
+		return nil
+	}
+	_, e := x.Sealer()
+	return e
+}
+
+// keyed is a Sealer and the secret it was made with.
+type keyed struct {
+	secret []byte
+	sealer *engine.Sealer
+}

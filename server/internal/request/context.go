@@ -1,0 +1,146 @@
+// Package request holds what the queue protocol (package server) and the administration API (package admin) share: the state of
+// one HTTP request, authorization, admission control, reading the body, calling the backend, and writing JSON and errors.
+//
+// Two rules hold for every handler. It takes a command slot only after the body has arrived, so that a slow client cannot hold one.
+// And it calls Fail at most once, before it has written anything else.
+package request
+
+import (
+	"context"
+	"crypto/rand"
+	"encoding/hex"
+	"net/http"
+	"slices"
+	"strconv"
+	"sync/atomic"
+	"time"
+
+	"github.com/hashicorp/go-hclog"
+
+	"tercet.dev/tercet/server/auth"
+	"tercet.dev/tercet/server/wire"
+)
+
+// Env is the state that all requests of one server share. Set the exported fields, then call Init.
+type Env struct {
+	Backend Backend
+	Log     hclog.Logger
+	// Authorizer is nil if every request is allowed.
+	Authorizer Authorizer
+	// RequestTimeout, TransferGrace and TransferRate are those of server.Limits.
+	RequestTimeout, TransferGrace time.Duration
+	TransferRate                  int64
+	Load                          Load
+	// Drained ends when the server begins to drain.
+	Drained context.Context
+
+	meters   auth.Meters
+	keyed    atomic.Pointer[keyed]
+	idPrefix string
+	idNext   atomic.Uint64
+}
+
+// Authorizer is the part of server.Authorizer that requests use.
+type Authorizer interface {
+	Authenticate(r *http.Request) (*auth.Principal, error)
+	Required() bool
+}
+
+// Init picks the prefix of request IDs, and registers the handler with which the leader counts token usage.
+func (env *Env) Init() {
+	var random [5]byte
+	rand.Read(random[:])
+	env.idPrefix = hex.EncodeToString(random[:]) + "-"
+	if b, ok := env.Backend.(asker); ok {
+		b.OnAsk(meterSubject, env.meters.Answer)
+	}
+}
+
+// Draining reports whether the server has begun to drain.
+func (env *Env) Draining() bool { return env.Drained.Err() != nil }
+
+// SegmentsMax bounds the segments of a path after its prefix, such as /v1/.
+const SegmentsMax = 7
+
+// Context is the state of one request. It is reused once the handler has returned.
+type Context struct {
+	*Env
+	W     http.ResponseWriter
+	R     *http.Request
+	Start time.Time
+
+	Op      Op
+	Outcome Outcome
+	// LongPoll is set for a receive that may wait for messages. It takes a different kind of slot, and its duration is not measured.
+	LongPoll bool
+	// CloseConn closes the connection after the response.
+	CloseConn bool
+	// Aborted breaks the connection, so that the client cannot mistake a partial response for a complete one.
+	Aborted bool
+	// Allow is the Allow header of a 405 response.
+	Allow string
+
+	// Pattern is the route that matched, and Template its segments after the prefix. Segments are those of the request, decoded.
+	Pattern  string
+	Template []string
+	Segments [SegmentsMax]string
+	// Topic and Group are the validated values of {topic} and {group}.
+	Topic, Group string
+
+	// Principal is the authenticated client. Nil may do everything.
+	Principal *auth.Principal
+
+	id string
+	// metered is the usage that a publish was charged, for a refund if it fails.
+	metered auth.Use
+	// bytes is this request's share of Load.Bytes, and slot is set while it holds a command slot.
+	bytes int64
+	slot  bool
+}
+
+// Param returns the decoded value of a variable of the pattern, or "" if the pattern has no such variable.
+func (x *Context) Param(name string) string {
+	if i := slices.Index(x.Template, "{"+name+"}"); i >= 0 {
+		return x.Segments[i]
+	}
+	return ""
+}
+
+// RequestID returns the id by which the log and the client know this request: the client's own X-Request-Id when it
+// is short and plain, else one of ours.
+func (x *Context) RequestID() string {
+	if x.id == "" {
+		if v := x.R.Header[wire.HeaderRequestID]; len(v) == 1 && ValidID(v[0]) {
+			x.id = v[0]
+		} else {
+			x.id = x.idPrefix + strconv.FormatUint(x.idNext.Add(1), 36)
+		}
+	}
+	return x.id
+}
+
+// CommandContext returns a context for carrying the request's command out.
+func (x *Context) CommandContext() (context.Context, context.CancelFunc) {
+	return context.WithTimeout(x.R.Context(), x.RequestTimeout)
+}
+
+// Header values that never change. net/http only reads them.
+var (
+	JSONType        = []string{wire.MediaJSON}
+	NoStore         = []string{"no-store"}
+	NoSniff         = []string{"nosniff"}
+	ConnectionClose = []string{"close"}
+)
+
+// Sleep waits, and reports whether there is anybody left to go on for.
+func (x *Context) Sleep(d time.Duration) bool {
+	timer := time.NewTimer(d)
+	defer timer.Stop()
+	select {
+	case <-timer.C:
+		return true
+	case <-x.R.Context().Done():
+	case <-x.Drained.Done():
+	}
+	return false
+}

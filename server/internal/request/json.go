@@ -1,0 +1,93 @@
+package request
+
+import (
+	"bytes"
+	"encoding/json"
+	"errors"
+	"io"
+	"net/http"
+	"strings"
+	"unicode/utf8"
+
+	"tercet.dev/tercet/internal/errs"
+	"tercet.dev/tercet/internal/settings"
+	"tercet.dev/tercet/server/wire"
+)
+
+// WriteOK answers 200 with a document.
+func (x *Context) WriteOK(document any) { x.WriteJSON(http.StatusOK, document) }
+
+// WriteNoContent answers 204.
+func (x *Context) WriteNoContent() {
+	x.W.Header()[wire.HeaderRequestID] = []string{x.RequestID()}
+	x.W.WriteHeader(http.StatusNoContent)
+}
+
+func (x *Context) WriteJSON(status int, document any) {
+	body, err := json.Marshal(document)
+	if err != nil {
+		x.Fail(errs.Of(errs.Internal).With(err))
+		return
+	}
+	h := x.W.Header()
+	h["Content-Type"] = JSONType
+	h["Cache-Control"] = NoStore
+	h["X-Content-Type-Options"] = NoSniff
+	h[wire.HeaderRequestID] = []string{x.RequestID()}
+	x.W.WriteHeader(status)
+	if x.R.Method != http.MethodHead {
+		x.W.Write(append(body, '\n'))
+	}
+}
+
+// JSONBodyMax bounds the body of an administrative request.
+const JSONBodyMax = 64 << 10
+
+// ReadJSON reads the request's body into a document. Members that the document does not have are refused: a
+// misspelt one would otherwise be ignored.
+func (x *Context) ReadJSON(document any) *errs.Error {
+	buf := GetBuffer(0)
+	defer PutBuffer(buf)
+	var e *errs.Error
+	if buf.B, e = x.ReadBody(buf.B, JSONBodyMax); e != nil {
+		return e
+	}
+	return DecodeUTF8(buf.B, document)
+}
+
+// DecodeUTF8 is Decode, but rejects a body that is not valid UTF-8.
+func DecodeUTF8(body []byte, document any) *errs.Error {
+	if !utf8.Valid(body) {
+		return errs.New(errs.InvalidBody, "the body is not UTF-8")
+	}
+	return Decode(body, document)
+}
+
+// Decode reads a JSON object over a document that has values already: members that are absent stay as they are, and
+// unknown ones are refused.
+func Decode(body []byte, document any) *errs.Error {
+	dec := json.NewDecoder(bytes.NewReader(body))
+	dec.DisallowUnknownFields()
+	if err := dec.Decode(document); err != nil {
+		return errs.New(errs.InvalidBody, "the body is not the expected JSON object%s", whatIsWrong(err))
+	}
+	if _, err := dec.Token(); err != io.EOF {
+		return errs.New(errs.InvalidBody, "unexpected data after the JSON object")
+	}
+	return nil
+}
+
+// whatIsWrong names the member that a JSON object could not be read for, if it was one.
+func whatIsWrong(err error) string {
+	const shown = 100 // a member's name is the client's, and may be long
+	if name, ok := strings.CutPrefix(err.Error(), "json: unknown field "); ok && len(name) < shown {
+		return ": it has no member " + name
+	}
+	if wrong, ok := errors.AsType[*settings.ValueError](err); ok {
+		return ": " + wrong.Error()
+	}
+	if wrong := (*json.UnmarshalTypeError)(nil); errors.As(err, &wrong) && wrong.Field != "" && len(wrong.Value) < shown {
+		return ": a " + wrong.Value + " is not what " + wrong.Field + " takes"
+	}
+	return ""
+}
