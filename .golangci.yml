@@ -83,6 +83,11 @@ linters:
           files: ["**/server/**", "!**/server/node/**", "!**/server/client/**", "!$test"]
           deny:
             - {pkg: tercet.dev/tercet/internal/app, desc: imports point down}
+        server-admin:
+          files: ["**/server/internal/admin/**"]
+          deny:
+            - {pkg: tercet.dev/tercet/server$, desc: imports point down}
+            - {pkg: tercet.dev/tercet/server/internal/httpconn, desc: handlers reach the connection through package request}
         server-request:
           files: ["**/server/internal/request/**"]
           deny:

@@ -32,30 +32,4 @@ type Backend interface {
 	TransferLeadership(ctx context.Context, name string) error
 }
 
-// memberReader is a Backend that can have each member read what it has applied and stored by itself.
-type memberReader interface {
-	QueryMember(ctx context.Context, name string, q engine.Query) (engine.Answer, error)
-}
-
-// finalizer is a Backend whose cluster has a feature level.
-type finalizer interface {
-	Finalize(ctx context.Context) error
-}
-
-// zoneSetter is a Backend whose cluster has an intended number of zones.
-type zoneSetter interface {
-	SetIntendedZones(ctx context.Context, zones int) error
-}
-
-// topicSizer is a Backend that knows how large its topics are.
-type topicSizer interface {
-	StoredBytes(topics []engine.TopicInfo) ([]uint64, error)
-}
-
-var (
-	_ Backend      = (*raft.Node)(nil)
-	_ finalizer    = (*raft.Node)(nil)
-	_ zoneSetter   = (*raft.Node)(nil)
-	_ topicSizer   = (*raft.Node)(nil)
-	_ memberReader = (*raft.Node)(nil)
-)
+var _ Backend = (*raft.Node)(nil)

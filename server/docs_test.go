@@ -12,6 +12,7 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
+	"tercet.dev/tercet/server/internal/admin"
 	"tercet.dev/tercet/server/internal/request"
 )
 
@@ -94,7 +95,7 @@ func TestLimitsPage(t *testing.T) {
 		"time until a body begins":                       strconv.FormatFloat(l.BodyTimeout.Seconds(), 'f', -1, 64) + " s",
 		"minimum transfer rate of a request or response": strconv.FormatInt(l.TransferRate>>10, 10) + " KiB/s after " + strconv.FormatFloat(l.TransferGrace.Seconds(), 'f', -1, 64) + " s",
 		"time for a command, including an election":      strconv.FormatFloat(l.RequestTimeout.Seconds(), 'f', -1, 64) + " s plus the long poll",
-		"items of a page in `/v1`":                       strconv.Itoa(pageMax),
+		"items of a page in `/v1`":                       strconv.Itoa(admin.PageMax),
 		"topics of one scrape of `/metrics/topics`":      strconv.Itoa(topicMetricsMax),
 		"groups of one scrape of `/metrics/topics`":      strconv.Itoa(groupMetricsMax),
 	} {

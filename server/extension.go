@@ -81,27 +81,25 @@ const pagesPrefix = "/console/"
 
 func (x *exchange) servePage() { x.s.pages.ServeHTTP(x.W, x.R) }
 
-// handler wraps the route's for the server.
-func (r *Route) handler() handler {
-	return func(x *exchange) {
-		if e := x.TakeSlot(); e != nil {
-			x.fail(e)
-			return
-		}
-		parent := x.R.Context()
-		ctx, cancel := x.CommandContext()
-		defer cancel()
-		x.R = x.R.WithContext(ctx)
-		status, document, err := r.Handle(&Call{&x.Context})
-		switch stream, streamed := document.(Stream); {
-		case err != nil:
-			x.fail(errs.From(err))
-		case streamed:
-			x.respondStream(parent, status, stream)
-		case status == http.StatusNoContent:
-			x.WriteNoContent()
-		default:
-			x.WriteJSON(status, document)
-		}
+// serve runs Handle and writes its result.
+func (r *Route) serve(x *exchange) {
+	if e := x.TakeSlot(); e != nil {
+		x.fail(e)
+		return
+	}
+	parent := x.R.Context()
+	ctx, cancel := x.CommandContext()
+	defer cancel()
+	x.R = x.R.WithContext(ctx)
+	status, document, err := r.Handle(&Call{&x.Context})
+	switch stream, streamed := document.(Stream); {
+	case err != nil:
+		x.fail(errs.From(err))
+	case streamed:
+		x.respondStream(parent, status, stream)
+	case status == http.StatusNoContent:
+		x.WriteNoContent()
+	default:
+		x.WriteJSON(status, document)
 	}
 }

@@ -1,9 +1,6 @@
 package server
 
 import (
-	"cmp"
-	"slices"
-
 	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/latin1"
@@ -73,39 +70,4 @@ func (p *messageHead) keepKey() (e *errs.Error) {
 		e = p.keep(engine.HeaderConcurrencyKey, p.concurrencyKey)
 	}
 	return e
-}
-
-// keysListed is the length of each list of listKeys.
-const keysListed = 20
-
-// listKeys answers GET /v1/topics/{topic}/groups/{group}/keys.
-func (x *exchange) listKeys() {
-	if e := x.NeedKeys("the list of a group's keys"); e != nil {
-		x.fail(e)
-		return
-	}
-	answer, e := x.QueryInSlot(engine.Query{Kind: engine.QueryGroupKeys, Topic: x.Topic, Group: x.Group, Max: keysListed})
-	sealer, noSealer := x.Sealer()
-	if e = cmp.Or(e, noSealer); e != nil {
-		x.fail(e)
-		return
-	}
-	list := func(least engine.KeyState) []wire.GroupKey {
-		out := []wire.GroupKey{}
-		for _, k := range answer.Keys {
-			if k.State >= least && len(out) < keysListed {
-				out = append(out, wire.GroupKey{Key: k.Key, State: k.State.String(), Ready: k.Ready, Inflight: k.Inflight, Returned: k.Waiting,
-					MessageID: sealer.MessageID(k.ID), OldestAt: request.FormatTime(k.PublishedAt), DeliveryCount: k.Count, NextAt: request.FormatTime(k.NextAt), LastError: k.Error})
-			}
-		}
-		return out
-	}
-	out := wire.GroupKeys{Total: answer.Next}
-	slices.SortStableFunc(answer.Keys, func(a, b engine.GroupKey) int {
-		return cmp.Compare(b.Ready+b.Inflight+b.Waiting, a.Ready+a.Inflight+a.Waiting)
-	})
-	out.Busiest = list(engine.KeyActive)
-	slices.SortStableFunc(answer.Keys, func(a, b engine.GroupKey) int { return cmp.Compare(b.State, a.State) })
-	out.Blocked = list(engine.KeyLimited)
-	x.WriteOK(out)
 }

@@ -1,12 +1,14 @@
 package server
 
 import (
+	"cmp"
 	"fmt"
 	"strings"
 
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/kv"
 	"tercet.dev/tercet/internal/limits"
+	"tercet.dev/tercet/server/internal/admin"
 	"tercet.dev/tercet/server/internal/request"
 )
 
@@ -137,4 +139,31 @@ func (x *exchange) routeAdmin(rest string, escaped bool) (handler, Access, *errs
 		m.access = Admin // another region's messages are not for this one's consumers
 	}
 	return m.handle, m.access, nil
+}
+
+// addAdminRoutes adds the routes under /v1: those of package admin, and those of the extensions.
+func (s *Server) addAdminRoutes(o Options) (err error) {
+	add := func(method, pattern string, access Access, h handler) {
+		err = cmp.Or(err, s.paths.add(method, pattern, access, h))
+	}
+	add("GET", "/v1/openapi.yaml", 0, (*exchange).openAPIYAML)
+	add("GET", "/v1/openapi.json", 0, (*exchange).openAPIJSON)
+	options := admin.Options{Members: o.Backend, Version: o.Version, VirtualClock: o.VirtualClock, TokenWarning: o.TokenWarning}
+	for _, extension := range o.Extensions {
+		if extension.Busy != nil {
+			options.Busy = append(options.Busy, extension.Busy)
+		}
+	}
+	for _, r := range admin.Routes(options) {
+		add(r.Method, r.Pattern, r.Access, func(x *exchange) { r.Serve(&x.Context) })
+	}
+	for _, extension := range o.Extensions {
+		for _, r := range extension.Routes {
+			if r.Scoped {
+				r.Access |= request.SomeTopics
+			}
+			add(r.Method, r.Pattern, r.Access, r.serve)
+		}
+	}
+	return err
 }

@@ -28,31 +28,27 @@ const headerBytesMax = 60 << 10
 // node's Leave (nothing depends on it any more, requests are passed on), Linger (clients learn to go elsewhere),
 // Shutdown (no new requests, those in flight finish) with the node's Drain, and the node's Close.
 type Server struct {
-	env          request.Env
-	backend      Backend
-	version      string
-	log          hclog.Logger
-	gatherer     prometheus.Gatherer
-	authorizer   Authorizer
-	hosts        map[string]bool
-	dropped      headerSet
-	tokenWarning func() string
-	hostSeen     atomic.Pointer[string]
-	paths        adminPaths
-	pages        http.Handler
-	contact      ContactStore
-	regions      regionRouter
+	env        request.Env
+	backend    Backend
+	version    string
+	log        hclog.Logger
+	gatherer   prometheus.Gatherer
+	authorizer Authorizer
+	hosts      map[string]bool
+	dropped    headerSet
+	hostSeen   atomic.Pointer[string]
+	paths      adminPaths
+	pages      http.Handler
+	contact    ContactStore
+	regions    regionRouter
 	// leaderless is the flag of regionRouter.Leaderless, so that a publish needs no interface call to read it.
 	leaderless *atomic.Bool
 	unknown    unknownHeaders
 	openAPI    func() (openAPI, error)
-	rates      rates
 	largeMax   int64 // bytes of a message in parts
 	spool      string
 	// batchBodyMax bounds the messages of a batch, where they may be stored in parts.
 	batchBodyMax int64
-	virtual      bool
-	busy         []func(context.Context) bool
 	holdChecks   []func(ctx context.Context, topic, group, deployment string) error
 	// spooled counts the batches that are in temporary files.
 	spooled atomic.Int64
@@ -88,21 +84,19 @@ func New(o Options) (*Server, error) {
 			RequestTimeout: o.Limits.RequestTimeout, TransferGrace: o.Limits.TransferGrace, TransferRate: o.Limits.TransferRate,
 			Load: request.Load{RequestsMax: int64(o.Limits.Requests), WaitsMax: int64(o.Limits.Waits), BytesMax: o.Limits.InflightBytes},
 		},
-		backend:      o.Backend,
-		version:      o.Version,
-		log:          o.Logger,
-		gatherer:     o.Gatherer,
-		authorizer:   o.Authorizer,
-		hosts:        map[string]bool{"localhost": true},
-		dropped:      newHeaderSet(o.DropHeaders),
-		tokenWarning: o.TokenWarning,
-		largeMax:     limits.LargeMessageBytesMax,
-		spool:        o.Spool,
-		contact:      o.Contact,
-		regions:      o.Regions,
-		leaderless:   new(atomic.Bool),
-		unknown:      unknownHeaders{log: o.Logger},
-		virtual:      o.VirtualClock,
+		backend:    o.Backend,
+		version:    o.Version,
+		log:        o.Logger,
+		gatherer:   o.Gatherer,
+		authorizer: o.Authorizer,
+		hosts:      map[string]bool{"localhost": true},
+		dropped:    newHeaderSet(o.DropHeaders),
+		largeMax:   limits.LargeMessageBytesMax,
+		spool:      o.Spool,
+		contact:    o.Contact,
+		regions:    o.Regions,
+		leaderless: new(atomic.Bool),
+		unknown:    unknownHeaders{log: o.Logger},
 	}
 	if s.spool != "" {
 		s.batchBodyMax = s.largeMax
@@ -110,30 +104,17 @@ func New(o Options) (*Server, error) {
 	if s.regions != nil {
 		s.leaderless = s.regions.Leaderless()
 	}
-	var err error
-	if s.paths, err = ownPaths(); err != nil {
-		return nil, fmt.Errorf("server: %w", err)
-	}
 	for _, extension := range o.Extensions {
 		if extension.Pages != nil {
 			s.pages = extension.Pages
 		}
-		if extension.Busy != nil {
-			s.busy = append(s.busy, extension.Busy)
-		}
 		if extension.CheckHold != nil {
 			s.holdChecks = append(s.holdChecks, extension.CheckHold)
 		}
-		for i := range extension.Routes {
-			r := &extension.Routes[i]
-			access := r.Access
-			if r.Scoped {
-				access |= request.SomeTopics
-			}
-			if err := s.paths.add(r.Method, r.Pattern, access, r.handler()); err != nil {
-				return nil, fmt.Errorf("server: %w", err)
-			}
-		}
+	}
+	err := s.addAdminRoutes(o)
+	if err != nil {
+		return nil, fmt.Errorf("server: %w", err)
 	}
 	s.openAPI = sync.OnceValues(func() (openAPI, error) { return assembleOpenAPI(o.Extensions) })
 	for _, h := range o.PublicHosts {

@@ -2,6 +2,7 @@ package server
 
 import (
 	"bytes"
+	"cmp"
 	_ "embed"
 	"html/template"
 	"net/http"
@@ -40,7 +41,7 @@ type statusData struct {
 // statusPage answers GET /: the cluster and its topics at a glance.
 func (x *exchange) statusPage() {
 	st := x.s.backend.Status()
-	data := statusData{Status: st, Version: x.version(&st), InSync: len(st.InSync), Now: time.Now().UTC().Format("2006-01-02 15:04:05 UTC")}
+	data := statusData{Status: st, Version: cmp.Or(st.Version, x.s.version), InSync: len(st.InSync), Now: time.Now().UTC().Format("2006-01-02 15:04:05 UTC")}
 	for _, c := range x.s.checks() {
 		if c.err != nil {
 			data.Ready = c.err.Error()

@@ -7,6 +7,7 @@ import (
 	"testing"
 
 	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/internal/feature"
 	"tercet.dev/tercet/raft"
 	"tercet.dev/tercet/server/auth"
 	"tercet.dev/tercet/server/wire"
@@ -53,7 +54,7 @@ func TestDroppedHeaders(t *testing.T) {
 
 // A token with the monitor scope is stored only once no node can be of a release that rejects it.
 func TestMonitorTokenNeedsLevel(t *testing.T) {
-	for level, status := range map[uint32]int{monitorLevel - 1: 412, monitorLevel: 201} {
+	for level, status := range map[uint32]int{feature.Level3 - 1: 412, feature.Level3: 201} {
 		backend := &fakeBackend{status: raft.Status{Level: level}}
 		_, base := start(t, Options{
 			Backend: backend, Authorizer: authenticator(t, map[string]string{"root": "admin"}, auth.Limits{}),

@@ -16,6 +16,7 @@ type Backend interface {
 	Propose(ctx context.Context, p raft.Proposal) (raft.Reply, error)
 	Query(ctx context.Context, q engine.Query) (engine.Answer, error)
 	Secret() []byte
+	Status() raft.Status
 }
 
 // asker is a Backend of several nodes, the servers of which ask the one of the node that leads.

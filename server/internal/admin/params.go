@@ -1,4 +1,4 @@
-package server
+package admin
 
 import (
 	"bytes"
@@ -12,11 +12,11 @@ import (
 	"tercet.dev/tercet/server/internal/request"
 )
 
-// pageMax bounds the items of one page.
-const pageMax = 1000
+// PageMax bounds the items of one page.
+const PageMax = 1000
 
-// page reads ?after= and ?limit=.
-func (x *exchange) page() (q url.Values, limit int, e *errs.Error) {
+// readPage reads ?after= and ?limit=.
+func readPage(x *request.Context) (q url.Values, limit int, e *errs.Error) {
 	q, err := url.ParseQuery(x.R.URL.RawQuery)
 	if err != nil {
 		return nil, 0, errs.New(errs.BadRequest, "the query is not well formed")
@@ -24,8 +24,8 @@ func (x *exchange) page() (q url.Values, limit int, e *errs.Error) {
 	limit = 100
 	if text := q.Get("limit"); text != "" {
 		v, ok := request.ParseDecimal(text)
-		if !ok || v < 1 || v > pageMax {
-			return nil, 0, errs.New(errs.BadRequest, "limit must be from 1 to %d", pageMax)
+		if !ok || v < 1 || v > PageMax {
+			return nil, 0, errs.New(errs.BadRequest, "limit must be from 1 to %d", PageMax)
 		}
 		limit = int(v)
 	}
@@ -63,8 +63,8 @@ func timeOf(name, text string) (ms int64, e *errs.Error) {
 	return t.UnixMilli(), nil
 }
 
-// body reads a body that is a JSON object; an absent one reads as an empty one.
-func (x *exchange) body() ([]byte, *errs.Error) {
+// readObject reads a body that is a JSON object; an absent one reads as an empty one.
+func readObject(x *request.Context) ([]byte, *errs.Error) {
 	body, e := x.ReadBody(nil, request.JSONBodyMax)
 	if e != nil {
 		return nil, e
@@ -75,9 +75,9 @@ func (x *exchange) body() ([]byte, *errs.Error) {
 	return body, nil
 }
 
-// noBody refuses a body where none is read: it may have been meant for something.
-func (x *exchange) noBody() *errs.Error {
-	body, e := x.body()
+// rejectBody refuses a body where none is read: it may have been meant for something.
+func rejectBody(x *request.Context) *errs.Error {
+	body, e := readObject(x)
 	if e != nil {
 		return e
 	}

@@ -1,6 +1,7 @@
-package server
+package admin
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"time"
@@ -11,25 +12,24 @@ import (
 	"tercet.dev/tercet/server/wire"
 )
 
-func (x *exchange) version(st *raft.Status) string {
-	if st.Version != "" {
-		return st.Version
-	}
-	return x.s.version
+// cluster serves /v1/node and /v1/cluster.
+type cluster struct {
+	members Members
+	version string
 }
 
 // showNode answers GET /v1/node: this node's own view, never forwarded.
-func (x *exchange) showNode() {
-	st := x.s.backend.Status()
-	index, hash := x.s.backend.StateHash()
-	x.WriteOK(wire.Node{
+func (c cluster) showNode(x *request.Context) (any, *errs.Error) {
+	st := x.Backend.Status()
+	index, hash := c.members.StateHash()
+	return wire.Node{
 		ID: st.ID, Zone: st.Zone, Role: string(st.Role), Incarnation: st.Incarnation, AppliedIndex: index,
-		StateHash: fmt.Sprintf("%016x", hash), Version: x.version(&st), Draining: st.Draining || x.Draining(),
-	})
+		StateHash: fmt.Sprintf("%016x", hash), Version: cmp.Or(st.Version, c.version), Draining: st.Draining || x.Draining(),
+	}, nil
 }
 
 // showCluster answers GET /v1/cluster.
-func (x *exchange) showCluster() { x.WriteOK(clusterOf(x.s.backend.Status())) }
+func showCluster(x *request.Context) (any, *errs.Error) { return clusterOf(x.Backend.Status()), nil }
 
 func clusterOf(st raft.Status) wire.Cluster {
 	c := wire.Cluster{
@@ -49,64 +49,62 @@ func clusterOf(st raft.Status) wire.Cluster {
 	return c
 }
 
-// member carries out a change of the member that a request names. A new member is only invited: catching it up is not
+// changeMember carries out a change of the member that a request names. A new member is only invited: catching it up is not
 // waited for.
-func (x *exchange) member(name string, change func(context.Context, string) error) {
+func changeMember(x *request.Context, name string, change func(context.Context, string) error) (any, *errs.Error) {
 	if !request.ValidName(name) {
-		x.fail(errs.New(errs.InvalidName, "the node id is not valid"))
-		return
+		return nil, errs.New(errs.InvalidName, "the node id is not valid")
 	}
 	ctx, cancel := x.CommandContext()
 	defer cancel()
 	if err := change(ctx, name); err != nil {
-		x.fail(errs.From(err))
-		return
+		return nil, errs.From(err)
 	}
-	x.showCluster()
+	return showCluster(x)
 }
 
 // addMember answers POST /v1/cluster/members {"id"}.
-func (x *exchange) addMember() {
+func (c cluster) addMember(x *request.Context) (any, *errs.Error) {
 	var m wire.Member
 	if e := x.ReadJSON(&m); e != nil {
-		x.fail(e)
-		return
+		return nil, e
 	}
-	x.member(m.ID, x.s.backend.AddMember)
+	return changeMember(x, m.ID, c.members.AddMember)
 }
 
 // removeMember answers DELETE /v1/cluster/members/{id}.
-func (x *exchange) removeMember() { x.member(x.Param("id"), x.s.backend.RemoveMember) }
+func (c cluster) removeMember(x *request.Context) (any, *errs.Error) {
+	return changeMember(x, x.Param("id"), c.members.RemoveMember)
+}
 
 // replaceMember answers POST /v1/cluster/members/{id}/replace.
-func (x *exchange) replaceMember() { x.member(x.Param("id"), x.s.backend.ReplaceMember) }
+func (c cluster) replaceMember(x *request.Context) (any, *errs.Error) {
+	return changeMember(x, x.Param("id"), c.members.ReplaceMember)
+}
 
 // transfer answers POST /v1/cluster/transfer {"id"}; without an id the most advanced node is chosen.
-func (x *exchange) transfer() {
+func (c cluster) transfer(x *request.Context) (any, *errs.Error) {
 	var m wire.Member
 	if e := x.ReadJSON(&m); e != nil {
-		x.fail(e)
-		return
+		return nil, e
 	}
 	if m.ID != "" && !request.ValidName(m.ID) {
-		x.fail(errs.New(errs.InvalidName, "the node id is not valid"))
-		return
+		return nil, errs.New(errs.InvalidName, "the node id is not valid")
 	}
 	ctx, cancel := x.CommandContext()
 	defer cancel()
-	before := x.s.backend.Status().Leader
-	if err := x.s.backend.TransferLeadership(ctx, m.ID); err != nil {
-		x.fail(errs.From(err))
-		return
+	before := x.Backend.Status().Leader
+	if err := c.members.TransferLeadership(ctx, m.ID); err != nil {
+		return nil, errs.From(err)
 	}
 	// Leadership is on its way; who asked is told where it arrived.
 	for end := time.Now().Add(transferPatience); time.Now().Before(end) && ctx.Err() == nil; {
-		if leader := x.s.backend.Status().Leader; leader != "" && (leader == m.ID || m.ID == "" && leader != before) {
+		if leader := x.Backend.Status().Leader; leader != "" && (leader == m.ID || m.ID == "" && leader != before) {
 			break
 		}
 		pause(ctx, askAgain)
 	}
-	x.showCluster()
+	return showCluster(x)
 }
 
 const (
@@ -127,38 +125,33 @@ func pause(ctx context.Context, d time.Duration) {
 }
 
 // finalize answers POST /v1/cluster/finalize: the feature level rises to what every member knows.
-func (x *exchange) finalize() {
-	b, ok := x.s.backend.(finalizer)
+func finalize(x *request.Context) (any, *errs.Error) {
+	b, ok := x.Backend.(finalizer)
 	if !ok {
-		x.fail(errs.Of(errs.Unsupported))
-		return
+		return nil, errs.Of(errs.Unsupported)
 	}
 	ctx, cancel := x.CommandContext()
 	defer cancel()
 	if err := b.Finalize(ctx); err != nil {
-		x.fail(errs.From(err))
-		return
+		return nil, errs.From(err)
 	}
-	x.showCluster()
+	return showCluster(x)
 }
 
 // setZones answers PUT /v1/cluster/zones {"zones"}: how many zones durability all requires.
-func (x *exchange) setZones() {
-	b, ok := x.s.backend.(zoneSetter)
+func setZones(x *request.Context) (any, *errs.Error) {
+	b, ok := x.Backend.(zoneSetter)
 	if !ok {
-		x.fail(errs.Of(errs.Unsupported))
-		return
+		return nil, errs.Of(errs.Unsupported)
 	}
 	var z wire.Zones
 	if e := x.ReadJSON(&z); e != nil {
-		x.fail(e)
-		return
+		return nil, e
 	}
 	ctx, cancel := x.CommandContext()
 	defer cancel()
 	if err := b.SetIntendedZones(ctx, z.Zones); err != nil {
-		x.fail(errs.From(err))
-		return
+		return nil, errs.From(err)
 	}
-	x.showCluster()
+	return showCluster(x)
 }

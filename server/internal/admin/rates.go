@@ -1,4 +1,4 @@
-package server
+package admin
 
 import (
 	"context"
@@ -8,6 +8,7 @@ import (
 
 	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/internal/errs"
+	"tercet.dev/tercet/server/internal/request"
 	"tercet.dev/tercet/server/wire"
 )
 
@@ -71,19 +72,19 @@ func (r *rates) compare(key engine.GroupRef, now sample) (base sample, ok bool) 
 }
 
 // groupRates answers how a group gets on. It returns the group as of the last look.
-func (x *exchange) groupRates(ctx context.Context) (*engine.GroupInfo, *wire.GroupRates, *errs.Error) {
+func (r *rates) groupRates(ctx context.Context, x *request.Context) (*engine.GroupInfo, *wire.GroupRates, *errs.Error) {
 	key := engine.GroupRef{Topic: x.Topic, Group: x.Group}
 	for {
 		t, e := x.QueryTopic(ctx)
 		if e != nil {
 			return nil, nil, e
 		}
-		g, e := x.lookGroup(ctx)
+		g, e := queryGroup(ctx, x)
 		if e != nil {
 			return nil, nil, e
 		}
 		now := sampleOf(t, g, time.Now())
-		base, ok := x.s.rates.compare(key, now)
+		base, ok := r.compare(key, now)
 		if !ok {
 			timer := time.NewTimer(rateFirst)
 			select {
@@ -101,19 +102,19 @@ func (x *exchange) groupRates(ctx context.Context) (*engine.GroupInfo, *wire.Gro
 			}
 			return math.Round(float64(later-earlier)/over*1000) / 1000
 		}
-		r := &wire.GroupRates{
+		out := &wire.GroupRates{
 			OverSeconds: math.Round(over*1000) / 1000, ArrivalPerSecond: per(now.arrived, base.arrived), DrainPerSecond: per(now.acknowledged, base.acknowledged),
 			ReachedPerSecond: per(now.reached, base.reached), Delayed: t.Delayed,
 		}
 		depth := float64(g.Ready) + float64(g.Unsettled)
-		if net := r.DrainPerSecond - r.ArrivalPerSecond; depth == 0 || net > 0 {
+		if net := out.DrainPerSecond - out.ArrivalPerSecond; depth == 0 || net > 0 {
 			seconds := 0.0
 			if depth > 0 {
 				seconds = math.Round(depth/net*10) / 10
 			}
-			r.SecondsToDrain = &seconds
+			out.SecondsToDrain = &seconds
 		}
-		drain := uint64(r.ReachedPerSecond * 1000)
+		drain := uint64(out.ReachedPerSecond * 1000)
 		if drain == 0 {
 			drain = engine.DrainNone
 		}
@@ -122,8 +123,8 @@ func (x *exchange) groupRates(ctx context.Context) (*engine.GroupInfo, *wire.Gro
 			return nil, nil, e
 		}
 		if len(answer.Groups) == 1 {
-			r.ExpiringUnreached = answer.Groups[0].Expiring
+			out.ExpiringUnreached = answer.Groups[0].Expiring
 		}
-		return g, r, nil
+		return g, out, nil
 	}
 }

@@ -1,73 +1,67 @@
-package server
+package admin
 
 import (
 	"context"
 
 	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/internal/errs"
+	"tercet.dev/tercet/server/auth"
 	"tercet.dev/tercet/server/internal/request"
 	"tercet.dev/tercet/server/wire"
 )
 
 // listTopics answers GET /v1/topics?after=&limit=.
-func (x *exchange) listTopics() {
-	q, limit, e := x.page()
+func listTopics(x *request.Context) (any, *errs.Error) {
+	q, limit, e := readPage(x)
 	if e != nil {
-		x.fail(e)
-		return
+		return nil, e
 	}
 	var topics []engine.TopicInfo
-	for after, most := q.Get("after"), limit; ; most = pageMax { // a token may see few of very many
+	for after, most := q.Get("after"), limit; ; most = PageMax { // a token may see few of very many
 		answer, e := x.QueryInSlot(engine.Query{Kind: engine.QueryTopics, After: after, Max: most})
 		if e != nil {
-			x.fail(e)
-			return
+			return nil, e
 		}
 		for i := range answer.Topics {
 			after = answer.Topics[i].Name
-			if !x.Principal.Allows(Observe, after) {
+			if !x.Principal.Allows(auth.Observe, after) {
 				continue
 			}
 			if topics = append(topics, answer.Topics[i]); len(topics) == limit {
-				out := wire.Topics{Topics: describeTopics(x.s.backend, topics...)}
+				out := wire.Topics{Topics: describeTopics(x.Backend, topics...)}
 				if answer.More || i+1 < len(answer.Topics) {
 					out.Next = nextAfter(after) // a name that may be seen
 				}
-				x.WriteOK(out)
-				return
+				return out, nil
 			}
 		}
 		if !answer.More {
-			x.WriteOK(wire.Topics{Topics: describeTopics(x.s.backend, topics...)})
-			return
+			return wire.Topics{Topics: describeTopics(x.Backend, topics...)}, nil
 		}
 	}
 }
 
 // showTopic answers GET /v1/topics/{topic}.
-func (x *exchange) showTopic() {
+func showTopic(x *request.Context) (any, *errs.Error) {
 	answer, e := x.QueryInSlot(engine.Query{Kind: engine.QueryTopic, Topic: x.Topic, Max: 1})
 	if e == nil && len(answer.Topics) == 0 {
 		e = errs.Of(errs.TopicNotFound)
 	}
 	if e != nil {
-		x.fail(e)
-		return
+		return nil, e
 	}
-	x.WriteOK(describeTopics(x.s.backend, answer.Topics[0])[0])
+	return describeTopics(x.Backend, answer.Topics[0])[0], nil
 }
 
 // listGroups answers GET /v1/topics/{topic}/groups?after=&limit=.
-func (x *exchange) listGroups() {
-	q, limit, e := x.page()
+func listGroups(x *request.Context) (any, *errs.Error) {
+	q, limit, e := readPage(x)
 	if e != nil {
-		x.fail(e)
-		return
+		return nil, e
 	}
 	answer, e := x.QueryInSlot(engine.Query{Kind: engine.QueryGroups, Topic: x.Topic, After: q.Get("after"), Max: limit})
 	if e != nil {
-		x.fail(e)
-		return
+		return nil, e
 	}
 	out := wire.Groups{Groups: make([]wire.Group, 0, len(answer.Groups))}
 	for i := range answer.Groups {
@@ -76,16 +70,16 @@ func (x *exchange) listGroups() {
 	if n := len(out.Groups); answer.More && n > 0 {
 		out.Next = nextAfter(out.Groups[n-1].Name)
 	}
-	x.WriteOK(out)
+	return out, nil
 }
 
 // showGroup answers GET /v1/topics/{topic}/groups/{group}. The first look at a group takes a moment, for its rates.
-func (x *exchange) showGroup() {
-	x.manage(func(ctx context.Context) (any, *errs.Error) {
+func (r *rates) showGroup(x *request.Context) (any, *errs.Error) {
+	return inSlot(x, func(ctx context.Context) (any, *errs.Error) {
 		if x.R.URL.Query().Get("rates") == "false" {
-			return x.answerGroup(ctx)
+			return groupDocument(ctx, x)
 		}
-		g, rates, e := x.groupRates(ctx)
+		g, rates, e := r.groupRates(ctx, x)
 		if e != nil {
 			return nil, e
 		}
@@ -96,7 +90,7 @@ func (x *exchange) showGroup() {
 }
 
 // describeTopics returns the documents of topics. Their sizes are left out if the backend cannot tell.
-func describeTopics(b Backend, topics ...engine.TopicInfo) []wire.Topic {
+func describeTopics(b request.Backend, topics ...engine.TopicInfo) []wire.Topic {
 	out := make([]wire.Topic, len(topics))
 	for i := range topics {
 		out[i] = topicOf(&topics[i])

@@ -1,9 +1,8 @@
-package server
+package admin
 
 import (
 	"context"
 	"encoding/json"
-	"net/http"
 	"slices"
 	"strings"
 	"time"
@@ -11,14 +10,14 @@ import (
 	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/feature"
-	"tercet.dev/tercet/raft"
 	"tercet.dev/tercet/server/auth"
+	"tercet.dev/tercet/server/internal/request"
 	"tercet.dev/tercet/server/wire"
 )
 
 // storedTokens reads the cluster's tokens.
-func (x *exchange) storedTokens(ctx context.Context) ([]auth.Token, *errs.Error) {
-	tokens, _, err := auth.Stored(func(q engine.Query) (engine.Answer, error) { return x.s.backend.Query(ctx, q) })
+func storedTokens(ctx context.Context, x *request.Context) ([]auth.Token, *errs.Error) {
+	tokens, _, err := auth.Stored(func(q engine.Query) (engine.Answer, error) { return x.Backend.Query(ctx, q) })
 	if err != nil {
 		return nil, errs.From(err)
 	}
@@ -26,8 +25,8 @@ func (x *exchange) storedTokens(ctx context.Context) ([]auth.Token, *errs.Error)
 }
 
 // configuredTokens are those of this node's file, and others says whether there are further ways to be let in.
-func (x *exchange) configuredTokens() (tokens []auth.Token, others bool) {
-	if a, ok := x.s.authorizer.(*auth.Authenticator); ok {
+func configuredTokens(x *request.Context) (tokens []auth.Token, others bool) {
+	if a, ok := x.Authorizer.(*auth.Authenticator); ok {
 		return a.Configured(), a.Issuers()
 	}
 	return nil, false
@@ -44,15 +43,14 @@ const (
 )
 
 // listTokens answers GET /v1/tokens.
-func (x *exchange) listTokens() {
+func listTokens(x *request.Context) (any, *errs.Error) {
 	ctx, cancel := x.CommandContext()
 	defer cancel()
-	stored, e := x.storedTokens(ctx)
+	stored, e := storedTokens(ctx, x)
 	if e != nil {
-		x.fail(e)
-		return
+		return nil, e
 	}
-	configured, _ := x.configuredTokens()
+	configured, _ := configuredTokens(x)
 	out := wire.Tokens{Tokens: make([]wire.Token, 0, len(stored)+len(configured))}
 	for i := range stored {
 		out.Tokens = append(out.Tokens, tokenOf(&stored[i], tokenOfCluster))
@@ -60,19 +58,20 @@ func (x *exchange) listTokens() {
 	for i := range configured {
 		out.Tokens = append(out.Tokens, tokenOf(&configured[i], tokenOfConfiguration))
 	}
-	x.WriteOK(out)
+	return out, nil
 }
 
+// tokenIssuer creates tokens.
+type tokenIssuer struct{ warning func() string }
+
 // createToken answers POST /v1/tokens.
-func (x *exchange) createToken() {
+func (api tokenIssuer) createToken(x *request.Context) (any, *errs.Error) {
 	var in wire.NewToken
 	if e := x.ReadJSON(&in); e != nil {
-		x.fail(e)
-		return
+		return nil, e
 	}
-	if x.s.authorizer == nil {
-		x.fail(errs.New(errs.Precondition, "this node runs without authentication, so it cannot create tokens"))
-		return
+	if x.Authorizer == nil {
+		return nil, errs.New(errs.Precondition, "this node runs without authentication, so it cannot create tokens")
 	}
 	out := wire.CreatedToken{}
 	now := time.Now().UTC().Truncate(time.Millisecond)
@@ -82,44 +81,38 @@ func (x *exchange) createToken() {
 		t.SHA256, _ = auth.HashSecret(out.Secret)
 	}
 	if err := t.Check(); err != nil {
-		x.fail(errs.New(errs.InvalidBody, "%s", err.Error()))
-		return
+		return nil, errs.New(errs.InvalidBody, "%s", err.Error())
 	}
 	if !in.ExpiresAt.IsZero() && !in.ExpiresAt.After(now) {
-		x.fail(errs.New(errs.InvalidBody, "expiresAt is in the past"))
-		return
+		return nil, errs.New(errs.InvalidBody, "expiresAt is in the past")
 	}
-	if e := x.checkScopeLevel(&t); e != nil {
-		x.fail(e)
-		return
+	if e := checkScopeLevel(x, &t); e != nil {
+		return nil, e
 	}
 	ctx, cancel := x.CommandContext()
 	defer cancel()
-	if !x.s.authorizer.Required() && (!t.Everything(Admin) || !t.Expires.IsZero()) {
+	if !x.Authorizer.Required() && (!t.Everything(auth.Admin) || !t.Expires.IsZero()) {
 		e := errs.New(errs.Precondition, "the first token must be a non-expiring admin token for all topics, because it turns authentication on")
 		e.Hint = "create a token with the scope admin first"
-		x.fail(e)
-		return
+		return nil, e
 	}
 	value, err := json.Marshal(&t)
 	if err != nil {
-		x.fail(errs.Of(errs.Internal).With(err))
-		return
+		return nil, errs.Of(errs.Internal).With(err)
 	}
 	document := engine.Document{Table: auth.Table, Key: t.Name, Value: value, IfAbsent: true}
-	if e := x.command(ctx, &document); e != nil {
+	if e := apply(ctx, x, &document); e != nil {
 		if e.Code == errs.Conflict {
 			e = errs.New(errs.Conflict, "token %s already exists", t.Name)
 			e.Hint = "to rotate a token, create one with another name, then revoke the old one"
 		}
-		x.fail(e)
-		return
+		return nil, e
 	}
 	out.Token = tokenOf(&t, tokenOfCluster)
-	if x.s.tokenWarning != nil {
-		out.Warning = x.s.tokenWarning()
+	if api.warning != nil {
+		out.Warning = api.warning()
 	}
-	x.WriteJSON(http.StatusCreated, out)
+	return created{out}, nil
 }
 
 // monitorLevel is the feature level from which every node knows the scopes monitor and region.
@@ -127,10 +120,10 @@ const monitorLevel = feature.Level3
 
 // checkScopeLevel refuses to store a token that older nodes cannot parse: they would reject it whole, so that it works on
 // some nodes only, or on none after a rollback.
-func (x *exchange) checkScopeLevel(t *auth.Token) *errs.Error {
+func checkScopeLevel(x *request.Context, t *auth.Token) *errs.Error {
 	scopes, _ := auth.ParseScopes(t.Scopes) // checked by the caller
-	level := x.s.backend.Status().Level
-	const newer = Monitor | auth.Region
+	level := x.Backend.Status().Level
+	const newer = auth.Monitor | auth.Region
 	i := slices.IndexFunc(scopes, func(s auth.Scope) bool { return s.Access&newer != 0 })
 	if level >= monitorLevel || i < 0 {
 		return nil
@@ -140,46 +133,27 @@ func (x *exchange) checkScopeLevel(t *auth.Token) *errs.Error {
 	return e
 }
 
-// command has a command carried out and returns only whether it was.
-func (x *exchange) command(ctx context.Context, c engine.Command) *errs.Error {
-	_, e := x.commandReply(ctx, c)
-	return e
-}
-
-// commandReply has a command carried out.
-func (x *exchange) commandReply(ctx context.Context, c engine.Command) (raft.Reply, *errs.Error) {
-	reply, err := x.s.backend.Propose(ctx, raft.Proposal{Command: c.AppendTo(nil)})
-	if err != nil {
-		return reply, errs.From(err)
-	}
-	if reply.Code != errs.OK {
-		return reply, x.ResultError(&reply.Result)
-	}
-	return reply, nil
-}
-
 // revokeToken answers DELETE /v1/tokens/{name}.
-func (x *exchange) revokeToken() {
+func revokeToken(x *request.Context) (any, *errs.Error) {
 	name := x.Param("name")
 	ctx, cancel := x.CommandContext()
 	defer cancel()
-	stored, e := x.storedTokens(ctx)
+	stored, e := storedTokens(ctx, x)
 	if e != nil {
-		x.fail(e)
-		return
+		return nil, e
 	}
-	configured, others := x.configuredTokens()
+	configured, others := configuredTokens(x)
 	left := slices.DeleteFunc(slices.Clone(stored), func(t auth.Token) bool { return t.Name == name })
 	found := len(left) < len(stored)
 	// One that expires leaves nobody when it has.
-	administers := func(t auth.Token) bool { return t.Everything(Admin) && t.Expires.IsZero() }
+	administers := func(t auth.Token) bool { return t.Everything(auth.Admin) && t.Expires.IsZero() }
 	administered := others || slices.ContainsFunc(left, administers) || slices.ContainsFunc(configured, administers)
 	open := x.R.URL.Query().Get("open")
 	switch {
 	case !found:
 		e = errs.New(errs.NotFound, "the cluster has no token of that name")
 		e.Hint = "to revoke a token from the configuration file, remove it there and send SIGHUP"
-	case len(left) > 0 && !administered && slices.ContainsFunc(stored, func(t auth.Token) bool { return t.Name == name && t.Everything(Admin) }):
+	case len(left) > 0 && !administered && slices.ContainsFunc(stored, func(t auth.Token) bool { return t.Name == name && t.Everything(auth.Admin) }):
 		e = errs.New(errs.Precondition, "cannot revoke the last non-expiring admin token while other tokens exist")
 		e.Hint = "create another non-expiring admin token, or revoke the other tokens first"
 	case len(left) == 0 && open != "true":
@@ -188,12 +162,10 @@ func (x *exchange) revokeToken() {
 		e.Hint = "confirm with ?open=true (--open)"
 	}
 	if e != nil {
-		x.fail(e)
-		return
+		return nil, e
 	}
-	if e := x.command(ctx, &engine.Document{Table: auth.Table, Key: name, Delete: true}); e != nil {
-		x.fail(e)
-		return
+	if e := apply(ctx, x, &engine.Document{Table: auth.Table, Key: name, Delete: true}); e != nil {
+		return nil, e
 	}
-	x.WriteNoContent()
+	return nil, nil
 }

@@ -1,4 +1,4 @@
-package server
+package admin
 
 import (
 	"context"
@@ -11,6 +11,7 @@ import (
 
 	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/internal/errs"
+	"tercet.dev/tercet/internal/limits"
 	"tercet.dev/tercet/server/internal/request"
 	"tercet.dev/tercet/server/wire"
 )
@@ -53,23 +54,20 @@ func browseFilter(q url.Values) (f engine.MessageFilter, e *errs.Error) {
 	return f, nil
 }
 
-// browse answers GET /v1/topics/{topic}/messages: stored messages from an offset on, whatever any group did with them, or
+// listMessages answers GET /v1/topics/{topic}/messages: stored messages from an offset on, whatever any group did with them, or
 // those that are in a state, of a time, or have a header. Delayed messages are in no place yet and are paged by after.
-func (x *exchange) browse() {
-	q, limit, e := x.page()
+func listMessages(x *request.Context) (any, *errs.Error) {
+	q, limit, e := readPage(x)
 	if e != nil {
-		x.fail(e)
-		return
+		return nil, e
 	}
 	from, e := offsetOf(q, "from")
 	if e != nil {
-		x.fail(e)
-		return
+		return nil, e
 	}
 	filter, e := browseFilter(q)
 	if e != nil {
-		x.fail(e)
-		return
+		return nil, e
 	}
 	query := engine.Query{Kind: engine.QueryBrowse, Topic: x.Topic, Group: q.Get("group"), From: from, Max: limit, Filter: filter}
 	if filter.State == engine.StateDelayed {
@@ -77,13 +75,11 @@ func (x *exchange) browse() {
 	}
 	answer, e := x.QueryInSlot(query)
 	if e != nil {
-		x.fail(e)
-		return
+		return nil, e
 	}
 	sealer, e := x.Sealer()
 	if e != nil {
-		x.fail(e)
-		return
+		return nil, e
 	}
 	bodies := q.Get("body") != "false"
 	out := wire.Messages{Messages: make([]wire.BrowsedMessage, 0, len(answer.Messages)), Next: answer.Next}
@@ -98,7 +94,7 @@ func (x *exchange) browse() {
 		x.ChargeBytes(int64(len(d.Body)))
 		out.Messages = append(out.Messages, browsed(sealer, d, bodies))
 	}
-	x.WriteOK(out)
+	return out, nil
 }
 
 // browsed is a message as an administrator sees it.
@@ -117,7 +113,7 @@ func browsed(sealer *engine.Sealer, d *engine.Delivery, body bool) wire.BrowsedM
 }
 
 // messageID reads the message the path names.
-func (x *exchange) messageID() (engine.MessageID, *engine.Sealer, *errs.Error) {
+func messageID(x *request.Context) (engine.MessageID, *engine.Sealer, *errs.Error) {
 	sealer, e := x.Sealer()
 	if e != nil {
 		return engine.MessageID{}, nil, e
@@ -129,19 +125,17 @@ func (x *exchange) messageID() (engine.MessageID, *engine.Sealer, *errs.Error) {
 	return id, sealer, nil
 }
 
-// showStory answers GET /v1/topics/{topic}/messages/{messageId}.
-func (x *exchange) showStory() {
-	id, sealer, e := x.messageID()
+// showTimeline answers GET /v1/topics/{topic}/messages/{messageId}.
+func showTimeline(x *request.Context) (any, *errs.Error) {
+	id, sealer, e := messageID(x)
 	if e != nil {
-		x.fail(e)
-		return
+		return nil, e
 	}
 	verify := x.R.URL.Query().Get("verify")
 	if verify != "" && verify != "true" && verify != "false" {
-		x.fail(errs.New(errs.BadRequest, "verify must be true or false"))
-		return
+		return nil, errs.New(errs.BadRequest, "verify must be true or false")
 	}
-	x.manage(func(ctx context.Context) (any, *errs.Error) {
+	return inSlot(x, func(ctx context.Context) (any, *errs.Error) {
 		query := engine.Query{Kind: engine.QueryStory, Topic: x.Topic, ID: id.Original(), Max: 1}
 		answer, e := x.Query(ctx, query)
 		if e == nil && answer.Story == nil {
@@ -155,11 +149,11 @@ func (x *exchange) showStory() {
 			out.MessageID, out.DuplicateOf = sealer.MessageID(id), out.MessageID
 		}
 		if verify == "true" {
-			members, ok := x.s.backend.(memberReader)
+			members, ok := x.Backend.(memberReader)
 			if !ok {
 				return nil, errs.New(errs.Unsupported, "this backend has no replicas to verify")
 			}
-			out.Zones = x.verify(ctx, members, query, answer.Story)
+			out.Zones = verifyCopies(ctx, x, members, query, answer.Story)
 			same := true
 			for i := range out.Zones {
 				same = same && out.Zones[i].Same
@@ -198,9 +192,9 @@ const (
 	verifyRate     = 10 << 20
 )
 
-// verify has every member read the message from its own disk and compares size and checksum with what was sent.
-func (x *exchange) verify(ctx context.Context, members memberReader, query engine.Query, sent *engine.Story) []wire.ZoneCopy {
-	nodes := x.s.backend.Status().Nodes
+// verifyCopies has every member read the message from its own disk and compares size and checksum with what was sent.
+func verifyCopies(ctx context.Context, x *request.Context, members memberReader, query engine.Query, sent *engine.Story) []wire.ZoneCopy {
+	nodes := x.Backend.Status().Nodes
 	copies := make([]wire.ZoneCopy, len(nodes))
 	query.Kind = engine.QueryVerify
 	ctx, cancel := context.WithTimeout(ctx, verifyPatience+time.Duration(sent.Bytes)*time.Second/verifyRate)
@@ -238,31 +232,31 @@ func notYet(err error) bool {
 }
 
 // cancelDelayed answers DELETE /v1/topics/{topic}/messages/{messageId}.
-func (x *exchange) cancelDelayed() { x.changeDelayed(engine.Delayed{Cancel: true}) }
-
-// moveDelayed answers PATCH /v1/topics/{topic}/messages/{messageId} {"delaySeconds"}.
-func (x *exchange) moveDelayed() {
-	var in wire.Move
-	if e := x.ReadJSON(&in); e != nil {
-		x.fail(e)
-		return
-	}
-	if in.DelaySeconds == nil || *in.DelaySeconds < 0 || *in.DelaySeconds > delayMax {
-		x.fail(errs.New(errs.InvalidBody, "delaySeconds must be from 0 to %d", delayMax))
-		return
-	}
-	x.changeDelayed(engine.Delayed{Delay: time.Duration(*in.DelaySeconds) * time.Second})
+func cancelDelayed(x *request.Context) (any, *errs.Error) {
+	return changeDelayed(x, engine.Delayed{Cancel: true})
 }
 
-func (x *exchange) changeDelayed(change engine.Delayed) {
-	id, _, e := x.messageID()
+// moveDelayed answers PATCH /v1/topics/{topic}/messages/{messageId} {"delaySeconds"}.
+func moveDelayed(x *request.Context) (any, *errs.Error) {
+	var in wire.Move
+	if e := x.ReadJSON(&in); e != nil {
+		return nil, e
+	}
+	const longest = int64(limits.DelayMax / time.Second)
+	if in.DelaySeconds == nil || *in.DelaySeconds < 0 || *in.DelaySeconds > longest {
+		return nil, errs.New(errs.InvalidBody, "delaySeconds must be from 0 to %d", longest)
+	}
+	return changeDelayed(x, engine.Delayed{Delay: time.Duration(*in.DelaySeconds) * time.Second})
+}
+
+func changeDelayed(x *request.Context, change engine.Delayed) (any, *errs.Error) {
+	id, _, e := messageID(x)
 	if e != nil {
-		x.fail(e)
-		return
+		return nil, e
 	}
 	change.Topic, change.ID = x.Topic, id.Original()
-	x.manage(func(ctx context.Context) (any, *errs.Error) {
-		e := x.command(ctx, &change)
+	return inSlot(x, func(ctx context.Context) (any, *errs.Error) {
+		e := apply(ctx, x, &change)
 		switch {
 		case e == nil:
 		case e.Code == errs.Conflict:

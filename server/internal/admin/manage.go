@@ -1,4 +1,4 @@
-package server
+package admin
 
 import (
 	"context"
@@ -15,7 +15,7 @@ import (
 const startPlaces = `at must be "beginning", "end", "time", "message" or "id"`
 
 // startOf reads a place in the topic that the path names.
-func (x *exchange) startOf(ctx context.Context, w wire.Start) (s engine.Start, e *errs.Error) {
+func startOf(ctx context.Context, x *request.Context, w wire.Start) (s engine.Start, e *errs.Error) {
 	if w.Time != "" && w.At != "time" || w.ID != "" && w.At != "id" && w.At != "message" {
 		return s, errs.New(errs.InvalidBody, `time needs "at": "time", and id needs "at": "message" or "id"`)
 	}
@@ -31,7 +31,7 @@ func (x *exchange) startOf(ctx context.Context, w wire.Start) (s engine.Start, e
 		}
 	case "message":
 		s.Kind = engine.StartID
-		s.ID, e = x.beforeMessage(ctx, w.ID)
+		s.ID, e = beforeMessage(ctx, x, w.ID)
 	case "id":
 		s.Kind = engine.StartID
 		ms, seq, _ := strings.Cut(w.ID, "-")
@@ -50,7 +50,7 @@ func (x *exchange) startOf(ctx context.Context, w wire.Start) (s engine.Start, e
 }
 
 // beforeMessage is the place in the topic that a message stands behind.
-func (x *exchange) beforeMessage(ctx context.Context, text string) (at engine.StreamID, e *errs.Error) {
+func beforeMessage(ctx context.Context, x *request.Context, text string) (at engine.StreamID, e *errs.Error) {
 	sealer, e := x.Sealer()
 	if e != nil {
 		return at, e
@@ -72,27 +72,7 @@ func (x *exchange) beforeMessage(ctx context.Context, text string) (at engine.St
 	return at, nil
 }
 
-// manage runs an administrative change within the request's time and one of the slots for commands, and answers with
-// what it returns.
-func (x *exchange) manage(do func(ctx context.Context) (document any, e *errs.Error)) {
-	if e := x.TakeSlot(); e != nil {
-		x.fail(e)
-		return
-	}
-	ctx, cancel := x.CommandContext()
-	defer cancel()
-	document, e := do(ctx)
-	switch {
-	case e != nil:
-		x.fail(e)
-	case document == nil:
-		x.WriteNoContent()
-	default:
-		x.WriteOK(document)
-	}
-}
-
-func (x *exchange) lookGroup(ctx context.Context) (*engine.GroupInfo, *errs.Error) {
+func queryGroup(ctx context.Context, x *request.Context) (*engine.GroupInfo, *errs.Error) {
 	answer, e := x.Query(ctx, engine.Query{Kind: engine.QueryGroup, Topic: x.Topic, Group: x.Group, Max: 1})
 	if e == nil && len(answer.Groups) == 0 {
 		e = errs.Of(errs.GroupNotFound)
@@ -103,16 +83,16 @@ func (x *exchange) lookGroup(ctx context.Context) (*engine.GroupInfo, *errs.Erro
 	return &answer.Groups[0], nil
 }
 
-func (x *exchange) answerTopic(ctx context.Context) (any, *errs.Error) {
+func topicDocument(ctx context.Context, x *request.Context) (any, *errs.Error) {
 	t, e := x.QueryTopic(ctx)
 	if e != nil {
 		return nil, e
 	}
-	return describeTopics(x.s.backend, *t)[0], nil
+	return describeTopics(x.Backend, *t)[0], nil
 }
 
-func (x *exchange) answerGroup(ctx context.Context) (any, *errs.Error) {
-	g, e := x.lookGroup(ctx)
+func groupDocument(ctx context.Context, x *request.Context) (any, *errs.Error) {
+	g, e := queryGroup(ctx, x)
 	if e != nil {
 		return nil, e
 	}
@@ -120,27 +100,30 @@ func (x *exchange) answerGroup(ctx context.Context) (any, *errs.Error) {
 }
 
 // createTopic answers PUT /v1/topics/{topic}: it makes the topic if need be and sets what the body names.
-func (x *exchange) createTopic() { x.setTopic(true, nil) }
+func createTopic(x *request.Context) (any, *errs.Error) { return setTopic(x, true, nil) }
 
 // changeTopic answers PATCH /v1/topics/{topic}.
-func (x *exchange) changeTopic() { x.setTopic(false, nil) }
+func changeTopic(x *request.Context) (any, *errs.Error) { return setTopic(x, false, nil) }
 
 // pauseTopic and resumeTopic answer POST …/pause and …/resume.
-func (x *exchange) pauseTopic()  { x.setTopic(false, []byte(`{"paused":true}`)) }
-func (x *exchange) resumeTopic() { x.setTopic(false, []byte(`{"paused":false}`)) }
+func pauseTopic(x *request.Context) (any, *errs.Error) {
+	return setTopic(x, false, []byte(`{"paused":true}`))
+}
+func resumeTopic(x *request.Context) (any, *errs.Error) {
+	return setTopic(x, false, []byte(`{"paused":false}`))
+}
 
-func (x *exchange) setTopic(create bool, change []byte) {
+func setTopic(x *request.Context, create bool, change []byte) (any, *errs.Error) {
 	var e *errs.Error
 	if change == nil {
-		change, e = x.body()
+		change, e = readObject(x)
 	} else {
-		e = x.noBody()
+		e = rejectBody(x)
 	}
 	if e != nil {
-		x.fail(e)
-		return
+		return nil, e
 	}
-	x.manage(func(ctx context.Context) (any, *errs.Error) {
+	return inSlot(x, func(ctx context.Context) (any, *errs.Error) {
 		var old engine.TopicSettings
 		t, e := x.QueryTopic(ctx)
 		switch {
@@ -150,13 +133,13 @@ func (x *exchange) setTopic(create bool, change []byte) {
 			return nil, e
 		}
 		command := &engine.TopicSet{Topic: x.Topic, Create: create}
-		if e := x.s.patchTopic(command, old, change); e != nil {
+		if e := patchTopic(x, command, old, change); e != nil {
 			return nil, e
 		}
-		if e := x.command(ctx, command); e != nil {
+		if e := apply(ctx, x, command); e != nil {
 			return nil, e
 		}
-		return changed(x.answerTopic(ctx))
+		return changed(topicDocument(ctx, x))
 	})
 }
 
@@ -169,125 +152,121 @@ func changed(document any, e *errs.Error) (any, *errs.Error) {
 }
 
 // purgeTopic answers POST /v1/topics/{topic}/purge.
-func (x *exchange) purgeTopic() {
-	if e := x.noBody(); e != nil {
-		x.fail(e)
-		return
+func purgeTopic(x *request.Context) (any, *errs.Error) {
+	if e := rejectBody(x); e != nil {
+		return nil, e
 	}
-	x.manage(func(ctx context.Context) (any, *errs.Error) {
-		if e := x.command(ctx, &engine.Purge{Topic: x.Topic}); e != nil {
+	return inSlot(x, func(ctx context.Context) (any, *errs.Error) {
+		if e := apply(ctx, x, &engine.Purge{Topic: x.Topic}); e != nil {
 			return nil, e
 		}
-		return changed(x.answerTopic(ctx))
+		return changed(topicDocument(ctx, x))
 	})
 }
 
 // deleteTopic answers DELETE /v1/topics/{topic}.
-func (x *exchange) deleteTopic() {
-	x.manage(func(ctx context.Context) (any, *errs.Error) {
-		return nil, x.command(ctx, &engine.TopicDelete{Topic: x.Topic})
+func deleteTopic(x *request.Context) (any, *errs.Error) {
+	return inSlot(x, func(ctx context.Context) (any, *errs.Error) {
+		return nil, apply(ctx, x, &engine.TopicDelete{Topic: x.Topic})
 	})
 }
 
 // createGroup answers PUT /v1/topics/{topic}/groups/{group}: it makes topic and group if need be. The start counts for a
 // group that is made.
-func (x *exchange) createGroup() {
-	body, e := x.body()
+func createGroup(x *request.Context) (any, *errs.Error) {
+	body, e := readObject(x)
 	if e != nil {
-		x.fail(e)
-		return
+		return nil, e
 	}
 	var in wire.NewGroup
 	if e = request.Decode(body, &in); e != nil {
-		x.fail(e)
-		return
+		return nil, e
 	}
-	x.manage(func(ctx context.Context) (any, *errs.Error) {
+	return inSlot(x, func(ctx context.Context) (any, *errs.Error) {
 		var old engine.GroupSettings
-		g, e := x.lookGroup(ctx)
+		g, e := queryGroup(ctx, x)
 		switch {
 		case e == nil:
 			old = g.OwnSettings()
 		case e.Code != errs.TopicNotFound && e.Code != errs.GroupNotFound:
 			return nil, e
 		}
-		start, e := x.startOf(ctx, in.Start)
+		start, e := startOf(ctx, x, in.Start)
 		if e != nil && (g == nil || e.Code != errs.MessageNotFound) { // a group outlives the message that it was made at
 			return nil, e
 		}
 		command := &engine.GroupSet{Topic: x.Topic, Group: x.Group, Create: e == nil, Start: start}
 		if len(in.Settings) > 0 {
-			if e := x.s.patchGroup(command, old, in.Settings); e != nil {
+			if e := patchGroup(x, command, old, in.Settings); e != nil {
 				return nil, e
 			}
 		}
-		if e := x.command(ctx, command); e != nil {
+		if e := apply(ctx, x, command); e != nil {
 			return nil, e
 		}
-		return changed(x.answerGroup(ctx))
+		return changed(groupDocument(ctx, x))
 	})
 }
 
 // changeGroup answers PATCH /v1/topics/{topic}/groups/{group}.
-func (x *exchange) changeGroup() { x.setGroup(nil) }
+func changeGroup(x *request.Context) (any, *errs.Error) { return setGroup(x, nil) }
 
 // pauseGroup and resumeGroup answer POST …/pause and …/resume.
-func (x *exchange) pauseGroup()  { x.setGroup([]byte(`{"paused":true}`)) }
-func (x *exchange) resumeGroup() { x.setGroup([]byte(`{"paused":false}`)) }
+func pauseGroup(x *request.Context) (any, *errs.Error) { return setGroup(x, []byte(`{"paused":true}`)) }
+func resumeGroup(x *request.Context) (any, *errs.Error) {
+	return setGroup(x, []byte(`{"paused":false}`))
+}
 
-func (x *exchange) setGroup(change []byte) {
+func setGroup(x *request.Context, change []byte) (any, *errs.Error) {
 	var e *errs.Error
 	if change == nil {
-		change, e = x.body()
+		change, e = readObject(x)
 	} else {
-		e = x.noBody()
+		e = rejectBody(x)
 	}
 	if e != nil {
-		x.fail(e)
-		return
+		return nil, e
 	}
-	x.manage(func(ctx context.Context) (any, *errs.Error) {
-		g, e := x.lookGroup(ctx)
+	return inSlot(x, func(ctx context.Context) (any, *errs.Error) {
+		g, e := queryGroup(ctx, x)
 		if e != nil {
 			return nil, e
 		}
 		command := &engine.GroupSet{Topic: x.Topic, Group: x.Group}
-		if e := x.s.patchGroup(command, g.OwnSettings(), change); e != nil {
+		if e := patchGroup(x, command, g.OwnSettings(), change); e != nil {
 			return nil, e
 		}
-		if e := x.command(ctx, command); e != nil {
+		if e := apply(ctx, x, command); e != nil {
 			return nil, e
 		}
-		return changed(x.answerGroup(ctx))
+		return changed(groupDocument(ctx, x))
 	})
 }
 
 // seekGroup answers POST /v1/topics/{topic}/groups/{group}/seek.
-func (x *exchange) seekGroup() {
+func seekGroup(x *request.Context) (any, *errs.Error) {
 	var in wire.Start
 	if e := x.ReadJSON(&in); e != nil {
-		x.fail(e)
-		return
+		return nil, e
 	}
 	if in.At == "" {
-		x.fail(errs.New(errs.InvalidBody, startPlaces))
-		return
+		return nil, errs.New(errs.InvalidBody, startPlaces)
 	}
-	x.manage(func(ctx context.Context) (any, *errs.Error) {
-		start, e := x.startOf(ctx, in)
+	return inSlot(x, func(ctx context.Context) (any, *errs.Error) {
+		start, e := startOf(ctx, x, in)
 		if e != nil {
 			return nil, e
 		}
-		if e := x.command(ctx, &engine.GroupSet{Topic: x.Topic, Group: x.Group, Seek: true, Start: start}); e != nil {
+		if e := apply(ctx, x, &engine.GroupSet{Topic: x.Topic, Group: x.Group, Seek: true, Start: start}); e != nil {
 			return nil, e
 		}
-		return changed(x.answerGroup(ctx))
+		return changed(groupDocument(ctx, x))
 	})
 }
 
 // deleteGroup answers DELETE /v1/topics/{topic}/groups/{group}.
-func (x *exchange) deleteGroup() {
-	x.manage(func(ctx context.Context) (any, *errs.Error) {
-		return nil, x.command(ctx, &engine.GroupDelete{Topic: x.Topic, Group: x.Group})
+func deleteGroup(x *request.Context) (any, *errs.Error) {
+	return inSlot(x, func(ctx context.Context) (any, *errs.Error) {
+		return nil, apply(ctx, x, &engine.GroupDelete{Topic: x.Topic, Group: x.Group})
 	})
 }

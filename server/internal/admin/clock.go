@@ -1,12 +1,14 @@
-package server
+package admin
 
 import (
+	"context"
 	"net/http"
 	"time"
 
 	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/raft"
+	"tercet.dev/tercet/server/internal/request"
 	"tercet.dev/tercet/server/wire"
 )
 
@@ -27,38 +29,39 @@ const (
 	clockLook = 2 * time.Millisecond
 )
 
+// clock serves /v1/clock.
+type clock struct {
+	virtual bool
+	busy    []func(context.Context) bool
+}
+
 // advanceClock answers POST /v1/clock/advance {"seconds","waitSeconds"}.
-func (x *exchange) advanceClock() {
-	if !x.s.virtual {
-		x.fail(errs.New(errs.NotFound, "advancing the clock needs --virtual-clock"))
-		return
+func (c clock) advanceClock(x *request.Context) (any, *errs.Error) {
+	if !c.virtual {
+		return nil, errs.New(errs.NotFound, "advancing the clock needs --virtual-clock")
 	}
 	var a wire.Advance
 	if e := x.ReadJSON(&a); e != nil {
-		x.fail(e)
-		return
+		return nil, e
 	}
 	if a.Seconds < 0 || a.Seconds > int64(advanceMax/time.Second) {
-		x.fail(errs.New(errs.InvalidBody, "seconds must be from 0 to %d", int64(advanceMax/time.Second)))
-		return
+		return nil, errs.New(errs.InvalidBody, "seconds must be from 0 to %d", int64(advanceMax/time.Second))
 	}
 	wait := int64(handlersDefault)
 	if a.WaitSeconds != nil {
 		wait = *a.WaitSeconds
 	}
 	if wait < 0 || wait > handlersMax {
-		x.fail(errs.New(errs.InvalidBody, "waitSeconds must be from 0 to %d", handlersMax))
-		return
+		return nil, errs.New(errs.InvalidBody, "waitSeconds must be from 0 to %d", handlersMax)
 	}
 	_ = http.NewResponseController(x.W).SetWriteDeadline(time.Time{})
-	w := clockWalk{x: x, left: time.Duration(a.Seconds) * time.Second, wait: time.Duration(wait) * time.Second, until: time.Now().Add(advancePatience),
+	w := clockWalk{x: x, extensions: c.busy, left: time.Duration(a.Seconds) * time.Second, wait: time.Duration(wait) * time.Second, until: time.Now().Add(advancePatience),
 		groups: make(map[engine.GroupRef]*attention)}
 	w.least = w.left / advanceStops
 	if e := w.run(); e != nil {
-		x.fail(e)
-		return
+		return nil, e
 	}
-	x.WriteOK(a)
+	return a, nil
 }
 
 // clockWalk moves the virtual clock from one time at which something is due to the next, so that what happens in between
@@ -66,7 +69,8 @@ func (x *exchange) advanceClock() {
 // a delivery that fails is tried again as often as it would be. It stops only for consumers that wait for messages, pushes
 // among them; without any, all the time passes at once.
 type clockWalk struct {
-	x *exchange
+	x          *request.Context
+	extensions []func(context.Context) bool
 	// left is what has still to pass, least the shortest step.
 	left, least time.Duration
 	moved       bool
@@ -94,7 +98,7 @@ func (w *clockWalk) run() *errs.Error {
 	}
 	for {
 		// Asked before the engine is: who has begun to wait by then is seen there.
-		pushing := w.wait > 0 && !w.moved && w.x.pushing()
+		pushing := w.wait > 0 && !w.moved && w.pushing()
 		due, e := w.look()
 		switch {
 		case e != nil:
@@ -183,10 +187,10 @@ func (a *attention) waited(now time.Time) time.Duration {
 }
 
 // pushing reports whether an extension is in the middle of something that the virtual clock waits for.
-func (x *exchange) pushing() bool {
-	ctx, cancel := x.CommandContext()
+func (w *clockWalk) pushing() bool {
+	ctx, cancel := w.x.CommandContext()
 	defer cancel()
-	for _, busy := range x.s.busy {
+	for _, busy := range w.extensions {
 		if busy(ctx) {
 			return true
 		}

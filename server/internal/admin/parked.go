@@ -1,4 +1,4 @@
-package server
+package admin
 
 import (
 	"net/http"
@@ -23,31 +23,26 @@ func parkedQuery(q url.Values) (f engine.ParkedFilter, e *errs.Error) {
 }
 
 // listParked answers GET /v1/topics/{topic}/groups/{group}/parked.
-func (x *exchange) listParked() {
-	q, limit, e := x.page()
+func listParked(x *request.Context) (any, *errs.Error) {
+	q, limit, e := readPage(x)
 	if e != nil {
-		x.fail(e)
-		return
+		return nil, e
 	}
 	from, e := offsetOf(q, "from")
 	if e != nil {
-		x.fail(e)
-		return
+		return nil, e
 	}
 	filter, e := parkedQuery(q)
 	if e != nil {
-		x.fail(e)
-		return
+		return nil, e
 	}
 	answer, e := x.QueryInSlot(engine.Query{Kind: engine.QueryParked, Topic: x.Topic, Group: x.Group, From: from, Max: limit, Parked: filter})
 	if e != nil {
-		x.fail(e)
-		return
+		return nil, e
 	}
 	sealer, e := x.Sealer()
 	if e != nil {
-		x.fail(e)
-		return
+		return nil, e
 	}
 	bodies := q.Get("body") != "false"
 	out := wire.Parked{Messages: make([]wire.ParkedMessage, 0, len(answer.Parked)), Next: answer.Next}
@@ -58,19 +53,19 @@ func (x *exchange) listParked() {
 			BrowsedMessage: browsed(sealer, &p.Delivery, bodies), Deliveries: p.Delivery.Count, ParkedAt: request.FormatTime(p.ParkedAt), Reason: p.Reason.String(), LastError: p.Error,
 		})
 	}
-	x.WriteOK(out)
+	return out, nil
 }
 
 // redriveParked answers POST …/parked/redrive, dropParked …/parked/drop.
-func (x *exchange) redriveParked() { x.changeParked(engine.Redrive) }
-func (x *exchange) dropParked()    { x.changeParked(engine.Drop) }
+func redriveParked(x *request.Context) (any, *errs.Error) { return changeParked(x, engine.Redrive) }
+func dropParked(x *request.Context) (any, *errs.Error)    { return changeParked(x, engine.Drop) }
 
 // parkedIDsMax bounds the messages that one change names.
 const parkedIDsMax = 1000
 
 // parkedChange reads what a change is about.
-func (x *exchange) parkedChange(op engine.ParkedOp) (in wire.ParkedChange, c engine.Parked, e *errs.Error) {
-	body, e := x.body()
+func parkedChange(x *request.Context, op engine.ParkedOp) (in wire.ParkedChange, c engine.Parked, e *errs.Error) {
+	body, e := readObject(x)
 	if e != nil {
 		return in, c, e
 	}
@@ -113,11 +108,10 @@ func (x *exchange) parkedChange(op engine.ParkedOp) (in wire.ParkedChange, c eng
 
 // changeParked redrives or drops parked messages, some at a time: a command works on a thousand at most, and with a rate
 // each second has its share. A client that goes away ends it; what was done is done.
-func (x *exchange) changeParked(op engine.ParkedOp) {
-	in, command, e := x.parkedChange(op)
+func changeParked(x *request.Context, op engine.ParkedOp) (any, *errs.Error) {
+	in, command, e := parkedChange(x, op)
 	if e != nil {
-		x.fail(e)
-		return
+		return nil, e
 	}
 	_ = http.NewResponseController(x.W).SetWriteDeadline(time.Time{})
 	out := wire.ParkedChanged{DryRun: in.DryRun}
@@ -137,11 +131,10 @@ func (x *exchange) changeParked(op engine.ParkedOp) {
 			command.Filter.IDs, ids = ids[:n], ids[n:]
 		}
 		ctx, cancel := x.CommandContext()
-		reply, e := x.commandReply(ctx, &command)
+		reply, e := applyReply(ctx, x, &command)
 		cancel()
 		if e != nil {
-			x.fail(endedEarly(e, op, &out))
-			return
+			return nil, endedEarly(e, op, &out)
 		}
 		out.Count += reply.Count
 		command.From = reply.Next
@@ -151,12 +144,11 @@ func (x *exchange) changeParked(op engine.ParkedOp) {
 		if in.RatePerSecond > 0 && !in.DryRun {
 			pause := time.Duration(float64(reply.Count) / float64(in.RatePerSecond) * float64(time.Second))
 			if !x.Sleep(pause) {
-				x.fail(endedEarly(errs.Of(errs.Draining), op, &out))
-				return
+				return nil, endedEarly(errs.Of(errs.Draining), op, &out)
 			}
 		}
 	}
-	x.WriteOK(out)
+	return out, nil
 }
 
 // endedEarly is the error of a change that has not come to its end. Once it has changed something it is not to be

@@ -1,4 +1,4 @@
-package server
+package admin
 
 import (
 	"tercet.dev/tercet/engine"
@@ -21,7 +21,7 @@ func groupSettingsOf(s *engine.GroupSettings) (w wire.GroupSettings) {
 }
 
 // patchSettings applies a JSON object to current, and returns the settings that it changed. W is the settings' JSON form.
-func patchSettings[W any](s *Server, table settings.Table, current any, body []byte) (settings.Table, *errs.Error) {
+func patchSettings[W any](x *request.Context, table settings.Table, current any, body []byte) (settings.Table, *errs.Error) {
 	var before, after W
 	table.Copy(&before, current)
 	table.Copy(&after, current)
@@ -34,7 +34,7 @@ func patchSettings[W any](s *Server, table settings.Table, current any, body []b
 			return nil, errs.New(errs.InvalidBody, "%v", err)
 		}
 		if setting.Level > 0 {
-			if e := s.env.NeedLevel(setting.Level, setting.Name); e != nil {
+			if e := x.NeedLevel(setting.Level, setting.Name); e != nil {
 				return nil, e
 			}
 		}
@@ -44,9 +44,9 @@ func patchSettings[W any](s *Server, table settings.Table, current any, body []b
 }
 
 // patchTopic makes a command change the settings in which a JSON object differs from t.
-func (s *Server) patchTopic(c *engine.TopicSet, t engine.TopicSettings, body []byte) *errs.Error {
+func patchTopic(x *request.Context, c *engine.TopicSet, t engine.TopicSettings, body []byte) *errs.Error {
 	type fields wire.TopicSettings
-	changed, e := patchSettings[fields](s, settings.Topics, &t, body)
+	changed, e := patchSettings[fields](x, settings.Topics, &t, body)
 	switch {
 	case len(changed) == 0: // an empty selection would replace all
 		return e
@@ -59,9 +59,9 @@ func (s *Server) patchTopic(c *engine.TopicSet, t engine.TopicSettings, body []b
 }
 
 // patchGroup makes a command change the settings in which a JSON object differs from g.
-func (s *Server) patchGroup(c *engine.GroupSet, g engine.GroupSettings, body []byte) *errs.Error {
+func patchGroup(x *request.Context, c *engine.GroupSet, g engine.GroupSettings, body []byte) *errs.Error {
 	type fields wire.GroupSettings
-	changed, e := patchSettings[fields](s, settings.Groups, &g, body)
+	changed, e := patchSettings[fields](x, settings.Groups, &g, body)
 	c.Only, c.Also = changed.Selection()
 	switch {
 	case len(changed) == 0: // an empty selection would replace all

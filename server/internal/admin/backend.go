@@ -1,0 +1,74 @@
+package admin
+
+import (
+	"context"
+
+	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/internal/errs"
+	"tercet.dev/tercet/raft"
+	"tercet.dev/tercet/server/internal/request"
+)
+
+// Members is the part of server.Backend that only /v1/node and /v1/cluster use.
+type Members interface {
+	StateHash() (index, hash uint64)
+	AddMember(ctx context.Context, name string) error
+	RemoveMember(ctx context.Context, name string) error
+	ReplaceMember(ctx context.Context, name string) error
+	TransferLeadership(ctx context.Context, name string) error
+}
+
+// memberReader is a Backend that can have each member read what it has applied and stored by itself.
+type memberReader interface {
+	QueryMember(ctx context.Context, name string, q engine.Query) (engine.Answer, error)
+}
+
+// finalizer is a Backend whose cluster has a feature level.
+type finalizer interface {
+	Finalize(ctx context.Context) error
+}
+
+// zoneSetter is a Backend whose cluster has an intended number of zones.
+type zoneSetter interface {
+	SetIntendedZones(ctx context.Context, zones int) error
+}
+
+// topicSizer is a Backend that knows how large its topics are.
+type topicSizer interface {
+	StoredBytes(topics []engine.TopicInfo) ([]uint64, error)
+}
+
+var (
+	_ finalizer    = (*raft.Node)(nil)
+	_ zoneSetter   = (*raft.Node)(nil)
+	_ topicSizer   = (*raft.Node)(nil)
+	_ memberReader = (*raft.Node)(nil)
+)
+
+// apply has a command carried out and returns only whether it was.
+func apply(ctx context.Context, x *request.Context, c engine.Command) *errs.Error {
+	_, e := applyReply(ctx, x, c)
+	return e
+}
+
+// applyReply has a command carried out.
+func applyReply(ctx context.Context, x *request.Context, c engine.Command) (raft.Reply, *errs.Error) {
+	reply, err := x.Backend.Propose(ctx, raft.Proposal{Command: c.AppendTo(nil)})
+	if err != nil {
+		return reply, errs.From(err)
+	}
+	if reply.Code != errs.OK {
+		return reply, x.ResultError(&reply.Result)
+	}
+	return reply, nil
+}
+
+// inSlot runs an administrative change within the request's time and one of the slots for commands.
+func inSlot(x *request.Context, do func(ctx context.Context) (any, *errs.Error)) (any, *errs.Error) {
+	if e := x.TakeSlot(); e != nil {
+		return nil, e
+	}
+	ctx, cancel := x.CommandContext()
+	defer cancel()
+	return do(ctx)
+}

@@ -1,0 +1,98 @@
+// Package admin implements the administration API under /v1: cluster membership, tokens, topics, groups, messages and the virtual clock.
+//
+// Package server matches the route and checks the host, the origin and the route's Access before a handler runs. A handler returns a
+// document or an error and writes nothing itself. Once it has changed something, it must not return an error with outcome none, which
+// would invite a retry.
+package admin
+
+import (
+	"context"
+	"net/http"
+
+	"tercet.dev/tercet/internal/errs"
+	"tercet.dev/tercet/server/auth"
+	"tercet.dev/tercet/server/internal/request"
+)
+
+// Options configure the routes.
+type Options struct {
+	Members Members
+	// Version, VirtualClock and TokenWarning are those of server.Options.
+	Version      string
+	VirtualClock bool
+	TokenWarning func() string
+	// Busy holds the Busy function of each server.Extension.
+	Busy []func(context.Context) bool
+}
+
+// Route is one method of one path.
+type Route struct {
+	Method, Pattern string
+	Access          auth.Access
+	handle          func(*request.Context) (document any, e *errs.Error)
+}
+
+// Routes returns the routes of one server. Each must also be described in server/openapi.yaml.
+func Routes(o Options) []Route {
+	cluster, clock, issuer, rates := cluster{o.Members, o.Version}, clock{o.VirtualClock, o.Busy}, tokenIssuer{o.TokenWarning}, new(rates)
+	return []Route{
+		{"GET", "/v1/node", auth.Admin | auth.Monitor, cluster.showNode},
+		{"GET", "/v1/cluster", auth.Admin | auth.Monitor, showCluster},
+		{"POST", "/v1/cluster/members", auth.Admin, cluster.addMember},
+		{"DELETE", "/v1/cluster/members/{id}", auth.Admin, cluster.removeMember},
+		{"POST", "/v1/cluster/members/{id}/replace", auth.Admin, cluster.replaceMember},
+		{"POST", "/v1/cluster/transfer", auth.Admin, cluster.transfer},
+		{"POST", "/v1/cluster/finalize", auth.Admin, finalize},
+		{"PUT", "/v1/cluster/zones", auth.Admin, setZones},
+		{"POST", "/v1/clock/advance", auth.Admin, clock.advanceClock},
+
+		{"GET", "/v1/tokens", auth.Admin, listTokens},
+		{"POST", "/v1/tokens", auth.Admin, issuer.createToken},
+		{"DELETE", "/v1/tokens/{name}", auth.Admin, revokeToken},
+
+		{"GET", "/v1/topics", auth.Observe | request.SomeTopics, listTopics},
+		{"GET", "/v1/topics/{topic}", auth.Observe, showTopic},
+		{"PUT", "/v1/topics/{topic}", auth.Admin, createTopic},
+		{"PATCH", "/v1/topics/{topic}", auth.Admin, changeTopic},
+		{"DELETE", "/v1/topics/{topic}", auth.Admin, deleteTopic},
+		{"POST", "/v1/topics/{topic}/pause", auth.Admin, pauseTopic},
+		{"POST", "/v1/topics/{topic}/resume", auth.Admin, resumeTopic},
+		{"POST", "/v1/topics/{topic}/purge", auth.Admin, purgeTopic},
+
+		{"GET", "/v1/topics/{topic}/groups", auth.Observe, listGroups},
+		{"GET", "/v1/topics/{topic}/groups/{group}", auth.Observe, rates.showGroup},
+		{"PUT", "/v1/topics/{topic}/groups/{group}", auth.Admin, createGroup},
+		{"PATCH", "/v1/topics/{topic}/groups/{group}", auth.Admin, changeGroup},
+		{"DELETE", "/v1/topics/{topic}/groups/{group}", auth.Admin, deleteGroup},
+		{"POST", "/v1/topics/{topic}/groups/{group}/pause", auth.Admin, pauseGroup},
+		{"POST", "/v1/topics/{topic}/groups/{group}/resume", auth.Admin, resumeGroup},
+		{"POST", "/v1/topics/{topic}/groups/{group}/seek", auth.Admin, seekGroup},
+		{"GET", "/v1/topics/{topic}/groups/{group}/keys", auth.Receive, listKeys},
+		{"GET", "/v1/topics/{topic}/groups/{group}/parked", auth.Receive, listParked},
+		{"POST", "/v1/topics/{topic}/groups/{group}/parked/redrive", auth.Admin, redriveParked},
+		{"POST", "/v1/topics/{topic}/groups/{group}/parked/drop", auth.Admin, dropParked},
+
+		{"GET", "/v1/topics/{topic}/messages", auth.Receive, listMessages},
+		{"GET", "/v1/topics/{topic}/messages/{messageId}", auth.Receive, showTimeline},
+		{"PATCH", "/v1/topics/{topic}/messages/{messageId}", auth.Admin, moveDelayed},
+		{"DELETE", "/v1/topics/{topic}/messages/{messageId}", auth.Admin, cancelDelayed},
+	}
+}
+
+// created wraps a document that is sent with status 201.
+type created struct{ document any }
+
+// Serve runs the handler and writes its result. A nil document is sent as 204.
+func (r Route) Serve(x *request.Context) {
+	document, e := r.handle(x)
+	switch c, isNew := document.(created); {
+	case e != nil:
+		x.Fail(e)
+	case document == nil:
+		x.WriteNoContent()
+	case isNew:
+		x.WriteJSON(http.StatusCreated, c.document)
+	default:
+		x.WriteOK(document)
+	}
+}
