@@ -70,27 +70,11 @@ func (d *ContactDelivery) MarshalJSON() ([]byte, error) {
 }
 
 const (
-	contactPrefix = "/api/messages/"
 	// contactBodyMax bounds the form's body.
 	contactBodyMax = 64 << 10
 	// contactConsumer is who consumes when the request names nobody.
 	contactConsumer = "default"
 )
-
-// routeContact routes below /api/messages/.
-func (x *exchange) routeContact(name string) (handler, Access, *errs.Error) {
-	x.Topic = x.s.contact.Topic()
-	switch name {
-	case "produce":
-		return x.methods(request.OpSend, Publish, http.MethodPost, (*exchange).contactProduce)
-	case "consume":
-		return x.methods(request.OpReceive, Receive, http.MethodGet, (*exchange).contactConsume)
-	case "acknowledge":
-		return x.methods(request.OpAcknowledge, Receive, http.MethodPost, (*exchange).contactAcknowledge)
-	}
-	x.Op = request.OpOther
-	return nil, 0, errs.Of(errs.NotFound)
-}
 
 // readContact reads the body as a JSON object. Members that nobody asked for are passed over, as the template does; the
 // content type is not looked at, since curl's default is a form's.

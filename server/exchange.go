@@ -20,8 +20,6 @@ type exchange struct {
 	request.Context
 	s *Server
 
-	// tail is the message ID or receipt handle in the path.
-	tail string
 	// receiptEnd is what the receipt handles in the answer end with.
 	receiptEnd string
 	// regional is set for a publish that involves another region.

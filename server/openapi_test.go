@@ -98,9 +98,10 @@ func TestOpenAPIRoutes(t *testing.T) {
 	}
 	doc := loadSpec(t)
 	ids := map[string]string{}
-	for _, p := range s.paths {
-		for method := range p.methods {
-			if method == http.MethodHead {
+	for _, p := range s.routes {
+		for _, r := range p.routes {
+			method := r.method
+			if method == http.MethodHead || p.prefix != adminPrefix {
 				continue
 			}
 			if doc.Paths[p.pattern][strings.ToLower(method)] == nil {

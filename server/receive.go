@@ -133,7 +133,7 @@ func (x *exchange) receiveID() {
 		x.fail(e)
 		return
 	}
-	id, err := sealer.ParseMessageID(x.tail)
+	id, err := sealer.ParseMessageID(x.Param("messageId"))
 	if err != nil {
 		x.fail(errs.From(err))
 		return

@@ -37,7 +37,7 @@ type Server struct {
 	hosts      map[string]bool
 	dropped    headerSet
 	hostSeen   atomic.Pointer[string]
-	paths      adminPaths
+	routes     routeTable
 	pages      http.Handler
 	contact    ContactStore
 	regions    regionRouter
@@ -112,9 +112,10 @@ func New(o Options) (*Server, error) {
 			s.holdChecks = append(s.holdChecks, extension.CheckHold)
 		}
 	}
-	err := s.addAdminRoutes(o)
-	if err != nil {
-		return nil, fmt.Errorf("server: %w", err)
+	for _, r := range s.listRoutes(o) {
+		if err := s.routes.add(r); err != nil {
+			return nil, fmt.Errorf("server: %w", err)
+		}
 	}
 	s.openAPI = sync.OnceValues(func() (openAPI, error) { return assembleOpenAPI(o.Extensions) })
 	for _, h := range o.PublicHosts {
@@ -131,6 +132,7 @@ func New(o Options) (*Server, error) {
 		TooMany:        request.RawError(errs.Overloaded, "too many connections to this node", "close idle connections, or use other nodes"),
 		PlainHTTP:      request.RawError(errs.BadRequest, "this port requires TLS", "use https:// in the address"),
 	})
+	var err error
 	if s.metrics, err = newMetrics(o.Registerer, s); err != nil {
 		return nil, fmt.Errorf("server: %w", err)
 	}

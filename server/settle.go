@@ -217,7 +217,7 @@ func (x *exchange) settle(s engine.Settle) (int64, *errs.Error) {
 	if e != nil {
 		return 0, e
 	}
-	handle, over := strings.CutSuffix(x.tail, wire.HandedOver)
+	handle, over := strings.CutSuffix(x.Param("receiptHandle"), wire.HandedOver)
 	if over {
 		s.Deployment = ""
 	}
