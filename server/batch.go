@@ -29,8 +29,8 @@ type batch struct {
 	ids     []engine.MessageID
 	// bodyMax bounds each body; 0 is the bound of those that fit one command. longest is what one has at most.
 	bodyMax, longest int64
-	// verdicts has one entry per message of the request: nil for one that is in messages.
-	verdicts []*errs.Error
+	// failures has one entry per message of the request: nil for one that is in messages.
+	failures []*errs.Error
 
 	regional *regional
 	unknown  *unknownHeaders
@@ -47,20 +47,20 @@ var batches = sync.Pool{New: func() any { return new(batch) }}
 
 func (b *batch) reset() {
 	clear(b.messages)
-	clear(b.verdicts)
-	*b = batch{messages: b.messages[:0], extents: b.extents[:0], ids: b.ids[:0], verdicts: b.verdicts[:0]}
+	clear(b.failures)
+	*b = batch{messages: b.messages[:0], extents: b.extents[:0], ids: b.ids[:0], failures: b.failures[:0]}
 }
 
 // sendBatch answers POST /api/v3/topic/{topic}/batch: 1 to 100 messages, which are judged one by one. What fits one entry is
 // stored all together, unless the topic refuses some of it. A body that is malformed or ends early stores nothing.
 func (x *exchange) sendBatch() {
 	h := x.R.Header
-	require, e := requireOf(h)
+	require, e := parseDurability(h)
 	if e != nil {
 		x.fail(e)
 		return
 	}
-	boundary, e := batchForm(h)
+	boundary, e := batchBoundary(h)
 	if e == nil {
 		e = x.DecodeBody()
 	}
@@ -106,7 +106,7 @@ func (x *exchange) sendBatch() {
 			x.fail(e)
 			return
 		}
-		if e := x.storeSeveral(b, memory(buf.B), require); e != nil {
+		if e := x.storeInSteps(b, memory(buf.B), require); e != nil {
 			x.fail(e)
 			return
 		}
@@ -118,10 +118,10 @@ func (x *exchange) sendBatch() {
 			return
 		}
 		reply, e := x.publish(command, require)
-		if e != nil && refused(e) {
-			e = x.storeSeveral(b, memory(buf.B), require)
+		if e != nil && rejectedByTopic(e) {
+			e = x.storeInSteps(b, memory(buf.B), require)
 		} else if e == nil {
-			x.published(reply, 0)
+			x.recordPublish(reply, 0)
 			for i := range b.messages {
 				b.ids = append(b.ids, reply.Published.ID(i))
 			}
@@ -132,16 +132,16 @@ func (x *exchange) sendBatch() {
 		}
 	}
 	// The answer is written over the request, which nobody reads any more.
-	x.answerBatch(b, buf)
+	x.writeBatch(b, buf)
 }
 
-// refused reports that a topic's settings do not allow one of the messages, whenever it is sent.
-func refused(e *errs.Error) bool {
+// rejectedByTopic reports that a topic's settings do not allow one of the messages, whenever it is sent.
+func rejectedByTopic(e *errs.Error) bool {
 	return e.Code == errs.MessageTooLarge || e.Code == errs.InvalidHeader
 }
 
-// answerBatch says what became of each message.
-func (x *exchange) answerBatch(b *batch, buf *request.Buffer) {
+// writeBatch says what became of each message.
+func (x *exchange) writeBatch(b *batch, buf *request.Buffer) {
 	if b.regional.deferring() {
 		b.finishDeferred()
 	}
@@ -169,7 +169,7 @@ func (x *exchange) answerBatch(b *batch, buf *request.Buffer) {
 func (b *batch) appendJSON(dst []byte, sealer *engine.Sealer) []byte {
 	dst = append(dst, `{"results":[`...)
 	sent := 0
-	for i, e := range b.verdicts {
+	for i, e := range b.failures {
 		if i > 0 {
 			dst = append(dst, ',')
 		}
@@ -202,7 +202,7 @@ func (b *batch) appendJSON(dst []byte, sealer *engine.Sealer) []byte {
 func (b *batch) appendFrames(dst []byte, sealer *engine.Sealer) []byte {
 	sent := 0
 	var head []byte
-	for _, e := range b.verdicts {
+	for _, e := range b.failures {
 		if e == nil && b.regional.deferring() {
 			dst = wire.AppendFrame(dst, nil, nil)
 			continue

@@ -18,9 +18,9 @@ import (
 // partHeadBytesMax bounds the head of one message in a batch.
 const partHeadBytesMax = limits.HeaderBytesMax + 4<<10
 
-// batchForm tells the boundary of a multipart batch; it is empty for the compact framing.
-func batchForm(h http.Header) (boundary string, e *errs.Error) {
-	value, _, e := one(h, "Content-Type")
+// batchBoundary tells the boundary of a multipart batch; it is empty for the compact framing.
+func batchBoundary(h http.Header) (boundary string, e *errs.Error) {
+	value, _, e := singleHeader(h, "Content-Type")
 	if e != nil {
 		return "", e
 	}
@@ -42,7 +42,7 @@ func batchForm(h http.Header) (boundary string, e *errs.Error) {
 func (b *batch) defaults(h http.Header) *errs.Error {
 	b.base.init()
 	for _, name := range [...]string{wire.HeaderRetention, wire.HeaderDelay, wire.HeaderDeployment, wire.HeaderKey, wire.HeaderConcurrencyKey} {
-		value, present, e := one(h, name)
+		value, present, e := singleHeader(h, name)
 		if e != nil {
 			return e
 		}
@@ -63,7 +63,7 @@ func (b *batch) defaults(h http.Header) *errs.Error {
 
 // add judges one message, whose body is at an extent of src.
 func (b *batch) add(head []byte, src source, at extent) *errs.Error {
-	if most := b.regional.batchMax(); len(b.verdicts) == most {
+	if most := b.regional.batchMax(); len(b.failures) == most {
 		return errs.New(errs.InvalidBody, "the batch has more than %d messages", most)
 	}
 	if b.head == nil || !bytes.Equal(head, b.head) {
@@ -77,10 +77,10 @@ func (b *batch) add(head []byte, src source, at extent) *errs.Error {
 	msg := &b.parsed.msg
 	if e == nil && b.regional != nil {
 		var prepared engine.NewMessage
-		prepared, e = b.regional.prepare(*msg, len(b.verdicts), at.len(), head)
+		prepared, e = b.regional.prepare(*msg, len(b.failures), at.len(), head)
 		msg = &prepared
 	}
-	b.verdicts = append(b.verdicts, e)
+	b.failures = append(b.failures, e)
 	if e == nil {
 		b.messages = append(b.messages, *msg)
 		b.extents = append(b.extents, at)
@@ -133,12 +133,12 @@ func (b *batch) parseHead(head []byte) *errs.Error {
 				}
 				continue
 			}
-			if e := p.keep(strings.ToLower(string(name)), string(value)); e != nil {
+			if e := p.addHeader(strings.ToLower(string(name)), string(value)); e != nil {
 				return e
 			}
 		}
 	}
-	if e := p.check(); e != nil {
+	if e := p.finish(); e != nil {
 		return e
 	}
 	_, e := b.server.checkKey(&p.msg)
@@ -186,7 +186,7 @@ func (b *batch) parse(src source, boundary string) *errs.Error {
 // parseFrames reads a body in the compact framing.
 func (b *batch) parseFrames(src source) *errs.Error {
 	malformed := func() *errs.Error {
-		return errs.New(errs.InvalidBody, "frame %d of the batch is malformed or ends early", len(b.verdicts)+1)
+		return errs.New(errs.InvalidBody, "frame %d of the batch is malformed or ends early", len(b.failures)+1)
 	}
 	for at, size := int64(0), src.size(); at < size; {
 		prefix, e := src.bytes(at, min(at+2*binary.MaxVarintLen64, size))
@@ -208,11 +208,11 @@ func (b *batch) parseFrames(src source) *errs.Error {
 		}
 		at += frame
 	}
-	return b.whole()
+	return b.checkNotEmpty()
 }
 
-func (b *batch) whole() *errs.Error {
-	if len(b.verdicts) == 0 {
+func (b *batch) checkNotEmpty() *errs.Error {
+	if len(b.failures) == 0 {
 		return errs.New(errs.InvalidBody, "the batch has no message")
 	}
 	return nil
@@ -222,7 +222,7 @@ func (b *batch) whole() *errs.Error {
 // white space behind the last one.
 func (b *batch) parseMultipart(src source, boundary string) *errs.Error {
 	malformed := func(what string) *errs.Error {
-		return errs.New(errs.InvalidBody, "part %d of the batch: %s", len(b.verdicts)+1, what)
+		return errs.New(errs.InvalidBody, "part %d of the batch: %s", len(b.failures)+1, what)
 	}
 	// Every delimiter but the first has a CRLF before it that is its own. The needle is made once.
 	delimiter := append(append(make([]byte, 0, len(boundary)+4), "\r\n--"...), boundary...)
@@ -247,7 +247,7 @@ func (b *batch) parseMultipart(src source, boundary string) *errs.Error {
 			if len(bytes.Trim(rest, " \t\r\n")) > 0 || size-at-2 > partHeadBytesMax {
 				return malformed("data after the last delimiter")
 			}
-			return b.whole()
+			return b.checkNotEmpty()
 		}
 		if string(behind) != "\r\n" {
 			return malformed("no CR LF after the delimiter")

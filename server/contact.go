@@ -91,7 +91,7 @@ func (x *exchange) readContact(document any) *errs.Error {
 	return nil
 }
 
-func (x *exchange) answerContact(status int, document any) {
+func (x *exchange) writeContact(status int, document any) {
 	b, err := json.Marshal(document)
 	if err != nil {
 		x.fail(errs.New(errs.Internal, "%v", err))
@@ -141,8 +141,8 @@ func (x *exchange) contactProduce() {
 		x.fail(errs.From(err))
 		return
 	}
-	x.published(stored, 0)
-	x.answerContact(http.StatusCreated, struct {
+	x.recordPublish(stored, 0)
+	x.writeContact(http.StatusCreated, struct {
 		ID        string `json:"messageId"`
 		Timestamp string `json:"timestamp"`
 	}{id, now})
@@ -168,7 +168,7 @@ func (x *exchange) contactConsume() {
 		x.fail(errs.From(err))
 		return
 	}
-	x.answerContact(http.StatusOK, struct {
+	x.writeContact(http.StatusOK, struct {
 		Message *ContactDelivery `json:"message"`
 	}{d})
 }
@@ -196,7 +196,7 @@ func (x *exchange) contactAcknowledge() {
 		x.fail(errs.From(err))
 		return
 	}
-	x.answerContact(http.StatusOK, struct {
+	x.writeContact(http.StatusOK, struct {
 		Success      bool `json:"success"`
 		Acknowledged int  `json:"acknowledged"`
 	}{true, n})

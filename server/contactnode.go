@@ -177,7 +177,7 @@ func (c *NodeContact) pending(ctx context.Context, q engine.StreamQuery) ([]engi
 	return answer.Stream.Pending.Entries, nil
 }
 
-// deliveryOf reads an entry's fields.
+// parseReceive reads an entry's fields.
 func (c *NodeContact) deliveryOf(e *engine.StreamEntry, count uint64) *ContactDelivery {
 	return NewContactDelivery(streamIDText(e.ID), c.o.Fields, func(name string) string {
 		for i := 0; i+1 < len(e.Fields); i += 2 {

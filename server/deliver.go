@@ -37,7 +37,7 @@ const flushFramesAfter = 256 << 10
 const partHeadBytes = 320
 
 // deliver writes messages in one of the three forms, each part as soon as there is enough to send.
-func (x *exchange) deliver(f form, messages []engine.Delivery) {
+func (x *exchange) deliver(f format, messages []engine.Delivery) {
 	n := 0
 	size, buffered := int64(0), 0
 	for i := range messages {
@@ -69,19 +69,19 @@ func (x *exchange) deliver(f form, messages []engine.Delivery) {
 	h["X-Content-Type-Options"] = request.NoSniff
 	m := messageWriter{x: x, f: f, sealer: sealer, flushAt: flushAfter}
 	room := request.SmallBuffer
-	if f == formFrames && buffered > flushAfter {
+	if f == formatFrames && buffered > flushAfter {
 		m.flushAt, room = flushFramesAfter, min(buffered, flushFramesAfter+2*flushAfter)
 		x.ChargeBytes(int64(room))
 	}
 	m.buf = request.GetBuffer(room)
 	defer request.PutBuffer(m.buf)
 	switch f {
-	case formMultipart:
+	case formatMultipart:
 		m.boundary = newBoundary()
 		h["Content-Type"] = []string{mediaMultipart + "; boundary=" + m.boundary}
-	case formNDJSON:
+	case formatNDJSON:
 		h["Content-Type"] = ndjsonType
-	case formFrames:
+	case formatFrames:
 		h["Content-Type"] = batchType
 	}
 	for i := range messages {
@@ -90,7 +90,7 @@ func (x *exchange) deliver(f form, messages []engine.Delivery) {
 		}
 		if err := m.write(&messages[i]); err != nil {
 			x.Outcome = request.OutcomeGone
-			if m.late {
+			if m.partsMissing {
 				x.takeBack(messages[i:])
 			}
 			return
@@ -116,7 +116,7 @@ func (x *exchange) takeBack(messages []engine.Delivery) {
 	if len(settle.Receipts) == 0 {
 		return
 	}
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(x.R.Context()), abortPatience)
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(x.R.Context()), cleanupTimeout)
 	defer cancel()
 	reply, err := x.s.backend.Propose(ctx, raft.Proposal{Command: settle.AppendTo(nil)})
 	if err == nil && reply.Code != errs.OK {
@@ -138,7 +138,7 @@ func newBoundary() string {
 // messageWriter writes the messages of one answer.
 type messageWriter struct {
 	x        *exchange
-	f        form
+	f        format
 	sealer   *engine.Sealer
 	boundary string
 	buf      *request.Buffer
@@ -147,8 +147,8 @@ type messageWriter struct {
 	head     []byte
 	// sent is set once part of the answer was handed over.
 	sent bool
-	// late is set when the node did not come to have a large message in time, and sent nothing of its body.
-	late bool
+	// partsMissing is set when the node did not come to have a large message in time, and sent nothing of its body.
+	partsMissing bool
 }
 
 // write writes one message.
@@ -156,7 +156,7 @@ func (m *messageWriter) write(d *engine.Delivery) error {
 	m.written++
 	b := m.buf.B
 	switch m.f {
-	case formMultipart:
+	case formatMultipart:
 		if m.written > 1 {
 			b = append(b, '\r', '\n')
 		}
@@ -165,21 +165,21 @@ func (m *messageWriter) write(d *engine.Delivery) error {
 		b = append(b, '\r', '\n')
 		b = m.appendHead(b, d, "\r\n")
 		b = append(b, '\r', '\n')
-	case formFrames:
+	case formatFrames:
 		m.head = m.appendHead(m.head[:0], d, "\n")
 		size := len(d.Body)
 		if d.Large != nil {
 			size = int(d.Large.Bytes)
 		}
 		b = wire.AppendFrameHead(b, m.head, size)
-	case formNDJSON:
+	case formatNDJSON:
 		b = m.appendLine(b, d)
 	}
 	if d.Large != nil {
 		m.buf.B = b
 		return m.writeLarge(d)
 	}
-	if m.f == formNDJSON {
+	if m.f == formatNDJSON {
 		m.buf.B = b
 		return m.flush(false)
 	}
@@ -230,7 +230,7 @@ func (m *messageWriter) flush(always bool) error {
 // public client's parser takes it for an error when it arrives in a packet of its own.
 func (m *messageWriter) end() error {
 	b := m.buf.B
-	if m.f == formMultipart {
+	if m.f == formatMultipart {
 		b = append(b, "\r\n--"...)
 		b = append(b, m.boundary...)
 		b = append(b, '-', '-')
@@ -255,7 +255,7 @@ func (m *messageWriter) appendHead(b []byte, d *engine.Delivery, eol string) []b
 	b = m.sealer.AppendMessageID(append(b, wire.HeaderMessageID+": "...), d.ID)
 	b = append(b, eol...)
 	b = m.sealer.AppendReceipt(append(b, wire.HeaderReceipt+": "...), d.Receipt)
-	b = append(append(b, m.x.receiptEnd...), eol...)
+	b = append(append(b, m.x.receiptSuffix...), eol...)
 	b = append(b, wire.HeaderDeliveryCount+": "...)
 	b = strconv.AppendUint(b, uint64(d.Count), 10)
 	b = append(b, eol...)
@@ -273,7 +273,7 @@ func (m *messageWriter) appendHead(b []byte, d *engine.Delivery, eol string) []b
 	room := limits.HeaderBytesMax
 	for _, h := range d.Headers {
 		// What was checked on the way in is checked again on the way out: the other protocol stores here too.
-		if room -= len(h.Name) + len(h.Value); room >= 0 && request.ValidToken(h.Name) && request.ValidValue(h.Value) && !ofDelivery(h.Name) {
+		if room -= len(h.Name) + len(h.Value); room >= 0 && request.ValidToken(h.Name) && request.ValidValue(h.Value) && !deliveryHeader(h.Name) {
 			line(h.Name, h.Value)
 		}
 	}
@@ -286,7 +286,7 @@ func (m *messageWriter) appendLine(b []byte, d *engine.Delivery) []byte {
 	b = m.sealer.AppendMessageID(b, d.ID)
 	b = append(b, `","receiptHandle":"`...)
 	b = m.sealer.AppendReceipt(b, d.Receipt)
-	b = append(b, m.x.receiptEnd...)
+	b = append(b, m.x.receiptSuffix...)
 	b = append(b, `","deliveryCount":`...)
 	b = strconv.AppendUint(b, uint64(d.Count), 10)
 	if d.Handoffs > 0 {

@@ -20,8 +20,8 @@ type exchange struct {
 	request.Context
 	s *Server
 
-	// receiptEnd is what the receipt handles in the answer end with.
-	receiptEnd string
+	// receiptSuffix is what the receipt handles in the answer end with.
+	receiptSuffix string
 	// regional is set for a publish that involves another region.
 	regional *regional
 	// hold is set for a send whose message is leased to its sender.

@@ -87,7 +87,7 @@ func TestErrorBodies(t *testing.T) {
 		if unknown := code.Info().Outcome == errs.Unknown; unknown != (sent.Code >= 500 && code != errs.Unsupported) {
 			t.Errorf("%s: a send with outcome %s is answered %d", code, code.Info().Outcome, sent.Code)
 		}
-		stored := batch{verdicts: []*errs.Error{errs.Of(code)}}
+		stored := batch{failures: []*errs.Error{errs.Of(code)}}
 		for _, answer := range [][]byte{stored.appendJSON(nil, nil), stored.appendFrames(nil, nil)} {
 			if !regexp.MustCompile(fmt.Sprintf(`(statusCode":|status: )%d\b`, sent.Code)).Match(answer) {
 				t.Errorf("%s: a send is answered %d, a message of a batch %s", code, sent.Code, answer)

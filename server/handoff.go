@@ -8,7 +8,7 @@ import (
 
 // readCoverage makes an acknowledgement cover the coalesced messages that its request names.
 func (x *exchange) readCoverage(s *engine.Settle) *errs.Error {
-	n, e := numberOf(x.R.Header, wire.HeaderIfCoalesced, 0, concurrencyMax, 0)
+	n, e := numberHeader(x.R.Header, wire.HeaderIfCoalesced, 0, concurrencyMax, 0)
 	if e != nil || n == 0 {
 		return e
 	}
@@ -19,11 +19,11 @@ func (x *exchange) readCoverage(s *engine.Settle) *errs.Error {
 // readHandoff makes a visibility change a handoff if its request asks for that and it ends the lease now. asked reports that the
 // response has to say what became of the handoff.
 func (x *exchange) readHandoff(s *engine.Settle) (asked bool, e *errs.Error) {
-	n, e := numberOf(x.R.Header, wire.HeaderHandoff, 0, 1, 0)
+	n, e := numberHeader(x.R.Header, wire.HeaderHandoff, 0, 1, 0)
 	if e != nil || n == 0 {
 		return false, e
 	}
-	if asked, e = x.s.wantKeys(wire.HeaderHandoff); asked && s.Visibility == 0 {
+	if asked, e = x.s.optionalKeys(wire.HeaderHandoff); asked && s.Visibility == 0 {
 		s.Op, s.Reason = engine.HandOff, ""
 	}
 	return asked, e

@@ -10,9 +10,9 @@ import (
 	"tercet.dev/tercet/server/internal/request"
 )
 
-// one returns the single value of a header. Two occurrences are refused even when they agree: a proxy in
+// singleHeader returns the single value of a header. Two occurrences are refused even when they agree: a proxy in
 // front might have acted on the other one.
-func one(h http.Header, name string) (value string, present bool, e *errs.Error) {
+func singleHeader(h http.Header, name string) (value string, present bool, e *errs.Error) {
 	values := h[name]
 	switch len(values) {
 	case 0:
@@ -23,8 +23,8 @@ func one(h http.Header, name string) (value string, present bool, e *errs.Error)
 	return "", false, errs.New(errs.InvalidHeader, "%s appears more than once", name)
 }
 
-// number checks a numeric header's value against its bounds.
-func number(name, value string, low, high int64) (int64, *errs.Error) {
+// parseNumber checks a numeric header's value against its bounds.
+func parseNumber(name, value string, low, high int64) (int64, *errs.Error) {
 	v, ok := request.ParseDecimal(value)
 	if !ok || v < low || v > high {
 		return 0, errs.New(errs.InvalidHeader, "%s must be a whole number from %d to %d, in decimal digits", name, low, high)
@@ -32,13 +32,13 @@ func number(name, value string, low, high int64) (int64, *errs.Error) {
 	return v, nil
 }
 
-// numberOf reads a numeric header that may be absent.
-func numberOf(h http.Header, name string, low, high, absent int64) (int64, *errs.Error) {
-	value, present, e := one(h, name)
+// numberHeader reads a numeric header that may be absent.
+func numberHeader(h http.Header, name string, low, high, absent int64) (int64, *errs.Error) {
+	value, present, e := singleHeader(h, name)
 	if e != nil || !present {
 		return absent, e
 	}
-	return number(name, value, low, high)
+	return parseNumber(name, value, low, high)
 }
 
 // checkContentType refuses what could not be given back as a Content-Type of a part.
@@ -105,8 +105,8 @@ func refusedByQuality(params string) bool {
 	return false
 }
 
-// ofDelivery reports whether a header of an answer's part says something of the delivery, and is none of the message's own.
-func ofDelivery(name string) bool {
+// deliveryHeader reports whether a header of an answer's part says something of the delivery, and is none of the message's own.
+func deliveryHeader(name string) bool {
 	const prefix = "Vqs-"
 	return len(name) >= len(prefix) && strings.EqualFold(name[:len(prefix)], prefix) || strings.EqualFold(name, "Content-Type")
 }

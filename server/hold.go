@@ -21,16 +21,16 @@ type hold struct {
 	visibility time.Duration
 }
 
-// holdOf reads the hold that a send of m asks for, nil for none.
-func holdOf(h http.Header, m *engine.NewMessage) (*hold, *errs.Error) {
-	group, present, e := one(h, wire.HeaderHoldGroup)
+// parseHold reads the hold that a send of m asks for, nil for none.
+func parseHold(h http.Header, m *engine.NewMessage) (*hold, *errs.Error) {
+	group, present, e := singleHeader(h, wire.HeaderHoldGroup)
 	if e != nil || !present && h[wire.HeaderHoldVisibility] == nil {
 		return nil, e
 	}
 	if !request.ValidName(group) {
 		return nil, errs.New(errs.InvalidHeader, "%s must be the name of a consumer group", wire.HeaderHoldGroup)
 	}
-	seconds, e := numberOf(h, wire.HeaderHoldVisibility, 1, visibilityMax, holdDefault)
+	seconds, e := numberHeader(h, wire.HeaderHoldVisibility, 1, visibilityMax, holdDefault)
 	visibility := time.Duration(seconds) * time.Second
 	switch {
 	case e != nil:
@@ -45,7 +45,7 @@ func holdOf(h http.Header, m *engine.NewMessage) (*hold, *errs.Error) {
 
 // beginHold makes the send one with a hold. The sender becomes a consumer, and needs the right to receive.
 func (x *exchange) beginHold(h *hold, deployment string) *errs.Error {
-	available, e := x.s.wantKeys(wire.HeaderHoldGroup)
+	available, e := x.s.optionalKeys(wire.HeaderHoldGroup)
 	if !available {
 		return e
 	}
@@ -72,11 +72,11 @@ func (x *exchange) withHold(publish engine.Command) engine.Command {
 	if x.hold == nil {
 		return publish
 	}
-	return &engine.Hold{Topic: x.Topic, Group: x.hold.group, Visibility: x.hold.visibility, By: x.who(), Publish: publish}
+	return &engine.Hold{Topic: x.Topic, Group: x.hold.group, Visibility: x.hold.visibility, By: x.clientName(), Publish: publish}
 }
 
-// answerHeld answers a send with a hold.
-func (x *exchange) answerHeld(reply raft.Reply, sealer *engine.Sealer) {
+// writeHeld answers a send with a hold.
+func (x *exchange) writeHeld(reply raft.Reply, sealer *engine.Sealer) {
 	id := reply.Published.ID(0)
 	sent := wire.SentHeld{MessageID: sealer.MessageID(id), Hold: wire.Hold{ConsumerGroup: x.hold.group}}
 	switch h := &sent.Hold; {
@@ -89,7 +89,7 @@ func (x *exchange) answerHeld(reply raft.Reply, sealer *engine.Sealer) {
 	default:
 		h.Status = notHeld(reply.Codes[0])
 	}
-	out := x.published(reply, 2)
+	out := x.recordPublish(reply, 2)
 	out.set(wire.HeaderMessageID, sent.MessageID)
 	out.set(wire.HeaderRequestID, x.RequestID())
 	x.W.Header()["Content-Type"], x.W.Header()["Cache-Control"] = request.JSONType, request.NoStore

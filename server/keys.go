@@ -9,9 +9,9 @@ import (
 	"tercet.dev/tercet/server/wire"
 )
 
-// wantKeys is needKeys for a header that the last release ignored. So does a cluster until it is finalized, or an upgrade would
+// optionalKeys is needKeys for a header that the last release ignored. So does a cluster until it is finalized, or an upgrade would
 // break the clients that send it. It is counted and logged like an unknown one.
-func (s *Server) wantKeys(header string) (available bool, e *errs.Error) {
+func (s *Server) optionalKeys(header string) (available bool, e *errs.Error) {
 	e = s.env.NeedKeys(header)
 	if _, cluster := s.backend.(request.Leveled); cluster && e != nil && e.Code == errs.Unsupported {
 		s.unknown.note(header)
@@ -25,7 +25,7 @@ func (s *Server) checkKey(m *engine.NewMessage) (dropped bool, e *errs.Error) {
 	// messageHead puts the keys last.
 	endsWith := func(name string) bool { return len(m.Headers) > 0 && m.Headers[len(m.Headers)-1].Name == name }
 	if endsWith(engine.HeaderConcurrencyKey) {
-		if available, e := s.wantKeys(wire.HeaderConcurrencyKey); available || e != nil {
+		if available, e := s.optionalKeys(wire.HeaderConcurrencyKey); available || e != nil {
 			return false, e
 		}
 		m.Headers, dropped = m.Headers[:len(m.Headers)-1], true
@@ -58,16 +58,16 @@ func canonicalKey(key string, bytesMax int) string {
 	return key
 }
 
-// keepKey stores the key among the message's headers, where the engine and consumers find it.
-func (p *messageHead) keepKey() (e *errs.Error) {
+// addKeyHeaders stores the key among the message's headers, where the engine and consumers find it.
+func (p *messageHead) addKeyHeaders() (e *errs.Error) {
 	if p.key != "" && p.concurrencyKey != "" && p.key != p.concurrencyKey {
 		return errs.New(errs.InvalidHeader, "a message has one key, but %s and %s differ", wire.HeaderKey, wire.HeaderConcurrencyKey)
 	}
 	if p.key != "" {
-		e = p.keep(engine.HeaderKey, p.key)
+		e = p.addHeader(engine.HeaderKey, p.key)
 	}
 	if e == nil && p.concurrencyKey != "" {
-		e = p.keep(engine.HeaderConcurrencyKey, p.concurrencyKey)
+		e = p.addHeader(engine.HeaderConcurrencyKey, p.concurrencyKey)
 	}
 	return e
 }

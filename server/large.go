@@ -20,8 +20,8 @@ var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 // largeMemory is what one message in parts holds of the budget: the part that is being read, and the one that travels.
 const largeMemory = 2 * limits.PartBytes
 
-// abortPatience is how long it may take to drop an upload, or to take messages back. What is not dropped or taken back ends by its deadline.
-const abortPatience = 5 * time.Second
+// cleanupTimeout is how long it may take to drop an upload, or to take messages back. What is not dropped or taken back ends by its deadline.
+const cleanupTimeout = 5 * time.Second
 
 // partLoader is a Backend that has messages in parts.
 type partLoader interface {
@@ -29,17 +29,17 @@ type partLoader interface {
 }
 
 // sendLarge sends a message that does not fit one command: in parts, one in flight at a time, so that the memory it
-// takes does not depend on its size. begun is what has been read of the body; the rest follows from the connection.
+// takes does not depend on its size. prefix is what has been read of the body; the rest follows from the connection.
 // Nothing is visible before the commit, so whatever goes wrong earlier has not happened.
-func (x *exchange) sendLarge(msg engine.NewMessage, begun []byte, require raft.Require) {
+func (x *exchange) sendLarge(msg engine.NewMessage, prefix []byte, require raft.Require) {
 	u := upload{x: x, require: require, msg: msg, from: x.R.Body, length: x.R.ContentLength, client: true}
-	if e := u.run(begun); e != nil {
+	if e := u.run(prefix); e != nil {
 		x.SetWriteDeadline(0)
 		x.fail(e)
 		return
 	}
 	x.SetWriteDeadline(0)
-	x.answerSent(u.reply, make([]byte, 0, 128))
+	x.writeSent(u.reply, make([]byte, 0, 128))
 }
 
 // upload is one message on its way into the cluster.
@@ -61,7 +61,7 @@ type upload struct {
 	reply      raft.Reply
 }
 
-func (u *upload) run(begun []byte) *errs.Error {
+func (u *upload) run(prefix []byte) *errs.Error {
 	x := u.x
 	if length := x.R.ContentLength; length > x.s.largeMax {
 		x.CloseConn = true
@@ -80,26 +80,26 @@ func (u *upload) run(begun []byte) *errs.Error {
 		x.CloseConn = true
 		return e
 	}
-	return u.store(begun)
+	return u.store(prefix)
 }
 
 // store stores the message, or leaves nothing of it behind.
-func (u *upload) store(begun []byte) *errs.Error {
-	e := u.steps(begun)
+func (u *upload) store(prefix []byte) *errs.Error {
+	e := u.steps(prefix)
 	if e != nil && u.id != 0 && !u.committing {
 		u.abort()
 	}
 	return e
 }
 
-func (u *upload) steps(begun []byte) *errs.Error {
+func (u *upload) steps(prefix []byte) *errs.Error {
 	x := u.x
 	// With a known key this is the whole publish, and its answer promises what was asked for; else it is refused here, before
 	// the body was sent, if that cannot be had.
 	reply, e := u.propose(&engine.UploadOpen{Topic: x.Topic, Key: u.msg.Key, Deployment: u.msg.Deployment}, u.require)
 	if e != nil {
 		x.CloseConn = x.CloseConn || u.client
-		return u.nothing(e)
+		return u.notStored(e)
 	}
 	if reply.Published.Count == 1 {
 		// The key is known: there is nothing to store, and the client is to have its answer once it has sent all.
@@ -110,7 +110,7 @@ func (u *upload) steps(begun []byte) *errs.Error {
 		return u.discard()
 	}
 	u.id = reply.Upload
-	if e := u.body(begun); e != nil {
+	if e := u.body(prefix); e != nil {
 		x.CloseConn = x.CloseConn || u.client
 		return e
 	}
@@ -132,8 +132,8 @@ func (u *upload) propose(c engine.Command, require raft.Require) (raft.Reply, *e
 	return u.x.store(c.AppendTo(nil), require)
 }
 
-// nothing turns an unknown outcome of a step before the commit into what it means for the message: it is not there.
-func (u *upload) nothing(e *errs.Error) *errs.Error {
+// notStored turns an unknown outcome of a step before the commit into what it means for the message: it is not there.
+func (u *upload) notStored(e *errs.Error) *errs.Error {
 	if e.Outcome() == errs.Unknown {
 		return errs.New(errs.Overloaded, "the upload of the large message failed").With(e)
 	}
@@ -141,11 +141,11 @@ func (u *upload) nothing(e *errs.Error) *errs.Error {
 }
 
 // body reads the body and sends it part by part.
-func (u *upload) body(begun []byte) *errs.Error {
+func (u *upload) body(prefix []byte) *errs.Error {
 	part := make([]byte, 0, limits.PartBytes)
 	for ended := false; !ended; {
-		n := min(len(begun), limits.PartBytes-len(part))
-		part, begun = append(part, begun[:n]...), begun[n:]
+		n := min(len(prefix), limits.PartBytes-len(part))
+		part, prefix = append(part, prefix[:n]...), prefix[n:]
 		since := time.Now()
 		u.pace(since, len(part))
 		for len(part) < limits.PartBytes && !ended {
@@ -172,7 +172,7 @@ func (u *upload) body(begun []byte) *errs.Error {
 			break
 		}
 		if _, e := u.propose(&engine.UploadPart{Upload: u.id, Number: u.parts, Data: part}, raft.Majority); e != nil {
-			return u.nothing(e)
+			return u.notStored(e)
 		}
 		u.parts++
 		u.bytes += int64(len(part))
@@ -195,7 +195,7 @@ func (u *upload) pace(since time.Time, got int) {
 
 // discard reads the rest of the body and forgets it.
 func (u *upload) discard() *errs.Error {
-	buf := request.GetBuffer(bodyPacedBuffer)
+	buf := request.GetBuffer(discardBuffer)
 	defer request.PutBuffer(buf)
 	for {
 		u.pace(time.Now(), 0)
@@ -214,12 +214,12 @@ func (u *upload) discard() *errs.Error {
 	}
 }
 
-// bodyPacedBuffer is the buffer of a body that is read and forgotten.
-const bodyPacedBuffer = 32 << 10
+// discardBuffer is the buffer of a body that is read and forgotten.
+const discardBuffer = 32 << 10
 
 // abort drops the upload, whether or not the client is still there.
 func (u *upload) abort() {
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(u.x.R.Context()), abortPatience)
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(u.x.R.Context()), cleanupTimeout)
 	defer cancel()
 	command := engine.UploadAbort{Upload: u.id}
 	reply, err := u.x.s.backend.Propose(ctx, raft.Proposal{Command: command.AppendTo(nil), Require: raft.Majority})
@@ -244,7 +244,7 @@ func (m *messageWriter) largeBody(w io.Writer, d *engine.Delivery) error {
 		part, err := parts.LoadPart(ctx, d, number)
 		cancel()
 		if err != nil {
-			m.late = number == 0 && errs.CodeOf(err) == errs.RequestTimeout
+			m.partsMissing = number == 0 && errs.CodeOf(err) == errs.RequestTimeout
 			return err
 		}
 		m.x.SetWriteDeadline(int64(len(part)))
@@ -272,7 +272,7 @@ func (m *messageWriter) writeLarge(d *engine.Delivery) error {
 	if err != nil {
 		return err
 	}
-	if m.f == formNDJSON {
+	if m.f == formatNDJSON {
 		enc := base64.NewEncoder(base64.StdEncoding, m.x.W)
 		if err = m.largeBody(enc, d); err == nil {
 			err = enc.Close()

@@ -21,14 +21,14 @@ const (
 	delayMax         = int64(limits.DelayMax / time.Second)
 )
 
-// messageOf reads what the request's headers say of a message. The body is left empty.
-func messageOf(h http.Header, dropped headerSet) (engine.NewMessage, *errs.Error) {
+// parseMessage reads what the request's headers say of a message. The body is left empty.
+func parseMessage(h http.Header, dropped headerSet) (engine.NewMessage, *errs.Error) {
 	var p messageHead
 	p.init()
 	for name, values := range h {
 		switch name {
 		case "Content-Type", wire.HeaderRetention, wire.HeaderDelay, wire.HeaderIdempotencyKey, wire.HeaderDeployment, wire.HeaderKey, wire.HeaderConcurrencyKey:
-			value, _, e := one(h, name)
+			value, _, e := singleHeader(h, name)
 			if e != nil {
 				return p.msg, e
 			}
@@ -41,7 +41,7 @@ func messageOf(h http.Header, dropped headerSet) (engine.NewMessage, *errs.Error
 			}
 			name = strings.ToLower(name)
 			for _, value := range values {
-				if e := p.keep(name, value); e != nil {
+				if e := p.addHeader(name, value); e != nil {
 					return p.msg, e
 				}
 			}
@@ -51,19 +51,19 @@ func messageOf(h http.Header, dropped headerSet) (engine.NewMessage, *errs.Error
 		// The order on the wire is lost in the map; a fixed one keeps equal requests equal.
 		slices.SortStableFunc(p.msg.Headers, func(a, b engine.Header) int { return strings.Compare(a.Name, b.Name) })
 	}
-	e := p.check()
+	e := p.finish()
 	return p.msg, e
 }
 
 // messageHead collects a message's headers, from a request or from a part of a batch.
 type messageHead struct {
-	msg       engine.NewMessage
-	bytes     int // of the kept headers
-	delay     int64
-	retention int64 // seconds
-	typed     bool
-	// retained is set when the retention was named; else it is the topic's.
-	retained bool
+	msg            engine.NewMessage
+	bytes          int // of the kept headers
+	delay          int64
+	retention      int64 // seconds
+	hasContentType bool
+	// hasRetention is set when the retention was named; else it is the topic's.
+	hasRetention bool
 	// key and concurrencyKey join the headers at the end.
 	key, concurrencyKey string
 }
@@ -77,12 +77,12 @@ func (p *messageHead) set(name, value string) (e *errs.Error) {
 		if e := checkContentType(value); e != nil {
 			return e
 		}
-		p.msg.ContentType, p.typed = value, true
+		p.msg.ContentType, p.hasContentType = value, true
 	case wire.HeaderRetention:
-		p.retention, e = number(name, value, retentionMin, retentionMax)
-		p.retained = true
+		p.retention, e = parseNumber(name, value, retentionMin, retentionMax)
+		p.hasRetention = true
 	case wire.HeaderDelay:
-		p.delay, e = number(name, value, 0, delayMax)
+		p.delay, e = parseNumber(name, value, 0, delayMax)
 	case wire.HeaderIdempotencyKey:
 		if len(value) == 0 || len(value) > limits.IdempotencyKeyBytesMax || !request.ValidValue(value) {
 			return errs.New(errs.InvalidHeader, "%s must have 1 to %d bytes and no control characters", name, limits.IdempotencyKeyBytesMax)
@@ -91,20 +91,20 @@ func (p *messageHead) set(name, value string) (e *errs.Error) {
 	case wire.HeaderKey, wire.HeaderConcurrencyKey:
 		e = p.setKey(name, value)
 	case wire.HeaderDeployment:
-		p.msg.Deployment, e = deploymentOf(value)
+		p.msg.Deployment, e = parseDeployment(value)
 	}
 	return e
 }
 
-func deploymentOf(value string) (string, *errs.Error) {
+func parseDeployment(value string) (string, *errs.Error) {
 	if !request.ValidName(value) {
 		return "", errs.New(errs.InvalidHeader, "%s must have 1 to %d characters from A-Z a-z 0-9 _ -", wire.HeaderDeployment, limits.NameBytesMax)
 	}
 	return value, nil
 }
 
-// keep takes an application header, by its name in lower case.
-func (p *messageHead) keep(name, value string) *errs.Error {
+// addHeader takes an application header, by its name in lower case.
+func (p *messageHead) addHeader(name, value string) *errs.Error {
 	p.bytes += len(name) + len(value)
 	if p.bytes > limits.HeaderBytesMax {
 		return errs.New(errs.InvalidHeader, "the message's headers have more than %d bytes", limits.HeaderBytesMax)
@@ -119,18 +119,18 @@ func (p *messageHead) keep(name, value string) *errs.Error {
 // messageHeadersMax bounds the application headers of one message.
 const messageHeadersMax = 128
 
-// check completes the message once all headers are known.
-func (p *messageHead) check() *errs.Error {
+// finish completes the message once all headers are known.
+func (p *messageHead) finish() *errs.Error {
 	// Without a retention it is the topic's, which the engine knows.
-	if p.retained && p.delay > p.retention {
+	if p.hasRetention && p.delay > p.retention {
 		return errs.New(errs.InvalidHeader, "%s is longer than the retention of %d seconds", wire.HeaderDelay, p.retention)
 	}
-	if !p.typed {
+	if !p.hasContentType {
 		p.msg.ContentType = wire.MediaOctets
 	}
-	if p.msg.RetentionDefault = !p.retained; p.retained {
+	if p.msg.RetentionDefault = !p.hasRetention; p.hasRetention {
 		p.msg.Retention = time.Duration(p.retention) * time.Second
 	}
 	p.msg.Delay = time.Duration(p.delay) * time.Second
-	return p.keepKey()
+	return p.addKeyHeaders()
 }

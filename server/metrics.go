@@ -125,8 +125,8 @@ type totalsCollector struct {
 	last engine.Totals
 }
 
-// totalsEvery is how long a count is good.
-const totalsEvery = 5 * time.Second
+// totalsTTL is how long a count is good.
+const totalsTTL = 5 * time.Second
 
 var (
 	totalMessages = prometheus.NewDesc("tercet_messages", "Messages by state, added up over all groups (delayed: over all topics). A message that was returned is ready.", []string{"state"}, nil)
@@ -147,7 +147,7 @@ func (c *totalsCollector) Describe(ch chan<- *prometheus.Desc) {
 func (c *totalsCollector) Collect(ch chan<- prometheus.Metric) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if now := time.Now(); c.at.IsZero() || now.Sub(c.at) >= totalsEvery {
+	if now := time.Now(); c.at.IsZero() || now.Sub(c.at) >= totalsTTL {
 		c.at, c.last = now, c.backend.Totals()
 	}
 	send := func(d *prometheus.Desc, v float64, labels ...string) {

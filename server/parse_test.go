@@ -39,7 +39,7 @@ func FuzzDecimal(f *testing.F) {
 		if digits && len(s) <= 18 && (!ok || !valid || want.Cmp(big.NewInt(v)) != 0) {
 			t.Fatalf("%q was read as %d, %v", s, v, ok)
 		}
-		if _, e := number("H", s, 60, 604800); e == nil && (v < 60 || v > 604800) {
+		if _, e := parseNumber("H", s, 60, 604800); e == nil && (v < 60 || v > 604800) {
 			t.Fatalf("%q passed as from 60 to 604800", s)
 		}
 	})
@@ -73,12 +73,12 @@ func TestExtendBodyAccepted(t *testing.T) {
 		`{"visibilityTimeoutSeconds":30}`: 30, `{"visibilityTimeoutSeconds": 0 }`: 0, "{\r\n\t\"visibilityTimeoutSeconds\" : 3600}\n": 3600,
 		`{"other":"x","visibilityTimeoutSeconds":1,"more":null}`: 1,
 	} {
-		if v, e := parseExtend([]byte(body)); e != nil || v != (extension{seconds: want}) {
+		if v, e := parseExtend([]byte(body)); e != nil || v != (visibilityChange{seconds: want}) {
 			t.Errorf("%q: %+v %v, want %d", body, v, e, want)
 		}
 	}
 	body := `{"visibilityTimeoutSeconds":5,"release":true,"reason":"no \"stock\""}`
-	if v, e := parseExtend([]byte(body)); e != nil || v != (extension{5, true, `no "stock"`}) {
+	if v, e := parseExtend([]byte(body)); e != nil || v != (visibilityChange{5, true, `no "stock"`}) {
 		t.Errorf("%s: %+v %v", body, v, e)
 	}
 	for _, body := range []string{`{"visibilityTimeoutSeconds":5,"release":1}`, `{"visibilityTimeoutSeconds":5,"reason":"x"}`, `{"release":true}`, `{"visibilityTimeoutSeconds":5,"release":true,"reason":1}`,
@@ -116,7 +116,7 @@ func FuzzBatchFrames(f *testing.F) {
 		}
 		// The stream reader of the client agrees.
 		r := wire.NewReader(bytes.NewReader(data), len(data))
-		for range b.verdicts {
+		for range b.failures {
 			if _, _, err := r.Next(); err != nil {
 				t.Fatalf("the stream reader: %v", err)
 			}
@@ -143,8 +143,8 @@ func checkSpooled(t *testing.T, data []byte, boundary string, b *batch, e *errs.
 	var again batch
 	again.base.init()
 	e2 := again.parse(src, boundary)
-	if fmt.Sprint(e) != fmt.Sprint(e2) || len(again.verdicts) != len(b.verdicts) || len(again.messages) != len(b.messages) {
-		t.Fatalf("%q is %v and %d messages of %d in memory, and %v and %d of %d in a file", data, e, len(b.messages), len(b.verdicts), e2, len(again.messages), len(again.verdicts))
+	if fmt.Sprint(e) != fmt.Sprint(e2) || len(again.failures) != len(b.failures) || len(again.messages) != len(b.messages) {
+		t.Fatalf("%q is %v and %d messages of %d in memory, and %v and %d of %d in a file", data, e, len(b.messages), len(b.failures), e2, len(again.messages), len(again.failures))
 	}
 	for i := range b.messages {
 		m, n := b.messages[i], again.messages[i]
@@ -160,11 +160,11 @@ func checkSpooled(t *testing.T, data []byte, boundary string, b *batch, e *errs.
 // checkBatch checks what holds of every accepted batch.
 func checkBatch(t *testing.T, b *batch) {
 	t.Helper()
-	if len(b.verdicts) == 0 || len(b.verdicts) > limits.BatchMessagesMax {
-		t.Fatalf("%d messages were accepted", len(b.verdicts))
+	if len(b.failures) == 0 || len(b.failures) > limits.BatchMessagesMax {
+		t.Fatalf("%d messages were accepted", len(b.failures))
 	}
 	good := 0
-	for _, e := range b.verdicts {
+	for _, e := range b.failures {
 		if e == nil {
 			good++
 		}
@@ -203,7 +203,7 @@ func FuzzBatchMultipart(f *testing.F) {
 		checkBatch(t, &b)
 		parts := multipart.NewReader(bytes.NewReader(data), "b")
 		sent := 0
-		for i, e := range b.verdicts {
+		for i, e := range b.failures {
 			p, err := parts.NextRawPart()
 			if err != nil {
 				// Heads that we judge one by one make the standard library give up on the whole.
@@ -342,14 +342,14 @@ func TestHostNames(t *testing.T) {
 
 func TestBefore(t *testing.T) {
 	for _, prefix := range []string{"a", "order-", "b\x00", "\x01"} {
-		after := before(prefix)
+		after := nameBefore(prefix)
 		for _, name := range []string{prefix, prefix + "\x00", prefix + "zzz"} {
 			if name <= after {
 				t.Errorf("%q does not come behind %q", name, after)
 			}
 		}
 	}
-	if got := before(""); got != "" {
+	if got := nameBefore(""); got != "" {
 		t.Errorf("before nothing: %q", got)
 	}
 }

@@ -71,7 +71,7 @@ func (x *exchange) send() {
 		x.fail(e)
 		return
 	}
-	buf.B = x.answerSent(reply, buf.B)
+	buf.B = x.writeSent(reply, buf.B)
 }
 
 // sendHead is what the headers of a send say.
@@ -92,14 +92,14 @@ func (x *exchange) sendHead() (*sendHead, *errs.Error) {
 	h := new(sendHead)
 	var e *errs.Error
 	var keyDropped bool
-	if h.require, e = requireOf(x.R.Header); e != nil {
+	if h.require, e = parseDurability(x.R.Header); e != nil {
 		return nil, e
 	}
-	if h.msg, e = messageOf(x.R.Header, x.s.dropped); e == nil {
+	if h.msg, e = parseMessage(x.R.Header, x.s.dropped); e == nil {
 		keyDropped, e = x.s.checkKey(&h.msg)
 	}
 	if e == nil {
-		h.hold, e = holdOf(x.R.Header, &h.msg)
+		h.hold, e = parseHold(x.R.Header, &h.msg)
 	}
 	if e == nil && direct && !keyDropped { // the cluster may be finalized before the next send
 		w.SetMemo(h)
@@ -107,10 +107,10 @@ func (x *exchange) sendHead() (*sendHead, *errs.Error) {
 	return h, e
 }
 
-// answerSent answers a send. The buffer may be the request's body, which nobody reads any more.
-func (x *exchange) answerSent(reply raft.Reply, buf []byte) []byte {
+// writeSent answers a send. The buffer may be the request's body, which nobody reads any more.
+func (x *exchange) writeSent(reply raft.Reply, buf []byte) []byte {
 	if x.regional.deferring() {
-		x.answerDeferred(reply)
+		x.writeDeferred(reply)
 		return buf
 	}
 	sealer, e := x.Sealer()
@@ -119,7 +119,7 @@ func (x *exchange) answerSent(reply raft.Reply, buf []byte) []byte {
 		return buf
 	}
 	if x.hold != nil {
-		x.answerHeld(reply, sealer)
+		x.writeHeld(reply, sealer)
 		return buf
 	}
 	id := sealer.MessageID(reply.Published.ID(0))
@@ -128,7 +128,7 @@ func (x *exchange) answerSent(reply raft.Reply, buf []byte) []byte {
 		w.Created(reply.Published.Index, reply.Term, reply.Zones, id, x.RequestID())
 		return buf
 	}
-	out := x.published(reply, 2)
+	out := x.recordPublish(reply, 2)
 	out.set(wire.HeaderMessageID, id)
 	out.set(wire.HeaderRequestID, x.RequestID())
 	x.W.Header()["Content-Type"] = request.JSONType
@@ -173,14 +173,14 @@ func (s *headerSetter) set(name, value string) {
 	s.h[name] = s.values[n : n+1 : n+1]
 }
 
-// published sets the headers that say where a publish is, and leaves room for more.
-func (x *exchange) published(reply raft.Reply, more int) headerSetter {
+// recordPublish sets the headers that say where a publish is, and leaves room for more.
+func (x *exchange) recordPublish(reply raft.Reply, more int) headerSetter {
 	x.s.metrics.published(reply.Zones, int(reply.Published.Count))
-	return x.proof(reply, more)
+	return x.setDurability(reply, more)
 }
 
-// proof is published without counting it.
-func (x *exchange) proof(reply raft.Reply, more int) headerSetter {
+// setDurability is published without counting it.
+func (x *exchange) setDurability(reply raft.Reply, more int) headerSetter {
 	out := headerSetter{h: x.W.Header(), values: make([]string, 0, 3+more)}
 	if reply.Worth != "" {
 		out.set(wire.HeaderDurability, reply.Worth)
@@ -192,9 +192,9 @@ func (x *exchange) proof(reply raft.Reply, more int) headerSetter {
 	return out
 }
 
-// requireOf reads Tercet-Durability.
-func requireOf(h http.Header) (raft.Require, *errs.Error) {
-	value, present, e := one(h, wire.HeaderDurability)
+// parseDurability reads Tercet-Durability.
+func parseDurability(h http.Header) (raft.Require, *errs.Error) {
+	value, present, e := singleHeader(h, wire.HeaderDurability)
 	switch {
 	case e != nil:
 		return 0, e

@@ -21,9 +21,9 @@ const (
 	concurrencyMax    = 1<<31 - 1
 )
 
-// delivery is what the headers of a receive ask for.
-type delivery struct {
-	form        form
+// receiveOptions is what the headers of a receive ask for.
+type receiveOptions struct {
+	format      format
 	max         int64
 	visibility  int64
 	concurrency int64
@@ -32,39 +32,39 @@ type delivery struct {
 	wait        int64
 }
 
-// form is the form of an answer with messages.
-type form uint8
+// format is the form of an answer with messages.
+type format uint8
 
 const (
-	formMultipart form = iota
-	formNDJSON
-	formFrames
+	formatMultipart format = iota
+	formatNDJSON
+	formatFrames
 )
 
-// deliveryOf reads the headers of a receive, and of a receive by id, which takes fewer.
-func deliveryOf(h http.Header, byID bool) (d delivery, e *errs.Error) {
+// parseReceive reads the headers of a receive, and of a receive by id, which takes fewer.
+func parseReceive(h http.Header, byID bool) (d receiveOptions, e *errs.Error) {
 	switch a := parseAccept(h["Accept"]); {
 	case a.batch:
-		d.form = formFrames
+		d.format = formatFrames
 	case a.multipart:
-		d.form = formMultipart
+		d.format = formatMultipart
 	case a.ndjson:
-		d.form = formNDJSON
+		d.format = formatNDJSON
 	default:
 		return d, errs.Of(errs.NotAcceptable)
 	}
-	if d.visibility, e = numberOf(h, wire.HeaderVisibility, 0, visibilityMax, visibilityDefault); e != nil {
+	if d.visibility, e = numberHeader(h, wire.HeaderVisibility, 0, visibilityMax, visibilityDefault); e != nil {
 		return d, e
 	}
-	if d.concurrency, e = numberOf(h, wire.HeaderMaxConcurrency, 1, concurrencyMax, 0); e != nil {
+	if d.concurrency, e = numberHeader(h, wire.HeaderMaxConcurrency, 1, concurrencyMax, 0); e != nil {
 		return d, e
 	}
-	value, present, e := one(h, wire.HeaderDeployment)
+	value, present, e := singleHeader(h, wire.HeaderDeployment)
 	if e != nil {
 		return d, e
 	}
 	if present {
-		if d.deployment, e = deploymentOf(value); e != nil {
+		if d.deployment, e = parseDeployment(value); e != nil {
 			return d, e
 		}
 	}
@@ -73,19 +73,19 @@ func deliveryOf(h http.Header, byID bool) (d delivery, e *errs.Error) {
 		return d, nil
 	}
 	most := int64(limits.ReceiveMessagesMax)
-	if d.form == formFrames {
+	if d.format == formatFrames {
 		most = limits.ReceiveBatchMax
 	}
-	if d.max, e = numberOf(h, wire.HeaderMaxMessages, 1, most, 1); e != nil {
+	if d.max, e = numberHeader(h, wire.HeaderMaxMessages, 1, most, 1); e != nil {
 		return d, e
 	}
-	if d.wait, e = numberOf(h, wire.HeaderWait, 0, int64(waitMax/time.Second), 0); e != nil {
+	if d.wait, e = numberHeader(h, wire.HeaderWait, 0, int64(waitMax/time.Second), 0); e != nil {
 		return d, e
 	}
 	if d.wait > 0 && d.visibility == 0 {
 		return d, errs.New(errs.InvalidHeader, "%s cannot be used with a peek (visibility timeout 0)", wire.HeaderWait)
 	}
-	switch value, present, e = one(h, wire.HeaderCursorFallback); {
+	switch value, present, e = singleHeader(h, wire.HeaderCursorFallback); {
 	case e != nil:
 		return d, e
 	case value == "latest":
@@ -98,32 +98,32 @@ func deliveryOf(h http.Header, byID bool) (d delivery, e *errs.Error) {
 
 // receive answers POST /api/v3/topic/{topic}/consumer/{group}.
 func (x *exchange) receive() {
-	d, e := deliveryOf(x.R.Header, false)
+	d, e := parseReceive(x.R.Header, false)
 	if e != nil {
 		x.fail(e)
 		return
 	}
 	if d.visibility == 0 {
 		x.Op = request.OpPeek
-		x.query(d, engine.Query{Kind: engine.QueryPeek, Topic: x.Topic, Group: x.Group, Max: int(d.max), Deployment: d.deployment})
+		x.peek(d, engine.Query{Kind: engine.QueryPeek, Topic: x.Topic, Group: x.Group, Max: int(d.max), Deployment: d.deployment})
 		return
 	}
 	receive := engine.Receive{
 		Topic: x.Topic, Group: x.Group, Max: int(d.max), Visibility: time.Duration(d.visibility) * time.Second,
-		MaxConcurrency: int(d.concurrency), Deployment: d.deployment, Latest: d.latest, By: x.who(),
+		MaxConcurrency: int(d.concurrency), Deployment: d.deployment, Latest: d.latest, By: x.clientName(),
 	}
 	proposal := raft.Proposal{Command: receive.AppendTo(make([]byte, 0, len(x.Topic)+len(x.Group)+len(d.deployment)+32))}
 	if d.wait > 0 {
 		x.Op, x.LongPoll = request.OpReceiveWait, true
 		proposal.Wait = time.Duration(d.wait) * time.Second
 	}
-	messages, e := x.grant(proposal)
-	x.granted(d.form, messages, e)
+	messages, e := x.proposeReceive(proposal)
+	x.deliverOrFail(d.format, messages, e)
 }
 
 // receiveID answers POST /api/v3/topic/{topic}/consumer/{group}/id/{messageId}.
 func (x *exchange) receiveID() {
-	d, e := deliveryOf(x.R.Header, true)
+	d, e := parseReceive(x.R.Header, true)
 	if e != nil {
 		x.fail(e)
 		return
@@ -140,23 +140,23 @@ func (x *exchange) receiveID() {
 	}
 	if d.visibility == 0 {
 		x.Op = request.OpPeek
-		x.query(d, engine.Query{Kind: engine.QueryMessage, Topic: x.Topic, Group: x.Group, ID: id, Deployment: d.deployment, Max: 1})
+		x.peek(d, engine.Query{Kind: engine.QueryMessage, Topic: x.Topic, Group: x.Group, ID: id, Deployment: d.deployment, Max: 1})
 		return
 	}
 	receive := engine.ReceiveID{
 		Topic: x.Topic, Group: x.Group, ID: id, Visibility: time.Duration(d.visibility) * time.Second,
-		MaxConcurrency: int(d.concurrency), Deployment: d.deployment, By: x.who(),
+		MaxConcurrency: int(d.concurrency), Deployment: d.deployment, By: x.clientName(),
 	}
-	messages, e := x.grant(raft.Proposal{Command: receive.AppendTo(make([]byte, 0, len(x.Topic)+len(x.Group)+len(d.deployment)+64))})
+	messages, e := x.proposeReceive(raft.Proposal{Command: receive.AppendTo(make([]byte, 0, len(x.Topic)+len(x.Group)+len(d.deployment)+64))})
 	if e != nil && e.Code == errs.MessageNotFound && d.deployment != "" && x.handedOver(id) {
-		receive.Deployment, x.receiptEnd = "", wire.HandedOver
-		messages, e = x.grant(raft.Proposal{Command: receive.AppendTo(nil)})
+		receive.Deployment, x.receiptSuffix = "", wire.HandedOver
+		messages, e = x.proposeReceive(raft.Proposal{Command: receive.AppendTo(nil)})
 	}
-	x.granted(d.form, messages, e)
+	x.deliverOrFail(d.format, messages, e)
 }
 
-// who names who asks, for the story of the messages they are given: a token, or an address without one.
-func (x *exchange) who() string {
+// clientName names who asks, for the story of the messages they are given: a token, or an address without one.
+func (x *exchange) clientName() string {
 	if x.Principal != nil {
 		return x.Principal.Name[:min(len(x.Principal.Name), limits.NameBytesMax)]
 	}
@@ -177,8 +177,8 @@ func (x *exchange) handedOver(id engine.MessageID) bool {
 	return e == nil && answer.Next != 0
 }
 
-// granted answers with what a receive was given.
-func (x *exchange) granted(f form, messages []engine.Delivery, e *errs.Error) {
+// deliverOrFail answers with what a receive was given.
+func (x *exchange) deliverOrFail(f format, messages []engine.Delivery, e *errs.Error) {
 	if e != nil {
 		x.fail(e)
 		return
@@ -186,8 +186,8 @@ func (x *exchange) granted(f form, messages []engine.Delivery, e *errs.Error) {
 	x.deliver(f, messages)
 }
 
-// grant has a receive carried out.
-func (x *exchange) grant(p raft.Proposal) ([]engine.Delivery, *errs.Error) {
+// proposeReceive has a receive carried out.
+func (x *exchange) proposeReceive(p raft.Proposal) ([]engine.Delivery, *errs.Error) {
 	if e := x.CheckJoined(); e != nil {
 		return nil, e
 	}
@@ -211,8 +211,8 @@ func (x *exchange) grant(p raft.Proposal) ([]engine.Delivery, *errs.Error) {
 	return reply.Deliveries, nil
 }
 
-// query answers a request that looks and takes nothing.
-func (x *exchange) query(d delivery, q engine.Query) {
+// peek answers a request that looks and takes nothing.
+func (x *exchange) peek(d receiveOptions, q engine.Query) {
 	if e := x.TakeSlot(); e != nil {
 		x.fail(e)
 		return
@@ -226,6 +226,6 @@ func (x *exchange) query(d delivery, q engine.Query) {
 	case answer.Refusal != nil:
 		x.fail(x.ResultError(answer.Refusal))
 	default:
-		x.deliver(d.form, answer.Messages)
+		x.deliver(d.format, answer.Messages)
 	}
 }

@@ -80,7 +80,7 @@ func (r *regional) prepare(m engine.NewMessage, index int, size int64, head []by
 			}
 			r.allowed = caller
 		}
-		age, e := number(forward.HeaderAge, r.header(head, forward.HeaderAge), 0, 1<<42)
+		age, e := parseNumber(forward.HeaderAge, r.header(head, forward.HeaderAge), 0, 1<<42)
 		if e != nil {
 			return m, e
 		}
@@ -126,10 +126,10 @@ func (r *regional) outcome(e *errs.Error) *errs.Error {
 	return errs.New(errs.OutcomeUnknown, "another region may have stored the message before it stopped responding; then: %s", e.Text()).With(e)
 }
 
-// answerDeferred responds to a send that was stored in an outbox.
-func (x *exchange) answerDeferred(reply raft.Reply) {
+// writeDeferred responds to a send that was stored in an outbox.
+func (x *exchange) writeDeferred(reply raft.Reply) {
 	x.regional.home.CountDeferred(1)
-	out := x.published(reply, 1)
+	out := x.recordPublish(reply, 1)
 	out.set(wire.HeaderRequestID, x.RequestID())
 	x.W.Header()["Content-Type"] = request.JSONType
 	x.W.WriteHeader(http.StatusAccepted)
@@ -139,7 +139,7 @@ func (x *exchange) answerDeferred(reply raft.Reply) {
 // finishDeferred completes the results of a batch that was stored in an outbox.
 func (b *batch) finishDeferred() {
 	b.regional.home.CountDeferred(len(b.ids))
-	for i, e := range b.verdicts {
-		b.verdicts[i] = b.regional.outcome(e)
+	for i, e := range b.failures {
+		b.failures[i] = b.regional.outcome(e)
 	}
 }

@@ -386,7 +386,7 @@ var relayedHeaders = map[string]bool{
 
 // newRegional begins a publish that involves another region. It keeps the publish ID of an earlier hop.
 func newRegional(x *exchange) (*regional, *errs.Error) {
-	id, present, e := one(x.R.Header, forward.HeaderPublishID)
+	id, present, e := singleHeader(x.R.Header, forward.HeaderPublishID)
 	if !present {
 		id = rand.Text()
 	} else if !request.ValidID(id) {

@@ -97,16 +97,16 @@ func (x *exchange) readLeases() (in wire.Leases, e *errs.Error) {
 	if buf.B, e = x.ReadBody(buf.B, request.JSONBodyMax); e != nil {
 		return in, e
 	}
-	if handles, plain := plainHandles(string(buf.B)); plain {
+	if handles, plain := parseHandles(string(buf.B)); plain {
 		return wire.Leases{ReceiptHandles: handles}, nil
 	}
 	e = request.DecodeUTF8(buf.B, &in)
 	return in, e
 }
 
-// plainHandles reads the body of an acknowledgement as programs write it, with nothing but the handles: it comes for every
+// parseHandles reads the body of an acknowledgement as programs write it, with nothing but the handles: it comes for every
 // hundred messages or for each, and the JSON decoder takes longer for it than the engine. Anything else is left to that.
-func plainHandles(body string) (handles []string, ok bool) {
+func parseHandles(body string) (handles []string, ok bool) {
 	body, ok = strings.CutPrefix(body, `{"receiptHandles":["`)
 	if !ok {
 		return nil, false
@@ -147,7 +147,7 @@ func (x *exchange) settleMany(handles []string, s engine.Settle) {
 		x.fail(errs.New(errs.InvalidBody, "receiptHandles must be 1 to %d receipt handles", limits.ReceiveBatchMax))
 		return
 	}
-	e := x.settleFor(&s)
+	e := x.scopeSettle(&s)
 	sealer, e2 := x.Sealer()
 	if e = cmp.Or(e, e2); e != nil {
 		x.fail(e)
@@ -198,19 +198,19 @@ func (x *exchange) settleMany(handles []string, s engine.Settle) {
 	x.WriteOK(out)
 }
 
-// settleFor names the group in a command, and the deployment that the request is limited to.
-func (x *exchange) settleFor(s *engine.Settle) *errs.Error {
+// scopeSettle names the group in a command, and the deployment that the request is limited to.
+func (x *exchange) scopeSettle(s *engine.Settle) *errs.Error {
 	s.Topic, s.Group = x.Topic, x.Group
-	value, present, e := one(x.R.Header, wire.HeaderDeployment)
+	value, present, e := singleHeader(x.R.Header, wire.HeaderDeployment)
 	if e == nil && present {
-		s.Deployment, e = deploymentOf(value)
+		s.Deployment, e = parseDeployment(value)
 	}
 	return e
 }
 
 // settle has the lease named in the path changed, and returns the count of the result.
 func (x *exchange) settle(s engine.Settle) (int64, *errs.Error) {
-	if e := x.settleFor(&s); e != nil {
+	if e := x.scopeSettle(&s); e != nil {
 		return 0, e
 	}
 	sealer, e := x.Sealer()
@@ -245,9 +245,9 @@ func (x *exchange) settle(s engine.Settle) (int64, *errs.Error) {
 	return reply.Count, nil
 }
 
-// extension is what a visibility change asks for: another end of the lease, or with release its end now and the message
+// visibilityChange is what a visibility change asks for: another end of the lease, or with release its end now and the message
 // again after that time.
-type extension struct {
+type visibilityChange struct {
 	seconds int64
 	release bool
 	// reason is why, kept as the message's last error for the group.
@@ -256,14 +256,14 @@ type extension struct {
 
 // parseExtend reads {"visibilityTimeoutSeconds": n, "release": bool, "reason": text}, the latter two optional. Members it
 // does not know are passed over; a member twice, a fraction, an exponent, and anything behind the object are refused.
-func parseExtend(body []byte) (in extension, e *errs.Error) {
+func parseExtend(body []byte) (in visibilityChange, e *errs.Error) {
 	const member = "visibilityTimeoutSeconds"
 	malformed := errs.New(errs.InvalidBody, `the body must be {"%s": n} with a whole number from 0 to %d`, member, visibilityMax)
 	// What clients send, without looking further.
 	if rest, ok := bytes.CutPrefix(body, []byte(`{"`+member+`":`)); ok {
 		if digits, ok := bytes.CutSuffix(rest, []byte("}")); ok {
 			if v, ok := jsonInteger(string(bytes.Trim(digits, " \t\r\n"))); ok && v <= visibilityMax {
-				return extension{seconds: v}, nil
+				return visibilityChange{seconds: v}, nil
 			}
 		}
 	}

@@ -23,10 +23,10 @@ const (
 	spoolsMax = 8
 	// spoolWindow is how much of one is looked at at a time.
 	spoolWindow = 64 << 10
-	// severalBytes is about how much of such a batch one entry takes: publishes beside it do not wait long for theirs.
-	severalBytes = 512 << 10
+	// stepBytes is about how much of such a batch one entry takes: publishes beside it do not wait long for theirs.
+	stepBytes = 512 << 10
 	// spoolMemory is what such a batch holds of the budget: bodies, the command made of them, and a window.
-	spoolMemory = 2*(severalBytes+limits.MessageBytesMax) + spoolWindow
+	spoolMemory = 2*(stepBytes+limits.MessageBytesMax) + spoolWindow
 )
 
 // extent is where something stands in the body of a batch.
@@ -99,8 +99,8 @@ func (s *spool) bytes(from, to int64) ([]byte, *errs.Error) {
 
 func (s *spool) reader(at extent) io.Reader { return io.NewSectionReader(s.f, at.from, at.len()) }
 
-// sendSpooled goes on with a batch that is not held in memory. begun is what has been read of the body.
-func (x *exchange) sendSpooled(b *batch, begun []byte, boundary string, require raft.Require) {
+// sendSpooled goes on with a batch that is not held in memory. prefix is what has been read of the body.
+func (x *exchange) sendSpooled(b *batch, prefix []byte, boundary string, require raft.Require) {
 	if !request.TryAdd(&x.s.spooled, 1, spoolsMax) {
 		x.Load.RefusedBytes.Add(1)
 		x.CloseConn = true
@@ -108,7 +108,7 @@ func (x *exchange) sendSpooled(b *batch, begun []byte, boundary string, require 
 		return
 	}
 	defer x.s.spooled.Add(-1)
-	src, e := x.spool(begun)
+	src, e := x.spool(prefix)
 	if e != nil {
 		x.CloseConn = true
 		x.fail(e)
@@ -124,7 +124,7 @@ func (x *exchange) sendSpooled(b *batch, begun []byte, boundary string, require 
 		e = x.TakeSlot()
 	}
 	if e == nil {
-		e = x.storeSeveral(b, src, require)
+		e = x.storeInSteps(b, src, require)
 	}
 	x.SetWriteDeadline(0)
 	if e != nil {
@@ -133,11 +133,11 @@ func (x *exchange) sendSpooled(b *batch, begun []byte, boundary string, require 
 	}
 	buf := request.GetBuffer(0)
 	defer request.PutBuffer(buf)
-	x.answerBatch(b, buf)
+	x.writeBatch(b, buf)
 }
 
 // spool reads the body into a file.
-func (x *exchange) spool(begun []byte) (*spool, *errs.Error) {
+func (x *exchange) spool(prefix []byte) (*spool, *errs.Error) {
 	if length := x.R.ContentLength; length > limits.LargeBatchBytesMax {
 		return nil, errs.New(errs.MessageTooLarge, "the body has %d bytes; the limit is %d", length, limits.LargeBatchBytesMax)
 	}
@@ -163,7 +163,7 @@ func (x *exchange) spool(begun []byte) (*spool, *errs.Error) {
 		f.Close()
 		return nil, failed(err)
 	}
-	for piece, ended := begun, false; ; {
+	for piece, ended := prefix, false; ; {
 		if s.length += int64(len(piece)); s.length > limits.LargeBatchBytesMax {
 			f.Close()
 			return nil, errs.New(errs.MessageTooLarge, "the body has more than %d bytes", limits.LargeBatchBytesMax)
@@ -200,11 +200,11 @@ func retryable(e *errs.Error) bool {
 	return status == 429 || status >= 500
 }
 
-// storeSeveral stores the messages of a batch in order, in as many steps as it takes. When one fails, its messages and all
+// storeInSteps stores the messages of a batch in order, in as many steps as it takes. When one fails, its messages and all
 // behind it have failed; when that is the first one, so has the request. What was stored before stays, which a client
 // that tries the others again, or all with keys, need not mind. A message that the topic refuses fails alone: it is found
 // by halves, since the engine stores all of an entry or nothing.
-func (x *exchange) storeSeveral(b *batch, src source, require raft.Require) *errs.Error {
+func (x *exchange) storeInSteps(b *batch, src source, require raft.Require) *errs.Error {
 	var weakest raft.Reply
 	most := len(b.messages)
 	for at := 0; at < len(b.messages); at = len(b.ids) {
@@ -217,8 +217,8 @@ func (x *exchange) storeSeveral(b *batch, src source, require raft.Require) *err
 			e = u.store(nil)
 			reply = u.reply
 		} else {
-			n = b.several(at, most)
-			reply, e = x.storeSome(b, src, at, at+n, require)
+			n = b.stepSize(at, most)
+			reply, e = x.storeStep(b, src, at, at+n, require)
 		}
 		switch {
 		case e == nil:
@@ -231,11 +231,11 @@ func (x *exchange) storeSeveral(b *batch, src source, require raft.Require) *err
 				b.ids = append(b.ids, reply.Published.ID(i))
 			}
 			continue
-		case refused(e) && n > 1:
+		case rejectedByTopic(e) && n > 1:
 			most = n / 2
 			continue
-		case refused(e):
-			b.refuse(at, e)
+		case rejectedByTopic(e):
+			b.failOne(at, e)
 			continue
 		case at == 0:
 			return e
@@ -244,24 +244,24 @@ func (x *exchange) storeSeveral(b *batch, src source, require raft.Require) *err
 		break
 	}
 	if len(b.ids) > 0 {
-		x.proof(weakest, 0)
+		x.setDurability(weakest, 0)
 	}
 	return nil
 }
 
-// several returns how many messages from at on, most at most, go into one entry.
-func (b *batch) several(at, most int) (n int) {
+// stepSize returns how many messages from at on, most at most, go into one entry.
+func (b *batch) stepSize(at, most int) (n int) {
 	for bytes := int64(0); at+n < len(b.messages) && n < most; n++ {
 		length := b.extents[at+n].len()
-		if bytes += length; length > limits.MessageBytesMax || n > 0 && bytes > severalBytes {
+		if bytes += length; length > limits.MessageBytesMax || n > 0 && bytes > stepBytes {
 			break
 		}
 	}
 	return n
 }
 
-// storeSome stores the messages from at to end in one entry.
-func (x *exchange) storeSome(b *batch, src source, at, end int, require raft.Require) (raft.Reply, *errs.Error) {
+// storeStep stores the messages from at to end in one entry.
+func (x *exchange) storeStep(b *batch, src source, at, end int, require raft.Require) (raft.Reply, *errs.Error) {
 	bytes := int64(0)
 	for i := at; i < end; i++ {
 		bytes += b.extents[i].len()
@@ -283,15 +283,15 @@ func (x *exchange) storeSome(b *batch, src source, at, end int, require raft.Req
 	return reply, e
 }
 
-// refuse says of one message that it has failed, and leaves the others.
-func (b *batch) refuse(at int, e *errs.Error) {
+// failOne says of one message that it has failed, and leaves the others.
+func (b *batch) failOne(at int, e *errs.Error) {
 	b.messages, b.extents = slices.Delete(b.messages, at, at+1), slices.Delete(b.extents, at, at+1)
-	for i, verdict := range b.verdicts {
+	for i, verdict := range b.failures {
 		if verdict != nil {
 			continue
 		}
 		if at == 0 {
-			b.verdicts[i] = e
+			b.failures[i] = e
 			break
 		}
 		at--
@@ -301,12 +301,12 @@ func (b *batch) refuse(at int, e *errs.Error) {
 // failFrom says of the messages from the given one on that they have failed.
 func (b *batch) failFrom(at int, e *errs.Error) {
 	sent := 0
-	for i, verdict := range b.verdicts {
+	for i, verdict := range b.failures {
 		if verdict != nil {
 			continue
 		}
 		if sent >= at {
-			b.verdicts[i] = e
+			b.failures[i] = e
 		}
 		sent++
 	}

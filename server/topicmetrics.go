@@ -29,7 +29,7 @@ func (x *exchange) topicMetrics() {
 	defer cancel()
 	q := engine.Query{Kind: engine.QueryTopic, Topic: pattern, Max: 1}
 	if wild {
-		q = engine.Query{Kind: engine.QueryTopics, After: before(prefix), Max: topicMetricsMax}
+		q = engine.Query{Kind: engine.QueryTopics, After: nameBefore(prefix), Max: topicMetricsMax}
 	}
 	answer, err := x.s.backend.Query(ctx, q)
 	if err != nil {
@@ -40,7 +40,7 @@ func (x *exchange) topicMetrics() {
 	c := &topicCollector{}
 	if n := len(answer.Topics); wild && answer.More {
 		last := answer.Topics[n-1].Name
-		c.cut = last < prefix || strings.HasPrefix(last, prefix)
+		c.truncated = last < prefix || strings.HasPrefix(last, prefix)
 	}
 	for _, t := range answer.Topics {
 		if wild && !strings.HasPrefix(t.Name, prefix) || !wild && t.Name != pattern || !x.Principal.Allows(Observe, t.Name) {
@@ -49,7 +49,7 @@ func (x *exchange) topicMetrics() {
 		c.topics = append(c.topics, t)
 		for q := (engine.Query{Kind: engine.QueryGroups, Topic: t.Name}); ; q.After = c.groups[len(c.groups)-1].Name {
 			if q.Max = groupMetricsMax - len(c.groups); q.Max == 0 {
-				c.cut = c.cut || t.Groups > 0
+				c.truncated = c.truncated || t.Groups > 0
 				break
 			}
 			page, err := x.s.backend.Query(ctx, q)
@@ -69,8 +69,8 @@ func (x *exchange) topicMetrics() {
 	promhttp.HandlerFor(registry, promhttp.HandlerOpts{}).ServeHTTP(x.W, x.R)
 }
 
-// before returns a name behind which every name with the prefix comes, and few others.
-func before(prefix string) string {
+// nameBefore returns a name behind which every name with the prefix comes, and few others.
+func nameBefore(prefix string) string {
 	if prefix == "" {
 		return ""
 	}
@@ -83,30 +83,30 @@ func before(prefix string) string {
 
 // topicCollector shows one answer of the engine.
 type topicCollector struct {
-	topics []engine.TopicInfo
-	groups []engine.GroupInfo
-	cut    bool // there are more
+	topics    []engine.TopicInfo
+	groups    []engine.GroupInfo
+	truncated bool // there are more
 }
 
 var (
-	topicsCut      = prometheus.NewDesc("tercet_topic_metrics_truncated", "1 when topics or groups that match were left out, since there are too many for one scrape.", nil, nil)
-	topicPublished = prometheus.NewDesc("tercet_topic_published_total", "Messages published to the topic.", []string{"topic"}, nil)
-	topicBytes     = prometheus.NewDesc("tercet_topic_published_bytes_total", "Bytes published to the topic, as stored.", []string{"topic"}, nil)
-	topicOldest    = prometheus.NewDesc("tercet_topic_oldest_message_timestamp_seconds", "When the oldest message of the topic was published; 0 without any.", []string{"topic"}, nil)
-	topicDelayed   = prometheus.NewDesc("tercet_topic_delayed_messages", "Messages of the topic that are not visible yet.", []string{"topic"}, nil)
-	groupMessages  = prometheus.NewDesc("tercet_group_messages", "Messages of the group by state.", []string{"topic", "group", "state"}, nil)
-	groupDelivered = prometheus.NewDesc("tercet_group_delivered_total", "Deliveries to the group.", []string{"topic", "group"}, nil)
-	groupAgain     = prometheus.NewDesc("tercet_group_redelivered_total", "Deliveries to the group that were not the first of their message.", []string{"topic", "group"}, nil)
-	groupAcked     = prometheus.NewDesc("tercet_group_acknowledged_total", "Messages the group acknowledged.", []string{"topic", "group"}, nil)
-	groupLost      = prometheus.NewDesc("tercet_group_lost_total", "Messages that left the group without an acknowledgement, counted from feature level 4 on.", []string{"topic", "group", "reason"}, nil)
-	groupOldest    = prometheus.NewDesc("tercet_group_oldest_message_timestamp_seconds", "When the oldest message the group has not acknowledged was published; 0 without any.", []string{"topic", "group"}, nil)
-	groupCountMax  = prometheus.NewDesc("tercet_group_deliveries_max", "Highest delivery count of a message that is unacknowledged, or was within the last one to two minutes; 0 without any.", []string{"topic", "group"}, nil)
-	groupAgeMax    = prometheus.NewDesc("tercet_group_receive_age_max_seconds", "Greatest age, since it was published, of a message at its delivery to the group within the last one to two minutes; 0 without any.", []string{"topic", "group"}, nil)
+	topicsTruncated  = prometheus.NewDesc("tercet_topic_metrics_truncated", "1 when topics or groups that match were left out, since there are too many for one scrape.", nil, nil)
+	topicPublished   = prometheus.NewDesc("tercet_topic_published_total", "Messages published to the topic.", []string{"topic"}, nil)
+	topicBytes       = prometheus.NewDesc("tercet_topic_published_bytes_total", "Bytes published to the topic, as stored.", []string{"topic"}, nil)
+	topicOldest      = prometheus.NewDesc("tercet_topic_oldest_message_timestamp_seconds", "When the oldest message of the topic was published; 0 without any.", []string{"topic"}, nil)
+	topicDelayed     = prometheus.NewDesc("tercet_topic_delayed_messages", "Messages of the topic that are not visible yet.", []string{"topic"}, nil)
+	groupMessages    = prometheus.NewDesc("tercet_group_messages", "Messages of the group by state.", []string{"topic", "group", "state"}, nil)
+	groupDelivered   = prometheus.NewDesc("tercet_group_delivered_total", "Deliveries to the group.", []string{"topic", "group"}, nil)
+	groupRedelivered = prometheus.NewDesc("tercet_group_redelivered_total", "Deliveries to the group that were not the first of their message.", []string{"topic", "group"}, nil)
+	groupAcked       = prometheus.NewDesc("tercet_group_acknowledged_total", "Messages the group acknowledged.", []string{"topic", "group"}, nil)
+	groupLost        = prometheus.NewDesc("tercet_group_lost_total", "Messages that left the group without an acknowledgement, counted from feature level 4 on.", []string{"topic", "group", "reason"}, nil)
+	groupOldest      = prometheus.NewDesc("tercet_group_oldest_message_timestamp_seconds", "When the oldest message the group has not acknowledged was published; 0 without any.", []string{"topic", "group"}, nil)
+	groupCountMax    = prometheus.NewDesc("tercet_group_deliveries_max", "Highest delivery count of a message that is unacknowledged, or was within the last one to two minutes; 0 without any.", []string{"topic", "group"}, nil)
+	groupAgeMax      = prometheus.NewDesc("tercet_group_receive_age_max_seconds", "Greatest age, since it was published, of a message at its delivery to the group within the last one to two minutes; 0 without any.", []string{"topic", "group"}, nil)
 )
 
 // Describe implements prometheus.Collector.
 func (c *topicCollector) Describe(ch chan<- *prometheus.Desc) {
-	for _, d := range []*prometheus.Desc{topicsCut, topicPublished, topicBytes, topicOldest, topicDelayed, groupMessages, groupDelivered, groupAgain, groupAcked, groupLost, groupOldest, groupCountMax, groupAgeMax} {
+	for _, d := range []*prometheus.Desc{topicsTruncated, topicPublished, topicBytes, topicOldest, topicDelayed, groupMessages, groupDelivered, groupRedelivered, groupAcked, groupLost, groupOldest, groupCountMax, groupAgeMax} {
 		ch <- d
 	}
 }
@@ -120,10 +120,10 @@ func (c *topicCollector) Collect(ch chan<- prometheus.Metric) {
 		ch <- prometheus.MustNewConstMetric(d, kind, v, labels...)
 	}
 	cut := 0.0
-	if c.cut {
+	if c.truncated {
 		cut = 1
 	}
-	send(topicsCut, prometheus.GaugeValue, cut)
+	send(topicsTruncated, prometheus.GaugeValue, cut)
 	for _, t := range c.topics {
 		send(topicPublished, prometheus.CounterValue, float64(t.Published), t.Name)
 		send(topicBytes, prometheus.CounterValue, float64(t.Bytes), t.Name)
@@ -136,7 +136,7 @@ func (c *topicCollector) Collect(ch chan<- prometheus.Metric) {
 		send(groupMessages, prometheus.GaugeValue, float64(g.Unsettled-g.Inflight), g.Topic, g.Name, "returned")
 		send(groupMessages, prometheus.GaugeValue, float64(g.Parked), g.Topic, g.Name, "parked")
 		send(groupDelivered, prometheus.CounterValue, float64(g.Delivered), g.Topic, g.Name)
-		send(groupAgain, prometheus.CounterValue, float64(g.Redelivered), g.Topic, g.Name)
+		send(groupRedelivered, prometheus.CounterValue, float64(g.Redelivered), g.Topic, g.Name)
 		send(groupAcked, prometheus.CounterValue, float64(g.Acknowledged), g.Topic, g.Name)
 		for why, n := range g.Lost.All() { // zeros too: increase() misses the first sample of a new series
 			send(groupLost, prometheus.CounterValue, float64(n), g.Topic, g.Name, why.String())

@@ -15,18 +15,18 @@ import (
 const (
 	// advanceMax bounds one advance of the virtual clock.
 	advanceMax = 10 * 366 * 24 * time.Hour
-	// advanceStops bounds how often the clock stops on its way: what is due closer together comes at once.
-	advanceStops = 10_000
-	// advancePatience bounds how long an advance takes; what is left then passes at once.
-	advancePatience = time.Minute
-	// handlersDefault is how long the clock stands for consumers that have something to do, handlersMax the longest choice.
-	handlersDefault = 2
-	handlersMax     = 60
-	// takersShare is the part of that for which it stands for messages that could be taken: whoever waits takes them with the
+	// advanceStepsMax bounds how often the clock stops on its way: what is due closer together comes at once.
+	advanceStepsMax = 10_000
+	// advanceTimeout bounds how long an advance takes; what is left then passes at once.
+	advanceTimeout = time.Minute
+	// waitDefault is how long the clock stands for consumers that have something to do, waitMax the longest choice.
+	waitDefault = 2
+	waitMax     = 60
+	// idleWaitDivisor is the part of that for which it stands for messages that could be taken: whoever waits takes them with the
 	// next entry, and whoever is between two receives soon.
-	takersShare = 8
-	// clockLook is the pause between two looks.
-	clockLook = 2 * time.Millisecond
+	idleWaitDivisor = 8
+	// clockPoll is the pause between two looks.
+	clockPoll = 2 * time.Millisecond
 )
 
 // clock serves /v1/clock.
@@ -47,17 +47,17 @@ func (c clock) advanceClock(x *request.Context) (any, *errs.Error) {
 	if a.Seconds < 0 || a.Seconds > int64(advanceMax/time.Second) {
 		return nil, errs.New(errs.InvalidBody, "seconds must be from 0 to %d", int64(advanceMax/time.Second))
 	}
-	wait := int64(handlersDefault)
+	wait := int64(waitDefault)
 	if a.WaitSeconds != nil {
 		wait = *a.WaitSeconds
 	}
-	if wait < 0 || wait > handlersMax {
-		return nil, errs.New(errs.InvalidBody, "waitSeconds must be from 0 to %d", handlersMax)
+	if wait < 0 || wait > waitMax {
+		return nil, errs.New(errs.InvalidBody, "waitSeconds must be from 0 to %d", waitMax)
 	}
 	_ = http.NewResponseController(x.W).SetWriteDeadline(time.Time{})
-	w := clockWalk{x: x, extensions: c.busy, left: time.Duration(a.Seconds) * time.Second, wait: time.Duration(wait) * time.Second, until: time.Now().Add(advancePatience),
-		groups: make(map[engine.GroupRef]*attention)}
-	w.least = w.left / advanceStops
+	w := clockWalk{x: x, extensions: c.busy, left: time.Duration(a.Seconds) * time.Second, wait: time.Duration(wait) * time.Second, deadline: time.Now().Add(advanceTimeout),
+		groups: make(map[engine.GroupRef]*progress)}
+	w.stepMin = w.left / advanceStepsMax
 	if e := w.run(); e != nil {
 		return nil, e
 	}
@@ -72,19 +72,19 @@ type clockWalk struct {
 	x          *request.Context
 	extensions []func(context.Context) bool
 	// left is what has still to pass, least the shortest step.
-	left, least time.Duration
-	moved       bool
+	left, stepMin time.Duration
+	moved         bool
 	// wait is how long the clock stands for a handler, until when it stands at all.
-	wait  time.Duration
-	until time.Time
-	// begun is the cluster's time at the beginning.
-	begun  string
-	groups map[engine.GroupRef]*attention
-	pushes attention
+	wait     time.Duration
+	deadline time.Time
+	// startTime is the cluster's time at the beginning.
+	startTime string
+	groups    map[engine.GroupRef]*progress
+	pushes    progress
 }
 
-// attention is what the clock knows of those it stands for.
-type attention struct {
+// progress is what the clock knows of those it stands for.
+type progress struct {
 	// since is when they were last seen to do something, at this stop; done is what they had done by then.
 	since time.Time
 	done  uint64
@@ -93,13 +93,13 @@ type attention struct {
 }
 
 func (w *clockWalk) run() *errs.Error {
-	if _, e := w.look(); e != nil {
+	if _, e := w.queryDue(); e != nil {
 		return e
 	}
 	for {
 		// Asked before the engine is: who has begun to wait by then is seen there.
 		pushing := w.wait > 0 && !w.moved && w.pushing()
-		due, e := w.look()
+		due, e := w.queryDue()
 		switch {
 		case e != nil:
 			return e
@@ -109,7 +109,7 @@ func (w *clockWalk) run() *errs.Error {
 			}
 			continue
 		case w.busy(&due, pushing):
-			if !w.x.Sleep(clockLook) {
+			if !w.x.Sleep(clockPoll) {
 				return errs.Of(errs.RequestTimeout)
 			}
 			continue
@@ -117,8 +117,8 @@ func (w *clockWalk) run() *errs.Error {
 			return nil
 		}
 		step := w.left
-		if due.Next > 0 && time.Now().Before(w.until) {
-			step = min(step, max(time.Duration(due.Next-1)*time.Millisecond, w.least))
+		if due.Next > 0 && time.Now().Before(w.deadline) {
+			step = min(step, max(time.Duration(due.Next-1)*time.Millisecond, w.stepMin))
 		}
 		if e := w.propose(&engine.Advance{By: step}); e != nil {
 			return e
@@ -136,12 +136,12 @@ func (w *clockWalk) propose(c engine.Command) *errs.Error {
 	return e
 }
 
-func (w *clockWalk) look() (engine.Answer, *errs.Error) {
+func (w *clockWalk) queryDue() (engine.Answer, *errs.Error) {
 	ctx, cancel := w.x.CommandContext()
 	defer cancel()
-	due, e := w.x.Query(ctx, engine.Query{Kind: engine.QueryDue, After: w.begun})
-	if w.begun == "" {
-		w.begun = due.Last
+	due, e := w.x.Query(ctx, engine.Query{Kind: engine.QueryDue, After: w.startTime})
+	if w.startTime == "" {
+		w.startTime = due.Last
 	}
 	return due, e
 }
@@ -149,7 +149,7 @@ func (w *clockWalk) look() (engine.Answer, *errs.Error) {
 // busy reports whether the clock is to stand still for consumers.
 func (w *clockWalk) busy(due *engine.Answer, pushing bool) (busy bool) {
 	now := time.Now()
-	if w.wait == 0 || now.After(w.until) {
+	if w.wait == 0 || now.After(w.deadline) {
 		return false
 	}
 	for i := range due.Groups {
@@ -157,7 +157,7 @@ func (w *clockWalk) busy(due *engine.Answer, pushing bool) (busy bool) {
 		ref := engine.GroupRef{Topic: g.Topic, Group: g.Name}
 		a := w.groups[ref]
 		if a == nil {
-			a = new(attention)
+			a = new(progress)
 			w.groups[ref] = a
 		}
 		done := g.Delivered + g.Acknowledged
@@ -170,7 +170,7 @@ func (w *clockWalk) busy(due *engine.Answer, pushing bool) (busy bool) {
 			a.hung = a.hung || waited >= w.wait
 			busy = busy || !a.hung
 		} else {
-			a.absent = a.absent || waited >= w.wait/takersShare
+			a.absent = a.absent || waited >= w.wait/idleWaitDivisor
 			busy = busy || !a.absent
 		}
 	}
@@ -179,7 +179,7 @@ func (w *clockWalk) busy(due *engine.Answer, pushing bool) (busy bool) {
 }
 
 // waited is for how long nothing was seen to happen.
-func (a *attention) waited(now time.Time) time.Duration {
+func (a *progress) waited(now time.Time) time.Duration {
 	if a.since.IsZero() {
 		a.since = now
 	}

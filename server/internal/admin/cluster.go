@@ -98,20 +98,20 @@ func (c cluster) transfer(x *request.Context) (any, *errs.Error) {
 		return nil, errs.From(err)
 	}
 	// Leadership is on its way; who asked is told where it arrived.
-	for end := time.Now().Add(transferPatience); time.Now().Before(end) && ctx.Err() == nil; {
+	for end := time.Now().Add(transferWait); time.Now().Before(end) && ctx.Err() == nil; {
 		if leader := x.Backend.Status().Leader; leader != "" && (leader == m.ID || m.ID == "" && leader != before) {
 			break
 		}
-		pause(ctx, askAgain)
+		pause(ctx, pollInterval)
 	}
 	return showCluster(x)
 }
 
 const (
-	// transferPatience is how long the answer to a transfer waits for the new leader to be known.
-	transferPatience = 3 * time.Second
-	// askAgain is the pause before a node is asked again for what it does not know yet.
-	askAgain = 20 * time.Millisecond
+	// transferWait is how long the answer to a transfer waits for the new leader to be known.
+	transferWait = 3 * time.Second
+	// pollInterval is the pause before a node is asked again for what it does not know yet.
+	pollInterval = 20 * time.Millisecond
 )
 
 // pause waits, or less if the context ends.

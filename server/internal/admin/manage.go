@@ -11,11 +11,11 @@ import (
 	"tercet.dev/tercet/server/wire"
 )
 
-// startPlaces is what an error says about a place that is none.
-const startPlaces = `at must be "beginning", "end", "time", "message" or "id"`
+// startChoices is what an error says about a place that is none.
+const startChoices = `at must be "beginning", "end", "time", "message" or "id"`
 
-// startOf reads a place in the topic that the path names.
-func startOf(ctx context.Context, x *request.Context, w wire.Start) (s engine.Start, e *errs.Error) {
+// parseStart reads a place in the topic that the path names.
+func parseStart(ctx context.Context, x *request.Context, w wire.Start) (s engine.Start, e *errs.Error) {
 	if w.Time != "" && w.At != "time" || w.ID != "" && w.At != "id" && w.At != "message" {
 		return s, errs.New(errs.InvalidBody, `time needs "at": "time", and id needs "at": "message" or "id"`)
 	}
@@ -26,7 +26,7 @@ func startOf(ctx context.Context, x *request.Context, w wire.Start) (s engine.St
 		s.Kind = engine.StartEnd
 	case "time":
 		s.Kind = engine.StartTime
-		if s.Time, e = timeOf("time", w.Time); e == nil && s.Time == 0 {
+		if s.Time, e = parseTime("time", w.Time); e == nil && s.Time == 0 {
 			e = errs.New(errs.InvalidBody, "time is missing")
 		}
 	case "message":
@@ -44,7 +44,7 @@ func startOf(ctx context.Context, x *request.Context, w wire.Start) (s engine.St
 			e = errs.New(errs.InvalidBody, "id must be a stream ID such as 1767225600123-0")
 		}
 	default:
-		e = errs.New(errs.InvalidBody, startPlaces)
+		e = errs.New(errs.InvalidBody, startChoices)
 	}
 	return s, e
 }
@@ -139,12 +139,12 @@ func setTopic(x *request.Context, create bool, change []byte) (any, *errs.Error)
 		if e := apply(ctx, x, command); e != nil {
 			return nil, e
 		}
-		return changed(topicDocument(ctx, x))
+		return afterChange(topicDocument(ctx, x))
 	})
 }
 
-// changed is the answer to a change that was made: that its result cannot be read does not undo it.
-func changed(document any, e *errs.Error) (any, *errs.Error) {
+// afterChange is the answer to a change that was made: that its result cannot be read does not undo it.
+func afterChange(document any, e *errs.Error) (any, *errs.Error) {
 	if e != nil {
 		e = errs.New(errs.OutcomeUnknown, "the change was applied, but reading its result failed").With(e)
 	}
@@ -160,7 +160,7 @@ func purgeTopic(x *request.Context) (any, *errs.Error) {
 		if e := apply(ctx, x, &engine.Purge{Topic: x.Topic}); e != nil {
 			return nil, e
 		}
-		return changed(topicDocument(ctx, x))
+		return afterChange(topicDocument(ctx, x))
 	})
 }
 
@@ -191,7 +191,7 @@ func createGroup(x *request.Context) (any, *errs.Error) {
 		case e.Code != errs.TopicNotFound && e.Code != errs.GroupNotFound:
 			return nil, e
 		}
-		start, e := startOf(ctx, x, in.Start)
+		start, e := parseStart(ctx, x, in.Start)
 		if e != nil && (g == nil || e.Code != errs.MessageNotFound) { // a group outlives the message that it was made at
 			return nil, e
 		}
@@ -204,7 +204,7 @@ func createGroup(x *request.Context) (any, *errs.Error) {
 		if e := apply(ctx, x, command); e != nil {
 			return nil, e
 		}
-		return changed(groupDocument(ctx, x))
+		return afterChange(groupDocument(ctx, x))
 	})
 }
 
@@ -239,7 +239,7 @@ func setGroup(x *request.Context, change []byte) (any, *errs.Error) {
 		if e := apply(ctx, x, command); e != nil {
 			return nil, e
 		}
-		return changed(groupDocument(ctx, x))
+		return afterChange(groupDocument(ctx, x))
 	})
 }
 
@@ -250,17 +250,17 @@ func seekGroup(x *request.Context) (any, *errs.Error) {
 		return nil, e
 	}
 	if in.At == "" {
-		return nil, errs.New(errs.InvalidBody, startPlaces)
+		return nil, errs.New(errs.InvalidBody, startChoices)
 	}
 	return inSlot(x, func(ctx context.Context) (any, *errs.Error) {
-		start, e := startOf(ctx, x, in)
+		start, e := parseStart(ctx, x, in)
 		if e != nil {
 			return nil, e
 		}
 		if e := apply(ctx, x, &engine.GroupSet{Topic: x.Topic, Group: x.Group, Seek: true, Start: start}); e != nil {
 			return nil, e
 		}
-		return changed(groupDocument(ctx, x))
+		return afterChange(groupDocument(ctx, x))
 	})
 }
 

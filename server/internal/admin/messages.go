@@ -16,8 +16,8 @@ import (
 	"tercet.dev/tercet/server/wire"
 )
 
-// offsetOf reads an offset of a query, 0 for none.
-func offsetOf(q url.Values, name string) (uint64, *errs.Error) {
+// parseOffset reads an offset of a query, 0 for none.
+func parseOffset(q url.Values, name string) (uint64, *errs.Error) {
 	text := q.Get(name)
 	if text == "" {
 		return 0, nil
@@ -41,10 +41,10 @@ func browseFilter(q url.Values) (f engine.MessageFilter, e *errs.Error) {
 			return f, errs.New(errs.BadRequest, "a state other than delayed needs a group")
 		}
 	}
-	if f.Since, e = timeOf("since", q.Get("since")); e != nil {
+	if f.Since, e = parseTime("since", q.Get("since")); e != nil {
 		return f, e
 	}
-	if f.Until, e = timeOf("until", q.Get("until")); e != nil {
+	if f.Until, e = parseTime("until", q.Get("until")); e != nil {
 		return f, e
 	}
 	f.Header, f.Value = strings.ToLower(q.Get("header")), q.Get("value")
@@ -61,7 +61,7 @@ func listMessages(x *request.Context) (any, *errs.Error) {
 	if e != nil {
 		return nil, e
 	}
-	from, e := offsetOf(q, "from")
+	from, e := parseOffset(q, "from")
 	if e != nil {
 		return nil, e
 	}
@@ -92,13 +92,13 @@ func listMessages(x *request.Context) (any, *errs.Error) {
 			continue
 		}
 		x.ChargeBytes(int64(len(d.Body)))
-		out.Messages = append(out.Messages, browsed(sealer, d, bodies))
+		out.Messages = append(out.Messages, messageOf(sealer, d, bodies))
 	}
 	return out, nil
 }
 
-// browsed is a message as an administrator sees it.
-func browsed(sealer *engine.Sealer, d *engine.Delivery, body bool) wire.BrowsedMessage {
+// messageOf is a message as an administrator sees it.
+func messageOf(sealer *engine.Sealer, d *engine.Delivery, body bool) wire.BrowsedMessage {
 	m := wire.BrowsedMessage{
 		MessageID: sealer.MessageID(d.ID), Offset: d.Receipt.Offset, Timestamp: request.FormatTime(d.PublishedAt), ExpiresAt: request.FormatTime(d.ExpiresAt),
 		ContentType: request.ContentType(d), DeploymentID: d.Deployment, Bytes: int64(len(d.Body)), Headers: request.HeaderMap(d.Headers),
@@ -144,7 +144,7 @@ func showTimeline(x *request.Context) (any, *errs.Error) {
 		if e != nil {
 			return nil, e
 		}
-		out := storyOf(x.Topic, sealer, answer.Story)
+		out := timelineOf(x.Topic, sealer, answer.Story)
 		if id.Kind == engine.KindDuplicate {
 			out.MessageID, out.DuplicateOf = sealer.MessageID(id), out.MessageID
 		}
@@ -164,7 +164,7 @@ func showTimeline(x *request.Context) (any, *errs.Error) {
 	})
 }
 
-func storyOf(topic string, sealer *engine.Sealer, s *engine.Story) wire.Story {
+func timelineOf(topic string, sealer *engine.Sealer, s *engine.Story) wire.Story {
 	d := &s.Message
 	out := wire.Story{
 		MessageID: sealer.MessageID(d.ID), Topic: topic, State: "visible", Offset: d.Receipt.Offset, PublishedAt: request.FormatTime(d.PublishedAt), VisibleAt: request.FormatTime(s.VisibleAt),
@@ -185,11 +185,11 @@ func storyOf(topic string, sealer *engine.Sealer, s *engine.Story) wire.Story {
 
 func crcText(crc uint32) string { return fmt.Sprintf("%08x", crc) }
 
-// verifyPatience is how long one member may take to read a message, and verifyRate the bytes a second that a large one gives it more
+// verifyTimeout is how long one member may take to read a message, and verifyRate the bytes a second that a large one gives it more
 // time for.
 const (
-	verifyPatience = 3 * time.Second
-	verifyRate     = 10 << 20
+	verifyTimeout = 3 * time.Second
+	verifyRate    = 10 << 20
 )
 
 // verifyCopies has every member read the message from its own disk and compares size and checksum with what was sent.
@@ -197,7 +197,7 @@ func verifyCopies(ctx context.Context, x *request.Context, members memberReader,
 	nodes := x.Backend.Status().Nodes
 	copies := make([]wire.ZoneCopy, len(nodes))
 	query.Kind = engine.QueryVerify
-	ctx, cancel := context.WithTimeout(ctx, verifyPatience+time.Duration(sent.Bytes)*time.Second/verifyRate)
+	ctx, cancel := context.WithTimeout(ctx, verifyTimeout+time.Duration(sent.Bytes)*time.Second/verifyRate)
 	defer cancel()
 	var wg sync.WaitGroup
 	for i, n := range nodes {
@@ -205,8 +205,8 @@ func verifyCopies(ctx context.Context, x *request.Context, members memberReader,
 			c := wire.ZoneCopy{Node: n.ID, Zone: n.Zone}
 			answer, err := members.QueryMember(ctx, n.ID, query)
 			// A node that has it on disk may learn only later that it is committed.
-			for behind := time.Now().Add(verifyPatience / 2); notYet(err) && time.Now().Before(behind); {
-				pause(ctx, askAgain)
+			for behind := time.Now().Add(verifyTimeout / 2); notApplied(err) && time.Now().Before(behind); {
+				pause(ctx, pollInterval)
 				answer, err = members.QueryMember(ctx, n.ID, query)
 			}
 			switch {
@@ -225,8 +225,8 @@ func verifyCopies(ctx context.Context, x *request.Context, members memberReader,
 	return copies
 }
 
-// notYet tells the error of a node that does not know a message, which the leader does.
-func notYet(err error) bool {
+// notApplied tells the error of a node that does not know a message, which the leader does.
+func notApplied(err error) bool {
 	code := errs.CodeOf(err)
 	return code == errs.MessageNotFound || code == errs.TopicNotFound
 }

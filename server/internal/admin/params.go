@@ -29,7 +29,7 @@ func readPage(x *request.Context) (q url.Values, limit int, e *errs.Error) {
 		}
 		limit = int(v)
 	}
-	if text, ok := strings.CutPrefix(q.Get("after"), bytesMark); ok {
+	if text, ok := strings.CutPrefix(q.Get("after"), base64Marker); ok {
 		name, err := base64.RawURLEncoding.DecodeString(text)
 		if err != nil {
 			return nil, 0, errs.New(errs.BadRequest, "after must be the next value of a previous page")
@@ -39,20 +39,20 @@ func readPage(x *request.Context) (q url.Values, limit int, e *errs.Error) {
 	return q, limit, nil
 }
 
-// bytesMark begins the next of a page whose last name JSON cannot hold, since a Valkey key is any bytes. Names that begin with
+// base64Marker begins the next of a page whose last name JSON cannot hold, since a Valkey key is any bytes. Names that begin with
 // it themselves are coded as well.
-const bytesMark = string(utf8.RuneError)
+const base64Marker = string(utf8.RuneError)
 
 // nextAfter is the next of a page that ends with a name.
 func nextAfter(name string) string {
-	if utf8.ValidString(name) && !strings.HasPrefix(name, bytesMark) {
+	if utf8.ValidString(name) && !strings.HasPrefix(name, base64Marker) {
 		return name
 	}
-	return bytesMark + base64.RawURLEncoding.EncodeToString([]byte(name))
+	return base64Marker + base64.RawURLEncoding.EncodeToString([]byte(name))
 }
 
-// timeOf reads a time in RFC 3339, or none.
-func timeOf(name, text string) (ms int64, e *errs.Error) {
+// parseTime reads a time in RFC 3339, or none.
+func parseTime(name, text string) (ms int64, e *errs.Error) {
 	if text == "" {
 		return 0, nil
 	}

@@ -16,8 +16,8 @@ import (
 // parkedQuery reads which parked messages are meant from a query.
 func parkedQuery(q url.Values) (f engine.ParkedFilter, e *errs.Error) {
 	f.Error = q.Get("error")
-	if f.Since, e = timeOf("since", q.Get("since")); e == nil {
-		f.Until, e = timeOf("until", q.Get("until"))
+	if f.Since, e = parseTime("since", q.Get("since")); e == nil {
+		f.Until, e = parseTime("until", q.Get("until"))
 	}
 	return f, e
 }
@@ -28,7 +28,7 @@ func listParked(x *request.Context) (any, *errs.Error) {
 	if e != nil {
 		return nil, e
 	}
-	from, e := offsetOf(q, "from")
+	from, e := parseOffset(q, "from")
 	if e != nil {
 		return nil, e
 	}
@@ -50,7 +50,7 @@ func listParked(x *request.Context) (any, *errs.Error) {
 		p := &answer.Parked[i]
 		x.ChargeBytes(int64(len(p.Delivery.Body)))
 		out.Messages = append(out.Messages, wire.ParkedMessage{
-			BrowsedMessage: browsed(sealer, &p.Delivery, bodies), Deliveries: p.Delivery.Count, ParkedAt: request.FormatTime(p.ParkedAt), Reason: p.Reason.String(), LastError: p.Error,
+			BrowsedMessage: messageOf(sealer, &p.Delivery, bodies), Deliveries: p.Delivery.Count, ParkedAt: request.FormatTime(p.ParkedAt), Reason: p.Reason.String(), LastError: p.Error,
 		})
 	}
 	return out, nil
@@ -74,10 +74,10 @@ func parkedChange(x *request.Context, op engine.ParkedOp) (in wire.ParkedChange,
 	}
 	c = engine.Parked{Topic: x.Topic, Group: x.Group, Op: op, DryRun: in.DryRun}
 	c.Filter.Error = in.Error
-	if c.Filter.Since, e = timeOf("since", in.Since); e != nil {
+	if c.Filter.Since, e = parseTime("since", in.Since); e != nil {
 		return in, c, e
 	}
-	if c.Filter.Until, e = timeOf("until", in.Until); e != nil {
+	if c.Filter.Until, e = parseTime("until", in.Until); e != nil {
 		return in, c, e
 	}
 	if len(in.MessageIDs) > parkedIDsMax {
@@ -134,7 +134,7 @@ func changeParked(x *request.Context, op engine.ParkedOp) (any, *errs.Error) {
 		reply, e := applyReply(ctx, x, &command)
 		cancel()
 		if e != nil {
-			return nil, endedEarly(e, op, &out)
+			return nil, partialError(e, op, &out)
 		}
 		out.Count += reply.Count
 		command.From = reply.Next
@@ -144,16 +144,16 @@ func changeParked(x *request.Context, op engine.ParkedOp) (any, *errs.Error) {
 		if in.RatePerSecond > 0 && !in.DryRun {
 			pause := time.Duration(float64(reply.Count) / float64(in.RatePerSecond) * float64(time.Second))
 			if !x.Sleep(pause) {
-				return nil, endedEarly(errs.Of(errs.Draining), op, &out)
+				return nil, partialError(errs.Of(errs.Draining), op, &out)
 			}
 		}
 	}
 	return out, nil
 }
 
-// endedEarly is the error of a change that has not come to its end. Once it has changed something it is not to be
+// partialError is the error of a change that has not come to its end. Once it has changed something it is not to be
 // repeated as it was, which a refusal would invite to.
-func endedEarly(e *errs.Error, op engine.ParkedOp, sofar *wire.ParkedChanged) *errs.Error {
+func partialError(e *errs.Error, op engine.ParkedOp, sofar *wire.ParkedChanged) *errs.Error {
 	if sofar.Count == 0 || sofar.DryRun {
 		return e
 	}

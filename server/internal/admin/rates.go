@@ -15,11 +15,11 @@ import (
 // A rate is the difference of two looks at counters that only rise. The older look is kept for those who ask again; who
 // asks for the first time waits a moment for the second one.
 const (
-	// rateFirst is how long the first asker waits.
-	rateFirst = 500 * time.Millisecond
-	// rateSpan is from when on a look is replaced by a newer one, rateForget until when it is worth comparing with.
-	rateSpan   = 10 * time.Second
-	rateForget = 5 * time.Minute
+	// rateWindowMin is how long the first asker waits.
+	rateWindowMin = 500 * time.Millisecond
+	// sampleInterval is from when on a look is replaced by a newer one, sampleTTL until when it is worth comparing with.
+	sampleInterval = 10 * time.Second
+	sampleTTL      = 5 * time.Minute
 	// ratesMax bounds the groups whose looks are kept.
 	ratesMax = 4096
 )
@@ -55,7 +55,7 @@ func (r *rates) compare(key engine.GroupRef, now sample) (base sample, ok bool) 
 		r.byGroup = make(map[engine.GroupRef][2]sample)
 	}
 	kept, known := r.byGroup[key]
-	if known && (kept[0].incarnation != now.incarnation || now.at.Sub(kept[1].at) > rateForget || now.acknowledged < kept[0].acknowledged) {
+	if known && (kept[0].incarnation != now.incarnation || now.at.Sub(kept[1].at) > sampleTTL || now.acknowledged < kept[0].acknowledged) {
 		known = false
 	}
 	if !known {
@@ -65,10 +65,10 @@ func (r *rates) compare(key engine.GroupRef, now sample) (base sample, ok bool) 
 		r.byGroup[key] = [2]sample{now, now}
 		return sample{}, false
 	}
-	if now.at.Sub(kept[1].at) >= rateSpan {
+	if now.at.Sub(kept[1].at) >= sampleInterval {
 		r.byGroup[key] = [2]sample{kept[1], now}
 	}
-	return kept[0], now.at.Sub(kept[0].at) >= rateFirst
+	return kept[0], now.at.Sub(kept[0].at) >= rateWindowMin
 }
 
 // groupRates answers how a group gets on. It returns the group as of the last look.
@@ -86,7 +86,7 @@ func (r *rates) groupRates(ctx context.Context, x *request.Context) (*engine.Gro
 		now := sampleOf(t, g, time.Now())
 		base, ok := r.compare(key, now)
 		if !ok {
-			timer := time.NewTimer(rateFirst)
+			timer := time.NewTimer(rateWindowMin)
 			select {
 			case <-timer.C:
 			case <-ctx.Done():

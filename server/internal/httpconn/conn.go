@@ -32,7 +32,7 @@ type headConn struct {
 	addr netip.Addr
 	// silent and silentOfAddr are its entries in the lists of connections; their mutex guards them.
 	silent, silentOfAddr *list.Element
-	// state is one of connSilent, connBusy, connIdle and connEnded.
+	// state is one of connSilent, connBusy, connIdle and connClosed.
 	state    atomic.Int32
 	accepted time.Time
 	// replay is what was read of the connection before it became net/http's.
@@ -41,11 +41,11 @@ type headConn struct {
 	mu     sync.Mutex
 	inHead bool
 	// line is the beginning of the line that has not ended yet, as far as it matters.
-	line                []byte
-	first               bool // the next line is not the first of its head
-	hasLength, hasCoded bool
-	// frames is set for a connection that speaks HTTP/2: it has no heads of this kind.
-	frames bool
+	line                           []byte
+	sawRequestLine                 bool // the next line is not the first of its head
+	hasLength, hasTransferEncoding bool
+	// http2 is set for a connection that speaks HTTP/2: it has no heads of this kind.
+	http2 bool
 }
 
 // Read implements net.Conn.
@@ -60,7 +60,7 @@ func (c *headConn) Read(p []byte) (int, error) {
 	}
 	if n > 0 {
 		c.mu.Lock()
-		ok, frames := !c.inHead || c.look(p[:n]), c.frames
+		ok, frames := !c.inHead || c.scanHead(p[:n]), c.http2
 		c.mu.Unlock()
 		// HTTP/2 has frames that begin no request; net/http says of those that do.
 		if !frames && !c.begin() {
@@ -104,7 +104,7 @@ func looksLikeHTTP(head []byte) bool {
 
 // Close implements net.Conn.
 func (c *headConn) Close() error {
-	c.s.connections.leave(c)
+	c.s.connections.remove(c)
 	return c.Conn.Close()
 }
 
@@ -119,8 +119,8 @@ func (c *headConn) CloseWrite() error {
 // expect begins or ends the expectation of a head.
 func (c *headConn) expect(head bool) {
 	c.mu.Lock()
-	c.inHead = head && !c.frames
-	c.line, c.first, c.hasLength, c.hasCoded = c.line[:0], false, false, false
+	c.inHead = head && !c.http2
+	c.line, c.sawRequestLine, c.hasLength, c.hasTransferEncoding = c.line[:0], false, false, false
 	c.mu.Unlock()
 }
 
@@ -157,7 +157,7 @@ func headRead(r *http.Request) bool {
 		return true
 	}
 	c.expect(false)
-	return c.state.Load() != connEnded
+	return c.state.Load() != connClosed
 }
 
 // The states of a connection.
@@ -165,7 +165,7 @@ const (
 	connSilent int32 = iota // nothing has come on it yet
 	connBusy                // a request comes, is carried out, or is answered
 	connIdle                // its last request was answered
-	connEnded               // a stop or an eviction has closed it: what comes now is not carried out
+	connClosed              // a stop or an eviction has closed it: what comes now is not carried out
 )
 
 // begin notes that a request comes, and reports false on a connection that a stop has closed.
@@ -174,11 +174,11 @@ func (c *headConn) begin() bool {
 	if state == connBusy {
 		return true
 	}
-	if state == connEnded || !c.state.CompareAndSwap(state, connBusy) {
+	if state == connClosed || !c.state.CompareAndSwap(state, connBusy) {
 		return false
 	}
 	if state == connSilent {
-		c.s.connections.heard(c)
+		c.s.connections.markActive(c)
 	}
 	return true
 }

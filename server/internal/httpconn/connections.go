@@ -71,22 +71,22 @@ func (k *connections) evictLocked(silent *list.List, before time.Time) *headConn
 		if !c.accepted.Before(before) {
 			break
 		}
-		if c.state.CompareAndSwap(connSilent, connEnded) {
-			k.leaveLocked(c)
+		if c.state.CompareAndSwap(connSilent, connClosed) {
+			k.removeLocked(c)
 			return c
 		}
 	}
 	return nil
 }
 
-// heard notes that a connection has sent its first byte.
-func (k *connections) heard(c *headConn) {
+// markActive notes that a connection has sent its first byte.
+func (k *connections) markActive(c *headConn) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
-	k.heardLocked(c)
+	k.markActiveLocked(c)
 }
 
-func (k *connections) heardLocked(c *headConn) {
+func (k *connections) markActiveLocked(c *headConn) {
 	if c.silent != nil {
 		k.silent.Remove(c.silent)
 		k.byAddr[c.addr].silent.Remove(c.silentOfAddr)
@@ -94,18 +94,18 @@ func (k *connections) heardLocked(c *headConn) {
 	}
 }
 
-// leave counts a connection out, if it is still counted.
-func (k *connections) leave(c *headConn) {
+// remove counts a connection out, if it is still counted.
+func (k *connections) remove(c *headConn) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
-	k.leaveLocked(c)
+	k.removeLocked(c)
 }
 
-func (k *connections) leaveLocked(c *headConn) {
+func (k *connections) removeLocked(c *headConn) {
 	if _, open := k.open[c]; !open {
 		return
 	}
-	k.heardLocked(c)
+	k.markActiveLocked(c)
 	delete(k.open, c)
 	r := k.byAddr[c.addr]
 	if r.open--; r.open == 0 {
@@ -113,14 +113,14 @@ func (k *connections) leaveLocked(c *headConn) {
 	}
 }
 
-// settle reports whether no connection is busy, and then closes them. Of those that nothing has come on it closes the ones
+// closeIfIdle reports whether no connection is busy, and then closes them. Of those that nothing has come on it closes the ones
 // that were accepted before the given time; younger ones count as busy.
-func (k *connections) settle(before time.Time) bool {
+func (k *connections) closeIfIdle(before time.Time) bool {
 	settled := true
 	var ended []*headConn
 	end := func(state int32) {
 		for c := range k.open {
-			if c.state.Load() == state && (state != connSilent || c.accepted.Before(before)) && c.state.CompareAndSwap(state, connEnded) {
+			if c.state.Load() == state && (state != connSilent || c.accepted.Before(before)) && c.state.CompareAndSwap(state, connClosed) {
 				ended = append(ended, c)
 			}
 		}

@@ -29,19 +29,19 @@ type direct struct {
 	// line and fields are the last request's head, which most clients repeat: what is repeated is not parsed again.
 	line, fields string
 	// memo is what the handler has derived from fields.
-	memo    any
-	request *http.Request
-	body    directBody
-	answer  Response
+	memo     any
+	request  *http.Request
+	body     directBody
+	response Response
 
-	// gone ends the requests' context.
-	gone context.CancelFunc
+	// cancel ends the requests' context.
+	cancel context.CancelFunc
 	// watch looks for clients that hang up, while watching is set; over ends that. It runs on from one request to the next, since
 	// setting a timer costs as much as parsing a request. looked is the number of requests when it last looked.
-	watch          *time.Timer
-	watching, over atomic.Bool
-	requests       atomic.Uint32
-	looked         uint32
+	watch              *time.Timer
+	watching, finished atomic.Bool
+	requests           atomic.Uint32
+	requestsAtCheck    uint32
 
 	// now is about when the request came or, after it, when it was answered.
 	now time.Time
@@ -54,22 +54,22 @@ type direct struct {
 
 func newDirect(s *Server, c *headConn) *direct {
 	ctx, cancel := context.WithCancel(context.Background())
-	d := &direct{s: s, conn: c, in: bufio.NewReaderSize(c.Conn, directBuffer), gone: cancel}
+	d := &direct{s: s, conn: c, in: bufio.NewReaderSize(c.Conn, directBuffer), cancel: cancel}
 	d.request = (&http.Request{
 		Proto: "HTTP/1.1", ProtoMajor: 1, ProtoMinor: 1, URL: new(url.URL), Header: make(http.Header),
 		RemoteAddr: c.RemoteAddr().String(),
 	}).WithContext(ctx)
-	d.body.d, d.answer.d, d.answer.header = d, d, make(http.Header)
-	d.watch = time.AfterFunc(time.Hour, d.look)
+	d.body.d, d.response.d, d.response.header = d, d, make(http.Header)
+	d.watch = time.AfterFunc(time.Hour, d.checkDisconnect)
 	return d
 }
 
 // serveDirect serves the connection and reports whether it is left to net/http.
 func (s *Server) serveDirect(c *headConn) bool {
 	d := newDirect(s, c)
-	defer d.gone()
+	defer d.cancel()
 	defer func() {
-		d.over.Store(true)
+		d.finished.Store(true)
 		d.watch.Stop()
 	}()
 	c.SetReadDeadline(c.accepted.Add(s.config.FirstByteTimeout))
@@ -85,7 +85,7 @@ func (s *Server) serveDirect(c *headConn) bool {
 		}
 		answered := d.now
 		if d.now = time.Now(); d.now.Sub(answered) > watchEvery && hungUp(c.Conn) {
-			d.gone() // the request has waited while this process stood still, and nobody waits for its answer
+			d.cancel() // the request has waited while this process stood still, and nobody waits for its answer
 		}
 		if !d.serve() {
 			_, _ = io.Copy(io.Discard, &d.body) // closing on top of it would take the answer back
@@ -229,7 +229,7 @@ func plainText(s, also string) bool {
 
 // serve has the request answered and reports whether the connection can have another one.
 func (d *direct) serve() (again bool) {
-	w := &d.answer
+	w := &d.response
 	w.reset()
 	d.writeUntil = d.extend(d.writeUntil, d.s.HTTP.WriteTimeout, d.conn.SetWriteDeadline)
 	d.requests.Add(1)
@@ -251,9 +251,9 @@ func (d *direct) serve() (again bool) {
 	return w.end() == nil && !w.close
 }
 
-// look ends the request of a client that has hung up: nobody waits for what it asked.
-func (d *direct) look() {
-	if d.over.Load() {
+// checkDisconnect ends the request of a client that has hung up: nobody waits for what it asked.
+func (d *direct) checkDisconnect() {
+	if d.finished.Load() {
 		return
 	}
 	if d.conn.state.Load() != connBusy {
@@ -263,11 +263,11 @@ func (d *direct) look() {
 		}
 	}
 	requests := d.requests.Load()
-	if requests == d.looked && hungUp(d.conn.Conn) {
-		d.gone()
+	if requests == d.requestsAtCheck && hungUp(d.conn.Conn) {
+		d.cancel()
 		return
 	}
-	d.looked = requests
+	d.requestsAtCheck = requests
 	d.watch.Reset(watchEvery)
 }
 
@@ -286,7 +286,7 @@ func (b *directBody) Read(p []byte) (int, error) {
 	}
 	if b.d.in.Buffered() == 0 && !b.timed {
 		b.timed = true
-		_ = b.d.answer.SetReadDeadline(time.Now().Add(b.d.s.config.BodyTimeout))
+		_ = b.d.response.SetReadDeadline(time.Now().Add(b.d.s.config.BodyTimeout))
 	}
 	n, err := b.d.in.Read(p[:min(int64(len(p)), b.left)])
 	b.left -= int64(n)

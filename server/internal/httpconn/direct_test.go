@@ -83,7 +83,7 @@ func FuzzDirectParse(f *testing.F) {
 			return
 		}
 		watch := headConn{inHead: true}
-		if !watch.look(raw[:min(len(raw), directBuffer)]) {
+		if !watch.scanHead(raw[:min(len(raw), directBuffer)]) {
 			t.Fatalf("ambiguous, and served: %q", raw)
 		}
 		want, err := http.ReadRequest(bufio.NewReader(bytes.NewReader(raw)))

@@ -8,17 +8,17 @@ import (
 // whether it ends in CR LF.
 const headLineMax = 64
 
-// look takes the next bytes of the connection and reports whether the head is still unambiguous.
-func (c *headConn) look(p []byte) bool {
+// scanHead takes the next bytes of the connection and reports whether the head is still unambiguous.
+func (c *headConn) scanHead(p []byte) bool {
 	for c.inHead {
 		end := bytes.IndexByte(p, '\n')
 		if end < 0 {
-			c.keep(p)
+			c.bufferLine(p)
 			return true
 		}
 		line := p[:end]
 		if len(c.line) > 0 {
-			c.keep(line)
+			c.bufferLine(line)
 			line = c.line
 		}
 		p = p[end+1:]
@@ -30,8 +30,8 @@ func (c *headConn) look(p []byte) bool {
 	return true
 }
 
-// keep remembers the beginning of an unfinished line, and always its last byte.
-func (c *headConn) keep(p []byte) {
+// bufferLine remembers the beginning of an unfinished line, and always its last byte.
+func (c *headConn) bufferLine(p []byte) {
 	if len(p) == 0 {
 		return
 	}
@@ -52,11 +52,11 @@ func (c *headConn) endOfLine(line []byte) bool {
 		return false
 	}
 	line = line[:len(line)-1]
-	if !c.first {
+	if !c.sawRequestLine {
 		// The request line. Empty lines before it are allowed and skipped.
-		c.first = len(line) > 0
+		c.sawRequestLine = len(line) > 0
 		if bytes.Equal(line, []byte("PRI * HTTP/2.0")) {
-			c.frames, c.inHead = true, false
+			c.http2, c.inHead = true, false
 		}
 		return true
 	}
@@ -70,9 +70,9 @@ func (c *headConn) endOfLine(line []byte) bool {
 	case 'c', 'C':
 		c.hasLength = c.hasLength || namesHeader(line, "content-length")
 	case 't', 'T':
-		c.hasCoded = c.hasCoded || namesHeader(line, "transfer-encoding")
+		c.hasTransferEncoding = c.hasTransferEncoding || namesHeader(line, "transfer-encoding")
 	}
-	return !c.hasLength || !c.hasCoded
+	return !c.hasLength || !c.hasTransferEncoding
 }
 
 // namesHeader reports whether the line is the header of that name.

@@ -15,7 +15,7 @@ func FuzzHead(f *testing.F) {
 	}
 	f.Fuzz(func(t *testing.T, data []byte, step int) {
 		whole := &headConn{inHead: true}
-		want := whole.look(data)
+		want := whole.scanHead(data)
 		if step <= 0 || step > len(data) {
 			step = 1
 		}
@@ -23,7 +23,7 @@ func FuzzHead(f *testing.F) {
 		got := true
 		for rest := data; got && pieces.inHead && len(rest) > 0; {
 			n := min(step, len(rest))
-			got = pieces.look(rest[:n])
+			got = pieces.scanHead(rest[:n])
 			rest = rest[n:]
 		}
 		if got != want || got && pieces.inHead != whole.inHead {

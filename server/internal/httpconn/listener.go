@@ -21,7 +21,7 @@ type listener struct {
 	mu sync.Mutex
 	// refusing is set once nobody is let in any more, late holds those who were and have not been accepted.
 	refusing bool
-	late     []net.Conn
+	backlog  []net.Conn
 }
 
 // accepted is a connection, or why there is none.
@@ -59,7 +59,7 @@ func (l *listener) pass(a accepted) bool {
 // run takes connections until the listener is closed.
 func (l *listener) run() {
 	for {
-		conn, err := l.take()
+		conn, err := l.acceptNext()
 		if err == nil {
 			go l.serve(conn)
 		} else if !l.pass(accepted{err: err}) {
@@ -75,12 +75,12 @@ func (l *listener) serve(conn *headConn) {
 	}
 }
 
-// take returns the next connection within the bounds.
-func (l *listener) take() (*headConn, error) {
+// acceptNext returns the next connection within the bounds.
+func (l *listener) acceptNext() (*headConn, error) {
 	for {
 		c, err := l.Listener.Accept()
 		if err != nil {
-			if c, err = l.nextLate(err); err != nil {
+			if c, err = l.nextFromBacklog(err); err != nil {
 				return nil, err
 			}
 		}
@@ -109,19 +109,19 @@ func (l *listener) refuse() bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if !l.refusing {
-		l.late, l.refusing = acceptRest(l.Listener)
+		l.backlog, l.refusing = acceptBacklog(l.Listener)
 	}
 	return l.refusing
 }
 
-// nextLate returns a connection that refuse accepted. After the last it waits for Close, as net/http takes any other
+// nextFromBacklog returns a connection that refuse accepted. After the last it waits for Close, as net/http takes any other
 // end of a listener for a failure.
-func (l *listener) nextLate(err error) (net.Conn, error) {
+func (l *listener) nextFromBacklog(err error) (net.Conn, error) {
 	l.mu.Lock()
 	refusing := l.refusing
-	if len(l.late) > 0 {
-		c := l.late[0]
-		l.late = l.late[1:]
+	if len(l.backlog) > 0 {
+		c := l.backlog[0]
+		l.backlog = l.backlog[1:]
 		l.mu.Unlock()
 		return c, nil
 	}

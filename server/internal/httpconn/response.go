@@ -26,10 +26,10 @@ type Response struct {
 	header http.Header
 	status int
 	buf    *buffer // what has been written and not sent
-	// begun is set once the head is sent, chunked when the body's length is not known by then.
-	begun, chunked bool
-	close          bool
-	err            error
+	// headSent is set once the head is sent, chunked when the body's length is not known by then.
+	headSent, chunked bool
+	close             bool
+	err               error
 }
 
 func (w *Response) reset() {
@@ -90,7 +90,7 @@ func (w *Response) send(p []byte, last bool) error {
 	defer putBuffer(out)
 	b := out.b
 	size := len(w.buf.b) + len(p)
-	if !w.begun {
+	if !w.headSent {
 		b = w.appendHead(b, size, last)
 	}
 	if w.chunked && size > 0 {
@@ -124,7 +124,7 @@ func (w *Response) send(p []byte, last bool) error {
 
 // appendHead appends the head of an answer as net/http makes it.
 func (w *Response) appendHead(b []byte, size int, last bool) []byte {
-	w.begun = true
+	w.headSent = true
 	if body := &w.d.body; body.left > 0 && w.header["Connection"] == nil {
 		// Clients may send all of a request before they read, and the next one begins behind it.
 		if _, err := io.Copy(io.Discard, body); err != nil {
@@ -171,7 +171,7 @@ func (w *Response) SetMemo(v any) { w.d.memo = v }
 
 // Untouched reports whether Created may be called: the body has been read, and no header is set.
 func (w *Response) Untouched() bool {
-	return !w.begun && len(w.header) == 0 && w.d.body.left == 0 && w.err == nil
+	return !w.headSent && len(w.header) == 0 && w.d.body.left == 0 && w.err == nil
 }
 
 // Created answers the publish of one message, with the bytes that the usual way makes: that way, through a map of headers, costs as
@@ -194,7 +194,7 @@ func (w *Response) Created(position, term uint64, zones int, id, requestID strin
 	b = append(b, "\r\n\r\n"+before...)
 	b = append(b, id...)
 	w.buf.b = append(b, behind...)
-	w.status, w.begun = http.StatusCreated, true // end sends it, once the request has given back what it holds
+	w.status, w.headSent = http.StatusCreated, true // end sends it, once the request has given back what it holds
 }
 
 // Write and WriteString make a buffer take a head.

@@ -28,9 +28,9 @@ func control(socket any, f func(fd int)) bool {
 	return err == nil && conn.Control(func(fd uintptr) { f(int(fd)) }) == nil
 }
 
-// acceptRest accepts what waits in the listener's queue and ends the listening in the same breath: closing the socket
+// acceptBacklog accepts what waits in the listener's queue and ends the listening in the same breath: closing the socket
 // alone resets every connection in the queue, and its clients may have sent a request already.
-func acceptRest(l net.Listener) (rest []net.Conn, ended bool) {
+func acceptBacklog(l net.Listener) (rest []net.Conn, ended bool) {
 	var fds []int
 	control(l, func(fd int) {
 		for {

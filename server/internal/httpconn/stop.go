@@ -35,7 +35,7 @@ func (s *Server) Shutdown(ctx context.Context) error {
 		}
 	}
 	// Only then: net/http drops a request whose head it has read after the beginning of its own Shutdown.
-	poll(ctx, func() bool { return s.connections.settle(time.Now().Add(-newConnGrace)) })
+	poll(ctx, func() bool { return s.connections.closeIfIdle(time.Now().Add(-newConnGrace)) })
 	err := s.HTTP.Shutdown(ctx)
 	if err == nil && s.connections.count() > 0 {
 		err = ctx.Err()

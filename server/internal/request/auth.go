@@ -66,8 +66,8 @@ func (x *Context) CountPublish(n int) *errs.Error {
 	return nil
 }
 
-// unmeter gives back what a publish was counted for that was refused.
-func (x *Context) unmeter() {
+// refund gives back what a publish was counted for that was refused.
+func (x *Context) refund() {
 	if use := x.metered; use.Bytes > 0 && use.Limits.BytesPerDay > 0 {
 		x.metered, use.Back, use.Publish = auth.Use{}, true, false // a leader of an older release sees a request, not another publish
 		_ = x.count(use)
@@ -100,7 +100,7 @@ func (x *Context) count(use auth.Use) *errs.Error {
 
 // askMeter asks the leader, if the backend has one that answers.
 func (x *Context) askMeter(use *auth.Use) (v auth.Verdict, ok bool) {
-	b, ok := x.Backend.(asker)
+	b, ok := x.Backend.(leaderAsker)
 	if !ok {
 		return v, false
 	}

@@ -19,8 +19,8 @@ type Backend interface {
 	Status() raft.Status
 }
 
-// asker is a Backend of several nodes, the servers of which ask the one of the node that leads.
-type asker interface {
+// leaderAsker is a Backend of several nodes, the servers of which ask the one of the node that leads.
+type leaderAsker interface {
 	OnAsk(subject string, answer func(question []byte) ([]byte, error))
 	AskLeader(ctx context.Context, subject string, question []byte) ([]byte, error)
 }
@@ -34,7 +34,7 @@ type StaleReader interface {
 type Leveled interface{ FeatureLevel() uint32 }
 
 var (
-	_ asker       = (*raft.Node)(nil)
+	_ leaderAsker = (*raft.Node)(nil)
 	_ StaleReader = (*raft.Node)(nil)
 	_ Leveled     = (*raft.Node)(nil)
 )
@@ -134,28 +134,28 @@ func (x *Context) QueryTopic(ctx context.Context) (*engine.TopicInfo, *errs.Erro
 // secret.
 func (x *Context) Sealer() (*engine.Sealer, *errs.Error) {
 	secret := x.Backend.Secret()
-	if k := x.keyed.Load(); k != nil && bytes.Equal(k.secret, secret) {
+	if k := x.sealer.Load(); k != nil && bytes.Equal(k.secret, secret) {
 		return k.sealer, nil
 	}
 	if len(secret) == 0 {
 		return nil, errs.New(errs.NoLeader, "this node has not joined its cluster yet")
 	}
-	k := &keyed{secret: bytes.Clone(secret), sealer: engine.NewSealer(secret)}
-	x.keyed.Store(k)
+	k := &cachedSealer{secret: bytes.Clone(secret), sealer: engine.NewSealer(secret)}
+	x.sealer.Store(k)
 	return k.sealer, nil
 }
 
 // CheckJoined refuses what its answer could not name. A node that has met its cluster knows it from then on.
 func (x *Context) CheckJoined() *errs.Error {
-	if x.keyed.Load() != nil {
+	if x.sealer.Load() != nil {
 		return nil
 	}
 	_, e := x.Sealer()
 	return e
 }
 
-// keyed is a Sealer and the secret it was made with.
-type keyed struct {
+// cachedSealer is a Sealer and the secret it was made with.
+type cachedSealer struct {
 	secret []byte
 	sealer *engine.Sealer
 }

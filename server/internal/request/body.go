@@ -14,7 +14,7 @@ import (
 // fits; a client that announces more has to send it to make us hold it.
 const FirstRead = 4 << 10
 
-const bodyPacedAfter = 250 * time.Millisecond
+const rateEnforcedAfter = 250 * time.Millisecond
 
 // ReadBody is readRaw for a body that the server parses, and that may therefore be compressed.
 func (x *Context) ReadBody(dst []byte, max int) ([]byte, *errs.Error) {
@@ -27,7 +27,7 @@ func (x *Context) ReadBody(dst []byte, max int) ([]byte, *errs.Error) {
 // ReadRaw appends the request's body to dst, whose capacity it may use, and refuses one above max bytes. The
 // memory it takes follows what has arrived, not what was announced, and is taken from the budget of bytes.
 //
-// Time: until bodyPacedAfter has passed, the connection's deadline of Limits.BodyTimeout is all there is, and a body
+// Time: until rateEnforcedAfter has passed, the connection's deadline of Limits.BodyTimeout is all there is, and a body
 // that arrives at once costs no timer; from then on the client is held to the minimum rate. net/http lifts the deadline
 // at the end of the body.
 func (x *Context) ReadRaw(dst []byte, max int) ([]byte, *errs.Error) {
@@ -96,7 +96,7 @@ func (x *Context) ReadRaw(dst []byte, max int) ([]byte, *errs.Error) {
 		if int64(len(dst)-start) == length {
 			continue // the last read, for the end, does not wait
 		}
-		if paced = paced || time.Since(x.Start) > bodyPacedAfter; paced {
+		if paced = paced || time.Since(x.Start) > rateEnforcedAfter; paced {
 			got := time.Duration(len(dst)-start) * time.Second / time.Duration(x.TransferRate)
 			x.SetReadDeadline(x.Start.Add(x.TransferGrace + got))
 		}

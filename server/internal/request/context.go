@@ -35,7 +35,7 @@ type Env struct {
 	Drained context.Context
 
 	meters   auth.Meters
-	keyed    atomic.Pointer[keyed]
+	sealer   atomic.Pointer[cachedSealer]
 	idPrefix string
 	idNext   atomic.Uint64
 }
@@ -51,7 +51,7 @@ func (env *Env) Init() {
 	var random [5]byte
 	rand.Read(random[:])
 	env.idPrefix = hex.EncodeToString(random[:]) + "-"
-	if b, ok := env.Backend.(asker); ok {
+	if b, ok := env.Backend.(leaderAsker); ok {
 		b.OnAsk(meterSubject, env.meters.Answer)
 	}
 }

@@ -42,7 +42,7 @@ func Status(e *errs.Error, publish bool) int {
 // Fail answers with an error. It may be called once, before anything else was written.
 func (x *Context) Fail(e *errs.Error) {
 	if e.Outcome() == errs.None {
-		x.unmeter()
+		x.refund()
 	}
 	st := Status(e, x.Op.Publishes())
 	x.Outcome = outcomeOf(e, st)

@@ -69,7 +69,7 @@ func Decode(body []byte, document any) *errs.Error {
 	dec := json.NewDecoder(bytes.NewReader(body))
 	dec.DisallowUnknownFields()
 	if err := dec.Decode(document); err != nil {
-		return errs.New(errs.InvalidBody, "the body is not the expected JSON object%s", whatIsWrong(err))
+		return errs.New(errs.InvalidBody, "the body is not the expected JSON object%s", describeJSONError(err))
 	}
 	if _, err := dec.Token(); err != io.EOF {
 		return errs.New(errs.InvalidBody, "unexpected data after the JSON object")
@@ -77,8 +77,8 @@ func Decode(body []byte, document any) *errs.Error {
 	return nil
 }
 
-// whatIsWrong names the member that a JSON object could not be read for, if it was one.
-func whatIsWrong(err error) string {
+// describeJSONError names the member that a JSON object could not be read for, if it was one.
+func describeJSONError(err error) string {
 	const shown = 100 // a member's name is the client's, and may be long
 	if name, ok := strings.CutPrefix(err.Error(), "json: unknown field "); ok && len(name) < shown {
 		return ": it has no member " + name
