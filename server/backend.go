@@ -7,22 +7,22 @@ import (
 	"tercet.dev/tercet/raft"
 )
 
-// Backend is what the server needs of a node. *raft.Node is one.
+// Backend is what the server needs from a node. *raft.Node implements it.
 //
-// Errors are *errs.Error. A result that carries a code other than errs.OK is a refusal by the replicated
-// engine; both are answered alike.
+// Errors are *errs.Error. A result whose code is not errs.OK means that the engine rejected the command. The client gets the same
+// error response in both cases.
 type Backend interface {
-	// Propose has a command applied and returns its result. Deliveries come with their content.
+	// Propose replicates and applies a command and returns its result. Deliveries include their payloads.
 	Propose(ctx context.Context, p raft.Proposal) (raft.Reply, error)
 	// Query reads the applied state linearizably.
 	Query(ctx context.Context, q engine.Query) (engine.Answer, error)
-	// Status is the node's own view and never waits for others.
+	// Status returns this node's view of the cluster without contacting other nodes.
 	Status() raft.Status
-	// StateHash is the applied index and the hash of the state at it. It costs as much as the state is large.
+	// StateHash returns the applied index and the state's hash at that index. Its cost is proportional to the state's size.
 	StateHash() (index, hash uint64)
-	// Secret keys receipts and message IDs. Nil before the cluster is founded.
+	// Secret returns the key that seals receipt handles and message IDs. It is nil until the cluster is bootstrapped.
 	Secret() []byte
-	// Ready returns nil when requests can be expected to succeed, Live unless the process should be restarted.
+	// Ready returns nil if requests are expected to succeed. Live returns nil unless the process should be restarted.
 	Ready() error
 	Live() error
 

@@ -12,7 +12,7 @@ import (
 	"tercet.dev/tercet/server/wire"
 )
 
-// Media types under the names that are used most.
+// Short names for media types.
 const (
 	mediaMultipart = wire.MediaMultipart
 	mediaNDJSON    = wire.MediaNDJSON
@@ -20,24 +20,24 @@ const (
 	mediaJSON      = wire.MediaJSON
 )
 
-// batch is the work space of one batch request. It is used again, so that a batch costs no allocation per message
-// beyond the strings of its heads.
+// batch is the state of one batch request. It is pooled, so the only allocations per message are header strings.
 type batch struct {
 	messages []engine.NewMessage
-	// extents is where the bodies of messages stand in what was parsed, ids what they were given.
+	// extents locates each message's body in the request body. ids holds the IDs of the messages stored so far.
 	extents []extent
 	ids     []engine.MessageID
-	// bodyMax bounds each body; 0 is the bound of those that fit one command. longest is what one has at most.
+	// bodyMax limits each message's body; 0 means limits.MessageBytesMax. longest is the size of the largest accepted body.
 	bodyMax, longest int64
-	// failures has one entry per message of the request: nil for one that is in messages.
+	// failures has one entry per message of the request: its error, or nil if the message is in messages.
 	failures []*errs.Error
 
 	regional *regional
 	unknown  *unknownHeaders
 	dropped  headerSet
-	base     messageHead // what the request's own headers say of every message
+	base     messageHead // defaults for every message, from the request's headers
 	server   *Server
-	// head is the last message's head and parsed what it said: producers send the same head again and again.
+	// head is the previous message's raw header block, and parsed and err are the result of parsing it. Producers usually repeat the
+	// same headers, which are then parsed once.
 	head   []byte
 	parsed messageHead
 	err    *errs.Error
@@ -51,8 +51,8 @@ func (b *batch) reset() {
 	*b = batch{messages: b.messages[:0], extents: b.extents[:0], ids: b.ids[:0], failures: b.failures[:0]}
 }
 
-// sendBatch answers POST /api/v3/topic/{topic}/batch: 1 to 100 messages, which are judged one by one. What fits one entry is
-// stored all together, unless the topic refuses some of it. A body that is malformed or ends early stores nothing.
+// sendBatch handles POST /api/v3/topic/{topic}/batch. Each of the 1 to 100 messages succeeds or fails on its own. A batch that fits
+// one log entry is stored atomically, unless the topic rejects some of its messages. A malformed or truncated body stores nothing.
 func (x *exchange) sendBatch() {
 	h := x.R.Header
 	require, e := parseDurability(h)
@@ -80,12 +80,12 @@ func (x *exchange) sendBatch() {
 		x.sendSpooled(b, nil, boundary, require)
 		return
 	}
-	// It starts with a buffer that the last batch may have left: what is announced may never come.
+	// Take a buffer from the pool of large ones, but do not size it by Content-Length: the client may never send that much.
 	buf := request.GetBuffer(request.SmallBuffer + 1)
 	defer request.PutBuffer(buf)
 	buf.B, e = x.ReadRaw(buf.B, limits.BatchBytesMax)
 	if e != nil && e.Code == errs.MessageTooLarge && x.s.spool != "" {
-		// A body of unknown length that turns out to be large: what has been read is its beginning.
+		// A body without Content-Length exceeded the limit. Continue with the bytes read so far.
 		x.CloseConn = false
 		x.sendSpooled(b, buf.B, boundary, require)
 		return
@@ -131,16 +131,16 @@ func (x *exchange) sendBatch() {
 			return
 		}
 	}
-	// The answer is written over the request, which nobody reads any more.
+	// The response reuses the buffer of the request body.
 	x.writeBatch(b, buf)
 }
 
-// rejectedByTopic reports that a topic's settings do not allow one of the messages, whenever it is sent.
+// rejectedByTopic reports whether an error means that the topic's settings forbid one of the messages, so a retry would fail too.
 func rejectedByTopic(e *errs.Error) bool {
 	return e.Code == errs.MessageTooLarge || e.Code == errs.InvalidHeader
 }
 
-// writeBatch says what became of each message.
+// writeBatch responds with the result of each message.
 func (x *exchange) writeBatch(b *batch, buf *request.Buffer) {
 	if b.regional.deferring() {
 		b.finishDeferred()
@@ -165,7 +165,7 @@ func (x *exchange) writeBatch(b *batch, buf *request.Buffer) {
 	x.W.Write(buf.B)
 }
 
-// appendJSON appends the JSON answer.
+// appendJSON appends the results as JSON.
 func (b *batch) appendJSON(dst []byte, sealer *engine.Sealer) []byte {
 	dst = append(dst, `{"results":[`...)
 	sent := 0
@@ -197,8 +197,8 @@ func (b *batch) appendJSON(dst []byte, sealer *engine.Sealer) []byte {
 	return append(dst, ']', '}')
 }
 
-// appendFrames appends the compact answer: a frame per message, whose body is its id and whose head is empty, or
-// whose body is the error's text and whose head names its status and code. A deferred message has neither.
+// appendFrames appends the results in the compact framing, one frame per message. A stored message has an empty head and its ID as the
+// body. A failed one has its status and code in the head and the error text as the body. A deferred one has an empty frame.
 func (b *batch) appendFrames(dst []byte, sealer *engine.Sealer) []byte {
 	sent := 0
 	var head []byte

@@ -15,10 +15,10 @@ import (
 	"tercet.dev/tercet/server/wire"
 )
 
-// partHeadBytesMax bounds the head of one message in a batch.
+// partHeadBytesMax limits the header block of one message in a batch.
 const partHeadBytesMax = limits.HeaderBytesMax + 4<<10
 
-// batchBoundary tells the boundary of a multipart batch; it is empty for the compact framing.
+// batchBoundary returns the boundary of a multipart batch, or "" if the batch uses the compact framing.
 func batchBoundary(h http.Header) (boundary string, e *errs.Error) {
 	value, _, e := singleHeader(h, "Content-Type")
 	if e != nil {
@@ -38,7 +38,7 @@ func batchBoundary(h http.Header) (boundary string, e *errs.Error) {
 	return boundary, nil
 }
 
-// defaults reads what the request's headers say of all messages.
+// defaults reads the request headers that apply to every message of the batch.
 func (b *batch) defaults(h http.Header) *errs.Error {
 	b.base.init()
 	for _, name := range [...]string{wire.HeaderRetention, wire.HeaderDelay, wire.HeaderDeployment, wire.HeaderKey, wire.HeaderConcurrencyKey} {
@@ -61,7 +61,8 @@ func (b *batch) defaults(h http.Header) *errs.Error {
 	return nil
 }
 
-// add judges one message, whose body is at an extent of src.
+// add validates one message, whose body is at the given extent of src, and records it or its error. An error that add returns fails
+// the whole request.
 func (b *batch) add(head []byte, src source, at extent) *errs.Error {
 	if most := b.regional.batchMax(); len(b.failures) == most {
 		return errs.New(errs.InvalidBody, "the batch has more than %d messages", most)
@@ -92,7 +93,7 @@ func (b *batch) add(head []byte, src source, at extent) *errs.Error {
 	return nil
 }
 
-// parseHead reads the lines of a message's head into parsed.
+// parseHead parses a message's header block into b.parsed.
 func (b *batch) parseHead(head []byte) *errs.Error {
 	last := b.parsed.msg.ContentType
 	b.parsed = b.base
@@ -145,7 +146,8 @@ func (b *batch) parseHead(head []byte) *errs.Error {
 	return e
 }
 
-// partHeader recognises the headers with a meaning and gives each a bit. The content type's is 1.
+// partHeader returns the canonical name of a header that the protocol interprets, and a distinct bit for detecting duplicates. The bit
+// is 1 for Content-Type and 0 for an application header.
 func partHeader(name []byte) (canonical string, bit uint) {
 	var candidates [2]string
 	switch len(name) {
@@ -198,7 +200,7 @@ func (b *batch) parseFrames(src source) *errs.Error {
 			return malformed()
 		}
 		body := extent{at + head.From + head.Length, at + frame}
-		// A head that is too long is an error of this message: so much of it is enough to see that.
+		// An oversized header block fails only this message. Read just enough of it to detect that.
 		text, e := src.bytes(at+head.From, at+head.From+min(head.Length, partHeadBytesMax+1))
 		if e != nil {
 			return e
@@ -218,13 +220,12 @@ func (b *batch) checkNotEmpty() *errs.Error {
 	return nil
 }
 
-// parseMultipart reads a body in multipart form. There must be nothing before the first delimiter and nothing but
-// white space behind the last one.
+// parseMultipart parses a multipart body. Nothing may precede the first delimiter, and only white space may follow the last.
 func (b *batch) parseMultipart(src source, boundary string) *errs.Error {
 	malformed := func(what string) *errs.Error {
 		return errs.New(errs.InvalidBody, "part %d of the batch: %s", len(b.failures)+1, what)
 	}
-	// Every delimiter but the first has a CRLF before it that is its own. The needle is made once.
+	// Every delimiter except the first includes the preceding CR LF.
 	delimiter := append(append(make([]byte, 0, len(boundary)+4), "\r\n--"...), boundary...)
 	size := src.size()
 	at := int64(len(delimiter) - 2)
@@ -234,7 +235,7 @@ func (b *batch) parseMultipart(src source, boundary string) *errs.Error {
 		return errs.New(errs.InvalidBody, "the batch does not begin with its boundary")
 	}
 	for {
-		// Here at is behind a delimiter.
+		// at is the offset just after a delimiter.
 		behind, e := src.bytes(at, min(at+2, size))
 		if e != nil {
 			return e
@@ -252,7 +253,7 @@ func (b *batch) parseMultipart(src source, boundary string) *errs.Error {
 		if string(behind) != "\r\n" {
 			return malformed("no CR LF after the delimiter")
 		}
-		part := extent{from: at} // from the line end on, so that a part without headers and body is found too
+		part := extent{from: at} // includes the CR LF, so that an empty part is found too
 		for from := at; part.to == 0; {
 			i, e := src.index(from, size, delimiter)
 			if e != nil {
@@ -269,7 +270,7 @@ func (b *batch) parseMultipart(src source, boundary string) *errs.Error {
 			case string(rest) == "\r\n", string(rest) == "--":
 				part.to, at = i, from
 			case len(rest) > 0 && strings.IndexByte(" \t\r\n-", rest[0]) >= 0:
-				// A delimiter to some readers and content to others.
+				// Some parsers would take this for a delimiter and others for content.
 				return malformed("no CR LF after the delimiter")
 			}
 		}
@@ -280,7 +281,7 @@ func (b *batch) parseMultipart(src source, boundary string) *errs.Error {
 		if blank < 0 {
 			return malformed("no empty line after the headers")
 		}
-		// A head that is too long is an error of this message: so much of it is enough to see that.
+		// An oversized header block fails only this message. Read just enough of it to detect that.
 		head, e := src.bytes(part.from, min(blank, part.from+partHeadBytesMax+3))
 		if e != nil {
 			return e
@@ -289,7 +290,7 @@ func (b *batch) parseMultipart(src source, boundary string) *errs.Error {
 			head = head[2:]
 		}
 		if bytes.Count(head, []byte("\n")) != bytes.Count(head, []byte("\r\n")) {
-			// Some readers take a line feed alone for the end of a line, and find the end of the head elsewhere.
+			// Some parsers accept a bare LF as a line end, and would end the header block elsewhere.
 			return malformed("a header line that does not end in CR LF")
 		}
 		if e := b.add(head, src, extent{blank + 4, part.to}); e != nil {

@@ -13,37 +13,37 @@ import (
 	"tercet.dev/tercet/server/wire"
 )
 
-// ContactStore keeps the messages of the contact-form template's three routes. A cluster node and the gateway each
-// have one. Errors are *errs.Error. It is used concurrently.
+// ContactStore stores the messages of the contact-form template's three routes. A cluster node and the gateway each implement it.
+// Errors are *errs.Error. It must be safe for concurrent use.
 type ContactStore interface {
-	// Produce appends a message and returns its stream ID, and the reply that says where it is.
+	// Produce appends a message. It returns the stream ID, and the reply from which the durability headers are set.
 	Produce(ctx context.Context, m ContactMessage) (id string, stored raft.Reply, err error)
-	// Consume returns the message that the consumer has not acknowledged yet, else the next one that nobody holds, else
-	// nil. Asked again it returns the same one, until it is acknowledged or was held for too long.
+	// Consume returns the consumer's unacknowledged message, or else the next message that no consumer holds, or else nil. Repeated
+	// calls return the same message until it is acknowledged or its timeout passes.
 	Consume(ctx context.Context, consumer string) (*ContactDelivery, error)
-	// Acknowledge ends a message and returns 1, or 0 when no such message was held.
+	// Acknowledge acknowledges a message and returns 1, or 0 if no such message is pending.
 	Acknowledge(ctx context.Context, id string) (int, error)
-	// Topic is where the messages are, for the check of rights.
+	// Topic returns the topic for which the client's token is checked.
 	Topic() string
-	// Fields are those of the form, all of which a message must have.
+	// Fields returns the form's field names. All are required.
 	Fields() []string
 }
 
-// ContactMessage is what the template's form sends: the names and values of its fields in turn, then contactTime.
+// ContactMessage is a submitted form: alternating field names and values, ending with the field "timestamp".
 type ContactMessage []string
 
-// contactTime is the field that the route adds: when it took the message, as ISO 8601.
+// contactTime is the field that the server adds: the time of submission, in ISO 8601.
 const contactTime = "timestamp"
 
-// ContactDelivery is a message given to a reviewer.
+// ContactDelivery is a message delivered to a consumer.
 type ContactDelivery struct {
 	ID      string
 	Message ContactMessage
-	// DeliveryCount is how often the message was given out, this time included.
+	// DeliveryCount is the number of deliveries, including this one.
 	DeliveryCount int64
 }
 
-// NewContactDelivery takes the form's fields out of a stream entry's.
+// NewContactDelivery builds a delivery from a stream entry. value returns the entry's value for a field name.
 func NewContactDelivery(id string, fields []string, value func(name string) string, count int64) *ContactDelivery {
 	d := &ContactDelivery{ID: id, DeliveryCount: count}
 	for _, name := range fields {
@@ -70,14 +70,14 @@ func (d *ContactDelivery) MarshalJSON() ([]byte, error) {
 }
 
 const (
-	// contactBodyMax bounds the form's body.
+	// contactBodyMax limits a request body.
 	contactBodyMax = 64 << 10
-	// contactConsumer is who consumes when the request names nobody.
+	// contactConsumer is the default consumer name.
 	contactConsumer = "default"
 )
 
-// readContact reads the body as a JSON object. Members that nobody asked for are passed over, as the template does; the
-// content type is not looked at, since curl's default is a form's.
+// readContact decodes the body as a JSON object. Like the template, it ignores unknown fields. It also ignores Content-Type, because
+// curl sends a form's type by default.
 func (x *exchange) readContact(document any) *errs.Error {
 	buf := request.GetBuffer(0)
 	defer request.PutBuffer(buf)

@@ -11,15 +11,15 @@ import (
 	"tercet.dev/tercet/raft"
 )
 
-// ContactOptions name the stream behind the contact-form template's routes. Zero values are the template's.
+// ContactOptions configure the stream behind the contact-form template's routes. Zero values select the template's defaults.
 type ContactOptions struct {
 	// Stream and Group (default contact-messages and contact-processors).
 	Stream, Group string
-	// Fields are the form's (default name, email and message).
+	// Fields are the form's field names (default name, email and message).
 	Fields []string
 	// Timeout is how long a consumer may hold a message before another one gets it (default 60 s).
 	Timeout time.Duration
-	// Keep bounds the stream's length, about (default 10 000).
+	// Keep is the approximate maximum length of the stream (default 10 000).
 	Keep uint64
 }
 
@@ -42,14 +42,14 @@ func (o *ContactOptions) SetDefaults() {
 	}
 }
 
-// NodeContact keeps the contact form's messages in a stream of the cluster, as the template would through the Valkey
-// port: plain entries, one group, takeover after a time-out. A ContactStore.
+// NodeContact is a ContactStore on a stream of the cluster. It does what the template would do through the Valkey port: it uses one
+// consumer group, and claims messages that another consumer has held past the timeout.
 type NodeContact struct {
 	backend Backend
 	o       ContactOptions
 }
 
-// NewNodeContact returns the store on a node.
+// NewNodeContact returns a NodeContact that uses backend.
 func NewNodeContact(backend Backend, o ContactOptions) *NodeContact {
 	o.SetDefaults()
 	return &NodeContact{backend: backend, o: o}
@@ -61,7 +61,7 @@ func (c *NodeContact) Topic() string { return c.o.Stream }
 // Fields implements ContactStore.
 func (c *NodeContact) Fields() []string { return c.o.Fields }
 
-// do has a stream command applied.
+// do applies a stream command and returns the engine's rejection as an error.
 func (c *NodeContact) do(ctx context.Context, command engine.Command) (raft.Reply, error) {
 	reply, err := c.backend.Propose(ctx, raft.Proposal{Command: command.AppendTo(nil)})
 	if err == nil && reply.Code != errs.OK {
@@ -99,8 +99,8 @@ func (c *NodeContact) Consume(ctx context.Context, consumer string) (*ContactDel
 	return d, err
 }
 
-// consume looks at the consumer's own pending entries, then at those held too long by others, then at new ones. The
-// first is a query: reading one's own entries as XREADGROUP does would renew them for ever.
+// consume tries the consumer's own pending entries, then entries that any consumer has held past the timeout, then new entries. It
+// reads its own with a query, because XREADGROUP would reset their idle time and they would never time out.
 func (c *NodeContact) consume(ctx context.Context, consumer string) (*ContactDelivery, error) {
 	for {
 		held, err := c.pending(ctx, engine.StreamQuery{End: engine.StreamIDMax, Count: 1, Consumer: consumer})
@@ -112,7 +112,7 @@ func (c *NodeContact) consume(ctx context.Context, consumer string) (*ContactDel
 		}
 		own := held[0]
 		if own.Idle >= c.o.Timeout.Milliseconds() {
-			break // like everybody's that was held too long
+			break // timed out: claimed below like any other consumer's entry
 		}
 		answer, err := c.backend.Query(ctx, engine.Query{Kind: engine.QueryStreamRange, Topic: c.o.Stream,
 			Stream: &engine.StreamQuery{Start: own.ID, End: own.ID, Count: 1}})
@@ -122,13 +122,13 @@ func (c *NodeContact) consume(ctx context.Context, consumer string) (*ContactDel
 		if answer.Stream != nil && len(answer.Stream.Reads) > 0 && len(answer.Stream.Reads[0].Entries) > 0 {
 			return c.deliveryOf(&answer.Stream.Reads[0].Entries[0], own.Count), nil
 		}
-		// Trimmed or deleted since: nothing is left to show.
+		// The entry was trimmed or deleted, so remove it from the pending list.
 		if _, err := c.do(ctx, &engine.StreamAck{Key: c.o.Stream, Group: c.o.Group, IDs: []engine.StreamID{own.ID}}); err != nil {
 			return nil, err
 		}
 	}
 	for from := (engine.StreamID{}); ; {
-		// One command looks at ten pending entries, and says where the next has to go on.
+		// Each command scans ten pending entries and returns a cursor for the next.
 		claimed, err := c.do(ctx, &engine.StreamAutoClaim{Key: c.o.Stream, Group: c.o.Group, Consumer: consumer,
 			MinIdle: c.o.Timeout.Milliseconds(), Start: from, Count: 1})
 		if err != nil {
@@ -177,7 +177,6 @@ func (c *NodeContact) pending(ctx context.Context, q engine.StreamQuery) ([]engi
 	return answer.Stream.Pending.Entries, nil
 }
 
-// parseReceive reads an entry's fields.
 func (c *NodeContact) deliveryOf(e *engine.StreamEntry, count uint64) *ContactDelivery {
 	return NewContactDelivery(streamIDText(e.ID), c.o.Fields, func(name string) string {
 		for i := 0; i+1 < len(e.Fields); i += 2 {
@@ -195,7 +194,7 @@ func (c *NodeContact) Acknowledge(ctx context.Context, id string) (int, error) {
 	a, err := strconv.ParseUint(ms, 10, 64)
 	b, err2 := strconv.ParseUint(seq, 10, 64)
 	if !ok || err != nil || err2 != nil {
-		return 0, nil // no message was ever called that
+		return 0, nil // not a stream ID, so no message has it
 	}
 	reply, err := c.do(ctx, &engine.StreamAck{Key: c.o.Stream, Group: c.o.Group, IDs: []engine.StreamID{{Ms: a, Seq: b}}})
 	if err != nil {

@@ -19,29 +19,29 @@ import (
 	"tercet.dev/tercet/server/wire"
 )
 
-// Content-Type values of responses. net/http only reads them.
+// Content-Type values, shared by all responses. net/http does not modify them.
 var (
 	ndjsonType = []string{wire.MediaNDJSON}
 	batchType  = []string{wire.MediaBatch}
 )
 
-// flushAfter is how many bytes may wait for company: an answer of small messages is one write, a large message is
-// on its way before the next one is touched.
+// flushAfter is how many bytes are buffered before a flush. A response of small messages is thus one write, and a large message is
+// sent before the next one is encoded.
 const flushAfter = 16 << 10
 
 // flushFramesAfter replaces flushAfter in a response of frames with many small messages, where each flush costs up to three
 // system calls.
 const flushFramesAfter = 256 << 10
 
-// partHeadBytes is about what the head of a delivered message takes.
+// partHeadBytes estimates the size of a delivered message's headers.
 const partHeadBytes = 320
 
-// deliver writes messages in one of the three forms, each part as soon as there is enough to send.
+// deliver writes messages in the requested format, flushing as the buffer fills.
 func (x *exchange) deliver(f format, messages []engine.Delivery) {
 	n := 0
 	size, buffered := int64(0), 0
 	for i := range messages {
-		// A message that expired between the grant and now must not be shown.
+		// Skip a message that expired after it was leased.
 		if !messages[i].Gone {
 			n++
 			if messages[i].Large != nil {
@@ -101,12 +101,12 @@ func (x *exchange) deliver(f format, messages []engine.Delivery) {
 	}
 }
 
-// takeBack makes messages deliverable again of which the client was sent nothing: it was no delivery. Where that cannot be done their leases
-// run out.
+// takeBack ends the leases of messages whose bodies were not sent, without counting a delivery. If that fails, the leases expire
+// normally.
 func (x *exchange) takeBack(messages []engine.Delivery) {
 	settle := engine.Settle{Topic: x.Topic, Group: x.Group, Op: engine.TakeBack}
 	if x.Op == request.OpReceiveID {
-		settle.Op = engine.Extend // by no time: a lease that it took over is a delivery of the push that had it
+		settle.Op = engine.Extend // by 0 s. The lease may have come from a push, whose delivery must still count.
 	}
 	for i := range messages {
 		if d := &messages[i]; !d.Gone && d.Receipt.Epoch != 0 { // a peek leases nothing
@@ -127,7 +127,7 @@ func (x *exchange) takeBack(messages []engine.Delivery) {
 	}
 }
 
-// newBoundary returns a boundary that no payload can have known: 128 random bits, fresh for each answer.
+// newBoundary returns a multipart boundary with 128 new random bits, so that no stored payload can contain it.
 func newBoundary() string {
 	var random [16]byte
 	rand.Read(random[:])
@@ -135,7 +135,7 @@ func newBoundary() string {
 	return string(hex.AppendEncode(text, random[:]))
 }
 
-// messageWriter writes the messages of one answer.
+// messageWriter writes the messages of one response.
 type messageWriter struct {
 	x        *exchange
 	f        format
@@ -145,13 +145,12 @@ type messageWriter struct {
 	flushAt  int
 	written  int
 	head     []byte
-	// sent is set once part of the answer was handed over.
+	// sent is set once part of the response has been written to the connection.
 	sent bool
-	// partsMissing is set when the node did not come to have a large message in time, and sent nothing of its body.
+	// partsMissing is set if this node did not receive a large message's first part in time, so none of its body was sent.
 	partsMissing bool
 }
 
-// write writes one message.
 func (m *messageWriter) write(d *engine.Delivery) error {
 	m.written++
 	b := m.buf.B
@@ -187,7 +186,7 @@ func (m *messageWriter) write(d *engine.Delivery) error {
 		m.buf.B = append(b, d.Body...)
 		return m.flush(false)
 	}
-	// A large body goes to the connection from where it is.
+	// Write a large body directly, without copying it to the buffer.
 	m.buf.B = b
 	if err := m.flush(true); err != nil {
 		return err
@@ -198,8 +197,8 @@ func (m *messageWriter) write(d *engine.Delivery) error {
 	return http.NewResponseController(m.x.W).Flush()
 }
 
-// send hands bytes to the connection piece by piece. Each has a deadline from the minimum rate: one for all of a large answer
-// would let a reader that takes nothing hold it for many minutes.
+// send writes b in chunks, each with a deadline from the minimum transfer rate. With one deadline for a large response, a client that
+// reads nothing could hold its memory for minutes.
 func (m *messageWriter) send(b []byte) error {
 	for len(b) > 0 {
 		n := min(len(b), limits.PartBytes)
@@ -212,7 +211,7 @@ func (m *messageWriter) send(b []byte) error {
 	return nil
 }
 
-// flush hands over what is buffered once it is worth it, or in any case.
+// flush writes the buffer if it has reached flushAt, or if always is set.
 func (m *messageWriter) flush(always bool) error {
 	if len(m.buf.B) < m.flushAt && !always || len(m.buf.B) == 0 {
 		return nil
@@ -226,8 +225,8 @@ func (m *messageWriter) flush(always bool) error {
 	return http.NewResponseController(m.x.W).Flush()
 }
 
-// end closes the answer. Nothing may follow the last delimiter of a multipart answer, not even a line end: the
-// public client's parser takes it for an error when it arrives in a packet of its own.
+// end completes the response. Nothing may follow the last multipart delimiter, not even CR LF: the Vercel SDK's parser fails if that
+// arrives in a packet of its own.
 func (m *messageWriter) end() error {
 	b := m.buf.B
 	if m.f == formatMultipart {
@@ -237,7 +236,7 @@ func (m *messageWriter) end() error {
 	}
 	m.buf.B = b
 	if !m.sent {
-		// The whole answer at once: no chunks.
+		// The whole response is in the buffer, so avoid chunked encoding.
 		m.x.W.Header()["Content-Length"] = []string{strconv.Itoa(len(b))}
 	}
 	return m.flush(true)
@@ -272,7 +271,7 @@ func (m *messageWriter) appendHead(b []byte, d *engine.Delivery, eol string) []b
 	}
 	room := limits.HeaderBytesMax
 	for _, h := range d.Headers {
-		// What was checked on the way in is checked again on the way out: the other protocol stores here too.
+		// Validate again on output, because Valkey clients also store messages.
 		if room -= len(h.Name) + len(h.Value); room >= 0 && request.ValidToken(h.Name) && request.ValidValue(h.Value) && !deliveryHeader(h.Name) {
 			line(h.Name, h.Value)
 		}

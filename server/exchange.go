@@ -20,7 +20,7 @@ type exchange struct {
 	request.Context
 	s *Server
 
-	// receiptSuffix is what the receipt handles in the answer end with.
+	// receiptSuffix is appended to the receipt handles in the response.
 	receiptSuffix string
 	// regional is set for a publish that involves another region.
 	regional *regional
@@ -39,7 +39,7 @@ func (s *Server) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	*x = exchange{s: s, Context: request.Context{Env: &s.env, W: w, R: r, Start: time.Now()}}
 	defer func() {
 		if p := recover(); p != nil {
-			// A mistake of ours costs this request and its connection, and is not kept quiet.
+			// Log the panic and abort only this request's connection.
 			if e, ok := p.(error); !ok || !errors.Is(e, http.ErrAbortHandler) {
 				s.log.Error("panic in a request", "op", x.Op.String(), "panic", p, "stack", string(debug.Stack()))
 			}
@@ -58,7 +58,7 @@ func (s *Server) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	exchanges.Put(x)
 }
 
-// serve checks what every request has in common and hands it to its handler.
+// serve runs the checks common to all requests, then the handler.
 func (x *exchange) serve() {
 	s, r := x.s, x.R
 	if s.Draining() {
@@ -94,7 +94,7 @@ func (x *exchange) serve() {
 	}
 }
 
-// audit leaves a line in the log for every change that was asked for below /v1.
+// audit logs a /v1 request that may have changed something.
 func (x *exchange) audit() {
 	who := "anybody"
 	if x.Principal != nil {

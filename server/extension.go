@@ -10,14 +10,14 @@ import (
 	"tercet.dev/tercet/server/internal/request"
 )
 
-// An Extension adds paths below /v1 that another part of the node answers. They go through the same checks as the
-// server's own: hosts, origins, tokens, bounds on bodies and on commands in progress, error documents, metrics.
+// An Extension adds routes under /v1 that another package handles. They get the same host, origin and token checks, body and
+// concurrency limits, error responses and metrics as the built-in routes.
 type Extension struct {
 	Routes []Route
-	// OpenAPI is a YAML document whose paths and components are merged into the one that /v1/openapi.yaml shows. Each
-	// route has to stand in it, and nothing else.
+	// OpenAPI is a YAML document whose paths and components are merged into /v1/openapi.yaml. It must describe exactly the extension's
+	// routes.
 	OpenAPI []byte
-	// Busy, if set, reports whether it is in the middle of something that the virtual clock is to wait for.
+	// Busy, if set, reports whether the extension has work in progress that the virtual clock must wait for.
 	Busy func(context.Context) bool
 	// CheckHold, if set, may refuse a send with a hold before anything is stored. deployment is empty for a message without one.
 	CheckHold func(ctx context.Context, topic, group, deployment string) error
@@ -27,23 +27,24 @@ type Extension struct {
 
 // Route is one method of one path.
 type Route struct {
-	// Method is the HTTP method. GET answers HEAD as well.
+	// Method is the HTTP method. A GET route also serves HEAD.
 	Method string
-	// Pattern is the path with its variables: "/v1/subscriptions/{id}". Each is one segment, decoded. The variables {topic}
-	// and {group} are checked to be names, and access is asked for that topic.
+	// Pattern is the path, with variables in braces: "/v1/subscriptions/{id}". A variable matches one segment. {topic} and {group} are
+	// validated as names, and Access is checked for that topic.
 	Pattern string
 	Access  Access
-	// Scoped leaves the choice of topics to Handle, which asks Call.Allows: some access of the kind is enough to get
-	// there. Without it, a path without {topic} needs the access to everything.
+	// Scoped admits a token that has Access for any topic; Handle must then check each topic with Call.Allows. Otherwise a path
+	// without {topic} needs Access for all topics.
 	Scoped bool
-	// Handle answers. The document is written as JSON with the status, unless it is a Stream; 204 has none. An error becomes an error document.
+	// Handle serves the request. The document is sent as JSON with the status, unless it is a Stream or the status is 204. An error is
+	// sent as an error response.
 	Handle func(*Call) (status int, document any, err error)
 }
 
 // Call is one request to a Route.
 type Call struct{ x *request.Context }
 
-// Context ends when the client has gone or the time for a command is over.
+// Context ends when the client disconnects or the request timeout passes.
 func (c *Call) Context() context.Context { return c.x.R.Context() }
 
 // Request returns the request. Its body is read with Decode.
@@ -52,11 +53,10 @@ func (c *Call) Request() *http.Request { return c.x.R }
 // Param returns a variable of the pattern, decoded.
 func (c *Call) Param(name string) string { return c.x.Param(name) }
 
-// Query returns the parameters behind the question mark; those that are not well formed are left out.
+// Query returns the URL's query parameters, without malformed ones.
 func (c *Call) Query() url.Values { return c.x.R.URL.Query() }
 
-// Decode reads the body as one JSON object into a struct and refuses members that it does not have. It may be called
-// once.
+// Decode reads the body as one JSON object into a struct, and rejects unknown fields. It may be called once.
 func (c *Call) Decode(document any) error {
 	if e := c.x.ReadJSON(document); e != nil {
 		return e
@@ -73,10 +73,10 @@ func (c *Call) Allows(access Access, pattern string) error {
 	return nil
 }
 
-// Principal is who asks; nil while no authentication is configured.
+// Principal returns the authenticated client, or nil if authentication is off.
 func (c *Call) Principal() *auth.Principal { return c.x.Principal }
 
-// pagesPrefix is where the files of Extension.Pages are.
+// pagesPrefix is the path under which Extension.Pages is served.
 const pagesPrefix = "/console/"
 
 func (x *exchange) servePage() { x.s.pages.ServeHTTP(x.W, x.R) }

@@ -10,8 +10,8 @@ import (
 	"tercet.dev/tercet/server/internal/request"
 )
 
-// singleHeader returns the single value of a header. Two occurrences are refused even when they agree: a proxy in
-// front might have acted on the other one.
+// singleHeader returns a header's only value. A repeated header is an error even if the values agree, because a proxy may have acted
+// on a different occurrence.
 func singleHeader(h http.Header, name string) (value string, present bool, e *errs.Error) {
 	values := h[name]
 	switch len(values) {
@@ -23,7 +23,7 @@ func singleHeader(h http.Header, name string) (value string, present bool, e *er
 	return "", false, errs.New(errs.InvalidHeader, "%s appears more than once", name)
 }
 
-// parseNumber checks a numeric header's value against its bounds.
+// parseNumber parses a numeric header value and checks its range.
 func parseNumber(name, value string, low, high int64) (int64, *errs.Error) {
 	v, ok := request.ParseDecimal(value)
 	if !ok || v < low || v > high {
@@ -32,7 +32,7 @@ func parseNumber(name, value string, low, high int64) (int64, *errs.Error) {
 	return v, nil
 }
 
-// numberHeader reads a numeric header that may be absent.
+// numberHeader parses a numeric header, or returns absent if there is none.
 func numberHeader(h http.Header, name string, low, high, absent int64) (int64, *errs.Error) {
 	value, present, e := singleHeader(h, name)
 	if e != nil || !present {
@@ -41,7 +41,7 @@ func numberHeader(h http.Header, name string, low, high, absent int64) (int64, *
 	return parseNumber(name, value, low, high)
 }
 
-// checkContentType refuses what could not be given back as a Content-Type of a part.
+// checkContentType rejects a value that could not be sent back as the Content-Type of a multipart part.
 func checkContentType(s string) *errs.Error {
 	if len(s) > limits.ContentTypeBytesMax {
 		return errs.New(errs.InvalidHeader, "Content-Type is longer than %d bytes", limits.ContentTypeBytesMax)
@@ -50,7 +50,7 @@ func checkContentType(s string) *errs.Error {
 	kind, sub, _ := strings.Cut(strings.TrimRight(media, " \t"), "/")
 	ok := request.ValidToken(kind) && request.ValidToken(sub)
 	if ok && params != "" {
-		// The parser of the standard library is for the rare rest; it also refuses repeated parameters.
+		// Parameters are rare, so use the standard library's slower parser. It also rejects repeated parameters.
 		_, _, err := mime.ParseMediaType(s)
 		ok = err == nil && request.ValidValue(s)
 	}
@@ -63,10 +63,10 @@ func checkContentType(s string) *errs.Error {
 	return nil
 }
 
-// accepts is the set of answer forms an Accept header names.
+// accepts is the set of response formats that an Accept header names.
 type accepts struct{ multipart, ndjson, batch, json bool }
 
-// parseAccept reads an Accept header. Wildcards name nothing: a client has to say which form it reads.
+// parseAccept parses an Accept header. It ignores wildcards: a client must name the format that it can read.
 func parseAccept(values []string) (a accepts) {
 	for _, value := range values {
 		for value != "" {
@@ -91,7 +91,7 @@ func parseAccept(values []string) (a accepts) {
 	return a
 }
 
-// refusedByQuality reports whether the parameters of an Accept item hold a weight of zero.
+// refusedByQuality reports whether the parameters of an Accept item include q=0.
 func refusedByQuality(params string) bool {
 	for params != "" {
 		var p string
@@ -105,7 +105,7 @@ func refusedByQuality(params string) bool {
 	return false
 }
 
-// deliveryHeader reports whether a header of an answer's part says something of the delivery, and is none of the message's own.
+// deliveryHeader reports whether a header name is reserved for the metadata of a delivery, so that a stored header must not use it.
 func deliveryHeader(name string) bool {
 	const prefix = "Vqs-"
 	return len(name) >= len(prefix) && strings.EqualFold(name[:len(prefix)], prefix) || strings.EqualFold(name, "Content-Type")

@@ -22,7 +22,7 @@ type check struct {
 	err  error
 }
 
-// checks are what readiness is made of.
+// checks runs the checks that determine readiness.
 func (s *Server) checks() []check {
 	var draining error
 	if s.Draining() {
@@ -35,10 +35,11 @@ func (s *Server) checks() []check {
 	return checks
 }
 
-// livez answers whether the process should be left running. It does not depend on other nodes.
+// livez handles the liveness probe, which does not depend on other nodes.
 func (x *exchange) livez() { x.report(check{"live", x.s.backend.Live()}) }
 
-// readyz answers whether requests should be sent here. With ?insync, it also answers whether another node may be restarted.
+// readyz handles the readiness probe. With ?insync it also fails until this node is in sync, which tells a rolling restart when to go
+// on.
 func (x *exchange) readyz() {
 	checks := x.s.checks()
 	if x.R.URL.Query().Has("insync") {
@@ -74,7 +75,7 @@ func (x *exchange) healthz() {
 	x.plain(st, b.String())
 }
 
-// report answers ok, or what the first failed check says.
+// report responds with "ok", or with 503 and the error of the first failed check.
 func (x *exchange) report(checks ...check) {
 	for _, c := range checks {
 		if c.err != nil {
@@ -98,7 +99,7 @@ func (x *exchange) plain(status int, text string) {
 	io.WriteString(x.W, text)
 }
 
-// showMetrics answers /metrics.
+// showMetrics handles /metrics.
 func (x *exchange) showMetrics() {
 	promhttp.HandlerFor(x.s.gatherer, promhttp.HandlerOpts{ErrorHandling: promhttp.ContinueOnError}).ServeHTTP(x.W, x.R)
 }

@@ -12,7 +12,7 @@ import (
 	"tercet.dev/tercet/server/wire"
 )
 
-// holdDefault is the lease of a hold that names none, in seconds.
+// holdDefault is the default lease of a hold, in seconds.
 const holdDefault = 30
 
 // hold is a sender's request to have its message leased to it.
@@ -21,7 +21,7 @@ type hold struct {
 	visibility time.Duration
 }
 
-// parseHold reads the hold that a send of m asks for, nil for none.
+// parseHold returns the hold that the send of m requests, or nil.
 func parseHold(h http.Header, m *engine.NewMessage) (*hold, *errs.Error) {
 	group, present, e := singleHeader(h, wire.HeaderHoldGroup)
 	if e != nil || !present && h[wire.HeaderHoldVisibility] == nil {
@@ -43,7 +43,7 @@ func parseHold(h http.Header, m *engine.NewMessage) (*hold, *errs.Error) {
 	return &hold{group, visibility}, nil
 }
 
-// beginHold makes the send one with a hold. The sender becomes a consumer, and needs the right to receive.
+// beginHold checks that a hold is allowed and records it in x. The sender becomes a consumer, so it needs receive access.
 func (x *exchange) beginHold(h *hold, deployment string) *errs.Error {
 	available, e := x.s.optionalKeys(wire.HeaderHoldGroup)
 	if !available {
@@ -67,7 +67,7 @@ func holdForbidden() *errs.Error {
 	return errs.New(errs.Forbidden, "a hold needs a token that may also receive from the topic")
 }
 
-// withHold returns the command that publishes a message and takes the request's hold, if it has one.
+// withHold wraps a publish command in the request's hold, if there is one.
 func (x *exchange) withHold(publish engine.Command) engine.Command {
 	if x.hold == nil {
 		return publish
@@ -75,7 +75,7 @@ func (x *exchange) withHold(publish engine.Command) engine.Command {
 	return &engine.Hold{Topic: x.Topic, Group: x.hold.group, Visibility: x.hold.visibility, By: x.clientName(), Publish: publish}
 }
 
-// writeHeld answers a send with a hold.
+// writeHeld responds to a send with a hold.
 func (x *exchange) writeHeld(reply raft.Reply, sealer *engine.Sealer) {
 	id := reply.Published.ID(0)
 	sent := wire.SentHeld{MessageID: sealer.MessageID(id), Hold: wire.Hold{ConsumerGroup: x.hold.group}}
@@ -94,7 +94,7 @@ func (x *exchange) writeHeld(reply raft.Reply, sealer *engine.Sealer) {
 	out.set(wire.HeaderRequestID, x.RequestID())
 	x.W.Header()["Content-Type"], x.W.Header()["Cache-Control"] = request.JSONType, request.NoStore
 	x.W.WriteHeader(http.StatusCreated)
-	body, _ := json.Marshal(sent) // strings and a number
+	body, _ := json.Marshal(sent) // cannot fail
 	x.W.Write(body)
 }
 

@@ -9,8 +9,8 @@ import (
 	"tercet.dev/tercet/server/wire"
 )
 
-// optionalKeys is needKeys for a header that the last release ignored. So does a cluster until it is finalized, or an upgrade would
-// break the clients that send it. It is counted and logged like an unknown one.
+// optionalKeys is NeedKeys for a header that older releases ignored. Until the cluster is finalized the header is still ignored, and
+// counted as unknown, so that an upgrade does not break clients that send it.
 func (s *Server) optionalKeys(header string) (available bool, e *errs.Error) {
 	e = s.env.NeedKeys(header)
 	if _, cluster := s.backend.(request.Leveled); cluster && e != nil && e.Code == errs.Unsupported {
@@ -36,7 +36,7 @@ func (s *Server) checkKey(m *engine.NewMessage) (dropped bool, e *errs.Error) {
 	return dropped, e
 }
 
-// setKey takes the value of wire.HeaderKey or wire.HeaderConcurrencyKey.
+// setKey validates and records the value of wire.HeaderKey or wire.HeaderConcurrencyKey.
 func (p *messageHead) setKey(name, value string) *errs.Error {
 	if len(value) == 0 || len(value) > limits.MessageKeyBytesMax || !request.ValidValue(value) {
 		return errs.New(errs.InvalidHeader, "%s must have 1 to %d bytes and no control characters", name, limits.MessageKeyBytesMax)
@@ -58,7 +58,7 @@ func canonicalKey(key string, bytesMax int) string {
 	return key
 }
 
-// addKeyHeaders stores the key among the message's headers, where the engine and consumers find it.
+// addKeyHeaders appends the keys to the message's headers, where the engine and consumers read them.
 func (p *messageHead) addKeyHeaders() (e *errs.Error) {
 	if p.key != "" && p.concurrencyKey != "" && p.key != p.concurrencyKey {
 		return errs.New(errs.InvalidHeader, "a message has one key, but %s and %s differ", wire.HeaderKey, wire.HeaderConcurrencyKey)

@@ -17,20 +17,20 @@ import (
 
 var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 
-// largeMemory is what one message in parts holds of the budget: the part that is being read, and the one that travels.
+// largeMemory is what a large message takes from the memory budget: one part being read and one being sent.
 const largeMemory = 2 * limits.PartBytes
 
-// cleanupTimeout is how long it may take to drop an upload, or to take messages back. What is not dropped or taken back ends by its deadline.
+// cleanupTimeout limits aborting an upload or ending unsent leases. If that fails, the upload or lease expires on its own.
 const cleanupTimeout = 5 * time.Second
 
-// partLoader is a Backend that has messages in parts.
+// partLoader is a Backend that can read the parts of large messages.
 type partLoader interface {
 	LoadPart(ctx context.Context, d *engine.Delivery, number uint32) ([]byte, error)
 }
 
-// sendLarge sends a message that does not fit one command: in parts, one in flight at a time, so that the memory it
-// takes does not depend on its size. prefix is what has been read of the body; the rest follows from the connection.
-// Nothing is visible before the commit, so whatever goes wrong earlier has not happened.
+// sendLarge stores a message that is too large for one command. It proposes one part at a time, so memory use is independent of the
+// size. prefix is the part of the body that was already read. The message is invisible until the commit, so an earlier failure has no
+// effect.
 func (x *exchange) sendLarge(msg engine.NewMessage, prefix []byte, require raft.Require) {
 	u := upload{x: x, require: require, msg: msg, from: x.R.Body, length: x.R.ContentLength, client: true}
 	if e := u.run(prefix); e != nil {
@@ -42,13 +42,13 @@ func (x *exchange) sendLarge(msg engine.NewMessage, prefix []byte, require raft.
 	x.writeSent(u.reply, make([]byte, 0, 128))
 }
 
-// upload is one message on its way into the cluster.
+// upload is a large message that is being stored in parts.
 type upload struct {
 	x       *exchange
 	require raft.Require
 	msg     engine.NewMessage
-	// from is where the body comes from and length how long it is, -1 for unknown. client tells that it comes from the
-	// connection, which cannot be used any more unless all of it was read.
+	// from supplies the body, and length is its size or -1 if unknown. client is set if from is the client's connection, which must be
+	// closed unless the whole body is read.
 	from   io.Reader
 	length int64
 	client bool
@@ -83,7 +83,7 @@ func (u *upload) run(prefix []byte) *errs.Error {
 	return u.store(prefix)
 }
 
-// store stores the message, or leaves nothing of it behind.
+// store stores the message, and aborts the upload if that fails before the commit can have been applied.
 func (u *upload) store(prefix []byte) *errs.Error {
 	e := u.steps(prefix)
 	if e != nil && u.id != 0 && !u.committing {
@@ -94,15 +94,15 @@ func (u *upload) store(prefix []byte) *errs.Error {
 
 func (u *upload) steps(prefix []byte) *errs.Error {
 	x := u.x
-	// With a known key this is the whole publish, and its answer promises what was asked for; else it is refused here, before
-	// the body was sent, if that cannot be had.
+	// The open already carries the durability requirement. For a duplicate idempotency key it is the only command, so its reply must
+	// meet the requirement. Otherwise, a requirement that cannot be met fails before the client sends the body.
 	reply, e := u.propose(&engine.UploadOpen{Topic: x.Topic, Key: u.msg.Key, Deployment: u.msg.Deployment}, u.require)
 	if e != nil {
 		x.CloseConn = x.CloseConn || u.client
 		return u.notStored(e)
 	}
 	if reply.Published.Count == 1 {
-		// The key is known: there is nothing to store, and the client is to have its answer once it has sent all.
+		// A duplicate: store nothing, but read the whole body before responding.
 		u.reply = reply
 		if !u.client {
 			return nil
@@ -127,12 +127,12 @@ func (u *upload) steps(prefix []byte) *errs.Error {
 	return e
 }
 
-// propose has one command of the upload carried out.
+// propose applies one command of the upload.
 func (u *upload) propose(c engine.Command, require raft.Require) (raft.Reply, *errs.Error) {
 	return u.x.store(c.AppendTo(nil), require)
 }
 
-// notStored turns an unknown outcome of a step before the commit into what it means for the message: it is not there.
+// notStored converts an unknown outcome of a step before the commit into a retryable error, since the message is certainly not stored.
 func (u *upload) notStored(e *errs.Error) *errs.Error {
 	if e.Outcome() == errs.Unknown {
 		return errs.New(errs.Overloaded, "the upload of the large message failed").With(e)
@@ -158,7 +158,7 @@ func (u *upload) body(prefix []byte) *errs.Error {
 			} else if err != nil {
 				return request.BodyError(err)
 			}
-			if !ended { // a deadline behind the body would end the request
+			if !ended { // a read deadline that passes after the body's end would cancel the request
 				u.pace(since, len(part))
 			}
 		}
@@ -182,8 +182,8 @@ func (u *upload) body(prefix []byte) *errs.Error {
 	return nil
 }
 
-// pace holds the client to the minimum rate, part by part: the time that the cluster takes is not the client's, and a
-// client that stops is let go of before its upload ends by itself.
+// pace sets the read deadline from the minimum transfer rate. The clock restarts for each part, so time spent in the cluster does not
+// count against the client, and a stalled client is dropped before its upload expires.
 func (u *upload) pace(since time.Time, got int) {
 	if !u.client {
 		return
@@ -193,7 +193,7 @@ func (u *upload) pace(since time.Time, got int) {
 	u.x.SetReadDeadline(since.Add(l.TransferGrace + need))
 }
 
-// discard reads the rest of the body and forgets it.
+// discard reads and discards the rest of the body.
 func (u *upload) discard() *errs.Error {
 	buf := request.GetBuffer(discardBuffer)
 	defer request.PutBuffer(buf)
@@ -214,10 +214,10 @@ func (u *upload) discard() *errs.Error {
 	}
 }
 
-// discardBuffer is the buffer of a body that is read and forgotten.
+// discardBuffer is the size of the buffer that discard uses.
 const discardBuffer = 32 << 10
 
-// abort drops the upload, whether or not the client is still there.
+// abort deletes the upload, even if the client has disconnected.
 func (u *upload) abort() {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(u.x.R.Context()), cleanupTimeout)
 	defer cancel()
@@ -231,8 +231,7 @@ func (u *upload) abort() {
 	}
 }
 
-// largeBody writes the body of a message in parts to w, and reports whether it was all there and what it should be. The
-// memory it takes does not depend on its size.
+// largeBody writes a large message's body to w one part at a time, and verifies its size and checksum.
 func (m *messageWriter) largeBody(w io.Writer, d *engine.Delivery) error {
 	parts, ok := m.x.s.backend.(partLoader)
 	if !ok {
@@ -260,14 +259,14 @@ func (m *messageWriter) largeBody(w io.Writer, d *engine.Delivery) error {
 	return nil
 }
 
-// writeLarge writes a message in parts whose head is in the buffer. An error in the middle of it ends the connection:
-// the client must not take what it has for the whole.
+// writeLarge writes a large message whose headers are in the buffer. On an error it aborts the connection, so that the client cannot
+// mistake a partial body for a complete one.
 func (m *messageWriter) writeLarge(d *engine.Delivery) error {
 	if err := m.flush(true); err != nil {
 		return err
 	}
 	m.sent = true
-	// The messages before it must not wait for its parts, nor go under with the connection if those don't come.
+	// Flush the earlier messages now, so that they are neither delayed by loading the parts nor lost if that fails.
 	err := http.NewResponseController(m.x.W).Flush()
 	if err != nil {
 		return err

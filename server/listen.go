@@ -9,9 +9,8 @@ import (
 	"syscall"
 )
 
-// CheckBind refuses an address that others than this machine could reach, unless requests are authenticated or
-// insecure says that this is meant. It looks at the address only and opens nothing. A nil error with public set
-// means: allowed, worth a warning when requests are not authenticated.
+// CheckBind rejects a listen address that other machines can reach, unless requests are authenticated or insecure is set. It opens no
+// socket. public reports whether other machines can reach the address, so that the caller can warn if there is no authentication.
 func CheckBind(addr string, authenticated, insecure bool) (public bool, err error) {
 	host, _, err := net.SplitHostPort(addr)
 	if err != nil {
@@ -34,8 +33,8 @@ func loopback(host string) bool {
 	return err == nil && ip.Unmap().IsLoopback()
 }
 
-// Listen opens the listeners of an address. Without a host that is 127.0.0.1 and, where the machine has it, ::1, both
-// on the same port; port 0 takes one that is free on both.
+// Listen opens the listeners for an address. With an empty host it listens on 127.0.0.1 and, if available, on ::1, with the same port.
+// Port 0 picks a port that is free on both.
 func Listen(ctx context.Context, addr string) ([]net.Listener, error) {
 	host, port, err := net.SplitHostPort(addr)
 	if err != nil {
@@ -49,7 +48,7 @@ func Listen(ctx context.Context, addr string) ([]net.Listener, error) {
 		}
 		return []net.Listener{l}, nil
 	}
-	// A free port on 127.0.0.1 may be taken on ::1; then another one is drawn.
+	// A port that is free on 127.0.0.1 may be taken on ::1. Then try another.
 	for attempt := 0; ; attempt++ {
 		four, err := config.Listen(ctx, "tcp4", net.JoinHostPort("127.0.0.1", port))
 		if err != nil {

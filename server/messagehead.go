@@ -13,7 +13,7 @@ import (
 	"tercet.dev/tercet/server/wire"
 )
 
-// Bounds in seconds.
+// Limits in seconds.
 const (
 	retentionMin     = int64(limits.RetentionMin / time.Second)
 	retentionMax     = int64(limits.RetentionMax / time.Second)
@@ -21,7 +21,7 @@ const (
 	delayMax         = int64(limits.DelayMax / time.Second)
 )
 
-// parseMessage reads what the request's headers say of a message. The body is left empty.
+// parseMessage builds a message without a body from the request's headers.
 func parseMessage(h http.Header, dropped headerSet) (engine.NewMessage, *errs.Error) {
 	var p messageHead
 	p.init()
@@ -48,7 +48,7 @@ func parseMessage(h http.Header, dropped headerSet) (engine.NewMessage, *errs.Er
 		}
 	}
 	if len(p.msg.Headers) > 1 {
-		// The order on the wire is lost in the map; a fixed one keeps equal requests equal.
+		// http.Header is a map, so sort to make equal requests store equal messages.
 		slices.SortStableFunc(p.msg.Headers, func(a, b engine.Header) int { return strings.Compare(a.Name, b.Name) })
 	}
 	e := p.finish()
@@ -58,19 +58,19 @@ func parseMessage(h http.Header, dropped headerSet) (engine.NewMessage, *errs.Er
 // messageHead collects a message's headers, from a request or from a part of a batch.
 type messageHead struct {
 	msg            engine.NewMessage
-	bytes          int // of the kept headers
+	bytes          int // total size of msg.Headers
 	delay          int64
 	retention      int64 // seconds
 	hasContentType bool
-	// hasRetention is set when the retention was named; else it is the topic's.
+	// hasRetention is set if a header gave the retention. Otherwise the topic's default applies.
 	hasRetention bool
-	// key and concurrencyKey join the headers at the end.
+	// key and concurrencyKey are appended to the headers by finish.
 	key, concurrencyKey string
 }
 
 func (p *messageHead) init() { *p = messageHead{retention: retentionDefault} }
 
-// set takes one of the headers with a meaning, by its canonical name.
+// set parses a header that the protocol interprets. name is in canonical form.
 func (p *messageHead) set(name, value string) (e *errs.Error) {
 	switch name {
 	case "Content-Type":
@@ -103,7 +103,7 @@ func parseDeployment(value string) (string, *errs.Error) {
 	return value, nil
 }
 
-// addHeader takes an application header, by its name in lower case.
+// addHeader adds an application header. name is in lower case.
 func (p *messageHead) addHeader(name, value string) *errs.Error {
 	p.bytes += len(name) + len(value)
 	if p.bytes > limits.HeaderBytesMax {
@@ -119,9 +119,9 @@ func (p *messageHead) addHeader(name, value string) *errs.Error {
 // messageHeadersMax bounds the application headers of one message.
 const messageHeadersMax = 128
 
-// finish completes the message once all headers are known.
+// finish validates and completes the message once all headers are known.
 func (p *messageHead) finish() *errs.Error {
-	// Without a retention it is the topic's, which the engine knows.
+	// Without a retention header, the engine checks the delay against the topic's retention.
 	if p.hasRetention && p.delay > p.retention {
 		return errs.New(errs.InvalidHeader, "%s is longer than the retention of %d seconds", wire.HeaderDelay, p.retention)
 	}

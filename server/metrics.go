@@ -12,16 +12,16 @@ import (
 	"tercet.dev/tercet/server/internal/request"
 )
 
-// metrics are the server's own series. Labels take few values, all known here; topics never are one.
+// metrics holds the server's Prometheus series. Every label has a small, fixed set of values; topic names are never labels.
 type metrics struct {
 	durations *prometheus.HistogramVec
-	// observers remembers the histogram of each pair, so that a request looks nothing up.
+	// observers caches the histogram of each operation and outcome, to avoid a label lookup per request.
 	observers [request.OpCount][request.OutcomeCount]atomic.Pointer[prometheus.Observer]
 	publishes *prometheus.CounterVec
 	zones     [8]atomic.Pointer[prometheus.Counter]
 }
 
-// durationBuckets span a cached read and a request that sat through an election.
+// durationBuckets range from a cached read to a request that waits for an election.
 var durationBuckets = []float64{.0005, .001, .002, .005, .01, .02, .05, .1, .25, .5, 1, 2.5, 5, 15}
 
 func newMetrics(reg prometheus.Registerer, s *Server) (*metrics, error) {
@@ -88,7 +88,7 @@ func (m *metrics) observer(o request.Op, out request.Outcome) prometheus.Observe
 	return obs
 }
 
-// observe records a request that is over.
+// observe records the duration of a finished request, except for a successful long poll.
 func (m *metrics) observe(x *exchange) {
 	if x.LongPoll && x.Outcome == request.OutcomeOK {
 		return
@@ -96,7 +96,7 @@ func (m *metrics) observe(x *exchange) {
 	m.observer(x.Op, x.Outcome).Observe(time.Since(x.Start).Seconds())
 }
 
-// published counts n messages that zones zones held when they were acknowledged.
+// published counts n messages that were durable in the given number of zones when they were acknowledged.
 func (m *metrics) published(zones, n int) {
 	if zones < 0 || zones >= len(m.zones) {
 		m.publishes.WithLabelValues(strconv.Itoa(zones)).Add(float64(n))
@@ -115,8 +115,8 @@ func (m *metrics) published(zones, n int) {
 // totaler is a Backend that counts its messages.
 type totaler interface{ Totals() engine.Totals }
 
-// totalsCollector shows the figures of all topics and groups together. Every node counts for itself what it has applied, so
-// the series of one node are those of the cluster. Counting visits every group, so it is not done more often than that.
+// totalsCollector exports totals over all topics and groups. Each node computes them from its own replica, so one node's series
+// describe the whole cluster. Computing them visits every group, so the result is cached for totalsTTL.
 type totalsCollector struct {
 	backend totaler
 
@@ -125,7 +125,6 @@ type totalsCollector struct {
 	last engine.Totals
 }
 
-// totalsTTL is how long a count is good.
 const totalsTTL = 5 * time.Second
 
 var (

@@ -14,15 +14,15 @@ import (
 	"tercet.dev/tercet/server/wire"
 )
 
-// openAPISource is the OpenAPI document of the server's own paths.
+// openAPISource is the OpenAPI document of the built-in routes.
 //
 //go:embed openapi.yaml
 var openAPISource []byte
 
-// openAPI is the document in both of its forms.
+// openAPI is the assembled document, as YAML and as JSON.
 type openAPI struct{ yaml, json []byte }
 
-// assembleOpenAPI merges what extensions say of their paths into the document.
+// assembleOpenAPI merges the extensions' documents into the built-in one and expands the settings schemas.
 func assembleOpenAPI(extensions []Extension) (openAPI, error) {
 	var document map[string]any
 	if err := yaml.Unmarshal(openAPISource, &document); err != nil {
@@ -56,7 +56,7 @@ func assembleOpenAPI(extensions []Extension) (openAPI, error) {
 	return o, nil
 }
 
-// merge adds what src has and dst has not. A value that both have must be a mapping in both.
+// merge recursively adds the keys of src to dst. A key that both have must hold a mapping in both.
 func merge(dst, src map[string]any, at string) error {
 	for key, value := range src {
 		have, both := dst[key]
@@ -76,12 +76,12 @@ func merge(dst, src map[string]any, at string) error {
 	return nil
 }
 
-// openAPIYAML answers GET /v1/openapi.yaml.
+// openAPIYAML handles GET /v1/openapi.yaml.
 func (x *exchange) openAPIYAML() {
 	x.showOpenAPI("application/yaml", func(o openAPI) []byte { return o.yaml })
 }
 
-// openAPIJSON answers GET /v1/openapi.json.
+// openAPIJSON handles GET /v1/openapi.json.
 func (x *exchange) openAPIJSON() {
 	x.showOpenAPI(wire.MediaJSON, func(o openAPI) []byte { return o.json })
 }

@@ -11,29 +11,26 @@ import (
 	"tercet.dev/tercet/server/auth"
 )
 
-// Options are what a Server is made with. Backend is required; the zero value of everything else means its
-// default.
+// Options configure a Server. Backend is required; other zero values select defaults.
 type Options struct {
 	Backend Backend
-	// Version is shown by /v1/node and the status page when the backend does not name one.
+	// Version is shown by /v1/node and the status page if the backend reports none.
 	Version string
 	// Logger receives the server's log; the default discards it.
 	Logger hclog.Logger
-	// Registerer receives the server's metrics and Gatherer is what /metrics shows. The default for both is a
-	// registry of the server's own.
+	// Registerer receives the server's metrics, and /metrics serves Gatherer. Both default to a private registry.
 	Registerer prometheus.Registerer
 	Gatherer   prometheus.Gatherer
-	// Authorizer tells who makes a request. Without one everything is allowed and an Authorization header is
-	// accepted and ignored.
+	// Authorizer authenticates requests. If it is nil, everything is allowed and the Authorization header is ignored.
 	Authorizer Authorizer
-	// Contact keeps the messages of the contact-form template's routes, /api/messages/…; without it there are none.
+	// Contact backs the contact-form template's routes, /api/messages/…. If it is nil, they do not exist.
 	Contact ContactStore
-	// Regions serves /regions/{region}/… and region failover; without it there is neither. `tercet server` sets it.
+	// Regions enables /regions/{region}/… and region failover. Only Tercet's own node sets it.
 	Regions regionRouter
 	// Extensions add paths below /v1.
 	Extensions []Extension
-	// Spool is a directory for the bodies of batches that are not held in memory; without one there are none, and no message
-	// of a batch is stored in parts.
+	// Spool is a directory for batch bodies that are too large for memory. If it is empty, such batches are rejected, as are messages
+	// in a batch that exceed the size of one command.
 	Spool string
 	// PublicHosts are host names, besides IP literals and localhost, that requests may be addressed to.
 	PublicHosts []string
@@ -43,38 +40,37 @@ type Options struct {
 	// TokenWarning, if set, describes access to the same data that tokens do not protect, or returns "". The response to
 	// POST /v1/tokens carries the text.
 	TokenWarning func() string
-	// VirtualClock offers POST /v1/clock/advance.
+	// VirtualClock enables POST /v1/clock/advance.
 	VirtualClock bool
-	// TLS makes the listeners speak TLS, and HTTP/2 with clients that negotiate it where NextProtos offers it.
+	// TLS enables TLS on the listeners, and HTTP/2 if NextProtos offers it.
 	TLS *tls.Config
-	// H2C offers HTTP/2 without TLS to clients that begin with it.
+	// H2C enables HTTP/2 without TLS for clients with prior knowledge.
 	H2C    bool
 	Limits Limits
 }
 
-// Limits bound what clients can make the server hold. The zero value of a field means its default.
+// Limits bound the resources that clients can use. A zero field selects its default.
 type Limits struct {
 	// Connections bounds open connections, ConnectionsPerAddr those from one address (defaults 16384 and half).
 	Connections, ConnectionsPerAddr int
-	// Requests bounds requests whose command is being carried out, Waits those that wait for messages
-	// (defaults 4096 and 8192).
+	// Requests bounds the requests with a command in progress, and Waits the long polls (defaults 4096 and 8192).
 	Requests, Waits int
-	// InflightBytes bounds request bodies and answers in memory (default 64 MiB).
+	// InflightBytes bounds the request and response bodies in memory (default 64 MiB).
 	InflightBytes int64
-	// FirstByteTimeout bounds the silence of a new connection (default 60 s, or HeaderTimeout if that is set). At a connection
-	// limit, one that has been silent for HeaderTimeout is closed in favour of a new one.
+	// FirstByteTimeout bounds the wait for a new connection's first byte (default 60 s, or HeaderTimeout if that is set). At a
+	// connection limit, a connection that has sent nothing for HeaderTimeout is closed to admit a new one.
 	FirstByteTimeout time.Duration
-	// HeaderTimeout bounds the arrival of a request's head (default 5 s), IdleTimeout the silence between two
-	// requests (2 min).
+	// HeaderTimeout bounds reading a request's headers (default 5 s), and IdleTimeout the time between two requests (2 min).
 	HeaderTimeout, IdleTimeout time.Duration
-	// BodyTimeout bounds the arrival of a body that comes in one piece (default 20 s).
+	// BodyTimeout is the initial deadline for reading a body (default 20 s). For a body that arrives slowly, the minimum transfer rate
+	// replaces it.
 	BodyTimeout time.Duration
-	// TransferGrace and TransferRate are the slowest client that is served: after the grace (default 10 s) it
-	// must have sent, or taken, TransferRate bytes a second (default 8 KiB).
+	// TransferGrace and TransferRate set the minimum transfer rate. A client has TransferGrace (default 10 s), plus one second for
+	// every TransferRate bytes (default 8 KiB) that it sends or reads.
 	TransferGrace time.Duration
 	TransferRate  int64
-	// RequestTimeout is how long a command may be held, through an election for instance, before the request
-	// fails (default 15 s). A wait for messages comes on top.
+	// RequestTimeout bounds the wait for a command's result, for example during an election (default 15 s). A long poll's wait is
+	// added to it.
 	RequestTimeout time.Duration
 }
 
@@ -108,10 +104,10 @@ func (l *Limits) setDefaults() {
 	defTime(&l.RequestTimeout, 15*time.Second)
 }
 
-// Access is what a request wants to do.
+// Access is the set of permissions that a request needs one of.
 type Access = auth.Access
 
-// The kinds of access. Health probes and the OpenAPI document ask for none.
+// The kinds of access. Health probes and the OpenAPI document need none.
 const (
 	Publish = auth.Publish
 	Receive = auth.Receive
@@ -121,13 +117,13 @@ const (
 	Observe = auth.Observe
 )
 
-// An Authorizer tells who makes a request. *auth.Authenticator is one.
+// An Authorizer authenticates requests. *auth.Authenticator implements it.
 type Authorizer interface {
-	// Authenticate returns whose request it is, nil while nobody has to say who they are, or an *errs.Error of code
-	// Unauthorized. What they may do is the server's to check.
+	// Authenticate returns the client's identity, nil if authentication is off, or an *errs.Error with code Unauthorized. The server
+	// checks the permissions.
 	Authenticate(r *http.Request) (*auth.Principal, error)
 	// Required reports whether requests without credentials are refused.
 	Required() bool
-	// Ready returns nil once it can tell: until then the node is not ready.
+	// Ready returns nil once the tokens are loaded. Until then the node is not ready.
 	Ready() error
 }

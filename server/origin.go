@@ -8,9 +8,9 @@ import (
 	"tercet.dev/tercet/internal/errs"
 )
 
-// checkHost refuses a request addressed to a host that is not this node. A page in a browser can make a name of its
-// own resolve to 127.0.0.1 (DNS rebinding), but it cannot change the Host header. Where authentication is required, whoever has
-// no token gets nowhere anyway, and the names a proxy uses need not be known here.
+// checkHost defends against DNS rebinding by rejecting unknown Host names: a web page can make its own domain resolve to 127.0.0.1,
+// but cannot change the Host header. The check is skipped if tokens are required, because such a page has none. Host names of proxies
+// then need no configuration.
 func (s *Server) checkHost(r *http.Request) *errs.Error {
 	if s.authorizer != nil && s.authorizer.Required() {
 		return nil
@@ -27,7 +27,7 @@ func (s *Server) checkHost(r *http.Request) *errs.Error {
 	return nil
 }
 
-// normalHost cuts the port and a final dot, and the brackets of an IPv6 literal.
+// normalHost lower-cases a host and strips its port, trailing dot and IPv6 brackets.
 func normalHost(host string) string {
 	if i := strings.LastIndexByte(host, ':'); i >= 0 && (strings.HasSuffix(host[:i], "]") || strings.IndexByte(host, ':') == i) {
 		host = host[:i]
@@ -38,10 +38,10 @@ func normalHost(host string) string {
 	return strings.ToLower(strings.TrimSuffix(host, "."))
 }
 
-// checkOrigin refuses requests that change something and that a browser made on behalf of another site's page.
-// Clients that are no browsers send neither header, or do not lie about it.
+// checkOrigin defends against cross-site request forgery by rejecting state-changing requests that a browser sent from another origin.
+// Other clients send neither Sec-Fetch-Site nor Origin, or send truthful values.
 func checkOrigin(r *http.Request) *errs.Error {
-	if (r.Method == http.MethodGet || r.Method == http.MethodHead) && !strings.HasPrefix(r.URL.Path, contactPrefix) { // there a GET takes a message
+	if (r.Method == http.MethodGet || r.Method == http.MethodHead) && !strings.HasPrefix(r.URL.Path, contactPrefix) { // a GET of the contact routes leases a message
 		return nil
 	}
 	if site := r.Header["Sec-Fetch-Site"]; len(site) > 0 {

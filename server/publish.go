@@ -13,7 +13,7 @@ import (
 	"tercet.dev/tercet/server/wire"
 )
 
-// send answers POST /api/v3/topic/{topic}: one message.
+// send handles POST /api/v3/topic/{topic}: one message.
 func (x *exchange) send() {
 	head, e := x.sendHead()
 	if e == nil && head.hold != nil && !x.regional.deferring() { // a deferred message cannot be leased to its publisher
@@ -41,7 +41,7 @@ func (x *exchange) send() {
 	defer request.PutBuffer(buf)
 	buf.B, e = x.ReadRaw(buf.B, limits.MessageBytesMax)
 	if e != nil && e.Code == errs.MessageTooLarge {
-		// A body of unknown length that turns out to be large: what has been read is its beginning.
+		// A body without Content-Length exceeded the limit. Continue with the bytes read so far.
 		x.CloseConn = false
 		x.sendLarge(msg, buf.B, require)
 		return
@@ -63,7 +63,7 @@ func (x *exchange) send() {
 	command := make([]byte, 0, size)
 	if x.hold == nil {
 		command = publish.AppendTo(command)
-	} else { // a literal of its own, because this one escapes to the heap
+	} else { // a separate literal, because this one escapes to the heap
 		command = x.withHold(&engine.Publish{Topic: x.Topic, Messages: []engine.NewMessage{msg}}).AppendTo(command)
 	}
 	reply, e := x.publish(command, require)
@@ -74,14 +74,14 @@ func (x *exchange) send() {
 	buf.B = x.writeSent(reply, buf.B)
 }
 
-// sendHead is what the headers of a send say.
+// sendHead holds the parsed headers of a send.
 type sendHead struct {
 	msg     engine.NewMessage // without a body
 	require raft.Require
 	hold    *hold
 }
 
-// sendHead reads the request's headers, unless they are those of the connection's last send.
+// sendHead parses the request's headers. In the direct loop it reuses the result while a connection repeats the same headers.
 func (x *exchange) sendHead() (*sendHead, *errs.Error) {
 	w, direct := x.W.(*httpconn.Response)
 	if direct {
@@ -107,7 +107,7 @@ func (x *exchange) sendHead() (*sendHead, *errs.Error) {
 	return h, e
 }
 
-// writeSent answers a send. The buffer may be the request's body, which nobody reads any more.
+// writeSent responds to a send. It overwrites buf, which may be the buffer of the request body, and returns it for reuse.
 func (x *exchange) writeSent(reply raft.Reply, buf []byte) []byte {
 	if x.regional.deferring() {
 		x.writeDeferred(reply)
@@ -140,7 +140,7 @@ func (x *exchange) writeSent(reply raft.Reply, buf []byte) []byte {
 	return body
 }
 
-// publish has a publish command carried out.
+// publish takes a command slot and applies a publish command.
 func (x *exchange) publish(command []byte, require raft.Require) (raft.Reply, *errs.Error) {
 	if e := x.TakeSlot(); e != nil {
 		return raft.Reply{}, e
@@ -155,13 +155,13 @@ func (x *exchange) store(command []byte, require raft.Require) (raft.Reply, *err
 	}
 	reply, e := x.Propose(raft.Proposal{Command: command, Require: require})
 	if e != nil && e.Code == errs.BadRequest {
-		// All else was checked before: only the topic's retention is not known here.
+		// Everything else was validated already. Only the engine knows the topic's retention.
 		e = errs.New(errs.InvalidHeader, "%s is longer than the message's retention in this topic", wire.HeaderDelay)
 	}
 	return reply, e
 }
 
-// headerSetter sets answer headers whose values share one backing array.
+// headerSetter sets response headers whose values share one backing array, to save allocations.
 type headerSetter struct {
 	h      http.Header
 	values []string
@@ -173,13 +173,14 @@ func (s *headerSetter) set(name, value string) {
 	s.h[name] = s.values[n : n+1 : n+1]
 }
 
-// recordPublish sets the headers that say where a publish is, and leaves room for more.
+// recordPublish counts the published messages and calls setDurability.
 func (x *exchange) recordPublish(reply raft.Reply, more int) headerSetter {
 	x.s.metrics.published(reply.Zones, int(reply.Published.Count))
 	return x.setDurability(reply, more)
 }
 
-// setDurability is published without counting it.
+// setDurability sets the headers that report a publish's durability and log position. The result has room for the given number of
+// further headers.
 func (x *exchange) setDurability(reply raft.Reply, more int) headerSetter {
 	out := headerSetter{h: x.W.Header(), values: make([]string, 0, 3+more)}
 	if reply.Worth != "" {
@@ -208,7 +209,7 @@ func parseDurability(h http.Header) (raft.Require, *errs.Error) {
 	return 0, errs.New(errs.InvalidHeader, "%s must be all or in-sync", wire.HeaderDurability)
 }
 
-// meter counts n bytes about to be published against the token's bounds, and against the quota if they are deferred.
+// meter charges n bytes that are about to be published to the token's limits and, if they are deferred, to the outbox's quota.
 func (x *exchange) meter(n int) *errs.Error {
 	e := x.CountPublish(n)
 	if e == nil && x.regional.deferring() {

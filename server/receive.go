@@ -21,7 +21,7 @@ const (
 	concurrencyMax    = 1<<31 - 1
 )
 
-// receiveOptions is what the headers of a receive ask for.
+// receiveOptions holds the parsed headers of a receive.
 type receiveOptions struct {
 	format      format
 	max         int64
@@ -32,7 +32,7 @@ type receiveOptions struct {
 	wait        int64
 }
 
-// format is the form of an answer with messages.
+// format is the encoding of a response with messages.
 type format uint8
 
 const (
@@ -41,7 +41,7 @@ const (
 	formatFrames
 )
 
-// parseReceive reads the headers of a receive, and of a receive by id, which takes fewer.
+// parseReceive parses the headers of a receive. With byID it ignores those that a receive by ID does not use.
 func parseReceive(h http.Header, byID bool) (d receiveOptions, e *errs.Error) {
 	switch a := parseAccept(h["Accept"]); {
 	case a.batch:
@@ -96,7 +96,7 @@ func parseReceive(h http.Header, byID bool) (d receiveOptions, e *errs.Error) {
 	return d, nil
 }
 
-// receive answers POST /api/v3/topic/{topic}/consumer/{group}.
+// receive handles POST /api/v3/topic/{topic}/consumer/{group}.
 func (x *exchange) receive() {
 	d, e := parseReceive(x.R.Header, false)
 	if e != nil {
@@ -121,7 +121,7 @@ func (x *exchange) receive() {
 	x.deliverOrFail(d.format, messages, e)
 }
 
-// receiveID answers POST /api/v3/topic/{topic}/consumer/{group}/id/{messageId}.
+// receiveID handles POST /api/v3/topic/{topic}/consumer/{group}/id/{messageId}.
 func (x *exchange) receiveID() {
 	d, e := parseReceive(x.R.Header, true)
 	if e != nil {
@@ -155,7 +155,7 @@ func (x *exchange) receiveID() {
 	x.deliverOrFail(d.format, messages, e)
 }
 
-// clientName names who asks, for the story of the messages they are given: a token, or an address without one.
+// clientName returns the name that a message's timeline shows for this client: its token's name, or else its IP address.
 func (x *exchange) clientName() string {
 	if x.Principal != nil {
 		return x.Principal.Name[:min(len(x.Principal.Name), limits.NameBytesMax)]
@@ -164,7 +164,7 @@ func (x *exchange) clientName() string {
 	return host
 }
 
-// handedOver reports whether a message was pushed to this group, and waits for whoever was told of it.
+// handedOver reports whether a push delivery has leased the message for the notified handler to take over by ID.
 func (x *exchange) handedOver(id engine.MessageID) bool {
 	ctx, cancel := x.CommandContext()
 	defer cancel()
@@ -172,12 +172,12 @@ func (x *exchange) handedOver(id engine.MessageID) bool {
 	if e != nil || answer.Refusal != nil || len(answer.Messages) == 0 {
 		return false
 	}
-	// Under any other lease it would have been refused.
+	// The query above fails under any other kind of lease, so a lease found now is a push's.
 	answer, e = x.Query(ctx, engine.Query{Kind: engine.QueryGrant, Topic: x.Topic, Group: x.Group, From: answer.Messages[0].Receipt.Offset})
 	return e == nil && answer.Next != 0
 }
 
-// deliverOrFail answers with what a receive was given.
+// deliverOrFail responds with the result of a receive.
 func (x *exchange) deliverOrFail(f format, messages []engine.Delivery, e *errs.Error) {
 	if e != nil {
 		x.fail(e)
@@ -186,7 +186,7 @@ func (x *exchange) deliverOrFail(f format, messages []engine.Delivery, e *errs.E
 	x.deliver(f, messages)
 }
 
-// proposeReceive has a receive carried out.
+// proposeReceive applies a receive command and returns the leased messages. Draining ends a long poll early.
 func (x *exchange) proposeReceive(p raft.Proposal) ([]engine.Delivery, *errs.Error) {
 	if e := x.CheckJoined(); e != nil {
 		return nil, e
@@ -211,7 +211,7 @@ func (x *exchange) proposeReceive(p raft.Proposal) ([]engine.Delivery, *errs.Err
 	return reply.Deliveries, nil
 }
 
-// peek answers a request that looks and takes nothing.
+// peek responds with messages without leasing them.
 func (x *exchange) peek(d receiveOptions, q engine.Query) {
 	if e := x.TakeSlot(); e != nil {
 		x.fail(e)

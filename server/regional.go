@@ -15,16 +15,17 @@ import (
 	"tercet.dev/tercet/server/wire"
 )
 
-// regional is the state of a publish that involves another region. The handlers of send and batch call it for each message, and
-// are otherwise unchanged. An ordinary publish has a nil one.
+// regional is the state of a publish that involves another region. The send and batch handlers call it for each message. It is nil for
+// an ordinary publish.
 type regional struct {
 	x *exchange
-	// id gives messages without an idempotency key one that is the same in both regions.
+	// id is the prefix of generated idempotency keys. Both regions use the same one, so they generate the same keys.
 	id string
 	// uncertain is set if another region may have stored the messages.
 	uncertain bool
 
-	// home is set if the messages are deferred. unreserved is what they will take of its quota.
+	// home is set if the messages are deferred, that is, stored in the outbox for their home region. unreserved is what they will
+	// count against its quota.
 	home       forward.Neighbour
 	homeName   string
 	envelope   forward.Envelope
@@ -118,7 +119,7 @@ func (r *regional) reserve(body int) *errs.Error {
 	return r.home.Reserve(r.x.R.Context(), r.unreserved)
 }
 
-// outcome corrects an error that invites a retry although another region may have stored the message.
+// outcome changes a retryable error to outcome_unknown if another region may have stored the message.
 func (r *regional) outcome(e *errs.Error) *errs.Error {
 	if r == nil || !r.uncertain || e == nil || e.Outcome() == errs.Unknown || !retryable(e) {
 		return e

@@ -22,8 +22,8 @@ import (
 	"tercet.dev/tercet/server/wire"
 )
 
-// This file routes publishes between regions. The handlers authorize for themselves, because the rules that apply may be another
-// region's. regional.go adapts the messages of those that are stored here.
+// This file routes publishes between regions. Its handlers do their own authorization, because another region's rules may apply.
+// regional.go adapts the messages that end up stored here.
 
 const regionsPrefix = "/regions/"
 
@@ -117,10 +117,10 @@ func (x *exchange) admitNeighbour() *errs.Error {
 		return errs.New(errs.NoLeader, "this node has no quorum")
 	}
 	topic := x.Topic
-	x.Topic = "" // speaking for others needs a scope without a topic restriction
+	x.Topic = "" // publishing on behalf of others needs a scope without a topic restriction
 	e := x.Authorize(auth.Region | Admin)
 	x.Topic = topic
-	if e != nil && e.Code == errs.Forbidden { // 403 would be taken for a refusal of the publisher
+	if e != nil && e.Code == errs.Forbidden { // the neighbour would read a 403 as a rejection of the publisher
 		return errs.New(errs.Unauthorized, "a neighbouring region needs a token with the scope region")
 	}
 	if e != nil {
@@ -180,11 +180,11 @@ func (x *exchange) publishForNeighbour(region string, home forward.Neighbour) {
 	x.publishHere()
 }
 
-// settleForNeighbour forwards an acknowledgement or a visibility change to its home region: the sender of a forwarded hold makes
-// them at the address that it published to. The home checks the client's own credentials.
+// settleForNeighbour forwards an acknowledgement or a visibility change to its home region. The sender of a forwarded hold sends these
+// to the address that it published to. The home region checks the client's own credentials.
 func (x *exchange) settleForNeighbour(region string, home forward.Neighbour) {
 	var e *errs.Error
-	credentials := []string{} // not nil, which would make it the cluster's own request
+	credentials := []string{} // if nil, the request would be sent with this cluster's token
 	switch principal, err := x.s.regions.Authenticate(region, x.R, httpconn.TLSState(x.R)); {
 	case err != nil:
 		e = errs.From(err)
@@ -211,13 +211,13 @@ func (x *exchange) settleForNeighbour(region string, home forward.Neighbour) {
 	}
 }
 
-// authorizeAs applies the home region's rules to a publish and returns the caller to name there.
+// authorizeAs applies the home region's rules to a publish, and returns the value of the caller header for that region.
 func (x *exchange) authorizeAs(region string) (caller string, e *errs.Error) {
 	p, err := x.s.regions.Authenticate(region, x.R, httpconn.TLSState(x.R))
 	switch {
 	case err != nil:
 		return "", errs.From(err)
-	case p == nil: // that the home is open does not open this cluster
+	case p == nil: // the home needs no token, but this cluster's rules still apply
 		return x.s.regions.CallerOf(nil), x.Authorize(Publish | auth.Region | Admin)
 	case !p.Allows(Publish, x.Topic):
 		return "", request.Forbidden(Publish, x.Topic)
@@ -267,10 +267,10 @@ func (x *exchange) handOver() *errs.Error {
 		return e
 	}
 	if x.s.authorizer != nil && x.s.authorizer.Required() {
-		// Never nil, which would make it the cluster's own request.
+		// Never nil, or the request would be sent with this cluster's token.
 		p.Header["Authorization"] = append([]string{}, x.R.Header["Authorization"]...)
 	}
-	// The sender could not acknowledge a hold at this node.
+	// Drop the hold: without a quorum, this node could not acknowledge it.
 	delete(p.Header, wire.HeaderHoldGroup)
 	delete(p.Header, wire.HeaderHoldVisibility)
 	if x.relay(p, regions.HandOver(x.R.Context(), p)) {
@@ -342,7 +342,8 @@ func (b *pacedBody) Read(p []byte) (int, error) {
 	return n, err
 }
 
-// relay passes another region's response on. Without one it reports false, provided that the body is still available.
+// relay sends another region's response to the client. It reports false if there is no response and the request body can still be
+// stored or sent again.
 func (x *exchange) relay(p *forward.Request, res *forward.Response) (responded bool) {
 	x.regional.uncertain = p.Uncertain
 	if p.Rest != nil {

@@ -18,15 +18,15 @@ import (
 	"tercet.dev/tercet/server/internal/request"
 )
 
-// headerBytesMax bounds a request's head. net/http allows 4 KiB more than it is told.
+// headerBytesMax limits the request line and headers. net/http allows 4 KiB more than this.
 const headerBytesMax = 60 << 10
 
-// Server answers HTTP for one node. It is an http.Handler; Serve runs it on listeners with the timeouts and
-// bounds that the protocol needs.
+// Server serves HTTP for one node. It is an http.Handler; Serve runs it on a listener with the timeouts and limits that the protocol
+// needs.
 //
-// A stop has five steps, in this order: Drain (not ready any more, waiting receives are sent elsewhere), the
-// node's Leave (nothing depends on it any more, requests are passed on), Linger (clients learn to go elsewhere),
-// Shutdown (no new requests, those in flight finish) with the node's Drain, and the node's Close.
+// A graceful shutdown has five steps: Drain fails readiness and ends long polls. The node's Leave gives up its leadership and in-sync
+// status, while requests are still forwarded. Linger lets clients move to other nodes. Shutdown, followed by the node's Drain,
+// finishes the requests in flight. The node's Close comes last.
 type Server struct {
 	env        request.Env
 	backend    Backend
@@ -45,9 +45,9 @@ type Server struct {
 	leaderless *atomic.Bool
 	unknown    unknownHeaders
 	openAPI    func() (openAPI, error)
-	largeMax   int64 // bytes of a message in parts
+	largeMax   int64 // size limit of a large message
 	spool      string
-	// batchBodyMax bounds the messages of a batch, where they may be stored in parts.
+	// batchBodyMax limits each message of a batch if there is a spool directory. Otherwise it is 0.
 	batchBodyMax int64
 	holdChecks   []func(ctx context.Context, topic, group, deployment string) error
 	// spooled counts the batches that are in temporary files.
@@ -55,11 +55,11 @@ type Server struct {
 	metrics *metrics
 	conns   *httpconn.Server
 
-	// drain ends env.Drained.
+	// drain cancels env.Drained.
 	drain context.CancelCauseFunc
 }
 
-// errDraining is the cause of waits that Drain ends.
+// errDraining is the cause with which Drain cancels env.Drained.
 var errDraining = errors.New("the server is draining")
 
 // New makes a Server. It starts no goroutine.
@@ -139,5 +139,5 @@ func New(o Options) (*Server, error) {
 	return s, nil
 }
 
-// Serve answers requests on the listener until Shutdown or Close, and then returns nil. The listener is closed.
+// Serve serves requests on the listener until Shutdown or Close, then closes it and returns nil.
 func (s *Server) Serve(l net.Listener) error { return s.conns.Serve(l) }

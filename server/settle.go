@@ -19,7 +19,7 @@ import (
 	"tercet.dev/tercet/server/wire"
 )
 
-// acknowledge answers DELETE /api/v3/topic/{topic}/consumer/{group}/lease/{receiptHandle}.
+// acknowledge handles DELETE /api/v3/topic/{topic}/consumer/{group}/lease/{receiptHandle}.
 func (x *exchange) acknowledge() {
 	settle := engine.Settle{Op: engine.Acknowledge}
 	e := x.readCoverage(&settle)
@@ -37,7 +37,7 @@ func (x *exchange) acknowledge() {
 // extendBodyMax bounds the body of a visibility change.
 const extendBodyMax = 4 << 10
 
-// extend answers PATCH on a lease, with and without /visibility.
+// extend handles PATCH on a lease, with and without /visibility.
 func (x *exchange) extend() {
 	buf := request.GetBuffer(0)
 	defer request.PutBuffer(buf)
@@ -77,7 +77,7 @@ func (x *exchange) extend() {
 	io.WriteString(x.W, `{"success":true}`)
 }
 
-// acknowledgeMany answers POST /api/v3/topic/{topic}/consumer/{group}/acknowledge.
+// acknowledgeMany handles POST /api/v3/topic/{topic}/consumer/{group}/acknowledge.
 func (x *exchange) acknowledgeMany() {
 	in, e := x.readLeases()
 	if e == nil && (in.VisibilityTimeoutSeconds != nil || in.Release || in.Reason != "") {
@@ -104,8 +104,8 @@ func (x *exchange) readLeases() (in wire.Leases, e *errs.Error) {
 	return in, e
 }
 
-// parseHandles reads the body of an acknowledgement as programs write it, with nothing but the handles: it comes for every
-// hundred messages or for each, and the JSON decoder takes longer for it than the engine. Anything else is left to that.
+// parseHandles is a fast path for the usual body of an acknowledgement, which has only receipt handles and no white space.
+// encoding/json would take longer than the engine does to apply it. For any other body, ok is false.
 func parseHandles(body string) (handles []string, ok bool) {
 	body, ok = strings.CutPrefix(body, `{"receiptHandles":["`)
 	if !ok {
@@ -118,7 +118,7 @@ func parseHandles(body string) (handles []string, ok bool) {
 	return handles, !slices.ContainsFunc(handles, func(h string) bool { return !request.ValidName(strings.TrimSuffix(h, wire.HandedOver)) })
 }
 
-// extendMany answers POST /api/v3/topic/{topic}/consumer/{group}/extend.
+// extendMany handles POST /api/v3/topic/{topic}/consumer/{group}/extend.
 func (x *exchange) extendMany() {
 	in, e := x.readLeases()
 	if e != nil {
@@ -141,7 +141,7 @@ func (x *exchange) extendMany() {
 	x.settleMany(in.ReceiptHandles, s)
 }
 
-// settleMany has leases of the group changed by one command, and answers which of them were not.
+// settleMany changes several leases with one command, and responds with those that failed.
 func (x *exchange) settleMany(handles []string, s engine.Settle) {
 	if n := len(handles); n < 1 || n > limits.ReceiveBatchMax {
 		x.fail(errs.New(errs.InvalidBody, "receiptHandles must be 1 to %d receipt handles", limits.ReceiveBatchMax))
@@ -164,7 +164,7 @@ func (x *exchange) settleMany(handles []string, s engine.Settle) {
 		case err != nil:
 			codes[i] = errs.From(err).Code
 		case receipt.Epoch == 0:
-			codes[i] = errs.LeaseExpired // a peek's
+			codes[i] = errs.LeaseExpired // a peek's handle has no lease
 		default:
 			asked = append(asked, i)
 			s.Receipts = append(s.Receipts, receipt)
@@ -198,7 +198,7 @@ func (x *exchange) settleMany(handles []string, s engine.Settle) {
 	x.WriteOK(out)
 }
 
-// scopeSettle names the group in a command, and the deployment that the request is limited to.
+// scopeSettle sets the command's topic, group and, if the request names one, deployment.
 func (x *exchange) scopeSettle(s *engine.Settle) *errs.Error {
 	s.Topic, s.Group = x.Topic, x.Group
 	value, present, e := singleHeader(x.R.Header, wire.HeaderDeployment)
@@ -208,7 +208,7 @@ func (x *exchange) scopeSettle(s *engine.Settle) *errs.Error {
 	return e
 }
 
-// settle has the lease named in the path changed, and returns the count of the result.
+// settle changes the lease named in the path and returns the result's Count.
 func (x *exchange) settle(s engine.Settle) (int64, *errs.Error) {
 	if e := x.scopeSettle(&s); e != nil {
 		return 0, e
@@ -226,7 +226,7 @@ func (x *exchange) settle(s engine.Settle) (int64, *errs.Error) {
 		return 0, errs.From(err)
 	}
 	if receipt.Epoch == 0 {
-		// A peek's handle: it never held anything (decision D10).
+		// A peek's handle has no lease (decision D10).
 		return 0, errs.Of(errs.LeaseExpired)
 	}
 	receipts := [1]engine.Receipt{receipt}
@@ -245,21 +245,21 @@ func (x *exchange) settle(s engine.Settle) (int64, *errs.Error) {
 	return reply.Count, nil
 }
 
-// visibilityChange is what a visibility change asks for: another end of the lease, or with release its end now and the message
-// again after that time.
+// visibilityChange is the body of a visibility change. It sets the lease to end in the given seconds. With release, it ends the lease
+// now and delays redelivery by that time.
 type visibilityChange struct {
 	seconds int64
 	release bool
-	// reason is why, kept as the message's last error for the group.
+	// reason is stored as the message's last error for the group.
 	reason string
 }
 
-// parseExtend reads {"visibilityTimeoutSeconds": n, "release": bool, "reason": text}, the latter two optional. Members it
-// does not know are passed over; a member twice, a fraction, an exponent, and anything behind the object are refused.
+// parseExtend parses {"visibilityTimeoutSeconds": n, "release": bool, "reason": text}; the last two are optional. It ignores unknown
+// scalar fields, and rejects duplicate fields, fractions, exponents and trailing data.
 func parseExtend(body []byte) (in visibilityChange, e *errs.Error) {
 	const member = "visibilityTimeoutSeconds"
 	malformed := errs.New(errs.InvalidBody, `the body must be {"%s": n} with a whole number from 0 to %d`, member, visibilityMax)
-	// What clients send, without looking further.
+	// Fast path for the usual body.
 	if rest, ok := bytes.CutPrefix(body, []byte(`{"`+member+`":`)); ok {
 		if digits, ok := bytes.CutSuffix(rest, []byte("}")); ok {
 			if v, ok := jsonInteger(string(bytes.Trim(digits, " \t\r\n"))); ok && v <= visibilityMax {
@@ -322,7 +322,7 @@ func parseExtend(body []byte) (in visibilityChange, e *errs.Error) {
 	return in, nil
 }
 
-// jsonInteger reads a JSON number that is written as a whole one and is not negative.
+// jsonInteger parses a non-negative JSON integer without a fraction or exponent.
 func jsonInteger(s string) (int64, bool) {
 	if len(s) > 1 && strings.HasPrefix(s, "0") {
 		return 0, false

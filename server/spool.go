@@ -15,21 +15,21 @@ import (
 	"tercet.dev/tercet/server/internal/request"
 )
 
-// A batch that is larger than what one entry takes is put aside in a file until it is known to be whole, and then stored
-// in several steps. The file has no name, so that nothing of it outlives the process.
+// A batch that is too large for one log entry is spooled to a temporary file until it has arrived completely, and is then stored in
+// several steps. The file is unlinked at once, so a crash leaves nothing behind.
 
 const (
-	// spoolsMax bounds the batches that are put aside at a time: together they stay below a node's default reserve of disk.
+	// spoolsMax limits the batches spooled at once, so that together they fit a node's default disk reserve.
 	spoolsMax = 8
-	// spoolWindow is how much of one is looked at at a time.
+	// spoolWindow is the size of the buffer for reading and searching a spool file.
 	spoolWindow = 64 << 10
-	// stepBytes is about how much of such a batch one entry takes: publishes beside it do not wait long for theirs.
+	// stepBytes is the approximate size of one step. It is small so that concurrent publishes do not wait long.
 	stepBytes = 512 << 10
-	// spoolMemory is what such a batch holds of the budget: bodies, the command made of them, and a window.
+	// spoolMemory is what a spooled batch takes from the memory budget: one step's bodies, their encoded command, and the window.
 	spoolMemory = 2*(stepBytes+limits.MessageBytesMax) + spoolWindow
 )
 
-// extent is where something stands in the body of a batch.
+// extent is a byte range [from, to) in the body of a batch.
 type extent struct{ from, to int64 }
 
 func (x extent) len() int64 { return x.to - x.from }
@@ -37,15 +37,15 @@ func (x extent) len() int64 { return x.to - x.from }
 // source is the body of a batch.
 type source interface {
 	size() int64
-	// index tells where needle stands in [from, to) first, -1 if it does not.
+	// index returns the offset of the first needle in [from, to), or -1.
 	index(from, to int64, needle []byte) (int64, *errs.Error)
-	// bytes returns what stands in [from, to), which is little. It is not to be changed.
+	// bytes returns the bytes in a short range [from, to). The caller must not modify them.
 	bytes(from, to int64) ([]byte, *errs.Error)
-	// reader returns a reader of what stands there.
+	// reader returns a reader for an extent.
 	reader(at extent) io.Reader
 }
 
-// memory is a body that is in memory.
+// memory is a source in memory.
 type memory []byte
 
 func (m memory) size() int64 { return int64(len(m)) }
@@ -62,7 +62,7 @@ func (m memory) bytes(from, to int64) ([]byte, *errs.Error) { return m[from:to:t
 
 func (m memory) reader(at extent) io.Reader { return bytes.NewReader(m[at.from:at.to]) }
 
-// spool is a body that was put aside.
+// spool is a source in a temporary file.
 type spool struct {
 	f      *os.File
 	length int64
@@ -99,7 +99,7 @@ func (s *spool) bytes(from, to int64) ([]byte, *errs.Error) {
 
 func (s *spool) reader(at extent) io.Reader { return io.NewSectionReader(s.f, at.from, at.len()) }
 
-// sendSpooled goes on with a batch that is not held in memory. prefix is what has been read of the body.
+// sendSpooled handles a batch that is too large for memory. prefix is the part of the body that was already read.
 func (x *exchange) sendSpooled(b *batch, prefix []byte, boundary string, require raft.Require) {
 	if !request.TryAdd(&x.s.spooled, 1, spoolsMax) {
 		x.Load.RefusedBytes.Add(1)
@@ -115,7 +115,7 @@ func (x *exchange) sendSpooled(b *batch, prefix []byte, boundary string, require
 		return
 	}
 	defer src.f.Close()
-	// Storing it takes as many steps as it takes.
+	// The number of steps is unknown, so clear the write deadline until they are done.
 	_ = http.NewResponseController(x.W).SetWriteDeadline(time.Time{})
 	if e = b.parse(src, boundary); e == nil {
 		e = x.meter(int(src.length))
@@ -143,7 +143,7 @@ func (x *exchange) spool(prefix []byte) (*spool, *errs.Error) {
 	}
 	st := x.s.backend.Status()
 	for i := range st.Nodes {
-		// Half of what is free stays for the log and the store, which a full disk stops.
+		// Leave half of the free space to the log and the store, which stop the node if the disk is full.
 		if n := &st.Nodes[i]; n.ID == st.ID && n.DiskFree > 0 && n.DiskFree/2 < x.s.spooled.Load()*limits.LargeBatchBytesMax {
 			return nil, errs.New(errs.DiskFull, "this node's disk has no room for another large batch")
 		}
@@ -191,19 +191,19 @@ func (x *exchange) spool(prefix []byte) (*spool, *errs.Error) {
 	return s, nil
 }
 
-// large tells whether one of the messages has to be stored in parts.
+// large reports whether a message of the batch must be stored in parts.
 func (b *batch) large() bool { return b.longest > limits.MessageBytesMax }
 
-// retryable tells whether a message that failed may be sent again as it is.
+// retryable reports whether a failed message may be sent again unchanged.
 func retryable(e *errs.Error) bool {
 	status := e.Code.Info().Status
 	return status == 429 || status >= 500
 }
 
-// storeInSteps stores the messages of a batch in order, in as many steps as it takes. When one fails, its messages and all
-// behind it have failed; when that is the first one, so has the request. What was stored before stays, which a client
-// that tries the others again, or all with keys, need not mind. A message that the topic refuses fails alone: it is found
-// by halves, since the engine stores all of an entry or nothing.
+// storeInSteps stores a batch in order, with as many commands as needed. If a step fails, its messages and all later ones fail; if it
+// is the first step, the whole request fails. Earlier steps stay stored, so the client can resend the failed messages, or all of them
+// with idempotency keys. A message that the topic rejects fails alone. It is found by halving the step, because the engine stores a
+// command's messages atomically.
 func (x *exchange) storeInSteps(b *batch, src source, require raft.Require) *errs.Error {
 	var weakest raft.Reply
 	most := len(b.messages)
@@ -249,7 +249,7 @@ func (x *exchange) storeInSteps(b *batch, src source, require raft.Require) *err
 	return nil
 }
 
-// stepSize returns how many messages from at on, most at most, go into one entry.
+// stepSize returns how many messages, starting at index at and no more than most, fit one step.
 func (b *batch) stepSize(at, most int) (n int) {
 	for bytes := int64(0); at+n < len(b.messages) && n < most; n++ {
 		length := b.extents[at+n].len()
@@ -260,7 +260,7 @@ func (b *batch) stepSize(at, most int) (n int) {
 	return n
 }
 
-// storeStep stores the messages from at to end in one entry.
+// storeStep stores b.messages[at:end] with one command.
 func (x *exchange) storeStep(b *batch, src source, at, end int, require raft.Require) (raft.Reply, *errs.Error) {
 	bytes := int64(0)
 	for i := at; i < end; i++ {
@@ -283,7 +283,7 @@ func (x *exchange) storeStep(b *batch, src source, at, end int, require raft.Req
 	return reply, e
 }
 
-// failOne says of one message that it has failed, and leaves the others.
+// failOne marks b.messages[at] as failed and removes it.
 func (b *batch) failOne(at int, e *errs.Error) {
 	b.messages, b.extents = slices.Delete(b.messages, at, at+1), slices.Delete(b.extents, at, at+1)
 	for i, verdict := range b.failures {
@@ -298,7 +298,7 @@ func (b *batch) failOne(at int, e *errs.Error) {
 	}
 }
 
-// failFrom says of the messages from the given one on that they have failed.
+// failFrom marks b.messages[at:] as failed.
 func (b *batch) failFrom(at int, e *errs.Error) {
 	sent := 0
 	for i, verdict := range b.failures {

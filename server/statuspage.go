@@ -19,7 +19,7 @@ var statusHTML string
 
 var statusTemplate = template.Must(template.New("status").Parse(statusHTML))
 
-// statusPolicy lets the page load nothing: it is one document with its style inside and no script.
+// statusPolicy is the page's Content-Security-Policy. The page has inline styles and no script, and loads nothing.
 const statusPolicy = "default-src 'none'; style-src 'unsafe-inline'; img-src data:; base-uri 'none'; form-action 'none'; frame-ancestors 'none'"
 
 // statusTopicsMax bounds the topics shown.
@@ -29,7 +29,7 @@ const statusTopicsMax = 50
 type statusData struct {
 	Status   raft.Status
 	Version  string
-	Ready    string // why not, empty when ready
+	Ready    string // why the node is not ready; empty if it is
 	InSync   int
 	Voters   int
 	Topics   []engine.TopicInfo
@@ -38,7 +38,7 @@ type statusData struct {
 	Now      string
 }
 
-// statusPage answers GET /: the cluster and its topics at a glance.
+// statusPage handles GET /: the cluster and its topics at a glance.
 func (x *exchange) statusPage() {
 	st := x.s.backend.Status()
 	data := statusData{Status: st, Version: cmp.Or(st.Version, x.s.version), InSync: len(st.InSync), Now: time.Now().UTC().Format("2006-01-02 15:04:05 UTC")}

@@ -8,30 +8,30 @@ import (
 // handshakeGrace is well above the round trip within a region. Every shutdown takes this much longer.
 const handshakeGrace = 50 * time.Millisecond
 
-// Drain makes /readyz fail and ends waiting receives with an answer that tells clients to try another node.
-// Other requests are served as before; each answer closes its connection.
+// Drain makes /readyz fail and ends long polls with an error that tells clients to try another node. Other requests are still served,
+// and each response closes its connection.
 func (s *Server) Drain() { s.drain(errDraining) }
 
 // Draining reports whether Drain was called.
 func (s *Server) Draining() bool { return s.env.Draining() }
 
-// Linger goes on serving while a connection is open, until ctx ends at the latest. It implies Drain, so a client that
-// uses its connection at all learns that it is to open another one, elsewhere if it can. Closing an idle connection
-// without that is what a client cannot tell from a lost request: its next one may be on the way.
+// Linger calls Drain and keeps serving until no connection is open or ctx ends. A client's next request on an open connection thus
+// gets a response that closes it. If an idle connection were closed instead, a request could already be in transit, and its client
+// could not tell whether it took effect.
 func (s *Server) Linger(ctx context.Context) {
 	s.Drain()
 	s.conns.Linger(ctx)
 }
 
-// Shutdown stops taking connections and waits until the requests in flight are answered, or ctx ends; then it closes
-// what is left. What has dialled by now, and what of it is on the way, is still served. It implies Drain, and closes
-// idle connections at once: Linger comes first.
+// Shutdown calls Drain, stops accepting connections, and waits until the requests in flight finish or ctx ends. It then closes the
+// remaining connections. Clients that have connected or are completing the TCP handshake are still served. It closes idle connections
+// without warning, so call Linger first.
 func (s *Server) Shutdown(ctx context.Context) error {
 	s.Drain()
 	return s.conns.Shutdown(ctx)
 }
 
-// Close stops at once.
+// Close closes all listeners and connections immediately.
 func (s *Server) Close() error {
 	s.Drain()
 	return s.conns.Close()

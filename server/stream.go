@@ -31,8 +31,8 @@ func (x *exchange) respondStream(ctx context.Context, status int, stream Stream)
 	}
 }
 
-// streamWriteMin is the least size that a write's deadline is computed for. A short write waits behind what the socket has
-// buffered, and the reader of a backup pauses while it retries an upload.
+// streamWriteMin is the minimum size from which a write's deadline is computed. Even a short write can block behind a full socket
+// buffer, and a backup client stops reading while it retries an upload.
 const streamWriteMin = 1 << 20
 
 // streamWriter sends each write at once, under the deadline for its size.

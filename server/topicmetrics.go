@@ -16,8 +16,8 @@ const (
 	groupMetricsMax = 10_000
 )
 
-// topicMetrics answers /metrics/topics?match=PATTERN: series per topic and group, which /metrics never has. The
-// pattern is a name, or a prefix followed by an asterisk.
+// topicMetrics handles /metrics/topics?match=PATTERN, the series per topic and group that /metrics omits. The pattern is a name, or a
+// prefix followed by an asterisk.
 func (x *exchange) topicMetrics() {
 	pattern := x.R.URL.Query().Get("match")
 	if pattern == "" {
@@ -69,7 +69,7 @@ func (x *exchange) topicMetrics() {
 	promhttp.HandlerFor(registry, promhttp.HandlerOpts{}).ServeHTTP(x.W, x.R)
 }
 
-// nameBefore returns a name behind which every name with the prefix comes, and few others.
+// nameBefore returns a name that sorts just before all names with the prefix, as the exclusive start of a listing.
 func nameBefore(prefix string) string {
 	if prefix == "" {
 		return ""
@@ -81,11 +81,11 @@ func nameBefore(prefix string) string {
 	return prefix[:last] + string([]byte{prefix[last] - 1, 0xff})
 }
 
-// topicCollector shows one answer of the engine.
+// topicCollector exports the topics and groups of one scrape.
 type topicCollector struct {
 	topics    []engine.TopicInfo
 	groups    []engine.GroupInfo
-	truncated bool // there are more
+	truncated bool // some matching topics or groups were left out
 }
 
 var (

@@ -18,7 +18,7 @@ type Members interface {
 	TransferLeadership(ctx context.Context, name string) error
 }
 
-// memberReader is a Backend that can have each member read what it has applied and stored by itself.
+// memberReader is a Backend that can run a query on a given member's own replica.
 type memberReader interface {
 	QueryMember(ctx context.Context, name string, q engine.Query) (engine.Answer, error)
 }
@@ -33,7 +33,7 @@ type zoneSetter interface {
 	SetIntendedZones(ctx context.Context, zones int) error
 }
 
-// topicSizer is a Backend that knows how large its topics are.
+// topicSizer is a Backend that reports the stored size of topics.
 type topicSizer interface {
 	StoredBytes(topics []engine.TopicInfo) ([]uint64, error)
 }
@@ -45,13 +45,13 @@ var (
 	_ memberReader = (*raft.Node)(nil)
 )
 
-// apply has a command carried out and returns only whether it was.
+// apply is applyReply without the reply.
 func apply(ctx context.Context, x *request.Context, c engine.Command) *errs.Error {
 	_, e := applyReply(ctx, x, c)
 	return e
 }
 
-// applyReply has a command carried out.
+// applyReply applies a command. It returns the engine's rejection as an error.
 func applyReply(ctx context.Context, x *request.Context, c engine.Command) (raft.Reply, *errs.Error) {
 	reply, err := x.Backend.Propose(ctx, raft.Proposal{Command: c.AppendTo(nil)})
 	if err != nil {
@@ -63,7 +63,7 @@ func applyReply(ctx context.Context, x *request.Context, c engine.Command) (raft
 	return reply, nil
 }
 
-// inSlot runs an administrative change within the request's time and one of the slots for commands.
+// inSlot takes a command slot and calls do under the request timeout. Read the body first.
 func inSlot(x *request.Context, do func(ctx context.Context) (any, *errs.Error)) (any, *errs.Error) {
 	if e := x.TakeSlot(); e != nil {
 		return nil, e

@@ -15,17 +15,18 @@ import (
 const (
 	// advanceMax bounds one advance of the virtual clock.
 	advanceMax = 10 * 366 * 24 * time.Hour
-	// advanceStepsMax bounds how often the clock stops on its way: what is due closer together comes at once.
+	// advanceStepsMax limits the steps of one advance. Events that are closer together than one step happen at once.
 	advanceStepsMax = 10_000
-	// advanceTimeout bounds how long an advance takes; what is left then passes at once.
+	// advanceTimeout limits the real time of an advance. After it, the remaining virtual time passes in one step.
 	advanceTimeout = time.Minute
-	// waitDefault is how long the clock stands for consumers that have something to do, waitMax the longest choice.
+	// waitDefault and waitMax are the default and maximum of waitSeconds: how long the clock waits for a consumer that holds a
+	// message.
 	waitDefault = 2
 	waitMax     = 60
-	// idleWaitDivisor is the part of that for which it stands for messages that could be taken: whoever waits takes them with the
-	// next entry, and whoever is between two receives soon.
+	// idleWaitDivisor shortens that wait for messages that are ready but not leased. A long poll gets them with the next log entry,
+	// and a consumer between two receives soon after.
 	idleWaitDivisor = 8
-	// clockPoll is the pause between two looks.
+	// clockPoll is the interval between two checks for progress.
 	clockPoll = 2 * time.Millisecond
 )
 
@@ -35,7 +36,7 @@ type clock struct {
 	busy    []func(context.Context) bool
 }
 
-// advanceClock answers POST /v1/clock/advance {"seconds","waitSeconds"}.
+// advanceClock handles POST /v1/clock/advance {"seconds","waitSeconds"}.
 func (c clock) advanceClock(x *request.Context) (any, *errs.Error) {
 	if !c.virtual {
 		return nil, errs.New(errs.NotFound, "advancing the clock needs --virtual-clock")
@@ -64,31 +65,32 @@ func (c clock) advanceClock(x *request.Context) (any, *errs.Error) {
 	return a, nil
 }
 
-// clockWalk moves the virtual clock from one time at which something is due to the next, so that what happens in between
-// happens in its order: a message that is visible for an hour of the day that passes is given to whoever waits for it, and
-// a delivery that fails is tried again as often as it would be. It stops only for consumers that wait for messages, pushes
-// among them; without any, all the time passes at once.
+// clockWalk advances the virtual clock from one due time to the next, so that events happen in order. For example, a message that is
+// visible for only an hour of a skipped day is still delivered, and a failing delivery is retried as often as in real time. It stops
+// only for consumers that are waiting for messages, including push subscriptions. Without any, it advances in one step.
 type clockWalk struct {
 	x          *request.Context
 	extensions []func(context.Context) bool
-	// left is what has still to pass, least the shortest step.
+	// left is the virtual time still to advance, and stepMin the smallest step.
 	left, stepMin time.Duration
 	moved         bool
-	// wait is how long the clock stands for a handler, until when it stands at all.
+	// wait is how long to wait for a consumer's progress. After deadline, the clock no longer waits.
 	wait     time.Duration
 	deadline time.Time
-	// startTime is the cluster's time at the beginning.
+	// startTime is the cluster time when the advance began.
 	startTime string
 	groups    map[engine.GroupRef]*progress
 	pushes    progress
 }
 
-// progress is what the clock knows of those it stands for.
+// progress tracks the consumers of one group, or the push deliveries, while the clock waits for them.
 type progress struct {
-	// since is when they were last seen to do something, at this stop; done is what they had done by then.
+	// since is when progress was last seen during the current step. done is the number of deliveries and acknowledgements at that
+	// time.
 	since time.Time
 	done  uint64
-	// hung: they had something in hand for too long, and are not waited for again. absent: nobody took what was there.
+	// hung is set once a lease was held for too long; leases are then no longer waited for. absent is set if no consumer took the
+	// ready messages.
 	hung, absent bool
 }
 
@@ -97,13 +99,14 @@ func (w *clockWalk) run() *errs.Error {
 		return e
 	}
 	for {
-		// Asked before the engine is: who has begun to wait by then is seen there.
+		// Check the extensions before the engine, so that a push worker that has just gone idle shows in the query as a waiting
+		// consumer.
 		pushing := w.wait > 0 && !w.moved && w.pushing()
 		due, e := w.queryDue()
 		switch {
 		case e != nil:
 			return e
-		case due.Next == 1: // delayed messages become visible with an entry
+		case due.Next == 1: // due now: delayed messages become visible only when a log entry is applied
 			if e := w.propose(&engine.Tick{}); e != nil {
 				return e
 			}
@@ -146,7 +149,7 @@ func (w *clockWalk) queryDue() (engine.Answer, *errs.Error) {
 	return due, e
 }
 
-// busy reports whether the clock is to stand still for consumers.
+// busy reports whether the clock must wait for consumers before the next step.
 func (w *clockWalk) busy(due *engine.Answer, pushing bool) (busy bool) {
 	now := time.Now()
 	if w.wait == 0 || now.After(w.deadline) {
@@ -174,11 +177,12 @@ func (w *clockWalk) busy(due *engine.Answer, pushing bool) (busy bool) {
 			busy = busy || !a.absent
 		}
 	}
-	// What is leased from here on, the engine tells. What was long before may be a push under way, or a lease that is to run out.
+	// The engine reports only recent leases. An older one may be a push in progress or a lease that should expire, so before the first
+	// step the clock also waits for busy extensions.
 	return busy || pushing && w.pushes.waited(now) < w.wait
 }
 
-// waited is for how long nothing was seen to happen.
+// waited returns the time since the last progress.
 func (a *progress) waited(now time.Time) time.Duration {
 	if a.since.IsZero() {
 		a.since = now
@@ -186,7 +190,7 @@ func (a *progress) waited(now time.Time) time.Duration {
 	return now.Sub(a.since)
 }
 
-// pushing reports whether an extension is in the middle of something that the virtual clock waits for.
+// pushing reports whether an extension has work in progress.
 func (w *clockWalk) pushing() bool {
 	ctx, cancel := w.x.CommandContext()
 	defer cancel()

@@ -18,7 +18,7 @@ type cluster struct {
 	version string
 }
 
-// showNode answers GET /v1/node: this node's own view, never forwarded.
+// showNode handles GET /v1/node from this node's own state.
 func (c cluster) showNode(x *request.Context) (any, *errs.Error) {
 	st := x.Backend.Status()
 	index, hash := c.members.StateHash()
@@ -28,7 +28,7 @@ func (c cluster) showNode(x *request.Context) (any, *errs.Error) {
 	}, nil
 }
 
-// showCluster answers GET /v1/cluster.
+// showCluster handles GET /v1/cluster.
 func showCluster(x *request.Context) (any, *errs.Error) { return clusterOf(x.Backend.Status()), nil }
 
 func clusterOf(st raft.Status) wire.Cluster {
@@ -49,8 +49,8 @@ func clusterOf(st raft.Status) wire.Cluster {
 	return c
 }
 
-// changeMember carries out a change of the member that a request names. A new member is only invited: catching it up is not
-// waited for.
+// changeMember validates a node ID, applies a membership change and returns the cluster's status. It does not wait for a new member to
+// catch up.
 func changeMember(x *request.Context, name string, change func(context.Context, string) error) (any, *errs.Error) {
 	if !request.ValidName(name) {
 		return nil, errs.New(errs.InvalidName, "the node id is not valid")
@@ -63,7 +63,7 @@ func changeMember(x *request.Context, name string, change func(context.Context, 
 	return showCluster(x)
 }
 
-// addMember answers POST /v1/cluster/members {"id"}.
+// addMember handles POST /v1/cluster/members {"id"}.
 func (c cluster) addMember(x *request.Context) (any, *errs.Error) {
 	var m wire.Member
 	if e := x.ReadJSON(&m); e != nil {
@@ -72,17 +72,17 @@ func (c cluster) addMember(x *request.Context) (any, *errs.Error) {
 	return changeMember(x, m.ID, c.members.AddMember)
 }
 
-// removeMember answers DELETE /v1/cluster/members/{id}.
+// removeMember handles DELETE /v1/cluster/members/{id}.
 func (c cluster) removeMember(x *request.Context) (any, *errs.Error) {
 	return changeMember(x, x.Param("id"), c.members.RemoveMember)
 }
 
-// replaceMember answers POST /v1/cluster/members/{id}/replace.
+// replaceMember handles POST /v1/cluster/members/{id}/replace.
 func (c cluster) replaceMember(x *request.Context) (any, *errs.Error) {
 	return changeMember(x, x.Param("id"), c.members.ReplaceMember)
 }
 
-// transfer answers POST /v1/cluster/transfer {"id"}; without an id the most advanced node is chosen.
+// transfer handles POST /v1/cluster/transfer {"id"}; without an id the most advanced node is chosen.
 func (c cluster) transfer(x *request.Context) (any, *errs.Error) {
 	var m wire.Member
 	if e := x.ReadJSON(&m); e != nil {
@@ -97,7 +97,7 @@ func (c cluster) transfer(x *request.Context) (any, *errs.Error) {
 	if err := c.members.TransferLeadership(ctx, m.ID); err != nil {
 		return nil, errs.From(err)
 	}
-	// Leadership is on its way; who asked is told where it arrived.
+	// The transfer has started. Wait for the new leader, so that the response names it.
 	for end := time.Now().Add(transferWait); time.Now().Before(end) && ctx.Err() == nil; {
 		if leader := x.Backend.Status().Leader; leader != "" && (leader == m.ID || m.ID == "" && leader != before) {
 			break
@@ -108,13 +108,13 @@ func (c cluster) transfer(x *request.Context) (any, *errs.Error) {
 }
 
 const (
-	// transferWait is how long the answer to a transfer waits for the new leader to be known.
+	// transferWait limits the wait for the new leader after a transfer.
 	transferWait = 3 * time.Second
-	// pollInterval is the pause before a node is asked again for what it does not know yet.
+	// pollInterval is the interval for polling a node's state.
 	pollInterval = 20 * time.Millisecond
 )
 
-// pause waits, or less if the context ends.
+// pause sleeps for d or until ctx ends.
 func pause(ctx context.Context, d time.Duration) {
 	t := time.NewTimer(d)
 	defer t.Stop()
@@ -124,7 +124,7 @@ func pause(ctx context.Context, d time.Duration) {
 	}
 }
 
-// finalize answers POST /v1/cluster/finalize: the feature level rises to what every member knows.
+// finalize handles POST /v1/cluster/finalize. It raises the feature level to the highest that all members support.
 func finalize(x *request.Context) (any, *errs.Error) {
 	b, ok := x.Backend.(finalizer)
 	if !ok {
@@ -138,7 +138,7 @@ func finalize(x *request.Context) (any, *errs.Error) {
 	return showCluster(x)
 }
 
-// setZones answers PUT /v1/cluster/zones {"zones"}: how many zones durability all requires.
+// setZones handles PUT /v1/cluster/zones. It sets the number of zones that durability "all" requires.
 func setZones(x *request.Context) (any, *errs.Error) {
 	b, ok := x.Backend.(zoneSetter)
 	if !ok {

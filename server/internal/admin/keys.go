@@ -13,7 +13,7 @@ import (
 // keysListed is the length of each list of listKeys.
 const keysListed = 20
 
-// listKeys answers GET /v1/topics/{topic}/groups/{group}/keys.
+// listKeys handles GET /v1/topics/{topic}/groups/{group}/keys.
 func listKeys(x *request.Context) (any, *errs.Error) {
 	if e := x.NeedKeys("the list of a group's keys"); e != nil {
 		return nil, e

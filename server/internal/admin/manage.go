@@ -11,10 +11,10 @@ import (
 	"tercet.dev/tercet/server/wire"
 )
 
-// startChoices is what an error says about a place that is none.
+// startChoices is the error message for an invalid start position.
 const startChoices = `at must be "beginning", "end", "time", "message" or "id"`
 
-// parseStart reads a place in the topic that the path names.
+// parseStart parses a start position in the request's topic.
 func parseStart(ctx context.Context, x *request.Context, w wire.Start) (s engine.Start, e *errs.Error) {
 	if w.Time != "" && w.At != "time" || w.ID != "" && w.At != "id" && w.At != "message" {
 		return s, errs.New(errs.InvalidBody, `time needs "at": "time", and id needs "at": "message" or "id"`)
@@ -49,7 +49,7 @@ func parseStart(ctx context.Context, x *request.Context, w wire.Start) (s engine
 	return s, e
 }
 
-// beforeMessage is the place in the topic that a message stands behind.
+// beforeMessage returns the stream ID just before a message, so that a group that starts there receives the message first.
 func beforeMessage(ctx context.Context, x *request.Context, text string) (at engine.StreamID, e *errs.Error) {
 	sealer, e := x.Sealer()
 	if e != nil {
@@ -99,13 +99,13 @@ func groupDocument(ctx context.Context, x *request.Context) (any, *errs.Error) {
 	return groupOf(g), nil
 }
 
-// createTopic answers PUT /v1/topics/{topic}: it makes the topic if need be and sets what the body names.
+// createTopic handles PUT /v1/topics/{topic}. It creates the topic if needed and applies the settings in the body.
 func createTopic(x *request.Context) (any, *errs.Error) { return setTopic(x, true, nil) }
 
-// changeTopic answers PATCH /v1/topics/{topic}.
+// changeTopic handles PATCH /v1/topics/{topic}.
 func changeTopic(x *request.Context) (any, *errs.Error) { return setTopic(x, false, nil) }
 
-// pauseTopic and resumeTopic answer POST …/pause and …/resume.
+// pauseTopic and resumeTopic handle POST …/pause and …/resume.
 func pauseTopic(x *request.Context) (any, *errs.Error) {
 	return setTopic(x, false, []byte(`{"paused":true}`))
 }
@@ -143,7 +143,7 @@ func setTopic(x *request.Context, create bool, change []byte) (any, *errs.Error)
 	})
 }
 
-// afterChange is the answer to a change that was made: that its result cannot be read does not undo it.
+// afterChange wraps the read that follows a successful change. If the read fails, the error must not say that nothing happened.
 func afterChange(document any, e *errs.Error) (any, *errs.Error) {
 	if e != nil {
 		e = errs.New(errs.OutcomeUnknown, "the change was applied, but reading its result failed").With(e)
@@ -151,7 +151,7 @@ func afterChange(document any, e *errs.Error) (any, *errs.Error) {
 	return document, e
 }
 
-// purgeTopic answers POST /v1/topics/{topic}/purge.
+// purgeTopic handles POST /v1/topics/{topic}/purge.
 func purgeTopic(x *request.Context) (any, *errs.Error) {
 	if e := rejectBody(x); e != nil {
 		return nil, e
@@ -164,15 +164,15 @@ func purgeTopic(x *request.Context) (any, *errs.Error) {
 	})
 }
 
-// deleteTopic answers DELETE /v1/topics/{topic}.
+// deleteTopic handles DELETE /v1/topics/{topic}.
 func deleteTopic(x *request.Context) (any, *errs.Error) {
 	return inSlot(x, func(ctx context.Context) (any, *errs.Error) {
 		return nil, apply(ctx, x, &engine.TopicDelete{Topic: x.Topic})
 	})
 }
 
-// createGroup answers PUT /v1/topics/{topic}/groups/{group}: it makes topic and group if need be. The start counts for a
-// group that is made.
+// createGroup handles PUT /v1/topics/{topic}/groups/{group}. It creates the topic and the group if needed. The start position applies
+// only to a new group.
 func createGroup(x *request.Context) (any, *errs.Error) {
 	body, e := readObject(x)
 	if e != nil {
@@ -192,7 +192,7 @@ func createGroup(x *request.Context) (any, *errs.Error) {
 			return nil, e
 		}
 		start, e := parseStart(ctx, x, in.Start)
-		if e != nil && (g == nil || e.Code != errs.MessageNotFound) { // a group outlives the message that it was made at
+		if e != nil && (g == nil || e.Code != errs.MessageNotFound) { // repeating the PUT must succeed after the start message is gone
 			return nil, e
 		}
 		command := &engine.GroupSet{Topic: x.Topic, Group: x.Group, Create: e == nil, Start: start}
@@ -208,10 +208,10 @@ func createGroup(x *request.Context) (any, *errs.Error) {
 	})
 }
 
-// changeGroup answers PATCH /v1/topics/{topic}/groups/{group}.
+// changeGroup handles PATCH /v1/topics/{topic}/groups/{group}.
 func changeGroup(x *request.Context) (any, *errs.Error) { return setGroup(x, nil) }
 
-// pauseGroup and resumeGroup answer POST …/pause and …/resume.
+// pauseGroup and resumeGroup handle POST …/pause and …/resume.
 func pauseGroup(x *request.Context) (any, *errs.Error) { return setGroup(x, []byte(`{"paused":true}`)) }
 func resumeGroup(x *request.Context) (any, *errs.Error) {
 	return setGroup(x, []byte(`{"paused":false}`))
@@ -243,7 +243,7 @@ func setGroup(x *request.Context, change []byte) (any, *errs.Error) {
 	})
 }
 
-// seekGroup answers POST /v1/topics/{topic}/groups/{group}/seek.
+// seekGroup handles POST /v1/topics/{topic}/groups/{group}/seek.
 func seekGroup(x *request.Context) (any, *errs.Error) {
 	var in wire.Start
 	if e := x.ReadJSON(&in); e != nil {
@@ -264,7 +264,7 @@ func seekGroup(x *request.Context) (any, *errs.Error) {
 	})
 }
 
-// deleteGroup answers DELETE /v1/topics/{topic}/groups/{group}.
+// deleteGroup handles DELETE /v1/topics/{topic}/groups/{group}.
 func deleteGroup(x *request.Context) (any, *errs.Error) {
 	return inSlot(x, func(ctx context.Context) (any, *errs.Error) {
 		return nil, apply(ctx, x, &engine.GroupDelete{Topic: x.Topic, Group: x.Group})

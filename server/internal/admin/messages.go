@@ -16,7 +16,7 @@ import (
 	"tercet.dev/tercet/server/wire"
 )
 
-// parseOffset reads an offset of a query, 0 for none.
+// parseOffset parses a query parameter as an offset. It returns 0 if the parameter is absent.
 func parseOffset(q url.Values, name string) (uint64, *errs.Error) {
 	text := q.Get(name)
 	if text == "" {
@@ -29,7 +29,7 @@ func parseOffset(q url.Values, name string) (uint64, *errs.Error) {
 	return v, nil
 }
 
-// browseFilter reads what a browse is restricted to.
+// browseFilter parses the filter parameters of listMessages.
 func browseFilter(q url.Values) (f engine.MessageFilter, e *errs.Error) {
 	if text := q.Get("state"); text != "" {
 		state, ok := engine.ParseMessageState(text)
@@ -54,8 +54,8 @@ func browseFilter(q url.Values) (f engine.MessageFilter, e *errs.Error) {
 	return f, nil
 }
 
-// listMessages answers GET /v1/topics/{topic}/messages: stored messages from an offset on, whatever any group did with them, or
-// those that are in a state, of a time, or have a header. Delayed messages are in no place yet and are paged by after.
+// listMessages handles GET /v1/topics/{topic}/messages. It lists stored messages from an offset, optionally filtered by state, time or
+// header. Delayed messages have no offset yet, so they are paged with ?after=.
 func listMessages(x *request.Context) (any, *errs.Error) {
 	q, limit, e := readPage(x)
 	if e != nil {
@@ -97,7 +97,7 @@ func listMessages(x *request.Context) (any, *errs.Error) {
 	return out, nil
 }
 
-// messageOf is a message as an administrator sees it.
+// messageOf converts a message to its /v1 document.
 func messageOf(sealer *engine.Sealer, d *engine.Delivery, body bool) wire.BrowsedMessage {
 	m := wire.BrowsedMessage{
 		MessageID: sealer.MessageID(d.ID), Offset: d.Receipt.Offset, Timestamp: request.FormatTime(d.PublishedAt), ExpiresAt: request.FormatTime(d.ExpiresAt),
@@ -112,7 +112,7 @@ func messageOf(sealer *engine.Sealer, d *engine.Delivery, body bool) wire.Browse
 	return m
 }
 
-// messageID reads the message the path names.
+// messageID parses the message ID in the path.
 func messageID(x *request.Context) (engine.MessageID, *engine.Sealer, *errs.Error) {
 	sealer, e := x.Sealer()
 	if e != nil {
@@ -125,7 +125,7 @@ func messageID(x *request.Context) (engine.MessageID, *engine.Sealer, *errs.Erro
 	return id, sealer, nil
 }
 
-// showTimeline answers GET /v1/topics/{topic}/messages/{messageId}.
+// showTimeline handles GET /v1/topics/{topic}/messages/{messageId}.
 func showTimeline(x *request.Context) (any, *errs.Error) {
 	id, sealer, e := messageID(x)
 	if e != nil {
@@ -185,14 +185,13 @@ func timelineOf(topic string, sealer *engine.Sealer, s *engine.Story) wire.Story
 
 func crcText(crc uint32) string { return fmt.Sprintf("%08x", crc) }
 
-// verifyTimeout is how long one member may take to read a message, and verifyRate the bytes a second that a large one gives it more
-// time for.
+// A member has verifyTimeout to read a message, plus one second for every verifyRate bytes.
 const (
 	verifyTimeout = 3 * time.Second
 	verifyRate    = 10 << 20
 )
 
-// verifyCopies has every member read the message from its own disk and compares size and checksum with what was sent.
+// verifyCopies has every member read the message from its own disk, and compares the size and checksum with those of the publish.
 func verifyCopies(ctx context.Context, x *request.Context, members memberReader, query engine.Query, sent *engine.Story) []wire.ZoneCopy {
 	nodes := x.Backend.Status().Nodes
 	copies := make([]wire.ZoneCopy, len(nodes))
@@ -204,7 +203,7 @@ func verifyCopies(ctx context.Context, x *request.Context, members memberReader,
 		wg.Go(func() {
 			c := wire.ZoneCopy{Node: n.ID, Zone: n.Zone}
 			answer, err := members.QueryMember(ctx, n.ID, query)
-			// A node that has it on disk may learn only later that it is committed.
+			// A follower may have the entry on disk but not have applied it yet.
 			for behind := time.Now().Add(verifyTimeout / 2); notApplied(err) && time.Now().Before(behind); {
 				pause(ctx, pollInterval)
 				answer, err = members.QueryMember(ctx, n.ID, query)
@@ -225,18 +224,18 @@ func verifyCopies(ctx context.Context, x *request.Context, members memberReader,
 	return copies
 }
 
-// notApplied tells the error of a node that does not know a message, which the leader does.
+// notApplied reports whether a member's error may only mean that it has not applied the publish yet.
 func notApplied(err error) bool {
 	code := errs.CodeOf(err)
 	return code == errs.MessageNotFound || code == errs.TopicNotFound
 }
 
-// cancelDelayed answers DELETE /v1/topics/{topic}/messages/{messageId}.
+// cancelDelayed handles DELETE /v1/topics/{topic}/messages/{messageId}.
 func cancelDelayed(x *request.Context) (any, *errs.Error) {
 	return changeDelayed(x, engine.Delayed{Cancel: true})
 }
 
-// moveDelayed answers PATCH /v1/topics/{topic}/messages/{messageId} {"delaySeconds"}.
+// moveDelayed handles PATCH /v1/topics/{topic}/messages/{messageId} {"delaySeconds"}.
 func moveDelayed(x *request.Context) (any, *errs.Error) {
 	var in wire.Move
 	if e := x.ReadJSON(&in); e != nil {

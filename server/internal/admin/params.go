@@ -12,10 +12,10 @@ import (
 	"tercet.dev/tercet/server/internal/request"
 )
 
-// PageMax bounds the items of one page.
+// PageMax is the largest page size of a listing.
 const PageMax = 1000
 
-// readPage reads ?after= and ?limit=.
+// readPage parses the query string. It returns ?limit=, and decodes ?after= in q.
 func readPage(x *request.Context) (q url.Values, limit int, e *errs.Error) {
 	q, err := url.ParseQuery(x.R.URL.RawQuery)
 	if err != nil {
@@ -39,11 +39,11 @@ func readPage(x *request.Context) (q url.Values, limit int, e *errs.Error) {
 	return q, limit, nil
 }
 
-// base64Marker begins the next of a page whose last name JSON cannot hold, since a Valkey key is any bytes. Names that begin with
-// it themselves are coded as well.
+// base64Marker prefixes a base64-encoded page cursor. A Valkey key can be any bytes, which a JSON string cannot hold. A name that
+// starts with the marker is encoded too.
 const base64Marker = string(utf8.RuneError)
 
-// nextAfter is the next of a page that ends with a name.
+// nextAfter returns the cursor for the page that follows name.
 func nextAfter(name string) string {
 	if utf8.ValidString(name) && !strings.HasPrefix(name, base64Marker) {
 		return name
@@ -51,7 +51,7 @@ func nextAfter(name string) string {
 	return base64Marker + base64.RawURLEncoding.EncodeToString([]byte(name))
 }
 
-// parseTime reads a time in RFC 3339, or none.
+// parseTime parses an RFC 3339 time as Unix milliseconds. It returns 0 for "".
 func parseTime(name, text string) (ms int64, e *errs.Error) {
 	if text == "" {
 		return 0, nil
@@ -63,7 +63,7 @@ func parseTime(name, text string) (ms int64, e *errs.Error) {
 	return t.UnixMilli(), nil
 }
 
-// readObject reads a body that is a JSON object; an absent one reads as an empty one.
+// readObject reads a JSON body without decoding it. It returns {} for an empty body.
 func readObject(x *request.Context) ([]byte, *errs.Error) {
 	body, e := x.ReadBody(nil, request.JSONBodyMax)
 	if e != nil {
@@ -75,7 +75,7 @@ func readObject(x *request.Context) ([]byte, *errs.Error) {
 	return body, nil
 }
 
-// rejectBody refuses a body where none is read: it may have been meant for something.
+// rejectBody fails unless the body is empty or {}, so that options sent by mistake are not silently ignored.
 func rejectBody(x *request.Context) *errs.Error {
 	body, e := readObject(x)
 	if e != nil {

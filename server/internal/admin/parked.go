@@ -13,7 +13,7 @@ import (
 	"tercet.dev/tercet/server/wire"
 )
 
-// parkedQuery reads which parked messages are meant from a query.
+// parkedQuery parses the query parameters that filter parked messages (dead letters).
 func parkedQuery(q url.Values) (f engine.ParkedFilter, e *errs.Error) {
 	f.Error = q.Get("error")
 	if f.Since, e = parseTime("since", q.Get("since")); e == nil {
@@ -22,7 +22,7 @@ func parkedQuery(q url.Values) (f engine.ParkedFilter, e *errs.Error) {
 	return f, e
 }
 
-// listParked answers GET /v1/topics/{topic}/groups/{group}/parked.
+// listParked handles GET /v1/topics/{topic}/groups/{group}/parked.
 func listParked(x *request.Context) (any, *errs.Error) {
 	q, limit, e := readPage(x)
 	if e != nil {
@@ -56,14 +56,14 @@ func listParked(x *request.Context) (any, *errs.Error) {
 	return out, nil
 }
 
-// redriveParked answers POST …/parked/redrive, dropParked …/parked/drop.
+// redriveParked handles POST …/parked/redrive, and dropParked handles POST …/parked/drop.
 func redriveParked(x *request.Context) (any, *errs.Error) { return changeParked(x, engine.Redrive) }
 func dropParked(x *request.Context) (any, *errs.Error)    { return changeParked(x, engine.Drop) }
 
-// parkedIDsMax bounds the messages that one change names.
+// parkedIDsMax limits the message IDs in one redrive or drop.
 const parkedIDsMax = 1000
 
-// parkedChange reads what a change is about.
+// parkedChange parses the body of a redrive or drop, and builds its command.
 func parkedChange(x *request.Context, op engine.ParkedOp) (in wire.ParkedChange, c engine.Parked, e *errs.Error) {
 	body, e := readObject(x)
 	if e != nil {
@@ -106,8 +106,8 @@ func parkedChange(x *request.Context, op engine.ParkedOp) (in wire.ParkedChange,
 	return in, c, e
 }
 
-// changeParked redrives or drops parked messages, some at a time: a command works on a thousand at most, and with a rate
-// each second has its share. A client that goes away ends it; what was done is done.
+// changeParked redrives or drops parked messages in steps of at most limits.ParkedPerCommandMax. With ratePerSecond it sleeps between
+// steps. If the client disconnects it stops, and the completed steps stay applied.
 func changeParked(x *request.Context, op engine.ParkedOp) (any, *errs.Error) {
 	in, command, e := parkedChange(x, op)
 	if e != nil {
@@ -126,7 +126,7 @@ func changeParked(x *request.Context, op engine.ParkedOp) (any, *errs.Error) {
 		}
 		command.Max = step
 		if len(ids) > 0 {
-			// Messages that are named have no order to go on in: each step has some of the names.
+			// A list of IDs has no cursor, so each step takes the next IDs of the list.
 			n := min(step, len(ids))
 			command.Filter.IDs, ids = ids[:n], ids[n:]
 		}
@@ -151,8 +151,8 @@ func changeParked(x *request.Context, op engine.ParkedOp) (any, *errs.Error) {
 	return out, nil
 }
 
-// partialError is the error of a change that has not come to its end. Once it has changed something it is not to be
-// repeated as it was, which a refusal would invite to.
+// partialError returns the error for an interrupted redrive or drop. If some messages were changed, it reports their count and an
+// unknown outcome, so that the client does not blindly repeat the request.
 func partialError(e *errs.Error, op engine.ParkedOp, sofar *wire.ParkedChanged) *errs.Error {
 	if sofar.Count == 0 || sofar.DryRun {
 		return e

@@ -12,27 +12,26 @@ import (
 	"tercet.dev/tercet/server/wire"
 )
 
-// A rate is the difference of two looks at counters that only rise. The older look is kept for those who ask again; who
-// asks for the first time waits a moment for the second one.
+// A rate is computed from two samples of a group's counters. Samples are kept between requests; the first request takes both itself.
 const (
-	// rateWindowMin is how long the first asker waits.
+	// rateWindowMin is the shortest time between the two samples, and so the wait of the first request.
 	rateWindowMin = 500 * time.Millisecond
-	// sampleInterval is from when on a look is replaced by a newer one, sampleTTL until when it is worth comparing with.
+	// sampleInterval is how often a new sample is kept. Samples older than sampleTTL are discarded.
 	sampleInterval = 10 * time.Second
 	sampleTTL      = 5 * time.Minute
-	// ratesMax bounds the groups whose looks are kept.
+	// ratesMax limits the groups with kept samples.
 	ratesMax = 4096
 )
 
-// sample is one look at a group. Its counters are replicated: they go on through a change of the leader.
+// sample holds a group's counters at one time. They are replicated, so they survive a change of leader.
 type sample struct {
 	at                             time.Time
 	incarnation                    uint64
 	arrived, acknowledged, reached uint64
 }
 
-// sampleOf notes what has become visible to the group, was acknowledged, and was delivered for the first time. A group
-// that is a deployment's has no counter of what arrived: that is what was delivered and what waits.
+// sampleOf counts the messages that arrived for the group, were acknowledged, and were reached (delivered at least once). A group
+// limited to one deployment has no arrival counter, so its arrivals are the reached plus the ready messages.
 func sampleOf(t *engine.TopicInfo, g *engine.GroupInfo, at time.Time) sample {
 	s := sample{at: at, incarnation: g.Incarnation, arrived: t.Next, acknowledged: g.Acknowledged, reached: g.Delivered - g.Redelivered}
 	if g.Settings.Deployment != "" {
@@ -41,13 +40,13 @@ func sampleOf(t *engine.TopicInfo, g *engine.GroupInfo, at time.Time) sample {
 	return s
 }
 
-// rates are the looks that are kept, two for each group: the one to compare with, and its successor.
+// rates keeps two samples per group: the baseline, and the one that will replace it.
 type rates struct {
 	mu      sync.Mutex
 	byGroup map[engine.GroupRef][2]sample
 }
 
-// compare returns the look to compare a new one with, if there is one, and keeps the new one.
+// compare records a new sample and returns the baseline. ok is false if there is no baseline or it is too recent.
 func (r *rates) compare(key engine.GroupRef, now sample) (base sample, ok bool) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -71,7 +70,7 @@ func (r *rates) compare(key engine.GroupRef, now sample) (base sample, ok bool) 
 	return kept[0], now.at.Sub(kept[0].at) >= rateWindowMin
 }
 
-// groupRates answers how a group gets on. It returns the group as of the last look.
+// groupRates returns a group's current state and its rates.
 func (r *rates) groupRates(ctx context.Context, x *request.Context) (*engine.GroupInfo, *wire.GroupRates, *errs.Error) {
 	key := engine.GroupRef{Topic: x.Topic, Group: x.Group}
 	for {

@@ -24,7 +24,7 @@ func storedTokens(ctx context.Context, x *request.Context) ([]auth.Token, *errs.
 	return tokens, nil
 }
 
-// configuredTokens are those of this node's file, and others says whether there are further ways to be let in.
+// configuredTokens returns the tokens in this node's configuration. others reports whether OIDC issuers are configured too.
 func configuredTokens(x *request.Context) (tokens []auth.Token, others bool) {
 	if a, ok := x.Authorizer.(*auth.Authenticator); ok {
 		return a.Configured(), a.Issuers()
@@ -42,7 +42,7 @@ const (
 	tokenOfConfiguration = "configuration"
 )
 
-// listTokens answers GET /v1/tokens.
+// listTokens handles GET /v1/tokens.
 func listTokens(x *request.Context) (any, *errs.Error) {
 	ctx, cancel := x.CommandContext()
 	defer cancel()
@@ -64,7 +64,7 @@ func listTokens(x *request.Context) (any, *errs.Error) {
 // tokenIssuer creates tokens.
 type tokenIssuer struct{ warning func() string }
 
-// createToken answers POST /v1/tokens.
+// createToken handles POST /v1/tokens.
 func (api tokenIssuer) createToken(x *request.Context) (any, *errs.Error) {
 	var in wire.NewToken
 	if e := x.ReadJSON(&in); e != nil {
@@ -133,7 +133,7 @@ func checkScopeLevel(x *request.Context, t *auth.Token) *errs.Error {
 	return e
 }
 
-// revokeToken answers DELETE /v1/tokens/{name}.
+// revokeToken handles DELETE /v1/tokens/{name}.
 func revokeToken(x *request.Context) (any, *errs.Error) {
 	name := x.Param("name")
 	ctx, cancel := x.CommandContext()
@@ -145,7 +145,7 @@ func revokeToken(x *request.Context) (any, *errs.Error) {
 	configured, others := configuredTokens(x)
 	left := slices.DeleteFunc(slices.Clone(stored), func(t auth.Token) bool { return t.Name == name })
 	found := len(left) < len(stored)
-	// One that expires leaves nobody when it has.
+	// An expiring admin token does not count: the cluster would have no administrator once it expires.
 	administers := func(t auth.Token) bool { return t.Everything(auth.Admin) && t.Expires.IsZero() }
 	administered := others || slices.ContainsFunc(left, administers) || slices.ContainsFunc(configured, administers)
 	open := x.R.URL.Query().Get("open")
@@ -157,7 +157,7 @@ func revokeToken(x *request.Context) (any, *errs.Error) {
 		e = errs.New(errs.Precondition, "cannot revoke the last non-expiring admin token while other tokens exist")
 		e.Hint = "create another non-expiring admin token, or revoke the other tokens first"
 	case len(left) == 0 && open != "true":
-		// What this node's configuration has says nothing of the others'.
+		// Always ask for confirmation: other nodes may lack this node's configured tokens.
 		e = errs.New(errs.Precondition, "revoking the cluster's last token turns authentication off on every node that has no configured token")
 		e.Hint = "confirm with ?open=true (--open)"
 	}

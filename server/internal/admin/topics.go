@@ -10,14 +10,14 @@ import (
 	"tercet.dev/tercet/server/wire"
 )
 
-// listTopics answers GET /v1/topics?after=&limit=.
+// listTopics handles GET /v1/topics?after=&limit=.
 func listTopics(x *request.Context) (any, *errs.Error) {
 	q, limit, e := readPage(x)
 	if e != nil {
 		return nil, e
 	}
 	var topics []engine.TopicInfo
-	for after, most := q.Get("after"), limit; ; most = PageMax { // a token may see few of very many
+	for after, most := q.Get("after"), limit; ; most = PageMax { // use large pages from then on: the token may see only a few of many topics
 		answer, e := x.QueryInSlot(engine.Query{Kind: engine.QueryTopics, After: after, Max: most})
 		if e != nil {
 			return nil, e
@@ -30,7 +30,7 @@ func listTopics(x *request.Context) (any, *errs.Error) {
 			if topics = append(topics, answer.Topics[i]); len(topics) == limit {
 				out := wire.Topics{Topics: describeTopics(x.Backend, topics...)}
 				if answer.More || i+1 < len(answer.Topics) {
-					out.Next = nextAfter(after) // a name that may be seen
+					out.Next = nextAfter(after) // the cursor must be a name that the token may see
 				}
 				return out, nil
 			}
@@ -41,7 +41,7 @@ func listTopics(x *request.Context) (any, *errs.Error) {
 	}
 }
 
-// showTopic answers GET /v1/topics/{topic}.
+// showTopic handles GET /v1/topics/{topic}.
 func showTopic(x *request.Context) (any, *errs.Error) {
 	answer, e := x.QueryInSlot(engine.Query{Kind: engine.QueryTopic, Topic: x.Topic, Max: 1})
 	if e == nil && len(answer.Topics) == 0 {
@@ -53,7 +53,7 @@ func showTopic(x *request.Context) (any, *errs.Error) {
 	return describeTopics(x.Backend, answer.Topics[0])[0], nil
 }
 
-// listGroups answers GET /v1/topics/{topic}/groups?after=&limit=.
+// listGroups handles GET /v1/topics/{topic}/groups?after=&limit=.
 func listGroups(x *request.Context) (any, *errs.Error) {
 	q, limit, e := readPage(x)
 	if e != nil {
@@ -73,7 +73,7 @@ func listGroups(x *request.Context) (any, *errs.Error) {
 	return out, nil
 }
 
-// showGroup answers GET /v1/topics/{topic}/groups/{group}. The first look at a group takes a moment, for its rates.
+// showGroup handles GET /v1/topics/{topic}/groups/{group}. The first request for a group takes rateWindowMin, to measure its rates.
 func (r *rates) showGroup(x *request.Context) (any, *errs.Error) {
 	return inSlot(x, func(ctx context.Context) (any, *errs.Error) {
 		if x.R.URL.Query().Get("rates") == "false" {
@@ -89,14 +89,14 @@ func (r *rates) showGroup(x *request.Context) (any, *errs.Error) {
 	})
 }
 
-// describeTopics returns the documents of topics. Their sizes are left out if the backend cannot tell.
+// describeTopics converts topics to their documents, with sizes if the backend reports them.
 func describeTopics(b request.Backend, topics ...engine.TopicInfo) []wire.Topic {
 	out := make([]wire.Topic, len(topics))
 	for i := range topics {
 		out[i] = topicOf(&topics[i])
 	}
 	if sizer, ok := b.(topicSizer); ok {
-		sizes, _ := sizer.StoredBytes(topics) // a store that cannot be read stops the node
+		sizes, _ := sizer.StoredBytes(topics) // a read error stops the node anyway
 		for i, size := range sizes {
 			out[i].StoredBytes = size
 		}

@@ -14,37 +14,36 @@ import (
 	"time"
 )
 
-// errHead is what a request whose head is ambiguous ends with. net/http answers 400 and closes the connection.
+// errHead is the read error for an ambiguous request head. net/http responds with 400 and closes the connection.
 var errHead = errors.New("server: ambiguous request head")
 
-// headConn watches the heads of requests for three things that net/http lets pass and that proxies in front read
-// differently, which is how requests are smuggled past them: a line that ends without CR, a header folded over
-// two lines, and a length beside Transfer-Encoding.
+// headConn is a connection that defends against request smuggling. It rejects three things in a request head (the request line and
+// headers) that net/http accepts and proxies may parse differently: a bare LF, a folded header, and Content-Length together with
+// Transfer-Encoding.
 //
-// It looks while a head is expected: from the beginning of the connection, and from the moment the last answer is
-// complete, until the request reaches the handler. The next request of a client that does not wait for its answers
-// may come in between and is not looked at; no proxy sends like that.
+// It scans only while a head is expected: from the start of the connection or the end of a response, until the request reaches the
+// handler. A pipelined request can thus escape the check, but proxies do not pipeline.
 type headConn struct {
 	net.Conn
 	// raw is the connection below TLS, nil without TLS.
 	raw  net.Conn
 	s    *Server
 	addr netip.Addr
-	// silent and silentOfAddr are its entries in the lists of connections; their mutex guards them.
+	// silent and silentOfAddr are the connection's elements in connections.silent and remote.silent. connections.mu guards them.
 	silent, silentOfAddr *list.Element
 	// state is one of connSilent, connBusy, connIdle and connClosed.
 	state    atomic.Int32
 	accepted time.Time
-	// replay is what was read of the connection before it became net/http's.
+	// replay holds bytes that were read before net/http took the connection over. Read returns them first.
 	replay []byte
 
 	mu     sync.Mutex
 	inHead bool
-	// line is the beginning of the line that has not ended yet, as far as it matters.
+	// line holds the start of the current, incomplete line; see bufferLine.
 	line                           []byte
-	sawRequestLine                 bool // the next line is not the first of its head
+	sawRequestLine                 bool
 	hasLength, hasTransferEncoding bool
-	// http2 is set for a connection that speaks HTTP/2: it has no heads of this kind.
+	// http2 is set once the connection uses HTTP/2, which needs no scan.
 	http2 bool
 }
 
@@ -62,7 +61,7 @@ func (c *headConn) Read(p []byte) (int, error) {
 		c.mu.Lock()
 		ok, frames := !c.inHead || c.scanHead(p[:n]), c.http2
 		c.mu.Unlock()
-		// HTTP/2 has frames that begin no request; net/http says of those that do.
+		// Not every HTTP/2 frame starts a request, so there connState marks the connection busy.
 		if !frames && !c.begin() {
 			return 0, net.ErrClosed
 		}
@@ -73,8 +72,8 @@ func (c *headConn) Read(p []byte) (int, error) {
 	return n, err
 }
 
-// awaitTLS completes the handshake and waits for the first byte of a request, which net/http would allow only HeaderTimeout
-// for. It closes the connection and reports false if none comes.
+// awaitTLS completes the handshake and waits for the first byte of a request, for FirstByteTimeout instead of net/http's shorter
+// HeaderTimeout. On failure it closes the connection and reports false.
 func (c *headConn) awaitTLS() bool {
 	c.SetDeadline(c.accepted.Add(c.s.config.FirstByteTimeout))
 	first := make([]byte, 1)
@@ -92,7 +91,7 @@ func (c *headConn) awaitTLS() bool {
 	return true
 }
 
-// looksLikeHTTP reports whether a first record's head is the beginning of a request in clear text.
+// looksLikeHTTP reports whether the five bytes of a supposed TLS record header are the start of a clear-text HTTP request.
 func looksLikeHTTP(head []byte) bool {
 	for _, method := range []string{"GET /", "HEAD ", "POST ", "PUT /", "PATCH", "DELET"} {
 		if string(head) == method {
@@ -108,7 +107,7 @@ func (c *headConn) Close() error {
 	return c.Conn.Close()
 }
 
-// CloseWrite lets net/http end its side first, so that the last answer is not lost with unread input.
+// CloseWrite lets net/http half-close the connection. A full close with unread input would reset it and could lose the last response.
 func (c *headConn) CloseWrite() error {
 	if half, ok := c.Conn.(interface{ CloseWrite() error }); ok {
 		return half.CloseWrite()
@@ -116,7 +115,7 @@ func (c *headConn) CloseWrite() error {
 	return nil
 }
 
-// expect begins or ends the expectation of a head.
+// expect turns scanning for a request head on or off, and resets the scan.
 func (c *headConn) expect(head bool) {
 	c.mu.Lock()
 	c.inHead = head && !c.http2
@@ -124,7 +123,7 @@ func (c *headConn) expect(head bool) {
 	c.mu.Unlock()
 }
 
-// connState is http.Server's: an idle connection expects a head.
+// connState is http.Server.ConnState. It tracks whether the connection is busy, and resumes scanning when it becomes idle.
 func connState(conn net.Conn, state http.ConnState) {
 	c, ok := conn.(*headConn)
 	if !ok {
@@ -132,7 +131,7 @@ func connState(conn net.Conn, state http.ConnState) {
 	}
 	switch state {
 	case http.StateActive:
-		c.begin() // its head may have come together with the request before
+		c.begin() // Read may not have seen this request start, if it arrived with the previous one
 	case http.StateIdle:
 		c.state.CompareAndSwap(connBusy, connIdle)
 		c.expect(true)
@@ -141,7 +140,7 @@ func connState(conn net.Conn, state http.ConnState) {
 
 type connKey struct{}
 
-// connContext is http.Server's: it makes the connection known to its requests.
+// connContext is http.Server.ConnContext. It stores the connection in its requests' context.
 func connContext(ctx context.Context, conn net.Conn) context.Context {
 	if c, ok := conn.(*headConn); ok {
 		return context.WithValue(ctx, connKey{}, c)
@@ -149,8 +148,7 @@ func connContext(ctx context.Context, conn net.Conn) context.Context {
 	return ctx
 }
 
-// headRead says that the request's head has been read: what comes now is body. It reports false on a connection that a stop
-// has closed.
+// headRead stops scanning, because the body follows. It reports false if shutdown has closed the connection.
 func headRead(r *http.Request) bool {
 	c, ok := r.Context().Value(connKey{}).(*headConn)
 	if !ok {
@@ -162,13 +160,13 @@ func headRead(r *http.Request) bool {
 
 // The states of a connection.
 const (
-	connSilent int32 = iota // nothing has come on it yet
-	connBusy                // a request comes, is carried out, or is answered
-	connIdle                // its last request was answered
-	connClosed              // a stop or an eviction has closed it: what comes now is not carried out
+	connSilent int32 = iota // no byte received yet
+	connBusy                // reading, handling or responding to a request
+	connIdle                // between requests
+	connClosed              // closed by shutdown or eviction; a request that arrives now is not handled
 )
 
-// begin notes that a request comes, and reports false on a connection that a stop has closed.
+// begin marks the connection busy. It reports false if shutdown or eviction has closed it.
 func (c *headConn) begin() bool {
 	state := c.state.Load()
 	if state == connBusy {

@@ -10,10 +10,10 @@ import (
 	"time"
 )
 
-// connections are the open ones.
+// connections tracks the open connections and enforces their limits.
 type connections struct {
 	max, perAddrMax int
-	// grace is how long a new connection may stay silent before it yields to another one at a limit.
+	// grace is how long a new connection may send nothing before it can be evicted at a limit.
 	grace time.Duration
 
 	mu     sync.Mutex
@@ -29,7 +29,7 @@ type remote struct {
 	silent list.List
 }
 
-// admit counts a new connection in, unless a limit is reached and no silent connection can be closed instead.
+// admit registers a new connection. At a limit it evicts a silent connection to make room, or reports false if there is none.
 func (k *connections) admit(c *headConn) bool {
 	if tcp, ok := c.RemoteAddr().(*net.TCPAddr); ok {
 		c.addr = tcp.AddrPort().Addr().Unmap()
@@ -64,7 +64,8 @@ func (k *connections) admit(c *headConn) bool {
 	return true
 }
 
-// evictLocked counts out the oldest silent connection of a list if it was accepted before the given time. The caller closes it.
+// evictLocked removes and returns the oldest silent connection of a list, if it was accepted before the given time. The caller closes
+// it.
 func (k *connections) evictLocked(silent *list.List, before time.Time) *headConn {
 	for e := silent.Front(); e != nil; e = e.Next() {
 		c := e.Value.(*headConn)
@@ -79,7 +80,7 @@ func (k *connections) evictLocked(silent *list.List, before time.Time) *headConn
 	return nil
 }
 
-// markActive notes that a connection has sent its first byte.
+// markActive removes a connection from the silent lists once it has sent a byte.
 func (k *connections) markActive(c *headConn) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
@@ -94,7 +95,7 @@ func (k *connections) markActiveLocked(c *headConn) {
 	}
 }
 
-// remove counts a connection out, if it is still counted.
+// remove unregisters a connection. It may be called more than once.
 func (k *connections) remove(c *headConn) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
@@ -113,8 +114,8 @@ func (k *connections) removeLocked(c *headConn) {
 	}
 }
 
-// closeIfIdle reports whether no connection is busy, and then closes them. Of those that nothing has come on it closes the ones
-// that were accepted before the given time; younger ones count as busy.
+// closeIfIdle closes the silent connections that were accepted before the given time. If all others are idle, it closes them too. It
+// reports whether it closed every connection. A newer silent connection counts as busy.
 func (k *connections) closeIfIdle(before time.Time) bool {
 	settled := true
 	var ended []*headConn

@@ -18,15 +18,16 @@ import (
 	"tercet.dev/tercet/server/wire"
 )
 
-// direct serves a connection without net/http, as long as its requests are as plain as nearly all requests of the queue
-// protocol are: see parse. At the first other one the connection is net/http's, together with what has been read of it.
-// Requests and answers are those of net/http, and so are the handlers.
+// direct is the direct loop, which serves a connection without net/http's server for as long as parse accepts its requests. Nearly all
+// queue requests qualify. At the first one that does not, net/http takes over the connection and the buffered bytes. Handlers see
+// net/http's usual types.
 type direct struct {
 	s    *Server
 	conn *headConn
 	in   *bufio.Reader
 
-	// line and fields are the last request's head, which most clients repeat: what is repeated is not parsed again.
+	// line and fields are the previous request's request line and header block. Most clients repeat them, and then they are not parsed
+	// again.
 	line, fields string
 	// memo is what the handler has derived from fields.
 	memo     any
@@ -34,20 +35,20 @@ type direct struct {
 	body     directBody
 	response Response
 
-	// cancel ends the requests' context.
+	// cancel cancels the context that all requests of the connection share.
 	cancel context.CancelFunc
-	// watch looks for clients that hang up, while watching is set; over ends that. It runs on from one request to the next, since
-	// setting a timer costs as much as parsing a request. looked is the number of requests when it last looked.
+	// watch runs checkDisconnect periodically while watching is set, until finished is set. It keeps running across requests, because
+	// resetting a timer costs as much as parsing a request. requestsAtCheck is the value of requests at the last check.
 	watch              *time.Timer
 	watching, finished atomic.Bool
 	requests           atomic.Uint32
 	requestsAtCheck    uint32
 
-	// now is about when the request came or, after it, when it was answered.
+	// now caches the time at which the current request was parsed, or the last one finished.
 	now time.Time
 	// readUntil and writeUntil are the connection's deadlines, zero when unknown.
 	readUntil, writeUntil time.Time
-	// date is the text of the second dateAt, for the head of an answer.
+	// date caches the Date header line for the Unix second dateAt.
 	date   []byte
 	dateAt int64
 }
@@ -64,7 +65,7 @@ func newDirect(s *Server, c *headConn) *direct {
 	return d
 }
 
-// serveDirect serves the connection and reports whether it is left to net/http.
+// serveDirect runs the direct loop. It reports true if net/http must take the connection over, and false if it is closed.
 func (s *Server) serveDirect(c *headConn) bool {
 	d := newDirect(s, c)
 	defer d.cancel()
@@ -85,10 +86,10 @@ func (s *Server) serveDirect(c *headConn) bool {
 		}
 		answered := d.now
 		if d.now = time.Now(); d.now.Sub(answered) > watchEvery && hungUp(c.Conn) {
-			d.cancel() // the request has waited while this process stood still, and nobody waits for its answer
+			d.cancel() // the client gave up while its request was in the socket buffer, for example while this process was paused
 		}
 		if !d.serve() {
-			_, _ = io.Copy(io.Discard, &d.body) // closing on top of it would take the answer back
+			_, _ = io.Copy(io.Discard, &d.body) // closing with unread input would reset the connection and lose the response
 			c.Close()
 			return false
 		}
@@ -109,21 +110,22 @@ func (d *direct) await() bool {
 		if next[0] != '\r' && next[0] != '\n' || skipped == 4 || d.request.Method != http.MethodPost {
 			return true
 		}
-		_, _ = d.in.Discard(1) // it is there
+		_, _ = d.in.Discard(1) // cannot fail: the bytes are buffered
 	}
 }
 
-// extend moves a deadline to the given time from now, unless it is nearly there: that, too, costs as much as parsing a request.
+// extend sets a deadline to now plus by, and returns it. It keeps the old deadline if that is within 1/64 of by, because setting one
+// costs as much as parsing a request.
 func (d *direct) extend(until time.Time, by time.Duration, set func(time.Time) error) time.Time {
 	if until.Sub(d.now) > by-by/64 {
 		return until
 	}
 	until = d.now.Add(by)
-	_ = set(until) // on a closed connection, which the next call notices
+	_ = set(until) // fails only on a closed connection, which the next read or write reports
 	return until
 }
 
-// parse takes the next request's head and reports false, with nothing taken, for one that is left to net/http.
+// parse consumes the next request's head. If net/http must handle the request, it consumes nothing and reports false.
 func (d *direct) parse() bool {
 	buffered, _ := d.in.Peek(d.in.Buffered())
 	end := bytes.Index(buffered, []byte("\r\n\r\n"))
@@ -137,7 +139,7 @@ func (d *direct) parse() bool {
 	if (string(fields) != d.fields || d.fields == "") && !d.parseFields(string(fields)) {
 		return false
 	}
-	_, _ = d.in.Discard(end + 4) // it is there
+	_, _ = d.in.Discard(end + 4) // cannot fail: the bytes are buffered
 	d.body.left, d.body.timed = d.request.ContentLength, false
 	d.request.Body = http.NoBody
 	if d.body.left > 0 {
@@ -146,7 +148,7 @@ func (d *direct) parse() bool {
 	return true
 }
 
-// parseLine reads a request line: a call of the queue protocol whose path means what it says.
+// parseLine accepts an HTTP/1.1 POST, DELETE or PATCH whose path is under DirectPrefix and has no escapes or query.
 func (d *direct) parseLine(line string) bool {
 	d.line = ""
 	method, rest, _ := strings.Cut(line, " ")
@@ -216,7 +218,7 @@ func (d *direct) parseFields(fields string) bool {
 	return true
 }
 
-// plainText reports whether s has only letters, digits, and what also holds.
+// plainText reports whether s consists of ASCII letters, digits and the characters in also.
 func plainText(s, also string) bool {
 	for i := 0; i < len(s); i++ {
 		c := s[i]
@@ -227,7 +229,7 @@ func plainText(s, also string) bool {
 	return true
 }
 
-// serve has the request answered and reports whether the connection can have another one.
+// serve runs the handler and reports whether the connection can be reused.
 func (d *direct) serve() (again bool) {
 	w := &d.response
 	w.reset()
@@ -241,7 +243,7 @@ func (d *direct) serve() (again bool) {
 		putBuffer(w.buf)
 		w.buf = nil
 		if p := recover(); p != nil {
-			again = false // what was sent of the answer is not to be taken for all of it
+			again = false // close, so that a partial response does not look complete
 			if e, ok := p.(error); !ok || !errors.Is(e, http.ErrAbortHandler) {
 				d.s.config.Log.Error("panic in an answer", "panic", p, "stack", string(debug.Stack()))
 			}
@@ -251,7 +253,8 @@ func (d *direct) serve() (again bool) {
 	return w.end() == nil && !w.close
 }
 
-// checkDisconnect ends the request of a client that has hung up: nobody waits for what it asked.
+// checkDisconnect cancels the current request if it has run since the last check and its client has disconnected. It stops the timer
+// while the connection is idle.
 func (d *direct) checkDisconnect() {
 	if d.finished.Load() {
 		return
@@ -259,7 +262,7 @@ func (d *direct) checkDisconnect() {
 	if d.conn.state.Load() != connBusy {
 		d.watching.Store(false)
 		if d.conn.state.Load() != connBusy || !d.watching.CompareAndSwap(false, true) {
-			return // the next request sees that nobody watches
+			return // serve restarts the timer
 		}
 	}
 	requests := d.requests.Load()
@@ -275,7 +278,7 @@ func (d *direct) checkDisconnect() {
 type directBody struct {
 	d    *direct
 	left int64
-	// timed is set once the connection has a deadline for it. One that comes with its head needs none.
+	// timed is set once the read deadline is set. A body that arrived with the head needs none.
 	timed bool
 }
 

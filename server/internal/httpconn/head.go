@@ -4,11 +4,10 @@ import (
 	"bytes"
 )
 
-// headLineMax is how much of a line is kept when it comes in pieces: enough to know the two names that matter and
-// whether it ends in CR LF.
+// headLineMax is how much of a line is buffered if it spans reads. It is enough to recognise Content-Length and Transfer-Encoding.
 const headLineMax = 64
 
-// scanHead takes the next bytes of the connection and reports whether the head is still unambiguous.
+// scanHead scans the next bytes of a request head, and reports false if the head is ambiguous.
 func (c *headConn) scanHead(p []byte) bool {
 	for c.inHead {
 		end := bytes.IndexByte(p, '\n')
@@ -30,7 +29,7 @@ func (c *headConn) scanHead(p []byte) bool {
 	return true
 }
 
-// bufferLine remembers the beginning of an unfinished line, and always its last byte.
+// bufferLine appends to the incomplete line. It truncates at headLineMax but always keeps the last byte, for the check for CR.
 func (c *headConn) bufferLine(p []byte) {
 	if len(p) == 0 {
 		return
@@ -46,7 +45,7 @@ func (c *headConn) bufferLine(p []byte) {
 	c.line[len(c.line)-1] = p[len(p)-1]
 }
 
-// endOfLine judges a line without its LF.
+// endOfLine checks a complete line, given without its LF, and reports whether it is acceptable.
 func (c *headConn) endOfLine(line []byte) bool {
 	if len(line) == 0 || line[len(line)-1] != '\r' {
 		return false

@@ -7,24 +7,25 @@ import (
 	"time"
 )
 
-// listener keeps the bounds on connections and ends without losing anybody (see refuse). It is the listener of net/http,
-// which gets the connections that are not served directly.
+// listener enforces the connection limits and can stop without resetting accepted connections (see refuse). Its Accept gives net/http
+// the connections that the direct loop does not serve.
 type listener struct {
 	net.Listener
 	s *Server
-	// next is what Accept returns next.
+	// next passes connections and errors to Accept.
 	next chan accepted
-	// closed is closed by Close, drained when everybody who was let in before refuse has been handed on.
+	// closed is closed by Close. drained is closed once every connection of backlog has been registered.
 	closed, drained chan struct{}
 	once            sync.Once
 
 	mu sync.Mutex
-	// refusing is set once nobody is let in any more, late holds those who were and have not been accepted.
+	// refusing is set once the socket has stopped listening. backlog holds the connections that were in the kernel's accept queue
+	// then.
 	refusing bool
 	backlog  []net.Conn
 }
 
-// accepted is a connection, or why there is none.
+// accepted is the result of one Accept.
 type accepted struct {
 	conn *headConn
 	err  error
@@ -56,7 +57,7 @@ func (l *listener) pass(a accepted) bool {
 	}
 }
 
-// run takes connections until the listener is closed.
+// run accepts connections until the listener is closed.
 func (l *listener) run() {
 	for {
 		conn, err := l.acceptNext()
@@ -68,14 +69,14 @@ func (l *listener) run() {
 	}
 }
 
-// serve has a connection until it is closed or net/http takes over.
+// serve runs the TLS handshake or the direct loop, then passes the connection to net/http if it is still open.
 func (l *listener) serve(conn *headConn) {
 	if conn.raw != nil && conn.awaitTLS() || conn.raw == nil && l.s.serveDirect(conn) {
 		l.pass(accepted{conn: conn})
 	}
 }
 
-// acceptNext returns the next connection within the bounds.
+// acceptNext returns the next connection that the limits admit, and rejects the others.
 func (l *listener) acceptNext() (*headConn, error) {
 	for {
 		c, err := l.Listener.Accept()
@@ -86,7 +87,7 @@ func (l *listener) acceptNext() (*headConn, error) {
 		}
 		conn := &headConn{Conn: c, s: l.s, accepted: time.Now(), inHead: true}
 		if l.s.config.TLS != nil {
-			// Heads are looked at behind TLS.
+			// TLS ends here, so that headConn scans clear text.
 			conn.raw, conn.Conn = c, tls.Server(c, l.s.config.TLS)
 		}
 		if l.s.connections.admit(conn) {
@@ -94,7 +95,7 @@ func (l *listener) acceptNext() (*headConn, error) {
 		}
 		l.s.refused.Add(1)
 		if l.s.config.TLS == nil {
-			// The answer fits the socket's buffer; a client that does not take it does not hold us up.
+			// The response fits the socket buffer, so a client that does not read cannot block the accept loop.
 			c.SetWriteDeadline(time.Now().Add(50 * time.Millisecond))
 			_, _ = c.Write(l.s.config.TooMany)
 		}
@@ -102,9 +103,8 @@ func (l *listener) acceptNext() (*headConn, error) {
 	}
 }
 
-// refuse ends the listening so that nobody who was let in is lost: what waits in the kernel's queue is accepted, and
-// what dials after that is refused, which tells the client that nothing happened. It reports whether that is possible
-// here.
+// refuse accepts the kernel's backlog and stops listening. Later clients get "connection refused", which tells them that their request
+// had no effect. It reports false if the platform cannot do this.
 func (l *listener) refuse() bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -114,8 +114,8 @@ func (l *listener) refuse() bool {
 	return l.refusing
 }
 
-// nextFromBacklog returns a connection that refuse accepted. After the last it waits for Close, as net/http takes any other
-// end of a listener for a failure.
+// nextFromBacklog returns a connection that refuse accepted, or else err. After the last one it blocks until Close, because net/http
+// treats an earlier accept error as a failure.
 func (l *listener) nextFromBacklog(err error) (net.Conn, error) {
 	l.mu.Lock()
 	refusing := l.refusing

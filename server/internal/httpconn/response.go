@@ -11,22 +11,23 @@ import (
 )
 
 const (
-	// directBuffer is what a head has to fit into, the size of net/http's buffer.
+	// directBuffer is the size of the read buffer, which a request head must fit. net/http uses the same size.
 	directBuffer = 4 << 10
-	// directBodyMax bounds bodies: what a handler leaves of a smaller one is read, so that the connection lives on. net/http
-	// draws the line at the same size.
+	// directBodyMax limits request bodies in the direct loop. The loop discards what a handler leaves unread, to keep the connection
+	// usable. net/http discards up to the same size.
 	directBodyMax = 256<<10 - 1
-	// watchEvery is how often a client is looked after that waits for its answer.
+	// watchEvery is how often the connection of a running request is checked for a disconnect.
 	watchEvery = 100 * time.Millisecond
 )
 
-// Response is the http.ResponseWriter of the direct loop. It goes out in one piece, unless its handler flushes it.
+// Response is the http.ResponseWriter of the direct loop. A response is sent with one write, unless it reaches flushAfter or the
+// handler flushes it.
 type Response struct {
 	d      *direct
 	header http.Header
 	status int
 	buf    *buffer // what has been written and not sent
-	// headSent is set once the head is sent, chunked when the body's length is not known by then.
+	// headSent is set once the status line and headers are committed. chunked is set if the body's length was unknown then.
 	headSent, chunked bool
 	close             bool
 	err               error
@@ -75,13 +76,13 @@ func (w *Response) SetWriteDeadline(t time.Time) error {
 	return w.d.conn.SetWriteDeadline(t)
 }
 
-// end completes the answer.
+// end completes the response.
 func (w *Response) end() error {
 	w.WriteHeader(http.StatusOK)
 	return w.send(nil, true)
 }
 
-// send sends what has been written, and p behind it.
+// send writes the buffered bytes, followed by p. last ends the response.
 func (w *Response) send(p []byte, last bool) error {
 	if w.err != nil {
 		return w.err
@@ -100,8 +101,8 @@ func (w *Response) send(p []byte, last bool) error {
 	b = append(b, w.buf.b...)
 	w.buf.b = w.buf.b[:0]
 	if len(p) > 0 {
-		// The beginning of a body goes with what is before it, as net/http sends it: the parser of @vercel/queue 0.1.1 gives up
-		// on a long body whose part's head comes alone.
+		// Like net/http, send the start of p together with the buffered bytes. The parser of @vercel/queue 0.1.1 fails on a long body
+		// if its part's headers arrive alone.
 		n := min(len(p), directBuffer)
 		b = append(b, p[:n]...)
 		if _, w.err = w.d.conn.Conn.Write(b); w.err == nil && n < len(p) {
@@ -122,11 +123,11 @@ func (w *Response) send(p []byte, last bool) error {
 	return w.err
 }
 
-// appendHead appends the head of an answer as net/http makes it.
+// appendHead appends the status line and headers, as net/http would write them.
 func (w *Response) appendHead(b []byte, size int, last bool) []byte {
 	w.headSent = true
 	if body := &w.d.body; body.left > 0 && w.header["Connection"] == nil {
-		// Clients may send all of a request before they read, and the next one begins behind it.
+		// Discard the unread body first: the client may not read until it has sent everything, and the next request follows the body.
 		if _, err := io.Copy(io.Discard, body); err != nil {
 			w.header["Connection"] = []string{"close"}
 		}
@@ -174,8 +175,8 @@ func (w *Response) Untouched() bool {
 	return !w.headSent && len(w.header) == 0 && w.d.body.left == 0 && w.err == nil
 }
 
-// Created answers the publish of one message, with the bytes that the usual way makes: that way, through a map of headers, costs as
-// much as everything else that is done for such a request here.
+// Created writes the 201 response to a send. The bytes are the same as through Header and Write, but the header map would double this
+// package's cost per request.
 func (w *Response) Created(position, term uint64, zones int, id, requestID string) {
 	b := append(w.buf.b, "HTTP/1.1 201 Created\r\nContent-Type: "+wire.MediaJSON+"\r\n"+wire.HeaderPosition+": "...)
 	b = strconv.AppendUint(b, position, 10)
@@ -194,10 +195,10 @@ func (w *Response) Created(position, term uint64, zones int, id, requestID strin
 	b = append(b, "\r\n\r\n"+before...)
 	b = append(b, id...)
 	w.buf.b = append(b, behind...)
-	w.status, w.headSent = http.StatusCreated, true // end sends it, once the request has given back what it holds
+	w.status, w.headSent = http.StatusCreated, true // end sends it, after the handler has released its slot and memory
 }
 
-// Write and WriteString make a buffer take a head.
+// Write implements io.Writer, for http.Header.Write.
 func (b *buffer) Write(p []byte) (int, error) {
 	b.b = append(b.b, p...)
 	return len(p), nil

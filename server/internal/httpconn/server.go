@@ -16,7 +16,7 @@ import (
 	"github.com/hashicorp/go-hclog"
 )
 
-// Config is what a Server is made with. TLS is optional; every limit must be set.
+// Config configures a Server. TLS is optional; every limit must be set.
 type Config struct {
 	// Handler serves every request, whether net/http or the direct loop has read it.
 	Handler http.HandlerFunc
@@ -24,7 +24,7 @@ type Config struct {
 	DirectPrefix string
 	Log          hclog.Logger
 	TLS          *tls.Config
-	// H2C offers HTTP/2 without TLS to clients that begin with it.
+	// H2C enables HTTP/2 without TLS for clients with prior knowledge.
 	H2C bool
 
 	Connections, ConnectionsPerAddr int
@@ -32,7 +32,7 @@ type Config struct {
 	// FirstByteTimeout bounds the time from accept to the first byte of a request, a TLS handshake included. HeaderTimeout
 	// counts from that byte.
 	FirstByteTimeout, HeaderTimeout, BodyTimeout, WriteTimeout, IdleTimeout time.Duration
-	// HandshakeGrace is how long Shutdown waits for TCP handshakes in progress: the longest round trip to a client that it covers.
+	// HandshakeGrace is how long Shutdown waits for TCP handshakes in progress. It should exceed the round-trip time to clients.
 	HandshakeGrace time.Duration
 
 	// TooMany is the raw response to a connection above the limits, PlainHTTP the one to a clear-text request on a TLS port.
@@ -48,7 +48,7 @@ type Server struct {
 	connections connections
 	refused     atomic.Uint64
 
-	// mu guards what Shutdown and Serve have in common.
+	// mu guards stopping and listeners.
 	mu        sync.Mutex
 	stopping  bool
 	listeners []*listener
@@ -62,7 +62,7 @@ func New(c Config) *Server {
 	}}
 	var protocols http.Protocols
 	protocols.SetHTTP1(true)
-	// TLS ends below net/http (see headConn): what it calls unencrypted is what comes out of that.
+	// TLS ends below net/http (see headConn), so to net/http even HTTP/2 over TLS is unencrypted.
 	protocols.SetUnencryptedHTTP2(c.H2C || c.TLS != nil)
 	s.HTTP = &http.Server{
 		Handler: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
@@ -91,11 +91,11 @@ func (s *Server) Open() int { return s.connections.count() }
 // Refused returns how many connections were refused because of the limits.
 func (s *Server) Refused() uint64 { return s.refused.Load() }
 
-// Serve answers requests on the listener until Shutdown or Close, and then returns nil. The listener is closed.
+// Serve serves requests on the listener until Shutdown or Close, then closes it and returns nil.
 func (s *Server) Serve(l net.Listener) error {
 	bound, err := s.listen(l)
 	if err != nil {
-		return l.Close() // a stop has begun
+		return l.Close() // Shutdown has begun
 	}
 	go bound.run()
 	err = s.HTTP.Serve(bound)
@@ -105,7 +105,7 @@ func (s *Server) Serve(l net.Listener) error {
 	return err
 }
 
-// listen makes l known to Shutdown, unless that has begun.
+// listen registers l for Shutdown. It fails if Shutdown has begun.
 func (s *Server) listen(l net.Listener) (*listener, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()

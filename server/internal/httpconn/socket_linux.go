@@ -28,8 +28,8 @@ func control(socket any, f func(fd int)) bool {
 	return err == nil && conn.Control(func(fd uintptr) { f(int(fd)) }) == nil
 }
 
-// acceptBacklog accepts what waits in the listener's queue and ends the listening in the same breath: closing the socket
-// alone resets every connection in the queue, and its clients may have sent a request already.
+// acceptBacklog accepts every connection in the kernel's accept queue and immediately stops listening. Just closing the socket would
+// reset those connections, whose clients may have sent a request already.
 func acceptBacklog(l net.Listener) (rest []net.Conn, ended bool) {
 	var fds []int
 	control(l, func(fd int) {
@@ -50,12 +50,12 @@ func acceptBacklog(l net.Listener) (rest []net.Conn, ended bool) {
 		if c, err := net.FileConn(file); err == nil {
 			rest = append(rest, c)
 		}
-		file.Close() // FileConn has made its own
+		file.Close() // FileConn duplicated the descriptor
 	}
 	return rest, ended
 }
 
-// hungUp reports whether the other end of a connection has closed it. It takes nothing off the connection.
+// hungUp reports whether the peer has closed the connection. It consumes no data.
 func hungUp(c net.Conn) bool {
 	raw, ok := c.(syscall.Conn)
 	if !ok {

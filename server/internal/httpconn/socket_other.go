@@ -9,8 +9,8 @@ import (
 // refuseHandshakes reports false: only Linux can refuse new connections to an open listener.
 func refuseHandshakes(net.Listener) bool { return false }
 
-// acceptBacklog does nothing here: what waits in the listener's queue when it is closed is lost.
+// acceptBacklog does nothing outside Linux, so closing the listener resets the connections in its accept queue.
 func acceptBacklog(net.Listener) (rest []net.Conn, ended bool) { return nil, false }
 
-// hungUp reports whether the other end of a connection has closed it, which is not to be known here without reading.
+// hungUp reports false: outside Linux, a disconnect is noticed only by a read or write.
 func hungUp(net.Conn) bool { return false }

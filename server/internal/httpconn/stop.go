@@ -7,10 +7,10 @@ import (
 )
 
 const (
-	// stopPoll is the pace at which a stop looks whether connections are left.
+	// stopPoll is how often Linger and Shutdown check the connections.
 	stopPoll = 2 * time.Millisecond
-	// newConnGrace is how long a stop waits for the first request of a connection that it has only just accepted: a
-	// client that dials has something to say, unless it keeps spare connections. With TLS that takes some round trips.
+	// newConnGrace is how long Shutdown waits for the first request on a new connection. One usually follows, after a few round trips
+	// with TLS, but a client may also keep spare connections.
 	newConnGrace = time.Second
 )
 
@@ -29,12 +29,12 @@ func (s *Server) Shutdown(ctx context.Context) error {
 	for _, l := range listeners {
 		if l.refuse() {
 			select {
-			case <-l.drained: // whoever was let in is counted
+			case <-l.drained: // the backlog is now in s.connections
 			case <-ctx.Done():
 			}
 		}
 	}
-	// Only then: net/http drops a request whose head it has read after the beginning of its own Shutdown.
+	// Wait for busy connections first: net/http drops a request whose head it reads after its own Shutdown has begun.
 	poll(ctx, func() bool { return s.connections.closeIfIdle(time.Now().Add(-newConnGrace)) })
 	err := s.HTTP.Shutdown(ctx)
 	if err == nil && s.connections.count() > 0 {
@@ -61,7 +61,7 @@ func (s *Server) finishHandshakes(ctx context.Context, listeners []*listener) {
 // Close closes all listeners and connections at once.
 func (s *Server) Close() error {
 	err := s.HTTP.Close()
-	s.connections.close() // net/http does not know them all
+	s.connections.close() // includes those in the direct loop, which net/http does not know
 	return err
 }
 

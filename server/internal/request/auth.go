@@ -10,10 +10,11 @@ import (
 	"tercet.dev/tercet/server/auth"
 )
 
-// SomeTopics marks the access of a path that names no topic itself: the handler shows only what the client may see.
+// SomeTopics is a flag in the access of a route without {topic}. It admits a token that has the access for any topic; the handler must
+// then filter by topic.
 const SomeTopics auth.Access = 0x80
 
-// Forbidden names the scope that is missing.
+// Forbidden returns the error for a token that lacks a scope.
 func Forbidden(access auth.Access, topic string) *errs.Error {
 	scope := strings.ReplaceAll((access &^ SomeTopics).String(), ",", " or ")
 	switch {
@@ -25,7 +26,8 @@ func Forbidden(access auth.Access, topic string) *errs.Error {
 	return errs.New(errs.Forbidden, "the token needs the scope %s", scope)
 }
 
-// Authorize finds out who asks and whether they may.
+// Authorize authenticates the client, checks its access to x.Topic, and counts the request. Without an Authorizer it allows
+// everything.
 func (x *Context) Authorize(access auth.Access) *errs.Error {
 	if x.Authorizer == nil {
 		return nil
@@ -47,7 +49,7 @@ func (x *Context) Authorize(access auth.Access) *errs.Error {
 	return x.CountRequest()
 }
 
-// CountRequest counts the request against the token's bounds.
+// CountRequest counts the request against the token's rate limit.
 func (x *Context) CountRequest() *errs.Error {
 	if use, limited := x.Principal.Request(); limited {
 		return x.count(use)
@@ -55,7 +57,7 @@ func (x *Context) CountRequest() *errs.Error {
 	return nil
 }
 
-// CountPublish counts n bytes about to be published against the token's bounds.
+// CountPublish counts n bytes that are about to be published against the token's limits. Fail refunds them if nothing was stored.
 func (x *Context) CountPublish(n int) *errs.Error {
 	if use, limited := x.Principal.Publish(int64(n)); limited {
 		if e := x.count(use); e != nil {
@@ -66,22 +68,22 @@ func (x *Context) CountPublish(n int) *errs.Error {
 	return nil
 }
 
-// refund gives back what a publish was counted for that was refused.
+// refund returns the bytes of a rejected publish to the token's daily quota.
 func (x *Context) refund() {
 	if use := x.metered; use.Bytes > 0 && use.Limits.BytesPerDay > 0 {
-		x.metered, use.Back, use.Publish = auth.Use{}, true, false // a leader of an older release sees a request, not another publish
+		x.metered, use.Back, use.Publish = auth.Use{}, true, false // an older leader ignores Back, and must not count a second publish
 		_ = x.count(use)
 	}
 }
 
 const (
-	// meterSubject is what nodes ask the leader about, which counts for the cluster.
+	// meterSubject names the requests to the leader, which counts token usage for the whole cluster.
 	meterSubject = "token use"
-	// MeterTimeout is how long they wait for it before they count for themselves.
+	// MeterTimeout is how long a node waits for the leader before it counts locally.
 	MeterTimeout = 500 * time.Millisecond
 )
 
-// count has a use of the cluster judged against its principal's limits.
+// count records usage, and returns an error if it exceeds the token's limits.
 func (x *Context) count(use auth.Use) *errs.Error {
 	verdict, ok := x.askMeter(&use)
 	if !ok {
@@ -98,7 +100,7 @@ func (x *Context) count(use auth.Use) *errs.Error {
 	return e
 }
 
-// askMeter asks the leader, if the backend has one that answers.
+// askMeter has the leader count the usage. ok is false if there is no leader or it did not respond.
 func (x *Context) askMeter(use *auth.Use) (v auth.Verdict, ok bool) {
 	b, ok := x.Backend.(leaderAsker)
 	if !ok {

@@ -19,7 +19,7 @@ type Backend interface {
 	Status() raft.Status
 }
 
-// leaderAsker is a Backend of several nodes, the servers of which ask the one of the node that leads.
+// leaderAsker is a Backend through which a server can send a request to the leader's server.
 type leaderAsker interface {
 	OnAsk(subject string, answer func(question []byte) ([]byte, error))
 	AskLeader(ctx context.Context, subject string, question []byte) ([]byte, error)
@@ -59,7 +59,7 @@ func (env *Env) NeedLevel(need uint32, what string) *errs.Error {
 	return nil
 }
 
-// Propose has a command carried out within the request's time. A refusal by the engine is returned as an error.
+// Propose applies a command under the request timeout. It returns the engine's rejection as an error.
 func (x *Context) Propose(p raft.Proposal) (raft.Reply, *errs.Error) {
 	p.Timeout = x.RequestTimeout
 	reply, err := x.Backend.Propose(x.R.Context(), p)
@@ -72,7 +72,7 @@ func (x *Context) Propose(p raft.Proposal) (raft.Reply, *errs.Error) {
 	return reply, nil
 }
 
-// ResultError is the error of a result that refuses.
+// ResultError converts the engine's rejection of a command into an error, with the details that its code has.
 func (x *Context) ResultError(r *engine.Result) *errs.Error {
 	e := errs.Of(r.Code)
 	e.RetryAfter = r.RetryAfter
@@ -130,8 +130,7 @@ func (x *Context) QueryTopic(ctx context.Context) (*engine.TopicInfo, *errs.Erro
 	return &answer.Topics[0], nil
 }
 
-// Sealer returns what turns message IDs and receipts into text. It changes only when a node first learns the
-// secret.
+// Sealer returns the encoder of message IDs and receipt handles. It fails until the node has learned the cluster's secret.
 func (x *Context) Sealer() (*engine.Sealer, *errs.Error) {
 	secret := x.Backend.Secret()
 	if k := x.sealer.Load(); k != nil && bytes.Equal(k.secret, secret) {
@@ -145,7 +144,8 @@ func (x *Context) Sealer() (*engine.Sealer, *errs.Error) {
 	return k.sealer, nil
 }
 
-// CheckJoined refuses what its answer could not name. A node that has met its cluster knows it from then on.
+// CheckJoined fails until the node knows the cluster's secret. Call it before proposing a command whose response needs a Sealer, so
+// that the request fails before it has any effect.
 func (x *Context) CheckJoined() *errs.Error {
 	if x.sealer.Load() != nil {
 		return nil
@@ -154,7 +154,7 @@ func (x *Context) CheckJoined() *errs.Error {
 	return e
 }
 
-// cachedSealer is a Sealer and the secret it was made with.
+// cachedSealer is a Sealer and the secret that it was made from.
 type cachedSealer struct {
 	secret []byte
 	sealer *engine.Sealer

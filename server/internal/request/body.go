@@ -10,13 +10,13 @@ import (
 	"tercet.dev/tercet/internal/errs"
 )
 
-// FirstRead is how much memory a body gets before any of it has arrived. What comes with the head in one packet
-// fits; a client that announces more has to send it to make us hold it.
+// FirstRead is the buffer size for a body before any of it has arrived. It fits a body that shares a packet with the headers. The
+// buffer grows only as more data arrives.
 const FirstRead = 4 << 10
 
 const rateEnforcedAfter = 250 * time.Millisecond
 
-// ReadBody is readRaw for a body that the server parses, and that may therefore be compressed.
+// ReadBody is ReadRaw for a body that the server parses, which may be compressed.
 func (x *Context) ReadBody(dst []byte, max int) ([]byte, *errs.Error) {
 	if e := x.DecodeBody(); e != nil {
 		return dst, e
@@ -24,12 +24,11 @@ func (x *Context) ReadBody(dst []byte, max int) ([]byte, *errs.Error) {
 	return x.ReadRaw(dst, max)
 }
 
-// ReadRaw appends the request's body to dst, whose capacity it may use, and refuses one above max bytes. The
-// memory it takes follows what has arrived, not what was announced, and is taken from the budget of bytes.
+// ReadRaw appends the request body to dst, and rejects a body of more than max bytes. The buffer grows with the bytes received,
+// regardless of Content-Length, and is charged to the memory budget.
 //
-// Time: until rateEnforcedAfter has passed, the connection's deadline of Limits.BodyTimeout is all there is, and a body
-// that arrives at once costs no timer; from then on the client is held to the minimum rate. net/http lifts the deadline
-// at the end of the body.
+// Until rateEnforcedAfter has passed, only the connection's BodyTimeout applies, so a fast body costs no timer. After that, the client
+// must keep the minimum transfer rate. net/http clears the deadline at the end of the body.
 func (x *Context) ReadRaw(dst []byte, max int) ([]byte, *errs.Error) {
 	length := x.R.ContentLength
 	if length > int64(max) {
@@ -44,13 +43,13 @@ func (x *Context) ReadRaw(dst []byte, max int) ([]byte, *errs.Error) {
 	if length > 0 {
 		room = min(room, int(length))
 	}
-	// What fits the first piece is taken whatever others hold: slow clients with large bodies and answers are not to keep small
-	// messages out, nor the extensions of leases.
+	// The first read is charged but never rejected, so that slow clients with large bodies cannot block small messages or lease
+	// extensions.
 	x.ChargeBytes(int64(room))
 	if cap(dst)-len(dst) < room {
 		dst = append(make([]byte, 0, len(dst)+room), dst...)
 	}
-	limit := start + room // how far dst may be filled without asking for more
+	limit := start + room // dst may be filled up to here before more memory is reserved
 	paced := false
 	for {
 		if len(dst) == limit {
@@ -94,7 +93,7 @@ func (x *Context) ReadRaw(dst []byte, max int) ([]byte, *errs.Error) {
 			return dst, BodyError(err)
 		}
 		if int64(len(dst)-start) == length {
-			continue // the last read, for the end, does not wait
+			continue // the body is complete, so no deadline is needed
 		}
 		if paced = paced || time.Since(x.Start) > rateEnforcedAfter; paced {
 			got := time.Duration(len(dst)-start) * time.Second / time.Duration(x.TransferRate)
@@ -104,22 +103,23 @@ func (x *Context) ReadRaw(dst []byte, max int) ([]byte, *errs.Error) {
 	return dst, nil
 }
 
-// SetReadDeadline sets the connection's, and has the answer's time begin then: net/http counts it from the head of the request, and
-// over HTTP/2 cuts the request off by it. It fails only where there is no connection, in tests of the handler.
+// SetReadDeadline sets the connection's read deadline and moves the write deadline past it. net/http counts the write timeout from the
+// request's headers, and with HTTP/2 cancels the request when it passes. Errors are ignored: they occur only in tests without a
+// connection.
 func (x *Context) SetReadDeadline(t time.Time) {
 	c, l := http.NewResponseController(x.W), x.Env
 	_ = c.SetReadDeadline(t)
-	_ = c.SetWriteDeadline(t.Add(2*l.RequestTimeout + l.TransferGrace)) // the last part, the commit, and the answer
+	_ = c.SetWriteDeadline(t.Add(2*l.RequestTimeout + l.TransferGrace)) // time for the last part, the commit and the response
 }
 
-// SetWriteDeadline gives the client the time it needs at the minimum rate to take n bytes.
+// SetWriteDeadline allows the client the time to read n bytes at the minimum transfer rate.
 func (x *Context) SetWriteDeadline(n int64) {
 	l := x.Env
 	need := time.Duration(n) * time.Second / time.Duration(l.TransferRate)
 	_ = http.NewResponseController(x.W).SetWriteDeadline(time.Now().Add(l.TransferGrace + need))
 }
 
-// BodyError tells what kept a body from arriving whole. Nothing of it was used.
+// BodyError converts an error from reading the body into the error for the client. The request has had no effect.
 func BodyError(err error) *errs.Error {
 	if e, ok := errors.AsType[*errs.Error](err); ok {
 		return e

@@ -106,8 +106,7 @@ func (x *Context) Param(name string) string {
 	return ""
 }
 
-// RequestID returns the id by which the log and the client know this request: the client's own X-Request-Id when it
-// is short and plain, else one of ours.
+// RequestID returns the request's ID for logs and responses: the client's X-Request-Id if it is valid, or else a generated one.
 func (x *Context) RequestID() string {
 	if x.id == "" {
 		if v := x.R.Header[wire.HeaderRequestID]; len(v) == 1 && ValidID(v[0]) {
@@ -119,12 +118,12 @@ func (x *Context) RequestID() string {
 	return x.id
 }
 
-// CommandContext returns a context for carrying the request's command out.
+// CommandContext returns the request's context with the request timeout.
 func (x *Context) CommandContext() (context.Context, context.CancelFunc) {
 	return context.WithTimeout(x.R.Context(), x.RequestTimeout)
 }
 
-// Header values that never change. net/http only reads them.
+// Header values shared by all responses. net/http does not modify them.
 var (
 	JSONType        = []string{wire.MediaJSON}
 	NoStore         = []string{"no-store"}
@@ -132,7 +131,7 @@ var (
 	ConnectionClose = []string{"close"}
 )
 
-// Sleep waits, and reports whether there is anybody left to go on for.
+// Sleep waits for d. It reports false if the client disconnects or the server drains first.
 func (x *Context) Sleep(d time.Duration) bool {
 	timer := time.NewTimer(d)
 	defer timer.Stop()

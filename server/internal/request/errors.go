@@ -16,15 +16,14 @@ import (
 	"tercet.dev/tercet/server/wire"
 )
 
-// retryAfterDefault is what a refusal advises when the error itself knows no time. Elections and full queues
-// are over in about that long, and Retry-After has no finer unit.
+// retryAfterDefault is the Retry-After of an error that has none of its own. An election or a full queue lasts about this long, and
+// the header has no finer unit.
 const retryAfterDefault = time.Second
 
-// Status returns the HTTP status an error travels under.
+// Status returns the HTTP status of an error.
 //
-// For a publish, decision 27 holds: whatever was refused before it was proposed is 429, whatever has an unknown
-// Outcome is 500, or 504 when it was our own deadline that passed. 502 and 503 never appear, since the public
-// client reads them as something else.
+// A publish never gets 502 or 503, which the Vercel SDK misinterprets (decision 27). It gets 429 instead if it had no effect. An
+// unknown outcome is 500, or 504 if the server's own deadline passed.
 func Status(e *errs.Error, publish bool) int {
 	info := e.Code.Info()
 	if info.Outcome == errs.Unknown {
@@ -39,7 +38,7 @@ func Status(e *errs.Error, publish bool) int {
 	return info.Status
 }
 
-// Fail answers with an error. It may be called once, before anything else was written.
+// Fail writes an error response. It may be called once, before anything else is written.
 func (x *Context) Fail(e *errs.Error) {
 	if e.Outcome() == errs.None {
 		x.refund()
@@ -51,7 +50,7 @@ func (x *Context) Fail(e *errs.Error) {
 			"request_id", x.RequestID(), "error", e.Error())
 	}
 	h := x.W.Header()
-	clear(h) // what a success would have said
+	clear(h) // drop headers that were set for a successful response
 	h["Content-Type"] = JSONType
 	h["Cache-Control"] = NoStore
 	h["X-Content-Type-Options"] = NoSniff
@@ -82,7 +81,7 @@ func (x *Context) Fail(e *errs.Error) {
 	}
 }
 
-// retrySeconds rounds up: coming back too early is refused again.
+// retrySeconds rounds up, because an early retry would be rejected again.
 func retrySeconds(d time.Duration) int64 {
 	if d <= 0 {
 		d = retryAfterDefault
@@ -127,8 +126,8 @@ func appendError(b []byte, e *errs.Error, requestID string) []byte {
 	return append(b, '}', '\n')
 }
 
-// AppendJSON appends s as a JSON string. Invalid UTF-8 becomes U+FFFD; <, > and & stay as they are, since the
-// answers are never read as HTML.
+// AppendJSON appends s as a JSON string. Invalid UTF-8 becomes U+FFFD. It does not escape <, > and &, because the responses are never
+// parsed as HTML.
 func AppendJSON(b []byte, s string) []byte {
 	const hex = "0123456789abcdef"
 	b = append(b, '"')

@@ -14,10 +14,10 @@ import (
 	"tercet.dev/tercet/server/wire"
 )
 
-// WriteOK answers 200 with a document.
+// WriteOK responds with 200 and a JSON document.
 func (x *Context) WriteOK(document any) { x.WriteJSON(http.StatusOK, document) }
 
-// WriteNoContent answers 204.
+// WriteNoContent responds with 204.
 func (x *Context) WriteNoContent() {
 	x.W.Header()[wire.HeaderRequestID] = []string{x.RequestID()}
 	x.W.WriteHeader(http.StatusNoContent)
@@ -40,11 +40,10 @@ func (x *Context) WriteJSON(status int, document any) {
 	}
 }
 
-// JSONBodyMax bounds the body of an administrative request.
+// JSONBodyMax limits a JSON request body.
 const JSONBodyMax = 64 << 10
 
-// ReadJSON reads the request's body into a document. Members that the document does not have are refused: a
-// misspelt one would otherwise be ignored.
+// ReadJSON reads the request body and decodes it with DecodeUTF8.
 func (x *Context) ReadJSON(document any) *errs.Error {
 	buf := GetBuffer(0)
 	defer PutBuffer(buf)
@@ -63,8 +62,8 @@ func DecodeUTF8(body []byte, document any) *errs.Error {
 	return Decode(body, document)
 }
 
-// Decode reads a JSON object over a document that has values already: members that are absent stay as they are, and
-// unknown ones are refused.
+// Decode decodes one JSON object into document, and leaves absent fields unchanged. It rejects unknown fields, so that a misspelt name
+// is not silently ignored.
 func Decode(body []byte, document any) *errs.Error {
 	dec := json.NewDecoder(bytes.NewReader(body))
 	dec.DisallowUnknownFields()
@@ -77,9 +76,9 @@ func Decode(body []byte, document any) *errs.Error {
 	return nil
 }
 
-// describeJSONError names the member that a JSON object could not be read for, if it was one.
+// describeJSONError returns a message suffix that names the field that could not be decoded, or "".
 func describeJSONError(err error) string {
-	const shown = 100 // a member's name is the client's, and may be long
+	const shown = 100 // the client chooses the name, which may be long
 	if name, ok := strings.CutPrefix(err.Error(), "json: unknown field "); ok && len(name) < shown {
 		return ": it has no member " + name
 	}

@@ -7,8 +7,8 @@ import (
 	"tercet.dev/tercet/internal/errs"
 )
 
-// Load counts what requests hold of the server, so that more work than the node can take is refused before it
-// costs memory. Nothing here blocks: a request that does not fit is answered 429 at once.
+// Load is the server's admission control. It counts the command slots, long polls and body bytes in use. It never blocks: a request
+// that exceeds a limit gets 429 before it uses more memory.
 type Load struct {
 	RequestsMax, WaitsMax, BytesMax int64
 
@@ -17,7 +17,7 @@ type Load struct {
 	RefusedRequests, RefusedBytes atomic.Uint64
 }
 
-// TryAdd adds n to a counter unless that exceeds its bound.
+// TryAdd adds n to a counter and reports true, unless the sum would exceed bound.
 func TryAdd(counter *atomic.Int64, n, bound int64) bool {
 	if counter.Add(n) > bound {
 		counter.Add(-n)
@@ -26,7 +26,7 @@ func TryAdd(counter *atomic.Int64, n, bound int64) bool {
 	return true
 }
 
-// ReserveBytes takes n more bytes of memory for a body.
+// ReserveBytes takes n bytes from the memory budget, or fails if they are not available.
 func (x *Context) ReserveBytes(n int64) *errs.Error {
 	if !TryAdd(&x.Load.Bytes, n, x.Load.BytesMax) {
 		x.Load.RefusedBytes.Add(1)
@@ -36,17 +36,16 @@ func (x *Context) ReserveBytes(n int64) *errs.Error {
 	return nil
 }
 
-// ChargeBytes counts n bytes that are in memory already: answers. They make later requests wait their turn.
+// ChargeBytes takes n bytes from the memory budget even if that exceeds it, for memory that is already in use or must not be denied.
 func (x *Context) ChargeBytes(n int64) {
 	x.Load.Bytes.Add(n)
 	x.bytes += n
 }
 
-// TakeSlot takes one of the slots for commands. It is taken once the body is there: a client that sends slowly
-// costs its bytes and no slot.
+// TakeSlot takes a command slot, unless the request has one. Call it after reading the body, so that a slow client holds no slot.
 func (x *Context) TakeSlot() *errs.Error {
 	if x.slot {
-		return nil // until the request is answered
+		return nil // held until Release
 	}
 	l := &x.Load
 	if x.LongPoll {
@@ -61,7 +60,7 @@ func (x *Context) TakeSlot() *errs.Error {
 	return nil
 }
 
-// Release gives back what the request holds.
+// Release returns the request's memory and slot.
 func (x *Context) Release() {
 	l := &x.Load
 	if x.bytes > 0 {
@@ -76,15 +75,15 @@ func (x *Context) Release() {
 	}
 }
 
-// Buffer is a byte slice that is used again. It holds nothing that outlives the request.
+// Buffer is a pooled byte slice. Its contents must not be used after the request ends.
 type Buffer struct{ B []byte }
 
-// Two pools, so that a small answer does not keep a large buffer alive.
+// There are two pools, so that a small response does not hold a large buffer.
 var smallBuffers, largeBuffers sync.Pool
 
 const (
 	SmallBuffer = 4 << 10
-	// largeBufferMax bounds what is kept: a batch of the size that is efficient. Larger ones are garbage.
+	// largeBufferMax is the largest capacity that is pooled. It fits a batch of the most efficient size.
 	largeBufferMax = 512 << 10
 )
 

@@ -6,7 +6,7 @@ import (
 	"tercet.dev/tercet/server/wire"
 )
 
-// ContentType is the message's content type, or the default for one that could break the answer's form.
+// ContentType returns a message's content type, or application/octet-stream if that is missing or unsafe in a header.
 func ContentType(d *engine.Delivery) string {
 	if d.ContentType == "" || len(d.ContentType) > limits.ContentTypeBytesMax || !ValidValue(d.ContentType) {
 		return wire.MediaOctets
@@ -14,8 +14,7 @@ func ContentType(d *engine.Delivery) string {
 	return d.ContentType
 }
 
-// HeaderMap is a message's headers as a JSON object. The values of several with one name are joined with commas, which
-// in HTTP means the same.
+// HeaderMap converts a message's headers to a map. It joins the values of a repeated header with commas, which is equivalent in HTTP.
 func HeaderMap(list []engine.Header) map[string]string {
 	if len(list) == 0 {
 		return nil
@@ -31,7 +30,7 @@ func HeaderMap(list []engine.Header) map[string]string {
 	return out
 }
 
-// FormatTime writes a time, or nothing for none.
+// FormatTime formats Unix milliseconds as RFC 3339. It returns "" for 0.
 func FormatTime(ms int64) string {
 	if ms <= 0 {
 		return ""

@@ -6,7 +6,7 @@ import (
 	"tercet.dev/tercet/internal/errs"
 )
 
-// Op is what a request asks for, as metrics and the log name it.
+// Op is the kind of a request, as a label in metrics and logs.
 type Op uint8
 
 const (
@@ -40,23 +40,23 @@ var opNames = [OpCount]string{
 
 func (o Op) String() string { return opNames[o] }
 
-// Publishes reports whether decision 27 rules the status of refusals.
+// Publishes reports whether the operation is a send or a batch.
 func (o Op) Publishes() bool { return o == OpSend || o == OpBatch }
 
-// Outcome is how a request ended, as metrics name it.
+// Outcome is how a request ended, as a label in metrics and logs.
 type Outcome uint8
 
 const (
 	OutcomeOK Outcome = iota
-	// OutcomeRefused: the client has to change something.
+	// OutcomeRefused means that the request was invalid or not allowed.
 	OutcomeRefused
-	// OutcomeThrottled: not now; nothing happened.
+	// OutcomeThrottled means that a limit was reached. The request had no effect.
 	OutcomeThrottled
-	// OutcomeUnavailable: not now, and not because of load; nothing happened.
+	// OutcomeUnavailable means that the node could not serve, for a reason other than load. The request had no effect.
 	OutcomeUnavailable
-	// OutcomeUnknown: it may have happened.
+	// OutcomeUnknown means that the request may have taken effect.
 	OutcomeUnknown
-	// OutcomeGone: the client hung up.
+	// OutcomeGone means that the response could not be written completely.
 	OutcomeGone
 	OutcomeCount
 )

@@ -2,7 +2,7 @@ package request
 
 import "tercet.dev/tercet/internal/limits"
 
-// ParseDecimal reads an unsigned decimal number: digits only, no sign, no spaces, no exponent.
+// ParseDecimal parses an unsigned number of 1 to 18 digits, with no sign, space or exponent.
 func ParseDecimal(s string) (v int64, ok bool) {
 	if len(s) == 0 || len(s) > 18 {
 		return 0, false
@@ -55,7 +55,7 @@ func ValidToken(s string) bool {
 	return len(s) > 0
 }
 
-// ValidValue reports whether s may stand as a header value: visible ASCII, spaces, tabs, and bytes above.
+// ValidValue reports whether s is a valid header value: it has no control characters except tabs.
 func ValidValue(s string) bool {
 	for i := 0; i < len(s); i++ {
 		if c := s[i]; c < 0x20 && c != '\t' || c == 0x7f {
