@@ -53,7 +53,7 @@ func (b *batch) defaults(h http.Header) *errs.Error {
 		}
 	}
 	if _, present := h[wire.HeaderHoldGroup]; present {
-		return errs.New(errs.InvalidHeader, "a batch cannot be held: send the message on its own")
+		return errs.New(errs.InvalidHeader, "a batch does not support holds: send the message on its own")
 	}
 	if _, present := h[wire.HeaderIdempotencyKey]; present {
 		return errs.New(errs.InvalidHeader, "set %s on each message of a batch, not on the request", wire.HeaderIdempotencyKey)

@@ -154,7 +154,7 @@ func (x *exchange) contactConsume() {
 		consumer = contactConsumer
 	}
 	if !request.ValidName(consumer) {
-		x.fail(errs.New(errs.InvalidName, "consumer is not valid"))
+		x.fail(errs.New(errs.InvalidName, "the consumer's name is not valid"))
 		return
 	}
 	if e := x.TakeSlot(); e != nil {

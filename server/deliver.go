@@ -123,7 +123,7 @@ func (x *exchange) takeBack(messages []engine.Delivery) {
 		err = errs.Of(reply.Code)
 	}
 	if err != nil {
-		x.Log.Debug("messages that could not be sent stay leased", "request_id", x.RequestID(), "error", err)
+		x.Log.Debug("cannot end the leases of unsent messages; they will expire", "request_id", x.RequestID(), "error", err)
 	}
 }
 

@@ -56,7 +56,7 @@ func checkInSync(s raft.Status) error {
 	return errs.New(errs.Overloaded, "this node is not in sync")
 }
 
-// healthz is readyz, and with ?verbose a line per check.
+// healthz is readyz, except that with ?verbose it lists every check.
 func (x *exchange) healthz() {
 	if _, verbose := x.R.URL.Query()["verbose"]; !verbose {
 		x.readyz()

@@ -50,7 +50,7 @@ func (p *messageHead) setKey(name, value string) *errs.Error {
 }
 
 // canonicalKey returns a key as UTF-8, because @vercel/queue encodes the same key as Latin-1 in a send and as UTF-8 in a batch. A
-// key that would outgrow its limit stays as it is: its UTF-8 form is never accepted.
+// key whose UTF-8 form would exceed the limit is left unchanged, since that form could not be sent anyway.
 func canonicalKey(key string, bytesMax int) string {
 	if text := latin1.ToUTF8(key); len(text) <= bytesMax {
 		return text

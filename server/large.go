@@ -227,7 +227,7 @@ func (u *upload) abort() {
 		err = errs.Of(reply.Code)
 	}
 	if err != nil {
-		u.x.Log.Debug("an upload that broke off ends by its deadline", "request_id", u.x.RequestID(), "error", err)
+		u.x.Log.Debug("cannot abort a failed upload; it will expire", "request_id", u.x.RequestID(), "error", err)
 	}
 }
 

@@ -84,12 +84,11 @@ func TestManageTopics(t *testing.T) {
 	for _, body := range []string{`{"retentionMaxSeconds":59}`, `{"retentionDefaultSeconds":604801}`, `{"retentionMaxSeconds":60}`, `{"paused":1}`, `{"messageBytesMax":-1}`, `{"nothing":1}`, `[]`, `{} x`} {
 		expect(t, call(t, "PATCH", base+"/v1/topics/orders", []byte(body)), 400, "invalid_body")
 	}
-	for body, want := range map[string]string{
-		`{"nothing":1}`: `it has no member \"nothing\"`, `{"paused":1}`: "a number is not what paused takes", `[]`: "not the expected JSON object\"",
-		`{"` + strings.Repeat("x", 1000) + `":1}`: "not the expected JSON object\"",
-	} {
-		if r := call(t, "PATCH", base+"/v1/topics/orders", []byte(body)); !strings.Contains(string(r.body), want) {
-			t.Errorf("%.40s: %s", body, r.body)
+	// The error names the field, unless the name is very long.
+	for field, named := range map[string]bool{"nothing": true, "paused": true, strings.Repeat("x", 1000): false} {
+		r := call(t, "PATCH", base+"/v1/topics/orders", []byte(`{"`+field+`":1}`))
+		if expect(t, r, 400, "invalid_body"); strings.Contains(string(r.body), field) != named {
+			t.Errorf("%.40s: %s", field, r.body)
 		}
 	}
 	for i := range 3 {

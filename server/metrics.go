@@ -28,7 +28,7 @@ func newMetrics(reg prometheus.Registerer, s *Server) (*metrics, error) {
 	m := &metrics{
 		durations: prometheus.NewHistogramVec(prometheus.HistogramOpts{
 			Name:    "tercet_request_duration_seconds",
-			Help:    "Time from the request headers to the end of the response, by operation and outcome. Waits for messages are not observed.",
+			Help:    "Time from the request headers to the end of the response, by operation and outcome. Successful long polls are not observed.",
 			Buckets: durationBuckets,
 		}, []string{"op", "outcome"}),
 		publishes: prometheus.NewCounterVec(prometheus.CounterOpts{
@@ -39,7 +39,7 @@ func newMetrics(reg prometheus.Registerer, s *Server) (*metrics, error) {
 	refused := func(bound string, count func() uint64) prometheus.Collector {
 		return prometheus.NewCounterFunc(prometheus.CounterOpts{
 			Name:        "tercet_http_overload_total",
-			Help:        "Connections and requests refused because a bound of this node was reached.",
+			Help:        "Connections and requests refused because a limit of this node was reached.",
 			ConstLabels: prometheus.Labels{"bound": bound},
 		}, func() float64 { return float64(count()) })
 	}
@@ -56,7 +56,7 @@ func newMetrics(reg prometheus.Registerer, s *Server) (*metrics, error) {
 		}, func() float64 { return float64(s.unknown.count.Load()) }),
 		gauge("tercet_http_inflight_bytes", "Bytes of request and response bodies in memory.", &s.env.Load.Bytes),
 		gauge("tercet_http_inflight_requests", "Requests whose command is in progress.", &s.env.Load.Requests),
-		gauge("tercet_http_waiting_receives", "Receives that may wait for messages.", &s.env.Load.Waits),
+		gauge("tercet_http_waiting_receives", "Long polls in progress.", &s.env.Load.Waits),
 	} {
 		if err := reg.Register(c); err != nil {
 			return nil, err
@@ -128,7 +128,7 @@ type totalsCollector struct {
 const totalsTTL = 5 * time.Second
 
 var (
-	totalMessages = prometheus.NewDesc("tercet_messages", "Messages by state, added up over all groups (delayed: over all topics). A message that was returned is ready.", []string{"state"}, nil)
+	totalMessages = prometheus.NewDesc("tercet_messages", "Messages by state, summed over all groups (delayed: over all topics). A message that awaits redelivery counts as ready.", []string{"state"}, nil)
 	totalOldest   = prometheus.NewDesc("tercet_oldest_message_age_seconds", "Age of the oldest message that some group has not received; 0 without any.", nil, nil)
 	totalTopics   = prometheus.NewDesc("tercet_topics", "Topics.", nil, nil)
 	totalGroups   = prometheus.NewDesc("tercet_groups", "Consumer groups.", nil, nil)

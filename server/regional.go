@@ -60,8 +60,8 @@ func (r *regional) beginRelocation() *errs.Error {
 	return nil
 }
 
-// prepare returns the form in which a message is stored. For a message of a batch, index is its position, size that of its body
-// and head its headers; for a send they are zero.
+// prepare returns the form in which a message is stored. For a message of a batch, index is its position, size its body's length
+// and head its raw headers. For a send all three are zero.
 func (r *regional) prepare(m engine.NewMessage, index int, size int64, head []byte) (engine.NewMessage, *errs.Error) {
 	if m.Key == "" {
 		m.Key = r.id + "-" + strconv.Itoa(index)

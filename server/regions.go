@@ -204,7 +204,7 @@ func (x *exchange) settleForNeighbour(region string, home forward.Neighbour) {
 	p.Header["Authorization"] = credentials
 	res := home.Forward(x.R.Context(), p)
 	switch {
-	case p.Uncertain && (res == nil || res.Status/100 != 2): // a repeated acknowledgement finds no lease
+	case p.Uncertain && (res == nil || res.Status/100 != 2): // a retry fails if the first attempt ended the lease
 		x.fail(errs.New(errs.OutcomeUnknown, "a node of region %s stopped responding, and may have changed the lease", region))
 	case !x.relay(p, res):
 		x.fail(errs.New(errs.RegionUnavailable, "region %s is unavailable; it redelivers the message when the lease ends", region))

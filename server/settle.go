@@ -177,7 +177,7 @@ func (x *exchange) settleMany(handles []string, s engine.Settle) {
 		}
 		reply, e := x.Propose(raft.Proposal{Command: s.AppendTo(nil)})
 		if e == nil && len(reply.Codes) != len(asked) {
-			e = errs.New(errs.Internal, "%d outcomes for %d leases", len(reply.Codes), len(asked))
+			e = errs.New(errs.Internal, "the engine returned %d results for %d leases", len(reply.Codes), len(asked))
 		}
 		if e != nil {
 			x.fail(e)

@@ -5,7 +5,8 @@ import (
 	"time"
 )
 
-// handshakeGrace is well above the round trip within a region. Every shutdown takes this much longer.
+// handshakeGrace is how long Shutdown waits for TCP handshakes in progress. It is well above the round-trip time within a region, and
+// every shutdown takes this much longer.
 const handshakeGrace = 50 * time.Millisecond
 
 // Drain makes /readyz fail and ends long polls with an error that tells clients to try another node. Other requests are still served,

@@ -32,7 +32,7 @@ func TestKeysAndHolds(t *testing.T) {
 		away.batch("coalescing", wire.HeaderConcurrencyKey+": k\n", "k").want(200, result)
 
 		away.send("", "keyed", "no", wire.HeaderKey, "a", wire.HeaderConcurrencyKey, "b").want(400, "one key")
-		away.send("", "keyed/batch", string(batch), "Content-Type", wire.MediaBatch, wire.HeaderHoldGroup, "g").want(400, "cannot be held")
+		away.send("", "keyed/batch", string(batch), "Content-Type", wire.MediaBatch, wire.HeaderHoldGroup, "g").want(400, "invalid_header")
 		holdLocally()
 		away.send("", "held", "held", wire.HeaderHoldGroup, "g").want(status, hold)
 		holdLocally()

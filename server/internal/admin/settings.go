@@ -43,12 +43,12 @@ func patchSettings[W any](x *request.Context, table settings.Table, current any,
 	return changed, nil
 }
 
-// patchTopic makes a command change the settings in which a JSON object differs from t.
+// patchTopic fills c with the settings in the JSON body that differ from t.
 func patchTopic(x *request.Context, c *engine.TopicSet, t engine.TopicSettings, body []byte) *errs.Error {
 	type fields wire.TopicSettings
 	changed, e := patchSettings[fields](x, settings.Topics, &t, body)
 	switch {
-	case len(changed) == 0: // an empty selection would replace all
+	case len(changed) == 0: // an empty selection would mean all settings
 		return e
 	case t.RetentionMax > 0 && t.RetentionDefault > t.RetentionMax:
 		return errs.New(errs.InvalidBody, "retentionDefaultSeconds is above retentionMaxSeconds")
@@ -58,13 +58,13 @@ func patchTopic(x *request.Context, c *engine.TopicSet, t engine.TopicSettings, 
 	return nil
 }
 
-// patchGroup makes a command change the settings in which a JSON object differs from g.
+// patchGroup fills c with the settings in the JSON body that differ from g.
 func patchGroup(x *request.Context, c *engine.GroupSet, g engine.GroupSettings, body []byte) *errs.Error {
 	type fields wire.GroupSettings
 	changed, e := patchSettings[fields](x, settings.Groups, &g, body)
 	c.Only, c.Also = changed.Selection()
 	switch {
-	case len(changed) == 0: // an empty selection would replace all
+	case len(changed) == 0: // an empty selection would mean all settings
 		return e
 	case g.Deployment != "" && len(g.ExcludeDeployments) > 0:
 		return errs.New(errs.InvalidBody, "deploymentId and excludeDeployments cannot both be set")

@@ -245,7 +245,7 @@ func (d *direct) serve() (again bool) {
 		if p := recover(); p != nil {
 			again = false // close, so that a partial response does not look complete
 			if e, ok := p.(error); !ok || !errors.Is(e, http.ErrAbortHandler) {
-				d.s.config.Log.Error("panic in an answer", "panic", p, "stack", string(debug.Stack()))
+				d.s.config.Log.Error("panic in a response", "panic", p, "stack", string(debug.Stack()))
 			}
 		}
 	}()

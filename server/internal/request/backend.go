@@ -30,7 +30,7 @@ type StaleReader interface {
 	StaleQuery(q engine.Query) (engine.Answer, error)
 }
 
-// Leveled is a Backend that has a feature level: a cluster, and not the gateway.
+// Leveled is a Backend that has a feature level: a cluster has one, the gateway does not.
 type Leveled interface{ FeatureLevel() uint32 }
 
 var (

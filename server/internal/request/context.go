@@ -80,14 +80,14 @@ type Context struct {
 	// Allow is the Allow header of a 405 response.
 	Allow string
 
-	// Pattern is the route that matched, and Template its segments after the prefix. Segments are those of the request, decoded.
+	// Pattern is the route that matched, and Template its segments after the prefix. Segments are the request's, decoded.
 	Pattern  string
 	Template []string
 	Segments [SegmentsMax]string
 	// Topic and Group are the validated values of {topic} and {group}.
 	Topic, Group string
 
-	// Principal is the authenticated client. Nil may do everything.
+	// Principal is the authenticated client. It is nil, which allows everything, if authentication is off.
 	Principal *auth.Principal
 
 	id string

@@ -23,6 +23,7 @@ func (x *Context) WriteNoContent() {
 	x.W.WriteHeader(http.StatusNoContent)
 }
 
+// WriteJSON responds with a status and a JSON document.
 func (x *Context) WriteJSON(status int, document any) {
 	body, err := json.Marshal(document)
 	if err != nil {
@@ -80,13 +81,13 @@ func Decode(body []byte, document any) *errs.Error {
 func describeJSONError(err error) string {
 	const shown = 100 // the client chooses the name, which may be long
 	if name, ok := strings.CutPrefix(err.Error(), "json: unknown field "); ok && len(name) < shown {
-		return ": it has no member " + name
+		return ": unknown field " + name
 	}
 	if wrong, ok := errors.AsType[*settings.ValueError](err); ok {
 		return ": " + wrong.Error()
 	}
 	if wrong := (*json.UnmarshalTypeError)(nil); errors.As(err, &wrong) && wrong.Field != "" && len(wrong.Value) < shown {
-		return ": a " + wrong.Value + " is not what " + wrong.Field + " takes"
+		return ": " + wrong.Field + " cannot be a JSON " + wrong.Value
 	}
 	return ""
 }

@@ -82,6 +82,7 @@ type Buffer struct{ B []byte }
 var smallBuffers, largeBuffers sync.Pool
 
 const (
+	// SmallBuffer is the largest size that GetBuffer serves from the pool of small buffers.
 	SmallBuffer = 4 << 10
 	// largeBufferMax is the largest capacity that is pooled. It fits a batch of the most efficient size.
 	largeBufferMax = 512 << 10
@@ -103,6 +104,7 @@ func GetBuffer(size int) *Buffer {
 	return buf
 }
 
+// PutBuffer returns a buffer to its pool.
 func PutBuffer(buf *Buffer) {
 	buf.B = buf.B[:0]
 	switch c := cap(buf.B); {
