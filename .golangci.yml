@@ -23,14 +23,42 @@ linters:
   settings:
     depguard:
       rules:
-        # The core is pure: engine and wal know neither each other nor consensus.
-        engine:
-          files: ["**/engine/**"]
+        # The table in docs/architecture.md, from the top down: each layer is denied those above it. Tests may import upwards, except in
+        # engine and wal. The rules "commands" and "consensus" cover cmd and the Raft library.
+        layer-api:
+          files: ["${config-path}/server/node/**", "${config-path}/server/client/**", "!$test"]
           deny:
-            - {pkg: github.com/hashicorp/raft, desc: only the raft package may}
-            - {pkg: tercet.dev/tercet/wal, desc: engine and wal do not know each other}
-            - {pkg: tercet.dev/tercet/raft, desc: imports point down}
-            - {pkg: tercet.dev/tercet/server, desc: imports point down}
+            - &bench {pkg: tercet.dev/tercet/bench, desc: imports point down}
+        layer-app:
+          files: ["${config-path}/internal/app/**", "!$test"]
+          deny:
+            - *bench
+            - &node {pkg: tercet.dev/tercet/server/node, desc: imports point down}
+            - &client {pkg: tercet.dev/tercet/server/client, desc: imports point down}
+        layer-compat:
+          files: ["${config-path}/compat/**", "!$test"]
+          deny: [*bench, *node, *client, &app {pkg: tercet.dev/tercet/internal/app, desc: imports point down}]
+        layer-server:
+          files: ["${config-path}/server/**", "!${config-path}/server/node/**", "!${config-path}/server/client/**", "!$test"]
+          deny: [*bench, *node, *client, *app, &compat {pkg: tercet.dev/tercet/compat, desc: imports point down}]
+        layer-raft:
+          files: ["${config-path}/raft/**", "!$test"]
+          deny: [*bench, *app, *compat, &server {pkg: tercet.dev/tercet/server, desc: imports point down}]
+        layer-engine:
+          files: ["${config-path}/engine/**"]
+          deny:
+            - *bench
+            - *app
+            - *compat
+            - *server
+            - &raft {pkg: tercet.dev/tercet/raft, desc: imports point down}
+            - &wal {pkg: tercet.dev/tercet/wal, desc: "only raft and the layers above it use wal"}
+        layer-wal:
+          files: ["${config-path}/wal/**"]
+          deny: [*bench, *app, *compat, *server, *raft, &engine {pkg: tercet.dev/tercet/engine, desc: imports point down}]
+        layer-leaves:
+          files: ["${config-path}/internal/**", "!${config-path}/internal/app/**", "!$test"]
+          deny: [*bench, *app, *compat, *server, *raft, *engine, *wal, {pkg: tercet.dev/tercet/internal/script, desc: imports point down}]
         # The engine's packages, lowest first. Each rule keeps one of them from being imported by those before it.
         engine-proto: {files: ["**/engine/internal/order/*"], deny: [{pkg: tercet.dev/tercet/engine/internal/proto$}]}
         engine-store: {files: ["**/engine/internal/{order,proto}/*"], deny: [{pkg: tercet.dev/tercet/engine/internal/store$}]}
@@ -64,25 +92,9 @@ linters:
         pack:
           files: ["**/engine/internal/pack/**", "!$test"]
           allow: [$gostd, github.com/cespare/xxhash/v2, github.com/cockroachdb/pebble/v2/vfs, github.com/hashicorp/go-hclog, golang.org/x/sys/unix, tercet.dev/tercet/internal/codec]
-        wal:
-          files: ["**/wal/**"]
-          deny:
-            - {pkg: github.com/hashicorp/raft, desc: only the raft package may}
-            - {pkg: tercet.dev/tercet/engine, desc: engine and wal do not know each other}
-            - {pkg: tercet.dev/tercet/raft, desc: imports point down}
-            - {pkg: tercet.dev/tercet/server, desc: imports point down}
-        raft:
-          files: ["**/tercet/raft/**", "raft/**"]
-          deny:
-            - {pkg: tercet.dev/tercet/server, desc: imports point down}
-            - {pkg: tercet.dev/tercet/bench, desc: imports point down}
         forward:
           files: ["**/internal/forward/**"]
           allow: [$gostd, tercet.dev/tercet/internal/errs]
-        server:
-          files: ["**/server/**", "!**/server/node/**", "!**/server/client/**", "!$test"]
-          deny:
-            - {pkg: tercet.dev/tercet/internal/app, desc: imports point down}
         server-admin:
           files: ["**/server/internal/admin/**"]
           deny:
@@ -146,7 +158,6 @@ linters:
           files: ["**/internal/app/daemon/**", "**/server/node/**"]
           deny:
             - {pkg: github.com/spf13, desc: flags belong to cmd/tercet}
-            - {pkg: tercet.dev/tercet/bench, desc: an embedded node links no load generator}
             - {pkg: tercet.dev/tercet/compat/gateway, desc: the caller supplies the upstream}
         # A program that only publishes and consumes links nothing of the server.
         go-client:
