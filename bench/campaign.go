@@ -203,7 +203,7 @@ func Drained(ctx context.Context, s *Subject, w Workload, progress func(publishe
 	}
 	leader, ok := s.node(cluster.Leader)
 	if !ok {
-		return nil, fmt.Errorf("the leader %s is none of the servers", cluster.Leader)
+		return nil, fmt.Errorf("the leader %s is not among the given servers", cluster.Leader)
 	}
 	empty := w
 	empty.Topic += "-empty"
@@ -259,7 +259,7 @@ func (t *roundTrip) round(ctx context.Context) error {
 		return err
 	}
 	if n != 1 {
-		return fmt.Errorf("received %d messages of one", n)
+		return fmt.Errorf("received %d messages, want 1", n)
 	}
 	t.receive.Record(time.Since(began))
 	_, err = t.consumer.Settle(ctx)

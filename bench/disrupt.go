@@ -111,7 +111,7 @@ func Disrupt(ctx context.Context, s *Subject, w Workload, d Disruption) (*Disrup
 	}
 	victim := slices.IndexFunc(s.Nodes, func(n SubjectNode) bool { return n.ID == r.Victim })
 	if victim < 0 {
-		return nil, fmt.Errorf("the leader %s is none of the servers", r.Victim)
+		return nil, fmt.Errorf("the leader %s is not among the given servers", r.Victim)
 	}
 
 	watch := newGapWatch(len(s.Nodes), victim)

@@ -17,9 +17,8 @@ import (
 	"tercet.dev/tercet/server/wire"
 )
 
-// PushDriver publishes over HTTP and has messages pushed to consumers: a server in this process, which acknowledges each
-// message by its receipt before it answers, as clients of the protocol do. The servers have to be allowed to push to
-// loopback addresses.
+// PushDriver publishes over HTTP and receives pushes on a server in this process. Like the SDK, that server acknowledges each message by
+// its receipt before it responds. The nodes must be allowed to push to loopback addresses.
 type PushDriver struct {
 	HTTPDriver
 	// Concurrency is the subscriptions' maxConcurrency, nil for none.
@@ -29,10 +28,10 @@ type PushDriver struct {
 	server   http.Server
 	served   chan struct{}
 	arrived  []chan pushed // by topic and group
-	ids      []string      // of the subscriptions
+	ids      []string      // IDs of the subscriptions
 }
 
-// pushed is one message on its way.
+// pushed is a pushed message whose request is still open.
 type pushed struct {
 	body, receipt []byte
 	// settled is closed when the consumer is done with it.
@@ -42,7 +41,7 @@ type pushed struct {
 // headerPushReceipt carries the receipt of a push.
 const headerPushReceipt = "Ce-Vqsreceipthandle"
 
-// Prepare makes the requests, opens the server, and subscribes. Close is called afterwards, also after an error.
+// Prepare builds the requests, starts the server and creates the subscriptions. Call Close afterwards, even if it fails.
 func (d *PushDriver) Prepare() error {
 	if err := d.HTTPDriver.Prepare(); err != nil {
 		return err
@@ -78,12 +77,12 @@ func (d *PushDriver) Prepare() error {
 	return nil
 }
 
-// take hands a push to a consumer and answers when it is settled.
+// take passes a push to a consumer, and responds once the consumer has settled it.
 func take(w http.ResponseWriter, r *http.Request, to chan<- pushed) {
 	body, err := io.ReadAll(http.MaxBytesReader(w, r.Body, limits.MessageBytesMax))
 	receipt := r.Header.Get(headerPushReceipt)
 	if err != nil || receipt == "" {
-		http.Error(w, "a push without its message", http.StatusBadRequest)
+		http.Error(w, "expected an inline push with a receipt", http.StatusBadRequest)
 		return
 	}
 	p := pushed{body, []byte(receipt), make(chan struct{})}
@@ -98,7 +97,7 @@ func take(w http.ResponseWriter, r *http.Request, to chan<- pushed) {
 	}
 }
 
-// admin makes one administrative request of the first server.
+// admin sends an administrative request to the first server.
 func (d *PushDriver) admin(method, path string, body, into any) error {
 	text, err := json.Marshal(body)
 	if err != nil {
@@ -132,7 +131,7 @@ func (d *PushDriver) admin(method, path string, body, into any) error {
 	return json.Unmarshal(answer, into)
 }
 
-// Close ends the subscriptions and the server.
+// Close deletes the subscriptions and stops the server.
 func (d *PushDriver) Close() error {
 	var failed error
 	for _, id := range d.ids {
@@ -141,7 +140,7 @@ func (d *PushDriver) Close() error {
 		}
 	}
 	if d.served != nil {
-		_ = d.server.Close() // what is under way is under a lease
+		_ = d.server.Close() // aborted pushes are covered by their leases
 		<-d.served
 	}
 	return failed
@@ -241,7 +240,7 @@ func (c *pushConsumer) Close() error {
 	return err
 }
 
-// handler acknowledges a message as one that was pushed to an application does: by a request of its own.
+// handler acknowledges one pushed message with its own request, as an application would.
 type handler struct {
 	conn    *conn
 	request []byte

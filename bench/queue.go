@@ -20,40 +20,40 @@ import (
 	"tercet.dev/tercet/server/wire"
 )
 
-// The figures of the queue's own semantics: pushes, messages of 100 MiB, idempotency keys, delays.
+// This file benchmarks individual features: push, large messages, idempotency keys and delays.
 
-// QueueReport is what one of them says, a row for each part.
+// QueueReport is the result of one feature benchmark, with a row per phase.
 type QueueReport struct {
 	Command string     `json:"command,omitempty"`
 	Version string     `json:"version,omitempty"`
 	At      time.Time  `json:"at"`
 	Machine Machine    `json:"machine"`
 	Rows    []QueueRow `json:"rows"`
-	// Idle is the memory of the largest server before, Peak that at its largest, Added the most that any one took more
-	// than when idle.
+	// Idle is the highest resident memory of any server before the run, and Peak the highest during it. Added is the largest increase of
+	// any one server.
 	Idle  int64 `json:"idle,omitempty"`
 	Peak  int64 `json:"peak,omitempty"`
 	Added int64 `json:"added,omitempty"`
 }
 
-// QueueRow is one part.
+// QueueRow is one phase of a QueueReport.
 type QueueRow struct {
 	Name string `json:"name"`
-	// Messages were carried in Elapsed, at PerSecond.
+	// Messages were processed in Elapsed, at a rate of PerSecond.
 	Messages  int64         `json:"messages"`
 	Elapsed   time.Duration `json:"elapsed"`
 	PerSecond float64       `json:"perSecond"`
-	// Latency is the time that the row is about: from publish to callback, of a round trip, from when a message was due.
+	// Latency depends on the benchmark: from publish to callback, a round trip, or lateness after the due time.
 	Latency *Percentiles `json:"latency,omitempty"`
-	// Ratio is that to the row before, where rows come in pairs: of the rates, or of the latencies, and then the larger
-	// of those at p50 and at p99.
+	// Ratio compares the row with the previous one, where rows come in pairs. It is the ratio of their rates, or for latencies the larger
+	// of the p50 and p99 ratios.
 	Ratio float64 `json:"ratio,omitempty"`
-	// Moved is what large messages beside them took, in bytes of bodies a second, there and back.
+	// Moved is the throughput of the concurrent large messages, in body bytes per second, sent plus received.
 	Moved float64 `json:"moved,omitempty"`
 	// Gap is the longest time without a push after a server was disrupted, GapBefore the longest one before that.
 	Gap       time.Duration `json:"gap,omitempty"`
 	GapBefore time.Duration `json:"gapBefore,omitempty"`
-	// Failed are failed requests by code.
+	// Failed counts the failed requests by error code.
 	Failed map[string]int64 `json:"failed,omitempty"`
 }
 
@@ -61,7 +61,7 @@ func newQueueReport(s *Subject) *QueueReport {
 	return &QueueReport{At: time.Now(), Machine: ThisMachine(s.Dir)}
 }
 
-// Text writes the report for people.
+// Text writes the report as text.
 func (r *QueueReport) Text(w io.Writer) error {
 	var b strings.Builder
 	if r.Command != "" {
@@ -73,10 +73,10 @@ func (r *QueueReport) Text(w io.Writer) error {
 			fmt.Fprintf(&b, "; p50 %.2f ms, p99 %.2f ms", float64(row.Latency.P50)/1000, float64(row.Latency.P99)/1000)
 		}
 		if row.Ratio != 0 {
-			fmt.Fprintf(&b, "; %.2f of the row above", row.Ratio)
+			fmt.Fprintf(&b, "; %.2f × the row above", row.Ratio)
 		}
 		if row.Moved > 0 {
-			fmt.Fprintf(&b, "; %s/s of large ones", FormatBytes(int64(row.Moved)))
+			fmt.Fprintf(&b, "; %s/s of large messages", FormatBytes(int64(row.Moved)))
 		}
 		if row.Gap > 0 {
 			fmt.Fprintf(&b, "; then %d ms without a push (before it %d ms)", row.Gap.Milliseconds(), row.GapBefore.Milliseconds())
@@ -87,13 +87,13 @@ func (r *QueueReport) Text(w io.Writer) error {
 		b.WriteByte('\n')
 	}
 	if r.Peak > 0 {
-		fmt.Fprintf(&b, "memory of a node: %s idle, %s at most, at most %s more than idle\n", FormatBytes(r.Idle), FormatBytes(r.Peak), FormatBytes(r.Added))
+		fmt.Fprintf(&b, "memory of a node: %s idle, %s at the peak, largest increase %s\n", FormatBytes(r.Idle), FormatBytes(r.Peak), FormatBytes(r.Added))
 	}
 	_, err := io.WriteString(w, b.String())
 	return err
 }
 
-// watchMemory looks at the servers' memory until stop is called, which fills in the report.
+// watchMemory samples the servers' memory into the report until stop is called.
 func (r *QueueReport) watchMemory(ctx context.Context, s *Subject) (stop func()) {
 	if s.Pids == nil {
 		return func() {}
@@ -125,14 +125,13 @@ func (s *Subject) leaderNode(ctx context.Context) (SubjectNode, error) {
 	}
 	n, ok := s.node(c.Leader)
 	if !ok {
-		return n, errors.New("the leader is none of the servers")
+		return n, errors.New("the leader is not among the given servers")
 	}
 	return n, nil
 }
 
-// Push has messages pushed to an endpoint in this process with each of the concurrencies: first as fast as they are
-// published, which gives the rate, then at half of that rate, which gives the time from publish to callback. w says how
-// long each takes.
+// Push benchmarks pushes to an endpoint in this process, at each concurrency. It first runs at full speed to find the rate, then at half
+// that rate to measure the latency from publish to callback. w sets the duration of each run.
 func Push(ctx context.Context, s *Subject, w Workload, concurrencies []int, progress func(published, acknowledged int64)) (*QueueReport, error) {
 	r := newQueueReport(s)
 	leader, err := s.leaderNode(ctx)
@@ -146,7 +145,7 @@ func Push(ctx context.Context, s *Subject, w Workload, concurrencies []int, prog
 		for _, half := range []bool{false, true} {
 			one := w
 			one.Topic, one.Group, one.Batch, one.Timed = fmt.Sprintf("push-%d-%t", concurrency, half), "g", 1, true
-			// Enough consumers for every push that may be under way, and never many more publishers than those.
+			// Use enough consumers for all pushes in flight, and at most twice as many publishers.
 			one.Publishers, one.Consumers, one.ReceiveMax = min(w.Publishers, 2*concurrency), min(concurrency, 64), (concurrency+63)/64
 			if half {
 				one.Rate = max(1, rate/2)
@@ -169,11 +168,11 @@ func Push(ctx context.Context, s *Subject, w Workload, concurrencies []int, prog
 	return r, nil
 }
 
-// disruptedPushRate is how many messages a second are pushed while a server is disrupted: a gap shows to a few milliseconds.
+// disruptedPushRate is the push rate during a disruption, in messages per second. It resolves a gap to a few milliseconds.
 const disruptedPushRate = 500
 
-// PushDisrupted has messages pushed, disrupts the leader after a third of the time, and reports the longest time without a
-// push from then on: until the next leader pushes. Clients, the endpoint's acknowledgements among them, use the other servers.
+// PushDisrupted disrupts the leader a third of the way through a push workload, and reports the longest gap between pushes after that.
+// Publishes and acknowledgements go to the other servers.
 func PushDisrupted(ctx context.Context, s *Subject, w Workload, d Disruption, progress func(published, acknowledged int64)) (*QueueReport, error) {
 	r := newQueueReport(s)
 	leader, err := s.leaderNode(ctx)
@@ -189,7 +188,7 @@ func PushDisrupted(ctx context.Context, s *Subject, w Workload, d Disruption, pr
 	w.Topic, w.Group, w.Batch, w.Rate, w.Consumers, w.ReceiveMax = "push", "g", 1, disruptedPushRate, 16, 1
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	watch := newGapWatch(1, -1) // one stream of pushes, and no victim among its clients
+	watch := newGapWatch(1, -1) // all pushes count as one client, which is not at the victim
 	begin, wait := inBackground(func() error { return disrupt(ctx, s, w.Duration/3, d, leader.ID, watch) })
 	driver := &PushDriver{HTTPDriver: HTTPDriver{Addrs: others, Workload: w, Timeout: disruptedTimeout}}
 	res, err := runPrepared(ctx, w, driver, Hooks{
@@ -205,7 +204,7 @@ func PushDisrupted(ctx context.Context, s *Subject, w Workload, d Disruption, pr
 		return r, err
 	}
 	if !watch.last.After(watch.disrupted) {
-		return r, errors.New("nothing was pushed after the leader was disrupted, which says nothing: try a longer duration")
+		return r, errors.New("nothing was pushed after the leader was disrupted, so there is no result: try a longer duration")
 	}
 	var seen DisruptReport
 	watch.fill(&seen, ended)
@@ -216,8 +215,8 @@ func PushDisrupted(ctx context.Context, s *Subject, w Workload, d Disruption, pr
 	return r, nil
 }
 
-// Keys publishes over HTTP without and with idempotency keys in turn, pairs times, and compares: single messages, then
-// batches. Before that it publishes live messages with keys, which stay known.
+// Keys compares HTTP publishes without and with idempotency keys, in pairs alternating runs, for single messages and then batches. It first
+// publishes live messages with keys, to fill the deduplication index.
 func Keys(ctx context.Context, s *Subject, w Workload, live int64, pairs int, progress func(published, acknowledged int64)) (*QueueReport, error) {
 	r := newQueueReport(s)
 	leader, err := s.leaderNode(ctx)
@@ -269,11 +268,11 @@ func Keys(ctx context.Context, s *Subject, w Workload, live int64, pairs int, pr
 	return r, nil
 }
 
-// delayMargin is how long after the last one was published the first delayed message falls due.
+// delayMargin is the time from the last publish until the first delayed message is due.
 const delayMargin = 10 * time.Second
 
-// Delayed publishes messages that fall due evenly within a time, as long after they were published, and reports how late
-// consumers got them.
+// Delayed publishes messages evenly over within, all with the same delay, and reports how long after their due time consumers received
+// them.
 func Delayed(ctx context.Context, s *Subject, w Workload, within time.Duration, progress func(published, acknowledged int64)) (*QueueReport, error) {
 	r := newQueueReport(s)
 	leader, err := s.leaderNode(ctx)
@@ -294,14 +293,14 @@ func Delayed(ctx context.Context, s *Subject, w Workload, within time.Duration, 
 	return r, nil
 }
 
-// largeClient sends and receives large messages over HTTP, one call after the other on each goroutine.
+// largeClient sends and receives large messages over HTTP. Several goroutines may use it.
 type largeClient struct {
 	http  *http.Client
-	topic string // its URL
+	topic string // the topic's URL
 	body  []byte
-	// moved counts bytes of bodies, those on their way there as well.
+	// moved counts the body bytes sent and received, including those of unfinished requests.
 	moved atomic.Int64
-	// gate is locked while nothing is to be sent or received.
+	// gate is write-locked to pause all transfers.
 	gate sync.RWMutex
 }
 
@@ -310,7 +309,7 @@ func (c *largeClient) wait() {
 	defer c.gate.RUnlock()
 }
 
-// counted is a body, there or back, that counts what was read of it.
+// counted wraps a request or response body, and counts the bytes read from it.
 type counted struct {
 	io.ReadCloser
 	c *largeClient
@@ -347,7 +346,7 @@ func (c *largeClient) do(ctx context.Context, method, url string, header map[str
 		return nil, err
 	}
 	if res.StatusCode != want {
-		text, _ := io.ReadAll(io.LimitReader(res.Body, 4<<10)) // as much of the reason as there is
+		text, _ := io.ReadAll(io.LimitReader(res.Body, 4<<10)) // best effort
 		_ = res.Body.Close()
 		return nil, fmt.Errorf("%s %s: %s: %s", method, url, res.Status, bytes.TrimSpace(text))
 	}
@@ -364,7 +363,7 @@ func (c *largeClient) send(ctx context.Context) error {
 	return res.Body.Close()
 }
 
-// receive receives one message, compares it, and calls back before it acknowledges it.
+// receive receives one message, verifies its body, calls arrived, and acknowledges it.
 func (c *largeClient) receive(ctx context.Context, arrived func()) error {
 	res, err := c.do(ctx, http.MethodPost, c.topic+"/consumer/g", map[string]string{"Accept": wire.MediaMultipart}, nil, http.StatusOK)
 	if err != nil {
@@ -382,10 +381,10 @@ func (c *largeClient) receive(ctx context.Context, arrived func()) error {
 	return res.Body.Close()
 }
 
-// largeRetention is that of large messages: long enough for the slowest disk, and short enough to leave it again.
+// largeRetention is the retention of large messages: long enough for the slowest disk, yet short enough to free the space soon.
 const largeRetention = 10 * time.Minute
 
-// Large sends a message of this size, receives and acknowledges it, so many times one after the other.
+// Large sends, receives and acknowledges a message of the given size, rounds times in sequence.
 func Large(ctx context.Context, s *Subject, size int64, rounds int) (*QueueReport, error) {
 	r := newQueueReport(s)
 	leader, err := s.leaderNode(ctx)
@@ -425,14 +424,15 @@ func Large(ctx context.Context, s *Subject, size int64, rounds int) (*QueueRepor
 	return r, nil
 }
 
-// Small messages take turns without and with large ones beside them: a disk that stands still now and then does so in one turn or another.
+// Beside alternates up to besideTurns times between small messages alone and with large ones, so that an occasional disk stall skews only
+// one turn.
 const (
 	besideTurns   = 5
 	besideTurnMin = time.Second
 )
 
-// Beside publishes small messages at the workload's rate, in turn alone and while atOnce clients send, receive and
-// acknowledge messages of this size, one after the other each, and compares the latencies turn by turn.
+// Beside measures how large messages affect the latency of small ones. It publishes at the workload's rate, alternately alone and while
+// atOnce clients send, receive and acknowledge messages of the given size.
 func Beside(ctx context.Context, s *Subject, w Workload, size int64, atOnce int, progress func(published, acknowledged int64)) (*QueueReport, error) {
 	r := newQueueReport(s)
 	leader, err := s.leaderNode(ctx)
@@ -443,7 +443,7 @@ func Beside(ctx context.Context, s *Subject, w Workload, size int64, atOnce int,
 	defer stop()
 	c := newLargeClient(leader, "large", size)
 	defer c.http.CloseIdleConnections()
-	// Each client's first message is sent before anything is measured: so there is something to receive from the start, and the logs have made their files.
+	// Send each client's first message before measuring, so that there is something to receive and the logs have allocated their segments.
 	refused := make([]error, atOnce)
 	var clients sync.WaitGroup
 	for i := range atOnce {
@@ -454,7 +454,7 @@ func Beside(ctx context.Context, s *Subject, w Workload, size int64, atOnce int,
 		return r, err
 	}
 	background, cancel := context.WithCancel(ctx)
-	c.gate.Lock() // but for the turns with large messages
+	c.gate.Lock() // unlocked only during the turns with large messages
 	end := sync.OnceFunc(func() {
 		cancel()
 		c.gate.Unlock()
@@ -471,7 +471,7 @@ func Beside(ctx context.Context, s *Subject, w Workload, size int64, atOnce int,
 				}
 				if err != nil && background.Err() == nil {
 					refused[i] = err
-					pause(background, time.Second) // a disk that cannot keep up says so
+					pause(background, time.Second) // back off: the disk may be overloaded
 				}
 			}
 		})
@@ -523,7 +523,7 @@ func Beside(ctx context.Context, s *Subject, w Workload, size int64, atOnce int,
 	moved := c.moved.Load()
 	end()
 	if moved == 0 {
-		return r, errors.Join(append(refused, errors.New("no large message moved, which says nothing: try a longer duration"))...)
+		return r, errors.Join(append(refused, errors.New("no large message was transferred, so there is no result: try a longer duration"))...)
 	}
 	slices.Sort(ratios)
 	rows[1].Ratio = ratios[len(ratios)/2]
@@ -531,7 +531,7 @@ func Beside(ctx context.Context, s *Subject, w Workload, size int64, atOnce int,
 	return r, nil
 }
 
-// readOne reads the one message of a multipart answer, which is to be body, and returns its receipt handle.
+// readOne checks that a multipart response holds exactly one message, equal to body, and returns its receipt handle.
 func readOne(res *http.Response, body []byte) (receipt string, err error) {
 	defer res.Body.Close()
 	_, params, err := mime.ParseMediaType(res.Header.Get("Content-Type"))
@@ -551,14 +551,14 @@ func readOne(res *http.Response, body []byte) (receipt string, err error) {
 		return "", errOtherBody
 	}
 	if _, err := parts.NextRawPart(); !errors.Is(err, io.EOF) {
-		return "", fmt.Errorf("more than one message came: %w", err)
+		return "", fmt.Errorf("received more than one message: %w", err)
 	}
 	return part.Header.Get(wire.HeaderReceipt), nil
 }
 
-var errOtherBody = errors.New("another message came back than was sent")
+var errOtherBody = errors.New("the received message differs from the one sent")
 
-// remaining is what of a body is still to come. To compare takes less from the machine that is measured than a hash would.
+// remaining is the part of an expected body that has not arrived yet. Comparing bytes takes less CPU from the servers than hashing.
 type remaining []byte
 
 // Write implements io.Writer.

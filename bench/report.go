@@ -9,7 +9,7 @@ import (
 	"time"
 )
 
-// Report is everything that one measurement says.
+// Report is the full result of one measurement.
 type Report struct {
 	// Command is the command line that made it.
 	Command string    `json:"command,omitempty"`
@@ -17,13 +17,13 @@ type Report struct {
 	Version string    `json:"version,omitempty"`
 	At      time.Time `json:"at"`
 	Machine Machine   `json:"machine"`
-	// Via is where the publishers are.
+	// Via is how the publishers reached the cluster.
 	Via        Via      `json:"via"`
 	Durability string   `json:"durability"`
 	InSync     []string `json:"inSync"`
 	Nodes      int      `json:"nodes"`
 	Leader     string   `json:"leader"`
-	// EmulatedSync is what was added to each sync, of the servers and of the probes.
+	// EmulatedSync is the delay added to each sync, in the servers and in the probes.
 	EmulatedSync time.Duration `json:"emulatedSync,omitempty"`
 	Workload     Workload      `json:"workload"`
 	Result       *Result       `json:"result"`
@@ -37,37 +37,36 @@ type Report struct {
 	BytesPerSecond        float64 `json:"bytesPerSecond"`
 	AcknowledgedPerSecond float64 `json:"acknowledgedPerSecond,omitempty"`
 
-	// Counters are what each server counted. The rest is the leader's: bytes, raft entries and messages per sync,
-	// and the mean time of one.
+	// Counters holds each server's counters. The next four fields describe the leader's log: bytes, Raft entries and messages per sync, and
+	// the mean sync time.
 	Counters        map[string]Counters `json:"counters,omitempty"`
 	SyncBytes       int64               `json:"syncBytes,omitempty"`
 	EntriesPerSync  float64             `json:"entriesPerSync,omitempty"`
 	MessagesPerSync float64             `json:"messagesPerSync,omitempty"`
 	SyncMeanMicros  float64             `json:"syncMeanUs,omitempty"`
 
-	// CPU is nil for servers elsewhere. The per-message figures are microseconds of CPU time: of all servers
-	// together, of one node on average, and of the client. With publishers in the leader's process their own cost is
-	// among the servers'.
+	// CPU is nil if the servers are remote. The per-message figures are CPU microseconds of all servers together, of an average node, and
+	// of the client. Publishers inside the leader's process count as server time.
 	CPU                    *CPUReport `json:"cpu,omitempty"`
 	ServerMicrosPerMessage float64    `json:"serverUsPerMessage,omitempty"`
 	NodeMicrosPerMessage   float64    `json:"nodeUsPerMessage,omitempty"`
 	ClientMicrosPerMessage float64    `json:"clientUsPerMessage,omitempty"`
-	// WrittenPerByte is what one node had written to disk per byte of body, on average.
+	// WrittenPerByte is an average node's disk writes per byte of message body.
 	WrittenPerByte float64 `json:"writtenPerByte,omitempty"`
-	// LogPerByte is what the leader synced to its log per byte of body: the part of WrittenPerByte that is in the
-	// way of an acknowledgement.
+	// LogPerByte is the leader's synced log bytes per byte of message body. It is the part of WrittenPerByte that an acknowledgement waits
+	// for.
 	LogPerByte float64 `json:"logPerByte,omitempty"`
 
-	// Probes are in the order in which they were made: one block by one stream, before; then the size of the
-	// leader's average sync, by one stream and by three.
+	// Probes are in the order in which they ran. Before the load: one block on one stream. After it: the leader's average sync size, on one
+	// stream and then on three.
 	Probes []ProbeResult `json:"probes,omitempty"`
-	// OfRaw is the rate of bodies as a share of what each of the three probe streams wrote.
+	// OfRaw is the body throughput as a fraction of one stream's throughput in the three-stream probe.
 	OfRaw float64 `json:"ofRaw,omitempty"`
-	// AboveSync is how much longer the median publish took than the median sync of one block; negative if shorter.
+	// AboveSyncMicros is the median publish latency minus the median time to sync one block.
 	AboveSyncMicros int64 `json:"aboveSyncUs"`
 }
 
-// finish computes what follows from the measured parts.
+// finish computes the derived figures.
 func (r *Report) finish() {
 	res := r.Result
 	r.Latency = res.Publish.Percentiles()
@@ -117,10 +116,10 @@ func (r *Report) finish() {
 	}
 }
 
-// crowded is the number of CPUs lost to others above which a report says so: figures differ severalfold then.
+// crowded is the number of CPUs lost to other work above which a report warns that its figures are unreliable.
 const crowded = 0.6
 
-// Text writes the report for people.
+// Text writes the report as text.
 func (r *Report) Text(w io.Writer) error {
 	b := newTable("")
 	row := b.row
@@ -184,7 +183,7 @@ func (r *Report) heading(row func(name, format string, args ...any)) {
 		sizesText(&l), l.Batch, l.Consumers, several(l.Topics, "topics")+several(l.Groups, "groups"), loop, end)
 	durability := r.Durability
 	if l.AllZones {
-		durability = "all, asked for with each publish"
+		durability = "all, requested per publish"
 	}
 	row("durability", "%s; in sync: %s; retention %s", durability, strings.Join(r.InSync, ", "), l.Retention)
 	if r.EmulatedSync > 0 {
@@ -192,7 +191,7 @@ func (r *Report) heading(row func(name, format string, args ...any)) {
 	}
 }
 
-// several names a number that is more than one.
+// several returns ", n of" if n is above 1, and "" otherwise.
 func several(n int, of string) string {
 	if n <= 1 {
 		return ""
@@ -200,7 +199,7 @@ func several(n int, of string) string {
 	return fmt.Sprintf(", %d %s", n, of)
 }
 
-// sizesText names the lengths of a workload's bodies.
+// sizesText formats a workload's body sizes.
 func sizesText(w *Workload) string {
 	var parts []string
 	for _, size := range w.sizes() {
@@ -230,7 +229,7 @@ func (r *Report) cpuRows(row func(name, format string, args ...any)) {
 		r.ServerMicrosPerMessage, r.NodeMicrosPerMessage, r.ClientMicrosPerMessage, r.WrittenPerByte)
 	note := ""
 	if r.CPU.LostCores() > crowded {
-		note = ": too much for the other figures to mean a lot, repeat it"
+		note = ": too much for reliable figures, repeat the run"
 	}
 	row("lost", "%.2f CPUs to other programs, %.2f to the hypervisor%s", r.CPU.Others.Seconds()/r.CPU.Elapsed.Seconds(),
 		r.CPU.Stolen.Seconds()/r.CPU.Elapsed.Seconds(), note)
@@ -261,11 +260,11 @@ func failuresText(failed map[string]int64) string {
 	return strings.Join(parts, ", ")
 }
 
-// Pair compares two measurements of the same workload that were made one after the other.
+// Pair compares two consecutive measurements of the same workload.
 type Pair struct {
-	// Of are the variants.
+	// Of names the two variants.
 	Of [2]string `json:"of"`
-	// Throughput, P50, P99 and CPU (of all servers per message) are the first's figure over the second's.
+	// Throughput, P50, P99 and CPU (of all servers, per message) are the first measurement's figures divided by the second's.
 	Throughput float64 `json:"throughput"`
 	P50        float64 `json:"p50"`
 	P99        float64 `json:"p99"`

@@ -100,16 +100,16 @@ func (c *floorCluster) stop() {
 }
 
 const (
-	// floorLogBytes is how large the file is that is written over and over.
+	// floorLogBytes is the size of the log file, which is overwritten in a cycle.
 	floorLogBytes = 256 << 20
-	// floorBatchMax is the size of a batch from which on clients wait for the next.
+	// floorBatchMax is the batch size at which further writes wait for the next batch.
 	floorBatchMax = 2 << 20
 )
 
 // floorID is the ID of every entry.
 const floorID = "$15\r\n1700000000000-0\r\n"
 
-// floorServer is one of the three processes: args are its address and, for the leader, its followers'.
+// floorServer runs one of the three processes. args are its address and, for the leader, the followers' addresses.
 func floorServer(args []string) error {
 	if len(args) == 0 {
 		return errors.New("tercet-peers floor ADDRESS [FOLLOWER FOLLOWER]")
@@ -153,7 +153,7 @@ func floorServer(args []string) error {
 	}
 }
 
-// floorLog is a file that is written from its beginning to its end, again and again.
+// floorLog is a fixed-size file that is overwritten in a cycle.
 type floorLog struct {
 	file disk.File
 	at   int64
@@ -166,7 +166,7 @@ func openFloorLog(name string) (*floorLog, error) {
 		return nil, err
 	}
 	l := &floorLog{file: file, buf: disk.Aligned(2 * floorBatchMax)}
-	for range floorLogBytes / len(l.buf) { // blocks that were written before are the quickest to write
+	for range floorLogBytes / len(l.buf) { // prefill, because overwriting existing blocks is fastest
 		if err := l.write(l.buf); err != nil {
 			return nil, err
 		}
@@ -178,7 +178,7 @@ func openFloorLog(name string) (*floorLog, error) {
 func (l *floorLog) write(b []byte) error {
 	n := disk.AlignUp(int64(len(b)))
 	if int(n) > len(l.buf) {
-		return fmt.Errorf("a batch of %d bytes", len(b))
+		return fmt.Errorf("a batch of %d bytes is too large", len(b))
 	}
 	if l.at+n > floorLogBytes {
 		l.at = 0
@@ -191,7 +191,7 @@ func (l *floorLog) write(b []byte) error {
 	return l.file.Sync()
 }
 
-// follow writes down what the leader sends, and says so each time.
+// follow syncs each batch from the leader, and acknowledges it.
 func (l *floorLog) follow(conn net.Conn) error {
 	in := bufio.NewReaderSize(conn, 256<<10)
 	var head [4]byte
@@ -214,15 +214,15 @@ func (l *floorLog) follow(conn net.Conn) error {
 	}
 }
 
-// floorLeader puts the messages of its clients together.
+// floorLeader batches its clients' writes.
 type floorLeader struct {
 	log       *floorLog
 	followers []net.Conn
 
 	mu sync.Mutex
-	// more tells of messages, and room that they were taken.
+	// more is signalled when the batch gets a write, and room when the batch is taken for syncing.
 	more, room *sync.Cond
-	batch      []byte // behind a head for its length
+	batch      []byte // starts with room for its length prefix
 	waiting    []floorClient
 	topics     map[string]*floorTopic
 }
@@ -235,7 +235,7 @@ type floorTopic struct {
 	grown *sync.Cond
 }
 
-// topic returns a topic, new or not. The caller holds mu.
+// topic returns a topic, creating it if necessary. The caller holds mu.
 func (l *floorLeader) topic(name []byte) *floorTopic {
 	if l.topics[string(name)] == nil {
 		l.topics[string(name)] = &floorTopic{read: map[string]int{}, grown: sync.NewCond(&l.mu)}
@@ -245,7 +245,7 @@ func (l *floorLeader) topic(name []byte) *floorTopic {
 
 // read serves XREADGROUP GROUP group consumer COUNT n BLOCK ms STREAMS topic >.
 func (l *floorLeader) read(args [][]byte) []byte {
-	count, _ := strconv.Atoi(string(args[5])) // the only client is this program
+	count, _ := strconv.Atoi(string(args[5])) // no error check: the only client is this program
 	group := string(args[2])
 	l.mu.Lock()
 	t := l.topic(args[9])
@@ -259,17 +259,17 @@ func (l *floorLeader) read(args [][]byte) []byte {
 	return append(fmt.Appendf(nil, "*1\r\n*2\r\n$1\r\nt\r\n*%d\r\n", count), bytes.Repeat(entry, count)...)
 }
 
-// floorClient waits for the same reply to each of n commands.
+// floorClient is a connection that waits for n copies of one reply.
 type floorClient struct {
 	conn  net.Conn
 	n     int
 	reply string
-	// topic is that of XADDs, and last the body of the last one.
+	// topic is the stream that the XADDs write to, and last is the body of the last one.
 	topic *floorTopic
 	last  []byte
 }
 
-// take serves one client. Commands that arrive together are of one kind.
+// take serves one client. It assumes that pipelined commands are all of the same kind.
 func (l *floorLeader) take(conn net.Conn) error {
 	in := resp.NewReader(conn, nil)
 	for {
@@ -317,7 +317,7 @@ func (l *floorLeader) add(c floorClient, args [][]byte, in *resp.Reader) (err er
 	return err
 }
 
-// run has one batch after the other written down by all three, and answers.
+// run syncs one batch at a time on all three processes, then replies to its clients.
 func (l *floorLeader) run() error {
 	var batch []byte
 	var waiting []floorClient
@@ -354,7 +354,7 @@ func (l *floorLeader) run() error {
 		}
 		l.mu.Unlock()
 		for _, c := range waiting {
-			_, _ = io.WriteString(c.conn, strings.Repeat(c.reply, c.n)) // whoever is gone needs none
+			_, _ = io.WriteString(c.conn, strings.Repeat(c.reply, c.n)) // fails only if the client has disconnected
 		}
 	}
 }

@@ -18,16 +18,16 @@ import (
 	"tercet.dev/tercet/internal/launch"
 )
 
-// gatewayShape says how long the figures of the gateway take.
+// gatewayShape sets the durations and sizes of the gateway benchmarks.
 type gatewayShape struct {
 	warmup, duration time.Duration
 	rounds           int
 	backlog          int64 // messages that are received and acknowledged
-	requests         int   // of redis-benchmark
-	entries          int64 // that a bridge copies
+	requests         int   // number of redis-benchmark requests
+	entries          int64 // number of entries that the bridge copies
 }
 
-// gatewayBench measures what stands between an application and a real server, beside that server alone, in turn.
+// gatewayBench measures the overhead of the gateway, the bridge and the pass-through, alternating with direct access to the server.
 type gatewayBench struct {
 	o      options
 	s      gatewayShape
@@ -42,7 +42,7 @@ type gatewayBench struct {
 // gatewayTable is `peers gateway`.
 func gatewayTable(ctx context.Context, o options) error {
 	s := gatewayShape{warmup: time.Second, duration: 4 * time.Second, rounds: 3, backlog: 20_000, requests: 1_000_000, entries: 400_000}
-	if o.measure > 0 { // a trial
+	if o.measure > 0 { // a short trial run
 		s.duration, s.backlog, s.requests, s.entries = o.measure, 500, 2_000, 3_000
 	}
 	if o.warmup > 0 {
@@ -70,7 +70,7 @@ func (g *gatewayBench) note(format string, args ...any) {
 	fmt.Fprintf(os.Stderr, "%s %s\n", time.Since(g.began).Round(time.Second), fmt.Sprintf(format, args...))
 }
 
-// server starts a redis-server that keeps everything in memory: the cache as ElastiCache sells it by default.
+// server starts a redis-server without persistence, like a default ElastiCache.
 func (g *gatewayBench) server(ctx context.Context, name, cpu string) (*process, string, error) {
 	binary, err := which("redis-server")
 	if err != nil {
@@ -92,13 +92,13 @@ func (g *gatewayBench) server(ctx context.Context, name, cpu string) (*process, 
 	})
 }
 
-// taken is one measurement of operations.
+// taken is the result of one measurement.
 type taken struct {
-	rate, p50, p99    float64 // messages a second, milliseconds
-	server, inBetween float64 // microseconds of CPU a message
+	rate, p50, p99    float64 // rate in messages per second; latencies in milliseconds
+	server, inBetween float64 // CPU microseconds per message, of the server and of the gateway
 }
 
-// measure runs a workload and reads the processes' CPU around the part that counts.
+// measure runs a workload, and records the processes' CPU time over the measured period.
 func (g *gatewayBench) measure(ctx context.Context, w bench.Workload, d prepared, server, between *process) (taken, *bench.Result, error) {
 	var cpu [2][2]time.Duration
 	read := func(at int) {
@@ -119,7 +119,7 @@ func (g *gatewayBench) measure(ctx context.Context, w bench.Workload, d prepared
 		h, n = r.Receive, r.Acknowledged
 	}
 	if n == 0 {
-		return taken{}, nil, fmt.Errorf("nothing was done; failed: %v", r.Failed)
+		return taken{}, nil, fmt.Errorf("no message completed; failed: %v", r.Failed)
 	}
 	per := func(i int) float64 { return float64((cpu[i][1] - cpu[i][0]).Microseconds()) / float64(n) }
 	return taken{
@@ -127,7 +127,7 @@ func (g *gatewayBench) measure(ctx context.Context, w bench.Workload, d prepared
 	}, r, nil
 }
 
-// medianOf is the median of each figure by itself.
+// medianOf returns the median of each figure separately.
 func medianOf(all []taken) taken {
 	pick := func(f func(t taken) float64) float64 {
 		var v []float64
@@ -142,7 +142,7 @@ func medianOf(all []taken) taken {
 	}
 }
 
-// operations compares XADD, and XREADGROUP with XACK, with the same through the gateway.
+// operations compares XADD, and XREADGROUP with XACK, with the equivalent requests through the gateway.
 func (g *gatewayBench) operations(ctx context.Context) error {
 	server, addr, err := g.server(ctx, "upstream", "")
 	if err != nil {
@@ -171,7 +171,7 @@ func (g *gatewayBench) operations(ctx context.Context) error {
 	}{{"publish, 1 client", 1, 0, 0}, {"publish, 16 clients", 16, 0, 0}, {"receive 10 and acknowledge, 16 clients", 0, 16, 10}} {
 		var direct, through []taken
 		for round := range g.s.rounds {
-			for _, way := range []bool{round%2 == 0, round%2 != 0} { // they take turns at being first
+			for _, way := range []bool{round%2 == 0, round%2 != 0} { // alternate which runs first
 				w := base
 				w.Topic, w.Publishers = fmt.Sprintf("bench-%d", topic), x.publishers
 				topic++
@@ -206,7 +206,7 @@ func (g *gatewayBench) operations(ctx context.Context) error {
 				if _, err := redisCommand(ctx, addr, "FLUSHALL"); err != nil {
 					return err
 				}
-				// The gateway's secret went with the rest; a gateway that was started later would make another.
+				// This also deletes the gateway's secret, so a gateway started later would create a new one.
 			}
 		}
 		d, t := medianOf(direct), medianOf(through)
@@ -221,9 +221,8 @@ func (g *gatewayBench) operations(ctx context.Context) error {
 	return nil
 }
 
-// passThrough compares redis-benchmark against a server with the same through a node that passes it on: where the two, the server and
-// redis-benchmark share the machine, so that the node takes from the others what it needs, and where it has a processor of its own, as on a
-// machine of its own.
+// passThrough compares redis-benchmark against a server directly and through a node's pass-through. It measures once with all processes
+// sharing the CPUs, and once with the node pinned to its own CPU, as on a separate machine.
 func (g *gatewayBench) passThrough(ctx context.Context) error {
 	err := g.passed(ctx, "everything on the same processors", "", "")
 	if _, missing := which("taskset"); missing != nil || runtime.NumCPU() < 2 {
@@ -232,7 +231,7 @@ func (g *gatewayBench) passThrough(ctx context.Context) error {
 	return errors.Join(err, g.passed(ctx, "the node on a processor of its own", "0", "1"))
 }
 
-// on has a program run on one processor; an empty one is any.
+// on wraps a command with taskset to pin it to a CPU. An empty cpu leaves it unpinned.
 func on(cpu, program string, args ...string) (string, []string) {
 	if cpu == "" {
 		return program, args
@@ -240,7 +239,7 @@ func on(cpu, program string, args ...string) (string, []string) {
 	return "taskset", append([]string{"-c", cpu, program}, args...)
 }
 
-// passed measures one of them. others is the processor of the server and of redis-benchmark.
+// passed measures one CPU placement. others is the CPU of the server and of redis-benchmark.
 func (g *gatewayBench) passed(ctx context.Context, where, others, own string) error {
 	benchmark, err := which("redis-benchmark")
 	if err != nil {
@@ -299,7 +298,7 @@ func (g *gatewayBench) passed(ctx context.Context, where, others, own string) er
 	for _, name := range []string{"SET", "GET"} {
 		direct, passed, plain := spreadOf(rates[name]["directly"]), spreadOf(rates[name]["passed on"]), spreadOf(rates[name]["by HAProxy"])
 		if direct.n == 0 || passed.n == 0 {
-			return fmt.Errorf("redis-benchmark says nothing of %s: %v", name, rates)
+			return fmt.Errorf("redis-benchmark gave no result for %s: %v", name, rates)
 		}
 		text := fmt.Sprintf("%s/s directly, %s/s passed on", direct.text(rateText), passed.text(rateText))
 		if plain.n > 0 {
@@ -310,7 +309,7 @@ func (g *gatewayBench) passed(ctx context.Context, where, others, own string) er
 	return nil
 }
 
-// haproxy starts HAProxy between an address and a server.
+// haproxy starts HAProxy on addr, forwarding to a server.
 func (g *gatewayBench) haproxy(ctx context.Context, binary, addr, server string) (*process, error) {
 	config := filepath.Join(g.dir, "haproxy.cfg")
 	text := fmt.Sprintf("defaults\n mode tcp\n timeout connect 5s\n timeout client 1m\n timeout server 1m\nlisten cache\n bind %s\n server cache %s\n", addr, server)
@@ -327,7 +326,7 @@ func (g *gatewayBench) haproxy(ctx context.Context, binary, addr, server string)
 	})
 }
 
-// pipelined runs redis-benchmark on a processor and returns requests a second by command.
+// pipelined runs redis-benchmark on a CPU and returns the requests per second of each command.
 func pipelined(ctx context.Context, cpu, program, addr string, requests int) (map[string]float64, error) {
 	host, port, err := net.SplitHostPort(addr)
 	if err != nil {

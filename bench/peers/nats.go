@@ -15,7 +15,7 @@ import (
 	"tercet.dev/tercet/bench"
 )
 
-// jetStream is NATS with streams of three replicas in files, built from the version that this module's go.mod pins.
+// jetStream is NATS with file-backed streams of three replicas, built from the version that this module's go.mod pins.
 type jetStream struct {
 	as, binary string
 	// sync is sync_interval; empty for the server's default.
@@ -86,7 +86,7 @@ cluster { name: bench, listen: "%s", advertise: %q, routes: [%q, %q] }
 		}
 		c.processes, c.urls[name] = append(c.processes, p), "nats://"+loopback(ports[2*i])
 	}
-	// A stream of three replicas can be made when the servers have found each other and elected a leader.
+	// Creating a three-replica stream succeeds only once the servers have formed a cluster and elected a leader.
 	err = c.processes[0].Await(ctx, "a stream with three replicas can be created", func() error {
 		return c.connected(c.urls["nats1"], func(_ *natsgo.Conn, js jetstream.JetStream) error {
 			ctx, cancel := context.WithTimeout(ctx, 2*time.Second)
@@ -111,7 +111,7 @@ func streamConfig(name string, retention time.Duration) jetstream.StreamConfig {
 	}
 }
 
-// connect connects a client with room for many publishes under way.
+// connect returns a client that allows many publishes in flight.
 func (c *jetStreamCluster) connect(url string) (*natsgo.Conn, jetstream.JetStream, error) {
 	nc, err := natsgo.Connect(url, natsgo.NoReconnect(), natsgo.Timeout(2*time.Second))
 	if err != nil {
@@ -200,7 +200,7 @@ type jetStreamPublisher struct {
 	wait *inOrder[jetstream.PubAckFuture]
 }
 
-// Publish implements bench.Publisher. All messages of a request are under way at once.
+// Publish implements bench.Publisher. All messages of a request are in flight at once.
 func (p *jetStreamPublisher) Publish(ctx context.Context, due time.Time) (bench.Ack, error) {
 	topic, bodies := p.feed.Next(due)
 	if len(bodies) == 1 {
@@ -261,7 +261,7 @@ func (p *jetStreamPublisher) Close() error {
 	return nil
 }
 
-// The number of messages a consumer of a peer is sent ahead, and that it acknowledges at once.
+// How many messages a peer's consumer prefetches, and how many it acknowledges at once.
 const (
 	prefetch = 1000
 	settleAt = 100
@@ -317,8 +317,8 @@ func (c *jetStreamConsumer) Receive(ctx context.Context) (int, error) {
 	return len(c.leased), nil
 }
 
-// Settle implements bench.Consumer. Each acknowledgement is a request whose answer is waited for, all at once: the
-// server gives it when the consumer's replicas have it.
+// Settle implements bench.Consumer. It sends all acknowledgements concurrently, and waits for the server to confirm that each is
+// replicated.
 func (c *jetStreamConsumer) Settle(ctx context.Context) (int, error) { return c.Overlap()(ctx) }
 
 // Overlap implements bench.Overlapper.

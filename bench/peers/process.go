@@ -88,7 +88,7 @@ func stopAll(patience time.Duration, ps ...*process) {
 	group.Wait()
 }
 
-// freePorts returns so many ports of the loopback address that nobody listens on.
+// freePorts returns unused ports on the loopback address.
 func freePorts(n int) ([]int, error) {
 	first, err := freeport.Choose(n)
 	if err != nil {
@@ -101,10 +101,10 @@ func freePorts(n int) ([]int, error) {
 	return ports, nil
 }
 
-// loopback is the address of a port of this machine.
+// loopback returns the loopback address with a port.
 func loopback(port int) string { return fmt.Sprintf("127.0.0.1:%d", port) }
 
-// dialable reports whether somebody listens at addr.
+// dialable returns nil if a TCP connection to addr succeeds.
 func dialable(addr string) error {
 	c, err := net.DialTimeout("tcp", addr, time.Second)
 	if err != nil {

@@ -20,7 +20,7 @@ import (
 	"tercet.dev/tercet/internal/launch"
 )
 
-// rabbitMQ is quorum queues on three nodes, with publisher confirms. Its emulator does not busy-wait.
+// rabbitMQ is RabbitMQ with quorum queues on three nodes and publisher confirms. The Erlang VM's busy-waiting is turned off.
 type rabbitMQ struct {
 	as  string
 	rtt time.Duration
@@ -32,7 +32,7 @@ func (rabbitMQ) promise() string {
 	return "fsynced on two of three: quorum queues with publisher confirms. Consumers' acks are not confirmed"
 }
 
-// programs finds conda-forge's RabbitMQ, or else Debian's, whose wrapper on the PATH insists on a user of its own.
+// programs finds conda-forge's RabbitMQ, or else Debian's. It bypasses Debian's wrapper script, which requires the rabbitmq user.
 func (rabbitMQ) programs() (server, epmd string, err error) {
 	if server, err = which(cached("rabbitmq/lib/rabbitmq/sbin/rabbitmq-server")); err == nil {
 		epmd, err = which(cached("rabbitmq/bin/epmd"))
@@ -49,8 +49,8 @@ func (r rabbitMQ) missing() string {
 	return ""
 }
 
-// directory returns the port at which nodes find epmd. With a delay that is a proxy, which directs them to links instead of
-// each other's ports.
+// directory returns the port that nodes use for epmd. With an added round-trip delay it is a proxy, which replaces each node's port with
+// that of a delaying link.
 func (r rabbitMQ) directory(h *host, epmd int, nodes ...int) (string, error) {
 	links := map[uint16]uint16{}
 	for _, port := range nodes {
@@ -132,7 +132,7 @@ func (r rabbitMQ) start(ctx context.Context, h *host, dir string) (cluster, erro
 	}
 	for i := range 3 {
 		name := fmt.Sprintf("rabbit%d", i+1)
-		// A node lists no later ones, or it would wait for them.
+		// List only this node and earlier ones, or it would wait for the later ones.
 		formation += fmt.Sprintf("cluster_formation.classic_config.nodes.%d = %s@localhost\n", i+1, name)
 		config := fmt.Sprintf("listeners.tcp.1 = %s\nlog.file.level = error\nvm_memory_high_watermark.absolute = 2GB\ndisk_free_limit.absolute = 1GB\n%s",
 			loopback(ports[2*i+1]), formation)
@@ -145,7 +145,7 @@ func (r rabbitMQ) start(ctx context.Context, h *host, dir string) (cluster, erro
 		}
 		c.nodes = append(c.nodes, p)
 		c.urls = append(c.urls, fmt.Sprintf("amqp://guest:guest@%s/", loopback(ports[2*i+1])))
-		// One after the other: the first makes the cluster, and the others join what they find.
+		// Start the nodes one at a time: the first forms the cluster, and the others join it.
 		err = p.Await(ctx, "it accepts connections", func() error {
 			conn, err := amqp.DialConfig(c.urls[i], amqp.Config{Heartbeat: time.Minute, Locale: "en_US", Dial: amqp.DefaultDial(2 * time.Second)})
 			if err != nil {
@@ -182,7 +182,7 @@ func (r rabbitMQ) start(ctx context.Context, h *host, dir string) (cluster, erro
 	return c, nil
 }
 
-// childNamed finds the process with a program's name in the group of pid, which may be that process itself.
+// childNamed returns the pid of the process with the given name in pid's process group, which may be pid itself.
 func childNamed(pid int, name string) (int, error) {
 	stats, err := filepath.Glob("/proc/[0-9]*/stat")
 	if err != nil {
@@ -191,7 +191,7 @@ func childNamed(pid int, name string) (int, error) {
 	for _, file := range stats {
 		text, err := os.ReadFile(file)
 		if err != nil {
-			continue // it has ended
+			continue // the process has exited
 		}
 		own, rest, ok := strings.Cut(string(text), " (")
 		command, rest, ok2 := strings.Cut(rest, ") ")
@@ -316,7 +316,7 @@ type rabbitPublisher struct {
 	wait   *inOrder[*amqp.DeferredConfirmation]
 }
 
-// send hands the next request over.
+// send publishes the next request without waiting for its confirms.
 func (p *rabbitPublisher) send(ctx context.Context, due time.Time) ([]*amqp.DeferredConfirmation, error) {
 	topic, bodies := p.feed.Next(due)
 	exchange, key := topic, ""
@@ -419,7 +419,7 @@ func (c *rabbitConsumer) Receive(ctx context.Context) (int, error) {
 	return len(c.leased), nil
 }
 
-// Settle implements bench.Consumer. The protocol has no answer to an acknowledgement.
+// Settle implements bench.Consumer. AMQP does not confirm acknowledgements.
 func (c *rabbitConsumer) Settle(context.Context) (int, error) {
 	if err := c.ch.Ack(c.leased[len(c.leased)-1].DeliveryTag, true); err != nil {
 		return 0, err

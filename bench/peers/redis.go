@@ -82,11 +82,11 @@ func (r redis) start(ctx context.Context, h *host, dir string) (cluster, error) 
 			return nil, err
 		}
 	}
-	// The replicas have to have caught up once before WAIT means anything.
+	// Wait for the replicas' initial sync; until then WAIT would only time out.
 	err = c.processes[0].Await(ctx, "its replicas have caught up", func() error {
 		reply, err := redisCommand(ctx, c.addrs[0], "WAIT", strconv.Itoa(redisReplicas), "1000")
 		if err == nil && reply != ":"+strconv.Itoa(redisReplicas) {
-			err = fmt.Errorf("WAIT answers %s", reply)
+			err = fmt.Errorf("WAIT returned %s", reply)
 		}
 		return err
 	})
@@ -142,7 +142,7 @@ func (c *redisCluster) version() string { return c.text }
 
 func (c *redisCluster) pids() map[string]int { return pidsOf(c.processes) }
 
-// pidsOf names processes.
+// pidsOf maps the processes' names to their pids.
 func pidsOf(ps []*process) map[string]int {
 	pids := map[string]int{}
 	for _, p := range ps {

@@ -25,7 +25,8 @@ const (
 // gauge is a quantity that must level off.
 type gauge struct {
 	name, unit string
-	// A gauge grows if its median in the last third of the run exceeds that in the middle third by share of it, plus slack.
+	// A gauge counts as growing if its median in the last third of the run exceeds the middle third's by more than the fraction share plus
+	// the constant slack.
 	share, slack float64
 	read         func() (float64, error)
 	samples      []float64

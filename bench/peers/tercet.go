@@ -14,10 +14,10 @@ import (
 
 // tercet is the program under test, or bench/baseline, which is started in the same way.
 type tercet struct {
-	// as is the name, binary the program.
+	// as is the system's name in reports, and binary the program's path.
 	as, binary string
 	says       string
-	// valkey has the servers listen for RESP as well.
+	// valkey enables the servers' Valkey port.
 	valkey bool
 	// extra are further arguments of each server.
 	extra []string
@@ -99,12 +99,12 @@ func (c *tercetCluster) version() string      { return c.text }
 func (c *tercetCluster) pids() map[string]int { return pidsOf(c.processes) }
 func (c *tercetCluster) stop()                { stopAll(0, c.processes...) }
 
-// leader returns the leader's number.
+// leader returns the index of the leader.
 func (c *tercetCluster) leader(ctx context.Context) (int, error) {
-	ctx, cancel := context.WithTimeout(ctx, time.Minute) // through an election
+	ctx, cancel := context.WithTimeout(ctx, time.Minute) // long enough for an election
 	defer cancel()
 	for {
-		failed := errors.New("no server leads")
+		failed := errors.New("the cluster has no leader")
 		for _, addr := range c.http {
 			var doc launch.Status
 			if err := launch.Default.JSON(ctx, "http://"+addr+"/v1/cluster", &doc); err != nil {
@@ -125,7 +125,7 @@ func (c *tercetCluster) leader(ctx context.Context) (int, error) {
 	}
 }
 
-// node returns the number of the node that a way leads to.
+// node returns the index of the node that a client type connects to.
 func (c *tercetCluster) node(ctx context.Context, way string) (int, error) {
 	i, err := c.leader(ctx)
 	if strings.HasSuffix(way, atFollower) {
@@ -156,10 +156,10 @@ func (c *tercetCluster) run(ctx context.Context, w bench.Workload, way string, h
 	case wayRESP:
 		return drive(ctx, w, &bench.RESPDriver{Addrs: c.valkey[i : i+1], Workload: w}, hooks)
 	}
-	return nil, fmt.Errorf("no way %q into %s", way, c.t.as)
+	return nil, fmt.Errorf("unknown client type %q for %s", way, c.t.as)
 }
 
-// clean deletes the topics. The baseline has no such call, and leaves the messages to their retention of 60 s.
+// clean deletes the topics. The baseline cannot, so its messages stay until their 60 s retention ends.
 func (c *tercetCluster) clean(ctx context.Context, w bench.Workload) error {
 	if c.t.as == sysRaftWAL {
 		return nil
