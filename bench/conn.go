@@ -49,8 +49,8 @@ func newConn(addrs []string, first int, timeout time.Duration) *conn {
 	return &conn{addrs: addrs, at: first % len(addrs), timeout: timeout, r: bufio.NewReaderSize(nil, 16<<10)}
 }
 
-// answer is a parsed HTTP response.
-type answer struct {
+// response is a parsed HTTP response.
+type response struct {
 	status int
 	// zones is the header Tercet-Zones, -1 if absent.
 	zones int
@@ -81,11 +81,11 @@ func (c *conn) Close() error {
 	if c.unbind != nil {
 		c.unbind()
 	}
-	return c.hangUp()
+	return c.disconnect()
 }
 
-// hangUp closes the connection. The next request makes a new one.
-func (c *conn) hangUp() error {
+// disconnect closes the connection. The next request makes a new one.
+func (c *conn) disconnect() error {
 	c.open.Store(nil)
 	if c.c == nil {
 		return nil
@@ -115,42 +115,42 @@ func (c *conn) connect(ctx context.Context) error {
 
 // do sends a request, given as head and optional body, and reads the response. After an I/O error the outcome is unknown: the connection is
 // closed, and the next request uses the next address.
-func (c *conn) do(ctx context.Context, head, body []byte) (answer, error) {
+func (c *conn) do(ctx context.Context, head, body []byte) (response, error) {
 	c.bind(ctx)
 	if time.Since(c.used) > idleMax {
-		_ = c.hangUp() // no request is pending
+		_ = c.disconnect() // no request is pending
 	}
 	if err := c.connect(ctx); err != nil {
-		return answer{}, err
+		return response{}, err
 	}
 	c.used = time.Now()
 	if err := c.c.SetDeadline(c.used.Add(c.timeout)); err != nil {
-		c.turn()
-		return answer{}, errs.Of(errs.NotLeader).With(err) // nothing was sent
+		c.nextAddr()
+		return response{}, errs.Of(errs.NotLeader).With(err) // nothing was sent
 	}
 	// Check ctx after SetDeadline, which would have overwritten an earlier interrupt.
 	if err := ctx.Err(); err != nil {
-		return answer{}, err
+		return response{}, err
 	}
 	a, again, err := c.exchange(head, body)
 	if err != nil {
-		c.turn()
+		c.nextAddr()
 		return a, errs.Of(errs.OutcomeUnknown).With(err)
 	}
 	if !again {
-		_ = c.hangUp() // the response is complete, so the error does not matter
+		_ = c.disconnect() // the response is complete, so the error does not matter
 	}
 	return a, nil
 }
 
-// turn closes the connection and makes the next request go to the next address.
-func (c *conn) turn() {
-	_ = c.hangUp() // the connection is already broken
+// nextAddr closes the connection and makes the next request go to the next address.
+func (c *conn) nextAddr() {
+	_ = c.disconnect() // the connection is already broken
 	c.at = (c.at + 1) % len(c.addrs)
 }
 
 // exchange writes a request and reads its response. again reports whether the connection can be reused.
-func (c *conn) exchange(head, body []byte) (a answer, again bool, err error) {
+func (c *conn) exchange(head, body []byte) (a response, again bool, err error) {
 	if len(body) == 0 {
 		_, err = c.c.Write(head)
 	} else {
@@ -164,7 +164,7 @@ func (c *conn) exchange(head, body []byte) (a answer, again bool, err error) {
 	return c.read()
 }
 
-func (c *conn) read() (a answer, again bool, err error) {
+func (c *conn) read() (a response, again bool, err error) {
 	line, err := c.line()
 	if err != nil {
 		return a, false, err
@@ -190,15 +190,15 @@ func (c *conn) read() (a answer, again bool, err error) {
 			return a, false, fmt.Errorf("header line %.60q", line)
 		}
 		switch {
-		case is(name, "content-length"):
+		case equalFold(name, "content-length"):
 			if length, err = strconv.ParseInt(string(value), 10, 64); err != nil || length < 0 {
 				return a, false, fmt.Errorf("header line %.60q", line)
 			}
-		case is(name, "transfer-encoding"):
-			chunked = is(value, "chunked")
-		case is(name, "connection"):
-			again = !is(value, "close")
-		case is(name, "tercet-zones"):
+		case equalFold(name, "transfer-encoding"):
+			chunked = equalFold(value, "chunked")
+		case equalFold(name, "connection"):
+			again = !equalFold(value, "close")
+		case equalFold(name, "tercet-zones"):
 			if a.zones, err = strconv.Atoi(string(value)); err != nil {
 				return a, false, fmt.Errorf("header line %.60q", line)
 			}
@@ -218,8 +218,8 @@ func (c *conn) read() (a answer, again bool, err error) {
 	return a, again, err
 }
 
-// is reports whether b equals to, ignoring case. to must be in lower case.
-func is(b []byte, to string) bool {
+// equalFold reports whether b equals to, ignoring case. to must be in lower case.
+func equalFold(b []byte, to string) bool {
 	if len(b) != len(to) {
 		return false
 	}
@@ -247,14 +247,14 @@ func (c *conn) line() ([]byte, error) {
 	return line, nil
 }
 
-// answerBytesMax limits the size of a response.
-const answerBytesMax = 64 << 20
+// responseBytesMax limits the size of a response.
+const responseBytesMax = 64 << 20
 
 // append reads n more bytes into c.body.
 func (c *conn) append(n int64) error {
 	have := len(c.body)
-	if n > answerBytesMax-int64(have) {
-		return fmt.Errorf("response is larger than %d bytes", int64(answerBytesMax))
+	if n > responseBytesMax-int64(have) {
+		return fmt.Errorf("response is larger than %d bytes", int64(responseBytesMax))
 	}
 	if need := have + int(n); cap(c.body) < need {
 		c.body = append(make([]byte, 0, max(need, 2*cap(c.body))), c.body...)
@@ -291,7 +291,7 @@ func (c *conn) chunks() error {
 }
 
 // failure converts an error response to an error.
-func (a answer) failure() error {
+func (a response) failure() error {
 	code := errs.Internal
 	if name := stringMember(a.body, "code"); name != "" {
 		if known, ok := errs.ByName(name); ok {

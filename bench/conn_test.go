@@ -59,7 +59,7 @@ func TestConnReadsAnswers(t *testing.T) {
 	)
 	c := newConn([]string{addr}, 0, time.Minute)
 	defer c.Close()
-	for i, want := range []answer{
+	for i, want := range []response{
 		{status: 201, zones: 3, body: []byte("hello")},
 		{status: 204, zones: -1},
 		{status: 200, zones: 2, body: []byte("hello, it is me")},
@@ -148,12 +148,12 @@ func TestConnIsInterrupted(t *testing.T) {
 }
 
 func TestFailureOf(t *testing.T) {
-	a := answer{status: 429, body: []byte(`{"error":"full","code":"disk_full","outcome":"none"}`)}
+	a := response{status: 429, body: []byte(`{"error":"full","code":"disk_full","outcome":"none"}`)}
 	if err := a.failure(); !errors.Is(err, errs.Of(errs.DiskFull)) || !strings.Contains(err.Error(), "429") {
 		t.Errorf("got %v", err)
 	}
 	for _, body := range []string{"", "not JSON", `{"code":`, `{"code":"`, `{"code":"never_heard"}`} {
-		if err := (answer{status: 500, body: []byte(body)}).failure(); !errors.Is(err, errs.Of(errs.Internal)) {
+		if err := (response{status: 500, body: []byte(body)}).failure(); !errors.Is(err, errs.Of(errs.Internal)) {
 			t.Errorf("%q: got %v", body, err)
 		}
 	}

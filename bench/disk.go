@@ -67,8 +67,8 @@ func disksOf(device string) []Disk {
 
 // The shortest plausible times for a sync that reaches a spinning disk's platter or an SSD's flash. A faster one ended in a cache.
 const (
-	plateSync = 2 * time.Millisecond
-	flashSync = 200 * time.Microsecond
+	platterSync = 2 * time.Millisecond
+	flashSync   = 200 * time.Microsecond
 )
 
 // DiskText writes a paragraph that describes the disks, with a warning if the measured sync time is implausibly short. It writes nothing if
@@ -96,7 +96,7 @@ func DiskText(w io.Writer, disks []Disk, sync time.Duration) error {
 	switch {
 	case sync > 0 && sync < flashSync:
 		quick = "too fast for flash, so it ends in a write cache"
-	case sync > 0 && sync < plateSync && rotational:
+	case sync > 0 && sync < platterSync && rotational:
 		quick = "too fast for a spinning disk, so this is an SSD or a write cache"
 	}
 	if quick != "" {

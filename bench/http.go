@@ -54,7 +54,7 @@ func (d *HTTPDriver) request(topic string, bodies [][]byte) request {
 	var inHead string // extra request headers
 	var frameHead []byte
 	if w.Keyed {
-		frameHead = []byte(wire.HeaderIdempotencyKey + ": " + keyPlace + "\n")
+		frameHead = []byte(wire.HeaderIdempotencyKey + ": " + keyPlaceholder + "\n")
 	}
 	switch {
 	case w.Batch == 1:
@@ -85,7 +85,7 @@ func (d *HTTPDriver) request(topic string, bodies [][]byte) request {
 	}
 	if w.Keyed && w.Batch == 1 {
 		// Keys are patched into request.body, so put the headers there too.
-		fmt.Fprintf(&head, "%s: %s\r\n\r\n%s", wire.HeaderIdempotencyKey, keyPlace, body)
+		fmt.Fprintf(&head, "%s: %s\r\n\r\n%s", wire.HeaderIdempotencyKey, keyPlaceholder, body)
 		return request{body: []byte(head.String())}
 	}
 	head.WriteString("\r\n")
@@ -118,7 +118,7 @@ func (p *httpPublisher) Publish(ctx context.Context, due time.Time) (Ack, error)
 	}
 	if a.status != http.StatusCreated && a.status != http.StatusOK {
 		if a.status == http.StatusServiceUnavailable || a.status == http.StatusTooManyRequests {
-			p.turn() // try the next node
+			p.nextAddr() // try the next node
 		}
 		return Ack{Stamp: p.stamp}, a.failure()
 	}

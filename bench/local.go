@@ -46,7 +46,7 @@ func (d *NodeDriver) command(topic string, bodies [][]byte) request {
 	for i, body := range bodies {
 		publish.Messages[i] = engine.NewMessage{ContentType: wire.MediaOctets, Retention: d.Workload.Retention, Delay: d.Workload.Delay, Body: body}
 		if d.Workload.Keyed {
-			publish.Messages[i].Key = keyPlace
+			publish.Messages[i].Key = keyPlaceholder
 		}
 		room += len(body) + 64
 	}

@@ -46,12 +46,12 @@ type request struct {
 	messages int
 }
 
-// keyPlace is the placeholder for an idempotency key in a prepared request.
-const keyPlace = "key:seed:publisher:number......."
+// keyPlaceholder is the placeholder for an idempotency key in a prepared request.
+const keyPlaceholder = "key:seed:publisher:number......."
 
 // putKey overwrites a placeholder with a unique key.
 func putKey(b []byte, seed uint64, publisher uint32, number uint64) {
-	copy(b[:len(keyPlace)], fmt.Sprintf("%08x%08x%016x", uint32(seed), publisher, number)) //nolint:gosec // a seed is small
+	copy(b[:len(keyPlaceholder)], fmt.Sprintf("%08x%08x%016x", uint32(seed), publisher, number)) //nolint:gosec // a seed is small
 }
 
 // requests are the prepared publishes of a workload, shared by its publishers.
@@ -88,12 +88,12 @@ func prepare(w Workload, encode func(topic string, bodies [][]byte) request) *re
 		}
 		if w.Keyed {
 			for from := 0; ; {
-				at := bytes.Index(r.body[from:], []byte(keyPlace))
+				at := bytes.Index(r.body[from:], []byte(keyPlaceholder))
 				if at < 0 {
 					break
 				}
 				r.keys = append(r.keys, from+at)
-				from += at + len(keyPlace)
+				from += at + len(keyPlaceholder)
 			}
 		}
 		rs.pool[i] = r

@@ -55,7 +55,7 @@ func TestKeyedWorkload(t *testing.T) {
 		t.Fatalf("%d messages", len(n.keys))
 	}
 	slices.Sort(n.keys)
-	if all := len(n.keys); len(slices.Compact(n.keys)) != all || slices.Contains(n.keys, keyPlace) || slices.Contains(n.keys, "") {
+	if all := len(n.keys); len(slices.Compact(n.keys)) != all || slices.Contains(n.keys, keyPlaceholder) || slices.Contains(n.keys, "") {
 		t.Errorf("%d messages have %d keys", all, len(slices.Compact(n.keys)))
 	}
 }
@@ -94,7 +94,7 @@ func TestKeyedRequests(t *testing.T) {
 		}
 		server.Close()
 		for key, n := range keys {
-			if n > 1 || len(key) != len(keyPlace) || key == keyPlace {
+			if n > 1 || len(key) != len(keyPlaceholder) || key == keyPlaceholder {
 				t.Errorf("batches of %d: key %q came %d times", batch, key, n)
 			}
 		}

@@ -135,8 +135,8 @@ func (c *respConn) interrupt() {
 	}
 }
 
-// hangUp closes the connection; the next request goes to the next address.
-func (c *respConn) hangUp() {
+// disconnect closes the connection; the next request goes to the next address.
+func (c *respConn) disconnect() {
 	c.open.Store(nil)
 	if c.c != nil {
 		_ = c.c.Close() // the connection is being abandoned
@@ -150,7 +150,7 @@ func (c *respConn) Close() error {
 	if c.unbind != nil {
 		c.unbind()
 	}
-	c.hangUp()
+	c.disconnect()
 	return nil
 }
 
@@ -161,7 +161,7 @@ func (c *respConn) do(ctx context.Context, commands []byte, replies int, each fu
 		return err
 	}
 	if err := c.c.SetDeadline(time.Now().Add(c.d.Timeout)); err != nil {
-		c.hangUp()
+		c.disconnect()
 		return errs.Of(errs.NotLeader).With(err) // nothing was sent
 	}
 	// Check ctx after SetDeadline, which would have overwritten an earlier interrupt.
@@ -169,14 +169,14 @@ func (c *respConn) do(ctx context.Context, commands []byte, replies int, each fu
 		return err
 	}
 	if _, err := c.c.Write(commands); err != nil {
-		c.hangUp()
+		c.disconnect()
 		return errs.Of(errs.OutcomeUnknown).With(err)
 	}
 	var refused error
 	for i := range replies {
 		v, err := readRESP(c.r, &c.scratch)
 		if err != nil {
-			c.hangUp()
+			c.disconnect()
 			return errs.Of(errs.OutcomeUnknown).With(err)
 		}
 		if err := v.failure(); err != nil {
@@ -192,8 +192,8 @@ func (c *respConn) do(ctx context.Context, commands []byte, replies int, each fu
 	return refused
 }
 
-// judge checks the replies to one publish request.
-type judge struct {
+// replyChecker checks the replies to one publish request.
+type replyChecker struct {
 	d *RESPDriver
 	// written counts the XADDs that returned an ID, and replicas is WAIT's reply.
 	written  int
@@ -201,7 +201,7 @@ type judge struct {
 }
 
 // reply checks one reply.
-func (j *judge) reply(_ int, v respValue) error {
+func (j *replyChecker) reply(_ int, v respValue) error {
 	if v.kind == ':' {
 		if j.replicas = v.n; j.replicas < int64(j.d.WaitReplicas) {
 			return errs.New(errs.OutcomeUnknown, "WAIT confirmed %d of %d replicas", j.replicas, j.d.WaitReplicas)
@@ -216,7 +216,7 @@ func (j *judge) reply(_ int, v respValue) error {
 }
 
 // zones returns how many servers are known to hold the write, or -1 without WAIT.
-func (j *judge) zones() int {
+func (j *replyChecker) zones() int {
 	if j.d.WaitReplicas == 0 {
 		return -1
 	}
@@ -234,13 +234,13 @@ func (d *RESPDriver) replies(r request) int {
 type respPublisher struct {
 	*respConn
 	*feed
-	line *respLine // the pipeline, created by the first Send
+	line *respPipeline // the pipeline, created by the first Send
 }
 
 // Publish implements Publisher.
 func (p *respPublisher) Publish(ctx context.Context, due time.Time) (Ack, error) {
 	req := p.take(due)
-	j := judge{d: p.d}
+	j := replyChecker{d: p.d}
 	if err := p.do(ctx, req.body, p.d.replies(req), j.reply); err != nil {
 		return Ack{Stamp: p.stamp}, err
 	}
@@ -253,12 +253,12 @@ func (p *respPublisher) Send(ctx context.Context, due time.Time, done func(Ack, 
 		if p.line != nil {
 			p.line.close()
 			p.line = nil
-			p.hangUp()
+			p.disconnect()
 		}
 		if err := p.connect(ctx); err != nil {
 			return err
 		}
-		p.line = newRESPLine(p.d, p.c, p.r)
+		p.line = newRESPPipeline(p.d, p.c, p.r)
 	}
 	req := p.take(due)
 	if len(req.marks) > 0 {
@@ -283,24 +283,24 @@ type sent struct {
 	done func(Ack, error)
 }
 
-// respLine is a pipelined connection: requests are written without waiting, and replies are read in order.
-type respLine struct {
+// respPipeline is a pipelined connection: requests are written without waiting, and replies are read in order.
+type respPipeline struct {
 	d     *RESPDriver
 	c     net.Conn
 	queue chan sent
-	// flying holds the requests that await a reply.
-	flying chan sent
-	failed chan struct{} // closed when the connection broke
-	stop   chan struct{}
-	ended  chan struct{}
+	// inFlight holds the requests that await a reply.
+	inFlight chan sent
+	failed   chan struct{} // closed when the connection broke
+	stop     chan struct{}
+	ended    chan struct{}
 }
 
-// lineDepth is the capacity of a pipeline's two queues. The workload's Window is the effective limit.
-const lineDepth = 1024
+// pipelineDepth is the capacity of a pipeline's two queues. The workload's Window is the effective limit.
+const pipelineDepth = 1024
 
-func newRESPLine(d *RESPDriver, c net.Conn, r *bufio.Reader) *respLine {
-	l := &respLine{
-		d: d, c: c, queue: make(chan sent, lineDepth), flying: make(chan sent, lineDepth),
+func newRESPPipeline(d *RESPDriver, c net.Conn, r *bufio.Reader) *respPipeline {
+	l := &respPipeline{
+		d: d, c: c, queue: make(chan sent, pipelineDepth), inFlight: make(chan sent, pipelineDepth),
 		failed: make(chan struct{}), stop: make(chan struct{}), ended: make(chan struct{}),
 	}
 	_ = c.SetDeadline(time.Time{}) // no per-request timeout; the run's end closes the connection
@@ -309,7 +309,7 @@ func newRESPLine(d *RESPDriver, c net.Conn, r *bufio.Reader) *respLine {
 	return l
 }
 
-func (l *respLine) broken() bool {
+func (l *respPipeline) broken() bool {
 	select {
 	case <-l.failed:
 		return true
@@ -318,7 +318,7 @@ func (l *respLine) broken() bool {
 	}
 }
 
-func (l *respLine) send(ctx context.Context, s sent) error {
+func (l *respPipeline) send(ctx context.Context, s sent) error {
 	select {
 	case l.queue <- s:
 		return nil
@@ -330,8 +330,8 @@ func (l *respLine) send(ctx context.Context, s sent) error {
 }
 
 // write writes the queued requests, batching those that arrive together into one system call.
-func (l *respLine) write() {
-	defer close(l.flying)
+func (l *respPipeline) write() {
+	defer close(l.inFlight)
 	w := bufio.NewWriterSize(l.c, 64<<10)
 	for {
 		var s sent
@@ -341,7 +341,7 @@ func (l *respLine) write() {
 			return
 		}
 		for more := true; more; {
-			l.flying <- s // read drains this channel until the pipeline is closed
+			l.inFlight <- s // read drains this channel until the pipeline is closed
 			if _, err := w.Write(s.body); err != nil {
 				_ = l.c.Close() // read then reports the failure
 			}
@@ -358,12 +358,12 @@ func (l *respLine) write() {
 }
 
 // read reads the replies and calls each request's done, until the pipeline is closed.
-func (l *respLine) read(r *bufio.Reader) {
+func (l *respPipeline) read(r *bufio.Reader) {
 	defer close(l.ended)
 	var scratch []byte
 	var broken error
-	for s := range l.flying {
-		j := judge{d: l.d}
+	for s := range l.inFlight {
+		j := replyChecker{d: l.d}
 		var refused error
 		for i := 0; i < l.d.replies(s.request) && broken == nil; i++ {
 			v, err := readRESP(r, &scratch)
@@ -373,7 +373,7 @@ func (l *respLine) read(r *bufio.Reader) {
 				_ = l.c.Close() // unblock the writer
 				break
 			}
-			if err := errors.Join(v.failure(), j.unless(v)); err != nil && refused == nil {
+			if err := errors.Join(v.failure(), j.replyUnlessError(v)); err != nil && refused == nil {
 				refused = err
 			}
 		}
@@ -389,8 +389,8 @@ func (l *respLine) read(r *bufio.Reader) {
 	}
 }
 
-// unless is reply, except that it ignores error replies.
-func (j *judge) unless(v respValue) error {
+// replyUnlessError is reply, except that it ignores error replies.
+func (j *replyChecker) replyUnlessError(v respValue) error {
 	if v.kind == '-' {
 		return nil
 	}
@@ -398,7 +398,7 @@ func (j *judge) unless(v respValue) error {
 }
 
 // close ends the pipeline. It fails the outstanding requests, calling their done before it returns.
-func (l *respLine) close() {
+func (l *respPipeline) close() {
 	_ = l.c.Close() // unblock the reader and the writer
 	close(l.stop)
 	<-l.ended
@@ -569,7 +569,7 @@ func parseRESP(r *bufio.Reader, scratch *[]byte, depth int) (respValue, error) {
 		v.n = n
 	case n == -1:
 		v.null = true
-	case n < 0 || v.kind == '$' && n > answerBytesMax || v.kind == '*' && n > respItemsMax:
+	case n < 0 || v.kind == '$' && n > responseBytesMax || v.kind == '*' && n > respItemsMax:
 		return v, fmt.Errorf("a reply of length %d", n)
 	case v.kind == '$':
 		at := len(*scratch)
