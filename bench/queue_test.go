@@ -161,7 +161,7 @@ func TestQueueReport(t *testing.T) {
 	if err := r.Text(&b); err != nil {
 		t.Fatal(err)
 	}
-	for _, want := range []string{"tercet bench x", "1 000 messages in 1s, 1 000/s", "p50 1.50 ms, p99 2.50 ms", "0.90 of the row above", "3 failed with overloaded", "2 MiB more than idle"} {
+	for _, want := range []string{"tercet bench x", "1 000 messages in 1s, 1 000/s", "p50 1.50 ms, p99 2.50 ms", "0.90 × the row above", "3 failed with overloaded", "largest increase 2 MiB"} {
 		if !strings.Contains(b.String(), want) {
 			t.Errorf("%q is not in\n%s", want, b.String())
 		}
