@@ -138,7 +138,7 @@ linters:
           allow: [$gostd, tercet.dev/tercet/engine]
         raft-datadir:
           files: ["**/raft/internal/datadir/**", "**/raft/internal/directory/**", "!$test"]
-          allow: [$gostd, tercet.dev/tercet/engine, tercet.dev/tercet/raft/internal/datadir, tercet.dev/tercet/wal/disk]
+          allow: [$gostd, tercet.dev/tercet/engine, tercet.dev/tercet/internal/repairlog, tercet.dev/tercet/raft/internal/datadir, tercet.dev/tercet/wal/disk]
         raft-proposal:
           files: ["**/raft/internal/proposal/**", "!$test"]
           allow: [$gostd, tercet.dev/tercet/engine, tercet.dev/tercet/internal, tercet.dev/tercet/raft/internal/clock, tercet.dev/tercet/raft/peer]
@@ -151,7 +151,7 @@ linters:
           deny:
             - {pkg: github.com/hashicorp/raft, desc: only the raft package may}
         userfile:
-          files: ["**/internal/userfile/**"]
+          files: ["**/internal/userfile/**", "!$test"]
           allow: [$gostd, go.yaml.in/yaml/v3]
         # A node is assembled without the command line, so that programs can embed it.
         daemon:
