@@ -20,6 +20,7 @@ import (
 	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/limits"
+	"tercet.dev/tercet/internal/testenv"
 	"tercet.dev/tercet/raft"
 	"tercet.dev/tercet/server/wire"
 )
@@ -500,6 +501,7 @@ func TestConcurrencyLimit(t *testing.T) {
 // TestUnsettledLimit leases as many messages as a group may hold: further ones are refused, other groups are not
 // concerned, and a settlement makes room.
 func TestUnsettledLimit(t *testing.T) {
+	testenv.Bulk(t)
 	_, base := start(t, Options{Backend: newNode(t)})
 	const each = limits.BatchMessagesMax
 	var part strings.Builder
