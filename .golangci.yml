@@ -115,6 +115,9 @@ linters:
         settings:
           files: ["**/internal/settings/**"]
           allow: [$gostd, tercet.dev/tercet/internal/codec, tercet.dev/tercet/internal/feature, tercet.dev/tercet/internal/limits]
+        launch:
+          files: ["**/internal/launch/**", "**/internal/volume/**"]
+          allow: [$gostd, golang.org/x/sys/unix]
         glob:
           files: ["**/internal/glob/**"]
           allow: [$gostd]
