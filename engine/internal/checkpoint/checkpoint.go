@@ -52,7 +52,7 @@ func checkpointLocked(sh *shard.Shard) (proto.Meta, error) {
 	s := sh.CloneState()
 	sh.Dedup.NewKeys, sh.Dedup.LeavingKeys = nextKeys, sh.Dedup.NewKeys
 	packs, err := sh.CheckpointPacks(batch, rewritten)
-	var copies copyWork
+	var copies CopyWork
 	if err == nil {
 		copies, err = GatherCopies(sh.Groups, batch)
 	}

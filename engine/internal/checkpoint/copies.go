@@ -33,8 +33,8 @@ type keptItem struct {
 	d     proto.Delivery
 }
 
-// copyWork lists the dead-letter copies that a checkpoint must create, delete or index.
-type copyWork struct {
+// CopyWork lists the dead-letter copies that a checkpoint must create, delete or index.
+type CopyWork struct {
 	Missing []keptItem
 	// obsolete lists the copies that are no longer needed as of the checkpoint.
 	obsolete []copyWord
@@ -134,7 +134,7 @@ func copyEarly(gs *group.Set) error {
 	words, err := wordsToCheck(gs)
 	gs.Mu.Unlock()
 	for ; err == nil && len(words) > EarlyWords; words = words[EarlyWords:] {
-		var work copyWork
+		var work CopyWork
 		gs.Mu.Lock()
 		work.indexed = gs.Level >= feature.Level3
 		work.Missing, err = missingCopies(gs, words[:EarlyWords])
@@ -147,7 +147,7 @@ func copyEarly(gs *group.Set) error {
 }
 
 // GatherCopies finds the copies that are missing or obsolete as of the checkpoint. Mu is held.
-func GatherCopies(gs *group.Set, batch *pebble.Batch) (work copyWork, err error) {
+func GatherCopies(gs *group.Set, batch *pebble.Batch) (work CopyWork, err error) {
 	work.indexed = gs.Level >= feature.Level3
 	words, err := wordsToCheck(gs)
 	if err != nil {
@@ -194,7 +194,7 @@ func commitCopies(batch *pebble.Batch, last bool) error {
 
 // writeCopies writes the missing copies, without holding Mu. Its batches precede the checkpoint's, so they are durable if the
 // checkpoint is.
-func writeCopies(ts *topic.Set, work *copyWork) error {
+func writeCopies(ts *topic.Set, work *CopyWork) error {
 	if len(work.Missing) == 0 {
 		return nil
 	}
@@ -235,7 +235,7 @@ func writeCopies(ts *topic.Set, work *copyWork) error {
 
 // dropCopies deletes the obsolete copies, without holding Mu. Its batches follow the checkpoint's, so they are durable only if the
 // checkpoint is. Copies left behind by a crash are found at the next start.
-func dropCopies(ts *topic.Set, work *copyWork) error {
+func dropCopies(ts *topic.Set, work *CopyWork) error {
 	ts.Mu.Lock()
 	for _, t := range work.migrated {
 		t.Unindexed = nil

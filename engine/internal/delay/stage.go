@@ -194,7 +194,7 @@ func (dq *Set) Mature() (err error) {
 }
 
 // settleChange drops the change record of a message that was cancelled or has matured, once the record is no longer needed.
-func (dq *Set) settleChange(k MessageRef, c *delayChange) {
+func (dq *Set) settleChange(k MessageRef, c *Change) {
 	passed := !dq.Matured.Before(store.DueKey{Due: c.run.Due, Topic: k.Topic, Index: k.Index})
 	if c.due != order.Never || !passed && dq.Level < feature.Level2 {
 		return
@@ -392,7 +392,7 @@ func (dq *Set) Change(r *proto.Reader, res *proto.Result) error {
 		res.Code = errs.Overloaded
 		return nil
 	case c == nil:
-		c = &delayChange{run: run}
+		c = &Change{run: run}
 		dq.Changes.add(key, c)
 	}
 	res.Code = errs.OK

@@ -91,9 +91,9 @@ type MessageRef struct {
 	Pos          uint32
 }
 
-// delayChange records that a delayed message was rescheduled. It is kept until the message matures or is cancelled. Below feature
+// Change records that a delayed message was rescheduled. It is kept until the message matures or is cancelled. Below feature
 // level 2 it also records cancellations, and is kept until the cursor has passed the original due time too.
-type delayChange struct {
+type Change struct {
 	run       block.RefRun // just this message; run.Due is the original due time
 	due       int64        // the new due time; order.Never if the message was cancelled or has matured
 	cancelled bool
@@ -114,18 +114,18 @@ func (a movedItem) before(b movedItem) bool {
 
 // delayChanges holds the change records of all topics, indexed by topic.
 type delayChanges struct {
-	of map[uint64]map[MessageRef]*delayChange
+	of map[uint64]map[MessageRef]*Change
 	N  int
 }
 
-func (s *delayChanges) find(k MessageRef) *delayChange { return s.of[k.Topic][k] }
+func (s *delayChanges) find(k MessageRef) *Change { return s.of[k.Topic][k] }
 
-func (s *delayChanges) add(k MessageRef, c *delayChange) {
+func (s *delayChanges) add(k MessageRef, c *Change) {
 	if s.of == nil {
-		s.of = make(map[uint64]map[MessageRef]*delayChange)
+		s.of = make(map[uint64]map[MessageRef]*Change)
 	}
 	if s.of[k.Topic] == nil {
-		s.of[k.Topic] = make(map[MessageRef]*delayChange)
+		s.of[k.Topic] = make(map[MessageRef]*Change)
 	}
 	s.of[k.Topic][k] = c
 	s.N++
@@ -250,7 +250,7 @@ func (dq *Set) popMoved() {
 }
 
 // firstMoved returns the rescheduled message that is due first, dropping stale heap items.
-func (dq *Set) firstMoved() (movedItem, *delayChange) {
+func (dq *Set) firstMoved() (movedItem, *Change) {
 	for len(dq.Moved) > 0 {
 		m := dq.Moved[0]
 		if c := dq.Changes.find(m.key); c != nil && c.due == m.due {
@@ -261,7 +261,8 @@ func (dq *Set) firstMoved() (movedItem, *delayChange) {
 	return movedItem{}, nil
 }
 
-func (c *delayChange) AppendRow(b []byte) []byte {
+// AppendRow appends the change's checkpoint row, which ParseChange decodes.
+func (c *Change) AppendRow(b []byte) []byte {
 	b = append(b, store.RowVersion, proto.Flags(c.cancelled, c.run.Key != 0))
 	b = binary.AppendUvarint(b, uint64(c.due))
 	for _, v := range []int64{c.run.Cluster, c.run.Wall, c.run.Due, int64(c.run.Retention), int64(c.run.Bytes)} {
@@ -271,13 +272,13 @@ func (c *delayChange) AppendRow(b []byte) []byte {
 }
 
 // ParseChange decodes the row that records the cancellation or new due time of message k.
-func ParseChange(k MessageRef, row []byte) (*delayChange, error) {
+func ParseChange(k MessageRef, row []byte) (*Change, error) {
 	r := proto.NewReader(row)
 	if v := r.Byte(); v != store.RowVersion {
 		return nil, store.RowError(store.RowChange, v)
 	}
 	f := r.Flags(2)
-	c := &delayChange{stored: true, cancelled: f&1 != 0, due: int64(r.UpTo(order.Never))}
+	c := &Change{stored: true, cancelled: f&1 != 0, due: int64(r.UpTo(order.Never))}
 	c.run = block.RefRun{Index: k.Index, Pos: k.Pos, Count: 1, Cluster: int64(r.UpTo(1 << 61)), Wall: int64(r.UpTo(1 << 61)), Due: int64(r.UpTo(1 << 61)),
 		Retention: uint32(r.UpTo(math.MaxUint32)), Bytes: uint32(r.UpTo(math.MaxUint32)), Dep: r.Uvarint()}
 	if f&2 != 0 {

@@ -22,8 +22,8 @@ type Tables struct {
 	removedDocuments []documentName
 }
 
-// document is one replicated value in a table. Like all mutable state, it lives in memory and is saved by checkpoints.
-type document struct {
+// Document is one replicated value in a table. Like all mutable state, it lives in memory and is saved by checkpoints.
+type Document struct {
 	value    []byte
 	revision uint64
 	dirty    bool
@@ -31,7 +31,7 @@ type document struct {
 
 // documentTable holds the documents of one table.
 type documentTable struct {
-	docs map[string]*document
+	docs map[string]*Document
 }
 
 // documentName identifies a document.
@@ -59,7 +59,7 @@ func (dt *Tables) Apply(r *proto.Reader, res *proto.Result) {
 		return
 	}
 	t := dt.documents[string(table)]
-	var d *document
+	var d *Document
 	if t != nil {
 		d = t.docs[string(key)]
 	}
@@ -82,11 +82,11 @@ func (dt *Tables) Apply(r *proto.Reader, res *proto.Result) {
 		}
 	} else {
 		if t == nil {
-			t = &documentTable{docs: make(map[string]*document)}
+			t = &documentTable{docs: make(map[string]*Document)}
 			dt.documents[string(table)] = t
 		}
 		// Copy the value so that it does not pin the entry, which may be large.
-		t.docs[string(key)] = &document{value: slices.Clone(value), revision: dt.Index, dirty: true}
+		t.docs[string(key)] = &Document{value: slices.Clone(value), revision: dt.Index, dirty: true}
 		res.Revision = dt.Index
 	}
 	dt.DirtyBytes.Add(int64(len(key) + len(value) + 64))
@@ -95,20 +95,20 @@ func (dt *Tables) Apply(r *proto.Reader, res *proto.Result) {
 	}
 }
 
-func (d *document) appendRow(b []byte) []byte {
+func (d *Document) appendRow(b []byte) []byte {
 	b = append(b, store.RowVersion, 0)
 	b = binary.AppendUvarint(b, d.revision)
 	return append(b, d.value...)
 }
 
 // Parse decodes a document's row.
-func Parse(row []byte) (*document, error) {
+func Parse(row []byte) (*Document, error) {
 	r := proto.NewReader(row)
 	if v := r.Byte(); v != store.RowVersion {
 		return nil, store.RowError(store.RowDocument, v)
 	}
 	r.UpTo(0)
-	d := &document{revision: r.Uvarint()}
+	d := &Document{revision: r.Uvarint()}
 	if r.Failed || len(r.Rest) > limits.DocumentBytesMax {
 		return nil, proto.ErrMalformed
 	}
@@ -162,7 +162,7 @@ func (dt *Tables) loadDocument(rowKey, row []byte) error {
 	}
 	t := dt.documents[table]
 	if t == nil {
-		t = &documentTable{docs: make(map[string]*document)}
+		t = &documentTable{docs: make(map[string]*Document)}
 		dt.documents[table] = t
 	}
 	t.docs[key] = d

@@ -15,9 +15,9 @@ import (
 	"tercet.dev/tercet/internal/feature"
 )
 
-// chunk holds a group's unacknowledged messages for one range of offsets. Slots is sorted by offset and keeps freed slots until there
+// Chunk holds a group's unacknowledged messages for one range of offsets. Slots is sorted by offset and keeps freed slots until there
 // are too many. Slots and notes are nil while the chunk is evicted.
-type chunk struct {
+type Chunk struct {
 	key          uint64 // Base >> Group.Shift
 	Base         uint64 // the first offset of the range
 	Slots        []Lease
@@ -35,35 +35,35 @@ type chunk struct {
 	borrowed bool
 }
 
-func (c *chunk) offset(l *Lease) uint64 { return c.Base + uint64(l.low) }
+func (c *Chunk) offset(l *Lease) uint64 { return c.Base + uint64(l.low) }
 
 // EndOf is the first offset after a chunk's range.
-func (g *Group) EndOf(c *chunk) uint64 { return c.Base + 1<<g.Shift }
+func (g *Group) EndOf(c *Chunk) uint64 { return c.Base + 1<<g.Shift }
 
 // firstID returns a lower bound on the ID of the chunk's first entry. If IDs increase with offsets, it exceeds all IDs of earlier
 // chunks.
-func (c *chunk) firstID() proto.StreamID {
+func (c *Chunk) firstID() proto.StreamID {
 	if c.Evicted() {
 		return c.lowest
 	}
 	return c.Slots[0].Stream
 }
 
-func (c *chunk) noteConsumer(num uint32) {
+func (c *Chunk) noteConsumer(num uint32) {
 	if num != 0 {
 		c.consumerBits |= 1 << (num & 63)
 	}
 }
 
 // mayHold reports whether a consumer may have entries in the chunk. Consumer 0, the HTTP protocol, owns only its live leases.
-func (c *chunk) mayHold(num uint32) bool {
+func (c *Chunk) mayHold(num uint32) bool {
 	if c.Evicted() {
 		return c.Summary.has(func(k entryClass) bool { return k.consumer == num && (num != 0 || k.kind == KindLeased) })
 	}
 	return num == 0 || c.consumerBits&(1<<(num&63)) != 0
 }
 
-func (c *chunk) setNote(low uint16, text string) {
+func (c *Chunk) setNote(low uint16, text string) {
 	if text == "" {
 		return
 	}
@@ -74,14 +74,14 @@ func (c *chunk) setNote(low uint16, text string) {
 }
 
 // noteOf is Group.RecordedError for an entry of a resident chunk.
-func (c *chunk) noteOf(l *Lease) string {
+func (c *Chunk) noteOf(l *Lease) string {
 	if !l.errorIsCurrent() {
 		return ""
 	}
 	return c.notes[l.low]
 }
 
-func (c *chunk) noteBytes() int {
+func (c *Chunk) noteBytes() int {
 	n := 0
 	for _, text := range c.notes {
 		n += len(text)
@@ -90,7 +90,7 @@ func (c *chunk) noteBytes() int {
 }
 
 // extendIDBounds extends the chunk's ID bounds to include id. If first is set, it resets them to id.
-func (c *chunk) extendIDBounds(id proto.StreamID, first bool) {
+func (c *Chunk) extendIDBounds(id proto.StreamID, first bool) {
 	if first || proto.Less(id, c.lowest) {
 		c.lowest = id
 	}
@@ -99,12 +99,13 @@ func (c *chunk) extendIDBounds(id proto.StreamID, first bool) {
 	}
 }
 
-func (c *chunk) Covers(id proto.StreamID) bool {
+// Covers reports whether id lies within the chunk's ID bounds, so that the chunk may have its entry.
+func (c *Chunk) Covers(id proto.StreamID) bool {
 	return !proto.Less(id, c.lowest) && !proto.Less(c.highest, id)
 }
 
 // at returns the index of the slot for offset low, or the index at which to insert it.
-func (c *chunk) at(low uint16) (int, bool) {
+func (c *Chunk) at(low uint16) (int, bool) {
 	s := c.Slots
 	if len(s) == 0 {
 		return 0, false
@@ -119,7 +120,7 @@ func (c *chunk) at(low uint16) (int, bool) {
 	return slices.BinarySearchFunc(s, low, func(l Lease, low uint16) int { return int(l.low) - int(low) })
 }
 
-func (c *chunk) find(low uint16) *Lease {
+func (c *Chunk) find(low uint16) *Lease {
 	if i, ok := c.at(low); ok && c.Slots[i].State != slotFree {
 		return &c.Slots[i]
 	}
@@ -128,7 +129,7 @@ func (c *chunk) find(low uint16) *Lease {
 
 // AppendRow appends the stored form of a resident chunk as of now, or returns nil if the chunk is then empty. Expired entries are
 // omitted and the others are written as if folded, so that replicas that cleaned up at different times write the same bytes.
-func (c *chunk) AppendRow(b []byte, g *Group, now int64) []byte {
+func (c *Chunk) AppendRow(b []byte, g *Group, now int64) []byte {
 	n := 0
 	more := false // whether any entry needs the optional fields
 	for i := range c.Slots {
@@ -227,7 +228,7 @@ const (
 )
 
 // ParseChunk reads the chunk of g with that key.
-func ParseChunk(g *Group, key uint64, row []byte) (*chunk, error) {
+func ParseChunk(g *Group, key uint64, row []byte) (*Chunk, error) {
 	r := proto.NewReader(row)
 	if v := r.Byte(); v != store.RowVersion {
 		return nil, store.RowError(store.RowChunk, v)
@@ -238,7 +239,7 @@ func ParseChunk(g *Group, key uint64, row []byte) (*chunk, error) {
 	if uint64(n) > mask+1 {
 		return nil, proto.ErrMalformed
 	}
-	c := &chunk{key: key, Base: key << g.Shift, Slots: make([]Lease, 0, n), stored: true}
+	c := &Chunk{key: key, Base: key << g.Shift, Slots: make([]Lease, 0, n), stored: true}
 	var prev Lease
 	for i := range n {
 		d := r.UpTo(mask)
@@ -279,7 +280,7 @@ func ParseChunk(g *Group, key uint64, row []byte) (*chunk, error) {
 }
 
 // putChunk adds a resident chunk to the group without updating the group's entry counters.
-func (g *Group) putChunk(key uint64, c *chunk) {
+func (g *Group) putChunk(key uint64, c *Chunk) {
 	c.key, c.Base, c.group, g.Chunks[key] = key, key<<g.Shift, g, c
 	if n := len(g.order); n == 0 || g.order[n-1] < key {
 		g.order = append(g.order, key)
@@ -291,7 +292,7 @@ func (g *Group) putChunk(key uint64, c *chunk) {
 }
 
 // deleteChunk removes a chunk. The next checkpoint deletes its row.
-func (g *Group) deleteChunk(c *chunk) {
+func (g *Group) deleteChunk(c *Chunk) {
 	if c.stored {
 		g.gone = append(g.gone, c.key)
 	}
@@ -330,7 +331,7 @@ func (g *Group) Rechunk(shift uint8) {
 			off, note := from.offset(&l), from.notes[l.low]
 			c := g.chunk(off)
 			if c == nil {
-				c = &chunk{Dirty: true}
+				c = &Chunk{Dirty: true}
 				g.putChunk(off>>shift, c)
 			}
 			l.low = uint16(off - c.Base)
@@ -346,7 +347,7 @@ func (g *Group) Rechunk(shift uint8) {
 }
 
 // addChunk adds a chunk loaded from the store to the group and updates its counters. The next Rebuild adds the heap items.
-func (g *Group) addChunk(key uint64, c *chunk) error {
+func (g *Group) addChunk(key uint64, c *Chunk) error {
 	g.putChunk(key, c)
 	g.noteBytes += c.noteBytes() // the limit is not checked: the rows may include notes that have since expired
 	g.Live += c.live

@@ -31,8 +31,8 @@ func (gs *Set) Clone(t *topic.Topic, source *Group) (*Group, error) {
 		consumers = append(consumers, *c)
 		g.addConsumer(&consumers[len(consumers)-1])
 	}
-	chunks := make([]chunk, len(source.order))
-	g.order, g.Chunks = slices.Clone(source.order), make(map[uint64]*chunk, len(chunks))
+	chunks := make([]Chunk, len(source.order))
+	g.order, g.Chunks = slices.Clone(source.order), make(map[uint64]*Chunk, len(chunks))
 	for i, key := range g.order {
 		c := &chunks[i]
 		*c = *source.Chunks[key]
@@ -46,7 +46,7 @@ func (gs *Set) Clone(t *topic.Topic, source *Group) (*Group, error) {
 }
 
 // own copies a resident chunk's entries if they are shared with a fork's source. Call it before accessing them.
-func (c *chunk) own() *chunk {
+func (c *Chunk) own() *Chunk {
 	if c.borrowed {
 		c.Slots, c.notes, c.borrowed = slices.Clone(c.Slots), maps.Clone(c.notes), false
 	}

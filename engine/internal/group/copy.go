@@ -22,8 +22,8 @@ type CopyItem struct {
 	At     uint32
 }
 
-// copyPlan lists the entries to copy, in ID order. An item's index is its offset in the copy.
-type copyPlan struct {
+// CopyPlan lists the entries to copy, in ID order. An item's index is its offset in the copy.
+type CopyPlan struct {
 	Items []CopyItem
 	// Indexes into Items: live has the entries still in the stream, byOff has all of them, sorted
 	// by source offset.
@@ -32,7 +32,7 @@ type copyPlan struct {
 
 // newCursor maps a source cursor to the copy: it returns the new offset of the first live entry at or
 // after off.
-func (p *copyPlan) newCursor(off uint64) uint64 {
+func (p *CopyPlan) newCursor(off uint64) uint64 {
 	if off == order.Endless {
 		return off
 	}
@@ -43,7 +43,7 @@ func (p *copyPlan) newCursor(off uint64) uint64 {
 }
 
 // newOffset returns the new offset of the entry at source offset off, or false if it is not copied.
-func (p *copyPlan) newOffset(off uint64) (int, bool) {
+func (p *CopyPlan) newOffset(off uint64) (int, bool) {
 	k := sort.Search(len(p.byOff), func(n int) bool { return p.Items[p.byOff[n]].Off >= off })
 	if k == len(p.byOff) || p.Items[p.byOff[k]].Off != off {
 		return 0, false
@@ -53,7 +53,7 @@ func (p *copyPlan) newOffset(off uint64) (int, bool) {
 
 // PlanCopy lists the entries to copy from src, or returns nil if they exceed the limits. The
 // groups' expired leases must have been cleaned up.
-func (gs *Set) PlanCopy(src *topic.Topic) (*copyPlan, error) {
+func (gs *Set) PlanCopy(src *topic.Topic) (*CopyPlan, error) {
 	now := gs.Stamp.Cluster
 	var items []CopyItem
 	bytes := uint64(0)
@@ -88,7 +88,7 @@ func (gs *Set) PlanCopy(src *topic.Topic) (*copyPlan, error) {
 			}
 		})
 	}
-	p := &copyPlan{Items: items, byOff: make([]int, len(items))}
+	p := &CopyPlan{Items: items, byOff: make([]int, len(items))}
 	if len(missing) > 0 {
 		slices.SortFunc(items, func(a, b CopyItem) int { return cmp.Or(a.ID.Compare(b.ID), cmp.Compare(a.Off, b.Off)) })
 	}
@@ -103,7 +103,7 @@ func (gs *Set) PlanCopy(src *topic.Topic) (*copyPlan, error) {
 }
 
 // CopyGroup copies the group from into topic t. Its expired leases must have been cleaned up.
-func (gs *Set) CopyGroup(t *topic.Topic, from *Group, p *copyPlan) error {
+func (gs *Set) CopyGroup(t *topic.Topic, from *Group, p *CopyPlan) error {
 	now := gs.Stamp.Cluster
 	gs.Incarnations++
 	g := New(t, from.Name, gs.Incarnations)
@@ -146,7 +146,7 @@ func (gs *Set) CopyGroup(t *topic.Topic, from *Group, p *copyPlan) error {
 
 // copyLeases copies a group's unacknowledged set. Parked or acknowledged entries that were deleted
 // from the stream are left out.
-func (gs *Set) copyLeases(g, from *Group, p *copyPlan, now int64) error {
+func (gs *Set) copyLeases(g, from *Group, p *CopyPlan, now int64) error {
 	type placed struct {
 		off  uint64
 		l    Lease
@@ -174,7 +174,7 @@ func (gs *Set) copyLeases(g, from *Group, p *copyPlan, now int64) error {
 	for len(all) > 0 {
 		key := all[0].off >> g.Shift
 		n := sort.Search(len(all), func(i int) bool { return all[i].off>>g.Shift > key })
-		c := &chunk{Slots: make([]Lease, 0, n), live: n, Dirty: true}
+		c := &Chunk{Slots: make([]Lease, 0, n), live: n, Dirty: true}
 		for i := range all[:n] {
 			c.Slots = append(c.Slots, all[i].l)
 			c.setNote(all[i].l.low, all[i].note)

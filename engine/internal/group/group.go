@@ -26,8 +26,8 @@ type Group struct {
 	// Epoch counts the leases granted. It never decreases, so receipts are unique.
 	Epoch                               uint64
 	Delivered, Redelivered, Acked       uint64
-	Chunks                              map[uint64]*chunk
-	lastChunk                           atomic.Pointer[chunk] // the chunk used last; atomic because concurrent queries also update it
+	Chunks                              map[uint64]*Chunk
+	lastChunk                           atomic.Pointer[Chunk] // the chunk used last; atomic because concurrent queries also update it
 	Live                                int                   // number of entries in the unsettled set
 	Ahead                               int                   // number of entries that no cursor has passed
 	Inflight                            int                   // number of leases not yet marked as expired
@@ -83,11 +83,11 @@ type Group struct {
 
 // New returns an empty group at the start of t, with the incarnation inc. Set.Add registers it.
 func New(t *topic.Topic, name string, inc uint64) *Group {
-	return &Group{Topic: t, Name: name, Inc: inc, Chunks: make(map[uint64]*chunk), Shift: store.ChunkShift, pool: &slotPool{}, pager: &pager{}, crowd: &shardLimit{}, level: new(uint32), ScheduledDue: order.Never, ReportedDue: order.Never, streamGroup: streamGroup{EntriesRead: -1}}
+	return &Group{Topic: t, Name: name, Inc: inc, Chunks: make(map[uint64]*Chunk), Shift: store.ChunkShift, pool: &slotPool{}, pager: &pager{}, crowd: &shardLimit{}, level: new(uint32), ScheduledDue: order.Never, ReportedDue: order.Never, streamGroup: streamGroup{EntriesRead: -1}}
 }
 
 // chunk returns the chunk that covers an offset, nil without one. It may be evicted.
-func (g *Group) chunk(off uint64) *chunk {
+func (g *Group) chunk(off uint64) *Chunk {
 	key := off >> g.Shift
 	if c := g.lastChunk.Load(); c != nil && c.key == key {
 		return c
@@ -141,7 +141,7 @@ func (g *Group) Touch(off uint64) {
 func (g *Group) insert(off, dep uint64, stream proto.StreamID) *Lease {
 	c := g.chunk(off)
 	if c == nil {
-		c = &chunk{Slots: g.pool.take()}
+		c = &Chunk{Slots: g.pool.take()}
 		g.putChunk(off>>g.Shift, c)
 		g.lastChunk.Store(c)
 	}

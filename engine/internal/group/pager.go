@@ -26,9 +26,9 @@ type pager struct {
 	// Slots is the cost of all resident chunks.
 	Slots int
 	// oldest and newest are the ends of the queue of resident chunks. Eviction is second chance: a used chunk goes to the back once.
-	oldest, newest *chunk
+	oldest, newest *Chunk
 	// saving lists the chunks in the checkpoint batch that is being committed.
-	saving []*chunk
+	saving []*Chunk
 	// copies caches evicted chunks that were decoded for queries, which hold only the read lock.
 	copies [8]atomic.Pointer[chunkCopy]
 }
@@ -36,7 +36,7 @@ type pager struct {
 // residency is the pager's part of a chunk.
 type residency struct {
 	group        *Group
-	older, newer *chunk
+	older, newer *Chunk
 	// Summary is set while the chunk is evicted.
 	Summary *summary
 	// unsaved is the row of an evicted chunk until a checkpoint has put it into the store.
@@ -50,13 +50,14 @@ type residency struct {
 // version.
 type chunkCopy struct {
 	of    *summary
-	chunk *chunk
+	chunk *Chunk
 }
 
-func (c *chunk) Evicted() bool { return c.Summary != nil }
+// Evicted reports whether only the chunk's summary is in memory.
+func (c *Chunk) Evicted() bool { return c.Summary != nil }
 
 // link puts a resident chunk at the back of the queue.
-func (p *pager) link(c *chunk) {
+func (p *pager) link(c *Chunk) {
 	c.older, c.newer = p.newest, nil
 	if p.newest != nil {
 		p.newest.newer = c
@@ -67,7 +68,7 @@ func (p *pager) link(c *chunk) {
 	p.charge(c)
 }
 
-func (p *pager) unlink(c *chunk) {
+func (p *pager) unlink(c *Chunk) {
 	if c.older != nil {
 		c.older.newer = c.newer
 	} else {
@@ -83,7 +84,7 @@ func (p *pager) unlink(c *chunk) {
 }
 
 // charge updates the memory accounting after a resident chunk's capacity has changed.
-func (p *pager) charge(c *chunk) {
+func (p *pager) charge(c *Chunk) {
 	cost := cap(c.Slots) + store.ChunkOverhead
 	p.Slots += cost - int(c.cost)
 	c.cost = int32(cost)
@@ -128,14 +129,14 @@ func (p *pager) TrimInApply() {
 
 // evictIfOver evicts a chunk that was paged in for one pass, so that a scan of a large set neither fills memory nor displaces the
 // chunks in use.
-func (p *pager) evictIfOver(c *chunk) {
+func (p *pager) evictIfOver(c *Chunk) {
 	if c.live > 0 && p.over() {
 		p.evict(c)
 	}
 }
 
 // evict replaces the entries of a resident chunk by their summary.
-func (p *pager) evict(c *chunk) {
+func (p *pager) evict(c *Chunk) {
 	g, now := c.group, p.gs.Stamp.Cluster
 	// The row encodes the entries in folded form, so fold first to keep the group's counters consistent with it.
 	if g.foldChunk(c, now); c.live == 0 {
@@ -156,7 +157,7 @@ func (p *pager) evict(c *chunk) {
 }
 
 // pageIn makes an evicted chunk resident. The write lock is held.
-func (p *pager) pageIn(c *chunk) {
+func (p *pager) pageIn(c *Chunk) {
 	g, s, read := c.group, c.Summary, p.read(c)
 	c.Slots, c.notes, c.Summary, c.unsaved, c.used = read.Slots, read.notes, nil, nil, true
 	p.link(c)
@@ -171,7 +172,7 @@ func (p *pager) pageIn(c *chunk) {
 }
 
 // open returns c with its entries loaded. During Apply it pages c in; otherwise it may return a read-only copy.
-func (p *pager) open(c *chunk) *chunk {
+func (p *pager) open(c *Chunk) *Chunk {
 	if !c.Evicted() {
 		return c.own()
 	}
@@ -189,7 +190,7 @@ func (p *pager) open(c *chunk) *chunk {
 }
 
 // read decodes an evicted chunk.
-func (p *pager) read(c *chunk) *chunk {
+func (p *pager) read(c *Chunk) *Chunk {
 	read, err := p.decode(c)
 	if err != nil {
 		store.MustRead(fmt.Errorf("engine: reading unacknowledged messages of group %q at offset %d: %w", c.group.Name, c.Base, err))
@@ -202,7 +203,7 @@ func (p *pager) read(c *chunk) *chunk {
 	return read
 }
 
-func (p *pager) decode(c *chunk) (read *chunk, err error) {
+func (p *pager) decode(c *Chunk) (read *Chunk, err error) {
 	gs, g, row := p.gs, c.group, c.unsaved
 	defer gs.RecoverCorruption(&err)
 	if row == nil {

@@ -16,7 +16,7 @@ import (
 
 // scanAt calls summarized for each evicted chunk whose summary is still accurate at now, and visit for the entries of all other
 // chunks. If summarized returns false, that chunk's entries are visited too.
-func (g *Group) scanAt(now int64, summarized func(c *chunk) bool, visit func(off uint64, l *Lease)) {
+func (g *Group) scanAt(now int64, summarized func(c *Chunk) bool, visit func(off uint64, l *Lease)) {
 	for c := range g.ChunksIn(0, order.Endless) {
 		if s := c.Summary; s == nil || !s.expired(now) && !(s.Current(now) && summarized(c)) {
 			g.EachIn(c, 0, order.Endless, visit)
@@ -35,7 +35,7 @@ func (g *Group) DueRetries(dep uint64, limit int, now int64) []order.Timer {
 			due, bound = due[:limit], due[limit]
 		}
 	}
-	g.scanAt(now, func(c *chunk) bool {
+	g.scanAt(now, func(c *Chunk) bool {
 		return !c.Summary.has(func(k entryClass) bool { return receives(k.dep) && c.firstRetry(&k).Before(bound) })
 	}, func(off uint64, l *Lease) {
 		if v, ok := g.View(off, l, now); ok && !v.Idle() && (order.Timer{At: v.Due(), Off: off}).Before(bound) && !g.Topic.Removed(off) && receives(l.Dep) {
@@ -68,7 +68,7 @@ func (g *Group) Tally(info *proto.GroupInfo, only uint64, now int64) uint64 {
 		case KindSettled:
 		}
 	}
-	g.scanAt(now, func(c *chunk) bool {
+	g.scanAt(now, func(c *Chunk) bool {
 		if oldest == order.Never && g.EndOf(c) > t.First && c.Summary.has(func(k entryClass) bool { return k.kind.Pending() && counts(k.dep) }) {
 			return false // read this chunk: it may contain the oldest pending message
 		}
@@ -96,7 +96,7 @@ func (g *Group) Tally(info *proto.GroupInfo, only uint64, now int64) uint64 {
 // InflightAt counts the leases that are live at now, without folding.
 func (g *Group) InflightAt(now int64) int {
 	n := 0
-	g.scanAt(now, func(c *chunk) bool {
+	g.scanAt(now, func(c *Chunk) bool {
 		for _, k := range c.Summary.classes {
 			if k.kind == KindLeased {
 				n += int(k.n)
@@ -113,7 +113,7 @@ func (g *Group) InflightAt(now int64) int {
 
 // countPending adds each consumer's number of pending entries at now to counts. Consumer 0 is the HTTP protocol.
 func (g *Group) countPending(counts map[uint32]uint64, now int64) {
-	g.scanAt(now, func(c *chunk) bool {
+	g.scanAt(now, func(c *Chunk) bool {
 		for _, k := range c.Summary.classes {
 			switch {
 			case k.kind == KindWaiting && k.consumer == 0:

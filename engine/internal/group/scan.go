@@ -9,8 +9,8 @@ import (
 )
 
 // ChunksIn yields the chunks that overlap the offsets [from, to) in order, evicted ones too. The loop may delete the chunk it is given.
-func (g *Group) ChunksIn(from, to uint64) iter.Seq[*chunk] {
-	return func(yield func(*chunk) bool) {
+func (g *Group) ChunksIn(from, to uint64) iter.Seq[*Chunk] {
+	return func(yield func(*Chunk) bool) {
 		for i, _ := slices.BinarySearch(g.order, from>>g.Shift); i < len(g.order); {
 			c := g.Chunks[g.order[i]]
 			if max(c.Base, from) >= to || !yield(c) {
@@ -25,7 +25,7 @@ func (g *Group) ChunksIn(from, to uint64) iter.Seq[*chunk] {
 
 // ScanChunk visits a chunk's entries from an offset on, until visit returns false, and reports whether it reached the end. visit may
 // remove only the entry that it is given. A chunk that had to be paged in may be evicted again afterwards.
-func (g *Group) ScanChunk(c *chunk, from uint64, visit func(off uint64, l *Lease) bool) bool {
+func (g *Group) ScanChunk(c *Chunk, from uint64, visit func(off uint64, l *Lease) bool) bool {
 	wasEvicted := c.Evicted()
 	open := g.pager.open(c)
 	i := 0
@@ -60,7 +60,7 @@ func (g *Group) Each(visit func(off uint64, l *Lease)) {
 }
 
 // EachIn visits the entries of a chunk with offsets in [from, to).
-func (g *Group) EachIn(c *chunk, from, to uint64, visit func(off uint64, l *Lease)) {
+func (g *Group) EachIn(c *Chunk, from, to uint64, visit func(off uint64, l *Lease)) {
 	g.ScanChunk(c, from, func(off uint64, l *Lease) bool {
 		if off < to {
 			visit(off, l)

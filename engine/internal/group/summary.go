@@ -65,7 +65,7 @@ type entryClass struct {
 
 // summarize returns the summary of a resident chunk whose leases are cleaned up to now. It also
 // recomputes the chunk's consumer, age and ID filters.
-func (c *chunk) summarize(now int64, hash uint64) *summary {
+func (c *Chunk) summarize(now int64, hash uint64) *summary {
 	s := &summary{at: now, leaseEnd: order.Never, firstExpiry: order.Never, hash: hash, noteBytes: int32(c.noteBytes())}
 	c.consumerBits, c.Oldest = 0, now
 	for i := range c.Slots {
@@ -122,23 +122,23 @@ func (s *summary) has(wanted func(k entryClass) bool) bool {
 }
 
 // MayPend reports whether a chunk may have pending entries at now.
-func (c *chunk) MayPend(now int64) bool {
+func (c *Chunk) MayPend(now int64) bool {
 	return !c.Evicted() || !c.Summary.expired(now) && c.Summary.has(func(k entryClass) bool { return k.kind.Pending() })
 }
 
 // mayBeParked reports whether a chunk may have parked entries at now.
-func (c *chunk) mayBeParked(now int64) bool {
+func (c *Chunk) mayBeParked(now int64) bool {
 	s := c.Summary
 	return s == nil || !s.expired(now) && (s.leaseEnd <= now || s.has(func(k entryClass) bool { return k.kind == KindParked }))
 }
 
 // firstRetry returns the timer for the earliest retry in one class of an evicted chunk.
-func (c *chunk) firstRetry(k *entryClass) order.Timer {
+func (c *Chunk) firstRetry(k *entryClass) order.Timer {
 	return order.Timer{At: k.due, Off: c.Base + uint64(k.dueLow)}
 }
 
 // classDue returns the class whose firstRetry is t, or nil if the timer is stale.
-func (c *chunk) classDue(t order.Timer) *entryClass {
+func (c *Chunk) classDue(t order.Timer) *entryClass {
 	for i := range c.Summary.classes {
 		if k := &c.Summary.classes[i]; c.firstRetry(k) == t {
 			return k
@@ -148,7 +148,7 @@ func (c *chunk) classDue(t order.Timer) *entryClass {
 }
 
 // AheadIn counts the entries of an evicted chunk that no cursor has passed. ok is false if the summary does not tell.
-func (g *Group) AheadIn(c *chunk) (n int, ok bool) {
+func (g *Group) AheadIn(c *Chunk) (n int, ok bool) {
 	for _, k := range c.Summary.classes {
 		first := c.Base + uint64(k.low)
 		if from, _, _ := g.Unread(k.dep, first); from >= g.EndOf(c) {
@@ -164,7 +164,7 @@ func (g *Group) AheadIn(c *chunk) (n int, ok bool) {
 
 // discard removes all entries of an evicted chunk without reading them. It reports false, and does nothing, if a cursor stands within it.
 // lost gives the reason under which unacknowledged entries of a kind are counted.
-func (g *Group) discard(c *chunk, lost func(EntryKind) proto.LossReason) bool {
+func (g *Group) discard(c *Chunk, lost func(EntryKind) proto.LossReason) bool {
 	ahead, ok := g.AheadIn(c)
 	if !ok {
 		return false

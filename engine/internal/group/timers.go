@@ -28,7 +28,7 @@ func (g *Group) index(off uint64, l *Lease) {
 }
 
 // indexSummary pushes the heap items of an evicted chunk.
-func (g *Group) indexSummary(c *chunk) {
+func (g *Group) indexSummary(c *Chunk) {
 	s := c.Summary
 	g.Expiring.PushUnlessNever(order.Timer{At: s.firstExpiry, Off: c.Base})
 	g.leaseEnds.PushUnlessNever(order.Timer{At: s.leaseEnd, Off: c.Base})
@@ -96,7 +96,7 @@ func (g *Group) Rebuild() {
 }
 
 // Locate returns the resident entry at an offset, or else the evicted chunk that covers it, or neither. It reads nothing.
-func (g *Group) Locate(off uint64) (*Lease, *chunk) {
+func (g *Group) Locate(off uint64) (*Lease, *Chunk) {
 	switch c := g.chunk(off); {
 	case c == nil:
 		return nil, nil
@@ -109,15 +109,15 @@ func (g *Group) Locate(off uint64) (*Lease, *chunk) {
 
 // The next three functions report whether an item of Expiring, leaseEnds or Pending still matches the entry or chunk from Locate.
 
-func expiresAt(t order.Timer, l *Lease, c *chunk) bool {
+func expiresAt(t order.Timer, l *Lease, c *Chunk) bool {
 	return l != nil && l.Expiry == t.At || c != nil && c.Summary.firstExpiry == t.At
 }
 
-func leaseEndsAt(t order.Timer, l *Lease, c *chunk) bool {
+func leaseEndsAt(t order.Timer, l *Lease, c *Chunk) bool {
 	return l != nil && l.Running() && l.Deadline == t.At || c != nil && c.Summary.leaseEnd == t.At
 }
 
-func comesDueAt(t order.Timer, l *Lease, c *chunk) bool {
+func comesDueAt(t order.Timer, l *Lease, c *Chunk) bool {
 	return l != nil && l.Kind() == KindWaiting && l.Flags&flagReady == 0 && l.Due() == t.At || c != nil && c.classDue(t) != nil
 }
 
@@ -191,11 +191,11 @@ func (g *Group) foldEntry(off uint64, l *Lease, now int64) {
 }
 
 // foldChunk folds all entries of a resident chunk.
-func (g *Group) foldChunk(c *chunk, now int64) {
+func (g *Group) foldChunk(c *Chunk, now int64) {
 	g.EachIn(c, 0, order.Endless, func(off uint64, l *Lease) { g.foldEntry(off, l, now) })
 }
 
-func (g *Group) foldEvicted(c *chunk, now int64) {
+func (g *Group) foldEvicted(c *Chunk, now int64) {
 	g.pager.pageIn(c)
 	g.foldChunk(c, now)
 	g.pager.evictIfOver(c)
@@ -240,7 +240,7 @@ func (g *Group) firstReady(h *order.Timers) (off uint64, l *Lease, dropped int) 
 }
 
 // earliest returns the time of a heap's first item that is not stale, or order.Never.
-func (g *Group) earliest(h *order.Timers, holds func(order.Timer, *Lease, *chunk) bool) int64 {
+func (g *Group) earliest(h *order.Timers, holds func(order.Timer, *Lease, *Chunk) bool) int64 {
 	for ; len(*h) > 0; h.Pop() {
 		t := (*h)[0]
 		if l, c := g.Locate(t.Off); holds(t, l, c) {

@@ -69,7 +69,7 @@ type State struct {
 	RemovedStrings []uint64
 	// scanMu guards ScanList, the cached list of all keys for SCAN below feature level 3, and ScanVersion, the version that it reflects.
 	scanMu      sync.Mutex
-	ScanList    []keyName
+	ScanList    []KeyName
 	ScanVersion uint64
 }
 

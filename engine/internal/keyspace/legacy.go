@@ -210,15 +210,15 @@ func (ks *State) KeyInfo(name string, now int64) proto.KeyInfo {
 	return k
 }
 
-// keyName is a key and its incarnation. SCAN orders keys by incarnation, which is stable while a
+// KeyName is a key and its incarnation. SCAN orders keys by incarnation, which is stable while a
 // key exists.
-type keyName struct {
+type KeyName struct {
 	inc  uint64
 	Name string
 }
 
 // hasKey reports whether the key still exists with the same incarnation.
-func (ks *State) hasKey(k keyName) bool {
+func (ks *State) hasKey(k KeyName) bool {
 	if t := ks.Topics.ByName[k.Name]; t != nil {
 		return t.Inc == k.inc
 	}
@@ -229,7 +229,7 @@ func (ks *State) hasKey(k keyName) bool {
 // SortedNames returns the keys sorted by incarnation. Unless whole is set, it may return a stale
 // cached list, which can include deleted keys and lack newer ones (all with higher incarnations).
 // Rebuilding the list adds its length to work.
-func (ks *State) SortedNames(whole bool, work *int) (keys []keyName, isWhole bool) {
+func (ks *State) SortedNames(whole bool, work *int) (keys []KeyName, isWhole bool) {
 	ks.scanMu.Lock()
 	defer ks.scanMu.Unlock()
 	changing := ks.Applying && ks.Absent == ks.Index // keys can change again within this entry without a new version
@@ -238,15 +238,15 @@ func (ks *State) SortedNames(whole bool, work *int) (keys []keyName, isWhole boo
 	if isWhole || !whole && len(ks.ScanList) <= 2*(len(ks.Topics.ByName)+len(ks.Strings)) && ks.ScanList != nil {
 		return ks.ScanList, isWhole
 	}
-	list := make([]keyName, 0, len(ks.Topics.ByName)+len(ks.Strings))
+	list := make([]KeyName, 0, len(ks.Topics.ByName)+len(ks.Strings))
 	*work += cap(list)
 	for name, t := range ks.Topics.ByName {
-		list = append(list, keyName{t.Inc, name})
+		list = append(list, KeyName{t.Inc, name})
 	}
 	for name, s := range ks.Strings {
-		list = append(list, keyName{s.Inc, name})
+		list = append(list, KeyName{s.Inc, name})
 	}
-	slices.SortFunc(list, func(a, b keyName) int {
+	slices.SortFunc(list, func(a, b KeyName) int {
 		if a.inc < b.inc {
 			return -1
 		}

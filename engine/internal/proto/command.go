@@ -365,11 +365,11 @@ func ParkProbe(cmd []byte) *Receive {
 			return r
 		}
 	case info.Kind == CmdStreamReadGroup && info.Topic != nil:
-		return &Receive{Topic: string(info.Topic), Group: string(info.Group), Max: info.Max, Park: info.Park, probe: streamProbe{Consumer: string(info.Consumer), Others: info.Others}}
+		return &Receive{Topic: string(info.Topic), Group: string(info.Group), Max: info.Max, Park: info.Park, probe: StreamProbe{Consumer: string(info.Consumer), Others: info.Others}}
 	case info.Kind == CmdStreamAutoClaim:
 		c, err := DecodeCommand(cmd)
 		if a, ok := c.(*StreamAutoClaim); ok && err == nil {
-			return &Receive{Topic: a.Key, Group: a.Group, probe: streamProbe{Consumer: a.Consumer, Claim: a}}
+			return &Receive{Topic: a.Key, Group: a.Group, probe: StreamProbe{Consumer: a.Consumer, Claim: a}}
 		}
 	}
 	return nil

@@ -68,16 +68,16 @@ func (eb *EntryBuilder) Count() int { return eb.count }
 // Bytes returns the entry. It must not be changed afterwards.
 func (eb *EntryBuilder) Bytes() []byte { return eb.buf }
 
-// entryHead is the fixed part of an entry.
-type entryHead struct {
+// EntryHead is the fixed part of an entry.
+type EntryHead struct {
 	level uint32
 	Stamp Stamp
 }
 
 // ParseEntryHead reads the version, feature level and stamp that start an entry. A version or level that this release lacks gives an
 // *UnknownError.
-func ParseEntryHead(r *Reader) (entryHead, error) {
-	var h entryHead
+func ParseEntryHead(r *Reader) (EntryHead, error) {
+	var h EntryHead
 	v := r.Byte()
 	if r.Failed {
 		return h, ErrMalformed

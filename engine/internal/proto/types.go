@@ -161,18 +161,18 @@ type Receive struct {
 	// feature level ByLevel it must be omitted; see WithoutBy.
 	By string
 
-	probe streamProbe
+	probe StreamProbe
 }
 
-// streamProbe is set in a Receive that ParkProbe has made from a stream command. It is not public API.
-type streamProbe struct {
+// StreamProbe is set in a Receive that ParkProbe has made from a stream command. It is not public API.
+type StreamProbe struct {
 	Consumer string           // the command's consumer, which must exist before it waits
 	Others   []string         // the streams of a StreamReadGroup other than Receive.Topic
 	Claim    *StreamAutoClaim // the command, if it is a StreamAutoClaim, which never waits
 }
 
 // ProbeOf returns the private fields of r.
-func ProbeOf(r *Receive) *streamProbe { return &r.probe }
+func ProbeOf(r *Receive) *StreamProbe { return &r.probe }
 
 // Refs returns the groups that a receive waits on. Only a StreamReadGroup of several streams has more than one.
 func (r *Receive) Refs() []GroupRef {
@@ -377,11 +377,11 @@ type Delivery struct {
 	// Large replaces Body for a large message, which is read with Engine.LoadPart.
 	Large *Large
 
-	source deliverySource
+	source DeliverySource
 }
 
-// deliverySource tells Load where and how to read a message. It is not public API.
-type deliverySource struct {
+// DeliverySource tells Load where and how to read a message. It is not public API.
+type DeliverySource struct {
 	// asFields makes Load fill Fields, with alternating names and values, instead of Body.
 	asFields bool
 	Fields   [][]byte
@@ -398,7 +398,7 @@ type deliverySource struct {
 }
 
 // SourceOf returns the private fields of d.
-func SourceOf(d *Delivery) *deliverySource { return &d.source }
+func SourceOf(d *Delivery) *DeliverySource { return &d.source }
 
 // Effects reports what one Apply changed, mostly for the leader to act on. Apply resets it first,
 // so it can be reused.

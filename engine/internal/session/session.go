@@ -21,11 +21,11 @@ type Session struct {
 	Lowest     uint64
 	// High is one more than the highest number with a result; slots is a ring indexed by number.
 	High  uint64
-	slots []outcome
+	slots []Outcome
 }
 
-// outcome is a recorded result, without payloads.
-type outcome struct {
+// Outcome is a recorded result, without payloads.
+type Outcome struct {
 	kind outcomeKind
 	code errs.Code
 	// acked is the number of receipts of a Settle in which all of them succeeded.
@@ -59,8 +59,8 @@ type grantRecord struct {
 	published, expires, leasedTo int64
 }
 
-func (o *outcome) set(r *proto.Result) {
-	*o = outcome{kind: outcomeDone, code: r.Code, published: r.Published, count: r.Count}
+func (o *Outcome) set(r *proto.Result) {
+	*o = Outcome{kind: outcomeDone, code: r.Code, published: r.Published, count: r.Count}
 	plain := r.Intake == 0 && r.RetryAfter == 0 && r.Inflight == 0 && r.ExpiresAt == 0 && r.Original == (proto.MessageID{}) &&
 		r.Revision == 0 && r.Next == 0 && r.Upload == 0 && r.Stream == nil
 	if plain && len(r.Deliveries) == 0 && !slices.ContainsFunc(r.Codes, func(c errs.Code) bool { return c != errs.OK }) {
@@ -88,7 +88,8 @@ func (o *outcome) set(r *proto.Result) {
 	o.more = m
 }
 
-func (o *outcome) Result() proto.Result {
+// Result rebuilds the recorded result for a repeated command. Its deliveries have no payloads.
+func (o *Outcome) Result() proto.Result {
 	r := proto.Result{Code: o.code, Published: o.published, Count: o.count}
 	if o.acked > 0 {
 		r.Codes = make([]errs.Code, o.acked)
@@ -117,7 +118,7 @@ func (in *Session) DropResultsBelow(lowest uint64) {
 		return
 	}
 	for n := in.Lowest; n < min(lowest, in.High); n++ {
-		*in.slot(n) = outcome{}
+		*in.slot(n) = Outcome{}
 	}
 	in.Lowest = lowest
 	in.High = max(in.High, lowest)
@@ -126,10 +127,10 @@ func (in *Session) DropResultsBelow(lowest uint64) {
 	}
 }
 
-func (in *Session) slot(n uint64) *outcome { return &in.slots[n&uint64(len(in.slots)-1)] }
+func (in *Session) slot(n uint64) *Outcome { return &in.slots[n&uint64(len(in.slots)-1)] }
 
 // Find returns the recorded outcome of a number.
-func (in *Session) Find(n uint64) *outcome {
+func (in *Session) Find(n uint64) *Outcome {
 	if n < in.Lowest || n >= in.High {
 		return nil
 	}
@@ -151,7 +152,7 @@ func (in *Session) Record(n uint64, r *proto.Result) {
 			size *= 2
 		}
 		old := *in
-		in.slots = make([]outcome, size)
+		in.slots = make([]Outcome, size)
 		for k := old.Lowest; k < old.High; k++ {
 			*in.slot(k) = *old.slot(k)
 		}
@@ -218,7 +219,7 @@ func Parse(id proto.IntakeID, row []byte) (*Session, error) {
 	if high > in.High {
 		if need := high - in.Lowest; need > uint64(len(in.slots)) {
 			in.Record(high-1, &proto.Result{})
-			*in.slot(high - 1) = outcome{}
+			*in.slot(high - 1) = Outcome{}
 		}
 		in.High = high
 	}

@@ -23,7 +23,7 @@ func TestOutcome(t *testing.T) {
 		"too many under way":       {Code: errs.ConcurrencyLimit, RetryAfter: time.Second, Inflight: 5},
 		"given and something more": {Deliveries: grants, RetryAfter: time.Second},
 	} {
-		var o outcome
+		var o Outcome
 		o.set(&r)
 		back := o.Result()
 		if want, got := proto.AppendResult(nil, &r), proto.AppendResult(nil, &back); !bytes.Equal(want, got) {

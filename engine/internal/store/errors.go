@@ -24,7 +24,7 @@ func (e *CorruptError) Error() string {
 	return text
 }
 
-// RecoverCorruption, when deferred, turns a panic into a *CorruptError and stops the engine. Pebble panics on some damaged blob files. Use
+// RecoverCorruption must be deferred. It turns a panic into a *CorruptError and stops the engine. Pebble panics on some damaged blob files. Use
 // it only around store reads, so that it hides no other panic.
 func (st *Store) RecoverCorruption(err *error) {
 	if p := recover(); p != nil {
@@ -53,7 +53,7 @@ func (st *Store) AsCorruption(gen uint64, err error) error {
 // where RecoverPageFault catches it.
 type pageFault struct{ error }
 
-// RecoverPageFault, when deferred, catches a pageFault, stops the engine and stores the error in *err if err is not nil.
+// RecoverPageFault must be deferred. It catches a pageFault, stops the engine and stores the error in *err if err is not nil.
 func (st *Store) RecoverPageFault(err *error) {
 	p := recover()
 	if p == nil {
