@@ -119,7 +119,7 @@ func wordCall(w *resp.Buffer, r *engine.Result, a *engine.Answer) {
 // writeReply converts an encoded kv.Value to the buffer's RESP version.
 func writeReply(w *resp.Buffer, encoded []byte) {
 	if len(encoded) > largeBytes {
-		w.B = slices.Grow(w.B, len(encoded)+len(encoded)/16)
+		w.B = codec.Grow(w.B, len(encoded))
 	}
 	r, before := codec.Reader{Rest: encoded}, len(w.B)
 	if writeValueFrom(w, &r, 0); r.Err() != nil {

@@ -5,6 +5,7 @@ import (
 
 	"tercet.dev/tercet/compat/resp"
 	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/internal/codec"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/raft"
 )
@@ -64,12 +65,12 @@ func (c *conn) emit() {
 		if len(c.out.B) == 0 && len(c.w.B) > outFree {
 			c.out.B, c.w.B = c.w.B, c.out.B // swap the buffers to avoid copying a large reply
 		} else {
-			c.out.B = append(c.out.B, c.w.B...)
+			c.out.B = codec.Append(c.out.B, c.w.B)
 		}
 		c.accountLocked()
 	} else {
 		s := c.newSlot()
-		s.raw, s.ready = append([]byte(nil), c.w.B...), true
+		s.raw, s.ready = codec.Clone(c.w.B), true
 		c.queue = append(c.queue, s)
 		s.keepLocked(len(s.raw))
 	}
@@ -120,7 +121,7 @@ func (c *conn) drainLocked() {
 		case len(s.raw) > largeBytes && len(c.out.B) == 0:
 			c.out.B = s.raw
 		case s.word == nil || s.raw != nil:
-			c.out.B = append(c.out.B, s.raw...)
+			c.out.B = codec.Append(c.out.B, s.raw)
 		default:
 			c.out.V3 = s.v3
 			if s.run > 0 {

@@ -50,7 +50,7 @@ func (c *conn) addUnit(p *pendingUnit, u *scriptUnit, alone bool) {
 	}
 	before := len(q.encoded)
 	if cap(q.encoded)-before < unitBytesTypical {
-		q.encoded = slices.Grow(q.encoded, 3*before+unitBytesTypical) // append would grow it in many small steps
+		q.encoded = codec.Grow(q.encoded, 3*before+unitBytesTypical) // append would grow it in many small steps
 	}
 	q.encoded = u.appendTo(q.encoded)
 	p.size, q.units = len(q.encoded)-before, append(q.units, p)

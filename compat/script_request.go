@@ -2,7 +2,6 @@ package compat
 
 import (
 	"encoding/binary"
-	"slices"
 
 	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/internal/codec"
@@ -89,7 +88,7 @@ func appendList(b []byte, list [][]byte) []byte {
 	for _, item := range list {
 		size += binary.MaxVarintLen32 + len(item)
 	}
-	b = binary.AppendUvarint(slices.Grow(b, size), uint64(len(list)))
+	b = binary.AppendUvarint(codec.Grow(b, size), uint64(len(list)))
 	for _, item := range list {
 		b = codec.AppendBytes(b, item)
 	}
@@ -107,7 +106,7 @@ func readList(r *codec.Reader) [][]byte {
 func (q *scriptRequest) appendTo(b []byte) []byte {
 	b = append(b, scriptRequestVersion, byte(q.databases))
 	b = codec.AppendBytes(codec.AppendBytes(b, q.user), q.rules)
-	return append(appendList(b, q.sources), q.units...)
+	return codec.Append(appendList(b, q.sources), q.units)
 }
 
 func readScriptRequest(b []byte) (q scriptRequest, ok bool) {
@@ -157,8 +156,22 @@ func readScriptUnit(r *codec.Reader) scriptUnit {
 }
 
 func (o *unitOutcome) appendTo(b []byte) []byte {
-	b = binary.AppendUvarint(appendList(append(b, byte(o.state)), o.replies), uint64(len(o.notes)))
-	for _, n := range o.notes {
+	return appendNotes(appendList(append(b, byte(o.state)), o.replies), o.notes)
+}
+
+// appendRan begins the outcome of a unit that runs. Its n replies follow, each through appendReply, and then appendNotes.
+func appendRan(b []byte, n int) []byte {
+	return binary.AppendUvarint(append(b, byte(unitRan)), uint64(n))
+}
+
+// appendReply encodes a reply in place, since it may be too large to hold twice. size is its Size.
+func appendReply(b []byte, reply *kv.Value, size int) []byte {
+	return reply.AppendTo(binary.AppendUvarint(codec.Grow(b, binary.MaxVarintLen32+size), uint64(size)))
+}
+
+func appendNotes(b []byte, notes []scriptNote) []byte {
+	b = binary.AppendUvarint(b, uint64(len(notes)))
+	for _, n := range notes {
 		b = appendList(append(b, byte(n.kind)), n.args)
 	}
 	return b

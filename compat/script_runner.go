@@ -138,20 +138,19 @@ func (r *scriptRunner) run(spec *engine.Speculation, request []byte) []byte {
 			return response
 		}
 		spec.Begin()
-		before := len(response)
-		o, err := r.runUnit(&u, scripts)
-		if response = o.appendTo(response); err == nil {
-			err = r.checkReply(len(response))
+		extended, err := r.runUnit(response, &u, scripts)
+		if err == nil {
+			err = r.checkReply(len(extended))
 		}
 		if err != nil {
 			spec.Rollback()
-			if response = response[:before]; first || !errors.Is(err, errScriptTooLarge) && !errors.Is(err, errReplyTooLarge) { // otherwise leave it to be retried in a request of its own
-				o = abortedUnit(err.Error())
+			if first || !errors.Is(err, errScriptTooLarge) && !errors.Is(err, errReplyTooLarge) { // otherwise leave it to be retried in a request of its own
+				o := abortedUnit(err.Error())
 				response = o.appendTo(response)
 			}
 			return response
 		}
-		if len(units.Rest) == 0 || spec.Size()+len(response) >= limits.EntryBytesTarget || time.Since(began) >= limits.ScriptBatchTime {
+		if response = extended; len(units.Rest) == 0 || spec.Size()+len(response) >= limits.EntryBytesTarget || time.Since(began) >= limits.ScriptBatchTime {
 			return response
 		}
 	}
@@ -188,13 +187,14 @@ func (r *scriptRunner) user(name, rules []byte) *acl.User {
 	return u
 }
 
-// runUnit runs the steps of a unit. After an error, whose text is the reply, the unit's writes must be rolled back.
-func (r *scriptRunner) runUnit(u *scriptUnit, scripts []*cachedScript) (o unitOutcome, err error) {
+// runUnit runs the steps of a unit and appends its outcome to response. After an error, whose text is the reply, the unit's writes must be rolled back.
+func (r *scriptRunner) runUnit(response []byte, u *scriptUnit, scripts []*cachedScript) (_ []byte, err error) {
 	r.notes, r.noted = nil, 0
 	if unchanged, err := r.spec.Unchanged(u.watches); err != nil || !unchanged {
-		return unitOutcome{state: unitWatchFailed}, abortError(err)
+		return (&unitOutcome{state: unitWatchFailed}).appendTo(response), abortError(err)
 	}
 	r.request.Spent = 0
+	response = appendRan(response, len(u.steps))
 	for i := range u.steps {
 		step := &u.steps[i]
 		r.c.db, r.readOnly = step.db, step.readOnly
@@ -205,17 +205,16 @@ func (r *scriptRunner) runUnit(u *scriptUnit, scripts []*cachedScript) (o unitOu
 			reply, err = r.call(step.args, u.v3)
 		}
 		if err != nil {
-			return unitOutcome{}, err
+			return nil, err
 		}
-		size := reply.MaxSize()
+		size := reply.Size()
 		r.noted += size
 		if err := r.checkReply(r.noted); err != nil {
-			return unitOutcome{}, err
+			return nil, err
 		}
-		o.replies = append(o.replies, reply.AppendTo(make([]byte, 0, size)))
+		response = appendReply(response, &reply, size)
 	}
-	o.notes = r.notes
-	return o, nil
+	return appendNotes(response, r.notes), nil
 }
 
 func (r *scriptRunner) runScript(step *scriptStep, s *script.Script) (kv.Value, error) {

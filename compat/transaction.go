@@ -8,6 +8,7 @@ import (
 	"tercet.dev/tercet/compat/command"
 	"tercet.dev/tercet/compat/resp"
 	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/internal/codec"
 	"tercet.dev/tercet/internal/errs"
 )
 
@@ -67,7 +68,7 @@ func cloneArgs(args [][]byte) [][]byte {
 	all := make([]byte, 0, size)
 	out := make([][]byte, len(args))
 	for i, a := range args {
-		all = append(all, a...)
+		all = codec.Append(all, a)
 		out[i] = all[len(all)-len(a):]
 	}
 	return out

@@ -1,6 +1,10 @@
 package resp
 
-import "strconv"
+import (
+	"strconv"
+
+	"tercet.dev/tercet/internal/codec"
+)
 
 // Buffer collects replies. The zero Buffer writes RESP2. Aggregates are written as their length followed by their
 // members.
@@ -12,15 +16,18 @@ type Buffer struct {
 	OnError func(text string)
 }
 
+// headBytesMax is the length of the longest result of head.
+const headBytesMax = len(":-9223372036854775808\r\n")
+
 // head writes a type byte, a number, and CR LF.
 func (b *Buffer) head(t byte, n int64) {
-	b.B = append(b.B, t)
+	b.B = append(codec.Grow(b.B, headBytesMax), t)
 	b.B = strconv.AppendInt(b.B, n, 10)
 	b.B = append(b.B, '\r', '\n')
 }
 
 // Raw writes bytes as they are.
-func (b *Buffer) Raw(p []byte) { b.B = append(b.B, p...) }
+func (b *Buffer) Raw(p []byte) { b.B = codec.Append(b.B, p) }
 
 // OK writes +OK.
 func (b *Buffer) OK() { b.B = append(b.B, "+OK\r\n"...) }
@@ -75,14 +82,14 @@ func (b *Buffer) Bool(v bool) {
 // Bulk writes a bulk string.
 func (b *Buffer) Bulk(p []byte) {
 	b.head('$', int64(len(p)))
-	b.B = append(b.B, p...)
+	b.B = codec.Append(b.B, p)
 	b.B = append(b.B, '\r', '\n')
 }
 
 // String writes a bulk string.
 func (b *Buffer) String(s string) {
 	b.head('$', int64(len(s)))
-	b.B = append(b.B, s...)
+	b.B = codec.Append(b.B, s)
 	b.B = append(b.B, '\r', '\n')
 }
 

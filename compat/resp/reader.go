@@ -6,6 +6,8 @@ import (
 	"fmt"
 	"io"
 	"slices"
+
+	"tercet.dev/tercet/internal/codec"
 )
 
 // ProtocolError reports input after which the connection must be closed. Text is the error that
@@ -213,9 +215,8 @@ func (r *Reader) grow() bool {
 	if !r.reserve(size - cap(r.buf)) {
 		return false
 	}
-	bigger := make([]byte, size)
-	r.end = copy(bigger, r.buf[r.start:r.end])
-	r.start, r.buf, r.full = 0, bigger, false
+	kept := codec.Append(make([]byte, 0, size), r.buf[r.start:r.end])
+	r.start, r.end, r.buf, r.full = 0, len(kept), kept[:size], false
 	return true
 }
 

@@ -140,7 +140,7 @@ func AppendVarint(b []byte, v int64) []byte {
 // AppendBytes appends a length-prefixed field.
 func AppendBytes[T ~string | ~[]byte](b []byte, s T) []byte {
 	b = binary.AppendUvarint(b, uint64(len(s)))
-	return append(b, s...)
+	return Append(b, s)
 }
 
 // AppendBool appends 0 or 1.

@@ -38,7 +38,7 @@ func FuzzDecode(f *testing.F) {
 	}
 	f.Fuzz(func(t *testing.T, b []byte) {
 		v, err := Decode(b)
-		if again := v.AppendTo(nil); err == nil && (!bytes.Equal(again, b) || len(b) > v.MaxSize()) {
+		if again := v.AppendTo(nil); err == nil && (!bytes.Equal(again, b) || len(b) != v.Size() || len(b) > v.MaxSize()) {
 			t.Errorf("%q decodes to %+v, which encodes to %q and claims at most %d bytes", b, v, again, v.MaxSize())
 		}
 	})

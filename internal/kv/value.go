@@ -87,6 +87,24 @@ func (v *Value) MaxSize() int {
 	return n
 }
 
+// Size returns the size of the encoding.
+func (v *Value) Size() int {
+	var head [binary.MaxVarintLen64]byte
+	switch v.Type {
+	case TypeInt, TypeBool:
+		return 1 + len(codec.AppendVarint(head[:0], v.Int))
+	case TypeStatus, TypeError, TypeBulk, TypeDouble:
+		return 1 + binary.PutUvarint(head[:], uint64(len(v.Bytes))) + len(v.Bytes)
+	case TypeArray, TypeMap, TypeSet, TypePairs:
+		n := 1 + binary.PutUvarint(head[:], uint64(len(v.Items)))
+		for i := range v.Items {
+			n += v.Items[i].Size()
+		}
+		return n
+	}
+	return 1
+}
+
 // AppendTo appends the encoding: the type, followed by a varint, by length-prefixed bytes, or by a count and the items.
 func (v *Value) AppendTo(b []byte) []byte {
 	b = append(b, byte(v.Type))

@@ -13,6 +13,7 @@ import (
 	"github.com/cespare/xxhash/v2"
 	"github.com/cockroachdb/pebble/v2"
 
+	"tercet.dev/tercet/internal/codec"
 	"tercet.dev/tercet/internal/kv"
 )
 
@@ -22,10 +23,20 @@ type Buffer struct {
 	// active receives the writes. Reads fall through to layers (ordered oldest first) and then to store. frozen is the number of layers,
 	// from the oldest, that a checkpoint is writing.
 	active *kv.Overlay
-	layers []*kv.Overlay
+	layers []layer
 	frozen int
 	// Hash is a rolling hash of all writes in their order. The owner stores it with each checkpoint.
 	Hash uint64
+}
+
+// layer is a set of changes above a base: a kv.Overlay or a spliced delta.
+type layer interface {
+	kv.RowReader
+	Changes(visit func(key string, value []byte) bool)
+	Dropped() []string
+	Bytes() int
+	View(base kv.RowReader) kv.RowReader
+	SetBase(base kv.RowReader)
 }
 
 // New returns an empty buffer above the rows of db that begin with prefix. It caches about cacheBytes of them.
@@ -80,9 +91,9 @@ func (b *Buffer) Bytes() int64 {
 // Splice applies a staged delta in constant time, by adding it as a layer until the next checkpoint. hash is the hash of its contents.
 func (b *Buffer) Splice(s *Staged, hash uint64) {
 	b.note(nil, hash)
-	s.rows.SetBase(b.active)
-	b.layers = append(b.layers, b.active, s.rows)
-	b.active = kv.NewOverlay(s.rows)
+	delta := &spliced{s, b.active}
+	b.layers = append(b.layers, b.active, delta)
+	b.active = kv.NewOverlay(delta)
 }
 
 // Spliced returns how many deltas were spliced since the last Freeze, and the approximate memory of the changes after the last one.
@@ -150,7 +161,7 @@ func (b *Buffer) Freeze() *Frozen {
 // Release frees the frozen changes, which Pebble now has.
 func (b *Buffer) Release() {
 	b.layers, b.frozen = slices.Delete(b.layers, 0, b.frozen), 0
-	lowest := b.active
+	var lowest layer = b.active
 	if len(b.layers) > 0 {
 		lowest = b.layers[0]
 	}
@@ -161,7 +172,7 @@ func (b *Buffer) Release() {
 // Frozen is the changes that a checkpoint writes.
 type Frozen struct {
 	store  *store
-	layers []*kv.Overlay
+	layers []layer
 }
 
 // pointDeletesMax is the size up to which a dropped prefix is deleted row by row. Many range deletions slow all reads down.
@@ -169,6 +180,14 @@ const pointDeletesMax = 64
 
 // WriteTo adds the changes to a batch, which is not indexed.
 func (f *Frozen) WriteTo(batch *pebble.Batch) error {
+	// Pebble would grow the batch by doubling it, with copies that cannot be preempted.
+	size := 0
+	for _, layer := range f.layers {
+		size += layer.Bytes()
+	}
+	if err := batch.SetRepr(codec.Grow(batch.Repr(), size)); err != nil {
+		return err
+	}
 	dropped := droppedIn(f.layers)
 	row := slices.Clone(f.store.prefix)
 	for _, layer := range f.layers {
@@ -212,7 +231,7 @@ func (f *Frozen) WriteTo(batch *pebble.Batch) error {
 // prefixes is sorted, and no element begins with another.
 type prefixes []string
 
-func droppedIn(layers []*kv.Overlay) prefixes {
+func droppedIn(layers []layer) prefixes {
 	var all []string
 	for _, layer := range layers {
 		all = append(all, layer.Dropped()...)

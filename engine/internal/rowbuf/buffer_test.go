@@ -67,8 +67,11 @@ func TestBufferAgainstMap(t *testing.T) {
 	// splice applies a delta that arrives in pieces of random sizes.
 	splice := func() {
 		var delta []byte
+		keys := map[string]bool{}
 		for range rng.IntN(50) {
-			key := fmt.Sprintf("%04d/%d", objects[0], rng.IntN(200))
+			keys[fmt.Sprintf("%04d/%d", objects[0], rng.IntN(200))] = true
+		}
+		for _, key := range slices.Sorted(maps.Keys(keys)) {
 			if model[key] = strings.Repeat("v", rng.IntN(4)*70); model[key] == "" {
 				delete(model, key)
 			}
@@ -121,6 +124,19 @@ func TestBufferAgainstMap(t *testing.T) {
 		compare("the buffer", b, model)
 		compareSnapshot(snapshot, saved)
 		compare("Pebble", New(db, []byte("v"), 0), then)
+	}
+}
+
+func TestMalformedDeltaIsIncomplete(t *testing.T) {
+	row := func(delta []byte, key string) []byte { return AppendRow(delta, key, []byte("v")) }
+	for name, delta := range map[string][]byte{"descending": row(row(nil, "b"), "a"), "repeated": row(row(nil, "a"), "a"), "cut": row(nil, "a")[:3]} {
+		staged := NewStaged()
+		for piece := range slices.Chunk(delta, 1) {
+			staged.Add(piece)
+		}
+		if staged.Complete() {
+			t.Errorf("the %s delta is complete", name)
+		}
 	}
 }
 

@@ -1,0 +1,168 @@
+package rowbuf
+
+import (
+	"bytes"
+	"sort"
+
+	"tercet.dev/tercet/internal/codec"
+	"tercet.dev/tercet/internal/kv"
+)
+
+// Staged is a delta that arrives in pieces, with its rows in ascending order. It stays encoded and is read by binary search, so a row
+// costs four bytes beside its encoding and nothing for the garbage collector. Nothing reads it until Buffer.Splice or CopyTo.
+type Staged struct {
+	blocks  []block
+	dropped []string
+	// partial is the start of a row that the next piece continues.
+	partial     []byte
+	rows, bytes int
+	// last is the key of the last row. unsorted is set if one was not above it.
+	last     []byte
+	unsorted bool
+}
+
+// block has the rows that end in one piece. It has at least one.
+type block struct {
+	data   []byte
+	starts []uint32
+}
+
+// row returns a key and its value, which is nil for a deletion.
+func (b *block) row(i int) (key, value []byte) {
+	r := codec.Reader{Rest: b.data[b.starts[i]:]}
+	if key, value = r.Bytes(), r.Bytes(); len(value) == 0 {
+		return key, nil
+	}
+	return key, value[:len(value):len(value)]
+}
+
+// stagedRowOverhead covers a row's element of block.starts, and what a Pebble batch adds to its encoding.
+const stagedRowOverhead = 8
+
+// NewStaged returns an empty delta.
+func NewStaged() *Staged { return &Staged{} }
+
+// Add indexes the next piece.
+func (s *Staged) Add(piece []byte) {
+	b := block{data: codec.Append(s.partial, piece)}
+	r, end := codec.Reader{Rest: b.data}, 0
+	for ; end < len(b.data); end = len(b.data) - len(r.Rest) {
+		key, value := r.Bytes(), r.Bytes()
+		if r.Failed || len(key)+len(value) == 0 {
+			break
+		}
+		if len(key) == 0 {
+			s.dropped = append(s.dropped, string(value))
+			continue
+		}
+		s.unsorted = s.unsorted || bytes.Compare(key, s.last) <= 0
+		s.last, b.starts = key, append(b.starts, uint32(end))
+	}
+	if s.partial = b.data[end:]; len(b.starts) > 0 {
+		s.blocks = append(s.blocks, b)
+	}
+	s.rows, s.bytes = s.rows+len(b.starts), s.bytes+end+len(b.starts)*stagedRowOverhead
+}
+
+// Complete reports whether the rows are in order, and the last piece ended with a whole one.
+func (s *Staged) Complete() bool { return len(s.partial) == 0 && !s.unsorted }
+
+// Len returns the number of changes.
+func (s *Staged) Len() int { return s.rows + len(s.dropped) }
+
+// CopyTo passes the changes to w. It copies the values.
+func (s *Staged) CopyTo(w Writer) {
+	for _, prefix := range s.dropped {
+		w.Drop([]byte(prefix))
+	}
+	for c := s.seek(nil); c.valid(); c.next() {
+		if key, value := c.row(); value == nil {
+			w.Delete(key)
+		} else {
+			w.Set(key, bytes.Clone(value))
+		}
+	}
+}
+
+// cursor is a position among the rows of a Staged.
+type cursor struct {
+	blocks []block
+	i      int
+}
+
+// seek returns the position of the first row that is not below key.
+func (s *Staged) seek(key []byte) cursor {
+	atLeast := func(b *block, i int) bool {
+		found, _ := b.row(i)
+		return bytes.Compare(found, key) >= 0
+	}
+	first := sort.Search(len(s.blocks), func(i int) bool { return atLeast(&s.blocks[i], len(s.blocks[i].starts)-1) })
+	c := cursor{blocks: s.blocks[first:]}
+	if c.valid() {
+		c.i = sort.Search(len(c.blocks[0].starts), func(i int) bool { return atLeast(&c.blocks[0], i) })
+	}
+	return c
+}
+
+func (c *cursor) valid() bool { return len(c.blocks) > 0 }
+
+func (c *cursor) row() (key, value []byte) { return c.blocks[0].row(c.i) }
+
+func (c *cursor) next() {
+	if c.i++; c.i == len(c.blocks[0].starts) {
+		c.blocks, c.i = c.blocks[1:], 0
+	}
+}
+
+// spliced is a complete delta as a layer of a Buffer.
+type spliced struct {
+	delta *Staged
+	base  kv.RowReader
+}
+
+func (s *spliced) Get(key []byte) ([]byte, bool, error) {
+	if c := s.delta.seek(key); c.valid() {
+		if found, value := c.row(); bytes.Equal(found, key) {
+			return value, value != nil, nil
+		}
+	}
+	return s.base.Get(key)
+}
+
+func (s *spliced) Scan(from, to []byte, visit func(key, value []byte) bool) error {
+	c, more := s.delta.seek(from), true
+	// visitBelow visits the delta's rows below stop, or all if that is nil. It reports whether the next one has the key stop.
+	visitBelow := func(stop []byte) bool {
+		for ; more && c.valid(); c.next() {
+			key, value := c.row()
+			if order := bytes.Compare(key, stop); stop != nil && order >= 0 {
+				return order == 0
+			}
+			more = value == nil || visit(key, value)
+		}
+		return false
+	}
+	err := s.base.Scan(from, to, func(key, value []byte) bool {
+		if changed := visitBelow(key); more && !changed {
+			more = visit(key, value)
+		}
+		return more
+	})
+	if err == nil {
+		visitBelow(to)
+	}
+	return err
+}
+
+func (s *spliced) Changes(visit func(key string, value []byte) bool) {
+	for c := s.delta.seek(nil); c.valid(); c.next() {
+		if key, value := c.row(); !visit(string(key), value) {
+			return
+		}
+	}
+}
+
+func (s *spliced) Dropped() []string                   { return s.delta.dropped }
+func (s *spliced) Bytes() int                          { return s.delta.bytes }
+func (s *spliced) View(base kv.RowReader) kv.RowReader { return &spliced{s.delta, base} }
+func (s *spliced) SetBase(base kv.RowReader)           { s.base = base }
