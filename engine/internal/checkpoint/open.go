@@ -102,5 +102,6 @@ func OpenGeneration(sh *shard.Shard, gen uint64) error {
 func CloseStore(ks *keyspace.State) error {
 	ks.Compactor.Stop()
 	ks.Packs.Close()
+	ks.Rows.Close()
 	return ks.DB.Close()
 }

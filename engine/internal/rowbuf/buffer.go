@@ -19,6 +19,7 @@ import (
 
 // Buffer implements kv.Rows. Reads may run concurrently with each other and with Frozen.WriteTo; all else needs exclusive access.
 type Buffer struct {
+	db    *pebble.DB
 	store *store
 	// active receives the writes. Reads fall through to layers (ordered oldest first) and then to store. frozen is the number of layers,
 	// from the oldest, that a checkpoint is writing.
@@ -41,9 +42,12 @@ type layer interface {
 
 // New returns an empty buffer above the rows of db that begin with prefix. It caches about cacheBytes of them.
 func New(db *pebble.DB, prefix []byte, cacheBytes int) *Buffer {
-	s := &store{db: db, reader: reader{db, slices.Clip(prefix)}, cache: cache{limit: cacheBytes / 2}}
-	return &Buffer{store: s, active: kv.NewOverlay(s)}
+	s := &store{source: db, prefix: slices.Clip(prefix), cache: cache{limit: cacheBytes / 2}}
+	return &Buffer{db: db, store: s, active: kv.NewOverlay(s)}
 }
+
+// Close releases what the buffer holds of the database, which can then be closed.
+func (b *Buffer) Close() { b.store.closeIter() }
 
 // Get implements kv.Rows.
 func (b *Buffer) Get(key []byte) ([]byte, bool, error) { return b.active.Get(key) }
@@ -105,6 +109,7 @@ func (b *Buffer) Spliced() (deltas int, bytesSince int64) {
 type Snapshot struct {
 	kv.RowReader
 	stored *pebble.Snapshot
+	store  *store
 	active *kv.Overlay
 }
 
@@ -114,8 +119,9 @@ const snapshotCacheBytes = 1 << 20
 
 // Snapshot takes a snapshot in constant time. Only one may be open at a time.
 func (b *Buffer) Snapshot() *Snapshot {
-	s := &Snapshot{stored: b.store.db.NewSnapshot(), active: b.active}
-	s.RowReader = &store{reader: reader{s.stored, b.store.prefix}, cache: cache{limit: snapshotCacheBytes}}
+	s := &Snapshot{stored: b.db.NewSnapshot(), active: b.active}
+	s.store = &store{source: s.stored, prefix: b.store.prefix, cache: cache{limit: snapshotCacheBytes}}
+	s.RowReader = s.store
 	b.active.Save()
 	for _, layer := range b.layers {
 		s.RowReader = layer.View(s.RowReader)
@@ -127,6 +133,7 @@ func (b *Buffer) Snapshot() *Snapshot {
 // Close releases the snapshot. It needs exclusive access to the Buffer.
 func (s *Snapshot) Close() error {
 	s.active.Forget()
+	s.store.closeIter()
 	return s.stored.Close()
 }
 
@@ -167,6 +174,7 @@ func (b *Buffer) Release() {
 	}
 	lowest.SetBase(b.store)
 	b.store.cache.clear()
+	b.store.closeIter()
 }
 
 // Frozen is the changes that a checkpoint writes.
@@ -205,7 +213,7 @@ func (f *Frozen) WriteTo(batch *pebble.Batch) error {
 	if len(dropped) == 0 {
 		return nil
 	}
-	it, err := f.store.db.NewIter(nil)
+	it, err := f.store.source.NewIter(nil)
 	if err != nil {
 		return err
 	}

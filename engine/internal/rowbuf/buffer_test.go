@@ -27,6 +27,7 @@ func TestBufferAgainstMap(t *testing.T) {
 	db.Set([]byte("w"), []byte("after"), pebble.NoSync)
 	rng := rand.New(rand.NewPCG(1, 2))
 	b, model := New(db, []byte("v"), 2000), map[string]string{}
+	defer b.Close()
 	objects, last := []int{0, 1, 2}, 2
 	write := func() {
 		for range 150 {

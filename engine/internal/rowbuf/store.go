@@ -4,25 +4,29 @@ import (
 	"bytes"
 	"errors"
 	"sync"
+	"time"
 
 	"github.com/cockroachdb/pebble/v2"
 
+	"tercet.dev/tercet/internal/codec"
 	"tercet.dev/tercet/internal/kv"
 )
 
-// store reads the rows that checkpoints have written, through a cache.
+// store reads the rows that checkpoints have written, in a database or a snapshot of it, through a cache.
 type store struct {
-	reader
-	db    *pebble.DB
-	cache cache
-}
-
-// reader reads the rows of a database or of a snapshot of it.
-type reader struct {
 	source pebble.Reader
 	// prefix has no spare capacity, so appending to it copies.
 	prefix []byte
+	cache  cache
+
+	// mu guards iter, which point reads share: opening an iterator costs more than its seek. It keeps Pebble from deleting tables, so
+	// expiry closes it after iterLifetime.
+	mu     sync.Mutex
+	iter   *pebble.Iterator
+	expiry *time.Timer
 }
+
+const iterLifetime = 100 * time.Millisecond
 
 // Get implements kv.RowReader.
 func (s *store) Get(key []byte) ([]byte, bool, error) {
@@ -30,29 +34,60 @@ func (s *store) Get(key []byte) ([]byte, bool, error) {
 	if cached {
 		return value, value != nil, nil
 	}
-	value, found, err := s.reader.Get(key)
-	if err == nil {
-		s.cache.put(key, value)
-	}
-	return value, found, err
-}
-
-// Get implements kv.RowReader. It uses an iterator because DB.Get ignores the Bloom filters of the lowest level, so
-// that looking up each new key would read a block and fill the block cache.
-func (s reader) Get(key []byte) (value []byte, found bool, err error) {
-	it, err := s.source.NewIter(&pebble.IterOptions{UseL6Filters: true})
+	value, err := s.read(key)
 	if err != nil {
 		return nil, false, err
 	}
-	if it.SeekPrefixGE(append(s.prefix, key...)) { // the prefix is the whole key
-		value, err = it.ValueAndErr()
-		value = bytes.Clone(value)
+	s.cache.put(key, value)
+	return value, value != nil, nil
+}
+
+// read returns a row, or nil. It uses an iterator because DB.Get ignores the Bloom filters of the lowest level, so that looking up each
+// new key would read a block and fill the block cache.
+func (s *store) read(key []byte) (value []byte, err error) {
+	if !s.mu.TryLock() { // the other read may be waiting for the disk
+		it, err := s.newIter()
+		if err != nil {
+			return nil, err
+		}
+		value, err = s.seek(it, key)
+		return value, errors.Join(err, it.Close())
 	}
-	return value, value != nil, errors.Join(err, it.Close())
+	defer s.mu.Unlock()
+	if s.iter == nil {
+		if s.iter, err = s.newIter(); err != nil {
+			return nil, err
+		}
+		s.expiry = time.AfterFunc(iterLifetime, s.closeIter)
+	}
+	return s.seek(s.iter, key)
+}
+
+func (s *store) newIter() (*pebble.Iterator, error) {
+	return s.source.NewIter(&pebble.IterOptions{UseL6Filters: true})
+}
+
+func (s *store) seek(it *pebble.Iterator, key []byte) ([]byte, error) {
+	if !it.SeekPrefixGE(append(s.prefix, key...)) { // the prefix is the whole key
+		return nil, it.Error()
+	}
+	value, err := it.ValueAndErr()
+	return codec.Clone(value), err
+}
+
+// closeIter makes the next read see the rows that are stored by then.
+func (s *store) closeIter() {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.iter != nil {
+		s.expiry.Stop()
+		_ = s.iter.Close() // its error is that of the last read
+		s.iter = nil
+	}
 }
 
 // Scan implements kv.RowReader.
-func (s reader) Scan(from, to []byte, visit func(key, value []byte) bool) (err error) {
+func (s *store) Scan(from, to []byte, visit func(key, value []byte) bool) (err error) {
 	bounds := pebble.IterOptions{LowerBound: append(s.prefix, from...), UpperBound: append(s.prefix, to...)}
 	if to == nil {
 		bounds.UpperBound = kv.PrefixEnd(s.prefix)
