@@ -30,6 +30,9 @@ type scripts struct {
 	wake chan struct{}
 	// running is the open transaction, if any.
 	running atomic.Pointer[transaction]
+	// The next batch waits until lingerUntil for expected requests. Only the runner uses these fields.
+	expected    int
+	lingerUntil time.Time
 
 	mu sync.Mutex
 	// retries holds requests that had a conflict. They run before those in queue.
@@ -63,6 +66,7 @@ func (l *Leader) RunScripts(stop <-chan struct{}) {
 	watcher.Go(func() { s.watch(stop) })
 	defer watcher.Wait()
 	for {
+		s.linger(stop) // first, because it may take the signal of a halt
 		if l.batcher.hasHalted() && !s.runHalted(stop) {
 			return
 		}
@@ -115,6 +119,42 @@ func (s *scripts) signal() {
 	case s.wake <- struct{}{}:
 	default:
 	}
+}
+
+// scriptLingerMax bounds how long a batch waits for more requests.
+const scriptLingerMax = 2 * time.Millisecond
+
+// expect is called after a commit, with the number of its requests and its duration. Their connections often have more scripts ready,
+// which would otherwise just miss the next batch and need a commit of their own.
+func (s *scripts) expect(callers int, took time.Duration) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.expected, s.lingerUntil = len(s.queue)+callers-callers/4, time.Now().Add(min(took/2, scriptLingerMax))
+}
+
+// linger waits for the expected requests.
+func (s *scripts) linger(stop <-chan struct{}) {
+	left := time.Until(s.lingerUntil)
+	if left <= 0 {
+		return
+	}
+	timer := time.NewTimer(left)
+	defer timer.Stop()
+	for s.awaitsMore() {
+		select {
+		case <-s.wake:
+		case <-timer.C:
+			return
+		case <-stop:
+			return
+		}
+	}
+}
+
+func (s *scripts) awaitsMore() bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return len(s.retries) == 0 && len(s.queue) < s.expected
 }
 
 // take empties the queue and says whether its requests need the fence.

@@ -105,7 +105,9 @@ func (s *scripts) transact(stop <-chan struct{}, calls []*scriptCall, epoch uint
 	defer t.Close()
 	rest, err := t.runCalls(calls)
 	if err == nil && len(t.calls) > 0 && !t.Conflict() {
+		began, callers := time.Now(), len(t.calls)
 		err = t.commit()
+		s.expect(callers, time.Since(began))
 	}
 	if len(t.calls) > 0 {
 		for _, abort := range t.Aborts() {
