@@ -77,14 +77,15 @@ const (
 )
 
 // apply returns the members of the result, in an order that depends only on the operands. An intersection ends at limit members.
-func (op operation) apply(operands []operand, combine aggregate, limit int64) (result []scored) {
+func (op operation) apply(operands []operand, combine aggregate, limit int64) []scored {
 	k := operands[0].k
 	if op != difference {
 		// Valkey's order, which decides how a sum is rounded.
 		slices.SortStableFunc(operands, func(a, b operand) int { return a.count - b.count })
 	}
 	if op == union {
-		places := map[string]int{}
+		n := k.capacity(operands[len(operands)-1].count)
+		places, result := make(map[string]int, n), make([]scored, 0, n)
 		for i := range operands {
 			operands[i].each(func(m scored) bool {
 				k.spend(holdWork)
@@ -105,6 +106,7 @@ func (op operation) apply(operands []operand, combine aggregate, limit int64) (r
 	for i := range others {
 		lookups[i] = others[i].lookup(atMost(limit, first.count))
 	}
+	result := make([]scored, 0, k.capacity(atMost(limit, first.count)))
 	first.each(func(m scored) bool {
 		m.score = orZero(first.weigh(m.score))
 		for i, lookup := range lookups {

@@ -1,6 +1,10 @@
 package kv
 
-import "fmt"
+import (
+	"fmt"
+
+	"tercet.dev/tercet/internal/limits"
+)
 
 // A command's work is counted in bytes: what it reads or computes on, plus fixed amounts per row and per element. The count
 // depends only on the rows, so all replicas reach the same verdict.
@@ -35,6 +39,15 @@ func (k *Keyspace) spend(n int) {
 		b.Exceeded = true
 		fail(fmt.Sprintf("ERR the command would process too much data at once (the limit is %d MiB): use smaller ranges or fewer keys", b.Command>>20))
 	}
+}
+
+// capacity returns the capacity for a slice that will probably get n elements. Growing a large slice takes twice its memory, and a copy that
+// cannot be preempted. A command under the engine's lock starts small, since it may soon exceed its budget.
+func (k *Keyspace) capacity(n int) int {
+	if k.Budget == nil || k.Budget.Command <= limits.StepWorkMax {
+		return min(n, 1024)
+	}
+	return min(n, k.Room/replyOverhead)
 }
 
 // charge adds the work of a command that has ended.

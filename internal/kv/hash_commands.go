@@ -58,7 +58,7 @@ func cmdHExists(k *Keyspace, args [][]byte) Value {
 // hashReplies returns the names, the values or both of all fields.
 func (k *Keyspace) hashReplies(key []byte, names, values bool) []Value {
 	h := k.openHash(key)
-	replies := make([]Value, 0, min(h.fields.count, inlineElements)*(btoi(names)+btoi(values)))
+	replies := make([]Value, 0, k.capacity(h.fields.count*(btoi(names)+btoi(values))))
 	h.each(func(name []byte, f field) {
 		if names {
 			replies = append(replies, k.bulk(name))

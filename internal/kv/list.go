@@ -94,7 +94,7 @@ func (l *list) cut(right bool, n int) {
 		moved++
 		return true
 	})
-	b := batch{entries: end.k.temp(size)}
+	b := batch{entries: end.k.temp(size + entry{}.maxSize())}
 	from, to = endRange(l.middle.count, right, moved)
 	l.middle.collect(&b, from, to)
 	l.middle.splice(from, to, batch{})
@@ -125,7 +125,7 @@ func (l *list) save() {
 
 // replies returns the elements of a range as replies.
 func (l *list) replies(from, to int, reverse bool) []Value {
-	values := make([]Value, 0, min(to-from, 1024))
+	values := make([]Value, 0, l.head.k.capacity(to-from))
 	l.walk(from, to, reverse, func(e entry) bool {
 		values = append(values, l.reply(e))
 		return true

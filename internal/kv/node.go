@@ -81,7 +81,7 @@ type batch struct {
 }
 
 func (b *batch) add(e entry) {
-	b.entries = e.appendTo(b.entries)
+	b.entries = e.appendTo(codec.Grow(b.entries, e.maxSize()))
 	b.count++
 }
 

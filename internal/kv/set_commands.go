@@ -22,7 +22,7 @@ func cmdSIsMember(k *Keyspace, args [][]byte) Value {
 
 func cmdSMembers(k *Keyspace, args [][]byte) Value {
 	s := k.openSet(args[1])
-	members := make([]Value, 0, min(s.count, inlineElements))
+	members := make([]Value, 0, k.capacity(s.count))
 	s.each(func(e entry) bool {
 		members = append(members, k.bulk(e.key))
 		return true
@@ -103,8 +103,9 @@ func (k *Keyspace) setOperands(keys [][]byte) []operand {
 // cmdSetOperation returns SINTER, SUNION or SDIFF.
 func cmdSetOperation(op operation) func(*Keyspace, [][]byte) Value {
 	return func(k *Keyspace, args [][]byte) Value {
-		var members []Value
-		for _, m := range op.apply(k.setOperands(args[1:]), sum, math.MaxInt64) {
+		result := op.apply(k.setOperands(args[1:]), sum, math.MaxInt64)
+		members := make([]Value, 0, len(result))
+		for _, m := range result {
 			members = append(members, k.bulk(m.member))
 		}
 		return Set(members)

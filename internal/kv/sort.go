@@ -73,6 +73,11 @@ func cmdSort(mayStore bool) func(*Keyspace, [][]byte) Value {
 		}
 		var values []Value
 		var result [][]byte
+		if n := k.capacity(len(items) * len(o.gets)); o.stores {
+			result = make([][]byte, 0, n)
+		} else {
+			values = make([]Value, 0, n)
+		}
 		for _, item := range items {
 			for _, pattern := range o.gets {
 				switch value, found := k.lookupPattern(pattern, item.element); {
@@ -111,9 +116,12 @@ func (k *Keyspace) sortItems(o *object) (items []sortItem) {
 	case KindNone:
 	case KindList:
 		l := k.listOf(o)
+		items = make([]sortItem, 0, k.capacity(l.len()))
 		l.walk(0, l.len(), false, func(e entry) bool { return add(l.valueOf(e)) })
 	case KindSet, KindZSet:
-		(&operand{tree: k.treeOf(o)}).each(func(m scored) bool { return add(m.member) })
+		source := operand{tree: k.treeOf(o)}
+		items = make([]sortItem, 0, k.capacity(source.count))
+		source.each(func(m scored) bool { return add(m.member) })
 	default:
 		fail(errWrongType)
 	}

@@ -239,7 +239,7 @@ func cmdZSetOperation(op operation, form resultForm) func(*Keyspace, [][]byte) V
 			return Int(len(members))
 		}
 		slices.SortFunc(members, compareScored)
-		var values []Value
+		values := make([]Value, 0, len(members))
 		for _, m := range members {
 			values = k.appendScored(values, m, withScores)
 		}

@@ -46,6 +46,8 @@ func largeInputs() []largeInput {
 		{name: "multi-10-sdiffstore", setup: []string{million}, commands: transaction(diffs...)},
 		{name: "1000-append", setup: []string{long}, commands: slices.Repeat([]string{encode("APPEND", "s", "x")}, 1000)},
 		{name: "8-smembers", setup: []string{million}, commands: []string{encode("SMEMBERS", "big")}, clients: 8},
+		{name: "copy-sort-sunionstore", setup: []string{million}, commands: []string{encode("COPY", "big", "copy"),
+			encode("SORT", "big", "ALPHA", "STORE", "sorted"), encode("SUNIONSTORE", "union", "big", "copy")}},
 		{name: "sha1hex-loop", commands: []string{eval("local s = string.rep('x', 2e8) while true do redis.sha1hex(s) end")}, fails: true},
 		{name: "64MiB-value", commands: []string{encode("SET", "s", strings.Repeat("v", 64<<20)), encode("GET", "s")}},
 		{name: "script-million-keys", commands: []string{eval("for i = 1, 1e6 do redis.call('hset', 'job:' .. i, 'data', i) end return 1")}},

@@ -40,7 +40,7 @@ func checkpointLocked(sh *shard.Shard) (proto.Meta, error) {
 		sh.Fail(err)
 		return proto.Meta{}, err
 	}
-	batch := sh.DB.NewBatchWithSize(int(sh.Keyspace.Buffered.Load()))
+	batch := sh.DB.NewBatch()
 	defer func() { _ = batch.Close() }()
 	rewritten, gone, err := rewritePacks(sh.Uploads, batch)
 	if err != nil {
@@ -102,6 +102,11 @@ func checkpointLocked(sh *shard.Shard) (proto.Meta, error) {
 		sh.Fail(err)
 		return proto.Meta{}, err
 	}
+	// Pebble now serves the frozen rows, which would otherwise be in memory twice during the flush.
+	sh.Mu.Lock()
+	sh.Keyspace.Rows.Release()
+	sh.Keyspace.Frozen = nil
+	sh.Mu.Unlock()
 	err = dropCopies(sh.Topics, &copies)
 	if err == nil {
 		err = sh.Flush()
@@ -116,8 +121,6 @@ func checkpointLocked(sh *shard.Shard) (proto.Meta, error) {
 	sh.Mu.Lock()
 	sh.Delays.Leaving, sh.Delays.Asked, sh.Delays.CachedRuns = nil, topic.StagedEntry{}, nil
 	sh.Groups.Pager.Saved()
-	sh.Keyspace.Rows.Release()
-	sh.Keyspace.Frozen = nil
 	for inc, f := range floors {
 		if t := sh.Topics.ByInc[inc]; t != nil {
 			t.Floor = f

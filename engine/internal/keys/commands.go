@@ -1,7 +1,6 @@
 package keys
 
 import (
-	"bytes"
 	"cmp"
 	"math"
 	"time"
@@ -10,6 +9,7 @@ import (
 	"tercet.dev/tercet/engine/internal/proto"
 	"tercet.dev/tercet/engine/internal/shard"
 	"tercet.dev/tercet/engine/internal/store"
+	"tercet.dev/tercet/internal/codec"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/feature"
 	"tercet.dev/tercet/internal/kv"
@@ -164,7 +164,7 @@ func (k Access) giveString(key kv.Key, res *proto.Result) error {
 	if room := k.room(); !room.Charge(uint64(len(value)), !room.NonEmpty) {
 		return errs.Of(errs.ReplyTooLarge)
 	}
-	res.Stream = &proto.StreamResult{Value: bytes.Clone(value)}
+	res.Stream = &proto.StreamResult{Value: codec.Clone(value)}
 	return nil
 }
 

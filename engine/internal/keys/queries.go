@@ -1,7 +1,6 @@
 package keys
 
 import (
-	"bytes"
 	"cmp"
 	"math"
 
@@ -10,6 +9,7 @@ import (
 	"tercet.dev/tercet/engine/internal/rowbuf"
 	"tercet.dev/tercet/engine/internal/shard"
 	"tercet.dev/tercet/engine/internal/store"
+	"tercet.dev/tercet/internal/codec"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/kv"
 	"tercet.dev/tercet/internal/limits"
@@ -51,7 +51,7 @@ func (k Access) Answer(q *proto.Query, out *proto.StreamAnswer) (err error) {
 		}
 	case proto.QueryString:
 		out.Value, err = k.String(store.KeyOf(q.Topic))
-		out.Value = bytes.Clone(out.Value)
+		out.Value = codec.Clone(out.Value)
 	case proto.QueryDBSize:
 		out.Count, _, err = k.Count(k.DB)
 	case proto.QueryScan:

@@ -81,12 +81,19 @@ func (ks *State) Reset() {
 	ks.resetKeys()
 }
 
-// Measure updates Buffered and Overfull. One transaction's delta may exceed Config.BufferBytes by itself, so only a second delta makes Apply
-// wait.
+// splicedMax bounds the spliced deltas since the last checkpoint began, because a read looks in each.
+const splicedMax = 8
+
+// Measure updates Buffered and Overfull. One transaction's delta may exceed BufferBytes by itself, so it counts only once there is a
+// second.
 func (ks *State) Measure() {
-	deltas, since := ks.Rows.Spliced()
-	ks.Buffered.Store(ks.Rows.Bytes())
-	ks.Overfull.Store(deltas > 1 || since >= ks.Config.BufferBytes)
+	deltas, counted := ks.Rows.Spliced()
+	all := ks.Rows.Bytes()
+	if deltas > 1 {
+		counted = all
+	}
+	ks.Buffered.Store(all)
+	ks.Overfull.Store(deltas > splicedMax || counted >= ks.Config.BufferBytes)
 }
 
 // Load reads the rolling hash of the last checkpoint, and from feature level 4 the halt and the staged transaction.

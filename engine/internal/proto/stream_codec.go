@@ -408,7 +408,7 @@ func (r *Reader) streamResult(depth int) *StreamResult {
 		}
 	}
 	if flags&streamValue != 0 {
-		s.Value = append([]byte{}, r.Bytes()...)
+		s.Value = codec.Append([]byte{}, r.Bytes())
 	}
 	if flags&streamExec != 0 && !r.Failed {
 		for range r.Count(2) {
@@ -669,7 +669,7 @@ func (r *Reader) streamAnswer() *StreamAnswer {
 	}
 	a.Next = r.Uvarint()
 	if f&answerValue != 0 {
-		a.Value = append([]byte{}, r.Bytes()...)
+		a.Value = codec.Append([]byte{}, r.Bytes())
 	}
 	for _, e := range r.streamEntries() {
 		a.Parked = append(a.Parked, ParkedEntry{Entry: e, Error: r.Text()})
