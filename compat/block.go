@@ -259,7 +259,7 @@ func (c *conn) readBlocking(op *operation) {
 	q := *op.query
 	a, err := c.read(&q)
 	if err != nil || a.Stream.HasEntries() {
-		c.wordRead(&a, err, op)
+		c.formatAnswer(&a, err, op)
 		return
 	}
 	// Pin "$" and "+" to the IDs that they had at the first attempt.
@@ -280,7 +280,7 @@ func (c *conn) readBlocking(op *operation) {
 		if o.err == nil && !o.answer.Stream.HasEntries() {
 			return false
 		}
-		c.wordRead(&o.answer, o.err, op)
+		c.formatAnswer(&o.answer, o.err, op)
 		return true
 	})
 }
@@ -323,7 +323,7 @@ func (c *conn) readGroup(op *operation) {
 			return false
 		}
 		c.noteWrite(&o.reply, o.err)
-		c.wordGiven(op.word, &o.reply.Result, o.err)
+		c.formatResult(op.format, &o.reply.Result, o.err)
 		return true
 	})
 }

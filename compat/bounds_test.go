@@ -131,11 +131,11 @@ func TestRememberedNames(t *testing.T) {
 	if n := s.memory.used.Load(); n < int64(len(long)) {
 		t.Errorf("%d bytes are taken", n)
 	}
-	c.wantLarge("another name", c.do("SUBSCRIBE", long+"2"), "-"+errRemembered)
+	c.wantLarge("another name", c.do("SUBSCRIBE", long+"2"), "-"+errNamesLimit)
 	c.wantLarge("the end", c.do("UNSUBSCRIBE", long), "*3|$11|unsubscribe|"+bulk(long)+"|:0")
-	c.wantLarge("WATCH of three", c.do("WATCH", long, long, "a"), "-"+errRemembered)
+	c.wantLarge("WATCH of three", c.do("WATCH", long, long, "a"), "-"+errNamesLimit)
 	c.wantLarge("WATCH", c.do("WATCH", long), "+OK")
-	c.wantLarge("SUBSCRIBE beside it", c.do("SUBSCRIBE", long+"2"), "-"+errRemembered)
+	c.wantLarge("SUBSCRIBE beside it", c.do("SUBSCRIBE", long+"2"), "-"+errNamesLimit)
 	c.want("UNWATCH", "+OK")
 	c.wantLarge("SETNAME", c.do("CLIENT", "SETNAME", long), "-"+errName)
 	c.wantLarge("PUBLISH", c.do("PUBLISH", "c", strings.Repeat("m", limits.BroadcastBytesMax)), "-ERR a message and its channel name may have at most 4194304 bytes")

@@ -25,7 +25,7 @@ func (c *conn) submitBulk(op *operation) {
 		c.emit()
 		return
 	}
-	c.submit(cmd, op.word, st, c.replyRoom(op))
+	c.submit(cmd, op.format, st, c.replyRoom(op))
 }
 
 // stageBulk uploads an encoded command and returns the one that applies it. After an error nothing has happened.

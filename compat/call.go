@@ -26,7 +26,7 @@ func callHandler(cmd *kv.Command) handler {
 }
 
 func (c *conn) callOperation(cmd *kv.Command, a [][]byte) operation {
-	op := operation{call: cmd, word: wordCall, block: noBlock}
+	op := operation{call: cmd, format: formatCall, block: noBlock}
 	for _, arg := range a {
 		op.size += len(arg) + 4
 	}
@@ -86,7 +86,7 @@ func (c *conn) hasLevel(level uint32) (bool, error) {
 			return false, nil
 		}
 		probe := commands[i].Name
-		_, err := c.ask(engine.Query{Kind: engine.QueryCall, Stream: &engine.StreamQuery{Keys: []string{probe}}})
+		_, err := c.query(engine.Query{Kind: engine.QueryCall, Stream: &engine.StreamQuery{Keys: []string{probe}}})
 		switch errs.CodeOf(err) {
 		case errs.OK, errs.BadRequest:
 		case errs.Unsupported, errs.TopicNotFound:
@@ -99,14 +99,14 @@ func (c *conn) hasLevel(level uint32) (bool, error) {
 	return true, nil
 }
 
-func wordCall(w *resp.Buffer, r *engine.Result, a *engine.Answer) {
+func formatCall(w *resp.Buffer, r *engine.Result, a *engine.Answer) {
 	var encoded []byte
 	switch {
 	case r.Code == errs.ReplyTooLarge:
 		w.Error("ERR the reply would be too large, so the command had no effect: ask for less at a time")
 		return
 	case r.Code != errs.OK:
-		w.Error(refusalText(r.Code))
+		w.Error(codeText(r.Code))
 		return
 	case a != nil && a.Stream != nil:
 		encoded = a.Stream.Value

@@ -84,9 +84,9 @@ const (
 	nameKinds
 )
 
-// remember sets the total size of the client's stored names of one kind. It returns false, changing
+// reserveNames sets the total size of the client's stored names of one kind. It returns false, changing
 // nothing, if that exceeds the client's limit or the memory budget.
-func (c *conn) remember(kind, bytes int) bool {
+func (c *conn) reserveNames(kind, bytes int) bool {
 	more := bytes - c.names[kind]
 	total := more
 	for _, n := range c.names {
@@ -99,7 +99,7 @@ func (c *conn) remember(kind, bytes int) bool {
 	return true
 }
 
-var errRemembered = "ERR the channels, patterns, watched keys and tracked prefixes of a connection are limited to " + itoa(limits.RememberedBytesMax) + " bytes"
+var errNamesLimit = "ERR the channels, patterns, watched keys and tracked prefixes of a connection are limited to " + itoa(limits.RememberedBytesMax) + " bytes"
 
 func cmdClientID(c *conn, _ [][]byte) { c.w.Int(int64(c.id)) }
 

@@ -16,7 +16,7 @@ import (
 type operation struct {
 	command engine.Command
 	query   *engine.Query
-	word    wordFunc
+	format  formatFunc
 	// call is set for a command of internal/kv.
 	call *kv.Command
 	// block is how long an empty read waits: negative for not at all, 0 for ever.
@@ -157,7 +157,7 @@ func (c *conn) execute(spec *command.Spec, args [][]byte, op *operation) {
 		} else {
 			c.submitAdd(&c.add, op.size)
 		}
-	case op.polls && c.r.Buffered() == 0 && !c.owes():
+	case op.polls && c.r.Buffered() == 0 && !c.hasInFlight():
 		c.poll(op)
 	case op.command != nil:
 		c.beforeRemoval(op.command)
@@ -166,15 +166,15 @@ func (c *conn) execute(spec *command.Spec, args [][]byte, op *operation) {
 			c.submitBulk(op)
 			return
 		}
-		c.submit(encode(op), op.word, nil, c.replyRoom(op))
+		c.submit(encode(op), op.format, nil, c.replyRoom(op))
 	case op.block >= 0:
 		c.runBlocking(spec, args, op, c.readBlocking)
-	case !c.tracking.on && !c.readsStale() && !unbounded(op) && c.owes():
+	case !c.tracking.on && !c.readsStale() && !unbounded(op) && c.hasInFlight():
 		c.submitRead(op)
 	default:
 		c.trackReads(queued{spec, args})
 		a, err := c.read(op.query)
-		c.wordRead(&a, err, op)
+		c.formatAnswer(&a, err, op)
 		c.emit()
 	}
 }
@@ -208,7 +208,7 @@ func (c *conn) poll(op *operation) {
 	defer cancel()
 	reply, err := c.s.backend.Propose(ctx, raft.Proposal{Command: encode(op)})
 	c.noteWrite(&reply, err)
-	c.wordGiven(op.word, &reply.Result, err)
+	c.formatResult(op.format, &reply.Result, err)
 	c.emit()
 }
 

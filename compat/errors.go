@@ -37,8 +37,8 @@ func errorText(err error) string {
 	return respError(e.Code, e.Text())
 }
 
-// refusalText formats an error code with its default text.
-func refusalText(code errs.Code) string { return respError(code, code.Info().Text) }
+// codeText formats an error code with its default text.
+func codeText(code errs.Code) string { return respError(code, code.Info().Text) }
 
 func respError(code errs.Code, text string) string {
 	switch code {
@@ -77,26 +77,26 @@ func respError(code errs.Code, text string) string {
 	return "ERR " + text
 }
 
-// wordOutcome writes the reply for a command's result or error.
-func wordOutcome(w *resp.Buffer, word wordFunc, r *engine.Result, err error) {
+// formatOutcome writes the reply for a command's result or error.
+func formatOutcome(w *resp.Buffer, format formatFunc, r *engine.Result, err error) {
 	if err != nil {
 		e := errs.From(err)
 		if !isCommandResult(e.Code) || errors.Is(err, net.ErrClosed) {
 			w.Error(errorText(err))
 			return
 		}
-		word(w, &engine.Result{Code: e.Code}, nil)
+		format(w, &engine.Result{Code: e.Code}, nil)
 		return
 	}
 	if !isCommandResult(r.Code) && r.Code != errs.ReplyTooLarge { // the handler formats ReplyTooLarge itself
-		w.Error(refusalText(r.Code))
+		w.Error(codeText(r.Code))
 		return
 	}
-	word(w, r, nil)
+	format(w, r, nil)
 }
 
-// wordRead writes the reply to a query into c.w, first loading any large entries.
-func (c *conn) wordRead(a *engine.Answer, err error, op *operation) {
+// formatAnswer writes the reply to a query into c.w, first loading any large entries.
+func (c *conn) formatAnswer(a *engine.Answer, err error, op *operation) {
 	if c.capaStale && c.w.V3 && c.readsStale() {
 		// A RESP3 attribute before the reply: stale = true.
 		c.w.Raw([]byte("|1\r\n+stale\r\n#t\r\n"))
@@ -108,14 +108,14 @@ func (c *conn) wordRead(a *engine.Answer, err error, op *operation) {
 		}
 	}
 	if err != nil {
-		wordOutcome(&c.w, op.word, nil, err)
+		formatOutcome(&c.w, op.format, nil, err)
 		return
 	}
-	op.word(&c.w, &engine.Result{}, a)
+	op.format(&c.w, &engine.Result{}, a)
 }
 
-// wordGiven writes the reply to a synchronous command into c.w, first loading any large entries.
-func (c *conn) wordGiven(word wordFunc, r *engine.Result, err error) {
+// formatResult writes the reply to a synchronous command into c.w, first loading any large entries.
+func (c *conn) formatResult(format formatFunc, r *engine.Result, err error) {
 	if err == nil && r.Stream != nil {
 		if entries := r.Stream.InParts(); len(entries) > 0 {
 			if c.held, err = c.complete(entries); err != nil {
@@ -123,5 +123,5 @@ func (c *conn) wordGiven(word wordFunc, r *engine.Result, err error) {
 			}
 		}
 	}
-	wordOutcome(&c.w, word, r, err)
+	formatOutcome(&c.w, format, r, err)
 }

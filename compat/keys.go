@@ -23,19 +23,19 @@ func buildDel(_ *conn, a [][]byte) (operation, bool) {
 	for _, k := range a[1:] {
 		size += len(k) + 4
 	}
-	return operation{command: &engine.KeyDelete{Keys: strs(a[1:])}, word: wordCount, size: size}, true
+	return operation{command: &engine.KeyDelete{Keys: strs(a[1:])}, format: formatCount, size: size}, true
 }
 
-// keysQuery returns an operation that looks up keys and formats the result with word.
-func keysQuery(keys [][]byte, word func(w *resp.Buffer, keys []engine.KeyInfo)) operation {
+// keysQuery returns an operation that looks up keys and formats the result with format.
+func keysQuery(keys [][]byte, format func(w *resp.Buffer, keys []engine.KeyInfo)) operation {
 	return operation{
 		query: &engine.Query{Kind: engine.QueryKeys, Stream: &engine.StreamQuery{Keys: strs(keys)}}, block: noBlock,
-		word: func(w *resp.Buffer, r *engine.Result, a *engine.Answer) {
+		format: func(w *resp.Buffer, r *engine.Result, a *engine.Answer) {
 			if r.Code != errs.OK {
-				w.Error(refusalText(r.Code))
+				w.Error(codeText(r.Code))
 				return
 			}
-			word(w, a.Stream.Keys)
+			format(w, a.Stream.Keys)
 		},
 	}
 }
@@ -141,21 +141,21 @@ func buildExpire(name string, absolute, seconds bool) func(c *conn, a [][]byte) 
 		case lt:
 			cmd.When = engine.IfLess
 		}
-		return operation{command: cmd, word: formatCountOrZero, size: len(a[1])}, true
+		return operation{command: cmd, format: formatCountOrZero, size: len(a[1])}, true
 	}
 }
 
 func buildPersist(_ *conn, a [][]byte) (operation, bool) {
-	return operation{command: &engine.KeyExpire{Key: string(a[1])}, word: formatCountOrZero, size: len(a[1])}, true
+	return operation{command: &engine.KeyExpire{Key: string(a[1])}, format: formatCountOrZero, size: len(a[1])}, true
 }
 
 func buildRename(keep bool) func(c *conn, a [][]byte) (operation, bool) {
-	word := wordOK
+	format := formatOK
 	if keep {
-		word = wordCount
+		format = formatCount
 	}
 	return func(_ *conn, a [][]byte) (operation, bool) {
-		return operation{command: &engine.KeyRename{From: string(a[1]), To: string(a[2]), KeepTarget: keep}, word: word, size: len(a[1]) + len(a[2])}, true
+		return operation{command: &engine.KeyRename{From: string(a[1]), To: string(a[2]), KeepTarget: keep}, format: format, size: len(a[1]) + len(a[2])}, true
 	}
 }
 
@@ -182,7 +182,7 @@ func buildCopy(c *conn, a [][]byte) (operation, bool) {
 	if cmd.From == cmd.To {
 		return c.fail("ERR source and destination objects are the same")
 	}
-	return operation{command: cmd, word: formatCountOrZero, size: len(a[1]) + len(a[2])}, true
+	return operation{command: cmd, format: formatCountOrZero, size: len(a[1]) + len(a[2])}, true
 }
 
 func buildObject(what string) func(c *conn, a [][]byte) (operation, bool) {
@@ -235,5 +235,5 @@ func buildFlush(c *conn, a [][]byte) (operation, bool) {
 			return c.callOperation(kv.Lookup([]byte("flushdb")), a[:1]), true
 		}
 	}
-	return operation{command: &engine.Flush{}, word: wordOK}, true
+	return operation{command: &engine.Flush{}, format: formatOK}, true
 }

@@ -162,7 +162,7 @@ func (c *conn) submitLarge(op *operation) {
 		c.emit()
 		return
 	}
-	c.submit(op.command.AppendTo(nil), op.word, st, 0)
+	c.submit(op.command.AppendTo(nil), op.format, st, 0)
 }
 
 // incomplete filters large entries down to those that must be assembled. A message published over
@@ -197,12 +197,12 @@ func (c *conn) assemble(entries []*engine.StreamEntry) (held int64, err error) {
 	size = min(size, c.s.assemblingMax)
 	ctx, cancel := c.requestContext()
 	defer cancel()
-	if err := c.s.wholes.Acquire(ctx, size); err != nil {
+	if err := c.s.assembling.Acquire(ctx, size); err != nil {
 		return 0, errs.New(errs.Overloaded, "too many large entries are being read")
 	}
 	for _, s := range entries {
 		if err := c.assembleOne(s); err != nil {
-			c.s.wholes.Release(size)
+			c.s.assembling.Release(size)
 			return 0, err
 		}
 	}

@@ -208,7 +208,7 @@ func TestLargeTransaction(t *testing.T) {
 	c.nc.Close()
 	other.nc.Close()
 	waitFor(t, "the budget to be given back", func() bool { return s.memory.used.Load() == 0 })
-	if !s.staged.TryAcquire(stagedMax) || !s.wholes.TryAcquire(s.assemblingMax) {
+	if !s.staged.TryAcquire(stagedMax) || !s.assembling.TryAcquire(s.assemblingMax) {
 		t.Error("places for large entries are still taken")
 	}
 }
@@ -260,7 +260,7 @@ func TestLargeSlowReader(t *testing.T) {
 		c.wantLarge("reply", c.reply(), want)
 	}
 	c.want("PING", "+PONG")
-	if !s.wholes.TryAcquire(s.assemblingMax) {
+	if !s.assembling.TryAcquire(s.assemblingMax) {
 		t.Error("the budget for large entries is still taken")
 	}
 }

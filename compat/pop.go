@@ -77,7 +77,7 @@ func (c *conn) pop(op *operation) {
 		return
 	}
 	c.noteWrite(&p.reply, p.err)
-	wordOutcome(&c.w, wordCall, &p.reply.Result, p.err)
+	formatOutcome(&c.w, formatCall, &p.reply.Result, p.err)
 }
 
 func (s *Server) startPop(call *engine.Call, timeout time.Duration) *blockedPop {

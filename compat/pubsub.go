@@ -76,7 +76,7 @@ func (c *conn) unsubscribeAll() {
 	if c.subs == nil {
 		return
 	}
-	c.remember(subscribedNames, 0)
+	c.reserveNames(subscribedNames, 0)
 	c.s.bus.Leave(listener{c}, &c.subs.names)
 	c.subs = nil
 }
@@ -162,8 +162,8 @@ func subscribe(kind int) func(c *conn, a [][]byte) {
 		for _, arg := range a[1:] {
 			most += len(arg)
 		}
-		if !c.remember(subscribedNames, most) {
-			c.w.Error(errRemembered)
+		if !c.reserveNames(subscribedNames, most) {
+			c.w.Error(errNamesLimit)
 			return
 		}
 		for _, arg := range a[1:] {
@@ -183,7 +183,7 @@ func subscribe(kind int) func(c *conn, a [][]byte) {
 			c.emitConfirmation()
 			c.s.bus.Add(listener{c}, kind, name)
 		}
-		c.remember(subscribedNames, bytes)
+		c.reserveNames(subscribedNames, bytes)
 		c.describeSubscriptions()
 		if c.s.usersRev.Load() != c.usersRev && !c.subs.allowedFor(c.s.users.Get(c.user.Name)) {
 			c.finish("permission") // revoked before the subscription was registered
@@ -235,7 +235,7 @@ func unsubscribe(kind int) func(c *conn, a [][]byte) {
 		for _, name := range names {
 			if c.subs != nil {
 				if _, ok := c.subs.names[kind][name]; ok {
-					c.remember(subscribedNames, c.names[subscribedNames]-len(name))
+					c.reserveNames(subscribedNames, c.names[subscribedNames]-len(name))
 				}
 				delete(c.subs.names[kind], name)
 				c.s.bus.Remove(listener{c}, kind, name)

@@ -33,11 +33,11 @@ func (c *conn) read(q *engine.Query) (engine.Answer, error) {
 	if c.awaitLarge(); stale {
 		return c.queryAll(q, c.s.backend.StaleQuery)
 	}
-	return c.queryAll(q, c.ask)
+	return c.queryAll(q, c.query)
 }
 
-// ask runs a linearizable query.
-func (c *conn) ask(q engine.Query) (engine.Answer, error) {
+// query runs a linearizable query.
+func (c *conn) query(q engine.Query) (engine.Answer, error) {
 	ctx, cancel := c.requestContext()
 	defer cancel()
 	return c.s.backend.Query(ctx, q)
@@ -104,22 +104,22 @@ func (c *conn) rangeRoom() int {
 // the reader until earlier writes complete. Only a later write waits for a read of entries; see
 // beforeWrite.
 func (c *conn) submitRead(op *operation) {
-	q, word := *op.query, op.word
+	q, format := *op.query, op.format
 	c.reading = c.reading || q.Kind == engine.QueryStreamRange || q.Kind == engine.QueryStreamRead
 	c.getting = c.getting || q.Kind == engine.QueryString || op.call != nil && op.call.LargeReply
 	writes := c.writes.Load()
 	s := c.newSlot()
 	s.silent = c.silence()
-	s.word = func(w *resp.Buffer, r *engine.Result, _ *engine.Answer) {
+	s.format = func(w *resp.Buffer, r *engine.Result, _ *engine.Answer) {
 		if r.Stream == nil {
-			word(w, r, nil) // an error
+			format(w, r, nil) // an error
 			return
 		}
 		x := &r.Stream.Exec[0]
 		if x.Answer != nil && x.Answer.Stream != nil {
 			x.Answer.Stream.DropGone()
 		}
-		word(w, &x.Result, x.Answer)
+		format(w, &x.Result, x.Answer)
 	}
 	exec := engine.Exec{Ops: []engine.ExecOp{{Query: &q}}}
 	cmd := exec.AppendTo(make([]byte, 0, op.size+64))
@@ -146,7 +146,7 @@ func (c *conn) submitRead(op *operation) {
 // continueRangeLater continues a truncated pipelined XRANGE once all earlier commands have completed.
 func (s *slot) continueRangeLater(q *engine.Query, r raft.Reply) {
 	if s.awaitTurn(math.MaxInt) {
-		s.complete(r, s.c.continueRange(q, r.Stream.Exec[0].Answer, s.c.ask))
+		s.complete(r, s.c.continueRange(q, r.Stream.Exec[0].Answer, s.c.query))
 	}
 }
 
@@ -157,7 +157,7 @@ func (s *slot) retryRead(q engine.Query, writes uint64) {
 	if !s.awaitTurn(math.MaxInt) {
 		return
 	}
-	a, err := s.c.queryAll(&q, s.c.ask)
+	a, err := s.c.queryAll(&q, s.c.query)
 	if err == nil && q.Kind == engine.QueryCall && s.c.writes.Load() != writes {
 		err = errs.New(errs.Overloaded, "the read could not be served ahead of later writes in the pipeline")
 	}

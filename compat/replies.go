@@ -13,20 +13,20 @@ import (
 // slot is the position of one reply in the reply queue.
 type slot struct {
 	c *conn
-	// raw is an encoded reply. If it is nil, word formats the reply once the result arrives.
-	raw  []byte
-	word wordFunc
-	// run is the number of merged commands whose replies the slot holds, and words formats them.
+	// raw is an encoded reply. If it is nil, format formats the reply once the result arrives.
+	raw    []byte
+	format formatFunc
+	// run is the number of merged commands whose replies the slot holds, and formatRun formats them.
 	// run is 0 for an ordinary command.
-	run    int
-	words  func(w *resp.Buffer, n int, r *engine.Result, err error)
-	v3     bool
-	silent bool
-	ready  bool
-	size   int
-	behind int // this slot's part of conn.behind
-	reply  raft.Reply
-	err    error
+	run       int
+	formatRun func(w *resp.Buffer, n int, r *engine.Result, err error)
+	v3        bool
+	silent    bool
+	ready     bool
+	size      int
+	behind    int // this slot's part of conn.behind
+	reply     raft.Reply
+	err       error
 	// after is an invalidation to send right after the reply.
 	after []byte
 	// staged are the command's uploads. held is the reply's share of the budget for large entries.
@@ -36,8 +36,8 @@ type slot struct {
 	complete func(raft.Reply, error)
 }
 
-// wordFunc formats the reply to a command from its result. ans is set for reads.
-type wordFunc func(w *resp.Buffer, r *engine.Result, ans *engine.Answer)
+// formatFunc formats the reply to a command from its result. ans is set for reads.
+type formatFunc func(w *resp.Buffer, r *engine.Result, ans *engine.Answer)
 
 var slots = sync.Pool{New: func() any {
 	s := new(slot)
@@ -48,7 +48,7 @@ var slots = sync.Pool{New: func() any {
 // emit moves the reply in c.w to the output, or to the queue if earlier replies are pending.
 func (c *conn) emit() {
 	if c.held > 0 {
-		c.s.wholes.Release(c.held)
+		c.s.assembling.Release(c.held)
 		c.held = 0
 	}
 	if len(c.w.B) == 0 {
@@ -120,22 +120,22 @@ func (c *conn) drainLocked() {
 		case s.silent:
 		case len(s.raw) > largeBytes && len(c.out.B) == 0:
 			c.out.B = s.raw
-		case s.word == nil || s.raw != nil:
+		case s.format == nil || s.raw != nil:
 			c.out.B = codec.Append(c.out.B, s.raw)
 		default:
 			c.out.V3 = s.v3
 			if s.run > 0 {
-				s.words(&c.out, s.run, &s.reply.Result, s.err)
+				s.formatRun(&c.out, s.run, &s.reply.Result, s.err)
 			} else {
-				wordOutcome(&c.out, s.word, &s.reply.Result, s.err)
+				formatOutcome(&c.out, s.format, &s.reply.Result, s.err)
 			}
 		}
 		c.out.B = append(c.out.B, s.after...)
 		if s.held > 0 {
-			c.s.wholes.Release(s.held)
+			c.s.assembling.Release(s.held)
 		}
 		c.behind -= s.behind
-		if s.word != nil {
+		if s.format != nil {
 			c.pending -= max(s.run, 1)
 			c.pendingBytes -= s.size
 		}
@@ -220,7 +220,7 @@ func (s *slot) finish(r raft.Reply, err error) {
 	// this is another goroutine.
 	if contentBytes(r.Stream) > 2*largeBytes {
 		w := resp.Buffer{V3: s.v3, OnError: s.c.s.counts.errors.add}
-		wordOutcome(&w, s.word, &r.Result, err)
+		formatOutcome(&w, s.format, &r.Result, err)
 		s.raw, r.Result = w.B, engine.Result{}
 	}
 	s.done(r, err)
@@ -238,7 +238,7 @@ func (s *slot) done(r raft.Reply, err error) {
 	s.reply, s.err, s.ready = r, err, true
 	s.keepLocked(held)
 	if c.dead {
-		c.s.wholes.Release(s.held)
+		c.s.assembling.Release(s.held)
 		s.held = 0
 	}
 	first := c.queue[c.head] == s
@@ -273,9 +273,9 @@ func (c *conn) noteWrite(r *raft.Reply, err error) {
 
 // submit proposes a command and reserves the next slot for its reply. staged are its uploads. room
 // is extra space to reserve in the pipeline limit; see replyRoom.
-func (c *conn) submit(cmd []byte, word wordFunc, staged *staging, room int) {
+func (c *conn) submit(cmd []byte, format formatFunc, staged *staging, room int) {
 	s := c.newSlot()
-	s.word, s.silent, s.staged = word, c.silence(), staged
+	s.format, s.silent, s.staged = format, c.silence(), staged
 	c.beforeWrite()
 	c.enqueue(s, len(cmd)+room)
 	c.s.backend.Submit(raft.Proposal{Command: cmd, Timeout: c.s.limits.RequestTimeout}, s.complete)
@@ -350,8 +350,8 @@ func (c *conn) settle() bool {
 	return !c.dead
 }
 
-// owes reports whether the client has a command in flight.
-func (c *conn) owes() bool {
+// hasInFlight reports whether the client has a command in flight.
+func (c *conn) hasInFlight() bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.drainLocked()

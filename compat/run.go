@@ -45,7 +45,7 @@ func (c *conn) submitAdd(add *engine.StreamAdd, size int) {
 	if add.Trim.By != engine.TrimNone {
 		c.beforeWrite()
 	}
-	r.slot = c.beginRun(wordAdd, wordAdds, size)
+	r.slot = c.beginRun(formatAdd, formatAdds, size)
 	r.cmd = add.AppendTo(make([]byte, 0, size+64))
 	r.key, r.noCreate, r.trim = append(r.key[:0], add.Key...), add.NoCreate, add.Trim
 }
@@ -55,7 +55,7 @@ func (c *conn) submitAck(ack *engine.StreamAck, size int) {
 	r := &c.runs
 	if r.slot == nil || len(r.ids) == 0 || ack.Key != string(r.key) || ack.Group != string(r.group) || !c.extendRun(size) {
 		c.beforeWrite() // an acknowledgement can delete entries (DropAcknowledged)
-		r.slot = c.beginRun(formatCountOrZero, wordAcks, size)
+		r.slot = c.beginRun(formatCountOrZero, formatAcks, size)
 		r.key, r.group, r.ids = append(r.key[:0], ack.Key...), append(r.group[:0], ack.Group...), ack.IDs
 		return
 	}
@@ -63,9 +63,9 @@ func (c *conn) submitAck(ack *engine.StreamAck, size int) {
 }
 
 // beginRun sends the open run, and returns the slot for a new run of one command.
-func (c *conn) beginRun(word wordFunc, words func(*resp.Buffer, int, *engine.Result, error), size int) *slot {
+func (c *conn) beginRun(format formatFunc, formatRun func(*resp.Buffer, int, *engine.Result, error), size int) *slot {
 	s := c.newSlot()
-	s.word, s.words, s.silent, s.run = word, words, c.silence(), 1
+	s.format, s.formatRun, s.silent, s.run = format, formatRun, c.silence(), 1
 	c.passOn() // enqueue may block until buffered commands have their replies
 	c.enqueue(s, size)
 	return s
@@ -108,22 +108,22 @@ func (c *conn) sendRun() {
 	c.s.backend.Submit(raft.Proposal{Command: cmd, Timeout: c.s.limits.RequestTimeout}, s.complete)
 }
 
-// wordAdds writes the n replies of a run of XADDs.
-func wordAdds(w *resp.Buffer, n int, r *engine.Result, err error) {
+// formatAdds writes the n replies of a run of XADDs.
+func formatAdds(w *resp.Buffer, n int, r *engine.Result, err error) {
 	one := engine.Result{Code: r.Code, Published: r.Published}
 	for i := range n {
 		if len(r.Codes) == n {
 			one.Code = r.Codes[i]
 		}
-		wordOutcome(w, wordAdd, &one, err)
+		formatOutcome(w, formatAdd, &one, err)
 		if one.Code == errs.OK {
 			one.Published.Stream, _ = one.Published.Stream.Next()
 		}
 	}
 }
 
-// wordAcks writes the n replies of a run of XACKs.
-func wordAcks(w *resp.Buffer, n int, r *engine.Result, err error) {
+// formatAcks writes the n replies of a run of XACKs.
+func formatAcks(w *resp.Buffer, n int, r *engine.Result, err error) {
 	one := engine.Result{Code: r.Code, Count: r.Count}
 	for i := range n {
 		if r.Stream != nil && len(r.Stream.Statuses) == n {
@@ -132,6 +132,6 @@ func wordAcks(w *resp.Buffer, n int, r *engine.Result, err error) {
 				one.Count = 1
 			}
 		}
-		wordOutcome(w, formatCountOrZero, &one, err)
+		formatOutcome(w, formatCountOrZero, &one, err)
 	}
 }

@@ -59,9 +59,9 @@ func buildScan(c *conn, a [][]byte) (operation, bool) {
 	}
 	user := c.user
 	return operation{query: &engine.Query{Kind: engine.QueryScan, DB: c.db, Stream: sq}, block: noBlock,
-		word: func(w *resp.Buffer, r *engine.Result, a *engine.Answer) {
+		format: func(w *resp.Buffer, r *engine.Result, a *engine.Answer) {
 			if r.Code != errs.OK {
-				w.Error(refusalText(r.Code))
+				w.Error(codeText(r.Code))
 				return
 			}
 			var keys []string
@@ -118,10 +118,10 @@ func cmdKeys(c *conn, a [][]byte) {
 func buildKeys(c *conn, a [][]byte) (operation, bool) {
 	pattern, user := string(a[1]), c.user
 	return operation{query: &engine.Query{Kind: engine.QueryScan, DB: c.db, Stream: &engine.StreamQuery{Count: scanCountMax}}, block: noBlock,
-		word: func(w *resp.Buffer, r *engine.Result, a *engine.Answer) {
+		format: func(w *resp.Buffer, r *engine.Result, a *engine.Answer) {
 			switch {
 			case r.Code != errs.OK:
-				w.Error(refusalText(r.Code))
+				w.Error(codeText(r.Code))
 				return
 			case a.Stream.Next != 0:
 				w.Error("ERR too many keys for KEYS in a transaction: use SCAN")
@@ -141,9 +141,9 @@ func buildKeys(c *conn, a [][]byte) (operation, bool) {
 }
 
 func buildDBSize(c *conn, _ [][]byte) (operation, bool) {
-	return operation{query: &engine.Query{Kind: engine.QueryDBSize, DB: c.db}, block: noBlock, word: func(w *resp.Buffer, r *engine.Result, a *engine.Answer) {
+	return operation{query: &engine.Query{Kind: engine.QueryDBSize, DB: c.db}, block: noBlock, format: func(w *resp.Buffer, r *engine.Result, a *engine.Answer) {
 		if r.Code != errs.OK {
-			w.Error(refusalText(r.Code))
+			w.Error(codeText(r.Code))
 			return
 		}
 		w.Int(int64(a.Stream.Count))
@@ -158,7 +158,7 @@ func cmdRandomKey(c *conn, a [][]byte) {
 		op, _ := buildRandomKey(c, a)
 		answer, err := c.read(op.query)
 		if err != nil || tries == randomKeyTries || len(answer.Stream.Keys) == 0 || c.user.MayRead(answer.Stream.Keys[0].Name) {
-			c.wordRead(&answer, err, &op)
+			c.formatAnswer(&answer, err, &op)
 			return
 		}
 	}
@@ -168,10 +168,10 @@ func cmdRandomKey(c *conn, a [][]byte) {
 func buildRandomKey(c *conn, _ [][]byte) (operation, bool) {
 	user := c.user
 	q := &engine.Query{Kind: engine.QueryRandomKey, DB: c.db, Stream: &engine.StreamQuery{Cursor: rand.Uint64()}}
-	return operation{query: q, block: noBlock, word: func(w *resp.Buffer, r *engine.Result, a *engine.Answer) {
+	return operation{query: q, block: noBlock, format: func(w *resp.Buffer, r *engine.Result, a *engine.Answer) {
 		switch {
 		case r.Code != errs.OK:
-			w.Error(refusalText(r.Code))
+			w.Error(codeText(r.Code))
 		case len(a.Stream.Keys) == 0 || !user.MayRead(a.Stream.Keys[0].Name):
 			w.Null()
 		default:

@@ -21,7 +21,7 @@ func isEval(spec *command.Spec) bool { return isScripting(spec) && spec.NumKeys 
 func evalCommand(name string) func(*conn, [][]byte) {
 	spec := command.Lookup(name)
 	return func(c *conn, a [][]byte) {
-		p := &pendingUnit{word: wordScript}
+		p := &pendingUnit{format: formatScript}
 		step, text := c.parseEval(spec, a, p)
 		if text != "" {
 			c.w.Error(text)
@@ -69,13 +69,13 @@ func (c *conn) parseEval(spec *command.Spec, a [][]byte, p *pendingUnit) (script
 	return scriptStep{db: c.db, readOnly: spec.Is(command.ReadOnly), sha: s.SHA, keys: int(keys), args: a[3:]}, ""
 }
 
-func wordScript(w *resp.Buffer, o *unitOutcome) {
+func formatScript(w *resp.Buffer, o *unitOutcome) {
 	if o.state == unitAborted {
 		w.Error(string(o.replies[0]))
 		return
 	}
 	results := o.results(1)
-	wordCall(w, &results[0].Result, nil)
+	formatCall(w, &results[0].Result, nil)
 }
 
 // results returns the replies of n steps as the engine's results of calls.
@@ -124,7 +124,7 @@ func (c *conn) execScripts(t *transaction, watches []engine.Watch, refused map[i
 			parts[i].text = w.B
 			continue
 		}
-		parts[i].word, u.steps = wordCall, append(u.steps, step)
+		parts[i].format, u.steps = formatCall, append(u.steps, step)
 	}
 	c.db = db
 	reads := make([]queued, len(t.commands))
@@ -134,14 +134,14 @@ func (c *conn) execScripts(t *transaction, watches []engine.Watch, refused map[i
 	}
 	c.trackReads(reads...)
 	steps := len(u.steps)
-	p.word = func(w *resp.Buffer, o *unitOutcome) {
+	p.format = func(w *resp.Buffer, o *unitOutcome) {
 		switch o.state {
 		case unitWatchFailed:
 			w.NullArray()
 		case unitAborted:
 			w.Error("EXECABORT Transaction discarded because of: " + strings.TrimPrefix(string(o.replies[0]), "ERR "))
 		default:
-			c.wordExec(w, parts, o.results(steps))
+			c.formatExec(w, parts, o.results(steps))
 		}
 	}
 	c.addUnit(p, &u, local || c.answering)

@@ -30,7 +30,7 @@ type pendingUnit struct {
 	// newScript says that the leader is unlikely to have one of the scripts.
 	newScript bool
 	size      int
-	word      func(w *resp.Buffer, o *unitOutcome)
+	format    func(w *resp.Buffer, o *unitOutcome)
 	// slot takes the reply. Without one it goes to conn.w.
 	slot *slot
 }
@@ -145,9 +145,9 @@ func (c *conn) completeUnit(p *pendingUnit, o *unitOutcome, err error) {
 		w.Error(errorText(err))
 	} else {
 		for _, note := range o.notes {
-			c.carryOut(note)
+			c.performNote(note)
 		}
-		p.word(w, o)
+		p.format(w, o)
 	}
 	if s != nil {
 		c.mu.Lock()
@@ -157,7 +157,7 @@ func (c *conn) completeUnit(p *pendingUnit, o *unitOutcome, err error) {
 	}
 }
 
-func (c *conn) carryOut(note scriptNote) {
+func (c *conn) performNote(note scriptNote) {
 	user, a := c.scripts.user.Name, note.args
 	switch note.kind {
 	case notePublish, noteShardPublish:

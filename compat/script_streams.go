@@ -48,12 +48,12 @@ func (r *scriptRunner) streamCommand(spec *command.Spec, args [][]byte) (kv.Valu
 		} else {
 			r.answer, err = r.spec.Query(op.query)
 		}
-		if err != nil && (r.spec.Ended() || !wordsRefusal(err)) {
+		if err != nil && (r.spec.Ended() || !formatsOwnError(err)) {
 			return r.refusal(err)
 		} else if err != nil {
 			r.result.Code = errs.CodeOf(err)
 		}
-		wordOutcome(&c.w, func(w *resp.Buffer, res *engine.Result, _ *engine.Answer) { op.word(w, res, &r.answer) }, &r.result, nil)
+		formatOutcome(&c.w, func(w *resp.Buffer, res *engine.Result, _ *engine.Answer) { op.format(w, res, &r.answer) }, &r.result, nil)
 	}
 	reply, _ := parseReply(c.w.B)
 	if handlers[spec.ID].audit != audited || reply.Type == kv.TypeError {
@@ -63,8 +63,8 @@ func (r *scriptRunner) streamCommand(spec *command.Spec, args [][]byte) (kv.Valu
 	return reply, r.note(noteAudit, words[:min(len(words), 1+auditArguments)]...)
 }
 
-// wordsRefusal reports whether query handlers format this error themselves.
-func wordsRefusal(err error) bool {
+// formatsOwnError reports whether query handlers format this error themselves.
+func formatsOwnError(err error) bool {
 	code := errs.CodeOf(err)
 	return code == errs.TopicNotFound || code == errs.GroupNotFound
 }

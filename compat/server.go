@@ -158,23 +158,23 @@ type Server struct {
 	memory, large memory
 	// staged limits the number of uploads in progress, and wholes the bytes of large entries being
 	// assembled.
-	staged, wholes *semaphore.Weighted
-	assemblingMax  int64
-	clients        clients
-	bus            *pubsub.Bus
-	peers          peers.Group
-	sentinel       *sentinel.Sentinel
-	feed           monitor.Feed
-	scripts        *scriptRunner
-	trackers       trackers
-	blocked        atomic.Int64
-	started        time.Time
-	runID          string
-	zone           string // of this node, which never changes
-	counts         counts
-	logins         logins
-	upstream       upstreamTable
-	proxy          *proxy.Pool // nil without an upstream
+	staged, assembling *semaphore.Weighted
+	assemblingMax      int64
+	clients            clients
+	bus                *pubsub.Bus
+	peers              peers.Group
+	sentinel           *sentinel.Sentinel
+	feed               monitor.Feed
+	scripts            *scriptRunner
+	trackers           trackers
+	blocked            atomic.Int64
+	started            time.Time
+	runID              string
+	zone               string // of this node, which never changes
+	counts             counts
+	logins             logins
+	upstream           upstreamTable
+	proxy              *proxy.Pool // nil without an upstream
 
 	// draining is closed by Drain, and closing when the server stops accepting connections.
 	draining, closing chan struct{}
@@ -210,7 +210,7 @@ func New(o Options) (*Server, error) {
 	}
 	s.counts.rates.last.at = s.started
 	s.assemblingMax = max(o.Limits.MemoryBytes/2, 1)
-	s.staged, s.wholes = semaphore.NewWeighted(stagedMax), semaphore.NewWeighted(s.assemblingMax)
+	s.staged, s.assembling = semaphore.NewWeighted(stagedMax), semaphore.NewWeighted(s.assemblingMax)
 	s.bus = pubsub.NewBus()
 	s.peers.Transport, _ = o.Backend.(peers.Transport)
 	s.clients.init(s.peers.Transport != nil)

@@ -112,7 +112,7 @@ func buildSetGroup(c *conn, a [][]byte) (operation, bool) {
 	}
 	set.Only, set.Also = named.Selection()
 	return operation{command: set, size: len(key) + len(group) + 64,
-		word: func(w *resp.Buffer, r *engine.Result, _ *engine.Answer) {
+		format: func(w *resp.Buffer, r *engine.Result, _ *engine.Answer) {
 			if !noGroup(w, r, key, group) {
 				w.OK()
 			}
@@ -122,7 +122,7 @@ func buildSetGroup(c *conn, a [][]byte) (operation, bool) {
 func buildGetGroup(_ *conn, a [][]byte) (operation, bool) {
 	key, group := string(a[2]), string(a[3])
 	return operation{query: &engine.Query{Kind: engine.QueryGroup, Topic: key, Group: group}, block: noBlock,
-		word: func(w *resp.Buffer, r *engine.Result, a *engine.Answer) {
+		format: func(w *resp.Buffer, r *engine.Result, a *engine.Answer) {
 			switch {
 			case noGroup(w, r, key, group):
 			case len(a.Groups) != 1:
@@ -140,15 +140,15 @@ func buildSetStream(c *conn, a [][]byte) (operation, bool) {
 		return c.fail(failure)
 	}
 	set.Only, set.Also = named.Selection()
-	return operation{command: set, size: len(set.Topic) + 64, word: wordOK}, true
+	return operation{command: set, size: len(set.Topic) + 64, format: formatOK}, true
 }
 
 func buildGetStream(_ *conn, a [][]byte) (operation, bool) {
 	return operation{query: &engine.Query{Kind: engine.QueryTopic, Topic: string(a[2])}, block: noBlock,
-		word: func(w *resp.Buffer, r *engine.Result, a *engine.Answer) {
+		format: func(w *resp.Buffer, r *engine.Result, a *engine.Answer) {
 			switch {
 			case r.Code != errs.OK:
-				w.Error(refusalText(r.Code))
+				w.Error(codeText(r.Code))
 			case len(a.Topics) != 1:
 				w.Error(errNoKey)
 			default:

@@ -22,31 +22,31 @@ func detach(cmd engine.Command) engine.Command {
 	return cmd
 }
 
-// wordCount writes an integer reply.
-func wordCount(w *resp.Buffer, r *engine.Result, _ *engine.Answer) {
+// formatCount writes an integer reply.
+func formatCount(w *resp.Buffer, r *engine.Result, _ *engine.Answer) {
 	if r.Code != errs.OK {
-		w.Error(refusalText(r.Code))
+		w.Error(codeText(r.Code))
 		return
 	}
 	w.Int(r.Count)
 }
 
-// wordOK writes an OK reply.
-func wordOK(w *resp.Buffer, r *engine.Result, _ *engine.Answer) {
+// formatOK writes an OK reply.
+func formatOK(w *resp.Buffer, r *engine.Result, _ *engine.Answer) {
 	if r.Code != errs.OK {
-		w.Error(refusalText(r.Code))
+		w.Error(codeText(r.Code))
 		return
 	}
 	w.OK()
 }
 
-// formatCountOrZero is like wordCount, but writes 0 for a missing key or group.
+// formatCountOrZero is like formatCount, but writes 0 for a missing key or group.
 func formatCountOrZero(w *resp.Buffer, r *engine.Result, a *engine.Answer) {
 	if r.Code == errs.TopicNotFound || r.Code == errs.GroupNotFound {
 		w.Int(0)
 		return
 	}
-	wordCount(w, r, a)
+	formatCount(w, r, a)
 }
 
 // unlessMissing returns an operation that replies with the argument error text. If the key, or the
@@ -56,10 +56,10 @@ func unlessMissing(key, group, text string, missing func(w *resp.Buffer, hasKey 
 		return operation{
 			query: &engine.Query{Kind: engine.QueryKeys, Stream: &engine.StreamQuery{Keys: []string{key}}},
 			block: noBlock,
-			word: func(w *resp.Buffer, r *engine.Result, a *engine.Answer) {
+			format: func(w *resp.Buffer, r *engine.Result, a *engine.Answer) {
 				switch {
 				case r.Code != errs.OK:
-					w.Error(refusalText(r.Code))
+					w.Error(codeText(r.Code))
 				case len(a.Stream.Keys) == 0 || a.Stream.Keys[0].Type == engine.KeyNone:
 					missing(w, false)
 				case a.Stream.Keys[0].Type != engine.KeyStream:
@@ -73,7 +73,7 @@ func unlessMissing(key, group, text string, missing func(w *resp.Buffer, hasKey 
 	return operation{
 		query: &engine.Query{Kind: engine.QueryStreamGroups, Topic: key, Stream: &engine.StreamQuery{}},
 		block: noBlock,
-		word: func(w *resp.Buffer, r *engine.Result, a *engine.Answer) {
+		format: func(w *resp.Buffer, r *engine.Result, a *engine.Answer) {
 			switch r.Code {
 			case errs.OK:
 				for i := range a.Stream.Info.Groups {
@@ -86,7 +86,7 @@ func unlessMissing(key, group, text string, missing func(w *resp.Buffer, hasKey 
 			case errs.TopicNotFound:
 				missing(w, false)
 			default:
-				w.Error(refusalText(r.Code))
+				w.Error(codeText(r.Code))
 			}
 		},
 	}
@@ -103,7 +103,7 @@ func noGroup(w *resp.Buffer, r *engine.Result, key, group string) bool {
 	case errs.TopicNotFound, errs.GroupNotFound:
 		w.Error(errNoGroup(key, group))
 	default:
-		w.Error(refusalText(r.Code))
+		w.Error(codeText(r.Code))
 	}
 	return true
 }

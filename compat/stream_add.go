@@ -201,7 +201,7 @@ func buildXAdd(c *conn, a [][]byte) (operation, bool) {
 		t.token = fieldsToken(t.token, a[fields:])
 	}
 	c.add = engine.StreamAdd{Key: view(a[1]), By: t.by, ID: t.id, NoCreate: t.noCreate, Trim: t.trim, Token: t.token, Fields: a[fields:]}
-	op := operation{command: &c.add, word: wordAdd, runs: t.by == engine.AddAuto}
+	op := operation{command: &c.add, format: formatAdd, runs: t.by == engine.AddAuto}
 	if t.token != "" || t.delay > 0 || t.retention > 0 {
 		switch {
 		case t.delay > 0 && t.by != engine.AddAuto:
@@ -213,7 +213,7 @@ func buildXAdd(c *conn, a [][]byte) (operation, bool) {
 		if s == nil {
 			return c.fail(text)
 		}
-		op.word, op.runs = wordAddOnce(s), false
+		op.format, op.runs = formatExtendedAdd(s), false
 		c.add.Delay, c.add.Retention = seconds(t.delay), seconds(t.retention)
 	}
 	op.size = 16 + len(a[1]) + len(t.token)
@@ -221,7 +221,7 @@ func buildXAdd(c *conn, a [][]byte) (operation, bool) {
 		op.size += len(f) + 5
 	}
 	if op.size > limits.StreamEntryBytesMax {
-		return c.fail(refusalText(errs.MessageTooLarge))
+		return c.fail(codeText(errs.MessageTooLarge))
 	}
 	return op, true
 }
@@ -239,14 +239,14 @@ func fieldsToken(producer string, fields [][]byte) string {
 	return idempotencyToken([]byte(producer), h.Sum(nil))
 }
 
-func wordAdd(w *resp.Buffer, r *engine.Result, _ *engine.Answer) {
+func formatAdd(w *resp.Buffer, r *engine.Result, _ *engine.Answer) {
 	switch r.Code {
 	case errs.OK:
 		writeID(w, r.Published.Stream)
 	case errs.TopicNotFound:
 		w.Null()
 	default:
-		w.Error(refusalText(r.Code))
+		w.Error(codeText(r.Code))
 	}
 }
 
@@ -255,7 +255,7 @@ func buildXDel(_ *conn, a [][]byte) (operation, bool) {
 	if !ok {
 		return unlessMissing(string(a[1]), "", errInvalidID, missingIsZero), true
 	}
-	return operation{command: &engine.StreamDelete{Key: string(a[1]), IDs: ids}, word: formatCountOrZero, size: len(a[1]) + 20*len(ids)}, true
+	return operation{command: &engine.StreamDelete{Key: string(a[1]), IDs: ids}, format: formatCountOrZero, size: len(a[1]) + 20*len(ids)}, true
 }
 
 func buildXTrim(c *conn, a [][]byte) (operation, bool) {
@@ -263,7 +263,7 @@ func buildXTrim(c *conn, a [][]byte) (operation, bool) {
 	if !ok {
 		return operation{}, false
 	}
-	return operation{command: &engine.StreamTrim{Key: string(a[1]), Trim: t.trim}, word: formatCountOrZero, size: len(a[1])}, true
+	return operation{command: &engine.StreamTrim{Key: string(a[1]), Trim: t.trim}, format: formatCountOrZero, size: len(a[1])}, true
 }
 
 func buildXSetID(c *conn, a [][]byte) (operation, bool) {
@@ -293,7 +293,7 @@ func buildXSetID(c *conn, a [][]byte) (operation, bool) {
 			return c.fail(errSyntax)
 		}
 	}
-	return operation{command: cmd, size: len(a[1]), word: func(w *resp.Buffer, r *engine.Result, _ *engine.Answer) {
+	return operation{command: cmd, size: len(a[1]), format: func(w *resp.Buffer, r *engine.Result, _ *engine.Answer) {
 		switch r.Code {
 		case errs.OK:
 			w.OK()
@@ -304,7 +304,7 @@ func buildXSetID(c *conn, a [][]byte) (operation, bool) {
 		case errs.StreamCountTooLow:
 			w.Error("ERR The entries_added specified in XSETID is smaller than the target stream length")
 		default:
-			w.Error(refusalText(r.Code))
+			w.Error(codeText(r.Code))
 		}
 	}}, true
 }

@@ -65,11 +65,11 @@ func buildXGroupPosition(c *conn, a [][]byte, op engine.GroupOp) (operation, boo
 		}
 		return unlessMissing(key, of, bad, missing), true
 	}
-	return operation{command: cmd, size: len(key) + len(group) + 40, word: wordGroup(key, group, wordOK)}, true
+	return operation{command: cmd, size: len(key) + len(group) + 40, format: formatGroup(key, group, formatOK)}, true
 }
 
-// wordGroup wraps word with XGROUP's errors for a missing key or group.
-func wordGroup(key, group string, word wordFunc) wordFunc {
+// formatGroup wraps format with XGROUP's errors for a missing key or group.
+func formatGroup(key, group string, format formatFunc) formatFunc {
 	return func(w *resp.Buffer, r *engine.Result, a *engine.Answer) {
 		switch r.Code {
 		case errs.TopicNotFound:
@@ -77,7 +77,7 @@ func wordGroup(key, group string, word wordFunc) wordFunc {
 		case errs.GroupNotFound:
 			w.Error(errNoGroupOfKey(key, group))
 		default:
-			word(w, r, a)
+			format(w, r, a)
 		}
 	}
 }
@@ -90,16 +90,16 @@ func buildXGroup(op engine.GroupOp) func(c *conn, a [][]byte) (operation, bool) 
 			cmd.Consumer = string(a[4])
 			size += len(cmd.Consumer)
 		}
-		word := wordGroup(cmd.Key, cmd.Group, wordCount)
+		format := formatGroup(cmd.Key, cmd.Group, formatCount)
 		if op == engine.GroupDestroy {
-			word = func(w *resp.Buffer, r *engine.Result, a *engine.Answer) {
+			format = func(w *resp.Buffer, r *engine.Result, a *engine.Answer) {
 				if r.Code == errs.GroupNotFound {
 					w.Int(0)
 					return
 				}
-				wordGroup(cmd.Key, cmd.Group, wordCount)(w, r, a)
+				formatGroup(cmd.Key, cmd.Group, formatCount)(w, r, a)
 			}
 		}
-		return operation{command: cmd, size: size, word: word}, true
+		return operation{command: cmd, size: size, format: format}, true
 	}
 }

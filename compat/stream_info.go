@@ -26,9 +26,9 @@ func buildXInfoStream(c *conn, a [][]byte) (operation, bool) {
 		}
 	}
 	return operation{query: &engine.Query{Kind: engine.QueryStreamInfo, Topic: key, Stream: sq}, block: noBlock,
-		word: func(w *resp.Buffer, r *engine.Result, a *engine.Answer) {
+		format: func(w *resp.Buffer, r *engine.Result, a *engine.Answer) {
 			if r.Code != errs.OK {
-				w.Error(refusalText(r.Code))
+				w.Error(codeText(r.Code))
 				return
 			}
 			writeStreamInfo(w, a.Stream.Info, sq.Full)
@@ -141,9 +141,9 @@ func writeUnknown(w *resp.Buffer, n int64) {
 
 func buildXInfoGroups(_ *conn, a [][]byte) (operation, bool) {
 	return operation{query: &engine.Query{Kind: engine.QueryStreamGroups, Topic: string(a[2]), Stream: &engine.StreamQuery{}}, block: noBlock,
-		word: func(w *resp.Buffer, r *engine.Result, a *engine.Answer) {
+		format: func(w *resp.Buffer, r *engine.Result, a *engine.Answer) {
 			if r.Code != errs.OK {
-				w.Error(refusalText(r.Code))
+				w.Error(codeText(r.Code))
 				return
 			}
 			groups := a.Stream.Info.Groups
@@ -170,13 +170,13 @@ func buildXInfoGroups(_ *conn, a [][]byte) (operation, bool) {
 func buildXInfoConsumers(_ *conn, a [][]byte) (operation, bool) {
 	key, group := string(a[2]), string(a[3])
 	return operation{query: &engine.Query{Kind: engine.QueryStreamConsumers, Topic: key, Group: group, Stream: &engine.StreamQuery{}}, block: noBlock,
-		word: func(w *resp.Buffer, r *engine.Result, a *engine.Answer) {
+		format: func(w *resp.Buffer, r *engine.Result, a *engine.Answer) {
 			switch {
 			case r.Code == errs.GroupNotFound:
 				w.Error(errNoGroupOfKey(key, group))
 				return
 			case r.Code != errs.OK:
-				w.Error(refusalText(r.Code))
+				w.Error(codeText(r.Code))
 				return
 			}
 			consumers := a.Stream.Info.Groups[0].Consumers

@@ -13,7 +13,7 @@ func buildXAck(_ *conn, a [][]byte) (operation, bool) {
 	if !ok {
 		return unlessMissing(string(a[1]), string(a[2]), errInvalidID, missingIsZero), true
 	}
-	return operation{command: &engine.StreamAck{Key: view(a[1]), Group: view(a[2]), IDs: ids}, word: formatCountOrZero,
+	return operation{command: &engine.StreamAck{Key: view(a[1]), Group: view(a[2]), IDs: ids}, format: formatCountOrZero,
 		size: len(a[1]) + len(a[2]) + 20*len(ids), runs: len(ids) == 1}, true
 }
 
@@ -78,7 +78,7 @@ func buildXClaim(_ *conn, a [][]byte) (operation, bool) {
 			return bad("ERR Unrecognized XCLAIM option '" + clip(opt, 4096) + "'")
 		}
 	}
-	return operation{command: cmd, size: len(a[1]) + len(a[2]) + len(a[3]) + 20*len(cmd.IDs) + 64, word: func(w *resp.Buffer, r *engine.Result, _ *engine.Answer) {
+	return operation{command: cmd, size: len(a[1]) + len(a[2]) + len(a[3]) + 20*len(cmd.IDs) + 64, format: func(w *resp.Buffer, r *engine.Result, _ *engine.Answer) {
 		if noGroup(w, r, key, group) {
 			return
 		}
@@ -130,7 +130,7 @@ func buildXAutoClaim(c *conn, a [][]byte) (operation, bool) {
 			return c.fail(errSyntax)
 		}
 	}
-	return operation{command: cmd, polls: true, size: len(a[1]) + len(a[2]) + len(a[3]) + 64, word: func(w *resp.Buffer, r *engine.Result, _ *engine.Answer) {
+	return operation{command: cmd, polls: true, size: len(a[1]) + len(a[2]) + len(a[3]) + 64, format: func(w *resp.Buffer, r *engine.Result, _ *engine.Answer) {
 		if noGroup(w, r, key, group) {
 			return
 		}
@@ -156,7 +156,7 @@ func buildXPending(c *conn, a [][]byte) (operation, bool) {
 	}
 	if len(a) == 3 {
 		return operation{query: &engine.Query{Kind: engine.QueryPending, Topic: key, Group: group}, block: noBlock,
-			word: func(w *resp.Buffer, r *engine.Result, a *engine.Answer) {
+			format: func(w *resp.Buffer, r *engine.Result, a *engine.Answer) {
 				if !noGroup(w, r, key, group) {
 					writePendingSummary(w, a.Stream.Pending)
 				}
@@ -196,7 +196,7 @@ func buildXPending(c *conn, a [][]byte) (operation, bool) {
 		// The result is empty, but a missing group is still an error.
 		q = &engine.Query{Kind: engine.QueryPending, Topic: key, Group: group}
 	}
-	return operation{query: q, block: noBlock, word: func(w *resp.Buffer, r *engine.Result, a *engine.Answer) {
+	return operation{query: q, block: noBlock, format: func(w *resp.Buffer, r *engine.Result, a *engine.Answer) {
 		switch {
 		case noGroup(w, r, key, group):
 		case none:
@@ -242,7 +242,7 @@ func buildXNack(_ *conn, a [][]byte) (operation, bool) {
 		// Valkey reports a missing group before an invalid argument.
 		return unlessMissing(key, group, text, func(w *resp.Buffer, _ bool) { w.Error(errNoGroup(key, group)) }), true
 	}
-	return operation{command: cmd, size: len(key) + len(group) + 20*len(cmd.IDs), word: func(w *resp.Buffer, r *engine.Result, _ *engine.Answer) {
+	return operation{command: cmd, size: len(key) + len(group) + 20*len(cmd.IDs), format: func(w *resp.Buffer, r *engine.Result, _ *engine.Answer) {
 		if !noGroup(w, r, key, group) {
 			w.Int(r.Count)
 		}

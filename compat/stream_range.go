@@ -11,14 +11,14 @@ import (
 func buildXLen(_ *conn, a [][]byte) (operation, bool) {
 	return operation{
 		query: &engine.Query{Kind: engine.QueryStreamLen, Topic: string(a[1])}, block: noBlock,
-		word: func(w *resp.Buffer, r *engine.Result, a *engine.Answer) {
+		format: func(w *resp.Buffer, r *engine.Result, a *engine.Answer) {
 			switch r.Code {
 			case errs.OK:
 				w.Int(int64(a.Stream.Count))
 			case errs.TopicNotFound:
 				w.Int(0)
 			default:
-				w.Error(refusalText(r.Code))
+				w.Error(codeText(r.Code))
 			}
 		},
 	}, true
@@ -55,40 +55,40 @@ func buildRange(reverse bool) func(c *conn, a [][]byte) (operation, bool) {
 			// COUNT 0 returns no entries, but the reply still depends on the key's existence and
 			// type.
 			op := unlessMissing(q.Topic, "", "", func(w *resp.Buffer, _ bool) { w.Array(0) })
-			word := op.word
-			op.word = func(w *resp.Buffer, r *engine.Result, a *engine.Answer) {
+			format := op.format
+			op.format = func(w *resp.Buffer, r *engine.Result, a *engine.Answer) {
 				if r.Code == errs.OK && len(a.Stream.Keys) == 1 && a.Stream.Keys[0].Type == engine.KeyStream {
 					w.NullArray()
 					return
 				}
-				word(w, r, a)
+				format(w, r, a)
 			}
 			return op, true
 		}
 		if count < 0 {
-			return operation{query: q, block: noBlock, word: wordWholeRange}, true
+			return operation{query: q, block: noBlock, format: formatWholeRange}, true
 		}
 		q.Stream.Count = uint64(count)
-		return operation{query: q, block: noBlock, word: wordRange}, true
+		return operation{query: q, block: noBlock, format: formatRange}, true
 	}
 }
 
-// wordWholeRange writes the reply to XRANGE without COUNT. A truncated result is an error, because
+// formatWholeRange writes the reply to XRANGE without COUNT. A truncated result is an error, because
 // the client may delete the stream next.
-func wordWholeRange(w *resp.Buffer, r *engine.Result, a *engine.Answer) {
+func formatWholeRange(w *resp.Buffer, r *engine.Result, a *engine.Answer) {
 	if r.Code == errs.OK && len(a.Stream.Reads) == 1 && a.Stream.Reads[0].Cut {
 		w.Error("ERR the reply would be too large, use COUNT or a narrower range")
 		return
 	}
-	wordRange(w, r, a)
+	formatRange(w, r, a)
 }
 
-func wordRange(w *resp.Buffer, r *engine.Result, a *engine.Answer) {
+func formatRange(w *resp.Buffer, r *engine.Result, a *engine.Answer) {
 	switch {
 	case r.Code == errs.TopicNotFound, r.Code == errs.OK && len(a.Stream.Reads) == 0:
 		w.Array(0)
 	case r.Code != errs.OK:
-		w.Error(refusalText(r.Code))
+		w.Error(codeText(r.Code))
 	default:
 		writeEntries(w, a.Stream.Reads[0].Entries, false)
 	}

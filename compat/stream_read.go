@@ -145,7 +145,7 @@ func buildXRead(c *conn, a [][]byte) (operation, bool) {
 		}
 	}
 	q := &engine.Query{Kind: engine.QueryStreamRead, Stream: &engine.StreamQuery{Streams: positions, Count: uint64(r.count), Total: r.total, Size: r.size}}
-	return operation{query: q, block: r.block, word: wordRead}, true
+	return operation{query: q, block: r.block, format: formatRead}, true
 }
 
 // readIDError returns an operation that replies with text, the error for the last key's ID. WRONGTYPE
@@ -157,9 +157,9 @@ func readIDError(keys [][]byte, _ []byte, text string) operation {
 	}
 	return operation{
 		query: &engine.Query{Kind: engine.QueryKeys, Stream: &engine.StreamQuery{Keys: names}}, block: noBlock,
-		word: func(w *resp.Buffer, r *engine.Result, a *engine.Answer) {
+		format: func(w *resp.Buffer, r *engine.Result, a *engine.Answer) {
 			if r.Code != errs.OK {
-				w.Error(refusalText(r.Code))
+				w.Error(codeText(r.Code))
 				return
 			}
 			for i := range a.Stream.Keys {
@@ -183,10 +183,10 @@ func hasEntries(reads []engine.StreamRead) bool {
 	return false
 }
 
-// wordRead writes the reply to XREAD.
-func wordRead(w *resp.Buffer, r *engine.Result, a *engine.Answer) {
+// formatRead writes the reply to XREAD.
+func formatRead(w *resp.Buffer, r *engine.Result, a *engine.Answer) {
 	if r.Code != errs.OK {
-		w.Error(refusalText(r.Code))
+		w.Error(codeText(r.Code))
 		return
 	}
 	writeReads(w, a.Stream.Reads, false, nil)
@@ -268,7 +268,7 @@ func buildXReadGroup(c *conn, a [][]byte) (operation, bool) {
 	if len(cmd.Streams) > engine.ParkStreamsMax && onlyNew && r.block >= 0 {
 		return c.fail("ERR a blocking read may name at most " + itoa(engine.ParkStreamsMax) + " streams")
 	}
-	op := operation{command: cmd, size: size, word: wordReadGroup(cmd), block: noBlock}
+	op := operation{command: cmd, size: size, format: formatReadGroup(cmd), block: noBlock}
 	if onlyNew && r.block >= 0 {
 		op.block, op.group = r.block, cmd
 	}
@@ -298,7 +298,7 @@ func (c *conn) readGroupIDError(keys [][]byte, group, text string) operation {
 	})
 }
 
-func wordReadGroup(cmd *engine.StreamReadGroup) wordFunc {
+func formatReadGroup(cmd *engine.StreamReadGroup) formatFunc {
 	return func(w *resp.Buffer, r *engine.Result, _ *engine.Answer) {
 		switch r.Code {
 		case errs.OK:
@@ -314,7 +314,7 @@ func wordReadGroup(cmd *engine.StreamReadGroup) wordFunc {
 		case errs.TopicNotFound, errs.GroupNotFound:
 			w.Error(errNoGroup(missingKey(r, cmd), cmd.Group) + " in XREADGROUP with GROUP option")
 		default:
-			w.Error(refusalText(r.Code))
+			w.Error(codeText(r.Code))
 		}
 	}
 }

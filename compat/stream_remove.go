@@ -72,15 +72,15 @@ func writeNotFound(w *resp.Buffer, ids int) {
 	}
 }
 
-// wordStatuses writes the reply to XDELEX or XACKDEL. If the key or group is missing, every ID is
+// formatStatuses writes the reply to XDELEX or XACKDEL. If the key or group is missing, every ID is
 // reported as not found.
-func wordStatuses(n int) wordFunc {
+func formatStatuses(n int) formatFunc {
 	return func(w *resp.Buffer, r *engine.Result, _ *engine.Answer) {
 		switch {
 		case r.Code == errs.TopicNotFound, r.Code == errs.GroupNotFound, r.Code == errs.OK && r.Stream == nil:
 			writeNotFound(w, n)
 		case r.Code != errs.OK:
-			w.Error(refusalText(r.Code))
+			w.Error(codeText(r.Code))
 		default:
 			w.Array(len(r.Stream.Statuses))
 			for _, s := range r.Stream.Statuses {
@@ -99,7 +99,7 @@ func buildXDelEx(_ *conn, a [][]byte) (operation, bool) {
 	if !ok {
 		return badRemoval(string(a[1]), "", errInvalidID, len(words)), true
 	}
-	return operation{command: &engine.StreamDelete{Key: string(a[1]), IDs: ids, Each: true, Refs: refs}, word: wordStatuses(len(ids)), size: len(a[1]) + 20*len(ids)}, true
+	return operation{command: &engine.StreamDelete{Key: string(a[1]), IDs: ids, Each: true, Refs: refs}, format: formatStatuses(len(ids)), size: len(a[1]) + 20*len(ids)}, true
 }
 
 func buildXAckDel(_ *conn, a [][]byte) (operation, bool) {
@@ -111,6 +111,6 @@ func buildXAckDel(_ *conn, a [][]byte) (operation, bool) {
 	if !ok {
 		return badRemoval(string(a[1]), string(a[2]), errInvalidID, len(words)), true
 	}
-	return operation{command: &engine.StreamAck{Key: string(a[1]), Group: string(a[2]), IDs: ids, Delete: true, Refs: refs}, word: wordStatuses(len(ids)),
+	return operation{command: &engine.StreamAck{Key: string(a[1]), Group: string(a[2]), IDs: ids, Delete: true, Refs: refs}, format: formatStatuses(len(ids)),
 		size: len(a[1]) + len(a[2]) + 20*len(ids)}, true
 }

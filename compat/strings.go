@@ -54,10 +54,10 @@ func buildSet(c *conn, a [][]byte) (operation, bool) {
 			return c.fail(errExpire("set"))
 		}
 	}
-	return operation{command: cmd, size: len(a[1]) + len(a[2]), word: func(w *resp.Buffer, r *engine.Result, _ *engine.Answer) {
+	return operation{command: cmd, size: len(a[1]) + len(a[2]), format: func(w *resp.Buffer, r *engine.Result, _ *engine.Answer) {
 		switch {
 		case r.Code != errs.OK:
-			w.Error(refusalText(r.Code))
+			w.Error(codeText(r.Code))
 		case cmd.Get:
 			writeValue(w, r.Stream)
 		case r.Count == 0:
@@ -77,12 +77,12 @@ func writeValue(w *resp.Buffer, s *engine.StreamResult) {
 }
 
 func buildGet(_ *conn, a [][]byte) (operation, bool) {
-	return operation{query: &engine.Query{Kind: engine.QueryString, Topic: string(a[1])}, block: noBlock, word: func(w *resp.Buffer, r *engine.Result, a *engine.Answer) {
+	return operation{query: &engine.Query{Kind: engine.QueryString, Topic: string(a[1])}, block: noBlock, format: func(w *resp.Buffer, r *engine.Result, a *engine.Answer) {
 		switch {
 		case r.Code == errs.TopicNotFound:
 			w.Null()
 		case r.Code != errs.OK:
-			w.Error(refusalText(r.Code))
+			w.Error(codeText(r.Code))
 		case a.Stream == nil || a.Stream.Value == nil:
 			w.Null()
 		default:
@@ -92,9 +92,9 @@ func buildGet(_ *conn, a [][]byte) (operation, bool) {
 }
 
 func buildGetDel(_ *conn, a [][]byte) (operation, bool) {
-	return operation{command: &engine.StringGetDel{Key: string(a[1])}, size: len(a[1]), word: func(w *resp.Buffer, r *engine.Result, _ *engine.Answer) {
+	return operation{command: &engine.StringGetDel{Key: string(a[1])}, size: len(a[1]), format: func(w *resp.Buffer, r *engine.Result, _ *engine.Answer) {
 		if r.Code != errs.OK {
-			w.Error(refusalText(r.Code))
+			w.Error(codeText(r.Code))
 			return
 		}
 		writeValue(w, r.Stream)

@@ -38,7 +38,7 @@ func buildParked(c *conn, a [][]byte) (operation, bool) {
 		}
 	}
 	return operation{query: &engine.Query{Kind: engine.QueryStreamParked, Topic: key, Group: group, Stream: sq}, block: noBlock,
-		word: func(w *resp.Buffer, r *engine.Result, a *engine.Answer) {
+		format: func(w *resp.Buffer, r *engine.Result, a *engine.Answer) {
 			if noGroup(w, r, key, group) {
 				return
 			}
@@ -80,7 +80,7 @@ func buildParkedOp(op engine.ParkedOp) func(c *conn, a [][]byte) (operation, boo
 			}
 			cmd.Filter.Streams = ids
 		}
-		return operation{command: cmd, size: len(key) + len(group) + 20*len(a), word: func(w *resp.Buffer, r *engine.Result, _ *engine.Answer) {
+		return operation{command: cmd, size: len(key) + len(group) + 20*len(a), format: func(w *resp.Buffer, r *engine.Result, _ *engine.Answer) {
 			if !noGroup(w, r, key, group) {
 				w.Int(r.Count)
 			}
@@ -101,14 +101,14 @@ func buildCancel(c *conn, a [][]byte) (operation, bool) {
 		id = id.Original()
 	}
 	return operation{command: &engine.Delayed{Topic: string(a[2]), ID: id, Cancel: true}, size: len(a[2]) + 32,
-		word: func(w *resp.Buffer, r *engine.Result, _ *engine.Answer) {
+		format: func(w *resp.Buffer, r *engine.Result, _ *engine.Answer) {
 			switch r.Code {
 			case errs.OK:
 				w.Int(1)
 			case errs.MessageNotFound, errs.Conflict, errs.TopicNotFound:
 				w.Int(0)
 			default:
-				w.Error(refusalText(r.Code))
+				w.Error(codeText(r.Code))
 			}
 		}}, true
 }
@@ -133,13 +133,13 @@ func (s *Server) sealer() (*engine.Sealer, string) {
 	return k.sealer, ""
 }
 
-// wordAddOnce writes the reply to an XADD with extension options. It replies with the message ID if
+// formatExtendedAdd writes the reply to an XADD with extension options. It replies with the message ID if
 // the entry has no stream ID, because it is delayed or its original is gone.
-func wordAddOnce(s *engine.Sealer) wordFunc {
+func formatExtendedAdd(s *engine.Sealer) formatFunc {
 	return func(w *resp.Buffer, r *engine.Result, a *engine.Answer) {
 		p := &r.Published
 		if r.Code != errs.OK || p.Stream != (engine.StreamID{}) || p.Count != 1 {
-			wordAdd(w, r, a)
+			formatAdd(w, r, a)
 			return
 		}
 		id := p.ID(0)

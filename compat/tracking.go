@@ -187,12 +187,12 @@ func (c *conn) rememberReads(names []string) bool {
 	}
 	k := c.s.trackers.ofLocked(c)
 	bytes := max((len(k.reads)+len(names))*trackedReadBytes, c.names[trackedNames]) // a map does not shrink
-	if bytes > limits.RememberedBytesMax/2 || !c.remember(trackedNames, bytes) {
+	if bytes > limits.RememberedBytesMax/2 || !c.reserveNames(trackedNames, bytes) {
 		if len(k.reads) > 0 {
 			c.invalidate(k.redirect, nil) // over the limit: invalidate everything and start again
 		}
 		k.reads = nil
-		c.remember(trackedNames, 0)
+		c.reserveNames(trackedNames, 0)
 		return false
 	}
 	if k.reads == nil {
@@ -333,8 +333,8 @@ func cmdClientTracking(c *conn, a [][]byte) {
 			return
 		}
 		t.prefixes = slices.Concat(old.prefixes, t.prefixes)
-		if t.bcast && !c.remember(trackedNames, len(strings.Join(t.prefixes, ""))) {
-			c.w.Error(errRemembered)
+		if t.bcast && !c.reserveNames(trackedNames, len(strings.Join(t.prefixes, ""))) {
+			c.w.Error(errNamesLimit)
 			return
 		}
 		slices.Sort(t.prefixes)
@@ -377,7 +377,7 @@ func (c *conn) endTracking() {
 		c.s.trackers.remove(c)
 	}
 	c.tracking = tracking{}
-	c.remember(trackedNames, 0)
+	c.reserveNames(trackedNames, 0)
 	c.describeTracking()
 }
 

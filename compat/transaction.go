@@ -50,7 +50,7 @@ func (c *conn) queueCommand(spec *command.Spec, args [][]byte) {
 		return
 	}
 	if t.bytes += size; t.bytes > t.taken.bytes+outFree && !t.taken.resize(c.s, t.bytes, true) {
-		c.reject(spec, refusalText(errs.MemoryLimit))
+		c.reject(spec, codeText(errs.MemoryLimit))
 		return
 	}
 	t.commands = append(t.commands, queued{spec, cloneArgs(args)})
@@ -106,9 +106,9 @@ func cmdDiscard(c *conn, _ [][]byte) {
 	c.w.OK()
 }
 
-// refusals returns the errors, by index, for the queued commands that the client's user may no
+// deniedCommands returns the errors, by index, for the queued commands that the client's user may no
 // longer run.
-func (c *conn) refusals() map[int]string {
+func (c *conn) deniedCommands() map[int]string {
 	t := c.multi
 	if t.user == c.user || t.dirty {
 		return nil
@@ -131,7 +131,7 @@ func cmdExec(c *conn, _ [][]byte) {
 		c.w.Error("ERR EXEC without MULTI")
 		return
 	}
-	watches, refused := c.watches, c.refusals()
+	watches, refused := c.watches, c.deniedCommands()
 	c.endTransaction()
 	defer t.taken.release()
 	if t.dirty {
@@ -174,7 +174,7 @@ func cmdExec(c *conn, _ [][]byte) {
 		if h.audit != notAudited && op.command != nil {
 			c.audit(q.spec, q.args, h.audit)
 		}
-		p.word = op.word
+		p.format = op.format
 		if op.command != nil {
 			// Builders reuse their command, so copy it.
 			op.command = detach(op.command)
@@ -189,10 +189,10 @@ func cmdExec(c *conn, _ [][]byte) {
 	c.db = db
 	c.trackReads(t.commands...)
 	if len(exec.Ops) == 0 && len(watches) == 0 {
-		c.wordExec(&c.w, parts, nil)
+		c.formatExec(&c.w, parts, nil)
 		return
 	}
-	word := func(w *resp.Buffer, r *engine.Result, _ *engine.Answer) {
+	format := func(w *resp.Buffer, r *engine.Result, _ *engine.Answer) {
 		if r.Code == errs.KeyChanged {
 			w.NullArray()
 			return
@@ -202,10 +202,10 @@ func cmdExec(c *conn, _ [][]byte) {
 			return
 		}
 		if r.Code != errs.OK || r.Stream == nil {
-			w.Error(refusalText(r.Code))
+			w.Error(codeText(r.Code))
 			return
 		}
-		c.wordExec(w, parts, r.Stream.Exec)
+		c.formatExec(w, parts, r.Stream.Exec)
 	}
 	staged, err := c.stageExec(ops)
 	var cmd []byte
@@ -233,7 +233,7 @@ func cmdExec(c *conn, _ [][]byte) {
 			c.beforeRemoval(op.Command)
 		}
 		c.writes.Add(1)
-		c.submit(cmd, word, staged, 2*room) // writes and reads each have a reply budget
+		c.submit(cmd, format, staged, 2*room) // writes and reads each have a reply budget
 		return
 	}
 	// Wait for the result, so that local commands run on this goroutine before any later command.
@@ -243,7 +243,7 @@ func cmdExec(c *conn, _ [][]byte) {
 		return
 	}
 	reply, err := c.propose(cmd, staged)
-	c.wordGiven(word, &reply.Result, err)
+	c.formatResult(format, &reply.Result, err)
 }
 
 // execPart says how to reply to one command of a transaction.
@@ -252,11 +252,11 @@ type execPart struct {
 	text []byte
 	// local is a command that runs without the engine.
 	local queued
-	// word formats the next of the engine's results.
-	word wordFunc
+	// format formats the next of the engine's results.
+	format formatFunc
 }
 
-func (c *conn) wordExec(w *resp.Buffer, parts []execPart, results []engine.ExecResult) {
+func (c *conn) formatExec(w *resp.Buffer, parts []execPart, results []engine.ExecResult) {
 	w.Array(len(parts))
 	for i := range parts {
 		p := &parts[i]
@@ -268,7 +268,7 @@ func (c *conn) wordExec(w *resp.Buffer, parts []execPart, results []engine.ExecR
 		case len(results) == 0:
 			w.Error("ERR internal error")
 		default:
-			p.word(w, &results[0].Result, results[0].Answer)
+			p.format(w, &results[0].Result, results[0].Answer)
 			results = results[1:]
 		}
 	}
@@ -300,8 +300,8 @@ func cmdWatch(c *conn, a [][]byte) {
 	for _, w := range c.watches {
 		bytes += len(w.Key)
 	}
-	if !c.remember(watchedNames, bytes) {
-		c.w.Error(errRemembered)
+	if !c.reserveNames(watchedNames, bytes) {
+		c.w.Error(errNamesLimit)
 		return
 	}
 	answer, err := c.readVersions(keys)
@@ -330,6 +330,6 @@ func cmdUnwatch(c *conn, _ [][]byte) {
 // unwatch forgets the watched keys.
 func (c *conn) unwatch() {
 	c.watches = nil
-	c.remember(watchedNames, 0)
+	c.reserveNames(watchedNames, 0)
 	c.desc.set(func(d *description) { d.watch = 0 })
 }

@@ -52,7 +52,7 @@ func (u *UpstreamCommand) keys(dst []command.KeyUse, args [][]byte) []command.Ke
 		k := &u.Keys[i]
 		first := k.First
 		if k.Keyword != "" {
-			if first = behind(args, k.Keyword, first); first == 0 {
+			if first = indexAfter(args, k.Keyword, first); first == 0 {
 				continue
 			}
 		}
@@ -75,9 +75,9 @@ func (u *UpstreamCommand) keys(dst []command.KeyUse, args [][]byte) []command.Ke
 	return dst
 }
 
-// behind returns the index after keyword, or 0 if it is absent. The search starts at from, and runs
+// indexAfter returns the index after keyword, or 0 if it is absent. The search starts at from, and runs
 // backwards from the end if from is negative.
-func behind(args [][]byte, keyword string, from int) int {
+func indexAfter(args [][]byte, keyword string, from int) int {
 	step := 1
 	if from < 0 {
 		from, step = len(args)+from, -1

@@ -139,8 +139,8 @@ func (c *conn) passThrough(spec *command.Spec, args [][]byte) bool {
 		return true
 	}
 	c.upWrote = c.upWrote || known.Writes
-	waits := known.Waits && c.upMulti == multiNone && (name != "xread" && name != "xreadgroup" || behind(args, "block", 1) > 0)
-	c.upWaits = waits || c.upWaits && c.owes()
+	waits := known.Waits && c.upMulti == multiNone && (name != "xread" && name != "xreadgroup" || indexAfter(args, "block", 1) > 0)
+	c.upWaits = waits || c.upWaits && c.hasInFlight()
 	if c.upMulti == multiOpen {
 		c.decideMulti(multiUpstream)
 	}

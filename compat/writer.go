@@ -16,7 +16,7 @@ func (c *conn) write() {
 		c.mu.Lock()
 		c.taken.release()
 		for _, s := range c.queue[c.head:] {
-			c.s.wholes.Release(s.held)
+			c.s.assembling.Release(s.held)
 			s.held = 0
 		}
 		c.mu.Unlock()
