@@ -79,6 +79,8 @@ durability: in-sync
 zone-timeout: 2s
 # How long to keep serving at shutdown after /readyz turns 503, so that load balancers can notice.
 drain-grace: 1s
+# Repair damaged data from the other nodes. With false, damage stops the node.
+repair: true
 
 # Free space that publishes must leave, beyond what the log needs. The default is 5 % of the disk, at most 1 GiB.
 # disk-reserve: 1GiB

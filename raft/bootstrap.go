@@ -69,6 +69,8 @@ type introduction struct {
 	Taken engine.NodeID `json:"taken,omitempty"`
 	// NeedLevel is the cluster's feature level, set if the requesting node's release is too old for it.
 	NeedLevel uint32 `json:"needLevel,omitempty"`
+	// Source is set if the responding node serves snapshots to nodes that rebuild their store.
+	Source bool `json:"source,omitempty"`
 }
 
 // bootstrapView holds the peer identities that a node has collected during bootstrap.
@@ -106,8 +108,11 @@ func (n *Node) introduce(_ context.Context, from peer.Remote, body []byte) ([]by
 	if err := json.Unmarshal(body, &q); err != nil || q.ID != engine.NodeID(from.ID) {
 		return nil, codec.ErrMalformed
 	}
+	if n.repairing {
+		return nil, errors.New("the node is being repaired")
+	}
 	level := n.levelMax()
-	a := introduction{ID: n.id, Zone: n.cfg.Zone, Addr: n.cfg.PeerAddr, Level: &level}
+	a := introduction{ID: n.id, Zone: n.cfg.Zone, Addr: n.cfg.PeerAddr, Level: &level, Source: n.cfg.test.levelMax == nil}
 	config := n.replica.Configuration()
 	if len(config.Servers) == 0 {
 		if f := n.currentBootstrap(); f != nil {
@@ -206,7 +211,7 @@ func (n *Node) enterCluster(ctx context.Context) error {
 	}
 	// A term without entries or a cluster ID is left by an interrupted bootstrap. Raft has never run then, so the node counts as empty.
 	if entries || term > 0 && n.dir.Identity.Cluster != "" {
-		if members := slices.Concat(others, n.cfg.Join); n.dir.Identity.Joins && n.dir.Identity.Cluster == "" && len(members) > 0 {
+		if members := slices.Concat(others, n.cfg.Join, n.dir.Identity.Via); n.dir.Identity.Joins && n.dir.Identity.Cluster == "" && len(members) > 0 {
 			// The node has the start of the log but not yet the cluster ID. Without the ID it would reject a leader that the start of the
 			// log does not list.
 			return n.join(ctx, members)
@@ -217,6 +222,8 @@ func (n *Node) enterCluster(ctx context.Context) error {
 	case n.dir.Identity.Cluster != "":
 		return &StartError{Kind: ErrWiped, Message: fmt.Sprintf("%s belongs to cluster %s and holds no log", n.cfg.Dir, n.dir.Identity.Cluster),
 			Remedy: datadir.ReplaceRemedy(n.cfg.Name)}
+	case n.dir.Identity.Replaces != "":
+		return n.join(ctx, slices.Concat(others, n.cfg.Join, n.dir.Identity.Via))
 	case len(n.cfg.Join) > 0:
 		return n.join(ctx, n.cfg.Join)
 	case n.dir.Identity.Joins && len(others) == 0:
@@ -399,7 +406,7 @@ func (n *Node) join(ctx context.Context, members []string) error {
 				n.admitted(a)
 				return nil
 			}
-			if a.Known != "" {
+			if a.Known != "" && a.Known != n.dir.Identity.Replaces { // a lagging member may still list the replaced incarnation
 				return n.wiped(a)
 			}
 			last = fmt.Errorf("this node has not been added yet: run tercet cluster add %s --server URL", n.cfg.Name)

@@ -202,7 +202,7 @@ func (n *Node) close() error {
 		errList = append(errList, n.mesh.Close())
 	}
 	if n.replica != nil {
-		errList = append(errList, n.replica.Close())
+		errList = append(errList, n.source.Close(), n.replica.Close())
 	}
 	if n.wal != nil {
 		if err := n.wal.Close(); err != nil && n.wal.Err() == nil {
@@ -210,7 +210,7 @@ func (n *Node) close() error {
 		}
 	}
 	if n.dir != nil {
-		errList = append(errList, n.dir.Close())
+		errList = append(errList, n.planRepair(), n.dir.Close())
 	}
 	n.metrics.unregister()
 	return errors.Join(errList...)

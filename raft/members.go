@@ -290,12 +290,13 @@ func (n *Node) administer(ctx context.Context, a adminRequest) error {
 	case "remove":
 		return n.remove(ctx, a.Name, true)
 	case "replace":
-		if err := n.remove(ctx, a.Name, false); err != nil {
-			return err
+		// Invite also if the removal may still commit: a node that replaces itself cannot ask again once it has.
+		err := n.remove(ctx, a.Name, false)
+		if err == nil || errs.CodeOf(err) == errs.OutcomeUnknown {
+			n.directory.Invite(a.Name, now.Add(directory.InvitationLife))
+			n.exchangeNow()
 		}
-		n.directory.Invite(a.Name, now.Add(directory.InvitationLife))
-		n.exchangeNow()
-		return nil
+		return err
 	case "transfer":
 		return n.replica.Transfer(ctx, a.Name)
 	case "finalize":

@@ -20,6 +20,7 @@ import (
 	"tercet.dev/tercet/raft/internal/directory"
 	"tercet.dev/tercet/raft/internal/insync"
 	"tercet.dev/tercet/raft/internal/proposal"
+	"tercet.dev/tercet/raft/internal/rebuild"
 	"tercet.dev/tercet/raft/internal/replica"
 	"tercet.dev/tercet/raft/internal/tasks"
 	"tercet.dev/tercet/raft/peer"
@@ -58,6 +59,8 @@ type testHooks struct {
 	// raftTimeout, if not zero, overrides Raft's timeouts. With a large value a node campaigns only when told to, and an isolated leader
 	// does not step down.
 	raftTimeout time.Duration
+	// repairPatience overrides rebuild.Patience, when not zero.
+	repairPatience time.Duration
 	// noWatermark acknowledges publishes once a majority has them, deliberately violating R4.
 	noWatermark bool
 	// quorumCheck wraps the quorum check that reads wait for.
@@ -82,6 +85,9 @@ type Node struct {
 	// replica is this node's member of the Raft group, and sessions holds its client sessions with that group.
 	replica  *replica.Replica
 	sessions *proposal.Sessions
+	// source serves the replica's snapshot to nodes that rebuild their store. repairing is set if this node was started only for a repair.
+	source    rebuild.Source
+	repairing bool
 
 	// leaderCtx is cancelled when this node learns that the leader has changed or that there is none.
 	leaderCtx       atomic.Pointer[context.Context]
@@ -188,11 +194,30 @@ func (c *Config) fill() error {
 
 // Start opens the data directory, rebuilds the state, and enters the cluster. It returns once the node is running, which may be before
 // a leader is known (see Ready). With an empty directory it first waits, until ctx ends, for its bootstrap peers or for admission.
+// With Config.Repair it first repairs a damaged store or log.
 func Start(ctx context.Context, cfg Config) (*Node, error) {
 	if err := cfg.fill(); err != nil {
 		closeAll(cfg.PeerListeners)
 		return nil, err
 	}
+	for {
+		n := newNode(cfg)
+		err := n.start(ctx)
+		if err == nil {
+			return n, nil
+		}
+		n.setErr(err)
+		closeErr := n.Close()
+		if !errors.Is(err, errRepaired) && !errors.Is(n.Err(), ErrRepairPending) {
+			return nil, errors.Join(err, closeErr)
+		}
+		if cfg.PeerListeners, err = listenAgain(cfg.PeerListeners); err != nil {
+			return nil, err
+		}
+	}
+}
+
+func newNode(cfg Config) *Node {
 	n := &Node{
 		cfg: cfg, log: cfg.Logger.Named("raft").With("node", cfg.Name),
 		peerEvents: make(chan struct{}, 1), exchangeKick: make(chan struct{}, 1),
@@ -200,11 +225,7 @@ func Start(ctx context.Context, cfg Config) (*Node, error) {
 		parts: newPartPacer(),
 	}
 	n.resetLeaderCtx()
-	if err := n.start(ctx); err != nil {
-		n.setErr(err)
-		return nil, errors.Join(err, n.Close())
-	}
-	return n, nil
+	return n
 }
 
 // start starts the node's parts, from the disk up to the network. On an error, Close stops those that were started.
@@ -220,6 +241,11 @@ func (n *Node) start(ctx context.Context) error {
 		closeAll(cfg.PeerListeners)
 		return err
 	}
+	plan, err := rebuild.Resume(n.dir)
+	if err != nil {
+		closeAll(cfg.PeerListeners)
+		return fmt.Errorf("resuming a repair: %w", err)
+	}
 	n.id, n.incarnation = n.dir.Identity.ID(), n.dir.Identity.Incarnation
 	n.log = n.log.With("incarnation", n.incarnation)
 	n.directory = directory.Open(n.dir)
@@ -230,9 +256,14 @@ func (n *Node) start(ctx context.Context) error {
 	n.mesh = peer.New(peer.Options{ID: peerID(n.id), Zone: cfg.Zone, Cluster: n.dir.Identity.Cluster, Listener: listener,
 		TLS: cfg.PeerTLS, Enrol: cfg.Enrol, Admit: admitPeer, Dial: cfg.test.dial, Told: n.alternativeAddr, Logger: n.log, Observe: n.observe, Take: n.take, Forward: n.forward, Introduce: n.introduce,
 		ForwardMax: cfg.test.forwardMax})
+	if plan != nil && cfg.Repair {
+		return n.rebuild(ctx, plan)
+	}
 	if err := n.openStorage(); err != nil {
 		return err
 	}
+	n.source.Replica = n.replica
+	n.OnAsk(rebuild.Subject, n.source.Serve)
 	n.sessions = proposal.NewSessions(proposal.SessionOptions{Self: n.id, Leader: n.replica.Service, Mesh: n.mesh, Release: n.release,
 		BytesMax: n.queueBytes(), ParkSlice: cfg.test.parkSlice})
 	n.mesh.Start()
@@ -247,6 +278,7 @@ func (n *Node) start(ctx context.Context) error {
 	n.tasks.Go(n.exchange)
 	n.tasks.Go(n.saveDirectory)
 	n.tasks.Go(n.watchRemoval)
+	n.tasks.Go(n.sweep)
 	n.tasks.Go(func() { n.sessions.Run(n.tasks.Done()) })
 	if n.cfg.test.parkSlice == 0 {
 		n.tasks.Go(func() { n.sessions.Renewals(n.tasks.Done()) })
@@ -254,8 +286,8 @@ func (n *Node) start(ctx context.Context) error {
 	return nil
 }
 
-// openStorage opens the write-ahead log and the replica, which replays its committed entries.
-func (n *Node) openStorage() error {
+// storageOptions returns the options of the write-ahead log and the store, and sets the default disk reserve.
+func (n *Node) storageOptions() (wal.Options, engine.Options) {
 	cfg := &n.cfg
 	budget := cfg.MemoryBudget
 	memTable := min(max(budget/16, 4<<20), 32<<20)
@@ -264,28 +296,37 @@ func (n *Node) openStorage() error {
 		reserve = max(defaultDiskReserve(cfg.Dir), 2*memTable)
 	}
 	cfg.DiskReserve = max(reserve, memTable)
-	var err error
-	n.wal, err = wal.Open(wal.Options{Dir: n.dir.Join(datadir.WALDirName), FS: cfg.test.disk, SegmentSize: cfg.WALSegmentSize,
+	log := wal.Options{Dir: n.dir.Join(datadir.WALDirName), FS: cfg.test.disk, SegmentSize: cfg.WALSegmentSize,
 		RingBytes: max(budget/8, 8<<20), Reserve: cfg.DiskReserve, Logger: n.log, Direct: cfg.test.direct,
 		OnFatal: func(err error) { n.fatal(fmt.Errorf("write-ahead log: %w", err)) },
 		ObserveSync: func(d time.Duration, bytes int) {
 			n.metrics.fsync.Observe(d.Seconds())
 			n.metrics.synced.Add(float64(bytes))
-		}})
+		}}
+	store := engine.Options{Dir: n.dir.Join(datadir.StoreDirName), FS: cfg.test.fs, Shard: shard, InLogBytes: cfg.test.inLogBytes,
+		CacheBytes: max(budget/4, 8<<20), MemTableBytes: memTable, RecentBytes: max(budget/8, 4<<20),
+		CheckpointLogBytes: cfg.test.checkpointLogBytes, Logger: n.log, Spawn: func(f func()) { go f() },
+		OnFatal: func(err error) { n.fatal(fmt.Errorf("store: %w", err)) }}
+	return log, store
+}
+
+// openStorage opens the write-ahead log and the replica, which replays its committed entries.
+func (n *Node) openStorage() error {
+	cfg := &n.cfg
+	log, store := n.storageOptions()
+	var err error
+	if n.wal, err = wal.Open(log); err == nil && cfg.Repair {
+		err = rebuild.CheckLog(n.dir, n.wal.Shard(shard))
+	}
 	if err != nil {
 		if errors.Is(err, wal.ErrCorrupt) {
 			return &StartError{Kind: ErrDamaged, Message: "the write-ahead log is damaged", Remedy: datadir.ReplaceRemedy(cfg.Name), Cause: err}
 		}
 		return err
 	}
-	var log engine.Log = n.wal.Shard(shard)
-	if !cfg.test.oneDisk {
-		log = nil
+	if cfg.test.oneDisk {
+		store.Log = n.wal.Shard(shard)
 	}
-	store := engine.Options{Dir: n.dir.Join(datadir.StoreDirName), FS: cfg.test.fs, Shard: shard, Log: log, InLogBytes: cfg.test.inLogBytes,
-		CacheBytes: max(budget/4, 8<<20), MemTableBytes: memTable, RecentBytes: max(budget/8, 4<<20),
-		CheckpointLogBytes: cfg.test.checkpointLogBytes, Logger: n.log, Spawn: func(f func()) { go f() },
-		OnFatal: func(err error) { n.fatal(fmt.Errorf("store: %w", err)) }}
 	n.replica, err = replica.Open(replica.Config{
 		ID: n.id, Addr: cfg.PeerAddr, Store: store, WAL: n.wal, Mesh: n.mesh, Directory: n.directory,
 		ZoneTimeout: cfg.ZoneTimeout, Publishes: cfg.Durability.require(), QueueBytes: n.queueBytes(),
@@ -299,6 +340,10 @@ func (n *Node) openStorage() error {
 	}
 	if err != nil {
 		return err
+	}
+	if entries, _, err := n.replica.Stored(); err == nil && !entries && cfg.Repair && n.dir.Identity.Cluster != "" {
+		// The log was emptied by a snapshot install, and that snapshot is gone.
+		return &engine.CorruptError{File: store.Dir, Detail: "holds no checkpoint"}
 	}
 	if have := n.replica.Engine.Level(); have > n.levelMax() {
 		return &StartError{Kind: ErrForeign, Message: fmt.Sprintf("%s is at feature level %d, and this release supports up to %d", cfg.Dir, have, n.levelMax()),

@@ -49,6 +49,7 @@ func (o *serverOptions) register(f *pflag.FlagSet) {
 	f.Var((*cli.ByteSize)(&o.DiskReserve), "disk-reserve", "free space that publishes must leave, beyond what the log needs (default: 5 % of the disk, at most 1 GiB)")
 	f.Var((*cli.ByteSize)(&o.WALSegmentSize), "wal-segment-size", "size of a log segment (default 64 MiB)")
 	f.Var((*cli.ByteSize)(&o.Memory), "memory", "budget for caches, buffers and queues (default: a quarter of the memory, at most 1 GiB)")
+	f.BoolVar(&o.Repair, "repair", o.Repair, "repair damaged data from the other nodes; with --repair=false, damage stops the node")
 	f.BoolVar(&o.Insecure, "insecure", false, "allow non-loopback addresses without authentication")
 	f.BoolVar(&o.VirtualClock, "virtual-clock", false, "let POST /v1/clock/advance move the cluster's time, for tests")
 	f.StringVar(&o.logFormat, "log-format", "text", "`format` of the log: text or json")
@@ -173,9 +174,5 @@ func (a *app) server(ctx context.Context, o *serverOptions) error {
 	}
 	defer closeBench()
 	notifySystemd("READY=1")
-	if err := node.Wait(ctx); err != nil {
-		return fromDaemon(err)
-	}
-	notifySystemd("STOPPING=1")
-	return node.Shutdown()
+	return fromDaemon(node.Run(ctx, func() { notifySystemd("STOPPING=1") }))
 }

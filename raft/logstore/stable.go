@@ -3,6 +3,8 @@ package logstore
 import (
 	"encoding/binary"
 	"fmt"
+
+	"tercet.dev/tercet/wal"
 )
 
 // The stable store keys that hashicorp/raft uses, unchanged since its first release.
@@ -18,6 +20,9 @@ const (
 	keyVote   = "raft.vote" // term u64, then the candidate
 	keyPrefix = "raft.kv."  // prefix for any other key that Raft stores
 )
+
+// HasTerm reports whether Raft has ever saved a term in a shard.
+func HasTerm(s *wal.Shard) bool { return s.Stable(keyTerm) != nil }
 
 // SetUint64 implements hraft.StableStore. It returns when the value is durable, except that a vote's term is buffered until its
 // candidate is set, so that both form one record (decision 4). Otherwise a crash between Raft's two calls would pair the new term with

@@ -12,6 +12,9 @@ import (
 	"tercet.dev/tercet/wal"
 )
 
+// ErrGap is returned by Reconcile if the log begins above the state.
+var ErrGap = errors.New("the entries between the state and the log are missing")
+
 // WAL is the part of the write-ahead log that a Store needs. *wal.WAL implements it.
 type WAL interface {
 	// Written returns the position after everything appended so far.
@@ -445,7 +448,7 @@ func (s *Store) Reconcile(index, term uint64) (reset bool, err error) {
 	case first == 0:
 		return false, nil
 	case first > index+1:
-		return false, fmt.Errorf("the state ends at entry %d and the log begins at %d: the entries between are missing", index, first)
+		return false, fmt.Errorf("the state ends at entry %d and the log begins at %d: %w", index, first, ErrGap)
 	case index == 0:
 		return false, nil
 	case last >= index:

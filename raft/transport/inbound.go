@@ -193,7 +193,7 @@ func (t *Transport) takeAppend(r *peer.Request) error {
 		r.Fail(peer.CodeBusy, "too many requests of one connection are waiting for raft")
 		return nil
 	}
-	if !t.handOver(hraft.RPC{Command: req, RespChan: h.answer}) {
+	if !t.handOverAppend(req, h.answer) {
 		t.inboxBytes.Add(-h.bytes)
 		r.Fail(peer.CodeBusy, "raft has too many requests")
 		return nil
@@ -203,6 +203,23 @@ func (t *Transport) takeAppend(r *peer.Request) error {
 		a.finish() // the answerer may have finished before this was added
 	}
 	return nil
+}
+
+// handOverAppend queues an append for Raft, without the part that Options.Compacted covers. Those entries are committed, so they match
+// those of any leader that Raft accepts. Raft would reject the append, and the leader would step back through its log one entry at a time.
+func (t *Transport) handOverAppend(req *hraft.AppendEntriesRequest, answer chan hraft.RPCResponse) bool {
+	if base := t.o.Compacted; base != 0 && req.PrevLogEntry <= base {
+		t.mu.Lock() // held until the append is queued, so that no snapshot gets ahead of it
+		defer t.mu.Unlock()
+		if !t.mu.overtaken {
+			req.Entries = req.Entries[min(base-req.PrevLogEntry, uint64(len(req.Entries))):]
+			req.PrevLogEntry, req.PrevLogTerm = 0, 0
+			if len(req.Entries) == 0 {
+				req.LeaderCommitIndex = 0 // it is at most base, which is applied
+			}
+		}
+	}
+	return t.handOver(hraft.RPC{Command: req, RespChan: answer})
 }
 
 // responderOf returns a connection's answerer, creating it on the first append.

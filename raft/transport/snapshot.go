@@ -257,7 +257,7 @@ func (t *Transport) beginInstall(r *peer.Request) error {
 		r.Fail(peer.CodeBusy, "a snapshot of a newer term is being installed")
 		return nil
 	}
-	t.mu.install = s
+	t.mu.install, t.mu.overtaken = s, true
 	t.mu.Unlock()
 	if old != nil {
 		old.fail(errSuperseded)

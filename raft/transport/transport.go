@@ -54,6 +54,9 @@ type Options struct {
 	// Log and WAL are this node's log store and write-ahead log.
 	Log Log
 	WAL WAL
+	// Compacted, if not zero, is the index of a snapshot that the log follows without holding its last entry. The leader may not know
+	// that the node has it. The node's term must be at least the one in which that entry was committed.
+	Compacted uint64
 	// OnAdvance, if set, is called whenever the watermark or the leadership confirmation time advances. Calls do not overlap or go
 	// backwards. It runs on connection goroutines and must not block.
 	OnAdvance func(Advance)
@@ -126,6 +129,8 @@ type Transport struct {
 		tenures map[*tenure]struct{}
 		answers map[*peer.Session]*responder
 		install *install // the snapshot being received, nil if none
+		// overtaken is set once a snapshot has begun to arrive, which outdates Options.Compacted.
+		overtaken bool
 	}
 
 	// faults are injected only by the negative controls in this package's tests.

@@ -39,6 +39,8 @@ type Config struct {
 	Peers map[string]string
 	// VirtualClock lets POST /v1/clock/advance move the cluster's time, so that tests of delays and retention need not wait.
 	VirtualClock bool
+	// NoRepair makes damaged data stop the node, like --repair=false. By default it is repaired from the other members.
+	NoRepair bool
 	// Log receives the node's log. The default discards it.
 	Log io.Writer
 }
@@ -75,9 +77,15 @@ func Start(ctx context.Context, cfg Config) (*Node, error) {
 	if err != nil {
 		return nil, errors.Join(fmt.Errorf("tercet: start node %s: %w", settings.NodeID, err), os.RemoveAll(temporary))
 	}
+	serving, stop := context.WithCancel(context.WithoutCancel(ctx))
+	stopped := make(chan error, 1)
+	go func() { stopped <- running.Run(serving, func() {}) }()
 	return &Node{
 		url: "http://" + running.HTTPAddr, valkeyAddr: running.ValkeyAddr,
-		close: sync.OnceValue(func() error { return errors.Join(running.Shutdown(), os.RemoveAll(temporary)) }),
+		close: sync.OnceValue(func() error {
+			stop()
+			return errors.Join(<-stopped, os.RemoveAll(temporary))
+		}),
 	}, nil
 }
 
@@ -88,7 +96,7 @@ func (cfg *Config) settings() (daemon.Config, error) {
 	s.HTTP, s.Valkey.Addr, s.Peer = cmp.Or(cfg.HTTPAddr, anyPort), cmp.Or(cfg.ValkeyAddr, anyPort), cmp.Or(cfg.Peers[s.NodeID], anyPort)
 	s.Valkey.FlushAllowed, s.PushAllow = true, []string{"127.0.0.0/8", "::1/128"}
 	s.Memory, s.WALSegmentSize, s.DrainGrace = memoryBudget, segmentSize, 0
-	s.Version = buildinfo.Version()
+	s.Version, s.Repair = buildinfo.Version(), !cfg.NoRepair
 	if cfg.Log != nil {
 		s.Logger = hclog.New(&hclog.LoggerOptions{Name: "tercet", Output: cfg.Log})
 	}
@@ -135,5 +143,6 @@ func (n *Node) URL() string { return n.url }
 // ValkeyAddr returns the HOST:PORT for Valkey and Redis clients.
 func (n *Node) ValkeyAddr() string { return n.valkeyAddr }
 
-// Close hands over leadership, finishes the requests in progress and stops the node. Further calls return the same result.
+// Close hands over leadership, finishes the requests in progress and stops the node. If the node has failed, Close returns
+// the cause. Further calls return the same result.
 func (n *Node) Close() error { return n.close() }

@@ -13,13 +13,13 @@ import (
 	"tercet.dev/tercet/test/workload"
 )
 
-// TestDamagedLog flips a bit in the middle of a stopped follower's log. The node does not start with it; it names
+// TestDamagedLog flips a bit in the middle of a stopped follower's log. With --repair=false the node does not start; it names
 // the file and the remedy, `tercet wal verify` finds the same place, the other nodes go on, and the remedy works.
 func TestDamagedLog(t *testing.T) {
 	testenv.Integration(t)
 	t.Parallel()
 	seed := harness.Seed(t)
-	c := harness.Start(t, harness.Options{})
+	c := harness.Start(t, harness.Options{Args: []string{"--repair=false"}})
 	load := workload.Start(t, c, workload.Options{Seed: seed})
 	load.WaitPublished(300)
 	followers, _ := c.Followers()

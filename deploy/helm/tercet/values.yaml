@@ -13,6 +13,9 @@ existingSecret: ""
 # join it.
 bootstrap: true
 
+# Repair damaged data from the other pods. With false, damage stops the pod.
+repair: true
+
 # More arguments of `tercet server`, such as --durability=all.
 extraArgs: []
 

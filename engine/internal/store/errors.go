@@ -3,6 +3,7 @@ package store
 import (
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 
 	"github.com/cockroachdb/pebble/v2"
@@ -41,8 +42,10 @@ func (st *Store) AsCorruption(gen uint64, err error) error {
 	if _, ok := errors.AsType[*CorruptError](err); ok {
 		return err
 	}
-	// Pebble does not mark mismatches between its manifest and the directory as corruption, so match the text.
-	inconsistent := strings.Contains(err.Error(), "object size mismatch") || strings.Contains(err.Error(), "unknown to the objstorage provider")
+	// Pebble does not report as corruption a manifest that contradicts the directory, a changed OPTIONS file, or a missing format marker.
+	inconsistent := errors.Is(err, pebble.ErrDBNotPristine) || errors.As(err, new(pebble.ErrMissingWALRecoveryDir)) ||
+		slices.ContainsFunc([]string{"object size mismatch", "unknown to the objstorage provider", "name from file"},
+			func(text string) bool { return strings.Contains(err.Error(), text) })
 	if !inconsistent && !pebble.IsCorruptionError(err) && !isNotExist(err) {
 		return err
 	}

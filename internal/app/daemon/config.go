@@ -42,6 +42,7 @@ type Config struct {
 	DiskReserve        int64
 	WALSegmentSize     int64
 	Memory             int64
+	Repair             bool
 	Insecure           bool
 	VirtualClock       bool
 	Valkey             ValkeyConfig
@@ -65,7 +66,7 @@ type Config struct {
 func Defaults() Config {
 	return Config{
 		HTTP: DefaultHTTP, Peer: ":7400", Region: "iad1", Durability: "in-sync", ZoneTimeout: 2 * time.Second, DrainGrace: time.Second,
-		Valkey: ValkeyConfig{Mode: "standalone"}, Logger: hclog.NewNullLogger(),
+		Repair: true, Valkey: ValkeyConfig{Mode: "standalone"}, Logger: hclog.NewNullLogger(),
 	}
 }
 
@@ -78,7 +79,7 @@ func (o *Config) Raft() (raft.Config, error) {
 	cfg := raft.Config{
 		Name: o.NodeID, Zone: o.Zone, Dir: o.Data, Version: o.Version, Join: o.Join,
 		ZoneTimeout: o.ZoneTimeout, DiskReserve: o.DiskReserve, WALSegmentSize: o.WALSegmentSize,
-		MemoryBudget: o.Memory, VirtualClock: o.VirtualClock, SyncDelay: o.SyncDelay,
+		MemoryBudget: o.Memory, VirtualClock: o.VirtualClock, SyncDelay: o.SyncDelay, Repair: o.Repair,
 	}
 	if o.NodeID == "" {
 		problem("--node-id is required")

@@ -110,7 +110,7 @@ func (f *forming) Addr() net.Addr { return f.listeners[0].Addr() }
 func (f *forming) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	h := w.Header()
 	h.Set("Cache-Control", "no-store")
-	e := errs.New(errs.NoLeader, "this node is starting, or waiting for its peers to bootstrap the cluster")
+	e := errs.New(errs.NoLeader, "this node is starting, repairing damage, or waiting for its peers to bootstrap the cluster")
 	switch r.URL.Path {
 	case "/livez":
 		h.Set("Content-Type", "text/plain; charset=utf-8")

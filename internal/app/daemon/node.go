@@ -44,6 +44,7 @@ type Node struct {
 	HTTPAddr, ValkeyAddr string
 
 	cfg      Config
+	peerAddr string // as advertised
 	log      hclog.Logger
 	registry *prometheus.Registry
 	security *Security
@@ -99,7 +100,7 @@ func (n *Node) start(ctx context.Context) error {
 	if cfg.PeerListeners, err = n.listen(ctx, "--peer", c.Peer, &cfg.PeerAddr); err != nil {
 		return err
 	}
-	n.HTTPAddr, n.ValkeyAddr = cfg.HTTPAddr, cfg.ValkeyAddr
+	n.HTTPAddr, n.ValkeyAddr, n.peerAddr = cfg.HTTPAddr, cfg.ValkeyAddr, cfg.PeerAddr
 	keeper, err := n.openPeerTLS(ctx, &cfg)
 	if err != nil {
 		return err

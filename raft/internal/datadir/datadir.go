@@ -28,6 +28,8 @@ import (
 //	removed       empty; exists once the node has learned of its removal from the cluster
 //	wal/          the write-ahead log
 //	engine/       the store
+//
+// Package rebuild adds rebuild.json and engine.new/ during a repair, and damaged-*/ after it.
 const (
 	lockName     = "lock"
 	IdentityName = "node.json"
@@ -56,6 +58,16 @@ type Identity struct {
 	// Previous is an earlier ID of the cluster. It is set while the state has not reached the entry that renames it to
 	// Cluster: after Recover, and on a node that joins a recovered cluster.
 	Previous string `json:"previous,omitempty"`
+	// Replaces is the node's former ID if a repair gave it this incarnation, and Via the members' addresses at that time.
+	Replaces engine.NodeID `json:"replaces,omitempty"`
+	Via      []string      `json:"via,omitempty"`
+}
+
+// Successor returns a new incarnation of the node, which will ask for admission at the given addresses.
+func (i Identity) Successor(via []string) Identity {
+	next := newIdentity(i.Name)
+	next.Joins, next.Replaces, next.Via = true, i.ID(), via
+	return next
 }
 
 // ID is the node's identity in the cluster.

@@ -127,6 +127,19 @@ func (d *Directory) Get(id engine.NodeID) (Status, time.Time) {
 	return c.Status, c.at
 }
 
+// Addresses returns the peer addresses of the known nodes, except those of the given name.
+func (d *Directory) Addresses(except string) []string {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	var addrs []string
+	for id, c := range d.statuses {
+		if c.Peer != "" && datadir.NameOf(id) != except {
+			addrs = append(addrs, c.Peer)
+		}
+	}
+	return addrs
+}
+
 // Leader returns the node with the highest term among those that recently reported being the leader.
 func (d *Directory) Leader(now time.Time) (id engine.NodeID, term uint64) {
 	d.mu.Lock()

@@ -36,10 +36,7 @@ func Open(cfg Config) (*Replica, error) {
 	r.machine = &machine{r: r}
 	r.appliedSignal.init()
 	r.config.Store(&hraft.Configuration{})
-	r.snaps = newSnapshots(eng, func() (int64, error) {
-		s, err := cfg.WAL.Space()
-		return s.Free - s.Reserve, err
-	}, r.log)
+	r.snaps = newSnapshots(eng, roomOf(cfg.WAL), r.log)
 	r.snaps.stop, r.snaps.grace = r.tasks.Done(), cmp.Or(cfg.Test.InstallGrace, installGrace)
 	if err := r.openLog(); err != nil {
 		return nil, errors.Join(damaged(datadir.NameOf(cfg.ID), err), r.Close())
@@ -85,7 +82,11 @@ func (r *Replica) openLog() error {
 		return err
 	}
 	r.meter.recover(s.Sizes())
-	r.trans.Store(transport.New(transport.Options{Mesh: r.cfg.Mesh, Shard: r.cfg.Store.Shard, Address: hraft.ServerAddress(r.cfg.Addr),
+	var compacted uint64
+	if first := s.First(); first == 0 || first == durable.Index+1 {
+		compacted = durable.Index
+	}
+	r.trans.Store(transport.New(transport.Options{Compacted: compacted, Mesh: r.cfg.Mesh, Shard: r.cfg.Store.Shard, Address: hraft.ServerAddress(r.cfg.Addr),
 		Log: store, WAL: r.synced, OnAdvance: func(transport.Advance) { r.Service.Advance() }, Logger: r.log, CallTimeout: r.cfg.Test.RaftTimeout}))
 	// The store reported its configuration before the transport existed, so repeat it for the watermark.
 	r.configured(store.Configuration())

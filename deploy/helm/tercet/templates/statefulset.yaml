@@ -80,6 +80,9 @@ spec:
             - --tls-cert=/etc/tercet/tls.crt
             - --tls-key=/etc/tercet/tls.key
             {{- end }}
+            {{- if eq (toString .Values.repair) "false" }}
+            - --repair=false
+            {{- end }}
             - --drain-grace=10s
             - --log-format=json
             {{- range .Values.extraArgs }}

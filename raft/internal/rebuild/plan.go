@@ -1,0 +1,192 @@
+// Package rebuild repairs a node whose store or write-ahead log is damaged. It runs before Raft starts. A damaged store is replaced by
+// another node's snapshot; a node with a damaged log has its incarnation removed and joins again. DESIGN.md has the safety argument.
+package rebuild
+
+import (
+	"encoding/json"
+	"errors"
+	"fmt"
+	"os"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/cockroachdb/pebble/v2"
+
+	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/internal/repairlog"
+	"tercet.dev/tercet/raft/internal/datadir"
+	"tercet.dev/tercet/raft/logstore"
+	"tercet.dev/tercet/wal"
+	"tercet.dev/tercet/wal/disk"
+)
+
+const (
+	// planName is the file that holds the Plan.
+	planName = "rebuild.json"
+	// stagingName is the directory that receives the new store.
+	stagingName = datadir.StoreDirName + ".new"
+	// A set-aside directory is named asidePrefix, the time in asideLayout, "-", and its former name.
+	asidePrefix = "damaged-"
+	asideLayout = "20060102T150405.000Z"
+
+	// A node that has made rebuildsMax rebuilds within rebuildsWindow refuses another.
+	rebuildsMax    = 3
+	rebuildsWindow = 24 * time.Hour
+	// asideLife is how long set-aside directories are kept while the disk has room.
+	asideLife = 24 * time.Hour
+)
+
+// Plan is the durable state of a repair in progress.
+type Plan struct {
+	// Repair describes the damage, and becomes the record of the repair. Its Time is set at the commit point, from which Resume only
+	// completes the renames.
+	repairlog.Repair
+	// Requested is set before the node first asks for the removal of its incarnation.
+	Requested bool `json:"requested,omitempty"`
+	// Identity is the new identity of a node that rejoins.
+	Identity *datadir.Identity `json:"identity,omitempty"`
+}
+
+// Diagnose returns the plan that repairs the damage that err reports, or nil for any other error, such as a failed write.
+func Diagnose(d *datadir.Dir, err error) *Plan {
+	p := &Plan{Repair: repairlog.Repair{Kind: repairlog.Store, File: d.Join(datadir.StoreDirName)}}
+	if c, ok := errors.AsType[*wal.CorruptionError](err); ok {
+		bare := *c
+		bare.Remedy = ""
+		p.Kind, p.File, p.Detail = repairlog.Log, c.File, bare.Error()
+	} else if c, ok := errors.AsType[*engine.CorruptError](err); ok {
+		p.File, p.Detail = c.File, c.File+": "+c.Detail
+	} else if errors.Is(err, logstore.ErrGap) {
+		p.Detail = logstore.ErrGap.Error()
+	} else if pebble.IsCorruptionError(err) {
+		p.Detail = err.Error()
+	} else {
+		return nil
+	}
+	return p
+}
+
+// Save writes the plan, so that the next start carries it out.
+func (p *Plan) Save(d *datadir.Dir) error {
+	raw, err := json.MarshalIndent(p, "", "  ")
+	if err != nil {
+		return err
+	}
+	return datadir.WriteFile(d.FS, d.Join(planName), append(raw, '\n'))
+}
+
+// Resume completes a repair that has passed its commit point, and returns the plan of one that has not, or nil. It must run before the
+// log or the store is opened. An unreadable plan is discarded: the damage is then found again.
+func Resume(d *datadir.Dir) (*Plan, error) {
+	raw, err := datadir.ReadFile(d.FS, d.Join(planName))
+	if errors.Is(err, disk.ErrNotExist) {
+		return nil, nil
+	}
+	if err != nil {
+		return nil, err
+	}
+	p := new(Plan)
+	switch {
+	case json.Unmarshal(raw, p) != nil, p.Kind != repairlog.Store && p.Kind != repairlog.Log:
+		return nil, discard(d)
+	case p.Time.IsZero():
+		return p, nil
+	}
+	return nil, p.finish(d)
+}
+
+// discard deletes the staging directory and the plan.
+func discard(d *datadir.Dir) error {
+	if err := os.RemoveAll(d.Join(stagingName)); err != nil {
+		return err
+	}
+	if err := d.FS.Remove(d.Join(planName)); err != nil {
+		return err
+	}
+	return d.FS.SyncDir(d.Join("."))
+}
+
+// commit passes the commit point and completes the repair.
+func (p *Plan) commit(d *datadir.Dir) error {
+	p.Time = time.Now().UTC()
+	if err := p.Save(d); err != nil {
+		return err
+	}
+	return p.finish(d)
+}
+
+// finish moves the damaged directories aside, activates the new store or identity, and records the repair. It is idempotent.
+func (p *Plan) finish(d *datadir.Dir) error {
+	aside := asidePrefix + p.Time.Format(asideLayout) + "-"
+	moves := [][2]string{{datadir.StoreDirName, aside + datadir.StoreDirName}}
+	if p.Identity != nil {
+		moves = append(moves, [2]string{datadir.WALDirName, aside + datadir.WALDirName})
+	} else {
+		moves = append(moves, [2]string{stagingName, datadir.StoreDirName})
+	}
+	names, err := d.FS.List(d.Join("."))
+	if err != nil {
+		return err
+	}
+	if p.Identity == nil && !slices.Contains(names, stagingName) {
+		moves = nil // the new store is in place
+	}
+	for _, m := range moves {
+		if !slices.Contains(names, m[0]) {
+			continue
+		}
+		if err := d.FS.Rename(d.Join(m[0]), d.Join(m[1])); err != nil {
+			return err
+		}
+		if err := d.FS.SyncDir(d.Join(".")); err != nil {
+			return err
+		}
+	}
+	if p.Identity != nil {
+		if err := d.SetIdentity(*p.Identity); err != nil {
+			return err
+		}
+	}
+	if !slices.ContainsFunc(d.Repairs.Record().Repairs, func(r repairlog.Repair) bool { return r.Time.Equal(p.Time) }) {
+		if err := d.Repairs.Add(p.Repair); err != nil {
+			return err
+		}
+	}
+	return discard(d)
+}
+
+// checkDisk returns an error if the node has been rebuilt too often.
+func checkDisk(repairs []repairlog.Repair, now time.Time) error {
+	recent := 0
+	for _, r := range repairs {
+		if (r.Kind == repairlog.Store || r.Kind == repairlog.Log) && now.Sub(r.Time) < rebuildsWindow {
+			recent++
+		}
+	}
+	if recent < rebuildsMax {
+		return nil
+	}
+	return fmt.Errorf("the disk is failing and must be replaced: this node was rebuilt %d times in the last %.0f hours", recent, rebuildsWindow.Hours())
+}
+
+// Sweep deletes the set-aside directories that are older than asideLife, or all of them if the disk is low on space, and returns their
+// names. Call it only while the node is in the in-sync set.
+func Sweep(d *datadir.Dir, now time.Time, low bool) (deleted []string, err error) {
+	names, err := d.FS.List(d.Join("."))
+	if err != nil {
+		return nil, err
+	}
+	for _, name := range names {
+		rest, ok := strings.CutPrefix(name, asidePrefix)
+		stamp, _, _ := strings.Cut(rest, "-")
+		if at, err := time.Parse(asideLayout, stamp); !ok || err != nil || !low && now.Sub(at) < asideLife {
+			continue
+		}
+		if err := os.RemoveAll(d.Join(name)); err != nil {
+			return deleted, err
+		}
+		deleted = append(deleted, name)
+	}
+	return deleted, nil
+}

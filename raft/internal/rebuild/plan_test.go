@@ -1,0 +1,57 @@
+package rebuild
+
+import (
+	"fmt"
+	"io/fs"
+	"os"
+	"slices"
+	"syscall"
+	"testing"
+	"time"
+
+	"tercet.dev/tercet/internal/repairlog"
+	"tercet.dev/tercet/raft/internal/datadir"
+	"tercet.dev/tercet/wal/disk"
+)
+
+func openDir(t *testing.T) *datadir.Dir {
+	d, err := datadir.Open(disk.OS(), t.TempDir(), "n1")
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { _ = d.Close() })
+	return d
+}
+
+func TestWriteErrorIsNotDamage(t *testing.T) {
+	if p := Diagnose(openDir(t), fmt.Errorf("store: %w", &fs.PathError{Op: "write", Path: "f", Err: syscall.EIO})); p != nil {
+		t.Errorf("planned %+v", p)
+	}
+}
+
+func TestOnlyRecentRebuildsCountAsAFailingDisk(t *testing.T) {
+	now := time.Now()
+	repairs := []repairlog.Repair{{Kind: repairlog.Store, Time: now.Add(-rebuildsWindow)}, {Kind: repairlog.Payload, Time: now},
+		{Kind: repairlog.Store, Time: now}, {Kind: repairlog.Log, Time: now}}
+	if err := checkDisk(repairs, now); err != nil {
+		t.Error(err)
+	}
+	if checkDisk(repairs, now.Add(-time.Second)) == nil {
+		t.Error("a fourth rebuild was allowed")
+	}
+}
+
+func TestSweep(t *testing.T) {
+	d, now := openDir(t), time.Now().UTC()
+	old, recent := asidePrefix+now.Add(-asideLife).Format(asideLayout)+"-wal", asidePrefix+now.Format(asideLayout)+"-engine"
+	for _, name := range []string{old, recent, "damaged-notes", "engine"} {
+		if err := os.MkdirAll(d.Join(name+"/sub"), 0o700); err != nil {
+			t.Fatal(err)
+		}
+	}
+	for i, want := range []string{old, recent} {
+		if deleted, err := Sweep(d, now, i == 1); err != nil || !slices.Equal(deleted, []string{want}) {
+			t.Errorf("deleted %v, %v; want %s", deleted, err, want)
+		}
+	}
+}

@@ -1,0 +1,306 @@
+package rebuild
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io/fs"
+	"maps"
+	"math"
+	"os"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/hashicorp/go-hclog"
+
+	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/internal/repairlog"
+	"tercet.dev/tercet/raft/internal/datadir"
+	"tercet.dev/tercet/raft/internal/replica"
+	"tercet.dev/tercet/raft/logstore"
+	"tercet.dev/tercet/wal"
+)
+
+const (
+	// Patience is how long a repair waits for the other nodes. After an outage of the whole cluster they may start later than this one.
+	Patience = time.Minute
+	// retryEvery is the pause between two attempts.
+	retryEvery = 250 * time.Millisecond
+	// downloadsMax is the number of snapshots that one repair tries to install.
+	downloadsMax = 6
+)
+
+// Peer is what a running member of the node's cluster reports.
+type Peer struct {
+	ID   engine.NodeID
+	Addr string
+	// Members is its latest configuration, and Leader the leader that it knows, if any.
+	Members map[engine.NodeID]string
+	Leader  engine.NodeID
+	// Source is set if its release serves Subject.
+	Source bool
+}
+
+// Cluster is how a node that does not run Raft reaches the others.
+type Cluster interface {
+	// Survey returns the members that respond. It returns an error if the node knows of no other member.
+	Survey(ctx context.Context) ([]Peer, error)
+	// Call sends a request with the subject Subject.
+	Call(ctx context.Context, to Peer, body []byte) ([]byte, error)
+	// Replace asks the leader to remove this node's incarnation and to invite its name.
+	Replace(ctx context.Context, leader Peer) error
+}
+
+// Options configure Run. All fields are required.
+type Options struct {
+	Dir     *datadir.Dir
+	Cluster Cluster
+	// WAL and Store are the options that the node opens its log and store with.
+	WAL      wal.Options
+	Store    engine.Options
+	Patience time.Duration
+	Logger   hclog.Logger
+}
+
+// repair is one run of a plan.
+type repair struct {
+	Options
+	plan *Plan
+	// wal is open while the store is being rebuilt.
+	wal       *wal.WAL
+	deadline  time.Time
+	downloads int
+}
+
+// waitError is an obstacle that may pass.
+type waitError struct{ error }
+
+// Run carries out a plan. If it cannot, it leaves the log and the store where they are and returns a *datadir.StartError with the reason.
+func Run(ctx context.Context, o Options, p *Plan) error {
+	r := &repair{Options: o, plan: p, deadline: time.Now().Add(o.Patience)}
+	o.Logger.Warn("repairing damage", "kind", p.Kind, "damage", p.Detail)
+	err := r.prepare(ctx)
+	if r.wal != nil {
+		err = errors.Join(err, r.wal.Close())
+	}
+	switch {
+	case err == nil:
+		if err := p.commit(o.Dir); err != nil {
+			return fmt.Errorf("completing the repair: %w", err)
+		}
+		o.Logger.Warn("repaired damage; the old files are in "+o.Dir.Join(asidePrefix+"*"), "kind", p.Kind, "source", p.Source)
+		return nil
+	case ctx.Err() != nil:
+		return fmt.Errorf("repairing damage: %w", context.Cause(ctx))
+	case !p.Requested:
+		// The next start opens the files again, so a node that cannot be repaired can still serve whatever is intact.
+		err = errors.Join(err, discard(o.Dir))
+	}
+	what := "store"
+	if p.Kind == repairlog.Log {
+		what = "write-ahead log"
+	}
+	return &datadir.StartError{Kind: datadir.ErrDamaged, Cause: err, Message: fmt.Sprintf("the %s is damaged (%s) and was not repaired", what, p.Detail),
+		Remedy: "start this node again to retry; or " + datadir.ReplaceRemedy(o.Dir.Identity.Name)}
+}
+
+// prepare takes the repair up to its commit point.
+func (r *repair) prepare(ctx context.Context) error {
+	if err := checkDisk(r.Dir.Repairs.Record().Repairs, time.Now()); err != nil {
+		return err
+	}
+	if r.Dir.Identity.Cluster == "" {
+		return errors.New("this node has not finished joining a cluster")
+	}
+	if r.plan.Kind == repairlog.Store && !r.plan.Requested {
+		if err := r.openLog(); err != nil {
+			return err
+		}
+	}
+	for logged := ""; ; {
+		peers, err := r.Cluster.Survey(ctx)
+		if err != nil {
+			return err
+		}
+		// Releases that serve no snapshot on request can still replace a node.
+		older := len(peers) > 0 && !slices.ContainsFunc(peers, func(p Peer) bool { return p.Source })
+		if r.wal == nil || r.plan.Requested || older {
+			err = r.leave(ctx, peers)
+		} else {
+			err = r.rebuildStore(ctx, peers)
+		}
+		if _, wait := errors.AsType[waitError](err); !wait || time.Now().After(r.deadline) {
+			return err
+		}
+		if err.Error() != logged {
+			logged = err.Error()
+			r.Logger.Warn("the repair is waiting", "reason", err)
+		}
+		select {
+		case <-ctx.Done():
+			return err
+		case <-time.After(retryEvery):
+		}
+	}
+}
+
+// openLog opens the log for a rebuild of the store. If the log is damaged too, it changes the plan.
+func (r *repair) openLog() error {
+	w, err := wal.Open(r.WAL)
+	if err == nil {
+		if err = CheckLog(r.Dir, w.Shard(r.Store.Shard)); err == nil {
+			r.wal = w
+			return nil
+		}
+		err = errors.Join(err, w.Close())
+	}
+	if p := Diagnose(r.Dir, err); p != nil {
+		*r.plan = *p
+		return nil
+	}
+	return err
+}
+
+// CheckLog reports the loss of a member's whole log, which opens like a new one, as corruption.
+func CheckLog(d *datadir.Dir, s *wal.Shard) error {
+	if d.Identity.Cluster == "" || logstore.HasTerm(s) {
+		return nil
+	}
+	return &wal.CorruptionError{File: d.Join(datadir.WALDirName), Reason: "its segments are missing", Remedy: wal.Remedy}
+}
+
+// rebuildStore installs a peer's snapshot in the staging directory. It tries the leader first, whose state is the newest.
+func (r *repair) rebuildStore(ctx context.Context, peers []Peer) error {
+	if len(peers) == 0 {
+		return waitError{errors.New("no other member is running")}
+	}
+	if i := slices.IndexFunc(peers, func(p Peer) bool { return p.ID == p.Leader }); i > 0 {
+		peers[0], peers[i] = peers[i], peers[0]
+	}
+	var reasons []string
+	for _, p := range peers {
+		if !p.Source {
+			continue
+		}
+		err := r.download(ctx, p)
+		if err == nil {
+			r.plan.Source = datadir.NameOf(p.ID)
+			return nil
+		}
+		if _, local := errors.AsType[*fs.PathError](err); local && !errors.Is(err, fs.ErrNotExist) || r.wal.Err() != nil {
+			return err // this node's disk failed
+		}
+		reasons = append(reasons, fmt.Sprintf("%s: %v", datadir.NameOf(p.ID), err))
+	}
+	err := fmt.Errorf("no member supplied a snapshot: %s", strings.Join(reasons, "; "))
+	if r.downloads >= downloadsMax {
+		return err
+	}
+	return waitError{err}
+}
+
+// download installs one peer's snapshot in the staging directory, and raises this node's term to the peer's.
+func (r *repair) download(ctx context.Context, from Peer) error {
+	if _, member := from.Members[r.Dir.Identity.ID()]; !member {
+		return errors.New("it does not list this node as a member")
+	}
+	shard := r.wal.Shard(r.Store.Shard)
+	log, err := logstore.Open(logstore.Options{WAL: r.wal, Shard: shard, Applied: math.MaxInt64}) // reads no entries
+	if err != nil {
+		return err
+	}
+	defer log.Close()
+	term, err := log.GetUint64(replica.CurrentTerm)
+	if err != nil {
+		return err
+	}
+	d := download{call: func(q request) ([]byte, error) {
+		body, err := json.Marshal(q)
+		if err != nil {
+			return nil, err
+		}
+		return r.Cluster.Call(ctx, from, body)
+	}}
+	raw, err := d.call(request{LogFirst: shard.First(), Term: term})
+	if err == nil {
+		err = json.Unmarshal(raw, &d.offer)
+	}
+	if err != nil {
+		return err
+	}
+	r.downloads++
+	defer func() {
+		_, _ = d.call(request{Export: d.Export, Close: true}) // otherwise the export expires
+		r.deadline = time.Now().Add(r.Patience)
+	}()
+	store := r.Store
+	store.Dir = r.Dir.Join(stagingName)
+	if err := os.RemoveAll(store.Dir); err != nil {
+		return err
+	}
+	if err := replica.CreateStore(store, r.wal, &d.Meta, &d); err != nil {
+		return err
+	}
+	return log.SetUint64(replica.CurrentTerm, max(term, d.Term))
+}
+
+// leave has the other members remove this node's incarnation. Once they have, it puts the new identity in the plan.
+func (r *repair) leave(ctx context.Context, peers []Peer) error {
+	self := r.Dir.Identity.ID()
+	leader, err := quorumWithout(self, peers)
+	if err != nil {
+		return waitError{err}
+	}
+	if _, member := leader.Members[self]; member {
+		if !r.plan.Requested {
+			r.plan.Requested = true
+			if err := r.plan.Save(r.Dir); err != nil {
+				return err
+			}
+			r.deadline = time.Now().Add(r.Patience)
+		}
+		if err := r.Cluster.Replace(ctx, leader); err != nil {
+			return waitError{fmt.Errorf("the leader did not remove this node's incarnation: %w", err)}
+		}
+		return waitError{errors.New("the other members have not confirmed the removal of this node's incarnation")}
+	}
+	replaced := slices.ContainsFunc(slices.Collect(maps.Keys(leader.Members)), func(id engine.NodeID) bool { return datadir.NameOf(id) == r.Dir.Identity.Name })
+	if !r.plan.Requested || replaced {
+		return errors.New("this node was removed from the cluster")
+	}
+	next := r.Dir.Identity.Successor(slices.Sorted(maps.Values(leader.Members)))
+	r.plan.Identity, r.plan.Source = &next, datadir.NameOf(leader.ID)
+	return nil
+}
+
+// quorumWithout returns the leader, provided that a majority of its members other than self follow it and agree with it on whether self
+// is a member.
+func quorumWithout(self engine.NodeID, peers []Peer) (Peer, error) {
+	for _, leader := range peers {
+		if leader.ID != leader.Leader {
+			continue
+		}
+		others, agree := len(leader.Members), 0
+		_, listed := leader.Members[self]
+		if listed {
+			others--
+		}
+		for _, p := range peers {
+			_, member := leader.Members[p.ID]
+			if _, lists := p.Members[self]; member && p.Leader == leader.ID && lists == listed {
+				agree++
+			}
+		}
+		if agree > others/2 {
+			return leader, nil
+		}
+	}
+	running := []string{"none"}
+	for i, p := range peers {
+		running = append(running[:i], datadir.NameOf(p.ID))
+	}
+	return Peer{}, fmt.Errorf("the other members have no quorum without this node, so it may hold the only other copy of acknowledged data (running: %s)",
+		strings.Join(running, ", "))
+}

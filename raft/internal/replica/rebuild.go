@@ -1,0 +1,46 @@
+package replica
+
+import (
+	"errors"
+	"io"
+
+	hraft "github.com/hashicorp/raft"
+
+	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/wal"
+)
+
+// ExportSnapshot checkpoints the applied state and streams it in the snapshot format. The caller closes the stream.
+func (r *Replica) ExportSnapshot() (*hraft.SnapshotMeta, io.ReadCloser, error) {
+	if _, err := r.Engine.Checkpoint(); err != nil {
+		r.cfg.Fatal(err)
+		return nil, nil, err
+	}
+	return r.snaps.Open("")
+}
+
+// CreateStore creates a store in the empty directory o.Dir from a stream of ExportSnapshot. The store is verified and durable when
+// CreateStore returns nil. w reports the free space.
+func CreateStore(o engine.Options, w *wal.WAL, m *hraft.SnapshotMeta, stream io.WriterTo) (err error) {
+	eng, err := engine.Open(o)
+	if err != nil {
+		return err
+	}
+	defer func() { err = errors.Join(err, eng.Close()) }()
+	sink, err := newSnapshots(eng, roomOf(w), o.Logger).Create(m.Version, m.Index, m.Term, m.Configuration, m.ConfigurationIndex, nil)
+	if err != nil {
+		return err
+	}
+	if _, err := stream.WriteTo(sink); err != nil {
+		return errors.Join(err, sink.Cancel())
+	}
+	return sink.Close()
+}
+
+// roomOf returns a function that reports the free bytes above the reserve.
+func roomOf(w *wal.WAL) func() (int64, error) {
+	return func() (int64, error) {
+		s, err := w.Space()
+		return s.Free - s.Reserve, err
+	}
+}

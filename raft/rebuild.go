@@ -1,0 +1,171 @@
+package raft
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"maps"
+	"net"
+	"slices"
+	"time"
+
+	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/raft/internal/rebuild"
+	"tercet.dev/tercet/raft/peer"
+)
+
+// ErrRepairPending matches the Err of a node that has stopped because its store or log is damaged, and that the next Start will try to
+// repair. It needs Config.Repair.
+var ErrRepairPending = errors.New("a repair is pending")
+
+// errRepaired ends a start that has completed a repair. The node must be started again, because its identity may have changed.
+var errRepaired = errors.New("the node was repaired")
+
+// planRepair saves a repair plan if the node is stopping because of damage.
+func (n *Node) planRepair() error {
+	cause := n.Err()
+	plan := rebuild.Diagnose(n.dir, cause)
+	if plan == nil || !n.cfg.Repair || n.repairing {
+		return nil
+	}
+	if err := plan.Save(n.dir); err != nil {
+		return fmt.Errorf("planning the repair: %w", err)
+	}
+	n.errMu.Lock()
+	defer n.errMu.Unlock()
+	n.err = fmt.Errorf("%w: %w", ErrRepairPending, cause)
+	return nil
+}
+
+// rebuild carries out a repair plan. The node has connections meanwhile, but no replica.
+func (n *Node) rebuild(ctx context.Context, plan *rebuild.Plan) error {
+	n.repairing = true
+	n.mesh.Start()
+	log, store := n.storageOptions()
+	log.OnFatal, store.OnFatal = nil, nil // errors are returned
+	err := rebuild.Run(ctx, rebuild.Options{Dir: n.dir, Cluster: rebuildPeers{n}, WAL: log, Store: store,
+		Patience: cmp.Or(n.cfg.test.repairPatience, rebuild.Patience), Logger: n.log}, plan)
+	return cmp.Or(err, errRepaired)
+}
+
+// listenAgain opens new listeners on the addresses of closed ones.
+func listenAgain(closed []net.Listener) ([]net.Listener, error) {
+	var open []net.Listener
+	for _, old := range closed {
+		l, err := net.Listen(old.Addr().Network(), old.Addr().String())
+		if err != nil {
+			closeAll(open)
+			return nil, fmt.Errorf("listening for other nodes: %w", err)
+		}
+		open = append(open, l)
+	}
+	return open, nil
+}
+
+// sweepEvery is how often a node looks for set-aside files that it may delete.
+const sweepEvery = 10 * time.Second
+
+// sweep deletes the files that repairs have set aside, while the node and at least one other are in sync.
+func (n *Node) sweep() {
+	for n.tasks.Sleep(context.Background(), sweepEvery) == nil {
+		if set := n.replica.InSync(); len(set.Nodes) < 2 || !slices.Contains(set.Nodes, n.id) || n.replica.RaftLeader() == "" {
+			continue
+		}
+		free, reserve := n.space()
+		deleted, err := rebuild.Sweep(n.dir, n.now(), free < 2*reserve)
+		if len(deleted) > 0 {
+			n.log.Info("deleted the files that a repair had set aside", "directories", deleted)
+		}
+		if err != nil {
+			n.log.Warn("cannot delete the files that a repair has set aside", "error", err)
+		}
+	}
+}
+
+// rebuildPeers implements rebuild.Cluster.
+type rebuildPeers struct{ n *Node }
+
+// Survey implements rebuild.Cluster.
+func (c rebuildPeers) Survey(ctx context.Context) ([]rebuild.Peer, error) {
+	n := c.n
+	addrs := slices.Concat(n.directory.Addresses(n.cfg.Name), n.cfg.Join, n.dir.Identity.Via)
+	for _, p := range n.cfg.Peers {
+		addrs = append(addrs, p.Addr)
+	}
+	var peers []rebuild.Peer
+	asked := map[string]bool{n.cfg.PeerAddr: true}
+	for i := 0; i < len(addrs); i++ {
+		addr := addrs[i]
+		if asked[addr] {
+			continue
+		}
+		asked[addr] = true
+		a, err := n.ask(ctx, addr, introduction{Want: "membership"})
+		if err != nil || a.Cluster != n.dir.Identity.Cluster || slices.ContainsFunc(peers, func(p rebuild.Peer) bool { return p.ID == a.ID }) {
+			continue
+		}
+		p := rebuild.Peer{ID: a.ID, Addr: addr, Members: a.Members, Source: a.Source}
+		for id, at := range a.Members {
+			if at == a.Leader {
+				p.Leader = id
+			}
+		}
+		peers, addrs = append(peers, p), slices.AppendSeq(addrs, maps.Values(a.Members))
+	}
+	if len(asked) == 1 {
+		return nil, errors.New("this node knows of no other member")
+	}
+	table := make(map[peer.ID]string)
+	for _, p := range peers {
+		table[peerID(p.ID)] = p.Addr
+	}
+	n.mesh.SetPeers(table)
+	return peers, nil
+}
+
+// Call implements rebuild.Cluster.
+func (c rebuildPeers) Call(ctx context.Context, to rebuild.Peer, body []byte) ([]byte, error) {
+	return c.call(ctx, to.ID, kindAsk, []byte{byte(len(rebuild.Subject))}, []byte(rebuild.Subject), body)
+}
+
+// replaceTimeout limits one request for a node's replacement.
+const replaceTimeout = 10 * time.Second
+
+// Replace implements rebuild.Cluster.
+func (c rebuildPeers) Replace(ctx context.Context, leader rebuild.Peer) error {
+	ctx, cancel := context.WithTimeout(ctx, replaceTimeout)
+	defer cancel()
+	body, err := json.Marshal(adminRequest{"replace", c.n.cfg.Name})
+	if err != nil {
+		return err
+	}
+	raw, err := c.call(ctx, leader.ID, kindAdmin, body)
+	if err != nil {
+		return err
+	}
+	var reply adminReply
+	if err := json.Unmarshal(raw, &reply); err != nil {
+		return err
+	}
+	return reply.err()
+}
+
+// connectTimeout limits the wait for a connection during a repair.
+const connectTimeout = 3 * time.Second
+
+// call is Mesh.Call with a limit on the wait for a connection, but none on the request: a source may take long to export its snapshot.
+func (c rebuildPeers) call(ctx context.Context, to engine.NodeID, kind peer.Kind, body ...[]byte) ([]byte, error) {
+	link, err := c.n.mesh.Link(peerID(to), peer.Forward)
+	if err != nil {
+		return nil, err
+	}
+	connecting, cancel := context.WithTimeout(ctx, connectTimeout)
+	defer cancel()
+	conn, err := link.Conn(connecting)
+	if err != nil {
+		return nil, err
+	}
+	return conn.Call(ctx, kind, 0, body...)
+}
