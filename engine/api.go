@@ -18,8 +18,8 @@ func (e *Engine) Poppable(key PopKey, now int64) (int, error) {
 // Rows of entries applied meanwhile may reach the disk with it; replay tolerates that (rule 16(a) in DESIGN.md).
 func (e *Engine) Checkpoint() (Meta, error) { return checkpoint.Write(e.shard) }
 
-// Full reports whether the shard has reached its limit of unacknowledged messages. Groups then receive new messages only up to a small
-// guaranteed allowance.
+// Full reports whether the shard has reached its limit of unacknowledged messages. Consumer groups then receive new messages only up to a
+// small guaranteed allowance.
 func (e *Engine) Full() bool { return e.shard.Groups.AtLimit() }
 
 // NextTick returns the cluster time at which the engine next needs a log entry for background work: a delayed message, an abandoned
@@ -53,7 +53,8 @@ func (e *Engine) FullHash() (index uint64, hash uint64, err error) {
 	return checkpoint.FullHash(e.shard)
 }
 
-// BeginInstall creates an empty new generation. Only one install runs at a time: the remains of an earlier one are removed.
+// BeginInstall creates an empty new store directory (a generation) to receive a snapshot. Only one install runs at a time: the remains of
+// an earlier one are removed.
 func (e *Engine) BeginInstall() (*Install, error) { return checkpoint.BeginInstall(e.shard) }
 
 // Load reads the payloads of deliveries returned by Apply or Query. It is safe for concurrent use. Bodies may point into the engine's
@@ -80,7 +81,8 @@ func (e *Engine) NextDue(topic, group string) (cluster int64, ok bool) {
 	return waiter.NextDue(e.shard.Groups, topic, group)
 }
 
-// SetDiskPressure tells the engine whether its disk is nearly full. Checkpoints then rewrite packs that they would otherwise leave.
+// SetDiskPressure tells the engine whether its disk is nearly full. Checkpoints then compact payload files (packs) that have less garbage
+// than usual.
 func (e *Engine) SetDiskPressure(on bool) { checkpoint.SetDiskPressure(e.shard.Store, on) }
 
 // NeedsReclaim reports whether a checkpoint as of cluster time now would free disk space. The engine's time advances only with entries,
@@ -124,20 +126,19 @@ func (e *Engine) StoredBytes(topics []TopicInfo, now int64) ([]uint64, error) {
 // Keyspace returns key statistics as of the last applied entry.
 func (e *Engine) Keyspace() Keyspace { return keys.Stats(e.shard.Keyspace) }
 
-// LoadResult loads the payloads of a result's deliveries and stream entries. An entry whose payload
-// a checkpoint has removed meanwhile stays pending and is omitted. In a read of a consumer's
-// history it is marked Deleted instead.
+// LoadResult loads the payloads of a result's deliveries and stream entries. An entry whose payload a checkpoint has removed meanwhile
+// stays pending and is omitted. In a read of a consumer's history it is marked Deleted instead.
 func (e *Engine) LoadResult(r *Result) error { return e.shard.Topics.LoadResult(r) }
 
 // Totals returns statistics summed over all topics and groups. It lets Apply run between batches of
 // topics, so the result is not a consistent snapshot.
 func (e *Engine) Totals() Totals { return queue.Totals(e.shard.Uploads) }
 
-// BusyMarks counts the fences with Busy that this node has applied. It does not block on Apply.
+// BusyMarks counts the leader's applied notices (Fence.Busy) that commands are waiting for transactions. It takes no lock.
 func (e *Engine) BusyMarks() uint64 { return apply.BusyMarks(e.shard.Keyspace) }
 
-// Unwrap returns the result that a wrapped one stands for. If r.Upload is not 0, this engine must have applied the entry of r, and the
-// caller aborts the upload afterwards.
+// Unwrap returns the actual result encoded inside r, if r.Wrapped(). If r.Upload is not 0, this engine must have applied the entry of r,
+// and the caller aborts the upload afterwards.
 func (e *Engine) Unwrap(r *Result) (Result, error) { return apply.Unwrap(e.shard.Uploads, r) }
 
 // LoadPart returns one part of a large message's body; number is from 0 to Parts-1, and all parts but the last have

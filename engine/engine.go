@@ -22,14 +22,14 @@ func (e *Engine) Applied() (index, term uint64) {
 	return e.shard.Index, e.shard.Term
 }
 
-// Stamp returns the clocks as of the last applied entry, virtual advances included.
+// Stamp returns the cluster time and wall time as of the last applied entry, virtual advances included.
 func (e *Engine) Stamp() Stamp {
 	e.shard.Mu.RLock()
 	defer e.shard.Mu.RUnlock()
 	return e.shard.Stamp
 }
 
-// InSync returns the in-sync set.
+// InSync returns the in-sync set: the nodes whose disks a publish waits for by default.
 func (e *Engine) InSync() InSync {
 	e.shard.Mu.RLock()
 	defer e.shard.Mu.RUnlock()
@@ -88,7 +88,8 @@ func (e *Engine) Metrics() *pebble.Metrics {
 	return e.shard.DB.Metrics()
 }
 
-// Speculate starts a speculation whose writes are replicated as commands, as feature level 3 requires. The caller must close it.
+// Speculate starts a speculation: a script's run on a private overlay of the state. Its writes are replicated as commands, as feature level
+// 3 requires. The caller must close it.
 func (e *Engine) Speculate(now Stamp) *Speculation { return e.speculations.Speculate(now, nil) }
 
 // BeginTransaction starts a transaction, which the caller must close once its commit has been applied or given up.

@@ -40,13 +40,13 @@ type Options struct {
 	Log        Log
 	InLogBytes int64
 
-	// For tests: see the store's Config.
+	// Overrides for tests: see the fields of the same names in store.Config.
 	residentSlots, scanLimit int
 	pageShift                uint8
 	lookAhead                int // limits.KeyLookAheadMax, for tests
 	entryRowBytes            int // limits.RowBytesPerEntryMax, for tests
 
-	bufferBytes int64  // replaces the constant; for tests
+	bufferBytes int64  // overrides store.BufferBytes, for tests
 	packBytes   int64  // the maximum size of a pack; for tests
 	fatal       func() // for tests: called instead of panicking on a fatal Pebble error; must not return
 }
@@ -71,7 +71,7 @@ func (o Options) config() store.Config {
 		EntryRowBytes: cmp.Or(o.entryRowBytes, limits.RowBytesPerEntryMax), Fatal: o.fatal}
 }
 
-// Reopen closes the current generation and opens the one that Install.Commit switched to. It must not run concurrently with Apply.
+// Reopen closes the store and opens the snapshot that Install.Commit has installed. It must not run concurrently with Apply.
 func (e *Engine) Reopen() error {
 	e.shard.CheckpointMu.Lock()
 	defer e.shard.CheckpointMu.Unlock()
@@ -101,7 +101,7 @@ func (e *Engine) Reopen() error {
 	return e.shard.RemoveGenerations(gen)
 }
 
-// Open opens the store that CURRENT points to, creating the first one, and loads its checkpoint.
+// Open opens the engine's store in Options.Dir, creating it on first start, and loads its checkpoint.
 func Open(o Options) (*Engine, error) {
 	e := &Engine{shard: shard.New(o.config())}
 	e.shard.Keyspace.Streams, e.speculations.Sh = (*keys.Mirror)(e.shard), e.shard

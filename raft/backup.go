@@ -60,7 +60,7 @@ func (n *Node) Backup(ctx context.Context) (*Backup, error) {
 func (n *Node) copyTail(ctx context.Context, b *Backup) error {
 	barrier, err := n.Propose(ctx, Proposal{Command: (&engine.Tick{}).AppendTo(nil)})
 	if errs.CodeOf(err) == errs.OutcomeUnknown {
-		err = errs.Of(errs.NoLeader).With(err) // a tick changes nothing that the caller cares about
+		err = errs.Of(errs.NoLeader).With(err) // the failed command was only a tick, so the caller can safely retry
 	}
 	if err == nil {
 		err = n.replica.WaitApplied(ctx, barrier.Index)
@@ -77,7 +77,7 @@ func (n *Node) copyTail(ctx context.Context, b *Backup) error {
 		if err := n.replica.Log.GetLog(index, &e); err != nil {
 			return errs.New(errs.Overloaded, "this node is too far behind the leader to take a backup").With(err)
 		}
-		_ = binary.Write(w, binary.LittleEndian, tailHeader{e.Index, e.Term, e.Type, uint32(len(e.Data))}) // Flush reports errors
+		_ = binary.Write(w, binary.LittleEndian, tailHeader{e.Index, e.Term, e.Type, uint32(len(e.Data))}) // w.Flush reports errors
 		_, _ = w.Write(e.Data)
 	}
 	if err := w.Flush(); err != nil {

@@ -32,7 +32,7 @@ import (
 // Joining. A node polls the members until the leader has admitted it (see members.go). A node that meant to bootstrap but finds a
 // cluster without it, as after a replacement, does the same.
 
-// kindIntroduce is the frame kind of an introduction, a single request between nodes that share no cluster yet.
+// kindIntroduce is the frame kind of a bootstrap or join request (an introduction), sent between nodes that share no cluster yet.
 const kindIntroduce = peer.KindUser + 48
 
 // introduceEvery is how often a bootstrapping node polls its peers.
@@ -41,7 +41,7 @@ const introduceEvery = 100 * time.Millisecond
 // joinEvery is how often a node asks for admission.
 const joinEvery = 500 * time.Millisecond
 
-// introduction is both the request and the response of an introduction.
+// introduction is the bootstrap or join request that a node sends before it is in a cluster, and also the response.
 type introduction struct {
 	// Want is the request's purpose: "found" (bootstrap), "join" or "membership".
 	Want string        `json:"want,omitempty"`
@@ -81,7 +81,7 @@ type bootstrapView struct {
 	frozen bool
 }
 
-// view returns the identities if all are known.
+// view returns the bootstrap peers' identities if all are known.
 func (f *bootstrapView) view() map[string]engine.NodeID {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -91,7 +91,7 @@ func (f *bootstrapView) view() map[string]engine.NodeID {
 	return maps.Clone(f.ids)
 }
 
-// saw records a peer's identity. The view freezes once it has as many identities as names.
+// saw records a peer's identity. names is the number of bootstrap peers; the set is final once all are known.
 func (f *bootstrapView) saw(id engine.NodeID, names int) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -102,7 +102,7 @@ func (f *bootstrapView) saw(id engine.NodeID, names int) {
 	f.frozen = len(f.ids) == names
 }
 
-// introduce handles another node's introduction request.
+// introduce handles another node's bootstrap or join request.
 func (n *Node) introduce(_ context.Context, from peer.Remote, body []byte) ([]byte, error) {
 	var q introduction
 	if err := json.Unmarshal(body, &q); err != nil || q.ID != engine.NodeID(from.ID) {
@@ -162,7 +162,7 @@ func (n *Node) introduce(_ context.Context, from peer.Remote, body []byte) ([]by
 	return json.Marshal(a)
 }
 
-// ask sends an introduction request to the node at addr.
+// ask sends a bootstrap or join request to the node at addr.
 func (n *Node) ask(ctx context.Context, addr string, q introduction) (introduction, error) {
 	level := n.levelMax()
 	q.ID, q.Zone, q.Addr, q.Level = n.id, n.cfg.Zone, n.cfg.PeerAddr, &level
@@ -243,7 +243,7 @@ func (n *Node) enterCluster(ctx context.Context) error {
 	}
 }
 
-// configurationOf builds the bootstrap configuration from a view, sorted by name so that it is identical on all peers.
+// configurationOf builds the bootstrap configuration from the peers' identities, sorted by name so that it is identical on all peers.
 func (n *Node) configurationOf(view map[string]engine.NodeID) hraft.Configuration {
 	peers := slices.Clone(n.cfg.Peers)
 	slices.SortFunc(peers, func(a, b Peer) int {
@@ -306,9 +306,9 @@ func (n *Node) agreeOnPeers(ctx context.Context) (hraft.Configuration, error) {
 			case a.Bootstrapped:
 				return hraft.Configuration{}, errBootstrapped
 			case f.view() != nil && f.view()[p.Name] != a.ID:
-				// The peer was wiped, so start over. Discarding the view between rounds is safe, because a node bootstraps only on the
-				// responses of a single round. For two nodes to bootstrap differently, each would have to respond to the other before its own
-				// round began, which is impossible.
+				// The peer was wiped, so start over. Discarding the collected identities between rounds is safe, because a node bootstraps
+				// only on the responses of a single round. For two nodes to bootstrap differently, each would have to respond to the other
+				// before its own round began, which is impossible.
 				f = begin()
 				break round
 			}
@@ -356,7 +356,7 @@ func (n *Node) adoptConfiguration(a introduction) (hraft.Configuration, error) {
 	return n.configurationOf(view), nil
 }
 
-// wiped returns the start error for a node whose name belongs to another incarnation in the cluster.
+// wiped returns the start error for a node whose name belongs to a cluster member with another data directory, as after a wiped disk.
 func (n *Node) wiped(a introduction) error {
 	return &StartError{Kind: ErrWiped,
 		Message: fmt.Sprintf("%s is empty, but %s is already a member, as %s", n.cfg.Dir, n.cfg.Name, a.Known),

@@ -22,7 +22,7 @@ func (n *Node) checkClusterID() error {
 	case have == "" || ident.Cluster == "" || ident.Previous != "" || have == ident.Cluster:
 		n.followClusterID()
 	case n.isAppliedMember(n.id):
-		// Earlier releases saved the first ID that a joining node replayed. The state lists this directory's incarnation as a member, so
+		// Earlier releases saved the first ID that a joining node replayed. The state lists this data directory's node ID as a member, so
 		// it belongs to this node and includes its admission. The state's ID is therefore the current one.
 		n.log.Warn("correcting the cluster ID in "+datadir.IdentityName, "from", ident.Cluster, "to", have)
 		n.adoptClusterID(have)

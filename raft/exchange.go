@@ -96,7 +96,7 @@ func (n *Node) ownStatus() directory.Status {
 		Expected: n.directory.Invitations(n.now())}
 }
 
-// space returns the free bytes of the data directory and the reserve.
+// space returns the free bytes of the data directory and the reserve, the free space below which publishes are refused.
 func (n *Node) space() (free, reserve int64) {
 	s, err := n.wal.Space()
 	if err != nil {

@@ -39,7 +39,7 @@ func (n *Node) take(r *peer.Request) bool {
 func (n *Node) forward(ctx context.Context, from peer.Remote, kind peer.Kind, body []byte) ([]byte, error) {
 	switch {
 	case kind == proposal.KindCommand:
-		return proposal.NotServing(), nil // take declined it, because the node was not running
+		return proposal.NotServing(), nil // the command was not accepted on arrival, because the node was not running
 	case n.running():
 	case kind == kindAdmin:
 		return json.Marshal(adminReplyOf(errs.Of(errs.NotLeader))) // tells the sender that nothing happened, so it can retry

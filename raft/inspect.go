@@ -16,7 +16,7 @@ func (n *Node) Stats() (topics []engine.TopicStats, wall int64, err error) {
 	return n.replica.Engine.Stats(n.replica.Clock.Now().Cluster)
 }
 
-// StatsOf is Stats for one topic.
+// StatsOf returns the counters of one topic as this node has applied them.
 func (n *Node) StatsOf(topic string) (s engine.TopicStats, wall int64, err error) {
 	return n.replica.Engine.StatsOf(topic, n.replica.Clock.Now().Cluster)
 }
@@ -74,8 +74,9 @@ func (n *Node) DiskStats() (DiskStats, error) {
 	return s, nil
 }
 
-// AskMember is AskLeader for any member, this node included. It needs no quorum. The error is errs.Overloaded if the member does not
-// respond, and errs.Precondition if it responds with an error, as a release that does not know the subject does.
+// AskMember sends a request to the OnAsk handler of the named member, which may be this node. It needs no quorum. The error is
+// errs.Overloaded if the member does not respond, and errs.Precondition if it responds with an error, as a release that does not know the
+// subject does.
 func (n *Node) AskMember(ctx context.Context, name, subject string, question []byte) ([]byte, error) {
 	id, ok := n.memberID(name)
 	switch {

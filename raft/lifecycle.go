@@ -137,7 +137,7 @@ func (n *Node) handOver(ctx context.Context) error {
 			}
 			// There is no leader, and this node may be elected next, so keep waiting.
 		case !leads:
-			// The leader proposes the shrink; a follower asks it to.
+			// The leader proposes the removal from the in-sync set; a follower asks it to.
 			if err := n.leaveSet(ctx); err != nil {
 				return err
 			}

@@ -40,7 +40,7 @@ const joinRequestLife = 5 * time.Second
 // membershipEvery is how often the leader checks for a pending membership step.
 const membershipEvery = 200 * time.Millisecond
 
-// stepMembership takes the next step of a change under way, if there is one.
+// stepMembership takes the next step of a membership change in progress, if there is one.
 func (n *Node) stepMembership() {
 	now := n.now()
 	if now.Before(n.membersNext) {
@@ -48,8 +48,8 @@ func (n *Node) stepMembership() {
 	}
 	n.membersNext = now.Add(membershipEvery)
 	config := n.replica.Configuration()
-	voterOf := make(map[string]engine.NodeID)   // by name
-	zoneVoter := make(map[string]engine.NodeID) // by zone
+	voterOf := make(map[string]engine.NodeID)   // voters by node name
+	zoneVoter := make(map[string]engine.NodeID) // voters by zone
 	for _, s := range config.Servers {
 		if s.Suffrage == hraft.Voter {
 			id := engine.NodeID(s.ID)
@@ -71,7 +71,7 @@ func (n *Node) stepMembership() {
 		n.change("moving", func() hraft.IndexFuture { return n.replica.Raft.AddNonvoter(hraft.ServerID(n.id), own, 0, 0) })
 		return
 	}
-	var moving func() hraft.IndexFuture // lowest priority: a node that has moved is reachable anyway
+	var moving func() hraft.IndexFuture // updating a moved node's address has the lowest priority: the node is reachable anyway
 	for _, s := range config.Servers {
 		id := engine.NodeID(s.ID)
 		at := n.mesh.At(peerID(id))
@@ -213,13 +213,12 @@ func (n *Node) RemoveMember(ctx context.Context, name string) error {
 	return n.admin(ctx, adminRequest{"remove", name})
 }
 
-// ReplaceMember removes the member's current incarnation and invites a new node of the same name to join.
+// ReplaceMember removes the member, as identified by its current data directory, and invites a new node of the same name to join.
 func (n *Node) ReplaceMember(ctx context.Context, name string) error {
 	return n.admin(ctx, adminRequest{"replace", name})
 }
 
-// TransferLeadership hands leadership to the named member, or to the most advanced one of the in-sync set when
-// name is empty.
+// TransferLeadership hands leadership to the named member, or to the most advanced one of the in-sync set when name is empty.
 func (n *Node) TransferLeadership(ctx context.Context, name string) error {
 	return n.admin(ctx, adminRequest{"transfer", name})
 }

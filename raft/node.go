@@ -41,20 +41,20 @@ type testHooks struct {
 	// oneDisk is set if disk and fs are views of the same files. inLogBytes overrides the engine's option.
 	oneDisk    bool
 	inLogBytes int64
-	// checkpointLogBytes overrides the engine's.
+	// checkpointLogBytes overrides engine.Options.CheckpointLogBytes.
 	checkpointLogBytes int64
-	// keepLogBytes overrides keepLogBytes, when not zero.
+	// keepLogBytes overrides how much log is kept below the checkpoint for lagging followers, when not zero.
 	keepLogBytes int64
 	direct       wal.DirectMode
-	// installGrace overrides installGrace, when not zero.
+	// installGrace overrides how long the log is kept after a snapshot was sent, when not zero.
 	installGrace time.Duration
 	// parkSlice, if not zero, overrides parkSliceMax and disables all other renewals of long polls.
 	parkSlice time.Duration
-	// forwardMax overrides the mesh's, when not zero.
+	// forwardMax overrides the limit on forwarded requests in progress, when not zero.
 	forwardMax int
 	// levelMax, when not nil, is the highest feature level the node claims to know: an older release.
 	levelMax *uint32
-	// keepAlive overrides keepAliveEvery, when not zero.
+	// keepAlive overrides the keep-alive interval of client sessions, when not zero.
 	keepAlive time.Duration
 	// raftTimeout, if not zero, overrides Raft's timeouts. With a large value a node campaigns only when told to, and an isolated leader
 	// does not step down.
@@ -93,7 +93,7 @@ type Node struct {
 	leaderCtx       atomic.Pointer[context.Context]
 	cancelLeaderCtx context.CancelFunc // used only by tick
 
-	// draining is set by Leave, drained by Drain.
+	// draining is set when Leave begins a graceful stop, and drained when Drain begins to reject requests.
 	draining, drained atomic.Bool
 	ready             atomic.Bool // set once hashicorp/raft is running
 	changing          atomic.Bool // a membership change is under way
@@ -120,7 +120,7 @@ type Node struct {
 	joiners map[string]joiner
 
 	bootstrapping atomic.Pointer[bootstrapView]
-	quiet         sync.Map // logEvery's key → time.Time of its last log line
+	quiet         sync.Map // time of the last log line, by logEvery's key
 
 	tasks *tasks.Group
 	done  chan struct{}

@@ -21,7 +21,7 @@ type partPacer struct {
 
 	mu     sync.Mutex
 	since  time.Time // start of the current window
-	seen   uint64    // the count of entries with messages at that start
+	seen   uint64    // number of applied log entries with messages when the window began
 	others bool      // whether the previous window had any publishes
 }
 

@@ -96,7 +96,7 @@ func (n *Node) newCall(p Proposal) (*proposal.Call, error) {
 // release returns the messages of a receive whose client has gone without seeing them.
 func (n *Node) release(receive []byte, ds []engine.Delivery) {
 	var topic, group string
-	op := engine.Extend // an extension of zero ends the lease
+	op := engine.Extend // extending a lease by zero ends it
 	switch cmd, err := engine.DecodeCommand(receive); cmd := cmd.(type) {
 	case *engine.Receive:
 		topic, group = cmd.Topic, cmd.Group

@@ -168,7 +168,7 @@ func (n *Node) serveQuery(ctx context.Context, body []byte) ([]byte, error) {
 	}
 	switch q.Kind {
 	case engine.QueryCall, engine.QueryKeys, engine.QueryString, engine.QueryScan:
-		q.Max = 1 // rejects a large read, which the client's node then runs itself
+		q.Max = 1 // Max = 1 rejects a large read, which the client's node then runs itself
 	default:
 	}
 	return answerOf(n.replica.ReadLocal(ctx, &q)), nil

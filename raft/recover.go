@@ -136,7 +136,7 @@ func countVoters(c hraft.Configuration) (voters int) {
 
 func newClusterID() string {
 	var b [16]byte
-	_, _ = rand.Read(b[:]) // never fails, by its contract
+	_, _ = rand.Read(b[:]) // crypto/rand.Read never fails
 	return hex.EncodeToString(b[:])
 }
 
@@ -157,7 +157,7 @@ func appendTakeover(log *logstore.Store, eng *engine.Engine, last hraft.Log, sel
 	eb.Reset(eng.Level(), eng.Stamp(), len(cmd)+engine.EntryOverhead)
 	eb.Add(0, 0, 0, cmd)
 	if voters > 1 {
-		eb.Add(0, 0, 0, replica.KeepZones(voters).AppendTo(nil)) // no effect if the number is recorded already
+		eb.Add(0, 0, 0, replica.KeepZones(voters).AppendTo(nil)) // no effect if the number of zones is recorded already
 	}
 	now := time.Now()
 	alone := hraft.Configuration{Servers: []hraft.Server{self}}

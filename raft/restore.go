@@ -19,7 +19,7 @@ import (
 type RestoreOptions struct {
 	// Dir is the new data directory, which must be empty or absent. Name is the new node's ID.
 	Dir, Name string
-	// Index and Term are those of the Backup.
+	// Index and Term are the log position of the backup's checkpoint.
 	Index, Term uint64
 	// Copy writes and closes each of the Backup's files, which it obtains from create.
 	Copy func(create func(name string) (io.WriteCloser, error)) error

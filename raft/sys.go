@@ -14,7 +14,7 @@ import (
 	"tercet.dev/tercet/internal/memory"
 )
 
-// memoryBudgetMax bounds the default budget.
+// memoryBudgetMax bounds the default memory budget.
 const memoryBudgetMax = 1 << 30
 
 // defaultMemoryBudget is a quarter of the memory this process may use, at most 1 GiB.
@@ -35,7 +35,7 @@ func defaultMemoryBudget() int64 {
 	return min(limit/4, memoryBudgetMax)
 }
 
-// diskReserveMax bounds the default reserve.
+// diskReserveMax bounds the default disk reserve, the free space below which publishes are refused.
 const diskReserveMax = 1 << 30
 
 // defaultDiskReserve is 5 % of the file system, at most 1 GiB.
@@ -69,7 +69,7 @@ func listen(addr string, given []net.Listener) (net.Listener, error) {
 			l, err := net.Listen("tcp", net.JoinHostPort(h, port))
 			if err != nil {
 				if i > 0 && !errors.Is(err, unix.EADDRINUSE) {
-					continue // a machine without IPv6
+					continue // skip this loopback address: the machine has no IPv6
 				}
 				closeAll(given)
 				return nil, fmt.Errorf("listening for other nodes: %w", err)

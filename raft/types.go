@@ -19,11 +19,9 @@ import (
 type Durability uint8
 
 const (
-	// InSync acknowledges a publish when every zone of the replicated in-sync set has it on disk. The
-	// default.
+	// InSync acknowledges a publish when every zone of the replicated in-sync set has it on disk. The default.
 	InSync Durability = iota
-	// All acknowledges a publish when every intended zone has it on disk, and refuses publishes while one
-	// is missing or not in sync.
+	// All acknowledges a publish when every intended zone has it on disk, and refuses publishes while one is missing or not in sync.
 	All
 	// OnlyMajority acknowledges a publish when a majority has it on disk, which is a weaker guarantee. It exists for benchmarks, and no
 	// documented flag selects it.
@@ -69,13 +67,11 @@ type Config struct {
 	// Version is the program's version, shown in Status.
 	Version string
 
-	// PeerAddr is the address other nodes reach this one at. It is listened on unless PeerListeners is
-	// set. Required.
+	// PeerAddr is the address other nodes reach this one at. It is listened on unless PeerListeners is set. Required.
 	PeerAddr string
 	// PeerListeners are used instead of listening on PeerAddr. The node closes them.
 	PeerListeners []net.Listener
-	// PeerTLS, when not nil, secures the connections between nodes in both directions: see the function PeerTLS. All nodes
-	// have it or none.
+	// PeerTLS, when not nil, secures the connections between nodes in both directions: see the function PeerTLS. All nodes have it or none.
 	PeerTLS *tls.Config
 	// Enrol, if set, handles and closes connections that negotiated an ALPN protocol. They come from nodes that are requesting a
 	// certificate, so PeerTLS may accept them without one. They can reach nothing else.
@@ -134,7 +130,7 @@ const (
 	InSyncZones = proposal.InSyncZones
 )
 
-// require returns what Default means for a publish.
+// require returns the durability that a publish gets when its proposal asks for Default.
 func (d Durability) require() Require {
 	switch d {
 	case All:
@@ -181,8 +177,7 @@ type Status struct {
 	Durability Durability
 	// Level is the replicated feature level.
 	Level uint32
-	// InSync lists the zones of the in-sync set, sorted. Without a quorum the set cannot change, and unreachable zones are
-	// left out here.
+	// InSync lists the zones of the in-sync set, sorted. Without a quorum the set cannot change, and unreachable zones are left out here.
 	InSync []string
 	// IntendedZones is how many zones durability all requires.
 	IntendedZones int

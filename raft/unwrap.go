@@ -25,7 +25,7 @@ func (n *Node) unwrap(reply *Reply) error {
 		return errs.Of(errs.OutcomeUnknown).With(err)
 	}
 	if reply.Result = result; upload != 0 {
-		n.tasks.Go(func() { // if this fails, the upload expires
+		n.tasks.Go(func() { // if the abort fails, the upload expires by itself
 			_, _ = n.Propose(context.Background(), Proposal{Command: (&engine.UploadAbort{Upload: upload}).AppendTo(nil), Timeout: 5 * time.Second})
 		})
 	}

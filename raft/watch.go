@@ -12,7 +12,7 @@ const (
 	WatchTopic = replica.WatchTopic
 	// WatchTopics: a topic was created or deleted.
 	WatchTopics = replica.WatchTopics
-	// WatchDocuments: the named table of documents changed.
+	// WatchDocuments: the named table of replicated configuration values changed.
 	WatchDocuments = replica.WatchDocuments
 	// WatchLeader: the leader changed, or this node started or stopped serving as leader. It takes no name.
 	WatchLeader = replica.WatchLeader

@@ -26,7 +26,7 @@ type batch struct {
 	count uint32
 	flags uint32
 
-	prevSeg, prevEnd uint64 // copied into the batch header
+	prevSeg, prevEnd uint64 // where the previous batch is; copied into the batch header
 
 	// oldest, if not 0, is the oldest needed segment according to the batch's last state record. Older segments are freed once the batch is
 	// durable.
@@ -55,13 +55,14 @@ func (w *WAL) reserve(n int64) *batch {
 		}
 		w.seal()
 	}
-	// Leave one block for a marker after a segment's last batch. A large record skips segments that are too small for it.
+	// Leave one block for a marker (an empty batch that proves the previous one was synced) after a segment's last batch. A large record
+	// skips segments that are too small for it.
 	for w.tail.off+disk.AlignUp(batchHeaderSize+n)+blockSize > w.tail.seg.size {
 		w.rotate()
 		if b := w.cur; b.n+n <= b.limit {
 			return b
 		}
-		w.seal() // the record does not fit in the batch that holds the state record
+		w.seal() // the record does not fit in the batch that begins the new segment
 	}
 	w.cur = w.newBatch(n)
 	return w.cur
@@ -79,7 +80,8 @@ func (w *WAL) newBatch(n int64) *batch {
 	return b
 }
 
-// newMarker seals an empty batch at the tail. Called with mu, when nothing is buffered.
+// newMarker seals an empty batch at the tail, whose header proves that all earlier batches were synced. Called with mu, when nothing is
+// buffered.
 func (w *WAL) newMarker() {
 	w.cur = &batch{
 		seg: w.tail.seg, off: w.tail.off, lsn: w.tail.lsn, n: batchHeaderSize, limit: blockSize, flags: flagMarker,
@@ -156,7 +158,7 @@ func (w *WAL) putCommits(b *batch) {
 		}
 		h := recordHeader{typ: recordCommit, shard: s.id, index: staged}
 		if b.n+h.size() > b.limit {
-			return // the next batch will carry them
+			return // no room: the next batch will carry the commit indexes
 		}
 		h.encode(b.buf[b.n:], recordPosition{w.stream, b.seg.id, b.off + b.n})
 		b.n += h.size()
@@ -194,7 +196,7 @@ func (w *WAL) oldestNeeded() uint64 {
 	return w.tail.seg.id
 }
 
-// putState appends a state record; the current batch has room for it. Called with mu.
+// putState appends a snapshot of all shards' state (a state record); the current batch has room for it. Called with mu.
 func (w *WAL) putState(oldest uint64) {
 	state := w.state(oldest)
 	payload := state.append(make([]byte, 0, state.size()))

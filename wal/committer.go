@@ -51,7 +51,8 @@ func (w *WAL) commitLoop() {
 	}
 }
 
-// flush writes everything that is buffered, followed by a marker. It returns no error, because any failure poisons the log.
+// flush writes everything that is buffered, followed by an empty marker batch that proves it was synced. It returns no error, because any
+// failure makes the log refuse further writes.
 func (w *WAL) flush() {
 	for {
 		did, err := w.commitOnce(false)
@@ -73,8 +74,8 @@ func (w *WAL) markerPending() bool {
 	return w.markerDue
 }
 
-// commitOnce writes and syncs the oldest buffered batch, if any. If there is none and marker is set, it writes a marker, unless the last
-// batch was one.
+// commitOnce writes and syncs the oldest buffered batch, if any. If there is none and marker is set, it writes an empty marker batch,
+// unless the last batch was one.
 func (w *WAL) commitOnce(marker bool) (did bool, err error) {
 	w.commitMu.Lock()
 	defer w.commitMu.Unlock()
@@ -141,7 +142,7 @@ func (w *WAL) write(b *batch) error {
 	return nil
 }
 
-// markDurable publishes that a batch is durable: it wakes waiters, completes moves and frees obsolete segments.
+// markDurable publishes that a batch is durable: it wakes waiters, switches to the new copies of moved entries and frees obsolete segments.
 func (w *WAL) markDurable(b *batch) {
 	b.seg.synced.Store(b.off + disk.AlignUp(b.n))
 	w.durable.Store(uint64(b.end()))

@@ -77,8 +77,8 @@ func (e errVersion) Error() string {
 	return fmt.Sprintf("wal: format version %d, flags %#x are newer than this program (version %d)", e.version, e.flags, formatVersion)
 }
 
-// decodeBatchHeader reports whether b begins with a valid header of the given segment at the given offset. A stream
-// of zero accepts any stream.
+// decodeBatchHeader reports whether b begins with a valid header of the given segment at the given offset. stream is the expected ID of the
+// log; zero accepts any.
 func decodeBatchHeader(b []byte, stream, segment uint64, offset int64) (h batchHeader, ok bool, err error) {
 	le := binary.LittleEndian
 	if len(b) < batchHeaderSize || le.Uint32(b) != batchMagic {

@@ -1,7 +1,7 @@
 package wal
 
-// A log that starts without spare segments grows with its load: it begins with three smaller segments, and fills its pool only when it
-// has reached a full-size one. With the default size an idle log takes 4 + 16 MiB instead of 4 × 64 MiB.
+// A log that starts without spare segments grows with its load: it begins with three smaller segments, and fills its pool of spare files
+// only when it has reached a full-size one. With the default size an idle log takes 4 + 16 MiB instead of 4 × 64 MiB.
 
 // growthShifts are the sizes of the small segments, as right shifts of Options.SegmentSize. The second is twice the largest state record.
 var growthShifts = [...]uint{4, 2, 1}

@@ -58,7 +58,7 @@ type preallocator struct {
 	next    disk.File
 	nextID  uint64
 	wanted  uint64
-	waiting bool // the committer is blocked in take
+	waiting bool // the committer is blocked waiting for the next segment
 	full    bool // the disk was full at the last try
 	low     bool // the free space was below the reserve when Space was last called
 	// rotated is when the committer last took a segment.
@@ -125,7 +125,8 @@ func (k *preallocator) setLow(low bool) {
 	}
 }
 
-// addPool adds a file found at start to the pool if it is reusable, and deletes it otherwise. Called before the preallocator runs.
+// addPool adds a file found at start to the pool of spare segments if it is reusable, and deletes it otherwise. Called before the
+// preallocator runs.
 func (k *preallocator) addPool(path string) {
 	if k.reusable(path) {
 		k.pool = append(k.pool, path)
@@ -252,7 +253,8 @@ func (k *preallocator) run() {
 	}
 }
 
-// pass does all pending work, and reports whether some must be retried later. Errors other than a full disk poison the log.
+// pass does all pending work, and reports whether some must be retried later. Errors other than a full disk make the log refuse further
+// writes.
 func (k *preallocator) pass() (again bool) {
 	w := k.w
 	for w.Err() == nil {
@@ -297,7 +299,7 @@ func (k *preallocator) pass() (again bool) {
 	return false
 }
 
-// measure updates busy from the log's recent write rate. Called with work.
+// measure records whether the log's recent write rate is too high for zero-filling. k.work is held.
 func (k *preallocator) measure() {
 	now, written := time.Now(), k.w.syncedBytes.Load()
 	span := now.Sub(k.measuredAt)
@@ -309,7 +311,7 @@ func (k *preallocator) measure() {
 }
 
 // advance does one step: it recycles freed segments, prepares the next one from the pool, and zero-fills one chunk of a new file if the
-// pool is short. It reports whether there is more to fill. Called with work.
+// pool is short. It reports whether there is more to fill. k.work is held.
 func (k *preallocator) advance() (more bool, err error) {
 	if err := k.recycle(); err != nil {
 		return false, err
@@ -382,7 +384,7 @@ func (k *preallocator) recycle() error {
 	for i, seg := range freed {
 		if seg.file != nil {
 			if !seg.refs.CompareAndSwap(1, 0) {
-				left = append(left, seg) // still being read
+				left = append(left, seg) // this freed segment is still being read
 				continue
 			}
 			_ = seg.file.Close()
@@ -409,14 +411,14 @@ func (k *preallocator) recycle() error {
 	return nil
 }
 
-// poolHasRoom reports whether the pool has room for another file.
+// poolHasRoom reports whether the pool of spare segments has room for another file.
 func (k *preallocator) poolHasRoom() bool {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	return len(k.pool) < k.poolMax()
 }
 
-// poolMax is how many files the pool may hold now. Called with mu.
+// poolMax is how many files the pool of spare segments may hold now. Called with mu.
 func (k *preallocator) poolMax() int {
 	switch {
 	case k.low:
@@ -427,7 +429,7 @@ func (k *preallocator) poolMax() int {
 	return k.w.opts.Prefill + poolSpare
 }
 
-// trim deletes the files that the pool holds beyond poolMax.
+// trim deletes the spare segment files in excess of poolMax.
 func (k *preallocator) trim() error {
 	k.mu.Lock()
 	keep := min(len(k.pool), k.poolMax())
@@ -463,7 +465,7 @@ func (k *preallocator) adopt(path string) error {
 	return k.w.fs.Remove(path)
 }
 
-// moveToPool renames a file into the pool.
+// moveToPool renames a file into the pool of spare segments.
 func (k *preallocator) moveToPool(path string) error {
 	k.mu.Lock()
 	name := k.w.path(poolName(k.poolSeq))
@@ -478,7 +480,7 @@ func (k *preallocator) moveToPool(path string) error {
 	return nil
 }
 
-// addSpare makes a new, fully sized and synced file available as a segment. Called with work.
+// addSpare makes a new, fully sized and synced file available as a segment. k.work is held.
 func (k *preallocator) addSpare(f *newSegmentFile) error {
 	if f.size < k.w.opts.SegmentSize {
 		k.small = f.name
@@ -488,7 +490,7 @@ func (k *preallocator) addSpare(f *newSegmentFile) error {
 }
 
 // prepare renames a spare file to the wanted segment and opens it, unless that is done already or no file of the right size exists. It
-// syncs the directory, so the name is durable before the first write. Called with work.
+// syncs the directory, so the name is durable before the first write. k.work is held.
 func (k *preallocator) prepare() error {
 	w := k.w
 	k.mu.Lock()
@@ -543,7 +545,7 @@ func (k *preallocator) create(size, room int64, mode disk.Mode) (*newSegmentFile
 	return &newSegmentFile{file: f, name: name, size: size}, nil
 }
 
-// allocate creates a segment file with fallocate, without writing it. Called with work.
+// allocate creates a segment file with fallocate, without writing it. k.work is held.
 func (k *preallocator) allocate(size, room int64) error {
 	f, err := k.create(size, room, disk.Buffered)
 	if err != nil {
@@ -553,7 +555,7 @@ func (k *preallocator) allocate(size, room int64) error {
 		err = f.file.Sync()
 	}
 	if err = errors.Join(err, f.file.Close()); err != nil {
-		_ = k.w.fs.Remove(f.name) // on failure, the next start removes it
+		_ = k.w.fs.Remove(f.name) // if the removal fails, the next start removes the file
 		return fmt.Errorf("allocate a segment: %w", err)
 	}
 	return k.addSpare(f)
@@ -631,7 +633,7 @@ func (k *preallocator) rewrite() error {
 		var e Entry
 		switch err := it.shard.Get(it.index, &e); {
 		case errors.Is(err, ErrNotFound):
-			continue // truncated meanwhile
+			continue // the entry was truncated meanwhile
 		case err != nil:
 			return err
 		}
@@ -643,7 +645,7 @@ func (k *preallocator) rewrite() error {
 		w.mu.Lock()
 		if err := w.usable(); err != nil {
 			w.mu.Unlock()
-			return nil //nolint:nilerr // closing or poisoned: there is nothing left to do
+			return nil //nolint:nilerr // the log is closing or has failed: nothing is left to do
 		}
 		s := it.shard
 		if it.index >= s.first && it.index < s.next && *s.locs.at(int(it.index - s.first)) == it.loc {

@@ -119,7 +119,7 @@ func (w *WAL) readEntry(shard uint16, index uint64, loc location, e *Entry) erro
 	return nil
 }
 
-// damagedEntry poisons the log and returns a *CorruptionError. A node that has lost a durable entry must be replaced.
+// damagedEntry makes the log refuse further writes and returns a *CorruptionError. A node that has lost a durable entry must be replaced.
 func (w *WAL) damagedEntry(shard uint16, index uint64, loc location, reason string) error {
 	err := &CorruptionError{
 		File: loc.seg.path, Offset: int64(loc.off), Shard: shard, First: index, Last: index, Reason: reason, Remedy: Remedy,

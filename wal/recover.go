@@ -16,7 +16,7 @@ type listing struct {
 	segments []uint64
 	pool     []uint64
 	temps    []string
-	lock     bool // the lock file is there
+	lock     bool // the directory has a lock file
 }
 
 func list(fsys disk.FS, dir string) (listing, error) {
@@ -45,12 +45,12 @@ func list(fsys disk.FS, dir string) (listing, error) {
 type chain struct {
 	links  []link
 	stream uint64
-	unused []uint64 // after the last link: preallocated, or a crash came before their first batch was synced
-	stale  []uint64 // before or between links: freed or abandoned, then restored by a crash
+	unused []uint64 // after the log's last segment: preallocated, or their first batch was never synced
+	stale  []uint64 // before or between the log's segments: freed or abandoned, then restored by a crash
 	maxID  uint64
 }
 
-// link is one segment of the chain.
+// link is one of the segments that form the log, as recovery finds them.
 type link struct {
 	id  uint64
 	end int64 // its end offset according to the next segment; -1 for the last one
@@ -236,7 +236,7 @@ func (p *segmentOpener) findChain(ids []uint64) (chain, error) {
 	return c, nil
 }
 
-// replay rebuilds the shards' logs from the records of the chain. It serves recovery and the inspector.
+// replay rebuilds the shards' logs from the segments' records. It serves recovery and the inspector.
 type replay struct {
 	p       *segmentOpener
 	shards  map[uint16]*replayedShard
@@ -269,7 +269,7 @@ func (p *replay) shard(id uint16) *replayedShard {
 	return s
 }
 
-// reset drops everything.
+// reset drops all of the shard's replayed entries; its log continues at next.
 func (s *replayedShard) reset(next uint64) {
 	clear(s.moved)
 	s.locs = fifo[location]{}
@@ -279,7 +279,7 @@ func (s *replayedShard) reset(next uint64) {
 // truncate drops the entries from next on.
 func (s *replayedShard) truncate(next uint64) {
 	if next < s.firstRead {
-		s.firstRead = next // copies in moved at or above firstRead are ignored from now on
+		s.firstRead = next // relocated copies of entries at or above firstRead are ignored from now on
 	}
 	s.locs.cutBack(int(next - s.firstRead))
 	s.next = next
@@ -446,7 +446,7 @@ func (p *replay) checkComplete(c *chain) error {
 	return nil
 }
 
-// run replays the chain. It returns where and how the last segment ends.
+// run replays the log's segments in order. It returns where and how the last segment ends.
 func (p *replay) run(c *chain, open func(link) (*scanner, error)) (tail scanResult, err error) {
 	for i, l := range c.links {
 		sc, err := open(l)

@@ -16,7 +16,7 @@ type scanner struct {
 	file    disk.File
 	size    int64
 	segment uint64
-	stream  uint64 // expected stream ID; 0 accepts any
+	stream  uint64 // expected ID of the log directory; 0 accepts any
 
 	buf   []byte
 	start int64 // offset of buf[0]

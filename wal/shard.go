@@ -19,7 +19,7 @@ type Entry struct {
 	Extensions []byte
 }
 
-// Shard is one shard's log in the stream. Its methods may be called by several goroutines at once; appends and
+// Shard is one shard's log within the shared write-ahead log. Its methods may be called by several goroutines at once; appends and
 // truncations take effect in the order of the calls.
 type Shard struct {
 	w  *WAL
@@ -316,7 +316,7 @@ func (s *Shard) TruncatePrefix(through uint64) error {
 		s.drop(through+1, s.next)
 	}
 	w.releaseOld()
-	w.prealloc.wake() // the remaining entries may now be few enough to move
+	w.prealloc.wake() // the oldest segment may now have few enough entries to move and free it
 	return nil
 }
 
@@ -331,7 +331,7 @@ func (s *Shard) Reset(next uint64) (LSN, error) {
 	return s.reset(max(next, 1)), nil
 }
 
-// reset is Reset with WAL.mu held.
+// reset drops all entries, so that the log may continue at next. WAL.mu is held.
 func (s *Shard) reset(next uint64) LSN {
 	w := s.w
 	lsn := w.record(recordHeader{typ: recordReset, shard: s.id, index: next}, nil, nil)

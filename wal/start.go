@@ -44,7 +44,7 @@ func (w *WAL) startWriting(f *recovered) error {
 	return nil
 }
 
-// collectSpares puts the pool files and unused segments into the pool, and removes temporary files.
+// collectSpares puts the spare and unused segment files into the pool for reuse, and removes temporary files.
 func (w *WAL) collectSpares(f *recovered) error {
 	for _, n := range f.list.pool {
 		w.prealloc.poolSeq = n + 1
@@ -101,7 +101,8 @@ func (w *WAL) resume(tail scanResult) error {
 // headroom is the free space that spare segments leave to the other users of the disk, so that those can start.
 func (w *WAL) headroom() int64 { return min(w.opts.Reserve, w.opts.SegmentSize) }
 
-// releaseSpares deletes pool files, down to keep, until the disk has the headroom. Called before the preallocator runs.
+// releaseSpares deletes spare segment files, down to keep, until the disk has the free space that WAL.headroom asks for. Called before the
+// preallocator runs.
 func (k *preallocator) releaseSpares(keep int) error {
 	w := k.w
 	for len(k.pool) > keep && w.headroom() > 0 {

@@ -48,7 +48,7 @@ const (
 	PrefillDefault = 2
 	// RingBytesDefault is large enough that replication and apply read entries from memory, unless a follower lags.
 	RingBytesDefault = 64 << 20
-	// MarkerDelayDefault is the idle time after which a marker is written, to prove that the last batch was synced.
+	// MarkerDelayDefault is the idle time after which an empty marker batch is written, to prove that the last batch was synced.
 	MarkerDelayDefault = 5 * time.Millisecond
 )
 
@@ -75,15 +75,16 @@ type Options struct {
 	OnFatal func(error)
 	// ObserveSync, if not nil, is called after each batch with the duration of its write and sync, and its size.
 	ObserveSync func(d time.Duration, bytes int)
-	// MarkerDelay overrides MarkerDelayDefault; negative writes no markers.
+	// MarkerDelay is the idle time after which an empty batch is written to prove that the last one was synced. 0 means MarkerDelayDefault;
+	// negative means never.
 	MarkerDelay time.Duration
 
 	// stepped disables the background goroutines, so that crash tests are deterministic. WaitDurable then commits batches and runs the
 	// preallocator itself.
 	stepped bool
-	// stream fixes the stream id of a new log, for golden files.
+	// stream fixes the otherwise random ID of a new log, for golden files.
 	stream uint64
-	// growFrom overrides growFromDefault, for tests.
+	// growFrom overrides the smallest SegmentSize at which a new log starts with smaller segments, for tests.
 	growFrom int64
 }
 
@@ -119,7 +120,7 @@ func (o *Options) withDefaults() error {
 	}
 	if o.stream == 0 {
 		var b [8]byte
-		_, _ = rand.Read(b[:]) // never fails, by its contract
+		_, _ = rand.Read(b[:]) // crypto/rand.Read never fails
 		o.stream = binary.LittleEndian.Uint64(b[:]) | 1
 	}
 	return nil
@@ -141,7 +142,7 @@ type WAL struct {
 	// mu serialises all appends, and so defines the order of the stream.
 	mu     sync.Mutex
 	shards map[uint16]*Shard
-	order  []*Shard // by id
+	order  []*Shard // the shards, sorted by ID
 	// cur is the batch being filled, nil when nothing is buffered. sealed are full batches before it, in order.
 	cur    *batch
 	sealed fifo[*batch]
@@ -364,7 +365,7 @@ func (w *WAL) Unsynced() (bytes int64, oldest time.Duration) {
 	return bytes, oldest
 }
 
-// Err returns the error that poisoned the log, wrapped to match ErrPoisoned, or nil.
+// Err returns the error that made the log refuse further writes, wrapped to match ErrPoisoned, or nil.
 func (w *WAL) Err() error {
 	if f := w.fatal.Load(); f != nil {
 		return f.err
@@ -372,7 +373,7 @@ func (w *WAL) Err() error {
 	return nil
 }
 
-// fail poisons the log. Only the first error is kept.
+// fail makes the log refuse all further writes (poisons it). Only the first error is kept.
 func (w *WAL) fail(cause error) error {
 	f := &fatalError{fmt.Errorf("%w: %w", ErrPoisoned, cause)}
 	if !w.fatal.CompareAndSwap(nil, f) {
@@ -407,7 +408,8 @@ type Stats struct {
 	// Segments counts the segments in use, and Pool the spare ones including the prepared next one. Bytes is their total size.
 	Segments, Pool int
 	Bytes          int64
-	// Syncs and SyncedBytes count the batches since Open and their padded size. Markers counts the batches that were markers.
+	// Syncs and SyncedBytes count the batches since Open and their padded size. Markers counts the batches that were empty and written only
+	// to prove a sync.
 	Syncs, SyncedBytes, Markers int64
 	// Rotations counts new segments, and RotationWaits how often the committer had to wait for one.
 	Rotations, RotationWaits int64

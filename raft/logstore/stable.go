@@ -17,7 +17,7 @@ const (
 // The keys of the shard's stable values that belong to this package.
 const (
 	keyTerm   = "raft.term"
-	keyVote   = "raft.vote" // term u64, then the candidate
+	keyVote   = "raft.vote" // value: term u64, then the candidate
 	keyPrefix = "raft.kv."  // prefix for any other key that Raft stores
 )
 

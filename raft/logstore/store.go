@@ -149,8 +149,7 @@ func (s *Store) FirstIndex() (uint64, error) { return s.o.Shard.First(), nil }
 // LastIndex implements hraft.LogStore.
 func (s *Store) LastIndex() (uint64, error) { return s.o.Shard.Last(), nil }
 
-// IsMonotonic implements hraft.MonotonicLogStore: the log has no gaps, so after an installed snapshot raft removes
-// the whole log.
+// IsMonotonic implements hraft.MonotonicLogStore: the log has no gaps, so after an installed snapshot raft removes the whole log.
 func (s *Store) IsMonotonic() bool { return true }
 
 // GetLog implements hraft.LogStore. It also returns entries that are not durable yet: otherwise raft would take an
@@ -216,8 +215,7 @@ func (s *Store) StoreLogs(logs []*hraft.Log) error {
 	return nil
 }
 
-// soleVoter reports whether a commit needs no follower's response. It also returns true for an unknown configuration, which has no
-// voters.
+// soleVoter reports whether a commit needs no follower's response. It also returns true for an unknown configuration, which has no voters.
 func soleVoter(c hraft.Configuration) bool {
 	voters := 0
 	for _, server := range c.Servers {
@@ -302,7 +300,7 @@ func (s *Store) deleteLocked(from, through uint64) error {
 func (s *Store) cutLocked(from uint64) {
 	for i := range s.mu.pending {
 		if s.mu.pending[i].index >= from {
-			// If this append also has entries below from, keep a shortened mark for them.
+			// If this append also has entries below from, keep a pending durability mark for those.
 			if i == 0 && s.mu.durable < from-1 || i > 0 && s.mu.pending[i-1].index < from-1 {
 				s.mu.pending[i].index = from - 1
 				i++

@@ -27,7 +27,7 @@ const (
 
 // Frame flags.
 const (
-	flagReply = 1 << 0 // the frame answers the request of its number
+	flagReply = 1 << 0 // the frame is the response to the request with the same number
 	flagError = 1 << 1 // with flagReply: the body is an encoded *RemoteError
 
 	flagsKnown = flagReply | flagError
@@ -45,7 +45,7 @@ const (
 // All numbers are little-endian.
 const headerSize = 20
 
-// Limits on a frame's body. They are small until the peer has completed a member's handshake.
+// Limits on a frame's body. They are small until the peer has completed the handshake as a cluster member.
 const (
 	bodyMax      = limits.FrameBytesMax - headerSize
 	helloMax     = 4 << 10

@@ -30,7 +30,8 @@ type Hello struct {
 	// ID and Zone identify the sender.
 	ID   ID
 	Zone string
-	// Target is the node that the sender expects at the other end. It is empty only in an introduction.
+	// Target is the node that the sender expects at the other end. It is empty only in a bootstrap or join request, where that node is not
+	// known yet.
 	Target ID
 }
 

@@ -200,7 +200,7 @@ func (l *Link) run(ctx context.Context) {
 				conn, err = m.dial(ctx, l.peer, told, l.purpose)
 			}
 			if err != nil {
-				if l.pause(ctx, backoff) { // no longer backoff after a wake: the node is up
+				if l.pause(ctx, backoff) { // do not grow the backoff if the pause was cut short: the node is up
 					backoff = min(backoff*2, m.o.RedialMax)
 				}
 				continue

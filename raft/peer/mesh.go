@@ -46,7 +46,7 @@ type Options struct {
 	// Take, if set, sees each forwarded request first, in arrival order and on the connection's goroutine, so it must not block. If it
 	// returns true, it owns the request and may respond at any time. Otherwise the request goes to Forward.
 	Take func(r *Request) bool
-	// Forward and Introduce serve forwarded requests and introductions; nil refuses them.
+	// Forward and Introduce serve forwarded requests and bootstrap or join requests; nil refuses them.
 	Forward   ForwardHandler
 	Introduce IntroduceHandler
 
@@ -61,8 +61,7 @@ type Options struct {
 
 	// DialTimeout and HandshakeTimeout limit the TCP connect and the handshake: 1 s and 2 s.
 	DialTimeout, HandshakeTimeout time.Duration
-	// RedialMin and RedialMax bound the pause between attempts: 20 ms and 500 ms. The first redial after a
-	// connection ended comes at once.
+	// RedialMin and RedialMax bound the pause between attempts: 20 ms and 500 ms. The first redial after a connection ended comes at once.
 	RedialMin, RedialMax time.Duration
 	// KeepAlive is the idle time after which a connection is pinged: 1 s.
 	KeepAlive time.Duration
@@ -127,7 +126,7 @@ type Mesh struct {
 	nextForward    atomic.Uint64
 	rejectLoggedAt atomic.Int64 // when a rejected connection was last logged, in Unix nanoseconds
 
-	handlers sync.Map // uint16 → Handler
+	handlers sync.Map // shard number (uint16) → Handler
 
 	mu struct {
 		sync.Mutex
@@ -509,7 +508,7 @@ func (m *Mesh) checkHello(h Hello, nc net.Conn) *RefusedError {
 	return nil
 }
 
-// dial opens a connection and performs the handshake. target is empty for an introduction.
+// dial opens a connection and performs the handshake. target is empty for a bootstrap or join request.
 func (m *Mesh) dial(ctx context.Context, target ID, address string, purpose Purpose) (*Conn, error) {
 	dctx, cancel := context.WithTimeout(ctx, m.o.DialTimeout)
 	nc, err := m.o.Dial(dctx, address)
@@ -595,7 +594,7 @@ func (m *Mesh) clientHandshake(nc net.Conn, target ID, purpose Purpose) (Hello, 
 		return m.checkHello(h, nc)
 	}()
 	if refused != nil {
-		_ = writeFrame(nc, kindRefuse, encodeRefusal(refused)) // so that the other end logs it too
+		_ = writeFrame(nc, kindRefuse, encodeRefusal(refused)) // send the refusal, so that the other end logs it too
 		return Hello{}, 0, refused
 	}
 	return h, h.Newest, nil
@@ -707,7 +706,7 @@ func (m *Mesh) serve(nc net.Conn, greeted func()) {
 		if err := tc.HandshakeContext(m.ctx); err != nil {
 			m.logRejected(hclog.Warn, "connection without a valid certificate", "from", nc.RemoteAddr().String(), "error", err)
 			if plain, ok := errors.AsType[tls.RecordHeaderError](err); ok && plain.Conn != nil {
-				// Without this, a node that was started without its token sees only EOF.
+				// Send the reason: otherwise a node that was started without its token sees only EOF.
 				_ = writeFrame(nc, kindRefuse, encodeRefusal(&RefusedError{Code: RefusedPlaintext, Reason: "this cluster requires TLS between nodes"}))
 			}
 			_ = nc.Close()
@@ -766,7 +765,7 @@ func (m *Mesh) serverHandshake(nc net.Conn) (Hello, uint16, error) {
 		return Hello{}, 0, err
 	}
 	refuse := func(h Hello, e *RefusedError) (Hello, uint16, error) {
-		_ = writeFrame(nc, kindRefuse, encodeRefusal(e)) // best effort: the reason matters most in our own log
+		_ = writeFrame(nc, kindRefuse, encodeRefusal(e)) // best effort: the refusal is logged here in any case
 		return h, 0, e
 	}
 	if f.kind != kindHello {

@@ -19,7 +19,7 @@ type Handler interface {
 // mesh closes. An error reaches the sender as a *RemoteError with the same text.
 type ForwardHandler func(ctx context.Context, from Remote, kind Kind, body []byte) (reply []byte, err error)
 
-// IntroduceHandler answers a node that may belong to no cluster yet, or to another one.
+// IntroduceHandler answers the bootstrap or join request of a node that may belong to no cluster yet, or to another one.
 type IntroduceHandler func(ctx context.Context, from Remote, body []byte) (reply []byte, err error)
 
 // Session is one connection that another node dialled.
@@ -214,7 +214,7 @@ func (s *Session) abandon(number uint64) {
 	}
 }
 
-// introduce answers the single request of an introduction, and closes the connection once the response is written.
+// introduce answers a node's bootstrap or join request, and closes the connection once the response is written.
 func (s *Session) introduce(r *Request) {
 	m := s.mesh
 	if m.o.Introduce == nil {

@@ -10,8 +10,7 @@ import (
 	"time"
 )
 
-// readBuffer is the size of a connection's read buffer. Bodies larger than it are read straight into their own
-// memory.
+// readBuffer is the size of a connection's read buffer. Bodies larger than it are read straight into their own memory.
 const readBuffer = 64 << 10
 
 // errSilent and errStalled close connections whose other end has stopped sending or reading.
@@ -35,7 +34,7 @@ type wire struct {
 	br *bufio.Reader
 	// vectored is set if nc supports vectored writes.
 	vectored bool
-	// gathers is set where many goroutines send small frames: see gatherLocked.
+	// gathers is set if the writer yields before each write, to batch the small frames of many goroutines.
 	gathers bool
 
 	// done is closed when the connection has ended. mu.err is set before that, and onEnd, if set, is called after.
@@ -59,7 +58,7 @@ type wire struct {
 		bytes int
 		err   error
 		ended bool
-		drain bool // end once the queue is written
+		drain bool // close the connection once the queue is written
 	}
 }
 
@@ -113,7 +112,7 @@ func (w *wire) endedErr() error {
 	return errLinger
 }
 
-// sendWait is send with backpressure: it first waits until at most room bytes are queued.
+// sendWait queues a frame with backpressure: it first waits until at most room bytes are queued.
 func (w *wire) sendWait(kind Kind, flags uint8, shard uint16, request uint64, body [][]byte, room int) error {
 	w.mu.Lock()
 	for !w.mu.ended && !w.mu.drain && w.mu.bytes > room {

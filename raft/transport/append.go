@@ -94,7 +94,8 @@ func (t *Transport) appendPart(n *tenure, link *peer.Link, id hraft.ServerID, te
 	}
 }
 
-// note records a follower's response in the watermark. It does not wait for the leader's disk, which has its own row.
+// note records a follower's response in the table of durable log indexes. It does not wait for the leader's disk, which is tracked
+// separately.
 func (t *Transport) note(id hraft.ServerID, term, last uint64, sent time.Time, r *hraft.AppendEntriesResponse) {
 	if r.Term != term {
 		return
@@ -171,7 +172,7 @@ type pipeline struct {
 type inflight struct {
 	part
 	future   *appendFuture
-	final    bool // the last frame of its append
+	final    bool // set for the last frame of a request that was split
 	sent     time.Time
 	answered bool
 	resp     hraft.AppendEntriesResponse
@@ -285,7 +286,7 @@ func (p *pipeline) send(in *inflight) {
 			// the follower's last index again.
 			p.fail(ErrPipelineAborted)
 		}
-		// Otherwise the connection was lost, and connect resends the window.
+		// Otherwise the connection was lost, and connect resends the unanswered frames.
 	})
 }
 
@@ -324,7 +325,7 @@ func (p *pipeline) connect() {
 	}
 }
 
-// deliver passes responses to Raft in order, each after leaderGate.
+// deliver passes responses to Raft in order, each once the leader's own disk has its entries.
 func (p *pipeline) deliver() {
 	defer p.wg.Done()
 	for {

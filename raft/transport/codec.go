@@ -14,14 +14,14 @@ import (
 
 // The frame kinds of Raft's messages, with the connection that carries each. Their numbers are part of the wire format.
 const (
-	kindHeartbeat     = peer.KindUser + 0 // control
-	kindAppend        = peer.KindUser + 1 // data
-	kindVote          = peer.KindUser + 2 // control
-	kindPreVote       = peer.KindUser + 3 // control
-	kindTimeoutNow    = peer.KindUser + 4 // control
-	kindSnapshotBegin = peer.KindUser + 5 // snapshot; answered when the install is done
-	kindSnapshotPart  = peer.KindUser + 6 // snapshot; never answered
-	kindSnapshotEnd   = peer.KindUser + 7 // snapshot; never answered
+	kindHeartbeat     = peer.KindUser + 0 // control connection
+	kindAppend        = peer.KindUser + 1 // data connection
+	kindVote          = peer.KindUser + 2 // control connection
+	kindPreVote       = peer.KindUser + 3 // control connection
+	kindTimeoutNow    = peer.KindUser + 4 // control connection
+	kindSnapshotBegin = peer.KindUser + 5 // snapshot connection; answered when the install is done
+	kindSnapshotPart  = peer.KindUser + 6 // snapshot connection; never answered
+	kindSnapshotEnd   = peer.KindUser + 7 // snapshot connection; never answered
 
 	// KindNode is the first frame kind available to other packages.
 	KindNode = peer.KindUser + 16
@@ -113,7 +113,7 @@ func isHeartbeat(a *hraft.AppendEntriesRequest) bool {
 	return a.Term != 0 && a.PrevLogEntry == 0 && a.PrevLogTerm == 0 && len(a.Entries) == 0 && a.LeaderCommitIndex == 0
 }
 
-// Heartbeat: header, term u64.
+// Frame body of a heartbeat: header, term u64.
 
 func encodeHeartbeat(a *hraft.AppendEntriesRequest) []byte {
 	return binary.LittleEndian.AppendUint64(appendHeader(make([]byte, 0, 64), a.RPCHeader), a.Term)
@@ -281,7 +281,7 @@ func decodeTime(n int64) time.Time {
 	return time.Unix(0, n)
 }
 
-// Answer to heartbeat and append: term u64, last index u64, flags u8.
+// Frame body of the response to a heartbeat or append: term u64, last index u64, flags u8.
 
 const (
 	flagSuccess   = 1 << 0
@@ -310,7 +310,7 @@ func decodeAppendResponse(from peer.ID, body []byte) (hraft.AppendEntriesRespons
 	return r, d.end()
 }
 
-// Vote: header, term u64, last index u64, last term u64, transfer u8. A pre-vote has no transfer.
+// Frame body of a vote request: header, term u64, last index u64, last term u64, transfer u8. A pre-vote has no transfer.
 
 func encodeVote(a *hraft.RequestVoteRequest) []byte {
 	b := appendHeader(make([]byte, 0, 96), a.RPCHeader)
@@ -344,7 +344,7 @@ func decodePreVote(from peer.ID, body []byte) (*hraft.RequestPreVoteRequest, err
 	return a, d.end()
 }
 
-// Answer to votes and snapshots: term u64, yes u8.
+// Frame body of the response to a vote request or snapshot: term u64, success u8.
 
 func encodeVerdict(term uint64, yes bool) []byte {
 	return append(binary.LittleEndian.AppendUint64(make([]byte, 0, 9), term), boolByte(yes))
@@ -367,7 +367,7 @@ func boolByte(v bool) byte {
 	return 0
 }
 
-// TimeoutNow: header.
+// Frame body of TimeoutNow: only the request header.
 
 func encodeTimeoutNow(a *hraft.TimeoutNowRequest) []byte {
 	return appendHeader(make([]byte, 0, 64), a.RPCHeader)
@@ -379,8 +379,8 @@ func decodeTimeoutNow(from peer.ID, body []byte) (*hraft.TimeoutNowRequest, erro
 	return a, d.end()
 }
 
-// Snapshot begin: header, version u8, term u64, last index u64, last term u64, configuration index u64, size u64,
-// length of configuration u32, configuration.
+// Frame body that begins a snapshot: header, version u8, term u64, last index u64, last term u64, configuration index u64, size u64, length
+// of configuration u32, configuration.
 
 func encodeSnapshotBegin(a *hraft.InstallSnapshotRequest) []byte {
 	b := appendHeader(make([]byte, 0, 128+len(a.Configuration)), a.RPCHeader)
@@ -424,7 +424,7 @@ func decodable(b []byte) (ok bool) {
 	return true
 }
 
-// Snapshot end: size u64, crc u32 over all parts.
+// Frame body that ends a snapshot: size u64, crc u32 over all parts.
 
 func encodeSnapshotEnd(size uint64, crc uint32) []byte {
 	return binary.LittleEndian.AppendUint32(binary.LittleEndian.AppendUint64(make([]byte, 0, 12), size), crc)

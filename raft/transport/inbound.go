@@ -51,8 +51,8 @@ func (t *Transport) handOver(rpc hraft.RPC) bool {
 	}
 }
 
-// take passes a small request to Raft and sends Raft's response. Votes need no gate: the stable store syncs the term and the vote
-// before Raft responds, and that also syncs all earlier entries, which are in the same WAL.
+// take passes a small request to Raft and sends Raft's response. Votes need not wait for the disk here: the stable store syncs the term and
+// the vote before Raft responds, and that also syncs all earlier entries, which are in the same WAL.
 func take[Req, Resp any](t *Transport, r *peer.Request, decode func(peer.ID, []byte) (*Req, error), encode func(*Resp) []byte) error {
 	req, err := decode(r.Session.Remote().ID, r.Body)
 	if err != nil {
@@ -200,7 +200,7 @@ func (t *Transport) takeAppend(r *peer.Request) error {
 	}
 	a.queue <- h
 	if a.ctx.Err() != nil {
-		a.finish() // the answerer may have finished before this was added
+		a.finish() // the responder may have stopped before this append was queued
 	}
 	return nil
 }

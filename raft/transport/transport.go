@@ -26,7 +26,7 @@ var (
 	ErrPipelineAborted = errors.New("transport: append pipeline aborted")
 )
 
-// Log is the part of this node's log store that the response gate needs. *logstore.Store implements it.
+// Log is the part of this node's log store that is needed to delay responses until entries are on disk. *logstore.Store implements it.
 type Log interface {
 	// Position returns the WAL position that must be durable for the log to be durable up to index, or 0 if it already is.
 	Position(index uint64) wal.LSN
@@ -34,7 +34,7 @@ type Log interface {
 	Durable() uint64
 }
 
-// WAL is the part of the write-ahead log that the response gate needs. *wal.WAL implements it.
+// WAL is the part of the write-ahead log that is needed to delay responses until entries are on disk. *wal.WAL implements it.
 type WAL interface {
 	// Written returns the position after everything appended so far.
 	Written() wal.LSN
@@ -60,7 +60,7 @@ type Options struct {
 	// OnAdvance, if set, is called whenever the watermark or the leadership confirmation time advances. Calls do not overlap or go
 	// backwards. It runs on connection goroutines and must not block.
 	OnAdvance func(Advance)
-	// ObserveGate, if not nil, is told how long the gate held each answer back, on the follower's or leader's side.
+	// ObserveGate, if not nil, is told how long each append response was delayed for an fsync, on the follower's or leader's side.
 	ObserveGate func(leader bool, held time.Duration)
 	// Logger is the parent of the transport's logger.
 	Logger hclog.Logger
@@ -93,9 +93,8 @@ func (o *Options) fill() {
 	}
 }
 
-// inboxMax and inboxBytesMax limit the requests that were passed to Raft and not yet answered. Both are well above what all other
-// nodes may have in flight. Excess requests fail as busy instead of blocking, because the connection's reader also serves other
-// shards.
+// inboxMax and inboxBytesMax limit the requests that were passed to Raft and not yet answered. Both are well above what all other nodes may
+// have in flight. Excess requests fail as busy instead of blocking, because the connection's reader also serves other shards.
 const (
 	inboxMax      = 512
 	inboxBytesMax = 128 << 20
@@ -139,7 +138,7 @@ type Transport struct {
 		openLeaderGate   bool // deliver responses before the leader's disk has synced
 		openInstallGate  bool // answer InstallSnapshot before the disk has synced
 		skipClamp        bool // pass the leader's commit index to Raft unclamped
-		skipOwnRow       bool // treat the leader's disk as fully synced in the watermark
+		skipOwnRow       bool // treat the leader's disk as fully synced in the table of durable indexes
 	}
 }
 
@@ -211,8 +210,8 @@ func (t *Transport) ObserveTerm(term uint64) {
 // appends of the given term.
 func (t *Transport) LeadershipLost(term uint64) { t.endTenures(term, ErrTermPassed) }
 
-// SetConfiguration passes the latest configuration to the watermark. It is meant as logstore.Options.OnConfiguration. The mesh's owner
-// updates the peer table separately (see Peers).
+// SetConfiguration passes the latest configuration to the table of durable log indexes. It is meant as logstore.Options.OnConfiguration.
+// The mesh's owner updates the peer table separately (see Peers).
 func (t *Transport) SetConfiguration(_ uint64, c hraft.Configuration) {
 	t.marks.SetConfiguration(c)
 }
@@ -234,7 +233,8 @@ type tenure struct {
 	cancel context.CancelCauseFunc
 }
 
-// enter starts a tenure, unless the term has passed or the transport is closed. The caller must call leave.
+// enter returns the context (tenure) for a request of that term, unless the term has passed or the transport is closed. The caller must
+// call leave.
 func (t *Transport) enter(term uint64) (*tenure, error) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -258,7 +258,7 @@ func (t *Transport) leave(n *tenure) {
 	delete(t.mu.tenures, n)
 }
 
-// endTenures cancels the tenures of all terms up to and including through.
+// endTenures cancels the outgoing requests and pipelines of all terms up to and including through.
 func (t *Transport) endTenures(through uint64, cause error) {
 	t.mu.Lock()
 	t.mu.over = max(t.mu.over, through)
@@ -321,9 +321,8 @@ func (t *Transport) EncodePeer(id hraft.ServerID, addr hraft.ServerAddress) []by
 // DecodePeer implements hraft.Transport.
 func (t *Transport) DecodePeer(b []byte) hraft.ServerAddress { return decodeAddress(b) }
 
-// call sends a small request on the control connection, and returns the response and the time at which the request was sent. The
-// timeout is Options.CallTimeout, plus two stall limits for votes, which may take two fsyncs, and for pre-votes, which may queue
-// behind a vote.
+// call sends a small request on the control connection, and returns the response and the time at which the request was sent. The timeout is
+// Options.CallTimeout, plus two stall limits for votes, which may take two fsyncs, and for pre-votes, which may queue behind a vote.
 func (t *Transport) call(ctx context.Context, id hraft.ServerID, kind peer.Kind, body []byte) ([]byte, time.Time, error) {
 	within := t.o.CallTimeout
 	if kind == kindVote || kind == kindPreVote {
@@ -344,7 +343,7 @@ func (t *Transport) call(ctx context.Context, id hraft.ServerID, kind peer.Kind,
 	return reply, sent, err
 }
 
-// sendHeartbeat sends a heartbeat to a follower. The response says nothing about the log, so it is not gated. It confirms the
+// sendHeartbeat sends a heartbeat to a follower. The response says nothing about the log, so it does not wait for the disk. It confirms the
 // leadership for reads.
 func (t *Transport) sendHeartbeat(id hraft.ServerID, args *hraft.AppendEntriesRequest, resp *hraft.AppendEntriesResponse) error {
 	n, err := t.enter(args.Term)

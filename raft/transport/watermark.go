@@ -56,8 +56,8 @@ func (p Progress) Silent(now time.Time) time.Duration {
 	return max(now.Sub(since), 0)
 }
 
-// Watermark is the leader's table of how much of one shard's log each node has on disk. A follower's row comes from its gated
-// responses, and the leader's row from its own durable index. None is derived from Raft's match indexes.
+// Watermark is the leader's table of how much of one shard's log each node has on disk. A follower's row comes from its responses, sent
+// after its fsync, and the leader's row from its own durable index. None is derived from Raft's match indexes.
 //
 // The table belongs to one term. A new term empties it, because a deposed and re-elected leader may hold other
 // entries under the same indexes.
@@ -115,7 +115,7 @@ func (w *Watermark) Lead(term uint64) {
 	w.mu.Unlock()
 }
 
-// row returns a node's row, made if need be. w.mu is held.
+// row returns a node's replication state in this term, creating it if needed. w.mu is held.
 func (w *Watermark) row(id hraft.ServerID) *row {
 	r := w.mu.rows[id]
 	if r == nil {
@@ -198,7 +198,7 @@ func (w *Watermark) logDurable() {
 	w.notify()
 }
 
-// levelLocked computes the current Advance. w.mu is held.
+// levelLocked computes the log indexes that are on disk on the required nodes and on all voters. w.mu is held.
 func (w *Watermark) levelLocked() Advance {
 	own := w.durable()
 	lowest := func(ids []hraft.ServerID) uint64 {
@@ -247,7 +247,7 @@ func (w *Watermark) confirmedLocked() time.Time {
 	return times[need-1]
 }
 
-// notify calls onAdvance if the watermark has changed since the last call.
+// notify calls onAdvance if the durable indexes or the confirmation time have changed since the last call.
 func (w *Watermark) notify() {
 	if w.onAdvance == nil {
 		return
@@ -295,9 +295,8 @@ func (w *Watermark) SetConfiguration(c hraft.Configuration) {
 	w.wakeLocked()
 }
 
-// SetRequired sets the nodes that an acknowledgement waits for: the in-sync set. It returns the watermark for the new set without
-// calling OnAdvance. That may be lower than before, so the caller must replace its copy and ignore later reports for older sets
-// (Advance.Set).
+// SetRequired sets the nodes that an acknowledgement waits for: the in-sync set. It returns the watermark for the new set without calling
+// OnAdvance. That may be lower than before, so the caller must replace its copy and ignore later reports for older sets (Advance.Set).
 func (w *Watermark) SetRequired(ids ...hraft.ServerID) Advance {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -306,7 +305,7 @@ func (w *Watermark) SetRequired(ids ...hraft.ServerID) Advance {
 	return w.levelLocked()
 }
 
-// Level returns the current watermark.
+// Level returns the log indexes that are on disk on the required nodes and on all voters.
 func (w *Watermark) Level() Advance {
 	w.mu.Lock()
 	defer w.mu.Unlock()

@@ -14,10 +14,10 @@ const directFlags = 0
 // syncData makes the file durable. On Darwin that also flushes the drive's cache.
 func syncData(f *os.File) error { return f.Sync() }
 
-// dropCache has no portable counterpart.
+// dropCache does nothing: there is no portable way to drop a file's cached pages.
 func dropCache(*os.File) {}
 
-// allocate has no portable counterpart.
+// allocate is unsupported: there is no portable fallocate.
 func allocate(f *os.File, _ int64) error {
 	return &fs.PathError{Op: "allocate", Path: f.Name(), Err: errors.ErrUnsupported}
 }

@@ -91,7 +91,7 @@ func init() {
 	}
 }
 
-// Command applies one command that begins at offset at of the entry.
+// Command applies one encoded command, which begins at byte offset at of the log entry.
 func Command(sh *shard.Shard, cmd []byte, at uint32, res *proto.Result) error {
 	kind, r, err := proto.OpenCommand(cmd)
 	if errors.Is(err, proto.ErrMalformed) {
@@ -104,12 +104,12 @@ func Command(sh *shard.Shard, cmd []byte, at uint32, res *proto.Result) error {
 	return Appliers[kind](sh, r, at+uint32(len(cmd)), res)
 }
 
-// parsing adapts a function that parses the body itself.
+// parsing converts a function that decodes the command body itself into an applier.
 func parsing(apply func(*shard.Shard, *proto.Reader, *proto.Result) error) applier {
 	return func(sh *shard.Shard, r proto.Reader, _ uint32, res *proto.Result) error { return apply(sh, &r, res) }
 }
 
-// infallible adapts a function that cannot halt the node.
+// infallible converts a command handler that returns no fatal error into an applier.
 func infallible[C any](apply func(*shard.Shard, C, *proto.Result)) func(*shard.Shard, C, *proto.Result) error {
 	return func(sh *shard.Shard, c C, res *proto.Result) error {
 		apply(sh, c, res)

@@ -30,14 +30,13 @@ func applyExec(sh *shard.Shard, in *proto.Reader, end uint32, res *proto.Result)
 	}
 	for i := range items {
 		upload, large, err := items[i].Check()
-		// An older release rejects the whole transaction if it has an unknown command, so do the
-		// same.
+		// An older release rejects a whole transaction that has an unknown command, so this one must too.
 		if err != nil || !items[i].Read && proto.Kind(items[i].Bytes[0]).Level() > max(sh.Level, 1) {
 			res.Code = errs.BadRequest
 			return nil
 		}
 		if large && sh.Uploads.ByID[upload] == nil {
-			res.Code = errs.UploadNotFound // all or nothing
+			res.Code = errs.UploadNotFound // a missing upload fails the whole transaction
 			return nil
 		}
 	}
@@ -51,7 +50,7 @@ func applyExec(sh *shard.Shard, in *proto.Reader, end uint32, res *proto.Result)
 		res.Code = errs.Overloaded
 		return nil
 	}
-	sh.Keyspace.RowBytesExempt = sh.Keyspace.Rows.EntryBytes() // so that other clients' commands cannot make it fail halfway
+	sh.Keyspace.RowBytesExempt = sh.Keyspace.Rows.EntryBytes() // so that other clients' writes cannot use up its write budget halfway
 	out := &proto.StreamResult{Exec: make([]proto.ExecResult, len(items))}
 	answers := sh.Effects != nil && sh.Effects.Answer
 	recorded := sh.Level >= feature.Level3 && !slices.ContainsFunc(items, proto.ExecItem.ReadsTopics)
@@ -120,14 +119,13 @@ func applyExec(sh *shard.Shard, in *proto.Reader, end uint32, res *proto.Result)
 // fieldNamesOverhead is the reply size of the field names added to a message published over HTTP.
 const fieldNamesOverhead = 16
 
-// readFits reports whether a read's complete result fits in room. If not, the rest of the
-// transaction must not run: a client that reads and then deletes would lose the entries it never
-// saw.
+// readFits reports whether a read's complete result fits in room. If not, the rest of the transaction must not run: a client that reads and
+// then deletes would lose the entries it never saw.
 func readFits(sh *shard.Shard, it *proto.ExecItem, room *proto.ReplyBudget) (bool, error) {
 	q, err := proto.DecodeQuery(it.Bytes)
 	switch {
 	case err != nil:
-		return true, nil // execRead reports the error in the reply
+		return true, nil // the read's error goes into its reply later
 	case q.Kind == proto.QueryStreamRange, q.Kind == proto.QueryString, q.Kind == proto.QueryCall:
 	case q.Kind == proto.QueryStreamRead && q.Stream != nil && q.Stream.Size == 0:
 	default:
@@ -150,8 +148,8 @@ func readFits(sh *shard.Shard, it *proto.ExecItem, room *proto.ReplyBudget) (boo
 	return len(a.Stream.Value) == 0 || room.Charge(uint64(len(a.Stream.Value)), !room.NonEmpty), nil
 }
 
-// execRead answers a read inside a transaction, from the state at that point. Once one read exceeds
-// room, all later ones fail without running, because a discarded result costs as much to compute.
+// execRead answers a read inside a transaction, from the state at that point. Once one read exceeds the reply budget (room), all later ones
+// fail without running, because a discarded result costs as much to compute.
 func execRead(sh *shard.Shard, it *proto.ExecItem, r *proto.ExecResult, room *proto.ReplyBudget) error {
 	q, err := proto.DecodeQuery(it.Bytes)
 	settings := q.Kind == proto.QueryTopic || q.Kind == proto.QueryGroup && q.DrainRate == 0

@@ -55,7 +55,7 @@ func meteredCommand(sh *shard.Shard, cmd []byte, at uint32, res *proto.Result) (
 		if fits, err := execFits(sh.Keyspace, proto.NewReader(cmd[2:])); !fits || err != nil {
 			return false, err
 		}
-		meter = &kv.Budget{Command: math.MaxInt} // unlimited: its reads run on one node only, so only the trial run is charged
+		meter = &kv.Budget{Command: math.MaxInt} // no work limit: an Exec's reads run on one node only, so only its trial run is charged
 	}
 	sh.Keyspace.Meter, sh.Keyspace.Budget.Exceeded = meter, false
 	err = Command(sh, cmd, at, res)
@@ -63,8 +63,7 @@ func meteredCommand(sh *shard.Shard, cmd []byte, at uint32, res *proto.Result) (
 	return !sh.Keyspace.Budget.Exceeded, err
 }
 
-// execFits reports whether an Exec's key commands fit the budget. It does a trial run on an overlay, because an Exec cannot stop
-// halfway.
+// execFits reports whether an Exec's key commands fit the budget. It does a trial run on an overlay, because an Exec cannot stop halfway.
 func execFits(ks *keyspace.State, r proto.Reader) (bool, error) {
 	r.ExecWatches()
 	var k keys.Access
@@ -76,7 +75,7 @@ func execFits(ks *keyspace.State, r proto.Reader) (bool, error) {
 		}
 		op, err := it.Decode()
 		if err != nil {
-			return true, nil // applyExec refuses it
+			return true, nil // a malformed Exec is rejected when it is applied
 		}
 		if !it.Read && proto.ArgumentCount(it.Bytes) > keys.StepArgumentsMax || it.Read && op.Query.Stream != nil && len(op.Query.Stream.Keys) > keys.StepArgumentsMax {
 			return false, nil

@@ -18,7 +18,7 @@ import (
 	"tercet.dev/tercet/internal/kv"
 )
 
-// BusyMarks returns how many fences with Busy this node has applied. It takes no lock.
+// BusyMarks counts the leader's applied notices (Fence.Busy) that commands are waiting for transactions. It takes no lock.
 func BusyMarks(ks *keyspace.State) uint64 { return ks.BusyMarks.Load() }
 
 func applyTransaction(sh *shard.Shard, r proto.Reader, end uint32, res *proto.Result) error {
@@ -61,7 +61,7 @@ func applyTransaction(sh *shard.Shard, r proto.Reader, end uint32, res *proto.Re
 	return nil
 }
 
-// commitHolds reports whether the commit's preconditions still hold.
+// commitHolds reports whether the preconditions of a transaction's commit still hold.
 func commitHolds(sh *shard.Shard, c *proto.TransactionCommit) bool {
 	if c.Rows != sh.Keyspace.Rows.Hash || c.Staged != 0 && (c.Staged != sh.Uploads.Staged.Upload || !sh.Uploads.Staged.Delta.Complete()) {
 		return false
@@ -79,7 +79,8 @@ func commitHolds(sh *shard.Shard, c *proto.TransactionCommit) bool {
 	return GuardHolds(sh, &c.StreamGuard)
 }
 
-// A staged delta up to these sizes is copied into the write buffer. A larger one is spliced in, and its keys are not listed.
+// A transaction's staged row changes (its delta) up to these sizes are copied into the write buffer. A larger delta is linked in as a read
+// layer, and its keys are not listed.
 const (
 	CopiedRowsMax  = 8192
 	copiedBytesMax = 16 << 20
@@ -106,7 +107,7 @@ func applyCommit(c *proto.TransactionCommit, sh *shard.Shard, end uint32) error 
 	return nil
 }
 
-// rowWriter applies the rows of a delta, and reports the keys whose headers they are.
+// rowWriter writes a transaction's changed rows to the keyspace, and reports a key as changed when its header row is written.
 type rowWriter struct{ sh *shard.Shard }
 
 func (w rowWriter) Set(row, value []byte) {
@@ -125,7 +126,7 @@ func (w rowWriter) Delete(row []byte) {
 
 func (w rowWriter) Drop(prefix []byte) { w.sh.Keyspace.Rows.Drop(prefix) }
 
-// Unwrap returns the result that a wrapped one stands for, reading it from r's upload if it has one.
+// Unwrap returns the actual result encoded inside r, reading it from r's upload if it has one.
 func Unwrap(us *upload.Set, r *proto.Result) (proto.Result, error) {
 	if r.Upload == 0 {
 		return proto.DecodeResult(r.Stream.Value)
@@ -157,7 +158,8 @@ const (
 	ChangeFlush
 )
 
-// applyStreamChanges applies the changes, which end at offset end of the entry, without touching the headers.
+// applyStreamChanges applies a transaction's stream changes, which end at offset end of the log entry. It leaves the keys' header rows
+// alone.
 func applyStreamChanges(sh *shard.Shard, changes []byte, end uint32) (err error) {
 	m := (*keys.Mirror)(sh)
 	for list := proto.NewReader(changes); len(list.Rest) > 0 && err == nil; {
@@ -187,7 +189,7 @@ func applyStreamChanges(sh *shard.Shard, changes []byte, end uint32) (err error)
 	return err
 }
 
-// GuardHolds evaluates the guard as of the engine's stamp.
+// GuardHolds reports whether the preconditions of a script's stream commands still hold at the log entry being applied.
 func GuardHolds(sh *shard.Shard, g *proto.StreamGuard) bool {
 	changed := func(v proto.GroupVersion) bool {
 		t := sh.Topics.ByInc[v.Topic]

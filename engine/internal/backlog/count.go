@@ -101,8 +101,8 @@ func ReadyOf(gs *group.Set, g *group.Group, dep uint64, now int64) (count uint64
 	return count + count*uint64(rest)/(off-first), err
 }
 
-// ReadyOfAll counts the group's undelivered messages in all deployments and returns the first one's offset. For each deployment with
-// spans it reads a bounded number of blocks below the group's cursor.
+// ReadyOfAll counts the group's undelivered messages in all deployments and returns the first one's offset. For each deployment that was
+// excluded for a time, it reads a bounded number of blocks below the group's cursor.
 func ReadyOfAll(gs *group.Set, g *group.Group, now int64) (count, first uint64, err error) {
 	t := g.Topic
 	first = order.Endless

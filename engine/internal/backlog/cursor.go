@@ -49,8 +49,7 @@ func FirstUndeliveredOf(gs *group.Set, g *group.Group, dep, end uint64, now int6
 	return firstUndeliveredWithin(gs, g, dep, 0, end, gs.ScanLimit(), now)
 }
 
-// FirstUndeliveredFrom returns the first live, undelivered message of a deployment in [off, end), or a nil block. Its scan is
-// not bounded.
+// FirstUndeliveredFrom returns the first live, undelivered message of a deployment in [off, end), or a nil block. Its scan is not bounded.
 func FirstUndeliveredFrom(gs *group.Set, g *group.Group, dep, off, end uint64, now int64) (*block.Block, uint32, error) {
 	return firstUndeliveredWithin(gs, g, dep, off, end, math.MaxInt, now)
 }
@@ -82,7 +81,7 @@ func FirstSkipped(gs *group.Set, g *group.Group, off uint64, now int64) (*block.
 // thousands of deployments and each step changes only one of them.
 type SkippedIterator struct {
 	from  uint64
-	heads []skippedHead // sorted by offset; valid once known is set
+	heads []skippedHead // each deployment's first skipped message, by offset; valid once known is set
 	known bool
 }
 
@@ -173,7 +172,7 @@ func SkipDeliveredByID(gs *group.Set, g *group.Group, dep uint64, now int64) err
 		n := g.Skips(b, i)
 		if n == 0 {
 			if !given(b, i) {
-				g.Advance(b.Base + uint64(i)) // skip only the removed messages before it
+				g.Advance(b.Base + uint64(i)) // skip only the removed messages before this one
 				break
 			}
 			n = 1
@@ -188,7 +187,7 @@ func SkipDeliveredByID(gs *group.Set, g *group.Group, dep uint64, now int64) err
 		}
 	}
 	looks := group.SkipsMax
-	// Moving deployment cursors frees entries only if some are acknowledged ahead of the cursor.
+	// Moving deployment cursors frees unacknowledged-set entries only if some are acknowledged ahead of the cursor.
 	for _, dep := range order.SortedWhere(g.Parts, func(p *group.Partition) bool { return g.Settled > 0 && (p == own || len(p.Open) > 0) }) {
 		for p := g.Parts[dep]; (p == own || len(p.Open) > 0) && looks > 0; looks-- {
 			b, i, err := gs.PassGone(g, dep, p)

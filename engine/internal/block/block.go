@@ -11,11 +11,10 @@ import (
 	"tercet.dev/tercet/internal/codec"
 )
 
-// PosRun is a run of messages of a block with consecutive positions in the entry.
+// PosRun is a run of a block's messages that have consecutive positions among the messages of their log entry.
 type PosRun struct{ Pos, Count uint32 }
 
-// Block is the header of a stored block: the messages of one topic in one entry. It never changes once its
-// entry is applied.
+// Block is the header of a stored block: the messages of one topic in one log entry. It never changes once that entry is applied.
 type Block struct {
 	Topic         uint64
 	Base          uint64
@@ -34,14 +33,15 @@ type Block struct {
 	// sizes holds each message's approximate size, including the parts of large messages. It is set only if a message exceeds sizeTableThreshold.
 	sizes []uint32
 
-	// Refs is set in a reference block, and points to the delayed messages that became due. Retention and Runs are then empty.
+	// Refs is set in a reference block: one without a payload, which points to delayed messages that became due. Retention and Runs are
+	// then empty.
 	Refs []RefRun
-	// Deps holds the messages' deployments, or nil if they have none. A reference block keeps them in Refs.
+	// Deps holds the messages' deployments, or nil if they have none. A block of formerly delayed messages keeps them in Refs.
 	Deps []DepRun
-	// keys holds the messages' keys, or nil if they have none. A reference block keeps them in Refs.
+	// keys holds the messages' keys, or nil if they have none. A block of formerly delayed messages keeps them in Refs.
 	keys []proto.HashedKey
 
-	// At is the payload's location at the time the header was written or read. Reference blocks have no payload.
+	// At is the payload's location at the time the header was written or read. A block of formerly delayed messages has no payload.
 	At pack.Place
 
 	// Data is the log entry while it is cached in memory, and Starts holds each record's offset in it. Own is set for a block created by
@@ -65,7 +65,7 @@ func (b *Block) retentionOf(i uint32) uint32 {
 	return b.Retention[i]
 }
 
-// Ref returns the run that contains the i-th message of a reference block.
+// Ref returns the element of b.Refs that contains the i-th message, in a block of formerly delayed messages.
 func (b *Block) Ref(i uint32) *RefRun {
 	return &b.Refs[sort.Search(len(b.Refs), func(k int) bool { return b.Refs[k].From > i })-1]
 }
@@ -122,7 +122,7 @@ func (b *Block) StreamOf(i uint32) proto.StreamID {
 	return proto.StreamID{Ms: b.Stream.Ms, Seq: b.Stream.Seq + uint64(i)}
 }
 
-// PosOf is the i-th message's position among the messages of the entry.
+// PosOf is the i-th message's position among the messages of its log entry.
 func (b *Block) PosOf(i uint32) uint32 {
 	for _, r := range b.Runs {
 		if i < r.Count {
@@ -133,7 +133,7 @@ func (b *Block) PosOf(i uint32) uint32 {
 	return 0
 }
 
-// ByPos is the inverse of PosOf: it maps a position in the entry to an index in the block.
+// ByPos is the inverse of PosOf: it maps a message's position in its log entry to an index in the block.
 func (b *Block) ByPos(pos uint32) (uint32, bool) {
 	i := uint32(0)
 	for _, r := range b.Runs {
@@ -200,7 +200,8 @@ const (
 	blockKeys           = 1 << 6
 )
 
-// AppendRow appends the stored form of the header: the replicated part, then the payload's location unless b is a reference block.
+// AppendRow appends the stored form of the header: the replicated part, then the payload's location unless b only refers to delayed
+// messages.
 func (b *Block) AppendRow(dst []byte) []byte {
 	dst = b.AppendHeader(dst)
 	if b.Refs == nil {
@@ -209,7 +210,7 @@ func (b *Block) AppendRow(dst []byte) []byte {
 	return dst
 }
 
-// AppendHeader appends the part that is the same on every node.
+// AppendHeader appends the part of the encoded block header that is the same on every node.
 func (b *Block) AppendHeader(dst []byte) []byte {
 	var flags byte
 	if b.Refs != nil {
@@ -357,7 +358,7 @@ func (b *Block) Parse(topic, base uint64, row []byte) error {
 	return r.Err()
 }
 
-// appendRefs appends the runs of a block of references.
+// appendRefs appends the encoding of b.Refs, the block's references to delayed messages.
 func (b *Block) appendRefs(dst []byte) []byte {
 	dst = binary.AppendUvarint(dst, uint64(len(b.Refs)))
 	for i := range b.Refs {
@@ -394,7 +395,7 @@ func (b *Block) parseRefs(r *proto.Reader, keyed bool) error {
 	return r.Err()
 }
 
-// AddID notes the ID of the message that was added last.
+// AddID records the stream ID of the message that was added last.
 func (b *Block) AddID(id proto.StreamID) {
 	i := b.Count - 1
 	switch {
@@ -415,7 +416,7 @@ func (b *Block) SearchID(id proto.StreamID) uint32 {
 	return uint32(sort.Search(int(b.Count), func(i int) bool { return !proto.Less(b.StreamOf(uint32(i)), id) }))
 }
 
-// AddLive counts the stored bytes of a block's messages, except for those marked in dead, which may be nil.
+// AddLive adds the stored bytes of a block's messages to the expiry histogram l, except for those marked in dead, which may be nil.
 func (b *Block) AddLive(l *pack.Lifetimes, now int64, dead []bool) {
 	l.Add(now, b.LastExpiry, b.At.Overhead())
 	if b.Uniform && dead == nil {
@@ -442,8 +443,7 @@ func (b *Block) SizeOf(i uint32) uint64 {
 	return b.Bytes / uint64(b.Count)
 }
 
-// OwnRecord appends a record from the Raft entry to the data of a block that COPY created, and
-// returns its position there.
+// OwnRecord appends a record from the Raft entry to the data of a block that COPY created, and returns its position there.
 func (b *Block) OwnRecord(entry []byte, start, size uint32) uint32 {
 	at := uint32(len(b.Data))
 	b.Data = append(b.Data, entry[start:start+size]...)

@@ -9,8 +9,8 @@ import (
 	"tercet.dev/tercet/engine/internal/store"
 )
 
-// RefRun is a run of delayed messages from one entry, with consecutive positions and equal properties. In a reference block, From is
-// the index of the run's first message in the block.
+// RefRun is a run of delayed messages from one log entry, with consecutive positions and equal properties. In Block.Refs, From is the index
+// of the run's first message in the block.
 type RefRun struct {
 	Index         uint64
 	Pos, Count    uint32
@@ -39,7 +39,7 @@ func (r *RefRun) Follows(o *RefRun) bool {
 	return r.Index == o.Index && r.Pos+r.Count == o.Pos && r.Retention == o.Retention && r.Due == o.Due && r.Dep == o.Dep && r.Key == o.Key
 }
 
-// AppendRuns encodes runs of delayed messages in the format shared by D and Z rows.
+// AppendRuns encodes runs of delayed messages in the format shared by the store's D and Z rows, which index them.
 func AppendRuns(b []byte, cluster, wall int64, runs []RefRun) []byte {
 	b = append(b, store.RowVersion, proto.Flags(anyKey(runs)))
 	b = binary.AppendUvarint(b, uint64(cluster))
@@ -80,7 +80,8 @@ func ParseRuns(kind byte, index uint64, row []byte) ([]RefRun, error) {
 	return runs, r.Err()
 }
 
-// AddRefs appends delayed messages to a reference block under construction.
+// AddRefs adds a run of delayed messages that became due to a block under construction. The block refers to their payloads and has none
+// itself.
 func (b *Block) AddRefs(run RefRun) {
 	run.From = b.Count
 	if k := len(b.Refs) - 1; k >= 0 && b.Refs[k].Follows(&run) {
@@ -103,7 +104,8 @@ func anyKey(runs []RefRun) bool {
 	return false
 }
 
-// AppendRunKeys appends the message key of each run of delayed messages, or nothing if no run has one. A flag in the row records which.
+// AppendRunKeys appends the message key of each run of delayed messages, or nothing if no run has one. A flag in the row records whether
+// keys follow.
 func AppendRunKeys(dst []byte, runs []RefRun) []byte {
 	if anyKey(runs) {
 		for i := range runs {

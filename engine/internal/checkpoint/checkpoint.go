@@ -102,7 +102,7 @@ func checkpointLocked(sh *shard.Shard) (proto.Meta, error) {
 		sh.Fail(err)
 		return proto.Meta{}, err
 	}
-	// Pebble now serves the frozen rows, which would otherwise be in memory twice during the flush.
+	// Pebble now serves the write buffer's checkpointed rows, which would otherwise be in memory twice during the flush.
 	sh.Mu.Lock()
 	sh.Keyspace.Rows.Release()
 	sh.Keyspace.Frozen = nil

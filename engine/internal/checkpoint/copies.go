@@ -20,13 +20,13 @@ import (
 // own row, so that the block can be deleted on time. A message is dead-lettered before it expires, so the copy is never later than the
 // deletion. Copies are local to a node: reading from the block or from the copy gives the same result.
 
-// copyWord is one word of a topic's OffsetSet.
+// copyWord is one word of a topic's bitmap of the offsets that have dead-letter copies.
 type copyWord struct {
 	topic      *topic.Topic
 	word, mask uint64
 }
 
-// keptItem is a message to be copied.
+// keptItem is a dead letter to be copied into its own row, so that it can outlive its block.
 type keptItem struct {
 	topic *topic.Topic
 	dep   uint64
@@ -36,9 +36,9 @@ type keptItem struct {
 // CopyWork lists the dead-letter copies that a checkpoint must create, delete or index.
 type CopyWork struct {
 	Missing []keptItem
-	// obsolete lists the copies that are no longer needed as of the checkpoint.
+	// obsolete lists the dead-letter copies that are no longer needed as of the checkpoint.
 	obsolete []copyWord
-	// indexed is set from feature level 3. migrated lists the topics whose unindexed copies get index rows in this checkpoint.
+	// indexed is set from feature level 3. migrated lists the topics whose unindexed dead-letter copies get index rows in this checkpoint.
 	indexed  bool
 	migrated []*topic.Topic
 }
@@ -56,7 +56,8 @@ func mayKeep(t *topic.Topic) bool {
 	return false
 }
 
-// wordsToCheck lists the bitmap words in which copies may be missing or obsolete. Each mask holds the offsets that need a copy now.
+// wordsToCheck lists the bitmap words in which dead-letter copies may be missing or obsolete. Each mask holds the offsets that need a copy
+// now.
 func wordsToCheck(gs *group.Set) (words []copyWord, err error) {
 	defer gs.RecoverPageFault(&err)
 	for _, inc := range order.SortedWhere(gs.Topics.ByInc, mayKeep) {
@@ -89,7 +90,7 @@ func wordsToCheck(gs *group.Set) (words []copyWord, err error) {
 	return words, nil
 }
 
-// needed returns w's mask without the offsets of removed messages.
+// needed returns the bitmap of the offsets in w that need a dead-letter copy, leaving out removed messages.
 func (w copyWord) needed() uint64 {
 	mask := w.mask
 	for off := range topic.OffsetsIn(w.word, w.mask) {
@@ -100,7 +101,7 @@ func (w copyWord) needed() uint64 {
 	return mask
 }
 
-// missingCopies describes the messages that need a copy and have none.
+// missingCopies describes the messages that need a dead-letter copy and have none.
 func missingCopies(gs *group.Set, words []copyWord) ([]keptItem, error) {
 	n := 0
 	for _, w := range words {
@@ -127,7 +128,7 @@ func missingCopies(gs *group.Set, words []copyWord) ([]keptItem, error) {
 // EarlyWords is the number of bitmap words that copyEarly processes per acquisition of the lock that blocks Apply.
 const EarlyWords = 64
 
-// copyEarly makes most of the copies that the next checkpoint needs, a few thousand at a time, because one settings change can
+// copyEarly makes most of the dead-letter copies that the next checkpoint needs, a few thousand at a time, because one settings change can
 // dead-letter millions of messages. Their blocks exist until that checkpoint deletes them.
 func copyEarly(gs *group.Set) error {
 	gs.Mu.Lock()
@@ -146,7 +147,7 @@ func copyEarly(gs *group.Set) error {
 	return err
 }
 
-// GatherCopies finds the copies that are missing or obsolete as of the checkpoint. Mu is held.
+// GatherCopies finds the dead-letter copies that are missing or obsolete as of the checkpoint. Mu is held.
 func GatherCopies(gs *group.Set, batch *pebble.Batch) (work CopyWork, err error) {
 	work.indexed = gs.Level >= feature.Level3
 	words, err := wordsToCheck(gs)
@@ -177,7 +178,7 @@ func GatherCopies(gs *group.Set, batch *pebble.Batch) (work CopyWork, err error)
 	return work, err
 }
 
-// keptBatchBytes bounds a batch of copies, or of their deletions.
+// keptBatchBytes bounds a batch of dead-letter copies, or of their deletions.
 const keptBatchBytes = 8 << 20
 
 // commitCopies commits and resets the batch if it is full or last is set.
@@ -192,7 +193,7 @@ func commitCopies(batch *pebble.Batch, last bool) error {
 	return nil
 }
 
-// writeCopies writes the missing copies, without holding Mu. Its batches precede the checkpoint's, so they are durable if the
+// writeCopies writes the missing dead-letter copies, without holding Mu. Its batches precede the checkpoint's, so they are durable if the
 // checkpoint is.
 func writeCopies(ts *topic.Set, work *CopyWork) error {
 	if len(work.Missing) == 0 {
@@ -233,8 +234,8 @@ func writeCopies(ts *topic.Set, work *CopyWork) error {
 	return commitCopies(batch, true)
 }
 
-// dropCopies deletes the obsolete copies, without holding Mu. Its batches follow the checkpoint's, so they are durable only if the
-// checkpoint is. Copies left behind by a crash are found at the next start.
+// dropCopies deletes the obsolete dead-letter copies, without holding Mu. Its batches follow the checkpoint's, so they are durable only if
+// the checkpoint is. Copies left behind by a crash are found at the next start.
 func dropCopies(ts *topic.Set, work *CopyWork) error {
 	ts.Mu.Lock()
 	for _, t := range work.migrated {
@@ -254,7 +255,8 @@ func dropCopies(ts *topic.Set, work *CopyWork) error {
 			if found {
 				ids = append(ids, d.ID)
 				_ = batch.Delete(ts.Key(store.RowKept, w.topic.Inc, off), nil)
-				// Also below level 3: a level 3 checkpoint interrupted by a crash may have left an index row.
+				// Delete the dead-letter copy's index row below feature level 3 too: a level 3 checkpoint interrupted by a crash may have
+				// left an index row.
 				_ = batch.Delete(ts.Layout.KeptIDKey(w.topic.Inc, d.ID), nil)
 			}
 		}

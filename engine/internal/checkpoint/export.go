@@ -92,7 +92,7 @@ func exportTo(sh *shard.Shard, dir string, fresh bool) (*Export, error) {
 	return x, nil
 }
 
-// Open opens one of the files for reading. It ends at the listed size, although a pack may have grown since.
+// Open opens an exported file for reading. The reader ends at the listed size, although a payload file may have grown since.
 func (x *Export) Open(name string) (io.ReadCloser, error) {
 	i := slices.IndexFunc(x.Files, func(f ExportFile) bool { return f.Name == name })
 	if i < 0 {
@@ -110,7 +110,7 @@ type exportReader struct {
 	io.Closer
 }
 
-// Close deletes the copy.
+// Close deletes the exported files.
 func (x *Export) Close() error {
 	if err := x.fs.RemoveAll(x.dir); err != nil {
 		return fmt.Errorf("engine: removing the export: %w", err)

@@ -16,7 +16,7 @@ import (
 	"tercet.dev/tercet/engine/internal/store"
 )
 
-// Install receives a checkpoint from another node into a new generation beside the one in use.
+// Install receives a checkpoint from another node into a new store directory (a generation) beside the one in use.
 type Install struct {
 	sh   *shard.Shard
 	gen  uint64
@@ -24,7 +24,7 @@ type Install struct {
 	done bool
 }
 
-// BeginInstall creates an empty generation to receive a snapshot, and removes the remains of an earlier install.
+// BeginInstall creates an empty store directory (a generation) to receive a snapshot, and removes the remains of an earlier install.
 func BeginInstall(sh *shard.Shard) (*Install, error) {
 	sh.CheckpointMu.Lock()
 	defer sh.CheckpointMu.Unlock()
@@ -45,7 +45,7 @@ func BeginInstall(sh *shard.Shard) (*Install, error) {
 	return in, nil
 }
 
-// Create creates a file of the new generation. Closing it syncs it.
+// Create creates a file in the store directory that receives the snapshot. Closing it syncs it.
 func (in *Install) Create(name string) (io.WriteCloser, error) {
 	fs := in.sh.Config.FS
 	if in.done {
@@ -66,8 +66,8 @@ type syncedFile struct{ vfs.File }
 // Close implements io.Closer.
 func (f syncedFile) Close() error { return errors.Join(f.Sync(), f.File.Close()) }
 
-// Commit verifies all checksums of the new generation and that it is checkpoint m, syncs it, and points CURRENT to it. From then on it
-// is the engine's state, even after a crash. Reopen loads it.
+// Commit verifies all checksums of the received snapshot and that it is checkpoint m, syncs it, and points the CURRENT file to its
+// directory. From then on it is the engine's state, even after a crash. Reopen loads it.
 func (in *Install) Commit(m proto.Meta) error {
 	sh := in.sh
 	sh.CheckpointMu.Lock()
@@ -85,8 +85,8 @@ func (in *Install) Commit(m proto.Meta) error {
 	}
 	if err := store.WriteCurrent(fs, sh.Config.Dir, in.gen); err != nil {
 		if gen, ok, unread := store.ReadCurrent(fs, sh.Config.Dir); unread != nil || !ok || gen != sh.Gen {
-			in.done = true // Abort must not remove a generation that CURRENT may point to
-			sh.Fail(err)   // it is unknown which generation a restart would open
+			in.done = true // Abort must not remove a store directory that the CURRENT file may name
+			sh.Fail(err)   // it is unknown whether a restart would open the old store or the new one
 		}
 		return err
 	}
@@ -96,7 +96,7 @@ func (in *Install) Commit(m proto.Meta) error {
 	return nil
 }
 
-// verify opens the new generation for reading and reads every row of it.
+// verify opens the received snapshot's store for reading and reads every row of it.
 func (in *Install) verify(m proto.Meta) (*store.State, error) {
 	v := shard.New(in.sh.Config)
 	v.Config.OnFatal = nil
@@ -130,7 +130,7 @@ func (in *Install) verify(m proto.Meta) (*store.State, error) {
 		}
 		err = v.Topics.EachStored(func(b *block.Block) error {
 			if b.Index > s.Index {
-				return nil // written after the checkpoint; replay rewrites it
+				return nil // this row was written after the checkpoint; log replay rewrites it
 			}
 			_, err := v.Packs.Read(b.Topic, b.Base, b.At)
 			return err
@@ -138,7 +138,7 @@ func (in *Install) verify(m proto.Meta) (*store.State, error) {
 		if err == nil {
 			err = v.Uploads.EachPart(func(key []byte, index uint64, at pack.Place) error {
 				if index > s.Index {
-					return nil // written after the checkpoint; replay rewrites it
+					return nil // this row was written after the checkpoint; log replay rewrites it
 				}
 				topic, _ := store.KeyPart(key, 0)
 				upload, _ := store.KeyPart(key, 1)
@@ -154,7 +154,7 @@ func (in *Install) verify(m proto.Meta) (*store.State, error) {
 	return s, nil
 }
 
-// Abort drops the new generation. After Commit it does nothing.
+// Abort deletes the partly received snapshot. After Commit it does nothing.
 func (in *Install) Abort() error {
 	sh := in.sh
 	sh.CheckpointMu.Lock()

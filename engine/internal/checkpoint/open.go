@@ -11,7 +11,7 @@ import (
 	"tercet.dev/tercet/engine/internal/store"
 )
 
-// OpenStore opens the current generation, which it creates in an empty directory, and loads its checkpoint.
+// OpenStore opens the store directory that the CURRENT file names, creating it on first start, and loads its checkpoint.
 func OpenStore(sh *shard.Shard) error {
 	o := &sh.Config
 	fs := o.FS
@@ -40,8 +40,8 @@ func OpenStore(sh *shard.Shard) error {
 	return nil
 }
 
-// createFirst creates the first generation and then CURRENT. A crash in between leaves a generation without a checkpoint, which is reused.
-// If a generation has a checkpoint, the missing CURRENT is reported as corruption.
+// createFirst creates the first store directory (generation) and then the CURRENT file that names it. A crash in between leaves a
+// generation without a checkpoint, which is reused. If a generation has a checkpoint, the missing CURRENT is reported as corruption.
 func createFirst(sh *shard.Shard) (uint64, error) {
 	fs := sh.Config.FS
 	names, err := fs.List(sh.Config.Dir)
@@ -79,7 +79,7 @@ func createFirst(sh *shard.Shard) (uint64, error) {
 	return 1, store.WriteCurrent(fs, sh.Config.Dir, 1)
 }
 
-// OpenGeneration opens a generation's store and loads its checkpoint.
+// OpenGeneration opens the store in directory number gen and loads its checkpoint.
 func OpenGeneration(sh *shard.Shard, gen uint64) error {
 	db, err := pebble.Open(sh.Config.FS.PathJoin(sh.Config.Dir, store.GenerationName(gen)), sh.PebbleOptions(false))
 	if err != nil {
@@ -98,7 +98,7 @@ func OpenGeneration(sh *shard.Shard, gen uint64) error {
 	return nil
 }
 
-// CloseStore closes the files of the generation in use.
+// CloseStore closes the files of the open store.
 func CloseStore(ks *keyspace.State) error {
 	ks.Compactor.Stop()
 	ks.Packs.Close()

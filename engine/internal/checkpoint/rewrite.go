@@ -24,7 +24,7 @@ import (
 func rewritePacks(us *upload.Set, batch *pebble.Batch) (rewritten map[uint64]bool, gone []proto.Large, err error) {
 	p := us.Packs
 	if us.Exporting() {
-		return nil, nil, nil // an export holds hard links to the packs, so no space would be freed
+		return nil, nil, nil // an export hard-links the payload files, so rewriting would free no space
 	}
 	us.Mu.Lock()
 	now, applied := us.Stamp.Cluster, us.Index
@@ -50,7 +50,7 @@ func rewritePacks(us *upload.Set, batch *pebble.Batch) (rewritten map[uint64]boo
 		}
 		n, dead := us.Topics.AliveIn(b, now)
 		if n == 0 {
-			// All its messages are gone, but the header stays until the last one would have expired. Clear its payload location.
+			// All the block's messages are gone, but the header stays until the last one would have expired. Clear its payload location.
 			b.At = pack.Place{}
 			_ = batch.Set(us.Key(store.RowBlock, b.Topic, b.Base), b.AppendRow(nil), nil) // writing to an unindexed batch cannot fail
 			return nil
@@ -64,7 +64,7 @@ func rewritePacks(us *upload.Set, batch *pebble.Batch) (rewritten map[uint64]boo
 			return err
 		}
 		b.AddLive(blocks.Lifetimes(), now, dead)
-		_ = batch.Set(us.Key(store.RowBlock, b.Topic, b.Base), b.AppendRow(nil), nil) // cannot fail
+		_ = batch.Set(us.Key(store.RowBlock, b.Topic, b.Base), b.AppendRow(nil), nil) // a write to an in-memory batch cannot fail
 		return nil
 	})
 	if err == nil {
@@ -83,7 +83,7 @@ func rewritePacks(us *upload.Set, batch *pebble.Batch) (rewritten map[uint64]boo
 				return err
 			}
 			upload.AddPart(parts.Lifetimes(), at)
-			_ = batch.Set(key, upload.AppendPart(nil, index, at), nil) // cannot fail
+			_ = batch.Set(key, upload.AppendPart(nil, index, at), nil) // a write to an in-memory batch cannot fail
 			return nil
 		})
 	}
@@ -93,12 +93,12 @@ func rewritePacks(us *upload.Set, batch *pebble.Batch) (rewritten map[uint64]boo
 	return victims, gone, nil
 }
 
-// PacksToRewrite finds the packs to be rewritten.
+// PacksToRewrite scans the store for live payloads and picks the payload files (packs) with enough garbage to be compacted.
 func PacksToRewrite(us *upload.Set, scan *pack.Scan, now int64, applied uint64) (victims map[uint64]bool, err error) {
 	err = us.Topics.EachStored(func(b *block.Block) error {
 		live := scan.Lifetimes(b.At)
 		if b.Index > applied {
-			return nil // applied after the scan began; Apply accounts for it
+			return nil // written after the scan began; Apply counts its bytes
 		}
 		if n, dead := us.Topics.AliveIn(b, now); n > 0 {
 			b.AddLive(live, now, dead)

@@ -13,10 +13,9 @@ import (
 	"tercet.dev/tercet/engine/internal/topic"
 )
 
-// Sweep adds to the checkpoint of s the deletion of every block whose messages have all expired or
-// been removed, and returns the topics' new floors. Dead blocks at the head of a topic take one
-// range deletion per row kind; others are deleted one by one. Delayed payloads are deleted with the
-// last block that refers to them, or once their last reschedule or cancellation is resolved.
+// Sweep adds to the checkpoint of s the deletion of every block whose messages have all expired or been removed, and returns the topics'
+// new floors (first stored offsets). Dead blocks at the head of a topic take one range deletion per row kind; others are deleted one by
+// one. Delayed payloads are deleted with the last block that refers to them, or once their last reschedule or cancellation is resolved.
 func Sweep(sh *shard.Shard, batch *pebble.Batch, s *store.State, removed map[uint64]topic.RemovedBlocks, settled []delay.MessageRef) (floors map[uint64]topic.Floor, swept int64, err error) {
 	defer sh.RecoverCorruption(&err)
 	now := s.Stamp.Cluster

@@ -17,13 +17,13 @@ import (
 // Hash is 128 bits of SHA-256 over topic, deployment and key.
 type Hash struct{ Hi, Lo uint64 }
 
-// Bucket identifies the keys of one class that expire in the same time interval.
+// Bucket identifies the idempotency keys that have similar deduplication windows (one class) and expire in the same time interval.
 type Bucket struct {
 	Class uint64
 	Epoch uint64
 }
 
-// Ref identifies the message that a key was first published with, and holds the key's expiry.
+// Ref identifies the message that an idempotency key was first published with, and holds the key's expiry.
 type Ref struct {
 	Index  uint64
 	Expiry int64
@@ -32,7 +32,7 @@ type Ref struct {
 	Class  uint8 // the bucket's class; stored in the row's key, not its value
 }
 
-// Entry is a key's hash with its message reference.
+// Entry is an idempotency key's hash and the message that was first published with it.
 type Entry struct {
 	Hash Hash
 	Ref  Ref
@@ -45,19 +45,19 @@ const rowBits = 14
 // Row returns the number of the row that holds the key within its bucket.
 func (h Hash) Row() uint64 { return h.Hi >> (64 - rowBits) }
 
-// ClassMax is the highest class.
+// ClassMax is the highest size class of deduplication windows.
 const ClassMax = 40
 
-// Class returns the class of a deduplication window in milliseconds.
+// Class returns the logarithmic size class of a deduplication window, which is given in milliseconds.
 func Class(window int64) uint64 {
 	s := uint64(max(window/1000, 1))
 	return min(uint64(bits.Len64(s))-1, ClassMax)
 }
 
-// width returns the time span of a bucket of the class, in milliseconds.
+// width returns the time span of the expiry times in one bucket of a window size class, in milliseconds.
 func width(class uint64) uint64 { return 500 << class }
 
-// BucketOf returns the bucket of a key that expires at a cluster time.
+// BucketOf returns the expiry bucket of an idempotency key that expires at a cluster time.
 func BucketOf(class uint64, expiry int64) Bucket {
 	return Bucket{Class: class, Epoch: uint64(expiry) / width(class)}
 }

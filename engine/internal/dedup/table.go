@@ -1,7 +1,7 @@
 package dedup
 
-// Table holds keys in memory, in insertion order. It is a linear-probing hash table whose slots index into Keys. Most lookups are misses
-// and read a single slot. A Go map is several times slower, both for misses and for iteration.
+// Table holds idempotency keys in memory, in insertion order. It is a linear-probing hash table whose slots index into Keys. Most lookups
+// are misses and read a single slot. A Go map is several times slower, both for misses and for iteration.
 type Table struct {
 	Keys []Entry
 	// slots has a power-of-two length and is at most half full. A slot holds 32 bits of the hash in its upper half, and the key's index in
@@ -67,7 +67,7 @@ func (t *Table) Clear() {
 	clear(t.slots)
 }
 
-// Rows returns the indexes of the unexpired keys, grouped by bucket and sorted by row.
+// Rows returns the indexes of the unexpired idempotency keys, grouped by expiry bucket and sorted by row.
 func (t *Table) Rows(now int64) map[Bucket][]uint32 {
 	out := make(map[Bucket][]uint32)
 	for i := range t.Len() {

@@ -40,9 +40,8 @@ type Page struct {
 	Last     string // the cursor for the next page
 }
 
-// List lists a topic's delayed messages in order of due time. The due index is shared by
-// all topics and the scan of it is bounded, so a truncated page may be empty. It still has a
-// cursor.
+// List lists a topic's delayed messages in order of due time. The due index is shared by all topics and the scan of it is bounded, so a
+// truncated page may be empty. It still has a cursor.
 func (dq *Set) List(t *topic.Topic, cursor string, filter *proto.MessageFilter, limit int, now int64) (a Page, err error) {
 	defer dq.RecoverCorruption(&err)
 	var after movedItem
@@ -85,7 +84,7 @@ func (dq *Set) List(t *topic.Topic, cursor string, filter *proto.MessageFilter, 
 		last = m
 		return true
 	}
-	// addMoved calls add for the rescheduled messages that sort before m.
+	// addMoved lists the rescheduled messages that are due before m.
 	addMoved := func(m movedItem) bool {
 		for len(moved) > 0 && moved[0].before(m) {
 			if !add(moved[0], dq.Changes.find(moved[0].key).run) {
@@ -136,7 +135,7 @@ func (dq *Set) List(t *topic.Topic, cursor string, filter *proto.MessageFilter, 
 			return cut()
 		}
 		if len(runs) == 0 {
-			looks-- // a fully cancelled row counts too: there may be many
+			looks-- // a row of only cancelled messages also counts against the scan limit
 		}
 		for _, run := range runs {
 			for k := range run.Count {

@@ -23,7 +23,7 @@ import (
 	"tercet.dev/tercet/internal/limits"
 )
 
-// Stage adds a delayed message to the entry being applied.
+// Stage adds a delayed message to the log entry being applied.
 func (dq *Set) Stage(t *topic.Topic, m topic.StagedMessage) {
 	if len(t.Staged) == 0 {
 		dq.Staging = append(dq.Staging, t)
@@ -68,7 +68,7 @@ func (dq *Set) PutStaged(batch *pebble.Batch, t *topic.Topic, entry []byte) {
 		v = append(v, entry[m.Start:m.Start+m.Size]...)
 	}
 	if len(v) != len(op.Value) {
-		panic(fmt.Sprintf("engine: staged messages of %d bytes have %d", len(op.Value), len(v))) // I4
+		panic(fmt.Sprintf("engine: staged messages of %d bytes have %d", len(op.Value), len(v))) // violates invariant I4 of DESIGN.md
 	}
 	_ = op.Finish()
 	dq.Put(batch, block.AppendRuns(dq.RowBuf[:0], dq.Stamp.Cluster, dq.Stamp.Wall, runs), store.RowStagedIndex, t.Inc, dq.Index)
@@ -115,7 +115,7 @@ func (dq *Set) Mature() (err error) {
 	valid := it.First()
 	var topics []*topic.Topic
 	// A checkpoint may or may not have removed cancelled messages from a row yet. To stay deterministic, count only the messages that
-	// mature, and at least one per row.
+	// become deliverable, and at least one per row.
 	byRow := dq.Level >= feature.Level2
 	left := limits.MaturePerEntryMax
 	for {
@@ -193,7 +193,7 @@ func (dq *Set) Mature() (err error) {
 	return dq.placeMatured(topics)
 }
 
-// settleChange drops the change record of a message that was cancelled or has matured, once the record is no longer needed.
+// settleChange drops the reschedule record of a delayed message that was cancelled or became due, once the record is no longer needed.
 func (dq *Set) settleChange(k MessageRef, c *Change) {
 	passed := !dq.Matured.Before(store.DueKey{Due: c.run.Due, Topic: k.Topic, Index: k.Index})
 	if c.due != order.Never || !passed && dq.Level < feature.Level2 {
@@ -208,7 +208,7 @@ func (dq *Set) settleChange(k MessageRef, c *Change) {
 	}
 }
 
-// DropChanges drops all change records of a deleted or purged topic, whose delayed messages will never be delivered.
+// DropChanges drops all reschedule and cancellation records of a deleted or purged topic, whose delayed messages will never be delivered.
 func (dq *Set) DropChanges(topic uint64) {
 	if dq.Level < feature.Level2 {
 		return
@@ -229,7 +229,7 @@ func (dq *Set) mayChange(topic uint64) bool {
 	return dq.Changes.N+len(dq.Changes.of[topic]) < 2*dq.ChangesMax
 }
 
-// matureRun adds due messages to the topic's reference block for this entry.
+// matureRun adds delayed messages that became due to the block that this log entry appends to the topic.
 func (dq *Set) matureRun(order []*topic.Topic, t *topic.Topic, run block.RefRun, now int64) []*topic.Topic {
 	t.Delayed -= min(t.Delayed, uint64(run.Count))
 	t.Dirty = true
@@ -247,7 +247,7 @@ func (dq *Set) matureRun(order []*topic.Topic, t *topic.Topic, run block.RefRun,
 	return order
 }
 
-// placeMatured appends the entry's reference blocks to their topics and writes their rows.
+// placeMatured appends the blocks of delayed messages that this log entry made deliverable to their topics and writes their rows.
 func (dq *Set) placeMatured(order []*topic.Topic) error {
 	if len(order) == 0 {
 		return nil
@@ -301,7 +301,7 @@ func (dq *Set) placeMatured(order []*topic.Topic) error {
 	return nil
 }
 
-// FindDelayed looks up a delayed message that has not matured, and returns a run of that one message and its current due time.
+// FindDelayed looks up a delayed message that is not deliverable yet, and returns a run of that one message and its current due time.
 func (dq *Set) FindDelayed(t *topic.Topic, id proto.MessageID) (run block.RefRun, due int64, ok bool, err error) {
 	if id.Kind != proto.KindDelayed || id.Shard != dq.Config.Shard || t.PurgedDelayed(id.Index, id.Pos) {
 		return run, 0, false, nil
@@ -354,7 +354,7 @@ func (dq *Set) stagedBy(x topic.StagedEntry) ([]block.RefRun, error) {
 	return runs, err
 }
 
-// Change applies a Delayed command, which cancels or reschedules a message. A message that has already matured gives errs.Conflict.
+// Change applies a Delayed command, which cancels or reschedules a message. A message that is already deliverable gives errs.Conflict.
 func (dq *Set) Change(r *proto.Reader, res *proto.Result) error {
 	topic, id, cancel, delay := r.Text(), r.MessageID(), r.Flags(1) != 0, r.Duration()
 	if r.Err() != nil {

@@ -27,7 +27,7 @@ type Set struct {
 	RemovedChanges   []MessageRef
 	Moved            []movedItem
 	Settled, Leaving settledDelays
-	// Asked and CachedRuns cache the last argument and result of stagedBy.
+	// Asked and CachedRuns cache the last lookup of a log entry's delayed messages: the entry, and the result.
 	Asked      topic.StagedEntry
 	CachedRuns []block.RefRun
 	// DelayNext is a lower bound on the next due time. It is 0 after loading, until Mature computes it.
@@ -53,7 +53,7 @@ func (dq *Set) Load(scan store.ScanFunc) error {
 	return scan(store.RowChange, dq.loadChange)
 }
 
-// Save writes the changed cancellations and reschedules, and deletes the due rows that have matured since the last checkpoint.
+// Save writes the changed cancellations and reschedules, and deletes the due-time index rows that were processed since the last checkpoint.
 func (dq *Set) Save(w *store.CheckpointWriter) {
 	for _, k := range dq.RemovedChanges {
 		w.Delete(store.RowChange, k.Topic, k.Index, uint64(k.Pos))
@@ -72,7 +72,7 @@ func (dq *Set) Save(w *store.CheckpointWriter) {
 	}
 }
 
-// AppendHash appends the canonical form of the change records for the state hash.
+// AppendHash appends the canonical form of the reschedule and cancellation records for the state hash.
 func (dq *Set) AppendHash(b []byte) []byte {
 	keys := dq.Changes.keys()
 	b = binary.AppendUvarint(b, uint64(len(keys)))
@@ -91,11 +91,11 @@ type MessageRef struct {
 	Pos          uint32
 }
 
-// Change records that a delayed message was rescheduled. It is kept until the message matures or is cancelled. Below feature
-// level 2 it also records cancellations, and is kept until the cursor has passed the original due time too.
+// Change records that a delayed message was rescheduled. It is kept until the message becomes due or is cancelled. Below feature level 2 it
+// also records cancellations, and is kept until the cursor has passed the original due time too.
 type Change struct {
-	run       block.RefRun // just this message; run.Due is the original due time
-	due       int64        // the new due time; order.Never if the message was cancelled or has matured
+	run       block.RefRun // a run of this one message; run.Due is its original due time
+	due       int64        // the new due time; order.Never once cancelled or made deliverable
 	cancelled bool
 
 	dirty, stored bool
@@ -112,7 +112,7 @@ func (a movedItem) before(b movedItem) bool {
 	return x.Before(y) || x == y && a.key.Pos < b.key.Pos
 }
 
-// delayChanges holds the change records of all topics, indexed by topic.
+// delayChanges holds the reschedule and cancellation records of all topics, indexed by topic.
 type delayChanges struct {
 	of map[uint64]map[MessageRef]*Change
 	N  int
@@ -139,7 +139,7 @@ func (s *delayChanges) remove(k MessageRef) {
 	s.N--
 }
 
-// keys returns the keys of all change records, sorted.
+// keys returns the rescheduled or cancelled messages that have a record, sorted.
 func (s *delayChanges) keys() []MessageRef {
 	keys := make([]MessageRef, 0, s.N)
 	for _, topic := range order.SortedKeys(s.of) {
@@ -152,7 +152,7 @@ func (s *delayChanges) keys() []MessageRef {
 	return keys
 }
 
-// settledDelays holds, by topic, the delayed messages that must not mature at their original due time. The value is that time.
+// settledDelays holds, by topic, the delayed messages that must not become deliverable at their original due time. The value is that time.
 type settledDelays map[uint64]map[MessageRef]int64
 
 func (s *settledDelays) add(k MessageRef, due int64) {
@@ -170,7 +170,7 @@ func (s settledDelays) has(k MessageRef) bool {
 	return ok
 }
 
-// without returns a topic's runs with the messages in s removed.
+// without returns a topic's runs of delayed messages with the messages in s removed.
 func (s settledDelays) without(topic uint64, runs []block.RefRun) []block.RefRun {
 	if len(s[topic]) == 0 {
 		return runs

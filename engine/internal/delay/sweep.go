@@ -17,8 +17,9 @@ import (
 	"tercet.dev/tercet/engine/internal/topic"
 )
 
-// RemoveCancelledRows rewrites the rows of delayed messages without those in Leaving, which is forgotten after this checkpoint. A D row is kept
-// even if it becomes empty, because the cursor must pass the same rows on every node.
+// RemoveCancelledRows rewrites the rows of delayed messages without the cancelled and rescheduled ones in Set.Leaving, which is forgotten
+// after this checkpoint. A due-time index (D) row is kept even if it becomes empty, because the cursor must pass the same rows on every
+// node.
 func (dq *Set) RemoveCancelledRows(batch *pebble.Batch, s *store.State) (err error) {
 	defer dq.RecoverCorruption(&err)
 	if len(dq.Leaving) == 0 {
@@ -151,7 +152,7 @@ func (dq *Set) DropStaged(batch *pebble.Batch, gone *topic.GoneBlocks, s *store.
 	}
 	dq.Mu.RLock()
 	for _, k := range dq.RemovedChanges {
-		delete(gone.Staged, topic.StagedEntry{Topic: k.Topic, Index: k.Index}) // it may not have matured as of s; the next checkpoint checks again
+		delete(gone.Staged, topic.StagedEntry{Topic: k.Topic, Index: k.Index}) // may still be delayed; the next checkpoint checks again
 	}
 	dq.Mu.RUnlock()
 	for x, matured := range gone.Staged {
@@ -160,7 +161,7 @@ func (dq *Set) DropStaged(batch *pebble.Batch, gone *topic.GoneBlocks, s *store.
 	return nil
 }
 
-// stagedWaits reports whether any delayed message of x may still be waiting to mature.
+// stagedWaits reports whether any delayed message published by log entry x may still be waiting for its due time.
 func (dq *Set) stagedWaits(staged *pebble.Iterator, x topic.StagedEntry, s *store.State) (bool, error) {
 	runs, err := runsAt(staged, store.RowStagedIndex, x.Index, dq.Key(store.RowStagedIndex, x.Topic, x.Index))
 	if err != nil {
@@ -182,7 +183,7 @@ func (dq *Set) stagedWaits(staged *pebble.Iterator, x topic.StagedEntry, s *stor
 	return false, nil
 }
 
-// stagedReferenced reports whether any delayed message of x is referenced by a block that this checkpoint keeps.
+// stagedReferenced reports whether any delayed message published by log entry x is referenced by a block that this checkpoint keeps.
 func (dq *Set) stagedReferenced(places *pebble.Iterator, x topic.StagedEntry, gone *topic.GoneBlocks, s *store.State) (bool, error) {
 	of := dq.Key(store.RowPlace, x.Topic, x.Index)
 	if gone.Staged[x] = places.SeekGE(of) && bytes.HasPrefix(places.Key(), of); !gone.Staged[x] {

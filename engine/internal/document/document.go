@@ -14,7 +14,7 @@ import (
 	"tercet.dev/tercet/internal/limits"
 )
 
-// Tables is the store.StatePart of the documents.
+// Tables holds the replicated configuration (tokens, subscriptions and so on) as named key-value tables, and saves it in checkpoints.
 type Tables struct {
 	*store.Store
 	// documents holds the replicated configuration tables by name.
@@ -29,12 +29,12 @@ type Document struct {
 	dirty    bool
 }
 
-// documentTable holds the documents of one table.
+// documentTable holds the keys and values of one replicated configuration table.
 type documentTable struct {
 	docs map[string]*Document
 }
 
-// documentName identifies a document.
+// documentName identifies a replicated configuration value by table and key.
 type documentName struct{ table, key string }
 
 // validName reports whether name is a valid table or document name of at most limit bytes.
@@ -42,7 +42,7 @@ func validName(name []byte, limit int) bool {
 	return len(name) > 0 && len(name) <= limit && utf8.Valid(name) && !slices.Contains(name, 0)
 }
 
-// Apply applies a Document command, which writes or deletes one document, optionally on a condition.
+// Apply applies a Document command, which writes or deletes one replicated configuration value, optionally on a condition.
 func (dt *Tables) Apply(r *proto.Reader, res *proto.Result) {
 	f := r.Flags(2)
 	ifAbsent, remove := f&1 != 0, f&2 != 0
@@ -101,7 +101,7 @@ func (d *Document) appendRow(b []byte) []byte {
 	return append(b, d.value...)
 }
 
-// Parse decodes a document's row.
+// Parse decodes the stored row of a replicated configuration value.
 func Parse(row []byte) (*Document, error) {
 	r := proto.NewReader(row)
 	if v := r.Byte(); v != store.RowVersion {
@@ -125,15 +125,15 @@ func splitDocumentKey(row []byte) (table, key string, ok bool) {
 	return string(rest[:i]), string(rest[i+1:]), true
 }
 
-// Reset removes all documents from memory.
+// Reset removes all replicated configuration values from memory.
 func (dt *Tables) Reset() {
 	dt.documents, dt.removedDocuments = make(map[string]*documentTable), nil
 }
 
-// Load reads the documents of the last checkpoint.
+// Load reads the replicated configuration values of the last checkpoint.
 func (dt *Tables) Load(scan store.ScanFunc) error { return scan(store.RowDocument, dt.loadDocument) }
 
-// Save writes the documents that changed since the last checkpoint, and deletes the removed ones.
+// Save writes the configuration values that changed since the last checkpoint, and deletes the removed ones.
 func (dt *Tables) Save(w *store.CheckpointWriter) {
 	for _, n := range dt.removedDocuments {
 		_ = w.Batch.Delete(w.Keys.DocumentKey(n.table, n.key), nil) // deletions come first, because the name may have been reused
@@ -150,7 +150,7 @@ func (dt *Tables) Save(w *store.CheckpointWriter) {
 	}
 }
 
-// loadDocument takes a stored row into memory.
+// loadDocument adds the configuration value in a stored row to its in-memory table.
 func (dt *Tables) loadDocument(rowKey, row []byte) error {
 	table, key, ok := splitDocumentKey(rowKey)
 	if !ok {
@@ -169,7 +169,7 @@ func (dt *Tables) loadDocument(rowKey, row []byte) error {
 	return nil
 }
 
-// AppendHash appends the canonical form of the documents for the state hash.
+// AppendHash appends the canonical form of the configuration tables for the state hash.
 func (dt *Tables) AppendHash(b []byte) []byte {
 	for _, table := range order.SortedKeys(dt.documents) {
 		t := dt.documents[table]
@@ -182,7 +182,8 @@ func (dt *Tables) AppendHash(b []byte) []byte {
 	return append(b, 0)
 }
 
-// List returns the document key of a table. If key is empty, it returns up to limit documents that follow after, in key order.
+// List returns the configuration value with that key in a table. If key is empty, it returns up to limit values whose keys sort above
+// after, in key order.
 func (dt *Tables) List(table, key, after string, limit int) (list []proto.StoredDocument, more bool) {
 	t := dt.documents[table]
 	if t == nil || key != "" && t.docs[key] == nil {

@@ -15,10 +15,10 @@ import (
 	"tercet.dev/tercet/internal/feature"
 )
 
-// Chunk holds a group's unacknowledged messages for one range of offsets. Slots is sorted by offset and keeps freed slots until there
-// are too many. Slots and notes are nil while the chunk is evicted.
+// Chunk holds a group's unacknowledged messages for one range of offsets. Slots has one element per message, is sorted by offset and keeps
+// freed elements until there are too many. Slots and notes are nil while the chunk is evicted.
 type Chunk struct {
-	key          uint64 // Base >> Group.Shift
+	key          uint64 // the chunk's number in its group: Base >> Group.Shift
 	Base         uint64 // the first offset of the range
 	Slots        []Lease
 	notes        map[uint16]string // the last error text of each message that was released with one
@@ -31,7 +31,7 @@ type Chunk struct {
 	residency
 	Dirty  bool // differs from its stored row
 	stored bool // has a stored row
-	// borrowed is set while the chunk of a fork shares its slots and notes with the source.
+	// borrowed is set while a script's private copy of a group shares this chunk's entries and error texts with the original.
 	borrowed bool
 }
 
@@ -40,8 +40,7 @@ func (c *Chunk) offset(l *Lease) uint64 { return c.Base + uint64(l.low) }
 // EndOf is the first offset after a chunk's range.
 func (g *Group) EndOf(c *Chunk) uint64 { return c.Base + 1<<g.Shift }
 
-// firstID returns a lower bound on the ID of the chunk's first entry. If IDs increase with offsets, it exceeds all IDs of earlier
-// chunks.
+// firstID returns a lower bound on the ID of the chunk's first entry. If IDs increase with offsets, it exceeds all IDs of earlier chunks.
 func (c *Chunk) firstID() proto.StreamID {
 	if c.Evicted() {
 		return c.lowest
@@ -73,7 +72,7 @@ func (c *Chunk) setNote(low uint16, text string) {
 	c.notes[low] = text
 }
 
-// noteOf is Group.RecordedError for an entry of a resident chunk.
+// noteOf returns the error text recorded at a message's last release, if any. The chunk must be in memory.
 func (c *Chunk) noteOf(l *Lease) string {
 	if !l.errorIsCurrent() {
 		return ""
@@ -104,7 +103,7 @@ func (c *Chunk) Covers(id proto.StreamID) bool {
 	return !proto.Less(id, c.lowest) && !proto.Less(c.highest, id)
 }
 
-// at returns the index of the slot for offset low, or the index at which to insert it.
+// at returns the index in c.Slots of the entry at chunk-relative offset low, or the index at which to insert it.
 func (c *Chunk) at(low uint16) (int, bool) {
 	s := c.Slots
 	if len(s) == 0 {
@@ -127,8 +126,8 @@ func (c *Chunk) find(low uint16) *Lease {
 	return nil
 }
 
-// AppendRow appends the stored form of a resident chunk as of now, or returns nil if the chunk is then empty. Expired entries are
-// omitted and the others are written as if folded, so that replicas that cleaned up at different times write the same bytes.
+// AppendRow appends the stored form of a resident chunk as of now, or returns nil if the chunk is then empty. Expired entries are omitted
+// and the others are written with their lease expiries applied, so that replicas that cleaned up at different times write the same bytes.
 func (c *Chunk) AppendRow(b []byte, g *Group, now int64) []byte {
 	n := 0
 	more := false // whether any entry needs the optional fields
@@ -252,7 +251,7 @@ func ParseChunk(g *Group, key uint64, row []byte) (*Chunk, error) {
 			handoffs, claims = uint16(r.UpTo(1<<16-1)), uint16(r.UpTo(1<<16-1))
 		}
 		l := Lease{low: prev.low + uint16(d), State: leaseState(state & stateMask), Why: proto.ParkReason(state & whyMask >> whyShift), Routed: state&routedBit != 0, Count: uint32(r.UpTo(1<<32 - 1)), Consumer: uint32(r.UpTo(1<<32 - 1))}
-		l.Routed = l.Routed && l.State == Leased // older rows may have the bit set after XNACK
+		l.Routed = l.Routed && l.State == Leased // rows from older releases may mark a message as routed after XNACK has ended its lease
 		l.Handoffs, l.Claims = handoffs, claims
 		if l.State == Released && state&whyMask == coalescedBit {
 			l.Coalesced, l.Why = true, proto.ParkUnknown
@@ -263,7 +262,7 @@ func ParseChunk(g *Group, key uint64, row []byte) (*Chunk, error) {
 		l.Expiry = parseTime(&r, l.Granted)
 		l.Stream = proto.StreamID{Ms: prev.Stream.Ms + uint64(r.Varint()), Seq: r.Uvarint()}
 		if more {
-			base := r.UpTo(1<<33 - 1) // may exceed count in rows where count overflowed
+			base := r.UpTo(1<<33 - 1) // may exceed the delivery count in rows where that count overflowed
 			l.Base, l.Kept = uint32(base>>1), base&1 != 0
 			l.Dep = r.Uvarint()
 			c.setNote(l.low, r.Text())
@@ -316,7 +315,7 @@ func (gs *Set) ChunkShift() uint8 {
 	return gs.Config.PageShift
 }
 
-// Rechunk moves the entries into chunks of another size. Counters and heap items stay as they are.
+// Rechunk moves a group's unacknowledged messages into chunks of another size. Counters and heap items stay as they are.
 func (g *Group) Rechunk(shift uint8) {
 	old := slices.Collect(g.ChunksIn(0, order.Endless))
 	for _, c := range old {
@@ -349,7 +348,7 @@ func (g *Group) Rechunk(shift uint8) {
 // addChunk adds a chunk loaded from the store to the group and updates its counters. The next Rebuild adds the heap items.
 func (g *Group) addChunk(key uint64, c *Chunk) error {
 	g.putChunk(key, c)
-	g.noteBytes += c.noteBytes() // the limit is not checked: the rows may include notes that have since expired
+	g.noteBytes += c.noteBytes() // the limit on error texts is not checked: the rows may include expired ones
 	g.Live += c.live
 	g.indexed += c.live
 	g.crowd.Held += c.live
@@ -400,13 +399,13 @@ func (gs *Set) loadChunk(key, v []byte) error {
 	if err := g.addChunk(no, c); err != nil || gs.Level < feature.Level3 {
 		return err
 	}
-	g.foldChunk(c, gs.Stamp.Cluster) // expired leases would count as live, and raise the pager's budget
+	g.foldChunk(c, gs.Stamp.Cluster) // expired leases would count as live, and raise the memory budget
 	gs.Pager.evictIfOver(c)
 	return nil
 }
 
-// foldDirty folds the chunks that a checkpoint is about to write. Rows are written in folded form, and the loss counters in the
-// group's row must agree with them.
+// foldDirty processes the expired leases and messages in the chunks that a checkpoint is about to write. Rows reflect those expiries, and
+// the loss counters in the group's row must agree with them.
 func (g *Group) foldDirty(now int64) {
 	if !g.Dirty || !g.countsLosses() || !g.Expiring.Due(now) && !g.leaseEnds.Due(now) {
 		return

@@ -7,7 +7,7 @@ import (
 	"tercet.dev/tercet/engine/internal/topic"
 )
 
-// InitCopy prepares an empty set for copies of the groups in source.
+// InitCopy prepares an empty set to hold a speculation's private copies of the consumer groups in source.
 func (gs *Set) InitCopy(source *Set) {
 	gs.Pager.gs, gs.Past.stamp = gs, &gs.Stamp
 	gs.Limit, gs.UnsettledMax, gs.ValkeyMax, gs.ConsumersMax = source.Limit, source.UnsettledMax, source.ValkeyMax, source.ConsumersMax
@@ -38,14 +38,14 @@ func (gs *Set) Clone(t *topic.Topic, source *Group) (*Group, error) {
 		*c = *source.Chunks[key]
 		c.group, c.older, c.newer, c.cost, g.Chunks[key] = g, nil, nil, 0, c
 		if c.borrowed = !c.Evicted(); c.borrowed {
-			c.Dirty = true // if the fork evicts it, the store may have another row by the time it is read back
+			c.Dirty = true // pin the copy in memory: the stored row may change before it would be read back
 			gs.Pager.link(c)
 		}
 	}
 	return g, nil
 }
 
-// own copies a resident chunk's entries if they are shared with a fork's source. Call it before accessing them.
+// own performs the copy-on-write of a chunk whose entries a speculation shares with the original group. Call it before accessing them.
 func (c *Chunk) own() *Chunk {
 	if c.borrowed {
 		c.Slots, c.notes, c.borrowed = slices.Clone(c.Slots), maps.Clone(c.notes), false
@@ -53,8 +53,8 @@ func (c *Chunk) own() *Chunk {
 	return c
 }
 
-// beforeFold gives a fork its own copy of the chunk at off before the source folds an entry in it. Folding is the only change to a
-// group that does not invalidate the fork.
+// beforeFold gives a speculation its own copy of the chunk at off before the original group processes a lease expiry in it. That is the
+// only change to a group that does not invalidate the speculation.
 func (g *Group) beforeFold(off uint64) {
 	if g.Borrower == nil {
 		return
@@ -64,7 +64,7 @@ func (g *Group) beforeFold(off uint64) {
 	}
 }
 
-// Observe records that the fork's running command depends on l staying in the pending list.
+// Observe records that the command that a speculation is running depends on message l staying in the pending list.
 func (g *Group) Observe(l *Lease) {
 	if g.Fork == nil {
 		return

@@ -17,7 +17,8 @@ import (
 // A coalesced message stays unacknowledged until then. It is due just after the holder's lease ends, so it is delivered if the holder
 // expires, is dead-lettered or is removed. Below feature level 4 it is acknowledged immediately.
 
-// keyBusyRetry is how long, in ms, a message waits when its key is held and it cannot be coalesced.
+// keyBusyRetry is how long, in ms, a message waits when another lease holds its concurrency key and it cannot be merged into that delivery
+// (coalesced).
 const keyBusyRetry = 1000
 
 // coveredMax is the maximum number of coalesced messages that one acknowledgement also acknowledges. Any excess, which can accumulate
@@ -26,7 +27,7 @@ const coveredMax = math.MaxUint16
 
 // keyClaims is a local index of a group's concurrency keys. It may list entries that have changed since.
 type keyClaims struct {
-	holders   map[uint64]uint64              // the offset of each key's holder
+	holders   map[uint64]uint64              // by concurrency key, the offset of the message whose lease holds it
 	coalesced map[uint64]map[uint64]struct{} // the offsets of each key's coalesced messages
 	listed    int                            // the total number of offsets in coalesced
 }
@@ -54,7 +55,7 @@ func (gs *Set) ClaimKey(g *Group, off uint64, l *Lease, key uint64) errs.Code {
 	if g.Delivered--; l.Count > 1 {
 		g.Redelivered--
 	}
-	if !l.Coalesced { // if already coalesced, it was counted by this holder or predates it
+	if !l.Coalesced { // otherwise the key's current lease has counted it, or began after it
 		if g.Exhausted(holder) || holder.Claims == math.MaxUint16 {
 			g.TakeBack(off, l, gs.Stamp.Cluster+keyBusyRetry)
 			return errs.KeyBusy
@@ -69,11 +70,12 @@ func (gs *Set) ClaimKey(g *Group, off uint64, l *Lease, key uint64) errs.Code {
 	}
 	l.Coalesced = true
 	x.coalesce(key, off)
-	g.TakeBack(off, l, min(holder.Deadline+1, holder.Expiry)) // the holder's own retry comes first
+	g.TakeBack(off, l, min(holder.Deadline+1, holder.Expiry)) // the retry of the key's current holder comes first
 	return errs.Coalesced
 }
 
-// Cover acknowledges the messages coalesced under the key of a holder that was just acknowledged. It invalidates every *Lease.
+// Cover acknowledges the messages coalesced under the concurrency key of the just acknowledged message at offset holder. It invalidates
+// every *Lease.
 func (gs *Set) Cover(g *Group, holder uint64) {
 	if gs.Level < feature.Level4 {
 		return
@@ -101,17 +103,17 @@ func (gs *Set) Cover(g *Group, holder uint64) {
 	gs.DirtyBytes.Add(int64(24 * (coveredMax - left)))
 }
 
-// HoldsKey reports whether a folded entry holds its message's concurrency key.
+// HoldsKey reports whether a message's lease holds its concurrency key. Group.Fold must have run.
 func (g *Group) HoldsKey(off uint64, l *Lease) bool {
 	return l != nil && l.Claims > 0 && l.Running() && !g.Topic.Removed(off)
 }
 
-// awaitsCover reports whether a folded entry is a coalesced message.
+// awaitsCover reports whether a message waits to be acknowledged with another that has its concurrency key. Group.Fold must have run.
 func (g *Group) awaitsCover(off uint64, l *Lease) bool {
 	return l != nil && l.Coalesced && l.State == Released && !g.Topic.Removed(off)
 }
 
-// holderOf returns the lease that holds a key, or nil. The group must be folded.
+// holderOf returns the lease that holds a concurrency key, or nil. Group.Fold must have run.
 func (x *keyClaims) holderOf(g *Group, key uint64) (uint64, *Lease) {
 	if len(x.holders) > 2*g.Inflight+64 {
 		maps.DeleteFunc(x.holders, func(_, off uint64) bool {
@@ -127,7 +129,7 @@ func (x *keyClaims) holderOf(g *Group, key uint64) (uint64, *Lease) {
 	return 0, nil
 }
 
-// claimsOf returns a folded group's concurrency key index, rebuilding it if it is missing or mostly stale.
+// claimsOf returns a group's concurrency key index, rebuilding it if it is missing or mostly stale. Group.Fold must have run.
 func (gs *Set) claimsOf(g *Group) *keyClaims {
 	if x := g.Claims; x != nil && x.listed <= 2*g.Live+64 {
 		return x

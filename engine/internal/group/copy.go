@@ -12,7 +12,7 @@ import (
 	"tercet.dev/tercet/internal/limits"
 )
 
-// CopyItem is an entry of the copy.
+// CopyItem is one stream entry that the COPY command duplicates.
 type CopyItem struct {
 	ID     proto.StreamID
 	Off    uint64 // offset in the source topic
@@ -22,16 +22,15 @@ type CopyItem struct {
 	At     uint32
 }
 
-// CopyPlan lists the entries to copy, in ID order. An item's index is its offset in the copy.
+// CopyPlan lists the stream entries that COPY duplicates, in ID order. An item's index is its offset in the copy.
 type CopyPlan struct {
 	Items []CopyItem
-	// Indexes into Items: live has the entries still in the stream, byOff has all of them, sorted
-	// by source offset.
+	// Indexes into Items: live has the entries still in the stream, byOff has all of them, sorted by source offset.
 	live, byOff []int
 }
 
-// newCursor maps a source cursor to the copy: it returns the new offset of the first live entry at or
-// after off.
+// newCursor maps a group's cursor from the source stream of a COPY to the new stream: it returns the new offset of the first live entry at
+// or after off.
 func (p *CopyPlan) newCursor(off uint64) uint64 {
 	if off == order.Endless {
 		return off
@@ -114,7 +113,7 @@ func (gs *Set) CopyGroup(t *topic.Topic, from *Group, p *CopyPlan) error {
 	g.indexExcludes()
 	g.Lost, _ = gs.Audit(from).Lost()
 	if g.Override.Merged = from.Override.Merged; from.Override.Layers != nil {
-		g.Override.Layers = proto.CloneLayers(from.Override.Layers) // the leader removes it unless a subscription matches the copy
+		g.Override.Layers = proto.CloneLayers(from.Override.Layers) // the leader removes it unless a push subscription matches
 	}
 	g.Valkey, g.EntriesRead, g.consumerCount = from.Valkey, from.EntriesRead, from.consumerCount
 	for _, num := range from.consumerNumbers() {
@@ -144,8 +143,7 @@ func (gs *Set) CopyGroup(t *topic.Topic, from *Group, p *CopyPlan) error {
 	return nil
 }
 
-// copyLeases copies a group's unacknowledged set. Parked or acknowledged entries that were deleted
-// from the stream are left out.
+// copyLeases copies a group's unacknowledged set. Dead-lettered or acknowledged entries that were deleted from the stream are left out.
 func (gs *Set) copyLeases(g, from *Group, p *CopyPlan, now int64) error {
 	type placed struct {
 		off  uint64
@@ -161,7 +159,7 @@ func (gs *Set) copyLeases(g, from *Group, p *CopyPlan, now int64) error {
 		}
 		it := &p.Items[place]
 		if it.Block == nil && l.Idle() {
-			return // the placeholder exists only for another group's pending list
+			return // this deleted entry was copied only for another group's pending list
 		}
 		to := uint64(place)
 		l.Flags, l.low = 0, uint16(to%(1<<g.Shift))

@@ -12,8 +12,8 @@ import (
 )
 
 // A message is spent when the lease of its last allowed delivery (MaxDeliveries) has expired. Nothing is written at that moment: the state
-// follows from the deadline, the count and the settings. Folding later converts the entry, and the canonical encoding always shows the
-// converted form, so replicas that fold at different times have equal state. A group is folded completely before its settings change.
+// follows from the deadline, the count and the settings. Group.Fold later makes it a dead letter, and the canonical encoding always shows
+// the converted form, so replicas that do so at different times have equal state. Group.Fold runs to completion before its settings change.
 
 // spent reports whether the lease of the message's last allowed delivery ended by now, and before the message expired.
 func (g *Group) spent(l *Lease, now int64) bool {
@@ -39,7 +39,7 @@ func (g *Group) asDeadLetter(l *Lease, why proto.ParkReason) Lease {
 	return p
 }
 
-// giveUp turns an entry that is out of deliveries into a dead letter, or counts it as lost.
+// giveUp turns a message that has used all its allowed deliveries into a dead letter, or counts it as lost.
 func (g *Group) giveUp(off uint64, l *Lease, now int64, why proto.ParkReason) {
 	if !g.keepsDeadLetter(off) {
 		g.Lose(g.lossOnGiveUp(), 1)
@@ -76,7 +76,7 @@ func (g *Group) giveUp(off uint64, l *Lease, now int64, why proto.ParkReason) {
 	}
 }
 
-// View returns the entry as it would be after folding up to now, and false if folding would remove it.
+// View returns an unacknowledged message's state with lease and message expiries up to now applied, and false if they remove it.
 func (g *Group) View(off uint64, l *Lease, now int64) (Lease, bool) {
 	v := *l
 	switch {
@@ -91,7 +91,7 @@ func (g *Group) View(off uint64, l *Lease, now int64) (Lease, bool) {
 	return v, v.Expiry > now
 }
 
-// Park ends an entry's lease now and makes it a dead letter, or counts it as lost.
+// Park ends a message's lease now and makes it a dead letter, or counts it as lost.
 func (g *Group) Park(off uint64, l *Lease, now int64, why proto.ParkReason) {
 	l.Deadline = now
 	g.giveUp(off, l, now, why)
@@ -113,10 +113,10 @@ func (g *Group) lastDelivery(l *Lease) bool {
 	return most > 0 && l.Count-l.Base >= most-1
 }
 
-// Exhaust is Park for an entry that is either leased or released.
+// Exhaust dead-letters a leased or released message now, or counts it as lost.
 func (g *Group) Exhaust(off uint64, l *Lease, now int64, why proto.ParkReason) {
 	if l.State == Released {
-		l.State, l.Flags = Leased, flagLapsed // treat it as an expired lease
+		l.State, l.Flags = Leased, flagLapsed // treat the released message as one whose lease has expired
 	}
 	g.Park(off, l, now, why)
 }
@@ -127,7 +127,7 @@ func (l *Lease) errorIsCurrent() bool {
 	return l.State != Parked || l.Why == proto.ParkUnknown || l.Why == proto.ParkReleased
 }
 
-// RecordedError returns the error text from the entry's last release, if any. l must be the entry's current view.
+// RecordedError returns the error text from the entry's last release, if any. l must be the result of Group.View.
 func (g *Group) RecordedError(off uint64, l *Lease) string {
 	if c := g.chunk(off); c != nil && g.noteBytes > 0 && l.errorIsCurrent() {
 		return g.pager.open(c).notes[uint16(off-c.Base)]
@@ -219,13 +219,13 @@ func (gs *Set) SelectDeadLetters(g *Group, f *proto.ParkedFilter, from uint64, l
 	return offs, next, nil
 }
 
-// keep records that the entry at off is retained past its message's expiry.
+// keep records that the dead letter at off is retained past the message's expiry.
 func (g *Group) keep(off uint64) {
 	g.Kept.Add(off>>topic.WordShift, topic.OffsetBit(off))
 	g.Topic.Recheck.Add(off>>topic.WordShift, topic.OffsetBit(off))
 }
 
-// unkeep undoes keep for the entries with offsets in [from, to), which have been removed from the group.
+// unkeep stops retaining the dead letters with offsets in [from, to) past their expiry. They have been removed from the group.
 func (g *Group) unkeep(from, to uint64) {
 	for ; from < to && len(g.Kept) > 0; from = (from>>topic.WordShift + 1) << topic.WordShift {
 		word, mask := from>>topic.WordShift, ^(topic.OffsetBit(from) - 1)
@@ -239,7 +239,7 @@ func (g *Group) unkeep(from, to uint64) {
 	}
 }
 
-// unkeepAll is unkeep for all entries of a deleted group.
+// unkeepAll stops retaining any dead letter of a deleted group past its expiry.
 func (g *Group) unkeepAll() {
 	for word, mask := range g.Kept {
 		g.Topic.Recheck.Add(word, mask)

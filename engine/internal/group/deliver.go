@@ -23,7 +23,8 @@ func (gs *Set) DeliverNew(ds []proto.Delivery, g *Group, b *block.Block, i uint3
 	return append(ds, gs.delivery(b, i, g, l))
 }
 
-// DeliverAgain is DeliverNew for a retry. It reports false, and does nothing, if the response cannot take the message.
+// DeliverAgain leases a message for a retry and appends it to ds. It reports false, and does nothing, if the response cannot take the
+// message.
 //
 // Consumers that handle a response one by one abandon the rest when one message fails, always at the same one. So a message on its last
 // delivery comes first in a small response, which holds only one such message (oneLast). Push sends each message on its own.
@@ -45,8 +46,8 @@ func (gs *Set) DeliverAgain(ds []proto.Delivery, g *Group, v *proto.ReceiveView,
 	return append(ds, d), true
 }
 
-// ExpiredRouted looks up by ID a message that has a routed lease but is past its own expiry, which happens when a dead letter is
-// redriven. It returns a nil block if there is none.
+// ExpiredRouted looks up a message whose lease a receive by ID may take over, but which is past its own expiry, which happens when a dead
+// letter is redriven. It returns a nil block if there is none.
 func (gs *Set) ExpiredRouted(g *Group, id proto.MessageID, now int64) (*block.Block, uint32, error) {
 	if g == nil || len(g.Kept) == 0 {
 		return nil, 0, nil
@@ -93,7 +94,7 @@ func (gs *Set) Redelivery(g *Group, off uint64, l *Lease) (proto.Delivery, error
 	return gs.RedeliveryIn(b, i, g, l), nil
 }
 
-// RedeliveryIn is Redelivery for a message whose block is known.
+// RedeliveryIn builds the Delivery for an unacknowledged message from its lease. The message is the i-th of block b.
 func (gs *Set) RedeliveryIn(b *block.Block, i uint32, g *Group, l *Lease) proto.Delivery {
 	d := gs.DeliveryAt(g.Topic, g, b, i)
 	d.Receipt.Epoch = l.Epoch

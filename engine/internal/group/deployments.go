@@ -30,10 +30,11 @@ func (p *Partition) excluded() bool {
 	return len(p.Open) > 0 && p.Open[len(p.Open)-1].to == order.Endless
 }
 
-// Behind reports whether the deployment is no longer excluded but still has spans to deliver below the group's cursor.
+// Behind reports whether the deployment is no longer excluded but still has skipped messages to deliver below the group's cursor.
 func (p *Partition) Behind() bool { return len(p.Open) > 0 && !p.excluded() }
 
-// Keeps reports whether off lies in a span, and so is undelivered regardless of the cursors.
+// Keeps reports whether off lies in a range that was skipped while the deployment was excluded, and so is undelivered regardless of the
+// cursors.
 func (p *Partition) Keeps(off uint64) bool {
 	for i := range p.Open {
 		if s := &p.Open[i]; off < s.to {
@@ -93,7 +94,7 @@ func (gs *Set) UnreadOf(g *Group, dep, off uint64, now int64) (*block.Block, uin
 	}
 }
 
-// End returns the end of the last span.
+// End returns the end of the last offset range that was skipped while the deployment was excluded.
 func (p *Partition) End() uint64 { return p.Open[len(p.Open)-1].to }
 
 // Excluded reports whether receives without a deployment skip the messages of dep.
@@ -132,12 +133,11 @@ func (g *Group) Skips(b *block.Block, i uint32) uint32 {
 	return 0
 }
 
-// SkipsMax is the maximum number of runs of messages that one receive without a deployment skips. The next receive continues from
-// there.
+// SkipsMax is the maximum number of runs of messages that one receive without a deployment skips. The next receive continues from there.
 const SkipsMax = 1000
 
-// Partition returns the group's state for a deployment, creating it if needed, or the error code that prevents that. The group must be
-// folded.
+// Partition returns the group's state for a deployment, creating it if needed, or the error code that prevents that. Group.Fold must have
+// run.
 func (gs *Set) Partition(g *Group, dep uint64) (*Partition, errs.Code, error) {
 	if p := g.Parts[dep]; p != nil {
 		return p, errs.OK, nil
@@ -159,7 +159,7 @@ func (gs *Set) Partition(g *Group, dep uint64) (*Partition, errs.Code, error) {
 	return p, errs.OK, nil
 }
 
-// Pass advances a deployment's cursor and spans to next. The messages passed must be delivered, gone or already acknowledged.
+// Pass advances a deployment's cursor and skipped ranges to next. The messages passed must be delivered, gone or already acknowledged.
 func (g *Group) Pass(dep uint64, p *Partition, next uint64) {
 	first, _, _ := g.Unread(dep, 0)
 	if first >= next {
@@ -216,8 +216,8 @@ func (gs *Set) PassGone(g *Group, dep uint64, p *Partition) (*block.Block, uint3
 // spansMax is the maximum number of past exclusions of one deployment that still have undelivered messages.
 const spansMax = 64
 
-// exclude applies the excluded deployments of s, before s becomes the group's settings. A newly excluded deployment gets an endless
-// span from the cursor, and the span of one that is no longer excluded ends at the cursor.
+// exclude applies the excluded deployments of s, before s becomes the group's settings. A newly excluded deployment gets an open-ended
+// skipped range from the cursor, and the range of one that is no longer excluded ends at the cursor.
 func (gs *Set) exclude(g *Group, s *proto.GroupSettings) (errs.Code, error) {
 	wanted := make(map[uint64]bool, len(s.ExcludeDeployments))
 	for _, name := range s.ExcludeDeployments {
@@ -226,7 +226,7 @@ func (gs *Set) exclude(g *Group, s *proto.GroupSettings) (errs.Code, error) {
 	if len(wanted) == 0 && g.excludes == nil {
 		return errs.OK, nil
 	}
-	// Drop empty spans and redundant cursors first, so that they do not count against the limits.
+	// Drop empty skipped ranges and redundant cursors first, so that they do not count against the limits.
 	for _, dep := range order.SortedKeys(g.Parts) {
 		p := g.Parts[dep]
 		if len(p.Open) == 0 {
@@ -323,7 +323,7 @@ func (gs *Set) forgetParts(g *Group) error {
 			delete(g.Parts, d)
 		}
 	}
-	g.CountAhead() // dead letters that outlive their messages may have been passed only by a dropped cursor
+	g.CountAhead() // dropping a cursor can leave old dead letters ahead of all cursors, so recount
 	return nil
 }
 

@@ -11,13 +11,12 @@ import (
 	"tercet.dev/tercet/internal/limits"
 )
 
-// DropAcknowledged. In a topic with this setting, a message is removed once every group has finished with it. It is marked as by XDEL,
-// and a marked prefix of the topic is removed as by XTRIM. At the end of each log entry, the engine checks the messages that the entry
+// DropAcknowledged. In a topic with this setting, a message is removed once every group has finished with it. It is marked as by XDEL, and
+// a marked prefix of the topic is removed as by XTRIM. At the end of each log entry, the engine checks the messages that the entry
 // acknowledged and scans the head of the topic. The scan also finds messages that were finished by a timeout or in bulk (a group was
-// deleted or repositioned, or the setting was enabled). It is bounded across all topics; NextTick requests further entries to continue
-// it.
+// deleted or repositioned, or the setting was enabled). It is bounded across all topics; NextTick requests further entries to continue it.
 
-// doneNote identifies a message that a group finished with in the current entry.
+// doneNote identifies a message that a group acknowledged or gave up on in the log entry being applied.
 type doneNote struct {
 	topic *topic.Topic
 	off   uint64
@@ -164,7 +163,7 @@ func (gs *Set) firstKept(t *topic.Topic) uint64 {
 	return first
 }
 
-// RemoveEntry deletes a live entry as XDEL does, updating MaxDeleted.
+// RemoveEntry deletes a live stream entry as XDEL does, updating MaxDeleted.
 func (gs *Set) RemoveEntry(t *topic.Topic, b *block.Block, i uint32) error {
 	id := b.StreamOf(i)
 	if proto.Less(t.MaxDeleted, id) {
@@ -174,9 +173,8 @@ func (gs *Set) RemoveEntry(t *topic.Topic, b *block.Block, i uint32) error {
 	return gs.Remove(t, b, b.Base+uint64(i))
 }
 
-// Remove marks an entry as removed. Whenever that adds a bitmap chunk, it also advances the start
-// of the log past expired entries and frees their marks. Otherwise one expired entry that is never
-// deleted would keep all later marks forever.
+// Remove marks a stream entry as removed. Whenever that adds a bitmap chunk, it also advances the start of the log past expired entries and
+// frees their marks. Otherwise one expired entry that is never deleted would keep all later marks forever.
 func (gs *Set) Remove(t *topic.Topic, b *block.Block, off uint64) error {
 	chunks := len(t.Marks)
 	t.Mark(off)

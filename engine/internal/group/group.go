@@ -14,7 +14,7 @@ import (
 	"tercet.dev/tercet/internal/feature"
 )
 
-// Group is a consumer group: its position in the topic and its unsettled set (the delivered, unacknowledged messages).
+// Group is a consumer group: its position in the topic and its unacknowledged set (the messages delivered but not yet acknowledged).
 type Group struct {
 	Topic *topic.Topic
 	Name  string
@@ -28,11 +28,11 @@ type Group struct {
 	Delivered, Redelivered, Acked       uint64
 	Chunks                              map[uint64]*Chunk
 	lastChunk                           atomic.Pointer[Chunk] // the chunk used last; atomic because concurrent queries also update it
-	Live                                int                   // number of entries in the unsettled set
-	Ahead                               int                   // number of entries that no cursor has passed
+	Live                                int                   // number of entries in the unacknowledged set
+	Ahead                               int                   // number of messages delivered ahead of all cursors
 	Inflight                            int                   // number of leases not yet marked as expired
 	leaseEnds, Pending, Ready, Expiring order.Timers
-	indexed                             int      // number of things that can have heap items: resident entries, and the classes of evicted chunks
+	indexed                             int      // bound on live heap items: entries in memory, plus entry classes of evicted chunks
 	Shift                               uint8    // a chunk covers 1<<Shift offsets
 	gone                                []uint64 // keys of deleted chunks whose rows the next checkpoint deletes
 	Dirty                               bool
@@ -40,7 +40,7 @@ type Group struct {
 	Override                            OverrideState
 	Lost                                proto.Lost
 	Ledger                              ledger.Ledger
-	ParkedCount                         int // number of dead letters in the set
+	ParkedCount                         int // number of dead letters
 	// noteBytes is the total size of the error texts in all chunks.
 	noteBytes int
 	streamGroup
@@ -66,22 +66,23 @@ type Group struct {
 	Cur          *block.Block // the block that last contained the cursor; a lookup hint
 	HasWaiters   bool         // a long poll has waited for this group on this node; stays set after the poll ends
 	ReportedDue  int64        // the due time last reported by NextDue or in Effects
-	ScheduledDue int64        // the group's earliest time in Set.Due
+	ScheduledDue int64        // the time of the group's earliest long-poll timer in Set.Due
 	number       uint64       // index in Set.All
-	touched      uint64       // index of the last entry that queued the group for a deliverability check
+	touched      uint64       // Raft index at which the group was last queued for a check of its long polls
 	// Ages tracks the recent peak of message age at delivery, in milliseconds. Counts tracks the recent peak of the delivery counts of
 	// finished messages.
 	Ages, Counts peak
 	past         *pastLeases
-	// Fork is set in a fork's groups, and Borrower is a fork's copy of this group. Until the time CopyEarly, a fork copies this group
-	// before it removes entries. Only the speculation's goroutine writes Borrower and CopyEarly, under the read lock.
+	// Fork is set in a speculation's private copy (fork) of a group, and Borrower points from the original to that copy. Until the time
+	// CopyEarly, a fork copies this group before it removes entries. Only the speculation's goroutine writes Borrower and CopyEarly, under
+	// the read lock.
 	Fork      *store.ForkReads
 	Borrower  *Group
 	CopyEarly int64
-	lastLoss  int64 // time of the last loss that no command requested, such as an expiry
+	lastLoss  int64 // time of the last message loss that no command requested, such as an expiry
 }
 
-// New returns an empty group at the start of t, with the incarnation inc. Set.Add registers it.
+// New returns an empty group at the start of t, with the unique number inc. Set.Add registers it.
 func New(t *topic.Topic, name string, inc uint64) *Group {
 	return &Group{Topic: t, Name: name, Inc: inc, Chunks: make(map[uint64]*Chunk), Shift: store.ChunkShift, pool: &slotPool{}, pager: &pager{}, crowd: &shardLimit{}, level: new(uint32), ScheduledDue: order.Never, ReportedDue: order.Never, streamGroup: streamGroup{EntriesRead: -1}}
 }
@@ -99,7 +100,7 @@ func (g *Group) chunk(off uint64) *Chunk {
 	return c
 }
 
-// slotPool recycles the slot arrays of emptied chunks, so that a group that keeps up does not grow a new array for every chunk.
+// slotPool recycles the Lease arrays of emptied chunks, so that a group that keeps up does not grow a new array for every chunk.
 type slotPool struct{ free [][]Lease }
 
 // slotPoolMax is the maximum number of arrays in a slotPool.
@@ -121,7 +122,8 @@ func (p *slotPool) put(s []Lease) {
 	}
 }
 
-// Find returns the entry at an offset, or nil. The pointer is valid until the next insert or eviction, and only Apply may modify it.
+// Find returns the unacknowledged message at an offset, or nil. The pointer is valid until the next insert or eviction, and only Apply may
+// modify it.
 func (g *Group) Find(off uint64) *Lease {
 	if c := g.chunk(off); c != nil {
 		return g.pager.open(c).find(uint16(off - c.Base))
@@ -137,7 +139,7 @@ func (g *Group) Touch(off uint64) {
 	g.entryChanged(off)
 }
 
-// insert adds an entry for the message at off, which must not have one yet.
+// insert adds an unacknowledged-set entry for the message at off, which must not have one yet.
 func (g *Group) insert(off, dep uint64, stream proto.StreamID) *Lease {
 	c := g.chunk(off)
 	if c == nil {
@@ -166,7 +168,7 @@ func (g *Group) insert(off, dep uint64, stream proto.StreamID) *Lease {
 	return &c.Slots[i]
 }
 
-// Remove takes the entry of an offset out of the set.
+// Remove takes the message at an offset out of the group's unacknowledged set.
 func (g *Group) Remove(off uint64, l *Lease) {
 	g.recordLastLease(off, l)
 	if l.Running() {
@@ -212,10 +214,10 @@ func (g *Group) Remove(off uint64, l *Lease) {
 func (g *Group) Advance(next uint64) {
 	pass := func(off uint64, l *Lease) {
 		if g.Passed(off, l.Dep) {
-			return // its deployment's cursor has already passed it
+			return // the cursor of this message's deployment has already passed it
 		}
 		if p := g.Parts[l.Dep]; p != nil && p.Keeps(off) {
-			return // it lies in a span, which only its deployment's cursor passes
+			return // skipped while its deployment was excluded, so only that deployment's cursor passes it
 		}
 		if l.State == SettledAhead {
 			g.Remove(off, l)
@@ -232,7 +234,7 @@ func (g *Group) Advance(next uint64) {
 	g.Dirty = true
 }
 
-// Grant starts a new lease on an entry and counts a delivery.
+// Grant starts a new lease on an unacknowledged message and counts a delivery.
 func (g *Group) Grant(off uint64, l *Lease, now, visibility int64) {
 	if l.Running() {
 		g.CountInflight(-1)
@@ -254,8 +256,8 @@ func (g *Group) Grant(off uint64, l *Lease, now, visibility int64) {
 	g.Schedule(&g.leaseEnds, order.Timer{At: l.Deadline, Off: off})
 }
 
-// TakeOver transfers a routed lease to the consumer that requested the message by ID. The lease gets a new epoch, but the delivery
-// count does not change.
+// TakeOver transfers a lease that was granted for routing only to the consumer that requested the message by ID. The lease gets a new
+// epoch, but the delivery count does not change.
 func (g *Group) TakeOver(off uint64, l *Lease, now, visibility int64) {
 	g.Epoch++
 	l.Epoch = g.Epoch
@@ -318,7 +320,7 @@ func (g *Group) Acknowledge(off uint64, l *Lease) {
 	g.settleAhead(off, l)
 }
 
-// settleAhead marks an entry as finished but keeps it in the set, because the cursor has not reached it yet.
+// settleAhead marks a message as finished but keeps it in the unacknowledged set, because the cursor has not reached it yet.
 func (g *Group) settleAhead(off uint64, l *Lease) {
 	g.recordLastLease(off, l)
 	if l.Running() {
@@ -332,7 +334,7 @@ func (g *Group) settleAhead(off uint64, l *Lease) {
 	g.Touch(off)
 }
 
-// Unsettled counts the entries of the set that are not dead letters.
+// Unsettled counts the entries of the group's unacknowledged set, except dead letters.
 func (g *Group) Unsettled() int { return g.Live - g.ParkedCount }
 
 // Counted returns the number that is checked against the group's limit: its live leases, or below feature level 3 all its entries

@@ -14,7 +14,7 @@ type PastLease struct {
 	Count, Consumer   uint32
 }
 
-// pastLeasesMax is the number of slots in pastLeases.
+// pastLeasesMax is the capacity of the hash table of recent leases.
 const pastLeasesMax = 1 << 16
 
 // pastNamesMax is the maximum number of interned consumer names.
@@ -61,7 +61,7 @@ func (p *pastLeases) By(group, off, epoch uint64) string {
 	return ""
 }
 
-// recordLastLease records an entry's last lease when the group finishes with it. It skips dead letters, which no longer have a consumer.
+// recordLastLease records a message's last lease when the group finishes with it. It skips dead letters, which no longer have a consumer.
 func (g *Group) recordLastLease(off uint64, l *Lease) {
 	if g.past == nil || g.Fork != nil || l.Idle() {
 		return

@@ -10,10 +10,9 @@ import (
 	"tercet.dev/tercet/engine/internal/topic"
 )
 
-// A keyed group (Ordered, Fair or KeyConcurrency) delivers out of log order. It uses the same state as a receive by ID: a message
-// delivered ahead of the cursor has an entry in the unsettled set, which remains after acknowledgement until the cursor passes it. A
-// message that waits for its key is simply undelivered, so counts, retention and paging need no special case. Package keyed picks the next
-// message.
+// A keyed group (Ordered, Fair or KeyConcurrency) delivers out of log order. It uses the same state as a receive by ID: a message delivered
+// ahead of the cursor has an entry in the unacknowledged set, which remains after acknowledgement until the cursor passes it. A message
+// that waits for its key is simply undelivered, so counts, retention and paging need no special case. Package keyed picks the next message.
 
 // keyedGroup is a group's state for message keys.
 type keyedGroup struct {
@@ -22,7 +21,8 @@ type keyedGroup struct {
 	Horizon uint64
 	Turns   turns
 
-	// Keys and Claims are local caches, nil until they are needed.
+	// Keys and Claims cache the indexes of message keys and of concurrency keys. They are not replicated, and are nil until they are
+	// needed.
 	Keys   *KeyChanges
 	Claims *keyClaims
 }
@@ -31,7 +31,7 @@ type keyedGroup struct {
 type KeyChanges struct {
 	Changed []uint64 // the offsets whose entries have changed
 	Deleted bool     // XDEL or XTRIM has removed messages
-	Index   any      // only package keyed knows its type
+	Index   any      // a *keyed.Index; untyped to avoid an import cycle
 }
 
 // ByKey reports whether the settings make a group deliver by key.
@@ -51,7 +51,8 @@ func (g *Group) KeyLimit(key uint64) int {
 	return math.MaxInt
 }
 
-// rekey updates the keyed state after a settings change. The index is kept if the change does not affect ranks, as with a pause.
+// rekey updates the state for delivery by message key after a settings change. The index is kept if the change does not affect the delivery
+// order, as with a pause.
 func (g *Group) rekey(old *proto.GroupSettings) {
 	s := &g.Settings
 	if s.Changes(old)&(proto.OnlyOrdered|proto.OnlyFair|proto.OnlyKeyConcurrency|proto.OnlyInitialDelay|proto.OnlyDeployment) != 0 || s.NotBefore != old.NotBefore {
@@ -74,7 +75,7 @@ func (g *Group) unkey() {
 	g.resetKeyed()
 }
 
-// resetKeyed discards the horizon, index and turns, so that delivery by key restarts at the cursor.
+// resetKeyed discards the look-ahead window, key index and round-robin state, so that delivery by key restarts at the cursor.
 func (g *Group) resetKeyed() {
 	g.Horizon, g.Keys = 0, nil
 	g.Turns.Clear()
@@ -91,7 +92,7 @@ func (g *Group) NearestCursor() uint64 {
 	return low
 }
 
-// DeletedFrom tells the keyed groups of a topic that XDEL or XTRIM removes messages, which may unblock keys.
+// DeletedFrom tells the topic's groups that deliver by message key that XDEL or XTRIM removes messages, which may unblock keys.
 func (gs *Set) DeletedFrom(t *topic.Topic) {
 	for _, g := range Of(t).Keyed {
 		if g.Keys != nil {
@@ -101,13 +102,14 @@ func (gs *Set) DeletedFrom(t *topic.Topic) {
 	}
 }
 
-// Rank orders the next messages of all queues: by the time from which each is deliverable, then by the turn of its key.
+// Rank orders the next messages of a group's per-key queues: by the time from which each is deliverable, then by its key's round-robin
+// turn.
 type Rank struct {
 	At        int64
 	Turn, Off uint64
 }
 
-// NoMessage is the rank of a queue that has nothing to deliver.
+// NoMessage is the Rank, last in delivery order, of a per-key queue that has nothing to deliver.
 var NoMessage = Rank{At: order.Never, Off: order.Endless}
 
 // Before reports whether the message ranked a is delivered before the one ranked b.
@@ -121,7 +123,7 @@ func (a Rank) Before(b Rank) bool {
 	return a.Off < b.Off
 }
 
-// entryChanged tells the index of a keyed group that the entry at an offset has changed or is gone.
+// entryChanged tells a group's message key index that the unacknowledged message at an offset has changed or is gone.
 func (g *Group) entryChanged(off uint64) {
 	if g.Keys != nil {
 		g.Keys.Note(off)
@@ -137,8 +139,8 @@ func (x *KeyChanges) Note(off uint64) {
 	x.Changed = append(x.Changed, off)
 }
 
-// DeliverableFrom returns the earliest time at which a keyed group may deliver a block's messages. Unlike Group.Held, it never
-// decreases from one block to the next.
+// DeliverableFrom returns the earliest time at which a group that delivers by key may deliver a block's messages. Unlike Group.Held, it
+// never decreases from one block to the next.
 func (g *Group) DeliverableFrom(b *block.Block) int64 {
 	return max(g.Settings.NotBefore, b.Cluster+g.Settings.InitialDelay.Milliseconds())
 }

@@ -6,7 +6,7 @@ import (
 	"tercet.dev/tercet/engine/internal/proto"
 )
 
-// Lease is one entry of a group's unsettled set: a message that was delivered to the group and is not yet acknowledged.
+// Lease is one entry of a group's unacknowledged set: a message that was delivered to the group and is not yet acknowledged.
 type Lease struct {
 	// Granted is the time of the last delivery. Deadline is when the lease ends or, for a released message, when it becomes deliverable.
 	// Expiry is when the message expires. All are in cluster time.
@@ -19,12 +19,12 @@ type Lease struct {
 	Dep      uint64 // the message's deployment
 	Base     uint32 // deliveries that do not count against MaxDeliveries: handoffs, and those before the last redrive
 	low      uint16 // offset within the chunk
-	Handoffs uint16 // deliveries that ended in a handoff
+	Handoffs uint16 // deliveries given back without counting as failed (Group.HandOff)
 	// Claims is 0 unless the last delivery took a concurrency key. It then counts this message and those coalesced into it.
 	Claims uint16
 	Kept   bool // the entry is retained past the message's expiry, because it was dead-lettered
 	State  leaseState
-	Flags  uint8 // set by folding; local to the node, so not stored or hashed
+	Flags  uint8 // set when timers are processed; local to the node, so not stored or hashed
 	// Routed is set if a ReceiveID may take over the lease (see Route).
 	Routed bool
 	Why    proto.ParkReason // the dead-letter reason, if State is Parked
@@ -51,12 +51,12 @@ const (
 // Idle reports whether the entry is acknowledged or dead-lettered, so that its only remaining timed event is expiry.
 func (l *Lease) Idle() bool { return l.State >= SettledAhead }
 
-// Running reports whether the entry counts as a live lease: it is leased, and folding has not yet marked the lease as expired.
+// Running reports whether the entry counts as a live lease: it is leased, and Group.Fold has not yet marked the lease as expired.
 func (l *Lease) Running() bool { return l.State == Leased && l.Flags&flagLapsed == 0 }
 
 const (
 	flagLapsed = 1 << iota // the lease has expired and no longer counts as in flight
-	flagReady              // the entry is in the ready heap
+	flagReady              // the message is in the heap of retries that are due
 )
 
 // Forced backoff: from delivery number BackoffFrom, a retry waits at least 2^(count-32) seconds, up to backoffMax.
@@ -75,7 +75,7 @@ func backoff(count uint32) int64 {
 	return int64(backoffMax / time.Millisecond)
 }
 
-// Attempts counts the deliveries that did not end in a handoff.
+// Attempts counts a message's deliveries, except those that were given back without counting as failed (handoffs).
 func (l *Lease) Attempts() uint32 { return l.Count - min(l.Count, uint32(l.Handoffs)) }
 
 // Due is when the message becomes deliverable again.

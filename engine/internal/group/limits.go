@@ -11,8 +11,8 @@ import (
 
 // shardLimit counts the unacknowledged messages of all groups in a shard.
 type shardLimit struct {
-	// Held counts the entries of all groups except dead letters. If it included them, many dead letters would make every log entry scan
-	// all groups.
+	// Held counts the unacknowledged messages of all groups except dead letters. If it included them, many dead letters would make every
+	// log entry scan all groups.
 	Held int
 	// leases counts the live leases. From feature level 3 only these count against the limit.
 	leases int
@@ -27,7 +27,7 @@ type shardLimit struct {
 // but capacity freed by expiry does not.
 const FullRecheckInterval = 1000
 
-// Recount updates shardLimit.Full, and wakes long polls if the shard is no longer full.
+// Recount recomputes whether the shard is at its limit of unacknowledged messages, and wakes long polls if it no longer is.
 func (gs *Set) Recount() {
 	c := &gs.Limit
 	was := c.Full
@@ -45,8 +45,8 @@ func (gs *Set) Recount() {
 	}
 }
 
-// countLargeGroups counts the entries of the groups that are at or above their guaranteed allowance. It folds them first, because replicas fold
-// at different times and an unfolded group overcounts.
+// countLargeGroups counts the unacknowledged messages of the groups that are at or above their guaranteed allowance. It processes their
+// expiries first, because replicas do that at different times and would otherwise count differently.
 func (gs *Set) countLargeGroups() (held int) {
 	for _, g := range gs.All {
 		if g == nil || g.Live < gs.Limit.Allowance {
@@ -60,7 +60,7 @@ func (gs *Set) countLargeGroups() (held int) {
 	return held
 }
 
-// HasLargeGroup reports whether any group of the topic is at or above its guaranteed allowance.
+// HasLargeGroup reports whether any group of the topic is at or above its guaranteed allowance of unacknowledged messages.
 func (gs *Set) HasLargeGroup(t *topic.Topic) bool {
 	for _, g := range Of(t).ByInc {
 		if g.Counted() >= gs.Limit.Allowance {
@@ -91,13 +91,14 @@ func (gs *Set) HasRoomByID(g *Group) bool {
 	return g.Counted() < gs.UnsettledLimit(g) && (gs.Level >= feature.Level3 || g.ParkedCount < limits.ParkedPerGroupMax)
 }
 
-// HasRoomForRetry reports whether the group's limits allow a redelivery. Below level 3 they always do, because the message already counts
-// against them.
+// HasRoomForRetry reports whether the group's limits allow a redelivery. Below feature level 3 they always do, because the message already
+// counts against them.
 func (gs *Set) HasRoomForRetry(g *Group) bool {
 	return gs.Level < feature.Level3 || gs.HasRoom(g)
 }
 
-// HasRoomAt is HasRoom for queries. They cannot remove expired leases, so it discounts those that have expired by now.
+// HasRoomAt reports whether the group's limits allow another delivery at now. Queries cannot remove expired leases, so it discounts those
+// that have expired by now.
 func (gs *Set) HasRoomAt(g *Group, now int64) bool {
 	return gs.HasRoom(g) || gs.Level >= feature.Level3 && g.InflightAt(now) < gs.UnsettledLimit(g)
 }

@@ -9,7 +9,7 @@ import (
 	"tercet.dev/tercet/internal/feature"
 )
 
-// countsLosses reports whether the group counts its losses.
+// countsLosses reports whether the group counts the messages that it loses without an acknowledgement, as it does from feature level 4.
 func (g *Group) countsLosses() bool { return *g.level >= feature.Level4 }
 
 // Lose counts n messages as lost for a reason. It does nothing below feature level 4.
@@ -22,7 +22,7 @@ func (g *Group) Lose(why proto.LossReason, n uint64) {
 	}
 }
 
-// Received records in the ledger that the group has received a message for the first time.
+// Received records for loss accounting that the group has received a message for the first time.
 func (g *Group) Received(off uint64) {
 	if g.countsLosses() {
 		g.Ledger.MarkOne(off)
@@ -44,7 +44,7 @@ func (g *Group) Skip(b *block.Block, i uint32, now int64) {
 	}
 }
 
-// RemoveAsLost removes an entry and counts it as lost, unless it was acknowledged. The group must be folded.
+// RemoveAsLost removes a message from the unacknowledged set and counts it as lost, unless it was acknowledged. Group.Fold must have run.
 func (g *Group) RemoveAsLost(off uint64, l *Lease, why proto.LossReason) {
 	if l.State != SettledAhead {
 		g.Lose(why, 1)
@@ -52,7 +52,7 @@ func (g *Group) RemoveAsLost(off uint64, l *Lease, why proto.LossReason) {
 	g.Remove(off, l)
 }
 
-// lossOnExpiry is the reason under which an entry of this kind is counted when it expires.
+// lossOnExpiry is the loss reason under which a delivered message in this state is counted when it expires.
 func (k EntryKind) lossOnExpiry() proto.LossReason {
 	switch k {
 	case KindParked:
@@ -64,8 +64,8 @@ func (k EntryKind) lossOnExpiry() proto.LossReason {
 	}
 }
 
-// lossOnGiveUp returns the loss reason for an entry that used up its deliveries and is not kept as a dead letter. The result must not
-// depend on when the entry is folded.
+// lossOnGiveUp returns the loss reason for a message that used up its deliveries and is not kept as a dead letter. The result must not
+// depend on when its lease expiry is processed.
 func (g *Group) lossOnGiveUp() proto.LossReason {
 	if g.Settings.Park {
 		return proto.LostDeadLetterExpired
@@ -73,7 +73,7 @@ func (g *Group) lossOnGiveUp() proto.LossReason {
 	return proto.LostMaxDeliveries
 }
 
-// lostAt returns the loss counters as they would be after folding the group up to now, without modifying the group.
+// lostAt returns the loss counters as they would be after processing all expiries up to now, without modifying the group.
 func (g *Group) lostAt(now int64) proto.Lost {
 	lost := g.Lost
 	if !g.countsLosses() || !g.Expiring.Due(now) && !g.leaseEnds.Due(now) {
@@ -105,14 +105,15 @@ func (g *Group) lostAt(now int64) proto.Lost {
 	return lost
 }
 
-// Auditor reconciles a group's ledger with its topic's log as of now. Its methods panic if a read fails: see store.Store.RecoverPageFault.
+// Auditor counts a group's lost messages by comparing its ledger of received offsets with its topic's log as of now. Its methods panic if a
+// read fails: see store.Store.RecoverPageFault.
 type Auditor struct {
 	Gs  *Set
 	G   *Group
 	Now int64
 }
 
-// Audit returns the Auditor of g as of the current entry.
+// Audit returns an Auditor, which counts the lost messages of g, as of the log entry being applied.
 func (gs *Set) Audit(g *Group) Auditor { return Auditor{gs, g, gs.Stamp.Cluster} }
 
 // firstLive returns the block and offset of the first live message at or after off, or nil and the end of the log.
@@ -152,15 +153,16 @@ func (a Auditor) Lost() (lost proto.Lost, last int64) {
 	return lost, last
 }
 
-// CatchUp closes the ledger up to the frontier. Call it before delivering, so that a new delivery cannot cancel a loss that a query has
-// already reported.
+// CatchUp counts as lost the messages that expired undelivered before the group's next deliverable one. Call it before delivering, so that
+// a new delivery cannot cancel a loss that a query has already reported.
 func (a Auditor) CatchUp() {
 	if len(a.G.Ledger.Credits) > 0 {
 		a.WriteOff(0, proto.NotLost)
 	}
 }
 
-// WriteOff counts the undelivered messages below the frontier as expired, and those from there up to offset to as lost for reason why.
+// WriteOff counts the undelivered messages before the group's next deliverable one as expired, and those from there up to offset to as lost
+// for reason why.
 func (a Auditor) WriteOff(to uint64, why proto.LossReason) {
 	if g := a.G; g.countsLosses() {
 		g.Lose(proto.LostExpired, g.Ledger.Close(a.frontier()))
@@ -169,8 +171,9 @@ func (a Auditor) WriteOff(to uint64, why proto.LossReason) {
 	}
 }
 
-// Abandon is WriteOff for a command that moves the group's cursors and then calls ResetLedger. It first counts the expired messages that follow a
-// live one, because ResetLedger cannot distinguish them from messages that expired before the group existed.
+// Abandon counts the undelivered messages below offset to as lost, for a command that moves the group's cursors and then calls ResetLedger.
+// It first counts the expired messages that follow a live one, because ResetLedger cannot distinguish them from messages that expired
+// before the group existed.
 func (a Auditor) Abandon(to uint64, why proto.LossReason) {
 	g := a.G
 	if !g.countsLosses() {
@@ -184,7 +187,7 @@ func (a Auditor) Abandon(to uint64, why proto.LossReason) {
 	a.WriteOff(to, why)
 }
 
-// ResetLedger resets the ledger, so that only the live, undelivered messages remain unaccounted for.
+// ResetLedger resets the group's loss accounting, so that only the live, undelivered messages remain unaccounted for.
 func (a Auditor) ResetLedger() {
 	if g := a.G; g.countsLosses() {
 		g.Ledger, _ = a.buildLedger()
@@ -192,8 +195,8 @@ func (a Auditor) ResetLedger() {
 	}
 }
 
-// buildLedger builds a new ledger by scanning a bounded number of live messages. If more remain, exact is false, and it assumes that none of the
-// rest has expired and that everything below a deployment's cursor was delivered.
+// buildLedger builds a new ledger of received offsets by scanning a bounded number of live messages. If more remain, exact is false, and it
+// assumes that none of the rest has expired and that everything below a deployment's cursor was delivered.
 func (a Auditor) buildLedger() (l ledger.Ledger, exact bool) {
 	g, t := a.G, a.G.Topic
 	b, off := a.firstLive(nil, g.NearestCursor())
@@ -237,8 +240,8 @@ func (a Auditor) BeforeRemove(b *block.Block, i uint32) {
 	}
 }
 
-// BeforeSeek prepares a folded group for a seek to offset to. It removes all pending entries except dead letters, and counts the messages that
-// will not be delivered again as skipped.
+// BeforeSeek prepares a group for a seek to offset to. Group.Fold must have run. It removes all pending entries except dead letters, and
+// counts the messages that will not be delivered again as skipped.
 func (a Auditor) BeforeSeek(to uint64) {
 	g := a.G
 	if !g.countsLosses() {

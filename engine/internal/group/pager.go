@@ -20,10 +20,10 @@ import (
 // A *Lease points into a resident chunk, so chunks are evicted only where no such pointer is held: in Trim, and in evictIfOver for a chunk
 // that the caller has just paged in.
 
-// pager decides which chunks of a shard's groups are resident. The zero value never evicts.
+// pager decides which chunks of a shard's groups stay in memory. The zero value never evicts.
 type pager struct {
 	gs *Set
-	// Slots is the cost of all resident chunks.
+	// Slots is the memory used by all resident chunks, in units of one Lease.
 	Slots int
 	// oldest and newest are the ends of the queue of resident chunks. Eviction is second chance: a used chunk goes to the back once.
 	oldest, newest *Chunk
@@ -33,7 +33,7 @@ type pager struct {
 	copies [8]atomic.Pointer[chunkCopy]
 }
 
-// residency is the pager's part of a chunk.
+// residency is a chunk's paging state: whether it is in memory, and its place in the eviction queue.
 type residency struct {
 	group        *Group
 	older, newer *Chunk
@@ -56,7 +56,7 @@ type chunkCopy struct {
 // Evicted reports whether only the chunk's summary is in memory.
 func (c *Chunk) Evicted() bool { return c.Summary != nil }
 
-// link puts a resident chunk at the back of the queue.
+// link puts a resident chunk at the back of the eviction queue.
 func (p *pager) link(c *Chunk) {
 	c.older, c.newer = p.newest, nil
 	if p.newest != nil {
@@ -90,7 +90,7 @@ func (p *pager) charge(c *Chunk) {
 	c.cost = int32(cost)
 }
 
-// forget takes the chunks of a deleted group out of the queue.
+// forget takes the chunks of a deleted group out of the eviction queue.
 func (p *pager) forget(g *Group) {
 	for _, c := range g.Chunks {
 		if !c.Evicted() {
@@ -120,7 +120,8 @@ func (p *pager) Trim() {
 	}
 }
 
-// TrimInApply calls Trim only during Apply. It is for code shared with queries, which hold only the read lock.
+// TrimInApply evicts chunks over the memory budget, but only during Apply. It is for code shared with queries, which hold only the read
+// lock.
 func (p *pager) TrimInApply() {
 	if p.gs != nil && p.gs.Applying {
 		p.Trim()
@@ -138,7 +139,7 @@ func (p *pager) evictIfOver(c *Chunk) {
 // evict replaces the entries of a resident chunk by their summary.
 func (p *pager) evict(c *Chunk) {
 	g, now := c.group, p.gs.Stamp.Cluster
-	// The row encodes the entries in folded form, so fold first to keep the group's counters consistent with it.
+	// The stored row reflects lease and message expiries, so process them first to keep the group's counters consistent with it.
 	if g.foldChunk(c, now); c.live == 0 {
 		return
 	}
@@ -165,7 +166,7 @@ func (p *pager) pageIn(c *Chunk) {
 	for i := range c.Slots {
 		l := &c.Slots[i]
 		if !l.Idle() && !l.Running() && l.Due() <= p.gs.Stamp.Cluster {
-			l.Flags |= flagReady // paging in must not leave a folded group with work to fold
+			l.Flags |= flagReady // the retry was already due, so loading it must not create new timer work
 		}
 		g.index(c.offset(l), l)
 	}

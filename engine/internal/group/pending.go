@@ -20,8 +20,7 @@ import (
 // streamGroup is the Valkey-specific state of a group. The pending entries list is the group's
 // unacknowledged set, in which HTTP leases belong to consumer 0.
 type streamGroup struct {
-	// Valkey is set for groups created by XGROUP CREATE, which may have more unacknowledged
-	// entries.
+	// Valkey is set for groups created by XGROUP CREATE, which may have more unacknowledged entries.
 	Valkey bool
 	// EntriesRead counts the entries read, -1 while that is not known.
 	EntriesRead int64
@@ -30,7 +29,7 @@ type streamGroup struct {
 
 	Consumers     map[string]*Consumer
 	byNum         map[uint32]*Consumer
-	consumerCount uint32 // the last number given to a consumer
+	consumerCount uint32 // the last numeric ID assigned to a consumer
 	goneConsumers []uint32
 
 	order   []uint64 // keys of the chunks, sorted
@@ -163,7 +162,7 @@ func (g *Group) ConsumerNamed(name string, wall int64) (c *Consumer, isNew bool)
 	return c, isNew
 }
 
-// SetOwner makes c the owner of an unacknowledged entry. nil means the HTTP consumer.
+// SetOwner makes c the owner of an unacknowledged message. nil means the HTTP consumer.
 func (g *Group) SetOwner(off uint64, l *Lease, c *Consumer) {
 	if l.Consumer != 0 {
 		g.byNum[l.Consumer].Pending--
@@ -179,7 +178,8 @@ func (g *Group) SetOwner(off uint64, l *Lease, c *Consumer) {
 // pendingCount returns the length of the pending list. Expired leases must have been cleaned up.
 func (g *Group) pendingCount() int { return g.Live - g.Settled - g.ParkedCount }
 
-// IsPending reports whether an entry of the unacknowledged set is pending at now.
+// IsPending reports whether XPENDING would list a message at now: it is leased or released, has not expired, and is not due to be
+// dead-lettered.
 func (g *Group) IsPending(l *Lease, now int64) bool {
 	pending := (l.State == Leased || l.State == Released) && l.Expiry > now && !g.spent(l, now)
 	if pending {
@@ -193,8 +193,7 @@ func (l *Lease) HeldByHTTP(now int64) bool {
 	return l.Consumer == 0 && l.State == Leased && l.Deadline > now
 }
 
-// IdleAt returns the time since the last delivery. It is 0 if now is earlier, as in a script that
-// started before the delivery.
+// IdleAt returns the time since the last delivery. It is 0 if now is earlier, as in a script that started before the delivery.
 func (l *Lease) IdleAt(now int64) int64 { return max(now-l.Granted, 0) }
 
 // releasedAndDue reports whether the entry was released and its redelivery delay has passed.
@@ -213,14 +212,12 @@ func (g *Group) FindID(id proto.StreamID, now int64) (uint64, *Lease) {
 	return g.findWith(id, func(_ uint64, l *Lease) bool { return g.IsPending(l, now) })
 }
 
-// chunkFor returns the index in g.order of the last chunk that starts at or before id, or -1. It
-// assumes that IDs increase with offsets.
+// chunkFor returns the index in g.order of the last chunk that starts at or before id, or -1. It assumes that IDs increase with offsets.
 func (g *Group) chunkFor(id proto.StreamID) int {
 	return sort.Search(len(g.order), func(i int) bool { return proto.Less(id, g.Chunks[g.order[i]].firstID()) }) - 1
 }
 
-// findWith returns the entry of the unacknowledged set that has this ID and satisfies wanted, or
-// nil. It invalidates every other *Lease.
+// findWith returns the entry of the unacknowledged set that has this ID and satisfies wanted, or nil. It invalidates every other *Lease.
 func (g *Group) findWith(id proto.StreamID, wanted func(off uint64, l *Lease) bool) (uint64, *Lease) {
 	g.pager.TrimInApply()
 	// If IDs are out of order, the result of a binary search depends on which chunks are evicted.
@@ -241,7 +238,7 @@ func (g *Group) findWith(id proto.StreamID, wanted func(off uint64, l *Lease) bo
 	return g.searchAll(id, wanted)
 }
 
-// searchAll is findWith by linear scan, for a topic whose IDs may be out of order.
+// searchAll finds an unacknowledged entry by stream ID with a linear scan, for a topic whose IDs may be out of order.
 func (g *Group) searchAll(id proto.StreamID, wanted func(off uint64, l *Lease) bool) (at uint64, found *Lease) {
 	for c := range g.ChunksIn(0, order.Endless) {
 		if c.Covers(id) && !g.ScanChunk(c, 0, func(off uint64, l *Lease) bool {
@@ -314,8 +311,7 @@ func (g *Group) Put(off, dep uint64, stream proto.StreamID, expiry int64) *Lease
 	return l
 }
 
-// CountAhead recounts the unacknowledged set's entries that no cursor has passed. Expired leases
-// must have been cleaned up.
+// CountAhead recounts the unacknowledged set's entries that no cursor has passed. Expired leases must have been cleaned up.
 func (g *Group) CountAhead() {
 	g.Ahead = 0
 	for c := range g.ChunksIn(0, order.Endless) {
@@ -343,10 +339,9 @@ func (g *Group) rewind(next uint64) {
 	g.Dirty = true
 }
 
-// Drop removes an acknowledged or deleted entry from the unacknowledged set. An entry received by
-// ID over HTTP ahead of the cursor stays there, marked as acknowledged. One that a Valkey command
-// left pending ahead of the cursor (XCLAIM FORCE, a backward XGROUP SETID) is delivered again by
-// ">", as on Valkey.
+// Drop removes an acknowledged or deleted entry from the unacknowledged set. An entry received by ID over HTTP ahead of the cursor stays
+// there, marked as acknowledged. One that a Valkey command left pending ahead of the cursor (XCLAIM FORCE, a backward XGROUP SETID) is
+// delivered again by ">", as on Valkey.
 func (g *Group) Drop(off uint64, l *Lease) {
 	if !g.Passed(off, l.Dep) && l.Consumer == 0 {
 		g.settleAhead(off, l)
@@ -355,14 +350,14 @@ func (g *Group) Drop(off uint64, l *Lease) {
 	g.Remove(off, l)
 }
 
-// DropRemoved is Drop for a pending entry whose message was removed from the topic.
+// DropRemoved takes a pending entry out of the unacknowledged set after its message was removed from the topic.
 func (g *Group) DropRemoved(off uint64, l *Lease) {
 	g.Lose(proto.LostRemoved, 1)
 	g.Drop(off, l)
 }
 
-// UnsettledLimit returns the current limit on Group.Counted, which is lower while shardLimit.Full is
-// set.
+// UnsettledLimit returns the current limit on a group's unacknowledged messages (Group.Counted). It is lower while the shard is at its own
+// limit.
 func (gs *Set) UnsettledLimit(g *Group) int {
 	if gs.Limit.Full {
 		return min(gs.Limit.Allowance, gs.groupLimit(g))
@@ -370,7 +365,7 @@ func (gs *Set) UnsettledLimit(g *Group) int {
 	return gs.groupLimit(g)
 }
 
-// groupLimit returns the limit on Group.Counted that applies regardless of other groups.
+// groupLimit returns the limit on a group's unacknowledged messages (Group.Counted) that applies regardless of other groups.
 func (gs *Set) groupLimit(g *Group) int {
 	if g.Valkey {
 		return gs.ValkeyMax
@@ -378,9 +373,8 @@ func (gs *Set) groupLimit(g *Group) int {
 	return gs.UnsettledMax
 }
 
-// CountRead updates a group's entries-read when it delivers id, which is above its position. It
-// computes the stream's length only when id is the first entry, because that takes a full scan if
-// entries expire out of order.
+// CountRead updates a group's entries-read when it delivers id, which is above its position. It computes the stream's length only when id
+// is the first entry, because that takes a full scan if entries expire out of order.
 func (gs *Set) CountRead(g *Group, id, first proto.StreamID) error {
 	t, length := g.Topic, uint64(1)
 	switch {
@@ -418,9 +412,8 @@ func (gs *Set) Lag(g *Group, s topic.StreamShape) int64 {
 
 // SetPosition moves a group's cursor to just after id.
 //
-// Expired leases are cleaned up first, against the old cursor, so that the result does not depend
-// on when a replica does its lazy cleanup. Skipped entries are counted as lost unless the group was
-// just created.
+// Expired leases are cleaned up first, against the old cursor, so that the result does not depend on when a replica does its lazy cleanup.
+// Skipped entries are counted as lost unless the group was just created.
 func (gs *Set) SetPosition(g *Group, id proto.StreamID, created bool) error {
 	gs.Fold(g)
 	next, err := gs.Topics.OffsetAfterID(g.Topic, id)
@@ -452,8 +445,7 @@ func (gs *Set) SetPosition(g *Group, id proto.StreamID, created bool) error {
 // NoConsumer is the consumer number for pending entries that were released or whose HTTP lease expired.
 const NoConsumer = math.MaxUint32
 
-// ConsumerInfos describes a group's consumers, sorted by name. The HTTP consumer is included while
-// it holds a lease.
+// ConsumerInfos describes a group's consumers, sorted by name. The HTTP consumer is included while it holds a lease.
 func (gs *Set) ConsumerInfos(g *Group, now int64) []proto.ConsumerInfo {
 	counts := g.PendingBy(now)
 	wall := gs.Stamp.Wall + now - gs.Stamp.Cluster
@@ -501,8 +493,7 @@ func (gs *Set) Claimable(l *Lease, minIdle, now int64) bool {
 	return !l.HeldByHTTP(now) && l.IdleAt(now) >= minIdle
 }
 
-// PendingDeadline returns when an entry delivered now becomes due for redelivery: never, unless the
-// group has a visibility timeout.
+// PendingDeadline returns when an entry delivered now becomes due for redelivery: never, unless the group has a visibility timeout.
 func (g *Group) PendingDeadline(now int64) int64 {
 	if v := g.Settings.Visibility.Milliseconds(); v > 0 {
 		return now + v
@@ -510,7 +501,7 @@ func (g *Group) PendingDeadline(now int64) int64 {
 	return order.Never
 }
 
-// RaiseVersion must be called before every command that may change a group.
+// RaiseVersion increments the version by which scripts detect a change to the group. Call it before every command that may change it.
 func (g *Group) RaiseVersion() {
 	if *g.level >= feature.Level4 && g.Fork == nil {
 		g.Version++

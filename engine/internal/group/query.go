@@ -10,8 +10,8 @@ import (
 	"tercet.dev/tercet/engine/internal/proto"
 )
 
-// Queries on a group's unacknowledged messages. They hold only the read lock, so they cannot fold; they call View to get each entry's
-// state at the query's time. An evicted chunk is counted from its summary, unless time has changed some of its entries without
+// Queries on a group's unacknowledged messages. They hold only the read lock, so they cannot remove expired leases; they call View to get
+// each entry's state at the query's time. An evicted chunk is counted from its summary, unless time has changed some of its entries without
 // expiring all of them.
 
 // scanAt calls summarized for each evicted chunk whose summary is still accurate at now, and visit for the entries of all other
@@ -28,7 +28,7 @@ func (g *Group) scanAt(now int64, summarized func(c *Chunk) bool, visit func(off
 func (g *Group) DueRetries(dep uint64, limit int, now int64) []order.Timer {
 	receives := func(of uint64) bool { return dep == 0 && !g.Excluded(of) || dep != 0 && of == dep }
 	var due []order.Timer
-	bound := order.Timer{At: now, Off: order.Endless} // only items before bound can be among the first limit
+	bound := order.Timer{At: now, Off: order.Endless} // only retries that sort before bound can be among the first limit results
 	cut := func() {
 		slices.SortFunc(due, func(a, b order.Timer) int { return cmp.Or(cmp.Compare(a.At, b.At), cmp.Compare(a.Off, b.Off)) })
 		if len(due) > limit {
@@ -48,8 +48,8 @@ func (g *Group) DueRetries(dep uint64, limit int, now int64) []order.Timer {
 	return due
 }
 
-// Tally adds the counts of the unsettled set at now to info, for one deployment unless only is 0. It returns the lowest pending offset
-// whose message is still stored, or order.Never.
+// Tally adds the counts of the group's unacknowledged messages at now to info, for one deployment unless only is 0. It returns the lowest
+// pending offset whose message is still stored, or order.Never.
 func (g *Group) Tally(info *proto.GroupInfo, only uint64, now int64) uint64 {
 	t, oldest := g.Topic, uint64(order.Never)
 	counts := func(dep uint64) bool { return only == 0 || dep == only }
@@ -93,7 +93,7 @@ func (g *Group) Tally(info *proto.GroupInfo, only uint64, now int64) uint64 {
 	return oldest
 }
 
-// InflightAt counts the leases that are live at now, without folding.
+// InflightAt counts the leases that are live at now, without modifying the group.
 func (g *Group) InflightAt(now int64) int {
 	n := 0
 	g.scanAt(now, func(c *Chunk) bool {
@@ -151,8 +151,7 @@ func (g *Group) LastPending(now int64) proto.StreamID {
 	return proto.StreamID{}
 }
 
-// StateOf returns a message's state in the group at now, and its entry in the unacknowledged set,
-// if it has one.
+// StateOf returns a message's state in the group at now, and its entry in the unacknowledged set, if it has one.
 func (g *Group) StateOf(off, dep uint64, now int64) (proto.MessageState, Lease) {
 	if l := g.Find(off); l != nil {
 		v, ok := g.View(off, l, now)
@@ -174,8 +173,8 @@ func (g *Group) StateOf(off, dep uint64, now int64) (proto.MessageState, Lease) 
 	return proto.StateReady, Lease{}
 }
 
-// LastError returns the error text of the latest release. For a parked message without one, it
-// returns the text of the reason for parking.
+// LastError returns the error text of the latest release. For a dead letter without one, it returns the text of the reason for
+// dead-lettering.
 func (g *Group) LastError(off uint64, l *Lease) string {
 	if text := g.RecordedError(off, l); text != "" || l.State != Parked || l.Why > proto.ParkReasonLast {
 		return text
@@ -218,7 +217,7 @@ func (g *Group) PendingBy(now int64) map[uint32]uint64 {
 		if rest == 0 {
 			return out
 		}
-		clear(out) // the owners of the rest depend on lease deadlines, so scan
+		clear(out) // who owns the remaining pending entries depends on lease deadlines, so recount by a scan
 	}
 	g.countPending(out, now)
 	return out

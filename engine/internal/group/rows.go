@@ -19,7 +19,7 @@ import (
 func (gs *Set) SaveRemoved(batch *pebble.Batch) {
 	for _, ids := range gs.removedGroups {
 		if gs.Topics.ByInc[ids[0]] == nil {
-			continue // its rows were deleted with its topic
+			continue // the group's rows were deleted with its topic
 		}
 		_ = batch.Delete(gs.Key(store.RowGroup, ids[0], ids[1]), nil)
 		for _, kind := range []byte{store.RowChunk, store.RowConsumer, store.RowTurn} {
@@ -97,7 +97,7 @@ func Parse(t *topic.Topic, inc uint64, row []byte) (*Group, error) {
 	}
 	if ByKey(&g.Settings) {
 		g.Horizon = r.Uvarint()
-		r.Uint64() // LoadTurns computes the sum from the turns
+		r.Uint64() // skip the stored checksum of the round-robin turns; LoadTurns recomputes it
 	}
 	if f&2 != 0 {
 		g.parseParts(&r)

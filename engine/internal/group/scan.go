@@ -41,7 +41,7 @@ func (g *Group) ScanChunk(c *Chunk, from uint64, visit func(off uint64, l *Lease
 		if !visit(c.offset(l), l) {
 			return false
 		}
-		if len(open.Slots) != n { // the removal compacted the slots, so find the position again
+		if len(open.Slots) != n { // the removal compacted the chunk's entries, so find the position again
 			i, _ = open.at(low)
 			i--
 		}
@@ -52,7 +52,7 @@ func (g *Group) ScanChunk(c *Chunk, from uint64, visit func(off uint64, l *Lease
 	return true
 }
 
-// Each visits the whole set in order. It reads every evicted chunk.
+// Each visits all of the group's unacknowledged messages in order. It reads every evicted chunk.
 func (g *Group) Each(visit func(off uint64, l *Lease)) {
 	for c := range g.ChunksIn(0, order.Endless) {
 		g.EachIn(c, 0, order.Endless, visit)
@@ -69,21 +69,22 @@ func (g *Group) EachIn(c *Chunk, from, to uint64, visit func(off uint64, l *Leas
 	})
 }
 
-// Removal selects the entries for RemoveAll to remove.
+// Removal selects the unacknowledged messages for RemoveAll to remove.
 type Removal struct {
 	from, To uint64
-	// Wanted filters by state and consumer; nil selects all. If it distinguishes live leases from other entries, the group must be
-	// folded.
+	// Wanted filters entries by state and consumer; nil selects all. If it distinguishes live leases from other entries, Group.Fold must
+	// have run.
 	Wanted func(kind EntryKind, consumer uint32) bool
 	// Owner, unless it is 0, is the only consumer that Wanted selects: chunks without its entries are skipped.
 	Owner uint32
 	// Stored, if set, skips entries whose message has been removed from the topic.
 	Stored bool
-	// Lost is the reason under which the unacknowledged entries are counted. Unless it is NotLost, the group has to be folded.
+	// Lost is the loss reason under which the unacknowledged entries are counted. Unless it is NotLost, Group.Fold must have run.
 	Lost proto.LossReason
 }
 
-// RemoveAll removes the selected entries and returns their number. Evicted chunks are read only if a part of them is selected.
+// RemoveAll removes the selected unacknowledged messages and returns their number. Evicted chunks are read only if a part of them is
+// selected.
 func (g *Group) RemoveAll(r Removal) int {
 	wanted := func(kind EntryKind, consumer uint32) bool { return r.Wanted == nil || r.Wanted(kind, consumer) }
 	if r.Stored {
@@ -116,7 +117,7 @@ func (g *Group) RemoveAll(r Removal) int {
 	return n
 }
 
-// firstOffset returns the offset of the group's first entry. The set must not be empty.
+// firstOffset returns the offset of the group's first unacknowledged message. There must be one.
 func (g *Group) firstOffset() uint64 {
 	c := g.Chunks[g.order[0]]
 	if c.Evicted() {

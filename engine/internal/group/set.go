@@ -18,23 +18,23 @@ type Set struct {
 	Topics *topic.Set
 
 	All        []*Group // indexed by Group.number; nil where a group was deleted
-	freeGroups []uint64 // the numbers of deleted groups
-	// removedGroups (topic, group) lists the deleted incarnations whose rows the next checkpoint deletes.
+	freeGroups []uint64 // free indexes in All, left by deleted groups
+	// removedGroups lists the deleted groups, as (topic, group) numbers, whose rows the next checkpoint deletes.
 	removedGroups [][2]uint64
 	slots         slotPool
 	Pager         pager
 	Limit         shardLimit
 	Past          pastLeases
 	Due           order.Timers // groups with long polls, by the time at which a message next becomes deliverable
-	foldAt        int          // number of the group that the next entry folds
+	foldAt        int          // index in All of the group whose expiries the next log entry processes
 
 	// These limits are constants, except in tests.
 	UnsettledMax, ValkeyMax, ConsumersMax int
 
-	// The following fields are reused by each entry.
+	// The following fields are reused by each log entry.
 
 	Scratch []proto.Delivery // the deliveries of the running receive
-	done    []doneNote       // the messages acknowledged in topics that drop them
+	done    []doneNote       // the messages acknowledged in topics that delete acknowledged messages
 	Touched []*Group         // the groups whose long polls have to be checked
 }
 
@@ -53,7 +53,7 @@ func (gs *Set) Reset() {
 	gs.Due, gs.foldAt = nil, 0
 }
 
-// Begin prepares for an entry.
+// Begin clears the lists that are collected per log entry.
 func (gs *Set) Begin() { gs.Touched, gs.done = gs.Touched[:0], gs.done[:0] }
 
 // List holds the groups of one topic.

@@ -46,7 +46,8 @@ func ValidSettings(level uint32, s *proto.GroupSettings, also string) bool {
 		!slices.ContainsFunc(s.ExcludeDeployments, func(d string) bool { return d == "" || len(d) > limits.NameBytesMax })
 }
 
-// Configure sets a group's own settings and its override (nil for none). The group must be folded, and both settings resolved.
+// Configure sets a group's own settings and the override from its push subscriptions (nil for none). Group.Fold must have run, and defaults
+// filled into both settings.
 func (gs *Set) Configure(g *Group, own, override *proto.GroupSettings) (errs.Code, error) {
 	var layers *proto.SettingsLayers
 	s := own
@@ -65,14 +66,14 @@ func (gs *Set) Configure(g *Group, own, override *proto.GroupSettings) (errs.Cod
 	return errs.OK, nil
 }
 
-// set replaces the effective settings. The group must be folded, and s resolved.
+// set replaces the effective settings. Group.Fold must have run, and defaults filled into s.
 func (g *Group) set(s *proto.GroupSettings, now int64) {
 	old := g.Settings
 	g.Settings = *s
 	g.indexExcludes()
 	g.rekey(&old)
-	// Rewrite the chunks as folded under the old settings, or a restart would fold their old rows under the new ones. Messages
-	// that have reached the new MaxDeliveries are parked or dropped now.
+	// Rewrite the chunks with expiries processed under the old settings, or a restart would process their old rows under the new ones.
+	// Messages that have reached the new MaxDeliveries are dead-lettered or dropped now.
 	for c := range g.ChunksIn(0, order.Endless) {
 		if !c.Evicted() {
 			c.Dirty = true
@@ -87,12 +88,13 @@ func (g *Group) set(s *proto.GroupSettings, now int64) {
 // DefaultSettings reports whether resolved settings are all zero. A group's row then omits them.
 func DefaultSettings(s *proto.GroupSettings) bool { return reflect.ValueOf(s).Elem().IsZero() }
 
-// OverrideState is a group's replicated state for GroupOverride.
+// OverrideState is a group's replicated state for the settings that push subscriptions impose on it.
 type OverrideState struct {
 	// Layers is nil while the group has no override: its effective settings are then its own.
 	Layers   *proto.SettingsLayers
 	Revision uint64
-	// Merged is set for a group created below level 4, until its first GroupOverride.
+	// Merged is set for a group created below feature level 4, whose own settings may include those of a push subscription. Its first
+	// GroupOverride separates them.
 	Merged bool
 }
 

@@ -15,7 +15,7 @@ type summary struct {
 	at int64
 	// leaseEnd is the earliest deadline of a live lease, firstExpiry and lastExpiry bound the expiries.
 	leaseEnd, firstExpiry, lastExpiry int64
-	hash                              uint64 // of the row
+	hash                              uint64 // hash of the chunk's stored row
 	classes                           []entryClass
 	noteBytes                         int32
 	// deliveries is the highest delivery count since a redrive among the expired leases. Lowering
@@ -37,7 +37,7 @@ const (
 // Pending reports whether entries of this kind are in the Valkey pending list.
 func (k EntryKind) Pending() bool { return k <= KindWaiting }
 
-// Kind classifies the entry for the counts in a chunk's summary.
+// Kind classifies an unacknowledged message by state, for the counts in a chunk's summary.
 func (l *Lease) Kind() EntryKind {
 	switch {
 	case l.Running():
@@ -53,10 +53,11 @@ func (l *Lease) Kind() EntryKind {
 // entryClass counts the entries of an evicted chunk that have the same kind, deployment and consumer.
 type entryClass struct {
 	dep uint64
-	// due and dueLow are the first retry of a waiting class, in delivery order. due is order.Never if there is none.
+	// due and dueLow are the time and chunk-relative offset of these entries' first retry, in delivery order. due is order.Never if there
+	// is none.
 	due      int64
 	consumer uint32
-	countMax uint32 // the highest delivery count, without XNACK FATAL's mark
+	countMax uint32 // the highest delivery count, ignoring the maximum that XNACK FATAL sets
 	n        uint16
 	low      uint16 // position of the first entry in the chunk
 	dueLow   uint16
@@ -98,7 +99,7 @@ func (c *Chunk) summarize(now int64, hash uint64) *summary {
 	return s
 }
 
-// classOf returns the class of an entry, adding it if the entry is its first.
+// classOf returns the summary's counter for entries with l's state, deployment and consumer, adding it if needed.
 func (s *summary) classOf(l *Lease) *entryClass {
 	kind := l.Kind()
 	for i := len(s.classes) - 1; i >= 0; i-- {
@@ -110,11 +111,11 @@ func (s *summary) classOf(l *Lease) *entryClass {
 	return &s.classes[len(s.classes)-1]
 }
 
-// Current reports that no lease has ended and no entry has expired by now: the classes and the hash still hold.
+// Current reports whether an evicted chunk's summary is still accurate: no lease has ended and no entry has expired by now.
 func (s *summary) Current(now int64) bool { return now < min(s.leaseEnd, s.firstExpiry) }
 
-// expired reports whether all entries have expired by now. It is false if any is leased, because
-// the end of a lease may park an entry with a longer retention.
+// expired reports whether all entries have expired by now. It is false if any is leased, because the end of a lease may dead-letter a
+// message with a longer retention.
 func (s *summary) expired(now int64) bool { return s.lastExpiry <= now && s.leaseEnd == order.Never }
 
 func (s *summary) has(wanted func(k entryClass) bool) bool {
@@ -126,18 +127,18 @@ func (c *Chunk) MayPend(now int64) bool {
 	return !c.Evicted() || !c.Summary.expired(now) && c.Summary.has(func(k entryClass) bool { return k.kind.Pending() })
 }
 
-// mayBeParked reports whether a chunk may have parked entries at now.
+// mayBeParked reports whether a chunk may have dead letters at now.
 func (c *Chunk) mayBeParked(now int64) bool {
 	s := c.Summary
 	return s == nil || !s.expired(now) && (s.leaseEnd <= now || s.has(func(k entryClass) bool { return k.kind == KindParked }))
 }
 
-// firstRetry returns the timer for the earliest retry in one class of an evicted chunk.
+// firstRetry returns the timer for the earliest retry among an evicted chunk's entries with one state, deployment and consumer.
 func (c *Chunk) firstRetry(k *entryClass) order.Timer {
 	return order.Timer{At: k.due, Off: c.Base + uint64(k.dueLow)}
 }
 
-// classDue returns the class whose firstRetry is t, or nil if the timer is stale.
+// classDue returns the counter of an evicted chunk's entries whose earliest retry is timer t, or nil if the timer is stale.
 func (c *Chunk) classDue(t order.Timer) *entryClass {
 	for i := range c.Summary.classes {
 		if k := &c.Summary.classes[i]; c.firstRetry(k) == t {

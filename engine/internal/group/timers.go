@@ -11,7 +11,7 @@ import (
 // one such heap per deployment) and Expiring. Each resident entry has its own items. An evicted chunk has one item for its first lease
 // end, one for its first expiry and one for the first retry of each class, so its retries come due without a disk read.
 
-// index pushes the heap items of a resident entry.
+// index pushes the timers (lease end, retry, expiry) of an unacknowledged message that is in memory.
 func (g *Group) index(off uint64, l *Lease) {
 	if l.Expiry != order.Never {
 		g.Expiring.Push(order.Timer{At: l.Expiry, Off: off})
@@ -27,7 +27,7 @@ func (g *Group) index(off uint64, l *Lease) {
 	}
 }
 
-// indexSummary pushes the heap items of an evicted chunk.
+// indexSummary pushes the earliest timers (lease end, retries, expiry) of an evicted chunk.
 func (g *Group) indexSummary(c *Chunk) {
 	s := c.Summary
 	g.Expiring.PushUnlessNever(order.Timer{At: s.firstExpiry, Off: c.Base})
@@ -41,7 +41,7 @@ func (g *Group) indexSummary(c *Chunk) {
 	}
 }
 
-// Schedule pushes an item for an entry that has just changed.
+// Schedule pushes a timer for an unacknowledged message that has just changed.
 func (g *Group) Schedule(h *order.Timers, t order.Timer) {
 	if h.PushUnlessNever(t); g.overgrown(len(*h)) {
 		g.Rebuild()
@@ -74,7 +74,7 @@ func (g *Group) compactHeaps() {
 	}
 }
 
-// Rebuild recreates the heaps from the group's entries.
+// Rebuild recreates the group's timer heaps from its unacknowledged messages.
 func (g *Group) Rebuild() {
 	for _, h := range []*order.Timers{&g.leaseEnds, &g.Pending, &g.Ready, &g.Expiring} {
 		if *h = (*h)[:0]; cap(*h) > 4*g.indexed+4096 {
@@ -127,9 +127,9 @@ const FoldAll = math.MaxInt
 // Fold applies to g all lease ends, due retries and expiries up to the current entry's time.
 func (gs *Set) Fold(g *Group) { g.Fold(gs.Stamp.Cluster, math.MaxInt) }
 
-// Fold processes the timed events up to now: expired leases, retries that became due, and expired messages. It handles roughly limit
-// events at most and returns the number handled. A command folds its group completely first, so results do not depend on when else
-// Fold is called.
+// Fold processes the timed events up to now: expired leases, retries that became due, and expired messages. It handles roughly limit events
+// at most and returns the number handled. A command first runs it to completion on its group, so results do not depend on when else Fold is
+// called.
 func (g *Group) Fold(now int64, limit int) int {
 	n := 0
 	for n < limit {
@@ -166,7 +166,7 @@ func (g *Group) Fold(now int64, limit int) int {
 	return n
 }
 
-// foldEntry folds one resident entry.
+// foldEntry processes the lease end, due retry or expiry of one unacknowledged message that is in memory.
 func (g *Group) foldEntry(off uint64, l *Lease, now int64) {
 	g.beforeFold(off)
 	switch {
@@ -190,7 +190,7 @@ func (g *Group) foldEntry(off uint64, l *Lease, now int64) {
 	}
 }
 
-// foldChunk folds all entries of a resident chunk.
+// foldChunk processes the lease ends, due retries and expiries up to now in a chunk that is in memory.
 func (g *Group) foldChunk(c *Chunk, now int64) {
 	g.EachIn(c, 0, order.Endless, func(off uint64, l *Lease) { g.foldEntry(off, l, now) })
 }
@@ -201,14 +201,14 @@ func (g *Group) foldEvicted(c *Chunk, now int64) {
 	g.pager.evictIfOver(c)
 }
 
-// Retry returns the first due retry, or nil. The group must be folded. It invalidates every other *Lease.
+// Retry returns the first due retry, or nil. Group.Fold must have run. It invalidates every other *Lease.
 func (g *Group) Retry() (uint64, *Lease) {
 	g.pager.Trim()
 	off, l, _ := g.firstReady(&g.Ready)
 	return off, l
 }
 
-// RetryOf is Retry for the messages of a deployment.
+// RetryOf returns the first due retry among a deployment's messages, or nil, under the same conditions as Group.Retry.
 func (g *Group) RetryOf(dep uint64) (uint64, *Lease) {
 	g.pager.Trim() // Trim may rebuild the heaps, so call it before looking one up
 	h := g.readyOf[dep]
@@ -250,12 +250,13 @@ func (g *Group) earliest(h *order.Timers, holds func(order.Timer, *Lease, *Chunk
 	return order.Never
 }
 
-// NextRoom returns the next time at which a lease ends or an entry expires in a folded group, or order.Never. It is the same on all nodes.
+// NextRoom returns the next time at which a lease ends or an entry expires in the group, or order.Never. Group.Fold must have run. It is
+// the same on all nodes.
 func (g *Group) NextRoom() int64 {
 	return min(g.earliest(&g.Expiring, expiresAt), g.earliest(&g.leaseEnds, leaseEndsAt))
 }
 
-// NextEvent returns the earlier of NextRoom and the time at which the next retry comes due. It misses retries queued behind a due one
+// NextEvent returns the next time at which a lease ends, a message expires or a retry comes due. It misses retries queued behind a due one
 // of their class in an evicted chunk. From feature level 3 it can therefore differ between nodes, and must not be used in a result.
 func (g *Group) NextEvent() int64 {
 	return min(g.NextRoom(), g.earliest(&g.Pending, comesDueAt))

@@ -28,18 +28,18 @@ func (t Turn) hash(key uint64) uint64 {
 	return xxhash.Sum64(t.appendRow(binary.LittleEndian.AppendUint64(buf[:0], key)))
 }
 
-// turns holds a fair group's turns by key, and is replicated. A key has a turn only if it had more messages waiting at its last
-// delivery.
+// turns holds a fair group's round-robin positions by message key, and is replicated. A key has a turn only if it had more messages waiting
+// at its last delivery.
 type turns struct {
 	Of map[uint64]Turn
 	// sum is the sum of the turns' hashes. It is stored in the group's row, so the state hash covers it.
 	sum uint64
-	// unsaved holds the keys whose rows are out of date. cleared is set if all the stored rows must be deleted.
+	// unsaved holds the message keys whose rows are out of date. cleared is set if all the stored rows must be deleted.
 	unsaved map[uint64]struct{}
 	cleared bool
 }
 
-// Delay returns a message's rank once its key's turn is taken into account.
+// Delay returns a message's place in the delivery order once its key's round-robin turn is taken into account.
 func (s *turns) Delay(key uint64, r Rank) Rank {
 	if t, ok := s.Of[key]; ok && t.At >= r.At {
 		r.At, r.Turn = t.At, t.Epoch
@@ -47,7 +47,7 @@ func (s *turns) Delay(key uint64, r Rank) Rank {
 	return r
 }
 
-// Set replaces the turn of a key. The zero turn deletes it.
+// Set replaces the round-robin position of a message key. The zero turn deletes it.
 func (s *turns) Set(key uint64, t Turn) {
 	old, had := s.Of[key]
 	if !had && t == (Turn{}) {
@@ -77,7 +77,7 @@ func (s *turns) Clear() {
 	}
 }
 
-// encodeTurns puts the changed turns of a group into a checkpoint.
+// encodeTurns puts the changed round-robin positions of a fair group's keys into a checkpoint.
 func (gs *Set) encodeTurns(batch *pebble.Batch, g *Group) {
 	s := &g.Turns
 	if s.cleared {
@@ -93,7 +93,7 @@ func (gs *Set) encodeTurns(batch *pebble.Batch, g *Group) {
 	s.unsaved, s.cleared = nil, false
 }
 
-// LoadTurns reads the turns of fair groups.
+// LoadTurns reads the round-robin positions of the message keys in fair groups.
 func (gs *Set) LoadTurns() error {
 	err := gs.Scan(store.RowTurn, func(rowKey, row []byte) error {
 		topic, _ := store.KeyPart(rowKey, 0)

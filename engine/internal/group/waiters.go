@@ -46,8 +46,8 @@ func (g *Group) AppendRefs(refs []proto.GroupRef, deployment string) []proto.Gro
 	return refs
 }
 
-// AdvanceSkipped advances the cursors of formerly excluded deployments to message at of block first, the earliest skipped message that remains.
-// With a nil first it closes their spans.
+// AdvanceSkipped advances the cursors of formerly excluded deployments to message at of block first, the earliest skipped message that
+// remains. With a nil first it discards their skipped ranges.
 func (g *Group) AdvanceSkipped(first *block.Block, at uint32) {
 	for dep, p := range g.Parts {
 		if !p.Behind() {
@@ -77,8 +77,7 @@ func (gs *Set) RecheckWaitersAt(g *Group, at int64) {
 	}
 }
 
-// LiveLeases returns the number of live leases at now. It scans them only if a lease end or expiry is due, and otherwise uses the
-// counter.
+// LiveLeases returns the number of live leases at now. It scans them only if a lease end or expiry is due, and otherwise uses the counter.
 func (g *Group) LiveLeases(now int64) int {
 	if g.NextRoom() <= now {
 		return g.InflightAt(now)
@@ -86,8 +85,7 @@ func (g *Group) LiveLeases(now int64) int {
 	return g.Inflight
 }
 
-// WakeAllWaiters wakes the long-poll waiters of all of a topic's groups, under the topic's current
-// name.
+// WakeAllWaiters wakes the long-poll waiters of all of a topic's groups, under the topic's current name.
 func (gs *Set) WakeAllWaiters(t *topic.Topic) {
 	if len(Of(t).Waiting) == 0 {
 		return

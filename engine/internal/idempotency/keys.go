@@ -18,18 +18,19 @@ import (
 )
 
 const (
-	// keyDirt is the memory used by a new key, which counts towards the checkpoint threshold.
+	// keyDirt is the memory used by a new idempotency key, which counts towards the checkpoint threshold.
 	keyDirt = 128
-	// NewKeysMax is the number of unwritten keys at which Apply writes them itself. A checkpoint is requested at half that number.
+	// NewKeysMax is the number of unwritten idempotency keys at which Apply writes them itself. A checkpoint is requested at half that
+	// number.
 	NewKeysMax = 1 << 19
 	// keyRowsPerBatch keeps batches of keys small, so that one delays Apply's own batch by less than a millisecond.
 	keyRowsPerBatch = 512
 )
 
-// Keys is the store.StatePart of the idempotency keys.
+// Keys holds the idempotency keys that deduplicate publishes, and saves them in checkpoints.
 type Keys struct {
 	*store.Store
-	NewKeysMax int // the constant, except in tests
+	NewKeysMax int // the constant NewKeysMax, except in tests
 	// keyFilters holds a Bloom filter for each bucket of stored keys. NewKeys holds the keys not yet written, and LeavingKeys those that
 	// a checkpoint is writing.
 	keyFilters           map[dedup.Bucket]*dedup.Filter
@@ -64,7 +65,7 @@ func (ik *Keys) keySecret() uint64 {
 	return binary.BigEndian.Uint64(ik.Secret)
 }
 
-// FindKey returns the message that holds the key at now, if one does.
+// FindKey returns the message that was published with an idempotency key, if the key has not expired by now.
 func (ik *Keys) FindKey(h dedup.Hash, now int64) (proto.MessageID, bool, error) {
 	for _, t := range [...]*dedup.Table{ik.NewKeys, ik.LeavingKeys} {
 		if ref := t.Find(h); ref != nil && ref.Expiry > now {
@@ -100,7 +101,7 @@ func (ik *Keys) FindKey(h dedup.Hash, now int64) (proto.MessageID, bool, error) 
 	return proto.MessageID{}, false, nil
 }
 
-// HoldKey notes that a message of the entry being applied holds the key.
+// HoldKey records the idempotency key of a message that the current log entry publishes.
 func (ik *Keys) HoldKey(h dedup.Hash, pos uint32, kind proto.MessageKind, now, window int64) {
 	ik.NewKeys.Add(h, dedup.Ref{Index: ik.Index, Pos: pos, Kind: uint8(kind), Expiry: now + window, Class: uint8(dedup.Class(window))})
 	ik.DirtyBytes.Add(keyDirt)
@@ -114,7 +115,8 @@ func KeyWindow(retention uint32) int64 {
 	return int64(retention) * 1000
 }
 
-// SaveKeys writes LeavingKeys for a checkpoint. It runs concurrently with Apply, which finds them in memory until they are written.
+// SaveKeys writes the idempotency keys that the running checkpoint has taken over. It runs concurrently with Apply, which finds them in
+// memory until they are written.
 func (ik *Keys) SaveKeys(now int64) error {
 	t := ik.LeavingKeys
 	ik.KeysTaken = t.Len()
@@ -129,7 +131,8 @@ func (ik *Keys) SaveKeys(now int64) error {
 	return nil
 }
 
-// SpillKeys writes the new keys without waiting for a checkpoint. Rule 16(a) allows that: rows of later entries may exist at any time.
+// SpillKeys writes the new idempotency keys without waiting for a checkpoint. Rule 16(a) of DESIGN.md allows that: rows of later entries
+// may exist at any time.
 func (ik *Keys) SpillKeys() error {
 	t := ik.NewKeys
 	rows := t.Rows(ik.Stamp.Cluster)
@@ -165,7 +168,7 @@ func (ik *Keys) putKeys(keys []dedup.Entry, rows map[dedup.Bucket][]uint32) erro
 	return nil
 }
 
-// filterKeys adds keys that are in the store to the filters of their buckets.
+// filterKeys adds stored idempotency keys to the Bloom filters of their expiry buckets.
 func (ik *Keys) filterKeys(keys []dedup.Entry, rows map[dedup.Bucket][]uint32) {
 	for b, places := range rows {
 		f := ik.keyFilters[b]
@@ -181,7 +184,7 @@ func (ik *Keys) filterKeys(keys []dedup.Entry, rows map[dedup.Bucket][]uint32) {
 	}
 }
 
-// Save deletes the buckets that have expired as of the checkpoint. New keys are written by SaveKeys, outside the lock.
+// Save deletes the buckets of idempotency keys that have expired as of the checkpoint. New keys are written by SaveKeys, outside the lock.
 func (ik *Keys) Save(w *store.CheckpointWriter) {
 	for b := range ik.keyFilters {
 		if b.Over(w.State.Stamp.Cluster) {
@@ -191,7 +194,8 @@ func (ik *Keys) Save(w *store.CheckpointWriter) {
 	}
 }
 
-// Load builds the filters from the stored rows. These may include keys of later entries, which only cause false positives.
+// Load builds the Bloom filters of idempotency keys from the stored rows. These may include keys of later entries, which only cause false
+// positives.
 func (ik *Keys) Load(scan store.ScanFunc) error {
 	var at dedup.Bucket
 	var hashes []dedup.Hash
@@ -218,7 +222,7 @@ func (ik *Keys) Load(scan store.ScanFunc) error {
 	return err
 }
 
-// StoredKeys visits all keys in the store, bucket by bucket.
+// StoredKeys visits all idempotency keys in the store, bucket by bucket.
 func StoredKeys(scan store.ScanFunc, visit func(b dedup.Bucket, k *dedup.Entry) error) error {
 	return scan(store.RowKey, func(key, row []byte) error {
 		class, _ := store.KeyPart(key, 0)
@@ -236,7 +240,7 @@ func StoredKeys(scan store.ScanFunc, visit func(b dedup.Bucket, k *dedup.Entry) 
 	})
 }
 
-// heldBy returns the ID of the message that holds a key.
+// heldBy returns the ID of the message that was first published with an idempotency key.
 func (ik *Keys) heldBy(ref *dedup.Ref) proto.MessageID {
 	return proto.MessageID{Shard: ik.Config.Shard, Kind: proto.MessageKind(ref.Kind), Index: ref.Index, Pos: ref.Pos}
 }
@@ -250,7 +254,8 @@ func ParseKeys(row []byte, bucket dedup.Bucket, visit func(*dedup.Entry) bool) e
 	return err
 }
 
-// ShareKey lets the next command find an idempotency key that the source holds.
+// ShareKey copies one idempotency key from the engine's state, source, into a speculation's private state, so that a publish there is
+// deduplicated.
 func (ik *Keys) ShareKey(source *Keys, t *topic.Topic, key string) {
 	if ik.NewKeys == nil {
 		ik.NewKeys = dedup.NewTable(0)

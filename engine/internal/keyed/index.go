@@ -22,14 +22,14 @@ type Index struct {
 	*group.KeyChanges
 	gs *group.Set
 	g  *group.Group
-	// Queues holds the first queue of each key. Messages without a key share key 0.
+	// Queues holds each message key's list of queues, one per deployment. Messages without a key share key 0.
 	Queues map[uint64]*keyQueue
 	// pending holds the group's leased messages and waiting retries, by offset.
 	pending map[uint64]pendingEntry
-	// all ranks the queues for receives without a deployment. byDeployment ranks them for receives with one.
+	// all orders the per-key queues by next delivery, for receives without a deployment. byDeployment does so for receives with one.
 	all          queueHeap
 	byDeployment map[uint64]*queueHeap
-	// dirty lists the queues whose keys must be ranked again.
+	// dirty lists the queues whose place in the delivery order must be recomputed.
 	dirty []*keyQueue
 	// spanning maps each ordered key that has messages in several deployments to the expiry of its first message. Only a receive for
 	// that message's deployment would notice the expiry, so the heap expiries tracks these times, with the key in place of an offset.
@@ -42,7 +42,7 @@ type Index struct {
 // keyQueue holds the messages of one key and deployment.
 type keyQueue struct {
 	key, Dep uint64
-	Sibling  *keyQueue // the key's next queue
+	Sibling  *keyQueue // the queue of the same message key in another deployment
 	Backlog  []queuedMessage
 	// Retries orders the waiting entries by due time, or by offset alone for an ordered key. It is cleaned lazily.
 	Retries *order.Timers
@@ -50,7 +50,7 @@ type keyQueue struct {
 	Leases  int32
 	// slots holds the queue's 1-based positions in Index.all and in its deployment's heap; 0 means absent.
 	slots [2]int32
-	retry bool // Next is a retry
+	retry bool // the next message to deliver is a retry
 	dirty bool
 }
 
@@ -72,7 +72,8 @@ type pendingEntry struct {
 	due   int64 // the due time of a waiting retry
 }
 
-// queueHeap is a heap of queues by rank. slot selects the element of keyQueue.slots that holds a queue's position in this heap.
+// queueHeap is a heap of per-key queues in delivery order. slot selects the element of keyQueue.slots that holds a queue's position in this
+// heap.
 type queueHeap struct {
 	queues []*keyQueue
 	slot   int
@@ -100,7 +101,7 @@ func (h *queueHeap) Pop() any {
 	return q
 }
 
-// place inserts or repositions a queue according to its rank, or removes it if it has no message.
+// place inserts or repositions a per-key queue in the heap by its next message, or removes it if it has no message.
 func (h *queueHeap) place(q *keyQueue) {
 	switch at := int(q.slots[h.slot]) - 1; {
 	case at >= 0 && q.Next == group.NoMessage:
@@ -112,7 +113,8 @@ func (h *queueHeap) place(q *keyQueue) {
 	}
 }
 
-// indexOf folds a keyed group and returns its updated index. The caller holds the write lock. It invalidates every *Lease.
+// indexOf processes a group's expired leases and returns its updated message key index. The caller holds the write lock. It invalidates
+// every *Lease.
 func indexOf(gs *group.Set, g *group.Group) *Index {
 	g.Fold(gs.Stamp.Cluster, group.FoldAll)
 	if g.Keys == nil {
@@ -124,7 +126,7 @@ func indexOf(gs *group.Set, g *group.Group) *Index {
 	return x
 }
 
-// update applies what has changed since the last call. The group is folded.
+// update brings the key index up to date with the group's changes since the last call. Group.Fold must have run.
 func (x *Index) update() {
 	if x.Deleted {
 		x.Deleted = false
@@ -249,7 +251,7 @@ func (x *Index) reconcileAll() {
 	x.Changed = reuse(x.Changed)
 }
 
-// reconcile makes the index agree with the entry at an offset. l is nil if there is none.
+// reconcile makes the key index agree with the unacknowledged message at an offset. l is nil if there is none.
 func (x *Index) reconcile(off uint64, l *group.Lease) {
 	old, known := x.pending[off]
 	if !known {
@@ -301,7 +303,7 @@ func (x *Index) queueAt(off uint64, l *group.Lease) *keyQueue {
 func (x *Index) pendingBlock(off uint64) *block.Block {
 	b, _, err := x.gs.Topics.BlockAt(x.g.Topic, x.hint, off)
 	store.MustRead(err)
-	if b.LastExpiry != order.Never { // otherwise it may be built from a dead letter's copy, which lacks the message's times
+	if b.LastExpiry != order.Never { // a block without an expiry may stand for a dead-letter copy, which lacks the message's times
 		x.hint = b
 	}
 	return b
@@ -350,7 +352,7 @@ func (x *Index) retryItem(off uint64, p pendingEntry) order.Timer {
 	return order.Timer{At: p.due, Off: off}
 }
 
-// firstRetry returns the rank of a queue's first waiting entry.
+// firstRetry returns the place in the delivery order of a per-key queue's first retry.
 func (x *Index) firstRetry(q *keyQueue) group.Rank {
 	for ; q.Retries != nil && len(*q.Retries) > 0; q.Retries.Pop() {
 		t := (*q.Retries)[0]
@@ -392,7 +394,7 @@ func (x *Index) spare(key uint64) int {
 	return n
 }
 
-// refresh ranks the queues of a key, and deletes the empty ones.
+// refresh recomputes the delivery order of a message key's queues, and deletes the empty ones.
 func (x *Index) refresh(key uint64) {
 	first, open := x.Queues[key], x.spare(key) > 0
 	var only *keyQueue
@@ -478,7 +480,7 @@ func (x *Index) setRank(q *keyQueue, next group.Rank) {
 	}
 }
 
-// ranked returns the heap that a receive of a deployment (0: none) takes from.
+// ranked returns the heap of per-key queues that a receive of a deployment (0: none) takes from.
 func (x *Index) ranked(dep uint64) []*keyQueue {
 	if dep == 0 {
 		return x.all.queues
@@ -513,10 +515,11 @@ func (x *Index) nextAt(dep uint64) int64 {
 	return order.Never
 }
 
-// spareTurns is the slack in the limit on turns: a group may have twice as many turns as messages, plus spareTurns.
+// spareTurns is the slack in the limit on stored round-robin positions (turns): a fair group may have twice as many turns as messages, plus
+// spareTurns.
 const spareTurns = 1024
 
-// takeTurn moves a key to the back of the round after a delivery.
+// takeTurn moves a message key to the back of the round-robin order after a delivery.
 func (x *Index) takeTurn(key uint64) {
 	g := x.g
 	if x.reconcileAll(); x.stale {
@@ -530,7 +533,7 @@ func (x *Index) takeTurn(key uint64) {
 		x.touch(q)
 	}
 	g.Turns.Set(key, t)
-	// Keys whose remaining messages expire leave their turns behind. Starting a new round frees them.
+	// Keys whose remaining messages expire leave their round-robin turns behind. Starting a new round frees them.
 	if n := len(g.Turns.Of) - spareTurns; n > 0 && n > 2*min(int(g.Topic.Next-g.NearestCursor())+g.Live, x.gs.Config.LookAhead) {
 		g.Turns.Clear()
 		x.stale = true

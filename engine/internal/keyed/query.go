@@ -23,7 +23,7 @@ func UsesKeyIndex(gs *group.Set, q *proto.Query) bool {
 	}
 }
 
-// upcoming returns up to limit queues that have a message due at now for a deployment, in rank order.
+// upcoming returns up to limit per-key queues that have a message due at now for a deployment, in delivery order.
 func (x *Index) upcoming(dep uint64, limit int, now int64) (found []*keyQueue) {
 	if x.first(dep) == nil {
 		return nil
@@ -72,7 +72,7 @@ func Peek(gs *group.Set, g *group.Group, dep uint64, limit int, now int64) (mess
 			retry(t.Off)
 		}
 	}
-	clear(shown) // spare already counts the messages above as leases
+	clear(shown) // the messages listed so far already count against their keys' lease limits
 	queues := x.upcoming(dep, limit, now)
 	for _, q := range queues {
 		if q.retry && shown[q.key] < x.spare(q.key) {
@@ -93,7 +93,8 @@ func Peek(gs *group.Set, g *group.Group, dep uint64, limit int, now int64) (mess
 	return messages, sizes
 }
 
-// Newest returns the last undelivered message that a keyed group could receive now. It looks at the end of the heap, where the latest ranks are.
+// Newest returns the last undelivered message that a keyed group could receive now. It looks at the end of the heap, where the messages
+// that come last in delivery order are.
 func Newest(gs *group.Set, g *group.Group, dep uint64, now int64) (newest *proto.Story) {
 	x := indexOf(gs, g)
 	ranked := x.ranked(dep)
@@ -108,7 +109,7 @@ func Newest(gs *group.Set, g *group.Group, dep uint64, now int64) (newest *proto
 		if newest != nil && q.Backlog[m].offset() < newest.Message.Receipt.Offset {
 			continue
 		}
-		for least := max(m-group.SkipsMax, 0); m >= least; m-- { // scan backwards: earlier canaries may have received the newest messages by ID
+		for least := max(m-group.SkipsMax, 0); m >= least; m-- { // backwards: canaries may have received the newest messages by ID
 			if b, i := x.queuedBlock(q.Backlog[m]); b != nil && g.DeliverableFrom(b) <= now {
 				if newest == nil || b.Base+uint64(i) > newest.Message.Receipt.Offset {
 					newest = &proto.Story{Message: gs.DeliveryAt(g.Topic, g, b, i), State: proto.StateReady}
@@ -228,7 +229,7 @@ func (x *Index) describe(k *keyTally) (d proto.Delivery, ok bool) {
 		}
 	}
 	for q := x.Queues[k.key]; q != nil && k.pending == order.Endless; q = q.Sibling {
-		x.touch(q) // firstQueued may drop the message that determines q's rank
+		x.touch(q) // firstQueued may drop the queue's first message, so its delivery order must be recomputed
 		if b, i := x.firstQueued(q); b != nil && (!ok || b.Base+uint64(i) < d.Receipt.Offset) {
 			d, ok = gs.DeliveryAt(g.Topic, g, b, i), true
 		}

@@ -10,8 +10,8 @@ import (
 	"tercet.dev/tercet/engine/internal/topic"
 )
 
-// lookAheadRoom returns how many more messages fit in the group's look-ahead window. The quick count of messages already in it
-// includes expired and removed ones. If it leaves no room and exact is set, they are counted exactly, which scans the unsettled set.
+// lookAheadRoom returns how many more messages fit in the group's look-ahead window. The quick count of messages already in it includes
+// expired and removed ones. If it leaves no room and exact is set, they are counted exactly, which scans the unacknowledged set.
 func lookAheadRoom(ts *topic.Set, g *group.Group, exact bool) int {
 	from := min(g.FurthestCursor(), g.Horizon)
 	most := ts.Config.LookAhead - (g.Unsettled() - g.Settled)
@@ -31,7 +31,8 @@ func lookAheadRoom(ts *topic.Set, g *group.Group, exact bool) int {
 	return most - int(all-min(beyond, all))
 }
 
-// LookAhead moves a keyed group's horizon towards the end of the log, and returns its index. Only Apply may call it.
+// LookAhead moves the end of a group's look-ahead window towards the end of the log, and returns its message key index. Only Apply may call
+// it.
 func LookAhead(gs *group.Set, g *group.Group, exact bool) *Index {
 	x := indexOf(gs, g)
 	if end := g.Topic.Next; g.Horizon < end {
@@ -46,14 +47,14 @@ func LookAhead(gs *group.Set, g *group.Group, exact bool) *Index {
 // lookAheadWork times Config.ScanLimit bounds the work of one LookAhead. That is about a million messages if they have few keys.
 const lookAheadWork = 16
 
-// NoticePublish lets the keyed groups of a topic index its new messages while their block is in memory.
+// NoticePublish lets a topic's groups that deliver by key index its new messages while their block is in memory.
 func NoticePublish(gs *group.Set, t *topic.Topic) {
 	for _, g := range group.Of(t).Keyed {
 		LookAhead(gs, g, false)
 	}
 }
 
-// Receive leases the next messages of a keyed group, both new ones and retries.
+// Receive leases the next messages of a group that delivers by message key, both new ones and retries.
 func Receive(gs *group.Set, g *group.Group, v *proto.ReceiveView, ds []proto.Delivery, room int, bytes *proto.ReplyBudget) ([]proto.Delivery, error) {
 	now, dep := gs.Stamp.Cluster, gs.Topics.DeploymentOf(v.Deployment)
 	x := LookAhead(gs, g, false)
@@ -91,7 +92,7 @@ func Receive(gs *group.Set, g *group.Group, v *proto.ReceiveView, ds []proto.Del
 	return ds, Pass(gs, g)
 }
 
-// Pass advances a keyed group's cursors over the messages that it has delivered.
+// Pass advances the cursors of a group that delivers by message key over the messages that it has delivered.
 func Pass(gs *group.Set, g *group.Group) error {
 	now := gs.Stamp.Cluster
 	for left := gs.ScanLimit(); left > 0; gs.Pager.Trim() {
@@ -122,7 +123,7 @@ func Pass(gs *group.Set, g *group.Group) error {
 	return backlog.SkipDeliveredByID(gs, g, 0, now)
 }
 
-// Admits reports whether a keyed group may lease a message that is asked for by ID. It invalidates every *Lease.
+// Admits reports whether a group's per-key order and limits let it lease a message that is asked for by ID. It invalidates every *Lease.
 func Admits(gs *group.Set, g *group.Group, b *block.Block, i uint32) bool {
 	x, key := LookAhead(gs, g, false), b.Key(i).ID()
 	if x.spare(key) <= 0 {

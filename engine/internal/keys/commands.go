@@ -24,7 +24,7 @@ type Access struct {
 	Sh *shard.Shard
 }
 
-// Writer returns the keyspace for a client's command in the entry being applied.
+// Writer returns write access to the keyspace for a client's command in the log entry being applied.
 func Writer(sh *shard.Shard) Access {
 	k := sh.Keyspace.Writer()
 	k.Budget = sh.Keyspace.Meter
@@ -230,7 +230,7 @@ func Stats(ks *keyspace.State) proto.Keyspace {
 	return k
 }
 
-// keyspaceStats is Stats from feature level 3 on.
+// keyspaceStats returns the number of keys and their expiry statistics, from feature level 3 on.
 func keyspaceStats(ks *keyspace.State) proto.Keyspace {
 	out := proto.Keyspace{Expired: ks.Expired}
 	if ks.Err() != nil {

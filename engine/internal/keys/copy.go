@@ -14,9 +14,8 @@ import (
 	"tercet.dev/tercet/internal/limits"
 )
 
-// COPY of a stream. The copy is a new topic. The source's live entries become one block, whose
-// records are built here and appear in no Raft entry, and each group's pending list is rebuilt. All
-// of this happens in one apply step, so the size of a copy is limited.
+// COPY of a stream. The copy is a new topic. The source's live entries become one block, whose records are built here and appear in no Raft
+// entry, and each group's pending list is rebuilt. All of this happens in one apply step, so the size of a copy is limited.
 //
 // An entry that is pending but deleted from the stream keeps its ID: it gets a placeholder in the
 // block, in ID order, which is marked as removed at once.
@@ -93,7 +92,8 @@ func Copy(sh *shard.Shard, c *proto.KeyCopy, res *proto.Result) error {
 	return nil
 }
 
-// copyRecords loads the records of a copy and counts their bytes, those of the parts of large messages included.
+// copyRecords loads the records of the stream entries that COPY duplicates, and counts their bytes, those of the parts of large messages
+// included.
 func copyRecords(ts *topic.Set, src *topic.Topic, items []group.CopyItem) (records []proto.RecordCopy, bytes int64, err error) {
 	now := ts.Stamp.Cluster
 	records = make([]proto.RecordCopy, len(items))
@@ -128,7 +128,7 @@ func copyRecords(ts *topic.Set, src *topic.Topic, items []group.CopyItem) (recor
 	return records, bytes, nil
 }
 
-// copyEntries puts the entries of a copy into its block.
+// copyEntries puts the stream entries that COPY duplicates into one block of the new topic.
 func copyEntries(sh *shard.Shard, t, src *topic.Topic, items []group.CopyItem, records []proto.RecordCopy) error {
 	if len(items) == 0 {
 		return nil

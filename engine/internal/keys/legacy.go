@@ -40,7 +40,7 @@ func Rename(sh *shard.Shard, c *proto.KeyRename, res *proto.Result) {
 	sh.DropKey(c.To)
 	sh.NoteKey(c.From)
 	sh.NoteKey(c.To)
-	sh.Keyspace.ScanList = nil // the cached list has the old name under the same incarnation
+	sh.Keyspace.ScanList = nil // the key list cached for SCAN has the old name
 	if t := sh.Topics.ByName[c.From]; t != nil {
 		sh.Groups.WakeAllWaiters(t)
 		delete(sh.Topics.ByName, c.From)

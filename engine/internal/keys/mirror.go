@@ -9,10 +9,10 @@ import (
 	"tercet.dev/tercet/internal/kv"
 )
 
-// Mirror is the kv.Streams of the applied state: it updates a topic when a command of internal/kv changes the topic's header.
+// Mirror is the kv.Streams of the applied state: it updates a topic when a command of internal/kv changes the header row of its key.
 type Mirror shard.Shard
 
-// Follow runs f, which changes topics, without changing their headers.
+// Follow runs f, which changes topics, without changing the header rows of their keys.
 func (m *Mirror) Follow(f func(sh *shard.Shard)) {
 	m.Keyspace.Mirroring = true
 	f((*shard.Shard)(m))

@@ -15,7 +15,8 @@ import (
 	"tercet.dev/tercet/internal/limits"
 )
 
-// describe returns the KeyInfo for a qualified name. Version is set only for the engine's own keyspace, not for a snapshot or overlay.
+// describe returns the KeyInfo for a key name that includes its database. Version is set only for the engine's own keyspace, not for a
+// snapshot or overlay.
 func (k Access) describe(name string, s kv.Stat) proto.KeyInfo {
 	info := proto.KeyInfo{Name: name, Type: proto.KeyTypes[s.Kind], TTL: -1}
 	switch {
@@ -31,7 +32,7 @@ func (k Access) describe(name string, s kv.Stat) proto.KeyInfo {
 	return info
 }
 
-// Answer runs a query whose kind satisfies KeyQuery.
+// Answer runs a read-only query on Valkey keys, one for which KeyQuery is true.
 func (k Access) Answer(q *proto.Query, out *proto.StreamAnswer) (err error) {
 	s := cmp.Or(q.Stream, &proto.StreamQuery{})
 	k.DB = int(q.DB)
@@ -75,7 +76,7 @@ func (k Access) Answer(q *proto.Query, out *proto.StreamAnswer) (err error) {
 // ErrLargeRead says that a read exceeds limits.StepWorkMax.
 var ErrLargeRead = errs.New(errs.ReplyTooLarge, "the read is too large to be forwarded: send it to the leader")
 
-// ReadSmall answers a key query under the lock, or fails with ErrLargeRead. lapsed is kv.Keyspace.Lapsed.
+// ReadSmall answers a key query under the lock, or fails with ErrLargeRead. lapsed becomes the read's kv.Keyspace.Lapsed.
 func ReadSmall(sh *shard.Shard, q *proto.Query, out *proto.StreamAnswer) (lapsed int64, err error) {
 	if q.Stream != nil && len(q.Stream.Keys) > StepArgumentsMax {
 		return 0, ErrLargeRead

@@ -7,20 +7,21 @@ import (
 	"tercet.dev/tercet/engine/internal/proto"
 )
 
-// Halt lists the client sessions whose commands are returned to the leader unapplied. It ends with the Raft term, because sessions
-// resend all their outstanding commands to a new leader in order.
+// Halt lists the client sessions that exceeded a log entry's work budget, and whose commands are therefore returned to the leader
+// unapplied. It ends with the Raft term, because sessions resend all their outstanding commands to a new leader in order.
 type Halt struct {
-	// term and Index identify the last entry that halted a session.
+	// term and Index identify the last log entry in which a client session exceeded the work budget.
 	term, Index uint64
 	intakes     []proto.IntakeID
 }
 
-// Covers reports whether the session is halted in that term.
+// Covers reports whether a client session's commands are returned unapplied in that Raft term.
 func (h *Halt) Covers(term uint64, id proto.IntakeID) bool {
 	return h.term == term && slices.Contains(h.intakes, id)
 }
 
-// Add halts a session from the entry at index. The sessions halted in an earlier term are forgotten.
+// Add halts a client session, so that its commands are returned unapplied from the log entry at index on. The sessions halted in an earlier
+// term are forgotten.
 func (h *Halt) Add(term, index uint64, id proto.IntakeID) {
 	if h.term != term {
 		*h = Halt{term: term}

@@ -27,7 +27,7 @@ type State struct {
 	Topics  *topic.Set
 	Groups  *group.Set
 	Uploads *upload.Set
-	// Streams updates a topic after internal/kv has changed its header. engine.Open sets it.
+	// Streams updates a topic after internal/kv has changed its key's header row. engine.Open sets it.
 	Streams kv.Streams
 
 	Rows *rowbuf.Buffer
@@ -36,7 +36,7 @@ type State struct {
 	Sweeper kv.Sweeper
 	// onChange is KeyChanged, bound once.
 	onChange func(db int, key []byte, kind kv.Kind)
-	// Mirroring is set while a topic is updated to match a change that internal/kv made to its header.
+	// Mirroring is set while a topic is updated to match a change that internal/kv made to its key's header row.
 	Mirroring bool
 	// Buffered is the size of the write buffer after the last entry, for callers without Mu.
 	Buffered atomic.Int64
@@ -44,9 +44,9 @@ type State struct {
 	Overfull atomic.Bool
 	// LargeRead is held during a read on a snapshot of the rows. It is locked before DBMu.
 	LargeRead sync.Mutex
-	// Halt is replicated, from feature level 4 on.
+	// Halt lists the client sessions whose commands are returned to the leader unapplied. It is replicated, from feature level 4 on.
 	Halt Halt
-	// BusyMarks counts the fences with Busy that this node has applied.
+	// BusyMarks counts the leader's applied notices (Fence.Busy) that commands are waiting for transactions.
 	BusyMarks atomic.Uint64
 	// queries counts reads, to vary the seed of random reads, which are not replicated.
 	queries   atomic.Uint64
@@ -60,7 +60,7 @@ type State struct {
 
 	// Expiries orders topics, and the strings below feature level 3, by expiry time.
 	Expiries order.Timers
-	ByExpiry map[uint64]string // incarnation -> current name, for keys with an expiry
+	ByExpiry map[uint64]string // current name by unique key number, for keys with an expiry
 	Expired  uint64            // number of keys that have expired since the engine was opened
 
 	// Strings holds the string keys below feature level 3.
@@ -81,11 +81,12 @@ func (ks *State) Reset() {
 	ks.resetKeys()
 }
 
-// splicedMax bounds the spliced deltas since the last checkpoint began, because a read looks in each.
+// splicedMax bounds the large transactions linked into the write buffer as separate layers since the last checkpoint began, because a read
+// looks in each.
 const splicedMax = 8
 
-// Measure updates Buffered and Overfull. One transaction's delta may exceed BufferBytes by itself, so it counts only once there is a
-// second.
+// Measure publishes the write buffer's size, and whether Apply must wait for a checkpoint. One transaction's write set may exceed
+// BufferBytes by itself, so it counts only once there is a second.
 func (ks *State) Measure() {
 	deltas, counted := ks.Rows.Spliced()
 	all := ks.Rows.Bytes()
@@ -96,7 +97,7 @@ func (ks *State) Measure() {
 	ks.Overfull.Store(deltas > splicedMax || counted >= ks.Config.BufferBytes)
 }
 
-// Load reads the rolling hash of the last checkpoint, and from feature level 4 the halt and the staged transaction.
+// Load reads the rolling hash of the last checkpoint, and from feature level 4 the halted client sessions and the staged transaction.
 func (ks *State) Load(scan store.ScanFunc) error {
 	return scan(store.RowKeyspaceHash, func(_, row []byte) error {
 		r := proto.NewReader(row)
@@ -126,7 +127,7 @@ func (ks *State) Save(w *store.CheckpointWriter) {
 	ks.Measure()
 }
 
-// AppendHash appends what Load reads. The rolling hash stands in for the rows.
+// AppendHash appends the keyspace's state for the state hash. A rolling hash of the writes stands in for the rows.
 func (ks *State) AppendHash(b []byte) []byte {
 	if ks.Level < feature.Level3 {
 		return b
@@ -137,7 +138,7 @@ func (ks *State) AppendHash(b []byte) []byte {
 	return ks.Halt.append(binary.AppendUvarint(b, ks.Uploads.Staged.Upload))
 }
 
-// At returns a database at a cluster time. Mu is held, exclusively if anything is to change.
+// At returns a view of Valkey database db at a cluster time. Mu is held, exclusively if anything is to change.
 func (ks *State) At(db int, now int64) *kv.Keyspace {
 	var seed [24]byte
 	binary.LittleEndian.PutUint64(seed[0:], ks.Chain)
@@ -152,7 +153,7 @@ func (ks *State) At(db int, now int64) *kv.Keyspace {
 // Writer returns the keyspace as of the entry being applied.
 func (ks *State) Writer() *kv.Keyspace { return ks.At(0, ks.Stamp.Cluster) }
 
-// Stat looks a qualified name up in the rows.
+// Stat returns the metadata of a key, whose name includes its database.
 func (ks *State) Stat(name string, now int64) kv.Stat {
 	s, err := ks.At(0, now).Stat(store.KeyOf(name))
 	store.MustRead(err)
@@ -167,14 +168,14 @@ func (ks *State) HoldsValue(name string, now int64) bool {
 	if ks.Fork != nil {
 		return slices.Contains(ks.Fork.Values, name)
 	}
-	if ks.Mirroring { // the command that changes the header has checked the type
+	if ks.Mirroring { // the Valkey command that triggered this topic update has already checked the key's type
 		return false
 	}
 	kind := ks.Stat(name, now).Kind
 	return kind != kv.KindNone && kind != kv.KindStream
 }
 
-// KeyChanged reports a changed header to WATCH and in the Effects.
+// KeyChanged reports a change of a key's header row to WATCH and in the Effects.
 func (ks *State) KeyChanged(db int, key []byte, kind kv.Kind) {
 	name := kv.Qualify(db, key)
 	ks.NoteKey(name)
@@ -183,7 +184,7 @@ func (ks *State) KeyChanged(db int, key []byte, kind kv.Kind) {
 	}
 }
 
-// VersionOf is Version for a key that is not a live topic.
+// VersionOf returns the version that WATCH compares, for a key that is not a live topic.
 func (ks *State) VersionOf(name string, s kv.Stat) uint64 {
 	switch {
 	case s.Lapsed:
@@ -233,14 +234,14 @@ func (ks *State) MigrateKeys() {
 // From feature level 3, a topic and its header in the keyspace are kept in sync (I22). The engine updates the header when it creates
 // or deletes a topic. keys.Mirror updates the topic when a command of internal/kv changes the header.
 
-// AddHeader writes the header of a new topic.
+// AddHeader writes the keyspace header row, which makes it a Valkey key, of a new topic.
 func (ks *State) AddHeader(t *topic.Topic) {
 	if ks.Level >= feature.Level3 && !ks.Mirroring {
 		store.MustRead(ks.Writer().PutStream(store.KeyOf(t.Name), kv.Expiry{}))
 	}
 }
 
-// DeleteHeader deletes the header of a topic that has been removed from Topics.
+// DeleteHeader deletes the keyspace header row of a topic that has been removed from Topics.
 func (ks *State) DeleteHeader(t *topic.Topic) {
 	if ks.Level >= feature.Level3 && !ks.Mirroring {
 		_, err := ks.Writer().Delete(store.KeyOf(t.Name))

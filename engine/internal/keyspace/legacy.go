@@ -119,8 +119,7 @@ func (ks *State) rebuildExpiries() {
 	}
 }
 
-// SampleSize is the number of keys sampled for the average TTL. It is small because sampling
-// blocks Apply.
+// SampleSize is the number of keys sampled for the average TTL. It is small because sampling blocks Apply.
 const SampleSize = 1000
 
 // StringAt returns the string of that name that exists at now.
@@ -210,14 +209,13 @@ func (ks *State) KeyInfo(name string, now int64) proto.KeyInfo {
 	return k
 }
 
-// KeyName is a key and its incarnation. SCAN orders keys by incarnation, which is stable while a
-// key exists.
+// KeyName is a key and its incarnation, a number assigned at creation. SCAN orders keys by incarnation, which is stable while a key exists.
 type KeyName struct {
 	inc  uint64
 	Name string
 }
 
-// hasKey reports whether the key still exists with the same incarnation.
+// hasKey reports whether the key still exists and was not deleted and created again.
 func (ks *State) hasKey(k KeyName) bool {
 	if t := ks.Topics.ByName[k.Name]; t != nil {
 		return t.Inc == k.inc
@@ -226,14 +224,13 @@ func (ks *State) hasKey(k KeyName) bool {
 	return s != nil && s.Inc == k.inc
 }
 
-// SortedNames returns the keys sorted by incarnation. Unless whole is set, it may return a stale
-// cached list, which can include deleted keys and lack newer ones (all with higher incarnations).
-// Rebuilding the list adds its length to work.
+// SortedNames returns the keys sorted in order of creation. Unless whole is set, it may return a stale cached list, which can include
+// deleted keys and lack newer ones (which would sort last). Rebuilding the list adds its length to work.
 func (ks *State) SortedNames(whole bool, work *int) (keys []KeyName, isWhole bool) {
 	ks.scanMu.Lock()
 	defer ks.scanMu.Unlock()
 	changing := ks.Applying && ks.Absent == ks.Index // keys can change again within this entry without a new version
-	whole = whole || ks.Applying                     // caches differ between replicas, whose results must not
+	whole = whole || ks.Applying                     // Apply must not use the cached list, which differs between replicas
 	isWhole = ks.ScanVersion == ks.Absent && len(ks.ScanList) == len(ks.Topics.ByName)+len(ks.Strings) && !changing
 	if isWhole || !whole && len(ks.ScanList) <= 2*(len(ks.Topics.ByName)+len(ks.Strings)) && ks.ScanList != nil {
 		return ks.ScanList, isWhole
@@ -261,7 +258,7 @@ func (ks *State) SortedNames(whole bool, work *int) (keys []KeyName, isWhole boo
 // scanWork limits the pattern-matching steps of one SCAN call, because SCAN blocks Apply.
 const scanWork = 1 << 22
 
-// ScanKeys answers SCAN, or KEYS if s.Count is 0, below feature level 3. The cursor is the last incarnation visited.
+// ScanKeys answers SCAN, or KEYS if s.Count is 0, below feature level 3. The cursor is the creation number of the last key visited.
 func (ks *State) ScanKeys(s *proto.StreamQuery, now int64, out *proto.StreamAnswer) error {
 	keys, whole := ks.SortedNames(s.Count == 0, proto.AnswerWork(out))
 	count := s.Count

@@ -18,15 +18,16 @@ type Ledger struct {
 	Credits []Credit // sorted and disjoint
 }
 
-// Credit says that N offsets in [From, To) are accounted for.
+// Credit says that N offsets in [From, To) are accounted for: received by the group, or already counted as lost.
 type Credit struct{ From, To, N uint64 }
 
-// creditsMax bounds a ledger. Beyond it neighbouring credits merge, which delays the count of a loss but does not change the total.
+// creditsMax bounds the number of offset ranges in a ledger. Beyond it neighbouring ranges merge, which delays the count of a loss but does
+// not change the total.
 const creditsMax = 64
 
 func (c Credit) full() bool { return c.N == c.To-c.From }
 
-// MarkOne marks one offset as accounted for.
+// MarkOne marks one offset as received by the group or counted as lost.
 func (l *Ledger) MarkOne(off uint64) {
 	switch {
 	case off == l.Low && len(l.Credits) == 0:
@@ -42,7 +43,7 @@ func (l *Ledger) MarkOne(off uint64) {
 	}
 }
 
-// Add marks n offsets in [from, to) as accounted for. The range must lie after all existing credits.
+// Add marks n offsets in [from, to) as received or counted as lost. The range must lie after all existing ranges.
 func (l *Ledger) Add(from, to, n uint64) {
 	switch c := (Credit{from, to, n}); {
 	case n == 0:
@@ -71,8 +72,8 @@ func (l *Ledger) insert(i int, c Credit) {
 	l.Credits = slices.Delete(s, k+1, k+2)
 }
 
-// Unaccounted counts the offsets below to that are not accounted for. If to splits a credit's range, the credit is assumed to cover the lower
-// part, so the result is a lower bound.
+// Unaccounted counts the offsets below to that are neither received nor counted as lost. If to splits a credit's range, the credit is
+// assumed to cover the lower part, so the result is a lower bound.
 func (l *Ledger) Unaccounted(to uint64) uint64 {
 	n := max(to, l.Low) - l.Low
 	for _, c := range l.Credits {
@@ -84,7 +85,7 @@ func (l *Ledger) Unaccounted(to uint64) uint64 {
 	return n
 }
 
-// Close marks all offsets below to as accounted for, and returns how many were not before.
+// Close marks all offsets below to as received or counted as lost, and returns how many were not before.
 func (l *Ledger) Close(to uint64) uint64 {
 	n := l.Unaccounted(to)
 	l.Low = max(l.Low, to)

@@ -9,7 +9,7 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 )
 
-// Checkpoint is the part of an engine checkpoint that concerns packs.
+// Checkpoint is the part of an engine checkpoint that concerns payload files (packs).
 type Checkpoint struct {
 	p      *Set
 	ticket uint64
@@ -20,8 +20,8 @@ type Checkpoint struct {
 	listed []pack
 }
 
-// Checkpoint starts a checkpoint that drops the rewritten packs, and those whose last payload expires at or before expired. It calls row
-// for each pack whose row changes, with nil for a row to delete.
+// Checkpoint starts a checkpoint that drops the compacted payload files (packs), and those whose last payload expires at or before expired.
+// It calls row for each pack whose row changes, with nil for a row to delete.
 func (p *Set) Checkpoint(expired int64, rewritten map[uint64]bool, row func(number uint64, row []byte)) (*Checkpoint, error) {
 	var err error
 	switch {
@@ -61,7 +61,7 @@ func (p *Set) Checkpoint(expired int64, rewritten map[uint64]bool, row func(numb
 	return c, nil
 }
 
-// Sync makes what the checkpoint lists durable. It does not need the engine's lock.
+// Sync makes the payload files that the checkpoint lists durable. It does not need the engine's lock.
 func (c *Checkpoint) Sync() error {
 	if err := c.p.queue.wait(c.ticket); err != nil {
 		return err
@@ -111,18 +111,18 @@ func (p *Set) remove(k *pack) (err error) {
 	}
 	p.mu.Unlock()
 	if f != nil {
-		_ = f.Close() // read only
+		_ = f.Close() // opened read-only, so Close cannot lose data
 	}
 	return err
 }
 
-// File describes a pack in a checkpoint. Size is the length that the checkpoint covers, and DiskBytes the file's size on disk.
+// File describes a payload file in a checkpoint. Size is the length that the checkpoint covers, and DiskBytes the file's size on disk.
 type File struct {
 	Number, Size, DiskBytes uint64
 	InLog                   bool
 }
 
-// Durable returns the packs that the durable checkpoint lists. It must not run concurrently with a checkpoint.
+// Durable returns the payload files that the durable checkpoint lists. It must not run concurrently with a checkpoint.
 func (p *Set) Durable() []File {
 	files := make([]File, len(p.durable))
 	for i, k := range p.durable {

@@ -16,7 +16,7 @@ func openPast(f vfs.File) vfs.File {
 	return f
 }
 
-// writePast writes to a file that openPast returned.
+// writePast writes to a file opened by openPast, bypassing the page cache where possible.
 func writePast(f vfs.File, b []byte) (int, error) {
 	n, err := f.Write(b)
 	if n == 0 && errors.Is(err, unix.EINVAL) && setDirect(f, 0) == nil {
@@ -30,7 +30,7 @@ func writePast(f vfs.File, b []byte) (int, error) {
 func forget(f vfs.File, off, n int64) {
 	if fd := f.Fd(); fd != vfs.InvalidFd {
 		from := off &^ (packBlock - 1)
-		_ = unix.Fadvise(int(fd), from, int64(alignUp(int(off+n-from))), unix.FADV_DONTNEED) // only a hint
+		_ = unix.Fadvise(int(fd), from, int64(alignUp(int(off+n-from))), unix.FADV_DONTNEED) // only a hint, so errors are harmless
 	}
 }
 

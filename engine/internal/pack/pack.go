@@ -47,14 +47,14 @@ func Number(name string) (uint64, bool) {
 	return n, err == nil && Name(n) == name
 }
 
-// pack is the metadata of one pack file.
+// pack is the metadata of one append-only file of message payloads.
 type pack struct {
 	number uint64
 	size   uint64
 	expiry int64  // expiry of its last message; Never if it holds parts of large messages
 	listed uint64 // the size recorded in its checkpoint row
 	inLog  bool   // it is a hard link to a WAL segment
-	room   uint64 // file size of that segment
+	room   uint64 // file size of the linked WAL segment
 	usage
 }
 
@@ -132,7 +132,7 @@ type Options struct {
 	Corrupt func(file, detail string) error
 }
 
-// Set is the packs of one generation of the store. Reading is safe from any goroutine. The other methods need the engine's lock unless they
+// Set is the payload files (packs) of one store. Reading is safe from any goroutine. The other methods need the engine's lock unless they
 // say otherwise.
 type Set struct {
 	o     Options
@@ -147,7 +147,7 @@ type Set struct {
 	// sealed are the finished files that still need a sync. made is set if the directory needs one.
 	sealed []vfs.File
 	made   bool
-	last   uint64 // the highest number in use
+	last   uint64 // the highest pack number in use
 	scans  scans
 	// tail is the pack that links the WAL segment numbered segment, or nil. copies is set once linking has failed.
 	tail    *pack
@@ -171,7 +171,7 @@ func New(o Options) *Set {
 // Path returns the path of a pack.
 func (p *Set) Path(number uint64) string { return p.fs.PathJoin(p.o.Dir, Name(number)) }
 
-// create begins a new pack.
+// create starts a new payload file.
 func (p *Set) create() (*packWriter, error) {
 	p.last++
 	f, err := p.fs.Create(p.Path(p.last), vfs.WriteCategoryUnspecified)
@@ -219,7 +219,7 @@ func (p *Set) append(w **packWriter, topic, base uint64, size int, expiry int64,
 	return (*w).append(topic, base, size, expiry, payload), nil
 }
 
-// seal writes the rest of a pack and stops appending to it.
+// seal writes the buffered data of a payload file and stops appending to it.
 func (p *Set) seal(w **packWriter) error {
 	err := (*w).write(true)
 	p.sealed = append(p.sealed, (*w).f)
@@ -227,8 +227,8 @@ func (p *Set) seal(w **packWriter) error {
 	return err
 }
 
-// EndParts must be called after a log entry's parts were added. It queues them for writing at once, because readers can see only the open
-// chunk of blocks.
+// EndParts must be called after a log entry's parts of large messages were added. It queues them for writing at once, because readers can
+// see only the write buffer for blocks, not the one for parts.
 func (p *Set) EndParts() error {
 	if p.parts == nil {
 		return nil
@@ -264,7 +264,7 @@ func (p *Set) Close() {
 		}
 	}
 	for _, f := range p.open {
-		_ = f.Close() // read only
+		_ = f.Close() // opened read-only, so Close cannot lose data
 	}
 	p.sealed, p.cur, p.parts, p.open = nil, nil, nil, nil
 }
@@ -288,14 +288,14 @@ func (p *Set) Load(number uint64, row []byte) error {
 		k.room = uint64(st.Size())
 	}
 	p.list[number] = k
-	k.scanned.Add(0, k.expiry, k.takes()) // assume that all of it is live until the first scan
+	k.scanned.Add(0, k.expiry, k.takes()) // assume that the whole file is live until the first scan for garbage
 	p.Loosen()
 	p.last = max(p.last, number)
 	p.durable = append(p.durable, *k)
 	return nil
 }
 
-// RemoveUnlisted deletes the packs that the checkpoint does not list. Log replay recreates their contents.
+// RemoveUnlisted deletes the payload files that the checkpoint does not list. Log replay recreates their contents.
 func (p *Set) RemoveUnlisted() error {
 	names, err := p.fs.List(p.o.Dir)
 	if err != nil {

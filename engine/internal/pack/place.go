@@ -18,10 +18,10 @@ type Place struct {
 	head, ranges string
 }
 
-// Append appends the encoded place.
+// Append appends the encoded payload location.
 func (at Place) Append(b []byte) []byte {
 	if at.InLog {
-		b = append(b, 0) // marks a linked place; pack numbers start at 1
+		b = append(b, 0) // marks a payload in a linked WAL segment; pack numbers start at 1
 	}
 	b = binary.AppendUvarint(b, at.Pack)
 	b = binary.AppendUvarint(b, at.offset)

@@ -11,7 +11,7 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 )
 
-// ErrGone is returned for a pack that was removed since its place was looked up.
+// ErrGone is returned for a payload file that was removed since the payload's location was looked up.
 var ErrGone = errors.New("engine: the pack is gone")
 
 // Read returns the payload of a block.
@@ -73,7 +73,7 @@ func (p *Set) use(number uint64, do func(f vfs.File) error) error {
 			if len(p.open) < packHandles {
 				break
 			}
-			_ = other.Close() // read only
+			_ = other.Close() // opened read-only, so Close cannot lose data
 			delete(p.open, n)
 		}
 		p.open[number] = f
@@ -95,8 +95,8 @@ func readFull(f vfs.File, buf []byte, off int64) error {
 // Unwritten reports whether a payload is still in memory only.
 func (p *Set) Unwritten(at Place) bool { return p.queue.holds(at) }
 
-// Flush starts writing the open chunk, and returns a function that waits until everything appended so far is in its file. Flush needs the
-// engine's lock; the function does not.
+// Flush starts writing the partly filled write buffer, and returns a function that waits until everything appended so far is in its file.
+// Flush needs the engine's lock; the function does not.
 func (p *Set) Flush() (wait func() error) {
 	var err error
 	if p.cur != nil {
@@ -124,7 +124,7 @@ func (p *Set) CloseFiles() {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	for _, f := range p.open {
-		_ = f.Close() // read only
+		_ = f.Close() // opened read-only, so Close cannot lose data
 	}
 	clear(p.open)
 }

@@ -30,13 +30,13 @@ type scans struct {
 	more     bool  // the last scan found more packs to rewrite than one checkpoint could handle
 }
 
-// Loosen records that payloads were removed before their expiry, so that a scan is needed.
+// Loosen records that payloads were removed before their expiry, so that a checkpoint scans the payload files for garbage.
 func (p *Set) Loosen() { p.scans.loosened = true }
 
-// Loosened reports whether payloads were removed since the last scan began.
+// Loosened reports whether payloads were removed since the last scan for garbage began.
 func (p *Set) Loosened() bool { return p.scans.loosened }
 
-// candidate is a pack worth rewriting, with its live bytes.
+// candidate is a payload file worth compacting, with its live bytes.
 type candidate struct {
 	*pack
 	live uint64
@@ -56,7 +56,7 @@ func (p *Set) candidates(now int64, pressure bool) (list []candidate, worthScan 
 	overBound := stored > 2*live
 	for _, k := range p.list {
 		if k.size != k.listed || k == p.tail {
-			continue // it has payloads that no checkpoint covers, or is about to get more
+			continue // this pack has payloads that no checkpoint covers, or is about to get more
 		}
 		quarters := uint64(1)
 		switch {
@@ -91,7 +91,7 @@ func (p *Set) ScanDue(now int64, pressure bool) bool {
 	return worthScan || p.scans.loosened || p.scans.more
 }
 
-// Unfinished reports whether the last scan left packs for the next checkpoint to rewrite.
+// Unfinished reports whether the last scan for garbage left payload files for the next checkpoint to rewrite.
 func (p *Set) Unfinished() bool { return p.scans.more }
 
 // Expired reports whether enough packs have expired by now to be worth a checkpoint, which deletes them.
@@ -121,7 +121,7 @@ func (p *Set) BeginScan() *Scan {
 	return &Scan{p: p, found: make(map[uint64]*Lifetimes)}
 }
 
-// Lifetimes returns the histogram in which to count the payload at a location. It does not need the engine's lock.
+// Lifetimes returns the histogram of bytes by expiry time in which to count the payload at a location. It does not need the engine's lock.
 func (s *Scan) Lifetimes(at Place) *Lifetimes {
 	s.rows++
 	l := s.found[at.Pack]
@@ -132,7 +132,7 @@ func (s *Scan) Lifetimes(at Place) *Lifetimes {
 	return l
 }
 
-// Victims ends the scan and picks the packs to rewrite. room is the free space of the disk, of which rewriting uses at most half.
+// Victims ends the scan and picks the payload files to compact. room is the free space of the disk, of which rewriting uses at most half.
 func (s *Scan) Victims(now int64, pressure bool, room uint64) (map[uint64]bool, error) {
 	p := s.p
 	p.scans.next = now + min(max(s.rows/scanRowsPerMilli, scanEveryMin), scanEveryMax)
@@ -162,7 +162,7 @@ func (s *Scan) Victims(now int64, pressure bool, room uint64) (map[uint64]bool, 
 	return victims, nil
 }
 
-// LoosenIn records that payloads were removed from these packs. It requests a scan if one of them never expires.
+// LoosenIn records that payloads were removed from these packs. It requests a scan for garbage if one of them never expires.
 func (p *Set) LoosenIn(numbers map[uint64]bool) {
 	for n := range numbers {
 		if k := p.list[n]; k != nil && k.expiry == Never {
@@ -181,7 +181,7 @@ type Copier struct {
 // NewCopier returns a Copier. Its methods are called without the engine's lock, mu, which they take briefly.
 func (p *Set) NewCopier(mu sync.Locker) *Copier { return &Copier{p: p, mu: mu} }
 
-// Append is like Set.Append.
+// Append adds a live payload to the new pack. Its arguments are those of Set.Append.
 func (c *Copier) Append(topic, base uint64, size int, expiry int64, payload func(dst []byte) []byte) (at Place, err error) {
 	if c.w != nil && c.w.size >= c.p.o.Limit {
 		err = c.Close()
@@ -189,7 +189,7 @@ func (c *Copier) Append(topic, base uint64, size int, expiry int64, payload func
 	if err == nil && c.w == nil {
 		c.mu.Lock()
 		c.w, err = c.p.create()
-		delete(c.p.list, c.p.last) // unlisted until Close, because it is modified outside the lock
+		delete(c.p.list, c.p.last) // hide the new pack until Close, because it is modified outside the lock
 		c.mu.Unlock()
 	}
 	if err != nil {
@@ -199,7 +199,7 @@ func (c *Copier) Append(topic, base uint64, size int, expiry int64, payload func
 	return at, c.w.write(false)
 }
 
-// Lifetimes returns the histogram in which to count the payload that was appended last.
+// Lifetimes returns the histogram of bytes by expiry time in which to count the payload that was appended last.
 func (c *Copier) Lifetimes() *Lifetimes { return &c.w.scanned }
 
 // Close ends the current pack. The next checkpoint lists it.

@@ -39,16 +39,16 @@ func (l Lifetimes) live(now int64) (least, likely uint64) {
 	return least, likely
 }
 
-// usage is what is known of a pack's live bytes. It is not stored: the first scan after a start rebuilds it.
+// usage is what is known of a payload file's live bytes. It is not stored: the first scan after a start rebuilds it.
 type usage struct {
-	// scanned is what the last scan found, and added what was appended since that scan began.
+	// scanned counts the live bytes that the last scan for garbage found, and added those appended since that scan began.
 	scanned, added Lifetimes
 	// full is set for a pack made by rewriting: its estimated live bytes at that time. Estimates are scaled so that full equals the file's
 	// size, because otherwise estimation error could make a new pack look wasteful.
 	full uint64
 }
 
-// live is Lifetimes.live for the whole pack.
+// live returns a lower bound and an estimate of the bytes in a payload file that are live at now.
 func (k *pack) live(now int64) (least, likely uint64) {
 	least, likely = k.scanned.live(now)
 	a, b := k.added.live(now)
@@ -59,7 +59,7 @@ func (k *pack) live(now int64) (least, likely uint64) {
 	return min(least, k.takes()), min(likely, k.takes())
 }
 
-// Lifetimes returns the histogram in which to count a payload that was just appended or linked.
+// Lifetimes returns the histogram of bytes by expiry time in which to count a payload that was just appended or linked.
 func (p *Set) Lifetimes(at Place) *Lifetimes { return &p.list[at.Pack].added }
 
 // Overhead is how many bytes a payload takes besides its records.
@@ -70,7 +70,7 @@ func (at Place) Overhead() uint64 {
 	return packHead
 }
 
-// Usage returns an estimate of the live bytes of all packs at now, and the bytes that their files take.
+// Usage returns an estimate of the live bytes of all payload files at now, and the bytes that their files take.
 func (p *Set) Usage(now int64) (live, stored uint64) {
 	for _, k := range p.list {
 		_, likely := k.live(now)

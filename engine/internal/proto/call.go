@@ -11,10 +11,10 @@ import (
 // CmdBlockingCall is the kind of a blocking pop outside a transaction.
 const CmdBlockingCall Kind = 90
 
-// BlockingCall is a Call of BLPOP or another blocking command. The engine never waits. If the command finds nothing, the result is
-// Parked and is not recorded, so the leader can propose it again under the same number. From feature level 4, a WRONGTYPE error is
-// also Parked if none of the keys has elements; it keeps its reply, and the leader decides whether the client gets it or keeps
-// waiting.
+// BlockingCall is a Call of BLPOP or another blocking command. The engine never waits. If the command finds nothing, the result has Parked
+// set and is not recorded in the client session, so the leader can propose it again under the same sequence number. From feature level 4, a
+// WRONGTYPE error is also Parked if none of the keys has elements; it keeps its reply, and the leader decides whether the client gets it or
+// keeps waiting.
 type BlockingCall struct{ Call }
 
 // Kind implements Command.
@@ -32,7 +32,7 @@ func decodeBlockingCall(r *Reader) Command { return &BlockingCall{*decodeCall(r)
 
 // PopKey is a list or a sorted set that blocking pops wait for.
 type PopKey struct {
-	// Name is the qualified name, as in Effects.Keys.
+	// Name is the key's name including its database, as in Effects.Keys.
 	Name   string
 	Sorted bool
 }
@@ -81,14 +81,14 @@ func Pushes(cmd []byte, visit func(key PopKey, elements int)) {
 	}
 }
 
-// CmdCall is the one kind for all writes of the command table in internal/kv.
+// CmdCall is the command kind of all Valkey write commands that internal/kv implements.
 const CmdCall Kind = 82
 
-// QueryCall runs a read of the command table. Query.Stream.Keys is its argument vector, as in Call, and Answer.Stream.Value is its
-// encoded reply.
+// QueryCall runs a read-only Valkey command of internal/kv. Query.Stream.Keys is its argument vector, as in Call, and Answer.Stream.Value
+// is its encoded reply.
 const QueryCall QueryKind = 78
 
-// Call runs a write of the command table. Result.Stream.Value is its encoded reply. A command that the feature level does not have
+// Call runs a Valkey write command of internal/kv. Result.Stream.Value is its encoded reply. A command that the feature level does not have
 // is refused with errs.Unsupported.
 type Call struct {
 	// DB is the selected database.
@@ -116,7 +116,7 @@ func decodeCall(r *Reader) Command {
 	return c
 }
 
-// inspectCall checks what decodeCall does, without allocating.
+// inspectCall validates an encoded Call as decoding would, without allocating.
 func inspectCall(r Reader) (CommandInfo, error) {
 	db, n := r.Byte(), r.Count(1)
 	for range n {
@@ -140,10 +140,9 @@ func callStores(body []byte) bool {
 // CmdUploaded is the kind of a command that is too large for a log entry.
 const CmdUploaded Kind = 91
 
-// Uploaded applies a command that was sent as an upload without a topic, ends the upload and
-// returns the command's result. The parts must be in earlier entries. The command is a Call, or an
-// Exec that adds no stream entries, since those refer to their log entry. From feature level 4 the
-// leader runs it in a Transaction, and it may also be a Script, another key command or any Exec.
+// Uploaded applies a command that was sent as an upload without a topic, ends the upload and returns the command's result. The parts must
+// be in earlier entries. The command is a Call, or an Exec that adds no stream entries, since those refer to their log entry. From feature
+// level 4 the leader runs it in a Transaction, and it may also be a Script, another key command or any Exec.
 type Uploaded struct {
 	Upload uint64
 	// Bytes is the length of the command.
@@ -178,7 +177,7 @@ func Uploadable(cmd []byte) bool {
 	return true
 }
 
-// KeyQuery reports whether keys.Access answers queries of that kind.
+// KeyQuery reports whether a query kind reads Valkey keys and is answered by package keys.
 func KeyQuery(kind QueryKind) bool {
 	switch kind {
 	case QueryCall, QueryKeys, QueryString, QueryDBSize, QueryScan, QueryRandomKey:
@@ -205,7 +204,7 @@ func ArgumentCount(cmd []byte) uint64 {
 	}
 }
 
-// KeyCommand reports whether keys.Access applies commands of that kind.
+// KeyCommand reports whether a command kind changes Valkey keys and is applied by package keys.
 func KeyCommand(kind Kind) bool {
 	switch kind {
 	case CmdCall, CmdBlockingCall, CmdKeyDelete, CmdKeyRename, CmdKeyCopy, CmdKeyExpire, CmdStringSet, CmdStringGetDel, CmdFlush:

@@ -28,7 +28,7 @@ func decodeLayout[T any, C interface {
 	return c
 }
 
-// flags codes one byte, with the first field in its lowest bit.
+// flags encodes or decodes up to eight booleans as one byte, with the first field in its lowest bit.
 func (f coder) flags(fields ...*bool) coder {
 	var bits byte
 	if f.r != nil {
@@ -46,7 +46,7 @@ func (f coder) flags(fields ...*bool) coder {
 	return f
 }
 
-// enum codes one byte. Decoding fails unless it is from first to last.
+// enum encodes or decodes one byte. Decoding fails unless it is from first to last.
 func (f coder) enum(v *uint8, first, last uint8) coder {
 	if f.r == nil {
 		f.b = append(f.b, *v)
@@ -56,7 +56,7 @@ func (f coder) enum(v *uint8, first, last uint8) coder {
 	return f
 }
 
-// text codes strings, each with its length.
+// text encodes or decodes strings, each with its length.
 func (f coder) text(fields ...*string) coder {
 	for _, v := range fields {
 		if f.r != nil {
@@ -68,7 +68,7 @@ func (f coder) text(fields ...*string) coder {
 	return f
 }
 
-// varint codes signed numbers.
+// varint encodes or decodes signed numbers.
 func (f coder) varint(fields ...*int64) coder {
 	for _, v := range fields {
 		if f.r != nil {
@@ -80,7 +80,7 @@ func (f coder) varint(fields ...*int64) coder {
 	return f
 }
 
-// uvarint codes unsigned numbers.
+// uvarint encodes or decodes unsigned numbers.
 func (f coder) uvarint(fields ...*uint64) coder {
 	for _, v := range fields {
 		if f.r != nil {
@@ -92,7 +92,7 @@ func (f coder) uvarint(fields ...*uint64) coder {
 	return f
 }
 
-// bytes codes a value with its length. Decoding copies it.
+// bytes encodes or decodes a value with its length. Decoding copies it.
 func (f coder) bytes(v *[]byte) coder {
 	if f.r != nil {
 		*v = slices.Clone(f.r.Bytes())
@@ -116,7 +116,7 @@ func (f coder) trim(v *Trim) coder {
 	return code(f, v, (*Reader).trim, func(b []byte, t Trim) []byte { return t.append(b) })
 }
 
-// code codes a field whose type has its own pair of functions.
+// code encodes or decodes a field whose type has its own pair of functions.
 func code[T any](f coder, v *T, read func(*Reader) T, write func([]byte, T) []byte) coder {
 	if f.r != nil {
 		*v = read(f.r)

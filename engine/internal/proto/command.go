@@ -14,10 +14,11 @@ import (
 // commandVersion is the version byte of every command this release writes and reads.
 const commandVersion = 1
 
-// ByLevel is the feature level from which Receive and ReceiveID support the field By, and Receive supports Existing.
+// ByLevel is the feature level from which Receive and ReceiveID support a consumer name (By), and Receive can require the group to exist
+// (Existing).
 const ByLevel = feature.Level2
 
-// TakeBackLevel is the feature level that introduces TakeBack.
+// TakeBackLevel is the feature level that introduces the TakeBack operation, which undoes a delivery that no consumer saw.
 const TakeBackLevel = feature.Level2
 
 // LevelMax returns the highest feature level this release supports. Nodes report it to the leader.
@@ -126,7 +127,7 @@ func appendBy(b []byte, by string) []byte {
 	return codec.AppendBytes(b, by)
 }
 
-// by reads what appendBy wrote.
+// by decodes the optional consumer name at the end of a receive command.
 func (r *Reader) by() (by []byte) {
 	if len(r.Rest) == 0 {
 		return nil
@@ -156,7 +157,7 @@ func WithoutBy(cmd []byte) []byte {
 	return cmd
 }
 
-// byLen returns the encoded length of the consumer name at the end of the command.
+// byLen returns the encoded length of the consumer name at the end of a receive command.
 func (i *CommandInfo) byLen() int {
 	if len(i.By) == 0 {
 		return 0
@@ -334,8 +335,8 @@ func (v *SettleView) Parse(r *Reader) {
 	v.Count = r.Count(5)
 }
 
-// WithPark returns a copy of an encoded Receive or StreamReadGroup with its Park flag set or cleared. It returns errs.BadRequest for a
-// StreamReadGroup that cannot block.
+// WithPark returns a copy of an encoded Receive or StreamReadGroup with its Park flag, which makes it a long poll, set or cleared. It
+// returns errs.BadRequest for a StreamReadGroup that cannot block.
 func WithPark(cmd []byte, park bool) ([]byte, error) {
 	info, err := Inspect(cmd)
 	if err != nil || info.Kind != CmdReceive && (info.Kind != CmdStreamReadGroup || info.Topic == nil) {
@@ -353,8 +354,8 @@ func WithPark(cmd []byte, park bool) ([]byte, error) {
 // ParkStreamsMax is the maximum number of streams in a blocking StreamReadGroup.
 const ParkStreamsMax = 1024
 
-// ParkProbe converts an encoded Receive, StreamReadGroup or StreamAutoClaim to the argument of Engine.Park. It returns nil if the command's
-// result cannot be predicted without applying it.
+// ParkProbe converts an encoded Receive, StreamReadGroup or StreamAutoClaim to the Receive with which Engine.Park checks whether it would
+// find nothing. It returns nil if the command's result cannot be predicted without applying it.
 func ParkProbe(cmd []byte) *Receive {
 	info, err := Inspect(cmd)
 	switch {

@@ -68,7 +68,7 @@ func (eb *EntryBuilder) Count() int { return eb.count }
 // Bytes returns the entry. It must not be changed afterwards.
 func (eb *EntryBuilder) Bytes() []byte { return eb.buf }
 
-// EntryHead is the fixed part of an entry.
+// EntryHead is the header of a log entry.
 type EntryHead struct {
 	level uint32
 	Stamp Stamp
@@ -102,7 +102,7 @@ func ParseEntryHead(r *Reader) (EntryHead, error) {
 type EntryItem struct {
 	Intake  IntakeID
 	Lowest  uint64
-	Opened  bool // set for the first command after a session tag
+	Opened  bool // set for the first command of a client session's run of commands
 	Number  uint64
 	Command []byte
 }
@@ -143,7 +143,7 @@ type EntryInfo struct {
 	Commands int
 }
 
-// EntryStamp returns the stamp of an entry from its head alone.
+// EntryStamp returns the timestamps of a log entry, decoding only its header.
 func EntryStamp(entry []byte) (Stamp, error) {
 	r := NewReader(entry)
 	h, err := ParseEntryHead(&r)

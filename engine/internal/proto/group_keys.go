@@ -6,11 +6,11 @@ import (
 	"tercet.dev/tercet/internal/codec"
 )
 
-// QueryGroupKeys returns, in Answer.Keys, a keyed group's Max keys with the most messages and its Max most blocked keys. Answer.Next
-// is the number of keys that have messages.
+// QueryGroupKeys returns, in Answer.Keys, a group's Max message keys with the most messages and its Max most blocked keys. Answer.Next is
+// the number of keys that have messages.
 const QueryGroupKeys QueryKind = 40
 
-// KeyState says whether a key's next message can be delivered.
+// KeyState says whether the next message with a given message key can be delivered.
 type KeyState uint8
 
 // The states of a key, from the least to the most blocked.
@@ -28,7 +28,7 @@ func (s KeyState) String() string {
 	return [...]string{"active", "limited", "failing"}[min(s, KeyFailing)]
 }
 
-// GroupKey describes one key of a group.
+// GroupKey describes one message key of a group.
 type GroupKey struct {
 	Key   string
 	State KeyState

@@ -16,7 +16,7 @@ const CmdHold Kind = 40
 type Hold struct {
 	Topic, Group string
 	Visibility   time.Duration // whole seconds, > 0
-	By           string        // as in Receive
+	By           string        // the consumer's name, as in Receive.By
 	// Publish is a Publish of one message, or an UploadCommit, to Topic.
 	Publish Command
 }

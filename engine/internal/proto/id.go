@@ -31,13 +31,12 @@ const (
 	receiptVersion  = 1
 )
 
-// idText is a base32 alphabet that omits i, l, o and u, to avoid spelling words, and has no characters special to shells or flag
-// parsers.
+// idText is a base32 alphabet that omits i, l, o and u, to avoid spelling words, and has no characters special to shells or flag parsers.
 var idText = base32.NewEncoding("0123456789abcdefghjkmnpqrstvwxyz").WithPadding(base32.NoPadding)
 
 var receiptText = base64.RawURLEncoding.Strict()
 
-// NewSealer returns the Sealer of a cluster secret.
+// NewSealer returns a Sealer that authenticates message IDs and receipts with the cluster secret.
 func NewSealer(secret []byte) *Sealer {
 	derive := func(purpose string) []byte {
 		m := hmac.New(sha256.New, secret)
@@ -46,7 +45,7 @@ func NewSealer(secret []byte) *Sealer {
 	}
 	block, err := aes.NewCipher(derive("tercet message id")[:16])
 	if err != nil {
-		panic("engine: " + err.Error()) // 16 bytes are a valid key
+		panic("engine: " + err.Error()) // unreachable: 16 bytes are a valid AES key
 	}
 	s := &Sealer{id: block}
 	key := derive("tercet receipt")
@@ -87,13 +86,13 @@ func (s *Sealer) idCheck(id MessageID) [16]byte {
 	return m.block
 }
 
-// MessageID returns the text of an ID.
+// MessageID returns the opaque string that clients see for a message ID.
 func (s *Sealer) MessageID(id MessageID) string {
 	var text [idTextMax]byte
 	return string(s.AppendMessageID(text[:0], id))
 }
 
-// AppendMessageID appends the text of an ID.
+// AppendMessageID appends the opaque string that clients see for a message ID.
 func (s *Sealer) AppendMessageID(dst []byte, id MessageID) []byte {
 	var raw [idBytesMax]byte
 	sum := s.idCheck(id)
@@ -120,13 +119,13 @@ func (s *Sealer) ParseMessageID(text string) (MessageID, error) {
 	return id, nil
 }
 
-// Receipt returns the text of a receipt.
+// Receipt returns the opaque receipt handle that clients see.
 func (s *Sealer) Receipt(rc Receipt) string {
 	var text [receiptTextMax]byte
 	return string(s.AppendReceipt(text[:0], rc))
 }
 
-// AppendReceipt appends the text of a receipt.
+// AppendReceipt appends the opaque receipt handle that clients see.
 func (s *Sealer) AppendReceipt(dst []byte, rc Receipt) []byte {
 	m := s.macs.Get().(*mac)
 	m.buf = append(m.buf[:0], receiptVersion)

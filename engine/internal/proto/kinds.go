@@ -18,9 +18,9 @@ type kindInfo struct {
 	route   routing
 	// level is the feature level that introduces the kind, or 0 for commands needed to bootstrap a cluster.
 	level uint32
-	// Stores computes CommandInfo.Stores from the body; nil means false.
+	// Stores computes from the encoded body whether the command adds data; nil means that it never does.
 	Stores func(body []byte) bool
-	// writesKeys is CommandInfo.WritesKeys.
+	// writesKeys is set for commands that change Valkey keys: see CommandInfo.WritesKeys.
 	writesKeys bool
 	// InExec allows the kind inside a transaction.
 	InExec bool
@@ -104,7 +104,7 @@ func (k Kind) Level() uint32 {
 	return Kinds[k].level
 }
 
-// Stores is CommandInfo.Stores for a well-formed command other than a transaction.
+// Stores reports whether an encoded command adds data. It must be well formed and not a transaction.
 func Stores(cmd []byte) bool {
 	f := Kinds[cmd[0]].Stores
 	return f != nil && f(cmd[2:])

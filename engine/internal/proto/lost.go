@@ -8,7 +8,7 @@ import (
 // LossReason says why a message left a group without an acknowledgement.
 type LossReason uint8
 
-// The reasons. Numbers are append-only.
+// The reasons for losing a message. Numbers are append-only.
 const (
 	// LostExpired: the message's retention ended.
 	LostExpired LossReason = iota
@@ -26,7 +26,7 @@ const (
 	LostDropped
 
 	lossReasons = iota
-	// NotLost marks a removal from the unsettled set that is not a loss, for example because the message will be delivered again.
+	// NotLost marks a removal from the unacknowledged set that is not a loss, for example because the message will be delivered again.
 	NotLost LossReason = lossReasons
 )
 
@@ -40,7 +40,7 @@ func (r LossReason) String() string {
 	return lossNames[r]
 }
 
-// Requested reports whether an operator's command caused the loss.
+// Requested reports whether an operator's command caused the loss of the message.
 func (r LossReason) Requested() bool { return r == LostPurged || r == LostSkipped || r == LostDropped }
 
 // Lost counts the messages that left a group without an acknowledgement, from feature level 4 on.
@@ -60,7 +60,7 @@ func (l Lost) All() iter.Seq2[LossReason, uint64] {
 	}
 }
 
-// Total is the sum over all reasons.
+// Total returns the number of lost messages, summed over all reasons.
 func (l Lost) Total() (total uint64) {
 	for _, n := range l.n {
 		total += n
@@ -77,7 +77,7 @@ func AppendLost(b []byte, l *Lost) []byte {
 	return b
 }
 
-// Lost reads what AppendLost wrote.
+// Lost decodes a group's counters of lost messages, as written by AppendLost.
 func (r *Reader) Lost() (l Lost) {
 	for why := range r.UpTo(lossReasons) {
 		l.n[why] = r.Uvarint()

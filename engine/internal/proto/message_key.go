@@ -18,14 +18,14 @@ const (
 	HeaderConcurrencyKey = "vqs-experimental-concurrency-key"
 )
 
-// HashedKey is 63 bits of the SHA-256 of a key, and a lowest bit that marks a concurrency key. 0 is no key. Block headers store
-// it, so Apply schedules by key without reading payloads.
+// HashedKey is 63 bits of the SHA-256 of a message key, and a lowest bit that marks a concurrency key. 0 is no key. Block headers store it,
+// so Apply schedules by key without reading payloads.
 type HashedKey uint64
 
 // ID returns the key's hash without the concurrency bit.
 func (k HashedKey) ID() uint64 { return uint64(k &^ 1) }
 
-// Coalesces reports whether the key is a concurrency key.
+// Coalesces reports whether the key is a concurrency key: a message is then merged into a live lease with the same key.
 func (k HashedKey) Coalesces() bool { return k&1 != 0 }
 
 func hashMessageKey(name []byte) HashedKey { return HashedKey(max(Deployment(name)&^1, 2)) }

@@ -8,23 +8,24 @@ import (
 	"tercet.dev/tercet/internal/settings"
 )
 
-// CmdGroupOverride is the kind of GroupOverride.
+// CmdGroupOverride is the command kind of GroupOverride, which sets the group settings that push subscriptions impose.
 const CmdGroupOverride Kind = 41
 
-// QueryOverriddenGroups lists the groups of all topics that have an override, from Query.From on. Only their Topic and Name are set.
+// QueryOverriddenGroups lists the groups of all topics that have settings imposed by push subscriptions, from Query.From on. Only their
+// Topic and Name are set.
 const QueryOverriddenGroups QueryKind = 32
 
 // GroupOverride replaces a group's override: the settings that its push subscriptions ask for. They are kept apart from the group's own,
 // which GroupSet changes. A nonzero setting of the override takes precedence, and exclusions add up. It needs feature level 4.
 type GroupOverride struct {
 	Topic, Group string
-	// Revision orders concurrent writers: a command with a lower revision than the group's is ignored.
+	// Revision orders concurrent updates of the override: a command with a lower revision than the group's is ignored.
 	Revision uint64
 	// Settings is the override; nil removes it. With Settings a missing group is created at the beginning of its topic. The start of
 	// deliveries is delayed by InitialDelay for a group without an override, and by StartDelay otherwise. Paused, Visibility and Deployment are ignored.
 	Settings *GroupSettings
-	// Merged is the subscriptions' previous request. Below level 4 it was written into the group's own settings, so the group's first
-	// GroupOverride resets the own settings that equal it.
+	// Merged is the settings that push subscriptions asked for before. Below feature level 4 they were written into the group's own
+	// settings, so the group's first GroupOverride resets the own settings that equal them.
 	Merged *GroupSettings
 }
 
@@ -57,10 +58,10 @@ func (r *Reader) optionalSettings() *GroupSettings {
 	return &s
 }
 
-// SettingsLayers are the two sources of the effective settings of a group that has an override.
+// SettingsLayers holds the two sources of a group's effective settings: its own, and the override from its push subscriptions.
 type SettingsLayers struct{ Own, Override GroupSettings }
 
-// OwnSettings returns the settings that GroupSet changes.
+// OwnSettings returns the settings configured on the group itself, without the override from its push subscriptions.
 func (g *GroupInfo) OwnSettings() GroupSettings {
 	if g.Layers != nil {
 		return g.Layers.Own
@@ -68,8 +69,8 @@ func (g *GroupInfo) OwnSettings() GroupSettings {
 	return g.Settings
 }
 
-// EffectiveSettings returns the group's own settings with the nonzero values of its override applied. Excluded deployments add up, and the
-// later NotBefore wins.
+// EffectiveSettings returns the group's own settings with the nonzero values of its push subscriptions' override applied. Excluded
+// deployments add up, and the later NotBefore wins.
 func EffectiveSettings(l *SettingsLayers) *GroupSettings {
 	s, o := l.Own, &l.Override
 	settings.Subscriptions().Nonzero(o).Copy(&s, o)
@@ -86,7 +87,7 @@ func CloneLayers(l *SettingsLayers) *SettingsLayers {
 	return &SettingsLayers{*ResolveSettings(&l.Own, 0), *ResolveSettings(&l.Override, 0)}
 }
 
-// AppendLayers appends l, which may be nil.
+// AppendLayers appends the encoding of a group's own settings and their override. l may be nil.
 func AppendLayers(b []byte, l *SettingsLayers) []byte {
 	if b = codec.AppendBool(b, l != nil); l == nil {
 		return b
@@ -94,7 +95,7 @@ func AppendLayers(b []byte, l *SettingsLayers) []byte {
 	return settings.AppendGroup(settings.AppendGroup(b, &l.Own), &l.Override)
 }
 
-// SettingsLayers reads what AppendLayers wrote.
+// SettingsLayers decodes a group's own settings and their override, as written by AppendLayers.
 func (r *Reader) SettingsLayers() *SettingsLayers {
 	if !r.Bool() {
 		return nil
@@ -102,7 +103,8 @@ func (r *Reader) SettingsLayers() *SettingsLayers {
 	return &SettingsLayers{r.GroupSettings(), r.GroupSettings()}
 }
 
-// Unmerge separates a group's own settings from an override that was merged into them below level 4.
+// Unmerge splits a group's settings s into its own and those that push subscriptions imposed (merged). Below feature level 4 both were
+// stored as one.
 func Unmerge(s GroupSettings, merged *GroupSettings) SettingsLayers {
 	l := SettingsLayers{Own: s}
 	settings.Groups.Selected(^s.Changes(merged)&^OnlyDeployment, "").Copy(&l.Own, new(GroupSettings))

@@ -26,8 +26,8 @@ const (
 	// QueryMessage returns what a ReceiveID with the same Topic, Group, Deployment and ID would, without leasing the message.
 	// Answer.Refusal holds the error, if any. Limits on leases are ignored.
 	QueryMessage QueryKind = 7
-	// QueryDocuments lists the documents of Table in key order, starting after After. If Key is set it returns only that document, or
-	// nothing if it does not exist.
+	// QueryDocuments lists the replicated configuration values in Table in key order, starting after After. If Key is set it returns only
+	// that value, or nothing if it does not exist.
 	QueryDocuments QueryKind = 8
 	// QueryParked lists a group's dead letters from offset From that match the Parked filter.
 	QueryParked QueryKind = 9
@@ -52,8 +52,8 @@ const (
 	QueryDelayedOf QueryKind = 15
 	// QueryGroupLimit sets Refusal if a limit keeps Group from receiving new messages.
 	QueryGroupLimit QueryKind = 30
-	// QueryNewestUndelivered is QueryGroupLimit, and otherwise puts into Story.Message, without contents, the last message that
-	// Group has never received and could receive now for Deployment. Story is nil if there is none.
+	// QueryNewestUndelivered sets Refusal if a limit keeps Group from receiving new messages, and otherwise puts into Story.Message,
+	// without contents, the last message that Group has never received and could receive now for Deployment. Story is nil if there is none.
 	QueryNewestUndelivered QueryKind = 31
 )
 
@@ -77,7 +77,7 @@ type Query struct {
 	Deployment string
 	// Now is the caller's cluster time. The last applied entry's time is used if it is later.
 	Now int64
-	// Table and Key select the documents for QueryDocuments.
+	// Table and Key select the replicated configuration values for QueryDocuments.
 	Table, Key string
 	// Filter restricts QueryBrowse and QueryDelayed, Parked restricts QueryParked.
 	Filter MessageFilter
@@ -105,7 +105,7 @@ type Answer struct {
 	Next uint64
 	// More is set if a list was truncated. Query again with After set to its last name.
 	More bool
-	// Documents are the answer to QueryDocuments, Parked to QueryParked, Story to QueryStory.
+	// Documents (configuration values) answer QueryDocuments, Parked (dead letters) QueryParked, and Story (a timeline) QueryStory.
 	Documents []StoredDocument
 	Parked    []ParkedMessage
 	Story     *Story
@@ -166,12 +166,12 @@ type GroupInfo struct {
 	// Expiring estimates how many undelivered messages will expire before the group reaches them at Query.DrainRate. It is 0 if no rate was
 	// given, and omits deployments that the group does not receive.
 	Expiring uint64
-	// Settings are the effective settings. Layers is nil unless the group has an override.
+	// Settings are the effective settings. Layers is nil unless the group has an override from push subscriptions.
 	Settings GroupSettings
 	Layers   *SettingsLayers
-	// Lost is for the whole group, whatever Query.Deployment is.
+	// Lost counts the messages that left the group unacknowledged, in all deployments regardless of Query.Deployment.
 	Lost Lost
-	// LostAt is the approximate time, in Unix ms, of the group's last loss that no operator requested. It is 0 if this node has seen none
-	// since it started.
+	// LostAt is the approximate time, in Unix ms, of the group's last message loss that no operator requested. It is 0 if this node has
+	// seen none since it started.
 	LostAt int64
 }

@@ -31,7 +31,7 @@ func AppendQuery(b []byte, q *Query) []byte {
 	b = q.Parked.append(b)
 	b = binary.AppendUvarint(b, q.DrainRate)
 	b = appendMillis(b, q.Wait)
-	if b = q.Stream.append(b); q.DB != 0 { // nodes below feature level 3 reject this byte
+	if b = q.Stream.append(b); q.DB != 0 { // the database number is omitted if 0: nodes below feature level 3 reject it
 		b = append(b, q.DB)
 	}
 	return b

@@ -181,7 +181,7 @@ func (r *Reader) parkedFilter() ParkedFilter {
 	return ParkedFilter{IDs: r.ids(), Streams: r.streamIDs(), Error: r.Text(), Since: r.Varint(), Until: r.Varint()}
 }
 
-// ParkedCommand reads the body of a Parked command.
+// ParkedCommand reads the body of a Parked command, which redrives or drops dead letters.
 func (r *Reader) ParkedCommand() *Parked {
 	c := &Parked{Topic: r.Text(), Group: r.Text(), Op: ParkedOp(r.Byte()), DryRun: r.Flags(1) != 0, Max: int(r.UpTo(1 << 31)), From: r.Uvarint()}
 	c.Filter = r.parkedFilter()

@@ -9,7 +9,7 @@ import (
 
 // The kinds of the management commands. Like all kinds, the numbers are append-only.
 const (
-	CmdDocument     Kind = 12 // set or delete a document
+	CmdDocument     Kind = 12 // set or delete a replicated configuration value
 	CmdTopicSet     Kind = 13 // change a topic's settings
 	CmdTopicDelete  Kind = 14
 	CmdPurge        Kind = 15 // delete all messages of a topic
@@ -29,14 +29,14 @@ const (
 type Document struct {
 	Table, Key string
 	Value      []byte
-	// IfRevision, if not 0, must equal the document's current revision.
+	// IfRevision, if not 0, makes the write conditional: it must equal the stored value's current revision.
 	IfRevision uint64
-	// IfAbsent requires that there is no such document.
+	// IfAbsent requires that the table has no value with this key.
 	IfAbsent bool
 	Delete   bool
 }
 
-// StoredDocument is a document's current value and revision.
+// StoredDocument is a replicated configuration value with its key and revision.
 type StoredDocument struct {
 	Table, Key string
 	Value      []byte
@@ -92,7 +92,7 @@ type Purge struct{ Topic string }
 // StartKind says where a group begins to read.
 type StartKind uint8
 
-// The kinds of Start.
+// The positions at which a group can begin to read.
 const (
 	// StartBeginning is the first message that has not expired.
 	StartBeginning StartKind = 0
@@ -132,13 +132,13 @@ type GroupSet struct {
 // GroupSettings are the settings of a consumer group.
 type GroupSettings = settings.Group
 
-// GroupDelete deletes a group with its leases and parked messages.
+// GroupDelete deletes a group with its leases and dead letters.
 type GroupDelete struct{ Topic, Group string }
 
-// ParkedOp is what a Parked command does.
+// ParkedOp is what a Parked command does with dead letters.
 type ParkedOp uint8
 
-// The operations of Parked.
+// The operations on dead letters.
 const (
 	// Redrive makes dead letters deliverable again. Their delivery count keeps rising, but they get MaxDeliveries more attempts.
 	Redrive ParkedOp = 1
@@ -209,7 +209,7 @@ type UploadAbort struct{ Upload uint64 }
 
 // Large refers to the parts of a large message's body. Engine.LoadPart reads them.
 type Large struct {
-	// Topic is the topic's incarnation, and Upload the ID of the upload that stored the parts.
+	// Topic is the topic's unique number, and Upload the ID of the upload that stored the parts.
 	Topic, Upload uint64
 	Parts         uint32
 	Bytes         int64
@@ -283,9 +283,9 @@ type ParkedMessage struct {
 // ParkReason is how the last allowed delivery of a dead letter ended.
 type ParkReason uint8
 
-// The reasons.
+// The reasons why a message became a dead letter.
 const (
-	// ParkUnknown: not parked.
+	// ParkUnknown: the message is not a dead letter.
 	ParkUnknown ParkReason = iota
 	// ParkLeaseExpired: the lease expired.
 	ParkLeaseExpired
@@ -398,7 +398,8 @@ func (c *UploadCommit) Kind() Kind { return CmdUploadCommit }
 // Kind implements Command.
 func (c *UploadAbort) Kind() Kind { return CmdUploadAbort }
 
-// ResolveSettings returns a copy in the stored form: StartDelay has become NotBefore, and the exclusions are a sorted set.
+// ResolveSettings returns a copy of group settings in the stored form: the relative StartDelay has become the time NotBefore, and the
+// excluded deployments are a sorted set.
 func ResolveSettings(s *GroupSettings, now int64) *GroupSettings {
 	out := *s
 	if out.StartDelay > 0 {

@@ -194,8 +194,7 @@ func (rec *Record) decodeHeaders() []Header {
 	return out
 }
 
-// RecordCopy receives a loaded record and rewrites it for the copy: without delay and key, and with
-// a new retention.
+// RecordCopy receives a message's record and rewrites it for the COPY command: without delay and idempotency key, and with a new retention.
 type RecordCopy struct {
 	Topic     uint64 // the source topic
 	Retention uint32 // the copy's retention, in seconds
@@ -228,7 +227,7 @@ func (c *RecordCopy) Take(rec *Record) {
 	c.body = append(b[len(b):], rec.Body...)
 }
 
-// Size returns the size of the copy, including the parts of a large message.
+// Size returns the size of the copied message, including the parts of a large message.
 func (c *RecordCopy) Size() int64 {
 	n := int64(len(c.inner) + len(c.body))
 	if c.Large != nil {
@@ -237,7 +236,7 @@ func (c *RecordCopy) Size() int64 {
 	return n
 }
 
-// Append appends the copy as a record.
+// Append appends the copied message in the record format.
 func (c *RecordCopy) Append(b []byte) []byte {
 	body := c.body
 	if c.Large != nil {

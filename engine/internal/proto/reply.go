@@ -7,8 +7,7 @@ import (
 	"tercet.dev/tercet/internal/limits"
 )
 
-// ReplyBudget is the number of bytes of entries that one command, or a whole transaction, may
-// still return.
+// ReplyBudget is the number of bytes of entries that one command, or a whole transaction, may still return.
 type ReplyBudget struct {
 	Left     int64
 	NonEmpty bool // the reply is not empty
@@ -17,8 +16,7 @@ type ReplyBudget struct {
 	Shared bool
 }
 
-// ExecReplyBytes is the reply budget of a transaction's writes. Together with 4 MiB for its reads, it
-// fits in one frame.
+// ExecReplyBytes is the reply budget of a transaction's writes. Together with 4 MiB for its reads, it fits in one frame.
 const ExecReplyBytes = limits.FieldsBytesMax
 
 // entryOverhead is the reply size of an entry in addition to its record.
@@ -37,13 +35,13 @@ func (a *ReplyBudget) Charge(size uint64, first bool) bool {
 	return true
 }
 
-// ChargeEntry is Charge for an entry with a record of that size.
+// ChargeEntry charges a stream entry with a record of that size to the reply budget, and reports whether it fits.
 func (a *ReplyBudget) ChargeEntry(size uint64, first bool) bool {
 	return a.Charge(size+entryOverhead, first)
 }
 
-// CanClaim reports whether another entry may be claimed. A standalone command continues until the
-// budget is used up. In a transaction, each entry after the first must fit entirely.
+// CanClaim reports whether the reply budget lets another pending entry be claimed. A standalone command continues until the budget is used
+// up. In a transaction, each entry after the first must fit entirely.
 func (a *ReplyBudget) CanClaim(size uint64) bool {
 	if a.Shared {
 		return !a.NonEmpty || a.Left >= int64(size+entryOverhead)
@@ -95,7 +93,7 @@ func (a *StreamAnswer) DropGone() {
 	}
 }
 
-// AnswerEntries lists the entries of an answer that have to be loaded.
+// AnswerEntries lists the stream entries in an answer whose fields must be read from storage.
 func AnswerEntries(a *StreamAnswer) []*StreamEntry {
 	var out []*StreamEntry
 	for i := range a.Reads {
@@ -134,8 +132,8 @@ func RecordSize(size uint64) uint64 {
 	return size
 }
 
-// ReadsTopics reports whether the item is a read other than of the keyspace's rows. Its answer can depend on what this node has
-// checkpointed, so it cannot be recorded for a repeat.
+// ReadsTopics reports whether a transaction's operation reads streams rather than the keyspace's rows. Its answer can depend on what this
+// node has checkpointed, so it cannot be recorded for a retry.
 func (it ExecItem) ReadsTopics() bool {
 	if !it.Read {
 		return false
@@ -144,8 +142,7 @@ func (it ExecItem) ReadsTopics() bool {
 	return kind != QueryCall && kind != QueryKeys && kind != QueryString
 }
 
-// HasUnrecordedReads reports whether a transaction's result has reads that were not recorded, and so cannot
-// be returned to a retry.
+// HasUnrecordedReads reports whether a transaction's result has reads that were not recorded, and so cannot be returned to a retry.
 func HasUnrecordedReads(s *StreamResult) bool {
 	return s != nil && slices.ContainsFunc(s.Exec, func(x ExecResult) bool { return x.unrecorded })
 }
@@ -174,8 +171,7 @@ func RefuseWith(res *Result, err error) error {
 	return nil
 }
 
-// BrowseScanMax limits how many messages one filtered browse examines. The caller continues at
-// Answer.Next, even if none matched.
+// BrowseScanMax limits how many messages one filtered browse examines. The caller continues at Answer.Next, even if none matched.
 const BrowseScanMax = 10_000
 
 // ErrorOf returns the error for a result's code, or nil for errs.OK.

@@ -28,7 +28,7 @@ const (
 	resultRevision
 	resultNext
 	resultUpload
-	resultKinds // Published.Kinds
+	resultKinds // Published.Kinds follows
 	resultStream
 	resultWrapped
 	resultFlagsEnd

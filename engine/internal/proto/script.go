@@ -38,7 +38,7 @@ func ScriptRequest(cmd []byte) []byte { return cmd[2:] }
 //
 //	position | cluster ms | wall ms | rows | streams | listed u8 | n | (name, version) × n | writes | reply
 type ScriptEffects struct {
-	// Position is the number of earlier effects from the same speculation. All of them must have been applied in this entry.
+	// Position is the number of earlier ScriptEffects commands from the same speculation. All of them must have been applied in this entry.
 	Position uint64
 	// At is the time at which the scripts ran, and at which their data commands are applied.
 	At Stamp
@@ -47,7 +47,7 @@ type ScriptEffects struct {
 	Rows   uint64
 	// Streams is how many streams the writes create.
 	Streams uint64
-	// Reads are the keys that no earlier effects of the speculation have read, with their KeyVersion.
+	// Reads are the keys that the scripts read, with their versions, except those in an earlier ScriptEffects of the same speculation.
 	Reads []Watch
 	// Writes are length-prefixed commands.
 	Writes []byte

@@ -46,6 +46,6 @@ type DatabaseSize struct{ Keys, Expiring int }
 type DiskUsage struct {
 	// Live estimates the size of the Valkey keys and the live messages. It reflects removals within two minutes.
 	Live uint64
-	// Stored is the size of the packs and of Pebble. It includes only those WAL segments that packs link to.
+	// Stored is the size of the payload files (packs) and of Pebble. It includes only those WAL segments that packs link to.
 	Stored uint64
 }

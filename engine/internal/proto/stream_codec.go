@@ -28,8 +28,7 @@ func FieldsLen(fields [][]byte) int {
 	return n
 }
 
-// AppendFields appends the body of a stream entry's record: a count, then each length-prefixed
-// field.
+// AppendFields appends the body of a stream entry's record: a count, then each length-prefixed field.
 func AppendFields(b []byte, fields [][]byte) []byte {
 	b = binary.AppendUvarint(b, uint64(len(fields)))
 	for _, f := range fields {
@@ -146,8 +145,7 @@ func AppendEntry(b []byte, retention time.Duration, fields [][]byte) []byte {
 	return AppendRecord(b, &m)
 }
 
-// AddView is the header of an encoded StreamAdd, parsed without copying. One record per entry
-// follows it.
+// AddView is the header of an encoded StreamAdd, parsed without copying. One record per entry follows it.
 type AddView struct {
 	Key      []byte
 	By       AddID
@@ -245,8 +243,7 @@ func (c *Exec) AppendTo(b []byte) []byte {
 	return b
 }
 
-// ExecItem is one command of an encoded transaction. At is its distance in bytes from the end of
-// the Exec.
+// ExecItem is one command of an encoded transaction. At is its distance in bytes from the end of the Exec.
 type ExecItem struct {
 	Read  bool
 	Bytes []byte
@@ -438,8 +435,7 @@ func (r *Reader) streamResult(depth int) *StreamResult {
 	return s
 }
 
-// WithoutPayloads returns a copy without payloads, to be stored in the client session for retries. It returns
-// nil for nil.
+// WithoutPayloads returns a copy without payloads, to be stored in the client session for retries. It returns nil for nil.
 func WithoutPayloads(s *StreamResult) *StreamResult {
 	if s == nil {
 		return nil
@@ -491,7 +487,7 @@ func (r *Reader) reads() []StreamRead {
 	return out
 }
 
-// Flags of an entry.
+// Flags of an encoded stream entry.
 const (
 	entryDeleted = 1 << iota
 	entryClaimed
@@ -842,7 +838,7 @@ func inspectExec(r Reader) (info CommandInfo, err error) {
 	return info, r.Err()
 }
 
-// groupOpStores reports whether the body of a StreamGroup creates something.
+// groupOpStores reports whether an encoded XGROUP command creates a group or a consumer.
 func groupOpStores(body []byte) bool {
 	return len(body) > 0 && (GroupOp(body[0]) == GroupCreate || GroupOp(body[0]) == GroupAddConsumer)
 }

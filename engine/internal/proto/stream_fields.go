@@ -14,8 +14,7 @@ import (
 	"tercet.dev/tercet/internal/limits"
 )
 
-// Field names that Valkey clients see for a message published over HTTP. The message's headers
-// follow as further fields.
+// Field names that Valkey clients see for a message published over HTTP. The message's headers follow as further fields.
 const (
 	fieldBody        = "body"
 	fieldContentType = "content-type"
@@ -30,8 +29,7 @@ const (
 	PairsContentType  = "application/vnd.tercet.fields+json"
 )
 
-// fields returns the record as Valkey clients see it: alternating names and values, which alias the
-// record.
+// fields returns the record as Valkey clients see it: alternating names and values, which alias the record.
 func (rec *Record) fields() [][]byte {
 	switch {
 	case rec.Flags&(RecordFields|RecordLarge) == RecordFields:
@@ -55,17 +53,15 @@ func (rec *Record) fields() [][]byte {
 	return out
 }
 
-// Metadata fields that the gateway stores after a message's headers. They are not delivered as
-// headers.
+// Metadata fields that the gateway stores after a message's headers. They are not delivered as headers.
 const (
 	fieldReserved  = "tercet-"
 	fieldExpires   = "tercet-expires"
 	fieldPublished = "tercet-published"
 )
 
-// setFromFields converts a stream entry into an HTTP delivery. Fields in the layout of Record.fields, which
-// the gateway also uses, become a body, content type and headers. Any other entry becomes a JSON
-// body; see FieldsBody.
+// setFromFields converts a stream entry into an HTTP delivery. Fields in the layout of Record.fields, which the gateway also uses, become a
+// body, content type and headers. Any other entry becomes a JSON body; see FieldsBody.
 func (d *Delivery) setFromFields(fields [][]byte) {
 	if len(fields) < 4 || string(fields[0]) != fieldBody || string(fields[2]) != fieldContentType {
 		d.ContentType, d.Body = FieldsBody(fields)
@@ -87,7 +83,7 @@ func (d *Delivery) setFromFields(fields [][]byte) {
 	}
 }
 
-// publishedBefore moves the publish time of a copied message back to ms, if that is earlier.
+// publishedBefore moves the publish time of a message copied from a gateway back to ms, if that is earlier.
 func (d *Delivery) publishedBefore(ms uint64) {
 	if ms > 0 && ms < uint64(max(d.PublishedAt, 0)) {
 		d.PublishedAt = int64(ms)
@@ -255,8 +251,7 @@ func appendEscaped(b, s []byte) []byte {
 	return append(b, s[from:]...)
 }
 
-// ReadFields parses the output of WriteFields. It decodes in place: body is overwritten and the
-// fields alias it.
+// ReadFields parses the output of WriteFields. It decodes in place: body is overwritten and the fields alias it.
 func ReadFields(body []byte) (fields [][]byte, err error) {
 	in := fieldsReader{b: body}
 	switch {
@@ -368,7 +363,7 @@ func (r *fieldsReader) base64() []byte {
 		return nil
 	}
 	to := from
-	var piece [3 << 10]byte // the decoder does not promise to work in place
+	var piece [3 << 10]byte // a scratch buffer, because the base64 decoder is not guaranteed to work in place
 	for end := from + n; r.at < end; {
 		src := r.b[r.at:min(end, r.at+len(piece)/3*4)]
 		k, err := base64.StdEncoding.Decode(piece[:], src)

@@ -51,7 +51,7 @@ const (
 // HTTPConsumer is the reserved consumer name under which HTTP leases appear in a group.
 const HTTPConsumer = "tercet:http"
 
-// StreamIDMin and StreamIDMax are what "-" and "+" stand for.
+// StreamIDMin and StreamIDMax are the lowest and highest stream IDs, written "-" and "+" in Valkey ranges.
 var (
 	StreamIDMin = StreamID{}
 	StreamIDMax = StreamID{Ms: math.MaxUint64, Seq: math.MaxUint64}
@@ -95,9 +95,9 @@ type AddID uint8
 
 // The forms of the ID of XADD.
 const (
-	AddAuto     AddID = 0 // *
+	AddAuto     AddID = 0 // "*": the whole ID is generated
 	AddAutoSeq  AddID = 1 // ms-*: only StreamAdd.ID.Ms is used
-	AddExplicit AddID = 2 // ms-seq
+	AddExplicit AddID = 2 // "ms-seq": the client gives the whole ID
 )
 
 // TrimBy says what a Trim keeps.
@@ -115,8 +115,8 @@ type RefPolicy uint8
 
 // The policies of XDELEX, XACKDEL and trimming.
 const (
-	KeepRef RefPolicy = 0 // pending lists keep it
-	DelRef  RefPolicy = 1 // it leaves every pending list
+	KeepRef RefPolicy = 0 // the deleted entry stays in pending lists
+	DelRef  RefPolicy = 1 // the deleted entry is removed from every pending list
 	Acked   RefPolicy = 2 // it is deleted only if every group has received and acknowledged it
 )
 
@@ -139,19 +139,16 @@ type StreamAdd struct {
 	ID       StreamID
 	NoCreate bool
 	Trim     Trim
-	// Token, if not empty, makes the add idempotent (IDMP) and requires AddAuto. Repeating it
-	// within the retention adds nothing and returns the first entry's ID, with Published.Kinds[0]
-	// set to KindDuplicate. The ID is 0-0 if that entry is gone or still delayed.
+	// Token, if not empty, makes the add idempotent (IDMP) and requires AddAuto. Repeating it within the retention adds nothing and returns
+	// the first entry's ID, with Published.Kinds[0] set to KindDuplicate. The ID is 0-0 if that entry is gone or still delayed.
 	Token string
-	// Delay and Retention are Tercet extensions, in whole seconds; zero means none. Delay requires
-	// AddAuto. A delayed entry gets its ID when it becomes visible, so Published.Stream is 0-0 and
-	// Published.Kinds[0] is KindDelayed. The entry expires after Retention.
+	// Delay and Retention are Tercet extensions, in whole seconds; zero means none. Delay requires AddAuto. A delayed entry gets its ID
+	// when it becomes visible, so Published.Stream is 0-0 and Published.Kinds[0] is KindDelayed. The entry expires after Retention.
 	Delay, Retention time.Duration
 	// Fields are alternating names and values.
 	Fields [][]byte
-	// Large replaces Fields when they exceed limits.FieldsBytesMax. It names an upload without a
-	// topic that holds the output of WriteFields, of type ContentType. The command ends the upload
-	// whether or not it succeeds.
+	// Large replaces Fields when they exceed limits.FieldsBytesMax. It names an upload without a topic that holds the output of
+	// WriteFields, of type ContentType. The command ends the upload whether or not it succeeds.
 	Large       *Large
 	ContentType string
 	// More holds the fields of further entries, each added under the next ID as if by a separate
@@ -160,8 +157,7 @@ type StreamAdd struct {
 	More [][][]byte
 }
 
-// StreamDelete removes entries. XDEL: Result.Count is the number removed. With Each (XDELEX)
-// Result.Stream.Statuses has one Status per ID.
+// StreamDelete removes entries. XDEL: Result.Count is the number removed. With Each (XDELEX) Result.Stream.Statuses has one Status per ID.
 type StreamDelete struct {
 	Key  string
 	IDs  []StreamID
@@ -183,7 +179,7 @@ func (c *StreamDelete) layout(f coder) coder {
 const (
 	StatusNotFound int8 = -1
 	StatusDeleted  int8 = 1
-	StatusKept     int8 = 2 // some group still refers to it
+	StatusKept     int8 = 2 // not deleted: some group still refers to the entry
 )
 
 // StreamTrim is XTRIM. Result.Count is the number of entries removed.
@@ -204,7 +200,7 @@ func (c *StreamTrim) layout(f coder) coder { return f.text(&c.Key).trim(&c.Trim)
 type StreamSetID struct {
 	Key string
 	ID  StreamID
-	// EntriesAdded replaces the counter unless it is negative.
+	// EntriesAdded replaces the stream's entries-added counter unless it is negative.
 	EntriesAdded int64
 	// MaxDeleted replaces the greatest deleted ID unless it is 0-0.
 	MaxDeleted StreamID
@@ -227,8 +223,8 @@ type GroupOp uint8
 const (
 	GroupCreate      GroupOp = 1
 	GroupSetID       GroupOp = 2
-	GroupDestroy     GroupOp = 3 // Result.Count 1 if it existed
-	GroupAddConsumer GroupOp = 4 // Result.Count 1 if it is new
+	GroupDestroy     GroupOp = 3 // XGROUP DESTROY; Result.Count is 1 if the group existed
+	GroupAddConsumer GroupOp = 4 // XGROUP CREATECONSUMER; Result.Count is 1 if it is new
 	GroupDelConsumer GroupOp = 5 // Result.Count is the number of pending entries dropped
 )
 
@@ -241,7 +237,7 @@ type StreamGroup struct {
 	Last bool
 	// Create (MKSTREAM) makes an empty stream if there is none.
 	Create bool
-	// EntriesRead sets the group's counter; negative means unknown.
+	// EntriesRead sets the group's entries-read counter; negative means unknown.
 	EntriesRead int64
 }
 
@@ -267,22 +263,20 @@ type StreamPosition struct {
 	Tail bool
 }
 
-// StreamReadGroup is XREADGROUP. Result.Stream.Reads has, in request order, every history read and
-// every ">" read that found entries. If there are none, Result.Stream is nil, and with Park,
-// Result.Parked is set.
+// StreamReadGroup is XREADGROUP. Result.Stream.Reads has, in request order, every history read and every ">" read that found entries. If
+// there are none, Result.Stream is nil, and with Park, Result.Parked is set.
 type StreamReadGroup struct {
 	Group, Consumer string
 	Streams         []StreamPosition
-	// Count limits the entries per stream and Total the entries overall; 0 means no limit. The
-	// reply is limited to 4 MiB, or to Size bytes if that is smaller and not 0. The first entry is
-	// returned whatever its size.
+	// Count limits the entries per stream and Total the entries overall; 0 means no limit. The reply is limited to 4 MiB, or to Size bytes
+	// if that is smaller and not 0. The first entry is returned whatever its size.
 	Count, Total, Size uint64
 	NoAck              bool
 	// Claim makes ">" take pending entries idle for at least ClaimIdle milliseconds before the new ones.
 	Claim     bool
 	ClaimIdle int64
-	// Park makes an empty read record no result, so that it can wait; see Receive.Park. Every
-	// position must be ">".
+	// Park makes the read blocking: if it is empty, no result is recorded and it can be proposed again; see Receive.Park. Every position
+	// must be ">".
 	Park bool
 }
 
@@ -300,9 +294,8 @@ func (c *StreamReadGroup) layout(f coder) coder {
 	return f
 }
 
-// StreamAck is XACK: Result.Count is the number of entries acknowledged. Delete (XACKDEL) also
-// removes them from the stream, subject to Refs. With Delete or Each, Result.Stream.Statuses has
-// one status per ID, where StatusDeleted means acknowledged.
+// StreamAck is XACK: Result.Count is the number of entries acknowledged. Delete (XACKDEL) also removes them from the stream, subject to
+// Refs. With Delete or Each, Result.Stream.Statuses has one status per ID, where StatusDeleted means acknowledged.
 type StreamAck struct {
 	Key, Group   string
 	IDs          []StreamID
@@ -371,13 +364,12 @@ type NackMode uint8
 // The modes of XNACK.
 const (
 	NackSilent NackMode = 0 // the delivery does not count: count - 1
-	NackFail   NackMode = 1 // the count stays
-	NackFatal  NackMode = 2 // the count is set to the maximum
+	NackFail   NackMode = 1 // the delivery count is unchanged
+	NackFatal  NackMode = 2 // the delivery count is set to the maximum
 )
 
-// StreamNack is XNACK: it releases pending entries, which are at once available to claims,
-// XREADGROUP ">" and HTTP receives. Entries with the maximum count can only be claimed.
-// Result.Count is the number released.
+// StreamNack is XNACK: it releases pending entries, which are at once available to claims, XREADGROUP ">" and HTTP receives. Entries with
+// the maximum count can only be claimed. Result.Count is the number released.
 type StreamNack struct {
 	Key, Group string
 	Mode       NackMode
@@ -440,7 +432,7 @@ func (c *KeyCopy) layout(f coder) coder { return f.text(&c.From, &c.To).flags(&c
 // When is the condition of an EXPIRE or SET.
 type When uint8
 
-// The conditions.
+// The conditions of EXPIRE and SET.
 const (
 	Always    When = 0
 	IfAbsent  When = 1 // NX: EXPIRE only without an expiry, SET only without a key
@@ -509,8 +501,7 @@ func (c *StringGetDel) AppendTo(b []byte) []byte { return c.layout(encoder(b, c.
 
 func (c *StringGetDel) layout(f coder) coder { return f.text(&c.Key) }
 
-// Flush is FLUSHALL: it deletes every key of every database, including topics created over HTTP.
-// Documents are kept.
+// Flush is FLUSHALL: it deletes every key of every database, including topics created over HTTP. The replicated configuration is kept.
 type Flush struct{}
 
 // Watch is a watched key and its KeyInfo.Version at the time of WATCH.
@@ -525,13 +516,11 @@ type ExecOp struct {
 	Query   *Query
 }
 
-// Exec applies several operations atomically. Result.Stream.Exec has a result for each, and a
-// failed one does not affect the others. If a watched key has changed, nothing runs and the code is
-// errs.KeyChanged. It cannot contain blocking commands or another Exec.
+// Exec applies several operations atomically. Result.Stream.Exec has a result for each, and a failed one does not affect the others. If a
+// watched key has changed, nothing runs and the code is errs.KeyChanged. It cannot contain blocking commands or another Exec.
 //
-// Reads are answered on the node that proposed the entry. A retry of an applied Exec with reads
-// therefore returns errs.OutcomeUnknown, except from feature level 3 on if they are all QueryCall,
-// QueryKeys or QueryString.
+// Reads are answered on the node that proposed the entry. A retry of an applied Exec with reads therefore returns errs.OutcomeUnknown,
+// except from feature level 3 on if they are all QueryCall, QueryKeys or QueryString.
 type Exec struct {
 	Ops     []ExecOp
 	Watches []Watch
@@ -553,8 +542,7 @@ type StreamResult struct {
 	Exec []ExecResult
 }
 
-// ExecResult is the result of one operation of a transaction. A read has an Answer unless
-// Result.Code is an error.
+// ExecResult is the result of one operation of a transaction. A read has an Answer unless Result.Code is an error.
 type ExecResult struct {
 	Result Result
 	Answer *Answer
@@ -569,8 +557,7 @@ func Unrecorded(r *ExecResult) *bool { return &r.unrecorded }
 type StreamRead struct {
 	Key     string
 	Entries []StreamEntry
-	// From is the ID after which the read began, with "$" resolved, so that a blocked read can be
-	// repeated.
+	// From is the ID after which the read began, with "$" resolved, so that a blocked read can be repeated.
 	From StreamID
 	// Cut is set if the reply size limit truncated Entries. Continue after the last one.
 	Cut bool
@@ -578,22 +565,19 @@ type StreamRead struct {
 	fresh bool // XREADGROUP ">": entries deleted before they are loaded are omitted
 }
 
-// MarkNew records that r reads new entries, not the consumer's history.
+// MarkNew records that this XREADGROUP result holds new entries, not the consumer's history.
 func MarkNew(r *StreamRead) { r.fresh = true }
 
 // StreamEntry is an entry as Valkey clients see it.
 type StreamEntry struct {
 	ID StreamID
-	// Fields are alternating names and values. A message published over HTTP has the fields body
-	// and content-type, and one for each header.
+	// Fields are alternating names and values. A message published over HTTP has the fields body and content-type, and one for each header.
 	Fields [][]byte
 	// Deleted is set for an entry that is pending but no longer in the stream.
 	Deleted bool
-	// Claimed is set if Idle and Count are valid: for entries taken by XREADGROUP CLAIM, and parked
-	// entries.
+	// Claimed is set if Idle and Count are valid: for entries taken by XREADGROUP CLAIM, and dead letters.
 	Claimed bool
-	// Idle is the milliseconds since the previous delivery, and Count the number of earlier
-	// deliveries.
+	// Idle is the milliseconds since the previous delivery, and Count the number of earlier deliveries.
 	Idle  int64
 	Count uint64
 
@@ -604,18 +588,16 @@ type StreamEntry struct {
 type EntryLocation struct {
 	// Topic and Offset locate the message. Topic is 0 if there is nothing to load.
 	Topic, Offset uint64
-	// StagedIndex and StagedPos locate the record of a delayed message. StagedIndex is 0 for
-	// others.
+	// StagedIndex and StagedPos locate the record of a delayed message. StagedIndex is 0 for others.
 	StagedIndex uint64
 	StagedPos   uint32
 	loaded      bool
-	// Large describes the parts of a large entry. A node has them once it has applied Raft index
-	// index.
+	// Large describes the parts of a large entry. A node has them once it has applied Raft index index.
 	Large *Large
 	index uint64
 }
 
-// LocationOf returns the private fields of s.
+// LocationOf returns where the fields of stream entry s are stored.
 func LocationOf(s *StreamEntry) *EntryLocation { return &s.location }
 
 // The stream and key queries. Query.Topic is the key and Query.Group the group. Other arguments are
@@ -642,8 +624,7 @@ const (
 	QueryPendingRange QueryKind = 71
 	// QueryKeys answers about Keys, one element of Answer.Stream.Keys each: EXISTS, TYPE, the TTL family, WATCH.
 	QueryKeys QueryKind = 72
-	// QueryScan is SCAN and KEYS. It examines at most Count keys after Cursor and sets
-	// Answer.Stream.Keys and Next.
+	// QueryScan is SCAN and KEYS. It examines at most Count keys after Cursor and sets Answer.Stream.Keys and Next.
 	QueryScan QueryKind = 73
 	// QueryString is GET: Answer.Stream.Value, nil without a key.
 	QueryString QueryKind = 74
@@ -652,7 +633,7 @@ const (
 	// QueryRandomKey is RANDOMKEY: the key at Cursor modulo their number; Answer.Stream.Keys has at most one.
 	QueryRandomKey QueryKind = 76
 
-	// QueryStreamParked lists what a group has parked from Cursor on, at most Count: Answer.Stream.Parked and Next.
+	// QueryStreamParked lists a group's dead letters from Cursor on, at most Count: Answer.Stream.Parked and Next.
 	QueryStreamParked QueryKind = 77
 
 	QueryStreamFirst = QueryStreamRange
@@ -687,8 +668,7 @@ type StreamAnswer struct {
 	Value  []byte
 	Parked []ParkedEntry
 
-	// work is the query's cost in keys examined and pattern-matching steps, which the reply's size
-	// does not show.
+	// work is the query's cost in keys examined and pattern-matching steps, which the reply's size does not show.
 	work int
 }
 
@@ -700,8 +680,7 @@ func (a *StreamAnswer) HasEntries() bool {
 	return a != nil && slices.ContainsFunc(a.Reads, func(r StreamRead) bool { return len(r.Entries) > 0 })
 }
 
-// ParkedEntry is a dead letter. Entry.Idle is the time since it was parked, and Entry.Count its
-// delivery count.
+// ParkedEntry is a dead letter. Entry.Idle is the time since it was dead-lettered, and Entry.Count its delivery count.
 type ParkedEntry struct {
 	Entry StreamEntry
 	// Error is the last reason a release gave, empty if there was none.
@@ -743,7 +722,7 @@ func (k *KeyInfo) Expired() bool { return k.Version&LapsedVersion != 0 }
 // StreamInfo is XINFO STREAM.
 type StreamInfo struct {
 	Length                uint64
-	Last                  StreamID // last-generated-id
+	Last                  StreamID // XINFO's last-generated-id
 	MaxDeleted            StreamID
 	EntriesAdded          uint64
 	FirstID               StreamID // recorded-first-entry-id, 0-0 when empty
@@ -762,13 +741,12 @@ type StreamGroupInfo struct {
 	EntriesRead, Lag int64
 	Pending          uint64
 	ConsumerCount    int
-	// Entries are the pending ones, Consumers all of them, in XINFO STREAM FULL and XINFO CONSUMERS.
+	// Entries are the group's pending entries and Consumers its consumers, in XINFO STREAM FULL and XINFO CONSUMERS.
 	Entries   []PendingEntry
 	Consumers []ConsumerInfo
 }
 
-// ConsumerInfo is one consumer of XINFO. Times are Unix ms; ActiveAt is negative before its first
-// delivery.
+// ConsumerInfo is one consumer of XINFO. Times are Unix ms; ActiveAt is negative before its first delivery.
 type ConsumerInfo struct {
 	Name             string
 	Pending          uint64
@@ -782,7 +760,7 @@ type ConsumerInfo struct {
 type PendingInfo struct {
 	Total     uint64
 	Min, Max  StreamID
-	Consumers []ConsumerInfo // those with pending entries, by name: Name and Pending
+	Consumers []ConsumerInfo // the consumers with pending entries, by name; only Name and Pending are set
 	Entries   []PendingEntry
 }
 
@@ -790,8 +768,7 @@ type PendingInfo struct {
 type PendingEntry struct {
 	ID       StreamID
 	Consumer string // empty if the entry was released or its HTTP lease expired
-	// Idle is in milliseconds and DeliveredAt in Unix ms. They are -1 and 0 for an entry without an
-	// owner.
+	// Idle is in milliseconds and DeliveredAt in Unix ms. They are -1 and 0 for an entry without an owner.
 	Idle, DeliveredAt int64
 	Count             uint64
 }
@@ -831,7 +808,7 @@ func DropGone(s *StreamResult) {
 	}
 }
 
-// ResultEntries lists the entries that have to be loaded.
+// ResultEntries lists the stream entries in a result whose fields must be read from storage.
 func ResultEntries(s *StreamResult) []*StreamEntry {
 	var out []*StreamEntry
 	for i := range s.Reads {
@@ -860,8 +837,7 @@ func ResolveDeadline(d Deadline, now Stamp) (cluster, wall int64) {
 	return now.Cluster + ms, now.Wall + ms
 }
 
-// ConditionHolds reports whether EXPIRE with this condition may replace the deadline old (0 for none) with
-// at.
+// ConditionHolds reports whether EXPIRE with this condition may replace the deadline old (0 for none) with at.
 func ConditionHolds(w When, old, at int64) bool {
 	switch w {
 	case IfAbsent:

@@ -27,7 +27,7 @@ const (
 
 // Fence says that the leader is holding key commands back for a Transaction. Its entry deletes no expired keys.
 type Fence struct {
-	// Resume ends a halt that began at or below this index.
+	// Resume lets client sessions continue that were halted, for exceeding the work budget, at or below this log index.
 	Resume uint64
 	// Busy tells every node that its commands are waiting for transactions: see Engine.BusyMarks.
 	Busy bool
@@ -45,8 +45,7 @@ func appendStep(b []byte, step byte) []byte {
 	return append(b, byte(CmdTransaction), commandVersion, step)
 }
 
-// StageOpen opens an upload for the delta of a large transaction, and aborts the previous such
-// upload.
+// StageOpen opens an upload for the changed rows of a large transaction, and aborts the previous such upload.
 type StageOpen struct{}
 
 // Kind implements Command.
@@ -66,11 +65,11 @@ type RequestID struct {
 type TransactionCommit struct {
 	// Rows is the hash of the keyspace's rows.
 	Rows uint64
-	// Staged is the upload with the first part of the delta, or 0.
+	// Staged is the upload with the first part of the transaction's changed rows, or 0.
 	Staged uint64
-	// FirstExpiry is the earliest time that the delta adds to an expiry index.
+	// FirstExpiry is the earliest time that the transaction adds to an expiry index.
 	FirstExpiry int64
-	// Requests must have no recorded results.
+	// Requests are the client commands that the transaction ran. The commit fails if one already has a recorded result.
 	Requests []RequestID
 	// Streams are the versions of the streams that were used.
 	Streams     []Watch
@@ -139,17 +138,17 @@ func DecodeTransaction(r *Reader) Command {
 	return nil
 }
 
-// Wrapped reports whether the result stands for another one, which Engine.Unwrap returns.
+// Wrapped reports whether the result only carries the actual one, encoded or in an upload. Engine.Unwrap decodes it.
 func (r *Result) Wrapped() bool { return r.wrapped }
 
-// Wrap marks r as a reference to the real result: see Engine.Unwrap.
+// Wrap marks r as carrying the actual result, encoded or in an upload. Engine.Unwrap decodes it.
 func Wrap(r Result) Result {
 	r.wrapped = true
 	return r
 }
 
-// Halted reports whether the command had no effect and is left to the leader. If it is oversized, it needs a Transaction. Otherwise it
-// may be proposed again.
+// Halted reports whether the command was not applied, because it or an earlier one of its client session exceeded the work budget. If it is
+// oversized, it needs a Transaction. Otherwise it may be proposed again.
 func (r *Result) Halted() (halted, oversized bool) {
 	halted = r.Parked && r.Code == errs.Overloaded
 	return halted, halted && r.Count != 0
@@ -162,8 +161,7 @@ func (r *Result) Halted() (halted, oversized bool) {
 type StreamGuard struct {
 	// At is the script's time, at which the commands are applied: see store.Store.CommandTime.
 	At Stamp
-	// Until is the earliest cluster time at which a message that the commands used expires or
-	// exhausts its deliveries; 0 for never.
+	// Until is the earliest cluster time at which a message that the commands used expires or exhausts its deliveries; 0 for never.
 	Until int64
 	// Crowded is set if the script saw the shard at its limit of unacknowledged messages, which lowers the groups' limits. It
 	// is checked only if Groups is not empty.
@@ -172,10 +170,10 @@ type StreamGuard struct {
 	Uploads []uint64
 }
 
-// GroupVersion names a group by its incarnation and that of its topic.
+// GroupVersion is the version of a group that a script used. Topic and Group are unique numbers, not names.
 type GroupVersion struct{ Topic, Group, Version uint64 }
 
-// AppendTo appends the guard. A guard without a time appends nothing.
+// AppendTo appends the encoded preconditions of a script's stream commands, or nothing if g.At is zero.
 func (g *StreamGuard) AppendTo(b []byte) []byte {
 	if g.At == (Stamp{}) {
 		return b

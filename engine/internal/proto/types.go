@@ -33,8 +33,7 @@ type MessageID struct {
 	Index uint64
 	Pos   uint32
 	Kind  MessageKind
-	// OriginalIndex, OriginalPos and OriginalKind are set for KindDuplicate alone: the message the publish was a
-	// duplicate of.
+	// OriginalIndex, OriginalPos and OriginalKind are set for KindDuplicate alone: the message the publish was a duplicate of.
 	OriginalIndex uint64
 	OriginalPos   uint32
 	OriginalKind  MessageKind
@@ -85,21 +84,18 @@ type Command interface {
 	AppendTo(b []byte) []byte
 }
 
-// Init sets the cluster's replicated identity at bootstrap. Later ones have no effect without
-// Refound.
+// Init sets the cluster's replicated identity at bootstrap. Later ones have no effect without Refound.
 type Init struct {
 	ClusterID string
 	// Secret keys the check code of receipt handles and message IDs, and the hashes of idempotency keys (32 bytes).
 	Secret []byte
 	Level  uint32
-	// Refound gives existing state a new cluster ID, because a forced recovery creates a different
-	// cluster. If Secret is not empty it also replaces the secret, which invalidates all
-	// idempotency keys.
+	// Refound gives existing state a new cluster ID, because a forced recovery creates a different cluster. If Secret is not empty it also
+	// replaces the secret, which invalidates all idempotency keys.
 	Refound bool
 }
 
-// OpenIntake opens a client session for a node process and closes the node's earlier ones.
-// Result.Intake is its ID.
+// OpenIntake opens a client session for a node process and closes the node's earlier ones. Result.Intake is its ID.
 type OpenIntake struct {
 	Node NodeID
 	// Nonce distinguishes a retry of this command from a request for a new session.
@@ -126,22 +122,20 @@ type NewMessage struct {
 	Delay            time.Duration // whole seconds
 	// Key is the idempotency key, empty for none.
 	Key string
-	// Deployment is the partition, empty for none.
+	// Deployment names the application deployment whose consumers receive the message, empty for none.
 	Deployment string
 	Body       []byte
 	// Large stands for a body that was uploaded in parts; only UploadCommit sets it.
 	Large *Large
-	// Fields are the alternating names and values of an XADD. They replace ContentType, Headers and
-	// Body.
+	// Fields are the alternating names and values of an XADD. They replace ContentType, Headers and Body.
 	Fields [][]byte
 }
 
 // Header is one name and value.
 type Header struct{ Name, Value string }
 
-// Receive leases up to Max messages of a topic for a group, creating the topic and group if needed.
-// Their total size is limited to 7 MiB, or 4 MiB if Max exceeds limits.ReceiveMessagesMax, but the
-// first message is always delivered.
+// Receive leases up to Max messages of a topic for a group, creating the topic and group if needed. Their total size is limited to 7 MiB,
+// or 4 MiB if Max exceeds limits.ReceiveMessagesMax, but the first message is always delivered.
 type Receive struct {
 	Topic, Group string
 	Max          int
@@ -164,14 +158,15 @@ type Receive struct {
 	probe StreamProbe
 }
 
-// StreamProbe is set in a Receive that ParkProbe has made from a stream command. It is not public API.
+// StreamProbe holds a stream command's arguments in the Receive that checks whether it would find nothing (see ParkProbe). It is not public
+// API.
 type StreamProbe struct {
 	Consumer string           // the command's consumer, which must exist before it waits
 	Others   []string         // the streams of a StreamReadGroup other than Receive.Topic
 	Claim    *StreamAutoClaim // the command, if it is a StreamAutoClaim, which never waits
 }
 
-// ProbeOf returns the private fields of r.
+// ProbeOf returns the stream command arguments that ParkProbe stored in r.
 func ProbeOf(r *Receive) *StreamProbe { return &r.probe }
 
 // Refs returns the groups that a receive waits on. Only a StreamReadGroup of several streams has more than one.
@@ -199,7 +194,7 @@ type ReceiveID struct {
 	Visibility     time.Duration
 	MaxConcurrency int
 	Deployment     string
-	By             string // as in Receive
+	By             string // the consumer's name, as in Receive.By
 }
 
 // Settle ends or changes leases.
@@ -231,9 +226,8 @@ const (
 	// TakeBack undoes a delivery that no consumer has seen: the message is deliverable again, and
 	// the delivery is not counted. It requires feature level TakeBackLevel.
 	TakeBack SettleOp = 5
-	// AcknowledgeCoalesced is Acknowledge for a lease into which up to Settle.Coalesced messages
-	// were coalesced. If there are more, both operations return errs.CoalescedPending and their
-	// number in Result.Count. It requires feature level KeyLevel.
+	// AcknowledgeCoalesced is Acknowledge for a lease into which up to Settle.Coalesced messages were coalesced. If there are more, both
+	// operations return errs.CoalescedPending and their number in Result.Count. It requires feature level KeyLevel.
 	AcknowledgeCoalesced SettleOp = 6
 	// HandOff ends the lease now, and the delivery counts towards neither MaxDeliveries nor the backoff. Result.Count is the number of
 	// handoffs accepted; beyond limits.HandoffsMax it is a Release. Below KeyLevel it is refused.
@@ -243,11 +237,10 @@ const (
 // Receipt is a decoded receipt handle. It identifies one delivery of a message to a group.
 type Receipt struct {
 	Shard uint16
-	// Topic and Group are incarnation numbers.
+	// Topic and Group are the unique numbers assigned to the topic and the group at their creation.
 	Topic, Group uint64
 	Offset       uint64
-	// Epoch is the lease's sequence number within the group. A peek has 0, which cannot change any
-	// lease.
+	// Epoch is the lease's sequence number within the group. A peek has 0, which cannot change any lease.
 	Epoch uint64
 }
 
@@ -275,13 +268,12 @@ type Result struct {
 	// Repeat is set for a retry of a command that an earlier entry applied. The response must still
 	// wait until the retry's entry is durable.
 	Repeat bool
-	// Parked is set for a Receive with Park that found nothing. No result is recorded, so the same
-	// number may be proposed again. Code may hold the reason (ConcurrencyLimit, UnsettledLimit) to
-	// report if the wait times out.
+	// Parked is set for a Receive with Park that found nothing. No result is recorded, so the same number may be proposed again. Code may
+	// hold the reason (ConcurrencyLimit, UnsettledLimit) to report if the wait times out.
 	Parked bool
-	// wrapped is what Wrapped returns.
+	// wrapped is set if this result only carries the actual one: see Engine.Unwrap.
 	wrapped bool
-	// Intake is the result of OpenIntake.
+	// Intake is the ID of the client session that OpenIntake opened.
 	Intake IntakeID
 	// Published is the result of Publish.
 	Published Published
@@ -291,13 +283,13 @@ type Result struct {
 	Codes []errs.Code
 	// RetryAfter tells when a refused request may succeed (leases, delays).
 	RetryAfter time.Duration
-	// Inflight is the number of leased messages, with ConcurrencyLimit or UnsettledLimit.
+	// Inflight is the number of leased messages, if Code is errs.ConcurrencyLimit or UnsettledLimit.
 	Inflight int
-	// ExpiresAt is the message's wall expiry in Unix ms, with ExtendPastExpiry.
+	// ExpiresAt is the message's wall expiry in Unix ms, if Code is errs.ExtendPastExpiry.
 	ExpiresAt int64
-	// Original is the first message, with Duplicate.
+	// Original is the message first published with the idempotency key, if Code is errs.Duplicate.
 	Original MessageID
-	// Revision is the new revision of the document that a Document command wrote.
+	// Revision is the new revision of the configuration value that a Document command wrote.
 	Revision uint64
 	// Count is the number of items that a command affected. With ConcurrencyLimit it is the limit.
 	Count int64
@@ -316,8 +308,7 @@ type Published struct {
 	Index uint64
 	Pos   uint32
 	Count uint32
-	// Offset and Stream are those of the first message that is in the log; delayed messages and duplicates take
-	// neither.
+	// Offset and Stream are those of the first message that is in the log; delayed messages and duplicates take neither.
 	Offset uint64
 	Stream StreamID
 	// Kinds has the kind of each message; nil means that all are KindPlain.
@@ -361,14 +352,13 @@ type Delivery struct {
 	Stream  StreamID
 	// Count is the number of deliveries to this group, this one included.
 	Count uint32
-	// Handoffs is the number of earlier deliveries that ended in a handoff.
+	// Handoffs is the number of earlier deliveries that the consumer gave back without their counting as failed.
 	Handoffs uint16
 	// PublishedAt, ExpiresAt and LeaseUntil are Unix ms.
 	PublishedAt, ExpiresAt, LeaseUntil int64
 	// The following fields are filled by Engine.Load.
 
-	// Gone is set if the message expired between being leased and being loaded. It must not be
-	// delivered.
+	// Gone is set if the message expired between being leased and being loaded. It must not be delivered.
 	Gone        bool
 	ContentType string
 	Headers     []Header
@@ -397,41 +387,35 @@ type DeliverySource struct {
 	Key HashedKey
 }
 
-// SourceOf returns the private fields of d.
+// SourceOf returns where and how Load reads the message of d.
 func SourceOf(d *Delivery) *DeliverySource { return &d.source }
 
-// Effects reports what one Apply changed, mostly for the leader to act on. Apply resets it first,
-// so it can be reused.
+// Effects reports what one Apply changed, mostly for the leader to act on. Apply resets it first, so it can be reused.
 type Effects struct {
 	// Deliverable lists groups that may now have a message for a long-poll waiter.
 	Deliverable []GroupRef
-	// Due lists groups with long-poll waiters whose NextDue has moved earlier. Their timers must be
-	// reset.
+	// Due lists groups with long-poll waiters whose NextDue has moved earlier. Their timers must be reset.
 	Due []GroupRef
-	// These fields are for watchers on any node. Appended lists topics that gained entries or were
-	// renamed to this name. Keys lists keys with other changes that WATCH sees, possibly with
-	// duplicates. Topics is set if a topic was created or deleted. Documents lists the tables that
-	// changed.
+	// These fields are for watchers on any node. Appended lists topics that gained entries or were renamed to this name. Keys lists keys
+	// with other changes that WATCH sees, possibly with duplicates. Topics is set if a topic was created or deleted. Documents lists the
+	// configuration tables that changed.
 	Appended  []string
 	Keys      []string
 	Topics    bool
 	Documents []string
 	// Flushed has bit n set if database n was emptied, or changed by a large transaction. Keys need not list its keys.
 	Flushed uint16
-	// Unused lists topics, with their versions, that were created only for uploads that ended
-	// without a message. The leader deletes them.
+	// Unused lists topics, with their versions, that were created only for uploads that ended without a message. The leader deletes them.
 	Unused []Watch
 	// InSync is set when the in-sync set changed.
 	InSync bool
 	// Configuration is set when the membership changed.
 	Configuration bool
 
-	// Answer is an input and is not reset. It means that this node proposed the entry, so Apply
-	// must answer the reads of an Exec.
+	// Answer is an input and is not reset. It means that this node proposed the entry, so Apply must answer the reads of an Exec.
 	Answer bool
-	// Waits is also an input. It reports whether a group, or one of its deployments, has long-poll
-	// waiters, so that the engine can forget deployments that have none. It is called with Apply's
-	// lock held.
+	// Waits is also an input. It reports whether a group, or one of its deployments, has long-poll waiters, so that the engine can forget
+	// deployments that have none. It is called with Apply's lock held.
 	Waits func(GroupRef) bool
 }
 
@@ -443,14 +427,13 @@ func ResetEffects(fx *Effects) {
 	fx.Topics, fx.InSync, fx.Configuration = false, false, false
 }
 
-// GroupRef names a group and, for receives that name one, the deployment they wait for.
+// GroupRef names the consumer group that a long poll waits on, and its deployment if the receive names one.
 type GroupRef struct{ Topic, Group, Deployment string }
 
 // Meta is the Raft log position of the durable checkpoint, which is the node's only snapshot.
 type Meta struct {
 	Index, Term uint64
-	// Configuration is the encoded membership at Index, and ConfigurationIndex the entry that set
-	// it.
+	// Configuration is the encoded membership at Index, and ConfigurationIndex the entry that set it.
 	Configuration      []byte
 	ConfigurationIndex uint64
 }

@@ -28,7 +28,7 @@ func Consumes(cmd []byte) (consumes, grows bool) {
 	return w.Consumes(), w.Grows()
 }
 
-// Classify adds one write to a workload.
+// Classify records one encoded write in w, which tells consumers' commands from producers' when the disk is nearly full.
 func Classify(w *kv.Workload, cmd []byte) {
 	switch Kind(cmd[0]) {
 	case CmdCall:

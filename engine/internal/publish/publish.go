@@ -48,7 +48,7 @@ type publishOptions struct {
 // fullSize returns the message's size, including the parts of a large message.
 func (h *recordInfo) fullSize() uint32 { return max(h.size, h.body) }
 
-// PublishedSize is what a message adds to its topic's published bytes. Below level 4 the parts of a large message do not count.
+// PublishedSize is what a message adds to its topic's published bytes. Below feature level 4 the parts of a large message do not count.
 func (pb *Publisher) PublishedSize(record, whole uint32) uint64 {
 	if pb.Level < feature.Level4 {
 		return uint64(record)

@@ -68,7 +68,7 @@ func page[T any](names []string, after string, limit int, describe func(name str
 type groupPage struct {
 	groups []proto.GroupInfo
 	more   bool
-	next   uint64 // the incarnation at which an overriddenRequest continues
+	next   uint64 // the group number at which an overriddenRequest continues
 }
 
 func (p groupPage) answer() (proto.Answer, []uint64) {
@@ -109,7 +109,7 @@ func (r groupsRequest) run(sh *shard.Shard, now int64) (p groupPage, err error) 
 	return p, err
 }
 
-// overriddenRequest lists the names of the groups that have an override, by incarnation.
+// overriddenRequest lists the names of the groups that have settings imposed by push subscriptions, in order of creation.
 type overriddenRequest struct {
 	from  uint64
 	limit int
@@ -146,7 +146,7 @@ func (r keysRequest) run(sh *shard.Shard, _ int64) (keysResult, error) {
 	return keysResult(keyed.Summarize(sh.Groups, g, min(r.limit, limits.ReceiveBatchMax))), nil
 }
 
-// documentsRequest asks for the document key, or without one for the documents that follow after.
+// documentsRequest asks for the replicated configuration value with that key or, if key is empty, for those whose keys sort above after.
 type documentsRequest struct {
 	table, key, after string
 	limit             int
@@ -224,10 +224,9 @@ func groupInfo(gs *group.Set, g *group.Group, deployed string, now int64) (proto
 	return info, nil
 }
 
-// countExpiring estimates how many of a group's undelivered messages will expire before it reaches them.
-// rate is in messages per 1000 seconds. A message is reached once those before it have been
-// consumed at that rate and the group's settings no longer delay it. A paused or idle group reaches
-// none. The scan is bounded, and the result is extrapolated to the rest of the topic.
+// countExpiring estimates how many of a group's undelivered messages will expire before it reaches them. rate is in messages per 1000
+// seconds. A message is reached once those before it have been consumed at that rate and the group's settings no longer delay it. A paused
+// or idle group reaches none. The scan is bounded, and the result is extrapolated to the rest of the topic.
 func countExpiring(gs *group.Set, g *group.Group, deployed string, rate uint64, now int64) (uint64, error) {
 	t, dep := g.Topic, proto.Deployment(g.DeploymentOrDefault(deployed))
 	next := func(off uint64) (b *block.Block, i uint32, err error) {

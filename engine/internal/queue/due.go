@@ -19,7 +19,7 @@ const dueRecent = 1000
 // dueRequest supports the virtual clock. With a group, it asks only whether a consumer waits, or has waited, on it.
 type dueRequest struct {
 	target
-	since string // dueResult.since of the first query, or empty
+	since string // the start time that the first query of the series returned, or empty
 }
 
 type dueResult struct {
@@ -71,7 +71,8 @@ func (r dueRequest) run(sh *shard.Shard, now int64) (a dueResult, err error) {
 	return a, nil
 }
 
-// nextDueOf is dueRequest.run for one group. Ready is 1 if something is deliverable, Inflight counts leases granted after since.
+// nextDueOf returns when a message of one group next becomes deliverable. Ready is 1 if something is deliverable, Inflight counts leases
+// granted after since.
 func nextDueOf(gs *group.Set, g *group.Group, since, now int64) (at int64, info proto.GroupInfo, err error) {
 	at = order.Never
 	info = proto.GroupInfo{Topic: g.Topic.Name, Name: g.Name, Delivered: g.Delivered, Acknowledged: g.Acked}

@@ -201,7 +201,7 @@ type deadLettersRequest struct {
 	limit  int
 }
 
-// deadLetterPage has the dead letters' messages apart, until FinishAnswer has their payloads.
+// deadLetterPage is a page of dead letters. Their messages are kept in a separate list until the payloads are loaded.
 type deadLetterPage struct {
 	messagePage
 	parked []proto.ParkedMessage

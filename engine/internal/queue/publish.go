@@ -110,7 +110,7 @@ func OpenUpload(sh *shard.Shard, r *proto.Reader, res *proto.Result) error {
 	return nil
 }
 
-// CommitUpload makes the message visible. end is where the command ends in the entry.
+// CommitUpload publishes a large message whose parts have been uploaded. end is where the command ends in the entry.
 func CommitUpload(sh *shard.Shard, r *proto.Reader, end uint32, res *proto.Result) error {
 	id := r.Uvarint()
 	start, size := end-uint32(len(r.Rest)), uint32(len(r.Rest))

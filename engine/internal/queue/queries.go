@@ -28,7 +28,7 @@ func Query(sh *shard.Shard, q *proto.Query) (a proto.Answer, sizes []uint64, err
 	return QueryLocked(sh, q)
 }
 
-// QueryLocked is Query for a caller that holds the lock.
+// QueryLocked answers a query without loading payloads. The caller holds the shard's lock.
 func QueryLocked(sh *shard.Shard, q *proto.Query) (proto.Answer, []uint64, error) {
 	handle := queries[q.Kind]
 	if handle == nil {
@@ -37,7 +37,8 @@ func QueryLocked(sh *shard.Shard, q *proto.Query) (proto.Answer, []uint64, error
 	return handle(sh, q)
 }
 
-// queries takes the request of each kind out of a Query. Query and Answer are the public and wire form, in which the kinds share fields.
+// queries maps each query kind to a handler that extracts its typed request from a Query. Query and Answer are the public and wire form, in
+// which the kinds share fields.
 var queries = map[proto.QueryKind]handler{
 	proto.QueryTopic:            handle(func(q *proto.Query) topicRequest { return topicRequest{q.Topic} }),
 	proto.QueryTopics:           handle(func(q *proto.Query) topicsRequest { return topicsRequest{q.After, limitOf(q)} }),
@@ -71,7 +72,7 @@ type request[R result] interface {
 
 // A result is the outcome of one kind of query.
 type result interface {
-	// answer converts it to the wire form, and estimates the size of each message in it.
+	// answer converts the result to the wire form, and estimates the size of each message in it.
 	answer() (a proto.Answer, sizes []uint64)
 }
 
@@ -113,8 +114,7 @@ func (x target) find(sh *shard.Shard) (t *topic.Topic, g *group.Group, err error
 	return t, g, err
 }
 
-// FinishAnswer shapes an answer for its query kind once the payloads are loaded, and drops messages that
-// were deleted meanwhile.
+// FinishAnswer shapes an answer for its query kind once the payloads are loaded, and drops messages that were deleted meanwhile.
 func FinishAnswer(a *proto.Answer, q *proto.Query) {
 	switch {
 	case a.Keys != nil:

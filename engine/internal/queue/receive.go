@@ -124,7 +124,7 @@ func Receive(sh *shard.Shard, r *proto.Reader, res *proto.Result) error {
 			skips--
 			continue // already delivered by a receive by ID
 		}
-		g.EntriesRead = -1 // unknown, so XINFO estimates it: maintaining it would slow every receive
+		g.EntriesRead = -1 // mark entries-read unknown, so XINFO estimates it: maintaining it would slow every receive
 		ds = sh.Groups.DeliverNew(ds, g, b, i, v.Visibility)
 	}
 	if ds, err = appendRetries(sh.Groups, g, &v, ds, room, &bytes, g.Retry); err != nil {

@@ -54,7 +54,7 @@ func appendStats(gs *group.Set, topics []proto.TopicStats, incs []uint64, now in
 	return topics, nil
 }
 
-// StatsOf is Stats for one topic.
+// StatsOf returns the counters of one topic and its groups, and the wall time at cluster time now.
 func StatsOf(gs *group.Set, topic string, now int64) (s proto.TopicStats, wall int64, err error) {
 	gs.DBMu.RLock()
 	defer gs.DBMu.RUnlock()

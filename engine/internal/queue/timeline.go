@@ -62,8 +62,8 @@ func (t timeline) answer() (proto.Answer, []uint64) {
 	return proto.Answer{Messages: []proto.Delivery{t.message}, Story: t.story}, nil
 }
 
-// run returns a message's timeline. The caller loads the payload. An expired message is
-// still found if a group has parked it with a longer retention.
+// run returns a message's timeline. The caller loads the payload. An expired message is still found if a group has dead-lettered it with a
+// longer retention.
 func (r timelineRequest) run(sh *shard.Shard, now int64) (a timeline, _ error) {
 	t, err := findTopic(sh, r.topic)
 	if err != nil {
@@ -79,7 +79,7 @@ func (r timelineRequest) run(sh *shard.Shard, now int64) (a timeline, _ error) {
 	if copied = copied && err == nil && group.KeepsDeadLetter(t, off); copied {
 		b, i, err = sh.Topics.BlockAt(t, nil, off)
 	}
-	over := b != nil && (copied || b.Expiry(i) <= now) // expired, except in groups that parked it with a longer retention
+	over := b != nil && (copied || b.Expiry(i) <= now) // expired, except in groups that keep it as a dead letter
 	if err != nil {
 		return a, err
 	}
@@ -99,7 +99,7 @@ func (r timelineRequest) run(sh *shard.Shard, now int64) (a timeline, _ error) {
 	off = b.Base + uint64(i)
 	a.story = &proto.Story{State: proto.StateReady, VisibleAt: b.Wall}
 	if copied && b.Refs != nil {
-		a.story.VisibleAt = 0 // the retained copy does not record this time
+		a.story.VisibleAt = 0 // a dead-letter copy does not record when it became visible
 	}
 	until := now
 	for _, name := range order.SortedKeys(group.Of(t).ByName) {
@@ -233,8 +233,7 @@ func (r messageRequest) run(sh *shard.Shard, now int64) (a messageResult, err er
 	return a, nil
 }
 
-// VerifyAnswer reads a message from this node's disk and returns its size and checksum. A large
-// message is read one part at a time.
+// VerifyAnswer reads a message from this node's disk and returns its size and checksum. A large message is read one part at a time.
 func VerifyAnswer(sh *shard.Shard, q *proto.Query) (proto.Answer, error) {
 	story := *q
 	story.Kind = proto.QueryStory

@@ -9,12 +9,10 @@ import (
 	"tercet.dev/tercet/engine/internal/upload"
 )
 
-// TotalsBatchTopics limits the topics that Totals visits each time it takes the lock, which blocks
-// Apply.
+// TotalsBatchTopics limits the topics that Totals visits each time it takes the lock, which blocks Apply.
 const TotalsBatchTopics = 256
 
-// totalsBlocks is how many blocks are counted exactly for a group that is read by deployment. The
-// rest is sampled.
+// totalsBlocks is how many blocks are counted exactly for a group that is read by deployment. The rest is sampled.
 const totalsBlocks = 256
 
 // Totals sums the statistics of all topics and groups. Apply may run between batches of topics.
@@ -43,7 +41,7 @@ func addTotals(ts *topic.Set, out *proto.Totals, incs []uint64) {
 	for _, inc := range incs {
 		t := ts.ByInc[inc]
 		if t == nil {
-			continue // deleted meanwhile
+			continue // the topic was deleted since the previous batch
 		}
 		out.Groups += len(group.Of(t).ByName)
 		out.Delayed += t.Delayed
@@ -69,8 +67,7 @@ func addTotals(ts *topic.Set, out *proto.Totals, incs []uint64) {
 	}
 }
 
-// readyTotal counts the live messages that a group has not received yet. It returns 0 if the store
-// cannot be read.
+// readyTotal counts the live messages that a group has not received yet. It returns 0 if the store cannot be read.
 func readyTotal(ts *topic.Set, g *group.Group, now int64) uint64 {
 	if ts.DB == nil {
 		return 0

@@ -30,7 +30,7 @@ type Buffer struct {
 	Hash uint64
 }
 
-// layer is a set of changes above a base: a kv.Overlay or a spliced delta.
+// layer is a set of changes above a base: a kv.Overlay or a large transaction's encoded rows.
 type layer interface {
 	kv.RowReader
 	Changes(visit func(key string, value []byte) bool)
@@ -46,7 +46,7 @@ func New(db *pebble.DB, prefix []byte, cacheBytes int) *Buffer {
 	return &Buffer{db: db, store: s, active: kv.NewOverlay(s)}
 }
 
-// Close releases what the buffer holds of the database, which can then be closed.
+// Close releases the buffer's iterator on the database, which can then be closed.
 func (b *Buffer) Close() { b.store.closeIter() }
 
 // Get implements kv.Rows.
@@ -92,7 +92,8 @@ func (b *Buffer) Bytes() int64 {
 	return int64(n)
 }
 
-// Splice applies a staged delta in constant time, by adding it as a layer until the next checkpoint. hash is the hash of its contents.
+// Splice applies a large transaction's changed rows in constant time, by adding it as a layer until the next checkpoint. hash is the hash
+// of its contents.
 func (b *Buffer) Splice(s *Staged, hash uint64) {
 	b.note(nil, hash)
 	delta := &spliced{s, b.active}
@@ -100,7 +101,8 @@ func (b *Buffer) Splice(s *Staged, hash uint64) {
 	b.active = kv.NewOverlay(delta)
 }
 
-// Spliced returns how many deltas were spliced since the last Freeze, and the approximate memory of the changes after the last one.
+// Spliced returns how many large transactions were added as layers since the last Freeze, and the approximate memory of the changes after
+// the last one.
 func (b *Buffer) Spliced() (deltas int, bytesSince int64) {
 	return (len(b.layers) - b.frozen) / 2, int64(b.active.Bytes())
 }
@@ -137,7 +139,7 @@ func (s *Snapshot) Close() error {
 	return s.stored.Close()
 }
 
-// BeginEntry starts the count of EntryBytes. Freeze is called only between entries.
+// BeginEntry starts counting the bytes that a new log entry writes. Freeze is called only between log entries.
 func (b *Buffer) BeginEntry() { b.active.Mark() }
 
 // EntryBytes returns the approximate memory of the rows that the entry has written. Unlike Bytes, it is the same on every replica.
@@ -165,7 +167,7 @@ func (b *Buffer) Freeze() *Frozen {
 	return &Frozen{store: b.store, layers: slices.Clone(b.layers)}
 }
 
-// Release frees the frozen changes, which Pebble now has.
+// Release frees the changes that were handed to a checkpoint, once Pebble has them.
 func (b *Buffer) Release() {
 	b.layers, b.frozen = slices.Delete(b.layers, 0, b.frozen), 0
 	var lowest layer = b.active

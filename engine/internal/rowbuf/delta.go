@@ -17,10 +17,10 @@ func AppendRow(delta []byte, key string, value []byte) []byte {
 	return codec.AppendBytes(codec.AppendBytes(delta, key), value)
 }
 
-// Encode writes the delta of a transaction's keys to w.
+// Encode writes the rows that a transaction changed to w.
 func Encode(t *kv.Transaction, w io.Writer) error { return encode(t, w, func(string) {}) }
 
-// Drain is Encode that frees each row once it is written, so that the leader does not hold a large delta twice.
+// Drain writes the rows that a transaction changed to w, freeing each as it goes, so that the leader does not hold them twice.
 func Drain(t *kv.Transaction, w io.Writer) error { return encode(t, w, t.Release) }
 
 func encode(t *kv.Transaction, w io.Writer, written func(key string)) (err error) {
@@ -56,7 +56,7 @@ func EncodeCounters(delta []byte, t *kv.Transaction, current kv.RowReader) ([]by
 	return delta, err
 }
 
-// Writer takes the changes of a delta.
+// Writer receives the row writes and deletions decoded from a transaction's delta.
 type Writer interface {
 	Set(key, value []byte)
 	Delete(key []byte)

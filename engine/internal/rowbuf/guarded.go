@@ -6,7 +6,7 @@ import (
 	"tercet.dev/tercet/internal/kv"
 )
 
-// Guarded reads rows that another goroutine modifies. It holds the lock only for one row or one slice of a scan, and never while a callback
+// Guarded reads rows that another goroutine modifies. It holds the lock only for one row or one batch of a scan, and never while a callback
 // runs.
 type Guarded struct {
 	// Lock takes the lock and returns the rows. After an error the lock is not held.
@@ -24,7 +24,7 @@ func (g *Guarded) Get(key []byte) ([]byte, bool, error) {
 	return rows.Get(key)
 }
 
-// The slices of a scan double from sliceRowsMin to sliceRowsMax rows, because most scans end early.
+// The batches of a scan double from sliceRowsMin to sliceRowsMax rows, because most scans end early.
 const (
 	sliceRowsMin  = 16
 	sliceRowsMax  = 512

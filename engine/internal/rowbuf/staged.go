@@ -8,20 +8,21 @@ import (
 	"tercet.dev/tercet/internal/kv"
 )
 
-// Staged is a delta that arrives in pieces, with its rows in ascending order. It stays encoded and is read by binary search, so a row
-// costs four bytes beside its encoding and nothing for the garbage collector. Nothing reads it until Buffer.Splice or CopyTo.
+// Staged is a transaction's changed rows (its delta) that arrive in pieces, in ascending order. It stays encoded and is read by binary
+// search, so a row costs four bytes beside its encoding and nothing for the garbage collector. Nothing reads it until Buffer.Splice or
+// CopyTo.
 type Staged struct {
 	blocks  []block
 	dropped []string
 	// partial is the start of a row that the next piece continues.
 	partial     []byte
 	rows, bytes int
-	// last is the key of the last row. unsorted is set if one was not above it.
+	// last is the key of the last row. unsorted is set if a row arrived out of key order.
 	last     []byte
 	unsorted bool
 }
 
-// block has the rows that end in one piece. It has at least one.
+// block has the rows that end in one uploaded piece of a transaction's changes. It has at least one.
 type block struct {
 	data   []byte
 	starts []uint32
@@ -39,10 +40,10 @@ func (b *block) row(i int) (key, value []byte) {
 // stagedRowOverhead covers a row's element of block.starts, and what a Pebble batch adds to its encoding.
 const stagedRowOverhead = 8
 
-// NewStaged returns an empty delta.
+// NewStaged returns an empty Staged, to which Add appends a transaction's changed rows.
 func NewStaged() *Staged { return &Staged{} }
 
-// Add indexes the next piece.
+// Add indexes the rows in the next uploaded piece of the transaction's changes.
 func (s *Staged) Add(piece []byte) {
 	b := block{data: codec.Append(s.partial, piece)}
 	r, end := codec.Reader{Rest: b.data}, 0
@@ -114,7 +115,7 @@ func (c *cursor) next() {
 	}
 }
 
-// spliced is a complete delta as a layer of a Buffer.
+// spliced is a large transaction's changed rows, used as a read layer of a Buffer.
 type spliced struct {
 	delta *Staged
 	base  kv.RowReader

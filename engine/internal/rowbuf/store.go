@@ -45,7 +45,7 @@ func (s *store) Get(key []byte) ([]byte, bool, error) {
 // read returns a row, or nil. It uses an iterator because DB.Get ignores the Bloom filters of the lowest level, so that looking up each
 // new key would read a block and fill the block cache.
 func (s *store) read(key []byte) (value []byte, err error) {
-	if !s.mu.TryLock() { // the other read may be waiting for the disk
+	if !s.mu.TryLock() { // do not wait for the shared iterator: its user may be waiting for the disk
 		it, err := s.newIter()
 		if err != nil {
 			return nil, err
@@ -68,7 +68,7 @@ func (s *store) newIter() (*pebble.Iterator, error) {
 }
 
 func (s *store) seek(it *pebble.Iterator, key []byte) ([]byte, error) {
-	if !it.SeekPrefixGE(append(s.prefix, key...)) { // the prefix is the whole key
+	if !it.SeekPrefixGE(append(s.prefix, key...)) { // the seek prefix is the whole key, so this is an exact lookup
 		return nil, it.Error()
 	}
 	value, err := it.ValueAndErr()
@@ -81,7 +81,7 @@ func (s *store) closeIter() {
 	defer s.mu.Unlock()
 	if s.iter != nil {
 		s.expiry.Stop()
-		_ = s.iter.Close() // its error is that of the last read
+		_ = s.iter.Close() // Close only repeats the last read's error
 		s.iter = nil
 	}
 }

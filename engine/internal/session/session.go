@@ -68,7 +68,7 @@ func (o *Outcome) set(r *proto.Result) {
 		return
 	}
 	if proto.HasUnrecordedReads(r.Stream) {
-		// The results of its reads cannot be reproduced later, so a retry gets an unknown outcome (decision 12).
+		// The results of a transaction's reads cannot be reproduced later, so a retry gets an unknown outcome (decision 12 in DESIGN.md).
 		o.more = &outcomeMore{result: &proto.Result{Code: errs.OutcomeUnknown}}
 		return
 	}
@@ -112,7 +112,7 @@ func (o *Outcome) Result() proto.Result {
 	return r
 }
 
-// DropResultsBelow drops the results below lowest.
+// DropResultsBelow drops the recorded results of the commands numbered below lowest.
 func (in *Session) DropResultsBelow(lowest uint64) {
 	if lowest <= in.Lowest {
 		return
@@ -129,7 +129,7 @@ func (in *Session) DropResultsBelow(lowest uint64) {
 
 func (in *Session) slot(n uint64) *Outcome { return &in.slots[n&uint64(len(in.slots)-1)] }
 
-// Find returns the recorded outcome of a number.
+// Find returns the recorded outcome of the command with sequence number n, or nil.
 func (in *Session) Find(n uint64) *Outcome {
 	if n < in.Lowest || n >= in.High {
 		return nil

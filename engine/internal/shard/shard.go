@@ -40,9 +40,9 @@ type Shard struct {
 
 	Copied  int64 // bytes copied by COPY commands
 	Advance int64 // milliseconds by which Advance commands move the clocks
-	// EffectsApplied counts the script effects, and RowsBefore is the hash of the keyspace's rows before the entry.
+	// EffectsApplied counts the entry's applied ScriptEffects commands, and RowsBefore is the hash of the keyspace's rows before the entry.
 	EffectsApplied, RowsBefore uint64
-	// Fenced is set by a Fence, and Committed by a transaction's commit.
+	// Fenced is set once the log entry has applied a Fence command, and Committed once it has committed a transaction.
 	Fenced, Committed bool
 
 	// BeforeStore runs before each entry's rows are written. The crash tests use it to break rules 16(b) and (c) of DESIGN.md.
@@ -128,8 +128,8 @@ func (sh *Shard) Load() (err error) {
 	return nil
 }
 
-// SetLevel changes the feature level and migrates every group's unacknowledged messages to that level's chunk size. The next
-// checkpoint writes the new rows and the level in one batch. The limits of level 2 bound the work.
+// SetLevel changes the feature level and migrates every group's unacknowledged messages to that level's chunk size. The next checkpoint
+// writes the new rows and the level in one batch. The limits of feature level 2 bound the work.
 func (sh *Shard) SetLevel(level uint32) {
 	for _, g := range sh.Groups.All {
 		if g != nil {
@@ -205,7 +205,7 @@ func (sh *Shard) WriteEntry(entry []byte) error {
 		return err
 	}
 	sh.Delays.Staging, sh.Uploads.NewLarge = sh.Delays.Staging[:0], sh.Uploads.NewLarge[:0]
-	clear(sh.Uploads.NewParts) // they reference the entry's buffer
+	clear(sh.Uploads.NewParts) // drop the upload parts, which reference the log entry's buffer
 	sh.Uploads.NewParts = sh.Uploads.NewParts[:0]
 	if err := batch.Commit(pebble.NoSync); err != nil {
 		return fmt.Errorf("writing blocks: %w", err)

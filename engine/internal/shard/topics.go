@@ -29,7 +29,8 @@ func (sh *Shard) DropTopic(t *topic.Topic) {
 	sh.Delays.DropChanges(t.Inc)
 	sh.KeyCreatedOrDeleted(t.Name)
 	sh.NoteKey(t.Name)
-	// The open block is still written: earlier commands of this entry may have delivered messages whose payloads are yet to be loaded.
+	// The block that this log entry added to the topic is still written: earlier commands of this entry may have delivered messages whose
+	// payloads are yet to be loaded.
 	sh.Uploads.EndUploads(func(u *upload.Upload) bool { return u.Topic == t.Inc })
 	sh.Delays.Unstage(t)
 	sh.Topics.RemovedTopics = append(sh.Topics.RemovedTopics, t.Inc)

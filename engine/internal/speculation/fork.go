@@ -26,31 +26,31 @@ type fork struct {
 	store.ForkReads
 	scratch *shard.Shard
 	source  *shard.Shard
-	// began is the source's applied index when the fork was made.
+	// began is the engine's applied index when this private copy was made.
 	began uint64
 	// origins has the origin of each copied topic, and groups lists the copied groups.
 	origins map[*topic.Topic]*topicOrigin
 	groups  []groupOrigin
 }
 
-// topicOrigin is the source of a copied topic, and its state at the copy.
+// topicOrigin links a script's private copy of a topic to the original, and records the original's state at that time.
 type topicOrigin struct {
 	source         *topic.Topic
 	changed, first uint64
 	// copies counts the groups that were copied.
 	copies int
-	// removed is set once the fork has removed entries. Groups that were not yet copied have missed that removal.
+	// removed is set once the script has removed stream entries from its copy. Groups that were not yet copied have missed that removal.
 	removed bool
 }
 
-// groupOrigin is the source of a copied group, and its version at the copy.
+// groupOrigin links a script's private copy of a group to the original, and records the original's version at that time.
 type groupOrigin struct {
 	source  *group.Group
 	version uint64
 }
 
-// forkNumbers is a fork's log index and the base of its incarnation and upload numbers. It exceeds all real ones. A leader has applied
-// every entry whose rows are in its store, so a fork has no later rows to hide (rule 16(a)).
+// forkNumbers is the log index of a script's private copy of the state (a fork), and the base of its topic, group and upload numbers. It
+// exceeds all real ones. A leader has applied every entry whose rows are in its store, so a fork has no later rows to hide (rule 16(a)).
 const forkNumbers = 1 << 60
 
 func newFork(source *shard.Shard) *fork {
@@ -64,7 +64,7 @@ func newFork(source *shard.Shard) *fork {
 	return f
 }
 
-// release stops sharing chunks with the source's groups.
+// release ends the copy-on-write sharing of unacknowledged messages with the engine's groups.
 func (f *fork) release() {
 	for _, g := range f.groups {
 		if f.copied(g.source) {
@@ -73,7 +73,7 @@ func (f *fork) release() {
 	}
 }
 
-// outdated reports whether the source has changed a topic or group that the fork copied.
+// outdated reports whether the engine has changed a topic or group since the script copied it.
 func (f *fork) outdated() bool {
 	for _, o := range f.origins {
 		if o.source.Changed != o.changed || o.source.First != o.first {
@@ -84,15 +84,15 @@ func (f *fork) outdated() bool {
 		slices.ContainsFunc(f.groups, func(g groupOrigin) bool { return g.source.Version != g.version })
 }
 
-// begin prepares for a script command that runs at now. The fork's clock never lags the source's, because the source may already have
-// folded groups and deleted expired blocks up to its own time.
+// begin prepares for a script command that runs at now. The fork's clock never lags the engine's, because the engine may already have
+// expired leases and deleted expired blocks up to its own time.
 func (f *fork) begin(now proto.Stamp) {
 	sh, applied := f.scratch, f.source.Stamp
 	sh.ScriptTime, sh.Stamp = now, proto.Stamp{Cluster: max(now.Cluster, applied.Cluster), Wall: max(now.Wall, applied.Wall)}
 	f.ForkReads = store.ForkReads{Now: sh.Stamp.Cluster, Values: f.Values[:0], Until: order.Never}
 }
 
-// topic returns the fork's copy of the named topic, copying it on first use. The topic must exist in the fork or the source.
+// topic returns the script's private copy of the named topic, copying it on first use. The topic must exist in the fork or the engine.
 func (f *fork) topic(name string) (*topic.Topic, error) {
 	t := f.scratch.Topics.ByName[name]
 	if t == nil {
@@ -109,7 +109,7 @@ func (f *fork) topic(name string) (*topic.Topic, error) {
 	return t, nil
 }
 
-// uncopied counts the topic's groups that have not been copied from the source.
+// uncopied counts the topic's groups that have not been copied from the engine's state into the script's fork.
 func (f *fork) uncopied(t *topic.Topic) int {
 	if o := f.origins[t]; o != nil {
 		return len(group.Of(o.source).ByName) - o.copies
@@ -168,7 +168,7 @@ func (f *fork) copyGroups(t *topic.Topic, all bool) (ok bool, err error) {
 	return ok, nil
 }
 
-// loadPart is Engine.LoadPart for the uploads of the fork and of the source. It needs no lock.
+// loadPart reads one part of a large message, whether the script added it or the engine stores it. It needs no lock.
 func (f *fork) loadPart(l proto.Large, number uint32) ([]byte, error) {
 	if l.Upload > forkNumbers {
 		return f.scratch.Uploads.PartOf(l.Topic, l.Upload, number)
@@ -187,7 +187,8 @@ func (f *fork) copyStream(t *topic.Topic, to string) (err error) {
 	return proto.ErrorOf(res.Code)
 }
 
-// apply runs a command, and returns its CommandInfo.Stores. The records of a StreamAdd stay in the fork's entry.
+// apply runs a command on the script's private copy of the state, and reports whether it adds data. The records of a StreamAdd stay in the
+// fork's entry.
 func (f *fork) apply(c proto.Command, res *proto.Result) (addsData bool, err error) {
 	sh := f.scratch
 	defer sh.RecoverPageFault(&err)
@@ -212,7 +213,7 @@ func (f *fork) answer(q *proto.Query) (a proto.Answer, err error) {
 	return stream.AnswerStream(sh, q, &proto.ReplyBudget{Left: proto.AnswerBytes})
 }
 
-// fold folds a group and clears its dirty flag, so that the flag then shows whether a command changed it.
+// fold processes a group's expired leases and clears its dirty flag, so that the flag then shows whether a command changed it.
 func (f *fork) fold(g *group.Group) (err error) {
 	defer f.scratch.RecoverPageFault(&err)
 	f.scratch.Groups.Fold(g)
@@ -228,7 +229,7 @@ func (f *fork) bindOpenBlock(t *topic.Topic) {
 	}
 }
 
-// loadAdded fills the fields of the entries that were added in the fork. The source loads the others.
+// loadAdded fills the fields of the stream entries that the script added. The engine loads the others.
 func (f *fork) loadAdded(list []*proto.StreamEntry) error {
 	sh := f.scratch
 	var added []*proto.StreamEntry

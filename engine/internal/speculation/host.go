@@ -11,7 +11,7 @@ import (
 	"tercet.dev/tercet/internal/limits"
 )
 
-// Host starts speculations on a shard, and tells the open one what later entries change.
+// Host starts speculations (runs of scripts on private state) on a shard, and tells the open one what later log entries change.
 type Host struct {
 	Sh   *shard.Shard
 	open atomic.Pointer[Speculation]
@@ -51,8 +51,8 @@ func (h *Host) BeginTransaction(now proto.Stamp) *Transaction {
 	return t
 }
 
-// Invalidate marks the speculation stale if fx changes anything that it has read. A nil fx means that everything changed. The caller holds
-// the engine's lock.
+// Invalidate marks the speculation stale if a log entry's effects, fx, change anything that it has read. A nil fx means that everything
+// changed. The caller holds the engine's lock.
 func (h *Host) Invalidate(fx *proto.Effects) {
 	s := h.open.Load()
 	if s == nil {

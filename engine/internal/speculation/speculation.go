@@ -133,7 +133,7 @@ func (s *Speculation) Ended() bool { return s.err != nil }
 // Conflict reports whether the speculation ended because an entry changed what it had read.
 func (s *Speculation) Conflict() bool { return errors.Is(s.err, errConflict) }
 
-// Wrote reports whether the current request has changed anything.
+// Wrote reports whether the current request has written to a key or stream.
 func (s *Speculation) Wrote() bool { return len(s.effects.Writes) > 0 || s.txn != nil && s.txn.wrote }
 
 // Size bounds the encoded effects of the current request, without the reply.
@@ -155,7 +155,8 @@ func (s *Speculation) Work() int {
 	return s.txn.budget.Spent
 }
 
-// Streams returns the names that stream commands have used, each with whether they have used its groups. The map grows until Close.
+// Streams returns the streams that the speculation's commands have used, each with whether they have used its groups. The map grows until
+// Close.
 func (s *Speculation) Streams() map[string]bool { return s.streamState.names }
 
 // StreamRemovals returns a number that rises when a command removes entries of a stream, or deletes, renames or expires one.
@@ -328,7 +329,7 @@ func dependsOnAllKeys(command string) bool {
 	return false
 }
 
-// list makes the speculation depend on all keys.
+// list makes the speculation depend on the set of all keys, so that any other write conflicts with it.
 func (s *Speculation) list() error {
 	s.listed, s.effects.Listed, s.effects.Rows = true, true, s.hash
 	return s.locked(func() error { return nil })

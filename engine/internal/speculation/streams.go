@@ -24,7 +24,7 @@ import (
 
 // speculatedStreams is the stream state of a Speculation.
 type speculatedStreams struct {
-	// fork is made by the first command that needs it.
+	// fork is the private copy of the topics and groups in use, made by the first stream command that needs it.
 	fork *fork
 	// names maps each key that stream commands have used to whether they used its groups. Entries are never removed.
 	names map[string]bool
@@ -34,7 +34,7 @@ type speculatedStreams struct {
 	removals int
 }
 
-// reset drops the fork. The engine's lock is held.
+// reset drops the private copies of topics and groups. The engine's lock is held.
 func (s *speculatedStreams) reset() {
 	if s.fork != nil {
 		s.fork.release()
@@ -48,7 +48,7 @@ func (s *speculatedStreams) use(name string) {
 	}
 }
 
-// outdated reports whether an entry has changed a topic or group that was used.
+// outdated reports whether a log entry has changed a topic or group that the speculation used.
 func (s *speculatedStreams) outdated() bool { return s.fork != nil && s.fork.outdated() }
 
 // guardAt returns the preconditions for committing a transaction that ran at now.
@@ -122,7 +122,7 @@ func (s *Speculation) streamsFull() bool {
 	return len(s.sh.Topics.ByName)+s.streamState.created >= limits.TopicsMax
 }
 
-// fork returns the fork, ready for a command.
+// fork returns the speculation's private copy of topics and groups, ready for a stream command.
 func (s *Speculation) fork() *fork {
 	if s.streamState.fork == nil {
 		s.streamState.fork = newFork(s.sh)
@@ -131,7 +131,7 @@ func (s *Speculation) fork() *fork {
 	return s.streamState.fork
 }
 
-// commandUse returns what a command uses, or an error if scripts cannot run it.
+// commandUse returns the streams and groups that a command uses, or an error if scripts cannot run it.
 func commandUse(c proto.Command) (stream.Use, error) {
 	switch c := c.(type) {
 	case *proto.StreamAdd:
@@ -155,7 +155,8 @@ func commandUse(c proto.Command) (stream.Use, error) {
 	return stream.Use{}, errs.Of(errs.BadRequest)
 }
 
-// prepare copies into the fork what a command uses. It returns the topic of each key in topics, nil for a key that holds none.
+// prepare copies the streams and groups that a command uses into the speculation's private state. It returns the topic of each key in
+// topics, nil for a key that holds none.
 func (s *Speculation) prepare(f *fork, u *stream.Use, topics []*topic.Topic) ([]*topic.Topic, error) {
 	if !u.Level3 && s.txn == nil {
 		return nil, errStreamsLevel
@@ -224,7 +225,7 @@ func (s *Speculation) spend(work int) {
 	}
 }
 
-// onFork runs a command or query under the engine's lock.
+// onFork runs a command or query on the private copy of topics and groups, under the engine's lock.
 func (s *Speculation) onFork(run func(f *fork) error) error {
 	return s.locked(func() error {
 		f := s.fork()
@@ -324,7 +325,7 @@ func (s *Speculation) apply(f *fork, u *stream.Use, c, run proto.Command, res *p
 	return err
 }
 
-// created writes the header of a stream that a command has created, or refuses the command if there are too many.
+// created writes the keyspace header row of a stream that a command has created, or refuses the command if there are too many.
 func (s *Speculation) created(f *fork, t *topic.Topic, res *proto.Result) (bool, error) {
 	if s.streamsFull() {
 		f.scratch.DropTopic(t)
@@ -358,7 +359,7 @@ func dropsReferences(c proto.Command) bool {
 	return ok && del.Refs == proto.DelRef
 }
 
-// guardCommand adds to the guard what a recorded command depends on.
+// guardCommand adds what a recorded stream command depends on to the commit's preconditions.
 func (s *Speculation) guardCommand(f *fork, u *stream.Use, c proto.Command, topics []*topic.Topic) {
 	guard := &s.streamState.guard
 	if add, ok := c.(*proto.StreamAdd); ok && add.Large != nil {
@@ -383,7 +384,7 @@ func replicatedStream(f *fork, t *topic.Topic, c proto.Command, res *proto.Resul
 	switch c := c.(type) {
 	case *proto.StreamAdd:
 		add := *c
-		if add.Token == "" { // with a token, the ID follows from the script's time
+		if add.Token == "" { // with an idempotency token, the ID follows from the script's time
 			add.By, add.ID = proto.AddExplicit, res.Published.Stream
 		}
 		add.Trim, err = replicatedTrim(f, t, c.Trim, removed)
@@ -527,7 +528,7 @@ func (s *Speculation) load(entries []*proto.StreamEntry) error {
 			err = s.txn.checkLimits()
 		}
 	}
-	if errs.CodeOf(err) == errs.MessageNotFound { // it has expired or was removed meanwhile
+	if errs.CodeOf(err) == errs.MessageNotFound { // the entry has expired or was removed meanwhile
 		err = errConflict
 	}
 	s.err = cmp.Or(s.err, err)

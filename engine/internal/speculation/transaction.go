@@ -32,14 +32,14 @@ type Transaction struct {
 
 	transactionPoint
 	saved transactionPoint
-	// upload held the current request, if it was Uploaded.
+	// upload is the upload that carried the current request, if that was too large for a log entry.
 	upload uint64
 	// workload classifies the writes of the current request.
 	workload kv.Workload
 
 	requests    []transactionRequest
 	resultBytes int
-	// staged is the upload of the delta, and uploads are all that Stage has opened.
+	// staged is the upload of the changed rows, and uploads are all that Stage has opened.
 	staged  uint64
 	uploads []uint64
 }
@@ -53,7 +53,7 @@ type transactionPoint struct {
 	large     []largeEntry
 }
 
-// largeEntry is an XADD that belongs at an offset of the streamLog.
+// largeEntry is an XADD that needs an upload, with its position among the transaction's stream changes.
 type largeEntry struct {
 	at  int
 	add proto.StreamAdd
@@ -66,8 +66,7 @@ type transactionRequest struct {
 	valueOnly bool
 }
 
-// Up to these sizes, a transaction's rows and a request's result are sent in the commit's Raft
-// entry.
+// Up to these sizes, a transaction's rows and a request's result are sent in the commit's Raft entry.
 const (
 	inlineRowBytes    = 512 << 10
 	inlineResultBytes = 192 << 10
@@ -108,7 +107,7 @@ func (t *Transaction) addChange(encoded []byte) {
 	t.wrote, t.streamLog = true, codec.AppendBytes(t.streamLog, encoded)
 }
 
-// record adds a stream command to the changes.
+// record adds a stream command to the transaction's stream changes.
 func (t *Transaction) record(c proto.Command) {
 	p := &t.transactionPoint
 	p.wrote = true
@@ -124,7 +123,8 @@ func (t *Transaction) record(c proto.Command) {
 	proto.Classify(&t.workload, t.encoded)
 }
 
-// needsUpload reports whether the next entry travels as an upload. A large one leaves room for the small commands behind it.
+// needsUpload reports whether an XADD is sent as an upload instead of in the commit's log entry. Uploading a large one leaves room for the
+// small commands behind it.
 func (t *Transaction) needsUpload(add *proto.StreamAdd) bool {
 	size := proto.FieldsLen(add.Fields)
 	return size > limits.PartBytes && len(t.streamLog)+size > limits.TransactionStreamBytesMax/2
@@ -133,9 +133,8 @@ func (t *Transaction) needsUpload(add *proto.StreamAdd) bool {
 // Cancel ends the transaction as a conflict would, at its next command. It may be called from any goroutine.
 func (t *Transaction) Cancel() { t.canceled.Store(true) }
 
-// Probe returns nil if a request can be run. Otherwise the request may have run already, and Probe
-// returns a command to propose alone under the request's number. That command returns the recorded
-// result, or Parked if there is none.
+// Probe returns nil if a request can be run. Otherwise the request may have run already, and Probe returns a command to propose alone under
+// the request's number. That command returns the recorded result, or Parked if there is none.
 func (t *Transaction) Probe(intake proto.IntakeID, number uint64) []byte {
 	t.lockAlways()
 	defer t.unlock()
@@ -253,7 +252,8 @@ func listsKeys(op proto.ExecOp) bool {
 	}
 }
 
-// classify adds a key command that has changed something to the current request's workload.
+// classify adds a key command that has changed something to the current request's workload, which decides whether it may run on a nearly
+// full disk.
 func (t *Transaction) classify(c proto.Command) {
 	switch call, ok := c.(*proto.Call); {
 	case ok:
@@ -265,7 +265,7 @@ func (t *Transaction) classify(c proto.Command) {
 	}
 }
 
-// Consumes classifies the current request as the package-level Consumes does.
+// Consumes reports whether the current request is a consumer's work, which may run on a nearly full disk, and whether it grows the data.
 func (t *Transaction) Consumes() (consumes, grows bool) {
 	return t.workload.Consumes(), t.workload.Grows()
 }
@@ -297,13 +297,12 @@ func (t *Transaction) Full() bool {
 
 func (r *transactionRequest) large() bool { return len(r.Result) > inlineResultBytes+64 }
 
-// Large reports whether the transaction needs Stage.
+// Large reports whether the transaction is too large for one log entry, so that Stage must upload part of it first.
 func (t *Transaction) Large() bool {
 	return t.rows.Bytes() > inlineRowBytes || len(t.large) > 0 || slices.ContainsFunc(t.requests, func(r transactionRequest) bool { return r.large() })
 }
 
-// Stage uploads what does not fit in the commit's Raft entry. propose must apply the given commands
-// in one entry.
+// Stage uploads what does not fit in the commit's Raft entry. propose must apply the given commands in one entry.
 func (t *Transaction) Stage(propose func(cmds [][]byte) ([]proto.Result, error)) error {
 	send := func(open proto.Command, write func(*upload.Writer) error) (proto.Large, error) {
 		u, err := upload.NewWriter(propose, open)
@@ -383,8 +382,7 @@ func (t *Transaction) Commands() (commit []byte, outcomes [][]byte, err error) {
 	return c.AppendTo(make([]byte, 0, len(c.Delta)+len(c.Changes)+16*len(c.Requests)+256)), outcomes, nil
 }
 
-// guard validates the transaction against the applied state and adds the commit's preconditions to
-// c.
+// guard validates the transaction against the applied state and adds the commit's preconditions to c.
 func (t *Transaction) guard(c *proto.TransactionCommit) (err error) {
 	sh := t.sh
 	t.lockAlways()

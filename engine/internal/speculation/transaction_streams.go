@@ -26,7 +26,7 @@ func appendName(b []byte, key kv.Key) []byte {
 	return codec.AppendBytes(b, kv.Qualify(key.DB, key.Name))
 }
 
-// DropStream implements kv.Streams. Here and below, an error has ended the speculation.
+// DropStream implements kv.Streams. In this type's methods, an error ends the speculation instead of being returned.
 func (r *streamRecorder) DropStream(db int, key []byte) {
 	_ = r.change(appendName([]byte{apply.ChangeDrop}, kv.Key{DB: db, Name: key}), func() error { r.streams.DropStream(db, key); return nil })
 }

@@ -37,7 +37,7 @@ func (st *Store) RecoverCorruption(err *error) {
 // RemedyReplace is the CorruptError.Remedy for damage that this node cannot repair.
 const RemedyReplace = "replace this node from the others: tercet cluster replace NODE"
 
-// AsCorruption turns an error from opening a generation into a *CorruptError if its files are damaged or missing.
+// AsCorruption turns an error from opening a store directory into a *CorruptError if its files are damaged or missing.
 func (st *Store) AsCorruption(gen uint64, err error) error {
 	if _, ok := errors.AsType[*CorruptError](err); ok {
 		return err

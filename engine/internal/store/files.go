@@ -19,7 +19,7 @@ type FS struct{ vfs.FS }
 // equals the largest default disk reserve.
 func (m FS) Link(from, to string) error { return m.LinkOrCopy(from, to, 0) }
 
-// LinkOrCopy is Link, but also keeps more bytes free for files that will be copied next.
+// LinkOrCopy hard-links a file, or copies it if there is room. more is extra space that a copy must leave for the files that follow.
 func (m FS) LinkOrCopy(from, to string, more uint64) error {
 	err := m.FS.Link(from, to)
 	if err == nil || isNotExist(err) || errors.Is(err, fs.ErrExist) {

@@ -18,7 +18,7 @@ const (
 	exportPrefix     = "export-"
 )
 
-// GenerationName returns the directory name of generation n.
+// GenerationName returns the directory name of generation n of the store. Each installed snapshot starts a new generation.
 func GenerationName(n uint64) string { return fmt.Sprintf("%s%06d", GenerationPrefix, n) }
 
 // GenerationNumber is the inverse of GenerationName. It reports false for any other name.
@@ -80,7 +80,7 @@ func (st *Store) RemoveLeftovers(current uint64) error {
 	return nil
 }
 
-// ReadCurrent returns the generation CURRENT names; ok is false if there is no CURRENT.
+// ReadCurrent returns the number of the store directory that the CURRENT file names; ok is false if that file is missing.
 func ReadCurrent(fs vfs.FS, dir string) (gen uint64, ok bool, err error) {
 	path := fs.PathJoin(dir, CurrentFile)
 	text, err := readFile(fs, path)
@@ -102,7 +102,7 @@ func ReadCurrent(fs vfs.FS, dir string) (gen uint64, ok bool, err error) {
 	return gen, true, nil
 }
 
-// WriteCurrent points CURRENT to a generation.
+// WriteCurrent makes the CURRENT file name store directory number gen.
 func WriteCurrent(fs vfs.FS, dir string, gen uint64) error {
 	return writeFile(fs, dir, CurrentFile, GenerationName(gen)+"\n")
 }
@@ -117,7 +117,7 @@ func (st *Store) BackupDir() string {
 	return st.Config.FS.PathJoin(st.Config.Dir, exportPrefix+"000002")
 }
 
-// Exporting reports whether a snapshot or a backup holds hard links to the packs.
+// Exporting reports whether a snapshot or a backup holds hard links to the payload files.
 func (st *Store) Exporting() bool {
 	return slices.ContainsFunc([]string{st.ExportDir(), st.BackupDir()}, func(dir string) bool {
 		_, err := st.Config.FS.Stat(dir)
@@ -125,7 +125,7 @@ func (st *Store) Exporting() bool {
 	})
 }
 
-// RemoveGenerations deletes the directories of all generations except keep.
+// RemoveGenerations deletes all store directories (generations) except number keep.
 func (st *Store) RemoveGenerations(keep uint64) error {
 	names, err := st.Config.FS.List(st.Config.Dir)
 	if err != nil {

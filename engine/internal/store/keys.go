@@ -16,7 +16,7 @@ const (
 	RowExpiry       = 'E' // expiry tick, raft index, 1 for references -> blocks; written once
 	RowTopic        = 'T' // topic -> topic; checkpoint
 	RowGroup        = 'G' // topic, group -> group; checkpoint
-	RowChunk        = 'U' // topic, group, chunk -> unsettled messages; checkpoint
+	RowChunk        = 'U' // topic, group, chunk -> unacknowledged messages; checkpoint
 	RowTurn         = 't' // topic, group, key -> the key's last delivery in a fair group; checkpoint
 	RowIntake       = 'N' // session ID -> client session; checkpoint
 	RowState        = 'S' // applied index and other shard-wide state; checkpoint
@@ -29,17 +29,17 @@ const (
 	RowChange       = 'J' // topic, raft index, position -> a rescheduled or cancelled delayed message; checkpoint
 	RowPosting      = 'B' // topic, deployment, base offset -> raft index, expiry; written once
 	RowKept         = 'p' // topic, offset -> copy of a dead letter that outlives its block; checkpoint, not replicated
-	RowKeptID       = 'q' // topic, message ID -> offset of its copy; from level 3 on, written and removed with the copy
+	RowKeptID       = 'q' // topic, message ID -> offset of its dead-letter copy; from feature level 3, kept with the copy
 	RowPart         = 'L' // topic, upload, number -> location of a large message's part; only the location is ever updated
 	RowLargeExpiry  = 'H' // expiry tick, topic, upload; written once
 	RowLarge        = 'l' // upload -> the message that it was committed as; written once
 	RowUpload       = 'A' // upload -> upload; checkpoint
-	RowDocument     = 'O' // table, key -> document; checkpoint
+	RowDocument     = 'O' // table, key -> replicated configuration value; checkpoint
 	RowMarks        = 'Y' // topic, chunk -> removed entries; checkpoint
 	RowConsumer     = 'C' // topic, group, number -> consumer; checkpoint
 	RowString       = 'V' // number of the key -> string; checkpoint
 	RowKeyspace     = 'v' // a row of internal/kv; checkpoint, from level 3 on. It sorts last, so other rows never share its tables.
-	RowKeyspaceHash = 'u' // rolling hash of the writes to those rows; checkpoint, from level 3 on
+	RowKeyspaceHash = 'u' // rolling hash of the writes to RowKeyspace; checkpoint, from feature level 3
 	RowPack         = 'k' // pack -> whether it links a WAL segment, size, last expiry; checkpoint, not replicated
 	RowFloor        = 'F' // topic -> where its stored blocks begin; checkpoint, not replicated
 )
@@ -88,7 +88,7 @@ const ExpiryUnit = 1000
 // ExpiryTick is the first tick of the expiry index at or after a time.
 func ExpiryTick(at int64) uint64 { return uint64((at + ExpiryUnit - 1) / ExpiryUnit) }
 
-// DocumentKey returns a document's row key. A zero byte, which names cannot contain, separates table and key.
+// DocumentKey returns the row key of a replicated configuration value. A zero byte, which names cannot contain, separates table and key.
 func (k keyLayout) DocumentKey(table, key string) []byte {
 	b := append(k.Key(RowDocument), table...)
 	return append(append(b, 0), key...)
@@ -99,7 +99,7 @@ func (st *Store) KeyEnd(kind byte) []byte {
 	return append(st.Key(kind), 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff)
 }
 
-// KeyOf returns the key that a qualified name stands for.
+// KeyOf returns the database and key encoded in a qualified key name.
 func KeyOf(name string) kv.Key {
 	db, key := kv.Split(name)
 	return kv.Key{DB: db, Name: []byte(key)}

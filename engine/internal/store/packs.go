@@ -12,7 +12,7 @@ import (
 // PackBytes is the size at which a new pack file is started.
 const PackBytes = 64 << 20
 
-// NewPacks returns an empty set of packs in a generation's directory.
+// NewPacks returns an empty set of payload files (packs) in a store directory.
 func (st *Store) NewPacks(dir string) *pack.Set {
 	o := &st.Config
 	return pack.New(pack.Options{FS: o.FS, Dir: dir, Limit: uint64(o.PackBytes), Log: o.Log, InLogBytes: uint64(o.InLogBytes),
@@ -23,7 +23,7 @@ func (st *Store) NewPacks(dir string) *pack.Set {
 		}})
 }
 
-// LoadPack registers the pack that a checkpoint row lists.
+// LoadPack registers the payload file (pack) that a checkpoint row lists.
 func (st *Store) LoadPack(key, row []byte) error {
 	r := proto.NewReader(row)
 	if v := r.Byte(); v != RowVersion {

@@ -5,7 +5,7 @@ import "github.com/cockroachdb/pebble/v2"
 // A StatePart is a piece of the replicated state that owns its memory and its checkpoint rows. To add one, give it a field in
 // shard.Shard and a place in Shard.Parts.
 type StatePart interface {
-	// Reset empties the part.
+	// Reset clears this part of the state from memory.
 	Reset()
 	// Load reads the part's rows of the last checkpoint. It follows Reset.
 	Load(scan ScanFunc) error

@@ -20,7 +20,7 @@ const storeFormat = pebble.FormatValueSeparation
 // memTablesMax is the number of memtables at which Pebble stalls writes.
 const memTablesMax = 4
 
-// PebbleOptions returns the options with which every generation is opened. Pebble's own WAL is off, because the Raft log is replayed
+// PebbleOptions returns the options with which the store's database is opened. Pebble's own WAL is off, because the Raft log is replayed
 // instead.
 func (st *Store) PebbleOptions(readOnly bool) *pebble.Options {
 	o := &pebble.Options{

@@ -15,7 +15,7 @@ import (
 	"tercet.dev/tercet/internal/limits"
 )
 
-// goneSlots is the number of hash slots in State.Gone.
+// goneSlots is the number of hash buckets in State.Gone, which holds the WATCH versions of missing keys.
 const goneSlots = 1024
 
 // State is the part of the replicated state that belongs to no topic.
@@ -37,7 +37,7 @@ type State struct {
 	Members            []proto.Member
 	Configuration      []byte
 	ConfigurationIndex uint64
-	// Matured is the cursor over delayed messages: the last due row that was processed.
+	// Matured is the cursor over delayed messages: the last row of the due-time index that was processed.
 	Matured DueKey
 	Walls   wallHistory
 }
@@ -133,7 +133,7 @@ func (s *State) Meta() proto.Meta {
 	return proto.Meta{Index: s.Index, Term: s.Term, Configuration: s.Configuration, ConfigurationIndex: s.ConfigurationIndex}
 }
 
-// DueKey is the sort key by which delayed messages mature.
+// DueKey is the sort key that orders delayed messages by due time.
 type DueKey struct {
 	Due          int64
 	Topic, Index uint64
@@ -150,7 +150,7 @@ func (k DueKey) Before(o DueKey) bool {
 	return k.Index < o.Index
 }
 
-// DueOf decodes the key of a due row.
+// DueOf decodes the key of a row in the due-time index of delayed messages.
 func DueOf(key []byte) DueKey {
 	due, _ := KeyPart(key, 0)
 	topic, _ := KeyPart(key, 1)
@@ -181,7 +181,7 @@ func (st *Store) AllKeysChanged(databases uint16) {
 	}
 }
 
-// PublishLevelAndSecret updates the copies of the level and secret that are read without Mu.
+// PublishLevelAndSecret updates the copies of the feature level and cluster secret that are read without Mu.
 func (st *Store) PublishLevelAndSecret() {
 	st.levelSeen.Store(st.Level)
 	if seen := st.SecretSeen.Load(); seen == nil || !bytes.Equal(*seen, st.Secret) {
@@ -220,10 +220,9 @@ func (st *Store) NoteKey(name string) {
 // AbsentBucket returns the name's hash bucket in State.Gone.
 func AbsentBucket(name string) uint64 { return xxhash.Sum64String(name) % goneSlots }
 
-// CommandTime returns the current time for a stream command: its script's time if it is part of
-// one, otherwise the Raft entry's. Idle times, delays, lease deadlines and new stream IDs use it.
-// Expiry and lease cleanup always use the entry's time, because replicas clean up at different
-// moments.
+// CommandTime returns the current time for a stream command: its script's time if it is part of one, otherwise the Raft entry's. Idle
+// times, delays, lease deadlines and new stream IDs use it. Expiry and lease cleanup always use the entry's time, because replicas clean up
+// at different moments.
 func (st *Store) CommandTime() proto.Stamp {
 	if at := st.ScriptTime; at != (proto.Stamp{}) && at.Cluster <= st.Stamp.Cluster {
 		return at
@@ -231,8 +230,7 @@ func (st *Store) CommandTime() proto.Stamp {
 	return st.Stamp
 }
 
-// ReplyBudget returns the current command's reply budget. usedUp is set if earlier commands in its
-// transaction have spent all of it.
+// ReplyBudget returns the current command's reply budget. usedUp is set if earlier commands in its transaction have spent all of it.
 func (st *Store) ReplyBudget() (room *proto.ReplyBudget, usedUp bool) {
 	if st.ExecBudget == nil {
 		return &proto.ReplyBudget{Left: proto.AnswerBytes}, false
@@ -240,8 +238,8 @@ func (st *Store) ReplyBudget() (room *proto.ReplyBudget, usedUp bool) {
 	return st.ExecBudget, st.ExecBudget.NonEmpty && st.ExecBudget.Left <= 0
 }
 
-// ScanLimit returns how many entries of the unsettled set one command may skip while looking for a message. The next command resumes there.
-// Below level 3 the set is small enough to need no limit.
+// ScanLimit returns how many entries of the unacknowledged set one command may skip while looking for a message. The next command resumes
+// there. Below feature level 3 the set is small enough to need no limit.
 func (st *Store) ScanLimit() int {
 	if st.Level < feature.Level3 {
 		return math.MaxInt

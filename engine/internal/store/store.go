@@ -25,15 +25,15 @@ type Config struct {
 	CacheBytes, MemTableBytes, RecentBytes, InLogBytes int64
 	CheckpointLogBytes, CheckpointDirtyBytes           int64
 
-	// The rest are constants, except in tests.
+	// The remaining fields are constants, except in tests.
 
 	PackBytes     int64  // size at which a pack file is closed
 	BufferBytes   int64  // size of the keyspace's write buffer at which Apply waits for a checkpoint
 	ResidentSlots int    // unacknowledged messages kept in memory; negative evicts all
 	PageShift     uint8  // log2 of the offsets in a chunk of unacknowledged messages
-	ScanLimit     int    // limits.ScannedPerCommandMax
-	LookAhead     int    // limits.KeyLookAheadMax
-	EntryRowBytes int    // limits.RowBytesPerEntryMax
+	ScanLimit     int    // entries that one command may skip: limits.ScannedPerCommandMax
+	LookAhead     int    // look-ahead of a keyed group: limits.KeyLookAheadMax
+	EntryRowBytes int    // write budget of a log entry: limits.RowBytesPerEntryMax
 	Fatal         func() // replaces the panic when Pebble cannot continue; must not return
 }
 
@@ -48,10 +48,10 @@ type Store struct {
 	// CheckpointMu serialises the operations that replace or copy the durable checkpoint: Checkpoint, Export, Install and Reopen.
 	CheckpointMu sync.Mutex
 	Durable      atomic.Pointer[State] // as of the durable checkpoint; nil before the first
-	Gen          uint64                // the generation that is open
+	Gen          uint64                // number of the open store directory
 	// Installed is the state of a snapshot that has been installed but not yet loaded by Reopen.
 	Installed *State
-	Swept     int64       // expired blocks up to this tick have been removed
+	Swept     int64       // expired blocks are removed up to this time in the expiry index
 	Pressure  atomic.Bool // the disk is nearly full
 
 	// DBMu is read-locked to read the database outside Mu, and write-locked while the database is replaced.
@@ -63,7 +63,7 @@ type Store struct {
 	Packs *pack.Set
 
 	State
-	// levelSeen and SecretSeen are copies of the level and secret as of the last entry, for readers that do not hold Mu.
+	// levelSeen and SecretSeen are copies of the feature level and cluster secret as of the last entry, for readers that do not hold Mu.
 	levelSeen  atomic.Uint32
 	SecretSeen atomic.Pointer[[]byte]
 
@@ -72,7 +72,7 @@ type Store struct {
 	Applying bool
 	Entry    []byte
 	Effects  *proto.Effects
-	Pos      uint32         // position of the next message in the entry
+	Pos      uint32         // position of the next message among those of the log entry
 	Session  proto.IntakeID // client session of the running command
 	// ScriptTime is set while the stream commands of a script are applied: see CommandTime.
 	ScriptTime proto.Stamp
@@ -134,9 +134,10 @@ func (f *ForkReads) DependOn(at int64) {
 const BufferBytes = 96 << 20
 
 const (
-	// ResidentSlots is the default budget of resident slots, on top of one for each live lease: about 65 MiB with their heap items.
+	// ResidentSlots is the default number of unacknowledged messages kept in memory, beyond those with a live lease: about 65 MiB with
+	// their timers.
 	ResidentSlots = 1 << 19
-	// ChunkOverhead is the fixed memory cost of a resident chunk, measured in slots.
+	// ChunkOverhead is the fixed memory cost of an in-memory chunk of unacknowledged messages, expressed as a number of messages.
 	ChunkOverhead = 4
 )
 
@@ -150,7 +151,7 @@ const (
 
 // The minimum intervals between a durable checkpoint and one made to reclaim space, in milliseconds of cluster time.
 const (
-	// ReclaimEvery is the interval for checkpoints that only reclaim packs.
+	// ReclaimEvery is the interval for checkpoints that are made only to delete or compact payload files.
 	ReclaimEvery = 10_000
 	// ReclaimRowsEvery is the interval for checkpoints that delete expired delayed or large messages, whose size is not known in advance.
 	ReclaimRowsEvery = 30_000

@@ -10,22 +10,21 @@ import (
 	"tercet.dev/tercet/internal/feature"
 )
 
-// wallHistory records the offset of wall time from cluster time, from feature level 3 on. The
-// offset jumps when the leader's date changes, and after an outage of the whole cluster, during
-// which cluster time stops. Past events store only cluster time, so dating them needs the offset
-// that held then.
+// wallHistory records the offset of wall time from cluster time, from feature level 3 on. The offset jumps when the leader's date changes,
+// and after an outage of the whole cluster, during which cluster time stops. Past events store only cluster time, so dating them needs the
+// offset that held then.
 //
 // It is part of the state row. The slice is replaced, never written to.
 type wallHistory []wallStep
 
-// wallStep says that from a cluster time on, wall time was ahead by offset.
+// wallStep says that from a cluster time on, wall time was ahead of cluster time by offset milliseconds.
 type wallStep struct{ from, offset int64 }
 
 const (
-	// wallTolerance is the largest change of the offset, in milliseconds, that is ignored as
-	// rounding error.
+	// wallTolerance is the largest change of the offset between wall time and cluster time, in milliseconds, that is ignored as rounding
+	// error.
 	wallTolerance = 2
-	// WallStepsMax limits the history. The smallest step is dropped first, so jitter never
+	// WallStepsMax limits the recorded jumps of wall time against cluster time. The smallest step is dropped first, so jitter never
 	// displaces an outage.
 	WallStepsMax = 256
 )
@@ -33,7 +32,7 @@ const (
 // Distance returns the absolute difference of two times.
 func Distance(a, b int64) int64 { return max(a-b, b-a) }
 
-// with returns the history with a step added, unless that is within the tolerance.
+// with returns the history with a jump of the wall clock's offset added, unless that is within the tolerance.
 func (h wallHistory) with(s wallStep) wallHistory {
 	if len(h) > 0 && Distance(h[len(h)-1].offset, s.offset) <= wallTolerance {
 		return h
@@ -81,8 +80,7 @@ func (s *State) NoteWall(from int64) {
 	}
 }
 
-// WallAt converts a cluster time to wall time with the current offset. Use it for deadlines, which
-// an outage postpones.
+// WallAt converts a cluster time to wall time with the current offset. Use it for deadlines, which an outage postpones.
 func (s *State) WallAt(cluster int64) int64 { return s.Stamp.Wall + cluster - s.Stamp.Cluster }
 
 // WallWhen converts the cluster time of a past event to the wall time at which it happened.

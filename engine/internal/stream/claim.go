@@ -11,8 +11,8 @@ import (
 	"tercet.dev/tercet/internal/feature"
 )
 
-// claim assigns a pending entry to consumer k. An entry that has reached the group's delivery limit
-// is parked instead, except with JUSTID (not a delivery) or RETRYCOUNT (which sets the count).
+// claim assigns a pending entry to consumer k. An entry that has reached the group's delivery limit is dead-lettered instead, except with
+// JUSTID (not a delivery) or RETRYCOUNT (which sets the count).
 func claim(gs *group.Set, g *group.Group, k *group.Consumer, off uint64, l *group.Lease, minIdle, granted int64, retry int64, justID bool, room *proto.ReplyBudget, out *[]proto.StreamEntry) error {
 	now, at := gs.Stamp.Cluster, gs.CommandTime().Cluster
 	if !gs.Claimable(l, minIdle, at) {
@@ -114,7 +114,7 @@ func applyClaim(sh *shard.Shard, c *proto.StreamClaim, res *proto.Result) error 
 			g.Take(off, l, k, at.Cluster, order.Never, 1)
 			minIdle = 0 // the entry was not pending, so it has no idle time
 			if sh.Level >= feature.Level2 && retry < 0 && !c.JustID {
-				retry = 2 // Valkey's count; passing it also skips claim's delivery limit
+				retry = 2 // the delivery count that Valkey gives here; passing it also skips the delivery limit
 			}
 		}
 		if err := claim(sh.Groups, g, k, off, l, minIdle, granted, retry, c.JustID, room, &res.Stream.Entries); err != nil {

@@ -107,7 +107,7 @@ func answerKeys(ks *keyspace.State, q *proto.Query, s *proto.StreamQuery, now in
 		}
 		for i := range s.Streams {
 			p := &s.Streams[i]
-			if left == 0 { // the total is reached, but the key's type must still be checked
+			if left == 0 { // the read's overall entry limit is reached, but the key's type must still be checked
 				if _, err := streamAt(ks, p.Key, now); err != nil {
 					return err
 				}
@@ -175,7 +175,7 @@ func readStream(ks *keyspace.State, p *proto.StreamPosition, count uint64, now i
 	return read, err
 }
 
-// forward adds the entries of a range in order, at most count (0: all).
+// forward adds the stream entries of an ID range to a reply in ascending order, at most count (0: all).
 func forward(ts *topic.Set, t *topic.Topic, start, end proto.StreamID, count uint64, now int64, room *proto.ReplyBudget, read *proto.StreamRead) error {
 	off, err := ts.SeekID(t, start)
 	if err != nil {
@@ -202,7 +202,7 @@ func forward(ts *topic.Set, t *topic.Topic, start, end proto.StreamID, count uin
 	}
 }
 
-// backward is like forward, in descending order.
+// backward adds the stream entries of an ID range to a reply in descending order, at most count (0: all).
 func backward(ts *topic.Set, t *topic.Topic, start, end proto.StreamID, count uint64, now int64, room *proto.ReplyBudget, read *proto.StreamRead) error {
 	off := t.Next
 	if proto.Less(end, t.Last) {
@@ -236,7 +236,7 @@ func backward(ts *topic.Set, t *topic.Topic, start, end proto.StreamID, count ui
 	}
 }
 
-// parkedEntries lists what a group has parked.
+// parkedEntries lists a group's dead letters.
 func parkedEntries(gs *group.Set, g *group.Group, s *proto.StreamQuery, now int64, room *proto.ReplyBudget, out *proto.StreamAnswer) error {
 	offs, next, err := gs.SelectDeadLetters(g, &proto.ParkedFilter{}, s.Cursor, int(min(max(s.Count, 1), limits.ParkedPerCommandMax)), now)
 	if err != nil {
@@ -447,7 +447,7 @@ func pendingRange(st *store.Store, g *group.Group, s *proto.StreamQuery, now int
 	p := &proto.PendingInfo{}
 	var c *group.Consumer
 	if s.Consumer == proto.HTTPConsumer {
-		c = &group.Consumer{} // number 0
+		c = &group.Consumer{} // the HTTP consumer has number 0
 	} else if s.Consumer != "" {
 		if c = g.Consumers[s.Consumer]; c == nil {
 			return p

@@ -6,7 +6,7 @@ import (
 	"tercet.dev/tercet/internal/errs"
 )
 
-// A Command is a row of Commands.
+// A Command is the implementation of one stream command, in the table Commands.
 type Command struct {
 	// Apply applies the encoded body of the command, which ends at offset end of the entry. An error halts the node.
 	Apply func(sh *shard.Shard, r proto.Reader, end uint32, res *proto.Result) error
@@ -37,7 +37,7 @@ var Commands = map[proto.Kind]Command{
 	}),
 }
 
-// command makes a row from functions of the decoded command.
+// command makes an element of Commands from handlers that take the decoded command.
 func command[C proto.Command](apply func(*shard.Shard, C, *proto.Result) error, use func(C) Use) Command {
 	return Command{Apply: proto.Decoded(apply), Use: func(c proto.Command) Use { return use(c.(C)) }}
 }
@@ -49,7 +49,7 @@ func useOfAdd(c *proto.StreamAdd) Use {
 	return u
 }
 
-// Use describes the state that must be copied into the fork of a script to run a command or query there.
+// Use describes the state that must be copied into a script's private state to run a command or query there.
 type Use struct {
 	Keys []string
 	// Group is the consumer group used in each stream. It is valid only if Named is set.
@@ -57,11 +57,12 @@ type Use struct {
 	Named bool
 	// All is set if all groups are used, and Removes if entries may be removed.
 	All, Removes bool
-	// Level3 is set if scripts may run the command at feature level 3, where effects have no StreamGuard and apply at the log entry's time.
+	// Level3 is set if scripts may run the command at feature level 3, where their writes carry no preconditions (StreamGuard) and apply at
+	// the log entry's time.
 	Level3 bool
 }
 
-// OfGroup is the Use of a command on one group.
+// OfGroup returns the Use of a command that needs one stream and one of its consumer groups.
 func OfGroup(key, group string) Use {
 	return Use{Keys: []string{key}, Group: group, Named: true}
 }

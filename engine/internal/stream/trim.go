@@ -58,7 +58,7 @@ func trim(gs *group.Set, t *topic.Topic, c *proto.Trim) (uint64, error) {
 	default:
 		for _, g := range group.Of(t).ByInc {
 			if g.Settings.Park {
-				gs.Fold(g) // park the entries that exhausted their deliveries before this trim
+				gs.Fold(g) // dead-letter the entries that ran out of deliveries before this trim
 			}
 		}
 		trimBelow(gs, t, to)
@@ -71,8 +71,7 @@ func trim(gs *group.Set, t *topic.Topic, c *proto.Trim) (uint64, error) {
 	return n, nil
 }
 
-// trimBelow removes the entries below an offset, and counts undelivered ones as lost for each
-// group.
+// trimBelow removes the entries below an offset, and counts undelivered ones as lost for each group.
 func trimBelow(gs *group.Set, t *topic.Topic, to uint64) {
 	for _, g := range group.Of(t).ByInc { // map order does not matter
 		if g.Ledger.Low < to {
@@ -82,8 +81,7 @@ func trimBelow(gs *group.Set, t *topic.Topic, to uint64) {
 	t.RemoveBelow(to)
 }
 
-// ackedScanMax limits the entries that one trim with ACKED examines. Every trim examines the pending
-// ones again.
+// ackedScanMax limits the entries that one trim with ACKED examines. Every trim examines the pending ones again.
 const ackedScanMax = 10_000
 
 // trimAcked removes the entries below an offset that every group has acknowledged.
@@ -135,10 +133,9 @@ func dropRefs(gs *group.Set, t *topic.Topic, to uint64) {
 	}
 }
 
-// dropTrimmedIfFull drops entries before the start of the stream from pending lists and dead-letter lists
-// that are full. They can never be delivered again, and would block the group forever. From level 3
-// on only live leases block a group, but the same thresholds limit what a capped stream leaves
-// behind.
+// dropTrimmedIfFull drops entries before the start of the stream from pending lists and dead-letter lists that are full. They can never be
+// delivered again, and would block the group forever. From feature level 3 on only live leases block a group, but the same thresholds limit
+// what a capped stream leaves behind.
 func dropTrimmedIfFull(gs *group.Set, t *topic.Topic) {
 	most := limits.ParkedPerGroupMax
 	if gs.Level < feature.Level2 {
@@ -222,7 +219,7 @@ func deleteEntry(gs *group.Set, t *topic.Topic, id proto.StreamID, refs proto.Re
 		g := group.Of(t).ByInc[inc]
 		gs.Fold(g)
 		gs.Audit(g).BeforeRemove(b, i)
-		// A parked entry whose message is deleted could be neither listed nor redriven.
+		// A dead letter whose message is deleted could be neither listed nor redriven.
 		if l := g.Find(off); l != nil && (refs == proto.DelRef || gs.Level >= feature.Level2 && l.State == group.Parked) {
 			g.RemoveAsLost(off, l, proto.LostRemoved)
 			if g.HasWaiters {

@@ -6,13 +6,13 @@ import (
 	"tercet.dev/tercet/engine/internal/block"
 )
 
-// RecentEntry is an entry kept in memory with the blocks made from it.
+// RecentEntry is a log entry kept in memory with the blocks made from it.
 type RecentEntry struct {
 	Bytes  int64
 	Blocks []*block.Block
 }
 
-// cacheEntry adds an entry's blocks to the cache of recent entries and evicts the oldest entries if the cache is over its limit.
+// cacheEntry adds a log entry's blocks to the cache of recent entries and evicts the oldest entries if the cache is over its limit.
 func (ts *Set) cacheEntry(entry []byte, blocks []*block.Block) {
 	if cap(entry) >= compactEntryBytesMin {
 		var bytes uint64
@@ -67,7 +67,7 @@ func (ts *Set) TrimRecent() {
 	for ts.RecentBytes > ts.Config.RecentBytes && ts.recentHead < len(ts.Recent) {
 		old := &ts.Recent[ts.recentHead]
 		for _, b := range old.Blocks {
-			b.Data, b.Starts = nil, nil // groups may still reference the header
+			b.Data, b.Starts = nil, nil // free only the payload: groups may still reference the block header
 			t := ts.ByInc[b.Topic]
 			if t == nil {
 				continue // the topic has been deleted

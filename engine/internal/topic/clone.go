@@ -2,23 +2,23 @@ package topic
 
 import "maps"
 
-// InitCopy prepares an empty set for copies of the topics in source.
+// InitCopy prepares an empty set to hold a speculation's private copies of the topics in source.
 func (ts *Set) InitCopy(source *Set) {
 	ts.ByName, ts.ByInc, ts.Dropping, ts.Headers = map[string]*Topic{}, map[uint64]*Topic{}, map[uint64]bool{}, source.Headers
 }
 
-// Clone copies a topic without its groups. It shares the removal marks until it changes them.
+// Clone copies a topic without its groups. It shares the bitmaps of removed messages with the original, copy-on-write.
 func (ts *Set) Clone(from *Set, source *Topic) (*Topic, error) {
 	ts.RowBuf = source.appendRow(ts.RowBuf[:0])
 	t, err := Parse(source.Inc, ts.RowBuf)
 	if err != nil {
 		return nil, err
 	}
-	t.ExpireAt, t.front = 0, source.front // expiry is tracked by the key's header instead
+	t.ExpireAt, t.front = 0, source.front // the copy's expiry is tracked by its keyspace header row instead
 	if source.Marked > 0 {
 		t.Marks, t.Marked, t.borrowed.marks = source.Marks, source.Marked, source.Marks
 	}
-	if source.Mixed { // count in the source, where the cache outlives the fork
+	if source.Mixed { // count in the original topic, whose cache outlives this copy
 		if _, err := from.Length(source, ts.Stamp.Cluster); err != nil {
 			return nil, err
 		}
@@ -30,19 +30,20 @@ func (ts *Set) Clone(from *Set, source *Topic) (*Topic, error) {
 	return t, nil
 }
 
-// borrowedMarks are the removal marks that a topic of a fork shares with its source.
+// borrowedMarks tracks the bitmaps of removed messages that a script's private copy of a topic shares with the original.
 type borrowedMarks struct {
 	marks map[uint64]*markChunk
 	// cloned is set once the topic has a map of its own.
 	cloned bool
 }
 
-// ShareBlocks points a copy of source at the blocks that source has now, cached and stored.
+// ShareBlocks points a private copy of topic source at the blocks that source has now, cached and stored.
 func (t *Topic) ShareBlocks(source *Topic) {
 	t.Recent, t.head, t.Floor, t.Gone = source.Recent, source.head, source.Floor, max(t.Gone, source.Gone)
 }
 
-// ownMarks copies shared removal marks on write. Call it before modifying, adding or deleting the chunk of marks at key.
+// ownMarks performs the copy-on-write of a shared bitmap of removed messages. Call it before modifying, adding or deleting the bitmap with
+// that key.
 func (t *Topic) ownMarks(key uint64) {
 	b := &t.borrowed
 	if b.marks == nil {

@@ -57,15 +57,15 @@ func OffsetsIn(word, mask uint64) iter.Seq[uint64] {
 	}
 }
 
-// recheckCopy makes the next checkpoint check whether a removed message's copy is still needed.
+// recheckCopy makes the next checkpoint check whether a removed message's dead-letter copy is still needed.
 func (t *Topic) recheckCopy(off uint64) {
 	if t.Copied.Has(off) {
 		t.Recheck.Add(off>>WordShift, OffsetBit(off))
 	}
 }
 
-// NoteCopy records that a message has a copy; upload is 0 unless the message is large. The next checkpoint rechecks the copy, because
-// the message may have been removed since, or the copy may belong to a checkpoint that a crash interrupted.
+// NoteCopy records that a message has a dead-letter copy; upload is 0 unless the message is large. The next checkpoint rechecks the copy,
+// because the message may have been removed since, or the copy may belong to a checkpoint that a crash interrupted.
 func (ts *Set) NoteCopy(t *Topic, off, upload uint64) {
 	t.Copied.Add(off>>WordShift, OffsetBit(off))
 	t.Recheck.Add(off>>WordShift, OffsetBit(off))
@@ -99,7 +99,7 @@ func parseKeptID(row []byte) (off, upload uint64, err error) {
 	return off, upload, r.Err()
 }
 
-// CopyOf returns the offset of the message with an ID, if there is a copy of it.
+// CopyOf returns the offset of the message with an ID, if there is a dead-letter copy of it.
 func (ts *Set) CopyOf(t *Topic, id proto.MessageID) (off uint64, ok bool, err error) {
 	if off, ok = t.Unindexed[id]; ok || ts.Level < feature.Level3 || len(t.Copied) == 0 || id.Shard != ts.Config.Shard {
 		return off, ok, nil
@@ -116,7 +116,7 @@ func (ts *Set) CopyOf(t *Topic, id proto.MessageID) (off uint64, ok bool, err er
 	return off, err == nil, errors.Join(err, closer.Close())
 }
 
-// LoadCopies rebuilds the in-memory record of stored copies. From feature level 3 it reads only their index rows.
+// LoadCopies rebuilds the in-memory record of stored dead-letter copies. From feature level 3 it reads only their index rows.
 func (ts *Set) LoadCopies() error {
 	kind := byte(store.RowKeptID)
 	if ts.Level < feature.Level3 {
@@ -126,7 +126,7 @@ func (ts *Set) LoadCopies() error {
 		inc, _ := store.KeyPart(key, 0)
 		t := ts.ByInc[inc]
 		if t == nil {
-			return nil // the copy's topic is not in this checkpoint
+			return nil // the dead-letter copy's topic is not in this checkpoint
 		}
 		if kind == store.RowKeptID {
 			off, upload, err := parseKeptID(row)
@@ -187,13 +187,13 @@ func parseKept(row []byte, d *proto.Delivery, contents bool) (dep uint64, err er
 	return dep, nil
 }
 
-// LoadKept fills a delivery from the copy of its message, if there is one.
+// LoadKept fills a delivery from its message's dead-letter copy, if there is one.
 func (ts *Set) LoadKept(topic, off uint64, d *proto.Delivery, contents bool) (ok bool, err error) {
 	_, size, err := ts.readKept(topic, off, d, contents)
 	return size > 0, err
 }
 
-// readKept returns the message's deployment and the size of the copy, 0 without one.
+// readKept reads a dead-letter copy into d, and returns the message's deployment and the copy's size, which is 0 if there is none.
 func (ts *Set) readKept(topic, off uint64, d *proto.Delivery, contents bool) (dep uint64, size uint32, err error) {
 	defer ts.RecoverCorruption(&err)
 	v, closer, err := ts.DB.Get(ts.Key(store.RowKept, topic, off))

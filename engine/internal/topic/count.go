@@ -9,12 +9,11 @@ import (
 	"tercet.dev/tercet/engine/internal/store"
 )
 
-// rangeCount is the number and size of the live entries in a range of offsets. It is valid for
-// times in [from, until).
+// rangeCount is the number and size of the live entries in a range of offsets. It is valid for times in [from, until).
 type rangeCount struct {
 	n, bytes    uint64
 	from, until int64
-	// The range [first, to) and its number of marks when it was counted, to detect a stale count.
+	// The range [first, to) and its number of removed messages when it was counted, to detect a stale count.
 	first, to, marks uint64
 }
 
@@ -85,9 +84,8 @@ func (ts *Set) LiveBelow(t *Topic, to uint64, now int64) (uint64, error) {
 	return n, nil
 }
 
-// countChunk counts the entries in a chunk of offsets that are live at now. Out-of-order expiry
-// makes that a full scan, so the count is cached until one of them expires or is removed. countMu
-// must be held.
+// countChunk counts the entries in a chunk of offsets that are live at now. Out-of-order expiry makes that a full scan, so the count is
+// cached until one of them expires or is removed. countMu must be held.
 func (ts *Set) countChunk(t *Topic, key uint64, now int64) (uint64, error) {
 	from, to := max(key<<store.ChunkShift, t.First, t.Gone), min((key+1)<<store.ChunkShift, t.Next)
 	c := t.cachedCount(key, now)

@@ -22,7 +22,7 @@ func (ts *Set) LoadDeliveries(ds []proto.Delivery) error {
 	return ts.LoadAll(ds)
 }
 
-// LoadAll is LoadDeliveries with DBMu held.
+// LoadAll reads the payloads of ds like LoadDeliveries, for a caller that already holds DBMu.
 func (ts *Set) LoadAll(ds []proto.Delivery) error {
 	if err := ts.Err(); err != nil {
 		return err
@@ -162,7 +162,7 @@ func (ts *Set) LoadStored(ds []proto.Delivery) (err error) {
 		for ; at < off-base; at++ {
 			rest.Bytes()
 		}
-		if len(rest.Rest) > 0 && rest.Rest[0] == 0 { // an empty record: a pack rewrite dropped this message
+		if len(rest.Rest) > 0 && rest.Rest[0] == 0 { // an empty record: compaction of the payload file dropped this message
 			ok, err := ts.LoadKept(d.Receipt.Topic, off, d, true)
 			if err != nil {
 				return err
@@ -235,7 +235,7 @@ func (ts *Set) Payload(topic, base uint64, at pack.Place, disk bool) ([]byte, er
 	return ts.Payloads.load(topic, base, func() ([]byte, error) { return ts.readPayload(topic, base, at, false) })
 }
 
-// readPayload is Payload without the cache.
+// readPayload reads a block's payload from its file, bypassing the payload cache.
 func (ts *Set) readPayload(topic, base uint64, at pack.Place, disk bool) ([]byte, error) {
 	if at.Length == 0 {
 		return nil, nil
@@ -256,7 +256,7 @@ func (ts *Set) readPayload(topic, base uint64, at pack.Place, disk bool) ([]byte
 	})
 }
 
-// loadStaged loads a delayed message's payload into d from its Q row.
+// loadStaged loads a delayed message's payload into d from its store.RowStaged row.
 func (ts *Set) loadStaged(d *proto.Delivery) (ok bool, err error) {
 	defer ts.RecoverCorruption(&err)
 	v, closer, err := ts.DB.Get(ts.Key(store.RowStaged, d.Receipt.Topic, d.ID.Index))
@@ -290,8 +290,7 @@ func (ts *Set) loadStaged(d *proto.Delivery) (ok bool, err error) {
 	return false, fmt.Errorf("engine: staged message %d of entry %d: %w", d.ID.Pos, d.ID.Index, proto.ErrMalformed)
 }
 
-// LoadEntries loads the entries' fields, and marks entries that were removed meanwhile as Deleted.
-// DBMu must be held.
+// LoadEntries loads the entries' fields, and marks entries that were removed meanwhile as Deleted. DBMu must be held.
 func (ts *Set) LoadEntries(list []*proto.StreamEntry) error {
 	ds, todo := proto.EntryDeliveries(list)
 	if len(ds) == 0 {
@@ -301,7 +300,7 @@ func (ts *Set) LoadEntries(list []*proto.StreamEntry) error {
 	return proto.LoadedEntries(ds, todo, err)
 }
 
-// LoadEntriesLocked is LoadEntries inside Apply.
+// LoadEntriesLocked loads the fields of stream entries during Apply, which already holds the locks.
 func (ts *Set) LoadEntriesLocked(list []*proto.StreamEntry) error {
 	ds, todo := proto.EntryDeliveries(list)
 	if len(ds) == 0 {

@@ -208,7 +208,7 @@ func (ts *Set) ByID(t *Topic, id proto.MessageID) (*block.Block, uint32, error) 
 	if n := len(live); n > 0 && id.Index >= live[0].Index {
 		k := sort.Search(n, func(i int) bool { return live[i].Index >= id.Index })
 		if k < n && live[k].Refs != nil {
-			k++ // an entry's reference block precedes its block of new messages
+			k++ // a log entry's block of due delayed messages precedes its block of new ones
 		}
 		if k == n || live[k].Index != id.Index {
 			if !ts.SeeLaterRows {
@@ -445,7 +445,7 @@ func (ts *Set) NextOf(t *Topic, dep, off uint64, now int64) (found *block.Block,
 	return nil, 0, nil
 }
 
-// maturedOffset returns a delayed message's offset in the topic, if it has matured.
+// maturedOffset returns a delayed message's offset in the topic, if it has become deliverable.
 func (ts *Set) maturedOffset(t *Topic, id proto.MessageID) (off uint64, ok bool, err error) {
 	if t.PurgedDelayed(id.Index, id.Pos) || id.Index > ts.Index && !ts.SeeLaterRows {
 		return 0, false, nil
@@ -456,7 +456,8 @@ func (ts *Set) maturedOffset(t *Topic, id proto.MessageID) (off uint64, ok bool,
 		return 0, false, fmt.Errorf("reading the offset of a delayed message: %w", err)
 	}
 	defer func() { _ = it.Close() }()
-	// Scan backwards: one entry's messages may mature in several steps, and rows of later steps may survive from before a crash.
+	// Scan backwards: one entry's messages may become deliverable in several steps, and rows of later steps may survive from before a
+	// crash.
 	for valid := it.SeekLT(ts.Key(store.RowPlace, t.Inc, id.Index, uint64(id.Pos)+1)); valid; valid = it.Prev() {
 		pos, _ := store.KeyPart(it.Key(), 2)
 		v, err := it.ValueAndErr()
@@ -474,7 +475,8 @@ func (ts *Set) maturedOffset(t *Topic, id proto.MessageID) (off uint64, ok bool,
 	return 0, false, it.Error()
 }
 
-// ParsePlace decodes an R row: the index of the entry in which the messages matured, their first offset and their count.
+// ParsePlace decodes a store.RowPlace row: the index of the log entry in which delayed messages became deliverable, their first offset and
+// their count.
 func ParsePlace(row []byte) (index, base, count uint64, err error) {
 	r := proto.NewReader(row)
 	if v := r.Byte(); v != store.RowVersion {

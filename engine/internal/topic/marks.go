@@ -15,13 +15,11 @@ import (
 	"tercet.dev/tercet/internal/codec"
 )
 
-// Blocks are immutable, so the deletion of single entries is recorded in bitmaps (marks), which are
-// checkpointed.
+// Blocks are immutable, so the deletion of single entries is recorded in bitmaps (marks), which are checkpointed.
 //
-// Invariant I15: the IDs of live entries increase with their offsets, and none exceeds the topic's
-// last ID. After XSETID, the IDs of removed entries may be out of order. A search that starts at a
-// block whose first ID is not above the target still finds every live match, because no block with
-// a lower first ID can be written while such an entry is live.
+// Invariant I15: the IDs of live entries increase with their offsets, and none exceeds the topic's last ID. After XSETID, the IDs of
+// removed entries may be out of order. A search that starts at a block whose first ID is not above the target still finds every live match,
+// because no block with a lower first ID can be written while such an entry is live.
 
 // streamState is a topic's state as a stream.
 type streamState struct {
@@ -34,8 +32,7 @@ type streamState struct {
 	MaxDeleted proto.StreamID
 	// Changed is the raft index of the last change, for WATCH.
 	Changed uint64
-	// ExpireAt is the key's expiry in cluster time (0: never), ExpireWall the same in Unix time, as
-	// reported to clients.
+	// ExpireAt is the key's expiry in cluster time (0: never), ExpireWall the same in Unix time, as reported to clients.
 	ExpireAt, ExpireWall int64
 	// Rewound is set once XSETID has lowered the last ID. Blocks may then be out of ID order.
 	Rewound bool
@@ -43,11 +40,9 @@ type streamState struct {
 	// earlier one. TopExpiry is the latest expiry so far.
 	Expires, Mixed bool
 	TopExpiry      int64
-	// counts caches the number of live entries per chunk of offsets while Mixed is set. countMu
-	// guards it.
+	// counts caches the number of live entries per chunk of offsets while Mixed is set. countMu guards it.
 	counts map[uint64]rangeCount
-	// dropping is set while the removal of acknowledged messages from the head of the log is
-	// unfinished.
+	// dropping is set while the removal of acknowledged messages from the head of the log is unfinished.
 	dropping bool
 
 	goneMarks []uint64 // stored bitmap rows that are now empty; the next checkpoint deletes them
@@ -64,7 +59,7 @@ type markChunk struct {
 
 func (c *markChunk) has(low uint64) bool { return c.bits[low/64]&(1<<(low%64)) != 0 }
 
-// below counts the marks under low.
+// below counts the removed messages at chunk-relative offsets below low.
 func (c *markChunk) below(low uint64) uint64 {
 	n := 0
 	for i := range low / 64 {
@@ -88,7 +83,7 @@ func (t *Topic) Removed(off uint64) bool {
 	return c != nil && c.has(off&store.ChunkMask)
 }
 
-// MarksIn counts the marked offsets in [from, to).
+// MarksIn counts the offsets marked as removed in [from, to).
 func (t *Topic) MarksIn(from, to uint64) uint64 {
 	if t.Marked == 0 || from >= to {
 		return 0
@@ -129,7 +124,7 @@ func (t *Topic) MarksIn(from, to uint64) uint64 {
 func (t *Topic) Mark(off uint64) {
 	t.Dirty = true
 	t.recheckCopy(off)
-	if off == t.First { // advance the start of the log past it and any marked entries that follow
+	if off == t.First { // the first entry was removed: advance the start of the log past it and any removed ones that follow
 		next := off + 1
 		for t.Removed(next) {
 			next++
@@ -225,7 +220,7 @@ func parseMarks(row []byte) (*markChunk, error) {
 	return c, r.Err()
 }
 
-// append encodes the fields that are stored in the topic's row. The marks have their own rows.
+// append encodes the stream fields that are stored in the topic's row. The deletion bitmaps have their own rows.
 func (s *streamState) append(b []byte) []byte {
 	b = append(b, proto.Flags(s.Rewound, s.Expires, s.Mixed, s.dropping))
 	b = binary.AppendUvarint(b, s.Added)
@@ -254,7 +249,8 @@ func (t *Topic) CountAdded(expiry int64) {
 	t.TopExpiry = max(t.TopExpiry, expiry)
 }
 
-// cachedCount returns the cached count of a chunk if it holds at now, and otherwise that of an empty range at the chunk's start.
+// cachedCount returns the cached count of live messages in a chunk of offsets if it holds at now, and otherwise that of an empty range at
+// the chunk's start.
 func (t *Topic) cachedCount(key uint64, now int64) rangeCount {
 	from, to := max(key<<store.ChunkShift, t.First, t.Gone), min((key+1)<<store.ChunkShift, t.Next)
 	c := t.counts[key]
@@ -264,9 +260,8 @@ func (t *Topic) cachedCount(key uint64, now int64) rangeCount {
 	return c
 }
 
-// NoteDead schedules a block for deletion at the next checkpoint if all its entries are removed.
-// The open block is checked when its Raft entry ends. A block that starts below Topic.First is
-// deleted when the floor passes it.
+// NoteDead schedules a block for deletion at the next checkpoint if all its entries are removed. The open block is checked when its Raft
+// entry ends. A block that starts below Topic.First is deleted when the topic's first stored offset passes it.
 func (t *Topic) NoteDead(b *block.Block) {
 	if b != t.Open && b.Base >= t.First && t.AllRemoved(b) {
 		t.dead = append(t.dead, b.Base)
@@ -279,7 +274,7 @@ func (t *Topic) AllRemoved(b *block.Block) bool {
 	return b.End() <= from || t.MarksIn(from, b.End()) == b.End()-from
 }
 
-// encodeMarks puts the changed marks of a topic into a checkpoint.
+// encodeMarks puts the changed deletion bitmaps of a topic into a checkpoint.
 func (ts *Set) encodeMarks(batch *pebble.Batch, t *Topic) {
 	for _, key := range t.goneMarks {
 		_ = batch.Delete(ts.Key(store.RowMarks, t.Inc, key), nil) // writes to an in-memory batch cannot fail

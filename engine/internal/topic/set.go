@@ -14,9 +14,9 @@ type Set struct {
 	*store.Store
 	ByName map[string]*Topic
 	ByInc  map[uint64]*Topic
-	// RemovedTopics lists the deleted incarnations whose rows the next checkpoint deletes.
+	// RemovedTopics lists the numbers of the deleted topics whose rows the next checkpoint deletes.
 	RemovedTopics []uint64
-	// Dropping holds the incarnations of the topics whose head has yet to be scanned for acknowledged messages to drop.
+	// Dropping holds the numbers of the topics whose head has yet to be scanned for acknowledged messages to drop.
 	Dropping map[uint64]bool
 	// KeptUploads holds the large messages whose parts must outlive the message, because it is a dead letter.
 	KeptUploads map[uint64]bool

@@ -13,9 +13,8 @@ import (
 	"tercet.dev/tercet/engine/internal/store"
 )
 
-// RemovedRanges merges the incarnations of deleted topics into ranges that contain no live topic.
-// Pebble handles a few long range deletions far better than the many short ones that FLUSHALL would
-// cause.
+// RemovedRanges merges the numbers of deleted topics into ranges that contain no live topic. Pebble handles a few long range deletions far
+// better than the many short ones that FLUSHALL would cause.
 func (ts *Set) RemovedRanges() (ranges [][2]uint64) {
 	if len(ts.RemovedTopics) == 0 {
 		return nil
@@ -45,8 +44,7 @@ func (ts *Set) removePurged(batch *pebble.Batch, t *Topic) (removed bool) {
 	return true
 }
 
-// removeBelow deletes the rows of a topic's blocks below f, after their messages were explicitly
-// removed.
+// removeBelow deletes the rows of a topic's blocks below f, after their messages were explicitly removed.
 func (ts *Set) removeBelow(batch *pebble.Batch, t *Topic, f Floor) error {
 	old := t.Floor
 	if err := ts.RemoveBlocks(batch, t.Inc, old, f, t.Rewound); err != nil {
@@ -57,7 +55,7 @@ func (ts *Set) removeBelow(batch *pebble.Batch, t *Topic, f Floor) error {
 	return nil
 }
 
-// RemoveBlocks removes the rows of all blocks of a topic between two floors.
+// RemoveBlocks removes the rows of all blocks of a topic from position from up to position to.
 func (ts *Set) RemoveBlocks(batch *pebble.Batch, inc uint64, from, to Floor, rewound bool) error {
 	switch {
 	case rewound:
@@ -73,13 +71,12 @@ func (ts *Set) RemoveBlocks(batch *pebble.Batch, inc uint64, from, to Floor, rew
 	return nil
 }
 
-// GoneBlocks are the blocks that a checkpoint deletes: those below the new floors, and the dead
-// ones by topic and base offset.
+// GoneBlocks are the blocks that a checkpoint deletes: those below each topic's new first stored offset, and the dead ones by topic and
+// base offset.
 type GoneBlocks struct {
 	Floors map[uint64]Floor
 	Dead   map[uint64]map[uint64]bool
-	// Staged are the delayed payloads that may now be unreferenced. The value is true if some of
-	// their messages may have become due.
+	// Staged are the delayed payloads that may now be unreferenced. The value is true if some of their messages may have become due.
 	Staged map[StagedEntry]bool
 	// Packs are the packs that held the blocks' payloads.
 	Packs map[uint64]bool
@@ -92,8 +89,7 @@ func (g *GoneBlocks) note(b *block.Block) {
 	}
 }
 
-// RaiseFloor returns a topic's new floor: the start of the first stored block that is not dead and
-// ends above first.
+// RaiseFloor returns a topic's new start of stored rows: that of the first block that the checkpoint keeps and that ends above first.
 func (ts *Set) RaiseFloor(inc uint64, old Floor, gone *GoneBlocks, first uint64, s *store.State) (Floor, error) {
 	it, err := ts.DB.NewIter(&pebble.IterOptions{LowerBound: ts.Key(store.RowBlock, inc, old.Offset), UpperBound: ts.Key(store.RowBlock, inc+1)})
 	if err != nil {

@@ -39,7 +39,7 @@ type Topic struct {
 	// messages published before Raft index FirstIndex, or at that index before position FirstPos.
 	First, FirstIndex uint64
 	FirstPos          uint32
-	// KeySpace is mixed into the hashes of idempotency keys. If it is 0, the incarnation is used.
+	// KeySpace is mixed into the hashes of idempotency keys. If it is 0, the topic's number is used.
 	KeySpace uint64
 	depth    depthBound
 	// Delayed counts messages that are not visible yet.
@@ -49,22 +49,19 @@ type Topic struct {
 	Gone  uint64
 	front *block.Block
 	keptCopies
-	// Cut is the position up to which the next checkpoint may delete rows, after an explicit
-	// removal.
+	// Cut is the position up to which the next checkpoint may delete rows, after an explicit removal.
 	Cut   Floor
 	Floor Floor
-	// stagedFrom is the Raft index below which checkpoints have deleted the purged delayed
-	// messages.
+	// stagedFrom is the Raft index below which checkpoints have deleted the purged delayed messages.
 	stagedFrom uint64
 	// Attached holds the topic's consumer groups. Only package group knows its type.
 	Attached any
-	// CreatedByUpload is the Raft index at which an upload implicitly created the topic, or 0 if it was
-	// created otherwise.
+	// CreatedByUpload is the Raft index at which an upload implicitly created the topic, or 0 if it was created otherwise.
 	CreatedByUpload uint64
 	borrowed        borrowedMarks
 }
 
-// New returns an empty topic with the incarnation inc.
+// New returns an empty topic with the unique number inc.
 func New(name string, inc uint64) *Topic {
 	return &Topic{Name: name, Inc: inc}
 }
@@ -139,8 +136,7 @@ func (t *Topic) HasDeletedAfter(first, from proto.StreamID, length uint64) bool 
 	return length > 0 && t.MaxDeleted != (proto.StreamID{}) && !proto.Less(t.MaxDeleted, first) && !proto.Less(t.MaxDeleted, from)
 }
 
-// EntriesAddedUpTo returns how many entries were ever added up to id, or -1 if that is unknown. first is the
-// ID of the first live entry.
+// EntriesAddedUpTo returns how many entries were ever added up to id, or -1 if that is unknown. first is the ID of the first live entry.
 func (t *Topic) EntriesAddedUpTo(id, first proto.StreamID, length uint64) int64 {
 	switch cmp := id.Compare(t.Last); {
 	case t.Added == 0:
@@ -184,14 +180,15 @@ func (t *Topic) parseMore(r *proto.Reader) {
 
 // keptCopies tracks the copies of a topic's dead letters.
 type keptCopies struct {
-	// Copied holds the offsets that have a copy. Recheck holds those for which the next checkpoint may have to create or delete one.
+	// Copied holds the offsets that have a dead-letter copy. Recheck holds those for which the next checkpoint may have to create or delete
+	// one.
 	Copied, Recheck OffsetSet
-	// CopiesFrom is the topic's first offset when a checkpoint last looked for copies of trimmed messages.
+	// CopiesFrom is the topic's first offset when a checkpoint last looked for dead-letter copies of trimmed messages.
 	CopiesFrom uint64
-	// Unindexed maps IDs to offsets for copies without an index row. That is every copy below feature level 3, and none after the first
-	// checkpoint at level 3.
+	// Unindexed maps IDs to offsets for dead-letter copies without an index row. That is every copy below feature level 3, and none after
+	// the first checkpoint at level 3.
 	Unindexed map[proto.MessageID]uint64
-	// CopyUploads are the uploads of the copies of large messages, by offset.
+	// CopyUploads are the uploads of the dead-letter copies of large messages, by offset.
 	CopyUploads map[uint64]uint64
 }
 
@@ -201,7 +198,7 @@ type Floor struct {
 	Stream        proto.StreamID
 }
 
-// AppendRow appends the floor's row, which ParseFloor decodes.
+// AppendRow appends the row that records where a topic's stored rows start, which ParseFloor decodes.
 func (f Floor) AppendRow(b []byte) []byte {
 	b = append(b, store.RowVersion)
 	b = binary.AppendUvarint(b, f.Offset)
@@ -209,7 +206,7 @@ func (f Floor) AppendRow(b []byte) []byte {
 	return proto.AppendStreamID(b, f.Stream)
 }
 
-// ParseFloor decodes the floor row of a topic.
+// ParseFloor decodes the row that records where a topic's stored rows start.
 func ParseFloor(row []byte) (Floor, error) {
 	r := proto.NewReader(row)
 	if v := r.Byte(); v != store.RowVersion {

@@ -51,8 +51,8 @@ func (ts *Set) CloseBlocks(entry []byte, blocks []*block.Block) {
 	}
 }
 
-// putBlock copies the payload of a topic's open block to a pack, or leaves it in its WAL segment, and writes the block's rows. Each
-// row is written once and holds the entry's index or the payload's location.
+// putBlock copies the payload of a topic's block for this log entry to a payload file, or leaves it in its WAL segment, and writes the
+// block's rows. Each row is written once and holds the entry's index or the payload's location.
 func (ts *Set) putBlock(batch *pebble.Batch, t *Topic, entry []byte) error {
 	b := t.Open
 	var ok bool
@@ -67,7 +67,7 @@ func (ts *Set) putBlock(batch *pebble.Batch, t *Topic, entry []byte) error {
 	return nil
 }
 
-// copyBlock copies the payload of a topic's open block to a pack.
+// copyBlock copies the payload of a topic's block for this log entry to a payload file.
 func (ts *Set) copyBlock(t *Topic, entry []byte) (err error) {
 	b := t.Open
 	b.At, err = ts.Packs.Append(b.Topic, b.Base, int(b.Bytes), b.LastExpiry, func(dst []byte) []byte {
@@ -81,7 +81,7 @@ func (ts *Set) copyBlock(t *Topic, entry []byte) (err error) {
 			}
 		}
 		if n := len(dst) - from; n != int(b.Bytes) {
-			panic(fmt.Sprintf("engine: block of %d bytes has %d", b.Bytes, n)) // I4: sizes were counted from the same bytes
+			panic(fmt.Sprintf("engine: block of %d bytes has %d", b.Bytes, n)) // invariant I4: both count the same bytes
 		}
 		return dst
 	})
@@ -97,7 +97,8 @@ func (ts *Set) PutHeader(batch *pebble.Batch, b *block.Block) {
 }
 
 // PutExpiries writes the expiry index rows of the entry's blocks, one row per tick. A checkpoint uses them to find blocks whose last
-// message has expired. matured is set for reference blocks, to keep their row keys distinct from those of the entry's other blocks.
+// message has expired. matured is set for blocks of delayed messages that became due, to keep their row keys distinct from those of the
+// entry's other blocks.
 func (ts *Set) PutExpiries(batch *pebble.Batch, blocks []*block.Block, matured bool) {
 	ticks := make(map[uint64][]byte)
 	for _, b := range blocks {
@@ -122,8 +123,8 @@ func (ts *Set) PutExpiries(batch *pebble.Batch, blocks []*block.Block, matured b
 	}
 }
 
-// ExpiryKey returns the key parts of the row that lists an entry's blocks that expire at tick. Blocks of matured messages have a row of
-// their own.
+// ExpiryKey returns the key parts of the row that lists an entry's blocks that expire at tick. Blocks of delayed messages that became due
+// have a row of their own.
 func ExpiryKey(tick, index uint64, matured bool) []uint64 {
 	key := []uint64{tick, index, 0}
 	if matured {
@@ -132,7 +133,7 @@ func ExpiryKey(tick, index uint64, matured bool) []uint64 {
 	return key
 }
 
-// Expiring is one block in an expiry index row. Deps lists the deployments whose posting rows are deleted with the block.
+// Expiring is one block in an expiry index row. Deps lists the deployments whose index rows are deleted with the block.
 type Expiring struct {
 	Topic, Base uint64
 	Deps        []uint64
@@ -165,7 +166,8 @@ const (
 	inLogTable = 64
 )
 
-// leaveInLog tries to leave the payload of the topic's open block in its WAL segment. It returns false if the payload must be copied.
+// leaveInLog tries to leave the payload of the topic's block for this log entry in its WAL segment. It returns false if the payload must be
+// copied.
 func (ts *Set) leaveInLog(t *Topic, entry []byte) (at pack.Place, ok bool) {
 	b := t.Open
 	if !ts.Packs.Leaves(b.Bytes) || b.Own {
@@ -182,7 +184,8 @@ func (ts *Set) leaveInLog(t *Topic, entry []byte) (at pack.Place, ok bool) {
 	return ts.Packs.Link(ts.Index, entry[from:to], from, string(PayloadHead(nil, b.Count)), string(ts.RowBuf), b.LastExpiry)
 }
 
-// ScheduleDrop schedules a scan of the topic's head at the end of this entry, and of later ones until it is complete.
+// ScheduleDrop schedules a scan of the topic's oldest messages for acknowledged ones to delete, at the end of this log entry, and of later
+// ones until it is complete.
 func (ts *Set) ScheduleDrop(t *Topic) {
 	if t.Settings.DropAcknowledged {
 		ts.SetDropping(t, true)
@@ -202,8 +205,7 @@ func (ts *Set) SetDropping(t *Topic, on bool) {
 	}
 }
 
-// BlockOf returns the block that the current Raft entry adds to t, creating it with capacity for n
-// records if needed.
+// BlockOf returns the block that the current Raft entry adds to t, creating it with capacity for n records if needed.
 func (ts *Set) BlockOf(t *Topic, n int) *block.Block {
 	if t.Open == nil {
 		t.Open = &block.Block{Topic: t.Inc, Base: t.Next, Index: ts.Index, Cluster: ts.Stamp.Cluster, Wall: ts.Stamp.Wall, Data: ts.Entry, Starts: make([]uint32, 0, n)}

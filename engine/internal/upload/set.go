@@ -10,7 +10,7 @@ import (
 	"tercet.dev/tercet/internal/codec"
 )
 
-// Set is the store.StatePart of the uploads.
+// Set holds the uploads of large messages and commands that are in progress, and saves them in checkpoints.
 type Set struct {
 	*store.Store
 	Topics *topic.Set

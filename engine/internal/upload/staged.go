@@ -7,27 +7,27 @@ import (
 	"tercet.dev/tercet/engine/internal/rowbuf"
 )
 
-// StagedRows is the delta of a large transaction that has not committed. The upload is its durable form.
+// StagedRows holds the changed rows of a large transaction that has not committed. The upload is their durable form.
 type StagedRows struct {
 	Upload uint64
 	Delta  *rowbuf.Staged
 }
 
-// add must be called for each part of every upload.
+// add indexes a part if it belongs to the large transaction's upload. Call it for each part of every upload.
 func (s *StagedRows) add(upload uint64, part []byte) {
 	if upload == s.Upload {
 		s.Delta.Add(part)
 	}
 }
 
-// end must be called when any upload ends.
+// end discards the rows if the upload that ended is the large transaction's. Call it when any upload ends.
 func (s *StagedRows) end(upload uint64) {
 	if upload == s.Upload {
 		*s = StagedRows{}
 	}
 }
 
-// LoadStagedRows rebuilds the delta from the upload's checkpointed parts.
+// LoadStagedRows rebuilds a large transaction's changed rows from its upload's checkpointed parts.
 func (us *Set) LoadStagedRows(upload uint64) error {
 	u := us.ByID[upload]
 	if u == nil {

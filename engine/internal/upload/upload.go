@@ -93,8 +93,7 @@ func (us *Set) AddPart(r *proto.Reader, end uint32, res *proto.Result) {
 	u.Dirty = true
 }
 
-// EndLarge ends an upload after an attempt to publish it to t. The parts are kept only if res says
-// that a new message was stored.
+// EndLarge ends an upload after an attempt to publish it to t. The parts are kept only if res says that a new message was stored.
 func (us *Set) EndLarge(u *Upload, t *topic.Topic, retention uint32, res *proto.Result) {
 	if res.Code != errs.OK || res.Published.ID(0).Kind == proto.KindDuplicate {
 		us.EndUpload(u, true)
@@ -232,7 +231,7 @@ func (us *Set) GoneLarge(applied uint64, now int64) (gone []proto.Large, err err
 	return gone, err
 }
 
-// DropLarge removes the parts of messages that are gone, unless a group has parked them.
+// DropLarge removes the parts of messages that are gone, unless a group keeps them as dead letters.
 func (us *Set) DropLarge(batch *pebble.Batch, gone []proto.Large) {
 	us.Mu.Lock()
 	defer us.Mu.Unlock()
@@ -394,7 +393,7 @@ func (us *Set) ReadUpload(id uint64, size int64) ([]byte, error) {
 	return contents, nil
 }
 
-// LoadUpload is ReadUpload for a caller without locks.
+// LoadUpload returns the first size bytes of an upload without a topic, like ReadUpload, but takes the locks itself.
 func (us *Set) LoadUpload(id uint64, size int64) (contents []byte, err error) {
 	us.DBMu.RLock()
 	defer us.DBMu.RUnlock()
@@ -408,7 +407,8 @@ func (us *Set) LoadUpload(id uint64, size int64) (contents []byte, err error) {
 	return contents, err
 }
 
-// ShareUpload lets the next command commit or abort one of the source's uploads, unless the fork has already done so.
+// ShareUpload copies an open upload from the engine's state, source, into a script's private state, so that a command there can commit or
+// abort it. It does nothing if the script has already ended that upload.
 func (us *Set) ShareUpload(source *Set, id uint64) {
 	if u := source.ByID[id]; u != nil && !slices.Contains(us.removedUploads, id) {
 		own := *u
@@ -416,7 +416,7 @@ func (us *Set) ShareUpload(source *Set, id uint64) {
 	}
 }
 
-// AddInMemory stores body as a fork-local upload for the next command to use.
+// AddInMemory stores body as an upload in a script's private state, for a large XADD that runs there.
 func (us *Set) AddInMemory(body []byte) *proto.Large {
 	us.Incarnations++
 	u := &Upload{ID: us.Incarnations, Bytes: int64(len(body))}
@@ -458,7 +458,7 @@ func (us *Set) PartOf(topic, upload uint64, number uint32) (data []byte, err err
 	return data, err
 }
 
-// AddPart counts the stored bytes of a part of a large message.
+// AddPart adds the stored bytes of a large message's part to the expiry histogram l.
 func AddPart(l *pack.Lifetimes, at pack.Place) {
 	l.Add(0, order.Never, at.Overhead()+uint64(at.Length))
 }

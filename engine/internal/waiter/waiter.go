@@ -85,7 +85,7 @@ func canWait(gs *group.Set, r *proto.Receive, topic string, now proto.Stamp) (bo
 			return !ok && err == nil, err
 		}
 		b, _, err := backlog.FirstUndelivered(gs.Topics, g, g.Next, at, false)
-		return b == nil, err // if a message exists but the group is full, Apply reports that and parks the read
+		return b == nil, err // if a message exists but the group is full, Apply reports that and makes the read wait
 	}
 	if most := g.Concurrency(r.MaxConcurrency); most <= 0 || g.LiveLeases(at) < most {
 		ok, err := deliverable(gs, g, g.DeploymentOrDefault(r.Deployment), at, false)

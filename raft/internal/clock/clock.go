@@ -11,11 +11,10 @@ import (
 // Clock estimates the cluster time and the wall time for an entry's timestamp (R9).
 //
 // Cluster time is the maximum, over all timestamps received in the current term, of the timestamp plus the monotonic time since its
-// arrival. Timestamps arrive with stored entries, and with the leader's status messages when the cluster is idle. Cluster time
-// therefore advances on every node, a new leader continues within about one network delay of the old one, and time stops only while no
-// node runs. The first timestamp of a new term replaces the estimate even if it is lower; otherwise a node that ran longer than its
-// leader would be ahead, and would end leases early once elected. This node's own timestamps never replace the estimate, which would
-// lose each entry's latency.
+// arrival. Timestamps arrive with stored entries, and with the leader's status messages when the cluster is idle. Cluster time therefore
+// advances on every node, a new leader continues within about one network delay of the old one, and time stops only while no node runs. The
+// first timestamp of a new term replaces the estimate even if it is lower; otherwise a node that ran longer than its leader would be ahead,
+// and would end leases early once elected. This node's own timestamps never replace the estimate, which would lose each entry's latency.
 //
 // Wall time is this machine's clock, but never lower than a timestamp already used. A virtual clock also keeps the last timestamp's
 // lead over real time. No decision reads the wall clock, so a step in it changes only displayed dates.
@@ -23,7 +22,7 @@ type Clock struct {
 	// mono and wall are time.Now unless a test replaces them.
 	mono func() time.Time
 	wall func() time.Time
-	// virtual is set if wall time keeps its lead over real time after an Advance.
+	// virtual is set if wall time keeps its lead over real time after an engine.Advance command.
 	virtual bool
 
 	mu   sync.Mutex
@@ -100,7 +99,7 @@ func (c *Clock) virtualLead(lead int64) int64 {
 	return 0
 }
 
-// Stamp returns the stamp for an entry that is proposed now.
+// Stamp returns the cluster time and wall time for a log entry that is proposed now.
 func (c *Clock) Stamp() engine.Stamp {
 	s := c.Now()
 	c.mu.Lock()
@@ -109,7 +108,7 @@ func (c *Clock) Stamp() engine.Stamp {
 	return s
 }
 
-// Now returns the stamp that an entry proposed now would get.
+// Now returns the timestamps that a log entry proposed now would get.
 func (c *Clock) Now() engine.Stamp {
 	mono, wall := c.mono(), c.wall().UnixMilli()
 	c.mu.Lock()

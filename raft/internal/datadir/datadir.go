@@ -73,10 +73,10 @@ func (i Identity) Successor(via []string) Identity {
 // ID is the node's identity in the cluster.
 func (i Identity) ID() engine.NodeID { return nodeID(i.Name, i.Incarnation) }
 
-// nodeID joins a name and an incarnation.
+// nodeID builds a node ID from the node's name and its data directory's random incarnation.
 func nodeID(name, incarnation string) engine.NodeID { return engine.NodeID(name + "." + incarnation) }
 
-// SplitID is the inverse of nodeID.
+// SplitID splits a node ID into the node's name and its data directory's random incarnation.
 func SplitID(id engine.NodeID) (name, incarnation string) {
 	i := strings.LastIndexByte(string(id), '.')
 	if i < 0 {
@@ -85,7 +85,7 @@ func SplitID(id engine.NodeID) (name, incarnation string) {
 	return string(id[:i]), string(id[i+1:])
 }
 
-// NameOf returns the name in an identity.
+// NameOf returns the node name in a node ID, without the incarnation.
 func NameOf(id engine.NodeID) string {
 	name, _ := SplitID(id)
 	return name
@@ -190,7 +190,7 @@ func (d *Dir) initIdentity(name string) error {
 
 func newIdentity(name string) Identity {
 	var b [8]byte
-	_, _ = rand.Read(b[:]) // never fails, by its contract
+	_, _ = rand.Read(b[:]) // crypto/rand.Read never fails
 	return Identity{Format: dataFormat, Name: name, Incarnation: hex.EncodeToString(b[:])}
 }
 
@@ -213,7 +213,7 @@ func (d *Dir) Close() error { return d.lock.Close() }
 // Join returns the path of a file in the directory.
 func (d *Dir) Join(name string) string { return filepath.Join(d.path, name) }
 
-// ReplaceRemedy is what brings a node with a lost or damaged directory back.
+// ReplaceRemedy returns the operator's instructions for replacing a node whose data directory is lost or damaged.
 func ReplaceRemedy(name string) string {
 	return fmt.Sprintf("run: tercet cluster replace %[1]s --server URL; then empty the directory and start this node with --join H:P[,H:P]; "+
 		"if the cluster issues node certificates, also with a --peer-token from: tercet cluster token create %[1]s --server URL", name)

@@ -61,7 +61,7 @@ type Directory struct {
 	expected map[string]time.Time
 	dirty    bool
 
-	refusing sync.Map // engine.NodeID → struct{}
+	refusing sync.Map // set of engine.NodeID whose ports refused the last redial
 	// FullDisk is set while a node of the in-sync set is below its disk reserve.
 	FullDisk atomic.Pointer[FullDisk]
 }
@@ -110,7 +110,7 @@ func (d *Directory) Put(c Status, now time.Time) {
 	}
 }
 
-// PutLevel records the highest feature level that a node reported in an introduction.
+// PutLevel records the highest feature level that a node reported in a bootstrap or join request.
 func (d *Directory) PutLevel(id engine.NodeID, level *uint32) {
 	d.mu.Lock()
 	defer d.mu.Unlock()

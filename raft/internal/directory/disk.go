@@ -4,11 +4,12 @@ package directory
 type FullDisk struct {
 	// Node is the node's name.
 	Node string
-	// Exhausted is Status.DiskExhausted.
+	// Exhausted is set if the reserve itself is nearly used up: see Status.DiskExhausted.
 	Exhausted bool
 }
 
-// exhaustedBelow is the most of the reserve that even consumers may not use. It leaves the store room to flush two memtables.
+// exhaustedBelow is the most free space at which a disk counts as exhausted, so that even consumers may not add data. It leaves the store
+// room to flush two memtables.
 const exhaustedBelow = 64 << 20
 
 // DiskFull reports whether the node's free space is below its reserve.

@@ -26,13 +26,13 @@ import (
 const (
 	// TimeoutDefault is how long a zone may be behind without progress.
 	TimeoutDefault = 2 * time.Second
-	// returnAfterMin is how long a zone must stay close to the head of the log before it rejoins the set. It doubles each time the zone
-	// drops out, up to returnAfterMax.
+	// returnAfterMin is how long a zone must stay close to the head of the log before it rejoins the in-sync set. It doubles each time the
+	// zone drops out, up to returnAfterMax.
 	returnAfterMin = 2 * time.Second
 	returnAfterMax = 60 * time.Second
-	// dropsResetAfter is how long a zone must stay in the set for its count of drop-outs to be reset.
+	// dropsResetAfter is how long a zone must stay in the in-sync set for its count of drop-outs to be reset.
 	dropsResetAfter = 5 * time.Minute
-	// ReturnBytesMax is how far behind the head a zone may be to count as close.
+	// ReturnBytesMax is how far behind the head of the log a zone may be and still rejoin the in-sync set.
 	ReturnBytesMax = 1 << 20
 )
 
@@ -45,13 +45,13 @@ type Voter struct {
 	BehindBytes int64
 	// Connected is set if data arrived from the voter recently.
 	Connected bool
-	// Refused says that its port refused the last redial.
+	// Refused says that the voter's port refused the last redial.
 	Refused bool
 	// Stalled is set if the voter reports that its disk is stalled.
 	Stalled bool
 }
 
-// Change is a proposal: Shrink when Out, else Expand.
+// Change is a proposed change of the in-sync set: it removes Node if Out is set, and otherwise adds it.
 type Change struct {
 	Node  engine.NodeID
 	Out   bool
@@ -67,20 +67,22 @@ type Policy struct {
 	drops   map[engine.NodeID]*dropRecord
 
 	leading bool
-	// Leaving is set when the leader has left the set in order to stop. It then rejoins only if no live node would remain in the set.
+	// Leaving is set when the leader has left the in-sync set in order to stop. It then rejoins only if no live node would remain in the
+	// set.
 	Leaving bool
 	voters  map[engine.NodeID]*voterRecord
-	// Lacking is set if the last Step found an unavailable voter outside the set, so that no entry will reach every voter's disk soon.
+	// Lacking is set if the last Step found an unavailable voter outside the in-sync set, so that no entry will reach every voter's disk
+	// soon.
 	Lacking bool
-	// proposedEpoch is the epoch of the set for which a change is under way.
+	// proposedEpoch is the epoch of the in-sync set for which a change is under way.
 	proposedEpoch uint64
 	proposedAt    time.Time
 }
 
-// dropRecord counts how often a node left the set.
+// dropRecord counts how often a node left the in-sync set.
 type dropRecord struct {
 	count int
-	// at is when the node last left the set, and returned when it last rejoined.
+	// at is when the node last left the in-sync set, and returned when it last rejoined.
 	at, returned time.Time
 }
 
@@ -93,7 +95,7 @@ type voterRecord struct {
 	closeSince time.Time
 }
 
-// New returns the policy of a node that does not lead.
+// New returns the in-sync set policy in its follower state.
 func New(timeout time.Duration) *Policy {
 	if timeout <= 0 {
 		timeout = TimeoutDefault
@@ -147,8 +149,8 @@ func (p *Policy) Follow() {
 	p.voters = nil
 }
 
-// Step returns the change to propose, if any. self is the leader, head the last index of its log, and voters the other voters. Only
-// one change is in progress at a time, because each applies only to the epoch it was decided on. Removals take priority.
+// Step returns the change of the in-sync set to propose, if any. self is the leader, head the last index of its log, and voters the other
+// voters. Only one change is in progress at a time, because each applies only to the epoch it was decided on. Removals take priority.
 func (p *Policy) Step(now time.Time, self engine.NodeID, head uint64, voters []Voter) (Change, bool) {
 	if !p.leading {
 		return Change{}, false
@@ -166,7 +168,8 @@ func (p *Policy) Step(now time.Time, self engine.NodeID, head uint64, voters []V
 			r.since = now
 		}
 		in := slices.Contains(p.set.Nodes, v.ID)
-		// A close voter must also be making progress. One that is stuck a few entries behind would drop out again at once.
+		// A voter near the head of the log must also be making progress. One that is stuck a few entries behind would drop out again at
+		// once.
 		close := v.Connected && !v.Refused && !v.Stalled && v.Match > 0 && v.BehindBytes <= ReturnBytesMax &&
 			now.Sub(r.since) < p.Timeout/2
 		switch {
@@ -191,10 +194,10 @@ func (p *Policy) Step(now time.Time, self engine.NodeID, head uint64, voters []V
 	}
 	change := Change{Epoch: p.set.Epoch}
 	switch {
-	case leaves != "" && len(p.set.Nodes) > 1: // the set is never empty: its last node leaves only after another has joined
+	case leaves != "" && len(p.set.Nodes) > 1: // the in-sync set is never empty: its last node leaves only after another has joined
 		change.Node, change.Out = leaves, true
 	case !slices.Contains(p.set.Nodes, self) && (!p.Leaving || leaves != ""):
-		// The leader can rejoin at once, because every committed entry is on its own disk.
+		// The leader can rejoin the in-sync set at once, because every committed entry is on its own disk.
 		change.Node = self
 	case returns != "":
 		change.Node = returns
@@ -205,7 +208,7 @@ func (p *Policy) Step(now time.Time, self engine.NodeID, head uint64, voters []V
 	return change, true
 }
 
-// returnAfter is how long a node has to be close to the head before it may return.
+// returnAfter is how long a node has to be close to the head of the log before it may rejoin the in-sync set.
 func (p *Policy) returnAfter(id engine.NodeID) time.Duration {
 	f := p.drops[id]
 	if f == nil || f.count <= 1 {

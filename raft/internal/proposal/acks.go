@@ -22,7 +22,7 @@ type acks struct {
 	all    []*op
 }
 
-// add queues an applied publish, or returns it to its origin if acks is closed.
+// add queues an applied publish, or returns it to its sender for a retry if this node no longer leads.
 func (a *acks) add(o *op) {
 	a.mu.Lock()
 	closed := a.closed
@@ -39,8 +39,8 @@ func (a *acks) add(o *op) {
 	}
 }
 
-// advance acknowledges the publishes that the watermark has reached. It is called, from any goroutine, whenever the watermark or the
-// in-sync set changes.
+// advance acknowledges the publishes that are now on disk in the zones they require. It is called, from any goroutine, whenever the
+// replicated index (watermark) or the in-sync set changes.
 func (a *acks) advance() {
 	a.mu.Lock()
 	if len(a.inSync) == 0 && len(a.all) == 0 {
@@ -86,13 +86,13 @@ func (a *acks) giveUp() {
 	}
 }
 
-// endUnreplicated ends a committed op that required every zone and cannot reach one.
+// endUnreplicated ends a committed command that required every zone and cannot reach one.
 func (o *op) endUnreplicated() {
 	o.end(outcome{kind: refused, err: errs.New(errs.OutcomeUnknown, "committed, but not yet replicated to a zone that is unreachable or was removed")})
 }
 
-// reached removes ops from the head of queue. Those with an index up to mark go to ready, and abandoned ones to dropped. A dropped op
-// must not be acknowledged, because its caller may be waiting for a retry.
+// reached removes waiting publishes from the head of queue. Those with an index up to mark go to ready, and abandoned ones to dropped. A
+// dropped op must not be acknowledged, because its caller may be waiting for a retry.
 func reached(queue []*op, mark uint64, ready, dropped []*op) (rest, readyOut, droppedOut []*op) {
 	n := 0
 	for ; n < len(queue); n++ {
@@ -111,8 +111,8 @@ func reached(queue []*op, mark uint64, ready, dropped []*op) (rest, readyOut, dr
 	return queue[n:], ready, dropped
 }
 
-// setClosed closes or opens acks. Closing returns all waiting ops to their origins, because the watermark they wait for belongs to a
-// term that has ended.
+// setClosed closes or opens acks. Closing returns all waiting publishes to their senders for a retry, because the replication they wait for
+// belongs to a term that has ended.
 func (a *acks) setClosed(closed bool) {
 	a.mu.Lock()
 	a.closed = closed
@@ -127,7 +127,7 @@ func (a *acks) setClosed(closed bool) {
 	}
 }
 
-// waiting returns how many publishes wait.
+// waiting returns how many publishes wait for other zones' disks.
 func (a *acks) waiting() int {
 	a.mu.Lock()
 	defer a.mu.Unlock()

@@ -52,7 +52,7 @@ type batcherEnv struct {
 	propose func(entry []byte)
 	// pressed reports whether the log has too much unsynced data.
 	pressed func() bool
-	// refuse returns why an op must not be proposed now.
+	// refuse returns why a command must not be proposed now.
 	refuse func(kind engine.Kind, w Workload, stores bool, require Require) *errs.Error
 	// eng is the engine, which waiters asks whether a long poll can be served.
 	eng parker
@@ -60,9 +60,9 @@ type batcherEnv struct {
 	fatal func(error)
 }
 
-// batcher batches the ops that reach the leader into log entries. One goroutine (run) builds and proposes them. It does not wait for
-// Raft's futures: Raft drops an entry only when leadership is lost or transferred, and the node then closes the batcher, which ends
-// all ops in flight.
+// batcher batches the commands (ops) that reach the leader into log entries. One goroutine (run) builds and proposes them. It does not wait
+// for Raft's futures: Raft drops an entry only when leadership is lost or transferred, and the node then closes the batcher, which ends all
+// ops in flight.
 type batcher struct {
 	env      batcherEnv
 	waiters  *waiters
@@ -74,28 +74,28 @@ type batcher struct {
 	mu    sync.Mutex
 	mode  Mode
 	queue []*op
-	// head is the index of the first op in queue.
+	// head is the index of the first command in queue.
 	head   int
 	bytes  int64
 	urgent []*op
 	// parts queues the parts of large messages, which have the lowest priority.
 	parts []*op
-	// sinceSmall counts the entries since the last ordinary (non-upload) command. partYielded is set if the next part has already yielded to one
-	// entry.
+	// sinceSmall counts the entries since the last ordinary (non-upload) command. partYielded is set if the next part has already let one
+	// log entry of other commands go first.
 	sinceSmall  int
 	partYielded bool
-	// partFrom is the earliest time for the next part while there is other traffic. partDelay is the time that remained until then when
-	// the last entry was gathered, or 0 if no part is waiting.
+	// partFrom is the earliest time for the next upload part while there is other traffic. partDelay is the time that remained until then
+	// when the last entry was gathered, or 0 if no part is waiting.
 	partFrom  time.Time
 	partDelay time.Duration
-	// orders tracks, per session, the ordered ops accepted since the batcher last opened.
+	// orders tracks, per client session, the pipelined (ordered) commands accepted since the batcher last opened.
 	orders map[engine.IntakeID]*sessionOrder
-	// pressed caches the last result of env.pressed.
+	// pressed caches whether the log had too much unsynced data at the last check.
 	pressed bool
 	idle    bool
-	// last is the number of ops in the last entry.
+	// last is the number of commands in the last log entry.
 	last int
-	// lingerOps is the number of ops that the next entry waits for, until lingerUntil, while no entry is in flight. After a wait times
+	// lingerOps is the number of commands that the next entry waits for, until lingerUntil, while no entry is in flight. After a wait times
 	// out, the next lingerBackoff entries do not wait; lingerSkips counts them down.
 	lingerOps                  int
 	lingerUntil                time.Time
@@ -104,9 +104,9 @@ type batcher struct {
 	inFlight map[*byte]*Batch
 }
 
-// sessionOrder tracks one session's ordered ops since the batcher was last closed or paused. Each op is checked on arrival, so that an
-// out-of-order one is returned early. It is checked again when its entry is built, because its predecessor may meanwhile have been
-// rejected and queued again behind it.
+// sessionOrder tracks the order of one client session's pipelined commands (ordered ops) since the batcher was last closed or paused. Each
+// op is checked on arrival, so that an out-of-order one is returned early. It is checked again when its entry is built, because its
+// predecessor may meanwhile have been rejected and queued again behind it.
 type sessionOrder struct{ queued, proposed order }
 
 // orderLocked returns a session's ordering state, creating it if needed.
@@ -122,26 +122,26 @@ func (c *batcher) orderLocked(id engine.IntakeID) *sessionOrder {
 	return l
 }
 
-// order is the state of one of a session's two ordering checks.
+// order checks that a client session's pipelined commands pass in sequence, either on arrival or when they are proposed.
 type order struct {
-	// last is the highest number seen whose predecessor had been seen too.
+	// last is the highest sequence number seen whose predecessor had been seen too.
 	last uint64
-	// floor is the lowest ordered number that the session is known to be waiting for.
+	// floor is the lowest sequence number of a pipelined command that the client session is known to be waiting for.
 	floor uint64
-	// holes holds the numbers from floor to last that were rejected or returned.
+	// holes holds the sequence numbers from floor to last that were rejected or returned.
 	holes map[uint64]struct{}
 }
 
-// accept reports whether an ordered op may proceed (R12). Each op names its outstanding predecessor, which must have been accepted
-// here; by induction, so have all earlier ones. If the predecessor has not arrived, or was rejected or returned, the session may still
-// resend it. This op is then returned too, to be resent after it.
+// accept reports whether a pipelined command (ordered op) may proceed (R12). Each op names its outstanding predecessor, which must have
+// been accepted here; by induction, so have all earlier ones. If the predecessor has not arrived, or was rejected or returned, the session
+// may still resend it. This op is then returned too, to be resent after it.
 func (s *order) accept(o *op) bool {
 	for ; s.floor < o.floor && len(s.holes) > 0; s.floor++ {
-		delete(s.holes, s.floor) // the session already has its outcome
+		delete(s.holes, s.floor) // the client session already has this command's outcome
 	}
 	s.floor = max(s.floor, o.floor)
 	if o.number < s.floor || o.after > s.last {
-		return false // either nobody waits for it any more, or its predecessor has not arrived
+		return false // either nobody waits for this command any more, or its predecessor has not arrived
 	}
 	s.last = max(s.last, o.number)
 	if _, hole := s.holes[o.after]; hole {
@@ -152,14 +152,14 @@ func (s *order) accept(o *op) bool {
 	return true
 }
 
-// leaveOut notes that an ordered op is refused.
+// leaveOut records the gap that a refused command leaves in its session's pipeline.
 func (s *order) leaveOut(o *op) {
 	if s.accept(o) {
 		s.holes[o.number] = struct{}{}
 	}
 }
 
-// leaveOut notes that an op is refused instead of proposed.
+// leaveOut tells the session's ordering check that a command is refused instead of proposed.
 func (c *batcher) leaveOut(o *op) {
 	if !o.ordered {
 		return
@@ -169,28 +169,29 @@ func (c *batcher) leaveOut(o *op) {
 	c.orderLocked(o.session).proposed.leaveOut(o)
 }
 
-// stillInOrder repeats the ordering check just before an op is proposed.
+// stillInOrder repeats the check of pipeline order just before a command is proposed.
 func (c *batcher) stillInOrder(o *op) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	return c.orderLocked(o.session).proposed.accept(o)
 }
 
-// Mode is the state of a Leader, which decides what it does with ops.
+// Mode is the state of a Leader, which decides what it does with incoming commands.
 type Mode uint8
 
 const (
-	// Closed: the node is not serving as leader. Ops are returned to their origins.
+	// Closed: the node is not serving as leader. Commands are returned to their senders for a retry.
 	Closed Mode = iota
-	// Gathering: the node leads but has not yet applied an entry of its term; only urgent ops are proposed.
+	// Gathering: the node leads but has not yet applied an entry of its term; only urgent commands are proposed.
 	Gathering
-	// Open: ops are proposed.
+	// Open: commands are proposed.
 	Open
-	// Paused: the node is transferring leadership. Ops are returned to their origins, urgent ones wait, and nothing is proposed.
+	// Paused: the node is transferring leadership. Commands are returned to their senders for a retry, urgent ones wait, and nothing is
+	// proposed.
 	Paused
 )
 
-// Batch is one proposed entry.
+// Batch is one proposed log entry with the commands in it.
 type Batch struct {
 	entry []byte
 	ops   []*op
@@ -210,7 +211,7 @@ func newBatcher(env batcherEnv, bytesMax int64) *batcher {
 	return c
 }
 
-// signal wakes run.
+// signal wakes the goroutine that builds log entries.
 func (c *batcher) signal() {
 	select {
 	case c.wake <- struct{}{}:
@@ -218,7 +219,7 @@ func (c *batcher) signal() {
 	}
 }
 
-// enqueue queues an op for the next entry, or ends it if the batcher is closed or full or the op is out of order.
+// enqueue queues a command for the next log entry, or ends it if the batcher is closed or full or the command is out of order.
 func (c *batcher) enqueue(o *op) {
 	c.mu.Lock()
 	if c.mode == Closed || c.mode == Paused && !o.urgent {
@@ -235,8 +236,8 @@ func (c *batcher) enqueue(o *op) {
 			return
 		}
 		if !o.repeat {
-			// While the disk lags, ops queue here instead of being rejected, because most disks stall briefly now and then. Only a full
-			// queue rejects them.
+			// While the disk lags, commands queue here instead of being rejected, because most disks stall briefly now and then. Only a
+			// full queue rejects them.
 			var err *errs.Error
 			if c.bytes > 0 && c.bytes+int64(len(o.cmd)) > c.bytesMax || len(c.queue)-c.head+len(c.parts) >= limits.IntakeOpenMax {
 				err = &errs.Error{Code: errs.Overloaded, Message: "the leader's queue is full", RetryAfter: time.Second}
@@ -253,7 +254,7 @@ func (c *batcher) enqueue(o *op) {
 				return
 			}
 		}
-		// An ordered part stays in the main queue, so that later commands of its pipeline cannot overtake it (R12).
+		// A pipelined upload part stays in the main queue, so that later commands of its pipeline cannot overtake it (R12).
 		if o.kind == engine.CmdUploadPart && !o.ordered {
 			c.parts = append(c.parts, o)
 		} else {
@@ -268,7 +269,7 @@ func (c *batcher) enqueue(o *op) {
 	}
 }
 
-// addPop makes a blocking pop wait. It counts towards the next entry like a queued op.
+// addPop makes a blocking pop wait. It counts towards the next log entry like a queued command.
 func (c *batcher) addPop(o *op) parking {
 	place := c.pops.add(o)
 	c.mu.Lock()
@@ -280,8 +281,8 @@ func (c *batcher) addPop(o *op) parking {
 	return place
 }
 
-// enoughLocked reports whether enough ops are waiting to start an entry. An entry costs about the same whatever its size, and the log
-// writes entries sequentially. So while others are in flight, a new entry needs half the target size or twice the ops of the last
+// enoughLocked reports whether enough commands are waiting to start an entry. An entry costs about the same whatever its size, and the log
+// writes entries sequentially. So while others are in flight, a new entry needs half the target size or twice the commands of the last
 // entry, unless that one was small.
 func (c *batcher) enoughLocked() bool {
 	n := len(c.queue) - c.head + len(c.parts) + int(c.pops.pending.Load())
@@ -294,7 +295,7 @@ func (c *batcher) enoughLocked() bool {
 	return c.last < lingerOpsMin || n >= 2*c.last
 }
 
-// startLingerLocked sets how many ops the next entry waits for. It is called when b, the last entry in flight, is applied.
+// startLingerLocked sets how many commands the next log entry waits for. It is called when b, the last entry in flight, is applied.
 func (c *batcher) startLingerLocked(b *Batch) {
 	switch {
 	case len(b.ops) < lingerOpsMin || c.mode != Open:
@@ -325,15 +326,15 @@ func (c *batcher) lingerLocked() time.Duration {
 	return max(0, left)
 }
 
-// isOpen reports whether ops are being proposed.
+// isOpen reports whether commands are being proposed.
 func (c *batcher) isOpen() bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	return c.mode == Open
 }
 
-// setMode changes the batcher's mode. Closing returns all queued, waiting and in-flight ops to their origins, which resend them to the
-// next leader under the same numbers.
+// setMode changes the batcher's mode. Closing returns all queued, waiting and in-flight commands to their senders, which resend them to the
+// next leader under the same sequence numbers.
 func (c *batcher) setMode(m Mode) {
 	c.mu.Lock()
 	c.mode = m
@@ -342,7 +343,7 @@ func (c *batcher) setMode(m Mode) {
 	if m == Closed || m == Paused {
 		queued = append(append(c.fence.close(m == Closed), c.queue[c.head:]...), c.parts...)
 		c.queue, c.head, c.parts, c.bytes = nil, 0, nil, 0
-		c.orders = nil // accepted ops are being returned, so the ordering checks start over
+		c.orders = nil // accepted commands are being returned, so the checks of pipeline order start over
 		parked = append(c.waiters.close(), c.pops.close()...)
 	}
 	if m == Open {
@@ -381,7 +382,7 @@ func (c *batcher) take(entry []byte) *Batch {
 	if b != nil {
 		delete(c.inFlight, key)
 		if b.part {
-			// Pause the parts, to leave the disks and CPUs to other traffic.
+			// Pause the upload parts of large messages, to leave the disks and CPUs to other traffic.
 			now := time.Now()
 			c.partFrom = now.Add(min(partPauseFactor*now.Sub(b.since), partPauseMax))
 		}
@@ -428,8 +429,8 @@ func (c *batcher) run(stop <-chan struct{}) {
 	}
 }
 
-// yieldToCallers yields to other goroutines for as long as they add ops. Callers that just got a response then share one entry, instead of
-// the first getting its own.
+// yieldToCallers yields to other goroutines for as long as they add commands. Callers that just got a response then share one entry,
+// instead of the first getting its own.
 func (c *batcher) yieldToCallers() {
 	seen := 0
 	for range gatherRounds {
@@ -518,7 +519,7 @@ func (c *batcher) isPressed() bool {
 	return c.pressed
 }
 
-// gatherLocked takes what goes into the next entry.
+// gatherLocked takes the queued commands that go into the next log entry.
 func (c *batcher) gatherLocked(hasWoken bool) []*op {
 	c.idle, c.partDelay = true, 0
 	if c.mode == Closed || c.mode == Paused || len(c.inFlight) >= entriesInFlight || !hasWoken && !c.enoughLocked() {
@@ -601,12 +602,12 @@ func (c *batcher) partLocked(ops []*op) []*op {
 	return append(ops, o)
 }
 
-// build encodes the entry and registers it as in flight. It returns nil if no op is left to propose.
+// build encodes a log entry and registers it as in flight. It returns nil if no command is left to propose.
 func (c *batcher) build(ops, woken []*op) *Batch {
 	kept := ops[:0]
 	size, part := 0, false
 	keep := func(o *op) bool {
-		// From here on the op counts as proposed, unless its origin has already withdrawn it.
+		// From here on the command counts as proposed, unless its sender has already withdrawn it.
 		if o.phase.Load() == phaseProposed || o.phase.CompareAndSwap(phaseQueued, phaseProposed) {
 			kept = append(kept, o)
 			size += len(o.cmd) + engine.EntryOverhead
@@ -672,7 +673,7 @@ func (c *batcher) build(ops, woken []*op) *Batch {
 		c.signal() // there may be more in the queue
 		return nil
 	}
-	// Each session gets one lowest outstanding number in the entry: the highest that its ops carry, which is the most recent.
+	// Each session gets one lowest outstanding sequence number in the entry: the highest that its commands carry, which is the most recent.
 	type bound struct {
 		session engine.IntakeID
 		lowest  uint64
@@ -700,7 +701,7 @@ func (c *batcher) build(ops, woken []*op) *Batch {
 	b := &Batch{entry: eb.Bytes(), ops: kept, part: part, since: time.Now()}
 	c.mu.Lock()
 	if c.mode == Closed || c.mode == Paused {
-		// The mode changed while the entry was being built. Raft has not seen it.
+		// The batcher's mode changed while the log entry was being built. Raft has not seen the entry.
 		c.mu.Unlock()
 		for _, o := range kept {
 			o.endAgain(true)

@@ -12,26 +12,27 @@ import (
 // that may change keys, so that the state a script read is unchanged when its effects are applied. The fence only ensures progress;
 // for safety, the engine rejects effects whose reads are out of date.
 type fence struct {
-	// all makes the fence hold every command.
+	// all makes the fence hold back every command, not only those that may change keys.
 	up, all bool
-	// streams holds the topics whose publishes are also held; the value is true if their consumers are held too. groups is set if any
-	// value is.
+	// streams holds the topics whose publishes are also held back while a script runs; the value is true if their consumers are held too.
+	// groups is set if any value is.
 	streams map[string]bool
 	groups  bool
-	// held lists the ops that the fence has taken out of the queue. blocked lists the sessions with a held ordered op, whose later
-	// ordered ops must not overtake it (R12).
+	// held lists the commands held back while a script runs. blocked lists the sessions with a held pipelined command, whose later ones
+	// must not overtake it (R12).
 	held    []*op
 	blocked []engine.IntakeID
-	// released counts the ops at the head of the queue that the last fence held. The next fence waits for them.
+	// released counts the commands at the head of the queue that were held back for the last script batch. The next fence waits for them.
 	released int
-	// pops is set while blocking pops are being added to an entry, or were skipped because of the fence. The next fence waits for them
-	// too.
+	// pops is set while blocking pops are being added to an entry, or were skipped because of the fence. The next fence waits for them too.
 	pops bool
-	// halted lists, in order, the ops that the engine returned unapplied. Their sessions are blocked until the script runner takes them.
+	// halted lists, in order, the commands that the engine returned unapplied for exceeding its work budget. Their sessions are blocked
+	// until the script runner takes them.
 	halted []*op
-	// haltIndex is the index of the last entry that halted an op. resume is the engine.Fence.Resume that the next entry must carry.
+	// haltIndex is the index of the last log entry that returned a command unapplied. resume is the engine.Fence.Resume that the next entry
+	// must carry.
 	haltIndex, resume uint64
-	// effects holds the ops with script effects, which go first in the next entry.
+	// effects holds the commands that carry scripts' writes, which go first in the next entry.
 	effects []*op
 
 	// gathered and settled count the entries started and finished. The script runner waits until settled reaches awaited.
@@ -42,7 +43,7 @@ type fence struct {
 	progress chan struct{}
 }
 
-// hold keeps an op out of the next entry if the fence applies to it.
+// hold keeps a command out of the next log entry if it could change what a running script reads.
 func (f *fence) hold(o *op) bool {
 	if !f.up {
 		f.released = max(f.released-1, 0)
@@ -64,7 +65,7 @@ func (f *fence) block(session engine.IntakeID) {
 	}
 }
 
-// mark puts an engine.Fence before the ops of an entry that needs one.
+// mark puts an engine.Fence command first in a log entry that needs one.
 func (f *fence) mark(ops []*op, level uint32) []*op {
 	if level < feature.Level4 || !f.up && f.resume == 0 {
 		return ops
@@ -96,7 +97,7 @@ func (f *fence) covers(o *op) bool {
 	case engine.CmdReceive, engine.CmdReceiveID, engine.CmdSettle, engine.CmdHold, engine.CmdParked:
 		return f.all || f.streams[string(o.topic)]
 	case engine.CmdStreamGroup, engine.CmdStreamReadGroup, engine.CmdStreamAck, engine.CmdStreamClaim, engine.CmdStreamAutoClaim, engine.CmdStreamNack:
-		return f.all || f.groups // their ops do not name their topics
+		return f.all || f.groups // these commands do not record which topics they use
 	case engine.CmdStreamTrim, engine.CmdStreamDelete, engine.CmdExec: // an Exec may find that a key has expired
 		return true
 	default:
@@ -104,14 +105,14 @@ func (f *fence) covers(o *op) bool {
 	}
 }
 
-// holdsConsumers reports whether the fence holds back a topic's long polls.
+// holdsConsumers reports whether a topic's long polls are held back while a script runs.
 func (c *batcher) holdsConsumers(topic string) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	return c.fence.up && c.fence.streams[topic]
 }
 
-// takeEffects appends the waiting effects to the ops of the next entry, and returns their size.
+// takeEffects appends the scripts' pending writes to the commands of the next log entry, and returns their size.
 func (f *fence) takeEffects(ops []*op) (_ []*op, size int) {
 	if len(f.effects) == 0 {
 		return ops, 0
@@ -123,7 +124,7 @@ func (f *fence) takeEffects(ops []*op) (_ []*op, size int) {
 	return ops, size
 }
 
-// close resets the fence and returns the ops that it held.
+// close resets the fence and returns the commands that it held back for scripts.
 func (f *fence) close(inFlightToo bool) []*op {
 	ops := slices.Concat(f.halted, f.held, f.effects)
 	f.all, f.halted = false, nil
@@ -169,12 +170,12 @@ func (c *batcher) await(stop <-chan struct{}, done func(f *fence) bool) bool {
 	}
 }
 
-// awaitEffects waits until the effects that were last passed to proposeEffects are applied or lost.
+// awaitEffects waits until the script writes that were last passed to proposeEffects are applied or lost.
 func (c *batcher) awaitEffects(stop <-chan struct{}) bool {
 	return c.await(stop, func(f *fence) bool { return len(f.effects) == 0 && f.settled >= f.awaited })
 }
 
-// raiseFence raises the fence, if it is not up already, and waits until the commands that have passed it are applied.
+// raiseFence starts holding back commands that may change keys, and waits until those already proposed are applied.
 func (c *batcher) raiseFence(stop <-chan struct{}, streams map[string]bool) bool {
 	groups := slices.Contains(slices.Collect(maps.Values(streams)), true)
 	return c.await(stop, func(f *fence) bool {
@@ -185,18 +186,18 @@ func (c *batcher) raiseFence(stop <-chan struct{}, streams map[string]bool) bool
 	}) && c.awaitEffects(stop)
 }
 
-// holdAll sets whether the fence holds every command or only those that may change keys.
+// holdAll sets whether a running script holds back every command or only those that may change keys.
 func (c *batcher) holdAll(all bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.fence.all = all
 }
 
-// lowerFence releases what the fence has held.
+// lowerFence releases the commands that were held back while scripts ran.
 func (c *batcher) lowerFence() { c.proposeEffects(nil, 0, false) }
 
-// proposeEffects puts effects first in the next entry, if the batcher has stayed open since epoch. Unless keepFence is set, it lowers
-// the fence, and the held ops follow the effects.
+// proposeEffects puts scripts' writes first in the next entry, if the batcher has stayed open since epoch. Unless keepFence is set, it
+// lowers the fence, and the held commands follow the effects.
 func (c *batcher) proposeEffects(effects []*op, epoch uint64, keepFence bool) {
 	c.mu.Lock()
 	f := &c.fence
@@ -217,7 +218,7 @@ func (c *batcher) proposeEffects(effects []*op, epoch uint64, keepFence bool) {
 	c.signal()
 }
 
-// halt queues an op that the engine returned unapplied, for the script runner.
+// halt queues a command that exceeded the engine's work budget and was not applied, for the script runner.
 func (c *batcher) halt(o *op) {
 	c.mu.Lock()
 	f, open := &c.fence, c.mode == Open
@@ -237,10 +238,10 @@ func (c *batcher) hasHalted() bool {
 	return len(c.fence.halted) > 0
 }
 
-// takeHalted returns the leading halted ops that should run in a transaction, and the openEpoch; the fence holds the rest. The fence
-// must be up, and all earlier entries applied. epoch is 0 if stop was closed.
+// takeHalted returns the first commands that the engine returned unapplied and that should run in a transaction, and the openEpoch; the
+// fence holds the rest. The fence must be up, and all earlier entries applied. epoch is 0 if stop was closed.
 func (c *batcher) takeHalted(stop <-chan struct{}) (taken []*op, epoch uint64) {
-	// Those entries may have halted a session whose next ops had already passed the fence. Wait for those ops to be halted too.
+	// The entries just applied may have halted a client session whose next commands were already proposed. Wait for those to be halted too.
 	if !c.raiseFence(stop, nil) {
 		return nil, 0
 	}

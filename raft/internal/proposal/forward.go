@@ -16,7 +16,7 @@ import (
 // Frame kinds on forward connections. Each command is its own request; the connection batches them, because it writes its whole queue
 // at once.
 const (
-	// KindCommand carries an op to the leader, and its outcome back.
+	// KindCommand carries a command to the leader, and its outcome back.
 	KindCommand = peer.KindUser + 32
 	// KindWithdraw tells the leader to end a forwarded command's wait.
 	KindWithdraw = peer.KindUser + 33
@@ -183,7 +183,7 @@ func outcomeFrame(o *op, out outcome) []byte {
 	return appendOutcome(b[:0], o, outcome{kind: refused, err: err})
 }
 
-// decodeOutcome reads an outcome into o.
+// decodeOutcome decodes the leader's response to a forwarded command into o.
 func decodeOutcome(b []byte, o *op) (outcome, error) {
 	r := codec.Reader{Rest: b}
 	if r.Byte() != forwardVersion {
@@ -227,12 +227,12 @@ func decodeOutcome(b []byte, o *op) (outcome, error) {
 	return out, nil
 }
 
-// outbox implements sender. It delivers this process's ops to the leader, locally or over a forward connection.
+// outbox implements sender. It delivers this process's commands to the leader, locally or over a forward connection.
 type outbox struct {
 	self engine.NodeID
 	mesh *peer.Mesh
 	now  func() time.Time
-	// local accepts an op when this node is the leader, and dropLocal withdraws one.
+	// local accepts a command when this node is the leader, and dropLocal withdraws one.
 	local, dropLocal func(o *op)
 }
 
@@ -289,7 +289,7 @@ func (b *outbox) withdraw(to engine.NodeID, o *op) {
 		return
 	}
 	if o.parkUntil.IsZero() {
-		return // it does not wait, so it will finish soon and its response is ignored
+		return // the command is not a long poll or blocking pop, so it ends soon and its response is ignored
 	}
 	o.dropped.Store(true)
 	link, err := b.mesh.Link(peer.ID(to), peer.Forward)
@@ -314,11 +314,11 @@ type forwardKey struct {
 	number  uint64
 }
 
-// forwarded is the origin of a forwarded op.
+// forwarded sends the outcome of a forwarded command back to the node that forwarded it.
 type forwarded struct {
 	l *Leader
 	r *peer.Request
-	// left unregisters the callback that drops the op when the connection ends. It is nil if there is none.
+	// left unregisters the callback that drops the command when the connection ends. It is nil if there is none.
 	left func() bool
 }
 
@@ -345,7 +345,7 @@ func (f *forwarded) finish(o *op, out outcome) {
 	})
 }
 
-// received decodes a forwarded command and resolves Default, which older releases leave to the leader.
+// received decodes a forwarded command and resolves its default durability, which older releases leave to the leader.
 func (l *Leader) received(body []byte) (*op, error) {
 	o, err := decodeForwarded(body, time.Now())
 	if err != nil {
@@ -368,8 +368,8 @@ func (l *Leader) Take(r *peer.Request) bool {
 	f := &forwarded{l: l, r: r}
 	o.from = f
 	if o.receive == nil && o.popKeys == nil || o.ordered {
-		// A closed connection does not withdraw the op. The sender resends unanswered commands, and an accepted one keeps its place in the
-		// order.
+		// A closed connection does not withdraw the command. The sender resends unanswered commands, and an accepted one keeps its place in
+		// the order.
 		l.accept(o)
 		return true
 	}
@@ -391,7 +391,7 @@ func (l *Leader) Take(r *peer.Request) bool {
 	return l.env.Spawn(func() { l.accept(o) })
 }
 
-// dropOp withdraws an op whose caller has gone.
+// dropOp withdraws a command whose caller has gone.
 func (l *Leader) dropOp(o *op) {
 	o.withdraw()
 	if !o.parkUntil.IsZero() {
@@ -408,7 +408,7 @@ func (l *Leader) endWait(o *op) {
 	}
 }
 
-// ServeWithdraw answers a request of KindWithdraw.
+// ServeWithdraw handles another node's request to end a forwarded long poll or blocking pop.
 func (l *Leader) ServeWithdraw(body []byte) ([]byte, error) {
 	r := codec.Reader{Rest: body}
 	if len(r.Rest) < 8 {

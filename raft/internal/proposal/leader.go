@@ -20,7 +20,7 @@ type Env struct {
 	Refuse func(kind engine.Kind, w Workload, stores bool, require Require) *errs.Error
 	// Watermark returns two indexes: the last that is on disk on every in-sync node, and the last that is on disk on every voter.
 	Watermark func() (inSync, all uint64)
-	// Holding counts the zones that have an index on disk; Intended is how many AllZones requires at least.
+	// Holding counts the zones that have a log index on disk; Intended is how many zones the durability AllZones requires at least.
 	Holding  func(index uint64) int
 	Intended func() int
 	// Confirm calls done once a majority has confirmed that this node was still the leader after the call (R7).
@@ -29,7 +29,7 @@ type Env struct {
 	Spawn func(f func()) bool
 	// Fatal stops the node.
 	Fatal func(error)
-	// Publishes is what Default means for a publish that an earlier release forwards.
+	// Publishes is the default durability of a publish that an earlier release forwards.
 	Publishes Require
 	// BytesMax limits the total size of the commands queued for an entry.
 	BytesMax int64
@@ -50,7 +50,7 @@ type Leader struct {
 	scripts scripts
 }
 
-// NewLeader returns a closed Leader.
+// NewLeader returns a Leader in the mode Closed, which proposes nothing until SetMode opens it.
 func NewLeader(env Env) *Leader {
 	l := &Leader{env: env, inbox: inbox{ops: make(map[forwardKey]*op)}}
 	l.acks = &acks{watermark: env.Watermark, zones: env.Holding, intended: env.Intended, closed: true}
@@ -72,8 +72,8 @@ func NewLeader(env Env) *Leader {
 // Run builds and proposes entries until stop is closed.
 func (l *Leader) Run(stop <-chan struct{}) { l.batcher.run(stop) }
 
-// SetMode changes what happens to commands. Closing returns every command that is queued, parked, in flight or waiting for zones to
-// its session, which resends it to the next leader.
+// SetMode changes what happens to commands. Closing returns every command that is queued, waiting as a long poll, in flight or waiting for
+// zones to its session, which resends it to the next leader.
 func (l *Leader) SetMode(m Mode) {
 	if m == Gathering {
 		l.acks.setClosed(false)
@@ -103,7 +103,8 @@ func (l *Leader) Claim(entry []byte) *Batch { return l.batcher.take(entry) }
 // Waits reports whether a group has waiting long polls.
 func (l *Leader) Waits(ref engine.GroupRef) bool { return l.batcher.waiters.waits(ref) }
 
-// Advance acknowledges the publishes that the watermark has reached. Call it when the watermark or the in-sync set changes.
+// Advance acknowledges the publishes that are now on disk in the zones they require. Call it when replication advances or the in-sync set
+// changes.
 func (l *Leader) Advance() { l.acks.advance() }
 
 // GiveUpAll ends the publishes that wait for every voter with an unknown outcome.
@@ -118,7 +119,7 @@ func (l *Leader) Parked() int { return l.batcher.waiters.len() + int(l.batcher.p
 // AwaitingZones counts the applied publishes that wait for the disks of other zones.
 func (l *Leader) AwaitingZones() int { return l.acks.waiting() }
 
-// accept handles an op on the leader, from a local or a remote session.
+// accept handles a command on the leader, from a local or a remote client session.
 func (l *Leader) accept(o *op) {
 	if o.kind == engine.CmdScript {
 		l.scripts.enqueue(o)
@@ -129,10 +130,10 @@ func (l *Leader) accept(o *op) {
 		l.placed(o, l.batcher.addPop(o))
 		return
 	}
-	// An ordered poll has to see what was submitted before it, which may not be applied yet.
+	// A pipelined receive has to see what was submitted before it, which may not be applied yet.
 	if o.receive != nil && !o.repeat && !o.ordered && l.batcher.isOpen() {
-		// A poll that finds nothing needs no log entry, and is answered or parked from the applied state. engine.Park returns false if the
-		// poll must be proposed anyway, because it creates the group or must report a limit.
+		// A poll that finds nothing needs no log entry, and is answered or queued as a long poll from the applied state. engine.Park
+		// returns false if the poll must be proposed anyway, because it creates the group or must report a limit.
 		place := parked
 		park := func() { place = l.batcher.waiters.add(o) }
 		if o.parkUntil.IsZero() {
@@ -152,8 +153,8 @@ func (l *Leader) accept(o *op) {
 	l.batcher.enqueue(o)
 }
 
-// wait parks a receive or pop whose entry found nothing. No result is recorded under its number, and no entry of an earlier term can
-// still commit, so it counts as never proposed.
+// wait puts in a wait queue a receive or blocking pop whose log entry found nothing. No result is recorded under its number, and no entry
+// of an earlier term can still commit, so it counts as never proposed.
 func (l *Leader) wait(o *op) {
 	o.repeat = false
 	o.phase.Store(phaseQueued)
@@ -164,7 +165,7 @@ func (l *Leader) wait(o *op) {
 	}
 }
 
-// placed handles the result of parking an op, and ends the op if it could not be parked.
+// placed handles the result of adding a long poll or blocking pop to a wait queue, and ends it if it cannot wait.
 func (l *Leader) placed(o *op, place parking) {
 	switch place {
 	case timeOver:
@@ -174,8 +175,7 @@ func (l *Leader) placed(o *op, place parking) {
 	}
 }
 
-// foundNothing gives a receive an empty result, once a majority has confirmed that this node was the leader when it checked (decision
-// 13).
+// foundNothing gives a receive an empty result, once a majority has confirmed that this node was the leader when it checked (decision 13).
 func (l *Leader) foundNothing(o *op) {
 	if o.dropped.Load() {
 		o.end(outcome{kind: stillWaiting})
@@ -190,8 +190,8 @@ func (l *Leader) foundNothing(o *op) {
 	})
 }
 
-// Settle passes the results of an applied entry to their ops. It runs on the apply goroutine before the next apply, so a receive that
-// it parks cannot miss a wake-up (R8).
+// Settle passes the results of an applied entry to their commands. It runs on the apply goroutine before the next apply, so a receive that
+// it queues as a long poll cannot miss a wake-up (R8).
 func (l *Leader) Settle(b *Batch, index, term uint64, results []engine.Result) error {
 	if len(results) != len(b.ops) {
 		return fmt.Errorf("%d results for %d commands", len(results), len(b.ops))

@@ -23,9 +23,9 @@ import (
 type pops struct {
 	// signal wakes the batcher.
 	signal func()
-	// length is engine.Engine.Poppable at the current time.
+	// length returns how many elements a key has now, or -1 if it holds another type.
 	length func(engine.PopKey) (int, error)
-	// empty ends a pop that has taken nothing.
+	// empty ends a blocking pop that has taken nothing.
 	empty func(*op)
 
 	// size counts the queued pops. pending is how many of them have arrived since the last take, and at least 1 if take has work.
@@ -37,7 +37,7 @@ type pops struct {
 	ready  []*popQueue
 	// arrived lists the pops whose keys' types have not been checked yet. overdue lists those that have timed out.
 	arrived, overdue []*op
-	// entry is the sequence number of the entry being built, and used the total size of its pops.
+	// entry is the sequence number of the entry being built, and used the total size of its blocking pops.
 	entry uint64
 	used  int
 }
@@ -50,7 +50,7 @@ type popQueue struct {
 	ready, wrongType bool
 }
 
-// popState is an op's state in pops. It is guarded by pops.mu.
+// popState is a blocking pop's state in the wait queues. It is guarded by pops.mu.
 type popState struct {
 	park     parkState
 	canceled bool
@@ -68,7 +68,7 @@ const popBytesMax = 64 << 10
 // type; one that is already blocked keeps waiting.
 const newPopAge = parkSliceMax / 4
 
-// add puts a pop in its keys' queues, or makes a proposed one that found nothing wait again. The caller wakes the batcher.
+// add puts a blocking pop in its keys' queues, or makes a proposed one that found nothing wait again. The caller wakes the batcher.
 func (p *pops) add(o *op) parking {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -108,7 +108,7 @@ func (p *pops) readyLocked(queue *popQueue) {
 	p.pending.CompareAndSwap(0, 1)
 }
 
-// removeLocked removes a pop from all its queues.
+// removeLocked removes a blocking pop from the wait queues of all its keys.
 func (p *pops) removeLocked(o *op) {
 	if o.pop.park == notParked {
 		return
@@ -143,7 +143,7 @@ func (p *pops) settle(o *op) {
 	}
 }
 
-// remove removes a pop that was attached to an entry and has its outcome.
+// remove removes from the wait queues a blocking pop that was proposed and has its outcome.
 func (p *pops) remove(o *op) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -159,7 +159,7 @@ func (p *pops) timeOut(o *op) {
 	p.signal()
 }
 
-// cancel ends a pop's wait. If it has been proposed, its entry decides.
+// cancel ends a blocking pop's wait. If it has been proposed, its log entry decides the outcome.
 func (p *pops) cancel(o *op) {
 	p.mu.Lock()
 	o.pop.canceled = true
@@ -190,7 +190,7 @@ func (p *pops) wake(names []string) {
 	}
 }
 
-// wakeAll marks every queue as ready.
+// wakeAll marks the blocking pops of every key to be checked again.
 func (p *pops) wakeAll() {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -200,7 +200,7 @@ func (p *pops) wakeAll() {
 	}
 }
 
-// take appends the pops that the applied state can serve to woken, and ends those that have timed out.
+// take appends the blocking pops that the applied state can serve to woken, and ends those that have timed out.
 func (p *pops) take(woken []*op) ([]*op, error) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -272,7 +272,7 @@ func (p *pops) expireLocked(o *op) error {
 	return nil
 }
 
-// takeForPushes appends to woken the pops that the pushes among ops can serve in the same entry.
+// takeForPushes appends to woken the blocking pops that the pushes among ops can serve in the same entry.
 func (p *pops) takeForPushes(ops, woken []*op) []*op {
 	if p.size.Load() == 0 {
 		return woken
@@ -307,7 +307,7 @@ func (p *pops) takeLocked(queue *popQueue, n int, woken []*op) []*op {
 	return woken
 }
 
-// attachLocked takes a pop into the entry that is being built, if it fits.
+// attachLocked adds a blocking pop to the log entry that is being built, if it fits.
 func (p *pops) attachLocked(o *op) bool {
 	if p.used+len(o.cmd) > popBytesMax {
 		p.pending.CompareAndSwap(0, 1)
@@ -318,13 +318,13 @@ func (p *pops) attachLocked(o *op) bool {
 	return true
 }
 
-// endEntry is called when an entry takes no more pops.
+// endEntry is called when the log entry being built takes no more blocking pops.
 func (p *pops) endEntry() {
 	p.entry++
 	p.used = 0
 }
 
-// open allows pops to be queued.
+// open allows blocking pops to be queued.
 func (p *pops) open() {
 	p.mu.Lock()
 	defer p.mu.Unlock()

@@ -33,7 +33,7 @@ func (r Require) resolve(q *request, publishes Require) Require {
 	case q.stores:
 		return publishes
 	case q.writesKeys && publishes != Majority:
-		return InSyncZones // not AllZones: pops and deletions go on while a zone is down
+		return InSyncZones // not AllZones: pops and deletions must still work while a zone is down
 	}
 	return Majority
 }
@@ -73,7 +73,7 @@ type Reply struct {
 // commandBytesMax is the size of the largest command that fits in one entry.
 const commandBytesMax = limits.EntryBytesMax - engine.EntryOverhead - 64
 
-// NewCall validates a proposal and wraps it in a Call. publishes is what Default means for a publish.
+// NewCall validates a proposal and wraps it in a Call. publishes is the default durability of a publish.
 func NewCall(p Proposal, publishes Require) (*Call, error) {
 	if len(p.Command) > commandBytesMax {
 		return nil, errs.New(errs.MessageTooLarge, "the command is %d bytes long, and the limit is %d: split it", len(p.Command), commandBytesMax)
@@ -117,8 +117,7 @@ func ownRequest(cmd engine.Command) request {
 // Kind returns the kind of the command.
 func (c *Call) Kind() engine.Kind { return c.first.kind }
 
-// Local reports, once the outcome is known, whether this node was the leader. If so, the reply's deliveries have no payloads yet; see
-// Load.
+// Local reports, once the outcome is known, whether this node was the leader. If so, the reply's deliveries have no payloads yet; see Load.
 func (c *Call) Local() bool { return c.isLocal }
 
 // Outcome returns the reply or the error of a call that has ended.

@@ -12,9 +12,9 @@ import (
 type request struct {
 	cmd  []byte
 	kind engine.Kind
-	// stores and writesKeys are copied from engine.CommandInfo.
+	// stores and writesKeys say whether the command adds data, and whether it changes Valkey keys.
 	stores, writesKeys bool
-	// topic is engine.CommandInfo.Topic. It points into cmd.
+	// topic is the name of the command's topic. It points into cmd.
 	topic []byte
 	// refs lists the groups of a receive that may wait. It is served by whichever has a message first.
 	refs []engine.GroupRef
@@ -29,8 +29,8 @@ type request struct {
 	since time.Time
 }
 
-// An op is one attempt of a command on the leader: queued, proposed, applied, waiting for the watermark, or parked. Its outcome goes
-// to its origin, which is a local session or a forward connection.
+// An op is one attempt of a command on the leader: queued, proposed, applied, waiting for other zones' disks, or waiting as a long poll.
+// Its outcome goes to its origin, which is a local session or a forward connection.
 type op struct {
 	request
 	session        engine.IntakeID
@@ -38,24 +38,24 @@ type op struct {
 
 	// parkUntil is when this attempt stops waiting, or zero if it does not wait.
 	parkUntil time.Time
-	// repeat is set if an earlier attempt may have been proposed. The op must then not be rejected as having had no effect.
+	// repeat is set if an earlier attempt may have been proposed. The command must then not be rejected as having had no effect.
 	repeat bool
 	// ordered ops are accepted in the order of their numbers. after is the session's previous outstanding ordered number, or 0 for none.
 	// floor is its lowest outstanding ordered number, which may be this op's.
 	ordered      bool
 	after, floor uint64
-	// urgent ops, such as changes of the in-sync set, skip the queue and are exempt from backpressure.
+	// urgent commands, such as changes of the in-sync set, skip the queue and are exempt from backpressure.
 	urgent bool
 
 	from origin
 	// attempt distinguishes the retries of one sequence number.
 	attempt uint32
 
-	// phase settles the race between proposing and withdrawing the op.
+	// phase settles the race between proposing and withdrawing the command.
 	phase atomic.Uint32
 	// dropped is set when nobody waits for this attempt's outcome any more.
 	dropped atomic.Bool
-	// finished ensures that the op gets only one outcome.
+	// finished ensures that this attempt gets only one outcome.
 	finished atomic.Bool
 
 	// Guarded by waiters.mu.
@@ -65,14 +65,14 @@ type op struct {
 
 	pop popState
 
-	// reply is set before the op ends with an outcome of replied or stillWaiting. The origin owns it from then on.
+	// reply is set before the attempt ends with an outcome of replied or stillWaiting. The sender owns it from then on.
 	reply Reply
 
 	// self backs a one-element slice of this op, to avoid an allocation.
 	self [1]*op
 }
 
-// Phases of an op.
+// The phases of a command's attempt on the leader.
 const (
 	phaseQueued uint32 = iota
 	// phaseProposed: handed to raft; from here on the outcome may be unknown.
@@ -81,13 +81,13 @@ const (
 	phaseWithdrawn
 )
 
-// withdraw marks the op as abandoned. It reports whether this node is certain never to propose it.
+// withdraw marks the command as abandoned. It reports whether this node is certain never to propose it.
 func (o *op) withdraw() bool {
 	o.dropped.Store(true)
 	return o.phase.CompareAndSwap(phaseQueued, phaseWithdrawn)
 }
 
-// claim reports whether the op may still be proposed, and if so keeps it from being withdrawn.
+// claim reports whether the command may still be proposed, and if so keeps it from being withdrawn.
 func (o *op) claim() bool {
 	return !o.dropped.Load() && (o.phase.Load() == phaseProposed || o.phase.CompareAndSwap(phaseQueued, phaseProposed))
 }
@@ -95,13 +95,14 @@ func (o *op) claim() bool {
 // Consumes implements Workload.
 func (o *op) Consumes() (consumes, grows bool) { return engine.Consumes(o.cmd) }
 
-// origin receives the outcomes of ops. finish is called once per op, from any goroutine, and must not block.
+// origin receives the outcomes of commands, for a local client session or a forwarding node. finish is called once per op, from any
+// goroutine, and must not block.
 type origin interface {
 	finish(o *op, out outcome)
 }
 
-// repliedTo passes the ops' replies to their origins. Consecutive ops of one local session are finished under one lock. The caller has
-// set reply.Zones.
+// repliedTo passes the commands' replies to their senders. Consecutive commands of one local session are finished under one lock. The
+// caller has set reply.Zones.
 func repliedTo(ops []*op) {
 	for i := 0; i < len(ops); {
 		s, many := ops[i].from.(*Session)
@@ -118,12 +119,12 @@ func repliedTo(ops []*op) {
 	}
 }
 
-// outcome is how an op ended.
+// outcome is how one attempt of a command ended.
 type outcome struct {
 	kind outcomeKind
 	// err is the error, if kind is refused.
 	err *errs.Error
-	// proposed is set, if kind is again, when the op may have been proposed.
+	// proposed is set, if kind is again (retry), when the command may have been proposed.
 	proposed bool
 	// zones is the number of zones that had the entry on disk at the time of the reply.
 	zones int
@@ -132,28 +133,28 @@ type outcome struct {
 type outcomeKind uint8
 
 const (
-	// replied: result, index and term of the op are set.
+	// replied: the command was applied, and the op's result, index and term are set.
 	replied outcomeKind = iota
-	// refused: nothing happened and nothing will, unless the op is a repeat or err says that the outcome is unknown.
+	// refused: nothing happened and nothing will, unless the command is a retry or err says that the outcome is unknown.
 	refused
-	// again: this node is not serving as leader, so the origin should resend the op to the leader.
+	// again: this node is not serving as leader, so the sender should resend the command to the leader.
 	again
-	// stillWaiting: this attempt's wait timed out or was withdrawn. Nothing was delivered, and nothing is recorded under the op's
-	// number.
+	// stillWaiting: this attempt's wait timed out or was withdrawn. Nothing was delivered, and nothing is recorded under the command's
+	// sequence number.
 	stillWaiting
 )
 
-// end hands the outcome to the origin, once.
+// end hands the outcome to the command's sender, once.
 func (o *op) end(out outcome) {
 	if o.finished.CompareAndSwap(false, true) {
 		o.from.finish(o, out)
 	}
 }
 
-// endAgain sends the op back to its origin.
+// endAgain tells the command's sender to retry it on the current leader.
 func (o *op) endAgain(proposed bool) { o.end(outcome{kind: again, proposed: proposed || o.repeat}) }
 
-// originFunc makes a function an origin.
+// originFunc adapts a function to the origin interface, which receives commands' outcomes.
 type originFunc func(*op, outcome)
 
 func (f originFunc) finish(o *op, out outcome) { f(o, out) }

@@ -15,7 +15,7 @@ import (
 type ScriptFunc func(s *engine.Speculation, request []byte) (reply []byte)
 
 const (
-	// contentionMemory is how long after a conflict batches keep running behind the fence.
+	// contentionMemory is how long after a conflict script batches keep holding back other writes to keys.
 	contentionMemory = time.Second
 	// A request is rejected once it has had more than conflictsMin conflicts over more than conflictsMax.
 	conflictsMin = 2
@@ -38,25 +38,27 @@ type scripts struct {
 	// retries holds requests that had a conflict. They run before those in queue.
 	retries, queue []*scriptCall
 	bytes          int64
-	// contended is the time until which batches run behind the fence. streams holds the streams of the last batch that had a conflict.
+	// contended is the time until which script batches hold back other writes to keys. streams holds the streams of the last batch that had
+	// a conflict.
 	contended time.Time
 	streams   map[string]bool
 }
 
-// scriptCall is a queued script request or halted command. It is the origin of the op that carries its effects.
+// scriptCall is a queued script request or a command that exceeded the engine's work budget. It receives the outcome of the command that
+// replicates its writes.
 type scriptCall struct {
 	s         *scripts
 	o         *op
 	conflicts int
 	// since is the time of the first conflict.
 	since time.Time
-	// streams holds the streams that its last batch used.
+	// streams holds the streams that the request's last batch of scripts used.
 	streams map[string]bool
-	// stores says that its last run in a transaction added data.
+	// stores says that the request's last run in a transaction added data.
 	stores bool
 }
 
-// OnScript sets the function that runs scripts. Until it is set, scripts are returned to their origins.
+// OnScript sets the function that runs scripts. Until it is set, scripts are returned to their senders for a retry.
 func (l *Leader) OnScript(fn ScriptFunc) { l.scripts.fn.Store(&fn) }
 
 // RunScripts runs scripts until stop is closed.
@@ -66,7 +68,7 @@ func (l *Leader) RunScripts(stop <-chan struct{}) {
 	watcher.Go(func() { s.watch(stop) })
 	defer watcher.Wait()
 	for {
-		s.linger(stop) // first, because it may take the signal of a halt
+		s.linger(stop) // wait first: this may consume the wake-up for a halted command, which is checked next
 		if l.batcher.hasHalted() && !s.runHalted(stop) {
 			return
 		}
@@ -132,7 +134,7 @@ func (s *scripts) expect(callers int, took time.Duration) {
 	s.expected, s.lingerUntil = len(s.queue)+callers-callers/4, time.Now().Add(min(took/2, scriptLingerMax))
 }
 
-// linger waits for the expected requests.
+// linger briefly waits for further scripts from the callers of the last batch.
 func (s *scripts) linger(stop <-chan struct{}) {
 	left := time.Until(s.lingerUntil)
 	if left <= 0 {
@@ -157,7 +159,7 @@ func (s *scripts) awaitsMore() bool {
 	return len(s.retries) == 0 && len(s.queue) < s.expected
 }
 
-// take empties the queue and says whether its requests need the fence.
+// take empties the queue and reports whether its scripts must run with other writes held back.
 func (s *scripts) take() (calls []*scriptCall, fenced bool, streams map[string]bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -205,7 +207,7 @@ func (s *scripts) runBatch(calls []*scriptCall) {
 			conflicted = c
 			continue
 		}
-		// A repeat is always proposed: only the log knows whether an earlier attempt was applied.
+		// A retry is always proposed: only the log knows whether an earlier attempt was applied.
 		if !spec.Wrote() && len(effects) == 0 && !o.repeat {
 			o.reply.Stream = &engine.StreamResult{Value: reply}
 			reads = append(reads, o)
@@ -250,14 +252,14 @@ func sendBack(calls []*scriptCall) {
 	}
 }
 
-// standIn returns the op that takes the request's place in the log, under the same number.
+// standIn returns the command that replaces a script request in the log, under the same sequence number.
 func (c *scriptCall) standIn(cmd []byte, stores bool) *op {
 	o, kind := c.o, engine.Kind(cmd[0])
 	require := o.require
 	if require == AllZones && !stores {
 		require = InSyncZones // as for any command that only removes data
 	}
-	// A transaction's result op must not be rejected for storing data, because the commit before it is applied regardless.
+	// A transaction's result command must not be rejected for storing data, because the commit before it is applied regardless.
 	return &op{request: request{cmd: cmd, kind: kind, stores: stores && kind != engine.CmdTransaction, require: require},
 		session: o.session, number: o.number, lowest: o.lowest, repeat: o.repeat, from: c}
 }

@@ -37,7 +37,7 @@ const (
 	renewRounds  = 16
 )
 
-// AgainDelay is the delay before a returned op is retried on the same node.
+// AgainDelay is the delay before a command that the leader returned is retried on the same node.
 const AgainDelay = 15 * time.Millisecond
 
 // AbandonedMax is how long the session waits for the outcome of an abandoned receive, in order to release any messages it leased.
@@ -50,11 +50,11 @@ type Route struct {
 	Term uint64
 }
 
-// sender delivers ops to the leader. Its methods are called without locks held and do not block.
+// sender delivers commands to the leader. Its methods are called without locks held and do not block.
 type sender interface {
-	// send sends ops. It returns false if none was sent.
+	// send sends commands. It returns false if none was sent.
 	send(to engine.NodeID, ops []*op) bool
-	// withdraw tells the node that nobody waits for the op any more.
+	// withdraw tells the node that nobody waits for the command any more.
 	withdraw(to engine.NodeID, o *op)
 }
 
@@ -67,10 +67,11 @@ type Session struct {
 	// release releases the messages that an abandoned receive leased.
 	release  func(receive []byte, deliveries []engine.Delivery)
 	bytesMax int64
-	// busyMarks, if set, is engine.Engine.BusyMarks. marks is its last result, used only by Run.
+	// busyMarks, if set, counts the leader's notices that it is busy with transactions. marks is its last result, used only by Run.
 	busyMarks func() uint64
 	marks     uint64
-	// slice is parkSliceMax. Tests raise it, so that renewals cannot hide a lost wake-up.
+	// slice is how long a long poll waits under one sequence number, parkSliceMax. Tests raise it, so that renewals cannot hide a lost
+	// wake-up.
 	slice time.Duration
 	// opening is used only by the goroutine that calls Open.
 	opening struct {
@@ -80,18 +81,18 @@ type Session struct {
 	}
 
 	mu      sync.Mutex
-	id      engine.IntakeID // 0: not open yet
+	id      engine.IntakeID // the replicated session ID; 0 until the session is open
 	route   Route
 	closing *errs.Error // once set, new calls fail with this error
-	// calls is a ring over the numbers lowest to next-1.
+	// calls is a ring buffer of the outstanding commands, with sequence numbers lowest to next-1.
 	calls        []*Call
 	lowest, next uint64
 	// open is the number of outstanding calls, and bytes the total size of their commands.
 	open  int
 	bytes int64
 	held  []*Call
-	// orderedFirst and orderedLast are the ends of the linked list of outstanding ordered calls, sorted by number. orderedHeld counts
-	// those that are held.
+	// orderedFirst and orderedLast are the ends of the linked list of outstanding ordered calls, sorted by number. orderedHeld counts those
+	// that cannot be sent yet.
 	orderedFirst, orderedLast *Call
 	orderedHeld               int
 	// outgoing queues ordered calls for the sender, without duplicates. pumping is set while a goroutine is sending them.
@@ -105,7 +106,7 @@ type Session struct {
 	timed int
 	// finished lists finished calls whose callers are notified once the lock is released.
 	finished []*Call
-	// kick wakes Run when a held call can be sent.
+	// kick wakes Run when a call that had to wait can be sent.
 	kick chan struct{}
 }
 
@@ -113,7 +114,7 @@ type Session struct {
 type Call struct {
 	number  uint64
 	attempt uint32
-	// resultWeight is the session's given at the time the call got its number.
+	// resultWeight is the session's resultWeight at the time the call got its sequence number.
 	resultWeight uint64
 	// waitUntil is when a receive gives up waiting; zero for other commands.
 	waitUntil time.Time
@@ -129,7 +130,7 @@ type Call struct {
 	heldAt   time.Time
 	// abandoned is when the caller stopped waiting, or zero if it has not.
 	abandoned time.Time
-	// current is the op of the current attempt. Its phase shows whether it was proposed only if this node was the leader.
+	// current is the call's current attempt. Its phase shows whether it was proposed only if this node was the leader.
 	current *op
 	isLocal bool
 
@@ -239,7 +240,7 @@ func (s *Session) LowestNumber() uint64 {
 	return s.lowest
 }
 
-// passLocked puts c among the outgoing calls.
+// passLocked queues a pipelined call for sending.
 func (s *Session) passLocked(c *Call) {
 	if !c.isOutgoing {
 		c.isOutgoing = true
@@ -263,7 +264,7 @@ func (s *Session) pumpLocked() {
 			c.isOutgoing = false
 			switch {
 			case c.isHeld || s.findLocked(c.number) != c:
-				// The call has finished, or is held again because the route changed.
+				// The call has finished, or must wait again because the leader changed.
 			case s.mustHoldLocked(c):
 				s.holdLocked(c)
 			case c.sessionChanged(s.id):
@@ -283,7 +284,7 @@ func (s *Session) pumpLocked() {
 	s.pumping = false
 }
 
-// sendAll sends ops; when nothing can be sent, they are held again.
+// sendAll sends commands to the leader. If that fails, they wait for a retry.
 func (s *Session) sendAll(to engine.NodeID, ops []*op) {
 	if s.sender.send(to, ops) {
 		return
@@ -349,7 +350,8 @@ const smallCommand = 256
 
 // roomLocked returns an error if a command of n bytes would exceed the session's limits.
 func (s *Session) roomLocked(n int) *errs.Error {
-	// Held calls that were abandoned leave gaps in the numbers, so limit the range of numbers as well as the count of calls.
+	// Calls abandoned before they were sent leave gaps in the sequence numbers, so limit the range of numbers as well as the count of
+	// calls.
 	if s.open >= limits.IntakeOpenMax-1 || s.next-s.lowest >= 2*limits.IntakeOpenMax {
 		return &errs.Error{Code: errs.Overloaded, Message: "too many requests are outstanding on this node", RetryAfter: time.Second}
 	}
@@ -370,7 +372,7 @@ func (s *Session) takeLocked(c *Call) {
 	}
 }
 
-// numberLocked gives c the next number.
+// numberLocked gives c the session's next sequence number.
 func (s *Session) numberLocked(c *Call) {
 	c.number, c.resultWeight = s.next, s.resultWeight
 	s.next++
@@ -385,7 +387,7 @@ func (s *Session) numberLocked(c *Call) {
 	s.calls[c.number%uint64(len(s.calls))] = c
 }
 
-// forgetLocked frees c's number.
+// forgetLocked removes c from the outstanding calls, so that its sequence number no longer holds the window back.
 func (s *Session) forgetLocked(c *Call) {
 	if c.ordered {
 		c.ordered = false
@@ -422,7 +424,7 @@ func (s *Session) findLocked(number uint64) *Call {
 // sessionChanged reports whether c may have been applied under an earlier session ID, so that the engine could not deduplicate a retry.
 func (c *Call) sessionChanged(id engine.IntakeID) bool { return c.proposed && c.session != id }
 
-// sendLocked builds the op for c's next attempt on the current route.
+// sendLocked builds c's next attempt, addressed to the current leader.
 func (s *Session) sendLocked(c *Call) *op {
 	o := &c.first
 	if c.current != nil {
@@ -454,7 +456,7 @@ func (s *Session) sendLocked(c *Call) *op {
 	return o
 }
 
-// sendOne sends one op; when nothing can be sent, it is held again.
+// sendOne sends one command to the leader. If that fails, it waits for a retry.
 func (s *Session) sendOne(to engine.NodeID, o *op) {
 	o.self[0] = o
 	s.sendAll(to, o.self[:])
@@ -488,12 +490,12 @@ func (s *Session) holdLocked(c *Call) {
 	}
 }
 
-// unholdLocked clears c's held flag.
+// unholdLocked marks c as no longer waiting to be sent.
 func (s *Session) unholdLocked(c *Call) {
 	if c.isHeld && c.ordered {
 		s.orderedHeld--
 	}
-	c.isHeld = false // flush skips it
+	c.isHeld = false // c stays in the list of unsent calls, where flush skips it
 }
 
 // endLocked finishes c with the given reply or error.
@@ -512,7 +514,8 @@ func (s *Session) endLocked(c *Call, reply *Reply, err *errs.Error) {
 	s.setOutcomeLocked(c, reply, err)
 }
 
-// valueBytes is the size of the Valkey replies in a result. The engine keeps them until the lowest number has passed.
+// valueBytes is the size of the Valkey replies in a result. The engine keeps them until the session's lowest outstanding sequence number
+// has passed the command.
 func valueBytes(r *engine.Result) int {
 	if r.Stream == nil {
 		return 0
@@ -565,7 +568,7 @@ func (s *Session) complete(number uint64, attempt uint32, reply *Reply, out outc
 		s.holdLocked(c)
 	case stillWaiting:
 		if c.isHeld && c.abandoned.IsZero() {
-			break // withdrawn because the route changed, so the old leader's empty result is not confirmed
+			break // withdrawn because the leader changed, so the old leader's empty result is not confirmed
 		}
 		if !c.abandoned.IsZero() || !s.now().Before(c.waitUntil) || s.roomLocked(0) != nil {
 			s.endLocked(c, reply, nil)
@@ -587,13 +590,13 @@ func (s *Session) complete(number uint64, attempt uint32, reply *Reply, out outc
 	s.unlock()
 }
 
-// finish implements origin for the session's ops.
+// finish implements origin: it receives the outcome of an attempt of one of the session's commands.
 func (s *Session) finish(o *op, out outcome) {
 	o.reply.Zones = out.zones
 	s.complete(o.number, o.attempt, &o.reply, out)
 }
 
-// finishAll finishes ops that have replies, all under one lock.
+// finishAll finishes commands that have replies, all under one lock.
 func (s *Session) finishAll(ops []*op) {
 	s.mu.Lock()
 	defer s.unlock()
@@ -664,7 +667,7 @@ func (s *Session) abandon(c *Call) {
 	s.mu.Lock()
 	if s.findLocked(c.number) != c || !c.abandoned.IsZero() {
 		s.mu.Unlock()
-		return // it has already finished
+		return // the call has already finished
 	}
 	to, o := s.giveUpLocked(c)
 	s.unlock()
@@ -763,7 +766,7 @@ func (s *Session) kickLocked() {
 	}
 }
 
-// Run sends held calls and enforces deadlines, until stop is closed.
+// Run sends the calls that had to wait and enforces deadlines, until stop is closed.
 func (s *Session) Run(stop <-chan struct{}) {
 	timer := time.NewTimer(time.Hour)
 	defer timer.Stop()
@@ -778,7 +781,7 @@ func (s *Session) Run(stop <-chan struct{}) {
 	}
 }
 
-// Renewals renumbers long polls that pin the session's window, until stop is closed.
+// Renewals renumbers long polls whose old sequence numbers keep the session's window from advancing, until stop is closed.
 func (s *Session) Renewals(stop <-chan struct{}) {
 	t := time.NewTicker(time.Second / renewRounds)
 	defer t.Stop()
@@ -792,8 +795,8 @@ func (s *Session) Renewals(stop <-chan struct{}) {
 	}
 }
 
-// renew withdraws the long polls in the given slot that pin too many results. They return as stillWaiting and continue under new
-// numbers.
+// renew withdraws the long polls whose turn it is and whose old sequence numbers make the engine keep too many results. They return as
+// stillWaiting and continue under new numbers.
 func (s *Session) renew(turn uint64) {
 	var ops []*op
 	s.mu.Lock()
@@ -806,7 +809,7 @@ func (s *Session) renew(turn uint64) {
 		if s.resultWeight-c.resultWeight < heldBackMax || c.waitUntil.IsZero() {
 			break // if an earlier call that is not a long poll pins the window, renumbering later ones does not help
 		}
-		mine := n%renewRounds == turn || s.next-s.lowest >= limits.IntakeOpenMax/2 // renew all slots at once if numbers are running out
+		mine := n%renewRounds == turn || s.next-s.lowest >= limits.IntakeOpenMax/2 // renew all if sequence numbers are running out
 		if mine && !c.isHeld && c.waitUntil.After(soon) {
 			ops = append(ops, c.current)
 		}
@@ -820,8 +823,8 @@ func (s *Session) renew(turn uint64) {
 // deadlineEvery is how often the deadlines of calls are checked.
 const deadlineEvery = 100 * time.Millisecond
 
-// flush fails the calls whose deadline has passed, and sends the held calls that are due, in number order. It returns the delay until
-// the next flush.
+// flush fails the calls whose deadline has passed, and sends the unsent calls that are due, in number order. It returns the delay until the
+// next flush.
 func (s *Session) flush() time.Duration {
 	s.expire()
 	now := s.now()
@@ -923,7 +926,7 @@ func (s *Session) sweepLocked(now time.Time) {
 		c := s.calls[n%uint64(len(s.calls))]
 		if c == nil || c.abandoned.IsZero() {
 			if c != nil {
-				break // a live call pins the window, so forgetting later ones gains nothing
+				break // an outstanding call keeps the window from advancing, so forgetting later ones gains nothing
 			}
 			continue
 		}
@@ -934,7 +937,7 @@ func (s *Session) sweepLocked(now time.Time) {
 	}
 }
 
-// compact drops calls that are not held any more.
+// compact removes from the list the calls that no longer wait to be sent.
 func compact(held []*Call) []*Call {
 	rest := held[:0]
 	for _, c := range held {

@@ -24,7 +24,7 @@ type SessionOptions struct {
 	ParkSlice time.Duration
 }
 
-// NewSession returns a session that holds its commands until it has a route and is open.
+// NewSession returns a client session that queues its commands until it is open and knows the leader.
 func NewSession(o SessionOptions) *Session {
 	out := &outbox{self: o.Self, mesh: o.Mesh, now: time.Now, local: o.Leader.accept, dropLocal: o.Leader.dropOp}
 	s := newSession(o.Self, out, time.Now, o.BytesMax)
@@ -39,8 +39,7 @@ func (s *Session) Submit(c *Call, notify func(*Call)) {
 	s.submit(c)
 }
 
-// KeepAlive sends an empty command if the session has been idle for this long. The cluster closes a session after
-// limits.IntakeSilenceMax.
+// KeepAlive sends an empty command if the session has been idle for this long. The cluster closes a session after limits.IntakeSilenceMax.
 func (s *Session) KeepAlive(every time.Duration) {
 	if s.idle(every) {
 		s.Tick()
@@ -73,7 +72,7 @@ func (s *Session) Open(r Route) {
 	if s.opening.number == 0 {
 		// Keep one nonce across retries, so that they all open the same session.
 		var b [8]byte
-		_, _ = rand.Read(b[:]) // never fails, by its contract
+		_, _ = rand.Read(b[:]) // crypto/rand.Read never fails
 		for i, v := range b {
 			s.opening.number |= uint64(v) << (8 * i)
 		}

@@ -19,7 +19,7 @@ type Sessions struct {
 // keysSuffix distinguishes a node's second session from its first in the replicated state.
 const keysSuffix = "/keys"
 
-// NewSessions returns sessions that hold their commands until they have a route and are open.
+// NewSessions returns client sessions that queue their commands until they are open and know the leader.
 func NewSessions(o SessionOptions) *Sessions {
 	s := &Sessions{Session: NewSession(o), keys: NewSession(o)}
 	s.keys.name += keysSuffix
@@ -47,7 +47,7 @@ func (s *Sessions) Do(ctx context.Context, c *Call) (Reply, *errs.Error) {
 	return s.Session.Do(ctx, c)
 }
 
-// Submit submits an ordered call to the session for keys.
+// Submit submits a pipelined call to the client session for Valkey key commands.
 func (s *Sessions) Submit(c *Call, notify func(*Call)) { s.keys.Submit(c, notify) }
 
 // IsOpen reports whether both sessions are open.

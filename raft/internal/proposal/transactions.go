@@ -13,7 +13,7 @@ import (
 // From feature level 4 the script runner runs each batch in an engine.Transaction. It also runs the commands that the engine has
 // halted because they exceed one apply step. See compat/SCRIPTS.md.
 
-// commitsMax is the number of attempts to commit a transaction behind the fence before its requests are run again.
+// commitsMax is the number of attempts to commit a transaction, with other writes held back, before its requests are run again.
 const commitsMax = 3
 
 // busyEvery is how often a busy script runner notifies all nodes, so that the commands waiting for it do not time out.
@@ -22,15 +22,15 @@ const busyEvery = 250 * time.Millisecond
 // errNotLeading ends a transaction if the batcher has closed or paused since it began.
 var errNotLeading = errors.New("the leader has closed or paused")
 
-// transaction is one batch on its way from the queue to the log.
+// transaction is one batch of scripts on its way from the queue to the log.
 type transaction struct {
 	*engine.Transaction
 	s     *scripts
 	stop  <-chan struct{}
 	epoch uint64
-	// keepFence keeps the fence up until the commit is applied. Otherwise the held commands follow the commit in its entry.
+	// keepFence holds back other writes until the commit is applied. Otherwise the held commands follow the commit in its entry.
 	keepFence bool
-	// calls are those whose results the commit records.
+	// calls are the requests whose results the commit records.
 	calls []*scriptCall
 }
 
@@ -59,7 +59,8 @@ func (s *scripts) watch(stop <-chan struct{}) {
 	}
 }
 
-// runHalted runs the leading halted commands in transactions behind the fence, and lets the others be proposed again.
+// runHalted runs in transactions the first commands that exceeded the engine's work budget, with other writes held back, and lets the
+// others be proposed again.
 func (s *scripts) runHalted(stop <-chan struct{}) bool {
 	b := s.l.batcher
 	if !b.raiseFence(stop, nil) {
@@ -208,7 +209,7 @@ func (t *transaction) commit() error {
 			ops = append(ops, c.standIn(outcomes[i], c.stores))
 		}
 		calls := t.calls
-		t.calls = nil // their outcomes come through ops
+		t.calls = nil // the calls now get their outcomes from the proposed commands
 		if err := t.propose(ops, t.keepFence); err != nil {
 			return err
 		}
@@ -220,14 +221,14 @@ func (t *transaction) commit() error {
 		if len(t.calls) < len(calls) || !t.keepFence || try == commitsMax {
 			return nil
 		}
-		// A command that passes the fence, such as a publish that creates a topic, came between the check and the commit.
+		// A command that is not held back for scripts, such as a publish that creates a topic, came between the check and the commit.
 		if b.holdAll(true); !b.raiseFence(t.stop, t.Streams()) {
 			return errNotLeading
 		}
 	}
 }
 
-// proposeOwn proposes the leader's own commands in one entry, behind the fence, and returns their results.
+// proposeOwn proposes the leader's own commands in one entry, ahead of those held back, and returns their results.
 func (t *transaction) proposeOwn(cmds [][]byte) ([]engine.Result, error) {
 	ops := make([]*op, len(cmds))
 	for i, cmd := range cmds {
@@ -243,9 +244,9 @@ func (t *transaction) proposeOwn(cmds [][]byte) ([]engine.Result, error) {
 	return results, nil
 }
 
-// propose puts ops at the start of one entry and waits until it is applied. After an error they have been returned to their origins.
+// propose puts commands at the start of one entry and waits until it is applied. After an error they have been returned to their senders.
 func (t *transaction) propose(ops []*op, keepFence bool) error {
-	// Add a Tick to detect the apply. Ops finish in order, except that those that wait for zones finish later.
+	// Add a Tick to detect the apply. Commands finish in order, except that those that wait for zones finish later.
 	applied := make(chan bool, 1)
 	last := &op{request: ownRequest(&engine.Tick{}), from: originFunc(func(_ *op, out outcome) { applied <- out.kind == replied })}
 	t.s.l.batcher.proposeEffects(append(ops, last), t.epoch, keepFence)
@@ -259,7 +260,7 @@ func (t *transaction) propose(ops []*op, keepFence bool) error {
 	return errNotLeading
 }
 
-// ownOp returns an op for one of the leader's own commands. Its outcome is discarded.
+// ownOp returns the queue item for one of the leader's own commands. Its outcome is discarded.
 func ownOp(cmd []byte) *op {
 	return &op{request: request{cmd: cmd, kind: engine.Kind(cmd[0]), require: Majority}, from: originFunc(func(*op, outcome) {})}
 }

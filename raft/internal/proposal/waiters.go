@@ -34,7 +34,7 @@ type waiters struct {
 	expired func(o *op)
 	// deleted is called with the receives that waited for a topic when it was deleted.
 	deleted func(ops []*op)
-	// held reports whether the fence keeps the receives of a topic back. They stay ready.
+	// held reports whether the receives of a topic are held back while a script runs. They stay ready.
 	held func(topic string) bool
 
 	mu     sync.Mutex
@@ -48,11 +48,11 @@ type waiters struct {
 	size  int
 }
 
-// waitQueue is the queue of one group's long polls that have the same engine.Receive.Bound.
+// waitQueue is the queue of one group's long polls that have the same concurrency limit (engine.Receive.Bound).
 type waitQueue struct {
 	ref   engine.GroupRef
 	bound int
-	// ops is sorted by the start of each wait.
+	// ops holds the long polls, sorted by the start of each wait.
 	ops     []*op
 	isReady bool
 	isStale bool
@@ -126,7 +126,7 @@ func newWaiters(signal func()) *waiters {
 		groups: make(map[engine.GroupRef][]*waitQueue), topics: make(map[string][]*waitQueue)}
 }
 
-// parking is the result of an attempt to park an op.
+// parking is the result of an attempt to add a long poll or blocking pop to a wait queue.
 type parking uint8
 
 const (
@@ -137,7 +137,7 @@ const (
 	waitersClosed
 )
 
-// add parks o, unless its wait has ended or the node no longer leads.
+// add puts long poll o in its groups' wait queues, unless its wait has ended or the node no longer leads.
 func (l *waiters) add(o *op) parking {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -187,7 +187,7 @@ func (l *waiters) done(o *op) {
 	}
 }
 
-// expire ends o's wait, because it timed out or was withdrawn. An op that is attached to an entry is only marked, and the entry
+// expire ends o's wait, because it timed out or was withdrawn. A long poll that is already in a log entry is only marked, and the entry
 // decides its outcome.
 func (l *waiters) expire(o *op) {
 	l.mu.Lock()
@@ -257,7 +257,7 @@ func (l *waiters) readyLocked(w *waitQueue) {
 	}
 }
 
-// waits reports whether receives are parked for a group.
+// waits reports whether long polls are waiting for a group.
 func (l *waiters) waits(ref engine.GroupRef) bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -300,7 +300,7 @@ func (l *waiters) takeForPublish(topic string, messages, budget int, woken []*op
 	return woken, budget
 }
 
-// takeLocked moves the first n ops of w to woken.
+// takeLocked moves the first n long polls of wait queue w to woken.
 func (l *waiters) takeLocked(w *waitQueue, n int, woken []*op) []*op {
 	if n == 0 {
 		return woken
@@ -339,7 +339,7 @@ func (l *waiters) takeReady(eng parker, now engine.Stamp, woken []*op) ([]*op, e
 		}
 		w := l.ready[0]
 		l.ready = l.ready[1:]
-		w.isReady = false // cleared before the engine is asked: see rule 4 above
+		w.isReady = false // cleared before the engine is asked, so that a concurrent wake-up is not lost (rule 4 above)
 		var head *op
 		if len(w.ops) > 0 {
 			head = w.ops[0]
@@ -382,8 +382,7 @@ func (l *waiters) takeReady(eng parker, now engine.Stamp, woken []*op) ([]*op, e
 	}
 }
 
-// refresh updates the stale due times and marks the groups that are due as ready. It returns the earliest future due time, or 0 for
-// none.
+// refresh updates the stale due times and marks the groups that are due as ready. It returns the earliest future due time, or 0 for none.
 func (l *waiters) refresh(eng parker, now int64) int64 {
 	for {
 		l.mu.Lock()
@@ -423,7 +422,7 @@ func (l *waiters) refresh(eng parker, now int64) int64 {
 	return 0
 }
 
-// open allows long polls to be parked.
+// open allows long polls to join the wait queues.
 func (l *waiters) open() {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -457,7 +456,7 @@ func (l *waiters) close() []*op {
 	return out
 }
 
-// len returns the number of parked receives.
+// len returns the number of waiting long polls.
 func (l *waiters) len() int {
 	l.mu.Lock()
 	defer l.mu.Unlock()

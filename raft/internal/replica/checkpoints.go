@@ -106,7 +106,7 @@ func (r *Replica) keptBelow() uint64 {
 	end := r.cfg.WAL.Written()
 	below := r.meter.indexBehind(keep, end)
 	if floor, ok := r.snaps.floor(); ok && floor <= below {
-		// The meter covers only recent entries. For an older snapshot, use the size of the whole log as the estimate.
+		// The samples of log size cover only recent entries. For an older snapshot, use the size of the whole log as the estimate.
 		if r.meter.between(floor, below, end) < keep || r.cfg.WAL.Stats().Bytes < space.Free/4 {
 			return floor - 1
 		}

@@ -80,8 +80,8 @@ func (m *machine) apply(l *hraft.Log) error {
 				return err
 			}
 		}
-		m.r.Service.Wake(&m.fx) // after Settle, so that receives parked by this entry are woken too
-		clear(m.results)        // release the deliveries that they reference
+		m.r.Service.Wake(&m.fx) // after Settle, so that long polls that this entry began are woken too
+		clear(m.results)        // let the deliveries in the results be garbage collected
 		return nil
 	case hraft.LogConfiguration:
 		if applied, _ := eng.Applied(); l.Index <= applied {
@@ -146,8 +146,7 @@ func (m *machine) Restore(rc io.ReadCloser) error {
 	return nil
 }
 
-// noteEffects updates the in-sync set and notifies watchers after an apply. On the leader it also deletes topics left by aborted
-// uploads.
+// noteEffects updates the in-sync set and notifies watchers after an apply. On the leader it also deletes topics left by aborted uploads.
 func (r *Replica) noteEffects(fx *engine.Effects) {
 	if fx.InSync {
 		set := r.Engine.InSync()
@@ -179,7 +178,7 @@ func (r *Replica) noteEffects(fx *engine.Effects) {
 		}
 		r.Watches.signal(WatchDocuments, table)
 	}
-	for _, w := range fx.Unused { // the watch cancels the deletion if the topic has changed since
+	for _, w := range fx.Unused { // the watched version cancels the deletion if the topic has changed since
 		remove := engine.ExecOp{Command: &engine.KeyDelete{Keys: []string{w.Key}}}
 		r.Service.Urge(&engine.Exec{Ops: []engine.ExecOp{remove}, Watches: []engine.Watch{w}}, nil)
 	}

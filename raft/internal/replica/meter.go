@@ -21,7 +21,7 @@ type syncedLog struct {
 
 	mu      sync.Mutex
 	durable wal.LSN
-	at      time.Time // when durable was last seen to advance
+	at      time.Time // when the WAL's durable position was last seen to advance
 	stalled time.Duration
 	// last is the duration of the last sync. syncTime is the shorter of the last two, which ignores a single outlier.
 	last, syncTime time.Duration
@@ -69,12 +69,12 @@ type logMeter struct {
 	recovered wal.LSN
 
 	mu      sync.Mutex
-	samples []meterSample // rising in both fields
+	samples []meterSample // ordered by log index and by WAL position
 }
 
 type meterSample struct {
 	index uint64
-	at    wal.LSN // counted from the first entry that was recovered
+	at    wal.LSN // WAL position, counted from the first recovered entry
 }
 
 // recover samples the entries that the log holds at start, given as index and size, oldest first.

@@ -88,7 +88,8 @@ func (r *Replica) openLog() error {
 	}
 	r.trans.Store(transport.New(transport.Options{Compacted: compacted, Mesh: r.cfg.Mesh, Shard: r.cfg.Store.Shard, Address: hraft.ServerAddress(r.cfg.Addr),
 		Log: store, WAL: r.synced, OnAdvance: func(transport.Advance) { r.Service.Advance() }, Logger: r.log, CallTimeout: r.cfg.Test.RaftTimeout}))
-	// The store reported its configuration before the transport existed, so repeat it for the watermark.
+	// The store reported its configuration before the transport existed, so repeat it for the transport, which tracks the voters' durable
+	// indexes.
 	r.configured(store.Configuration())
 	return nil
 }

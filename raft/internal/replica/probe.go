@@ -11,10 +11,11 @@ import (
 
 // TestHooks holds the overrides used by the cluster tests of package raft. The zero value overrides nothing.
 type TestHooks struct {
-	// RaftTimeout overrides raft's time-outs, KeepLogBytes keepLogBytes, and InstallGrace installGrace.
+	// RaftTimeout overrides Raft's timeouts. InstallGrace and KeepLogBytes override the constants installGrace and keepLogBytes.
 	RaftTimeout, InstallGrace time.Duration
 	KeepLogBytes              int64
-	// NoWatermark breaks R4. QuorumCheck wraps the leadership check of reads, and can break R7.
+	// NoWatermark acknowledges publishes without waiting for other zones, which breaks invariant R4. QuorumCheck wraps the leadership check
+	// of reads, and can break their linearizability (R7).
 	NoWatermark bool
 	QuorumCheck func(QuorumCheck) QuorumCheck
 }
@@ -37,7 +38,7 @@ type Probe struct {
 	r *Replica
 }
 
-// NewProbe returns the probe of r.
+// NewProbe returns a Probe, through which tests call the unexported methods of replica r.
 func NewProbe(r *Replica) Probe {
 	return Probe{r: r, Reopen: r.reopen, Follow: r.follow, WatchOpening: r.watchOpening, OpensLater: r.opensLater, Opened: r.opened,
 		Serve: r.serve, Unfit: r.unfit, AskToCampaign: r.askToCampaign, TransferTo: r.transferTo, KeptBelow: r.keptBelow, TruncateLog: r.truncateLog,
@@ -61,7 +62,7 @@ func (p Probe) Policy(f func(*insync.Policy)) {
 	f(p.r.policy)
 }
 
-// View returns the state of a voter that the in-sync policy is given.
+// View returns a voter's replication state, as passed to the policy for the in-sync set.
 func (p Probe) View(id engine.NodeID) insync.Voter { return p.r.view(id, p.r.Log.Last(), time.Now()) }
 
 // ProlongSnapshots makes the snapshots being sent wait another hour for their receivers.

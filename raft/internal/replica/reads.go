@@ -27,7 +27,7 @@ type readRounds struct {
 	wake chan struct{}
 
 	mu      sync.Mutex
-	ctx     context.Context // ends with run
+	ctx     context.Context // cancelled when run returns
 	closed  bool
 	waiting []func(error)
 }

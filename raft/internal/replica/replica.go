@@ -80,7 +80,7 @@ type Replica struct {
 	// Raft is nil before Start.
 	Raft  *hraft.Raft
 	Clock *clock.Clock
-	// Service takes commands while this replica leads.
+	// Service batches and proposes commands while this replica leads.
 	Service *proposal.Leader
 	Watches Watches
 
@@ -110,7 +110,7 @@ type Replica struct {
 
 	// serviceMu serialises opening and closing the leader service.
 	serviceMu sync.Mutex
-	// leadAt is when the service last began to open.
+	// leadAt is when the leader service last began to open.
 	leadAt time.Time
 	// opensIn is the term whose first applied entry will open the leader service, or 0 if it is not about to open.
 	opensIn  atomic.Uint64
@@ -160,7 +160,7 @@ func (r *Replica) Stop() error {
 		down = r.Raft.Shutdown()
 	}
 	r.tasks.Wait()
-	_ = r.trans.Load().Close() // returns nil
+	_ = r.trans.Load().Close() // the transport's Close never fails
 	if down == nil {
 		return nil
 	}
@@ -204,7 +204,7 @@ func (r *Replica) configured(_ uint64, c hraft.Configuration) {
 	}
 }
 
-// requireSet tells the watermark which nodes acknowledgements wait for.
+// requireSet tells the transport which nodes must have an entry on disk before it is acknowledged.
 func (r *Replica) requireSet(set engine.InSync) {
 	t := r.trans.Load()
 	if t == nil {

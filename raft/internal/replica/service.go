@@ -52,7 +52,7 @@ func (r *Replica) incomplete() string {
 	return ""
 }
 
-// refuse says why a command must not be proposed now (decisions 10, 26).
+// refuse says why a command must not be proposed now (decisions 10 and 26 in DESIGN.md).
 func (r *Replica) refuse(kind engine.Kind, w proposal.Workload, stores bool, require proposal.Require) *errs.Error {
 	if err := r.belowLevel(kind); err != nil {
 		return err
@@ -87,7 +87,7 @@ func (r *Replica) leadership() {
 	}
 }
 
-// lead starts to open the leader service. Ops are queued until an entry of this term has been applied, because only then is the state
+// lead starts to open the leader service. Commands are queued until an entry of this term has been applied, because only then is the state
 // certain to include everything acknowledged earlier (R6).
 func (r *Replica) lead() {
 	r.serviceMu.Lock()
@@ -97,7 +97,7 @@ func (r *Replica) lead() {
 		return
 	}
 	term := r.Raft.CurrentTerm()
-	// The transport does this on its first send, but a single-node cluster sends nothing.
+	// The transport starts tracking the new term on its first send, but a single-node cluster sends nothing.
 	r.trans.Load().Watermark().Lead(term)
 	now := time.Now()
 	since := make(map[engine.NodeID]time.Time)
@@ -119,7 +119,7 @@ func (r *Replica) lead() {
 	var cmd engine.Command = &engine.Tick{}
 	if r.Engine.ClusterID() == "" {
 		var b [48]byte
-		_, _ = rand.Read(b[:]) // never fails, by its contract
+		_, _ = rand.Read(b[:]) // crypto/rand.Read never fails
 		cmd = &engine.Init{ClusterID: hex.EncodeToString(b[:16]), Secret: b[16:], Level: r.cfg.FirstLevel()}
 	}
 	r.Service.Urge(cmd, nil)
@@ -171,8 +171,8 @@ func (r *Replica) Urgently(ctx context.Context, cmd engine.Command) error {
 	}
 }
 
-// follow closes the leader service. Ops that are queued, parked, in flight or waiting for the watermark return to their origins, which
-// resend them to the next leader under the same numbers.
+// follow closes the leader service. Commands that are queued, in flight, or waiting for messages or other zones return to their senders,
+// which resend them to the next leader under the same sequence numbers.
 func (r *Replica) follow() {
 	r.serviceMu.Lock()
 	defer r.serviceMu.Unlock()
@@ -207,7 +207,7 @@ func (r *Replica) belowLevel(kind engine.Kind) *errs.Error {
 	return nil
 }
 
-// reopen closes the leader service and opens it again with a new entry. Closing ends the ops of any entries that Raft may have
+// reopen closes the leader service and opens it again with a new entry. Closing ends the commands of any entries that Raft may have
 // dropped.
 func (r *Replica) reopen() {
 	r.follow()

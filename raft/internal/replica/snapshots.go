@@ -61,7 +61,7 @@ type snapshots struct {
 	// room reports the free bytes of the data directory.
 	room func() (int64, error)
 	log  hclog.Logger
-	// grace is installGrace, unless a test shortens it.
+	// grace is how long the log is kept after a snapshot was sent: installGrace, except in tests.
 	grace time.Duration
 
 	mu sync.Mutex
@@ -114,7 +114,7 @@ func (s *snapshots) Open(id string) (*hraft.SnapshotMeta, io.ReadCloser, error) 
 		case <-s.stop:
 			return nil, nil, hraft.ErrRaftShutdown
 		case <-time.After(100 * time.Millisecond):
-			s.floor() // discards an export that nobody reads
+			s.floor() // as a side effect, discards an exported snapshot that nobody reads
 		}
 	}
 	x, err := s.store.Export()
@@ -184,22 +184,22 @@ type export struct {
 	// state settles the race between the first read and abandon.
 	state atomic.Uint32
 
-	head io.Reader // the header, or the previous file's checksum, still to be read
-	next int       // the file that comes after head
+	head io.Reader // the stream's header, or the previous file's checksum, still to be sent
+	next int       // index of the next file to send
 	file io.ReadCloser
 	left int64
 	sum  hash.Hash32
 	once sync.Once
 }
 
-// States of an export.
+// States of a snapshot that is being sent.
 const (
 	exportWaiting uint32 = iota
 	exportRead
 	exportAbandoned
 )
 
-// abandon gives up an export that nobody has begun to read.
+// abandon gives up an exported snapshot that nobody has begun to read.
 func (e *export) abandon() bool { return e.state.CompareAndSwap(exportWaiting, exportAbandoned) }
 
 // Read implements io.Reader.
@@ -260,7 +260,7 @@ func (e *export) Read(p []byte) (int, error) {
 func (e *export) Close() (err error) {
 	e.once.Do(func() {
 		if e.file != nil {
-			_ = e.file.Close() // read only
+			_ = e.file.Close() // opened read-only, so Close cannot lose data
 		}
 		err = e.x.Close()
 		e.s.mu.Lock()
@@ -337,11 +337,11 @@ func (k *sink) Cancel() error {
 	}
 	k.over = true
 	_ = k.w.CloseWithError(errors.New("the transfer was cancelled"))
-	<-k.done // its error is expected: the install was abandoned
+	<-k.done // wait for the receiver; its error is expected, as the install was abandoned
 	return k.in.Abort()
 }
 
-// receive reads the stream into files.
+// receive writes the incoming snapshot stream to the files of a new store.
 func (k *sink) receive(r *bufio.Reader) error {
 	var fixed [8]byte
 	if _, err := io.ReadFull(r, fixed[:]); err != nil {

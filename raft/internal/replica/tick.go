@@ -61,7 +61,7 @@ func (r *Replica) watchDisk() {
 		r.closeService()
 	}
 	r.serviceMu.Unlock()
-	r.cfg.OnStall() // report it at once, so that the next leader need not wait for this zone to time out
+	r.cfg.OnStall() // report the stall at once, so that the next leader need not wait for this zone to time out
 	if !stalled {
 		r.log.Warn("the disk responds again")
 		if r.Raft.State() == hraft.Leader {
@@ -198,9 +198,9 @@ func (r *Replica) stepDue() {
 	r.Service.Urge(&engine.Tick{}, nil)
 }
 
-// nudge proposes a Tick to keep entries flowing to a lagging voter. Raft sends at most maxAppendEntries entries per new entry, and the
-// rest waits for the next one or for commitTimeout. Without this, a voter would catch up slowly just when publishers are waiting for
-// it and append nothing.
+// nudge proposes an empty command (Tick) to keep entries flowing to a lagging voter. Raft sends at most maxAppendEntries entries per new
+// entry, and the rest waits for the next one or for commitTimeout. Without this, a voter would catch up slowly just when publishers are
+// waiting for it and append nothing.
 func (r *Replica) nudge(head uint64, voters []insync.Voter) {
 	for _, v := range voters {
 		moving := time.Since(r.trans.Load().Watermark().Progress(hraft.ServerID(v.ID)).MatchAt) < time.Second

@@ -13,7 +13,7 @@ const (
 	WatchTopic WatchKind = 1 + iota
 	// WatchTopics: a topic was created or deleted.
 	WatchTopics
-	// WatchDocuments: the named table of documents changed.
+	// WatchDocuments: the named table of replicated configuration values changed.
 	WatchDocuments
 	// WatchLeader: the leader changed, or this node started or stopped serving as leader. It takes no name.
 	WatchLeader
@@ -50,7 +50,7 @@ func (w *Watches) OnKeys(changed func(keys []string)) {
 	w.keys.Store(&changed)
 }
 
-// addChannel is Add with a channel that several watches may share.
+// addChannel starts a watch that signals ch, which several watches may share.
 func (w *Watches) addChannel(key watchKey, ch chan struct{}) (<-chan struct{}, func()) {
 	w.mu.Lock()
 	defer w.mu.Unlock()

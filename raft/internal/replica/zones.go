@@ -9,36 +9,36 @@ import (
 	"tercet.dev/tercet/internal/errs"
 )
 
-// Durability "all" requires the intended number of zones: the larger of the number of voters and the number in a replicated document.
-// The document is written before a removal, Recover or Restore reduces the voters, and only SetIntendedZones lowers it. Documents
-// exist at every feature level, so nodes of an earlier release replicate it without interpreting it.
+// Durability "all" requires the intended number of zones: the number of voters, or the number stored under this replicated configuration
+// key if that is larger. The key is written before a removal, Recover or Restore reduces the voters, and only SetIntendedZones lowers it.
+// Configuration keys exist at every feature level, so nodes of an earlier release replicate it without interpreting it.
 const (
 	clusterTable = "cluster"
 	zonesKey     = "zones"
 )
 
-// zonesDocument is the applied document. It is zero while there is none.
+// zonesDocument is the replicated record of how many zones durability "all" requires. It is zero while there is none.
 type zonesDocument struct {
 	zones    int
 	revision uint64
 }
 
-// PutZones returns the command that sets the intended number of zones.
+// PutZones returns the command that sets how many zones durability "all" requires.
 func PutZones(zones int) *engine.Document {
 	return &engine.Document{Table: clusterTable, Key: zonesKey, Value: strconv.AppendInt(nil, int64(zones), 10)}
 }
 
-// KeepZones returns the command that sets the number unless it is recorded already.
+// KeepZones returns the command that records how many zones durability "all" requires, unless a number is recorded already.
 func KeepZones(zones int) *engine.Document { return zonesDocument{}.raise(zones) }
 
-// raise returns the command that replaces d, and fails if the document has changed meanwhile.
+// raise returns the command that replaces the recorded number of zones, d. The command fails if the record has changed meanwhile.
 func (d zonesDocument) raise(zones int) *engine.Document {
 	put := PutZones(zones)
 	put.IfRevision, put.IfAbsent = d.revision, d.revision == 0
 	return put
 }
 
-// loadZones reads the document from the applied state.
+// loadZones reads the recorded number of zones from the applied state.
 func (r *Replica) loadZones() {
 	var d zonesDocument
 	a, err := r.Engine.Query(engine.Query{Kind: engine.QueryDocuments, Table: clusterTable, Key: zonesKey})
@@ -52,7 +52,7 @@ func (r *Replica) loadZones() {
 	r.zones.Store(&d)
 }
 
-// RecordedZones returns the number in the document, 0 if there is none.
+// RecordedZones returns the recorded number of zones that durability "all" requires, or 0 if there is none.
 func (r *Replica) RecordedZones() int { return r.zones.Load().zones }
 
 // recordZones raises the recorded number of zones to the current number of voters. The leader calls it before it removes one.
@@ -63,7 +63,7 @@ func (r *Replica) recordZones(ctx context.Context) error {
 			return nil
 		}
 		if err := r.Urgently(ctx, d.raise(voters)); err != nil {
-			return errs.Of(errs.NotLeader).With(err) // safe to retry: whether or not the document was written, no member was removed
+			return errs.Of(errs.NotLeader).With(err) // safe to retry: whether or not the zone count was recorded, no member was removed
 		}
 		if r.zones.Load() == d {
 			return errs.New(errs.Internal, "cannot record the intended number of zones")
@@ -71,8 +71,8 @@ func (r *Replica) recordZones(ctx context.Context) error {
 	}
 }
 
-// StepZones raises an existing document that is below the number of voters. That is needed because Recover does not replay the log,
-// and so can write the document only if there is none.
+// StepZones raises the recorded number of required zones if it is below the number of voters. That is needed because Recover does not
+// replay the log, and so can record a number only if there is none.
 func (r *Replica) StepZones() {
 	if d, voters := r.zones.Load(), len(r.Voters()); d.revision != 0 && d.zones < voters {
 		r.Service.Urge(d.raise(voters), nil)

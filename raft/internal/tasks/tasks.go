@@ -14,7 +14,7 @@ var ErrClosed = errors.New("the node is closed")
 
 // Group is a set of goroutines that stop together. Unlike with a sync.WaitGroup, it is safe to call Go while the group is stopping.
 type Group struct {
-	mu       sync.Mutex // orders Go with Stop
+	mu       sync.Mutex // keeps Go from starting a goroutine during Stop
 	stopping atomic.Bool
 	done     chan struct{}
 	wg       sync.WaitGroup

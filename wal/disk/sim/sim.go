@@ -80,7 +80,7 @@ type state struct {
 	names   map[string]*node
 	dirs    map[string]bool
 	durable map[string]*node // names as of the last SyncDir
-	dirOps  []dirOp          // directory changes since then
+	dirOps  []dirOp          // directory changes since the last SyncDir
 	locks   map[string]bool
 	used    int64
 
@@ -287,7 +287,7 @@ func (d *Disk) next(keep Keep, cached bool) *Disk {
 				return c
 			}
 			c := &node{data: append([]byte(nil), old.data...), durable: append([]byte(nil), old.durable...)}
-			c.pending = append(c.pending, old.pending...) // their bytes are never modified
+			c.pending = append(c.pending, old.pending...) // the pending writes can be shared: their bytes are never modified
 			copies[old] = c
 			return c
 		}
@@ -341,9 +341,9 @@ func (d *Disk) keepNames(names map[string]*node, keep Keep) {
 		case 0:
 			ops = nil
 		case 1:
-		case 2: // a prefix, as on a journaling file system
+		case 2: // a prefix of the directory changes survives, as on a journaling file system
 			ops = ops[:d.rng.IntN(len(ops)+1)]
-		case 3: // any subset
+		case 3: // any subset of the directory changes survives
 			each = true
 		}
 	}
@@ -379,12 +379,12 @@ func (d *Disk) keepWrites(f *node, keep Keep) []byte {
 	switch how {
 	case 0:
 		return out
-	case 1: // all of it
+	case 1: // all pending writes survive
 		for _, w := range pending {
 			out = apply(out, w.off, w.data)
 		}
 		return out
-	case 2: // whole writes, in order
+	case 2: // a prefix of the pending writes survives, each whole
 		for _, w := range pending[:d.rng.IntN(len(pending)+1)] {
 			out = apply(out, w.off, w.data)
 		}
@@ -430,7 +430,7 @@ func (d *Disk) tear(f *node, pending []write, out []byte) {
 			for i := range piece {
 				piece[i] = byte(d.rng.Uint32())
 			}
-		case 2: // partly the old contents
+		case 2: // part of the block keeps its old contents
 			cut := d.rng.IntN(len(piece))
 			if start+int64(len(piece)) <= int64(len(f.durable)) {
 				copy(piece[cut:], f.durable[start+int64(cut):])
@@ -455,13 +455,13 @@ func apply(b []byte, off int64, data []byte) []byte {
 	return b
 }
 
-// outcome is the outcome chosen for an operation.
+// outcome is the fault, if any, that is injected into an operation.
 type outcome uint8
 
 const (
 	proceed outcome = iota
-	fails           // apply it partially, then return the injected error
-	crashes         // apply it without syncing, then lose power
+	fails           // apply the operation partially, then return the injected error
+	crashes         // apply the operation without syncing, then lose power
 )
 
 // begin counts an operation and chooses its outcome. Unless it returns an error, it returns with mu held.
@@ -511,7 +511,7 @@ func (d *Disk) deadLocked() error {
 	return ErrCrashed
 }
 
-// finish ends an operation that begin let through: it releases mu and turns the verdict into an error.
+// finish ends an operation that begin let through: it releases mu and turns the injected outcome into an error.
 func (d *Disk) finish(v outcome) error {
 	switch v {
 	case crashes:
