@@ -130,8 +130,8 @@ func (e *Engine) Keyspace() Keyspace { return keys.Stats(e.shard.Keyspace) }
 // stays pending and is omitted. In a read of a consumer's history it is marked Deleted instead.
 func (e *Engine) LoadResult(r *Result) error { return e.shard.Topics.LoadResult(r) }
 
-// Totals returns statistics summed over all topics and groups. It lets Apply run between batches of
-// topics, so the result is not a consistent snapshot.
+// Totals returns statistics summed over all topics and groups. It lets Apply run between batches of topics, so the result is not a
+// consistent snapshot.
 func (e *Engine) Totals() Totals { return queue.Totals(e.shard.Uploads) }
 
 // BusyMarks counts the leader's applied notices (Fence.Busy) that commands are waiting for transactions. It takes no lock.

@@ -54,8 +54,8 @@ func applyExec(sh *shard.Shard, in *proto.Reader, end uint32, res *proto.Result)
 	out := &proto.StreamResult{Exec: make([]proto.ExecResult, len(items))}
 	answers := sh.Effects != nil && sh.Effects.Answer
 	recorded := sh.Level >= feature.Level3 && !slices.ContainsFunc(items, proto.ExecItem.ReadsTopics)
-	// Writes and reads have separate reply budgets. The writes' budget affects replicated state,
-	// while reads may run only on the node that replies.
+	// Writes and reads have separate reply budgets. The writes' budget affects replicated state, while reads may run only on the node that
+	// replies.
 	sh.ExecBudget = &proto.ReplyBudget{Left: proto.ExecReplyBytes, Shared: true}
 	defer func() { sh.ExecBudget, sh.Keyspace.RowBytesExempt = nil, 0 }()
 	reads := proto.ReplyBudget{Left: proto.AnswerBytes}
@@ -63,8 +63,8 @@ func applyExec(sh *shard.Shard, in *proto.Reader, end uint32, res *proto.Result)
 	for last >= 0 && items[last].Read {
 		last--
 	}
-	// Reads before the last write that must not be truncated (see readFits) share a budget that
-	// every node computes identically. The other reads before it have a separate budget.
+	// Reads before the last write that must not be truncated (see readFits) share a budget that every node computes identically. The other
+	// reads before it have a separate budget.
 	others := proto.ReplyBudget{Left: proto.AnswerBytes / 8}
 	before := proto.ReplyBudget{Left: proto.AnswerBytes - others.Left, Shared: true}
 	changed, short := false, false

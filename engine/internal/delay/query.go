@@ -159,8 +159,8 @@ func (dq *Set) List(t *topic.Topic, cursor string, filter *proto.MessageFilter, 
 	return a, nil
 }
 
-// CountDelayed counts a topic's delayed messages for one deployment, starting at Raft index from. The
-// scan is bounded: next is the index to continue at, or 0 at the end.
+// CountDelayed counts a topic's delayed messages for one deployment, starting at Raft index from. The scan is bounded: next is the index to
+// continue at, or 0 at the end.
 func (dq *Set) CountDelayed(t *topic.Topic, dep, from uint64, now int64) (count, next uint64, err error) {
 	defer dq.RecoverCorruption(&err)
 	if t.Delayed == 0 {

@@ -50,8 +50,8 @@ func (p *CopyPlan) newOffset(off uint64) (int, bool) {
 	return p.byOff[k], true
 }
 
-// PlanCopy lists the entries to copy from src, or returns nil if they exceed the limits. The
-// groups' expired leases must have been cleaned up.
+// PlanCopy lists the entries to copy from src, or returns nil if they exceed the limits. The groups' expired leases must have been cleaned
+// up.
 func (gs *Set) PlanCopy(src *topic.Topic) (*CopyPlan, error) {
 	now := gs.Stamp.Cluster
 	var items []CopyItem

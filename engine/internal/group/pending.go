@@ -17,8 +17,8 @@ import (
 	"tercet.dev/tercet/internal/feature"
 )
 
-// streamGroup is the Valkey-specific state of a group. The pending entries list is the group's
-// unacknowledged set, in which HTTP leases belong to consumer 0.
+// streamGroup is the Valkey-specific state of a group. The pending entries list is the group's unacknowledged set, in which HTTP leases
+// belong to consumer 0.
 type streamGroup struct {
 	// Valkey is set for groups created by XGROUP CREATE, which may have more unacknowledged entries.
 	Valkey bool
@@ -484,8 +484,8 @@ func (c *Consumer) MarkActive(g *Group, wall int64) {
 	}
 }
 
-// Claimable reports whether XCLAIM or XAUTOCLAIM may take a pending entry, given minIdle. A
-// released entry has no owner and always counts as idle long enough.
+// Claimable reports whether XCLAIM or XAUTOCLAIM may take a pending entry, given minIdle. A released entry has no owner and always counts
+// as idle long enough.
 func (gs *Set) Claimable(l *Lease, minIdle, now int64) bool {
 	if gs.Level >= feature.Level2 && l.releasedAndDue(now) {
 		return true

@@ -193,8 +193,8 @@ func (g *Group) Holder(consumer uint32) string {
 	return ""
 }
 
-// WouldDeliver reports whether the group would deliver an unexpired message for the first time to a
-// receive for deployment dep (0 for a receive that names none).
+// WouldDeliver reports whether the group would deliver an unexpired message for the first time to a receive for deployment dep (0 for a
+// receive that names none).
 func (g *Group) WouldDeliver(dep uint64, b *block.Block, i uint32) bool {
 	off, of := b.Base+uint64(i), b.Dep(i)
 	if dep != 0 && of != dep || dep == 0 && g.Excluded(of) || g.Topic.Removed(off) || g.Passed(off, of) || g.Find(off) != nil {

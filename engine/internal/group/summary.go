@@ -8,8 +8,8 @@ import (
 	"tercet.dev/tercet/engine/internal/proto"
 )
 
-// summary is what stays in memory of an evicted chunk. It is enough to count its entries and find
-// its next deadline, expiry and retry without reading the row.
+// summary is what stays in memory of an evicted chunk. It is enough to count its entries and find its next deadline, expiry and retry
+// without reading the row.
 type summary struct {
 	// at is the cluster time of the eviction. Leases that had expired by then were cleaned up.
 	at int64
@@ -18,8 +18,8 @@ type summary struct {
 	hash                              uint64 // hash of the chunk's stored row
 	classes                           []entryClass
 	noteBytes                         int32
-	// deliveries is the highest delivery count since a redrive among the expired leases. Lowering
-	// MaxDeliveries to it exhausts at least one of them.
+	// deliveries is the highest delivery count since a redrive among the expired leases. Lowering MaxDeliveries to it exhausts at least one
+	// of them.
 	deliveries uint32
 	coalesced  bool // at least one entry has coalesced messages
 }
@@ -64,8 +64,8 @@ type entryClass struct {
 	kind     EntryKind
 }
 
-// summarize returns the summary of a resident chunk whose leases are cleaned up to now. It also
-// recomputes the chunk's consumer, age and ID filters.
+// summarize returns the summary of a resident chunk whose leases are cleaned up to now. It also recomputes the chunk's consumer, age and ID
+// filters.
 func (c *Chunk) summarize(now int64, hash uint64) *summary {
 	s := &summary{at: now, leaseEnd: order.Never, firstExpiry: order.Never, hash: hash, noteBytes: int32(c.noteBytes())}
 	c.consumerBits, c.Oldest = 0, now

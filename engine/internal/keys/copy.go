@@ -17,8 +17,8 @@ import (
 // COPY of a stream. The copy is a new topic. The source's live entries become one block, whose records are built here and appear in no Raft
 // entry, and each group's pending list is rebuilt. All of this happens in one apply step, so the size of a copy is limited.
 //
-// An entry that is pending but deleted from the stream keeps its ID: it gets a placeholder in the
-// block, in ID order, which is marked as removed at once.
+// An entry that is pending but deleted from the stream keeps its ID: it gets a placeholder in the block, in ID order, which is marked as
+// removed at once.
 
 // Copy applies COPY to a stream, or below feature level 3 also to a string.
 func Copy(sh *shard.Shard, c *proto.KeyCopy, res *proto.Result) error {
@@ -171,8 +171,8 @@ func copyEntries(sh *shard.Shard, t, src *topic.Topic, items []group.CopyItem, r
 	return nil
 }
 
-// copyParts duplicates the parts of a large message under a new upload ID. The copy will be the
-// next message that the current Raft entry adds.
+// copyParts duplicates the parts of a large message under a new upload ID. The copy will be the next message that the current Raft entry
+// adds.
 func copyParts(us *upload.Set, t *topic.Topic, c *proto.RecordCopy) error {
 	from := *c.Large
 	us.Incarnations++

@@ -18,8 +18,8 @@ import (
 	"tercet.dev/tercet/internal/glob"
 )
 
-// This file holds the keys that are in memory, topics and strings, with their expiry. From
-// feature level 3 on it handles only topics; see keyspace.go.
+// This file holds the keys that are in memory, topics and strings, with their expiry. From feature level 3 on it handles only topics; see
+// keyspace.go.
 //
 // Expiry is deterministic: each Raft entry first drops the keys that have expired by its timestamp.
 // A query compares deadlines with the reader's clock.
@@ -145,8 +145,8 @@ func (ks *State) Exists(name string) bool {
 	return ks.Topics.ByName[name] != nil || ks.Strings[name] != nil
 }
 
-// Version returns what WATCH compares: the Raft index of the key's last change. For a missing key
-// it is the last index at which any key in the same hash bucket was created or deleted.
+// Version returns what WATCH compares: the Raft index of the key's last change. For a missing key it is the last index at which any key in
+// the same hash bucket was created or deleted.
 func (ks *State) Version(name string, now int64) uint64 {
 	if t := ks.Topics.ByNameAt(name, now); t != nil {
 		return t.Changed

@@ -11,8 +11,8 @@ import (
 type ReplyBudget struct {
 	Left     int64
 	NonEmpty bool // the reply is not empty
-	// Shared is set for a transaction's budget. A large entry fits only as the first entry, and is
-	// then charged only for its record, not its parts.
+	// Shared is set for a transaction's budget. A large entry fits only as the first entry, and is then charged only for its record, not
+	// its parts.
 	Shared bool
 }
 

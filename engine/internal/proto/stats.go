@@ -29,8 +29,8 @@ type ConsumerStats struct {
 
 // Keyspace holds statistics about all keys.
 type Keyspace struct {
-	// Keys counts the keys of all types and databases, and Expiring those with a TTL. TTL is the
-	// average over a sample of up to 1,000 of them.
+	// Keys counts the keys of all types and databases, and Expiring those with a TTL. TTL is the average over a sample of up to 1,000 of
+	// them.
 	Keys, Expiring int
 	TTL            time.Duration
 	// Expired counts the keys whose deadline has passed since this engine was opened.

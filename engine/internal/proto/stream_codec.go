@@ -169,8 +169,8 @@ func (v *AddView) Parse(r *Reader) {
 	}
 }
 
-// Record parses the record of the n-th entry. Entries after the first require generated IDs, and
-// may differ from the first only in their fields.
+// Record parses the record of the n-th entry. Entries after the first require generated IDs, and may differ from the first only in their
+// fields.
 func (v *AddView) Record(r *Reader, n int, rec *Record) {
 	ParseRecord(r, rec)
 	if n == 0 {
@@ -285,8 +285,8 @@ func (it *ExecItem) Decode() (ExecOp, error) {
 	return ExecOp{Command: c}, err
 }
 
-// Check validates the item as Decode would. For an XADD of a large entry it also returns the upload
-// ID. It does not allocate a StreamAdd, because a transaction may hold thousands.
+// Check validates the item as Decode would. For an XADD of a large entry it also returns the upload ID. It does not allocate a StreamAdd,
+// because a transaction may hold thousands.
 func (it *ExecItem) Check() (upload uint64, large bool, err error) {
 	if it.Read || len(it.Bytes) == 0 || Kind(it.Bytes[0]) != CmdStreamAdd {
 		_, err := it.Decode()
@@ -305,8 +305,8 @@ func (it *ExecItem) Check() (upload uint64, large bool, err error) {
 	return rec.Large(0).Upload, true, nil
 }
 
-// canWait reports whether the read can block as a long-poll waiter: it asks only for new entries,
-// from at most ParkStreamsMax streams, without CLAIM.
+// canWait reports whether the read can block as a long-poll waiter: it asks only for new entries, from at most ParkStreamsMax streams,
+// without CLAIM.
 func (c *StreamReadGroup) canWait() bool {
 	if len(c.Streams) == 0 || len(c.Streams) > ParkStreamsMax || c.Claim {
 		return false

@@ -18,8 +18,8 @@ import (
 const (
 	fieldBody        = "body"
 	fieldContentType = "content-type"
-	// FieldBodyBytes is the first field of a large message whose parts have not been loaded. It
-	// holds the size, and the body field is empty.
+	// FieldBodyBytes is the first field of a large message whose parts have not been loaded. It holds the size, and the body field is
+	// empty.
 	FieldBodyBytes = "body-bytes"
 )
 
@@ -465,8 +465,8 @@ func appendInParts(out []*StreamEntry, list []StreamEntry) []*StreamEntry {
 	return out
 }
 
-// Parts returns the Delivery to pass to Engine.LoadPart for a large entry, and nil for other
-// entries. Fields is incomplete until SetBody is called.
+// Parts returns the Delivery to pass to Engine.LoadPart for a large entry, and nil for other entries. Fields is incomplete until SetBody is
+// called.
 func (s *StreamEntry) Parts() *Delivery {
 	if s.location.Large == nil {
 		return nil

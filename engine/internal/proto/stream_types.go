@@ -8,8 +8,8 @@ import (
 	"tercet.dev/tercet/internal/kv"
 )
 
-// The commands of the Valkey front end, which parses arguments and formats replies. The engine
-// checks a key's existence, type and IDs, and reports these codes:
+// The commands of the Valkey front end, which parses arguments and formats replies. The engine checks a key's existence, type and IDs, and
+// reports these codes:
 //
 //	errs.TopicNotFound     no such key
 //	errs.GroupNotFound     no such group; for XREADGROUP Result.Count is the stream's index
@@ -25,8 +25,8 @@ import (
 //	errs.UnsettledLimit    XREADGROUP > with the group full and nothing due: OOM
 //	errs.MemoryLimit       strings or COPY exceed the memory limit: OOM
 //
-// Integer replies (XACK, XDEL, DEL and so on) are in Result.Count. Where Valkey does not treat a
-// missing key or group as an error (XACK, XDEL, XTRIM, DEL), the code is OK and the count is 0.
+// Integer replies (XACK, XDEL, DEL and so on) are in Result.Count. Where Valkey does not treat a missing key or group as an error (XACK,
+// XDEL, XTRIM, DEL), the code is OK and the count is 0.
 const (
 	CmdStreamAdd       Kind = 64 // XADD
 	CmdStreamDelete    Kind = 65 // XDEL, XDELEX
@@ -600,19 +600,19 @@ type EntryLocation struct {
 // LocationOf returns where the fields of stream entry s are stored.
 func LocationOf(s *StreamEntry) *EntryLocation { return &s.location }
 
-// The stream and key queries. Query.Topic is the key and Query.Group the group. Other arguments are
-// in Query.Stream, which may be nil. Errors are *errs.Error with the codes listed above.
+// The stream and key queries. Query.Topic is the key and Query.Group the group. Other arguments are in Query.Stream, which may be nil.
+// Errors are *errs.Error with the codes listed above.
 const (
-	// QueryStreamRange is XRANGE and XREVRANGE, from Start to End inclusive. Answer.Stream.Reads
-	// has one element, which is empty for a missing key.
+	// QueryStreamRange is XRANGE and XREVRANGE, from Start to End inclusive. Answer.Stream.Reads has one element, which is empty for a
+	// missing key.
 	QueryStreamRange QueryKind = 64
 	// QueryStreamRead is XREAD: one element of Answer.Stream.Reads for each of Streams, in their order, those without
 	// entries included, with From.
 	QueryStreamRead QueryKind = 65
 	// QueryStreamLen is XLEN: Answer.Stream.Count.
 	QueryStreamLen QueryKind = 66
-	// QueryStreamInfo is XINFO STREAM: Answer.Stream.Info. Full adds the groups and consumers, and
-	// up to Count entries and pending entries (0: all).
+	// QueryStreamInfo is XINFO STREAM: Answer.Stream.Info. Full adds the groups and consumers, and up to Count entries and pending entries
+	// (0: all).
 	QueryStreamInfo QueryKind = 67
 	// QueryStreamGroups is XINFO GROUPS: Answer.Stream.Info.Groups.
 	QueryStreamGroups QueryKind = 68
@@ -854,8 +854,8 @@ func ConditionHolds(w When, old, at int64) bool {
 	return true
 }
 
-// XAUTOCLAIM examines autoClaimScan pending entries for each one it may claim. It claims or drops
-// at most autoClaimMax, whatever COUNT says; the client continues at the returned cursor.
+// XAUTOCLAIM examines autoClaimScan pending entries for each one it may claim. It claims or drops at most autoClaimMax, whatever COUNT
+// says; the client continues at the returned cursor.
 const (
 	autoClaimScan = 10
 	autoClaimMax  = 100_000
@@ -870,8 +870,8 @@ func AutoClaimBounds(c *StreamAutoClaim) (count, scan uint64) {
 // ApproxRun is the granularity of trimming with "~": the number of entries in a Valkey stream node.
 const ApproxRun = 100
 
-// TrimCount returns how many of n excess entries to remove. If all is set, they are the whole stream,
-// and "~" removes the final partial run too.
+// TrimCount returns how many of n excess entries to remove. If all is set, they are the whole stream, and "~" removes the final partial run
+// too.
 func TrimCount(t *Trim, n uint64, all bool) uint64 {
 	if !t.Approx {
 		return n

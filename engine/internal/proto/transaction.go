@@ -98,8 +98,8 @@ func (c *TransactionCommit) AppendTo(b []byte) []byte {
 	return append(codec.AppendBytes(codec.AppendBytes(b, c.StreamGuard.AppendTo(nil)), c.Delta), c.Changes...)
 }
 
-// TransactionOutcome records a request's result. It is proposed under the request's number, after
-// the commit in the same entry. If the commit failed, its result is Parked.
+// TransactionOutcome records a request's result. It is proposed under the request's number, after the commit in the same entry. If the
+// commit failed, its result is Parked.
 type TransactionOutcome struct {
 	// Upload is the upload that carried the request, if any. Applying the outcome deletes it.
 	Upload uint64

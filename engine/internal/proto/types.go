@@ -6,11 +6,11 @@ import (
 	"tercet.dev/tercet/internal/errs"
 )
 
-// Stamp holds the two timestamps of a Raft entry, in milliseconds, set by the leader that proposed
-// it. Neither decreases from one entry to the next.
+// Stamp holds the two timestamps of a Raft entry, in milliseconds, set by the leader that proposed it. Neither decreases from one entry to
+// the next.
 type Stamp struct {
-	// Cluster is the clock for leases, delays, retention and idempotency keys. It advances with the
-	// leader's monotonic clock and is not a date.
+	// Cluster is the clock for leases, delays, retention and idempotency keys. It advances with the leader's monotonic clock and is not a
+	// date.
 	Cluster int64
 	// Wall is Unix time, used for the timestamps that clients see and for stream IDs.
 	Wall int64
@@ -19,8 +19,8 @@ type Stamp struct {
 // NodeID is a member's identity: its name and the incarnation of its data directory ("n1.5f3a…").
 type NodeID string
 
-// IntakeID identifies a client session, in which one node process numbers its commands so that a
-// retry is applied only once. Zero means no session: the command is applied each time it appears.
+// IntakeID identifies a client session, in which one node process numbers its commands so that a retry is applied only once. Zero means no
+// session: the command is applied each time it appears.
 type IntakeID uint64
 
 // StreamID is a position in a topic's log as Valkey clients see it ("ms-seq"). It strictly increases.
@@ -145,14 +145,14 @@ type Receive struct {
 	Deployment     string
 	// Latest makes a group that this receive creates start after everything stored.
 	Latest bool
-	// Park makes an empty receive record no result in the client session, so that a long poll can
-	// propose the same command again after a publish.
+	// Park makes an empty receive record no result in the client session, so that a long poll can propose the same command again after a
+	// publish.
 	Park bool
-	// Existing makes a missing topic or group an error (errs.TopicNotFound, errs.GroupNotFound)
-	// instead of creating it. It requires feature level ByLevel.
+	// Existing makes a missing topic or group an error (errs.TopicNotFound, errs.GroupNotFound) instead of creating it. It requires feature
+	// level ByLevel.
 	Existing bool
-	// By names the consumer in the message's timeline, in at most limits.NameBytesMax bytes. Below
-	// feature level ByLevel it must be omitted; see WithoutBy.
+	// By names the consumer in the message's timeline, in at most limits.NameBytesMax bytes. Below feature level ByLevel it must be
+	// omitted; see WithoutBy.
 	By string
 
 	probe StreamProbe
@@ -201,8 +201,8 @@ type ReceiveID struct {
 type Settle struct {
 	Topic, Group string
 	Op           SettleOp
-	// Visibility counts from the entry's timestamp. For Extend it is the new lease duration, and
-	// zero releases the message. For Release it is the redelivery delay.
+	// Visibility counts from the entry's timestamp. For Extend it is the new lease duration, and zero releases the message. For Release it
+	// is the redelivery delay.
 	Visibility time.Duration
 	Deployment string
 	// Reason, of a Release, is kept as the message's last error for the group (limits.ReasonBytesMax).
@@ -220,11 +220,11 @@ const (
 	Acknowledge SettleOp = 1
 	Extend      SettleOp = 2
 	Release     SettleOp = 3
-	// Route lets a ReceiveID in the same group take over the lease, as the same delivery. The
-	// holder uses it after notifying a consumer, which then fetches the message by ID.
+	// Route lets a ReceiveID in the same group take over the lease, as the same delivery. The holder uses it after notifying a consumer,
+	// which then fetches the message by ID.
 	Route SettleOp = 4
-	// TakeBack undoes a delivery that no consumer has seen: the message is deliverable again, and
-	// the delivery is not counted. It requires feature level TakeBackLevel.
+	// TakeBack undoes a delivery that no consumer has seen: the message is deliverable again, and the delivery is not counted. It requires
+	// feature level TakeBackLevel.
 	TakeBack SettleOp = 5
 	// AcknowledgeCoalesced is Acknowledge for a lease into which up to Settle.Coalesced messages were coalesced. If there are more, both
 	// operations return errs.CoalescedPending and their number in Result.Count. It requires feature level KeyLevel.
@@ -265,8 +265,8 @@ type Level struct{ Level uint32 }
 // Result is the result of applying one command. Only the fields for that command's kind are set.
 type Result struct {
 	Code errs.Code
-	// Repeat is set for a retry of a command that an earlier entry applied. The response must still
-	// wait until the retry's entry is durable.
+	// Repeat is set for a retry of a command that an earlier entry applied. The response must still wait until the retry's entry is
+	// durable.
 	Repeat bool
 	// Parked is set for a Receive with Park that found nothing. No result is recorded, so the same number may be proposed again. Code may
 	// hold the reason (ConcurrencyLimit, UnsettledLimit) to report if the wait times out.

@@ -144,8 +144,8 @@ func (t *Transaction) Probe(intake proto.IntakeID, number uint64) []byte {
 	return (&proto.TransactionOutcome{}).AppendTo(nil)
 }
 
-// Run runs a Script, a key command, an Exec or an Uploaded command, calling script for a Script. An
-// error rejects the request, unless Conflict is true. A BlockingCall that finds nothing is Parked.
+// Run runs a Script, a key command, an Exec or an Uploaded command, calling script for a Script. An error rejects the request, unless
+// Conflict is true. A BlockingCall that finds nothing is Parked.
 func (t *Transaction) Run(cmd []byte, script func(*Speculation, []byte) []byte) (res proto.Result, err error) {
 	t.upload, t.workload = 0, kv.Workload{Atomic: true}
 	if proto.Kind(cmd[0]) == proto.CmdUploaded {

@@ -110,9 +110,8 @@ func applyNack(sh *shard.Shard, c *proto.StreamNack, res *proto.Result) error {
 	return nil
 }
 
-// releasePending releases a pending entry: it loses its owner and is due at once. The maximum count marks
-// a poison message, which is never redelivered automatically. It can be claimed at once, because
-// its delivery time is set to the Unix epoch, as on Valkey.
+// releasePending releases a pending entry: it loses its owner and is due at once. The maximum count marks a poison message, which is never
+// redelivered automatically. It can be claimed at once, because its delivery time is set to the Unix epoch, as on Valkey.
 func releasePending(st *store.Store, g *group.Group, off uint64, l *group.Lease, count uint32) {
 	at := st.CommandTime()
 	if l.Running() {

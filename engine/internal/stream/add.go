@@ -6,8 +6,7 @@ import (
 	"tercet.dev/tercet/internal/errs"
 )
 
-// applyAdd applies one or more XADDs to one key. The records are at the end of the command
-// and are stored unchanged.
+// applyAdd applies one or more XADDs to one key. The records are at the end of the command and are stored unchanged.
 func applyAdd(sh *shard.Shard, in *proto.Reader, end uint32, res *proto.Result) error {
 	var v proto.AddView
 	v.Parse(in)

@@ -115,9 +115,8 @@ func consumerFor(gs *group.Set, g *group.Group, name string) (*group.Consumer, e
 	return c, errs.OK
 }
 
-// admitsConsumer reports whether the named consumer exists or can be created. A full group first
-// deletes its consumers with no pending entries, because some applications use a new name for each
-// request. A deleted consumer is recreated by its next read.
+// admitsConsumer reports whether the named consumer exists or can be created. A full group first deletes its consumers with no pending
+// entries, because some applications use a new name for each request. A deleted consumer is recreated by its next read.
 func admitsConsumer(gs *group.Set, g *group.Group, name string) bool {
 	if g.Consumers[name] != nil || len(g.Consumers) < gs.ConsumersMax {
 		return true
@@ -129,8 +128,8 @@ func admitsConsumer(gs *group.Set, g *group.Group, name string) bool {
 	return len(g.Consumers) < gs.ConsumersMax
 }
 
-// groupForUpdate looks up a group for a claim or acknowledgement and cleans up its expired leases. On
-// failure it returns nil and an error code.
+// groupForUpdate looks up a group for a claim or acknowledgement and cleans up its expired leases. On failure it returns nil and an error
+// code.
 func groupForUpdate(sh *shard.Shard, key, name string) (*group.Group, errs.Code) {
 	t, code := sh.Keyspace.FindStream(key)
 	if t == nil {

@@ -39,8 +39,8 @@ func lockedStreamAnswer(sh *shard.Shard, q *proto.Query) (a proto.Answer, err er
 	return AnswerStream(sh, q, &proto.ReplyBudget{Left: proto.AnswerBytes})
 }
 
-// AnswerStream answers a query without changing state. It charges the entries' sizes to room but
-// does not load their fields. Mu must be held.
+// AnswerStream answers a query without changing state. It charges the entries' sizes to room but does not load their fields. Mu must be
+// held.
 func AnswerStream(sh *shard.Shard, q *proto.Query, room *proto.ReplyBudget) (proto.Answer, error) {
 	s := q.Stream
 	if s == nil {
@@ -395,8 +395,8 @@ func describePending(st *store.Store, g *group.Group, l *group.Lease, now int64)
 	return proto.PendingEntry{ID: l.Stream, Consumer: g.ConsumerName(l.Consumer), Idle: max(now-l.Granted, 0), DeliveredAt: st.WallAt(l.Granted), Count: uint64(l.Count)}
 }
 
-// pendingList lists up to limit pending entries with IDs in [start, end] that have been idle for at
-// least idle ms. If c is not nil, it lists only that consumer's.
+// pendingList lists up to limit pending entries with IDs in [start, end] that have been idle for at least idle ms. If c is not nil, it
+// lists only that consumer's.
 func pendingList(st *store.Store, g *group.Group, c *group.Consumer, start, end proto.StreamID, limit uint64, idle, now int64, room *proto.ReplyBudget) []proto.PendingEntry {
 	var out []proto.PendingEntry
 	if limit == 0 {

@@ -91,8 +91,7 @@ func applyReadGroup(sh *shard.Shard, c *proto.StreamReadGroup, res *proto.Result
 			return err
 		}
 		cut = cut || read.Cut
-		// An empty history reply means that nothing is pending, so omit it if the reply budget was
-		// the cause.
+		// An empty history reply means that nothing is pending, so omit it if the reply budget was the cause.
 		if len(read.Entries) > 0 || !fresh && !read.Cut {
 			out.Reads = append(out.Reads, read)
 		}
@@ -120,9 +119,8 @@ func applyReadGroup(sh *shard.Shard, c *proto.StreamReadGroup, res *proto.Result
 	return nil
 }
 
-// readSkipped delivers messages that the group's cursor skipped while their deployment was excluded.
-// done means that the read must stop, and full that the group is at its limit of unacknowledged
-// messages.
+// readSkipped delivers messages that the group's cursor skipped while their deployment was excluded. done means that the read must stop,
+// and full that the group is at its limit of unacknowledged messages.
 func readSkipped(gs *group.Set, g *group.Group, k *group.Consumer, c *proto.StreamReadGroup, count uint64, read *proto.StreamRead, room *proto.ReplyBudget) (done, full bool, err error) {
 	var left backlog.SkippedIterator
 	for now, at := gs.Stamp.Cluster, gs.CommandTime().Cluster; g.Behind > 0 && uint64(len(read.Entries)) < count; {
@@ -162,8 +160,8 @@ func readSkipped(gs *group.Set, g *group.Group, k *group.Consumer, c *proto.Stre
 // entriesPreallocMax limits how many entries a read preallocates.
 const entriesPreallocMax = 256
 
-// readNew implements XREADGROUP ">": it delivers new entries, then those due for redelivery. It
-// reports whether the group's limit of unacknowledged messages stopped it.
+// readNew implements XREADGROUP ">": it delivers new entries, then those due for redelivery. It reports whether the group's limit of
+// unacknowledged messages stopped it.
 func readNew(gs *group.Set, g *group.Group, k *group.Consumer, c *proto.StreamReadGroup, count uint64, read *proto.StreamRead, room *proto.ReplyBudget) (limited bool, err error) {
 	t, now, at := g.Topic, gs.Stamp.Cluster, gs.CommandTime().Cluster
 	if c.NoAck {
@@ -296,8 +294,8 @@ func readNew(gs *group.Set, g *group.Group, k *group.Consumer, c *proto.StreamRe
 	return limited, nil
 }
 
-// readIdle claims, in stream order, pending entries that have been idle for at least idle ms. The
-// pending list may be long, so it skips chunks whose oldest delivery is too recent.
+// readIdle claims, in stream order, pending entries that have been idle for at least idle ms. The pending list may be long, so it skips
+// chunks whose oldest delivery is too recent.
 func readIdle(ts *topic.Set, g *group.Group, k *group.Consumer, idle int64, count uint64, read *proto.StreamRead, room *proto.ReplyBudget) error {
 	t, now, at := g.Topic, ts.Stamp.Cluster, ts.CommandTime().Cluster
 	var offs []uint64
@@ -332,8 +330,7 @@ func readIdle(ts *topic.Set, g *group.Group, k *group.Consumer, idle int64, coun
 	return nil
 }
 
-// claimIdle transfers an idle pending entry to k. It reports whether the reply budget prevented
-// that.
+// claimIdle transfers an idle pending entry to k. It reports whether the reply budget prevented that.
 func claimIdle(ts *topic.Set, g *group.Group, k *group.Consumer, off uint64, read *proto.StreamRead, room *proto.ReplyBudget) (cut bool, err error) {
 	now, at, l := ts.Stamp.Cluster, ts.CommandTime().Cluster, g.Find(off)
 	if g.Exhausted(l) {

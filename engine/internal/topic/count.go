@@ -107,8 +107,8 @@ func (ts *Set) countChunk(t *Topic, key uint64, now int64) (uint64, error) {
 	return c.n, nil
 }
 
-// OffsetAfter returns the offset after the first n entries that are live at now. At least n must
-// exist. It skips whole chunks by their counts and scans only the last one.
+// OffsetAfter returns the offset after the first n entries that are live at now. At least n must exist. It skips whole chunks by their
+// counts and scans only the last one.
 func (ts *Set) OffsetAfter(t *Topic, n uint64, now int64) (off uint64, err error) {
 	var b *block.Block
 	var i uint32

@@ -23,8 +23,8 @@ import (
 
 // streamState is a topic's state as a stream.
 type streamState struct {
-	// Marks has the deletion bitmaps for offsets from Topic.First on, and Marked counts their set
-	// bits. Every offset below Topic.First is removed.
+	// Marks has the deletion bitmaps for offsets from Topic.First on, and Marked counts their set bits. Every offset below Topic.First is
+	// removed.
 	Marks  map[uint64]*markChunk
 	Marked uint64
 	// Added is entries-added, MaxDeleted the greatest ID that XDEL removed.
@@ -36,8 +36,8 @@ type streamState struct {
 	ExpireAt, ExpireWall int64
 	// Rewound is set once XSETID has lowered the last ID. Blocks may then be out of ID order.
 	Rewound bool
-	// Expires is set once any message has a retention, and Mixed once a message expires before an
-	// earlier one. TopExpiry is the latest expiry so far.
+	// Expires is set once any message has a retention, and Mixed once a message expires before an earlier one. TopExpiry is the latest
+	// expiry so far.
 	Expires, Mixed bool
 	TopExpiry      int64
 	// counts caches the number of live entries per chunk of offsets while Mixed is set. countMu guards it.

@@ -35,8 +35,8 @@ type Topic struct {
 	Recent   []*block.Block
 	head     int
 	Settings proto.TopicSettings
-	// First is the offset below which all messages were explicitly removed. So were the delayed
-	// messages published before Raft index FirstIndex, or at that index before position FirstPos.
+	// First is the offset below which all messages were explicitly removed. So were the delayed messages published before Raft index
+	// FirstIndex, or at that index before position FirstPos.
 	First, FirstIndex uint64
 	FirstPos          uint32
 	// KeySpace is mixed into the hashes of idempotency keys. If it is 0, the topic's number is used.
@@ -44,8 +44,8 @@ type Topic struct {
 	depth    depthBound
 	// Delayed counts messages that are not visible yet.
 	Delayed uint64
-	// Caches for finding the first live message: every offset below Gone is expired or removed, and
-	// front is the block where it was last found.
+	// Caches for finding the first live message: every offset below Gone is expired or removed, and front is the block where it was last
+	// found.
 	Gone  uint64
 	front *block.Block
 	keptCopies
