@@ -12,7 +12,7 @@ import (
 	"tercet.dev/tercet/server/wire"
 )
 
-// Short names for media types.
+// Local aliases for the media types of package wire.
 const (
 	mediaMultipart = wire.MediaMultipart
 	mediaNDJSON    = wire.MediaNDJSON
@@ -140,7 +140,7 @@ func rejectedByTopic(e *errs.Error) bool {
 	return e.Code == errs.MessageTooLarge || e.Code == errs.InvalidHeader
 }
 
-// writeBatch responds with the result of each message.
+// writeBatch responds to a batch publish with the result of each message.
 func (x *exchange) writeBatch(b *batch, buf *request.Buffer) {
 	if b.regional.deferring() {
 		b.finishDeferred()
@@ -198,7 +198,7 @@ func (b *batch) appendJSON(dst []byte, sealer *engine.Sealer) []byte {
 }
 
 // appendFrames appends the results in the compact framing, one frame per message. A stored message has an empty head and its ID as the
-// body. A failed one has its status and code in the head and the error text as the body. A deferred one has an empty frame.
+// body. A failed one has its status and code in the head and the error text as the body. One kept for another region has an empty frame.
 func (b *batch) appendFrames(dst []byte, sealer *engine.Sealer) []byte {
 	sent := 0
 	var head []byte

@@ -235,7 +235,7 @@ func (b *batch) parseMultipart(src source, boundary string) *errs.Error {
 		return errs.New(errs.InvalidBody, "the batch does not begin with its boundary")
 	}
 	for {
-		// at is the offset just after a delimiter.
+		// at is the offset just after a multipart delimiter.
 		behind, e := src.bytes(at, min(at+2, size))
 		if e != nil {
 			return e
@@ -270,7 +270,7 @@ func (b *batch) parseMultipart(src source, boundary string) *errs.Error {
 			case string(rest) == "\r\n", string(rest) == "--":
 				part.to, at = i, from
 			case len(rest) > 0 && strings.IndexByte(" \t\r\n-", rest[0]) >= 0:
-				// Some parsers would take this for a delimiter and others for content.
+				// Some multipart parsers would take this line for a delimiter and others for content, so reject it.
 				return malformed("no CR LF after the delimiter")
 			}
 		}

@@ -53,7 +53,7 @@ func NewContactDelivery(id string, fields []string, value func(name string) stri
 	return d
 }
 
-// MarshalJSON implements json.Marshaler: one object, in the template's order.
+// MarshalJSON implements json.Marshaler: one object, with the fields in the contact-form template's order.
 func (d *ContactDelivery) MarshalJSON() ([]byte, error) {
 	pairs := append([]string{"messageId", d.ID}, d.Message...)
 	b := []byte{'{'}
@@ -76,8 +76,8 @@ const (
 	contactConsumer = "default"
 )
 
-// readContact decodes the body as a JSON object. Like the template, it ignores unknown fields. It also ignores Content-Type, because
-// curl sends a form's type by default.
+// readContact decodes the body as a JSON object. Like the contact-form template, it ignores unknown fields. It also ignores Content-Type,
+// because curl sends a form's type by default.
 func (x *exchange) readContact(document any) *errs.Error {
 	buf := request.GetBuffer(0)
 	defer request.PutBuffer(buf)

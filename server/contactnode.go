@@ -23,7 +23,7 @@ type ContactOptions struct {
 	Keep uint64
 }
 
-// SetDefaults fills what is not set with the template's values.
+// SetDefaults fills unset options with the values that the contact-form template uses.
 func (o *ContactOptions) SetDefaults() {
 	if o.Stream == "" {
 		o.Stream = "contact-messages"
@@ -112,7 +112,7 @@ func (c *NodeContact) consume(ctx context.Context, consumer string) (*ContactDel
 		}
 		own := held[0]
 		if own.Idle >= c.o.Timeout.Milliseconds() {
-			break // timed out: claimed below like any other consumer's entry
+			break // the entry timed out, so it is claimed below like any other consumer's
 		}
 		answer, err := c.backend.Query(ctx, engine.Query{Kind: engine.QueryStreamRange, Topic: c.o.Stream,
 			Stream: &engine.StreamQuery{Start: own.ID, End: own.ID, Count: 1}})
@@ -128,7 +128,7 @@ func (c *NodeContact) consume(ctx context.Context, consumer string) (*ContactDel
 		}
 	}
 	for from := (engine.StreamID{}); ; {
-		// Each command scans ten pending entries and returns a cursor for the next.
+		// Each XAUTOCLAIM scans ten pending entries and returns a cursor for the next.
 		claimed, err := c.do(ctx, &engine.StreamAutoClaim{Key: c.o.Stream, Group: c.o.Group, Consumer: consumer,
 			MinIdle: c.o.Timeout.Milliseconds(), Start: from, Count: 1})
 		if err != nil {

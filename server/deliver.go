@@ -106,7 +106,7 @@ func (x *exchange) deliver(f format, messages []engine.Delivery) {
 func (x *exchange) takeBack(messages []engine.Delivery) {
 	settle := engine.Settle{Topic: x.Topic, Group: x.Group, Op: engine.TakeBack}
 	if x.Op == request.OpReceiveID {
-		settle.Op = engine.Extend // by 0 s. The lease may have come from a push, whose delivery must still count.
+		settle.Op = engine.Extend // by 0 s, which still counts the delivery: the lease may have come from a push
 	}
 	for i := range messages {
 		if d := &messages[i]; !d.Gone && d.Receipt.Epoch != 0 { // a peek leases nothing
@@ -314,7 +314,7 @@ func (m *messageWriter) appendLine(b []byte, d *engine.Delivery) []byte {
 	}
 	b = append(b, `,"body":"`...)
 	if d.Large != nil {
-		return b // the body follows in parts
+		return b // a large message's body is streamed afterwards, in parts
 	}
 	b = base64.StdEncoding.AppendEncode(b, d.Body)
 	return append(b, '"', '}', '\n')

@@ -24,11 +24,11 @@ type exchange struct {
 	receiptSuffix string
 	// regional is set for a publish that involves another region.
 	regional *regional
-	// hold is set for a send whose message is leased to its sender.
+	// hold is set for a publish that asks for its message to be leased to the publisher.
 	hold *hold
 }
 
-// fail is Fail for a handler whose request may have reached another region.
+// fail writes an error response. A retryable error becomes outcome_unknown if another region may have stored the message.
 func (x *exchange) fail(e *errs.Error) { x.Fail(x.regional.outcome(e)) }
 
 var exchanges = sync.Pool{New: func() any { return new(exchange) }}
@@ -50,7 +50,7 @@ func (s *Server) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	x.serve()
 	if x.Aborted {
 		s.metrics.observe(x)
-		panic(http.ErrAbortHandler) // the deferred call releases x
+		panic(http.ErrAbortHandler) // the deferred call releases the request's resources
 	}
 	x.Release()
 	s.metrics.observe(x)

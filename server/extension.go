@@ -19,7 +19,7 @@ type Extension struct {
 	OpenAPI []byte
 	// Busy, if set, reports whether the extension has work in progress that the virtual clock must wait for.
 	Busy func(context.Context) bool
-	// CheckHold, if set, may refuse a send with a hold before anything is stored. deployment is empty for a message without one.
+	// CheckHold, if set, may refuse a publish that asks to lease its own message, before anything is stored. deployment may be empty.
 	CheckHold func(ctx context.Context, topic, group, deployment string) error
 	// Pages, if set, serves GET / in place of the status page, and the paths below /console/. They need no token.
 	Pages http.Handler
@@ -64,8 +64,7 @@ func (c *Call) Decode(document any) error {
 	return nil
 }
 
-// Allows returns an error unless the client has the access to all topics of a pattern: a name, or a prefix followed by
-// an asterisk.
+// Allows returns an error unless the client has access on all topics that match pattern: a name, or a prefix followed by an asterisk.
 func (c *Call) Allows(access Access, pattern string) error {
 	if !c.x.Principal.AllowsPattern(access, pattern) {
 		return request.Forbidden(access, pattern)

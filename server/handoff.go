@@ -6,7 +6,7 @@ import (
 	"tercet.dev/tercet/server/wire"
 )
 
-// readCoverage reads the header that says how many coalesced messages an acknowledgement also covers.
+// readCoverage parses the header that says how many coalesced messages (merged by concurrency key) an acknowledgement also covers.
 func (x *exchange) readCoverage(s *engine.Settle) *errs.Error {
 	n, e := numberHeader(x.R.Header, wire.HeaderIfCoalesced, 0, concurrencyMax, 0)
 	if e != nil || n == 0 {
@@ -16,8 +16,8 @@ func (x *exchange) readCoverage(s *engine.Settle) *errs.Error {
 	return x.NeedKeys(wire.HeaderIfCoalesced)
 }
 
-// readHandoff turns a visibility change into a handoff if the request has the handoff header and the new timeout is 0. asked reports
-// whether the response must carry the handoff's outcome.
+// readHandoff turns a visibility change into a handoff (a release that counts no failed delivery) if the request has the handoff header and
+// the new timeout is 0. asked reports whether the response must carry the handoff's outcome.
 func (x *exchange) readHandoff(s *engine.Settle) (asked bool, e *errs.Error) {
 	n, e := numberHeader(x.R.Header, wire.HeaderHandoff, 0, 1, 0)
 	if e != nil || n == 0 {

@@ -12,16 +12,16 @@ import (
 	"tercet.dev/tercet/server/wire"
 )
 
-// holdDefault is the default lease of a hold, in seconds.
+// holdDefault is the default duration, in seconds, of the lease that a publisher takes on its own message.
 const holdDefault = 30
 
-// hold is a sender's request to have its message leased to it.
+// hold is a publisher's request to have its new message leased to itself at once.
 type hold struct {
 	group      string
 	visibility time.Duration
 }
 
-// parseHold returns the hold that the send of m requests, or nil.
+// parseHold parses the headers with which a publisher asks to lease its own message m. It returns nil if they are absent.
 func parseHold(h http.Header, m *engine.NewMessage) (*hold, *errs.Error) {
 	group, present, e := singleHeader(h, wire.HeaderHoldGroup)
 	if e != nil || !present && h[wire.HeaderHoldVisibility] == nil {
@@ -43,7 +43,7 @@ func parseHold(h http.Header, m *engine.NewMessage) (*hold, *errs.Error) {
 	return &hold{group, visibility}, nil
 }
 
-// beginHold checks that a hold is allowed and records it in x. The sender becomes a consumer, so it needs receive access.
+// beginHold checks that the publisher may lease its own message, which needs receive access, and records the request in x.
 func (x *exchange) beginHold(h *hold, deployment string) *errs.Error {
 	available, e := x.s.optionalKeys(wire.HeaderHoldGroup)
 	if !available {
@@ -67,7 +67,7 @@ func holdForbidden() *errs.Error {
 	return errs.New(errs.Forbidden, "a hold needs a token that may also receive from the topic")
 }
 
-// withHold wraps a publish command in the request's hold, if there is one.
+// withHold wraps a publish command so that it also leases the message to the publisher, if the request asked for that.
 func (x *exchange) withHold(publish engine.Command) engine.Command {
 	if x.hold == nil {
 		return publish
@@ -75,7 +75,7 @@ func (x *exchange) withHold(publish engine.Command) engine.Command {
 	return &engine.Hold{Topic: x.Topic, Group: x.hold.group, Visibility: x.hold.visibility, By: x.clientName(), Publish: publish}
 }
 
-// writeHeld responds to a send with a hold.
+// writeHeld responds to a publish that asked to lease its own message.
 func (x *exchange) writeHeld(reply raft.Reply, sealer *engine.Sealer) {
 	id := reply.Published.ID(0)
 	sent := wire.SentHeld{MessageID: sealer.MessageID(id), Hold: wire.Hold{ConsumerGroup: x.hold.group}}
@@ -98,7 +98,7 @@ func (x *exchange) writeHeld(reply raft.Reply, sealer *engine.Sealer) {
 	x.W.Write(body)
 }
 
-// notHeld is the SDK's name for the reason that a message was not leased to its sender.
+// notHeld returns the Vercel SDK's name for the reason that a message was not leased to its publisher.
 func notHeld(code errs.Code) string {
 	switch code {
 	case errs.Coalesced:

@@ -94,15 +94,15 @@ func (u *upload) store(prefix []byte) *errs.Error {
 
 func (u *upload) steps(prefix []byte) *errs.Error {
 	x := u.x
-	// The open already carries the durability requirement. For a duplicate idempotency key it is the only command, so its reply must
-	// meet the requirement. Otherwise, a requirement that cannot be met fails before the client sends the body.
+	// UploadOpen already carries the durability requirement. For a duplicate idempotency key it is the only command, so its reply must meet
+	// the requirement. Otherwise, a requirement that cannot be met fails before the client sends the body.
 	reply, e := u.propose(&engine.UploadOpen{Topic: x.Topic, Key: u.msg.Key, Deployment: u.msg.Deployment}, u.require)
 	if e != nil {
 		x.CloseConn = x.CloseConn || u.client
 		return u.notStored(e)
 	}
 	if reply.Published.Count == 1 {
-		// A duplicate: store nothing, but read the whole body before responding.
+		// The idempotency key is a duplicate: store nothing, but read the whole body before responding.
 		u.reply = reply
 		if !u.client {
 			return nil
@@ -140,7 +140,7 @@ func (u *upload) notStored(e *errs.Error) *errs.Error {
 	return e
 }
 
-// body reads the body and sends it part by part.
+// body reads the request body and proposes it to the cluster one part at a time.
 func (u *upload) body(prefix []byte) *errs.Error {
 	part := make([]byte, 0, limits.PartBytes)
 	for ended := false; !ended; {
@@ -193,7 +193,7 @@ func (u *upload) pace(since time.Time, got int) {
 	u.x.SetReadDeadline(since.Add(l.TransferGrace + need))
 }
 
-// discard reads and discards the rest of the body.
+// discard reads and throws away the rest of the request body.
 func (u *upload) discard() *errs.Error {
 	buf := request.GetBuffer(discardBuffer)
 	defer request.PutBuffer(buf)

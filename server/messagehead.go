@@ -13,7 +13,7 @@ import (
 	"tercet.dev/tercet/server/wire"
 )
 
-// Limits in seconds.
+// Limits on a message's durations, in seconds.
 const (
 	retentionMin     = int64(limits.RetentionMin / time.Second)
 	retentionMax     = int64(limits.RetentionMax / time.Second)
@@ -64,7 +64,7 @@ type messageHead struct {
 	hasContentType bool
 	// hasRetention is set if a header gave the retention. Otherwise the topic's default applies.
 	hasRetention bool
-	// key and concurrencyKey are appended to the headers by finish.
+	// key and concurrencyKey are the message's keys, which finish appends to its headers.
 	key, concurrencyKey string
 }
 

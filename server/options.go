@@ -25,7 +25,7 @@ type Options struct {
 	Authorizer Authorizer
 	// Contact backs the contact-form template's routes, /api/messages/…. If it is nil, they do not exist.
 	Contact ContactStore
-	// Regions enables /regions/{region}/… and region failover. Only Tercet's own node sets it.
+	// Regions enables /regions/{region}/… and region failover. It is not meant for other programs to set.
 	Regions regionRouter
 	// Extensions add paths below /v1.
 	Extensions []Extension

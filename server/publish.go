@@ -16,7 +16,7 @@ import (
 // send handles POST /api/v3/topic/{topic}: one message.
 func (x *exchange) send() {
 	head, e := x.sendHead()
-	if e == nil && head.hold != nil && !x.regional.deferring() { // a deferred message cannot be leased to its publisher
+	if e == nil && head.hold != nil && !x.regional.deferring() { // a message kept for another region cannot be leased to its publisher
 		e = x.beginHold(head.hold, head.msg.Deployment)
 	}
 	if e != nil {
@@ -63,7 +63,7 @@ func (x *exchange) send() {
 	command := make([]byte, 0, size)
 	if x.hold == nil {
 		command = publish.AppendTo(command)
-	} else { // a separate literal, because this one escapes to the heap
+	} else { // a separate command value, because this one escapes to the heap
 		command = x.withHold(&engine.Publish{Topic: x.Topic, Messages: []engine.NewMessage{msg}}).AppendTo(command)
 	}
 	reply, e := x.publish(command, require)
@@ -81,7 +81,7 @@ type sendHead struct {
 	hold    *hold
 }
 
-// sendHead parses the request's headers. In the direct loop it reuses the result while a connection repeats the same headers.
+// sendHead parses the headers of a publish. On the connection's fast path it reuses the result while the client repeats the headers.
 func (x *exchange) sendHead() (*sendHead, *errs.Error) {
 	w, direct := x.W.(*httpconn.Response)
 	if direct {
@@ -101,7 +101,7 @@ func (x *exchange) sendHead() (*sendHead, *errs.Error) {
 	if e == nil {
 		h.hold, e = parseHold(x.R.Header, &h.msg)
 	}
-	if e == nil && direct && !keyDropped { // the cluster may be finalized before the next send
+	if e == nil && direct && !keyDropped { // do not cache a dropped key: the feature level may rise before the next send
 		w.SetMemo(h)
 	}
 	return h, e
@@ -140,7 +140,7 @@ func (x *exchange) writeSent(reply raft.Reply, buf []byte) []byte {
 	return body
 }
 
-// publish takes a command slot and applies a publish command.
+// publish applies a publish command, counted against the limit on concurrent commands.
 func (x *exchange) publish(command []byte, require raft.Require) (raft.Reply, *errs.Error) {
 	if e := x.TakeSlot(); e != nil {
 		return raft.Reply{}, e
@@ -148,14 +148,14 @@ func (x *exchange) publish(command []byte, require raft.Require) (raft.Reply, *e
 	return x.store(command, require)
 }
 
-// store is publish for a request that holds a slot.
+// store applies a publish command for a request that already counts against the limit on concurrent commands.
 func (x *exchange) store(command []byte, require raft.Require) (raft.Reply, *errs.Error) {
 	if e := x.CheckJoined(); e != nil {
 		return raft.Reply{}, e
 	}
 	reply, e := x.Propose(raft.Proposal{Command: command, Require: require})
 	if e != nil && e.Code == errs.BadRequest {
-		// Everything else was validated already. Only the engine knows the topic's retention.
+		// The delay exceeds the topic's retention, which only the engine knows. Everything else was validated already.
 		e = errs.New(errs.InvalidHeader, "%s is longer than the message's retention in this topic", wire.HeaderDelay)
 	}
 	return reply, e
@@ -173,7 +173,7 @@ func (s *headerSetter) set(name, value string) {
 	s.h[name] = s.values[n : n+1 : n+1]
 }
 
-// recordPublish counts the published messages and calls setDurability.
+// recordPublish counts the published messages in the metrics and sets the durability headers.
 func (x *exchange) recordPublish(reply raft.Reply, more int) headerSetter {
 	x.s.metrics.published(reply.Zones, int(reply.Published.Count))
 	return x.setDurability(reply, more)
@@ -209,7 +209,7 @@ func parseDurability(h http.Header) (raft.Require, *errs.Error) {
 	return 0, errs.New(errs.InvalidHeader, "%s must be all or in-sync", wire.HeaderDurability)
 }
 
-// meter charges n bytes that are about to be published to the token's limits and, if they are deferred, to the outbox's quota.
+// meter charges n bytes about to be published to the token's limits and, if they are kept for another region, to the outbox's quota.
 func (x *exchange) meter(n int) *errs.Error {
 	e := x.CountPublish(n)
 	if e == nil && x.regional.deferring() {

@@ -172,7 +172,7 @@ func (x *exchange) handedOver(id engine.MessageID) bool {
 	if e != nil || answer.Refusal != nil || len(answer.Messages) == 0 {
 		return false
 	}
-	// The query above fails under any other kind of lease, so a lease found now is a push's.
+	// The first query fails if the message has any other kind of lease, so a lease found now belongs to a push.
 	answer, e = x.Query(ctx, engine.Query{Kind: engine.QueryGrant, Topic: x.Topic, Group: x.Group, From: answer.Messages[0].Receipt.Offset})
 	return e == nil && answer.Next != 0
 }

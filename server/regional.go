@@ -31,7 +31,7 @@ type regional struct {
 	envelope   forward.Envelope
 	unreserved forward.Amount
 
-	// topic is set if the messages are being relocated to this region. allowed is the last caller that passed the check.
+	// topic is set if the messages are being relocated to this region. allowed caches the last publisher that was authorized.
 	topic   *engine.TopicSettings
 	allowed string
 }
@@ -111,7 +111,7 @@ func (r *regional) header(head []byte, name string) string {
 	return ""
 }
 
-// reserve counts the prepared messages against the quota. body is the size of the request's body.
+// reserve counts the messages against the quota of their home region's outbox. body is the size of the request's body.
 func (r *regional) reserve(body int) *errs.Error {
 	if r.x.Op == request.OpSend {
 		r.unreserved.Bytes += int64(body)
@@ -127,7 +127,7 @@ func (r *regional) outcome(e *errs.Error) *errs.Error {
 	return errs.New(errs.OutcomeUnknown, "another region may have stored the message before it stopped responding; then: %s", e.Text()).With(e)
 }
 
-// writeDeferred responds to a send that was stored in an outbox.
+// writeDeferred responds to a publish that was stored in the outbox for its unavailable home region.
 func (x *exchange) writeDeferred(reply raft.Reply) {
 	x.regional.home.CountDeferred(1)
 	out := x.recordPublish(reply, 1)
@@ -137,7 +137,7 @@ func (x *exchange) writeDeferred(reply raft.Reply) {
 	x.W.Write([]byte(`{"deferred":true}`))
 }
 
-// finishDeferred completes the results of a batch that was stored in an outbox.
+// finishDeferred completes the results of a batch that was stored in the outbox for its unavailable home region.
 func (b *batch) finishDeferred() {
 	b.regional.home.CountDeferred(len(b.ids))
 	for i, e := range b.failures {

@@ -29,24 +29,24 @@ const regionsPrefix = "/regions/"
 
 // regionRouter is what the server needs from region failover. internal/app/region implements it and documents each method.
 type regionRouter interface {
-	// The local region and this node's health.
+	// These methods describe the local region and this node's health.
 	Local() string
 	HasNeighbours() bool
 	Leaderless() *atomic.Bool
 	Isolated() bool
 	AwaitElection(ctx context.Context)
 
-	// Publishes for the local region that this node cannot store.
+	// These methods pass publishes for the local region to a neighbouring one when this node cannot store them.
 	CheckHandOver(topic string) *errs.Error
 	HandOver(ctx context.Context, p *forward.Request) *forward.Response
 
-	// Requests for a neighbour.
+	// These methods handle requests whose home is a neighbouring region.
 	Home(region string) (forward.Neighbour, *errs.Error)
 	Authenticate(region string, r *http.Request, state *tls.ConnectionState) (*auth.Principal, error)
 	CallerOf(p *auth.Principal) string
 	Wrap(e *forward.Envelope, m engine.NewMessage, bodyBytes int64) (engine.NewMessage, int64)
 
-	// Publishes from a neighbour.
+	// These methods accept publishes that a neighbouring region sends here.
 	Caller(caller, topic string) (*auth.Principal, *errs.Error)
 	Backdate(m engine.NewMessage, age time.Duration, topic *engine.TopicSettings) (engine.NewMessage, *errs.Error)
 }
@@ -180,8 +180,8 @@ func (x *exchange) publishForNeighbour(region string, home forward.Neighbour) {
 	x.publishHere()
 }
 
-// settleForNeighbour forwards an acknowledgement or a visibility change to its home region. The sender of a forwarded hold sends these
-// to the address that it published to. The home region checks the client's own credentials.
+// settleForNeighbour forwards an acknowledgement or a visibility change to its home region. A publisher that leased its own message sends
+// these to the address that it published to. The home region checks the client's own credentials.
 func (x *exchange) settleForNeighbour(region string, home forward.Neighbour) {
 	var e *errs.Error
 	credentials := []string{} // if nil, the request would be sent with this cluster's token
@@ -217,7 +217,7 @@ func (x *exchange) authorizeAs(region string) (caller string, e *errs.Error) {
 	switch {
 	case err != nil:
 		return "", errs.From(err)
-	case p == nil: // the home needs no token, but this cluster's rules still apply
+	case p == nil: // the home region needs no token, but this cluster's rules still apply
 		return x.s.regions.CallerOf(nil), x.Authorize(Publish | auth.Region | Admin)
 	case !p.Allows(Publish, x.Topic):
 		return "", request.Forbidden(Publish, x.Topic)
@@ -228,7 +228,7 @@ func (x *exchange) authorizeAs(region string) (caller string, e *errs.Error) {
 	return x.s.regions.CallerOf(p), x.CountRequest()
 }
 
-// publishLeaderless waits for an election, and hands the publish to a neighbour if there is no quorum to hold one.
+// publishLeaderless waits for an election, and passes the publish to a neighbouring region if there is no quorum for one.
 func (x *exchange) publishLeaderless() {
 	regions := x.s.regions
 	ctx, cancel := x.CommandContext()
@@ -270,7 +270,7 @@ func (x *exchange) handOver() *errs.Error {
 		// Never nil, or the request would be sent with this cluster's token.
 		p.Header["Authorization"] = append([]string{}, x.R.Header["Authorization"]...)
 	}
-	// Drop the hold: without a quorum, this node could not acknowledge it.
+	// Do not lease the message to its publisher: without a quorum, this node could not acknowledge it.
 	delete(p.Header, wire.HeaderHoldGroup)
 	delete(p.Header, wire.HeaderHoldVisibility)
 	if x.relay(p, regions.HandOver(x.R.Context(), p)) {

@@ -41,7 +41,7 @@ type Server struct {
 	pages      http.Handler
 	contact    ContactStore
 	regions    regionRouter
-	// leaderless is the flag of regionRouter.Leaderless, so that a publish needs no interface call to read it.
+	// leaderless is set while the cluster has no leader. It is regionRouter.Leaderless's flag, cached to save an interface call.
 	leaderless *atomic.Bool
 	unknown    unknownHeaders
 	openAPI    func() (openAPI, error)
@@ -62,7 +62,7 @@ type Server struct {
 // errDraining is the cause with which Drain cancels env.Drained.
 var errDraining = errors.New("the server is draining")
 
-// New makes a Server. It starts no goroutine.
+// New returns a Server for the backend and limits in o. It starts no goroutine.
 func New(o Options) (*Server, error) {
 	if o.Backend == nil {
 		return nil, errors.New("server: no backend")

@@ -226,7 +226,7 @@ func (x *exchange) settle(s engine.Settle) (int64, *errs.Error) {
 		return 0, errs.From(err)
 	}
 	if receipt.Epoch == 0 {
-		// A peek's handle has no lease (decision D10).
+		// A receipt handle from a peek has no lease.
 		return 0, errs.Of(errs.LeaseExpired)
 	}
 	receipts := [1]engine.Receipt{receipt}

@@ -23,7 +23,7 @@ const (
 	spoolsMax = 8
 	// spoolWindow is the size of the buffer for reading and searching a spool file.
 	spoolWindow = 64 << 10
-	// stepBytes is the approximate size of one step. It is small so that concurrent publishes do not wait long.
+	// stepBytes is the approximate size of one command of a spooled batch. It is small so that concurrent publishes do not wait long.
 	stepBytes = 512 << 10
 	// spoolMemory is what a spooled batch takes from the memory budget: one step's bodies, their encoded command, and the window.
 	spoolMemory = 2*(stepBytes+limits.MessageBytesMax) + spoolWindow
@@ -249,7 +249,7 @@ func (x *exchange) storeInSteps(b *batch, src source, require raft.Require) *err
 	return nil
 }
 
-// stepSize returns how many messages, starting at index at and no more than most, fit one step.
+// stepSize returns how many messages, starting at index at and no more than most, fit in one publish command.
 func (b *batch) stepSize(at, most int) (n int) {
 	for bytes := int64(0); at+n < len(b.messages) && n < most; n++ {
 		length := b.extents[at+n].len()

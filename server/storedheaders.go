@@ -22,7 +22,7 @@ var transportHeaders = []string{
 // credentialHeaders carry the publisher's credentials, or the identity that an authenticating proxy asserts for it. A
 // consumer could replay them.
 var credentialHeaders = []string{
-	// Standard and generic.
+	// Standard and generic credential headers.
 	"Authorization", "Cookie", "Set-Cookie", "Www-Authenticate", "Api-Key", "Apikey", "X-Api-Key", "X-Access-Token", "X-Auth-Token",
 	"X-Authorization", "X-Csrf-Token", "X-Id-Token", "X-Jwt-Assertion", "X-Jwt-Payload", "X-Original-Authorization",
 	"X-Refresh-Token", "X-Userinfo", "X-Xsrf-Token",

@@ -17,7 +17,7 @@ type Access uint8
 const (
 	// Publish sends messages to a topic.
 	Publish Access = 1 << iota
-	// Receive takes, settles, or reads messages of a topic.
+	// Receive is the permission to lease, acknowledge, release or read the messages of a topic.
 	Receive
 	// Admin changes or shows topics, groups and the cluster.
 	Admin
@@ -109,7 +109,7 @@ func (s Scope) String() string {
 	return s.Access.String() + ":" + s.Prefix + "*"
 }
 
-// covers reports whether every topic of the pattern is in the scope.
+// covers reports whether the scope includes the topic named pattern or, with wild, every topic with that prefix.
 func (s Scope) covers(pattern string, wild bool) bool {
 	if s.Exact {
 		return !wild && pattern == s.Prefix

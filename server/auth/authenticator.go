@@ -36,7 +36,7 @@ type Token struct {
 	Created time.Time `json:"createdAt,omitzero" yaml:"-"`
 }
 
-// Everything reports whether the token has the access on all topics and the cluster.
+// Everything reports whether the token's scopes grant access on all topics and on the cluster itself.
 func (t *Token) Everything(access Access) bool {
 	scopes, err := ParseScopes(t.Scopes)
 	p := &Principal{scopes: scopes}
@@ -113,9 +113,9 @@ type Authenticator struct {
 	now     func() time.Time
 	issuers map[string]*issuer
 
-	mu                 sync.Mutex // guards the inputs of table
+	mu                 sync.Mutex // guards the fields that the token table is built from
 	configured, stored []Token
-	loaded             bool // SetStored has been called, or there are no stored tokens
+	loaded             bool // SetStored has been called, or the cluster has no replicated token table
 	table              atomic.Pointer[table]
 }
 
@@ -125,7 +125,7 @@ type table struct {
 	byHash map[[sha256.Size]byte]*entry
 	// required is set if requests need a credential.
 	required bool
-	// loaded is set if the stored tokens are included.
+	// loaded is set once the tokens from the replicated state are included.
 	loaded bool
 }
 
@@ -135,7 +135,7 @@ type entry struct {
 	expires   time.Time
 }
 
-// New makes an Authenticator.
+// New returns an Authenticator for the tokens and OIDC issuers in o.
 func New(o Options) (*Authenticator, error) {
 	a := &Authenticator{now: o.Now, configured: o.Tokens, issuers: make(map[string]*issuer), loaded: !o.Stored}
 	if a.now == nil {
@@ -199,7 +199,7 @@ func (a *Authenticator) SetStored(tokens []Token) error {
 	return a.build()
 }
 
-// build rebuilds the token table.
+// build rebuilds the lookup table from the configured and the replicated tokens.
 func (a *Authenticator) build() error {
 	t := &table{byHash: make(map[[sha256.Size]byte]*entry), loaded: a.loaded}
 	t.required = len(a.configured)+len(a.issuers)+len(a.stored) > 0
@@ -241,7 +241,7 @@ func (a *Authenticator) Required() bool {
 	return t.required || !t.loaded
 }
 
-// Ready returns nil once the stored tokens have been read, if there may be any.
+// Ready returns an error until the replicated token table, if the cluster has one, has been read.
 func (a *Authenticator) Ready() error {
 	if !a.table.Load().loaded {
 		return notLoaded()

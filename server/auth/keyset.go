@@ -19,14 +19,14 @@ import (
 )
 
 const (
-	// keysEvery is the minimum time between two fetches while the issuer responds, whatever key IDs arrive.
+	// keysEvery is the minimum time between two fetches of a responsive issuer's signing keys, whatever key IDs arrive.
 	keysEvery = time.Minute
-	// keysFresh is how long keys are used without checking whether one was withdrawn.
+	// keysFresh is how long an issuer's cached signing keys are used without checking whether one was withdrawn.
 	keysFresh = time.Hour
-	// After a failed fetch, a token whose key is missing triggers the next one after keysRetry, doubling up to keysRetryMax.
+	// After a failed JWKS fetch, a JWT with an unknown key triggers the next one after keysRetry, doubling up to keysRetryMax.
 	keysRetry    = time.Second
 	keysRetryMax = 8 * time.Second
-	// fetchTimeout and fetchBytesMax bound one document of an issuer.
+	// fetchTimeout and fetchBytesMax limit the download of an issuer's discovery document or JWKS.
 	fetchTimeout  = 5 * time.Second
 	fetchBytesMax = 256 << 10
 )
@@ -38,7 +38,7 @@ type keySet struct {
 	client      *http.Client
 	now         func() time.Time
 	log         hclog.Logger
-	// gate is held during a fetch.
+	// gate is a lock that is held while the issuer's keys are fetched.
 	gate chan struct{}
 
 	mu      sync.Mutex
@@ -66,7 +66,7 @@ func (k *keySet) VerifySignature(ctx context.Context, jwt string) ([]byte, error
 	return payload, nil
 }
 
-// verify tries the cached keys.
+// verify checks a JWT's signature against the cached keys and returns its payload.
 func (k *keySet) verify(jws *jose.JSONWebSignature) ([]byte, bool) {
 	header := jws.Signatures[0].Header
 	k.mu.Lock()
@@ -140,12 +140,12 @@ func (k *keySet) refreshMissing(ctx context.Context) bool {
 	recent, fetched := !k.tried.IsZero() && k.now().Sub(k.tried) < interval, k.fetched
 	k.mu.Unlock()
 	if recent {
-		return !fetched.Before(asked) // another request fetched them while this one waited
+		return !fetched.Before(asked) // another request fetched the keys while this one waited
 	}
 	return k.update(ctx)
 }
 
-// update fetches the keys and records the result. The caller holds the gate.
+// update fetches the issuer's keys and records the result. The caller holds the fetch lock, gate.
 func (k *keySet) update(ctx context.Context) bool {
 	// The fetch serves every waiting request, so it outlives the one that began it.
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), fetchTimeout)

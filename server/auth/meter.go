@@ -56,12 +56,12 @@ func (b *bucket) wait(now time.Time, need float64) time.Duration {
 	return max(time.Duration((need-b.level)/b.rate*float64(time.Second)), time.Nanosecond)
 }
 
-// meter counts one principal's use.
+// meter tracks one authenticated client's usage against its rate limits and daily quota.
 type meter struct {
 	requests, bytes bucket
 	perDay          int64
 	day             int64 // current UTC day, in days since the Unix epoch
-	today           int64 // bytes published on that day
+	today           int64 // bytes published on the current UTC day
 }
 
 func newMeter(l Limits) *meter {
@@ -147,8 +147,8 @@ type Verdict struct {
 // metersMax limits how many principals are tracked at once.
 const metersMax = 100_000
 
-// Meters enforce principals' limits, in memory. Every node has them, and the leader's count for the whole cluster. Each Use carries its own
-// limits, so the leader can also meter a token that only another node has configured. The zero value is ready to use.
+// Meters enforce principals' limits, in memory. Every node has them, and the leader's instance counts for the whole cluster. Each Use
+// carries its own limits, so the leader can also meter a token that only another node has configured. The zero value is ready to use.
 type Meters struct {
 	mu    sync.Mutex
 	byKey map[meterKey]*meter

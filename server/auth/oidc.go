@@ -38,7 +38,7 @@ type Issuer struct {
 	Limits Limits `yaml:"limits"`
 }
 
-// The rules for JWTs.
+// Clock skew and cache limits for JWT verification.
 const (
 	// leeway is the clock skew allowed when checking exp and nbf.
 	leeway = time.Minute
@@ -104,7 +104,7 @@ func newIssuer(c Issuer, client *http.Client, now func() time.Time, log hclog.Lo
 	i.keys = &keySet{issuer: c.Issuer, url: c.JWKSURL, client: client, now: now, log: log, gate: make(chan struct{}, 1)}
 	i.verifier = oidc.NewVerifier(c.Issuer, i.keys, &oidc.Config{
 		ClientID: c.Audience, SupportedSigningAlgs: names,
-		SkipExpiryCheck: true, // checked here, with a leeway in both directions
+		SkipExpiryCheck: true, // expiry is checked by this package instead, with a leeway for clock skew
 	})
 	return i, nil
 }

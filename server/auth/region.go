@@ -8,7 +8,7 @@ import (
 	"strings"
 )
 
-// ID identifies the principal to Resume: the hash of a token, or the issuer and subject of a JWT. It is not a credential.
+// ID returns the identifier that Authenticator.Resume takes: a token's hash, or a JWT's issuer and subject. It is not a credential.
 func (p *Principal) ID() string { return p.key }
 
 // Credentials returns the current tokens and issuers, from which another region can build an equivalent Authenticator.
@@ -36,7 +36,7 @@ func (a *Authenticator) Resume(id string) (*Principal, error) {
 	name, _, _ := strings.Cut(id, " ")
 	if i := a.issuers[name]; i != nil {
 		p := &Principal{Name: id, scopes: i.scopes, limits: i.config.Limits, key: id}
-		if i.config.ScopesClaim != "" { // the other region has checked the claim; a hold needs Receive
+		if i.config.ScopesClaim != "" { // the other region checked the claim; leasing to the publisher needs Receive
 			p.scopes = []Scope{{Access: Publish | Receive}}
 		}
 		return p, nil

@@ -13,7 +13,7 @@ import (
 	"tercet.dev/tercet/raft"
 )
 
-// Table is the document table that holds the cluster's tokens, keyed by name.
+// Table names the replicated key-value table that holds the cluster's tokens, keyed by name.
 const Table = "tokens"
 
 // Backend is the node interface that Follow uses. *raft.Node implements it.
@@ -22,7 +22,7 @@ type Backend interface {
 	Watch(kind raft.WatchKind, name string) (<-chan struct{}, func())
 }
 
-// documents reads all documents of a table, page by page.
+// documents reads all records of a replicated key-value table, page by page.
 func documents(table string, query func(engine.Query) (engine.Answer, error)) ([]engine.StoredDocument, error) {
 	var all []engine.StoredDocument
 	for after := ""; ; {
@@ -50,7 +50,7 @@ func Stored(query func(engine.Query) (engine.Answer, error)) (tokens []Token, un
 		var t Token
 		if e := json.Unmarshal(d.Value, &t); e != nil || t.Name != d.Key {
 			unreadable = fmt.Errorf("the stored token %q cannot be parsed", d.Key)
-			// Keep a placeholder, so that authentication stays required.
+			// Keep a placeholder for the unreadable token, so that authentication stays required.
 			t = Token{Name: d.Key}
 		}
 		tokens = append(tokens, t)
@@ -61,7 +61,7 @@ func Stored(query func(engine.Query) (engine.Answer, error)) (tokens []Token, un
 // Intervals for rereading the stored tokens.
 const (
 	followRetry = 200 * time.Millisecond
-	// followEvery is a periodic fallback. Changes normally arrive at once through the watch.
+	// followEvery is the interval of a fallback reload of the tokens. Changes normally arrive at once through a watch.
 	followEvery = 30 * time.Second
 )
 

@@ -60,7 +60,7 @@ const (
 	pollWait = 20 * time.Second
 	// pollInterval is the least time between two receives that bring nothing.
 	pollInterval = 250 * time.Millisecond
-	// failurePause follows a receive that failed.
+	// failurePause is how long a consumer waits after a failed receive.
 	failurePause = time.Second
 )
 
@@ -96,20 +96,19 @@ func backoff(d *Delivery, _ error) time.Duration {
 	return min(time.Second<<min(max(d.Attempt-1, 0), 10), 5*time.Minute)
 }
 
-// consumer is one call of Consume.
+// consumer holds the state of one call of Consume.
 type consumer struct {
 	api          *api.Client
 	topic, group string
 	handler      Handler
 	opts         ConsumeOptions
 	log          *slog.Logger
-	// slots has an element for each message that is being requested or processed. Nothing is prefetched, so no lease runs out
-	// in a buffer.
+	// slots is a semaphore that counts the messages being requested or processed. Nothing is prefetched, so no lease runs out in a buffer.
 	slots   chan struct{}
 	running sync.WaitGroup
 }
 
-// receive receives messages until ctx ends, and starts a handler for each with the context handlers.
+// receive receives messages until ctx ends, and starts a handler for each. handlers is the parent of their contexts.
 func (k *consumer) receive(ctx, handlers context.Context) error {
 	for {
 		free := k.reserve(ctx)
@@ -147,14 +146,14 @@ func (k *consumer) receive(ctx, handlers context.Context) error {
 	}
 }
 
-// reserve waits for a free slot, then takes as many as one receive can fill. It returns 0 when ctx ends.
+// reserve waits until a handler is free, then reserves as many as one receive can supply. It returns their number, or 0 when ctx ends.
 func (k *consumer) reserve(ctx context.Context) int {
 	select {
 	case k.slots <- struct{}{}:
 	case <-ctx.Done():
 		return 0
 	}
-	// Only this goroutine sends, so none of these blocks.
+	// Only this goroutine acquires the semaphore, so acquiring its free capacity does not block.
 	more := min(cap(k.slots)-len(k.slots), limits.ReceiveBatchMax-1)
 	for range more {
 		k.slots <- struct{}{}
@@ -222,7 +221,7 @@ func (k *consumer) renew(ctx context.Context, m *api.Delivery) error {
 		attempt, cancel := context.WithDeadline(ctx, expires)
 		err := convert(attempt, withinExpiry(m, k.opts.Lease, func(lease time.Duration) error {
 			if lease == 0 {
-				return nil // zero would release the message, which is about to expire anyway
+				return nil // an extension by zero seconds would release the message, which is about to expire anyway
 			}
 			return k.api.Extend(attempt, k.topic, k.group, m.Receipt, lease)
 		}))

@@ -56,7 +56,7 @@ func invalid(format string, args ...any) error {
 	return &Error{Code: errs.BadRequest.String(), Message: fmt.Sprintf(format, args...), causes: []error{ErrInvalid}}
 }
 
-// convert returns the public form of an error of a request made under ctx.
+// convert turns the internal error of a request made under ctx into this package's public error type.
 func convert(ctx context.Context, err error) error {
 	e, ok := errors.AsType[*api.Error](err)
 	if !ok {

@@ -5,7 +5,7 @@ import (
 	"time"
 )
 
-// cacheEntriesMax bounds a cache. A full one is emptied.
+// cacheEntriesMax limits the entries of a cache. A full cache is emptied.
 const cacheEntriesMax = 256
 
 // cache shares a costly result between requests for ttl.

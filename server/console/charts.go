@@ -68,7 +68,7 @@ func (c *Console) serveHistory(call *server.Call) (any, error) {
 	return out, nil
 }
 
-// visiblePoints returns a series. For a token that is restricted to some topics, the cluster's series is the sum of those.
+// visiblePoints returns a chart's time series. If the token is restricted to some topics, the cluster's series sums only those.
 func (c *Console) visiblePoints(call *server.Call, key seriesKey) ([]point, error) {
 	p := call.Principal()
 	if p.Allows(server.Observe, key.Topic) {
@@ -92,7 +92,7 @@ func (c *Console) visiblePoints(call *server.Call, key seriesKey) ([]point, erro
 // retried.
 const backfillTTL = time.Minute
 
-// backfilled returns a series. During this node's first hour, the points from before its start come from another node.
+// backfilled returns a chart's time series. In this node's first hour, the points from before its start come from another node.
 func (c *Console) backfilled(key seriesKey) []point {
 	points := c.history.points(key)
 	if time.Since(c.started) > historySpan {
@@ -193,7 +193,7 @@ func (spec *chartSpec) render(h *historyResponse, width int, zone *time.Location
 func timeTicks(from, to int64, width int, zone *time.Location) []chartdraw.Tick {
 	span := float64(to - from)
 	step := int64(roundUp(span/60_000*64/float64(width), 1, 2, 5, 10, 15, 30)) * 60_000
-	margin := int64(span * 18 / float64(width)) // half a label
+	margin := int64(span * 18 / float64(width)) // about half the width of a tick label, as a time span
 	ticks := []chartdraw.Tick{{Value: float64(from)}}
 	for at := (from+margin)/step*step + step; at < to; at += step {
 		ticks = append(ticks, chartdraw.Tick{Value: float64(at), Label: time.UnixMilli(at).In(zone).Format("15:04")})

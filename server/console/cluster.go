@@ -15,7 +15,7 @@ import (
 	"tercet.dev/tercet/server"
 )
 
-// The subjects of the requests that a cluster's consoles send each other.
+// The names of the node-to-node requests that the consoles of a cluster send each other.
 const (
 	subjectReport  = "console report"
 	subjectHistory = "console history"
@@ -24,7 +24,7 @@ const (
 )
 
 const (
-	// askTimeout keeps page loads under a second when a node hangs.
+	// askTimeout limits the wait for another node's response, which keeps page loads under a second when a node hangs.
 	askTimeout = 700 * time.Millisecond
 	membersTTL = 400 * time.Millisecond
 	// killDelay lets the response and the audit record leave before the process ends.

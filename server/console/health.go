@@ -9,7 +9,7 @@ import (
 	"tercet.dev/tercet/server"
 )
 
-// The levels of health.
+// The cluster health levels that the console shows.
 const (
 	levelOK       = "ok"
 	levelWarning  = "warning"
@@ -71,7 +71,7 @@ func (c *Console) serveStatus(call *server.Call) (any, error) {
 	return out, nil
 }
 
-// restrictedSummaries are for tokens that may not see the cluster's members.
+// restrictedSummaries are health summaries without node names, for tokens that may not see the cluster's members.
 var restrictedSummaries = map[string]string{
 	levelOK:       "The cluster is healthy.",
 	levelWarning:  "The cluster is serving requests, but it is degraded.",
@@ -107,7 +107,7 @@ func hasQuorum(members []member) bool {
 	return len(names(members, func(m *member) bool { return isVoter(m) && m.Reachable })) > len(names(members, isVoter))/2
 }
 
-// are writes "n1 is" or "n1 and n2 are".
+// are formats node IDs as the subject and verb of a sentence: "n1 is" or "n1 and n2 are".
 func are(ids []string) string {
 	last := len(ids) - 1
 	if last == 0 {
@@ -116,7 +116,7 @@ func are(ids []string) string {
 	return strings.Join(ids[:last], ", ") + " and " + ids[last] + " are"
 }
 
-// clusterHealth names the most serious problem. needsAllZones is the durability "all".
+// clusterHealth describes the cluster's most serious problem. needsAllZones is set if publishes require durability "all".
 func clusterHealth(members []member, needsAllZones bool) health {
 	voters := len(names(members, isVoter))
 	down := names(members, func(m *member) bool { return isVoter(m) && !m.Reachable })

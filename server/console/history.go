@@ -19,7 +19,7 @@ type seriesKey struct{ Topic, Group string }
 
 // point is one step of a chart.
 type point struct {
-	// At is Unix ms.
+	// At is the point's time in Unix milliseconds.
 	At            int64   `json:"at"`
 	PublishRate   float64 `json:"publishRate"`
 	AckRate       float64 `json:"ackRate"`
@@ -39,7 +39,7 @@ type reading struct {
 	values
 }
 
-// round is a time at which series were recorded: at by this node's clock, and wall by the cluster's.
+// round is the time of one sample of the chart series: at by this node's clock, and wall by the cluster's.
 type round struct{ at, wall int64 }
 
 // series stores a reading only when it differs from the previous one, so an idle topic costs one reading.
@@ -49,7 +49,7 @@ type series struct {
 	seen     int64
 }
 
-// store records the latest values and reports whether that took a new reading.
+// store records the series' latest values and reports whether they had changed, and so added a reading.
 func (s *series) store(at int64) bool {
 	expired := 0
 	for expired+1 < len(s.readings) && s.readings[expired+1].at <= at-historySpan.Milliseconds() {
@@ -166,7 +166,7 @@ func (h *history) points(keys ...seriesKey) []point {
 	return pointsOf(rounds, list)
 }
 
-// pointsOf adds up series. The first round is only the baseline of the rates, and the last one has the series' latest values.
+// pointsOf sums the series at each sample time in rounds. The first is only the baseline for rates; the last uses the latest values.
 func pointsOf(rounds []round, list []*series) []point {
 	if len(rounds) < 2 {
 		return nil

@@ -30,7 +30,7 @@ type row struct {
 	figures
 }
 
-// entry refers to a topic or, with group set, a group of a snapshot.
+// entry refers to a topic or, with group set, a consumer group in a snapshot of the statistics.
 type entry struct {
 	topic *topicFigures
 	group *groupFigures
@@ -239,7 +239,7 @@ func (c *Console) serveOverview(call *server.Call) (any, error) {
 			}
 		}
 	}
-	if out.Topics <= overviewRows { // with more topics, each scan would show a different set of idle ones
+	if out.Topics <= overviewRows { // with more topics, each refresh would list different idle ones
 		busy = append(busy, idle...)
 	}
 	out.Attention = (&listing{sort: "state", descending: true, limit: overviewRows}).list(attention)
@@ -264,7 +264,7 @@ type groupDetail struct {
 	// request ran out of time for estimates.
 	Expiring      *uint64 `json:"expiring"`
 	ConsumerCount int     `json:"consumerCount"`
-	// Consumers and OldestOffset are set only when one group is requested. OldestOffset is where a search for unacknowledged messages
+	// Consumers and OldestOffset are set only when a single group is requested. OldestOffset is where a search for unacknowledged messages
 	// starts.
 	Consumers    []consumer `json:"consumers,omitempty"`
 	OldestOffset uint64     `json:"oldestOffset"`
@@ -343,13 +343,14 @@ func activeConsumers(all []engine.ConsumerStats, wall int64) []consumer {
 	return out
 }
 
-// groupKey includes whether the group is consuming, so that a cached estimate ends when consumers start or stop.
+// groupKey is the cache key of a group's expiry estimate. It includes whether consumers are active, so that a change invalidates it.
 type groupKey struct {
 	topic, group string
 	consuming    bool
 }
 
-// An estimate visits up to a million messages. It is reused for expiringTTL, and a request starts no new one after expiringBudget.
+// Estimating how many messages will expire unread visits up to a million. A result is reused for expiringTTL, and a request starts no new
+// estimate after expiringBudget.
 const (
 	expiringTTL    = 20 * time.Second
 	expiringBudget = 200 * time.Millisecond

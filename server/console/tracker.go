@@ -17,7 +17,7 @@ const (
 	keepingUp = 3 * time.Second
 	// losingFor is how long a group needs attention after it has lost a message.
 	losingFor = 24 * time.Hour
-	// scanShare limits scans triggered by requests to 1/scanShare of the time.
+	// scanShare limits the topic scans that requests trigger to 1/scanShare of the elapsed time.
 	scanShare = 200
 )
 
@@ -35,7 +35,7 @@ const (
 
 var severity = map[string]int{stateEmpty: 1, stateKeepingUp: 2, stateDraining: 3, stateSteady: 4, statePaused: 5, stateGrowing: 6, stateStalled: 7}
 
-// figures describe a group, a topic (the sum of its groups) or several topics.
+// figures are the backlog and rate statistics of a group, a topic (the sum of its groups) or several topics.
 type figures struct {
 	Ready    uint64 `json:"ready"`
 	Delayed  uint64 `json:"delayed"`
@@ -60,7 +60,7 @@ type figures struct {
 
 func (f *figures) backlog() uint64 { return f.Ready + f.Inflight + f.Retrying }
 
-// addGroups adds what consumer groups contribute to a sum. A sum has drained when its slowest part has.
+// addGroups adds the consumer-group statistics of o to f. The sum's time to drain is that of its slowest part.
 func (f *figures) addGroups(o *figures) {
 	f.Ready += o.Ready
 	f.Inflight += o.Inflight
@@ -89,7 +89,7 @@ func (f *figures) addTopic(t *figures) {
 	f.PublishRate += t.PublishRate
 }
 
-// topicFigures and groupFigures are the result of a scan. published and acked are the engine's counters.
+// topicFigures and groupFigures are a topic's and a group's statistics from one scan. published and acked are the engine's counters.
 type topicFigures struct {
 	figures
 	name        string
@@ -105,7 +105,7 @@ type groupFigures struct {
 	incarnation uint64
 	paused      bool
 	acked       uint64
-	// losing is set for losingFor after a loss that no operator requested.
+	// losing is set if, within the last losingFor, the group lost a message other than at an operator's request.
 	losing bool
 }
 
@@ -124,7 +124,7 @@ type mark struct {
 	count, backlog uint64
 }
 
-// trend is what the tracker remembers of one topic or group.
+// trend holds the earlier counter readings of one topic or group, from which its rates and state are computed.
 type trend struct {
 	// base is the reading that rates are computed from. next replaces it when the window moves.
 	base, next mark
@@ -156,7 +156,7 @@ type tracker struct {
 	mu     sync.Mutex
 	trends map[trendKey]*trend
 	last   *snapshot
-	// cost is how long the last scan took.
+	// cost is how long the last scan of all topics took.
 	cost time.Duration
 }
 

@@ -47,7 +47,7 @@ type database struct {
 
 type valkeyResponse struct {
 	Keys int `json:"keys"`
-	// Databases are those with keys.
+	// Databases lists the numbered Valkey databases that contain keys.
 	Databases []database   `json:"databases"`
 	Nodes     []valkeyNode `json:"nodes"`
 }
@@ -104,7 +104,7 @@ func (c *Console) serveKeys(call *server.Call) (any, error) {
 	out := keysResponse{Keys: []key{}}
 	for examined := uint64(0); len(out.Keys) < keysPerPage && examined < keysExaminedMax; examined += scan.Count {
 		if scan.Count = uint64(keysPerPage - len(out.Keys)); examined >= keysPerStep {
-			scan.Count = keysPerStep // matches are rare; the page may come out longer
+			scan.Count = keysPerStep // few keys match, so scan more per step, even if the page comes out longer
 		}
 		a, err := c.node.StaleQuery(engine.Query{Kind: engine.QueryScan, DB: uint8(db), Stream: &scan})
 		if err != nil {

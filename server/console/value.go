@@ -75,7 +75,7 @@ var lengthCommands = map[engine.KeyType]string{
 	engine.KeyString: "strlen", engine.KeyList: "llen", engine.KeySet: "scard", engine.KeySortedSet: "zcard", engine.KeyHash: "hlen",
 }
 
-// describe returns the key's line in a listing. Its length is unknown if it has just changed its type, or below feature level 3.
+// describe returns the key's row in a listing. The length is unknown if the key has just changed its type, or below feature level 3.
 func (r keyReader) describe(info engine.KeyInfo, call *server.Call) key {
 	k := key{Name: r.name, Path: escape(r.name), Type: info.Type.String(), Readable: call.Principal().Allows(server.Receive, r.name)}
 	if info.TTL >= 0 {
@@ -146,7 +146,7 @@ func badCursor() error {
 	return errs.New(errs.BadRequest, "cursor must be the value of next from the previous page")
 }
 
-// step reads about count rows.
+// step reads about count elements of the key's value, starting at cursor.
 func (r keyReader) step(kind engine.KeyType, cursor string, count int) (rows []valueRow, next string, err error) {
 	if kind == engine.KeyStream {
 		return r.entries(cursor, count)

@@ -27,7 +27,8 @@ const (
 // perRequest is how many messages a request may carry.
 func (s *Subscription) perRequest() int { return int(max(s.BatchSize, 1)) }
 
-// checkBatchLevel rejects a batched subscription below batchLevel, where an older leader would push its messages one by one.
+// checkBatchLevel rejects a batched subscription below the feature level batchLevel, where an older leader would push its messages one by
+// one.
 func (d *Dispatcher) checkBatchLevel(s *Subscription) error {
 	level := d.backend.Status().Level
 	if s.BatchSize == 0 || level >= batchLevel {
@@ -54,7 +55,7 @@ func (l *topicWorker) startBatches(ds []engine.Delivery, bare bool, granted time
 	}
 }
 
-// startBatch is start for the messages of one batched request.
+// startBatch starts one request that pushes several messages. Like a single push, it continues if the worker stops.
 func (l *topicWorker) startBatch(ds []engine.Delivery, bare bool, t *ticket, granted time.Time) {
 	l.d.pushes.Add(1)
 	l.d.underway.Add(1)
@@ -82,7 +83,7 @@ type batch struct {
 	bare     bool
 }
 
-// single wraps one of the messages in a push, so that push's lease queries can be used on it.
+// single wraps one message of the batch in a push value, so that the lease queries of a single push can be reused.
 func (b *batch) single(d *engine.Delivery) *push {
 	return &push{d: b.d, runner: b.runner, topic: b.worker.topic, delivery: *d}
 }
@@ -166,7 +167,7 @@ func (b *batch) inline(d *engine.Delivery) bool {
 }
 
 // load reads the messages and reserves their size in the memory budget. If there is no room it drops the bodies, waits and reads them
-// again. It cannot fall back to routing-only, because a batch endpoint may be unable to fetch messages.
+// again. It cannot fall back to sending only IDs, because a batch endpoint may be unable to fetch messages.
 func (b *batch) load(budget *push) bool {
 	if !b.bare {
 		return true // leadership has moved, and the forwarded receive already returned the bodies
@@ -199,7 +200,7 @@ func (b *batch) load(budget *push) bool {
 	return ok
 }
 
-// route marks the leases of messages that are not inline as routed, so that the endpoint can receive them by ID.
+// route marks the leases of messages sent without a body, so that the endpoint can take them over with a receive by ID.
 func (b *batch) route() {
 	routed := slices.DeleteFunc(slices.Clone(b.messages), func(d engine.Delivery) bool { return b.inline(&d) })
 	b.runner.claiming.RLock()
@@ -257,7 +258,8 @@ func (b *batch) finish(results map[string]result, failed result) {
 	}
 }
 
-// acknowledge acknowledges messages. If others were coalesced into one, it is handed off instead, so that its next delivery covers them.
+// acknowledge acknowledges messages. If others were coalesced into one, it is released instead (a handoff), so that its next delivery
+// covers them.
 func (b *batch) acknowledge(receipts []engine.Receipt) {
 	var rerun []engine.Receipt
 	for i, code := range b.settle(engine.Settle{Op: engine.Acknowledge}, receipts) {

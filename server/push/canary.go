@@ -15,26 +15,26 @@ import (
 // the outage. A canary is the newest undelivered message, pushed out of order while the subscription is stuck. If the endpoint handles it,
 // the breaker closes. If it fails, the breaker and the concurrency limit are unchanged.
 const (
-	// canaryGap is the minimum time between canaries for newly arrived messages. A subscription also counts as stuck once all its slots
-	// have been busy for this long without a new request.
+	// canaryGap is the minimum time between canaries (test pushes) of newly arrived messages. A subscription also counts as stuck once it
+	// has been at its concurrency limit for this long without starting a request.
 	canaryGap = 4 * time.Second
-	// canaryBackoff is the first pause before an older message is tried. It doubles up to retryAfterSeconds.
+	// canaryBackoff is the first pause before an older message is tried as a canary (test push). It doubles up to retryAfterSeconds.
 	canaryBackoff = 2 * time.Second
-	// canaryBurst is how many older messages are tried without that pause after the breaker opens, because the newest few may be poison
-	// too.
+	// canaryBurst is how many older messages are tried as canaries without back-off after the circuit breaker opens, because the newest few
+	// may be poison messages too.
 	canaryBurst = 16
-	// canaryPoll is how often a stuck subscription looks for a candidate. It is below probeMin, so that the first canary comes
+	// canaryPoll is how often a stuck subscription looks for a message to test-push. It is below probeMin, so that the first canary comes
 	// before the first probe when only one message may be in flight.
 	canaryPoll = probeMin / 2
 )
 
-// candidate is a message that could be the next canary.
+// candidate is a message that could be the next canary: an out-of-order push that tests whether a stuck endpoint works.
 type candidate struct {
 	worker      *topicWorker
 	id          engine.MessageID
 	offset      uint64
 	publishedAt int64
-	// waiter is set if the message is leased already and waits for a slot.
+	// waiter is set if the message is already leased and queued behind the endpoint's concurrency limit.
 	waiter *ticket
 }
 
@@ -53,19 +53,19 @@ func (c *candidate) before(other *candidate) bool {
 	return c.publishedAt > other.publishedAt
 }
 
-// canaries picks and paces the canaries of one subscription.
+// canaries picks and paces one subscription's canaries: out-of-order pushes that test whether a stuck endpoint works.
 type canaries struct {
 	d      *Dispatcher
 	runner *runner
-	// arrivalAt and backlogAt are the earliest times for a canary that is newly arrived, and for an older one.
+	// arrivalAt and backlogAt are the earliest times for the next test push of a newly arrived message, and of an older one.
 	arrivalAt, backlogAt time.Time
 	backoff              time.Duration
-	// opened is when the breaker last opened, and burst is what is left of canaryBurst since then.
+	// opened is when the circuit breaker last opened. burst is how many more test pushes may then be sent without back-off.
 	opened time.Time
 	burst  int
 }
 
-// run sends canaries whenever the subscription is stuck, until its runner stops.
+// run sends test pushes (canaries) whenever the subscription is stuck, until the subscription stops.
 func (c *canaries) run() {
 	for ep := c.runner.ep; ; {
 		stuck, healthy, next := ep.stuck(c.d.stuckAfter)
@@ -78,7 +78,7 @@ func (c *canaries) run() {
 	}
 }
 
-// step sends one canary if one is due. healthy means that the last canary succeeded, so no back-off is needed.
+// step sends one test push (canary) if one is due. healthy means that the last one succeeded, so no back-off is needed.
 func (c *canaries) step(healthy bool) {
 	now := time.Now()
 	if healthy {
@@ -145,7 +145,7 @@ func (c *canaries) candidates() map[*topicWorker]*candidate {
 	return newest
 }
 
-// send starts the push of a candidate, and reports false if it has no slot or is no longer available.
+// send starts the test push of m. It reports false if no more requests are allowed or the message is no longer available.
 func (c *canaries) send(m *candidate) bool {
 	l, sub := m.worker, c.runner.sub
 	l.canaryAt = time.Now() // count the turn even on failure, so that a topic at its maxConcurrency does not starve the others
@@ -167,7 +167,7 @@ func (c *canaries) send(m *candidate) bool {
 	return true
 }
 
-// workersOf returns the current workers of a runner.
+// workersOf returns the current per-topic workers of a running subscription.
 func (d *Dispatcher) workersOf(f *runner) []*topicWorker {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -193,11 +193,11 @@ func (l *topicWorker) peek(kind engine.QueryKind) (engine.Answer, error) {
 	return l.d.backend.Query(ctx, q)
 }
 
-// canaryState is an endpoint's state for canaries, guarded by the endpoint's mutex.
+// canaryState is an endpoint's state for test pushes (canaries), guarded by the endpoint's mutex.
 type canaryState struct {
-	// inflight counts the canaries that have neither ended nor stalled. They use extra slots beyond the limit.
+	// inflight counts the test pushes (canaries) that have neither ended nor stalled. They run beyond the concurrency limit.
 	inflight int
-	// admittedAt is when an ordinary request last got a slot.
+	// admittedAt is when the concurrency limit last admitted a request other than a test push.
 	admittedAt time.Time
 	// healthy is set if the most recent request that the endpoint served was the latest canary.
 	healthy bool
@@ -214,7 +214,7 @@ func (e *endpoint) closedToNewLocked() bool {
 	return (e.breaker != breakerClosed || e.freeSlotsLocked() <= 0) && !e.canary.unreachable && !e.paused
 }
 
-// wakeCanariesLocked is called after every change that can make the subscription stuck.
+// wakeCanariesLocked wakes the goroutine that sends test pushes. Call it after every change that can make the subscription stuck.
 func (e *endpoint) wakeCanariesLocked() {
 	if c := &e.canary; (c.asleep || c.healthy) && e.closedToNewLocked() {
 		c.asleep = false
@@ -244,7 +244,7 @@ func (e *endpoint) stuck(after time.Duration) (stuck, healthy bool, next time.Ti
 	return !now.Before(e.notBefore) && (e.canary.healthy || !now.Before(from)), e.canary.healthy, next
 }
 
-// offer makes a message on its first delivery a candidate while it waits for a slot.
+// offer makes a message on its first delivery eligible as a test push (canary) while it waits behind the concurrency limit.
 func (t *ticket) offer(l *topicWorker, d *engine.Delivery) {
 	if t.ready == nil || d.Count != 1 {
 		return
@@ -254,7 +254,7 @@ func (t *ticket) offer(l *topicWorker, d *engine.Delivery) {
 	t.candidate = candidateOf(l, d, t)
 }
 
-// waitingCandidates returns the newest offered message of each worker.
+// waitingCandidates returns, for each topic's worker, the newest queued message that is eligible as a test push (canary).
 func (e *endpoint) waitingCandidates() map[*topicWorker]*candidate {
 	e.mu.Lock()
 	defer e.mu.Unlock()
@@ -295,7 +295,7 @@ func (e *endpoint) canarySent() {
 
 func (e *endpoint) canarySentLocked() { e.canary.healthy, e.lastPushAt = false, time.Now() }
 
-// dropCanaryLocked gives up the extra slot of a canary that has ended or stalled.
+// dropCanaryLocked removes the extra concurrency granted to a test push (canary) that has ended or stalled.
 func (t *ticket) dropCanaryLocked() {
 	if t.canary && !t.over && !t.stalled {
 		t.e.canary.inflight--

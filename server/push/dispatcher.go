@@ -24,7 +24,7 @@ import (
 type Backend interface {
 	Propose(ctx context.Context, p raft.Proposal) (raft.Reply, error)
 	Query(ctx context.Context, q engine.Query) (engine.Answer, error)
-	// Load reads the payloads of deliveries that were received without them (raft.Proposal.Bare).
+	// Load reads the payloads of deliveries that were received without payloads (raft.Proposal.Bare).
 	Load(ds []engine.Delivery) error
 	// Leading reports whether this node is the leader and ready to serve, and its term.
 	Leading() (term uint64, ok bool)
@@ -70,7 +70,7 @@ const (
 )
 
 // A Dispatcher pushes messages to the subscriptions' endpoints while its node is the leader. It has no durable state of its own:
-// subscriptions are replicated documents, and messages in flight are leased. Call Start to run it and Close to stop it.
+// subscriptions are in the replicated state, and messages in flight are leased. Call Start to run it and Close to stop it.
 type Dispatcher struct {
 	backend Backend
 	guard   *Guard
@@ -82,7 +82,7 @@ type Dispatcher struct {
 	loads   *semaphore.Weighted
 	bodies  *semaphore.Weighted
 	share   int64
-	// stuckAfter is canaryGap, except in tests.
+	// stuckAfter is how long a subscription may make no progress before it gets a test push: canaryGap, except in tests.
 	stuckAfter time.Duration
 	sealer     atomic.Pointer[engine.Sealer]
 
@@ -92,7 +92,7 @@ type Dispatcher struct {
 	stop   context.CancelFunc
 	loop   sync.WaitGroup
 	pushes sync.WaitGroup
-	// underway counts the running pushes, for callers that cannot use the WaitGroup. rests counts how often it has dropped to zero.
+	// underway counts the running pushes, for callers that cannot use the WaitGroup. idleCount counts how often it has dropped to zero.
 	underway, idleCount atomic.Int64
 	// draining is set once no new workers may start. It is guarded by mu.
 	draining bool
@@ -101,7 +101,7 @@ type Dispatcher struct {
 	planning sync.Mutex
 
 	mu sync.Mutex
-	// term is the Raft term in which the runners run, or 0 while this node is not the leader.
+	// term is the Raft term in which the subscriptions were started, or 0 while this node is not the leader.
 	term    uint64
 	runners map[string]*runner
 	workers int
@@ -115,14 +115,14 @@ type runner struct {
 	workers map[string]*topicWorker
 	ctx     context.Context
 	cancel  context.CancelFunc
-	// claiming is write-locked from choosing a canary until it is leased. That keeps leases from becoming routing-only, which the canary's
-	// receive by ID would take over, and keeps a probe from taking the last slot of a deployment's maxConcurrency.
+	// claiming is write-locked from choosing a message for a test push (canary) until it is leased. Meanwhile no other push may offer its
+	// lease for takeover, which the canary's receive by ID would take, and no breaker probe may use up a deployment's maxConcurrency.
 	claiming sync.RWMutex
-	// overLimit is set while workersMax leaves some of its topics without a worker.
+	// overLimit is set while some of the subscription's topics have no worker because the node is at workersMax.
 	overLimit atomic.Bool
 }
 
-// New makes a Dispatcher.
+// New returns a Dispatcher, which pushes nothing until Start is called.
 func New(o Options) (*Dispatcher, error) {
 	if o.Backend == nil {
 		return nil, errors.New("push: no backend")
@@ -224,8 +224,8 @@ func (d *Dispatcher) run(ctx context.Context) {
 	}
 }
 
-// stopRunners stops all runners when this node is not the leader. Requests in progress continue, and their results are forwarded to the new
-// leader.
+// stopRunners stops all subscriptions when this node is not the leader. Requests in progress continue, and their results are forwarded to
+// the new leader.
 func (d *Dispatcher) stopRunners() {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -275,7 +275,7 @@ func (d *Dispatcher) reconcile(ctx context.Context, term uint64) error {
 	return removeOrphans(ctx, d.backend, p)
 }
 
-// setRunners starts and stops runners and workers according to a plan, unless this node is no longer the leader in term.
+// setRunners starts and stops subscriptions and their per-topic workers to match plan, unless this node no longer leads in term.
 func (d *Dispatcher) setRunners(subs []*Subscription, plan *plan, term uint64) {
 	secret := d.backend.Secret()
 	d.mu.Lock()
@@ -295,7 +295,7 @@ func (d *Dispatcher) setRunners(subs []*Subscription, plan *plan, term uint64) {
 	}
 	for id, f := range d.runners {
 		i, there := slices.BinarySearchFunc(subs, id, func(s *Subscription, id string) int { return strings.Compare(s.ID, id) })
-		// Also restart a runner that lost all its topics: without a worker to probe the endpoint, its waiting pushes would be stuck.
+		// Also restart a subscription that lost all its topics: without a worker to probe the endpoint, its waiting pushes would be stuck.
 		if !there || subs[i].Revision != f.sub.Revision || len(f.workers) > 0 && len(plan.topics[id]) == 0 {
 			d.workers -= len(f.workers)
 			f.stop()

@@ -12,11 +12,11 @@ import (
 // the endpoint is overloaded.
 const (
 	startLimit = 16
-	// requestsMax limits the concurrent requests of one subscription.
+	// requestsMax limits the concurrent push requests of one subscription.
 	requestsMax = 1024
-	// requestsFree is the number of slots guaranteed to each subscription. Further slots come from a shared pool.
+	// requestsFree is the number of concurrent requests guaranteed to each subscription. Further ones draw on a shared pool.
 	requestsFree = 4
-	// poolMax is the number of slots in the shared pool.
+	// poolMax limits the concurrent requests of all subscriptions together, beyond those guaranteed to each.
 	poolMax = 4096
 )
 
@@ -24,7 +24,7 @@ const (
 const (
 	// breakerFailures is how many requests in a row have to fail for the breaker to open.
 	breakerFailures = 5
-	// probeMin is the first pause before a probe; pauses double up to the subscription's retryAfterSeconds.
+	// probeMin is the first pause before an open circuit breaker sends a probe. Pauses double up to retryAfterSeconds.
 	probeMin = time.Second
 )
 
@@ -56,14 +56,14 @@ func (b breakerState) String() string {
 	return [...]string{"closed", "open", "probing"}[b]
 }
 
-// pool holds the slots that subscriptions share beyond their guaranteed requestsFree.
+// pool is a semaphore, shared by all subscriptions, for concurrent push requests beyond the few that each is guaranteed.
 type pool struct {
 	mu      sync.Mutex
 	free    int
 	waiting []*endpoint
 }
 
-// take takes a slot. If none is free, it queues the endpoint for one and returns false.
+// take acquires one slot of the shared concurrency pool. If none is free, it queues the endpoint for one and returns false.
 func (p *pool) take(e *endpoint) bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -78,8 +78,8 @@ func (p *pool) take(e *endpoint) bool {
 	return false
 }
 
-// give returns a slot. If an endpoint is waiting, the slot passes directly to it, so that the caller cannot take it back out of turn. The
-// caller must then call offerPoolSlot on the result, with no lock held.
+// give returns a slot to the shared concurrency pool. If an endpoint is waiting, the slot passes directly to it, so that the caller cannot
+// take it back out of turn. The caller must then call offerPoolSlot on the result, with no lock held.
 func (p *pool) give() *endpoint {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -102,24 +102,24 @@ type endpoint struct {
 	maxLimit int
 	paused   bool
 
-	// inPool is set while the endpoint is queued for a pool slot. The pool's mutex guards it.
+	// inPool is set while the endpoint is queued for a slot of the shared concurrency pool. The pool's mutex guards it.
 	inPool bool
 
 	mu       sync.Mutex
 	limit    float64
 	inflight int
-	// stalled counts the requests in inflight that have stalled. They do not count against the limit.
+	// stalled counts the running requests that are no longer expected to succeed. They do not count against the concurrency limit.
 	stalled int
-	// pooled counts the requests that hold a pool slot. offered counts pool slots handed to this endpoint and not yet used.
+	// pooled counts the requests that hold a slot of the shared concurrency pool, offered the slots granted but not yet used.
 	pooled, offered int
-	// growth is how many more responses may raise the limit even if not all slots are busy; see noteBacklog.
+	// growth is how many more responses may raise the concurrency limit even though it is not fully used; see noteBacklog.
 	growth int
 	// slowStartOver is set after the first overload. It ends slow start: the limit then grows by one per round of requests.
 	slowStartOver bool
 	waiters       []*ticket
 	// changed is closed and replaced when the breaker's state or the number of free slots changes.
 	changed chan struct{}
-	// turns wakes one waiting worker when another has given up its turn to probe.
+	// turns wakes one waiting worker when another has given up its turn to send the circuit breaker's probe.
 	turns chan struct{}
 	// opened is canceled when the breaker opens or the endpoint sends Retry-After.
 	opened context.Context
@@ -131,7 +131,7 @@ type endpoint struct {
 	probeAt   time.Time
 	probeGap  time.Duration
 	notBefore time.Time
-	// retired is set once the runner has stopped. Messages that are already leased are then attempted even if the breaker is open.
+	// retired is set once the subscription has stopped. Messages that are already leased are then attempted even if the breaker is open.
 	retired bool
 
 	canary canaryState
@@ -165,17 +165,17 @@ func (e *endpoint) notifyLocked() {
 	e.changed = make(chan struct{})
 }
 
-// slotsLocked returns how many requests may run, including stalled requests and canaries.
+// slotsLocked returns the concurrency limit, plus the extra room for stalled requests and test pushes (canaries).
 func (e *endpoint) slotsLocked() int {
 	return min(max(int(e.limit), 1)+e.stalled+e.canary.inflight, requestsMax)
 }
 
-// freeSlotsLocked returns the number of free slots that no waiting request will take.
+// freeSlotsLocked returns how many more requests the concurrency limit allows, after those that are already queued.
 func (e *endpoint) freeSlotsLocked() int { return e.slotsLocked() - e.inflight - len(e.waiters) }
 
-// permit is a worker's permission to receive.
+// permit is a worker's permission to receive messages, granted by the endpoint's circuit breaker and concurrency limit.
 type permit struct {
-	// slots is the number of free slots, or 0 if the wait was canceled.
+	// slots is how many more concurrent requests the endpoint allows, or 0 if the wait was canceled.
 	slots int
 	// probe is set if this worker may send the open breaker's one probe. If it finds no message, it must call cancelProbe.
 	probe bool
@@ -277,18 +277,18 @@ func (e *endpoint) cancelProbe() {
 // ticket is a request's concurrency slot, or its position in the queue for one.
 type ticket struct {
 	e *endpoint
-	// probe is set if the request is the open breaker's probe. It is valid once the ticket has a slot.
+	// probe is set if the request is the open breaker's probe. It is valid once the request is admitted.
 	probe bool
-	// ready is closed when the ticket gets a slot. It is nil if a slot was free at once.
+	// ready is closed when the concurrency limit admits the request. It is nil if the request was admitted at once.
 	ready chan struct{}
 	// stalled and over record that the request has stalled or ended. The endpoint's mutex guards them.
 	stalled, over bool
-	// canary is valid once the ticket has a slot. candidate is set while the waiting message could become a canary.
+	// canary marks an admitted request as a test push. candidate is set while the queued message could become one.
 	canary    bool
 	candidate *candidate
 }
 
-// enter takes a slot for one request, or joins the queue for one. A probe always gets a slot.
+// enter admits one request under the concurrency limit, or queues it. A circuit breaker probe is always admitted.
 func (e *endpoint) enter(probe bool) *ticket {
 	e.mu.Lock()
 	defer e.mu.Unlock()
@@ -307,7 +307,7 @@ func (e *endpoint) enter(probe bool) *ticket {
 	return t
 }
 
-// wait blocks until the ticket has a slot. If ctx ends first it returns an error, and the ticket keeps its position in the queue.
+// wait blocks until the concurrency limit admits the request. If ctx ends first it returns an error, and the request stays queued.
 func (t *ticket) wait(ctx context.Context) error {
 	if t.ready == nil {
 		return nil
@@ -320,7 +320,7 @@ func (t *ticket) wait(ctx context.Context) error {
 	}
 }
 
-// leave removes the ticket from the queue, or returns its slot if it has just been given one.
+// leave removes the request from the endpoint's queue, or returns its concurrency slot if it has just been admitted.
 func (t *ticket) leave() {
 	t.e.mu.Lock()
 	for i, w := range t.e.waiters {
@@ -335,14 +335,14 @@ func (t *ticket) leave() {
 	t.cancel()
 }
 
-// cancel returns a slot that was not used for a request.
+// cancel returns a concurrency slot that was not used for a request.
 func (t *ticket) cancel() {
 	t.end()
 	t.e.cancelled(t.probe)
 }
 
-// stall frees the slot of a request that is still running but no longer expected to succeed. It reports whether this is the endpoint's only
-// stalled request.
+// stall frees the concurrency slot of a request that is still running but no longer expected to succeed. It reports whether this is the
+// endpoint's only stalled request.
 func (t *ticket) stall(reason string) bool {
 	e, now := t.e, time.Now()
 	e.mu.Lock()
@@ -392,7 +392,7 @@ func (t *ticket) end() bool {
 	return t.stalled || t.canary || !t.probe && t.e.breaker == breakerProbing
 }
 
-// admitLocked takes a slot if one is free and requests are allowed now.
+// admitLocked takes a concurrency slot if one is free and the endpoint accepts requests now.
 func (e *endpoint) admitLocked() bool {
 	if e.inflight >= e.slotsLocked() || time.Now().Before(e.notBefore) || e.breaker != breakerClosed && !e.retired {
 		return false
@@ -404,7 +404,7 @@ func (e *endpoint) admitLocked() bool {
 	return true
 }
 
-// takeLocked counts one more request. It returns false if that needs a pool slot and none is free.
+// takeLocked counts one more running request. It returns false if that needs a slot of the shared pool and none is free.
 func (e *endpoint) takeLocked() bool {
 	if e.inflight-e.pooled >= requestsFree {
 		switch {
@@ -419,14 +419,14 @@ func (e *endpoint) takeLocked() bool {
 	return true
 }
 
-// admitWaitersLocked gives free slots to waiting tickets, in order.
+// admitWaitersLocked admits queued requests, in order, while the concurrency limit allows.
 func (e *endpoint) admitWaitersLocked() {
 	for len(e.waiters) > 0 && e.admitLocked() {
 		e.nextLocked()
 	}
 }
 
-// nextLocked wakes the first waiting ticket, which now has a slot.
+// nextLocked wakes the first queued request, which has just been admitted.
 func (e *endpoint) nextLocked() {
 	close(e.waiters[0].ready)
 	e.waiters = e.waiters[1:]
@@ -441,7 +441,7 @@ func (e *endpoint) retire() {
 	e.admitWaitersLocked()
 }
 
-// release returns a slot and records the request's outcome. reason is empty for a success, and pause is the Retry-After, or 0.
+// release frees a request's concurrency slot and records its outcome. reason is empty for a success; pause is the Retry-After, or 0.
 func (e *endpoint) release(v verdict, reason string, pause time.Duration) {
 	now := time.Now()
 	e.mu.Lock()
@@ -475,7 +475,7 @@ func (e *endpoint) release(v verdict, reason string, pause time.Duration) {
 	wake.offerPoolSlot()
 }
 
-// cancelled returns a slot that was not used for a request.
+// cancelled returns a concurrency slot that was not used for a request.
 func (e *endpoint) cancelled(probe bool) {
 	e.mu.Lock()
 	e.inflight--
@@ -493,7 +493,7 @@ func (e *endpoint) cancelled(probe bool) {
 	wake.offerPoolSlot()
 }
 
-// offerPoolSlot gives a slot from pool.give to one of e's waiting requests, or passes it to the next endpoint. e may be nil.
+// offerPoolSlot gives a freed slot of the shared pool to one of e's queued requests, or passes it to the next endpoint. e may be nil.
 func (e *endpoint) offerPoolSlot() {
 	for e != nil {
 		e.mu.Lock()
@@ -520,7 +520,7 @@ func (e *endpoint) servedLocked(full bool) {
 	}
 	switch {
 	case !full:
-		// The limit was not the bottleneck, so do not raise it.
+		// The concurrency limit was not the bottleneck, so do not raise it.
 	case e.slowStartOver:
 		e.limit += 1 / e.limit
 	default:
@@ -556,7 +556,7 @@ func (e *endpoint) overloadedLocked(now time.Time, pause time.Duration) {
 		e.openSince, e.probeGap = now, 0
 		e.open()
 	case e.breaker == breakerOpen:
-		// The request started before the breaker opened.
+		// The request started before the circuit breaker opened, so it does not change the breaker.
 		return
 	}
 	e.breaker = breakerOpen

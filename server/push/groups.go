@@ -55,7 +55,7 @@ func (g *groupSettings) override() *engine.GroupSettings {
 	return &s
 }
 
-// ensure is apply for a worker. It skips the log entry if the group already has the override.
+// ensure applies the change to the group's settings, but skips the log entry if the group already has them.
 func (c groupChange) ensure(ctx context.Context, b Backend) error {
 	g, err := groupOf(ctx, b, c.groupKey)
 	if err != nil || g != nil && g.Layers != nil && len(settings.Groups.Changed(c.after.override(), &g.Layers.Override)) == 0 {

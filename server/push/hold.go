@@ -12,8 +12,8 @@ import (
 	"tercet.dev/tercet/server/wire"
 )
 
-// holdCheck refuses a hold that names the wrong group, since the sender and a subscription would both run the message. It runs on
-// every node, and caches the subscriptions.
+// holdCheck refuses a publish that leases its own message in the wrong group, since the publisher and a subscription would both process it.
+// It runs on every node, and caches the subscriptions.
 type holdCheck struct {
 	backend Backend
 	changed <-chan struct{}
@@ -60,7 +60,7 @@ func (h *holdCheck) check(ctx context.Context, topic, group, deployment string) 
 		if groups, subscribed = pushedGroups(subs, topic, group, deployment); len(groups) == 0 || slices.Contains(groups, group) {
 			return nil
 		}
-		if !subscribed { // an existing group without a subscription is consumed by polling, so a hold may name it
+		if !subscribed { // an existing group without a subscription is polled, so a publisher may lease from it
 			_, err := h.backend.Query(ctx, engine.Query{Kind: engine.QueryGroup, Topic: topic, Group: group})
 			if code := errs.CodeOf(err); code != errs.TopicNotFound && code != errs.GroupNotFound {
 				return err

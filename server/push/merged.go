@@ -20,7 +20,7 @@ func (c groupChange) merge(ctx context.Context, b proposer) error {
 	return c.mergeInto(ctx, b, g)
 }
 
-// mergeInto merges the change into a group as it was read, nil if there was none.
+// mergeInto writes the subscriptions' settings into the group's own, below feature level 4. g is nil if the group does not exist.
 func (c groupChange) mergeInto(ctx context.Context, b proposer, g *engine.GroupInfo) error {
 	var have engine.GroupSettings
 	if g != nil {
@@ -49,7 +49,7 @@ func (c groupChange) mergeInto(ctx context.Context, b proposer, g *engine.GroupI
 	only := want.Changes(&have)
 	switch {
 	case g == nil || want.StartDelay > 0 || want.NotBefore != have.NotBefore:
-		only = 0 // all: no mask selects NotBefore
+		only = 0 // write all settings: the mask has no bit for NotBefore
 	case only == 0:
 		return nil
 	}
@@ -57,8 +57,8 @@ func (c groupChange) mergeInto(ctx context.Context, b proposer, g *engine.GroupI
 	return err
 }
 
-// ensureMerged is merge for a worker, whose plan may be older than the group's excluded deployments. If the two differ, it uses the stored
-// subscriptions instead, and repeats until they did not change during its write.
+// ensureMerged merges the subscriptions' settings into the group for a worker, whose plan may be older than the group's excluded
+// deployments. If the two differ, it uses the stored subscriptions instead, and repeats until they did not change during its write.
 func (c groupChange) ensureMerged(ctx context.Context, b proposer) error {
 	g, err := groupOf(ctx, b, c.groupKey)
 	if err != nil {

@@ -16,7 +16,7 @@ type metrics struct {
 	inflight prometheus.Gauge
 }
 
-// kinds are the values of the label "answer".
+// kinds are the classes of push responses, as values of the metrics label "answer".
 var kinds = []string{"1xx", "2xx", "3xx", "4xx", "5xx", "429", "timeout", "connection", "blocked"}
 
 func newMetrics(reg prometheus.Registerer, d *Dispatcher) (*metrics, error) {

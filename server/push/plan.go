@@ -12,19 +12,19 @@ import (
 type plan struct {
 	topics   map[string][]string
 	settings map[groupKey]*groupSettings
-	// revision is the groupChange.revision that workers use for this plan.
+	// revision is a log index applied before the subscriptions were read. It orders this plan's changes to group settings.
 	revision uint64
 }
 
 // groupSettings are the combined settings of all subscriptions to one topic and group.
 type groupSettings struct {
-	// asked combines their settings by the rules of the settings table.
+	// asked holds the subscriptions' requested settings, combined by the rules of the settings table.
 	asked engine.GroupSettings
 	// claimed lists the deployments that subscriptions name, sorted. rest is set if a subscription names none; it receives the messages of
 	// all other deployments.
 	claimed []string
 	rest    bool
-	// revision is the plan's.
+	// revision is the log index at which the subscriptions were read; see plan.revision.
 	revision uint64
 }
 
@@ -43,7 +43,7 @@ func (g *groupSettings) equal(h *groupSettings) bool {
 	return len(settings.Groups.Changed(g.override(), h.override())) == 0
 }
 
-// makePlan assigns the topics. If several subscriptions match one topic, group and deployment, an exact name wins, then the longest prefix.
+// makePlan assigns topics to subscriptions. If several match one topic, group and deployment, an exact name wins, then the longest prefix.
 func makePlan(subs []*Subscription, known map[string][]string) *plan {
 	type target struct {
 		groupKey
@@ -92,7 +92,7 @@ func makePlan(subs []*Subscription, known map[string][]string) *plan {
 	return p
 }
 
-// at sets the revision of a new plan.
+// at records the log index at which a new plan's subscriptions were read, and returns the plan.
 func (p *plan) at(revision uint64) *plan {
 	p.revision = revision
 	for _, g := range p.settings {

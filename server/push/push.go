@@ -83,7 +83,7 @@ func (p *push) run() {
 	}
 }
 
-// notReceived is the failure of a routing-only push that got a 2xx although nobody fetched its message.
+// notReceived is the failure of a push without a body that got a 2xx although nobody fetched its message.
 const notReceived = "responded without receiving the message by ID"
 
 // releaseIfPostponed releases a message for the rest of its lease if the handler asked for a later delivery. The SDK asks by extending the lease, which
@@ -177,7 +177,7 @@ func (p *push) waitForSlot() bool {
 			case p.giveBack():
 				return false
 			default:
-				waits = p.d.life // it must be attempted, so keep waiting; a successor may appear meanwhile
+				waits = p.d.life // the message must be attempted, so keep waiting; a new subscription revision may take it
 			}
 		}
 		if !p.extend() {
@@ -205,7 +205,7 @@ func (p *push) giveBack() bool {
 	return true
 }
 
-// load reads the message and decides between an inline and a routing-only push. It returns false if the push cannot proceed.
+// load reads the message and decides whether to push its body or only its ID. It returns false if the push cannot proceed.
 func (p *push) load() bool {
 	d, sub := p.d, p.runner.sub
 	if p.bare {
@@ -221,9 +221,10 @@ func (p *push) load() bool {
 		}
 	}
 	size := int64(len(p.delivery.Body))
-	// An empty body goes routing-only, because frameworks may report it as missing and the SDK rejects an inline push without a body.
+	// Push only the ID of an empty message, because frameworks may report an empty body as missing and the SDK rejects an inline push
+	// without a body.
 	if sub.Type == wire.PushV2Beta && p.delivery.Large == nil && size > 0 && size <= sub.InlineMax && p.reserveBudget(size) {
-		// If this node was partitioned while waiting for a slot, the lease may have expired and gone to another node.
+		// If this node was partitioned while the push was queued, the lease may have expired and gone to another node.
 		return time.Now().Before(p.until)
 	}
 	p.routing = true
@@ -258,7 +259,7 @@ func (p *push) releaseBudget() {
 	}
 }
 
-// send makes the request.
+// send makes the HTTP request to the endpoint and classifies the response.
 func (p *push) send() outcome {
 	d, sub := p.d, p.runner.sub
 	if p.runner.http.err != nil {
@@ -329,7 +330,7 @@ func (p *push) watchForStall(ctx context.Context) {
 	}
 }
 
-// keepLease extends the lease of a routing-only push until stop is called or the lease is taken over.
+// keepLease extends the lease of a message pushed without its body, until stop is called or the handler takes the lease over.
 func (p *push) keepLease(ctx context.Context) (stop func()) {
 	ctx, cancel := context.WithCancel(ctx)
 	done := make(chan struct{})
@@ -368,7 +369,7 @@ func (d *Dispatcher) settle(topic string, sub *Subscription, receipt engine.Rece
 // change proposes s for one lease. An error means that the outcome is unknown.
 func (d *Dispatcher) change(topic string, sub *Subscription, receipt engine.Receipt, s engine.Settle) (errs.Code, error) {
 	s.Topic, s.Group, s.Deployment, s.Receipts = topic, sub.Group, sub.Deployment, []engine.Receipt{receipt}
-	// Do not use d.life: results must still be recorded while the node shuts down.
+	// Do not use the dispatcher's context: results must still be recorded while the node shuts down.
 	ctx, cancel := context.WithTimeout(context.Background(), commandTimeout)
 	defer cancel()
 	r, err := d.backend.Propose(ctx, raft.Proposal{Command: s.AppendTo(nil)})

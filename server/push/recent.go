@@ -28,7 +28,7 @@ func (r *recentErrors) note(reason string, at time.Time) {
 	*r = slices.Insert((*r)[:min(len(*r), recentErrorsMax-1)], 0, latest)
 }
 
-// document returns nil if there are no errors.
+// document returns the errors in their API form, or nil if there are none.
 func (r recentErrors) document() *wire.PushErrors {
 	if len(r) == 0 {
 		return nil

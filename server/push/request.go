@@ -49,7 +49,7 @@ type event struct {
 	topic  string
 	region string
 	agent  string
-	// id and receipt are in their external text form. An empty receipt makes the push routing-only.
+	// id and receipt are in their external text form. With an empty receipt, only the message's ID is pushed.
 	id, receipt string
 	delivery    *engine.Delivery
 	// until is when the lease ends. Both times are from this node's wall clock.
@@ -138,7 +138,7 @@ func (e *event) messageHeaders(to http.Header) {
 	}
 	for _, h := range e.delivery.Headers {
 		if !token(h.Name) || !printable(h.Value) {
-			continue // not valid in HTTP; it was published over the Valkey protocol
+			continue // the header is not valid in HTTP; the message came over the Valkey protocol
 		}
 		if name, ok := traceHeaders[h.Name]; ok {
 			if len(h.Value) <= headersBytesMax/4 {

@@ -62,7 +62,7 @@ func (r *requester) do(req *http.Request, handlerRunning func() bool) (*http.Res
 	return r.client.Do(again)
 }
 
-// retire closes the idle connections.
+// retire closes the idle connections of a subscription that has stopped.
 func (r *requester) retire() {
 	if r.client != nil {
 		r.client.CloseIdleConnections()

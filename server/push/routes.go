@@ -194,10 +194,10 @@ func (d *Dispatcher) serveDrain(c *server.Call) (int, any, error) {
 	return http.StatusOK, out, nil
 }
 
-// stateSubject is the AskLeader subject for subscription states.
+// stateSubject names the request with which other nodes ask the leader for subscription states.
 const stateSubject = "push state"
 
-// workSubject is the AskLeader subject with which the virtual clock asks whether pushes are in progress.
+// workSubject names the request with which the virtual clock asks the leader whether pushes are in progress.
 const workSubject = "push work"
 
 // answerWork returns one byte: 1 while pushes are in progress or a subscription has not started receiving, and 0 otherwise.

@@ -107,7 +107,7 @@ func (d *Dispatcher) store(ctx context.Context, next *Subscription, revision uin
 	now, e := find(ctx, d.backend, next.ID)
 	if e == nil && now != nil && now.same(next) {
 		next.Revision = now.Revision
-		return nil // it was stored and only the reply was lost; an error would hide the new secret from the caller
+		return nil // the subscription was stored and only the reply was lost; an error would hide its new secret
 	}
 	if e == nil {
 		e = d.configure(ctx, next, removed)
@@ -122,9 +122,9 @@ func (d *Dispatcher) store(ctx context.Context, next *Subscription, revision uin
 type stage int
 
 const (
-	adding  stage = iota // it is about to be stored
-	added                // it has been stored
-	removed              // it has been deleted, or could not be stored
+	adding  stage = iota // the subscription is about to be stored
+	added                // the subscription has been stored
+	removed              // the subscription has been deleted, or could not be stored
 )
 
 // configure updates the groups of a subscription that is being added or removed.
@@ -163,7 +163,7 @@ func (d *Dispatcher) names(ctx context.Context, pattern string) ([]string, error
 	return []string{pattern}, nil
 }
 
-// planFor makes a plan for only the named topics.
+// planFor assigns only the named topics to subscriptions.
 func planFor(subs []*Subscription, names []string) *plan {
 	known := make(map[string][]string)
 	var fit []*Subscription

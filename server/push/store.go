@@ -10,7 +10,7 @@ import (
 	"tercet.dev/tercet/raft"
 )
 
-// Table is the table of documents that holds the subscriptions, each under its ID.
+// Table names the replicated key-value table that holds the subscriptions, each under its ID.
 const Table = "subscriptions"
 
 // pageMax is how many items one query asks for.

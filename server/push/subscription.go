@@ -73,16 +73,16 @@ type Subscription struct {
 	CreatedAt int64 `json:"createdAt"`
 	ChangedAt int64 `json:"changedAt"`
 
-	// Extra holds the group settings that have no field. settings.Subscription stores them as members like the others.
+	// Extra holds the group settings that have no struct field. settings.Subscription stores them as ordinary JSON members.
 	Extra settings.Extra `json:"-"`
-	// Revision is the revision of the stored document.
+	// Revision is the version of the stored subscription, for compare-and-swap updates.
 	Revision uint64 `json:"-"`
 }
 
 // Secret is a signing secret. A subscription lists its secrets newest first.
 type Secret struct {
 	Text string `json:"text"`
-	// Until is when it stops being used, Unix ms; 0 for the newest.
+	// Until is when the secret stops being used for signing, in Unix ms; 0 for the newest secret.
 	Until int64 `json:"until,omitempty"`
 }
 
@@ -298,7 +298,7 @@ func (s *Subscription) client(guard *Guard, connections int) (*http.Client, *url
 	}
 	secure := u.Scheme == "https"
 	t := &http.Transport{
-		// No proxy: it would see the requests, and resolve host names past the guard.
+		// No proxy: it would see the requests, and resolve host names without the check for forbidden addresses.
 		DialContext:            guard.dialer(secure),
 		TLSClientConfig:        config,
 		TLSHandshakeTimeout:    tlsTimeout,

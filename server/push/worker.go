@@ -22,7 +22,7 @@ const (
 	workerRetryMax = 5 * time.Second
 	// receiveMax limits the messages of one receive, which returns them without payloads.
 	receiveMax = 256
-	// probeRest is how long a worker that found no message to probe with leaves probing to other workers.
+	// probeRest is how long a worker that found no message for the circuit breaker's probe leaves probing to other workers.
 	probeRest = time.Second
 )
 
@@ -42,19 +42,19 @@ type topicWorker struct {
 	// configured is set once the group has the subscription's settings.
 	configured atomic.Bool
 
-	// These belong to canaries.run. Messages from offset canarySeen on are new arrivals, and canaryAt is when the worker last sent a canary.
+	// Only canaries.run uses these. Messages from offset canarySeen on are new arrivals; canaryAt is the time of the last test push.
 	canarySeen uint64
 	canaryAt   time.Time
 
-	// These belong to run. group is the incarnation of the group that last delivered messages, and found is set if the last receive
-	// returned any.
+	// Only the receive loop uses these. group is the incarnation of the group that last delivered messages, and found is set if the last
+	// receive returned any.
 	ensured *groupSettings
 	group   uint64
 	found   bool
 	want    int
 	resting time.Time
 	pause   time.Duration
-	// overrides is set once the worker has seen feature level 4.
+	// overrides is set once the worker has seen feature level 4, which stores subscriptions' settings apart from the group's.
 	overrides bool
 }
 
@@ -120,7 +120,7 @@ func (l *topicWorker) step() error {
 	if t.probe {
 		size = 1
 	}
-	// want and asked count requests.
+	// want and asked are numbers of HTTP requests, each of up to size messages.
 	want := min(l.want, (room+size-1)/size)
 	asked := min(want, t.slots)
 	reply, err := l.receive(t, min(asked*size, room))
@@ -138,7 +138,7 @@ func (l *topicWorker) step() error {
 			l.yieldProbe()
 			return err
 		}
-		// Take the probe's slot now, before anything else can see the breaker's state.
+		// Admit the probe request now, before anything else can see the circuit breaker's state.
 		l.start(ds[0], reply.Bare, l.runner.ep.enter(true), granted)
 		return nil
 	}
@@ -165,7 +165,7 @@ func (l *topicWorker) step() error {
 	return nil
 }
 
-// yieldProbe leaves probing to other workers for a while.
+// yieldProbe lets other topics' workers send the circuit breaker's probe for a while.
 func (l *topicWorker) yieldProbe() {
 	l.resting = time.Now().Add(probeRest)
 	l.runner.ep.cancelProbe()
@@ -262,8 +262,8 @@ func (l *topicWorker) receive(t permit, most int) (raft.Reply, error) {
 	return reply, e
 }
 
-// start starts the push of one message, which continues even if the worker stops. The caller takes the ticket, because the size of its next
-// receive depends on the free slots.
+// start starts the push of one message, which continues even if the worker stops. The caller reserves its concurrency slot, because the
+// size of its next receive depends on the free slots.
 func (l *topicWorker) start(delivery engine.Delivery, bare bool, t *ticket, granted time.Time) {
 	if l.runner.sub.BatchSize > 0 {
 		l.startBatch([]engine.Delivery{delivery}, bare, t, granted)

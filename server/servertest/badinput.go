@@ -31,37 +31,36 @@ import (
 	"tercet.dev/tercet/server/wire"
 )
 
-// patience bounds every exchange, so that a hanging server is a failure and no hang.
+// patience is the timeout of every request, so that a hanging server fails the test.
 const patience = 3 * time.Minute
 
 // Target is a server under test.
 type Target struct {
-	// URL is its base URL; plain http but for HTTP2.
+	// URL is the server's base URL: https for the HTTP2 test, and http for the others.
 	URL string
 	// TLS trusts the server's certificate, for HTTP2.
 	TLS *tls.Config
-	// Slow also runs the rows that wait for the server's own timeouts, which take as long as the longest of them.
+	// Slow also runs the test cases that wait for the server's own timeouts, which takes as long as the longest timeout.
 	Slow bool
 }
 
-// row is one bad input. Requests are written byte by byte as they stand, since a client library would refuse or
-// repair most of them.
+// row is one test case of bad input. Requests are written as raw bytes, since a client library would refuse or repair most of them.
 type row struct {
 	name string
 	// raw is the request. HOST stands for the target's host and port, TOPIC for a topic of this run that stays
 	// empty.
 	raw string
-	// status lists what may be answered; 0 is a connection that is closed without an answer.
+	// status lists the acceptable HTTP statuses; 0 means that the connection is closed without a response.
 	status []int
-	// code is the expected error code, empty where net/http answers before us.
+	// code is the expected error code. It is empty if net/http rejects the request before the handler runs.
 	code string
-	// closed: the connection must not be used again after this.
+	// closed is set if the server must close the connection after this request.
 	closed bool
-	// hangUp ends our side of the connection after the request.
+	// hangUp half-closes the client's side of the connection after the request.
 	hangUp bool
 }
 
-// post is a request to the queue protocol. Header lines end without CRLF.
+// post builds a raw HTTP request for the queue protocol. headers are lines without CRLF.
 func post(method, path, body string, headers ...string) string {
 	var b strings.Builder
 	fmt.Fprintf(&b, "%s %s HTTP/1.1\r\nHost: HOST\r\n", method, path)
@@ -80,14 +79,14 @@ const (
 	accept      = "Accept: multipart/mixed"
 )
 
-// rows returns the table. Every row stores nothing.
+// rows returns the test cases of bad input. None of them may store a message.
 func rows() []row {
 	var t []row
 	add := func(name, raw, code string, status ...int) {
 		t = append(t, row{name: name, raw: raw, status: status, code: code})
 	}
 
-	// Names. What would be another path's segment is an unknown path.
+	// Invalid names. A name that reads as several path segments gives an unknown path.
 	long := strings.Repeat("a", limits.NameBytesMax+1)
 	for _, n := range []string{"", "%20", ".", "..", "%2e%2e%2f", "%2E%2E", "a%2Fb", "a%00b", "a%20b", "a+b", "a.b", "%C3%A9", "%FF", long, "a%25b", "a;b", "a%0d%0ab", "a%5Cb"} {
 		add("topic "+n, post("POST", "/api/v3/topic/"+n, "x"), "invalid_name", 400)
@@ -98,7 +97,7 @@ func rows() []row {
 	add("topic ../b", post("POST", "/api/v3/topic/../b", "x"), "not_found", 404)
 	add("topic with a broken escape", post("POST", "/api/v3/topic/a%zz", "x"), "", 400)
 
-	// Numbers in headers.
+	// Invalid numbers in headers.
 	numbers := []struct {
 		header, path, body string
 		other              []string
@@ -123,7 +122,7 @@ func rows() []row {
 	add("delay above retention", post("POST", sendPath, "x", wire.HeaderRetention+": 60", wire.HeaderDelay+": 61"), "invalid_header", 400)
 	add("peek that waits", post("POST", receivePath, "", accept, wire.HeaderVisibility+": 0", wire.HeaderWait+": 1"), "invalid_header", 400)
 
-	// Other headers.
+	// Invalid values of non-numeric headers.
 	for _, h := range []struct{ path, name, value string }{
 		{sendPath, wire.HeaderIdempotencyKey, ""}, {sendPath, wire.HeaderIdempotencyKey, strings.Repeat("k", 257)},
 		{sendPath, wire.HeaderDeployment, ""}, {sendPath, wire.HeaderDeployment, "a b"}, {sendPath, wire.HeaderDeployment, long},
@@ -144,7 +143,7 @@ func rows() []row {
 	for _, h := range []string{"Content-Type: text/plain\x00", wire.HeaderIdempotencyKey + ": a\x07b", "X-A: a\rb"} {
 		t = append(t, row{name: "control character in " + short(h), raw: post("POST", sendPath, "x", h), status: []int{400}, closed: true})
 	}
-	// A CR LF in a value is the end of the header; what follows is another one, and not ours.
+	// Folded headers, which continue on the next line.
 	t = append(t, row{name: "folded header", raw: post("POST", sendPath, "x", "X-A: a\r\n b"), status: []int{400}, closed: true},
 		row{name: "folded content type", raw: post("POST", sendPath, "x", "Content-Type: text/plain;\r\n\tcharset=utf-8"), status: []int{400}, closed: true},
 		row{name: "space before the colon", raw: post("POST", sendPath, "x", "X-A : a"), status: []int{400}, closed: true},
@@ -167,7 +166,7 @@ func rows() []row {
 		row{name: "HTTP/3.7", raw: "POST " + sendPath + " HTTP/3.7\r\nHost: HOST\r\n\r\n", status: []int{400, 505}, closed: true})
 	add("300 headers", post("POST", sendPath, "x", manyHeaders(300)...), "bad_request", 400)
 
-	// Bodies.
+	// Invalid request bodies.
 	announced := func(n int64) string {
 		return fmt.Sprintf("POST %s HTTP/1.1\r\nHost: HOST\r\nContent-Length: %d\r\n\r\nx", sendPath, n)
 	}
@@ -186,7 +185,7 @@ func rows() []row {
 		row{name: "chunk line ended by LF", raw: "POST " + sendPath + " HTTP/1.1\r\nHost: HOST\r\nTransfer-Encoding: chunked\r\n\r\n5\nhello\r\n0\r\n\r\n", status: []int{400}, code: "bad_request", closed: true},
 		row{name: "chunk extension of 1 MB", raw: "POST " + sendPath + " HTTP/1.1\r\nHost: HOST\r\nTransfer-Encoding: chunked\r\n\r\n5;" + strings.Repeat("e", 1<<20) + "\r\nhello\r\n0\r\n\r\n", status: []int{400}, code: "bad_request", closed: true})
 
-	// Batches.
+	// Malformed batches.
 	part := "--b\r\ncontent-type: text/plain\r\n\r\nhello\r\n"
 	multipart := "Content-Type: multipart/mixed; boundary=b"
 	for name, body := range map[string]string{
@@ -236,7 +235,7 @@ func rows() []row {
 		add("receive by id "+short(id), post("POST", receivePath+"/id/"+id, "", accept), "message_not_found", 404)
 	}
 
-	// Bodies of a visibility change; the body is judged before the receipt.
+	// Invalid bodies of a visibility change. The body is validated before the receipt.
 	for name, body := range map[string]string{
 		"nothing": "", "no object": "30", "array": "[30]", "null": "null", "absent": "{}", "other member": `{"seconds":30}`,
 		"string": `{"visibilityTimeoutSeconds":"30"}`, "fraction": `{"visibilityTimeoutSeconds":30.5}`, "zero fraction": `{"visibilityTimeoutSeconds":30.0}`,
@@ -252,7 +251,7 @@ func rows() []row {
 	}
 	t = append(t, row{name: "extend by depth 10000", raw: post("PATCH", leasePath+"x", strings.Repeat("[", 10000)), status: []int{413}, code: "message_too_large", closed: true})
 
-	// Paths, methods, hosts.
+	// Unknown paths, methods and hosts.
 	for _, p := range []string{"/api", "/api/v3", "/api/v3/topic", "/api/v2/messages", sendPath + "/", sendPath + "/consumer", receivePath + "/", receivePath + "/id", leasePath + "x/y", leasePath + "x/visibility/",
 		"//api/v3/topic/x", "/api/v3//topic/x", "/API/V3/topic/x", "/v1", "/v1/", "/v1/nothing", "/favicon.ico", "/.git/config", "/debug/pprof/", "/debug/vars", "/metrics/", "/livez/x"} {
 		add("path "+p, post("POST", p, ""), "not_found", 404)
@@ -280,7 +279,7 @@ func rows() []row {
 		add("page elsewhere settles: "+h, post("DELETE", leasePath+"x", "", h), "forbidden", 403)
 	}
 
-	// Administration.
+	// Invalid requests to the administration API.
 	for name, body := range map[string]string{"nothing": "", "no object": "1", "unknown member": `{"id":"n1","x":1}`, "trailing": `{"id":"n1"} x`, "number": `{"id":1}`} {
 		add("add a member by "+name, post("POST", "/v1/cluster/members", body), "invalid_body", 400)
 	}
@@ -314,9 +313,8 @@ func short(s string) string {
 	return fmt.Sprintf("%q", s)
 }
 
-// BadInput sends every kind of bad input to the target and checks that it costs an error to its sender and nothing to
-// anyone else: the documented status and code, an outcome of none, the connection closed where its state is in doubt,
-// nothing stored, and a server that still works.
+// BadInput sends every kind of bad input to the target and checks that only its sender is affected. It expects the documented status and
+// code, an outcome of none, the connection closed where its state is in doubt, nothing stored, and a server that still works.
 func BadInput(t *testing.T, target Target) {
 	t.Helper()
 	host := hostOf(t, target)
@@ -367,7 +365,7 @@ func (r *row) run(t *testing.T, host, topic string) {
 	written := make(chan struct{})
 	go func() {
 		defer close(written)
-		// A server that answers early and closes makes the rest fail to be written.
+		// The write may fail, if the server responds early and closes the connection.
 		io.WriteString(conn, raw)
 		if r.hangUp {
 			conn.(*net.TCPConn).CloseWrite()
@@ -404,7 +402,7 @@ func method(raw string) string {
 	return m
 }
 
-// checkError checks an error's document.
+// checkError checks the headers and JSON body of an error response.
 func checkError(t *testing.T, h http.Header, body []byte, code string) {
 	t.Helper()
 	if got := h.Get("Content-Type"); got != wire.MediaJSON {
@@ -425,7 +423,7 @@ func checkError(t *testing.T, h http.Header, body []byte, code string) {
 	}
 }
 
-// answer is a whole answer.
+// answer is a complete HTTP response.
 type answer struct {
 	status int
 	header http.Header
@@ -471,7 +469,7 @@ func leased(t *testing.T, target Target, topic, group string) (id, receipt strin
 	return m.MessageID, m.ReceiptHandle
 }
 
-// receipts uses real receipts where they must not work.
+// receipts checks that valid receipt handles are rejected when altered or used in the wrong place.
 func receipts(t *testing.T, target Target, topic string) {
 	topic += "-receipts"
 	id, receipt := leased(t, target, topic, "g")
@@ -498,7 +496,7 @@ func receipts(t *testing.T, target Target, topic string) {
 	for i := range len(receipt) * 8 {
 		b := []byte(receipt)
 		if b[i/8] ^= 1 << (i % 8); b[i/8] >= 0x80 || i%8 > 2 && i%24 != 0 {
-			continue // a sample of the positions of the higher bits
+			continue // flip the higher bits at only a sample of the positions
 		}
 		res := request(t, target, "DELETE", lease(topic, "g", string(b)), "")
 		if res.status != 400 {
@@ -531,8 +529,8 @@ func receipts(t *testing.T, target Target, topic string) {
 	}
 }
 
-// parts sends a batch in which one message is a batch itself, which is stored as it is, and one has a megabyte of headers,
-// which costs the others nothing.
+// parts sends a batch with two unusual messages: a nested batch, which must be stored unchanged, and one with a megabyte of headers, which
+// must not affect the others.
 func parts(t *testing.T, target Target, topic string) {
 	nested := "--inner\r\n\r\nx\r\n--inner--\r\n"
 	body := "--outer\r\nContent-Type: multipart/mixed; boundary=inner\r\n\r\n" + nested +
@@ -552,7 +550,7 @@ func parts(t *testing.T, target Target, topic string) {
 	}
 }
 
-// bomb sends a body that would be a thousand times as large without its encoding. It is stored and given back as it is.
+// bomb sends a compressed body that would expand a thousandfold, and checks that it is stored and delivered still compressed.
 func bomb(t *testing.T, target Target, topic string) {
 	var body bytes.Buffer
 	w := gzip.NewWriter(&body)
@@ -576,7 +574,7 @@ func bomb(t *testing.T, target Target, topic string) {
 	}
 }
 
-// zeros is a source of them.
+// zeros is an endless reader of zero bytes.
 type zeros struct{}
 
 func (zeros) Read(p []byte) (int, error) {
@@ -584,14 +582,14 @@ func (zeros) Read(p []byte) (int, error) {
 	return len(p), nil
 }
 
-// slowClient is a client that takes its time.
+// slowClient is a client that sends its request too slowly.
 type slowClient struct {
 	begin string
-	// more is sent again and again.
+	// more is the text that the client keeps sending, slowly.
 	more string
 	// answered is set where a 408 is expected; else the connection may be closed without an answer.
 	answered bool
-	// crowded is set where so many send that their bodies may be refused, as more than the server holds for its clients.
+	// crowded is set if so many clients send at once that the server's memory budget may reject their bodies.
 	crowded bool
 }
 
@@ -606,7 +604,7 @@ var slowClients = map[string]slowClient{
 	"batch stops":      {begin: "POST " + batchPath + " HTTP/1.1\r\nHost: HOST\r\nContent-Type: " + wire.MediaBatch + "\r\nContent-Length: 1000000\r\n\r\n" + strings.Repeat("x", 100000), answered: true},
 }
 
-// Slow runs clients that take their time, all at once. The server must let go of every one of them.
+// Slow runs several slow clients at once, and checks that the server disconnects each of them.
 func Slow(t *testing.T, target Target) {
 	t.Helper()
 	host := hostOf(t, target)
@@ -621,7 +619,7 @@ func Slow(t *testing.T, target Target) {
 	clients.Wait()
 }
 
-// run connects, calls begun, and waits until the server has had enough.
+// run connects, calls begun, and waits until the server ends the request.
 func (c *slowClient) run(ctx context.Context, host string, begun func()) error {
 	conn, err := (&net.Dialer{}).DialContext(ctx, "tcp", host)
 	if err != nil {
@@ -654,7 +652,7 @@ func (c *slowClient) run(ctx context.Context, host string, begun func()) error {
 	res, err := http.ReadResponse(bufio.NewReader(conn), nil)
 	switch {
 	case err == nil && res.StatusCode == http.StatusTooManyRequests && c.crowded:
-		select { // it takes its time to come again, too: at once it would be a flood
+		select { // pause before reconnecting, or the slow client would become a flood
 		case <-ctx.Done():
 		case <-time.After(10 * time.Second):
 		}
@@ -675,8 +673,8 @@ func (c *slowClient) run(ctx context.Context, host string, begun func()) error {
 	return nil
 }
 
-// Crowd keeps n clients that take their time busy with the target, and returns once all of them have begun. A client that the
-// server lets go of comes again. leave ends them.
+// Crowd keeps n slow clients connected to the target, and returns once all have started. A client that is disconnected reconnects. leave
+// stops them.
 func Crowd(t *testing.T, target Target, n int) (leave func()) {
 	t.Helper()
 	host := hostOf(t, target)

@@ -41,7 +41,7 @@ func appendFrame(b []byte, kind, flags byte, stream uint32, payload []byte) []by
 	return append(binary.BigEndian.AppendUint32(b, stream), payload...)
 }
 
-// appendText appends a string as HPACK has it, without Huffman's code (RFC 7541, section 5).
+// appendText appends an HPACK string literal without Huffman coding (RFC 7541, section 5).
 func appendText(b []byte, s string) []byte {
 	if len(s) < 127 {
 		b = append(b, byte(len(s)))
@@ -51,11 +51,11 @@ func appendText(b []byte, s string) []byte {
 	return append(b, s...)
 }
 
-// The ways to write a header field: to be forgotten, or to be kept under a number.
+// HPACK prefixes of a literal header field: without indexing, or added to the dynamic table.
 const (
 	fieldOnce = 0x00
 	fieldKept = 0x40
-	// fieldAgain is the field that was kept last.
+	// fieldAgain is the HPACK index of the newest entry in the dynamic table.
 	fieldAgain = 0x80 | 62
 )
 
@@ -74,16 +74,16 @@ func postHead(host, path string, fields ...string) []byte {
 	return b
 }
 
-// http2Flood is a client that sends one kind of frames without end.
+// http2Flood is a client that floods the server with one kind of HTTP/2 frame.
 type http2Flood struct {
-	// next appends the n-th of so many pieces.
+	// next appends the n-th piece of the flood to b. pieces is their total number.
 	next   func(b []byte, n int) []byte
 	pieces int
-	// unread: the client takes no answers.
+	// unread is set if the client never reads the server's frames.
 	unread bool
-	// ends: the server has to end the connection. Else it may, or go on answering.
+	// ends is set if the server must close the connection. Otherwise it may also keep responding.
 	ends bool
-	// fine is what a server has to do that does not end the connection.
+	// fine checks the frames from a server that keeps the connection open.
 	fine func(http2Answers) bool
 }
 
@@ -93,7 +93,7 @@ type http2Answers struct {
 	heads  [][]byte
 }
 
-// openStreamsMax is more than the streams that a server may let a client have open.
+// openStreamsMax is above any limit on concurrent streams that the server should allow a client.
 const openStreamsMax = 1000
 
 func http2Floods(host, topic string) map[string]http2Flood {
@@ -134,7 +134,7 @@ func http2Floods(host, topic string) map[string]http2Flood {
 
 var floodPing = []byte("the end.")
 
-// run sends the flood and tells what is wrong with how the server took it.
+// run sends the flood and returns an error if the server handles it wrongly.
 func (f *http2Flood) run(host string, config *tls.Config) error {
 	raw, err := net.Dial("tcp", host)
 	if err != nil {
@@ -172,10 +172,10 @@ func (f *http2Flood) run(host string, config *tls.Config) error {
 	case err == nil && f.ends:
 		return errors.New("the server has taken everything")
 	}
-	return nil // it has done what it should, or ended the connection
+	return nil // the server responded correctly, or closed the connection
 }
 
-// answered reads frames until the server has answered floodPing and done what it should.
+// answered reads frames until the server has acknowledged floodPing and sent the expected responses.
 func (f *http2Flood) answered(conn io.Reader) error {
 	in := bufio.NewReader(conn)
 	var a http2Answers
@@ -201,8 +201,8 @@ func (f *http2Flood) answered(conn io.Reader) error {
 	return nil
 }
 
-// HTTP2 runs what hostile clients of HTTP/2 do, all at once, against a server behind TLS. It costs them their connection at
-// most: whoever else is there is served, and nothing of theirs is stored.
+// HTTP2 runs several HTTP/2 floods at once against a TLS server. It checks that other clients are still served, and that the floods store
+// nothing.
 func HTTP2(t *testing.T, target Target) {
 	t.Helper()
 	u, err := url.Parse(target.URL)
@@ -212,7 +212,7 @@ func HTTP2(t *testing.T, target Target) {
 	config := target.TLS.Clone()
 	config.ServerName, config.NextProtos = u.Hostname(), []string{"h2"}
 	topic := fmt.Sprint("http2-", time.Now().UnixNano())
-	// CloseIdleConnections passes over a connection whose last stream is still being cleared away.
+	// CloseIdleConnections skips a connection whose last stream is still being cleaned up.
 	client := &http.Client{Timeout: patience, Transport: &http.Transport{TLSClientConfig: config.Clone(), ForceAttemptHTTP2: true, IdleConnTimeout: time.Second}}
 	defer client.CloseIdleConnections()
 	ask := func(path string, header ...string) int {

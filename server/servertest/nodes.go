@@ -15,7 +15,7 @@ import (
 	"tercet.dev/tercet/raft"
 )
 
-// startTimeout bounds the start of nodes. It is a bound for broken code, not an assertion.
+// startTimeout limits how long nodes may take to start. It only guards against hangs.
 const startTimeout = 3 * time.Minute
 
 // Nodes runs a cluster of size nodes in this process until the test ends, and returns them once all are ready and in
@@ -43,7 +43,7 @@ func Nodes(t testing.TB, size int) []*raft.Node {
 			nodes[i], failed[i] = raft.Start(ctx, raft.Config{
 				Name: p.Name, Zone: "zone-" + p.Name, Dir: filepath.Join(dir, p.Name), PeerAddr: p.Addr, PeerListeners: listeners[i : i+1], Peers: peers,
 				WALSegmentSize: 8 << 20, MemoryBudget: 64 << 20, DiskReserve: 1 << 20, VirtualClock: true,
-				ZoneTimeout: time.Minute, // no zone is dropped because the machine stood still
+				ZoneTimeout: time.Minute, // long, so that a stalled test machine drops no zone from the in-sync set
 				Logger:      hclog.New(&hclog.LoggerOptions{Output: testLog{t}, Level: hclog.Error}),
 			})
 		})

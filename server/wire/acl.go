@@ -8,7 +8,7 @@ type ACLUsers struct {
 // ACLUser is a user of the Valkey port.
 type ACLUser struct {
 	Name string `json:"name"`
-	// Rules are the ACL rules that define the user, starting from a disabled one without permissions. Passwords appear as their SHA-256.
+	// Rules are the ACL rules that define the user, starting from a disabled user without permissions. Passwords appear as their SHA-256.
 	Rules []string `json:"rules"`
 }
 

@@ -4,7 +4,7 @@ package wire
 const (
 	// HeaderKey sets a message's key, by which ordered, fair and key-limited groups schedule deliveries.
 	HeaderKey = "Tercet-Key"
-	// HeaderConcurrencyKey sets a message key that also coalesces messages.
+	// HeaderConcurrencyKey sets a message key and also lets one delivery stand for several waiting messages with that key (coalescing).
 	HeaderConcurrencyKey = "Vqs-Experimental-Concurrency-Key"
 	// HeaderIfCoalesced is the number of coalesced messages that an acknowledgement covers. If there are more, the request fails, with
 	// their number in HeaderCoalesced and the error code in HeaderErrorCode.
@@ -12,24 +12,25 @@ const (
 	HeaderCoalesced   = "Vqs-Experimental-Coalesced"
 	HeaderErrorCode   = "Vqs-Error-Code"
 
-	// HeaderHandoff makes a visibility change a handoff, and reports in the response whether it was one.
+	// HeaderHandoff asks to release a message without counting a failed delivery. In the response it says whether that happened.
 	HeaderHandoff      = "Vqs-Experimental-Handoff"
 	HeaderHandoffCount = "Vqs-Experimental-Handoff-Count"
 
-	// HeaderHoldGroup and HeaderHoldVisibility lease a message to its sender.
+	// HeaderHoldGroup and HeaderHoldVisibility lease a new message to its publisher: in which group, and for how long.
 	HeaderHoldGroup      = "Vqs-Hold-Consumer-Group"
 	HeaderHoldVisibility = "Vqs-Hold-Visibility-Timeout-Seconds"
 )
 
-// SentHeld is the response to a send that asks for a hold.
+// SentHeld is the response to a publish that asks for its message to be leased to the publisher.
 type SentHeld struct {
 	MessageID string `json:"messageId"`
 	Hold      Hold   `json:"hold"`
 }
 
-// Hold is the outcome of a hold.
+// Hold is the outcome of a publisher's request to lease its own message.
 type Hold struct {
-	// Status is held, duplicate, coalesced, concurrency_limited, lost or error. Only held gives the sender the message.
+	// Status is "held" if the message was leased to its publisher. Otherwise it gives the reason: duplicate, coalesced,
+	// concurrency_limited, lost or error.
 	Status            string `json:"status"`
 	ConsumerGroup     string `json:"consumerGroup"`
 	ReceiptHandle     string `json:"receiptHandle,omitempty"`
@@ -58,7 +59,7 @@ type GroupKey struct {
 	Ready    uint64 `json:"ready"`
 	Inflight uint64 `json:"inflight"`
 	Returned uint64 `json:"returned"`
-	// The rest describes the key's oldest unacknowledged message.
+	// The remaining fields describe the key's oldest unacknowledged message.
 	MessageID     string `json:"messageId"`
 	OldestAt      string `json:"oldestAt"`
 	DeliveryCount uint32 `json:"deliveryCount"`

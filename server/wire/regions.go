@@ -1,9 +1,9 @@
 package wire
 
-// HeaderResidency sets the residency of a publish, or of one message of a batch.
+// HeaderResidency says whether a publish, or one message of a batch, may be stored outside its home region.
 const HeaderResidency = "Tercet-Residency"
 
-// The residencies.
+// The values of HeaderResidency.
 const (
 	// ResidencyFailover lets a neighbouring region store a message while its home region is unavailable. It is the default.
 	ResidencyFailover = "failover"
@@ -11,7 +11,7 @@ const (
 	ResidencyStrict = "strict"
 )
 
-// Residency is the document of /v1/topics/{topic}/residency.
+// Residency is the JSON body of /v1/topics/{topic}/residency: whether the topic's messages may be stored in another region.
 type Residency struct {
 	Residency string `json:"residency"`
 	// Unconfirmed lists the neighbours that could not be told of a change.
@@ -25,7 +25,7 @@ type Regions struct {
 	Neighbours []Neighbour `json:"neighbours"`
 }
 
-// The states of a neighbour.
+// The states of a neighbouring region, as this cluster sees it.
 const (
 	NeighbourUp   = "up"
 	NeighbourDown = "down"
@@ -33,12 +33,12 @@ const (
 	NeighbourRejecting = "rejecting"
 )
 
-// Neighbour is another region, with the messages deferred for it.
+// Neighbour describes another region, and the messages that this cluster keeps for it during its outage.
 type Neighbour struct {
 	Region string   `json:"region"`
 	URLs   []string `json:"urls"`
 	State  string   `json:"state"`
-	// Error says why it is not up.
+	// Error says why the neighbouring region is not up.
 	Error string `json:"error,omitempty"`
 	// Residency is the neighbour cluster's residency setting. It is empty until its policy has been fetched.
 	Residency string `json:"residency,omitempty"`
@@ -48,9 +48,9 @@ type Neighbour struct {
 	Deferred int64  `json:"deferred"`
 	Parked   int64  `json:"parked"`
 	OldestAt string `json:"oldestAt,omitempty"`
-	// DeferredBytes is the size of the deferred messages, which QuotaBytes limits.
+	// DeferredBytes is the size of the messages kept for the neighbouring region, which QuotaBytes limits.
 	DeferredBytes int64 `json:"deferredBytes"`
 	QuotaBytes    int64 `json:"quotaBytes"`
-	// RelocationError says why relocation is delayed.
+	// RelocationError says why moving the kept messages to their home region is delayed.
 	RelocationError string `json:"relocationError,omitempty"`
 }

@@ -10,7 +10,7 @@ const (
 	PushV1Beta = "queue/v1beta"
 )
 
-// Subscription is the document of /v1/subscriptions: it pushes a topic's messages to a URL. An omitted number takes its default, which
+// Subscription is the JSON body of /v1/subscriptions: it pushes a topic's messages to a URL. An omitted number takes its default, which
 // responses fill in.
 type Subscription struct {
 	// ID is derived from the topic, group and deployment. Requests omit it.
@@ -41,7 +41,7 @@ type Subscription struct {
 	Park bool `json:"park,omitempty"`
 	// ParkedRetentionSeconds is the minimum time for which a dead letter is kept (default: the message's own retention).
 	ParkedRetentionSeconds *int64 `json:"parkedRetentionSeconds,omitempty"`
-	// Extra holds the group settings that have no field. In the API they are members like the others, but encoding/json skips them:
+	// Extra holds the group settings that have no struct field. In the API they are ordinary JSON members, but encoding/json skips them:
 	// JSON methods would take over every struct that embeds a Subscription.
 	Extra settings.Extra `json:"-"`
 	// InlineBytesMax is the largest message that is included in its push (default 262144; 0: none).
@@ -52,7 +52,7 @@ type Subscription struct {
 	LeaseSeconds *int64 `json:"leaseSeconds,omitempty"`
 	// TimeoutSeconds is the timeout of a push request (default 1800).
 	TimeoutSeconds *int64 `json:"timeoutSeconds,omitempty"`
-	// Paused holds all pushes back.
+	// Paused stops all pushes of the subscription.
 	Paused bool `json:"paused,omitempty"`
 	// Source names the configuration that manages the subscription. `tercet apply --prune` deletes only subscriptions with its own source.
 	Source string `json:"source,omitempty"`

@@ -38,8 +38,8 @@ const (
 	HeaderRequestID = "X-Request-Id"
 )
 
-// HandedOver is the suffix of a receipt handle pushed by a subscription without a deployment. It lets the holder settle the message
-// whatever the holder's own deployment is.
+// HandedOver is the suffix of a receipt handle pushed by a subscription without a deployment. It lets a consumer of any deployment
+// acknowledge, extend or release the message.
 const HandedOver = "~"
 
 // Media types.
@@ -145,7 +145,7 @@ type Leases struct {
 	Reason                   string `json:"reason,omitempty"`
 }
 
-// Settled is the response to Leases.
+// Settled is the response to a request that acknowledges, extends or releases several leases.
 type Settled struct {
 	Succeeded int             `json:"succeeded"`
 	Failed    []SettleFailure `json:"failed"`
@@ -255,7 +255,7 @@ type Topic struct {
 	NextOffset  uint64 `json:"nextOffset"`
 	// Stored counts the visible messages that have neither expired nor been removed.
 	Stored uint64 `json:"stored"`
-	// StoredBytes is the approximate size of those and the delayed messages. A gateway does not report it.
+	// StoredBytes is the approximate size of the topic's visible and delayed messages. A gateway does not report it.
 	StoredBytes uint64 `json:"storedBytes,omitempty"`
 	// Published and PublishedBytes count everything ever published.
 	Published      uint64 `json:"published"`
@@ -277,7 +277,7 @@ type TopicSettings struct {
 	DepthMax                uint64 `json:"depthMax"`
 	// DropAcknowledged removes a message once every group has acknowledged it, instead of keeping it until it expires.
 	DropAcknowledged bool `json:"dropAcknowledged"`
-	// Extra holds the settings that have no field. In JSON they are members like the others.
+	// Extra holds the settings that have no struct field. In JSON they are ordinary members of the same object.
 	Extra settings.Extra `json:"-"`
 }
 
@@ -322,7 +322,7 @@ type Group struct {
 	LastLostAt   string            `json:"lastLostAt,omitempty"`
 	// OldestAt is when the group's oldest unacknowledged message was published.
 	OldestAt string `json:"oldestAt,omitempty"`
-	// Settings are the effective ones. A group with push subscriptions also has the two sets that they are derived from.
+	// Settings are the effective settings. With push subscriptions, they combine OwnSettings and SubscriptionSettings.
 	Settings             GroupSettings  `json:"settings"`
 	OwnSettings          *GroupSettings `json:"ownSettings,omitempty"`
 	SubscriptionSettings *GroupSettings `json:"subscriptionSettings,omitempty"`
@@ -332,7 +332,7 @@ type Group struct {
 
 // GroupRates are a group's recent rates, as observed by the responding node.
 type GroupRates struct {
-	// OverSeconds is the period over which they were measured.
+	// OverSeconds is the period over which the rates were measured.
 	OverSeconds float64 `json:"overSeconds"`
 	// ArrivalPerSecond counts messages that became visible, DrainPerSecond acknowledgements, ReachedPerSecond first
 	// deliveries.
@@ -370,7 +370,7 @@ type GroupSettings struct {
 	Ordered        bool `json:"ordered"`
 	Fair           bool `json:"fair"`
 	KeyConcurrency int  `json:"keyConcurrency"`
-	// Extra holds the settings that have no field. In JSON they are members like the others.
+	// Extra holds the settings that have no struct field. In JSON they are ordinary members of the same object.
 	Extra settings.Extra `json:"-"`
 }
 
@@ -435,7 +435,7 @@ type ParkedChange struct {
 	RatePerSecond int `json:"ratePerSecond,omitempty"`
 }
 
-// ParkedChanged is the response to a ParkedChange.
+// ParkedChanged is the response to a request that redrives or drops dead letters.
 type ParkedChanged struct {
 	Count  int64 `json:"count"`
 	DryRun bool  `json:"dryRun"`
@@ -528,7 +528,7 @@ type BrowsedMessage struct {
 
 // NodeAuthority is the response to GET /v1/cluster/authority. It describes the CA that signs the nodes' peer certificates.
 type NodeAuthority struct {
-	// Fingerprint is the SHA-256 of its certificate in hexadecimal digits.
+	// Fingerprint is the SHA-256 of the CA's certificate, in hexadecimal.
 	Fingerprint string    `json:"fingerprint"`
 	ExpiresAt   time.Time `json:"expiresAt"`
 	// Rotating is set while the CA is being replaced. WaitingFor lists the members that the rotation is waiting for.

@@ -45,7 +45,7 @@ var (
 	_ memberReader = (*raft.Node)(nil)
 )
 
-// apply is applyReply without the reply.
+// apply applies a command and returns only its error, including a rejection by the engine.
 func apply(ctx context.Context, x *request.Context, c engine.Command) *errs.Error {
 	_, e := applyReply(ctx, x, c)
 	return e
@@ -63,7 +63,7 @@ func applyReply(ctx context.Context, x *request.Context, c engine.Command) (raft
 	return reply, nil
 }
 
-// inSlot takes a command slot and calls do under the request timeout. Read the body first.
+// inSlot counts the request against the limit on concurrent commands and calls do under the request timeout. Read the body first.
 func inSlot(x *request.Context, do func(ctx context.Context) (any, *errs.Error)) (any, *errs.Error) {
 	if e := x.TakeSlot(); e != nil {
 		return nil, e

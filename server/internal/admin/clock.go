@@ -15,7 +15,7 @@ import (
 const (
 	// advanceMax bounds one advance of the virtual clock.
 	advanceMax = 10 * 366 * 24 * time.Hour
-	// advanceStepsMax limits the steps of one advance. Events that are closer together than one step happen at once.
+	// advanceStepsMax limits the steps of one virtual clock advance. Events that are closer together than one step happen at once.
 	advanceStepsMax = 10_000
 	// advanceTimeout limits the real time of an advance. After it, the remaining virtual time passes in one step.
 	advanceTimeout = time.Minute
@@ -23,10 +23,10 @@ const (
 	// message.
 	waitDefault = 2
 	waitMax     = 60
-	// idleWaitDivisor shortens that wait for messages that are ready but not leased. A long poll gets them with the next log entry,
-	// and a consumer between two receives soon after.
+	// idleWaitDivisor shortens the virtual clock's wait for messages that are ready but not leased. A long poll gets them with the next log
+	// entry, and a consumer between two receives soon after.
 	idleWaitDivisor = 8
-	// clockPoll is the interval between two checks for progress.
+	// clockPoll is how often an advance of the virtual clock checks whether consumers have made progress.
 	clockPoll = 2 * time.Millisecond
 )
 
@@ -177,8 +177,8 @@ func (w *clockWalk) busy(due *engine.Answer, pushing bool) (busy bool) {
 			busy = busy || !a.absent
 		}
 	}
-	// The engine reports only recent leases. An older one may be a push in progress or a lease that should expire, so before the first
-	// step the clock also waits for busy extensions.
+	// The engine's query reports only recent leases. An older one may be a push in progress or a lease that should expire, so before the
+	// first step the clock also waits for busy extensions.
 	return busy || pushing && w.pushes.waited(now) < w.wait
 }
 

@@ -10,7 +10,7 @@ import (
 	"tercet.dev/tercet/server/wire"
 )
 
-// keysListed is the length of each list of listKeys.
+// keysListed limits the message keys in each list (blocked and busiest) that listKeys returns.
 const keysListed = 20
 
 // listKeys handles GET /v1/topics/{topic}/groups/{group}/keys.

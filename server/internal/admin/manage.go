@@ -68,7 +68,7 @@ func beforeMessage(ctx context.Context, x *request.Context, text string) (at eng
 	case answer.Story.State == engine.StateDelayed:
 		return at, errs.New(errs.Conflict, "the message is still delayed, so it has no position in the topic")
 	}
-	at, _ = answer.Story.Message.Stream.Prev() // no message has the lowest ID, 0-0
+	at, _ = answer.Story.Message.Stream.Prev() // cannot fail: no message has the lowest ID, 0-0
 	return at, nil
 }
 
@@ -143,7 +143,7 @@ func setTopic(x *request.Context, create bool, change []byte) (any, *errs.Error)
 	})
 }
 
-// afterChange wraps the read that follows a successful change. If the read fails, the error must not say that nothing happened.
+// afterChange adapts the result of reading a resource back after a successful change: its error must not say that nothing happened.
 func afterChange(document any, e *errs.Error) (any, *errs.Error) {
 	if e != nil {
 		e = errs.New(errs.OutcomeUnknown, "the change was applied, but reading its result failed").With(e)

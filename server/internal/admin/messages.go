@@ -97,7 +97,7 @@ func listMessages(x *request.Context) (any, *errs.Error) {
 	return out, nil
 }
 
-// messageOf converts a message to its /v1 document.
+// messageOf converts a message to its JSON form in the /v1 API.
 func messageOf(sealer *engine.Sealer, d *engine.Delivery, body bool) wire.BrowsedMessage {
 	m := wire.BrowsedMessage{
 		MessageID: sealer.MessageID(d.ID), Offset: d.Receipt.Offset, Timestamp: request.FormatTime(d.PublishedAt), ExpiresAt: request.FormatTime(d.ExpiresAt),

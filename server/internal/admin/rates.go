@@ -19,7 +19,7 @@ const (
 	// sampleInterval is how often a new sample is kept. Samples older than sampleTTL are discarded.
 	sampleInterval = 10 * time.Second
 	sampleTTL      = 5 * time.Minute
-	// ratesMax limits the groups with kept samples.
+	// ratesMax limits the groups whose counter samples are kept for computing rates.
 	ratesMax = 4096
 )
 

@@ -79,10 +79,10 @@ func Routes(o Options) []Route {
 	}
 }
 
-// created wraps a document that is sent with status 201.
+// created wraps a JSON response body that is sent with status 201.
 type created struct{ document any }
 
-// Serve runs the handler and writes its result. A nil document is sent as 204.
+// Serve runs the route's handler and writes its result as JSON, or status 204 if the result is nil.
 func (r Route) Serve(x *request.Context) {
 	document, e := r.handle(x)
 	switch c, isNew := document.(created); {

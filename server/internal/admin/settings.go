@@ -48,7 +48,7 @@ func patchTopic(x *request.Context, c *engine.TopicSet, t engine.TopicSettings, 
 	type fields wire.TopicSettings
 	changed, e := patchSettings[fields](x, settings.Topics, &t, body)
 	switch {
-	case len(changed) == 0: // an empty selection would mean all settings
+	case len(changed) == 0: // a command that selects no setting would overwrite all of them
 		return e
 	case t.RetentionMax > 0 && t.RetentionDefault > t.RetentionMax:
 		return errs.New(errs.InvalidBody, "retentionDefaultSeconds is above retentionMaxSeconds")
@@ -64,7 +64,7 @@ func patchGroup(x *request.Context, c *engine.GroupSet, g engine.GroupSettings, 
 	changed, e := patchSettings[fields](x, settings.Groups, &g, body)
 	c.Only, c.Also = changed.Selection()
 	switch {
-	case len(changed) == 0: // an empty selection would mean all settings
+	case len(changed) == 0: // a command that selects no setting would overwrite all of them
 		return e
 	case g.Deployment != "" && len(g.ExcludeDeployments) > 0:
 		return errs.New(errs.InvalidBody, "deploymentId and excludeDeployments cannot both be set")

@@ -36,7 +36,7 @@ func tokenOf(t *auth.Token, source string) wire.Token {
 	return wire.Token{Name: t.Name, Scopes: t.Scopes, Limits: wire.TokenLimits(t.Limits), Source: source, CreatedAt: t.Created, ExpiresAt: t.Expires}
 }
 
-// The sources of tokens.
+// Where a token is defined: in the replicated state or in the configuration file.
 const (
 	tokenOfCluster       = "cluster"
 	tokenOfConfiguration = "configuration"
@@ -121,7 +121,7 @@ const monitorLevel = feature.Level3
 // checkScopeLevel refuses to store a token that older nodes cannot parse: they would reject it whole, so that it works on
 // some nodes only, or on none after a rollback.
 func checkScopeLevel(x *request.Context, t *auth.Token) *errs.Error {
-	scopes, _ := auth.ParseScopes(t.Scopes) // checked by the caller
+	scopes, _ := auth.ParseScopes(t.Scopes) // the caller has validated the scopes
 	level := x.Backend.Status().Level
 	const newer = auth.Monitor | auth.Region
 	i := slices.IndexFunc(scopes, func(s auth.Scope) bool { return s.Access&newer != 0 })

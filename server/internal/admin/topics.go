@@ -17,7 +17,7 @@ func listTopics(x *request.Context) (any, *errs.Error) {
 		return nil, e
 	}
 	var topics []engine.TopicInfo
-	for after, most := q.Get("after"), limit; ; most = PageMax { // use large pages from then on: the token may see only a few of many topics
+	for after, most := q.Get("after"), limit; ; most = PageMax { // later pages are large: the token may see only a few of many topics
 		answer, e := x.QueryInSlot(engine.Query{Kind: engine.QueryTopics, After: after, Max: most})
 		if e != nil {
 			return nil, e
@@ -89,7 +89,7 @@ func (r *rates) showGroup(x *request.Context) (any, *errs.Error) {
 	})
 }
 
-// describeTopics converts topics to their documents, with sizes if the backend reports them.
+// describeTopics converts topics to their JSON form, with sizes if the backend reports them.
 func describeTopics(b request.Backend, topics ...engine.TopicInfo) []wire.Topic {
 	out := make([]wire.Topic, len(topics))
 	for i := range topics {

@@ -29,7 +29,8 @@ type headConn struct {
 	raw  net.Conn
 	s    *Server
 	addr netip.Addr
-	// silent and silentOfAddr are the connection's elements in connections.silent and remote.silent. connections.mu guards them.
+	// silent and silentOfAddr are the connection's elements in the global and per-address lists of connections that have sent nothing yet.
+	// connections.mu guards them.
 	silent, silentOfAddr *list.Element
 	// state is one of connSilent, connBusy, connIdle and connClosed.
 	state    atomic.Int32
@@ -43,7 +44,7 @@ type headConn struct {
 	line                           []byte
 	sawRequestLine                 bool
 	hasLength, hasTransferEncoding bool
-	// http2 is set once the connection uses HTTP/2, which needs no scan.
+	// http2 is set once the connection uses HTTP/2, which needs no scan for request smuggling.
 	http2 bool
 }
 
@@ -61,7 +62,7 @@ func (c *headConn) Read(p []byte) (int, error) {
 		c.mu.Lock()
 		ok, frames := !c.inHead || c.scanHead(p[:n]), c.http2
 		c.mu.Unlock()
-		// Not every HTTP/2 frame starts a request, so there connState marks the connection busy.
+		// Not every HTTP/2 frame starts a request, so for HTTP/2 the connState callback marks the connection busy instead.
 		if !frames && !c.begin() {
 			return 0, net.ErrClosed
 		}
@@ -123,7 +124,7 @@ func (c *headConn) expect(head bool) {
 	c.mu.Unlock()
 }
 
-// connState is http.Server.ConnState. It tracks whether the connection is busy, and resumes scanning when it becomes idle.
+// connState is http.Server.ConnState. It tracks whether the connection is busy, and once it is idle scans for the next request head.
 func connState(conn net.Conn, state http.ConnState) {
 	c, ok := conn.(*headConn)
 	if !ok {
@@ -148,7 +149,7 @@ func connContext(ctx context.Context, conn net.Conn) context.Context {
 	return ctx
 }
 
-// headRead stops scanning, because the body follows. It reports false if shutdown has closed the connection.
+// headRead stops the request smuggling scan, because the body follows. It reports false if shutdown has closed the connection.
 func headRead(r *http.Request) bool {
 	c, ok := r.Context().Value(connKey{}).(*headConn)
 	if !ok {

@@ -29,7 +29,7 @@ type remote struct {
 	silent list.List
 }
 
-// admit registers a new connection. At a limit it evicts a silent connection to make room, or reports false if there is none.
+// admit registers a new connection. At a limit it evicts one that has sent nothing yet, or reports false if there is none.
 func (k *connections) admit(c *headConn) bool {
 	if tcp, ok := c.RemoteAddr().(*net.TCPAddr); ok {
 		c.addr = tcp.AddrPort().Addr().Unmap()
@@ -37,7 +37,7 @@ func (k *connections) admit(c *headConn) bool {
 	var evicted *headConn
 	defer func() {
 		if evicted != nil {
-			evicted.Close() // takes the lock
+			evicted.Close() // called without the lock, which Close takes
 		}
 	}()
 	k.mu.Lock()
@@ -80,7 +80,7 @@ func (k *connections) evictLocked(silent *list.List, before time.Time) *headConn
 	return nil
 }
 
-// markActive removes a connection from the silent lists once it has sent a byte.
+// markActive records that a connection has sent its first byte, so that it can no longer be evicted as silent.
 func (k *connections) markActive(c *headConn) {
 	k.mu.Lock()
 	defer k.mu.Unlock()

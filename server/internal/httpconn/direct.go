@@ -18,9 +18,9 @@ import (
 	"tercet.dev/tercet/server/wire"
 )
 
-// direct is the direct loop, which serves a connection without net/http's server for as long as parse accepts its requests. Nearly all
-// queue requests qualify. At the first one that does not, net/http takes over the connection and the buffered bytes. Handlers see
-// net/http's usual types.
+// direct is the direct loop, a fast path that serves a connection without net/http's server for as long as parse accepts its requests.
+// Nearly all queue requests qualify. At the first one that does not, net/http takes over the connection and the buffered bytes. Handlers
+// see net/http's usual types.
 type direct struct {
 	s    *Server
 	conn *headConn
@@ -29,7 +29,7 @@ type direct struct {
 	// line and fields are the previous request's request line and header block. Most clients repeat them, and then they are not parsed
 	// again.
 	line, fields string
-	// memo is what the handler has derived from fields.
+	// memo caches what the handler has parsed from the request headers, for as long as the client repeats them.
 	memo     any
 	request  *http.Request
 	body     directBody
@@ -65,7 +65,7 @@ func newDirect(s *Server, c *headConn) *direct {
 	return d
 }
 
-// serveDirect runs the direct loop. It reports true if net/http must take the connection over, and false if it is closed.
+// serveDirect serves a connection on the fast path, without net/http. It reports true if net/http must take over, false if it is closed.
 func (s *Server) serveDirect(c *headConn) bool {
 	d := newDirect(s, c)
 	defer d.cancel()
@@ -262,7 +262,7 @@ func (d *direct) checkDisconnect() {
 	if d.conn.state.Load() != connBusy {
 		d.watching.Store(false)
 		if d.conn.state.Load() != connBusy || !d.watching.CompareAndSwap(false, true) {
-			return // serve restarts the timer
+			return // the next request restarts the disconnect timer
 		}
 	}
 	requests := d.requests.Load()

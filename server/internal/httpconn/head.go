@@ -52,7 +52,7 @@ func (c *headConn) endOfLine(line []byte) bool {
 	}
 	line = line[:len(line)-1]
 	if !c.sawRequestLine {
-		// The request line. Empty lines before it are allowed and skipped.
+		// This is the HTTP request line, or an empty line before it, which is allowed and skipped.
 		c.sawRequestLine = len(line) > 0
 		if bytes.Equal(line, []byte("PRI * HTTP/2.0")) {
 			c.http2, c.inHead = true, false

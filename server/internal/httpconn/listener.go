@@ -14,7 +14,7 @@ type listener struct {
 	s *Server
 	// next passes connections and errors to Accept.
 	next chan accepted
-	// closed is closed by Close. drained is closed once every connection of backlog has been registered.
+	// closed is closed by Close. drained is closed once every connection from the kernel's accept queue has been registered.
 	closed, drained chan struct{}
 	once            sync.Once
 
@@ -44,7 +44,7 @@ func (l *listener) Accept() (net.Conn, error) {
 	}
 }
 
-// pass makes Accept return a, unless the listener is closed.
+// pass hands a connection or error to net/http's pending Accept call, unless the listener is closed.
 func (l *listener) pass(a accepted) bool {
 	select {
 	case l.next <- a:
@@ -95,7 +95,7 @@ func (l *listener) acceptNext() (*headConn, error) {
 		}
 		l.s.refused.Add(1)
 		if l.s.config.TLS == nil {
-			// The response fits the socket buffer, so a client that does not read cannot block the accept loop.
+			// The rejection fits the socket buffer, so a client that does not read cannot block the accept loop.
 			c.SetWriteDeadline(time.Now().Add(50 * time.Millisecond))
 			_, _ = c.Write(l.s.config.TooMany)
 		}
@@ -114,8 +114,8 @@ func (l *listener) refuse() bool {
 	return l.refusing
 }
 
-// nextFromBacklog returns a connection that refuse accepted, or else err. After the last one it blocks until Close, because net/http
-// treats an earlier accept error as a failure.
+// nextFromBacklog returns a connection taken from the kernel's accept queue at shutdown, or else err. After the last one it blocks until
+// Close, because net/http treats an earlier accept error as a failure.
 func (l *listener) nextFromBacklog(err error) (net.Conn, error) {
 	l.mu.Lock()
 	refusing := l.refusing

@@ -167,10 +167,10 @@ func (d *direct) appendDate(b []byte) []byte {
 // Memo returns what SetMemo stored for an earlier request of this connection, as long as the header fields have not changed.
 func (w *Response) Memo() any { return w.d.memo }
 
-// SetMemo stores something derived from the request's header fields alone.
+// SetMemo caches a value derived only from the request's headers, for later requests on the connection that repeat them.
 func (w *Response) SetMemo(v any) { w.d.memo = v }
 
-// Untouched reports whether Created may be called: the body has been read, and no header is set.
+// Untouched reports whether the shortcut Created may write the response: the request body has been read, and no header is set.
 func (w *Response) Untouched() bool {
 	return !w.headSent && len(w.header) == 0 && w.d.body.left == 0 && w.err == nil
 }
@@ -195,7 +195,7 @@ func (w *Response) Created(position, term uint64, zones int, id, requestID strin
 	b = append(b, "\r\n\r\n"+before...)
 	b = append(b, id...)
 	w.buf.b = append(b, behind...)
-	w.status, w.headSent = http.StatusCreated, true // end sends it, after the handler has released its slot and memory
+	w.status, w.headSent = http.StatusCreated, true // sent later by end, after the handler has released its resources
 }
 
 // Write implements io.Writer, for http.Header.Write.

@@ -20,7 +20,7 @@ import (
 type Config struct {
 	// Handler serves every request, whether net/http or the direct loop has read it.
 	Handler http.HandlerFunc
-	// DirectPrefix is the prefix of the paths that the direct loop serves.
+	// DirectPrefix is the prefix of the paths that are served on the fast path, without net/http.
 	DirectPrefix string
 	Log          hclog.Logger
 	TLS          *tls.Config
@@ -41,7 +41,7 @@ type Config struct {
 
 // Server serves HTTP on listeners.
 type Server struct {
-	// HTTP serves the connections that the direct loop does not.
+	// HTTP serves the connections that the fast path (the direct loop) hands over.
 	HTTP *http.Server
 
 	config      Config
@@ -54,7 +54,7 @@ type Server struct {
 	listeners []*listener
 }
 
-// New makes a Server. It starts no goroutine.
+// New returns a Server with the given limits and handler. It starts no goroutine.
 func New(c Config) *Server {
 	s := &Server{config: c, connections: connections{
 		max: c.Connections, perAddrMax: c.ConnectionsPerAddr, grace: c.HeaderTimeout,

@@ -29,7 +29,7 @@ func (s *Server) Shutdown(ctx context.Context) error {
 	for _, l := range listeners {
 		if l.refuse() {
 			select {
-			case <-l.drained: // the backlog is now in s.connections
+			case <-l.drained: // the connections from the kernel's accept queue are now registered
 			case <-ctx.Done():
 			}
 		}
@@ -61,7 +61,7 @@ func (s *Server) finishHandshakes(ctx context.Context, listeners []*listener) {
 // Close closes all listeners and connections at once.
 func (s *Server) Close() error {
 	err := s.HTTP.Close()
-	s.connections.close() // includes those in the direct loop, which net/http does not know
+	s.connections.close() // includes the connections on the fast path, which net/http does not know
 	return err
 }
 

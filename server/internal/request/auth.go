@@ -71,15 +71,15 @@ func (x *Context) CountPublish(n int) *errs.Error {
 // refund returns the bytes of a rejected publish to the token's daily quota.
 func (x *Context) refund() {
 	if use := x.metered; use.Bytes > 0 && use.Limits.BytesPerDay > 0 {
-		x.metered, use.Back, use.Publish = auth.Use{}, true, false // an older leader ignores Back, and must not count a second publish
+		x.metered, use.Back, use.Publish = auth.Use{}, true, false // an older leader ignores the refund flag, and must not count a second publish
 		_ = x.count(use)
 	}
 }
 
 const (
-	// meterSubject names the requests to the leader, which counts token usage for the whole cluster.
+	// meterSubject names the node-to-node request with which the leader counts token usage for the whole cluster.
 	meterSubject = "token use"
-	// MeterTimeout is how long a node waits for the leader before it counts locally.
+	// MeterTimeout is how long a node waits for the leader to count a token's usage before it counts locally.
 	MeterTimeout = 500 * time.Millisecond
 )
 

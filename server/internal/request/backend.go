@@ -11,7 +11,7 @@ import (
 	"tercet.dev/tercet/server/wire"
 )
 
-// Backend is the part of server.Backend that both APIs use.
+// Backend is the part of server.Backend that both the queue protocol and the administration API use.
 type Backend interface {
 	Propose(ctx context.Context, p raft.Proposal) (raft.Reply, error)
 	Query(ctx context.Context, q engine.Query) (engine.Answer, error)
@@ -39,7 +39,7 @@ var (
 	_ Leveled     = (*raft.Node)(nil)
 )
 
-// NeedKeys returns an error unless the backend supports message keys.
+// NeedKeys returns an error unless the backend's feature level supports message keys. what names the feature in the error.
 func (env *Env) NeedKeys(what string) *errs.Error { return env.NeedLevel(engine.KeyLevel, what) }
 
 // NeedLevel returns an error unless the backend has reached a feature level. what names the feature that needs it.
@@ -108,7 +108,7 @@ func (x *Context) Query(ctx context.Context, q engine.Query) (answer engine.Answ
 	return answer, e
 }
 
-// QueryInSlot takes a command slot and runs Query under the request timeout.
+// QueryInSlot runs Query under the request timeout, counted against the limit on concurrent commands.
 func (x *Context) QueryInSlot(q engine.Query) (engine.Answer, *errs.Error) {
 	if e := x.TakeSlot(); e != nil {
 		return engine.Answer{}, e

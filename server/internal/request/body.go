@@ -16,7 +16,7 @@ const FirstRead = 4 << 10
 
 const rateEnforcedAfter = 250 * time.Millisecond
 
-// ReadBody is ReadRaw for a body that the server parses, which may be compressed.
+// ReadBody reads a request body that the server parses: like ReadRaw, but it also decompresses it.
 func (x *Context) ReadBody(dst []byte, max int) ([]byte, *errs.Error) {
 	if e := x.DecodeBody(); e != nil {
 		return dst, e
@@ -109,7 +109,7 @@ func (x *Context) ReadRaw(dst []byte, max int) ([]byte, *errs.Error) {
 func (x *Context) SetReadDeadline(t time.Time) {
 	c, l := http.NewResponseController(x.W), x.Env
 	_ = c.SetReadDeadline(t)
-	_ = c.SetWriteDeadline(t.Add(2*l.RequestTimeout + l.TransferGrace)) // time for the last part, the commit and the response
+	_ = c.SetWriteDeadline(t.Add(2*l.RequestTimeout + l.TransferGrace)) // allow time to store the last part, commit and respond
 }
 
 // SetWriteDeadline allows the client the time to read n bytes at the minimum transfer rate.

@@ -71,7 +71,8 @@ type Context struct {
 
 	Op      Op
 	Outcome Outcome
-	// LongPoll is set for a receive that may wait for messages. It takes a different kind of slot, and its duration is not measured.
+	// LongPoll is set for a receive that may wait for messages. It counts against a separate concurrency limit, and its duration is not
+	// measured.
 	LongPoll bool
 	// CloseConn closes the connection after the response.
 	CloseConn bool
@@ -93,7 +94,7 @@ type Context struct {
 	id string
 	// metered is the usage that a publish was charged, for a refund if it fails.
 	metered auth.Use
-	// bytes is this request's share of Load.Bytes, and slot is set while it holds a command slot.
+	// bytes is the request's share of the memory budget. slot is set while it counts against the limit on concurrent commands.
 	bytes int64
 	slot  bool
 }

@@ -31,7 +31,7 @@ func (x *Context) DecodeBody() *errs.Error {
 	if e := x.ReserveBytes(gzipMemory); e != nil {
 		return e
 	}
-	r := *x.R // the direct loop reuses the original
+	r := *x.R // copy the request: the connection's fast path reuses the original
 	r.Body, r.ContentLength = &gzipBody{raw: rawBody{r: http.MaxBytesReader(nil, x.R.Body, limits.LargeBatchBytesMax)}}, -1
 	x.R = &r
 	return nil

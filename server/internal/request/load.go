@@ -7,8 +7,8 @@ import (
 	"tercet.dev/tercet/internal/errs"
 )
 
-// Load is the server's admission control. It counts the command slots, long polls and body bytes in use. It never blocks: a request
-// that exceeds a limit gets 429 before it uses more memory.
+// Load is the server's admission control. It counts the commands in progress (slots), long polls and body bytes in use. It never blocks: a
+// request that exceeds a limit gets 429 before it uses more memory.
 type Load struct {
 	RequestsMax, WaitsMax, BytesMax int64
 
@@ -42,10 +42,11 @@ func (x *Context) ChargeBytes(n int64) {
 	x.bytes += n
 }
 
-// TakeSlot takes a command slot, unless the request has one. Call it after reading the body, so that a slow client holds no slot.
+// TakeSlot counts the request, once, against the limit on concurrent commands. Call it after reading the body, so that slow clients do not
+// use up the limit.
 func (x *Context) TakeSlot() *errs.Error {
 	if x.slot {
-		return nil // held until Release
+		return nil // the request is already counted, until Release
 	}
 	l := &x.Load
 	if x.LongPoll {
@@ -60,7 +61,7 @@ func (x *Context) TakeSlot() *errs.Error {
 	return nil
 }
 
-// Release returns the request's memory and slot.
+// Release returns the request's share of the memory budget and of the limit on concurrent commands.
 func (x *Context) Release() {
 	l := &x.Load
 	if x.bytes > 0 {
