@@ -22,54 +22,54 @@ func help(lines ...string) func(c *conn, a [][]byte) {
 
 var (
 	aclHelp = []string{
-		"CAT [<category>]", "    List all commands that belong to <category>, or all command categories", "    when no category is specified.",
-		"DELUSER <username> [<username> ...]", "    Delete a list of users.",
-		"DRYRUN <username> <command> [<arg> ...]", "    Returns whether the user can execute the given command without executing the command.",
-		"GETUSER <username>", "    Get the user's details.",
-		"GENPASS [<bits>]", "    Generate a password.",
-		"LIST", "    Show users details in config file format.",
-		"LOAD", "    Reload users from the ACL file.",
-		"LOG [<count> | RESET]", "    Show the ACL log entries of this node.",
+		"CAT [<category>]", "    Name the ACL categories or, given one, its commands.",
+		"DELUSER <username> [<username> ...]", "    Remove these users from every node.",
+		"DRYRUN <username> <command> [<arg> ...]", "    Check a command against the user's permissions; nothing runs.",
+		"GETUSER <username>", "    Show one user's flags, password hashes and permissions.",
+		"GENPASS [<bits>]", "    Return a random secret in hexadecimal.",
+		"LIST", "    Print each user as a line of an ACL file.",
+		"LOAD", "    Read the ACL file again.",
+		"LOG [<count> | RESET]", "    List or clear this node's recent denials.",
 		"SAVE", "    Does nothing: users are durable once set.",
-		"SETUSER <username> <attribute> [<attribute> ...]", "    Create or modify a user with the specified attributes.",
-		"USERS", "    List all the registered usernames.",
-		"WHOAMI", "    Return the current connection username.",
+		"SETUSER <username> <attribute> [<attribute> ...]", "    Apply ACL rules to a user, which is added if it is new.",
+		"USERS", "    Name every user.",
+		"WHOAMI", "    Name the user that this connection runs as.",
 	}
 	clientHelp = []string{
-		"CACHING (YES|NO)", "    Enable/disable tracking of the keys for next command in OPTIN/OPTOUT modes.",
-		"CAPA <option> [options...]", "    Declare the client's capabilities.",
-		"GETNAME", "    Return the name of the current connection.",
-		"GETREDIR", "    Return the client ID we are redirecting to when tracking is enabled.",
-		"ID", "    Return the ID of the current connection.",
-		"INFO", "    Return information about the current client connection.",
-		"KILL <ip:port>", "    Kill connection made from <ip:port>.",
-		"KILL <option> <value> [<option> <value> [...]]", "    Kill connections by ADDR, LADDR, ID, TYPE, USER, MAXAGE, SKIPME.",
-		"LIST [options ...]", "    Return information about the client connections of all nodes.",
+		"CACHING (YES|NO)", "    Under OPTIN or OPTOUT, choose whether the next command's reads are tracked.",
+		"CAPA <option> [options...]", "    Tell the server which optional features this client understands.",
+		"GETNAME", "    Show the name given with SETNAME.",
+		"GETREDIR", "    Show which client receives this connection's invalidations.",
+		"ID", "    Show this connection's ID, which is unique in the cluster.",
+		"INFO", "    Show this connection's line of CLIENT LIST.",
+		"KILL <ip:port>", "    Disconnect the client at that address.",
+		"KILL <option> <value> [<option> <value> [...]]", "    Disconnect the clients that match filters: ADDR, LADDR, ID, TYPE, USER, MAXAGE, SKIPME.",
+		"LIST [options ...]", "    Describe the clients of all nodes, one per line.",
 		"NO-EVICT (ON|OFF)", "    Accepted; clients are not evicted.",
 		"NO-TOUCH (ON|OFF)", "    Accepted; access times are not kept.",
-		"REPLY (ON|OFF|SKIP)", "    Control the replies sent to the current connection.",
+		"REPLY (ON|OFF|SKIP)", "    Turn replies on or off, or omit the next one.",
 		"SETINFO <option> <value>", "    Set lib-name or lib-ver.",
-		"SETNAME <name>", "    Assign the name <name> to the current connection.",
-		"TRACKING (ON|OFF) [REDIRECT <id>] [BCAST] [PREFIX <prefix> [...]] [OPTIN] [OPTOUT] [NOLOOP]", "    Control server assisted client side caching.",
-		"TRACKINGINFO", "    Report tracking status for the current connection.",
-		"UNBLOCK <clientid> [TIMEOUT|ERROR]", "    Unblock the specified blocked client.",
+		"SETNAME <name>", "    Label this connection in CLIENT LIST.",
+		"TRACKING (ON|OFF) [REDIRECT <id>] [BCAST] [PREFIX <prefix> [...]] [OPTIN] [OPTOUT] [NOLOOP]", "    Turn invalidation messages for a client-side cache on or off.",
+		"TRACKINGINFO", "    Show this connection's TRACKING options.",
+		"UNBLOCK <clientid> [TIMEOUT|ERROR]", "    End a client's blocking command, as a timeout or with an error.",
 	}
 	commandHelp = []string{
-		"(no subcommand)", "    Return details about all commands.",
-		"COUNT", "    Return the total number of commands in this server.",
-		"LIST", "    Return a list of all commands in this server.",
-		"INFO [<command-name> ...]", "    Return details about multiple commands.",
-		"DOCS [<command-name> ...]", "    Return documentation details about multiple commands.",
-		"GETKEYS <full-command>", "    Return the keys from a full command.",
-		"GETKEYSANDFLAGS <full-command>", "    Return the keys and the access flags from a full command.",
+		"(no subcommand)", "    Describe every command, as INFO does.",
+		"COUNT", "    Count the supported commands.",
+		"LIST", "    Name the supported commands.",
+		"INFO [<command-name> ...]", "    Show each command's arity, flags and key positions.",
+		"DOCS [<command-name> ...]", "    Show each command's summary and arguments.",
+		"GETKEYS <full-command>", "    Show which arguments of a command line are keys.",
+		"GETKEYSANDFLAGS <full-command>", "    As GETKEYS, with how each key is accessed.",
 	}
-	configHelp  = []string{"GET <pattern>", "    Return parameters matching the glob-like <pattern> and their values.", "RESETSTAT", "    Reset the statistics that INFO reports for this node."}
+	configHelp  = []string{"GET <pattern>", "    Show the settings whose names match a glob pattern.", "RESETSTAT", "    Reset the statistics that INFO reports for this node."}
 	slowlogHelp = []string{"GET [<count>]", "    Return nothing: see /metrics.", "LEN", "    Return 0.", "RESET", "    Does nothing."}
 	latencyHelp = []string{"DOCTOR", "    Report where latency is measured.", "GRAPH <event>", "HISTOGRAM [COMMAND ...]", "HISTORY <event>", "LATEST", "RESET [<event> ...]", "    Report that there are no samples."}
 	memoryHelp  = []string{"USAGE <key> [SAMPLES <count>]", "    Estimate the memory that the key uses."}
-	objectHelp  = []string{"ENCODING <key>", "    Return the kind of internal representation.", "FREQ <key>", "IDLETIME <key>", "REFCOUNT <key>", "    Return constants, for compatibility."}
-	pubsubHelp  = []string{"CHANNELS [<pattern>]", "    Return the currently active channels matching a <pattern> (default: '*').", "NUMPAT", "    Return number of subscriptions to patterns.",
-		"NUMSUB [<channel> ...]", "    Return the number of subscribers for the specified channels.", "SHARDCHANNELS [<pattern>]", "SHARDNUMSUB [<shardchannel> ...]", "    The same for shard channels."}
+	objectHelp  = []string{"ENCODING <key>", "    Name the value's encoding.", "FREQ <key>", "IDLETIME <key>", "REFCOUNT <key>", "    Return constants, for compatibility."}
+	pubsubHelp  = []string{"CHANNELS [<pattern>]", "    Name the channels that have subscribers, optionally filtered by a glob pattern.", "NUMPAT", "    Count the subscribed patterns.",
+		"NUMSUB [<channel> ...]", "    Count each channel's subscribers.", "SHARDCHANNELS [<pattern>]", "SHARDNUMSUB [<shardchannel> ...]", "    The same for shard channels."}
 	clusterHelp = []string{"COUNTKEYSINSLOT <slot>", "GETKEYSINSLOT <slot> <count>", "INFO", "KEYSLOT <key>", "LINKS", "MYID", "MYSHARDID", "NODES", "REPLICAS <node-id>", "SHARDS", "SLOTS", "    As in Valkey, for one shard."}
 	xgroupHelp  = []string{
 		"CREATE <key> <groupname> <id|$> [option]", "    Create a new consumer group. Options are:", "    * MKSTREAM", "      Create the empty stream if it does not exist.",
