@@ -44,11 +44,11 @@ type BacklogReport struct {
 	Nodes             []BacklogNode `json:"nodes"`
 }
 
-// BacklogNode is one server's part of a BacklogReport.
+// BacklogNode holds one server's memory use, disk use and restart time with a backlog.
 type BacklogNode struct {
 	ID     string `json:"id"`
 	Leader bool   `json:"leader"`
-	// RSS is the process's memory after the fill, RSSRestarted after the restart.
+	// RSS is the process's resident memory after the backlog was published, and RSSRestarted after its restart.
 	RSS          int64 `json:"rss"`
 	RSSRestarted int64 `json:"rssRestarted"`
 	// Data is the size of the data directory.
@@ -133,7 +133,7 @@ func DiskUsage(dir string) (sum int64, err error) {
 			}
 		}
 		if errors.Is(err, fs.ErrNotExist) {
-			return nil // deleted meanwhile
+			return nil // the file was deleted during the walk
 		}
 		return err
 	})
@@ -171,7 +171,7 @@ type DrainedReport struct {
 	// Drained and Empty are the latencies of single-message receives, with and without acknowledged messages behind the cursor.
 	Drained Percentiles `json:"drained"`
 	Empty   Percentiles `json:"empty"`
-	// Ratio is the median of Drained divided by that of Empty.
+	// Ratio is the median receive latency of the drained topic divided by that of the empty one.
 	Ratio float64 `json:"ratio"`
 }
 
@@ -190,7 +190,7 @@ func Drained(ctx context.Context, s *Subject, w Workload, progress func(publishe
 	}
 	drain := w
 	drain.Publishers = 0
-	// The fill may have overshot by the requests that were in flight.
+	// Publishing may have exceeded the message count by the requests that were in flight.
 	drain.Messages = max(w.Messages, filled.Messages)
 	drained, err := Fill(ctx, s, drain, progress)
 	if err != nil {

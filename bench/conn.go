@@ -26,7 +26,7 @@ type conn struct {
 	used    time.Time // when the last request began
 
 	c    net.Conn
-	open atomic.Pointer[net.Conn] // c, for interrupt to use from other goroutines
+	open atomic.Pointer[net.Conn] // the open connection, for other goroutines to interrupt
 	// bound is the context whose cancellation interrupts requests. A run uses one context for all its requests, so it is registered only
 	// once.
 	bound  context.Context
@@ -104,7 +104,7 @@ func (c *conn) connect(ctx context.Context) error {
 	nc, err := dialer.DialContext(ctx, "tcp", c.addrs[c.at])
 	if err != nil {
 		c.at = (c.at + 1) % len(c.addrs)
-		// Nothing was sent.
+		// The dial failed, so return a retryable error: nothing was sent.
 		return errs.Of(errs.NotLeader).With(err)
 	}
 	c.c = nc
@@ -169,7 +169,7 @@ func (c *conn) read() (a response, again bool, err error) {
 	if err != nil {
 		return a, false, err
 	}
-	// HTTP/1.1 200 OK
+	// Parse the status line, such as "HTTP/1.1 200 OK".
 	if len(line) < 12 || !bytes.HasPrefix(line, []byte("HTTP/1.1 ")) {
 		return a, false, fmt.Errorf("status line %.60q", line)
 	}

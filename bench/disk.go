@@ -41,7 +41,7 @@ func disksOf(device string) []Disk {
 		for _, p := range parts {
 			part, err := filepath.EvalSymlinks(filepath.Join(device, "slaves", p.Name()))
 			if err != nil {
-				continue // it has just been removed
+				continue // the device has just been removed
 			}
 			for _, d := range disksOf(part) {
 				if !slices.Contains(all, d) {

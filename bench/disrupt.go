@@ -15,7 +15,7 @@ import (
 // Disruption is a single fault that is injected under load.
 type Disruption string
 
-// The disruptions.
+// The faults that Disrupt can inject.
 const (
 	// KillLeader and KillFollower end a server with SIGKILL.
 	KillLeader   Disruption = "leader"
@@ -54,16 +54,16 @@ type DisruptReport struct {
 	Leader    string   `json:"leader"`
 	NewLeader string   `json:"newLeader"`
 	Workload  Workload `json:"workload"`
-	// Gap is the longest time without any acknowledgement by the other servers, from the disruption on. GapBefore is
-	// the longest one before it.
+	// Gap is the longest time without any acknowledgement by the undisrupted servers, from the disruption on. GapBefore is the longest one
+	// before it.
 	Gap       time.Duration `json:"gap"`
 	GapBefore time.Duration `json:"gapBefore"`
-	// Longest is the longest time that a publish through another server took.
+	// Longest is the highest latency of a publish through a server that was not disrupted.
 	Longest time.Duration `json:"longest"`
 	// Timeline counts responses per TimelineEvery. It and DisruptedAt count from the start of the load.
 	Timeline    []TimelineStep `json:"timeline"`
 	DisruptedAt time.Duration  `json:"disruptedAt"`
-	// Failed counts requests by error: at the other servers, and at the victim.
+	// Failed counts failed requests by error code, separately for the undisrupted servers and the disrupted one.
 	Failed       map[string]int64 `json:"failed"`
 	FailedVictim map[string]int64 `json:"failedVictim"`
 	// Balance compares the acknowledged messages with those received afterwards.
@@ -159,11 +159,11 @@ type gapWatch struct {
 	nodes  int
 	victim int
 
-	began     time.Time // of the load
+	began     time.Time // when the load started
 	timeline  []TimelineStep
 	last      time.Time // latest acknowledgement by a node other than the victim
 	disrupted time.Time
-	gap       [2]time.Duration // before and after the disruption
+	gap       [2]time.Duration // the longest time without an acknowledgement, before and after the fault
 	longest   time.Duration
 	sent      map[int]time.Time // when each publisher sent its current request
 	failed    [2]map[string]int64
@@ -228,7 +228,7 @@ func (g *gapWatch) step(i int, at time.Time, err error) {
 	}
 }
 
-// close ends the gap that began with the last acknowledgement.
+// close records the time from the last acknowledgement until at as a gap, keeping the longest.
 func (g *gapWatch) close(at time.Time) {
 	if !g.last.IsZero() && at.After(g.last) {
 		after := 0
@@ -263,7 +263,7 @@ func account(ctx context.Context, s *Subject, w Workload, group string, ledger *
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	w.Publishers, w.Consumers, w.Group, w.ReceiveMax = 0, accountConsumers, group, 10
-	w.Rate, w.Messages = 0, 1<<62 // until nothing more comes
+	w.Rate, w.Messages = 0, 1<<62 // no limit: receive until no more messages arrive
 	var mu sync.Mutex
 	var bad error
 	driver := &HTTPDriver{Addrs: s.httpAddrs(), Workload: w}

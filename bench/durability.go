@@ -16,7 +16,7 @@ import (
 // FaultKind is a kind of fault that Durability injects repeatedly.
 type FaultKind string
 
-// The faults.
+// The kinds of fault that a durability run can inject.
 const (
 	// FaultKill ends processes with SIGKILL.
 	FaultKill FaultKind = "kill"
@@ -66,7 +66,7 @@ type FaultDone struct {
 	At      time.Duration `json:"at"`
 	Kind    FaultKind     `json:"kind"`
 	Victims []string      `json:"victims"`
-	// For is how long a pause took.
+	// For is how long the processes were stopped, for a pause fault.
 	For time.Duration `json:"for,omitempty"`
 }
 
@@ -88,14 +88,14 @@ type DurabilityReport struct {
 	Gaps        int           `json:"gaps"`
 	// Balance compares the acknowledged messages with those received from the recovered cluster.
 	Balance Balance `json:"balance"`
-	// Zones makes the same comparison for each zone alone.
+	// Zones compares the acknowledged messages with those found in each zone's data, started as a single node.
 	Zones []ZoneBalance `json:"zones"`
 	// StateHashes holds each replica's state hash at one applied index. Equal is set if they agree.
 	StateHashes map[string]string `json:"stateHashes"`
 	Equal       bool              `json:"equal"`
 }
 
-// ZoneBalance is the Balance of one zone started alone.
+// ZoneBalance compares the acknowledged messages with those received from one zone's data, started as a single node.
 type ZoneBalance struct {
 	Node string `json:"node"`
 	Balance
@@ -113,7 +113,7 @@ func (r *DurabilityReport) Lost() int64 {
 // unavailableFrom is the shortest time without acknowledgements that counts as a gap.
 const unavailableFrom = 250 * time.Millisecond
 
-// Pauses range from too short for an election to long enough for one.
+// Pause faults range from too short to cause an election to long enough for one.
 const (
 	pauseMin = 500 * time.Millisecond
 	pauseMax = 6 * time.Second

@@ -132,7 +132,7 @@ func RunRemote(ctx context.Context, addr string, w Workload, hooks Hooks) (*Resu
 	}
 	defer resp.Body.Close()
 	if resp.StatusCode != http.StatusOK {
-		text, _ := io.ReadAll(io.LimitReader(resp.Body, 4<<10)) // best effort
+		text, _ := io.ReadAll(io.LimitReader(resp.Body, 4<<10)) // on a read error, report whatever text arrived
 		return nil, fmt.Errorf("the leader's endpoint returned %s: %s", resp.Status, bytes.TrimSpace(text))
 	}
 	call := func(f func()) {

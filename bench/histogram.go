@@ -84,7 +84,7 @@ func (h *Histogram) Mean() time.Duration {
 // Percentiles summarise a Histogram.
 type Percentiles struct {
 	Count int64 `json:"count"`
-	// In microseconds.
+	// The percentiles are in microseconds.
 	P50  int64 `json:"p50us"`
 	P90  int64 `json:"p90us"`
 	P99  int64 `json:"p99us"`

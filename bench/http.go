@@ -84,7 +84,7 @@ func (d *HTTPDriver) request(topic string, bodies [][]byte) request {
 		head.WriteString(wire.HeaderDurability + ": all\r\n")
 	}
 	if w.Keyed && w.Batch == 1 {
-		// Keys are patched into request.body, so put the headers there too.
+		// Idempotency keys are written into request.body before each send, so put the headers there too.
 		fmt.Fprintf(&head, "%s: %s\r\n\r\n%s", wire.HeaderIdempotencyKey, keyPlaceholder, body)
 		return request{body: []byte(head.String())}
 	}

@@ -68,7 +68,7 @@ type nodePublisher struct {
 	require raft.Require
 }
 
-// proposal returns the next proposal. The node retains the command, so one built in the feed's reused buffer is copied.
+// proposal returns the next proposal. The node retains the command, so one built in a reused buffer is copied.
 func (p *nodePublisher) proposal(due time.Time) (request, raft.Proposal) {
 	req := p.take(due)
 	command := req.body

@@ -24,14 +24,15 @@ type Plan struct {
 	Token string
 	// Progress is called about once a second while the workload runs.
 	Progress func(published, acknowledged int64)
-	// During runs in its own goroutine once the measured period has begun, for example to take profiles. Measure waits for it to return.
+	// The During hook runs in its own goroutine once the measured period has begun, for example to take profiles. Measure waits for it to
+	// return.
 	During func(ctx context.Context, s *Subject, leader string)
 }
 
 // Via is how publishers reach a cluster.
 type Via string
 
-// The values of Via.
+// The ways in which publishers can reach a cluster.
 const (
 	// ViaLeader runs the publishers inside the leader's process, without a protocol.
 	ViaLeader Via = "leader"

@@ -37,8 +37,8 @@ type request struct {
 	// head is sent before body, if the driver uses two pieces. It is read-only.
 	head []byte
 	body []byte
-	// marks are the offsets in body at which each message's stamp or time mark is written. bytes is the total size of the messages, and
-	// messages their number.
+	// marks are the offsets in body at which each message's sequence stamp or send time is written. bytes is the total size of the
+	// messages, and messages their number.
 	marks []int
 	// keys are the offsets of the idempotency keys in body.
 	keys     []int
@@ -110,7 +110,7 @@ type feed struct {
 	keys  uint64 // number of idempotency keys generated
 }
 
-// feed returns the feed of publisher i.
+// feed returns publisher i's iterator over the prepared requests.
 func (rs *requests) feed(i int) *feed {
 	// Spread the publishers' starting positions over the pool.
 	return &feed{rs: rs, next: i * len(rs.pool) / max(1, rs.w.Publishers), stamp: Stamp{Publisher: uint32(i)}}

@@ -34,7 +34,7 @@ type PushDriver struct {
 // pushed is a pushed message whose request is still open.
 type pushed struct {
 	body, receipt []byte
-	// settled is closed when the consumer is done with it.
+	// settled is closed when the consumer has finished with the pushed message.
 	settled chan struct{}
 }
 
@@ -140,7 +140,7 @@ func (d *PushDriver) Close() error {
 		}
 	}
 	if d.served != nil {
-		_ = d.server.Close() // aborted pushes are covered by their leases
+		_ = d.server.Close() // the messages of aborted pushes are redelivered when their leases end
 		<-d.served
 	}
 	return failed

@@ -188,7 +188,7 @@ func PushDisrupted(ctx context.Context, s *Subject, w Workload, d Disruption, pr
 	w.Topic, w.Group, w.Batch, w.Rate, w.Consumers, w.ReceiveMax = "push", "g", 1, disruptedPushRate, 16, 1
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	watch := newGapWatch(1, -1) // all pushes count as one client, which is not at the victim
+	watch := newGapWatch(1, -1) // count all pushes as one client, connected to an undisrupted node
 	begin, wait := inBackground(func() error { return disrupt(ctx, s, w.Duration/3, d, leader.ID, watch) })
 	driver := &PushDriver{HTTPDriver: HTTPDriver{Addrs: others, Workload: w, Timeout: disruptedTimeout}}
 	res, err := runPrepared(ctx, w, driver, Hooks{
@@ -346,7 +346,7 @@ func (c *largeClient) do(ctx context.Context, method, url string, header map[str
 		return nil, err
 	}
 	if res.StatusCode != want {
-		text, _ := io.ReadAll(io.LimitReader(res.Body, 4<<10)) // best effort
+		text, _ := io.ReadAll(io.LimitReader(res.Body, 4<<10)) // on a read error, report whatever text arrived
 		_ = res.Body.Close()
 		return nil, fmt.Errorf("%s %s: %s: %s", method, url, res.Status, bytes.TrimSpace(text))
 	}
@@ -424,8 +424,8 @@ func Large(ctx context.Context, s *Subject, size int64, rounds int) (*QueueRepor
 	return r, nil
 }
 
-// Beside alternates up to besideTurns times between small messages alone and with large ones, so that an occasional disk stall skews only
-// one turn.
+// The Beside benchmark alternates up to besideTurns times between small messages alone and with large ones, so that an occasional disk
+// stall skews only one turn.
 const (
 	besideTurns   = 5
 	besideTurnMin = time.Second

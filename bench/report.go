@@ -11,7 +11,7 @@ import (
 
 // Report is the full result of one measurement.
 type Report struct {
-	// Command is the command line that made it.
+	// Command is the command line that produced the report.
 	Command string    `json:"command,omitempty"`
 	Variant string    `json:"variant"`
 	Version string    `json:"version,omitempty"`

@@ -95,7 +95,7 @@ type respConn struct {
 	d       *RESPDriver
 	at      int // index of the current address
 	c       net.Conn
-	open    atomic.Pointer[net.Conn] // c, for interrupt to use from other goroutines
+	open    atomic.Pointer[net.Conn] // the open connection, for other goroutines to interrupt
 	bound   context.Context
 	unbind  func() bool
 	r       *bufio.Reader
@@ -262,7 +262,7 @@ func (p *respPublisher) Send(ctx context.Context, due time.Time, done func(Ack, 
 	}
 	req := p.take(due)
 	if len(req.marks) > 0 {
-		req.body = bytes.Clone(req.body) // it is written asynchronously, and the feed reuses its buffer
+		req.body = bytes.Clone(req.body) // copy the body: it is written asynchronously, and its buffer is reused
 	}
 	return p.line.send(ctx, sent{req, p.ack(req, 0), done})
 }
@@ -341,9 +341,9 @@ func (l *respPipeline) write() {
 			return
 		}
 		for more := true; more; {
-			l.inFlight <- s // read drains this channel until the pipeline is closed
+			l.inFlight <- s // the reading goroutine drains this channel until the pipeline is closed
 			if _, err := w.Write(s.body); err != nil {
-				_ = l.c.Close() // read then reports the failure
+				_ = l.c.Close() // the reading goroutine then reports the failure
 			}
 			select {
 			case s = <-l.queue:
@@ -352,7 +352,7 @@ func (l *respPipeline) write() {
 			}
 		}
 		if err := w.Flush(); err != nil {
-			_ = l.c.Close() // read then reports the failure
+			_ = l.c.Close() // the reading goroutine then reports the failure
 		}
 	}
 }
@@ -389,7 +389,7 @@ func (l *respPipeline) read(r *bufio.Reader) {
 	}
 }
 
-// replyUnlessError is reply, except that it ignores error replies.
+// replyUnlessError checks one reply to a publish, but ignores error replies.
 func (j *replyChecker) replyUnlessError(v respValue) error {
 	if v.kind == '-' {
 		return nil

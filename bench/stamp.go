@@ -19,13 +19,13 @@ const (
 // epoch is the origin of time marks. They use the monotonic clock, so publishers and consumers must be in one process.
 var epoch = time.Now()
 
-// putTimeMark writes a mark over the beginning of a body.
+// putTimeMark writes the message's due time over the beginning of its body.
 func putTimeMark(body []byte, due time.Time) {
 	copy(body, timeMarkWord)
 	binary.BigEndian.PutUint64(body[len(timeMarkWord):], uint64(due.Sub(epoch)))
 }
 
-// readTimeMark reads what putTimeMark wrote.
+// readTimeMark returns the due time at the beginning of a message's body, and false if there is none.
 func readTimeMark(body []byte) (time.Time, bool) {
 	if len(body) < timeMarkSize || !bytes.HasPrefix(body, []byte(timeMarkWord)) {
 		return time.Time{}, false
@@ -54,7 +54,7 @@ func (s Stamp) put(body []byte) {
 	hex.Encode(body[9:StampSize], b[4:])
 }
 
-// parseStamp reads what put wrote.
+// parseStamp reads the publisher and sequence number at the beginning of a message's body.
 func parseStamp(body []byte) (Stamp, error) {
 	var b [12]byte
 	if len(body) < StampSize || body[8] != '-' {

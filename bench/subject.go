@@ -20,7 +20,7 @@ import (
 
 // Subject is the cluster that is measured.
 type Subject struct {
-	// Variant is its name in reports: "tercet" or that of a baseline.
+	// Variant is the cluster's name in reports: "tercet" or that of a baseline.
 	Variant string
 	Nodes   []SubjectNode
 	// Pids returns the process IDs by node ID. It is nil for a cluster that the benchmark did not start, which rules out CPU
@@ -28,7 +28,7 @@ type Subject struct {
 	Pids func() map[string]int
 	// Dir is the directory that holds the servers' data, empty if it is not on this machine. Probes run there.
 	Dir string
-	// Delay is what the servers add to each sync.
+	// Delay is the artificial delay that the servers add to each fsync.
 	Delay time.Duration
 }
 
@@ -147,7 +147,7 @@ type Counters struct {
 	Syncs       float64 `json:"syncs"`
 	SyncSeconds float64 `json:"syncSeconds"`
 	SyncBytes   float64 `json:"syncBytes"`
-	// Applied is the last raft entry in the engine.
+	// Applied is the index of the last Raft entry that the node has applied.
 	Applied float64 `json:"applied"`
 }
 
@@ -213,7 +213,7 @@ func parseMetrics(page io.Reader, names ...string) (map[string]float64, error) {
 	return values, lines.Err()
 }
 
-// counters asks all servers at once; one that does not answer is left out.
+// counters reads the metrics of all servers concurrently. A server that does not respond is left out.
 func (s *Subject) counters(ctx context.Context) map[string]Counters {
 	found := make([]*Counters, len(s.Nodes))
 	var group errgroup.Group
@@ -225,7 +225,7 @@ func (s *Subject) counters(ctx context.Context) map[string]Counters {
 			return nil
 		})
 	}
-	_ = group.Wait() // always nil
+	_ = group.Wait() // the goroutines return no errors
 	all := map[string]Counters{}
 	for i, c := range found {
 		if c != nil {
@@ -235,7 +235,7 @@ func (s *Subject) counters(ctx context.Context) map[string]Counters {
 	return all
 }
 
-// countersSince subtracts by node; nodes that are missing at either end are left out.
+// countersSince returns each node's increase in counters from earlier to now. Nodes missing from either are left out.
 func countersSince(now, earlier map[string]Counters) map[string]Counters {
 	diff := maps.Clone(now)
 	for id, c := range now {

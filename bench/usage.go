@@ -114,7 +114,7 @@ func ReadMachine() (MachineUsage, error) {
 func parseMachineStat(text []byte) (MachineUsage, error) {
 	line, _, _ := bytes.Cut(text, []byte("\n"))
 	fields := bytes.Fields(line)
-	// cpu user nice system idle iowait irq softirq steal guest guest_nice; guests are part of user and nice.
+	// The fields are: cpu user nice system idle iowait irq softirq steal guest guest_nice. Guest time is included in user and nice.
 	if len(fields) < 9 || string(fields[0]) != "cpu" {
 		return MachineUsage{}, errors.New("/proc/stat: no cpu line")
 	}
@@ -165,7 +165,7 @@ func (m *Meter) read() error {
 
 // CPUReport is a Meter's result.
 type CPUReport struct {
-	// Elapsed is the wall time it covers.
+	// Elapsed is the wall-clock time that the report covers.
 	Elapsed time.Duration `json:"elapsed"`
 	// Processes is the usage of the named processes, Client that of the one that measures.
 	Processes map[string]ProcessUsage `json:"processes"`

@@ -48,7 +48,7 @@ func (v *Volume) Await(ctx context.Context) error {
 	}
 }
 
-// cut discards all unsynced writes.
+// cut simulates a power loss by discarding all unsynced writes.
 func (v *Volume) cut() error {
 	v.mu.Lock()
 	defer v.mu.Unlock()
@@ -56,7 +56,7 @@ func (v *Volume) cut() error {
 	return volume.Cut(v.Dir)
 }
 
-// restore remounts the volume after cut.
+// restore remounts the volume after a simulated power loss.
 func (v *Volume) restore() error {
 	if err := volume.Restore(v.Dir); err != nil {
 		return err

@@ -34,7 +34,7 @@ type Workload struct {
 	// Messages, if set, ends the run after this many messages instead, with no warm-up. They must be published if there are publishers, and
 	// acknowledged if there are consumers.
 	Messages int64 `json:"messages,omitempty"`
-	// Retention is the messages' retention.
+	// Retention is how long the published messages are kept.
 	Retention time.Duration `json:"retention"`
 	// AllZones asks for durability all with each publish.
 	AllZones bool `json:"allZones,omitempty"`
@@ -446,7 +446,7 @@ func (r *run) publish(ctx context.Context, i int, p Publisher) {
 		ack, err := p.Publish(ctx, due)
 		now := time.Now()
 		if ctx.Err() != nil && err != nil {
-			return // the run's end interrupted it
+			return // the end of the run interrupted the request
 		}
 		if r.hooks.Published != nil {
 			r.hooks.Published(i, ack, err)
@@ -603,7 +603,7 @@ func (r *run) consume(ctx context.Context, c Consumer) {
 	}
 }
 
-// add adds one worker's counts.
+// add adds one publisher's or consumer's counts to the run's result.
 func (r *run) add(local *Result) {
 	r.mu.Lock()
 	defer r.mu.Unlock()

@@ -176,14 +176,14 @@ func (c *conn) requestContext() (context.Context, context.CancelFunc) {
 // validUser reports whether a user may have that name.
 func validUser(name string) bool { return acl.ValidName(name) && len(name) <= 1024 }
 
-// validRule reports whether a rule can be stored in a space-separated list. Passwords may contain
-// spaces because only their hash is stored, and selectors because they are split at spaces.
+// validRule reports whether a rule can be stored in a space-separated list. Passwords may contain spaces because only their hash is stored,
+// and selectors because they are split at spaces.
 func validRule(rule string) bool {
 	return !acl.HasBlanks(rule) || strings.HasPrefix(rule, ">") || strings.HasPrefix(rule, "<") || strings.HasPrefix(rule, "(")
 }
 
-// changingUsers runs a change to the users. If that deletes the client's own user or revokes a
-// channel it is subscribed to, the client is disconnected after the reply.
+// changingUsers runs a change to the users. If that deletes the client's own user or revokes a channel it is subscribed to, the client is
+// disconnected after the reply.
 func (c *conn) changingUsers(change func()) {
 	c.changesUsers.Store(true)
 	change()
@@ -338,7 +338,7 @@ func cmdACLSave(c *conn, _ [][]byte) {
 		c.w.Error(c.s.errUsersFile())
 		return
 	}
-	// Users are replicated and durable as soon as they are set.
+	// ACL SAVE has nothing to do: users are replicated and durable as soon as they are set.
 	c.w.OK()
 }
 

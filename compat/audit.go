@@ -11,8 +11,8 @@ import (
 	"tercet.dev/tercet/engine"
 )
 
-// auditing says when a command writes an audit line to the node's log, like changes under /v1.
-// Commands are audited if they change configuration or destroy stream data.
+// auditing says when a command writes an audit line to the node's log, like changes under /v1. Commands are audited if they change
+// configuration or destroy stream data.
 type auditing uint8
 
 const (
@@ -21,13 +21,12 @@ const (
 	audited
 	// auditedOnStreams commands are logged only if they delete, replace or expire a stream.
 	auditedOnStreams
-	// auditedRateLimited commands are logged at most once per auditEvery for each user, command and
-	// stream, because some clients trim with every XADD.
+	// auditedRateLimited commands are logged at most once per auditEvery for each user, command and stream, because some clients trim with
+	// every XADD.
 	auditedRateLimited
 )
 
-// auditEvery is the interval for rate-limited audit lines. auditKeysMax limits the entries kept to
-// enforce it.
+// auditEvery is the interval for rate-limited audit lines. auditKeysMax limits the entries kept to enforce it.
 const (
 	auditEvery   = time.Minute
 	auditKeysMax = 1024
@@ -65,7 +64,7 @@ func (l *audits) due(user, command string, key []byte) bool {
 // audit logs a validated command before it runs.
 func (c *conn) audit(spec *command.Spec, args [][]byte, how auditing) {
 	if handlers[spec.ID].call != nil {
-		var keys [][]byte // never the values
+		var keys [][]byte // log only the keys, never the values
 		for _, u := range spec.Keys(nil, args) {
 			keys = append(keys, args[u.Index])
 		}
@@ -127,8 +126,7 @@ func (c *conn) logAudit(name, on string) {
 	c.s.log.Info("audit", "who", strconv.Quote(c.user.Name), "did", strings.ToUpper(strings.ReplaceAll(name, "|", " ")), "on", on, "client", c.nc.RemoteAddr().String())
 }
 
-// namesStream reports whether any of the keys is a stream in this node's local state, or the
-// look-up fails.
+// namesStream reports whether any of the keys is a stream in this node's local state, or the look-up fails.
 func (c *conn) namesStream(keys [][]byte) bool {
 	a, err := c.s.backend.StaleQuery(engine.Query{Kind: engine.QueryKeys, Stream: &engine.StreamQuery{Keys: c.qualifyAll(keys)}})
 	return err != nil || slices.ContainsFunc(a.Stream.Keys, func(k engine.KeyInfo) bool { return k.Type == engine.KeyStream })

@@ -9,11 +9,10 @@ import (
 
 // Backend is what the front end needs of a node. *raft.Node is one.
 //
-// Errors are *errs.Error. A result with a code other than errs.OK means that the engine rejected
-// the command.
+// Errors are *errs.Error. A result with a code other than errs.OK means that the engine rejected the command.
 type Backend interface {
-	// Submit proposes a command asynchronously. done is called once, from any goroutine. Commands
-	// submitted by one goroutine are applied in order, and may share log entries.
+	// Submit proposes a command asynchronously. done is called once, from any goroutine. Commands submitted by one goroutine are applied in
+	// order, and may share log entries.
 	Submit(p raft.Proposal, done func(raft.Reply, error))
 	// Propose proposes a command and returns its result, with payloads loaded.
 	Propose(ctx context.Context, p raft.Proposal) (raft.Reply, error)
@@ -28,8 +27,7 @@ type Backend interface {
 	Watch(kind raft.WatchKind, name string) (<-chan struct{}, func())
 	// Leading reports whether this node is the leader and is ready to serve.
 	Leading() (term uint64, ok bool)
-	// Secret returns the cluster's secret, which signs message IDs. It is empty until the node has
-	// learned it.
+	// Secret returns the cluster's secret, which signs message IDs. It is empty until the node has learned it.
 	Secret() []byte
 	// Status returns the node's local view, without contacting other nodes.
 	Status() raft.Status

@@ -12,10 +12,9 @@ import (
 	"tercet.dev/tercet/raft"
 )
 
-// Blocking reads wait on the leader, whichever node the client is connected to. XREADGROUP joins
-// its groups' long-poll waiters and is proposed in the same log entry as the messages it waits for.
-// XREAD is a query that runs again when the leader applies new entries. After a change of leader
-// the wait moves to the new one, unnoticed by the client.
+// Blocking reads wait on the leader, whichever node the client is connected to. XREADGROUP joins its groups' long-poll waiters and is
+// proposed in the same log entry as the messages it waits for. XREAD is a query that runs again when the leader applies new entries. After
+// a change of leader the wait moves to the new one, unnoticed by the client.
 
 func signal(ch chan struct{}) {
 	select {
@@ -24,7 +23,7 @@ func signal(ch chan struct{}) {
 	}
 }
 
-// ending is how a wait ended.
+// ending says why a blocked client's wait ended.
 type ending uint8
 
 const (
@@ -36,8 +35,8 @@ const (
 	clientGone
 )
 
-// wait blocks a client until it is woken, times out or is unblocked. It keeps reading the
-// connection to detect a disconnect, so that nothing is delivered to a client that has left.
+// wait blocks a client until it is woken, times out or is unblocked. It keeps reading the connection to detect a disconnect, so that
+// nothing is delivered to a client that has left.
 type wait struct {
 	c *conn
 	// wake is signalled when there is an outcome.
@@ -45,21 +44,19 @@ type wait struct {
 	timer *time.Timer
 	time  <-chan time.Time
 	from  chan unblock
-	// gone is closed when the client disconnects, with the error in goneErr. watched is closed when
-	// the watch goroutine exits.
+	// gone is closed when the client disconnects, with the error in goneErr. watched is closed when the goroutine that detects this exits.
 	gone    chan struct{}
 	goneErr error
 	watched chan struct{}
 }
 
-// aheadMax limits the input read from a blocked client. A disconnect after more than this is not
-// detected.
+// aheadMax limits the input read from a blocked client. A disconnect after more than this is not detected.
 const aheadMax = 64 << 10
 
-// block starts a wait. The caller must have called settle.
+// block puts the client into the blocked state. The caller must first wait for the client's earlier commands (settle).
 func (c *conn) block(timeout time.Duration) *wait {
 	b := &wait{c: c, wake: make(chan struct{}, 1), from: make(chan unblock, 1), gone: make(chan struct{}), watched: make(chan struct{})}
-	c.passOn() // reading ahead moves the reader's buffer
+	c.passOn() // send buffered commands first: reading ahead moves the buffer that they refer to
 	if timeout > 0 {
 		b.timer = time.NewTimer(timeout)
 		b.time = b.timer.C
@@ -92,7 +89,7 @@ func (b *wait) watch() {
 	}
 }
 
-// end stops the wait and its watch goroutine.
+// end unblocks the client and stops the goroutine that watches for its disconnect.
 func (b *wait) end() {
 	c := b.c
 	if b.timer != nil {
@@ -167,10 +164,9 @@ type outcome struct {
 	err    error
 }
 
-// await repeats a blocking read until it has a result, times out or is interrupted. ask makes one
-// attempt, which waits for at most slice or until waiting ends; ctx ends when its result is no
-// longer wanted. tell writes the reply, or returns false for an empty result. Delivered entries are
-// sent even if the wait was interrupted at the same moment.
+// await repeats a blocking read until it has a result, times out or is interrupted. ask makes one attempt, which waits for at most slice or
+// until waiting ends; ctx ends when its result is no longer wanted. tell writes the reply, or returns false for an empty result. Delivered
+// entries are sent even if the wait was interrupted at the same moment.
 func (c *conn) await(block, slice time.Duration, ask func(ctx, waiting context.Context, slice time.Duration) outcome, tell func(o *outcome) bool) {
 	started := time.Now()
 	left := func() time.Duration { return max(block-time.Since(started), 0) }
@@ -198,7 +194,7 @@ func (c *conn) await(block, slice time.Duration, ask func(ctx, waiting context.C
 			case <-soon.C:
 				timeout := block
 				if block > 0 {
-					// The leader normally ends the wait. This timer covers having no leader.
+					// The leader normally times the blocking read out. This timer covers the case that there is no leader.
 					timeout = left() + 100*time.Millisecond
 				}
 				b, waits = c.block(timeout), true
@@ -262,7 +258,7 @@ func (c *conn) readBlocking(op *operation) {
 		c.formatAnswer(&a, err, op)
 		return
 	}
-	// Pin "$" and "+" to the IDs that they had at the first attempt.
+	// Pin XREAD's "$" and "+" to the IDs that they stood for at the first attempt.
 	for i := range a.Stream.Reads {
 		p := &q.Stream.Streams[i]
 		if p.New || p.Tail {
@@ -292,7 +288,7 @@ func (c *conn) readGroup(op *operation) {
 	cmd := encode(op)
 	var claim []byte
 	if op.group.Claim {
-		// No event signals that an entry has become idle, so poll for that.
+		// No event signals that a pending entry has been idle long enough for CLAIM, so poll for that.
 		claim = cmd
 		plain := *op.group
 		plain.Claim, plain.ClaimIdle = false, max(plain.ClaimIdle, 1) // the reply still includes idle times and delivery counts
@@ -311,8 +307,7 @@ func (c *conn) readGroup(op *operation) {
 		}
 		o.reply, o.err = c.s.backend.Propose(ctx, raft.Proposal{Command: cmd, Wait: slice, Stop: waiting.Done()})
 		if o.err == nil && o.reply.Code == errs.UnsettledLimit {
-			// The group was full at some point during the wait. Ask again, and report that only if
-			// it still is.
+			// The group was at its limit at some point during the wait. Read again, and report the limit only if it still applies.
 			if o.reply = (raft.Reply{}); waiting.Err() == nil && (claim == nil || op.block > 0 && time.Since(begun) >= op.block) {
 				o.reply, o.err = c.s.backend.Propose(ctx, raft.Proposal{Command: cmd})
 			}
@@ -328,8 +323,7 @@ func (c *conn) readGroup(op *operation) {
 	})
 }
 
-// claimEveryMin and claimEveryMax bound the interval at which XREADGROUP CLAIM BLOCK polls for idle
-// entries.
+// claimEveryMin and claimEveryMax bound the interval at which XREADGROUP CLAIM BLOCK polls for idle entries.
 const (
 	claimEveryMin = 50 * time.Millisecond
 	claimEveryMax = time.Second

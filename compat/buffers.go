@@ -21,7 +21,7 @@ func growReply(b []byte, n int) []byte {
 	return slices.Grow(b, n)
 }
 
-// recycleReply offers a written buffer to growReply.
+// recycleReply returns a reply buffer that has been sent to the pool for large replies.
 func recycleReply(b []byte) {
 	if cap(b) <= pooledBytesMax {
 		largeBuffers.Put(&b)

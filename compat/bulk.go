@@ -10,14 +10,13 @@ import (
 	"tercet.dev/tercet/raft"
 )
 
-// A key command, script or transaction that is too large for a log entry, such as a bulk enqueue,
-// is uploaded in parts like a large stream entry. A small command then applies it atomically, in
-// pipeline order.
+// A key command, script or transaction that is too large for a log entry, such as a bulk enqueue, is uploaded in parts like a large stream
+// entry. A small command then applies it atomically, in pipeline order.
 
 // inlineBytesMax is the size up to which a command is proposed as it is.
 const inlineBytesMax = limits.EntryBytesMax - 4<<10
 
-// submitBulk is submit for a key command that does not fit a log entry.
+// submitBulk uploads a key command that does not fit in a log entry, then submits the command that applies it.
 func (c *conn) submitBulk(op *operation) {
 	cmd, st, err := c.stageBulk(encode(op))
 	if err != nil {
@@ -60,8 +59,8 @@ func (c *conn) checkBulk(cmd []byte) error {
 	return nil
 }
 
-// propose proposes a write that refers to staged uploads, and waits for its result. Unlike a
-// context's deadline, its timeout excludes time spent waiting for scripts.
+// propose proposes a write that refers to staged uploads, and waits for its result. Unlike a context's deadline, its timeout excludes time
+// spent waiting for scripts.
 func (c *conn) propose(cmd []byte, staged *staging) (raft.Reply, error) {
 	reply, err := c.s.backend.Propose(context.Background(), raft.Proposal{Command: cmd, Timeout: c.s.limits.RequestTimeout})
 	staged.end(err != nil || reply.Code != errs.OK)

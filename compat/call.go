@@ -40,14 +40,14 @@ func (c *conn) callOperation(cmd *kv.Command, a [][]byte) operation {
 	return op
 }
 
-// rowOperation lets the builder of a command that predates internal/kv use the command's row. a[key] is its only key.
+// rowOperation builds the operation for a command with a legacy handler from its entry in the internal/kv table. a[key] is its only key.
 func (c *conn) rowOperation(name string, a [][]byte, key int) operation {
 	a = slices.Clone(a)
 	_, a[key] = kv.Split(a[key])
 	return c.callOperation(kv.Lookup([]byte(name)), a)
 }
 
-// rowOr returns a builder for a subcommand with a key. It uses the named row from feature level 3 on, and build below that.
+// rowOr returns a builder for a subcommand with a key. It uses the named internal/kv command from feature level 3 on, and build below.
 func rowOr(name string, build func(*conn, [][]byte) (operation, bool)) func(*conn, [][]byte) (operation, bool) {
 	return func(c *conn, a [][]byte) (operation, bool) {
 		switch ok, err := c.hasLevel(kv.FirstLevel); {
@@ -78,11 +78,12 @@ func (c *conn) hasLevel(level uint32) (bool, error) {
 		return true, nil
 	}
 	if s.backend.Status().Level < level {
-		// This node may only be lagging, so ask the leader with the bare name of such a command. One that has the command objects to the
-		// arguments. One that lacks it says unsupported or, if its release has no QueryCall, that the empty topic does not exist.
+		// This node may only be lagging, so send the leader a command of that feature level without arguments. A leader that has the
+		// command rejects the arguments. One that lacks it replies unsupported or, if its release has no QueryCall, that the empty topic
+		// does not exist.
 		commands := kv.Commands()
 		i := slices.IndexFunc(commands, func(cmd kv.Command) bool { return cmd.MinLevel() == level && !cmd.Accepts(1) })
-		if i < 0 { // the level introduces only settings
+		if i < 0 { // this feature level adds no command to test with, only settings
 			return false, nil
 		}
 		probe := commands[i].Name

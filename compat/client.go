@@ -60,8 +60,7 @@ func cmdReset(c *conn, _ [][]byte) {
 	c.w.Simple("RESET")
 }
 
-// validName reports whether b is a valid client or library name: printable ASCII without spaces,
-// within the length limit.
+// validName reports whether b is a valid client or library name: printable ASCII without spaces, within the length limit.
 func validName(b []byte) bool {
 	if len(b) > limits.ClientNameBytesMax {
 		return false
@@ -84,8 +83,8 @@ const (
 	nameKinds
 )
 
-// reserveNames sets the total size of the client's stored names of one kind. It returns false, changing
-// nothing, if that exceeds the client's limit or the memory budget.
+// reserveNames sets the total size of the client's stored names of one kind. It returns false, changing nothing, if that exceeds the
+// client's limit or the memory budget.
 func (c *conn) reserveNames(kind, bytes int) bool {
 	more := bytes - c.names[kind]
 	total := more
@@ -222,8 +221,7 @@ func cmdClientCaching(c *conn, a [][]byte) {
 }
 
 func cmdReadOnly(c *conn, _ [][]byte) {
-	// Valkey rejects this outside cluster mode, but clients that read from replicas send it to any
-	// node.
+	// Valkey rejects READONLY outside cluster mode, but clients that read from replicas send it to any node.
 	c.readOnly = true
 	c.w.OK()
 }

@@ -120,7 +120,7 @@ type clientFilter struct {
 	maxAge                   int64
 }
 
-// parseFilter reads filters, or returns the error.
+// parseFilter parses the filters of CLIENT LIST or CLIENT KILL, or returns the error text.
 func (s *Server) parseFilter(a [][]byte, kill bool) (clientFilter, string) {
 	f := clientFilter{skipMe: kill}
 	for i := 0; i < len(a); {
@@ -131,7 +131,7 @@ func (s *Server) parseFilter(a [][]byte, kill bool) (clientFilter, string) {
 			for i++; i < len(a); i++ {
 				n, ok := resp.ParseInt(a[i])
 				if !ok {
-					break // the name of the next filter
+					break // not an ID, so this argument starts the next filter
 				}
 				if n < 1 {
 					return f, "ERR client-id should be greater than 0"
@@ -206,7 +206,7 @@ func (f *clientFilter) matches(me uint64, k *conn) bool {
 // idKey encodes a client's ID so that it sorts.
 func idKey(id uint64) []byte { return binary.BigEndian.AppendUint64(nil, id) }
 
-// onClients runs peers.ListClients or peers.KillClients with filters. If they are wrong, it writes the error and reports false.
+// onClients runs CLIENT LIST or CLIENT KILL on all nodes. If the filters are invalid, it writes the error and reports false.
 func (c *conn) onClients(op peers.Op, filters [][]byte) ([]peers.Item, bool) {
 	if _, text := c.s.parseFilter(filters, false); text != "" {
 		c.w.Error(text)
@@ -215,7 +215,7 @@ func (c *conn) onClients(op peers.Op, filters [][]byte) ([]peers.Item, bool) {
 	return c.gather(op, append([][]byte{idKey(c.id)}, filters...)...)
 }
 
-// matchingClients returns this node's clients for a request of onClients, and the ID of the client that sent it.
+// matchingClients returns this node's clients that match a cluster-wide CLIENT LIST or KILL, and the ID of the requesting client.
 func (s *Server) matchingClients(args [][]byte, kill bool) (list []*conn, sender uint64) {
 	if len(args) == 0 || len(args[0]) != 8 {
 		return nil, 0
@@ -236,7 +236,7 @@ func (s *Server) serveListClients(args [][]byte) (lines []peers.Item) {
 	return lines
 }
 
-// serveKillClients leaves it to the sender to close its own connection, after the reply.
+// serveKillClients is this node's part of CLIENT KILL. It spares the requesting client, which closes itself after the reply.
 func (s *Server) serveKillClients(args [][]byte) (killed []peers.Item) {
 	list, sender := s.matchingClients(args, true)
 	for _, k := range list {
@@ -346,8 +346,8 @@ type clients struct {
 	byID map[uint64]*conn
 }
 
-// A node numbers its clients within one random block, so that an ID names one client of the cluster. IDs stay below 2^53, which
-// JavaScript can represent.
+// Each node takes its client IDs from one random range, so an ID is unique in the cluster. IDs stay below 2^53, which JavaScript can
+// represent.
 const idBlocks, idsPerBlock = 900_000, 10_000_000_000
 
 func (k *clients) init(hasPeers bool) {

@@ -32,8 +32,7 @@ var crc16Table = func() (t [256]uint16) {
 	return t
 }()
 
-// keySlot returns a key's hash slot. If the key has a non-empty hash tag in braces, only that is
-// hashed.
+// keySlot returns a key's hash slot. If the key has a non-empty hash tag in braces, only that is hashed.
 func keySlot(key []byte) int {
 	if open := strings.IndexByte(string(key), '{'); open >= 0 {
 		if n := strings.IndexByte(string(key[open+1:]), '}'); n > 0 {
@@ -77,8 +76,8 @@ func isWildcard(host string) bool { return host == "" || net.ParseIP(host).IsUns
 
 func isLoopback(host string) bool { return host == "localhost" || net.ParseIP(host).IsLoopback() }
 
-// redirect replies MOVED to a command with keys if another node is the leader, and reports whether
-// it did. Without a leader the command runs as in standalone mode, where it waits for the election.
+// redirect replies MOVED to a command with keys if another node is the leader, and reports whether it did. Without a leader the command
+// runs as in standalone mode, where it waits for the election.
 func (c *conn) redirect(spec *command.Spec, args [][]byte) bool {
 	c.keyUses = spec.Keys(c.keyUses[:0], args)
 	if len(c.keyUses) == 0 {
@@ -109,7 +108,7 @@ type shardNode struct {
 	offset         uint64
 }
 
-// shard lists the nodes that clients can use, the leader first.
+// shard lists the nodes that cluster-mode clients can use, the leader first.
 func (c *conn) shard() []shardNode {
 	st := c.s.backend.Status()
 	var out []shardNode
@@ -143,7 +142,7 @@ func clustered(f func(c *conn, a [][]byte)) func(c *conn, a [][]byte) {
 func cmdClusterSlots(c *conn, _ [][]byte) {
 	nodes := c.shard()
 	if len(nodes) == 0 || !nodes[0].leader {
-		// Without a leader, no node owns the slots.
+		// Without a leader, no node owns the hash slots.
 		c.w.Array(0)
 		return
 	}
@@ -344,8 +343,7 @@ func cmdClusterGetKeys(c *conn, a [][]byte) {
 	}
 }
 
-// cmdClusterRefused rejects the subcommands that would change membership, leadership or slot
-// assignment.
+// cmdClusterRefused rejects the subcommands that would change membership, leadership or slot assignment.
 func cmdClusterRefused(c *conn, a [][]byte) {
 	c.w.Error("ERR CLUSTER " + strings.ToUpper(string(a[1])) + " is not supported: one shard has all slots, and its nodes are managed with the command tercet cluster")
 }

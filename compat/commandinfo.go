@@ -66,8 +66,7 @@ func writeSpec(w *resp.Buffer, s *command.Spec) {
 	}
 }
 
-// writeKeySpecs writes a command's Redis 7 key specifications, one for each element of its
-// KeyFlags.
+// writeKeySpecs writes a command's Redis 7 key specifications, one for each element of its KeyFlags.
 func writeKeySpecs(w *resp.Buffer, s *command.Spec) {
 	if s.KeyFlags == "" {
 		w.Set(0)
@@ -76,7 +75,7 @@ func writeKeySpecs(w *resp.Buffer, s *command.Spec) {
 	uses := strings.Split(s.KeyFlags, "|")
 	sorts := s.Name == "sort" || s.Name == "sort_ro"
 	if sorts {
-		uses = slices.Insert(uses, 1, "RO access") // the patterns of BY and GET
+		uses = slices.Insert(uses, 1, "RO access") // for the patterns of SORT's BY and GET options
 	}
 	w.Set(len(uses))
 	for i, flags := range uses {
@@ -95,7 +94,7 @@ func writeKeySpecs(w *resp.Buffer, s *command.Spec) {
 			writeUnknownKeys(w)
 			continue
 		}
-		if s.First == 0 { // XREAD and XREADGROUP: the first half of what follows STREAMS
+		if s.First == 0 { // XREAD and XREADGROUP: the keys are the first half of what follows STREAMS
 			last, limit = -1, 2
 			w.String("keyword")
 			w.String("spec")
@@ -104,7 +103,7 @@ func writeKeySpecs(w *resp.Buffer, s *command.Spec) {
 			w.String("STREAMS")
 			w.String("startfrom")
 			if s.Name == "xreadgroup" {
-				w.Int(4) // a group or consumer may be called STREAMS
+				w.Int(4) // start the keyword search after the group and consumer, which may be named STREAMS
 			} else {
 				w.Int(1)
 			}
@@ -139,7 +138,7 @@ func writeIndexSearch(w *resp.Buffer, index int) {
 	w.Int(int64(index))
 }
 
-// writeCountedKeys completes a key specification for keys that follow their number.
+// writeCountedKeys completes a key specification for keys that follow a numkeys argument.
 func writeCountedKeys(w *resp.Buffer, numKeys, step int) {
 	writeIndexSearch(w, numKeys)
 	w.String("find_keys")

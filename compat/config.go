@@ -25,8 +25,7 @@ func (s *Server) bound() string {
 	return strings.Join(hosts, " ")
 }
 
-// configuration returns the parameters for CONFIG GET: those that clients and tools commonly
-// request.
+// configuration returns the parameters for CONFIG GET: those that clients and tools commonly request.
 func (s *Server) configuration(c *conn) [][2]string {
 	return [][2]string{
 		{"appendfsync", "always"},

@@ -19,9 +19,8 @@ import (
 	"tercet.dev/tercet/internal/limits"
 )
 
-// conn is a client connection, served by two goroutines. The reader parses commands and runs or
-// submits them, and the writer sends replies. They share a queue of replies in command order. Any
-// goroutine may complete a reply, which is sent once all earlier ones are complete.
+// conn is a client connection, served by two goroutines. The reader parses commands and runs or submits them, and the writer sends replies.
+// They share a queue of replies in command order. Any goroutine may complete a reply, which is sent once all earlier ones are complete.
 //
 // The fields above mu belong to the reader, unless they are atomic or noted otherwise.
 type conn struct {
@@ -48,39 +47,35 @@ type conn struct {
 	// skipReply and noReply are set by CLIENT REPLY.
 	skipReply, noReply bool
 	capaStale          bool
-	// held is the current reply's share of the budget for large entries.
+	// held is how many bytes the current reply has reserved in the memory budget for large stream entries.
 	held int64
-	// inExec is set while a local command is run as part of a transaction.
+	// inExec is set while EXEC runs a command that needs no engine.
 	inExec      bool
 	hasDeadline bool
 	add         engine.StreamAdd
 	runs        commandRun
 	scripts     scriptPipeline
-	// reading is set from submitting a read of stream entries until all submitted commands have
-	// completed.
+	// reading is set from submitting a read of stream entries until all submitted commands have completed.
 	reading bool
-	// getting is set once a GET was submitted, until a write that removes values has waited for it (beforeRemoval).
+	// getting is set while a GET may be in flight. A later write that removes values waits for it; see beforeRemoval.
 	getting bool
-	// speculation answers the reads of a handler that a script calls.
+	// speculation, if set, is the uncommitted state of the running script, from which its commands read.
 	speculation *engine.Speculation
 	keyUses     []command.KeyUse
-	// writes counts the submitted writes, so that a retried read can detect a later one; see
-	// retryRead.
+	// writes counts the submitted writes, so that a retried read can detect a later one; see retryRead.
 	writes atomic.Uint64
 
 	desc description
 	// names has the total size of the client's stored names, by kind.
 	names [nameKinds]int
-	// changesUsers is set while the client changes users, so that it gets the reply even if it
-	// deletes its own.
+	// changesUsers is set while the client changes users, so that it gets the reply even if it deletes its own.
 	changesUsers atomic.Bool
 
-	// up is the client's side of the upstream, nil without one.
+	// up holds this client's connections to the upstream Valkey server. It is nil if there is no upstream.
 	up *proxy.Client
 	// upWrote is set once the client has sent the upstream a command that may write.
 	upWrote bool
-	// upMulti is the side on which the open transaction runs, and upQueue has its commands. upDirty
-	// is set if one was rejected.
+	// upMulti says whether the open transaction runs in Tercet or upstream. upQueue has its commands; upDirty is set if one was rejected.
 	upMulti multiSide
 	upQueue upstreamQueue
 	upDirty bool
@@ -95,13 +90,11 @@ type conn struct {
 	changed sync.Cond
 	// waiting is set while a goroutine waits on changed.
 	waiting bool
-	// out has the replies to write, and is swapped with spare for each write. writing is the size
-	// of the write in progress.
+	// out has the replies to write, and is swapped with spare for each write. writing is the size of the write in progress.
 	out     resp.Buffer
 	spare   []byte
 	writing int
-	// behind is the size of the completed replies that wait for earlier ones. taken is the output's
-	// share of the memory budget.
+	// behind is the size of the completed replies that wait for earlier ones. taken is the output's share of the memory budget.
 	behind int
 	taken  share
 	// large is the part of the output that belongs to replies above largeBytes.
@@ -110,18 +103,18 @@ type conn struct {
 	head  int
 	// pending and pendingBytes count the submitted commands that have no result yet.
 	pending, pendingBytes int
-	// upDue counts the replies outstanding on a shared upstream connection. upWhole is the size of
-	// an upstream reply that is sent although it exceeds the output limit.
+	// upDue counts the replies outstanding on a shared upstream connection. upWhole is the size of an upstream reply that is sent although
+	// it exceeds the output limit.
 	upDue, upWhole int
 	// blocked is set while the client waits in a blocking read: sending on it ends the wait.
 	blocked chan unblock
-	// grant is set while a blocking command runs. Only the reader changes it.
+	// grant is set while a blocking command runs, so that an ACL change can end it. Only the reader goroutine changes it.
 	grant     *grant
 	finishing bool
 	dead      bool
 	reason    string
-	// answering is set while the reader serves a tracked read. Invalidations are deferred until
-	// after its reply: those of the keys in late, or of all keys if lateAll is set.
+	// answering is set during a read under CLIENT TRACKING. Invalidations are deferred until after its reply: those of the keys in late, or
+	// of all keys if lateAll is set.
 	answering bool
 	late      []string
 	lateAll   bool
@@ -131,7 +124,7 @@ type conn struct {
 	delayed delayedFlush
 	// writeUntil is the current write deadline. Only the writer uses it.
 	writeUntil time.Time
-	done       chan struct{} // closed by kill
+	done       chan struct{} // closed when the connection is closed
 	readEnd    chan struct{} // closed when the reader has ended
 }
 
@@ -188,8 +181,7 @@ func (c *conn) serve() {
 	}
 }
 
-// begin sets the client's initial user: the one named by its certificate, or the default user. It
-// returns false if the TLS handshake fails.
+// begin sets the client's initial user: the one named by its certificate, or the default user. It returns false if the TLS handshake fails.
 func (c *conn) begin() bool {
 	c.usersRev = c.s.usersRev.Load()
 	c.setUser(c.s.users.Default(), false)
@@ -212,7 +204,7 @@ func (c *conn) begin() bool {
 	name := state.PeerCertificates[0].Subject.CommonName
 	u := c.s.users.Get(name)
 	if u == nil && c.s.freshUsers() {
-		u = c.s.users.Get(name) // another node may have set the user a moment ago
+		u = c.s.users.Get(name) // reload the users: another node may have just created this one
 	}
 	if u == nil || !u.Enabled {
 		c.s.log.Debug("the client certificate does not name an enabled user", "client", c.nc.RemoteAddr(), "name", name)
@@ -292,7 +284,7 @@ func (c *conn) ended(err error) {
 	}
 }
 
-// leave releases the reader's resources.
+// leave releases the resources of the connection's reader goroutine when it exits.
 func (c *conn) leave() {
 	c.sendRun()
 	c.unsubscribeAll()
@@ -314,8 +306,7 @@ func (c *conn) isEnding() bool {
 	return c.finishing || c.dead
 }
 
-// finish closes the connection after the outstanding replies are sent. A non-empty reason is
-// counted in the metrics.
+// finish closes the connection after the outstanding replies are sent. A non-empty reason is counted in the metrics.
 func (c *conn) finish(reason string) {
 	c.mu.Lock()
 	if !c.finishing && !c.dead {
@@ -347,5 +338,5 @@ func (c *conn) killLocked(reason string) {
 	c.nc.Close()
 	close(c.done)
 	c.changed.Broadcast()
-	c.flush() // ends the writer
+	c.flush() // wakes the writer goroutine, which then exits
 }

@@ -33,7 +33,7 @@ func (c *counts) reset(now time.Time, expired uint64) {
 	c.rates.last, c.rates.base = sample{at: now}, sample{}
 }
 
-// counted counts what is read from a client.
+// counted wraps a client's connection to count the bytes read, for INFO.
 type counted struct {
 	io.Reader
 	to *counts
@@ -72,8 +72,8 @@ func (e *errorCounts) total() (n uint64) {
 	return n
 }
 
-// rates computes per-second rates without a goroutine: each call compares the totals with a sample
-// that an earlier call took at least a second ago.
+// rates computes per-second rates without a goroutine: each call compares the totals with a sample that an earlier call took at least a
+// second ago.
 type rates struct {
 	mu         sync.Mutex
 	last, base sample

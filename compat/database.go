@@ -8,7 +8,7 @@ import (
 	"tercet.dev/tercet/internal/kv"
 )
 
-// Commands of internal/kv carry the selected database. All others reach the engine with qualified key names (kv.Qualify).
+// Commands of internal/kv carry the selected database. All others reach the engine with it as a prefix of each key (kv.Qualify).
 
 const errDBRange = "ERR DB index is out of range"
 
@@ -36,8 +36,7 @@ func (c *conn) parseSelect(a [][]byte) (db uint8, text string) {
 	return uint8(n), c.checkDB("select", n)
 }
 
-// databases returns the number of selectable databases. With an upstream, SELECT is forwarded to
-// it.
+// databases returns the number of selectable databases. With an upstream, SELECT is forwarded to it.
 func (s *Server) databases() int64 {
 	if s.opts.Cluster || s.opts.Upstream != nil {
 		return 1

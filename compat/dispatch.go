@@ -17,7 +17,7 @@ type operation struct {
 	command engine.Command
 	query   *engine.Query
 	format  formatFunc
-	// call is set for a command of internal/kv.
+	// call is the command's table entry if package internal/kv implements it.
 	call *kv.Command
 	// block is how long an empty read waits: negative for not at all, 0 for ever.
 	block time.Duration
@@ -25,14 +25,13 @@ type operation struct {
 	group *engine.StreamReadGroup
 	// runs is set for an XADD or XACK that may be merged with adjacent ones into one command.
 	runs bool
-	// polls is set for a command that needs no log entry if it finds nothing, provided it is not
-	// part of a pipeline.
+	// polls is set for a command that needs no log entry if it finds nothing, provided it is not part of a pipeline.
 	polls bool
 	// size estimates the encoded command.
 	size int
 }
 
-// noBlock is the block of an operation that does not wait.
+// noBlock is the blocking timeout of an operation that does not wait.
 const noBlock = time.Duration(-1)
 
 // dispatch checks and runs one command.
@@ -136,7 +135,7 @@ func (c *conn) run(spec *command.Spec, args [][]byte) {
 		c.emit()
 		return
 	}
-	if h.audit != notAudited && op.command != nil { // no command means invalid arguments, so nothing changes
+	if h.audit != notAudited && op.command != nil { // a nil command means invalid arguments, so there is no change to audit
 		c.audit(spec, args, h.audit)
 	}
 	c.execute(spec, args, &op)
@@ -185,8 +184,8 @@ func unbounded(op *operation) bool {
 	return op.call != nil && op.call.LargeReply && strings.Contains(op.call.Categories, "slow")
 }
 
-// beforeRemoval must be called before submitting a write. A write that deletes values waits for any
-// GET in flight, because that may have to be retried.
+// beforeRemoval must be called before submitting a write. A write that deletes values waits for any GET in flight, because that may have to
+// be retried.
 func (c *conn) beforeRemoval(cmd engine.Command) {
 	if !c.getting {
 		return
@@ -201,8 +200,7 @@ func (c *conn) beforeRemoval(cmd engine.Command) {
 	}
 }
 
-// poll runs a command that may find nothing, synchronously. The client must have no other command
-// in flight.
+// poll runs a command that may find nothing, synchronously. The client must have no other command in flight.
 func (c *conn) poll(op *operation) {
 	ctx, cancel := c.requestContext()
 	defer cancel()
@@ -212,8 +210,8 @@ func (c *conn) poll(op *operation) {
 	c.emit()
 }
 
-// largeRepliesInFlight limits a client's in-flight commands that can return entries. Each can return 4 MiB,
-// which this node holds until the earlier replies are sent.
+// largeRepliesInFlight limits a client's in-flight commands that can return entries. Each can return 4 MiB, which this node holds until the
+// earlier replies are sent.
 const largeRepliesInFlight = 16
 
 // replyRoom returns how much of the client's pipeline limit to reserve for an operation's reply.
@@ -241,8 +239,7 @@ func encode(op *operation) []byte {
 	return op.command.AppendTo(make([]byte, 0, op.size+64))
 }
 
-// reject replies with an error to a command that has not run. An open transaction will then fail at
-// EXEC.
+// reject replies with an error to a command that has not run. An open transaction will then fail at EXEC.
 func (c *conn) reject(spec *command.Spec, text string) {
 	if c.multi != nil {
 		c.multi.dirty = true
@@ -260,8 +257,7 @@ func wrongArguments(spec *command.Spec) string {
 	return "ERR wrong number of arguments for '" + spec.Name + "' command"
 }
 
-// unknownCommand formats the error exactly as Valkey does, because client libraries match parts of
-// it.
+// unknownCommand formats the error exactly as Valkey does, because client libraries match parts of it.
 func unknownCommand(args [][]byte) string {
 	var b strings.Builder
 	for _, a := range args[1:] {

@@ -9,12 +9,11 @@ import (
 	"tercet.dev/tercet/internal/errs"
 )
 
-// errUnknownOutcome is the reply to a write that may or may not have been applied. The connection
-// stays open.
+// errUnknownOutcome is the reply to a write that may or may not have been applied. The connection stays open.
 const errUnknownOutcome = "ERR outcome unknown, retry with IDMP"
 
-// isCommandResult reports whether a code is a result of the command itself, which its handler formats.
-// Other codes describe the state of the node or cluster.
+// isCommandResult reports whether a code is a result of the command itself, which its handler formats. Other codes describe the state of
+// the node or cluster.
 func isCommandResult(code errs.Code) bool {
 	switch code {
 	case errs.OK, errs.TopicNotFound, errs.GroupNotFound, errs.MessageNotFound, errs.WrongType, errs.GroupExists, errs.StreamIDTooLow, errs.StreamIDZero,
@@ -24,8 +23,8 @@ func isCommandResult(code errs.Code) bool {
 	return false
 }
 
-// errorText formats an error that is not specific to the command. Clients act on the first word:
-// TRYAGAIN and CLUSTERDOWN mean that nothing happened and a retry is safe.
+// errorText formats an error that is not specific to the command. Clients act on the first word: TRYAGAIN and CLUSTERDOWN mean that nothing
+// happened and a retry is safe.
 func errorText(err error) string {
 	if errors.Is(err, net.ErrClosed) {
 		return "ERR the connection is closed"
@@ -88,7 +87,7 @@ func formatOutcome(w *resp.Buffer, format formatFunc, r *engine.Result, err erro
 		format(w, &engine.Result{Code: e.Code}, nil)
 		return
 	}
-	if !isCommandResult(r.Code) && r.Code != errs.ReplyTooLarge { // the handler formats ReplyTooLarge itself
+	if !isCommandResult(r.Code) && r.Code != errs.ReplyTooLarge { // the command's own formatter handles ReplyTooLarge
 		w.Error(codeText(r.Code))
 		return
 	}

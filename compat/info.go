@@ -13,8 +13,8 @@ import (
 	"tercet.dev/tercet/raft"
 )
 
-// The versions reported to clients, which choose features by them: the Valkey release that Tercet
-// follows, and the Redis version that this release reports.
+// The versions reported to clients, which choose features by them: the Valkey release that Tercet follows, and the Redis version that this
+// release reports.
 const (
 	redisVersion  = "7.2.4"
 	valkeyVersion = "8.1.0"
@@ -173,7 +173,7 @@ func infoStats(c *conn, b *strings.Builder) {
 	line(b, "total_net_input_bytes", s.counts.input.Load())
 	line(b, "total_net_output_bytes", s.counts.output.Load())
 	fmt.Fprintf(b, "instantaneous_input_kbps:%.2f\r\ninstantaneous_output_kbps:%.2f\r\n", now.input/1024, now.output/1024)
-	before := s.counts.expiredBefore.Load() // first, so that a concurrent reset cannot put it ahead
+	before := s.counts.expiredBefore.Load() // read first, so that a concurrent reset cannot put it above the total
 	line(b, "expired_keys", s.backend.Keyspace().Expired-before)
 	line(b, "evicted_keys", 0)
 	channels, patterns, shard := s.bus.Sizes()
@@ -264,7 +264,7 @@ func infoCluster(c *conn, b *strings.Builder) {
 func infoKeyspace(c *conn, b *strings.Builder) {
 	k := c.s.backend.Keyspace()
 	for db, size := range k.DBs {
-		ttl := k.TTL.Milliseconds() // one sample for all databases
+		ttl := k.TTL.Milliseconds() // one estimate of the average TTL serves all databases
 		if size.Expiring == 0 {
 			ttl = 0
 		}

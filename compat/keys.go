@@ -84,7 +84,7 @@ func buildTTL(absolute, seconds bool) func(c *conn, a [][]byte) (operation, bool
 // errExpire returns Valkey's error for an invalid expiry time.
 func errExpire(name string) string { return "ERR invalid expire time in '" + name + "' command" }
 
-// deadline turns a number into a deadline, false when it overflows.
+// deadline converts a client's expiry argument to an engine deadline. It reports false on overflow.
 func deadline(n int64, absolute, seconds bool) (engine.Deadline, bool) {
 	if seconds {
 		if n > math.MaxInt64/1000 || n < math.MinInt64/1000 {

@@ -16,11 +16,9 @@ import (
 	"tercet.dev/tercet/raft"
 )
 
-// Entries above limits.FieldsBytesMax are uploaded one part at a time, like large messages over
-// HTTP. Nothing is visible until the XADD or its EXEC is applied, as a small command in pipeline
-// order. A read assembles the parts from this node's store once the client has consumed the earlier
-// replies. So a client holds at most one large entry in memory however long its pipeline, and
-// blocks no other client.
+// Entries above limits.FieldsBytesMax are uploaded one part at a time, like large messages over HTTP. Nothing is visible until the XADD or
+// its EXEC is applied, as a small command in pipeline order. A read assembles the parts from this node's store once the client has consumed
+// the earlier replies. So a client holds at most one large entry in memory however long its pipeline, and blocks no other client.
 
 var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 
@@ -30,7 +28,7 @@ const stagedMax = limits.UploadsPerNodeMax / 2
 // abortTimeout is the timeout for aborting uploads. One that is not aborted expires by itself.
 const abortTimeout = 5 * time.Second
 
-// staging holds the uploads of one command and their slots in Server.staged.
+// staging holds the uploads of one large command, which count against the server's limit on uploads in progress.
 type staging struct {
 	s       *Server
 	uploads []uint64
@@ -129,8 +127,7 @@ func (p *partWriter) send() error {
 	return nil
 }
 
-// end releases the upload slots once the command has a result or will not be sent. With drop it
-// first aborts the uploads.
+// end stops counting a command's uploads as in progress, once it has a result or will not be sent. With drop it first aborts them.
 func (st *staging) end(drop bool) {
 	if st == nil {
 		return
@@ -154,7 +151,7 @@ func (st *staging) end(drop bool) {
 	})
 }
 
-// submitLarge is submit for an XADD that does not fit one command.
+// submitLarge uploads the entry of an XADD that does not fit in one command, then submits the XADD.
 func (c *conn) submitLarge(op *operation) {
 	st, err := c.stage(op.command.(*engine.StreamAdd))
 	if err != nil {
@@ -165,8 +162,8 @@ func (c *conn) submitLarge(op *operation) {
 	c.submit(op.command.AppendTo(nil), op.format, st, 0)
 }
 
-// incomplete filters large entries down to those that must be assembled. A message published over
-// HTTP that exceeds XADD's size limit is left out: its reply has the size instead of the body.
+// incomplete filters large entries down to those that must be assembled. A message published over HTTP that exceeds XADD's size limit is
+// left out: its reply has the size instead of the body.
 func incomplete(entries []*engine.StreamEntry) []*engine.StreamEntry {
 	return slices.DeleteFunc(entries, func(s *engine.StreamEntry) bool {
 		l := s.Parts().Large
@@ -174,8 +171,8 @@ func incomplete(entries []*engine.StreamEntry) []*engine.StreamEntry {
 	})
 }
 
-// complete assembles a reply's large entries. It returns the bytes taken from their budget, to be
-// released once the reply is formatted. The caller must have called settle.
+// complete assembles a reply's large entries. It returns the bytes taken from their budget, to be released once the reply is formatted. The
+// caller must have called settle.
 func (c *conn) complete(entries []*engine.StreamEntry) (held int64, err error) {
 	if entries = incomplete(entries); len(entries) == 0 {
 		return 0, nil
@@ -222,7 +219,7 @@ func (c *conn) assembleOne(s *engine.StreamEntry) error {
 		part, err := c.s.backend.LoadPart(ctx, d, n)
 		cancel()
 		if errs.CodeOf(err) == errs.MessageNotFound {
-			s.Deleted = true // deleted while it was being read
+			s.Deleted = true // the entry was deleted while its parts were being read
 			return nil
 		}
 		if err != nil {
@@ -274,8 +271,7 @@ func contentBytes(s *engine.StreamResult) (n int) {
 // errLoadTimeout is the error for entries that were delivered to the client but could not be loaded.
 var errLoadTimeout = errs.New(errs.RequestTimeout, "timed out loading large entries; they are pending and can be claimed")
 
-// completeLater waits until the slot is next in the queue, then assembles its large entries and
-// completes it.
+// completeLater waits until this reply is first in the client's queue, then loads its large entries and completes it.
 func (s *slot) completeLater(r raft.Reply, entries []*engine.StreamEntry) {
 	if !s.awaitTurn(outFree) {
 		return
@@ -291,9 +287,8 @@ func (s *slot) completeLater(r raft.Reply, entries []*engine.StreamEntry) {
 // execRoom limits the size of a transaction's commands, excluding uploaded entries.
 const execRoom = limits.EntryBytesMax - limits.EntryBytesMax/8
 
-// stageExec uploads a transaction's oversized entries, and then the largest others until the rest
-// fits in one log entry. It returns nil if everything fits, or if stageBulk can upload the whole
-// transaction.
+// stageExec uploads a transaction's oversized entries, and then the largest others until the rest fits in one log entry. It returns nil if
+// everything fits, or if stageBulk can upload the whole transaction.
 func (c *conn) stageExec(ops []operation) (*staging, error) {
 	size, added := 0, 0
 	var adds []int

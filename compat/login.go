@@ -55,7 +55,7 @@ func cmdHello(c *conn, a [][]byte) {
 	if proto != 0 {
 		if c.up != nil && c.w.V3 != (proto == 3) {
 			c.dropUpstreamMulti()
-			c.up.Leave() // its upstream sessions use the old protocol version
+			c.up.Leave() // the client's upstream connections still use the old RESP version
 		}
 		c.w.V3 = proto == 3
 		c.desc.set(func(d *description) { d.proto = proto })
@@ -105,7 +105,7 @@ func cmdAuth(c *conn, a [][]byte) {
 func (c *conn) login(user, password string) bool {
 	u := c.s.users.Get(user)
 	if (u == nil || !u.Authenticate(password)) && c.s.freshUsers() {
-		// Another node may have set the user a moment ago.
+		// Reload the users: another node may have just created this one.
 		u = c.s.users.Get(user)
 	}
 	if u == nil || !u.Authenticate(password) {
@@ -122,8 +122,7 @@ func (c *conn) login(user, password string) bool {
 	return true
 }
 
-// logins rate-limits failed logins. Beyond Limits.AuthFailures per second, each failure's reply is
-// delayed.
+// logins rate-limits failed logins. Beyond Limits.AuthFailures per second, each failure's reply is delayed.
 type logins struct {
 	mu   sync.Mutex
 	next time.Time

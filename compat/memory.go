@@ -5,13 +5,13 @@ import "sync/atomic"
 // largeBytes is the size above which a command, a transaction or a reply counts against Limits.LargeBytes.
 const largeBytes = 4 << 20
 
-// memory is a budget of all connections' buffers.
+// memory is a byte budget that the buffers of all connections share.
 type memory struct {
 	max  int64
 	used atomic.Int64
 }
 
-// take takes n bytes, or gives them back if n is negative.
+// take reserves n bytes of the budget and reports whether they were available. A negative n returns bytes.
 func (m *memory) take(n int) bool {
 	if m.used.Add(int64(n)) > m.max && n > 0 {
 		m.used.Add(int64(-n))
@@ -26,8 +26,8 @@ type share struct {
 	bytes int
 }
 
-// resize changes a share's size. A large buffer moves to Server.large, so that it cannot starve
-// other clients. If resize returns false, the share is unchanged.
+// resize changes a share's size. A large buffer moves to Server.large, so that it cannot starve other clients. If resize returns false, the
+// share is unchanged.
 func (h *share) resize(s *Server, bytes int, large bool) bool {
 	to := &s.memory
 	if large && bytes > largeBytes || h.from == &s.large && bytes > outFree {
@@ -50,7 +50,7 @@ func (h *share) resize(s *Server, bytes int, large bool) bool {
 	return true
 }
 
-// release gives a share back.
+// release returns a buffer's bytes to its memory budget.
 func (h *share) release() {
 	if h.from != nil {
 		h.from.take(-h.bytes)

@@ -10,8 +10,7 @@ import (
 	"tercet.dev/tercet/compat/command"
 )
 
-// metrics are the front end's Prometheus metrics. Label cardinality is bounded, even for names that
-// clients choose.
+// metrics are the front end's Prometheus metrics. Label cardinality is bounded, even for names that clients choose.
 type metrics struct {
 	unsupported *prometheus.CounterVec
 	closed      *prometheus.CounterVec

@@ -32,11 +32,10 @@ func errNoGroupOfKey(key, group string) string {
 	return "NOGROUP No such consumer group '" + group + "' for key name '" + plainKey(key) + "'"
 }
 
-// view returns b as a string without copying. It is valid only as long as b, so use it only for
-// values that are encoded at once.
+// view returns b as a string without copying. It is valid only as long as b, so use it only for values that are encoded at once.
 func view(b []byte) string { return unsafe.String(unsafe.SliceData(b), len(b)) }
 
-// fail writes an error and reports false, for builders.
+// fail writes an error reply and returns the result with which a command builder reports invalid arguments.
 func (c *conn) fail(text string) (operation, bool) {
 	c.w.Error(text)
 	return operation{}, false
@@ -53,8 +52,8 @@ func (c *conn) integerOr(b []byte, text string) (int64, bool) {
 	return n, ok
 }
 
-// parseUint parses a number as Valkey does, with C's strtoull. It accepts leading white space, a
-// sign and leading zeros. A negative number wraps around if it has leading white space or zeros.
+// parseUint parses a number as Valkey does, with C's strtoull. It accepts leading white space, a sign and leading zeros. A negative number
+// wraps around if it has leading white space or zeros.
 func parseUint(s string) (uint64, bool) {
 	if n, ok := resp.ParseInt([]byte(s)); ok {
 		return uint64(n), n >= 0
@@ -89,8 +88,7 @@ func idText(b []byte) (string, bool) {
 	return string(b), true
 }
 
-// parseID parses a stream ID. missing is the default sequence number. "-" and "+" are accepted only
-// if extremes is set.
+// parseID parses a stream ID. missing is the default sequence number. "-" and "+" are accepted only if extremes is set.
 func parseID(b []byte, missing uint64, extremes bool) (engine.StreamID, bool) {
 	if id, ok := parseSimpleID(b); ok {
 		return id, true
@@ -144,8 +142,7 @@ func (c *conn) streamID(b []byte) (engine.StreamID, bool) {
 	return id, ok
 }
 
-// parseIDs parses IDs without writing an error, because the error for an invalid ID depends on the
-// key.
+// parseIDs parses IDs without writing an error, because the error for an invalid ID depends on the key.
 func parseIDs(list [][]byte) ([]engine.StreamID, bool) {
 	out := make([]engine.StreamID, len(list))
 	for i, b := range list {
@@ -158,8 +155,7 @@ func parseIDs(list [][]byte) ([]engine.StreamID, bool) {
 	return out, true
 }
 
-// parseRangeStart parses a range bound: an ID, "-", "+", or "(" and an exclusive ID. It returns the
-// error text, if any.
+// parseRangeStart parses a range bound: an ID, "-", "+", or "(" and an exclusive ID. It returns the error text, if any.
 func parseRangeStart(b []byte) (engine.StreamID, string) {
 	id, open, ok := parseBound(b, 0)
 	if !ok {

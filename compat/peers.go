@@ -2,7 +2,7 @@ package compat
 
 import "tercet.dev/tercet/compat/internal/peers"
 
-// peerHandlers binds this node's part of each request that covers all nodes.
+// peerHandlers returns this node's handlers for the requests that run on all nodes, such as CLIENT LIST.
 func (s *Server) peerHandlers() map[peers.Op]peers.Handler {
 	return map[peers.Op]peers.Handler{
 		peers.ReloadUsers:         s.serveReloadUsers,

@@ -40,7 +40,7 @@ func (s *Server) verdict(u *acl.User, spec *command.Spec, args [][]byte, keys []
 		verdict, object = acl.DeniedKey, 1
 	}
 	for _, key := range a.Keys {
-		// No user may read or change the messages that are deferred for another region.
+		// No user may read or change the messages that are kept for another region during its outage.
 		if verdict == acl.Allowed && s.opts.ReserveOutboxes && bytes.HasPrefix(args[key.Index], outboxPrefix) {
 			verdict, object = acl.DeniedKey, key.Index
 		}
@@ -51,7 +51,7 @@ func (s *Server) verdict(u *acl.User, spec *command.Spec, args [][]byte, keys []
 	return verdict, string(args[object])
 }
 
-// nameChannels says which arguments of a command are channels.
+// nameChannels records in a which arguments of a command are pub/sub channels, for the ACL check.
 func nameChannels(a *acl.Access, name string) {
 	switch name {
 	case "subscribe", "ssubscribe":
@@ -83,8 +83,7 @@ func (c *conn) context() string {
 	return "toplevel"
 }
 
-// refreshUser reloads the client's user after a change to the users. If it was deleted, the client
-// is disconnected.
+// refreshUser reloads the client's user after a change to the users. If it was deleted, the client is disconnected.
 func (c *conn) refreshUser(rev uint64) bool {
 	c.usersRev = rev
 	u := c.s.users.Get(c.user.Name)

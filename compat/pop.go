@@ -14,7 +14,7 @@ import (
 // Blocking pops wait on the leader, in arrival order, whichever node the client is connected to. A pop is never abandoned: its wait is
 // stopped and its outcome awaited, so that elements it has taken are either sent to the client or pushed back.
 
-// forever stands for a timeout of 0.
+// forever is the wait of a blocking command whose timeout is 0, which means no limit.
 const forever = 100 * 365 * 24 * time.Hour
 
 // leaderGrace is how much longer than its timeout a pop waits for the leader's response.
@@ -55,7 +55,7 @@ func (c *conn) pop(op *operation) {
 	if timeout == 0 {
 		timeout = forever
 	}
-	call.Args = cloneArgs(call.Args) // reading ahead moves the reader's buffer
+	call.Args = cloneArgs(call.Args) // copy the arguments: reading ahead moves the buffer that they refer to
 	p := c.s.startPop(call, timeout)
 	ended := c.awaitPop(p, timeout)
 	select {
@@ -171,7 +171,7 @@ func undoPop(args [][]byte, reply []byte) [][]byte {
 	}
 	popped := appendLeaves(nil, &v)
 	key, elements := popped[0], popped[1:]
-	slices.Reverse(elements) // which also puts each score before its member
+	slices.Reverse(elements) // reversing also puts each score before its member, as ZADD needs
 	undo := [][]byte{[]byte("rpush"), key}
 	switch name := string(args[0]); {
 	case name[1] == 'z':

@@ -26,7 +26,7 @@ type Broadcaster interface {
 // broadcastTimeout limits how long PUBLISH waits for another node. Pub/sub delivery is best effort.
 const broadcastTimeout = 500 * time.Millisecond
 
-// listener is a connection as package pubsub sees it.
+// listener adapts a client connection to pubsub.Client.
 type listener struct{ c *conn }
 
 func (l listener) V3() bool { return l.c.desc.isV3() }
@@ -179,20 +179,20 @@ func subscribe(kind int) func(c *conn, a [][]byte) {
 			c.w.String(pubsub.Words[kind][0])
 			c.w.String(name)
 			c.w.Int(c.subs.number(kind))
-			// The confirmation goes out before any message.
+			// The subscription's confirmation goes out before any message on the channel.
 			c.emitConfirmation()
 			c.s.bus.Add(listener{c}, kind, name)
 		}
 		c.reserveNames(subscribedNames, bytes)
 		c.describeSubscriptions()
 		if c.s.usersRev.Load() != c.usersRev && !c.subs.allowedFor(c.s.users.Get(c.user.Name)) {
-			c.finish("permission") // revoked before the subscription was registered
+			c.finish("permission") // the permission was revoked before the subscription was registered
 		}
 	}
 }
 
-// emitConfirmation queues a subscribe or unsubscribe confirmation, unless it is part of a
-// transaction's reply. CLIENT REPLY does not suppress it.
+// emitConfirmation queues a subscribe or unsubscribe confirmation, unless it is part of a transaction's reply. CLIENT REPLY does not
+// suppress it.
 func (c *conn) emitConfirmation() {
 	if c.inExec {
 		return

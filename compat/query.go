@@ -10,9 +10,8 @@ import (
 	"tercet.dev/tercet/raft"
 )
 
-// readsStale reports whether the client's reads use this follower's local state. Many clients send
-// READONLY on every connection. Outside cluster mode, where every node appears to be the primary,
-// it therefore counts only together with CLIENT CAPA stale.
+// readsStale reports whether the client's reads use this follower's local state. Many clients send READONLY on every connection. Outside
+// cluster mode, where every node appears to be the primary, it therefore counts only together with CLIENT CAPA stale.
 func (c *conn) readsStale() bool {
 	if !c.readOnly || !c.s.opts.Cluster && !c.capaStale {
 		return false
@@ -51,8 +50,8 @@ func (c *conn) queryAll(q *engine.Query, ask func(engine.Query) (engine.Answer, 
 	return a, err
 }
 
-// continueRange continues a truncated XRANGE as far as the reply limit allows, because a client that pages
-// with COUNT treats a short page as the last.
+// continueRange continues a truncated XRANGE as far as the reply limit allows, because a client that pages with COUNT treats a short page
+// as the last.
 func (c *conn) continueRange(q *engine.Query, a *engine.Answer, ask func(engine.Query) (engine.Answer, error)) error {
 	if !isTruncated(q, a) {
 		return nil
@@ -92,17 +91,16 @@ func isTruncated(q *engine.Query, a *engine.Answer) bool {
 	return q.Kind == engine.QueryStreamRange && len(a.Stream.Reads) == 1 && a.Stream.Reads[0].Cut
 }
 
-// rangeRoom returns the size limit for an XRANGE reply: a quarter of the client's output limit
-// minus its unsent output, and at most a quarter of the free memory budget.
+// rangeRoom returns the size limit for an XRANGE reply: a quarter of the client's output limit minus its unsent output, and at most a
+// quarter of the free memory budget.
 func (c *conn) rangeRoom() int {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	return min(c.s.limits.OutputBytes/4-len(c.out.B)-c.writing-c.behind, int(c.s.memory.max-c.s.memory.used.Load())/4)
 }
 
-// submitRead proposes a read through the log, so that it keeps its pipeline order without stalling
-// the reader until earlier writes complete. Only a later write waits for a read of entries; see
-// beforeWrite.
+// submitRead proposes a read through the log, so that it keeps its pipeline order without stalling the reader until earlier writes
+// complete. Only a later write waits for a read of entries; see beforeWrite.
 func (c *conn) submitRead(op *operation) {
 	q, format := *op.query, op.format
 	c.reading = c.reading || q.Kind == engine.QueryStreamRange || q.Kind == engine.QueryStreamRead
@@ -112,7 +110,7 @@ func (c *conn) submitRead(op *operation) {
 	s.silent = c.silence()
 	s.format = func(w *resp.Buffer, r *engine.Result, _ *engine.Answer) {
 		if r.Stream == nil {
-			format(w, r, nil) // an error
+			format(w, r, nil) // the result is an error, which the formatter writes
 			return
 		}
 		x := &r.Stream.Exec[0]
@@ -126,7 +124,7 @@ func (c *conn) submitRead(op *operation) {
 	c.passOn()
 	c.enqueue(s, len(cmd)+c.replyRoom(op))
 	c.s.backend.Submit(raft.Proposal{Command: cmd, Require: raft.Majority, Timeout: c.s.limits.RequestTimeout}, func(r raft.Reply, err error) {
-		r.Zones = 0 // it wrote nothing
+		r.Zones = 0 // a read wrote nothing, so WAIT must not count it
 		if err == nil && r.Code == errs.OK && r.Stream != nil && len(r.Stream.Exec) == 1 {
 			switch x := &r.Stream.Exec[0]; {
 			case x.Answer != nil && isTruncated(&q, x.Answer):
@@ -137,8 +135,7 @@ func (c *conn) submitRead(op *operation) {
 				return
 			}
 		}
-		// The log rejected the read, or its result was lost in a change of leader. Retry it as a
-		// query.
+		// The log rejected the read, or its result was lost in a change of leader. Retry it as a query.
 		go s.retryRead(q, writes)
 	})
 }
@@ -150,9 +147,8 @@ func (s *slot) continueRangeLater(q *engine.Query, r raft.Reply) {
 	}
 }
 
-// retryRead runs a query once all earlier commands have completed. writes is the value of
-// conn.writes when the query was submitted: a data command fails rather than show the effect of a
-// later write.
+// retryRead runs a query once all earlier commands have completed. writes is the value of conn.writes when the query was submitted: a data
+// command fails rather than show the effect of a later write.
 func (s *slot) retryRead(q engine.Query, writes uint64) {
 	if !s.awaitTurn(math.MaxInt) {
 		return

@@ -16,23 +16,23 @@ type slot struct {
 	// raw is an encoded reply. If it is nil, format formats the reply once the result arrives.
 	raw    []byte
 	format formatFunc
-	// run is the number of merged commands whose replies the slot holds, and formatRun formats them.
-	// run is 0 for an ordinary command.
+	// run is the number of merged pipelined commands whose replies this holds, and formatRun formats them. run is 0 for an ordinary
+	// command.
 	run       int
 	formatRun func(w *resp.Buffer, n int, r *engine.Result, err error)
 	v3        bool
 	silent    bool
 	ready     bool
 	size      int
-	behind    int // this slot's part of conn.behind
+	behind    int // size of this reply while it waits for earlier ones
 	reply     raft.Reply
 	err       error
-	// after is an invalidation to send right after the reply.
+	// after is a client-side cache invalidation to send right after the reply.
 	after []byte
-	// staged are the command's uploads. held is the reply's share of the budget for large entries.
+	// staged are the command's uploads. held is the bytes that the reply has reserved in the memory budget for large entries.
 	staged *staging
 	held   int64
-	// complete is the method value s.finish, allocated once.
+	// complete caches the method value s.finish, to avoid an allocation per command.
 	complete func(raft.Reply, error)
 }
 
@@ -155,11 +155,10 @@ func (c *conn) drainLocked() {
 	c.wakeLocked()
 }
 
-// accountLocked charges the buffered output to the budget, and disconnects a client that exceeds
-// its output limit or the budget.
+// accountLocked charges the buffered output to the budget, and disconnects a client that exceeds its output limit or the budget.
 func (c *conn) accountLocked() {
 	if c.dead {
-		c.out.B = nil // charge nothing more: the writer releases the share only once
+		c.out.B = nil // charge nothing more: the writer returns the memory to the budget only once
 		return
 	}
 	held := len(c.out.B) + c.writing + c.behind
@@ -178,15 +177,15 @@ func (c *conn) accountLocked() {
 	}
 }
 
-// noteLargeLocked must be called with the size of each reply before accountLocked.
+// noteLargeLocked counts a reply above largeBytes as large output. Call it with each reply's size, before accountLocked.
 func (c *conn) noteLargeLocked(reply int) {
 	if reply > largeBytes {
 		c.large += reply
 	}
 }
 
-// awaitLarge waits until the client has read its large replies, so that the node holds only one at
-// a time for it. The write timeout bounds the wait.
+// awaitLarge waits until the client has read its large replies, so that the node holds only one at a time for it. The write timeout bounds
+// the wait.
 func (c *conn) awaitLarge() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -216,8 +215,8 @@ func (s *slot) finish(r raft.Reply, err error) {
 			return
 		}
 	}
-	// A large reply is encoded here, without the connection's lock, for which the apply goroutine may wait. Its result was wrapped, so
-	// this is another goroutine.
+	// Encode a large reply without the connection's lock, for which the apply goroutine may wait. A result this large is never delivered on
+	// the apply goroutine itself.
 	if contentBytes(r.Stream) > 2*largeBytes {
 		w := resp.Buffer{V3: s.v3, OnError: s.c.s.counts.errors.add}
 		formatOutcome(&w, s.format, &r.Result, err)
@@ -226,7 +225,7 @@ func (s *slot) finish(r raft.Reply, err error) {
 	s.done(r, err)
 }
 
-// done completes the slot.
+// done stores a command's result in its position in the reply queue, so that the reply can be sent.
 func (s *slot) done(r raft.Reply, err error) {
 	c := s.c
 	c.noteWrite(&r, err)
@@ -249,8 +248,8 @@ func (s *slot) done(r raft.Reply, err error) {
 	}
 }
 
-// awaitTurn waits until the slot is at the head of the queue and at most untaken bytes of output
-// are unsent. It returns false if the connection is closed.
+// awaitTurn waits until this reply is first in the queue and at most untaken bytes of output are unsent. It returns false if the connection
+// is closed.
 func (s *slot) awaitTurn(untaken int) bool {
 	c := s.c
 	c.mu.Lock()
@@ -271,8 +270,8 @@ func (c *conn) noteWrite(r *raft.Reply, err error) {
 	c.wrote.Store(true)
 }
 
-// submit proposes a command and reserves the next slot for its reply. staged are its uploads. room
-// is extra space to reserve in the pipeline limit; see replyRoom.
+// submit proposes a command and reserves the next slot for its reply. staged are its uploads. room is extra space to reserve in the
+// pipeline limit; see replyRoom.
 func (c *conn) submit(cmd []byte, format formatFunc, staged *staging, room int) {
 	s := c.newSlot()
 	s.format, s.silent, s.staged = format, c.silence(), staged
@@ -281,7 +280,7 @@ func (c *conn) submit(cmd []byte, format formatFunc, staged *staging, room int) 
 	c.s.backend.Submit(raft.Proposal{Command: cmd, Timeout: c.s.limits.RequestTimeout}, s.complete)
 }
 
-// passOn sends the commands that are buffered for batching, both to the log and to the upstream.
+// passOn sends the client's commands that are buffered for batching, both to the Raft log and to the upstream.
 func (c *conn) passOn() {
 	c.sendRun()
 	if c.up != nil {
@@ -289,9 +288,8 @@ func (c *conn) passOn() {
 	}
 }
 
-// beforeWrite must be called before submitting a write that may delete entries. It waits for any
-// read of entries in flight, which may need to be continued or retried and must not see the
-// deletion.
+// beforeWrite must be called before submitting a write that may delete entries. It waits for any read of entries in flight, which may need
+// to be continued or retried and must not see the deletion.
 func (c *conn) beforeWrite() {
 	if c.reading {
 		c.reading = !c.settle()
@@ -300,8 +298,7 @@ func (c *conn) beforeWrite() {
 	c.passOn() // enqueue may block until buffered commands have their replies
 }
 
-// enqueue waits until the pipeline has room for a command of size bytes, then appends s to the
-// queue.
+// enqueue waits until the pipeline has room for a command of size bytes, then appends s to the queue.
 func (c *conn) enqueue(s *slot, size int) {
 	c.mu.Lock()
 	for !c.dead && c.pending > 0 && !c.roomLocked(size) {
@@ -335,8 +332,7 @@ func (c *conn) wakeLocked() {
 	}
 }
 
-// settle waits until all submitted commands have completed. It returns false if the connection is
-// closed.
+// settle waits until all submitted commands have completed. It returns false if the connection is closed.
 func (c *conn) settle() bool {
 	c.passOn()
 	c.mu.Lock()

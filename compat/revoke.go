@@ -7,10 +7,10 @@ import (
 	"tercet.dev/tercet/compat/command"
 )
 
-// grant is the permission under which a blocking command runs. A change of the user's rules revokes it, which ends the wait.
+// grant is the ACL permission under which a blocking command runs. A change of the user's rules revokes it, which ends the wait.
 type grant struct {
 	spec *command.Spec
-	// args is a copy, because reading ahead moves the reader's buffer.
+	// args is a copy of the blocking command, because reading ahead moves the buffer that it arrived in.
 	args [][]byte
 	// revoked is closed once verdict and object say what is denied.
 	revoked chan struct{}
@@ -35,7 +35,7 @@ func (c *conn) runBlocking(spec *command.Spec, args [][]byte, op *operation, run
 	if !c.settle() {
 		return
 	}
-	// A change since the check in dispatch may not have seen the grant.
+	// An ACL change since the permission check may have missed this blocking command, so check again.
 	if rev := c.s.usersRev.Load(); rev != c.usersRev {
 		if !c.refreshUser(rev) {
 			return

@@ -9,13 +9,13 @@ import (
 	"tercet.dev/tercet/raft"
 )
 
-// commandRun merges consecutive pipelined commands into one engine command, so that the per-command
-// cost is paid once. It merges XADDs to one stream that differ only in their fields, or single-ID
-// XACKs in one group. A run is sent before the reader reads again or blocks, so it adds no delay.
+// commandRun merges consecutive pipelined commands into one engine command, so that the per-command cost is paid once. It merges XADDs to
+// one stream that differ only in their fields, or single-ID XACKs in one group. A run is sent before the reader reads again or blocks, so
+// it adds no delay.
 type commandRun struct {
-	// slot receives the replies. It is nil if no run is open.
+	// slot is the position in the reply queue for the merged commands' replies. It is nil if no commands are being merged.
 	slot *slot
-	// key is the stream.
+	// key is the stream that the merged commands act on.
 	key []byte
 	// For XADDs: the command encoded so far, and the options that they share.
 	cmd      []byte
@@ -26,17 +26,15 @@ type commandRun struct {
 	ids   []engine.StreamID
 }
 
-// runBytesMax limits a run, so that several fit in a log entry together with other clients'
-// commands.
+// runBytesMax limits the size of merged XADDs or XACKs, so that several fit in a log entry with other clients' commands.
 const runBytesMax = 64 << 10
 
-// submitAdd submits an XADD with ID * and no token, delay or retention. size estimates its encoded
-// size.
+// submitAdd submits an XADD with ID * and no token, delay or retention. size estimates its encoded size.
 func (c *conn) submitAdd(add *engine.StreamAdd, size int) {
 	r := &c.runs
 	if r.slot != nil && len(r.ids) == 0 && add.Key == string(r.key) && add.NoCreate == r.noCreate && add.Trim == r.trim && c.extendRun(size) {
 		if cap(r.cmd)-len(r.cmd) < size {
-			// Make room for the buffered input too, up to three times the run's size.
+			// Make room for the buffered input too, up to three times the size of the commands merged so far.
 			r.cmd = slices.Grow(r.cmd, size+min(3*len(r.cmd), c.r.Buffered()))
 		}
 		r.cmd = engine.AppendEntry(r.cmd, 0, add.Fields)
@@ -62,7 +60,7 @@ func (c *conn) submitAck(ack *engine.StreamAck, size int) {
 	r.ids = append(r.ids, ack.IDs[0])
 }
 
-// beginRun sends the open run, and returns the slot for a new run of one command.
+// beginRun submits the commands merged so far, and returns the reply queue position for a new run of merged commands.
 func (c *conn) beginRun(format formatFunc, formatRun func(*resp.Buffer, int, *engine.Result, error), size int) *slot {
 	s := c.newSlot()
 	s.format, s.formatRun, s.silent, s.run = format, formatRun, c.silence(), 1
@@ -71,8 +69,8 @@ func (c *conn) beginRun(format formatFunc, formatRun func(*resp.Buffer, int, *en
 	return s
 }
 
-// extendRun adds a command to the open run's slot. It returns false if another reply was queued in
-// between, the reply mode or protocol has changed, or the run or pipeline is full.
+// extendRun counts one more command into the open run of merged commands. It returns false if another reply was queued in between, the
+// reply mode or protocol has changed, or the run or pipeline is full.
 func (c *conn) extendRun(size int) bool {
 	s := c.runs.slot
 	if c.skipReply || c.noReply != s.silent || c.w.V3 != s.v3 || s.size+size > runBytesMax {
@@ -90,7 +88,7 @@ func (c *conn) extendRun(size int) bool {
 	return true
 }
 
-// sendRun submits the open run, or runs the waiting scripts. There are never both.
+// sendRun submits the merged XADDs or XACKs, or runs the queued scripts. There are never both.
 func (c *conn) sendRun() {
 	if len(c.scripts.units) > 0 {
 		c.runScripts()
@@ -108,7 +106,7 @@ func (c *conn) sendRun() {
 	c.s.backend.Submit(raft.Proposal{Command: cmd, Timeout: c.s.limits.RequestTimeout}, s.complete)
 }
 
-// formatAdds writes the n replies of a run of XADDs.
+// formatAdds writes the replies of n XADDs that were merged into one command.
 func formatAdds(w *resp.Buffer, n int, r *engine.Result, err error) {
 	one := engine.Result{Code: r.Code, Published: r.Published}
 	for i := range n {
@@ -122,7 +120,7 @@ func formatAdds(w *resp.Buffer, n int, r *engine.Result, err error) {
 	}
 }
 
-// formatAcks writes the n replies of a run of XACKs.
+// formatAcks writes the replies of n XACKs that were merged into one command.
 func formatAcks(w *resp.Buffer, n int, r *engine.Result, err error) {
 	one := engine.Result{Code: r.Code, Count: r.Count}
 	for i := range n {

@@ -113,8 +113,7 @@ func cmdKeys(c *conn, a [][]byte) {
 	}
 }
 
-// buildKeys builds KEYS inside a transaction, as a single SCAN query. It fails if that does not
-// cover all keys.
+// buildKeys builds KEYS inside a transaction, as a single SCAN query. It fails if that does not cover all keys.
 func buildKeys(c *conn, a [][]byte) (operation, bool) {
 	pattern, user := string(a[1]), c.user
 	return operation{query: &engine.Query{Kind: engine.QueryScan, DB: c.db, Stream: &engine.StreamQuery{Count: scanCountMax}}, block: noBlock,

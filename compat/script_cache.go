@@ -10,7 +10,7 @@ import (
 	"tercet.dev/tercet/internal/script"
 )
 
-// cachedScript is a script that compiles.
+// cachedScript is a Lua script in the cache. Only scripts that compile are cached.
 type cachedScript struct {
 	*script.Script
 	source []byte
@@ -30,7 +30,7 @@ type scriptCache struct {
 	inline, named scriptList
 }
 
-// scriptList has its most recently used script at the front.
+// scriptList is an LRU list of cached scripts, with the most recently used at the front.
 type scriptList struct {
 	list.List
 	bytes int
@@ -104,14 +104,14 @@ func (c *scriptCache) flush() {
 	c.bySHA, c.inline, c.named = nil, scriptList{}, scriptList{}
 }
 
-// The first byte of a broadcast about scripts. The values below these are those of published messages.
+// The first byte of a broadcast between nodes about scripts. Lower values mark pub/sub messages.
 const (
-	// scriptStore is followed by a source.
+	// scriptStore asks the other nodes to cache a script. Its source follows.
 	scriptStore = pubsub.Kinds + iota
-	// scriptFetch is followed by a SHA-1. The response is empty, or a 1 and the source.
+	// scriptFetch asks for the script whose SHA-1 follows. The response is empty, or a 1 and the source.
 	scriptFetch
 	scriptFlush
-	// scriptKill gets a response that is not empty from the node that ended a script.
+	// scriptKill ends the running script. Only the node that ended one sends a non-empty response.
 	scriptKill
 )
 
@@ -133,7 +133,7 @@ func (r *scriptRunner) received(payload []byte) []byte {
 	}
 	switch body := payload[1:]; payload[0] {
 	case scriptStore:
-		_, _, _ = r.cache.load(body, true) // it compiled at the sender
+		_, _, _ = r.cache.load(body, true) // cannot fail: the sending node has compiled the script
 	case scriptFetch:
 		if s := r.cache.get(string(body), true); s != nil {
 			return append([]byte{1}, s.source...)

@@ -17,7 +17,7 @@ import (
 
 // This file runs the commands that a script calls, and the other commands of a transaction that has a script.
 
-// scriptCommand runs a command against the speculation. An error aborts the script; the command's own failure is a reply.
+// scriptCommand runs a command on a script's uncommitted state. An error aborts the script; the command's own failure is a reply.
 type scriptCommand func(r *scriptRunner, spec *command.Spec, args [][]byte) (kv.Value, error)
 
 // scriptCommands is indexed by command.ID, and nil for a command that scripts cannot call.
@@ -67,7 +67,7 @@ func (r *scriptRunner) callFromScript(args [][]byte) (kv.Value, error) {
 	return reply, err
 }
 
-// workPerInstruction converts the work of large commands to that of Lua, so that an endless loop of them ends too.
+// workPerInstruction converts the cost of large commands to Lua instructions, so that an endless loop of them hits the limit too.
 const workPerInstruction = 4
 
 // allowed implements redis.acl_check_cmd.
@@ -123,7 +123,7 @@ func (r *scriptRunner) note(kind noteKind, args ...[]byte) error {
 	return nil
 }
 
-// refusal turns an error of the speculation into an error reply, unless it has to abort the script.
+// refusal turns an error from a script's command into an error reply, unless the error must abort the script.
 func (r *scriptRunner) refusal(err error) (kv.Value, error) {
 	if r.spec.Ended() {
 		return kv.Null, abortError(err)
@@ -172,7 +172,7 @@ func (r *scriptRunner) localCommand(spec *command.Spec, args [][]byte) (kv.Value
 	return reply, nil
 }
 
-// parseReply converts what a handler has written. The result refers to b.
+// parseReply parses the RESP reply that a command handler has written. The result aliases b.
 func parseReply(b []byte) (v kv.Value, rest []byte) {
 	line, rest, _ := bytes.Cut(b[1:], []byte("\r\n"))
 	n, _ := resp.ParseInt(line)
@@ -198,8 +198,7 @@ func parseReply(b []byte) (v kv.Value, rest []byte) {
 	return v, rest
 }
 
-// publish defers the message for the caller's node to send after the commit. The reply counts only
-// the leader's subscribers.
+// publish defers the message for the caller's node to send after the commit. The reply counts only the leader's subscribers.
 func (r *scriptRunner) publish(spec *command.Spec, args [][]byte) (kv.Value, error) {
 	if len(args[1])+len(args[2]) > limits.BroadcastBytesMax {
 		return kv.Error(errMessageTooLong), nil

@@ -32,7 +32,7 @@ func evalCommand(name string) func(*conn, [][]byte) {
 	}
 }
 
-// trackedAs makes a script count as a read of its declared keys.
+// trackedAs makes client-side cache tracking treat a script as a read of its declared keys.
 func trackedAs(q queued) queued {
 	if isEval(q.spec) {
 		q.spec = command.Lookup("eval_ro")
@@ -40,7 +40,7 @@ func trackedAs(q queued) queued {
 	return q
 }
 
-// parseEval returns the step of a command of the EVAL family and adds its script to p, or returns the error.
+// parseEval parses a command of the EVAL family and adds its script to p, or returns the error text.
 func (c *conn) parseEval(spec *command.Spec, a [][]byte, p *pendingUnit) (scriptStep, string) {
 	keys, ok := resp.ParseInt(a[2])
 	switch {
@@ -112,7 +112,7 @@ func (c *conn) execScripts(t *transaction, watches []engine.Watch, refused map[i
 			c.w.Error("EXECABORT Transaction discarded because of: '" + q.spec.Name + "' cannot be in a transaction with a script")
 			return
 		case needsGroupGuard(q.spec):
-			if text := c.needLevel(q.spec.Name, feature.Level4); text != "" { // the other commands must not run without it
+			if text := c.needLevel(q.spec.Name, feature.Level4); text != "" { // fail the whole transaction, not only this command
 				c.db = db
 				c.w.Error("EXECABORT Transaction discarded because of: " + strings.TrimPrefix(text, "ERR "))
 				return
@@ -147,8 +147,8 @@ func (c *conn) execScripts(t *transaction, watches []engine.Watch, refused map[i
 	c.addUnit(p, &u, local || c.answering)
 }
 
-// applyEarly applies early the effect that a local command has on the later commands of its
-// transaction. The command itself runs only when its reply is formatted.
+// applyEarly applies early the effect that a local command has on the later commands of its transaction. The command itself runs only when
+// its reply is formatted.
 func (c *conn) applyEarly(q queued) {
 	switch q.spec.Name {
 	case "select":
@@ -156,7 +156,7 @@ func (c *conn) applyEarly(q queued) {
 			c.db = db
 		}
 	case "script|load":
-		_, _, _ = c.s.scripts.cache.load(q.args[2], true) // its reply has the error
+		_, _, _ = c.s.scripts.cache.load(q.args[2], true) // a compile error is reported later, in the command's reply
 	}
 }
 

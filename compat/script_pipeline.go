@@ -17,9 +17,9 @@ import (
 // once, so nothing that follows it may be in flight.
 type scriptPipeline struct {
 	units []*pendingUnit
-	// encoded has the units back to back.
+	// encoded holds the queued scripts and transactions, encoded back to back.
 	encoded []byte
-	// user sent the units. rules are its ACL rules, without the passwords.
+	// user is the ACL user that sent the queued scripts. rules are its ACL rules, without the passwords.
 	user  *acl.User
 	rules []byte
 }
@@ -27,18 +27,18 @@ type scriptPipeline struct {
 // pendingUnit is a script or a transaction that awaits its outcome.
 type pendingUnit struct {
 	scripts []*cachedScript
-	// newScript says that the leader is unlikely to have one of the scripts.
+	// newScript is set if the leader is unlikely to have cached one of the scripts.
 	newScript bool
 	size      int
 	format    func(w *resp.Buffer, o *unitOutcome)
-	// slot takes the reply. Without one it goes to conn.w.
+	// slot is the reply's position in the reply queue. If it is nil, the reply goes to conn.w.
 	slot *slot
 }
 
-// unitBytesTypical is enough for the keys and arguments of a job framework's script.
+// unitBytesTypical is a buffer size that fits the encoded keys and arguments of a typical job framework's script.
 const unitBytesTypical = 1 << 10
 
-// addUnit queues a unit. With alone, it runs the unit at once and leaves the reply in c.w.
+// addUnit queues a script or a transaction with scripts. With alone, it runs that at once and leaves the reply in c.w.
 func (c *conn) addUnit(p *pendingUnit, u *scriptUnit, alone bool) {
 	q := &c.scripts
 	if (alone || len(q.units) == 0 || q.user != c.user) && !c.settle() {
@@ -66,7 +66,7 @@ func (c *conn) addUnit(p *pendingUnit, u *scriptUnit, alone bool) {
 	}
 }
 
-// runScripts runs the queued units and completes their replies.
+// runScripts has the leader run the queued scripts and transactions, and completes their replies.
 func (c *conn) runScripts() {
 	q := &c.scripts
 	units, encoded := q.units, q.encoded
@@ -84,7 +84,7 @@ func (c *conn) runScripts() {
 		withSources = response.Bool()
 		for _, p := range units[:n] {
 			if err == nil && !response.Failed && len(response.Rest) == 0 {
-				break // the rest has not run
+				break // the remaining scripts have not run
 			}
 			o := readUnitOutcome(&response)
 			if err == nil && response.Failed {
@@ -109,7 +109,7 @@ func (c *conn) proposeScripts(request []byte) (raft.Reply, error) {
 	return c.propose(uploaded, staged)
 }
 
-// scriptRequest encodes a request for the first n units.
+// scriptRequest encodes a request to the leader for the first n queued scripts or transactions.
 func (c *conn) scriptRequest(units []*pendingUnit, encoded []byte, withSources bool) (cmd []byte, n int) {
 	q := scriptRequest{databases: c.s.databases(), user: []byte(c.scripts.user.Name), rules: c.scripts.rules}
 	var sent []*cachedScript
@@ -135,7 +135,7 @@ func (c *conn) scriptRequest(units []*pendingUnit, encoded []byte, withSources b
 	return q.appendTo(cmd), n
 }
 
-// completeUnit performs a unit's side effects and formats its reply.
+// completeUnit performs the side effects of a finished script or transaction, such as PUBLISH, and formats its reply.
 func (c *conn) completeUnit(p *pendingUnit, o *unitOutcome, err error) {
 	w, s := &c.w, p.slot
 	if s != nil {

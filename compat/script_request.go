@@ -21,17 +21,17 @@ const scriptRequestVersion = 1
 // shaLength is the length of a SHA-1 in hexadecimal.
 const shaLength = 40
 
-// scriptRequest is consecutive scripts and transactions of one connection.
+// scriptRequest asks the leader to run consecutive scripts and transactions of one connection.
 type scriptRequest struct {
 	databases int64
 	// user and rules are the caller's ACL user, which the leader may not know.
 	user, rules []byte
 	sources     [][]byte
-	// units are encoded back to back.
+	// units holds the scripts and transactions, encoded back to back.
 	units []byte
 }
 
-// scriptUnit is atomic: one script, or a transaction that has one.
+// scriptUnit is the unit of atomic execution: one script, or a transaction that contains one.
 type scriptUnit struct {
 	transaction, v3 bool
 	watches         []engine.Watch
@@ -48,10 +48,10 @@ type scriptStep struct {
 	args [][]byte
 }
 
-// unitOutcome is the result of a unit.
+// unitOutcome is the result of one script, or of one transaction that contains a script.
 type unitOutcome struct {
 	state unitState
-	// replies has one for each step, or the error of an aborted unit.
+	// replies has one reply per script or command, or only the error if the script or transaction was aborted.
 	replies [][]byte
 	notes   []scriptNote
 }
@@ -61,7 +61,7 @@ type unitState uint8
 const (
 	unitRan unitState = iota
 	unitWatchFailed
-	// unitAborted has written nothing.
+	// unitAborted means that the script or transaction failed and wrote nothing.
 	unitAborted
 )
 
@@ -74,12 +74,12 @@ type scriptNote struct {
 type noteKind uint8
 
 const (
-	// notePublish and noteShardPublish have a channel and a message.
+	// notePublish and noteShardPublish record a script's PUBLISH or SPUBLISH, with a channel and a message.
 	notePublish noteKind = iota
 	noteShardPublish
-	// noteDenied has the reason and the object for ACL LOG.
+	// noteDenied records a denied command for ACL LOG, with the reason and the denied object.
 	noteDenied
-	// noteAudit has the name and the keys of a command that removed stream entries.
+	// noteAudit records for the audit log the name and keys of a command that removed stream entries.
 	noteAudit
 )
 
@@ -159,12 +159,12 @@ func (o *unitOutcome) appendTo(b []byte) []byte {
 	return appendNotes(appendList(append(b, byte(o.state)), o.replies), o.notes)
 }
 
-// appendRan begins the outcome of a unit that runs. Its n replies follow, each through appendReply, and then appendNotes.
+// appendRan begins encoding the outcome of a script or transaction that ran. Follow it with n calls of appendReply, then appendNotes.
 func appendRan(b []byte, n int) []byte {
 	return binary.AppendUvarint(append(b, byte(unitRan)), uint64(n))
 }
 
-// appendReply encodes a reply in place, since it may be too large to hold twice. size is its Size.
+// appendReply encodes a reply in place, since it may be too large to hold twice. size is reply.Size().
 func appendReply(b []byte, reply *kv.Value, size int) []byte {
 	return reply.AppendTo(binary.AppendUvarint(codec.Grow(b, binary.MaxVarintLen32+size), uint64(size)))
 }
@@ -192,7 +192,7 @@ func readUnitOutcome(r *codec.Reader) unitOutcome {
 	return o
 }
 
-// abortedUnit returns the outcome of a unit that ends with an error reply and has written nothing.
+// abortedUnit returns the outcome of a script or transaction that ends with an error reply and has written nothing.
 func abortedUnit(text string) unitOutcome {
 	return unitOutcome{state: unitAborted, replies: [][]byte{[]byte(text)}}
 }

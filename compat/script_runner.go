@@ -38,7 +38,7 @@ type scriptRunner struct {
 	vm    *script.VM
 	// started is when the running script began, or nil.
 	started atomic.Pointer[time.Time]
-	// users are the parsed rules of recent callers.
+	// users caches the ACL users parsed from the rules that recent callers sent.
 	users map[string]*acl.User
 	// c stands in for the caller's connection where a command's handler needs one. It has no socket.
 	c conn
@@ -49,12 +49,12 @@ type scriptRunner struct {
 	// micros is what TIME returns to the running script. It rises with each script.
 	micros int64
 
-	// The state of the running unit.
+	// The state of the running script or transaction.
 	spec      *engine.Speculation
 	databases int64
 	readOnly  bool
 	notes     []scriptNote
-	// noted is the size of notes.
+	// noted is the total size of the side effects recorded in notes.
 	noted int
 }
 
@@ -69,10 +69,10 @@ func newScriptRunner(s *Server) *scriptRunner {
 	return r
 }
 
-// callImmutably is callFromScript with a reply whose long strings stay unchanged, so that the VM need not copy them.
+// callImmutably runs a script's command and returns a reply whose long strings are never overwritten, so the VM need not copy them.
 func (r *scriptRunner) callImmutably(args [][]byte) (kv.Value, error) {
 	reply, err := r.callFromScript(args)
-	if cap(r.c.w.B) >= script.SharedBytesMin { // the reply may refer to it
+	if cap(r.c.w.B) >= script.SharedBytesMin { // the reply may alias this buffer, so do not reuse it
 		r.c.w.B = nil
 	}
 	return reply, err
@@ -92,7 +92,7 @@ func (r *scriptRunner) kill() bool {
 	return true
 }
 
-// errScriptTooLarge is the limit of feature level 3, where a script's effects are one command.
+// errScriptTooLarge reports a script that writes too much for feature level 3, where its writes must fit in one command.
 var errScriptTooLarge = fmt.Errorf("ERR script exceeded its limit of %d KiB of writes, key names and reply: upgrade all nodes, then run tercet cluster finalize",
 	limits.ScriptEffectsBytesMax>>10)
 
@@ -109,7 +109,7 @@ func (r *scriptRunner) checkReply(size int) error {
 	return errReplyTooLarge
 }
 
-// run runs the units of a request in order. It may stop after any of them; the connection then sends the rest again.
+// run runs a request's scripts and transactions in order. It may stop after any of them; the connection then resends the rest.
 func (r *scriptRunner) run(spec *engine.Speculation, request []byte) []byte {
 	response := append(make([]byte, 0, 256), 0)
 	q, ok := readScriptRequest(request)
@@ -144,7 +144,7 @@ func (r *scriptRunner) run(spec *engine.Speculation, request []byte) []byte {
 		}
 		if err != nil {
 			spec.Rollback()
-			if first || !errors.Is(err, errScriptTooLarge) && !errors.Is(err, errReplyTooLarge) { // otherwise leave it to be retried in a request of its own
+			if first || !errors.Is(err, errScriptTooLarge) && !errors.Is(err, errReplyTooLarge) { // otherwise it is retried in its own request
 				o := abortedUnit(err.Error())
 				response = o.appendTo(response)
 			}
@@ -170,7 +170,7 @@ func (r *scriptRunner) resolve(u *scriptUnit, sent map[string]*cachedScript) []*
 	return scripts
 }
 
-// scriptUsersMax bounds scriptRunner.users.
+// scriptUsersMax limits the parsed ACL users that the script runner caches.
 const scriptUsersMax = 1024
 
 // user returns the user with the given rules, or nil if they are invalid.
@@ -187,7 +187,8 @@ func (r *scriptRunner) user(name, rules []byte) *acl.User {
 	return u
 }
 
-// runUnit runs the steps of a unit and appends its outcome to response. After an error, whose text is the reply, the unit's writes must be rolled back.
+// runUnit runs one script or transaction and appends its outcome to response. After an error, whose text is the reply, its writes must be
+// rolled back.
 func (r *scriptRunner) runUnit(response []byte, u *scriptUnit, scripts []*cachedScript) (_ []byte, err error) {
 	r.notes, r.noted = nil, 0
 	if unchanged, err := r.spec.Unchanged(u.watches); err != nil || !unchanged {
@@ -233,8 +234,7 @@ func (r *scriptRunner) runScript(step *scriptStep, s *script.Script) (kv.Value, 
 	return reply, err
 }
 
-// abortError converts a speculation error to the reply of an aborted unit. A conflict's text never
-// reaches the client.
+// abortError converts an engine error to the reply of an aborted script. A conflict's text never reaches the client.
 func abortError(err error) error {
 	switch {
 	case err == nil:

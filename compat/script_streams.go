@@ -36,7 +36,7 @@ func needsGroupGuard(spec *command.Spec) bool {
 	return ofStreams(spec)
 }
 
-// streamCommand uses the command's own handler for its arguments and its reply. It never blocks.
+// streamCommand runs a stream command for a script, using the ordinary handler to parse it and format its reply. It never blocks.
 func (r *scriptRunner) streamCommand(spec *command.Spec, args [][]byte) (kv.Value, error) {
 	c := &r.c
 	c.w.B, c.speculation = c.w.B[:0], r.spec
@@ -59,7 +59,7 @@ func (r *scriptRunner) streamCommand(spec *command.Spec, args [][]byte) (kv.Valu
 	if handlers[spec.ID].audit != audited || reply.Type == kv.TypeError {
 		return reply, nil
 	}
-	words := append([][]byte{[]byte(spec.Name)}, args[2:]...) // all are subcommands
+	words := append([][]byte{[]byte(spec.Name)}, args[2:]...) // skip args[1], the subcommand, which spec.Name includes
 	return reply, r.note(noteAudit, words[:min(len(words), 1+auditArguments)]...)
 }
 

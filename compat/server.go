@@ -33,9 +33,8 @@ type Options struct {
 	Logger hclog.Logger
 	// Registerer receives the server's metrics; the default is a registry of its own.
 	Registerer prometheus.Registerer
-	// Cluster presents the nodes as a Valkey cluster with one shard: CLUSTER commands work, and
-	// followers redirect clients to the leader. Otherwise every node appears as a standalone
-	// primary and forwards requests.
+	// Cluster presents the nodes as a Valkey cluster with one shard: CLUSTER commands work, and followers redirect clients to the leader.
+	// Otherwise every node appears as a standalone primary and forwards requests.
 	Cluster bool
 	// MasterNames are the names that SENTINEL MASTERS lists (default mymaster). The other SENTINEL commands accept any name.
 	MasterNames []string
@@ -43,21 +42,20 @@ type Options struct {
 	FlushAllowed bool
 	// ReserveOutboxes denies all users the keys that hold the messages deferred for neighbouring regions.
 	ReserveOutboxes bool
-	// Users are the users from the ACL file named UsersFrom. Without a file, users are replicated
-	// to all nodes and changed with ACL SETUSER.
+	// Users are the users from the ACL file named UsersFrom. Without a file, users are replicated to all nodes and changed with ACL
+	// SETUSER.
 	Users     []*acl.User
 	UsersFrom string
 	// Insecure accepts remote clients even if the default user needs no password.
 	Insecure bool
-	// TLS, if set, is required on every connection. ClientCertificates says that it requires a
-	// client certificate.
+	// TLS, if set, is required on every connection. ClientCertificates says that it requires a client certificate.
 	TLS                *tls.Config
 	ClientCertificates bool
-	// CertificateUsers authenticates a client as the user named by its certificate's common name,
-	// if that user exists and is enabled (Valkey's tls-auth-clients-user CN).
+	// CertificateUsers authenticates a client as the user named by its certificate's common name, if that user exists and is enabled
+	// (Valkey's tls-auth-clients-user CN).
 	CertificateUsers bool
-	// Upstream, if set, is a Valkey server that receives the commands that Tercet does not
-	// implement, and those on keys that match no pattern in UpstreamKeep.
+	// Upstream, if set, is a Valkey server that receives the commands that Tercet does not implement, and those on keys that match no
+	// pattern in UpstreamKeep.
 	Upstream     Upstream
 	UpstreamKeep []string
 	Limits       Limits
@@ -69,36 +67,31 @@ type Limits struct {
 	Connections int
 	// OutputBytes bounds one client's unread replies (default 64 MiB).
 	OutputBytes int
-	// MemoryBytes bounds the input and output buffers of all clients together (default 256 MiB).
-	// Large entries that are being assembled have a separate budget of half that size.
+	// MemoryBytes bounds the input and output buffers of all clients together (default 256 MiB). Large entries that are being assembled
+	// have a separate budget of half that size.
 	MemoryBytes int64
 	// LargeBytes bounds the commands, transactions and replies above 4 MiB of all clients together (default 1 GiB). They count
 	// against neither MemoryBytes nor OutputBytes.
 	LargeBytes int64
 	// WriteTimeout is how long a write to a client may stall (default 60 s).
 	WriteTimeout time.Duration
-	// CommandTimeout is the longest pause within a command (default 60 s). LoginTimeout is the time
-	// allowed to authenticate (default 30 s).
+	// CommandTimeout is the longest pause within a command (default 60 s). LoginTimeout is the time allowed to authenticate (default 30 s).
 	CommandTimeout, LoginTimeout time.Duration
-	// IdleTimeout is the longest pause between commands. The default, 0, is no limit, as in Valkey,
-	// because pools keep connections for hours. Keep-alive probes detect dead clients within two
-	// minutes.
+	// IdleTimeout is the longest pause between commands. The default, 0, is no limit, as in Valkey, because pools keep connections for
+	// hours. Keep-alive probes detect dead clients within two minutes.
 	IdleTimeout time.Duration
-	// RequestTimeout is how long a command may wait, for example for an election, before it fails.
-	// The default is 4.5 s, because clients give up after 5 s and some then retry a write that may
-	// have been applied. Time spent waiting for the leader's scripts and large transactions does
-	// not count.
+	// RequestTimeout is how long a command may wait, for example for an election, before it fails. The default is 4.5 s, because clients
+	// give up after 5 s and some then retry a write that may have been applied. Time spent waiting for the leader's scripts and large
+	// transactions does not count.
 	RequestTimeout time.Duration
-	// UpstreamSilence is how long a shared upstream connection may receive nothing while a reply is
-	// outstanding (default 5 s). It is then considered dead and dialled again.
+	// UpstreamSilence is how long a shared upstream connection may receive nothing while a reply is outstanding (default 5 s). It is then
+	// considered dead and dialled again.
 	UpstreamSilence time.Duration
 	// TransactionBytes bounds what MULTI queues (default 512 MiB), Watches the keys of WATCH (default 4096).
 	TransactionBytes, Watches int
-	// PipelineCommands and PipelineBytes bound one connection's writes in flight (defaults 4096 and
-	// 8 MiB).
+	// PipelineCommands and PipelineBytes bound one connection's writes in flight (defaults 4096 and 8 MiB).
 	PipelineCommands, PipelineBytes int
-	// AuthFailures is the rate of failed logins per second, over all clients, above which their
-	// replies are delayed (default 50).
+	// AuthFailures is the rate of failed logins per second, over all clients, above which their replies are delayed (default 50).
 	AuthFailures int
 }
 
@@ -135,8 +128,8 @@ func (l *Limits) setDefaults() {
 
 // Server answers the Valkey protocol for one node.
 //
-// Stop it like the HTTP server: call Drain, which times out blocked reads, then drain the node,
-// then call Shutdown, and finally close the node.
+// Stop it like the HTTP server: call Drain, which times out blocked reads, then drain the node, then call Shutdown, and finally close the
+// node.
 type Server struct {
 	sealed   atomic.Pointer[sealed]
 	backend  Backend
@@ -156,8 +149,7 @@ type Server struct {
 	audits     audits
 	// The budgets for Limits.MemoryBytes and Limits.LargeBytes.
 	memory, large memory
-	// staged limits the number of uploads in progress, and wholes the bytes of large entries being
-	// assembled.
+	// staged limits the number of uploads in progress, and assembling the bytes of large entries being assembled.
 	staged, assembling *semaphore.Weighted
 	assemblingMax      int64
 	clients            clients
@@ -170,7 +162,7 @@ type Server struct {
 	blocked            atomic.Int64
 	started            time.Time
 	runID              string
-	zone               string // of this node, which never changes
+	zone               string // this node's zone, which never changes
 	counts             counts
 	logins             logins
 	upstream           upstreamTable
@@ -359,8 +351,7 @@ func (s *Server) accept(nc net.Conn) {
 	}()
 }
 
-// protected reports whether protected mode rejects the connection: it is remote, and no
-// authentication is required.
+// protected reports whether protected mode rejects the connection: it is remote, and no authentication is required.
 func (s *Server) protected(nc net.Conn) bool {
 	if s.opts.Insecure {
 		return false
@@ -386,8 +377,8 @@ func remoteIP(nc net.Conn) (netip.Addr, bool) {
 // Drain ends blocked reads as if they had timed out.
 func (s *Server) Drain() { s.drainOnce.Do(func() { close(s.draining) }) }
 
-// Shutdown calls Drain, stops accepting connections, and closes each connection once its running
-// commands have replied. When ctx ends it closes the rest at once.
+// Shutdown calls Drain, stops accepting connections, and closes each connection once its running commands have replied. When ctx ends it
+// closes the rest at once.
 func (s *Server) Shutdown(ctx context.Context) error {
 	s.Drain()
 	s.stopListening()
@@ -409,7 +400,7 @@ func (s *Server) Shutdown(ctx context.Context) error {
 	}
 }
 
-// Close stops at once.
+// Close closes all listeners and connections at once, without waiting for running commands.
 func (s *Server) Close() error {
 	s.Drain()
 	s.stopListening()

@@ -10,7 +10,7 @@ import (
 	"tercet.dev/tercet/internal/settings"
 )
 
-// TERCET SETGROUP, GETGROUP, SETSTREAM and GETSTREAM offer the rows of internal/settings that have a Valkey name.
+// TERCET SETGROUP, GETGROUP, SETSTREAM and GETSTREAM expose the settings in internal/settings that have a Valkey name.
 
 func offered(table settings.Table) settings.Table {
 	return table.Where(func(s *settings.Setting) bool { return s.Valkey != "" })
@@ -44,7 +44,7 @@ func (c *conn) parseSettings(a [][]byte, table settings.Table, holder any) (name
 	return named, ""
 }
 
-// parseSetting returns a value, or what it should have been.
+// parseSetting parses the value of one setting. If it is invalid, it returns a description of what was expected.
 func parseSetting(s *settings.Setting, text []byte) (v settings.Value, want string) {
 	switch {
 	case s.Type == settings.Bool && is(text, "yes"):

@@ -8,12 +8,10 @@ import (
 	"tercet.dev/tercet/internal/errs"
 )
 
-// The stream commands parse arguments into engine commands and queries, and format the replies.
-// They check for errors in Valkey's order, which clients can observe. Where Valkey checks the key
-// first, an invalid argument becomes a query about the key; see unlessMissing.
+// The stream commands parse arguments into engine commands and queries, and format the replies. They check for errors in Valkey's order,
+// which clients can observe. Where Valkey checks the key first, an invalid argument becomes a query about the key; see unlessMissing.
 
-// detach returns a shallow copy of a command that its builder reuses. The copy still aliases the
-// arguments.
+// detach returns a shallow copy of a command that its builder reuses. The copy still aliases the arguments.
 func detach(cmd engine.Command) engine.Command {
 	if add, ok := cmd.(*engine.StreamAdd); ok {
 		copied := *add
@@ -49,8 +47,8 @@ func formatCountOrZero(w *resp.Buffer, r *engine.Result, a *engine.Answer) {
 	formatCount(w, r, a)
 }
 
-// unlessMissing returns an operation that replies with the argument error text. If the key, or the
-// group when one is named, does not exist, missing writes the reply instead.
+// unlessMissing returns an operation that replies with the argument error text. If the key, or the group when one is named, does not exist,
+// missing writes the reply instead.
 func unlessMissing(key, group, text string, missing func(w *resp.Buffer, hasKey bool)) operation {
 	if group == "" {
 		return operation{
@@ -94,8 +92,7 @@ func unlessMissing(key, group, text string, missing func(w *resp.Buffer, hasKey 
 
 func missingIsZero(w *resp.Buffer, _ bool) { w.Int(0) }
 
-// noGroup writes the error, if r has one, and reports whether it did. A missing key or group gives
-// NOGROUP.
+// noGroup writes the error, if r has one, and reports whether it did. A missing key or group gives NOGROUP.
 func noGroup(w *resp.Buffer, r *engine.Result, key, group string) bool {
 	switch r.Code {
 	case errs.OK:

@@ -18,7 +18,7 @@ type trimArgs struct {
 	trim       engine.Trim
 	noCreate   bool
 	token      string
-	auto       bool // IDMPAUTO: a hash of the fields is added to the token
+	auto       bool // IDMPAUTO: a hash of the fields is added to the idempotency token
 	idAt       int
 	by         engine.AddID
 	id         engine.StreamID
@@ -145,8 +145,7 @@ loop:
 	return t, true
 }
 
-// parseToken parses the IDMP or IDMPAUTO option at the start of a, and returns the error text, if
-// any.
+// parseToken parses the IDMP or IDMPAUTO option at the start of a, and returns the error text, if any.
 func (t *trimArgs) parseToken(a [][]byte) string {
 	auto := is(a[0], "idmpauto")
 	switch {
@@ -226,8 +225,8 @@ func buildXAdd(c *conn, a [][]byte) (operation, bool) {
 	return op, true
 }
 
-// fieldsToken derives a token from a producer ID and the fields. It ignores their order, because
-// many clients keep fields in unordered maps.
+// fieldsToken derives a token from a producer ID and the fields. It ignores their order, because many clients keep fields in unordered
+// maps.
 func fieldsToken(producer string, fields [][]byte) string {
 	pairs := slices.Collect(slices.Chunk(fields, 2))
 	slices.SortFunc(pairs, func(a, b [][]byte) int { return slices.CompareFunc(a, b, bytes.Compare) })

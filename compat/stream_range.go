@@ -52,8 +52,7 @@ func buildRange(reverse bool) func(c *conn, a [][]byte) (operation, bool) {
 		}
 		q := &engine.Query{Kind: engine.QueryStreamRange, Topic: string(a[1]), Stream: &engine.StreamQuery{Start: start, End: end, Reverse: reverse}}
 		if count == 0 {
-			// COUNT 0 returns no entries, but the reply still depends on the key's existence and
-			// type.
+			// COUNT 0 returns no entries, but the reply still depends on the key's existence and type.
 			op := unlessMissing(q.Topic, "", "", func(w *resp.Buffer, _ bool) { w.Array(0) })
 			format := op.format
 			op.format = func(w *resp.Buffer, r *engine.Result, a *engine.Answer) {
@@ -73,8 +72,7 @@ func buildRange(reverse bool) func(c *conn, a [][]byte) (operation, bool) {
 	}
 }
 
-// formatWholeRange writes the reply to XRANGE without COUNT. A truncated result is an error, because
-// the client may delete the stream next.
+// formatWholeRange writes the reply to XRANGE without COUNT. A truncated result is an error, because the client may delete the stream next.
 func formatWholeRange(w *resp.Buffer, r *engine.Result, a *engine.Answer) {
 	if r.Code == errs.OK && len(a.Stream.Reads) == 1 && a.Stream.Reads[0].Cut {
 		w.Error("ERR the reply would be too large, use COUNT or a narrower range")
@@ -125,8 +123,7 @@ func writeEntry(w *resp.Buffer, e *engine.StreamEntry, claim bool) {
 	}
 }
 
-// writeDeliveries writes a delivery count. The maximum, which XNACK FATAL sets, is reported as
-// Redis's maximum.
+// writeDeliveries writes a delivery count. The maximum, which XNACK FATAL sets, is reported as Redis's maximum.
 func writeDeliveries(w *resp.Buffer, n uint64) {
 	if n >= math.MaxUint32 {
 		n = math.MaxInt64

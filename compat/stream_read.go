@@ -148,8 +148,8 @@ func buildXRead(c *conn, a [][]byte) (operation, bool) {
 	return operation{query: q, block: r.block, format: formatRead}, true
 }
 
-// readIDError returns an operation that replies with text, the error for the last key's ID. WRONGTYPE
-// for any of the keys takes precedence, as in Valkey.
+// readIDError returns an operation that replies with text, the error for the last key's ID. WRONGTYPE for any of the keys takes precedence,
+// as in Valkey.
 func readIDError(keys [][]byte, _ []byte, text string) operation {
 	names := make([]string, len(keys))
 	for i, k := range keys {
@@ -192,9 +192,8 @@ func formatRead(w *resp.Buffer, r *engine.Result, a *engine.Answer) {
 	writeReads(w, a.Stream.Reads, false, nil)
 }
 
-// writeReads writes the results of reading several streams, omitting those without entries unless
-// empty is set. claims are the positions of a read with CLAIM, whose ">" streams include idle times
-// and delivery counts.
+// writeReads writes the results of reading several streams, omitting those without entries unless empty is set. claims are the positions of
+// a read with CLAIM, whose ">" streams include idle times and delivery counts.
 func writeReads(w *resp.Buffer, reads []engine.StreamRead, empty bool, claims []engine.StreamPosition) {
 	n := 0
 	for i := range reads {
@@ -252,7 +251,7 @@ func buildXReadGroup(c *conn, a [][]byte) (operation, bool) {
 			if p.ID, ok = parseID(r.ids[i], 0, false); !ok {
 				text = errInvalidID
 			}
-			// The greatest ID means the same as > does.
+			// In XREADGROUP, the greatest stream ID means the same as ">".
 			p.New = p.ID == engine.StreamIDMax
 		}
 		if text != "" {
@@ -276,8 +275,8 @@ func buildXReadGroup(c *conn, a [][]byte) (operation, bool) {
 	return op, true
 }
 
-// readGroupIDError returns an operation that replies with text, the error for the last key's ID. A
-// missing key or group takes precedence, as in Valkey.
+// readGroupIDError returns an operation that replies with text, the error for the last key's ID. A missing key or group takes precedence,
+// as in Valkey.
 func (c *conn) readGroupIDError(keys [][]byte, group, text string) operation {
 	for _, k := range keys[:len(keys)-1] {
 		a, err := c.read(&engine.Query{Kind: engine.QueryStreamGroups, Topic: string(k), Stream: &engine.StreamQuery{}})

@@ -21,8 +21,7 @@ func isRefPolicy(b []byte, refs *engine.RefPolicy) bool {
 	return true
 }
 
-// countedIDs parses "IDS n id …" at the start of a. notPositive and tooFew are the error texts for
-// an invalid n.
+// countedIDs parses "IDS n id …" at the start of a. notPositive and tooFew are the error texts for an invalid n.
 func countedIDs(a [][]byte, notPositive, tooFew string) ([][]byte, string) {
 	n, ok := resp.ParseInt(a[1])
 	switch {
@@ -56,8 +55,8 @@ func parseRemoval(a [][]byte) (refs engine.RefPolicy, ids [][]byte, text string)
 	return refs, ids, text
 }
 
-// badRemoval returns an operation that reports an argument error of XDELEX or XACKDEL. WRONGTYPE
-// takes precedence, and an invalid ID is an error only if the key and group exist.
+// badRemoval returns an operation that reports an argument error of XDELEX or XACKDEL. WRONGTYPE takes precedence, and an invalid ID is an
+// error only if the key and group exist.
 func badRemoval(key, group, text string, ids int) operation {
 	if text != errInvalidID {
 		return unlessMissing(key, "", text, func(w *resp.Buffer, _ bool) { w.Error(text) })
@@ -72,8 +71,7 @@ func writeNotFound(w *resp.Buffer, ids int) {
 	}
 }
 
-// formatStatuses writes the reply to XDELEX or XACKDEL. If the key or group is missing, every ID is
-// reported as not found.
+// formatStatuses writes the reply to XDELEX or XACKDEL. If the key or group is missing, every ID is reported as not found.
 func formatStatuses(n int) formatFunc {
 	return func(w *resp.Buffer, r *engine.Result, _ *engine.Answer) {
 		switch {

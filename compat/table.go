@@ -10,13 +10,13 @@ import (
 
 // handler executes a command. A command that has both local and build uses build inside a transaction.
 type handler struct {
-	// local replies by itself, into c.w.
+	// local handles a command without the engine, and writes its reply into c.w.
 	local func(c *conn, args [][]byte)
 	// build makes an engine command or query. When the arguments are wrong it writes the error into c.w and reports false.
 	build func(c *conn, args [][]byte) (operation, bool)
 	// audit says when the command is written to the audit log.
 	audit auditing
-	// call is the row of a command that the engine executes from its arguments.
+	// call is the command's entry in the internal/kv table, if the engine executes it from its raw arguments.
 	call *kv.Command
 }
 
@@ -247,7 +247,7 @@ func init() {
 		handlers[spec.ID] = h
 	}
 	for i := range kv.Commands() {
-		// A command that is bound above is older than the table and works at every feature level. Its row serves scripts.
+		// A command that already has a handler keeps it, since that works at every feature level. Only scripts use its internal/kv entry.
 		cmd := &kv.Commands()[i]
 		if h := &handlers[command.Lookup(cmd.Name).ID]; h.local == nil && h.build == nil && len(command.Lookup(cmd.Name).Subcommands) == 0 {
 			*h = callHandler(cmd)

@@ -10,8 +10,7 @@ import (
 	"tercet.dev/tercet/internal/limits"
 )
 
-// Tercet's extensions to Valkey: the TERCET commands and the extra options of XADD. All are opt-in,
-// and all durations are whole seconds.
+// Tercet's extensions to Valkey: the TERCET commands and the extra options of XADD. All are opt-in, and all durations are whole seconds.
 
 func seconds(n int64) time.Duration { return time.Duration(n) * time.Second }
 
@@ -65,7 +64,7 @@ func buildParked(c *conn, a [][]byte) (operation, bool) {
 		}}, true
 }
 
-// buildParkedOp builds REDRIVE and DROP.
+// buildParkedOp builds TERCET REDRIVE and TERCET DROP, which act on dead letters.
 func buildParkedOp(op engine.ParkedOp) func(c *conn, a [][]byte) (operation, bool) {
 	return func(c *conn, a [][]byte) (operation, bool) {
 		key, group := string(a[2]), string(a[3])
@@ -113,7 +112,7 @@ func buildCancel(c *conn, a [][]byte) (operation, bool) {
 		}}, true
 }
 
-// sealed is a Sealer and the secret it was made with.
+// sealed caches the encoder of message IDs, with the cluster secret that it was made from.
 type sealed struct {
 	secret []byte
 	sealer *engine.Sealer
@@ -133,8 +132,8 @@ func (s *Server) sealer() (*engine.Sealer, string) {
 	return k.sealer, ""
 }
 
-// formatExtendedAdd writes the reply to an XADD with extension options. It replies with the message ID if
-// the entry has no stream ID, because it is delayed or its original is gone.
+// formatExtendedAdd writes the reply to an XADD with extension options. It replies with the message ID if the entry has no stream ID,
+// because it is delayed or its original is gone.
 func formatExtendedAdd(s *engine.Sealer) formatFunc {
 	return func(w *resp.Buffer, r *engine.Result, a *engine.Answer) {
 		p := &r.Published

@@ -12,9 +12,8 @@ import (
 	"tercet.dev/tercet/internal/limits"
 )
 
-// Client-side caching. A client receives an invalidation when a log entry changes a key, whichever
-// node proposed it. With BCAST it covers the keys with the client's prefixes, and otherwise the
-// keys that the client has read since their last change.
+// Client-side caching. A client receives an invalidation when a log entry changes a key, whichever node proposed it. With BCAST it covers
+// the keys with the client's prefixes, and otherwise the keys that the client has read since their last change.
 
 // tracking holds a client's CLIENT TRACKING options.
 type tracking struct {
@@ -26,11 +25,10 @@ type tracking struct {
 	prefixes []string
 }
 
-// KeyFollower is a Backend that reports changed keys, as *raft.Node does. Without one, CLIENT
-// TRACKING BCAST is unavailable, and every tracked read is invalidated right after its reply.
+// KeyFollower is a Backend that reports changed keys, as *raft.Node does. Without one, CLIENT TRACKING BCAST is unavailable, and every
+// tracked read is invalidated right after its reply.
 type KeyFollower interface {
-	// OnKeys sets the callback for the keys that each applied entry changes; nil means all keys.
-	// The callback must not keep the slice.
+	// OnKeys sets the callback for the keys that each applied entry changes; nil means all keys. The callback must not keep the slice.
 	OnKeys(changed func(keys []string))
 }
 
@@ -39,7 +37,7 @@ const invalidateChannel = "__redis__:invalidate"
 
 // trackers holds the clients that have tracking enabled.
 type trackers struct {
-	count atomic.Int64 // len(by), so that keysChanged needs no lock if it is 0
+	count atomic.Int64 // number of tracking clients, so that key changes need no lock if it is 0
 	mu    sync.Mutex
 	by    map[*conn]*tracker
 }
@@ -79,8 +77,7 @@ func (b *trackers) remove(c *conn) {
 	b.count.Store(int64(len(b.by)))
 }
 
-// wants reports whether a change of key must be sent to the client. Without BCAST it also stops
-// tracking the key.
+// wants reports whether a change of key must be sent to the client. Without BCAST it also stops tracking the key.
 func (k *tracker) wants(key string) bool {
 	if k.bcast {
 		return len(k.prefixes) == 0 || slices.ContainsFunc(k.prefixes, func(p string) bool { return strings.HasPrefix(key, p) })
@@ -91,7 +88,7 @@ func (k *tracker) wants(key string) bool {
 	return read
 }
 
-// keysChanged is called while an entry is applied.
+// keysChanged sends invalidations to the clients that track the keys. It is called while a log entry is applied.
 func (s *Server) keysChanged(keys []string) {
 	b := &s.trackers
 	if b.count.Load() == 0 {
@@ -127,9 +124,8 @@ func (s *Server) keysChanged(keys []string) {
 // lateMax limits the deferred invalidations. Beyond it, all keys are invalidated.
 const lateMax = 1024
 
-// changedKeys sends invalidations for keys, or for all keys if it is nil. During a tracked read
-// they are deferred until after the reply, which may hold an old value that the client would
-// otherwise keep.
+// changedKeys sends invalidations for keys, or for all keys if it is nil. During a tracked read they are deferred until after the reply,
+// which may hold an old value that the client would otherwise keep.
 func (c *conn) changedKeys(redirect uint64, keys []string) {
 	c.mu.Lock()
 	answering := c.answering
@@ -146,8 +142,8 @@ func (c *conn) changedKeys(redirect uint64, keys []string) {
 	}
 }
 
-// trackReads must be called before the commands run. It starts tracking the keys that they read,
-// and defers invalidations until answered is called.
+// trackReads must be called before the commands run. It starts tracking the keys that they read, and defers invalidations until answered is
+// called.
 func (c *conn) trackReads(commands ...queued) {
 	if !c.tracking.on || !c.tracking.bcast && !c.tracking.tracked() {
 		return
@@ -159,7 +155,7 @@ func (c *conn) trackReads(commands ...queued) {
 		}
 		for _, u := range q.spec.Keys(nil, q.args) {
 			if name := string(q.args[u.Index]); q.spec.Group == "stream" && !c.tracking.bcast {
-				late = append(late, name) // invalidate at once: expiry and group reads change a stream unreported
+				late = append(late, name) // invalidate at once: expiry and group reads change a stream without notice
 			} else {
 				names = append(names, name)
 			}
@@ -179,8 +175,8 @@ func (c *conn) trackReads(commands ...queued) {
 	c.mu.Unlock()
 }
 
-// rememberReads starts tracking keys that the client is about to read. It returns false if they
-// cannot be tracked. trackers.mu must be held.
+// rememberReads starts tracking keys that the client is about to read. It returns false if they cannot be tracked. trackers.mu must be
+// held.
 func (c *conn) rememberReads(names []string) bool {
 	if _, follows := c.s.backend.(KeyFollower); !follows {
 		return false
@@ -216,8 +212,7 @@ func (c *conn) answered() {
 	}
 }
 
-// invalidate sends an invalidation to the client or its redirect target. nil keys means all. It may
-// be called from any goroutine.
+// invalidate sends an invalidation to the client or its redirect target. nil keys means all. It may be called from any goroutine.
 func (c *conn) invalidate(redirect uint64, keys []string) {
 	to := c
 	if redirect != 0 {
@@ -431,8 +426,7 @@ func cmdClientGetRedir(c *conn, _ [][]byte) {
 	}
 }
 
-// tracked reports whether the current command's reads are tracked. It consumes the CLIENT CACHING
-// setting.
+// tracked reports whether the current command's reads are tracked. It consumes the CLIENT CACHING setting.
 func (t *tracking) tracked() bool {
 	if !t.on || t.bcast {
 		return false

@@ -18,7 +18,7 @@ type transaction struct {
 	user     *acl.User
 	commands []queued
 	bytes    int
-	// taken is the part of bytes that is charged to the budget.
+	// taken is the part of the queued commands' size that is charged to the memory budget.
 	taken share
 	// dirty is set if a command was rejected while queueing, which makes EXEC fail.
 	dirty bool
@@ -30,8 +30,7 @@ type queued struct {
 	args [][]byte
 }
 
-// queuedOverhead is the size charged for a queued command, and for each argument, in addition to
-// its bytes.
+// queuedOverhead is the size charged for a queued command, and for each argument, in addition to its bytes.
 const queuedOverhead = 48
 
 func (c *conn) queueCommand(spec *command.Spec, args [][]byte) {
@@ -88,8 +87,7 @@ func (c *conn) dropQueued() {
 	}
 }
 
-// endTransaction leaves MULTI mode and unwatches all keys. It does not release the queued commands'
-// memory.
+// endTransaction leaves MULTI mode and unwatches all keys. It does not release the queued commands' memory.
 func (c *conn) endTransaction() {
 	c.multi = nil
 	c.unwatch()
@@ -106,8 +104,7 @@ func cmdDiscard(c *conn, _ [][]byte) {
 	c.w.OK()
 }
 
-// deniedCommands returns the errors, by index, for the queued commands that the client's user may no
-// longer run.
+// deniedCommands returns the errors, by index, for the queued commands that the client's user may no longer run.
 func (c *conn) deniedCommands() map[int]string {
 	t := c.multi
 	if t.user == c.user || t.dirty {
@@ -123,8 +120,7 @@ func (c *conn) deniedCommands() map[int]string {
 	return out
 }
 
-// cmdExec runs a transaction. Its engine operations become one atomic command. Local commands run
-// while the reply is formatted.
+// cmdExec runs a transaction. Its engine operations become one atomic command. Local commands run while the reply is formatted.
 func cmdExec(c *conn, _ [][]byte) {
 	t := c.multi
 	if t == nil {
@@ -158,7 +154,7 @@ func cmdExec(c *conn, _ [][]byte) {
 		c.s.metrics.ran(q.spec)
 		if h.build == nil {
 			p.local = q
-			if q.spec.Name == "select" { // applies to the later commands now, and to the connection when it runs
+			if q.spec.Name == "select" { // SELECT applies to the later queued commands now, and to the connection when it runs
 				if selected, text := c.parseSelect(q.args); text == "" {
 					c.db = selected
 				}
@@ -176,7 +172,7 @@ func cmdExec(c *conn, _ [][]byte) {
 		}
 		p.format = op.format
 		if op.command != nil {
-			// Builders reuse their command, so copy it.
+			// A command builder reuses its result for the next command, so copy it.
 			op.command = detach(op.command)
 			exec.Ops = append(exec.Ops, engine.ExecOp{Command: op.command})
 		} else {
@@ -236,8 +232,8 @@ func cmdExec(c *conn, _ [][]byte) {
 		c.submit(cmd, format, staged, 2*room) // writes and reads each have a reply budget
 		return
 	}
-	// Wait for the result, so that local commands run on this goroutine before any later command.
-	// Tracked reads also wait, because invalidations may have to follow their reply.
+	// Wait for the result, so that commands that need no engine run on this goroutine before any later command. Tracked reads also wait,
+	// because invalidations may have to follow their reply.
 	if !c.settle() {
 		staged.end(true)
 		return

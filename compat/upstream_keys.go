@@ -9,8 +9,8 @@ import (
 	"tercet.dev/tercet/compat/command"
 )
 
-// sideOf routes a command by its keys, which it leaves in c.keyUses. A keyless command goes to the
-// upstream unless only Tercet knows it.
+// sideOf picks Tercet or upstream by a command's keys, left in c.keyUses. A keyless command goes to the upstream unless only Tercet knows
+// it.
 func (c *conn) sideOf(spec *command.Spec, name string, args [][]byte, known UpstreamCommand, ok bool) side {
 	c.keyUses = c.keyUses[:0]
 	switch {
@@ -46,7 +46,7 @@ func (c *conn) sideOf(spec *command.Spec, name string, args [][]byte, known Upst
 	return sideLog
 }
 
-// keys appends where the keys are among args.
+// keys appends to dst the positions of the command's keys in args.
 func (u *UpstreamCommand) keys(dst []command.KeyUse, args [][]byte) []command.KeyUse {
 	for i := range u.Keys {
 		k := &u.Keys[i]
@@ -75,8 +75,8 @@ func (u *UpstreamCommand) keys(dst []command.KeyUse, args [][]byte) []command.Ke
 	return dst
 }
 
-// indexAfter returns the index after keyword, or 0 if it is absent. The search starts at from, and runs
-// backwards from the end if from is negative.
+// indexAfter returns the index after keyword, or 0 if it is absent. The search starts at from, and runs backwards from the end if from is
+// negative.
 func indexAfter(args [][]byte, keyword string, from int) int {
 	step := 1
 	if from < 0 {
@@ -112,8 +112,7 @@ func sortKeys(dst []command.KeyUse, args [][]byte) []command.KeyUse {
 	return dst
 }
 
-// isLocalKey reports whether a key is stored in Tercet. A "{stream}:tercet:…" key, such as the bridge's
-// record, goes with its stream.
+// isLocalKey reports whether a key is stored in Tercet. A "{stream}:tercet:…" key, such as the bridge's record, goes with its stream.
 func (s *Server) isLocalKey(key []byte) bool {
 	if name, rest, ok := bytes.Cut(key, []byte("}")); ok && len(name) > 1 && name[0] == '{' && bytes.HasPrefix(rest, []byte(":tercet:")) {
 		key = name[1:]
@@ -126,8 +125,8 @@ func (s *Server) isLocalKey(key []byte) bool {
 	return false
 }
 
-// upstreamPermission checks a forwarded command against the client's ACL rules. The upstream
-// cannot, because all sessions use one upstream user.
+// upstreamPermission checks a forwarded command against the client's ACL rules. The upstream cannot, because all sessions use one upstream
+// user.
 func (c *conn) upstreamPermission(spec *command.Spec, name string, args [][]byte) string {
 	id, ok := command.AnyID(name)
 	switch {
@@ -167,6 +166,6 @@ type side uint8
 const (
 	sideLog side = iota
 	sideUpstream
-	sideBoth // an error: it has keys on both sides
-	sideNone // an error: only the upstream can run it, but a key is in Tercet
+	sideBoth // an error: the command has keys both in Tercet and on the upstream
+	sideNone // an error: only the upstream has the command, but a key is in Tercet
 )

@@ -5,8 +5,8 @@ import (
 	"tercet.dev/tercet/compat/resp"
 )
 
-// inTransaction handles a command that belongs to neither side. It returns true if the command was
-// taken by a transaction that runs on the upstream.
+// inTransaction handles a command that could run either in Tercet or on the upstream. It returns true if a transaction that runs on the
+// upstream has taken the command.
 func (c *conn) inTransaction(name string, args [][]byte) bool {
 	switch c.upMulti {
 	case multiUpstream:
@@ -21,13 +21,13 @@ func (c *conn) inTransaction(name string, args [][]byte) bool {
 		return true
 	case multiOpen:
 		if c.multi == nil {
-			c.multi = &transaction{} // queue locally until the side is decided
+			c.multi = &transaction{} // queue here until a command decides between Tercet and the upstream
 		}
 	}
 	return false
 }
 
-// decideMulti fixes the side of the open transaction, and moves the commands queued so far to it.
+// decideMulti fixes whether the open transaction runs in Tercet or on the upstream, and moves its queued commands there.
 func (c *conn) decideMulti(side multiSide) {
 	c.upMulti = side
 	early := c.multi
@@ -54,8 +54,7 @@ func (c *conn) decideMulti(side multiSide) {
 	c.keyUses = uses
 }
 
-// multiSide says where an open transaction runs. It is multiOpen until a command that belongs to
-// one side decides.
+// multiSide says whether an open transaction runs in Tercet or on the upstream. It is multiOpen until a command decides that.
 type multiSide uint8
 
 const (
@@ -88,9 +87,8 @@ func (c *conn) queueUpstream(args [][]byte, known UpstreamCommand, isKnown bool,
 	c.emit()
 }
 
-// addUpstream buffers a command of an upstream transaction, or returns an error text. The
-// transaction is sent whole at EXEC: only then is its shard known, and it can then be redirected as
-// a unit.
+// addUpstream buffers a command of an upstream transaction, or returns an error text. The transaction is sent whole at EXEC: only then is
+// its shard known, and it can then be redirected as a unit.
 func (c *conn) addUpstream(args [][]byte, known UpstreamCommand, isKnown bool, slot int) (refusal string) {
 	t := &c.upQueue
 	switch {
@@ -122,7 +120,7 @@ func (c *conn) addUpstream(args [][]byte, known UpstreamCommand, isKnown bool, s
 type upstreamQueue struct {
 	proxy.Transaction
 	taken int      // bytes charged to the memory budget
-	reads []string // the keys that were read under tracking
+	reads []string // the keys that were read under CLIENT TRACKING
 }
 
 // dropUpstreamMulti forgets the open transaction.
@@ -132,11 +130,11 @@ func (c *conn) dropUpstreamMulti() {
 	c.upMulti, c.upDirty = multiNone, false
 }
 
-// endUpstreamMulti handles EXEC and DISCARD of a transaction whose side is open or the upstream's.
+// endUpstreamMulti handles EXEC and DISCARD of a transaction that runs on the upstream, or whose location is still undecided.
 func (c *conn) endUpstreamMulti(name string) bool {
 	switch {
 	case c.upMulti != multiOpen || c.multi == nil:
-	case c.up.Watching(): // no command decided the side, so the WATCH does
+	case c.up.Watching(): // no command chose Tercet or the upstream, so follow the WATCH
 		c.decideMulti(multiUpstream)
 	default:
 		c.decideMulti(multiLog)

@@ -5,7 +5,7 @@ import (
 	"tercet.dev/tercet/compat/resp"
 )
 
-// proxied is a connection as package proxy sees it.
+// proxied adapts a client connection to proxy.Conn.
 type proxied struct{ c *conn }
 
 func (p proxied) V3() bool { return p.c.w.V3 }
@@ -52,9 +52,8 @@ func (p proxied) AwaitRoom(next proxy.Reply, from proxy.Receiver) {
 		if c.dead || c.head == len(c.queue) {
 			break
 		}
-		// If next is at the head of the queue, wait for the client to read. Otherwise wait for the
-		// earlier replies, unless this session owes the first of them: a redirected command is
-		// queued behind later ones.
+		// If next is at the head of the queue, wait for the client to read. Otherwise wait for the earlier replies, unless this session
+		// owes the first of them: a redirected command is queued behind later ones.
 		first := c.queue[c.head] == next
 		held := c.behind
 		if first {
@@ -74,7 +73,7 @@ func (p proxied) AwaitRoom(next proxy.Reply, from proxy.Receiver) {
 	}
 }
 
-// Fill completes a slot with a reply that is ready, and reports whether the client's writer has to be woken.
+// Fill completes this position in the reply queue with an upstream reply, and reports whether the client's writer must be woken.
 func (s *slot) Fill(raw []byte) bool {
 	c := s.c
 	c.mu.Lock()
@@ -101,8 +100,7 @@ func (s *slot) Expect(n int) {
 	s.run = n
 }
 
-// Add appends replies to the slot, and last completes it. It reports whether the client's writer
-// must be woken.
+// Add appends upstream replies to this queue position; last completes it. It reports whether the client's writer must be woken.
 func (s *slot) Add(raw []byte, last bool) bool {
 	c := s.c
 	c.mu.Lock()
@@ -112,7 +110,7 @@ func (s *slot) Add(raw []byte, last bool) bool {
 	}
 	first := c.queue[c.head] == s
 	if first {
-		// The slot is at the head of the queue, so write straight to the output.
+		// These replies are first in the queue, so write them straight to the output.
 		c.out.B = append(append(c.out.B, s.raw...), raw...)
 		s.raw = nil
 		c.behind -= s.behind
@@ -125,7 +123,7 @@ func (s *slot) Add(raw []byte, last bool) bool {
 	c.allowLocked(len(raw))
 	c.accountLocked()
 	if len(c.out.B)+c.writing+c.behind > c.s.limits.OutputBytes/2 {
-		c.up.StopSharing() // only its own session can apply backpressure
+		c.up.StopSharing() // a slow client needs its own upstream connection for backpressure
 	}
 	s.ready = last
 	if last {
@@ -135,8 +133,8 @@ func (s *slot) Add(raw []byte, last bool) bool {
 	return first
 }
 
-// allowLocked raises the output limit for an upstream reply of n bytes. A single reply must be
-// allowed to exceed the limit, or it could never be read.
+// allowLocked raises the output limit for an upstream reply of n bytes. A single reply must be allowed to exceed the limit, or it could
+// never be read.
 func (c *conn) allowLocked(n int) {
 	half := c.s.limits.OutputBytes / 2
 	switch {

@@ -10,8 +10,8 @@ import (
 	"tercet.dev/tercet/compat/resp"
 )
 
-// passThrough forwards a command if it belongs to the upstream, and reports whether it handled the
-// command. spec is nil for a command that Tercet does not know.
+// passThrough forwards a command if it belongs to the upstream, and reports whether it handled the command. spec is nil for a command that
+// Tercet does not know.
 func (c *conn) passThrough(spec *command.Spec, args [][]byte) bool {
 	name := lower(args[0][:min(len(args[0]), 64)])
 	if hasNULInName(name, args) {
@@ -26,7 +26,7 @@ func (c *conn) passThrough(spec *command.Spec, args [][]byte) bool {
 				c.refuseInMulti("ERR Command not allowed inside a transaction")
 				return true
 			}
-			// It would operate on a local stream that all other commands route to the upstream.
+			// Refuse TERCET on an upstream key: it would act on a local stream that no other command can reach.
 			if name == "tercet" && spec.First != 0 && spec.First < len(args) && !c.s.isLocalKey(args[spec.First]) {
 				c.refuseInMulti("ERR 'tercet' runs in Tercet only, and keys that match none of " + strings.Join(c.s.opts.UpstreamKeep, " ") +
 					" are on the upstream: use keys that match one of these")
@@ -35,8 +35,7 @@ func (c *conn) passThrough(spec *command.Spec, args [][]byte) bool {
 			return c.inTransaction(name, args)
 		}
 	case "wait", "waitaof":
-		// Writes to Tercet are durable once acknowledged, so forward this only after an upstream
-		// write.
+		// Writes to Tercet are durable once acknowledged, so forward WAIT and WAITAOF only after a write to the upstream.
 		if !c.upWrote || c.upMulti != multiNone {
 			return c.inTransaction(name, args)
 		}
@@ -179,9 +178,8 @@ func (c *conn) trackUpstream(args [][]byte, known UpstreamCommand) []byte {
 	return w.B
 }
 
-// refuseTracking returns the error for CLIENT TRACKING options that cannot work with an upstream,
-// or "". BCAST cannot see changes to upstream keys. REDIRECT cannot work because channels belong to
-// the upstream, and the invalidation could arrive before the read's reply.
+// refuseTracking returns the error for CLIENT TRACKING options that cannot work with an upstream, or "". BCAST cannot see changes to
+// upstream keys. REDIRECT cannot work because channels belong to the upstream, and the invalidation could arrive before the read's reply.
 func (c *conn) refuseTracking(t *tracking) string {
 	switch {
 	case c.s.opts.Upstream == nil:
@@ -201,8 +199,8 @@ func (s *Server) isLocalPrefix(prefix string) bool {
 	})
 }
 
-// hasNULInName reports whether a command or subcommand name contains a NUL byte. The upstream would
-// ignore the rest of the name, and so could run a command that bypassed the ACL check here.
+// hasNULInName reports whether a command or subcommand name contains a NUL byte. The upstream would ignore the rest of the name, and so
+// could run a command that bypassed the ACL check here.
 func hasNULInName(name string, args [][]byte) bool {
 	if bytes.IndexByte(args[0], 0) >= 0 {
 		return true
@@ -229,7 +227,7 @@ func lookUp(table map[string]UpstreamCommand, name string, args [][]byte) (Upstr
 	return known, ok
 }
 
-// plainCommand is a sessionless command as sharePlain needs it.
+// plainCommand describes a command that needs no connection state, for the fast path over a shared upstream connection.
 type plainCommand struct {
 	UpstreamCommand
 	id   command.ID
@@ -246,8 +244,8 @@ func plainCommands(table map[string]UpstreamCommand) *map[string]*plainCommand {
 	return &plain
 }
 
-// sharePlain is the fast path of passThrough for typical cache commands: sessionless, permitted,
-// and only on upstream keys. It reports whether it forwarded the command.
+// sharePlain is the fast path of passThrough for typical cache commands: sessionless, permitted, and only on upstream keys. It reports
+// whether it forwarded the command.
 func (c *conn) sharePlain(args [][]byte) bool {
 	plain := c.s.upstream.plain.Load()
 	if plain == nil || c.upMulti != multiNone || c.multi != nil || !c.authenticated || c.usersRev != c.s.usersRev.Load() || !c.mayShare() {
@@ -284,7 +282,7 @@ func (c *conn) sharePlain(args [][]byte) bool {
 
 // mayShare reports whether the current sessionless command can use a shared connection.
 func (c *conn) mayShare() bool {
-	if c.skipReply || c.noReply || c.tracking.on && !c.tracking.bcast { // these modes must suppress or add to individual replies
+	if c.skipReply || c.noReply || c.tracking.on && !c.tracking.bcast { // CLIENT REPLY and tracking must suppress or add to individual replies
 		return false
 	}
 	return c.up.MayShare(c.r.Raw())

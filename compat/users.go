@@ -20,11 +20,11 @@ import (
 	"tercet.dev/tercet/raft"
 )
 
-// usersTable is the table of documents that holds the users, by name; a value is the user's rules.
+// usersTable names the replicated key-value table that maps each ACL user's name to its rules.
 const usersTable = "acl"
 
-// loadUsersTimeout limits how long start-up waits to read the users from the leader. A node with
-// stale or empty state must not admit clients under outdated rules.
+// loadUsersTimeout limits how long start-up waits to read the users from the leader. A node with stale or empty state must not admit
+// clients under outdated rules.
 const loadUsersTimeout = 10 * time.Second
 
 // fetchUsers reads the users of the cluster.
@@ -52,8 +52,7 @@ func (s *Server) fetchUsers(query func(q engine.Query) (engine.Answer, error)) (
 	}
 }
 
-// loadUsers reloads the users. Loads are serialized, so that an older result never replaces a newer
-// one.
+// loadUsers reloads the users. Loads are serialized, so that an older result never replaces a newer one.
 func (s *Server) loadUsers(ctx context.Context) error {
 	s.usersMu.Lock()
 	defer s.usersMu.Unlock()
@@ -68,8 +67,7 @@ func (s *Server) loadUsers(ctx context.Context) error {
 // freshUsersEvery is the minimum interval between reloads that failed logins trigger.
 const freshUsersEvery = 50 * time.Millisecond
 
-// freshUsers reloads the users, unless they come from a file or were just reloaded. It reports
-// whether it did.
+// freshUsers reloads the users, unless they come from a file or were just reloaded. It reports whether it did.
 func (s *Server) freshUsers() bool {
 	now := time.Now().UnixNano()
 	last := s.usersFresh.Load()
@@ -81,9 +79,8 @@ func (s *Server) freshUsers() bool {
 	return s.loadUsers(ctx) == nil
 }
 
-// setUsers installs a new set of users. An ACL file that defines users but not the default user
-// disables that one. As in Valkey, ACL SETUSER does not, because it would lock out the
-// administrator and every running client.
+// setUsers installs a new set of users. An ACL file that defines users but not the default user disables that one. As in Valkey, ACL
+// SETUSER does not, because it would lock out the administrator and every running client.
 func (s *Server) setUsers(users []*acl.User) {
 	before := s.users.All()
 	s.users.Replace(users, s.opts.UsersFrom != "")
@@ -201,8 +198,7 @@ func (s *Server) errUsersFile() string {
 	return "ERR the users of this node come from the file " + s.opts.UsersFrom + ": change it on every node and run ACL LOAD"
 }
 
-// changeUser stores a changed user and enforces the change on this node. It returns the error text,
-// or "".
+// changeUser stores a changed user and enforces the change on this node. It returns the error text, or "".
 func (s *Server) changeUser(ctx context.Context, name string, change userChange) string {
 	if _, err := changeUser(ctx, s.backend, name, change); err != nil {
 		return errorText(err)
@@ -224,18 +220,18 @@ func (s *Server) enforceUsers(ctx context.Context) error {
 	return nil
 }
 
-// serveReloadUsers is the handler of peers.ReloadUsers.
+// serveReloadUsers reloads and enforces the ACL users when another node reports a change.
 func (s *Server) serveReloadUsers([][]byte) []peers.Item {
 	ctx, cancel := s.untilClosing(peers.Timeout)
 	defer cancel()
-	_ = s.enforceUsers(ctx) // watchUsers tries again
+	_ = s.enforceUsers(ctx) // on failure, the watch on the users tries again
 	return nil
 }
 
 // announceUsers has the other nodes enforce a change of users. One that is unreachable does so when it applies the change.
 func announceUsers(b UserDocuments) {
 	if others, ok := b.(peers.Transport); ok {
-		_, _ = (&peers.Group{Transport: others}).Others(peers.ReloadUsers) // it has no arguments that could be too large
+		_, _ = (&peers.Group{Transport: others}).Others(peers.ReloadUsers) // cannot fail: the request has no arguments
 	}
 }
 
@@ -248,8 +244,7 @@ type UserDocuments interface {
 // userChange computes a user's new state. It may call stored to get the current one.
 type userChange func(stored func() (*acl.User, error)) (*acl.User, error)
 
-// changeUser applies change to a stored user, retrying on a concurrent update, and returns the
-// result.
+// changeUser applies change to a stored user, retrying on a concurrent update, and returns the result.
 func changeUser(ctx context.Context, b UserDocuments, name string, change userChange) (*acl.User, error) {
 	for attempt := 0; ; attempt++ {
 		a, err := b.Query(ctx, engine.Query{Kind: engine.QueryDocuments, Table: usersTable, Key: name})
@@ -307,7 +302,7 @@ func checkRuleLevel(b UserDocuments, u *acl.User) error {
 	return nil
 }
 
-// isLevel4Rule reports whether a valid rule allows a first argument, or names a command that the catalog of level 3 lacks.
+// isLevel4Rule reports whether a valid rule allows a first argument, or names a command that feature level 3's catalogue lacks.
 func isLevel4Rule(rule string) bool {
 	if len(rule) < 2 || rule[0] != '+' && rule[0] != '-' || rule[1] == '@' {
 		return false
@@ -318,7 +313,7 @@ func isLevel4Rule(rule string) bool {
 		slices.ContainsFunc(kv.Commands(), func(c kv.Command) bool { return c.Name == name && strings.HasPrefix(c.Since, "9.") })
 }
 
-// deleteUser removes a user's document and reports whether there was one.
+// deleteUser removes an ACL user from the replicated state and reports whether it existed.
 func (s *Server) deleteUser(ctx context.Context, name string) (bool, string) {
 	gone, err := deleteUser(ctx, s.backend, name)
 	if err != nil {
@@ -333,7 +328,7 @@ func (s *Server) deleteUser(ctx context.Context, name string) (bool, string) {
 	return true, ""
 }
 
-// deleteUser removes a user's document and reports whether there was one.
+// deleteUser removes an ACL user from the replicated state and reports whether it existed.
 func deleteUser(ctx context.Context, b UserDocuments, name string) (bool, error) {
 	doc := engine.Document{Table: usersTable, Key: name, Delete: true}
 	reply, err := b.Propose(ctx, raft.Proposal{Command: doc.AppendTo(nil)})

@@ -21,9 +21,8 @@ type usersAPI struct {
 	from string
 }
 
-// UsersExtension returns the HTTP routes that manage the Valkey port's users. They change the same
-// replicated documents as ACL SETUSER. If from names an ACL file, every route returns an error that
-// says so.
+// UsersExtension returns the HTTP routes that manage the Valkey port's users. They change the same replicated users as ACL SETUSER. If from
+// names an ACL file, every route returns an error that says so.
 func UsersExtension(b UserDocuments, from string) server.Extension {
 	u := usersAPI{b, from}
 	route := func(method, pattern string, handle func(*server.Call) (int, any, error)) server.Route {

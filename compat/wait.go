@@ -9,8 +9,8 @@ import (
 	"tercet.dev/tercet/raft"
 )
 
-// cmdWait replies with the number of other zones that hold the client's writes. A write is
-// acknowledged once every in-sync zone has it, so WAIT blocks only while a zone is out of sync.
+// cmdWait replies with the number of other zones that hold the client's writes. A write is acknowledged once every in-sync zone has it, so
+// WAIT blocks only while a zone is out of sync.
 func cmdWait(c *conn, a [][]byte) {
 	n, ok1 := resp.ParseInt(a[1])
 	timeout, ok2 := resp.ParseInt(a[2])
@@ -58,9 +58,8 @@ const zonesEvery = 50 * time.Millisecond
 // waitMax bounds the time-out of WAIT, in milliseconds.
 const waitMax = int64(1 << 40)
 
-// replicas waits until n other zones hold the client's writes, and returns how many do. timeout is
-// in milliseconds; 0 means for ever. In a transaction it does not wait. It returns false if the
-// client has disconnected or was sent an error.
+// replicas waits until n other zones hold the client's writes, and returns how many do. timeout is in milliseconds; 0 means for ever. In a
+// transaction it does not wait. It returns false if the client has disconnected or was sent an error.
 func (c *conn) replicas(n, timeout int64) (held int64, ok bool) {
 	if !c.settle() {
 		return 0, false
@@ -98,8 +97,8 @@ func (c *conn) replicas(n, timeout int64) (held int64, ok bool) {
 	return held, true
 }
 
-// zonesHoldingAll returns how many other zones hold everything written so far, or 0 if fewer than n are in
-// sync. It commits an empty entry: a zone that holds it also holds all earlier ones.
+// zonesHoldingAll returns how many other zones hold everything written so far, or 0 if fewer than n are in sync. It commits an empty entry:
+// a zone that holds it also holds all earlier ones.
 func (c *conn) zonesHoldingAll(n int64, most time.Duration) int64 {
 	if int64(len(c.s.backend.Status().InSync)) <= n {
 		return 0

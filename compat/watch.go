@@ -12,7 +12,7 @@ const watchRounds = 4
 // their deletion would later count as a change.
 func (c *conn) readVersions(keys []string) (engine.Answer, error) {
 	readOnly := c.readOnly
-	c.readOnly = false // a version must not be a stale one
+	c.readOnly = false // WATCH must not read key versions from a stale replica
 	defer func() { c.readOnly = readOnly }()
 	for round := 0; ; round++ {
 		answer, err := c.read(&engine.Query{Kind: engine.QueryKeys, Stream: &engine.StreamQuery{Keys: keys}})

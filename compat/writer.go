@@ -78,8 +78,8 @@ func (c *conn) readerEnded() bool {
 // writeChunk is the most that is written under one deadline.
 const writeChunk = 64 << 10
 
-// send writes buf in chunks. To avoid setting a deadline for every reply, it renews the deadline
-// only when less than three quarters of the timeout remain.
+// send writes buf in chunks. To avoid setting a deadline for every reply, it renews the deadline only when less than three quarters of the
+// timeout remain.
 func (c *conn) send(buf []byte) error {
 	for len(buf) > 0 {
 		n := min(len(buf), writeChunk)
@@ -97,8 +97,8 @@ func (c *conn) send(buf []byte) error {
 	return nil
 }
 
-// linger half-closes the connection and briefly discards further input. Closing with unread input
-// would send a reset, which can lose the last replies.
+// linger half-closes the connection and briefly discards further input. Closing with unread input would send a reset, which can lose the
+// last replies.
 func (c *conn) linger(reason string) {
 	if half, ok := c.nc.(interface{ CloseWrite() error }); ok && reason != "" {
 		_ = half.CloseWrite()
@@ -108,7 +108,7 @@ func (c *conn) linger(reason string) {
 	c.kill("")
 }
 
-// flush wakes the writer.
+// flush wakes the goroutine that writes the client's replies.
 func (c *conn) flush() {
 	select {
 	case c.wake <- struct{}{}:
@@ -127,7 +127,7 @@ type delayedFlush struct {
 	armed atomic.Bool
 }
 
-// start is called before each command.
+// start runs before each command, and starts the flush timer if a finished reply is waiting.
 func (d *delayedFlush) start(c *conn) {
 	if !d.due {
 		return
@@ -145,7 +145,7 @@ func (d *delayedFlush) start(c *conn) {
 	}
 }
 
-// cancel is called before the reader flushes by itself.
+// cancel stops the flush timer, because the reader goroutine is about to flush the replies itself.
 func (d *delayedFlush) cancel() {
 	d.due = false
 	if d.armed.Load() && d.timer.Stop() {

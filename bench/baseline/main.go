@@ -24,7 +24,7 @@ import (
 )
 
 func main() {
-	timerslack.Widen() // as Tercet's servers do
+	timerslack.Widen() // widen the timer slack as Tercet's servers do, for a fair comparison
 	if err := run(os.Args[1:]); err != nil {
 		fmt.Fprintf(os.Stderr, "baseline: %v\n", err)
 		os.Exit(1)

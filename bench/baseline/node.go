@@ -38,7 +38,7 @@ type options struct {
 	delay   time.Duration
 }
 
-// node is one member.
+// node is one member of the baseline's Raft cluster.
 type node struct {
 	o         options
 	log       hclog.Logger
@@ -58,7 +58,7 @@ type node struct {
 	init   atomic.Bool // set once the Init command has been applied
 }
 
-// op is one proposal.
+// op is one proposed command that awaits its result.
 type op struct {
 	command []byte
 	result  chan opResult
@@ -206,7 +206,8 @@ func (n *node) Propose(ctx context.Context, p raft.Proposal) (raft.Reply, error)
 	}
 }
 
-// coalesce batches the queued commands into log entries. It proposes as soon as a slot is free, without waiting for more commands.
+// coalesce batches the queued commands into log entries. It proposes as soon as another entry may be in flight, without waiting for more
+// commands.
 func (n *node) coalesce() {
 	defer n.done.Done()
 	for {

@@ -41,7 +41,7 @@ func (w *watermark) observe(id hraft.ServerID, req *hraft.AppendEntriesRequest, 
 	}
 }
 
-// reached returns how many followers have index.
+// reached returns how many followers have acknowledged the log entry at index.
 func (w *watermark) reached(index uint64) (n int) {
 	for _, m := range w.match {
 		if m >= index {

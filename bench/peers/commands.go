@@ -77,7 +77,7 @@ func injectFaults(ctx context.Context, o options, res *results) {
 		res.Durability, err = benchJSON[bench.DurabilityReport](ctx, o, durability)
 		note(err)
 	}
-	if res.Durability == nil { // power losses need root and loop devices
+	if res.Durability == nil { // simulating power loss needs root and loop devices
 		res.Durability, err = benchJSON[bench.DurabilityReport](ctx, o, durability+" --faults kill,pause")
 		note(err)
 	}
@@ -130,7 +130,7 @@ func (o options) sized(short, normal, full int) int {
 	return normal
 }
 
-// timed appends the run's --duration to a command.
+// timed appends the benchmark's --duration flag to a `tercet bench` command.
 func (o options) timed(command string) string {
 	return fmt.Sprintf("%s --duration %s", command, cmp.Or(o.measure, 5*time.Second))
 }

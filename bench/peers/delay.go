@@ -98,7 +98,7 @@ func relay(dst, src net.Conn, delay time.Duration, rewrite func([]byte)) {
 			_, err = dst.Write(c.data)
 		}
 		if err != nil {
-			src.Close() // ends the reader, which ends this loop
+			src.Close() // closing src ends the reading goroutine, and so this loop
 		}
 	}
 }

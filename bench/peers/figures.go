@@ -84,7 +84,7 @@ func (f figure) advantage(a, b spread) float64 {
 	return a.median / b.median
 }
 
-// invalid returns why the line's results do not count, or "".
+// invalid returns why a workload's results do not count, or "".
 func (l *lineResult) invalid() string {
 	for _, r := range l.Done {
 		if r.Disturbed != "" {
@@ -94,7 +94,7 @@ func (l *lineResult) invalid() string {
 	return ""
 }
 
-// spread returns a contender's figure over the rounds. An invalid line has none.
+// spread returns the minimum, median and maximum of one system's metric over the rounds, or nothing if the results are invalid.
 func (l *lineResult) spread(who contender, f figure) spread {
 	if l.invalid() != "" {
 		return spread{}
@@ -110,12 +110,12 @@ func (l *lineResult) spread(who contender, f figure) spread {
 	return spreadOf(values)
 }
 
-// row is one figure of a line, for one of Tercet's protocols.
+// row is one metric of one workload in the comparison table, for one of Tercet's protocols.
 type row struct {
 	figure
 	title, invalid          string
 	leader, follower, floor spread
-	// peers is sorted best first.
+	// peers holds the other systems' results, best first.
 	peers []peerFigure
 }
 

@@ -100,16 +100,16 @@ func (c *floorCluster) stop() {
 }
 
 const (
-	// floorLogBytes is the size of the log file, which is overwritten in a cycle.
+	// floorLogBytes is the size of the fsync-only stub's log file, which is overwritten in a cycle.
 	floorLogBytes = 256 << 20
-	// floorBatchMax is the batch size at which further writes wait for the next batch.
+	// floorBatchMax is the size at which the fsync-only stub's batch is full, so that further writes wait for the next.
 	floorBatchMax = 2 << 20
 )
 
-// floorID is the ID of every entry.
+// floorID is the stream ID, encoded as RESP, that the fsync-only stub returns for every entry.
 const floorID = "$15\r\n1700000000000-0\r\n"
 
-// floorServer runs one of the three processes. args are its address and, for the leader, the followers' addresses.
+// floorServer runs one of the fsync-only stub's three processes. args are its address and, for the leader, the followers'.
 func floorServer(args []string) error {
 	if len(args) == 0 {
 		return errors.New("tercet-peers floor ADDRESS [FOLLOWER FOLLOWER]")
@@ -214,7 +214,7 @@ func (l *floorLog) follow(conn net.Conn) error {
 	}
 }
 
-// floorLeader batches its clients' writes.
+// floorLeader is the leader of the fsync-only stub. It batches its clients' writes.
 type floorLeader struct {
 	log       *floorLog
 	followers []net.Conn
@@ -222,7 +222,7 @@ type floorLeader struct {
 	mu sync.Mutex
 	// more is signalled when the batch gets a write, and room when the batch is taken for syncing.
 	more, room *sync.Cond
-	batch      []byte // starts with room for its length prefix
+	batch      []byte // the next batch of writes; starts with room for its length prefix
 	waiting    []floorClient
 	topics     map[string]*floorTopic
 }

@@ -39,7 +39,7 @@ type gatewayBench struct {
 	table  strings.Builder
 }
 
-// gatewayTable is `peers gateway`.
+// gatewayTable runs the `peers gateway` command, which prints the gateway's overhead.
 func gatewayTable(ctx context.Context, o options) error {
 	s := gatewayShape{warmup: time.Second, duration: 4 * time.Second, rounds: 3, backlog: 20_000, requests: 1_000_000, entries: 400_000}
 	if o.measure > 0 { // a short trial run
@@ -171,7 +171,7 @@ func (g *gatewayBench) operations(ctx context.Context) error {
 	}{{"publish, 1 client", 1, 0, 0}, {"publish, 16 clients", 16, 0, 0}, {"receive 10 and acknowledge, 16 clients", 0, 16, 10}} {
 		var direct, through []taken
 		for round := range g.s.rounds {
-			for _, way := range []bool{round%2 == 0, round%2 != 0} { // alternate which runs first
+			for _, way := range []bool{round%2 == 0, round%2 != 0} { // alternate whether the direct or the gateway run comes first
 				w := base
 				w.Topic, w.Publishers = fmt.Sprintf("bench-%d", topic), x.publishers
 				topic++
@@ -239,7 +239,7 @@ func on(cpu, program string, args ...string) (string, []string) {
 	return "taskset", append([]string{"-c", cpu, program}, args...)
 }
 
-// passed measures one CPU placement. others is the CPU of the server and of redis-benchmark.
+// passed measures the pass-through with one placement on CPUs. others is the CPU of the Redis server and of redis-benchmark.
 func (g *gatewayBench) passed(ctx context.Context, where, others, own string) error {
 	benchmark, err := which("redis-benchmark")
 	if err != nil {

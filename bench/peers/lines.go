@@ -9,29 +9,29 @@ import (
 	"tercet.dev/tercet/bench"
 )
 
-// A line is one workload that contenders run in turn.
+// A line is one workload of the comparison, which each system under test runs in turn.
 type line struct {
 	Name  string         `json:"name"`
 	Title string         `json:"title"`
 	Set   string         `json:"set"`
 	W     bench.Workload `json:"workload"`
-	// Contenders take turns, Rounds times.
+	// Contenders are the systems and client types to measure. They take turns, Rounds times.
 	Contenders []contender `json:"contenders"`
 	Rounds     int         `json:"rounds"`
 	// Drain publishes W.Messages first, and measures how fast consumers then receive and acknowledge them.
 	Drain bool `json:"drain,omitempty"`
-	// List names the list commands that the clients send instead of publishes.
+	// List, if set, names the workload of Valkey list commands that the clients run instead of publishing.
 	List string `json:"list,omitempty"`
 	// Latency compares latency instead of throughput: end to end if W.Timed, else of a publish.
 	Latency bool `json:"latency,omitempty"`
 }
 
-// The sets of lines.
+// The named sets of workloads.
 const (
 	setReport = "report"
-	setLists  = "lists" // also in the report
+	setLists  = "lists" // list commands; also part of the report
 	setValkey = "valkey"
-	setExtra  = "extra" // run only by name
+	setExtra  = "extra" // workloads that run only when requested by name
 )
 
 // The names of the systems. A suffix that starts with + names a variant of the same program.
@@ -48,13 +48,14 @@ const (
 	sysSlow1    = "tercet+1ms"
 	sysSlow5    = "tercet+5ms"
 	sysFar      = "tercet+rtt5"
-	// zoned is the variant of a system with zoneRTT between its nodes.
+	// zoned is the name suffix of a system that runs with a simulated cross-zone round trip (zoneRTT) between its nodes.
 	zoned = "+rtt1"
 )
 
 const (
 	zoneRTT = time.Millisecond
-	// linePath is the line that counts a publish's fsyncs and round trips, by lengthening each by pathStep, which is far above the noise.
+	// linePath names the workload that counts a publish's fsyncs and round trips, by lengthening each by pathStep, which is far above the
+	// noise.
 	linePath = "path"
 	pathStep = 5 * time.Millisecond
 )
@@ -65,7 +66,7 @@ func program(system string) string {
 	return name
 }
 
-// both returns a system's contenders at the leader and at a follower.
+// both returns a system with each client type twice: connected to the leader, and to a follower.
 func both(system string, ways ...string) []contender {
 	var all []contender
 	for _, way := range ways {
@@ -83,12 +84,12 @@ func contenders(variant string, ways ...string) []contender {
 	return all
 }
 
-// shape sets the durations, rounds and backlog of a run's lines.
+// shape sets the durations, number of rounds and backlog size of a run's workloads.
 type shape struct {
 	warmup, duration time.Duration
 	rounds           int
 	backlog          int64
-	// counted makes lines end after a number of messages instead of a time, so that a slow machine completes them too.
+	// counted makes workloads end after a number of messages instead of a time, so that a slow machine completes them too.
 	counted bool
 }
 
@@ -99,7 +100,7 @@ var (
 	smokeShape  = shape{rounds: 1, backlog: 2_000, counted: true}
 )
 
-// lineTable builds lines.
+// lineTable builds the list of workloads to compare.
 type lineTable struct {
 	shape
 	set   string
@@ -137,7 +138,7 @@ func paced(l *line, w *bench.Workload) {
 	l.Latency, w.Timed, w.Rate, w.Publishers = true, true, 500, 4
 }
 
-// lines returns every line.
+// lines returns every workload of the comparison.
 func (s shape) lines() []line {
 	t := &lineTable{shape: s}
 	t.report()
@@ -221,7 +222,7 @@ func (t *lineTable) extra() {
 	t.add("drain-10", "drain a tenfold backlog in the leader, 64 consumers", inside(sysTercet), drain(10*t.backlog, 64, settleAt))
 }
 
-// selectLines returns the named lines or, without names, those of the sets.
+// selectLines returns the named workloads or, without names, those in the given sets.
 func selectLines(all []line, names []string, sets ...string) ([]line, error) {
 	named := func(l line, name string) bool {
 		return name == l.Name || name == l.List && slices.Equal(sets, []string{setLists})

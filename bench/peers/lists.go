@@ -16,7 +16,7 @@ import (
 const (
 	listPush      = "push"      // LPUSH
 	listAlternate = "alternate" // LPUSH, then BRPOP
-	listWorkers   = "workers"   // half of them LPUSH, the others BRPOP
+	listWorkers   = "workers"   // half of the clients LPUSH, the others BRPOP
 )
 
 // respServer is a cluster that speaks RESP.

@@ -60,7 +60,7 @@ func run(ctx context.Context, args []string) error {
 		return errors.New(usage)
 	}
 	if args[0] == "floor" {
-		return floorServer(args[1:]) // started by the driver of that name
+		return floorServer(args[1:]) // this program starts itself as the fsync-only stub's servers
 	}
 	var o options
 	f := flag.NewFlagSet(args[0], flag.ContinueOnError)
@@ -156,7 +156,7 @@ func (o options) shape() shape {
 	return s
 }
 
-// chosen applies -lines and -systems to the lines of some sets.
+// chosen returns the workloads of the given sets, filtered by the -lines and -systems flags.
 func (o options) chosen(s shape, sets ...string) ([]line, error) {
 	split := func(list string) []string { return strings.FieldsFunc(list, func(r rune) bool { return r == ',' }) }
 	lines, err := selectLines(s.lines(), split(o.lines), sets...)
@@ -174,7 +174,7 @@ func (o options) chosen(s shape, sets ...string) ([]line, error) {
 	}), nil
 }
 
-// without removes contenders from lines.
+// without removes the systems and client types that drop selects from each workload.
 func without(lines []line, drop func(contender) bool) []line {
 	for i := range lines {
 		lines[i].Contenders = slices.DeleteFunc(slices.Clone(lines[i].Contenders), drop)
@@ -235,7 +235,7 @@ func revision(ctx context.Context) string {
 	return strings.TrimSpace(string(out))
 }
 
-// report is `peers report`.
+// report runs the `peers report` command, which measures all systems and writes the report.
 func report(ctx context.Context, o options) error {
 	lines, err := o.chosen(o.shape(), setReport, setLists)
 	if err != nil {
@@ -275,7 +275,7 @@ func report(ctx context.Context, o options) error {
 	return errors.Join(err, r.save(), render(res, o.out, o.png))
 }
 
-// compare measures a set of lines and prints their table.
+// compare measures one named set of workloads and prints the table of results.
 func compare(ctx context.Context, o options, set string) error {
 	lines, err := o.chosen(o.shape(), set)
 	if err != nil {

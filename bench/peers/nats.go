@@ -181,7 +181,7 @@ func (c *jetStreamCluster) clean(ctx context.Context, w bench.Workload) error {
 type jetStreamDriver struct {
 	c    *jetStreamCluster
 	w    bench.Workload
-	urls []string // by topic
+	urls []string // URL of the server that leads each topic's stream
 }
 
 // Publisher implements bench.Driver.
@@ -261,7 +261,7 @@ func (p *jetStreamPublisher) Close() error {
 	return nil
 }
 
-// How many messages a peer's consumer prefetches, and how many it acknowledges at once.
+// How many messages another system's consumer prefetches, and how many it acknowledges at once.
 const (
 	prefetch = 1000
 	settleAt = 100

@@ -63,7 +63,7 @@ func drawAll(r *results, dir string, png bool) (map[string]string, error) {
 	return charts, failed
 }
 
-// bars draws Tercet's leader, its follower and the best peer for each row, with the first row on top.
+// bars draws a bar chart of Tercet's leader, its follower and the best other system for each row, with the first row on top.
 func bars(title string, rows []row) (*plot.Plot, error) {
 	p := plot.New()
 	p.Title.Text, p.Title.Padding = title, vg.Points(8)

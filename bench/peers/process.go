@@ -34,7 +34,7 @@ func (h *host) close() {
 	stopAll(0, h.children...)
 }
 
-// process is one server.
+// process is a running server process of a system under test.
 type process struct {
 	*launch.Process
 	name   string
@@ -115,7 +115,7 @@ func dialable(addr string) error {
 
 // cached returns the path of a program that .ci/deps installs from conda-forge.
 func cached(path string) string {
-	dir, _ := os.UserCacheDir() // without one, the path is not found
+	dir, _ := os.UserCacheDir() // without a cache directory, the program is simply not found
 	return filepath.Join(dir, "tercet", path)
 }
 

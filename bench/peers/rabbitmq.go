@@ -121,7 +121,7 @@ func (r rabbitMQ) start(ctx context.Context, h *host, dir string) (cluster, erro
 		own := func(file string) string { return filepath.Join(dir, name, file) }
 		return []string{
 			"HOME=" + dir, "ERL_EPMD_PORT=" + directory, "ERL_EPMD_ADDRESS=127.0.0.1",
-			"PATH=" + filepath.Dir(epmd) + ":" + os.Getenv("PATH"), // for the erl beside it
+			"PATH=" + filepath.Dir(epmd) + ":" + os.Getenv("PATH"), // so that RabbitMQ finds erl, which is next to epmd
 			"RABBITMQ_NODENAME=" + name + "@localhost", "RABBITMQ_DIST_PORT=" + strconv.Itoa(ports[2*i+2]),
 			"RABBITMQ_CONF_ENV_FILE=" + filepath.Join(dir, "env.conf"), "RABBITMQ_CONFIG_FILE=" + filepath.Join(dir, name+".conf"),
 			"RABBITMQ_ENABLED_PLUGINS_FILE=" + filepath.Join(dir, "enabled_plugins"),
@@ -132,7 +132,7 @@ func (r rabbitMQ) start(ctx context.Context, h *host, dir string) (cluster, erro
 	}
 	for i := range 3 {
 		name := fmt.Sprintf("rabbit%d", i+1)
-		// List only this node and earlier ones, or it would wait for the later ones.
+		// List only this node and earlier ones as seeds, or the node would wait for the later ones.
 		formation += fmt.Sprintf("cluster_formation.classic_config.nodes.%d = %s@localhost\n", i+1, name)
 		config := fmt.Sprintf("listeners.tcp.1 = %s\nlog.file.level = error\nvm_memory_high_watermark.absolute = 2GB\ndisk_free_limit.absolute = 1GB\n%s",
 			loopback(ports[2*i+1]), formation)

@@ -59,7 +59,7 @@ func (r redis) start(ctx context.Context, h *host, dir string) (cluster, error) 
 	if err != nil {
 		return nil, err
 	}
-	version, _, _ := strings.Cut(commandVersion(ctx, binary, "--version"), " sha=") // Valkey server v=9.1.0 sha=…
+	version, _, _ := strings.Cut(commandVersion(ctx, binary, "--version"), " sha=") // the output looks like "Valkey server v=9.1.0 sha=…"
 	c := &redisCluster{text: strings.Replace(version, "server v=", "", 1)}
 	for i, port := range ports {
 		args := []string{

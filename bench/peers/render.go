@@ -141,7 +141,7 @@ func (p *page) path() {
 	}
 }
 
-// extras lists every contender of the lines that run only by name.
+// extras lists all results of the workloads that run only when requested by name.
 func (p *page) extras() {
 	for i := range p.Lines {
 		if l := &p.Lines[i]; l.Set == setExtra {
@@ -187,7 +187,7 @@ func (p *page) durability() {
 func (p *page) systems() {
 	var cells [][]string
 	for _, s := range p.Systems {
-		// Omit variants, whose differences are described with their lines.
+		// Omit the variants of a system, whose differences are described with their workloads.
 		if s.Version != "" && (s.Name == program(s.Name) || p.system(program(s.Name)) == nil) {
 			cells = append(cells, []string{s.Version, s.Promise})
 		}

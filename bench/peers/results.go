@@ -24,7 +24,7 @@ type results struct {
 	Machine bench.Machine  `json:"machine"`
 	Systems []systemResult `json:"systems"`
 	Lines   []lineResult   `json:"lines"`
-	// Sync is the median of all disk probes, and RoundTrip the measured round trip of a link with zoneRTT.
+	// Sync is the median fsync time of all disk probes. RoundTrip is the measured round trip of a simulated cross-zone link.
 	Sync      time.Duration `json:"sync"`
 	RoundTrip time.Duration `json:"roundTrip,omitempty"`
 
@@ -32,16 +32,16 @@ type results struct {
 	Durability *bench.DurabilityReport `json:"durability,omitempty"`
 	// Profiles has each node's busiest functions.
 	Profiles string `json:"profiles,omitempty"`
-	// Notes list the failures that belong to no line.
+	// Notes list the failures that belong to no particular workload.
 	Notes []string `json:"notes,omitempty"`
 }
 
 type systemResult struct {
 	Name string `json:"name"`
-	// Version begins with the product's name.
+	// Version is the system's product name followed by its version.
 	Version string `json:"version,omitempty"`
 	Promise string `json:"promise"`
-	// Skipped says why it was not measured.
+	// Skipped says why the system was not measured.
 	Skipped string `json:"skipped,omitempty"`
 }
 
@@ -50,7 +50,7 @@ type lineResult struct {
 	Done []round `json:"done"`
 }
 
-// round is one turn of every contender between two disk probes.
+// round is one measurement of every system on a workload, between two disk probes.
 type round struct {
 	Probes [2]time.Duration `json:"probes"`
 	Turns  []measurement    `json:"turns"`
@@ -58,7 +58,7 @@ type round struct {
 	Disturbed string `json:"disturbed,omitempty"`
 }
 
-// measurement is one contender's turn.
+// measurement is the result of one system and client type in one round of a workload.
 type measurement struct {
 	Contender contender `json:"contender"`
 	// Rate counts messages per second: acknowledged by consumers if there are any, else published.
@@ -84,7 +84,7 @@ func (r *results) system(name string) *systemResult {
 	return nil
 }
 
-// line returns the record of a line, or nil.
+// line returns the results of the named workload, or nil.
 func (r *results) line(name string) *lineResult {
 	if i := slices.IndexFunc(r.Lines, func(l lineResult) bool { return l.Name == name }); i >= 0 {
 		return &r.Lines[i]
@@ -92,9 +92,9 @@ func (r *results) line(name string) *lineResult {
 	return nil
 }
 
-// resume checks that lines measured at a revision may be added to the results.
+// resume checks that workloads measured at this git revision may be added to the stored results.
 func (r *results) resume(version string) error {
-	// Writing the report makes the tree dirty.
+	// Ignore "-dirty": writing the report itself modifies the working tree.
 	if strings.TrimSuffix(version, "-dirty") != strings.TrimSuffix(r.Version, "-dirty") {
 		return fmt.Errorf("the report is of %s and this is %s: a report has one commit, so run it without -again", r.Version, version)
 	}

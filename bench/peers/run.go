@@ -16,9 +16,9 @@ import (
 )
 
 const (
-	// crowded is the number of CPUs lost to other work and the hypervisor above which a turn is disturbed.
+	// crowded is the number of CPUs lost to other work and the hypervisor above which a measurement counts as disturbed.
 	crowded = 0.6
-	// attemptsMax limits the attempts at a probe, a turn, a round, or starting a system.
+	// attemptsMax limits the attempts at a disk probe, a measurement, a round, or starting a system.
 	attemptsMax = 3
 	// startPatience is the timeout for starting a system.
 	startPatience = 2 * time.Minute
@@ -26,19 +26,19 @@ const (
 	notInstalled = "not installed: "
 )
 
-// runner measures lines. A system runs from its first line to its last.
+// runner measures workloads. Each system keeps running from its first workload to its last.
 type runner struct {
 	host    *host
-	dir     string // for the servers' data
+	dir     string // directory for the servers' data
 	systems []system
 	view    *view
 	results *results
-	// save is called after each line.
+	// save stores the results so far. It is called after each workload.
 	save func() error
-	// After deadline, a line gets only its first round. spare is the time left for repeating disturbed or failed measurements.
+	// After deadline, a workload gets only its first round. spare is the time left for repeating disturbed or failed measurements.
 	deadline time.Time
 	spare    time.Duration
-	// smoke ignores disturbances, and always repeats a failed turn.
+	// smoke ignores disturbances, and always repeats a failed measurement.
 	smoke bool
 
 	clusters map[string]cluster
@@ -47,7 +47,7 @@ type runner struct {
 	topics   int
 }
 
-// run measures the lines. A system or turn that fails is recorded and does not end the run.
+// run measures the workloads. A system or measurement that fails is recorded and does not end the run.
 func (r *runner) run(ctx context.Context, lines []line) error {
 	dir, err := os.MkdirTemp(r.dir, "tercet-peers-")
 	if err != nil {
@@ -63,7 +63,7 @@ func (r *runner) run(ctx context.Context, lines []line) error {
 		}
 	}
 	for range 5 {
-		r.probe(ctx) // the reference for the first line
+		r.probe(ctx) // the baseline fsync time for the first workload
 	}
 	for i, l := range lines {
 		r.view.line(i, len(lines), l)
@@ -137,7 +137,7 @@ func (r *runner) prime(ctx context.Context, name string, c cluster) {
 		w.Size, w.Batch, w.Duration = 16<<10, 10, 5*time.Second
 	}
 	defer syncDisk()
-	defer context.AfterFunc(ctx, c.stop)() // as in measure
+	defer context.AfterFunc(ctx, c.stop)() // some clients ignore ctx, so stop the servers when it ends
 	_, err := c.run(ctx, w, wayHTTP, bench.Hooks{})
 	if err := errors.Join(err, c.clean(ctx, w)); err != nil {
 		r.view.note("  priming %s: %v", name, err)
@@ -159,7 +159,7 @@ func (r *runner) mayRepeat(began time.Time) bool {
 	return r.smoke || r.spare > 0 && time.Now().Before(r.deadline)
 }
 
-// line measures the rounds of a line. Every other round runs in reverse order.
+// line measures all rounds of one workload. Every other round runs the systems in reverse order.
 func (r *runner) line(ctx context.Context, l line) lineResult {
 	done := lineResult{line: l}
 	order := slices.DeleteFunc(slices.Clone(l.Contenders), func(c contender) bool { return r.cluster(ctx, c.System) == nil })
@@ -177,7 +177,7 @@ func (r *runner) line(ctx context.Context, l line) lineResult {
 		}
 		done.Done = append(done.Done, this)
 		if this.Disturbed != "" {
-			break // the line is invalid
+			break // the workload's results do not count
 		}
 		for _, m := range this.Turns {
 			if m.Error != "" {
@@ -222,7 +222,7 @@ func (d *round) disturbance(usual time.Duration) string {
 	return ""
 }
 
-// probe returns the median time of a 4 KiB fsync, or 0 on failure. It retries a slow probe, in case the last turn's writeback is still
+// probe returns the median time of a 4 KiB fsync, or 0 on failure. It retries a slow probe, in case the last run's writeback is still
 // running.
 func (r *runner) probe(ctx context.Context) (median time.Duration) {
 	if r.smoke {
@@ -245,7 +245,7 @@ func (r *runner) probe(ctx context.Context) (median time.Duration) {
 	return median
 }
 
-// turn measures a contender. It repeats a failed or disturbed measurement while there is time.
+// turn measures one system on a workload. It repeats a failed or disturbed measurement while there is time.
 func (r *runner) turn(ctx context.Context, l line, who contender) measurement {
 	for attempt := 1; ; attempt++ {
 		began := time.Now()
@@ -261,7 +261,7 @@ func (r *runner) turn(ctx context.Context, l line, who contender) measurement {
 	}
 }
 
-// patience returns the timeout for one turn.
+// patience returns the timeout for one measurement of a workload.
 func (r *runner) patience(w bench.Workload) time.Duration {
 	if r.smoke {
 		return 5 * time.Minute // a busy machine may take a second for a sync
@@ -269,7 +269,7 @@ func (r *runner) patience(w bench.Workload) time.Duration {
 	return 20*time.Second + w.Warmup + w.Duration + time.Duration(w.Messages)*time.Millisecond
 }
 
-// measure runs a line's workload on new topics, and removes them.
+// measure runs a workload against one system on new topics, and then deletes the topics.
 func (r *runner) measure(ctx context.Context, l line, who contender) (m measurement, err error) {
 	c := r.cluster(ctx, who.System)
 	if c == nil {
@@ -290,7 +290,7 @@ func (r *runner) measure(ctx context.Context, l line, who contender) (m measurem
 			r.stop(who.System)
 			err = errors.Join(fmt.Errorf("the turn, limited to %s, was stopped: %w", r.patience(w), ctx.Err()), err)
 		}
-		syncDisk() // keep this turn's writeback out of the next one
+		syncDisk() // keep this measurement's writeback out of the next one
 	}()
 	if l.List != "" {
 		return r.metered(c, w, func(hooks bench.Hooks) (*bench.Result, error) { return runList(ctx, c, l.List, w, who.Way, hooks) })
@@ -311,8 +311,8 @@ func (r *runner) measure(ctx context.Context, l line, who contender) (m measurem
 // withKernelThreads adds the kernel's threads to a system's processes. Journalling and writeback are its work, not a disturbance.
 func withKernelThreads(pids map[string]int) map[string]int {
 	pids = maps.Clone(pids)
-	if name, _ := os.ReadFile("/proc/2/comm"); string(name) == "kthreadd\n" { // not in a container
-		children, _ := os.ReadFile("/proc/2/task/2/children") // without it they count as other work
+	if name, _ := os.ReadFile("/proc/2/comm"); string(name) == "kthreadd\n" { // pid 2 is kthreadd only outside a container
+		children, _ := os.ReadFile("/proc/2/task/2/children") // if this fails, kernel threads count as other work
 		for _, child := range strings.Fields(string(children)) {
 			pids["kernel-"+child], _ = strconv.Atoi(child)
 		}

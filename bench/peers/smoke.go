@@ -13,10 +13,10 @@ import (
 	"tercet.dev/tercet/bench"
 )
 
-// smokeExtras are the lines outside the report that exercise additional drivers or code paths.
+// smokeExtras are the workloads outside the report that a smoke run adds, to exercise further drivers and code paths.
 var smokeExtras = []string{"clients-16", "window", "push", "baseline", "durability-1"}
 
-// smoke is `peers smoke`.
+// smoke runs the `peers smoke` command, a short run that checks that the benchmarks work.
 func smoke(ctx context.Context, o options) error {
 	out, err := os.MkdirTemp("", "tercet-smoke-")
 	if err != nil {
@@ -29,7 +29,7 @@ func smoke(ctx context.Context, o options) error {
 	}
 	if o.lines == "" {
 		lines = slices.DeleteFunc(lines, func(l line) bool { return l.Set == setExtra && !slices.Contains(smokeExtras, l.Name) })
-		lines = without(lines, func(c contender) bool { return c.System == sysRabbit+zoned }) // it takes too long to start
+		lines = without(lines, func(c contender) bool { return c.System == sysRabbit+zoned }) // this variant starts too slowly
 	}
 	o.budget = cmp.Or(o.budget, time.Hour)
 	r, ctx, cancel := newRunner(ctx, o)
@@ -106,7 +106,7 @@ func checkDurability(r *bench.DurabilityReport) error {
 // packaged lists the systems installed from OS packages, which may be unavailable. The others are built with this program.
 var packaged = []string{sysValkey, sysRabbit}
 
-// check returns an error for each required system that was skipped, and each contender without a result.
+// check returns an error for each required system that was skipped, and each system and client type without a result.
 func check(res *results) error {
 	var problems []error
 	for _, s := range res.Systems {

@@ -18,11 +18,11 @@ import (
 
 const (
 	soakSamples = 90
-	// soakSettles is the longest retention of the bulk of the load, plus the time that reclaiming its space takes.
+	// soakSettles is when disk use should level off: the longest retention of most of the load, plus the time to reclaim its space.
 	soakSettles = 7 * time.Minute
 )
 
-// gauge is a quantity that must level off.
+// gauge is a resource measurement, such as memory use, that must stop growing during a soak test.
 type gauge struct {
 	name, unit string
 	// A gauge counts as growing if its median in the last third of the run exceeds the middle third's by more than the fraction share plus
@@ -45,7 +45,7 @@ func (g *gauge) grows() bool {
 	return m[2] > m[1]*(1+g.share)+g.slack
 }
 
-// soak is `peers soak`.
+// soak runs the `peers soak` command, a long mixed load that checks that resource use stops growing.
 func soak(ctx context.Context, o options) error {
 	duration := cmp.Or(o.measure, 30*time.Minute)
 	dir, err := os.MkdirTemp(o.dir, "tercet-soak-")

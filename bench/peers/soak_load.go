@@ -26,7 +26,7 @@ const (
 	// pacedPublishers is how many publishers share the rate of one calibrating publisher. Each waits for its response, so too few would
 	// fall behind their schedule whenever latency doubles, and the soak would measure their backlog.
 	pacedPublishers = 8
-	// streamLength is what the stream, which has no retention, is trimmed to.
+	// streamLength is the length to which the soak test trims its Valkey stream, which has no retention.
 	streamLength = "50000"
 )
 
@@ -60,7 +60,7 @@ func newSoakLoad(c *tercetCluster) *soakLoad {
 	}}
 }
 
-// calibrate runs the parts at full speed and sets each one's rate to half of what it reached.
+// calibrate runs the soak test's workloads at full speed and sets each one's rate to half of what it reached.
 func (l *soakLoad) calibrate(ctx context.Context, d time.Duration) error {
 	results, err := l.run(ctx, "calibration", d)
 	if err != nil {
@@ -82,7 +82,7 @@ func (l *soakLoad) calibrate(ctx context.Context, d time.Duration) error {
 	return nil
 }
 
-// run runs all parts on topics with a prefix, and returns their results.
+// run runs all of the soak test's workloads on topics with a prefix, and returns their results.
 func (l *soakLoad) run(ctx context.Context, prefix string, d time.Duration) ([]*bench.Result, error) {
 	l.latency.Store(bench.NewHistogram())
 	l.jobs.Store(0)

@@ -8,7 +8,7 @@ import (
 
 // A system is a queue that can be run on this machine: three servers on loopback, their data in one directory.
 type system interface {
-	// name is what reports call it, without spaces.
+	// name returns the system's name in reports, without spaces.
 	name() string
 	// promise describes in one line the durability of an acknowledged publish, and the fsync policy.
 	promise() string
@@ -52,7 +52,7 @@ type contender struct {
 	Way    string `json:"way,omitempty"`
 }
 
-// String names it in reports: "tercet/http".
+// String returns the system and client type as reports show them: "tercet/http".
 func (c contender) String() string {
 	if c.Way == wayNative {
 		return c.System

@@ -38,7 +38,7 @@ func (t tercet) missing() string {
 type tercetCluster struct {
 	t         tercet
 	processes []*process
-	http      []string // addresses
+	http      []string // the nodes' HTTP addresses
 	endpoints []string
 	valkey    []string
 	text      string

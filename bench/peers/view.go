@@ -19,10 +19,10 @@ type view struct {
 	out      io.Writer
 	terminal bool
 	started  time.Time
-	at       string // name of the current line
+	at       string // name of the current workload
 	shown    time.Time
 	last     int64
-	lines    int // number of lines finished
+	lines    int // number of workloads finished
 	all      int
 }
 
@@ -65,7 +65,7 @@ func (v *view) note(format string, args ...any) {
 	v.show("")
 }
 
-// line begins line i of n.
+// line shows the start of workload i of n.
 func (v *view) line(i, n int, l line) {
 	v.note("\n%s %s: %s", time.Since(v.started).Round(time.Second), l.Name, l.Title)
 	v.mu.Lock()
@@ -85,7 +85,7 @@ func (v *view) progress(published, acknowledged int64) {
 	}
 }
 
-// measured prints a turn.
+// measured prints the result of one measurement.
 func (v *view) measured(m *measurement, took time.Duration) {
 	v.mu.Lock()
 	v.last = 0

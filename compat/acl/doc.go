@@ -2,7 +2,6 @@
 //
 // This package is part of Tercet's implementation. Applications should use server/client or server/node.
 //
-// A User is built from rules in Valkey's ACL syntax (`on >password ~orders:* +@stream -xtrim`). It
-// is immutable: Set returns a copy, so a connection can hold one without a lock. A Store holds the
-// users by name.
+// A User is built from rules in Valkey's ACL syntax (`on >password ~orders:* +@stream -xtrim`). It is immutable: Set returns a copy, so a
+// connection can hold one without a lock. A Store holds the users by name.
 package acl

@@ -39,8 +39,8 @@ func (s *Store) All() []*User {
 	return out
 }
 
-// Replace replaces all users. If users has no default user, an unrestricted one is added, or a
-// disabled one if closed is set and users is not empty.
+// Replace replaces all users. If users has no default user, an unrestricted one is added, or a disabled one if closed is set and users is
+// not empty.
 func (s *Store) Replace(users []*User, closed bool) {
 	m := make(map[string]*User, len(users)+1)
 	for _, u := range users {
@@ -59,14 +59,13 @@ func (s *Store) Replace(users []*User, closed bool) {
 // ValidName reports whether a user may have that name.
 func ValidName(name string) bool { return name != "" && !HasBlanks(name) }
 
-// HasBlanks reports whether word contains white space or a NUL byte. Such a word cannot be stored,
-// because stored names and rules are separated by spaces.
+// HasBlanks reports whether word contains white space or a NUL byte. Such a word cannot be stored, because stored names and rules are
+// separated by spaces.
 func HasBlanks(word string) bool {
 	return strings.ContainsFunc(word, func(r rune) bool { return r == 0 || unicode.IsSpace(r) })
 }
 
-// Parse reads users in Valkey's ACL file format: one `user NAME rule rule …` per line. It skips
-// empty lines and those that begin with #.
+// Parse reads users in Valkey's ACL file format: one `user NAME rule rule …` per line. It skips empty lines and those that begin with #.
 func Parse(r io.Reader) ([]*User, error) {
 	var users []*User
 	seen := map[string]bool{}

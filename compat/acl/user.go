@@ -31,10 +31,9 @@ type selector struct {
 	commands []uint64
 	// firstArgs has the first arguments with which an otherwise denied command is allowed. Its slices are never changed in place.
 	firstArgs map[command.ID][]string
-	// future is set if the rules start from +@all, which also allows commands added in later
-	// releases.
+	// future is set if the rules start from +@all, which also allows commands added in later releases.
 	future bool
-	// rules are the command rules on top of the base, in order.
+	// rules are the command rules applied after the initial +@all or -@all, in order.
 	rules                []string
 	allKeys, allChannels bool
 	keys                 []keyPattern
@@ -200,7 +199,7 @@ func (u *User) set(rule string) error {
 		u.NoPassword, u.passwords = false, nil
 		return nil
 	case "sanitize-payload", "skip-sanitize-payload":
-		return nil // these affect only RESTORE, which Tercet does not have
+		return nil // these ACL rules affect only RESTORE, which Tercet does not have
 	case "clearselectors":
 		u.selectors = u.selectors[:1]
 		return nil
@@ -329,8 +328,7 @@ func (s *selector) addKeys(rule string) error {
 	return nil
 }
 
-// setCommands applies a + or - rule. what is a command, command|subcommand, command|first-argument
-// or @category.
+// setCommands applies a + or - rule. what is a command, command|subcommand, command|first-argument or @category.
 func (s *selector) setCommands(allow bool, what string) error {
 	var list []command.ID
 	if name, ok := strings.CutPrefix(what, "@"); ok {
@@ -406,7 +404,7 @@ func (u *User) Authenticate(password string) bool {
 // Verdict is the result of a permission check: Allowed, or the kind of permission that is missing.
 type Verdict uint8
 
-// The verdicts.
+// The results of a permission check.
 const (
 	Allowed Verdict = iota
 	DeniedCommand
@@ -424,14 +422,12 @@ type Access struct {
 	Command command.ID
 	Args    [][]byte
 	Keys    []command.KeyUse
-	// Args[ChannelsFrom:ChannelsTo] are channels. If Literal is set they are patterns, which must
-	// equal one of the user's patterns.
+	// Args[ChannelsFrom:ChannelsTo] are channels. If Literal is set they are patterns, which must equal one of the user's patterns.
 	ChannelsFrom, ChannelsTo int
 	Literal                  bool
 }
 
-// Check reports whether the user may run the command. object is the index of the denied key or
-// channel in a.Args.
+// Check reports whether the user may run the command. object is the index of the denied key or channel in a.Args.
 func (u *User) Check(a *Access) (v Verdict, object int) {
 	v = DeniedCommand
 	for i := range u.selectors {
@@ -484,8 +480,7 @@ func (s *selector) key(key string, read, write bool) bool {
 	return false
 }
 
-// channel reports whether name matches one of the selector's channel patterns or, with literal,
-// equals one.
+// channel reports whether name matches one of the selector's channel patterns or, with literal, equals one.
 func (s *selector) channel(name string, literal bool) bool {
 	for _, p := range s.channels {
 		if literal && p == name || !literal && Match(p, name) {
@@ -508,8 +503,7 @@ func (u *User) MayRead(key string) bool {
 	return false
 }
 
-// MayReceive reports whether the user may subscribe to the channel or, with literal, to the
-// pattern.
+// MayReceive reports whether the user may subscribe to the channel or, with literal, to the pattern.
 func (u *User) MayReceive(channel string, literal bool) bool {
 	for i := range u.selectors {
 		if s := &u.selectors[i]; s.allChannels || s.channel(channel, literal) {
@@ -562,7 +556,7 @@ func (p Permissions) rules() string {
 	return strings.Join(append(words, p.Commands), " ")
 }
 
-// Flags lists on or off and nopass.
+// Flags returns the user's flags as ACL GETUSER shows them: "on" or "off", and "nopass" if any password is accepted.
 func (u *User) Flags() []string {
 	flags := []string{"off"}
 	if u.Enabled {

@@ -1,11 +1,10 @@
-// Package command is the catalogue of Valkey commands: their names, arity, key positions and ACL
-// categories. The front end uses it to validate requests and answer COMMAND, and package acl to
-// check permissions.
+// Package command is the catalogue of Valkey commands: their names, arity, key positions and ACL categories. The front end uses it to
+// validate requests and answer COMMAND, and package acl to check permissions.
 //
 // This package is part of Tercet's implementation. Applications should use server/client or server/node.
 //
-// Specs lists the commands that Tercet implements. foreign.go names Valkey's other commands, so
-// that ACL rules written for Valkey still parse.
+// Specs lists the commands that Tercet implements. foreign.go names Valkey's other commands, so that ACL rules written for Valkey still
+// parse.
 package command
 
 import (
@@ -22,8 +21,7 @@ type Spec struct {
 	Arity int
 	// Flags are separated by blanks.
 	Flags string
-	// First, Last and Step are the positions of the key arguments. First is 0 if there are no keys
-	// at fixed positions; see Keys.
+	// First, Last and Step are the positions of the key arguments. First is 0 if there are no keys at fixed positions; see Keys.
 	First, Last, Step int
 	// NumKeys, if not 0, is the index of an argument that counts further keys, which follow it. Each of those is followed by
 	// NumKeysSkip other arguments.
@@ -32,26 +30,24 @@ type Spec struct {
 	KeyFlags string
 	// Categories and Tips are separated by blanks.
 	Categories, Tips string
-	// Since is the Redis or Valkey release that added the command, and Group its section in their
-	// documentation.
+	// Since is the Redis or Valkey release that added the command, and Group its section in their documentation.
 	Since, Group string
-	// Summary describes the command in one sentence. Syntax lists its arguments, the optional ones
-	// in brackets.
+	// Summary describes the command in one sentence. Syntax lists its arguments, the optional ones in brackets.
 	Summary string
 	Syntax  []string
 
-	// ID is the command's number among all names, Parent the command of a subcommand.
+	// ID is the command's index in the catalogue. Parent is the command that a subcommand belongs to.
 	ID     ID
 	Parent *Spec
 	// Subcommands are sorted by name.
 	Subcommands []*Spec
 
-	// syntax is Syntax as the table writes it.
+	// syntax is the argument syntax as written in the command table, from which Syntax is derived.
 	syntax string
 	flags  Flag
 	// uses has the parsed KeyFlags. The last element applies to all further keys.
 	uses []KeyUse
-	// movable finds the keys of a command with NumKeys, and those of SORT.
+	// movable locates keys whose positions depend on the arguments: those after a key count, and those of SORT.
 	movable *kv.Command
 }
 
@@ -61,7 +57,7 @@ type ID uint16
 // Flag is a property of a command that the front end acts upon.
 type Flag uint16
 
-// The flags.
+// The command flags that the front end acts upon.
 const (
 	Write Flag = 1 << iota
 	ReadOnly
@@ -135,7 +131,7 @@ func init() {
 	categories = strings.Fields("keyspace read write set sortedset list hash string bitmap hyperloglog geo stream pubsub admin fast slow blocking dangerous connection transaction scripting")
 }
 
-// Specs returns the commands without subcommands, by name.
+// Specs returns the top-level commands, sorted by name.
 func Specs() []*Spec { return top }
 
 // Lookup finds a command by its name in lower case.
@@ -147,8 +143,8 @@ func AnyID(name string) (ID, bool) {
 	return id, ok
 }
 
-// Find returns the command or subcommand that args name, ignoring case, or nil for an unknown
-// command. For an unknown subcommand it returns the parent and sets unknown.
+// Find returns the command or subcommand that args name, ignoring case, or nil for an unknown command. For an unknown subcommand it returns
+// the parent and sets unknown.
 func Find(args [][]byte) (s *Spec, unknown bool) {
 	var low [64]byte
 	if len(args[0]) > len(low) {
@@ -183,10 +179,9 @@ func appendLower[T string | []byte](dst []byte, word T) []byte {
 	return dst
 }
 
-// Is reports whether a client's word equals name, which is in lower case. Key extraction,
-// permission checks and execution must all use it, so that they parse a command identically. Like
-// Valkey, it folds only ASCII case (strings.EqualFold would match ſ with s) and ends the word at a
-// zero byte.
+// Is reports whether a client's word equals name, which is in lower case. Key extraction, permission checks and execution must all use it,
+// so that they parse a command identically. Like Valkey, it folds only ASCII case (strings.EqualFold would match ſ with s) and ends the
+// word at a zero byte.
 func Is[T string | []byte](word T, name string) bool {
 	if len(word) < len(name) || len(word) > len(name) && word[len(name)] != 0 {
 		return false
@@ -211,16 +206,16 @@ func (s *Spec) Arguments(n int) bool {
 	return n == s.Arity
 }
 
-// Number returns the ID of a name, foreign ones included.
+// Number returns the ID of a command name, including Valkey commands that Tercet does not implement.
 func Number(name string) (ID, bool) {
 	id, ok := ids[name]
 	return id, ok
 }
 
-// Name returns the name of an ID.
+// Name returns the name of the command or subcommand with this ID.
 func Name(id ID) string { return names[id] }
 
-// Count is the number of names.
+// Count returns the number of command IDs, including those of commands that Tercet does not implement.
 func Count() int { return len(names) }
 
 // WithSubcommands returns the IDs of a command and of all its subcommands.
@@ -253,7 +248,7 @@ type KeyUse struct {
 }
 
 func keyUse(flags string) KeyUse {
-	u := KeyUse{Flags: strings.TrimSuffix(flags, " variable_flags")} // that flag describes the command, not a key
+	u := KeyUse{Flags: strings.TrimSuffix(flags, " variable_flags")} // the trimmed flag describes the command, not a key
 	for f := range strings.FieldsSeq(flags) {
 		switch f {
 		case "access":
@@ -268,8 +263,7 @@ func keyUse(flags string) KeyUse {
 // plainSet is the key access of SET without the GET option.
 var plainSet = keyUse("OW update")
 
-// Keys appends the keys in args, which must satisfy the command's arity. For malformed arguments it
-// appends those it can find.
+// Keys appends the keys in args, which must satisfy the command's arity. For malformed arguments it appends those it can find.
 func (s *Spec) Keys(dst []KeyUse, args [][]byte) []KeyUse {
 	switch s.Name {
 	case "xread", "xreadgroup":

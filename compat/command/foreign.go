@@ -1,6 +1,6 @@
 package command
 
-// foreign are further command names of Valkey, by their categories. A name that the catalog has is ignored here.
+// foreign lists Valkey commands that Tercet does not implement, by ACL category. A name that is also in the catalogue is ignored.
 var foreign = []struct{ categories, names string }{
 	{"admin slow dangerous", "bgrewriteaof bgsave cluster|addslots cluster|addslotsrange cluster|bumpepoch cluster|count-failure-reports cluster|delslots cluster|delslotsrange cluster|failover cluster|flushslots cluster|forget cluster|meet cluster|replicate cluster|set-config-epoch cluster|setslot debug failover module|list module|load module|loadex module|unload monitor psync replconf replicaof save shutdown slaveof sync"},
 	{"hyperloglog admin slow dangerous", "pfselftest"},

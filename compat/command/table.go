@@ -1,6 +1,6 @@
 package command
 
-// specs are the commands that the front end parses itself; compat/table.go binds a function to each. init adds the rows of internal/kv.
+// specs are the commands that the front end parses itself; compat/table.go binds a function to each. init adds those of internal/kv.
 var specs = []Spec{
 	{Name: "acl", Arity: -2, Categories: "slow",
 		Since: "6.0.0", Group: "server", Summary: "Commands about users."},

@@ -10,13 +10,11 @@ import (
 	"tercet.dev/tercet/raft"
 )
 
-// acksPerScript limits the acknowledgements per script, because a script blocks the upstream's other
-// clients.
+// acksPerScript limits the acknowledgements per script, because a script blocks the upstream's other clients.
 const acksPerScript = 100
 
-// ackBatcher batches acknowledgements. Each HTTP request acknowledges one lease, and running a script
-// costs the upstream several times as much as one acknowledgement in it. So those that arrive while
-// a group's script runs are sent together in the next.
+// ackBatcher batches acknowledgements. Each HTTP request acknowledges one lease, and running a script costs the upstream several times as
+// much as one acknowledgement in it. So those that arrive while a group's script runs are sent together in the next.
 type ackBatcher struct {
 	g  *Gateway
 	mu sync.Mutex
@@ -24,7 +22,7 @@ type ackBatcher struct {
 	queues map[ackKey][]*ackJob
 }
 
-// ackKey identifies the jobs that can share a script.
+// ackKey identifies the acknowledgements that can share one Lua script call.
 type ackKey struct{ topic, group, deployment string }
 
 // ackJob is a queued acknowledgement. done is closed once codes and err are set.
@@ -74,8 +72,7 @@ func latestDeadline(jobs []*ackJob) (context.Context, context.CancelFunc) {
 	return context.WithDeadline(ctx, last)
 }
 
-// next runs one batch from a non-empty queue, and starts a goroutine for the next batch if there is
-// one.
+// next runs one batch from a non-empty queue, and starts a goroutine for the next batch if there is one.
 func (a *ackBatcher) next(at ackKey) {
 	a.mu.Lock()
 	line := a.queues[at]
@@ -87,7 +84,7 @@ func (a *ackBatcher) next(at ackKey) {
 	jobs := line[:n:n]
 	a.queues[at] = line[n:]
 	a.mu.Unlock()
-	// One caller's cancellation must not fail the whole batch.
+	// One caller's cancellation must not fail the whole batch of acknowledgements.
 	ctx, cancel := latestDeadline(jobs)
 	reply, err := a.g.settle(ctx, &c)
 	cancel()
@@ -103,5 +100,5 @@ func (a *ackBatcher) next(at ackKey) {
 		delete(a.queues, at)
 		return
 	}
-	go a.next(at) // the caller's own job is done, so let it return
+	go a.next(at) // the caller's own acknowledgement is done, so let it return
 }

@@ -14,16 +14,15 @@ import (
 	"tercet.dev/tercet/internal/errs"
 )
 
-// batcherIdle is the idle time after which a batcher stops.
+// batcherIdle is the idle time after which a topic's publish batcher stops.
 const batcherIdle = 10 * time.Second
 
 // publishesPerWait limits the publishes that share one WAIT.
 const publishesPerWait = 512
 
-// publishBatchers runs the publishes that wait for replicas. WAIT covers only its own connection's writes and
-// blocks that connection. So each topic has a batcher: a dedicated connection that sends publishes in
-// batches, each followed by one WAIT. Publishes that arrive meanwhile form the next batch (group
-// commit).
+// publishBatchers runs the publishes that wait for replicas. WAIT covers only its own connection's writes and blocks that connection. So
+// each topic has a batcher: a dedicated connection that sends publishes in batches, each followed by one WAIT. Publishes that arrive
+// meanwhile form the next batch (group commit).
 type publishBatchers struct {
 	g       *Gateway
 	mu      sync.Mutex
@@ -35,11 +34,10 @@ type publishBatchers struct {
 	lastShortage atomic.Int64
 }
 
-// shortageWindow is how long after a shortage of replicas each batch counts them before it publishes.
+// shortageWindow is how long, after too few replicas confirmed a write, each batch counts the replicas before it publishes.
 const shortageWindow = time.Minute
 
-// replicaLagMax is the lag, in seconds, above which a replica is not counted. Its primary lists it
-// for a minute.
+// replicaLagMax is the lag, in seconds, above which a replica is not counted. A primary lists a dead replica for a minute.
 const replicaLagMax = 5
 
 type publishBatcher struct {
@@ -144,8 +142,7 @@ func (l *publishBatchers) serve(a *publishBatcher) {
 			batch = append(batch, <-a.jobs)
 		}
 		for len(batch) > 0 {
-			// Split the batch where the client was replaced: each job uses the client it was queued
-			// with.
+			// Split the batch where the Valkey client was replaced: each publish uses the client that it was queued with.
 			n := 1
 			for n < len(batch) && batch[n].client == batch[0].client {
 				n++
@@ -162,7 +159,7 @@ func (l *publishBatchers) serve(a *publishBatcher) {
 	}
 }
 
-// dedicated is a batcher's connection.
+// dedicated is the upstream connection that one publish batcher uses exclusively.
 type dedicated struct {
 	of      valkey.Client
 	conn    valkey.DedicatedClient
@@ -174,8 +171,8 @@ type dedicated struct {
 // pingAfterIdle is the idle time after which a connection is checked with PING before use.
 const pingAfterIdle = 100 * time.Millisecond
 
-// get returns a dedicated connection of c. The client library renews IAM logins only on its shared
-// connections, so a busy batcher reconnects well before its login expires.
+// get returns a dedicated connection of c. The client library renews IAM logins only on its shared connections, so a busy batcher
+// reconnects well before its login expires.
 func (d *dedicated) get(ctx context.Context, c valkey.Client, iam *IAM) valkey.DedicatedClient {
 	old := d.of != nil && !d.until.IsZero() && time.Now().After(d.until)
 	// Check an idle connection first: a publish on a broken one would have an unknown outcome.
@@ -224,8 +221,8 @@ func (l *publishBatchers) sendBatch(conn *dedicated, batch []*batchJob) {
 	}
 	ms := durability.Timeout.Milliseconds()
 	if durability.Fsync {
-		// Send WAIT first. A replica then answers WAITAOF at once instead of with its next report,
-		// up to a second later. WAIT's result is ignored, so its timeout is short.
+		// Send WAIT first. A replica then answers WAITAOF at once instead of with its next report, up to a second later. WAIT's result is
+		// ignored, so its timeout is short.
 		cmds = append(cmds, c.B().Wait().Numreplicas(int64(durability.Replicas)).Timeout(max(ms/10, 1)).Build(),
 			c.B().Waitaof().Numlocal(1).Numreplicas(int64(durability.Replicas)).Timeout(ms).Build())
 	} else {
@@ -269,9 +266,8 @@ func waitRefused(err error) bool {
 	return lacksCommand(err) || isServerError(err) && strings.HasPrefix(err.Error(), "NOPERM")
 }
 
-// countReplicas sets the jobs that wait for all replicas to the number connected now. After a
-// recent shortage of replicas, it also rejects a batch that cannot be confirmed. Otherwise each
-// client retry would store another copy.
+// countReplicas sets the jobs that wait for all replicas to the number connected now. After a recent shortage of replicas, it also rejects
+// a batch that cannot be confirmed. Otherwise each client retry would store another copy.
 func (l *publishBatchers) countReplicas(ctx context.Context, c valkey.DedicatedClient, batch []*batchJob) error {
 	shortage := time.Since(time.Unix(l.lastShortage.Load(), 0)) < shortageWindow
 	if !shortage && !slices.ContainsFunc(batch, func(j *batchJob) bool { return j.all }) {
@@ -299,7 +295,7 @@ func (l *publishBatchers) countReplicas(ctx context.Context, c valkey.DedicatedC
 		lag, _, _ = strings.Cut(lag, ",")
 		silent, _ := strconv.Atoi(lag) // seconds; replicas report once a second
 		if !strings.Contains(about, "state=online") || silent > replicaLagMax {
-			connected-- // it is still syncing or is down, so it cannot confirm
+			connected-- // the replica is still syncing or is down, so it cannot confirm
 		}
 	}
 	wanted := l.g.o.Worth.Replicas

@@ -12,8 +12,8 @@ import (
 	"time"
 )
 
-// notSentError is a connection failure before the server's first reply. No command was sent,
-// because the client first waits for the reply to its login.
+// notSentError is a connection failure before the server's first reply. No command was sent, because the client first waits for the reply
+// to its login.
 type notSentError struct{ error }
 
 func (e notSentError) Unwrap() error { return e.error }
@@ -75,9 +75,8 @@ func (c *upstreamConn) Read(b []byte) (int, error) {
 	return n, c.mark(err)
 }
 
-// Write fails without writing if the server has closed the connection. Otherwise the kernel would
-// accept the bytes, and only the read would fail. The first write is not checked, so that the
-// client can read why a server rejected the connection.
+// Write fails without writing if the server has closed the connection. Otherwise the kernel would accept the bytes, and only the read would
+// fail. The first write is not checked, so that the client can read why a server rejected the connection.
 func (c *upstreamConn) Write(b []byte) (int, error) {
 	if c.responded.Load() {
 		var closed bool
@@ -100,8 +99,7 @@ func (c *upstreamConn) mark(err error) error {
 	return notSentError{err}
 }
 
-// connAddr is a server address that also identifies the connection. The client library passes it to
-// the credentials callback.
+// connAddr is a server address that also identifies the connection. The client library passes it to the credentials callback.
 type connAddr struct {
 	net.Addr
 	of *upstreamConn

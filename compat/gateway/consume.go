@@ -17,9 +17,8 @@ import (
 // foreverMs (9999-12-31) is the expiry reported for an entry that no gateway wrote.
 const foreverMs = 253402300799999
 
-// countBits is the width of the delivery count in a receipt's epoch. The other bits are the
-// delivery time in milliseconds. The count alone is not unique: a failover can roll it back, and an
-// old receipt must not match a new lease.
+// countBits is the width of the delivery count in a receipt's epoch. The other bits are the delivery time in milliseconds. The count alone
+// is not unique: a failover can roll it back, and an old receipt must not match a new lease.
 const countBits = 24
 
 // leaseEpoch returns the receipt epoch for a lease. It is never 0.
@@ -102,8 +101,7 @@ func fill(d *engine.Delivery, pairs []string) {
 	}
 }
 
-// receive leases messages. If there are none, it long-polls for up to wait, or until stop is
-// closed.
+// receive leases messages. If there are none, it long-polls for up to wait, or until stop is closed.
 func (g *Gateway) receive(ctx context.Context, c *engine.Receive, wait time.Duration, stop <-chan struct{}) (raft.Reply, error) {
 	for due := time.Duration(0); due == 0; {
 		// No messages with due == 0 means that the script hit its scan limit, so run it again.
@@ -117,15 +115,13 @@ func (g *Gateway) receive(ctx context.Context, c *engine.Receive, wait time.Dura
 	defer cancel()
 	w := g.waits.join(c.Topic)
 	defer w.leave()
-	// Wait for the watcher's start position. Later messages wake this receive, and the next attempt
-	// finds earlier ones.
+	// Wait until the topic's watcher has its XREAD position. Later messages wake this receive, and the next attempt finds earlier ones.
 	w.awaitWatcher(limited)
 	for {
-		// Use ctx, not the poll's deadline: an interrupted attempt could lease messages to no
-		// consumer.
+		// Use ctx, not the poll's deadline: an interrupted attempt could lease messages to no consumer.
 		reply, due, err := g.tryReceive(ctx, c)
 		if errs.CodeOf(err) == errs.OutcomeUnknown && w.wait(limited, stop, redialEvery) {
-			continue // as the consumer would: whatever the attempt leased is redelivered when its lease ends
+			continue // retry as a consumer would: whatever the attempt leased is redelivered later
 		}
 		if err != nil || len(reply.Deliveries) > 0 {
 			return reply, err
@@ -137,8 +133,7 @@ func (g *Gateway) receive(ctx context.Context, c *engine.Receive, wait time.Dura
 	}
 }
 
-// tryReceive makes one attempt to lease messages. It also returns the time until one may become
-// due, or -1.
+// tryReceive makes one attempt to lease messages. It also returns the time until one may become due, or -1.
 func (g *Gateway) tryReceive(ctx context.Context, c *engine.Receive) (raft.Reply, time.Duration, error) {
 	start := "0"
 	if c.Latest {
@@ -202,8 +197,7 @@ func (g *Gateway) deliveryLimitArgs() []string {
 	return []string{strconv.Itoa(g.o.MaxDeliveries), park}
 }
 
-// releaseIfCanceled returns reply, unless the request was cancelled meanwhile. Then it releases the leased
-// messages and returns an error.
+// releaseIfCanceled returns reply, unless the request was cancelled meanwhile. Then it releases the leased messages and returns an error.
 func (g *Gateway) releaseIfCanceled(ctx context.Context, topic, group string, reply raft.Reply) (raft.Reply, error) {
 	if len(reply.Deliveries) == 0 || ctx.Err() == nil {
 		return reply, nil
@@ -229,8 +223,8 @@ func (g *Gateway) receiveID(ctx context.Context, c *engine.ReceiveID) (raft.Repl
 	return g.releaseIfCanceled(ctx, c.Topic, c.Group, reply)
 }
 
-// byID leases a message by ID, or with peek only reads it. stale lets a peek try a replica first.
-// The replica's result is used only if it finds the message.
+// byID leases a message by ID, or with peek only reads it. stale lets a peek try a replica first. The replica's result is used only if it
+// finds the message.
 func (g *Gateway) byID(ctx context.Context, c *engine.ReceiveID, peek, stale bool) (raft.Reply, error) {
 	var reply raft.Reply
 	id := c.ID
@@ -383,8 +377,7 @@ var settleCodes = map[string]errs.Code{
 	"over": errs.LeaseExpired, "expiry": errs.ExtendPastExpiry,
 }
 
-// peekRounds limits the script calls of one peek. A peek stores no cursor, so each one has to skip
-// other deployments' messages again.
+// peekRounds limits the script calls of one peek. A peek stores no cursor, so each one has to skip other deployments' messages again.
 const peekRounds = 100
 
 // peek returns the messages that a receive would, without leasing them.

@@ -14,15 +14,14 @@ import (
 	"tercet.dev/tercet/server"
 )
 
-// Contact is the server.ContactStore on an upstream. It uses the stream as the contact-form
-// template does: plain entries, one consumer group, and pending entries that another consumer
-// claims after a timeout.
+// Contact is the server.ContactStore on an upstream. It uses the stream as the contact-form template does: plain entries, one consumer
+// group, and pending entries that another consumer claims after a timeout.
 type Contact struct {
 	g *Gateway
 	o server.ContactOptions
 }
 
-// Contact returns the template's store on this gateway.
+// Contact returns the store for the contact-form template's routes, backed by this gateway's upstream.
 func (g *Gateway) Contact(o server.ContactOptions) *Contact {
 	o.SetDefaults()
 	return &Contact{g: g, o: o}
@@ -58,8 +57,7 @@ func (c *Contact) Consume(ctx context.Context, consumer string) (d *server.Conta
 	return d, err
 }
 
-// consume returns one of the consumer's own pending entries, or else one that has timed out, or
-// else a new one.
+// consume returns one of the consumer's own pending entries, or else one that has timed out, or else a new one.
 func (c *Contact) consume(ctx context.Context, v valkey.Client, consumer string) (*server.ContactDelivery, error) {
 	// Use XPENDING: XREADGROUP would count another delivery and reset the idle time on every call.
 	for {
@@ -90,7 +88,7 @@ func (c *Contact) consume(ctx context.Context, v valkey.Client, consumer string)
 		}
 	}
 	for cursor := "0-0"; ; {
-		// Each call scans ten pending entries and returns a cursor.
+		// Each XAUTOCLAIM scans ten pending entries and returns a cursor.
 		claimed, err := v.Do(ctx, v.B().Xautoclaim().Key(c.o.Stream).Group(c.o.Group).Consumer(consumer).
 			MinIdleTime(strconv.FormatInt(c.o.Timeout.Milliseconds(), 10)).Start(cursor).Count(1).Build()).ToArray()
 		if err != nil {
@@ -138,7 +136,7 @@ func (c *Contact) consume(ctx context.Context, v valkey.Client, consumer string)
 	return c.delivery(fresh[c.o.Stream][0], 1), nil
 }
 
-// pendingEntry is a line of the long form of XPENDING.
+// pendingEntry is a row of the extended form of XPENDING.
 type pendingEntry struct {
 	id    string
 	idle  time.Duration

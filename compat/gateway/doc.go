@@ -4,6 +4,5 @@
 //
 // This package is part of Tercet's implementation. Applications should use server/client or server/node.
 //
-// Durability is only what the upstream provides. Probe determines the level, and each publish
-// response reports it.
+// Durability is only what the upstream provides. Probe determines the level, and each publish response reports it.
 package gateway

@@ -18,9 +18,8 @@ type Worth struct {
 	Replicas int
 	// Fsync makes the primary and Replicas replicas have it on disk as well (WAITAOF). It needs append-only files.
 	Fsync bool
-	// MultiAZLog declares that the service commits every write to a multi-zone log before replying
-	// (ElastiCache's synchronous durability option). The server does not report this, so Probe
-	// rejects it only where the server's properties rule it out.
+	// MultiAZLog declares that the service commits every write to a multi-zone log before replying (ElastiCache's synchronous durability
+	// option). The server does not report this, so Probe rejects it only where the server's properties rule it out.
 	MultiAZLog bool
 	// Timeout bounds the wait for replicas (default 5 s). What was not confirmed by then has an unknown outcome.
 	Timeout time.Duration
@@ -32,7 +31,7 @@ type Level struct {
 	replicas int
 }
 
-// The ranks of a Level, from weakest to strongest.
+// The kinds of durability, from weakest to strongest.
 const (
 	rankMemory = iota
 	rankReplicas
@@ -53,8 +52,7 @@ func (w Worth) Level() Level {
 	return Level{}
 }
 
-// String returns the level as it appears in responses and flags: memory, replicas=N, fsync=N (N
-// disks) or multi-az-log.
+// String returns the level as it appears in responses and flags: memory, replicas=N, fsync=N (N disks) or multi-az-log.
 func (l Level) String() string {
 	switch l.rank {
 	case rankReplicas:
@@ -104,26 +102,23 @@ type Report struct {
 	// AppendOnly tells whether the server keeps an append-only file, and Fsync its policy ("" where not readable).
 	AppendOnly bool
 	Fsync      string
-	// MaxMemoryPolicy is the eviction policy ("" if not readable). The allkeys-* policies may evict
-	// streams.
+	// MaxMemoryPolicy is the eviction policy ("" if not readable). The allkeys-* policies may evict streams.
 	MaxMemoryPolicy string
 	// TLS tells whether the connection is encrypted.
 	TLS bool
-	// User is the gateway's ACL user ("" if the server does not report it). Refused lists the
-	// required commands that this user may not run.
+	// User is the gateway's ACL user ("" if the server does not report it). Refused lists the required commands that this user may not run.
 	User    string
 	Refused []string
 	// Latency is the median of a few round trips.
 	Latency time.Duration
-	// Readers are the replicas that may serve peeks.
+	// Readers are the replicas that may serve peeks (reads that lease nothing).
 	Readers []ReaderReport
 	// Level is the durability that the configured settings give.
 	Level Level
-	// Problems prevent the gateway from working as configured. Remarks are warnings. Each text ends
-	// with the remedy.
+	// Problems prevent the gateway from working as configured. Remarks are warnings. Each text ends with the remedy.
 	Problems, Remarks []string
 
-	clockAhead time.Duration // the server's clock minus this process's
+	clockAhead time.Duration // the upstream server's clock minus this process's
 }
 
 // Allows returns an error if the upstream has problems or cannot give the durability want.
@@ -236,8 +231,7 @@ func probe(ctx context.Context, c valkey.Client, t Target, w Worth) (Report, err
 		remark("the server has no WAIT command, like ElastiCache Serverless: publishes with Tercet-Durability: all are refused")
 	}
 	if w.Replicas > r.Replicas {
-		// Not fatal: after a failover a replica can be missing for minutes, and receives still
-		// work.
+		// Not fatal: after a failover a replica can be missing for minutes, and receives still work.
 		remark("--wait-replicas is %d and the number of connected replicas %d: publishes are refused until there are as many; add replicas, or wait for fewer", w.Replicas, r.Replicas)
 	}
 	if w.Fsync && !r.AppendOnly {
@@ -287,8 +281,8 @@ func clockAhead(ctx context.Context, c valkey.Client) (time.Duration, error) {
 	return time.Unix(clock[0], clock[1]*1000).Sub(start.Add(time.Since(start) / 2)), nil
 }
 
-// anyServer calls f on each of the upstream's nodes until one responds. In cluster mode the client
-// would send a keyless command to an arbitrary node, which may be failing over.
+// anyServer calls f on each of the upstream's nodes until one responds. In cluster mode the client would send a keyless command to an
+// arbitrary node, which may be failing over.
 func anyServer(c valkey.Client, f func(valkey.Client) error) (err error) {
 	for _, one := range append(slices.Collect(maps.Values(c.Nodes())), c) {
 		if err = f(one); err == nil || isServerError(err) {
@@ -298,8 +292,8 @@ func anyServer(c valkey.Client, f func(valkey.Client) error) (err error) {
 	return err
 }
 
-// fewestReplicas returns the lowest replica count among a cluster's primaries, and the nodes that
-// did not respond. It asks every node, because a keyless command goes to an arbitrary one.
+// fewestReplicas returns the lowest replica count among a cluster's primaries, and the nodes that did not respond. It asks every node,
+// because a keyless command goes to an arbitrary one.
 func fewestReplicas(ctx context.Context, c valkey.Client) (fewest int, away []string, err error) {
 	fewest = -1
 	nodes := c.Nodes()
@@ -321,8 +315,8 @@ func fewestReplicas(ctx context.Context, c valkey.Client) (fewest int, away []st
 	return max(fewest, 0), away, nil
 }
 
-// requiredRules returns the ACL rules that the gateway's user needs. WAITAOF is included only if
-// needed, because a server without it rejects a rule that names it.
+// requiredRules returns the ACL rules that the gateway's user needs. WAITAOF is included only if needed, because a server without it
+// rejects a rule that names it.
 func requiredRules(w Worth) string {
 	s := "+@stream +@sortedset +@hash +@string +@scripting +@connection +info +time " + clusterRules + " +wait"
 	if w.Fsync {
@@ -339,12 +333,11 @@ func probeError(command string, err error, w Worth) error {
 	return fmt.Errorf("the upstream does not respond to %s: %w", command, err)
 }
 
-// probePrefix is the prefix of the gateway's global keys, and of the probe key, which is never
-// created.
+// probePrefix is the prefix of the gateway's global keys, and of the probe key, which is never created.
 const probePrefix = "tercet:gateway:"
 
-// requiredCommands lists the commands that the gateway and its scripts call, each with arguments that never
-// create a key. An empty word is replaced by the probe key.
+// requiredCommands lists the commands that the gateway and its scripts call, each with arguments that never create a key. An empty word is
+// replaced by the probe key.
 var requiredCommands = [][]string{
 	{"XADD", "", "NOMKSTREAM", "*", "a", "b"}, {"XRANGE", "", "-", "+", "COUNT", "1"}, {"XREVRANGE", "", "+", "-", "COUNT", "1"}, {"XLEN", ""}, {"XDEL", "", "0-1"},
 	{"XACK", "", "g", "0-1"}, {"XCLAIM", "", "g", "c", "0", "0-1"}, {"XPENDING", "", "g"}, {"XINFO", "GROUPS", ""}, {"XGROUP", "SETID", "", "g", "0"},
@@ -355,8 +348,7 @@ var requiredCommands = [][]string{
 	{"EVALSHA", noScript, "1", ""}, {"EVAL", "return 1", "1", ""}, {"EVALSHA_RO", noScript, "1", ""}, {"EVAL_RO", "return 1", "1", ""},
 }
 
-// waitCommand is also needed if publishes wait for replicas or fsync, and waitAOFCommand if they wait
-// for fsync.
+// waitCommand is also needed if publishes wait for replicas or fsync, and waitAOFCommand if they wait for fsync.
 var (
 	waitCommand    = []string{"WAIT", "0", "1"}
 	waitAOFCommand = []string{"WAITAOF", "0", "0", "1"}
@@ -365,9 +357,8 @@ var (
 // noScript is a SHA-1 that matches no script.
 const noScript = "0000000000000000000000000000000000000000"
 
-// checkCommands runs each required command on the probe key and adds the forbidden ones to r.Refused. It
-// returns the unknown commands, which include those that a managed service blocks, and whether
-// access to the key was denied.
+// checkCommands runs each required command on the probe key and adds the forbidden ones to r.Refused. It returns the unknown commands,
+// which include those that a managed service blocks, and whether access to the key was denied.
 func (r *Report) checkCommands(ctx context.Context, c valkey.Client, w Worth) (unknown []string, keys bool) {
 	commands := slices.Clone(requiredCommands)
 	if w.Replicas > 0 || w.Fsync {
@@ -418,8 +409,7 @@ func parseInfo(s string) map[string]string {
 	return m
 }
 
-// modeOf derives the mode from INFO. It checks three fields, because servers differ in their names
-// and managed services omit some.
+// modeOf derives the mode from INFO. It checks three fields, because servers differ in their names and managed services omit some.
 func modeOf(info map[string]string) Mode {
 	if info["cluster_enabled"] == "1" || info["redis_mode"] == "cluster" || info["server_mode"] == "cluster" {
 		return Cluster

@@ -28,11 +28,9 @@ type Options struct {
 	Require Level
 	// Reading selects the servers that serve peeks. The zero value is the primary.
 	Reading Reading
-	// Consumer is the consumer name for the gateway's leases in pending entries lists (default
-	// "tercet").
+	// Consumer is the consumer name for the gateway's leases in pending entries lists (default "tercet").
 	Consumer string
-	// MaxDeliveries limits the deliveries of a message to a group; 0 means no limit. With Park, the
-	// message then becomes a dead letter.
+	// MaxDeliveries limits the deliveries of a message to a group; 0 means no limit. With Park, the message then becomes a dead letter.
 	MaxDeliveries int
 	Park          bool
 	// Version is shown by /v1/node.
@@ -67,16 +65,14 @@ type Gateway struct {
 	group sync.WaitGroup
 }
 
-// responseTimeout is the upstream response timeout. A connection that dies silently is detected at most a
-// second later, which leaves time to retry the request. Replica waits and long polls have their own
-// timeouts.
+// responseTimeout is the upstream response timeout. A connection that dies silently is detected at most a second later, which leaves time
+// to retry the request. Replica waits and long polls have their own timeouts.
 const responseTimeout = 4 * time.Second
 
 // startTimeouts is the deadline for probing the upstream and loading the secret, in response timeouts.
 const startTimeouts = 5
 
-// Open connects to the upstream and probes it. It fails if the upstream cannot give
-// Options.Require.
+// Open connects to the upstream and probes it. It fails if the upstream cannot give Options.Require.
 func Open(ctx context.Context, o Options) (*Gateway, error) {
 	if o.Logger == nil {
 		o.Logger = hclog.NewNullLogger()
@@ -197,8 +193,7 @@ func (g *Gateway) Ready() error {
 	return nil
 }
 
-// Live implements server.Backend. It always succeeds: a gateway has no state that a restart would
-// repair.
+// Live implements server.Backend. It always succeeds: a gateway has no state that a restart would repair.
 func (g *Gateway) Live() error { return nil }
 
 // Status implements server.Backend.
@@ -247,8 +242,7 @@ func (g *Gateway) Propose(ctx context.Context, p raft.Proposal) (raft.Reply, err
 		reply, err = g.publish(ctx, c, p.Require)
 		g.metrics.observe("publish", start, err)
 	case *engine.Receive:
-		// Schedule the sweep with the longest age, which finds expired messages that no gateway
-		// scheduled one for.
+		// Schedule the expiry sweep of the oldest messages, which also finds those that no gateway scheduled a sweep for.
 		g.tasks.schedule(task{sweepAges[len(sweepAges)-1], c.Topic}, time.Hour)
 		reply, err = g.receive(ctx, c, p.Wait, p.Stop)
 		g.metrics.observe("receive", start, err)

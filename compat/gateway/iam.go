@@ -15,10 +15,9 @@ import (
 	"github.com/valkey-io/valkey-go"
 )
 
-// IAM generates ElastiCache authentication tokens from AWS credentials. A token is a
-// SigV4-presigned URL without its scheme, valid for 15 minutes. The service closes a connection 12
-// hours after its last login, so connections log in again well before that (ElastiCache user guide,
-// "Authenticating with IAM"). IAM is safe for concurrent use.
+// IAM generates ElastiCache authentication tokens from AWS credentials. A token is a SigV4-presigned URL without its scheme, valid for 15
+// minutes. The service closes a connection 12 hours after its last login, so connections log in again well before that (ElastiCache user
+// guide, "Authenticating with IAM"). IAM is safe for concurrent use.
 type IAM struct {
 	// Cache is the replication group's id or the serverless cache's name, not its endpoint.
 	Cache string
@@ -39,13 +38,12 @@ type IAM struct {
 // Token lifetime and renewal intervals.
 const (
 	iamTokenLife = 15 * time.Minute
-	iamRelogin   = 10 * time.Hour // the limit is 12
+	iamRelogin   = 10 * time.Hour // ElastiCache closes a connection after 12 hours
 	iamRetry     = time.Minute    // retry interval when AWS credentials are unavailable
 	emptySHA256  = "e3b0c44298fc1c149afbf4c8996fb92427ae41e4649b934ca495991b7852b855"
 )
 
-// NewIAM loads AWS credentials from the SDK's default chain: environment, shared files, container,
-// instance or web identity.
+// NewIAM loads AWS credentials from the SDK's default chain: environment, shared files, container, instance or web identity.
 func NewIAM(ctx context.Context, cache, user, region string, serverless bool) (*IAM, error) {
 	cfg, err := config.LoadDefaultConfig(ctx, config.WithRegion(region))
 	if err != nil {
@@ -94,8 +92,7 @@ func (i *IAM) credentials(about valkey.AuthCredentialsContext) (valkey.AuthCrede
 	defer cancel()
 	token, err := i.Token(ctx)
 	if at, ok := about.Address.(connAddr); err != nil && ok && at.of.responded.Load() {
-		// An error would close the connection, whose login is valid for two more hours. With an
-		// empty password the client keeps it open.
+		// An error would close the connection, whose login is valid for two more hours. With an empty password the client keeps it open.
 		return valkey.AuthCredentials{RefreshAfter: time.Now().Add(min(i.loginAgain(), iamRetry))}, nil
 	}
 	if err != nil {

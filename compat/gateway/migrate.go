@@ -22,8 +22,7 @@ var (
 	scriptDelayed = valkey.NewLuaScript(luaCommon + luaDelayed)
 )
 
-// reserved returns the value of one of the gateway's metadata fields, or "" if the entry lacks it
-// or no gateway wrote the entry.
+// reserved returns the value of one of the gateway's metadata fields, or "" if the entry lacks it or no gateway wrote the entry.
 func reserved(pairs []string, name string) string {
 	if len(pairs) < 4 || pairs[0] != fieldBody || pairs[2] != fieldType {
 		return ""
@@ -48,8 +47,8 @@ func Expiry(pairs []string) int64 {
 // DeploymentOf returns the deployment that an entry is for, "" for none.
 func DeploymentOf(pairs []string) string { return reserved(pairs, fieldDeployment) }
 
-// Hold builds the command that imports another server's HTTP leases into a gateway's group. held
-// alternates entry IDs and delivery counts. A count of -1 acknowledges the entry.
+// Hold builds the command that imports another server's HTTP leases into a gateway's group. held alternates entry IDs and delivery counts.
+// A count of -1 acknowledges the entry.
 func Hold(b valkey.Builder, stream, group, consumer string, held []string) valkey.Completed {
 	keys := keysOf(stream, group)
 	return b.Eval().Script(luaCommon + luaHold).Numkeys(int64(len(keys))).Key(keys...).Arg(append([]string{group, consumer}, held...)...).Build()
@@ -63,17 +62,16 @@ func ParkedKey(topic, group string) string { return keysOf(topic, group)[8] }
 
 // Delayed is a delayed message that is not yet due.
 type Delayed struct {
-	// Number is the message's sequence number. With Publication, its publish time, it is unique
-	// even after the upstream loses its data.
+	// Number is the message's sequence number. Together with the publish time, Publication, it is unique even after the upstream loses its
+	// data.
 	Number, Publication string
 	// Due and Expires are the time remaining until it is due and until it expires.
 	Due, Expires time.Duration
-	// Pairs are the fields that its entry will have.
+	// Pairs are the field names and values of the stream entry that the message will become.
 	Pairs []string
 }
 
-// TakeDelayed deletes the delayed messages whose numbers are in moved, then returns up to most of
-// the rest, earliest due first.
+// TakeDelayed deletes the delayed messages whose numbers are in moved, then returns up to most of the rest, earliest due first.
 func TakeDelayed(ctx context.Context, c valkey.Client, topic string, most int, moved []string) ([]Delayed, error) {
 	rows, err := scriptDelayed.Exec(ctx, c, keysOf(topic, ""), append([]string{strconv.Itoa(most)}, moved...)).ToArray()
 	if err != nil {

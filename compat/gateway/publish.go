@@ -18,8 +18,7 @@ import (
 	"tercet.dev/tercet/raft"
 )
 
-// Field names of an entry written by the gateway. The message's headers come between fieldType and
-// the reserved fields.
+// Field names of an entry written by the gateway. The message's headers come between fieldType and the reserved fields.
 const (
 	fieldBody       = "body"
 	fieldType       = "content-type"
@@ -32,8 +31,7 @@ const (
 
 func itoa(n int64) string { return strconv.FormatInt(n, 10) }
 
-// publish stores messages atomically. A single message without key or delay is one XADD; anything
-// else runs a script.
+// publish stores messages atomically. A single message without key or delay is one XADD; anything else runs a script.
 func (g *Gateway) publish(ctx context.Context, c *engine.Publish, require raft.Require) (raft.Reply, error) {
 	for i := range c.Messages {
 		if c.Messages[i].RetentionDefault { // a gateway has no topic settings
@@ -78,7 +76,7 @@ func (g *Gateway) publish(ctx context.Context, c *engine.Publish, require raft.R
 
 // store runs a publish and waits until it has the required durability.
 func (g *Gateway) store(ctx context.Context, job *publishJob, repeatable bool) (raft.Reply, error) {
-	var broke error // from an attempt with an unknown outcome, which a later failure does not resolve
+	var broke error // set by an attempt with an unknown outcome, which a later failure does not resolve
 	err := g.up.call(ctx, repeatable, func(client valkey.Client) (err error) {
 		begun := monotonic()
 		if job.durability.Replicas == 0 && !job.durability.Fsync && !job.all {
@@ -117,11 +115,11 @@ type publishJob struct {
 	durability Worth
 	all        bool     // wait for all connected replicas; the batcher sets Replicas to their number
 	add        []string // the arguments of XADD after the key
-	keys       []string // the script's keys, if add is nil
+	keys       []string // the publish script's keys, if the job is not a single XADD
 	args       []string
 
 	ids      []engine.MessageID
-	copies   int  // the replicas that confirmed it
+	copies   int  // how many replicas confirmed the write
 	unsynced bool // the primary did not confirm its fsync in time
 }
 
@@ -153,7 +151,7 @@ func packed(list []string) string {
 	return valkey.BinaryString(b)
 }
 
-// entryOf is a message as field-value pairs.
+// entryOf converts a message to the field-value pairs of a stream entry.
 func entryOf(m *engine.NewMessage) []string {
 	pairs := make([]string, 0, 4+2*len(m.Headers)+4)
 	pairs = append(pairs, fieldBody, valkey.BinaryString(m.Body), fieldType, m.ContentType)
@@ -166,7 +164,7 @@ func entryOf(m *engine.NewMessage) []string {
 	return pairs
 }
 
-// command is the job as one command.
+// command builds the Valkey command for the publish: an XADD or a script call.
 func (j *publishJob) command(b valkey.Builder) valkey.Completed {
 	if j.add == nil {
 		return b.Eval().Script(luaCommon + luaPublish).Numkeys(int64(len(j.keys))).Key(j.keys...).Arg(j.args...).Build()
@@ -213,7 +211,7 @@ func (j *publishJob) parseReply(a valkey.ValkeyResult) error {
 	return nil
 }
 
-// publishedID reads {kind, id[, original]}.
+// publishedID parses a message ID from a row of the publish script's reply: {kind, id[, original]}.
 func publishedID(row []string) (engine.MessageID, error) {
 	switch row[0] {
 	case "p":
@@ -252,8 +250,8 @@ func parseID(s string) (streamID, bool) {
 	return streamID{a, b}, err == nil && err2 == nil
 }
 
-// message converts an entry ID to a message ID, which holds only sequence numbers below 2^32. The
-// scripts leave entries with higher ones to native consumers.
+// message converts an entry ID to a message ID, which holds only sequence numbers below 2^32. The scripts skip entries with higher ones,
+// which only Valkey clients can read.
 func (id streamID) message() engine.MessageID {
 	return engine.MessageID{Index: id.ms, Pos: uint32(id.seq), Kind: engine.KindPlain}
 }
@@ -265,8 +263,8 @@ func (id streamID) String() string {
 // entryID is the text of a plain message's entry ID.
 func entryID(id engine.MessageID) string { return streamID{id.Index, uint64(id.Pos)}.String() }
 
-// bodyOf turns fields that were not written by the gateway into a body: a JSON object where names are unique and
-// everything is UTF-8, else a list of pairs in base64.
+// bodyOf turns fields that were not written by the gateway into a body: a JSON object where names are unique and everything is UTF-8, else
+// a list of pairs in base64.
 func bodyOf(pairs []string) (contentType string, body []byte) {
 	unique := make(map[string]bool, len(pairs)/2)
 	object := true

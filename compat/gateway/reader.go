@@ -12,14 +12,12 @@ import (
 	"github.com/valkey-io/valkey-go"
 )
 
-// Reading selects the replicas that serve peeks, which tolerate slightly stale data. Lease
-// decisions always use the primary.
+// Reading selects the replicas that serve peeks, which tolerate slightly stale data. Lease decisions always use the primary.
 type Reading struct {
-	// Addrs are a reader endpoint or the replicas' own endpoints. It may be empty in cluster mode,
-	// where the slot map lists the replicas.
+	// Addrs are a reader endpoint or the replicas' own endpoints. It may be empty in cluster mode, where the slot map lists the replicas.
 	Addrs []string
-	// Zone is the preferred availability zone, or empty. The order of preference is a replica in
-	// it, the primary if in it, any replica, the primary.
+	// Zone is the preferred availability zone, or empty. The order of preference is a replica in it, the primary if in it, any replica, the
+	// primary.
 	Zone string
 }
 
@@ -57,7 +55,7 @@ func (r Reading) options(o *valkey.ClientOption, mode Mode) {
 		if r.Zone == "" {
 			o.ReadNodeSelector = valkey.PreferReplicaNodeSelector()
 		}
-		// No redirection announces a change of replicas, so poll the slot map.
+		// No redirection announces a change of replicas, so poll the cluster's slot map.
 		o.ClusterOption.ShardsRefreshInterval = readerRefresh
 		return
 	}
@@ -71,8 +69,7 @@ const readerRefresh = 10 * time.Second
 // readerRetry is how long peeks use the primary after the replicas were unreachable.
 const readerRetry = time.Second
 
-// reader is the client for peeks. It dials on first use and again after a failure. Until it is
-// connected, peeks use the primary.
+// reader is the client for peeks. It dials on first use and again after a failure. Until it is connected, peeks use the primary.
 type reader struct {
 	target  Target
 	reading Reading
@@ -90,7 +87,7 @@ func newReader(t Target, found Mode, r Reading, log hclog.Logger) *reader {
 	return &reader{target: t, reading: r, log: log}
 }
 
-// get returns the client, nil while there is none.
+// get returns the client for the read replicas, or nil while it is not connected.
 func (r *reader) get() *clientRef {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -166,7 +163,7 @@ func (r *reader) close() {
 	r.retired.Wait()
 }
 
-// ReaderReport is what Probe found out about a reader.
+// ReaderReport is what Probe found out about an endpoint for read replicas.
 type ReaderReport struct {
 	Addr string `json:"addr"`
 	Role string `json:"role"`

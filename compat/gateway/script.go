@@ -6,8 +6,7 @@ import (
 	"github.com/valkey-io/valkey-go"
 )
 
-// The Lua scripts. Except for the secret and task scripts, each uses the keys of one topic, which
-// share a hash slot.
+// The Lua scripts. Except for the secret and task scripts, each uses the keys of one topic, which share a hash slot.
 var (
 	//go:embed lua/common.lua
 	luaCommon string
@@ -55,12 +54,12 @@ var (
 	scriptExpireKeys = valkey.NewLuaScript(luaAllowOOM + luaExpireKeys)
 )
 
-// luaAllowOOM lets a script run on a server at its memory limit. Scripts that deliver, acknowledge or
-// delete messages need it, because they are what frees memory.
+// luaAllowOOM lets a script run on a server at its memory limit. Scripts that deliver, acknowledge or delete messages need it, because they
+// are what frees memory.
 const luaAllowOOM = "#!lua flags=allow-oom\n"
 
-// keysOf returns the keys of a topic, and of a group of it, in the order that the scripts expect. A stream's own
-// name is its hash tag: "{orders}:…" and "orders" are in one slot.
+// keysOf returns the keys of a topic, and of a group of it, in the order that the scripts expect. A stream's own name is its hash tag:
+// "{orders}:…" and "orders" are in one slot.
 func keysOf(topic, group string) []string {
 	base := "{" + topic + "}:tercet:"
 	g := base + "group:" + group + ":"

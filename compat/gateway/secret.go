@@ -10,16 +10,14 @@ import (
 	"github.com/valkey-io/valkey-go"
 )
 
-// secretKey holds the secret that signs receipts and message IDs. All gateways of an upstream share
-// it.
+// secretKey holds the secret that signs receipts and message IDs. All gateways of an upstream share it.
 const secretKey = "tercet:gateway:secret"
 
-// secretBytes is the size of a secret: its creation time in ms on the upstream's clock, then 256
-// random bits.
+// secretBytes is the size of a secret: its creation time in ms on the upstream's clock, then 256 random bits.
 const secretBytes = 8 + 32
 
-// secretEvery is how often a gateway compares its secret with the upstream's. After the upstream
-// loses the key, a newly started gateway may reject older receipts for this long.
+// secretEvery is how often a gateway compares its secret with the upstream's. After the upstream loses the key, a newly started gateway may
+// reject older receipts for this long.
 const secretEvery = time.Second
 
 // Secret implements server.Backend.
@@ -48,8 +46,7 @@ func (g *Gateway) openSecret(ctx context.Context) error {
 	return nil
 }
 
-// keepSecret periodically restores a lost secret and measures the upstream's clock offset, until
-// the gateway is closed.
+// keepSecret periodically restores a lost secret and measures the upstream's clock offset, until the gateway is closed.
 func (g *Gateway) keepSecret() {
 	ticker := time.NewTicker(secretEvery)
 	defer ticker.Stop()
@@ -71,8 +68,7 @@ func (g *Gateway) keepSecret() {
 	}
 }
 
-// syncClock measures the clock offset again, because clocks drift and a failover changes the
-// server. On an error it keeps the old value.
+// syncClock measures the clock offset again, because clocks drift and a failover changes the server. On an error it keeps the old value.
 func (g *Gateway) syncClock() {
 	_ = g.up.current.Load().use(func(c valkey.Client) error {
 		ahead, err := clockAhead(g.ctx, c)

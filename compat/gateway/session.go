@@ -19,8 +19,7 @@ import (
 // A Target is the upstream to which a node's Valkey port forwards commands.
 var _ compat.Upstream = Target{}
 
-// Session implements compat.Upstream. It returns an authenticated connection to the primary, or to
-// the shard at addr.
+// Session implements compat.Upstream. It returns an authenticated connection to the primary, or to the shard at addr.
 func (t Target) Session(ctx context.Context, addr string, version, database int) (net.Conn, error) {
 	if database >= 0 {
 		t.Database = database
@@ -85,8 +84,8 @@ func (t Target) login(ctx context.Context, nc net.Conn, version int) error {
 	return err
 }
 
-// exchange sends commands and returns their replies, or the first error reply as an error. The
-// connection must have no other replies outstanding.
+// exchange sends commands and returns their replies, or the first error reply as an error. The connection must have no other replies
+// outstanding.
 func exchange(nc net.Conn, commands [][]string) ([][]byte, error) {
 	var out resp.Buffer
 	for _, c := range commands {
@@ -232,8 +231,7 @@ func readCommands(table map[string]compat.UpstreamCommand, rows []valkey.ValkeyM
 	return nil
 }
 
-// readKeys parses one key specification from COMMAND. ok is false for an unknown type of
-// specification.
+// readKeys parses one key specification from COMMAND. ok is false for an unknown type of specification.
 func readKeys(spec valkey.ValkeyMessage) (k compat.UpstreamKeys, ok bool, err error) {
 	all, err := spec.AsMap()
 	if err != nil {
@@ -331,8 +329,8 @@ func (t Target) shards(ctx context.Context) (shards []compat.UpstreamShard, err 
 	return shards, err
 }
 
-// readSlots parses CLUSTER SLOTS: rows of first slot, last slot, primary and replicas. A primary
-// without a host name is on the host that was asked.
+// readSlots parses CLUSTER SLOTS: rows of first slot, last slot, primary and replicas. A primary without a host name is on the host that
+// was asked.
 func readSlots(rows []valkey.ValkeyMessage, asked string) ([]compat.UpstreamShard, error) {
 	at := make(map[string]int)
 	var shards []compat.UpstreamShard

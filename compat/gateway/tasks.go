@@ -15,12 +15,12 @@ import (
 	"tercet.dev/tercet/internal/limits"
 )
 
-// tasksKey is the sorted set of maintenance tasks by due time. All gateways share it, so a task
-// runs even if the gateway that added it is gone.
+// tasksKey is the sorted set of maintenance tasks by due time. All gateways share it, so a task runs even if the gateway that added it is
+// gone.
 const tasksKey = probePrefix + "tasks"
 
-// task is a maintenance task for a topic: delete the expired messages that have reached age or, if
-// age is 0, move due delayed messages into the stream.
+// task is a maintenance task for a topic: delete the expired messages that have reached age or, if age is 0, move due delayed messages into
+// the stream.
 type task struct {
 	age   time.Duration
 	topic string
@@ -34,9 +34,8 @@ func parseTask(s string) (task, bool) {
 	return task{time.Duration(ms) * time.Millisecond, topic}, ok && err == nil
 }
 
-// sweepAges are the ages at which messages are checked for expiry. An expired message is deleted at
-// the next one. Each entry is read once per age that the topic needs, whatever its mix of
-// retentions.
+// sweepAges are the message ages at which expiry is checked. An expired message is deleted at the next such age. Each entry is read once
+// per age that the topic needs, whatever its mix of retentions.
 var sweepAges = []time.Duration{
 	limits.RetentionMin, 5 * time.Minute, 15 * time.Minute, time.Hour, 6 * time.Hour, limits.RetentionDefault, 3 * 24 * time.Hour, limits.RetentionMax,
 }
@@ -48,29 +47,23 @@ func sweepAge(retention time.Duration) time.Duration {
 }
 
 const (
-	// tasksEvery is how often a gateway polls for due tasks. A delayed message can reach native
-	// consumers this much late.
+	// tasksEvery is how often a gateway polls for due tasks. A delayed message can reach Valkey clients this much late.
 	tasksEvery = time.Second
-	// A gateway leases at most tasksLeasedMax tasks at a time. After taskLease, another gateway may
-	// take them.
+	// A gateway leases at most tasksLeasedMax tasks at a time. After taskLease, another gateway may take them.
 	tasksLeasedMax = 16
 	taskLease      = 30 * time.Second
-	// tasksPerScript limits the tasks that one script call adds, because ElastiCache Serverless accepts
-	// fewer than 4000 arguments.
+	// tasksPerScript limits the tasks that one script call adds, because ElastiCache Serverless accepts fewer than 4000 arguments.
 	tasksPerScript = 1000
-	// A gateway remembers up to deniedMax tasks that it has no permission for. It tries them again
-	// after deniedRetry, because permissions can change.
+	// A gateway remembers up to deniedMax tasks that it has no permission for. It tries them again after deniedRetry, because permissions
+	// can change.
 	deniedMax   = 500
 	deniedRetry = 10 * time.Minute
-	// sweepEvery is the minimum interval between sweeps of a topic whose messages expire
-	// continuously.
+	// sweepEvery is the minimum interval between sweeps of a topic whose messages expire continuously.
 	sweepEvery = 10 * time.Second
-	// sweepScanMax limits the entries examined per script call, and sweepRounds the calls per run of a
-	// task.
+	// sweepScanMax limits the entries examined per script call, and sweepRounds the calls per run of a task.
 	sweepScanMax = 100
 	sweepRounds  = 200
-	// sweepSlack is the tolerated skew between the clock that set a message's expiry and the one
-	// that made its ID.
+	// sweepSlack is the tolerated skew between the clock that set a message's expiry and the one that made its ID.
 	sweepSlack = 5 * time.Second
 )
 
@@ -78,12 +71,10 @@ const (
 type tasks struct {
 	g  *Gateway
 	mu sync.Mutex
-	// Changes for the next exchange with the upstream: added has the tasks to add, with their due
-	// times, and done those to remove.
+	// Changes not yet sent to the upstream's task set: added has the tasks to add, with their due times, and done those to remove.
 	added map[task]int64
 	done  []task
-	// denied are tasks on topics that this gateway's user may not access, left to other gateways.
-	// since is when the first was added.
+	// denied are tasks on topics that this gateway's user may not access, left to other gateways. since is when the first was added.
 	denied map[task]bool
 	since  time.Time
 }
@@ -92,7 +83,7 @@ func (t *tasks) init(g *Gateway) {
 	t.g, t.added, t.denied = g, make(map[task]int64), make(map[task]bool)
 }
 
-// handBack hands a task back for another gateway to run.
+// handBack releases a maintenance task that this gateway may not run, so that another gateway can.
 func (t *tasks) handBack(k task) {
 	t.schedule(k, 0)
 	t.mu.Lock()
@@ -119,10 +110,9 @@ func (t *tasks) scheduleAt(k task, at int64) {
 	}
 }
 
-// scheduleDurably is like schedule but stores the task upstream at once, so that it survives a crash of this
-// gateway.
+// scheduleDurably is like schedule but stores the task upstream at once, so that it survives a crash of this gateway.
 func (t *tasks) scheduleDurably(ctx context.Context, k task, after time.Duration) {
-	t.schedule(k, after) // store it again with the next exchange, in case a failover loses it
+	t.schedule(k, after) // send it again with the next batch of tasks, in case a failover loses it
 	err := t.g.up.current.Load().use(func(c valkey.Client) error {
 		return c.Do(ctx, c.B().Arbitrary("ZADD").Keys(tasksKey).Args("LT", itoa(t.g.serverNow()+after.Milliseconds()), k.String()).Build()).Error()
 	})
@@ -244,8 +234,8 @@ func (t *tasks) do(ctx context.Context, k task) {
 	t.done = append(t.done, k)
 }
 
-// promoteDelayed moves a topic's due delayed messages into its stream. It returns the time until the next
-// one is due: 0 if more are due now, negative if there is none.
+// promoteDelayed moves a topic's due delayed messages into its stream. It returns the time until the next one is due: 0 if more are due
+// now, negative if there is none.
 func (g *Gateway) promoteDelayed(ctx context.Context, k task) (time.Duration, error) {
 	for range sweepRounds {
 		var left int64
@@ -260,8 +250,8 @@ func (g *Gateway) promoteDelayed(ctx context.Context, k task) (time.Duration, er
 	return 0, nil
 }
 
-// sweep deletes the expired messages that have reached the task's age, along with their group
-// state. It returns the time until the next sweep is needed: 0 for now, negative for never.
+// sweep deletes the expired messages that have reached the task's age, along with their group state. It returns the time until the next
+// sweep is needed: 0 for now, negative for never.
 func (g *Gateway) sweep(ctx context.Context, k task) (time.Duration, error) {
 	head := []string{itoa((k.age + sweepSlack).Milliseconds()), strconv.Itoa(sweepScanMax)}
 	args := append(head, "")

@@ -28,7 +28,7 @@ type Mode string
 
 // The modes of an upstream.
 const (
-	// Auto asks the server.
+	// Auto detects whether the upstream is in cluster mode by asking it.
 	Auto Mode = "auto"
 	// Single is one primary, with or without replicas.
 	Single Mode = "single"
@@ -38,21 +38,20 @@ const (
 
 // Target is an upstream and how to reach it.
 type Target struct {
-	// Addr is host:port, of the primary endpoint or the configuration endpoint. TLS certificates are checked against
-	// the host, so it should be a name.
+	// Addr is host:port, of the primary endpoint or the configuration endpoint. TLS certificates are checked against the host, so it should
+	// be a name.
 	Addr string
-	// Others are alternatives to Addr: the other nodes of a Tercet cluster. They are tried in turn
-	// if a node is unreachable or not serving.
+	// Others are alternatives to Addr: the other nodes of a Tercet cluster. They are tried in turn if a node is unreachable or not serving.
 	Others []string
 	// TLS is nil for a plain connection.
 	TLS *tls.Config
 	// Username and Password are the credentials. A password alone is the default user's AUTH token.
 	Username, Password string
-	// IAM makes the password from AWS credentials instead.
+	// IAM, if set, generates the password from AWS credentials, in place of Password.
 	IAM *IAM
 	// Mode is how the upstream is addressed; empty is Auto.
 	Mode Mode
-	// Database is selected in Single mode.
+	// Database is the database number to SELECT. It applies only outside cluster mode.
 	Database int
 
 	// tokenTime, if set, receives the Unix time in seconds of each new IAM token.
@@ -61,9 +60,9 @@ type Target struct {
 	timeout   time.Duration // response timeout; 0 means 10 s, enough for an election
 }
 
-// ParseTarget parses an upstream address: host:port, or a redis://, rediss://, valkey:// or
-// valkeys:// URL with [user[:password]@]host[:port][/database]. Several comma-separated hosts are
-// nodes of one Tercet cluster. caFile, if set, holds additional trusted certificates.
+// ParseTarget parses an upstream address: host:port, or a redis://, rediss://, valkey:// or valkeys:// URL with
+// [user[:password]@]host[:port][/database]. Several comma-separated hosts are nodes of one Tercet cluster. caFile, if set, holds additional
+// trusted certificates.
 func ParseTarget(s, caFile string) (Target, error) {
 	var t Target
 	if !strings.Contains(s, "://") {
@@ -161,8 +160,8 @@ func (t Target) String() string {
 	return scheme + strings.Join(append([]string{t.Addr}, t.Others...), ",")
 }
 
-// blockingConnsMax limits the blocking and dedicated connections per server. Half are for long-poll
-// watchers, and a quarter for batchers that keep theirs between batches.
+// blockingConnsMax limits the blocking and dedicated connections per server. Half are for long-poll watchers, and a quarter for batchers
+// that keep theirs between batches.
 const blockingConnsMax = 4096
 
 // options returns the client options for this target.
@@ -174,8 +173,7 @@ func (t Target) options() valkey.ClientOption {
 		Password:    t.Password,
 		SelectDB:    t.Database,
 		ClientName:  "tercet-gateway",
-		// No client-side cache: every read must be current. Buffers are small because each
-		// long-polled topic has its own connection.
+		// No client-side cache: every read must be current. Buffers are small because each long-polled topic has its own connection.
 		DisableCache:        true,
 		ReadBufferEachConn:  32 << 10,
 		WriteBufferEachConn: 32 << 10,
@@ -209,8 +207,7 @@ func (t Target) Dial() (valkey.Client, error) {
 	return c, err
 }
 
-// dialFrom tries the addresses in order, starting at index turn, and returns the index of the one
-// that connected.
+// dialFrom tries the addresses in order, starting at index turn, and returns the index of the one that connected.
 func (t Target) dialFrom(turn int) (valkey.Client, int, error) {
 	addrs := append([]string{t.Addr}, t.Others...)
 	var first error
@@ -276,8 +273,8 @@ func (t Target) hint(err error) string {
 	return ""
 }
 
-// Upstream holds the client for a Target and replaces it when the primary moves, because only a new
-// connection resolves the endpoint's name again. It is safe for concurrent use.
+// Upstream holds the client for a Target and replaces it when the primary moves, because only a new connection resolves the endpoint's name
+// again. It is safe for concurrent use.
 type Upstream struct {
 	target   Target
 	log      hclog.Logger
@@ -289,8 +286,8 @@ type Upstream struct {
 	closed   bool
 }
 
-// clientRef is a client that is closed only when idle. Calls hold users for reading. Closing the
-// client during a call would make that call's outcome unknown.
+// clientRef is a client that is closed only when idle. Calls hold users for reading. Closing the client during a call would make that
+// call's outcome unknown.
 type clientRef struct {
 	valkey.Client
 	users   sync.RWMutex
@@ -327,16 +324,14 @@ func Connect(t Target, log hclog.Logger) (*Upstream, error) {
 	return u, nil
 }
 
-// redialEvery is the minimum age of a client before it is replaced, so that not every failing
-// request dials.
+// redialEvery is the minimum age of a client before it is replaced, so that not every failing request dials.
 const redialEvery = 200 * time.Millisecond
 
-// clusterRedial replaces redialEvery in cluster mode. There the client handles a shard's failover
-// itself, and replacing it would drop the other shards' connections.
+// clusterRedial replaces redialEvery in cluster mode. There the client handles a shard's failover itself, and replacing it would drop the
+// other shards' connections.
 const clusterRedial = 10 * time.Second
 
-// shortageRedial is the minimum age of a client before it is replaced because its server has too few
-// replicas.
+// shortageRedial is the minimum age of a client before it is replaced because its server has too few replicas.
 const shortageRedial = 10 * time.Second
 
 // dialling is an attempt to replace the client. err is set when done is closed.
@@ -345,8 +340,7 @@ type dialling struct {
 	err  error
 }
 
-// replace replaces the client old, unless that has already happened, and waits for the dial until
-// ctx ends.
+// replace replaces the client old, unless that has already happened, and waits for the dial until ctx ends.
 func (u *Upstream) replace(ctx context.Context, old *clientRef, why error) error {
 	d, err := u.redial(old, why)
 	if d == nil {
@@ -360,8 +354,8 @@ func (u *Upstream) replace(ctx context.Context, old *clientRef, why error) error
 	}
 }
 
-// redial starts a dial to replace old, or returns the one in progress. Callers share it, because a
-// dial can take seconds to time out. It returns nil if no dial is needed.
+// redial starts a dial to replace old, or returns the one in progress. Callers share it, because a dial can take seconds to time out. It
+// returns nil if no dial is needed.
 func (u *Upstream) redial(old *clientRef, why error) (*dialling, error) {
 	u.mu.Lock()
 	defer u.mu.Unlock()
@@ -419,8 +413,7 @@ func (u *Upstream) Close() {
 
 var errClosed = errors.New("the gateway is closed")
 
-// notWritable reports whether err means that the server is not a writable primary at the moment. The
-// command did not run.
+// notWritable reports whether err means that the server is not a writable primary at the moment. The command did not run.
 func notWritable(err error) bool {
 	ve, ok := valkey.IsValkeyErr(err)
 	if !ok {
@@ -435,15 +428,14 @@ func notWritable(err error) bool {
 	return false
 }
 
-// transient reports whether a retry after err needs no new client: a migrating or unassigned slot,
-// a loading data set, a cluster election, a long-running script, or too many connections.
+// transient reports whether a retry after err needs no new client: a migrating or unassigned slot, a loading data set, a cluster election,
+// a long-running script, or too many connections.
 func transient(err error) bool {
 	ve, ok := valkey.IsValkeyErr(err)
 	return errors.Is(err, valkey.ErrNoSlot) || ok && (ve.IsTryAgain() || ve.IsLoading() || ve.IsClusterDown() || strings.HasPrefix(ve.Error(), "BUSY ") || strings.HasPrefix(ve.Error(), "max number of clients") || redirected(err))
 }
 
-// redirected reports whether err is MOVED or ASK. The shared client follows these itself, but a
-// dedicated connection must be replaced.
+// redirected reports whether err is MOVED or ASK. The shared client follows these itself, but a dedicated connection must be replaced.
 func redirected(err error) bool {
 	ve, ok := valkey.IsValkeyErr(err)
 	if !ok {
@@ -465,13 +457,13 @@ func refusedLogin(err error) bool {
 	return ok && (strings.HasPrefix(ve.Error(), "WRONGPASS") || strings.HasPrefix(ve.Error(), "NOAUTH"))
 }
 
-// Use runs f once with the current client. If f's error shows a broken connection, a rejected login
-// or a moved primary, it replaces the client for the next call.
+// Use runs f once with the current client. If f's error shows a broken connection, a rejected login or a moved primary, it replaces the
+// client for the next call.
 func (u *Upstream) Use(f func(valkey.Client) error) error {
 	ref := u.current.Load()
 	err := ref.use(f)
 	if err != nil && !valkey.IsValkeyNil(err) && (notWritable(err) && (!transient(err) || len(u.target.Others) > 0) || refusedLogin(err) || broken(err)) {
-		_ = u.replace(context.Background(), ref, err) // if this fails, so will the next call
+		_ = u.replace(context.Background(), ref, err) // if reconnecting fails, the next call reports the error
 	}
 	return err
 }
@@ -485,18 +477,16 @@ func broken(err error) bool {
 	return errors.As(err, &ne) || errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF) || errors.Is(err, valkey.ErrClosing)
 }
 
-// call retries f until it succeeds, fails permanently, or ctx ends. Errors that mean the command
-// did not run are always retried, on a new client if needed. If repeatable is set, so is a
-// connection that broke during f.
+// call retries f until it succeeds, fails permanently, or ctx ends. Errors that mean the command did not run are always retried, on a new
+// client if needed. If repeatable is set, so is a connection that broke during f.
 func (u *Upstream) call(ctx context.Context, repeatable bool, f func(valkey.Client) error) error {
 	delay := 20 * time.Millisecond
 	for {
 		ref, begun := u.current.Load(), monotonic()
 		err := ref.use(f)
 		if refusedLogin(err) && u.target.renewing() {
-			// If a new login on an open connection fails, the client returns that error for all
-			// commands in flight, which may have run. Hide its type, so that the outcome counts as
-			// unknown.
+			// If a new login on an open connection fails, the client returns that error for all commands in flight, which may have run.
+			// Hide its type, so that the outcome counts as unknown.
 			err = errors.New(err.Error())
 		}
 		switch {
@@ -513,7 +503,7 @@ func (u *Upstream) call(ctx context.Context, repeatable bool, f func(valkey.Clie
 		case isServerError(err):
 			return u.serverError(err)
 		case !repeatable:
-			_, _ = u.redial(ref, err) // the caller need not wait for it
+			_, _ = u.redial(ref, err) // the caller need not wait for the new connection
 			return errs.New(errs.OutcomeUnknown, "the connection to the upstream broke during the request: %v", err)
 		}
 		if !transient(err) {
@@ -540,8 +530,7 @@ func (u *Upstream) isClosed() bool {
 	return u.closed
 }
 
-// abandonedError returns the error for a call abandoned in flight: outcome unknown, unless it is safe to
-// retry.
+// abandonedError returns the error for a call abandoned in flight: outcome unknown, unless it is safe to retry.
 func abandonedError(repeatable bool, err error) error {
 	if repeatable {
 		return errs.New(errs.NoLeader, "the upstream did not respond in time: %v", err)
@@ -549,9 +538,8 @@ func abandonedError(repeatable bool, err error) error {
 	return errs.New(errs.OutcomeUnknown, "the upstream did not respond in time: %v", err)
 }
 
-// neverSent reports whether err proves that the command was not sent. A bare valkey.ErrClosing does
-// not: the client also returns it for commands in flight on a connection that it closes, such as
-// one to a node that left the cluster.
+// neverSent reports whether err proves that the command was not sent. A bare valkey.ErrClosing does not: the client also returns it for
+// commands in flight on a connection that it closes, such as one to a node that left the cluster.
 func neverSent(err error) bool {
 	_, unheard := errors.AsType[notSentError](err)
 	return notDialled(err) || unheard || errors.Is(err, valkey.ErrNoSlot)

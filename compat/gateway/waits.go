@@ -10,30 +10,27 @@ import (
 )
 
 const (
-	// watchBlock is the timeout of a watcher's blocking read, which delays login refreshes and
-	// failovers. A watcher also outlives its last waiter by up to this long, so that consumers that
-	// poll again at once reuse its connection.
+	// watchBlock is the timeout of a watcher's blocking read, which delays login refreshes and failovers. A watcher also outlives its last
+	// waiter by up to this long, so that consumers that poll again at once reuse its connection.
 	watchBlock = 5 * time.Second
-	// pollEvery is how often a long poll retries without being woken, to find messages that another
-	// gateway released or delayed.
+	// pollEvery is how often a long poll retries without being woken, to find messages that another gateway released or delayed.
 	pollEvery = time.Second
 )
 
-// waits wakes long-polling receives. Each topic with waiters has one watcher, which runs a blocking
-// XREAD after the newest entry.
+// waits wakes long-polling receives. Each topic with waiters has one watcher, which runs a blocking XREAD after the newest entry.
 type waits struct {
 	g       *Gateway
 	mu      sync.Mutex
 	byTopic map[string]*watcher
 	closed  bool
 	running sync.WaitGroup
-	slots   chan struct{} // semaphore for the watchers' connections
+	slots   chan struct{} // semaphore that limits the connections blocked in XREAD
 }
 
-// watcher follows one topic.
+// watcher runs the blocking XREAD that wakes one topic's long polls.
 type watcher struct {
-	runs    bool          // its goroutine is running and will remove it from byTopic
-	ready   chan struct{} // closed once its start position is known
+	runs    bool          // the watcher's goroutine is running and will unregister it
+	ready   chan struct{} // closed once the watcher knows the stream ID to read after
 	waiting map[*waiter]struct{}
 }
 
@@ -43,7 +40,7 @@ type waiter struct {
 	topic string
 	of    *watcher
 	woken chan struct{}
-	full  atomic.Bool // its group is at the concurrency limit
+	full  atomic.Bool // the receive's group is at its concurrency limit
 }
 
 func (w *waits) init(g *Gateway) {
@@ -95,7 +92,7 @@ func (m *waiter) leave() {
 	}
 }
 
-// awaitWatcher waits until the watcher has its start position, or ctx ends.
+// awaitWatcher waits until the topic's watcher knows the stream ID to read after, or ctx ends.
 func (m *waiter) awaitWatcher(ctx context.Context) {
 	select {
 	case <-m.of.ready:
@@ -103,8 +100,8 @@ func (m *waiter) awaitWatcher(ctx context.Context) {
 	}
 }
 
-// wait sleeps until the receive should retry. It returns false if ctx ends or stop is closed. due
-// is the time until a message may become due, or negative for never.
+// wait sleeps until the receive should retry. It returns false if ctx ends or stop is closed. due is the time until a message may become
+// due, or negative for never.
 func (m *waiter) wait(ctx context.Context, stop <-chan struct{}, due time.Duration) bool {
 	sleep := pollEvery
 	if due >= 0 && due < sleep {
@@ -167,8 +164,7 @@ func (w *waits) watch(ctx context.Context, topic string, a *watcher) {
 	for idle := false; !idle && ctx.Err() == nil; {
 		err := w.g.up.call(ctx, true, func(c valkey.Client) error {
 			if cursor != "" {
-				// Read one entry only: there may be many large ones, and only their arrival
-				// matters.
+				// Read one entry only: there may be many large ones, and only their arrival matters.
 				err := c.Do(ctx, c.B().Xread().Count(1).Block(watchBlock.Milliseconds()).Streams().Key(topic).Id(cursor).Build()).Error()
 				if valkey.IsValkeyNil(err) {
 					return nil

@@ -6,8 +6,7 @@ import (
 	"tercet.dev/tercet/internal/codec"
 )
 
-// Buffer collects replies. The zero Buffer writes RESP2. Aggregates are written as their length followed by their
-// members.
+// Buffer collects replies. The zero Buffer writes RESP2. Aggregates are written as their length followed by their members.
 type Buffer struct {
 	B []byte
 	// V3 is set for RESP3.
@@ -16,7 +15,7 @@ type Buffer struct {
 	OnError func(text string)
 }
 
-// headBytesMax is the length of the longest result of head.
+// headBytesMax is the maximum length of a RESP type byte, a number and CR LF.
 const headBytesMax = len(":-9223372036854775808\r\n")
 
 // head writes a type byte, a number, and CR LF.

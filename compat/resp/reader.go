@@ -10,8 +10,7 @@ import (
 	"tercet.dev/tercet/internal/codec"
 )
 
-// ProtocolError reports input after which the connection must be closed. Text is the error that
-// Valkey sends before it closes.
+// ProtocolError reports input after which the connection must be closed. Text is the error that Valkey sends before it closes.
 type ProtocolError struct{ Text string }
 
 // Error implements error.
@@ -28,8 +27,7 @@ type Limits struct {
 	Bulk int
 	// Command bounds the bytes of one command on the wire (default 64 MiB).
 	Command int
-	// Unauthenticated selects Valkey's error texts for unauthenticated clients when a limit is
-	// exceeded.
+	// Unauthenticated selects Valkey's error texts for unauthenticated clients when a limit is exceeded.
 	Unauthenticated bool
 }
 
@@ -67,8 +65,7 @@ type Reader struct {
 	limits Limits
 
 	buf []byte
-	// buf[start:end] is buffered input that has not been returned yet. A command begins at start,
-	// and its first pos bytes have been parsed.
+	// buf[start:end] is buffered input that has not been returned yet. A command begins at start, and its first pos bytes have been parsed.
 	start, end, pos int
 	// last is the length of the command that was handed out last.
 	last int
@@ -79,8 +76,7 @@ type Reader struct {
 	missing int
 	// bulk is the length of the argument that is being read, -1 before it is known.
 	bulk int
-	// spans locate the parsed arguments, relative to start. listed is the memory reserved for spans
-	// and args.
+	// spans locate the parsed arguments, relative to start. listed is the memory reserved for spans and args.
 	spans  []span
 	args   [][]byte
 	listed int
@@ -118,14 +114,12 @@ func (r *Reader) SetLimits(l Limits) {
 // Buffered returns the number of bytes that were read and belong to no command that Next has returned.
 func (r *Reader) Buffered() int { return r.end - r.start }
 
-// Raw returns the wire bytes of the command that Next or Buffer returned last. They are valid until
-// the next read. The capacity extends to the end of the buffer, so a caller can reslice to include
-// the commands that follow.
+// Raw returns the wire bytes of the command that Next or Buffer returned last. They are valid until the next read. The capacity extends to
+// the end of the buffer, so a caller can reslice to include the commands that follow.
 func (r *Reader) Raw() []byte { return r.buf[r.start-r.last : r.start] }
 
-// Next returns the next command, reading as much as needed. The arguments are valid until the next
-// call. It skips empty lines and empty arrays. The error is ErrMemory, a *ProtocolError or the
-// source's; it is io.EOF only between commands.
+// Next returns the next command, reading as much as needed. The arguments are valid until the next call. It skips empty lines and empty
+// arrays. The error is ErrMemory, a *ProtocolError or the source's; it is io.EOF only between commands.
 func (r *Reader) Next() ([][]byte, error) {
 	for {
 		args, err := r.Buffer()
@@ -154,7 +148,7 @@ func (r *Reader) Buffer() ([][]byte, error) {
 	}
 }
 
-// Fill reads once.
+// Fill reads from the source once, into the buffer.
 func (r *Reader) Fill() error {
 	if err := r.room(); err != nil {
 		return err
@@ -176,9 +170,8 @@ func (r *Reader) Fill() error {
 	return err
 }
 
-// room makes room for a read after end. The buffer at most doubles, so memory is proportional to
-// the data received. It also grows, up to bufferIdle, when a read has filled it, so that a pipeline
-// takes few reads.
+// room makes room for a read after end. The buffer at most doubles, so memory is proportional to the data received. It also grows, up to
+// bufferIdle, when a read has filled it, so that a pipeline takes few reads.
 func (r *Reader) room() error {
 	if r.start == r.end {
 		r.start, r.end = 0, 0
@@ -226,8 +219,8 @@ func (r *Reader) Release() {
 	r.buf, r.start, r.end, r.listed = nil, 0, 0, 0
 }
 
-// parse continues parsing the command at start. When it is complete, parse sets done and returns
-// its arguments, which an empty command does not have.
+// parse continues parsing the command at start. When it is complete, parse sets done and returns its arguments, which an empty command does
+// not have.
 func (r *Reader) parse() (args [][]byte, done bool, err error) {
 	in := r.buf[r.start:r.end]
 	if r.missing < 0 {
@@ -306,8 +299,8 @@ func (r *Reader) parse() (args [][]byte, done bool, err error) {
 	return args, true, nil
 }
 
-// number parses the decimal line at from. invalid and long name the number in the two possible
-// errors. rest is the start of the next line, or 0 if this one is incomplete.
+// number parses the decimal line at from. invalid and long name the number in the two possible errors. rest is the start of the next line,
+// or 0 if this one is incomplete.
 func (r *Reader) number(in []byte, from int, invalid, long string) (n int64, rest int, err error) {
 	cr := bytes.IndexByte(in[from:], '\r')
 	if cr < 0 {
@@ -393,9 +386,8 @@ func ParseInt(b []byte) (int64, bool) {
 	return 0, false
 }
 
-// splitWords splits an inline command as Valkey does: at white space, with backslash escapes in "…"
-// and only \' in '…'. It returns false for a quote that is not closed, or is followed by anything
-// but white space. Unquoted words alias line.
+// splitWords splits an inline command as Valkey does: at white space, with backslash escapes in "…" and only \' in '…'. It returns false
+// for a quote that is not closed, or is followed by anything but white space. Unquoted words alias line.
 func splitWords(words [][]byte, line []byte) ([][]byte, bool) {
 	i := 0
 	for {

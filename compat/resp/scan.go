@@ -5,17 +5,16 @@ import (
 	"math"
 )
 
-// Scanner finds the boundaries of RESP2 or RESP3 replies without decoding them. It keeps its
-// position between calls, so a reply that arrives in pieces is scanned once. The zero value is
-// ready to use.
+// Scanner finds the boundaries of RESP2 or RESP3 replies without decoding them. It keeps its position between calls, so a reply that
+// arrives in pieces is scanned once. The zero value is ready to use.
 type Scanner struct {
 	pos  int // bytes of the current reply scanned so far
 	need int // values that are still to come
 	busy bool
 }
 
-// Reply returns the length of the reply at the start of in, or 0 if it is incomplete. The next call
-// must then pass the same bytes with more appended.
+// Reply returns the length of the reply at the start of in, or 0 if it is incomplete. The next call must then pass the same bytes with more
+// appended.
 func (s *Scanner) Reply(in []byte) (int, error) {
 	if !s.busy {
 		s.pos, s.need, s.busy = 0, 1, true

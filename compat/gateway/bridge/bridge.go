@@ -1,10 +1,10 @@
-// Package bridge replicates a stream from one server to another over the Valkey protocol, for
-// example between ElastiCache and a Tercet cluster, in either direction.
+// Package bridge replicates a stream from one server to another over the Valkey protocol, for example between ElastiCache and a Tercet
+// cluster, in either direction.
 //
 // This package is part of Tercet's implementation. Applications should use server/client or server/node.
 //
-// Entries keep their IDs. The copy's position is stored at the destination in the same transaction
-// as the entries, so a restarted bridge resumes exactly where the copy ends.
+// Entries keep their IDs. The copy's position is stored at the destination in the same transaction as the entries, so a restarted bridge
+// resumes exactly where the copy ends.
 package bridge
 
 import (
@@ -28,16 +28,13 @@ import (
 // Options configure a Bridge. From, To and Stream are required.
 type Options struct {
 	From, To gateway.Target
-	// Stream is the source key, and Copy the destination key (default: the same).
+	// Stream is the key of the stream to copy, and Copy its key at the destination (default: the same).
 	Stream, Copy string
-	// Groups also copies consumer groups: their positions, and pending entries with their
-	// consumers.
+	// Groups also copies consumer groups: their positions, and pending entries with their consumers.
 	Groups bool
-	// Consumer is the consumer name that gateways use for their leases on an upstream (default
-	// "tercet").
+	// Consumer is the consumer name that gateways use for their leases on an upstream (default "tercet").
 	Consumer string
-	// Partial allows messages that cannot be copied faithfully: those for one deployment, and those
-	// too large for the Valkey port.
+	// Partial allows messages that cannot be copied faithfully: those for one deployment, and those too large for the Valkey port.
 	Partial bool
 	// BatchEntries and BatchBytes bound one transaction (defaults 2000 and 2 MiB).
 	BatchEntries int
@@ -53,12 +50,11 @@ type Progress struct {
 	Copied, Total int64
 	// Position is the ID of the last entry copied.
 	Position string
-	// Lag is the number of entries still to be copied, or -1 if unknown. Behind is the time between
-	// the IDs of the copy's last entry and the source's.
+	// Lag is the number of entries still to be copied, or -1 if unknown. Behind is the time between the IDs of the copy's last entry and
+	// the source's.
 	Lag    int64
 	Behind time.Duration
-	// Trimmed is the number of entries lost because the source trimmed them before they were
-	// copied.
+	// Trimmed is the number of entries lost because the source trimmed them before they were copied.
 	Trimmed int64
 	// Rate is entries per second in this run.
 	Rate float64
@@ -66,22 +62,22 @@ type Progress struct {
 	Following bool
 }
 
-// Bridge copies one stream. It is not safe for concurrent use. Two processes cannot corrupt one
-// copy, because each transaction is conditional on the stored position.
+// Bridge copies one stream. It is not safe for concurrent use. Two processes cannot corrupt one copy, because each transaction is
+// conditional on the stored position.
 type Bridge struct {
 	o        Options
 	from, to *gateway.Upstream
-	// fromTercet and toTercet say which sides are Tercet clusters. Other servers may hold gateway
-	// state next to the stream.
+	// fromTercet and toTercet say which of source and destination are Tercet clusters. Other servers may hold gateway state next to the
+	// stream.
 	fromTercet, toTercet bool
 	log                  hclog.Logger
 
-	key    string // destination key of the record
-	record        // as last written, or as found at start-up
+	key    string // key of the bridge's checkpoint record at the destination
+	record        // the checkpoint as last written, or as found at start-up
 	writer writer
-	// interrupted is the record of the last transaction that was abandoned with an unknown outcome.
+	// interrupted is the checkpoint record of the last transaction that was abandoned with an unknown outcome.
 	interrupted record
-	// established is set once a killed predecessor's last transaction can no longer commit: the record has changed since Open.
+	// established is set once the checkpoint record has changed since Open, so a killed earlier bridge's last transaction cannot commit.
 	established bool
 
 	started     time.Time
@@ -90,7 +86,7 @@ type Bridge struct {
 	source      streamInfo // cached XINFO STREAM of the source
 	refreshedAt time.Time
 	pastHead    bool
-	shorter     bool   // at the last check, the source ended before the copy
+	shorter     bool   // at the last check, the source stream ended before the copy did
 	head        string // the source's last entry when the present run began
 }
 
@@ -99,15 +95,14 @@ const (
 	groupsEvery = 5 * time.Second
 	// connectTimeout is how long a starting bridge retries an unreachable server.
 	connectTimeout = 15 * time.Second
-	// readCountMax limits the entries per read, because the next entries may be much larger than the
-	// previous ones.
+	// readCountMax limits the entries per read, because the next entries may be much larger than the previous ones.
 	readCountMax = 250
 	retryMin     = 50 * time.Millisecond
 	retryMax     = 5 * time.Second
 )
 
-// Open connects to both sides and finds the position to resume from. It fails if the destination
-// stream holds anything but a prefix of the source.
+// Open connects to both sides and finds the position to resume from. It fails if the destination stream holds anything but a prefix of the
+// source.
 func Open(ctx context.Context, o Options) (*Bridge, error) {
 	if o.Copy == "" {
 		o.Copy = o.Stream
@@ -156,7 +151,7 @@ func Open(ctx context.Context, o Options) (*Bridge, error) {
 	return b, nil
 }
 
-// isTercet reports whether a side is a Tercet cluster: no other server knows the command.
+// isTercet reports whether a server is a Tercet cluster, by sending a TERCET command that no other server knows.
 func (b *Bridge) isTercet(ctx context.Context, side *gateway.Upstream, key string) (bool, error) {
 	err := b.do(ctx, side, "TERCET GETSTREAM", key).Error()
 	switch {
@@ -168,8 +163,8 @@ func (b *Bridge) isTercet(ctx context.Context, side *gateway.Upstream, key strin
 	return false, err
 }
 
-// checkDistinct returns an error if source and copy are the same stream. Two addresses may lead to one
-// server, so it writes a record to the destination and looks for it at the source.
+// checkDistinct returns an error if source and copy are the same stream. Two addresses may lead to one server, so it writes a record to the
+// destination and looks for it at the source.
 func (b *Bridge) checkDistinct(ctx context.Context) error {
 	if b.o.Stream != b.o.Copy {
 		return nil
@@ -188,7 +183,7 @@ func (b *Bridge) checkDistinct(ctx context.Context) error {
 	if err := look(); err != nil || !same {
 		return err
 	}
-	b.Turn += rand.Uint64N(1 << 32) // make the record differ from any other bridge's
+	b.Turn += rand.Uint64N(1 << 32) // make the checkpoint record differ from any other bridge's
 	if _, err := b.transact(ctx, b.record, func(valkey.Client) []valkey.Completed { return nil }); err != nil {
 		return err
 	}
@@ -198,8 +193,7 @@ func (b *Bridge) checkDistinct(ctx context.Context) error {
 	return fmt.Errorf("source and copy are the same stream: %s and %s lead to the same server", b.o.From, b.o.To)
 }
 
-// connect dials one side. It retries an unreachable server for connectTimeout, in case a failover
-// is in progress.
+// connect dials one side. It retries an unreachable server for connectTimeout, in case a failover is in progress.
 func (b *Bridge) connect(ctx context.Context, what string, t gateway.Target) (u *gateway.Upstream, err error) {
 	patience, cancel := context.WithTimeout(ctx, connectTimeout)
 	defer cancel()
@@ -227,7 +221,7 @@ func (b *Bridge) Close() {
 // Position is the ID of the last entry copied.
 func (b *Bridge) Position() string { return b.Place }
 
-// locate loads the destination's record and determines the position to resume from.
+// locate loads the checkpoint record from the destination and determines the position to resume from.
 func (b *Bridge) locate(ctx context.Context) error {
 	b.record = record{Source: b.o.Stream, Place: "0-0"}
 	text, err := b.do(ctx, b.to, "GET", b.key).ToString()
@@ -259,7 +253,7 @@ func (b *Bridge) locate(ctx context.Context) error {
 		case !less("0-0", had.newest): // the copy was deleted: start again
 			b.stored, b.Turn = text, rec.Turn
 			return nil
-		case less(had.newest, rec.Place): // the last entry was rejected, and the bridge stopped before rolling back the record
+		case less(had.newest, rec.Place): // the last entry was rejected, and the bridge stopped before rolling back its checkpoint
 			rec.Place, rec.Copied, rec.Passed = had.newest, rec.Copied-1, max(rec.Passed-1, 0)
 		}
 		if len(mine) == 0 || !less(rec.Place, mine[0].id) {
@@ -272,8 +266,8 @@ func (b *Bridge) locate(ctx context.Context) error {
 	if len(mine) == 0 {
 		return nil
 	}
-	// The destination has entries that no bridge in this direction wrote, as when migrating back
-	// after a switch-over. Resume only if the source has the newest of them too.
+	// The destination has entries that no bridge in this direction wrote, as when migrating back after a switch-over. Resume only if the
+	// source has the newest of them too.
 	same, err := b.do(ctx, b.from, "XRANGE", b.o.Stream, mine[0].id, mine[0].id).ToArray()
 	if err != nil {
 		return fmt.Errorf("source: %w", err)
@@ -291,11 +285,10 @@ func (b *Bridge) locate(ctx context.Context) error {
 	return b.resumeAfter(ctx, text, mine[0].id)
 }
 
-// locateMissing determines the position when the source lacks the destination's newest entry. known
-// is the destination's record.
+// locateMissing determines the position when the source lacks the destination's newest entry. known is the stored checkpoint.
 func (b *Bridge) locateMissing(ctx context.Context, known record, newest string) error {
-	// The source may itself be a copy of the destination. Entries that were copied to it and have
-	// since expired or been deleted need not be copied back.
+	// The source may itself be a copy of the destination. Entries that were copied to it and have since expired or been deleted need not be
+	// copied back.
 	text, err := b.do(ctx, b.from, "GET", recordKey(b.o.Stream)).ToString()
 	if err != nil && !valkey.IsValkeyNil(err) {
 		return fmt.Errorf("source: %w", err)
@@ -306,7 +299,7 @@ func (b *Bridge) locateMissing(ctx context.Context, known record, newest string)
 	if !known.Delayed {
 		return b.foreign(newest)
 	}
-	// Moved delayed messages add entries to a finished copy as they become due.
+	// A finished copy still gains entries as the delayed messages that were moved to it become due.
 	list, err := b.do(ctx, b.from, "XREVRANGE", b.o.Stream, "+", "-", "COUNT", "1").ToArray()
 	if err != nil {
 		return fmt.Errorf("source: %w", err)
@@ -327,15 +320,14 @@ func (b *Bridge) foreign(newest string) error {
 		"stream (--copy NAME), or delete it first", b.o.Copy, newest)}
 }
 
-// resumeAfter resumes after the entry newest, which no bridge in this direction wrote. text is the
-// destination's current record.
+// resumeAfter resumes after the entry newest, which no bridge in this direction wrote. text is the stored checkpoint.
 func (b *Bridge) resumeAfter(ctx context.Context, text, newest string) (err error) {
 	b.Place, b.stored = newest, text
 	b.Copied, err = b.do(ctx, b.to, "XLEN", b.o.Copy).AsInt64()
 	return err
 }
 
-// do runs one command on a key of one side.
+// do runs one command on a key at the source or the destination server.
 func (b *Bridge) do(ctx context.Context, side *gateway.Upstream, command, key string, args ...string) (r valkey.ValkeyResult) {
 	_ = side.Use(func(c valkey.Client) error {
 		r = c.Do(ctx, c.B().Arbitrary(strings.Fields(command)...).Keys(key).Args(args...).Build())
@@ -370,8 +362,7 @@ func entriesOf(list []valkey.ValkeyMessage) ([]entry, error) {
 	return es, nil
 }
 
-// clockSlack is the clock skew between the bridge and the servers that is tolerated when checking
-// expiry.
+// clockSlack is the clock skew between the bridge and the servers that is tolerated when checking expiry.
 const clockSlack = 5 * time.Second
 
 // expired reports whether the message has expired, so that either side may have deleted it.
@@ -414,8 +405,8 @@ func chain(sum uint64, es []entry) uint64 {
 	return h.Sum64()
 }
 
-// Run copies until ctx ends or, without follow, until it has copied everything that the source had
-// when Run was called. It retries transient errors on either side.
+// Run copies until ctx ends or, without follow, until it has copied everything that the source had when Run was called. It retries
+// transient errors on either side.
 func (b *Bridge) Run(ctx context.Context, follow bool) error {
 	b.started, b.copiedInRun = time.Now(), 0
 	if err := b.retry(ctx, "source", func() error { return b.refreshSource(ctx, true) }); err != nil {
@@ -433,8 +424,7 @@ func (b *Bridge) Run(ctx context.Context, follow bool) error {
 			b.established = true
 			b.log.Info("another bridge changed the copy after this one started: resuming once from its position")
 		case errors.Is(err, errRolledBack):
-			// A failover at the destination rolled back the last transactions, both record and
-			// entries.
+			// A failover at the destination rolled back the last transactions, both checkpoint and entries.
 			b.log.Warn("the destination lost the end of the copy: resuming from its last entry", "position", b.Place)
 		default:
 			return err
@@ -465,7 +455,7 @@ func (b *Bridge) run(ctx context.Context, follow bool) error {
 				return err
 			}
 		}
-		// A busy stream may never be caught up with, so reaching the initial head counts too.
+		// The copy may never catch up with a busy stream, so reaching the entry that was last when the run began counts too.
 		caught := read.caughtUp()
 		reached := caught || !less(b.Place, b.head)
 		b.pastHead = b.pastHead || reached
@@ -489,10 +479,9 @@ func (b *Bridge) run(ctx context.Context, follow bool) error {
 	return ctx.Err()
 }
 
-// checkSource detects that the source lost entries which were already copied, as after a failover
-// to a lagging replica. Those stay in the copy. If the source's clock is also behind, it may append
-// IDs below the copy's end. They cannot be copied in order, which is a fatal error. Checking one
-// entry is enough: nothing can be appended below an entry that both sides have.
+// checkSource detects that the source lost entries which were already copied, as after a failover to a lagging replica. Those stay in the
+// copy. If the source's clock is also behind, it may append IDs below the copy's end. They cannot be copied in order, which is a fatal
+// error. Checking one entry is enough: nothing can be appended below an entry that both sides have.
 func (b *Bridge) checkSource(ctx context.Context) error {
 	list, err := b.do(ctx, b.from, "XREVRANGE", b.o.Stream, "+", "-", "COUNT", "1").ToArray()
 	if err != nil {
@@ -536,7 +525,7 @@ func (b *Bridge) checkSource(ctx context.Context) error {
 		"stream (--copy NAME)", theirs[0].id, b.Place)}
 }
 
-// report calls Options.Progress, at most every 100 ms unless caught is set.
+// report calls Options.Progress, at most every 100 ms unless the copy has just caught up (caught).
 func (b *Bridge) report(ctx context.Context, caught bool) {
 	if b.o.Progress == nil || time.Since(b.reportedAt) < 100*time.Millisecond && !caught {
 		return
@@ -558,8 +547,8 @@ func (b *Bridge) report(ctx context.Context, caught bool) {
 // refreshEvery is how often the source's length is refreshed while the copy is behind.
 const refreshEvery = time.Second
 
-// measure returns Progress.Lag and Progress.Behind. Trimming makes the source's length useless for
-// this, so the lag is its entries-added minus the entries up to the copy's position.
+// measure returns Progress.Lag and Progress.Behind. Trimming makes the source's length useless for this, so the lag is its entries-added
+// minus the entries up to the copy's position.
 func (b *Bridge) measure(ctx context.Context, refresh bool) (lag int64, behind time.Duration) {
 	if refresh || time.Since(b.refreshedAt) >= refreshEvery || !less(b.Place, b.source.last) {
 		if b.refreshSource(ctx, false) != nil {
@@ -584,8 +573,8 @@ func (b *Bridge) measure(ctx context.Context, refresh bool) (lag int64, behind t
 	return lag, time.Duration(min(newest-oldest, uint64(math.MaxInt64/time.Millisecond))) * time.Millisecond
 }
 
-// refreshSource refreshes b.source and, where it can be derived, the count of source entries up to the
-// copy's position (Passed). drained means that every entry read has been stored.
+// refreshSource refreshes b.source and, where it can be derived, the count of source entries up to the copy's position (Passed). drained
+// means that every entry read has been stored.
 func (b *Bridge) refreshSource(ctx context.Context, drained bool) error {
 	s, err := b.info(ctx, b.from, b.o.Stream)
 	if err != nil {
@@ -601,8 +590,8 @@ func (b *Bridge) refreshSource(ctx context.Context, drained bool) error {
 	case s.last != b.Place:
 		return nil
 	}
-	// Entries that were added but never copied were trimmed, unless XDEL moved
-	// max-deleted-entry-id. Skip this for a Tercet source, where expiry looks the same as trimming.
+	// Entries that were added but never copied were trimmed, unless XDEL moved max-deleted-entry-id. Skip this for a Tercet source, where
+	// expiry looks the same as trimming.
 	if trimmed := passed - b.Passed; trimmed > 0 && b.Deleted != "" && s.deleted == b.Deleted && !b.fromTercet {
 		b.Trimmed += trimmed
 		b.log.Warn("the source trimmed entries before they were copied: the copy lacks them", "entries", trimmed, "up to", s.first)
@@ -613,8 +602,7 @@ func (b *Bridge) refreshSource(ctx context.Context, drained bool) error {
 	return nil
 }
 
-// begin counts the entries that the source removed before the first batch, so that they are not
-// reported as lost.
+// begin counts the entries that the source removed before the first batch, so that they are not reported as lost.
 func (b *Bridge) begin(ctx context.Context, first []entry) {
 	s, err := b.info(ctx, b.from, b.o.Stream)
 	if err != nil || s.added < 0 {
@@ -623,7 +611,7 @@ func (b *Bridge) begin(ctx context.Context, first []entry) {
 	b.Passed, b.Deleted = s.added-s.length, s.deleted
 	for i := range first {
 		if less(first[i].id, s.first) {
-			b.Passed-- // trimmed since it was read
+			b.Passed-- // the source trimmed this entry after it was read
 		}
 	}
 }
@@ -665,19 +653,19 @@ func (b *Bridge) info(ctx context.Context, side *gateway.Upstream, stream string
 	return s, err
 }
 
-// reader prefetches batches from the source.
+// reader prefetches batches of entries from the stream that is being copied.
 type reader struct {
 	b      *Bridge
 	got    chan batch
 	cancel context.CancelFunc
 	done   chan struct{}
-	behind bool    // the source had more when it was last read
-	rest   []entry // read and not stored yet
+	behind bool    // the source stream had more entries at the last read
+	rest   []entry // entries that were read but not yet stored
 	err    error   // the error that ended reading
 }
 
-// batch is the result of a read. all means that the source had no more. Only an empty read shows
-// that, because a source may return fewer entries than requested.
+// batch is the result of a read. all means that the source had no more. Only an empty read shows that, because a source may return fewer
+// entries than requested.
 type batch struct {
 	entries []entry
 	all     bool
@@ -685,8 +673,7 @@ type batch struct {
 }
 
 func (b *Bridge) reader(ctx context.Context) *reader {
-	// Drop the deadline: with one, the client would not interrupt a blocking read, and stop would
-	// hang.
+	// Drop the deadline: with one, the client would not interrupt a blocking read, and stop would hang.
 	ctx, cancel := context.WithCancel(context.WithoutCancel(ctx))
 	r := &reader{b: b, got: make(chan batch, 2), cancel: cancel, done: make(chan struct{}), behind: true}
 	go r.run(ctx, b.Place)
@@ -700,8 +687,7 @@ func (r *reader) stop() {
 	<-r.done
 }
 
-// run reads the source's entries after place. While the channel is full, it accumulates up to one
-// transaction's worth.
+// run reads the source's entries after place. While the channel is full, it accumulates up to one transaction's worth.
 func (r *reader) run(ctx context.Context, place string) {
 	defer close(r.done)
 	defer close(r.got)
@@ -809,8 +795,7 @@ func (b *Bridge) batchSize(es []entry) int {
 	return max(1, min(b.o.BatchEntries, b.o.BatchBytes*len(es)/size))
 }
 
-// next returns as many prefetched entries as fit in one transaction. It returns none if the source
-// is idle.
+// next returns as many prefetched entries as fit in one transaction. It returns none if the source is idle.
 func (r *reader) next(ctx context.Context) ([]entry, error) {
 	n, size := 0, 0
 	for {
@@ -867,7 +852,7 @@ func (b *Bridge) retry(ctx context.Context, what string, f func() error) error {
 		case ctx.Err() != nil:
 			return ctx.Err()
 		case errors.As(err, &final):
-			return err // keep the wrapper, for an enclosing retry
+			return err // keep the fatal wrapper, so that an enclosing retry stops too
 		case permanent(err):
 			return fmt.Errorf("%s: %w%s", what, err, b.hint(what, err))
 		}
@@ -907,8 +892,8 @@ func permanent(err error) bool {
 	if !ok || ve.IsNil() {
 		return false
 	}
-	// These are transient. The client strips the ERR prefix. BUSYGROUP and NOGROUP mean that a
-	// group was created or deleted concurrently.
+	// These error prefixes are transient. The client strips the ERR prefix. BUSYGROUP and NOGROUP mean that a group was created or deleted
+	// concurrently.
 	for _, passing := range []string{"READONLY", "LOADING", "MASTERDOWN", "CLUSTERDOWN", "TRYAGAIN", "UNBLOCKED", "WRONGPASS", "OOM", "NOREPLICAS", "MISCONF", "BUSY ", "outcome unknown", "max number of clients", "EXECABORT", "MOVED", "ASK", "BUSYGROUP", "NOGROUP"} {
 		if strings.HasPrefix(ve.Error(), passing) {
 			return false

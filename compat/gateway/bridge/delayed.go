@@ -48,8 +48,8 @@ func (b *Bridge) Left(ctx context.Context) (left []string, err error) {
 	return left, err
 }
 
-// Newer returns the ID of the source's last entry if it has not been copied, or "". After a
-// switch-over, an ID means that a client still writes to the source.
+// Newer returns the ID of the source's last entry if it has not been copied, or "". After a switch-over, an ID means that a client still
+// writes to the source.
 func (b *Bridge) Newer(ctx context.Context) (id string, err error) {
 	err = b.retry(ctx, "source", func() error {
 		s, err := b.info(ctx, b.from, b.o.Stream)
@@ -61,8 +61,7 @@ func (b *Bridge) Newer(ctx context.Context) (id string, err error) {
 	return id, err
 }
 
-// movesDelayed reports whether delayed messages can be moved, which works only from a gateway's
-// upstream to a Tercet cluster.
+// movesDelayed reports whether delayed messages can be moved, which works only from a gateway's upstream to a Tercet cluster.
 func (b *Bridge) movesDelayed() bool { return !b.fromTercet && b.toTercet }
 
 // delayed counts the source's delayed messages that are not yet due.
@@ -81,9 +80,8 @@ func (b *Bridge) parked(ctx context.Context, group string) (int64, error) {
 	return b.setSize(ctx, gateway.ParkedKey(b.o.Stream, group))
 }
 
-// setSize returns the size of one of the gateway's sorted sets for the source stream. It skips a
-// stream with a hash tag, which cannot be a gateway topic: the bridge's user may not access such
-// keys.
+// setSize returns the size of one of the gateway's sorted sets for the source stream. It skips a stream with a hash tag, which cannot be a
+// gateway topic: the bridge's user may not access such keys.
 func (b *Bridge) setSize(ctx context.Context, key string) (int64, error) {
 	if strings.Contains(b.o.Stream, "{") {
 		return 0, nil
@@ -91,8 +89,7 @@ func (b *Bridge) setSize(ctx context.Context, key string) (int64, error) {
 	return b.do(ctx, b.from, "ZCARD", key).AsInt64()
 }
 
-// setting returns a numeric field of a TERCET GETSTREAM or GETGROUP reply from the source, or 0 if
-// the stream does not exist.
+// setting returns a numeric field of a TERCET GETSTREAM or GETGROUP reply from the source, or 0 if the stream does not exist.
 func (b *Bridge) setting(ctx context.Context, command, name string, group ...string) (int64, error) {
 	facts, err := b.do(ctx, b.from, command, b.o.Stream, group...).AsMap()
 	if err != nil {
@@ -108,10 +105,9 @@ func (b *Bridge) setting(ctx context.Context, command, name string, group ...str
 // delayedPage is how many delayed messages are moved at a time.
 const delayedPage = 100
 
-// MoveDelayed moves the gateway's delayed messages from the source to the cluster, with their
-// remaining delays, and returns their number. It must be the last step, with no writers on either
-// side, because the messages will add entries to the copy as they become due. It is safe to repeat
-// after a crash: the cluster deduplicates them by number.
+// MoveDelayed moves the gateway's delayed messages from the source to the cluster, with their remaining delays, and returns their number.
+// It must be the last step, with no writers on either side, because the messages will add entries to the copy as they become due. It is
+// safe to repeat after a crash: the cluster deduplicates them by number.
 func (b *Bridge) MoveDelayed(ctx context.Context) (moved int, err error) {
 	if !b.movesDelayed() {
 		return 0, nil

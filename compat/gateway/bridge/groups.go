@@ -14,10 +14,9 @@ import (
 	"tercet.dev/tercet/engine"
 )
 
-// copyGroups copies the source's consumer groups: their positions and their pending entries, with
-// owners, idle times and delivery counts. Entries that are no longer pending at the source are
-// acknowledged. It leaves alone groups that exist only at the destination, and groups that a
-// consumer has read from there.
+// copyGroups copies the source's consumer groups: their positions and their pending entries, with owners, idle times and delivery counts.
+// Entries that are no longer pending at the source are acknowledged. It leaves alone groups that exist only at the destination, and groups
+// that a consumer has read from there.
 func (b *Bridge) copyGroups(ctx context.Context) error {
 	groups, err := b.groups(ctx, b.from, b.o.Stream)
 	if err != nil || len(groups) == 0 {
@@ -74,8 +73,8 @@ func (b *Bridge) groups(ctx context.Context, side *gateway.Upstream, stream stri
 	return out, nil
 }
 
-// pending is a row of the extended form of XPENDING. consumer is empty for an HTTP lease: the two
-// sides use different names for it, and such leases end at the switch-over.
+// pending is a row of the extended form of XPENDING. consumer is empty for an HTTP lease: the two sides use different names for it, and
+// such leases end at the switch-over.
 type pending struct {
 	id, consumer string
 	idle, count  int64
@@ -84,7 +83,7 @@ type pending struct {
 // pageSize limits the pending entries per XPENDING call and the changes per transaction.
 const pageSize = 1000
 
-// command is one change of a group.
+// command is a Valkey command that changes a consumer group at the destination.
 type command struct {
 	words []string // command and subcommand
 	args  []string // arguments after the key
@@ -94,7 +93,7 @@ type command struct {
 type changes struct {
 	b     *Bridge
 	group string
-	// first creates or repositions the group. Then comes gateway.Hold with held, and then rest.
+	// first creates or repositions the group. It is followed by the import of the HTTP leases in held, and then by rest.
 	first, rest []command
 	held        []string
 }
@@ -112,8 +111,7 @@ func (c *changes) ack(p pending) {
 	c.rest = append(c.rest, command{[]string{"XACK"}, []string{c.group, p.id}})
 }
 
-// hold makes an entry pending at the destination as it is at the source. An entry under an HTTP
-// lease becomes deliverable at once.
+// hold makes an entry pending at the destination as it is at the source. An entry under an HTTP lease becomes deliverable at once.
 func (c *changes) hold(p pending) {
 	count := strconv.FormatInt(p.count, 10)
 	switch {
@@ -244,7 +242,7 @@ type pages struct {
 	b      *Bridge
 	source bool
 	group  string
-	queue  string // this side's consumer name for HTTP leases
+	queue  string // this server's consumer name for HTTP leases
 	list   []pending
 	more   bool
 	at     pending
@@ -311,7 +309,7 @@ func (p *pages) advance(ctx context.Context) error {
 	return nil
 }
 
-// less compares IDs.
+// less reports whether stream ID a is lower than b.
 func less(a, b string) bool {
 	ams, aseq := split(a)
 	bms, bseq := split(b)

@@ -15,11 +15,10 @@ import (
 	"tercet.dev/tercet/engine"
 )
 
-// record is the bridge's checkpoint, stored at the destination by every transaction that appends
-// entries. It is a JSON string, because every kind of destination supports strings.
+// record is the bridge's checkpoint, stored at the destination by every transaction that appends entries. It is a JSON string, because
+// every kind of destination supports strings.
 type record struct {
-	// Source is the name of the source stream. Its address is not stored, because a failover
-	// changes it.
+	// Source is the name of the source stream. Its address is not stored, because a failover changes it.
 	Source string `json:"source"`
 	// Place is the ID of the last entry copied.
 	Place string `json:"position"`
@@ -31,13 +30,12 @@ type record struct {
 	// Trimmed counts the entries that the source trimmed before they were copied. Deleted is the source's max-deleted-entry-id at the last count.
 	Trimmed int64  `json:"trimmed,omitempty"`
 	Deleted string `json:"deleted,omitempty"`
-	// Turn counts the transactions, so that each record differs from the previous one.
+	// Turn counts the bridge's transactions, so that each checkpoint record differs from the previous one.
 	Turn uint64 `json:"turn"`
-	// Delayed is set once MoveDelayed has begun. The copy is then complete, and groups are no
-	// longer copied.
+	// Delayed is set once MoveDelayed has begun. The copy is then complete, and groups are no longer copied.
 	Delayed bool `json:"delayed,omitempty"`
-	// Groups has the position that the bridge last set for each group, keyed by groupName. Own has
-	// the groups that consumers at the destination have taken over.
+	// Groups has the position that the bridge last set for each group, keyed by groupName. Own has the groups that consumers at the
+	// destination have taken over.
 	Groups map[string]string `json:"groups,omitempty"`
 	Own    map[string]bool   `json:"own,omitempty"`
 
@@ -55,7 +53,7 @@ func parseRecord(text string) (record, error) {
 	return r, nil
 }
 
-// after returns the record after copying es.
+// after returns the checkpoint record as it will be once the entries es are copied.
 func (r record) after(es []entry) record {
 	if len(es) == 0 {
 		return r
@@ -67,7 +65,7 @@ func (r record) after(es []entry) record {
 	return r
 }
 
-// text is the record as it is stored.
+// text returns the checkpoint record as the JSON that is stored at the destination.
 func (r *record) text() string {
 	b, err := json.Marshal(r)
 	if err != nil {
@@ -76,7 +74,7 @@ func (r *record) text() string {
 	return string(b)
 }
 
-// recordKey returns the key of a stream's record, which is in the stream's hash slot.
+// recordKey returns the key of a stream's checkpoint record, which is in the stream's hash slot.
 func recordKey(stream string) string {
 	if _, rest, ok := strings.Cut(stream, "{"); ok && strings.Index(rest, "}") > 0 {
 		return stream + ":tercet:bridge"
@@ -87,26 +85,25 @@ func recordKey(stream string) string {
 var (
 	// errOtherBridge means that another bridge has advanced the copy.
 	errOtherBridge = errors.New("another bridge writes to the same copy: stop one of them")
-	// errRolledBack says that the receiving side has lost what this bridge had stored.
+	// errRolledBack means that the destination has lost entries that this bridge had stored.
 	errRolledBack = errors.New("the receiving side lost the end of the copy")
 	// errLateCommit means that a transaction which this bridge abandoned has committed.
 	errLateCommit = errors.New("a transaction that was interrupted did happen")
-	// errRaced means that the record changed between WATCH and EXEC.
+	// errRaced means that the bridge's checkpoint record changed between WATCH and EXEC.
 	errRaced = errors.New("the record changed under the transaction")
 )
 
-// writer is the dedicated connection for transactions. It keeps a WATCH on the record between them,
-// so that each takes one round trip.
+// writer is the dedicated connection for transactions. It keeps a WATCH on the checkpoint key, so each takes one round trip.
 type writer struct {
 	of       valkey.Client
 	conn     valkey.DedicatedClient
 	putBack  func()
 	since    time.Time
-	watching bool // the record is watched, and was as last written
+	watching bool // the checkpoint key is under WATCH, and had the value last written
 }
 
-// writerAge is the lifetime of the writer's connection. The client library renews IAM logins only
-// on its shared connections, not on dedicated ones.
+// writerAge is the lifetime of the writer's connection. The client library renews IAM logins only on its shared connections, not on
+// dedicated ones.
 const writerAge = time.Hour
 
 func (w *writer) get(c valkey.Client) valkey.DedicatedClient {
@@ -129,10 +126,9 @@ func (w *writer) release() {
 	}
 }
 
-// transact atomically runs the commands from build and writes the record next, provided the stored
-// record is unchanged. build is called for each attempt. After an unknown outcome, the stored
-// record shows whether the attempt committed. transact returns the commands' replies, or nil if
-// they were lost.
+// transact atomically runs the commands from build and writes the record next, provided the stored record is unchanged. build is called for
+// each attempt. After an unknown outcome, the stored record shows whether the attempt committed. transact returns the commands' replies, or
+// nil if they were lost.
 func (b *Bridge) transact(ctx context.Context, next record, build func(valkey.Client) []valkey.Completed) (replies []valkey.ValkeyMessage, err error) {
 	next.Turn = b.Turn + 1
 	text := next.text()
@@ -148,7 +144,7 @@ func (b *Bridge) transact(ctx context.Context, next record, build func(valkey.Cl
 	next.stored = text
 	if err != nil {
 		if !errors.Is(err, errLateCommit) {
-			b.interrupted = next // it may still commit
+			b.interrupted = next // the abandoned transaction may still commit
 		}
 		return nil, err
 	}
@@ -216,7 +212,7 @@ func (b *Bridge) attempt(ctx context.Context, client valkey.Client, text string,
 	return results[:len(own)], nil
 }
 
-// conflictError returns the error for finding the unexpected record at in the destination.
+// conflictError returns the error for finding the unexpected checkpoint record at in the destination.
 func (b *Bridge) conflictError(at string) error {
 	switch at {
 	case "":
@@ -251,8 +247,7 @@ func (b *Bridge) store(ctx context.Context, es []entry) error {
 		return err
 	}
 	if results == nil {
-		// The reply was lost, so check whether the entry was rejected. An entry that may be too
-		// large is always alone in its transaction.
+		// The reply was lost, so check whether the entry was rejected. An entry that may be too large is always alone in its transaction.
 		var had streamInfo
 		err := b.retry(ctx, "receiving side", func() (err error) {
 			had, err = b.info(ctx, b.to, b.o.Copy)
@@ -274,9 +269,8 @@ func (b *Bridge) store(ctx context.Context, es []entry) error {
 	return nil
 }
 
-// checkCopyable returns an error for messages that cannot be copied faithfully: those for one deployment,
-// which would lose it, and those too large for the Valkey port, for which a cluster returns only
-// the size.
+// checkCopyable returns an error for messages that cannot be copied faithfully: those for one deployment, which would lose it, and those
+// too large for the Valkey port, for which a cluster returns only the size.
 func (b *Bridge) checkCopyable(es []entry) error {
 	if b.o.Partial {
 		return nil
@@ -295,12 +289,11 @@ func (b *Bridge) checkCopyable(es []entry) error {
 	return nil
 }
 
-// retentionMax is a cluster's longest retention, in seconds. A message with a later expiry is
-// copied without one.
+// retentionMax is a cluster's longest retention, in seconds. A message with a later expiry is copied without one.
 const retentionMax = 10 * 365 * 24 * 3600
 
-// retentionArgs returns the RETENTION arguments of XADD for a Tercet destination. Other servers need none:
-// their gateways read the expiry from the message's fields.
+// retentionArgs returns the RETENTION arguments of XADD for a Tercet destination. Other servers need none: their gateways read the expiry
+// from the message's fields.
 func (b *Bridge) retentionArgs(e *entry) []string {
 	at := gateway.Expiry(e.pairs)
 	if !b.toTercet || at == 0 {
@@ -313,9 +306,8 @@ func (b *Bridge) retentionArgs(e *entry) []string {
 	return []string{"RETENTION", strconv.FormatInt(left, 10)}
 }
 
-// rollBack deletes the entries that a transaction added after a rejected one, so that the copy has
-// no gap and the next run retries that entry. It deletes only entries that this transaction added:
-// a rejected ID may belong to another writer.
+// rollBack deletes the entries that a transaction added after a rejected one, so that the copy has no gap and the next run retries that
+// entry. It deletes only entries that this transaction added: a rejected ID may belong to another writer.
 func (b *Bridge) rollBack(ctx context.Context, before record, es []entry, refused int, results []valkey.ValkeyMessage) error {
 	refusal := results[refused].Error()
 	next := before.after(es[:refused])

@@ -6,13 +6,12 @@ import (
 	"strconv"
 )
 
-// Comparison is what Verify found.
+// Comparison is the result of comparing a stream with its copy.
 type Comparison struct {
 	// Source and Copy count the entries up to Position; Missing, Foreign and Different say how they differ.
 	Source, Copy                int64
 	Missing, Foreign, Different int64
-	// Deleted counts the copy's entries that the source has since deleted or trimmed. They are not
-	// differences.
+	// Deleted counts the copy's entries that the source has since deleted or trimmed. They are not differences.
 	Deleted int64
 	// Trimmed counts the entries that the source trimmed before they were copied, as far as that is known.
 	Trimmed int64
@@ -23,8 +22,7 @@ type Comparison struct {
 	Position string
 }
 
-// Equal reports whether the copy matches the source up to Position and no entry was lost to
-// trimming.
+// Equal reports whether the copy matches the source up to Position and no entry was lost to trimming.
 func (c Comparison) Equal() bool { return c.Same() && c.Trimmed == 0 }
 
 // Same reports whether the copy matches the entries that the source still has up to Position.
@@ -35,8 +33,8 @@ func (s *streamInfo) had(id string) bool {
 	return s.first != "" && less(id, s.first) || s.deleted != "" && !less(s.deleted, id)
 }
 
-// Verify compares both streams entry by entry up to the bridge's position, continuing from the
-// earlier comparison since. progress, if not nil, is called with the number of entries read.
+// Verify compares both streams entry by entry up to the bridge's position, continuing from the earlier comparison since. progress, if not
+// nil, is called with the number of entries read.
 func (b *Bridge) Verify(ctx context.Context, since Comparison, progress func(int64)) (Comparison, error) {
 	c := since
 	if err := b.retry(ctx, "source", func() error { return b.refreshSource(ctx, true) }); err != nil {
@@ -58,8 +56,7 @@ func (b *Bridge) Verify(ctx context.Context, since Comparison, progress func(int
 			return c, fmt.Errorf("receiving side: %w", err)
 		}
 		if !okS && !okD {
-			// After one XDEL, every lower ID looks possibly deleted. But any entries beyond the
-			// number copied must be foreign.
+			// After one XDEL, every lower ID looks possibly deleted. But any entries beyond the number copied must be foreign.
 			if foreign := c.Copy - b.Copied; foreign > c.Foreign && !b.Delayed {
 				c.Deleted -= foreign - c.Foreign
 				c.Foreign = foreign
@@ -91,7 +88,7 @@ func (b *Bridge) Verify(ctx context.Context, since Comparison, progress func(int
 		default:
 			expired := d.expired()
 			if !expired && (!known || !gone.had(d.id)) {
-				// Refresh: it may have been deleted since the last XINFO.
+				// Refresh the source's XINFO: the entry may have been deleted since the last one.
 				err := b.retry(ctx, "source", func() (err error) {
 					gone, err = b.info(ctx, b.from, b.o.Stream)
 					return err

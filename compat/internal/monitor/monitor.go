@@ -17,9 +17,9 @@ import (
 
 const (
 	pollEvery = 25 * time.Millisecond
-	// expireAfter is well above the time for which an unresponsive node delays a poll.
+	// expireAfter is how long a MONITOR backlog is kept without a poll. It is well above the delay that an unresponsive node causes.
 	expireAfter = 5 * peers.Timeout
-	// backlogBytesMax leaves room in a page for the notice about dropped commands.
+	// backlogBytesMax limits a MONITOR backlog to one response between nodes, with room for the notice about dropped commands.
 	backlogBytesMax = peers.PageBytes - 1<<10
 	// shownBytesMax bounds the arguments that one line shows.
 	shownBytesMax = 64 << 10
@@ -40,10 +40,10 @@ type backlog struct {
 	polled         time.Time
 }
 
-// Active reports whether Record has to be called.
+// Active reports whether any client is monitoring, so that commands must be passed to Record.
 func (f *Feed) Active() bool { return f.active.Load() }
 
-// Record adds a command of the client at addr to all backlogs.
+// Record adds a command of the client at addr to the backlog of every MONITOR client.
 func (f *Feed) Record(now time.Time, db int, addr string, args [][]byte) {
 	text := format(now, db, addr, args)
 	f.mu.Lock()
@@ -110,7 +110,7 @@ func Open(group *peers.Group) *Session {
 }
 
 func (s *Session) poll(args ...[]byte) []peers.Item {
-	lines, _ := s.group.All(peers.PollMonitor, args...) // a token is far below the limit
+	lines, _ := s.group.All(peers.PollMonitor, args...) // cannot fail: the arguments are far below the size limit
 	return lines
 }
 

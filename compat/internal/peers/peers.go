@@ -18,7 +18,7 @@ import (
 // Op identifies a request. The values are part of the protocol between nodes.
 type Op byte
 
-// The operations.
+// The requests that one node's Valkey front end can send to the others.
 const (
 	ReloadUsers Op = 1 + iota
 	ListClients
@@ -57,14 +57,14 @@ var ErrTooLarge = errors.New("the arguments of a command that runs on all nodes 
 // for a published message read the rest as a channel length beyond the payload.
 const magic = "\x80\xff\xff\xff\xff\x0f"
 
-// Group is one node's view of all front ends.
+// Group sends requests to the Valkey front ends of all nodes, including this one.
 type Group struct {
 	// Transport is nil if there are no other nodes.
 	Transport Transport
 	Handlers  map[Op]Handler
 }
 
-// All returns the items of this node and the others, sorted by key.
+// All runs a request on every node, including this one, and returns the result items sorted by key.
 func (g *Group) All(op Op, args ...[]byte) ([]Item, error) {
 	items, err := g.Others(op, args...)
 	if err != nil {
@@ -73,7 +73,7 @@ func (g *Group) All(op Op, args ...[]byte) ([]Item, error) {
 	return sorted(append(items, g.Handlers[op](args)...)), nil
 }
 
-// Others returns the items of the other nodes.
+// Others runs a request on every other node and returns the result items.
 func (g *Group) Others(op Op, args ...[]byte) ([]Item, error) {
 	var encoded []byte
 	for _, arg := range args {
@@ -109,7 +109,7 @@ func (g *Group) Others(op Op, args ...[]byte) ([]Item, error) {
 	}
 }
 
-// IsRequest reports whether a broadcast is one for Serve.
+// IsRequest reports whether a broadcast from another node is a request of this package, to be passed to Serve.
 func IsRequest(payload []byte) bool { return bytes.HasPrefix(payload, []byte(magic)) }
 
 // Serve returns the response to another node's request.
@@ -137,7 +137,7 @@ func (g *Group) Serve(payload []byte) []byte {
 	return response
 }
 
-// decodePage returns nothing for an empty or malformed response.
+// decodePage decodes one page of a node's result. It returns no items for an empty or malformed response.
 func decodePage(response []byte) (items []Item, more bool) {
 	r := codec.Reader{Rest: response}
 	more = r.Bool()

@@ -5,8 +5,7 @@ import (
 	"net"
 )
 
-// replyBuffer holds upstream replies that have not been delivered yet. Its growth is charged to the
-// memory budget for client buffers.
+// replyBuffer holds upstream replies that have not been delivered yet. Its growth is charged to the memory budget for client buffers.
 type replyBuffer struct {
 	p     *Pool
 	b     []byte
@@ -51,14 +50,14 @@ func (r *replyBuffer) account(size int) bool {
 	return true
 }
 
-// detach leaves the buffer to the large reply that ends at end, and copies the rest to a new one.
+// detach gives the buffer away to the large reply that ends at offset end, and copies the remaining bytes to a new buffer.
 func (r *replyBuffer) detach(end int) {
 	size := max(r.size, len(r.b)-end)
 	r.account(size) // cannot fail: the buffer shrinks
 	r.b = append(make([]byte, 0, size), r.b[end:]...)
 }
 
-// read reads once.
+// read appends the bytes of one read from the upstream connection to the buffer.
 func (r *replyBuffer) read(nc net.Conn) (got int, err error) {
 	got, err = nc.Read(r.b[len(r.b):cap(r.b)])
 	r.b = r.b[:len(r.b)+got]

@@ -19,8 +19,8 @@ func (c *Client) Send(args [][]byte, slot int, after []byte) {
 	c.sendTo(u, args, 1, after)
 }
 
-// sendTo sends a command on one session. replies is 1, or -1 for a command answered by push
-// messages. after is sent to the client after the reply.
+// sendTo sends a command on one session. replies is 1, or -1 for a command answered by push messages. after is sent to the client after the
+// reply.
 func (c *Client) sendTo(u *session, args [][]byte, replies int, after []byte) {
 	c.loginAgain(u)
 	full := u.room()
@@ -39,8 +39,7 @@ func (c *Client) sendTo(u *session, args [][]byte, replies int, after []byte) {
 			w.sent = &sentCommand{replies: 1, selects: s}
 		}
 	case command.Is(args[0], "ping"), len(args) == 1 && strings.Contains(command.Lower(args[0]), "unsub"):
-		// These cannot fail, and unsubscribing from everything has an unknown number of
-		// confirmations.
+		// PING and unsubscribing from everything cannot fail, and the latter has an unknown number of confirmations.
 	default:
 		w = &pendingReply{sent: &sentCommand{raw: raw.B, replies: max(len(args)-1, 1), sub: command.Lower(args[0])}}
 	}
@@ -67,7 +66,7 @@ func (c *Client) deliver(u *session, args [][]byte, raw []byte, w *pendingReply)
 	}
 }
 
-// Exec sends a transaction. after follows its reply.
+// Exec sends a transaction to the upstream. after is sent to the client right after the reply.
 func (c *Client) Exec(t *Transaction, after []byte) {
 	watched := c.watch
 	c.watch = nil
@@ -102,9 +101,8 @@ func (c *Client) Exec(t *Transaction, after []byte) {
 // waitChannel is the channel for Wait's dummy PUBLISH.
 const waitChannel = "tercet:wait"
 
-// Wait forwards WAIT or WAITAOF. They cover only their own connection's writes, but the client may
-// have written over a shared or since broken connection. So Wait first sends a dummy PUBLISH: a
-// replica that has it also has all earlier writes.
+// Wait forwards WAIT or WAITAOF. They cover only their own connection's writes, but the client may have written over a shared or since
+// broken connection. So Wait first sends a dummy PUBLISH: a replica that has it also has all earlier writes.
 func (c *Client) Wait(args [][]byte) {
 	u, err := c.sessionOf(-1)
 	if err != nil {
@@ -120,8 +118,7 @@ func (c *Client) Wait(args [][]byte) {
 	c.deliver(u, nil, raw.B, &pendingReply{s: c.conn.Place(nil), sent: &sentCommand{raw: raw.B, replies: 2, strict: true}})
 }
 
-// Watch forwards WATCH and waits for the reply, because Exec must know which session holds the
-// watch.
+// Watch forwards WATCH and waits for the reply, because Exec must know which session holds the watch.
 func (c *Client) Watch(args [][]byte, slot int) {
 	u, err := c.sessionOf(slot)
 	switch {
@@ -211,8 +208,8 @@ func (c *Client) Subscribe(name string, args [][]byte, slot int) {
 	c.sendTo(u, args, -1, nil)
 }
 
-// SendKeyless sends a command without keys to all shards if everywhere is set, and otherwise to
-// one. policy is the response policy for merging the replies.
+// SendKeyless sends a command without keys to all shards if everywhere is set, and otherwise to one. policy is the response policy for
+// merging the replies.
 func (c *Client) SendKeyless(name string, args [][]byte, everywhere bool, policy string) {
 	switch {
 	case name == "select" && (len(args) != 2 || string(args[1]) != "0"):
@@ -230,7 +227,7 @@ func (c *Client) SendKeyless(name string, args [][]byte, everywhere bool, policy
 		return
 	}
 	if c.routes.patched {
-		// A shard that lost its slots must not be counted.
+		// Refresh the slot map, so that a shard that has lost its slots is not counted.
 		_ = c.p.refresh()
 		c.adoptRoutes()
 	}

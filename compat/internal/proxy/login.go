@@ -15,8 +15,7 @@ func (c *Client) loginAgain(u *session) {
 	u.login.renew(c.p, func(raw []byte) { u.enqueue(nil, raw, &pendingReply{}) })
 }
 
-// stayLoggedIn renews the login whenever it is due, until the session ends. A subscriber sends no
-// commands that would trigger the renewal.
+// stayLoggedIn renews the login whenever it is due, until the session ends. A subscriber sends no commands that would trigger the renewal.
 func (u *session) stayLoggedIn() {
 	for {
 		timer := time.NewTimer(min(u.login.left(), time.Minute)) // wake regularly: a rejected login is retried sooner
@@ -31,18 +30,17 @@ func (u *session) stayLoggedIn() {
 	}
 }
 
-// login tracks when an upstream connection must authenticate again. Senders block while one of them
-// renews it.
+// login tracks when an upstream connection must authenticate again. Senders block while one of them renews it.
 type login struct {
-	expires bool // set by begin
+	expires bool // the login must be renewed periodically
 	mu      sync.Mutex
-	due     atomic.Int64 // in Unix nanoseconds
+	due     atomic.Int64 // time of the next renewal, in Unix nanoseconds
 }
 
 // LoginRetry is the delay before a failed login is retried.
 const LoginRetry = 10 * time.Second
 
-// begin is called when the connection has just logged in, before it is used.
+// begin schedules the first renewal. Call it when the connection has just logged in, before it is used.
 func (l *login) begin(ctx context.Context, p *Pool) {
 	if _, again, err := p.Upstream.Login(ctx); err == nil && again > 0 {
 		l.expires = true
@@ -55,8 +53,7 @@ func (l *login) dueIn(d time.Duration) { l.due.Store(time.Now().Add(d).UnixNano(
 // left returns the time until the next renewal.
 func (l *login) left() time.Duration { return time.Until(time.Unix(0, l.due.Load())) }
 
-// answered handles the reply to a renewal. After a rejection the connection keeps its old login and
-// retries later.
+// answered handles the reply to a renewal. After a rejection the connection keeps its old login and retries later.
 func (l *login) answered(p *Pool, reply []byte) {
 	if l.expires && reply[0] == '-' {
 		l.dueIn(LoginRetry)

@@ -57,8 +57,7 @@ type Pool struct {
 	asked  time.Time              // when the upstream was last asked for its shards
 }
 
-// Conn is a client connection as the proxy sees it. Only the goroutine that reads the client's commands calls the methods of the
-// first group.
+// Conn is a client connection as the proxy sees it. Only the goroutine that reads the client's commands calls its first group of methods.
 type Conn interface {
 	// V3 reports whether the client speaks RESP3.
 	V3() bool
@@ -68,7 +67,7 @@ type Conn interface {
 	Respond(write func(w *resp.Buffer))
 	// Refuse replies with an error and makes an open transaction fail.
 	Refuse(text string)
-	// PassOn sends all commands that are buffered for batching, to the log and to the upstream.
+	// PassOn sends the client's commands that are buffered for batching, both to the Raft log and to the upstream.
 	PassOn()
 	// Settle waits until all replies in the queue are complete. It reports false if the connection was closed.
 	Settle() bool
@@ -77,7 +76,7 @@ type Conn interface {
 	Push(message []byte)
 	// Flush wakes the client's writer.
 	Flush()
-	// AwaitRoom blocks a session's receiver while the client is too far behind to take the reply next. Recheck wakes it.
+	// AwaitRoom blocks the goroutine that reads upstream replies while the client is too far behind to take next. Recheck wakes it.
 	AwaitRoom(next Reply, from Receiver)
 	Recheck()
 	Close()
@@ -85,51 +84,50 @@ type Conn interface {
 
 // Reply is a position in a client's reply queue. Fill and Add report whether the client's writer must be woken.
 type Reply interface {
-	// Fill completes the position with one reply, which it keeps.
+	// Fill completes this position in the reply queue with one reply. It takes ownership of raw.
 	Fill(raw []byte) bool
-	// Expect makes the position stand for n replies from a shared connection. It blocks while the client has more than Ahead due.
+	// Expect makes this queue position hold n replies from a shared connection. It blocks while the client awaits more than Ahead.
 	Expect(n int)
-	// Add copies some of those replies. last completes the position.
+	// Add appends a copy of some of the replies that Expect announced. last completes the position in the reply queue.
 	Add(raw []byte, last bool) bool
 }
 
-// Receiver is a session that waits in Conn.AwaitRoom.
+// Receiver is an upstream connection whose reader waits in Conn.AwaitRoom for the client to catch up.
 type Receiver interface {
-	// Owes reports whether the session will complete the position.
+	// Owes reports whether the reply r is to come over this upstream connection.
 	Owes(r Reply) bool
-	// SetUntaken records whether the session is waiting for the client to read.
+	// SetUntaken records whether this upstream connection is waiting for the client to read its replies.
 	SetUntaken(untaken bool)
 }
 
-// Client is one client's side of the upstream. Unless noted, only the goroutine that reads the client's commands uses it.
+// Client holds one client's upstream connections. Unless noted, only the goroutine that reads the client's commands uses it.
 type Client struct {
 	p    *Pool
 	conn Conn
 	id   uint64
 
-	// mu guards sessions, which are by address, and left, which is set once the client has stopped sending.
+	// mu guards sessions, the client's own upstream connections by address, and left, which is set once it has stopped sending.
 	mu       sync.Mutex
 	sessions map[string]*session
 	left     bool
-	// one is the session of an upstream that is one server.
+	// one is the client's own connection to an upstream that is not a cluster.
 	one *session
 	v3  atomic.Bool
-	// own is set once the client needs a session; until then it uses a shared connection.
+	// own is set once the client needs an upstream connection of its own. Until then it uses a shared one.
 	own bool
-	// large stops the use of shared connections. It is set after a large reply, or when the client
-	// reads too slowly.
+	// large stops the use of shared connections. It is set after a large reply, or when the client reads too slowly.
 	large atomic.Bool
-	// database is the selected database, or noDatabase.
+	// database is the database that the client has selected, or noDatabase for the one in the upstream's address.
 	database atomic.Int32
 	shared   sharedRun
 	// routes is the slot map that the client's commands follow.
 	routes *routes
-	// watch is the session that watches keys, channels the one with subscriptions other than to shard channels.
+	// watch is the upstream connection that has the client's WATCH, and channels the one with its non-sharded subscriptions.
 	watch, channels *session
 	subscribing     bool
 }
 
-// NewClient returns the upstream side of a client connection. It dials nothing yet.
+// NewClient returns the proxy state for a client connection. It dials nothing yet.
 func (p *Pool) NewClient(conn Conn, id uint64) *Client {
 	c := &Client{p: p, conn: conn, id: id}
 	c.database.Store(noDatabase)
@@ -142,7 +140,7 @@ func (c *Client) Watching() bool { return c.watch != nil }
 // Subscribed reports whether the client has subscriptions on the upstream.
 func (c *Client) Subscribed() bool { return c.subscribedSession() != nil }
 
-// Ping sends PING over the session that has subscriptions, and reports whether there is one.
+// Ping sends PING over the upstream connection that has the client's subscriptions, and reports whether there is one.
 func (c *Client) Ping(args [][]byte) bool {
 	u := c.subscribedSession()
 	if u == nil {
@@ -156,7 +154,7 @@ func (c *Client) Ping(args [][]byte) bool {
 	return true
 }
 
-// Reset is RESET: it ends the sessions with their subscriptions and returns to the default database.
+// Reset handles RESET: it closes the client's upstream connections, ending their subscriptions, and selects the default database.
 func (c *Client) Reset() {
 	for _, u := range c.allSessions() {
 		u.mu.Lock()
@@ -185,7 +183,7 @@ func (t *Transaction) Slot() int {
 	return t.slot
 }
 
-// Add appends a command whose keys are in slot, or -1.
+// Add appends a command to the transaction. slot is the hash slot of its keys, or -1 if it has none.
 func (t *Transaction) Add(args [][]byte, slot int) {
 	if t.commands == 0 {
 		t.raw.Array(1)
@@ -205,13 +203,12 @@ func (t *Transaction) Add(args [][]byte, slot int) {
 // Limits of one client's session with the upstream.
 const (
 	DialTimeout = 5 * time.Second
-	// Ahead limits the commands awaiting replies, keptMax the bytes of them kept for redirection,
-	// and sendBuffer the unsent bytes.
+	// Ahead limits the commands awaiting replies, keptMax the bytes of them kept for redirection, and sendBuffer the unsent bytes.
 	Ahead      = 4096
 	keptMax    = 4 << 20
 	sendBuffer = 64 << 10
-	// aheadMax replaces Ahead while the client is not reading, because many clients write a whole
-	// pipeline first. Each command beyond Ahead charges pendingReplyBytes to the budget.
+	// aheadMax limits the commands awaiting replies while the client is not reading, because many clients write a whole pipeline first.
+	// Each command beyond Ahead charges pendingReplyBytes to the budget.
 	aheadMax          = 1 << 17
 	pendingReplyBytes = 512
 	// replyMax bounds one reply.

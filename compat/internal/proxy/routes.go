@@ -24,8 +24,7 @@ type routes struct {
 // noShard marks an unassigned slot.
 const noShard = math.MaxUint16
 
-// RetryAfter is the minimum interval between requests for the slot map, whether or not the last one
-// succeeded.
+// RetryAfter is the minimum interval between requests for the slot map, whether or not the last one succeeded.
 const RetryAfter = time.Second
 
 // hopsMax bounds the redirections that a command follows.
@@ -108,8 +107,7 @@ func (p *Pool) Clustered() bool { return p.routes.Load() != nil }
 // errUnserved means that a key's slot is unassigned.
 var errUnserved = errors.New("no shard serves the slot of the key")
 
-// sessionOf returns the session with the shard that owns slot. For -1 (no keys) each client always
-// uses the same shard.
+// sessionOf returns the client's connection to the shard that owns a hash slot. For -1 (no keys) it is always the same shard.
 func (c *Client) sessionOf(slot int) (*session, error) {
 	if c.v3.Load() != c.conn.V3() {
 		c.v3.Store(c.conn.V3())
@@ -132,7 +130,7 @@ func (c *Client) sessionOf(slot int) (*session, error) {
 	c.adoptRoutes()
 	u, err := c.shardOf(slot)
 	if err != nil {
-		// The shard may have failed over.
+		// The shard may have failed over, so refresh the slot map.
 		if again := c.p.refresh(); again != nil {
 			return nil, err
 		}
@@ -153,8 +151,8 @@ func (c *Client) shardOf(slot int) (*session, error) {
 	return c.sessionAt(r.shards[r.slot[slot]])
 }
 
-// adoptRoutes switches the client to the newest slot map. It first waits for all outstanding
-// replies, so that a command cannot overtake a redirected one on the same key.
+// adoptRoutes switches the client to the newest slot map. It first waits for all outstanding replies, so that a command cannot overtake a
+// redirected one on the same key.
 func (c *Client) adoptRoutes() {
 	r := c.p.routes.Load()
 	if c.routes == r {
@@ -169,8 +167,7 @@ func (c *Client) adoptRoutes() {
 	c.routes = r
 }
 
-// follow handles a MOVED or ASK reply by resending the command. It returns false if the redirection
-// must be passed to the client instead.
+// follow handles a MOVED or ASK reply by resending the command. It returns false if the redirection must be passed to the client instead.
 func (u *session) follow(w *pendingReply) bool {
 	sent, c := w.sent, u.c
 	words := strings.Fields(sent.redirect)
@@ -186,7 +183,7 @@ func (u *session) follow(w *pendingReply) bool {
 	if err != nil {
 		return false
 	}
-	if host == "" { // an empty host means the one that replied
+	if host == "" { // an empty host in a redirection means the server that sent it
 		host, _, _ = net.SplitHostPort(u.addr)
 	}
 	addr := net.JoinHostPort(host, port)
@@ -210,7 +207,7 @@ func (u *session) follow(w *pendingReply) bool {
 		refusal = "-ERR the upstream's shard " + addr + " cannot be reached, nothing was done: " + oneLine(err.Error()) + "\r\n"
 	} else if to.enqueueRedirected(words[0] == "ASK", next) {
 		to.send()
-		c.conn.Recheck() // the new session's receiver may be blocked in AwaitRoom
+		c.conn.Recheck() // the new connection's reader may be blocked waiting for the client
 		return true
 	}
 	if u.answer(&next, []byte(refusal)) {
@@ -219,8 +216,8 @@ func (u *session) follow(w *pendingReply) bool {
 	return true
 }
 
-// enqueueRedirected enqueues a redirected command. With asking it first sends ASKING and discards the
-// reply. One ASKING covers a whole transaction.
+// enqueueRedirected enqueues a redirected command. With asking it first sends ASKING and discards the reply. One ASKING covers a whole
+// transaction.
 func (u *session) enqueueRedirected(asking bool, w pendingReply) bool {
 	u.mu.Lock()
 	defer u.mu.Unlock()

@@ -13,8 +13,8 @@ import (
 	"tercet.dev/tercet/compat/resp"
 )
 
-// session is a client's own connection to one upstream server. Replies arrive in command order and
-// fill their positions in the client's reply queue.
+// session is a client's own connection to one upstream server. Replies arrive in command order and fill their positions in the client's
+// reply queue.
 type session struct {
 	c     *Client
 	addr  string // the shard's address; empty if the upstream is not a cluster
@@ -29,14 +29,13 @@ type session struct {
 	out     resp.Buffer // not yet sent
 	spare   []byte
 	waiting []pendingReply // commands awaiting replies, in order
-	kept    int            // bytes of commands in waiting
-	beyond  int            // commands beyond Ahead, which are charged to the budget
+	kept    int            // total size of the commands that await replies
+	beyond  int            // commands above the pipeline limit Ahead, charged to the memory budget
 	untaken bool           // the client is not reading its replies
 	closed  bool
 	ending  bool
 	left    bool // the client sent RESET, so losing its subscriptions must not disconnect it
-	// subscribing is set after the first subscribe command. subs is the upstream's latest count of
-	// subscriptions.
+	// subscribing is set after the first subscribe command. subs is the upstream's latest count of subscriptions.
 	subscribing bool
 	subs        int
 	ended       chan struct{}
@@ -48,27 +47,24 @@ type pendingReply struct {
 	sent *sentCommand
 }
 
-// sentCommand is the state of a command that may be redirected, has several replies, or otherwise
-// needs more than a reply position.
+// sentCommand is the state of a command that may be redirected, has several replies, or otherwise needs more than a reply position.
 type sentCommand struct {
 	raw  []byte
 	left int // replies outstanding; only the last goes to the client
-	// redirect is the first MOVED or ASK reply. With strict, the first error is kept in refusal and
-	// replaces the last reply.
+	// redirect is the first MOVED or ASK reply. With strict, the first error is kept in refusal and replaces the final reply.
 	redirect string
 	strict   bool
 	readOnly bool // one of the replies was READONLY
 	refusal  []byte
 	hops     int
-	// sub is the name of a subscribe or unsubscribe command. Its confirmations are push messages;
-	// only an error counts as a reply.
+	// sub is the name of a subscribe or unsubscribe command. Its confirmations are push messages; only an error counts as a reply.
 	sub     string
 	watched bool // a transaction under WATCH, which must not be redirected
 	v3      bool
 	merger  *merger
-	part    int        // index in fold.replies
+	part    int        // index of this shard's reply among those being merged
 	at      *session   // the session that replied; read it only after Conn.Settle
-	replies int        // the value of left when it is sent
+	replies int        // total number of replies that the command has
 	selects *selection // nil for a command that selects no database
 }
 
@@ -78,7 +74,7 @@ const noDatabase = -1
 // selection is a SELECT that awaits its reply.
 type selection struct {
 	database int32
-	at       int // its index in a transaction, or -1
+	at       int // index of the SELECT in its transaction, or -1
 }
 
 // selectionOf returns the selection for a valid SELECT, and nil for any other command.
@@ -122,8 +118,7 @@ const errNotSent = "-ERR the connection to the upstream is broken, nothing was d
 // errOutcomeUnknown is the reply to what had been sent when the connection broke.
 const errOutcomeUnknown = "-ERR the connection to the upstream broke, the outcome is unknown\r\n"
 
-// enqueue buffers a command, given as args or as raw bytes, and registers w for its reply. It
-// returns false if the session is closed.
+// enqueue buffers a command, given as args or as raw bytes, and registers w for its reply. It returns false if the session is closed.
 func (u *session) enqueue(args [][]byte, raw []byte, w *pendingReply) bool {
 	u.mu.Lock()
 	defer u.mu.Unlock()
@@ -145,8 +140,7 @@ func (u *session) enqueue(args [][]byte, raw []byte, w *pendingReply) bool {
 	return true
 }
 
-// room blocks until the session can take another command, and reports whether the send buffer is
-// full.
+// room blocks until the session can take another command, and reports whether the send buffer is full.
 func (u *session) room() (full bool) {
 	u.mu.Lock()
 	defer u.mu.Unlock()
@@ -161,8 +155,7 @@ func (u *session) room() (full bool) {
 	return len(u.out.B) >= sendBuffer
 }
 
-// reserveLocked reports whether another command may be sent, charging the budget for one beyond
-// Ahead.
+// reserveLocked reports whether another command may be sent. Above the pipeline limit, it charges the command to the memory budget.
 func (u *session) reserveLocked() bool {
 	switch {
 	case u.kept >= keptMax:
@@ -176,8 +169,8 @@ func (u *session) reserveLocked() bool {
 	return true
 }
 
-// awaitClient blocks the receiver while the client is not reading. Unread replies then stay in the
-// upstream's buffers, as they would without a proxy.
+// awaitClient stops reading from the upstream while the client is not reading. Unread replies then stay in the upstream's buffers, as they
+// would without a proxy.
 func (u *session) awaitClient() {
 	u.mu.Lock()
 	var next Reply
@@ -193,14 +186,14 @@ func (u *session) awaitClient() {
 	}
 }
 
-// Owes reports whether the reply for a slot comes over this session.
+// Owes reports whether the reply for this position in the client's reply queue is to come over this connection.
 func (u *session) Owes(s Reply) bool {
 	u.mu.Lock()
 	defer u.mu.Unlock()
 	return slices.ContainsFunc(u.waiting, func(w pendingReply) bool { return w.s == s })
 }
 
-// SetUntaken records whether the receiver is waiting for the client to read.
+// SetUntaken records whether this connection's reader is waiting for the client to read its replies.
 func (u *session) SetUntaken(untaken bool) {
 	u.mu.Lock()
 	defer u.mu.Unlock()
@@ -211,8 +204,7 @@ func (u *session) SetUntaken(untaken bool) {
 	}
 }
 
-// send writes the buffered commands. On an error it closes the connection, and the receiver reports
-// the failure.
+// send writes the buffered commands. On an error it closes the connection, and the receiver reports the failure.
 func (u *session) send() {
 	u.writing.Lock()
 	defer u.writing.Unlock()
@@ -234,7 +226,7 @@ func (u *session) send() {
 	u.spare = buf
 }
 
-// sessionAt returns the client's session with a server, dialling one if needed.
+// sessionAt returns the client's own connection to the upstream server at addr, dialling one if needed.
 func (c *Client) sessionAt(addr string) (*session, error) {
 	c.mu.Lock()
 	u := c.sessions[addr]
@@ -272,7 +264,7 @@ func (u *session) isClosed() bool {
 	return u.closed
 }
 
-// allSessions returns the client's sessions.
+// allSessions returns all of the client's own upstream connections.
 func (c *Client) allSessions() []*session {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -283,7 +275,7 @@ func (c *Client) allSessions() []*session {
 	return list
 }
 
-// subscribedSession returns the session that has subscriptions, nil for none.
+// subscribedSession returns the client's upstream connection that has subscriptions, or nil.
 func (c *Client) subscribedSession() *session {
 	if !c.subscribing {
 		return nil
@@ -327,8 +319,7 @@ func (c *Client) dial(addr string) (*session, error) {
 	return u, nil
 }
 
-// Close closes the sessions, waiting briefly for outstanding replies. blocked means that a command
-// may be blocked on the upstream.
+// Close closes the sessions, waiting briefly for outstanding replies. blocked means that a command may be blocked on the upstream.
 func (c *Client) Close(blocked bool) {
 	c.mu.Lock()
 	c.left = true
@@ -348,8 +339,7 @@ func (c *Client) Close(blocked bool) {
 	}
 }
 
-// Leave waits for outstanding replies and closes the client's sessions. The next command dials new
-// ones.
+// Leave waits for outstanding replies and closes the client's sessions. The next command dials new ones.
 func (c *Client) Leave() {
 	c.watch = nil
 	list := c.allSessions()
@@ -368,7 +358,7 @@ func (c *Client) Leave() {
 	c.one, c.own = nil, c.database.Load() != noDatabase // shared connections use only the default database
 }
 
-// receive hands replies to their slots until the connection ends.
+// receive reads the upstream's replies into the client's reply queue until the connection ends.
 func (u *session) receive() {
 	defer close(u.ended)
 	var scan resp.Scanner
@@ -427,8 +417,7 @@ func (u *session) receive() {
 	}
 }
 
-// answer delivers a reply, which must not be modified afterwards, and reports whether the client's
-// writer must be woken.
+// answer delivers a reply, which must not be modified afterwards, and reports whether the client's writer must be woken.
 func (u *session) answer(w *pendingReply, reply []byte) bool {
 	switch {
 	case w.sent != nil && w.sent.merger != nil:
@@ -543,8 +532,7 @@ func (u *session) pop() {
 	u.moved.Signal()
 }
 
-// subscription parses a pub/sub confirmation or message. count is the number of subscriptions for a
-// confirmation, and -1 for a message.
+// subscription parses a pub/sub confirmation or message. count is the number of subscriptions for a confirmation, and -1 for a message.
 func subscription(reply []byte) (word string, count int, ok bool) {
 	if reply[0] != '*' && reply[0] != '>' {
 		return "", 0, false

@@ -26,19 +26,16 @@ type relayKey struct {
 }
 
 const (
-	// RelayCount is the number of shared connections per protocol version. One can be filled while
-	// the upstream works on the other.
+	// RelayCount is the number of shared upstream connections per RESP version. One can be filled while the upstream works on the other.
 	RelayCount = 2
-	// relayLarge limits the commands and replies on a shared connection. A client with larger ones
-	// gets its own session.
+	// relayLarge limits the commands and replies on a shared connection. A client with larger ones gets its own session.
 	relayLarge = 64 << 10
-	// relayBuffer limits the unsent bytes. Beyond it, clients block.
+	// relayBuffer limits the unsent bytes of a shared upstream connection. Beyond it, clients block.
 	relayBuffer = 1 << 20
 )
 
-// relay is an upstream connection shared by clients that need no session. The commands from one
-// read of a client are sent as a unit, with one position in its reply queue. One write carries the
-// commands of all clients since the previous write.
+// relay is an upstream connection shared by clients that need no session. The commands from one read of a client are sent as a unit, with
+// one position in its reply queue. One write carries the commands of all clients since the previous write.
 type relay struct {
 	p     *Pool
 	ready chan struct{} // closed when the dial has finished; err has its result
@@ -55,8 +52,8 @@ type relay struct {
 	clients int
 	// ending is set when no more commands are taken; the connection is closed when all are answered.
 	ending, closed bool
-	// For detecting a silent upstream: owed means that a reply was outstanding at the last check,
-	// and heard that data has arrived since. Only the receiver uses them.
+	// For detecting a silent upstream: owed means that a reply was outstanding at the last check, and heard that data has arrived since.
+	// Only the receiver uses them.
 	owed, heard bool
 }
 
@@ -67,12 +64,11 @@ type relayWait struct {
 	left int   // replies outstanding
 }
 
-// sharedRun is a run of commands that are adjacent in the client's read buffer and go to its relay
-// together.
+// sharedRun is a run of commands that are adjacent in the client's read buffer and go to a shared upstream connection together.
 type sharedRun struct {
 	at    *relay
 	slot  Reply
-	raw   []byte // in the reader's buffer; nil when no run is open
+	raw   []byte // the commands' bytes in the client's read buffer; nil if there are none
 	count int
 }
 
@@ -81,13 +77,13 @@ func (c *Client) MayShare(raw []byte) bool {
 	return !c.own && !c.p.Clustered() && !c.large.Load() && raw[0] == '*' && len(raw) <= relayLarge
 }
 
-// StopSharing gives the client a session of its own from its next command on. Any goroutine may call it.
+// StopSharing gives the client its own upstream connection from its next command on. Any goroutine may call it.
 func (c *Client) StopSharing() { c.large.Store(true) }
 
-// Share adds a command to the client's current run. raw must stay valid until Flush.
+// Share adds a command to the client's next batch for the shared upstream connection. raw must stay valid until Flush.
 func (c *Client) Share(raw []byte) {
 	r := &c.shared
-	if r.raw != nil && cap(r.raw)-len(r.raw) == cap(raw) { // raw directly follows the run in the read buffer
+	if r.raw != nil && cap(r.raw)-len(r.raw) == cap(raw) { // this command directly follows the batch in the read buffer
 		r.raw = r.raw[:len(r.raw)+len(raw)]
 		r.count++
 		return
@@ -96,7 +92,7 @@ func (c *Client) Share(raw []byte) {
 	r.slot, r.raw, r.count = c.conn.Place(nil), raw, 1
 }
 
-// sendShared sends the open run.
+// sendShared sends the client's batch of commands over the shared upstream connection.
 func (c *Client) sendShared() {
 	r := &c.shared
 	if r.raw == nil {
@@ -121,7 +117,7 @@ func (c *Client) sendShared() {
 	r.slot, r.raw = nil, nil
 }
 
-// leaveShared detaches the client from its relay, which closes when its last client leaves.
+// leaveShared detaches the client from its shared upstream connection, which closes when its last client leaves.
 func (c *Client) leaveShared() {
 	r := c.shared.at
 	if r == nil {
@@ -135,8 +131,7 @@ func (c *Client) leaveShared() {
 	}
 }
 
-// join returns the relay for key, dialling it if needed. Concurrent callers share one dial and its
-// result.
+// join returns the shared upstream connection for key, dialling it if needed. Concurrent callers share one dial and its result.
 func (rs *relays) join(p *Pool, key relayKey) (*relay, error) {
 	rs.mu.Lock()
 	r := rs.open[key]
@@ -212,8 +207,7 @@ func (r *relay) endLocked() {
 	}
 }
 
-// take buffers commands and registers w for their replies. It returns false, without sending, if
-// the relay is closing.
+// take buffers commands and registers w for their replies. It returns false, without sending, if the relay is closing.
 func (r *relay) take(raw []byte, w relayWait) bool {
 	r.login.renew(r.p, func(auth []byte) { r.enqueue(auth, relayWait{left: 1}) })
 	return r.enqueue(raw, w)
@@ -238,7 +232,7 @@ func (r *relay) enqueue(raw []byte, w relayWait) bool {
 	return true
 }
 
-// wakeWriter wakes the writer.
+// wakeWriter wakes the goroutine that writes buffered commands to the upstream.
 func (r *relay) wakeWriter() {
 	select {
 	case r.wake <- struct{}{}:
@@ -263,7 +257,7 @@ func (r *relay) write() {
 		r.mu.Unlock()
 		_ = r.nc.SetWriteDeadline(time.Now().Add(r.p.WriteTimeout))
 		if _, err := r.nc.Write(buf); err != nil {
-			r.nc.Close() // the receiver tells the clients
+			r.nc.Close() // the reading goroutine then reports the failure to the clients
 		}
 		if spare = buf; cap(spare) > 2*sendBuffer {
 			spare = nil
@@ -271,9 +265,8 @@ func (r *relay) write() {
 	}
 }
 
-// shouldClose runs at each read timeout and reports whether to close the connection: the relay is ending,
-// or the upstream has owed a reply and sent nothing since the previous call. That detects a lost
-// machine, which TCP alone takes 15 minutes to do.
+// shouldClose runs at each read timeout and reports whether to close the connection: the relay is ending, or the upstream has owed a reply
+// and sent nothing since the previous call. That detects a lost machine, which TCP alone takes 15 minutes to do.
 func (r *relay) shouldClose() bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -326,8 +319,7 @@ func (r *relay) receive() {
 	}
 }
 
-// deliver delivers the complete replies in buf to their clients, a run at a time, and returns the
-// bytes consumed.
+// deliver delivers the complete replies in buf to their clients, a run at a time, and returns the bytes consumed.
 func (r *relay) deliver(scan *resp.Scanner, buf []byte) (used int, err error) {
 	for {
 		r.mu.Lock()

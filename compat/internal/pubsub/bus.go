@@ -18,7 +18,7 @@ type Client interface {
 	Push(message []byte)
 }
 
-// The three kinds of subscription.
+// The three kinds of subscription: to a channel, a pattern or a shard channel.
 const (
 	Channel = iota
 	Pattern
@@ -26,7 +26,7 @@ const (
 	Kinds
 )
 
-// Words are the names of a kind's two confirmations and of its messages.
+// Words holds, for each kind of subscription, the first word of its subscribe and unsubscribe confirmations and of its messages.
 var Words = [Kinds][3]string{
 	Channel: {"subscribe", "unsubscribe", "message"},
 	Pattern: {"psubscribe", "punsubscribe", "pmessage"},
@@ -104,7 +104,7 @@ func (b *Bus) Each(f func(c Client, kind int, name string)) {
 	}
 }
 
-// Subscribers counts the subscribers of a name.
+// Subscribers counts this node's subscribers of a channel or pattern.
 func (b *Bus) Subscribers(kind int, name string) int {
 	b.mu.RLock()
 	defer b.mu.RUnlock()
@@ -126,15 +126,14 @@ func (b *Bus) Clients() int {
 	return len(b.members)
 }
 
-// Sizes counts the names that have subscribers.
+// Sizes counts the channels, patterns and shard channels that have subscribers.
 func (b *Bus) Sizes() (channels, patterns, shard int) {
 	b.mu.RLock()
 	defer b.mu.RUnlock()
 	return len(b.subs[Channel]), len(b.subs[Pattern]), len(b.subs[Shard])
 }
 
-// Matching returns the subscribed names that satisfy matches. It calls matches, which may be slow,
-// without the lock.
+// Matching returns the subscribed names that satisfy matches. It calls matches, which may be slow, without the lock.
 func (b *Bus) Matching(kind int, matches func(name string) bool) []string {
 	b.mu.RLock()
 	names := slices.Collect(maps.Keys(b.subs[kind]))

@@ -12,8 +12,7 @@ import (
 // slotCount is the number of hash slots of a cluster.
 const slotCount = 16384
 
-// nodeTimeout is cluster-node-timeout in milliseconds. It is long because a loaded machine can
-// stall for seconds.
+// nodeTimeout is cluster-node-timeout in milliseconds. It is long because a loaded machine can stall for seconds.
 const nodeTimeout = "5000"
 
 // Shards are the primaries of a real cluster.
@@ -25,8 +24,8 @@ func Cluster(t *testing.T, count int, args ...string) Shards {
 	return cluster(t, count, func(*Server) []string { return args })
 }
 
-// TLSCluster is like Cluster, but the servers also accept TLS at TLSPort and announce the host name
-// localhost, which their certificate is for. It also returns the CA file.
+// TLSCluster is like Cluster, but the servers also accept TLS at TLSPort and announce the host name localhost, which their certificate is
+// for. It also returns the CA file.
 func TLSCluster(t *testing.T, count int) (c Shards, ca string) {
 	t.Helper()
 	ca, cert, key := Certificates(t)
@@ -101,7 +100,7 @@ func (m *Migration) Move(count int) int {
 	return len(keys)
 }
 
-// Finish moves what is left and gives the slot to the other shard.
+// Finish migrates the remaining keys and assigns the hash slot to the destination shard.
 func (m *Migration) Finish() {
 	for m.Move(100) > 0 {
 	}
@@ -140,8 +139,8 @@ func (c Shards) Replica(t *testing.T, of *Server) *Server {
 	return r
 }
 
-// Failover promotes a replica and calls while until that is done. Redis abandons a manual failover
-// after five seconds, so it is then requested again.
+// Failover promotes a replica and calls while until that is done. Redis abandons a manual failover after five seconds, so it is then
+// requested again.
 func Failover(t *testing.T, replica *Server, while func()) {
 	t.Helper()
 	var asked time.Time

@@ -11,8 +11,8 @@ import (
 	"time"
 )
 
-// Endpoint is a TCP proxy that simulates a service's primary endpoint. New connections go to the
-// current primary, and existing ones stay with their server.
+// Endpoint is a TCP proxy that simulates a service's primary endpoint. New connections go to the current primary, and existing ones stay
+// with their server.
 type Endpoint struct {
 	l       net.Listener
 	primary atomic.Pointer[string]
@@ -81,7 +81,7 @@ func (e *Endpoint) Addr() string { return e.l.Addr().String() }
 // Lead makes new connections go to another server.
 func (e *Endpoint) Lead(primary string) { e.primary.Store(&primary) }
 
-// Leads is where new connections go.
+// Leads returns the address of the server that new connections go to.
 func (e *Endpoint) Leads() string { return *e.primary.Load() }
 
 func (e *Endpoint) serve(c net.Conn) {
@@ -112,8 +112,7 @@ func (e *Endpoint) Cut() {
 	}
 }
 
-// Lose turns the existing connections into black holes: they stay open but carry no data, as when a
-// machine or route is lost.
+// Lose turns the existing connections into black holes: they stay open but carry no data, as when a machine or route is lost.
 func (e *Endpoint) Lose() {
 	e.mu.Lock()
 	defer e.mu.Unlock()

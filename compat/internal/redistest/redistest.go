@@ -25,8 +25,7 @@ type Server struct {
 	Dir  string
 	Args []string
 	cmd  *exec.Cmd
-	// TLS makes Port accept only TLS. TLSPort is the additional TLS port of a server in a
-	// TLSCluster.
+	// TLS makes Port accept only TLS. TLSPort is the additional TLS port of a server in a TLSCluster.
 	TLS     bool
 	TLSPort int
 }
@@ -104,7 +103,7 @@ func (r *Server) Run() {
 	})
 }
 
-// Kill ends the server at once; it may run again.
+// Kill ends the server at once. Run can start it again.
 func (r *Server) Kill() {
 	if r.cmd != nil {
 		_ = r.cmd.Process.Kill()

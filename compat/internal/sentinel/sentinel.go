@@ -15,7 +15,7 @@ const SwitchChannel = "+switch-master"
 const (
 	// NameBytesMax bounds a master name.
 	NameBytesMax = 256
-	// namesMax bounds the remembered names. The least recently used one is forgotten.
+	// namesMax limits the Sentinel master names that are remembered. The least recently used one is forgotten.
 	namesMax = 256
 	// pollEvery is how often the status is read while there is no leader.
 	pollEvery = 100 * time.Millisecond
@@ -28,7 +28,7 @@ const (
 // Clients ignore a change that does not carry their master name, and may subscribe on a node other than the one they asked. The nodes
 // therefore exchange the names in use.
 type Sentinel struct {
-	// Configured are the names that MASTERS lists.
+	// Configured are the master names that SENTINEL MASTERS lists.
 	Configured []string
 	Status     func() raft.Status
 	Peers      *peers.Group
@@ -40,18 +40,18 @@ type Sentinel struct {
 	mu sync.Mutex
 	// used are the names that clients have asked any node about, most recent last.
 	used []string
-	// share asks for an exchange of names. It is nil until Run.
+	// share triggers an exchange of master names with the other nodes. It is nil until the Sentinel is started.
 	share chan struct{}
 }
 
-// Use records that a client has asked about a name.
+// Use records that a client has asked about a master name, so that failovers are announced under it.
 func (s *Sentinel) Use(name string) {
 	if s.remember(name) {
 		s.requestExchange()
 	}
 }
 
-// remember reports whether the name is new.
+// remember marks a master name as recently used, and reports whether it is new.
 func (s *Sentinel) remember(name string) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -79,7 +79,7 @@ func (s *Sentinel) requestExchange() {
 	}
 }
 
-// ServeNames is the handler of peers.ExchangeMasterNames.
+// ServeNames handles another node's exchange of master names: it remembers theirs and returns ours.
 func (s *Sentinel) ServeNames(theirs [][]byte) (ours []peers.Item) {
 	for _, name := range s.usedNames() {
 		ours = append(ours, peers.Item{Key: name})
@@ -95,7 +95,7 @@ func (s *Sentinel) exchangeNames() {
 	for _, name := range s.usedNames() {
 		ours = append(ours, []byte(name))
 	}
-	theirs, _ := s.Peers.Others(peers.ExchangeMasterNames, ours...) // the names are far below the limit
+	theirs, _ := s.Peers.Others(peers.ExchangeMasterNames, ours...) // cannot fail: the names are far below the size limit
 	for _, it := range theirs {
 		s.remember(it.Key)
 	}
@@ -129,7 +129,7 @@ func (s *Sentinel) Start(wg *sync.WaitGroup, changed, stop <-chan struct{}) {
 	})
 }
 
-// follower is what the last steps have seen.
+// follower is the state that the Sentinel keeps between its checks of the cluster's leader.
 type follower struct {
 	// master is the last known leader.
 	master raft.NodeStatus
@@ -163,7 +163,7 @@ func (s *Sentinel) step(f *follower, now time.Time) <-chan time.Time {
 			s.Switch(slices.Compact(names), &f.master, &to, st.ID)
 		}
 		f.master = to
-		s.requestExchange() // this node may have just started or rejoined
+		s.requestExchange() // fetch the master names: this node may have just started or rejoined
 	}
 	return nil
 }
