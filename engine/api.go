@@ -81,8 +81,8 @@ func (e *Engine) NextDue(topic, group string) (cluster int64, ok bool) {
 	return waiter.NextDue(e.shard.Groups, topic, group)
 }
 
-// SetDiskPressure tells the engine whether its disk is nearly full. Checkpoints then compact payload files (packs) that have less garbage
-// than usual.
+// SetDiskPressure tells the engine whether its disk is nearly full. Checkpoints then also compact payload files (packs) with too little
+// garbage to be compacted otherwise.
 func (e *Engine) SetDiskPressure(on bool) { checkpoint.SetDiskPressure(e.shard.Store, on) }
 
 // NeedsReclaim reports whether a checkpoint as of cluster time now would free disk space. The engine's time advances only with entries,
@@ -134,7 +134,8 @@ func (e *Engine) LoadResult(r *Result) error { return e.shard.Topics.LoadResult(
 // consistent snapshot.
 func (e *Engine) Totals() Totals { return queue.Totals(e.shard.Uploads) }
 
-// BusyMarks counts the leader's applied notices (Fence.Busy) that commands are waiting for transactions. It takes no lock.
+// BusyMarks counts the leader's notices (Fence.Busy), as applied on this node, that commands are waiting for transactions. It takes no
+// lock.
 func (e *Engine) BusyMarks() uint64 { return apply.BusyMarks(e.shard.Keyspace) }
 
 // Unwrap returns the actual result encoded inside r, if r.Wrapped(). If r.Upload is not 0, this engine must have applied the entry of r,

@@ -26,7 +26,7 @@ type batch struct {
 	count uint32
 	flags uint32
 
-	prevSeg, prevEnd uint64 // where the previous batch is; copied into the batch header
+	prevSeg, prevEnd uint64 // link to the previous batch or segment; see the same fields of batchHeader
 
 	// oldest, if not 0, is the oldest needed segment according to the batch's last state record. Older segments are freed once the batch is
 	// durable.

@@ -60,7 +60,7 @@ type Options struct {
 	// OnAdvance, if set, is called whenever the watermark or the leadership confirmation time advances. Calls do not overlap or go
 	// backwards. It runs on connection goroutines and must not block.
 	OnAdvance func(Advance)
-	// ObserveGate, if not nil, is told how long each append response was delayed for an fsync, on the follower's or leader's side.
+	// ObserveGate, if not nil, is told how long each response was delayed for an fsync, on the follower's or leader's side.
 	ObserveGate func(leader bool, held time.Duration)
 	// Logger is the parent of the transport's logger.
 	Logger hclog.Logger

@@ -18,7 +18,8 @@ import (
 	"tercet.dev/tercet/internal/kv"
 )
 
-// BusyMarks counts the leader's applied notices (Fence.Busy) that commands are waiting for transactions. It takes no lock.
+// BusyMarks counts the leader's notices (Fence.Busy), as applied on this node, that commands are waiting for transactions. It takes no
+// lock.
 func BusyMarks(ks *keyspace.State) uint64 { return ks.BusyMarks.Load() }
 
 func applyTransaction(sh *shard.Shard, r proto.Reader, end uint32, res *proto.Result) error {

@@ -174,8 +174,8 @@ func keyRows(st *store.Store, visit func(key, value []byte) error, now int64) er
 	return cmp.Or(err, flush())
 }
 
-// delayedRows visits the rows of delayed messages that are not due yet. It shows them as the next checkpoint will leave them, because
-// another replica may already have made that checkpoint.
+// delayedRows visits the rows of delayed messages that have not been made deliverable yet. It shows them as the next checkpoint will leave
+// them, because another replica may already have made that checkpoint.
 func delayedRows(dq *delay.Set, visit func(key, value []byte) error, now int64) error {
 	return dq.Scan(store.RowDue, func(key, v []byte) error {
 		at := store.DueOf(key)

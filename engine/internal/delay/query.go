@@ -84,7 +84,7 @@ func (dq *Set) List(t *topic.Topic, cursor string, filter *proto.MessageFilter, 
 		last = m
 		return true
 	}
-	// addMoved lists the rescheduled messages that are due before m.
+	// addMoved lists the rescheduled messages that sort before m, by due time and then by ID.
 	addMoved := func(m movedItem) bool {
 		for len(moved) > 0 && moved[0].before(m) {
 			if !add(moved[0], dq.Changes.find(moved[0].key).run) {

@@ -193,7 +193,8 @@ func (dq *Set) Mature() (err error) {
 	return dq.placeMatured(topics)
 }
 
-// settleChange drops the reschedule record of a delayed message that was cancelled or became due, once the record is no longer needed.
+// settleChange drops the reschedule or cancellation record of a delayed message that was cancelled or made deliverable, once the record is
+// no longer needed.
 func (dq *Set) settleChange(k MessageRef, c *Change) {
 	passed := !dq.Matured.Before(store.DueKey{Due: c.run.Due, Topic: k.Topic, Index: k.Index})
 	if c.due != order.Never || !passed && dq.Level < feature.Level2 {

@@ -91,8 +91,8 @@ type MessageRef struct {
 	Pos          uint32
 }
 
-// Change records that a delayed message was rescheduled. It is kept until the message becomes due or is cancelled. Below feature level 2 it
-// also records cancellations, and is kept until the cursor has passed the original due time too.
+// Change records that a delayed message was rescheduled. It is kept until the message is made deliverable or is cancelled. Below feature
+// level 2 it also records cancellations, and is kept until the cursor has passed the original due time too.
 type Change struct {
 	run       block.RefRun // a run of this one message; run.Due is its original due time
 	due       int64        // the new due time; order.Never once cancelled or made deliverable

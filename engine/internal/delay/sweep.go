@@ -152,7 +152,7 @@ func (dq *Set) DropStaged(batch *pebble.Batch, gone *topic.GoneBlocks, s *store.
 	}
 	dq.Mu.RLock()
 	for _, k := range dq.RemovedChanges {
-		delete(gone.Staged, topic.StagedEntry{Topic: k.Topic, Index: k.Index}) // may still be delayed; the next checkpoint checks again
+		delete(gone.Staged, topic.StagedEntry{Topic: k.Topic, Index: k.Index}) // may be delayed as of s; the next checkpoint rechecks
 	}
 	dq.Mu.RUnlock()
 	for x, matured := range gone.Staged {

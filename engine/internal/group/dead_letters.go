@@ -13,7 +13,8 @@ import (
 
 // A message is spent when the lease of its last allowed delivery (MaxDeliveries) has expired. Nothing is written at that moment: the state
 // follows from the deadline, the count and the settings. Group.Fold later makes it a dead letter, and the canonical encoding always shows
-// the converted form, so replicas that do so at different times have equal state. Group.Fold runs to completion before its settings change.
+// the converted form, so replicas that do so at different times have equal state. Group.Fold runs to completion before the group's settings
+// change.
 
 // spent reports whether the lease of the message's last allowed delivery ended by now, and before the message expired.
 func (g *Group) spent(l *Lease, now int64) bool {

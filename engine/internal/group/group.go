@@ -29,10 +29,10 @@ type Group struct {
 	Chunks                              map[uint64]*Chunk
 	lastChunk                           atomic.Pointer[Chunk] // the chunk used last; atomic because concurrent queries also update it
 	Live                                int                   // number of entries in the unacknowledged set
-	Ahead                               int                   // number of messages delivered ahead of all cursors
+	Ahead                               int                   // number of unacknowledged-set entries that no cursor has passed
 	Inflight                            int                   // number of leases not yet marked as expired
 	leaseEnds, Pending, Ready, Expiring order.Timers
-	indexed                             int      // bound on live heap items: entries in memory, plus entry classes of evicted chunks
+	indexed                             int      // things that can have timers: entries in memory, plus entry classes of evicted chunks
 	Shift                               uint8    // a chunk covers 1<<Shift offsets
 	gone                                []uint64 // keys of deleted chunks whose rows the next checkpoint deletes
 	Dirty                               bool

@@ -45,8 +45,9 @@ func (gs *Set) Recount() {
 	}
 }
 
-// countLargeGroups counts the unacknowledged messages of the groups that are at or above their guaranteed allowance. It processes their
-// expiries first, because replicas do that at different times and would otherwise count differently.
+// countLargeGroups sums the unacknowledged messages (Group.Counted: from feature level 3, only live leases) of the groups that are at or
+// above their guaranteed allowance. It processes their expiries first, because replicas do that at different times and would otherwise
+// count differently.
 func (gs *Set) countLargeGroups() (held int) {
 	for _, g := range gs.All {
 		if g == nil || g.Live < gs.Limit.Allowance {

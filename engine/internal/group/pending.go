@@ -350,14 +350,14 @@ func (g *Group) Drop(off uint64, l *Lease) {
 	g.Remove(off, l)
 }
 
-// DropRemoved takes a pending entry out of the unacknowledged set after its message was removed from the topic.
+// DropRemoved counts a pending entry as lost after its message was removed from the topic, and ends it as Group.Drop does.
 func (g *Group) DropRemoved(off uint64, l *Lease) {
 	g.Lose(proto.LostRemoved, 1)
 	g.Drop(off, l)
 }
 
-// UnsettledLimit returns the current limit on a group's unacknowledged messages (Group.Counted). It is lower while the shard is at its own
-// limit.
+// UnsettledLimit returns the current limit on a group's live leases or, below feature level 3, its unacknowledged messages (Group.Counted).
+// It is lower while the shard is at its own limit.
 func (gs *Set) UnsettledLimit(g *Group) int {
 	if gs.Limit.Full {
 		return min(gs.Limit.Allowance, gs.groupLimit(g))
@@ -365,7 +365,8 @@ func (gs *Set) UnsettledLimit(g *Group) int {
 	return gs.groupLimit(g)
 }
 
-// groupLimit returns the limit on a group's unacknowledged messages (Group.Counted) that applies regardless of other groups.
+// groupLimit returns the limit on a group's live leases or, below feature level 3, its unacknowledged messages (Group.Counted) that applies
+// regardless of other groups.
 func (gs *Set) groupLimit(g *Group) int {
 	if g.Valkey {
 		return gs.ValkeyMax

@@ -46,8 +46,8 @@ func ValidSettings(level uint32, s *proto.GroupSettings, also string) bool {
 		!slices.ContainsFunc(s.ExcludeDeployments, func(d string) bool { return d == "" || len(d) > limits.NameBytesMax })
 }
 
-// Configure sets a group's own settings and the override from its push subscriptions (nil for none). Group.Fold must have run, and defaults
-// filled into both settings.
+// Configure sets a group's own settings and the override from its push subscriptions (nil for none). Group.Fold must have run, and both
+// settings must be in the stored form that proto.ResolveSettings returns.
 func (gs *Set) Configure(g *Group, own, override *proto.GroupSettings) (errs.Code, error) {
 	var layers *proto.SettingsLayers
 	s := own
@@ -66,7 +66,7 @@ func (gs *Set) Configure(g *Group, own, override *proto.GroupSettings) (errs.Cod
 	return errs.OK, nil
 }
 
-// set replaces the effective settings. Group.Fold must have run, and defaults filled into s.
+// set replaces the effective settings. Group.Fold must have run, and s must be in the stored form (proto.ResolveSettings).
 func (g *Group) set(s *proto.GroupSettings, now int64) {
 	old := g.Settings
 	g.Settings = *s

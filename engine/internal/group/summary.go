@@ -111,7 +111,8 @@ func (s *summary) classOf(l *Lease) *entryClass {
 	return &s.classes[len(s.classes)-1]
 }
 
-// Current reports whether an evicted chunk's summary is still accurate: no lease has ended and no entry has expired by now.
+// Current reports whether an evicted chunk's summary, including its hash, is still accurate: no lease has ended and no entry has expired by
+// now.
 func (s *summary) Current(now int64) bool { return now < min(s.leaseEnd, s.firstExpiry) }
 
 // expired reports whether all entries have expired by now. It is false if any is leased, because the end of a lease may dead-letter a

@@ -7,10 +7,10 @@ import (
 	"tercet.dev/tercet/engine/internal/proto"
 )
 
-// Halt lists the client sessions that exceeded a log entry's work budget, and whose commands are therefore returned to the leader
-// unapplied. It ends with the Raft term, because sessions resend all their outstanding commands to a new leader in order.
+// Halt lists the client sessions that had a command not fit in a log entry's work budget, and whose commands are therefore returned to the
+// leader unapplied. It ends with the Raft term, because sessions resend all their outstanding commands to a new leader in order.
 type Halt struct {
-	// term and Index identify the last log entry in which a client session exceeded the work budget.
+	// term and Index identify the last log entry in which a client session's command did not fit in the work budget.
 	term, Index uint64
 	intakes     []proto.IntakeID
 }

@@ -46,7 +46,7 @@ type State struct {
 	LargeRead sync.Mutex
 	// Halt lists the client sessions whose commands are returned to the leader unapplied. It is replicated, from feature level 4 on.
 	Halt Halt
-	// BusyMarks counts the leader's applied notices (Fence.Busy) that commands are waiting for transactions.
+	// BusyMarks counts the leader's notices (Fence.Busy), as applied on this node, that commands are waiting for transactions.
 	BusyMarks atomic.Uint64
 	// queries counts reads, to vary the seed of random reads, which are not replicated.
 	queries   atomic.Uint64
@@ -234,7 +234,7 @@ func (ks *State) MigrateKeys() {
 // From feature level 3, a topic and its header in the keyspace are kept in sync (I22). The engine updates the header when it creates
 // or deletes a topic. keys.Mirror updates the topic when a command of internal/kv changes the header.
 
-// AddHeader writes the keyspace header row, which makes it a Valkey key, of a new topic.
+// AddHeader writes a new topic's keyspace header row, which makes the topic a Valkey key.
 func (ks *State) AddHeader(t *topic.Topic) {
 	if ks.Level >= feature.Level3 && !ks.Mirroring {
 		store.MustRead(ks.Writer().PutStream(store.KeyOf(t.Name), kv.Expiry{}))

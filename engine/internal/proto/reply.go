@@ -132,8 +132,8 @@ func RecordSize(size uint64) uint64 {
 	return size
 }
 
-// ReadsTopics reports whether a transaction's operation reads streams rather than the keyspace's rows. Its answer can depend on what this
-// node has checkpointed, so it cannot be recorded for a retry.
+// ReadsTopics reports whether a transaction's operation is a read of anything but the keyspace's rows, such as a stream. Its answer can
+// depend on what this node has checkpointed, so it cannot be recorded for a retry.
 func (it ExecItem) ReadsTopics() bool {
 	if !it.Read {
 		return false

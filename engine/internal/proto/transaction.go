@@ -147,8 +147,8 @@ func Wrap(r Result) Result {
 	return r
 }
 
-// Halted reports whether the command was not applied, because it or an earlier one of its client session exceeded the work budget. If it is
-// oversized, it needs a Transaction. Otherwise it may be proposed again.
+// Halted reports whether the command was not applied, because it or an earlier one of its client session did not fit in a log entry's work
+// budget. If it is oversized, it needs a Transaction. Otherwise it may be proposed again.
 func (r *Result) Halted() (halted, oversized bool) {
 	halted = r.Parked && r.Code == errs.Overloaded
 	return halted, halted && r.Count != 0

@@ -122,7 +122,7 @@ type NewMessage struct {
 	Delay            time.Duration // whole seconds
 	// Key is the idempotency key, empty for none.
 	Key string
-	// Deployment names the application deployment whose consumers receive the message, empty for none.
+	// Deployment names the application deployment that the message belongs to; a receive can select or exclude it. Empty means none.
 	Deployment string
 	Body       []byte
 	// Large stands for a body that was uploaded in parts; only UploadCommit sets it.
@@ -427,7 +427,7 @@ func ResetEffects(fx *Effects) {
 	fx.Topics, fx.InSync, fx.Configuration = false, false, false
 }
 
-// GroupRef names the consumer group that a long poll waits on, and its deployment if the receive names one.
+// GroupRef names a consumer group and, if a receive names a deployment, the one that it waits for.
 type GroupRef struct{ Topic, Group, Deployment string }
 
 // Meta is the Raft log position of the durable checkpoint, which is the node's only snapshot.

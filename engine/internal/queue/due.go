@@ -71,8 +71,8 @@ func (r dueRequest) run(sh *shard.Shard, now int64) (a dueResult, err error) {
 	return a, nil
 }
 
-// nextDueOf returns when a message of one group next becomes deliverable. Ready is 1 if something is deliverable, Inflight counts leases
-// granted after since.
+// nextDueOf returns when a lease of one group next ends or a message next becomes deliverable, for its waiting consumers. Ready is 1 if
+// something is deliverable, Inflight counts leases granted after since.
 func nextDueOf(gs *group.Set, g *group.Group, since, now int64) (at int64, info proto.GroupInfo, err error) {
 	at = order.Never
 	info = proto.GroupInfo{Topic: g.Topic.Name, Name: g.Name, Delivered: g.Delivered, Acknowledged: g.Acked}

@@ -41,7 +41,7 @@ func addTotals(ts *topic.Set, out *proto.Totals, incs []uint64) {
 	for _, inc := range incs {
 		t := ts.ByInc[inc]
 		if t == nil {
-			continue // the topic was deleted since the previous batch
+			continue // the topic was deleted after the topics were listed
 		}
 		out.Groups += len(group.Of(t).ByName)
 		out.Delayed += t.Delayed

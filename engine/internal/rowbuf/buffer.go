@@ -92,8 +92,8 @@ func (b *Buffer) Bytes() int64 {
 	return int64(n)
 }
 
-// Splice applies a large transaction's changed rows in constant time, by adding it as a layer until the next checkpoint. hash is the hash
-// of its contents.
+// Splice applies a large transaction's changed rows in constant time, by adding them as a layer until the next checkpoint. hash is the hash
+// of their contents.
 func (b *Buffer) Splice(s *Staged, hash uint64) {
 	b.note(nil, hash)
 	delta := &spliced{s, b.active}

@@ -329,7 +329,7 @@ func dependsOnAllKeys(command string) bool {
 	return false
 }
 
-// list makes the speculation depend on the set of all keys, so that any other write conflicts with it.
+// list makes the speculation depend on all keys, so that any other write to a key conflicts with it.
 func (s *Speculation) list() error {
 	s.listed, s.effects.Listed, s.effects.Rows = true, true, s.hash
 	return s.locked(func() error { return nil })

@@ -26,7 +26,8 @@ func appendName(b []byte, key kv.Key) []byte {
 	return codec.AppendBytes(b, kv.Qualify(key.DB, key.Name))
 }
 
-// DropStream implements kv.Streams. In this type's methods, an error ends the speculation instead of being returned.
+// DropStream implements kv.Streams. Here and in the other methods that return nothing, an error is dropped because it has already ended the
+// speculation.
 func (r *streamRecorder) DropStream(db int, key []byte) {
 	_ = r.change(appendName([]byte{apply.ChangeDrop}, kv.Key{DB: db, Name: key}), func() error { r.streams.DropStream(db, key); return nil })
 }

@@ -51,7 +51,7 @@ type Store struct {
 	Gen          uint64                // number of the open store directory
 	// Installed is the state of a snapshot that has been installed but not yet loaded by Reopen.
 	Installed *State
-	Swept     int64       // expired blocks are removed up to this time in the expiry index
+	Swept     int64       // expired blocks are removed up to this time, in units of ExpiryUnit
 	Pressure  atomic.Bool // the disk is nearly full
 
 	// DBMu is read-locked to read the database outside Mu, and write-locked while the database is replaced.
@@ -134,8 +134,8 @@ func (f *ForkReads) DependOn(at int64) {
 const BufferBytes = 96 << 20
 
 const (
-	// ResidentSlots is the default number of unacknowledged messages kept in memory, beyond those with a live lease: about 65 MiB with
-	// their timers.
+	// ResidentSlots is the default number of unacknowledged messages kept in memory, plus one for each live lease: about 65 MiB with their
+	// timers.
 	ResidentSlots = 1 << 19
 	// ChunkOverhead is the fixed memory cost of an in-memory chunk of unacknowledged messages, expressed as a number of messages.
 	ChunkOverhead = 4

@@ -300,7 +300,7 @@ func (ts *Set) LoadEntries(list []*proto.StreamEntry) error {
 	return proto.LoadedEntries(ds, todo, err)
 }
 
-// LoadEntriesLocked loads the fields of stream entries during Apply, which already holds the locks.
+// LoadEntriesLocked loads the fields of stream entries for Apply or a speculation, which already holds the engine's lock.
 func (ts *Set) LoadEntriesLocked(list []*proto.StreamEntry) error {
 	ds, todo := proto.EntryDeliveries(list)
 	if len(ds) == 0 {

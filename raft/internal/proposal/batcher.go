@@ -152,7 +152,7 @@ func (s *order) accept(o *op) bool {
 	return true
 }
 
-// leaveOut records the gap that a refused command leaves in its session's pipeline.
+// leaveOut records the gap that a refused pipelined command leaves in its session's order.
 func (s *order) leaveOut(o *op) {
 	if s.accept(o) {
 		s.holes[o.number] = struct{}{}

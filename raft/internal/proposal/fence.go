@@ -26,8 +26,8 @@ type fence struct {
 	released int
 	// pops is set while blocking pops are being added to an entry, or were skipped because of the fence. The next fence waits for them too.
 	pops bool
-	// halted lists, in order, the commands that the engine returned unapplied for exceeding its work budget. Their sessions are blocked
-	// until the script runner takes them.
+	// halted lists, in order, the commands that the engine returned unapplied because they, or earlier ones of their sessions, did not fit
+	// in its work budget. Their sessions are blocked until the script runner takes them.
 	halted []*op
 	// haltIndex is the index of the last log entry that returned a command unapplied. resume is the engine.Fence.Resume that the next entry
 	// must carry.
@@ -43,7 +43,8 @@ type fence struct {
 	progress chan struct{}
 }
 
-// hold keeps a command out of the next log entry if it could change what a running script reads.
+// hold keeps a command out of the next log entry if it could change what a running script reads, or must not overtake a held or unapplied
+// command of its session.
 func (f *fence) hold(o *op) bool {
 	if !f.up {
 		f.released = max(f.released-1, 0)
@@ -175,7 +176,8 @@ func (c *batcher) awaitEffects(stop <-chan struct{}) bool {
 	return c.await(stop, func(f *fence) bool { return len(f.effects) == 0 && f.settled >= f.awaited })
 }
 
-// raiseFence starts holding back commands that may change keys, and waits until those already proposed are applied.
+// raiseFence starts holding back commands that may change keys or streams, unless it does already, and waits until those already proposed
+// are applied.
 func (c *batcher) raiseFence(stop <-chan struct{}, streams map[string]bool) bool {
 	groups := slices.Contains(slices.Collect(maps.Values(streams)), true)
 	return c.await(stop, func(f *fence) bool {
@@ -218,7 +220,8 @@ func (c *batcher) proposeEffects(effects []*op, epoch uint64, keepFence bool) {
 	c.signal()
 }
 
-// halt queues a command that exceeded the engine's work budget and was not applied, for the script runner.
+// halt queues for the script runner a command that was not applied because it, or an earlier one of its session, did not fit in the
+// engine's work budget.
 func (c *batcher) halt(o *op) {
 	c.mu.Lock()
 	f, open := &c.fence, c.mode == Open

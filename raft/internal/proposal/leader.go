@@ -72,8 +72,8 @@ func NewLeader(env Env) *Leader {
 // Run builds and proposes entries until stop is closed.
 func (l *Leader) Run(stop <-chan struct{}) { l.batcher.run(stop) }
 
-// SetMode changes what happens to commands. Closing returns every command that is queued, waiting as a long poll, in flight or waiting for
-// zones to its session, which resends it to the next leader.
+// SetMode changes what happens to commands. Closing returns every command that is queued, waiting as a long poll or blocking pop, in flight
+// or waiting for zones to its session, which resends it to the next leader.
 func (l *Leader) SetMode(m Mode) {
 	if m == Gathering {
 		l.acks.setClosed(false)
@@ -190,8 +190,8 @@ func (l *Leader) foundNothing(o *op) {
 	})
 }
 
-// Settle passes the results of an applied entry to their commands. It runs on the apply goroutine before the next apply, so a receive that
-// it queues as a long poll cannot miss a wake-up (R8).
+// Settle passes the results of an applied entry to their commands. It runs on the apply goroutine before the next apply, so a long poll or
+// blocking pop that it queues cannot miss a wake-up (R8).
 func (l *Leader) Settle(b *Batch, index, term uint64, results []engine.Result) error {
 	if len(results) != len(b.ops) {
 		return fmt.Errorf("%d results for %d commands", len(results), len(b.ops))

@@ -29,8 +29,8 @@ type request struct {
 	since time.Time
 }
 
-// An op is one attempt of a command on the leader: queued, proposed, applied, waiting for other zones' disks, or waiting as a long poll.
-// Its outcome goes to its origin, which is a local session or a forward connection.
+// An op is one attempt of a command on the leader: queued, proposed, applied, waiting for other zones' disks, or waiting as a long poll or
+// blocking pop. Its outcome goes to its origin, which is a local session or a forward connection.
 type op struct {
 	request
 	session        engine.IntakeID

@@ -44,8 +44,8 @@ type scripts struct {
 	streams   map[string]bool
 }
 
-// scriptCall is a queued script request or a command that exceeded the engine's work budget. It receives the outcome of the command that
-// replicates its writes.
+// scriptCall is a queued script request or a command that the engine returned unapplied (see engine.Result.Halted). It receives the outcome
+// of the command that replicates its writes.
 type scriptCall struct {
 	s         *scripts
 	o         *op

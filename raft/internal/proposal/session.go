@@ -926,7 +926,7 @@ func (s *Session) sweepLocked(now time.Time) {
 		c := s.calls[n%uint64(len(s.calls))]
 		if c == nil || c.abandoned.IsZero() {
 			if c != nil {
-				break // an outstanding call keeps the window from advancing, so forgetting later ones gains nothing
+				break // a call that is not abandoned keeps the window from advancing, so forgetting later ones gains nothing
 			}
 			continue
 		}

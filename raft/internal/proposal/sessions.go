@@ -47,7 +47,7 @@ func (s *Sessions) Do(ctx context.Context, c *Call) (Reply, *errs.Error) {
 	return s.Session.Do(ctx, c)
 }
 
-// Submit submits a pipelined call to the client session for Valkey key commands.
+// Submit submits a pipelined call of any kind to the client session that also carries writes of Valkey keys.
 func (s *Sessions) Submit(c *Call, notify func(*Call)) { s.keys.Submit(c, notify) }
 
 // IsOpen reports whether both sessions are open.

@@ -22,7 +22,7 @@ const busyEvery = 250 * time.Millisecond
 // errNotLeading ends a transaction if the batcher has closed or paused since it began.
 var errNotLeading = errors.New("the leader has closed or paused")
 
-// transaction is one batch of scripts on its way from the queue to the log.
+// transaction is one batch of scripts, or of commands that the engine returned unapplied, on its way from the queue to the log.
 type transaction struct {
 	*engine.Transaction
 	s     *scripts
@@ -59,8 +59,8 @@ func (s *scripts) watch(stop <-chan struct{}) {
 	}
 }
 
-// runHalted runs in transactions the first commands that exceeded the engine's work budget, with other writes held back, and lets the
-// others be proposed again.
+// runHalted runs in transactions the first commands that the engine returned unapplied (see engine.Result.Halted), with other writes held
+// back, and lets the others be proposed again.
 func (s *scripts) runHalted(stop <-chan struct{}) bool {
 	b := s.l.batcher
 	if !b.raiseFence(stop, nil) {

@@ -204,7 +204,7 @@ func (r *Replica) configured(_ uint64, c hraft.Configuration) {
 	}
 }
 
-// requireSet tells the transport which nodes must have an entry on disk before it is acknowledged.
+// requireSet tells the transport which nodes form the in-sync set, whose disks a publish waits for by default.
 func (r *Replica) requireSet(set engine.InSync) {
 	t := r.trans.Load()
 	if t == nil {

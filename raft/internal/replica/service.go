@@ -52,7 +52,8 @@ func (r *Replica) incomplete() string {
 	return ""
 }
 
-// refuse says why a command must not be proposed now (decisions 10 and 26 in DESIGN.md).
+// refuse says why a command must not be proposed now: the feature level is too low, a required zone is missing or a disk is full
+// (decisions 10 and 26 in docs/decisions.md).
 func (r *Replica) refuse(kind engine.Kind, w proposal.Workload, stores bool, require proposal.Require) *errs.Error {
 	if err := r.belowLevel(kind); err != nil {
 		return err

@@ -17,13 +17,13 @@ const (
 	zonesKey     = "zones"
 )
 
-// zonesDocument is the replicated record of how many zones durability "all" requires. It is zero while there is none.
+// zonesDocument is the replicated record of the fewest zones that durability "all" requires. It is zero while there is none.
 type zonesDocument struct {
 	zones    int
 	revision uint64
 }
 
-// PutZones returns the command that sets how many zones durability "all" requires.
+// PutZones returns the command that sets the fewest zones that durability "all" requires.
 func PutZones(zones int) *engine.Document {
 	return &engine.Document{Table: clusterTable, Key: zonesKey, Value: strconv.AppendInt(nil, int64(zones), 10)}
 }
