@@ -37,8 +37,8 @@ type request struct {
 	// head is sent before body, if the driver uses two pieces. It is read-only.
 	head []byte
 	body []byte
-	// marks are the offsets in body at which each message's sequence stamp or send time is written. bytes is the total size of the
-	// messages, and messages their number.
+	// marks are the offsets in body at which each message's sequence stamp or due time is written. bytes is the total size of the messages,
+	// and messages their number.
 	marks []int
 	// keys are the offsets of the idempotency keys in body.
 	keys     []int

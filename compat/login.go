@@ -105,7 +105,7 @@ func cmdAuth(c *conn, a [][]byte) {
 func (c *conn) login(user, password string) bool {
 	u := c.s.users.Get(user)
 	if (u == nil || !u.Authenticate(password)) && c.s.freshUsers() {
-		// Reload the users: another node may have just created this one.
+		// Reload the users: another node may have just created this one or changed its password.
 		u = c.s.users.Get(user)
 	}
 	if u == nil || !u.Authenticate(password) {

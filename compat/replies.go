@@ -215,8 +215,8 @@ func (s *slot) finish(r raft.Reply, err error) {
 			return
 		}
 	}
-	// Encode a large reply without the connection's lock, for which the apply goroutine may wait. A result this large is never delivered on
-	// the apply goroutine itself.
+	// Encode a large reply without the connection's lock, for which the apply goroutine may wait. This is not the apply goroutine: a result
+	// this large is stored as an upload, which another goroutine reads back.
 	if contentBytes(r.Stream) > 2*largeBytes {
 		w := resp.Buffer{V3: s.v3, OnError: s.c.s.counts.errors.add}
 		formatOutcome(&w, s.format, &r.Result, err)

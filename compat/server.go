@@ -400,7 +400,7 @@ func (s *Server) Shutdown(ctx context.Context) error {
 	}
 }
 
-// Close closes all listeners and connections at once, without waiting for running commands.
+// Close closes all listeners and connections at once, dropping unsent replies, and waits for their goroutines to exit.
 func (s *Server) Close() error {
 	s.Drain()
 	s.stopListening()

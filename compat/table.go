@@ -247,7 +247,8 @@ func init() {
 		handlers[spec.ID] = h
 	}
 	for i := range kv.Commands() {
-		// A command that already has a handler keeps it, since that works at every feature level. Only scripts use its internal/kv entry.
+		// A command that already has a handler keeps it, since that works at every feature level. Its internal/kv entry serves scripts, and
+		// handlers that call rowOperation.
 		cmd := &kv.Commands()[i]
 		if h := &handlers[command.Lookup(cmd.Name).ID]; h.local == nil && h.build == nil && len(command.Lookup(cmd.Name).Subcommands) == 0 {
 			*h = callHandler(cmd)

@@ -5,8 +5,8 @@ import (
 	"tercet.dev/tercet/compat/resp"
 )
 
-// inTransaction handles a command that could run either in Tercet or on the upstream. It returns true if a transaction that runs on the
-// upstream has taken the command.
+// inTransaction handles a command, such as ECHO, that does not decide whether a transaction runs in Tercet or on the upstream. It returns
+// true if a transaction that runs on the upstream has taken the command.
 func (c *conn) inTransaction(name string, args [][]byte) bool {
 	switch c.upMulti {
 	case multiUpstream:

@@ -41,7 +41,8 @@ type Server struct {
 	pages      http.Handler
 	contact    ContactStore
 	regions    regionRouter
-	// leaderless is set while the cluster has no leader. It is regionRouter.Leaderless's flag, cached to save an interface call.
+	// leaderless is set while this node knows no leader and may have to pass publishes to a neighbouring region. It is the flag of
+	// regionRouter.Leaderless, cached to save each publish an interface call.
 	leaderless *atomic.Bool
 	unknown    unknownHeaders
 	openAPI    func() (openAPI, error)

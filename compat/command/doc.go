@@ -36,7 +36,8 @@ type Spec struct {
 	Summary string
 	Syntax  []string
 
-	// ID is the command's index in the catalogue. Parent is the command that a subcommand belongs to.
+	// ID is the command's index among all command names, including those that Tercet does not implement. Parent is the command that a
+	// subcommand belongs to.
 	ID     ID
 	Parent *Spec
 	// Subcommands are sorted by name.

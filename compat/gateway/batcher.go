@@ -34,7 +34,8 @@ type publishBatchers struct {
 	lastShortage atomic.Int64
 }
 
-// shortageWindow is how long, after too few replicas confirmed a write, each batch counts the replicas before it publishes.
+// shortageWindow is how long, after a shortage of connected or confirming replicas, each batch counts the replicas before it
+// publishes.
 const shortageWindow = time.Minute
 
 // replicaLagMax is the lag, in seconds, above which a replica is not counted. A primary lists a dead replica for a minute.

@@ -121,7 +121,7 @@ func (g *Gateway) receive(ctx context.Context, c *engine.Receive, wait time.Dura
 		// Use ctx, not the poll's deadline: an interrupted attempt could lease messages to no consumer.
 		reply, due, err := g.tryReceive(ctx, c)
 		if errs.CodeOf(err) == errs.OutcomeUnknown && w.wait(limited, stop, redialEvery) {
-			continue // retry as a consumer would: whatever the attempt leased is redelivered later
+			continue // retry as a consumer would: whatever the attempt leased is redelivered when its lease ends
 		}
 		if err != nil || len(reply.Deliveries) > 0 {
 			return reply, err

@@ -17,7 +17,7 @@ type Access uint8
 const (
 	// Publish sends messages to a topic.
 	Publish Access = 1 << iota
-	// Receive is the permission to lease, acknowledge, release or read the messages of a topic.
+	// Receive is the permission to lease, acknowledge, extend, release or read the messages of a topic.
 	Receive
 	// Admin changes or shows topics, groups and the cluster.
 	Admin

@@ -82,7 +82,8 @@ type Dispatcher struct {
 	loads   *semaphore.Weighted
 	bodies  *semaphore.Weighted
 	share   int64
-	// stuckAfter is how long a subscription may make no progress before it gets a test push: canaryGap, except in tests.
+	// stuckAfter is how long a subscription may stay at its concurrency limit without starting a request before it gets a test push:
+	// canaryGap, except in tests.
 	stuckAfter time.Duration
 	sealer     atomic.Pointer[engine.Sealer]
 

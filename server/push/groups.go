@@ -55,7 +55,7 @@ func (g *groupSettings) override() *engine.GroupSettings {
 	return &s
 }
 
-// ensure applies the change to the group's settings, but skips the log entry if the group already has them.
+// ensure stores the subscriptions' override of the group's settings, but skips the log entry if the group already has that override.
 func (c groupChange) ensure(ctx context.Context, b Backend) error {
 	g, err := groupOf(ctx, b, c.groupKey)
 	if err != nil || g != nil && g.Layers != nil && len(settings.Groups.Changed(c.after.override(), &g.Layers.Override)) == 0 {

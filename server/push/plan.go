@@ -24,7 +24,7 @@ type groupSettings struct {
 	// all other deployments.
 	claimed []string
 	rest    bool
-	// revision is the log index at which the subscriptions were read; see plan.revision.
+	// revision is a log index applied before the subscriptions were read, copied from plan.revision.
 	revision uint64
 }
 
@@ -92,7 +92,7 @@ func makePlan(subs []*Subscription, known map[string][]string) *plan {
 	return p
 }
 
-// at records the log index at which a new plan's subscriptions were read, and returns the plan.
+// at records a log index that was applied before a new plan's subscriptions were read, and returns the plan.
 func (p *plan) at(revision uint64) *plan {
 	p.revision = revision
 	for _, g := range p.settings {

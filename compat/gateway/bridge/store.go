@@ -93,7 +93,8 @@ var (
 	errRaced = errors.New("the record changed under the transaction")
 )
 
-// writer is the dedicated connection for transactions. It keeps a WATCH on the checkpoint key, so each takes one round trip.
+// writer is the dedicated connection for transactions. It keeps a WATCH on the checkpoint key between transactions, so that each takes one
+// round trip.
 type writer struct {
 	of       valkey.Client
 	conn     valkey.DedicatedClient

@@ -106,7 +106,7 @@ type Client struct {
 	conn Conn
 	id   uint64
 
-	// mu guards sessions, the client's own upstream connections by address, and left, which is set once it has stopped sending.
+	// mu guards sessions, the client's own upstream connections by address, and left, which is set once the client has stopped sending.
 	mu       sync.Mutex
 	sessions map[string]*session
 	left     bool

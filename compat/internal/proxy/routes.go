@@ -107,7 +107,7 @@ func (p *Pool) Clustered() bool { return p.routes.Load() != nil }
 // errUnserved means that a key's slot is unassigned.
 var errUnserved = errors.New("no shard serves the slot of the key")
 
-// sessionOf returns the client's connection to the shard that owns a hash slot. For -1 (no keys) it is always the same shard.
+// sessionOf returns the client's connection to the shard that owns a hash slot. For -1 (no keys), each client always uses the same shard.
 func (c *Client) sessionOf(slot int) (*session, error) {
 	if c.v3.Load() != c.conn.V3() {
 		c.v3.Store(c.conn.V3())

@@ -42,8 +42,8 @@ func (x *Context) ChargeBytes(n int64) {
 	x.bytes += n
 }
 
-// TakeSlot counts the request, once, against the limit on concurrent commands. Call it after reading the body, so that slow clients do not
-// use up the limit.
+// TakeSlot counts the request, once, against the limit on concurrent commands, or on long polls if it is one. Call it after reading the
+// body, so that slow clients do not use up the limit.
 func (x *Context) TakeSlot() *errs.Error {
 	if x.slot {
 		return nil // the request is already counted, until Release
