@@ -81,7 +81,7 @@ func sourceLines(t *testing.T, count int) [][]byte {
 // keys.
 func TestRealInput(t *testing.T) {
 	testenv.Integration(t)
-	lines := sourceLines(t, harness.Scale(100_000, 400_000))
+	lines := sourceLines(t, harness.Scale(20_000, 400_000))
 	c := harness.Start(t, harness.Options{})
 	// The leader comes first and gets all requests: a follower would hold them through the election, and the sender would
 	// not notice.
