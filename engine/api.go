@@ -43,8 +43,9 @@ func (e *Engine) Export() (*Export, error) { return checkpoint.ExportSnapshot(e.
 // ExportBackup makes a new checkpoint and exports it. The result can be open at the same time as one from Export.
 func (e *Engine) ExportBackup() (*Export, error) { return checkpoint.ExportBackup(e.shard) }
 
-// StateHash returns the applied index and a hash that must be equal on all replicas at that index. It covers the entries applied so
-// far and the state in memory. It reads an evicted chunk only if a lease or message in it has expired since it was last folded.
+// StateHash returns the applied index and a hash that must be equal on all replicas at that index. It covers the entries applied so far and
+// the state in memory. It reads a chunk of unacknowledged messages from disk only if a lease or message in it has expired since its
+// eviction.
 func (e *Engine) StateHash() (index uint64, hash uint64) { return checkpoint.StateHash(e.shard) }
 
 // FullHash is StateHash plus the stored rows of all applied entries that still have a live message. It reads the whole store and
@@ -134,8 +135,8 @@ func (e *Engine) LoadResult(r *Result) error { return e.shard.Topics.LoadResult(
 // consistent snapshot.
 func (e *Engine) Totals() Totals { return queue.Totals(e.shard.Uploads) }
 
-// BusyMarks counts the leader's notices (Fence.Busy), as applied on this node, that commands are waiting for transactions. It takes no
-// lock.
+// BusyMarks counts the "busy" notices (Fence.Busy) applied on this node. The leader logs them while it runs long transactions, so that
+// waiting commands do not time out. It takes no lock.
 func (e *Engine) BusyMarks() uint64 { return apply.BusyMarks(e.shard.Keyspace) }
 
 // Unwrap returns the actual result encoded inside r, if r.Wrapped(). If r.Upload is not 0, this engine must have applied the entry of r,

@@ -88,8 +88,8 @@ func (e *Engine) Metrics() *pebble.Metrics {
 	return e.shard.DB.Metrics()
 }
 
-// Speculate starts a speculation: a script's run on a private overlay of the state. Its writes are replicated as commands, as feature level
-// 3 requires. The caller must close it.
+// Speculate starts a speculation: a script's run whose writes stay private until they are replicated as commands, as feature level 3
+// requires. The caller must close it.
 func (e *Engine) Speculate(now Stamp) *Speculation { return e.speculations.Speculate(now, nil) }
 
 // BeginTransaction starts a transaction, which the caller must close once its commit has been applied or given up.

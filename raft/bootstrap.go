@@ -212,8 +212,8 @@ func (n *Node) enterCluster(ctx context.Context) error {
 	// A term without entries or a cluster ID is left by an interrupted bootstrap. Raft has never run then, so the node counts as empty.
 	if entries || term > 0 && n.dir.Identity.Cluster != "" {
 		if members := slices.Concat(others, n.cfg.Join, n.dir.Identity.Via); n.dir.Identity.Joins && n.dir.Identity.Cluster == "" && len(members) > 0 {
-			// The node has the start of the log but not yet the cluster ID. Without the ID it would reject a leader that the start of the
-			// log does not list.
+			// An interrupted join left the first log entries but no cluster ID. Ask for admission again to learn it: without the ID, this
+			// node would reject a leader that those entries do not list.
 			return n.join(ctx, members)
 		}
 		return nil
@@ -406,7 +406,9 @@ func (n *Node) join(ctx context.Context, members []string) error {
 				n.admitted(a)
 				return nil
 			}
-			if a.Known != "" && a.Known != n.dir.Identity.Replaces { // a lagging member may still list the replaced incarnation
+			// Another incarnation of this node's name is a member, so the directory was wiped. The exception is the incarnation that a
+			// repair replaced, which a lagging member may still list.
+			if a.Known != "" && a.Known != n.dir.Identity.Replaces {
 				return n.wiped(a)
 			}
 			last = fmt.Errorf("this node has not been added yet: run tercet cluster add %s --server URL", n.cfg.Name)

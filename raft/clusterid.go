@@ -18,12 +18,12 @@ func (n *Node) checkClusterID() error {
 	have, ident := n.replica.Engine.ClusterID(), n.dir.Identity
 	switch {
 	case ident.Joins && ident.Cluster == "":
-		// The node will request admission again and learn the ID then.
+		// A joining node has no cluster ID yet. It learns the ID when it requests admission again.
 	case have == "" || ident.Cluster == "" || ident.Previous != "" || have == ident.Cluster:
 		n.followClusterID()
 	case n.isAppliedMember(n.id):
-		// Earlier releases saved the first ID that a joining node replayed. The state lists this data directory's node ID as a member, so
-		// it belongs to this node and includes its admission. The state's ID is therefore the current one.
+		// node.json is outdated: earlier releases saved the first cluster ID that a joining node replayed. The applied state lists this
+		// node as a member, so it includes the node's admission, and its cluster ID is the current one.
 		n.log.Warn("correcting the cluster ID in "+datadir.IdentityName, "from", ident.Cluster, "to", have)
 		n.adoptClusterID(have)
 	default:
@@ -40,8 +40,8 @@ func (n *Node) applied() {
 	}
 }
 
-// followClusterID adopts the ID of the applied state if it is the expected one. Otherwise it records in node.json that
-// the state is still that of an earlier cluster.
+// followClusterID adopts the applied state's cluster ID if the node expects that ID, or none yet. Otherwise it records in node.json that
+// the state still has an ID from before a recovery.
 func (n *Node) followClusterID() {
 	have, want := n.replica.Engine.ClusterID(), n.mesh.Cluster()
 	switch {

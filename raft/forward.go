@@ -25,7 +25,8 @@ const (
 	kindQueryHere
 )
 
-// take is called for each forwarded request in arrival order. It consumes the commands and passes them on in that order.
+// take sees each forwarded request in arrival order. It passes commands to the leader service in that order, and reports whether it handled
+// the request.
 func (n *Node) take(r *peer.Request) bool {
 	if r.Kind == kindQuery {
 		if q, err := engine.DecodeQuery(r.Body); err == nil && q.Wait > 0 {

@@ -289,7 +289,8 @@ func (n *Node) administer(ctx context.Context, a adminRequest) error {
 	case "remove":
 		return n.remove(ctx, a.Name, true)
 	case "replace":
-		// Invite also if the removal may still commit: a node that replaces itself cannot ask again once it has.
+		// Invite the name even if the removal's outcome is unknown: a node that requested its own replacement cannot ask again once the
+		// removal commits.
 		err := n.remove(ctx, a.Name, false)
 		if err == nil || errs.CodeOf(err) == errs.OutcomeUnknown {
 			n.directory.Invite(a.Name, now.Add(directory.InvitationLife))

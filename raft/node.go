@@ -38,7 +38,8 @@ type testHooks struct {
 	fs   vfs.FS
 	dial func(ctx context.Context, address string) (net.Conn, error)
 	wall func() time.Time
-	// oneDisk is set if disk and fs are views of the same files. inLogBytes overrides the engine's option.
+	// oneDisk is set if the WAL's and the store's file systems (disk and fs) show the same files. inLogBytes overrides
+	// engine.Options.InLogBytes.
 	oneDisk    bool
 	inLogBytes int64
 	// checkpointLogBytes overrides engine.Options.CheckpointLogBytes.
@@ -106,7 +107,7 @@ type Node struct {
 	// listedAt is the index of the latest committed configuration known to list this node. After the start, only watchRemoval uses it.
 	listedAt uint64
 
-	// Used only by tick.
+	// membersNext is when the next membership step is due. Only the tick goroutine uses it.
 	membersNext time.Time
 	shownLeader engine.NodeID
 
@@ -377,9 +378,10 @@ func (n *Node) alternativeAddr(id peer.ID) string {
 	return chooseAddr(n.mesh.Peers()[id], status.Peer, listed, n.now())
 }
 
-// chooseAddr picks the alternative address of a node that has sent no status since this process started. told is the address that it
-// reported before the restart, and listed the one in Config.Peers; either may be empty. listed is newer if all nodes moved at once,
-// while told is usually newer if it differs from configured. If members swapped addresses, either can be right, so the two alternate.
+// chooseAddr picks an alternative address for a node that has sent no status since this process started. configured is its address in the
+// Raft configuration, told the one that it reported before the restart, and listed the one in Config.Peers; the last two may be empty.
+// listed is newer if all nodes moved at once, while told is usually newer if it differs from configured. If members swapped addresses,
+// either can be right, so the result alternates between the two every second.
 func chooseAddr(configured, told, listed string, now time.Time) string {
 	if listed != "" && (told == "" || told == configured || now.Unix()%2 == 0) {
 		return listed

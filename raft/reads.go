@@ -60,7 +60,8 @@ func (n *Node) askLeader(ctx context.Context, leader engine.NodeID, body []byte)
 		return nil, err
 	}
 	if n.replica.LeaderNow() != leader {
-		return nil, errs.Of(errs.NotLeader) // the leader has changed, so the context loaded above may belong to the next one
+		// The leader changed meanwhile, so leaderCtx may belong to the new leader and would not cancel this call.
+		return nil, errs.Of(errs.NotLeader)
 	}
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
@@ -168,7 +169,7 @@ func (n *Node) serveQuery(ctx context.Context, body []byte) ([]byte, error) {
 	}
 	switch q.Kind {
 	case engine.QueryCall, engine.QueryKeys, engine.QueryString, engine.QueryScan:
-		q.Max = 1 // Max = 1 rejects a large read, which the client's node then runs itself
+		q.Max = 1 // a nonzero Max makes the leader reject a large read, which the client's node then runs itself
 	default:
 	}
 	return answerOf(n.replica.ReadLocal(ctx, &q)), nil

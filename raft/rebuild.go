@@ -44,7 +44,7 @@ func (n *Node) rebuild(ctx context.Context, plan *rebuild.Plan) error {
 	n.repairing = true
 	n.mesh.Start()
 	log, store := n.storageOptions()
-	log.OnFatal, store.OnFatal = nil, nil // errors are returned
+	log.OnFatal, store.OnFatal = nil, nil // rebuild.Run returns errors instead of stopping the node
 	err := rebuild.Run(ctx, rebuild.Options{Dir: n.dir, Cluster: rebuildPeers{n}, WAL: log, Store: store,
 		Patience: cmp.Or(n.cfg.test.repairPatience, rebuild.Patience), Logger: n.log}, plan)
 	return cmp.Or(err, errRepaired)

@@ -114,7 +114,8 @@ func recoverDir(files disk.FS, store vfs.FS, dir string, force bool) (report Rec
 		return report, err
 	}
 	next := d.Identity
-	if next.Previous == "" || len(report.Lost) > 0 { // otherwise Recover has already run, and the ID it generated is still unused
+	// Generate a new cluster ID, unless an earlier run of Recover already generated one that is still unused.
+	if next.Previous == "" || len(report.Lost) > 0 {
 		next.Previous, next.Cluster = next.Cluster, newClusterID()
 	}
 	// Write the identity first. After a crash, the old cluster's nodes then reject this one, and Recover can be run again.

@@ -119,7 +119,7 @@ type Config struct {
 type Require = proposal.Require
 
 const (
-	// Default is the node's Durability for a publish, and Majority for every other command.
+	// Default is the node's Durability for a publish and for a write to Valkey keys, and Majority for every other command.
 	Default = proposal.Default
 	// Majority waits for the commit by a majority, and the apply on the leader.
 	Majority = proposal.Majority

@@ -300,7 +300,7 @@ func (s *Store) deleteLocked(from, through uint64) error {
 func (s *Store) cutLocked(from uint64) {
 	for i := range s.mu.pending {
 		if s.mu.pending[i].index >= from {
-			// If this append also has entries below from, keep a pending durability mark for those.
+			// The truncation splits this unsynced append. Keep tracking the durability of its entries below from.
 			if i == 0 && s.mu.durable < from-1 || i > 0 && s.mu.pending[i-1].index < from-1 {
 				s.mu.pending[i].index = from - 1
 				i++

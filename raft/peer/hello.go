@@ -108,10 +108,10 @@ func negotiate(newest, oldest uint16) (uint16, *RefusedError) {
 // checkIdentity decides whether to accept a connection with the sender of h. The caller has checked Target. table maps the names of known
 // nodes to their identities.
 //
-// If both nodes have a cluster ID, the IDs must match. If either has none yet, the sender must be in the peer table; that lets the
-// first leader reach followers that have not applied the entry with the ID. A name that is known with another incarnation belongs to a
-// wiped node and is refused, unless the node is in the same cluster. Then one incarnation has replaced the other, Raft can tell which,
-// and the sender may be the leader that brings the news. Its forwarded client requests are refused until then.
+// If both nodes have a cluster ID, the IDs must match. If either has none yet, the sender must be in the peer table; that lets the first
+// leader reach followers that have not applied the entry with the ID. A name that is known with another incarnation belongs to a wiped node
+// and is refused, unless the node is in the same cluster. Then one incarnation has replaced the other, Raft can tell which, and the sender
+// may be the leader that replicates this change. Its forwarded client requests are refused until it is in the peer table.
 func checkIdentity(h Hello, cluster string, table map[string][]ID) *RefusedError {
 	known := false
 	other := ID("")

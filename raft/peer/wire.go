@@ -265,8 +265,8 @@ func (w *wire) reason() error {
 	return w.endedErr()
 }
 
-// check closes the connection if a write is stuck, if it has been silent too long, or if its node has been silent on all connections
-// for away. Mesh.keepAlive calls it periodically.
+// check closes the connection if a write is stuck, if it has received nothing for too long, or if the remote node has been silent on all
+// connections for longer than the duration away. Mesh.keepAlive calls it periodically.
 func (w *wire) check(now int64, away time.Duration) {
 	if t := w.writing.Load(); t != 0 && time.Duration(now-t) > w.stall {
 		w.end(errStalled)

@@ -24,7 +24,7 @@ func (t *Transport) HandleRequest(r *peer.Request) {
 		err = take(t, r, decodePreVote, func(v *hraft.RequestPreVoteResponse) []byte { return encodeVerdict(v.Term, v.Granted) })
 	case purpose == peer.Control && r.Kind == kindTimeoutNow:
 		if t.stalled() {
-			// This node could not commit if it were elected, so make the leader pick another successor.
+			// Refuse to start an election: with a stalled disk this node could not commit, so the leader must pick another successor.
 			r.Fail(peer.CodeFailed, ErrStalled.Error())
 			return
 		}
@@ -205,17 +205,18 @@ func (t *Transport) takeAppend(r *peer.Request) error {
 	return nil
 }
 
-// handOverAppend queues an append for Raft, without the part that Options.Compacted covers. Those entries are committed, so they match
-// those of any leader that Raft accepts. Raft would reject the append, and the leader would step back through its log one entry at a time.
+// handOverAppend queues an append for Raft, after removing the entries that this node's snapshot already covers (Options.Compacted). Those
+// are committed, so they match any valid leader's. Without this, Raft would reject the append, and the leader would step back through its
+// log one entry at a time.
 func (t *Transport) handOverAppend(req *hraft.AppendEntriesRequest, answer chan hraft.RPCResponse) bool {
 	if base := t.o.Compacted; base != 0 && req.PrevLogEntry <= base {
-		t.mu.Lock() // held until the append is queued, so that no snapshot gets ahead of it
+		t.mu.Lock() // held until the append is queued, so that an incoming snapshot cannot reach Raft before it
 		defer t.mu.Unlock()
 		if !t.mu.overtaken {
 			req.Entries = req.Entries[min(base-req.PrevLogEntry, uint64(len(req.Entries))):]
 			req.PrevLogEntry, req.PrevLogTerm = 0, 0
 			if len(req.Entries) == 0 {
-				req.LeaderCommitIndex = 0 // it is at most base, which is applied
+				req.LeaderCommitIndex = 0 // nothing to commit: the commit index is within this node's snapshot, which is applied
 			}
 		}
 	}

@@ -54,8 +54,8 @@ type Options struct {
 	// Log and WAL are this node's log store and write-ahead log.
 	Log Log
 	WAL WAL
-	// Compacted, if not zero, is the index of a snapshot that the log follows without holding its last entry. The leader may not know
-	// that the node has it. The node's term must be at least the one in which that entry was committed.
+	// Compacted, if not zero, is the last index of this node's snapshot, when the log holds only later entries. The leader may not know
+	// that the node has that snapshot. The node's term must be at least the one in which that index was committed.
 	Compacted uint64
 	// OnAdvance, if set, is called whenever the watermark or the leadership confirmation time advances. Calls do not overlap or go
 	// backwards. It runs on connection goroutines and must not block.

@@ -17,11 +17,12 @@ var ErrTermPassed = errors.New("transport: the term has passed")
 type Advance struct {
 	// Term is the term to which the other fields apply.
 	Term uint64
-	// Set is the sequence number of the SetRequired call to which Required refers. Ignore Required if Set is out of date.
+	// Set identifies the version of the in-sync set (the SetRequired call) from which Required was computed. Ignore Required if Set is out
+	// of date.
 	Set uint64
-	// Required is the index that every required node holds.
+	// Required is the highest log index that every node of the in-sync set has on disk.
 	Required uint64
-	// All is the index that every voter holds.
+	// All is the highest log index that every voter has on disk.
 	All uint64
 	// Confirmed is the latest time t such that a majority responded, in this term, to requests sent at t or later. It is not maintained
 	// with a single voter; see Watermark.Confirmed.
@@ -69,7 +70,7 @@ type Watermark struct {
 	mu struct {
 		sync.Mutex
 		term     uint64
-		over     uint64 // terms up to this one have passed
+		over     uint64 // this node's leadership has ended for all terms up to this one
 		rows     map[hraft.ServerID]*row
 		voters   []hraft.ServerID
 		required []hraft.ServerID
@@ -215,7 +216,7 @@ func (w *Watermark) levelLocked() Advance {
 		Confirmed: w.confirmedLocked()}
 }
 
-// matchLocked returns a node's durable index. own is this node's. w.mu is held.
+// matchLocked returns the highest log index that a node is known to have on disk. own is that index for the local node. w.mu is held.
 func (w *Watermark) matchLocked(id hraft.ServerID, own uint64) uint64 {
 	if id == w.self {
 		return own

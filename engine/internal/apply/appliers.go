@@ -16,8 +16,8 @@ import (
 // client can cause are reported as a code in res instead.
 type applier func(sh *shard.Shard, r proto.Reader, end uint32, res *proto.Result) error
 
-// Appliers is indexed by Kind. It is filled in init to avoid an initialization cycle with the transaction applier. Frequent kinds use
-// a direct call instead of an adapter, which keeps their reader on the stack.
+// Appliers maps each command Kind to the function that applies it. It is filled in init to avoid an initialization cycle with the
+// transaction applier. Frequent kinds are not wrapped in a generic adapter, so that their proto.Reader does not escape to the heap.
 var Appliers [256]applier
 
 func init() {

@@ -89,7 +89,9 @@ func Entry(sh *shard.Shard, index, term uint64, entry []byte, results []proto.Re
 		}
 		sh.Groups.Pager.Trim()
 	}
-	if sh.Level >= feature.Level4 && !sh.Fenced { // runs last, so that a transaction commits against the rows that the leader validated
+	// Delete expired keys only after the commands, and not while the leader holds back writes for a transaction (Fenced), so that a
+	// transaction commits against the rows that the leader validated.
+	if sh.Level >= feature.Level4 && !sh.Fenced {
 		sh.Keyspace.SweepKeys()
 	}
 	if err := sh.Groups.DropAcknowledged(); err != nil {

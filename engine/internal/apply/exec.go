@@ -50,12 +50,13 @@ func applyExec(sh *shard.Shard, in *proto.Reader, end uint32, res *proto.Result)
 		res.Code = errs.Overloaded
 		return nil
 	}
-	sh.Keyspace.RowBytesExempt = sh.Keyspace.Rows.EntryBytes() // so that other clients' writes cannot use up its write budget halfway
+	// Earlier commands of this log entry do not count against the transaction's write budget, so that they cannot make it fail halfway.
+	sh.Keyspace.RowBytesExempt = sh.Keyspace.Rows.EntryBytes()
 	out := &proto.StreamResult{Exec: make([]proto.ExecResult, len(items))}
 	answers := sh.Effects != nil && sh.Effects.Answer
 	recorded := sh.Level >= feature.Level3 && !slices.ContainsFunc(items, proto.ExecItem.ReadsTopics)
-	// Writes and reads have separate reply budgets. The writes' budget affects replicated state, while reads may run only on the node that
-	// replies.
+	// A transaction's writes and reads have separate reply size budgets. What the writes may return affects replicated state, so it must
+	// not depend on the reads, which may run only on the node that replies.
 	sh.ExecBudget = &proto.ReplyBudget{Left: proto.ExecReplyBytes, Shared: true}
 	defer func() { sh.ExecBudget, sh.Keyspace.RowBytesExempt = nil, 0 }()
 	reads := proto.ReplyBudget{Left: proto.AnswerBytes}
@@ -63,8 +64,8 @@ func applyExec(sh *shard.Shard, in *proto.Reader, end uint32, res *proto.Result)
 	for last >= 0 && items[last].Read {
 		last--
 	}
-	// Reads before the last write that must not be truncated (see readFits) share a budget that every node computes identically. The other
-	// reads before it have a separate budget.
+	// Reads that precede the transaction's last write have two reply size budgets. Those that must not be truncated (see readFits) share
+	// one that every node computes identically; others is for the rest.
 	others := proto.ReplyBudget{Left: proto.AnswerBytes / 8}
 	before := proto.ReplyBudget{Left: proto.AnswerBytes - others.Left, Shared: true}
 	changed, short := false, false

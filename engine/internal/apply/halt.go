@@ -17,10 +17,11 @@ import (
 // its client session. The session's later commands then have no effect either, which keeps pipelines in order. The leader runs them in
 // a Transaction and ends the halt with a Fence.
 
-// stepReplyBytes bounds the replies to the key commands of an Exec that runs under the engine's lock.
+// stepReplyBytes limits the total reply size of the key commands in a MULTI/EXEC that Apply runs directly, under the engine's lock.
 const stepReplyBytes = 1 << 20
 
-// clientCommand applies a command of the entry, unless its client session is halted or the command halts it.
+// clientCommand applies one command of the log entry. It leaves the command unapplied if it, or an earlier one of its client session,
+// exceeds the entry's work budget.
 func clientCommand(sh *shard.Shard, cmd []byte, at uint32, res *proto.Result) error {
 	if sh.Level < feature.Level4 || sh.Session == 0 || len(cmd) < 2 || proto.Kind(cmd[0]) == proto.CmdTransaction {
 		return Command(sh, cmd, at, res)
@@ -45,7 +46,7 @@ func clientCommand(sh *shard.Shard, cmd []byte, at uint32, res *proto.Result) er
 	return nil
 }
 
-// meteredCommand applies a command if it is small enough. Otherwise it changes nothing.
+// meteredCommand applies a command if it fits the log entry's work budget. Otherwise it changes nothing.
 func meteredCommand(sh *shard.Shard, cmd []byte, at uint32, res *proto.Result) (fits bool, err error) {
 	meter := &sh.Keyspace.Budget
 	switch kind := proto.Kind(cmd[0]); {
@@ -55,7 +56,8 @@ func meteredCommand(sh *shard.Shard, cmd []byte, at uint32, res *proto.Result) (
 		if fits, err := execFits(sh.Keyspace, proto.NewReader(cmd[2:])); !fits || err != nil {
 			return false, err
 		}
-		meter = &kv.Budget{Command: math.MaxInt} // no work limit: an Exec's reads run on one node only, so only its trial run is charged
+		// Run the Exec without a work limit. Its reads may run on one node only, so the cost comes from the trial run, which all nodes do.
+		meter = &kv.Budget{Command: math.MaxInt}
 	}
 	sh.Keyspace.Meter, sh.Keyspace.Budget.Exceeded = meter, false
 	err = Command(sh, cmd, at, res)
@@ -63,7 +65,8 @@ func meteredCommand(sh *shard.Shard, cmd []byte, at uint32, res *proto.Result) (
 	return !sh.Keyspace.Budget.Exceeded, err
 }
 
-// execFits reports whether an Exec's key commands fit the budget. It does a trial run on an overlay, because an Exec cannot stop halfway.
+// execFits reports whether the key commands of a MULTI/EXEC fit the work budget. It does a trial run whose writes are discarded, because
+// the real run cannot stop halfway.
 func execFits(ks *keyspace.State, r proto.Reader) (bool, error) {
 	r.ExecWatches()
 	var k keys.Access

@@ -18,8 +18,8 @@ import (
 	"tercet.dev/tercet/internal/kv"
 )
 
-// BusyMarks counts the leader's notices (Fence.Busy), as applied on this node, that commands are waiting for transactions. It takes no
-// lock.
+// BusyMarks counts the "busy" notices (Fence.Busy) applied on this node. The leader logs them while it runs long transactions, so that
+// waiting commands do not time out. It takes no lock.
 func BusyMarks(ks *keyspace.State) uint64 { return ks.BusyMarks.Load() }
 
 func applyTransaction(sh *shard.Shard, r proto.Reader, end uint32, res *proto.Result) error {
@@ -80,8 +80,8 @@ func commitHolds(sh *shard.Shard, c *proto.TransactionCommit) bool {
 	return GuardHolds(sh, &c.StreamGuard)
 }
 
-// A transaction's staged row changes (its delta) up to these sizes are copied into the write buffer. A larger delta is linked in as a read
-// layer, and its keys are not listed.
+// Up to this number and size, a transaction's uploaded row changes are copied into the write buffer. Beyond that they are attached to it as
+// a read-only layer, and all keys are reported as changed.
 const (
 	CopiedRowsMax  = 8192
 	copiedBytesMax = 16 << 20

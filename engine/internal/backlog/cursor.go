@@ -77,22 +77,25 @@ func FirstSkipped(gs *group.Set, g *group.Group, off uint64, now int64) (*block.
 	return l.Next(gs, g, now)
 }
 
-// SkippedIterator iterates in log order over the messages that FirstSkipped finds. It caches each deployment's first message, because there may be
-// thousands of deployments and each step changes only one of them.
+// SkippedIterator iterates in log order over the undelivered messages that a group's cursor passed while their deployments were excluded.
+// It caches each deployment's first message, because there may be thousands of deployments and each step changes only one of them.
 type SkippedIterator struct {
-	from  uint64
-	heads []skippedHead // each deployment's first skipped message, by offset; valid once known is set
+	from uint64
+	// heads holds, for each formerly excluded deployment, the first undelivered message that the group's cursor passed during the
+	// exclusion. It is sorted by offset, and valid once known is set.
+	heads []skippedHead
 	known bool
 }
 
-// skippedHead is a deployment's first skipped message.
+// skippedHead is a deployment's first undelivered message among those that the group's cursor passed while the deployment was excluded.
 type skippedHead struct {
 	off, dep uint64
 	b        *block.Block
 	i        uint32
 }
 
-// Next returns the next message, or nil. The caller must have moved the cursor past the previous one.
+// Next returns the next undelivered message of a formerly excluded deployment, or nil. The caller must have moved the deployment's cursor
+// past the previous one.
 func (l *SkippedIterator) Next(gs *group.Set, g *group.Group, now int64) (*block.Block, uint32, error) {
 	var look []uint64
 	if !l.known {
@@ -172,7 +175,7 @@ func SkipDeliveredByID(gs *group.Set, g *group.Group, dep uint64, now int64) err
 		n := g.Skips(b, i)
 		if n == 0 {
 			if !given(b, i) {
-				g.Advance(b.Base + uint64(i)) // skip only the removed messages before this one
+				g.Advance(b.Base + uint64(i)) // this message is undelivered, so move the cursor only up to it
 				break
 			}
 			n = 1
@@ -187,7 +190,7 @@ func SkipDeliveredByID(gs *group.Set, g *group.Group, dep uint64, now int64) err
 		}
 	}
 	looks := group.SkipsMax
-	// Moving deployment cursors frees unacknowledged-set entries only if some are acknowledged ahead of the cursor.
+	// Advance deployment cursors only if the group has messages that were acknowledged ahead of the cursor: otherwise it frees nothing.
 	for _, dep := range order.SortedWhere(g.Parts, func(p *group.Partition) bool { return g.Settled > 0 && (p == own || len(p.Open) > 0) }) {
 		for p := g.Parts[dep]; (p == own || len(p.Open) > 0) && looks > 0; looks-- {
 			b, i, err := gs.PassGone(g, dep, p)

@@ -25,7 +25,7 @@ func checkpointLocked(sh *shard.Shard) (proto.Meta, error) {
 		return proto.Meta{}, err
 	}
 	if sh.Installed != nil {
-		// An installed snapshot supersedes the in-memory state, so there is nothing to write until Reopen.
+		// A snapshot was installed but not yet loaded by Reopen. It supersedes the in-memory state, so there is nothing to checkpoint.
 		return sh.Installed.Meta(), nil
 	}
 	sh.DBMu.RLock()

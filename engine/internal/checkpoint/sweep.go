@@ -75,7 +75,9 @@ func Sweep(sh *shard.Shard, batch *pebble.Batch, s *store.State, removed map[uin
 		if t != nil {
 			old = t.Floor
 		}
-		deleted := slices.Contains(sh.Topics.RemovedTopics, inc) // deleted after s, so this checkpoint must still keep its blocks and packs consistent
+		// A topic that was deleted after this checkpoint's state was captured still exists in the checkpoint, which must keep its blocks
+		// and payload files consistent.
+		deleted := slices.Contains(sh.Topics.RemovedTopics, inc)
 		sh.Mu.RUnlock()
 		if t == nil && !deleted {
 			continue

@@ -114,8 +114,8 @@ func (dq *Set) Mature() (err error) {
 	defer func() { _ = it.Close() }()
 	valid := it.First()
 	var topics []*topic.Topic
-	// A checkpoint may or may not have removed cancelled messages from a row yet. To stay deterministic, count only the messages that
-	// become deliverable, and at least one per row.
+	// Choose how work counts against the per-entry limit. Nodes remove cancelled messages from the due-time rows at different times, so to
+	// stay deterministic, count only the messages that become deliverable, and at least one per row.
 	byRow := dq.Level >= feature.Level2
 	left := limits.MaturePerEntryMax
 	for {

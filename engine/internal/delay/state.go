@@ -21,8 +21,9 @@ type Set struct {
 	Topics *topic.Set
 	Groups *group.Set
 
-	// Changes holds the rescheduled messages, and Moved is a heap of them by due time. Settled holds the messages that the next
-	// checkpoint removes from the rows; Leaving holds those that the running checkpoint is removing, and is read-only.
+	// Changes holds the rescheduled messages, and Moved is a heap of them by due time. RemovedChanges lists the dropped records whose rows
+	// the next checkpoint deletes. Settled holds the messages that the next checkpoint removes from the delayed-message rows; Leaving holds
+	// those that the running checkpoint is removing, and is read-only.
 	Changes          delayChanges
 	RemovedChanges   []MessageRef
 	Moved            []movedItem
@@ -92,7 +93,7 @@ type MessageRef struct {
 }
 
 // Change records that a delayed message was rescheduled. It is kept until the message is made deliverable or is cancelled. Below feature
-// level 2 it also records cancellations, and is kept until the cursor has passed the original due time too.
+// level 2 it also records cancellations, and is kept until the original due time has been processed too.
 type Change struct {
 	run       block.RefRun // a run of this one message; run.Due is its original due time
 	due       int64        // the new due time; order.Never once cancelled or made deliverable
@@ -191,7 +192,7 @@ func (s settledDelays) without(topic uint64, runs []block.RefRun) []block.RefRun
 			}
 		}
 		if len(left) == from+1 && left[from].Count == r.Count {
-			left[from] = r // nothing was removed: keep the exact byte count
+			left[from] = r // the run lost no message, so keep the original with its exact byte count
 		}
 	}
 	return left

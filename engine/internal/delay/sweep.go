@@ -17,9 +17,9 @@ import (
 	"tercet.dev/tercet/engine/internal/topic"
 )
 
-// RemoveCancelledRows rewrites the rows of delayed messages without the cancelled and rescheduled ones in Set.Leaving, which is forgotten
-// after this checkpoint. A due-time index (D) row is kept even if it becomes empty, because the cursor must pass the same rows on every
-// node.
+// RemoveCancelledRows rewrites the rows of delayed messages to omit the cancelled and rescheduled ones (Set.Leaving), which memory no
+// longer tracks after this checkpoint. A row of the due-time index is kept even if it becomes empty, because every node must process the
+// same rows.
 func (dq *Set) RemoveCancelledRows(batch *pebble.Batch, s *store.State) (err error) {
 	defer dq.RecoverCorruption(&err)
 	if len(dq.Leaving) == 0 {
@@ -111,7 +111,7 @@ func (dq *Set) removeStaged(batch *pebble.Batch, x topic.StagedEntry, matured bo
 	dq.stagedDeleted++
 	_ = batch.Delete(dq.Key(store.RowStaged, x.Topic, x.Index), nil)
 	_ = batch.Delete(dq.Key(store.RowStagedIndex, x.Topic, x.Index), nil)
-	if matured { // skipped if possible: many range deletions slow Pebble down
+	if matured { // only messages that became due have offset rows; avoid needless range deletions, which slow Pebble down
 		_ = batch.DeleteRange(dq.Key(store.RowPlace, x.Topic, x.Index), dq.Key(store.RowPlace, x.Topic, x.Index+1), nil)
 	}
 }
@@ -152,7 +152,9 @@ func (dq *Set) DropStaged(batch *pebble.Batch, gone *topic.GoneBlocks, s *store.
 	}
 	dq.Mu.RLock()
 	for _, k := range dq.RemovedChanges {
-		delete(gone.Staged, topic.StagedEntry{Topic: k.Topic, Index: k.Index}) // may be delayed as of s; the next checkpoint rechecks
+		// Keep this log entry's delayed payloads: a message whose reschedule ended after the checkpoint began may still be delayed in it.
+		// The next checkpoint checks again.
+		delete(gone.Staged, topic.StagedEntry{Topic: k.Topic, Index: k.Index})
 	}
 	dq.Mu.RUnlock()
 	for x, matured := range gone.Staged {

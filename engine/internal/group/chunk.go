@@ -54,7 +54,8 @@ func (c *Chunk) noteConsumer(num uint32) {
 	}
 }
 
-// mayHold reports whether a consumer may have entries in the chunk. Consumer 0, the HTTP protocol, owns only its live leases.
+// mayHold reports whether a consumer may own unacknowledged messages in the chunk. Consumer 0 stands for all HTTP clients, and owns a
+// message only while its lease is live.
 func (c *Chunk) mayHold(num uint32) bool {
 	if c.Evicted() {
 		return c.Summary.has(func(k entryClass) bool { return k.consumer == num && (num != 0 || k.kind == KindLeased) })
@@ -215,8 +216,9 @@ func parseTime(r *proto.Reader, from int64) int64 {
 	return from + (int64(u>>1) ^ -int64(u&1))
 }
 
-// The stored state byte has three bits for the state, three for the dead-letter reason, one that says handoff and claim counts follow,
-// and one for a routed lease. In a released entry, the lowest bit of the reason marks a coalesced message.
+// Layout of an unacknowledged message's stored state byte: three bits for the state, three for the dead-letter reason, one that says that
+// handoff and claim counts follow, and one for a lease that a receive by ID may take over. For a released message, the lowest bit of the
+// reason means that it is acknowledged together with another message of its concurrency key (coalesced).
 const (
 	coalescedBit = 1 << whyShift
 	stateMask    = 0x07
@@ -348,7 +350,8 @@ func (g *Group) Rechunk(shift uint8) {
 // addChunk adds a chunk loaded from the store to the group and updates its counters. The next Rebuild adds the heap items.
 func (g *Group) addChunk(key uint64, c *Chunk) error {
 	g.putChunk(key, c)
-	g.noteBytes += c.noteBytes() // the limit on error texts is not checked: the rows may include expired ones
+	// Do not enforce the group's size limit on error texts here: the stored rows may include those of expired messages.
+	g.noteBytes += c.noteBytes()
 	g.Live += c.live
 	g.indexed += c.live
 	g.crowd.Held += c.live
@@ -399,7 +402,8 @@ func (gs *Set) loadChunk(key, v []byte) error {
 	if err := g.addChunk(no, c); err != nil || gs.Level < feature.Level3 {
 		return err
 	}
-	g.foldChunk(c, gs.Stamp.Cluster) // expired leases would count as live, and raise the memory budget
+	// Process expired leases first. They would otherwise count as live, and each live lease raises the memory budget for chunks.
+	g.foldChunk(c, gs.Stamp.Cluster)
 	gs.Pager.evictIfOver(c)
 	return nil
 }

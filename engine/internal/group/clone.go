@@ -38,7 +38,9 @@ func (gs *Set) Clone(t *topic.Topic, source *Group) (*Group, error) {
 		*c = *source.Chunks[key]
 		c.group, c.older, c.newer, c.cost, g.Chunks[key] = g, nil, nil, 0, c
 		if c.borrowed = !c.Evicted(); c.borrowed {
-			c.Dirty = true // if evicted, the copy must keep its own row: the stored one may change before it is read back
+			// Mark the copied chunk dirty, so that evicting it keeps its row in memory. The original's stored row may change before it is
+			// read back.
+			c.Dirty = true
 			gs.Pager.link(c)
 		}
 	}

@@ -55,7 +55,9 @@ func (gs *Set) ClaimKey(g *Group, off uint64, l *Lease, key uint64) errs.Code {
 	if g.Delivered--; l.Count > 1 {
 		g.Redelivered--
 	}
-	if !l.Coalesced { // otherwise the key's current lease has counted it, or began after it
+	// A message that was coalesced before is not counted again: the lease that now holds its concurrency key has counted it, or began
+	// later.
+	if !l.Coalesced {
 		if g.Exhausted(holder) || holder.Claims == math.MaxUint16 {
 			g.TakeBack(off, l, gs.Stamp.Cluster+keyBusyRetry)
 			return errs.KeyBusy
@@ -70,7 +72,8 @@ func (gs *Set) ClaimKey(g *Group, off uint64, l *Lease, key uint64) errs.Code {
 	}
 	l.Coalesced = true
 	x.coalesce(key, off)
-	g.TakeBack(off, l, min(holder.Deadline+1, holder.Expiry)) // the retry of the key's current holder comes first
+	// Make the message due just after the lease that holds its concurrency key ends, so that the retry of that lease's message comes first.
+	g.TakeBack(off, l, min(holder.Deadline+1, holder.Expiry))
 	return errs.Coalesced
 }
 

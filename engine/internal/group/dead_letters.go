@@ -67,7 +67,7 @@ func (g *Group) giveUp(off uint64, l *Lease, now int64, why proto.ParkReason) {
 	}
 	later := p.Expiry != l.Expiry
 	*l = p
-	g.Touch(off) // the stored row may name a consumer that is deleted later
+	g.Touch(off) // mark the chunk dirty: its stored row may still name the former owner, which can now be deleted
 	if l.Kept {
 		g.keep(off)
 	}

@@ -26,8 +26,9 @@ func (gs *Set) DeliverNew(ds []proto.Delivery, g *Group, b *block.Block, i uint3
 // DeliverAgain leases a message for a retry and appends it to ds. It reports false, and does nothing, if the response cannot take the
 // message.
 //
-// Consumers that handle a response one by one abandon the rest when one message fails, always at the same one. So a message on its last
-// delivery comes first in a small response, which holds only one such message (oneLast). Push sends each message on its own.
+// Some consumers process a response in order and abandon the rest at the first failure, so one poison message could use up the deliveries
+// of those behind it. A message on its last allowed delivery therefore goes first in a small response, which holds only one such message
+// (oneLast). Push subscriptions do not need this, because they send each message on its own.
 func (gs *Set) DeliverAgain(ds []proto.Delivery, g *Group, v *proto.ReceiveView, b *block.Block, off uint64, l *Lease, bytes *proto.ReplyBudget, oneLast *bool) ([]proto.Delivery, bool) {
 	i := uint32(off - b.Base)
 	last := gs.Level >= feature.Level2 && !v.Existing && v.Max <= limits.ReceiveMessagesMax && g.lastDelivery(l)
@@ -46,8 +47,8 @@ func (gs *Set) DeliverAgain(ds []proto.Delivery, g *Group, v *proto.ReceiveView,
 	return append(ds, d), true
 }
 
-// ExpiredRouted looks up a message whose lease a receive by ID may take over, but which is past its own expiry, which happens when a dead
-// letter is redriven. It returns a nil block if there is none.
+// ExpiredRouted finds a message that has outlived its retention as a redriven dead letter, and has a live lease that a receive by ID may
+// take over. It returns a nil block if id is no such message.
 func (gs *Set) ExpiredRouted(g *Group, id proto.MessageID, now int64) (*block.Block, uint32, error) {
 	if g == nil || len(g.Kept) == 0 {
 		return nil, 0, nil

@@ -19,7 +19,8 @@ type Partition struct {
 	Open []span
 }
 
-// span is a range of offsets. after is the group's stream position when the span began; messages at or below it are not delivered.
+// span is a range of offsets that a group's cursor passed while a deployment was excluded. after is the group's last-delivered stream ID
+// when the range began; messages with IDs up to it are not delivered.
 type span struct {
 	from, to uint64
 	after    proto.StreamID
@@ -323,7 +324,8 @@ func (gs *Set) forgetParts(g *Group) error {
 			delete(g.Parts, d)
 		}
 	}
-	g.CountAhead() // dropping a cursor can leave old dead letters ahead of all cursors, so recount
+	// Recount the unacknowledged messages that no cursor has passed: dropping a deployment's cursor can add old dead letters to them.
+	g.CountAhead()
 	return nil
 }
 

@@ -173,8 +173,8 @@ func (gs *Set) RemoveEntry(t *topic.Topic, b *block.Block, i uint32) error {
 	return gs.Remove(t, b, b.Base+uint64(i))
 }
 
-// Remove marks a stream entry as removed. Whenever that adds a bitmap chunk, it also advances the start of the log past expired entries and
-// frees their marks. Otherwise one expired entry that is never deleted would keep all later marks forever.
+// Remove marks a stream entry as removed in the topic's deletion bitmaps. Whenever that adds a bitmap, it also advances the start of the
+// log past expired entries and frees the bitmaps below. Otherwise one expired entry that is never deleted would pin all later bitmaps.
 func (gs *Set) Remove(t *topic.Topic, b *block.Block, off uint64) error {
 	chunks := len(t.Marks)
 	t.Mark(off)

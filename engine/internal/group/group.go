@@ -32,15 +32,16 @@ type Group struct {
 	Ahead                               int                   // number of unacknowledged-set entries that no cursor has passed
 	Inflight                            int                   // number of leases not yet marked as expired
 	leaseEnds, Pending, Ready, Expiring order.Timers
-	indexed                             int      // things that can have timers: entries in memory, plus entry classes of evicted chunks
-	Shift                               uint8    // a chunk covers 1<<Shift offsets
-	gone                                []uint64 // keys of deleted chunks whose rows the next checkpoint deletes
-	Dirty                               bool
-	Settings                            proto.GroupSettings // the effective settings, including overrides
-	Override                            OverrideState
-	Lost                                proto.Lost
-	Ledger                              ledger.Ledger
-	ParkedCount                         int // number of dead letters
+	// indexed counts the sources of timers: each unacknowledged message in memory, and each counter (entryClass) of an evicted chunk.
+	indexed     int
+	Shift       uint8    // a chunk covers 1<<Shift offsets
+	gone        []uint64 // keys of deleted chunks whose rows the next checkpoint deletes
+	Dirty       bool
+	Settings    proto.GroupSettings // the effective settings, including overrides
+	Override    OverrideState
+	Lost        proto.Lost
+	Ledger      ledger.Ledger
+	ParkedCount int // number of dead letters
 	// noteBytes is the total size of the error texts in all chunks.
 	noteBytes int
 	streamGroup
@@ -49,8 +50,8 @@ type Group struct {
 	// skip.
 	Parts    map[uint64]*Partition
 	excludes map[uint64]bool
-	Behind   int // number of formerly excluded deployments with undelivered messages below Next
-	// readyOf holds a ready heap for each deployment; readyParts is the total number of items in them.
+	Behind   int // number of formerly excluded deployments with undelivered messages behind the group's cursor
+	// readyOf holds a heap of the due retries of each deployment; readyParts is the total number of items in them.
 	readyOf    map[uint64]*order.Timers
 	readyParts int
 	// Waits maps each deployment that a long poll on this node has waited for to the applied index at which the latest one began.
@@ -73,9 +74,9 @@ type Group struct {
 	// finished messages.
 	Ages, Counts peak
 	past         *pastLeases
-	// Fork is set in a speculation's private copy (fork) of a group, and Borrower points from the original to that copy. Until the time
-	// CopyEarly, a fork copies this group before it removes entries. Only the speculation's goroutine writes Borrower and CopyEarly, under
-	// the read lock.
+	// Fork is set only in a script's private copy of a group, and records what the script's commands depend on. Borrower points from the
+	// original to that copy. Until cluster time CopyEarly, a script copies this group before it removes stream entries. Only the script's
+	// goroutine writes Borrower and CopyEarly, under the read lock.
 	Fork      *store.ForkReads
 	Borrower  *Group
 	CopyEarly int64
@@ -256,8 +257,8 @@ func (g *Group) Grant(off uint64, l *Lease, now, visibility int64) {
 	g.Schedule(&g.leaseEnds, order.Timer{At: l.Deadline, Off: off})
 }
 
-// TakeOver transfers a lease that was granted for routing only to the consumer that requested the message by ID. The lease gets a new
-// epoch, but the delivery count does not change.
+// TakeOver transfers a lease to a consumer that requested the message by ID, after the holder allowed that (Lease.Routed). The lease gets a
+// new epoch, but the delivery count does not change.
 func (g *Group) TakeOver(off uint64, l *Lease, now, visibility int64) {
 	g.Epoch++
 	l.Epoch = g.Epoch

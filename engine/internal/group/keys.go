@@ -139,8 +139,8 @@ func (x *KeyChanges) Note(off uint64) {
 	x.Changed = append(x.Changed, off)
 }
 
-// DeliverableFrom returns the earliest time at which a group that delivers by key may deliver a block's messages. Unlike Group.Held, it
-// never decreases from one block to the next.
+// DeliverableFrom returns the earliest time at which a group that delivers by key may deliver a block's messages. The initial delay counts
+// from the block's timestamp, so the result never decreases from one block to the next.
 func (g *Group) DeliverableFrom(b *block.Block) int64 {
 	return max(g.Settings.NotBefore, b.Cluster+g.Settings.InitialDelay.Milliseconds())
 }

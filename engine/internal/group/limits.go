@@ -16,8 +16,8 @@ type shardLimit struct {
 	Held int
 	// leases counts the live leases. From feature level 3 only these count against the limit.
 	leases int
-	// Allowance is each group's guaranteed allowance; groups below it do not count against the limit. Limit applies to all other
-	// groups together.
+	// Allowance is the number of unacknowledged messages that each group may always have. Limit caps the total of the groups that have
+	// reached their allowance; smaller groups do not count against it.
 	Allowance, Limit int
 	// Full reports whether the limit was reached after the last applied entry. It is derived from replicated state and not stored.
 	Full bool

@@ -153,16 +153,16 @@ func (a Auditor) Lost() (lost proto.Lost, last int64) {
 	return lost, last
 }
 
-// CatchUp counts as lost the messages that expired undelivered before the first live message that the group's cursors have not passed. Call
-// it before delivering, so that a new delivery cannot cancel a loss that a query has already reported.
+// CatchUp counts as lost the messages that expired undelivered, up to the first live message ahead of the group's cursors. Call it before
+// delivering, so that a new delivery cannot cancel a loss that a query has already reported.
 func (a Auditor) CatchUp() {
 	if len(a.G.Ledger.Credits) > 0 {
 		a.WriteOff(0, proto.NotLost)
 	}
 }
 
-// WriteOff counts the undelivered messages before the first live one that the group's cursors have not passed as expired, and those from
-// there up to offset to as lost for reason why.
+// WriteOff counts a group's undelivered messages as lost. Those before the first live message ahead of its cursors count as expired, and
+// the rest below offset to under the reason why.
 func (a Auditor) WriteOff(to uint64, why proto.LossReason) {
 	if g := a.G; g.countsLosses() {
 		g.Lose(proto.LostExpired, g.Ledger.Close(a.frontier()))

@@ -12,10 +12,10 @@ import (
 	"tercet.dev/tercet/internal/feature"
 )
 
-// Paging of unsettled sets. From feature level 3 on, the number of waiting retries and dead letters is not limited, so memory holds only
-// recently used chunks. The others are evicted: their entries are in the chunk's row, and a summary stays behind.
+// Paging of a group's unacknowledged messages. From feature level 3 on, the number of waiting retries and dead letters is not limited, so
+// memory holds only recently used chunks. The others are evicted: their entries are in the chunk's row, and a summary stays behind.
 //
-// Which chunks are resident is local to a node, like folding. No result, stored row or hash depends on it.
+// Which chunks are resident is local to a node. No result, stored row or hash depends on it.
 //
 // A *Lease points into a resident chunk, so chunks are evicted only where no such pointer is held: in Trim, and in evictIfOver for a chunk
 // that the caller has just paged in.
@@ -166,7 +166,7 @@ func (p *pager) pageIn(c *Chunk) {
 	for i := range c.Slots {
 		l := &c.Slots[i]
 		if !l.Idle() && !l.Running() && l.Due() <= p.gs.Stamp.Cluster {
-			l.Flags |= flagReady // the retry was already due, so loading it must not create new timer work
+			l.Flags |= flagReady // the retry is already due, so it goes straight to the heap of due retries
 		}
 		g.index(c.offset(l), l)
 	}

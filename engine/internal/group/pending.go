@@ -220,7 +220,8 @@ func (g *Group) chunkFor(id proto.StreamID) int {
 // findWith returns the entry of the unacknowledged set that has this ID and satisfies wanted, or nil. It invalidates every other *Lease.
 func (g *Group) findWith(id proto.StreamID, wanted func(off uint64, l *Lease) bool) (uint64, *Lease) {
 	g.pager.TrimInApply()
-	// If IDs are out of order, the result of a binary search depends on which chunks are evicted.
+	// From feature level 3, use binary search only if stream IDs rise with offsets. After XSETID has lowered the last ID (Rewound) they may
+	// not, and the result would depend on which chunks this node has evicted.
 	if k := g.chunkFor(id); k >= 0 && (!g.Topic.Rewound || *g.level < feature.Level3) {
 		if c := g.Chunks[g.order[k]]; !c.Evicted() || c.Covers(id) {
 			s := g.pager.open(c).Slots
@@ -298,7 +299,9 @@ func (g *Group) Take(off uint64, l *Lease, c *Consumer, granted, deadline int64,
 // Put inserts an entry into the unacknowledged set. It must not be there already.
 func (g *Group) Put(off, dep uint64, stream proto.StreamID, expiry int64) *Lease {
 	if !g.Passed(off, dep) {
-		g.Received(off) // XCLAIM or XNACK with FORCE; a read records its messages itself
+		// A message ahead of the cursors is added only by XCLAIM or XNACK with FORCE, so record it for loss accounting here. A read records
+		// its messages itself.
+		g.Received(off)
 	}
 	l := g.insert(off, dep, stream)
 	l.Expiry = expiry

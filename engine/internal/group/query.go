@@ -217,7 +217,7 @@ func (g *Group) PendingBy(now int64) map[uint32]uint64 {
 		if rest == 0 {
 			return out
 		}
-		clear(out) // who owns the remaining pending entries depends on lease deadlines, so recount by a scan
+		clear(out) // some pending entries have no named consumer, and their owner depends on lease deadlines, so count by scanning
 	}
 	g.countPending(out, now)
 	return out

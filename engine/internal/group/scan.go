@@ -75,7 +75,7 @@ type Removal struct {
 	// Wanted filters entries by state and consumer; nil selects all. If it distinguishes live leases from other entries, Group.Fold must
 	// have run.
 	Wanted func(kind EntryKind, consumer uint32) bool
-	// Owner, unless it is 0, is the only consumer that Wanted selects: chunks without its entries are skipped.
+	// Owner, if not 0, is the one consumer whose messages are removed. It lets RemoveAll skip chunks that have none of them.
 	Owner uint32
 	// Stored, if set, skips entries whose message has been removed from the topic.
 	Stored bool

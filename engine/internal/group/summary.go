@@ -18,10 +18,10 @@ type summary struct {
 	hash                              uint64 // hash of the chunk's stored row
 	classes                           []entryClass
 	noteBytes                         int32
-	// deliveries is the highest delivery count since a redrive among the expired leases. Lowering MaxDeliveries to it exhausts at least one
-	// of them.
+	// deliveries is the highest delivery count among the chunk's expired leases, without handoffs and deliveries before a redrive. Lowering
+	// MaxDeliveries to it leaves at least one of these messages with no deliveries left.
 	deliveries uint32
-	coalesced  bool // at least one entry has coalesced messages
+	coalesced  bool // some message waits to be acknowledged with another of its concurrency key
 }
 
 // EntryKind is the state of an entry after expired leases have been cleaned up.
@@ -53,13 +53,13 @@ func (l *Lease) Kind() EntryKind {
 // entryClass counts the entries of an evicted chunk that have the same kind, deployment and consumer.
 type entryClass struct {
 	dep uint64
-	// due and dueLow are the time and chunk-relative offset of these entries' first retry, in delivery order. due is order.Never if there
-	// is none.
+	// due and dueLow are the due time and chunk-relative offset of the earliest retry among the messages that this counter covers. due is
+	// order.Never if there is none.
 	due      int64
 	consumer uint32
 	countMax uint32 // the highest delivery count, ignoring the maximum that XNACK FATAL sets
 	n        uint16
-	low      uint16 // position of the first entry in the chunk
+	low      uint16 // chunk-relative offset of the first message counted
 	dueLow   uint16
 	kind     EntryKind
 }

@@ -7,9 +7,10 @@ import (
 	"tercet.dev/tercet/engine/internal/proto"
 )
 
-// A group has four lazily cleaned heaps: leaseEnds, Pending (retries that are not due yet), Ready (retries that are due; readyOf adds
-// one such heap per deployment) and Expiring. Each resident entry has its own items. An evicted chunk has one item for its first lease
-// end, one for its first expiry and one for the first retry of each class, so its retries come due without a disk read.
+// A group has four timer heaps, whose stale items are removed lazily: leaseEnds, Pending (retries that are not due yet), Ready (retries
+// that are due; readyOf adds one such heap per deployment) and Expiring. Each unacknowledged message in memory has its own timers. An
+// evicted chunk has one for its first lease end, one for its first expiry, and one for the first retry of each combination of state,
+// deployment and consumer, so its retries come due without a disk read.
 
 // index pushes the timers (lease end, retry, expiry) of an unacknowledged message that is in memory.
 func (g *Group) index(off uint64, l *Lease) {
@@ -107,7 +108,8 @@ func (g *Group) Locate(off uint64) (*Lease, *Chunk) {
 	}
 }
 
-// The next three functions report whether an item of Expiring, leaseEnds or Pending still matches the entry or chunk from Locate.
+// The next three functions report whether an expiry, lease end or retry timer is still current. They compare it with the message's entry
+// or, if that is evicted, with its chunk's summary.
 
 func expiresAt(t order.Timer, l *Lease, c *Chunk) bool {
 	return l != nil && l.Expiry == t.At || c != nil && c.Summary.firstExpiry == t.At
@@ -256,8 +258,9 @@ func (g *Group) NextRoom() int64 {
 	return min(g.earliest(&g.Expiring, expiresAt), g.earliest(&g.leaseEnds, leaseEndsAt))
 }
 
-// NextEvent returns the next time at which a lease ends, a message expires or a retry comes due. It misses retries queued behind a due one
-// of their class in an evicted chunk. From feature level 3 it can therefore differ between nodes, and must not be used in a result.
+// NextEvent returns the next time at which a lease ends, a message expires or a retry comes due. For an evicted chunk it sees only the
+// first retry of each state, deployment and consumer, and misses later ones while that is due. From feature level 3 it can therefore differ
+// between nodes, and must not be used in a result.
 func (g *Group) NextEvent() int64 {
 	return min(g.NextRoom(), g.earliest(&g.Pending, comesDueAt))
 }

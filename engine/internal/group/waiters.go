@@ -46,8 +46,8 @@ func (g *Group) AppendRefs(refs []proto.GroupRef, deployment string) []proto.Gro
 	return refs
 }
 
-// AdvanceSkipped advances the cursors of formerly excluded deployments to message at of block first, the earliest skipped message that
-// remains. With a nil first it discards their skipped ranges.
+// AdvanceSkipped records progress in delivering the messages that the group's cursor passed while their deployments were excluded. The
+// earliest one left is at index at of block first, and those deployments' cursors advance to it. A nil first means that none is left.
 func (g *Group) AdvanceSkipped(first *block.Block, at uint32) {
 	for dep, p := range g.Parts {
 		if !p.Behind() {

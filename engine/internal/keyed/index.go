@@ -10,14 +10,15 @@ import (
 	"tercet.dev/tercet/engine/internal/store"
 )
 
-// Index finds the next message of a keyed group. It is a local cache of the log below the group's horizon, the unsettled set and the
-// turns, and can be dropped and rebuilt at any time without changing a result.
+// Index finds the next message of a group that delivers by message key. It is a local cache of the log up to the end of the look-ahead
+// window, the unacknowledged messages and the keys' round-robin positions. It can be dropped and rebuilt at any time without changing a
+// result.
 //
-// A queue may still list messages that have expired, were removed or were received by ID. Such a message ranks no later than its
-// successor, so it reaches the top in time for the method first to skip it. The index always uses the last entry's timestamp, never a
-// query's later time.
+// A per-key queue may still list messages that have expired, were removed or were received by ID. Such a message sorts no later than its
+// successor, so Index.first reaches and skips it before the successor is needed. The index always uses the last log entry's timestamp,
+// never a query's later time.
 //
-// A failed read panics, as the pager's do: see store.Store.RecoverPageFault.
+// A failed read panics: see store.Store.RecoverPageFault.
 type Index struct {
 	*group.KeyChanges
 	gs *group.Set
@@ -266,7 +267,8 @@ func (x *Index) reconcile(off uint64, l *group.Lease) {
 	switch {
 	case l == nil || !l.Kind().Pending():
 		delete(x.pending, off)
-		// XACK and DELCONSUMER make a message ahead of the cursor undelivered again.
+		// Rebuild the index if XACK or XGROUP DELCONSUMER removed a live message's entry ahead of the cursor, which makes it undelivered
+		// again.
 		x.stale = x.stale || l == nil && !x.g.Passed(off, q.Dep) && x.liveBlock(off) != nil
 	case l.Running():
 		q.Leases++
@@ -303,7 +305,9 @@ func (x *Index) queueAt(off uint64, l *group.Lease) *keyQueue {
 func (x *Index) pendingBlock(off uint64) *block.Block {
 	b, _, err := x.gs.Topics.BlockAt(x.g.Topic, x.hint, off)
 	store.MustRead(err)
-	if b.LastExpiry != order.Never { // a block without an expiry may stand for a dead-letter copy, which lacks the message's times
+	// Cache the block as a lookup hint only if it has an expiry. One without may have been built from a dead-letter copy, which lacks the
+	// message's times.
+	if b.LastExpiry != order.Never {
 		x.hint = b
 	}
 	return b

@@ -72,7 +72,7 @@ func Peek(gs *group.Set, g *group.Group, dep uint64, limit int, now int64) (mess
 			retry(t.Off)
 		}
 	}
-	clear(shown) // the messages listed so far already count against their keys' lease limits
+	clear(shown) // reset the count of listed messages per key: those listed so far already count against their keys' lease limits
 	queues := x.upcoming(dep, limit, now)
 	for _, q := range queues {
 		if q.retry && shown[q.key] < x.spare(q.key) {
@@ -109,7 +109,8 @@ func Newest(gs *group.Set, g *group.Group, dep uint64, now int64) (newest *proto
 		if newest != nil && q.Backlog[m].offset() < newest.Message.Receipt.Offset {
 			continue
 		}
-		for least := max(m-group.SkipsMax, 0); m >= least; m-- { // backwards: canaries may have received the newest messages by ID
+		// Search backwards, because the newest messages may already have been received by ID.
+		for least := max(m-group.SkipsMax, 0); m >= least; m-- {
 			if b, i := x.queuedBlock(q.Backlog[m]); b != nil && g.DeliverableFrom(b) <= now {
 				if newest == nil || b.Base+uint64(i) > newest.Message.Receipt.Offset {
 					newest = &proto.Story{Message: gs.DeliveryAt(g.Topic, g, b, i), State: proto.StateReady}

@@ -73,7 +73,8 @@ func Receive(gs *group.Set, g *group.Group, v *proto.ReceiveView, ds []proto.Del
 				break
 			}
 			q.Backlog = q.Backlog[1:]
-			x.pending[off] = pendingEntry{queue: q, kind: group.KindSettled} // saves a lookup in reconcile
+			// Record the message's queue now, so that the next index update need not look it up.
+			x.pending[off] = pendingEntry{queue: q, kind: group.KindSettled}
 			g.EntriesRead = -1
 			ds = gs.DeliverNew(ds, g, b, i, v.Visibility)
 		} else if l := g.Find(off); g.Topic.Removed(off) {

@@ -16,11 +16,11 @@ import (
 	"tercet.dev/tercet/internal/limits"
 )
 
-// Access applies the key commands and answers the key queries, from feature level 3 on. Its keyspace is the engine's, a snapshot
-// or an overlay.
+// Access runs Valkey key commands and queries, from feature level 3 on. It works on the engine's live keyspace, on a read-only snapshot, or
+// on a private layer of uncommitted writes.
 type Access struct {
 	*kv.Keyspace
-	// Sh is set for the engine's own keyspace. Its lock is then held.
+	// Sh is the shard if the commands run on its live keyspace, and otherwise nil. If it is set, the caller holds the shard's lock.
 	Sh *shard.Shard
 }
 

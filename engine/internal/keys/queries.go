@@ -15,8 +15,8 @@ import (
 	"tercet.dev/tercet/internal/limits"
 )
 
-// describe returns the KeyInfo for a key name that includes its database. Version is set only for the engine's own keyspace, not for a
-// snapshot or overlay.
+// describe returns the KeyInfo for a key name that includes its database. Version is set only when reading the engine's live keyspace, not
+// a snapshot or uncommitted writes.
 func (k Access) describe(name string, s kv.Stat) proto.KeyInfo {
 	info := proto.KeyInfo{Name: name, Type: proto.KeyTypes[s.Kind], TTL: -1}
 	switch {

@@ -12,7 +12,8 @@ import (
 // keyspaceCompactor frees the disk space of deleted keyspace rows. Pebble compacts only as writes arrive, so a queue that was drained
 // because the disk is full would keep its space. It is local to a node.
 type keyspaceCompactor struct {
-	// settled is set if no checkpoint has written keyspace rows since the last compaction began. began is that cluster time.
+	// settled is set if no checkpoint has written keyspace rows since the last compaction began. running is set during a compaction. began
+	// is the cluster time at which the last one began.
 	settled, running atomic.Bool
 	began            atomic.Int64
 	// cancel ends the running compaction. CheckpointMu guards it.

@@ -46,13 +46,15 @@ type State struct {
 	LargeRead sync.Mutex
 	// Halt lists the client sessions whose commands are returned to the leader unapplied. It is replicated, from feature level 4 on.
 	Halt Halt
-	// BusyMarks counts the leader's notices (Fence.Busy), as applied on this node, that commands are waiting for transactions.
+	// BusyMarks counts the "busy" notices (Fence.Busy) applied on this node. The leader logs them while it runs long transactions, so that
+	// waiting commands do not time out.
 	BusyMarks atomic.Uint64
 	// queries counts reads, to vary the seed of random reads, which are not replicated.
 	queries   atomic.Uint64
 	Compactor keyspaceCompactor
 
-	// Budget sums the work on keys of the entry being applied. Meter is the budget of the running command, nil for the limits of feature level 3.
+	// Budget accumulates the work done by the key commands of the log entry being applied. Meter is the work budget of the running command;
+	// if it is nil, the fixed limits of feature level 3 apply.
 	Budget kv.Budget
 	Meter  *kv.Budget
 	// RowBytesExempt is the number of bytes that the entry had written before the running transaction began.
@@ -85,8 +87,8 @@ func (ks *State) Reset() {
 // looks in each.
 const splicedMax = 8
 
-// Measure publishes the write buffer's size, and whether Apply must wait for a checkpoint. One transaction's write set may exceed
-// BufferBytes by itself, so it counts only once there is a second.
+// Measure updates Buffered, the write buffer's size, and Overfull, which makes Apply wait for a checkpoint. One large transaction may
+// exceed BufferBytes by itself, so its size counts towards that limit only once the buffer holds a second one.
 func (ks *State) Measure() {
 	deltas, counted := ks.Rows.Spliced()
 	all := ks.Rows.Bytes()

@@ -229,8 +229,10 @@ func (ks *State) hasKey(k KeyName) bool {
 func (ks *State) SortedNames(whole bool, work *int) (keys []KeyName, isWhole bool) {
 	ks.scanMu.Lock()
 	defer ks.scanMu.Unlock()
-	changing := ks.Applying && ks.Absent == ks.Index // keys can change again within this entry without a new version
-	whole = whole || ks.Applying                     // Apply must not use the cached list, which differs between replicas
+	// If this log entry has created or deleted a key, it may do so again without a new version number, so the cached key list is
+	// unreliable.
+	changing := ks.Applying && ks.Absent == ks.Index
+	whole = whole || ks.Applying // Apply must not use the cached list, which differs between replicas
 	isWhole = ks.ScanVersion == ks.Absent && len(ks.ScanList) == len(ks.Topics.ByName)+len(ks.Strings) && !changing
 	if isWhole || !whole && len(ks.ScanList) <= 2*(len(ks.Topics.ByName)+len(ks.Strings)) && ks.ScanList != nil {
 		return ks.ScanList, isWhole

@@ -96,8 +96,9 @@ func (c *Checkpoint) Finish() {
 	}
 }
 
-// remove deletes the file of a pack. Unlinking it, or closing its last handle, frees its blocks. That is slow, so it happens outside
-// the lock that readers of other packs need. The exception is a log segment, which the log may unlink while it recycles it.
+// remove deletes a payload file. Unlinking it, or closing its last handle, frees its disk blocks. That is slow, so it happens outside the
+// lock that readers of other files need. The exception is a linked WAL segment, which is returned to the WAL under the lock, and which the
+// WAL may unlink then.
 func (p *Set) remove(k *pack) (err error) {
 	recycle := k.inLog && p.o.Log != nil
 	if !recycle {

@@ -149,7 +149,8 @@ type Set struct {
 	made   bool
 	last   uint64 // the highest pack number in use
 	scans  scans
-	// tail is the pack that links the WAL segment numbered segment, or nil. copies is set once linking has failed.
+	// tail is the payload file that hard-links the current WAL segment, or nil, and segment is that segment's number. copies is set once
+	// linking has failed, so that payloads are copied instead.
 	tail    *pack
 	segment uint64
 	copies  bool

@@ -43,8 +43,8 @@ func (l Lifetimes) live(now int64) (least, likely uint64) {
 type usage struct {
 	// scanned counts the live bytes that the last scan for garbage found, and added those appended since that scan began.
 	scanned, added Lifetimes
-	// full is set for a pack made by rewriting: its estimated live bytes at that time. Estimates are scaled so that full equals the file's
-	// size, because otherwise estimation error could make a new pack look wasteful.
+	// full is the estimated live bytes of a payload file right after compaction wrote it, and 0 for other files. Later estimates are scaled
+	// so that full equals the file's size, because estimation error could otherwise make a new file look worth compacting.
 	full uint64
 }
 

@@ -141,8 +141,8 @@ func callStores(body []byte) bool {
 const CmdUploaded Kind = 91
 
 // Uploaded applies a command that was sent as an upload without a topic, ends the upload and returns the command's result. The parts must
-// be in earlier entries. The command is a Call, or an Exec that adds no stream entries, since those refer to their log entry. From feature
-// level 4 the leader runs it in a Transaction, and it may also be a Script, another key command or any Exec.
+// be in earlier entries. The command is a Call, or an Exec that adds no stream entries, because their payloads must lie in the log entry
+// itself. From feature level 4 the leader runs it in a Transaction, and it may also be a Script, another key command or any Exec.
 type Uploaded struct {
 	Upload uint64
 	// Bytes is the length of the command.

@@ -24,8 +24,8 @@ type GroupOverride struct {
 	// Settings is the override; nil removes it. With Settings a missing group is created at the beginning of its topic. The start of
 	// deliveries is delayed by InitialDelay for a group without an override, and by StartDelay otherwise. Paused, Visibility and Deployment are ignored.
 	Settings *GroupSettings
-	// Merged is the settings that push subscriptions asked for before. Below feature level 4 they were written into the group's own
-	// settings, so the group's first GroupOverride resets the own settings that equal them.
+	// Merged holds the settings that push subscriptions imposed before this command. Below feature level 4 those were written into the
+	// group's own settings, so the group's first GroupOverride resets each own setting that has the same value as in Merged.
 	Merged *GroupSettings
 }
 

@@ -11,8 +11,8 @@ import (
 type ReplyBudget struct {
 	Left     int64
 	NonEmpty bool // the reply is not empty
-	// Shared is set for a transaction's budget. A large entry fits only as the first entry, and is then charged only for its record, not
-	// its parts.
+	// Shared is set if the budget covers a whole transaction. A stream entry that is stored in parts then fits only as the reply's first
+	// entry, and its parts are not charged.
 	Shared bool
 }
 
@@ -49,12 +49,13 @@ func (a *ReplyBudget) CanClaim(size uint64) bool {
 	return a.Left > 0
 }
 
-// LimitLargeEntries fails a transaction's reads once the large entries in its reply, counting those that
-// writes returned, exceed StreamEntryBytesMax. The replying node must hold them all in memory.
+// LimitLargeEntries limits the total size of the multi-part stream entries in a transaction's reply, because the replying node holds them
+// all in memory. A read fails if it would take the total, including entries that writes returned, beyond StreamEntryBytesMax.
 func LimitLargeEntries(s *StreamResult) {
 	sum := func(list []*StreamEntry) (n int64) {
 		for _, entry := range list {
-			if l := entry.location.Large; l.Fields || l.Bytes <= limits.StreamEntryBytesMax { // for a larger message only the size is returned
+			// A message above the limit does not count, because only its size is returned.
+			if l := entry.location.Large; l.Fields || l.Bytes <= limits.StreamEntryBytesMax {
 				n += l.Bytes
 			}
 		}
@@ -82,7 +83,7 @@ func LimitLargeEntries(s *StreamResult) {
 
 // DropGone leaves out entries that are Deleted: a checkpoint removed them before they could be loaded.
 func (a *StreamAnswer) DropGone() {
-	if len(a.Parked) > 0 { // avoid writing to an empty answer, which a client session may share
+	if len(a.Parked) > 0 { // do not write to an empty answer: a client session's recorded result may share it
 		a.Parked = slices.DeleteFunc(a.Parked, func(p ParkedEntry) bool { return p.Entry.Deleted })
 	}
 	for i := range a.Reads {

@@ -73,7 +73,7 @@ func (d *Delivery) setFromFields(fields [][]byte) {
 		switch {
 		case !strings.HasPrefix(name, fieldReserved):
 			d.Headers = append(d.Headers, Header{Name: name, Value: value})
-		case name == fieldExpires: // copied from a gateway: the stream ID has the original publish time
+		case name == fieldExpires: // the message was copied from a gateway, so its stream ID holds the original publish time
 			d.publishedBefore(d.Stream.Ms)
 		case name == fieldPublished:
 			if ms, err := strconv.ParseUint(value, 10, 63); err == nil {

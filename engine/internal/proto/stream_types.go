@@ -547,7 +547,8 @@ type ExecResult struct {
 	Result Result
 	Answer *Answer
 
-	unrecorded bool // a read whose answer is not recorded; set on every node, also where it is not answered
+	// unrecorded marks a read whose answer the client session does not keep for a retry. Every node sets it, even one that skips the read.
+	unrecorded bool
 }
 
 // Unrecorded returns whether r is a read whose answer the client session does not record.
@@ -592,7 +593,7 @@ type EntryLocation struct {
 	StagedIndex uint64
 	StagedPos   uint32
 	loaded      bool
-	// Large describes the parts of a large entry. A node has them once it has applied Raft index index.
+	// Large describes the parts of a large stream entry. A node can read them once it has applied the log up to the field index.
 	Large *Large
 	index uint64
 }

@@ -25,11 +25,13 @@ const (
 	stepOutcome
 )
 
-// Fence says that the leader is holding key commands back for a Transaction. Its entry deletes no expired keys.
+// Fence is a command that marks a log entry proposed while the leader holds back key writes for a Transaction. Such an entry deletes no
+// expired keys.
 type Fence struct {
-	// Resume lets client sessions continue that were halted, for exceeding the work budget, at or below this log index.
+	// Resume unblocks the client sessions that were halted at or below this log index. A session is halted, and its commands are returned
+	// unapplied, once one of them exceeds a log entry's work budget.
 	Resume uint64
-	// Busy tells every node that its commands are waiting for transactions: see Engine.BusyMarks.
+	// Busy tells every node that the leader is running transactions, so that waiting commands do not time out: see Engine.BusyMarks.
 	Busy bool
 }
 
@@ -63,7 +65,7 @@ type RequestID struct {
 // TransactionCommit applies a transaction if the state is the one that the leader has checked it against. Otherwise its result has
 // errs.KeyChanged.
 type TransactionCommit struct {
-	// Rows is the hash of the keyspace's rows.
+	// Rows is the hash that the keyspace's rows must have for the commit to succeed.
 	Rows uint64
 	// Staged is the upload with the first part of the transaction's changed rows, or 0.
 	Staged uint64

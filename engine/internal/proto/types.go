@@ -207,7 +207,8 @@ type Settle struct {
 	Deployment string
 	// Reason, of a Release, is kept as the message's last error for the group (limits.ReasonBytesMax).
 	Reason string
-	// Coalesced, of an AcknowledgeCoalesced, is how many coalesced messages the consumer has covered.
+	// Coalesced applies to AcknowledgeCoalesced. It is how many of the messages merged into this lease by concurrency key the consumer has
+	// handled too.
 	Coalesced uint32
 	Receipts  []Receipt
 }
@@ -301,8 +302,8 @@ type Result struct {
 	Stream *StreamResult
 }
 
-// Published tells where the messages of one Publish went: Count messages with consecutive positions, offsets
-// and, unless the topic's stream IDs say otherwise, sequence numbers.
+// Published describes the result of one Publish: Count messages at consecutive positions in the log entry. Those that are neither delayed
+// nor duplicates have consecutive offsets and, normally, consecutive stream IDs.
 type Published struct {
 	Shard uint16
 	Index uint64
@@ -383,7 +384,7 @@ type DeliverySource struct {
 	Copy *RecordCopy
 	// Disk makes Load bypass the caches.
 	Disk bool
-	// Key is set when the message is read from a dead letter's copy.
+	// Key is the hash of the message key. It is set only when the message is read from its dead-letter copy.
 	Key HashedKey
 }
 
@@ -403,7 +404,7 @@ type Effects struct {
 	Keys      []string
 	Topics    bool
 	Documents []string
-	// Flushed has bit n set if database n was emptied, or changed by a large transaction. Keys need not list its keys.
+	// Flushed has bit n set if database n was emptied, or changed by a large transaction. Effects.Keys may then omit that database's keys.
 	Flushed uint16
 	// Unused lists topics, with their versions, that were created only for uploads that ended without a message. The leader deletes them.
 	Unused []Watch

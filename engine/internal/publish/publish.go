@@ -275,7 +275,9 @@ func (pb *Publisher) applyTopicLimits(t *topic.Topic) (errs.Code, error) {
 			}
 			if n := uint64(known); known < len(pb.Records) && held-n > s.DepthMax {
 				if pb.Level >= feature.Level2 {
-					pb.Topics.ScheduleDrop(t) // a full topic may get no acknowledgements, so check its head for messages that are now droppable
+					// The topic is full and may get no further acknowledgement to trigger a cleanup, so check now whether its oldest
+					// messages can be dropped.
+					pb.Topics.ScheduleDrop(t)
 				}
 				return errs.TopicFull, nil
 			}

@@ -19,7 +19,7 @@ const dueRecent = 1000
 // dueRequest supports the virtual clock. With a group, it asks only whether a consumer waits, or has waited, on it.
 type dueRequest struct {
 	target
-	since string // the start time that the first query of the series returned, or empty
+	since string // the start time returned by the first of a series of QueryDue calls; empty in that first call
 }
 
 type dueResult struct {
@@ -71,8 +71,8 @@ func (r dueRequest) run(sh *shard.Shard, now int64) (a dueResult, err error) {
 	return a, nil
 }
 
-// nextDueOf returns when a lease of one group next ends or a message next becomes deliverable, for its waiting consumers. Ready is 1 if
-// something is deliverable, Inflight counts leases granted after since.
+// nextDueOf returns when a lease of the group next ends or a message next becomes deliverable to its waiting consumers. In info, Ready is 1
+// if a message is deliverable now, and Inflight counts the live leases granted after the time since.
 func nextDueOf(gs *group.Set, g *group.Group, since, now int64) (at int64, info proto.GroupInfo, err error) {
 	at = order.Never
 	info = proto.GroupInfo{Topic: g.Topic.Name, Name: g.Name, Delivered: g.Delivered, Acknowledged: g.Acked}

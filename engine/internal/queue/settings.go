@@ -99,7 +99,7 @@ func DeleteGroup(sh *shard.Shard, r *proto.Reader, res *proto.Result) {
 // SetGroup applies a GroupSet command, which creates a group, moves its cursor or changes its settings. A seek keeps the dead letters.
 func SetGroup(sh *shard.Shard, r *proto.Reader, res *proto.Result) error {
 	c := r.GroupSet()
-	// A release without feature level 3 cannot decode the two highest bits of the settings mask.
+	// Below feature level 3, also reject the settings mask bits from OnlyOrdered up, which older releases cannot decode.
 	if r.Err() != nil || c.Settings != nil && (!group.ValidSettings(sh.Level, c.Settings, c.Also) || sh.Level < proto.KeyLevel && c.Only >= proto.OnlyOrdered) {
 		res.Code = errs.BadRequest
 		return nil

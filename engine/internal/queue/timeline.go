@@ -214,7 +214,7 @@ func (r messageRequest) run(sh *shard.Shard, now int64) (a messageResult, err er
 	case state == proto.StateParked:
 		return refuse(errs.Parked, 0)
 	case state == proto.StateLeased && l.Routed:
-		count = l.Count // taking over a routed lease continues the same delivery
+		count = l.Count // a receive by ID takes this lease over as the same delivery, so the count does not rise
 	case t.Settings.Paused || g != nil && g.Paused():
 		return refuse(errs.Paused, 0)
 	case state == proto.StateLeased:

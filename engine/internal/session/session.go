@@ -19,7 +19,7 @@ type Session struct {
 	// LastActive is the cluster time of the last entry that had commands from this session.
 	LastActive int64
 	Lowest     uint64
-	// High is one more than the highest number with a result; slots is a ring indexed by number.
+	// High is one more than the highest command number with a recorded result. slots is a ring buffer of results, indexed by that number.
 	High  uint64
 	slots []Outcome
 }
@@ -28,7 +28,7 @@ type Session struct {
 type Outcome struct {
 	kind outcomeKind
 	code errs.Code
-	// acked is the number of receipts of a Settle in which all of them succeeded.
+	// acked is the compact form of a Settle's result when every receipt succeeded: the number of receipts.
 	acked     uint32
 	published proto.Published
 	count     int64
@@ -44,7 +44,7 @@ const (
 
 // outcomeMore holds the fields that most results do not need.
 type outcomeMore struct {
-	// result is the result without its Deliveries, or nil if it has nothing else.
+	// result is the command's result without its Deliveries, or nil if deliveries are all that it has.
 	result *proto.Result
 	grants []grantRecord
 }

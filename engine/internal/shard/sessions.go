@@ -24,7 +24,7 @@ func (sh *Shard) CloseSession(id proto.IntakeID) {
 	sh.Sessions.Removed = append(sh.Sessions.Removed, id)
 }
 
-// Awaited reports whether the request's client session can record a result for it and has none yet.
+// Awaited reports whether a request still needs a result: its client session can record one for it and has none yet.
 func (sh *Shard) Awaited(id proto.RequestID) bool {
 	in := sh.Sessions.ByID[id.Intake]
 	return in != nil && id.Number >= in.Lowest && in.InWindow(id.Number) && in.Find(id.Number) == nil

@@ -42,7 +42,8 @@ type Shard struct {
 	Advance int64 // milliseconds by which Advance commands move the clocks
 	// EffectsApplied counts the entry's applied ScriptEffects commands, and RowsBefore is the hash of the keyspace's rows before the entry.
 	EffectsApplied, RowsBefore uint64
-	// Fenced is set once the log entry has applied a Fence command, and Committed once it has committed a transaction.
+	// Fenced is set if this log entry was proposed while the leader held back key writes (it has a Fence command). Committed is set once
+	// the entry has committed a transaction.
 	Fenced, Committed bool
 
 	// BeforeStore runs before each entry's rows are written. The crash tests use it to break rules 16(b) and (c) of DESIGN.md.

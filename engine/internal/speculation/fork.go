@@ -28,7 +28,7 @@ type fork struct {
 	source  *shard.Shard
 	// began is the engine's applied index when this private copy was made.
 	began uint64
-	// origins has the origin of each copied topic, and groups lists the copied groups.
+	// origins maps each privately copied topic to its original, and groups lists the originals of the copied groups.
 	origins map[*topic.Topic]*topicOrigin
 	groups  []groupOrigin
 }
@@ -50,7 +50,8 @@ type groupOrigin struct {
 }
 
 // forkNumbers is the log index of a script's private copy of the state (a fork), and the base of its topic, group and upload numbers. It
-// exceeds all real ones. A leader has applied every entry whose rows are in its store, so a fork has no later rows to hide (rule 16(a)).
+// exceeds all real ones. So high an index hides no stored rows (rule 16(a) of DESIGN.md), which is safe because a leader has applied every
+// entry whose rows are in its store.
 const forkNumbers = 1 << 60
 
 func newFork(source *shard.Shard) *fork {
@@ -103,7 +104,8 @@ func (f *fork) topic(name string) (*topic.Topic, error) {
 		}
 		f.origins[t] = &topicOrigin{source: source, changed: source.Changed, first: source.First}
 	}
-	if o := f.origins[t]; o != nil { // refresh the fields that change with every entry and checkpoint
+	// t is a copy, so refresh its view of the original's blocks, which change with every log entry and checkpoint.
+	if o := f.origins[t]; o != nil {
 		t.ShareBlocks(o.source)
 	}
 	return t, nil
@@ -121,14 +123,16 @@ func (f *fork) copied(source *group.Group) bool {
 	return source.Borrower != nil && source.Borrower.Fork == &f.ForkReads
 }
 
-// copyEarlyFor is how long, in milliseconds, forks keep copying a group before removals after a script used it following a removal.
+// copyEarlyFor is a period in milliseconds. It starts when a script uses a group after removing stream entries; during it, scripts make
+// their private copy of that group before they remove any.
 const copyEarlyFor = 60_000
 
-// copyGroup copies the named group, if the source has it. It returns false if the fork has already removed entries without that group.
+// copyGroup makes the script's private copy of the named group, if the group exists. It returns false if the script has already removed
+// stream entries, which the copy would have missed.
 //
-// Removing entries can change every group of a topic, but most scripts that trim a stream never use its groups, and should neither pay
-// for copies nor conflict with consumers. A group is therefore copied before a removal only if a recent script used it after a
-// removal. The first such script is rerun.
+// Removing entries can change every group of a topic, but most scripts that trim a stream never use its groups, and should neither pay for
+// copies nor conflict with consumers. A group is therefore copied before a removal only if a recent script used it after a removal. The
+// first such script is rerun.
 func (f *fork) copyGroup(t *topic.Topic, name string) (ok bool, err error) {
 	o := f.origins[t]
 	if o == nil || group.Of(o.source).ByName[name] == nil {
@@ -187,8 +191,8 @@ func (f *fork) copyStream(t *topic.Topic, to string) (err error) {
 	return proto.ErrorOf(res.Code)
 }
 
-// apply runs a command on the script's private copy of the state, and reports whether it adds data. The records of a StreamAdd stay in the
-// fork's entry.
+// apply runs a command on the script's private copy of the state, and reports whether it adds data. A successful StreamAdd stays in the
+// copy's log entry buffer, from which its records are read.
 func (f *fork) apply(c proto.Command, res *proto.Result) (addsData bool, err error) {
 	sh := f.scratch
 	defer sh.RecoverPageFault(&err)
@@ -221,8 +225,8 @@ func (f *fork) fold(g *group.Group) (err error) {
 	return nil
 }
 
-// bindOpenBlock points the topic's open block at the fork's entry buffer, which is reallocated as it grows. Call it before reading the
-// block.
+// bindOpenBlock points the block of stream entries that the script added at the buffer that holds their records. That buffer is reallocated
+// as it grows, so call this before reading the block.
 func (f *fork) bindOpenBlock(t *topic.Topic) {
 	if t.Open != nil && !t.Open.Own {
 		t.Open.Data = f.scratch.Entry

@@ -17,16 +17,17 @@ import (
 	"tercet.dev/tercet/internal/limits"
 )
 
-// Speculation runs commands on a private overlay of the applied state, at a fixed time, and records what they read and write. It
-// holds the engine's lock for one row or one stream command at a time. If an entry changes a key that it has read, its next read
-// fails, so commands never see an inconsistent state.
+// Speculation runs commands against the applied state at a fixed time, keeps their writes private, and records what they read and write. It
+// holds the engine's lock for one row or one stream command at a time. If an entry changes a key that it has read, its next read fails, so
+// commands never see an inconsistent state.
 //
 // The commands of a request are followed by Commit or Skip. A Speculation is not safe for concurrent use, and an engine has at most one.
 type Speculation struct {
 	host *Host
 	sh   *shard.Shard
 	now  proto.Stamp
-	// overlay runs commands on the private rows. applied reads the applied state, to look up key versions.
+	// overlay is the keyspace that commands run on: the applied state plus this speculation's uncommitted writes. applied is the applied
+	// state alone, used to look up key versions.
 	overlay, applied kv.Keyspace
 	rows             *kv.Overlay
 	// txn is set if the changes are replicated as rows.
@@ -43,7 +44,8 @@ type Speculation struct {
 	keys  map[string]bool
 	stale bool
 
-	// hash is the keyspace's hash when the speculation began. listed is set once a command has depended on all keys.
+	// hash is the keyspace's hash when the speculation began. listed is set once a command has depended on the set of all keys, as by
+	// listing or counting them.
 	hash        uint64
 	listed      bool
 	streamState speculatedStreams
@@ -136,7 +138,7 @@ func (s *Speculation) Conflict() bool { return errors.Is(s.err, errConflict) }
 // Wrote reports whether the current request has written to a key or stream.
 func (s *Speculation) Wrote() bool { return len(s.effects.Writes) > 0 || s.txn != nil && s.txn.wrote }
 
-// Size bounds the encoded effects of the current request, without the reply.
+// Size returns an upper bound on the encoded size of the current request's reads and writes, without its reply.
 func (s *Speculation) Size() int { return s.readBytes + len(s.effects.Writes) }
 
 // ReplyRoom returns how many bytes the reply to the current request may have.
@@ -307,7 +309,8 @@ func (s *Speculation) Call(db int, cmd *kv.Command, args [][]byte) (reply kv.Val
 			}
 		}
 		before := s.changes
-		s.overlay.DB, s.overlay.Seed = db, rand.Uint64() // safe, because only a random command's effects are replicated
+		// A random seed is safe here: only the effects of a command such as SPOP are replicated, not the command itself.
+		s.overlay.DB, s.overlay.Seed = db, rand.Uint64()
 		switch reply, err = s.overlay.Run(cmd, args); {
 		case s.changes == before:
 		case s.txn != nil:

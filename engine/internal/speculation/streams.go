@@ -26,9 +26,11 @@ import (
 type speculatedStreams struct {
 	// fork is the private copy of the topics and groups in use, made by the first stream command that needs it.
 	fork *fork
-	// names maps each key that stream commands have used to whether they used its groups. Entries are never removed.
+	// names holds every key that a stream command has used. The value is true if one also used the stream's consumer groups. No key is ever
+	// removed.
 	names map[string]bool
-	// guard holds the preconditions of the recorded commands, other than the versions of the fork's groups.
+	// guard holds the conditions under which the recorded stream commands may be committed, apart from the versions of the groups they
+	// used.
 	guard    proto.StreamGuard
 	created  int
 	removals int
@@ -69,7 +71,7 @@ func notFromScripts(what string) error {
 
 var errStreamsLevel = errs.New(errs.Unsupported, "in a script, this stream command needs feature level %d: upgrade all nodes, then run tercet cluster finalize", feature.Level4)
 
-// forkStreams implements kv.Streams.
+// forkStreams implements kv.Streams on a speculation's private copies of topics and groups.
 type forkStreams Speculation
 
 func (o *forkStreams) DropStream(db int, key []byte) {
@@ -254,7 +256,8 @@ func (s *Speculation) Apply(c proto.Command) (res proto.Result, err error) {
 	var entries []*proto.StreamEntry
 	err = s.onFork(func(f *fork) error {
 		run := c
-		if body != nil { // run it as an upload, so that reply limits see the size that it will have when applied
+		// Run a large XADD as an upload, so that reply size limits see the same size as when it is applied.
+		if body != nil {
 			add := *c.(*proto.StreamAdd)
 			add.Large, add.ContentType, add.Fields = f.scratch.Uploads.AddInMemory(body), contentType, nil
 			run = &add
@@ -278,7 +281,8 @@ func (s *Speculation) apply(f *fork, u *stream.Use, c, run proto.Command, res *p
 	if err != nil {
 		return err
 	}
-	var gone uint64 // entries removed so far; a command that removes entries has only one key
+	// gone is the stream's number of removed entries before the command. One counter is enough: a command that removes entries has one key.
+	var gone uint64
 	for _, t := range before {
 		if t != nil {
 			t.Dirty, t.Changed, gone = false, 0, t.First+t.Marked
@@ -384,7 +388,8 @@ func replicatedStream(f *fork, t *topic.Topic, c proto.Command, res *proto.Resul
 	switch c := c.(type) {
 	case *proto.StreamAdd:
 		add := *c
-		if add.Token == "" { // with an idempotency token, the ID follows from the script's time
+		// Pin the generated ID, unless the XADD has an idempotency token: the script's time then gives the same ID again.
+		if add.Token == "" {
 			add.By, add.ID = proto.AddExplicit, res.Published.Stream
 		}
 		add.Trim, err = replicatedTrim(f, t, c.Trim, removed)

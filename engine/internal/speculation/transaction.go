@@ -20,10 +20,10 @@ import (
 	"tercet.dev/tercet/internal/limits"
 )
 
-// Transaction is a Speculation whose changes of keys are replicated as rows, from feature level 4 on. The leader runs scripts and
-// halted commands in it, outside the engine's lock, and no replica runs them again. It is for package raft.
+// Transaction is a Speculation whose changes of keys are replicated as rows, from feature level 4 on. The leader runs scripts, and commands
+// that exceed a log entry's work budget, in it, outside the engine's lock, and no replica runs them again. It is for package raft.
 //
-// Each request is Run, and followed by Add or Skip. Then come Stage, if the transaction is Large, and Commands.
+// For each request, call Run and then Add or Skip. Finally call Stage if Large reports true, and then Commands.
 type Transaction struct {
 	*Speculation
 	delta   *kv.Transaction
@@ -39,16 +39,16 @@ type Transaction struct {
 
 	requests    []transactionRequest
 	resultBytes int
-	// staged is the upload of the changed rows, and uploads are all that Stage has opened.
+	// staged is the ID of the upload that holds the transaction's changed rows. uploads lists every upload that Stage has opened.
 	staged  uint64
 	uploads []uint64
 }
 
-// transactionPoint is what a rollback restores beside the rows.
+// transactionPoint is a savepoint: the state of a transaction, other than its rows, that a rollback restores.
 type transactionPoint struct {
 	// wrote says that the current request has changed something.
 	wrote bool
-	// streamLog has the changes of streams, without the entries that need an upload.
+	// streamLog holds the transaction's encoded stream changes, except for the XADDs that are sent as uploads.
 	streamLog []byte
 	large     []largeEntry
 }
@@ -62,7 +62,7 @@ type largeEntry struct {
 type transactionRequest struct {
 	proto.RequestID
 	proto.TransactionOutcome
-	// valueOnly says that result is the Value of a StreamResult that has nothing else. Such a result is large.
+	// valueOnly is set if Result holds a large reply's raw StreamResult.Value instead of an encoded result, which avoids a copy.
 	valueOnly bool
 }
 
@@ -133,8 +133,8 @@ func (t *Transaction) needsUpload(add *proto.StreamAdd) bool {
 // Cancel ends the transaction as a conflict would, at its next command. It may be called from any goroutine.
 func (t *Transaction) Cancel() { t.canceled.Store(true) }
 
-// Probe returns nil if a request can be run. Otherwise the request may have run already, and Probe returns a command to propose alone under
-// the request's number. That command returns the recorded result, or Parked if there is none.
+// Probe checks whether a client's request may have run already. It returns nil if the request is safe to run. Otherwise it returns a
+// command to propose by itself under the request's sequence number, which yields the recorded result, or Parked if there is none.
 func (t *Transaction) Probe(intake proto.IntakeID, number uint64) []byte {
 	t.lockAlways()
 	defer t.unlock()
@@ -277,7 +277,8 @@ func (t *Transaction) Stores() bool { return t.stores }
 func (t *Transaction) Add(intake proto.IntakeID, number uint64, res *proto.Result) {
 	r := transactionRequest{RequestID: proto.RequestID{Intake: intake, Number: number}, TransactionOutcome: proto.TransactionOutcome{Upload: t.upload}}
 	switch {
-	case res.HasContents(): // a client session does not record payloads, so wrap the result
+	case res.HasContents():
+		// A client session records results without their payloads, so nest the encoded result as a value inside another one.
 		if r.Result = proto.AppendResult(nil, res); len(r.Result) <= inlineResultBytes {
 			r.Result = proto.AppendResult(nil, new(proto.Wrap(proto.Result{Stream: &proto.StreamResult{Value: r.Result}})))
 		}

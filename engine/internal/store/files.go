@@ -14,9 +14,9 @@ import (
 // FS wraps the store's file system to work around Pebble's handling of hard links and manifests.
 type FS struct{ vfs.FS }
 
-// Link implements vfs.FS. If the file system has no hard links it copies the file, because Pebble would treat the failure as a
-// permission error and no snapshot could be exported. It copies only if 16 times the file's size stays free, which for a full pack
-// equals the largest default disk reserve.
+// Link implements vfs.FS. If the file system has no hard links it copies the file, because Pebble would treat the failure as a permission
+// error and no snapshot could be exported. It copies only if that leaves 16 times the file's size free. For a full payload file, that is
+// the largest default disk reserve.
 func (m FS) Link(from, to string) error { return m.LinkOrCopy(from, to, 0) }
 
 // LinkOrCopy hard-links a file, or copies it if there is room. more is extra space that a copy must leave for the files that follow.

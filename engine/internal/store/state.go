@@ -29,8 +29,8 @@ type State struct {
 	Chain uint64
 	// Incarnations numbers topics and groups, IntakeCount numbers client sessions. Neither number is used twice.
 	Incarnations, IntakeCount uint64
-	// Absent is the index of the last entry that created or deleted a key. Gone holds the same per hash slot of key names, and serves as
-	// the WATCH version of a missing key.
+	// Absent is the index of the last log entry that created or deleted any key. Gone holds that index for each hash bucket of key names,
+	// and serves as the WATCH version of a missing key.
 	Absent             uint64
 	Gone               [goneSlots]uint64
 	InSync             proto.InSync

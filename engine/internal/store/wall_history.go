@@ -68,7 +68,8 @@ func parseWallHistory(r *proto.Reader) wallHistory {
 
 // RaiseStamp advances both clocks to an entry's stamp. Neither goes back.
 func (s *State) RaiseStamp(to proto.Stamp) {
-	from := max(to.Cluster, s.Stamp.Cluster+1) // events at the previous stamp keep the old offset
+	// A new offset between the wall and cluster clocks applies only after the previous timestamp, so that past events keep their dates.
+	from := max(to.Cluster, s.Stamp.Cluster+1)
 	s.Stamp = proto.Stamp{Cluster: max(s.Stamp.Cluster, to.Cluster), Wall: max(s.Stamp.Wall, to.Wall)}
 	s.NoteWall(from)
 }

@@ -114,7 +114,7 @@ func applyClaim(sh *shard.Shard, c *proto.StreamClaim, res *proto.Result) error 
 			g.Take(off, l, k, at.Cluster, order.Never, 1)
 			minIdle = 0 // the entry was not pending, so it has no idle time
 			if sh.Level >= feature.Level2 && retry < 0 && !c.JustID {
-				retry = 2 // the delivery count that Valkey gives here; passing it also skips the delivery limit
+				retry = 2 // Valkey reports a count of 2 for a forced claim; an explicit count also bypasses the delivery limit
 			}
 		}
 		if err := claim(sh.Groups, g, k, off, l, minIdle, granted, retry, c.JustID, room, &res.Stream.Entries); err != nil {

@@ -408,7 +408,7 @@ func pendingList(st *store.Store, g *group.Group, c *group.Consumer, start, end 
 		}
 		if st.Level >= feature.Level2 && l.Unowned(now) {
 			if c != nil {
-				return true // an unowned entry is not listed under the HTTP consumer either
+				return true // skip it: a listing for one consumer, even the HTTP one, omits entries without an owner
 			}
 		} else if now-l.Granted < idle {
 			return true

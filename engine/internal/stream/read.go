@@ -91,7 +91,8 @@ func applyReadGroup(sh *shard.Shard, c *proto.StreamReadGroup, res *proto.Result
 			return err
 		}
 		cut = cut || read.Cut
-		// An empty history reply means that nothing is pending, so omit it if the reply budget was the cause.
+		// Omit a read of the consumer's pending entries that the reply size limit left empty: the client would conclude that nothing is
+		// pending.
 		if len(read.Entries) > 0 || !fresh && !read.Cut {
 			out.Reads = append(out.Reads, read)
 		}

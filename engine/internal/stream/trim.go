@@ -133,9 +133,9 @@ func dropRefs(gs *group.Set, t *topic.Topic, to uint64) {
 	}
 }
 
-// dropTrimmedIfFull drops entries before the start of the stream from pending lists and dead-letter lists that are full. They can never be
-// delivered again, and would block the group forever. From feature level 3 on only live leases block a group, but the same thresholds limit
-// what a capped stream leaves behind.
+// dropTrimmedIfFull removes references to trimmed stream entries from each pending list or dead-letter list that is full. They can never be
+// delivered again, and would block the group forever. From feature level 3 they no longer block it, but the same thresholds still bound the
+// references that a stream with MAXLEN accumulates.
 func dropTrimmedIfFull(gs *group.Set, t *topic.Topic) {
 	most := limits.ParkedPerGroupMax
 	if gs.Level < feature.Level2 {

@@ -18,7 +18,8 @@ func (ts *Set) Clone(from *Set, source *Topic) (*Topic, error) {
 	if source.Marked > 0 {
 		t.Marks, t.Marked, t.borrowed.marks = source.Marks, source.Marked, source.Marks
 	}
-	if source.Mixed { // count in the original topic, whose cache outlives this copy
+	// Messages expire out of order, so counting is slow: do it in the original topic, whose cached counts outlive this copy.
+	if source.Mixed {
 		if _, err := from.Length(source, ts.Stamp.Cluster); err != nil {
 			return nil, err
 		}
@@ -33,7 +34,7 @@ func (ts *Set) Clone(from *Set, source *Topic) (*Topic, error) {
 // borrowedMarks tracks the bitmaps of removed messages that a script's private copy of a topic shares with the original.
 type borrowedMarks struct {
 	marks map[uint64]*markChunk
-	// cloned is set once the topic has a map of its own.
+	// cloned is set once the private topic has its own map of deletion bitmaps, instead of sharing the original's.
 	cloned bool
 }
 

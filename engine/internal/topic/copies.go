@@ -17,8 +17,8 @@ import (
 	"tercet.dev/tercet/internal/feature"
 )
 
-// Bookkeeping for the copies of dead letters (see package checkpoint). There may be millions, so each takes one bit of memory, and from feature level
-// 3 the index by message ID is in the store.
+// Bookkeeping for dead-letter copies: the rows in which a checkpoint saves dead letters that outlive their message's retention. There may
+// be millions, so each takes one bit of memory, and from feature level 3 the index by message ID is in the store.
 
 // OffsetSet is a sparse bitmap of offsets, stored as a map of non-zero 64-bit words.
 type OffsetSet map[uint64]uint64

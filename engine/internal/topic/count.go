@@ -150,7 +150,8 @@ func (ts *Set) OffsetAfter(t *Topic, n uint64, now int64) (off uint64, err error
 		}
 		off = b.Base + uint64(i) + 1
 	}
-	// XADD with MAXLEN gets here on every call, so update the cached count to avoid a rescan.
+	// Subtract the entries just passed from the chunk's cached count. XADD with MAXLEN calls this every time, and would otherwise rescan
+	// the chunk.
 	c := t.counts[key]
 	c.n, c.first, c.marks = c.n-n, off, t.MarksIn(off, c.to)
 	t.counts[key] = c
@@ -260,7 +261,8 @@ func (ts *Set) StoredBytes(topics []proto.TopicInfo, now int64) ([]uint64, error
 			messages, bytes = messages+c.n, bytes+c.bytes
 		}
 		average := float64(t.Bytes) / float64(max(t.Published, 1))
-		if messages > visible { // this replica has not applied a removal yet, or has applied later publishes
+		// The caller's message count, which may come from another replica, is lower than this one's: scale the size down to match.
+		if messages > visible {
 			bytes = uint64(float64(bytes) * float64(visible) / float64(messages))
 		}
 		sizes[i] = bytes + uint64(float64(visible-min(messages, visible)+t.Delayed)*average)

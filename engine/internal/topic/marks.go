@@ -27,7 +27,7 @@ type streamState struct {
 	// removed.
 	Marks  map[uint64]*markChunk
 	Marked uint64
-	// Added is entries-added, MaxDeleted the greatest ID that XDEL removed.
+	// Added counts all entries ever added to the stream (XINFO's entries-added). MaxDeleted is the greatest ID that XDEL removed.
 	Added      uint64
 	MaxDeleted proto.StreamID
 	// Changed is the raft index of the last change, for WATCH.

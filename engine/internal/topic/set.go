@@ -52,7 +52,7 @@ func (ts *Set) Load() error {
 			return err
 		}
 		ts.ByName[t.Name], ts.ByInc[inc] = t, t
-		t.stagedFrom = t.FirstIndex // the checkpoint that wrote this row also deleted the earlier delayed messages
+		t.stagedFrom = t.FirstIndex // the checkpoint that saved this topic also deleted its purged delayed messages
 		if t.dropping {
 			ts.Dropping[inc] = true
 		}

@@ -76,7 +76,8 @@ func (ts *Set) RemoveBlocks(batch *pebble.Batch, inc uint64, from, to Floor, rew
 type GoneBlocks struct {
 	Floors map[uint64]Floor
 	Dead   map[uint64]map[uint64]bool
-	// Staged are the delayed payloads that may now be unreferenced. The value is true if some of their messages may have become due.
+	// Staged lists the log entries whose delayed payloads may have lost their last reference. The value is true if some of the entry's
+	// messages may have become due.
 	Staged map[StagedEntry]bool
 	// Packs are the packs that held the blocks' payloads.
 	Packs map[uint64]bool

@@ -35,8 +35,8 @@ type Topic struct {
 	Recent   []*block.Block
 	head     int
 	Settings proto.TopicSettings
-	// First is the offset below which all messages were explicitly removed. So were the delayed messages published before Raft index
-	// FirstIndex, or at that index before position FirstPos.
+	// All messages below offset First were explicitly removed, as by a trim or purge. A purge also removed the delayed messages published
+	// before Raft index FirstIndex, or at that index before position FirstPos.
 	First, FirstIndex uint64
 	FirstPos          uint32
 	// KeySpace is mixed into the hashes of idempotency keys. If it is 0, the topic's number is used.
@@ -49,7 +49,8 @@ type Topic struct {
 	Gone  uint64
 	front *block.Block
 	keptCopies
-	// Cut is the position up to which the next checkpoint may delete rows, after an explicit removal.
+	// Cut is the position below which the next checkpoint may delete the topic's rows, because their messages were explicitly removed.
+	// Floor is where its stored rows begin.
 	Cut   Floor
 	Floor Floor
 	// stagedFrom is the Raft index below which checkpoints have deleted the purged delayed messages.
@@ -178,10 +179,11 @@ func (t *Topic) parseMore(r *proto.Reader) {
 	t.KeySpace, t.Delayed = r.Uvarint(), r.Uvarint()
 }
 
-// keptCopies tracks the copies of a topic's dead letters.
+// keptCopies tracks a topic's dead-letter copies. A checkpoint copies a dead letter's message into a row of its own, so that it survives
+// when the message's block expires.
 type keptCopies struct {
-	// Copied holds the offsets that have a dead-letter copy. Recheck holds those for which the next checkpoint may have to create or delete
-	// one.
+	// Copied holds the offsets of the dead letters that were copied into their own rows to outlive their blocks. Recheck holds the offsets
+	// for which the next checkpoint may have to create or delete such a copy.
 	Copied, Recheck OffsetSet
 	// CopiesFrom is the topic's first offset when a checkpoint last looked for dead-letter copies of trimmed messages.
 	CopiesFrom uint64

@@ -85,7 +85,8 @@ func canWait(gs *group.Set, r *proto.Receive, topic string, now proto.Stamp) (bo
 			return !ok && err == nil, err
 		}
 		b, _, err := backlog.FirstUndelivered(gs.Topics, g, g.Next, at, false)
-		return b == nil, err // if a message exists but the group is full, Apply reports that and makes the read wait
+		// The group is at its limit, so wait only if there is no message. Otherwise Apply reports the limit and makes the read wait.
+		return b == nil, err
 	}
 	if most := g.Concurrency(r.MaxConcurrency); most <= 0 || g.LiveLeases(at) < most {
 		ok, err := deliverable(gs, g, g.DeploymentOrDefault(r.Deployment), at, false)
@@ -315,11 +316,12 @@ func readable(gs *group.Set, g *group.Group, now int64, apply bool) (bool, error
 // hasRedelivery reports whether XREADGROUP would redeliver a pending entry that lies ahead of the group's cursor, as happens after XGROUP SETID
 // to an earlier ID.
 func hasRedelivery(ts *topic.Set, g *group.Group, now int64, apply bool) (bool, error) {
-	if g.Ahead == 0 || g.Behind > 0 || g.Paused() || group.ByKey(&g.Settings) { // skipped messages of formerly excluded deployments come first, and may be delayed
+	// Report no redelivery while a formerly excluded deployment has undelivered messages (Behind): those come first, and may be delayed.
+	if g.Ahead == 0 || g.Behind > 0 || g.Paused() || group.ByKey(&g.Settings) {
 		return false, nil
 	}
 	b, i, err := backlog.FirstUnread(ts, g, g.Next, now, true, apply)
-	// A new message found here is not a redelivery, and blocks those after it. If the scan stopped at its limit, report true so that a read
-	// continues it.
+	// Report true if the message found is pending, or if the scan stopped at its limit, so that a read continues the scan. A message that
+	// was never delivered is no redelivery, and blocks those after it.
 	return b != nil && (g.Skips(b, i) > 0 || g.Find(b.Base+uint64(i)) != nil), err
 }

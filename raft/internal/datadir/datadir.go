@@ -55,8 +55,8 @@ type Identity struct {
 	// Joins is set once the node has asked a cluster for admission. It may then be a member that has not received anything yet, so it
 	// must never bootstrap a cluster, alone or after its peers.
 	Joins bool `json:"joins,omitempty"`
-	// Previous is an earlier ID of the cluster. It is set while the state has not reached the entry that renames it to
-	// Cluster: after Recover, and on a node that joins a recovered cluster.
+	// Previous is an earlier ID of the cluster. It is set until the node applies the log entry that changes the ID to Cluster: after
+	// Recover, and on a node that joins a recovered cluster.
 	Previous string `json:"previous,omitempty"`
 	// Replaces is the node's former ID if a repair gave it this incarnation, and Via the members' addresses at that time.
 	Replaces engine.NodeID `json:"replaces,omitempty"`

@@ -8,8 +8,8 @@ type FullDisk struct {
 	Exhausted bool
 }
 
-// exhaustedBelow is the most free space at which a disk counts as exhausted, so that even consumers may not add data. It leaves the store
-// room to flush two memtables.
+// exhaustedBelow caps the free-space threshold below which a disk counts as exhausted, so that even consumers may not add data. It leaves
+// the store room to flush two memtables.
 const exhaustedBelow = 64 << 20
 
 // DiskFull reports whether the node's free space is below its reserve.

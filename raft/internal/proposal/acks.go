@@ -11,9 +11,9 @@ import (
 type acks struct {
 	// watermark returns two indexes: the last that is on disk on every in-sync node, and the last that is on disk on every voter.
 	watermark func() (inSync, all uint64)
-	// zones counts the zones that hold an index.
+	// zones returns how many zones have a log index on disk.
 	zones func(index uint64) int
-	// intended returns how many zones AllZones requires at least, however few voters there are.
+	// intended returns the minimum number of zones that durability AllZones requires, even if there are fewer voters.
 	intended func() int
 
 	mu     sync.Mutex
@@ -91,8 +91,8 @@ func (o *op) endUnreplicated() {
 	o.end(outcome{kind: refused, err: errs.New(errs.OutcomeUnknown, "committed, but not yet replicated to a zone that is unreachable or was removed")})
 }
 
-// reached removes waiting publishes from the head of queue. Those with an index up to mark go to ready, and abandoned ones to dropped. A
-// dropped op must not be acknowledged, because its caller may be waiting for a retry.
+// reached removes waiting publishes from the head of queue. Those with an index up to mark go to ready, and abandoned ones to dropped. An
+// abandoned publish has not reached its zones and must not be acknowledged, because its caller may be waiting for a retry of it.
 func reached(queue []*op, mark uint64, ready, dropped []*op) (rest, readyOut, droppedOut []*op) {
 	n := 0
 	for ; n < len(queue); n++ {

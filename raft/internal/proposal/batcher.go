@@ -52,7 +52,7 @@ type batcherEnv struct {
 	propose func(entry []byte)
 	// pressed reports whether the log has too much unsynced data.
 	pressed func() bool
-	// refuse returns why a command must not be proposed now.
+	// refuse returns the error with which a command must be rejected now, or nil if it may be proposed.
 	refuse func(kind engine.Kind, w Workload, stores bool, require Require) *errs.Error
 	// eng is the engine, which waiters asks whether a long poll can be served.
 	eng parker
@@ -80,12 +80,12 @@ type batcher struct {
 	urgent []*op
 	// parts queues the parts of large messages, which have the lowest priority.
 	parts []*op
-	// sinceSmall counts the entries since the last ordinary (non-upload) command. partYielded is set if the next part has already let one
-	// log entry of other commands go first.
+	// sinceSmall counts the log entries since the last command that was not part of an upload. partYielded is set if the next upload part
+	// has already let one entry of other commands go first.
 	sinceSmall  int
 	partYielded bool
-	// partFrom is the earliest time for the next upload part while there is other traffic. partDelay is the time that remained until then
-	// when the last entry was gathered, or 0 if no part is waiting.
+	// partFrom is the earliest time at which the next upload part may be proposed while there is other traffic. partDelay is how far off
+	// that was when the last log entry was built, or 0 if no part is waiting.
 	partFrom  time.Time
 	partDelay time.Duration
 	// orders tracks, per client session, the pipelined (ordered) commands accepted since the batcher last opened.
@@ -95,8 +95,8 @@ type batcher struct {
 	idle    bool
 	// last is the number of commands in the last log entry.
 	last int
-	// lingerOps is the number of commands that the next entry waits for, until lingerUntil, while no entry is in flight. After a wait times
-	// out, the next lingerBackoff entries do not wait; lingerSkips counts them down.
+	// While no log entry is in flight, the next one is delayed until lingerOps commands are queued or until lingerUntil. After such a wait
+	// times out, the next lingerBackoff entries do not wait; lingerSkips counts them down.
 	lingerOps                  int
 	lingerUntil                time.Time
 	lingerBackoff, lingerSkips int
@@ -124,7 +124,7 @@ func (c *batcher) orderLocked(id engine.IntakeID) *sessionOrder {
 
 // order checks that a client session's pipelined commands pass in sequence, either on arrival or when they are proposed.
 type order struct {
-	// last is the highest sequence number seen whose predecessor had been seen too.
+	// last is the highest sequence number of a pipelined command that arrived after its predecessor.
 	last uint64
 	// floor is the lowest sequence number of a pipelined command that the client session is known to be waiting for.
 	floor uint64
@@ -281,9 +281,9 @@ func (c *batcher) addPop(o *op) parking {
 	return place
 }
 
-// enoughLocked reports whether enough commands are waiting to start an entry. An entry costs about the same whatever its size, and the log
-// writes entries sequentially. So while others are in flight, a new entry needs half the target size or twice the commands of the last
-// entry, unless that one was small.
+// enoughLocked reports whether enough commands are waiting to start a log entry. An entry costs about the same whatever its size, and the
+// log writes entries sequentially. So while others are in flight, a new entry needs half the target size in bytes, or twice as many
+// commands as the last entry. It does not wait if the last entry had fewer than lingerOpsMin commands.
 func (c *batcher) enoughLocked() bool {
 	n := len(c.queue) - c.head + len(c.parts) + int(c.pops.pending.Load())
 	switch {
@@ -576,9 +576,9 @@ func ofLargeMessage(k engine.Kind) bool {
 	return k == engine.CmdUploadOpen || k == engine.CmdUploadPart || k == engine.CmdUploadCommit || k == engine.CmdUploadAbort
 }
 
-// partLocked adds at most one upload part to the next entry; two would exceed the target size. Small publishes wait for the disk to
-// write what precedes them. So while there are any, only one part is in flight, it lets one entry of other commands go first, and a
-// pause follows it.
+// partLocked adds at most one upload part to the next log entry; two would exceed the target size. A part delays the small publishes behind
+// it on the disk. So while there is such traffic, only one part is in flight at a time, each part lets one entry of other commands go
+// first, and a pause follows it.
 func (c *batcher) partLocked(ops []*op) []*op {
 	if len(c.parts) == 0 {
 		return ops
@@ -673,7 +673,8 @@ func (c *batcher) build(ops, woken []*op) *Batch {
 		c.signal() // there may be more in the queue
 		return nil
 	}
-	// Each session gets one lowest outstanding sequence number in the entry: the highest that its commands carry, which is the most recent.
+	// Every command carries its session's lowest outstanding sequence number. The log entry records one such value per session: the
+	// highest, which is the most recent.
 	type bound struct {
 		session engine.IntakeID
 		lowest  uint64

@@ -8,38 +8,41 @@ import (
 	"tercet.dev/tercet/internal/feature"
 )
 
-// fence is the batcher's support for scripts, guarded by the batcher's lock. While the fence is up, the leader holds back commands
-// that may change keys, so that the state a script read is unchanged when its effects are applied. The fence only ensures progress;
-// for safety, the engine rejects effects whose reads are out of date.
+// fence is the batcher's write barrier for scripts, guarded by the batcher's lock. While it is up, the leader holds back commands that may
+// change keys, so that the state a script read is unchanged when its writes are applied. It only ensures progress; for safety, the engine
+// rejects the writes of a script whose reads are out of date.
 type fence struct {
-	// all makes the fence hold back every command, not only those that may change keys.
+	// up is set while commands that may change keys are held back for a script. all extends that to every command.
 	up, all bool
 	// streams holds the topics whose publishes are also held back while a script runs; the value is true if their consumers are held too.
-	// groups is set if any value is.
+	// groups is set if that is so for any topic.
 	streams map[string]bool
 	groups  bool
 	// held lists the commands held back while a script runs. blocked lists the sessions with a held pipelined command, whose later ones
 	// must not overtake it (R12).
 	held    []*op
 	blocked []engine.IntakeID
-	// released counts the commands at the head of the queue that were held back for the last script batch. The next fence waits for them.
+	// released counts the commands at the head of the queue that were held back for the last batch of scripts. Writes are not held back
+	// again until these have left the queue.
 	released int
-	// pops is set while blocking pops are being added to an entry, or were skipped because of the fence. The next fence waits for them too.
+	// pops is set while blocking pops are being added to a log entry, or are postponed for a script. Writes are not held back for the next
+	// batch of scripts until it is clear.
 	pops bool
 	// halted lists, in order, the commands that the engine returned unapplied because they, or earlier ones of their sessions, did not fit
-	// in its work budget. Their sessions are blocked until the script runner takes them.
+	// in its work budget. Their sessions are blocked until the goroutine that runs scripts takes the commands.
 	halted []*op
-	// haltIndex is the index of the last log entry that returned a command unapplied. resume is the engine.Fence.Resume that the next entry
-	// must carry.
+	// haltIndex is the index of the last log entry that returned a command unapplied. resume, if not 0, is sent in the next entry to
+	// unblock the client sessions that were halted up to that index (engine.Fence.Resume).
 	haltIndex, resume uint64
 	// effects holds the commands that carry scripts' writes, which go first in the next entry.
 	effects []*op
 
-	// gathered and settled count the entries started and finished. The script runner waits until settled reaches awaited.
+	// gathered counts the log entries that the batcher began to build, and settled those that were applied or dropped. The goroutine that
+	// runs scripts waits until settled reaches awaited.
 	gathered, settled, awaited uint64
 	// epoch counts how often the batcher was closed or paused.
 	epoch uint64
-	// progress wakes the script runner.
+	// progress wakes the goroutine that runs scripts when the state that it waits for may have changed.
 	progress chan struct{}
 }
 
@@ -66,7 +69,8 @@ func (f *fence) block(session engine.IntakeID) {
 	}
 }
 
-// mark puts an engine.Fence command first in a log entry that needs one.
+// mark prepends an engine.Fence command to a log entry while writes are held back for a script, or if halted client sessions must be
+// unblocked. It does nothing below feature level 4.
 func (f *fence) mark(ops []*op, level uint32) []*op {
 	if level < feature.Level4 || !f.up && f.resume == 0 {
 		return ops
@@ -76,10 +80,12 @@ func (f *fence) mark(ops []*op, level uint32) []*op {
 	return slices.Insert(ops, 0, mark)
 }
 
-// due reports whether the script runner needs the next entry.
+// due reports whether a log entry should be built at once: scripts' writes are pending, or commands that were held back for scripts can now
+// be proposed.
 func (f *fence) due() bool { return len(f.effects) > 0 || !f.up && (f.released > 0 || f.pops) }
 
-// beginPops reports whether blocking pops may be proposed. If so, the caller must call endPops.
+// beginPops reports whether blocking pops may be proposed, which they may not while writes are held back for a script. If it returns true,
+// the caller must call endPops.
 func (f *fence) beginPops() bool {
 	f.pops = true
 	return !f.up
@@ -98,8 +104,10 @@ func (f *fence) covers(o *op) bool {
 	case engine.CmdReceive, engine.CmdReceiveID, engine.CmdSettle, engine.CmdHold, engine.CmdParked:
 		return f.all || f.streams[string(o.topic)]
 	case engine.CmdStreamGroup, engine.CmdStreamReadGroup, engine.CmdStreamAck, engine.CmdStreamClaim, engine.CmdStreamAutoClaim, engine.CmdStreamNack:
-		return f.all || f.groups // these commands do not record which topics they use
-	case engine.CmdStreamTrim, engine.CmdStreamDelete, engine.CmdExec: // an Exec may find that a key has expired
+		// The batcher does not know these commands' topics, so it holds them back if the script uses any consumer group.
+		return f.all || f.groups
+	case engine.CmdStreamTrim, engine.CmdStreamDelete, engine.CmdExec:
+		// Even a read-only Exec is held back, because it may find that a key has expired.
 		return true
 	default:
 		return f.all || o.writesKeys
@@ -125,7 +133,8 @@ func (f *fence) takeEffects(ops []*op) (_ []*op, size int) {
 	return ops, size
 }
 
-// close resets the fence and returns the commands that it held back for scripts.
+// close stops holding back writes for scripts, and returns the commands that were held back, returned unapplied, or queued with scripts'
+// writes.
 func (f *fence) close(inFlightToo bool) []*op {
 	ops := slices.Concat(f.halted, f.held, f.effects)
 	f.all, f.halted = false, nil
@@ -145,7 +154,7 @@ func (f *fence) signal() {
 	}
 }
 
-// entryDone records that a gathered entry was applied, or was not proposed after all.
+// entryDone records that a log entry that the batcher began to build was applied, or was not proposed after all.
 func (c *batcher) entryDone() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -198,8 +207,8 @@ func (c *batcher) holdAll(all bool) {
 // lowerFence releases the commands that were held back while scripts ran.
 func (c *batcher) lowerFence() { c.proposeEffects(nil, 0, false) }
 
-// proposeEffects puts scripts' writes first in the next entry, if the batcher has stayed open since epoch. Unless keepFence is set, it
-// lowers the fence, and the held commands follow the effects.
+// proposeEffects puts scripts' writes first in the next log entry, if the batcher has stayed open since openEpoch returned epoch. Unless
+// keepFence is set, it also releases the commands that were held back for the scripts, which follow those writes.
 func (c *batcher) proposeEffects(effects []*op, epoch uint64, keepFence bool) {
 	c.mu.Lock()
 	f := &c.fence
@@ -241,10 +250,11 @@ func (c *batcher) hasHalted() bool {
 	return len(c.fence.halted) > 0
 }
 
-// takeHalted returns the first commands that the engine returned unapplied and that should run in a transaction, and the openEpoch; the
-// fence holds the rest. The fence must be up, and all earlier entries applied. epoch is 0 if stop was closed.
+// takeHalted dequeues the commands that the engine returned unapplied for exceeding its work budget. It returns them up to the first that
+// should not run in a transaction; the rest are proposed again later. The caller must have called raiseFence, which holds back other writes
+// and waits for earlier entries. epoch is the value of openEpoch, or 0 if stop was closed.
 func (c *batcher) takeHalted(stop <-chan struct{}) (taken []*op, epoch uint64) {
-	// The entries just applied may have halted a client session whose next commands were already proposed. Wait for those to be halted too.
+	// Wait for the log entries in flight. They may hold later commands of the same client sessions, which the engine returns unapplied too.
 	if !c.raiseFence(stop, nil) {
 		return nil, 0
 	}
@@ -252,7 +262,8 @@ func (c *batcher) takeHalted(stop <-chan struct{}) (taken []*op, epoch uint64) {
 	defer c.mu.Unlock()
 	f := &c.fence
 	n := slices.IndexFunc(f.halted, func(o *op) bool {
-		// A transaction can run every key command, and does so faster than entries that are halted again and again.
+		// Take ordinary key writes even if they are not oversized. A transaction can run them all, and is faster than proposing them again
+		// in log entries that keep exceeding the work budget.
 		_, oversized := o.reply.Halted()
 		return !oversized && (!o.writesKeys || o.kind == engine.CmdExec || o.popKeys != nil)
 	})

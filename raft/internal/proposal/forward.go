@@ -39,7 +39,8 @@ const (
 	commandRepeat      = 4
 	commandParks       = 8
 	commandOrdered     = 16
-	// commandInSync makes Default mean InSyncZones. A leader of an older release ignores the flag and uses its own Durability.
+	// commandInSync is a flag of a forwarded command: its Default durability means InSyncZones. A leader of an older release ignores the
+	// flag and uses its own Durability.
 	commandInSync = 32
 
 	againProposed = 1
@@ -360,8 +361,8 @@ func (l *Leader) received(body []byte) (*op, error) {
 func (l *Leader) Take(r *peer.Request) bool {
 	o, err := l.received(r.Body)
 	if err != nil {
-		// The sender parsed the command, so it must run a newer release. No leader can have proposed a command that this member does not
-		// know.
+		// The sender could parse the command and this leader cannot, so the sender runs a newer release. Rejecting even a retry is safe: no
+		// leader proposes a command that a member does not support.
 		r.Reply(appendOutcome(nil, nil, outcome{kind: refused, err: errs.New(errs.Unsupported, "the leader does not support this command: upgrade all nodes, then tercet cluster finalize")}))
 		return true
 	}
@@ -383,7 +384,7 @@ func (l *Leader) Take(r *peer.Request) bool {
 	f.left = context.AfterFunc(r.Session.Context(), func() { l.dropOp(o) }) // the sender can no longer get a response
 	if o.popKeys != nil {
 		if earlier != nil {
-			l.dropOp(earlier) // the earlier attempt's connection is broken, so an element that it popped would be lost
+			l.dropOp(earlier) // cancel the pop's earlier attempt: its connection is broken, so an element that it popped would be lost
 		}
 		l.accept(o)
 		return true

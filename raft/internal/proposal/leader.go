@@ -125,12 +125,14 @@ func (l *Leader) accept(o *op) {
 		l.scripts.enqueue(o)
 		return
 	}
-	// A retry is always proposed, because an earlier leader's entry may have leased or popped something under its number.
+	// A first attempt of a blocking pop goes straight to the wait queues. A retry is always proposed, because an earlier leader's log entry
+	// may have leased or popped something under its sequence number.
 	if o.popKeys != nil && !o.repeat && !o.ordered && l.env.Refuse(o.kind, o, o.stores, o.require) == nil {
 		l.placed(o, l.batcher.addPop(o))
 		return
 	}
-	// A pipelined receive has to see what was submitted before it, which may not be applied yet.
+	// Only a first attempt of an unpipelined receive may skip the log. A pipelined one must see the commands submitted before it, which may
+	// not be applied yet.
 	if o.receive != nil && !o.repeat && !o.ordered && l.batcher.isOpen() {
 		// A poll that finds nothing needs no log entry, and is answered or queued as a long poll from the applied state. engine.Park
 		// returns false if the poll must be proposed anyway, because it creates the group or must report a limit.
@@ -219,7 +221,7 @@ func (l *Leader) Settle(b *Batch, index, term uint64, results []engine.Result) e
 		if !o.parkUntil.IsZero() {
 			l.batcher.waiters.done(o)
 			for _, ref := range o.refs {
-				l.batcher.waiters.wake(ref) // the next waiters may also get messages, or the same error
+				l.batcher.waiters.wake(ref) // wake the group's other long polls: they may also get messages, or the same error
 			}
 		}
 		if zones == 0 {

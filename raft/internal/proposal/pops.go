@@ -28,7 +28,8 @@ type pops struct {
 	// empty ends a blocking pop that has taken nothing.
 	empty func(*op)
 
-	// size counts the queued pops. pending is how many of them have arrived since the last take, and at least 1 if take has work.
+	// size counts the queued blocking pops. pending counts those that arrived since the batcher last called take, and is at least 1
+	// whenever take has work to do.
 	size, pending atomic.Int64
 
 	mu     sync.Mutex
@@ -37,7 +38,7 @@ type pops struct {
 	ready  []*popQueue
 	// arrived lists the pops whose keys' types have not been checked yet. overdue lists those that have timed out.
 	arrived, overdue []*op
-	// entry is the sequence number of the entry being built, and used the total size of its blocking pops.
+	// entry is a local counter that identifies the log entry being built, and used is the total size of the blocking pops in it.
 	entry uint64
 	used  int
 }
@@ -46,7 +47,8 @@ type pops struct {
 type popQueue struct {
 	key engine.PopKey
 	ops []*op
-	// wrongType is set if the key held another type when its length was last read.
+	// ready is set if the queue must be checked for pops that can be served. wrongType is set if the key held another type at the last
+	// check.
 	ready, wrongType bool
 }
 
@@ -54,9 +56,9 @@ type popQueue struct {
 type popState struct {
 	park     parkState
 	canceled bool
-	// blocked is set once the pop is past the check of its keys' types.
+	// blocked is set once the pop has begun to wait, after which a key of the wrong type no longer fails it.
 	blocked bool
-	// entry is the sequence number of the entry to which the pop was last attached.
+	// entry identifies the log entry to which the pop was last added (see pops.entry).
 	entry uint64
 	timer *time.Timer
 }
@@ -64,8 +66,8 @@ type popState struct {
 // popBytesMax limits the size of one pop, and the total size of the pops in one entry.
 const popBytesMax = 64 << 10
 
-// newPopAge is the age up to which a pop counts as new rather than renewed. As in Valkey, only a new pop fails on a key of another
-// type; one that is already blocked keeps waiting.
+// newPopAge is the age up to which a blocking pop counts as new, rather than as a long wait that was resent. As in Valkey, only a new pop
+// fails on a key of another type; one that is already blocked keeps waiting.
 const newPopAge = parkSliceMax / 4
 
 // add puts a blocking pop in its keys' queues, or makes a proposed one that found nothing wait again. The caller wakes the batcher.
@@ -128,8 +130,8 @@ func (p *pops) removeLocked(o *op) {
 	p.size.Add(-1)
 }
 
-// settle handles the result of a pop's entry. If the engine marked a WRONGTYPE error as Parked, a new pop gets the error, and one that
-// was already blocked keeps waiting.
+// settle handles the result of a proposed blocking pop. If its keys had no elements and one had the wrong type, a new pop gets the
+// WRONGTYPE error, while one that was already blocked keeps waiting.
 func (p *pops) settle(o *op) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -248,8 +250,8 @@ func (p *pops) lengthUnlocking(key engine.PopKey) (int, error) {
 	return p.length(key)
 }
 
-// expireLocked ends a pop that has timed out if all its keys are empty. Otherwise it stays overdue: it is about to be served, or
-// its keys are about to change, and both lead to another take.
+// expireLocked ends a timed-out blocking pop if all its keys are empty. Otherwise the pop is about to be served or its keys are about to
+// change, so it is checked again at the next call of take.
 func (p *pops) expireLocked(o *op) error {
 	empty := true
 	for i := 0; empty && i < len(o.popKeys) && o.pop.park == waiting; i++ {
@@ -289,7 +291,8 @@ func (p *pops) takeForPushes(ops, woken []*op) []*op {
 	return woken
 }
 
-// takeLocked appends the first n waiting pops of a queue to woken. It stops at one that is attached to an earlier entry.
+// takeLocked appends the first n waiting pops of a queue to woken. To keep their order, it stops at a pop that was proposed in an earlier
+// log entry and has no result yet.
 func (p *pops) takeLocked(queue *popQueue, n int, woken []*op) []*op {
 	for _, o := range queue.ops {
 		switch {

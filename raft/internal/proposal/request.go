@@ -40,8 +40,8 @@ type op struct {
 	parkUntil time.Time
 	// repeat is set if an earlier attempt may have been proposed. The command must then not be rejected as having had no effect.
 	repeat bool
-	// ordered ops are accepted in the order of their numbers. after is the session's previous outstanding ordered number, or 0 for none.
-	// floor is its lowest outstanding ordered number, which may be this op's.
+	// ordered is set for a pipelined command, which is accepted only in sequence number order. after is the number of the session's
+	// previous outstanding pipelined command, or 0 for none. floor is the number of its oldest one, which may be this command.
 	ordered      bool
 	after, floor uint64
 	// urgent commands, such as changes of the in-sync set, skip the queue and are exempt from backpressure.

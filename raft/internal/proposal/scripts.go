@@ -17,7 +17,7 @@ type ScriptFunc func(s *engine.Speculation, request []byte) (reply []byte)
 const (
 	// contentionMemory is how long after a conflict script batches keep holding back other writes to keys.
 	contentionMemory = time.Second
-	// A request is rejected once it has had more than conflictsMin conflicts over more than conflictsMax.
+	// A script is rejected once it has had more than conflictsMin conflicts and the first was longer ago than the duration conflictsMax.
 	conflictsMin = 2
 	conflictsMax = 3 * time.Second
 )
@@ -30,7 +30,8 @@ type scripts struct {
 	wake chan struct{}
 	// running is the open transaction, if any.
 	running atomic.Pointer[transaction]
-	// The next batch waits until lingerUntil for expected requests. Only the runner uses these fields.
+	// expected is the number of queued scripts that the next batch waits for, at most until lingerUntil. Only the goroutine that runs
+	// scripts uses these two fields.
 	expected    int
 	lingerUntil time.Time
 
@@ -38,8 +39,8 @@ type scripts struct {
 	// retries holds requests that had a conflict. They run before those in queue.
 	retries, queue []*scriptCall
 	bytes          int64
-	// contended is the time until which script batches hold back other writes to keys. streams holds the streams of the last batch that had
-	// a conflict.
+	// contended is the time until which batches of scripts hold back other writes to keys, because of a recent conflict. streams holds the
+	// streams used by the last batch that had a conflict.
 	contended time.Time
 	streams   map[string]bool
 }
@@ -68,7 +69,8 @@ func (l *Leader) RunScripts(stop <-chan struct{}) {
 	watcher.Go(func() { s.watch(stop) })
 	defer watcher.Wait()
 	for {
-		s.linger(stop) // wait first: this may consume the wake-up for a halted command, which is checked next
+		// Wait before checking for commands that the engine returned unapplied, because the wait may consume their wake-up signal.
+		s.linger(stop)
 		if l.batcher.hasHalted() && !s.runHalted(stop) {
 			return
 		}
@@ -126,8 +128,8 @@ func (s *scripts) signal() {
 // scriptLingerMax bounds how long a batch waits for more requests.
 const scriptLingerMax = 2 * time.Millisecond
 
-// expect is called after a commit, with the number of its requests and its duration. Their connections often have more scripts ready,
-// which would otherwise just miss the next batch and need a commit of their own.
+// expect makes the next batch of scripts wait briefly for the clients of the last commit, given their number and the commit's duration.
+// They often send another script at once, which would otherwise just miss the batch and need a commit of its own.
 func (s *scripts) expect(callers int, took time.Duration) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -257,7 +259,7 @@ func (c *scriptCall) standIn(cmd []byte, stores bool) *op {
 	o, kind := c.o, engine.Kind(cmd[0])
 	require := o.require
 	if require == AllZones && !stores {
-		require = InSyncZones // as for any command that only removes data
+		require = InSyncZones // a script that adds no data must still work while a zone is down, like pops and deletions
 	}
 	// A transaction's result command must not be rejected for storing data, because the commit before it is applied regardless.
 	return &op{request: request{cmd: cmd, kind: kind, stores: stores && kind != engine.CmdTransaction, require: require},
@@ -270,7 +272,8 @@ func (c *scriptCall) finish(standIn *op, out outcome) {
 	case out.kind != replied || !standIn.reply.Parked:
 		c.o.reply = standIn.reply
 		c.end(out)
-	case standIn.kind == engine.CmdScriptEffects: // a transaction handles its own conflicts
+	case standIn.kind == engine.CmdScriptEffects:
+		// The script's reads were out of date; at feature level 4 the transaction retries it instead.
 		c.retry()
 	}
 }

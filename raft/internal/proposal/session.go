@@ -27,10 +27,10 @@ import (
 // outstanding predecessor, and a leader that has not accepted the predecessor returns the command (order.accept). Commands can be
 // reordered in transit by a reconnect or a leader change, so the leader restores the order before it builds entries.
 
-// An outstanding number pins the session's window, and so the results that the engine must keep. A long poll therefore waits under one
-// number for at most parkSliceMax, and is renumbered within a second once heldBackMax results, messages and stream entries have
-// accumulated behind it. Between renewals it costs the leader nothing. Renewals are spread over renewRounds slots per second, so that
-// polls that began together do not all renew together.
+// The engine keeps every result from a session's lowest outstanding sequence number on, so one long wait would pin many results. A long
+// poll therefore waits under one number for at most parkSliceMax, and is renumbered within a second once heldBackMax results, messages and
+// stream entries have accumulated behind it. Between renewals it costs the leader nothing. Renewals are spread over renewRounds slots per
+// second, so that polls that began together do not all renew together.
 const (
 	parkSliceMax = 10 * time.Second
 	heldBackMax  = 1 << 14
@@ -67,7 +67,8 @@ type Session struct {
 	// release releases the messages that an abandoned receive leased.
 	release  func(receive []byte, deliveries []engine.Delivery)
 	bytesMax int64
-	// busyMarks, if set, counts the leader's notices that it is busy with transactions. marks is its last result, used only by Run.
+	// busyMarks, if set, returns how often the leader has announced that it is busy with transactions. marks is the value that it last
+	// returned, and is used only by Run.
 	busyMarks func() uint64
 	marks     uint64
 	// slice is how long a long poll waits under one sequence number, parkSliceMax. Tests raise it, so that renewals cannot hide a lost
@@ -91,16 +92,18 @@ type Session struct {
 	open  int
 	bytes int64
 	held  []*Call
-	// orderedFirst and orderedLast are the ends of the linked list of outstanding ordered calls, sorted by number. orderedHeld counts those
-	// that cannot be sent yet.
+	// orderedFirst and orderedLast are the ends of the linked list of outstanding pipelined calls, sorted by number. orderedHeld counts
+	// those that cannot be sent yet.
 	orderedFirst, orderedLast *Call
 	orderedHeld               int
-	// outgoing queues ordered calls for the sender, without duplicates. pumping is set while a goroutine is sending them.
+	// outgoing queues the pipelined calls that are ready to be sent to the leader, each at most once. pumping is set while a goroutine is
+	// sending them.
 	outgoing []*Call
 	pumping  bool
 	// numberedAt is when the last sequence number was assigned.
 	numberedAt time.Time
-	// resultWeight is the cumulative weight of all results: one for each result, message, stream entry and KiB of values.
+	// resultWeight is a running estimate of the memory taken by all results so far: one unit for each result, message, stream entry and KiB
+	// of values.
 	resultWeight uint64
 	// timed counts the calls with a deadline of their own.
 	timed int
@@ -114,14 +117,14 @@ type Session struct {
 type Call struct {
 	number  uint64
 	attempt uint32
-	// resultWeight is the session's resultWeight at the time the call got its sequence number.
+	// resultWeight is the session's running total of result sizes at the time the call got its sequence number.
 	resultWeight uint64
 	// waitUntil is when a receive gives up waiting; zero for other commands.
 	waitUntil time.Time
 	// stop ends the waiting when it is closed.
 	stop <-chan struct{}
 
-	// Guarded by the session's lock.
+	// sentTo is the node that has the call's current attempt, or empty if none does. The session's lock guards it and the following fields.
 	sentTo   engine.NodeID
 	session  engine.IntakeID
 	sent     int  // number of times the call was sent
@@ -140,7 +143,7 @@ type Call struct {
 	before, next *Call
 	// deadline is when the call times out (Proposal.Timeout), or zero for never.
 	deadline time.Time
-	// timeout is Proposal.Timeout, and extended what has been added to the deadline since.
+	// timeout is Proposal.Timeout. extended is the total time added to the deadline because the leader was busy with transactions.
 	timeout, extended time.Duration
 
 	// first is the op of the first attempt. It holds the request.
@@ -535,8 +538,8 @@ func (s *Session) complete(number uint64, attempt uint32, reply *Reply, out outc
 	s.mu.Lock()
 	c := s.findLocked(number)
 	if c == nil || c.attempt != attempt && (out.kind != replied || c.first.kind == engine.CmdScript && reply.Index == 0) {
-		// This is a late outcome of an earlier attempt. A result from the log is valid from any attempt. Anything else says nothing about
-		// the current one; even a script that wrote nothing then may write now.
+		// Ignore a late outcome of an earlier attempt. Only a result from the log is valid for every attempt. The reply of a script that
+		// wrote nothing is not: the current attempt may write.
 		if c != nil && out.proposed {
 			c.proposed = true
 		}
@@ -568,7 +571,9 @@ func (s *Session) complete(number uint64, attempt uint32, reply *Reply, out outc
 		s.holdLocked(c)
 	case stillWaiting:
 		if c.isHeld && c.abandoned.IsZero() {
-			break // withdrawn because the leader changed, so the old leader's empty result is not confirmed
+			// The long poll was withdrawn for a leader change and will be resent. Ignore the old leader's empty result, which no quorum
+			// confirmed.
+			break
 		}
 		if !c.abandoned.IsZero() || !s.now().Before(c.waitUntil) || s.roomLocked(0) != nil {
 			s.endLocked(c, reply, nil)
@@ -619,8 +624,8 @@ func (s *Session) finishAll(ops []*op) {
 	}
 }
 
-// closedLocked handles a result of IntakeClosed, which means that this attempt had no effect. If it was the only attempt, the call is
-// resent under the next session. Otherwise its outcome is unknown.
+// closedLocked handles a result that says that the client session was closed (IntakeClosed), so that this attempt had no effect. If it was
+// the only attempt, the call is resent once a new session is open. Otherwise its outcome is unknown.
 func (s *Session) closedLocked(c *Call) {
 	if s.id == c.session {
 		s.id = 0
@@ -795,8 +800,8 @@ func (s *Session) Renewals(stop <-chan struct{}) {
 	}
 }
 
-// renew withdraws the long polls whose turn it is and whose old sequence numbers make the engine keep too many results. They return as
-// stillWaiting and continue under new numbers.
+// renew renumbers long polls whose old sequence numbers make the engine keep too many results. turn selects the fraction of them to handle
+// in this round. It withdraws them from the leader, and they are then resent under new numbers.
 func (s *Session) renew(turn uint64) {
 	var ops []*op
 	s.mu.Lock()
@@ -809,7 +814,8 @@ func (s *Session) renew(turn uint64) {
 		if s.resultWeight-c.resultWeight < heldBackMax || c.waitUntil.IsZero() {
 			break // if an earlier call that is not a long poll pins the window, renumbering later ones does not help
 		}
-		mine := n%renewRounds == turn || s.next-s.lowest >= limits.IntakeOpenMax/2 // renew all if sequence numbers are running out
+		// Renew a long poll only in its own round, or in every round if the session's window is half full.
+		mine := n%renewRounds == turn || s.next-s.lowest >= limits.IntakeOpenMax/2
 		if mine && !c.isHeld && c.waitUntil.After(soon) {
 			ops = append(ops, c.current)
 		}

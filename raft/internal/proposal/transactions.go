@@ -10,13 +10,13 @@ import (
 	"tercet.dev/tercet/internal/limits"
 )
 
-// From feature level 4 the script runner runs each batch in an engine.Transaction. It also runs the commands that the engine has
-// halted because they exceed one apply step. See compat/SCRIPTS.md.
+// From feature level 4 the leader runs each batch of scripts in an engine.Transaction. It does the same for commands that the engine
+// returned unapplied because they exceed a log entry's work budget. See compat/SCRIPTS.md.
 
 // commitsMax is the number of attempts to commit a transaction, with other writes held back, before its requests are run again.
 const commitsMax = 3
 
-// busyEvery is how often a busy script runner notifies all nodes, so that the commands waiting for it do not time out.
+// busyEvery is how often the leader tells all nodes that it is still running transactions, so that waiting commands do not time out.
 const busyEvery = 250 * time.Millisecond
 
 // errNotLeading ends a transaction if the batcher has closed or paused since it began.
@@ -34,7 +34,8 @@ type transaction struct {
 	calls []*scriptCall
 }
 
-// watch cancels a transaction that can no longer commit, and reports a busy runner, until stop is closed.
+// watch cancels the running transaction once it can no longer commit, and tells all nodes while transactions keep the leader busy. It
+// returns when stop is closed.
 func (s *scripts) watch(stop <-chan struct{}) {
 	ticker := time.NewTicker(busyEvery)
 	defer ticker.Stop()
@@ -133,7 +134,8 @@ func (t *transaction) runCalls(calls []*scriptCall) (rest []*scriptCall, err err
 	began := time.Now()
 	for i, c := range calls {
 		o := c.o
-		// A request that may be refused for what it stores runs alone, because only a whole transaction can be discarded.
+		// If a command that adds data would be rejected now, as on a full disk, run this request in a transaction of its own: only a whole
+		// transaction can be discarded.
 		doubtful := env.Refuse(o.kind, nil, true, o.require) != nil
 		probe := t.Probe(o.session, o.number)
 		if i > 0 && (t.Ended() || t.Full() || time.Since(began) >= limits.ScriptBatchTime) || len(t.calls) > 0 && (doubtful || probe != nil) {
@@ -209,7 +211,8 @@ func (t *transaction) commit() error {
 			ops = append(ops, c.standIn(outcomes[i], c.stores))
 		}
 		calls := t.calls
-		t.calls = nil // the calls now get their outcomes from the proposed commands
+		// Each request is now answered through its proposed result command. t.calls keeps only the requests that still need an outcome.
+		t.calls = nil
 		if err := t.propose(ops, t.keepFence); err != nil {
 			return err
 		}
@@ -221,7 +224,8 @@ func (t *transaction) commit() error {
 		if len(t.calls) < len(calls) || !t.keepFence || try == commitsMax {
 			return nil
 		}
-		// A command that is not held back for scripts, such as a publish that creates a topic, came between the check and the commit.
+		// The commit failed because a command that was not held back, such as a publish that creates a topic, was applied after the
+		// validation. Hold back every command and try again.
 		if b.holdAll(true); !b.raiseFence(t.stop, t.Streams()) {
 			return errNotLeading
 		}
@@ -246,7 +250,8 @@ func (t *transaction) proposeOwn(cmds [][]byte) ([]engine.Result, error) {
 
 // propose puts commands at the start of one entry and waits until it is applied. After an error they have been returned to their senders.
 func (t *transaction) propose(ops []*op, keepFence bool) error {
-	// Add a Tick to detect the apply. Commands finish in order, except that those that wait for zones finish later.
+	// Append an empty command (Tick) whose completion shows that the log entry was applied. The other commands cannot show that, because
+	// they may go on waiting for other zones' disks.
 	applied := make(chan bool, 1)
 	last := &op{request: ownRequest(&engine.Tick{}), from: originFunc(func(_ *op, out outcome) { applied <- out.kind == replied })}
 	t.s.l.batcher.proposeEffects(append(ops, last), t.epoch, keepFence)

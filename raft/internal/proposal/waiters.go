@@ -42,7 +42,7 @@ type waiters struct {
 	groups map[engine.GroupRef][]*waitQueue
 	topics map[string][]*waitQueue
 	ready  []*waitQueue
-	// stale lists the queues whose due time must be refreshed from the engine. dues orders the queues that have a due time.
+	// stale lists the wait queues whose next due time must be read again from the engine. dues is a heap of the queues that have one.
 	stale []*waitQueue
 	dues  dues
 	size  int
@@ -60,7 +60,7 @@ type waitQueue struct {
 	// -1.
 	due int64
 	at  int
-	// notBefore is the earliest next due time. It prevents a busy loop when a due time passes without effect.
+	// notBefore is a lower bound on the queue's next wake-up time. It prevents a busy loop when a wake-up finds no message.
 	notBefore int64
 }
 
@@ -364,8 +364,8 @@ func (l *waiters) takeReady(eng parker, now engine.Stamp, woken []*op) ([]*op, e
 			l.mu.Unlock()
 			continue
 		}
-		// A receive creates its topic, so proposing one whose topic was deleted while it waited would recreate it. Stream reads (a
-		// negative bound) do not.
+		// A receive creates its topic, so proposing a long poll whose topic was deleted while it waited would recreate the topic. That does
+		// not apply to XREADGROUP, whose Bound is negative.
 		if head.receive.Bound() >= 0 && !eng.HasTopic(w.ref.Topic) {
 			l.mu.Lock()
 			ops := l.takeLocked(w, len(w.ops), nil)
@@ -414,7 +414,7 @@ func (l *waiters) refresh(eng parker, now int64) int64 {
 		if w.due > now {
 			return w.due
 		}
-		// The due time is refreshed after the wake-up, whether or not it leads to a receive.
+		// Clear the queue's due time. It is read again from the engine after the wake-up, whether or not that delivers a message.
 		l.setDueLocked(w, 0)
 		w.notBefore = now + dueRetryMs
 		l.readyLocked(w)

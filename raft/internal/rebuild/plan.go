@@ -39,8 +39,8 @@ const (
 
 // Plan is the durable state of a repair in progress.
 type Plan struct {
-	// Repair describes the damage, and becomes the record of the repair. Its Time is set at the commit point, from which Resume only
-	// completes the renames.
+	// Repair describes the damage, and is saved as the record of the repair. Its Time is set when the repair commits; after that, Resume
+	// only has to finish renaming the directories.
 	repairlog.Repair
 	// Requested is set before the node first asks for the removal of its incarnation.
 	Requested bool `json:"requested,omitempty"`
@@ -130,7 +130,7 @@ func (p *Plan) finish(d *datadir.Dir) error {
 		return err
 	}
 	if p.Identity == nil && !slices.Contains(names, stagingName) {
-		moves = nil // the new store is in place
+		moves = nil // an earlier attempt already moved the new store into place
 	}
 	for _, m := range moves {
 		if !slices.Contains(names, m[0]) {

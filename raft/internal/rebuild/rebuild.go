@@ -95,7 +95,7 @@ func Run(ctx context.Context, o Options, p *Plan) error {
 	case ctx.Err() != nil:
 		return fmt.Errorf("repairing damage: %w", context.Cause(ctx))
 	case !p.Requested:
-		// The next start opens the files again, so a node that cannot be repaired can still serve whatever is intact.
+		// The repair failed, so delete its plan. The next start then opens the old files again, and can serve whatever is intact.
 		err = errors.Join(err, discard(o.Dir))
 	}
 	what := "store"
@@ -124,7 +124,7 @@ func (r *repair) prepare(ctx context.Context) error {
 		if err != nil {
 			return err
 		}
-		// Releases that serve no snapshot on request can still replace a node.
+		// If all peers run a release that cannot serve a snapshot on request, fall back to having them replace this node.
 		older := len(peers) > 0 && !slices.ContainsFunc(peers, func(p Peer) bool { return p.Source })
 		if r.wal == nil || r.plan.Requested || older {
 			err = r.leave(ctx, peers)

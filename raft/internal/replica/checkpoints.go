@@ -54,7 +54,7 @@ func (r *Replica) checkpoints() {
 // reclaimer triggers checkpoints that free disk space, even while nothing is published.
 type reclaimer struct {
 	looked time.Time
-	// waiting is set from proposing a tick until an entry after index has been applied.
+	// waiting is set while the reclaimer waits for its proposed Tick, that is, for the applied index to move past index.
 	waiting bool
 	index   uint64
 }
@@ -106,7 +106,8 @@ func (r *Replica) keptBelow() uint64 {
 	end := r.cfg.WAL.Written()
 	below := r.meter.indexBehind(keep, end)
 	if floor, ok := r.snaps.floor(); ok && floor <= below {
-		// The samples of log size cover only recent entries. For an older snapshot, use the size of the whole log as the estimate.
+		// Keep the log from the snapshot being sent if that takes little extra space. The size samples cover only recent entries, so also
+		// keep it if the whole log is smaller than a quarter of the free space.
 		if r.meter.between(floor, below, end) < keep || r.cfg.WAL.Stats().Bytes < space.Free/4 {
 			return floor - 1
 		}

@@ -97,7 +97,8 @@ type Replica struct {
 	meter   logMeter
 	reads   *readRounds
 
-	// config is the latest configuration, committed or not. inSync and zones reflect the applied state.
+	// config is the latest Raft configuration, committed or not. inSync (the in-sync set) and zones (the recorded number of required zones)
+	// are copies from the applied state.
 	config atomic.Pointer[hraft.Configuration]
 	inSync atomic.Pointer[engine.InSync]
 	zones  atomic.Pointer[zonesDocument]
@@ -122,11 +123,11 @@ type Replica struct {
 	// lastLeader is the most recent known leader, and former the one before it. policyMu guards both.
 	lastLeader, former engine.NodeID
 
-	// Used only by Tick.
+	// shownLeader is the leader that the last check saw. Only Tick uses it and the following fields.
 	shownLeader     engine.NodeID
 	abdicatedAt     time.Time // when watchReplication last asked for an election
 	electedIn       uint64    // the term at the last call of stepElections
-	leaderlessTerms int       // number of terms since there was a leader
+	leaderlessTerms int       // number of consecutive terms without a leader
 }
 
 // Start begins to take part in elections and replication.

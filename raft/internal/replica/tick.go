@@ -171,8 +171,8 @@ func (r *Replica) view(id engine.NodeID, head uint64, now time.Time) insync.Vote
 // ringKeep is how much of the log stays in memory after it is applied here and replicated to every member.
 const ringKeep = 8 << 20
 
-// stepRing evicts applied and replicated entries from the WAL's in-memory ring. The engine holds its own references to the entries
-// that consumers need. It does not hold parts of large messages, so those are freed.
+// stepRing evicts applied and replicated entries from the WAL's in-memory ring. The engine holds its own references to the entries that
+// consumers need. It holds none to the parts of large messages, so eviction frees their memory.
 func (r *Replica) stepRing() {
 	through, _ := r.Engine.Applied()
 	through = min(through, r.Raft.AppliedIndex()) // after a start, raft reads again what the engine has replayed

@@ -71,8 +71,8 @@ func (r *Replica) recordZones(ctx context.Context) error {
 	}
 }
 
-// StepZones raises the recorded number of required zones if it is below the number of voters. That is needed because Recover does not
-// replay the log, and so can record a number only if there is none.
+// StepZones raises the recorded number of required zones if it is below the number of voters. Recover can leave it too low: it does not
+// replay the log, so it writes the number only if none is recorded.
 func (r *Replica) StepZones() {
 	if d, voters := r.zones.Load(), len(r.Voters()); d.revision != 0 && d.zones < voters {
 		r.Service.Urge(d.raise(voters), nil)
