@@ -168,9 +168,10 @@ type DrainedReport struct {
 	// FillPerSecond and DrainPerSecond are the rates at which the messages were published and acknowledged.
 	FillPerSecond  float64 `json:"fillPerSecond"`
 	DrainPerSecond float64 `json:"drainPerSecond"`
-	// Drained and Empty are the latencies of single-message receives, with and without acknowledged messages behind the cursor.
+	// Drained is the latency of single-message receives from a topic with many acknowledged messages.
 	Drained Percentiles `json:"drained"`
-	Empty   Percentiles `json:"empty"`
+	// Empty is the latency of single-message receives from a topic that was empty before.
+	Empty Percentiles `json:"empty"`
 	// Ratio is the median receive latency of the drained topic divided by that of the empty one.
 	Ratio float64 `json:"ratio"`
 }
@@ -295,9 +296,11 @@ type ExpiryReport struct {
 	Payload        int64         `json:"payload"`
 	FilledIn       time.Duration `json:"filledIn"`
 	BytesPerSecond float64       `json:"bytesPerSecond"`
-	// The size of each node's data directory after the last publish, at its peak, and Waited after the last message expired.
+	// Filled is the size of each node's data directory after the last publish.
 	Filled map[string]int64 `json:"filled"`
-	Peak   map[string]int64 `json:"peak"`
+	// Peak is the largest size of each node's data directory.
+	Peak map[string]int64 `json:"peak"`
+	// End is the size of each node's data directory at the end of the run, which is Waited after the last message expired.
 	End    map[string]int64 `json:"end"`
 	Waited time.Duration    `json:"waited"`
 }

@@ -145,7 +145,7 @@ func (c *conn) do(ctx context.Context, head, body []byte) (response, error) {
 
 // nextAddr closes the connection and makes the next request go to the next address.
 func (c *conn) nextAddr() {
-	_ = c.disconnect() // the connection is already broken
+	_ = c.disconnect() // ignore the error: the connection is being abandoned
 	c.at = (c.at + 1) % len(c.addrs)
 }
 

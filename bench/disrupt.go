@@ -60,9 +60,10 @@ type DisruptReport struct {
 	GapBefore time.Duration `json:"gapBefore"`
 	// Longest is the highest latency of a publish through a server that was not disrupted.
 	Longest time.Duration `json:"longest"`
-	// Timeline counts responses per TimelineEvery. It and DisruptedAt count from the start of the load.
-	Timeline    []TimelineStep `json:"timeline"`
-	DisruptedAt time.Duration  `json:"disruptedAt"`
+	// Timeline counts the responses in each TimelineEvery interval since the start of the load.
+	Timeline []TimelineStep `json:"timeline"`
+	// DisruptedAt is the time from the start of the load until the fault.
+	DisruptedAt time.Duration `json:"disruptedAt"`
 	// Failed counts failed requests by error code, separately for the undisrupted servers and the disrupted one.
 	Failed       map[string]int64 `json:"failed"`
 	FailedVictim map[string]int64 `json:"failedVictim"`

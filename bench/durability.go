@@ -53,7 +53,7 @@ type DurabilityPlan struct {
 	Seed   uint64
 	// Volumes hold the servers' data by node id; FaultPower needs them.
 	Volumes map[string]*Volume
-	// Alone stops the cluster for good and starts one node's data as a single-node cluster, until stop is called.
+	// Alone permanently stops the cluster, then runs a single-node cluster on the given node's data until the returned stop is called.
 	Alone func(ctx context.Context, node string) (s *Subject, stop func(), err error)
 	// Progress is called about once a second while the load runs, Notice for each event.
 	Progress func(published, acknowledged int64)
@@ -79,7 +79,7 @@ type DurabilityReport struct {
 	Workload Workload    `json:"workload"`
 	Seed     uint64      `json:"seed"`
 	Faults   []FaultDone `json:"faults"`
-	// Failed counts requests by error: refused, or of unknown outcome.
+	// Failed counts the failed requests by error code, whether they were refused or had an unknown outcome.
 	Failed map[string]int64 `json:"failed"`
 	// Longest is the longest time without an acknowledgement. Unavailable is the sum of all such gaps of at least 250 ms, and Gaps
 	// is their number.

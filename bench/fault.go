@@ -50,7 +50,7 @@ func inject(ctx context.Context, f FaultDone, pids map[string]int, volumes map[s
 	return err
 }
 
-// inBackground returns a Begin hook that runs f in a goroutine, and a function that waits for its result.
+// inBackground returns two functions: begin, a Hooks.Begin callback that starts f in a goroutine, and wait, which waits for f's result.
 func inBackground(f func() error) (begin func(), wait func() error) {
 	result := make(chan error, 1)
 	return func() { go func() { result <- f() }() }, func() error { return <-result }

@@ -51,7 +51,7 @@ func (d *HTTPDriver) request(topic string, bodies [][]byte) request {
 	path, contentType := "/api/v3/topic/"+topic, wire.MediaOctets
 	var body []byte
 	retention := strconv.FormatInt(int64(w.Retention/time.Second), 10)
-	var inHead string // extra request headers
+	var inHead string // additional header lines for the HTTP request
 	var frameHead []byte
 	if w.Keyed {
 		frameHead = []byte(wire.HeaderIdempotencyKey + ": " + keyPlaceholder + "\n")
@@ -84,7 +84,7 @@ func (d *HTTPDriver) request(topic string, bodies [][]byte) request {
 		head.WriteString(wire.HeaderDurability + ": all\r\n")
 	}
 	if w.Keyed && w.Batch == 1 {
-		// Idempotency keys are written into request.body before each send, so put the headers there too.
+		// An idempotency key is patched into request.body before each send, so put the whole request there, headers included.
 		fmt.Fprintf(&head, "%s: %s\r\n\r\n%s", wire.HeaderIdempotencyKey, keyPlaceholder, body)
 		return request{body: []byte(head.String())}
 	}

@@ -78,7 +78,7 @@ func Measure(ctx context.Context, s *Subject, p Plan) (*Report, error) {
 			return nil, err
 		}
 	}
-	// The log pads each sync to one block, so this probe is the sync time that a single publisher sees.
+	// Probe the disk with one-block writes. The log pads each sync to a block, so this is the sync time that a lone publisher sees.
 	if err := probes.run(ctx, disk.BlockSize, 1); err != nil {
 		return nil, err
 	}

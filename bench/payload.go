@@ -37,11 +37,11 @@ type request struct {
 	// head is sent before body, if the driver uses two pieces. It is read-only.
 	head []byte
 	body []byte
-	// marks are the offsets in body at which each message's sequence stamp or due time is written. bytes is the total size of the messages,
-	// and messages their number.
+	// marks are the offsets in body at which each message's sequence stamp or due time is written.
 	marks []int
 	// keys are the offsets of the idempotency keys in body.
-	keys     []int
+	keys []int
+	// bytes is the total size of the request's messages, and messages their number.
 	bytes    int
 	messages int
 }
@@ -51,7 +51,7 @@ const keyPlaceholder = "key:seed:publisher:number......."
 
 // putKey overwrites a placeholder with a unique key.
 func putKey(b []byte, seed uint64, publisher uint32, number uint64) {
-	copy(b[:len(keyPlaceholder)], fmt.Sprintf("%08x%08x%016x", uint32(seed), publisher, number)) //nolint:gosec // a seed is small
+	copy(b[:len(keyPlaceholder)], fmt.Sprintf("%08x%08x%016x", uint32(seed), publisher, number)) //nolint:gosec // seeds fit in 32 bits
 }
 
 // requests are the prepared publishes of a workload, shared by its publishers.
@@ -83,7 +83,8 @@ func prepare(w Workload, encode func(topic string, bodies [][]byte) request) *re
 			if len(r.marks) > 0 {
 				from = r.marks[len(r.marks)-1] + 1
 			}
-			// Bodies are random and long enough not to match elsewhere by chance.
+			// Find the message's offset in the request by searching for its body, which is random and too long to match elsewhere by
+			// chance.
 			r.marks = append(r.marks, from+bytes.Index(r.body[from:], b))
 		}
 		if w.Keyed {
@@ -106,7 +107,7 @@ type feed struct {
 	rs    *requests
 	next  int
 	stamp Stamp
-	own   []byte // reused buffer for requests that get marks or keys
+	own   []byte // reused copy of a prepared request, into which stamps, due times or idempotency keys are written
 	keys  uint64 // number of idempotency keys generated
 }
 

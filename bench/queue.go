@@ -39,7 +39,7 @@ type QueueReport struct {
 // QueueRow is one phase of a QueueReport.
 type QueueRow struct {
 	Name string `json:"name"`
-	// Messages were processed in Elapsed, at a rate of PerSecond.
+	// Messages is the number of messages processed in this phase. Elapsed is the time that took, and PerSecond the resulting rate.
 	Messages  int64         `json:"messages"`
 	Elapsed   time.Duration `json:"elapsed"`
 	PerSecond float64       `json:"perSecond"`
@@ -188,7 +188,8 @@ func PushDisrupted(ctx context.Context, s *Subject, w Workload, d Disruption, pr
 	w.Topic, w.Group, w.Batch, w.Rate, w.Consumers, w.ReceiveMax = "push", "g", 1, disruptedPushRate, 16, 1
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	watch := newGapWatch(1, -1) // count all pushes as one client, connected to an undisrupted node
+	// Measure the gaps between pushes as if they all went to one client of a node that is not disrupted.
+	watch := newGapWatch(1, -1)
 	begin, wait := inBackground(func() error { return disrupt(ctx, s, w.Duration/3, d, leader.ID, watch) })
 	driver := &PushDriver{HTTPDriver: HTTPDriver{Addrs: others, Workload: w, Timeout: disruptedTimeout}}
 	res, err := runPrepared(ctx, w, driver, Hooks{

@@ -32,18 +32,21 @@ type Report struct {
 	ReceiveLatency     *Percentiles `json:"receiveLatency,omitempty"`
 	AcknowledgeLatency *Percentiles `json:"acknowledgeLatency,omitempty"`
 	EndToEndLatency    *Percentiles `json:"endToEndLatency,omitempty"`
-	// Rates, per second. BytesPerSecond counts bodies.
-	MessagesPerSecond     float64 `json:"messagesPerSecond"`
-	BytesPerSecond        float64 `json:"bytesPerSecond"`
+	// MessagesPerSecond is the rate of published messages.
+	MessagesPerSecond float64 `json:"messagesPerSecond"`
+	// BytesPerSecond is the rate of published body bytes.
+	BytesPerSecond float64 `json:"bytesPerSecond"`
+	// AcknowledgedPerSecond is the rate at which consumers acknowledged messages.
 	AcknowledgedPerSecond float64 `json:"acknowledgedPerSecond,omitempty"`
 
-	// Counters holds each server's counters. The next four fields describe the leader's log: bytes, Raft entries and messages per sync, and
-	// the mean sync time.
-	Counters        map[string]Counters `json:"counters,omitempty"`
-	SyncBytes       int64               `json:"syncBytes,omitempty"`
-	EntriesPerSync  float64             `json:"entriesPerSync,omitempty"`
-	MessagesPerSync float64             `json:"messagesPerSync,omitempty"`
-	SyncMeanMicros  float64             `json:"syncMeanUs,omitempty"`
+	// Counters holds each server's counters.
+	Counters map[string]Counters `json:"counters,omitempty"`
+	// SyncBytes, EntriesPerSync and MessagesPerSync are the average bytes, Raft entries and messages per sync of the leader's log.
+	SyncBytes       int64   `json:"syncBytes,omitempty"`
+	EntriesPerSync  float64 `json:"entriesPerSync,omitempty"`
+	MessagesPerSync float64 `json:"messagesPerSync,omitempty"`
+	// SyncMeanMicros is the mean duration of a sync of the leader's log.
+	SyncMeanMicros float64 `json:"syncMeanUs,omitempty"`
 
 	// CPU is nil if the servers are remote. The per-message figures are CPU microseconds of all servers together, of an average node, and
 	// of the client. Publishers inside the leader's process count as server time.
@@ -60,7 +63,7 @@ type Report struct {
 	// Probes are in the order in which they ran. Before the load: one block on one stream. After it: the leader's average sync size, on one
 	// stream and then on three.
 	Probes []ProbeResult `json:"probes,omitempty"`
-	// OfRaw is the body throughput as a fraction of one stream's throughput in the three-stream probe.
+	// OfRaw is the published body bytes per second, divided by the raw disk throughput per file when three files are written at once.
 	OfRaw float64 `json:"ofRaw,omitempty"`
 	// AboveSyncMicros is the median publish latency minus the median time to sync one block.
 	AboveSyncMicros int64 `json:"aboveSyncUs"`
@@ -191,7 +194,7 @@ func (r *Report) heading(row func(name, format string, args ...any)) {
 	}
 }
 
-// several returns ", n of" if n is above 1, and "" otherwise.
+// several formats a count and its noun as a suffix such as ", 3 topics". It returns "" if n is at most 1.
 func several(n int, of string) string {
 	if n <= 1 {
 		return ""

@@ -60,7 +60,7 @@ func (d *RESPDriver) command(topic string, bodies [][]byte) request {
 	return request{body: d.appendWait(b)}
 }
 
-// appendCommand appends a command; XADD's last argument is appended by the caller.
+// appendCommand appends a command in RESP. For XADD the array length counts one more argument, which the caller must append.
 func appendCommand(b []byte, args ...string) []byte {
 	n := len(args)
 	if args[0] == "XADD" {
@@ -370,7 +370,7 @@ func (l *respPipeline) read(r *bufio.Reader) {
 			if err != nil {
 				broken = errs.Of(errs.OutcomeUnknown).With(err)
 				close(l.failed)
-				_ = l.c.Close() // unblock the writer
+				_ = l.c.Close() // close the connection to unblock the writing goroutine
 				break
 			}
 			if err := errors.Join(v.failure(), j.replyUnlessError(v)); err != nil && refused == nil {
@@ -445,7 +445,7 @@ func (c *respConsumer) Receive(ctx context.Context) (int, error) {
 		c.created = true
 	}
 	err := c.do(ctx, c.read, 1, func(_ int, v respValue) error {
-		for _, stream := range v.items { // a single stream: its name and its entries
+		for _, stream := range v.items { // the XREADGROUP reply has one item, a pair of the stream's name and its entries
 			if len(stream.items) != 2 {
 				return errs.New(errs.Internal, "XREADGROUP returned a stream with %d elements, want 2", len(stream.items))
 			}

@@ -143,7 +143,7 @@ func (s *Subject) waitInSync(ctx context.Context) (wire.Cluster, error) {
 
 // Counters are read from a node's metrics.
 type Counters struct {
-	// Syncs of the log, the seconds they took together, and the bytes they wrote.
+	// Syncs counts the fsyncs of the log. SyncSeconds is their total duration, and SyncBytes the bytes that they wrote.
 	Syncs       float64 `json:"syncs"`
 	SyncSeconds float64 `json:"syncSeconds"`
 	SyncBytes   float64 `json:"syncBytes"`
@@ -203,7 +203,7 @@ func parseMetrics(page io.Reader, names ...string) (map[string]float64, error) {
 		} else {
 			line = line[end:]
 		}
-		value, _, _ := strings.Cut(strings.TrimSpace(line), " ") // a timestamp may follow
+		value, _, _ := strings.Cut(strings.TrimSpace(line), " ") // drop the optional timestamp after the sample's value
 		v, err := strconv.ParseFloat(value, 64)
 		if err != nil {
 			return values, fmt.Errorf("metrics: %w", err)

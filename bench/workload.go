@@ -38,9 +38,9 @@ type Workload struct {
 	Retention time.Duration `json:"retention"`
 	// AllZones asks for durability all with each publish.
 	AllZones bool `json:"allZones,omitempty"`
-	// Keyed gives each message a unique idempotency key; runs on the same cluster need different seeds. Delay delays each message, with a
-	// NodeDriver only, and a Timed message's latency counts from the end of the delay.
-	Keyed bool          `json:"keyed,omitempty"`
+	// Keyed gives each message a unique idempotency key. Runs on the same cluster then need different seeds.
+	Keyed bool `json:"keyed,omitempty"`
+	// Delay is each message's delivery delay; only a NodeDriver supports it. End-to-end latency counts from the end of the delay.
 	Delay time.Duration `json:"delay,omitempty"`
 
 	// Consumers is the number of consumers, each of which receives and acknowledges up to ReceiveMax messages at a time. They are spread
@@ -256,7 +256,7 @@ func Run(ctx context.Context, w Workload, d Driver, hooks Hooks) (*Result, error
 	workers, err := r.workers(d)
 	defer func() {
 		for _, w := range workers {
-			_ = w.close() // the results are already recorded
+			_ = w.close() // ignore errors from closing a client: the run's results are already recorded
 		}
 	}()
 	if err != nil {
@@ -477,7 +477,7 @@ func (r *run) pipeline(ctx context.Context, p Pipeline) {
 	defer r.publishing.Add(-1)
 	var (
 		mu    sync.Mutex
-		over  bool // the loop has returned, so later results are ignored
+		over  bool // set once the publishing loop has returned, so that responses arriving later are ignored
 		bad   atomic.Bool
 		rec   = recorder{to: r.result.Publish}
 		local = Result{Failed: map[string]int64{}, Zones: map[int]int64{}}
@@ -636,7 +636,7 @@ func pause(ctx context.Context, d time.Duration) {
 // schedule holds the due times of one publisher's requests. At a fixed rate they do not depend on the responses.
 type schedule struct {
 	start    time.Time
-	interval time.Duration // between two requests of this publisher; 0 in a closed loop
+	interval time.Duration // time between two requests of this publisher; 0 in a closed loop
 	timer    *time.Timer
 }
 

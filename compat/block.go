@@ -56,7 +56,8 @@ const aheadMax = 64 << 10
 // block puts the client into the blocked state. The caller must first wait for the client's earlier commands (settle).
 func (c *conn) block(timeout time.Duration) *wait {
 	b := &wait{c: c, wake: make(chan struct{}, 1), from: make(chan unblock, 1), gone: make(chan struct{}), watched: make(chan struct{})}
-	c.passOn() // send buffered commands first: reading ahead moves the buffer that they refer to
+	// Submit the client's buffered commands first: they alias the read buffer, which moves when input is read during the wait.
+	c.passOn()
 	if timeout > 0 {
 		b.timer = time.NewTimer(timeout)
 		b.time = b.timer.C
@@ -164,9 +165,11 @@ type outcome struct {
 	err    error
 }
 
-// await repeats a blocking read until it has a result, times out or is interrupted. ask makes one attempt, which waits for at most slice or
-// until waiting ends; ctx ends when its result is no longer wanted. tell writes the reply, or returns false for an empty result. Delivered
-// entries are sent even if the wait was interrupted at the same moment.
+// await repeats a blocking read until it has a result, times out after block, or is interrupted. Entries that were delivered are sent even
+// if the wait was interrupted at the same moment.
+//
+// ask makes one attempt. It must stop waiting after the duration slice or when the context waiting ends; ctx ends when its result is no
+// longer wanted. tell writes the reply, or returns false for an empty result.
 func (c *conn) await(block, slice time.Duration, ask func(ctx, waiting context.Context, slice time.Duration) outcome, tell func(o *outcome) bool) {
 	started := time.Now()
 	left := func() time.Duration { return max(block-time.Since(started), 0) }
@@ -291,7 +294,8 @@ func (c *conn) readGroup(op *operation) {
 		// No event signals that a pending entry has been idle long enough for CLAIM, so poll for that.
 		claim = cmd
 		plain := *op.group
-		plain.Claim, plain.ClaimIdle = false, max(plain.ClaimIdle, 1) // the reply still includes idle times and delivery counts
+		// The blocking read runs without CLAIM. A non-zero ClaimIdle keeps the idle times and delivery counts in its reply.
+		plain.Claim, plain.ClaimIdle = false, max(plain.ClaimIdle, 1)
 		cmd = plain.AppendTo(nil)
 		slice = min(max(time.Duration(op.group.ClaimIdle)*time.Millisecond, claimEveryMin), claimEveryMax)
 	}
@@ -307,7 +311,8 @@ func (c *conn) readGroup(op *operation) {
 		}
 		o.reply, o.err = c.s.backend.Propose(ctx, raft.Proposal{Command: cmd, Wait: slice, Stop: waiting.Done()})
 		if o.err == nil && o.reply.Code == errs.UnsettledLimit {
-			// The group was at its limit at some point during the wait. Read again, and report the limit only if it still applies.
+			// The group reached its limit of unacknowledged entries at some point during the wait. Read again, and report that error only
+			// if it still applies.
 			if o.reply = (raft.Reply{}); waiting.Err() == nil && (claim == nil || op.block > 0 && time.Since(begun) >= op.block) {
 				o.reply, o.err = c.s.backend.Propose(ctx, raft.Proposal{Command: cmd})
 			}

@@ -40,14 +40,16 @@ func (c *conn) callOperation(cmd *kv.Command, a [][]byte) operation {
 	return op
 }
 
-// rowOperation builds the operation for a command with a legacy handler from its entry in the internal/kv table. a[key] is its only key.
+// rowOperation builds the operation for the named command from the internal/kv command table, for a command that also has an older handler
+// in this package. a[key] is the command's only key.
 func (c *conn) rowOperation(name string, a [][]byte, key int) operation {
 	a = slices.Clone(a)
 	_, a[key] = kv.Split(a[key])
 	return c.callOperation(kv.Lookup([]byte(name)), a)
 }
 
-// rowOr returns a builder for a subcommand with a key. It uses the named internal/kv command from feature level 3 on, and build below.
+// rowOr returns an operation builder for a subcommand with a key. From feature level 3 on it uses the named internal/kv command; at lower
+// levels it calls build.
 func rowOr(name string, build func(*conn, [][]byte) (operation, bool)) func(*conn, [][]byte) (operation, bool) {
 	return func(c *conn, a [][]byte) (operation, bool) {
 		switch ok, err := c.hasLevel(kv.FirstLevel); {
@@ -78,12 +80,13 @@ func (c *conn) hasLevel(level uint32) (bool, error) {
 		return true, nil
 	}
 	if s.backend.Status().Level < level {
-		// This node may only be lagging, so send the leader a command of that feature level without arguments. A leader that has the
-		// command rejects the arguments. One that lacks it replies unsupported or, if its release has no QueryCall, that the empty topic
-		// does not exist.
+		// This node's feature level may only be lagging, so test the leader's: send it a command that this level adds, without arguments. A
+		// leader at that level rejects the arguments. Any other replies "unsupported" or, if its release has no QueryCall, "topic not
+		// found".
 		commands := kv.Commands()
 		i := slices.IndexFunc(commands, func(cmd kv.Command) bool { return cmd.MinLevel() == level && !cmd.Accepts(1) })
-		if i < 0 { // this feature level adds no command to test with, only settings
+		// The leader cannot be tested for a feature level that adds only settings and no command.
+		if i < 0 {
 			return false, nil
 		}
 		probe := commands[i].Name

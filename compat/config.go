@@ -54,7 +54,8 @@ func cmdConfigGet(c *conn, a [][]byte) {
 		for _, pattern := range a[2:] {
 			if acl.Match(lower(pattern), kv[0]) {
 				if is(pattern, kv[0]) {
-					kv[0] = clip(pattern, len(kv[0])) // an exact name is echoed in the client's letter case
+					// As in Valkey, a parameter requested by its exact name is returned in the letter case that the client used.
+					kv[0] = clip(pattern, len(kv[0]))
 				}
 				found = append(found, kv)
 				break

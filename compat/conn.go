@@ -75,9 +75,11 @@ type conn struct {
 	up *proxy.Client
 	// upWrote is set once the client has sent the upstream a command that may write.
 	upWrote bool
-	// upMulti says whether the open transaction runs in Tercet or upstream. upQueue has its commands; upDirty is set if one was rejected.
+	// upMulti says whether the open transaction runs in Tercet or on the upstream server.
 	upMulti multiSide
+	// upQueue holds the commands of a transaction for the upstream server.
 	upQueue upstreamQueue
+	// upDirty is set if a command of a transaction for the upstream server was rejected.
 	upDirty bool
 	// upWaits is set while a forwarded command may be blocked on the upstream.
 	upWaits bool
@@ -90,13 +92,16 @@ type conn struct {
 	changed sync.Cond
 	// waiting is set while a goroutine waits on changed.
 	waiting bool
-	// out has the replies to write, and is swapped with spare for each write. writing is the size of the write in progress.
-	out     resp.Buffer
-	spare   []byte
+	// out holds the encoded replies that are ready to be written to the client.
+	out resp.Buffer
+	// spare is the second output buffer, which is swapped with out for each write.
+	spare []byte
+	// writing is the size of the socket write in progress.
 	writing int
-	// behind is the size of the completed replies that wait for earlier ones. taken is the output's share of the memory budget.
+	// behind is the total size of the completed replies that cannot be sent until earlier ones complete.
 	behind int
-	taken  share
+	// taken is the share of the memory budget that the client's unsent replies hold.
+	taken share
 	// large is the part of the output that belongs to replies above largeBytes.
 	large int
 	queue []*slot
@@ -113,11 +118,11 @@ type conn struct {
 	finishing bool
 	dead      bool
 	reason    string
-	// answering is set during a read under CLIENT TRACKING. Invalidations are deferred until after its reply: those of the keys in late, or
-	// of all keys if lateAll is set.
+	// answering is set while a read under CLIENT TRACKING awaits its reply. Cache invalidations are deferred until after that reply.
 	answering bool
-	late      []string
-	lateAll   bool
+	// late holds the keys whose cache invalidations are deferred. lateAll is set if all keys must be invalidated.
+	late    []string
+	lateAll bool
 
 	wake chan struct{}
 	// delayed wakes the writer after a short time if the reader is still busy with a pipeline.
@@ -204,7 +209,7 @@ func (c *conn) begin() bool {
 	name := state.PeerCertificates[0].Subject.CommonName
 	u := c.s.users.Get(name)
 	if u == nil && c.s.freshUsers() {
-		u = c.s.users.Get(name) // reload the users: another node may have just created this one
+		u = c.s.users.Get(name) // look again after the reload: another node may have just created this user
 	}
 	if u == nil || !u.Enabled {
 		c.s.log.Debug("the client certificate does not name an enabled user", "client", c.nc.RemoteAddr(), "name", name)

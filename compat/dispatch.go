@@ -25,7 +25,7 @@ type operation struct {
 	group *engine.StreamReadGroup
 	// runs is set for an XADD or XACK that may be merged with adjacent ones into one command.
 	runs bool
-	// polls is set for a command that needs no log entry if it finds nothing, provided it is not part of a pipeline.
+	// polls is set for a command that often finds nothing, and then needs no log entry. That shortcut is not used in a pipeline.
 	polls bool
 	// size estimates the encoded command.
 	size int
@@ -178,14 +178,14 @@ func (c *conn) execute(spec *command.Spec, args [][]byte, op *operation) {
 	}
 }
 
-// unbounded reports whether a read may return a whole collection. In a pipeline it waits for the commands before it, because a reply
-// from the log is limited to a few MiB.
+// unbounded reports whether a read may return a whole collection. Such a read in a pipeline waits for the earlier commands instead of going
+// through the Raft log, whose replies are limited to a few MiB.
 func unbounded(op *operation) bool {
 	return op.call != nil && op.call.LargeReply && strings.Contains(op.call.Categories, "slow")
 }
 
-// beforeRemoval must be called before submitting a write. A write that deletes values waits for any GET in flight, because that may have to
-// be retried.
+// beforeRemoval must be called before submitting a write. If the write deletes values, it waits for any GET in flight, because the GET may
+// have to be retried and must not see the deletion.
 func (c *conn) beforeRemoval(cmd engine.Command) {
 	if !c.getting {
 		return

@@ -173,7 +173,8 @@ func infoStats(c *conn, b *strings.Builder) {
 	line(b, "total_net_input_bytes", s.counts.input.Load())
 	line(b, "total_net_output_bytes", s.counts.output.Load())
 	fmt.Fprintf(b, "instantaneous_input_kbps:%.2f\r\ninstantaneous_output_kbps:%.2f\r\n", now.input/1024, now.output/1024)
-	before := s.counts.expiredBefore.Load() // read first, so that a concurrent reset cannot put it above the total
+	// Read the baseline before the total of expired keys, so that a concurrent CONFIG RESETSTAT cannot make the difference negative.
+	before := s.counts.expiredBefore.Load()
 	line(b, "expired_keys", s.backend.Keyspace().Expired-before)
 	line(b, "evicted_keys", 0)
 	channels, patterns, shard := s.bus.Sizes()

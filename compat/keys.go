@@ -132,7 +132,8 @@ func buildExpire(name string, absolute, seconds bool) func(c *conn, a [][]byte) 
 		switch {
 		case nx:
 			cmd.When = engine.IfAbsent
-		case gt: // a key without an expiry never passes GT, so XX adds nothing
+		// GT already fails for a key without an expiry, so GT with XX is the same as GT.
+		case gt:
 			cmd.When = engine.IfGreater
 		case xx && lt:
 			cmd.When = engine.IfSooner

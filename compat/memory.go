@@ -38,7 +38,8 @@ func (h *share) resize(s *Server, bytes int, large bool) bool {
 		if !to.take(bytes - h.bytes) {
 			return false
 		}
-	case bytes < h.bytes: // shrinking cannot fail
+	// A shrinking buffer moves to the other budget without a limit check, because shrinking must not fail.
+	case bytes < h.bytes:
 		to.used.Add(int64(bytes))
 		h.from.take(-h.bytes)
 	case !to.take(bytes):

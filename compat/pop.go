@@ -42,7 +42,7 @@ type blockedPop struct {
 func (c *conn) pop(op *operation) {
 	defer c.emit()
 	call := op.command.(*engine.Call)
-	// On an empty keyspace the command only checks its arguments.
+	// Validate the arguments by running the command on an empty keyspace, where it has no other effect.
 	empty := kv.Keyspace{Rows: noRows}
 	if v, err := empty.Run(op.call, call.Args); err != nil {
 		c.w.Error(errorText(err))

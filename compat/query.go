@@ -135,7 +135,7 @@ func (c *conn) submitRead(op *operation) {
 				return
 			}
 		}
-		// The log rejected the read, or its result was lost in a change of leader. Retry it as a query.
+		// The read could not be served through the Raft log, or its result was lost in a change of leader. Retry it as a query.
 		go s.retryRead(q, writes)
 	})
 }

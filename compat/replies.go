@@ -16,9 +16,9 @@ type slot struct {
 	// raw is an encoded reply. If it is nil, format formats the reply once the result arrives.
 	raw    []byte
 	format formatFunc
-	// run is the number of merged pipelined commands whose replies this holds, and formatRun formats them. run is 0 for an ordinary
-	// command.
-	run       int
+	// run is the number of pipelined commands that were merged into one and share this queue position, or 0 for an ordinary command.
+	run int
+	// formatRun writes the replies of n merged commands.
 	formatRun func(w *resp.Buffer, n int, r *engine.Result, err error)
 	v3        bool
 	silent    bool
@@ -158,7 +158,8 @@ func (c *conn) drainLocked() {
 // accountLocked charges the buffered output to the budget, and disconnects a client that exceeds its output limit or the budget.
 func (c *conn) accountLocked() {
 	if c.dead {
-		c.out.B = nil // charge nothing more: the writer returns the memory to the budget only once
+		// The connection is closed, so drop its output uncharged: its memory is returned to the budget only once, by the writer goroutine.
+		c.out.B = nil
 		return
 	}
 	held := len(c.out.B) + c.writing + c.behind
@@ -215,8 +216,8 @@ func (s *slot) finish(r raft.Reply, err error) {
 			return
 		}
 	}
-	// Encode a large reply without the connection's lock, for which the apply goroutine may wait. This is not the apply goroutine: a result
-	// this large is stored as an upload, which another goroutine reads back.
+	// Encode a large reply here, without the connection's lock, so as not to block the Raft apply goroutine on that lock. This code never
+	// runs on the apply goroutine itself: a result this large is stored as an upload, which another goroutine reads back.
 	if contentBytes(r.Stream) > 2*largeBytes {
 		w := resp.Buffer{V3: s.v3, OnError: s.c.s.counts.errors.add}
 		formatOutcome(&w, s.format, &r.Result, err)
@@ -231,7 +232,8 @@ func (s *slot) done(r raft.Reply, err error) {
 	c.noteWrite(&r, err)
 	c.mu.Lock()
 	held := len(s.raw)
-	if s.held == 0 { // large entries are charged to their own budget
+	// Count the result's size only if it is not already charged to the separate budget for large entries.
+	if s.held == 0 {
 		held += contentBytes(r.Stream)
 	}
 	s.reply, s.err, s.ready = r, err, true

@@ -34,7 +34,7 @@ func (c *conn) submitAdd(add *engine.StreamAdd, size int) {
 	r := &c.runs
 	if r.slot != nil && len(r.ids) == 0 && add.Key == string(r.key) && add.NoCreate == r.noCreate && add.Trim == r.trim && c.extendRun(size) {
 		if cap(r.cmd)-len(r.cmd) < size {
-			// Make room for the buffered input too, up to three times the size of the commands merged so far.
+			// Grow the merged command for the XADDs that may follow in the read buffer too, by at most three times its current size.
 			r.cmd = slices.Grow(r.cmd, size+min(3*len(r.cmd), c.r.Buffered()))
 		}
 		r.cmd = engine.AppendEntry(r.cmd, 0, add.Fields)

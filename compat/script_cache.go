@@ -15,7 +15,7 @@ type cachedScript struct {
 	*script.Script
 	source []byte
 
-	// list and element are its place in the cache, guarded by the cache's lock.
+	// list is the LRU list that holds the script, and element its position there. The cache's lock guards both.
 	list    *scriptList
 	element *list.Element
 }

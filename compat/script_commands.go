@@ -112,7 +112,8 @@ func (c *conn) execScripts(t *transaction, watches []engine.Watch, refused map[i
 			c.w.Error("EXECABORT Transaction discarded because of: '" + q.spec.Name + "' cannot be in a transaction with a script")
 			return
 		case needsGroupGuard(q.spec):
-			if text := c.needLevel(q.spec.Name, feature.Level4); text != "" { // fail the whole transaction, not only this command
+			// Below feature level 4 a transaction with a script cannot contain this command, so abort the whole transaction.
+			if text := c.needLevel(q.spec.Name, feature.Level4); text != "" {
 				c.db = db
 				c.w.Error("EXECABORT Transaction discarded because of: " + strings.TrimPrefix(text, "ERR "))
 				return

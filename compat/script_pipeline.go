@@ -50,7 +50,8 @@ func (c *conn) addUnit(p *pendingUnit, u *scriptUnit, alone bool) {
 	}
 	before := len(q.encoded)
 	if cap(q.encoded)-before < unitBytesTypical {
-		q.encoded = codec.Grow(q.encoded, 3*before+unitBytesTypical) // append would grow it in many small steps
+		// Grow the buffer in large steps; append would take many small ones.
+		q.encoded = codec.Grow(q.encoded, 3*before+unitBytesTypical)
 	}
 	q.encoded = u.appendTo(q.encoded)
 	p.size, q.units = len(q.encoded)-before, append(q.units, p)

@@ -43,8 +43,9 @@ type scriptStep struct {
 	db       uint8
 	readOnly bool
 	sha      string
-	// args are a script's keys and arguments, or a command with its name.
+	// keys is how many of the leading args are a script's keys.
 	keys int
+	// args are a script's keys and arguments, or a command's name and arguments.
 	args [][]byte
 }
 

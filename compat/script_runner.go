@@ -49,7 +49,7 @@ type scriptRunner struct {
 	// micros is what TIME returns to the running script. It rises with each script.
 	micros int64
 
-	// The state of the running script or transaction.
+	// spec holds the uncommitted writes of the running script or transaction.
 	spec      *engine.Speculation
 	databases int64
 	readOnly  bool
@@ -144,7 +144,9 @@ func (r *scriptRunner) run(spec *engine.Speculation, request []byte) []byte {
 		}
 		if err != nil {
 			spec.Rollback()
-			if first || !errors.Is(err, errScriptTooLarge) && !errors.Is(err, errReplyTooLarge) { // otherwise it is retried in its own request
+			// Report the failure, unless a script exceeded a size limit that it shares with earlier ones in the request. That script is
+			// retried in a request of its own.
+			if first || !errors.Is(err, errScriptTooLarge) && !errors.Is(err, errReplyTooLarge) {
 				o := abortedUnit(err.Error())
 				response = o.appendTo(response)
 			}
@@ -230,11 +232,13 @@ func (r *scriptRunner) runScript(step *scriptStep, s *script.Script) (kv.Value, 
 	r.started.Store(&now)
 	reply, err := r.vm.Run(s, &r.request)
 	r.started.Store(nil)
-	r.request.Keys, r.request.Args, r.request.Spent = nil, nil, r.vm.Spent() // the scripts of a transaction share the limit
+	// Carry over the work done so far, because the scripts of one transaction share the work limit.
+	r.request.Keys, r.request.Args, r.request.Spent = nil, nil, r.vm.Spent()
 	return reply, err
 }
 
-// abortError converts an engine error to the reply of an aborted script. A conflict's text never reaches the client.
+// abortError converts an engine error to the error reply of an aborted script. The reply made from a conflict error never reaches the
+// client.
 func abortError(err error) error {
 	switch {
 	case err == nil:

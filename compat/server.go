@@ -140,16 +140,18 @@ type Server struct {
 	users    *acl.Store
 	usersRev atomic.Uint64
 	level    atomic.Uint32 // a feature level that the cluster is known to have reached
-	usersMu  sync.Mutex    // orders loads of the users
+	usersMu  sync.Mutex    // serializes reloads of the ACL users
 	// usersFresh is when a failed login last reloaded the users, in Unix nanoseconds.
 	usersFresh atomic.Int64
 	start      sync.Once
 	warnOnce   sync.Once // logs only the first rejection by protected mode
 	aclLog     aclLog
 	audits     audits
-	// The budgets for Limits.MemoryBytes and Limits.LargeBytes.
+	// memory is the byte budget shared by all clients' buffers (Limits.MemoryBytes). large is the separate budget for commands,
+	// transactions and replies above 4 MiB (Limits.LargeBytes).
 	memory, large memory
-	// staged limits the number of uploads in progress, and assembling the bytes of large entries being assembled.
+	// staged limits the number of uploads in progress. assembling limits the total size of the large entries being read back from their
+	// parts.
 	staged, assembling *semaphore.Weighted
 	assemblingMax      int64
 	clients            clients

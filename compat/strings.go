@@ -9,7 +9,8 @@ import (
 )
 
 func buildSet(c *conn, a [][]byte) (operation, bool) {
-	if len(a[2]) > limits.ValueBytesMax { // the kv command checks the limit for the feature level
+	// A large value goes to the internal/kv implementation of SET, which applies the size limit of the cluster's feature level.
+	if len(a[2]) > limits.ValueBytesMax {
 		if text := c.needLevel("set", kv.FirstLevel); text != "" {
 			return c.fail(text)
 		}

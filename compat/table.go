@@ -247,8 +247,8 @@ func init() {
 		handlers[spec.ID] = h
 	}
 	for i := range kv.Commands() {
-		// A command that already has a handler keeps it, since that works at every feature level. Its internal/kv entry serves scripts, and
-		// handlers that call rowOperation.
+		// Give each internal/kv command a handler, unless it already has one here, which works at every feature level. The internal/kv
+		// implementation of such a command is still used by scripts and by rowOperation.
 		cmd := &kv.Commands()[i]
 		if h := &handlers[command.Lookup(cmd.Name).ID]; h.local == nil && h.build == nil && len(command.Lookup(cmd.Name).Subcommands) == 0 {
 			*h = callHandler(cmd)

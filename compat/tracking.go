@@ -18,7 +18,7 @@ import (
 // tracking holds a client's CLIENT TRACKING options.
 type tracking struct {
 	on, optIn, optOut, noLoop, bcast bool
-	// caching is the CLIENT CACHING setting for the next command, if cachingSet.
+	// caching is the CLIENT CACHING choice (yes or no) for the next command. It is valid only if cachingSet is true.
 	caching, cachingSet bool
 	// redirect is the client that invalidations go to, 0 for this one.
 	redirect uint64
@@ -182,10 +182,11 @@ func (c *conn) rememberReads(names []string) bool {
 		return false
 	}
 	k := c.s.trackers.ofLocked(c)
-	bytes := max((len(k.reads)+len(names))*trackedReadBytes, c.names[trackedNames]) // a map does not shrink
+	// Never charge less memory than before, because a Go map does not shrink when keys are deleted.
+	bytes := max((len(k.reads)+len(names))*trackedReadBytes, c.names[trackedNames])
 	if bytes > limits.RememberedBytesMax/2 || !c.reserveNames(trackedNames, bytes) {
 		if len(k.reads) > 0 {
-			c.invalidate(k.redirect, nil) // over the limit: invalidate everything and start again
+			c.invalidate(k.redirect, nil) // too many tracked keys: invalidate the client's whole cache and start again
 		}
 		k.reads = nil
 		c.reserveNames(trackedNames, 0)
@@ -237,7 +238,7 @@ func (c *conn) invalidate(redirect uint64, keys []string) {
 		w.String("message")
 		w.String(invalidateChannel)
 	default:
-		return // RESP2 cannot carry it without a subscription
+		return // a RESP2 client can receive invalidations only by subscribing to their channel
 	}
 	appendKeys(&w, keys)
 	to.push(w.B)

@@ -154,7 +154,8 @@ func cmdExec(c *conn, _ [][]byte) {
 		c.s.metrics.ran(q.spec)
 		if h.build == nil {
 			p.local = q
-			if q.spec.Name == "select" { // SELECT applies to the later queued commands now, and to the connection when it runs
+			// Apply a queued SELECT early, so that the commands after it are built for its database. It takes lasting effect when it runs.
+			if q.spec.Name == "select" {
 				if selected, text := c.parseSelect(q.args); text == "" {
 					c.db = selected
 				}
@@ -229,7 +230,8 @@ func cmdExec(c *conn, _ [][]byte) {
 			c.beforeRemoval(op.Command)
 		}
 		c.writes.Add(1)
-		c.submit(cmd, format, staged, 2*room) // writes and reads each have a reply budget
+		// Reserve twice the room, because a transaction's writes and its reads each have a reply size limit.
+		c.submit(cmd, format, staged, 2*room)
 		return
 	}
 	// Wait for the result, so that commands that need no engine run on this goroutine before any later command. Tracked reads also wait,
@@ -248,7 +250,7 @@ type execPart struct {
 	text []byte
 	// local is a command that runs without the engine.
 	local queued
-	// format formats the next of the engine's results.
+	// format writes the reply of a command that the engine ran, from its result.
 	format formatFunc
 }
 

@@ -52,7 +52,8 @@ type UpstreamKeys struct {
 	Keyword string
 	// Last is the index of the last key relative to the first, or to the end if negative. Step is the distance between keys.
 	Last, Step int
-	// Counted is set if the argument at First+Count is the number of keys, which start at First+Skip.
+	// Counted is set if an argument gives the number of keys, as in EVAL. That argument is at First+Count, and the keys start at
+	// First+Skip.
 	Counted     bool
 	Count, Skip int
 	Read, Write bool
@@ -66,7 +67,7 @@ type UpstreamShard struct {
 
 // upstreamTable caches the upstream's COMMAND table, which is fetched once.
 type upstreamTable struct {
-	known  atomic.Pointer[map[string]UpstreamCommand] // read for every command, hence atomic
+	known  atomic.Pointer[map[string]UpstreamCommand] // the upstream's commands by name; atomic because every client command reads it
 	plain  atomic.Pointer[map[string]*plainCommand]   // the commands that may take the fast path over a shared connection
 	mu     sync.Mutex
 	failed error

@@ -9,8 +9,8 @@ import (
 	"tercet.dev/tercet/compat/command"
 )
 
-// sideOf picks Tercet or upstream by a command's keys, left in c.keyUses. A keyless command goes to the upstream unless only Tercet knows
-// it.
+// sideOf decides from a command's keys whether it runs in Tercet or on the upstream, and stores the keys in c.keyUses. A command without
+// keys goes to the upstream, unless only Tercet knows the command.
 func (c *conn) sideOf(spec *command.Spec, name string, args [][]byte, known UpstreamCommand, ok bool) side {
 	c.keyUses = c.keyUses[:0]
 	switch {
@@ -61,7 +61,7 @@ func (u *UpstreamCommand) keys(dst []command.KeyUse, args [][]byte) []command.Ke
 		case k.Counted:
 			n := 0
 			if at := first + k.Count; at < len(args) {
-				n, _ = strconv.Atoi(string(args[at])) // the upstream reports an invalid count
+				n, _ = strconv.Atoi(string(args[at])) // ignore an invalid key count: the upstream will reject the command
 			}
 			first += k.Skip
 			last = first + (min(n, len(args))-1)*k.Step

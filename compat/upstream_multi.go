@@ -43,7 +43,7 @@ func (c *conn) decideMulti(side multiSide) {
 	c.dropQueued()
 	c.multi, c.upDirty = nil, c.upDirty || early.dirty
 	table, _ := c.s.upstreamCommands()
-	uses := c.keyUses // save the current command's keys
+	uses := c.keyUses // save the current command's keys, which processing the queued commands overwrites
 	c.keyUses = nil
 	for _, q := range commands {
 		known, ok := lookUp(table, lower(q.args[0]), q.args)
@@ -134,7 +134,8 @@ func (c *conn) dropUpstreamMulti() {
 func (c *conn) endUpstreamMulti(name string) bool {
 	switch {
 	case c.upMulti != multiOpen || c.multi == nil:
-	case c.up.Watching(): // no command chose Tercet or the upstream, so follow the WATCH
+	// No queued command decided where the transaction runs, so run it on the upstream, where the client's WATCH is.
+	case c.up.Watching():
 		c.decideMulti(multiUpstream)
 	default:
 		c.decideMulti(multiLog)

@@ -48,12 +48,14 @@ func (p proxied) AwaitRoom(next proxy.Reply, from proxy.Receiver) {
 	waited := false
 	c.mu.Lock()
 	for {
-		c.drainLocked() // the writer cannot drain the queue while it is blocked in a write
+		// Move completed replies to the output here, because the writer goroutine cannot while it is blocked in a write.
+		c.drainLocked()
 		if c.dead || c.head == len(c.queue) {
 			break
 		}
-		// If next is at the head of the queue, wait for the client to read. Otherwise wait for the earlier replies, unless this session
-		// owes the first of them: a redirected command is queued behind later ones.
+		// If the reply next is at the head of the queue, wait for the client to read its output. Otherwise wait for the earlier replies,
+		// unless the first of them must come over this same upstream connection. That happens after a redirection, and waiting would
+		// deadlock.
 		first := c.queue[c.head] == next
 		held := c.behind
 		if first {

@@ -5,7 +5,8 @@ import (
 	"tercet.dev/tercet/raft"
 )
 
-// watchRounds bounds how often WATCH deletes expired keys. After that it uses their versions as they are, and EXEC may abort needlessly.
+// watchRounds limits how many times one WATCH deletes its expired keys and rereads their versions. After that it uses the versions as they
+// are, and EXEC may abort needlessly.
 const watchRounds = 4
 
 // readVersions returns the current versions of keys for WATCH. It first deletes those that have expired and are still stored, because
@@ -34,7 +35,7 @@ func (c *conn) readVersions(keys []string) (engine.Answer, error) {
 		_, err = c.s.backend.Propose(ctx, raft.Proposal{Command: exec.AppendTo(nil), Require: raft.Majority})
 		cancel()
 		if err != nil {
-			return answer, nil //nolint:nilerr // the versions are valid without the deletion
+			return answer, nil //nolint:nilerr // the key versions are valid even if deleting the expired keys failed
 		}
 	}
 }

@@ -64,8 +64,8 @@ func (c *conn) write() {
 	}
 }
 
-// readerEnded reports whether the reader has ended, which it does soon once the connection is finishing. It wakes the
-// writer when it does.
+// readerEnded reports whether the goroutine that reads commands has exited. That goroutine exits soon after the connection begins to close,
+// and then wakes the writer goroutine.
 func (c *conn) readerEnded() bool {
 	select {
 	case <-c.readEnd:
@@ -119,7 +119,8 @@ func (c *conn) flush() {
 // flushDelay is how long a finished reply may be held back to share a write with later replies of its pipeline.
 const flushDelay = time.Millisecond
 
-// delayedFlush sends finished replies after flushDelay, whatever the next command of the pipeline waits for. It belongs to the reader.
+// delayedFlush is a timer that sends finished replies after flushDelay, even if the next command of the pipeline is still waiting. It is
+// owned by the goroutine that reads commands.
 type delayedFlush struct {
 	// due is set when there is a reply that the writer has not been woken for.
 	due   bool

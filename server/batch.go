@@ -23,9 +23,10 @@ const (
 // batch is the state of one batch request. It is pooled, so the only allocations per message are header strings.
 type batch struct {
 	messages []engine.NewMessage
-	// extents locates each message's body in the request body. ids holds the IDs of the messages stored so far.
+	// extents locates each message's body in the request body.
 	extents []extent
-	ids     []engine.MessageID
+	// ids holds the IDs of the messages stored so far.
+	ids []engine.MessageID
 	// bodyMax limits each message's body; 0 means limits.MessageBytesMax. longest is the size of the largest accepted body.
 	bodyMax, longest int64
 	// failures has one entry per message of the request: its error, or nil if the message is in messages.
@@ -85,7 +86,8 @@ func (x *exchange) sendBatch() {
 	defer request.PutBuffer(buf)
 	buf.B, e = x.ReadRaw(buf.B, limits.BatchBytesMax)
 	if e != nil && e.Code == errs.MessageTooLarge && x.s.spool != "" {
-		// A body without Content-Length exceeded the limit. Continue with the bytes read so far.
+		// A body without Content-Length turned out too large for memory. Keep the connection, and spool the bytes read so far and the rest
+		// to disk.
 		x.CloseConn = false
 		x.sendSpooled(b, buf.B, boundary, require)
 		return

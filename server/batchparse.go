@@ -253,7 +253,8 @@ func (b *batch) parseMultipart(src source, boundary string) *errs.Error {
 		if string(behind) != "\r\n" {
 			return malformed("no CR LF after the delimiter")
 		}
-		part := extent{from: at} // includes the CR LF, so that an empty part is found too
+		// Start the multipart part at the CR LF after the delimiter, so that the search for the next delimiter also finds an empty part.
+		part := extent{from: at}
 		for from := at; part.to == 0; {
 			i, e := src.index(from, size, delimiter)
 			if e != nil {

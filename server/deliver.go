@@ -106,7 +106,8 @@ func (x *exchange) deliver(f format, messages []engine.Delivery) {
 func (x *exchange) takeBack(messages []engine.Delivery) {
 	settle := engine.Settle{Topic: x.Topic, Group: x.Group, Op: engine.TakeBack}
 	if x.Op == request.OpReceiveID {
-		settle.Op = engine.Extend // by 0 s, which still counts the delivery: the lease may have come from a push
+		// A receive by ID may have taken over a push's lease, so its delivery must still count: end the lease by extending it by 0 s.
+		settle.Op = engine.Extend
 	}
 	for i := range messages {
 		if d := &messages[i]; !d.Gone && d.Receipt.Epoch != 0 { // a peek leases nothing

@@ -50,7 +50,7 @@ func (s *Server) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	x.serve()
 	if x.Aborted {
 		s.metrics.observe(x)
-		panic(http.ErrAbortHandler) // the deferred call releases the request's resources
+		panic(http.ErrAbortHandler) // abort the connection; the deferred function still releases the request's resources
 	}
 	x.Release()
 	s.metrics.observe(x)

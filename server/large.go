@@ -94,8 +94,9 @@ func (u *upload) store(prefix []byte) *errs.Error {
 
 func (u *upload) steps(prefix []byte) *errs.Error {
 	x := u.x
-	// UploadOpen already carries the durability requirement. For a duplicate idempotency key it is the only command, so its reply must meet
-	// the requirement. Otherwise, a requirement that cannot be met fails before the client sends the body.
+	// Pass the durability requirement with the command that opens the upload, not only with the commit. If the idempotency key is a
+	// duplicate, no other command follows, so this reply must meet it. And a requirement that cannot be met then fails before the client
+	// sends the body.
 	reply, e := u.propose(&engine.UploadOpen{Topic: x.Topic, Key: u.msg.Key, Deployment: u.msg.Deployment}, u.require)
 	if e != nil {
 		x.CloseConn = x.CloseConn || u.client
@@ -158,7 +159,8 @@ func (u *upload) body(prefix []byte) *errs.Error {
 			} else if err != nil {
 				return request.BodyError(err)
 			}
-			if !ended { // a read deadline that passes after the body's end would cancel the request
+			// Set a new read deadline only while more of the body is due. One that passed after the body's end would cancel the request.
+			if !ended {
 				u.pace(since, len(part))
 			}
 		}

@@ -60,7 +60,7 @@ func Listen(ctx context.Context, addr string) ([]net.Listener, error) {
 		case err == nil:
 			return []net.Listener{four, six}, nil
 		case !addressTaken(err):
-			return []net.Listener{four}, nil // no IPv6 here
+			return []net.Listener{four}, nil // IPv6 is unavailable, so listen on IPv4 only
 		}
 		four.Close()
 		if port != "0" || attempt == 10 {

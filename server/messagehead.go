@@ -60,7 +60,7 @@ type messageHead struct {
 	msg            engine.NewMessage
 	bytes          int // total size of msg.Headers
 	delay          int64
-	retention      int64 // seconds
+	retention      int64 // how long the message is kept, in seconds
 	hasContentType bool
 	// hasRetention is set if a header gave the retention. Otherwise the topic's default applies.
 	hasRetention bool

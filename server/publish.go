@@ -41,7 +41,8 @@ func (x *exchange) send() {
 	defer request.PutBuffer(buf)
 	buf.B, e = x.ReadRaw(buf.B, limits.MessageBytesMax)
 	if e != nil && e.Code == errs.MessageTooLarge {
-		// A body without Content-Length exceeded the limit. Continue with the bytes read so far.
+		// A body without Content-Length turned out too large for one command. Keep the connection, and upload the bytes read so far and the
+		// rest in parts.
 		x.CloseConn = false
 		x.sendLarge(msg, buf.B, require)
 		return
@@ -63,7 +64,7 @@ func (x *exchange) send() {
 	command := make([]byte, 0, size)
 	if x.hold == nil {
 		command = publish.AppendTo(command)
-	} else { // a separate command value, because this one escapes to the heap
+	} else { // use a second Publish value here, so that the usual one does not escape to the heap
 		command = x.withHold(&engine.Publish{Topic: x.Topic, Messages: []engine.NewMessage{msg}}).AppendTo(command)
 	}
 	reply, e := x.publish(command, require)
@@ -76,7 +77,7 @@ func (x *exchange) send() {
 
 // sendHead holds the parsed headers of a send.
 type sendHead struct {
-	msg     engine.NewMessage // without a body
+	msg     engine.NewMessage // the message's metadata; its body is not set
 	require raft.Require
 	hold    *hold
 }
@@ -101,7 +102,8 @@ func (x *exchange) sendHead() (*sendHead, *errs.Error) {
 	if e == nil {
 		h.hold, e = parseHold(x.R.Header, &h.msg)
 	}
-	if e == nil && direct && !keyDropped { // do not cache a dropped key: the feature level may rise before the next send
+	// Cache the parsed headers, unless the message key was dropped because of the feature level, which may rise before the next send.
+	if e == nil && direct && !keyDropped {
 		w.SetMemo(h)
 	}
 	return h, e

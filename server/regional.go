@@ -24,15 +24,17 @@ type regional struct {
 	// uncertain is set if another region may have stored the messages.
 	uncertain bool
 
-	// home is set if the messages are deferred, that is, stored in the outbox for their home region. unreserved is what they will
-	// count against its quota.
-	home       forward.Neighbour
-	homeName   string
-	envelope   forward.Envelope
+	// home is the messages' home region if that is unavailable, and they are stored here in an outbox topic for it. Otherwise it is nil.
+	home     forward.Neighbour
+	homeName string
+	envelope forward.Envelope
+	// unreserved is the number and size of the messages that must still be counted against the outbox's quota.
 	unreserved forward.Amount
 
-	// topic is set if the messages are being relocated to this region. allowed caches the last publisher that was authorized.
-	topic   *engine.TopicSettings
+	// topic holds the topic's settings if a neighbouring region is returning messages that it stored during this region's outage. Otherwise
+	// it is nil.
+	topic *engine.TopicSettings
+	// allowed is the last original publisher that passed authorization, so that the check is not repeated for each message.
 	allowed string
 }
 
@@ -60,8 +62,8 @@ func (r *regional) beginRelocation() *errs.Error {
 	return nil
 }
 
-// prepare returns the form in which a message is stored. For a message of a batch, index is its position, size its body's length
-// and head its raw headers. For a send all three are zero.
+// prepare returns the form in which a message is stored. For a message of a batch, index is its position, size its body's length and head
+// its raw headers. For a single-message publish, those three are zero.
 func (r *regional) prepare(m engine.NewMessage, index int, size int64, head []byte) (engine.NewMessage, *errs.Error) {
 	if m.Key == "" {
 		m.Key = r.id + "-" + strconv.Itoa(index)

@@ -117,10 +117,12 @@ func (x *exchange) admitNeighbour() *errs.Error {
 		return errs.New(errs.NoLeader, "this node has no quorum")
 	}
 	topic := x.Topic
-	x.Topic = "" // publishing on behalf of others needs a scope without a topic restriction
+	// Authorize without a topic: publishing on behalf of others needs a scope that covers all topics.
+	x.Topic = ""
 	e := x.Authorize(auth.Region | Admin)
 	x.Topic = topic
-	if e != nil && e.Code == errs.Forbidden { // the neighbour would read a 403 as a rejection of the publisher
+	// Respond 401, because the neighbouring region would take a 403 for a rejection of the original publisher instead of its own token.
+	if e != nil && e.Code == errs.Forbidden {
 		return errs.New(errs.Unauthorized, "a neighbouring region needs a token with the scope region")
 	}
 	if e != nil {
@@ -184,7 +186,8 @@ func (x *exchange) publishForNeighbour(region string, home forward.Neighbour) {
 // these to the address that it published to. The home region checks the client's own credentials.
 func (x *exchange) settleForNeighbour(region string, home forward.Neighbour) {
 	var e *errs.Error
-	credentials := []string{} // if nil, the request would be sent with this cluster's token
+	// Not nil: a nil Authorization value would make the forwarded request use this cluster's token.
+	credentials := []string{}
 	switch principal, err := x.s.regions.Authenticate(region, x.R, httpconn.TLSState(x.R)); {
 	case err != nil:
 		e = errs.From(err)
@@ -204,7 +207,9 @@ func (x *exchange) settleForNeighbour(region string, home forward.Neighbour) {
 	p.Header["Authorization"] = credentials
 	res := home.Forward(x.R.Context(), p)
 	switch {
-	case p.Uncertain && (res == nil || res.Status/100 != 2): // a retry fails if the first attempt ended the lease
+	// An earlier attempt may have ended the lease, which would make its retry fail. So after such an attempt, any failure is an unknown
+	// outcome.
+	case p.Uncertain && (res == nil || res.Status/100 != 2):
 		x.fail(errs.New(errs.OutcomeUnknown, "a node of region %s stopped responding, and may have changed the lease", region))
 	case !x.relay(p, res):
 		x.fail(errs.New(errs.RegionUnavailable, "region %s is unavailable; it redelivers the message when the lease ends", region))
@@ -234,7 +239,7 @@ func (x *exchange) publishLeaderless() {
 	ctx, cancel := x.CommandContext()
 	regions.AwaitElection(ctx)
 	cancel()
-	x.Start = time.Now() // the wait does not count against the client's transfer rate
+	x.Start = time.Now() // restart the request's clock, so that the election does not count against the client's transfer rate
 	e := x.Authorize(Publish)
 	if e == nil && !regions.Isolated() {
 		x.publishHere()

@@ -83,7 +83,7 @@ func (x *exchange) route() (handler, Access, *errs.Error) {
 	case strings.HasPrefix(path, regionsPrefix) && x.s.regions != nil:
 		return x.routeRegion(path[len(regionsPrefix):], escaped)
 	case strings.HasPrefix(path, pagesPrefix) && x.s.pages != nil:
-		rest = "" // served by the route of /
+		rest = "" // the console's pages are served by the route for /
 	}
 	return x.match(prefix, rest, false) // these routes have no variables to decode
 }

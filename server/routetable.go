@@ -43,7 +43,7 @@ type route struct {
 // resource is one path pattern with its routes.
 type resource struct {
 	pattern, prefix string
-	segments        []string // after the prefix
+	segments        []string // the pattern's path segments after the prefix
 	routes          []route
 	allow           string // the Allow header
 }

@@ -25,7 +25,8 @@ const (
 	spoolWindow = 64 << 10
 	// stepBytes is the approximate size of one command of a spooled batch. It is small so that concurrent publishes do not wait long.
 	stepBytes = 512 << 10
-	// spoolMemory is what a spooled batch takes from the memory budget: one step's bodies, their encoded command, and the window.
+	// spoolMemory is what a batch in a temporary file takes from the memory budget: the message bodies of one publish command, that
+	// command's encoding, and the file's read buffer.
 	spoolMemory = 2*(stepBytes+limits.MessageBytesMax) + spoolWindow
 )
 
@@ -115,7 +116,7 @@ func (x *exchange) sendSpooled(b *batch, prefix []byte, boundary string, require
 		return
 	}
 	defer src.f.Close()
-	// The number of steps is unknown, so clear the write deadline until they are done.
+	// Storing the batch takes an unknown number of commands, so clear the response's write deadline until they are done.
 	_ = http.NewResponseController(x.W).SetWriteDeadline(time.Time{})
 	if e = b.parse(src, boundary); e == nil {
 		e = x.meter(int(src.length))

@@ -138,7 +138,8 @@ func (c *topicCollector) Collect(ch chan<- prometheus.Metric) {
 		send(groupDelivered, prometheus.CounterValue, float64(g.Delivered), g.Topic, g.Name)
 		send(groupRedelivered, prometheus.CounterValue, float64(g.Redelivered), g.Topic, g.Name)
 		send(groupAcked, prometheus.CounterValue, float64(g.Acknowledged), g.Topic, g.Name)
-		for why, n := range g.Lost.All() { // zeros too: increase() misses the first sample of a new series
+		// Export zero counts too, because Prometheus's increase() misses the first sample of a new series.
+		for why, n := range g.Lost.All() {
 			send(groupLost, prometheus.CounterValue, float64(n), g.Topic, g.Name, why.String())
 		}
 		send(groupOldest, prometheus.GaugeValue, float64(g.OldestAt)/1000, g.Topic, g.Name)

@@ -18,18 +18,18 @@ const sparesMax = 8
 // records' checksums include it. It is filled under WAL.mu, and owned by the committer once sealed.
 type batch struct {
 	seg   *segment
-	off   int64 // offset in the segment
-	lsn   LSN   // LSN of its first byte
+	off   int64 // the batch's offset in its segment
+	lsn   LSN   // LSN of the batch's first byte
 	buf   []byte
-	n     int64 // bytes used
-	limit int64 // capacity in bytes
+	n     int64 // bytes of the batch used so far
+	limit int64 // the batch's capacity in bytes
 	count uint32
 	flags uint32
 
-	prevSeg, prevEnd uint64 // link to the previous batch or segment; see the same fields of batchHeader
+	prevSeg, prevEnd uint64 // links to the previous segment or batch, as stored in the batch's header
 
-	// oldest, if not 0, is the oldest needed segment according to the batch's last state record. Older segments are freed once the batch is
-	// durable.
+	// oldest, if not 0, is the oldest segment that the log still needs, according to the last snapshot of the shards' state (state record)
+	// in this batch. Older segments are freed once the batch is durable.
 	oldest uint64
 	// began is when the first record was appended, in nanoseconds since WAL.epoch.
 	began int64
@@ -62,7 +62,7 @@ func (w *WAL) reserve(n int64) *batch {
 		if b := w.cur; b.n+n <= b.limit {
 			return b
 		}
-		w.seal() // the record does not fit in the batch that begins the new segment
+		w.seal() // close the new segment's first batch, because the record does not fit in it
 	}
 	w.cur = w.newBatch(n)
 	return w.cur

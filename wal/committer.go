@@ -114,7 +114,7 @@ func (w *WAL) write(b *batch) error {
 		b.seg.file = f
 	}
 	if at := b.seg.synced.Load(); b.off != at {
-		// Invariants 1 and 2: a batch is written directly after the durable part of its segment.
+		// A batch must be written directly after the durable part of its segment (invariants 1 and 2 of DESIGN.md).
 		return fmt.Errorf("batch at offset %d of %s does not follow the synced offset %d", b.off, b.seg.path, at)
 	}
 	n := disk.AlignUp(b.n)
@@ -177,7 +177,7 @@ func (w *WAL) markDurable(b *batch) {
 	b.buf = nil
 	w.wake()
 	if len(b.moves) > 0 {
-		w.prealloc.poke() // the next oldest segment may be nearly empty too
+		w.prealloc.poke() // entries were moved out of the oldest segment; have the preallocator check the next one too
 	}
 	if len(freed) > 0 {
 		w.freed.Add(int64(len(freed)))

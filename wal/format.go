@@ -47,7 +47,7 @@ type batchHeader struct {
 	used    uint32 // bytes of header and records; the rest of the last block is zero
 	count   uint32 // number of records
 	prevSeg uint64 // in a segment's first batch, the previous segment; otherwise 0
-	prevEnd uint64 // in a first batch, where the log ends in prevSeg; otherwise the previous batch's offset
+	prevEnd uint64 // in a segment's first batch, the end offset of the previous segment; otherwise the previous batch's offset
 	time    int64  // Unix nanoseconds, informational only
 	flags   uint32
 }
@@ -155,9 +155,9 @@ type recordPosition struct {
 	offset          int64
 }
 
-// sum returns the seed of a record header's checksum. A CRC is a bijection of its seed, and so is each product of its 32-bit input. A stale
-// header at the same offset of a recycled file therefore never matches unless the segment numbers are 2^32 or more apart. A header from
-// another log matches with probability 2^-32.
+// sum hashes a record's position into the seed of its header's CRC. Different seeds give different CRCs, and multiplying by an odd constant
+// keeps different 32-bit inputs different. A stale header at the same offset of a recycled file therefore never matches unless the segment
+// numbers are 2^32 or more apart. A header from another log matches with probability 2^-32.
 func (p recordPosition) sum() uint32 {
 	return uint32(p.segment)*0x9e3779b1 ^ uint32(p.segment>>32)*0x85ebca77 ^ uint32(p.offset) ^
 		uint32(p.stream)*0xc2b2ae3d ^ uint32(p.stream>>32)*0x27d4eb2f

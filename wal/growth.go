@@ -3,7 +3,8 @@ package wal
 // A log that starts without spare segments grows with its load: it begins with three smaller segments, and fills its pool of spare files
 // only when it has reached a full-size one. With the default size an idle log takes 4 + 16 MiB instead of 4 × 64 MiB.
 
-// growthShifts are the sizes of the small segments, as right shifts of Options.SegmentSize. The second is twice the largest state record.
+// growthShifts give the sizes of a new log's first three segments, as right shifts of Options.SegmentSize. The second size is twice that of
+// the largest state record (a snapshot of all shards' state).
 var growthShifts = [...]uint{4, 2, 1}
 
 // growFromDefault is the smallest segment size for which growing saves enough to matter.

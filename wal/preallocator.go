@@ -24,11 +24,12 @@ const (
 	rateSpan = 50 * time.Millisecond
 	// preallocRetry is how long the preallocator waits when the disk is full or a freed segment is still being read.
 	preallocRetry = 100 * time.Millisecond
-	// poolSpare is how many freed segments beyond Prefill are kept for reuse. One fewer is kept after spareIdle without a rotation.
+	// poolSpare is how many freed segment files are kept for reuse beyond Options.Prefill. One fewer is kept once the log has not started a
+	// new segment for spareIdle.
 	poolSpare = 2
 	spareIdle = time.Minute
-	// Once the log has rewriteAfter segments, the oldest is emptied by moving its entries, provided that they fill at most 1/rewriteShare
-	// of it. A busy shard truncates its entries before the log is that long, so it does not pay for needless moves.
+	// rewriteAfter is the number of segments from which the oldest is freed by copying its live entries to the tail, provided that they
+	// fill at most 1/rewriteShare of it. A busy shard truncates its entries before the log is that long, so it pays for no needless copies.
 	rewriteAfter = 8
 	rewriteShare = 4
 )
@@ -43,20 +44,23 @@ type preallocator struct {
 	// filling is the new segment being filled, nil when there is none. Guarded by work.
 	filling *newSegmentFile
 	zeros   []byte // source buffer for zero-filling; nil when nothing is being filled
-	// small is the finished file for the wanted segment, if that segment is smaller than the pool's files. Guarded by work.
+	// small is the path of a file that is ready to become the next segment, when that segment is smaller than the pooled spare files.
+	// Guarded by work.
 	small string
 	// mustFill is set if the file system does not support Allocate.
 	mustFill bool
-	// busy is set if the log wrote faster than fillRate at the last measurement, which found written bytes at time looked. Guarded by work.
-	busy       bool
+	// busy is set if the log's write rate was above fillRate at the last measurement. Guarded by work.
+	busy bool
+	// measuredAt is when the write rate was last measured, and written the log's total of bytes written then. Guarded by work.
 	measuredAt time.Time
 	written    int64
 
 	mu   sync.Mutex
-	cond *sync.Cond // signalled when next was prepared, and when the log fails or stops
-	// next is the prepared segment file and nextID its number, or 0 if there is none. wanted is the number of the next segment to prepare.
-	next    disk.File
-	nextID  uint64
+	cond *sync.Cond // signalled when the next segment file is ready, and when the log fails or stops
+	// next is the file that is ready to become the next segment, and nextID that segment's number, or 0 if no file is ready.
+	next   disk.File
+	nextID uint64
+	// wanted is the number of the next segment to prepare.
 	wanted  uint64
 	waiting bool // the committer is blocked waiting for the next segment
 	full    bool // the disk was full at the last try
@@ -203,7 +207,7 @@ func (k *preallocator) take(seg *segment) (disk.File, error) {
 		_, err := k.advance()
 		k.work.Unlock()
 		k.mu.Lock()
-		// With the segment ready, a full disk only means that the pool cannot be refilled now.
+		// Ignore a full disk if the requested segment is ready: it only means that the pool of spare files cannot be refilled now.
 		if err != nil && (k.nextID != seg.id || !errors.Is(err, syscall.ENOSPC)) {
 			return nil, err
 		}
@@ -326,7 +330,8 @@ func (k *preallocator) advance() (more bool, err error) {
 	ready, size := k.nextID == k.wanted, k.w.segmentSize(k.wanted)
 	lacking := len(k.pool) < k.w.opts.Prefill && k.wanted > k.w.fullFrom
 	waiting := k.waiting
-	hurry := waiting && (k.started || k.w.opts.stepped) // the first segment, during Open, is always zero-filled
+	// Skip zero-filling if the committer is waiting for the segment. The first segment, created during Open, is always zero-filled.
+	hurry := waiting && (k.started || k.w.opts.stepped)
 	k.mu.Unlock()
 	if k.started {
 		k.measure()
@@ -334,7 +339,7 @@ func (k *preallocator) advance() (more bool, err error) {
 	if ready && !lacking && k.filling == nil {
 		return false, nil
 	}
-	// Only a segment that the committer waits for may take the last free space.
+	// room is the free disk space required to create the file. Only a segment that the committer is waiting for may use up the disk.
 	room := size
 	switch {
 	case ready:
@@ -344,7 +349,7 @@ func (k *preallocator) advance() (more bool, err error) {
 	}
 	if !ready && (hurry || k.busy) && !k.mustFill {
 		if size < k.w.opts.SegmentSize {
-			k.dropFilling() // later segments are larger, so the half-filled file is useless
+			k.dropFilling() // discard the half-filled file: it is too small for the later, larger segments
 		}
 		err := k.allocate(size, room)
 		if err == nil {
@@ -395,7 +400,8 @@ func (k *preallocator) recycle() error {
 			left = append(left, freed[i:]...)
 			return fmt.Errorf("stat %s: %w", seg.path, err)
 		}
-		// The link count cannot rise any more, because Place needs to pin the segment.
+		// Delete the freed segment unless it can be reused. Its hard link count cannot rise after this check, because Shard.Place links
+		// only segments that the log still holds.
 		if links != 1 || seg.size != k.w.opts.SegmentSize || !k.poolHasRoom() {
 			if err := k.w.fs.Remove(seg.path); err != nil && !errors.Is(err, fs.ErrNotExist) {
 				left = append(left, freed[i+1:]...)
@@ -444,8 +450,8 @@ func (k *preallocator) trim() error {
 	return nil
 }
 
-// adopt removes an external hard link to a segment. If it was the last link, the file may go into the pool. A power loss may restore the
-// link, but its owner no longer refers to it.
+// adopt removes a hard link to a segment that Shard.Place created. If it was the file's last link, the file may join the pool of spare
+// segments. A power loss may restore the link, which is harmless because its owner no longer refers to it.
 func (k *preallocator) adopt(path string) error {
 	if k.poolHasRoom() && k.reusable(path) {
 		k.mu.Lock()
@@ -608,8 +614,8 @@ func (k *preallocator) rewrite() error {
 	}
 	var items []item
 	w.mu.Lock()
-	// Skip if moves are pending, which would be repeated. Waiting for them could deadlock, because the committer may be waiting for the
-	// preallocator.
+	// Do nothing while earlier copies of entries are not durable yet, or those entries would be copied again. Waiting for them could
+	// deadlock, because the committer may be waiting for the preallocator.
 	if len(w.segs) < rewriteAfter || w.moving > 0 || w.usable() != nil {
 		w.mu.Unlock()
 		return nil

@@ -4,7 +4,8 @@ package wal
 // times at start, since direct I/O has no page cache. Call it once, before any append or truncation.
 func (s *Shard) Preload(from uint64) error {
 	w := s.w
-	// Entries point into chunks of their segment, so the padding between them takes memory too.
+	// Total the entries' sizes with their padding: cached entries point into whole chunks of their segment, so the padding takes memory
+	// too.
 	var rest int64
 	for _, size := range s.Sizes() {
 		rest += size
@@ -31,7 +32,7 @@ func (s *Shard) Preload(from uint64) error {
 	s.mu.Lock()
 	s.recentFirst = from
 	for _, e := range entries {
-		r := cachedEntry{Entry: e} // LSN 0 always counts as durable
+		r := cachedEntry{Entry: e} // the entry keeps LSN 0, which counts as durable, so it can be evicted
 		s.recent.push(r)
 		w.ring.bytes += r.bytes()
 		w.ring.refs.push(ringRef{shard: s})

@@ -45,15 +45,15 @@ func list(fsys disk.FS, dir string) (listing, error) {
 type chain struct {
 	links  []link
 	stream uint64
-	unused []uint64 // after the log's last segment: preallocated, or their first batch was never synced
-	stale  []uint64 // before or between the log's segments: freed or abandoned, then restored by a crash
+	unused []uint64 // segments after the log's last one: preallocated, or their first batch was never synced
+	stale  []uint64 // segments before or between the log's: freed or abandoned, then restored by a crash
 	maxID  uint64
 }
 
 // link is one of the segments that form the log, as recovery finds them.
 type link struct {
 	id  uint64
-	end int64 // its end offset according to the next segment; -1 for the last one
+	end int64 // the segment's end offset, as recorded in the next segment; -1 for the last segment
 }
 
 // segmentOpener opens segments for scanning: in the log's write mode for recovery, and read-only for inspection.
@@ -279,7 +279,7 @@ func (s *replayedShard) reset(next uint64) {
 // truncate drops the entries from next on.
 func (s *replayedShard) truncate(next uint64) {
 	if next < s.firstRead {
-		s.firstRead = next // relocated copies of entries at or above firstRead are ignored from now on
+		s.firstRead = next // from now on, ignore relocated copies of the truncated entries
 	}
 	s.locs.cutBack(int(next - s.firstRead))
 	s.next = next
@@ -368,7 +368,8 @@ func (p *replay) record(r *scannedRecord) error {
 		s.locs.push(loc)
 		s.next++
 	case recordRewrite:
-		// Ignore a copy outside [first, next): the entry was truncated after the preallocator read it.
+		// Point the entry at its relocated copy. Ignore the copy if the entry is outside the log's range: it was truncated while being
+		// copied.
 		if r.index >= s.firstRead && r.index < s.next {
 			*s.locs.at(int(r.index - s.firstRead)) = loc
 		} else if r.index >= s.first && r.index < s.firstRead {
@@ -490,7 +491,7 @@ func (p *replay) damaged(sc *scanner, l link, st scanResult, proof string) *Corr
 			return e
 		}
 	}
-	// Otherwise, report the gap between the last entry before the damage and the first one after it.
+	// The damaged entry is unknown, so report the gap between the last entry before the damage and the first one after it.
 	at, found, err := sc.findBatch(st.next)
 	if err == nil && found {
 		after := &firstEntries{first: make(map[uint16]uint64)}

@@ -70,7 +70,7 @@ type visitor interface {
 type scanResult struct {
 	// end is the offset up to which the segment is valid.
 	end int64
-	// clean is set if the scan reached the expected end, or, with none given, a batch boundary without a valid batch.
+	// clean is set if the scan reached the expected end offset. If there was none, it is set if the scan stopped between two batches.
 	clean bool
 	// next is where to look for later batches.
 	next int64
@@ -132,7 +132,8 @@ func (s *scanner) scan(end int64, v visitor) (scanResult, error) {
 			bad = "a batch does not follow the one before it"
 		}
 		if bad != "" {
-			// The header is valid, so this is not a torn write: the data that it contradicts was already synced.
+			// A valid batch header that contradicts the data before it is corruption, not a torn write, because that data was already
+			// synced.
 			st.end, st.next, st.reason, st.started = off, off, bad, true
 			return st, nil
 		}

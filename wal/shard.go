@@ -29,7 +29,7 @@ type Shard struct {
 	mu          sync.RWMutex
 	first, next uint64 // the log holds [first, next)
 	locs        fifo[location]
-	recentFirst uint64 // recent holds [recentFirst, next)
+	recentFirst uint64 // index of the oldest entry cached in memory; all later entries are cached too
 	recent      fifo[cachedEntry]
 	stable      map[string][]byte
 
@@ -72,7 +72,8 @@ func (s *Shard) Sizes() iter.Seq2[uint64, int64] {
 		for i := range s.locs.len() {
 			loc := *s.locs.at(i)
 			size := int64(loc.size)
-			if loc.seg == last.seg && loc.off > last.off { // otherwise the entry begins a segment or was moved, and has no padding
+			// Add the padding since the previous entry. An entry that begins a segment or was relocated has none.
+			if loc.seg == last.seg && loc.off > last.off {
 				size += int64(loc.off) - int64(last.off) - int64(last.size)
 			}
 			if !yield(s.first+uint64(i), size) {
@@ -106,9 +107,9 @@ func (s *Shard) Get(index uint64, e *Entry) error {
 	return s.w.readEntry(s.id, index, loc, e)
 }
 
-// Place returns the segment of a durable entry and the file offset of its data, so that the caller can keep the data without copying it. If
-// the segment is not have, the one that the caller linked last, Place hard-links it as link, on the same file system. A linked file is
-// never overwritten. The caller must sync link's directory before it truncates the log.
+// Place returns the segment number of a durable entry and the file offset of its data, so that the caller can keep the data without copying
+// it. have is the segment that the caller linked last. For any other segment, Place creates a hard link to it at the path link, which must
+// be on the same file system. A linked file is never overwritten. The caller must sync link's directory before it truncates the log.
 func (s *Shard) Place(index, have uint64, link string) (segment uint64, offset int64, err error) {
 	s.mu.RLock()
 	if index < s.first || index >= s.next {
@@ -167,7 +168,7 @@ func (s *Shard) Append(entries []Entry) (LSN, error) {
 		if s.first != s.next {
 			return 0, fmt.Errorf("%w: entry %d of shard %d after %d", ErrGap, from, s.id, s.next-1)
 		}
-		// Write a reset record: the log may be empty only because of a prefix truncation that is not on disk yet.
+		// The empty log restarts at a new index, so write a reset record: the prefix truncation that emptied it may not be on disk yet.
 		w.record(recordHeader{typ: recordReset, shard: s.id, index: from}, nil, nil)
 		s.drop(from, from)
 	}
@@ -287,8 +288,8 @@ func (s *Shard) TruncateSuffix(from uint64) (LSN, error) {
 		return w.Written(), nil
 	}
 	if from <= s.first {
-		// Write a reset, not a truncate. Prefix truncations are recorded lazily, so after a crash a truncate could leave older entries
-		// behind.
+		// All entries are dropped, so write a reset record instead of a truncate record. Prefix truncations are recorded lazily, so after a
+		// crash a truncate record could leave older entries behind.
 		return s.reset(max(from, 1)), nil
 	}
 	lsn := w.record(recordHeader{typ: recordTruncate, shard: s.id, index: from}, nil, nil)
@@ -316,7 +317,7 @@ func (s *Shard) TruncatePrefix(through uint64) error {
 		s.drop(through+1, s.next)
 	}
 	w.releaseOld()
-	w.prealloc.wake() // the oldest segment may now have few enough entries to move and free it
+	w.prealloc.wake() // wake the preallocator: the oldest segment may now have few enough live entries to relocate them and free it
 	return nil
 }
 

@@ -18,7 +18,7 @@ func (w *WAL) startWriting(f *recovered) error {
 	resume := w.canResume(f)
 	keep := 0
 	if !resume && w.opts.SegmentSize < w.opts.growFrom {
-		keep = 1 // the new segment needs a full-size file
+		keep = 1 // keep one spare file, because the new segment needs a full-size one
 	}
 	if err := w.prealloc.releaseSpares(keep); err != nil {
 		return err

@@ -136,7 +136,7 @@ type WAL struct {
 	mode   disk.Mode
 	lock   io.Closer
 	stream uint64 // random ID of the log directory, stored in every batch
-	// fullFrom is the first segment since Open that has the full size; see growth.go.
+	// fullFrom is the number of the first segment since Open that has the full size. A new log begins with smaller ones; see growth.go.
 	fullFrom uint64
 
 	// mu serialises all appends, and so defines the order of the stream.
@@ -152,7 +152,7 @@ type WAL struct {
 		seg  *segment
 		off  int64
 		lsn  LSN
-		prev int64 // offset of the last batch in seg
+		prev int64 // offset of the last batch in the tail segment
 	}
 	// segs are the segments the log needs, oldest first; the last one is tail.seg.
 	segs []*segment
@@ -170,7 +170,7 @@ type WAL struct {
 
 	written atomic.Uint64
 	durable atomic.Uint64
-	// oldestUnsynced is when the oldest unsynced bytes were appended, in nanoseconds since epoch, or 0 if there are none.
+	// oldestUnsynced is when the oldest unsynced bytes were appended, in nanoseconds since WAL.epoch, or 0 if there are none.
 	oldestUnsynced atomic.Int64
 	epoch          time.Time
 

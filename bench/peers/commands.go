@@ -77,7 +77,8 @@ func injectFaults(ctx context.Context, o options, res *results) {
 		res.Durability, err = benchJSON[bench.DurabilityReport](ctx, o, durability)
 		note(err)
 	}
-	if res.Durability == nil { // simulating power loss needs root and loop devices
+	// Retry the durability test without simulated power loss, which needs root and loop devices.
+	if res.Durability == nil {
 		res.Durability, err = benchJSON[bench.DurabilityReport](ctx, o, durability+" --faults kill,pause")
 		note(err)
 	}
@@ -120,7 +121,7 @@ func runAll(ctx context.Context, o options, name string, commands []string) erro
 	return errors.Join(failed, o.print(name, text))
 }
 
-// sized picks a count for a run with -duration, a normal run, or one with -full.
+// sized returns short if the -duration flag is set, full if the -full flag is set, and otherwise normal.
 func (o options) sized(short, normal, full int) int {
 	if o.measure > 0 {
 		return short

@@ -58,7 +58,7 @@ func millisText(ms float64) string { return fmt.Sprintf("%.2f ms", ms) }
 // figure is a metric that a row compares.
 type figure struct {
 	name string
-	// latency figures are milliseconds, and lower is better.
+	// latency is set if the metric is a latency in milliseconds, so that lower is better.
 	latency bool
 	of      func(m *measurement) float64
 }

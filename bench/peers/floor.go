@@ -264,7 +264,7 @@ type floorClient struct {
 	conn  net.Conn
 	n     int
 	reply string
-	// topic is the stream that the XADDs write to, and last is the body of the last one.
+	// topic is the stream that the client's batched XADDs write to, and last is the message body of the last XADD.
 	topic *floorTopic
 	last  []byte
 }

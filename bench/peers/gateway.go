@@ -203,10 +203,10 @@ func (g *gatewayBench) operations(ctx context.Context) error {
 					return fmt.Errorf("%s: %w", x.name, err)
 				}
 				g.note("%s, directly %v: p50 %.3f ms, %.0f/s", x.name, way, t.p50, t.rate)
+				// The FLUSHALL between runs also deletes the gateway's secret, so a gateway started later would create a new one.
 				if _, err := redisCommand(ctx, addr, "FLUSHALL"); err != nil {
 					return err
 				}
-				// This also deletes the gateway's secret, so a gateway started later would create a new one.
 			}
 		}
 		d, t := medianOf(direct), medianOf(through)

@@ -54,8 +54,8 @@ const (
 
 const (
 	zoneRTT = time.Millisecond
-	// linePath names the workload that counts a publish's fsyncs and round trips, by lengthening each by pathStep, which is far above the
-	// noise.
+	// linePath names the workload that counts the fsyncs and network round trips of a publish. It delays each by pathStep, which is far
+	// above the noise, and measures the added latency.
 	linePath = "path"
 	pathStep = 5 * time.Millisecond
 )
@@ -66,7 +66,7 @@ func program(system string) string {
 	return name
 }
 
-// both returns a system with each client type twice: connected to the leader, and to a follower.
+// both returns two benchmark contenders for each client type in ways: one connected to the system's leader, and one to a follower.
 func both(system string, ways ...string) []contender {
 	var all []contender
 	for _, way := range ways {
@@ -201,7 +201,7 @@ func (t *lineTable) extra() {
 	for _, n := range []int{16, 64, 1024} {
 		t.add(fmt.Sprint("clients-", n), fmt.Sprintf("publish, %d clients", n), all, clients(n))
 	}
-	// The largest size, plus its field name, just fits in a stream entry.
+	// The largest message size, 1023 KiB, just fits in a stream entry together with its field name.
 	for _, size := range []int64{100, 16 << 10, 1023 << 10} {
 		t.add("size-"+strings.ReplaceAll(bench.FormatBytes(size), " ", ""), "publish, 64 clients, "+bench.FormatBytes(size), all,
 			func(_ *line, w *bench.Workload) { w.Publishers, w.Size = 64, int(size) })
@@ -209,7 +209,7 @@ func (t *lineTable) extra() {
 	t.add("mixed", "publish, 64 clients, 100 B to 16 KiB", all, func(_ *line, w *bench.Workload) { w.Publishers, w.Sizes = 64, []int{100, 1 << 10, 16 << 10} })
 	t.add("topics-64", "publish, 256 clients, 64 topics", slices.DeleteFunc(slices.Clone(all), func(c contender) bool { return c.System == sysRabbit }),
 		func(_ *line, w *bench.Workload) { w.Publishers, w.Topics = 256, 64 })
-	// Without Valkey: against 9.1, a run with many pipelined WAITs on a connection does not finish.
+	// Leave Valkey out of the pipelined workload: on Valkey 9.1, a run with many pipelined WAITs on one connection does not finish.
 	pipelining := slices.DeleteFunc(contenders("", wayRESP), func(c contender) bool { return c.System == sysValkey })
 	t.add("window", "publish, 16 clients, 64 requests in flight each", append(inside(sysTercet), pipelining...),
 		func(_ *line, w *bench.Workload) { w.Window = 64 })

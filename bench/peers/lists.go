@@ -14,14 +14,14 @@ import (
 
 // The list workloads: what each client sends in a loop.
 const (
-	listPush      = "push"      // LPUSH
-	listAlternate = "alternate" // LPUSH, then BRPOP
+	listPush      = "push"      // each client sends LPUSH in a loop
+	listAlternate = "alternate" // each client alternates LPUSH and BRPOP
 	listWorkers   = "workers"   // half of the clients LPUSH, the others BRPOP
 )
 
 // respServer is a cluster that speaks RESP.
 type respServer interface {
-	// respAddr returns the address for a client type, and the number of replicas that a client must WAIT for after a write.
+	// respAddr returns the server address for the client type way, and the number of replicas that a client must WAIT for after a write.
 	respAddr(ctx context.Context, way string) (addr string, replicas int, err error)
 }
 

@@ -65,10 +65,12 @@ func (r rabbitMQ) directory(h *host, epmd int, nodes ...int) (string, error) {
 		const port2Resp = 119
 		switch {
 		case len(reply) < 4:
-		case reply[0] == port2Resp && reply[1] == 0: // success, and a node's port
+		// A successful port look-up reply from epmd, the Erlang port mapper: replace the node's port with that of its delaying proxy.
+		case reply[0] == port2Resp && reply[1] == 0:
 			port := binary.BigEndian.Uint16(reply[2:])
 			binary.BigEndian.PutUint16(reply[2:], cmp.Or(links[port], port))
-		case binary.BigEndian.Uint32(reply) == uint32(epmd): // the list of names begins with epmd's port, which nodes check
+		// epmd's reply to a request for node names begins with epmd's own port. Nodes check it, so replace it with the proxy's.
+		case binary.BigEndian.Uint32(reply) == uint32(epmd):
 			binary.BigEndian.PutUint32(reply, own.Load())
 		}
 	})
@@ -195,7 +197,7 @@ func childNamed(pid int, name string) (int, error) {
 		}
 		own, rest, ok := strings.Cut(string(text), " (")
 		command, rest, ok2 := strings.Cut(rest, ") ")
-		fields := strings.Fields(rest) // state, parent, group
+		fields := strings.Fields(rest) // the fields of /proc/PID/stat after the command: state, parent pid, process group
 		if !ok || !ok2 || command != name || len(fields) < 3 || fields[2] != strconv.Itoa(pid) {
 			continue
 		}
@@ -309,7 +311,7 @@ func (d *rabbitDriver) Publisher(i int) (bench.Publisher, error) {
 type rabbitPublisher struct {
 	conn *amqp.Connection
 	ch   *amqp.Channel
-	// direct publishes to the only queue without the exchange.
+	// direct is set if the topic has only one queue, so that messages are published straight to it, bypassing the topic's exchange.
 	direct bool
 	w      bench.Workload
 	feed   *bench.Bodies

@@ -115,7 +115,8 @@ func (p *page) slower(rows []row) {
 	p.paragraph("%s\n\nSystems that acknowledge before an fsync are not compared.", strings.Join(items, "\n"))
 }
 
-// steps returns how many times a publish waits for an operation, from the latency that lengthening it by pathStep adds.
+// steps returns how many fsyncs or round trips a publish waits for in sequence. base is its normal latency, and slower its latency with
+// each such operation delayed by pathStep.
 func steps(base, slower spread) int {
 	return max(0, int(math.Round((slower.median-base.median)/millis(pathStep.Microseconds()))))
 }

@@ -35,9 +35,10 @@ type runner struct {
 	results *results
 	// save stores the results so far. It is called after each workload.
 	save func() error
-	// After deadline, a workload gets only its first round. spare is the time left for repeating disturbed or failed measurements.
+	// deadline is the time after which each workload is measured for only one round.
 	deadline time.Time
-	spare    time.Duration
+	// spare is the time left for repeating disturbed or failed measurements.
+	spare time.Duration
 	// smoke ignores disturbances, and always repeats a failed measurement.
 	smoke bool
 
@@ -127,7 +128,7 @@ func (r *runner) cluster(ctx context.Context, name string) cluster {
 	return r.clusters[name]
 }
 
-// prime warms a new system up. Tercet needs longer, until its log reuses segments, which is its steady state.
+// prime warms up a newly started system. Tercet's warm-up is longer, to reach the steady state in which its log reuses segments.
 func (r *runner) prime(ctx context.Context, name string, c cluster) {
 	if r.smoke {
 		return
@@ -177,7 +178,7 @@ func (r *runner) line(ctx context.Context, l line) lineResult {
 		}
 		done.Done = append(done.Done, this)
 		if this.Disturbed != "" {
-			break // the workload's results do not count
+			break // a disturbed round invalidates the workload's results, so skip the remaining rounds
 		}
 		for _, m := range this.Turns {
 			if m.Error != "" {
@@ -264,7 +265,7 @@ func (r *runner) turn(ctx context.Context, l line, who contender) measurement {
 // patience returns the timeout for one measurement of a workload.
 func (r *runner) patience(w bench.Workload) time.Duration {
 	if r.smoke {
-		return 5 * time.Minute // a busy machine may take a second for a sync
+		return 5 * time.Minute // a long timeout for smoke runs, because on a busy machine one fsync may take a second
 	}
 	return 20*time.Second + w.Warmup + w.Duration + time.Duration(w.Messages)*time.Millisecond
 }

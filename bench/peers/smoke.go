@@ -13,7 +13,7 @@ import (
 	"tercet.dev/tercet/bench"
 )
 
-// smokeExtras are the workloads outside the report that a smoke run adds, to exercise further drivers and code paths.
+// smokeExtras names the workloads that a smoke run executes in addition to the report's, to exercise more drivers and code paths.
 var smokeExtras = []string{"clients-16", "window", "push", "baseline", "durability-1"}
 
 // smoke runs the `peers smoke` command, a short run that checks that the benchmarks work.
@@ -29,7 +29,8 @@ func smoke(ctx context.Context, o options) error {
 	}
 	if o.lines == "" {
 		lines = slices.DeleteFunc(lines, func(l line) bool { return l.Set == setExtra && !slices.Contains(smokeExtras, l.Name) })
-		lines = without(lines, func(c contender) bool { return c.System == sysRabbit+zoned }) // this variant starts too slowly
+		// Skip RabbitMQ with simulated cross-zone latency, which takes too long to start.
+		lines = without(lines, func(c contender) bool { return c.System == sysRabbit+zoned })
 	}
 	o.budget = cmp.Or(o.budget, time.Hour)
 	r, ctx, cancel := newRunner(ctx, o)
@@ -71,7 +72,8 @@ func smokeFaults(ctx context.Context, o options) error {
 	if err != nil {
 		return err
 	}
-	// The new leader has four seconds to push a message. On an overloaded machine, retry with a minute.
+	// The leader is killed 2 s into a 6 s run, which leaves its successor 4 s to push a message. If that fails, as on an overloaded
+	// machine, retry with a run that leaves it a minute.
 	if _, err := tercetBench(ctx, o, "push --kill leader --duration 6s"); err != nil {
 		if _, err = tercetBench(ctx, o, "push --kill leader --duration 90s"); err != nil {
 			return err

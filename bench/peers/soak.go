@@ -18,7 +18,8 @@ import (
 
 const (
 	soakSamples = 90
-	// soakSettles is when disk use should level off: the longest retention of most of the load, plus the time to reclaim its space.
+	// soakSettles is how long a soak test runs before disk use should level off: the longest retention that most of its messages have, plus
+	// the time to reclaim their space.
 	soakSettles = 7 * time.Minute
 )
 

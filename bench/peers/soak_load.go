@@ -23,8 +23,8 @@ import (
 const (
 	// failEvery makes one in this many jobs and pushed batches fail and be retried.
 	failEvery = 10
-	// pacedPublishers is how many publishers share the rate of one calibrating publisher. Each waits for its response, so too few would
-	// fall behind their schedule whenever latency doubles, and the soak would measure their backlog.
+	// pacedPublishers is how many fixed-rate publishers the soak test runs for each publisher of its calibration run. Each waits for its
+	// response, so too few would fall behind schedule whenever latency doubles, and the test would measure their own backlog.
 	pacedPublishers = 8
 	// streamLength is the length to which the soak test trims its Valkey stream, which has no retention.
 	streamLength = "50000"

@@ -29,7 +29,8 @@ type User struct {
 // selector is one set of permissions.
 type selector struct {
 	commands []uint64
-	// firstArgs has the first arguments with which an otherwise denied command is allowed. Its slices are never changed in place.
+	// firstArgs maps an otherwise denied command to the values of its first argument with which it is allowed, as in the rule +select|0.
+	// Its slices are never changed in place.
 	firstArgs map[command.ID][]string
 	// future is set if the rules start from +@all, which also allows commands added in later releases.
 	future bool
@@ -490,7 +491,7 @@ func (s *selector) channel(name string, literal bool) bool {
 	return false
 }
 
-// AllKeys reports whether the user may use every key, which commands on the whole keyspace require.
+// AllKeys reports whether the user has access to every key. Commands that act on the whole keyspace require that.
 func (u *User) AllKeys() bool { return u.selectors[0].allKeys }
 
 // MayRead reports whether the user may read the key. SCAN and KEYS list only such keys.

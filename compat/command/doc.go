@@ -48,7 +48,7 @@ type Spec struct {
 	flags  Flag
 	// uses has the parsed KeyFlags. The last element applies to all further keys.
 	uses []KeyUse
-	// movable locates keys whose positions depend on the arguments: those after a key count, and those of SORT.
+	// movable is the internal/kv command that finds the keys whose positions depend on the arguments: those after a key count, and SORT's.
 	movable *kv.Command
 }
 
@@ -249,7 +249,8 @@ type KeyUse struct {
 }
 
 func keyUse(flags string) KeyUse {
-	u := KeyUse{Flags: strings.TrimSuffix(flags, " variable_flags")} // the trimmed flag describes the command, not a key
+	// Strip variable_flags, which describes the command and not one of its keys.
+	u := KeyUse{Flags: strings.TrimSuffix(flags, " variable_flags")}
 	for f := range strings.FieldsSeq(flags) {
 		switch f {
 		case "access":

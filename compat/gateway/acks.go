@@ -100,5 +100,6 @@ func (a *ackBatcher) next(at ackKey) {
 		delete(a.queues, at)
 		return
 	}
-	go a.next(at) // the caller's own acknowledgement is done, so let it return
+	// Run the next batch in a new goroutine, so that the caller, whose own acknowledgement is done, can return.
+	go a.next(at)
 }

@@ -29,7 +29,8 @@ type publishBatchers struct {
 	byTopic map[string]*publishBatcher
 	closed  bool
 	running sync.WaitGroup
-	keep    int // with more batchers than this, connections are released between batches
+	// keep is the number of publish batchers above which each releases its upstream connection between batches.
+	keep int
 	// lastShortage is the last time, in Unix seconds, that there were too few replicas.
 	lastShortage atomic.Int64
 }
@@ -294,13 +295,14 @@ func (l *publishBatchers) countReplicas(ctx context.Context, c valkey.DedicatedC
 		}
 		_, lag, _ := strings.Cut(about, ",lag=")
 		lag, _, _ = strings.Cut(lag, ",")
-		silent, _ := strconv.Atoi(lag) // seconds; replicas report once a second
+		silent, _ := strconv.Atoi(lag) // the replica's lag in seconds; a healthy replica reports to its primary once a second
 		if !strings.Contains(about, "state=online") || silent > replicaLagMax {
 			connected-- // the replica is still syncing or is down, so it cannot confirm
 		}
 	}
 	wanted := l.g.o.Worth.Replicas
-	if shortage && connected < wanted && fields["role"] == "master" { // a demoted primary fails the write with READONLY instead
+	// Reject the batch for too few replicas only on a primary. A demoted one is left to fail the write with READONLY.
+	if shortage && connected < wanted && fields["role"] == "master" {
 		l.lastShortage.Store(time.Now().Unix())
 		return errs.New(errs.ZonesUnavailable, "the upstream has %d of the %d replicas that have to confirm a message: nothing was stored", connected, wanted)
 	}

@@ -104,7 +104,7 @@ func fill(d *engine.Delivery, pairs []string) {
 // receive leases messages. If there are none, it long-polls for up to wait, or until stop is closed.
 func (g *Gateway) receive(ctx context.Context, c *engine.Receive, wait time.Duration, stop <-chan struct{}) (raft.Reply, error) {
 	for due := time.Duration(0); due == 0; {
-		// No messages with due == 0 means that the script hit its scan limit, so run it again.
+		// If an attempt returns no messages and due == 0, the receive script hit its scan limit, so run it again.
 		var reply raft.Reply
 		var err error
 		if reply, due, err = g.tryReceive(ctx, c); err != nil || len(reply.Deliveries) > 0 || ctx.Err() != nil || due != 0 && wait <= 0 {
@@ -115,13 +115,14 @@ func (g *Gateway) receive(ctx context.Context, c *engine.Receive, wait time.Dura
 	defer cancel()
 	w := g.waits.join(c.Topic)
 	defer w.leave()
-	// Wait until the topic's watcher has its XREAD position. Later messages wake this receive, and the next attempt finds earlier ones.
+	// Wait until the topic's blocking XREAD knows the stream ID to read after. Messages after that ID wake this receive, and the next
+	// attempt finds those before it.
 	w.awaitWatcher(limited)
 	for {
 		// Use ctx, not the poll's deadline: an interrupted attempt could lease messages to no consumer.
 		reply, due, err := g.tryReceive(ctx, c)
 		if errs.CodeOf(err) == errs.OutcomeUnknown && w.wait(limited, stop, redialEvery) {
-			continue // retry as a consumer would: whatever the attempt leased is redelivered when its lease ends
+			continue // retry after an unknown outcome: any messages that the attempt leased are redelivered when their leases end
 		}
 		if err != nil || len(reply.Deliveries) > 0 {
 			return reply, err

@@ -73,7 +73,7 @@ func (c *Contact) consume(ctx context.Context, v valkey.Client, consumer string)
 			return nil, err
 		}
 		if own.idle >= c.o.Timeout {
-			break // timed out: XAUTOCLAIM handles it below
+			break // the consumer's pending entry has timed out, so leave it to XAUTOCLAIM
 		}
 		entries, err := v.Do(ctx, v.B().Xrange().Key(c.o.Stream).Start(own.id).End(own.id).Build()).AsXRange()
 		if err != nil {

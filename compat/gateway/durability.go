@@ -176,7 +176,8 @@ func probe(ctx context.Context, c valkey.Client, t Target, w Worth) (Report, err
 		if r.Replicas, away, err = fewestReplicas(ctx, c); err != nil {
 			return r, probeError("INFO", err, w)
 		}
-		if len(away) > 0 { // not fatal: a failover is short, and the other shards still serve
+		// Unresponsive cluster nodes are only a warning: a failover is short, and the other shards still serve.
+		if len(away) > 0 {
 			r.Remarks = append(r.Remarks, fmt.Sprintf("cluster node %s does not respond: topics of a shard without a primary are unavailable until it has one", strings.Join(away, ", ")))
 		}
 	}

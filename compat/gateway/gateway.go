@@ -137,7 +137,7 @@ func connect(ctx context.Context, o Options) (*Upstream, error) {
 		if err == nil {
 			c := up.current.Load().Client // SET XX on a missing key tests for a primary without writing
 			if err = c.Do(ctx, c.B().Set().Key(probePrefix+"probe").Value("x").Xx().Build()).Error(); !notWritable(err) || last {
-				return up, nil // the probe reports any other problem
+				return up, nil // any error other than "not writable" is left for the upstream probe to report
 			}
 			up.Close()
 		}
@@ -150,7 +150,7 @@ func connect(ctx context.Context, o Options) (*Upstream, error) {
 		timer := time.NewTimer(redialEvery)
 		select {
 		case <-timer.C:
-		case <-limited.Done(): // make one last attempt
+		case <-limited.Done(): // the time for retries is over, so make one last attempt to connect
 			timer.Stop()
 			if ctx.Err() != nil {
 				return nil, err
@@ -242,7 +242,7 @@ func (g *Gateway) Propose(ctx context.Context, p raft.Proposal) (raft.Reply, err
 		reply, err = g.publish(ctx, c, p.Require)
 		g.metrics.observe("publish", start, err)
 	case *engine.Receive:
-		// Schedule the expiry sweep of the oldest messages, which also finds those that no gateway scheduled a sweep for.
+		// Schedule the expiry sweep for the highest message age. It also removes expired messages for which no gateway scheduled a sweep.
 		g.tasks.schedule(task{sweepAges[len(sweepAges)-1], c.Topic}, time.Hour)
 		reply, err = g.receive(ctx, c, p.Wait, p.Stop)
 		g.metrics.observe("receive", start, err)

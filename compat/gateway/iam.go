@@ -92,7 +92,8 @@ func (i *IAM) credentials(about valkey.AuthCredentialsContext) (valkey.AuthCrede
 	defer cancel()
 	token, err := i.Token(ctx)
 	if at, ok := about.Address.(connAddr); err != nil && ok && at.of.responded.Load() {
-		// An error would close the connection, whose login is valid for two more hours. With an empty password the client keeps it open.
+		// No new token is available, but returning an error would close the connection, whose login is valid for two more hours. Return
+		// empty credentials instead: the client library then keeps the connection open and asks again later.
 		return valkey.AuthCredentials{RefreshAfter: time.Now().Add(min(i.loginAgain(), iamRetry))}, nil
 	}
 	if err != nil {

@@ -76,7 +76,8 @@ func (g *Gateway) publish(ctx context.Context, c *engine.Publish, require raft.R
 
 // store runs a publish and waits until it has the required durability.
 func (g *Gateway) store(ctx context.Context, job *publishJob, repeatable bool) (raft.Reply, error) {
-	var broke error // set by an attempt with an unknown outcome, which a later failure does not resolve
+	// broke is the error of an attempt that may have stored the messages. The outcome stays unknown even if a later attempt fails cleanly.
+	var broke error
 	err := g.up.call(ctx, repeatable, func(client valkey.Client) (err error) {
 		begun := monotonic()
 		if job.durability.Replicas == 0 && !job.durability.Fsync && !job.all {

@@ -181,7 +181,8 @@ func readCommands(table map[string]compat.UpstreamCommand, rows []valkey.ValkeyM
 			}
 			*p = int(n)
 		}
-		if len(parts) > 7 { // from 7.0 on
+		// COMMAND includes a command's routing tips from Redis 7.0 on.
+		if len(parts) > 7 {
 			tips, err := parts[7].AsStrSlice()
 			if err != nil {
 				return err
@@ -195,7 +196,8 @@ func readCommands(table map[string]compat.UpstreamCommand, rows []valkey.ValkeyM
 				}
 			}
 		}
-		if len(parts) <= 8 && first > 0 { // before 7.0
+		// Before Redis 7.0, COMMAND has no key specifications, so derive one from the first and last key positions.
+		if len(parts) <= 8 && first > 0 {
 			if last > 0 {
 				last -= first
 			}

@@ -74,9 +74,10 @@ type tasks struct {
 	// Changes not yet sent to the upstream's task set: added has the tasks to add, with their due times, and done those to remove.
 	added map[task]int64
 	done  []task
-	// denied are tasks on topics that this gateway's user may not access, left to other gateways. since is when the first was added.
+	// denied holds the tasks that are left to other gateways, because this gateway's ACL user may not access their topics.
 	denied map[task]bool
-	since  time.Time
+	// since is when the first task was added to denied.
+	since time.Time
 }
 
 func (t *tasks) init(g *Gateway) {
@@ -112,7 +113,7 @@ func (t *tasks) scheduleAt(k task, at int64) {
 
 // scheduleDurably is like schedule but stores the task upstream at once, so that it survives a crash of this gateway.
 func (t *tasks) scheduleDurably(ctx context.Context, k task, after time.Duration) {
-	t.schedule(k, after) // send it again with the next batch of tasks, in case a failover loses it
+	t.schedule(k, after) // also queue the task for the next regular batch, in case a failover loses the immediate write
 	err := t.g.up.current.Load().use(func(c valkey.Client) error {
 		return c.Do(ctx, c.B().Arbitrary("ZADD").Keys(tasksKey).Args("LT", itoa(t.g.serverNow()+after.Milliseconds()), k.String()).Build()).Error()
 	})

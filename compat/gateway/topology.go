@@ -38,7 +38,8 @@ func shardCount(ctx context.Context, c valkey.Client) int {
 	ranges, _ := c.Do(ctx, c.B().ClusterSlots().Build()).ToArray()
 	primaries := make(map[string]bool)
 	for _, r := range ranges {
-		if fields, _ := r.ToArray(); len(fields) > 2 { // first slot, last slot, primary, replicas
+		// Each row of CLUSTER SLOTS holds the first slot, the last slot, the primary and then the replicas.
+		if fields, _ := r.ToArray(); len(fields) > 2 {
 			primaries[fields[2].String()] = true
 		}
 	}

@@ -103,7 +103,7 @@ func ParseTarget(s, caFile string) (Target, error) {
 		t.Username = u.User.Username()
 		t.Password, _ = u.User.Password()
 		if t.Password == "" {
-			// Clients read redis://secret@host as a user name. A password alone needs the colon.
+			// In redis://secret@host, "secret" is a user name. Reject that form: a password alone must be written redis://:secret@host.
 			if t.Username != "" {
 				return t, errors.New("upstream: a user without a password; write redis://:PASSWORD@host for a password alone")
 			}
@@ -495,7 +495,7 @@ func (u *Upstream) call(ctx context.Context, repeatable bool, f func(valkey.Clie
 		case notWritable(err), refusedLogin(err), neverSent(err), idleSince(err, begun):
 		case hasKnownOutcome(err):
 			if errors.Is(err, errs.Of(errs.ZonesUnavailable)) && time.Since(ref.since) > shortageRedial {
-				_, _ = u.redial(ref, err) // the endpoint may already point to a new primary
+				_, _ = u.redial(ref, err) // reconnect after a replica shortage: the endpoint's DNS name may point to a new primary
 			}
 			return err
 		case ctx.Err() != nil:
@@ -503,7 +503,7 @@ func (u *Upstream) call(ctx context.Context, repeatable bool, f func(valkey.Clie
 		case isServerError(err):
 			return u.serverError(err)
 		case !repeatable:
-			_, _ = u.redial(ref, err) // the caller need not wait for the new connection
+			_, _ = u.redial(ref, err) // reconnect in the background: this call fails without waiting for the new connection
 			return errs.New(errs.OutcomeUnknown, "the connection to the upstream broke during the request: %v", err)
 		}
 		if !transient(err) {

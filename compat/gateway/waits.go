@@ -66,7 +66,7 @@ func (w *waits) join(topic string) *waiter {
 			select {
 			case w.slots <- struct{}{}:
 				a.runs = true
-			default: // too many watchers: this topic's waiters rely on periodic retries
+			default: // the limit on blocking XREADs is reached, so this topic's long polls rely on periodic retries
 			}
 		}
 		if a.runs {

@@ -76,9 +76,10 @@ type Reader struct {
 	missing int
 	// bulk is the length of the argument that is being read, -1 before it is known.
 	bulk int
-	// spans locate the parsed arguments, relative to start. listed is the memory reserved for spans and args.
-	spans  []span
-	args   [][]byte
+	// spans are the positions of the arguments parsed so far, relative to the start of the command.
+	spans []span
+	args  [][]byte
+	// listed is the memory reserved for the slices spans and args.
 	listed int
 }
 
@@ -299,8 +300,8 @@ func (r *Reader) parse() (args [][]byte, done bool, err error) {
 	return args, true, nil
 }
 
-// number parses the decimal line at from. invalid and long name the number in the two possible errors. rest is the start of the next line,
-// or 0 if this one is incomplete.
+// number parses the line at in[from:] as a decimal number. rest is the offset of the next line, or 0 if this one is incomplete. invalid and
+// long complete the error texts for a malformed number and for an overlong line.
 func (r *Reader) number(in []byte, from int, invalid, long string) (n int64, rest int, err error) {
 	cr := bytes.IndexByte(in[from:], '\r')
 	if cr < 0 {

@@ -113,7 +113,7 @@ type Authenticator struct {
 	now     func() time.Time
 	issuers map[string]*issuer
 
-	mu                 sync.Mutex // guards the fields that the token table is built from
+	mu                 sync.Mutex // guards the configured and the stored tokens, from which the lookup table is built
 	configured, stored []Token
 	loaded             bool // SetStored has been called, or the cluster has no replicated token table
 	table              atomic.Pointer[table]

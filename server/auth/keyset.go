@@ -23,7 +23,8 @@ const (
 	keysEvery = time.Minute
 	// keysFresh is how long an issuer's cached signing keys are used without checking whether one was withdrawn.
 	keysFresh = time.Hour
-	// After a failed JWKS fetch, a JWT with an unknown key triggers the next one after keysRetry, doubling up to keysRetryMax.
+	// keysRetry is the initial backoff after a failed fetch of an issuer's signing keys (JWKS). It doubles up to keysRetryMax. Once it has
+	// passed, a JWT with an unknown key triggers the next fetch.
 	keysRetry    = time.Second
 	keysRetryMax = 8 * time.Second
 	// fetchTimeout and fetchBytesMax limit the download of an issuer's discovery document or JWKS.

@@ -172,7 +172,8 @@ func (m *Meters) Count(now time.Time, u *Use) Verdict {
 		}
 		if len(m.byKey) >= metersMax {
 			maps.DeleteFunc(m.byKey, func(_ meterKey, one *meter) bool { return one.idle(now) })
-			if len(m.byKey) > metersMax/2 { // free enough room that the next calls do not scan the map again
+			// If dropping the idle meters freed too little, drop them all, so that the next calls need not scan the map again.
+			if len(m.byKey) > metersMax/2 {
 				clear(m.byKey)
 			}
 		}

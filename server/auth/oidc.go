@@ -42,8 +42,9 @@ type Issuer struct {
 const (
 	// leeway is the clock skew allowed when checking exp and nbf.
 	leeway = time.Minute
-	// A verified JWT is cached for verifiedFor. The cache holds at most verifiedMax of them.
+	// verifiedMax limits the number of verified JWTs in the cache.
 	verifiedMax = 4096
+	// verifiedFor is how long a verified JWT stays cached.
 	verifiedFor = time.Minute
 )
 

@@ -36,7 +36,9 @@ func (a *Authenticator) Resume(id string) (*Principal, error) {
 	name, _, _ := strings.Cut(id, " ")
 	if i := a.issuers[name]; i != nil {
 		p := &Principal{Name: id, scopes: i.scopes, limits: i.config.Limits, key: id}
-		if i.config.ScopesClaim != "" { // the other region checked the claim; leasing to the publisher needs Receive
+		// The JWT's scopes claim is not available here, but the forwarding region has checked it. Grant Publish, and also Receive, which a
+		// publisher needs to lease its own message.
+		if i.config.ScopesClaim != "" {
 			p.scopes = []Scope{{Access: Publish | Receive}}
 		}
 		return p, nil

@@ -148,7 +148,7 @@ var chartSpecs = []chartSpec{
 const valueSteps = 3
 
 func (spec *chartSpec) render(h *historyResponse, width int, zone *time.Location) (chart, error) {
-	// The library draws only elements that have a colour, so set a dummy one. The SVG gets the class name instead.
+	// The chart library draws only elements that have a colour, so set a dummy one. The SVG gets a CSS class name in its place.
 	ink := chartdraw.ColorBlack
 	class := func(name string) chartdraw.Style {
 		return chartdraw.Style{ClassName: name, StrokeColor: ink, StrokeWidth: 1, FontStyle: chartdraw.FontStyle{FontSize: 8.5}}

@@ -29,11 +29,15 @@ type statusResponse struct {
 	Version string `json:"version"`
 	// Token is the name of the request's token, empty while the cluster requires none.
 	Token string `json:"token"`
-	// Observe, Publish, Cluster, Admin and Subscriptions tell which pages and actions the token's scopes allow.
-	Observe       bool `json:"observe"`
-	Publish       bool `json:"publish"`
-	Cluster       bool `json:"cluster"`
-	Admin         bool `json:"admin"`
+	// Observe is set if the token may see the statistics of some topic.
+	Observe bool `json:"observe"`
+	// Publish is set if the token may publish to some topic.
+	Publish bool `json:"publish"`
+	// Cluster is set if the token may see the cluster's members.
+	Cluster bool `json:"cluster"`
+	// Admin is set if the token has the admin scope for the whole cluster.
+	Admin bool `json:"admin"`
+	// Subscriptions is set if the token may see the push subscriptions of some topic.
 	Subscriptions bool `json:"subscriptions"`
 	// Serving is false while the node is not ready or the cluster has no quorum.
 	Serving bool   `json:"serving"`

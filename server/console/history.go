@@ -39,7 +39,7 @@ type reading struct {
 	values
 }
 
-// round is the time of one sample of the chart series: at by this node's clock, and wall by the cluster's.
+// round is the time of one sample of the chart series. The field at is by this node's clock, and wall by the cluster's clock.
 type round struct{ at, wall int64 }
 
 // series stores a reading only when it differs from the previous one, so an idle topic costs one reading.
@@ -161,12 +161,14 @@ func (h *history) points(keys ...seriesKey) []point {
 	}
 	rounds := h.detailRounds
 	if n := len(h.totalRounds); n > 0 && len(rounds) > 0 && h.totalRounds[n-1].at > rounds[len(rounds)-1].at {
-		rounds = append(slices.Clip(rounds), h.totalRounds[n-1]) // the latest values, which are not stored yet
+		// Add the newest sample time, for the latest values of topics and groups, which are not stored as readings yet.
+		rounds = append(slices.Clip(rounds), h.totalRounds[n-1])
 	}
 	return pointsOf(rounds, list)
 }
 
-// pointsOf sums the series at each sample time in rounds. The first is only the baseline for rates; the last uses the latest values.
+// pointsOf returns chart points that sum the given series at each sample time in rounds. The first sample time yields no point and is only
+// the baseline for rates. The last one uses each series' latest values.
 func pointsOf(rounds []round, list []*series) []point {
 	if len(rounds) < 2 {
 		return nil

@@ -24,7 +24,7 @@ type row struct {
 	GroupPath string `json:"groupPath,omitempty"`
 	// Paused is the row's own setting. State is also "paused" for a group of a paused topic.
 	Paused bool `json:"paused"`
-	// Published and Groups describe the topic.
+	// Published counts the messages ever published to the topic, and Groups its consumer groups.
 	Published uint64 `json:"published"`
 	Groups    int    `json:"groups"`
 	figures
@@ -239,7 +239,8 @@ func (c *Console) serveOverview(call *server.Call) (any, error) {
 			}
 		}
 	}
-	if out.Topics <= overviewRows { // with more topics, each refresh would list different idle ones
+	// List idle topics only if all topics fit in the overview. Otherwise each refresh would show different ones.
+	if out.Topics <= overviewRows {
 		busy = append(busy, idle...)
 	}
 	out.Attention = (&listing{sort: "state", descending: true, limit: overviewRows}).list(attention)
@@ -349,8 +350,8 @@ type groupKey struct {
 	consuming    bool
 }
 
-// Estimating how many messages will expire unread visits up to a million. A result is reused for expiringTTL, and a request starts no new
-// estimate after expiringBudget.
+// Estimating how many of a group's messages will expire undelivered is expensive: it examines up to a million messages. So an estimate is
+// cached for expiringTTL, and a request starts no new one once it has run for expiringBudget.
 const (
 	expiringTTL    = 20 * time.Second
 	expiringBudget = 200 * time.Millisecond

@@ -120,7 +120,7 @@ type snapshot struct {
 // mark is a reading of a topic's or group's counters.
 type mark struct {
 	at time.Time
-	// count is messages published to a topic, or acknowledged by a group.
+	// count is the total of messages published (for a topic) or acknowledged (for a group). backlog is the number of unfinished messages.
 	count, backlog uint64
 }
 
@@ -128,8 +128,9 @@ type mark struct {
 type trend struct {
 	// base is the reading that rates are computed from. next replaces it when the window moves.
 	base, next mark
-	// progress is deliveries plus acknowledgements. progressAt is when it last changed, or the group last had nothing to do.
-	progress   uint64
+	// progress is the group's total of deliveries and acknowledgements.
+	progress uint64
+	// progressAt is the last time at which the group made progress or had nothing to do.
 	progressAt time.Time
 	seen       time.Time
 }

@@ -170,7 +170,7 @@ func (b *batch) inline(d *engine.Delivery) bool {
 // again. It cannot fall back to sending only IDs, because a batch endpoint may be unable to fetch messages.
 func (b *batch) load(budget *push) bool {
 	if !b.bare {
-		return true // leadership has moved, and the forwarded receive already returned the bodies
+		return true // the bodies are already loaded: the receive was forwarded to a new leader, which returned them
 	}
 	read := func() ([]engine.Delivery, bool) {
 		if b.d.loads.Acquire(b.d.life, 1) != nil {
@@ -242,7 +242,9 @@ func (b *batch) finish(results map[string]result, failed result) {
 			r = failed
 		}
 		receipt := d.Receipt
-		if !b.inline(d) { // the endpoint's receive by ID may have replaced the lease, so look up its epoch
+		// For a message pushed without its body, the endpoint may have taken over the lease with a receive by ID. Look up the current
+		// lease.
+		if !b.inline(d) {
 			if a, err := b.single(d).queryLease(0); err == nil && a.Next != 0 && a.Story.Groups[0].Count == d.Count {
 				receipt.Epoch = a.Next
 			}
@@ -258,8 +260,8 @@ func (b *batch) finish(results map[string]result, failed result) {
 	}
 }
 
-// acknowledge acknowledges messages. If others were coalesced into one, it is released instead (a handoff), so that its next delivery
-// covers them.
+// acknowledge acknowledges messages. A message into which newer ones with its concurrency key were merged (coalesced) is released instead,
+// without counting a failure, so that its next delivery covers them too.
 func (b *batch) acknowledge(receipts []engine.Receipt) {
 	var rerun []engine.Receipt
 	for i, code := range b.settle(engine.Settle{Op: engine.Acknowledge}, receipts) {

@@ -42,7 +42,8 @@ func candidateOf(l *topicWorker, d *engine.Delivery, waiter *ticket) *candidate 
 	return &candidate{worker: l, id: d.ID, offset: d.Receipt.Offset, publishedAt: d.PublishedAt, waiter: waiter}
 }
 
-// before orders candidates. The topic whose last canary is oldest goes first; on a tie, the newest message does.
+// before reports whether c is a better choice than other for the next test push (canary). The topic that has gone longest without one wins;
+// on a tie, the newer message does.
 func (c *candidate) before(other *candidate) bool {
 	if other == nil {
 		return true
@@ -148,7 +149,8 @@ func (c *canaries) candidates() map[*topicWorker]*candidate {
 // send starts the test push of m. It reports false if no more requests are allowed or the message is no longer available.
 func (c *canaries) send(m *candidate) bool {
 	l, sub := m.worker, c.runner.sub
-	l.canaryAt = time.Now() // count the turn even on failure, so that a topic at its maxConcurrency does not starve the others
+	// Record the attempt even if it fails, so that a topic at its maxConcurrency does not keep other topics from getting a test push.
+	l.canaryAt = time.Now()
 	t := c.runner.ep.admitCanary(m.waiter)
 	if t == nil || m.waiter != nil {
 		return t != nil
@@ -199,17 +201,17 @@ type canaryState struct {
 	inflight int
 	// admittedAt is when the concurrency limit last admitted a request other than a test push.
 	admittedAt time.Time
-	// healthy is set if the most recent request that the endpoint served was the latest canary.
+	// healthy is set if the last request that the endpoint handled was the latest test push (canary).
 	healthy bool
 	// unreachable is set if the last request failed to connect. A poison message cannot cause that, so no canaries are sent.
 	unreachable bool
-	// asleep is set while canaries.run waits for wake without a timer.
+	// asleep is set while the goroutine that sends test pushes has no timer running, and so must be woken through the channel wake.
 	asleep bool
 	wake   chan struct{}
 }
 
-// closedToNewLocked reports whether only a canary could reach the endpoint: the breaker is open or all slots are busy, yet it is reachable
-// and not paused.
+// closedToNewLocked reports whether only a test push (canary) could get through to the endpoint: the circuit breaker is open or the
+// concurrency limit is reached, yet the endpoint is reachable and not paused.
 func (e *endpoint) closedToNewLocked() bool {
 	return (e.breaker != breakerClosed || e.freeSlotsLocked() <= 0) && !e.canary.unreachable && !e.paused
 }
@@ -225,7 +227,8 @@ func (e *endpoint) wakeCanariesLocked() {
 	}
 }
 
-// stuck reports whether a canary may be sent now, and when to check again. A zero next means to wait for canary.wake.
+// stuck reports whether the subscription is stuck, so that a test push (canary) may be sent now. healthy is set if the last one succeeded.
+// next is when to check again, or zero to wait for a wake-up.
 func (e *endpoint) stuck(after time.Duration) (stuck, healthy bool, next time.Time) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
@@ -267,8 +270,8 @@ func (e *endpoint) waitingCandidates() map[*topicWorker]*candidate {
 	return newest
 }
 
-// admitCanary takes a slot beyond the adaptive limit for the waiting ticket t, or for a new ticket if t is nil. It returns nil if
-// maxConcurrency or the node's limits allow no more requests.
+// admitCanary admits a test push (canary) beyond the adaptive concurrency limit. t is its queued request, or nil to create one. It returns
+// nil if maxConcurrency or the node's limits allow no more requests.
 func (e *endpoint) admitCanary(t *ticket) *ticket {
 	e.mu.Lock()
 	defer e.mu.Unlock()

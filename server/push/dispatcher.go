@@ -116,8 +116,9 @@ type runner struct {
 	workers map[string]*topicWorker
 	ctx     context.Context
 	cancel  context.CancelFunc
-	// claiming is write-locked from choosing a message for a test push (canary) until it is leased. Meanwhile no other push may offer its
-	// lease for takeover, which the canary's receive by ID would take, and no breaker probe may use up a deployment's maxConcurrency.
+	// claiming is write-locked while a message for a test push (canary) is chosen and then leased with a receive by ID. That keeps other
+	// pushes from making their leases available to a receive by ID, which could take one by mistake. It also keeps a circuit breaker probe
+	// from using up the deployment's maxConcurrency.
 	claiming sync.RWMutex
 	// overLimit is set while some of the subscription's topics have no worker because the node is at workersMax.
 	overLimit atomic.Bool
@@ -296,7 +297,8 @@ func (d *Dispatcher) setRunners(subs []*Subscription, plan *plan, term uint64) {
 	}
 	for id, f := range d.runners {
 		i, there := slices.BinarySearchFunc(subs, id, func(s *Subscription, id string) int { return strings.Compare(s.ID, id) })
-		// Also restart a subscription that lost all its topics: without a worker to probe the endpoint, its waiting pushes would be stuck.
+		// Stop a subscription that was deleted or changed. Also restart one that lost all its topics: without a worker to probe the
+		// endpoint, its waiting pushes would be stuck.
 		if !there || subs[i].Revision != f.sub.Revision || len(f.workers) > 0 && len(plan.topics[id]) == 0 {
 			d.workers -= len(f.workers)
 			f.stop()

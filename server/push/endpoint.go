@@ -36,7 +36,8 @@ const (
 	served verdict = iota
 	// overloaded: the endpoint was unreachable, timed out, or responded with 429 or 502 to 504.
 	overloaded
-	// ignoredOverload: an overload that must not affect the breaker or the limit, for example because it was already counted as a stall.
+	// ignoredOverload is an overload that must not affect the circuit breaker or the concurrency limit, for example because the request was
+	// already counted as a failure when it stalled.
 	ignoredOverload
 )
 
@@ -217,7 +218,7 @@ func (e *endpoint) await(ctx context.Context, notBefore time.Time) (permit, erro
 			}
 		case now.Before(notBefore):
 			until = notBefore
-		default: // another worker is probing
+		default: // another worker is sending the circuit breaker's probe, so wait for the result
 			changed := e.changed
 			e.mu.Unlock()
 			select {
@@ -352,11 +353,13 @@ func (t *ticket) stall(reason string) bool {
 	}
 	t.dropCanaryLocked()
 	t.stalled = true
-	e.canary.unreachable = false // the request did connect
+	e.canary.unreachable = false // a stalled request did connect, so the endpoint is reachable
 	e.stalled++
 	e.lastError, e.lastErrorAt = reason, now
 	e.recent.note(reason, now)
-	if t.probe || !t.canary && e.breaker != breakerProbing { // while a probe is running, ignore older requests: each would trigger another probe
+	// Count the stall as an overload, except for a test push, or for an older request while the circuit breaker's probe is running: each of
+	// those would trigger another probe.
+	if t.probe || !t.canary && e.breaker != breakerProbing {
 		e.overloadedLocked(now, 0)
 	}
 	e.admitWaitersLocked()
@@ -379,8 +382,8 @@ func (t *ticket) handlerStarted() {
 	e.notifyLocked()
 }
 
-// end marks the request as finished; call it before releasing the slot. It reports whether an overload should be ignored, because the
-// request had stalled, is a canary, or is older than the running probe.
+// end marks the request as finished; call it before releasing its concurrency slot. It reports whether an overload response should be
+// ignored: the request had stalled, is a test push (canary), or started before the circuit breaker's running probe.
 func (t *ticket) end() bool {
 	t.e.mu.Lock()
 	defer t.e.mu.Unlock()
@@ -514,13 +517,14 @@ func (e *endpoint) servedLocked(full bool) {
 	e.failures = 0
 	if e.breaker != breakerClosed {
 		e.breaker, e.probeGap, e.health = breakerClosed, 0, health{}
-		e.limit = float64(min(startLimit, e.maxLimit)) // restart at startLimit: growing from 1 would take hours with slow handlers
+		// Reset the concurrency limit to its initial value: growing it from 1 would take hours with slow handlers.
+		e.limit = float64(min(startLimit, e.maxLimit))
 		e.opened, e.open = context.WithCancel(context.Background())
 		return
 	}
 	switch {
+	// The concurrency limit was not the bottleneck, so do not raise it.
 	case !full:
-		// The concurrency limit was not the bottleneck, so do not raise it.
 	case e.slowStartOver:
 		e.limit += 1 / e.limit
 	default:
@@ -536,7 +540,8 @@ func (e *endpoint) overloadedLocked(now time.Time, pause time.Duration) {
 	if pause > 0 {
 		if at := now.Add(pause); at.After(e.notBefore) {
 			e.notBefore = at
-			// Leased messages wait until the pause ends. Long polls are canceled, and restart then.
+			// Messages that are already leased wait until the endpoint's Retry-After pause ends. Long polls are canceled now, and restart
+			// then.
 			time.AfterFunc(at.Sub(now), func() {
 				e.mu.Lock()
 				defer e.mu.Unlock()

@@ -17,10 +17,11 @@ type groupChange struct {
 	groupKey
 	// before and after are nil for a group without subscriptions.
 	before, after *groupSettings
-	// revision is a log index that was applied before the subscriptions were read. The engine ignores a change that is older than the
-	// group's last, so writers need no coordination.
+	// revision is a log index that was applied before the subscriptions were read. The engine ignores a change with a lower revision than
+	// the group's last change, so writers need no coordination.
 	revision uint64
-	// restartDelay restarts the initial delay, unless other subscriptions share the group.
+	// restartDelay is set to hold back the group's deliveries for the subscription's initial delay again, unless other subscriptions share
+	// the group.
 	restartDelay bool
 }
 

@@ -60,7 +60,8 @@ func (h *holdCheck) check(ctx context.Context, topic, group, deployment string) 
 		if groups, subscribed = pushedGroups(subs, topic, group, deployment); len(groups) == 0 || slices.Contains(groups, group) {
 			return nil
 		}
-		if !subscribed { // an existing group without a subscription is polled, so a publisher may lease from it
+		// A publisher may lease its message in an existing group that has no push subscription, because such a group's consumers poll.
+		if !subscribed {
 			_, err := h.backend.Query(ctx, engine.Query{Kind: engine.QueryGroup, Topic: topic, Group: group})
 			if code := errs.CodeOf(err); code != errs.TopicNotFound && code != errs.GroupNotFound {
 				return err

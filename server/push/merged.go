@@ -49,7 +49,7 @@ func (c groupChange) mergeInto(ctx context.Context, b proposer, g *engine.GroupI
 	only := want.Changes(&have)
 	switch {
 	case g == nil || want.StartDelay > 0 || want.NotBefore != have.NotBefore:
-		only = 0 // write all settings: the mask has no bit for NotBefore
+		only = 0 // an empty field mask writes all settings; the mask has no bit for NotBefore
 	case only == 0:
 		return nil
 	}
@@ -57,8 +57,9 @@ func (c groupChange) mergeInto(ctx context.Context, b proposer, g *engine.GroupI
 	return err
 }
 
-// ensureMerged merges the subscriptions' settings into the group for a worker, whose plan may be older than the group's excluded
-// deployments. If the two differ, it uses the stored subscriptions instead, and repeats until they did not change during its write.
+// ensureMerged merges the subscriptions' settings into the group's own, on behalf of a push worker whose copy of them may be outdated. If
+// that copy excludes other deployments than the group does, it uses the stored subscriptions instead, and repeats the write until they did
+// not change during it.
 func (c groupChange) ensureMerged(ctx context.Context, b proposer) error {
 	g, err := groupOf(ctx, b, c.groupKey)
 	if err != nil {

@@ -17,8 +17,9 @@ type push struct {
 	d      *Dispatcher
 	runner *runner
 	topic  string
-	// worker is the worker that received the message or took it over. left ensures that the push is subtracted from the worker's count only once.
-	worker   *topicWorker
+	// worker is the worker that received the message or took it over.
+	worker *topicWorker
+	// left ensures that the push is subtracted from its worker's count of running pushes only once.
 	left     sync.Once
 	delivery engine.Delivery
 	bare     bool
@@ -60,11 +61,13 @@ func (p *push) run() {
 	a := p.send()
 	p.d.metrics.observe(a)
 	delay, failure := max(time.Duration(sub.RetryAfter)*time.Second, a.pause), a.reason
-	// If the handler received the message by ID, this lease is stale and the release has no effect.
+	// After a successful push without a body, release the message in case the handler never fetched it. If the handler did receive it by
+	// ID, this receipt is stale and the release has no effect.
 	if failure == "" && p.routing && p.d.release(p.topic, sub, p.delivery.Receipt, delay, notReceived) {
 		failure = notReceived
 	}
-	if p.ticket.end() && a.verdict == overloaded && a.pause == 0 { // an overload with Retry-After is never ignored
+	// An overload response with Retry-After always counts, even from a request whose result would otherwise be ignored.
+	if p.ticket.end() && a.verdict == overloaded && a.pause == 0 {
 		a.verdict = ignoredOverload
 	}
 	ep.release(a.verdict, failure, a.pause)
@@ -112,7 +115,7 @@ func (p *push) handlerRunning() bool {
 	}
 	a, err := p.queryLease(0)
 	if err != nil || a.Next != p.delivery.Receipt.Epoch {
-		return true // the query failed, or the lease was taken over
+		return true // assume that a handler is running if the query failed or the lease was taken over
 	}
 	if p.routing {
 		return false
@@ -146,7 +149,7 @@ func (p *push) releaseTaken(delay time.Duration, reason string) {
 	r := p.delivery.Receipt
 	a, err := p.queryLease(0)
 	if err != nil || a.Next == 0 || a.Story.Groups[0].Count != p.delivery.Count {
-		return // settled, expired or redelivered
+		return // nothing to release: the message was settled or redelivered, or its lease expired
 	}
 	r.Epoch = a.Next
 	p.d.release(p.topic, p.runner.sub, r, delay, reason)
@@ -177,7 +180,9 @@ func (p *push) waitForSlot() bool {
 			case p.giveBack():
 				return false
 			default:
-				waits = p.d.life // the message must be attempted, so keep waiting; a new subscription revision may take it
+				// The message cannot be returned without losing its last delivery, so keep waiting. A new version of the subscription may
+				// take it over.
+				waits = p.d.life
 			}
 		}
 		if !p.extend() {
@@ -193,8 +198,8 @@ func (p *push) giveBack() bool {
 	if code, err := p.d.change(p.topic, sub, receipt, engine.Settle{Op: engine.TakeBack}); err != nil || code != errs.BadRequest {
 		return true
 	}
-	// Below feature level 2 there is no TakeBack, and a release uses up the delivery. The last allowed delivery is therefore attempted, or
-	// the message would be dropped unseen.
+	// Below feature level 2 the engine cannot take a lease back, and a release counts as a delivery. So a message on its last allowed
+	// delivery must be pushed, or it would be dropped unseen.
 	ctx, cancel := context.WithTimeout(p.d.life, commandTimeout)
 	defer cancel()
 	s, _, err := settingsOf(ctx, p.d.backend, p.topic, sub.Group)

@@ -95,7 +95,7 @@ func (e *event) request(ctx context.Context) (*http.Request, error) {
 				set("ce-vqsexperimentalhandoffcount", strconv.Itoa(int(n)))
 			}
 			set("ce-vqscreatedat", published)
-			if e.delivery.ExpiresAt > 0 { // an XADD entry may have no expiry
+			if e.delivery.ExpiresAt > 0 { // a message added with XADD may have no expiry
 				set("ce-vqsexpiresat", string(wire.AppendTime(nil, e.delivery.ExpiresAt)))
 			}
 			set("ce-vqsvisibilitydeadline", string(wire.AppendTime(nil, e.until.UnixMilli())))

@@ -92,8 +92,8 @@ func (d *Dispatcher) store(ctx context.Context, next *Subscription, revision uin
 	}
 	switch errs.CodeOf(err) {
 	case errs.OK:
-		// Configure again: the leader may have reverted the settings before the subscription was stored. If this fails, the workers repair
-		// them.
+		// Apply the group settings again, because the leader may have reverted them before the subscription was stored. If this fails, the
+		// push workers repair them.
 		if err := d.configure(ctx, next, added); err != nil {
 			d.log.Warn("cannot confirm the settings of a subscription's groups", "subscription", next.ID, "error", err)
 		}

@@ -42,18 +42,25 @@ type topicWorker struct {
 	// configured is set once the group has the subscription's settings.
 	configured atomic.Bool
 
-	// Only canaries.run uses these. Messages from offset canarySeen on are new arrivals; canaryAt is the time of the last test push.
+	// canarySeen is the offset from which the topic's messages count as new arrivals when a test push (canary) is chosen. Only canaries.run
+	// uses it.
 	canarySeen uint64
-	canaryAt   time.Time
+	// canaryAt is the time of the topic's last test push. Only canaries.run uses it.
+	canaryAt time.Time
 
-	// Only the receive loop uses these. group is the incarnation of the group that last delivered messages, and found is set if the last
-	// receive returned any.
+	// ensured holds the settings that the worker last stored in its consumer group, or nil if it must store them again. Only the receive
+	// loop uses it and the five fields after it.
 	ensured *groupSettings
-	group   uint64
-	found   bool
-	want    int
+	// group is the incarnation number of the consumer group that last delivered messages. It changes if the group is recreated.
+	group uint64
+	// found is set if the last receive returned any messages.
+	found bool
+	// want is how many push requests the next receive should fetch messages for.
+	want int
+	// resting is the time until which the worker leaves the circuit breaker's probe to other workers.
 	resting time.Time
-	pause   time.Duration
+	// pause is the current backoff after an error.
+	pause time.Duration
 	// overrides is set once the worker has seen feature level 4, which stores subscriptions' settings apart from the group's.
 	overrides bool
 }
@@ -111,7 +118,9 @@ func (l *topicWorker) step() error {
 	default:
 		select {
 		case <-l.ended:
-		case <-t.interrupted.Done(): // the worker's pushes may now be waiting for a probe, so go back and send one
+		// The circuit breaker may have opened, and the worker's queued pushes then wait for a probe. Return, so that the next step can send
+		// one.
+		case <-t.interrupted.Done():
 		case <-l.ctx.Done():
 		}
 		return nil
@@ -145,8 +154,8 @@ func (l *topicWorker) step() error {
 	if err != nil {
 		return err
 	}
-	// Adapt the size of the next receive to the backlog. An idle topic asks for one or two messages, so that it cannot take many slots from
-	// the subscription's other topics. A busy one asks for many, because receives run one at a time.
+	// Adapt the size of the next receive to the backlog. An idle topic asks for one or two messages, so that it leaves the subscription's
+	// concurrency limit to its other topics. A busy topic asks for many, because its receives run one at a time.
 	switch requests := (len(ds) + size - 1) / size; {
 	case requests < asked:
 		l.want = max(2*requests, 1)
@@ -253,7 +262,7 @@ func (l *topicWorker) receive(t permit, most int) (raft.Reply, error) {
 	}
 	switch reply.Code {
 	case errs.OK, errs.ConcurrencyLimit, errs.UnsettledLimit:
-		return reply, nil // at its limit, the group has handlers running, so this is not an error
+		return reply, nil // a group at its concurrency limit is not an error: its handlers are just busy
 	case errs.TopicNotFound, errs.GroupNotFound:
 		l.ensured = nil // the group was deleted, so configure it again
 	}

@@ -496,7 +496,7 @@ func receipts(t *testing.T, target Target, topic string) {
 	for i := range len(receipt) * 8 {
 		b := []byte(receipt)
 		if b[i/8] ^= 1 << (i % 8); b[i/8] >= 0x80 || i%8 > 2 && i%24 != 0 {
-			continue // flip the higher bits at only a sample of the positions
+			continue // skip non-ASCII results, and test the higher bits of a byte at only some positions
 		}
 		res := request(t, target, "DELETE", lease(topic, "g", string(b)), "")
 		if res.status != 400 {

@@ -105,10 +105,10 @@ func http2Floods(host, topic string) map[string]http2Flood {
 	return map[string]http2Flood{
 		"rapid reset": {pieces: 20_000, next: func(b []byte, n int) []byte {
 			b = appendFrame(b, frameHeaders, flagEndHeaders|flagEndStream, stream(n), receive)
-			return appendFrame(b, frameReset, 0, stream(n), []byte{0, 0, 0, 8}) // CANCEL
+			return appendFrame(b, frameReset, 0, stream(n), []byte{0, 0, 0, 8}) // reset the stream with error code 8, CANCEL
 		}},
 		"many streams": {pieces: streams, next: func(b []byte, n int) []byte {
-			return appendFrame(b, frameHeaders, flagEndHeaders, stream(n), send) // the body never comes
+			return appendFrame(b, frameHeaders, flagEndHeaders, stream(n), send) // open a stream and never send its body
 		}, fine: func(a http2Answers) bool { return a.resets >= streams-openStreamsMax }},
 		"CONTINUATION": {pieces: 4096, ends: true, next: func(b []byte, n int) []byte {
 			if n == 0 {
@@ -124,7 +124,8 @@ func http2Floods(host, topic string) map[string]http2Flood {
 		}},
 		"HPACK": {pieces: 1, next: func(b []byte, _ int) []byte {
 			head := appendField(bytes.Clone(send), fieldKept, "x-bomb", strings.Repeat("v", 3900))
-			head = append(head, bytes.Repeat([]byte{fieldAgain}, frameBytesMax-len(head))...) // 48 MB of headers
+			// Fill the frame with one-byte references to the large header, which decompress to 48 MB.
+			head = append(head, bytes.Repeat([]byte{fieldAgain}, frameBytesMax-len(head))...)
 			return appendFrame(b, frameHeaders, flagEndHeaders, 1, head)
 		}, fine: func(a http2Answers) bool {
 			return len(a.heads) == 1 && bytes.Contains(a.heads[0], []byte("431"))

@@ -59,7 +59,7 @@ type GroupKey struct {
 	Ready    uint64 `json:"ready"`
 	Inflight uint64 `json:"inflight"`
 	Returned uint64 `json:"returned"`
-	// The remaining fields describe the key's oldest unacknowledged message.
+	// MessageID identifies the key's oldest unacknowledged message, which OldestAt, DeliveryCount, NextAt and LastError also describe.
 	MessageID     string `json:"messageId"`
 	OldestAt      string `json:"oldestAt"`
 	DeliveryCount uint32 `json:"deliveryCount"`

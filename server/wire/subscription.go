@@ -109,7 +109,7 @@ type SubscriptionState struct {
 	LastPushAt  string `json:"lastPushAt,omitempty"`
 	// OldestPushAt is the start time of the oldest request that still awaits a response.
 	OldestPushAt string `json:"oldestPushAt,omitempty"`
-	// RecentErrors is a pointer so that SubscriptionState stays comparable.
+	// RecentErrors lists the endpoint's latest distinct errors. It is a pointer so that SubscriptionState stays comparable.
 	RecentErrors *PushErrors `json:"recentErrors,omitempty"`
 }
 

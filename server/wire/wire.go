@@ -95,12 +95,14 @@ type Error struct {
 	Hint      string `json:"hint"`
 	RequestID string `json:"requestId"`
 
-	// Set for the codes concurrency_limit and unsettled_limit.
+	// CurrentInflight is the group's number of messages in flight, and MaxConcurrency its limit. They are set for the error codes
+	// concurrency_limit and unsettled_limit.
 	CurrentInflight int `json:"currentInflight,omitempty"`
 	MaxConcurrency  int `json:"maxConcurrency,omitempty"`
-	// Set for the code duplicate.
+	// OriginalMessageID is the ID of the message that a duplicate repeats. It is set for the error code duplicate.
 	OriginalMessageID string `json:"originalMessageId,omitempty"`
-	// Set for the code extend_past_expiry.
+	// MessageExpiresAt is when the message expires, and RequestedExpiresAt when the extended lease would have ended. They are set for the
+	// error code extend_past_expiry.
 	MessageExpiresAt   string `json:"messageExpiresAt,omitempty"`
 	RequestedExpiresAt string `json:"requestedExpiresAt,omitempty"`
 }
@@ -115,7 +117,7 @@ type BatchResult struct {
 	// Status is "sent" or "failed".
 	Status    string `json:"status"`
 	MessageID string `json:"messageId,omitempty"`
-	// Set if Status is "failed".
+	// StatusCode is the HTTP status of a message that failed. It, Code, Error and Retryable are set only if Status is "failed".
 	StatusCode int    `json:"statusCode,omitempty"`
 	Code       string `json:"code,omitempty"`
 	Error      string `json:"error,omitempty"`
@@ -139,7 +141,7 @@ type Extend struct {
 // Leases is the body of a request that acknowledges, extends or releases several leases. An acknowledgement sets only ReceiptHandles.
 type Leases struct {
 	ReceiptHandles []string `json:"receiptHandles"`
-	// The remaining fields are as in Extend, and apply to every lease.
+	// VisibilityTimeoutSeconds is the new duration of every listed lease. Release and Reason also apply to all of them, as in Extend.
 	VisibilityTimeoutSeconds *int64 `json:"visibilityTimeoutSeconds,omitempty"`
 	Release                  bool   `json:"release,omitempty"`
 	Reason                   string `json:"reason,omitempty"`

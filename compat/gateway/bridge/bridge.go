@@ -77,7 +77,8 @@ type Bridge struct {
 	writer writer
 	// interrupted is the checkpoint record of the last transaction that was abandoned with an unknown outcome.
 	interrupted record
-	// established is set once the checkpoint record has changed since Open, so a killed earlier bridge's last transaction cannot commit.
+	// established is set once the checkpoint record has changed since Open. From then on, a transaction left in flight by an earlier bridge
+	// process that was killed can no longer commit.
 	established bool
 
 	started     time.Time
@@ -87,7 +88,7 @@ type Bridge struct {
 	refreshedAt time.Time
 	pastHead    bool
 	shorter     bool   // at the last check, the source stream ended before the copy did
-	head        string // the source's last entry when the present run began
+	head        string // ID of the source stream's last entry when the current run began
 }
 
 const (
@@ -250,10 +251,12 @@ func (b *Bridge) locate(ctx context.Context) error {
 		switch {
 		case err != nil:
 			return fmt.Errorf("receiving side: %w", err)
-		case !less("0-0", had.newest): // the copy was deleted: start again
+		// The destination stream was deleted, so copy from the beginning again.
+		case !less("0-0", had.newest):
 			b.stored, b.Turn = text, rec.Turn
 			return nil
-		case less(had.newest, rec.Place): // the last entry was rejected, and the bridge stopped before rolling back its checkpoint
+		// The destination rejected the last entry, and the bridge stopped before it could roll its checkpoint record back.
+		case less(had.newest, rec.Place):
 			rec.Place, rec.Copied, rec.Passed = had.newest, rec.Copied-1, max(rec.Passed-1, 0)
 		}
 		if len(mine) == 0 || !less(rec.Place, mine[0].id) {
@@ -287,8 +290,8 @@ func (b *Bridge) locate(ctx context.Context) error {
 
 // locateMissing determines the position when the source lacks the destination's newest entry. known is the stored checkpoint.
 func (b *Bridge) locateMissing(ctx context.Context, known record, newest string) error {
-	// The source may itself be a copy of the destination. Entries that were copied to it and have since expired or been deleted need not be
-	// copied back.
+	// The source may itself be a copy of the destination, made by a bridge in the other direction, so read that bridge's checkpoint record.
+	// Entries that it copied, and that the source has since expired or deleted, need not be copied back.
 	text, err := b.do(ctx, b.from, "GET", recordKey(b.o.Stream)).ToString()
 	if err != nil && !valkey.IsValkeyNil(err) {
 		return fmt.Errorf("source: %w", err)
@@ -299,7 +302,7 @@ func (b *Bridge) locateMissing(ctx context.Context, known record, newest string)
 	if !known.Delayed {
 		return b.foreign(newest)
 	}
-	// A finished copy still gains entries as the delayed messages that were moved to it become due.
+	// Even after copying has finished, the destination stream gains entries of its own, as the delayed messages moved there become due.
 	list, err := b.do(ctx, b.from, "XREVRANGE", b.o.Stream, "+", "-", "COUNT", "1").ToArray()
 	if err != nil {
 		return fmt.Errorf("source: %w", err)
@@ -455,7 +458,8 @@ func (b *Bridge) run(ctx context.Context, follow bool) error {
 				return err
 			}
 		}
-		// The copy may never catch up with a busy stream, so reaching the entry that was last when the run began counts too.
+		// The copy may never catch up with a busy stream, so it is also complete once it reaches the source's last entry at the start of
+		// this run.
 		caught := read.caughtUp()
 		reached := caught || !less(b.Place, b.head)
 		b.pastHead = b.pastHead || reached
@@ -519,7 +523,7 @@ func (b *Bridge) checkSource(ctx context.Context) error {
 		return err
 	}
 	if list, err = b.do(ctx, b.to, "XREVRANGE", b.o.Copy, theirs[0].id, "-", "COUNT", "1").ToArray(); err != nil || len(list) == 0 {
-		return err // the copy was trimmed
+		return err // a failed read, or the copy was trimmed past that entry and cannot be compared
 	}
 	return fatal{fmt.Errorf("the source lost entries and reused lower IDs: entry %s cannot follow %s in the copy; copy into another "+
 		"stream (--copy NAME)", theirs[0].id, b.Place)}
@@ -590,8 +594,8 @@ func (b *Bridge) refreshSource(ctx context.Context, drained bool) error {
 	case s.last != b.Place:
 		return nil
 	}
-	// Entries that were added but never copied were trimmed, unless XDEL moved max-deleted-entry-id. Skip this for a Tercet source, where
-	// expiry looks the same as trimming.
+	// Entries that were added to the source but never copied count as trimmed, unless a changed max-deleted-entry-id shows an XDEL. Skip
+	// this for a Tercet source, where expiry looks the same as trimming.
 	if trimmed := passed - b.Passed; trimmed > 0 && b.Deleted != "" && s.deleted == b.Deleted && !b.fromTercet {
 		b.Trimmed += trimmed
 		b.log.Warn("the source trimmed entries before they were copied: the copy lacks them", "entries", trimmed, "up to", s.first)
@@ -611,7 +615,7 @@ func (b *Bridge) begin(ctx context.Context, first []entry) {
 	b.Passed, b.Deleted = s.added-s.length, s.deleted
 	for i := range first {
 		if less(first[i].id, s.first) {
-			b.Passed-- // the source trimmed this entry after it was read
+			b.Passed-- // the source trimmed this entry after the bridge had read it, so do not count it as skipped
 		}
 	}
 }
@@ -664,8 +668,8 @@ type reader struct {
 	err    error   // the error that ended reading
 }
 
-// batch is the result of a read. all means that the source had no more. Only an empty read shows that, because a source may return fewer
-// entries than requested.
+// batch is the result of one read of the source stream. Its field all is set if the source had no more entries. Only an empty read shows
+// that, because a source may return fewer entries than requested.
 type batch struct {
 	entries []entry
 	all     bool
@@ -692,7 +696,7 @@ func (r *reader) run(ctx context.Context, place string) {
 	defer close(r.done)
 	defer close(r.got)
 	block := false
-	count := 1 // the first entry's size determines the next count
+	count := 1 // read one entry first: its size determines the COUNT of the next read
 	var gathered []entry
 	for ctx.Err() == nil {
 		var es []entry

@@ -32,7 +32,8 @@ func (b *Bridge) Left(ctx context.Context) (left []string, err error) {
 		}
 		again := ""
 		if !b.fromTercet {
-			again = ", which would be redelivered to the group" // a gateway keeps dead letters in the pending list
+			// A gateway keeps dead letters in the group's pending entries list, so a copy would make them deliverable again.
+			again = ", which would be redelivered to the group"
 		}
 		for _, g := range groups {
 			n, err := b.parked(ctx, g.name)

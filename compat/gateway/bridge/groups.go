@@ -93,9 +93,10 @@ type command struct {
 type changes struct {
 	b     *Bridge
 	group string
-	// first creates or repositions the group. It is followed by the import of the HTTP leases in held, and then by rest.
+	// first holds the commands that create or reposition the group. They run first, then the import of held, then the commands in rest.
 	first, rest []command
-	held        []string
+	// held lists the HTTP leases to import, as pairs of entry ID and delivery count.
+	held []string
 }
 
 func (c *changes) size() int { return len(c.first) + len(c.held)/2 + len(c.rest) }
@@ -160,7 +161,7 @@ func (b *Bridge) copyGroup(ctx context.Context, g groupInfo, theirs map[string]g
 	}
 	position, read := g.position, g.read
 	if less(b.Place, position) {
-		position, read = b.Place, "" // the position must not pass entries that are not copied yet
+		position, read = b.Place, "" // the group's position at the destination must not be ahead of the last entry copied
 	}
 	todo := changes{b: b, group: g.name}
 	if !exists || old.position != position || read != "" && old.read != read {
@@ -252,7 +253,7 @@ type pages struct {
 func newPages(ctx context.Context, b *Bridge, source bool, group string) (*pages, error) {
 	p := &pages{b: b, source: source, group: group, queue: b.o.Consumer, more: true}
 	if source && b.fromTercet || !source && b.toTercet {
-		p.queue = engine.HTTPConsumer // a reserved name on a Tercet cluster
+		p.queue = engine.HTTPConsumer // a Tercet cluster uses this reserved consumer name for HTTP leases
 	}
 	return p, p.fetch(ctx, "-")
 }

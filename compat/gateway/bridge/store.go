@@ -34,10 +34,10 @@ type record struct {
 	Turn uint64 `json:"turn"`
 	// Delayed is set once MoveDelayed has begun. The copy is then complete, and groups are no longer copied.
 	Delayed bool `json:"delayed,omitempty"`
-	// Groups has the position that the bridge last set for each group, keyed by groupName. Own has the groups that consumers at the
-	// destination have taken over.
+	// Groups has the position that the bridge last set for each consumer group, keyed by the group's quoted name.
 	Groups map[string]string `json:"groups,omitempty"`
-	Own    map[string]bool   `json:"own,omitempty"`
+	// Own marks the groups that consumers at the destination have started to read, which the bridge no longer updates.
+	Own map[string]bool `json:"own,omitempty"`
 
 	stored string // the JSON text as stored at the destination
 }

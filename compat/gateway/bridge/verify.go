@@ -8,8 +8,10 @@ import (
 
 // Comparison is the result of comparing a stream with its copy.
 type Comparison struct {
-	// Source and Copy count the entries up to Position; Missing, Foreign and Different say how they differ.
-	Source, Copy                int64
+	// Source and Copy count the entries of the source stream and of its copy, up to the bridge's position.
+	Source, Copy int64
+	// Missing counts the entries that only the source has, Foreign those in the copy that did not come from the source, and Different those
+	// whose contents differ.
 	Missing, Foreign, Different int64
 	// Deleted counts the copy's entries that the source has since deleted or trimmed. They are not differences.
 	Deleted int64
@@ -56,7 +58,8 @@ func (b *Bridge) Verify(ctx context.Context, since Comparison, progress func(int
 			return c, fmt.Errorf("receiving side: %w", err)
 		}
 		if !okS && !okD {
-			// After one XDEL, every lower ID looks possibly deleted. But any entries beyond the number copied must be foreign.
+			// After one XDEL at the source, any entry with a lower ID that only the copy has looks as if the source had deleted it. But if
+			// the copy has more entries than the bridge copied, the surplus must come from another writer.
 			if foreign := c.Copy - b.Copied; foreign > c.Foreign && !b.Delayed {
 				c.Deleted -= foreign - c.Foreign
 				c.Foreign = foreign
@@ -153,7 +156,8 @@ func (r *ranges) next(ctx context.Context) (entry, bool, error) {
 			return entry{}, false, err
 		}
 		r.at = 0
-		r.end = len(r.list) == 0 // a short page may only mean that the reply was full
+		// Only an empty page marks the end of the stream: a short one may just have hit the reply size limit.
+		r.end = len(r.list) == 0
 		if len(r.list) > 0 {
 			r.last, r.count = r.list[len(r.list)-1].id, min(r.b.batchSize(r.list), readCountMax)
 		}

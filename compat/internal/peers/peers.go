@@ -53,8 +53,8 @@ const (
 // ErrTooLarge is returned for a request above ArgumentBytesMax.
 var ErrTooLarge = errors.New("the arguments of a command that runs on all nodes may have 3 MiB in total")
 
-// magic begins a request. Releases without this package ignore it: 0x80 is no broadcast kind of theirs, and those that take every broadcast
-// for a published message read the rest as a channel length beyond the payload.
+// magic is the prefix of a request between nodes. It is chosen so that older releases ignore the request: they know no broadcast kind 0x80,
+// and those that treat every broadcast as a pub/sub message read a channel length that exceeds the payload.
 const magic = "\x80\xff\xff\xff\xff\x0f"
 
 // Group sends requests to the Valkey front ends of all nodes, including this one.
@@ -91,7 +91,7 @@ func (g *Group) Others(op Op, args ...[]byte) ([]Item, error) {
 		ctx, cancel := context.WithTimeout(context.Background(), Timeout)
 		responses := g.Transport.Broadcast(ctx, request)
 		cancel()
-		// All nodes share one cursor, so the page ends where the first truncated response does.
+		// One cursor pages through the results of all nodes, so the merged page ends at the lowest last key of any truncated response.
 		var page []Item
 		next := ""
 		for _, response := range responses {

@@ -18,7 +18,8 @@ const replyKept = 1 << 20
 
 // room discards the first used bytes and makes room for another read.
 func (r *replyBuffer) room(used int) error {
-	if used > 0 { // otherwise every read would copy a large reply onto itself
+	// Skip the shift if nothing was consumed, or every read would copy a large partial reply onto itself.
+	if used > 0 {
 		r.b = r.b[:copy(r.b, r.b[used:])]
 	}
 	switch {

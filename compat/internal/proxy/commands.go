@@ -38,8 +38,8 @@ func (c *Client) sendTo(u *session, args [][]byte, replies int, after []byte) {
 		} else if s := selectionOf(args); s != nil {
 			w.sent = &sentCommand{replies: 1, selects: s}
 		}
+	// Do not track PING or an unsubscribe from all channels: neither can fail, and the latter has an unknown number of confirmations.
 	case command.Is(args[0], "ping"), len(args) == 1 && strings.Contains(command.Lower(args[0]), "unsub"):
-		// PING and unsubscribing from everything cannot fail, and the latter has an unknown number of confirmations.
 	default:
 		w = &pendingReply{sent: &sentCommand{raw: raw.B, replies: max(len(args)-1, 1), sub: command.Lower(args[0])}}
 	}
@@ -81,7 +81,7 @@ func (c *Client) Exec(t *Transaction, after []byte) {
 		return
 	}
 	if watched != nil && (u != watched || u.isClosed()) {
-		// The WATCH was on another shard or a lost connection, so abort as if its keys had changed.
+		// The client's WATCH was on another shard or on a lost connection, so abort EXEC as if the watched keys had changed.
 		if !watched.isClosed() {
 			watched.enqueue([][]byte{[]byte("UNWATCH")}, nil, &pendingReply{})
 			watched.send()
@@ -129,7 +129,7 @@ func (c *Client) Watch(args [][]byte, slot int) {
 		c.conn.Respond(func(w *resp.Buffer) { w.Error("CROSSSLOT Watched keys must be on the same shard") })
 		return
 	case c.watch != nil && c.watch != u:
-		// The first WATCH was lost with its connection. Keep c.watch, so that EXEC aborts.
+		// The connection that held the client's earlier WATCH was lost. Reply OK, but leave c.watch pointing to it, so that EXEC aborts.
 		c.conn.Respond((*resp.Buffer).OK)
 		return
 	}
@@ -177,7 +177,7 @@ func (c *Client) Subscribe(name string, args [][]byte, slot int) {
 	sharded := name == "ssubscribe" || name == "sunsubscribe"
 	clustered := c.p.Clustered()
 	if !sharded || !clustered {
-		slot = -1 // every shard receives non-sharded messages
+		slot = -1 // any shard will do, because non-sharded pub/sub messages reach all of them
 	}
 	if sharded && clustered && slot < 0 {
 		// SUNSUBSCRIBE without channels goes to every shard with subscriptions.

@@ -18,7 +18,8 @@ func (c *Client) loginAgain(u *session) {
 // stayLoggedIn renews the login whenever it is due, until the session ends. A subscriber sends no commands that would trigger the renewal.
 func (u *session) stayLoggedIn() {
 	for {
-		timer := time.NewTimer(min(u.login.left(), time.Minute)) // wake regularly: a rejected login is retried sooner
+		// Wake at least once a minute, because a rejected login moves the next renewal forward.
+		timer := time.NewTimer(min(u.login.left(), time.Minute))
 		select {
 		case <-u.ended:
 			timer.Stop()

@@ -14,7 +14,7 @@ import (
 type merger struct {
 	s      Reply
 	policy string
-	// For SCAN: the current shard and the number of shards.
+	// shard is the index of the shard that a SCAN is reading, and shards the number of shards. Other commands do not use them.
 	shard, shards uint64
 
 	mu      sync.Mutex

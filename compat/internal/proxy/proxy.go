@@ -57,7 +57,8 @@ type Pool struct {
 	asked  time.Time              // when the upstream was last asked for its shards
 }
 
-// Conn is a client connection as the proxy sees it. Only the goroutine that reads the client's commands calls its first group of methods.
+// Conn is a client connection as the proxy sees it. V3, Place, Respond, Refuse, PassOn and Settle are called only by the goroutine that
+// reads the client's commands.
 type Conn interface {
 	// V3 reports whether the client speaks RESP3.
 	V3() bool
@@ -76,7 +77,8 @@ type Conn interface {
 	Push(message []byte)
 	// Flush wakes the client's writer.
 	Flush()
-	// AwaitRoom blocks the goroutine that reads upstream replies while the client is too far behind to take next. Recheck wakes it.
+	// AwaitRoom applies backpressure: it blocks the goroutine that reads the upstream connection from, until the client has read enough of
+	// its output to make room for the reply next. Recheck makes it test that condition again.
 	AwaitRoom(next Reply, from Receiver)
 	Recheck()
 	Close()
@@ -86,7 +88,8 @@ type Conn interface {
 type Reply interface {
 	// Fill completes this position in the reply queue with one reply. It takes ownership of raw.
 	Fill(raw []byte) bool
-	// Expect makes this queue position hold n replies from a shared connection. It blocks while the client awaits more than Ahead.
+	// Expect makes this queue position hold n replies from a shared connection. It blocks while the number of replies that the client
+	// awaits exceeds the pipeline limit, Ahead.
 	Expect(n int)
 	// Add appends a copy of some of the replies that Expect announced. last completes the position in the reply queue.
 	Add(raw []byte, last bool) bool
@@ -148,7 +151,8 @@ func (c *Client) Ping(args [][]byte) bool {
 	}
 	replies := 1
 	if !c.conn.V3() {
-		replies = -1 // in RESP2 the reply looks like a pub/sub message
+		// In RESP2, a subscriber's PING reply looks like a pub/sub message, so expect no ordinary reply.
+		replies = -1
 	}
 	c.sendTo(u, args, replies, nil)
 	return true
@@ -203,12 +207,14 @@ func (t *Transaction) Add(args [][]byte, slot int) {
 // Limits of one client's session with the upstream.
 const (
 	DialTimeout = 5 * time.Second
-	// Ahead limits the commands awaiting replies, keptMax the bytes of them kept for redirection, and sendBuffer the unsent bytes.
-	Ahead      = 4096
-	keptMax    = 4 << 20
+	// Ahead limits a client's commands that await replies from the upstream.
+	Ahead = 4096
+	// keptMax limits the bytes of sent commands that are kept for resending after a redirection.
+	keptMax = 4 << 20
+	// sendBuffer limits the bytes of commands that are buffered and not yet sent to the upstream.
 	sendBuffer = 64 << 10
-	// aheadMax limits the commands awaiting replies while the client is not reading, because many clients write a whole pipeline first.
-	// Each command beyond Ahead charges pendingReplyBytes to the budget.
+	// aheadMax replaces the pipeline limit Ahead while the client is not reading its replies, because many clients write a whole pipeline
+	// first. Each command beyond Ahead charges pendingReplyBytes to the memory budget.
 	aheadMax          = 1 << 17
 	pendingReplyBytes = 512
 	// replyMax bounds one reply.

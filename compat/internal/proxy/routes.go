@@ -191,7 +191,7 @@ func (u *session) follow(w *pendingReply) bool {
 		c.p.moved(slot, addr)
 	}
 	if sent.watched {
-		// The new shard has no WATCH, so abort as if the keys had changed.
+		// The transaction was redirected to a shard that does not have the client's WATCH, so abort it as if the watched keys had changed.
 		null := resp.Buffer{V3: sent.v3}
 		null.NullArray()
 		if w.s.Fill(null.B) {

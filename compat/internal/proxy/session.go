@@ -26,11 +26,11 @@ type session struct {
 
 	mu      sync.Mutex
 	moved   sync.Cond
-	out     resp.Buffer // not yet sent
+	out     resp.Buffer // commands not yet sent to the upstream
 	spare   []byte
 	waiting []pendingReply // commands awaiting replies, in order
 	kept    int            // total size of the commands that await replies
-	beyond  int            // commands above the pipeline limit Ahead, charged to the memory budget
+	beyond  int            // number of outstanding commands above the pipeline limit; each is charged to the memory budget
 	untaken bool           // the client is not reading its replies
 	closed  bool
 	ending  bool
@@ -50,9 +50,10 @@ type pendingReply struct {
 // sentCommand is the state of a command that may be redirected, has several replies, or otherwise needs more than a reply position.
 type sentCommand struct {
 	raw  []byte
-	left int // replies outstanding; only the last goes to the client
-	// redirect is the first MOVED or ASK reply. With strict, the first error is kept in refusal and replaces the final reply.
+	left int // number of replies still to come; only the last goes to the client
+	// redirect is the first MOVED or ASK error among the command's replies.
 	redirect string
+	// strict is set if the first error among the replies, kept in refusal, must go to the client in place of the last reply.
 	strict   bool
 	readOnly bool // one of the replies was READONLY
 	refusal  []byte
@@ -63,7 +64,7 @@ type sentCommand struct {
 	v3      bool
 	merger  *merger
 	part    int        // index of this shard's reply among those being merged
-	at      *session   // the session that replied; read it only after Conn.Settle
+	at      *session   // the upstream connection that replied; read it only after Conn.Settle has returned
 	replies int        // total number of replies that the command has
 	selects *selection // nil for a command that selects no database
 }
@@ -241,14 +242,14 @@ func (c *Client) sessionAt(addr string) (*session, error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if c.left {
-		// A redirection after the client stopped sending: close the session after the reply.
+		// The client has stopped sending, so this connection is only for a redirected command. Close it after the reply.
 		u.mu.Lock()
 		u.ending = true
 		u.mu.Unlock()
 		_ = u.nc.SetReadDeadline(time.Now().Add(linger))
 	}
 	if other := c.sessions[addr]; other != nil && !other.isClosed() {
-		u.nc.Close() // a redirection and a new command dialled concurrently
+		u.nc.Close() // another goroutine connected to the same server meanwhile, so use its connection
 		return other, nil
 	}
 	if c.sessions == nil {
@@ -330,7 +331,8 @@ func (c *Client) Close(blocked bool) {
 		u.send()
 		u.mu.Lock()
 		u.ending = true
-		if len(u.waiting) == 0 || blocked { // a blocked command could consume data that nobody will read
+		// Close at once if no reply is due, or if a command is blocked upstream: it could consume data that the client will never read.
+		if len(u.waiting) == 0 || blocked {
 			u.nc.Close()
 		} else {
 			_ = u.nc.SetReadDeadline(time.Now().Add(linger))

@@ -47,21 +47,21 @@ type relay struct {
 
 	mu      sync.Mutex
 	moved   sync.Cond
-	out     []byte // not yet sent
+	out     []byte // commands not yet sent to the upstream
 	waiting []relayWait
 	clients int
 	// ending is set when no more commands are taken; the connection is closed when all are answered.
 	ending, closed bool
-	// For detecting a silent upstream: owed means that a reply was outstanding at the last check, and heard that data has arrived since.
-	// Only the receiver uses them.
+	// owed and heard detect an unresponsive upstream. owed is set if a reply was outstanding at the last check, and heard if data has
+	// arrived since. Only the goroutine that reads replies uses them.
 	owed, heard bool
 }
 
 // relayWait is one client's run of commands that await replies.
 type relayWait struct {
 	c    *Client
-	s    Reply // receives the replies; nil to discard them
-	left int   // replies outstanding
+	s    Reply // position in the client's reply queue for the replies; nil to discard them
+	left int   // number of replies still to come
 }
 
 // sharedRun is a run of commands that are adjacent in the client's read buffer and go to a shared upstream connection together.
@@ -324,7 +324,8 @@ func (r *relay) deliver(scan *resp.Scanner, buf []byte) (used int, err error) {
 	for {
 		r.mu.Lock()
 		if len(r.waiting) == 0 {
-			if r.ending || used < len(buf) { // done, or an unexpected reply: the connection is out of sync
+			// No command awaits a reply. Close the connection if it is shutting down, or if unexpected data shows that it is out of sync.
+			if r.ending || used < len(buf) {
 				err = net.ErrClosed
 			}
 			r.mu.Unlock()

@@ -95,7 +95,7 @@ func (e *Endpoint) serve(c net.Conn) {
 	e.conns[c] = p
 	e.mu.Unlock()
 	e.group.Go(func() { p.copy(c, s) })
-	p.copy(s, c) // until the client disconnects or is cut off
+	p.copy(s, c) // forward the client's data until it disconnects or its connection is cut
 	e.mu.Lock()
 	delete(e.conns, c)
 	e.mu.Unlock()

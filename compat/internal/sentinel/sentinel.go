@@ -104,7 +104,8 @@ func (s *Sentinel) exchangeNames() {
 // Start follows the leader until stop is closed. changed is signalled when the leader may have changed. It must be called before Use.
 func (s *Sentinel) Start(wg *sync.WaitGroup, changed, stop <-chan struct{}) {
 	s.share = make(chan struct{}, 1)
-	wg.Go(func() { // a slow peer must not delay an announcement
+	// Exchange master names in a separate goroutine, so that a slow node cannot delay the announcement of a failover.
+	wg.Go(func() {
 		for {
 			select {
 			case <-s.share:
@@ -147,7 +148,8 @@ func (s *Sentinel) step(f *follower, now time.Time) <-chan time.Time {
 	case f.isolatedSince.IsZero():
 		f.isolatedSince = now
 	case !f.disconnected && now.Sub(f.isolatedSince) >= isolatedAfter && len(s.usedNames()) > 0:
-		// Clients that do not subscribe look for the master again only when their connection breaks.
+		// This node has lost its quorum, so disconnect its clients: those that do not subscribe to failover events look for a new master
+		// only when their connection breaks.
 		f.disconnected = true
 		s.Disconnect()
 	}

@@ -23,8 +23,8 @@ const (
 	// message.
 	waitDefault = 2
 	waitMax     = 60
-	// idleWaitDivisor shortens the virtual clock's wait for messages that are ready but not leased. A long poll gets them with the next log
-	// entry, and a consumer between two receives soon after.
+	// idleWaitDivisor divides the time that the virtual clock waits for consumers when messages are ready but not leased. A short wait is
+	// enough: a long poll gets them with the next log entry, and any other active consumer with its next receive.
 	idleWaitDivisor = 8
 	// clockPoll is how often an advance of the virtual clock checks whether consumers have made progress.
 	clockPoll = 2 * time.Millisecond
@@ -99,14 +99,15 @@ func (w *clockWalk) run() *errs.Error {
 		return e
 	}
 	for {
-		// Check the extensions before the engine, so that a push worker that has just gone idle shows in the query as a waiting
-		// consumer.
+		// Ask whether pushes are in progress before querying the engine, so that a push worker that has just gone idle shows in the query
+		// as a waiting consumer.
 		pushing := w.wait > 0 && !w.moved && w.pushing()
 		due, e := w.queryDue()
 		switch {
 		case e != nil:
 			return e
-		case due.Next == 1: // due now: delayed messages become visible only when a log entry is applied
+		// A delayed message is due now. It becomes visible only when a log entry is applied, so propose an empty one.
+		case due.Next == 1:
 			if e := w.propose(&engine.Tick{}); e != nil {
 				return e
 			}
@@ -177,8 +178,8 @@ func (w *clockWalk) busy(due *engine.Answer, pushing bool) (busy bool) {
 			busy = busy || !a.absent
 		}
 	}
-	// The engine's query reports only recent leases. An older one may be a push in progress or a lease that should expire, so before the
-	// first step the clock also waits for busy extensions.
+	// The engine's query reports only recent leases. An older lease may belong to a push in progress or may be meant to expire, so before
+	// its first step the virtual clock also waits, for a limited time, while pushes are in progress.
 	return busy || pushing && w.pushes.waited(now) < w.wait
 }
 

@@ -17,9 +17,11 @@ import (
 // Options configure the routes.
 type Options struct {
 	Members Members
-	// Version, VirtualClock and TokenWarning are those of server.Options.
-	Version      string
+	// Version is the release that /v1/node shows if the backend reports none.
+	Version string
+	// VirtualClock enables POST /v1/clock/advance.
 	VirtualClock bool
+	// TokenWarning, if set, returns a warning about access that tokens do not protect, for the response to POST /v1/tokens.
 	TokenWarning func() string
 	// Busy holds the Busy function of each server.Extension.
 	Busy []func(context.Context) bool

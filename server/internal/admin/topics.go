@@ -17,7 +17,8 @@ func listTopics(x *request.Context) (any, *errs.Error) {
 		return nil, e
 	}
 	var topics []engine.TopicInfo
-	for after, most := q.Get("after"), limit; ; most = PageMax { // later pages are large: the token may see only a few of many topics
+	// After the first query, fetch the largest pages, because the token may be allowed to see only a few of many topics.
+	for after, most := q.Get("after"), limit; ; most = PageMax {
 		answer, e := x.QueryInSlot(engine.Query{Kind: engine.QueryTopics, After: after, Max: most})
 		if e != nil {
 			return nil, e

@@ -132,7 +132,8 @@ func connState(conn net.Conn, state http.ConnState) {
 	}
 	switch state {
 	case http.StateActive:
-		c.begin() // Read may not have seen this request start, if it arrived with the previous one
+		// Mark the connection busy here too, because Read misses the start of a request that arrived together with the previous one.
+		c.begin()
 	case http.StateIdle:
 		c.state.CompareAndSwap(connBusy, connIdle)
 		c.expect(true)

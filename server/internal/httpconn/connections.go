@@ -37,7 +37,7 @@ func (k *connections) admit(c *headConn) bool {
 	var evicted *headConn
 	defer func() {
 		if evicted != nil {
-			evicted.Close() // called without the lock, which Close takes
+			evicted.Close() // close the evicted connection after unlocking, because Close takes the same lock
 		}
 	}()
 	k.mu.Lock()

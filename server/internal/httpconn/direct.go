@@ -37,12 +37,14 @@ type direct struct {
 
 	// cancel cancels the context that all requests of the connection share.
 	cancel context.CancelFunc
-	// watch runs checkDisconnect periodically while watching is set, until finished is set. It keeps running across requests, because
-	// resetting a timer costs as much as parsing a request. requestsAtCheck is the value of requests at the last check.
-	watch              *time.Timer
+	// watch is the timer that periodically checks whether the client has disconnected. It keeps running across requests, because resetting
+	// a timer costs as much as parsing a request.
+	watch *time.Timer
+	// watching is set while the disconnect timer runs. finished stops it for good.
 	watching, finished atomic.Bool
 	requests           atomic.Uint32
-	requestsAtCheck    uint32
+	// requestsAtCheck is the connection's request count at the last check for a disconnect.
+	requestsAtCheck uint32
 
 	// now caches the time at which the current request was parsed, or the last one finished.
 	now time.Time
@@ -243,7 +245,7 @@ func (d *direct) serve() (again bool) {
 		putBuffer(w.buf)
 		w.buf = nil
 		if p := recover(); p != nil {
-			again = false // close, so that a partial response does not look complete
+			again = false // close the connection after a panic, so that a partial response does not look complete
 			if e, ok := p.(error); !ok || !errors.Is(e, http.ErrAbortHandler) {
 				d.s.config.Log.Error("panic in a response", "panic", p, "stack", string(debug.Stack()))
 			}

@@ -26,7 +26,7 @@ type Response struct {
 	d      *direct
 	header http.Header
 	status int
-	buf    *buffer // what has been written and not sent
+	buf    *buffer // response bytes that the handler has written and that are not sent yet
 	// headSent is set once the status line and headers are committed. chunked is set if the body's length was unknown then.
 	headSent, chunked bool
 	close             bool
@@ -195,7 +195,8 @@ func (w *Response) Created(position, term uint64, zones int, id, requestID strin
 	b = append(b, "\r\n\r\n"+before...)
 	b = append(b, id...)
 	w.buf.b = append(b, behind...)
-	w.status, w.headSent = http.StatusCreated, true // sent later by end, after the handler has released its resources
+	// The response is only buffered here. It is sent after the handler has returned and released its resources.
+	w.status, w.headSent = http.StatusCreated, true
 }
 
 // Write implements io.Writer, for http.Header.Write.

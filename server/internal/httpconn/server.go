@@ -95,7 +95,7 @@ func (s *Server) Refused() uint64 { return s.refused.Load() }
 func (s *Server) Serve(l net.Listener) error {
 	bound, err := s.listen(l)
 	if err != nil {
-		return l.Close() // Shutdown has begun
+		return l.Close() // registering the listener fails only once Shutdown has begun
 	}
 	go bound.run()
 	err = s.HTTP.Serve(bound)

@@ -71,7 +71,8 @@ func (x *Context) CountPublish(n int) *errs.Error {
 // refund returns the bytes of a rejected publish to the token's daily quota.
 func (x *Context) refund() {
 	if use := x.metered; use.Bytes > 0 && use.Limits.BytesPerDay > 0 {
-		x.metered, use.Back, use.Publish = auth.Use{}, true, false // an older leader ignores the refund flag, and must not count a second publish
+		// Clear Publish in the refund request: a leader of an older release ignores the refund flag Back, and would count a second publish.
+		x.metered, use.Back, use.Publish = auth.Use{}, true, false
 		_ = x.count(use)
 	}
 }

@@ -93,7 +93,7 @@ func (x *Context) ReadRaw(dst []byte, max int) ([]byte, *errs.Error) {
 			return dst, BodyError(err)
 		}
 		if int64(len(dst)-start) == length {
-			continue // the body is complete, so no deadline is needed
+			continue // the whole body has arrived, so skip setting a read deadline
 		}
 		if paced = paced || time.Since(x.Start) > rateEnforcedAfter; paced {
 			got := time.Duration(len(dst)-start) * time.Second / time.Duration(x.TransferRate)

@@ -27,10 +27,12 @@ type Env struct {
 	Log     hclog.Logger
 	// Authorizer is nil if every request is allowed.
 	Authorizer Authorizer
-	// RequestTimeout, TransferGrace and TransferRate are those of server.Limits.
+	// RequestTimeout bounds the wait for a command's result. TransferGrace is the time that a client gets before the minimum transfer rate
+	// applies.
 	RequestTimeout, TransferGrace time.Duration
-	TransferRate                  int64
-	Load                          Load
+	// TransferRate is the minimum transfer rate, in bytes per second.
+	TransferRate int64
+	Load         Load
 	// Drained ends when the server begins to drain.
 	Drained context.Context
 

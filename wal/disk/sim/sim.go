@@ -94,7 +94,7 @@ type state struct {
 	dead     bool
 	deadCh   chan struct{} // closed when the power fails
 	released chan struct{} // closed by Release
-	thawed   chan struct{} // closed while not frozen
+	thawed   chan struct{} // this channel is closed unless the disk is frozen
 	latency  func() time.Duration
 }
 
@@ -113,7 +113,7 @@ type write struct {
 // dirOp is an unsynced directory change.
 type dirOp struct {
 	dir      string
-	from, to string // from is empty for a creation, to for a removal
+	from, to string // old and new file name; from is empty for a creation, and to is empty for a removal
 	node     *node
 }
 
@@ -354,8 +354,8 @@ func (d *Disk) keepNames(names map[string]*node, keep Keep) {
 		switch {
 		case op.from == "":
 			names[op.to] = op.node
+		// Skip a rename or removal whose source file did not survive the power loss.
 		case names[op.from] != op.node:
-			// The operation's source file did not survive.
 		case op.to == "":
 			delete(names, op.from)
 		default:
@@ -486,7 +486,8 @@ func (d *Disk) begin(kind string, waits bool) (outcome, error) {
 	}
 	d.ops++
 	d.kinds[kind]++
-	if d.crashAt > 0 && d.ops >= d.crashAt && !d.dead { // >= because operation crashAt may have returned early with another error
+	// Compare with >=, because the operation that was meant to crash may have returned early with another error.
+	if d.crashAt > 0 && d.ops >= d.crashAt && !d.dead {
 		return crashes, nil
 	}
 	if d.ops == d.failAt {
