@@ -73,16 +73,17 @@ linters:
         engine-keyed: {files: ["**/engine/internal/{order,proto,store,block,session,document,topic,idempotency,ledger,group,backlog}/*"], deny: [{pkg: tercet.dev/tercet/engine/internal/keyed$}]}
         engine-waiter: {files: ["**/engine/internal/{order,proto,store,block,session,document,topic,idempotency,ledger,group,backlog,keyed}/*"], deny: [{pkg: tercet.dev/tercet/engine/internal/waiter$}]}
         engine-delay: {files: ["**/engine/internal/{order,proto,store,block,session,document,topic,idempotency,ledger,group,backlog,keyed,waiter}/*"], deny: [{pkg: tercet.dev/tercet/engine/internal/delay$}]}
-        engine-upload: {files: ["**/engine/internal/*/*", "!**/engine/internal/{upload,keyspace,publish,shard,queue,keys,stream,apply,checkpoint,speculation}/*"], deny: [{pkg: tercet.dev/tercet/engine/internal/upload$}]}
-        engine-keyspace: {files: ["**/engine/internal/*/*", "!**/engine/internal/{keyspace,publish,shard,queue,keys,stream,apply,checkpoint,speculation}/*"], deny: [{pkg: tercet.dev/tercet/engine/internal/keyspace$}]}
-        engine-publish: {files: ["**/engine/internal/*/*", "!**/engine/internal/{publish,shard,queue,keys,stream,apply,checkpoint,speculation}/*"], deny: [{pkg: tercet.dev/tercet/engine/internal/publish$}]}
-        engine-shard: {files: ["**/engine/internal/*/*", "!**/engine/internal/{shard,queue,keys,stream,apply,checkpoint,speculation}/*"], deny: [{pkg: tercet.dev/tercet/engine/internal/shard$}]}
-        engine-queue: {files: ["**/engine/internal/*/*", "!**/engine/internal/{queue,keys,stream,apply,checkpoint,speculation}/*"], deny: [{pkg: tercet.dev/tercet/engine/internal/queue$}]}
-        engine-keys: {files: ["**/engine/internal/*/*", "!**/engine/internal/{keys,stream,apply,checkpoint,speculation}/*"], deny: [{pkg: tercet.dev/tercet/engine/internal/keys$}]}
-        engine-stream: {files: ["**/engine/internal/*/*", "!**/engine/internal/{stream,apply,checkpoint,speculation}/*"], deny: [{pkg: tercet.dev/tercet/engine/internal/stream$}]}
-        engine-apply: {files: ["**/engine/internal/*/*", "!**/engine/internal/{apply,checkpoint,speculation}/*"], deny: [{pkg: tercet.dev/tercet/engine/internal/apply$}]}
-        engine-checkpoint: {files: ["**/engine/internal/*/*", "!**/engine/internal/{checkpoint,speculation}/*"], deny: [{pkg: tercet.dev/tercet/engine/internal/checkpoint$}]}
-        engine-speculation: {files: ["**/engine/internal/*/*", "!**/engine/internal/speculation/*"], deny: [{pkg: tercet.dev/tercet/engine/internal/speculation$}]}
+        engine-upload: {files: ["**/engine/internal/*/*", "!**/engine/internal/{upload,keyspace,publish,shard,queue,keys,stream,apply,checkpoint,speculation,scrub}/*"], deny: [{pkg: tercet.dev/tercet/engine/internal/upload$}]}
+        engine-keyspace: {files: ["**/engine/internal/*/*", "!**/engine/internal/{keyspace,publish,shard,queue,keys,stream,apply,checkpoint,speculation,scrub}/*"], deny: [{pkg: tercet.dev/tercet/engine/internal/keyspace$}]}
+        engine-publish: {files: ["**/engine/internal/*/*", "!**/engine/internal/{publish,shard,queue,keys,stream,apply,checkpoint,speculation,scrub}/*"], deny: [{pkg: tercet.dev/tercet/engine/internal/publish$}]}
+        engine-shard: {files: ["**/engine/internal/*/*", "!**/engine/internal/{shard,queue,keys,stream,apply,checkpoint,speculation,scrub}/*"], deny: [{pkg: tercet.dev/tercet/engine/internal/shard$}]}
+        engine-queue: {files: ["**/engine/internal/*/*", "!**/engine/internal/{queue,keys,stream,apply,checkpoint,speculation,scrub}/*"], deny: [{pkg: tercet.dev/tercet/engine/internal/queue$}]}
+        engine-keys: {files: ["**/engine/internal/*/*", "!**/engine/internal/{keys,stream,apply,checkpoint,speculation,scrub}/*"], deny: [{pkg: tercet.dev/tercet/engine/internal/keys$}]}
+        engine-stream: {files: ["**/engine/internal/*/*", "!**/engine/internal/{stream,apply,checkpoint,speculation,scrub}/*"], deny: [{pkg: tercet.dev/tercet/engine/internal/stream$}]}
+        engine-apply: {files: ["**/engine/internal/*/*", "!**/engine/internal/{apply,checkpoint,speculation,scrub}/*"], deny: [{pkg: tercet.dev/tercet/engine/internal/apply$}]}
+        engine-checkpoint: {files: ["**/engine/internal/*/*", "!**/engine/internal/{checkpoint,speculation,scrub}/*"], deny: [{pkg: tercet.dev/tercet/engine/internal/checkpoint$}]}
+        engine-speculation: {files: ["**/engine/internal/*/*", "!**/engine/internal/{speculation,scrub}/*"], deny: [{pkg: tercet.dev/tercet/engine/internal/speculation$}]}
+        engine-scrub: {files: ["**/engine/internal/*/*", "!**/engine/internal/scrub/*"], deny: [{pkg: tercet.dev/tercet/engine/internal/scrub$}]}
         codec:
           files: ["**/internal/codec/**"]
           allow: [$gostd]

@@ -262,6 +262,7 @@ const (
 	LostRemoved            = proto.LostRemoved
 	LostPurged             = proto.LostPurged
 	LostSkipped            = proto.LostSkipped
+	LostDamaged            = proto.LostDamaged
 	LostDropped            = proto.LostDropped
 	QueryPeek              = proto.QueryPeek
 	QueryBrowse            = proto.QueryBrowse

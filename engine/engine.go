@@ -5,15 +5,21 @@ import (
 
 	"github.com/cockroachdb/pebble/v2"
 
+	"tercet.dev/tercet/engine/internal/scrub"
 	"tercet.dev/tercet/engine/internal/shard"
 	"tercet.dev/tercet/engine/internal/speculation"
+	"tercet.dev/tercet/internal/integrity"
 )
 
 // Engine is the state machine of one shard: see DESIGN.md beside this file.
 type Engine struct {
 	shard        *shard.Shard
 	speculations speculation.Host
+	scrub        scrub.Store
 }
+
+// Integrity returns the operations with which package raft scrubs and repairs the store.
+func (e *Engine) Integrity() integrity.Store { return &e.scrub }
 
 // Applied returns the index and term of the last applied entry.
 func (e *Engine) Applied() (index, term uint64) {

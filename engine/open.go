@@ -12,6 +12,7 @@ import (
 	"tercet.dev/tercet/engine/internal/shard"
 	"tercet.dev/tercet/engine/internal/store"
 	"tercet.dev/tercet/engine/internal/topic"
+	"tercet.dev/tercet/internal/integrity"
 	"tercet.dev/tercet/internal/limits"
 )
 
@@ -40,6 +41,9 @@ type Options struct {
 	Log        Log
 	InLogBytes int64
 
+	// Peers, which only package raft can set, supplies intact copies of damaged payloads. Without it, reading one stops the engine.
+	Peers integrity.Peers
+
 	// Overrides for tests: see the fields of the same names in store.Config.
 	residentSlots, scanLimit int
 	pageShift                uint8
@@ -62,7 +66,7 @@ func (o Options) config() store.Config {
 	if o.Logger == nil {
 		o.Logger = hclog.NewNullLogger()
 	}
-	return store.Config{Dir: o.Dir, FS: o.FS, Shard: o.Shard, Logger: o.Logger, OnFatal: o.OnFatal, Spawn: o.Spawn, Log: o.Log,
+	return store.Config{Dir: o.Dir, FS: o.FS, Shard: o.Shard, Logger: o.Logger, OnFatal: o.OnFatal, Spawn: o.Spawn, Log: o.Log, Peers: o.Peers,
 		CacheBytes: cmp.Or(o.CacheBytes, 64<<20), MemTableBytes: cmp.Or(o.MemTableBytes, 32<<20), RecentBytes: cmp.Or(o.RecentBytes, 64<<20),
 		CheckpointLogBytes: cmp.Or(o.CheckpointLogBytes, 128<<20), CheckpointDirtyBytes: cmp.Or(o.CheckpointDirtyBytes, 32<<20),
 		InLogBytes: cmp.Or(o.InLogBytes, topic.InLogBytes), PackBytes: cmp.Or(o.packBytes, store.PackBytes), BufferBytes: cmp.Or(o.bufferBytes, store.BufferBytes),
@@ -105,6 +109,7 @@ func (e *Engine) Reopen() error {
 func Open(o Options) (*Engine, error) {
 	e := &Engine{shard: shard.New(o.config())}
 	e.shard.Keyspace.Streams, e.speculations.Sh = (*keys.Mirror)(e.shard), e.shard
+	e.scrub.Shard = e.shard
 	if err := checkpoint.OpenStore(e.shard); err != nil {
 		return nil, err
 	}

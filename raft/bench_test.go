@@ -23,14 +23,15 @@ func BenchmarkPublish(b *testing.B) {
 	}
 }
 
-func benchmarkPublish(b *testing.B, publishers int) {
+// startBenchNodes starts three nodes, and returns them and their leader.
+func startBenchNodes(b *testing.B) (nodes []*Node, lead *Node) {
 	dir := b.TempDir()
 	names := []string{"n1", "n2", "n3"}
 	var peers []Peer
 	for _, name := range names {
 		peers = append(peers, Peer{name, freeAddr(b)})
 	}
-	nodes := make([]*Node, len(names))
+	nodes = make([]*Node, len(names))
 	var wg sync.WaitGroup
 	for i, p := range peers {
 		cfg := Config{Name: p.Name, Dir: filepath.Join(dir, p.Name), PeerAddr: p.Addr, Peers: peers, DiskReserve: 1 << 20}
@@ -48,14 +49,13 @@ func benchmarkPublish(b *testing.B, publishers int) {
 	}
 	wg.Wait()
 	if b.Failed() {
-		return
+		b.FailNow()
 	}
-	defer func() {
+	b.Cleanup(func() {
 		for _, n := range nodes {
 			_ = n.Close()
 		}
-	}()
-	var lead *Node
+	})
 	poll(b, "a leader with all zones in sync", func() bool {
 		for _, n := range nodes {
 			if n.replica.OpenTerm() != 0 && n.Ready() == nil && len(n.Status().InSync) == 3 {
@@ -64,6 +64,12 @@ func benchmarkPublish(b *testing.B, publishers int) {
 		}
 		return lead != nil
 	})
+	return nodes, lead
+}
+
+func benchmarkPublish(b *testing.B, publishers int) {
+	_, lead := startBenchNodes(b)
+	var wg sync.WaitGroup
 	cmd := publishCommand("t", strings.Repeat("x", 1<<10))
 	var left atomic.Int64
 	left.Store(int64(b.N))

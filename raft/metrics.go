@@ -1,6 +1,7 @@
 package raft
 
 import (
+	"github.com/hashicorp/go-hclog"
 	"github.com/prometheus/client_golang/prometheus"
 
 	"tercet.dev/tercet/raft/internal/replica"
@@ -41,7 +42,7 @@ func newMetrics(n *Node) *metrics {
 			return f()
 		})
 	}
-	m.collectors = []prometheus.Collector{m.replica.IsLeader, m.replica.LeaderChanges, m.fsync, m.synced, m.replica.Checkpoint,
+	m.add(n.log, m.replica.IsLeader, m.replica.LeaderChanges, m.fsync, m.synced, m.replica.Checkpoint,
 		gauge("tercet_insync_zones", "Zones in the in-sync set; without a quorum, those of them that this node reaches.", func() float64 { return float64(len(n.Status().InSync)) }),
 		gauge("tercet_intended_zones", "Zones that durability all requires.", func() float64 { return float64(n.Status().IntendedZones) }),
 		gauge("tercet_raft_reachable_voters", "Voters that this node reaches, itself included.", func() float64 { return float64(n.quorum().reachable()) }),
@@ -83,13 +84,18 @@ func newMetrics(n *Node) *metrics {
 		gauge("tercet_unsettled_full", "1 while the cluster-wide limit on unacknowledged messages is reached, so that groups with many of them receive no new ones.", func() float64 { return oneIf(n.replica.Engine.Full()) }),
 		gauge("tercet_publishes_awaiting_zones", "Applied publishes that wait for the disks of the zones they require.", func() float64 { return float64(n.replica.Service.AwaitingZones()) }),
 		gauge("tercet_raft_stalled", "1 while this node's disk is stalled.", func() float64 { return oneIf(n.replica.Stalled()) }),
-	}
-	for _, c := range m.collectors {
+	)
+	return m
+}
+
+// add registers collectors.
+func (m *metrics) add(log hclog.Logger, collectors ...prometheus.Collector) {
+	m.collectors = append(m.collectors, collectors...)
+	for _, c := range collectors {
 		if err := m.registerer.Register(c); err != nil {
-			n.log.Warn("metric is not exported", "error", err)
+			log.Warn("metric is not exported", "error", err)
 		}
 	}
-	return m
 }
 
 // unregister removes the metrics from the registry, which may outlive the node.

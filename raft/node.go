@@ -21,6 +21,7 @@ import (
 	"tercet.dev/tercet/raft/internal/insync"
 	"tercet.dev/tercet/raft/internal/proposal"
 	"tercet.dev/tercet/raft/internal/rebuild"
+	"tercet.dev/tercet/raft/internal/repair"
 	"tercet.dev/tercet/raft/internal/replica"
 	"tercet.dev/tercet/raft/internal/tasks"
 	"tercet.dev/tercet/raft/peer"
@@ -82,6 +83,7 @@ type Node struct {
 	directory *directory.Directory
 	metrics   *metrics
 	parts     *partPacer
+	scrubber  *repair.Service
 
 	// replica is this node's member of the Raft group, and sessions holds its client sessions with that group.
 	replica  *replica.Replica
@@ -250,6 +252,7 @@ func (n *Node) start(ctx context.Context) error {
 	n.id, n.incarnation = n.dir.Identity.ID(), n.dir.Identity.Incarnation
 	n.log = n.log.With("incarnation", n.incarnation)
 	n.directory = directory.Open(n.dir)
+	n.openScrubber()
 	listener, err := listen(cfg.PeerAddr, cfg.PeerListeners)
 	if err != nil {
 		return err
@@ -275,6 +278,7 @@ func (n *Node) start(ctx context.Context) error {
 		return err
 	}
 	n.ready.Store(true)
+	n.scrubber.Start(n.replica.Engine.Integrity(), n.tasks.Done(), n.tasks.Go)
 	n.tasks.Go(n.tick)
 	n.tasks.Go(n.exchange)
 	n.tasks.Go(n.saveDirectory)
@@ -328,11 +332,13 @@ func (n *Node) openStorage() error {
 	if cfg.test.oneDisk {
 		store.Log = n.wal.Shard(shard)
 	}
+	store.Peers = n.payloadPeers()
 	n.replica, err = replica.Open(replica.Config{
 		ID: n.id, Addr: cfg.PeerAddr, Store: store, WAL: n.wal, Mesh: n.mesh, Directory: n.directory,
 		ZoneTimeout: cfg.ZoneTimeout, Publishes: cfg.Durability.require(), QueueBytes: n.queueBytes(),
 		Wall: cfg.test.wall, VirtualClock: cfg.VirtualClock, Logger: n.log, Metrics: n.metrics.replica, Fatal: n.fatal,
 		OnConfiguration: n.syncPeers, OnApplied: n.applied, OnStall: n.exchangeNow, Tick: func() { n.sessions.Tick() }, FirstLevel: n.bootstrapLevel,
+		VerifyStore:   n.scrubber.VerifyStore,
 		Bootstrapping: func() bool { return n.clusterID.Load() == nil },
 		Test: replica.TestHooks{RaftTimeout: cfg.test.raftTimeout, KeepLogBytes: cfg.test.keepLogBytes, InstallGrace: cfg.test.installGrace,
 			NoWatermark: cfg.test.noWatermark, QuorumCheck: cfg.test.quorumCheck}})

@@ -99,6 +99,25 @@ paths:
       responses:
         "200": {$ref: "#/components/responses/Cluster"}
         default: {$ref: "#/components/responses/Error"}
+  /v1/cluster/scrub:
+    get:
+      tags: [cluster]
+      operationId: getScrubs
+      summary: Reports each member's current and last scrub, and its repairs. It needs no quorum.
+      responses:
+        "200":
+          description: Each member's scrubs and repairs.
+          content: {application/json: {schema: {$ref: "#/components/schemas/Scrubs"}}}
+        default: {$ref: "#/components/responses/Error"}
+    post:
+      tags: [cluster]
+      operationId: startScrubs
+      summary: Starts a new pass on every member that responds. A member has finished once its last.startedAt is not before the now of this response.
+      responses:
+        "200":
+          description: Each member's scrubs and repairs.
+          content: {application/json: {schema: {$ref: "#/components/schemas/Scrubs"}}}
+        default: {$ref: "#/components/responses/Error"}
   /v1/cluster/zones:
     put:
       tags: [cluster]
@@ -513,6 +532,44 @@ components:
       required: [zones]
       properties:
         zones: {type: integer, minimum: 1, maximum: 15}
+    Scrubs:
+      type: object
+      required: [nodes]
+      properties:
+        nodes: {type: array, items: {$ref: "#/components/schemas/NodeScrub"}}
+    NodeScrub:
+      type: object
+      required: [id, repairEnabled, storedBytes]
+      properties:
+        id: {type: string}
+        error: {type: string, description: Why the node did not report.}
+        now: {type: string, format: date-time, description: "When the node got the request. All times are by its clock."}
+        repairEnabled: {type: boolean}
+        storedBytes: {type: integer, description: An upper estimate of what a pass reads.}
+        current: {$ref: "#/components/schemas/ScrubPass"}
+        last: {$ref: "#/components/schemas/ScrubPass"}
+        damagedPacks: {type: array, items: {type: string}, description: Payload files with damage that is not repaired yet.}
+        repairs: {type: array, items: {$ref: "#/components/schemas/Repair"}, description: "The latest 100, oldest first."}
+    ScrubPass:
+      type: object
+      required: [startedAt, bytes, repaired, damaged, lost]
+      properties:
+        startedAt: {type: string, format: date-time}
+        finishedAt: {type: string, format: date-time}
+        bytes: {type: integer}
+        repaired: {type: integer, description: Files that were repaired.}
+        damaged: {type: integer, description: Files that are still damaged or could not be checked.}
+        lost: {type: integer, description: Messages without an intact copy. Only the leader counts them.}
+        problem: {type: string, description: The last lost or unrepaired item.}
+    Repair:
+      type: object
+      required: [kind, at, file]
+      properties:
+        kind: {type: string, description: "payload, lost, file, segment, store or log."}
+        at: {type: string, format: date-time}
+        file: {type: string}
+        source: {type: string, description: The nodes that supplied intact data.}
+        detail: {type: string}
     ClusterNode:
       type: object
       required: [id, zone, incarnation, http, peer, valkey, role, inSync, matchIndex, diskFree, featureLevelMax]
@@ -589,7 +646,7 @@ components:
         lost: {type: integer, format: int64, description: "Messages that left the group unacknowledged, counted from feature level 4 on."}
         lostByReason:
           type: object
-          description: "The nonzero counts of expired, max_deliveries, dead_letter_expired, removed, purged, skipped and dropped."
+          description: "The nonzero counts of expired, max_deliveries, dead_letter_expired, removed, purged, skipped, dropped and damaged."
           additionalProperties: {type: integer, format: int64}
         lastLostAt: {type: string, format: date-time, description: "About when the last message was lost, purges, seeks and drops aside. Absent if the leader has seen no loss since it started."}
         oldestAt: {type: string, format: date-time}

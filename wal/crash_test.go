@@ -321,6 +321,9 @@ func (l *life) check() error {
 	if err := l.log.Err(); err != nil {
 		return fmt.Errorf("after recovery: %w", err)
 	}
+	if err := l.log.Scrub(func(int) error { return nil }); errors.Is(err, ErrCorrupt) {
+		return fmt.Errorf("a scrub takes the effects of a crash for damage: %w", err)
+	}
 	if best < 0 {
 		return fmt.Errorf("the log is none of the %d states after %d acknowledged steps: %s", len(l.ops)-l.acked+1, l.acked, why)
 	}

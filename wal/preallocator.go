@@ -402,7 +402,7 @@ func (k *preallocator) recycle() error {
 		}
 		// Delete the freed segment unless it can be reused. Its hard link count cannot rise after this check, because Shard.Place links
 		// only segments that the log still holds.
-		if links != 1 || seg.size != k.w.opts.SegmentSize || !k.poolHasRoom() {
+		if links != 1 || seg.damaged.Load() || seg.size != k.w.opts.SegmentSize || !k.poolHasRoom() {
 			if err := k.w.fs.Remove(seg.path); err != nil && !errors.Is(err, fs.ErrNotExist) {
 				left = append(left, freed[i+1:]...)
 				return fmt.Errorf("remove %s: %w", seg.path, err)

@@ -589,6 +589,7 @@ func (w *WAL) recover() (*recovered, error) {
 		seg := newSegment(w.opts.Dir, l.id, sc.size)
 		seg.file = file
 		seg.synced.Store(sc.size)
+		seg.limit = l.end
 		segs[l.id] = seg
 		w.segs = append(w.segs, seg)
 		return sc, nil
@@ -602,7 +603,7 @@ func (w *WAL) recover() (*recovered, error) {
 		if err := lastSeg.file.Sync(); err != nil {
 			return nil, fmt.Errorf("wal: sync %s: %w", lastSeg.path, err)
 		}
-		f.lastID = lastSeg.id
+		f.lastID, lastSeg.limit = lastSeg.id, f.tail.end
 		if f.tail.torn() {
 			w.recovery.TornFile, w.recovery.TornOffset = lastSeg.path, f.tail.end
 		}

@@ -48,6 +48,11 @@ type segment struct {
 	// synced is the offset up to which the file is durable and will not be written again.
 	synced atomic.Int64
 
+	// limit is where the log ends in a recovered segment that is not continued, and otherwise the size.
+	limit int64
+	// damaged is set by Scrub. The file is then not reused.
+	damaged atomic.Bool
+
 	// live and liveBytes count the entries located here that their shards still need. Guarded by WAL.mu.
 	live      int
 	liveBytes int64
@@ -57,7 +62,7 @@ type segment struct {
 }
 
 func newSegment(dir string, id uint64, size int64) *segment {
-	s := &segment{id: id, path: filepath.Join(dir, segmentName(id)), size: size}
+	s := &segment{id: id, path: filepath.Join(dir, segmentName(id)), size: size, limit: size}
 	s.refs.Store(1)
 	return s
 }

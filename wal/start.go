@@ -90,6 +90,7 @@ func (w *WAL) resume(tail scanResult) error {
 		return fmt.Errorf("sync %s: %w", seg.path, err)
 	}
 	seg.synced.Store(tail.end)
+	seg.limit = seg.size
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	w.tail.seg, w.tail.off, w.tail.prev = seg, tail.end, tail.last

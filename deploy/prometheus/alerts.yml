@@ -85,6 +85,29 @@ groups:
           summary: "The disk of {{ $labels.instance }} is stalled, or its fsync p99 is above 100 ms."
           runbook_url: docs/monitoring.md#tercetslowdisk
 
+      - alert: TercetDataDamaged
+        expr: tercet_damaged_files > 0
+        for: 5m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }} has damaged data that it cannot repair."
+          runbook_url: docs/monitoring.md#tercetdatadamaged
+
+      - alert: TercetDataRepaired
+        expr: sum without (kind) (increase(tercet_repairs_total[1h])) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} has repaired damaged data, so its disk may be failing."
+          runbook_url: docs/monitoring.md#tercetdatarepaired
+
+      - alert: TercetScrubOverdue
+        expr: time() - (tercet_scrub_last_completed_timestamp_seconds != 0) > 3 * 86400
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} has not completed a scrub for three days."
+          runbook_url: docs/monitoring.md#tercetscruboverdue
+
       - alert: TercetRequestErrors
         expr: >-
           sum by (cluster) (rate(tercet_request_duration_seconds_count{outcome=~"unavailable|unknown"}[5m]))

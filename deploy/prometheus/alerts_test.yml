@@ -33,6 +33,45 @@ tests:
 
   - interval: 1m
     input_series:
+      - {series: 'tercet_damaged_files{cluster="c",instance="n1"}', values: 0x10 1x60}
+    alert_rule_test:
+      - {alertname: TercetDataDamaged, eval_time: 10m}
+      - alertname: TercetDataDamaged
+        eval_time: 60m
+        exp_alerts:
+          - exp_labels: {severity: critical, cluster: c, instance: n1}
+            exp_annotations:
+              summary: "n1 has damaged data that it cannot repair."
+              runbook_url: docs/monitoring.md#tercetdatadamaged
+
+  - interval: 1m
+    input_series:
+      - {series: 'tercet_repairs_total{cluster="c",instance="n1",kind="payload"}', values: 0x10 1x60}
+    alert_rule_test:
+      - {alertname: TercetDataRepaired, eval_time: 10m}
+      - alertname: TercetDataRepaired
+        eval_time: 60m
+        exp_alerts:
+          - exp_labels: {severity: warning, cluster: c, instance: n1}
+            exp_annotations:
+              summary: "n1 has repaired damaged data, so its disk may be failing."
+              runbook_url: docs/monitoring.md#tercetdatarepaired
+
+  - interval: 1m
+    input_series:
+      - {series: 'tercet_scrub_last_completed_timestamp_seconds{cluster="c",instance="n1"}', values: 0x10 -300000x60}
+    alert_rule_test:
+      - {alertname: TercetScrubOverdue, eval_time: 10m}
+      - alertname: TercetScrubOverdue
+        eval_time: 60m
+        exp_alerts:
+          - exp_labels: {severity: warning, cluster: c, instance: n1}
+            exp_annotations:
+              summary: "n1 has not completed a scrub for three days."
+              runbook_url: docs/monitoring.md#tercetscruboverdue
+
+  - interval: 1m
+    input_series:
       - {series: 'up{job="tercet",instance="n1"}', values: 1x10 0x60}
     alert_rule_test:
       - {alertname: TercetNodeDown, eval_time: 10m}

@@ -20,6 +20,8 @@ const (
 	Lost Kind = "lost"
 	// File is a small file that was rewritten from memory.
 	File Kind = "file"
+	// Segment is a damaged segment of the write-ahead log that a checkpoint made obsolete.
+	Segment Kind = "segment"
 	// Store is a rebuild of the store from another node's snapshot.
 	Store Kind = "store"
 	// Log is a rejoin under a new incarnation, after damage to the write-ahead log.
@@ -27,7 +29,7 @@ const (
 )
 
 // Kinds lists every Kind.
-var Kinds = []Kind{Payload, Lost, File, Store, Log}
+var Kinds = []Kind{Payload, Lost, File, Segment, Store, Log}
 
 // Repair describes one repair.
 type Repair struct {

@@ -113,6 +113,22 @@ interface Member {
   } | null;
 }
 
+interface ScrubPass {
+  finishedAt?: string;
+  bytes: number;
+  damaged: number;
+  problem?: string;
+}
+
+interface NodeScrub {
+  id: string;
+  error?: string;
+  current?: ScrubPass;
+  last?: ScrubPass;
+  damagedPacks?: string[];
+  repairs?: { kind: string; at: string; file: string; source?: string; detail?: string }[];
+}
+
 interface Cluster {
   clusterId: string;
   term: number;

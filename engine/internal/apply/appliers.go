@@ -65,6 +65,7 @@ func init() {
 		},
 		proto.CmdUploadAbort:   parsing(infallible(queue.AbortUpload)),
 		proto.CmdGroupOverride: proto.Decoded(queue.OverrideGroup),
+		proto.CmdLose:          proto.Decoded(queue.Lose),
 		proto.CmdHold:          applyHold,
 
 		proto.CmdKeyDelete:    byLevel(infallible(keys.Delete)),

@@ -31,7 +31,7 @@ func checkpointLocked(sh *shard.Shard) (proto.Meta, error) {
 	sh.DBMu.RLock()
 	defer sh.DBMu.RUnlock()
 	sh.Mu.Lock()
-	if d := sh.Durable.Load(); d != nil && d.Index == sh.Index {
+	if d := sh.Durable.Load(); d != nil && d.Index == sh.Index && !sh.Packs.Damage.RewriteRequested() {
 		sh.Mu.Unlock()
 		return d.Meta(), nil
 	}

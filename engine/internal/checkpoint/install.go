@@ -99,7 +99,7 @@ func (in *Install) Commit(m proto.Meta) error {
 // verify opens the received snapshot's store for reading and reads every row of it.
 func (in *Install) verify(m proto.Meta) (*store.State, error) {
 	v := shard.New(in.sh.Config)
-	v.Config.OnFatal = nil
+	v.Config.OnFatal, v.Config.Peers = nil, nil
 	db, err := pebble.Open(in.dir, v.PebbleOptions(true))
 	if err != nil {
 		return nil, fmt.Errorf("engine: opening the received snapshot: %w", err)

@@ -15,7 +15,7 @@ import (
 	"tercet.dev/tercet/engine/internal/upload"
 )
 
-// rewritePacks compacts mostly dead packs during a checkpoint. It copies the live records to a new pack and writes the updated block
+// rewritePacks compacts mostly dead packs, and replaces a damaged one, during a checkpoint. It copies the live records to a new pack and writes the updated block
 // headers to batch. It must run before the batch's deletions, so that it does not restore a deleted header. Payload locations are not
 // replicated state, so its timing is invisible to clients.
 //
@@ -23,25 +23,46 @@ import (
 // lists the large messages whose parts can be deleted.
 func rewritePacks(us *upload.Set, batch *pebble.Batch) (rewritten map[uint64]bool, gone []proto.Large, err error) {
 	p := us.Packs
-	if us.Exporting() {
-		return nil, nil, nil // an export hard-links the payload files, so rewriting would free no space
-	}
+	exporting := us.Exporting() // an export hard-links the payload files, so rewriting would free no space
 	us.Mu.Lock()
 	now, applied := us.Stamp.Cluster, us.Index
 	var scan *pack.Scan
-	if us.Durable.Load() != nil && p.ScanDue(now, us.Pressure.Load()) {
+	if !exporting && us.Durable.Load() != nil && p.ScanDue(now, us.Pressure.Load()) {
 		scan = p.BeginScan()
 	}
+	damaged, err := p.TakeRewrite()
 	us.Mu.Unlock()
-	if scan == nil {
-		return nil, nil, nil
+	if err != nil || scan == nil && damaged == 0 {
+		return nil, nil, err
 	}
 	if gone, err = us.GoneLarge(applied, now); err != nil {
 		return nil, nil, err
 	}
-	victims, err := PacksToRewrite(us, scan, now, applied)
-	if err != nil || len(victims) == 0 {
-		return nil, gone, err
+	victims := make(map[uint64]bool)
+	if scan != nil {
+		if victims, err = PacksToRewrite(us, scan, now, applied); err != nil {
+			return nil, nil, err
+		}
+	}
+	if damaged != 0 {
+		victims[damaged] = true
+	}
+	if len(victims) == 0 {
+		return nil, gone, nil
+	}
+	// patched replaces a damaged payload by its patch. Without one it returns nil, and the payload stays where it is, with its pack.
+	var kept []uint64
+	patched := func(at pack.Place, err error, complete func([]byte) bool) ([]byte, error) {
+		detail := store.PackDamage(err)
+		if detail == "" || us.Config.Peers == nil {
+			return nil, err
+		}
+		if patch, ok := p.Damage.Patch(at); ok && complete(patch.Payload) {
+			return patch.Payload, nil
+		}
+		us.MarkDamaged(at.Pack, detail)
+		kept = append(kept, at.Pack)
+		return nil, nil
 	}
 	blocks, parts, ahead := p.NewCopier(&us.Mu), p.NewCopier(&us.Mu), p.NewReadAhead()
 	err = us.Topics.EachStored(func(b *block.Block) error {
@@ -57,6 +78,9 @@ func rewritePacks(us *upload.Set, batch *pebble.Batch) (rewritten map[uint64]boo
 		}
 		payload, err := ahead.Read(b.Topic, b.Base, b.At)
 		if err != nil {
+			payload, err = patched(b.At, err, func(payload []byte) bool { return topic.HasLiveRecords(payload, dead) })
+		}
+		if payload == nil {
 			return err
 		}
 		b.At, err = blocks.Append(b.Topic, b.Base, int(b.Bytes), b.LastExpiry, func(dst []byte) []byte { return topic.AppendLiveRecords(dst, payload, dead) })
@@ -76,6 +100,9 @@ func rewritePacks(us *upload.Set, batch *pebble.Batch) (rewritten map[uint64]boo
 			uploadID, _ := store.KeyPart(key, 1)
 			part, err := p.Read(topic, uploadID, at)
 			if err != nil {
+				part, err = patched(at, err, func([]byte) bool { return true })
+			}
+			if part == nil {
 				return err
 			}
 			at, err = parts.Append(topic, uploadID, len(part), order.Never, func(dst []byte) []byte { return append(dst, part...) })
@@ -89,6 +116,9 @@ func rewritePacks(us *upload.Set, batch *pebble.Batch) (rewritten map[uint64]boo
 	}
 	if err = errors.Join(err, blocks.Close(), parts.Close()); err != nil {
 		return nil, nil, fmt.Errorf("engine: rewriting packs: %w", err)
+	}
+	for _, number := range kept {
+		delete(victims, number)
 	}
 	return victims, gone, nil
 }

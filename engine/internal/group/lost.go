@@ -232,11 +232,11 @@ func (a Auditor) buildLedger() (l ledger.Ledger, exact bool) {
 	return l, false
 }
 
-// BeforeRemove counts a live message as removed if the group has not received it. Call it before deleting the message from the topic.
-func (a Auditor) BeforeRemove(b *block.Block, i uint32) {
+// BeforeRemove counts a live message as lost if the group has not received it. Call it before deleting the message from the topic.
+func (a Auditor) BeforeRemove(b *block.Block, i uint32, why proto.LossReason) {
 	if a.G.countsLosses() && a.G.Undelivered(b, i, a.Now) {
 		a.CatchUp()
-		a.G.loseUndelivered(b.Base+uint64(i), proto.LostRemoved)
+		a.G.loseUndelivered(b.Base+uint64(i), why)
 	}
 }
 

@@ -8,6 +8,7 @@ import (
 	"tercet.dev/tercet/engine/internal/order"
 	"tercet.dev/tercet/engine/internal/proto"
 	"tercet.dev/tercet/engine/internal/shard"
+	"tercet.dev/tercet/engine/internal/store"
 	"tercet.dev/tercet/engine/internal/topic"
 	"tercet.dev/tercet/engine/internal/upload"
 	"tercet.dev/tercet/internal/errs"
@@ -118,6 +119,9 @@ func copyRecords(ts *topic.Set, src *topic.Topic, items []group.CopyItem) (recor
 	cold, err := ts.LoadRecent(ds)
 	if err == nil && cold {
 		err = ts.LoadStored(ds)
+	}
+	if errs.CodeOf(err) == errs.MessageNotFound && ts.Fork == nil { // a damaged block came from a replica that had already dropped records
+		err = &store.CorruptError{File: ts.Config.Dir, Detail: "a live message has no payload", Remedy: store.RemedyReplace}
 	}
 	if err != nil {
 		return nil, 0, fmt.Errorf("copying topic %q: %w", src.Name, err)

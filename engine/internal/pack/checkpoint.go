@@ -3,6 +3,7 @@ package pack
 import (
 	"errors"
 	"fmt"
+	"io/fs"
 	"maps"
 	"slices"
 
@@ -90,9 +91,10 @@ func (c *Checkpoint) Sync() error {
 func (c *Checkpoint) Finish() {
 	c.p.durable = c.listed
 	for _, k := range c.dead {
-		if err := c.p.remove(k); err != nil {
+		if err := c.p.remove(k); err != nil && !errors.Is(err, fs.ErrNotExist) {
 			c.p.o.Logger.Warn("cannot remove an obsolete pack file", "file", c.p.Path(k.number), "error", err)
 		}
+		c.p.Damage.Forget(k.number)
 	}
 }
 
@@ -100,7 +102,8 @@ func (c *Checkpoint) Finish() {
 // lock that readers of other files need. The exception is a linked WAL segment, which is returned to the WAL under the lock, and which the
 // WAL may unlink then.
 func (p *Set) remove(k *pack) (err error) {
-	recycle := k.inLog && p.o.Log != nil
+	_, damaged := p.Damage.Packs()[k.number]
+	recycle := k.inLog && p.o.Log != nil && !damaged
 	if !recycle {
 		err = p.fs.Remove(p.Path(k.number))
 	}

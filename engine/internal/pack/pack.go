@@ -130,11 +130,16 @@ type Options struct {
 	SyncDir func() error
 	// Corrupt makes the error for a damaged file.
 	Corrupt func(file, detail string) error
+	// Repairs makes Load record a missing or short file in Set.Damage instead of failing.
+	Repairs bool
 }
 
 // Set is the payload files (packs) of one store. Reading is safe from any goroutine. The other methods need the engine's lock unless they
 // say otherwise.
 type Set struct {
+	// Damage is the damage found so far.
+	Damage Damage
+
 	o     Options
 	fs    vfs.FS
 	queue *packQueue
@@ -228,6 +233,16 @@ func (p *Set) seal(w **packWriter) error {
 	return err
 }
 
+// sealIfOpen seals a pack if payloads are being appended to it.
+func (p *Set) sealIfOpen(k *pack) error {
+	for _, w := range []**packWriter{&p.cur, &p.parts} {
+		if *w != nil && (*w).pack == k {
+			return p.seal(w)
+		}
+	}
+	return nil
+}
+
 // EndParts must be called after a log entry's parts of large messages were added. It queues them for writing at once, because readers can
 // see only the write buffer for blocks, not the one for parts.
 func (p *Set) EndParts() error {
@@ -276,17 +291,17 @@ func (p *Set) Load(number uint64, row []byte) error {
 	if err != nil {
 		return err
 	}
-	st, err := p.fs.Stat(p.Path(number))
+	size, damage, err := p.stat(number, k.size)
 	switch {
-	case errors.Is(err, fs.ErrNotExist):
-		return p.o.Corrupt(p.Path(number), "missing")
 	case err != nil:
-		return fmt.Errorf("engine: looking for %s: %w", Name(number), err)
-	case st.Size() < int64(k.size):
-		return p.o.Corrupt(p.Path(number), fmt.Sprintf("has %d bytes, expected at least %d", st.Size(), k.size))
+		return err
+	case damage != "" && !p.o.Repairs:
+		return p.o.Corrupt(p.Path(number), damage)
+	case damage != "":
+		p.Damage.Mark(number, damage)
 	}
 	if k.inLog {
-		k.room = uint64(st.Size())
+		k.room = size
 	}
 	p.list[number] = k
 	k.scanned.Add(0, k.expiry, k.takes()) // assume that the whole file is live until the first scan for garbage
@@ -294,6 +309,20 @@ func (p *Set) Load(number uint64, row []byte) error {
 	p.last = max(p.last, number)
 	p.durable = append(p.durable, *k)
 	return nil
+}
+
+// stat returns the size of a pack's file, and a description of the damage if it is missing or shorter than want.
+func (p *Set) stat(number, want uint64) (size uint64, damage string, err error) {
+	st, err := p.fs.Stat(p.Path(number))
+	switch {
+	case errors.Is(err, fs.ErrNotExist):
+		return 0, "missing", nil
+	case err != nil:
+		return 0, "", fmt.Errorf("engine: looking for %s: %w", Name(number), err)
+	case st.Size() < int64(want):
+		damage = fmt.Sprintf("has %d bytes, expected at least %d", st.Size(), want)
+	}
+	return uint64(st.Size()), damage, nil
 }
 
 // RemoveUnlisted deletes the payload files that the checkpoint does not list. Log replay recreates their contents.

@@ -150,12 +150,8 @@ func (s *Scan) Victims(now int64, pressure bool, room uint64) (map[uint64]bool, 
 			break
 		}
 		copied += k.live
-		for _, w := range []**packWriter{&p.cur, &p.parts} {
-			if *w != nil && (*w).pack == k.pack {
-				if err := p.seal(w); err != nil {
-					return nil, err
-				}
-			}
+		if err := p.sealIfOpen(k.pack); err != nil {
+			return nil, err
 		}
 		victims[k.number] = true
 	}

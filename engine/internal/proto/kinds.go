@@ -65,6 +65,7 @@ func init() {
 		CmdUploadCommit:  {Decode: decodeUploadCommit, level: 1, Stores: always},
 		CmdUploadAbort:   {Decode: decodeUploadAbort, level: 1},
 		CmdGroupOverride: {Decode: decodeGroupOverride, route: byGroup, level: feature.Level4},
+		CmdLose:          {Decode: decodeLose, level: feature.Level4},
 		CmdHold:          {Decode: decodeHold, route: byGroup, level: KeyLevel, Stores: always},
 
 		CmdStreamAdd:       {Decode: decodeStreamAdd, inspect: inspectStreamAdd, level: 1, Stores: always, InExec: true},

@@ -24,13 +24,15 @@ const (
 	LostSkipped
 	// LostDropped: it was a dead letter that was dropped.
 	LostDropped
+	// LostDamaged: its payload was damaged on every node.
+	LostDamaged
 
 	lossReasons = iota
 	// NotLost marks a removal from the unacknowledged set that is not a loss, for example because the message will be delivered again.
 	NotLost LossReason = lossReasons
 )
 
-var lossNames = [lossReasons]string{"expired", "max_deliveries", "dead_letter_expired", "removed", "purged", "skipped", "dropped"}
+var lossNames = [lossReasons]string{"expired", "max_deliveries", "dead_letter_expired", "removed", "purged", "skipped", "dropped", "damaged"}
 
 // String returns the reason's stable name.
 func (r LossReason) String() string {

@@ -7,6 +7,7 @@ import (
 
 	"tercet.dev/tercet/engine/internal/pack"
 	"tercet.dev/tercet/engine/internal/proto"
+	"tercet.dev/tercet/internal/integrity"
 )
 
 // PackBytes is the size at which a new pack file is started.
@@ -16,7 +17,7 @@ const PackBytes = 64 << 20
 func (st *Store) NewPacks(dir string) *pack.Set {
 	o := &st.Config
 	return pack.New(pack.Options{FS: o.FS, Dir: dir, Limit: uint64(o.PackBytes), Log: o.Log, InLogBytes: uint64(o.InLogBytes),
-		Logger: o.Logger, Spawn: o.Spawn, Fail: st.Fail,
+		Logger: o.Logger, Spawn: o.Spawn, Fail: st.Fail, Repairs: o.Peers != nil,
 		SyncDir: func() error { return SyncDir(o.FS, dir) },
 		Corrupt: func(file, detail string) error {
 			return &CorruptError{File: file, Detail: detail, Remedy: RemedyReplace}
@@ -49,13 +50,15 @@ func (st *Store) CheckpointPacks(batch *pebble.Batch, rewritten map[uint64]bool)
 // ReadPack reads the payload at a location. If that pack has since been rewritten or deleted, it calls lookup for the new location, and
 // returns nil if there is none. With disk set it bypasses the caches, and damage is only returned to the caller instead of stopping the
 // engine.
-func (st *Store) ReadPack(topic, base uint64, at pack.Place, disk bool, lookup func() (pack.Place, error)) ([]byte, error) {
+//
+// With Config.Peers, damage never stops the engine here: the pack is marked for repair and, unless disk is set, the payload is fetched.
+func (st *Store) ReadPack(id integrity.PayloadID, at pack.Place, disk bool, lookup func() (pack.Place, error)) ([]byte, error) {
 	if disk {
 		if err := st.flushAndEvict(at); err != nil {
 			return nil, err
 		}
 	}
-	b, err := st.Packs.Read(topic, base, at)
+	b, err := st.Packs.Read(id.Topic, id.Base, at)
 	for errors.Is(err, pack.ErrGone) {
 		old := at
 		if at, err = lookup(); err != nil || at.Length == 0 {
@@ -65,9 +68,16 @@ func (st *Store) ReadPack(topic, base uint64, at pack.Place, disk bool, lookup f
 			err = &CorruptError{File: st.Packs.Path(at.Pack), Detail: "missing", Remedy: RemedyReplace}
 			break
 		}
-		b, err = st.Packs.Read(topic, base, at)
+		b, err = st.Packs.Read(id.Topic, id.Base, at)
 	}
 	if err != nil {
+		if detail := PackDamage(err); detail != "" && st.Config.Peers != nil {
+			if !disk {
+				return st.fetchPayload(id, at, detail)
+			}
+			st.MarkDamaged(at.Pack, detail)
+			return nil, &CorruptError{File: st.Packs.Path(at.Pack), Detail: detail, Remedy: "the node is repairing it"}
+		}
 		if c := (*CorruptError)(nil); errors.As(err, &c) && !disk {
 			st.Fail(err)
 		}

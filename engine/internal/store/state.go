@@ -184,6 +184,7 @@ func (st *Store) AllKeysChanged(databases uint16) {
 // PublishLevelAndSecret updates the copies of the feature level and cluster secret that are read without Mu.
 func (st *Store) PublishLevelAndSecret() {
 	st.levelSeen.Store(st.Level)
+	st.indexSeen.Store(st.Index)
 	if seen := st.SecretSeen.Load(); seen == nil || !bytes.Equal(*seen, st.Secret) {
 		secret := st.Secret // safe to share: the slice is replaced, never modified
 		st.SecretSeen.Store(&secret)

@@ -10,6 +10,7 @@ import (
 
 	"tercet.dev/tercet/engine/internal/pack"
 	"tercet.dev/tercet/engine/internal/proto"
+	"tercet.dev/tercet/internal/integrity"
 )
 
 // Config is engine.Options with the defaults filled in.
@@ -21,6 +22,7 @@ type Config struct {
 	OnFatal func(error)
 	Spawn   func(func())
 	Log     Log
+	Peers   integrity.Peers
 
 	CacheBytes, MemTableBytes, RecentBytes, InLogBytes int64
 	CheckpointLogBytes, CheckpointDirtyBytes           int64
@@ -66,6 +68,7 @@ type Store struct {
 	// levelSeen and SecretSeen are copies of the feature level and cluster secret as of the last entry, for readers that do not hold Mu.
 	levelSeen  atomic.Uint32
 	SecretSeen atomic.Pointer[[]byte]
+	indexSeen  atomic.Uint64 // see AppliedSeen
 
 	// The following fields describe the entry being applied.
 

@@ -218,7 +218,7 @@ func deleteEntry(gs *group.Set, t *topic.Topic, id proto.StreamID, refs proto.Re
 	for _, inc := range order.SortedKeys(group.Of(t).ByInc) {
 		g := group.Of(t).ByInc[inc]
 		gs.Fold(g)
-		gs.Audit(g).BeforeRemove(b, i)
+		gs.Audit(g).BeforeRemove(b, i, proto.LostRemoved)
 		// A dead letter whose message is deleted could be neither listed nor redriven.
 		if l := g.Find(off); l != nil && (refs == proto.DelRef || gs.Level >= feature.Level2 && l.State == group.Parked) {
 			g.RemoveAsLost(off, l, proto.LostRemoved)

@@ -12,6 +12,7 @@ import (
 	"tercet.dev/tercet/engine/internal/proto"
 	"tercet.dev/tercet/engine/internal/store"
 	"tercet.dev/tercet/internal/errs"
+	"tercet.dev/tercet/internal/integrity"
 )
 
 // LoadDeliveries reads the payloads of ds. It takes the locks itself. A message that has been deleted is marked Gone and gives
@@ -240,7 +241,7 @@ func (ts *Set) readPayload(topic, base uint64, at pack.Place, disk bool) ([]byte
 	if at.Length == 0 {
 		return nil, nil
 	}
-	return ts.ReadPack(topic, base, at, disk, func() (pack.Place, error) {
+	return ts.ReadPack(integrity.PayloadID{Topic: topic, Base: base}, at, disk, func() (pack.Place, error) {
 		v, closer, err := ts.DB.Get(ts.Key(store.RowBlock, topic, base))
 		if errors.Is(err, pebble.ErrNotFound) {
 			return pack.Place{}, nil

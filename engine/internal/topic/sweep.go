@@ -211,6 +211,18 @@ func AppendLiveRecords(dst, payload []byte, dead []bool) []byte {
 	return dst
 }
 
+// HasLiveRecords reports whether a payload has all records that dead does not mark. A replica that is further ahead may have dropped some.
+func HasLiveRecords(payload []byte, dead []bool) bool {
+	r := proto.NewReader(payload)
+	r.Byte()
+	for i := range r.Count(1) {
+		if len(r.Bytes()) == 0 && (int(i) >= len(dead) || !dead[i]) {
+			return false
+		}
+	}
+	return r.Err() == nil
+}
+
 // RemovedBlocks tells a checkpoint which of a topic's blocks have been removed.
 type RemovedBlocks struct {
 	First   uint64

@@ -18,6 +18,7 @@ import (
 	"tercet.dev/tercet/engine/internal/topic"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/feature"
+	"tercet.dev/tercet/internal/integrity"
 	"tercet.dev/tercet/internal/limits"
 )
 
@@ -201,7 +202,8 @@ func (l *NewLarge) appendRow(b []byte, index uint64) []byte {
 	return proto.AppendMessageID(b, l.ID)
 }
 
-func parseLargeRow(row []byte) (l NewLarge, index uint64, err error) {
+// ParseLargeRow decodes the row that maps an upload to its message, and the index of the entry that wrote it.
+func ParseLargeRow(row []byte) (l NewLarge, index uint64, err error) {
 	r := proto.NewReader(row)
 	if v := r.Byte(); v != store.RowVersion {
 		return l, 0, store.RowError(store.RowLarge, v)
@@ -213,7 +215,7 @@ func parseLargeRow(row []byte) (l NewLarge, index uint64, err error) {
 // GoneLarge lists the large messages, up to Raft index applied, that have expired or were removed.
 func (us *Set) GoneLarge(applied uint64, now int64) (gone []proto.Large, err error) {
 	err = us.Scan(store.RowLarge, func(key, row []byte) error {
-		l, index, err := parseLargeRow(row)
+		l, index, err := ParseLargeRow(row)
 		if err != nil || index > applied {
 			return err
 		}
@@ -283,14 +285,14 @@ func (us *Set) readPart(topic, upload uint64, number uint32, disk bool) ([]byte,
 		if err != nil {
 			return pack.Place{}, fmt.Errorf("engine: reading part %d of upload %d: %w", number, upload, err)
 		}
-		_, at, err := parsePart(v)
+		_, at, err := ParsePart(v)
 		return at, errors.Join(err, closer.Close())
 	}
 	at, err := lookup()
 	if err != nil || at.Length == 0 {
 		return nil, err
 	}
-	stored, err := us.ReadPack(topic, upload, at, disk, lookup)
+	stored, err := us.ReadPack(integrity.PayloadID{Topic: topic, Base: upload, IsPart: true, Part: number}, at, disk, lookup)
 	if stored == nil || err != nil {
 		return nil, err
 	}
@@ -308,7 +310,8 @@ func AppendPart(b []byte, index uint64, at pack.Place) []byte {
 	return at.Append(b)
 }
 
-func parsePart(row []byte) (index uint64, at pack.Place, err error) {
+// ParsePart decodes what AppendPart wrote.
+func ParsePart(row []byte) (index uint64, at pack.Place, err error) {
 	r := proto.NewReader(row)
 	if v := r.Byte(); v != store.RowVersion {
 		return 0, pack.Place{}, store.RowError(store.RowPart, v)
@@ -466,7 +469,7 @@ func AddPart(l *pack.Lifetimes, at pack.Place) {
 // EachPart visits the rows of all parts.
 func (us *Set) EachPart(visit func(key []byte, index uint64, at pack.Place) error) error {
 	return us.Scan(store.RowPart, func(key, row []byte) error {
-		index, at, err := parsePart(row)
+		index, at, err := ParsePart(row)
 		if err != nil {
 			return err
 		}

@@ -72,6 +72,18 @@ func (c *Client) Finalize(ctx context.Context) (s wire.Cluster, err error) {
 	return s, err
 }
 
+// Scrubs returns each member's scrubs and repairs.
+func (c *Client) Scrubs(ctx context.Context) (s wire.Scrubs, err error) {
+	err = c.json(ctx, request{method: http.MethodGet, path: "/v1/cluster/scrub"}, &s)
+	return s, err
+}
+
+// StartScrubs starts a scrub on every member, without waiting for it.
+func (c *Client) StartScrubs(ctx context.Context) (s wire.Scrubs, err error) {
+	err = c.json(ctx, request{method: http.MethodPost, path: "/v1/cluster/scrub"}, &s)
+	return s, err
+}
+
 // SetZones sets how many zones durability all requires.
 func (c *Client) SetZones(ctx context.Context, zones int) (s wire.Cluster, err error) {
 	body, err := json.Marshal(wire.Zones{Zones: zones})

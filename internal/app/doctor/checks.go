@@ -54,6 +54,7 @@ var checks = []struct {
 	{"lag", checkLag},
 	{"disk", checkDisk},
 	{"fsync", checkFsync},
+	{"scrub", checkScrubs},
 	{"clock", checkClock},
 	{"certificates", checkCertificates},
 	{"versions", checkVersions},

@@ -61,6 +61,11 @@ func TestDiagnose(t *testing.T) {
 			f.Regions.Neighbours, f.OldGroups = []wire.Neighbour{n}, []wire.Group{{Topic: "outbox", Ready: 5}}
 		}
 	}
+	scrub := func(n wire.NodeScrub) func(*Facts) {
+		n.ID = "n2"
+		return func(f *Facts) { f.Scrubs.Nodes = []wire.NodeScrub{n} }
+	}
+	const today, lastMonth = "2027-01-15T01:00:00Z", "2026-12-15T01:00:00Z"
 	for _, c := range []struct {
 		from, to string
 		change   func(*Facts)
@@ -68,6 +73,10 @@ func TestDiagnose(t *testing.T) {
 		want, says string
 	}{
 		{},
+		{change: scrub(wire.NodeScrub{Last: &wire.ScrubPass{FinishedAt: today}, Repairs: []wire.Repair{{At: lastMonth}}})},
+		{change: scrub(wire.NodeScrub{Last: &wire.ScrubPass{FinishedAt: lastMonth}}), want: "warn scrub", says: lastMonth},
+		{change: scrub(wire.NodeScrub{Repairs: []wire.Repair{{At: today, Kind: "payload", File: "pack-000007", Source: "n3"}}}), want: "warn scrub", says: "pack-000007"},
+		{change: scrub(wire.NodeScrub{DamagedPacks: []string{"pack-000007"}}), want: "fail scrub", says: "cluster replace n2"},
 		{change: func(f *Facts) { f.Cluster.Health, f.Cluster.Leader, f.Cluster.Hint = "no_quorum", "", "start n2" }, want: "fail quorum", says: "start n2"},
 		{change: func(f *Facts) { f.Cluster.InSync = []string{"a", "c"} }, want: "fail quorum", says: "2 of 3"},
 		{change: func(f *Facts) { f.Nodes[1].Unreachable, f.Nodes[1].Metrics = true, nil }, want: "fail nodes", says: "cluster replace n2"},

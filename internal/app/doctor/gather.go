@@ -35,6 +35,8 @@ type Facts struct {
 	LossyGroups []wire.Group
 	// Subscriptions are all push subscriptions.
 	Subscriptions []wire.Subscription
+	// Scrubs is empty if it could not be read, as from an older release.
+	Scrubs wire.Scrubs
 	// Regions are the neighbours.
 	Regions wire.Regions
 	// GroupsErr, SubscriptionsErr and RegionsErr say why those could not be read.
@@ -62,6 +64,7 @@ func Gather(ctx context.Context, c *client.Client, stuckAfter time.Duration) (*F
 	for i, member := range cluster.Nodes {
 		wg.Go(func() { f.Nodes[i] = scrapeMember(ctx, c, member) })
 	}
+	wg.Go(func() { f.Scrubs, _ = c.Scrubs(ctx) })
 	f.OtherClusters = otherClusters(ctx, c, &cluster)
 	wg.Wait()
 	if f.Regions, err = c.Regions(ctx); !errors.Is(err, errs.Of(errs.NotFound)) { // an older release has no neighbours

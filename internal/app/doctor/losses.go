@@ -20,6 +20,7 @@ var lossFixes = map[string]string{
 	"expired":             "add consumers or lengthen the retention",
 	"max_deliveries":      "fix the consumer, and set park to keep such messages as dead letters",
 	"dead_letter_expired": "redrive dead letters sooner, or raise parkedRetentionSeconds",
+	"damaged":             "publish the messages that `tercet cluster scrub --status` names again",
 	"removed":             "add consumers, or trim the stream with ACKED",
 }
 

@@ -2,6 +2,7 @@
 package datadir
 
 import (
+	"bytes"
 	"crypto/rand"
 	"encoding/hex"
 	"encoding/json"
@@ -12,6 +13,7 @@ import (
 	"os"
 	"path/filepath"
 	"strings"
+	"sync"
 	"syscall"
 
 	"tercet.dev/tercet/engine"
@@ -99,6 +101,10 @@ type Dir struct {
 	Identity Identity
 	// Repairs is the record of scrubs and repairs. Open sets it.
 	Repairs *repairlog.Journal
+
+	// identityMu guards node.json, and saved, which is its content.
+	identityMu sync.Mutex
+	saved      []byte
 }
 
 // Open locks the directory at path and reads or creates its identity.
@@ -153,7 +159,7 @@ func (d *Dir) load(name string) error {
 		return &StartError{Kind: ErrForeign, Message: fmt.Sprintf("%s belongs to node %s, not to %s", d.path, id.Name, name),
 			Remedy: "check --node-id and --data"}
 	}
-	d.Identity = id
+	d.Identity, d.saved = id, raw
 	return nil
 }
 
@@ -200,11 +206,25 @@ func (d *Dir) SetIdentity(id Identity) error {
 	if err != nil {
 		return err
 	}
-	if err := WriteFile(d.FS, filepath.Join(d.path, IdentityName), append(raw, '\n')); err != nil {
+	raw = append(raw, '\n')
+	d.identityMu.Lock()
+	defer d.identityMu.Unlock()
+	if err := WriteFile(d.FS, d.Join(IdentityName), raw); err != nil {
 		return err
 	}
-	d.Identity = id
+	d.Identity, d.saved = id, raw
 	return nil
+}
+
+// CheckIdentity reports whether node.json is as it was read or written. With repair, it rewrites a damaged one.
+func (d *Dir) CheckIdentity(repair bool) (intact bool, err error) {
+	d.identityMu.Lock()
+	defer d.identityMu.Unlock()
+	raw, err := ReadFile(d.FS, d.Join(IdentityName))
+	if intact = err == nil && bytes.Equal(raw, d.saved); intact || !repair {
+		return intact, nil
+	}
+	return false, WriteFile(d.FS, d.Join(IdentityName), d.saved)
 }
 
 // Close releases the lock.

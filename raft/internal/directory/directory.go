@@ -263,3 +263,10 @@ func (d *Directory) Stays(id engine.NodeID) bool {
 	c, at := d.Get(id)
 	return !d.Refusing(id) && (!c.Draining || time.Since(at) >= statusAgeMax)
 }
+
+// Touch makes the next Save write members.json even if nothing has changed.
+func (d *Directory) Touch() {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	d.dirty = true
+}

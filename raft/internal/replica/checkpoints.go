@@ -121,5 +121,17 @@ func (r *Replica) retainFrom() uint64 {
 	if r.snaps == nil {
 		return 0
 	}
-	return r.keptBelow() + 1
+	return max(r.keptBelow(), r.discarded.Load()) + 1
+}
+
+// DiscardLogBefore makes a checkpoint and truncates the log below an applied index, even if followers then need a snapshot.
+func (r *Replica) DiscardLogBefore(index uint64) error {
+	if _, err := r.Engine.Checkpoint(); err != nil {
+		return err
+	}
+	r.discarded.Store(index - 1)
+	if first := r.Log.Shard.First(); first != 0 && first < index {
+		return r.Log.DeleteRange(first, index-1)
+	}
+	return nil
 }

@@ -37,6 +37,7 @@ func Open(cfg Config) (*Replica, error) {
 	r.appliedSignal.init()
 	r.config.Store(&hraft.Configuration{})
 	r.snaps = newSnapshots(eng, roomOf(cfg.WAL), r.log)
+	r.snaps.verify, r.snaps.sender = cfg.VerifyStore, r.leaderName
 	r.snaps.stop, r.snaps.grace = r.tasks.Done(), cmp.Or(cfg.Test.InstallGrace, installGrace)
 	if err := r.openLog(); err != nil {
 		return nil, errors.Join(damaged(datadir.NameOf(cfg.ID), err), r.Close())

@@ -58,6 +58,8 @@ type Config struct {
 	FirstLevel func() uint32
 	// Bootstrapping reports that the cluster has no ID yet, so that an election is no reason to warn.
 	Bootstrapping func() bool
+	// VerifyStore checks, and if possible repairs, the store before a snapshot is sent.
+	VerifyStore func() error
 	// Fatal stops the node. It may be called from any goroutine.
 	Fatal func(error)
 
@@ -105,6 +107,8 @@ type Replica struct {
 
 	appliedSignal signal
 	appended      atomic.Uint64
+	// discarded is the index through which the log is not kept for followers, because it is damaged.
+	discarded atomic.Uint64
 	// waitingReads counts the blocking stream reads that are waiting on this node.
 	waitingReads atomic.Int64
 	warnRetain   rate.Sometimes

@@ -9,6 +9,7 @@ import (
 	"hash"
 	"hash/crc32"
 	"io"
+	"path/filepath"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -19,6 +20,7 @@ import (
 
 	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/internal/codec"
+	"tercet.dev/tercet/raft/internal/datadir"
 )
 
 // A snapshot is sent between nodes in this format:
@@ -51,6 +53,9 @@ const installGrace = 30 * time.Second
 // discarded, and a later receiver gets a new one.
 const unreadMax = 10 * time.Second
 
+// verifiedFor is how long a verification holds while no receiver connects. Raft keeps opening snapshots for a node that is down.
+const verifiedFor = time.Hour
+
 // errUnread is returned when reading a snapshot that was discarded after unreadMax.
 var errUnread = errors.New("the snapshot expired before its receiver connected; a new one will be sent")
 
@@ -63,6 +68,11 @@ type snapshots struct {
 	log  hclog.Logger
 	// grace is how long the log is kept after a snapshot was sent: installGrace, except in tests.
 	grace time.Duration
+	// verify checks the store before an export, and sender names the node that a received snapshot comes from.
+	verify func() error
+	sender func() string
+	// verifiedAt is when the store was last verified, or zero once a receiver has read a snapshot since. sending guards it.
+	verifiedAt time.Time
 
 	mu sync.Mutex
 	// exports holds the snapshots that are being sent or were sent within grace.
@@ -80,7 +90,8 @@ type store interface {
 }
 
 func newSnapshots(s store, room func() (int64, error), log hclog.Logger) *snapshots {
-	return &snapshots{store: s, room: room, log: log, grace: installGrace, exports: make(map[*export]struct{}), sending: make(chan struct{}, 1)}
+	return &snapshots{store: s, room: room, log: log, grace: installGrace, exports: make(map[*export]struct{}), sending: make(chan struct{}, 1),
+		verify: func() error { return nil }, sender: func() string { return "the leader" }}
 }
 
 // hraftMeta converts a checkpoint's metadata to hraft's type.
@@ -117,8 +128,9 @@ func (s *snapshots) Open(id string) (*hraft.SnapshotMeta, io.ReadCloser, error) 
 			s.floor() // as a side effect, discards an exported snapshot that nobody reads
 		}
 	}
-	x, err := s.store.Export()
+	x, err := s.export()
 	if err != nil {
+		s.verifiedAt = time.Time{}
 		<-s.sending
 		return nil, nil, err
 	}
@@ -133,6 +145,25 @@ func (s *snapshots) Open(id string) (*hraft.SnapshotMeta, io.ReadCloser, error) 
 	s.mu.Unlock()
 	s.log.Info("sending a snapshot", "index", x.Meta.Index, "term", x.Meta.Term, "bytes", size, "files", len(x.Files))
 	return hraftMeta(x.Meta, id, size), e, nil
+}
+
+// export verifies the store and exports its checkpoint. The caller holds sending.
+func (s *snapshots) export() (*engine.Export, error) {
+	if time.Since(s.verifiedAt) > verifiedFor {
+		if err := s.verify(); err != nil {
+			return nil, fmt.Errorf("verifying the snapshot to be sent: %w", err)
+		}
+		s.verifiedAt = time.Now()
+	}
+	return s.store.Export()
+}
+
+// leaderName names the leader, for errors.
+func (r *Replica) leaderName() string {
+	if !r.started.Load() || r.RaftLeader() == "" {
+		return "the leader"
+	}
+	return "node " + datadir.NameOf(r.RaftLeader())
 }
 
 // floor returns the lowest index of the snapshots that are being sent or were sent recently. The log must be kept from there. ok is
@@ -266,6 +297,9 @@ func (e *export) Close() (err error) {
 		e.s.mu.Lock()
 		e.closedAt = time.Now()
 		e.s.mu.Unlock()
+		if e.state.Load() == exportRead {
+			e.s.verifiedAt = time.Time{}
+		}
 		<-e.s.sending
 	})
 	return err
@@ -324,6 +358,9 @@ func (k *sink) Close() error {
 			k.got.Index, k.got.Term, k.want.Index, k.want.Term), k.in.Abort())
 	}
 	if err := k.in.Commit(k.got); err != nil {
+		if c, damaged := errors.AsType[*engine.CorruptError](err); damaged { // the files arrived with the sender's checksums
+			return fmt.Errorf("the snapshot is damaged on its sender, %s: %s: %s", k.s.sender(), filepath.Base(c.File), c.Detail)
+		}
 		return err
 	}
 	k.s.log.Info("snapshot installed", "index", k.got.Index, "term", k.got.Term)

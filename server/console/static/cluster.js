@@ -6,6 +6,7 @@ import { h } from "./dom.js";
 import { bytes, count, duration, relative } from "./format.js";
 import { healthNotice } from "./overview.js";
 import { regionsCard } from "./regions.js";
+import { scrubCards } from "./scrub.js";
 import { badge, button, card, empty, facts, footer, heading, moment, muted, table } from "./ui.js";
 
 /** @param {Member} node */
@@ -75,13 +76,14 @@ function nodeCard(node, status) {
 
 /** @param {Route} route */
 export async function clusterPage({ status }) {
-  /** @type {[Cluster, Child]} */
-  const [cluster, regions] = await Promise.all([get("v1/console/cluster"), regionsCard()]);
+  /** @type {[Cluster, Child, Child]} */
+  const [cluster, regions, scrubs] = await Promise.all([get("v1/console/cluster"), regionsCard(), scrubCards()]);
   return [
     heading("Cluster", { note: `Term ${count(cluster.term)} · durability ${cluster.durability} · feature level ${cluster.featureLevel} · ID ${cluster.clusterId}` }),
     healthNotice(status),
     h("div", { class: "nodes" }, cluster.nodes.map((node) => nodeCard(node, status))),
     regions,
+    scrubs,
     card("Elections", null, cluster.elections.length === 0 ? empty("No leader has been elected since these nodes started") : table([
       { title: "Leader", cell: (e) => h("strong", {}, e.leader) },
       { title: "Term", class: "num", cell: (e) => count(e.term) },

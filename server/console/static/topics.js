@@ -107,6 +107,7 @@ const lossLabels = {
   purged: "Purged",
   skipped: "Skipped by a seek",
   dropped: "Dropped as dead letters",
+  damaged: "Damaged on every node",
 };
 
 /** @param {Record<string, number>} byReason */

@@ -45,6 +45,8 @@ func Routes(o Options) []Route {
 		{"POST", "/v1/cluster/members/{id}/replace", auth.Admin, cluster.replaceMember},
 		{"POST", "/v1/cluster/transfer", auth.Admin, cluster.transfer},
 		{"POST", "/v1/cluster/finalize", auth.Admin, finalize},
+		{"GET", "/v1/cluster/scrub", auth.Admin | auth.Monitor, showScrubs},
+		{"POST", "/v1/cluster/scrub", auth.Admin, startScrubs},
 		{"PUT", "/v1/cluster/zones", auth.Admin, setZones},
 		{"POST", "/v1/clock/advance", auth.Admin, clock.advanceClock},
 

@@ -68,6 +68,7 @@ NODE a snapshot. Publishes with durability all are refused until it is in sync.`
 		a.authorityCommand(),
 		a.clusterTransferCommand(),
 		a.clusterFinalizeCommand(),
+		a.clusterScrubCommand(),
 	)
 	cmd.AddCommand(offline...)
 	return cmd

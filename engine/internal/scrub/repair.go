@@ -1,0 +1,185 @@
+package scrub
+
+import (
+	"errors"
+	"io/fs"
+	"math"
+	"slices"
+
+	"tercet.dev/tercet/engine/internal/block"
+	"tercet.dev/tercet/engine/internal/checkpoint"
+	"tercet.dev/tercet/engine/internal/pack"
+	"tercet.dev/tercet/engine/internal/proto"
+	"tercet.dev/tercet/engine/internal/store"
+	"tercet.dev/tercet/engine/internal/topic"
+	"tercet.dev/tercet/engine/internal/upload"
+	"tercet.dev/tercet/internal/integrity"
+)
+
+const (
+	// lostDir is the store's directory for packs with lost messages.
+	lostDir = "lost"
+	// lossMessagesMax limits the messages of one Loss, and so the work of its command.
+	lossMessagesMax = 1000
+)
+
+// RepairPack implements integrity.Store.
+func (s *Store) RepairPack(number uint64) (r integrity.PackRepair, err error) {
+	sh := s.Shard
+	var (
+		packs  *pack.Set
+		stored []payload
+	)
+	err = s.reading(nil, func() error {
+		packs = sh.Packs
+		if _, damaged := packs.Damage.Packs()[number]; !damaged {
+			return errReplaced
+		}
+		_, err := s.each(nil, func(p payload) bool {
+			if p.at.Pack == number {
+				stored = append(stored, p)
+			}
+			return true
+		})
+		return err
+	})
+	for i := 0; i < len(stored) && err == nil; i++ {
+		err = s.reading(packs, func() error { return s.patch(stored[i], &r) })
+	}
+	if errors.Is(err, errReplaced) {
+		return integrity.PackRepair{}, nil
+	}
+	if err != nil {
+		return r, err
+	}
+	packs.Damage.RequestRewrite(number)
+	if _, err := checkpoint.Write(sh); err != nil {
+		return r, err
+	}
+	packs.Damage.DropPatches(number)
+	sh.Mu.RLock()
+	defer sh.Mu.RUnlock()
+	if r.Done = !packs.Listed(number); r.Done {
+		packs.Damage.Forget(number)
+	}
+	return r, nil
+}
+
+// patch fetches a payload if it is damaged and has live messages, and adds the outcome to r.
+func (s *Store) patch(p payload, r *integrity.PackRepair) error {
+	sh := s.Shard
+	_, at, err := s.read(p)
+	if !errors.Is(err, integrity.ErrDamaged) {
+		if errors.Is(err, integrity.ErrAbsent) {
+			return nil
+		}
+		return err
+	}
+	var live []proto.MessageID
+	complete := func([]byte) bool { return true }
+	if !p.id.IsPart {
+		var dead []bool
+		if live, dead, err = s.liveMessages(p.id); err != nil || len(live) == 0 {
+			return err
+		}
+		complete = func(payload []byte) bool { return topic.HasLiveRecords(payload, dead) }
+	}
+	patch, ok := sh.Packs.Damage.Patch(at)
+	if !ok || !complete(patch.Payload) {
+		c, err := sh.Config.Peers.Fetch(p.id, complete)
+		if err != nil {
+			if r.Err = err; !errors.Is(err, integrity.ErrNoCopy) {
+				return nil
+			}
+			if p.id.IsPart {
+				return s.addPartLoss(p.id, r)
+			}
+			s.addLoss(p.id.Topic, live, r)
+			return nil
+		}
+		patch = pack.Patch(c)
+		sh.Packs.Damage.AddPatch(at, patch, math.MaxInt) // one pack is repaired at a time
+	}
+	if r.Fetched++; !slices.Contains(r.Sources, patch.Source) {
+		r.Sources = append(r.Sources, patch.Source)
+	}
+	return nil
+}
+
+// liveMessages returns the IDs of a block's live messages. dead marks the others, as in topic.Set.AliveIn.
+func (s *Store) liveMessages(id integrity.PayloadID) (live []proto.MessageID, dead []bool, err error) {
+	sh := s.Shard
+	var b *block.Block
+	err = s.get(sh.Key(store.RowBlock, id.Topic, id.Base), func(row []byte) (err error) {
+		b, err = block.Parse(id.Topic, id.Base, row)
+		return err
+	})
+	if b == nil || err != nil {
+		return nil, nil, err
+	}
+	sh.Mu.RLock()
+	now := sh.Stamp.Cluster
+	sh.Mu.RUnlock()
+	n, dead := sh.Topics.AliveIn(b, now)
+	for i := range b.Count {
+		if n > 0 && (dead == nil || !dead[i]) {
+			live = append(live, b.ID(sh.Config.Shard, i))
+		}
+	}
+	return live, dead, nil
+}
+
+// addLoss adds messages of a topic to the losses of r.
+func (s *Store) addLoss(inc uint64, ids []proto.MessageID, r *integrity.PackRepair) {
+	sh := s.Shard
+	sh.Mu.RLock()
+	defer sh.Mu.RUnlock()
+	t := sh.Topics.ByInc[inc]
+	if t == nil {
+		return
+	}
+	sealer := proto.NewSealer(sh.Secret)
+	for ids := range slices.Chunk(ids, lossMessagesMax) {
+		loss := integrity.Loss{Topic: t.Name, Command: (&proto.Lose{Topic: inc, IDs: ids}).AppendTo(nil)}
+		for _, id := range ids {
+			loss.Messages = append(loss.Messages, sealer.MessageID(id))
+		}
+		r.Losses = append(r.Losses, loss)
+	}
+}
+
+// addPartLoss adds the message or unfinished upload that a part belongs to, if it still exists, to the losses of r.
+func (s *Store) addPartLoss(id integrity.PayloadID, r *integrity.PackRepair) error {
+	sh := s.Shard
+	sh.Mu.RLock()
+	unfinished := sh.Uploads.ByID[id.Base] != nil
+	sh.Mu.RUnlock()
+	if unfinished {
+		r.Losses = append(r.Losses, integrity.Loss{Command: (&proto.UploadAbort{Upload: id.Base}).AppendTo(nil)})
+		return nil
+	}
+	return s.get(sh.Key(store.RowLarge, id.Base), func(row []byte) error {
+		l, _, err := upload.ParseLargeRow(row)
+		if err == nil {
+			s.addLoss(l.Topic, []proto.MessageID{l.ID}, r)
+		}
+		return err
+	})
+}
+
+// Preserve implements integrity.Store.
+func (s *Store) Preserve(number uint64) error {
+	return s.reading(nil, func() error {
+		o := &s.Shard.Config
+		dir := o.FS.PathJoin(o.Dir, lostDir)
+		if err := store.MkdirSync(o.FS, dir); err != nil {
+			return err
+		}
+		name := store.GenerationName(s.Shard.Gen) + "-" + pack.Name(number)
+		err := store.FS{FS: o.FS}.Link(s.Shard.Packs.Path(number), o.FS.PathJoin(dir, name))
+		if err != nil && !errors.Is(err, fs.ErrNotExist) && !errors.Is(err, fs.ErrExist) {
+			return err
+		}
+		return store.SyncDir(o.FS, dir)
+	})
+}

@@ -1,0 +1,61 @@
+package scrub
+
+import (
+	"errors"
+	"maps"
+	"slices"
+	"sync/atomic"
+
+	"tercet.dev/tercet/engine/internal/pack"
+	"tercet.dev/tercet/engine/internal/shard"
+	"tercet.dev/tercet/internal/integrity"
+)
+
+// Store implements integrity.Store.
+type Store struct {
+	Shard *shard.Shard
+	// copies numbers the temporary copies of the database.
+	copies atomic.Uint64
+}
+
+var _ integrity.Store = (*Store)(nil)
+
+// errReplaced ends work on a generation that a snapshot has replaced.
+var errReplaced = errors.New("engine: a snapshot replaced the store")
+
+// reading calls read while the database stays open. If packs is not nil, the generation must still be the one that has those packs.
+func (s *Store) reading(packs *pack.Set, read func() error) (err error) {
+	sh := s.Shard
+	sh.DBMu.RLock()
+	defer sh.DBMu.RUnlock()
+	if err := sh.Err(); err != nil {
+		return err
+	}
+	if packs != nil && packs != sh.Packs {
+		return errReplaced
+	}
+	defer sh.RecoverCorruption(&err)
+	return read()
+}
+
+// DamagedPacks implements integrity.Store.
+func (s *Store) DamagedPacks() (list []integrity.DamagedPack) {
+	sh := s.Shard
+	sh.DBMu.RLock()
+	defer sh.DBMu.RUnlock()
+	damaged := sh.Packs.Damage.Packs()
+	for _, n := range slices.Sorted(maps.Keys(damaged)) {
+		list = append(list, integrity.DamagedPack{Number: n, File: sh.Packs.Path(n), Detail: damaged[n]})
+	}
+	return list
+}
+
+// ScrubMarkers implements integrity.Store.
+func (s *Store) ScrubMarkers(repair bool) ([]string, error) {
+	s.Shard.CheckpointMu.Lock()
+	defer s.Shard.CheckpointMu.Unlock()
+	if err := s.Shard.Err(); err != nil {
+		return nil, err
+	}
+	return s.Shard.CheckMarkers(repair)
+}

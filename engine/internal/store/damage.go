@@ -1,0 +1,92 @@
+package store
+
+import (
+	"errors"
+	"fmt"
+	"syscall"
+
+	"tercet.dev/tercet/engine/internal/pack"
+	"tercet.dev/tercet/internal/integrity"
+)
+
+// readPatchBytes limits the memory of the patches that reads leave for the repair of their packs.
+const readPatchBytes = 32 << 20
+
+// PackDamage describes the damage that an error from reading a pack at its current location shows. It returns "" for other errors.
+func PackDamage(err error) string {
+	if c, ok := errors.AsType[*CorruptError](err); ok {
+		return c.Detail
+	}
+	switch {
+	case errors.Is(err, pack.ErrGone):
+		return "missing"
+	case errors.Is(err, syscall.EIO):
+		return err.Error()
+	}
+	return ""
+}
+
+// MarkDamaged records damage in a pack and asks for its repair.
+func (st *Store) MarkDamaged(number uint64, detail string) {
+	if !st.Packs.Damage.Mark(number, detail) {
+		return
+	}
+	st.Config.Logger.Error("a pack is damaged", "file", st.Packs.Path(number), "damage", detail)
+	if st.Config.Peers != nil {
+		st.Config.Peers.Damaged()
+	}
+}
+
+// fetchPayload returns another node's copy of a damaged payload. A failure does not stop the engine, unless the caller is Apply or a
+// checkpoint.
+func (st *Store) fetchPayload(id integrity.PayloadID, at pack.Place, detail string) ([]byte, error) {
+	if patch, ok := st.Packs.Damage.Patch(at); ok {
+		return patch.Payload, nil
+	}
+	st.MarkDamaged(at.Pack, detail)
+	c, err := st.Config.Peers.Fetch(id, func([]byte) bool { return true })
+	if err != nil {
+		return nil, &CorruptError{File: st.Packs.Path(at.Pack), Detail: fmt.Sprintf("%s, and fetching it failed: %v", detail, err)}
+	}
+	st.Packs.Damage.AddPatch(at, pack.Patch(c), readPatchBytes)
+	return c.Payload, nil
+}
+
+// CheckMarkers returns the paths of CURRENT and DURABLE if they differ from the state in memory. With repair, it rewrites them. The caller
+// holds CheckpointMu.
+func (st *Store) CheckMarkers(repair bool) (damaged []string, err error) {
+	fs, dir := st.Config.FS, st.Config.Dir
+	if st.Installed != nil {
+		return nil, nil // CURRENT already names the next generation
+	}
+	if text, err := readFile(fs, fs.PathJoin(dir, CurrentFile)); err != nil && !isNotExist(err) && !errors.Is(err, syscall.EIO) {
+		return nil, err
+	} else if text != GenerationName(st.Gen)+"\n" {
+		damaged = append(damaged, fs.PathJoin(dir, CurrentFile))
+		if repair {
+			if err := WriteCurrent(fs, dir, st.Gen); err != nil {
+				return nil, err
+			}
+		}
+	}
+	if err = st.CheckDurable(); PackDamage(err) == "" {
+		return damaged, err
+	}
+	damaged = append(damaged, fs.PathJoin(dir, durableFile))
+	if !repair {
+		return damaged, nil
+	}
+	s := st.Durable.Load()
+	if s == nil {
+		s = &State{}
+	}
+	return damaged, st.WriteDurable(s)
+}
+
+// ScrubDir returns a directory for a scrub's temporary copy of the database. Leftovers are removed at the next start.
+func (st *Store) ScrubDir(n uint64) string {
+	return st.Config.FS.PathJoin(st.Config.Dir, fmt.Sprintf("%sscrub-%d", exportPrefix, n))
+}
+
+// AppliedSeen returns, without waiting for Apply, an index up to which all rows and payloads are readable.
+func (st *Store) AppliedSeen() uint64 { return st.indexSeen.Load() }

@@ -1,0 +1,63 @@
+package doctor
+
+import (
+	"fmt"
+	"strings"
+	"time"
+
+	"tercet.dev/tercet/internal/repairlog"
+)
+
+const (
+	// scrubOverdue is the age of a node's last complete scrub that is reported.
+	scrubOverdue = 3 * 24 * time.Hour
+	// repairWarning is how long a repair is reported as a problem.
+	repairWarning = 7 * 24 * time.Hour
+)
+
+func checkScrubs(f *Facts, report report) string {
+	var states []string
+	for _, n := range f.Scrubs.Nodes {
+		if n.Error != "" {
+			continue // checkNodes and checkVersions report why
+		}
+		damage := strings.Join(n.DamagedPacks, "; ")
+		if n.Last == nil {
+			states = append(states, n.ID+" not yet")
+		} else {
+			finished, _ := time.Parse(time.RFC3339, n.Last.FinishedAt)
+			states = append(states, n.ID+" "+finished.Format(time.RFC3339))
+			if f.Time.Sub(finished) > scrubOverdue {
+				report(Warning, fmt.Sprintf("node %s last completed a scrub at %s", n.ID, finished.Format(time.RFC3339)), "run `tercet cluster scrub`")
+			}
+			if n.Last.Damaged > 0 {
+				damage = n.Last.Problem
+			}
+		}
+		if damage != "" {
+			fix := "start the nodes that are down, then run `tercet cluster scrub`"
+			if !n.RepairEnabled {
+				fix = fmt.Sprintf("restart it without --repair=false, or run `tercet cluster replace %s`", n.ID)
+			}
+			report(Failure, fmt.Sprintf("node %s has damage that is not repaired: %s", n.ID, damage), fix)
+		}
+		for _, r := range n.Repairs {
+			at, _ := time.Parse(time.RFC3339, r.At)
+			switch {
+			case f.Time.Sub(at) > repairWarning:
+			case r.Kind == string(repairlog.Lost):
+				report(Warning, fmt.Sprintf("data had no intact copy at %s: %s", at.Format(time.RFC3339), r.Detail), "publish the messages again, and check all nodes' disks")
+			default:
+				from := ""
+				if r.Source != "" {
+					from = " from " + r.Source
+				}
+				report(Warning, fmt.Sprintf("node %s repaired %s (%s)%s at %s", n.ID, r.File, r.Kind, from, at.Format(time.RFC3339)), "check its disk, and replace the disk if repairs recur")
+			}
+		}
+	}
+	if len(states) == 0 {
+		return "not reported"
+	}
+	return "no damage found; last complete scrub: " + strings.Join(states, ", ")
+}

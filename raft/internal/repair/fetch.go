@@ -1,0 +1,159 @@
+package repair
+
+import (
+	"context"
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"math"
+	"strings"
+	"time"
+
+	"github.com/cespare/xxhash/v2"
+
+	"tercet.dev/tercet/internal/codec"
+	"tercet.dev/tercet/internal/integrity"
+)
+
+// FetchSubject is the subject of requests for a payload. Numbers are varints unless a width is given.
+//
+//	request   topic | base | is part u8 | part | offset
+//	response  0 | size | xxHash64 u64le | bytes from offset on      intact
+//	          1                                                     damaged
+//	          2 | last index that the node can apply from its log   not stored
+const FetchSubject = "payload"
+
+const (
+	answerIntact = iota
+	answerDamaged
+	answerAbsent
+)
+
+const (
+	// chunkBytes limits a response, which must fit in a frame.
+	chunkBytes = 4 << 20
+	// fetchTimeout limits a request, for which a consumer or Apply may be waiting. A member that exceeds it is skipped for silentFor.
+	fetchTimeout = 5 * time.Second
+	silentFor    = 5 * time.Second
+)
+
+var errNotRunning = errors.New("the node is starting or stopping")
+
+// absentError is integrity.ErrAbsent, with the last index that the member can apply without a snapshot.
+type absentError struct{ reach uint64 }
+
+func (absentError) Error() string { return integrity.ErrAbsent.Error() }
+
+// ServeFetch answers a request with the subject FetchSubject.
+func (s *Service) ServeFetch(question []byte) ([]byte, error) {
+	if !s.running() {
+		return nil, errNotRunning
+	}
+	r := codec.Reader{Rest: question}
+	id := integrity.PayloadID{Topic: r.Uvarint(), Base: r.Uvarint(), IsPart: r.Bool(), Part: uint32(r.UpTo(math.MaxUint32))}
+	offset := r.Uvarint()
+	if err := r.Err(); err != nil {
+		return nil, err
+	}
+	payload, err := s.store.ReadPayload(id)
+	switch {
+	case errors.Is(err, integrity.ErrDamaged):
+		return []byte{answerDamaged}, nil
+	case errors.Is(err, integrity.ErrAbsent):
+		_, reach := s.Node.LogBounds()
+		return binary.AppendUvarint([]byte{answerAbsent}, reach), nil
+	case err != nil:
+		return nil, err
+	}
+	b := binary.AppendUvarint([]byte{answerIntact}, uint64(len(payload)))
+	b = binary.LittleEndian.AppendUint64(b, xxhash.Sum64(payload))
+	rest := payload[min(offset, uint64(len(payload))):]
+	return append(b, rest[:min(len(rest), chunkBytes)]...), nil
+}
+
+// Fetch implements integrity.Peers.
+func (s *Service) Fetch(id integrity.PayloadID, accept func([]byte) bool) (integrity.Copy, error) {
+	if !s.running() {
+		return integrity.Copy{}, errNotRunning
+	}
+	var reasons []string
+	hopeless := true
+	for _, member := range s.Node.Members() {
+		payload, err := s.fetchFrom(member, id)
+		if err == nil && accept(payload) {
+			return integrity.Copy{Payload: payload, Source: member}, nil
+		}
+		if err == nil {
+			err = errors.New("it is further ahead and has dropped some of the messages")
+		}
+		reasons = append(reasons, fmt.Sprintf("%s: %v", member, err))
+		if absent, ok := errors.AsType[absentError](err); ok {
+			// A member that needs a snapshot to reach the entry would get the damaged copy.
+			first, _ := s.Node.LogBounds()
+			hopeless = hopeless && absent.reach < id.Index && absent.reach+1 < first
+		} else {
+			hopeless = hopeless && errors.Is(err, integrity.ErrDamaged)
+		}
+	}
+	switch {
+	case len(reasons) == 0:
+		return integrity.Copy{}, integrity.ErrNoCopy
+	case hopeless:
+		return integrity.Copy{}, fmt.Errorf("%w (%s)", integrity.ErrNoCopy, strings.Join(reasons, "; "))
+	}
+	return integrity.Copy{}, errors.New(strings.Join(reasons, "; "))
+}
+
+// fetchFrom fetches a payload from one member, in chunks.
+func (s *Service) fetchFrom(member string, id integrity.PayloadID) (payload []byte, err error) {
+	request := binary.AppendUvarint(binary.AppendUvarint(nil, id.Topic), id.Base)
+	request = binary.AppendUvarint(codec.AppendBool(request, id.IsPart), uint64(id.Part))
+	for {
+		answer, err := s.ask(member, binary.AppendUvarint(request, uint64(len(payload))))
+		if err != nil {
+			return nil, err
+		}
+		r := codec.Reader{Rest: answer}
+		switch kind := r.Byte(); kind {
+		case answerIntact:
+		case answerDamaged:
+			return nil, integrity.ErrDamaged
+		case answerAbsent:
+			if reach := r.Uvarint(); r.Err() == nil {
+				return nil, absentError{reach}
+			}
+		default:
+			r.Fail()
+		}
+		size, sum := r.Uvarint(), r.Uint64()
+		if r.Failed || len(r.Rest) == 0 {
+			return nil, codec.ErrMalformed
+		}
+		if payload = append(payload, r.Rest...); uint64(len(payload)) < size {
+			continue
+		}
+		if xxhash.Sum64(payload) != sum {
+			return nil, errors.New("the payload changed during the transfer")
+		}
+		return payload, nil
+	}
+}
+
+// ask sends one request, unless the member has just timed out.
+func (s *Service) ask(member string, request []byte) ([]byte, error) {
+	s.mu.Lock()
+	silent := time.Now().Before(s.silentUntil[member])
+	s.mu.Unlock()
+	if silent {
+		return nil, errors.New("it does not respond")
+	}
+	ctx, cancel := context.WithTimeout(s.ctx, fetchTimeout)
+	defer cancel()
+	answer, err := s.Node.Ask(ctx, member, FetchSubject, request)
+	if err != nil && ctx.Err() != nil {
+		s.mu.Lock()
+		s.silentUntil[member] = time.Now().Add(silentFor)
+		s.mu.Unlock()
+	}
+	return answer, err
+}

@@ -1,0 +1,203 @@
+// Package repair schedules a node's scrubs, and repairs damaged payloads from the other nodes. See DESIGN.md.
+package repair
+
+import (
+	"context"
+	"encoding/json"
+	"fmt"
+	"sync"
+	"time"
+
+	"github.com/hashicorp/go-hclog"
+
+	"tercet.dev/tercet/internal/integrity"
+	"tercet.dev/tercet/internal/repairlog"
+)
+
+// Node is what a Service needs from its node.
+type Node interface {
+	// Members returns the names of the other members, and Ask sends one a request.
+	Members() []string
+	Ask(ctx context.Context, member, subject string, question []byte) ([]byte, error)
+	// LogBounds returns the first index of the log, and the last index that the node can apply without a snapshot.
+	LogBounds() (first, reach uint64)
+	Leads() bool
+	// Level returns the cluster's feature level.
+	Level() uint32
+	// Propose replicates a command, waits until this node has applied it, and returns the count in its result.
+	Propose(ctx context.Context, command []byte) (count int, err error)
+	// ScrubLog checks the write-ahead log, and DiscardLog frees all of its present segments after a checkpoint.
+	ScrubLog(pace integrity.Pace) error
+	DiscardLog(ctx context.Context) error
+	// ScrubFiles checks the small files of the data directory and returns the damaged ones. With repair, it rewrites them.
+	ScrubFiles(repair bool) (damaged []string, err error)
+	// StoredBytes returns the size of the store and the log.
+	StoredBytes() int64
+	// Fatal stops the node.
+	Fatal(err error)
+	// Retire stops the node for good, unless the cluster needs it for a quorum.
+	Retire(reason string)
+}
+
+// Options configures a Service.
+type Options struct {
+	Node Node
+	// Name is the node's name.
+	Name    string
+	Journal *repairlog.Journal
+	Logger  hclog.Logger
+	// Repair enables repairs. Without it, damage is only reported.
+	Repair bool
+}
+
+// Service is a node's scrubber and repairer. It implements integrity.Peers.
+type Service struct {
+	Options
+	store integrity.Store
+	// ctx is set by Start, and ends when the node stops.
+	ctx context.Context
+	// started is closed by Start.
+	started chan struct{}
+	// damaged and requested wake the repairer and the scrubber.
+	damaged, requested chan struct{}
+
+	// repairing is held during a round of repairs.
+	repairing sync.Mutex
+
+	mu sync.Mutex
+	// pass is the current pass; it is zero between passes. cancelPass interrupts it.
+	pass       repairlog.Scrub
+	cancelPass context.CancelFunc
+	// silentUntil holds the time before which a member that timed out is not asked again.
+	silentUntil map[string]time.Time
+	// scrubbed counts the bytes of all passes since the start.
+	scrubbed int64
+}
+
+// New returns a Service that cannot fetch payloads until Start.
+func New(o Options) *Service {
+	return &Service{Options: o, started: make(chan struct{}), damaged: make(chan struct{}, 1), requested: make(chan struct{}, 1),
+		silentUntil: make(map[string]time.Time)}
+}
+
+// Start runs the service with spawn, until stop is closed.
+func (s *Service) Start(store integrity.Store, stop <-chan struct{}, spawn func(func()) bool) {
+	ctx, cancel := context.WithCancel(context.Background())
+	s.store, s.ctx = store, ctx
+	close(s.started)
+	if !spawn(func() { <-stop; cancel() }) {
+		cancel()
+	}
+	spawn(s.runScrubs)
+	if s.Repair {
+		spawn(s.runRepairs)
+	}
+}
+
+func (s *Service) running() bool {
+	select {
+	case <-s.started:
+		return s.ctx.Err() == nil
+	default:
+		return false
+	}
+}
+
+func wake(c chan struct{}) {
+	select {
+	case c <- struct{}{}:
+	default:
+	}
+}
+
+// Damaged implements integrity.Peers.
+func (s *Service) Damaged() { wake(s.damaged) }
+
+// ServeStatus answers a request with the subject repairlog.Subject.
+func (s *Service) ServeStatus(question []byte) ([]byte, error) {
+	if !s.running() {
+		return nil, errNotRunning
+	}
+	status := repairlog.Status{Now: time.Now().UTC(), Enabled: s.Repair, StoredBytes: s.Node.StoredBytes()}
+	s.mu.Lock()
+	if string(question) == repairlog.Start {
+		wake(s.requested)
+		if s.cancelPass != nil {
+			s.cancelPass() // it may be past the damage that the operator suspects
+		}
+	}
+	status.Record = s.Journal.Record()
+	if !s.pass.Started.IsZero() {
+		status.Current = s.pass
+	}
+	s.mu.Unlock()
+	status.Current.Cursor = nil
+	for _, p := range s.store.DamagedPacks() {
+		status.Damaged = append(status.Damaged, p.File+": "+p.Detail)
+	}
+	return json.Marshal(status)
+}
+
+// record logs a repair, adds it to the journal, and counts n items in the current pass.
+func (s *Service) record(r repairlog.Repair, n int) {
+	s.count(func(pass *repairlog.Scrub) {
+		if r.Kind == repairlog.Lost {
+			pass.Lost, pass.Problem = pass.Lost+n, r.Detail[:min(len(r.Detail), problemMax)]
+		} else {
+			pass.Repaired += n
+		}
+	})
+	if r.Kind != repairlog.Lost {
+		s.Logger.Warn("repaired damaged data", "kind", r.Kind, "file", r.File, "source", r.Source, "detail", r.Detail)
+	}
+	s.saved(s.Journal.Add(r))
+	if failing(s.Journal.Record().Repairs, time.Now()) && len(s.store.DamagedPacks()) == 0 {
+		s.Node.Retire(fmt.Sprintf("the disk is failing and must be replaced: it needed repairs on %d occasions within a day", occasionsMax))
+	}
+}
+
+// occasionsMax is the number of occasions for repair within a day at which a disk counts as failing.
+const occasionsMax = 5
+
+// failing reports whether a disk is failing. Repairs within an hour are one occasion, because one event can damage many files.
+func failing(repairs []repairlog.Repair, now time.Time) bool {
+	occasions := 0
+	var last time.Time
+	for _, r := range repairs {
+		if now.Sub(r.Time) < 24*time.Hour && r.Time.Sub(last) >= time.Hour {
+			occasions, last = occasions+1, r.Time
+		}
+	}
+	return occasions >= occasionsMax
+}
+
+// problemMax limits Scrub.Problem, in bytes.
+const problemMax = 500
+
+// count changes the current pass, if there is one.
+func (s *Service) count(change func(pass *repairlog.Scrub)) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if !s.pass.Started.IsZero() {
+		change(&s.pass)
+	}
+}
+
+// saved reports a failure to write the journal, which nothing depends on.
+func (s *Service) saved(err error) {
+	if err != nil {
+		s.Logger.Warn("cannot save the record of scrubs and repairs", "error", err)
+	}
+}
+
+// sleep waits for d, and returns an error if ctx ends first.
+func sleep(ctx context.Context, d time.Duration) error {
+	t := time.NewTimer(d)
+	defer t.Stop()
+	select {
+	case <-t.C:
+		return nil
+	case <-ctx.Done():
+		return ctx.Err()
+	}
+}

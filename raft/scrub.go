@@ -1,0 +1,112 @@
+package raft
+
+import (
+	"context"
+
+	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/internal/errs"
+	"tercet.dev/tercet/internal/integrity"
+	"tercet.dev/tercet/internal/repairlog"
+	"tercet.dev/tercet/raft/internal/datadir"
+	"tercet.dev/tercet/raft/internal/repair"
+)
+
+// openScrubber creates the scrub and repair service, which the engine needs before it opens.
+func (n *Node) openScrubber() {
+	n.scrubber = repair.New(repair.Options{Node: scrubHost{n}, Name: n.cfg.Name, Journal: n.dir.Repairs, Logger: n.log, Repair: n.cfg.Repair})
+	n.OnAsk(repair.FetchSubject, n.scrubber.ServeFetch)
+	n.OnAsk(repairlog.Subject, n.scrubber.ServeStatus)
+	n.metrics.add(n.log, n.scrubber)
+}
+
+// payloadPeers returns the engine's source of intact payloads, or nil if repair is disabled.
+func (n *Node) payloadPeers() integrity.Peers {
+	if !n.cfg.Repair {
+		return nil
+	}
+	return n.scrubber
+}
+
+// scrubHost implements repair.Node.
+type scrubHost struct{ n *Node }
+
+func (h scrubHost) Members() (names []string) {
+	for _, s := range h.n.replica.Configuration().Servers {
+		if id := engine.NodeID(s.ID); id != h.n.id {
+			names = append(names, datadir.NameOf(id))
+		}
+	}
+	return names
+}
+
+func (h scrubHost) Ask(ctx context.Context, member, subject string, question []byte) ([]byte, error) {
+	return h.n.AskMember(ctx, member, subject, question)
+}
+
+func (h scrubHost) LogBounds() (first, reach uint64) {
+	first, last := h.n.replica.Log.Shard.Range()
+	durable := h.n.replica.Engine.Durable().Index
+	if first > durable+1 {
+		return first, durable
+	}
+	return first, max(last, durable)
+}
+
+func (h scrubHost) Leads() bool { return h.n.replica.OpenTerm() != 0 }
+
+func (h scrubHost) Level() uint32 { return h.n.replica.Engine.Level() }
+
+func (h scrubHost) Propose(ctx context.Context, command []byte) (int, error) {
+	r, err := h.apply(ctx, command)
+	return int(r.Count), err
+}
+
+// apply proposes a command, and waits until the in-sync zones have it and this node has applied it.
+func (h scrubHost) apply(ctx context.Context, command []byte) (Reply, error) {
+	r, err := h.n.Propose(ctx, Proposal{Command: command, Require: InSyncZones})
+	if err == nil && r.Code != errs.OK {
+		err = errs.Of(r.Code)
+	}
+	if err == nil {
+		err = h.n.replica.WaitApplied(ctx, r.Index)
+	}
+	return r, err
+}
+
+func (h scrubHost) ScrubLog(pace integrity.Pace) error { return h.n.wal.Scrub(pace) }
+
+// DiscardLog puts an entry into a new segment, because Raft needs the checkpoint's last entry, and truncates everything before it.
+func (h scrubHost) DiscardLog(ctx context.Context) error {
+	if err := h.n.wal.Rotate(); err != nil {
+		return err
+	}
+	r, err := h.apply(ctx, (&engine.Tick{}).AppendTo(nil))
+	if err != nil {
+		return err
+	}
+	if err := h.n.replica.DiscardLogBefore(r.Index); err != nil {
+		return err
+	}
+	return h.n.wal.WaitDurableContext(ctx, h.n.wal.Written())
+}
+
+func (h scrubHost) ScrubFiles(repair bool) (damaged []string, err error) {
+	h.n.directory.Touch() // members.json is a cache without a checksum, so it is simply written again
+	intact, err := h.n.dir.CheckIdentity(repair)
+	if !intact {
+		damaged = append(damaged, h.n.dir.Join(datadir.IdentityName))
+	}
+	return damaged, err
+}
+
+func (h scrubHost) StoredBytes() int64 {
+	return int64(h.n.replica.Engine.DiskUsage(0).Stored) + h.n.wal.Stats().Bytes
+}
+
+func (h scrubHost) Fatal(err error) { h.n.fatal(err) }
+
+func (h scrubHost) Retire(reason string) {
+	if s := h.n.Status(); s.Health == Healthy && len(s.InSync) >= 3 {
+		h.n.fatal(&StartError{Kind: ErrDamaged, Message: reason, Remedy: datadir.ReplaceRemedy(h.n.cfg.Name)})
+	}
+}
