@@ -6,6 +6,7 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"strconv"
 	"strings"
 	"testing"
 	"time"
@@ -43,7 +44,8 @@ func TestDamagedStoreExitsWith4(t *testing.T) {
 		"payload":          {"pack-000001", flip(1, 9)},
 	} {
 		t.Run(name, func(t *testing.T) {
-			n := harness.New(t, options(1, harness.Binary(t))).Nodes[0]
+			// With repair, a damaged payload does not stop the node.
+			n := harness.New(t, options(1, harness.Binary(t), "--repair="+strconv.FormatBool(name != "payload"))).Nodes[0]
 			if err := extract(latest.file(dataFile), n.Data); err != nil {
 				t.Fatal(err)
 			}
