@@ -54,32 +54,28 @@ func (b *batch) reset() {
 
 // sendBatch handles POST /api/v3/topic/{topic}/batch. Each of the 1 to 100 messages succeeds or fails on its own. A batch that fits
 // one log entry is stored atomically, unless the topic rejects some of its messages. A malformed or truncated body stores nothing.
-func (x *exchange) sendBatch() {
+func (x *exchange) sendBatch() *errs.Error {
 	h := x.R.Header
 	require, e := parseDurability(h)
 	if e != nil {
-		x.fail(e)
-		return
+		return e
 	}
 	boundary, e := batchBoundary(h)
 	if e == nil {
 		e = x.DecodeBody()
 	}
 	if e != nil {
-		x.fail(e)
-		return
+		return e
 	}
 	b := batches.Get().(*batch)
 	defer func() { b.reset(); batches.Put(b) }()
 	b.server = x.s
 	if e := b.defaults(h); e != nil {
-		x.fail(e)
-		return
+		return e
 	}
 	b.bodyMax, b.dropped, b.regional, b.unknown = x.s.batchBodyMax, x.s.dropped, x.regional, &x.s.unknown
 	if x.s.spool != "" && x.R.ContentLength > limits.BatchBytesMax {
-		x.sendSpooled(b, nil, boundary, require)
-		return
+		return x.sendSpooled(b, nil, boundary, require)
 	}
 	// Take a buffer from the pool of large ones, but do not size it by Content-Length: the client may never send that much.
 	buf := request.GetBuffer(request.SmallBuffer + 1)
@@ -89,8 +85,7 @@ func (x *exchange) sendBatch() {
 		// A body without Content-Length turned out too large for memory. Keep the connection, and spool the bytes read so far and the rest
 		// to disk.
 		x.CloseConn = false
-		x.sendSpooled(b, buf.B, boundary, require)
-		return
+		return x.sendSpooled(b, buf.B, boundary, require)
 	}
 	if e == nil {
 		e = b.parse(memory(buf.B), boundary)
@@ -99,25 +94,21 @@ func (x *exchange) sendBatch() {
 		e = x.meter(len(buf.B))
 	}
 	if e != nil {
-		x.fail(e)
-		return
+		return e
 	}
 	switch {
 	case b.large():
 		if e := x.TakeSlot(); e != nil {
-			x.fail(e)
-			return
+			return e
 		}
 		if e := x.storeInSteps(b, memory(buf.B), require); e != nil {
-			x.fail(e)
-			return
+			return e
 		}
 	case len(b.messages) > 0:
 		publish := engine.Publish{Topic: x.Topic, Messages: b.messages}
 		command := publish.AppendTo(make([]byte, 0, len(buf.B)+len(b.messages)*64+len(x.Topic)+16))
 		if len(command) > limits.EntryBytesMax-engine.EntryOverhead-64 {
-			x.fail(errs.New(errs.MessageTooLarge, "the batch has %d bytes once encoded; the limit is %d", len(command), limits.EntryBytesMax))
-			return
+			return errs.New(errs.MessageTooLarge, "the batch has %d bytes once encoded; the limit is %d", len(command), limits.EntryBytesMax)
 		}
 		reply, e := x.publish(command, require)
 		if e != nil && rejectedByTopic(e) {
@@ -129,12 +120,11 @@ func (x *exchange) sendBatch() {
 			}
 		}
 		if e != nil {
-			x.fail(e)
-			return
+			return e
 		}
 	}
 	// The response reuses the buffer of the request body.
-	x.writeBatch(b, buf)
+	return x.writeBatch(b, buf)
 }
 
 // rejectedByTopic reports whether an error means that the topic's settings forbid one of the messages, so a retry would fail too.
@@ -143,7 +133,7 @@ func rejectedByTopic(e *errs.Error) bool {
 }
 
 // writeBatch responds to a batch publish with the result of each message.
-func (x *exchange) writeBatch(b *batch, buf *request.Buffer) {
+func (x *exchange) writeBatch(b *batch, buf *request.Buffer) *errs.Error {
 	if b.regional.deferring() {
 		b.finishDeferred()
 	}
@@ -152,8 +142,7 @@ func (x *exchange) writeBatch(b *batch, buf *request.Buffer) {
 	head[wire.HeaderRequestID] = []string{x.RequestID()}
 	sealer, e := x.Sealer()
 	if e != nil {
-		x.fail(e)
-		return
+		return e
 	}
 	if parseAccept(x.R.Header["Accept"]).batch {
 		head["Content-Type"] = batchType
@@ -165,6 +154,7 @@ func (x *exchange) writeBatch(b *batch, buf *request.Buffer) {
 	head["Content-Length"] = []string{strconv.Itoa(len(buf.B))}
 	x.W.WriteHeader(http.StatusOK)
 	x.W.Write(buf.B)
+	return nil
 }
 
 // appendJSON appends the results as JSON.

@@ -91,11 +91,10 @@ func (x *exchange) readContact(document any) *errs.Error {
 	return nil
 }
 
-func (x *exchange) writeContact(status int, document any) {
+func (x *exchange) writeContact(status int, document any) *errs.Error {
 	b, err := json.Marshal(document)
 	if err != nil {
-		x.fail(errs.New(errs.Internal, "%v", err))
-		return
+		return errs.New(errs.Internal, "%v", err)
 	}
 	h := x.W.Header()
 	h["Content-Type"] = request.JSONType
@@ -103,20 +102,19 @@ func (x *exchange) writeContact(status int, document any) {
 	h[wire.HeaderRequestID] = []string{x.RequestID()}
 	x.W.WriteHeader(status)
 	x.W.Write(b)
+	return nil
 }
 
-func (x *exchange) contactProduce() {
+func (x *exchange) contactProduce() *errs.Error {
 	var form map[string]any
 	if e := x.readContact(&form); e != nil {
-		x.fail(e)
-		return
+		return e
 	}
 	var m ContactMessage
 	for _, name := range x.s.contact.Fields() {
 		value, ok := form[name].(string)
 		if !ok || value == "" {
-			x.fail(errs.New(errs.InvalidBody, "%s is required, as a string", name))
-			return
+			return errs.New(errs.InvalidBody, "%s is required, as a string", name)
 		}
 		m = append(m, name, value)
 	}
@@ -127,76 +125,66 @@ func (x *exchange) contactProduce() {
 		size += len(s)
 	}
 	if e := x.meter(size); e != nil {
-		x.fail(e)
-		return
+		return e
 	}
 	if e := x.TakeSlot(); e != nil {
-		x.fail(e)
-		return
+		return e
 	}
 	ctx, cancel := x.CommandContext()
 	defer cancel()
 	id, stored, err := x.s.contact.Produce(ctx, m)
 	if err != nil {
-		x.fail(errs.From(err))
-		return
+		return errs.From(err)
 	}
 	x.recordPublish(stored, 0)
-	x.writeContact(http.StatusCreated, struct {
+	return x.writeContact(http.StatusCreated, struct {
 		ID        string `json:"messageId"`
 		Timestamp string `json:"timestamp"`
 	}{id, now})
 }
 
-func (x *exchange) contactConsume() {
+func (x *exchange) contactConsume() *errs.Error {
 	consumer := x.R.URL.Query().Get("consumer")
 	if consumer == "" {
 		consumer = contactConsumer
 	}
 	if !request.ValidName(consumer) {
-		x.fail(errs.New(errs.InvalidName, "the consumer's name is not valid"))
-		return
+		return errs.New(errs.InvalidName, "the consumer's name is not valid")
 	}
 	if e := x.TakeSlot(); e != nil {
-		x.fail(e)
-		return
+		return e
 	}
 	ctx, cancel := x.CommandContext()
 	defer cancel()
 	d, err := x.s.contact.Consume(ctx, consumer)
 	if err != nil {
-		x.fail(errs.From(err))
-		return
+		return errs.From(err)
 	}
-	x.writeContact(http.StatusOK, struct {
+	return x.writeContact(http.StatusOK, struct {
 		Message *ContactDelivery `json:"message"`
 	}{d})
 }
 
-func (x *exchange) contactAcknowledge() {
+func (x *exchange) contactAcknowledge() *errs.Error {
 	var m struct {
 		ID string `json:"messageId"`
 	}
 	if e := x.readContact(&m); e != nil {
-		x.fail(e)
-		return
+		return e
 	}
 	if m.ID == "" {
-		x.fail(errs.New(errs.InvalidBody, "messageId is required"))
-		return
+		return errs.New(errs.InvalidBody, "messageId is required")
 	}
 	if e := x.TakeSlot(); e != nil {
-		x.fail(e)
-		return
+		return e
 	}
 	ctx, cancel := x.CommandContext()
 	defer cancel()
 	n, err := x.s.contact.Acknowledge(ctx, m.ID)
 	if err != nil {
-		x.fail(errs.From(err))
-		return
+		return errs.From(err)
 	}
-	x.writeContact(http.StatusOK, struct {
+	return x.writeContact(http.StatusOK, struct {
 		Success      bool `json:"success"`
 		Acknowledged int  `json:"acknowledged"`
 	}{true, n})

@@ -37,7 +37,7 @@ const flushFramesAfter = 256 << 10
 const partHeadBytes = 320
 
 // deliver writes messages in the requested format, flushing as the buffer fills.
-func (x *exchange) deliver(f format, messages []engine.Delivery) {
+func (x *exchange) deliver(f format, messages []engine.Delivery) *errs.Error {
 	n := 0
 	size, buffered := int64(0), 0
 	for i := range messages {
@@ -57,12 +57,11 @@ func (x *exchange) deliver(f format, messages []engine.Delivery) {
 	h[wire.HeaderRequestID] = []string{x.RequestID()}
 	if n == 0 {
 		x.W.WriteHeader(http.StatusNoContent)
-		return
+		return nil
 	}
 	sealer, e := x.Sealer()
 	if e != nil {
-		x.fail(e)
-		return
+		return e
 	}
 	x.ChargeBytes(size)
 	h["Cache-Control"] = request.NoStore
@@ -93,12 +92,13 @@ func (x *exchange) deliver(f format, messages []engine.Delivery) {
 			if m.partsMissing {
 				x.takeBack(messages[i:])
 			}
-			return
+			return nil
 		}
 	}
 	if err := m.end(); err != nil {
 		x.Outcome = request.OutcomeGone
 	}
+	return nil
 }
 
 // takeBack ends the leases of messages whose bodies were not sent, without counting a delivery. If that fails, the leases expire

@@ -88,7 +88,9 @@ func (x *exchange) serve() {
 	if access != 0 {
 		s.unknown.check(r.Header)
 	}
-	handle(x)
+	if e := handle(x); e != nil {
+		x.fail(e)
+	}
 	if x.Op == request.OpAdmin && r.Method != http.MethodGet && r.Method != http.MethodHead {
 		x.audit()
 	}

@@ -78,13 +78,15 @@ func (c *Call) Principal() *auth.Principal { return c.x.Principal }
 // pagesPrefix is the path under which Extension.Pages is served.
 const pagesPrefix = "/console/"
 
-func (x *exchange) servePage() { x.s.pages.ServeHTTP(x.W, x.R) }
+func (x *exchange) servePage() *errs.Error {
+	x.s.pages.ServeHTTP(x.W, x.R)
+	return nil
+}
 
 // serve runs Handle and writes its result.
-func (r *Route) serve(x *exchange) {
+func (r *Route) serve(x *exchange) *errs.Error {
 	if e := x.TakeSlot(); e != nil {
-		x.fail(e)
-		return
+		return e
 	}
 	parent := x.R.Context()
 	ctx, cancel := x.CommandContext()
@@ -93,7 +95,7 @@ func (r *Route) serve(x *exchange) {
 	status, document, err := r.Handle(&Call{&x.Context})
 	switch stream, streamed := document.(Stream); {
 	case err != nil:
-		x.fail(errs.From(err))
+		x.fail(errs.From(err)) // before cancel, which Fail would take for a disconnect
 	case streamed:
 		x.respondStream(parent, status, stream)
 	case status == http.StatusNoContent:
@@ -101,4 +103,5 @@ func (r *Route) serve(x *exchange) {
 	default:
 		x.WriteJSON(status, document)
 	}
+	return nil
 }

@@ -36,16 +36,16 @@ func (s *Server) checks() []check {
 }
 
 // livez handles the liveness probe, which does not depend on other nodes.
-func (x *exchange) livez() { x.report(check{"live", x.s.backend.Live()}) }
+func (x *exchange) livez() *errs.Error { return x.report(check{"live", x.s.backend.Live()}) }
 
 // readyz handles the readiness probe. With ?insync it also fails until this node is in sync, which tells a rolling restart when to go
 // on.
-func (x *exchange) readyz() {
+func (x *exchange) readyz() *errs.Error {
 	checks := x.s.checks()
 	if x.R.URL.Query().Has("insync") {
 		checks = append(checks, check{"insync", checkInSync(x.s.backend.Status())})
 	}
-	x.report(checks...)
+	return x.report(checks...)
 }
 
 // checkInSync fails unless this node is a voter in the in-sync set.
@@ -57,10 +57,9 @@ func checkInSync(s raft.Status) error {
 }
 
 // healthz is readyz, except that with ?verbose it lists every check.
-func (x *exchange) healthz() {
+func (x *exchange) healthz() *errs.Error {
 	if _, verbose := x.R.URL.Query()["verbose"]; !verbose {
-		x.readyz()
-		return
+		return x.readyz()
 	}
 	var b strings.Builder
 	st := http.StatusOK
@@ -72,21 +71,20 @@ func (x *exchange) healthz() {
 		st = http.StatusServiceUnavailable
 		b.WriteString("[-]" + c.name + " " + errs.From(c.err).Text() + "\n")
 	}
-	x.plain(st, b.String())
+	return x.plain(st, b.String())
 }
 
 // report responds with "ok", or with 503 and the error of the first failed check.
-func (x *exchange) report(checks ...check) {
+func (x *exchange) report(checks ...check) *errs.Error {
 	for _, c := range checks {
 		if c.err != nil {
-			x.plain(http.StatusServiceUnavailable, errs.From(c.err).Text()+"\n")
-			return
+			return x.plain(http.StatusServiceUnavailable, errs.From(c.err).Text()+"\n")
 		}
 	}
-	x.plain(http.StatusOK, "ok\n")
+	return x.plain(http.StatusOK, "ok\n")
 }
 
-func (x *exchange) plain(status int, text string) {
+func (x *exchange) plain(status int, text string) *errs.Error {
 	if status != http.StatusOK {
 		x.Outcome = request.OutcomeUnavailable
 	}
@@ -97,9 +95,11 @@ func (x *exchange) plain(status int, text string) {
 	h[wire.HeaderRequestID] = []string{x.RequestID()}
 	x.W.WriteHeader(status)
 	io.WriteString(x.W, text)
+	return nil
 }
 
 // showMetrics handles /metrics.
-func (x *exchange) showMetrics() {
+func (x *exchange) showMetrics() *errs.Error {
 	promhttp.HandlerFor(x.s.gatherer, promhttp.HandlerOpts{ErrorHandling: promhttp.ContinueOnError}).ServeHTTP(x.W, x.R)
+	return nil
 }

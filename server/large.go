@@ -31,15 +31,14 @@ type partLoader interface {
 // sendLarge stores a message that is too large for one command. It proposes one part at a time, so memory use is independent of the
 // size. prefix is the part of the body that was already read. The message is invisible until the commit, so an earlier failure has no
 // effect.
-func (x *exchange) sendLarge(msg engine.NewMessage, prefix []byte, require raft.Require) {
+func (x *exchange) sendLarge(msg engine.NewMessage, prefix []byte, require raft.Require) *errs.Error {
 	u := upload{x: x, require: require, msg: msg, from: x.R.Body, length: x.R.ContentLength, client: true}
-	if e := u.run(prefix); e != nil {
-		x.SetWriteDeadline(0)
-		x.fail(e)
-		return
-	}
+	e := u.run(prefix)
 	x.SetWriteDeadline(0)
-	x.writeSent(u.reply, make([]byte, 0, 128))
+	if e == nil {
+		x.writeSent(u.reply, make([]byte, 0, 128))
+	}
+	return e
 }
 
 // upload is a large message that is being stored in parts.

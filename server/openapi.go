@@ -77,20 +77,19 @@ func merge(dst, src map[string]any, at string) error {
 }
 
 // openAPIYAML handles GET /v1/openapi.yaml.
-func (x *exchange) openAPIYAML() {
-	x.showOpenAPI("application/yaml", func(o openAPI) []byte { return o.yaml })
+func (x *exchange) openAPIYAML() *errs.Error {
+	return x.showOpenAPI("application/yaml", func(o openAPI) []byte { return o.yaml })
 }
 
 // openAPIJSON handles GET /v1/openapi.json.
-func (x *exchange) openAPIJSON() {
-	x.showOpenAPI(wire.MediaJSON, func(o openAPI) []byte { return o.json })
+func (x *exchange) openAPIJSON() *errs.Error {
+	return x.showOpenAPI(wire.MediaJSON, func(o openAPI) []byte { return o.json })
 }
 
-func (x *exchange) showOpenAPI(media string, form func(openAPI) []byte) {
+func (x *exchange) showOpenAPI(media string, form func(openAPI) []byte) *errs.Error {
 	o, err := x.s.openAPI()
 	if err != nil {
-		x.fail(errs.Of(errs.Internal).With(err))
-		return
+		return errs.Of(errs.Internal).With(err)
 	}
 	h := x.W.Header()
 	h["Content-Type"] = []string{media}
@@ -100,4 +99,5 @@ func (x *exchange) showOpenAPI(media string, form func(openAPI) []byte) {
 	if x.R.Method != http.MethodHead {
 		x.W.Write(form(o))
 	}
+	return nil
 }

@@ -14,28 +14,25 @@ import (
 )
 
 // send handles POST /api/v3/topic/{topic}: one message.
-func (x *exchange) send() {
+func (x *exchange) send() *errs.Error {
 	head, e := x.sendHead()
 	if e == nil && head.hold != nil && !x.regional.deferring() { // a message kept for another region cannot be leased to its publisher
 		e = x.beginHold(head.hold, head.msg.Deployment)
 	}
 	if e != nil {
-		x.fail(e)
-		return
+		return e
 	}
 	msg, require := head.msg, head.require
 	if x.regional != nil {
 		if msg, e = x.regional.prepare(msg, 0, 0, nil); e != nil {
-			x.fail(e)
-			return
+			return e
 		}
 	}
 	if msg.Delay > 0 {
 		x.warnOfDelays(msg)
 	}
 	if x.R.ContentLength > limits.MessageBytesMax {
-		x.sendLarge(msg, nil, require)
-		return
+		return x.sendLarge(msg, nil, require)
 	}
 	buf := request.GetBuffer(int(min(max(x.R.ContentLength, 0), request.FirstRead)))
 	defer request.PutBuffer(buf)
@@ -44,16 +41,13 @@ func (x *exchange) send() {
 		// A body without Content-Length turned out too large for one command. Keep the connection, and upload the bytes read so far and the
 		// rest in parts.
 		x.CloseConn = false
-		x.sendLarge(msg, buf.B, require)
-		return
+		return x.sendLarge(msg, buf.B, require)
 	}
 	if e != nil {
-		x.fail(e)
-		return
+		return e
 	}
 	if e := x.meter(len(buf.B)); e != nil {
-		x.fail(e)
-		return
+		return e
 	}
 	msg.Body = buf.B
 	publish := engine.Publish{Topic: x.Topic, Messages: []engine.NewMessage{msg}}
@@ -69,10 +63,10 @@ func (x *exchange) send() {
 	}
 	reply, e := x.publish(command, require)
 	if e != nil {
-		x.fail(e)
-		return
+		return e
 	}
 	buf.B = x.writeSent(reply, buf.B)
+	return nil
 }
 
 // sendHead holds the parsed headers of a send.

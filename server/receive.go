@@ -97,16 +97,13 @@ func parseReceive(h http.Header, byID bool) (d receiveOptions, e *errs.Error) {
 }
 
 // receive handles POST /api/v3/topic/{topic}/consumer/{group}.
-func (x *exchange) receive() {
+func (x *exchange) receive() *errs.Error {
 	d, e := parseReceive(x.R.Header, false)
 	if e != nil {
-		x.fail(e)
-		return
+		return e
 	}
 	if d.visibility == 0 {
-		x.Op = request.OpPeek
-		x.peek(d, engine.Query{Kind: engine.QueryPeek, Topic: x.Topic, Group: x.Group, Max: int(d.max), Deployment: d.deployment})
-		return
+		return x.peek(d, engine.Query{Kind: engine.QueryPeek, Topic: x.Topic, Group: x.Group, Max: int(d.max), Deployment: d.deployment})
 	}
 	receive := engine.Receive{
 		Topic: x.Topic, Group: x.Group, Max: int(d.max), Visibility: time.Duration(d.visibility) * time.Second,
@@ -118,30 +115,28 @@ func (x *exchange) receive() {
 		proposal.Wait = time.Duration(d.wait) * time.Second
 	}
 	messages, e := x.proposeReceive(proposal)
-	x.deliverOrFail(d.format, messages, e)
+	if e != nil {
+		return e
+	}
+	return x.deliver(d.format, messages)
 }
 
 // receiveID handles POST /api/v3/topic/{topic}/consumer/{group}/id/{messageId}.
-func (x *exchange) receiveID() {
+func (x *exchange) receiveID() *errs.Error {
 	d, e := parseReceive(x.R.Header, true)
 	if e != nil {
-		x.fail(e)
-		return
+		return e
 	}
 	sealer, e := x.Sealer()
 	if e != nil {
-		x.fail(e)
-		return
+		return e
 	}
 	id, err := sealer.ParseMessageID(x.Param("messageId"))
 	if err != nil {
-		x.fail(errs.From(err))
-		return
+		return errs.From(err)
 	}
 	if d.visibility == 0 {
-		x.Op = request.OpPeek
-		x.peek(d, engine.Query{Kind: engine.QueryMessage, Topic: x.Topic, Group: x.Group, ID: id, Deployment: d.deployment, Max: 1})
-		return
+		return x.peek(d, engine.Query{Kind: engine.QueryMessage, Topic: x.Topic, Group: x.Group, ID: id, Deployment: d.deployment, Max: 1})
 	}
 	receive := engine.ReceiveID{
 		Topic: x.Topic, Group: x.Group, ID: id, Visibility: time.Duration(d.visibility) * time.Second,
@@ -152,7 +147,10 @@ func (x *exchange) receiveID() {
 		receive.Deployment, x.receiptSuffix = "", wire.HandedOver
 		messages, e = x.proposeReceive(raft.Proposal{Command: receive.AppendTo(nil)})
 	}
-	x.deliverOrFail(d.format, messages, e)
+	if e != nil {
+		return e
+	}
+	return x.deliver(d.format, messages)
 }
 
 // clientName returns the name that a message's timeline shows for this client: its token's name, or else its IP address.
@@ -175,15 +173,6 @@ func (x *exchange) handedOver(id engine.MessageID) bool {
 	// The first query fails if the message has any other kind of lease, so a lease found now belongs to a push.
 	answer, e = x.Query(ctx, engine.Query{Kind: engine.QueryGrant, Topic: x.Topic, Group: x.Group, From: answer.Messages[0].Receipt.Offset})
 	return e == nil && answer.Next != 0
-}
-
-// deliverOrFail responds with the result of a receive.
-func (x *exchange) deliverOrFail(f format, messages []engine.Delivery, e *errs.Error) {
-	if e != nil {
-		x.fail(e)
-		return
-	}
-	x.deliver(f, messages)
 }
 
 // proposeReceive applies a receive command and returns the leased messages. Draining ends a long poll early.
@@ -212,20 +201,14 @@ func (x *exchange) proposeReceive(p raft.Proposal) ([]engine.Delivery, *errs.Err
 }
 
 // peek responds with messages without leasing them.
-func (x *exchange) peek(d receiveOptions, q engine.Query) {
-	if e := x.TakeSlot(); e != nil {
-		x.fail(e)
-		return
-	}
-	ctx, cancel := x.CommandContext()
-	defer cancel()
-	answer, err := x.s.backend.Query(ctx, q)
+func (x *exchange) peek(d receiveOptions, q engine.Query) *errs.Error {
+	x.Op = request.OpPeek
+	answer, e := x.QueryInSlot(q)
 	switch {
-	case err != nil:
-		x.fail(errs.From(err))
+	case e != nil:
+		return e
 	case answer.Refusal != nil:
-		x.fail(x.ResultError(answer.Refusal))
-	default:
-		x.deliver(d.format, answer.Messages)
+		return x.ResultError(answer.Refusal)
 	}
+	return x.deliver(d.format, answer.Messages)
 }

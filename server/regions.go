@@ -83,33 +83,31 @@ func (x *exchange) routeRegion(rest string, escaped bool) (handler, Access, *err
 		return nil, 0, e
 	}
 	if x.Op == request.OpAcknowledge || x.Op == request.OpExtend {
-		return func(x *exchange) { x.settleForNeighbour(name, home) }, 0, nil
+		return func(x *exchange) *errs.Error { return x.settleForNeighbour(name, home) }, 0, nil
 	}
 	if !x.Op.Publishes() {
 		e = errs.New(errs.BadRequest, "this cluster is region %s, and forwards only publishes and changes of leases to region %s", x.s.regions.Local(), name)
 		e.Hint = "send receives to the nodes of the message's own region"
 		return nil, 0, e
 	}
-	return func(x *exchange) { x.publishForNeighbour(name, home) }, 0, nil
+	return func(x *exchange) *errs.Error { return x.publishForNeighbour(name, home) }, 0, nil
 }
 
 // publishHere stores a send or a batch in this cluster.
-func (x *exchange) publishHere() {
+func (x *exchange) publishHere() *errs.Error {
 	x.s.unknown.check(x.R.Header)
 	if x.Op == request.OpBatch {
-		x.sendBatch()
-	} else {
-		x.send()
+		return x.sendBatch()
 	}
+	return x.send()
 }
 
 // publishFromNeighbour stores what a neighbour forwards or relocates to this region.
-func (x *exchange) publishFromNeighbour() {
+func (x *exchange) publishFromNeighbour() *errs.Error {
 	if e := x.admitNeighbour(); e != nil {
-		x.fail(e)
-		return
+		return e
 	}
-	x.publishHere()
+	return x.publishHere()
 }
 
 func (x *exchange) admitNeighbour() *errs.Error {
@@ -142,27 +140,25 @@ func (x *exchange) admitNeighbour() *errs.Error {
 }
 
 // publishForNeighbour forwards a publish to its home region, or defers it if that is unavailable.
-func (x *exchange) publishForNeighbour(region string, home forward.Neighbour) {
+func (x *exchange) publishForNeighbour(region string, home forward.Neighbour) *errs.Error {
 	caller, e := x.authorizeAs(region)
 	if e == nil {
 		x.regional, e = newRegional(x)
 	}
 	if e != nil {
-		x.fail(e)
-		return
+		return e
 	}
 	r := *x.R
 	envelope := forward.Envelope{Topic: x.Topic, Caller: caller, AllZones: r.Header.Get(wire.HeaderDurability) == "all"}
 	if home.Up() {
 		p, e := x.outgoing(region)
 		if e != nil {
-			x.fail(e)
-			return
+			return e
 		}
 		p.Header.Set(forward.HeaderCaller, caller)
 		begun := time.Now()
 		if x.relay(p, home.Forward(r.Context(), p)) {
-			return
+			return nil
 		}
 		envelope.Forwarding = time.Since(begun)
 		r.Body, x.Start = io.NopCloser(bytes.NewReader(p.Buffered)), time.Now()
@@ -174,17 +170,16 @@ func (x *exchange) publishForNeighbour(region string, home forward.Neighbour) {
 		e = checkResidency(r.Header[wire.HeaderResidency], region)
 	}
 	if e != nil {
-		x.fail(e)
-		return
+		return e
 	}
 	x.regional.homeName, x.regional.home, x.regional.envelope = region, home, envelope
 	x.R, x.Topic = &r, home.Outbox()
-	x.publishHere()
+	return x.publishHere()
 }
 
 // settleForNeighbour forwards an acknowledgement or a visibility change to its home region. A publisher that leased its own message sends
 // these to the address that it published to. The home region checks the client's own credentials.
-func (x *exchange) settleForNeighbour(region string, home forward.Neighbour) {
+func (x *exchange) settleForNeighbour(region string, home forward.Neighbour) *errs.Error {
 	var e *errs.Error
 	// Not nil: a nil Authorization value would make the forwarded request use this cluster's token.
 	credentials := []string{}
@@ -201,8 +196,7 @@ func (x *exchange) settleForNeighbour(region string, home forward.Neighbour) {
 		p, e = x.outgoing(region)
 	}
 	if e != nil {
-		x.fail(e)
-		return
+		return e
 	}
 	p.Header["Authorization"] = credentials
 	res := home.Forward(x.R.Context(), p)
@@ -210,10 +204,11 @@ func (x *exchange) settleForNeighbour(region string, home forward.Neighbour) {
 	// An earlier attempt may have ended the lease, which would make its retry fail. So after such an attempt, any failure is an unknown
 	// outcome.
 	case p.Uncertain && (res == nil || res.Status/100 != 2):
-		x.fail(errs.New(errs.OutcomeUnknown, "a node of region %s stopped responding, and may have changed the lease", region))
+		return errs.New(errs.OutcomeUnknown, "a node of region %s stopped responding, and may have changed the lease", region)
 	case !x.relay(p, res):
-		x.fail(errs.New(errs.RegionUnavailable, "region %s is unavailable; it redelivers the message when the lease ends", region))
+		return errs.New(errs.RegionUnavailable, "region %s is unavailable; it redelivers the message when the lease ends", region)
 	}
+	return nil
 }
 
 // authorizeAs applies the home region's rules to a publish, and returns the value of the caller header for that region.
@@ -234,7 +229,7 @@ func (x *exchange) authorizeAs(region string) (caller string, e *errs.Error) {
 }
 
 // publishLeaderless waits for an election, and passes the publish to a neighbouring region if there is no quorum for one.
-func (x *exchange) publishLeaderless() {
+func (x *exchange) publishLeaderless() *errs.Error {
 	regions := x.s.regions
 	ctx, cancel := x.CommandContext()
 	regions.AwaitElection(ctx)
@@ -242,16 +237,13 @@ func (x *exchange) publishLeaderless() {
 	x.Start = time.Now() // restart the request's clock, so that the election does not count against the client's transfer rate
 	e := x.Authorize(Publish)
 	if e == nil && !regions.Isolated() {
-		x.publishHere()
-		return
+		return x.publishHere()
 	}
 	// A node that restarted without a quorum cannot load the tokens. The neighbour checks the request in any case.
 	if e == nil || e.Code == errs.NoLeader && regions.Isolated() {
-		e = x.handOver()
+		return x.handOver()
 	}
-	if e != nil {
-		x.fail(e)
-	}
+	return e
 }
 
 // handOver relays a local publish to a neighbour. It responds unless it returns an error.

@@ -51,7 +51,7 @@ func (s *Server) listRoutes(o Options) []route {
 		}
 	}
 	for _, r := range admin.Routes(options) {
-		routes = append(routes, route{r.Method, r.Pattern, request.OpAdmin, r.Access, func(x *exchange) { r.Serve(&x.Context) }})
+		routes = append(routes, route{r.Method, r.Pattern, request.OpAdmin, r.Access, func(x *exchange) *errs.Error { return r.Serve(&x.Context) }})
 	}
 	for _, extension := range o.Extensions {
 		for _, r := range extension.Routes {

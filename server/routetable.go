@@ -11,8 +11,8 @@ import (
 	"tercet.dev/tercet/server/internal/request"
 )
 
-// A handler serves a request whose path, host, origin and access have been checked.
-type handler func(*exchange)
+// A handler serves a request whose path, host, origin and access have been checked. It either responds or returns an error.
+type handler func(*exchange) *errs.Error
 
 // The prefixes that divide the route table. They are compared with the raw path, so escaping a prefix does not match it.
 const (

@@ -20,36 +20,34 @@ import (
 )
 
 // acknowledge handles DELETE /api/v3/topic/{topic}/consumer/{group}/lease/{receiptHandle}.
-func (x *exchange) acknowledge() {
+func (x *exchange) acknowledge() *errs.Error {
 	settle := engine.Settle{Op: engine.Acknowledge}
 	e := x.readCoverage(&settle)
 	if e == nil {
 		_, e = x.settle(settle)
 	}
 	if e != nil {
-		x.fail(e)
-		return
+		return e
 	}
 	x.W.Header()[wire.HeaderRequestID] = []string{x.RequestID()}
 	x.W.WriteHeader(http.StatusNoContent)
+	return nil
 }
 
 // extendBodyMax bounds the body of a visibility change.
 const extendBodyMax = 4 << 10
 
 // extend handles PATCH on a lease, with and without /visibility.
-func (x *exchange) extend() {
+func (x *exchange) extend() *errs.Error {
 	buf := request.GetBuffer(0)
 	defer request.PutBuffer(buf)
 	var e *errs.Error
 	if buf.B, e = x.ReadBody(buf.B, extendBodyMax); e != nil {
-		x.fail(e)
-		return
+		return e
 	}
 	in, e := parseExtend(buf.B)
 	if e != nil {
-		x.fail(e)
-		return
+		return e
 	}
 	visibility := time.Duration(in.seconds) * time.Second
 	settle := engine.Settle{Op: engine.Extend, Visibility: visibility}
@@ -65,8 +63,7 @@ func (x *exchange) extend() {
 		if e.Code == errs.ExtendPastExpiry && e.Fields != nil {
 			e.Fields["requestedExpiresAt"] = string(wire.AppendTime(nil, time.Now().Add(visibility).UnixMilli()))
 		}
-		x.fail(e)
-		return
+		return e
 	}
 	h := x.W.Header()
 	h[wire.HeaderRequestID] = []string{x.RequestID()}
@@ -75,19 +72,19 @@ func (x *exchange) extend() {
 		h[wire.HeaderHandoff] = []string{handoffOutcome(&settle, accepted)}
 	}
 	io.WriteString(x.W, `{"success":true}`)
+	return nil
 }
 
 // acknowledgeMany handles POST /api/v3/topic/{topic}/consumer/{group}/acknowledge.
-func (x *exchange) acknowledgeMany() {
+func (x *exchange) acknowledgeMany() *errs.Error {
 	in, e := x.readLeases()
 	if e == nil && (in.VisibilityTimeoutSeconds != nil || in.Release || in.Reason != "") {
 		e = errs.New(errs.InvalidBody, "an acknowledgement takes only receiptHandles")
 	}
 	if e != nil {
-		x.fail(e)
-		return
+		return e
 	}
-	x.settleMany(in.ReceiptHandles, engine.Settle{Op: engine.Acknowledge})
+	return x.settleMany(in.ReceiptHandles, engine.Settle{Op: engine.Acknowledge})
 }
 
 // readLeases reads the body of a request that changes several leases.
@@ -119,39 +116,34 @@ func parseHandles(body string) (handles []string, ok bool) {
 }
 
 // extendMany handles POST /api/v3/topic/{topic}/consumer/{group}/extend.
-func (x *exchange) extendMany() {
+func (x *exchange) extendMany() *errs.Error {
 	in, e := x.readLeases()
 	if e != nil {
-		x.fail(e)
-		return
+		return e
 	}
 	seconds := in.VisibilityTimeoutSeconds
 	switch {
 	case seconds == nil || *seconds < 0 || *seconds > visibilityMax:
-		x.fail(errs.New(errs.InvalidBody, "visibilityTimeoutSeconds must be a whole number from 0 to %d", visibilityMax))
-		return
+		return errs.New(errs.InvalidBody, "visibilityTimeoutSeconds must be a whole number from 0 to %d", visibilityMax)
 	case len(in.Reason) > limits.ReasonBytesMax || in.Reason != "" && !in.Release:
-		x.fail(errs.New(errs.InvalidBody, "reason must have at most %d bytes and needs \"release\": true", limits.ReasonBytesMax))
-		return
+		return errs.New(errs.InvalidBody, "reason must have at most %d bytes and needs \"release\": true", limits.ReasonBytesMax)
 	}
 	s := engine.Settle{Op: engine.Extend, Visibility: time.Duration(*seconds) * time.Second}
 	if in.Release {
 		s.Op, s.Reason = engine.Release, in.Reason
 	}
-	x.settleMany(in.ReceiptHandles, s)
+	return x.settleMany(in.ReceiptHandles, s)
 }
 
 // settleMany changes several leases with one command, and responds with those that failed.
-func (x *exchange) settleMany(handles []string, s engine.Settle) {
+func (x *exchange) settleMany(handles []string, s engine.Settle) *errs.Error {
 	if n := len(handles); n < 1 || n > limits.ReceiveBatchMax {
-		x.fail(errs.New(errs.InvalidBody, "receiptHandles must be 1 to %d receipt handles", limits.ReceiveBatchMax))
-		return
+		return errs.New(errs.InvalidBody, "receiptHandles must be 1 to %d receipt handles", limits.ReceiveBatchMax)
 	}
 	e := x.scopeSettle(&s)
 	sealer, e2 := x.Sealer()
 	if e = cmp.Or(e, e2); e != nil {
-		x.fail(e)
-		return
+		return e
 	}
 	codes := make([]errs.Code, len(handles))
 	asked := make([]int, 0, len(handles))
@@ -172,16 +164,14 @@ func (x *exchange) settleMany(handles []string, s engine.Settle) {
 	}
 	if len(asked) > 0 {
 		if e = x.TakeSlot(); e != nil {
-			x.fail(e)
-			return
+			return e
 		}
 		reply, e := x.Propose(raft.Proposal{Command: s.AppendTo(nil)})
 		if e == nil && len(reply.Codes) != len(asked) {
 			e = errs.New(errs.Internal, "the engine returned %d results for %d leases", len(reply.Codes), len(asked))
 		}
 		if e != nil {
-			x.fail(e)
-			return
+			return e
 		}
 		for i, code := range reply.Codes {
 			codes[asked[i]] = code
@@ -196,6 +186,7 @@ func (x *exchange) settleMany(handles []string, s engine.Settle) {
 		out.Failed = append(out.Failed, wire.SettleFailure{ReceiptHandle: handles[i], Code: code.String(), Error: errs.Of(code).Text()})
 	}
 	x.WriteOK(out)
+	return nil
 }
 
 // scopeSettle sets the command's topic, group and, if the request names one, deployment.

@@ -101,19 +101,17 @@ func (s *spool) bytes(from, to int64) ([]byte, *errs.Error) {
 func (s *spool) reader(at extent) io.Reader { return io.NewSectionReader(s.f, at.from, at.len()) }
 
 // sendSpooled handles a batch that is too large for memory. prefix is the part of the body that was already read.
-func (x *exchange) sendSpooled(b *batch, prefix []byte, boundary string, require raft.Require) {
+func (x *exchange) sendSpooled(b *batch, prefix []byte, boundary string, require raft.Require) *errs.Error {
 	if !request.TryAdd(&x.s.spooled, 1, spoolsMax) {
 		x.Load.RefusedBytes.Add(1)
 		x.CloseConn = true
-		x.fail(errs.New(errs.Overloaded, "this node is already receiving %d large batches", spoolsMax))
-		return
+		return errs.New(errs.Overloaded, "this node is already receiving %d large batches", spoolsMax)
 	}
 	defer x.s.spooled.Add(-1)
 	src, e := x.spool(prefix)
 	if e != nil {
 		x.CloseConn = true
-		x.fail(e)
-		return
+		return e
 	}
 	defer src.f.Close()
 	// Storing the batch takes an unknown number of commands, so clear the response's write deadline until they are done.
@@ -129,12 +127,11 @@ func (x *exchange) sendSpooled(b *batch, prefix []byte, boundary string, require
 	}
 	x.SetWriteDeadline(0)
 	if e != nil {
-		x.fail(e)
-		return
+		return e
 	}
 	buf := request.GetBuffer(0)
 	defer request.PutBuffer(buf)
-	x.writeBatch(b, buf)
+	return x.writeBatch(b, buf)
 }
 
 // spool reads the body into a file.

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/raft"
 	"tercet.dev/tercet/server/internal/request"
 	"tercet.dev/tercet/server/wire"
@@ -39,7 +40,7 @@ type statusData struct {
 }
 
 // statusPage handles GET /: the cluster and its topics at a glance.
-func (x *exchange) statusPage() {
+func (x *exchange) statusPage() *errs.Error {
 	st := x.s.backend.Status()
 	data := statusData{Status: st, Version: cmp.Or(st.Version, x.s.version), InSync: len(st.InSync), Now: time.Now().UTC().Format("2006-01-02 15:04:05 UTC")}
 	for _, c := range x.s.checks() {
@@ -74,4 +75,5 @@ func (x *exchange) statusPage() {
 	if x.R.Method != http.MethodHead {
 		x.W.Write(page.Bytes())
 	}
+	return nil
 }

@@ -18,11 +18,10 @@ const (
 
 // topicMetrics handles /metrics/topics?match=PATTERN, the series per topic and group that /metrics omits. The pattern is a name, or a
 // prefix followed by an asterisk.
-func (x *exchange) topicMetrics() {
+func (x *exchange) topicMetrics() *errs.Error {
 	pattern := x.R.URL.Query().Get("match")
 	if pattern == "" {
-		x.fail(errs.New(errs.BadRequest, "match is required: ?match=orders or ?match=order-*"))
-		return
+		return errs.New(errs.BadRequest, "match is required: ?match=orders or ?match=order-*")
 	}
 	prefix, wild := strings.CutSuffix(pattern, "*")
 	ctx, cancel := x.CommandContext()
@@ -33,8 +32,7 @@ func (x *exchange) topicMetrics() {
 	}
 	answer, err := x.s.backend.Query(ctx, q)
 	if err != nil {
-		x.fail(errs.From(err))
-		return
+		return errs.From(err)
 	}
 	registry := prometheus.NewRegistry()
 	c := &topicCollector{}
@@ -54,8 +52,7 @@ func (x *exchange) topicMetrics() {
 			}
 			page, err := x.s.backend.Query(ctx, q)
 			if err != nil && errs.CodeOf(err) != errs.TopicNotFound { // a topic that was deleted meanwhile has no groups
-				x.fail(errs.From(err))
-				return
+				return errs.From(err)
 			}
 			if c.groups = append(c.groups, page.Groups...); !page.More {
 				break
@@ -63,10 +60,10 @@ func (x *exchange) topicMetrics() {
 		}
 	}
 	if err := registry.Register(c); err != nil {
-		x.fail(errs.Of(errs.Internal).With(err))
-		return
+		return errs.Of(errs.Internal).With(err)
 	}
 	promhttp.HandlerFor(registry, promhttp.HandlerOpts{}).ServeHTTP(x.W, x.R)
+	return nil
 }
 
 // nameBefore returns a name that sorts just before all names with the prefix, as the exclusive start of a listing.

@@ -86,12 +86,12 @@ func Routes(o Options) []Route {
 // created wraps a JSON response body that is sent with status 201.
 type created struct{ document any }
 
-// Serve runs the route's handler and writes its result as JSON, or status 204 if the result is nil.
-func (r Route) Serve(x *request.Context) {
+// Serve runs the route's handler and writes its result as JSON, or status 204 if the result is nil. The caller writes an error.
+func (r Route) Serve(x *request.Context) *errs.Error {
 	document, e := r.handle(x)
 	switch c, isNew := document.(created); {
 	case e != nil:
-		x.Fail(e)
+		return e
 	case document == nil:
 		x.WriteNoContent()
 	case isNew:
@@ -99,4 +99,5 @@ func (r Route) Serve(x *request.Context) {
 	default:
 		x.WriteOK(document)
 	}
+	return nil
 }

@@ -2,7 +2,7 @@
 // one HTTP request, authorization, admission control, reading the body, calling the backend, and writing JSON and errors.
 //
 // Two rules hold for every handler. It takes a command slot only after the body has arrived, so that a slow client cannot hold one.
-// And it calls Fail at most once, before it has written anything else.
+// And it returns an error, or calls Fail, only if it has written nothing.
 package request
 
 import (
