@@ -12,14 +12,6 @@ import (
 	"tercet.dev/tercet/server/wire"
 )
 
-// Local aliases for the media types of package wire.
-const (
-	mediaMultipart = wire.MediaMultipart
-	mediaNDJSON    = wire.MediaNDJSON
-	mediaBatch     = wire.MediaBatch
-	mediaJSON      = wire.MediaJSON
-)
-
 // batch is the state of one batch request. It is pooled, so the only allocations per message are header strings.
 type batch struct {
 	messages []engine.NewMessage

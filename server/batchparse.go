@@ -24,16 +24,16 @@ func batchBoundary(h http.Header) (boundary string, e *errs.Error) {
 	if e != nil {
 		return "", e
 	}
-	if value == mediaBatch {
+	if value == wire.MediaBatch {
 		return "", nil
 	}
 	media, params, err := mime.ParseMediaType(value)
-	if err == nil && media == mediaBatch {
+	if err == nil && media == wire.MediaBatch {
 		return "", nil
 	}
 	boundary = params["boundary"]
-	if err != nil || media != mediaMultipart || len(boundary) == 0 || len(boundary) > 70 || !request.ValidValue(boundary) {
-		return "", errs.New(errs.InvalidHeader, "Content-Type must be %s with a boundary of 1 to 70 characters, or %s", mediaMultipart, mediaBatch)
+	if err != nil || media != wire.MediaMultipart || len(boundary) == 0 || len(boundary) > 70 || !request.ValidValue(boundary) {
+		return "", errs.New(errs.InvalidHeader, "Content-Type must be %s with a boundary of 1 to 70 characters, or %s", wire.MediaMultipart, wire.MediaBatch)
 	}
 	return boundary, nil
 }

@@ -1,6 +1,7 @@
 package server
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"fmt"
@@ -144,10 +145,7 @@ func (x *exchange) contactProduce() *errs.Error {
 }
 
 func (x *exchange) contactConsume() *errs.Error {
-	consumer := x.R.URL.Query().Get("consumer")
-	if consumer == "" {
-		consumer = contactConsumer
-	}
+	consumer := cmp.Or(x.R.URL.Query().Get("consumer"), contactConsumer)
 	if !request.ValidName(consumer) {
 		return errs.New(errs.InvalidName, "the consumer's name is not valid")
 	}

@@ -25,20 +25,12 @@ type ContactOptions struct {
 
 // SetDefaults fills unset options with the values that the contact-form template uses.
 func (o *ContactOptions) SetDefaults() {
-	if o.Stream == "" {
-		o.Stream = "contact-messages"
-	}
-	if o.Group == "" {
-		o.Group = "contact-processors"
-	}
+	setDefault(&o.Stream, "contact-messages")
+	setDefault(&o.Group, "contact-processors")
+	setDefault(&o.Timeout, 60*time.Second)
+	setDefault(&o.Keep, 10_000)
 	if len(o.Fields) == 0 {
 		o.Fields = []string{"name", "email", "message"}
-	}
-	if o.Timeout <= 0 {
-		o.Timeout = 60 * time.Second
-	}
-	if o.Keep == 0 {
-		o.Keep = 10_000
 	}
 }
 

@@ -1,7 +1,6 @@
 package server
 
 import (
-	"context"
 	"crypto/rand"
 	"encoding/base64"
 	"encoding/hex"
@@ -77,7 +76,7 @@ func (x *exchange) deliver(f format, messages []engine.Delivery) *errs.Error {
 	switch f {
 	case formatMultipart:
 		m.boundary = newBoundary()
-		h["Content-Type"] = []string{mediaMultipart + "; boundary=" + m.boundary}
+		h["Content-Type"] = []string{wire.MediaMultipart + "; boundary=" + m.boundary}
 	case formatNDJSON:
 		h["Content-Type"] = ndjsonType
 	case formatFrames:
@@ -114,17 +113,8 @@ func (x *exchange) takeBack(messages []engine.Delivery) {
 			settle.Receipts = append(settle.Receipts, d.Receipt)
 		}
 	}
-	if len(settle.Receipts) == 0 {
-		return
-	}
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(x.R.Context()), cleanupTimeout)
-	defer cancel()
-	reply, err := x.s.backend.Propose(ctx, raft.Proposal{Command: settle.AppendTo(nil)})
-	if err == nil && reply.Code != errs.OK {
-		err = errs.Of(reply.Code)
-	}
-	if err != nil {
-		x.Log.Debug("cannot end the leases of unsent messages; they will expire", "request_id", x.RequestID(), "error", err)
+	if len(settle.Receipts) > 0 {
+		x.cleanUp(&settle, raft.Default, "cannot end the leases of unsent messages; they will expire")
 	}
 }
 

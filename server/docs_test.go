@@ -14,6 +14,7 @@ import (
 
 	"tercet.dev/tercet/server/internal/admin"
 	"tercet.dev/tercet/server/internal/request"
+	"tercet.dev/tercet/server/wire"
 )
 
 // TestReference checks that docs/http.md names every header of the protocol, every metric, operation and outcome.
@@ -42,7 +43,7 @@ func TestReference(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if value != mediaJSON {
+		if value != wire.MediaJSON {
 			named("header or media type", value)
 		}
 		n++

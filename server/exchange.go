@@ -41,7 +41,7 @@ func (s *Server) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		if p := recover(); p != nil {
 			// Log the panic and abort only this request's connection.
 			if e, ok := p.(error); !ok || !errors.Is(e, http.ErrAbortHandler) {
-				s.log.Error("panic in a request", "op", x.Op.String(), "panic", p, "stack", string(debug.Stack()))
+				s.env.Log.Error("panic in a request", "op", x.Op.String(), "panic", p, "stack", string(debug.Stack()))
 			}
 			x.Release()
 			panic(http.ErrAbortHandler)

@@ -8,6 +8,7 @@ import (
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/limits"
 	"tercet.dev/tercet/server/internal/request"
+	"tercet.dev/tercet/server/wire"
 )
 
 // singleHeader returns a header's only value. A repeated header is an error even if the values agree, because a proxy may have acted
@@ -77,13 +78,13 @@ func parseAccept(values []string) (a accepts) {
 				continue
 			}
 			switch media = strings.TrimSpace(media); {
-			case strings.EqualFold(media, mediaMultipart):
+			case strings.EqualFold(media, wire.MediaMultipart):
 				a.multipart = true
-			case strings.EqualFold(media, mediaNDJSON):
+			case strings.EqualFold(media, wire.MediaNDJSON):
 				a.ndjson = true
-			case strings.EqualFold(media, mediaBatch):
+			case strings.EqualFold(media, wire.MediaBatch):
 				a.batch = true
-			case strings.EqualFold(media, mediaJSON):
+			case strings.EqualFold(media, wire.MediaJSON):
 				a.json = true
 			}
 		}

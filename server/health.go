@@ -11,7 +11,6 @@ import (
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/raft"
 	"tercet.dev/tercet/server/internal/request"
-	"tercet.dev/tercet/server/wire"
 )
 
 var plainType = []string{"text/plain; charset=utf-8"}
@@ -43,7 +42,7 @@ func (x *exchange) livez() *errs.Error { return x.report(check{"live", x.s.backe
 func (x *exchange) readyz() *errs.Error {
 	checks := x.s.checks()
 	if x.R.URL.Query().Has("insync") {
-		checks = append(checks, check{"insync", checkInSync(x.s.backend.Status())})
+		checks = append(checks, check{"insync", checkInSync(x.Backend.Status())})
 	}
 	return x.report(checks...)
 }
@@ -88,11 +87,7 @@ func (x *exchange) plain(status int, text string) *errs.Error {
 	if status != http.StatusOK {
 		x.Outcome = request.OutcomeUnavailable
 	}
-	h := x.W.Header()
-	h["Content-Type"] = plainType
-	h["Cache-Control"] = request.NoStore
-	h["X-Content-Type-Options"] = request.NoSniff
-	h[wire.HeaderRequestID] = []string{x.RequestID()}
+	x.SetHeaders(plainType)
 	x.W.WriteHeader(status)
 	io.WriteString(x.W, text)
 	return nil

@@ -60,22 +60,20 @@ type upload struct {
 	reply      raft.Reply
 }
 
-func (u *upload) run(prefix []byte) *errs.Error {
+func (u *upload) run(prefix []byte) (e *errs.Error) {
 	x := u.x
-	if length := x.R.ContentLength; length > x.s.largeMax {
-		x.CloseConn = true
-		return errs.New(errs.MessageTooLarge, "the body has %d bytes; the limit is %d", length, x.s.largeMax)
-	} else if length > 0 {
-		if e := x.meter(int(length)); e != nil {
-			x.CloseConn = true
-			return e
-		}
+	if u.length > x.s.largeMax {
+		e = errs.New(errs.MessageTooLarge, "the body has %d bytes; the limit is %d", u.length, x.s.largeMax)
+	} else if u.length > 0 {
+		e = x.meter(int(u.length))
 	}
-	if e := x.ReserveBytes(largeMemory); e != nil {
-		x.CloseConn = true
-		return e
+	if e == nil {
+		e = x.ReserveBytes(largeMemory)
 	}
-	if e := x.TakeSlot(); e != nil {
+	if e == nil {
+		e = x.TakeSlot()
+	}
+	if e != nil {
 		x.CloseConn = true
 		return e
 	}
@@ -86,7 +84,7 @@ func (u *upload) run(prefix []byte) *errs.Error {
 func (u *upload) store(prefix []byte) *errs.Error {
 	e := u.steps(prefix)
 	if e != nil && u.id != 0 && !u.committing {
-		u.abort()
+		u.x.cleanUp(&engine.UploadAbort{Upload: u.id}, raft.Majority, "cannot abort a failed upload; it will expire")
 	}
 	return e
 }
@@ -186,12 +184,9 @@ func (u *upload) body(prefix []byte) *errs.Error {
 // pace sets the read deadline from the minimum transfer rate. The clock restarts for each part, so time spent in the cluster does not
 // count against the client, and a stalled client is dropped before its upload expires.
 func (u *upload) pace(since time.Time, got int) {
-	if !u.client {
-		return
+	if u.client {
+		u.x.SetReadDeadline(since, int64(got))
 	}
-	l := u.x.Env
-	need := time.Duration(got) * time.Second / time.Duration(l.TransferRate)
-	u.x.SetReadDeadline(since.Add(l.TransferGrace + need))
 }
 
 // discard reads and throws away the rest of the request body.
@@ -218,17 +213,16 @@ func (u *upload) discard() *errs.Error {
 // discardBuffer is the size of the buffer that discard uses.
 const discardBuffer = 32 << 10
 
-// abort deletes the upload, even if the client has disconnected.
-func (u *upload) abort() {
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(u.x.R.Context()), cleanupTimeout)
+// cleanUp applies a command that undoes part of a failed request, even if the client has disconnected. It only logs a failure.
+func (x *exchange) cleanUp(c engine.Command, require raft.Require, failure string) {
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(x.R.Context()), cleanupTimeout)
 	defer cancel()
-	command := engine.UploadAbort{Upload: u.id}
-	reply, err := u.x.s.backend.Propose(ctx, raft.Proposal{Command: command.AppendTo(nil), Require: raft.Majority})
+	reply, err := x.Backend.Propose(ctx, raft.Proposal{Command: c.AppendTo(nil), Require: require})
 	if err == nil && reply.Code != errs.OK && reply.Code != errs.UploadNotFound {
 		err = errs.Of(reply.Code)
 	}
 	if err != nil {
-		u.x.Log.Debug("cannot abort a failed upload; it will expire", "request_id", u.x.RequestID(), "error", err)
+		x.Log.Debug(failure, "request_id", x.RequestID(), "error", err)
 	}
 }
 

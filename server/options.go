@@ -1,6 +1,7 @@
 package server
 
 import (
+	"cmp"
 	"crypto/tls"
 	"net/http"
 	"time"
@@ -75,33 +76,26 @@ type Limits struct {
 }
 
 func (l *Limits) setDefaults() {
-	def := func(v *int, d int) {
-		if *v <= 0 {
-			*v = d
-		}
+	setDefault(&l.Connections, 16384)
+	setDefault(&l.ConnectionsPerAddr, (l.Connections+1)/2)
+	setDefault(&l.Requests, 4096)
+	setDefault(&l.Waits, 8192)
+	setDefault(&l.InflightBytes, 64<<20)
+	setDefault(&l.FirstByteTimeout, l.HeaderTimeout)
+	setDefault(&l.FirstByteTimeout, time.Minute)
+	setDefault(&l.HeaderTimeout, 5*time.Second)
+	setDefault(&l.IdleTimeout, 2*time.Minute)
+	setDefault(&l.BodyTimeout, 20*time.Second)
+	setDefault(&l.TransferGrace, 10*time.Second)
+	setDefault(&l.TransferRate, 8<<10)
+	setDefault(&l.RequestTimeout, 15*time.Second)
+}
+
+// setDefault replaces a zero or negative value.
+func setDefault[T cmp.Ordered](v *T, value T) {
+	if *v <= *new(T) {
+		*v = value
 	}
-	defTime := func(v *time.Duration, d time.Duration) {
-		if *v <= 0 {
-			*v = d
-		}
-	}
-	def(&l.Connections, 16384)
-	def(&l.ConnectionsPerAddr, (l.Connections+1)/2)
-	def(&l.Requests, 4096)
-	def(&l.Waits, 8192)
-	if l.InflightBytes <= 0 {
-		l.InflightBytes = 64 << 20
-	}
-	defTime(&l.FirstByteTimeout, l.HeaderTimeout)
-	defTime(&l.FirstByteTimeout, time.Minute)
-	defTime(&l.HeaderTimeout, 5*time.Second)
-	defTime(&l.IdleTimeout, 2*time.Minute)
-	defTime(&l.BodyTimeout, 20*time.Second)
-	defTime(&l.TransferGrace, 10*time.Second)
-	if l.TransferRate <= 0 {
-		l.TransferRate = 8 << 10
-	}
-	defTime(&l.RequestTimeout, 15*time.Second)
 }
 
 // Access is the set of permissions that a request needs one of.

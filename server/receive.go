@@ -188,7 +188,7 @@ func (x *exchange) proposeReceive(p raft.Proposal) ([]engine.Delivery, *errs.Err
 	if p.Wait > 0 {
 		p.Stop = x.Drained.Done()
 	}
-	reply, err := x.s.backend.Propose(ctx, p)
+	reply, err := x.Backend.Propose(ctx, p)
 	switch {
 	case err == nil && reply.Code == errs.OK && len(reply.Deliveries) == 0 && p.Wait > 0 && x.Draining():
 		return nil, errs.New(errs.Draining, "the node is shutting down and has ended the long poll")

@@ -104,13 +104,6 @@ func (x *exchange) publishHere() *errs.Error {
 
 // publishFromNeighbour stores what a neighbour forwards or relocates to this region.
 func (x *exchange) publishFromNeighbour() *errs.Error {
-	if e := x.admitNeighbour(); e != nil {
-		return e
-	}
-	return x.publishHere()
-}
-
-func (x *exchange) admitNeighbour() *errs.Error {
 	if x.s.regions.Isolated() {
 		return errs.New(errs.NoLeader, "this node has no quorum")
 	}
@@ -131,12 +124,14 @@ func (x *exchange) admitNeighbour() *errs.Error {
 	}
 	if x.R.Header[forward.HeaderRelocation] != nil {
 		x.Principal = nil // the neighbour has counted the messages against their publishers' limits
-		return x.regional.beginRelocation()
+		e = x.regional.beginRelocation()
+	} else if x.Principal, e = x.s.regions.Caller(x.R.Header.Get(forward.HeaderCaller), topic); e == nil {
+		e = x.CountRequest()
 	}
-	if x.Principal, e = x.s.regions.Caller(x.R.Header.Get(forward.HeaderCaller), topic); e != nil {
+	if e != nil {
 		return e
 	}
-	return x.CountRequest()
+	return x.publishHere()
 }
 
 // publishForNeighbour forwards a publish to its home region, or defers it if that is unavailable.
@@ -332,8 +327,7 @@ type pacedBody struct {
 }
 
 func (b *pacedBody) Read(p []byte) (int, error) {
-	l := b.x.Env
-	b.x.SetReadDeadline(b.x.Start.Add(l.TransferGrace + time.Duration(b.got)*time.Second/time.Duration(l.TransferRate)))
+	b.x.SetReadDeadline(b.x.Start, b.got)
 	n, err := b.x.R.Body.Read(p)
 	b.got += int64(n)
 	return n, err

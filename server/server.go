@@ -31,7 +31,6 @@ type Server struct {
 	env        request.Env
 	backend    Backend
 	version    string
-	log        hclog.Logger
 	gatherer   prometheus.Gatherer
 	authorizer Authorizer
 	hosts      map[string]bool
@@ -87,7 +86,6 @@ func New(o Options) (*Server, error) {
 		},
 		backend:    o.Backend,
 		version:    o.Version,
-		log:        o.Logger,
 		gatherer:   o.Gatherer,
 		authorizer: o.Authorizer,
 		hosts:      map[string]bool{"localhost": true},
@@ -125,7 +123,7 @@ func New(o Options) (*Server, error) {
 	s.env.Drained, s.drain = context.WithCancelCause(context.Background())
 	s.env.Init()
 	s.conns = httpconn.New(httpconn.Config{
-		Handler: s.ServeHTTP, DirectPrefix: topicPrefix, Log: s.log, TLS: o.TLS, H2C: o.H2C,
+		Handler: s.ServeHTTP, DirectPrefix: topicPrefix, Log: o.Logger, TLS: o.TLS, H2C: o.H2C,
 		Connections: o.Limits.Connections, ConnectionsPerAddr: o.Limits.ConnectionsPerAddr, HeaderBytesMax: headerBytesMax,
 		FirstByteTimeout: o.Limits.FirstByteTimeout, HeaderTimeout: o.Limits.HeaderTimeout, BodyTimeout: o.Limits.BodyTimeout, IdleTimeout: o.Limits.IdleTimeout,
 		WriteTimeout:   waitMax + o.Limits.RequestTimeout + o.Limits.BodyTimeout + o.Limits.TransferGrace,

@@ -5,7 +5,6 @@ import (
 	"cmp"
 	"encoding/json"
 	"io"
-	"net/http"
 	"slices"
 	"strings"
 	"time"
@@ -29,8 +28,7 @@ func (x *exchange) acknowledge() *errs.Error {
 	if e != nil {
 		return e
 	}
-	x.W.Header()[wire.HeaderRequestID] = []string{x.RequestID()}
-	x.W.WriteHeader(http.StatusNoContent)
+	x.WriteNoContent()
 	return nil
 }
 
@@ -319,4 +317,38 @@ func jsonInteger(s string) (int64, bool) {
 		return 0, false
 	}
 	return request.ParseDecimal(s)
+}
+
+// readCoverage parses the header that says how many coalesced messages (merged by concurrency key) an acknowledgement also covers.
+func (x *exchange) readCoverage(s *engine.Settle) *errs.Error {
+	n, e := numberHeader(x.R.Header, wire.HeaderIfCoalesced, 0, concurrencyMax, 0)
+	if e != nil || n == 0 {
+		return e
+	}
+	s.Op, s.Coalesced = engine.AcknowledgeCoalesced, uint32(n)
+	return x.NeedKeys(wire.HeaderIfCoalesced)
+}
+
+// readHandoff turns a visibility change into a handoff (a release that counts no failed delivery) if the request has the handoff header and
+// the new timeout is 0. asked reports whether the response must carry the handoff's outcome.
+func (x *exchange) readHandoff(s *engine.Settle) (asked bool, e *errs.Error) {
+	n, e := numberHeader(x.R.Header, wire.HeaderHandoff, 0, 1, 0)
+	if e != nil || n == 0 {
+		return false, e
+	}
+	if asked, e = x.s.optionalKeys(wire.HeaderHandoff); asked && s.Visibility == 0 {
+		s.Op, s.Reason = engine.HandOff, ""
+	}
+	return asked, e
+}
+
+// handoffOutcome is the value of wire.HeaderHandoff in a response. accepted is the engine's count of handoffs.
+func handoffOutcome(s *engine.Settle, accepted int64) string {
+	switch {
+	case s.Op != engine.HandOff:
+		return "not_immediate"
+	case accepted == 0:
+		return "limit_reached"
+	}
+	return "accepted"
 }

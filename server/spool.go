@@ -135,11 +135,11 @@ func (x *exchange) sendSpooled(b *batch, prefix []byte, boundary string, require
 }
 
 // spool reads the body into a file.
-func (x *exchange) spool(prefix []byte) (*spool, *errs.Error) {
+func (x *exchange) spool(prefix []byte) (_ *spool, e *errs.Error) {
 	if length := x.R.ContentLength; length > limits.LargeBatchBytesMax {
 		return nil, errs.New(errs.MessageTooLarge, "the body has %d bytes; the limit is %d", length, limits.LargeBatchBytesMax)
 	}
-	st := x.s.backend.Status()
+	st := x.Backend.Status()
 	for i := range st.Nodes {
 		// Leave half of the free space to the log and the store, which stop the node if the disk is full.
 		if n := &st.Nodes[i]; n.ID == st.ID && n.DiskFree > 0 && n.DiskFree/2 < x.s.spooled.Load()*limits.LargeBatchBytesMax {
@@ -156,34 +156,33 @@ func (x *exchange) spool(prefix []byte) (*spool, *errs.Error) {
 	if err != nil {
 		return nil, failed(err)
 	}
+	defer func() {
+		if e != nil {
+			f.Close()
+		}
+	}()
 	s := &spool{f: f, window: make([]byte, spoolWindow)}
 	if err := os.Remove(f.Name()); err != nil {
-		f.Close()
 		return nil, failed(err)
 	}
 	for piece, ended := prefix, false; ; {
 		if s.length += int64(len(piece)); s.length > limits.LargeBatchBytesMax {
-			f.Close()
 			return nil, errs.New(errs.MessageTooLarge, "the body has more than %d bytes", limits.LargeBatchBytesMax)
 		}
 		if _, err := f.Write(piece); err != nil {
-			f.Close()
 			return nil, failed(err)
 		}
 		if ended {
 			break
 		}
-		got := time.Duration(s.length) * time.Second / time.Duration(x.TransferRate)
-		x.SetReadDeadline(x.Start.Add(x.TransferGrace + got))
+		x.SetReadDeadline(x.Start, s.length)
 		n, err := x.R.Body.Read(s.window)
 		if ended = err == io.EOF; err != nil && !ended {
-			f.Close()
 			return nil, request.BodyError(err)
 		}
 		piece = s.window[:n]
 	}
 	if x.R.ContentLength >= 0 && s.length != x.R.ContentLength {
-		f.Close()
 		return nil, request.BodyError(io.ErrUnexpectedEOF)
 	}
 	return s, nil

@@ -11,8 +11,6 @@ import (
 	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/raft"
-	"tercet.dev/tercet/server/internal/request"
-	"tercet.dev/tercet/server/wire"
 )
 
 //go:embed status.html
@@ -41,7 +39,7 @@ type statusData struct {
 
 // statusPage handles GET /: the cluster and its topics at a glance.
 func (x *exchange) statusPage() *errs.Error {
-	st := x.s.backend.Status()
+	st := x.Backend.Status()
 	data := statusData{Status: st, Version: cmp.Or(st.Version, x.s.version), InSync: len(st.InSync), Now: time.Now().UTC().Format("2006-01-02 15:04:05 UTC")}
 	for _, c := range x.s.checks() {
 		if c.err != nil {
@@ -64,13 +62,10 @@ func (x *exchange) statusPage() *errs.Error {
 		x.Log.Error("the status page could not be rendered", "error", err)
 	}
 	h := x.W.Header()
-	h["Content-Type"] = []string{"text/html; charset=utf-8"}
+	x.SetHeaders([]string{"text/html; charset=utf-8"})
 	h["Content-Security-Policy"] = []string{statusPolicy}
-	h["X-Content-Type-Options"] = request.NoSniff
 	h["X-Frame-Options"] = []string{"DENY"}
 	h["Referrer-Policy"] = []string{"no-referrer"}
-	h["Cache-Control"] = request.NoStore
-	h[wire.HeaderRequestID] = []string{x.RequestID()}
 	x.W.WriteHeader(http.StatusOK)
 	if x.R.Method != http.MethodHead {
 		x.W.Write(page.Bytes())

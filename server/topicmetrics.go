@@ -30,7 +30,7 @@ func (x *exchange) topicMetrics() *errs.Error {
 	if wild {
 		q = engine.Query{Kind: engine.QueryTopics, After: nameBefore(prefix), Max: topicMetricsMax}
 	}
-	answer, err := x.s.backend.Query(ctx, q)
+	answer, err := x.Backend.Query(ctx, q)
 	if err != nil {
 		return errs.From(err)
 	}
@@ -50,7 +50,7 @@ func (x *exchange) topicMetrics() *errs.Error {
 				c.truncated = c.truncated || t.Groups > 0
 				break
 			}
-			page, err := x.s.backend.Query(ctx, q)
+			page, err := x.Backend.Query(ctx, q)
 			if err != nil && errs.CodeOf(err) != errs.TopicNotFound { // a topic that was deleted meanwhile has no groups
 				return errs.From(err)
 			}

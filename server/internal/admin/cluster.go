@@ -55,9 +55,14 @@ func changeMember(x *request.Context, name string, change func(context.Context, 
 	if !request.ValidName(name) {
 		return nil, errs.New(errs.InvalidName, "the node id is not valid")
 	}
+	return changeCluster(x, func(ctx context.Context) error { return change(ctx, name) })
+}
+
+// changeCluster calls change under the request timeout and returns the cluster's status.
+func changeCluster(x *request.Context, change func(context.Context) error) (any, *errs.Error) {
 	ctx, cancel := x.CommandContext()
 	defer cancel()
-	if err := change(ctx, name); err != nil {
+	if err := change(ctx); err != nil {
 		return nil, errs.From(err)
 	}
 	return showCluster(x)
@@ -130,12 +135,7 @@ func finalize(x *request.Context) (any, *errs.Error) {
 	if !ok {
 		return nil, errs.Of(errs.Unsupported)
 	}
-	ctx, cancel := x.CommandContext()
-	defer cancel()
-	if err := b.Finalize(ctx); err != nil {
-		return nil, errs.From(err)
-	}
-	return showCluster(x)
+	return changeCluster(x, b.Finalize)
 }
 
 // setZones handles PUT /v1/cluster/zones. It sets the number of zones that durability "all" requires.
@@ -148,10 +148,5 @@ func setZones(x *request.Context) (any, *errs.Error) {
 	if e := x.ReadJSON(&z); e != nil {
 		return nil, e
 	}
-	ctx, cancel := x.CommandContext()
-	defer cancel()
-	if err := b.SetIntendedZones(ctx, z.Zones); err != nil {
-		return nil, errs.From(err)
-	}
-	return showCluster(x)
+	return changeCluster(x, func(ctx context.Context) error { return b.SetIntendedZones(ctx, z.Zones) })
 }

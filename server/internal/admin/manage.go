@@ -114,12 +114,7 @@ func resumeTopic(x *request.Context) (any, *errs.Error) {
 }
 
 func setTopic(x *request.Context, create bool, change []byte) (any, *errs.Error) {
-	var e *errs.Error
-	if change == nil {
-		change, e = readObject(x)
-	} else {
-		e = rejectBody(x)
-	}
+	change, e := readChange(x, change)
 	if e != nil {
 		return nil, e
 	}
@@ -136,15 +131,16 @@ func setTopic(x *request.Context, create bool, change []byte) (any, *errs.Error)
 		if e := patchTopic(x, command, old, change); e != nil {
 			return nil, e
 		}
-		if e := apply(ctx, x, command); e != nil {
-			return nil, e
-		}
-		return afterChange(topicDocument(ctx, x))
+		return applyAndRead(ctx, x, command, topicDocument)
 	})
 }
 
-// afterChange adapts the result of reading a resource back after a successful change: its error must not say that nothing happened.
-func afterChange(document any, e *errs.Error) (any, *errs.Error) {
+// applyAndRead applies a command and returns the changed document. If only the read fails, the error must not say that nothing happened.
+func applyAndRead(ctx context.Context, x *request.Context, c engine.Command, read func(context.Context, *request.Context) (any, *errs.Error)) (any, *errs.Error) {
+	if e := apply(ctx, x, c); e != nil {
+		return nil, e
+	}
+	document, e := read(ctx, x)
 	if e != nil {
 		e = errs.New(errs.OutcomeUnknown, "the change was applied, but reading its result failed").With(e)
 	}
@@ -157,10 +153,7 @@ func purgeTopic(x *request.Context) (any, *errs.Error) {
 		return nil, e
 	}
 	return inSlot(x, func(ctx context.Context) (any, *errs.Error) {
-		if e := apply(ctx, x, &engine.Purge{Topic: x.Topic}); e != nil {
-			return nil, e
-		}
-		return afterChange(topicDocument(ctx, x))
+		return applyAndRead(ctx, x, &engine.Purge{Topic: x.Topic}, topicDocument)
 	})
 }
 
@@ -201,10 +194,7 @@ func createGroup(x *request.Context) (any, *errs.Error) {
 				return nil, e
 			}
 		}
-		if e := apply(ctx, x, command); e != nil {
-			return nil, e
-		}
-		return afterChange(groupDocument(ctx, x))
+		return applyAndRead(ctx, x, command, groupDocument)
 	})
 }
 
@@ -218,12 +208,7 @@ func resumeGroup(x *request.Context) (any, *errs.Error) {
 }
 
 func setGroup(x *request.Context, change []byte) (any, *errs.Error) {
-	var e *errs.Error
-	if change == nil {
-		change, e = readObject(x)
-	} else {
-		e = rejectBody(x)
-	}
+	change, e := readChange(x, change)
 	if e != nil {
 		return nil, e
 	}
@@ -236,10 +221,7 @@ func setGroup(x *request.Context, change []byte) (any, *errs.Error) {
 		if e := patchGroup(x, command, g.OwnSettings(), change); e != nil {
 			return nil, e
 		}
-		if e := apply(ctx, x, command); e != nil {
-			return nil, e
-		}
-		return afterChange(groupDocument(ctx, x))
+		return applyAndRead(ctx, x, command, groupDocument)
 	})
 }
 
@@ -257,10 +239,7 @@ func seekGroup(x *request.Context) (any, *errs.Error) {
 		if e != nil {
 			return nil, e
 		}
-		if e := apply(ctx, x, &engine.GroupSet{Topic: x.Topic, Group: x.Group, Seek: true, Start: start}); e != nil {
-			return nil, e
-		}
-		return afterChange(groupDocument(ctx, x))
+		return applyAndRead(ctx, x, &engine.GroupSet{Topic: x.Topic, Group: x.Group, Seek: true, Start: start}, groupDocument)
 	})
 }
 

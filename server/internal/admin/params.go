@@ -83,3 +83,11 @@ func rejectBody(x *request.Context) *errs.Error {
 	}
 	return request.Decode(body, &struct{}{})
 }
+
+// readChange returns the JSON object of a settings change: fixed for a route that implies one, such as pause, or else the body.
+func readChange(x *request.Context, fixed []byte) ([]byte, *errs.Error) {
+	if fixed != nil {
+		return fixed, rejectBody(x)
+	}
+	return readObject(x)
+}

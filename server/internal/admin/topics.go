@@ -44,14 +44,7 @@ func listTopics(x *request.Context) (any, *errs.Error) {
 
 // showTopic handles GET /v1/topics/{topic}.
 func showTopic(x *request.Context) (any, *errs.Error) {
-	answer, e := x.QueryInSlot(engine.Query{Kind: engine.QueryTopic, Topic: x.Topic, Max: 1})
-	if e == nil && len(answer.Topics) == 0 {
-		e = errs.Of(errs.TopicNotFound)
-	}
-	if e != nil {
-		return nil, e
-	}
-	return describeTopics(x.Backend, answer.Topics[0])[0], nil
+	return inSlot(x, func(ctx context.Context) (any, *errs.Error) { return topicDocument(ctx, x) })
 }
 
 // listGroups handles GET /v1/topics/{topic}/groups?after=&limit=.

@@ -96,27 +96,29 @@ func (x *Context) ReadRaw(dst []byte, max int) ([]byte, *errs.Error) {
 			continue // the whole body has arrived, so skip setting a read deadline
 		}
 		if paced = paced || time.Since(x.Start) > rateEnforcedAfter; paced {
-			got := time.Duration(len(dst)-start) * time.Second / time.Duration(x.TransferRate)
-			x.SetReadDeadline(x.Start.Add(x.TransferGrace + got))
+			x.SetReadDeadline(x.Start, int64(len(dst)-start))
 		}
 	}
 	return dst, nil
 }
 
-// SetReadDeadline sets the connection's read deadline and moves the write deadline past it. net/http counts the write timeout from the
-// request's headers, and with HTTP/2 cancels the request when it passes. Errors are ignored: they occur only in tests without a
-// connection.
-func (x *Context) SetReadDeadline(t time.Time) {
-	c, l := http.NewResponseController(x.W), x.Env
+// transferTime is how long a client at the minimum transfer rate may take for n bytes.
+func (env *Env) transferTime(n int64) time.Duration {
+	return env.TransferGrace + time.Duration(n)*time.Second/time.Duration(env.TransferRate)
+}
+
+// SetReadDeadline holds a client that has sent n bytes since start to the minimum transfer rate. It also moves the write deadline:
+// net/http counts that from the request's headers, and with HTTP/2 cancels the request when it passes. Errors are ignored: they occur
+// only in tests without a connection.
+func (x *Context) SetReadDeadline(start time.Time, n int64) {
+	c, t := http.NewResponseController(x.W), start.Add(x.transferTime(n))
 	_ = c.SetReadDeadline(t)
-	_ = c.SetWriteDeadline(t.Add(2*l.RequestTimeout + l.TransferGrace)) // allow time to store the last part, commit and respond
+	_ = c.SetWriteDeadline(t.Add(2*x.RequestTimeout + x.TransferGrace)) // allow time to store the last part, commit and respond
 }
 
 // SetWriteDeadline allows the client the time to read n bytes at the minimum transfer rate.
 func (x *Context) SetWriteDeadline(n int64) {
-	l := x.Env
-	need := time.Duration(n) * time.Second / time.Duration(l.TransferRate)
-	_ = http.NewResponseController(x.W).SetWriteDeadline(time.Now().Add(l.TransferGrace + need))
+	_ = http.NewResponseController(x.W).SetWriteDeadline(time.Now().Add(x.transferTime(n)))
 }
 
 // BodyError converts an error from reading the body into the error for the client. The request has had no effect.

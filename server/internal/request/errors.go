@@ -1,10 +1,12 @@
 package request
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
 	"fmt"
+	"maps"
 	"math"
 	"net/http"
 	"slices"
@@ -51,9 +53,7 @@ func (x *Context) Fail(e *errs.Error) {
 	}
 	h := x.W.Header()
 	clear(h) // drop headers that were set for a successful response
-	h["Content-Type"] = JSONType
-	h["Cache-Control"] = NoStore
-	h["X-Content-Type-Options"] = NoSniff
+	x.SetHeaders(JSONType)
 	if s := e.Code.Info().Status; e.RetryAfter > 0 || st == http.StatusTooManyRequests || s == http.StatusServiceUnavailable {
 		h["Retry-After"] = []string{strconv.FormatInt(retrySeconds(e.RetryAfter), 10)}
 	}
@@ -69,11 +69,9 @@ func (x *Context) Fail(e *errs.Error) {
 	if x.CloseConn || st == http.StatusRequestTimeout || st == http.StatusRequestEntityTooLarge {
 		h["Connection"] = ConnectionClose
 	}
-	id := x.RequestID()
-	h[wire.HeaderRequestID] = []string{id}
 	buf := GetBuffer(512)
 	defer PutBuffer(buf)
-	buf.B = appendError(buf.B, e, id)
+	buf.B = appendError(buf.B, e, x.RequestID())
 	h["Content-Length"] = []string{strconv.Itoa(len(buf.B))}
 	x.W.WriteHeader(st)
 	if x.R.Method != http.MethodHead {
@@ -83,19 +81,12 @@ func (x *Context) Fail(e *errs.Error) {
 
 // retrySeconds rounds up, because an early retry would be rejected again.
 func retrySeconds(d time.Duration) int64 {
-	if d <= 0 {
-		d = retryAfterDefault
-	}
-	return int64(math.Ceil(d.Seconds()))
+	return int64(math.Ceil(cmp.Or(max(d, 0), retryAfterDefault).Seconds()))
 }
 
 // appendError appends the JSON body of an error.
 func appendError(b []byte, e *errs.Error, requestID string) []byte {
 	info := e.Code.Info()
-	hint := e.Hint
-	if hint == "" {
-		hint = info.Hint
-	}
 	b = append(b, `{"error":`...)
 	b = AppendJSON(b, e.Text())
 	b = append(b, `,"code":"`...)
@@ -103,16 +94,11 @@ func appendError(b []byte, e *errs.Error, requestID string) []byte {
 	b = append(b, `","outcome":"`...)
 	b = append(b, info.Outcome...)
 	b = append(b, `","hint":`...)
-	b = AppendJSON(b, hint)
+	b = AppendJSON(b, cmp.Or(e.Hint, info.Hint))
 	b = append(b, `,"requestId":`...)
 	b = AppendJSON(b, requestID)
 	if len(e.Fields) > 0 {
-		names := make([]string, 0, len(e.Fields))
-		for name := range e.Fields {
-			names = append(names, name)
-		}
-		slices.Sort(names)
-		for _, name := range names {
+		for _, name := range slices.Sorted(maps.Keys(e.Fields)) {
 			value, err := json.Marshal(e.Fields[name])
 			if err != nil {
 				continue

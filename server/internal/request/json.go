@@ -14,6 +14,13 @@ import (
 	"tercet.dev/tercet/server/wire"
 )
 
+// SetHeaders sets a response's content type and request ID, and forbids caching and content sniffing.
+func (x *Context) SetHeaders(contentType []string) {
+	h := x.W.Header()
+	h["Content-Type"], h["Cache-Control"], h["X-Content-Type-Options"] = contentType, NoStore, NoSniff
+	h[wire.HeaderRequestID] = []string{x.RequestID()}
+}
+
 // WriteOK responds with 200 and a JSON document.
 func (x *Context) WriteOK(document any) { x.WriteJSON(http.StatusOK, document) }
 
@@ -30,11 +37,7 @@ func (x *Context) WriteJSON(status int, document any) {
 		x.Fail(errs.Of(errs.Internal).With(err))
 		return
 	}
-	h := x.W.Header()
-	h["Content-Type"] = JSONType
-	h["Cache-Control"] = NoStore
-	h["X-Content-Type-Options"] = NoSniff
-	h[wire.HeaderRequestID] = []string{x.RequestID()}
+	x.SetHeaders(JSONType)
 	x.W.WriteHeader(status)
 	if x.R.Method != http.MethodHead {
 		x.W.Write(append(body, '\n'))

@@ -17,43 +17,34 @@ func ParseDecimal(s string) (v int64, ok bool) {
 	return v, true
 }
 
+// byteSet is a lookup table of allowed bytes.
+type byteSet [256]bool
+
+// alphanumeric returns the set of ASCII letters, digits and the given characters.
+func alphanumeric(also string) (set byteSet) {
+	for _, c := range "ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789" + also {
+		set[c] = true
+	}
+	return set
+}
+
+// spans reports whether s is not empty and has only bytes of the set.
+func (set *byteSet) spans(s string) bool {
+	for i := 0; i < len(s); i++ {
+		if !set[s[i]] {
+			return false
+		}
+	}
+	return s != ""
+}
+
+var nameBytes, tokenBytes = alphanumeric("_-"), alphanumeric("!#$%&'*+-.^_`|~")
+
 // ValidName reports whether s may name a topic, a consumer group or a deployment.
-func ValidName(s string) bool {
-	if len(s) == 0 || len(s) > limits.NameBytesMax {
-		return false
-	}
-	for i := 0; i < len(s); i++ {
-		if nameBytes[s[i]] == 0 {
-			return false
-		}
-	}
-	return true
-}
+func ValidName(s string) bool { return len(s) <= limits.NameBytesMax && nameBytes.spans(s) }
 
-var nameBytes = func() (t [256]byte) {
-	for _, c := range "ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789_-" {
-		t[c] = 1
-	}
-	return t
-}()
-
-// tokenBytes are the bytes of a token (RFC 9110, 5.6.2): header names and the halves of a media type.
-var tokenBytes = func() (t [256]byte) {
-	for _, c := range "ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789!#$%&'*+-.^_`|~" {
-		t[c] = 1
-	}
-	return t
-}()
-
-// ValidToken reports whether s is an HTTP token.
-func ValidToken(s string) bool {
-	for i := 0; i < len(s); i++ {
-		if tokenBytes[s[i]] == 0 {
-			return false
-		}
-	}
-	return len(s) > 0
-}
+// ValidToken reports whether s is an HTTP token (RFC 9110, 5.6.2), such as a header name or half of a media type.
+func ValidToken(s string) bool { return tokenBytes.spans(s) }
 
 // ValidValue reports whether s is a valid header value: it has no control characters except tabs.
 func ValidValue(s string) bool {
