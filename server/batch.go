@@ -163,7 +163,7 @@ func (b *batch) appendJSON(dst []byte, sealer *engine.Sealer) []byte {
 		}
 		if e == nil {
 			dst = append(dst, `{"status":"sent","messageId":"`...)
-			dst = append(dst, sealer.MessageID(b.ids[sent])...)
+			dst = sealer.AppendMessageID(dst, b.ids[sent])
 			dst = append(dst, '"', '}')
 			sent++
 			continue
@@ -186,13 +186,15 @@ func (b *batch) appendJSON(dst []byte, sealer *engine.Sealer) []byte {
 func (b *batch) appendFrames(dst []byte, sealer *engine.Sealer) []byte {
 	sent := 0
 	var head []byte
+	id := make([]byte, 0, 64)
 	for _, e := range b.failures {
 		if e == nil && b.regional.deferring() {
 			dst = wire.AppendFrame(dst, nil, nil)
 			continue
 		}
 		if e == nil {
-			dst = wire.AppendFrame(dst, nil, []byte(sealer.MessageID(b.ids[sent])))
+			id = sealer.AppendMessageID(id[:0], b.ids[sent])
+			dst = wire.AppendFrame(dst, nil, id)
 			sent++
 			continue
 		}
