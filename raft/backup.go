@@ -100,6 +100,9 @@ func anonymousFile(dir string) (*os.File, error) {
 	return f, nil
 }
 
+// Verify checks the checkpoint's own checksums as Restore does (engine.Export.Verify). The log entries were checked when they were copied.
+func (b *Backup) Verify(pace func(bytes int) error) error { return b.export.Verify(pace) }
+
 // Open opens one of Files.
 func (b *Backup) Open(name string) (io.ReadCloser, error) {
 	if name == logTailName {

@@ -7,6 +7,7 @@ import (
 	"slices"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
+	"github.com/hashicorp/go-hclog"
 
 	"tercet.dev/tercet/engine/internal/pack"
 	"tercet.dev/tercet/engine/internal/proto"
@@ -21,8 +22,10 @@ type Export struct {
 	// Files lists the export's files, sorted by name.
 	Files []ExportFile
 
-	fs  vfs.FS
-	dir string
+	fs     vfs.FS
+	dir    string
+	config store.Config
+	gen    uint64
 }
 
 // ExportFile is one file of an Export.
@@ -53,7 +56,7 @@ func exportTo(sh *shard.Shard, dir string, fresh bool) (*Export, error) {
 		}
 	}
 	fs := sh.Config.FS
-	x := &Export{Meta: sh.Durable.Load().Meta(), fs: fs, dir: dir}
+	x := &Export{Meta: sh.Durable.Load().Meta(), fs: fs, dir: dir, config: sh.Config, gen: sh.Gen}
 	if err := fs.RemoveAll(x.dir); err != nil {
 		return nil, fmt.Errorf("engine: removing an earlier export: %w", err)
 	}
@@ -108,6 +111,20 @@ func (x *Export) Open(name string) (io.ReadCloser, error) {
 type exportReader struct {
 	io.Reader
 	io.Closer
+}
+
+// verifyCacheBytes is the size of the block cache and the memtable for Verify, which runs beside the engine and reads sequentially.
+const verifyCacheBytes = 4 << 20
+
+// Verify runs the checks of Install.Commit on the export: it loads the state and reads every row and payload. It calls pace with the size
+// of each, and stops at its first error. Damage that it finds does not stop the engine.
+func (x *Export) Verify(pace func(bytes int) error) error {
+	config := x.config
+	config.CacheBytes, config.MemTableBytes, config.Logger = verifyCacheBytes, verifyCacheBytes, hclog.NewNullLogger()
+	if _, err := verify(config, x.dir, x.gen, x.Meta, pace); err != nil {
+		return fmt.Errorf("engine: verifying the export: %w", store.New(config).AsCorruption(x.gen, err))
+	}
+	return nil
 }
 
 // Close deletes the exported files.

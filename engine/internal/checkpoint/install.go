@@ -75,9 +75,9 @@ func (in *Install) Commit(m proto.Meta) error {
 	if in.done {
 		return errors.New("engine: the install has ended")
 	}
-	s, err := in.verify(m)
+	s, err := verify(sh.Config, in.dir, in.gen, m, func(int) error { return nil })
 	if err != nil {
-		return err
+		return fmt.Errorf("engine: verifying the received snapshot: %w", err)
 	}
 	fs := sh.Config.FS
 	if err := store.SyncDir(fs, in.dir); err != nil {
@@ -96,44 +96,54 @@ func (in *Install) Commit(m proto.Meta) error {
 	return nil
 }
 
-// verify opens the received snapshot's store for reading and reads every row of it.
-func (in *Install) verify(m proto.Meta) (*store.State, error) {
-	v := shard.New(in.sh.Config)
+// verify opens the checkpoint in dir read-only and reads every row and payload of it. It calls pace with the size of each, and stops at
+// its first error.
+func verify(config store.Config, dir string, gen uint64, m proto.Meta, pace func(bytes int) error) (*store.State, error) {
+	v := shard.New(config)
 	v.Config.OnFatal, v.Config.Peers = nil, nil
-	db, err := pebble.Open(in.dir, v.PebbleOptions(true))
+	db, err := pebble.Open(dir, v.PebbleOptions(true))
 	if err != nil {
-		return nil, fmt.Errorf("engine: opening the received snapshot: %w", err)
+		return nil, fmt.Errorf("opening the store: %w", err)
 	}
 	v.DB = db
 	var s *store.State
-	v.Gen = in.gen
-	v.Packs = v.NewPacks(in.dir)
+	v.Gen = gen
+	v.Packs = v.NewPacks(dir)
 	check := func() (err error) {
 		defer v.RecoverCorruption(&err)
 		if err := v.Load(); err != nil {
 			return err
 		}
 		if s = v.Durable.Load(); s == nil || s.Index != m.Index || s.Term != m.Term {
-			return fmt.Errorf("the received snapshot is not the checkpoint of entry %d, term %d", m.Index, m.Term)
+			return fmt.Errorf("the store is not the checkpoint of entry %d, term %d", m.Index, m.Term)
 		}
 		it, err := db.NewIter(nil)
 		if err != nil {
 			return err
 		}
 		for it.First(); it.Valid(); it.Next() {
-			if _, err := it.ValueAndErr(); err != nil {
+			value, err := it.ValueAndErr()
+			if err == nil {
+				err = pace(len(it.Key()) + len(value))
+			}
+			if err != nil {
 				return errors.Join(err, it.Close())
 			}
 		}
 		if err := errors.Join(it.Error(), it.Close()); err != nil {
 			return err
 		}
+		read := func(topic, base uint64, at pack.Place) error {
+			if _, err := v.Packs.Read(topic, base, at); err != nil {
+				return err
+			}
+			return pace(int(at.Length))
+		}
 		err = v.Topics.EachStored(func(b *block.Block) error {
 			if b.Index > s.Index {
 				return nil // this row was written after the checkpoint; log replay rewrites it
 			}
-			_, err := v.Packs.Read(b.Topic, b.Base, b.At)
-			return err
+			return read(b.Topic, b.Base, b.At)
 		})
 		if err == nil {
 			err = v.Uploads.EachPart(func(key []byte, index uint64, at pack.Place) error {
@@ -142,14 +152,13 @@ func (in *Install) verify(m proto.Meta) (*store.State, error) {
 				}
 				topic, _ := store.KeyPart(key, 0)
 				upload, _ := store.KeyPart(key, 1)
-				_, err := v.Packs.Read(topic, upload, at)
-				return err
+				return read(topic, upload, at)
 			})
 		}
-		return errors.Join(err, v.Err())
+		return err
 	}
-	if err := errors.Join(check(), CloseStore(v.Keyspace)); err != nil {
-		return nil, fmt.Errorf("engine: verifying the received snapshot: %w", err)
+	if err := errors.Join(check(), v.Err(), CloseStore(v.Keyspace)); err != nil {
+		return nil, err
 	}
 	return s, nil
 }
