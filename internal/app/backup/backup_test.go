@@ -73,11 +73,7 @@ func testStore(t *testing.T, s backup.Store) {
 	const size, count = 512 << 10, 24
 	ctx := t.Context()
 	c := serve(t, servertest.Nodes(t, 1)[0])
-	for i := range count {
-		if err := send(ctx, c, i, size); err != nil {
-			t.Fatal(err)
-		}
-	}
+	fill(t, c, count, size)
 	listed := func(want ...*backup.Manifest) {
 		t.Helper()
 		got, err := backup.List(ctx, s)
@@ -90,13 +86,13 @@ func testStore(t *testing.T, s backup.Store) {
 	}
 	interrupt := func(after int64) {
 		t.Helper()
-		_, _, err := backup.Create(ctx, s, func(ctx context.Context, request []byte) (io.ReadCloser, error) {
-			stream, err := source(c)(ctx, request)
+		_, err := backup.Create(ctx, s, func(ctx context.Context, request []byte, recipientsHash string) (io.ReadCloser, error) {
+			stream, err := source(c)(ctx, request, recipientsHash)
 			return struct {
 				io.Reader
 				io.Closer
 			}{io.LimitReader(stream, after), stream}, err
-		}, noProgress)
+		}, options(nil))
 		if err == nil || !strings.Contains(err.Error(), "no backup was made") {
 			t.Fatalf("an interrupted backup: %v", err)
 		}
@@ -164,7 +160,12 @@ func testStore(t *testing.T, s backup.Store) {
 		t.Fatal(err)
 	}
 	listed(second, third)
-	if _, err := backup.Prune(ctx, s, backup.PruneOptions{Delete: []string{second.ID(), third.ID()}}); err != nil {
+	last := []string{second.ID(), third.ID()}
+	if p, err := backup.Prune(ctx, s, backup.PruneOptions{Delete: last}); err != nil || len(p.Spared) != 2 {
+		t.Fatalf("deleting the last backup of each cluster: %+v, %v", p, err)
+	}
+	listed(second, third)
+	if _, err := backup.Prune(ctx, s, backup.PruneOptions{Delete: last, Force: true}); err != nil {
 		t.Fatal(err)
 	}
 	if left, err := s.List(ctx, "chunks"); err != nil || len(left) > 0 {

@@ -16,62 +16,133 @@ const parallel = 4
 // Progress is called as an operation advances, with the bytes done and their total.
 type Progress func(done, total int64)
 
-// Source requests a backup stream from a node, given the request body.
-type Source func(ctx context.Context, request []byte) (io.ReadCloser, error)
+// Source requests a backup stream from a node, given the request body and the hash of the recipients, which is empty without encryption.
+type Source func(ctx context.Context, request []byte, recipientsHash string) (io.ReadCloser, error)
 
-// Create stores a new backup. It returns the manifest and the number of bytes that the destination did not have yet.
-func Create(ctx context.Context, s Store, source Source, progress Progress) (m *Manifest, copied int64, err error) {
-	lock, err := s.Lock(ctx, false)
-	if err != nil {
-		return nil, 0, err
-	}
-	defer lock.Release()
-	known, err := storedChunks(ctx, s)
-	if err != nil {
-		return nil, 0, err
-	}
-	uploads, uploadCtx := errgroup.WithContext(ctx)
-	uploads.SetLimit(parallel)
-	stream, err := source(uploadCtx, encodeKnown(known))
-	if err != nil {
-		return nil, 0, err
-	}
-	defer stream.Close()
-	m, err = receive(stream, progress, func(c chunk, data []byte) {
-		if !known[c] {
-			known[c] = true
-			copied += int64(c.Size)
-			uploads.Go(func() error { return s.Put(uploadCtx, c.path(), data) })
-		}
-	})
-	if uploadErr := uploads.Wait(); uploadErr != nil { // it cancelled the stream
-		err = fmt.Errorf("writing to %s: %w", s.Path(""), uploadErr)
-	}
-	if err != nil {
-		return nil, 0, err
-	}
-	return m, copied, commit(ctx, s, lock, m)
+// CreateOptions configure Create.
+type CreateOptions struct {
+	// EncryptTo, if set, encrypts the backup.
+	EncryptTo *Recipients
+	// SkipReadBack checks only the size of the stored chunks that the backup reuses.
+	SkipReadBack bool
+	// Transfer and ReadBack report the progress of the two phases. They must be set.
+	Transfer, ReadBack Progress
 }
 
-// receive reads a stream, passes the chunks whose content it includes to store, and returns the complete manifest.
-func receive(stream io.Reader, progress Progress, store func(chunk, []byte)) (*Manifest, error) {
-	r := bufio.NewReader(stream)
-	m, err := readManifest(r)
+// Result is the result of Create.
+type Result struct {
+	*Manifest
+	// CopiedBytes counts the data that the destination did not have.
+	CopiedBytes int64
+	// Repaired lists the stored chunks that were damaged and have been replaced.
+	Repaired []string
+}
+
+// transfersMax bounds the transfers of one backup. A second one replaces the damaged chunks that the first would have reused. Its
+// checkpoint is newer, so it can meet further ones.
+const transfersMax = 3
+
+// creation is the state of one Create.
+type creation struct {
+	CreateOptions
+	store  Store
+	source Source
+	// known are the chunks that need no transfer.
+	known   map[chunk]bool
+	results chunkResults
+	created Result
+}
+
+// Create stores a new backup.
+func Create(ctx context.Context, s Store, source Source, o CreateOptions) (Result, error) {
+	lock, err := s.Lock(ctx, false)
+	if err != nil {
+		return Result{}, err
+	}
+	defer lock.Release()
+	c := &creation{CreateOptions: o, store: s, source: source, results: chunkResults{}}
+	if c.known, err = storedChunks(ctx, s, o.EncryptTo); err != nil {
+		return Result{}, err
+	}
+	for attempt := 1; ; attempt++ {
+		m, err := c.transfer(ctx)
+		var bad []chunk
+		if err == nil && !o.SkipReadBack {
+			bad, err = c.results.check(ctx, s, m, o.ReadBack)
+		}
+		switch {
+		case err != nil:
+			return Result{}, err
+		case len(bad) == 0:
+			c.created.Manifest = m
+			return c.created, commit(ctx, s, lock, m, o.EncryptTo)
+		case attempt == transfersMax:
+			return Result{}, fmt.Errorf("no backup was made in %d transfers: %w", attempt, c.results[bad[0]])
+		}
+		for _, b := range bad {
+			delete(c.known, b)
+		}
+	}
+}
+
+// transfer requests a backup from the node, stores the chunks that are not known, and returns the manifest.
+func (c *creation) transfer(ctx context.Context) (*Manifest, error) {
+	uploads, ctx := errgroup.WithContext(ctx)
+	uploads.SetLimit(parallel)
+	stream, err := c.source(ctx, encodeKnown(c.known), c.EncryptTo.hash())
 	if err != nil {
 		return nil, err
 	}
+	defer stream.Close()
+	m, err := receive(stream, c.EncryptTo, c.Transfer, func(k chunk, data []byte) {
+		if c.known[k] {
+			return
+		}
+		if c.results[k] != nil {
+			c.created.Repaired = append(c.created.Repaired, c.store.Path(k.path()))
+		}
+		c.known[k], c.results[k] = true, nil
+		c.created.CopiedBytes += int64(k.Size)
+		uploads.Go(func() (err error) {
+			if c.EncryptTo != nil {
+				if data, err = c.EncryptTo.sealChunk(k.Sum, data); err != nil {
+					return err
+				}
+			}
+			return c.store.Put(ctx, k.path(), data)
+		})
+	})
+	if uploadErr := uploads.Wait(); uploadErr != nil { // it cancelled the stream
+		return nil, fmt.Errorf("writing to %s: %w", c.store.Path(""), uploadErr)
+	}
+	return m, err
+}
+
+// receive reads a stream, passes the chunks whose content it includes to store, and returns the complete manifest.
+func receive(stream io.Reader, to *Recipients, progress Progress, store func(chunk, []byte)) (*Manifest, error) {
+	r := bufio.NewReader(stream)
+	h, err := readHeader(r)
+	if err != nil {
+		return nil, err
+	}
+	m := h.Manifest
+	if to != nil && len(h.NameKey) == 0 {
+		return nil, fmt.Errorf("no backup was made: node %s runs tercet %s, which does not support encrypted backups; upgrade it", m.Node, m.Version)
+	}
+	var hashes []byte
 	done, total := int64(0), m.Size()
 	for i := range m.Files {
 		f := &m.Files[i]
 		for n := range f.chunkCount() {
-			c, data, err := readChunk(r, f.chunkSize(n))
+			sum, data, err := readChunk(r, f.chunkSize(n))
 			if err != nil {
 				return nil, err
 			}
+			c := chunk{h.NameKey.name(sum), f.chunkSize(n)}
 			if data != nil {
 				store(c, data)
 			}
-			f.Chunks = append(f.Chunks, c.Sum)
+			f.Chunks, hashes = append(f.Chunks, c.Sum), append(hashes, sum[:]...)
 			done += int64(c.Size)
 			progress(done, total)
 		}
@@ -80,17 +151,21 @@ func receive(stream io.Reader, progress Progress, store func(chunk, []byte)) (*M
 	if _, err := r.ReadByte(); !errors.Is(err, io.EOF) {
 		return nil, transferError(errors.Join(errors.New("the response did not end after the last chunk"), err))
 	}
-	return m, nil
+	if to != nil {
+		m.Encryption = &Encryption{Recipients: to.keys}
+		m.Encryption.Hashes, err = to.encrypt(hashes)
+	}
+	return m, err
 }
 
 // commit writes the manifest if all its chunks are there: the lock does not stop a person or a lifecycle rule from removing one.
-func commit(ctx context.Context, s Store, lock Lock, m *Manifest) error {
-	stored, err := storedChunks(ctx, s)
+func commit(ctx context.Context, s Store, lock Lock, m *Manifest, to *Recipients) error {
+	stored, err := storedChunks(ctx, s, to)
 	if err != nil {
 		return err
 	}
 	for _, c := range m.chunks() {
-		if !stored[c] {
+		if !stored[c.chunk] {
 			return fmt.Errorf("%s was deleted or archived during the backup, so no backup was made: run it again", s.Path(c.path()))
 		}
 	}
@@ -111,7 +186,7 @@ func commit(ctx context.Context, s Store, lock Lock, m *Manifest) error {
 }
 
 // storedChunks returns the chunks that a restore could read. Archived ones are left out, so a backup uploads them again.
-func storedChunks(ctx context.Context, s Store) (map[chunk]bool, error) {
+func storedChunks(ctx context.Context, s Store, to *Recipients) (map[chunk]bool, error) {
 	objects, err := s.List(ctx, chunkDir)
 	if err != nil {
 		return nil, err
@@ -119,8 +194,8 @@ func storedChunks(ctx context.Context, s Store) (map[chunk]bool, error) {
 	stored := make(map[chunk]bool, len(objects))
 	for name, o := range objects {
 		var sum digest
-		if sum.UnmarshalText([]byte(name)) == nil && o.Size <= chunkBytes && !o.Archived {
-			stored[chunk{sum, uint32(o.Size)}] = true
+		if size := to.plaintextSize(o.Size); sum.UnmarshalText([]byte(name)) == nil && size > 0 && size <= chunkBytes && !o.Archived {
+			stored[chunk{sum, uint32(size)}] = true
 		}
 	}
 	return stored, nil

@@ -6,6 +6,8 @@
 //	backups/ID.json  a manifest: the checkpoint's position, and the files as lists of chunks
 //	chunks/SHA256    a chunk of up to 4 MiB
 //
+// In an encrypted backup each chunk is an age file with a checksum, stored under a keyed hash (encrypt.go).
+//
 // The manifest is written last and atomically. Until then a backup does not exist, and the chunks of an interrupted one
 // only shorten the next attempt.
 package backup

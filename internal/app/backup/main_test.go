@@ -42,16 +42,28 @@ func serve(t testing.TB, n *raft.Node) *client.Client {
 func noProgress(int64, int64) {}
 
 func source(c *client.Client) backup.Source {
-	return func(ctx context.Context, request []byte) (io.ReadCloser, error) { return c.Backup(ctx, request, 0) }
+	return func(ctx context.Context, request []byte, recipientsHash string) (io.ReadCloser, error) {
+		return c.Backup(ctx, request, recipientsHash, 0)
+	}
+}
+
+func options(to *backup.Recipients) backup.CreateOptions {
+	return backup.CreateOptions{EncryptTo: to, Transfer: noProgress, ReadBack: noProgress}
 }
 
 func create(t testing.TB, s backup.Store, c *client.Client) (*backup.Manifest, int64) {
 	t.Helper()
-	m, copied, err := backup.Create(t.Context(), s, source(c), noProgress)
+	created := createWith(t, s, c, options(nil))
+	return created.Manifest, created.CopiedBytes
+}
+
+func createWith(t testing.TB, s backup.Store, c *client.Client, o backup.CreateOptions) backup.Result {
+	t.Helper()
+	created, err := backup.Create(t.Context(), s, source(c), o)
 	if err != nil {
 		t.Fatal(err)
 	}
-	return m, copied
+	return created
 }
 
 // restore restores a backup, starts the node, and returns a client of it.
@@ -62,19 +74,25 @@ func restore(t testing.TB, s backup.Store, m *backup.Manifest) *client.Client {
 	if err != nil || id == m.Cluster {
 		t.Fatalf("restored cluster %q from %q: %v", id, m.Cluster, err)
 	}
+	return serve(t, start(t, dir, "restored"))
+}
+
+// start starts a single node on a data directory.
+func start(t testing.TB, dir, name string) *raft.Node {
+	t.Helper()
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)
 	}
 	n, err := raft.Start(t.Context(), raft.Config{
-		Name: "restored", Dir: dir, PeerAddr: l.Addr().String(), PeerListeners: []net.Listener{l},
+		Name: name, Dir: dir, PeerAddr: l.Addr().String(), PeerListeners: []net.Listener{l},
 		WALSegmentSize: 8 << 20, MemoryBudget: 64 << 20, DiskReserve: 1 << 20, VirtualClock: true,
 	})
 	if err != nil {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { n.Close() })
-	return serve(t, n)
+	return n
 }
 
 // body is the incompressible payload of message i.
@@ -88,6 +106,16 @@ func body(i, size int) []byte {
 func send(ctx context.Context, c *client.Client, i, size int) error {
 	_, _, err := c.Send(ctx, "t", client.Message{Body: body(i, size), Key: fmt.Sprint(i)}, client.Default)
 	return err
+}
+
+// fill publishes messages 0 to count-1.
+func fill(t testing.TB, c *client.Client, count, size int) {
+	t.Helper()
+	for i := range count {
+		if err := send(t.Context(), c, i, size); err != nil {
+			t.Fatal(err)
+		}
+	}
 }
 
 // drain receives everything for a new group and returns how often each body arrived.

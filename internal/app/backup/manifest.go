@@ -9,8 +9,11 @@ import (
 	"time"
 )
 
-// Format is the version of the manifest and the stream that this release writes, and the newest that it reads.
-const Format = 1
+// The versions of the manifest and the stream. Only encrypted backups use format 2, so that older releases can read the others.
+const (
+	formatPlain     = 1
+	formatEncrypted = 2
+)
 
 // chunkBytes is the size of every chunk of a file but the last.
 const chunkBytes = 4 << 20
@@ -34,7 +37,14 @@ type Manifest struct {
 	// Index and Term identify the checkpoint.
 	Index uint64 `json:"index"`
 	Term  uint64 `json:"term"`
-	Files []File `json:"files"`
+	// Checked is set if the node verified the data's own checksums. Older releases do not.
+	Checked bool `json:"checked,omitempty"`
+	// Encryption is set in format 2.
+	Encryption *Encryption `json:"encryption,omitempty"`
+	Files      []File      `json:"files"`
+
+	// decrypter is set by Unlock.
+	decrypter *decrypter
 }
 
 // File is one file of a backup.
@@ -56,10 +66,10 @@ func (m *Manifest) Size() (size int64) {
 }
 
 // chunks lists the chunks of all files in order.
-func (m *Manifest) chunks() (all []chunk) {
+func (m *Manifest) chunks() (all []storedChunk) {
 	for _, f := range m.Files {
 		for i, sum := range f.Chunks {
-			all = append(all, chunk{sum, f.chunkSize(i)})
+			all = append(all, storedChunk{chunk{sum, f.chunkSize(i)}, m})
 		}
 	}
 	return all
@@ -88,8 +98,16 @@ func (d *digest) UnmarshalText(text []byte) error {
 
 // chunk identifies a chunk. With the size in it, a truncated copy at the destination does not count as the chunk.
 type chunk struct {
-	Sum  digest
+	// Sum is the chunk's name: see nameKey.
+	Sum digest
+	// Size is that of the plaintext.
 	Size uint32
+}
+
+// storedChunk is a chunk with a backup that uses it, which determines how it is decoded.
+type storedChunk struct {
+	chunk
+	backup *Manifest
 }
 
 func (c chunk) path() string { return chunkDir + "/" + c.Sum.String() }
@@ -127,8 +145,8 @@ func decodeManifest(data []byte) (*Manifest, error) {
 
 // checkFormat refuses a manifest of a later format.
 func (m *Manifest) checkFormat() error {
-	if m.Format != Format {
-		return fmt.Errorf("the backup has format %d, and this release reads format %d: use tercet %s or later", m.Format, Format, m.Version)
+	if m.Format != formatPlain && m.Format != formatEncrypted {
+		return fmt.Errorf("the backup has format %d, and this release reads formats up to %d: use tercet %s or later", m.Format, formatEncrypted, m.Version)
 	}
 	return nil
 }

@@ -2,6 +2,7 @@ package backup
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"maps"
 	"slices"
@@ -15,8 +16,12 @@ type PruneOptions struct {
 	Keep int
 	// Delete names backups to delete, which may be damaged.
 	Delete []string
+	// Force deletes without verifying a backup that stays.
+	Force bool
 	// DryRun reports without deleting.
 	DryRun bool
+	// Progress, if set, reports the verification.
+	Progress Progress
 }
 
 // Pruned is the result of Prune.
@@ -24,9 +29,18 @@ type Pruned struct {
 	Deleted    []string `json:"deleted"`
 	Kept       int      `json:"kept"`
 	FreedBytes int64    `json:"freedBytes"`
+	// Spared lists the backups that were selected but not deleted.
+	Spared []Spared `json:"spared,omitempty"`
 }
 
-// Prune deletes backups, then the chunks that no remaining backup needs. It deletes nothing unless it can read every manifest that stays.
+// Spared is a backup that Prune kept because no other remaining backup of its cluster verifies.
+type Spared struct {
+	ID     string `json:"id"`
+	Reason string `json:"reason"`
+}
+
+// Prune deletes backups, then the chunks that no remaining backup needs. It deletes nothing unless it can read every manifest that stays,
+// and deletes backups of a cluster only if one that stays verifies.
 func Prune(ctx context.Context, s Store, o PruneOptions) (Pruned, error) {
 	lock, err := s.Lock(ctx, true)
 	if err != nil {
@@ -88,26 +102,85 @@ func planPrune(ctx context.Context, s Store, o PruneOptions) (p Pruned, needed m
 		}
 	}
 	p.Deleted, needed = []string{}, make(map[digest]bool)
-	kept := make(map[string]int)
+	clusters := make(map[string]*selection)
 	for _, id := range slices.Backward(all) {
-		if slices.Contains(o.Delete, id) {
+		named := slices.Contains(o.Delete, id)
+		m, err := readStored(ctx, s, id)
+		if err != nil && named && (o.Force || errors.Is(err, ErrDamaged)) {
 			p.Deleted = append(p.Deleted, id)
 			continue
-		}
-		m, err := readStored(ctx, s, id)
-		if err != nil {
+		} else if err != nil {
 			return p, nil, fmt.Errorf("nothing was deleted: %w", err)
 		}
-		if o.Keep > 0 && kept[m.Cluster] == o.Keep {
-			p.Deleted = append(p.Deleted, id)
-			continue
+		c := clusters[m.Cluster]
+		if c == nil {
+			c = new(selection)
+			clusters[m.Cluster] = c
 		}
-		kept[m.Cluster]++
-		p.Kept++
-		for _, c := range m.chunks() {
-			needed[c.Sum] = true
+		if named || o.Keep > 0 && len(c.keep) == o.Keep {
+			c.remove = append(c.remove, m)
+		} else {
+			c.keep = append(c.keep, m)
 		}
 	}
-	slices.Reverse(p.Deleted)
+	results := chunkResults{}
+	for _, cluster := range slices.Sorted(maps.Keys(clusters)) {
+		c := clusters[cluster]
+		if len(c.remove) > 0 && !o.Force {
+			spared, err := c.keepOneIntact(ctx, s, results, o.Progress)
+			if err != nil {
+				return p, nil, fmt.Errorf("nothing was deleted: %w", err)
+			}
+			p.Spared = append(p.Spared, spared...)
+		}
+		for _, m := range c.remove {
+			p.Deleted = append(p.Deleted, m.ID())
+		}
+		for _, m := range c.keep {
+			p.Kept++
+			for _, k := range m.chunks() {
+				needed[k.Sum] = true
+			}
+		}
+	}
+	slices.Sort(p.Deleted)
 	return p, needed, nil
+}
+
+// selection divides the backups of one cluster. Both lists start with the newest.
+type selection struct{ keep, remove []*Manifest }
+
+// keepOneIntact makes sure that a backup that verifies stays. If none in keep does, it moves the newest one that does from remove to
+// keep. If there is no such backup it moves all of them, because a later backup may repair their chunks.
+func (c *selection) keepOneIntact(ctx context.Context, s Store, results chunkResults, progress Progress) (spared []Spared, err error) {
+	if progress == nil {
+		progress = func(int64, int64) {}
+	}
+	var damage error // of the first backup that was tried
+	for i, m := range slices.Concat(c.keep, c.remove) {
+		bad, err := results.check(ctx, s, m, progress)
+		switch {
+		case err != nil:
+			return nil, err
+		case len(bad) > 0:
+			if damage == nil {
+				damage = fmt.Errorf("%s: %w", m.ID(), results[bad[0]])
+			}
+			continue
+		case i < len(c.keep):
+			return nil, nil
+		}
+		reason := "it is the last backup of cluster " + m.Cluster + " that verifies"
+		if damage != nil {
+			reason += fmt.Sprintf(" (%v)", damage)
+		}
+		i -= len(c.keep)
+		c.keep, c.remove = append(c.keep, m), slices.Delete(c.remove, i, i+1)
+		return []Spared{{m.ID(), reason}}, nil
+	}
+	for _, m := range c.remove {
+		spared = append(spared, Spared{m.ID(), fmt.Sprintf("no backup of cluster %s verifies (%v)", m.Cluster, damage)})
+	}
+	c.keep, c.remove = append(c.keep, c.remove...), nil
+	return spared, nil
 }

@@ -68,23 +68,24 @@ func Find(ctx context.Context, s Store, id string) (*Manifest, error) {
 }
 
 // Verify reads every chunk of the backups once. Its error names each missing, damaged or archived one and the backups that need it.
+// It also decrypts the chunks of unlocked backups.
 func Verify(ctx context.Context, s Store, backups []*Manifest, progress Progress) error {
-	var chunks []chunk
+	var chunks []storedChunk
 	var done, total int64
 	users := make(map[chunk][]string)
 	for _, m := range backups {
 		for _, c := range m.chunks() {
-			if users[c] == nil {
+			if users[c.chunk] == nil {
 				chunks, total = append(chunks, c), total+int64(c.Size)
 			}
-			if !slices.Contains(users[c], m.ID()) {
-				users[c] = append(users[c], m.ID())
+			if !slices.Contains(users[c.chunk], m.ID()) {
+				users[c.chunk] = append(users[c.chunk], m.ID())
 			}
 		}
 	}
 	var damage []error
 	for f := range fetch(ctx, s, chunks) {
-		if errors.Is(f.err, ErrDamaged) || errors.Is(f.err, ErrArchived) {
+		if unusable(f.err) {
 			damage = append(damage, fmt.Errorf("%w (needed by %s)", f.err, strings.Join(users[f.chunk], ", ")))
 		} else if f.err != nil {
 			return errors.Join(append(damage, f.err)...)
@@ -95,15 +96,44 @@ func Verify(ctx context.Context, s Store, backups []*Manifest, progress Progress
 	return errors.Join(damage...)
 }
 
+// chunkResults remembers which stored chunks are intact (nil) and why the others are unusable, so that each is read once.
+type chunkResults map[chunk]error
+
+// check reads those chunks of a backup that have no result yet, and returns the unusable ones.
+func (r chunkResults) check(ctx context.Context, s Store, m *Manifest, progress Progress) (bad []chunk, err error) {
+	var unread []storedChunk
+	var done, total int64
+	all := m.chunks()
+	for _, c := range all {
+		if _, ok := r[c.chunk]; !ok {
+			unread, total = append(unread, c), total+int64(c.Size)
+		}
+	}
+	for f := range fetch(ctx, s, unread) {
+		if f.err != nil && !unusable(f.err) {
+			return nil, f.err
+		}
+		r[f.chunk] = f.err
+		done += int64(f.Size)
+		progress(done, total)
+	}
+	for _, c := range all {
+		if r[c.chunk] != nil {
+			bad = append(bad, c.chunk)
+		}
+	}
+	return bad, nil
+}
+
 // fetched is a chunk that was read and verified, or the reason why not.
 type fetched struct {
 	chunk
-	data []byte
+	data []byte // the plaintext, unless the backup is encrypted and not unlocked
 	err  error
 }
 
 // fetch yields the chunks in order, reading a few ahead.
-func fetch(ctx context.Context, s Store, chunks []chunk) iter.Seq[fetched] {
+func fetch(ctx context.Context, s Store, chunks []storedChunk) iter.Seq[fetched] {
 	return func(yield func(fetched) bool) {
 		var reads sync.WaitGroup
 		defer reads.Wait()
@@ -124,16 +154,30 @@ func fetch(ctx context.Context, s Store, chunks []chunk) iter.Seq[fetched] {
 	}
 }
 
-func fetchOne(ctx context.Context, s Store, c chunk) fetched {
+func fetchOne(ctx context.Context, s Store, c storedChunk) fetched {
 	if ctx.Err() != nil {
-		return fetched{chunk: c, err: context.Cause(ctx)}
+		return fetched{chunk: c.chunk, err: context.Cause(ctx)}
 	}
 	data, err := s.Get(ctx, c.path())
-	switch {
-	case errors.Is(err, fs.ErrNotExist):
+	if errors.Is(err, fs.ErrNotExist) {
 		err = fmt.Errorf("%w: %s is missing", ErrDamaged, s.Path(c.path()))
-	case err == nil && sha256.Sum256(data) != c.Sum:
-		err = fmt.Errorf("%w: %s does not match its checksum", ErrDamaged, s.Path(c.path()))
+	} else if err == nil {
+		if data, err = c.decode(data); err != nil {
+			err = fmt.Errorf("%w: %s %w", ErrDamaged, s.Path(c.path()), err)
+		}
 	}
-	return fetched{c, data, err}
+	return fetched{c.chunk, data, err}
+}
+
+var errChecksum = errors.New("does not match its checksum")
+
+// decode checks a stored object and returns its content.
+func (c storedChunk) decode(object []byte) ([]byte, error) {
+	if c.backup.Encryption != nil {
+		return openChunk(c.Sum, object, c.backup.decrypter)
+	}
+	if sha256.Sum256(object) != c.Sum {
+		return nil, errChecksum
+	}
+	return object, nil
 }

@@ -13,10 +13,13 @@ import (
 )
 
 // Restore makes dir, which must be empty, the data directory of a new single-node cluster with the backup's state. It
-// returns the new cluster's ID. If the state holds a cluster CA, the node gets a certificate from it.
+// returns the new cluster's ID. If the state holds a cluster CA, the node gets a certificate from it. An encrypted backup must be unlocked.
 func Restore(ctx context.Context, s Store, m *Manifest, dir, node string, progress Progress) (clusterID string, err error) {
 	if m.FeatureLevel > engine.LevelMax() {
 		return "", fmt.Errorf("the backup needs feature level %d, and this release supports %d: use tercet %s or later", m.FeatureLevel, engine.LevelMax(), m.Version)
+	}
+	if m.Encryption != nil && m.decrypter == nil {
+		return "", fmt.Errorf("%w: %s is encrypted, so it needs --identity", ErrIdentity, m.ID())
 	}
 	return raft.Restore(raft.RestoreOptions{
 		Dir: dir, Name: node, Index: m.Index, Term: m.Term,

@@ -11,8 +11,6 @@ import (
 	"sync"
 	"time"
 
-	"golang.org/x/time/rate"
-
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/raft"
 	"tercet.dev/tercet/server"
@@ -21,11 +19,13 @@ import (
 //go:embed openapi.yaml
 var openAPI []byte
 
-// Extension returns the route that streams a backup of the node.
+// Extension returns the routes that stream a backup of the node and record the last successful one.
 func Extension(n *raft.Node) server.Extension {
 	s := &source{node: n}
 	return server.Extension{OpenAPI: openAPI, Routes: []server.Route{
 		{Method: http.MethodPost, Pattern: "/v1/backup", Access: server.Admin, Handle: s.serve},
+		{Method: http.MethodGet, Pattern: "/v1/backup/last", Access: server.Monitor, Handle: record{n}.get},
+		{Method: http.MethodPut, Pattern: "/v1/backup/last", Access: server.Admin, Handle: record{n}.put},
 	}}
 }
 
@@ -40,9 +40,10 @@ func (s *source) serve(c *server.Call) (int, any, error) {
 	if err != nil {
 		return 0, nil, errs.New(errs.BadRequest, "bytesPerSecond must be a whole number, or 0 for no limit")
 	}
-	limit := rate.NewLimiter(rate.Inf, chunkBytes)
-	if perSecond > 0 {
-		limit.SetLimit(rate.Limit(perSecond))
+	var recipients digest
+	encrypted := c.Query().Has("recipientsHash")
+	if encrypted && recipients.UnmarshalText([]byte(c.Query().Get("recipientsHash"))) != nil {
+		return 0, nil, errs.New(errs.BadRequest, "recipientsHash must be a SHA-256 in hexadecimal")
 	}
 	known, err := decodeKnown(c.Request().Body)
 	if err != nil {
@@ -53,7 +54,7 @@ func (s *source) serve(c *server.Call) (int, any, error) {
 		e.Hint, e.RetryAfter = "wait for it to finish, or back up another node", time.Second
 		return 0, nil, e
 	}
-	created := time.Now()
+	created, pacer := time.Now(), newPacer(float64(perSecond), s.node.DiskStats)
 	b, err := s.node.Backup(c.Context())
 	if err != nil {
 		s.running.Unlock()
@@ -61,14 +62,19 @@ func (s *source) serve(c *server.Call) (int, any, error) {
 	}
 	status := s.node.Status()
 	m := &Manifest{
-		Format: Format, Created: created.UTC().Truncate(time.Millisecond), Cluster: status.ClusterID, Node: status.ID, Version: status.Version,
-		FeatureLevel: status.Level, Index: b.Index, Term: b.Term,
+		Format: formatPlain, Created: created.UTC().Truncate(time.Millisecond), Cluster: status.ClusterID, Node: status.ID, Version: status.Version,
+		FeatureLevel: status.Level, Index: b.Index, Term: b.Term, Checked: true,
 	}
 	for _, f := range b.Files {
 		m.Files = append(m.Files, File{Name: f.Name, Size: f.Size})
 	}
+	header := streamHeader{Manifest: m}
+	if encrypted {
+		m.Format, header.NameKey = formatEncrypted, newNameKey(s.node.Secret(), recipients)
+	}
 	return http.StatusOK, server.Stream(func(ctx context.Context, w io.Writer) error {
 		defer s.running.Unlock()
-		return errors.Join(send(ctx, w, m, b, known, limit), b.Close())
+		out := sender{w: w, header: header, backup: b, known: known, pacer: pacer}
+		return errors.Join(out.send(ctx), b.Close())
 	}), nil
 }

@@ -46,6 +46,13 @@ var (
 	ErrArchived = errors.New("the object is in an archive storage class: retrieve it first")
 	// ErrNotFound means that the destination does not hold the requested backup.
 	ErrNotFound = errors.New("no complete backup")
+	// ErrIdentity means that a backup is encrypted, and no identity was given that decrypts it.
+	ErrIdentity = errors.New("no identity decrypts the backup")
 	// ErrDamaged means that a file of a backup is missing or fails its checksum.
 	ErrDamaged = errors.New("damaged backup")
+	// ErrNodeDamaged means that the node's own data fails its checksums.
+	ErrNodeDamaged = errors.New("no backup was made, because the node's data is damaged")
 )
+
+// unusable reports whether an error is a property of a stored object, as opposed to a failure to reach it.
+func unusable(err error) bool { return errors.Is(err, ErrDamaged) || errors.Is(err, ErrArchived) }

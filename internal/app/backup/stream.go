@@ -9,16 +9,18 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"slices"
+	"time"
 
-	"golang.org/x/time/rate"
-
+	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/raft"
 )
 
 // A backup is transferred in one HTTP exchange, so it works through a load balancer and the node keeps nothing afterwards:
 //
-//	request   { SHA-256 | size u32 }*               the chunks that the destination has
-//	response  manifest without chunks, one JSON line
+//	request   { name | size u32 }*                  the chunks that the destination has
+//	response  spaces, while the node checks its data
+//	          streamHeader, one JSON line
 //	          { SHA-256 | included u8 | content }*  every chunk of every file; content only if included is 1
 //
 // Numbers are little-endian. The sizes of files determine the number and sizes of chunks, so truncation is detected.
@@ -60,76 +62,137 @@ type chunkHeader struct {
 	Included bool
 }
 
-// send writes the stream of a backup, reading its files no faster than the limiter allows.
-func send(ctx context.Context, w io.Writer, m *Manifest, b *raft.Backup, known map[chunk]bool, limit *rate.Limiter) error {
-	if err := json.NewEncoder(w).Encode(m); err != nil {
+// streamHeader is the manifest without chunks, or the reason why there is none.
+type streamHeader struct {
+	*Manifest
+	// NameKey is set for an encrypted backup. It must not be stored at the destination.
+	NameKey nameKey `json:"nameKey,omitempty"`
+	Error   string  `json:"error,omitempty"`
+	// Damaged is set if Error reports damage.
+	Damaged bool `json:"damaged,omitempty"`
+}
+
+// keepAliveInterval is how often the node sends a space while it checks its data, so that proxies keep the connection open.
+const keepAliveInterval = time.Second
+
+// sender writes the stream of a backup.
+type sender struct {
+	w      io.Writer
+	header streamHeader
+	backup *raft.Backup
+	known  map[chunk]bool
+	pacer  *pacer
+}
+
+func (s *sender) send(ctx context.Context) error {
+	if err := s.verify(ctx); err != nil {
+		return err
+	}
+	if err := json.NewEncoder(s.w).Encode(s.header); err != nil {
 		return err
 	}
 	buf := make([]byte, chunkBytes)
-	sendFile := func(f *File) error {
-		r, err := b.Open(f.Name)
-		if err != nil {
-			return err
-		}
-		defer r.Close()
-		for i := range f.chunkCount() {
-			data := buf[:f.chunkSize(i)]
-			if err := limit.WaitN(ctx, len(data)); err != nil {
-				return err
-			}
-			if _, err := io.ReadFull(r, data); err != nil {
-				return fmt.Errorf("reading %s: %w", f.Name, err)
-			}
-			c := chunk{sha256.Sum256(data), uint32(len(data))}
-			if err := binary.Write(w, binary.LittleEndian, chunkHeader{c.Sum, !known[c]}); err != nil {
-				return err
-			}
-			if !known[c] {
-				if _, err := w.Write(data); err != nil {
-					return err
-				}
-			}
-		}
-		return nil
-	}
-	for i := range m.Files {
-		if err := sendFile(&m.Files[i]); err != nil {
+	for i := range s.header.Files {
+		if err := s.sendFile(ctx, &s.header.Files[i], buf); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-// readManifest reads the first line of the stream.
-func readManifest(r *bufio.Reader) (*Manifest, error) {
-	line, err := r.ReadBytes('\n')
-	if err != nil {
-		return nil, transferError(err)
+// verify checks the data's own checksums. It reports a failure to the client in place of the manifest.
+func (s *sender) verify(ctx context.Context) error {
+	var sent time.Time
+	var interrupted error
+	unpaced := 0
+	err := s.backup.Verify(func(bytes int) error {
+		if unpaced += bytes; unpaced < paceBytes {
+			return nil
+		}
+		interrupted, unpaced = s.pacer.wait(ctx, unpaced), 0
+		if interrupted == nil && time.Since(sent) >= keepAliveInterval {
+			sent = time.Now()
+			_, interrupted = io.WriteString(s.w, " ")
+		}
+		return interrupted
+	})
+	if err == nil || interrupted != nil {
+		return err
 	}
-	m := new(Manifest)
-	if err := json.Unmarshal(line, m); err != nil {
-		return nil, fmt.Errorf("the server's response is not a backup: %w", err)
+	problem := err.Error()
+	corrupt, damaged := errors.AsType[*engine.CorruptError](err)
+	if damaged {
+		problem = corrupt.File + ": " + corrupt.Detail
 	}
-	return m, m.checkFormat()
+	text := fmt.Sprintf("node %s: %s; run tercet cluster scrub, or back up another node", s.header.Node, problem)
+	return errors.Join(errors.New(text), json.NewEncoder(s.w).Encode(streamHeader{Error: text, Damaged: damaged}))
 }
 
-// readChunk reads the next chunk of the stream. data is nil if the content was not included.
-func readChunk(r io.Reader, size uint32) (c chunk, data []byte, err error) {
+func (s *sender) sendFile(ctx context.Context, f *File, buf []byte) error {
+	r, err := s.backup.Open(f.Name)
+	if err != nil {
+		return err
+	}
+	defer r.Close()
+	for i := range f.chunkCount() {
+		data := buf[:f.chunkSize(i)]
+		for piece := range slices.Chunk(data, paceBytes) {
+			if err := s.pacer.wait(ctx, len(piece)); err != nil {
+				return err
+			}
+			if _, err := io.ReadFull(r, piece); err != nil {
+				return fmt.Errorf("reading %s: %w", f.Name, err)
+			}
+		}
+		sum := sha256.Sum256(data)
+		known := s.known[chunk{s.header.NameKey.name(sum), uint32(len(data))}]
+		if err := binary.Write(s.w, binary.LittleEndian, chunkHeader{sum, !known}); err != nil {
+			return err
+		}
+		if !known {
+			if _, err := s.w.Write(data); err != nil {
+				return err
+			}
+		}
+	}
+	return nil
+}
+
+// readHeader reads the first line of the stream.
+func readHeader(r *bufio.Reader) (h streamHeader, err error) {
+	line, err := r.ReadBytes('\n')
+	if err != nil {
+		return h, transferError(err)
+	}
+	h.Manifest = new(Manifest)
+	switch err := json.Unmarshal(line, &h); {
+	case err != nil:
+		return h, fmt.Errorf("the server's response is not a backup: %w", err)
+	case h.Damaged:
+		return h, fmt.Errorf("%w: %s", ErrNodeDamaged, h.Error)
+	case h.Error != "":
+		return h, fmt.Errorf("no backup was made, because the node could not check its data: %s", h.Error)
+	}
+	return h, h.checkFormat()
+}
+
+// readChunk reads the next chunk of the stream and returns its SHA-256. data is nil if the content was not included.
+func readChunk(r io.Reader, size uint32) (sum digest, data []byte, err error) {
 	var h chunkHeader
 	if err := binary.Read(r, binary.LittleEndian, &h); err != nil {
-		return c, nil, transferError(err)
+		return sum, nil, transferError(err)
 	}
-	if c = (chunk{h.Sum, size}); !h.Included {
-		return c, nil, nil
+	if !h.Included {
+		return h.Sum, nil, nil
 	}
 	data = make([]byte, size)
 	if _, err := io.ReadFull(r, data); err != nil {
-		return c, nil, transferError(err)
+		return sum, nil, transferError(err)
 	}
-	if sha256.Sum256(data) != c.Sum {
-		return c, nil, transferError(errors.New("checksum mismatch"))
+	if sha256.Sum256(data) != h.Sum {
+		return sum, nil, transferError(errors.New("checksum mismatch"))
 	}
-	return c, data, nil
+	return h.Sum, data, nil
 }
 
 func transferError(err error) error {

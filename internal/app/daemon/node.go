@@ -227,6 +227,7 @@ func (n *Node) serveHTTP(listeners []net.Listener) error {
 		return err
 	}
 	n.onClose(func() { n.pusher.Close() })
+	n.registry.MustRegister(backup.Metric(n.Raft))
 	n.http, err = server.New(server.Options{
 		Backend: n.Raft, Spool: c.Data, Version: c.Version, Logger: n.log.Named("http"), Registerer: n.registry, Gatherer: n.registry,
 		PublicHosts: c.PublicHosts, VirtualClock: c.VirtualClock, Contact: server.NewNodeContact(n.Raft, c.Contact),

@@ -15,7 +15,6 @@ import (
 	"tercet.dev/tercet/cmd/tercet/internal/cli"
 	"tercet.dev/tercet/internal/app/backup"
 	"tercet.dev/tercet/internal/app/backup/s3store"
-	"tercet.dev/tercet/internal/app/client"
 	"tercet.dev/tercet/raft"
 )
 
@@ -34,7 +33,7 @@ func Command(shared *cli.App) *cobra.Command {
 		Long: `DEST is a directory or s3://BUCKET/PREFIX. It holds any number of backups, which share their unchanged data.
 S3 credentials and the region come from the usual AWS variables and files.
 
-A backup contains every message and the cluster's secrets, unencrypted. Protect it like a data directory.`,
+A backup contains every message and the cluster's secrets. Encrypt it with --encrypt-to, or protect it like a data directory.`,
 		Example: cli.Examples(`
 			tercet backup create /mnt/backups/tercet
 			tercet backup list s3://acme-backups/tercet
@@ -77,7 +76,8 @@ func (a *app) withStore(f func(context.Context, backup.Store) error) func(*cobra
 func withExitCode(err error) error {
 	_, refused := errors.AsType[*raft.StartError](err)
 	switch {
-	case refused, errors.Is(err, backup.ErrDamaged), errors.Is(err, backup.ErrArchived):
+	case refused, errors.Is(err, backup.ErrDamaged), errors.Is(err, backup.ErrArchived),
+		errors.Is(err, backup.ErrNodeDamaged), errors.Is(err, backup.ErrIdentity):
 		return cli.WithExit(cli.ExitPrecondition, err)
 	case errors.Is(err, backup.ErrNotFound):
 		return cli.WithExit(cli.ExitNotFound, err)
@@ -95,10 +95,16 @@ type summary struct {
 	Node      string    `json:"node"`
 	Version   string    `json:"version"`
 	Bytes     int64     `json:"bytes"`
+	// Recipients is empty unless the backup is encrypted.
+	Recipients []string `json:"recipients,omitempty"`
 }
 
 func summarize(m *backup.Manifest) summary {
-	return summary{m.ID(), m.Created, m.Cluster, m.Node, m.Version, m.Size()}
+	s := summary{ID: m.ID(), Created: m.Created, ClusterID: m.Cluster, Node: m.Node, Version: m.Version, Bytes: m.Size()}
+	if m.Encryption != nil {
+		s.Recipients = m.Encryption.Recipients
+	}
+	return s
 }
 
 // report prints a result as JSON or as one sentence.
@@ -107,47 +113,6 @@ func (a *app) report(value any, format string, args ...any) error {
 		_, err := fmt.Fprintf(w, format+"\n", args...)
 		return err
 	})
-}
-
-// defaultRate leaves most of a node's disk and CPU to its clients.
-const defaultRate = 64 << 20
-
-func (a *app) create() *cobra.Command {
-	var conn cli.Connection
-	rate := cli.ByteSize(defaultRate)
-	cmd := &cobra.Command{
-		Use:   "create DEST",
-		Short: "Take a consistent backup of a running cluster",
-		Long: `Copies everything that was acknowledged before the command started, from the first node in --server that responds.
-Only data that DEST lacks is transferred, so use the same node each time. An interrupted backup is never listed, and the next
-one reuses what it copied. Needs the admin scope.`,
-		Example: cli.Examples(`
-			tercet backup create /mnt/backups/tercet
-			tercet backup create s3://acme-backups/tercet --server https://n3.example.com:7300 --token-file admin.token
-			tercet backup create s3://backups/tercet --s3-endpoint http://127.0.0.1:8333 --rate 200MiB`),
-		Args: cobra.ExactArgs(1),
-		RunE: a.WithClient(&conn, func(ctx context.Context, cl *client.Client, args []string) error {
-			s, err := a.open(ctx, args[0])
-			if err != nil {
-				return err
-			}
-			bar := newBar(a.App, "backing up")
-			m, copied, err := backup.Create(ctx, s, func(ctx context.Context, request []byte) (io.ReadCloser, error) {
-				return cl.Backup(ctx, request, int64(rate))
-			}, bar.update)
-			bar.end()
-			if err != nil {
-				return withExitCode(err)
-			}
-			return a.report(struct {
-				summary
-				CopiedBytes int64 `json:"copiedBytes"`
-			}{summarize(m), copied}, "created backup %s from node %s: %s, of which %s new", m.ID(), m.Node, cli.SizeText(m.Size()), cli.SizeText(copied))
-		}),
-	}
-	conn.Register(cmd)
-	cmd.Flags().Var(&rate, "rate", "bytes per second that the node reads at most; 0 is no limit")
-	return cmd
 }
 
 func (a *app) list() *cobra.Command {
@@ -164,9 +129,9 @@ func (a *app) list() *cobra.Command {
 			if len(all) == 0 && unreadable == nil {
 				a.Note("no backups in %s; take one with: tercet backup create DEST", s.Path(""))
 			}
-			rows := [][]string{{"ID", "SIZE", "NODE", "CLUSTER", "VERSION"}}
+			rows := [][]string{{"ID", "SIZE", "NODE", "CLUSTER", "VERSION", "ENCRYPTED"}}
 			for _, m := range all {
-				rows = append(rows, []string{m.ID(), cli.SizeText(m.Size()), m.Node, m.Cluster, m.Version})
+				rows = append(rows, []string{m.ID(), cli.SizeText(m.Size()), m.Node, m.Cluster, m.Version, strconv.FormatBool(m.Encryption != nil)})
 				if err := a.Print(summarize(m), func(io.Writer) error { return nil }); err != nil {
 					return err
 				}
@@ -181,23 +146,34 @@ func (a *app) list() *cobra.Command {
 
 func (a *app) verify() *cobra.Command {
 	var id string
+	var identity identityFiles
 	cmd := &cobra.Command{
 		Use:   "verify DEST",
 		Short: "Read the backups and check every checksum",
-		Long: `Names each missing, damaged or archived file and exits with 4 if there is one. Delete a damaged file, so that the next backup
-copies it again instead of sharing it.`,
+		Long: `Names each missing, damaged or archived file and exits with 4 if there is one. The next backup replaces a damaged file if the
+node still has its data. Encrypted backups need no identity; with --identity they are also decrypted.`,
 		Example: cli.Examples(`
 			tercet backup verify /mnt/backups/tercet
 			tercet backup verify s3://acme-backups/tercet
 			tercet backup verify /mnt/backups/tercet --id 20270114T020000.000Z`),
 		Args: cobra.ExactArgs(1),
 		RunE: a.withStore(func(ctx context.Context, s backup.Store) error {
+			identities, err := identity.read()
+			if err != nil {
+				return err
+			}
 			m, err := backup.Find(ctx, s, id)
 			backups := []*backup.Manifest{m}
 			if id == "" && !errors.Is(err, backup.ErrNotFound) {
 				backups, err = backup.List(ctx, s)
 			} else if err != nil {
 				return err
+			}
+			for _, m := range backups {
+				err = errors.Join(err, m.Unlock(identities))
+				if !m.Checked {
+					a.Note("backup %s is from tercet %s, which did not check the node's data; only a restore proves it", m.ID(), m.Version)
+				}
 			}
 			bar := newBar(a.App, "verifying")
 			err = errors.Join(err, backup.Verify(ctx, s, backups, bar.update))
@@ -209,6 +185,7 @@ copies it again instead of sharing it.`,
 		}),
 	}
 	cmd.Flags().StringVar(&id, "id", "", "`ID` of the only backup to verify (default: all)")
+	identity.register(cmd)
 	return cmd
 }
 
@@ -217,7 +194,10 @@ func (a *app) prune() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "prune DEST",
 		Short: "Delete old backups and the data that only they use",
-		Long:  `Without --keep or --id it deletes only the leftovers of interrupted backups.`,
+		Long: `Without --keep or --id it deletes only the leftovers of interrupted backups.
+
+Before it deletes backups of a cluster, it verifies one that stays. If none verifies, it also keeps the newest one that does, or
+else all of them, and exits with 4.`,
 		Example: cli.Examples(`
 			tercet backup prune /mnt/backups/tercet --keep 7
 			tercet backup prune s3://acme-backups/tercet --keep 30 --dry-run
@@ -230,7 +210,10 @@ func (a *app) prune() *cobra.Command {
 			return nil
 		},
 		RunE: a.withStore(func(ctx context.Context, s backup.Store) error {
+			bar := newBar(a.App, "verifying")
+			o.Progress = bar.update
 			p, err := backup.Prune(ctx, s, o)
+			bar.end()
 			if err != nil {
 				return err
 			}
@@ -241,17 +224,26 @@ func (a *app) prune() *cobra.Command {
 			if len(p.Deleted) > 0 {
 				which = " (" + strings.Join(p.Deleted, ", ") + ")"
 			}
-			return a.report(p, "%s %s%s and %s of data, leaving %s", verb, count(len(p.Deleted)), which, cli.SizeText(p.FreedBytes), count(p.Kept))
+			err = a.report(p, "%s %s%s and %s of data, leaving %s", verb, count(len(p.Deleted)), which, cli.SizeText(p.FreedBytes), count(p.Kept))
+			if err != nil || len(p.Spared) == 0 {
+				return err
+			}
+			for _, spared := range p.Spared {
+				err = errors.Join(err, fmt.Errorf("kept %s: %s", spared.ID, spared.Reason))
+			}
+			return cli.WithExit(cli.ExitPrecondition, fmt.Errorf("%w\ntake a new backup first, or delete with --force", err))
 		}),
 	}
 	cmd.Flags().IntVar(&o.Keep, "keep", 0, "keep the newest `N` backups of each cluster and delete the others")
 	cmd.Flags().StringSliceVar(&o.Delete, "id", nil, "`IDs` of backups to delete")
+	cmd.Flags().BoolVar(&o.Force, "force", false, "verify nothing, and delete even the last intact backup of a cluster")
 	cmd.Flags().BoolVar(&o.DryRun, "dry-run", false, "report what would be deleted")
 	return cmd
 }
 
 func (a *app) restore() *cobra.Command {
 	var id, data, node string
+	var identity identityFiles
 	cmd := &cobra.Command{
 		Use:   "restore DEST --data DIR",
 		Short: "Create the data directory of a new cluster from a backup",
@@ -259,14 +251,21 @@ func (a *app) restore() *cobra.Command {
 DIR must be empty or absent. The new cluster resumes the push subscriptions in the backup as soon as it starts.`,
 		Example: cli.Examples(`
 			tercet backup restore /mnt/backups/tercet --data /var/lib/tercet
-			tercet backup restore s3://acme-backups/tercet --data /var/lib/tercet --id 20270114T020000.000Z
+			tercet backup restore s3://acme-backups/tercet --data /var/lib/tercet --id 20270114T020000.000Z --identity backup.key
 			tercet backup restore /mnt/backups/tercet --data /var/lib/tercet --node-id tercet-0`),
 		Args: cobra.ExactArgs(1),
 		RunE: a.withStore(func(ctx context.Context, s backup.Store) error {
 			if data == "" {
 				return cli.Usage(errors.New("--data is required"))
 			}
+			identities, err := identity.read()
+			if err != nil {
+				return err
+			}
 			m, err := backup.Find(ctx, s, id)
+			if err == nil {
+				err = m.Unlock(identities)
+			}
 			if err != nil {
 				return err
 			}
@@ -283,6 +282,7 @@ DIR must be empty or absent. The new cluster resumes the push subscriptions in t
 	cmd.Flags().StringVar(&data, "data", "", "new data `directory` (required)")
 	cmd.Flags().StringVar(&id, "id", "", "`ID` of the backup (default: the newest)")
 	cmd.Flags().StringVar(&node, "node-id", "n1", "`ID` of the new cluster's first node")
+	identity.register(cmd)
 	return cmd
 }
 

@@ -20,6 +20,7 @@ type bar struct {
 	terminal     bool
 	start, drawn time.Time
 	done, total  int64
+	startDone    int64 // done at start
 }
 
 func newBar(a *cli.App, verb string) *bar {
@@ -29,6 +30,9 @@ func newBar(a *cli.App, verb string) *bar {
 }
 
 func (b *bar) update(done, total int64) {
+	if b.total == 0 || done < b.done { // a phase begins
+		b.start, b.startDone = time.Now(), done
+	}
 	b.done, b.total = done, total
 	if since := time.Since(b.drawn); since > 5*time.Second || b.terminal && since > 100*time.Millisecond {
 		b.draw(!b.terminal)
@@ -39,13 +43,14 @@ func (b *bar) end() {
 	if b.total > 0 {
 		b.draw(true)
 	}
+	b.done, b.total = 0, 0
 }
 
 func (b *bar) draw(newline bool) {
 	b.drawn = time.Now()
 	filled := int(barWidth * b.done / b.total)
 	line := fmt.Sprintf("%s [%s%s] %3d%%  %s of %s  %s/s", b.verb, strings.Repeat("#", filled), strings.Repeat(".", barWidth-filled),
-		100*b.done/b.total, cli.SizeText(b.done), cli.SizeText(b.total), cli.SizeText(int64(float64(b.done)/time.Since(b.start).Seconds())))
+		100*b.done/b.total, cli.SizeText(b.done), cli.SizeText(b.total), cli.SizeText(int64(float64(b.done-b.startDone)/max(time.Since(b.start).Seconds(), 0.001))))
 	if b.terminal {
 		line = "\r\x1b[K" + line
 	}

@@ -22,8 +22,8 @@ func noProgress(int64, int64) {}
 
 // create backs up one file for each content, from a node that leaves out what the destination has.
 func create(t *testing.T, s *Store, day int, contents ...string) error {
-	_, _, err := backup.Create(t.Context(), s, func(_ context.Context, known []byte) (io.ReadCloser, error) {
-		m := backup.Manifest{Format: backup.Format, Created: time.Date(2027, 1, day, 0, 0, 0, 0, time.UTC)}
+	_, err := backup.Create(t.Context(), s, func(_ context.Context, known []byte, _ string) (io.ReadCloser, error) {
+		m := backup.Manifest{Format: 1, Created: time.Date(2027, 1, day, 0, 0, 0, 0, time.UTC)}
 		var chunks []byte
 		for _, content := range contents {
 			m.Files = append(m.Files, backup.File{Name: content, Size: int64(len(content))})
@@ -36,7 +36,7 @@ func create(t *testing.T, s *Store, day int, contents ...string) error {
 		}
 		head, err := json.Marshal(m)
 		return io.NopCloser(bytes.NewReader(append(append(head, '\n'), chunks...))), err
-	}, noProgress)
+	}, backup.CreateOptions{Transfer: noProgress, ReadBack: noProgress})
 	return err
 }
 

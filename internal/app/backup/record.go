@@ -1,0 +1,79 @@
+package backup
+
+import (
+	"encoding/json"
+	"net/http"
+
+	"github.com/prometheus/client_golang/prometheus"
+
+	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/internal/app/client"
+	"tercet.dev/tercet/internal/errs"
+	"tercet.dev/tercet/raft"
+	"tercet.dev/tercet/server"
+)
+
+// The replicated document that holds the last successful backup.
+const (
+	recordTable = "backup"
+	recordKey   = "last"
+)
+
+// record reads and writes that document. The client writes it, because only the client knows that the manifest was stored.
+type record struct{ node *raft.Node }
+
+// last returns the record as this node has applied it, or nil. A restored cluster ignores the record of the original.
+func (r record) last() (*client.BackupRecord, error) {
+	answer, err := r.node.StaleQuery(engine.Query{Kind: engine.QueryDocuments, Table: recordTable, Key: recordKey, Max: 1})
+	if err != nil || len(answer.Documents) == 0 {
+		return nil, err
+	}
+	last := new(client.BackupRecord)
+	if err := json.Unmarshal(answer.Documents[0].Value, last); err != nil || last.ClusterID != r.node.Status().ClusterID {
+		return nil, err
+	}
+	return last, nil
+}
+
+func (r record) get(*server.Call) (int, any, error) {
+	last, err := r.last()
+	return http.StatusOK, struct {
+		Last *client.BackupRecord `json:"last,omitempty"`
+	}{last}, err
+}
+
+func (r record) put(c *server.Call) (int, any, error) {
+	var in client.BackupRecord
+	if err := c.Decode(&in); err != nil {
+		return 0, nil, err
+	}
+	if in.ID == "" || in.Created.Unix() <= 0 {
+		return 0, nil, errs.New(errs.BadRequest, "id and created are required")
+	}
+	if cluster := r.node.Status().ClusterID; in.ClusterID != cluster {
+		return 0, nil, errs.New(errs.BadRequest, "the backup is of cluster %q, and this is cluster %s", in.ClusterID, cluster)
+	}
+	value, err := json.Marshal(in)
+	if err != nil {
+		return 0, nil, err
+	}
+	document := engine.Document{Table: recordTable, Key: recordKey, Value: value}
+	reply, err := r.node.Propose(c.Context(), raft.Proposal{Command: document.AppendTo(nil)})
+	if err == nil && reply.Code != errs.OK {
+		err = errs.Of(reply.Code)
+	}
+	return http.StatusNoContent, nil, err
+}
+
+// Metric returns the gauge with the time of the cluster's last successful backup.
+func Metric(n *raft.Node) prometheus.GaugeFunc {
+	return prometheus.NewGaugeFunc(prometheus.GaugeOpts{
+		Name: "tercet_backup_last_success_timestamp_seconds",
+		Help: "When the cluster's last successful backup started, or 0 if none is recorded.",
+	}, func() float64 {
+		if last, _ := (record{n}).last(); last != nil {
+			return float64(last.Created.Unix())
+		}
+		return 0
+	})
+}

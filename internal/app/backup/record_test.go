@@ -1,0 +1,49 @@
+package backup_test
+
+import (
+	"errors"
+	"path/filepath"
+	"testing"
+
+	dto "github.com/prometheus/client_model/go"
+
+	"tercet.dev/tercet/internal/app/backup"
+	"tercet.dev/tercet/internal/app/client"
+	"tercet.dev/tercet/internal/errs"
+	"tercet.dev/tercet/raft"
+	"tercet.dev/tercet/server/servertest"
+)
+
+// TestRecord records a backup, which a restored cluster neither inherits nor accepts.
+func TestRecord(t *testing.T) {
+	t.Parallel()
+	expectMetric := func(n *raft.Node, want int64) {
+		t.Helper()
+		var m dto.Metric
+		if err := backup.Metric(n).Write(&m); err != nil || int64(m.GetGauge().GetValue()) != want {
+			t.Errorf("the metric is %v, want %d: %v", m.GetGauge(), want, err)
+		}
+	}
+	n, s := servertest.Nodes(t, 1)[0], backup.Dir(t.TempDir())
+	c := serve(t, n)
+	m, _ := create(t, s, c)
+	expectMetric(n, 0)
+	record := client.BackupRecord{ID: m.ID(), Created: m.Created, ClusterID: m.Cluster}
+	if err := c.RecordBackup(t.Context(), record); err != nil {
+		t.Fatal(err)
+	}
+	m, _ = create(t, s, c)
+	expectMetric(n, record.Created.Unix())
+
+	dir := filepath.Join(t.TempDir(), "data")
+	if _, err := backup.Restore(t.Context(), s, m, dir, "n1", noProgress); err != nil {
+		t.Fatal(err)
+	}
+	n = start(t, dir, "n1")
+	c = serve(t, n)
+	fill(t, c, 1, 10)
+	expectMetric(n, 0)
+	if err := c.RecordBackup(t.Context(), record); !errors.Is(err, errs.Of(errs.BadRequest)) {
+		t.Errorf("recording another cluster's backup: %v", err)
+	}
+}
