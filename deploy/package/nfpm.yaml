@@ -12,6 +12,8 @@ description: |-
 contents:
   - {src: "${BINARY}", dst: /usr/bin/tercet, expand: true, file_info: {mode: 0755}}
   - {src: examples/tercet.service, dst: /usr/lib/systemd/system/tercet.service, file_info: {mode: 0644}}
+  - {src: examples/tercet-backup.service, dst: /usr/lib/systemd/system/tercet-backup.service, file_info: {mode: 0644}}
+  - {src: examples/tercet-backup.timer, dst: /usr/lib/systemd/system/tercet-backup.timer, file_info: {mode: 0644}}
   - {src: deploy/package/tercet.yaml, dst: /etc/tercet.yaml, type: config|noreplace, file_info: {mode: 0640, group: tercet}}
   - {dst: /etc/tercet, type: dir, file_info: {mode: 0750, group: tercet}}
   - {src: examples/tercet.yaml, dst: /usr/share/doc/tercet/examples/tercet.yaml, file_info: {mode: 0644}}

@@ -181,3 +181,11 @@ groups:
         annotations:
           summary: "The {{ $labels.port }} port of {{ $labels.instance }} accepts unauthenticated connections from the network."
           runbook_url: docs/monitoring.md#tercetunauthenticatedport
+
+      - alert: TercetBackupOverdue
+        expr: time() - (max by (cluster) (tercet_backup_last_success_timestamp_seconds) > 0) > 50 * 3600
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "The last successful backup is over 50 hours old."
+          runbook_url: docs/monitoring.md#tercetbackupoverdue

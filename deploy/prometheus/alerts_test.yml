@@ -321,3 +321,17 @@ tests:
             exp_annotations:
               summary: "The http port of n1 accepts unauthenticated connections from the network."
               runbook_url: docs/monitoring.md#tercetunauthenticatedport
+
+  - interval: 5m
+    input_series:
+      - {series: 'tercet_backup_last_success_timestamp_seconds{cluster="c",instance="n1"}', values: 60x620}
+      - {series: 'tercet_backup_last_success_timestamp_seconds{cluster="never",instance="n2"}', values: 0x620}
+    alert_rule_test:
+      - {alertname: TercetBackupOverdue, eval_time: 49h}
+      - alertname: TercetBackupOverdue
+        eval_time: 51h
+        exp_alerts:
+          - exp_labels: {severity: warning, cluster: c}
+            exp_annotations:
+              summary: "The last successful backup is over 50 hours old."
+              runbook_url: docs/monitoring.md#tercetbackupoverdue

@@ -11,13 +11,14 @@ import (
 	"strings"
 	"testing"
 
+	"filippo.io/age"
 	"go.yaml.in/yaml/v3"
 
 	"tercet.dev/tercet/internal/testenv"
 	"tercet.dev/tercet/test/harness"
 )
 
-// A manifest holds the fields of a Service, StatefulSet or Job that decide how pods start, restart and find each other.
+// A manifest holds the fields of a Service, StatefulSet, Job or CronJob that decide how pods start, restart and find each other.
 type manifest struct {
 	Kind     string
 	Metadata struct{ Name string }
@@ -27,7 +28,17 @@ type manifest struct {
 		ServiceName              string                `yaml:"serviceName"`
 		UpdateStrategy           struct{ Type string } `yaml:"updateStrategy"`
 		Replicas                 int
-		Template                 struct {
+		JobTemplate              struct {
+			Spec struct {
+				Template struct {
+					Spec struct {
+						InitContainers []struct{ Args []string } `yaml:"initContainers"`
+						Containers     []struct{ Args []string }
+					}
+				}
+			}
+		} `yaml:"jobTemplate"`
+		Template struct {
 			Spec struct {
 				Containers []struct {
 					Args           []string
@@ -41,8 +52,10 @@ type manifest struct {
 	}
 }
 
-// render lints the chart with the given values and returns its StatefulSet.
-func render(t *testing.T, values string) manifest {
+const backupJob = "CronJob/prod-tercet-backup"
+
+// renderAll lints the chart with the given values and returns its manifests by kind and name.
+func renderAll(t *testing.T, values string) map[string]manifest {
 	t.Helper()
 	env := []string{"KUBECONFIG=" + filepath.Join(t.TempDir(), "none")}
 	args := []string{"deploy/helm/tercet", "--kube-version=1.30.0", "--set=image=tercet:test,existingSecret=tercet," + values}
@@ -57,6 +70,16 @@ func render(t *testing.T, values string) manifest {
 			t.Fatal(err)
 		}
 		all[m.Kind+"/"+m.Metadata.Name] = m
+	}
+	return all
+}
+
+// render returns the StatefulSet of a chart without a backup schedule.
+func render(t *testing.T, values string) manifest {
+	t.Helper()
+	all := renderAll(t, values)
+	if _, ok := all[backupJob]; ok {
+		t.Error("a backup is scheduled by default")
 	}
 	set := all["StatefulSet/prod-tercet"]
 	if set.Spec.PodManagementPolicy != "Parallel" || !all["Service/"+set.Spec.ServiceName].Spec.PublishNotReadyAddresses {
@@ -73,7 +96,7 @@ func render(t *testing.T, values string) manifest {
 	return set
 }
 
-// TestHelmChart runs the pods that the chart renders through the procedures of docs/deploying.md: install, switch from
+// TestHelmChart runs the pods that the chart renders through the procedures of docs/deploying.md: install, back up, switch from
 // bootstrap to join, and replace a pod's volume.
 func TestHelmChart(t *testing.T) {
 	testenv.Integration(t)
@@ -120,6 +143,23 @@ func TestHelmChart(t *testing.T) {
 	secret("peer-token", run(t, nil, harness.Binary(t), "cluster", "token", "create", "--founding"))
 	startAll()
 	pods[1].exec(client, "send", "orders", "from helm")
+
+	identity, err := age.GenerateX25519Identity()
+	if err != nil {
+		t.Fatal(err)
+	}
+	const scheduled = "backup.schedule=@daily,backup.existingSecret=backup,"
+	renderAll(t, scheduled+"backup.destination=s3://bucket/tercet,tls=true,backup.caKey=ca.crt,backup.serviceAccountName=backup")
+	job := renderAll(t, scheduled+"backup.existingClaim=backup,backup.keep=1,backup.encryptTo={"+identity.Recipient().String()+"}")[backupJob].Spec.JobTemplate.Spec.Template.Spec
+	const claim = "/var/lib/tercet/backup" // stands in for the mounted claim
+	for _, c := range slices.Concat(job.InitContainers, job.InitContainers, job.Containers) {
+		args := slices.Clone(c.Args)
+		args[slices.Index(args, "/backup/tercet")] = claim
+		pods[0].exec(client[:1], args...)
+	}
+	if out := pods[0].exec(nil, "backup", "list", claim, "-o", "json"); strings.Count(out, identity.Recipient().String()) != 1 {
+		t.Errorf("want one encrypted backup after two runs: %s", out)
+	}
 
 	// The test certificates are valid for localhost, so from here on each client talks to its own pod.
 	certs := harness.NewCertificates(t, t.TempDir())

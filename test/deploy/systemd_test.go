@@ -1,6 +1,7 @@
 package deploy
 
 import (
+	"os"
 	"path/filepath"
 	"regexp"
 	"slices"
@@ -9,6 +10,8 @@ import (
 	"syscall"
 	"testing"
 	"time"
+
+	"filippo.io/age"
 
 	"tercet.dev/tercet/test/harness"
 )
@@ -40,4 +43,31 @@ func TestUnitRestartsAfterTemporaryFailures(t *testing.T) {
 		t.Fatal(err)
 	}
 	expect("a crash", n.Process(), true)
+}
+
+// TestBackupUnit runs the backup unit's commands twice with encryption, then checks the cluster's record and restores the result.
+func TestBackupUnit(t *testing.T) {
+	t.Parallel()
+	identity, err := age.GenerateX25519Identity()
+	if err != nil {
+		t.Fatal(err)
+	}
+	binary, dest, key := harness.Binary(t), t.TempDir(), filepath.Join(t.TempDir(), "backup.key")
+	writeFile(t, key, identity.String()+"\n")
+	n := harness.Start(t, harness.Options{Nodes: 1}).Nodes[0]
+	env := []string{"TERCET_SERVER=" + n.URL()}
+	settings := map[string]string{"BACKUP_DEST": dest, "BACKUP_KEEP": "1", "BACKUP_OPTIONS": "--encrypt-to " + identity.Recipient().String()}
+	commands := regexp.MustCompile(`(?m)^ExecStart=tercet (.*)`).FindAllStringSubmatch(readDeployFile(t, "../examples/tercet-backup.service"), -1)
+	for _, command := range slices.Concat(commands, commands) {
+		run(t, env, append([]string{binary}, strings.Fields(os.Expand(command[1], func(name string) string { return settings[name] }))...)...)
+	}
+	if out := run(t, nil, binary, "backup", "verify", dest, "--identity", key, "-o", "json"); !strings.Contains(out, `"verified":1`) {
+		t.Errorf("want one backup after two runs: %s", out)
+	}
+	client := n.NewClient()
+	defer client.Close()
+	if a := client.Do(t.Context(), "GET", "/v1/backup/last", nil, nil); !strings.Contains(string(a.Body), `"encrypted":true`) {
+		t.Errorf("the cluster's record: %v", a)
+	}
+	run(t, nil, binary, "backup", "restore", dest, "--identity", key, "--data", t.TempDir())
 }

@@ -34,6 +34,31 @@ resources:
   requests: {cpu: "1", memory: 2Gi}
   limits: {memory: 2Gi}
 
+# A CronJob that takes a backup and prunes the old ones. docs/backup.md describes it.
+backup:
+  # A cron expression, such as "0 2 * * *". Empty creates no CronJob.
+  schedule: ""
+  # s3://BUCKET/PREFIX. With existingClaim, a directory below /backup/, by default /backup/tercet.
+  destination: ""
+  # A PersistentVolumeClaim to mount at /backup.
+  existingClaim: ""
+  # Required. A Secret whose keys become environment variables: TERCET_TOKEN with the admin scope, and any AWS_*.
+  existingSecret: ""
+  # The service account, for S3 access through workload identity.
+  serviceAccountName: ""
+  # age public keys. Empty leaves the backups unencrypted.
+  encryptTo: []
+  keep: 7
+  # URLs of the nodes. The default is the pods' DNS names, which tls.crt must then cover.
+  server: ""
+  # With tls and a private CA, the key of the CA's certificate in the nodes' Secret.
+  caKey: ""
+  # More arguments of `tercet backup create`, such as --rate=200MiB.
+  extraArgs: []
+  resources:
+    requests: {cpu: 100m, memory: 128Mi}
+    limits: {memory: 512Mi}
+
 # The three pods run on nodes with three different values of this label. Empty disables the constraint, for test clusters.
 zoneLabel: topology.kubernetes.io/zone
 

@@ -63,6 +63,7 @@ var checks = []struct {
 	{"losses", checkLosses},
 	{"endpoints", checkEndpoints},
 	{"regions", checkRegions},
+	{"backup", checkBackup},
 }
 
 // Diagnose runs every check. Each yields its problems, or one OK finding.

@@ -17,6 +17,7 @@ tercet_wal_fsync_duration_seconds_bucket{le="+Inf"} 1000
 tercet_wal_fsync_duration_seconds_count 1000
 tercet_raft_applied_index 90000
 tercet_raft_stalled 0
+tercet_backup_last_success_timestamp_seconds 0
 tercet_disk_free_bytes 5e10
 tercet_disk_reserve_bytes 1e9
 tercet_clock_timestamp_seconds 1800000000
@@ -81,6 +82,8 @@ func TestDiagnose(t *testing.T) {
 		{change: func(f *Facts) { f.Cluster.InSync = []string{"a", "c"} }, want: "fail quorum", says: "2 of 3"},
 		{change: func(f *Facts) { f.Nodes[1].Unreachable, f.Nodes[1].Metrics = true, nil }, want: "fail nodes", says: "cluster replace n2"},
 		{change: func(f *Facts) { f.Nodes[1].Err, f.Nodes[1].Metrics = errors.New("no route"), nil }, want: "warn nodes", says: "no route"},
+		{from: "success_timestamp_seconds 0", to: "success_timestamp_seconds 1799900000"},
+		{from: "success_timestamp_seconds 0", to: "success_timestamp_seconds 1799640000", want: "warn backup", says: "100 hours"},
 		{from: "index 90000", to: "index 10", want: "warn lag", says: "n2 is 89990"},
 		{from: "5e10", to: "1.5e9", want: "warn disk", says: "n2 has 1.4 GiB"},
 		{from: "5e10", to: "9e8", want: "fail disk", says: "refused"},

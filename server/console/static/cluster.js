@@ -1,6 +1,7 @@
 // The cluster's nodes and elections.
 
 import { change, get } from "./api.js";
+import { backupCard } from "./backup.js";
 import { ask } from "./dialog.js";
 import { h } from "./dom.js";
 import { bytes, count, duration, relative } from "./format.js";
@@ -82,6 +83,7 @@ export async function clusterPage({ status }) {
     heading("Cluster", { note: `Term ${count(cluster.term)} · durability ${cluster.durability} · feature level ${cluster.featureLevel} · ID ${cluster.clusterId}` }),
     healthNotice(status),
     h("div", { class: "nodes" }, cluster.nodes.map((node) => nodeCard(node, status))),
+    await backupCard(),
     regions,
     scrubs,
     card("Elections", null, cluster.elections.length === 0 ? empty("No leader has been elected since these nodes started") : table([

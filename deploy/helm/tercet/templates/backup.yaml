@@ -1,0 +1,103 @@
+{{- define "tercet.backupContainer" -}}
+image: {{ .Values.image | quote }}
+imagePullPolicy: {{ .Values.imagePullPolicy }}
+{{- with .Values.backup.existingSecret }}
+envFrom:
+  - secretRef: {name: {{ quote . }}}
+{{- end }}
+resources: {{- toYaml .Values.backup.resources | nindent 2 }}
+securityContext:
+  allowPrivilegeEscalation: false
+  readOnlyRootFilesystem: true
+  capabilities: {drop: [ALL]}
+volumeMounts:
+  {{- if .Values.backup.existingClaim }}
+  - {name: backup, mountPath: /backup}
+  {{- end }}
+  {{- if .Values.backup.caKey }}
+  - {name: ca, mountPath: /etc/tercet, readOnly: true}
+  {{- end }}
+{{- end -}}
+
+{{- $backup := .Values.backup | default dict }}
+{{- if $backup.schedule }}
+{{- $name := include "tercet.name" . }}
+{{- $destination := $backup.destination | default (ternary "/backup/tercet" "" (not (empty $backup.existingClaim))) }}
+{{- if not (or (hasPrefix "s3://" $destination) (and $backup.existingClaim (hasPrefix "/backup/" $destination))) }}
+  {{- fail "set backup.destination to s3://BUCKET/PREFIX, or set backup.existingClaim, which is mounted at /backup/" }}
+{{- end }}
+{{- $_ := required "set backup.existingSecret to a Secret with the key TERCET_TOKEN" $backup.existingSecret }}
+{{- /* Always the same pod first, because backups of different nodes share little data. */}}
+{{- $servers := list }}
+{{- range list 2 1 0 }}
+  {{- $servers = append $servers (printf "%s://%s-%d.%s:7300" (ternary "https" "http" $.Values.tls) $name . (include "tercet.domain" $)) }}
+{{- end }}
+apiVersion: batch/v1
+kind: CronJob
+metadata:
+  # A CronJob's name has at most 52 characters.
+  name: {{ $name | trunc 45 | trimSuffix "-" }}-backup
+  labels: {{- include "tercet.labels" . | nindent 4 }}
+spec:
+  schedule: {{ $backup.schedule | quote }}
+  concurrencyPolicy: Forbid
+  jobTemplate:
+    spec:
+      backoffLimit: 2
+      template:
+        metadata:
+          # Not the nodes' labels, by which the Services and the disruption budget select pods.
+          labels:
+            app.kubernetes.io/name: tercet-backup
+            app.kubernetes.io/instance: {{ .Release.Name | quote }}
+        spec:
+          restartPolicy: Never
+          {{- with $backup.serviceAccountName }}
+          serviceAccountName: {{ quote . }}
+          {{- end }}
+          automountServiceAccountToken: false
+          enableServiceLinks: false
+          imagePullSecrets: {{- toYaml .Values.imagePullSecrets | nindent 12 }}
+          nodeSelector: {{- toYaml .Values.nodeSelector | nindent 12 }}
+          tolerations: {{- toYaml .Values.tolerations | nindent 12 }}
+          securityContext:
+            runAsNonRoot: true
+            runAsUser: 65532
+            runAsGroup: 65532
+            fsGroup: 65532
+            fsGroupChangePolicy: OnRootMismatch
+            seccompProfile: {type: RuntimeDefault}
+          # The image has no shell. An init container makes prune run only after a successful create.
+          initContainers:
+            - name: create
+              args:
+                - backup
+                - create
+                - {{ quote $destination }}
+                - {{ printf "--server=%s" ($backup.server | default (join "," $servers)) | quote }}
+                {{- if $backup.caKey }}
+                - --ca=/etc/tercet/ca.crt
+                {{- end }}
+                {{- range $backup.encryptTo }}
+                - {{ printf "--encrypt-to=%s" . | quote }}
+                {{- end }}
+                {{- range $backup.extraArgs }}
+                - {{ quote . }}
+                {{- end }}
+              {{- include "tercet.backupContainer" . | nindent 14 }}
+          containers:
+            - name: prune
+              args: [backup, prune, {{ quote $destination }}, "--keep={{ $backup.keep | default 7 | int }}"]
+              {{- include "tercet.backupContainer" . | nindent 14 }}
+          volumes:
+            {{- with $backup.existingClaim }}
+            - name: backup
+              persistentVolumeClaim: {claimName: {{ quote . }}}
+            {{- end }}
+            {{- with $backup.caKey }}
+            - name: ca
+              secret:
+                secretName: {{ $.Values.existingSecret | quote }}
+                items: [{key: {{ quote . }}, path: ca.crt}]
+            {{- end }}
+{{- end }}
