@@ -13,7 +13,7 @@ import (
 // one stream that differ only in their fields, or single-ID XACKs in one group. A run is sent before the reader reads again or blocks, so
 // it adds no delay.
 type commandRun struct {
-	// slot is the position in the reply queue for the merged commands' replies. It is nil if no commands are being merged.
+	// slot is the position in the reply queue for the replies of the pipelined commands that are being merged into one proposal, or nil.
 	slot *slot
 	// key is the stream that the merged commands act on.
 	key []byte

@@ -15,11 +15,11 @@ import (
 	"tercet.dev/tercet/engine/internal/upload"
 )
 
-// rewritePacks compacts mostly dead packs, and replaces a damaged one, during a checkpoint. It copies the live records to a new pack and writes the updated block
+// rewritePacks compacts mostly dead payload files, and replaces a damaged one, during a checkpoint. It copies the live records to a new pack and writes the updated block
 // headers to batch. It must run before the batch's deletions, so that it does not restore a deleted header. Payload locations are not
 // replicated state, so its timing is invisible to clients.
 //
-// A part of a large message counts as live while its row exists; parts that this checkpoint deletes are reclaimed by the next scan. gone
+// A part of a large message counts as live while Pebble lists it; parts that this checkpoint deletes are reclaimed by a later one. gone
 // lists the large messages whose parts can be deleted.
 func rewritePacks(us *upload.Set, batch *pebble.Batch) (rewritten map[uint64]bool, gone []proto.Large, err error) {
 	p := us.Packs
@@ -50,7 +50,7 @@ func rewritePacks(us *upload.Set, batch *pebble.Batch) (rewritten map[uint64]boo
 	if len(victims) == 0 {
 		return nil, gone, nil
 	}
-	// patched replaces a damaged payload by its patch. Without one it returns nil, and the payload stays where it is, with its pack.
+	// patched replaces a damaged payload by its patch. Without one it returns nil, and the payload stays where it is, with its payload file.
 	var kept []uint64
 	patched := func(at pack.Place, err error, complete func([]byte) bool) ([]byte, error) {
 		detail := store.PackDamage(err)

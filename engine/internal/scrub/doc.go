@@ -1,3 +1,3 @@
-// Package scrub checks a store's files against their checksums and repairs damaged packs. raft/internal/repair schedules it, and has the
+// Package scrub checks a store's files against their checksums and repairs damaged payload files. raft/internal/repair schedules it, and has the
 // design note.
 package scrub

@@ -71,7 +71,7 @@ func (s *Store) locate(id integrity.PayloadID) (at pack.Place, err error) {
 	return at, err
 }
 
-// read reads a payload from its pack, following it if a checkpoint moves it. If it is damaged, read marks the pack and returns
+// read reads a payload from its payload file, following it if a checkpoint moves it. If it is damaged, read marks the pack and returns
 // integrity.ErrDamaged with the location.
 func (s *Store) read(p payload) ([]byte, pack.Place, error) {
 	for at := p.at; at.Length > 0; {
@@ -189,7 +189,7 @@ func (s *Store) ScrubPayloads(cursor []byte, pace integrity.Pace) (next []byte, 
 	return next, nil
 }
 
-// checkPackFiles makes a checkpoint, so that all payloads are on disk, and checks that its packs exist. Reads would not notice a missing
+// checkPackFiles makes a checkpoint, so that all payloads are on disk, and checks that its payload files exist. Reads would not notice a missing
 // file that is still open.
 func (s *Store) checkPackFiles() error {
 	sh := s.Shard

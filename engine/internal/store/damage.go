@@ -12,7 +12,7 @@ import (
 // readPatchBytes limits the memory of the patches that reads leave for the repair of their packs.
 const readPatchBytes = 32 << 20
 
-// PackDamage describes the damage that an error from reading a pack at its current location shows. It returns "" for other errors.
+// PackDamage describes the damage that an error from reading a payload file at its current location shows. It returns "" for other errors.
 func PackDamage(err error) string {
 	if c, ok := errors.AsType[*CorruptError](err); ok {
 		return c.Detail
@@ -26,7 +26,7 @@ func PackDamage(err error) string {
 	return ""
 }
 
-// MarkDamaged records damage in a pack and asks for its repair.
+// MarkDamaged records damage in a payload file and asks for its repair.
 func (st *Store) MarkDamaged(number uint64, detail string) {
 	if !st.Packs.Damage.Mark(number, detail) {
 		return

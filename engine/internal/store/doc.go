@@ -1,4 +1,4 @@
-// Package store owns what the other state packages share: the Pebble database and its key layout, the packs, the generation directories,
+// Package store owns what the other state packages share: the Pebble database and its key layout, the payload files, the generation directories,
 // the locks, and the replicated state that belongs to no topic.
 //
 // The lock order is CheckpointMu, DBMu, Mu. Mu guards the state of all packages: an entry is applied with it held exclusively, and most

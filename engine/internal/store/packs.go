@@ -34,7 +34,7 @@ func (st *Store) LoadPack(key, row []byte) error {
 	return st.Packs.Load(number, r.Rest)
 }
 
-// CheckpointPacks writes the list of packs to a checkpoint's batch, and removes from it the packs that have fully expired or are in rewritten.
+// CheckpointPacks writes the list of payload files to a checkpoint's batch, and removes from it the packs that have fully expired or are in rewritten.
 // The caller holds Mu.
 func (st *Store) CheckpointPacks(batch *pebble.Batch, rewritten map[uint64]bool) (*pack.Checkpoint, error) {
 	expired := max(st.Stamp.Cluster/ExpiryUnit, st.Swept) * ExpiryUnit
@@ -47,7 +47,7 @@ func (st *Store) CheckpointPacks(batch *pebble.Batch, rewritten map[uint64]bool)
 	})
 }
 
-// ReadPack reads the payload at a location. If that pack has since been rewritten or deleted, it calls lookup for the new location, and
+// ReadPack reads the payload at a location. If that payload file has since been rewritten or deleted, it calls lookup for the new location, and
 // returns nil if there is none. With disk set it bypasses the caches, and damage is only returned to the caller instead of stopping the
 // engine.
 //

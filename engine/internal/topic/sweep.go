@@ -79,7 +79,7 @@ type GoneBlocks struct {
 	// Staged lists the log entries whose delayed payloads may have lost their last reference. The value is true if some of the entry's
 	// messages may have become due.
 	Staged map[StagedEntry]bool
-	// Packs are the packs that held the blocks' payloads.
+	// Packs are the payload files that held the blocks' payloads.
 	Packs map[uint64]bool
 }
 

@@ -182,7 +182,7 @@ func (us *Set) PutParts(batch *pebble.Batch) error {
 	return nil
 }
 
-// putPart links to a part in the WAL if it can, and otherwise appends it to the pack of parts.
+// putPart links to a part in the WAL if it can, and otherwise appends it to the payload file of parts.
 func (us *Set) putPart(p *Part) (at pack.Place, err error) {
 	head := binary.AppendUvarint(nil, uint64(p.Number))
 	if p.start > 0 && us.Packs.Leaves(uint64(len(p.Data))) {
@@ -303,7 +303,7 @@ func (us *Set) readPart(topic, upload uint64, number uint32, disk bool) ([]byte,
 	return r.Rest, nil
 }
 
-// AppendPart appends a part's row: the Raft index that added it and its location in a pack.
+// AppendPart appends a part's row: the Raft index that added it and its location in a payload file.
 func AppendPart(b []byte, index uint64, at pack.Place) []byte {
 	b = append(b, store.RowVersion)
 	b = binary.AppendUvarint(b, index)
@@ -383,7 +383,8 @@ func (us *Set) AbortUpload(id uint64) {
 	}
 }
 
-// ReadUpload returns the first size bytes of an upload without a topic, or fewer if a checkpoint has deleted it.
+// ReadUpload returns the first size bytes of an upload that holds a large command or result, not a message. It returns fewer if a
+// checkpoint has deleted the upload's parts meanwhile.
 func (us *Set) ReadUpload(id uint64, size int64) ([]byte, error) {
 	contents := make([]byte, 0, size)
 	for number := uint32(0); int64(len(contents)) < size; number++ {

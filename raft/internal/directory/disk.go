@@ -1,6 +1,6 @@
 package directory
 
-// FullDisk describes an in-sync node whose free space is below its reserve. If several are, an exhausted one is preferred.
+// FullDisk describes an in-sync node whose free space is below its reserve. Among several, it is one with Exhausted set, if any.
 type FullDisk struct {
 	// Node is the node's name.
 	Node string

@@ -207,7 +207,7 @@ func (c *batcher) holdAll(all bool) {
 // lowerFence releases the commands that were held back while scripts ran.
 func (c *batcher) lowerFence() { c.proposeEffects(nil, 0, false) }
 
-// proposeEffects puts scripts' writes first in the next log entry, if the batcher has stayed open since openEpoch returned epoch. Unless
+// proposeEffects puts scripts' writes first in the next log entry, if this leader has accepted proposals ever since openEpoch gave epoch. Unless
 // keepFence is set, it also releases the commands that were held back for the scripts, which follow those writes.
 func (c *batcher) proposeEffects(effects []*op, epoch uint64, keepFence bool) {
 	c.mu.Lock()
@@ -277,7 +277,7 @@ func (c *batcher) takeHalted(stop <-chan struct{}) (taken []*op, epoch uint64) {
 	return taken, f.epoch + 1
 }
 
-// openEpoch returns a number that is constant while the batcher stays open, or 0 if it is not open.
+// openEpoch returns a number that is constant while this leader keeps accepting proposals, or 0 if it accepts none.
 func (c *batcher) openEpoch() uint64 {
 	c.mu.Lock()
 	defer c.mu.Unlock()

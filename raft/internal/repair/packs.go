@@ -16,13 +16,13 @@ const (
 	// An unfinished repair is retried after retryMin, and then at doubling intervals up to retryMax.
 	retryMin = 250 * time.Millisecond
 	retryMax = time.Minute
-	// settleRounds is how many rounds settle makes. A loss takes three: to replicate it, to delete rows, and to drop the pack.
+	// settleRounds is how many rounds settle makes. A loss takes three: to replicate it, to delete rows, and to drop the payload file.
 	settleRounds = 5
 	// proposeTimeout limits a proposal.
 	proposeTimeout = 30 * time.Second
 )
 
-// runRepairs repairs the packs that reads, scrubs, checkpoints, other nodes' requests or the start find damaged.
+// runRepairs repairs the payload files that reads, scrubs, checkpoints, other nodes' requests or the start find damaged.
 func (s *Service) runRepairs() {
 	for delay := retryMin; ; {
 		var retry <-chan time.Time
@@ -43,7 +43,7 @@ func (s *Service) runRepairs() {
 	}
 }
 
-// settle repairs the damaged packs now, and returns an error for each that stays damaged.
+// settle repairs the damaged payload files now, and returns an error for each that stays damaged.
 func (s *Service) settle(ctx context.Context) []error {
 	for round, delay := 1, retryMin; ; round, delay = round+1, 2*delay {
 		problems := s.repairPacks()
@@ -53,7 +53,7 @@ func (s *Service) settle(ctx context.Context) []error {
 	}
 }
 
-// repairPacks makes one attempt at each damaged pack, and returns an error for each that stays damaged.
+// repairPacks makes one attempt at each damaged payload file, and returns an error for each that stays damaged.
 func (s *Service) repairPacks() (problems []error) {
 	s.repairing.Lock()
 	defer s.repairing.Unlock()

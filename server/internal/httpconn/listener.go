@@ -8,7 +8,7 @@ import (
 )
 
 // listener enforces the connection limits and can stop without resetting accepted connections (see refuse). Its Accept gives net/http
-// the connections that the direct loop does not serve.
+// the connections that this package's own HTTP/1.1 loop does not serve.
 type listener struct {
 	net.Listener
 	s *Server
@@ -69,7 +69,7 @@ func (l *listener) run() {
 	}
 }
 
-// serve runs the TLS handshake or the direct loop, then passes the connection to net/http if it is still open.
+// serve runs the TLS handshake or this package's own HTTP/1.1 loop, then passes the connection to net/http if it is still open.
 func (l *listener) serve(conn *headConn) {
 	if conn.raw != nil && conn.awaitTLS() || conn.raw == nil && l.s.serveDirect(conn) {
 		l.pass(accepted{conn: conn})

@@ -13,14 +13,14 @@ import (
 const (
 	// directBuffer is the size of the read buffer, which a request head must fit. net/http uses the same size.
 	directBuffer = 4 << 10
-	// directBodyMax limits request bodies in the direct loop. The loop discards what a handler leaves unread, to keep the connection
+	// directBodyMax limits request bodies in this package's own HTTP/1.1 loop. The loop discards what a handler leaves unread, to keep the connection
 	// usable. net/http discards up to the same size.
 	directBodyMax = 256<<10 - 1
 	// watchEvery is how often the connection of a running request is checked for a disconnect.
 	watchEvery = 100 * time.Millisecond
 )
 
-// Response is the http.ResponseWriter of the direct loop. A response is sent with one write, unless it reaches flushAfter or the
+// Response is the http.ResponseWriter of this package's own HTTP/1.1 loop. A response is sent with one write, unless it reaches flushAfter or the
 // handler flushes it.
 type Response struct {
 	d      *direct

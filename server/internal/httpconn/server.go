@@ -18,7 +18,7 @@ import (
 
 // Config configures a Server. TLS is optional; every limit must be set.
 type Config struct {
-	// Handler serves every request, whether net/http or the direct loop has read it.
+	// Handler serves every request, whether net/http or this package's own HTTP/1.1 loop has read it.
 	Handler http.HandlerFunc
 	// DirectPrefix is the prefix of the paths that are served on the fast path, without net/http.
 	DirectPrefix string
@@ -41,7 +41,7 @@ type Config struct {
 
 // Server serves HTTP on listeners.
 type Server struct {
-	// HTTP serves the connections that the fast path (the direct loop) hands over.
+	// HTTP serves the connections that the fast path (this package's own HTTP/1.1 loop) hands over.
 	HTTP *http.Server
 
 	config      Config
