@@ -123,7 +123,7 @@ func (x *exchange) publishFromNeighbour() *errs.Error {
 		return e
 	}
 	if x.R.Header[forward.HeaderRelocation] != nil {
-		x.Principal = nil // the neighbour has counted the messages against their publishers' limits
+		x.Principal = nil // apply no token limits: the sending region has applied those of the publishers
 		e = x.regional.beginRelocation()
 	} else if x.Principal, e = x.s.regions.Caller(x.R.Header.Get(forward.HeaderCaller), topic); e == nil {
 		e = x.CountRequest()

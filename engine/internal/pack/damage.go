@@ -13,7 +13,7 @@ import (
 // Patch is an intact copy of a damaged payload. It stays in memory until a checkpoint has rewritten the pack.
 type Patch struct {
 	Payload []byte
-	// Source is the node that supplied it.
+	// Source is the node that supplied the intact copy.
 	Source string
 }
 

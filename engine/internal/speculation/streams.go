@@ -29,8 +29,8 @@ type speculatedStreams struct {
 	// names holds every key that a stream command has used. The value is true if one also used the stream's consumer groups. No key is ever
 	// removed.
 	names map[string]bool
-	// guard holds the conditions under which the recorded stream commands may be committed, apart from the versions of the groups they
-	// used.
+	// guard holds the conditions that must still hold when the script's stream commands are committed. guardAt adds that the consumer
+	// groups they used must be unchanged.
 	guard    proto.StreamGuard
 	created  int
 	removals int
