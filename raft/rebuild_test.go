@@ -119,6 +119,7 @@ var damages = map[string]func(file string, data []byte, at int) error{
 const (
 	currentFile  = "engine/CURRENT"
 	tableFiles   = "engine/gen-*/*.sst"
+	blobFiles    = "engine/gen-*/*.blob"
 	segmentFiles = "wal/0*"
 )
 
@@ -126,6 +127,12 @@ const (
 func (c *repairing) damage(name, pattern, how string) {
 	c.t.Helper()
 	files, _ := filepath.Glob(filepath.Join(c.dirs[name], pattern))
+	// Damage elsewhere in a table might stay unnoticed until a later round.
+	value, inValue := []byte("vvvv"), pattern == tableFiles || pattern == blobFiles
+	files = slices.DeleteFunc(files, func(file string) bool {
+		data, _ := os.ReadFile(file)
+		return inValue && !bytes.Contains(data, value)
+	})
 	if len(files) == 0 {
 		c.t.Logf("%s has no %s", name, pattern)
 		return
@@ -139,6 +146,9 @@ func (c *repairing) damage(name, pattern, how string) {
 		how, used = "remove", 1
 	}
 	at := c.rnd.IntN(used)
+	if inValue {
+		at = max(bytes.Index(data, value), bytes.LastIndex(data[:at], value))
+	}
 	c.t.Logf("%s: %s at %d", how, files[0], at)
 	if err := errors.Join(err, damages[how](files[0], data, at)); err != nil {
 		c.t.Fatal(err)
@@ -177,7 +187,7 @@ func TestRebuildAfterSeededDamage(t *testing.T) {
 	c := newRepairing(t, nil)
 	delayed := &engine.Publish{Topic: "later", Messages: []engine.NewMessage{{Retention: 2 * time.Hour, Delay: time.Hour, Body: []byte(valueOf(0))}}}
 	must(t, c.node(c.leader()), Proposal{Command: delayed.AppendTo(nil)}) // its payload goes to a blob file
-	patterns := []string{tableFiles, "engine/gen-*/*.blob", "engine/gen-*/MANIFEST-*", "engine/gen-*/OPTIONS-*", "engine/gen-*/marker.manifest.*",
+	patterns := []string{tableFiles, blobFiles, "engine/gen-*/MANIFEST-*", "engine/gen-*/OPTIONS-*", "engine/gen-*/marker.manifest.*",
 		"engine/gen-*/marker.format-version.*", currentFile, "engine/DURABLE", datadir.MembersName, datadir.RepairsName, segmentFiles}
 	c.rnd.Shuffle(len(patterns), func(i, j int) { patterns[i], patterns[j] = patterns[j], patterns[i] })
 	if !campaign() {

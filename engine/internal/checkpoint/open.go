@@ -34,9 +34,6 @@ func OpenStore(sh *shard.Shard) error {
 	if err := OpenGeneration(sh, gen); err != nil {
 		return sh.AsCorruption(gen, err)
 	}
-	if err := sh.CheckDurable(); err != nil {
-		return errors.Join(err, CloseStore(sh.Keyspace))
-	}
 	return nil
 }
 
@@ -90,6 +87,9 @@ func OpenGeneration(sh *shard.Shard, gen uint64) error {
 	sh.Packs = sh.NewPacks(sh.Config.FS.PathJoin(sh.Config.Dir, store.GenerationName(gen)))
 	err = sh.Load()
 	if err == nil {
+		err = sh.CheckDurable() // first, because an older state does not list the newer packs
+	}
+	if err == nil {
 		err = sh.Packs.RemoveUnlisted()
 	}
 	if err != nil {
@@ -99,7 +99,11 @@ func OpenGeneration(sh *shard.Shard, gen uint64) error {
 }
 
 // CloseStore closes the files of the open store.
-func CloseStore(ks *keyspace.State) error {
+func CloseStore(ks *keyspace.State) (err error) {
+	if ks.Err() != nil {
+		// A read that panicked on a damaged file has leaked a reference. Pebble then panics at the end of Close, after it has released its lock.
+		defer ks.RecoverCorruption(&err)
+	}
 	ks.Compactor.Stop()
 	ks.Packs.Close()
 	ks.Rows.Close()

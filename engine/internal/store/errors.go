@@ -31,6 +31,9 @@ func (st *Store) RecoverCorruption(err *error) {
 	if p := recover(); p != nil {
 		*err = &CorruptError{File: st.Config.FS.PathJoin(st.Config.Dir, GenerationName(st.Gen)), Detail: fmt.Sprint("reading failed: ", p), Remedy: RemedyReplace}
 		st.Fail(*err)
+	} else if *err != nil && pebble.IsCorruptionError(*err) {
+		// Pebble reports a damaged table to the event listener, but a damaged value in a blob file only to the reader.
+		st.Fail(st.AsCorruption(st.Gen, *err))
 	}
 }
 
