@@ -6,9 +6,11 @@ import (
 	"io/fs"
 	"slices"
 	"syscall"
+
+	"tercet.dev/tercet/wal/disk"
 )
 
-// Scrub reads the durable part of every segment in use from the disk and verifies its checksums. pace is called with the size of each batch,
+// Scrub reads the durable part of every segment in use from the disk and verifies its checksums. pace is called with the size of each read,
 // and its error ends the scrub. The first damage is returned as a *CorruptionError. Unlike a read, Scrub does not poison the log, so the
 // caller may still free the segment: see Rotate.
 func (w *WAL) Scrub(pace func(bytes int) error) error {
@@ -50,8 +52,8 @@ func (w *WAL) scrubSegment(seg *segment, pace func(int) error) error {
 	if err == nil {
 		defer func() { _ = f.Close() }() // nothing was written
 		var sc *scanner
-		if sc, err = newScanner(f, seg.id, w.stream); err == nil {
-			result, err = sc.scan(end, pacer(pace))
+		if sc, err = newScanner(pacedFile{f, pace}, seg.id, w.stream); err == nil {
+			result, err = sc.scan(end, noVisitor{})
 		}
 	}
 	switch {
@@ -63,12 +65,34 @@ func (w *WAL) scrubSegment(seg *segment, pace func(int) error) error {
 	return &CorruptionError{File: seg.path, Offset: result.end, Reason: result.reason, Remedy: Remedy}
 }
 
-// pacer is a visitor that only limits the rate of a scan.
-type pacer func(bytes int) error
+// scrubReadBytes is the size of a scrub's reads. A sync may have to wait for one.
+const scrubReadBytes = 64 << 10
 
-func (p pacer) batch(h *batchHeader) error { return p(max(int(h.used), blockSize)) }
+// pacedFile splits reads into small ones, and calls pace before each.
+type pacedFile struct {
+	disk.File
+	pace func(bytes int) error
+}
 
-func (pacer) record(*scannedRecord) error { return nil }
+func (f pacedFile) ReadAt(p []byte, off int64) (n int, err error) {
+	for piece := range slices.Chunk(p, scrubReadBytes) {
+		if err := f.pace(len(piece)); err != nil {
+			return n, err
+		}
+		k, err := f.File.ReadAt(piece, off+int64(n))
+		if n += k; err != nil {
+			return n, err
+		}
+	}
+	return n, nil
+}
+
+// noVisitor ignores what a scan finds.
+type noVisitor struct{}
+
+func (noVisitor) batch(*batchHeader) error { return nil }
+
+func (noVisitor) record(*scannedRecord) error { return nil }
 
 // Rotate starts a new segment. Truncating all entries that were appended before then frees every earlier segment.
 func (w *WAL) Rotate() error {

@@ -16,7 +16,9 @@ import (
 const (
 	// bytesPerSecond limits the reads of a pass, which sleeps after every paceBytes.
 	bytesPerSecond = 16 << 20
-	paceBytes      = 256 << 10
+	paceBytes      = 64 << 10
+	// saveEvery is the least time between two saves of the cursor, whose syncs delay the log's.
+	saveEvery = time.Minute
 	// interval is the time from the start of a pass to that of the next. After one that left damage, it is damagedInterval.
 	interval        = 24 * time.Hour
 	damagedInterval = time.Hour
@@ -109,7 +111,7 @@ var errStopping = errors.New("the node stops to repair the damage")
 
 // scrub runs the stages from cursor on.
 func (s *Service) scrub(ctx context.Context, cursor []byte) (err error) {
-	pace := s.pacer(ctx)
+	pace, savedAt := s.pacer(ctx), time.Now()
 	for stage, position := cursor[0], cursor[1:]; stage < stageDone; {
 		switch stage {
 		case stageTables:
@@ -133,7 +135,8 @@ func (s *Service) scrub(ctx context.Context, cursor []byte) (err error) {
 			stage++
 		}
 		// A restart forgets which packs are damaged, so the saved cursor must not pass them.
-		if stage < stageDone && len(s.store.DamagedPacks()) == 0 {
+		if stage < stageDone && time.Since(savedAt) >= saveEvery && len(s.store.DamagedPacks()) == 0 {
+			savedAt = time.Now()
 			s.mu.Lock()
 			s.pass.Cursor = append([]byte{stage}, position...)
 			pass := s.pass
