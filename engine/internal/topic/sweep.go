@@ -216,7 +216,7 @@ func HasLiveRecords(payload []byte, dead []bool) bool {
 	r := proto.NewReader(payload)
 	r.Byte()
 	for i := range r.Count(1) {
-		if len(r.Bytes()) == 0 && (int(i) >= len(dead) || !dead[i]) {
+		if len(r.Bytes()) == 0 && (i >= len(dead) || !dead[i]) {
 			return false
 		}
 	}
