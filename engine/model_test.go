@@ -709,8 +709,8 @@ func setRapid(t *testing.T, runs, long int) {
 // power losses, and compares every result (S1 to S9 as far as the engine has a part in them).
 func TestModel(t *testing.T) {
 	setRapid(t, 120, 20000)
-	checkUntil(t, modelRun, "*engine.Receive ok", "*engine.Receive concurrency_limit", "*engine.Receive unsettled_limit", "*engine.ReceiveID ok",
-		"*engine.ReceiveID leased_elsewhere", "*engine.ReceiveID already_acknowledged", "*engine.ReceiveID message_not_found", "parked", "woken", "repeat", "silent", "redelivered", "crash", "expired", "taken over", "full true", "full false")
+	checkUntil(t, modelRun, "*proto.Receive ok", "*proto.Receive concurrency_limit", "*proto.Receive unsettled_limit", "*proto.ReceiveID ok",
+		"*proto.ReceiveID leased_elsewhere", "*proto.ReceiveID already_acknowledged", "*proto.ReceiveID message_not_found", "parked", "woken", "repeat", "silent", "redelivered", "crash", "expired", "taken over", "full true", "full false")
 }
 
 // checkUntil runs a model test, and again with new seeds while the runs have not yet come to everything that they must

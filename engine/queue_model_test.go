@@ -1254,9 +1254,9 @@ func (q *queueMachine) inspect(rt *rapid.T, topic, group, dep string) {
 // through checkpoints, restarts and power losses. Every result is compared, and S1 to S10 are judged by what was seen.
 func TestQueueModel(t *testing.T) {
 	setRapid(t, 60, 8000)
-	checkUntil(t, queueModelRun, "*engine.Receive ok", "*engine.Receive concurrency_limit", "*engine.ReceiveID ok", "*engine.ReceiveID duplicate", "*engine.ReceiveID not_yet_visible",
-		"*engine.ReceiveID parked", "*engine.ReceiveID paused", "*engine.Publish topic_full", "*engine.Delayed ok", "*engine.Delayed conflict", "*engine.UploadCommit ok",
-		"*engine.UploadPart upload_not_found", "*engine.TopicDelete ok", "*engine.Purge ok", "duplicate", "parked op 1", "parked op 2", "large", "outlived", "of x", "inspected", "expiring", "dropped", "waited", "crash")
+	checkUntil(t, queueModelRun, "*proto.Receive ok", "*proto.Receive concurrency_limit", "*proto.ReceiveID ok", "*proto.ReceiveID duplicate", "*proto.ReceiveID not_yet_visible",
+		"*proto.ReceiveID parked", "*proto.ReceiveID paused", "*proto.Publish topic_full", "*proto.Delayed ok", "*proto.Delayed conflict", "*proto.UploadCommit ok",
+		"*proto.UploadPart upload_not_found", "*proto.TopicDelete ok", "*proto.Purge ok", "duplicate", "parked op 1", "parked op 2", "large", "outlived", "of x", "inspected", "expiring", "dropped", "waited", "crash")
 }
 
 func queueModelRun(rt *rapid.T, hits map[string]int) {
