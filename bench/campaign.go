@@ -15,10 +15,10 @@ import (
 	"tercet.dev/tercet/internal/launch"
 )
 
-// This file has the long runs: the cost of a backlog, the cost of acknowledged messages behind the cursor, and the disk space
-// left after expiry.
+// This file has the long-running benchmarks: memory and restart time with a backlog, receive latency after many messages were
+// acknowledged, and disk use after messages expire.
 
-// Fill publishes w.Messages messages through the leader's endpoint.
+// Fill runs the workload w inside the leader's process, to publish or consume w.Messages messages.
 func Fill(ctx context.Context, s *Subject, w Workload, progress func(published, acknowledged int64)) (*Result, error) {
 	cluster, err := s.waitLeader(ctx)
 	if err != nil {
@@ -38,7 +38,7 @@ type BacklogReport struct {
 	At       time.Time `json:"at"`
 	Machine  Machine   `json:"machine"`
 	Workload Workload  `json:"workload"`
-	// FilledIn is how long publishing took, MessagesPerSecond its rate.
+	// FilledIn is how long it took to publish the backlog, and MessagesPerSecond is the publish rate.
 	FilledIn          time.Duration `json:"filledIn"`
 	MessagesPerSecond float64       `json:"messagesPerSecond"`
 	Nodes             []BacklogNode `json:"nodes"`
@@ -100,7 +100,7 @@ func Backlog(ctx context.Context, s *Subject, w Workload, progress func(publishe
 	return r, nil
 }
 
-// restartTimeout bounds the wait for a killed server.
+// restartTimeout limits how long a killed server may take to become ready again.
 const restartTimeout = 5 * time.Minute
 
 // restart kills a node and returns how long its new process took to become ready.
@@ -158,7 +158,7 @@ func (r *BacklogReport) Text(w io.Writer) error {
 	return err
 }
 
-// DrainedReport compares receives of a topic with many acknowledged messages with those of one without.
+// DrainedReport compares receive latency on two topics: one with many acknowledged messages, and one that was empty.
 type DrainedReport struct {
 	Command  string    `json:"command,omitempty"`
 	Version  string    `json:"version,omitempty"`
@@ -176,7 +176,7 @@ type DrainedReport struct {
 	Ratio float64 `json:"ratio"`
 }
 
-// receiveRounds is how many receives are timed in either topic.
+// receiveRounds is the number of receives that the Drained benchmark times on each of its two topics.
 const receiveRounds = 2000
 
 // Drained publishes w.Messages messages, has w.Consumers acknowledge them all, and then times receives of single
@@ -229,7 +229,7 @@ func Drained(ctx context.Context, s *Subject, w Workload, progress func(publishe
 	return r, nil
 }
 
-// roundTrip publishes one message, receives and acknowledges it, over and over.
+// roundTrip is a client that repeatedly publishes, receives and acknowledges one message, and records the receive latency.
 type roundTrip struct {
 	publisher Publisher
 	consumer  Consumer
@@ -300,12 +300,14 @@ type ExpiryReport struct {
 	Filled map[string]int64 `json:"filled"`
 	// Peak is the largest size of each node's data directory.
 	Peak map[string]int64 `json:"peak"`
-	// End is the size of each node's data directory at the end of the run, which is Waited after the last message expired.
+	// End is the size of each node's data directory at the end of the run. Waited is the time from the last message's expiry until
+	// then.
 	End    map[string]int64 `json:"end"`
 	Waited time.Duration    `json:"waited"`
 }
 
-// Expiry publishes w.Messages messages and measures the data directories until wait after the last one expired.
+// Expiry publishes w.Messages messages and samples the size of the data directories, until they have all expired and the duration wait
+// has passed.
 func Expiry(ctx context.Context, s *Subject, w Workload, wait time.Duration, progress func(published, acknowledged int64)) (*ExpiryReport, error) {
 	r := &ExpiryReport{
 		At: time.Now(), Machine: ThisMachine(s.Dir), Workload: w, Waited: wait,

@@ -27,8 +27,8 @@ type conn struct {
 
 	c    net.Conn
 	open atomic.Pointer[net.Conn] // the open connection, for other goroutines to interrupt
-	// bound is the context whose cancellation interrupts requests. A run uses one context for all its requests, so it is registered only
-	// once.
+	// bound is the context whose cancellation interrupts requests. All requests of a benchmark run share one context, so the
+	// cancellation callback is registered only once.
 	bound  context.Context
 	unbind func() bool
 	r      *bufio.Reader
@@ -41,7 +41,7 @@ type conn struct {
 // dialTimeout bounds one attempt to connect.
 const dialTimeout = time.Second
 
-// idleMax is how long a connection is reused after a request. A node closes it after two idle minutes.
+// idleMax is the longest idle time after which a connection is still reused. The server closes it after two idle minutes.
 const idleMax = time.Minute
 
 // newConn returns a client that connects lazily to addrs[first], and moves to the next address after a failure.
@@ -52,7 +52,7 @@ func newConn(addrs []string, first int, timeout time.Duration) *conn {
 // response is a parsed HTTP response.
 type response struct {
 	status int
-	// zones is the header Tercet-Zones, -1 if absent.
+	// zones is the value of the Tercet-Zones response header, or -1 if the header is absent.
 	zones int
 	// body is valid until the next request.
 	body []byte
@@ -65,7 +65,7 @@ func (c *conn) interrupt() {
 	}
 }
 
-// bind makes the end of ctx interrupt requests.
+// bind arranges for a blocked request to be interrupted when ctx is cancelled.
 func (c *conn) bind(ctx context.Context) {
 	if c.bound == ctx {
 		return
@@ -76,7 +76,7 @@ func (c *conn) bind(ctx context.Context) {
 	c.bound, c.unbind = ctx, context.AfterFunc(ctx, c.interrupt)
 }
 
-// Close closes the connection and releases its context.
+// Close closes the connection and unregisters its context's cancellation callback.
 func (c *conn) Close() error {
 	if c.unbind != nil {
 		c.unbind()
@@ -118,7 +118,7 @@ func (c *conn) connect(ctx context.Context) error {
 func (c *conn) do(ctx context.Context, head, body []byte) (response, error) {
 	c.bind(ctx)
 	if time.Since(c.used) > idleMax {
-		_ = c.disconnect() // no request is pending
+		_ = c.disconnect() // ignore the close error: no request is in flight
 	}
 	if err := c.connect(ctx); err != nil {
 		return response{}, err
@@ -128,7 +128,7 @@ func (c *conn) do(ctx context.Context, head, body []byte) (response, error) {
 		c.nextAddr()
 		return response{}, errs.Of(errs.NotLeader).With(err) // nothing was sent
 	}
-	// Check ctx after SetDeadline, which would have overwritten an earlier interrupt.
+	// Check ctx only now: a cancellation interrupts requests by setting a past deadline, which SetDeadline above may have overwritten.
 	if err := ctx.Err(); err != nil {
 		return response{}, err
 	}
@@ -138,7 +138,7 @@ func (c *conn) do(ctx context.Context, head, body []byte) (response, error) {
 		return a, errs.Of(errs.OutcomeUnknown).With(err)
 	}
 	if !again {
-		_ = c.disconnect() // the response is complete, so the error does not matter
+		_ = c.disconnect() // ignore the close error: the whole response has been read
 	}
 	return a, nil
 }
@@ -155,7 +155,7 @@ func (c *conn) exchange(head, body []byte) (a response, again bool, err error) {
 		_, err = c.c.Write(head)
 	} else {
 		c.pieces = [2][]byte{head, body}
-		c.out = c.pieces[:] // WriteTo consumes the slice
+		c.out = c.pieces[:] // reassign each time, because net.Buffers.WriteTo empties the slice
 		_, err = c.out.WriteTo(c.c)
 	}
 	if err != nil {
@@ -301,7 +301,7 @@ func (a response) failure() error {
 	return errs.New(code, "status %d: %.200s", a.status, a.body)
 }
 
-// stringMember finds the value of a member of a flat JSON object, if it is a string without escapes.
+// stringMember returns the string value of the named field in a flat JSON object, or "" if there is none. It does not handle escapes.
 func stringMember(object []byte, name string) string {
 	_, rest, ok := bytes.Cut(object, []byte(`"`+name+`":"`))
 	if !ok {

@@ -41,7 +41,7 @@ func disksOf(device string) []Disk {
 		for _, p := range parts {
 			part, err := filepath.EvalSymlinks(filepath.Join(device, "slaves", p.Name()))
 			if err != nil {
-				continue // the device has just been removed
+				continue // skip a device that was removed since the directory was listed
 			}
 			for _, d := range disksOf(part) {
 				if !slices.Contains(all, d) {
@@ -65,7 +65,8 @@ func disksOf(device string) []Disk {
 	return []Disk{d}
 }
 
-// The shortest plausible times for a sync that reaches a spinning disk's platter or an SSD's flash. A faster one ended in a cache.
+// The shortest plausible times for an fsync that reaches a spinning disk's platter or an SSD's flash. A faster fsync reached only a
+// write cache.
 const (
 	platterSync = 2 * time.Millisecond
 	flashSync   = 200 * time.Microsecond

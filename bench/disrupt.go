@@ -36,13 +36,14 @@ func ParseDisruption(s string) (Disruption, error) {
 	return "", fmt.Errorf("%q: want %s, %s, %s or %s", s, KillLeader, KillFollower, TermLeader, PauseLeader)
 }
 
-// pauseTime is how long PauseLeader stops the leader.
+// pauseTime is how long the PauseLeader fault keeps the leader's process stopped.
 const pauseTime = 10 * time.Second
 
-// disruptedTimeout is the request timeout during faults. After it, a client of a paused node moves to another.
+// disruptedTimeout is the request timeout in runs with faults. When a request to a paused node times out, the client switches to
+// another node.
 const disruptedTimeout = 5 * time.Second
 
-// DisruptReport describes a disruption as clients saw it.
+// DisruptReport is the result of Disrupt: how one injected fault affected the clients.
 type DisruptReport struct {
 	Command    string     `json:"command,omitempty"`
 	Version    string     `json:"version,omitempty"`
@@ -54,8 +55,8 @@ type DisruptReport struct {
 	Leader    string   `json:"leader"`
 	NewLeader string   `json:"newLeader"`
 	Workload  Workload `json:"workload"`
-	// Gap is the longest time without any acknowledgement by the undisrupted servers, from the disruption on. GapBefore is the longest one
-	// before it.
+	// Gap is the longest time after the fault in which no undisrupted server acknowledged a publish. GapBefore is the same figure
+	// before the fault.
 	Gap       time.Duration `json:"gap"`
 	GapBefore time.Duration `json:"gapBefore"`
 	// Longest is the highest latency of a publish through a server that was not disrupted.
@@ -67,7 +68,7 @@ type DisruptReport struct {
 	// Failed counts failed requests by error code, separately for the undisrupted servers and the disrupted one.
 	Failed       map[string]int64 `json:"failed"`
 	FailedVictim map[string]int64 `json:"failedVictim"`
-	// Balance compares the acknowledged messages with those received afterwards.
+	// Balance compares the publishes that were acknowledged during the run with the messages that consumers received after it.
 	Balance Balance `json:"balance"`
 	// InSyncAgain is the time from the end of the load until all zones were in sync, or negative if they never were.
 	InSyncAgain time.Duration `json:"inSyncAgain"`
@@ -76,19 +77,19 @@ type DisruptReport struct {
 	Equal       bool              `json:"equal"`
 }
 
-// TimelineEvery is the length of a step of a timeline.
+// TimelineEvery is the length of each interval in DisruptReport.Timeline.
 const TimelineEvery = 100 * time.Millisecond
 
-// TimelineStep counts the responses of all nodes, including the victim, in one step.
+// TimelineStep counts the publish responses of all nodes, including the disrupted one, in one interval of a timeline.
 type TimelineStep struct {
 	Acknowledged int64 `json:"acknowledged"`
 	Failed       int64 `json:"failed,omitempty"`
-	// Longest is the highest latency of a publish that was acknowledged in this step.
+	// Longest is the highest latency of a publish that was acknowledged in this interval.
 	Longest time.Duration `json:"longest"`
 }
 
-// Disrupt publishes stamped messages to all nodes, injects d after a third of the duration, and then checks that every
-// acknowledged message is there. The caller must restart nodes that exit.
+// Disrupt publishes uniquely numbered messages to all nodes, injects the fault d after a third of the duration, and then checks that
+// every acknowledged message can be received. The caller must restart nodes that exit.
 func Disrupt(ctx context.Context, s *Subject, w Workload, d Disruption) (*DisruptReport, error) {
 	load, err := newFaultLoad(s, w)
 	if err != nil {
@@ -140,7 +141,7 @@ func Disrupt(ctx context.Context, s *Subject, w Workload, d Disruption) (*Disrup
 	return r, nil
 }
 
-// disrupt waits for the delay and then injects d into the victim.
+// disrupt waits for the delay and then injects the fault d into the node named victim.
 func disrupt(ctx context.Context, s *Subject, delay time.Duration, d Disruption, victim string, watch *gapWatch) error {
 	if pause(ctx, delay); ctx.Err() != nil {
 		return ctx.Err()
@@ -153,8 +154,8 @@ func disrupt(ctx context.Context, s *Subject, delay time.Duration, d Disruption,
 	return inject(ctx, FaultDone{Kind: disruptionFaults[d], Victims: []string{victim}, For: pauseTime}, pids, nil)
 }
 
-// gapWatch finds the longest time without an acknowledgement. It ignores publishers that start at the victim, because their gap
-// depends on their own timeout.
+// gapWatch finds the longest time in which no publish was acknowledged. It ignores publishers that first connect to the disrupted
+// node, because their outage depends on their own request timeout.
 type gapWatch struct {
 	mu     sync.Mutex
 	nodes  int
@@ -162,7 +163,7 @@ type gapWatch struct {
 
 	began     time.Time // when the load started
 	timeline  []TimelineStep
-	last      time.Time // latest acknowledgement by a node other than the victim
+	last      time.Time // time of the latest acknowledgement by an undisrupted node
 	disrupted time.Time
 	gap       [2]time.Duration // the longest time without an acknowledgement, before and after the fault
 	longest   time.Duration
@@ -206,10 +207,10 @@ func (g *gapWatch) published(i int, at time.Time, err error) {
 	g.close(at)
 }
 
-// timelineMax bounds a timeline: an hour.
+// timelineMax limits a timeline to one hour of intervals.
 const timelineMax = int(time.Hour / TimelineEvery)
 
-// step adds a response to publisher i to the timeline.
+// step counts a response to publisher i in the timeline interval that contains the time at.
 func (g *gapWatch) step(i int, at time.Time, err error) {
 	n := int(at.Sub(g.began) / TimelineEvery)
 	if n < 0 || n >= timelineMax {
@@ -229,7 +230,7 @@ func (g *gapWatch) step(i int, at time.Time, err error) {
 	}
 }
 
-// close records the time from the last acknowledgement until at as a gap, keeping the longest.
+// close ends the current gap between acknowledgements at the given time, and updates the longest gap.
 func (g *gapWatch) close(at time.Time) {
 	if !g.last.IsZero() && at.After(g.last) {
 		after := 0
@@ -243,7 +244,7 @@ func (g *gapWatch) close(at time.Time) {
 	}
 }
 
-// fill writes the results to r. A gap that is still open counts until end.
+// fill copies the measurements into the report r. The time from the last acknowledgement until end also counts as a gap.
 func (g *gapWatch) fill(r *DisruptReport, end time.Time) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -256,10 +257,10 @@ func (g *gapWatch) fill(r *DisruptReport, end time.Time) {
 // The number of consumers that read back a run's messages, and how long they wait for a missing one.
 const (
 	accountConsumers = 16
-	accountTimeout   = 75 * time.Second // longer than a lease
+	accountTimeout   = 75 * time.Second // longer than a message's visibility timeout
 )
 
-// account receives and acknowledges the whole topic with a new consumer group, and records each message in the ledger.
+// account receives and acknowledges every message of the topic with a new consumer group, and marks each one as received in ledger.
 func account(ctx context.Context, s *Subject, w Workload, group string, ledger *Ledger) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
@@ -286,7 +287,8 @@ func account(ctx context.Context, s *Subject, w Workload, group string, ledger *
 		if acknowledged != last {
 			last, lastAt = acknowledged, time.Now()
 		}
-		// If nothing is missing, wait only briefly for duplicates. Otherwise the lease of a failed receive may have to expire first.
+		// If every acknowledged message has been received, wait only briefly for duplicates. Otherwise wait longer, because a message
+		// leased by a failed receive is redelivered only when its lease expires.
 		quiet := time.Since(lastAt)
 		if quiet > 3*time.Second && ledger.Missing() == 0 || quiet > accountTimeout {
 			cancel()

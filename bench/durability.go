@@ -45,13 +45,14 @@ func ParseFaults(names []string) ([]FaultKind, error) {
 
 // DurabilityPlan configures Durability.
 type DurabilityPlan struct {
-	// Workload is published to all nodes, with stamps. Faults are injected for its Duration.
+	// Workload is published to all nodes, with a unique number in each message. Faults are injected for its Duration.
 	Workload Workload
-	// Faults are chosen at random, with a pause of Every between them. Seed determines the kinds and the victims.
+	// Faults lists the kinds of fault to choose from at random. Every is the time between two faults. Seed seeds the choice of kinds
+	// and nodes.
 	Faults []FaultKind
 	Every  time.Duration
 	Seed   uint64
-	// Volumes hold the servers' data by node id; FaultPower needs them.
+	// Volumes maps each node ID to the file system that holds its data. Only simulated power loss needs them.
 	Volumes map[string]*Volume
 	// Alone permanently stops the cluster, then runs a single-node cluster on the given node's data until the returned stop is called.
 	Alone func(ctx context.Context, node string) (s *Subject, stop func(), err error)
@@ -62,7 +63,7 @@ type DurabilityPlan struct {
 
 // FaultDone records one injected fault.
 type FaultDone struct {
-	// At counts from the start of the load.
+	// At is the time from the start of the load until the fault.
 	At      time.Duration `json:"at"`
 	Kind    FaultKind     `json:"kind"`
 	Victims []string      `json:"victims"`
@@ -101,7 +102,7 @@ type ZoneBalance struct {
 	Balance
 }
 
-// Lost is the largest number of acknowledged messages that are missing anywhere.
+// Lost returns the highest number of acknowledged messages missing from the cluster or from any single zone's data.
 func (r *DurabilityReport) Lost() int64 {
 	lost := r.Balance.Lost
 	for _, z := range r.Zones {
@@ -113,7 +114,7 @@ func (r *DurabilityReport) Lost() int64 {
 // unavailableFrom is the shortest time without acknowledgements that counts as a gap.
 const unavailableFrom = 250 * time.Millisecond
 
-// Pause faults range from too short to cause an election to long enough for one.
+// The range of durations for which a pause fault stops a process: from too short to cause a leader election to long enough for one.
 const (
 	pauseMin = 500 * time.Millisecond
 	pauseMax = 6 * time.Second
@@ -211,8 +212,8 @@ func (p *DurabilityPlan) injectAll(ctx context.Context, s *Subject, began time.T
 	}
 }
 
-// victims picks all nodes with probability 1/5, all but one with probability 1/5, and otherwise one. With all but one down, the
-// remaining node must not acknowledge anything.
+// victims picks the nodes that a fault hits: all nodes with probability 1/5, all but one with probability 1/5, and otherwise one. With
+// all but one down, the remaining node must not acknowledge anything.
 func victims(choose *rand.Rand, s *Subject) []string {
 	var all []string
 	for _, n := range s.Nodes {
@@ -228,7 +229,7 @@ func victims(choose *rand.Rand, s *Subject) []string {
 	return all[i : i+1]
 }
 
-// silence measures the gaps between acknowledgements.
+// silence measures outages: the periods in which no publish was acknowledged.
 type silence struct {
 	from time.Duration
 
@@ -239,7 +240,7 @@ type silence struct {
 	gaps    int
 }
 
-// acknowledged records an acknowledgement.
+// acknowledged records that a publish was acknowledged at the given time.
 func (s *silence) acknowledged(at time.Time) {
 	s.mu.Lock()
 	defer s.mu.Unlock()

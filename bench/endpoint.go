@@ -57,7 +57,7 @@ func Listen(addr string, node Node) (*Endpoint, error) {
 	e.served.Add(1)
 	go func() {
 		defer e.served.Done()
-		_ = e.server.Serve(l) // returns when Close is called
+		_ = e.server.Serve(l) // Serve returns when Close is called
 	}()
 	return e, nil
 }
@@ -65,7 +65,7 @@ func Listen(addr string, node Node) (*Endpoint, error) {
 // Addr is the address the endpoint listens on.
 func (e *Endpoint) Addr() string { return e.l.Addr().String() }
 
-// Close ends the endpoint and the workloads it runs.
+// Close stops the endpoint's HTTP server and cancels the workloads that it is running.
 func (e *Endpoint) Close() error {
 	err := e.server.Close()
 	e.served.Wait()
@@ -98,7 +98,7 @@ func (e *Endpoint) load(w http.ResponseWriter, r *http.Request) {
 	say := func(ev event) {
 		mu.Lock()
 		defer mu.Unlock()
-		_ = enc.Encode(ev) // if the client has disconnected, the request's context ends the run
+		_ = enc.Encode(ev) // ignore the error: a client's disconnect cancels the request's context, which ends the run
 		_ = flush()
 	}
 	driver := &NodeDriver{Node: e.node, Workload: workload}

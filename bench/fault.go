@@ -7,7 +7,7 @@ import (
 	"syscall"
 )
 
-// faultTerminate sends SIGTERM. Only TermLeader uses it.
+// faultTerminate is the fault that sends SIGTERM. Only the TermLeader disruption uses it.
 const faultTerminate FaultKind = "terminate"
 
 // signalProcess sends a signal. It is not an error if the process has exited.
@@ -21,7 +21,7 @@ func signalProcess(pid int, sig syscall.Signal) error {
 	return nil
 }
 
-// inject carries out one fault. It resumes paused nodes and remounts volumes; the launcher restarts killed nodes.
+// inject injects one fault. It resumes paused nodes and remounts volumes itself, but does not restart killed nodes.
 func inject(ctx context.Context, f FaultDone, pids map[string]int, volumes map[string]*Volume) (err error) {
 	each := func(do func(id string) error) {
 		for _, id := range f.Victims {
@@ -56,7 +56,7 @@ func inBackground(f func() error) (begin func(), wait func() error) {
 	return func() { go func() { result <- f() }() }, func() error { return <-result }
 }
 
-// faultLoad publishes stamped messages to all nodes during faults and records which were acknowledged.
+// faultLoad publishes uniquely numbered messages to all nodes during faults, and records which ones were acknowledged.
 type faultLoad struct {
 	HTTPDriver
 	ledger *Ledger
@@ -74,7 +74,8 @@ func newFaultLoad(s *Subject, w Workload) (*faultLoad, error) {
 	return l, l.Prepare()
 }
 
-// run runs the load and, from the end of the warm-up, faults. It returns when both are done. hooks.Published must be set.
+// run runs the workload, and calls faults concurrently once the warm-up has ended. It returns when both are done. hooks.Published must
+// be set.
 func (l *faultLoad) run(ctx context.Context, hooks Hooks, faults func(context.Context) error) (*Result, error) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()

@@ -35,12 +35,12 @@ func (h *Histogram) recordAll(ds []time.Duration) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	for _, d := range ds {
-		// Never fails: the value is within the range that New was given.
+		// RecordValue cannot fail, because the value is clamped to the histogram's range.
 		_ = h.h.RecordValue(max(histogramMin, min(int64((d+time.Microsecond/2)/time.Microsecond), histogramMax)))
 	}
 }
 
-// Merge adds what other holds.
+// Merge adds the durations recorded in other to h.
 func (h *Histogram) Merge(other *Histogram) {
 	other.mu.Lock()
 	from := hdrhistogram.Import(other.h.Export())
@@ -50,7 +50,7 @@ func (h *Histogram) Merge(other *Histogram) {
 	h.h.Merge(from)
 }
 
-// Count returns the number of durations.
+// Count returns the number of recorded durations.
 func (h *Histogram) Count() int64 {
 	h.mu.Lock()
 	defer h.mu.Unlock()

@@ -84,7 +84,8 @@ func (d *HTTPDriver) request(topic string, bodies [][]byte) request {
 		head.WriteString(wire.HeaderDurability + ": all\r\n")
 	}
 	if w.Keyed && w.Batch == 1 {
-		// An idempotency key is patched into request.body before each send, so put the whole request there, headers included.
+		// Each send writes a new idempotency key into request.body. Here the key is in a header, so put the headers into request.body
+		// too.
 		fmt.Fprintf(&head, "%s: %s\r\n\r\n%s", wire.HeaderIdempotencyKey, keyPlaceholder, body)
 		return request{body: []byte(head.String())}
 	}
@@ -182,7 +183,7 @@ func (c *httpConsumer) Receive(ctx context.Context) (int, error) {
 	return len(c.receipts), nil
 }
 
-// headLine finds a header of a frame.
+// headLine returns the value of the named header in a message's header block, or nil.
 func headLine(head []byte, name string) []byte {
 	for len(head) > 0 {
 		var line []byte
@@ -214,7 +215,7 @@ func (c *httpConsumer) Close() error { return errors.Join(c.conn.Close(), c.sett
 // settler acknowledges on a separate connection, so that the next receive need not wait for it.
 type settler struct {
 	conn *conn
-	head string // the request's head, up to the value of Content-Length
+	head string // the HTTP request line and headers, up to the value of Content-Length
 	body []byte
 }
 

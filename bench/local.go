@@ -68,7 +68,8 @@ type nodePublisher struct {
 	require raft.Require
 }
 
-// proposal returns the next proposal. The node retains the command, so one built in a reused buffer is copied.
+// proposal returns the next publish request and its Raft proposal. The node keeps a reference to the command's bytes, so they are
+// copied if their buffer will be reused.
 func (p *nodePublisher) proposal(due time.Time) (request, raft.Proposal) {
 	req := p.take(due)
 	command := req.body

@@ -16,9 +16,9 @@ type Plan struct {
 	Via Via
 	// Spread sends clients' requests to all nodes in turn instead of the leader alone.
 	Spread bool
-	// Multipart sends batches over HTTP in the standard framing instead of the compact one.
+	// Multipart sends HTTP batches as multipart/mixed instead of Tercet's compact framing.
 	Multipart bool
-	// Probe is how long each disk probe takes; 0 for none.
+	// Probe is the duration of each measurement of the disk's fsync latency. Zero skips these measurements.
 	Probe time.Duration
 	// Token is the bearer token for HTTP.
 	Token string
@@ -78,7 +78,8 @@ func Measure(ctx context.Context, s *Subject, p Plan) (*Report, error) {
 			return nil, err
 		}
 	}
-	// Probe the disk with one-block writes. The log pads each sync to a block, so this is the sync time that a lone publisher sees.
+	// Measure the fsync time of a one-block write. The write-ahead log pads each write to a block, so a single publisher sees this
+	// time.
 	if err := probes.run(ctx, disk.BlockSize, 1); err != nil {
 		return nil, err
 	}
@@ -107,7 +108,7 @@ func (r *Report) load(ctx context.Context, s *Subject, p Plan, leader SubjectNod
 		Begin: func() {
 			before = s.counters(ctx)
 			if s.Pids != nil {
-				// Without /proc the report just has no CPU figures.
+				// Ignore the error: without /proc, the report has no CPU figures.
 				meter, _ = StartMeter(s.Pids())
 			}
 			if p.During != nil {
@@ -173,7 +174,7 @@ func runPrepared(ctx context.Context, w Workload, d interface {
 	return Run(ctx, w, d, hooks)
 }
 
-// prober runs the disk probes of one report.
+// prober measures the disk's fsync latency and adds the results to a report.
 type prober struct {
 	dir      string
 	delay    time.Duration
@@ -181,7 +182,8 @@ type prober struct {
 	report   *Report
 }
 
-// run adds one probe to the report. It writes prefilled blocks in the log's I/O mode.
+// run measures the disk's fsync latency and appends the result to the report. Like the write-ahead log, it overwrites preallocated
+// blocks, with direct I/O if possible.
 func (p *prober) run(ctx context.Context, size int64, streams int) error {
 	if p.dir == "" || p.duration <= 0 {
 		return nil
@@ -200,7 +202,7 @@ func (p *prober) run(ctx context.Context, size int64, streams int) error {
 // awaiting deletion.
 const (
 	nodeOverhead = 1 << 30
-	// storedTwice allows for each payload byte being in both the log and the store.
+	// storedTwice is the number of copies of each payload byte on a node: one in the log and one in the store.
 	storedTwice = 2
 	// expiryLag is how long expired messages may stay on disk before a checkpoint removes them.
 	expiryLag = 60 * time.Second

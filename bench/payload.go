@@ -28,13 +28,13 @@ func newBodies(seed uint64) *bodies {
 
 func (b *bodies) next(size int) []byte {
 	body := make([]byte, size)
-	_, _ = b.r.Read(body) // never fails
+	_, _ = b.r.Read(body) // ChaCha8.Read never fails
 	return body
 }
 
-// request is a prepared publish.
+// request is a publish request that is encoded before the benchmark starts.
 type request struct {
-	// head is sent before body, if the driver uses two pieces. It is read-only.
+	// head is sent before body, and may be empty. It must not be modified.
 	head []byte
 	body []byte
 	// marks are the offsets in body at which each message's sequence stamp or due time is written.
@@ -54,7 +54,7 @@ func putKey(b []byte, seed uint64, publisher uint32, number uint64) {
 	copy(b[:len(keyPlaceholder)], fmt.Sprintf("%08x%08x%016x", uint32(seed), publisher, number)) //nolint:gosec // seeds fit in 32 bits
 }
 
-// requests are the prepared publishes of a workload, shared by its publishers.
+// requests is a workload's pool of pre-encoded publish requests, shared by its publishers.
 type requests struct {
 	w    Workload
 	pool []request
@@ -141,7 +141,7 @@ func (f *feed) take(due time.Time) request {
 	return r
 }
 
-// ack builds the Ack for r, the request that take returned last.
+// ack returns the acknowledgement to report for r, which must be the latest request from take.
 func (f *feed) ack(r request, zones int) Ack {
 	return Ack{Messages: r.messages, Bytes: r.bytes, Zones: zones, Stamp: f.stamp}
 }
@@ -163,7 +163,7 @@ func NewBodies(w Workload, i int) *Bodies {
 	return &Bodies{sharedBodies.rs.feed(i)}
 }
 
-// sharedBodies caches the pool of the most recent workload.
+// sharedBodies caches the pool of message bodies of the most recently used workload.
 var sharedBodies struct {
 	sync.Mutex
 	key string
@@ -182,7 +182,7 @@ func (b *Bodies) Next(due time.Time) (topic string, bodies [][]byte) {
 	return string(r.head), bodies
 }
 
-// Ack builds the Ack for the request that Next returned last.
+// Ack returns the acknowledgement to report for the request that Next returned last.
 func (b *Bodies) Ack(zones int) Ack {
 	last := b.feed.rs.pool[(b.feed.next-1)%len(b.feed.rs.pool)]
 	return b.feed.ack(last, zones)

@@ -18,7 +18,7 @@ import (
 type ProbeOptions struct {
 	// Dir is where the files are made; they are removed afterwards.
 	Dir string
-	// Direct writes with O_DIRECT and O_DSYNC, else through the page cache with fdatasync.
+	// Direct selects writes with O_DIRECT and O_DSYNC. Otherwise writes go through the page cache, followed by fdatasync.
 	Direct bool
 	// Prefilled overwrites existing blocks, as the write-ahead log does. Otherwise each write extends the file.
 	Prefilled bool
@@ -40,10 +40,10 @@ type ProbeResult struct {
 	Streams   int    `json:"streams"`
 	// Sync is the time from the start of a write to the end of its sync.
 	Sync Percentiles `json:"sync"`
-	// SyncsPerSecond and BytesPerSecond are per stream.
+	// SyncsPerSecond and BytesPerSecond are the rates for each of the files that are written concurrently.
 	SyncsPerSecond float64 `json:"syncsPerSecond"`
 	BytesPerSecond float64 `json:"bytesPerSecond"`
-	// CPUPerSync is CPU time of this process, in microseconds.
+	// CPUPerSync is this process's CPU time per sync, in microseconds.
 	CPUPerSync float64 `json:"cpuPerSyncUs"`
 }
 
@@ -62,8 +62,8 @@ func (r ProbeResult) String() string {
 // DirectWorks reports whether the write-ahead log would use direct I/O in dir.
 func DirectWorks(dir string) bool { return disk.OS().DirectWorks(dir) }
 
-// Bounds on the file size that one probe stream cycles through: large enough not to rewrite the same blocks at once, and small enough to
-// prefill quickly.
+// Limits on the size of a file that Probe overwrites in a cycle: large enough not to rewrite the same blocks at once, and small enough
+// to prefill quickly.
 const (
 	probeSpanMin = 16 << 20
 	probeSpanMax = 256 << 20
@@ -95,7 +95,7 @@ func Probe(ctx context.Context, o ProbeOptions) (ProbeResult, error) {
 	copy(body, newBodies(uint64(size)).next(int(size)))
 	files := make([]disk.File, r.Streams)
 	for i := range files {
-		// Prefill without the emulated delay, to save time.
+		// Prefill the file without the artificial sync delay, to save time.
 		name := filepath.Join(dir, fmt.Sprintf("stream-%d", i))
 		if err := prepareProbeFile(name, body, span, o.Prefilled); err != nil {
 			return r, err
@@ -182,7 +182,7 @@ func probeStream(ctx context.Context, f disk.File, body []byte, span int64, dead
 	return n, ctx.Err()
 }
 
-// QuickestSync returns the lowest median sync time among the single-stream probes.
+// QuickestSync returns the lowest median sync time among the results that wrote only one file.
 func QuickestSync(results []ProbeResult) time.Duration {
 	var least time.Duration
 	for _, r := range results {

@@ -21,17 +21,17 @@ import (
 // its receipt before it responds. The nodes must be allowed to push to loopback addresses.
 type PushDriver struct {
 	HTTPDriver
-	// Concurrency is the subscriptions' maxConcurrency, nil for none.
+	// Concurrency is the maxConcurrency setting of the push subscriptions, or nil for no limit.
 	Concurrency *int64
 
 	listener net.Listener
 	server   http.Server
 	served   chan struct{}
-	arrived  []chan pushed // by topic and group
+	arrived  []chan pushed // one channel of pushed messages for each topic and consumer group
 	ids      []string      // IDs of the subscriptions
 }
 
-// pushed is a pushed message whose request is still open.
+// pushed is a message that a node has pushed, and whose HTTP request has not been answered yet.
 type pushed struct {
 	body, receipt []byte
 	// settled is closed when the consumer has finished with the pushed message.
@@ -61,7 +61,7 @@ func (d *PushDriver) Prepare() error {
 	d.served = make(chan struct{})
 	go func() {
 		defer close(d.served)
-		_ = d.server.Serve(d.listener) // returns when Close is called
+		_ = d.server.Serve(d.listener) // Serve returns when Close is called
 	}()
 	for i := range d.arrived {
 		topic, group := w.Consumes(i)
@@ -77,7 +77,7 @@ func (d *PushDriver) Prepare() error {
 	return nil
 }
 
-// take passes a push to a consumer, and responds once the consumer has settled it.
+// take handles a push request: it passes the message to a consumer, and responds once the consumer has acknowledged it.
 func take(w http.ResponseWriter, r *http.Request, to chan<- pushed) {
 	body, err := io.ReadAll(http.MaxBytesReader(w, r.Body, limits.MessageBytesMax))
 	receipt := r.Header.Get(headerPushReceipt)

@@ -43,10 +43,11 @@ type QueueRow struct {
 	Messages  int64         `json:"messages"`
 	Elapsed   time.Duration `json:"elapsed"`
 	PerSecond float64       `json:"perSecond"`
-	// Latency depends on the benchmark: from publish to callback, a round trip, or lateness after the due time.
+	// Latency is what the benchmark times: from publish to push delivery, a large message's transfer, or how late a delayed message
+	// arrives.
 	Latency *Percentiles `json:"latency,omitempty"`
-	// Ratio compares the row with the previous one, where rows come in pairs. It is the ratio of their rates, or for latencies the larger
-	// of the p50 and p99 ratios.
+	// Ratio is set in the second row of a pair. It is this row's rate divided by the previous row's or, in a latency comparison, the
+	// larger of the p50 and p99 ratios.
 	Ratio float64 `json:"ratio,omitempty"`
 	// Moved is the throughput of the concurrent large messages, in body bytes per second, sent plus received.
 	Moved float64 `json:"moved,omitempty"`
@@ -168,7 +169,8 @@ func Push(ctx context.Context, s *Subject, w Workload, concurrencies []int, prog
 	return r, nil
 }
 
-// disruptedPushRate is the push rate during a disruption, in messages per second. It resolves a gap to a few milliseconds.
+// disruptedPushRate is the push rate during a fault, in messages per second. It is high enough to measure an outage to within a few
+// milliseconds.
 const disruptedPushRate = 500
 
 // PushDisrupted disrupts the leader a third of the way through a push workload, and reports the longest gap between pushes after that.
@@ -188,7 +190,7 @@ func PushDisrupted(ctx context.Context, s *Subject, w Workload, d Disruption, pr
 	w.Topic, w.Group, w.Batch, w.Rate, w.Consumers, w.ReceiveMax = "push", "g", 1, disruptedPushRate, 16, 1
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	// Measure the gaps between pushes as if they all went to one client of a node that is not disrupted.
+	// Measure the gaps between pushes, treating them all as coming from one undisrupted node.
 	watch := newGapWatch(1, -1)
 	begin, wait := inBackground(func() error { return disrupt(ctx, s, w.Duration/3, d, leader.ID, watch) })
 	driver := &PushDriver{HTTPDriver: HTTPDriver{Addrs: others, Workload: w, Timeout: disruptedTimeout}}
@@ -216,8 +218,8 @@ func PushDisrupted(ctx context.Context, s *Subject, w Workload, d Disruption, pr
 	return r, nil
 }
 
-// Keys compares HTTP publishes without and with idempotency keys, in pairs alternating runs, for single messages and then batches. It first
-// publishes live messages with keys, to fill the deduplication index.
+// Keys compares HTTP publishes without and with idempotency keys, for single messages and then batches. It alternates between the two,
+// and pairs is the number of runs of each. Beforehand it fills the deduplication index with as many keys as live says.
 func Keys(ctx context.Context, s *Subject, w Workload, live int64, pairs int, progress func(published, acknowledged int64)) (*QueueReport, error) {
 	r := newQueueReport(s)
 	leader, err := s.leaderNode(ctx)
@@ -272,8 +274,8 @@ func Keys(ctx context.Context, s *Subject, w Workload, live int64, pairs int, pr
 // delayMargin is the time from the last publish until the first delayed message is due.
 const delayMargin = 10 * time.Second
 
-// Delayed publishes messages evenly over within, all with the same delay, and reports how long after their due time consumers received
-// them.
+// Delayed publishes messages at an even rate for the duration within, all with the same delivery delay. It reports how long after
+// their due time consumers received them.
 func Delayed(ctx context.Context, s *Subject, w Workload, within time.Duration, progress func(published, acknowledged int64)) (*QueueReport, error) {
 	r := newQueueReport(s)
 	leader, err := s.leaderNode(ctx)
@@ -425,8 +427,8 @@ func Large(ctx context.Context, s *Subject, size int64, rounds int) (*QueueRepor
 	return r, nil
 }
 
-// The Beside benchmark alternates up to besideTurns times between small messages alone and with large ones, so that an occasional disk
-// stall skews only one turn.
+// The Beside benchmark alternates up to besideTurns times between publishing small messages alone and together with large ones, so
+// that an occasional disk stall skews only one of the measurements.
 const (
 	besideTurns   = 5
 	besideTurnMin = time.Second
@@ -444,7 +446,8 @@ func Beside(ctx context.Context, s *Subject, w Workload, size int64, atOnce int,
 	defer stop()
 	c := newLargeClient(leader, "large", size)
 	defer c.http.CloseIdleConnections()
-	// Send each client's first message before measuring, so that there is something to receive and the logs have allocated their segments.
+	// Have each client send one large message before measuring, so that there is something to receive and the write-ahead logs have
+	// allocated their segments.
 	refused := make([]error, atOnce)
 	var clients sync.WaitGroup
 	for i := range atOnce {
@@ -455,7 +458,7 @@ func Beside(ctx context.Context, s *Subject, w Workload, size int64, atOnce int,
 		return r, err
 	}
 	background, cancel := context.WithCancel(ctx)
-	c.gate.Lock() // unlocked only during the turns with large messages
+	c.gate.Lock() // pause the large transfers, except while their effect is being measured
 	end := sync.OnceFunc(func() {
 		cancel()
 		c.gate.Unlock()

@@ -48,20 +48,20 @@ type Report struct {
 	// SyncMeanMicros is the mean duration of a sync of the leader's log.
 	SyncMeanMicros float64 `json:"syncMeanUs,omitempty"`
 
-	// CPU is nil if the servers are remote. The per-message figures are CPU microseconds of all servers together, of an average node, and
-	// of the client. Publishers inside the leader's process count as server time.
+	// CPU is nil if the servers are remote. The MicrosPerMessage fields are CPU microseconds per message: of all servers together, of
+	// an average node, and of the client. Publishers inside the leader's process count as server time.
 	CPU                    *CPUReport `json:"cpu,omitempty"`
 	ServerMicrosPerMessage float64    `json:"serverUsPerMessage,omitempty"`
 	NodeMicrosPerMessage   float64    `json:"nodeUsPerMessage,omitempty"`
 	ClientMicrosPerMessage float64    `json:"clientUsPerMessage,omitempty"`
 	// WrittenPerByte is an average node's disk writes per byte of message body.
 	WrittenPerByte float64 `json:"writtenPerByte,omitempty"`
-	// LogPerByte is the leader's synced log bytes per byte of message body. It is the part of WrittenPerByte that an acknowledgement waits
-	// for.
+	// LogPerByte is the number of bytes that the leader syncs to its log per byte of message body. Unlike other disk writes, these
+	// delay a publish's acknowledgement.
 	LogPerByte float64 `json:"logPerByte,omitempty"`
 
-	// Probes are in the order in which they ran. Before the load: one block on one stream. After it: the leader's average sync size, on one
-	// stream and then on three.
+	// Probes holds the disk's fsync measurements in the order in which they ran. Before the load: one block, to one file. After the
+	// load: the leader's average write size, to one file and then to three at once.
 	Probes []ProbeResult `json:"probes,omitempty"`
 	// OfRaw is the published body bytes per second, divided by the raw disk throughput per file when three files are written at once.
 	OfRaw float64 `json:"ofRaw,omitempty"`
@@ -265,7 +265,7 @@ func failuresText(failed map[string]int64) string {
 
 // Pair compares two consecutive measurements of the same workload.
 type Pair struct {
-	// Of names the two variants.
+	// Of holds the names of the two systems that are compared.
 	Of [2]string `json:"of"`
 	// Throughput, P50, P99 and CPU (of all servers, per message) are the first measurement's figures divided by the second's.
 	Throughput float64 `json:"throughput"`

@@ -20,7 +20,7 @@ import (
 type RESPDriver struct {
 	// Addrs are the servers' addresses. Publisher i starts at address i, and moves to the next after a failure.
 	Addrs []string
-	// Workload is the workload to build commands for. Its Retention is not sent; the stream's own applies.
+	// Workload is the workload to build commands for. Its Retention is ignored, because XADD cannot set one.
 	Workload Workload
 	// WaitReplicas adds a WAIT for this many replicas to each write, which fails if fewer confirm. Use 0 for servers that reply only once
 	// all zones have the write.
@@ -145,7 +145,7 @@ func (c *respConn) disconnect() {
 	c.at = (c.at + 1) % len(c.d.Addrs)
 }
 
-// Close closes the connection and releases its context.
+// Close closes the connection and unregisters its context's cancellation callback.
 func (c *respConn) Close() error {
 	if c.unbind != nil {
 		c.unbind()
@@ -154,8 +154,8 @@ func (c *respConn) Close() error {
 	return nil
 }
 
-// do sends commands, reads the given number of replies and passes them to each. A reply's bytes are valid until the next is read. An error
-// reply is returned after all replies were read, and leaves the connection open.
+// do sends commands, reads the given number of replies, and calls the function each for every one. A reply's bytes are valid until the
+// next is read. An error reply is returned after all replies were read, and leaves the connection open.
 func (c *respConn) do(ctx context.Context, commands []byte, replies int, each func(i int, v respValue) error) error {
 	if err := c.connect(ctx); err != nil {
 		return err
@@ -164,7 +164,7 @@ func (c *respConn) do(ctx context.Context, commands []byte, replies int, each fu
 		c.disconnect()
 		return errs.Of(errs.NotLeader).With(err) // nothing was sent
 	}
-	// Check ctx after SetDeadline, which would have overwritten an earlier interrupt.
+	// Check ctx only now: a cancellation interrupts requests by setting a past deadline, which SetDeadline above may have overwritten.
 	if err := ctx.Err(); err != nil {
 		return err
 	}
@@ -200,7 +200,7 @@ type replyChecker struct {
 	replicas int64
 }
 
-// reply checks one reply.
+// reply checks one reply to XADD or WAIT.
 func (j *replyChecker) reply(_ int, v respValue) error {
 	if v.kind == ':' {
 		if j.replicas = v.n; j.replicas < int64(j.d.WaitReplicas) {
@@ -223,7 +223,7 @@ func (j *replyChecker) zones() int {
 	return 1 + int(j.replicas)
 }
 
-// replies is the number of replies to a request.
+// replies returns the number of replies to expect for a publish request: one per XADD, and one for WAIT if it is used.
 func (d *RESPDriver) replies(r request) int {
 	if d.WaitReplicas > 0 {
 		return r.messages + 1
@@ -295,7 +295,8 @@ type respPipeline struct {
 	ended    chan struct{}
 }
 
-// pipelineDepth is the capacity of a pipeline's two queues. The workload's Window is the effective limit.
+// pipelineDepth is the capacity of a pipeline's queues of unsent and unanswered requests. In practice Workload.Window limits them
+// first.
 const pipelineDepth = 1024
 
 func newRESPPipeline(d *RESPDriver, c net.Conn, r *bufio.Reader) *respPipeline {
@@ -593,7 +594,8 @@ func parseRESP(r *bufio.Reader, scratch *[]byte, depth int) (respValue, error) {
 	return v, nil
 }
 
-// locate points the strings' data into scratch, once parsing has finished.
+// locate sets the data of every string in the reply to its slice of scratch. Call it after parsing, when scratch can no longer be
+// reallocated.
 func (v *respValue) locate(scratch []byte) {
 	if v.kind != ':' && v.kind != '*' && !v.null {
 		v.data = scratch[v.n : int(v.n)+len(v.data)]

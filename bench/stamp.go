@@ -10,13 +10,15 @@ import (
 	"time"
 )
 
-// In a Timed workload each body begins with a time mark: a magic word, then the message's due time in nanoseconds since epoch.
+// In a workload that measures end-to-end latency, each body begins with a timestamp: a magic word, then the message's due time in
+// nanoseconds since the process started.
 const (
 	timeMarkWord = "due:at: "
 	timeMarkSize = len(timeMarkWord) + 8
 )
 
-// epoch is the origin of time marks. They use the monotonic clock, so publishers and consumers must be in one process.
+// epoch is the zero point of the timestamps in message bodies. They use the monotonic clock, so publishers and consumers must be in
+// one process.
 var epoch = time.Now()
 
 // putTimeMark writes the message's due time over the beginning of its body.
@@ -80,7 +82,7 @@ func parseStamp(body []byte) (Stamp, error) {
 type Ledger struct {
 	mu                  sync.Mutex
 	acknowledged, found map[Stamp]uint32
-	// missing counts the messages that are acknowledged but not yet found.
+	// missing counts the messages whose publish was acknowledged but that no consumer has received yet.
 	missing int64
 }
 
@@ -107,14 +109,14 @@ func (l *Ledger) Found(s Stamp) {
 	}
 }
 
-// Missing is the number of acknowledged messages that have not been found yet.
+// Missing returns the number of acknowledged messages that no consumer has received yet.
 func (l *Ledger) Missing() int64 {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	return l.missing
 }
 
-// onlyAcknowledged returns a ledger of the same acknowledgements in which nothing has been found yet.
+// onlyAcknowledged returns a copy of the ledger with the same acknowledged publishes, but with no message marked as received.
 func (l *Ledger) onlyAcknowledged() *Ledger {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -132,7 +134,7 @@ type Balance struct {
 	Duplicates int64 `json:"duplicates"`
 }
 
-// Balance returns the ledger's totals.
+// Balance counts the acknowledged, lost, unacknowledged and duplicate messages.
 func (l *Ledger) Balance() Balance {
 	l.mu.Lock()
 	defer l.mu.Unlock()

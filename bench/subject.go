@@ -26,7 +26,8 @@ type Subject struct {
 	// Pids returns the process IDs by node ID. It is nil for a cluster that the benchmark did not start, which rules out CPU
 	// accounting and faults.
 	Pids func() map[string]int
-	// Dir is the directory that holds the servers' data, empty if it is not on this machine. Probes run there.
+	// Dir is the directory that holds the servers' data, or empty if it is not on this machine. The disk's fsync latency is measured
+	// there.
 	Dir string
 	// Delay is the artificial delay that the servers add to each fsync.
 	Delay time.Duration
@@ -35,9 +36,10 @@ type Subject struct {
 // SubjectNode is one server.
 type SubjectNode struct {
 	ID string
-	// HTTP, RESP and Endpoint are the addresses of its HTTP port, Valkey port and Endpoint. The last two may be empty.
+	// HTTP, RESP and Endpoint are the addresses of the server's HTTP port, Valkey port and in-process load generator. The last two may
+	// be empty.
 	HTTP, RESP, Endpoint string
-	// Data is its data directory, if it is on this machine.
+	// Data is the server's data directory, if it is on this machine.
 	Data string
 }
 
@@ -106,7 +108,7 @@ func (s *Subject) cluster(ctx context.Context) (wire.Cluster, error) {
 // leaderTimeout bounds the wait for a leader: an election, or a server that has just been started.
 const leaderTimeout = 30 * time.Second
 
-// waitLeader polls cluster until it succeeds.
+// waitLeader polls the nodes until one reports a leader, and returns the cluster status.
 func (s *Subject) waitLeader(ctx context.Context) (wire.Cluster, error) {
 	ctx, cancel := context.WithTimeout(ctx, leaderTimeout)
 	defer cancel()
@@ -122,10 +124,10 @@ func (s *Subject) waitLeader(ctx context.Context) (wire.Cluster, error) {
 	}
 }
 
-// inSyncTimeout bounds the wait for all zones: a restarted server has to catch up, and be stable for a while.
+// inSyncTimeout limits the wait for all zones to be in sync. A restarted server has to catch up and then stay healthy for a while.
 const inSyncTimeout = 2 * time.Minute
 
-// waitInSync waits until a leader is known that counts as many zones as there are servers.
+// waitInSync waits until the leader reports one in-sync zone for each server.
 func (s *Subject) waitInSync(ctx context.Context) (wire.Cluster, error) {
 	ctx, cancel := context.WithTimeout(ctx, inSyncTimeout)
 	defer cancel()
@@ -151,7 +153,7 @@ type Counters struct {
 	Applied float64 `json:"applied"`
 }
 
-// Sub returns what was counted since earlier.
+// Sub returns the increase of each counter since the earlier reading.
 func (c Counters) Sub(earlier Counters) Counters {
 	return Counters{
 		Syncs: c.Syncs - earlier.Syncs, SyncSeconds: c.SyncSeconds - earlier.SyncSeconds,

@@ -13,7 +13,7 @@ import (
 // clockTick is the unit of the CPU times in /proc: USER_HZ, which is 100 on every architecture Linux has.
 const clockTick = 10 * time.Millisecond
 
-// ProcessUsage is what a process has used so far.
+// ProcessUsage is the CPU time, disk writes and memory that a process has used.
 type ProcessUsage struct {
 	// User and System are CPU time, of all threads.
 	User   time.Duration `json:"user"`
@@ -92,12 +92,13 @@ func parseProcessIO(text []byte) int64 {
 
 // MachineUsage is the total CPU time of all CPUs since boot.
 type MachineUsage struct {
-	// Busy is time spent for processes and for the kernel, Stolen what the hypervisor gave to other machines.
+	// Busy is the CPU time used by processes and the kernel. Stolen is the CPU time that the hypervisor gave to other virtual
+	// machines.
 	Busy   time.Duration
 	Stolen time.Duration
 }
 
-// Sub returns what was used since earlier.
+// Sub returns the CPU time used since the earlier reading.
 func (m MachineUsage) Sub(earlier MachineUsage) MachineUsage {
 	return MachineUsage{Busy: m.Busy - earlier.Busy, Stolen: m.Stolen - earlier.Stolen}
 }
@@ -167,7 +168,7 @@ func (m *Meter) read() error {
 type CPUReport struct {
 	// Elapsed is the wall-clock time that the report covers.
 	Elapsed time.Duration `json:"elapsed"`
-	// Processes is the usage of the named processes, Client that of the one that measures.
+	// Processes is the resource usage of each server process, by name. Client is that of the benchmark's own process.
 	Processes map[string]ProcessUsage `json:"processes"`
 	Client    ProcessUsage            `json:"client"`
 	// Others is CPU time that other programs on the machine took, Stolen what the hypervisor took.
@@ -183,7 +184,7 @@ func (r CPUReport) LostCores() float64 {
 	return float64(r.Others+r.Stolen) / float64(r.Elapsed)
 }
 
-// Servers is the CPU time of the named processes together.
+// Servers returns the total CPU time of the server processes.
 func (r CPUReport) Servers() (sum time.Duration) {
 	for _, u := range r.Processes {
 		sum += u.CPU()

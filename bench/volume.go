@@ -17,7 +17,7 @@ type Volume struct {
 	Dir string
 
 	mu sync.Mutex
-	// mounted is closed while the volume is usable.
+	// mounted is a closed channel while the volume is mounted, and an open one from a simulated power loss until the remount.
 	mounted chan struct{}
 }
 
@@ -35,7 +35,7 @@ func NewVolume(ctx context.Context, dir string, bytes int64) (*Volume, error) {
 	return v, os.RemoveAll(filepath.Join(dir, "lost+found"))
 }
 
-// Await blocks between a power loss and the remount.
+// Await waits until the volume is mounted. It blocks only after a simulated power loss.
 func (v *Volume) Await(ctx context.Context) error {
 	v.mu.Lock()
 	mounted := v.mounted

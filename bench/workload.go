@@ -31,12 +31,12 @@ type Workload struct {
 	// Warmup is run first and not measured. Duration is the measured period.
 	Warmup   time.Duration `json:"warmup"`
 	Duration time.Duration `json:"duration"`
-	// Messages, if set, ends the run after this many messages instead, with no warm-up. They must be published if there are publishers, and
-	// acknowledged if there are consumers.
+	// Messages, if set, ends the run after this many messages instead of after Duration, and skips the warm-up. The run ends when its
+	// publishers have published that many and its consumers have acknowledged them.
 	Messages int64 `json:"messages,omitempty"`
 	// Retention is how long the published messages are kept.
 	Retention time.Duration `json:"retention"`
-	// AllZones asks for durability all with each publish.
+	// AllZones makes each publish require that all zones store the message.
 	AllZones bool `json:"allZones,omitempty"`
 	// Keyed gives each message a unique idempotency key. Runs on the same cluster then need different seeds.
 	Keyed bool `json:"keyed,omitempty"`
@@ -51,7 +51,7 @@ type Workload struct {
 	// Groups is the number of consumer groups, named by GroupName. With 0 or 1 there is only Group.
 	Groups int `json:"groups,omitempty"`
 
-	// Stamped starts each body with a Stamp that identifies it.
+	// Stamped starts each body with its publisher and sequence number, so that lost and duplicate messages can be detected.
 	Stamped bool `json:"stamped,omitempty"`
 	// Timed starts each body with its due time, so that consumers can measure end-to-end latency. Publishers and consumers must be in one
 	// process.
@@ -125,7 +125,7 @@ func (w *Workload) MeanSize() float64 {
 	return float64(sum) / float64(len(w.sizes()))
 }
 
-// TopicName names topic i.
+// TopicName returns the name of the workload's i-th topic.
 func (w *Workload) TopicName(i int) string {
 	if w.topics() == 1 {
 		return w.Topic
@@ -133,7 +133,7 @@ func (w *Workload) TopicName(i int) string {
 	return fmt.Sprintf("%s-%d", w.Topic, i%w.topics())
 }
 
-// GroupName names group i.
+// GroupName returns the name of the workload's i-th consumer group.
 func (w *Workload) GroupName(i int) string {
 	if w.groups() == 1 {
 		return w.Group
@@ -148,8 +148,8 @@ func (w *Workload) Consumes(i int) (topic, group string) {
 
 // A Publisher publishes, one request at a time. Only one goroutine calls it.
 type Publisher interface {
-	// Publish sends the next request and waits for the response. due is the time that a Timed body carries. In a Stamped workload, the Ack
-	// must have its Stamp set.
+	// Publish sends the next request and waits for the response. If the workload is Timed, due is written into each body. If it is
+	// Stamped, the returned Ack must have its Stamp set.
 	Publish(ctx context.Context, due time.Time) (Ack, error)
 	Close() error
 }
@@ -169,7 +169,7 @@ type Ack struct {
 	Messages int
 	Bytes    int
 	Zones    int
-	// Stamp is the stamp of the request's last message, in a Stamped workload.
+	// Stamp is the publisher and sequence number of the request's last message. It is set only if Workload.Stamped is.
 	Stamp Stamp
 }
 
@@ -211,7 +211,8 @@ type Result struct {
 	Zones map[int]int64 `json:"zones,omitempty"`
 	// Publish is the latency of publish requests.
 	Publish *Histogram `json:"publish"`
-	// Received and Acknowledged count messages. Receive and Acknowledge are request latencies, excluding empty receives.
+	// Received and Acknowledged count the messages that consumers received and acknowledged. Receive and Acknowledge are the latencies
+	// of those requests, excluding empty receives.
 	Received     int64      `json:"received,omitempty"`
 	Acknowledged int64      `json:"acknowledged,omitempty"`
 	Receive      *Histogram `json:"receive,omitempty"`
@@ -325,7 +326,7 @@ func (r *run) workers(d Driver) ([]worker, error) {
 	return all, nil
 }
 
-// found returns consumer i's callback for each body, or nil if none is needed.
+// found returns the callback that consumer i calls with each message body, or nil if none is needed.
 func (r *run) found(i int, arrivals *recorder) func(body []byte) {
 	if !r.w.Timed && r.hooks.Received == nil {
 		return nil
@@ -343,7 +344,7 @@ func (r *run) found(i int, arrivals *recorder) func(body []byte) {
 	}
 }
 
-// all runs the workers to the end of the run and sets the result's elapsed time.
+// all runs the publishers and consumers until the benchmark ends, and sets the result's elapsed time.
 func (r *run) all(parent context.Context, workers []worker) error {
 	ctx, cancel := context.WithCancel(parent)
 	defer cancel()
@@ -411,10 +412,11 @@ func (r *run) finish(began time.Time) {
 	}
 }
 
-// publishedAll reports whether a run with a message count has published that many.
+// publishedAll reports whether the workload has a message count and that many messages have been published.
 func (r *run) publishedAll() bool { return r.w.Messages > 0 && r.published.Load() >= r.w.Messages }
 
-// done reports whether a run with a message count is complete.
+// done reports whether the workload has a message count, and all of its messages have been published and, if there are consumers,
+// acknowledged.
 func (r *run) done() bool {
 	switch {
 	case r.w.Messages == 0 || r.w.Publishers > 0 && !r.publishedAll():
@@ -464,7 +466,7 @@ func (r *run) publish(ctx context.Context, i int, p Publisher) {
 	}
 }
 
-// count adds an acknowledged request.
+// count adds a successful publish request to the result's totals.
 func (r *Result) count(ack Ack) {
 	r.Messages += int64(ack.Messages)
 	r.Bytes += int64(ack.Bytes)

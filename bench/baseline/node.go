@@ -27,7 +27,7 @@ import (
 	"tercet.dev/tercet/server/wire"
 )
 
-// entriesInFlight is the number of unfinished log entries allowed, the same as in Tercet.
+// entriesInFlight limits the log entries that are proposed but not yet acknowledged. Tercet uses the same limit.
 const entriesInFlight = 4
 
 type peer struct{ name, addr string }
@@ -128,7 +128,7 @@ func (n *node) startRaft() error {
 	conf.LocalID = hraft.ServerID(n.o.id)
 	conf.Logger = n.log.Named("raft")
 	conf.HeartbeatTimeout, conf.ElectionTimeout, conf.LeaderLeaseTimeout = time.Second, time.Second, 500*time.Millisecond
-	// Disable raft's own snapshots; checkpoint triggers them.
+	// Disable raft's periodic snapshots: the node's checkpoint goroutine requests snapshots instead.
 	conf.SnapshotThreshold, conf.SnapshotInterval, conf.TrailingLogs = 1<<40, time.Hour, 1024
 	if err := hraft.BootstrapCluster(conf, store, wal, snapshots, tcp, configuration); err != nil && !errors.Is(err, hraft.ErrCantBootstrap) {
 		return err
@@ -152,7 +152,7 @@ func (n *node) close() error {
 	return errors.Join(err, n.wal.Close(), n.engine.Close())
 }
 
-// lead proposes Init whenever this node becomes the leader. The engine applies only the first.
+// lead proposes the engine's Init command whenever this node becomes the leader. The engine applies only the first Init.
 func (n *node) lead() {
 	defer n.done.Done()
 	for {

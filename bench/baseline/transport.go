@@ -51,7 +51,7 @@ func (w *watermark) reached(index uint64) (n int) {
 	return n
 }
 
-// wait blocks until all followers have index. It returns false if the node closes first.
+// wait blocks until all followers have acknowledged the log entry at index. It returns false if the node closes first.
 func (w *watermark) wait(index uint64) bool {
 	w.mu.Lock()
 	defer w.mu.Unlock()

@@ -22,7 +22,7 @@ type pending[F any] struct {
 	done    func(bench.Ack, error)
 }
 
-// newInOrder starts an inOrder. Its goroutine runs until close.
+// newInOrder starts a goroutine that waits for publish confirmations in the order of sending, until close is called.
 func newInOrder[F any](ctx context.Context, await func(context.Context, F) error) *inOrder[F] {
 	o := &inOrder[F]{ctx: ctx, await: await, queue: make(chan pending[F], 1<<16)}
 	o.waited.Go(func() {
@@ -52,7 +52,8 @@ func (o *inOrder[F]) close() {
 	o.waited.Wait()
 }
 
-// gather waits up to firstMessageWait for a message, then adds those that have already arrived, up to settleAt.
+// gather waits up to firstMessageWait for a message on the channel, then also takes those that have already arrived, up to a batch of
+// settleAt.
 func gather[M any](ctx context.Context, arrived <-chan M, into []M) []M {
 	timer := time.NewTimer(firstMessageWait)
 	defer timer.Stop()

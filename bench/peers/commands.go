@@ -31,7 +31,7 @@ func tercetBench(ctx context.Context, o options, command string, more ...string)
 		args = append(args, "--baseline-binary", binary+"-baseline")
 	}
 	cmd := exec.CommandContext(ctx, binary, args...)
-	cmd.Cancel = func() error { return cmd.Process.Signal(os.Interrupt) } // let it stop its servers
+	cmd.Cancel = func() error { return cmd.Process.Signal(os.Interrupt) } // interrupt instead of kill, so that tercet bench stops its servers
 	cmd.WaitDelay = 10 * time.Second
 	var stderr bytes.Buffer
 	cmd.Stderr = &stderr
@@ -52,7 +52,8 @@ func benchJSON[T any](ctx context.Context, o options, command string) (*T, error
 	return report, err
 }
 
-// injectFaults runs the leader kill and the durability test unless res already has them, and records failures as notes.
+// injectFaults runs the leader-kill and durability benchmarks, unless res already has their results. It records their errors in
+// res.Notes.
 func injectFaults(ctx context.Context, o options, res *results) {
 	kill, durability, patience := "publish --kill leader --rate 3000 --warmup 2s --duration 9s", "durability --duration 45s --every 5s", 3*time.Minute
 	if o.full {
@@ -84,7 +85,7 @@ func injectFaults(ctx context.Context, o options, res *results) {
 	}
 }
 
-// profile writes profiles of each node under load beside the report, and returns the busiest functions.
+// profile writes pprof profiles of each node under load into the report's directory, and returns the functions that used the most CPU.
 func profile(ctx context.Context, o options) (string, error) {
 	dir := filepath.Join(o.out, "profiles")
 	if err := os.RemoveAll(dir); err != nil { // remove an earlier run's profiles

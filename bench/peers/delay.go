@@ -13,8 +13,8 @@ import (
 	"tercet.dev/tercet/bench"
 )
 
-// link returns an address that reaches target with rtt added to each round trip: a TCP proxy, or target itself if rtt is 0.
-// Unlike netem, it needs no privileges and affects no other process. rewrite, unless nil, may edit each chunk that target sends.
+// link returns the address of a TCP proxy to target that adds rtt to each round trip, or target itself if rtt is 0. Unlike netem, the
+// proxy needs no privileges and affects no other process. rewrite, unless nil, may edit each chunk that target sends.
 func (h *host) link(target string, rtt time.Duration, rewrite func([]byte)) (string, error) {
 	if rtt == 0 {
 		return target, nil
@@ -58,7 +58,8 @@ func (h *host) listen(serve func(net.Conn)) (net.Listener, error) {
 	return listener, nil
 }
 
-// relay copies from src to dst, each chunk a fixed delay after it arrived, and closes dst. Chunks overlap in flight, as on a wire.
+// relay copies from src to dst, writing each chunk a fixed delay after it arrived, and then closes dst. It keeps reading while chunks
+// wait, so it adds latency without limiting throughput.
 func relay(dst, src net.Conn, delay time.Duration, rewrite func([]byte)) {
 	defer dst.Close()
 	// An idle Go process rounds its timers up to a millisecond. A timerfd wakes the network poller on time.
@@ -103,9 +104,9 @@ func relay(dst, src net.Conn, delay time.Duration, rewrite func([]byte)) {
 	}
 }
 
-// roundTrip measures the median round trip through a link.
+// roundTrip measures the actual median round-trip time through a proxy that adds the delay rtt.
 func (h *host) roundTrip(rtt time.Duration) (time.Duration, error) {
-	echo, err := h.listen(func(conn net.Conn) { _, _ = io.Copy(conn, conn) }) // the client sees any error
+	echo, err := h.listen(func(conn net.Conn) { _, _ = io.Copy(conn, conn) }) // an echo server; a failure shows up at the client
 	if err != nil {
 		return 0, err
 	}

@@ -9,7 +9,7 @@ import (
 	"strings"
 )
 
-// spread is the minimum, median and maximum of a figure over n rounds.
+// spread is the minimum, median and maximum of a metric over n repeated measurements.
 type spread struct {
 	min, median, max float64
 	n                int
@@ -28,7 +28,7 @@ func spreadOf(values []float64) spread {
 	return spread{v[0], median, v[len(v)-1], len(v)}
 }
 
-// text writes the median and half the range.
+// text formats the median, followed by half the range as a percentage of the median: "12,300 ±4%".
 func (s spread) text(format func(float64) string) string {
 	switch s.n {
 	case 0:
@@ -55,7 +55,7 @@ func countText(n int64) string {
 
 func millisText(ms float64) string { return fmt.Sprintf("%.2f ms", ms) }
 
-// figure is a metric that a row compares.
+// figure is a metric on which systems are compared, such as throughput or p99 latency.
 type figure struct {
 	name string
 	// latency is set if the metric is a latency in milliseconds, so that lower is better.
@@ -76,7 +76,7 @@ func (f figure) format(x float64) string {
 	return rateText(x)
 }
 
-// advantage says how many times better a is than b.
+// advantage returns the factor by which a's median is better than b's: higher for a rate, lower for a latency.
 func (f figure) advantage(a, b spread) float64 {
 	if f.latency {
 		return b.median / a.median
@@ -124,7 +124,7 @@ type peerFigure struct {
 	spread
 }
 
-// rows returns the rows of the comparison.
+// rows returns the rows of the report's table that compares Tercet with the other systems.
 func (r *results) rows() []row {
 	var all []row
 	for i := range r.Lines {

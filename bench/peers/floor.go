@@ -22,10 +22,10 @@ import (
 	"tercet.dev/tercet/wal/disk"
 )
 
-// floor is a stub that does the least a queue with three durable copies can do. Its leader batches the writes of all clients, writes
-// the batch while two followers do the same, and responds when all three have synced. It has no consensus and no store, and overwrites
-// one file. A read costs no I/O and returns copies of the last message. It has one batch in flight and never waits for a larger one, so a
-// system that does either can beat it.
+// floor is a stub queue that gives a lower bound on the cost of storing three durable copies. Its leader batches the writes of all
+// clients, writes the batch while two followers do the same, and responds when all three have fsynced. It has no consensus and no
+// store, and overwrites one file. A read costs no I/O and returns copies of the last message. It has one batch in flight and never
+// waits for a batch to fill, so a system that does either can be faster.
 type floor struct {
 	as  string
 	rtt time.Duration
@@ -191,7 +191,7 @@ func (l *floorLog) write(b []byte) error {
 	return l.file.Sync()
 }
 
-// follow syncs each batch from the leader, and acknowledges it.
+// follow runs a follower: it writes and fsyncs each batch from the leader, and then acknowledges it.
 func (l *floorLog) follow(conn net.Conn) error {
 	in := bufio.NewReaderSize(conn, 256<<10)
 	var head [4]byte
@@ -220,7 +220,7 @@ type floorLeader struct {
 	followers []net.Conn
 
 	mu sync.Mutex
-	// more is signalled when the batch gets a write, and room when the batch is taken for syncing.
+	// more is signalled when a write is added to the pending batch. room is signalled when that batch is handed off to be fsynced.
 	more, room *sync.Cond
 	batch      []byte // the next batch of writes; starts with room for its length prefix
 	waiting    []floorClient
@@ -243,7 +243,7 @@ func (l *floorLeader) topic(name []byte) *floorTopic {
 	return l.topics[string(name)]
 }
 
-// read serves XREADGROUP GROUP group consumer COUNT n BLOCK ms STREAMS topic >.
+// read returns the reply to the command XREADGROUP GROUP group consumer COUNT n BLOCK ms STREAMS topic >.
 func (l *floorLeader) read(args [][]byte) []byte {
 	count, _ := strconv.Atoi(string(args[5])) // no error check: the only client is this program
 	group := string(args[2])
@@ -259,7 +259,8 @@ func (l *floorLeader) read(args [][]byte) []byte {
 	return append(fmt.Appendf(nil, "*1\r\n*2\r\n$1\r\nt\r\n*%d\r\n", count), bytes.Repeat(entry, count)...)
 }
 
-// floorClient is a connection that waits for n copies of one reply.
+// floorClient is a client connection whose n commands are in the next batch. It gets reply once for each when the batch has been
+// fsynced.
 type floorClient struct {
 	conn  net.Conn
 	n     int
@@ -269,7 +270,7 @@ type floorClient struct {
 	last  []byte
 }
 
-// take serves one client. It assumes that pipelined commands are all of the same kind.
+// take serves the RESP commands of one client connection. It assumes that pipelined commands are all of the same kind.
 func (l *floorLeader) take(conn net.Conn) error {
 	in := resp.NewReader(conn, nil)
 	for {
@@ -297,7 +298,7 @@ func (l *floorLeader) take(conn net.Conn) error {
 	}
 }
 
-// add puts a command, and those that arrived with it, into the next batch.
+// add appends a write command, and any pipelined commands that are already buffered, to the next batch.
 func (l *floorLeader) add(c floorClient, args [][]byte, in *resp.Reader) (err error) {
 	defer l.more.Signal()
 	l.mu.Lock()

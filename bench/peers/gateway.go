@@ -22,12 +22,13 @@ import (
 type gatewayShape struct {
 	warmup, duration time.Duration
 	rounds           int
-	backlog          int64 // messages that are received and acknowledged
+	backlog          int64 // number of messages to receive and acknowledge
 	requests         int   // number of redis-benchmark requests
 	entries          int64 // number of entries that the bridge copies
 }
 
-// gatewayBench measures the overhead of the gateway, the bridge and the pass-through, alternating with direct access to the server.
+// gatewayBench measures the overhead of Tercet's gateway, stream bridge and pass-through proxy, by comparing them with direct access
+// to a Redis server.
 type gatewayBench struct {
 	o      options
 	s      gatewayShape
@@ -127,7 +128,7 @@ func (g *gatewayBench) measure(ctx context.Context, w bench.Workload, d prepared
 	}, r, nil
 }
 
-// medianOf returns the median of each figure separately.
+// medianOf returns the median of each field over all measurements.
 func medianOf(all []taken) taken {
 	pick := func(f func(t taken) float64) float64 {
 		var v []float64
@@ -203,7 +204,8 @@ func (g *gatewayBench) operations(ctx context.Context) error {
 					return fmt.Errorf("%s: %w", x.name, err)
 				}
 				g.note("%s, directly %v: p50 %.3f ms, %.0f/s", x.name, way, t.p50, t.rate)
-				// The FLUSHALL between runs also deletes the gateway's secret, so a gateway started later would create a new one.
+				// Empty the Redis server between runs. FLUSHALL also deletes the secret that the gateway stores there, so a gateway
+				// started later would create a new one.
 				if _, err := redisCommand(ctx, addr, "FLUSHALL"); err != nil {
 					return err
 				}
@@ -239,7 +241,8 @@ func on(cpu, program string, args ...string) (string, []string) {
 	return "taskset", append([]string{"-c", cpu, program}, args...)
 }
 
-// passed measures the pass-through with one placement on CPUs. others is the CPU of the Redis server and of redis-benchmark.
+// passed compares redis-benchmark's throughput directly and through a Tercet node's pass-through proxy. The node is pinned to the CPU
+// own, and the Redis server and redis-benchmark to the CPU others.
 func (g *gatewayBench) passed(ctx context.Context, where, others, own string) error {
 	benchmark, err := which("redis-benchmark")
 	if err != nil {
@@ -351,7 +354,8 @@ func pipelined(ctx context.Context, cpu, program, addr string, requests int) (ma
 	return rates, nil
 }
 
-// bridge copies a stream from a server to three nodes, and to another server for comparison.
+// bridge measures how fast `tercet bridge` copies a stream from a Redis server to a three-node Tercet cluster and, for comparison, to
+// another Redis server.
 func (g *gatewayBench) bridge(ctx context.Context) error {
 	source, from, err := g.server(ctx, "source", "")
 	if err != nil {

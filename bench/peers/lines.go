@@ -15,21 +15,22 @@ type line struct {
 	Title string         `json:"title"`
 	Set   string         `json:"set"`
 	W     bench.Workload `json:"workload"`
-	// Contenders are the systems and client types to measure. They take turns, Rounds times.
+	// Contenders are the systems and client types to measure. Each of them is measured Rounds times, alternating with the others.
 	Contenders []contender `json:"contenders"`
 	Rounds     int         `json:"rounds"`
 	// Drain publishes W.Messages first, and measures how fast consumers then receive and acknowledge them.
 	Drain bool `json:"drain,omitempty"`
 	// List, if set, names the workload of Valkey list commands that the clients run instead of publishing.
 	List string `json:"list,omitempty"`
-	// Latency compares latency instead of throughput: end to end if W.Timed, else of a publish.
+	// Latency makes the report compare latency instead of throughput: end-to-end latency if W.Timed is set, and otherwise publish
+	// latency.
 	Latency bool `json:"latency,omitempty"`
 }
 
 // The named sets of workloads.
 const (
 	setReport = "report"
-	setLists  = "lists" // list commands; also part of the report
+	setLists  = "lists" // workloads of Valkey list commands; the report includes them too
 	setValkey = "valkey"
 	setExtra  = "extra" // workloads that run only when requested by name
 )
@@ -54,8 +55,8 @@ const (
 
 const (
 	zoneRTT = time.Millisecond
-	// linePath names the workload that counts the fsyncs and network round trips of a publish. It delays each by pathStep, which is far
-	// above the noise, and measures the added latency.
+	// linePath is the name of the workload that counts how many fsyncs and network round trips a publish waits for. It adds the delay
+	// pathStep, far above the noise, to each of them, and measures the increase in latency.
 	linePath = "path"
 	pathStep = 5 * time.Millisecond
 )
@@ -75,7 +76,8 @@ func both(system string, ways ...string) []contender {
 	return all
 }
 
-// contenders returns Tercet with each of the given client types, the peers that fsync, and the floor (a stub that only fsyncs).
+// contenders returns the systems that most workloads measure: Tercet with each of the given client types, the other queues that fsync,
+// and the fsync-only stub.
 func contenders(variant string, ways ...string) []contender {
 	all := both(sysTercet+variant, ways...)
 	for _, name := range []string{sysValkey, sysAlways, sysRabbit, sysFloor} {

@@ -43,7 +43,7 @@ func main() {
 	}
 }
 
-// options are the flags.
+// options holds the command-line flags.
 type options struct {
 	bin, dir, out   string
 	lines, systems  string
@@ -142,7 +142,7 @@ func allSystems(bin string) []system {
 	)
 }
 
-// trial reports whether the run only has to show that everything works.
+// trial reports whether -duration is under a second, which selects small workloads that only check that the benchmarks work.
 func (o options) trial() bool { return o.measure > 0 && o.measure < time.Second }
 
 func (o options) shape() shape {
@@ -174,7 +174,7 @@ func (o options) chosen(s shape, sets ...string) ([]line, error) {
 	}), nil
 }
 
-// without removes the systems and client types that drop selects from each workload.
+// without removes from each workload the systems and client types for which drop returns true.
 func without(lines []line, drop func(contender) bool) []line {
 	for i := range lines {
 		lines[i].Contenders = slices.DeleteFunc(slices.Clone(lines[i].Contenders), drop)
@@ -288,7 +288,7 @@ func compare(ctx context.Context, o options, set string) error {
 	return errors.Join(err, o.print(set, markdown(r.results, nil)))
 }
 
-// print prints a command's result and, with -out, also writes it there.
+// print writes a command's result to standard output and, if the -out flag is set, to COMMAND.md in that directory.
 func (o options) print(command, text string) error {
 	fmt.Print(text)
 	if o.out == "" {

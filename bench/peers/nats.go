@@ -18,7 +18,7 @@ import (
 // jetStream is NATS with file-backed streams of three replicas, built from the version that this module's go.mod pins.
 type jetStream struct {
 	as, binary string
-	// sync is sync_interval; empty for the server's default.
+	// sync is the NATS server's sync_interval setting, or empty for its default.
 	sync string
 	says string
 	rtt  time.Duration
@@ -37,7 +37,7 @@ func (s jetStream) missing() string {
 type jetStreamCluster struct {
 	s         jetStream
 	processes []*process
-	urls      map[string]string // by server name
+	urls      map[string]string // client URLs by server name
 	text      string
 }
 

@@ -67,13 +67,13 @@ func (h *host) start(dir, name string, env []string, binary string, args ...stri
 // stop kills the process group. If grace is positive, it first sends SIGTERM and waits that long.
 func (p *process) stop(grace time.Duration) {
 	if grace > 0 {
-		_ = syscall.Kill(-p.PID, syscall.SIGTERM) // it may have exited
+		_ = syscall.Kill(-p.PID, syscall.SIGTERM) // ignore the error: the process may have exited
 		select {
 		case <-p.Done():
 		case <-time.After(grace):
 		}
 	}
-	p.killed.Do(func() { _ = syscall.Kill(-p.PID, syscall.SIGKILL) }) // only once, because the pid can be reused afterwards
+	p.killed.Do(func() { _ = syscall.Kill(-p.PID, syscall.SIGKILL) }) // kill only once, because the pid can be reused afterwards
 	<-p.Done()
 }
 

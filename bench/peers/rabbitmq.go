@@ -49,8 +49,8 @@ func (r rabbitMQ) missing() string {
 	return ""
 }
 
-// directory returns the port that nodes use for epmd. With an added round-trip delay it is a proxy, which replaces each node's port with
-// that of a delaying link.
+// directory returns the port at which the RabbitMQ nodes reach epmd, the Erlang port mapper. To add network delay, this is a proxy
+// that rewrites epmd's replies, so that the nodes connect to each other through delaying proxies.
 func (r rabbitMQ) directory(h *host, epmd int, nodes ...int) (string, error) {
 	links := map[uint16]uint16{}
 	for _, port := range nodes {
@@ -215,7 +215,7 @@ func (c *rabbitCluster) stop() {
 
 // dial opens a connection with one channel.
 func (c *rabbitCluster) dial() (*amqp.Connection, *amqp.Channel, error) {
-	// The first node declares the queues, and so leads them.
+	// Connect to the first node. Queues are declared through it, which makes it their leader.
 	conn, err := amqp.Dial(c.urls[0])
 	if err != nil {
 		return nil, nil, err
@@ -227,7 +227,7 @@ func (c *rabbitCluster) dial() (*amqp.Connection, *amqp.Channel, error) {
 	return conn, ch, nil
 }
 
-// queueName names the queue of a topic and a group: each group has a queue of its own.
+// queueName returns the name of the RabbitMQ queue for a topic and consumer group. Each group has its own queue.
 func queueName(topic, group string) string {
 	if group == "" {
 		return topic

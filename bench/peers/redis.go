@@ -14,7 +14,7 @@ import (
 	"tercet.dev/tercet/bench"
 )
 
-// redis is Valkey, or Redis where that is missing: one primary and two replicas. Each fsyncs its append-only file before it
+// redis runs Valkey, or Redis if Valkey is not installed, as one primary and two replicas. Each fsyncs its append-only file before it
 // sends any reply, so a replica's acknowledgement to WAIT follows its fsync.
 type redis struct {
 	as  string

@@ -18,11 +18,11 @@ func render(r *results, dir string, png bool) error {
 	return err
 }
 
-// page is Markdown under construction.
+// page builds the Markdown text of a report.
 type page struct {
 	strings.Builder
 	*results
-	// charts are Markdown images by name.
+	// charts maps each chart's name to the Markdown that embeds its image.
 	charts map[string]string
 }
 
@@ -33,7 +33,7 @@ func (p *page) paragraph(format string, args ...any) {
 	}
 }
 
-// table appends a table. Its first column is text, and the others are aligned by align.
+// table appends a Markdown table. align is the delimiter cell, such as "--:", for all columns but the first.
 func (p *page) table(align string, head []string, rows [][]string) {
 	text := "| " + strings.Join(head, " | ") + " |\n|---|" + strings.Repeat(align+"|", len(head)-1) + "\n"
 	for _, cells := range rows {
@@ -142,7 +142,7 @@ func (p *page) path() {
 	}
 }
 
-// extras lists all results of the workloads that run only when requested by name.
+// extras appends a table of results for each optional workload, which runs only when requested by name.
 func (p *page) extras() {
 	for i := range p.Lines {
 		if l := &p.Lines[i]; l.Set == setExtra {
@@ -197,7 +197,7 @@ func (p *page) systems() {
 	p.table("---", []string{"system", "an acknowledged publish is"}, cells)
 }
 
-// notes lists everything that is missing or failed.
+// notes appends the report's Notes section: skipped systems, invalid workloads and failed measurements.
 func (p *page) notes() {
 	var items []string
 	add := func(format string, args ...any) {

@@ -30,7 +30,7 @@ type results struct {
 
 	Kill       *bench.DisruptReport    `json:"kill,omitempty"`
 	Durability *bench.DurabilityReport `json:"durability,omitempty"`
-	// Profiles has each node's busiest functions.
+	// Profiles lists the functions that used the most CPU on each node, as pprof prints them.
 	Profiles string `json:"profiles,omitempty"`
 	// Notes list the failures that belong to no particular workload.
 	Notes []string `json:"notes,omitempty"`
@@ -50,20 +50,22 @@ type lineResult struct {
 	Done []round `json:"done"`
 }
 
-// round is one measurement of every system on a workload, between two disk probes.
+// round holds one measurement of every system on a workload, and the disk's fsync time before and after them.
 type round struct {
 	Probes [2]time.Duration `json:"probes"`
 	Turns  []measurement    `json:"turns"`
-	// Disturbed says why the round does not count.
+	// Disturbed says why these measurements are invalid, such as a slow disk or other load on the machine. It is empty if they are
+	// valid.
 	Disturbed string `json:"disturbed,omitempty"`
 }
 
 // measurement is the result of one system and client type in one round of a workload.
 type measurement struct {
 	Contender contender `json:"contender"`
-	// Rate counts messages per second: acknowledged by consumers if there are any, else published.
+	// Rate is the throughput in messages per second: of acknowledgements if the workload has consumers, and otherwise of publishes.
 	Rate float64 `json:"rate"`
-	// P50 and P99 are microseconds: end to end in a timed workload, else of a publish, or of a receive without publishers.
+	// P50 and P99 are latency percentiles in microseconds. They measure end-to-end latency if the workload is timed, receive latency
+	// if it has no publishers, and otherwise publish latency.
 	P50    int64            `json:"p50us"`
 	P99    int64            `json:"p99us"`
 	Failed map[string]int64 `json:"failed,omitempty"`
@@ -92,7 +94,8 @@ func (r *results) line(name string) *lineResult {
 	return nil
 }
 
-// resume checks that workloads measured at this git revision may be added to the stored results.
+// resume returns an error unless the stored results were measured at the git revision version, so that new results may be added to
+// them.
 func (r *results) resume(version string) error {
 	// Ignore "-dirty": writing the report itself modifies the working tree.
 	if strings.TrimSuffix(version, "-dirty") != strings.TrimSuffix(r.Version, "-dirty") {

@@ -26,7 +26,7 @@ const (
 	notInstalled = "not installed: "
 )
 
-// runner measures workloads. Each system keeps running from its first workload to its last.
+// runner measures workloads on each system. It starts a system before the first workload that uses it, and stops it after the last.
 type runner struct {
 	host    *host
 	dir     string // directory for the servers' data
@@ -35,11 +35,11 @@ type runner struct {
 	results *results
 	// save stores the results so far. It is called after each workload.
 	save func() error
-	// deadline is the time after which each workload is measured for only one round.
+	// deadline is the time after which each workload is measured only once instead of repeatedly.
 	deadline time.Time
 	// spare is the time left for repeating disturbed or failed measurements.
 	spare time.Duration
-	// smoke ignores disturbances, and always repeats a failed measurement.
+	// smoke is set in a smoke test, which ignores noise from the disk and other programs, and always repeats a failed measurement.
 	smoke bool
 
 	clusters map[string]cluster
@@ -64,7 +64,7 @@ func (r *runner) run(ctx context.Context, lines []line) error {
 		}
 	}
 	for range 5 {
-		r.probe(ctx) // the baseline fsync time for the first workload
+		r.probe(ctx) // collect samples of the usual fsync time before the first workload
 	}
 	for i, l := range lines {
 		r.view.line(i, len(lines), l)
@@ -154,13 +154,13 @@ func (r *runner) stop(name string) {
 	os.RemoveAll(filepath.Join(r.dir, name))
 }
 
-// mayRepeat subtracts a wasted attempt from the spare time, and reports whether there is time for another.
+// mayRepeat charges the time since began to the time budget for retries, and reports whether there is time for another attempt.
 func (r *runner) mayRepeat(began time.Time) bool {
 	r.spare -= time.Since(began)
 	return r.smoke || r.spare > 0 && time.Now().Before(r.deadline)
 }
 
-// line measures all rounds of one workload. Every other round runs the systems in reverse order.
+// line measures one workload on all its systems, l.Rounds times. Every other repetition runs the systems in reverse order.
 func (r *runner) line(ctx context.Context, l line) lineResult {
 	done := lineResult{line: l}
 	order := slices.DeleteFunc(slices.Clone(l.Contenders), func(c contender) bool { return r.cluster(ctx, c.System) == nil })
@@ -203,12 +203,13 @@ func (r *runner) round(ctx context.Context, l line, order []contender) round {
 	return this
 }
 
-// slowProbe reports whether a probe failed or took more than twice the usual time. Differences of under 0.25 ms are noise.
+// slowProbe reports whether a measurement of the disk's fsync time failed or was more than twice the usual time. Differences of under
+// 0.25 ms are noise.
 func slowProbe(probe, usual time.Duration) bool {
 	return probe == 0 || probe > usual+max(usual, 250*time.Microsecond)
 }
 
-// disturbance says why a round does not count, or returns "".
+// disturbance returns why the round's measurements are invalid (a slow disk, or CPU taken by other programs), or "" if they are valid.
 func (d *round) disturbance(usual time.Duration) string {
 	for _, probe := range d.Probes {
 		if slowProbe(probe, usual) {
@@ -309,7 +310,8 @@ func (r *runner) measure(ctx context.Context, l line, who contender) (m measurem
 	return r.metered(c, w, func(hooks bench.Hooks) (*bench.Result, error) { return c.run(ctx, w, who.Way, hooks) })
 }
 
-// withKernelThreads adds the kernel's threads to a system's processes. Journalling and writeback are its work, not a disturbance.
+// withKernelThreads adds the kernel's threads to the pids of a system under test. Their journalling and writeback then count as that
+// system's CPU time instead of as outside load.
 func withKernelThreads(pids map[string]int) map[string]int {
 	pids = maps.Clone(pids)
 	if name, _ := os.ReadFile("/proc/2/comm"); string(name) == "kthreadd\n" { // pid 2 is kthreadd only outside a container
@@ -321,7 +323,7 @@ func withKernelThreads(pids map[string]int) map[string]int {
 	return pids
 }
 
-// metered runs a workload and accounts for CPU time.
+// metered runs a workload and returns its throughput, latency and CPU time per message.
 func (r *runner) metered(c cluster, w bench.Workload, run func(bench.Hooks) (*bench.Result, error)) (m measurement, err error) {
 	var meter *bench.Meter
 	var cpu bench.CPUReport

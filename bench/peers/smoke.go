@@ -50,7 +50,7 @@ func smoke(ctx context.Context, o options) error {
 	return nil
 }
 
-// outcome returns the last line of a smoke run, which names any driver that was skipped.
+// outcome returns the summary that a smoke test prints last. It names any system that was skipped.
 func (r *results) outcome(took time.Duration) string {
 	var left []string
 	for _, s := range r.Systems {
@@ -79,7 +79,7 @@ func smokeFaults(ctx context.Context, o options) error {
 			return err
 		}
 	}
-	// With this seed, the run begins with a kill of two servers and a pause.
+	// With seed 228, the first faults are a kill of two servers and a pause.
 	proof, err := benchJSON[bench.DurabilityReport](ctx, o, "durability --faults kill,pause --duration 10s --every 2s --seed 228"+load)
 	if err != nil {
 		return err

@@ -26,14 +26,14 @@ const (
 // gauge is a resource measurement, such as memory use, that must stop growing during a soak test.
 type gauge struct {
 	name, unit string
-	// A gauge counts as growing if its median in the last third of the run exceeds the middle third's by more than the fraction share plus
-	// the constant slack.
+	// share and slack are the tolerances for growth. The gauge is growing if its median in the last third of the run exceeds the
+	// middle third's median * (1 + share) + slack.
 	share, slack float64
 	read         func() (float64, error)
 	samples      []float64
 }
 
-// thirds returns the medians of the three thirds of the samples.
+// thirds splits the samples into the first, middle and last third of the run, and returns the median of each.
 func (g *gauge) thirds() (medians [3]float64) {
 	for i, n := 0, len(g.samples); i < 3; i++ {
 		medians[i] = spreadOf(g.samples[i*n/3 : (i+1)*n/3]).median

@@ -30,13 +30,13 @@ const (
 	streamLength = "50000"
 )
 
-// soakLoad is several workloads that run at once, spread over all nodes.
+// soakLoad is the soak test's load: several workloads that run at once, spread over all nodes.
 type soakLoad struct {
 	c     *tercetCluster
 	parts []soakPart
-	// latency has the publish latencies since it was last replaced.
+	// latency collects publish latencies. Each sample of the p99 replaces it with an empty histogram.
 	latency atomic.Pointer[bench.Histogram]
-	// jobs and batches count deliveries to the handlers that sometimes fail.
+	// jobs and batches count the deliveries to the job handler and the push endpoint, which both fail periodically on purpose.
 	jobs, batches atomic.Int64
 }
 
@@ -158,7 +158,7 @@ func (l *soakLoad) serveBatches(ctx context.Context, topic string) error {
 	return httpDelete(context.WithoutCancel(ctx), url+"/"+made.ID)
 }
 
-// trim bounds a stream until ctx ends.
+// trim periodically trims a Valkey stream to streamLength entries, until ctx ends.
 func (l *soakLoad) trim(ctx context.Context, stream string) error {
 	for tick := time.Tick(2 * time.Second); ; {
 		select {
@@ -186,7 +186,7 @@ func (l *soakLoad) table(results []*bench.Result) string {
 		failEvery, bench.FormatCount(float64(l.jobs.Load())), bench.FormatCount(float64(l.batches.Load())))
 }
 
-// timedDriver records the latency of every publish in the current histogram.
+// timedDriver wraps a driver and records the latency of every publish in the histogram that its field to points at.
 type timedDriver struct {
 	prepared
 	to *atomic.Pointer[bench.Histogram]

@@ -12,7 +12,7 @@ type system interface {
 	name() string
 	// promise describes in one line the durability of an acknowledged publish, and the fsync policy.
 	promise() string
-	// missing names what is not installed and the command that installs it, or is empty.
+	// missing returns the command that installs the system, or "" if it is installed.
 	missing() string
 	// start starts the servers in dir and returns when they serve.
 	start(ctx context.Context, h *host, dir string) (cluster, error)
@@ -24,7 +24,8 @@ type cluster interface {
 	version() string
 	// pids are the servers' processes by name.
 	pids() map[string]int
-	// run creates a workload's topics and groups, and runs it with clients of type way. The topics' names must be new.
+	// run creates a workload's topics and consumer groups, and runs the workload. way selects the client type, such as HTTP or RESP.
+	// The topics' names must be new.
 	run(ctx context.Context, w bench.Workload, way string, hooks bench.Hooks) (*bench.Result, error)
 	// clean deletes the workload's topics and their messages, if the system can.
 	clean(ctx context.Context, w bench.Workload) error
@@ -34,9 +35,9 @@ type cluster interface {
 
 // The client types ("ways") with which a system can be driven.
 const (
-	// wayNative is the system's own client, the only type that most systems have.
+	// wayNative is the client type that uses a system's own protocol. Most systems have no other.
 	wayNative = ""
-	// wayLeader is publishers inside the leader's process.
+	// wayLeader is the client type whose publishers run inside the leader's process.
 	wayLeader = "leader"
 	wayHTTP   = "http"
 	wayRESP   = "resp"
@@ -46,7 +47,7 @@ const (
 	atFollower = "-follower"
 )
 
-// contender is a system together with a client type.
+// contender is a system under test together with the client type that drives it, such as Tercet over HTTP.
 type contender struct {
 	System string `json:"system"`
 	Way    string `json:"way,omitempty"`

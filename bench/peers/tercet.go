@@ -12,7 +12,7 @@ import (
 	"tercet.dev/tercet/internal/launch"
 )
 
-// tercet is the program under test, or bench/baseline, which is started in the same way.
+// tercet describes how to start a cluster of Tercet, or of the reference server in bench/baseline, which takes the same flags.
 type tercet struct {
 	// as is the system's name in reports, and binary the program's path.
 	as, binary string
@@ -125,7 +125,8 @@ func (c *tercetCluster) leader(ctx context.Context) (int, error) {
 	}
 }
 
-// node returns the index of the node that a client type connects to.
+// node returns the index of the node to connect to: a follower if the client type way has the follower suffix, and otherwise the
+// leader.
 func (c *tercetCluster) node(ctx context.Context, way string) (int, error) {
 	i, err := c.leader(ctx)
 	if strings.HasSuffix(way, atFollower) {
@@ -159,7 +160,8 @@ func (c *tercetCluster) run(ctx context.Context, w bench.Workload, way string, h
 	return nil, fmt.Errorf("unknown client type %q for %s", way, c.t.as)
 }
 
-// clean deletes the topics. The baseline cannot, so its messages stay until their 60 s retention ends.
+// clean deletes the workload's topics. The reference server in bench/baseline cannot delete topics, so its messages stay until their
+// 60 s retention ends.
 func (c *tercetCluster) clean(ctx context.Context, w bench.Workload) error {
 	if c.t.as == sysRaftWAL {
 		return nil

@@ -30,7 +30,7 @@ func newView(out *os.File) *view {
 	return &view{out: out, terminal: term.IsTerminal(int(out.Fd())), started: time.Now()}
 }
 
-// clear erases the status line, and show draws it. Callers hold mu.
+// clear erases the terminal's status line. The caller holds mu.
 func (v *view) clear() {
 	if v.terminal {
 		fmt.Fprint(v.out, "\r\x1b[K")
@@ -65,7 +65,7 @@ func (v *view) note(format string, args ...any) {
 	v.show("")
 }
 
-// line shows the start of workload i of n.
+// line prints the heading of workload i of n, and resets the progress display.
 func (v *view) line(i, n int, l line) {
 	v.note("\n%s %s: %s", time.Since(v.started).Round(time.Second), l.Name, l.Title)
 	v.mu.Lock()
