@@ -168,7 +168,7 @@ func cmdACLGetUser(c *conn, a [][]byte) {
 	}
 }
 
-// requestContext returns a context that ends after Limits.RequestTimeout.
+// requestContext returns a context that times out after Limits.RequestTimeout.
 func (c *conn) requestContext() (context.Context, context.CancelFunc) {
 	return context.WithTimeout(context.Background(), c.s.limits.RequestTimeout)
 }
@@ -176,14 +176,14 @@ func (c *conn) requestContext() (context.Context, context.CancelFunc) {
 // validUser reports whether a user may have that name.
 func validUser(name string) bool { return acl.ValidName(name) && len(name) <= 1024 }
 
-// validRule reports whether a rule can be stored in a space-separated list. Passwords may contain spaces because only their hash is stored,
-// and selectors because they are split at spaces.
+// validRule reports whether an ACL rule can be stored in a space-separated list. Password rules may contain spaces because only the hash is
+// stored, and selector rules in parentheses because they are split at spaces.
 func validRule(rule string) bool {
 	return !acl.HasBlanks(rule) || strings.HasPrefix(rule, ">") || strings.HasPrefix(rule, "<") || strings.HasPrefix(rule, "(")
 }
 
-// changingUsers runs a change to the users. If that deletes the client's own user or revokes a channel it is subscribed to, the client is
-// disconnected after the reply.
+// changingUsers runs change, which modifies ACL users. If that deletes the client's own user or revokes a channel it is subscribed to, the
+// client is disconnected after the reply.
 func (c *conn) changingUsers(change func()) {
 	c.changesUsers.Store(true)
 	change()

@@ -26,7 +26,8 @@ const (
 	auditedRateLimited
 )
 
-// auditEvery is the interval for rate-limited audit lines. auditKeysMax limits the entries kept to enforce it.
+// auditEvery is the minimum interval between rate-limited audit lines for one user, command and key. auditKeysMax limits how many such
+// combinations are remembered.
 const (
 	auditEvery   = time.Minute
 	auditKeysMax = 1024
@@ -46,7 +47,7 @@ type audits struct {
 
 type auditKey struct{ user, command, key string }
 
-// due reports whether another line may be written and, if so, records the time.
+// due reports whether auditEvery has passed since the last audit line for this user, command and key. If so, it records the current time.
 func (l *audits) due(user, command string, key []byte) bool {
 	now := time.Now()
 	l.mu.Lock()

@@ -23,7 +23,7 @@ func signal(ch chan struct{}) {
 	}
 }
 
-// ending says why a blocked client's wait ended.
+// ending is the reason why a client's blocking command stopped waiting.
 type ending uint8
 
 const (
@@ -39,12 +39,13 @@ const (
 // nothing is delivered to a client that has left.
 type wait struct {
 	c *conn
-	// wake is signalled when there is an outcome.
+	// wake is signalled when the blocking command has a result.
 	wake  chan struct{}
 	timer *time.Timer
 	time  <-chan time.Time
 	from  chan unblock
-	// gone is closed when the client disconnects, with the error in goneErr. watched is closed when the goroutine that detects this exits.
+	// gone is closed when the client disconnects; goneErr then holds the read error. watched is closed when the goroutine that detects
+	// disconnects has exited.
 	gone    chan struct{}
 	goneErr error
 	watched chan struct{}
@@ -53,7 +54,8 @@ type wait struct {
 // aheadMax limits the input read from a blocked client. A disconnect after more than this is not detected.
 const aheadMax = 64 << 10
 
-// block puts the client into the blocked state. The caller must first wait for the client's earlier commands (settle).
+// block marks the client as blocked and starts watching for its disconnect. The caller must first call settle, which waits for the client's
+// earlier commands.
 func (c *conn) block(timeout time.Duration) *wait {
 	b := &wait{c: c, wake: make(chan struct{}, 1), from: make(chan unblock, 1), gone: make(chan struct{}), watched: make(chan struct{})}
 	// Submit the client's buffered commands first: they alias the read buffer, which moves when input is read during the wait.
@@ -138,7 +140,8 @@ func (b *wait) next() ending {
 
 const errUnblocked = "UNBLOCKED client unblocked via CLIENT UNBLOCK"
 
-// finishWait writes the reply of a wait that ended without a result.
+// finishWait writes the reply to a blocking command that got no result: null after a timeout, an error after CLIENT UNBLOCK ERROR or an ACL
+// change, and nothing if the client has disconnected.
 func (c *conn) finishWait(e ending) {
 	switch e {
 	case unblockedError:
@@ -152,7 +155,7 @@ func (c *conn) finishWait(e ending) {
 	}
 }
 
-// waitSlice is how long a read waits on the leader before it is sent again.
+// waitSlice is the longest that one attempt of a blocking read waits on the leader. A longer BLOCK timeout takes several attempts.
 const waitSlice = 10 * time.Minute
 
 // blockedAfter is how long a read may take before the client is marked as blocked.
@@ -168,8 +171,8 @@ type outcome struct {
 // await repeats a blocking read until it has a result, times out after block, or is interrupted. Entries that were delivered are sent even
 // if the wait was interrupted at the same moment.
 //
-// ask makes one attempt. It must stop waiting after the duration slice or when the context waiting ends; ctx ends when its result is no
-// longer wanted. tell writes the reply, or returns false for an empty result.
+// ask makes one attempt. It must stop waiting for entries after the duration slice or when the context named waiting is cancelled; ctx is
+// cancelled when the result is no longer wanted. tell writes the reply, or returns false for an empty result.
 func (c *conn) await(block, slice time.Duration, ask func(ctx, waiting context.Context, slice time.Duration) outcome, tell func(o *outcome) bool) {
 	started := time.Now()
 	left := func() time.Duration { return max(block-time.Since(started), 0) }
@@ -261,7 +264,7 @@ func (c *conn) readBlocking(op *operation) {
 		c.formatAnswer(&a, err, op)
 		return
 	}
-	// Pin XREAD's "$" and "+" to the IDs that they stood for at the first attempt.
+	// Replace the special IDs "$" and "+" with the stream IDs that the first attempt resolved them to, so that retries miss no entry.
 	for i := range a.Stream.Reads {
 		p := &q.Stream.Streams[i]
 		if p.New || p.Tail {

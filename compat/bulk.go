@@ -27,7 +27,8 @@ func (c *conn) submitBulk(op *operation) {
 	c.submit(cmd, op.format, st, c.replyRoom(op))
 }
 
-// stageBulk uploads an encoded command and returns the one that applies it. After an error nothing has happened.
+// stageBulk uploads an oversized encoded command in parts, and returns the small command that makes the engine apply the upload. After an
+// error the command has had no effect.
 func (c *conn) stageBulk(cmd []byte) ([]byte, *staging, error) {
 	if err := c.checkBulk(cmd); err != nil {
 		return nil, nil, err
@@ -59,8 +60,8 @@ func (c *conn) checkBulk(cmd []byte) error {
 	return nil
 }
 
-// propose proposes a write that refers to staged uploads, and waits for its result. Unlike a context's deadline, its timeout excludes time
-// spent waiting for scripts.
+// propose proposes a write and waits for its result; staged holds the write's uploads, if any. The request timeout does not count time
+// spent waiting for the leader to run scripts, which a context deadline would.
 func (c *conn) propose(cmd []byte, staged *staging) (raft.Reply, error) {
 	reply, err := c.s.backend.Propose(context.Background(), raft.Proposal{Command: cmd, Timeout: c.s.limits.RequestTimeout})
 	staged.end(err != nil || reply.Code != errs.OK)
@@ -68,7 +69,7 @@ func (c *conn) propose(cmd []byte, staged *staging) (raft.Reply, error) {
 	return reply, err
 }
 
-// uploadable reports whether a command that can exceed a log entry is sent whole as an upload.
+// uploadable reports whether a command of this kind is uploaded in parts when it is too large for one log entry.
 func uploadable(cmd engine.Command) bool {
 	return cmd.Kind() == engine.CmdCall || cmd.Kind() == engine.CmdKeyDelete
 }

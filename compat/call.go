@@ -11,7 +11,8 @@ import (
 	"tercet.dev/tercet/internal/kv"
 )
 
-// callHandler returns the handler of a command of the table in internal/kv: the engine gets the arguments and returns the reply.
+// callHandler returns the handler for a data command that package internal/kv implements. The handler passes the raw arguments to the
+// engine, which executes the command and returns the reply.
 func callHandler(cmd *kv.Command) handler {
 	h := handler{call: cmd, build: func(c *conn, a [][]byte) (operation, bool) {
 		if cmd.Name == "move" && c.s.databases() == 1 {
@@ -40,16 +41,16 @@ func (c *conn) callOperation(cmd *kv.Command, a [][]byte) operation {
 	return op
 }
 
-// rowOperation builds the operation for the named command from the internal/kv command table, for a command that also has an older handler
-// in this package. a[key] is the command's only key.
+// rowOperation builds an operation that runs the internal/kv implementation of the named command, for commands such as SET that this
+// package also implements. a[key] is the command's only key; its database prefix is removed.
 func (c *conn) rowOperation(name string, a [][]byte, key int) operation {
 	a = slices.Clone(a)
 	_, a[key] = kv.Split(a[key])
 	return c.callOperation(kv.Lookup([]byte(name)), a)
 }
 
-// rowOr returns an operation builder for a subcommand with a key. From feature level 3 on it uses the named internal/kv command; at lower
-// levels it calls build.
+// rowOr returns the operation builder for a subcommand with a key, such as OBJECT ENCODING. From feature level 3 on, the builder uses the
+// internal/kv command called name; below that level it calls build.
 func rowOr(name string, build func(*conn, [][]byte) (operation, bool)) func(*conn, [][]byte) (operation, bool) {
 	return func(c *conn, a [][]byte) (operation, bool) {
 		switch ok, err := c.hasLevel(kv.FirstLevel); {
@@ -62,7 +63,7 @@ func rowOr(name string, build func(*conn, [][]byte) (operation, bool)) func(*con
 	}
 }
 
-// needLevel returns the error for a command that the cluster's feature level does not have yet, or "".
+// needLevel returns the error reply for the command name if the cluster has not reached the given feature level, and "" otherwise.
 func (c *conn) needLevel(name string, level uint32) string {
 	switch ok, err := c.hasLevel(level); {
 	case err != nil:
@@ -80,9 +81,9 @@ func (c *conn) hasLevel(level uint32) (bool, error) {
 		return true, nil
 	}
 	if s.backend.Status().Level < level {
-		// This node's feature level may only be lagging, so test the leader's: send it a command that this level adds, without arguments. A
-		// leader at that level rejects the arguments. Any other replies "unsupported" or, if its release has no QueryCall, "topic not
-		// found".
+		// This node's copy of the feature level may be out of date, so probe the leader: send it a command that this level adds, without
+		// arguments. A leader at that level rejects the missing arguments. A leader below it replies "unsupported" or, if its release has
+		// no QueryCall, "topic not found".
 		commands := kv.Commands()
 		i := slices.IndexFunc(commands, func(cmd kv.Command) bool { return cmd.MinLevel() == level && !cmd.Accepts(1) })
 		// The leader cannot be tested for a feature level that adds only settings and no command.

@@ -75,7 +75,8 @@ func validName(b []byte) bool {
 
 const errName = "ERR Client names cannot contain spaces, newlines or special characters."
 
-// The kinds of names that the server stores for a client.
+// The kinds of names that the server keeps in memory for a client: subscribed channels, watched keys, and keys tracked for client-side
+// caching.
 const (
 	subscribedNames = iota
 	watchedNames
@@ -83,8 +84,8 @@ const (
 	nameKinds
 )
 
-// reserveNames sets the total size of the client's stored names of one kind. It returns false, changing nothing, if that exceeds the
-// client's limit or the memory budget.
+// reserveNames sets how many bytes the client's subscribed, watched or tracked names (kind) are charged to the memory budget. It returns
+// false, changing nothing, if that exceeds the per-client limit or the budget.
 func (c *conn) reserveNames(kind, bytes int) bool {
 	more := bytes - c.names[kind]
 	total := more

@@ -56,7 +56,7 @@ func (d *description) set(f func(d *description)) {
 	d.mu.Unlock()
 }
 
-// line is the client's line of CLIENT LIST.
+// line returns the line that CLIENT LIST prints for this client.
 func (c *conn) line() string {
 	now := time.Now()
 	c.mu.Lock()
@@ -109,7 +109,7 @@ func sortByID(list []*conn) []*conn {
 	return list
 }
 
-// clientFilter chooses clients, for LIST and KILL.
+// clientFilter holds the filter options of CLIENT LIST and CLIENT KILL.
 type clientFilter struct {
 	ids                      []uint64
 	addr, laddr              string
@@ -203,7 +203,7 @@ func (f *clientFilter) matches(me uint64, k *conn) bool {
 	return true
 }
 
-// idKey encodes a client's ID so that it sorts.
+// idKey encodes a client ID in big-endian order, so that the encoded IDs sort numerically.
 func idKey(id uint64) []byte { return binary.BigEndian.AppendUint64(nil, id) }
 
 // onClients runs CLIENT LIST or CLIENT KILL on all nodes. If the filters are invalid, it writes the error and reports false.
@@ -339,7 +339,7 @@ func (c *conn) unblock(u unblock) bool {
 	}
 }
 
-// clients are the open connections.
+// clients is the registry of this node's open client connections.
 type clients struct {
 	mu   sync.Mutex
 	last uint64
@@ -387,7 +387,7 @@ func (k *clients) count() int {
 	return len(k.byID)
 }
 
-// list returns the connections by id.
+// list returns the connections, sorted by ID.
 func (k *clients) list() []*conn {
 	k.mu.Lock()
 	defer k.mu.Unlock()

@@ -11,7 +11,7 @@ import (
 	"tercet.dev/tercet/compat/resp"
 )
 
-// bound lists the addresses that the server listens on.
+// bound returns the hosts that the server listens on, separated by spaces, for CONFIG GET bind.
 func (s *Server) bound() string {
 	s.mu.Lock()
 	defer s.mu.Unlock()

@@ -22,7 +22,7 @@ import (
 // conn is a client connection, served by two goroutines. The reader parses commands and runs or submits them, and the writer sends replies.
 // They share a queue of replies in command order. Any goroutine may complete a reply, which is sent once all earlier ones are complete.
 //
-// The fields above mu belong to the reader, unless they are atomic or noted otherwise.
+// The fields above mu are used only by the reader goroutine, unless they are atomic or noted otherwise.
 type conn struct {
 	s     *Server
 	nc    net.Conn
@@ -30,7 +30,7 @@ type conn struct {
 	since time.Time
 	r     *resp.Reader
 
-	// w receives the reply to the current command.
+	// w is the buffer into which the current command's handler writes its reply.
 	w resp.Buffer
 	// user is the client's ACL user. authenticated is set after a login, or if none is required.
 	user          *acl.User
@@ -49,26 +49,30 @@ type conn struct {
 	capaStale          bool
 	// held is how many bytes the current reply has reserved in the memory budget for large stream entries.
 	held int64
-	// inExec is set while EXEC runs a command that needs no engine.
+	// inExec is set while EXEC runs a queued command that does not go through the engine, such as PING.
 	inExec      bool
 	hasDeadline bool
 	add         engine.StreamAdd
 	runs        commandRun
 	scripts     scriptPipeline
-	// reading is set from submitting a read of stream entries until all submitted commands have completed.
+	// reading is set while a pipelined XRANGE or XREAD may be in flight. A later write that could delete entries waits for that read; see
+	// beforeWrite.
 	reading bool
-	// getting is set while a GET may be in flight. A later write that removes values waits for it; see beforeRemoval.
+	// getting is set while a pipelined GET or similar read may be in flight. A later write that deletes values waits for that read; see
+	// beforeRemoval.
 	getting bool
 	// speculation, if set, is the uncommitted state of the running script, from which its commands read.
 	speculation *engine.Speculation
 	keyUses     []command.KeyUse
-	// writes counts the submitted writes, so that a retried read can detect a later one; see retryRead.
+	// writes counts the writes that this client has submitted. A read that must be retried compares it to detect that a later write may
+	// already have been applied.
 	writes atomic.Uint64
 
 	desc description
-	// names has the total size of the client's stored names, by kind.
+	// names holds the total bytes of the client's subscribed channels, watched keys and tracked keys, one element for each.
 	names [nameKinds]int
-	// changesUsers is set while the client changes users, so that it gets the reply even if it deletes its own.
+	// changesUsers is set while this client runs a command that changes ACL users. It postpones the client's disconnection until after the
+	// reply, in case the client deletes its own user.
 	changesUsers atomic.Bool
 
 	// up holds this client's connections to the upstream Valkey server. It is nil if there is no upstream.
@@ -81,16 +85,17 @@ type conn struct {
 	upQueue upstreamQueue
 	// upDirty is set if a command of a transaction for the upstream server was rejected.
 	upDirty bool
-	// upWaits is set while a forwarded command may be blocked on the upstream.
+	// upWaits is set while a blocking command, such as BLPOP, that was forwarded to the upstream server may still be waiting there.
 	upWaits bool
 
-	// lastZones is how many zones held the last write when it was acknowledged; wrote is set once there was one.
+	// lastZones is the number of zones that had stored the client's last write when it was acknowledged. wrote is set after the client's
+	// first write.
 	lastZones atomic.Int32
 	wrote     atomic.Bool
 
 	mu      sync.Mutex
 	changed sync.Cond
-	// waiting is set while a goroutine waits on changed.
+	// waiting is set while a goroutine waits on the condition variable changed.
 	waiting bool
 	// out holds the encoded replies that are ready to be written to the client.
 	out resp.Buffer
@@ -100,20 +105,20 @@ type conn struct {
 	writing int
 	// behind is the total size of the completed replies that cannot be sent until earlier ones complete.
 	behind int
-	// taken is the share of the memory budget that the client's unsent replies hold.
+	// taken is the memory reserved in the server's budget for this client's unsent replies.
 	taken share
-	// large is the part of the output that belongs to replies above largeBytes.
+	// large is the number of unsent output bytes that belong to replies larger than largeBytes (4 MiB).
 	large int
 	queue []*slot
 	head  int
 	// pending and pendingBytes count the submitted commands that have no result yet.
 	pending, pendingBytes int
-	// upDue counts the replies outstanding on a shared upstream connection. upWhole is the size of an upstream reply that is sent although
-	// it exceeds the output limit.
+	// upDue counts the replies that this client awaits from a shared upstream connection. upWhole is the size of an oversized upstream
+	// reply; the client's output limit is raised by that much so that the reply can be sent.
 	upDue, upWhole int
-	// blocked is set while the client waits in a blocking read: sending on it ends the wait.
+	// blocked is non-nil while the client waits in a blocking command. CLIENT UNBLOCK ends the wait by sending on this channel.
 	blocked chan unblock
-	// grant is set while a blocking command runs, so that an ACL change can end it. Only the reader goroutine changes it.
+	// grant is non-nil while a blocking command runs, and lets an ACL change cancel that command. Only the reader goroutine assigns it.
 	grant     *grant
 	finishing bool
 	dead      bool
@@ -125,7 +130,7 @@ type conn struct {
 	lateAll bool
 
 	wake chan struct{}
-	// delayed wakes the writer after a short time if the reader is still busy with a pipeline.
+	// delayed is a timer that flushes finished replies while the reader goroutine is still busy with the rest of a pipeline.
 	delayed delayedFlush
 	// writeUntil is the current write deadline. Only the writer uses it.
 	writeUntil time.Time
@@ -259,7 +264,7 @@ func (c *conn) beforeRead() bool {
 	return true
 }
 
-// ended handles the end of input.
+// ended closes the connection after a read error or EOF. It first sends an error reply if the client violated the protocol.
 func (c *conn) ended(err error) {
 	if p, ok := errors.AsType[*resp.ProtocolError](err); ok {
 		c.s.log.Debug("protocol error", "client", c.nc.RemoteAddr(), "error", p.Text)

@@ -8,7 +8,7 @@ import (
 	"time"
 )
 
-// counts are totals for INFO.
+// counts holds the statistics counters that INFO reports.
 type counts struct {
 	connections, commands, rejected atomic.Uint64
 	// input and output count bytes; reads and writes count the I/O calls.
@@ -79,7 +79,7 @@ type rates struct {
 	last, base sample
 }
 
-// sample holds the totals at a time, or their rates per second.
+// sample holds counts of commands, input bytes and output bytes: either the totals at the time at, or the rates per second.
 type sample struct {
 	at                      time.Time
 	commands, input, output float64

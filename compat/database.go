@@ -8,7 +8,8 @@ import (
 	"tercet.dev/tercet/internal/kv"
 )
 
-// Commands of internal/kv carry the selected database. All others reach the engine with it as a prefix of each key (kv.Qualify).
+// Commands implemented in internal/kv pass the selected database number to the engine in a field. For all other commands, the number is
+// encoded as a prefix of each key; see kv.Qualify.
 
 const errDBRange = "ERR DB index is out of range"
 
@@ -60,7 +61,8 @@ func (c *conn) selectDB(db uint8) {
 	c.desc.set(func(d *description) { d.db = db })
 }
 
-// build makes the operation of a command in the selected database. If the arguments are wrong, it writes the error and reports false.
+// build parses a command into an engine operation on the selected database. If the arguments are invalid, it writes the error reply and
+// returns false.
 func (c *conn) build(spec *command.Spec, args [][]byte) (operation, bool) {
 	h := &handlers[spec.ID]
 	if h.call != nil {

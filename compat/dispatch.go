@@ -19,15 +19,16 @@ type operation struct {
 	format  formatFunc
 	// call is the command's table entry if package internal/kv implements it.
 	call *kv.Command
-	// block is how long an empty read waits: negative for not at all, 0 for ever.
+	// block is how long a read that finds no entries waits for some: negative for not at all, 0 for no limit.
 	block time.Duration
-	// group is set for XREADGROUP with ">" alone, which may wait.
+	// group is set for a blocking XREADGROUP that asks only for new entries (ID ">").
 	group *engine.StreamReadGroup
 	// runs is set for an XADD or XACK that may be merged with adjacent ones into one command.
 	runs bool
-	// polls is set for a command that often finds nothing, and then needs no log entry. That shortcut is not used in a pipeline.
+	// polls is set for XREADGROUP and XAUTOCLAIM, which often find no entries. Outside a pipeline they are proposed synchronously, so that
+	// the leader can answer an empty result without writing a log entry.
 	polls bool
-	// size estimates the encoded command.
+	// size is an estimate of the encoded command's size in bytes.
 	size int
 }
 
@@ -200,7 +201,8 @@ func (c *conn) beforeRemoval(cmd engine.Command) {
 	}
 }
 
-// poll runs a command that may find nothing, synchronously. The client must have no other command in flight.
+// poll runs an XREADGROUP or XAUTOCLAIM synchronously, which needs no log entry if the command finds no entries. The client must have no
+// other command in flight.
 func (c *conn) poll(op *operation) {
 	ctx, cancel := c.requestContext()
 	defer cancel()
@@ -210,11 +212,12 @@ func (c *conn) poll(op *operation) {
 	c.emit()
 }
 
-// largeRepliesInFlight limits a client's in-flight commands that can return entries. Each can return 4 MiB, which this node holds until the
-// earlier replies are sent.
+// largeRepliesInFlight limits how many of a client's in-flight commands may return stream entries. Each such reply can be 4 MiB, and stays
+// in memory until the earlier replies are sent.
 const largeRepliesInFlight = 16
 
-// replyRoom returns how much of the client's pipeline limit to reserve for an operation's reply.
+// replyRoom returns how many bytes of the client's pipeline limit (Limits.PipelineBytes) to reserve for an operation's reply: 0 unless the
+// reply can be large.
 func (c *conn) replyRoom(op *operation) int {
 	gives := op.call != nil && op.call.LargeReply
 	switch cmd := op.command.(type) {
@@ -234,7 +237,6 @@ func (c *conn) replyRoom(op *operation) int {
 	return c.s.limits.PipelineBytes / (largeRepliesInFlight + 1)
 }
 
-// encode encodes an operation's command.
 func encode(op *operation) []byte {
 	return op.command.AppendTo(make([]byte, 0, op.size+64))
 }

@@ -12,8 +12,8 @@ import (
 // errUnknownOutcome is the reply to a write that may or may not have been applied. The connection stays open.
 const errUnknownOutcome = "ERR outcome unknown, retry with IDMP"
 
-// isCommandResult reports whether a code is a result of the command itself, which its handler formats. Other codes describe the state of
-// the node or cluster.
+// isCommandResult reports whether an error code describes the command's own result, such as a missing key, so that the command's formatter
+// writes the reply. Other codes describe a failure of the node or cluster.
 func isCommandResult(code errs.Code) bool {
 	switch code {
 	case errs.OK, errs.TopicNotFound, errs.GroupNotFound, errs.MessageNotFound, errs.WrongType, errs.GroupExists, errs.StreamIDTooLow, errs.StreamIDZero,
@@ -113,7 +113,8 @@ func (c *conn) formatAnswer(a *engine.Answer, err error, op *operation) {
 	op.format(&c.w, &engine.Result{}, a)
 }
 
-// formatResult writes the reply to a synchronous command into c.w, first loading any large entries.
+// formatResult writes the reply to a synchronously proposed command into c.w. It first loads the bodies of any entries that are stored in
+// parts.
 func (c *conn) formatResult(format formatFunc, r *engine.Result, err error) {
 	if err == nil && r.Stream != nil {
 		if entries := r.Stream.InParts(); len(entries) > 0 {

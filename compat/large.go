@@ -22,13 +22,14 @@ import (
 
 var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 
-// stagedMax limits the uploads in progress for all Valkey clients to half of the node's limit.
+// stagedMax limits the multi-part uploads that all Valkey clients together may have in progress: half of the node's limit.
 const stagedMax = limits.UploadsPerNodeMax / 2
 
 // abortTimeout is the timeout for aborting uploads. One that is not aborted expires by itself.
 const abortTimeout = 5 * time.Second
 
-// staging holds the uploads of one large command, which count against the server's limit on uploads in progress.
+// staging tracks the multi-part uploads of one oversized command. They count against the server's limit on concurrent uploads until end is
+// called.
 type staging struct {
 	s       *Server
 	uploads []uint64
@@ -36,7 +37,7 @@ type staging struct {
 	once    sync.Once
 }
 
-// stage uploads the entries' fields in parts. After an error nothing has happened.
+// stage uploads the fields of each XADD in parts, and changes the XADD to refer to its upload. After an error no entry has been added.
 func (c *conn) stage(adds ...*engine.StreamAdd) (*staging, error) {
 	if len(adds) > stagedMax {
 		return nil, errs.New(errs.MessageTooLarge, "it has more than %d large entries", stagedMax)
@@ -83,7 +84,7 @@ func (c *conn) stageOne(st *staging, write func(*partWriter) error) error {
 	return p.send()
 }
 
-// step proposes one upload command and waits for its result.
+// step proposes one command of a multi-part upload (open or part) and waits for its result.
 func (c *conn) step(cmd engine.Command) (raft.Reply, error) {
 	ctx, cancel := c.requestContext()
 	defer cancel()
@@ -127,7 +128,8 @@ func (p *partWriter) send() error {
 	return nil
 }
 
-// end stops counting a command's uploads as in progress, once it has a result or will not be sent. With drop it first aborts them.
+// end releases the command's uploads from the server's limit on concurrent uploads. Call it when the command has a result or will not be
+// sent. If drop is set, the uploads are aborted first.
 func (st *staging) end(drop bool) {
 	if st == nil {
 		return
@@ -162,8 +164,8 @@ func (c *conn) submitLarge(op *operation) {
 	c.submit(op.command.AppendTo(nil), op.format, st, 0)
 }
 
-// incomplete filters large entries down to those that must be assembled. A message published over HTTP that exceeds XADD's size limit is
-// left out: its reply has the size instead of the body.
+// incomplete returns the large entries whose bodies must be loaded from their stored parts. It omits a message published over HTTP that
+// exceeds XADD's size limit, because the reply shows only that message's size.
 func incomplete(entries []*engine.StreamEntry) []*engine.StreamEntry {
 	return slices.DeleteFunc(entries, func(s *engine.StreamEntry) bool {
 		l := s.Parts().Large
@@ -171,8 +173,8 @@ func incomplete(entries []*engine.StreamEntry) []*engine.StreamEntry {
 	})
 }
 
-// complete assembles a reply's large entries. It returns the bytes taken from their budget, to be released once the reply is formatted. The
-// caller must have called settle.
+// complete loads the bodies of a reply's large entries from their stored parts, after the client has read its earlier replies. held is the
+// memory reserved for the bodies, which the caller releases once the reply is formatted. The caller must have called settle.
 func (c *conn) complete(entries []*engine.StreamEntry) (held int64, err error) {
 	if entries = incomplete(entries); len(entries) == 0 {
 		return 0, nil
@@ -284,11 +286,11 @@ func (s *slot) completeLater(r raft.Reply, entries []*engine.StreamEntry) {
 	s.done(r, err)
 }
 
-// execRoom limits the size of a transaction's commands, excluding uploaded entries.
+// execRoom is the most bytes that a transaction's commands may take in one log entry. Entries that are uploaded separately do not count.
 const execRoom = limits.EntryBytesMax - limits.EntryBytesMax/8
 
-// stageExec uploads a transaction's oversized entries, and then the largest others until the rest fits in one log entry. It returns nil if
-// everything fits, or if stageBulk can upload the whole transaction.
+// stageExec uploads the XADD entries of a transaction separately, largest first, until none is oversized and the remaining commands fit in
+// one log entry. It returns nil if no upload is needed, or if the caller should upload the whole transaction with stageBulk instead.
 func (c *conn) stageExec(ops []operation) (*staging, error) {
 	size, added := 0, 0
 	var adds []int

@@ -132,7 +132,7 @@ func (l *logins) failed(c *conn) {
 	every := time.Second / time.Duration(c.s.limits.AuthFailures)
 	now := time.Now()
 	l.mu.Lock()
-	// Allow a burst of one second's quota.
+	// Allow a burst of up to Limits.AuthFailures failed logins without delay.
 	if earliest := now.Add(-time.Second); l.next.Before(earliest) {
 		l.next = earliest
 	}

@@ -20,14 +20,14 @@ func (m *memory) take(n int) bool {
 	return true
 }
 
-// share is one buffer's allocation from one of the server's two memory budgets.
+// share records how many bytes one buffer has reserved, and in which of the server's two memory budgets (Server.memory or Server.large).
 type share struct {
 	from  *memory
 	bytes int
 }
 
-// resize changes a share's size. A large buffer moves to Server.large, so that it cannot starve other clients. If resize returns false, the
-// share is unchanged.
+// resize changes the buffer's reservation to bytes. If large is set, a reservation above largeBytes moves to the separate budget
+// Server.large, so that it cannot starve other clients. resize returns false, changing nothing, if the budget is exhausted.
 func (h *share) resize(s *Server, bytes int, large bool) bool {
 	to := &s.memory
 	if large && bytes > largeBytes || h.from == &s.large && bytes > outFree {

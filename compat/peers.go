@@ -16,7 +16,7 @@ func (s *Server) peerHandlers() map[peers.Op]peers.Handler {
 	}
 }
 
-// gather runs a request on all nodes. If it cannot, it writes the error and reports false.
+// gather runs a request on all nodes and returns their merged results. On failure it writes the error reply and returns false.
 func (c *conn) gather(op peers.Op, args ...[]byte) ([]peers.Item, bool) {
 	items, err := c.s.peers.All(op, args...)
 	if err != nil {

@@ -19,7 +19,7 @@ func (c *conn) permission(spec *command.Spec, args [][]byte) string {
 	return c.deny(spec, verdict, object)
 }
 
-// deny records a denial and returns its error.
+// deny records an ACL denial in the metrics and in ACL LOG, and returns the NOPERM error reply.
 func (c *conn) deny(spec *command.Spec, verdict acl.Verdict, object string) string {
 	c.s.metrics.refused.WithLabelValues("permission").Inc()
 	c.s.aclLog.add(verdict.String(), c.context(), object, c.user.Name, c)
@@ -40,7 +40,7 @@ func (s *Server) verdict(u *acl.User, spec *command.Spec, args [][]byte, keys []
 		verdict, object = acl.DeniedKey, 1
 	}
 	for _, key := range a.Keys {
-		// No user may read or change the messages that are kept for another region during its outage.
+		// Deny every user the outbox streams, which buffer messages for another region while that region is down.
 		if verdict == acl.Allowed && s.opts.ReserveOutboxes && bytes.HasPrefix(args[key.Index], outboxPrefix) {
 			verdict, object = acl.DeniedKey, key.Index
 		}

@@ -11,10 +11,11 @@ import (
 	"tercet.dev/tercet/raft"
 )
 
-// Blocking pops wait on the leader, in arrival order, whichever node the client is connected to. A pop is never abandoned: its wait is
-// stopped and its outcome awaited, so that elements it has taken are either sent to the client or pushed back.
+// Blocking pops (BLPOP and similar) wait on the leader, in arrival order, whichever node the client is connected to. When a client times
+// out or disconnects, this node cancels the wait but still collects the result, so that popped elements are either sent to the client or
+// pushed back.
 
-// forever is the wait of a blocking command whose timeout is 0, which means no limit.
+// forever is the timeout used for a blocking command whose timeout argument is 0 (no limit).
 const forever = 100 * 365 * 24 * time.Hour
 
 // leaderGrace is how much longer than its timeout a pop waits for the leader's response.
@@ -29,7 +30,7 @@ var noRows = kv.NewOverlay(nil)
 // blockedPop is a blocking pop in progress.
 type blockedPop struct {
 	call *engine.Call
-	// stop is closed to end the wait, and cancel gives up on the outcome.
+	// Closing stop tells the leader to stop waiting for elements. Calling cancel stops waiting for the leader's response.
 	stop   chan struct{}
 	cancel context.CancelFunc
 	// done is closed when reply and err are set.
@@ -87,7 +88,7 @@ func (s *Server) startPop(call *engine.Call, timeout time.Duration) *blockedPop 
 	go func() {
 		defer close(p.done)
 		defer cancel()
-		// A node that is overloaded may end a wait early.
+		// An overloaded node may return an empty result before the timeout, so repeat the pop until the timeout has passed.
 		for until := time.Now().Add(timeout); timeout > 0 && !closed(p.stop); timeout = time.Until(until) {
 			if p.reply, p.err = s.backend.Propose(ctx, raft.Proposal{Command: cmd, Wait: timeout, Stop: p.stop}); !p.empty() {
 				return
@@ -139,7 +140,7 @@ func closed(ch <-chan struct{}) bool {
 	}
 }
 
-// pushBack returns the elements that a stopped pop removed to their key.
+// pushBack waits for the result of a pop whose client cannot receive it, and pushes any popped elements back into their list or sorted set.
 func (s *Server) pushBack(p *blockedPop) {
 	ctx, cancel := context.WithTimeout(context.Background(), pushBackTimeout)
 	defer cancel()

@@ -33,7 +33,7 @@ func (l listener) V3() bool { return l.c.desc.isV3() }
 
 func (l listener) Push(message []byte) { l.c.push(message) }
 
-// subscriber is what one connection has subscribed to.
+// subscriber holds the channels, patterns and shard channels that one connection has subscribed to.
 type subscriber struct {
 	names [pubsub.Kinds]map[string]struct{}
 }
@@ -45,7 +45,8 @@ func (s *subscriber) count() int {
 	return len(s.names[pubsub.Channel]) + len(s.names[pubsub.Pattern]) + len(s.names[pubsub.Shard])
 }
 
-// number returns the subscription count for a confirmation. Shard channels are counted separately.
+// number returns the subscription count that a SUBSCRIBE or UNSUBSCRIBE reply reports. Shard channels are counted separately from channels
+// and patterns.
 func (s *subscriber) number(kind int) int64 {
 	if kind == pubsub.Shard {
 		return int64(len(s.names[pubsub.Shard]))
@@ -81,7 +82,8 @@ func (c *conn) unsubscribeAll() {
 	c.subs = nil
 }
 
-// outdated returns the clients with a subscription that their changed user no longer allows.
+// outdated returns the clients that are subscribed to a channel which their ACL user may no longer read. changed holds the modified users
+// by name.
 func (s *Server) outdated(changed map[string]*acl.User) (out []*conn) {
 	s.bus.Each(func(client pubsub.Client, kind int, name string) {
 		c := client.(listener).c
@@ -298,7 +300,7 @@ func cmdPubsubNumPat(c *conn, _ [][]byte) {
 	}
 }
 
-// subscribedNames returns the distinct names of one kind that match a pattern and have a subscriber on any node.
+// subscribedNames returns the distinct channels, patterns or shard channels (kind) that match pattern and have a subscriber on any node.
 func (c *conn) subscribedNames(kind int, pattern []byte) ([]peers.Item, bool) {
 	names, ok := c.gather(peers.ListSubscriptions, []byte{byte(kind)}, pattern)
 	return slices.Compact(names), ok
@@ -323,7 +325,7 @@ func pubsubNumSub(kind int) func(c *conn, a [][]byte) {
 	}
 }
 
-// subscriptionKind reads the first argument of a peer's request about subscriptions.
+// subscriptionKind parses the first argument of another node's PUBSUB request, which selects channels, patterns or shard channels.
 func subscriptionKind(args [][]byte) (kind int, ok bool) {
 	if len(args) < 2 || len(args[0]) != 1 {
 		return 0, false

@@ -10,8 +10,9 @@ import (
 	"tercet.dev/tercet/raft"
 )
 
-// readsStale reports whether the client's reads use this follower's local state. Many clients send READONLY on every connection. Outside
-// cluster mode, where every node appears to be the primary, it therefore counts only together with CLIENT CAPA stale.
+// readsStale reports whether the client's reads are served from this follower's local, possibly stale state. That needs READONLY. Outside
+// cluster mode it also needs CLIENT CAPA stale, because every node appears to be the primary there and many clients send READONLY on every
+// connection.
 func (c *conn) readsStale() bool {
 	if !c.readOnly || !c.s.opts.Cluster && !c.capaStale {
 		return false
@@ -20,7 +21,8 @@ func (c *conn) readsStale() bool {
 	return !leads
 }
 
-// read runs a query for the client, after its earlier commands unless the read is stale.
+// read runs a query for the client. It first waits for the client's earlier commands to complete, unless the client has asked for stale
+// reads.
 func (c *conn) read(q *engine.Query) (engine.Answer, error) {
 	if c.speculation != nil {
 		return c.speculation.Query(q)
@@ -50,8 +52,8 @@ func (c *conn) queryAll(q *engine.Query, ask func(engine.Query) (engine.Answer, 
 	return a, err
 }
 
-// continueRange continues a truncated XRANGE as far as the reply limit allows, because a client that pages with COUNT treats a short page
-// as the last.
+// continueRange fetches the rest of an XRANGE result that the engine truncated, up to the reply size limit, because a client that pages
+// with COUNT treats a short page as the last.
 func (c *conn) continueRange(q *engine.Query, a *engine.Answer, ask func(engine.Query) (engine.Answer, error)) error {
 	if !isTruncated(q, a) {
 		return nil
@@ -99,8 +101,8 @@ func (c *conn) rangeRoom() int {
 	return min(c.s.limits.OutputBytes/4-len(c.out.B)-c.writing-c.behind, int(c.s.memory.max-c.s.memory.used.Load())/4)
 }
 
-// submitRead proposes a read through the log, so that it keeps its pipeline order without stalling the reader until earlier writes
-// complete. Only a later write waits for a read of entries; see beforeWrite.
+// submitRead sends a pipelined read through the Raft log. The log orders it after the client's earlier writes, so the connection need not
+// wait for those before it parses more commands. A later write that could delete entries does wait for the read; see beforeWrite.
 func (c *conn) submitRead(op *operation) {
 	q, format := *op.query, op.format
 	c.reading = c.reading || q.Kind == engine.QueryStreamRange || q.Kind == engine.QueryStreamRead
@@ -147,8 +149,8 @@ func (s *slot) continueRangeLater(q *engine.Query, r raft.Reply) {
 	}
 }
 
-// retryRead runs a query once all earlier commands have completed. writes is the value of conn.writes when the query was submitted: a data
-// command fails rather than show the effect of a later write.
+// retryRead repeats a failed pipelined read as a query, once all earlier commands have completed. writes is the client's write count when
+// the read was first submitted. If the client has written since, a read of a data type fails, because it could see that later write.
 func (s *slot) retryRead(q engine.Query, writes uint64) {
 	if !s.awaitTurn(math.MaxInt) {
 		return

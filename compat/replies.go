@@ -10,13 +10,15 @@ import (
 	"tercet.dev/tercet/raft"
 )
 
-// slot is the position of one reply in the reply queue.
+// slot is an element of a connection's reply queue. It reserves the position of one command's reply, so that replies are sent in command
+// order.
 type slot struct {
 	c *conn
 	// raw is an encoded reply. If it is nil, format formats the reply once the result arrives.
 	raw    []byte
 	format formatFunc
-	// run is the number of pipelined commands that were merged into one and share this queue position, or 0 for an ordinary command.
+	// run is the number of replies that this queue element stands for, if pipelined XADDs or XACKs were merged into one engine command. It
+	// is 0 for an ordinary command.
 	run int
 	// formatRun writes the replies of n merged commands.
 	formatRun func(w *resp.Buffer, n int, r *engine.Result, err error)
@@ -24,12 +26,13 @@ type slot struct {
 	silent    bool
 	ready     bool
 	size      int
-	behind    int // size of this reply while it waits for earlier ones
+	behind    int // bytes that this completed reply holds while earlier replies are pending
 	reply     raft.Reply
 	err       error
 	// after is a client-side cache invalidation to send right after the reply.
 	after []byte
-	// staged are the command's uploads. held is the bytes that the reply has reserved in the memory budget for large entries.
+	// staged tracks the multi-part uploads of an oversized command. held is the memory, in bytes, reserved for large entries loaded into
+	// the reply.
 	staged *staging
 	held   int64
 	// complete caches the method value s.finish, to avoid an allocation per command.
@@ -199,7 +202,7 @@ func (c *conn) awaitLarge() {
 // slotBytes is the memory overhead of a queued reply, and of each entry in it.
 const slotBytes = 128
 
-// keepLocked accounts for a completed reply of n bytes that is still in the queue.
+// keepLocked charges a completed reply of n bytes to the client's output limit and the memory budget while the reply waits in the queue.
 func (s *slot) keepLocked(n int) {
 	s.behind = n + slotBytes
 	s.c.behind += s.behind
@@ -226,7 +229,7 @@ func (s *slot) finish(r raft.Reply, err error) {
 	s.done(r, err)
 }
 
-// done stores a command's result in its position in the reply queue, so that the reply can be sent.
+// done stores a command's result in this element of the reply queue, and wakes the writer goroutine if no earlier reply is pending.
 func (s *slot) done(r raft.Reply, err error) {
 	c := s.c
 	c.noteWrite(&r, err)
@@ -272,8 +275,8 @@ func (c *conn) noteWrite(r *raft.Reply, err error) {
 	c.wrote.Store(true)
 }
 
-// submit proposes a command and reserves the next slot for its reply. staged are its uploads. room is extra space to reserve in the
-// pipeline limit; see replyRoom.
+// submit proposes a command asynchronously and reserves the next position in the reply queue. staged holds the command's uploads, if any.
+// room is the number of bytes of the pipeline limit to reserve for a large reply.
 func (c *conn) submit(cmd []byte, format formatFunc, staged *staging, room int) {
 	s := c.newSlot()
 	s.format, s.silent, s.staged = format, c.silence(), staged
@@ -282,7 +285,8 @@ func (c *conn) submit(cmd []byte, format formatFunc, staged *staging, room int) 
 	c.s.backend.Submit(raft.Proposal{Command: cmd, Timeout: c.s.limits.RequestTimeout}, s.complete)
 }
 
-// passOn sends the client's commands that are buffered for batching, both to the Raft log and to the upstream.
+// passOn sends the commands that this connection has buffered for batching: merged XADDs or XACKs and queued scripts go to the leader, and
+// forwarded commands to the upstream server.
 func (c *conn) passOn() {
 	c.sendRun()
 	if c.up != nil {

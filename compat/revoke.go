@@ -7,20 +7,20 @@ import (
 	"tercet.dev/tercet/compat/command"
 )
 
-// grant is the ACL permission under which a blocking command runs. A change of the user's rules revokes it, which ends the wait.
+// grant tracks a running blocking command, so that an ACL change which forbids the command can end its wait.
 type grant struct {
 	spec *command.Spec
 	// args is a copy of the blocking command, because reading ahead moves the buffer that it arrived in.
 	args [][]byte
-	// revoked is closed once verdict and object say what is denied.
+	// revoked is closed when an ACL change forbids the command. verdict and object then name the denied command, key or channel.
 	revoked chan struct{}
 	verdict acl.Verdict
 	object  string
-	// released is closed when the command has its outcome.
+	// released is closed when the blocking command has finished.
 	released chan struct{}
 }
 
-// runBlocking runs a command that may wait, for as long as the user may run it.
+// runBlocking calls run to execute a blocking command. It registers the command, so that an ACL change that forbids it ends the wait.
 func (c *conn) runBlocking(spec *command.Spec, args [][]byte, op *operation, run func(*operation)) {
 	g := &grant{spec: spec, args: cloneArgs(args), revoked: make(chan struct{}), released: make(chan struct{})}
 	c.mu.Lock()

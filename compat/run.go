@@ -17,11 +17,11 @@ type commandRun struct {
 	slot *slot
 	// key is the stream that the merged commands act on.
 	key []byte
-	// For XADDs: the command encoded so far, and the options that they share.
+	// When merging XADDs: cmd is the engine command encoded so far, and noCreate and trim are the options that all the XADDs share.
 	cmd      []byte
 	noCreate bool
 	trim     engine.Trim
-	// For XACKs: the group and the IDs so far. ids is empty in a run of XADDs.
+	// When merging XACKs: group is their consumer group, and ids the entry IDs collected so far. ids is empty when merging XADDs.
 	group []byte
 	ids   []engine.StreamID
 }
@@ -29,7 +29,8 @@ type commandRun struct {
 // runBytesMax limits the size of merged XADDs or XACKs, so that several fit in a log entry with other clients' commands.
 const runBytesMax = 64 << 10
 
-// submitAdd submits an XADD with ID * and no token, delay or retention. size estimates its encoded size.
+// submitAdd submits an XADD that has the ID * and no IDMP, DELAY or RETENTION option, merging it with the preceding XADDs if possible. size
+// estimates its encoded size.
 func (c *conn) submitAdd(add *engine.StreamAdd, size int) {
 	r := &c.runs
 	if r.slot != nil && len(r.ids) == 0 && add.Key == string(r.key) && add.NoCreate == r.noCreate && add.Trim == r.trim && c.extendRun(size) {
@@ -69,8 +70,8 @@ func (c *conn) beginRun(format formatFunc, formatRun func(*resp.Buffer, int, *en
 	return s
 }
 
-// extendRun counts one more command into the open run of merged commands. It returns false if another reply was queued in between, the
-// reply mode or protocol has changed, or the run or pipeline is full.
+// extendRun reserves room for one more XADD or XACK in the batch that is being merged. It returns false if another reply was queued in
+// between, CLIENT REPLY or the RESP version has changed, or the batch or the pipeline is full.
 func (c *conn) extendRun(size int) bool {
 	s := c.runs.slot
 	if c.skipReply || c.noReply != s.silent || c.w.V3 != s.v3 || s.size+size > runBytesMax {
@@ -88,7 +89,7 @@ func (c *conn) extendRun(size int) bool {
 	return true
 }
 
-// sendRun submits the merged XADDs or XACKs, or runs the queued scripts. There are never both.
+// sendRun submits the buffered batch: either merged XADDs or XACKs, or queued scripts. A connection never buffers both at once.
 func (c *conn) sendRun() {
 	if len(c.scripts.units) > 0 {
 		c.runScripts()

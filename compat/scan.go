@@ -163,7 +163,8 @@ func cmdRandomKey(c *conn, a [][]byte) {
 	}
 }
 
-// buildRandomKey is RANDOMKEY in a transaction, which looks at one key.
+// buildRandomKey builds a RANDOMKEY that picks one key and replies null if the user may not read it. Transactions use it directly, without
+// retries.
 func buildRandomKey(c *conn, _ [][]byte) (operation, bool) {
 	user := c.user
 	q := &engine.Query{Kind: engine.QueryRandomKey, DB: c.db, Stream: &engine.StreamQuery{Cursor: rand.Uint64()}}

@@ -22,8 +22,8 @@ type cachedScript struct {
 
 // scriptCache holds a node's scripts. It is not replicated: a node that lacks a script asks the others.
 //
-// Scripts that have only come with EVAL are evicted separately from those that were loaded or called by name, so that a client
-// that generates scripts cannot evict the scripts of others.
+// Scripts sent only with EVAL are in one LRU list, and those used with SCRIPT LOAD or EVALSHA in another. A client that generates many
+// different EVAL scripts therefore cannot evict the loaded ones.
 type scriptCache struct {
 	mu            sync.Mutex
 	bySHA         map[string]*cachedScript
@@ -50,7 +50,8 @@ func (c *scriptCache) get(sha string, named bool) *cachedScript {
 	return s
 }
 
-// load returns the script with the given source, and whether it is new. The text of the error is the reply.
+// load returns the cached script with the given source, compiling it if needed, and reports whether it was added. The text of a compile
+// error is the error reply for the client.
 func (c *scriptCache) load(source []byte, named bool) (s *cachedScript, added bool, err error) {
 	if s = c.get(script.SHA(source), named); s != nil {
 		return s, false, nil
@@ -126,7 +127,7 @@ func (s *Server) broadcastScript(kind byte, body []byte) [][]byte {
 	return others.Broadcast(ctx, append([]byte{kind}, body...))
 }
 
-// received handles what another node's broadcastScript sent.
+// received handles another node's request to store, fetch, flush or kill scripts, and returns the response.
 func (r *scriptRunner) received(payload []byte) []byte {
 	if len(payload) == 0 {
 		return nil
@@ -148,7 +149,8 @@ func (r *scriptRunner) received(payload []byte) []byte {
 	return nil
 }
 
-// findScript returns the script that a client names, from this node or another, or nil.
+// findScript returns the script with the given SHA-1 from this node's cache or, failing that, from another node's. It returns nil if no
+// node has it.
 func (s *Server) findScript(name []byte) *cachedScript {
 	if len(name) != shaLength {
 		return nil

@@ -17,7 +17,8 @@ import (
 
 // This file runs the commands that a script calls, and the other commands of a transaction that has a script.
 
-// scriptCommand runs a command on a script's uncommitted state. An error aborts the script; the command's own failure is a reply.
+// scriptCommand runs a Valkey command that a script calls, against the script's uncommitted state. A returned Go error aborts the script;
+// an ordinary command failure is returned as an error reply in the value.
 type scriptCommand func(r *scriptRunner, spec *command.Spec, args [][]byte) (kv.Value, error)
 
 // scriptCommands is indexed by command.ID, and nil for a command that scripts cannot call.
@@ -198,7 +199,8 @@ func parseReply(b []byte) (v kv.Value, rest []byte) {
 	return v, rest
 }
 
-// publish defers the message for the caller's node to send after the commit. The reply counts only the leader's subscribers.
+// publish implements PUBLISH for scripts. It only records the message, which the client's node publishes after the script commits. The
+// reply counts only the subscribers connected to the leader.
 func (r *scriptRunner) publish(spec *command.Spec, args [][]byte) (kv.Value, error) {
 	if len(args[1])+len(args[2]) > limits.BroadcastBytesMax {
 		return kv.Error(errMessageTooLong), nil

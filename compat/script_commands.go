@@ -32,7 +32,7 @@ func evalCommand(name string) func(*conn, [][]byte) {
 	}
 }
 
-// trackedAs makes client-side cache tracking treat a script as a read of its declared keys.
+// trackedAs returns q as CLIENT TRACKING should see it: a script counts as a read of its declared keys, like EVAL_RO.
 func trackedAs(q queued) queued {
 	if isEval(q.spec) {
 		q.spec = command.Lookup("eval_ro")
@@ -78,7 +78,7 @@ func formatScript(w *resp.Buffer, o *unitOutcome) {
 	formatCall(w, &results[0].Result, nil)
 }
 
-// results returns the replies of n steps as the engine's results of calls.
+// results converts the replies of a script or transaction with n commands to engine results. A missing reply becomes "outcome unknown".
 func (o *unitOutcome) results(n int) []engine.ExecResult {
 	results := make([]engine.ExecResult, n)
 	for i := range results {
@@ -91,8 +91,8 @@ func (o *unitOutcome) results(n int) []engine.ExecResult {
 	return results
 }
 
-// execScripts executes a transaction that has a script. The script may read what the commands before it write, so the leader runs
-// them all as it runs a script's commands. refused are the errors of commands that the user may no longer run.
+// execScripts executes a MULTI transaction that contains a script. The script may read what earlier commands of the transaction write, so
+// the leader's script runner executes all of the commands. refused holds, by index, the errors for commands that the ACL no longer allows.
 func (c *conn) execScripts(t *transaction, watches []engine.Watch, refused map[int]string) {
 	u := scriptUnit{transaction: true, v3: c.w.V3, watches: watches}
 	p, parts := &pendingUnit{}, make([]execPart, len(t.commands))
@@ -148,8 +148,8 @@ func (c *conn) execScripts(t *transaction, watches []engine.Watch, refused map[i
 	c.addUnit(p, &u, local || c.answering)
 }
 
-// applyEarly applies early the effect that a local command has on the later commands of its transaction. The command itself runs only when
-// its reply is formatted.
+// applyEarly applies a queued SELECT or SCRIPT LOAD while its transaction is being prepared, because later commands of the transaction
+// depend on it. The command runs again, in full, when the EXEC reply is formatted.
 func (c *conn) applyEarly(q queued) {
 	switch q.spec.Name {
 	case "select":

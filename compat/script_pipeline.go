@@ -12,9 +12,9 @@ import (
 	"tercet.dev/tercet/raft"
 )
 
-// scriptPipeline holds the consecutive scripts that a connection has read and not yet run. They go to the leader as one request,
-// before the reader submits anything else or reads again. The reader waits for the response: the leader may run a request more than
-// once, so nothing that follows it may be in flight.
+// scriptPipeline buffers the consecutive scripts that a connection has read and not yet run. They go to the leader as one request, before
+// the connection submits any other command or reads more input. The connection then waits for the response, because the leader may execute
+// a request more than once, so no later command may be in flight.
 type scriptPipeline struct {
 	units []*pendingUnit
 	// encoded holds the queued scripts and transactions, encoded back to back.
@@ -24,7 +24,7 @@ type scriptPipeline struct {
 	rules []byte
 }
 
-// pendingUnit is a script or a transaction that awaits its outcome.
+// pendingUnit is a script, or a transaction with a script, that is queued for the leader and has no result yet.
 type pendingUnit struct {
 	scripts []*cachedScript
 	// newScript is set if the leader is unlikely to have cached one of the scripts.
@@ -38,7 +38,8 @@ type pendingUnit struct {
 // unitBytesTypical is a buffer size that fits the encoded keys and arguments of a typical job framework's script.
 const unitBytesTypical = 1 << 10
 
-// addUnit queues a script or a transaction with scripts. With alone, it runs that at once and leaves the reply in c.w.
+// addUnit queues a script, or a transaction with scripts, for the leader. If alone is set, addUnit runs it at once, unbatched, and writes
+// the reply into c.w.
 func (c *conn) addUnit(p *pendingUnit, u *scriptUnit, alone bool) {
 	q := &c.scripts
 	if (alone || len(q.units) == 0 || q.user != c.user) && !c.settle() {

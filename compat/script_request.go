@@ -8,8 +8,9 @@ import (
 	"tercet.dev/tercet/internal/kv"
 )
 
-// This file is what a connection sends to the leader's script runner, and what it gets back. Both travel between nodes, and a
-// response is also stored in the log: append only.
+// This file encodes the request that a connection sends to the leader's script runner, and the response. Both travel between nodes, and
+// responses are also stored in the Raft log, so the formats may only be extended at the end. A unit is one script, or one transaction with
+// scripts; a step is one script or command in it; n is a count.
 //
 //	request   version=1 | databases | user | rules | n | source × n | unit*
 //	unit      flags (1 transaction, 2 RESP3) | n | (key, version) × n | n | step × n
@@ -160,12 +161,14 @@ func (o *unitOutcome) appendTo(b []byte) []byte {
 	return appendNotes(appendList(append(b, byte(o.state)), o.replies), o.notes)
 }
 
-// appendRan begins encoding the outcome of a script or transaction that ran. Follow it with n calls of appendReply, then appendNotes.
+// appendRan appends the header of the encoded result of a script or transaction that completed with n replies. The caller must then call
+// appendReply n times, and appendNotes.
 func appendRan(b []byte, n int) []byte {
 	return binary.AppendUvarint(append(b, byte(unitRan)), uint64(n))
 }
 
-// appendReply encodes a reply in place, since it may be too large to hold twice. size is reply.Size().
+// appendReply appends a length-prefixed reply to b without an intermediate copy, because a reply can be very large. size must be
+// reply.Size().
 func appendReply(b []byte, reply *kv.Value, size int) []byte {
 	return reply.AppendTo(binary.AppendUvarint(codec.Grow(b, binary.MaxVarintLen32+size), uint64(size)))
 }

@@ -26,8 +26,8 @@ type scriptHost interface {
 
 var _ scriptHost = (*raft.Node)(nil)
 
-// RunScripts lets a node without a Server run the scripts of the other nodes' clients while it leads. New does the same.
-// reserveOutboxes is Options.ReserveOutboxes.
+// RunScripts installs a script runner on a node that has no Valkey port, so that it can run the scripts of other nodes' clients when it is
+// the leader. New installs one itself. reserveOutboxes has the meaning of Options.ReserveOutboxes.
 func RunScripts(node *raft.Node, log hclog.Logger, reserveOutboxes bool) {
 	node.OnBroadcast(newScriptRunner(&Server{backend: node, log: log, opts: Options{ReserveOutboxes: reserveOutboxes}}).received)
 }
@@ -46,7 +46,7 @@ type scriptRunner struct {
 	request script.Request
 	result  engine.Result
 	answer  engine.Answer
-	// micros is what TIME returns to the running script. It rises with each script.
+	// micros is the Unix time in microseconds that TIME returns to the running script. It strictly increases from one script to the next.
 	micros int64
 
 	// spec holds the uncommitted writes of the running script or transaction.
@@ -54,7 +54,7 @@ type scriptRunner struct {
 	databases int64
 	readOnly  bool
 	notes     []scriptNote
-	// noted is the total size of the side effects recorded in notes.
+	// noted is the total size in bytes of the replies and recorded side effects of the running script or transaction.
 	noted int
 }
 
@@ -98,7 +98,7 @@ var errScriptTooLarge = fmt.Errorf("ERR script exceeded its limit of %d KiB of w
 
 var errReplyTooLarge = fmt.Errorf("ERR script exceeded its limit of %d MiB of reply and published messages", limits.TransactionBytesMax>>20)
 
-// checkReply returns the error for a response of that size, or nil.
+// checkReply returns an error if a script response of size bytes would exceed the reply size limit.
 func (r *scriptRunner) checkReply(size int) error {
 	switch room := r.spec.ReplyRoom(); {
 	case size <= room:
@@ -144,8 +144,8 @@ func (r *scriptRunner) run(spec *engine.Speculation, request []byte) []byte {
 		}
 		if err != nil {
 			spec.Rollback()
-			// Report the failure, unless a script exceeded a size limit that it shares with earlier ones in the request. That script is
-			// retried in a request of its own.
+			// Report the failure, unless it is a size limit that earlier scripts of the same request have partly used up. In that case omit
+			// the result: the connection then resends the script as the first of a new request.
 			if first || !errors.Is(err, errScriptTooLarge) && !errors.Is(err, errReplyTooLarge) {
 				o := abortedUnit(err.Error())
 				response = o.appendTo(response)
@@ -158,7 +158,8 @@ func (r *scriptRunner) run(spec *engine.Speculation, request []byte) []byte {
 	}
 }
 
-// resolve returns the script of each step, or nil if a source is missing.
+// resolve returns the compiled script for each command of u, with nil elements for commands that are not scripts. It returns nil if a
+// script is neither in sent nor in the cache.
 func (r *scriptRunner) resolve(u *scriptUnit, sent map[string]*cachedScript) []*cachedScript {
 	scripts := make([]*cachedScript, len(u.steps))
 	for i := range u.steps {
@@ -237,8 +238,8 @@ func (r *scriptRunner) runScript(step *scriptStep, s *script.Script) (kv.Value, 
 	return reply, err
 }
 
-// abortError converts an engine error to the error reply of an aborted script. The reply made from a conflict error never reaches the
-// client.
+// abortError converts an engine error to the error reply of an aborted script. After a conflict with a concurrent write the script is run
+// again, so the client never sees the reply for that error.
 func abortError(err error) error {
 	switch {
 	case err == nil:

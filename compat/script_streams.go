@@ -63,7 +63,7 @@ func (r *scriptRunner) streamCommand(spec *command.Spec, args [][]byte) (kv.Valu
 	return reply, r.note(noteAudit, words[:min(len(words), 1+auditArguments)]...)
 }
 
-// formatsOwnError reports whether query handlers format this error themselves.
+// formatsOwnError reports whether err means a missing stream or group. Each stream command writes its own reply for those.
 func formatsOwnError(err error) bool {
 	code := errs.CodeOf(err)
 	return code == errs.TopicNotFound || code == errs.GroupNotFound

@@ -70,7 +70,7 @@ func parseSetting(s *settings.Setting, text []byte) (v settings.Value, want stri
 	return v, want
 }
 
-// writeSettings writes a map of the settings in holder, followed by one counter.
+// writeSettings writes a RESP map with the value of each setting in holder, and a last pair with the name counter and the value count.
 func writeSettings(w *resp.Buffer, table settings.Table, holder any, counter string, count int64) {
 	table = offered(table)
 	w.Map(len(table) + 1)

@@ -8,10 +8,12 @@ import (
 	"tercet.dev/tercet/internal/errs"
 )
 
-// The stream commands parse arguments into engine commands and queries, and format the replies. They check for errors in Valkey's order,
-// which clients can observe. Where Valkey checks the key first, an invalid argument becomes a query about the key; see unlessMissing.
+// The stream commands parse arguments into engine commands and queries, and format the replies. When a command has several errors, it must
+// report the same one as Valkey. Where Valkey checks the key before the arguments, an invalid argument therefore causes a query for the
+// key; see unlessMissing.
 
-// detach returns a shallow copy of a command that its builder reuses. The copy still aliases the arguments.
+// detach returns a shallow copy of an XADD command, because the connection reuses that struct for its next XADD. Other commands are
+// returned as they are. The copy still aliases the arguments.
 func detach(cmd engine.Command) engine.Command {
 	if add, ok := cmd.(*engine.StreamAdd); ok {
 		copied := *add
@@ -20,7 +22,7 @@ func detach(cmd engine.Command) engine.Command {
 	return cmd
 }
 
-// formatCount writes an integer reply.
+// formatCount writes r.Count as an integer reply, or the error if the command failed.
 func formatCount(w *resp.Buffer, r *engine.Result, _ *engine.Answer) {
 	if r.Code != errs.OK {
 		w.Error(codeText(r.Code))
@@ -29,7 +31,7 @@ func formatCount(w *resp.Buffer, r *engine.Result, _ *engine.Answer) {
 	w.Int(r.Count)
 }
 
-// formatOK writes an OK reply.
+// formatOK writes +OK, or the error if the command failed.
 func formatOK(w *resp.Buffer, r *engine.Result, _ *engine.Answer) {
 	if r.Code != errs.OK {
 		w.Error(codeText(r.Code))
@@ -47,8 +49,8 @@ func formatCountOrZero(w *resp.Buffer, r *engine.Result, a *engine.Answer) {
 	formatCount(w, r, a)
 }
 
-// unlessMissing returns an operation that replies with the argument error text. If the key, or the group when one is named, does not exist,
-// missing writes the reply instead.
+// unlessMissing returns the operation for a stream command with an invalid argument. The operation looks up the key, and the group unless
+// that is "". If they exist it replies with the error text; otherwise it calls missing to write the reply.
 func unlessMissing(key, group, text string, missing func(w *resp.Buffer, hasKey bool)) operation {
 	if group == "" {
 		return operation{

@@ -123,7 +123,8 @@ func writeEntry(w *resp.Buffer, e *engine.StreamEntry, claim bool) {
 	}
 }
 
-// writeDeliveries writes a delivery count. The maximum, which XNACK FATAL sets, is reported as Redis's maximum.
+// writeDeliveries writes an entry's delivery count. XNACK FATAL sets the count to the 32-bit maximum, which is reported as the 64-bit
+// maximum, as in Redis.
 func writeDeliveries(w *resp.Buffer, n uint64) {
 	if n >= math.MaxUint32 {
 		n = math.MaxInt64

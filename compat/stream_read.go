@@ -148,8 +148,8 @@ func buildXRead(c *conn, a [][]byte) (operation, bool) {
 	return operation{query: q, block: r.block, format: formatRead}, true
 }
 
-// readIDError returns an operation that replies with text, the error for the last key's ID. WRONGTYPE for any of the keys takes precedence,
-// as in Valkey.
+// readIDError returns the operation for an XREAD whose last key has an invalid ID. It replies WRONGTYPE if any of the keys is not a stream,
+// as Valkey does, and otherwise with the error text.
 func readIDError(keys [][]byte, _ []byte, text string) operation {
 	names := make([]string, len(keys))
 	for i, k := range keys {
@@ -192,8 +192,8 @@ func formatRead(w *resp.Buffer, r *engine.Result, a *engine.Answer) {
 	writeReads(w, a.Stream.Reads, false, nil)
 }
 
-// writeReads writes the results of reading several streams, omitting those without entries unless empty is set. claims are the positions of
-// a read with CLAIM, whose ">" streams include idle times and delivery counts.
+// writeReads writes the reply to XREAD or XREADGROUP. Streams without entries are omitted unless empty is set. For XREADGROUP CLAIM, claims
+// lists the requested streams; entries of those read with the ID ">" also get their idle time and delivery count.
 func writeReads(w *resp.Buffer, reads []engine.StreamRead, empty bool, claims []engine.StreamPosition) {
 	n := 0
 	for i := range reads {
@@ -275,8 +275,8 @@ func buildXReadGroup(c *conn, a [][]byte) (operation, bool) {
 	return op, true
 }
 
-// readGroupIDError returns an operation that replies with text, the error for the last key's ID. A missing key or group takes precedence,
-// as in Valkey.
+// readGroupIDError returns the operation for an XREADGROUP whose last key has an invalid ID. It replies NOGROUP if one of the keys or its
+// group is missing, as Valkey does, and otherwise with the error text.
 func (c *conn) readGroupIDError(keys [][]byte, group, text string) operation {
 	for _, k := range keys[:len(keys)-1] {
 		a, err := c.read(&engine.Query{Kind: engine.QueryStreamGroups, Topic: string(k), Stream: &engine.StreamQuery{}})
@@ -318,7 +318,7 @@ func formatReadGroup(cmd *engine.StreamReadGroup) formatFunc {
 	}
 }
 
-// missingKey is the stream whose key or group a read did not find.
+// missingKey returns the key to name in XREADGROUP's NOGROUP error. r.Count is the index of the stream or group that was not found.
 func missingKey(r *engine.Result, cmd *engine.StreamReadGroup) string {
 	return cmd.Streams[min(max(int(r.Count), 0), len(cmd.Streams)-1)].Key
 }

@@ -121,7 +121,7 @@ func (s *Server) keysChanged(keys []string) {
 	}
 }
 
-// lateMax limits the deferred invalidations. Beyond it, all keys are invalidated.
+// lateMax limits the keys whose cache invalidations are deferred until after a reply. With more, the client's whole cache is invalidated.
 const lateMax = 1024
 
 // changedKeys sends invalidations for keys, or for all keys if it is nil. During a tracked read they are deferred until after the reply,
@@ -142,8 +142,8 @@ func (c *conn) changedKeys(redirect uint64, keys []string) {
 	}
 }
 
-// trackReads must be called before the commands run. It starts tracking the keys that they read, and defers invalidations until answered is
-// called.
+// trackReads must be called before the commands run. For a client with CLIENT TRACKING on, it records the keys that the commands read, and
+// defers cache invalidations until conn.answered is called after the reply.
 func (c *conn) trackReads(commands ...queued) {
 	if !c.tracking.on || !c.tracking.bcast && !c.tracking.tracked() {
 		return
@@ -155,7 +155,7 @@ func (c *conn) trackReads(commands ...queued) {
 		}
 		for _, u := range q.spec.Keys(nil, q.args) {
 			if name := string(q.args[u.Index]); q.spec.Group == "stream" && !c.tracking.bcast {
-				late = append(late, name) // invalidate at once: expiry and group reads change a stream without notice
+				late = append(late, name) // do not track a stream, but invalidate it after the reply: expiry and XREADGROUP change it unreported
 			} else {
 				names = append(names, name)
 			}
@@ -427,7 +427,8 @@ func cmdClientGetRedir(c *conn, _ [][]byte) {
 	}
 }
 
-// tracked reports whether the current command's reads are tracked. It consumes the CLIENT CACHING setting.
+// tracked reports whether CLIENT TRACKING applies to the current command's reads. It clears the CLIENT CACHING choice, which holds for one
+// command.
 func (t *tracking) tracked() bool {
 	if !t.on || t.bcast {
 		return false

@@ -12,7 +12,7 @@ import (
 	"tercet.dev/tercet/internal/errs"
 )
 
-// transaction is what MULTI collects.
+// transaction holds the commands queued between MULTI and EXEC.
 type transaction struct {
 	// user is the client's user at MULTI. If it has changed by EXEC, permissions are checked again.
 	user     *acl.User
@@ -230,7 +230,8 @@ func cmdExec(c *conn, _ [][]byte) {
 			c.beforeRemoval(op.Command)
 		}
 		c.writes.Add(1)
-		// Reserve twice the room, because a transaction's writes and its reads each have a reply size limit.
+		// Reserve pipeline space for two large replies, because the engine limits the reply sizes of a transaction's writes and of its
+		// reads separately.
 		c.submit(cmd, format, staged, 2*room)
 		return
 	}
@@ -244,7 +245,7 @@ func cmdExec(c *conn, _ [][]byte) {
 	c.formatResult(format, &reply.Result, err)
 }
 
-// execPart says how to reply to one command of a transaction.
+// execPart is the source of one element of the EXEC reply: an error, a command to run on this node, or a formatter for an engine result.
 type execPart struct {
 	// text is an encoded error that was found before the transaction ran.
 	text []byte

@@ -9,8 +9,8 @@ import (
 	"tercet.dev/tercet/compat/command"
 )
 
-// sideOf decides from a command's keys whether it runs in Tercet or on the upstream, and stores the keys in c.keyUses. A command without
-// keys goes to the upstream, unless only Tercet knows the command.
+// sideOf decides from a command's keys whether it runs in Tercet or is forwarded to the upstream server, and stores the key positions in
+// c.keyUses. A command without keys is forwarded, unless only Tercet knows it.
 func (c *conn) sideOf(spec *command.Spec, name string, args [][]byte, known UpstreamCommand, ok bool) side {
 	c.keyUses = c.keyUses[:0]
 	switch {

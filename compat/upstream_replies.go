@@ -53,9 +53,9 @@ func (p proxied) AwaitRoom(next proxy.Reply, from proxy.Receiver) {
 		if c.dead || c.head == len(c.queue) {
 			break
 		}
-		// If the reply next is at the head of the queue, wait for the client to read its output. Otherwise wait for the earlier replies,
-		// unless the first of them must come over this same upstream connection. That happens after a redirection, and waiting would
-		// deadlock.
+		// Wait until the client's buffered replies are below half the output limit. If the awaited reply (next) is first in the queue, that
+		// needs the client to read; otherwise it needs the earlier replies to complete. Do not wait if the first queued reply must come
+		// over this same upstream connection, as after a redirection, because that would deadlock.
 		first := c.queue[c.head] == next
 		held := c.behind
 		if first {
@@ -75,7 +75,8 @@ func (p proxied) AwaitRoom(next proxy.Reply, from proxy.Receiver) {
 	}
 }
 
-// Fill completes this position in the reply queue with an upstream reply, and reports whether the client's writer must be woken.
+// Fill stores the upstream server's reply in this element of the client's reply queue. It reports whether the caller must wake the
+// goroutine that writes to the client.
 func (s *slot) Fill(raw []byte) bool {
 	c := s.c
 	c.mu.Lock()
@@ -102,7 +103,8 @@ func (s *slot) Expect(n int) {
 	s.run = n
 }
 
-// Add appends upstream replies to this queue position; last completes it. It reports whether the client's writer must be woken.
+// Add appends replies from a shared upstream connection to this element of the client's reply queue; last says that no more follow. It
+// reports whether the caller must wake the goroutine that writes to the client.
 func (s *slot) Add(raw []byte, last bool) bool {
 	c := s.c
 	c.mu.Lock()

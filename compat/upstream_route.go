@@ -244,8 +244,8 @@ func plainCommands(table map[string]UpstreamCommand) *map[string]*plainCommand {
 	return &plain
 }
 
-// sharePlain is the fast path of passThrough for typical cache commands: sessionless, permitted, and only on upstream keys. It reports
-// whether it forwarded the command.
+// sharePlain is the fast path for typical cache commands. If a command needs no connection state, passes the ACL check and has only keys of
+// the upstream server, sharePlain forwards it over a shared connection and returns true.
 func (c *conn) sharePlain(args [][]byte) bool {
 	plain := c.s.upstream.plain.Load()
 	if plain == nil || c.upMulti != multiNone || c.multi != nil || !c.authenticated || c.usersRev != c.s.usersRev.Load() || !c.mayShare() {
@@ -280,7 +280,8 @@ func (c *conn) sharePlain(args [][]byte) bool {
 	return true
 }
 
-// mayShare reports whether the current sessionless command can use a shared connection.
+// mayShare reports whether the current command, which needs no connection state, can be forwarded over an upstream connection that clients
+// share.
 func (c *conn) mayShare() bool {
 	if c.skipReply || c.noReply || c.tracking.on && !c.tracking.bcast { // CLIENT REPLY and tracking must suppress or add to individual replies
 		return false

@@ -79,8 +79,9 @@ func (s *Server) freshUsers() bool {
 	return s.loadUsers(ctx) == nil
 }
 
-// setUsers installs a new set of users. An ACL file that defines users but not the default user disables that one. As in Valkey, ACL
-// SETUSER does not, because it would lock out the administrator and every running client.
+// setUsers installs a new set of ACL users. If they come from an ACL file that omits the default user, the default user is disabled.
+// Creating users with ACL SETUSER leaves it enabled, as in Valkey, because disabling it would lock out the administrator and every running
+// client.
 func (s *Server) setUsers(users []*acl.User) {
 	before := s.users.All()
 	s.users.Replace(users, s.opts.UsersFrom != "")
@@ -99,8 +100,9 @@ func (s *Server) setUsers(users []*acl.User) {
 	}
 }
 
-// enforceOnIdle applies changed rules to clients that send no commands. It revokes blocking commands, and disconnects deleted users, who are
-// nil here, and subscribers to channels that were revoked.
+// enforceOnIdle applies ACL changes to connected clients without waiting for their next command. changed holds the modified users by name,
+// with nil for a deleted one. It ends blocking commands that are now forbidden, and disconnects the clients of deleted users and the
+// subscribers of forbidden channels.
 func (s *Server) enforceOnIdle(changed map[string]*acl.User) {
 	for _, c := range s.clients.list() {
 		u, ok := changed[c.desc.userName()]
@@ -209,7 +211,7 @@ func (s *Server) changeUser(ctx context.Context, name string, change userChange)
 	return ""
 }
 
-// enforceUsers puts the stored users in force on this node, and returns once the blocking commands that they forbid have ended.
+// enforceUsers reloads the replicated ACL users on this node, and waits until the blocking commands that the new rules forbid have ended.
 func (s *Server) enforceUsers(ctx context.Context) error {
 	if s.opts.UsersFrom == "" {
 		if err := s.loadUsers(ctx); err != nil {
@@ -228,7 +230,8 @@ func (s *Server) serveReloadUsers([][]byte) []peers.Item {
 	return nil
 }
 
-// announceUsers has the other nodes enforce a change of users. One that is unreachable does so when it applies the change.
+// announceUsers tells the other nodes to reload the ACL users now. An unreachable node reloads them when it applies the change from the
+// Raft log.
 func announceUsers(b UserDocuments) {
 	if others, ok := b.(peers.Transport); ok {
 		_, _ = (&peers.Group{Transport: others}).Others(peers.ReloadUsers) // cannot fail: the request has no arguments
@@ -302,7 +305,8 @@ func checkRuleLevel(b UserDocuments, u *acl.User) error {
 	return nil
 }
 
-// isLevel4Rule reports whether a valid rule allows a first argument, or names a command that feature level 3's catalogue lacks.
+// isLevel4Rule reports whether a valid ACL rule needs feature level 4: it has the form +command|first-argument, or names a command that
+// releases at level 3 do not know.
 func isLevel4Rule(rule string) bool {
 	if len(rule) < 2 || rule[0] != '+' && rule[0] != '-' || rule[1] == '@' {
 		return false

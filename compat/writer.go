@@ -122,7 +122,7 @@ const flushDelay = time.Millisecond
 // delayedFlush is a timer that sends finished replies after flushDelay, even if the next command of the pipeline is still waiting. It is
 // owned by the goroutine that reads commands.
 type delayedFlush struct {
-	// due is set when there is a reply that the writer has not been woken for.
+	// due is set when a reply is buffered and the writer goroutine has not been woken to send it.
 	due   bool
 	timer *time.Timer
 	armed atomic.Bool

@@ -46,9 +46,9 @@ type Spec struct {
 	// syntax is the argument syntax as written in the command table, from which Syntax is derived.
 	syntax string
 	flags  Flag
-	// uses has the parsed KeyFlags. The last element applies to all further keys.
+	// uses holds the access flags of each key, parsed from KeyFlags. The last element also applies to all further keys.
 	uses []KeyUse
-	// movable is the internal/kv command that finds the keys whose positions depend on the arguments: those after a key count, and SORT's.
+	// movable is set for commands whose key positions depend on the arguments, such as EVAL and SORT. Its EachKey method finds the keys.
 	movable *kv.Command
 }
 
@@ -207,7 +207,7 @@ func (s *Spec) Arguments(n int) bool {
 	return n == s.Arity
 }
 
-// Number returns the ID of a command name, including Valkey commands that Tercet does not implement.
+// Number returns the ID of a command name, including Valkey commands that Tercet does not implement. It is the same as AnyID.
 func Number(name string) (ID, bool) {
 	id, ok := ids[name]
 	return id, ok

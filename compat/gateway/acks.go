@@ -72,7 +72,8 @@ func latestDeadline(jobs []*ackJob) (context.Context, context.CancelFunc) {
 	return context.WithDeadline(ctx, last)
 }
 
-// next runs one batch from a non-empty queue, and starts a goroutine for the next batch if there is one.
+// next sends one batch of a group's queued acknowledgements to the upstream. The queue must not be empty. If more remain, next starts a
+// goroutine for them.
 func (a *ackBatcher) next(at ackKey) {
 	a.mu.Lock()
 	line := a.queues[at]

@@ -29,14 +29,15 @@ type publishBatchers struct {
 	byTopic map[string]*publishBatcher
 	closed  bool
 	running sync.WaitGroup
-	// keep is the number of publish batchers above which each releases its upstream connection between batches.
+	// keep limits the idle upstream connections: while more than this many topics have a batcher, each batcher releases its connection
+	// after every batch.
 	keep int
 	// lastShortage is the last time, in Unix seconds, that there were too few replicas.
 	lastShortage atomic.Int64
 }
 
-// shortageWindow is how long, after a shortage of connected or confirming replicas, each batch counts the replicas before it
-// publishes.
+// shortageWindow is how long the gateway checks the replica count before each batch of publishes, after it has found too few replicas
+// connected or confirming.
 const shortageWindow = time.Minute
 
 // replicaLagMax is the lag, in seconds, above which a replica is not counted. A primary lists a dead replica for a minute.
@@ -173,8 +174,8 @@ type dedicated struct {
 // pingAfterIdle is the idle time after which a connection is checked with PING before use.
 const pingAfterIdle = 100 * time.Millisecond
 
-// get returns a dedicated connection of c. The client library renews IAM logins only on its shared connections, so a busy batcher
-// reconnects well before its login expires.
+// get returns a connection of client c for exclusive use, reusing the previous one if it still works. With IAM it reconnects well before
+// the login expires, because the client library renews IAM logins only on its shared connections.
 func (d *dedicated) get(ctx context.Context, c valkey.Client, iam *IAM) valkey.DedicatedClient {
 	old := d.of != nil && !d.until.IsZero() && time.Now().After(d.until)
 	// Check an idle connection first: a publish on a broken one would have an unknown outcome.
@@ -268,8 +269,9 @@ func waitRefused(err error) bool {
 	return lacksCommand(err) || isServerError(err) && strings.HasPrefix(err.Error(), "NOPERM")
 }
 
-// countReplicas sets the jobs that wait for all replicas to the number connected now. After a recent shortage of replicas, it also rejects
-// a batch that cannot be confirmed. Otherwise each client retry would store another copy.
+// countReplicas counts the primary's healthy replicas, and makes the publishes that asked for all replicas wait for that many. If replicas
+// were recently missing and are still too few, it returns an error before anything is published; otherwise each client retry would store
+// another unconfirmed copy.
 func (l *publishBatchers) countReplicas(ctx context.Context, c valkey.DedicatedClient, batch []*batchJob) error {
 	shortage := time.Since(time.Unix(l.lastShortage.Load(), 0)) < shortageWindow
 	if !shortage && !slices.ContainsFunc(batch, func(j *batchJob) bool { return j.all }) {

@@ -26,8 +26,8 @@ type connError struct {
 
 func (e connError) Unwrap() error { return e.error }
 
-// idleSince reports whether an error is that of a connection to which nothing was written from the given monotonic time on. A
-// command issued since then was not sent.
+// idleSince reports whether err comes from a connection that has had no write since the monotonic time since. If so, a command issued after
+// that time was never sent.
 func idleSince(err error, since int64) bool {
 	e, ok := errors.AsType[connError](err)
 	return ok && e.of.written.Load() < since

@@ -104,7 +104,7 @@ func fill(d *engine.Delivery, pairs []string) {
 // receive leases messages. If there are none, it long-polls for up to wait, or until stop is closed.
 func (g *Gateway) receive(ctx context.Context, c *engine.Receive, wait time.Duration, stop <-chan struct{}) (raft.Reply, error) {
 	for due := time.Duration(0); due == 0; {
-		// If an attempt returns no messages and due == 0, the receive script hit its scan limit, so run it again.
+		// An attempt that returns no messages and a zero wait (due) stopped at the Lua script's scan limit, so repeat it at once.
 		var reply raft.Reply
 		var err error
 		if reply, due, err = g.tryReceive(ctx, c); err != nil || len(reply.Deliveries) > 0 || ctx.Err() != nil || due != 0 && wait <= 0 {
@@ -115,11 +115,12 @@ func (g *Gateway) receive(ctx context.Context, c *engine.Receive, wait time.Dura
 	defer cancel()
 	w := g.waits.join(c.Topic)
 	defer w.leave()
-	// Wait until the topic's blocking XREAD knows the stream ID to read after. Messages after that ID wake this receive, and the next
-	// attempt finds those before it.
+	// Wait until the goroutine that watches the topic has read the stream's last ID. It wakes this receive for every later message, and the
+	// next attempt finds the earlier ones, so none is missed.
 	w.awaitWatcher(limited)
 	for {
-		// Use ctx, not the poll's deadline: an interrupted attempt could lease messages to no consumer.
+		// Pass the request's context, not the one that ends with the long poll: an attempt that is interrupted could lease messages that no
+		// consumer receives.
 		reply, due, err := g.tryReceive(ctx, c)
 		if errs.CodeOf(err) == errs.OutcomeUnknown && w.wait(limited, stop, redialEvery) {
 			continue // retry after an unknown outcome: any messages that the attempt leased are redelivered when their leases end
@@ -147,7 +148,7 @@ func (g *Gateway) tryReceive(ctx context.Context, c *engine.Receive) (raft.Reply
 	var reply raft.Reply
 	due := time.Duration(-1)
 	err := g.up.call(ctx, false, func(client valkey.Client) error {
-		// Do not cancel the script: it could lease messages to no consumer.
+		// Ignore cancellation: if the reply were discarded, the script's messages would stay leased without any consumer receiving them.
 		result, err := scriptReceive.Exec(context.WithoutCancel(ctx), client, keysOf(c.Topic, c.Group), args).ToArray()
 		if err != nil {
 			return err
@@ -249,7 +250,7 @@ func (g *Gateway) byID(ctx context.Context, c *engine.ReceiveID, peek, stale boo
 		kind, text = "d", strconv.FormatUint(id.Index, 10)
 	}
 	args := append([]string{c.Group, g.o.Consumer, kind, text, itoa(c.Visibility.Milliseconds()), strconv.Itoa(c.MaxConcurrency), c.Deployment, "0"}, g.deliveryLimitArgs()...)
-	asking := context.WithoutCancel(ctx) // a cancelled script could lease the message to no consumer
+	asking := context.WithoutCancel(ctx) // if cancelled, the script could lease a message that no consumer receives
 	if peek {
 		asking = ctx
 		args[7] = "1"
@@ -316,7 +317,7 @@ func (g *Gateway) byID(ctx context.Context, c *engine.ReceiveID, peek, stale boo
 	return reply, err
 }
 
-// settle ends or changes leases.
+// settle acknowledges, releases or extends the leases named by c's receipts.
 func (g *Gateway) settle(ctx context.Context, c *engine.Settle) (raft.Reply, error) {
 	var reply raft.Reply
 	reply.Codes = make([]errs.Code, len(c.Receipts))
@@ -372,13 +373,14 @@ func (g *Gateway) settle(ctx context.Context, c *engine.Settle) (raft.Reply, err
 	return reply, err
 }
 
-// settleCodes translates the settle script's codes.
+// settleCodes maps the status words that lua/settle.lua returns to error codes.
 var settleCodes = map[string]errs.Code{
 	"ok": errs.OK, "gone": errs.MessageNotFound, "stale": errs.NotHolder, "released": errs.NotInFlight,
 	"over": errs.LeaseExpired, "expiry": errs.ExtendPastExpiry,
 }
 
-// peekRounds limits the script calls of one peek. A peek stores no cursor, so each one has to skip other deployments' messages again.
+// peekRounds limits the Lua script calls of one peek (a read that leases nothing). A peek may need many, because it saves no position and
+// must skip the messages addressed to other deployments each time.
 const peekRounds = 100
 
 // peek returns the messages that a receive would, without leasing them.

@@ -14,8 +14,8 @@ import (
 	"tercet.dev/tercet/server"
 )
 
-// Contact is the server.ContactStore on an upstream. It uses the stream as the contact-form template does: plain entries, one consumer
-// group, and pending entries that another consumer claims after a timeout.
+// Contact implements server.ContactStore, the storage behind the contact-form example's HTTP routes, on a Valkey stream. It writes plain
+// entries and reads them with one consumer group; a pending entry that times out can be claimed by another consumer.
 type Contact struct {
 	g *Gateway
 	o server.ContactOptions

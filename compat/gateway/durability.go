@@ -12,7 +12,8 @@ import (
 	"github.com/valkey-io/valkey-go"
 )
 
-// Worth configures the durability that a publish waits for, beyond the primary's memory.
+// Worth holds the durability settings of a gateway: what must have stored a message, in addition to the primary's memory, before its
+// publish is acknowledged.
 type Worth struct {
 	// Replicas is how many replicas must have the message in memory (WAIT).
 	Replicas int
@@ -21,7 +22,7 @@ type Worth struct {
 	// MultiAZLog declares that the service commits every write to a multi-zone log before replying (ElastiCache's synchronous durability
 	// option). The server does not report this, so Probe rejects it only where the server's properties rule it out.
 	MultiAZLog bool
-	// Timeout bounds the wait for replicas (default 5 s). What was not confirmed by then has an unknown outcome.
+	// Timeout bounds the wait for replicas (default 5 s). A publish that they have not confirmed by then fails with an unknown outcome.
 	Timeout time.Duration
 }
 
@@ -65,7 +66,7 @@ func (l Level) String() string {
 	return "memory"
 }
 
-// ParseLevel reads what String writes. Empty is memory.
+// ParseLevel parses a durability level in the format of Level.String. The empty string means memory.
 func ParseLevel(s string) (Level, error) {
 	name, n, counted := strings.Cut(s, "=")
 	count, err := strconv.Atoi(n)
@@ -82,7 +83,7 @@ func ParseLevel(s string) (Level, error) {
 	return Level{}, fmt.Errorf("durability level %q: want memory, replicas=N, fsync=N or multi-az-log", s)
 }
 
-// covers reports whether l is at least want.
+// covers reports whether durability level l is at least as strong as want.
 func (l Level) covers(want Level) bool {
 	if l.rank == rankMultiAZ || want.rank == rankMemory {
 		return true
@@ -90,7 +91,7 @@ func (l Level) covers(want Level) bool {
 	return l.rank >= want.rank && l.replicas >= want.replicas && want.rank != rankMultiAZ
 }
 
-// Report is what Probe found out about an upstream.
+// Report describes an upstream server's configuration and problems, as found by Probe.
 type Report struct {
 	// Server and Version are the server's name and version, as it reports them.
 	Server, Version string

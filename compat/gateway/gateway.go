@@ -22,7 +22,7 @@ import (
 // Options configure a Gateway. Target is required. Other fields use a default when zero.
 type Options struct {
 	Target Target
-	// Worth is the durability that publishes wait for.
+	// Worth holds the durability settings: how many replicas and disks must confirm each publish.
 	Worth Worth
 	// Require makes Open fail if the upstream cannot give this durability.
 	Require Level
@@ -242,7 +242,8 @@ func (g *Gateway) Propose(ctx context.Context, p raft.Proposal) (raft.Reply, err
 		reply, err = g.publish(ctx, c, p.Require)
 		g.metrics.observe("publish", start, err)
 	case *engine.Receive:
-		// Schedule the expiry sweep for the highest message age. It also removes expired messages for which no gateway scheduled a sweep.
+		// Schedule the task that deletes this topic's expired messages at the longest retention. It also catches messages for which no
+		// gateway scheduled a deletion at publish time.
 		g.tasks.schedule(task{sweepAges[len(sweepAges)-1], c.Topic}, time.Hour)
 		reply, err = g.receive(ctx, c, p.Wait, p.Stop)
 		g.metrics.observe("receive", start, err)
@@ -298,7 +299,8 @@ func (g *Gateway) Query(ctx context.Context, q engine.Query) (engine.Answer, err
 	return a, nil
 }
 
-// groupHash identifies a topic and group in receipts, in place of a cluster's incarnation numbers.
+// groupHash returns a hash of a topic name and a group name. The gateway puts it in receipt handles, to reject a receipt that belongs to
+// another topic or group.
 func groupHash(topic, group string) uint64 {
 	h := fnv.New64a()
 	h.Write([]byte(topic))

@@ -47,7 +47,8 @@ func (g *Gateway) expireKeys(ctx context.Context, topic string) (time.Duration, 
 	return 0, nil
 }
 
-// expire removes a topic's expired messages and idempotency keys, and returns the time until there are more, like sweep.
+// expire deletes a topic's expired messages and idempotency keys. It returns the time until it must run again: 0 for now, negative for
+// never.
 func (g *Gateway) expire(ctx context.Context, k task) (time.Duration, error) {
 	keys, err := g.expireKeys(ctx, k.topic)
 	if err != nil {

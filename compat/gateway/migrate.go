@@ -22,7 +22,8 @@ var (
 	scriptDelayed = valkey.NewLuaScript(luaCommon + luaDelayed)
 )
 
-// reserved returns the value of one of the gateway's metadata fields, or "" if the entry lacks it or no gateway wrote the entry.
+// reserved returns the value of the gateway metadata field name, such as tercet-expires, in a stream entry's field-value pairs. It returns
+// "" if the entry lacks the field or was not written by a gateway.
 func reserved(pairs []string, name string) string {
 	if len(pairs) < 4 || pairs[0] != fieldBody || pairs[2] != fieldType {
 		return ""
@@ -47,8 +48,8 @@ func Expiry(pairs []string) int64 {
 // DeploymentOf returns the deployment that an entry is for, "" for none.
 func DeploymentOf(pairs []string) string { return reserved(pairs, fieldDeployment) }
 
-// Hold builds the command that imports another server's HTTP leases into a gateway's group. held alternates entry IDs and delivery counts.
-// A count of -1 acknowledges the entry.
+// Hold builds the script call with which the bridge recreates, in a gateway's consumer group, the messages that were leased over HTTP on
+// the source server. held alternates entry IDs and delivery counts; a count of -1 acknowledges the entry instead.
 func Hold(b valkey.Builder, stream, group, consumer string, held []string) valkey.Completed {
 	keys := keysOf(stream, group)
 	return b.Eval().Script(luaCommon + luaHold).Numkeys(int64(len(keys))).Key(keys...).Arg(append([]string{group, consumer}, held...)...).Build()
@@ -62,8 +63,8 @@ func ParkedKey(topic, group string) string { return keysOf(topic, group)[8] }
 
 // Delayed is a delayed message that is not yet due.
 type Delayed struct {
-	// Number is the message's sequence number. Together with the publish time, Publication, it is unique even after the upstream loses its
-	// data.
+	// Number is the delayed message's sequence number, and Publication its publish time. The pair stays unique even if the upstream loses
+	// its data and restarts the sequence.
 	Number, Publication string
 	// Due and Expires are the time remaining until it is due and until it expires.
 	Due, Expires time.Duration

@@ -47,8 +47,8 @@ func (g *Gateway) listParked(ctx context.Context, q engine.Query) (next uint64, 
 	return next, page, err
 }
 
-// parked runs one operation on a group's dead letters. The cursors c.From and next are a rank in their sorted set plus one, so that 0 can
-// mean the beginning (c.From) or the end (next).
+// parked lists, redrives or drops a group's dead letters with one script call. The paging cursors, c.From and next, are an index into the
+// sorted set of dead letters plus one, so that 0 can mean the first page (c.From) or no more pages (next).
 func (g *Gateway) parked(ctx context.Context, c *engine.Parked, operation, deployment string) (count int64, next uint64, rows []engine.ParkedMessage, err error) {
 	rank, dry := uint64(0), "0"
 	if c.From > 0 {

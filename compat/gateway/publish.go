@@ -76,7 +76,8 @@ func (g *Gateway) publish(ctx context.Context, c *engine.Publish, require raft.R
 
 // store runs a publish and waits until it has the required durability.
 func (g *Gateway) store(ctx context.Context, job *publishJob, repeatable bool) (raft.Reply, error) {
-	// broke is the error of an attempt that may have stored the messages. The outcome stays unknown even if a later attempt fails cleanly.
+	// broke is the connection error of any attempt that may have stored the messages. If it is set and the publish finally fails, the
+	// result is "outcome unknown", even if the last attempt certainly stored nothing.
 	var broke error
 	err := g.up.call(ctx, repeatable, func(client valkey.Client) (err error) {
 		begun := monotonic()

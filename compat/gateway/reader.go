@@ -12,7 +12,8 @@ import (
 	"github.com/valkey-io/valkey-go"
 )
 
-// Reading selects the replicas that serve peeks, which tolerate slightly stale data. Lease decisions always use the primary.
+// Reading selects the upstream replicas that serve peeks: reads that lease no message and so tolerate slightly stale data. Receives and
+// acknowledgements always use the primary.
 type Reading struct {
 	// Addrs are a reader endpoint or the replicas' own endpoints. It may be empty in cluster mode, where the slot map lists the replicas.
 	Addrs []string
@@ -69,7 +70,8 @@ const readerRefresh = 10 * time.Second
 // readerRetry is how long peeks use the primary after the replicas were unreachable.
 const readerRetry = time.Second
 
-// reader is the client for peeks. It dials on first use and again after a failure. Until it is connected, peeks use the primary.
+// reader is the Valkey client for reads that replicas may serve (peeks). It dials on first use and again after a failure. Until it is
+// connected, those reads use the primary.
 type reader struct {
 	target  Target
 	reading Reading

@@ -79,7 +79,8 @@ func (g *Gateway) syncClock() {
 	})
 }
 
-// agreeOnSecret compares the secret with the upstream's. If they differ, both adopt the older one.
+// agreeOnSecret compares this gateway's key for signing receipts with the one stored on the upstream server, and restores the stored one if
+// it is missing. If they differ, the older key replaces the newer, here or on the server.
 func (g *Gateway) agreeOnSecret(ctx context.Context) error {
 	own := valkey.BinaryString(g.Secret())
 	held := ""

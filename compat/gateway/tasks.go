@@ -34,20 +34,21 @@ func parseTask(s string) (task, bool) {
 	return task{time.Duration(ms) * time.Millisecond, topic}, ok && err == nil
 }
 
-// sweepAges are the message ages at which expiry is checked. An expired message is deleted at the next such age. Each entry is read once
-// per age that the topic needs, whatever its mix of retentions.
+// sweepAges are the message ages at which the gateway checks for expiry. A message is deleted at the first of these ages that is not below
+// its retention. A topic is scanned once for each age that its messages need, however many distinct retentions they have.
 var sweepAges = []time.Duration{
 	limits.RetentionMin, 5 * time.Minute, 15 * time.Minute, time.Hour, 6 * time.Hour, limits.RetentionDefault, 3 * 24 * time.Hour, limits.RetentionMax,
 }
 
-// sweepAge is the age at which a message of this retention is removed.
+// sweepAge rounds a retention up to the next of sweepAges, the age at which the message is deleted.
 func sweepAge(retention time.Duration) time.Duration {
 	i, _ := slices.BinarySearch(sweepAges, retention)
 	return sweepAges[min(i, len(sweepAges)-1)]
 }
 
 const (
-	// tasksEvery is how often a gateway polls for due tasks. A delayed message can reach Valkey clients this much late.
+	// tasksEvery is how often a gateway polls the upstream for due maintenance tasks. A delayed message can therefore appear in its stream
+	// up to this long after it is due.
 	tasksEvery = time.Second
 	// A gateway leases at most tasksLeasedMax tasks at a time. After taskLease, another gateway may take them.
 	tasksLeasedMax = 16
@@ -63,7 +64,8 @@ const (
 	// sweepScanMax limits the entries examined per script call, and sweepRounds the calls per run of a task.
 	sweepScanMax = 100
 	sweepRounds  = 200
-	// sweepSlack is the tolerated skew between the clock that set a message's expiry and the one that made its ID.
+	// sweepSlack is the tolerated skew between the gateway's clock, which sets a message's expiry time, and the upstream's clock, which
+	// sets its entry ID.
 	sweepSlack = 5 * time.Second
 )
 
@@ -158,7 +160,8 @@ func (t *tasks) work(ctx context.Context) error {
 	}
 }
 
-// exchange sends new and finished tasks to the upstream, and leases some that are due.
+// exchange updates the shared set of maintenance tasks on the upstream: it adds this gateway's new tasks, removes its finished ones, and
+// leases and returns some that are due.
 func (t *tasks) exchange(ctx context.Context) (due []task, err error) {
 	for more := true; more && err == nil && len(due) < tasksLeasedMax; {
 		t.mu.Lock()

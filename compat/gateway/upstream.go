@@ -160,8 +160,8 @@ func (t Target) String() string {
 	return scheme + strings.Join(append([]string{t.Addr}, t.Others...), ",")
 }
 
-// blockingConnsMax limits the blocking and dedicated connections per server. Half are for long-poll watchers, and a quarter for batchers
-// that keep theirs between batches.
+// blockingConnsMax limits the non-shared connections to each upstream server. Half may be used for the blocking XREADs that wake long
+// polls, and a quarter may stay assigned to topics that publish with WAIT.
 const blockingConnsMax = 4096
 
 // options returns the client options for this target.
@@ -286,8 +286,8 @@ type Upstream struct {
 	closed   bool
 }
 
-// clientRef is a client that is closed only when idle. Calls hold users for reading. Closing the client during a call would make that
-// call's outcome unknown.
+// clientRef wraps a Valkey client so that it is closed only when no call is using it, because closing it during a call would make that
+// call's outcome unknown. Each call holds the read lock of users.
 type clientRef struct {
 	valkey.Client
 	users   sync.RWMutex
@@ -327,14 +327,14 @@ func Connect(t Target, log hclog.Logger) (*Upstream, error) {
 // redialEvery is the minimum age of a client before it is replaced, so that not every failing request dials.
 const redialEvery = 200 * time.Millisecond
 
-// clusterRedial replaces redialEvery in cluster mode. There the client handles a shard's failover itself, and replacing it would drop the
-// other shards' connections.
+// clusterRedial is the minimum age of a client before it is replaced in cluster mode. It is long because a cluster client handles a shard's
+// failover itself, and replacing the client would drop the other shards' connections.
 const clusterRedial = 10 * time.Second
 
 // shortageRedial is the minimum age of a client before it is replaced because its server has too few replicas.
 const shortageRedial = 10 * time.Second
 
-// dialling is an attempt to replace the client. err is set when done is closed.
+// dialling is a reconnection to the upstream that is in progress. err is valid once done is closed.
 type dialling struct {
 	done chan struct{}
 	err  error
@@ -446,7 +446,7 @@ func redirected(err error) bool {
 	return gone || going
 }
 
-// renewing reports whether an open connection has recently sent a new login.
+// renewing reports whether an open connection has reauthenticated with a new IAM token in the last few seconds.
 func (t Target) renewing() bool {
 	return t.renewed != nil && time.Since(time.Unix(t.renewed.Load(), 0)) < 2*responseTimeout
 }

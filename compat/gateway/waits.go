@@ -10,8 +10,9 @@ import (
 )
 
 const (
-	// watchBlock is the timeout of a watcher's blocking read, which delays login refreshes and failovers. A watcher also outlives its last
-	// waiter by up to this long, so that consumers that poll again at once reuse its connection.
+	// watchBlock is the timeout of the blocking XREAD that watches a topic for new messages. A login renewal or failover can be delayed by
+	// this long. The XREAD also continues for up to this long after the last long poll has ended, so that a consumer that polls again at
+	// once reuses the connection.
 	watchBlock = 5 * time.Second
 	// pollEvery is how often a long poll retries without being woken, to find messages that another gateway released or delayed.
 	pollEvery = time.Second
@@ -34,7 +35,7 @@ type watcher struct {
 	waiting map[*waiter]struct{}
 }
 
-// waiter is one waiting receive.
+// waiter is one long-polling receive that waits for messages of a topic.
 type waiter struct {
 	w     *waits
 	topic string
@@ -144,7 +145,8 @@ func (m *waiter) wake() {
 	}
 }
 
-// freed wakes the topic's waiters whose group was at its concurrency limit.
+// freed is called after an acknowledgement. It wakes the topic's long polls that were waiting because their group had reached its
+// concurrency limit.
 func (w *waits) freed(topic string) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -157,7 +159,7 @@ func (w *waits) freed(topic string) {
 	}
 }
 
-// watch wakes a topic's waiters on each new entry, until none is left.
+// watch runs blocking XREADs on a topic and wakes its long polls for each new entry. It returns when the topic has no long polls left.
 func (w *waits) watch(ctx context.Context, topic string, a *watcher) {
 	cursor := ""
 	armed := false

@@ -79,7 +79,7 @@ type Reader struct {
 	// spans are the positions of the arguments parsed so far, relative to the start of the command.
 	spans []span
 	args  [][]byte
-	// listed is the memory reserved for the slices spans and args.
+	// listed is the number of bytes reserved in the memory budget for the slices spans and args.
 	listed int
 }
 
@@ -171,8 +171,8 @@ func (r *Reader) Fill() error {
 	return err
 }
 
-// room makes room for a read after end. The buffer at most doubles, so memory is proportional to the data received. It also grows, up to
-// bufferIdle, when a read has filled it, so that a pipeline takes few reads.
+// room ensures that the buffer has free space for the next read. The buffer at most doubles, so memory is proportional to the data
+// received. It also grows, up to bufferIdle, when a read has filled it, so that a pipeline takes few reads.
 func (r *Reader) room() error {
 	if r.start == r.end {
 		r.start, r.end = 0, 0

@@ -77,8 +77,8 @@ type Bridge struct {
 	writer writer
 	// interrupted is the checkpoint record of the last transaction that was abandoned with an unknown outcome.
 	interrupted record
-	// established is set once the checkpoint record has changed since Open. From then on, a transaction left in flight by an earlier bridge
-	// process that was killed can no longer commit.
+	// established is set once this process has written the checkpoint record, or has resumed from another process's write. Until then, an
+	// unexpected record is tolerated once, because a killed predecessor may have had a transaction in flight.
 	established bool
 
 	started     time.Time
@@ -255,7 +255,8 @@ func (b *Bridge) locate(ctx context.Context) error {
 		case !less("0-0", had.newest):
 			b.stored, b.Turn = text, rec.Turn
 			return nil
-		// The destination rejected the last entry, and the bridge stopped before it could roll its checkpoint record back.
+		// The checkpoint record is ahead of the destination stream: the last XADD was rejected, and the bridge stopped before it could
+		// correct the record.
 		case less(had.newest, rec.Place):
 			rec.Place, rec.Copied, rec.Passed = had.newest, rec.Copied-1, max(rec.Passed-1, 0)
 		}
@@ -302,7 +303,8 @@ func (b *Bridge) locateMissing(ctx context.Context, known record, newest string)
 	if !known.Delayed {
 		return b.foreign(newest)
 	}
-	// Even after copying has finished, the destination stream gains entries of its own, as the delayed messages moved there become due.
+	// Delayed messages were moved to the destination, and it appends them to the copy when they become due. Entries that the source lacks
+	// are therefore expected, as long as the source has no newer entry.
 	list, err := b.do(ctx, b.from, "XREVRANGE", b.o.Stream, "+", "-", "COUNT", "1").ToArray()
 	if err != nil {
 		return fmt.Errorf("source: %w", err)
@@ -551,8 +553,8 @@ func (b *Bridge) report(ctx context.Context, caught bool) {
 // refreshEvery is how often the source's length is refreshed while the copy is behind.
 const refreshEvery = time.Second
 
-// measure returns Progress.Lag and Progress.Behind. Trimming makes the source's length useless for this, so the lag is its entries-added
-// minus the entries up to the copy's position.
+// measure returns how far the copy is behind the source, in entries (-1 if unknown) and in time. The source's length is no guide once it is
+// trimmed, so the entry count is XINFO's entries-added minus the number of entries added up to the last one copied.
 func (b *Bridge) measure(ctx context.Context, refresh bool) (lag int64, behind time.Duration) {
 	if refresh || time.Since(b.refreshedAt) >= refreshEvery || !less(b.Place, b.source.last) {
 		if b.refreshSource(ctx, false) != nil {
@@ -577,8 +579,8 @@ func (b *Bridge) measure(ctx context.Context, refresh bool) (lag int64, behind t
 	return lag, time.Duration(min(newest-oldest, uint64(math.MaxInt64/time.Millisecond))) * time.Millisecond
 }
 
-// refreshSource refreshes b.source and, where it can be derived, the count of source entries up to the copy's position (Passed). drained
-// means that every entry read has been stored.
+// refreshSource rereads the source's XINFO STREAM into b.source. Where possible it also updates b.Passed, the number of entries ever added
+// to the source up to the last one copied. drained says that every entry read so far has been written to the destination.
 func (b *Bridge) refreshSource(ctx context.Context, drained bool) error {
 	s, err := b.info(ctx, b.from, b.o.Stream)
 	if err != nil {
@@ -606,7 +608,8 @@ func (b *Bridge) refreshSource(ctx context.Context, drained bool) error {
 	return nil
 }
 
-// begin counts the entries that the source removed before the first batch, so that they are not reported as lost.
+// begin is called with the first batch to be copied. It records how many entries the source had already trimmed or deleted, so that they
+// are not later reported as lost by the bridge.
 func (b *Bridge) begin(ctx context.Context, first []entry) {
 	s, err := b.info(ctx, b.from, b.o.Stream)
 	if err != nil || s.added < 0 {
@@ -657,7 +660,7 @@ func (b *Bridge) info(ctx context.Context, side *gateway.Upstream, stream string
 	return s, err
 }
 
-// reader prefetches batches of entries from the stream that is being copied.
+// reader reads the source stream in a background goroutine, ahead of the writes to the destination, and hands the entries over in batches.
 type reader struct {
 	b      *Bridge
 	got    chan batch
@@ -691,7 +694,8 @@ func (r *reader) stop() {
 	<-r.done
 }
 
-// run reads the source's entries after place. While the channel is full, it accumulates up to one transaction's worth.
+// run reads the source's entries after the ID place and sends them to r.got. While that channel is full, it keeps collecting entries until
+// they fill one destination transaction.
 func (r *reader) run(ctx context.Context, place string) {
 	defer close(r.done)
 	defer close(r.got)

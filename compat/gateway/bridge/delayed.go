@@ -12,7 +12,7 @@ import (
 	"tercet.dev/tercet/compat/gateway"
 )
 
-// Left describes, for users, the source's current state that the bridge does not copy.
+// Left returns a line of text for each kind of data at the source that the bridge does not copy, such as delayed messages and dead letters.
 func (b *Bridge) Left(ctx context.Context) (left []string, err error) {
 	err = b.retry(ctx, "source", func() (err error) {
 		left = nil

@@ -73,8 +73,8 @@ func (b *Bridge) groups(ctx context.Context, side *gateway.Upstream, stream stri
 	return out, nil
 }
 
-// pending is a row of the extended form of XPENDING. consumer is empty for an HTTP lease: the two sides use different names for it, and
-// such leases end at the switch-over.
+// pending is a row of the extended form of XPENDING. consumer is empty for a message leased over HTTP, because source and destination use
+// different consumer names for those leases, and the leases are not carried over.
 type pending struct {
 	id, consumer string
 	idle, count  int64
@@ -93,7 +93,8 @@ type command struct {
 type changes struct {
 	b     *Bridge
 	group string
-	// first holds the commands that create or reposition the group. They run first, then the import of held, then the commands in rest.
+	// first holds the commands that create the group or set its position, and rest the XACK, XCLAIM and XNACK commands. The order of
+	// execution is first, the import of HTTP leases, then rest.
 	first, rest []command
 	// held lists the HTTP leases to import, as pairs of entry ID and delivery count.
 	held []string
@@ -103,7 +104,7 @@ func (c *changes) size() int { return len(c.first) + len(c.held)/2 + len(c.rest)
 
 func (c *changes) clear() { c.first, c.held, c.rest = c.first[:0], c.held[:0], c.rest[:0] }
 
-// ack acknowledges a pending entry at the destination.
+// ack queues the command that acknowledges a pending entry at the destination.
 func (c *changes) ack(p pending) {
 	if p.consumer == "" && !c.b.toTercet {
 		c.held = append(c.held, p.id, "-1")
@@ -112,7 +113,8 @@ func (c *changes) ack(p pending) {
 	c.rest = append(c.rest, command{[]string{"XACK"}, []string{c.group, p.id}})
 }
 
-// hold makes an entry pending at the destination as it is at the source. An entry under an HTTP lease becomes deliverable at once.
+// hold queues the command that adds a source entry to the destination group's pending entries list, with the same consumer, idle time and
+// delivery count. An entry that was leased over HTTP keeps only its delivery count, and can be delivered again at once.
 func (c *changes) hold(p pending) {
 	count := strconv.FormatInt(p.count, 10)
 	switch {

@@ -22,12 +22,13 @@ type record struct {
 	Source string `json:"source"`
 	// Place is the ID of the last entry copied.
 	Place string `json:"position"`
-	// Copied counts the entries, Sum chains their checksums.
+	// Copied counts the entries copied so far, and Sum is a running checksum over them.
 	Copied int64  `json:"copied"`
 	Sum    uint64 `json:"sum,string"`
-	// Passed counts the entries ever added to the source up to Place, or is 0 if unknown.
+	// Passed counts all entries ever added to the source up to the last one copied, including deleted ones. It is 0 if unknown.
 	Passed int64 `json:"passed,omitempty"`
-	// Trimmed counts the entries that the source trimmed before they were copied. Deleted is the source's max-deleted-entry-id at the last count.
+	// Trimmed counts the entries that the source trimmed before they were copied. Deleted is the source's max-deleted-entry-id when Trimmed
+	// was last updated; a change in it shows that missing entries may have been removed by XDEL instead.
 	Trimmed int64  `json:"trimmed,omitempty"`
 	Deleted string `json:"deleted,omitempty"`
 	// Turn counts the bridge's transactions, so that each checkpoint record differs from the previous one.
@@ -127,9 +128,9 @@ func (w *writer) release() {
 	}
 }
 
-// transact atomically runs the commands from build and writes the record next, provided the stored record is unchanged. build is called for
-// each attempt. After an unknown outcome, the stored record shows whether the attempt committed. transact returns the commands' replies, or
-// nil if they were lost.
+// transact runs one MULTI/EXEC at the destination with the commands from build and a write of the checkpoint record next. It commits only
+// if the stored checkpoint is unchanged. It retries, calling build each time; after a lost reply, the stored checkpoint shows whether the
+// attempt committed. It returns the commands' replies, or nil if they were lost.
 func (b *Bridge) transact(ctx context.Context, next record, build func(valkey.Client) []valkey.Completed) (replies []valkey.ValkeyMessage, err error) {
 	next.Turn = b.Turn + 1
 	text := next.text()
@@ -213,7 +214,8 @@ func (b *Bridge) attempt(ctx context.Context, client valkey.Client, text string,
 	return results[:len(own)], nil
 }
 
-// conflictError returns the error for finding the unexpected checkpoint record at in the destination.
+// conflictError explains why the destination holds the checkpoint record at instead of the one this bridge last wrote: a rollback by
+// failover, a late commit, or another bridge.
 func (b *Bridge) conflictError(at string) error {
 	switch at {
 	case "":

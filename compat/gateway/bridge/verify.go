@@ -58,8 +58,9 @@ func (b *Bridge) Verify(ctx context.Context, since Comparison, progress func(int
 			return c, fmt.Errorf("receiving side: %w", err)
 		}
 		if !okS && !okD {
-			// After one XDEL at the source, any entry with a lower ID that only the copy has looks as if the source had deleted it. But if
-			// the copy has more entries than the bridge copied, the surplus must come from another writer.
+			// An entry that only the copy has was counted as deleted at the source if its ID is below the source's max-deleted-entry-id.
+			// That can hide entries from another writer. If the copy has more entries than the bridge wrote, count the surplus as foreign
+			// instead.
 			if foreign := c.Copy - b.Copied; foreign > c.Foreign && !b.Delayed {
 				c.Deleted -= foreign - c.Foreign
 				c.Foreign = foreign
@@ -116,14 +117,14 @@ func (b *Bridge) Verify(ctx context.Context, since Comparison, progress func(int
 	}
 }
 
-// ranges iterates over a stream up to the bridge's position.
+// ranges iterates over the source stream or its copy with XRANGE, up to the last entry that the bridge copied.
 type ranges struct {
 	b      *Bridge
 	source bool // true for the source, false for the copy
 	list   []entry
 	at     int
 	last   string
-	// count is the COUNT of the next XRANGE, sized as for copying.
+	// count is the COUNT of the next XRANGE, chosen from the size of the previous entries.
 	count int
 	end   bool
 }

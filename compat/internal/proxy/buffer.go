@@ -13,10 +13,10 @@ type replyBuffer struct {
 	taken int
 }
 
-// replyKept is the largest capacity that an empty buffer keeps.
+// replyKept is the largest capacity that the buffer for upstream replies keeps once it is empty.
 const replyKept = 1 << 20
 
-// room discards the first used bytes and makes room for another read.
+// room discards the first used bytes of the buffer, and grows it if it has no space for another read.
 func (r *replyBuffer) room(used int) error {
 	// Skip the shift if nothing was consumed, or every read would copy a large partial reply onto itself.
 	if used > 0 {
@@ -51,7 +51,8 @@ func (r *replyBuffer) account(size int) bool {
 	return true
 }
 
-// detach gives the buffer away to the large reply that ends at offset end, and copies the remaining bytes to a new buffer.
+// detach replaces the buffer, so that the caller can keep the large reply that ends at offset end without copying it. The bytes after end
+// are copied to the new buffer.
 func (r *replyBuffer) detach(end int) {
 	size := max(r.size, len(r.b)-end)
 	r.account(size) // cannot fail: the buffer shrinks

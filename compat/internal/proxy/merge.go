@@ -22,7 +22,8 @@ type merger struct {
 	replies [][]byte
 }
 
-// take stores one shard's reply, and reports whether the client's writer must be woken.
+// take stores one shard's reply. After the last one it puts the merged reply in the client's reply queue, and reports whether the goroutine
+// that writes to the client must be woken.
 func (f *merger) take(part int, reply []byte) bool {
 	f.mu.Lock()
 	f.replies[part] = reply
@@ -69,7 +70,7 @@ func (f *merger) merged() []byte {
 	return f.joined()
 }
 
-// scanned encodes the shard in the cursor of a SCAN reply.
+// scanned rewrites the cursor in a shard's SCAN reply so that it also identifies the shard with which to continue.
 func (f *merger) scanned(reply []byte) []byte {
 	head, rest, ok := bytes.Cut(reply, []byte("\r\n"))
 	_, rest, ok2 := bytes.Cut(rest, []byte("\r\n"))

@@ -32,16 +32,17 @@ type Shard struct {
 // slotCount is the number of hash slots of a cluster.
 const slotCount = 16384
 
-// Config is what a Pool needs of its server. All fields are required.
+// Config configures a Pool. All fields are required.
 type Config struct {
 	Upstream Upstream
 	// Shards returns nil for an upstream that is not a cluster. known are further addresses to ask.
 	Shards func(ctx context.Context, known []string) ([]Shard, error)
-	// WriteTimeout bounds a write. Silence is how long a shared connection may owe a reply without receiving anything.
+	// WriteTimeout bounds a write to the upstream. Silence is how long a shared connection may receive nothing while a reply is
+	// outstanding, before it is closed as dead.
 	WriteTimeout, Silence time.Duration
 	// Budget takes n bytes from the server's memory budget, or returns them if n is negative.
 	Budget func(n int) bool
-	// Passed counts commands that were sent, Refused those that found the upstream unreachable.
+	// Passed is called with the number of commands forwarded, and Refused with the number that failed because the upstream was unreachable.
 	Passed, Refused func(n int)
 	Log             hclog.Logger
 	// Group tracks the goroutines of the connections.
@@ -77,8 +78,8 @@ type Conn interface {
 	Push(message []byte)
 	// Flush wakes the client's writer.
 	Flush()
-	// AwaitRoom applies backpressure: it blocks the goroutine that reads the upstream connection from, until the client has read enough of
-	// its output to make room for the reply next. Recheck makes it test that condition again.
+	// AwaitRoom applies backpressure. It blocks the goroutine that reads an upstream connection (from) until the client has read enough of
+	// its output to make room for the next reply. Recheck wakes that goroutine to test the condition again.
 	AwaitRoom(next Reply, from Receiver)
 	Recheck()
 	Close()
@@ -88,8 +89,8 @@ type Conn interface {
 type Reply interface {
 	// Fill completes this position in the reply queue with one reply. It takes ownership of raw.
 	Fill(raw []byte) bool
-	// Expect makes this queue position hold n replies from a shared connection. It blocks while the number of replies that the client
-	// awaits exceeds the pipeline limit, Ahead.
+	// Expect declares that this position in the reply queue will receive n replies from a shared connection. It blocks while the client
+	// would then await more than Ahead replies.
 	Expect(n int)
 	// Add appends a copy of some of the replies that Expect announced. last completes the position in the reply queue.
 	Add(raw []byte, last bool) bool
@@ -97,7 +98,8 @@ type Reply interface {
 
 // Receiver is an upstream connection whose reader waits in Conn.AwaitRoom for the client to catch up.
 type Receiver interface {
-	// Owes reports whether the reply r is to come over this upstream connection.
+	// Owes reports whether this upstream connection has a command outstanding whose reply belongs at position r of the client's reply
+	// queue.
 	Owes(r Reply) bool
 	// SetUntaken records whether this upstream connection is waiting for the client to read its replies.
 	SetUntaken(untaken bool)
@@ -113,12 +115,13 @@ type Client struct {
 	mu       sync.Mutex
 	sessions map[string]*session
 	left     bool
-	// one is the client's own connection to an upstream that is not a cluster.
+	// one is the client's dedicated upstream connection, if the upstream is not in cluster mode.
 	one *session
 	v3  atomic.Bool
-	// own is set once the client needs an upstream connection of its own. Until then it uses a shared one.
+	// own is set once the client has sent a command that needs a dedicated upstream connection. Until then it uses a shared one.
 	own bool
-	// large stops the use of shared connections. It is set after a large reply, or when the client reads too slowly.
+	// large is set after the client gets a large reply or reads too slowly. From then on it uses a dedicated upstream connection instead of
+	// a shared one.
 	large atomic.Bool
 	// database is the database that the client has selected, or noDatabase for the one in the upstream's address.
 	database atomic.Int32
@@ -213,8 +216,9 @@ const (
 	keptMax = 4 << 20
 	// sendBuffer limits the bytes of commands that are buffered and not yet sent to the upstream.
 	sendBuffer = 64 << 10
-	// aheadMax replaces the pipeline limit Ahead while the client is not reading its replies, because many clients write a whole pipeline
-	// first. Each command beyond Ahead charges pendingReplyBytes to the memory budget.
+	// aheadMax is the higher limit on a client's outstanding commands that applies while it is not reading its replies, because many
+	// clients write a whole pipeline before they read. Each command beyond the normal limit, Ahead, charges pendingReplyBytes to the memory
+	// budget.
 	aheadMax          = 1 << 17
 	pendingReplyBytes = 512
 	// replyMax bounds one reply.

@@ -17,7 +17,7 @@ import (
 type routes struct {
 	shards []string // addresses of primaries
 	slot   [slotCount]uint16
-	// patched is set when redirections changed the map since the cluster was asked for it.
+	// patched is set if MOVED redirections have modified this slot map since it was fetched from the cluster.
 	patched bool
 }
 

@@ -47,13 +47,15 @@ type pendingReply struct {
 	sent *sentCommand
 }
 
-// sentCommand is the state of a command that may be redirected, has several replies, or otherwise needs more than a reply position.
+// sentCommand is the extra state kept for a forwarded command that may have to be resent after a redirection, has several replies, or has a
+// reply that the proxy must inspect.
 type sentCommand struct {
 	raw  []byte
 	left int // number of replies still to come; only the last goes to the client
 	// redirect is the first MOVED or ASK error among the command's replies.
 	redirect string
-	// strict is set if the first error among the replies, kept in refusal, must go to the client in place of the last reply.
+	// strict is set if an error in any of the command's replies must go to the client in place of the last reply. The field refusal holds
+	// the first such error.
 	strict   bool
 	readOnly bool // one of the replies was READONLY
 	refusal  []byte
@@ -116,7 +118,7 @@ func appendCommand(out *resp.Buffer, args [][]byte) {
 // errNotSent is the reply to a command that could not be sent.
 const errNotSent = "-ERR the connection to the upstream is broken, nothing was done\r\n"
 
-// errOutcomeUnknown is the reply to what had been sent when the connection broke.
+// errOutcomeUnknown is the reply to a command that had already been sent when the upstream connection broke.
 const errOutcomeUnknown = "-ERR the connection to the upstream broke, the outcome is unknown\r\n"
 
 // enqueue buffers a command, given as args or as raw bytes, and registers w for its reply. It returns false if the session is closed.

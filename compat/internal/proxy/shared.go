@@ -34,8 +34,9 @@ const (
 	relayBuffer = 1 << 20
 )
 
-// relay is an upstream connection shared by clients that need no session. The commands from one read of a client are sent as a unit, with
-// one position in its reply queue. One write carries the commands of all clients since the previous write.
+// relay is an upstream connection shared by the clients whose commands need no connection state. The commands that one client sent together
+// are forwarded as a batch, which takes one position in that client's reply queue. Each write to the upstream carries the batches of all
+// clients since the previous write.
 type relay struct {
 	p     *Pool
 	ready chan struct{} // closed when the dial has finished; err has its result
@@ -57,14 +58,15 @@ type relay struct {
 	owed, heard bool
 }
 
-// relayWait is one client's run of commands that await replies.
+// relayWait is a batch of one client's commands that await replies on a shared upstream connection.
 type relayWait struct {
 	c    *Client
 	s    Reply // position in the client's reply queue for the replies; nil to discard them
 	left int   // number of replies still to come
 }
 
-// sharedRun is a run of commands that are adjacent in the client's read buffer and go to a shared upstream connection together.
+// sharedRun is a batch of commands that are adjacent in the client's read buffer and will be sent together over a shared upstream
+// connection.
 type sharedRun struct {
 	at    *relay
 	slot  Reply
@@ -72,7 +74,8 @@ type sharedRun struct {
 	count int
 }
 
-// MayShare reports whether a command that needs no session can use a shared connection. raw is the command as the client sent it.
+// MayShare reports whether a command that needs no connection state can be sent over a shared upstream connection. raw is the command as
+// the client sent it.
 func (c *Client) MayShare(raw []byte) bool {
 	return !c.own && !c.p.Clustered() && !c.large.Load() && raw[0] == '*' && len(raw) <= relayLarge
 }
@@ -265,8 +268,8 @@ func (r *relay) write() {
 	}
 }
 
-// shouldClose runs at each read timeout and reports whether to close the connection: the relay is ending, or the upstream has owed a reply
-// and sent nothing since the previous call. That detects a lost machine, which TCP alone takes 15 minutes to do.
+// shouldClose is called at each read timeout. It returns true if the shared connection is shutting down, or if a reply has been outstanding
+// and no data has arrived since the previous call. That detects a dead upstream machine, for which TCP alone needs 15 minutes.
 func (r *relay) shouldClose() bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -319,7 +322,7 @@ func (r *relay) receive() {
 	}
 }
 
-// deliver delivers the complete replies in buf to their clients, a run at a time, and returns the bytes consumed.
+// deliver passes the complete replies in buf to the clients that await them, and returns the number of bytes consumed.
 func (r *relay) deliver(scan *resp.Scanner, buf []byte) (used int, err error) {
 	for {
 		r.mu.Lock()

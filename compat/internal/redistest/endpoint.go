@@ -21,7 +21,7 @@ type Endpoint struct {
 	group   sync.WaitGroup
 }
 
-// pair is the two ends of a connection through the endpoint.
+// pair holds the client-side and server-side sockets of one proxied connection.
 type pair struct {
 	client, server net.Conn
 	lost           atomic.Bool // silently drop data in both directions
@@ -78,7 +78,7 @@ func NewEndpoint(t *testing.T, primary string) *Endpoint {
 // Addr is the endpoint's own host:port.
 func (e *Endpoint) Addr() string { return e.l.Addr().String() }
 
-// Lead makes new connections go to another server.
+// Lead points the endpoint at another server: new connections are forwarded to primary.
 func (e *Endpoint) Lead(primary string) { e.primary.Store(&primary) }
 
 // Leads returns the address of the server that new connections go to.

@@ -139,7 +139,8 @@ type follower struct {
 	disconnected  bool
 }
 
-// step acts on the current status. While there is no leader it returns a channel that says when to look again.
+// step checks the cluster's status once: it announces a new leader to subscribers, and disconnects clients if the quorum has been lost for
+// too long. While there is no leader, it returns a timer channel for the next check.
 func (s *Sentinel) step(f *follower, now time.Time) <-chan time.Time {
 	st := s.Status()
 	switch {

@@ -48,7 +48,8 @@ func (t *Topology) node(id string) *Node {
 
 // master returns the node that clients should use, or nil if they should ask another sentinel.
 //
-// During an election that is this node, which holds commands until there is a leader. Several clients treat "no master" as fatal.
+// During an election it returns this node itself, which holds commands until there is a leader, because several clients treat "no master"
+// as a fatal error.
 func (t *Topology) master() *Node {
 	if n := t.node(leader(&t.Status)); n != nil {
 		return n
