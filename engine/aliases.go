@@ -372,7 +372,7 @@ var (
 	ErrClosed   = store.ErrClosed
 )
 
-// Functions that encode, decode and inspect commands, results, queries and stream fields.
+// These functions encode, decode and inspect commands, results, queries and stream fields.
 
 func PopKeys(cmd []byte) []PopKey                             { return proto.PopKeys(cmd) }
 func Pushes(cmd []byte, visit func(key PopKey, elements int)) { proto.Pushes(cmd, visit) }

@@ -13,9 +13,10 @@ func (e *Engine) Poppable(key PopKey, now int64) (int, error) {
 	return keys.Poppable(e.shard, key, now)
 }
 
-// Checkpoint writes the changed state, the deletions of dead rows and the applied index in one atomic batch, and waits until it is on
-// disk. The log below that index is then no longer needed. It may run concurrently with Apply, which it blocks only while encoding.
-// Rows of entries applied meanwhile may reach the disk with it; replay tolerates that (rule 16(a) in DESIGN.md).
+// Checkpoint writes the changed state, the deletions of dead rows and the applied index in one atomic batch, and waits until it is on disk.
+// The log below that index is then no longer needed. It may run concurrently with Apply, which it blocks only while encoding. Rows of
+// entries applied meanwhile may reach the disk with it; after a crash, reads ignore such rows until their entries are replayed (rule 16(a)
+// in DESIGN.md).
 func (e *Engine) Checkpoint() (Meta, error) { return checkpoint.Write(e.shard) }
 
 // Full reports whether the shard has reached its limit of unacknowledged messages. Consumer groups then receive new messages only up to a
@@ -139,8 +140,8 @@ func (e *Engine) Totals() Totals { return queue.Totals(e.shard.Uploads) }
 // waiting commands do not time out. It takes no lock.
 func (e *Engine) BusyMarks() uint64 { return apply.BusyMarks(e.shard.Keyspace) }
 
-// Unwrap returns the actual result encoded inside r, if r.Wrapped(). If r.Upload is not 0, this engine must have applied the entry of r,
-// and the caller aborts the upload afterwards.
+// Unwrap returns the result that r carries if r.Wrapped() is true: a transaction's result, encoded in r or stored in the upload r.Upload.
+// In the second case this engine must have applied r's log entry, and the caller aborts the upload afterwards.
 func (e *Engine) Unwrap(r *Result) (Result, error) { return apply.Unwrap(e.shard.Uploads, r) }
 
 // LoadPart returns one part of a large message's body; number is from 0 to Parts-1, and all parts but the last have

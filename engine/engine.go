@@ -94,11 +94,12 @@ func (e *Engine) Metrics() *pebble.Metrics {
 	return e.shard.DB.Metrics()
 }
 
-// Speculate starts a speculation: a script's run whose writes stay private until they are replicated as commands, as feature level 3
-// requires. The caller must close it.
+// Speculate starts a Speculation, in which a script runs against the applied state while its writes stay private. The writes are then
+// replicated as commands, as feature level 3 requires. The caller must close the Speculation.
 func (e *Engine) Speculate(now Stamp) *Speculation { return e.speculations.Speculate(now, nil) }
 
-// BeginTransaction starts a transaction, which the caller must close once its commit has been applied or given up.
+// BeginTransaction starts a Transaction, in which the leader runs scripts and large commands privately and replicates the rows that they
+// changed. The caller must close it once its commit has been applied or given up.
 func (e *Engine) BeginTransaction(now Stamp) *Transaction {
 	return e.speculations.BeginTransaction(now)
 }

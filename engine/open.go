@@ -41,14 +41,15 @@ type Options struct {
 	Log        Log
 	InLogBytes int64
 
-	// Peers, which only package raft can set, supplies intact copies of damaged payloads. Without it, reading one stops the engine.
+	// Peers, which only package raft can set, fetches intact copies of damaged payloads from other nodes. If it is nil, reading a damaged
+	// payload stops the engine.
 	Peers integrity.Peers
 
 	// Overrides for tests: see the fields of the same names in store.Config.
 	residentSlots, scanLimit int
 	pageShift                uint8
-	lookAhead                int // limits.KeyLookAheadMax, for tests
-	entryRowBytes            int // limits.RowBytesPerEntryMax, for tests
+	lookAhead                int // overrides limits.KeyLookAheadMax
+	entryRowBytes            int // overrides limits.RowBytesPerEntryMax
 
 	bufferBytes int64  // overrides store.BufferBytes, for tests
 	packBytes   int64  // the maximum size of a pack; for tests

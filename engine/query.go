@@ -41,7 +41,7 @@ func (e *Engine) Query(q Query) (Answer, error) {
 		}
 	}
 	if len(a.Messages) > 0 {
-		// DBMu is held already; Load would take it a second time.
+		// Use LoadAll, which expects DBMu to be held. LoadDeliveries would take that lock a second time.
 		err = e.shard.Topics.LoadAll(a.Messages)
 		if errs.CodeOf(err) == errs.MessageNotFound {
 			err = nil

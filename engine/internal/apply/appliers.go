@@ -105,7 +105,7 @@ func Command(sh *shard.Shard, cmd []byte, at uint32, res *proto.Result) error {
 	return Appliers[kind](sh, r, at+uint32(len(cmd)), res)
 }
 
-// parsing converts a function that decodes the command body itself into an applier.
+// parsing adapts a handler that decodes its own command body to the applier signature.
 func parsing(apply func(*shard.Shard, *proto.Reader, *proto.Result) error) applier {
 	return func(sh *shard.Shard, r proto.Reader, _ uint32, res *proto.Result) error { return apply(sh, &r, res) }
 }
@@ -137,7 +137,7 @@ func applyHold(sh *shard.Shard, r proto.Reader, end uint32, res *proto.Result) e
 	return nil
 }
 
-// byLevel returns the applier of a key command. Below feature level 3 it calls old.
+// byLevel returns the applier of a key command. Below feature level 3 the applier calls old, the implementation for in-memory keys.
 func byLevel[C proto.Command](old func(*shard.Shard, C, *proto.Result) error) applier {
 	return proto.Decoded(func(sh *shard.Shard, c C, res *proto.Result) error {
 		if sh.Level < feature.Level3 {

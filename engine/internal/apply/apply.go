@@ -105,7 +105,7 @@ func Entry(sh *shard.Shard, index, term uint64, entry []byte, results []proto.Re
 	sh.Stamp.Wall += sh.Advance
 	if sh.Advance > 0 {
 		for _, in := range sh.Sessions.ByID {
-			in.LastActive += sh.Advance // an artificial clock advance must not make sessions time out
+			in.LastActive += sh.Advance // a jump of the virtual clock must not make client sessions time out
 		}
 	}
 	sh.Groups.FoldNextGroup()
@@ -238,7 +238,7 @@ func applyAdvance(sh *shard.Shard, r *proto.Reader, res *proto.Result) {
 		res.Code = errs.BadRequest
 		return
 	}
-	// The advance takes effect with the next entry, so that all messages of an entry have the same timestamp.
+	// The virtual clock's jump takes effect with the next log entry, so that all messages of an entry have the same timestamp.
 	sh.Advance += int64(ms)
 }
 

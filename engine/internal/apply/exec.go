@@ -15,7 +15,7 @@ import (
 	"tercet.dev/tercet/internal/limits"
 )
 
-// applyExec applies a transaction.
+// applyExec applies an Exec command: the operations of a Valkey MULTI/EXEC transaction.
 func applyExec(sh *shard.Shard, in *proto.Reader, end uint32, res *proto.Result) error {
 	x := *in
 	watches := x.ExecWatches()
@@ -64,8 +64,8 @@ func applyExec(sh *shard.Shard, in *proto.Reader, end uint32, res *proto.Result)
 	for last >= 0 && items[last].Read {
 		last--
 	}
-	// Reads that precede the transaction's last write have two reply size budgets. Those that must not be truncated (see readFits) share
-	// one that every node computes identically; others is for the rest.
+	// Reads before the transaction's last write use two reply size budgets. before is for reads that must not be truncated (see readFits),
+	// and every node computes it identically. others is for the remaining reads.
 	others := proto.ReplyBudget{Left: proto.AnswerBytes / 8}
 	before := proto.ReplyBudget{Left: proto.AnswerBytes - others.Left, Shared: true}
 	changed, short := false, false
@@ -104,7 +104,7 @@ func applyExec(sh *shard.Shard, in *proto.Reader, end uint32, res *proto.Result)
 			return err
 		}
 		if r.Result.Stream != nil && answers {
-			// Load the entries now: a later command in this transaction may delete them.
+			// Load the stream entries' fields now: a later command in this transaction may delete the entries.
 			if err := sh.Topics.LoadEntriesLocked(proto.ResultEntries(r.Result.Stream)); err != nil {
 				return err
 			}
@@ -126,7 +126,7 @@ func readFits(sh *shard.Shard, it *proto.ExecItem, room *proto.ReplyBudget) (boo
 	q, err := proto.DecodeQuery(it.Bytes)
 	switch {
 	case err != nil:
-		return true, nil // the read's error goes into its reply later
+		return true, nil // execRead reports the read's error later, in that read's own reply
 	case q.Kind == proto.QueryStreamRange, q.Kind == proto.QueryString, q.Kind == proto.QueryCall:
 	case q.Kind == proto.QueryStreamRead && q.Stream != nil && q.Stream.Size == 0:
 	default:
@@ -185,7 +185,7 @@ func execRead(sh *shard.Shard, it *proto.ExecItem, r *proto.ExecResult, room *pr
 	}
 	r.Answer = &a
 	if a.Stream != nil && sh.Level >= feature.Level2 {
-		room.Left -= int64(*proto.AnswerWork(a.Stream)) // keys examined count against the budget too
+		room.Left -= int64(*proto.AnswerWork(a.Stream)) // the keys that the query examined also count against the reply budget
 	}
 	return nil
 }

@@ -56,7 +56,8 @@ func meteredCommand(sh *shard.Shard, cmd []byte, at uint32, res *proto.Result) (
 		if fits, err := execFits(sh.Keyspace, proto.NewReader(cmd[2:])); !fits || err != nil {
 			return false, err
 		}
-		// Run the Exec without a work limit. Its reads may run on one node only, so the cost comes from the trial run, which all nodes do.
+		// The Exec passed a trial run, which every node does and which charged its cost to the log entry. Now run it without a work limit:
+		// its reads may run on one node only, so their cost differs between nodes.
 		meter = &kv.Budget{Command: math.MaxInt}
 	}
 	sh.Keyspace.Meter, sh.Keyspace.Budget.Exceeded = meter, false

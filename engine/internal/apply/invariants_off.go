@@ -4,7 +4,7 @@ package apply
 
 import "tercet.dev/tercet/engine/internal/shard"
 
-// Invariants turns on the checks of DESIGN.md's numbered invariants after every entry.
+// Invariants is false without the build tag "invariants": the invariants of DESIGN.md are not checked.
 const Invariants = false
 
 // CheckInvariants does nothing without the build tag "invariants".

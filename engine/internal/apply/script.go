@@ -34,7 +34,7 @@ func KeyVersion(ts *topic.Set, k *kv.Keyspace, key kv.Key) (version uint64, expi
 	return stat.Version + 1, stat.Expiry.At
 }
 
-// upToDate reports whether everything that the scripts read is unchanged, so that their effects are still valid.
+// upToDate reports whether all keys that a ScriptEffects command's scripts read are unchanged, so that its writes may be applied.
 func upToDate(sh *shard.Shard, k *kv.Keyspace, c *proto.ScriptEffects) bool {
 	if c.Position != sh.EffectsApplied || c.Listed && c.Rows != sh.RowsBefore || c.Streams > 0 && len(sh.Topics.ByName)+int(c.Streams) > limits.TopicsMax {
 		return false

@@ -80,8 +80,8 @@ func commitHolds(sh *shard.Shard, c *proto.TransactionCommit) bool {
 	return GuardHolds(sh, &c.StreamGuard)
 }
 
-// Up to this number and size, a transaction's uploaded row changes are copied into the write buffer. Beyond that they are attached to it as
-// a read-only layer, and all keys are reported as changed.
+// A transaction's uploaded row changes are copied into the write buffer if they are within this number and size. Larger changes are
+// attached to the buffer as a read-only layer, and all keys are reported as changed.
 const (
 	CopiedRowsMax  = 8192
 	copiedBytesMax = 16 << 20
@@ -135,7 +135,7 @@ func Unwrap(us *upload.Set, r *proto.Result) (proto.Result, error) {
 	switch contents, err := us.LoadUpload(r.Upload, r.Count); {
 	case err != nil:
 		return proto.Result{}, err
-	case r.Stream != nil: // the upload holds only Stream.Value
+	case r.Stream != nil: // the upload holds only the raw reply (Stream.Value), not an encoded Result
 		return proto.Result{Stream: &proto.StreamResult{Value: contents}}, nil
 	default:
 		return proto.DecodeResult(contents)
@@ -179,7 +179,7 @@ func applyStreamChanges(sh *shard.Shard, changes []byte, end uint32) (err error)
 				db, key := kv.Split(name)
 				m.ExpireStream(db, key, kv.Expiry{At: r.Varint(), Wall: r.Varint()})
 			}
-		case ChangeMove: // the leader has already validated moves and copies
+		case ChangeMove: // no validation here: the leader has already validated stream moves and copies
 			_ = m.MoveStream(store.KeyOf(r.Text()), store.KeyOf(r.Text()))
 		case ChangeCopy:
 			_ = m.CopyStream(store.KeyOf(r.Text()), store.KeyOf(r.Text()))

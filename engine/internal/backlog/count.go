@@ -62,7 +62,8 @@ func sampleBacklog(ts *topic.Set, g *group.Group, from, to uint64, now int64) (c
 	first = order.Endless
 	n := min(to-from, backlogSamples)
 	for k := range n {
-		// Take one sample from each of n equal parts. Vary its position, because deployments may alternate in a fixed pattern.
+		// Sample one message from each of n equal ranges of offsets. Vary the sample's position within the range, because deployments may
+		// alternate in a fixed pattern.
 		_, within := math.Modf(float64(k) * math.Phi)
 		off := from + uint64((float64(k)+within)*float64(to-from)/float64(n))
 		b, err := ts.BlockFor(g.Topic, off)
@@ -101,8 +102,8 @@ func ReadyOf(gs *group.Set, g *group.Group, dep uint64, now int64) (count uint64
 	return count + count*uint64(rest)/(off-first), err
 }
 
-// ReadyOfAll counts the group's undelivered messages in all deployments and returns the first one's offset. For each deployment that was
-// excluded for a time, it reads a bounded number of blocks below the group's cursor.
+// ReadyOfAll counts the group's undelivered messages in all deployments and returns the first one's offset. The group's cursor skips a
+// deployment's messages while that deployment is excluded. To count those, it reads a bounded number of blocks per deployment.
 func ReadyOfAll(gs *group.Set, g *group.Group, now int64) (count, first uint64, err error) {
 	t := g.Topic
 	first = order.Endless
@@ -133,7 +134,7 @@ func ReadyOfAll(gs *group.Set, g *group.Group, now int64) (count, first uint64, 
 	return count, first, err
 }
 
-// UndeliveredFrom is topic.Set.LiveFrom without the messages that the group has received by ID ahead of its cursor.
+// UndeliveredFrom counts the live messages from offset off on, minus those that the group has already received by ID.
 func UndeliveredFrom(ts *topic.Set, g *group.Group, off uint64, now int64) (uint64, error) {
 	t := g.Topic
 	n, err := ts.LiveFrom(t, off, now)

@@ -18,7 +18,8 @@ func FirstUndelivered(ts *topic.Set, g *group.Group, off uint64, now int64, appl
 	return FirstUnread(ts, g, off, now, false, apply)
 }
 
-// FirstUnread is FirstUndelivered, but with pending set it also returns delivered messages that XREADGROUP would redeliver.
+// FirstUnread returns the first live, undelivered message at or after off, in a bounded scan. With pending set it also returns pending
+// messages that XREADGROUP would redeliver.
 func FirstUnread(ts *topic.Set, g *group.Group, off uint64, now int64, pending, apply bool) (*block.Block, uint32, error) {
 	for looks, skips := group.SkipsMax, ts.ScanLimit(); ; skips-- {
 		b, i, err := ts.FirstLive(g.Topic, g.Cur, off, now, apply)
@@ -155,8 +156,9 @@ func FollowDeploymentCursors(ts *topic.Set, g *group.Group, now int64) error {
 	return nil
 }
 
-// SkipDeliveredByID moves the cursors past messages that were delivered by ID. Otherwise a group that is only read by ID would keep every
-// acknowledged entry and eventually fill up. It stops at entries pending for a Valkey consumer, because XREADGROUP redelivers those.
+// SkipDeliveredByID moves a group's cursors past messages that were delivered by ID. The group remembers an acknowledged message until a
+// cursor passes it, so a group that is read only by ID would otherwise fill up. The cursors stop at messages pending for a Valkey consumer,
+// because XREADGROUP redelivers those.
 //
 // dep is the deployment of the requested message. Its cursor also advances, even past undelivered messages of other deployments.
 func SkipDeliveredByID(gs *group.Set, g *group.Group, dep uint64, now int64) error {
@@ -190,7 +192,8 @@ func SkipDeliveredByID(gs *group.Set, g *group.Group, dep uint64, now int64) err
 		}
 	}
 	looks := group.SkipsMax
-	// Advance deployment cursors only if the group has messages that were acknowledged ahead of the cursor: otherwise it frees nothing.
+	// Advance the deployments' cursors only if the group remembers messages that were acknowledged ahead of its cursor (Settled). Otherwise
+	// advancing them frees no memory.
 	for _, dep := range order.SortedWhere(g.Parts, func(p *group.Partition) bool { return g.Settled > 0 && (p == own || len(p.Open) > 0) }) {
 		for p := g.Parts[dep]; (p == own || len(p.Open) > 0) && looks > 0; looks-- {
 			b, i, err := gs.PassGone(g, dep, p)

@@ -33,12 +33,14 @@ type Block struct {
 	// sizes holds each message's approximate size, including the parts of large messages. It is set only if a message exceeds sizeTableThreshold.
 	sizes []uint32
 
-	// Refs is set in a reference block: one without a payload, which points to delayed messages that became due. Retention and Runs are
-	// then empty.
+	// Refs lists the delayed messages that became due in this log entry. A block with Refs (a reference block) has no payload of its own,
+	// and its Retention and Runs are empty.
 	Refs []RefRun
-	// Deps holds the messages' deployments, or nil if they have none. A block of formerly delayed messages keeps them in Refs.
+	// Deps holds the messages' deployments, or nil if they have none. A block of delayed messages that became due stores deployments in
+	// Refs instead.
 	Deps []DepRun
-	// keys holds the messages' keys, or nil if they have none. A block of formerly delayed messages keeps them in Refs.
+	// keys holds the hashes of the message keys, or nil if there are none. A block of delayed messages that became due stores them in Refs
+	// instead.
 	keys []proto.HashedKey
 
 	// At is the payload's location at the time the header was written or read. A block of formerly delayed messages has no payload.

@@ -7,11 +7,11 @@ import (
 	"tercet.dev/tercet/engine/internal/proto"
 )
 
-// Deployment partitions. All messages of a topic share one log. A block's header lists its messages' deployments, and a posting row
-// (B) per deployment and block lets a receive for one deployment skip the others without reading them. A group has a main cursor, and
-// one cursor for each deployment that was received from; a message is new if it is at or above both. Receives without a deployment
-// skip the deployments that the group excludes, and the skipped offsets are recorded as spans for later delivery. A deployment is
-// identified by 64 bits of the SHA-256 of its name; 0 means none.
+// Deployment partitions. All messages of a topic share one log. A block's header lists its messages' deployments, and an index row
+// (store.RowPosting) per deployment and block lets a receive for one deployment skip the others without reading them. A group has a main
+// cursor, and one cursor for each deployment that was received from; a message is new if it is at or above both. Receives without a
+// deployment skip the deployments that the group excludes, and the skipped offsets are recorded as spans for later delivery. A deployment
+// is identified by 64 bits of the SHA-256 of its name; 0 means none.
 
 // DepRun is a run of a block's messages that belong to one deployment, starting at index From.
 type DepRun struct {

@@ -39,7 +39,7 @@ func (r *RefRun) Follows(o *RefRun) bool {
 	return r.Index == o.Index && r.Pos+r.Count == o.Pos && r.Retention == o.Retention && r.Due == o.Due && r.Dep == o.Dep && r.Key == o.Key
 }
 
-// AppendRuns encodes runs of delayed messages in the format shared by the store's D and Z rows, which index them.
+// AppendRuns encodes runs of delayed messages as the value of a store.RowDue or store.RowStagedIndex row.
 func AppendRuns(b []byte, cluster, wall int64, runs []RefRun) []byte {
 	b = append(b, store.RowVersion, proto.Flags(anyKey(runs)))
 	b = binary.AppendUvarint(b, uint64(cluster))

@@ -47,7 +47,7 @@ func checkpointLocked(sh *shard.Shard) (proto.Meta, error) {
 		sh.Fail(err)
 		return proto.Meta{}, err
 	}
-	nextKeys := dedup.NewTable(sh.Dedup.KeysTaken) // sized from the previous checkpoint's key count
+	nextKeys := dedup.NewTable(sh.Dedup.KeysTaken) // the next table of new idempotency keys, sized for as many as the previous checkpoint wrote
 	sh.Mu.Lock()
 	s := sh.CloneState()
 	sh.Dedup.NewKeys, sh.Dedup.LeavingKeys = nextKeys, sh.Dedup.NewKeys
@@ -102,7 +102,8 @@ func checkpointLocked(sh *shard.Shard) (proto.Meta, error) {
 		sh.Fail(err)
 		return proto.Meta{}, err
 	}
-	// Pebble now serves the write buffer's checkpointed rows, which would otherwise be in memory twice during the flush.
+	// Release the write buffer's copy of the checkpointed keyspace rows. Pebble now has them, and they would otherwise be in memory twice
+	// during the flush.
 	sh.Mu.Lock()
 	sh.Keyspace.Rows.Release()
 	sh.Keyspace.Frozen = nil

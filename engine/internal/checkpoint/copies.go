@@ -16,9 +16,9 @@ import (
 	"tercet.dev/tercet/internal/feature"
 )
 
-// Dead letters may outlive their block. Each checkpoint copies every dead letter that is retained past its message's expiry into its
-// own row, so that the block can be deleted on time. A message is dead-lettered before it expires, so the copy is never later than the
-// deletion. Copies are local to a node: reading from the block or from the copy gives the same result.
+// Dead letters may outlive their block. Each checkpoint copies every dead letter that is retained past its message's expiry into its own
+// row, so that the block can be deleted on time. A message is dead-lettered before it expires, so the copy is always written no later than
+// the block is deleted. Copies are local to a node: reading from the block or from the copy gives the same result.
 
 // copyWord is one word of a topic's bitmap of the offsets that have dead-letter copies.
 type copyWord struct {
@@ -38,7 +38,8 @@ type CopyWork struct {
 	Missing []keptItem
 	// obsolete lists the dead-letter copies that are no longer needed as of the checkpoint.
 	obsolete []copyWord
-	// indexed is set from feature level 3. migrated lists the topics whose unindexed dead-letter copies get index rows in this checkpoint.
+	// indexed is true from feature level 3, where each dead-letter copy has a row that finds it by message ID. migrated lists the topics
+	// whose older copies get those rows in this checkpoint.
 	indexed  bool
 	migrated []*topic.Topic
 }
@@ -56,8 +57,8 @@ func mayKeep(t *topic.Topic) bool {
 	return false
 }
 
-// wordsToCheck lists the bitmap words in which dead-letter copies may be missing or obsolete. Each mask holds the offsets that need a copy
-// now.
+// wordsToCheck returns the ranges of 64 offsets in which a dead-letter copy may have to be written or deleted. In each range, mask has a
+// bit for each offset that needs a copy now.
 func wordsToCheck(gs *group.Set) (words []copyWord, err error) {
 	defer gs.RecoverPageFault(&err)
 	for _, inc := range order.SortedWhere(gs.Topics.ByInc, mayKeep) {
@@ -125,7 +126,8 @@ func missingCopies(gs *group.Set, words []copyWord) ([]keptItem, error) {
 	return items, nil
 }
 
-// EarlyWords is the number of bitmap words that copyEarly processes per acquisition of the lock that blocks Apply.
+// EarlyWords is how many ranges of 64 offsets copyEarly checks for missing dead-letter copies each time it takes the lock that blocks
+// Apply.
 const EarlyWords = 64
 
 // copyEarly makes most of the dead-letter copies that the next checkpoint needs, a few thousand at a time, because one settings change can
@@ -255,8 +257,8 @@ func dropCopies(ts *topic.Set, work *CopyWork) error {
 			if found {
 				ids = append(ids, d.ID)
 				_ = batch.Delete(ts.Key(store.RowKept, w.topic.Inc, off), nil)
-				// Delete the dead-letter copy's index row below feature level 3 too: a level 3 checkpoint interrupted by a crash may have
-				// left an index row.
+				// Delete the row that indexes the dead-letter copy by message ID at every feature level: a level 3 checkpoint that a crash
+				// interrupted may have left one.
 				_ = batch.Delete(ts.Layout.KeptIDKey(w.topic.Inc, d.ID), nil)
 			}
 		}

@@ -2,5 +2,6 @@
 // installs snapshots, and computes the state hashes.
 //
 // A checkpoint is one atomic batch with all changed mutable state and the applied index. Only a checkpoint deletes rows, and only those
-// that are dead as of its own stamp (I13). A pack is deleted only once a durable checkpoint no longer lists it (I17).
+// that have expired or were removed as of its own timestamp (invariant I13 in DESIGN.md). A payload file (pack) is deleted only once a
+// durable checkpoint no longer lists it (I17).
 package checkpoint

@@ -116,8 +116,8 @@ type exportReader struct {
 // verifyCacheBytes is the size of the block cache and the memtable for Verify, which runs beside the engine and reads sequentially.
 const verifyCacheBytes = 4 << 20
 
-// Verify runs the checks of Install.Commit on the export: it loads the state and reads every row and payload. It calls pace with the size
-// of each, and stops at its first error. Damage that it finds does not stop the engine.
+// Verify loads the exported checkpoint and reads every row and payload, as Install.Commit does. It calls pace with the size of each row and
+// payload, so that the caller can limit the rate, and stops if pace returns an error. Damage that Verify finds does not stop the engine.
 func (x *Export) Verify(pace func(bytes int) error) error {
 	config := x.config
 	config.CacheBytes, config.MemTableBytes, config.Logger = verifyCacheBytes, verifyCacheBytes, hclog.NewNullLogger()

@@ -31,7 +31,7 @@ func StateHash(sh *shard.Shard) (index uint64, hash uint64) {
 
 // FullHash is StateHash plus the stored rows that still have a live message. It reads the whole store and blocks Apply.
 func FullHash(sh *shard.Shard) (index uint64, hash uint64, err error) {
-	sh.CheckpointMu.Lock() // keeps a checkpoint from writing idempotency keys meanwhile
+	sh.CheckpointMu.Lock() // keeps a checkpoint from writing idempotency keys while the rows are hashed
 	defer sh.CheckpointMu.Unlock()
 	sh.DBMu.RLock()
 	defer sh.DBMu.RUnlock()
@@ -142,7 +142,8 @@ func logicalRows(sh *shard.Shard, visit func(key, value []byte) error) (err erro
 	return keyRows(sh.Store, visit, now)
 }
 
-// keyRows visits each live idempotency key as if it had its own row, because replicas merge keys into rows differently.
+// keyRows visits each live idempotency key separately, for FullHash. The stored rows cannot be hashed directly, because replicas group the
+// keys into rows differently.
 func keyRows(st *store.Store, visit func(key, value []byte) error, now int64) error {
 	var row []dedup.Entry
 	var at dedup.Bucket
@@ -174,8 +175,8 @@ func keyRows(st *store.Store, visit func(key, value []byte) error, now int64) er
 	return cmp.Or(err, flush())
 }
 
-// delayedRows visits the rows of delayed messages that have not been made deliverable yet. It shows them as the next checkpoint will leave
-// them, because another replica may already have made that checkpoint.
+// delayedRows visits, for FullHash, the rows of delayed messages that are not deliverable yet. It omits the cancelled and rescheduled
+// messages that the next checkpoint removes, because another replica may already have made that checkpoint.
 func delayedRows(dq *delay.Set, visit func(key, value []byte) error, now int64) error {
 	return dq.Scan(store.RowDue, func(key, v []byte) error {
 		at := store.DueOf(key)
@@ -220,7 +221,8 @@ func delayedRows(dq *delay.Set, visit func(key, value []byte) error, now int64) 
 	})
 }
 
-// logicalPayload returns a block's payload without its dead records, which some replicas may already have dropped.
+// logicalPayload returns a block's payload without the records of expired or removed messages, which some replicas may already have
+// dropped.
 func logicalPayload(st *store.Store, t *topic.Topic, b *block.Block) ([]byte, error) {
 	alive, dead := t.AliveIn(b, st.Stamp.Cluster, true)
 	if alive == 0 {
@@ -233,7 +235,7 @@ func logicalPayload(st *store.Store, t *topic.Topic, b *block.Block) ([]byte, er
 	return topic.AppendLiveRecords(nil, payload, dead), nil
 }
 
-// listed checks that an expiry index row lists the block.
+// listed returns an error unless the given row of the expiry index lists block b.
 func listed(row []byte, b *block.Block) error {
 	blocks, err := topic.ParseExpiry(row)
 	if err == nil && !slices.ContainsFunc(blocks, func(x topic.Expiring) bool { return x.Topic == b.Topic && x.Base == b.Base }) {

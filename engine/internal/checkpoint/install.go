@@ -96,8 +96,8 @@ func (in *Install) Commit(m proto.Meta) error {
 	return nil
 }
 
-// verify opens the checkpoint in dir read-only and reads every row and payload of it. It calls pace with the size of each, and stops at
-// its first error.
+// verify opens the checkpoint in dir read-only and reads every row and payload. It calls pace with the size of each, and stops if pace
+// returns an error.
 func verify(config store.Config, dir string, gen uint64, m proto.Meta, pace func(bytes int) error) (*store.State, error) {
 	v := shard.New(config)
 	v.Config.OnFatal, v.Config.Peers = nil, nil

@@ -87,7 +87,7 @@ func OpenGeneration(sh *shard.Shard, gen uint64) error {
 	sh.Packs = sh.NewPacks(sh.Config.FS.PathJoin(sh.Config.Dir, store.GenerationName(gen)))
 	err = sh.Load()
 	if err == nil {
-		err = sh.CheckDurable() // first, because an older state does not list the newer packs
+		err = sh.CheckDurable() // before RemoveUnlisted: if Pebble opened an older checkpoint, newer payload files are unlisted
 	}
 	if err == nil {
 		err = sh.Packs.RemoveUnlisted()

@@ -45,6 +45,6 @@ func DiskUsage(st *store.Store, now int64) proto.DiskUsage {
 	live, stored := st.Packs.Usage(max(now, st.Stamp.Cluster))
 	st.Mu.RUnlock()
 	m := st.DB.Metrics()
-	live += max(st.RowBytes(store.RowStaged)+st.RowBytes(store.RowKept), m.BlobFiles.ReferencedValueSize) // delayed messages and dead letters
+	live += max(st.RowBytes(store.RowStaged)+st.RowBytes(store.RowKept), m.BlobFiles.ReferencedValueSize) // add the size of the rows that hold delayed messages and dead-letter copies
 	return proto.DiskUsage{Live: live + st.RowBytes(store.RowKeyspace), Stored: stored + m.DiskSpaceUsage()}
 }

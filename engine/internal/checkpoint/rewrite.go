@@ -50,7 +50,8 @@ func rewritePacks(us *upload.Set, batch *pebble.Batch) (rewritten map[uint64]boo
 	if len(victims) == 0 {
 		return nil, gone, nil
 	}
-	// patched replaces a damaged payload by its patch. Without one it returns nil, and the payload stays where it is, with its payload file.
+	// patched handles an error from reading a payload. If the payload is damaged, it returns the intact copy fetched from another node.
+	// Without such a copy it returns nil and adds the payload file to kept, so that the file is not deleted.
 	var kept []uint64
 	patched := func(at pack.Place, err error, complete func([]byte) bool) ([]byte, error) {
 		detail := store.PackDamage(err)

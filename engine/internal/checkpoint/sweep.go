@@ -13,8 +13,8 @@ import (
 	"tercet.dev/tercet/engine/internal/topic"
 )
 
-// Sweep adds to the checkpoint of s the deletion of every block whose messages have all expired or been removed, and returns the topics'
-// new floors (first stored offsets). Dead blocks at the head of a topic take one range deletion per row kind; others are deleted one by
+// Sweep adds to the checkpoint of s the deletion of every block whose messages have all expired or been removed, and returns each topic's
+// new first stored offset (its floor). Such blocks at the head of a topic take one range deletion per row kind; others are deleted one by
 // one. Delayed payloads are deleted with the last block that refers to them, or once their last reschedule or cancellation is resolved.
 func Sweep(sh *shard.Shard, batch *pebble.Batch, s *store.State, removed map[uint64]topic.RemovedBlocks, settled []delay.MessageRef) (floors map[uint64]topic.Floor, swept int64, err error) {
 	defer sh.RecoverCorruption(&err)
@@ -23,7 +23,7 @@ func Sweep(sh *shard.Shard, batch *pebble.Batch, s *store.State, removed map[uin
 	if upto == sh.Swept && len(removed) == 0 && len(settled) == 0 && len(sh.Delays.Leaving) == 0 {
 		return nil, sh.Swept, nil
 	}
-	// The base offsets of dead blocks.
+	// byTopic collects, for each topic, the base offsets of the blocks that have no live message.
 	byTopic := make(map[uint64][]uint64)
 	for inc, r := range removed {
 		byTopic[inc] = r.Dead

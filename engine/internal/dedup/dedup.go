@@ -29,7 +29,7 @@ type Ref struct {
 	Expiry int64
 	Pos    uint32
 	Kind   uint8
-	Class  uint8 // the bucket's class; stored in the row's key, not its value
+	Class  uint8 // the size class of the deduplication window; stored in the row's key, not its value
 }
 
 // Entry is an idempotency key's hash and the message that was first published with it.
@@ -65,7 +65,7 @@ func BucketOf(class uint64, expiry int64) Bucket {
 // Over reports whether every key in the bucket has expired.
 func (b Bucket) Over(now int64) bool { return (b.Epoch+1)*width(b.Class) <= uint64(now) }
 
-// AppendRow encodes the keys at the given indexes as one operand, which Pebble's merge operator appends to the row.
+// AppendRow encodes the idempotency keys at the given indexes as one merge operand, which Pebble appends to the stored row.
 func AppendRow(b []byte, bucket Bucket, keys []Entry, places []uint32) []byte {
 	b = append(b, rowVersion)
 	b = binary.AppendUvarint(b, uint64(len(places)))

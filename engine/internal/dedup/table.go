@@ -47,7 +47,7 @@ func (t *Table) Find(h Hash) *Ref {
 	return nil
 }
 
-// Add inserts a key. If the key was added before, the new entry shadows the old, expired one, which stays in Keys.
+// Add inserts an idempotency key. If an expired entry with the same hash exists, lookups find the new one, and the old one stays in Keys.
 func (t *Table) Add(h Hash, ref Ref) {
 	if 2*len(t.Keys) >= len(t.slots) {
 		t.slots = make([]uint64, 2*len(t.slots))

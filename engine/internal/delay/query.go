@@ -68,7 +68,7 @@ func (dq *Set) List(t *topic.Topic, cursor string, filter *proto.MessageFilter, 
 		a.More, a.Last = true, fmt.Sprintf("%d.%d.%d", last.due, last.key.Index, last.key.Pos)
 		return a, nil
 	}
-	// add lists m unless it is expired or filtered out. It returns false if the page is full.
+	// add appends delayed message m to the page unless it has expired or the filter rejects it. It returns false if the page is full.
 	add := func(m movedItem, run block.RefRun) bool {
 		if at := run.Wall; run.Expiry() > now && (filter.Since == 0 || at >= filter.Since) && (filter.Until == 0 || at < filter.Until) {
 			size := proto.RecordSize(uint64(run.Bytes / run.Count))

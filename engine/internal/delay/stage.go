@@ -68,7 +68,7 @@ func (dq *Set) PutStaged(batch *pebble.Batch, t *topic.Topic, entry []byte) {
 		v = append(v, entry[m.Start:m.Start+m.Size]...)
 	}
 	if len(v) != len(op.Value) {
-		panic(fmt.Sprintf("engine: staged messages of %d bytes have %d", len(op.Value), len(v))) // violates invariant I4 of DESIGN.md
+		panic(fmt.Sprintf("engine: staged messages of %d bytes have %d", len(op.Value), len(v))) // unreachable: the size was computed from the same records
 	}
 	_ = op.Finish()
 	dq.Put(batch, block.AppendRuns(dq.RowBuf[:0], dq.Stamp.Cluster, dq.Stamp.Wall, runs), store.RowStagedIndex, t.Inc, dq.Index)
@@ -114,8 +114,8 @@ func (dq *Set) Mature() (err error) {
 	defer func() { _ = it.Close() }()
 	valid := it.First()
 	var topics []*topic.Topic
-	// Choose how work counts against the per-entry limit. Nodes remove cancelled messages from the due-time rows at different times, so to
-	// stay deterministic, count only the messages that become deliverable, and at least one per row.
+	// From feature level 2, the limit on work per log entry counts only the messages that become deliverable, and at least one per row.
+	// Cancelled messages must not count, because nodes remove them from the due-time rows at different times.
 	byRow := dq.Level >= feature.Level2
 	left := limits.MaturePerEntryMax
 	for {
@@ -164,7 +164,8 @@ func (dq *Set) Mature() (err error) {
 			if len(changes) == 0 && (t == nil || t.PurgedDelayed(run.Index, run.Pos+run.Count-1)) {
 				continue
 			}
-			// A purge may split a run. If the first message survived, the whole run did.
+			// Fast path: make the whole run of delayed messages deliverable if none was rescheduled or purged. A purge removes a prefix of
+			// a run, so checking the first message is enough.
 			if len(changes) == 0 && !t.PurgedDelayed(run.Index, run.Pos) {
 				topics = dq.matureRun(topics, t, run, now)
 				n += int(run.Count)
@@ -335,8 +336,8 @@ func (dq *Set) FindDelayed(t *topic.Topic, id proto.MessageID) (run block.RefRun
 	return run, run.Due, dq.Matured.Before(store.DueKey{Due: run.Due, Topic: t.Inc, Index: id.Index}), nil
 }
 
-// stagedBy returns the delayed messages of an earlier entry, in position order. Apply caches the last result until the next
-// checkpoint, because a client that cancels one message of a batch often cancels the others too.
+// stagedBy returns the delayed messages that log entry x published to a topic, in position order. During Apply the last result is cached
+// until the next checkpoint, because a client that cancels one message of a batch often cancels the others too.
 func (dq *Set) stagedBy(x topic.StagedEntry) ([]block.RefRun, error) {
 	if dq.Asked == x {
 		return dq.CachedRuns, nil

@@ -15,7 +15,8 @@ import (
 	"tercet.dev/tercet/internal/codec"
 )
 
-// Set is the store.StatePart for delayed messages. It tracks reschedules and cancellations since their rows were written.
+// Set holds the in-memory state of delayed messages: the reschedules and cancellations that their stored rows do not show yet. It
+// implements store.StatePart.
 type Set struct {
 	*store.Store
 	Topics *topic.Set
@@ -31,7 +32,7 @@ type Set struct {
 	// Asked and CachedRuns cache the last lookup of a log entry's delayed messages: the entry, and the result.
 	Asked      topic.StagedEntry
 	CachedRuns []block.RefRun
-	// DelayNext is a lower bound on the next due time. It is 0 after loading, until Mature computes it.
+	// DelayNext is a lower bound on the time at which the next delayed message is due. It is 0 after loading, until Mature computes it.
 	DelayNext  int64
 	Staging    []*topic.Topic // the topics that the entry being applied has added delayed messages to
 	ChangesMax int            // limits.DelayedChangesMax, except in tests
@@ -42,7 +43,7 @@ type Set struct {
 	StagedPurged                  bool
 }
 
-// Reset forgets all cancellations, reschedules and cached runs.
+// Reset clears the in-memory cancellations and reschedules, and the cached lookup of delayed messages.
 func (dq *Set) Reset() {
 	dq.Changes, dq.RemovedChanges, dq.Moved, dq.Settled, dq.Leaving = delayChanges{}, nil, nil, nil, nil
 	dq.Asked, dq.CachedRuns, dq.DelayNext = topic.StagedEntry{}, nil, order.Never
@@ -92,8 +93,8 @@ type MessageRef struct {
 	Pos          uint32
 }
 
-// Change records that a delayed message was rescheduled. It is kept until the message is made deliverable or is cancelled. Below feature
-// level 2 it also records cancellations, and is kept until the original due time has been processed too.
+// Change records that a delayed message was rescheduled. The record lasts until the message becomes deliverable or is cancelled. Below
+// feature level 2 a cancellation has a record too, and every record lasts until the message's original due time has also passed.
 type Change struct {
 	run       block.RefRun // a run of this one message; run.Due is its original due time
 	due       int64        // the new due time; order.Never once cancelled or made deliverable
@@ -153,7 +154,8 @@ func (s *delayChanges) keys() []MessageRef {
 	return keys
 }
 
-// settledDelays holds, by topic, the delayed messages that must not become deliverable at their original due time. The value is that time.
+// settledDelays holds, by topic, the cancelled or rescheduled messages that must not become deliverable at their original due time. The
+// value is that time.
 type settledDelays map[uint64]map[MessageRef]int64
 
 func (s *settledDelays) add(k MessageRef, due int64) {
@@ -198,7 +200,7 @@ func (s settledDelays) without(topic uint64, runs []block.RefRun) []block.RefRun
 	return left
 }
 
-// RunsOf parses a row of delayed messages and filters out those that a checkpoint has yet to remove.
+// RunsOf parses a row of delayed messages and omits the cancelled and rescheduled ones that a checkpoint has not yet removed from it.
 func (dq *Set) RunsOf(kind byte, topic, index uint64, row []byte) ([]block.RefRun, error) {
 	runs, err := block.ParseRuns(kind, index, row)
 	return dq.Leaving.without(topic, dq.Settled.without(topic, runs)), err

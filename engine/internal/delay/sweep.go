@@ -37,7 +37,7 @@ func (dq *Set) RemoveCancelledRows(batch *pebble.Batch, s *store.State) (err err
 	defer func() { _ = due.Close() }()
 	rewrite := func(it *pebble.Iterator, kind byte, topic, index uint64, key []byte) error {
 		runs, err := runsAt(it, kind, index, key)
-		if err == nil && len(runs) > 0 { // no runs means that the row has expired
+		if err == nil && len(runs) > 0 { // an empty list means that the row of delayed messages has expired and was deleted
 			_ = batch.Set(key, block.AppendRuns(nil, runs[0].Cluster, runs[0].Wall, dq.Leaving.without(topic, runs)), nil) // a write to an in-memory batch cannot fail
 		}
 		return err
@@ -116,7 +116,8 @@ func (dq *Set) removeStaged(batch *pebble.Batch, x topic.StagedEntry, matured bo
 	}
 }
 
-// DropStaged deletes the delayed-message rows of log entries that have no message left as of checkpoint s.
+// DropStaged deletes the stored delayed messages of each log entry in gone.Staged that no block refers to and that has no message still
+// delayed, as of checkpoint s.
 func (dq *Set) DropStaged(batch *pebble.Batch, gone *topic.GoneBlocks, s *store.State) error {
 	if len(gone.Staged) == 0 {
 		return nil
@@ -152,8 +153,8 @@ func (dq *Set) DropStaged(batch *pebble.Batch, gone *topic.GoneBlocks, s *store.
 	}
 	dq.Mu.RLock()
 	for _, k := range dq.RemovedChanges {
-		// Keep this log entry's delayed payloads: a message whose reschedule ended after the checkpoint began may still be delayed in it.
-		// The next checkpoint checks again.
+		// Do not delete this log entry's delayed payloads yet. One of its rescheduled messages was delivered or cancelled after the
+		// checkpoint began, so the checkpoint may still show it as delayed. The next checkpoint checks again.
 		delete(gone.Staged, topic.StagedEntry{Topic: k.Topic, Index: k.Index})
 	}
 	dq.Mu.RUnlock()

@@ -85,7 +85,7 @@ func (dt *Tables) Apply(r *proto.Reader, res *proto.Result) {
 			t = &documentTable{docs: make(map[string]*Document)}
 			dt.documents[string(table)] = t
 		}
-		// Copy the value so that it does not pin the entry, which may be large.
+		// Copy the value, so that it does not keep the whole log entry in memory.
 		t.docs[string(key)] = &Document{value: slices.Clone(value), revision: dt.Index, dirty: true}
 		res.Revision = dt.Index
 	}

@@ -15,21 +15,22 @@ import (
 	"tercet.dev/tercet/internal/feature"
 )
 
-// Chunk holds a group's unacknowledged messages for one range of offsets. Slots has one element per message, is sorted by offset and keeps
-// freed elements until there are too many. Slots and notes are nil while the chunk is evicted.
+// Chunk holds a group's unacknowledged messages for one range of offsets. Slots has one element per message, sorted by offset; a removed
+// message leaves an unused element until the slice is compacted. Slots and notes are nil while the chunk is paged out to the store
+// (evicted).
 type Chunk struct {
 	key          uint64 // the chunk's number in its group: Base >> Group.Shift
 	Base         uint64 // the first offset of the range
 	Slots        []Lease
 	notes        map[uint16]string // the last error text of each message that was released with one
 	live         int
-	consumerBits uint64 // bit n%64 is set if consumer n may have entries in this chunk
-	Oldest       int64  // lower bound on the delivery times of the pending entries; unknown if not positive
+	consumerBits uint64 // a filter: bit n%64 is set if consumer number n may own messages in this chunk
+	Oldest       int64  // lower bound on the last delivery times of the chunk's pending messages; unknown if not positive
 
-	lowest, highest proto.StreamID // bounds on the stream IDs of the entries
+	lowest, highest proto.StreamID // lower and upper bound on the stream IDs of the chunk's messages
 
 	residency
-	Dirty  bool // differs from its stored row
+	Dirty  bool // the chunk differs from its stored row
 	stored bool // has a stored row
 	// borrowed is set while a script's private copy of a group shares this chunk's entries and error texts with the original.
 	borrowed bool
@@ -40,7 +41,8 @@ func (c *Chunk) offset(l *Lease) uint64 { return c.Base + uint64(l.low) }
 // EndOf is the first offset after a chunk's range.
 func (g *Group) EndOf(c *Chunk) uint64 { return c.Base + 1<<g.Shift }
 
-// firstID returns a lower bound on the ID of the chunk's first entry. If IDs increase with offsets, it exceeds all IDs of earlier chunks.
+// firstID returns a lower bound on the stream ID of the chunk's first message. If IDs increase with offsets, the bound exceeds all IDs in
+// earlier chunks.
 func (c *Chunk) firstID() proto.StreamID {
 	if c.Evicted() {
 		return c.lowest
@@ -127,11 +129,12 @@ func (c *Chunk) find(low uint16) *Lease {
 	return nil
 }
 
-// AppendRow appends the stored form of a resident chunk as of now, or returns nil if the chunk is then empty. Expired entries are omitted
-// and the others are written with their lease expiries applied, so that replicas that cleaned up at different times write the same bytes.
+// AppendRow appends the stored form of a chunk that is in memory, as of now, or returns nil if the chunk is then empty. Expired messages
+// are omitted and ended leases are written as ended, so that replicas that processed those expiries at different times write the same
+// bytes.
 func (c *Chunk) AppendRow(b []byte, g *Group, now int64) []byte {
 	n := 0
-	more := false // whether any entry needs the optional fields
+	more := false // whether any message in the chunk needs the row's optional fields
 	for i := range c.Slots {
 		l := &c.Slots[i]
 		if l.State == slotFree {
@@ -228,7 +231,7 @@ const (
 	routedBit    = 0x80
 )
 
-// ParseChunk reads the chunk of g with that key.
+// ParseChunk decodes the stored row of g's chunk number key.
 func ParseChunk(g *Group, key uint64, row []byte) (*Chunk, error) {
 	r := proto.NewReader(row)
 	if v := r.Byte(); v != store.RowVersion {
@@ -253,7 +256,7 @@ func ParseChunk(g *Group, key uint64, row []byte) (*Chunk, error) {
 			handoffs, claims = uint16(r.UpTo(1<<16-1)), uint16(r.UpTo(1<<16-1))
 		}
 		l := Lease{low: prev.low + uint16(d), State: leaseState(state & stateMask), Why: proto.ParkReason(state & whyMask >> whyShift), Routed: state&routedBit != 0, Count: uint32(r.UpTo(1<<32 - 1)), Consumer: uint32(r.UpTo(1<<32 - 1))}
-		l.Routed = l.Routed && l.State == Leased // rows from older releases may mark a message as routed after XNACK has ended its lease
+		l.Routed = l.Routed && l.State == Leased // only a live lease can be taken over (Routed), but older releases left the flag set after XNACK
 		l.Handoffs, l.Claims = handoffs, claims
 		if l.State == Released && state&whyMask == coalescedBit {
 			l.Coalesced, l.Why = true, proto.ParkUnknown
@@ -264,7 +267,7 @@ func ParseChunk(g *Group, key uint64, row []byte) (*Chunk, error) {
 		l.Expiry = parseTime(&r, l.Granted)
 		l.Stream = proto.StreamID{Ms: prev.Stream.Ms + uint64(r.Varint()), Seq: r.Uvarint()}
 		if more {
-			base := r.UpTo(1<<33 - 1) // may exceed the delivery count in rows where that count overflowed
+			base := r.UpTo(1<<33 - 1) // Lease.Base; it exceeds the delivery count in rows where that count overflowed
 			l.Base, l.Kept = uint32(base>>1), base&1 != 0
 			l.Dep = r.Uvarint()
 			c.setNote(l.low, r.Text())
@@ -280,7 +283,7 @@ func ParseChunk(g *Group, key uint64, row []byte) (*Chunk, error) {
 	return c, r.Err()
 }
 
-// putChunk adds a resident chunk to the group without updating the group's entry counters.
+// putChunk adds a chunk to the group without updating the group's counts of unacknowledged messages.
 func (g *Group) putChunk(key uint64, c *Chunk) {
 	c.key, c.Base, c.group, g.Chunks[key] = key, key<<g.Shift, g, c
 	if n := len(g.order); n == 0 || g.order[n-1] < key {
@@ -317,7 +320,7 @@ func (gs *Set) ChunkShift() uint8 {
 	return gs.Config.PageShift
 }
 
-// Rechunk moves a group's unacknowledged messages into chunks of another size. Counters and heap items stay as they are.
+// Rechunk moves a group's unacknowledged messages into chunks of another size. The group's counters and timers do not change.
 func (g *Group) Rechunk(shift uint8) {
 	old := slices.Collect(g.ChunksIn(0, order.Endless))
 	for _, c := range old {
@@ -347,7 +350,7 @@ func (g *Group) Rechunk(shift uint8) {
 	}
 }
 
-// addChunk adds a chunk loaded from the store to the group and updates its counters. The next Rebuild adds the heap items.
+// addChunk adds a chunk loaded from the store to the group and updates its counters. The next Rebuild adds the chunk's timers.
 func (g *Group) addChunk(key uint64, c *Chunk) error {
 	g.putChunk(key, c)
 	// Do not enforce the group's size limit on error texts here: the stored rows may include those of expired messages.
@@ -408,8 +411,8 @@ func (gs *Set) loadChunk(key, v []byte) error {
 	return nil
 }
 
-// foldDirty processes the expired leases and messages in the chunks that a checkpoint is about to write. Rows reflect those expiries, and
-// the loss counters in the group's row must agree with them.
+// foldDirty processes the expired leases and messages in the chunks that a checkpoint is about to write. The chunks' rows omit expired
+// messages, so the lost-message counters in the group's row must already include them.
 func (g *Group) foldDirty(now int64) {
 	if !g.Dirty || !g.countsLosses() || !g.Expiring.Due(now) && !g.leaseEnds.Due(now) {
 		return

@@ -21,7 +21,7 @@ func (gs *Set) Clone(t *topic.Topic, source *Group) (*Group, error) {
 		return nil, err
 	}
 	gs.Add(t, g)
-	Of(t).Keyed = nil // no stream command reads the index of a keyed group, so XADD must not build it
+	Of(t).Keyed = nil // no stream command reads the index by message key, so XADD on the copy must not build it
 	g.Live, g.Ahead, g.Inflight, g.ParkedCount, g.Settled = source.Live, source.Ahead, source.Inflight, source.ParkedCount, source.Settled
 	g.indexed, g.noteBytes, g.Kept, g.Cur = source.indexed, source.noteBytes, maps.Clone(source.Kept), source.Cur
 	g.leaseEnds, g.Pending = slices.Clone(source.leaseEnds), slices.Clone(source.Pending)
@@ -47,7 +47,8 @@ func (gs *Set) Clone(t *topic.Topic, source *Group) (*Group, error) {
 	return g, nil
 }
 
-// own performs the copy-on-write of a chunk whose entries a speculation shares with the original group. Call it before accessing them.
+// own gives a speculation's copy of a chunk its own messages, which it shared with the original group until now (copy-on-write). Call it
+// before accessing them.
 func (c *Chunk) own() *Chunk {
 	if c.borrowed {
 		c.Slots, c.notes, c.borrowed = slices.Clone(c.Slots), maps.Clone(c.notes), false
@@ -55,8 +56,8 @@ func (c *Chunk) own() *Chunk {
 	return c
 }
 
-// beforeFold gives a speculation its own copy of the chunk at off before the original group processes a lease expiry in it. That is the
-// only change to a group that does not invalidate the speculation.
+// beforeFold must be called before the group processes a lease expiry at offset off. If a speculation shares that chunk, it gets its own
+// copy first. Every other change to the group invalidates the speculation, so it needs no copy.
 func (g *Group) beforeFold(off uint64) {
 	if g.Borrower == nil {
 		return
@@ -66,7 +67,8 @@ func (g *Group) beforeFold(off uint64) {
 	}
 }
 
-// Observe records that the command that a speculation is running depends on message l staying in the pending list.
+// Observe records, in a script's private copy of a group, that the running command has read pending message l. The script's result is then
+// valid only until the message expires or becomes a dead letter.
 func (g *Group) Observe(l *Lease) {
 	if g.Fork == nil {
 		return

@@ -25,7 +25,7 @@ const keyBusyRetry = 1000
 // over several failed deliveries, is delivered normally.
 const coveredMax = math.MaxUint16
 
-// keyClaims is a local index of a group's concurrency keys. It may list entries that have changed since.
+// keyClaims indexes a group's messages by concurrency key. It is not replicated, and may list messages whose state has changed since.
 type keyClaims struct {
 	holders   map[uint64]uint64              // by concurrency key, the offset of the message whose lease holds it
 	coalesced map[uint64]map[uint64]struct{} // the offsets of each key's coalesced messages
@@ -43,8 +43,9 @@ func (x *keyClaims) coalesce(key, off uint64) {
 	x.listed += len(offs)
 }
 
-// ClaimKey is called after a message with a concurrency key is leased. errs.OK means that the lease now holds the key. Otherwise the
-// lease is undone, l is invalid, and the message was coalesced (errs.Coalesced) or must wait (errs.KeyBusy).
+// ClaimKey must be called after a message with a concurrency key is leased. It returns errs.OK if the lease now holds the key. If another
+// lease holds the key, it undoes the new lease, which invalidates l, and returns errs.Coalesced (the message will be acknowledged with the
+// holder) or errs.KeyBusy (it is retried later).
 func (gs *Set) ClaimKey(g *Group, off uint64, l *Lease, key uint64) errs.Code {
 	x := gs.claimsOf(g)
 	at, holder := x.holderOf(g, key)
@@ -55,8 +56,8 @@ func (gs *Set) ClaimKey(g *Group, off uint64, l *Lease, key uint64) errs.Code {
 	if g.Delivered--; l.Count > 1 {
 		g.Redelivered--
 	}
-	// A message that was coalesced before is not counted again: the lease that now holds its concurrency key has counted it, or began
-	// later.
+	// Add the message to the key holder's count of coalesced messages only the first time. If it was coalesced before, the holder has
+	// already counted it, or began after it was published.
 	if !l.Coalesced {
 		if g.Exhausted(holder) || holder.Claims == math.MaxUint16 {
 			g.TakeBack(off, l, gs.Stamp.Cluster+keyBusyRetry)
@@ -77,8 +78,8 @@ func (gs *Set) ClaimKey(g *Group, off uint64, l *Lease, key uint64) errs.Code {
 	return errs.Coalesced
 }
 
-// Cover acknowledges the messages coalesced under the concurrency key of the just acknowledged message at offset holder. It invalidates
-// every *Lease.
+// Cover must be called after the message at offset holder is acknowledged. It also acknowledges the messages that were coalesced with it,
+// because they have the same concurrency key. It invalidates every *Lease.
 func (gs *Set) Cover(g *Group, holder uint64) {
 	if gs.Level < feature.Level4 {
 		return
@@ -106,12 +107,13 @@ func (gs *Set) Cover(g *Group, holder uint64) {
 	gs.DirtyBytes.Add(int64(24 * (coveredMax - left)))
 }
 
-// HoldsKey reports whether a message's lease holds its concurrency key. Group.Fold must have run.
+// HoldsKey reports whether a message's lease holds its concurrency key. The group's expired leases must have been processed (Group.Fold).
 func (g *Group) HoldsKey(off uint64, l *Lease) bool {
 	return l != nil && l.Claims > 0 && l.Running() && !g.Topic.Removed(off)
 }
 
-// awaitsCover reports whether a message waits to be acknowledged with another that has its concurrency key. Group.Fold must have run.
+// awaitsCover reports whether a message waits to be acknowledged with another that has its concurrency key. The group's expired leases must
+// have been processed (Group.Fold).
 func (g *Group) awaitsCover(off uint64, l *Lease) bool {
 	return l != nil && l.Coalesced && l.State == Released && !g.Topic.Removed(off)
 }

@@ -25,7 +25,7 @@ type CopyItem struct {
 // CopyPlan lists the stream entries that COPY duplicates, in ID order. An item's index is its offset in the copy.
 type CopyPlan struct {
 	Items []CopyItem
-	// Indexes into Items: live has the entries still in the stream, byOff has all of them, sorted by source offset.
+	// live and byOff are indexes into Items, sorted by source offset. live has the entries still in the stream, and byOff has all entries.
 	live, byOff []int
 }
 
@@ -113,7 +113,7 @@ func (gs *Set) CopyGroup(t *topic.Topic, from *Group, p *CopyPlan) error {
 	g.indexExcludes()
 	g.Lost, _ = gs.Audit(from).Lost()
 	if g.Override.Merged = from.Override.Merged; from.Override.Layers != nil {
-		g.Override.Layers = proto.CloneLayers(from.Override.Layers) // the leader removes it unless a push subscription matches
+		g.Override.Layers = proto.CloneLayers(from.Override.Layers) // copy the push subscriptions' settings too; the leader removes them if no subscription matches the new topic
 	}
 	g.Valkey, g.EntriesRead, g.consumerCount = from.Valkey, from.EntriesRead, from.consumerCount
 	for _, num := range from.consumerNumbers() {

@@ -12,9 +12,9 @@ import (
 )
 
 // A message is spent when the lease of its last allowed delivery (MaxDeliveries) has expired. Nothing is written at that moment: the state
-// follows from the deadline, the count and the settings. Group.Fold later makes it a dead letter, and the canonical encoding always shows
-// the converted form, so replicas that do so at different times have equal state. Group.Fold runs to completion before the group's settings
-// change.
+// follows from the deadline, the delivery count and the settings. Group.Fold later turns the message into a dead letter. Rows and hashes
+// always encode a spent message as a dead letter, so replicas that call Fold at different times have equal state. Fold runs to completion
+// before the group's settings change.
 
 // spent reports whether the lease of the message's last allowed delivery ended by now, and before the message expired.
 func (g *Group) spent(l *Lease, now int64) bool {
@@ -67,7 +67,7 @@ func (g *Group) giveUp(off uint64, l *Lease, now int64, why proto.ParkReason) {
 	}
 	later := p.Expiry != l.Expiry
 	*l = p
-	g.Touch(off) // mark the chunk dirty: its stored row may still name the former owner, which can now be deleted
+	g.Touch(off) // rewrite the chunk's row: it may still name the message's former consumer, which can now be deleted
 	if l.Kept {
 		g.keep(off)
 	}
@@ -108,7 +108,7 @@ func (g *Group) Exhausted(l *Lease) bool {
 	return most > 0 && l.Count-l.Base >= most
 }
 
-// lastDelivery reports that the next delivery of an entry is the last that the group allows.
+// lastDelivery reports whether the message's next delivery is the last that the group's MaxDeliveries allows.
 func (g *Group) lastDelivery(l *Lease) bool {
 	most := g.Settings.MaxDeliveries
 	return most > 0 && l.Count-l.Base >= most-1
@@ -122,8 +122,8 @@ func (g *Group) Exhaust(off uint64, l *Lease, now int64, why proto.ParkReason) {
 	g.Park(off, l, now, why)
 }
 
-// errorIsCurrent reports whether the entry's stored error belongs to its last delivery. If a dead letter's last delivery ended without a release,
-// the error is from an earlier one.
+// errorIsCurrent reports whether the message's stored error text is from its last delivery. Only a release stores a text, so a dead letter
+// whose last delivery ended in another way has the text of an earlier one.
 func (l *Lease) errorIsCurrent() bool {
 	return l.State != Parked || l.Why == proto.ParkUnknown || l.Why == proto.ParkReleased
 }
@@ -136,7 +136,8 @@ func (g *Group) RecordedError(off uint64, l *Lease) string {
 	return ""
 }
 
-// SetLastError stores the last error of a resident entry; empty text clears it. Text that would exceed the group's byte limit is dropped.
+// SetLastError stores the error text with which a consumer released the message at off; empty text clears it. The message's chunk must be
+// in memory. Text that would exceed the group's byte limit is dropped.
 func (g *Group) SetLastError(off uint64, text []byte) {
 	if g.noteBytes == 0 && len(text) == 0 {
 		return
@@ -226,7 +227,8 @@ func (g *Group) keep(off uint64) {
 	g.Topic.Recheck.Add(off>>topic.WordShift, topic.OffsetBit(off))
 }
 
-// unkeep stops retaining the dead letters with offsets in [from, to) past their expiry. They have been removed from the group.
+// unkeep records that the dead letters with offsets in [from, to) were removed from the group, so that the next checkpoint can delete the
+// copies that outlive their messages' retention.
 func (g *Group) unkeep(from, to uint64) {
 	for ; from < to && len(g.Kept) > 0; from = (from>>topic.WordShift + 1) << topic.WordShift {
 		word, mask := from>>topic.WordShift, ^(topic.OffsetBit(from) - 1)
@@ -240,14 +242,14 @@ func (g *Group) unkeep(from, to uint64) {
 	}
 }
 
-// unkeepAll stops retaining any dead letter of a deleted group past its expiry.
+// unkeepAll records that all dead letters of a deleted group are gone, so that the next checkpoint can delete their copies.
 func (g *Group) unkeepAll() {
 	for word, mask := range g.Kept {
 		g.Topic.Recheck.Add(word, mask)
 	}
 }
 
-// SizeIn is an estimate of the size of an entry's message, the same on every node.
+// SizeIn estimates the size of the i-th message of block b, for a redelivery under lease l. The estimate is the same on every node.
 func (l *Lease) SizeIn(b *block.Block, i uint32) uint64 {
 	if l.Kept {
 		return keptBytes

@@ -47,8 +47,8 @@ func (gs *Set) DeliverAgain(ds []proto.Delivery, g *Group, v *proto.ReceiveView,
 	return append(ds, d), true
 }
 
-// ExpiredRouted finds a message that has outlived its retention as a redriven dead letter, and has a live lease that a receive by ID may
-// take over. It returns a nil block if id is no such message.
+// ExpiredRouted finds the message with this ID if its retention has ended but it still exists as a redriven dead letter, and a receive by
+// ID may take over its live lease (Lease.Routed). Otherwise it returns a nil block.
 func (gs *Set) ExpiredRouted(g *Group, id proto.MessageID, now int64) (*block.Block, uint32, error) {
 	if g == nil || len(g.Kept) == 0 {
 		return nil, 0, nil
@@ -107,6 +107,7 @@ func (gs *Set) RedeliveryIn(b *block.Block, i uint32, g *Group, l *Lease) proto.
 	return d
 }
 
-// keptBytes is the size assumed for a message retained past its expiry when a response's size is limited. The real size is in its
-// block, which some nodes may have deleted. The value is large enough that a response of only maximum-size messages fits in a frame.
+// keptBytes is the size that counts against a response's limit for a dead letter that has outlived its message's retention. The real size
+// is in its block, which some nodes may have deleted. The value is large enough that a response of only maximum-size messages fits in a
+// frame.
 const keptBytes = 1 << 20

@@ -60,8 +60,8 @@ func (g *Group) Passed(off, dep uint64) bool {
 	return off < g.Next || off < p.next || p.excluded()
 }
 
-// Unread returns the first range of offsets at or after off that no cursor has passed for the deployment. Only messages with a stream
-// ID above after are deliverable in that range.
+// Unread returns the first range of offsets at or after off that neither the group's cursor nor the cursor of deployment dep has passed.
+// Within the range, only messages whose stream ID is greater than the result after are deliverable.
 func (g *Group) Unread(dep, off uint64) (from, to uint64, after proto.StreamID) {
 	if p := g.Parts[dep]; p != nil {
 		for i := range p.Open {
@@ -160,7 +160,8 @@ func (gs *Set) Partition(g *Group, dep uint64) (*Partition, errs.Code, error) {
 	return p, errs.OK, nil
 }
 
-// Pass advances a deployment's cursor and skipped ranges to next. The messages passed must be delivered, gone or already acknowledged.
+// Pass moves a deployment's cursor to offset next, and drops the ranges below it that were skipped while the deployment was excluded. The
+// deployment's messages below next must be delivered, expired, removed or acknowledged.
 func (g *Group) Pass(dep uint64, p *Partition, next uint64) {
 	first, _, _ := g.Unread(dep, 0)
 	if first >= next {
@@ -217,8 +218,8 @@ func (gs *Set) PassGone(g *Group, dep uint64, p *Partition) (*block.Block, uint3
 // spansMax is the maximum number of past exclusions of one deployment that still have undelivered messages.
 const spansMax = 64
 
-// exclude applies the excluded deployments of s, before s becomes the group's settings. A newly excluded deployment gets an open-ended
-// skipped range from the cursor, and the range of one that is no longer excluded ends at the cursor.
+// exclude updates the deployments' cursors for new settings s, before s replaces the group's settings. For a newly excluded deployment it
+// opens a range of skipped offsets at the group's cursor. For one that is no longer excluded it closes that range at the cursor.
 func (gs *Set) exclude(g *Group, s *proto.GroupSettings) (errs.Code, error) {
 	wanted := make(map[uint64]bool, len(s.ExcludeDeployments))
 	for _, name := range s.ExcludeDeployments {
@@ -386,7 +387,8 @@ func (g *Group) Undelivered(b *block.Block, i uint32, now int64) bool {
 	return b.Expiry(i) > now && !g.Topic.Removed(off) && !g.Passed(off, b.Dep(i)) && (g.Ahead == 0 || g.Find(off) == nil)
 }
 
-// AdvanceIn moves the group's cursor past the first n messages of b. The stream position follows unless it is already further ahead.
+// AdvanceIn moves the group's cursor past the first n messages of b. It also raises the group's last-delivered stream ID (Pos), unless that
+// is already higher.
 func (g *Group) AdvanceIn(b *block.Block, n uint32) {
 	g.Advance(b.Base + uint64(n))
 	if id := b.StreamOf(n - 1); proto.Less(g.Pos, id) {

@@ -22,7 +22,8 @@ type doneNote struct {
 	off   uint64
 }
 
-// NoteAcknowledged queues a message that the group has finished with, for DropAcknowledged to check at the end of the entry.
+// NoteAcknowledged records that the group has finished with the message at off. At the end of the log entry, DropAcknowledged removes the
+// message if all groups have.
 func (gs *Set) NoteAcknowledged(g *Group, off uint64) {
 	if g.Topic.Settings.DropAcknowledged {
 		gs.done = append(gs.done, doneNote{g.Topic, off})
@@ -69,7 +70,7 @@ func (gs *Set) DropAcknowledged() error {
 	}
 	turn := order.SortedKeys(gs.Topics.Dropping)
 	if gs.Level >= feature.Level2 && len(turn) > 0 {
-		// Rotate the starting topic, so that a busy topic cannot starve the others.
+		// Start with a different topic in each log entry, so that a busy topic cannot use up the work limit every time.
 		k := int(gs.Index % uint64(len(turn)))
 		turn = slices.Concat(turn[k:], turn[:k])
 		turn = turn[:min(len(turn), left)]
@@ -135,7 +136,7 @@ func Needed(t *topic.Topic, b *block.Block, i uint32, now int64) bool {
 	return false
 }
 
-// KeepsDeadLetter reports whether any group retains the message at off past its expiry.
+// KeepsDeadLetter reports whether any group has the message at off as a dead letter that outlives the message's retention.
 func KeepsDeadLetter(t *topic.Topic, off uint64) bool {
 	if t.Removed(off) {
 		return false
@@ -148,8 +149,8 @@ func KeepsDeadLetter(t *topic.Topic, off uint64) bool {
 	return false
 }
 
-// firstKept returns a lower bound on the offsets that groups retain past their expiry. The topic's first offset must not move beyond
-// it, or those messages would count as removed.
+// firstKept returns a lower bound on the offsets of the dead letters that outlive their messages' retention. The topic's first offset must
+// not move beyond it, or those dead letters would count as removed.
 func (gs *Set) firstKept(t *topic.Topic) uint64 {
 	first := t.Next
 	for _, g := range Of(t).ByInc {

@@ -29,10 +29,11 @@ type Group struct {
 	Chunks                              map[uint64]*Chunk
 	lastChunk                           atomic.Pointer[Chunk] // the chunk used last; atomic because concurrent queries also update it
 	Live                                int                   // number of entries in the unacknowledged set
-	Ahead                               int                   // number of unacknowledged-set entries that no cursor has passed
+	Ahead                               int                   // number of unacknowledged-set messages ahead of the cursors, such as those received by ID
 	Inflight                            int                   // number of leases not yet marked as expired
 	leaseEnds, Pending, Ready, Expiring order.Timers
-	// indexed counts the sources of timers: each unacknowledged message in memory, and each counter (entryClass) of an evicted chunk.
+	// indexed is the expected number of timers per heap, used to detect heaps that are mostly stale. It counts the unacknowledged messages
+	// in memory and the summary counters (entryClass) of evicted chunks.
 	indexed     int
 	Shift       uint8    // a chunk covers 1<<Shift offsets
 	gone        []uint64 // keys of deleted chunks whose rows the next checkpoint deletes
@@ -56,7 +57,7 @@ type Group struct {
 	readyParts int
 	// Waits maps each deployment that a long poll on this node has waited for to the applied index at which the latest one began.
 	Waits map[string]uint64
-	// Kept holds the offsets of entries that are retained past their messages' expiry.
+	// Kept holds the offsets of the dead letters, including redriven ones, that outlive their messages' retention.
 	Kept topic.OffsetSet
 
 	// The remaining fields are local to this node and not replicated.
@@ -64,10 +65,10 @@ type Group struct {
 	pager        *pager
 	crowd        *shardLimit
 	level        *uint32      // the shard's feature level
-	Cur          *block.Block // the block that last contained the cursor; a lookup hint
+	Cur          *block.Block // the block that the group's cursor was last in; speeds up the next lookup
 	HasWaiters   bool         // a long poll has waited for this group on this node; stays set after the poll ends
 	ReportedDue  int64        // the due time last reported by NextDue or in Effects
-	ScheduledDue int64        // the time of the group's earliest long-poll timer in Set.Due
+	ScheduledDue int64        // the time of the group's earliest timer in Set.Due, which rechecks its long polls
 	number       uint64       // index in Set.All
 	touched      uint64       // Raft index at which the group was last queued for a check of its long polls
 	// Ages tracks the recent peak of message age at delivery, in milliseconds. Counts tracks the recent peak of the delivery counts of
@@ -75,8 +76,8 @@ type Group struct {
 	Ages, Counts peak
 	past         *pastLeases
 	// Fork is set only in a script's private copy of a group, and records what the script's commands depend on. Borrower points from the
-	// original to that copy. Until cluster time CopyEarly, a script copies this group before it removes stream entries. Only the script's
-	// goroutine writes Borrower and CopyEarly, under the read lock.
+	// original group to that copy. Before cluster time CopyEarly, a script that removes stream entries copies this group first, because a
+	// recent script used the group after such a removal. Only the script's goroutine writes Borrower and CopyEarly, under the read lock.
 	Fork      *store.ForkReads
 	Borrower  *Group
 	CopyEarly int64
@@ -88,7 +89,7 @@ func New(t *topic.Topic, name string, inc uint64) *Group {
 	return &Group{Topic: t, Name: name, Inc: inc, Chunks: make(map[uint64]*Chunk), Shift: store.ChunkShift, pool: &slotPool{}, pager: &pager{}, crowd: &shardLimit{}, level: new(uint32), ScheduledDue: order.Never, ReportedDue: order.Never, streamGroup: streamGroup{EntriesRead: -1}}
 }
 
-// chunk returns the chunk that covers an offset, nil without one. It may be evicted.
+// chunk returns the chunk of unacknowledged messages that covers an offset, or nil. The chunk's messages may be paged out.
 func (g *Group) chunk(off uint64) *Chunk {
 	key := off >> g.Shift
 	if c := g.lastChunk.Load(); c != nil && c.key == key {
@@ -218,7 +219,7 @@ func (g *Group) Advance(next uint64) {
 			return // the cursor of this message's deployment has already passed it
 		}
 		if p := g.Parts[l.Dep]; p != nil && p.Keeps(off) {
-			return // skipped while its deployment was excluded, so only that deployment's cursor passes it
+			return // the message was skipped while its deployment was excluded, so only that deployment's cursor can pass it
 		}
 		if l.State == SettledAhead {
 			g.Remove(off, l)
@@ -277,7 +278,8 @@ func (g *Group) GrantFirst(off, dep uint64, stream proto.StreamID, expiry, now, 
 	return l
 }
 
-// Release ends a lease and makes the message deliverable again at the given time, or later if the forced backoff applies.
+// Release ends a lease and makes the message deliverable again at the given time. After BackoffFrom deliveries, a minimum backoff may make
+// that later.
 func (g *Group) Release(off uint64, l *Lease, at int64) {
 	g.releaseAt(off, l, max(at, l.Granted+backoff(l.Attempts())))
 }
@@ -310,7 +312,8 @@ func (g *Group) Extend(off uint64, l *Lease, deadline int64) {
 	g.Schedule(&g.leaseEnds, order.Timer{At: deadline, Off: off})
 }
 
-// Acknowledge marks a message as acknowledged by the group, and removes its entry if a cursor has passed it.
+// Acknowledge marks a message as acknowledged by the group. It leaves the unacknowledged set now if a cursor has passed it, and otherwise
+// when one does.
 func (g *Group) Acknowledge(off uint64, l *Lease) {
 	g.Acked++
 	g.Dirty = true
@@ -335,11 +338,11 @@ func (g *Group) settleAhead(off uint64, l *Lease) {
 	g.Touch(off)
 }
 
-// Unsettled counts the entries of the group's unacknowledged set, except dead letters.
+// Unsettled counts the messages in the group's unacknowledged set, except dead letters.
 func (g *Group) Unsettled() int { return g.Live - g.ParkedCount }
 
-// Counted returns the number that is checked against the group's limit: its live leases, or below feature level 3 all its entries
-// except dead letters.
+// Counted returns the number that is compared with the group's limit on unacknowledged messages: its live leases or, below feature level 3,
+// its whole unacknowledged set except dead letters.
 func (g *Group) Counted() int {
 	if *g.level >= feature.Level3 {
 		return g.Inflight

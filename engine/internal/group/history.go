@@ -6,7 +6,8 @@ import (
 	"tercet.dev/tercet/engine/internal/proto"
 )
 
-// PastLease records a message's last lease. Until the group has finished with the message, only the consumer name, By, is filled in.
+// PastLease records a message's last lease, for its timeline. Until the message is acknowledged or lost, only the consumer name, By, is
+// filled in.
 type PastLease struct {
 	Group, Off, Epoch uint64
 	By                *string

@@ -122,6 +122,6 @@ func (gs *Set) checkGroup(g *Group, assert func(bool, string, ...any)) {
 	if gs.Level < feature.Level3 {
 		assert(g.Unsettled()-g.Settled <= gs.groupLimit(g) && g.ParkedCount <= limits.ParkedPerGroupMax+gs.groupLimit(g), "I9", g.Name, g.Live, g.ParkedCount)
 	} else {
-		assert(leasedNow <= gs.groupLimit(g) || g.consumerCount > 0, "I9", g.Name, leasedNow) // XCLAIM and XAUTOCLAIM may exceed it
+		assert(leasedNow <= gs.groupLimit(g) || g.consumerCount > 0, "I9", g.Name, leasedNow) // XCLAIM and XAUTOCLAIM may exceed the group's limit on leases
 	}
 }

@@ -21,15 +21,15 @@ type keyedGroup struct {
 	Horizon uint64
 	Turns   turns
 
-	// Keys and Claims cache the indexes of message keys and of concurrency keys. They are not replicated, and are nil until they are
-	// needed.
+	// Keys is the group's index by message key, and Claims its index by concurrency key. Both are caches: they are not replicated, and are
+	// nil until they are needed.
 	Keys   *KeyChanges
 	Claims *keyClaims
 }
 
-// KeyChanges tells a group's key index what has changed since its last update. Dropping it drops the index.
+// KeyChanges holds a group's index by message key, and the changes to the group that the index has not processed yet.
 type KeyChanges struct {
-	Changed []uint64 // the offsets whose entries have changed
+	Changed []uint64 // the offsets of the unacknowledged messages whose state has changed
 	Deleted bool     // XDEL or XTRIM has removed messages
 	Index   any      // a *keyed.Index; untyped to avoid an import cycle
 }
@@ -81,7 +81,8 @@ func (g *Group) resetKeyed() {
 	g.Turns.Clear()
 }
 
-// NearestCursor returns the offset below which the group's cursors have passed everything.
+// NearestCursor returns the lowest offset at which the group may still have an undelivered message, considering its own cursor and those of
+// its deployments.
 func (g *Group) NearestCursor() uint64 {
 	low := g.Next
 	for _, p := range g.Parts {
@@ -102,8 +103,8 @@ func (gs *Set) DeletedFrom(t *topic.Topic) {
 	}
 }
 
-// Rank orders the next messages of a group's per-key queues: by the time from which each is deliverable, then by its key's round-robin
-// turn.
+// Rank is a message's place in the delivery order of a group that delivers by message key. Ranks compare by the time from which the message
+// is deliverable, then by its key's round-robin position, then by offset.
 type Rank struct {
 	At        int64
 	Turn, Off uint64
@@ -130,7 +131,7 @@ func (g *Group) entryChanged(off uint64) {
 	}
 }
 
-// Note records that the entry at offset off has changed, so that the key index reads it again.
+// Note records that the unacknowledged message at offset off has changed, so that the index by message key reads its state again.
 func (x *KeyChanges) Note(off uint64) {
 	if n := len(x.Changed); n == cap(x.Changed) && n >= 1<<16 { // deduplicate: leases can be extended indefinitely without a receive that drains the list
 		slices.Sort(x.Changed)

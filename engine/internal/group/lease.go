@@ -22,13 +22,14 @@ type Lease struct {
 	Handoffs uint16 // deliveries given back without counting as failed (Group.HandOff)
 	// Claims is 0 unless the last delivery took a concurrency key. It then counts this message and those coalesced into it.
 	Claims uint16
-	Kept   bool // the entry is retained past the message's expiry, because it was dead-lettered
+	Kept   bool // the message is or was a dead letter, and Expiry is later than its own retention allows
 	State  leaseState
-	Flags  uint8 // set when timers are processed; local to the node, so not stored or hashed
-	// Routed is set if a ReceiveID may take over the lease (see Route).
+	Flags  uint8 // flagLapsed and flagReady, set by Group.Fold; local to the node, so not stored or hashed
+	// Routed is set if a receive by ID may take over this lease as the same delivery (see proto.Route).
 	Routed bool
 	Why    proto.ParkReason // the dead-letter reason, if State is Parked
-	// Coalesced marks a released entry that is acknowledged together with the next holder of its concurrency key.
+	// Coalesced marks a released message that will be acknowledged together with the next acknowledged message that has the same
+	// concurrency key.
 	Coalesced bool
 }
 
@@ -48,7 +49,7 @@ const (
 	Parked leaseState = 4
 )
 
-// Idle reports whether the entry is acknowledged or dead-lettered, so that its only remaining timed event is expiry.
+// Idle reports whether the message is acknowledged or a dead letter, so that it has no lease or retry timer, only an expiry.
 func (l *Lease) Idle() bool { return l.State >= SettledAhead }
 
 // Running reports whether the entry counts as a live lease: it is leased, and Group.Fold has not yet marked the lease as expired.

@@ -6,20 +6,22 @@ import (
 	"tercet.dev/tercet/internal/limits"
 )
 
-// Unacknowledged messages take memory on every node, so large groups share one limit (decision 17). While that limit is reached, a
-// group receives new messages only up to a small guaranteed allowance.
+// Unacknowledged messages take memory on every node, so large groups share one limit (decision 17 in docs/decisions.md). While that limit
+// is reached, a group receives new messages only up to a small guaranteed allowance.
 
 // shardLimit counts the unacknowledged messages of all groups in a shard.
 type shardLimit struct {
-	// Held counts the unacknowledged messages of all groups except dead letters. If it included them, many dead letters would make every
-	// log entry scan all groups.
+	// Held counts the unacknowledged messages of all groups. It omits dead letters: otherwise many dead letters would keep it above the
+	// limit, and every log entry would recount all groups.
 	Held int
-	// leases counts the live leases. From feature level 3 only these count against the limit.
+	// leases counts the live leases of all groups. From feature level 3 only these count against the shard's limit on unacknowledged
+	// messages.
 	leases int
 	// Allowance is the number of unacknowledged messages that each group may always have. Limit caps the total of the groups that have
 	// reached their allowance; smaller groups do not count against it.
 	Allowance, Limit int
-	// Full reports whether the limit was reached after the last applied entry. It is derived from replicated state and not stored.
+	// Full reports whether the shard was at its limit of unacknowledged messages after the last applied entry. It is derived from
+	// replicated state and not stored.
 	Full bool
 }
 
@@ -92,8 +94,8 @@ func (gs *Set) HasRoomByID(g *Group) bool {
 	return g.Counted() < gs.UnsettledLimit(g) && (gs.Level >= feature.Level3 || g.ParkedCount < limits.ParkedPerGroupMax)
 }
 
-// HasRoomForRetry reports whether the group's limits allow a redelivery. Below feature level 3 they always do, because the message already
-// counts against them.
+// HasRoomForRetry reports whether the group's limits allow a redelivery. Below feature level 3 it is always true, because the limits count
+// all unacknowledged messages, including the one to redeliver.
 func (gs *Set) HasRoomForRetry(g *Group) bool {
 	return gs.Level < feature.Level3 || gs.HasRoom(g)
 }

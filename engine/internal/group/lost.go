@@ -22,7 +22,8 @@ func (g *Group) Lose(why proto.LossReason, n uint64) {
 	}
 }
 
-// Received records for loss accounting that the group has received a message for the first time.
+// Received records the first delivery of the message at off in the group's ledger, so that the message is not counted as expired
+// undelivered.
 func (g *Group) Received(off uint64) {
 	if g.countsLosses() {
 		g.Ledger.MarkOne(off)
@@ -64,8 +65,8 @@ func (k EntryKind) lossOnExpiry() proto.LossReason {
 	}
 }
 
-// lossOnGiveUp returns the loss reason for a message that used up its deliveries and is not kept as a dead letter. The result must not
-// depend on when its lease expiry is processed.
+// lossOnGiveUp returns the loss reason for a message that used up its deliveries and does not become a dead letter. Replicas process the
+// end of its last lease at different times, so the result must not depend on that time.
 func (g *Group) lossOnGiveUp() proto.LossReason {
 	if g.Settings.Park {
 		return proto.LostDeadLetterExpired
@@ -105,8 +106,8 @@ func (g *Group) lostAt(now int64) proto.Lost {
 	return lost
 }
 
-// Auditor counts a group's lost messages by comparing its ledger of received offsets with its topic's log as of now. Its methods panic if a
-// read fails: see store.Store.RecoverPageFault.
+// Auditor counts the messages that a group lost without receiving them. It compares the offsets that the group has received (its ledger)
+// with the messages still live in the topic. Its methods panic if a read fails: see store.Store.RecoverPageFault.
 type Auditor struct {
 	Gs  *Set
 	G   *Group
@@ -126,7 +127,7 @@ func (a Auditor) firstLive(hint *block.Block, off uint64) (*block.Block, uint64)
 	return b, b.Base + uint64(i)
 }
 
-// frontier is the offset below which the group will receive no new message.
+// frontier returns the offset of the first live message that the group may still receive for the first time.
 func (a Auditor) frontier() uint64 {
 	_, off := a.firstLive(a.G.Cur, max(a.G.NearestCursor(), a.G.Ledger.Low))
 	return off
@@ -161,8 +162,8 @@ func (a Auditor) CatchUp() {
 	}
 }
 
-// WriteOff counts a group's undelivered messages as lost. Those before the first live message ahead of its cursors count as expired, and
-// the rest below offset to under the reason why.
+// WriteOff counts a group's undelivered messages below offset to as lost for the reason why. Messages that lie before the first live one
+// ahead of the group's cursors count as expired instead.
 func (a Auditor) WriteOff(to uint64, why proto.LossReason) {
 	if g := a.G; g.countsLosses() {
 		g.Lose(proto.LostExpired, g.Ledger.Close(a.frontier()))
@@ -187,7 +188,8 @@ func (a Auditor) Abandon(to uint64, why proto.LossReason) {
 	a.WriteOff(to, why)
 }
 
-// ResetLedger resets the group's loss accounting, so that only the live, undelivered messages remain unaccounted for.
+// ResetLedger rebuilds the group's record of received offsets, so that only messages that are now live and undelivered can later be counted
+// as lost.
 func (a Auditor) ResetLedger() {
 	if g := a.G; g.countsLosses() {
 		g.Ledger, _ = a.buildLedger()
@@ -240,8 +242,8 @@ func (a Auditor) BeforeRemove(b *block.Block, i uint32, why proto.LossReason) {
 	}
 }
 
-// BeforeSeek prepares a group for a seek to offset to. Group.Fold must have run. It removes all pending entries except dead letters, and
-// counts the messages that will not be delivered again as skipped.
+// BeforeSeek prepares a group for moving its cursor to offset to. It removes all unacknowledged messages except dead letters, and counts
+// those that will not be delivered again as lost (skipped). The group's expired leases must have been processed (Group.Fold).
 func (a Auditor) BeforeSeek(to uint64) {
 	g := a.G
 	if !g.countsLosses() {
@@ -254,7 +256,7 @@ func (a Auditor) BeforeSeek(to uint64) {
 			if !l.Kept || l.Idle() {
 				return
 			}
-			if _, live := a.firstLive(nil, off); live != off { // a redriven dead letter that has outlived its message
+			if _, live := a.firstLive(nil, off); live != off { // a redriven dead letter whose original message has expired cannot be delivered again after the seek
 				g.RemoveAsLost(off, l, proto.LostSkipped)
 			}
 		})

@@ -23,9 +23,10 @@ import (
 // pager decides which chunks of a shard's groups stay in memory. The zero value never evicts.
 type pager struct {
 	gs *Set
-	// Slots is the memory used by all resident chunks, in units of one Lease.
+	// Slots is the memory used by all chunks of unacknowledged messages that are in memory, in units of one Lease.
 	Slots int
-	// oldest and newest are the ends of the queue of resident chunks. Eviction is second chance: a used chunk goes to the back once.
+	// oldest and newest are the ends of the eviction queue of in-memory chunks. Eviction uses the second-chance algorithm: a chunk that was
+	// used since its last check goes to the back instead of being evicted.
 	oldest, newest *Chunk
 	// saving lists the chunks in the checkpoint batch that is being committed.
 	saving []*Chunk
@@ -128,15 +129,15 @@ func (p *pager) TrimInApply() {
 	}
 }
 
-// evictIfOver evicts a chunk that was paged in for one pass, so that a scan of a large set neither fills memory nor displaces the
-// chunks in use.
+// evictIfOver evicts chunk c again if memory is over budget. A scan calls it for each chunk that it paged in, so that scanning a large
+// group neither fills memory nor displaces the chunks in use.
 func (p *pager) evictIfOver(c *Chunk) {
 	if c.live > 0 && p.over() {
 		p.evict(c)
 	}
 }
 
-// evict replaces the entries of a resident chunk by their summary.
+// evict pages a chunk out: it frees the chunk's messages and keeps only their summary in memory.
 func (p *pager) evict(c *Chunk) {
 	g, now := c.group, p.gs.Stamp.Cluster
 	// The stored row reflects lease and message expiries, so process them first to keep the group's counters consistent with it.
@@ -157,7 +158,7 @@ func (p *pager) evict(c *Chunk) {
 	g.compactHeaps()
 }
 
-// pageIn makes an evicted chunk resident. The write lock is held.
+// pageIn reads an evicted chunk's messages back into memory. The caller holds the write lock.
 func (p *pager) pageIn(c *Chunk) {
 	g, s, read := c.group, c.Summary, p.read(c)
 	c.Slots, c.notes, c.Summary, c.unsaved, c.used = read.Slots, read.notes, nil, nil, true

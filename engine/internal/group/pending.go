@@ -24,7 +24,8 @@ type streamGroup struct {
 	Valkey bool
 	// EntriesRead counts the entries read, -1 while that is not known.
 	EntriesRead int64
-	// Version counts the commands that may have changed the group, from feature level 4 on. It guards the effects of scripts.
+	// Version counts the commands that may have changed the group, from feature level 4 on. A script's writes are committed only if the
+	// groups that it used still have the versions that it saw.
 	Version uint64
 
 	Consumers     map[string]*Consumer
@@ -33,7 +34,7 @@ type streamGroup struct {
 	goneConsumers []uint32
 
 	order   []uint64 // keys of the chunks, sorted
-	Settled int      // entries acknowledged ahead of the cursor: in the set, but not pending
+	Settled int      // number of messages acknowledged before the cursor reached them; they stay in the unacknowledged set but are not pending
 }
 
 // Consumer is a named consumer. Times are wall-clock ms; active is -1 until its first delivery.
@@ -202,7 +203,8 @@ func (l *Lease) releasedAndDue(now int64) bool { return l.State == Released && l
 // Unowned reports whether a pending entry has no owner: it was released, or its HTTP lease expired.
 func (l *Lease) Unowned(now int64) bool { return l.Consumer == 0 && !l.HeldByHTTP(now) }
 
-// SkippedByRead reports whether XREADGROUP skips this entry when it finds it ahead of the cursor.
+// SkippedByRead reports whether XREADGROUP ">" skips this message, instead of delivering it again, when the message is in the
+// unacknowledged set ahead of the group's cursor.
 func (l *Lease) SkippedByRead(now int64) bool {
 	return l.State == SettledAhead || l.State == Parked || l.HeldByHTTP(now)
 }
@@ -299,15 +301,15 @@ func (g *Group) Take(off uint64, l *Lease, c *Consumer, granted, deadline int64,
 // Put inserts an entry into the unacknowledged set. It must not be there already.
 func (g *Group) Put(off, dep uint64, stream proto.StreamID, expiry int64) *Lease {
 	if !g.Passed(off, dep) {
-		// A message ahead of the cursors is added only by XCLAIM or XNACK with FORCE, so record it for loss accounting here. A read records
-		// its messages itself.
+		// Record the first delivery, so that the message is not later counted as lost. Only XCLAIM or XNACK with FORCE gets here with a
+		// message ahead of the cursors; XREADGROUP records its own deliveries.
 		g.Received(off)
 	}
 	l := g.insert(off, dep, stream)
 	l.Expiry = expiry
 	if expiry != order.Never {
 		if g.overgrown(len(g.Expiring)) {
-			g.Rebuild() // the new entry has no state yet, so Rebuild adds no timer for it
+			g.Rebuild() // drop the stale timers; the new Lease has no state yet, so Rebuild adds no timer for it
 		}
 		g.Expiring.Push(order.Timer{At: expiry, Off: off})
 	}
@@ -359,8 +361,8 @@ func (g *Group) DropRemoved(off uint64, l *Lease) {
 	g.Drop(off, l)
 }
 
-// UnsettledLimit returns the current limit on a group's live leases or, below feature level 3, its unacknowledged messages (Group.Counted).
-// It is lower while the shard is at its own limit.
+// UnsettledLimit returns the group's current limit on live leases or, below feature level 3, on unacknowledged messages. The limit is lower
+// while the whole shard is at its limit.
 func (gs *Set) UnsettledLimit(g *Group) int {
 	if gs.Limit.Full {
 		return min(gs.Limit.Allowance, gs.groupLimit(g))
@@ -368,8 +370,8 @@ func (gs *Set) UnsettledLimit(g *Group) int {
 	return gs.groupLimit(g)
 }
 
-// groupLimit returns the limit on a group's live leases or, below feature level 3, its unacknowledged messages (Group.Counted) that applies
-// regardless of other groups.
+// groupLimit returns the group's own limit on live leases or, below feature level 3, on unacknowledged messages. It does not depend on
+// other groups.
 func (gs *Set) groupLimit(g *Group) int {
 	if g.Valkey {
 		return gs.ValkeyMax
@@ -377,8 +379,8 @@ func (gs *Set) groupLimit(g *Group) int {
 	return gs.UnsettledMax
 }
 
-// CountRead updates a group's entries-read when it delivers id, which is above its position. It computes the stream's length only when id
-// is the first entry, because that takes a full scan if entries expire out of order.
+// CountRead updates the group's entries-read counter (shown by XINFO GROUPS) when it delivers the new stream entry id. It computes the
+// stream's length only if id is the stream's first entry, because that takes a full scan if entries expire out of order.
 func (gs *Set) CountRead(g *Group, id, first proto.StreamID) error {
 	t, length := g.Topic, uint64(1)
 	switch {

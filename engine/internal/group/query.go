@@ -70,7 +70,7 @@ func (g *Group) Tally(info *proto.GroupInfo, only uint64, now int64) uint64 {
 	}
 	g.scanAt(now, func(c *Chunk) bool {
 		if oldest == order.Never && g.EndOf(c) > t.First && c.Summary.has(func(k entryClass) bool { return k.kind.Pending() && counts(k.dep) }) {
-			return false // read this chunk: it may contain the oldest pending message
+			return false // the summary is not enough: this chunk may contain the oldest pending message, so read its messages
 		}
 		for _, k := range c.Summary.classes {
 			if counts(k.dep) {
@@ -217,7 +217,7 @@ func (g *Group) PendingBy(now int64) map[uint32]uint64 {
 		if rest == 0 {
 			return out
 		}
-		clear(out) // some pending entries have no named consumer, and their owner depends on lease deadlines, so count by scanning
+		clear(out) // discard the per-consumer counters and scan instead: messages without a named consumer count as the HTTP consumer's only while their lease is live
 	}
 	g.countPending(out, now)
 	return out

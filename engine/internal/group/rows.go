@@ -97,7 +97,7 @@ func Parse(t *topic.Topic, inc uint64, row []byte) (*Group, error) {
 	}
 	if ByKey(&g.Settings) {
 		g.Horizon = r.Uvarint()
-		r.Uint64() // skip the stored checksum of the round-robin turns; LoadTurns recomputes it
+		r.Uint64() // skip the stored checksum of the keys' round-robin positions; LoadTurns recomputes it
 	}
 	if f&2 != 0 {
 		g.parseParts(&r)

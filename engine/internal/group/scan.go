@@ -79,7 +79,8 @@ type Removal struct {
 	Owner uint32
 	// Stored, if set, skips entries whose message has been removed from the topic.
 	Stored bool
-	// Lost is the loss reason under which the unacknowledged entries are counted. Unless it is NotLost, Group.Fold must have run.
+	// Lost is the reason under which the removed messages are counted as lost. Unless it is NotLost, the group's expired leases must have
+	// been processed (Group.Fold).
 	Lost proto.LossReason
 }
 

@@ -26,7 +26,7 @@ type Set struct {
 	Limit         shardLimit
 	Past          pastLeases
 	Due           order.Timers // groups with long polls, by the time at which a message next becomes deliverable
-	foldAt        int          // index in All of the group whose expiries the next log entry processes
+	foldAt        int          // index in All of the group whose expired leases the next log entry cleans up
 
 	// These limits are constants, except in tests.
 	UnsettledMax, ValkeyMax, ConsumersMax int
@@ -53,7 +53,7 @@ func (gs *Set) Reset() {
 	gs.Due, gs.foldAt = nil, 0
 }
 
-// Begin clears the lists that are collected per log entry.
+// Begin starts a log entry: it clears the lists of acknowledged messages and of groups whose long polls must be rechecked.
 func (gs *Set) Begin() { gs.Touched, gs.done = gs.Touched[:0], gs.done[:0] }
 
 // List holds the groups of one topic.
@@ -64,7 +64,7 @@ type List struct {
 	Keyed   []*Group // the groups that deliver by key
 }
 
-// noGroups stands for the groups of a topic that has never had one. It is not written to.
+// noGroups is the shared, read-only List of every topic that has never had a group.
 var noGroups List
 
 // Of returns the groups of a topic.

@@ -38,7 +38,8 @@ func (g *Group) Held(b *block.Block, i uint32) int64 {
 	return max(s.NotBefore, b.PublishedAt(i)+s.InitialDelay.Milliseconds())
 }
 
-// ValidSettings reports whether s is within its limits and allowed at a feature level. also is the Also field of a GroupSet.
+// ValidSettings reports whether group settings s are within their limits and allowed at a feature level. also is the comma-separated list
+// of setting names from GroupSet.Also.
 func ValidSettings(level uint32, s *proto.GroupSettings, also string) bool {
 	return settings.Groups.Accepts(level, s, s.Extra, also) && s.ParkedRetention <= limits.ParkedRetentionMax &&
 		len(s.Deployment) <= limits.NameBytesMax && (s.Deployment == "" || len(s.ExcludeDeployments) == 0) &&
@@ -60,7 +61,7 @@ func (gs *Set) Configure(g *Group, own, override *proto.GroupSettings) (errs.Cod
 	if code, err := gs.exclude(g, s); code != errs.OK || err != nil {
 		return code, err
 	}
-	gs.wakeWaiters(g) // wake waiting receives under the old default deployment, which may change
+	gs.wakeWaiters(g) // wake the long polls first: they are registered under the group's default deployment, which may change
 	g.Override.Layers = layers
 	g.set(s, gs.Stamp.Cluster)
 	return errs.OK, nil
@@ -93,8 +94,8 @@ type OverrideState struct {
 	// Layers is nil while the group has no override: its effective settings are then its own.
 	Layers   *proto.SettingsLayers
 	Revision uint64
-	// Merged is set for a group created below feature level 4, whose own settings may include those of a push subscription. Its first
-	// GroupOverride separates them.
+	// Merged is set for a group created below feature level 4, where a push subscription wrote its settings into the group's own. The
+	// group's first GroupOverride command separates the two.
 	Merged bool
 }
 

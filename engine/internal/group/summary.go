@@ -11,20 +11,20 @@ import (
 // summary is what stays in memory of an evicted chunk. It is enough to count its entries and find its next deadline, expiry and retry
 // without reading the row.
 type summary struct {
-	// at is the cluster time of the eviction. Leases that had expired by then were cleaned up.
+	// at is the cluster time at which the chunk was evicted. The summary reflects all lease ends and expiries up to then.
 	at int64
 	// leaseEnd is the earliest deadline of a live lease, firstExpiry and lastExpiry bound the expiries.
 	leaseEnd, firstExpiry, lastExpiry int64
 	hash                              uint64 // hash of the chunk's stored row
 	classes                           []entryClass
 	noteBytes                         int32
-	// deliveries is the highest delivery count among the chunk's expired leases, without handoffs and deliveries before a redrive. Lowering
-	// MaxDeliveries to it leaves at least one of these messages with no deliveries left.
+	// deliveries is the highest number of deliveries that count against MaxDeliveries, among the chunk's messages whose lease has expired.
+	// If MaxDeliveries is lowered to this value or less, the chunk must be read to dead-letter them.
 	deliveries uint32
 	coalesced  bool // some message waits to be acknowledged with another of its concurrency key
 }
 
-// EntryKind is the state of an entry after expired leases have been cleaned up.
+// EntryKind classifies a message in the unacknowledged set, after expired leases have been processed.
 type EntryKind uint8
 
 const (
@@ -50,7 +50,7 @@ func (l *Lease) Kind() EntryKind {
 	return KindWaiting
 }
 
-// entryClass counts the entries of an evicted chunk that have the same kind, deployment and consumer.
+// entryClass is one counter of an evicted chunk's summary: the number of its messages with one state, deployment and consumer.
 type entryClass struct {
 	dep uint64
 	// due and dueLow are the due time and chunk-relative offset of the earliest retry among the messages that this counter covers. due is
@@ -64,8 +64,8 @@ type entryClass struct {
 	kind     EntryKind
 }
 
-// summarize returns the summary of a resident chunk whose leases are cleaned up to now. It also recomputes the chunk's consumer, age and ID
-// filters.
+// summarize returns the summary that stays in memory when the chunk is evicted. Lease ends up to now must have been processed. It also
+// recomputes the chunk's consumerBits, Oldest and stream ID bounds.
 func (c *Chunk) summarize(now int64, hash uint64) *summary {
 	s := &summary{at: now, leaseEnd: order.Never, firstExpiry: order.Never, hash: hash, noteBytes: int32(c.noteBytes())}
 	c.consumerBits, c.Oldest = 0, now
@@ -139,7 +139,7 @@ func (c *Chunk) firstRetry(k *entryClass) order.Timer {
 	return order.Timer{At: k.due, Off: c.Base + uint64(k.dueLow)}
 }
 
-// classDue returns the counter of an evicted chunk's entries whose earliest retry is timer t, or nil if the timer is stale.
+// classDue returns the summary counter (entryClass) of an evicted chunk whose earliest retry is timer t, or nil if the timer is stale.
 func (c *Chunk) classDue(t order.Timer) *entryClass {
 	for i := range c.Summary.classes {
 		if k := &c.Summary.classes[i]; c.firstRetry(k) == t {
@@ -149,7 +149,8 @@ func (c *Chunk) classDue(t order.Timer) *entryClass {
 	return nil
 }
 
-// AheadIn counts the entries of an evicted chunk that no cursor has passed. ok is false if the summary does not tell.
+// AheadIn counts the messages of an evicted chunk that no cursor has passed. ok is false if that cannot be computed from the summary,
+// without reading the chunk.
 func (g *Group) AheadIn(c *Chunk) (n int, ok bool) {
 	for _, k := range c.Summary.classes {
 		first := c.Base + uint64(k.low)
@@ -164,8 +165,8 @@ func (g *Group) AheadIn(c *Chunk) (n int, ok bool) {
 	return n, true
 }
 
-// discard removes all entries of an evicted chunk without reading them. It reports false, and does nothing, if a cursor stands within it.
-// lost gives the reason under which unacknowledged entries of a kind are counted.
+// discard removes all messages of an evicted chunk without reading them. It does nothing and returns false if one of the group's cursors
+// points into the chunk. lost maps a message's state to the reason under which it is counted as lost.
 func (g *Group) discard(c *Chunk, lost func(EntryKind) proto.LossReason) bool {
 	ahead, ok := g.AheadIn(c)
 	if !ok {

@@ -49,7 +49,7 @@ func (g *Group) Schedule(h *order.Timers, t order.Timer) {
 	}
 }
 
-// pushReady adds a deliverable entry to the group's ready heap, unless its deployment is excluded, and to its deployment's heap.
+// pushReady adds a retry that is due to its deployment's heap and, unless that deployment is excluded, to the group's heap of due retries.
 func (g *Group) pushReady(t order.Timer, dep uint64) {
 	if !g.Excluded(dep) {
 		g.Ready.Push(t)
@@ -203,14 +203,16 @@ func (g *Group) foldEvicted(c *Chunk, now int64) {
 	g.pager.evictIfOver(c)
 }
 
-// Retry returns the first due retry, or nil. Group.Fold must have run. It invalidates every other *Lease.
+// Retry returns the group's first retry that is due, or nil. Expired leases must have been processed (Group.Fold). It may evict chunks,
+// which invalidates every other *Lease.
 func (g *Group) Retry() (uint64, *Lease) {
 	g.pager.Trim()
 	off, l, _ := g.firstReady(&g.Ready)
 	return off, l
 }
 
-// RetryOf returns the first due retry among a deployment's messages, or nil, under the same conditions as Group.Retry.
+// RetryOf returns the first retry of deployment dep that is due, or nil. Expired leases must have been processed (Group.Fold). It may evict
+// chunks, which invalidates every other *Lease.
 func (g *Group) RetryOf(dep uint64) (uint64, *Lease) {
 	g.pager.Trim() // Trim may rebuild the heaps, so call it before looking one up
 	h := g.readyOf[dep]
@@ -224,7 +226,7 @@ func (g *Group) RetryOf(dep uint64) (uint64, *Lease) {
 	return off, l
 }
 
-// firstReady returns the entry at the top of a ready heap, and how many obsolete items it dropped on the way.
+// firstReady returns the message at the top of a heap of due retries, and how many stale timers it dropped to find it.
 func (g *Group) firstReady(h *order.Timers) (off uint64, l *Lease, dropped int) {
 	for len(*h) > 0 {
 		t := (*h)[0]

@@ -28,18 +28,18 @@ func (t Turn) hash(key uint64) uint64 {
 	return xxhash.Sum64(t.appendRow(binary.LittleEndian.AppendUint64(buf[:0], key)))
 }
 
-// turns holds a fair group's round-robin positions by message key, and is replicated. A key has a turn only if it had more messages waiting
-// at its last delivery.
+// turns holds a fair group's round-robin positions by message key, and is replicated. A key has a position only if more of its messages
+// were waiting at its last delivery.
 type turns struct {
 	Of map[uint64]Turn
-	// sum is the sum of the turns' hashes. It is stored in the group's row, so the state hash covers it.
+	// sum is a checksum of all round-robin positions. It is stored in the group's row, so that the state hash covers them.
 	sum uint64
 	// unsaved holds the message keys whose rows are out of date. cleared is set if all the stored rows must be deleted.
 	unsaved map[uint64]struct{}
 	cleared bool
 }
 
-// Delay returns a message's place in the delivery order once its key's round-robin turn is taken into account.
+// Delay returns rank r, moved back if necessary so that the message comes after everything that was deliverable at its key's last delivery.
 func (s *turns) Delay(key uint64, r Rank) Rank {
 	if t, ok := s.Of[key]; ok && t.At >= r.At {
 		r.At, r.Turn = t.At, t.Epoch

@@ -34,8 +34,8 @@ func (gs *Set) wakeWaiters(g *Group) {
 	}
 }
 
-// AppendRefs appends the GroupRefs under which long polls for a deployment are registered. For the group's default deployment that includes
-// the ref without a deployment, used by XREADGROUP and by receives that name none.
+// AppendRefs appends the names under which long polls for this group and deployment are registered. For the group's default deployment it
+// also appends the name without a deployment, which XREADGROUP and receives that name no deployment use.
 func (g *Group) AppendRefs(refs []proto.GroupRef, deployment string) []proto.GroupRef {
 	if deployment == "" || deployment == g.Settings.Deployment {
 		refs = append(refs, proto.GroupRef{Topic: g.Topic.Name, Group: g.Name})
@@ -46,8 +46,8 @@ func (g *Group) AppendRefs(refs []proto.GroupRef, deployment string) []proto.Gro
 	return refs
 }
 
-// AdvanceSkipped records progress in delivering the messages that the group's cursor passed while their deployments were excluded. The
-// earliest one left is at index at of block first, and those deployments' cursors advance to it. A nil first means that none is left.
+// AdvanceSkipped advances the cursors of formerly excluded deployments, whose messages the group's cursor skipped. The earliest skipped
+// message that is still undelivered is at index at of block first; a nil first means that none is left.
 func (g *Group) AdvanceSkipped(first *block.Block, at uint32) {
 	for dep, p := range g.Parts {
 		if !p.Behind() {

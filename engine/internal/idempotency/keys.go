@@ -43,7 +43,8 @@ func (ik *Keys) Reset() {
 	ik.keyFilters, ik.NewKeys, ik.LeavingKeys, ik.KeysTaken = make(map[dedup.Bucket]*dedup.Filter), dedup.NewTable(0), nil, 0
 }
 
-// AppendHash appends nothing: which keys are in memory depends on when a node made its checkpoints. FullHash covers them.
+// AppendHash appends nothing to the state hash, because which idempotency keys are in memory depends on when a node made its checkpoints.
+// FullHash covers the keys.
 func (ik *Keys) AppendHash(b []byte) []byte { return b }
 
 // HashKey hashes an idempotency key with its topic and deployment. A purge changes the topic's number in the hash, which invalidates
@@ -131,8 +132,8 @@ func (ik *Keys) SaveKeys(now int64) error {
 	return nil
 }
 
-// SpillKeys writes the new idempotency keys without waiting for a checkpoint. Rule 16(a) of DESIGN.md allows that: rows of later entries
-// may exist at any time.
+// SpillKeys writes the new idempotency keys to the store without waiting for a checkpoint. That is safe because, after a crash, reads
+// ignore rows of log entries that have not been replayed yet (rule 16(a) of DESIGN.md).
 func (ik *Keys) SpillKeys() error {
 	t := ik.NewKeys
 	rows := t.Rows(ik.Stamp.Cluster)
@@ -173,7 +174,7 @@ func (ik *Keys) filterKeys(keys []dedup.Entry, rows map[dedup.Bucket][]uint32) {
 	for b, places := range rows {
 		f := ik.keyFilters[b]
 		if f == nil {
-			// Size the filter from the previous bucket, if there is one.
+			// Size the new Bloom filter from the key count of the previous expiry bucket, if there is one.
 			f = dedup.NewFilter(max(4*len(places), ik.keyFilters[dedup.Bucket{Class: b.Class, Epoch: b.Epoch - 1}].Count()))
 			ik.keyFilters[b] = f
 		}

@@ -32,11 +32,12 @@ type Index struct {
 	byDeployment map[uint64]*queueHeap
 	// dirty lists the queues whose place in the delivery order must be recomputed.
 	dirty []*keyQueue
-	// spanning maps each ordered key that has messages in several deployments to the expiry of its first message. Only a receive for
-	// that message's deployment would notice the expiry, so the heap expiries tracks these times, with the key in place of an offset.
+	// spanning maps each ordered message key that has messages in several deployments to the expiry time of its first message. That message
+	// blocks the key in all deployments, but only a receive for its own deployment would see it expire. The heap expiries therefore tracks
+	// these times, with the message key in Timer.Off.
 	spanning map[uint64]int64
 	expiries order.Timers
-	stale    bool // the index has to be rebuilt
+	stale    bool // the index must be rebuilt before its next use
 	hint     *block.Block
 }
 
@@ -175,7 +176,8 @@ func (x *Index) rebuild() {
 	}
 }
 
-// The cost that enqueue charges for a block and for a change of key, relative to 1 for a message.
+// These are the costs that count against the work budget of Index.enqueue, for reading a block and for switching to another message key.
+// One message costs 1.
 const (
 	blockWork = 32
 	keyWork   = 8
@@ -267,8 +269,8 @@ func (x *Index) reconcile(off uint64, l *group.Lease) {
 	switch {
 	case l == nil || !l.Kind().Pending():
 		delete(x.pending, off)
-		// Rebuild the index if XACK or XGROUP DELCONSUMER removed a live message's entry ahead of the cursor, which makes it undelivered
-		// again.
+		// Mark the index for rebuilding if a live message ahead of the cursor is no longer pending, after XACK or XGROUP DELCONSUMER. The
+		// message then counts as undelivered again.
 		x.stale = x.stale || l == nil && !x.g.Passed(off, q.Dep) && x.liveBlock(off) != nil
 	case l.Running():
 		q.Leases++
@@ -283,8 +285,8 @@ func (x *Index) reconcile(off uint64, l *group.Lease) {
 	}
 }
 
-// queueAt returns a message's queue, or nil if the message is gone and not pending. A pending entry whose message was removed is
-// treated as having no key, because some replicas have deleted its block.
+// queueAt returns the per-key queue of the message at off, or nil if the message has expired or was removed and is not pending. A removed
+// message that is still pending counts as having no key, because some replicas have deleted its block.
 func (x *Index) queueAt(off uint64, l *group.Lease) *keyQueue {
 	var b *block.Block
 	switch {
@@ -368,7 +370,7 @@ func (x *Index) firstRetry(q *keyQueue) group.Rank {
 	return group.NoMessage
 }
 
-// firstQueued returns a queue's first undelivered message. The block is nil without one.
+// firstQueued returns the first undelivered message of a per-key queue, or a nil block if there is none.
 func (x *Index) firstQueued(q *keyQueue) (*block.Block, uint32) {
 	for ; len(q.Backlog) > 0; q.Backlog = q.Backlog[1:] {
 		if b, i := x.queuedBlock(q.Backlog[0]); b != nil {
@@ -389,7 +391,7 @@ func (x *Index) queuedBlock(m queuedMessage) (*block.Block, uint32) {
 	return nil, 0
 }
 
-// spare is how many more leases a key may have.
+// spare returns how many more leases the group allows for a message key.
 func (x *Index) spare(key uint64) int {
 	n := x.g.KeyLimit(key)
 	for q := x.Queues[key]; q != nil; q = q.Sibling {
@@ -495,7 +497,7 @@ func (x *Index) ranked(dep uint64) []*keyQueue {
 	return nil
 }
 
-// first returns the queue whose message a receive of a deployment gets next, nil without one. The message may not be due yet. It
+// first returns the per-key queue from which a receive for deployment dep gets its next message, or nil. The message may not be due yet. It
 // invalidates every *Lease.
 func (x *Index) first(dep uint64) *keyQueue {
 	for x.update(); ; x.gs.Pager.TrimInApply() {
@@ -519,8 +521,8 @@ func (x *Index) nextAt(dep uint64) int64 {
 	return order.Never
 }
 
-// spareTurns is the slack in the limit on stored round-robin positions (turns): a fair group may have twice as many turns as messages, plus
-// spareTurns.
+// spareTurns is the slack in the limit on a fair group's stored round-robin positions: there may be twice as many positions as messages,
+// plus spareTurns.
 const spareTurns = 1024
 
 // takeTurn moves a message key to the back of the round-robin order after a delivery.
@@ -537,7 +539,8 @@ func (x *Index) takeTurn(key uint64) {
 		x.touch(q)
 	}
 	g.Turns.Set(key, t)
-	// Keys whose remaining messages expire leave their round-robin turns behind. Starting a new round frees them.
+	// A key whose remaining messages expire leaves an unused round-robin position. If there are too many positions, clear them all, which
+	// starts a new round.
 	if n := len(g.Turns.Of) - spareTurns; n > 0 && n > 2*min(int(g.Topic.Next-g.NearestCursor())+g.Live, x.gs.Config.LookAhead) {
 		g.Turns.Clear()
 		x.stale = true

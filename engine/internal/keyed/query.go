@@ -72,7 +72,7 @@ func Peek(gs *group.Set, g *group.Group, dep uint64, limit int, now int64) (mess
 			retry(t.Off)
 		}
 	}
-	clear(shown) // reset the count of listed messages per key: those listed so far already count against their keys' lease limits
+	clear(shown) // restart the count of listed messages per key: those listed so far are already included in their keys' lease counts
 	queues := x.upcoming(dep, limit, now)
 	for _, q := range queues {
 		if q.retry && shown[q.key] < x.spare(q.key) {
@@ -133,7 +133,7 @@ func (k *keyTally) messages() uint64 { return k.Ready + k.Inflight + k.Waiting }
 // A Summary describes the busiest and the blocked keys of a group.
 type Summary struct {
 	Keys []proto.GroupKey
-	// Messages holds one message of each key. Only its payload has the key's name.
+	// Messages holds one message of each key. The index knows only a key's hash, so the caller reads the name from that message's headers.
 	Messages []proto.Delivery
 	Total    uint64 // number of keys in the index
 }

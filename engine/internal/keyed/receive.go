@@ -10,8 +10,9 @@ import (
 	"tercet.dev/tercet/engine/internal/topic"
 )
 
-// lookAheadRoom returns how many more messages fit in the group's look-ahead window. The quick count of messages already in it includes
-// expired and removed ones. If it leaves no room and exact is set, they are counted exactly, which scans the unacknowledged set.
+// lookAheadRoom returns how many more messages fit in the look-ahead window, the part of the log that a group that delivers by key has
+// indexed. It first uses a quick count that includes expired and removed messages. If that leaves no room and exact is set, it counts only
+// live messages, which scans the unacknowledged set.
 func lookAheadRoom(ts *topic.Set, g *group.Group, exact bool) int {
 	from := min(g.FurthestCursor(), g.Horizon)
 	most := ts.Config.LookAhead - (g.Unsettled() - g.Settled)
@@ -73,7 +74,7 @@ func Receive(gs *group.Set, g *group.Group, v *proto.ReceiveView, ds []proto.Del
 				break
 			}
 			q.Backlog = q.Backlog[1:]
-			// Record the message's queue now, so that the next index update need not look it up.
+			// Record the message's per-key queue now, so that the next update of the index need not look it up.
 			x.pending[off] = pendingEntry{queue: q, kind: group.KindSettled}
 			g.EntriesRead = -1
 			ds = gs.DeliverNew(ds, g, b, i, v.Visibility)

@@ -48,7 +48,7 @@ func Poppable(sh *shard.Shard, key proto.PopKey, now int64) (int, error) {
 		length = "zcard"
 	}
 	db, name := kv.Split(key.Name)
-	var out proto.StreamAnswer // bypass Engine.Query, which may wait for a transaction
+	var out proto.StreamAnswer // read the key directly instead of through Engine.Query, which may wait for a transaction
 	_, err := ReadSmall(sh, &proto.Query{Kind: proto.QueryCall, DB: uint8(db), Now: now, Stream: &proto.StreamQuery{Keys: []string{length, name}}}, &out)
 	if errs.CodeOf(err) == errs.WrongType {
 		return -1, nil

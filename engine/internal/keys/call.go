@@ -30,7 +30,7 @@ func Call(sh *shard.Shard, c *proto.Call, res *proto.Result) error {
 
 func (k Access) call(c *proto.Call, res *proto.Result) error {
 	cmd, err := Callable(k.Level, c.Args, true)
-	if err == nil && (cmd.Stores() || cmd.Name == "move") { // MOVE copies a large key
+	if err == nil && (cmd.Stores() || cmd.Name == "move") { // MOVE is checked against the write budget too, because it copies the key's rows
 		err = k.admit()
 	}
 	if err != nil {

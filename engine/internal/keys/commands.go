@@ -56,7 +56,7 @@ func (k Access) Apply(c proto.Command, res *proto.Result) error {
 	return errs.Of(errs.BadRequest)
 }
 
-// Admit rejects a command that may write much more than its own size, once the entry or transaction has used up its write budget. That
+// admit rejects a command that may write much more than its own size, once the log entry or transaction has used up its write budget. That
 // bounds the write buffer, which only a checkpoint between entries can empty.
 func Admit(ks *keyspace.State) error {
 	if ks.Rows.EntryBytes()-ks.RowBytesExempt > ks.Config.EntryRowBytes {
@@ -94,7 +94,7 @@ func (k Access) deleteKeys(c *proto.KeyDelete, res *proto.Result) error {
 	return nil
 }
 
-// existing reports which of two keys exist.
+// existing reports, for each of two keys, whether it exists.
 func (k Access) existing(a, b kv.Key) (first, second bool, err error) {
 	sa, err := k.Stat(a)
 	if err != nil {
@@ -155,7 +155,7 @@ func (k Access) expireKey(c *proto.KeyExpire, res *proto.Result) error {
 	return k.SetExpiry(store.KeyOf(c.Key), expiry)
 }
 
-// giveString puts the value of a string, if it exists, into res.
+// giveString puts the value of a string key into res, if the key exists. It fails if the value exceeds the reply budget.
 func (k Access) giveString(key kv.Key, res *proto.Result) error {
 	value, err := k.String(key)
 	if value == nil {

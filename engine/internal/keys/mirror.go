@@ -12,7 +12,8 @@ import (
 // Mirror is the kv.Streams of the applied state: it updates a topic when a command of internal/kv changes the header row of its key.
 type Mirror shard.Shard
 
-// Follow runs f, which updates topics to match their keys. Meanwhile, changes to a topic are not written back to its key's header row.
+// Follow runs f, which updates topics after a Valkey command has changed their keys' header rows. While f runs, changes to a topic are not
+// written back to its header row.
 func (m *Mirror) Follow(f func(sh *shard.Shard)) {
 	m.Keyspace.Mirroring = true
 	f((*shard.Shard)(m))

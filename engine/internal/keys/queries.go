@@ -76,7 +76,8 @@ func (k Access) Answer(q *proto.Query, out *proto.StreamAnswer) (err error) {
 // ErrLargeRead says that a read exceeds limits.StepWorkMax.
 var ErrLargeRead = errs.New(errs.ReplyTooLarge, "the read is too large to be forwarded: send it to the leader")
 
-// ReadSmall answers a key query under the lock, or fails with ErrLargeRead. lapsed is the latest expiry that the read found to have passed.
+// ReadSmall answers a key query under the engine's lock, or fails with ErrLargeRead if it needs too much work. lapsed is the latest expiry
+// time among the expired keys that the query saw.
 func ReadSmall(sh *shard.Shard, q *proto.Query, out *proto.StreamAnswer) (lapsed int64, err error) {
 	if q.Stream != nil && len(q.Stream.Keys) > StepArgumentsMax {
 		return 0, ErrLargeRead

@@ -40,7 +40,8 @@ func (ks *State) Garbage(now int64) bool {
 		return false
 	}
 	estimate := ks.DB.Metrics().Table.Garbage
-	// Pebble averages value sizes over the tombstones too, which halves its estimate for a table whose rows are all deleted.
+	// Double Pebble's estimate of the garbage. It averages value sizes over the tombstones too, which halves the estimate for a table whose
+	// rows are all deleted.
 	garbage := min(2*estimate.PointDeletionsBytesEstimate+estimate.RangeDeletionsBytesEstimate, stored)
 	return 2*urgency*garbage >= stored && stored-garbage <= store.FreeBytes(ks.Config.FS, ks.Config.Dir)/2
 }

@@ -7,8 +7,9 @@ import (
 	"tercet.dev/tercet/engine/internal/proto"
 )
 
-// Halt lists the client sessions that had a command not fit in a log entry's work budget, and whose commands are therefore returned to the
-// leader unapplied. It ends with the Raft term, because sessions resend all their outstanding commands to a new leader in order.
+// Halt lists the client sessions whose commands Apply returns to the leader unapplied, because an earlier command of the session exceeded a
+// log entry's work budget. That keeps a session's commands in order. The list is valid for one Raft term, because sessions resend all their
+// outstanding commands to a new leader in order.
 type Halt struct {
 	// term and Index identify the last log entry in which a client session's command did not fit in the work budget.
 	term, Index uint64

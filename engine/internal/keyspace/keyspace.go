@@ -34,7 +34,7 @@ type State struct {
 	// Frozen is the write buffer that Save handed to the running checkpoint.
 	Frozen  *rowbuf.Frozen
 	Sweeper kv.Sweeper
-	// onChange is KeyChanged, bound once.
+	// onChange holds the method value of KeyChanged, so that it is allocated only once.
 	onChange func(db int, key []byte, kind kv.Kind)
 	// Mirroring is set while a topic is updated to match a change that internal/kv made to its key's header row.
 	Mirroring bool
@@ -49,7 +49,7 @@ type State struct {
 	// BusyMarks counts the "busy" notices (Fence.Busy) applied on this node. The leader logs them while it runs long transactions, so that
 	// waiting commands do not time out.
 	BusyMarks atomic.Uint64
-	// queries counts reads, to vary the seed of random reads, which are not replicated.
+	// queries counts read-only commands. It varies the seed for random reads such as SRANDMEMBER, and is not replicated.
 	queries   atomic.Uint64
 	Compactor keyspaceCompactor
 
@@ -57,7 +57,8 @@ type State struct {
 	// if it is nil, the fixed limits of feature level 3 apply.
 	Budget kv.Budget
 	Meter  *kv.Budget
-	// RowBytesExempt is the number of bytes that the entry had written before the running transaction began.
+	// RowBytesExempt is the number of bytes that the log entry had written before the running transaction began. They do not count against
+	// that transaction's write budget.
 	RowBytesExempt int
 
 	// Expiries orders topics, and the strings below feature level 3, by expiry time.
@@ -83,8 +84,8 @@ func (ks *State) Reset() {
 	ks.resetKeys()
 }
 
-// splicedMax bounds the large transactions linked into the write buffer as separate layers since the last checkpoint began, because a read
-// looks in each.
+// splicedMax limits how many large transactions the write buffer may hold as separate layers before Apply waits for a checkpoint, because
+// every read searches each layer.
 const splicedMax = 8
 
 // Measure updates Buffered, the write buffer's size, and Overfull, which makes Apply wait for a checkpoint. One large transaction may
@@ -117,7 +118,7 @@ func (ks *State) Load(scan store.ScanFunc) error {
 	})
 }
 
-// Save only freezes the write buffer. The checkpoint encodes it after it has released Mu.
+// Save hands the write buffer's current contents to the checkpoint, which encodes them after it has released Mu.
 func (ks *State) Save(w *store.CheckpointWriter) {
 	if w.State.Level >= feature.Level3 {
 		w.Put(ks.AppendHash([]byte{store.RowVersion}), store.RowKeyspaceHash)
@@ -129,7 +130,7 @@ func (ks *State) Save(w *store.CheckpointWriter) {
 	ks.Measure()
 }
 
-// AppendHash appends the keyspace's state for the state hash. A rolling hash of the writes stands in for the rows.
+// AppendHash appends the keyspace's state for the state hash. It uses a rolling hash of all writes instead of reading the rows.
 func (ks *State) AppendHash(b []byte) []byte {
 	if ks.Level < feature.Level3 {
 		return b
@@ -197,7 +198,8 @@ func (ks *State) VersionOf(name string, s kv.Stat) uint64 {
 	return s.Version
 }
 
-// SweepKeys deletes expired keys. The bound grows with the entry, so that deletion keeps up with entries that create many keys.
+// SweepKeys deletes a limited number of expired keys. The limit grows with the size of the log entry, so that deletion keeps up with
+// entries that create many keys.
 func (ks *State) SweepKeys() {
 	if ks.Level < feature.Level3 || ks.Sweeper.Next() > ks.Stamp.Cluster {
 		return
@@ -207,7 +209,8 @@ func (ks *State) SweepKeys() {
 	ks.Expired += uint64(n)
 }
 
-// MigrateKeys moves the keyspace of feature level 2 into the rows. Keys keep their versions, so a WATCH survives.
+// MigrateKeys converts the in-memory keys of feature level 2 into the stored rows of level 3. Keys keep their versions, so the migration
+// does not abort a WATCH.
 func (ks *State) MigrateKeys() {
 	k := ks.Writer()
 	k.OnChange = nil
@@ -233,8 +236,8 @@ func (ks *State) MigrateKeys() {
 	}
 }
 
-// From feature level 3, a topic and its header in the keyspace are kept in sync (I22). The engine updates the header when it creates
-// or deletes a topic. keys.Mirror updates the topic when a command of internal/kv changes the header.
+// From feature level 3, a topic and its header in the keyspace are kept in sync (invariant I22 in DESIGN.md). The engine updates the header
+// when it creates or deletes a topic. keys.Mirror updates the topic when a command of internal/kv changes the header.
 
 // AddHeader writes a new topic's keyspace header row, which makes the topic a Valkey key.
 func (ks *State) AddHeader(t *topic.Topic) {

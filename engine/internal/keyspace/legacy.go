@@ -158,7 +158,7 @@ func (ks *State) Version(name string, now int64) uint64 {
 		return s.Changed
 	}
 	if ks.Exists(name) {
-		return math.MaxUint64 // expired, but not dropped until the next entry
+		return math.MaxUint64 // the key has expired, but only the next log entry deletes it
 	}
 	return ks.Gone[store.AbsentBucket(name)]
 }
@@ -229,8 +229,8 @@ func (ks *State) hasKey(k KeyName) bool {
 func (ks *State) SortedNames(whole bool, work *int) (keys []KeyName, isWhole bool) {
 	ks.scanMu.Lock()
 	defer ks.scanMu.Unlock()
-	// If this log entry has created or deleted a key, it may do so again without a new version number, so the cached key list is
-	// unreliable.
+	// The cached key list is validated by the index of the last log entry that created or deleted a key. If that is the entry being
+	// applied, later commands may change the keys without changing the index, so the cache cannot be trusted.
 	changing := ks.Applying && ks.Absent == ks.Index
 	whole = whole || ks.Applying // Apply must not use the cached list, which differs between replicas
 	isWhole = ks.ScanVersion == ks.Absent && len(ks.ScanList) == len(ks.Topics.ByName)+len(ks.Strings) && !changing

@@ -8,11 +8,11 @@ import (
 	"tercet.dev/tercet/engine/internal/proto"
 )
 
-// Ledger records which offsets a group has received, so that those it never receives can be counted as lost. Neither the log nor the
-// unsettled set can tell that later: block headers and entries are deleted when their messages expire.
+// Ledger records which offsets a group has received, so that those it never receives can be counted as lost. Nothing else can tell that
+// later: an expired message leaves both the log and the unacknowledged set.
 //
-// Every offset below Low is accounted for. Above it, credits count the offsets that were delivered out of log order or that the group is
-// not meant to receive. A group that reads in log order has no credits.
+// Every offset below Low was received or is already counted as lost. Above Low, Credits count the offsets that were delivered out of log
+// order or that the group is not meant to receive. A group that reads in log order has no credits.
 type Ledger struct {
 	Low     uint64
 	Credits []Credit // sorted and disjoint

@@ -21,8 +21,8 @@ type Checkpoint struct {
 	listed []pack
 }
 
-// Checkpoint starts a checkpoint that drops the compacted payload files (packs), and those whose last payload expires at or before expired.
-// It calls row for each pack whose row changes, with nil for a row to delete.
+// Checkpoint starts a checkpoint of the payload files (packs). It drops those in rewritten, and those whose last payload expires at or
+// before the time expired. It calls row for each pack whose stored row changes, with nil for a row to delete.
 func (p *Set) Checkpoint(expired int64, rewritten map[uint64]bool, row func(number uint64, row []byte)) (*Checkpoint, error) {
 	var err error
 	switch {
@@ -111,7 +111,7 @@ func (p *Set) remove(k *pack) (err error) {
 	f := p.open[k.number]
 	delete(p.open, k.number)
 	if recycle {
-		err = p.o.Log.Recycle(p.Path(k.number)) // under the lock: the log may overwrite the file at once
+		err = p.o.Log.Recycle(p.Path(k.number)) // return the linked segment to the WAL under the lock, because the WAL may overwrite the file at once
 	}
 	p.mu.Unlock()
 	if f != nil {

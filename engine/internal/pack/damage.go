@@ -17,7 +17,8 @@ type Patch struct {
 	Source string
 }
 
-// Damage is the known damage of a Set. It is not stored, and is safe for concurrent use without the engine's lock.
+// Damage records which payload files are known to be damaged, and the intact copies fetched for them. It is not stored, and is safe for
+// concurrent use without the engine's lock.
 type Damage struct {
 	mu      sync.Mutex
 	packs   map[uint64]string // a description of each pack's first damage
@@ -26,7 +27,7 @@ type Damage struct {
 	rewrite uint64 // the pack that the next checkpoint must rewrite, or 0
 }
 
-// Mark records damage in a pack, and reports whether it is the first.
+// Mark records damage in a payload file, and reports whether the file was not marked before.
 func (d *Damage) Mark(number uint64, detail string) bool {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -47,7 +48,7 @@ func (d *Damage) Packs() map[uint64]string {
 	return maps.Clone(d.packs)
 }
 
-// Forget drops all that is known of a pack.
+// Forget removes a payload file's damage record and its patches.
 func (d *Damage) Forget(number uint64) {
 	d.DropPatches(number)
 	d.mu.Lock()
@@ -55,7 +56,7 @@ func (d *Damage) Forget(number uint64) {
 	delete(d.packs, number)
 }
 
-// Patch returns the patch for a location.
+// Patch returns the intact copy of the damaged payload at a location, if one was fetched.
 func (d *Damage) Patch(at Place) (Patch, bool) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -63,7 +64,8 @@ func (d *Damage) Patch(at Place) (Patch, bool) {
 	return patch, ok
 }
 
-// AddPatch keeps a patch for a location in a marked pack, unless all patches together already take limit bytes.
+// AddPatch stores an intact copy of the payload at a location in a damaged payload file, unless all such copies together already take limit
+// bytes.
 func (d *Damage) AddPatch(at Place, patch Patch, limit int) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -73,7 +75,7 @@ func (d *Damage) AddPatch(at Place, patch Patch, limit int) {
 	}
 }
 
-// DropPatches frees the patches of a pack.
+// DropPatches frees the intact copies that were fetched for a damaged payload file.
 func (d *Damage) DropPatches(number uint64) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -92,14 +94,15 @@ func (d *Damage) RequestRewrite(number uint64) {
 	d.rewrite = number
 }
 
-// RewriteRequested reports whether a request waits for a checkpoint.
+// RewriteRequested reports whether the next checkpoint has been asked to rewrite a damaged payload file.
 func (d *Damage) RewriteRequested() bool {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	return d.rewrite != 0
 }
 
-// TakeRewrite returns the pack passed to Damage.RequestRewrite, or 0 if there is none. Nothing more is added to that pack.
+// TakeRewrite returns the number of the payload file passed to Damage.RequestRewrite, or 0 if there is none. No more payloads are appended
+// to that file.
 func (p *Set) TakeRewrite() (number uint64, err error) {
 	p.Damage.mu.Lock()
 	number, p.Damage.rewrite = p.Damage.rewrite, 0
@@ -133,7 +136,7 @@ func (p *Set) CheckFiles(damaged func(number uint64, detail string)) error {
 }
 
 const (
-	// spanGapMax is the largest gap between two payloads of one span.
+	// spanGapMax is the largest gap, in bytes, between two payloads that Spans combines into one disk read.
 	spanGapMax = 32 << 10
 	// spanCostMin is the least that Spans charges for a disk read, in bytes, so that a rate limit also bounds the number of reads.
 	spanCostMin = 16 << 10
@@ -166,11 +169,11 @@ func Spans[T any](items []T, place func(*T) Place) iter.Seq2[[]T, int] {
 
 func (at Place) end() uint64 { return at.offset + at.Overhead() + uint64(at.Length) }
 
-// Uncached calls read, which reads the payloads from first to last of one pack. They come from the disk in one operation, and do not stay in
-// the page cache. It does not need the engine's lock.
+// Uncached prefetches the payloads from first to last of one payload file in a single disk read, calls read, and then drops them from the
+// page cache. It does not need the engine's lock.
 func (p *Set) Uncached(first, last Place, read func()) {
 	off, n := int64(first.offset), int64(last.end()-first.offset)
-	// These are only hints. read sees any error.
+	// Prefetching and eviction are only hints, so errors are ignored here. The call of read reports any I/O error.
 	_ = p.use(first.Pack, func(f vfs.File) error {
 		forget(f, off, n)
 		return f.Prefetch(off, n)

@@ -20,8 +20,9 @@ type Log interface {
 // Range is a part of an entry that holds consecutive records.
 type Range struct{ From, To uint32 }
 
-// Link stores a payload by hard-linking its WAL segment, which is kept until expiry. region starts at byte from of entry index; head and
-// ranges are as in Place. If the segment cannot be linked, Link returns false and all later payloads are copied.
+// Link stores a payload without copying it, by hard-linking the WAL segment that contains it until expiry. region is the part of log entry
+// index that holds the records, starting at byte from. head is the payload's header, and ranges locates the records in region. If the
+// segment cannot be linked, Link returns false and all later payloads are copied.
 func (p *Set) Link(index uint64, region []byte, from uint32, head, ranges string, expiry int64) (at Place, ok bool) {
 	next := p.last + 1
 	segment, data, err := p.o.Log.Place(index, p.segment, p.Path(next))

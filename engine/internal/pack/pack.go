@@ -52,8 +52,8 @@ type pack struct {
 	number uint64
 	size   uint64
 	expiry int64  // expiry of its last message; Never if it holds parts of large messages
-	listed uint64 // the size recorded in its checkpoint row
-	inLog  bool   // it is a hard link to a WAL segment
+	listed uint64 // the file size recorded in the pack's checkpoint row
+	inLog  bool   // the pack is a hard link to a WAL segment
 	room   uint64 // file size of the linked WAL segment
 	usage
 }
@@ -149,7 +149,8 @@ type Set struct {
 	list map[uint64]*pack
 	// cur receives the payloads of blocks, and parts the parts of large messages.
 	cur, parts *packWriter
-	// sealed are the finished files that still need a sync. made is set if the directory needs one.
+	// sealed holds the finished payload files that still need a sync. made is set if a file was created, so that the directory needs a sync
+	// too.
 	sealed []vfs.File
 	made   bool
 	last   uint64 // the highest pack number in use
@@ -243,8 +244,8 @@ func (p *Set) sealIfOpen(k *pack) error {
 	return nil
 }
 
-// EndParts must be called after a log entry's parts of large messages were added. It queues them for writing at once, because readers can
-// see only the write buffer for blocks, not the one for parts.
+// EndParts must be called after a log entry's parts of large messages were added. It queues the parts for writing at once, because readers
+// can see queued data but not the write buffer for parts.
 func (p *Set) EndParts() error {
 	if p.parts == nil {
 		return nil

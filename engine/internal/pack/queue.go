@@ -31,7 +31,8 @@ func alignedBytes(n int) []byte {
 	return b[skip : skip+n : skip+n]
 }
 
-// packPart is a chunk of a pack that is not written yet. Once it is queued, its start and end are multiples of packBlock.
+// packPart is a buffered chunk of a payload file that is not written yet. Once it is queued for writing, its start and end are multiples of
+// packBlock.
 type packPart struct {
 	f     vfs.File
 	pack  uint64
@@ -74,8 +75,8 @@ func (q *packQueue) show(c packPart) error {
 	return q.err
 }
 
-// hand queues a chunk for writing, and blocks while the queue is full. The queue takes ownership of the buffer. The chunk replaces the open
-// chunk of the same pack.
+// hand queues a chunk for writing, and blocks while the queue is full. The queue takes ownership of the buffer. Readers then use this chunk
+// instead of the partly filled one that show published for the same file.
 func (q *packQueue) hand(c packPart) error {
 	n := len(c.buf)
 	if padded := alignUp(n); padded > n {
@@ -162,7 +163,7 @@ func (q *packQueue) buffer(n int) []byte {
 	return alignedBytes(alignUp(n))[:0]
 }
 
-// ticket returns a position that covers all chunks queued so far, for wait.
+// ticket returns the number of chunks queued so far. Pass it to wait to block until they are written.
 func (q *packQueue) ticket() uint64 {
 	q.mu.Lock()
 	defer q.mu.Unlock()

@@ -14,10 +14,11 @@ type ReadAhead struct {
 
 type window struct{ pack, number uint64 }
 
-// NewReadAhead returns a ReadAhead for one pass over packs.
+// NewReadAhead returns a ReadAhead for one sequential scan of payload files.
 func (p *Set) NewReadAhead() *ReadAhead { return &ReadAhead{set: p, reads: make(map[window]int)} }
 
-// Read is Set.Read. The second read in a window prefetches that window, so isolated blocks cost no extra I/O.
+// Read returns a block's payload, like Set.Read. The second read within the same aheadBytes of a file prefetches that whole range, so
+// isolated blocks cost no extra I/O.
 func (r *ReadAhead) Read(topic, base uint64, at Place) ([]byte, error) {
 	w := window{at.Pack, at.offset / aheadBytes}
 	if r.reads[w]++; r.reads[w] == 2 {

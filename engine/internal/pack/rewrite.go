@@ -13,20 +13,21 @@ const RewriteMax = 4
 
 // Times are cluster time, in milliseconds.
 const (
-	// Scans are at least scanEveryMin apart, and up to scanEveryMax for large stores: one millisecond for each scanRowsPerMilli rows.
+	// Scans for garbage in payload files are at least scanEveryMin apart. In a large store the interval is one millisecond per
+	// scanRowsPerMilli rows, up to scanEveryMax.
 	scanEveryMin     = 10_000
 	scanEveryMax     = 60_000
 	scanRowsPerMilli = 10
 	// expiresSoon is the remaining lifetime below which a pack is left to expire instead of being rewritten.
 	expiresSoon = 30_000
-	// openWaste sets the least garbage, Options.Limit/openWaste, for which a pack that is still open is rewritten.
+	// A payload file that is still being appended to is compacted only if it has at least Options.Limit/openWaste bytes of garbage.
 	openWaste = 8
 )
 
 // scans decides when to scan the store for live payloads.
 type scans struct {
 	next     int64 // earliest time of the next scan
-	loosened bool  // payloads were removed before their expiry, which only a scan shows
+	loosened bool  // payloads were removed before their expiry, so only a scan can tell how much of each file is garbage
 	more     bool  // the last scan found more packs to rewrite than one checkpoint could handle
 }
 
@@ -158,7 +159,8 @@ func (s *Scan) Victims(now int64, pressure bool, room uint64) (map[uint64]bool, 
 	return victims, nil
 }
 
-// LoosenIn records that payloads were removed from these packs. It requests a scan for garbage if one of them never expires.
+// LoosenIn records that payloads were removed from these payload files. If one of the files never expires, it requests a scan for garbage,
+// because nothing else would free that space.
 func (p *Set) LoosenIn(numbers map[uint64]bool) {
 	for n := range numbers {
 		if k := p.list[n]; k != nil && k.expiry == Never {

@@ -43,8 +43,8 @@ func (l Lifetimes) live(now int64) (least, likely uint64) {
 type usage struct {
 	// scanned counts the live bytes that the last scan for garbage found, and added those appended since that scan began.
 	scanned, added Lifetimes
-	// full is the estimated live bytes of a payload file right after compaction wrote it, and 0 for other files. Later estimates are scaled
-	// so that full equals the file's size, because estimation error could otherwise make a new file look worth compacting.
+	// full is the estimate of a payload file's live bytes right after compaction wrote it, when all its bytes were live. It is 0 for other
+	// files. Later estimates are multiplied by size/full, so that estimation error cannot make a new file look worth compacting.
 	full uint64
 }
 

@@ -57,8 +57,9 @@ func PopKeys(cmd []byte) []PopKey {
 	return keys
 }
 
-// Pushes calls visit for each LPUSH, RPUSH and ZADD in a command that has passed Inspect, with the most elements that it can add. It
-// is a hint that lets blocked pops share the command's entry. Effects.Keys reports every change.
+// Pushes calls visit for each LPUSH, RPUSH and ZADD in an encoded command, with the most elements that it can add. The command must have
+// passed Inspect. The leader uses this to propose blocked pops in the same log entry as the push. It is only a hint: Effects.Keys reports
+// every change.
 func Pushes(cmd []byte, visit func(key PopKey, elements int)) {
 	r := NewReader(cmd[2:])
 	switch Kind(cmd[0]) {

@@ -14,8 +14,8 @@ import (
 // commandVersion is the version byte of every command this release writes and reads.
 const commandVersion = 1
 
-// ByLevel is the feature level from which Receive and ReceiveID support a consumer name (By), and Receive can require the group to exist
-// (Existing).
+// ByLevel is the feature level that introduces the fields Receive.By and ReceiveID.By (the consumer's name) and Receive.Existing (do not
+// create the group).
 const ByLevel = feature.Level2
 
 // TakeBackLevel is the feature level that introduces the TakeBack operation, which undoes a delivery that no consumer saw.
@@ -354,8 +354,8 @@ func WithPark(cmd []byte, park bool) ([]byte, error) {
 // ParkStreamsMax is the maximum number of streams in a blocking StreamReadGroup.
 const ParkStreamsMax = 1024
 
-// ParkProbe converts an encoded Receive, StreamReadGroup or StreamAutoClaim to the Receive with which Engine.Park checks whether it would
-// find nothing. It returns nil if the command's result cannot be predicted without applying it.
+// ParkProbe converts an encoded Receive, StreamReadGroup or StreamAutoClaim to a Receive for Engine.Park, which checks whether the command
+// would find no message. It returns nil if the command's result cannot be predicted without applying it.
 func ParkProbe(cmd []byte) *Receive {
 	info, err := Inspect(cmd)
 	switch {

@@ -107,7 +107,8 @@ type EntryItem struct {
 	Command []byte
 }
 
-// NextItem reads the next command into it; ok is false at the end of the entry. Pass the same it each time: it carries the session.
+// NextItem reads a log entry's next command into the item; ok is false at the end of the entry. Pass the same item to each call, because it
+// carries the current client session from one command to the next.
 func NextItem(r *Reader, it *EntryItem) (ok bool, err error) {
 	it.Opened = false
 	for len(r.Rest) > 0 {

@@ -42,7 +42,8 @@ type GroupKey struct {
 	Error               string
 }
 
-// appendGroupKeys appends Answer.Keys to an encoded Answer, unless there are none. Such an answer has no Topics.
+// appendGroupKeys appends Answer.Keys to an encoded Answer, unless there are none. An Answer with Keys has no Topics, whose optional fields
+// would go in the same place.
 func appendGroupKeys(b []byte, keys []GroupKey) []byte {
 	for i := range keys {
 		k := &keys[i]

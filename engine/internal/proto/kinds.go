@@ -12,8 +12,8 @@ import (
 type kindInfo struct {
 	// Decode reads the body of a command. A malformed body fails the reader.
 	Decode func(r *Reader) Command
-	// inspect checks the body without building the command; without it, Inspect uses Decode and route. It takes the reader by
-	// value, because a pointer passed through a function value would move the reader to the heap.
+	// inspect validates the body without building the command. If it is nil, Inspect decodes the command instead. The reader is passed by
+	// value, because a pointer passed through a function value would move it to the heap.
 	inspect func(r Reader) (CommandInfo, error)
 	route   routing
 	// level is the feature level that introduces the kind, or 0 for commands needed to bootstrap a cluster.
@@ -207,7 +207,7 @@ func Inspect(cmd []byte) (CommandInfo, error) {
 	return info, nil
 }
 
-// Decoded turns a function of a decoded command into one of its encoded body. A malformed body gives errs.BadRequest.
+// Decoded adapts a handler that takes a decoded command to one that takes the encoded body. A malformed body gives errs.BadRequest.
 func Decoded[S any, C Command](apply func(S, C, *Result) error) func(state S, r Reader, end uint32, res *Result) error {
 	var none C
 	kind := &Kinds[none.Kind()]

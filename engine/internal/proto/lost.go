@@ -28,7 +28,8 @@ const (
 	LostDamaged
 
 	lossReasons = iota
-	// NotLost marks a removal from the unacknowledged set that is not a loss, for example because the message will be delivered again.
+	// NotLost is the reason given when a message leaves a group's unacknowledged set without being lost, for example because it will be
+	// delivered again.
 	NotLost LossReason = lossReasons
 )
 

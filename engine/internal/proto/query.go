@@ -36,9 +36,9 @@ const (
 	// QueryDelayed lists the delayed messages of Topic by due time, which is returned in each message's LeaseUntil. To continue, set After
 	// to Answer.Last.
 	QueryDelayed QueryKind = 11
-	// QueryDue supports the virtual clock. Answer.Next says when the next timer fires for a waiting consumer, and Answer.Groups lists the
-	// groups whose waiting consumers still have work. If Group is set, only Answer.More is returned: whether a consumer waits, or has
-	// waited, on that group.
+	// QueryDue tells a client of the virtual clock how far it may advance time. Answer.Next says when a message next becomes deliverable to
+	// a long poll, and Answer.Groups lists the groups with long polls that have a deliverable or recently leased message. If Group is set,
+	// only Answer.More is returned: whether a long poll waits, or has waited, on that group.
 	QueryDue QueryKind = 12
 	// QueryGrant returns a group's current lease on the message at offset From. Answer.Next is the lease's epoch, or 0 if there is none.
 	// Answer.Story has the delivery count, the lease's times, and the current time in VisibleAt. Answer.More is set if the message was
@@ -52,8 +52,9 @@ const (
 	QueryDelayedOf QueryKind = 15
 	// QueryGroupLimit sets Refusal if a limit keeps Group from receiving new messages.
 	QueryGroupLimit QueryKind = 30
-	// QueryNewestUndelivered sets Refusal if a limit keeps Group from receiving new messages, and otherwise puts into Story.Message,
-	// without contents, the last message that Group has never received and could receive now for Deployment. Story is nil if there is none.
+	// QueryNewestUndelivered finds the newest message of Deployment that Group has never received and could receive now. It returns the
+	// message's metadata in Answer.Story.Message, or a nil Story if there is none. If a limit keeps the group from receiving new messages,
+	// it sets Answer.Refusal instead.
 	QueryNewestUndelivered QueryKind = 31
 )
 
@@ -64,8 +65,8 @@ const DrainNone = math.MaxUint64
 type Query struct {
 	Kind         QueryKind
 	Topic, Group string
-	// Max bounds the items of the answer; 0 means one. For a query about Valkey keys, any other value refuses a large read with
-	// errs.ReplyTooLarge.
+	// Max limits the number of items in the answer; 0 means one. In a query about Valkey keys, a nonzero Max instead makes a read that
+	// needs too much work fail with errs.ReplyTooLarge.
 	Max int
 	// From is the first offset for QueryBrowse. For QueryDelayedOf it is Answer.Next of the previous page.
 	From uint64

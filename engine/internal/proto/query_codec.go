@@ -171,7 +171,7 @@ func (r *Reader) answer() Answer {
 	a.Documents, a.Parked, a.Story, a.Last = r.documents(), r.parkedMessages(), r.story(), r.Text()
 	if r.Bool() {
 		refusal := NewReader(r.Bytes())
-		result := refusal.result(1) // depth 1 rejects nested transaction results
+		result := refusal.result(1) // depth 1 means that the refusal may not contain the results of a transaction
 		if a.Refusal = &result; !refusal.Done() {
 			r.Fail()
 		}

@@ -8,7 +8,7 @@ import (
 	"tercet.dev/tercet/internal/settings"
 )
 
-// appendMillis appends a duration in milliseconds. Those of messages and leases are encoded in seconds instead.
+// appendMillis appends a duration in milliseconds. Retentions, delays and visibility timeouts of messages are encoded in seconds instead.
 func appendMillis(b []byte, d time.Duration) []byte {
 	return binary.AppendUvarint(b, uint64(max(d, 0)/time.Millisecond))
 }

@@ -11,8 +11,8 @@ import (
 type ReplyBudget struct {
 	Left     int64
 	NonEmpty bool // the reply is not empty
-	// Shared is set if the budget covers a whole transaction. A stream entry that is stored in parts then fits only as the reply's first
-	// entry, and its parts are not charged.
+	// Shared is set if the budget covers a whole transaction. A large stream entry, which is stored in parts, then fits only as the first
+	// entry of the reply, and the size of its parts is not charged.
 	Shared bool
 }
 
@@ -54,7 +54,7 @@ func (a *ReplyBudget) CanClaim(size uint64) bool {
 func LimitLargeEntries(s *StreamResult) {
 	sum := func(list []*StreamEntry) (n int64) {
 		for _, entry := range list {
-			// A message above the limit does not count, because only its size is returned.
+			// An HTTP message larger than StreamEntryBytesMax does not count, because the reply has only its size.
 			if l := entry.location.Large; l.Fields || l.Bytes <= limits.StreamEntryBytesMax {
 				n += l.Bytes
 			}
@@ -133,8 +133,8 @@ func RecordSize(size uint64) uint64 {
 	return size
 }
 
-// ReadsTopics reports whether a transaction's operation is a read of anything but the keyspace's rows, such as a stream. Its answer can
-// depend on what this node has checkpointed, so it cannot be recorded for a retry.
+// ReadsTopics reports whether a transaction's operation reads something other than the keyspace's rows, such as a stream. The answer to
+// such a read can depend on what this node has checkpointed, so the client session cannot record it for a retry.
 func (it ExecItem) ReadsTopics() bool {
 	if !it.Read {
 		return false
@@ -143,7 +143,8 @@ func (it ExecItem) ReadsTopics() bool {
 	return kind != QueryCall && kind != QueryKeys && kind != QueryString
 }
 
-// HasUnrecordedReads reports whether a transaction's result has reads that were not recorded, and so cannot be returned to a retry.
+// HasUnrecordedReads reports whether a transaction's result includes reads that the client session does not record, so that a retry cannot
+// get the same result.
 func HasUnrecordedReads(s *StreamResult) bool {
 	return s != nil && slices.ContainsFunc(s.Exec, func(x ExecResult) bool { return x.unrecorded })
 }

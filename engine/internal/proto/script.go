@@ -38,7 +38,8 @@ func ScriptRequest(cmd []byte) []byte { return cmd[2:] }
 //
 //	position | cluster ms | wall ms | rows | streams | listed u8 | n | (name, version) × n | writes | reply
 type ScriptEffects struct {
-	// Position is the number of earlier ScriptEffects commands from the same speculation. All of them must have been applied in this entry.
+	// Position is the number of earlier ScriptEffects commands from the same speculation. This command applies only if all of them were
+	// applied in the same log entry.
 	Position uint64
 	// At is the time at which the scripts ran, and at which their data commands are applied.
 	At Stamp

@@ -152,7 +152,7 @@ type AddView struct {
 	NoCreate bool
 	ID       StreamID
 	Trim     Trim
-	// Flags and retention are those of the first record.
+	// Flags and retention are copied from the record of the command's first stream entry.
 	Flags     byte
 	retention uint64
 }
@@ -169,8 +169,8 @@ func (v *AddView) Parse(r *Reader) {
 	}
 }
 
-// Record parses the record of the n-th entry. Entries after the first require generated IDs, and may differ from the first only in their
-// fields.
+// Record parses the record of the command's n-th stream entry. A command with several entries must use generated IDs, and all its entries
+// must have the same retention and no other option.
 func (v *AddView) Record(r *Reader, n int, rec *Record) {
 	ParseRecord(r, rec)
 	if n == 0 {

@@ -40,7 +40,7 @@ func (rec *Record) fields() [][]byte {
 	out := make([][]byte, 0, 4+2*rec.Headers)
 	body := rec.Body
 	if rec.Flags&RecordLarge != 0 {
-		// StreamEntry.SetBody removes the size field once the parts are loaded.
+		// The message's parts are not loaded yet, so the fields start with its size. StreamEntry.SetBody removes that field.
 		l, _ := ParseLarge(rec.Body)
 		out = append(out, []byte(FieldBodyBytes), strconv.AppendUint(nil, uint64(l.Bytes), 10))
 		body = nil
@@ -393,8 +393,8 @@ func CloneFields(fields [][]byte) [][]byte {
 	return fields
 }
 
-// EntryDeliveries returns a delivery to load for each entry of list that lacks its fields, and those entries. LoadedEntries takes both
-// afterwards.
+// EntryDeliveries selects the stream entries of list whose fields are not loaded. It returns a Delivery to load for each, and the selected
+// entries. After loading, pass both to LoadedEntries.
 func EntryDeliveries(list []*StreamEntry) ([]Delivery, []*StreamEntry) {
 	ds, todo := make([]Delivery, 0, len(list)), make([]*StreamEntry, 0, len(list))
 	for _, s := range list {

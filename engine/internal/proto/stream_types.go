@@ -257,7 +257,8 @@ type StreamPosition struct {
 	Key string
 	// ID is exclusive: the read returns entries above it.
 	ID StreamID
-	// New is ">" in StreamReadGroup. In QueryStreamRead it is "$": the last ID as of now.
+	// New stands for the special ID ">" (undelivered entries) in StreamReadGroup, and for "$" (the stream's current last ID) in
+	// QueryStreamRead.
 	New bool
 	// Tail is "+" in QueryStreamRead: the last entry.
 	Tail bool
@@ -363,7 +364,7 @@ type NackMode uint8
 
 // The modes of XNACK.
 const (
-	NackSilent NackMode = 0 // the delivery does not count: count - 1
+	NackSilent NackMode = 0 // the delivery count is decremented, so this delivery does not count
 	NackFail   NackMode = 1 // the delivery count is unchanged
 	NackFatal  NackMode = 2 // the delivery count is set to the maximum
 )
@@ -551,7 +552,7 @@ type ExecResult struct {
 	unrecorded bool
 }
 
-// Unrecorded returns whether r is a read whose answer the client session does not record.
+// Unrecorded returns a pointer to r's flag that marks a read whose answer the client session does not record for a retry.
 func Unrecorded(r *ExecResult) *bool { return &r.unrecorded }
 
 // StreamRead is the result of reading one stream.
@@ -593,7 +594,8 @@ type EntryLocation struct {
 	StagedIndex uint64
 	StagedPos   uint32
 	loaded      bool
-	// Large describes the parts of a large stream entry. A node can read them once it has applied the log up to the field index.
+	// Large describes the parts of a large stream entry. A node can read the parts once it has applied the log entry that added the stream
+	// entry.
 	Large *Large
 	index uint64
 }
@@ -645,7 +647,8 @@ type StreamQuery struct {
 	Consumer   string
 	Start, End StreamID
 	Reverse    bool
-	// Count bounds the entries; 0 is no bound. Total and Size are those of StreamReadGroup, for QueryStreamRead.
+	// Count limits the entries per stream. For QueryStreamRead, Total limits the entries of all streams and Size the reply's bytes. 0 means
+	// no limit.
 	Count, Total, Size uint64
 	MinIdle            int64 // milliseconds
 	Full               bool
@@ -779,7 +782,7 @@ func (r *Result) HasContents() bool {
 	return len(r.Deliveries) > 0 || r.Stream != nil && (len(r.Stream.Reads) > 0 || len(r.Stream.Entries) > 0 || len(r.Stream.Exec) > 0)
 }
 
-// Given counts the messages and entries that a command returned.
+// Given counts the messages and stream entries in the result.
 func (r *Result) Given() int {
 	n := len(r.Deliveries)
 	if r.Stream != nil {

@@ -62,8 +62,8 @@ type RequestID struct {
 	Number uint64
 }
 
-// TransactionCommit applies a transaction if the state is the one that the leader has checked it against. Otherwise its result has
-// errs.KeyChanged.
+// TransactionCommit applies a transaction's changes, provided that the keys, streams and groups are still in the state against which the
+// leader validated it. Otherwise its result is errs.KeyChanged.
 type TransactionCommit struct {
 	// Rows is the hash that the keyspace's rows must have for the commit to succeed.
 	Rows uint64
@@ -100,8 +100,9 @@ func (c *TransactionCommit) AppendTo(b []byte) []byte {
 	return append(codec.AppendBytes(codec.AppendBytes(b, c.StreamGuard.AppendTo(nil)), c.Delta), c.Changes...)
 }
 
-// TransactionOutcome records a request's result. It is proposed under the request's number, after the commit in the same entry. If the
-// commit failed, its result is Parked.
+// TransactionOutcome records the result of one client request that ran in a transaction. The leader proposes it under the request's
+// sequence number, after the TransactionCommit in the same log entry. If the commit failed, nothing is recorded and the result has Parked
+// set.
 type TransactionOutcome struct {
 	// Upload is the upload that carried the request, if any. Applying the outcome deletes it.
 	Upload uint64
@@ -140,24 +141,26 @@ func DecodeTransaction(r *Reader) Command {
 	return nil
 }
 
-// Wrapped reports whether the result only carries the actual one, encoded or in an upload. Engine.Unwrap decodes it.
+// Wrapped reports whether r is only a container for a transaction's result, which is encoded inside r or stored in an upload. Engine.Unwrap
+// decodes that result.
 func (r *Result) Wrapped() bool { return r.wrapped }
 
-// Wrap marks r as carrying the actual result, encoded or in an upload. Engine.Unwrap decodes it.
+// Wrap marks r as a container for a transaction's result, which is encoded inside r or stored in an upload. Engine.Unwrap decodes that
+// result.
 func Wrap(r Result) Result {
 	r.wrapped = true
 	return r
 }
 
-// Halted reports whether the command was not applied, because it or an earlier one of its client session did not fit in a log entry's work
-// budget. If it is oversized, it needs a Transaction. Otherwise it may be proposed again.
+// Halted reports whether the command was not applied, because it or an earlier command of its client session exceeded a log entry's work
+// budget. oversized means that the command alone exceeds the budget, and must run in a Transaction. Otherwise it may be proposed again.
 func (r *Result) Halted() (halted, oversized bool) {
 	halted = r.Parked && r.Code == errs.Overloaded
 	return halted, halted && r.Count != 0
 }
 
-// StreamGuard is the condition under which a script's recorded stream commands have the results that the script saw, beyond the versions
-// of their keys. The zero value always holds, and its encoding is empty.
+// StreamGuard holds the preconditions, apart from key versions, under which a script's stream commands give the results that the script
+// saw. The zero value always holds, and its encoding is empty.
 //
 //	cluster ms | wall ms | until | crowded u8 | n | (topic, group, version) × n | n | upload × n
 type StreamGuard struct {

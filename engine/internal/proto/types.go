@@ -33,7 +33,8 @@ type MessageID struct {
 	Index uint64
 	Pos   uint32
 	Kind  MessageKind
-	// OriginalIndex, OriginalPos and OriginalKind are set for KindDuplicate alone: the message the publish was a duplicate of.
+	// OriginalIndex, OriginalPos and OriginalKind identify the message that was first published with the same idempotency key. They are set
+	// only for KindDuplicate.
 	OriginalIndex uint64
 	OriginalPos   uint32
 	OriginalKind  MessageKind
@@ -84,7 +85,7 @@ type Command interface {
 	AppendTo(b []byte) []byte
 }
 
-// Init sets the cluster's replicated identity at bootstrap. Later ones have no effect without Refound.
+// Init sets the cluster's ID, secret and feature level at bootstrap. A later Init has no effect unless Refound is set.
 type Init struct {
 	ClusterID string
 	// Secret keys the check code of receipt handles and message IDs, and the hashes of idempotency keys (32 bytes).
@@ -161,7 +162,7 @@ type Receive struct {
 // StreamProbe holds a stream command's arguments in the Receive that checks whether it would find nothing (see ParkProbe). It is not public
 // API.
 type StreamProbe struct {
-	Consumer string           // the command's consumer, which must exist before it waits
+	Consumer string           // the command's consumer; the read may wait only if this consumer already exists
 	Others   []string         // the streams of a StreamReadGroup other than Receive.Topic
 	Claim    *StreamAutoClaim // the command, if it is a StreamAutoClaim, which never waits
 }
@@ -178,8 +179,8 @@ func (r *Receive) Refs() []GroupRef {
 	return refs
 }
 
-// Bound returns the receive's own concurrency limit: 0 for none, or -1 for a StreamReadGroup, which ignores such limits. Waiters with the
-// same group, deployment and Bound become ready at the same time.
+// Bound returns the receive's own concurrency limit: 0 for none, or -1 for a StreamReadGroup, which ignores such limits. Long polls with
+// the same group, deployment and Bound can all be served at the same moment.
 func (r *Receive) Bound() int {
 	if r.probe.Consumer != "" {
 		return -1
@@ -207,8 +208,8 @@ type Settle struct {
 	Deployment string
 	// Reason, of a Release, is kept as the message's last error for the group (limits.ReasonBytesMax).
 	Reason string
-	// Coalesced applies to AcknowledgeCoalesced. It is how many of the messages merged into this lease by concurrency key the consumer has
-	// handled too.
+	// Coalesced is used by AcknowledgeCoalesced. It is the number of messages, merged into this lease because they have the same
+	// concurrency key, that the consumer has handled too.
 	Coalesced uint32
 	Receipts  []Receipt
 }
@@ -272,7 +273,7 @@ type Result struct {
 	// Parked is set for a Receive with Park that found nothing. No result is recorded, so the same number may be proposed again. Code may
 	// hold the reason (ConcurrencyLimit, UnsettledLimit) to report if the wait times out.
 	Parked bool
-	// wrapped is set if this result only carries the actual one: see Engine.Unwrap.
+	// wrapped is set if this result is only a container for a transaction's encoded result: see Engine.Unwrap.
 	wrapped bool
 	// Intake is the ID of the client session that OpenIntake opened.
 	Intake IntakeID
@@ -309,14 +310,15 @@ type Published struct {
 	Index uint64
 	Pos   uint32
 	Count uint32
-	// Offset and Stream are those of the first message that is in the log; delayed messages and duplicates take neither.
+	// Offset and Stream are the offset and stream ID of the first message that was appended to the topic. Delayed messages and duplicates
+	// get neither.
 	Offset uint64
 	Stream StreamID
 	// Kinds has the kind of each message; nil means that all are KindPlain.
 	Kinds []MessageKind
 	// Originals has the ID of the original message for each duplicate, in order.
 	Originals []MessageID
-	// IDs are the messages' own IDs where they do not follow from Index and Pos. The engine leaves it empty.
+	// IDs lists each message's ID if the IDs cannot be computed from Index and Pos. The engine itself leaves it empty.
 	IDs []MessageID
 }
 

@@ -26,7 +26,7 @@ type Publisher struct {
 	Dedup  *idempotency.Keys
 
 	Records []recordInfo
-	// options is empty if no message has options, and otherwise parallel to Records.
+	// options has the optional attributes of each message in Records, or is empty if no message has any.
 	options []publishOptions
 }
 
@@ -264,7 +264,7 @@ func (pb *Publisher) applyTopicLimits(t *topic.Topic) (errs.Code, error) {
 		default:
 			first := b.Base + uint64(i)
 			held += t.Next - first
-			if held > s.DepthMax && pb.Level >= feature.Level2 { // discount acknowledged messages that were dropped after the first live one
+			if held > s.DepthMax && pb.Level >= feature.Level2 { // subtract the messages that were removed after the first live one
 				held -= t.Marked - t.MarksIn(t.First, first)
 			}
 		}

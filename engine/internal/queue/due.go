@@ -13,10 +13,12 @@ import (
 	"tercet.dev/tercet/internal/errs"
 )
 
-// dueRecent is how long before the first QueryDue, in ms, a lease may have started and still count as work in progress.
+// dueRecent is a period in milliseconds. QueryDue reports a consumer as busy only if its lease began at most this long before the first
+// query of a series.
 const dueRecent = 1000
 
-// dueRequest supports the virtual clock. With a group, it asks only whether a consumer waits, or has waited, on it.
+// dueRequest asks when a message next becomes deliverable to a long poll, so that the virtual clock can advance to that time. With a group,
+// it asks only whether a long poll waits, or has waited, on that group.
 type dueRequest struct {
 	target
 	since string // the start time returned by the first of a series of QueryDue calls; empty in that first call

@@ -79,8 +79,8 @@ func OpenUpload(sh *shard.Shard, r *proto.Reader, res *proto.Result) error {
 		case old == nil:
 			t.CreatedByUpload = sh.Index
 		case sh.Level >= feature.Level2 && t.Published == 0:
-			// The topic is empty, and the leader may have proposed deleting it as unused. Change its version, so that such a deletion
-			// fails.
+			// The leader may have proposed to delete this topic, because an earlier upload created it and left it empty. Change the topic's
+			// version, so that such a deletion fails.
 			unused := t.CreatedByUpload == t.Changed
 			sh.Topics.MarkChanged(t)
 			if unused {

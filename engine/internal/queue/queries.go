@@ -121,7 +121,7 @@ func FinishAnswer(a *proto.Answer, q *proto.Query) {
 		finishKeys(a)
 	case a.Parked != nil:
 		n := 0
-		for i := range a.Messages { // a.Parked is longer if the answer was truncated
+		for i := range a.Messages { // iterate over Messages, not Parked: truncating the answer shortens only Messages
 			if !a.Messages[i].Gone {
 				a.Parked[n] = a.Parked[i]
 				a.Parked[n].Delivery = a.Messages[i]

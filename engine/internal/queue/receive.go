@@ -132,7 +132,7 @@ func Receive(sh *shard.Shard, r *proto.Reader, res *proto.Result) error {
 	}
 	sh.Groups.Scratch = ds[:0]
 	if g.HasWaiters {
-		sh.Groups.RecheckWaiters(g) // waiters need the deadlines of the new leases
+		sh.Groups.RecheckWaiters(g) // the group's long polls must be rechecked when the new leases end
 	}
 	if len(ds) > 0 {
 		res.Deliveries = slices.Clone(ds)

@@ -99,7 +99,8 @@ func DeleteGroup(sh *shard.Shard, r *proto.Reader, res *proto.Result) {
 // SetGroup applies a GroupSet command, which creates a group, moves its cursor or changes its settings. A seek keeps the dead letters.
 func SetGroup(sh *shard.Shard, r *proto.Reader, res *proto.Result) error {
 	c := r.GroupSet()
-	// Below feature level 3, also reject the settings mask bits from OnlyOrdered up, which older releases cannot decode.
+	// Below feature level 3, also reject a mask that selects OnlyOrdered or a later setting, because older releases cannot decode those
+	// bits.
 	if r.Err() != nil || c.Settings != nil && (!group.ValidSettings(sh.Level, c.Settings, c.Also) || sh.Level < proto.KeyLevel && c.Only >= proto.OnlyOrdered) {
 		res.Code = errs.BadRequest
 		return nil
@@ -143,7 +144,7 @@ func SetGroup(sh *shard.Shard, r *proto.Reader, res *proto.Result) error {
 	return nil
 }
 
-// reconsider checks for newly deliverable messages after a group's position or settings have changed.
+// reconsider rechecks a group's long polls after its position or settings have changed, which may have made messages deliverable.
 func reconsider(gs *group.Set, g *group.Group) {
 	g.RaiseVersion()
 	if group.ByKey(&g.Settings) {

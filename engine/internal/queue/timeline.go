@@ -79,7 +79,7 @@ func (r timelineRequest) run(sh *shard.Shard, now int64) (a timeline, _ error) {
 	if copied = copied && err == nil && group.KeepsDeadLetter(t, off); copied {
 		b, i, err = sh.Topics.BlockAt(t, nil, off)
 	}
-	over := b != nil && (copied || b.Expiry(i) <= now) // expired, except in groups that keep it as a dead letter
+	over := b != nil && (copied || b.Expiry(i) <= now) // the message's retention has ended, so it exists only in groups that hold it as a dead letter
 	if err != nil {
 		return a, err
 	}
@@ -106,7 +106,7 @@ func (r timelineRequest) run(sh *shard.Shard, now int64) (a timeline, _ error) {
 		g := group.Of(t).ByName[name]
 		state, l := g.StateOf(off, b.Dep(i), now)
 		if over && (!l.Kept || l.Expiry <= now) {
-			continue // expired in this group
+			continue // the message has expired, and this group does not hold it as a dead letter
 		}
 		until = max(until, l.Expiry)
 		s := proto.GroupStory{Group: name, State: state, Count: l.Count, Error: g.LastError(off, &l)}

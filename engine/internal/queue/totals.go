@@ -12,7 +12,8 @@ import (
 // TotalsBatchTopics limits the topics that Totals visits each time it takes the lock, which blocks Apply.
 const TotalsBatchTopics = 256
 
-// totalsBlocks is how many blocks are counted exactly for a group that is read by deployment. The rest is sampled.
+// totalsBlocks is how many blocks Totals reads to count the backlog of a group that is read by deployment. The rest of the backlog is
+// sampled.
 const totalsBlocks = 256
 
 // Totals sums the statistics of all topics and groups. Apply may run between batches of topics.

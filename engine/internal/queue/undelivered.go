@@ -10,7 +10,8 @@ import (
 	"tercet.dev/tercet/internal/errs"
 )
 
-// undeliveredRequest asks whether a limit keeps a group from receiving new messages and, with newest, for the last one it could receive.
+// undeliveredRequest asks whether a limit keeps a group from receiving new messages. With newest set, it also asks for the newest
+// undelivered message that the group could receive.
 type undeliveredRequest struct {
 	target
 	newest bool

@@ -101,8 +101,8 @@ func (b *Buffer) Splice(s *Staged, hash uint64) {
 	b.active = kv.NewOverlay(delta)
 }
 
-// Spliced returns how many large transactions were added as layers since the last Freeze, and the approximate memory of the changes after
-// the last one.
+// Spliced returns how many large transactions were added to the buffer as layers since the last Freeze, and the approximate memory of the
+// rows written after the last of them.
 func (b *Buffer) Spliced() (deltas int, bytesSince int64) {
 	return (len(b.layers) - b.frozen) / 2, int64(b.active.Bytes())
 }
@@ -167,7 +167,7 @@ func (b *Buffer) Freeze() *Frozen {
 	return &Frozen{store: b.store, layers: slices.Clone(b.layers)}
 }
 
-// Release frees the changes that were handed to a checkpoint, once Pebble has them.
+// Release frees the rows that Freeze handed to a checkpoint. Call it once Pebble has committed them.
 func (b *Buffer) Release() {
 	b.layers, b.frozen = slices.Delete(b.layers, 0, b.frozen), 0
 	var lowest layer = b.active

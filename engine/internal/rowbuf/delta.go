@@ -45,7 +45,8 @@ func encode(t *kv.Transaction, w io.Writer, written func(key string)) (err error
 	return err
 }
 
-// EncodeCounters appends to a delta the counters that a transaction has changed, with the changes applied to their values in current.
+// EncodeCounters appends to a delta the counter rows that a transaction has changed. Each new value is the counter's value in current plus
+// the transaction's change.
 func EncodeCounters(delta []byte, t *kv.Transaction, current kv.RowReader) ([]byte, error) {
 	dropped := outermost(t.Dropped())
 	err := t.CounterChanges(current, func(key string, value []byte) {

@@ -132,7 +132,8 @@ func (s *spliced) Get(key []byte) ([]byte, bool, error) {
 
 func (s *spliced) Scan(from, to []byte, visit func(key, value []byte) bool) error {
 	c, more := s.delta.seek(from), true
-	// visitBelow visits the delta's rows below stop, or all if that is nil. It reports whether the next one has the key stop.
+	// visitBelow visits the transaction's changed rows whose keys are below stop, or all of them if stop is nil. It reports whether the
+	// next changed row has exactly the key stop.
 	visitBelow := func(stop []byte) bool {
 		for ; more && c.valid(); c.next() {
 			key, value := c.row()

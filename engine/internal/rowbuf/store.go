@@ -19,8 +19,8 @@ type store struct {
 	prefix []byte
 	cache  cache
 
-	// mu guards iter, which point reads share: opening an iterator costs more than its seek. It keeps Pebble from deleting tables, so
-	// expiry closes it after iterLifetime.
+	// mu guards iter, an iterator that point reads share because opening one costs more than a seek. An open iterator keeps Pebble from
+	// deleting tables, so the timer expiry closes it after iterLifetime.
 	mu     sync.Mutex
 	iter   *pebble.Iterator
 	expiry *time.Timer
@@ -75,7 +75,7 @@ func (s *store) seek(it *pebble.Iterator, key []byte) ([]byte, error) {
 	return codec.Clone(value), err
 }
 
-// closeIter makes the next read see the rows that are stored by then.
+// closeIter closes the shared iterator, so that the next read opens a new one and sees newly stored rows.
 func (s *store) closeIter() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -113,7 +113,7 @@ func (s *store) Scan(from, to []byte, visit func(key, value []byte) bool) (err e
 type cache struct {
 	mu         sync.Mutex
 	young, old map[string][]byte
-	// bytes is the size of young, limit its bound.
+	// bytes is the size of the rows in young, and limit the size at which young replaces old.
 	bytes, limit int
 }
 

@@ -28,7 +28,7 @@ type Session struct {
 type Outcome struct {
 	kind outcomeKind
 	code errs.Code
-	// acked is the compact form of a Settle's result when every receipt succeeded: the number of receipts.
+	// acked is the number of receipts of a Settle in which all succeeded. That common result needs no other field.
 	acked     uint32
 	published proto.Published
 	count     int64

@@ -40,13 +40,15 @@ type Shard struct {
 
 	Copied  int64 // bytes copied by COPY commands
 	Advance int64 // milliseconds by which Advance commands move the clocks
-	// EffectsApplied counts the entry's applied ScriptEffects commands, and RowsBefore is the hash of the keyspace's rows before the entry.
+	// EffectsApplied counts the ScriptEffects commands applied so far in this log entry. RowsBefore is the hash of the keyspace's rows
+	// before the entry.
 	EffectsApplied, RowsBefore uint64
 	// Fenced is set if this log entry was proposed while the leader held back key writes (it has a Fence command). Committed is set once
 	// the entry has committed a transaction.
 	Fenced, Committed bool
 
-	// BeforeStore runs before each entry's rows are written. The crash tests use it to break rules 16(b) and (c) of DESIGN.md.
+	// BeforeStore, if set, runs before each log entry's rows are written. The crash tests use it to break the crash-safety rules 16(b) and
+	// (c) of DESIGN.md on purpose, to show that the tests notice.
 	BeforeStore func() error
 }
 
@@ -134,7 +136,7 @@ func (sh *Shard) Load() (err error) {
 func (sh *Shard) SetLevel(level uint32) {
 	for _, g := range sh.Groups.All {
 		if g != nil {
-			sh.Groups.Fold(g) // leases that have already ended are handled by the old level's rules
+			sh.Groups.Fold(g) // process the leases that have already ended now, under the old feature level's rules
 		}
 	}
 	migrates := sh.Level < feature.Level3 && level >= feature.Level3

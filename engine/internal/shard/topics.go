@@ -49,8 +49,8 @@ func (sh *Shard) Purge(t *topic.Topic) {
 	t.FirstIndex, t.FirstPos = sh.Index, sh.Pos
 	t.Changed = sh.Index
 	sh.NoteKey(t.Name)
-	// The idempotency keys of purged messages can be used again. A key's row is never overwritten, so the topic hashes its keys
-	// with a new number.
+	// A purge makes the topic's idempotency keys usable again. Their stored rows are never overwritten, so give the topic a new number to
+	// hash its keys with.
 	sh.Incarnations++
 	t.KeySpace = sh.Incarnations
 	if b := t.Open; b != nil {

@@ -16,9 +16,9 @@ import (
 	"tercet.dev/tercet/internal/errs"
 )
 
-// fork runs stream commands on private copies of an engine's topics and groups, using the engine's own appliers and queries. It
-// behaves like one log entry that is never finished: new messages stay in the open blocks and nothing is stored. Existing blocks are
-// read from the source engine's store.
+// fork runs a script's stream commands on private copies of an engine's topics and groups, using the engine's own appliers and queries. It
+// behaves like one log entry that is never finished: new messages stay in the open blocks and nothing is stored. Existing blocks are read
+// from the source engine's store.
 //
 // Its methods need at least a read lock on the source. Once the fork is outdated, only release may be called, because the copies share
 // memory with the source.
@@ -49,9 +49,9 @@ type groupOrigin struct {
 	version uint64
 }
 
-// forkNumbers is the log index of a script's private copy of the state (a fork), and the base of its topic, group and upload numbers. It
-// exceeds all real ones. So high an index hides no stored rows (rule 16(a) of DESIGN.md), which is safe because a leader has applied every
-// entry whose rows are in its store.
+// forkNumbers is the log index that a script's private copy of the state (a fork) uses, and the first number of the topics, groups and
+// uploads that it creates. It exceeds all real indexes and numbers. Reads ignore rows written by entries above the current index (rule
+// 16(a) of DESIGN.md), so a fork sees all stored rows. That is safe because a leader has applied every entry whose rows are in its store.
 const forkNumbers = 1 << 60
 
 func newFork(source *shard.Shard) *fork {
@@ -104,7 +104,7 @@ func (f *fork) topic(name string) (*topic.Topic, error) {
 		}
 		f.origins[t] = &topicOrigin{source: source, changed: source.Changed, first: source.First}
 	}
-	// t is a copy, so refresh its view of the original's blocks, which change with every log entry and checkpoint.
+	// t is a private copy. Point it at the original topic's current blocks, which change with every log entry and checkpoint.
 	if o := f.origins[t]; o != nil {
 		t.ShareBlocks(o.source)
 	}
@@ -153,7 +153,8 @@ func (f *fork) copyGroup(t *topic.Topic, name string) (ok bool, err error) {
 	return true, err
 }
 
-// copyGroups calls copyGroup for every group of the topic if all is set, and otherwise for those marked for copying before a removal.
+// copyGroups makes the script's private copies of a topic's groups: every group if all is set, and otherwise those that recent scripts used
+// after removing stream entries (Group.CopyEarly).
 func (f *fork) copyGroups(t *topic.Topic, all bool) (ok bool, err error) {
 	o := f.origins[t]
 	if o == nil || o.removed && !all {

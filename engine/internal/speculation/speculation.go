@@ -44,14 +44,15 @@ type Speculation struct {
 	keys  map[string]bool
 	stale bool
 
-	// hash is the keyspace's hash when the speculation began. listed is set once a command has depended on the set of all keys, as by
-	// listing or counting them.
+	// hash is the keyspace's hash when the speculation began. listed is set once a command has depended on the set of all keys, for example
+	// by listing or counting them.
 	hash        uint64
 	listed      bool
 	streamState speculatedStreams
 	changes     int
 
-	// effects are the current request's effects. readBytes bounds the encoded size of their reads, and stores is set if they add data.
+	// effects holds the current request's reads and writes. readBytes is an upper bound on the encoded size of the reads, and stores is set
+	// if the writes add data.
 	effects   proto.ScriptEffects
 	readBytes int
 	stores    bool
@@ -129,7 +130,7 @@ func (s *Speculation) Close() {
 // Now returns the time at which the commands run.
 func (s *Speculation) Now() proto.Stamp { return s.now }
 
-// Ended reports whether the speculation takes no more commands. Unless there was a Conflict, the request can still be committed.
+// Ended reports whether the speculation accepts no more commands. The current request can still be committed, unless Conflict is true.
 func (s *Speculation) Ended() bool { return s.err != nil }
 
 // Conflict reports whether the speculation ended because an entry changed what it had read.
@@ -149,7 +150,7 @@ func (s *Speculation) ReplyRoom() int {
 	return limits.ScriptEffectsBytesMax - s.Size()
 }
 
-// Work returns the counted work of a Transaction's stream commands and large commands since Begin.
+// Work returns the work, in the units of kv.Budget, that a Transaction's stream commands and large commands have done since Begin.
 func (s *Speculation) Work() int {
 	if s.txn == nil {
 		return 0
@@ -193,7 +194,8 @@ func (s *Speculation) Commit(reply []byte) (cmd []byte, stores bool) {
 	return cmd, stores
 }
 
-// Skip discards the current request's reads. Call it only if nothing has been written in this speculation.
+// Skip ends the current request without a commit, and discards its record of the keys read. Call it only if nothing has been written in
+// this speculation.
 func (s *Speculation) Skip() {
 	s.sh.Mu.RLock()
 	defer s.sh.Mu.RUnlock()
@@ -239,7 +241,8 @@ func (s *Speculation) run(command func() error) (err error) {
 	return err
 }
 
-// read records a key, and outside a Transaction its version, when a command first looks at it.
+// read records that a command has read a key, so that a later change to it is a conflict. Outside a Transaction it also records the key's
+// version.
 func (s *Speculation) read(db int, key []byte) {
 	if _, known := s.keys[string(key)]; known && db == 0 && !kv.Qualified(key) {
 		return // fast path that avoids allocating the qualified name

@@ -29,8 +29,8 @@ type speculatedStreams struct {
 	// names holds every key that a stream command has used. The value is true if one also used the stream's consumer groups. No key is ever
 	// removed.
 	names map[string]bool
-	// guard holds the conditions that must still hold when the script's stream commands are committed. guardAt adds that the consumer
-	// groups they used must be unchanged.
+	// guard holds the preconditions for committing the script's stream commands. guardAt adds the versions of the consumer groups that they
+	// used.
 	guard    proto.StreamGuard
 	created  int
 	removals int
@@ -197,7 +197,8 @@ func (s *Speculation) openGroups(f *fork, t *topic.Topic, u *stream.Use) (err er
 	if u.Named {
 		inTime, err = f.copyGroup(t, u.Group)
 	}
-	// A new group counts against the topic's limit.
+	// Copy all groups if the command uses them all, or if it would create a group in a topic at its limit of groups, so that the limit is
+	// enforced.
 	all := u.All || u.Named && len(group.Of(t).ByName)+f.uncopied(t) >= limits.GroupsPerTopicMax && group.Of(t).ByName[u.Group] == nil
 	if inTime && err == nil && (all || u.Removes) {
 		inTime, err = f.copyGroups(t, all)
@@ -275,13 +276,15 @@ func (s *Speculation) Apply(c proto.Command) (res proto.Result, err error) {
 	return res, err
 }
 
-// apply executes run in the fork, and records c if it changed something. run is c itself, or its upload form for a large XADD.
+// apply runs a stream command on the script's private copy of the state, and records c for replication if it changed something. The command
+// that runs is run: c itself or, for a large XADD, the equivalent command that uses an upload.
 func (s *Speculation) apply(f *fork, u *stream.Use, c, run proto.Command, res *proto.Result) error {
 	before, err := s.prepare(f, u, make([]*topic.Topic, 0, 1))
 	if err != nil {
 		return err
 	}
-	// gone is the stream's number of removed entries before the command. One counter is enough: a command that removes entries has one key.
+	// gone is how many entries had been removed from the stream before the command. One variable is enough, because a command that removes
+	// entries has only one key.
 	var gone uint64
 	for _, t := range before {
 		if t != nil {
@@ -373,7 +376,7 @@ func (s *Speculation) guardCommand(f *fork, u *stream.Use, c proto.Command, topi
 		if t == nil || !u.Named {
 			continue
 		}
-		// The result depends on the next lease end, which frees room in a full group and can add dead letters.
+		// The command's result is valid only until the group's next lease ends, which frees room in a full group and can add dead letters.
 		if g := group.Of(t).ByName[u.Group]; g != nil && (!f.scratch.Groups.HasRoom(g) || c.Kind() == proto.CmdParked) {
 			f.DependOn(g.NextRoom())
 		}
@@ -388,7 +391,8 @@ func replicatedStream(f *fork, t *topic.Topic, c proto.Command, res *proto.Resul
 	switch c := c.(type) {
 	case *proto.StreamAdd:
 		add := *c
-		// Pin the generated ID, unless the XADD has an idempotency token: the script's time then gives the same ID again.
+		// Replicate the XADD with the ID that it got here. An XADD with an idempotency token cannot have an explicit ID, but it generates
+		// the same ID again from the script's time.
 		if add.Token == "" {
 			add.By, add.ID = proto.AddExplicit, res.Published.Stream
 		}

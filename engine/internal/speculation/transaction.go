@@ -53,7 +53,7 @@ type transactionPoint struct {
 	large     []largeEntry
 }
 
-// largeEntry is an XADD that needs an upload, with its position among the transaction's stream changes.
+// largeEntry is an XADD whose fields are sent as an upload, with its position among the transaction's stream changes.
 type largeEntry struct {
 	at  int
 	add proto.StreamAdd
@@ -134,7 +134,8 @@ func (t *Transaction) needsUpload(add *proto.StreamAdd) bool {
 func (t *Transaction) Cancel() { t.canceled.Store(true) }
 
 // Probe checks whether a client's request may have run already. It returns nil if the request is safe to run. Otherwise it returns a
-// command to propose by itself under the request's sequence number, which yields the recorded result, or Parked if there is none.
+// command that the leader proposes alone, under the request's sequence number. That command's result is the request's recorded result, or
+// has Parked set if there is none.
 func (t *Transaction) Probe(intake proto.IntakeID, number uint64) []byte {
 	t.lockAlways()
 	defer t.unlock()
@@ -291,7 +292,7 @@ func (t *Transaction) Add(intake proto.IntakeID, number uint64, res *proto.Resul
 	t.wrote, t.stores = false, false
 }
 
-// Full reports whether the transaction should take no further request, so that it still fits one entry.
+// Full reports whether the transaction should accept no further request, so that its commit still fits in one log entry.
 func (t *Transaction) Full() bool {
 	return t.rows.Bytes()+len(t.streamLog) >= inlineRowBytes/2 || t.resultBytes >= inlineResultBytes || len(t.large) > 0
 }
@@ -410,7 +411,7 @@ func (t *Transaction) guard(c *proto.TransactionCommit) (err error) {
 	return err
 }
 
-// streamChanges returns the changes of streams with the large entries in their places.
+// streamChanges returns the transaction's encoded stream changes, with each uploaded XADD inserted at its original position.
 func (t *Transaction) streamChanges() []byte {
 	changes := t.streamLog
 	if len(t.large) == 0 {

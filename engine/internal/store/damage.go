@@ -9,10 +9,12 @@ import (
 	"tercet.dev/tercet/internal/integrity"
 )
 
-// readPatchBytes limits the memory of the patches that reads leave for the repair of their packs.
+// readPatchBytes limits the memory of the intact payloads that reads fetched from other nodes, which are kept until their damaged payload
+// files are repaired.
 const readPatchBytes = 32 << 20
 
-// PackDamage describes the damage that an error from reading a payload file at its current location shows. It returns "" for other errors.
+// PackDamage returns a description of the damage if err, from reading a payload file, means that the file is damaged or missing. It returns
+// "" for other errors.
 func PackDamage(err error) string {
 	if c, ok := errors.AsType[*CorruptError](err); ok {
 		return c.Detail
@@ -57,7 +59,7 @@ func (st *Store) fetchPayload(id integrity.PayloadID, at pack.Place, detail stri
 func (st *Store) CheckMarkers(repair bool) (damaged []string, err error) {
 	fs, dir := st.Config.FS, st.Config.Dir
 	if st.Installed != nil {
-		return nil, nil // CURRENT already names the next generation
+		return nil, nil // a snapshot was installed, so the CURRENT file rightly names a store directory that is not open yet
 	}
 	if text, err := readFile(fs, fs.PathJoin(dir, CurrentFile)); err != nil && !isNotExist(err) && !errors.Is(err, syscall.EIO) {
 		return nil, err

@@ -32,7 +32,8 @@ func (st *Store) RecoverCorruption(err *error) {
 		*err = &CorruptError{File: st.Config.FS.PathJoin(st.Config.Dir, GenerationName(st.Gen)), Detail: fmt.Sprint("reading failed: ", p), Remedy: RemedyReplace}
 		st.Fail(*err)
 	} else if *err != nil && pebble.IsCorruptionError(*err) {
-		// Pebble reports a damaged table to the event listener, but a damaged value in a blob file only to the reader.
+		// Stop the engine here: Pebble reports a damaged table to its event listener, but a damaged value in a blob file only to the caller
+		// of the read.
 		st.Fail(st.AsCorruption(st.Gen, *err))
 	}
 }
@@ -55,8 +56,8 @@ func (st *Store) AsCorruption(gen uint64, err error) error {
 	return &CorruptError{File: st.Config.FS.PathJoin(st.Config.Dir, GenerationName(gen)), Detail: err.Error(), Remedy: RemedyReplace}
 }
 
-// pageFault is the panic value for a failed chunk read. The failure is fatal to the engine, so it unwinds straight to the exported method,
-// where RecoverPageFault catches it.
+// pageFault is the panic value for a failed read of an evicted chunk of unacknowledged messages. The failure is fatal to the engine, so the
+// panic unwinds straight to the exported method, where RecoverPageFault catches it.
 type pageFault struct{ error }
 
 // RecoverPageFault must be deferred. It catches a pageFault, stops the engine and stores the error in *err if err is not nil.

@@ -15,8 +15,8 @@ import (
 type FS struct{ vfs.FS }
 
 // Link implements vfs.FS. If the file system has no hard links it copies the file, because Pebble would treat the failure as a permission
-// error and no snapshot could be exported. It copies only if that leaves 16 times the file's size free. For a full payload file, that is
-// the largest default disk reserve.
+// error and no snapshot could be exported. It copies only if 16 times the file's size stays free, so that copying a full payload file never
+// uses the disk's reserved space under the default settings.
 func (m FS) Link(from, to string) error { return m.LinkOrCopy(from, to, 0) }
 
 // LinkOrCopy hard-links a file, or copies it if there is room. more is extra space that a copy must leave for the files that follow.
@@ -26,7 +26,7 @@ func (m FS) LinkOrCopy(from, to string, more uint64) error {
 		return err
 	}
 	if st, serr := m.Stat(from); serr != nil || 17*uint64(st.Size())+more > FreeBytes(m.FS, m.PathDir(to)) {
-		return fmt.Errorf("%w: %s, and there is no room for a copy", fs.ErrPermission, err.Error()) // Pebble falls back to copying on any other error
+		return fmt.Errorf("%w: %s, and there is no room for a copy", fs.ErrPermission, err.Error()) // after any error but ErrPermission, Pebble would copy the file itself
 	}
 	return vfs.Copy(m.FS, from, to)
 }

@@ -38,7 +38,7 @@ const (
 	RowMarks        = 'Y' // topic, chunk -> removed entries; checkpoint
 	RowConsumer     = 'C' // topic, group, number -> consumer; checkpoint
 	RowString       = 'V' // number of the key -> string; checkpoint
-	RowKeyspace     = 'v' // a row of internal/kv; checkpoint, from level 3 on. It sorts last, so other rows never share its tables.
+	RowKeyspace     = 'v' // a row of internal/kv; checkpoint, from level 3 on. This kind sorts last, so other rows never share its Pebble tables.
 	RowKeyspaceHash = 'u' // rolling hash of the writes to RowKeyspace; checkpoint, from feature level 3
 	RowPack         = 'k' // pack -> whether it links a WAL segment, size, last expiry; checkpoint, not replicated
 	RowFloor        = 'F' // topic -> where its stored blocks begin; checkpoint, not replicated
@@ -85,7 +85,7 @@ func RowError(kind byte, version byte) error {
 // keep expired data on disk longer.
 const ExpiryUnit = 1000
 
-// ExpiryTick is the first tick of the expiry index at or after a time.
+// ExpiryTick converts a cluster time to the units of the expiry index (ExpiryUnit), rounding up.
 func ExpiryTick(at int64) uint64 { return uint64((at + ExpiryUnit - 1) / ExpiryUnit) }
 
 // DocumentKey returns the row key of a replicated configuration value. A zero byte, which names cannot contain, separates table and key.

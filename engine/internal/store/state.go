@@ -29,8 +29,8 @@ type State struct {
 	Chain uint64
 	// Incarnations numbers topics and groups, IntakeCount numbers client sessions. Neither number is used twice.
 	Incarnations, IntakeCount uint64
-	// Absent is the index of the last log entry that created or deleted any key. Gone holds that index for each hash bucket of key names,
-	// and serves as the WATCH version of a missing key.
+	// Absent is the index of the last log entry that created or deleted any key. Gone holds the same per hash bucket of key names; WATCH
+	// uses the bucket's value as the version of a missing key.
 	Absent             uint64
 	Gone               [goneSlots]uint64
 	InSync             proto.InSync
@@ -239,8 +239,8 @@ func (st *Store) ReplyBudget() (room *proto.ReplyBudget, usedUp bool) {
 	return st.ExecBudget, st.ExecBudget.NonEmpty && st.ExecBudget.Left <= 0
 }
 
-// ScanLimit returns how many entries of the unacknowledged set one command may skip while looking for a message. The next command resumes
-// there. Below feature level 3 the set is small enough to need no limit.
+// ScanLimit returns how many unacknowledged messages one command may skip while it looks for a message to deliver. The next command resumes
+// there. Below feature level 3 a group has too few such messages to need a limit.
 func (st *Store) ScanLimit() int {
 	if st.Level < feature.Level3 {
 		return math.MaxInt

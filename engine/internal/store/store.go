@@ -49,7 +49,7 @@ type Store struct {
 
 	// CheckpointMu serialises the operations that replace or copy the durable checkpoint: Checkpoint, Export, Install and Reopen.
 	CheckpointMu sync.Mutex
-	Durable      atomic.Pointer[State] // as of the durable checkpoint; nil before the first
+	Durable      atomic.Pointer[State] // the state as of the last durable checkpoint; nil before the first
 	Gen          uint64                // number of the open store directory
 	// Installed is the state of a snapshot that has been installed but not yet loaded by Reopen.
 	Installed *State
@@ -68,7 +68,7 @@ type Store struct {
 	// levelSeen and SecretSeen are copies of the feature level and cluster secret as of the last entry, for readers that do not hold Mu.
 	levelSeen  atomic.Uint32
 	SecretSeen atomic.Pointer[[]byte]
-	indexSeen  atomic.Uint64 // see AppliedSeen
+	indexSeen  atomic.Uint64 // copy of the applied index for readers that do not hold Mu: see AppliedSeen
 
 	// The following fields describe the entry being applied.
 
@@ -92,7 +92,8 @@ type Store struct {
 	failure chan struct{} // closed when Failed is set
 	flushed chan struct{} // signalled when Pebble has flushed
 
-	// SeeLaterRows breaks rule 16(a) of DESIGN.md. It is a negative control for the crash tests.
+	// SeeLaterRows makes reads see the rows of log entries that have not been replayed yet, against rule 16(a) of DESIGN.md. The crash
+	// tests set it to show that they detect that bug.
 	SeeLaterRows bool
 }
 
@@ -126,7 +127,7 @@ type ForkReads struct {
 	Observed int
 }
 
-// DependOn notes a cluster time at which the result of the running command changes.
+// DependOn lowers Until to cluster time at, because the result of the script's running command may change then.
 func (f *ForkReads) DependOn(at int64) {
 	if at > f.Now {
 		f.Until = min(f.Until, at)

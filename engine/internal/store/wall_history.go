@@ -68,7 +68,8 @@ func parseWallHistory(r *proto.Reader) wallHistory {
 
 // RaiseStamp advances both clocks to an entry's stamp. Neither goes back.
 func (s *State) RaiseStamp(to proto.Stamp) {
-	// A new offset between the wall and cluster clocks applies only after the previous timestamp, so that past events keep their dates.
+	// A new offset between the wall and cluster clocks applies only after the previous log entry's timestamp, so that past events keep
+	// their wall times.
 	from := max(to.Cluster, s.Stamp.Cluster+1)
 	s.Stamp = proto.Stamp{Cluster: max(s.Stamp.Cluster, to.Cluster), Wall: max(s.Stamp.Wall, to.Wall)}
 	s.NoteWall(from)
@@ -81,7 +82,8 @@ func (s *State) NoteWall(from int64) {
 	}
 }
 
-// WallAt converts a cluster time to wall time with the current offset. Use it for deadlines, which an outage postpones.
+// WallAt converts a cluster time to wall time with the clocks' current offset. Use it for future deadlines: cluster time stops during an
+// outage of the whole cluster, which moves them to a later wall time.
 func (s *State) WallAt(cluster int64) int64 { return s.Stamp.Wall + cluster - s.Stamp.Cluster }
 
 // WallWhen converts the cluster time of a past event to the wall time at which it happened.

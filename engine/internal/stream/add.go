@@ -161,7 +161,8 @@ func applySetID(sh *shard.Shard, c *proto.StreamSetID, res *proto.Result) error 
 		return nil
 	}
 	if proto.Less(c.ID, t.Last) {
-		// The entries above the new last ID were trimmed or have expired.
+		// XSETID lowers the last ID. The entries with higher IDs were trimmed or have expired, but their blocks may remain, so IDs may no
+		// longer rise with offsets.
 		t.Rewound = true
 	}
 	t.Last = c.ID

@@ -83,7 +83,7 @@ func applyClaim(sh *shard.Shard, c *proto.StreamClaim, res *proto.Result) error 
 	res.Stream = &proto.StreamResult{}
 	for _, id := range c.IDs {
 		off, l := g.FindID(id, now)
-		for l != nil && t.Removed(off) { // after XSETID, a newer entry may have the same ID
+		for l != nil && t.Removed(off) { // skip a pending entry whose message was deleted: after XSETID, a newer entry may have the same ID
 			g.DropRemoved(off, l)
 			off, l = g.FindID(id, now)
 		}
@@ -108,13 +108,13 @@ func applyClaim(sh *shard.Shard, c *proto.StreamClaim, res *proto.Result) error 
 		case l == nil:
 			off = b.Base + uint64(i)
 			if l = g.Find(off); l != nil {
-				continue // already acknowledged ahead of the cursor
+				continue // the group acknowledged this entry before its cursor reached it
 			}
 			l = g.Put(off, b.Dep(i), id, b.Expiry(i))
 			g.Take(off, l, k, at.Cluster, order.Never, 1)
 			minIdle = 0 // the entry was not pending, so it has no idle time
 			if sh.Level >= feature.Level2 && retry < 0 && !c.JustID {
-				retry = 2 // Valkey reports a count of 2 for a forced claim; an explicit count also bypasses the delivery limit
+				retry = 2 // Valkey reports a delivery count of 2 for a forced claim; setting it explicitly also bypasses MaxDeliveries
 			}
 		}
 		if err := claim(sh.Groups, g, k, off, l, minIdle, granted, retry, c.JustID, room, &res.Stream.Entries); err != nil {

@@ -10,7 +10,8 @@ import (
 type Command struct {
 	// Apply applies the encoded body of the command, which ends at offset end of the entry. An error halts the node.
 	Apply func(sh *shard.Shard, r proto.Reader, end uint32, res *proto.Result) error
-	// Use says what the command reads and changes, so that a script can run it.
+	// Use returns the streams and groups that the command reads or changes, so that a script can copy them and run the command on the
+	// copies.
 	Use func(c proto.Command) Use
 }
 
@@ -57,8 +58,8 @@ type Use struct {
 	Named bool
 	// All is set if all groups are used, and Removes if entries may be removed.
 	All, Removes bool
-	// Level3 is set if scripts may run the command at feature level 3, where their writes carry no preconditions (StreamGuard) and apply at
-	// the log entry's time.
+	// Level3 is set if scripts may run the command at feature level 3. At that level a script's stream commands are replicated without
+	// preconditions (StreamGuard), and take the log entry's time instead of the script's.
 	Level3 bool
 }
 

@@ -81,7 +81,8 @@ func trimBelow(gs *group.Set, t *topic.Topic, to uint64) {
 	t.RemoveBelow(to)
 }
 
-// ackedScanMax limits the entries that one trim with ACKED examines. Every trim examines the pending ones again.
+// ackedScanMax limits the stream entries that one trim with ACKED examines. Without a limit, every such trim would rescan all entries that
+// are still pending.
 const ackedScanMax = 10_000
 
 // trimAcked removes the entries below an offset that every group has acknowledged.
@@ -133,9 +134,9 @@ func dropRefs(gs *group.Set, t *topic.Topic, to uint64) {
 	}
 }
 
-// dropTrimmedIfFull removes references to trimmed stream entries from each pending list or dead-letter list that is full. They can never be
-// delivered again, and would block the group forever. From feature level 3 they no longer block it, but the same thresholds still bound the
-// references that a stream with MAXLEN accumulates.
+// dropTrimmedIfFull removes the references to trimmed stream entries from each pending list or dead-letter list that is full. Trimmed
+// entries can never be delivered again, so below feature level 3 their references would block the group forever. From level 3 they do not
+// block it, but the same thresholds bound how many a stream with MAXLEN accumulates.
 func dropTrimmedIfFull(gs *group.Set, t *topic.Topic) {
 	most := limits.ParkedPerGroupMax
 	if gs.Level < feature.Level2 {
@@ -219,7 +220,7 @@ func deleteEntry(gs *group.Set, t *topic.Topic, id proto.StreamID, refs proto.Re
 		g := group.Of(t).ByInc[inc]
 		gs.Fold(g)
 		gs.Audit(g).BeforeRemove(b, i, proto.LostRemoved)
-		// A dead letter whose message is deleted could be neither listed nor redriven.
+		// Remove a dead letter's reference whatever the policy: without its message it could be neither listed nor redriven.
 		if l := g.Find(off); l != nil && (refs == proto.DelRef || gs.Level >= feature.Level2 && l.State == group.Parked) {
 			g.RemoveAsLost(off, l, proto.LostRemoved)
 			if g.HasWaiters {

@@ -14,7 +14,7 @@ func (ts *Set) Clone(from *Set, source *Topic) (*Topic, error) {
 	if err != nil {
 		return nil, err
 	}
-	t.ExpireAt, t.front = 0, source.front // the copy's expiry is tracked by its keyspace header row instead
+	t.ExpireAt, t.front = 0, source.front // the private copy needs no ExpireAt: the key's header row in the keyspace has the expiry
 	if source.Marked > 0 {
 		t.Marks, t.Marked, t.borrowed.marks = source.Marks, source.Marked, source.Marks
 	}

@@ -142,8 +142,8 @@ func (ts *Set) LoadCopies() error {
 	})
 }
 
-// OffsetOf returns a message's offset by its ID, even if the message has expired and survives only as a dead letter. Its index rows
-// remain until a checkpoint has made the copy.
+// OffsetOf returns a message's offset by its ID, even if the message has expired and survives only as a dead letter. Such a message is
+// found through its block until a checkpoint has copied it, and through the copy afterwards.
 func (ts *Set) OffsetOf(t *Topic, id proto.MessageID) (uint64, bool, error) {
 	b, i, err := ts.ByID(t, id)
 	if b != nil {

@@ -13,7 +13,8 @@ import (
 type rangeCount struct {
 	n, bytes    uint64
 	from, until int64
-	// The range [first, to) and its number of removed messages when it was counted, to detect a stale count.
+	// first and to are the counted range of offsets, and marks is how many removed messages it had then. They are used to detect a stale
+	// count.
 	first, to, marks uint64
 }
 
@@ -150,8 +151,8 @@ func (ts *Set) OffsetAfter(t *Topic, n uint64, now int64) (off uint64, err error
 		}
 		off = b.Base + uint64(i) + 1
 	}
-	// Subtract the entries just passed from the chunk's cached count. XADD with MAXLEN calls this every time, and would otherwise rescan
-	// the chunk.
+	// The caller is about to trim these n entries, so subtract them from the chunk's cached count. Otherwise every XADD with MAXLEN would
+	// rescan the chunk.
 	c := t.counts[key]
 	c.n, c.first, c.marks = c.n-n, off, t.MarksIn(off, c.to)
 	t.counts[key] = c
@@ -190,8 +191,8 @@ func (ts *Set) LiveFrom(t *Topic, off uint64, now int64) (uint64, error) {
 	return total, nil
 }
 
-// Depth returns the number of live messages from first, which must be live. It returns a cheap upper bound instead if that bound is at
-// most enough. Only Apply may call it.
+// Depth returns the number of live messages from offset first, whose message must be live. If a cheap upper bound on that number is at most
+// enough, it returns the bound instead. Only Apply may call it.
 func (ts *Set) Depth(t *Topic, first, enough uint64) (uint64, error) {
 	if bound := min(t.Next-first, t.depth.live+t.Next-t.depth.next); bound <= enough {
 		return bound, nil

@@ -42,7 +42,8 @@ func (t *Topic) memoryBase() uint64 {
 const ReadAhead = 32
 
 // storedBlock returns the stored block that contains off, or else the first one after off and below bound, or nil. bound never exceeds the
-// topic's next offset as of the current entry, which hides rows written by later entries before a crash (I6).
+// topic's next offset, so blocks that later log entries wrote before a crash stay invisible until they are replayed (invariant I6 in
+// DESIGN.md).
 func (ts *Set) storedBlock(t *Topic, off, bound uint64) (found *block.Block, err error) {
 	defer ts.RecoverCorruption(&err)
 	off = max(off, t.Floor.Offset)
@@ -126,7 +127,7 @@ func (ts *Set) BlockFor(t *Topic, off uint64) (*block.Block, error) {
 // because its now is the entry's timestamp.
 func (ts *Set) FirstLive(t *Topic, hint *block.Block, off uint64, now int64, advance bool) (*block.Block, uint32, error) {
 	off = max(off, t.Gone, t.First)
-	dead := advance && off == max(t.Gone, t.First) // everything below off has expired or was removed
+	dead := advance && off == max(t.Gone, t.First) // true if every message below off has expired or was removed, so that Topic.Gone may advance
 	if hint == nil {
 		hint = t.front
 	}
@@ -247,7 +248,8 @@ func (ts *Set) ByID(t *Topic, id proto.MessageID) (*block.Block, uint32, error) 
 	return b, i, nil
 }
 
-// SeekID returns an offset at or shortly before the first live entry whose ID is at least id.
+// SeekID returns the offset from which to scan for the first live entry whose ID is at least id. The offset is at that entry or shortly
+// before it.
 func (ts *Set) SeekID(t *Topic, id proto.StreamID) (uint64, error) {
 	if t.Open != nil && t.Open.Count > 0 && !proto.Less(id, t.Open.Stream) {
 		return t.Open.Base + uint64(t.Open.SearchID(id)), nil
@@ -456,8 +458,8 @@ func (ts *Set) maturedOffset(t *Topic, id proto.MessageID) (off uint64, ok bool,
 		return 0, false, fmt.Errorf("reading the offset of a delayed message: %w", err)
 	}
 	defer func() { _ = it.Close() }()
-	// Scan backwards: one entry's messages may become deliverable in several steps, and rows of later steps may survive from before a
-	// crash.
+	// Scan backwards to the last row that is already applied. One log entry's delayed messages may become due in several later entries, and
+	// rows of entries that are not replayed yet may survive from before a crash.
 	for valid := it.SeekLT(ts.Key(store.RowPlace, t.Inc, id.Index, uint64(id.Pos)+1)); valid; valid = it.Prev() {
 		pos, _ := store.KeyPart(it.Key(), 2)
 		v, err := it.ValueAndErr()

@@ -18,8 +18,8 @@ import (
 // Blocks are immutable, so the deletion of single entries is recorded in bitmaps (marks), which are checkpointed.
 //
 // Invariant I15: the IDs of live entries increase with their offsets, and none exceeds the topic's last ID. After XSETID, the IDs of
-// removed entries may be out of order. A search that starts at a block whose first ID is not above the target still finds every live match,
-// because no block with a lower first ID can be written while such an entry is live.
+// removed entries may be out of order. A search by ID may still start at any block whose first ID is not above the target: while the target
+// entry is live, all later blocks begin with a higher ID.
 
 // streamState is a topic's state as a stream.
 type streamState struct {
@@ -249,8 +249,8 @@ func (t *Topic) CountAdded(expiry int64) {
 	t.TopExpiry = max(t.TopExpiry, expiry)
 }
 
-// cachedCount returns the cached count of live messages in a chunk of offsets if it holds at now, and otherwise that of an empty range at
-// the chunk's start.
+// cachedCount returns the cached count of live messages in a chunk of offsets, if it is still valid at now. Otherwise it returns a zero
+// count that covers no offsets.
 func (t *Topic) cachedCount(key uint64, now int64) rangeCount {
 	from, to := max(key<<store.ChunkShift, t.First, t.Gone), min((key+1)<<store.ChunkShift, t.Next)
 	c := t.counts[key]
@@ -260,8 +260,9 @@ func (t *Topic) cachedCount(key uint64, now int64) rangeCount {
 	return c
 }
 
-// NoteDead schedules a block for deletion at the next checkpoint if all its entries are removed. The open block is checked when its Raft
-// entry ends. A block that starts below Topic.First is deleted when the topic's first stored offset passes it.
+// NoteDead schedules a block for deletion at the next checkpoint if all its entries are removed. It ignores the block of the log entry
+// being applied, which is checked when that entry ends. It also ignores a block that starts below Topic.First, which is deleted with the
+// head of the topic.
 func (t *Topic) NoteDead(b *block.Block) {
 	if b != t.Open && b.Base >= t.First && t.AllRemoved(b) {
 		t.dead = append(t.dead, b.Base)

@@ -52,7 +52,7 @@ func (ts *Set) Load() error {
 			return err
 		}
 		ts.ByName[t.Name], ts.ByInc[inc] = t, t
-		t.stagedFrom = t.FirstIndex // the checkpoint that saved this topic also deleted its purged delayed messages
+		t.stagedFrom = t.FirstIndex // delayed messages purged before this index need no deletion: the checkpoint that saved the topic deleted them
 		if t.dropping {
 			ts.Dropping[inc] = true
 		}
@@ -82,7 +82,7 @@ func (ts *Set) LoadFloors() error {
 	})
 }
 
-// Save adds the changed topics to a checkpoint, and reports whether that deletes purged delayed messages.
+// Save adds the changed topics to a checkpoint. It reports whether the checkpoint also deletes delayed messages of a purged topic.
 func (ts *Set) Save(batch *pebble.Batch) (purged bool, err error) {
 	for _, inc := range order.SortedWhere(ts.ByInc, func(t *Topic) bool { return t.Dirty || t.Cut.Offset > t.Floor.Offset }) {
 		t := ts.ByInc[inc]

@@ -71,8 +71,8 @@ func (ts *Set) RemoveBlocks(batch *pebble.Batch, inc uint64, from, to Floor, rew
 	return nil
 }
 
-// GoneBlocks are the blocks that a checkpoint deletes: those below each topic's new first stored offset, and the dead ones by topic and
-// base offset.
+// GoneBlocks lists the blocks that a checkpoint deletes. Floors has each topic's new first stored offset; all blocks below it are deleted.
+// Dead has the other blocks without a live message, by topic and base offset.
 type GoneBlocks struct {
 	Floors map[uint64]Floor
 	Dead   map[uint64]map[uint64]bool
@@ -90,7 +90,8 @@ func (g *GoneBlocks) note(b *block.Block) {
 	}
 }
 
-// RaiseFloor returns a topic's new start of stored rows: that of the first block that the checkpoint keeps and that ends above first.
+// RaiseFloor returns the position below which a checkpoint may delete all of a topic's rows: that of the first block that ends above offset
+// first and is not listed in gone.
 func (ts *Set) RaiseFloor(inc uint64, old Floor, gone *GoneBlocks, first uint64, s *store.State) (Floor, error) {
 	it, err := ts.DB.NewIter(&pebble.IterOptions{LowerBound: ts.Key(store.RowBlock, inc, old.Offset), UpperBound: ts.Key(store.RowBlock, inc+1)})
 	if err != nil {

@@ -49,8 +49,8 @@ type Topic struct {
 	Gone  uint64
 	front *block.Block
 	keptCopies
-	// Cut is the position below which the next checkpoint may delete the topic's rows, because their messages were explicitly removed.
-	// Floor is where its stored rows begin.
+	// Cut is the position below which all messages were trimmed or purged, so that the next checkpoint may delete their rows. Floor is the
+	// position at which the topic's stored rows begin.
 	Cut   Floor
 	Floor Floor
 	// stagedFrom is the Raft index below which checkpoints have deleted the purged delayed messages.
@@ -185,12 +185,12 @@ type keptCopies struct {
 	// Copied holds the offsets of the dead letters that were copied into their own rows to outlive their blocks. Recheck holds the offsets
 	// for which the next checkpoint may have to create or delete such a copy.
 	Copied, Recheck OffsetSet
-	// CopiesFrom is the topic's first offset when a checkpoint last looked for dead-letter copies of trimmed messages.
+	// CopiesFrom is the value of Topic.First when a checkpoint last deleted the dead-letter copies of trimmed messages.
 	CopiesFrom uint64
 	// Unindexed maps IDs to offsets for dead-letter copies without an index row. That is every copy below feature level 3, and none after
 	// the first checkpoint at level 3.
 	Unindexed map[proto.MessageID]uint64
-	// CopyUploads are the uploads of the dead-letter copies of large messages, by offset.
+	// CopyUploads maps the offset of each large message that has a dead-letter copy to the upload that holds its parts.
 	CopyUploads map[uint64]uint64
 }
 

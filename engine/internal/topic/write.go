@@ -51,8 +51,8 @@ func (ts *Set) CloseBlocks(entry []byte, blocks []*block.Block) {
 	}
 }
 
-// putBlock copies the payload of a topic's block for this log entry to a payload file, or leaves it in its WAL segment, and writes the
-// block's rows. Each row is written once and holds the entry's index or the payload's location.
+// putBlock stores the block that this log entry adds to a topic. It copies the payload to a payload file, or leaves it in its WAL segment,
+// and writes the block's rows. Each row is written once, and holds the log entry's index or the payload's location.
 func (ts *Set) putBlock(batch *pebble.Batch, t *Topic, entry []byte) error {
 	b := t.Open
 	var ok bool
@@ -81,7 +81,7 @@ func (ts *Set) copyBlock(t *Topic, entry []byte) (err error) {
 			}
 		}
 		if n := len(dst) - from; n != int(b.Bytes) {
-			panic(fmt.Sprintf("engine: block of %d bytes has %d", b.Bytes, n)) // invariant I4: both count the same bytes
+			panic(fmt.Sprintf("engine: block of %d bytes has %d", b.Bytes, n)) // unreachable: the header and the payload count the same bytes (invariant I4 of DESIGN.md)
 		}
 		return dst
 	})
@@ -96,9 +96,9 @@ func (ts *Set) PutHeader(batch *pebble.Batch, b *block.Block) {
 	ts.putPostings(batch, b, b.Deployments())
 }
 
-// PutExpiries writes the expiry index rows of the entry's blocks, one row per tick. A checkpoint uses them to find blocks whose last
-// message has expired. matured is set for blocks of delayed messages that became due, to keep their row keys distinct from those of the
-// entry's other blocks.
+// PutExpiries writes the expiry index rows of the entry's blocks, one row per second of expiry time (tick). A checkpoint uses them to find
+// blocks whose last message has expired. matured is set for blocks of delayed messages that became due, to keep their row keys distinct
+// from those of the entry's other blocks.
 func (ts *Set) PutExpiries(batch *pebble.Batch, blocks []*block.Block, matured bool) {
 	ticks := make(map[uint64][]byte)
 	for _, b := range blocks {
@@ -184,8 +184,8 @@ func (ts *Set) leaveInLog(t *Topic, entry []byte) (at pack.Place, ok bool) {
 	return ts.Packs.Link(ts.Index, entry[from:to], from, string(PayloadHead(nil, b.Count)), string(ts.RowBuf), b.LastExpiry)
 }
 
-// ScheduleDrop schedules a scan of the topic's oldest messages for acknowledged ones to delete, at the end of this log entry, and of later
-// ones until it is complete.
+// ScheduleDrop schedules the deletion of the acknowledged messages at the head of the topic. The work starts at the end of this log entry,
+// and later entries continue it until it is complete.
 func (ts *Set) ScheduleDrop(t *Topic) {
 	if t.Settings.DropAcknowledged {
 		ts.SetDropping(t, true)

@@ -7,7 +7,8 @@ import (
 	"tercet.dev/tercet/engine/internal/rowbuf"
 )
 
-// StagedRows holds the changed rows of a large transaction that has not committed. The upload is their durable form.
+// StagedRows indexes, in memory, the changed rows of a large transaction that has not committed. After a restart it is rebuilt from the
+// upload that carries the rows.
 type StagedRows struct {
 	Upload uint64
 	Delta  *rowbuf.Staged

@@ -32,7 +32,7 @@ type Upload struct {
 	Bytes    int64
 	CRC      uint32
 	Deadline int64
-	// ended is set after a short part, which must be the last.
+	// ended is set once a part smaller than limits.PartBytes has arrived. No further part is accepted.
 	ended bool
 	Dirty bool
 }
@@ -53,7 +53,7 @@ type NewLarge struct {
 	Topic  uint64
 	Large  proto.Large
 	ID     proto.MessageID
-	Expiry int64 // when its parts may be deleted
+	Expiry int64 // cluster time at which the message's parts may be deleted
 }
 
 // AddPart applies an UploadPart command. Parts must arrive in order, and a repeated one is ignored.

@@ -8,7 +8,8 @@ import (
 	"tercet.dev/tercet/internal/limits"
 )
 
-// Writer is the leader's side of an upload without a topic. It proposes one entry at a time, so other commands wait for one at most.
+// Writer uploads a transaction's rows, results or large stream entries on the leader. It proposes one log entry of parts at a time, so
+// other commands wait behind at most one such entry.
 type Writer struct {
 	propose func(cmds [][]byte) ([]proto.Result, error)
 	Large   proto.Large

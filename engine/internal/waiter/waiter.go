@@ -61,10 +61,10 @@ func canWait(gs *group.Set, r *proto.Receive, topic string, now proto.Stamp) (bo
 	if proto.ProbeOf(r).Consumer != "" {
 		c := g.Consumers[proto.ProbeOf(r).Consumer]
 		if c == nil || group.ByKey(&g.Settings) && proto.ProbeOf(r).Claim == nil {
-			return false, nil // Apply must create the consumer or return an error
+			return false, nil // do not wait: the consumer does not exist, so Apply must create it or return an error
 		}
 		if now.Wall-c.Seen >= seenEvery {
-			return false, nil // let Apply refresh the consumer's last-seen time
+			return false, nil // do not wait: Apply must refresh the consumer's last-seen time
 		}
 		c.Polled = now.Wall
 	}
@@ -73,7 +73,7 @@ func canWait(gs *group.Set, r *proto.Receive, topic string, now proto.Stamp) (bo
 		held = g.Inflight
 	}
 	if proto.ProbeOf(r).Claim == nil && !r.Park && held >= gs.UnsettledLimit(g) {
-		return false, nil // the group is at its limit: Apply returns that error
+		return false, nil // do not wait: the group is at its limit of unacknowledged messages, and Apply returns that error
 	}
 	at := max(now.Cluster, gs.Stamp.Cluster)
 	if proto.ProbeOf(r).Claim != nil {
@@ -85,7 +85,8 @@ func canWait(gs *group.Set, r *proto.Receive, topic string, now proto.Stamp) (bo
 			return !ok && err == nil, err
 		}
 		b, _, err := backlog.FirstUndelivered(gs.Topics, g, g.Next, at, false)
-		// The group is at its limit, so wait only if there is no message. Otherwise Apply reports the limit and makes the read wait.
+		// The group is at its limit of unacknowledged messages. Wait without a log entry only if there is no new message. Otherwise the
+		// read must be applied, so that its result records the limit as the reason for waiting.
 		return b == nil, err
 	}
 	if most := g.Concurrency(r.MaxConcurrency); most <= 0 || g.LiveLeases(at) < most {
@@ -94,7 +95,7 @@ func canWait(gs *group.Set, r *proto.Receive, topic string, now proto.Stamp) (bo
 			return false, err
 		}
 	} else if !r.Park {
-		return false, nil // at the concurrency limit: Apply returns that error
+		return false, nil // do not wait: the group is at its concurrency limit, and Apply returns that error
 	}
 	return true, nil
 }
@@ -195,7 +196,8 @@ func nextEvent(gs *group.Set, g *group.Group, now int64, apply bool) (int64, err
 	return at, nil
 }
 
-// WaitsKept is the number of awaited deployments above which pruneWaits prunes a group's list.
+// WaitsKept is how many deployments a group's record of long polls (Group.Waits) may list before pruneWaits removes those that no long poll
+// waits for.
 const WaitsKept = 16
 
 // pruneWaits drops the deployments that no long poll waits for any more. It keeps those added by the current log entry, whose waiters are
@@ -316,12 +318,13 @@ func readable(gs *group.Set, g *group.Group, now int64, apply bool) (bool, error
 // hasRedelivery reports whether XREADGROUP would redeliver a pending entry that lies ahead of the group's cursor, as happens after XGROUP SETID
 // to an earlier ID.
 func hasRedelivery(ts *topic.Set, g *group.Group, now int64, apply bool) (bool, error) {
-	// Report no redelivery while a formerly excluded deployment has undelivered messages (Behind): those come first, and may be delayed.
+	// Return false while a formerly excluded deployment has undelivered messages behind the cursor (Group.Behind). XREADGROUP delivers
+	// those first, and they may not be due yet.
 	if g.Ahead == 0 || g.Behind > 0 || g.Paused() || group.ByKey(&g.Settings) {
 		return false, nil
 	}
 	b, i, err := backlog.FirstUnread(ts, g, g.Next, now, true, apply)
-	// Report true if the message found is pending, or if the scan stopped at its limit, so that a read continues the scan. A message that
-	// was never delivered is no redelivery, and blocks those after it.
+	// Return true if the message found is pending, or if the scan stopped at its limit, so that a read continues the scan. Return false for
+	// a message that was never delivered: it is no redelivery, and the messages after it must wait for it.
 	return b != nil && (g.Skips(b, i) > 0 || g.Find(b.Base+uint64(i)) != nil), err
 }
