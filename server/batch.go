@@ -27,7 +27,7 @@ type batch struct {
 	regional *regional
 	unknown  *unknownHeaders
 	dropped  headerSet
-	base     messageHead // defaults for every message, from the request's headers
+	base     messageHead // defaults for every message of the batch, from the request's headers
 	server   *Server
 	// head is the previous message's raw header block, and parsed and err are the result of parsing it. Producers usually repeat the
 	// same headers, which are then parsed once.
@@ -149,7 +149,7 @@ func (x *exchange) writeBatch(b *batch, buf *request.Buffer) *errs.Error {
 	return nil
 }
 
-// appendJSON appends the results as JSON.
+// appendJSON appends the result of each message of the batch to dst, as JSON.
 func (b *batch) appendJSON(dst []byte, sealer *engine.Sealer) []byte {
 	dst = append(dst, `{"results":[`...)
 	sent := 0
@@ -182,7 +182,8 @@ func (b *batch) appendJSON(dst []byte, sealer *engine.Sealer) []byte {
 }
 
 // appendFrames appends the results in the compact framing, one frame per message. A stored message has an empty head and its ID as the
-// body. A failed one has its status and code in the head and the error text as the body. One kept for another region has an empty frame.
+// body. A failed one has its status and code in the head and the error text as the body. A message stored on behalf of an unavailable
+// region has an empty frame.
 func (b *batch) appendFrames(dst []byte, sealer *engine.Sealer) []byte {
 	sent := 0
 	var head []byte

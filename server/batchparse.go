@@ -61,8 +61,8 @@ func (b *batch) defaults(h http.Header) *errs.Error {
 	return nil
 }
 
-// add validates one message, whose body is at the given extent of src, and records it or its error. An error that add returns fails
-// the whole request.
+// add validates one message of the batch, whose body is at the given extent of src, and records it or its error. An error that add returns
+// fails the whole request.
 func (b *batch) add(head []byte, src source, at extent) *errs.Error {
 	if most := b.regional.batchMax(); len(b.failures) == most {
 		return errs.New(errs.InvalidBody, "the batch has more than %d messages", most)
@@ -200,7 +200,8 @@ func (b *batch) parseFrames(src source) *errs.Error {
 			return malformed()
 		}
 		body := extent{at + head.From + head.Length, at + frame}
-		// An oversized header block fails only this message. Read just enough of it to detect that.
+		// An oversized header block fails only this message, not the batch. Read just enough of the block to tell that it exceeds the
+		// limit.
 		text, e := src.bytes(at+head.From, at+head.From+min(head.Length, partHeadBytesMax+1))
 		if e != nil {
 			return e
@@ -282,7 +283,8 @@ func (b *batch) parseMultipart(src source, boundary string) *errs.Error {
 		if blank < 0 {
 			return malformed("no empty line after the headers")
 		}
-		// An oversized header block fails only this message. Read just enough of it to detect that.
+		// An oversized header block fails only this message, not the batch. Read just enough of the block to tell that it exceeds the
+		// limit.
 		head, e := src.bytes(part.from, min(blank, part.from+partHeadBytesMax+3))
 		if e != nil {
 			return e

@@ -91,8 +91,8 @@ func (c *NodeContact) Consume(ctx context.Context, consumer string) (*ContactDel
 	return d, err
 }
 
-// consume tries the consumer's own pending entries, then entries that any consumer has held past the timeout, then new entries. It
-// reads its own with a query, because XREADGROUP would reset their idle time and they would never time out.
+// consume tries the consumer's own pending entries, then entries that any consumer has held past the timeout, then new entries. It reads
+// the consumer's own entries with a query, because XREADGROUP would reset their idle time and they would never time out.
 func (c *NodeContact) consume(ctx context.Context, consumer string) (*ContactDelivery, error) {
 	for {
 		held, err := c.pending(ctx, engine.StreamQuery{End: engine.StreamIDMax, Count: 1, Consumer: consumer})
@@ -104,7 +104,7 @@ func (c *NodeContact) consume(ctx context.Context, consumer string) (*ContactDel
 		}
 		own := held[0]
 		if own.Idle >= c.o.Timeout.Milliseconds() {
-			break // the entry timed out, so it is claimed below like any other consumer's
+			break // the pending entry has timed out, so XAUTOCLAIM takes it like any other consumer's
 		}
 		answer, err := c.backend.Query(ctx, engine.Query{Kind: engine.QueryStreamRange, Topic: c.o.Stream,
 			Stream: &engine.StreamQuery{Start: own.ID, End: own.ID, Count: 1}})

@@ -28,8 +28,8 @@ var (
 // sent before the next one is encoded.
 const flushAfter = 16 << 10
 
-// flushFramesAfter replaces flushAfter in a response of frames with many small messages, where each flush costs up to three
-// system calls.
+// flushFramesAfter is how many bytes are buffered before a flush in a compact-framed response of many small messages. It exceeds
+// flushAfter, because each flush costs up to three system calls.
 const flushFramesAfter = 256 << 10
 
 // partHeadBytes estimates the size of a delivered message's headers.
@@ -105,7 +105,8 @@ func (x *exchange) deliver(f format, messages []engine.Delivery) *errs.Error {
 func (x *exchange) takeBack(messages []engine.Delivery) {
 	settle := engine.Settle{Topic: x.Topic, Group: x.Group, Op: engine.TakeBack}
 	if x.Op == request.OpReceiveID {
-		// A receive by ID may have taken over a push's lease, so its delivery must still count: end the lease by extending it by 0 s.
+		// A receive by ID may have taken over the lease of a push delivery, and that delivery must still count. So end the lease by
+		// extending it by 0 s instead of taking it back.
 		settle.Op = engine.Extend
 	}
 	for i := range messages {
@@ -262,7 +263,7 @@ func (m *messageWriter) appendHead(b []byte, d *engine.Delivery, eol string) []b
 	}
 	room := limits.HeaderBytesMax
 	for _, h := range d.Headers {
-		// Validate again on output, because Valkey clients also store messages.
+		// Validate the message's headers again on output, because Valkey clients store messages without the HTTP checks.
 		if room -= len(h.Name) + len(h.Value); room >= 0 && request.ValidToken(h.Name) && request.ValidValue(h.Value) && !deliveryHeader(h.Name) {
 			line(h.Name, h.Value)
 		}

@@ -64,7 +64,7 @@ func checkContentType(s string) *errs.Error {
 	return nil
 }
 
-// accepts is the set of response formats that an Accept header names.
+// accepts is the set of response formats (multipart, NDJSON, compact frames) that an Accept header names.
 type accepts struct{ multipart, ndjson, batch, json bool }
 
 // parseAccept parses an Accept header. It ignores wildcards: a client must name the format that it can read.

@@ -55,7 +55,7 @@ func checkInSync(s raft.Status) error {
 	return errs.New(errs.Overloaded, "this node is not in sync")
 }
 
-// healthz is readyz, except that with ?verbose it lists every check.
+// healthz handles /healthz. It responds like the readiness probe, and with ?verbose lists every check.
 func (x *exchange) healthz() *errs.Error {
 	if _, verbose := x.R.URL.Query()["verbose"]; !verbose {
 		return x.readyz()

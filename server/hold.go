@@ -43,7 +43,7 @@ func parseHold(h http.Header, m *engine.NewMessage) (*hold, *errs.Error) {
 	return &hold{group, visibility}, nil
 }
 
-// beginHold checks that the publisher may lease its own message, which needs receive access, and records the request in x.
+// beginHold checks that the publisher may lease its own message, which needs receive access, and records that lease request in x.
 func (x *exchange) beginHold(h *hold, deployment string) *errs.Error {
 	available, e := x.s.optionalKeys(wire.HeaderHoldGroup)
 	if !available {

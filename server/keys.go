@@ -9,8 +9,8 @@ import (
 	"tercet.dev/tercet/server/wire"
 )
 
-// optionalKeys reports whether a message key header that older releases ignored may be used. Until the upgrade is finalized the header is
-// still ignored, and counted as unknown, so that an upgrade does not break clients that send it.
+// optionalKeys reports whether a message key header, which older releases ignored, takes effect. Until the cluster's upgrade is finalized,
+// the header is still ignored and only counted in a metric, so that upgrading does not break clients that send it.
 func (s *Server) optionalKeys(header string) (available bool, e *errs.Error) {
 	e = s.env.NeedKeys(header)
 	if _, cluster := s.backend.(request.Leveled); cluster && e != nil && e.Code == errs.Unsupported {
@@ -20,7 +20,8 @@ func (s *Server) optionalKeys(header string) (available bool, e *errs.Error) {
 	return e == nil, e
 }
 
-// checkKey refuses a message whose key the backend cannot honour. Until the upgrade is finalized, it drops a concurrency key.
+// checkKey rejects a message with a message key if the backend does not support keys. Until the cluster's upgrade is finalized, it removes
+// a concurrency key from the message instead, and reports that.
 func (s *Server) checkKey(m *engine.NewMessage) (dropped bool, e *errs.Error) {
 	// Header parsing appends the message key and the concurrency key last, so only the last header needs checking.
 	endsWith := func(name string) bool { return len(m.Headers) > 0 && m.Headers[len(m.Headers)-1].Name == name }

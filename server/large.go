@@ -46,8 +46,8 @@ type upload struct {
 	x       *exchange
 	require raft.Require
 	msg     engine.NewMessage
-	// from supplies the body, and length is its size or -1 if unknown. client is set if from is the client's connection, which must be
-	// closed unless the whole body is read.
+	// from is the reader of the message body, and length is the body's size or -1 if unknown. client is set if that reader is the client's
+	// connection, which must be closed unless the whole body is read.
 	from   io.Reader
 	length int64
 	client bool
@@ -91,9 +91,9 @@ func (u *upload) store(prefix []byte) *errs.Error {
 
 func (u *upload) steps(prefix []byte) *errs.Error {
 	x := u.x
-	// Pass the durability requirement with the command that opens the upload, not only with the commit. If the idempotency key is a
-	// duplicate, no other command follows, so this reply must meet it. And a requirement that cannot be met then fails before the client
-	// sends the body.
+	// Require the publish's durability already for the command that opens the upload, not only for its commit. If the idempotency key is a
+	// duplicate, no other command follows, so this reply must have that durability. Also, a durability that cannot be reached then fails
+	// before the client sends the body.
 	reply, e := u.propose(&engine.UploadOpen{Topic: x.Topic, Key: u.msg.Key, Deployment: u.msg.Deployment}, u.require)
 	if e != nil {
 		x.CloseConn = x.CloseConn || u.client
@@ -125,12 +125,12 @@ func (u *upload) steps(prefix []byte) *errs.Error {
 	return e
 }
 
-// propose applies one command of the upload.
 func (u *upload) propose(c engine.Command, require raft.Require) (raft.Reply, *errs.Error) {
 	return u.x.store(c.AppendTo(nil), require)
 }
 
-// notStored converts an unknown outcome of a step before the commit into a retryable error, since the message is certainly not stored.
+// notStored converts an unknown outcome of an upload step before the commit into a retryable error, since the message is certainly not
+// stored.
 func (u *upload) notStored(e *errs.Error) *errs.Error {
 	if e.Outcome() == errs.Unknown {
 		return errs.New(errs.Overloaded, "the upload of the large message failed").With(e)
@@ -156,7 +156,8 @@ func (u *upload) body(prefix []byte) *errs.Error {
 			} else if err != nil {
 				return request.BodyError(err)
 			}
-			// Set a new read deadline only while more of the body is due. One that passed after the body's end would cancel the request.
+			// Set a new read deadline only while more of the body is due. A deadline that passed after the body's end would cancel the
+			// request.
 			if !ended {
 				u.pace(since, len(part))
 			}
@@ -210,7 +211,6 @@ func (u *upload) discard() *errs.Error {
 	}
 }
 
-// discardBuffer is the size of the buffer that discard uses.
 const discardBuffer = 32 << 10
 
 // cleanUp applies a command that undoes part of a failed request, even if the client has disconnected. It only logs a failure.

@@ -41,7 +41,7 @@ func normalHost(host string) string {
 // checkOrigin defends against cross-site request forgery by rejecting state-changing requests that a browser sent from another origin.
 // Other clients send neither Sec-Fetch-Site nor Origin, or send truthful values.
 func checkOrigin(r *http.Request) *errs.Error {
-	if (r.Method == http.MethodGet || r.Method == http.MethodHead) && !strings.HasPrefix(r.URL.Path, contactPrefix) { // a GET of the contact routes leases a message
+	if (r.Method == http.MethodGet || r.Method == http.MethodHead) && !strings.HasPrefix(r.URL.Path, contactPrefix) { // a GET of the contact-form routes is not safe: it leases a message
 		return nil
 	}
 	if site := r.Header["Sec-Fetch-Site"]; len(site) > 0 {

@@ -58,7 +58,7 @@ func (x *exchange) send() *errs.Error {
 	command := make([]byte, 0, size)
 	if x.hold == nil {
 		command = publish.AppendTo(command)
-	} else { // use a second Publish value here, so that the usual one does not escape to the heap
+	} else { // use a separate Publish value in this branch, so that the other branch's does not escape to the heap
 		command = x.withHold(&engine.Publish{Topic: x.Topic, Messages: []engine.NewMessage{msg}}).AppendTo(command)
 	}
 	reply, e := x.publish(command, require)
@@ -69,7 +69,7 @@ func (x *exchange) send() *errs.Error {
 	return nil
 }
 
-// sendHead holds the parsed headers of a send.
+// sendHead holds the parsed headers of a single-message publish.
 type sendHead struct {
 	msg     engine.NewMessage // the message's metadata; its body is not set
 	require raft.Require
@@ -96,14 +96,14 @@ func (x *exchange) sendHead() (*sendHead, *errs.Error) {
 	if e == nil {
 		h.hold, e = parseHold(x.R.Header, &h.msg)
 	}
-	// Cache the parsed headers, unless the message key was dropped because of the feature level, which may rise before the next send.
+	// Cache the parsed headers, unless the message key was dropped because of the feature level, which may rise before the next publish.
 	if e == nil && direct && !keyDropped {
 		w.SetMemo(h)
 	}
 	return h, e
 }
 
-// writeSent responds to a send. It overwrites buf, which may be the buffer of the request body, and returns it for reuse.
+// writeSent responds to a single-message publish. It overwrites buf, which may be the buffer of the request body, and returns it for reuse.
 func (x *exchange) writeSent(reply raft.Reply, buf []byte) []byte {
 	if x.regional.deferring() {
 		x.writeDeferred(reply)
@@ -205,7 +205,8 @@ func parseDurability(h http.Header) (raft.Require, *errs.Error) {
 	return 0, errs.New(errs.InvalidHeader, "%s must be all or in-sync", wire.HeaderDurability)
 }
 
-// meter charges n bytes about to be published to the token's limits and, if they are kept for another region, to the outbox's quota.
+// meter counts n bytes that are about to be published against the token's limits. If they are stored on behalf of an unavailable region,
+// they also count against that region's outbox quota.
 func (x *exchange) meter(n int) *errs.Error {
 	e := x.CountPublish(n)
 	if e == nil && x.regional.deferring() {

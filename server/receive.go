@@ -162,7 +162,8 @@ func (x *exchange) clientName() string {
 	return host
 }
 
-// handedOver reports whether a push delivery has leased the message for the notified handler to take over by ID.
+// handedOver reports whether the message is leased by a push that was sent without the body, so that the handler may take the lease over
+// with a receive by ID.
 func (x *exchange) handedOver(id engine.MessageID) bool {
 	ctx, cancel := x.CommandContext()
 	defer cancel()
@@ -170,12 +171,12 @@ func (x *exchange) handedOver(id engine.MessageID) bool {
 	if e != nil || answer.Refusal != nil || len(answer.Messages) == 0 {
 		return false
 	}
-	// The first query fails if the message has any other kind of lease, so a lease found now belongs to a push.
+	// The message lookup would have failed if a consumer held the message. So if the message has a lease, it belongs to a push delivery.
 	answer, e = x.Query(ctx, engine.Query{Kind: engine.QueryGrant, Topic: x.Topic, Group: x.Group, From: answer.Messages[0].Receipt.Offset})
 	return e == nil && answer.Next != 0
 }
 
-// proposeReceive applies a receive command and returns the leased messages. Draining ends a long poll early.
+// proposeReceive applies a receive command and returns the leased messages. A graceful shutdown ends a long poll early.
 func (x *exchange) proposeReceive(p raft.Proposal) ([]engine.Delivery, *errs.Error) {
 	if e := x.CheckJoined(); e != nil {
 		return nil, e

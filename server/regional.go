@@ -19,28 +19,31 @@ import (
 // an ordinary publish.
 type regional struct {
 	x *exchange
-	// id is the prefix of generated idempotency keys. Both regions use the same one, so they generate the same keys.
+	// id is the prefix of the idempotency keys generated for this publish. The forwarding region and the home region use the same prefix,
+	// so they generate the same keys.
 	id string
 	// uncertain is set if another region may have stored the messages.
 	uncertain bool
 
-	// home is the messages' home region if that is unavailable, and they are stored here in an outbox topic for it. Otherwise it is nil.
+	// home is set if the messages' home region is unavailable and they are stored in this region's outbox topic for it. It is then that
+	// home region, and otherwise nil.
 	home     forward.Neighbour
 	homeName string
 	envelope forward.Envelope
-	// unreserved is the number and size of the messages that must still be counted against the outbox's quota.
+	// unreserved is the number and size of the messages that must still be counted against the quota of the outbox topic for their
+	// unavailable home region.
 	unreserved forward.Amount
 
 	// topic holds the topic's settings if a neighbouring region is returning messages that it stored during this region's outage. Otherwise
 	// it is nil.
 	topic *engine.TopicSettings
-	// allowed is the last original publisher that passed authorization, so that the check is not repeated for each message.
+	// allowed identifies the original publisher of the last relocated message that passed authorization, so that the check is not repeated
+	// for each message.
 	allowed string
 }
 
 func (r *regional) deferring() bool { return r != nil && r.home != nil }
 
-// batchMax bounds the messages of a batch.
 func (r *regional) batchMax() int {
 	if r != nil && r.topic != nil {
 		return forward.BatchMax
@@ -92,7 +95,7 @@ func (r *regional) prepare(m engine.NewMessage, index int, size int64, head []by
 	return m, nil
 }
 
-// values returns the values of a header of the message: from its head in a batch, else from the request.
+// values returns the values of a header of the message: from its own header block in a batch, and otherwise from the request's headers.
 func (r *regional) values(head []byte, name string) (values []string) {
 	if r.x.Op != request.OpBatch {
 		return r.x.R.Header[name]

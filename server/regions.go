@@ -51,7 +51,7 @@ type regionRouter interface {
 	Backdate(m engine.NewMessage, age time.Duration, topic *engine.TopicSettings) (engine.NewMessage, *errs.Error)
 }
 
-// routeLocal routes below /api/v3/topic/ of the local region.
+// routeLocal finds the handler for a path under /api/v3/topic/ of the local region.
 func (x *exchange) routeLocal(rest string, escaped bool) (handler, Access, *errs.Error) {
 	h, access, e := x.routeTopic(rest, escaped)
 	if e == nil && x.s.leaderless.Load() && x.Op.Publishes() {
@@ -60,7 +60,7 @@ func (x *exchange) routeLocal(rest string, escaped bool) (handler, Access, *errs
 	return h, access, e
 }
 
-// routeRegion routes below /regions/.
+// routeRegion finds the handler for a path under /regions/.
 func (x *exchange) routeRegion(rest string, escaped bool) (handler, Access, *errs.Error) {
 	name, _, _ := strings.Cut(rest, "/")
 	rest, ok := strings.CutPrefix(rest[len(name):], topicPrefix)
@@ -93,7 +93,7 @@ func (x *exchange) routeRegion(rest string, escaped bool) (handler, Access, *err
 	return func(x *exchange) *errs.Error { return x.publishForNeighbour(name, home) }, 0, nil
 }
 
-// publishHere stores a send or a batch in this cluster.
+// publishHere stores a single-message or batch publish in this cluster.
 func (x *exchange) publishHere() *errs.Error {
 	x.s.unknown.check(x.R.Header)
 	if x.Op == request.OpBatch {
@@ -102,7 +102,8 @@ func (x *exchange) publishHere() *errs.Error {
 	return x.send()
 }
 
-// publishFromNeighbour stores what a neighbour forwards or relocates to this region.
+// publishFromNeighbour stores messages that a neighbouring region forwards to this one, or returns after holding them during this region's
+// outage.
 func (x *exchange) publishFromNeighbour() *errs.Error {
 	if x.s.regions.Isolated() {
 		return errs.New(errs.NoLeader, "this node has no quorum")
@@ -112,7 +113,8 @@ func (x *exchange) publishFromNeighbour() *errs.Error {
 	x.Topic = ""
 	e := x.Authorize(auth.Region | Admin)
 	x.Topic = topic
-	// Respond 401, because the neighbouring region would take a 403 for a rejection of the original publisher instead of its own token.
+	// Respond 401 instead of 403. The neighbouring region would take a 403 to mean that the original publisher was rejected, not its own
+	// token.
 	if e != nil && e.Code == errs.Forbidden {
 		return errs.New(errs.Unauthorized, "a neighbouring region needs a token with the scope region")
 	}
@@ -134,7 +136,7 @@ func (x *exchange) publishFromNeighbour() *errs.Error {
 	return x.publishHere()
 }
 
-// publishForNeighbour forwards a publish to its home region, or defers it if that is unavailable.
+// publishForNeighbour forwards a publish to its home region, or stores it in a local outbox topic if that region is unavailable.
 func (x *exchange) publishForNeighbour(region string, home forward.Neighbour) *errs.Error {
 	caller, e := x.authorizeAs(region)
 	if e == nil {
@@ -206,7 +208,8 @@ func (x *exchange) settleForNeighbour(region string, home forward.Neighbour) *er
 	return nil
 }
 
-// authorizeAs applies the home region's rules to a publish, and returns the value of the caller header for that region.
+// authorizeAs authorizes a publish by the tokens of its home region. It returns the value of the header that identifies the publisher to
+// that region.
 func (x *exchange) authorizeAs(region string) (caller string, e *errs.Error) {
 	p, err := x.s.regions.Authenticate(region, x.R, httpconn.TLSState(x.R))
 	switch {
@@ -229,19 +232,20 @@ func (x *exchange) publishLeaderless() *errs.Error {
 	ctx, cancel := x.CommandContext()
 	regions.AwaitElection(ctx)
 	cancel()
-	x.Start = time.Now() // restart the request's clock, so that the election does not count against the client's transfer rate
+	x.Start = time.Now() // reset the request's start time, so that the wait for the election does not count against the client's minimum transfer rate
 	e := x.Authorize(Publish)
 	if e == nil && !regions.Isolated() {
 		return x.publishHere()
 	}
-	// A node that restarted without a quorum cannot load the tokens. The neighbour checks the request in any case.
+	// A node that restarted without a quorum cannot load the tokens, so pass the publish on without authorizing it: the neighbouring region
+	// checks it in any case.
 	if e == nil || e.Code == errs.NoLeader && regions.Isolated() {
 		return x.handOver()
 	}
 	return e
 }
 
-// handOver relays a local publish to a neighbour. It responds unless it returns an error.
+// handOver relays a publish for this region to a neighbouring region. It writes the response unless it returns an error.
 func (x *exchange) handOver() *errs.Error {
 	regions := x.s.regions
 	e := regions.CheckHandOver(x.Topic)
@@ -259,7 +263,7 @@ func (x *exchange) handOver() *errs.Error {
 		return e
 	}
 	if x.s.authorizer != nil && x.s.authorizer.Required() {
-		// Never nil, or the request would be sent with this cluster's token.
+		// The Authorization value must not be nil, or the request would be sent with this cluster's token.
 		p.Header["Authorization"] = append([]string{}, x.R.Header["Authorization"]...)
 	}
 	// Do not lease the message to its publisher: without a quorum, this node could not acknowledge it.
@@ -271,7 +275,7 @@ func (x *exchange) handOver() *errs.Error {
 	return errs.New(errs.NoLeader, "this node has no quorum, and no neighbouring region is available")
 }
 
-// checkResidency returns an error unless the values of the residency header let a message be stored outside its home.
+// checkResidency returns an error unless the values of the residency header let a message be stored outside its home region.
 func checkResidency(values []string, home string) *errs.Error {
 	for _, value := range values {
 		if value == wire.ResidencyStrict {
@@ -284,8 +288,8 @@ func checkResidency(values []string, home string) *errs.Error {
 	return nil
 }
 
-// outgoing prepares the request for another region. A body that fits one log entry is buffered, so that it can be sent again or
-// deferred. A larger one is streamed.
+// outgoing prepares the request for another region. A body that fits one log entry is buffered, so that it can be sent again, or stored
+// locally if that region is unavailable. A larger one is streamed.
 func (x *exchange) outgoing(home string) (*forward.Request, *errs.Error) {
 	_, path, _ := strings.Cut(x.R.URL.EscapedPath(), topicPrefix)
 	p := &forward.Request{Home: home, Method: x.R.Method, Path: path, Length: x.R.ContentLength, Header: http.Header{}}
@@ -306,7 +310,7 @@ func (x *exchange) outgoing(home string) (*forward.Request, *errs.Error) {
 	}
 	closing := x.CloseConn
 	var e *errs.Error
-	// Not a pooled buffer: the transport may still read it after the response.
+	// Do not use a pooled buffer for the body: the HTTP transport may still read it after the response.
 	if p.Buffered, e = x.ReadRaw(nil, most); e != nil && e.Code == errs.MessageTooLarge {
 		x.CloseConn, p.Rest, e = closing, &pacedBody{x: x, got: int64(len(p.Buffered))}, nil
 	}
@@ -376,7 +380,8 @@ var relayedHeaders = map[string]bool{
 	"Content-Type": true, "Cache-Control": true, "Retry-After": true, "Www-Authenticate": true, "X-Content-Type-Options": true, wire.HeaderRequestID: true,
 }
 
-// newRegional begins a publish that involves another region. It keeps the publish ID of an earlier hop.
+// newRegional returns the state for a publish that involves another region. It reuses the publish ID from the request's header if another
+// region has forwarded the publish, and otherwise generates one.
 func newRegional(x *exchange) (*regional, *errs.Error) {
 	id, present, e := singleHeader(x.R.Header, forward.HeaderPublishID)
 	if !present {

@@ -124,7 +124,7 @@ func (x *exchange) routeAdmin(rest string, escaped bool) (handler, Access, *errs
 		}
 	}
 	if access == Receive && x.s.regions != nil && x.s.regions.HasNeighbours() && strings.HasPrefix(x.Topic, limits.OutboxPrefix) {
-		access = Admin // an outbox holds another region's messages, which local consumers must not read
+		access = Admin // an outbox topic holds another region's messages, which local consumers must not read
 	}
 	return h, access, e
 }

@@ -40,8 +40,8 @@ type Server struct {
 	pages      http.Handler
 	contact    ContactStore
 	regions    regionRouter
-	// leaderless is set while this node knows no leader and may have to pass publishes to a neighbouring region. It is the flag of
-	// regionRouter.Leaderless, cached to save each publish an interface call.
+	// leaderless is set while this node knows no leader and may have to pass publishes to a neighbouring region. The region router owns the
+	// flag; keeping a pointer here saves each publish an interface call.
 	leaderless *atomic.Bool
 	unknown    unknownHeaders
 	openAPI    func() (openAPI, error)
@@ -55,7 +55,7 @@ type Server struct {
 	metrics *metrics
 	conns   *httpconn.Server
 
-	// drain cancels env.Drained.
+	// drain cancels the context env.Drained, which begins a graceful shutdown.
 	drain context.CancelCauseFunc
 }
 

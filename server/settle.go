@@ -154,7 +154,7 @@ func (x *exchange) settleMany(handles []string, s engine.Settle) *errs.Error {
 		case err != nil:
 			codes[i] = errs.From(err).Code
 		case receipt.Epoch == 0:
-			codes[i] = errs.LeaseExpired // a peek's handle has no lease
+			codes[i] = errs.LeaseExpired // a receipt handle from a peek has no lease
 		default:
 			asked = append(asked, i)
 			s.Receipts = append(s.Receipts, receipt)
@@ -197,7 +197,7 @@ func (x *exchange) scopeSettle(s *engine.Settle) *errs.Error {
 	return e
 }
 
-// settle changes the lease named in the path and returns the result's Count.
+// settle acknowledges, extends or releases the lease named in the path, and returns the Count of the engine's result.
 func (x *exchange) settle(s engine.Settle) (int64, *errs.Error) {
 	if e := x.scopeSettle(&s); e != nil {
 		return 0, e
@@ -319,7 +319,8 @@ func jsonInteger(s string) (int64, bool) {
 	return request.ParseDecimal(s)
 }
 
-// readCoverage parses the header that says how many coalesced messages (merged by concurrency key) an acknowledgement also covers.
+// readCoverage parses the header that says how many coalesced messages an acknowledgement also covers. Those are newer messages with the
+// same concurrency key that were merged into the delivered one.
 func (x *exchange) readCoverage(s *engine.Settle) *errs.Error {
 	n, e := numberHeader(x.R.Header, wire.HeaderIfCoalesced, 0, concurrencyMax, 0)
 	if e != nil || n == 0 {
@@ -329,8 +330,8 @@ func (x *exchange) readCoverage(s *engine.Settle) *errs.Error {
 	return x.NeedKeys(wire.HeaderIfCoalesced)
 }
 
-// readHandoff turns a visibility change into a handoff (a release that counts no failed delivery) if the request has the handoff header and
-// the new timeout is 0. asked reports whether the response must carry the handoff's outcome.
+// readHandoff turns a visibility change into a handoff, which releases the message without counting a failed delivery. It does so if the
+// request has the handoff header and the new timeout is 0. asked reports whether the response must say whether the handoff was accepted.
 func (x *exchange) readHandoff(s *engine.Settle) (asked bool, e *errs.Error) {
 	n, e := numberHeader(x.R.Header, wire.HeaderHandoff, 0, 1, 0)
 	if e != nil || n == 0 {
@@ -342,7 +343,8 @@ func (x *exchange) readHandoff(s *engine.Settle) (asked bool, e *errs.Error) {
 	return asked, e
 }
 
-// handoffOutcome is the value of wire.HeaderHandoff in a response. accepted is the engine's count of handoffs.
+// handoffOutcome returns the response header value that says whether a handoff (a release that counts no failed delivery) was accepted.
+// accepted is the number of handoffs that the engine accepted.
 func handoffOutcome(s *engine.Settle, accepted int64) string {
 	switch {
 	case s.Op != engine.HandOff:

@@ -46,7 +46,7 @@ type source interface {
 	reader(at extent) io.Reader
 }
 
-// memory is a source in memory.
+// memory is a batch body that is held in memory.
 type memory []byte
 
 func (m memory) size() int64 { return int64(len(m)) }
@@ -63,7 +63,7 @@ func (m memory) bytes(from, to int64) ([]byte, *errs.Error) { return m[from:to:t
 
 func (m memory) reader(at extent) io.Reader { return bytes.NewReader(m[at.from:at.to]) }
 
-// spool is a source in a temporary file.
+// spool is a batch body that is held in a temporary file.
 type spool struct {
 	f      *os.File
 	length int64

@@ -24,7 +24,6 @@ const statusPolicy = "default-src 'none'; style-src 'unsafe-inline'; img-src dat
 // statusTopicsMax bounds the topics shown.
 const statusTopicsMax = 50
 
-// statusData is what the page shows.
 type statusData struct {
 	Status   raft.Status
 	Version  string

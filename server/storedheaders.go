@@ -89,8 +89,8 @@ func CheckDropHeaders(patterns []string) error {
 	return nil
 }
 
-// stored reports whether a header is stored with the message and delivered to consumers, unless Options.DropHeaders lists it. name is
-// in canonical form.
+// stored reports whether a request header is stored with the message and delivered to consumers. It does not consider Options.DropHeaders,
+// which can exclude further headers. name is in canonical form.
 func stored(name string) bool { return !neverStored.has(name) }
 
 // hopByHop reports whether the request's Connection header names the header (RFC 9110, 7.6.1).

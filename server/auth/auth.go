@@ -15,15 +15,15 @@ type Access uint8
 
 // The kinds of access.
 const (
-	// Publish sends messages to a topic.
+	// Publish is the permission to send messages to a topic.
 	Publish Access = 1 << iota
 	// Receive is the permission to lease, acknowledge, extend, release or read the messages of a topic.
 	Receive
-	// Admin changes or shows topics, groups and the cluster.
+	// Admin is the permission to change or show topics, groups and the cluster.
 	Admin
-	// Monitor reads metrics and status, and never a payload.
+	// Monitor is the permission to read metrics and status, but never a payload.
 	Monitor
-	// Region is the access of a neighbouring cluster: it reads the hashes of publishing tokens, and publishes on their behalf.
+	// Region is the permission of a neighbouring region's cluster to read the hashes of publishers' tokens and to publish on their behalf.
 	Region
 
 	// Look is Receive or Admin: either allows reading a topic's statistics, without payloads.
@@ -52,12 +52,12 @@ func (a Access) String() string {
 // applies to all topics and to the cluster itself.
 type Scope struct {
 	Access Access
-	// Prefix is the pattern without its asterisk; Exact is set for a pattern that has none.
+	// Prefix is the topic pattern without its trailing asterisk. Exact is set if the pattern has no asterisk and so names one topic.
 	Prefix string
 	Exact  bool
 }
 
-// ParseScope reads what String writes. A pattern is a topic's name, or a prefix of one followed by an asterisk.
+// ParseScope parses a scope such as "publish,receive:orders-*". A pattern is a topic's name, or a prefix of one followed by an asterisk.
 func ParseScope(s string) (Scope, error) {
 	names, pattern, limited := strings.Cut(s, ":")
 	var scope Scope
@@ -132,7 +132,8 @@ func (p *Principal) Allows(access Access, topic string) bool {
 	return p.allows(access, topic, topic == "")
 }
 
-// AllowsPattern is Allows for all topics of a pattern: a name, or a prefix followed by an asterisk.
+// AllowsPattern reports whether the principal has any of the permissions in access on every topic that matches a pattern: a name, or a
+// prefix followed by an asterisk.
 func (p *Principal) AllowsPattern(access Access, pattern string) bool {
 	prefix, wild := strings.CutSuffix(pattern, "*")
 	return p.allows(access, prefix, wild || prefix == "")

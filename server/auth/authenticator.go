@@ -113,7 +113,7 @@ type Authenticator struct {
 	now     func() time.Time
 	issuers map[string]*issuer
 
-	mu                 sync.Mutex // guards the configured and the stored tokens, from which the lookup table is built
+	mu                 sync.Mutex // guards the configured and the replicated tokens, from which the lookup table is built
 	configured, stored []Token
 	loaded             bool // SetStored has been called, or the cluster has no replicated token table
 	table              atomic.Pointer[table]
@@ -187,7 +187,7 @@ func (a *Authenticator) SetConfigured(tokens []Token) error {
 		return errors.New("removing the last configured token needs a restart, because it may turn authentication off")
 	}
 	a.configured = tokens
-	_ = a.build() // any error is about a stored token, and SetStored has already reported it
+	_ = a.build() // any error concerns a token of the replicated table, and SetStored has already reported it
 	return nil
 }
 

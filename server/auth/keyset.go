@@ -46,7 +46,7 @@ type keySet struct {
 	keys    []jose.JSONWebKey
 	fetched time.Time // end of the last successful fetch
 	tried   time.Time // end of the last fetch
-	// backoff is non-zero while the last fetch has failed.
+	// backoff is the wait before the issuer's signing keys are fetched again after a failure. It is 0 if the last fetch succeeded.
 	backoff time.Duration
 }
 
@@ -148,7 +148,7 @@ func (k *keySet) refreshMissing(ctx context.Context) bool {
 
 // update fetches the issuer's keys and records the result. The caller holds the fetch lock, gate.
 func (k *keySet) update(ctx context.Context) bool {
-	// The fetch serves every waiting request, so it outlives the one that began it.
+	// Ignore this request's cancellation, because other requests may be waiting for the same fetch of signing keys.
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), fetchTimeout)
 	defer cancel()
 	keys, err := k.fetch(ctx)
@@ -167,7 +167,6 @@ func (k *keySet) update(ctx context.Context) bool {
 	return true
 }
 
-// fetch reads the keys from the issuer.
 func (k *keySet) fetch(ctx context.Context) ([]jose.JSONWebKey, error) {
 	address := k.url
 	if address == "" {
@@ -206,7 +205,6 @@ func (k *keySet) fetch(ctx context.Context) ([]jose.JSONWebKey, error) {
 	return keys, nil
 }
 
-// get fetches one JSON document.
 func (k *keySet) get(ctx context.Context, address string, document any) error {
 	req, err := http.NewRequestWithContext(ctx, http.MethodGet, address, nil)
 	if err != nil {

@@ -116,7 +116,7 @@ type Use struct {
 	Limits  Limits `json:"limits"`
 	Publish bool   `json:"publish,omitempty"`
 	Bytes   int64  `json:"bytes,omitempty"`
-	// Back refunds Bytes to the daily quota, after a publish that was counted has failed.
+	// Back marks a refund: Bytes are returned to the daily quota, because the publish that they were counted for has failed.
 	Back bool `json:"back,omitempty"`
 }
 
@@ -191,7 +191,7 @@ func (m *Meters) Count(now time.Time, u *Use) Verdict {
 	return one.request(now)
 }
 
-// Answer is Count for a request from another node. It takes a JSON Use and returns a JSON Verdict.
+// Answer checks and records a token's usage for another node, as Count does. It takes a JSON Use and returns a JSON Verdict.
 func (m *Meters) Answer(question []byte) ([]byte, error) {
 	var u Use
 	if err := json.Unmarshal(question, &u); err != nil {

@@ -205,7 +205,7 @@ func (i *issuer) check(ctx context.Context, jwt string, hash [sha256.Size]byte) 
 	return p, nil
 }
 
-// texts returns a claim's value as a list of strings.
+// texts returns the value of a JWT claim as a list of strings.
 func texts(v any) (out []string) {
 	switch v := v.(type) {
 	case string:

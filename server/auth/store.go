@@ -22,7 +22,6 @@ type Backend interface {
 	Watch(kind raft.WatchKind, name string) (<-chan struct{}, func())
 }
 
-// documents reads all records of a replicated key-value table, page by page.
 func documents(table string, query func(engine.Query) (engine.Answer, error)) ([]engine.StoredDocument, error) {
 	var all []engine.StoredDocument
 	for after := ""; ; {
@@ -58,7 +57,7 @@ func Stored(query func(engine.Query) (engine.Answer, error)) (tokens []Token, un
 	return tokens, unreadable, nil
 }
 
-// Intervals for rereading the stored tokens.
+// Intervals for rereading the replicated token table.
 const (
 	followRetry = 200 * time.Millisecond
 	// followEvery is the interval of a fallback reload of the tokens. Changes normally arrive at once through a watch.

@@ -58,7 +58,7 @@ type ConsumeOptions struct {
 const (
 	// pollWait is the length of a long poll.
 	pollWait = 20 * time.Second
-	// pollInterval is the least time between two receives that bring nothing.
+	// pollInterval is the minimum time between two receives that return no messages.
 	pollInterval = 250 * time.Millisecond
 	// failurePause is how long a consumer waits after a failed receive.
 	failurePause = time.Second
@@ -108,7 +108,7 @@ type consumer struct {
 	running sync.WaitGroup
 }
 
-// receive receives messages until ctx ends, and starts a handler for each. handlers is the parent of their contexts.
+// receive receives messages until ctx ends, and starts a handler for each. The context handlers is the parent of each handler's context.
 func (k *consumer) receive(ctx, handlers context.Context) error {
 	for {
 		free := k.reserve(ctx)
@@ -238,8 +238,8 @@ func (k *consumer) renew(ctx context.Context, m *api.Delivery) error {
 	return nil
 }
 
-// withinExpiry calls change with d. If the node refuses because the message expires before that, it calls change again with the
-// time that the message has left.
+// withinExpiry calls change with the lease duration or retry delay d. If the node refuses because the message expires before d ends, it
+// calls change again with the time until the message expires.
 func withinExpiry(m *api.Delivery, d time.Duration, change func(time.Duration) error) error {
 	err := change(d)
 	if errors.Is(err, errs.Of(errs.ExtendPastExpiry)) {
@@ -253,7 +253,7 @@ func hasCode(err error, codes ...errs.Code) bool {
 	return ok && slices.ContainsFunc(codes, func(c errs.Code) bool { return c.String() == e.Code })
 }
 
-// sleep reports false if ctx ends before d has passed.
+// sleep waits for d, and reports false if ctx ends first.
 func sleep(ctx context.Context, d time.Duration) bool {
 	select {
 	case <-time.After(d):

@@ -15,7 +15,7 @@ type bodyResponse struct {
 	Bytes int64  `json:"bytes"`
 }
 
-// serveBody reads a message by ID in any state, which no route of the queue protocol does.
+// serveBody returns the body of a message by its ID, whatever its delivery state. No route of the queue protocol can do that.
 func (c *Console) serveBody(call *server.Call) (any, error) {
 	secret := c.node.Secret()
 	if secret == nil {

@@ -88,8 +88,8 @@ func (c *Console) visiblePoints(call *server.Call, key seriesKey) ([]point, erro
 	return c.history.points(keys...), nil
 }
 
-// backfillTTL is how long points fetched from another node are cached. They never change, so it only sets how soon unreachable nodes are
-// retried.
+// backfillTTL is how long chart points fetched from another node are cached. They never change, so it only sets how soon unreachable nodes
+// are retried.
 const backfillTTL = time.Minute
 
 // backfilled returns a chart's time series. In this node's first hour, the points from before its start come from another node.

@@ -43,7 +43,7 @@ type report struct {
 	Fsync         fsyncLatency `json:"fsync"`
 	Killable      bool         `json:"killable"`
 	Elections     []election   `json:"elections"`
-	// Match has the last log index on each member's disk. Only the leader sets it.
+	// Match maps each member to the last log index on its disk. Only the leader sets it.
 	Match map[string]uint64 `json:"match,omitempty"`
 }
 
@@ -67,14 +67,15 @@ func (c *Console) answerReport([]byte) ([]byte, error) {
 	return json.Marshal(r)
 }
 
-// reply is one member's response to askMembers.
+// reply is one member's response to a request that the console sends to all members.
 type reply[T any] struct {
 	node  raft.NodeStatus
 	value T
 	err   error
 }
 
-// askMembers asks all members at once, this node included. It takes no request's context, because requests share the result.
+// askMembers sends a request to all members concurrently, this node included. It takes no HTTP request's context, because several HTTP
+// requests share the cached result.
 func askMembers[T any](c *Console, subject string, question []byte) []reply[T] {
 	ctx, cancel := context.WithTimeout(context.Background(), askTimeout)
 	defer cancel()
@@ -109,7 +110,8 @@ type member struct {
 	Reachable bool   `json:"reachable"`
 	// Lag counts the leader's log entries that the member's disk lacks. It is nil without a leader.
 	Lag *uint64 `json:"lag"`
-	// Report is nil if the node is unreachable, slow or starting, or runs a release without a console.
+	// Report is the status that the member reported. It is nil if the member is unreachable, slow or starting, or runs a release without a
+	// console.
 	Report *report `json:"report"`
 }
 
@@ -145,7 +147,7 @@ type clusterResponse struct {
 	Durability   string   `json:"durability"`
 	FeatureLevel uint32   `json:"featureLevel"`
 	Nodes        []member `json:"nodes"`
-	// Elections are the latest that any reachable node saw, newest first.
+	// Elections lists the latest leader elections that any reachable node saw, newest first.
 	Elections []election `json:"elections"`
 }
 

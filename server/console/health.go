@@ -96,7 +96,7 @@ func (h health) withStalled(groups int) health {
 
 func isVoter(m *member) bool { return m.Role != string(raft.NonVoter) }
 
-// names lists the members that meet a condition.
+// names returns the IDs of the members for which match is true.
 func names(members []member, match func(*member) bool) []string {
 	var out []string
 	for i := range members {

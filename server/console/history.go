@@ -10,14 +10,14 @@ import (
 const (
 	// historySpan is how far back the charts go.
 	historySpan = time.Hour
-	// readingsPerSpan bounds the readings stored for topics and groups within one historySpan, at 40 bytes each.
+	// readingsPerSpan bounds the chart samples stored for all topics and groups within the hour that charts show, at 40 bytes each.
 	readingsPerSpan = 250_000
 )
 
 // seriesKey names a topic, or with Group a group. The zero key is the whole cluster.
 type seriesKey struct{ Topic, Group string }
 
-// point is one step of a chart.
+// point is one data point of a chart.
 type point struct {
 	// At is the point's time in Unix milliseconds.
 	At            int64   `json:"at"`
@@ -27,13 +27,14 @@ type point struct {
 	OldestSeconds float64 `json:"oldestSeconds"`
 }
 
-// values are the state of a series. published and acked only rise, even when a topic or group that contributed to them is deleted.
+// values are the counters and gauges of one chart series. The counters published and acked never fall, even when a topic or group that
+// contributed to them is deleted.
 type values struct {
 	published, acked, backlog uint64
 	oldestAt                  int64
 }
 
-// reading is a series' values from time at, in Unix ms, until the next reading.
+// reading is one stored sample of a chart series. Its values hold from time at, in Unix ms, until the next sample.
 type reading struct {
 	at int64
 	values
@@ -42,7 +43,8 @@ type reading struct {
 // round is the time of one sample of the chart series. The field at is by this node's clock, and wall by the cluster's clock.
 type round struct{ at, wall int64 }
 
-// series stores a reading only when it differs from the previous one, so an idle topic costs one reading.
+// series is the chart history of one topic or group, or of the cluster. It stores a sample only if it differs from the previous one, so an
+// idle topic costs one sample.
 type series struct {
 	latest   values
 	readings []reading
@@ -146,7 +148,7 @@ func (s *series) update(at int64, published, acked uint64, f *figures) {
 	s.seen = at
 }
 
-// points returns the sum of some series, oldest first.
+// points returns the chart points of the sum of the given series, oldest first.
 func (h *history) points(keys ...seriesKey) []point {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -161,7 +163,7 @@ func (h *history) points(keys ...seriesKey) []point {
 	}
 	rounds := h.detailRounds
 	if n := len(h.totalRounds); n > 0 && len(rounds) > 0 && h.totalRounds[n-1].at > rounds[len(rounds)-1].at {
-		// Add the newest sample time, for the latest values of topics and groups, which are not stored as readings yet.
+		// Add the newest sample time, so that the chart also shows the latest values of topics and groups, which are not stored yet.
 		rounds = append(slices.Clip(rounds), h.totalRounds[n-1])
 	}
 	return pointsOf(rounds, list)

@@ -21,7 +21,8 @@ type election struct {
 	Leader string `json:"leader"`
 }
 
-// fsyncLatency is zero without fsyncs. P99Seconds is the upper bound of a histogram bucket.
+// fsyncLatency summarises a node's recent fsync durations, and is zero if there were none. P99Seconds is the upper bound of a histogram
+// bucket.
 type fsyncLatency struct {
 	Count       uint64  `json:"count"`
 	MeanSeconds float64 `json:"meanSeconds"`

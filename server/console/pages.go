@@ -19,7 +19,7 @@ var static embed.FS
 const contentSecurityPolicy = "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; connect-src 'self'; " +
 	"base-uri 'none'; form-action 'none'; frame-ancestors 'none'; require-trusted-types-for 'script'; trusted-types chart"
 
-// contentTypes does not depend on the system's MIME tables, as mime.TypeByExtension would.
+// contentTypes maps file extensions to media types. Unlike mime.TypeByExtension, it does not depend on the system's MIME tables.
 var contentTypes = map[string]string{
 	".html": "text/html; charset=utf-8",
 	".css":  "text/css; charset=utf-8",

@@ -27,7 +27,7 @@ func (p *params) number(name string, fallback, low, high int) int {
 	return n
 }
 
-// choice returns one of the options; the first is the default.
+// choice returns the value of a query parameter that must be one of options. The first option is the default.
 func (p *params) choice(name string, options ...string) string {
 	value := p.Get(name)
 	if value != "" && !slices.Contains(options, value) {
@@ -48,7 +48,7 @@ func (p *params) fail(format string, args ...any) {
 // each name in this form too.
 func escape(name string) string { return strings.ReplaceAll(url.QueryEscape(name), "+", "%20") }
 
-// unescape reverses escape.
+// unescape decodes a percent-encoded name.
 func unescape(escaped string) string {
 	name, _ := url.QueryUnescape(escaped) // invalid input yields "", which matches no name
 	return name

@@ -22,7 +22,7 @@ type row struct {
 	// TopicPath and GroupPath are the names, percent-encoded.
 	TopicPath string `json:"topicPath"`
 	GroupPath string `json:"groupPath,omitempty"`
-	// Paused is the row's own setting. State is also "paused" for a group of a paused topic.
+	// Paused is the topic's or group's own pause setting. State, by contrast, is also "paused" for a group whose topic is paused.
 	Paused bool `json:"paused"`
 	// Published counts the messages ever published to the topic, and Groups its consumer groups.
 	Published uint64 `json:"published"`

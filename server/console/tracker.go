@@ -9,13 +9,13 @@ import (
 )
 
 const (
-	// Rates are averaged over one to two rateWindows, or less for a new topic or group.
+	// rateWindow sets the period over which rates are averaged: one to two windows, or less for a new topic or group.
 	rateWindow = 10 * time.Second
-	// stalledAfter is how long a group with ready messages may go without a delivery or an acknowledgement.
+	// stalledAfter is how long a group with ready messages may go without a delivery or an acknowledgement before it is shown as stalled.
 	stalledAfter = time.Minute
-	// keepingUp: a group is keeping up if it can clear its backlog within this time at its current ack rate.
+	// keepingUp is the time within which a group must be able to clear its backlog, at its current ack rate, to be shown as keeping up.
 	keepingUp = 3 * time.Second
-	// losingFor is how long a group needs attention after it has lost a message.
+	// losingFor is how long the console lists a group as needing attention after the group has lost a message.
 	losingFor = 24 * time.Hour
 	// scanShare limits the topic scans that requests trigger to 1/scanShare of the elapsed time.
 	scanShare = 200
@@ -49,7 +49,7 @@ type figures struct {
 	AckRate     float64 `json:"ackRate"`
 	// OldestSeconds is the age of the oldest unacknowledged message.
 	OldestSeconds float64 `json:"oldestSeconds"`
-	// SecondsToDrain is nil unless the backlog is empty or shrinking.
+	// SecondsToDrain estimates the time until the backlog is empty. It is nil unless the backlog is empty or shrinking.
 	SecondsToDrain *float64 `json:"secondsToDrain"`
 	State          string   `json:"state"`
 	// StoredBytes is a topic's approximate size. Only the list of topics has it.
@@ -117,7 +117,7 @@ type snapshot struct {
 	topics []topicFigures
 }
 
-// mark is a reading of a topic's or group's counters.
+// mark is a sample of a topic's or group's counters at one time.
 type mark struct {
 	at time.Time
 	// count is the total of messages published (for a topic) or acknowledged (for a group). backlog is the number of unfinished messages.
@@ -126,7 +126,8 @@ type mark struct {
 
 // trend holds the earlier counter readings of one topic or group, from which its rates and state are computed.
 type trend struct {
-	// base is the reading that rates are computed from. next replaces it when the window moves.
+	// base is the earlier counter sample from which rates are computed. next is a later sample, which replaces base when the rate window
+	// advances.
 	base, next mark
 	// progress is the group's total of deliveries and acknowledgements.
 	progress uint64
@@ -135,7 +136,7 @@ type trend struct {
 	seen       time.Time
 }
 
-// rates returns the change per second of the count and of the backlog.
+// rates returns the change per second of the message count (published or acknowledged) and of the backlog.
 func (t *trend) rates(now mark) (count, backlog float64) {
 	if t == nil {
 		return 0, 0
@@ -147,7 +148,8 @@ func (t *trend) rates(now mark) (count, backlog float64) {
 	return float64(now.count-t.base.count) / seconds, (float64(now.backlog) - float64(t.base.backlog)) / seconds
 }
 
-// trendKey is a topic (group 0) or a group, by incarnation: a name that is deleted and created again starts anew.
+// trendKey identifies a topic (if group is 0) or a group by its incarnation number, so that the rates of one that is deleted and created
+// again start anew.
 type trendKey struct{ topic, group uint64 }
 
 // tracker turns the engine's counters into rates and states.
@@ -161,7 +163,7 @@ type tracker struct {
 	cost time.Duration
 }
 
-// measure scans all topics and moves the rate windows. The sampler calls it.
+// measure scans all topics and advances the windows over which their rates are averaged. The console's sampling goroutine calls it.
 func (t *tracker) measure() (*snapshot, error) {
 	t.mu.Lock()
 	defer t.mu.Unlock()

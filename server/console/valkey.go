@@ -104,7 +104,7 @@ func (c *Console) serveKeys(call *server.Call) (any, error) {
 	out := keysResponse{Keys: []key{}}
 	for examined := uint64(0); len(out.Keys) < keysPerPage && examined < keysExaminedMax; examined += scan.Count {
 		if scan.Count = uint64(keysPerPage - len(out.Keys)); examined >= keysPerStep {
-			scan.Count = keysPerStep // few keys match, so scan more per step, even if the page comes out longer
+			scan.Count = keysPerStep // few keys match the filter, so scan more per step, even if the page then exceeds its size
 		}
 		a, err := c.node.StaleQuery(engine.Query{Kind: engine.QueryScan, DB: uint8(db), Stream: &scan})
 		if err != nil {

@@ -19,11 +19,11 @@ const (
 	cellBytesMax = 2 << 10
 	// entryFieldsMax bounds the fields that are shown of a stream entry.
 	entryFieldsMax = 32
-	// pageReadBytes ends a page of large elements early.
+	// pageReadBytes is how many bytes are read for one page of a key's value. A page of large elements ends early at this size.
 	pageReadBytes = 1 << 20
 )
 
-// cell holds the start of a string. Bytes is the full string's size.
+// cell is one table cell of a key's value: the first bytes of a string, and in Bytes the string's full size.
 type cell = bodyResponse
 
 func cellOf(b []byte) cell {
@@ -122,7 +122,8 @@ func (c *Console) serveValue(call *server.Call) (any, error) {
 	return out, err
 }
 
-// page reads one page from cursor. It starts with one element and doubles each read, so that large elements end the page early.
+// page reads one page of the key's value from cursor. It reads one element first and doubles the count for each further read, so that it
+// can stop early if the elements are large.
 func (r keyReader) page(kind engine.KeyType, cursor string) (rows []valueRow, next string, err error) {
 	rows, next = []valueRow{}, cursor
 	for count, bytes := 1, int64(0); len(rows) < rowsPerPage && bytes < pageReadBytes; count = min(2*count, rowsPerPage-len(rows)) {

@@ -143,6 +143,6 @@ func (n *Node) URL() string { return n.url }
 // ValkeyAddr returns the HOST:PORT for Valkey and Redis clients.
 func (n *Node) ValkeyAddr() string { return n.valkeyAddr }
 
-// Close hands over leadership, finishes the requests in progress and stops the node. If the node has failed, Close returns
-// the cause. Further calls return the same result.
+// Close transfers leadership, finishes the requests in progress and stops the node. If the node has failed, Close returns the cause.
+// Further calls return the same result.
 func (n *Node) Close() error { return n.close() }

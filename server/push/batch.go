@@ -55,7 +55,7 @@ func (l *topicWorker) startBatches(ds []engine.Delivery, bare bool, granted time
 	}
 }
 
-// startBatch starts one request that pushes several messages. Like a single push, it continues if the worker stops.
+// startBatch starts one request that pushes several messages. The request continues even if the worker stops.
 func (l *topicWorker) startBatch(ds []engine.Delivery, bare bool, t *ticket, granted time.Time) {
 	l.d.pushes.Add(1)
 	l.d.underway.Add(1)
@@ -83,7 +83,7 @@ type batch struct {
 	bare     bool
 }
 
-// single wraps one message of the batch in a push value, so that the lease queries of a single push can be reused.
+// single wraps one message of the batch in a push value, so that the code that queries a single push's lease can be reused.
 func (b *batch) single(d *engine.Delivery) *push {
 	return &push{d: b.d, runner: b.runner, topic: b.worker.topic, delivery: *d}
 }
@@ -96,7 +96,7 @@ func receiptsOf(ds []engine.Delivery) []engine.Receipt {
 	return receipts
 }
 
-// run makes the request and settles its messages.
+// run sends the batch's HTTP request, then acknowledges or releases its messages.
 func (b *batch) run(granted time.Time) {
 	sub, ep := b.runner.sub, b.runner.ep
 	stop, valid := b.keepLeases(granted)
@@ -200,7 +200,8 @@ func (b *batch) load(budget *push) bool {
 	return ok
 }
 
-// route marks the leases of messages sent without a body, so that the endpoint can take them over with a receive by ID.
+// route marks the leases of the messages that are pushed without a body as open to takeover, so that the endpoint can fetch those messages
+// with a receive by ID.
 func (b *batch) route() {
 	routed := slices.DeleteFunc(slices.Clone(b.messages), func(d engine.Delivery) bool { return b.inline(&d) })
 	b.runner.claiming.RLock()
@@ -231,7 +232,8 @@ func (b *batch) send() (a outcome, results map[string]result) {
 	return a, results
 }
 
-// finish settles each message by its result, or as failed if it has none.
+// finish acknowledges or releases each message of the batch according to the endpoint's result for it. A message without a result counts as
+// failed.
 func (b *batch) finish(results map[string]result, failed result) {
 	sealer := b.d.sealer.Load()
 	byResult := map[result][]engine.Receipt{}
@@ -260,8 +262,8 @@ func (b *batch) finish(results map[string]result, failed result) {
 	}
 }
 
-// acknowledge acknowledges messages. A message into which newer ones with its concurrency key were merged (coalesced) is released instead,
-// without counting a failure, so that its next delivery covers them too.
+// acknowledge acknowledges messages of the batch. If newer messages with the same concurrency key were merged into one during the push,
+// that one is released instead, without counting a failure, so that its next delivery covers them too.
 func (b *batch) acknowledge(receipts []engine.Receipt) {
 	var rerun []engine.Receipt
 	for i, code := range b.settle(engine.Settle{Op: engine.Acknowledge}, receipts) {

@@ -176,7 +176,7 @@ func parseResults(text []byte, retryAfter int64) (map[string]result, error) {
 		}
 		id := string(r.ID)
 		if r.Status == "ack" {
-			if _, repeated := results[id]; !repeated { // if results conflict, a retry wins
+			if _, repeated := results[id]; !repeated { // if the response has conflicting results for a message, a retry wins over an acknowledgement
 				results[id] = result{acknowledged: true}
 			}
 			continue

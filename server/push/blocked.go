@@ -6,8 +6,8 @@ import (
 	"tercet.dev/tercet/engine"
 )
 
-// snapshotOf returns a running subscription's state. An otherwise working subscription is "blocked" while a limit stops one of its topics,
-// and reason then names the limit.
+// snapshotOf returns a running subscription's state. An otherwise working subscription is reported as "blocked" while a limit stops
+// delivery from one of its topics, and the snapshot's reason names that limit.
 func (d *Dispatcher) snapshotOf(f *runner) (s snapshot, reason string) {
 	if s = f.ep.snapshot(); s.state == "active" || s.state == "failing" && s.breaker == breakerClosed.String() {
 		if reason = d.blockedBy(f); reason != "" {

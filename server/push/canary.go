@@ -23,8 +23,8 @@ const (
 	// canaryBurst is how many older messages are tried as canaries without back-off after the circuit breaker opens, because the newest few
 	// may be poison messages too.
 	canaryBurst = 16
-	// canaryPoll is how often a stuck subscription looks for a message to test-push. It is below probeMin, so that the first canary comes
-	// before the first probe when only one message may be in flight.
+	// canaryPoll is how often a stuck subscription looks for a message to test-push. It is below probeMin, so that when only one message
+	// may be in flight, the first test push comes before the circuit breaker's first probe.
 	canaryPoll = probeMin / 2
 )
 
@@ -58,7 +58,8 @@ func (c *candidate) before(other *candidate) bool {
 type canaries struct {
 	d      *Dispatcher
 	runner *runner
-	// arrivalAt and backlogAt are the earliest times for the next test push of a newly arrived message, and of an older one.
+	// arrivalAt is the earliest time for the next test push (canary) of a newly arrived message. backlogAt is the same for an older
+	// message.
 	arrivalAt, backlogAt time.Time
 	backoff              time.Duration
 	// opened is when the circuit breaker last opened. burst is how many more test pushes may then be sent without back-off.
@@ -79,7 +80,7 @@ func (c *canaries) run() {
 	}
 }
 
-// step sends one test push (canary) if one is due. healthy means that the last one succeeded, so no back-off is needed.
+// step sends one test push (canary) if one is due. healthy means that the previous test push succeeded, so no back-off is needed.
 func (c *canaries) step(healthy bool) {
 	now := time.Now()
 	if healthy {
@@ -146,7 +147,8 @@ func (c *canaries) candidates() map[*topicWorker]*candidate {
 	return newest
 }
 
-// send starts the test push of m. It reports false if no more requests are allowed or the message is no longer available.
+// send starts the out-of-order test push (canary) of m. It reports false if no more requests are allowed or the message is no longer
+// available.
 func (c *canaries) send(m *candidate) bool {
 	l, sub := m.worker, c.runner.sub
 	// Record the attempt even if it fails, so that a topic at its maxConcurrency does not keep other topics from getting a test push.
@@ -199,11 +201,12 @@ func (l *topicWorker) peek(kind engine.QueryKind) (engine.Answer, error) {
 type canaryState struct {
 	// inflight counts the test pushes (canaries) that have neither ended nor stalled. They run beyond the concurrency limit.
 	inflight int
-	// admittedAt is when the concurrency limit last admitted a request other than a test push.
+	// admittedAt is when the endpoint's concurrency limit last admitted an ordinary request, as opposed to a test push (canary).
 	admittedAt time.Time
-	// healthy is set if the last request that the endpoint handled was the latest test push (canary).
+	// healthy is set if the endpoint handled the latest test push (canary), and has handled no other request since.
 	healthy bool
-	// unreachable is set if the last request failed to connect. A poison message cannot cause that, so no canaries are sent.
+	// unreachable is set if the last request failed to connect. A poison message cannot cause that, so no test pushes (canaries) of other
+	// messages are sent.
 	unreachable bool
 	// asleep is set while the goroutine that sends test pushes has no timer running, and so must be woken through the channel wake.
 	asleep bool
@@ -247,7 +250,8 @@ func (e *endpoint) stuck(after time.Duration) (stuck, healthy bool, next time.Ti
 	return !now.Before(e.notBefore) && (e.canary.healthy || !now.Before(from)), e.canary.healthy, next
 }
 
-// offer makes a message on its first delivery eligible as a test push (canary) while it waits behind the concurrency limit.
+// offer marks a queued request as eligible to bypass the concurrency limit as a test push (canary). It is for a message on its first
+// delivery.
 func (t *ticket) offer(l *topicWorker, d *engine.Delivery) {
 	if t.ready == nil || d.Count != 1 {
 		return
@@ -305,7 +309,7 @@ func (t *ticket) dropCanaryLocked() {
 	}
 }
 
-// observe updates the canary state from a finished request.
+// observe updates the endpoint's state for test pushes (canaries) from the outcome of a finished request.
 func (t *ticket) observe(a *outcome) {
 	e := t.e
 	e.mu.Lock()

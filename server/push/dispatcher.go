@@ -59,9 +59,10 @@ type Options struct {
 const (
 	regionDefault    = "iad1"
 	bodyBytesDefault = 64 << 20
-	// bodyShare limits one subscription to 1/bodyShare of BodyBytes.
+	// bodyShare limits each subscription to 1/bodyShare of the memory budget for message bodies (Options.BodyBytes).
 	bodyShare = 8
-	// bodyFree is the size up to which a body is not charged to the budget, because the request's own overhead is larger.
+	// bodyFree is the size up to which a message body is not counted against the memory budget, because the request's own overhead is
+	// larger.
 	bodyFree = 4 << 10
 	// loadsMax limits concurrent reads from the store.
 	loadsMax = 32
@@ -93,12 +94,13 @@ type Dispatcher struct {
 	stop   context.CancelFunc
 	loop   sync.WaitGroup
 	pushes sync.WaitGroup
-	// underway counts the running pushes, for callers that cannot use the WaitGroup. idleCount counts how often it has dropped to zero.
+	// underway counts the running pushes, for callers that must not block on a WaitGroup. idleCount counts how often underway has dropped
+	// to zero.
 	underway, idleCount atomic.Int64
 	// draining is set once no new workers may start. It is guarded by mu.
 	draining bool
 
-	// planning serialises reconcile. It is locked before mu.
+	// planning serialises the passes that match the running workers to the stored subscriptions (reconcile). It is locked before mu.
 	planning sync.Mutex
 
 	mu sync.Mutex
@@ -116,9 +118,9 @@ type runner struct {
 	workers map[string]*topicWorker
 	ctx     context.Context
 	cancel  context.CancelFunc
-	// claiming is write-locked while a message for a test push (canary) is chosen and then leased with a receive by ID. That keeps other
-	// pushes from making their leases available to a receive by ID, which could take one by mistake. It also keeps a circuit breaker probe
-	// from using up the deployment's maxConcurrency.
+	// claiming is write-locked while a test push (canary) picks a message and leases it with a receive by ID. Meanwhile other pushes cannot
+	// open their leases to a receive by ID, so the test push cannot take one over by mistake. The lock also keeps the circuit breaker's
+	// probe from using up the deployment's maxConcurrency.
 	claiming sync.RWMutex
 	// overLimit is set while some of the subscription's topics have no worker because the node is at workersMax.
 	overLimit atomic.Bool
@@ -185,10 +187,11 @@ func (d *Dispatcher) Close() {
 	d.Drain(d.life)
 }
 
-// reconcileMin is the minimum delay before reconciling after a topic is created, so that a burst of new topics is handled in a few passes.
+// reconcileMin is the minimum delay before subscriptions are matched to topics again after a topic is created, so that a burst of new
+// topics is handled in a few passes.
 const reconcileMin = 20 * time.Millisecond
 
-// run reconciles whenever the leadership, the subscriptions or the topics change.
+// run starts and stops push workers whenever the leadership, the subscriptions or the topics change.
 func (d *Dispatcher) run(ctx context.Context) {
 	leader, stopLeader := d.backend.Watch(raft.WatchLeader, "")
 	defer stopLeader()
@@ -244,7 +247,8 @@ func (f *runner) stop() {
 	f.http.retire()
 }
 
-// successor returns the topic's worker in the current version of f's subscription, or nil if that cannot take over a single push.
+// successor returns the worker for a topic in the current revision of f's subscription. It returns nil if that revision cannot take over a
+// pending single-message push.
 func (d *Dispatcher) successor(f *runner, topic string) *topicWorker {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -257,7 +261,7 @@ func (d *Dispatcher) successor(f *runner, topic string) *topicWorker {
 
 // reconcile starts and stops runners and workers to match the current subscriptions and topics.
 func (d *Dispatcher) reconcile(ctx context.Context, term uint64) error {
-	d.planning.Lock() // serialised, so that an older plan never overwrites a newer one
+	d.planning.Lock() // serialised, so that an older assignment of topics to subscriptions never overwrites a newer one
 	defer d.planning.Unlock()
 	revision := d.backend.Status().AppliedIndex
 	subs, err := list(ctx, d.backend)
@@ -297,8 +301,8 @@ func (d *Dispatcher) setRunners(subs []*Subscription, plan *plan, term uint64) {
 	}
 	for id, f := range d.runners {
 		i, there := slices.BinarySearchFunc(subs, id, func(s *Subscription, id string) int { return strings.Compare(s.ID, id) })
-		// Stop a subscription that was deleted or changed. Also restart one that lost all its topics: without a worker to probe the
-		// endpoint, its waiting pushes would be stuck.
+		// Stop a subscription that was deleted or changed. Also restart one that lost all its topics: no worker would be left to send the
+		// circuit breaker's probe, so its queued pushes would wait for ever.
 		if !there || subs[i].Revision != f.sub.Revision || len(f.workers) > 0 && len(plan.topics[id]) == 0 {
 			d.workers -= len(f.workers)
 			f.stop()

@@ -28,7 +28,7 @@ const (
 	probeMin = time.Second
 )
 
-// verdict classifies a request's outcome for the circuit breaker and the concurrency limit.
+// verdict classifies the outcome of a push request, for the circuit breaker and the adaptive concurrency limit.
 type verdict uint8
 
 const (
@@ -98,7 +98,7 @@ func (p *pool) give() *endpoint {
 // separate endpoints, so that failures of one do not slow the other.
 type endpoint struct {
 	pool *pool
-	// probeMax is the longest pause between two probes.
+	// probeMax is the longest pause between two probe requests of an open circuit breaker.
 	probeMax time.Duration
 	maxLimit int
 	paused   bool
@@ -113,16 +113,17 @@ type endpoint struct {
 	stalled int
 	// pooled counts the requests that hold a slot of the shared concurrency pool, offered the slots granted but not yet used.
 	pooled, offered int
-	// growth is how many more responses may raise the concurrency limit even though it is not fully used; see noteBacklog.
+	// growth is how many more responses may raise the concurrency limit even though the limit is not reached. It is set when more messages
+	// are probably waiting.
 	growth int
-	// slowStartOver is set after the first overload. It ends slow start: the limit then grows by one per round of requests.
+	// slowStartOver is set after the first overload. Slow start then ends: the concurrency limit grows only by one per round of requests.
 	slowStartOver bool
 	waiters       []*ticket
-	// changed is closed and replaced when the breaker's state or the number of free slots changes.
+	// changed is closed and replaced when the circuit breaker's state or the number of free concurrency slots changes.
 	changed chan struct{}
 	// turns wakes one waiting worker when another has given up its turn to send the circuit breaker's probe.
 	turns chan struct{}
-	// opened is canceled when the breaker opens or the endpoint sends Retry-After.
+	// opened is a context that is canceled when the circuit breaker opens or the endpoint sends Retry-After.
 	opened context.Context
 	open   context.CancelFunc
 
@@ -155,8 +156,8 @@ func newEndpoint(s *Subscription, p *pool) *endpoint {
 	return e
 }
 
-// notifyLocked wakes the waiting workers, unless the breaker is closed and no slot is free. There can be thousands of workers, so needless
-// wake-ups matter.
+// notifyLocked wakes the waiting workers, unless the circuit breaker is closed and no concurrency slot is free. There can be thousands of
+// workers, so needless wake-ups matter.
 func (e *endpoint) notifyLocked() {
 	e.wakeCanariesLocked()
 	if e.breaker == breakerClosed && e.freeSlotsLocked() <= 0 {
@@ -178,14 +179,15 @@ func (e *endpoint) freeSlotsLocked() int { return e.slotsLocked() - e.inflight -
 type permit struct {
 	// slots is how many more concurrent requests the endpoint allows, or 0 if the wait was canceled.
 	slots int
-	// probe is set if this worker may send the open breaker's one probe. If it finds no message, it must call cancelProbe.
+	// probe is set if this worker may send the one probe request of an open circuit breaker. If it finds no message, it must call
+	// cancelProbe.
 	probe bool
 	// interrupted is canceled when the breaker opens or the endpoint sends Retry-After. The worker must then stop its long poll.
 	interrupted context.Context
 }
 
-// await blocks until the worker may receive: the breaker is closed and a slot is free, or a probe is due. A worker that has just found no
-// message to probe with passes notBefore to delay its next probe.
+// await blocks until the worker may receive messages: the circuit breaker is closed and a concurrency slot is free, or the breaker's probe
+// is due. A worker that has just found no message to probe with passes notBefore to delay its next probe.
 func (e *endpoint) await(ctx context.Context, notBefore time.Time) (permit, error) {
 	for {
 		e.mu.Lock()
@@ -207,7 +209,7 @@ func (e *endpoint) await(ctx context.Context, notBefore time.Time) (permit, erro
 				e.mu.Unlock()
 				return permit{slots: 1, probe: true}, nil
 			}
-			// Probe with a message that was leased before the breaker opened.
+			// Use a queued request, whose message was leased before the circuit breaker opened, as the breaker's probe.
 			e.breaker, e.waiters[0].probe = breakerProbing, true
 			e.inflight++
 			e.nextLocked()
@@ -254,15 +256,17 @@ func waitUntil(ctx context.Context, signal <-chan struct{}, until time.Time) err
 	return nil
 }
 
-// noteBacklog records that a receive filled all free slots, so more messages are probably waiting. For one round of responses the limit then
-// grows even if not all slots are busy. They seldom are, because refilling one takes a Raft commit.
+// noteBacklog records that a receive returned a message for every free concurrency slot, so more messages are probably waiting. For one
+// round of responses, the concurrency limit then grows even if some slots are idle. Some usually are, because leasing the next message
+// takes a Raft commit.
 func (e *endpoint) noteBacklog() {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	e.growth = int(e.limit)
 }
 
-// cancelProbe returns the right to probe when a worker found no message. It wakes only one other worker, because thousands may be waiting.
+// cancelProbe gives up a worker's turn to send the circuit breaker's probe, because it found no message. It wakes only one other worker,
+// since thousands may be waiting.
 func (e *endpoint) cancelProbe() {
 	e.mu.Lock()
 	defer e.mu.Unlock()
@@ -278,13 +282,14 @@ func (e *endpoint) cancelProbe() {
 // ticket is a request's concurrency slot, or its position in the queue for one.
 type ticket struct {
 	e *endpoint
-	// probe is set if the request is the open breaker's probe. It is valid once the request is admitted.
+	// probe is set if the request is the probe of an open circuit breaker. It is valid once the request is admitted.
 	probe bool
 	// ready is closed when the concurrency limit admits the request. It is nil if the request was admitted at once.
 	ready chan struct{}
 	// stalled and over record that the request has stalled or ended. The endpoint's mutex guards them.
 	stalled, over bool
-	// canary marks an admitted request as a test push. candidate is set while the queued message could become one.
+	// canary is set if the admitted request is an out-of-order test push. candidate is set while the queued request is eligible to become
+	// one.
 	canary    bool
 	candidate *candidate
 }
@@ -357,8 +362,8 @@ func (t *ticket) stall(reason string) bool {
 	e.stalled++
 	e.lastError, e.lastErrorAt = reason, now
 	e.recent.note(reason, now)
-	// Count the stall as an overload, except for a test push, or for an older request while the circuit breaker's probe is running: each of
-	// those would trigger another probe.
+	// Count the stalled request as an overload, with two exceptions that would each trigger a needless probe: a test push (canary), and an
+	// older request that stalls while the circuit breaker's probe is running.
 	if t.probe || !t.canary && e.breaker != breakerProbing {
 		e.overloadedLocked(now, 0)
 	}
@@ -367,8 +372,8 @@ func (t *ticket) stall(reason string) bool {
 	return e.stalled == 1
 }
 
-// handlerStarted records that a handler is working on the request's message. For a probe or canary that closes the breaker at once, because the
-// response may take as long as the handler and would block all other messages.
+// handlerStarted records that a handler is working on the request's message. If the request is a probe or a test push (canary), this closes
+// the circuit breaker at once, because the response may take as long as the handler and would block all other messages.
 func (t *ticket) handlerStarted() {
 	e := t.e
 	e.mu.Lock()
@@ -436,7 +441,7 @@ func (e *endpoint) nextLocked() {
 	e.lastPushAt = time.Now()
 }
 
-// retire lets the waiting requests proceed regardless of the breaker.
+// retire lets the queued requests of a stopped subscription proceed even if the circuit breaker is open.
 func (e *endpoint) retire() {
 	e.mu.Lock()
 	defer e.mu.Unlock()
@@ -496,7 +501,8 @@ func (e *endpoint) cancelled(probe bool) {
 	wake.offerPoolSlot()
 }
 
-// offerPoolSlot gives a freed slot of the shared pool to one of e's queued requests, or passes it to the next endpoint. e may be nil.
+// offerPoolSlot gives a freed slot of the concurrency pool that all subscriptions share to one of e's queued requests, or passes it to the
+// next waiting endpoint. e may be nil.
 func (e *endpoint) offerPoolSlot() {
 	for e != nil {
 		e.mu.Lock()
@@ -606,7 +612,7 @@ func (e *endpoint) snapshot() snapshot {
 	return s
 }
 
-// String is for logs.
+// String formats the endpoint's state for logs.
 func (s snapshot) String() string {
 	return fmt.Sprintf("%s, breaker %s, %d of %d in flight", s.state, s.breaker, s.inflight, s.limit)
 }

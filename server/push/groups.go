@@ -17,8 +17,8 @@ type groupChange struct {
 	groupKey
 	// before and after are nil for a group without subscriptions.
 	before, after *groupSettings
-	// revision is a log index that was applied before the subscriptions were read. The engine ignores a change with a lower revision than
-	// the group's last change, so writers need no coordination.
+	// revision is a log index that was already applied when the subscriptions behind this change were read. The engine ignores a change
+	// with a lower revision than the group's last change, so writers need no coordination.
 	revision uint64
 	// restartDelay is set to hold back the group's deliveries for the subscription's initial delay again, unless other subscriptions share
 	// the group.
@@ -46,7 +46,7 @@ func missing(err error) bool {
 	return code == errs.TopicNotFound || code == errs.GroupNotFound
 }
 
-// override returns the settings in the engine's form, nil for nil.
+// override converts the settings that a group's subscriptions request to the engine's type. It returns nil if g is nil.
 func (g *groupSettings) override() *engine.GroupSettings {
 	if g == nil {
 		return nil
@@ -86,8 +86,8 @@ func settingsOf(ctx context.Context, b querier, topic, group string) (s engine.G
 	return g.Settings, true, nil
 }
 
-// removeOrphans removes the overrides of groups that have no subscription in p, which must cover all subscriptions. An interrupted change
-// can leave such overrides.
+// removeOrphans removes the subscription-requested settings from groups that have no subscription in the plan p, which must cover all
+// subscriptions. An interrupted subscription change can leave such settings behind.
 func removeOrphans(ctx context.Context, b Backend, p *plan) error {
 	var orphans []groupChange
 	for q, more := (engine.Query{Kind: engine.QueryOverriddenGroups, Max: pageMax}), hasOverrides(b); more; {
@@ -109,7 +109,7 @@ func applyAll(ctx context.Context, b Backend, changes []groupChange) error {
 	return concurrently(ctx, changes, func(ctx context.Context, c groupChange) error { return c.apply(ctx, b) })
 }
 
-// concurrently handles many items at a time, since a pattern may match thousands of topics.
+// concurrently runs a function on many items in parallel, because a subscription's pattern may match thousands of topics.
 func concurrently[T any](ctx context.Context, items []T, do func(context.Context, T) error) error {
 	g, ctx := errgroup.WithContext(ctx)
 	g.SetLimit(128)

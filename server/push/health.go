@@ -16,7 +16,7 @@ const (
 	healthExpiry = time.Hour
 )
 
-// health holds an endpoint's latest results. Unlike the breaker it counts every failure, and has no effect on delivery.
+// health holds the results of an endpoint's latest requests, for reporting only. Unlike the circuit breaker, it counts every failure.
 type health struct {
 	// failures is a bitmap of the last count results, with the newest in the lowest bit. A set bit is a failure.
 	failures uint64

@@ -12,8 +12,8 @@ import (
 	"tercet.dev/tercet/server/wire"
 )
 
-// holdCheck refuses a publish that leases its own message in the wrong group, since the publisher and a subscription would both process it.
-// It runs on every node, and caches the subscriptions.
+// holdCheck rejects a publish that asks to lease its own message in a group other than the one that a subscription pushes, because the
+// publisher and the subscription would both process the message. It runs on every node, and caches the subscriptions.
 type holdCheck struct {
 	backend Backend
 	changed <-chan struct{}
@@ -51,7 +51,7 @@ func (h *holdCheck) subscriptions(ctx context.Context, fresh bool) ([]*Subscript
 
 func (h *holdCheck) check(ctx context.Context, topic, group, deployment string) error {
 	var groups []string
-	for _, fresh := range []bool{false, true} { // recheck against the leader before rejecting
+	for _, fresh := range []bool{false, true} { // check the cached subscriptions first, and the leader's current ones before rejecting
 		subs, err := h.subscriptions(ctx, fresh)
 		if err != nil {
 			return err

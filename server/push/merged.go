@@ -57,9 +57,9 @@ func (c groupChange) mergeInto(ctx context.Context, b proposer, g *engine.GroupI
 	return err
 }
 
-// ensureMerged merges the subscriptions' settings into the group's own, on behalf of a push worker whose copy of them may be outdated. If
-// that copy excludes other deployments than the group does, it uses the stored subscriptions instead, and repeats the write until they did
-// not change during it.
+// ensureMerged merges the subscriptions' settings into the group's own, for a push worker whose copy of them may be outdated. If that copy
+// and the group disagree on the excluded deployments, it rereads the stored subscriptions and writes their settings instead, until the
+// subscriptions are unchanged across a write.
 func (c groupChange) ensureMerged(ctx context.Context, b proposer) error {
 	g, err := groupOf(ctx, b, c.groupKey)
 	if err != nil {

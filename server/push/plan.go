@@ -12,7 +12,8 @@ import (
 type plan struct {
 	topics   map[string][]string
 	settings map[groupKey]*groupSettings
-	// revision is a log index applied before the subscriptions were read. It orders this plan's changes to group settings.
+	// revision is a log index that was already applied when the subscriptions were read. The engine uses it to ignore group settings from
+	// an older plan.
 	revision uint64
 }
 
@@ -20,11 +21,11 @@ type plan struct {
 type groupSettings struct {
 	// asked holds the subscriptions' requested settings, combined by the rules of the settings table.
 	asked engine.GroupSettings
-	// claimed lists the deployments that subscriptions name, sorted. rest is set if a subscription names none; it receives the messages of
-	// all other deployments.
+	// claimed lists, sorted, the deployments that have a subscription of their own. rest is set if there is a subscription without a
+	// deployment, which receives the messages of all other deployments.
 	claimed []string
 	rest    bool
-	// revision is a log index applied before the subscriptions were read, copied from plan.revision.
+	// revision is a log index that was already applied when the subscriptions were read, so that the engine can ignore outdated settings.
 	revision uint64
 }
 
@@ -92,7 +93,7 @@ func makePlan(subs []*Subscription, known map[string][]string) *plan {
 	return p
 }
 
-// at records a log index that was applied before a new plan's subscriptions were read, and returns the plan.
+// at sets the plan's revision, a log index that was already applied when its subscriptions were read, and returns the plan.
 func (p *plan) at(revision uint64) *plan {
 	p.revision = revision
 	for _, g := range p.settings {

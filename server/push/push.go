@@ -17,7 +17,7 @@ type push struct {
 	d      *Dispatcher
 	runner *runner
 	topic  string
-	// worker is the worker that received the message or took it over.
+	// worker is the topic worker that leased the message, or that took the push over when the subscription changed.
 	worker *topicWorker
 	// left ensures that the push is subtracted from its worker's count of running pushes only once.
 	left     sync.Once
@@ -61,12 +61,13 @@ func (p *push) run() {
 	a := p.send()
 	p.d.metrics.observe(a)
 	delay, failure := max(time.Duration(sub.RetryAfter)*time.Second, a.pause), a.reason
-	// After a successful push without a body, release the message in case the handler never fetched it. If the handler did receive it by
-	// ID, this receipt is stale and the release has no effect.
+	// After a successful push without a body, release the message in case the handler never fetched it. If the handler did fetch it with a
+	// receive by ID, the push's receipt is stale and the release has no effect.
 	if failure == "" && p.routing && p.d.release(p.topic, sub, p.delivery.Receipt, delay, notReceived) {
 		failure = notReceived
 	}
-	// An overload response with Retry-After always counts, even from a request whose result would otherwise be ignored.
+	// An overload response with Retry-After always affects the circuit breaker and the concurrency limit, even if the request stalled or
+	// was a test push.
 	if p.ticket.end() && a.verdict == overloaded && a.pause == 0 {
 		a.verdict = ignoredOverload
 	}
@@ -103,8 +104,8 @@ func (p *push) releaseIfPostponed() {
 	p.d.release(p.topic, p.runner.sub, r, left, "the handler asked for a later delivery")
 }
 
-// extensionSlack is how far a lease may differ from the push's own record before that counts as a handler's extension. It covers the latency
-// of the push's extensions; handlers extend after ten seconds at the earliest.
+// extensionSlack is how far a lease's end may differ from the one that the push last set, before the difference is taken for an extension
+// by the handler. It covers the latency of the push's own extensions; handlers extend after ten seconds at the earliest.
 const extensionSlack = 5 * time.Second
 
 // handlerRunning reports whether a handler may still be working on the message without having responded. A failed request does not rule that out,
@@ -125,8 +126,9 @@ func (p *push) handlerRunning() bool {
 	return extended.Abs() > extensionSlack
 }
 
-// exceedsMaxDeliveries reports whether this delivery is beyond the subscription's maxDeliveries. The group may allow more, for another deployment's
-// subscription. Deliveries before the last redrive do not count, and only the engine knows those.
+// exceedsMaxDeliveries reports whether this delivery is beyond the subscription's maxDeliveries. The group's own limit may be higher,
+// because it also serves another deployment's subscription. Deliveries before the last redrive do not count, and only the engine knows
+// those.
 func (p *push) exceedsMaxDeliveries() bool {
 	sub := p.runner.sub
 	if sub.MaxDeliveries == 0 || sub.Park || int64(p.delivery.Count)-int64(p.delivery.Handoffs) <= sub.MaxDeliveries {
@@ -180,8 +182,8 @@ func (p *push) waitForSlot() bool {
 			case p.giveBack():
 				return false
 			default:
-				// The message cannot be returned without losing its last delivery, so keep waiting. A new version of the subscription may
-				// take it over.
+				// Returning the message to the group would use up its last allowed delivery, so keep waiting for a concurrency slot. A new
+				// revision of the subscription may take the push over.
 				waits = p.d.life
 			}
 		}
@@ -221,7 +223,7 @@ func (p *push) load() bool {
 		err := d.backend.Load(one)
 		d.loads.Release(1)
 		if p.delivery = one[0]; err != nil || p.delivery.Gone {
-			// The message has expired, or the node is stopping and the lease will expire.
+			// Send nothing: either the message has expired, or the node is stopping and the lease will expire by itself.
 			return false
 		}
 	}
@@ -297,12 +299,12 @@ func (p *push) send() outcome {
 	return a
 }
 
-// stallCheckLead is how long before its end a lease is checked for a stall. A running handler has extended it by then, and a settled message can
-// still be told from an abandoned one.
+// stallCheckLead is how long before a lease ends the push checks whether its handler has stalled. By then a running handler has extended
+// the lease, and an acknowledged message can still be told from an abandoned one.
 const stallCheckLead = time.Second
 
-// watchForStall marks the request as stalled, which frees its slot, once no handler is working on the message. That is when the lease is about to
-// expire without an extension, or a routing-only message was never fetched. The request itself keeps running.
+// watchForStall marks the request as stalled, which frees its concurrency slot, once no handler is working on the message. That is when the
+// lease is about to expire without an extension, or a message pushed without its body was never fetched. The request itself keeps running.
 func (p *push) watchForStall(ctx context.Context) {
 	for {
 		a, err := p.queryLease(0)
@@ -357,7 +359,7 @@ func (p *push) extend() bool {
 	if err == nil && code == errs.OK {
 		p.until = until
 	}
-	// A lease that cannot be extended past the message's expiry is still held.
+	// If the extension failed only because the message expires first, the push still holds the lease.
 	return err != nil || code == errs.OK || code == errs.ExtendPastExpiry
 }
 
@@ -371,7 +373,7 @@ func (d *Dispatcher) settle(topic string, sub *Subscription, receipt engine.Rece
 	return err == nil && code == errs.OK
 }
 
-// change proposes s for one lease. An error means that the outcome is unknown.
+// change proposes the acknowledgement, extension or release s for one lease. An error means that the outcome is unknown.
 func (d *Dispatcher) change(topic string, sub *Subscription, receipt engine.Receipt, s engine.Settle) (errs.Code, error) {
 	s.Topic, s.Group, s.Deployment, s.Receipts = topic, sub.Group, sub.Deployment, []engine.Receipt{receipt}
 	// Do not use the dispatcher's context: results must still be recorded while the node shuts down.

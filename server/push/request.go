@@ -177,7 +177,7 @@ type outcome struct {
 	pause time.Duration
 	// noResponse is set if there was no response, or a proxy timed out, so the handler may still be running.
 	noResponse bool
-	// unreachable: no connection could be made, so the message played no part in the failure.
+	// unreachable is set if no connection could be made, so that the message played no part in the failure.
 	unreachable bool
 	// sdkSucceeded is set if the SDK sent its success response. It has then either acknowledged the message, or extended the lease to delay the
 	// next delivery.

@@ -83,9 +83,10 @@ func uncancelable(ctx context.Context) (context.Context, context.CancelFunc) {
 	return context.WithDeadline(context.WithoutCancel(ctx), until)
 }
 
-// store configures a subscription's groups, then stores it with put. If storing fails, it rolls the groups' settings back.
+// store applies a subscription's settings to its consumer groups, then stores the subscription. If storing fails, it rolls the groups'
+// settings back.
 func (d *Dispatcher) store(ctx context.Context, next *Subscription, revision uint64) error {
-	// Configure first, so that nothing is pushed under the old settings.
+	// Apply the settings to the consumer groups first, so that nothing is pushed under the old settings.
 	err := d.configure(ctx, next, adding)
 	if err == nil {
 		err = put(ctx, d.backend, next, revision)
@@ -118,7 +119,7 @@ func (d *Dispatcher) store(ctx context.Context, next *Subscription, revision uin
 	return err
 }
 
-// A stage is the point in a subscription's change at which configure is called.
+// A stage says how far a subscription's creation or deletion has got when its groups' settings are updated.
 type stage int
 
 const (
@@ -127,9 +128,9 @@ const (
 	removed              // the subscription has been deleted, or could not be stored
 )
 
-// configure updates the groups of a subscription that is being added or removed.
+// configure updates the settings of the consumer groups of a subscription that is being added or removed.
 func (d *Dispatcher) configure(ctx context.Context, sub *Subscription, at stage) error {
-	now, err := apply(ctx, d.backend, &engine.Tick{}) // the Tick yields a current log index; this node's applied index may lag
+	now, err := apply(ctx, d.backend, &engine.Tick{}) // propose an empty command to learn a current log index; this node's applied index may lag
 	if err != nil {
 		return err
 	}

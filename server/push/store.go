@@ -13,7 +13,7 @@ import (
 // Table names the replicated key-value table that holds the subscriptions, each under its ID.
 const Table = "subscriptions"
 
-// pageMax is how many items one query asks for.
+// pageMax is how many items one paged query for subscriptions or topics asks for.
 const pageMax = 500
 
 // list returns all subscriptions, sorted by ID. It skips those that it cannot decode, which a newer release may have written.

@@ -24,7 +24,8 @@ const (
 	retryAfterDefault = 60
 	retryAfterMax     = int64(limits.RetentionMax / time.Second)
 	inlineBytesMax    = 256 << 10
-	// The lease must comfortably outlast the SDK's first extension, which comes after 10 s at the earliest.
+	// leaseDefault is the default lease in seconds. It must comfortably outlast the SDK's first extension, which comes after 10 s at the
+	// earliest.
 	leaseDefault   = 60
 	leaseMin       = 30
 	leaseMax       = int64(limits.VisibilityMax / time.Second)

@@ -22,7 +22,7 @@ const (
 	workerRetryMax = 5 * time.Second
 	// receiveMax limits the messages of one receive, which returns them without payloads.
 	receiveMax = 256
-	// probeRest is how long a worker that found no message for the circuit breaker's probe leaves probing to other workers.
+	// probeRest is how long a worker that found no message to send as the circuit breaker's probe leaves probing to other workers.
 	probeRest = time.Second
 )
 
@@ -42,14 +42,14 @@ type topicWorker struct {
 	// configured is set once the group has the subscription's settings.
 	configured atomic.Bool
 
-	// canarySeen is the offset from which the topic's messages count as new arrivals when a test push (canary) is chosen. Only canaries.run
-	// uses it.
+	// canarySeen is the offset from which the topic's messages count as newly arrived when a test push (canary) is chosen. Only the
+	// goroutine that sends test pushes uses it.
 	canarySeen uint64
-	// canaryAt is the time of the topic's last test push. Only canaries.run uses it.
+	// canaryAt is the time of the topic's last test push. Only the goroutine that sends test pushes uses it.
 	canaryAt time.Time
 
 	// ensured holds the settings that the worker last stored in its consumer group, or nil if it must store them again. Only the receive
-	// loop uses it and the five fields after it.
+	// loop uses this field and the following ones.
 	ensured *groupSettings
 	// group is the incarnation number of the consumer group that last delivered messages. It changes if the group is recreated.
 	group uint64
@@ -61,7 +61,8 @@ type topicWorker struct {
 	resting time.Time
 	// pause is the current backoff after an error.
 	pause time.Duration
-	// overrides is set once the worker has seen feature level 4, which stores subscriptions' settings apart from the group's.
+	// overrides is set once the worker has seen feature level 4, from which the engine stores the settings that subscriptions request
+	// separately from the group's own.
 	overrides bool
 }
 
@@ -94,7 +95,7 @@ func (l *topicWorker) run() {
 // step makes one receive and starts the requests for its messages.
 func (l *topicWorker) step() error {
 	if !l.found && !l.exists() {
-		_ = waitUntil(l.ctx, nil, time.Now().Add(workerRetry)) // the topic was deleted; wait for reconcile to stop the worker, or for the topic to return
+		_ = waitUntil(l.ctx, nil, time.Now().Add(workerRetry)) // the topic was deleted: wait until the dispatcher stops this worker or the topic is created again
 		return nil
 	}
 	if err := l.ensure(); err != nil {
@@ -118,8 +119,8 @@ func (l *topicWorker) step() error {
 	default:
 		select {
 		case <-l.ended:
-		// The circuit breaker may have opened, and the worker's queued pushes then wait for a probe. Return, so that the next step can send
-		// one.
+		// Stop waiting, because the circuit breaker may have opened. This worker's queued pushes then wait for a probe, which the worker's
+		// next iteration sends.
 		case <-t.interrupted.Done():
 		case <-l.ctx.Done():
 		}
@@ -129,16 +130,17 @@ func (l *topicWorker) step() error {
 	if t.probe {
 		size = 1
 	}
-	// want and asked are numbers of HTTP requests, each of up to size messages.
+	// want and asked count HTTP requests, not messages; each request carries up to size messages.
 	want := min(l.want, (room+size-1)/size)
 	asked := min(want, t.slots)
 	reply, err := l.receive(t, min(asked*size, room))
 	granted, ds := time.Now(), reply.Deliveries
 	if l.found = len(ds) > 0; l.found {
 		if l.group != ds[0].Receipt.Group {
-			// The group or its topic may have been deleted and recreated by another receive, without the subscription's settings.
+			// Apply the subscription's settings again: the group or its topic may have been deleted, and recreated without them by another
+			// receive.
 			l.ensured = nil
-			_ = l.ensure() // on failure, the next step retries
+			_ = l.ensure() // on failure, the worker's next iteration retries
 		}
 		l.group = ds[0].Receipt.Group
 	}
@@ -147,7 +149,7 @@ func (l *topicWorker) step() error {
 			l.yieldProbe()
 			return err
 		}
-		// Admit the probe request now, before anything else can see the circuit breaker's state.
+		// Start the circuit breaker's probe request now, before another goroutine can act on the breaker's state.
 		l.start(ds[0], reply.Bare, l.runner.ep.enter(true), granted)
 		return nil
 	}
@@ -246,8 +248,8 @@ func (l *topicWorker) receive(t permit, most int) (raft.Reply, error) {
 	if !t.probe {
 		p.Wait = pollWait
 		timeout += pollWait
-		// Stopping the worker or opening the breaker ends only the wait. The receive completes, because any message that it has leased counts
-		// as delivered.
+		// Stopping the worker or opening the circuit breaker only ends the long poll's wait and does not cancel the receive, because any
+		// message that it has leased counts as delivered.
 		wait, end := context.WithCancel(l.ctx)
 		defer end()
 		defer context.AfterFunc(t.interrupted, end)()

@@ -139,7 +139,7 @@ func rows() []row {
 	for _, a := range []string{"Accept: */*", "Accept: application/json", "Accept: multipart/*", "Accept:", "Accept: multipart/mixed;q=0", "X-Nothing: 1"} {
 		add("receive with "+a, post("POST", receivePath, "", a), "not_acceptable", 400)
 	}
-	// What net/http refuses before a handler sees it.
+	// Requests that net/http rejects before the handler runs.
 	for _, h := range []string{"Content-Type: text/plain\x00", wire.HeaderIdempotencyKey + ": a\x07b", "X-A: a\rb"} {
 		t = append(t, row{name: "control character in " + short(h), raw: post("POST", sendPath, "x", h), status: []int{400}, closed: true})
 	}
@@ -225,7 +225,7 @@ func rows() []row {
 	}
 	add("batch with a key for all", post("POST", batchPath, frame, "Content-Type: "+wire.MediaBatch, wire.HeaderIdempotencyKey+": k"), "invalid_header", 400)
 
-	// Receipts and ids that were never given out.
+	// Receipt handles and message IDs that the server never issued.
 	for _, r := range []string{"", "x", "%20", "%00", "AAAA", "a%2Fb", strings.Repeat("A", 60), strings.Repeat("A", 8000), "%FF%FE", "..", "null"} {
 		add("acknowledge "+short(r), post("DELETE", leasePath+r, ""), "invalid_receipt", 400)
 		add("extend "+short(r), post("PATCH", leasePath+r, `{"visibilityTimeoutSeconds":30}`), "invalid_receipt", 400)
@@ -587,7 +587,7 @@ type slowClient struct {
 	begin string
 	// more is the text that the client keeps sending, slowly.
 	more string
-	// answered is set where a 408 is expected; else the connection may be closed without an answer.
+	// answered is set if the server must respond with 408. Otherwise it may close the connection without a response.
 	answered bool
 	// crowded is set if so many clients send at once that the server's memory budget may reject their bodies.
 	crowded bool
@@ -619,7 +619,7 @@ func Slow(t *testing.T, target Target) {
 	clients.Wait()
 }
 
-// run connects, calls begun, and waits until the server ends the request.
+// run connects, calls the function begun, and waits until the server ends the request.
 func (c *slowClient) run(ctx context.Context, host string, begun func()) error {
 	conn, err := (&net.Dialer{}).DialContext(ctx, "tcp", host)
 	if err != nil {

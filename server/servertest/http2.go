@@ -83,7 +83,7 @@ type http2Flood struct {
 	unread bool
 	// ends is set if the server must close the connection. Otherwise it may also keep responding.
 	ends bool
-	// fine checks the frames from a server that keeps the connection open.
+	// fine reports whether the frames are acceptable from a server that kept the connection open.
 	fine func(http2Answers) bool
 }
 

@@ -4,10 +4,10 @@ package wire
 const (
 	// HeaderKey sets a message's key, by which ordered, fair and key-limited groups schedule deliveries.
 	HeaderKey = "Tercet-Key"
-	// HeaderConcurrencyKey sets a message key and also lets one delivery stand for several waiting messages with that key (coalescing).
+	// HeaderConcurrencyKey sets a message key and enables coalescing: several waiting messages with that key are merged into one delivery.
 	HeaderConcurrencyKey = "Vqs-Experimental-Concurrency-Key"
-	// HeaderIfCoalesced is the number of coalesced messages that an acknowledgement covers. If there are more, the request fails, with
-	// their number in HeaderCoalesced and the error code in HeaderErrorCode.
+	// HeaderIfCoalesced is the number of merged (coalesced) messages that an acknowledgement covers. If more were merged, the request
+	// fails; the response has their number in HeaderCoalesced and the error code in HeaderErrorCode.
 	HeaderIfCoalesced = "Vqs-Experimental-If-Coalesced"
 	HeaderCoalesced   = "Vqs-Experimental-Coalesced"
 	HeaderErrorCode   = "Vqs-Error-Code"
@@ -16,7 +16,8 @@ const (
 	HeaderHandoff      = "Vqs-Experimental-Handoff"
 	HeaderHandoffCount = "Vqs-Experimental-Handoff-Count"
 
-	// HeaderHoldGroup and HeaderHoldVisibility lease a new message to its publisher: in which group, and for how long.
+	// HeaderHoldGroup asks for a new message to be leased to its publisher in the named group. HeaderHoldVisibility is the duration of that
+	// lease.
 	HeaderHoldGroup      = "Vqs-Hold-Consumer-Group"
 	HeaderHoldVisibility = "Vqs-Hold-Visibility-Timeout-Seconds"
 )
@@ -55,7 +56,7 @@ type GroupKey struct {
 	Key string `json:"key"`
 	// State is active, limited (it has as many leases as the group allows) or failing (an ordered key waits for a retry).
 	State string `json:"state"`
-	// Ready, Inflight and Returned count the key's messages as in Group.
+	// Ready, Inflight and Returned count the key's messages that are undelivered, leased, and waiting for redelivery.
 	Ready    uint64 `json:"ready"`
 	Inflight uint64 `json:"inflight"`
 	Returned uint64 `json:"returned"`

@@ -14,7 +14,7 @@ const (
 // Residency is the JSON body of /v1/topics/{topic}/residency: whether the topic's messages may be stored in another region.
 type Residency struct {
 	Residency string `json:"residency"`
-	// Unconfirmed lists the neighbours that could not be told of a change.
+	// Unconfirmed lists the neighbouring regions that could not be told of a change of this setting.
 	Unconfirmed []string `json:"unconfirmed,omitempty"`
 }
 
@@ -42,8 +42,8 @@ type Neighbour struct {
 	Error string `json:"error,omitempty"`
 	// Residency is the neighbour cluster's residency setting. It is empty until its policy has been fetched.
 	Residency string `json:"residency,omitempty"`
-	// Outbox is the topic that holds the messages deferred for the neighbour. Deferred counts those awaiting relocation, and OldestAt is
-	// when the oldest arrived. Parked counts those that the neighbour rejected.
+	// Outbox is the local topic that holds messages for the neighbouring region during its outage. Deferred counts those still to be moved
+	// there, and OldestAt is when the oldest arrived. Parked counts those that the neighbour rejected.
 	Outbox   string `json:"outbox"`
 	Deferred int64  `json:"deferred"`
 	Parked   int64  `json:"parked"`
@@ -51,6 +51,6 @@ type Neighbour struct {
 	// DeferredBytes is the size of the messages kept for the neighbouring region, which QuotaBytes limits.
 	DeferredBytes int64 `json:"deferredBytes"`
 	QuotaBytes    int64 `json:"quotaBytes"`
-	// RelocationError says why moving the kept messages to their home region is delayed.
+	// RelocationError says why the messages stored for the neighbouring region cannot be moved there at the moment.
 	RelocationError string `json:"relocationError,omitempty"`
 }

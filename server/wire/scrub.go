@@ -10,13 +10,13 @@ type NodeScrub struct {
 	ID string `json:"id"`
 	// Error says why the node did not report. The other fields are then empty.
 	Error string `json:"error,omitempty"`
-	// Now is when the node got the request. The pass that a POST starts begins no earlier.
+	// Now is the time at which the node got the request. A scrub that a POST starts begins no earlier.
 	Now string `json:"now,omitempty"`
 	// RepairEnabled is false on a node with --repair=false.
 	RepairEnabled bool `json:"repairEnabled"`
-	// StoredBytes is the size of the node's files, an upper estimate of what a pass reads.
+	// StoredBytes is the size of the node's files, an upper estimate of what one scrub reads.
 	StoredBytes int64 `json:"storedBytes"`
-	// Current is the pass in progress, and Last the last complete one.
+	// Current is the scrub in progress, and Last the last complete one.
 	Current *ScrubPass `json:"current,omitempty"`
 	Last    *ScrubPass `json:"last,omitempty"`
 	// DamagedPacks describes each payload file with damage that is not repaired yet.
@@ -30,7 +30,8 @@ type ScrubPass struct {
 	StartedAt  string `json:"startedAt"`
 	FinishedAt string `json:"finishedAt,omitempty"`
 	Bytes      int64  `json:"bytes"`
-	// Repaired and Damaged count files, and Lost counts messages.
+	// Repaired counts the files that the scrub repaired, Damaged those that it could not repair, and Lost the messages without an intact
+	// copy.
 	Repaired int `json:"repaired"`
 	Damaged  int `json:"damaged"`
 	Lost     int `json:"lost"`

@@ -31,7 +31,7 @@ type Subscription struct {
 	InitialDelaySeconds *int64 `json:"initialDelaySeconds,omitempty"`
 	// MaxConcurrency bounds the messages in flight in each topic (default: no bound).
 	MaxConcurrency *int64 `json:"maxConcurrency,omitempty"`
-	// Ordered, Fair and KeyConcurrency are the group's settings of those names (default: none).
+	// Ordered, Fair and KeyConcurrency set the consumer group's settings of the same names (default: off).
 	Ordered        bool   `json:"ordered,omitempty"`
 	Fair           bool   `json:"fair,omitempty"`
 	KeyConcurrency *int64 `json:"keyConcurrency,omitempty"`
@@ -44,9 +44,11 @@ type Subscription struct {
 	// Extra holds the group settings that have no struct field. In the API they are ordinary JSON members, but encoding/json skips them:
 	// JSON methods would take over every struct that embeds a Subscription.
 	Extra settings.Extra `json:"-"`
-	// InlineBytesMax is the largest message that is included in its push (default 262144; 0: none).
+	// InlineBytesMax is the largest message that is sent with its body. Larger ones are pushed by ID only (default 262144; with 0, all
+	// are).
 	InlineBytesMax *int64 `json:"inlineBytesMax,omitempty"`
-	// BatchSize, 1 to 100, makes each request a CloudEvents batch of at most this many messages, which its response settles (default: no batches).
+	// BatchSize, 1 to 100, makes each push a CloudEvents batch of at most this many messages. The endpoint's response then acknowledges or
+	// retries each of them (default: no batches).
 	BatchSize *int64 `json:"batchSize,omitempty"`
 	// LeaseSeconds is the lease that a push begins with (default 60).
 	LeaseSeconds *int64 `json:"leaseSeconds,omitempty"`
@@ -68,7 +70,7 @@ type Subscription struct {
 	// CACertificate (PEM) replaces the system's CAs for verifying the endpoint's certificate.
 	CACertificate string `json:"caCertificate,omitempty"`
 
-	// Change is what a POST has done, or with ?dryRun=true would do: created, changed or unchanged.
+	// Change is what a POST did to the subscription, or with ?dryRun=true would do: created, changed or unchanged.
 	Change string `json:"change,omitempty"`
 	// HasBearerToken, CreatedAt, ChangedAt, Revision and State are set only in responses.
 	HasBearerToken bool   `json:"hasBearerToken,omitempty"`
@@ -85,7 +87,7 @@ type SubscriptionState struct {
 	// failed) or blocked (a limit stops it, which BlockedReason names).
 	State         string `json:"state"`
 	BlockedReason string `json:"blockedReason,omitempty"`
-	// Breaker is closed, open or probing. OpenSince and NextProbe are set unless it is closed.
+	// Breaker is the state of the circuit breaker: closed, open or probing. OpenSince and NextProbe are set unless it is closed.
 	Breaker   string `json:"breaker"`
 	OpenSince string `json:"openSince,omitempty"`
 	NextProbe string `json:"nextProbe,omitempty"`

@@ -38,8 +38,8 @@ const (
 	HeaderRequestID = "X-Request-Id"
 )
 
-// HandedOver is the suffix of a receipt handle pushed by a subscription without a deployment. It lets a consumer of any deployment
-// acknowledge, extend or release the message.
+// HandedOver is the suffix of a receipt handle that was pushed by a subscription without a deployment. A consumer of any deployment may
+// acknowledge, extend or release a message with such a handle.
 const HandedOver = "~"
 
 // Media types.
@@ -201,7 +201,7 @@ type Cluster struct {
 	// gateway reports neither.
 	Health string `json:"health,omitempty"`
 	Hint   string `json:"hint,omitempty"`
-	// IntendedZones is how many zones durability all requires.
+	// IntendedZones is how many zones durability "all" requires.
 	IntendedZones int `json:"intendedZones,omitempty"`
 }
 
@@ -225,7 +225,7 @@ type ClusterNode struct {
 	DiskFree int64 `json:"diskFree"`
 	// DiskFull is set when DiskFree is below the member's reserve.
 	DiskFull bool `json:"diskFull,omitempty"`
-	// LevelMax is the highest feature level the member's release knows, 0 where unknown.
+	// LevelMax is the highest feature level that the member's release supports, or 0 if unknown.
 	LevelMax uint32 `json:"featureLevelMax"`
 	// Unreachable is set when the responding node cannot reach the member. Role is then the last one known.
 	Unreachable bool `json:"unreachable,omitempty"`
@@ -239,7 +239,8 @@ type Member struct {
 // Advance is the body of POST /v1/clock/advance.
 type Advance struct {
 	Seconds int64 `json:"seconds"`
-	// WaitSeconds is how long the clock pauses at each due time for consumers to settle the messages delivered then (default 2).
+	// WaitSeconds is how long the virtual clock pauses, each time messages become due, for consumers to acknowledge or release them
+	// (default 2).
 	WaitSeconds *int64 `json:"waitSeconds,omitempty"`
 }
 
@@ -345,8 +346,8 @@ type GroupRates struct {
 	SecondsToDrain *float64 `json:"secondsToDrain,omitempty"`
 	// Delayed counts messages of the topic that are not visible yet.
 	Delayed uint64 `json:"delayed"`
-	// ExpiringUnreached estimates how many undelivered messages will expire before the group reaches them at ReachedPerSecond. A paused
-	// group reaches none of them.
+	// ExpiringUnreached estimates how many undelivered messages will expire before the group receives them, at its current rate of first
+	// deliveries (ReachedPerSecond). For a paused group that rate is 0.
 	ExpiringUnreached uint64 `json:"expiringUnreached"`
 }
 
@@ -467,7 +468,7 @@ type Story struct {
 	// CRC32C is the checksum of the body, 8 hexadecimal digits.
 	CRC32C string       `json:"crc32c"`
 	Groups []GroupStory `json:"groups"`
-	// Zones is set with ?verify=true, and has what each node read from its own disk.
+	// Zones is set with ?verify=true, and has the size and checksum of the message as each node read it from its own disk.
 	Zones []ZoneCopy `json:"zones,omitempty"`
 	// Verified is present with ?verify=true, and is true if all nodes hold the same bytes.
 	Verified *bool `json:"verified,omitempty"`

@@ -33,7 +33,6 @@ type zoneSetter interface {
 	SetIntendedZones(ctx context.Context, zones int) error
 }
 
-// topicSizer is a Backend that reports the stored size of topics.
 type topicSizer interface {
 	StoredBytes(topics []engine.TopicInfo) ([]uint64, error)
 }
@@ -63,7 +62,8 @@ func applyReply(ctx context.Context, x *request.Context, c engine.Command) (raft
 	return reply, nil
 }
 
-// inSlot counts the request against the limit on concurrent commands and calls do under the request timeout. Read the body first.
+// inSlot calls do under the request timeout, with the request counted against the limit on concurrent commands. The caller must have read
+// the request body, so that a slow client does not use up that limit.
 func inSlot(x *request.Context, do func(ctx context.Context) (any, *errs.Error)) (any, *errs.Error) {
 	if e := x.TakeSlot(); e != nil {
 		return nil, e

@@ -30,7 +30,6 @@ const (
 	clockPoll = 2 * time.Millisecond
 )
 
-// clock serves /v1/clock.
 type clock struct {
 	virtual bool
 	busy    []func(context.Context) bool
@@ -77,20 +76,20 @@ type clockWalk struct {
 	// wait is how long to wait for a consumer's progress. After deadline, the clock no longer waits.
 	wait     time.Duration
 	deadline time.Time
-	// startTime is the cluster time when the advance began.
+	// startTime is the cluster time at which this advance of the virtual clock began.
 	startTime string
 	groups    map[engine.GroupRef]*progress
 	pushes    progress
 }
 
-// progress tracks the consumers of one group, or the push deliveries, while the clock waits for them.
+// progress tracks the consumers of one group, or the push deliveries, while the virtual clock waits for them.
 type progress struct {
-	// since is when progress was last seen during the current step. done is the number of deliveries and acknowledgements at that
-	// time.
+	// since is when consumers last made progress during the virtual clock's current step. done is the number of deliveries and
+	// acknowledgements at that time.
 	since time.Time
 	done  uint64
-	// hung is set once a lease was held for too long; leases are then no longer waited for. absent is set if no consumer took the
-	// ready messages.
+	// hung is set once a consumer has held a lease for too long; the virtual clock then stops waiting for leases. absent is set if no
+	// consumer took the ready messages.
 	hung, absent bool
 }
 
@@ -150,7 +149,7 @@ func (w *clockWalk) queryDue() (engine.Answer, *errs.Error) {
 	return due, e
 }
 
-// busy reports whether the clock must wait for consumers before the next step.
+// busy reports whether the virtual clock must wait for consumers before it advances further.
 func (w *clockWalk) busy(due *engine.Answer, pushing bool) (busy bool) {
 	now := time.Now()
 	if w.wait == 0 || now.After(w.deadline) {
@@ -178,12 +177,12 @@ func (w *clockWalk) busy(due *engine.Answer, pushing bool) (busy bool) {
 			busy = busy || !a.absent
 		}
 	}
-	// The engine's query reports only recent leases. An older lease may belong to a push in progress or may be meant to expire, so before
-	// its first step the virtual clock also waits, for a limited time, while pushes are in progress.
+	// The engine's query reports only recent leases. An older lease may belong to a running push, or may be meant to expire. So before its
+	// first step, the virtual clock also waits for running pushes, for a limited time.
 	return busy || pushing && w.pushes.waited(now) < w.wait
 }
 
-// waited returns the time since the last progress.
+// waited returns the time since consumers last made progress, or since the first call if they have made none.
 func (a *progress) waited(now time.Time) time.Duration {
 	if a.since.IsZero() {
 		a.since = now

@@ -12,7 +12,6 @@ import (
 	"tercet.dev/tercet/server/wire"
 )
 
-// cluster serves /v1/node and /v1/cluster.
 type cluster struct {
 	members Members
 	version string

@@ -84,7 +84,8 @@ func rejectBody(x *request.Context) *errs.Error {
 	return request.Decode(body, &struct{}{})
 }
 
-// readChange returns the JSON object of a settings change: fixed for a route that implies one, such as pause, or else the body.
+// readChange returns the JSON object of a settings change. It is the argument fixed for a route that implies the change, such as pause, and
+// otherwise the request body.
 func readChange(x *request.Context, fixed []byte) ([]byte, *errs.Error) {
 	if fixed != nil {
 		return fixed, rejectBody(x)

@@ -126,7 +126,7 @@ func changeParked(x *request.Context, op engine.ParkedOp) (any, *errs.Error) {
 		}
 		command.Max = step
 		if len(ids) > 0 {
-			// A selection by message IDs has no cursor, so each step takes the next IDs of the list.
+			// Dead letters selected by message ID have no cursor, so each step takes the next IDs from the list.
 			n := min(step, len(ids))
 			command.Filter.IDs, ids = ids[:n], ids[n:]
 		}

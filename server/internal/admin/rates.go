@@ -14,9 +14,10 @@ import (
 
 // A rate is computed from two samples of a group's counters. Samples are kept between requests; the first request takes both itself.
 const (
-	// rateWindowMin is the shortest time between the two samples, and so the wait of the first request.
+	// rateWindowMin is the shortest time between the two counter samples that a rate is computed from. The first request for a group's
+	// rates waits this long.
 	rateWindowMin = 500 * time.Millisecond
-	// sampleInterval is how often a new sample is kept. Samples older than sampleTTL are discarded.
+	// sampleInterval is how often a new sample of a group's counters is kept. Samples older than sampleTTL are discarded.
 	sampleInterval = 10 * time.Second
 	sampleTTL      = 5 * time.Minute
 	// ratesMax limits the groups whose counter samples are kept for computing rates.
@@ -30,8 +31,9 @@ type sample struct {
 	arrived, acknowledged, reached uint64
 }
 
-// sampleOf counts the messages that arrived for the group, were acknowledged, and were reached (delivered at least once). A group
-// limited to one deployment has no arrival counter, so its arrivals are the reached plus the ready messages.
+// sampleOf counts the messages that arrived for the group, were acknowledged, and were reached (delivered at least once). For a group
+// limited to one deployment the engine counts no arrivals, so they are computed as the messages delivered at least once plus the ready
+// ones.
 func sampleOf(t *engine.TopicInfo, g *engine.GroupInfo, at time.Time) sample {
 	s := sample{at: at, incarnation: g.Incarnation, arrived: t.Next, acknowledged: g.Acknowledged, reached: g.Delivered - g.Redelivered}
 	if g.Settings.Deployment != "" {
@@ -40,13 +42,14 @@ func sampleOf(t *engine.TopicInfo, g *engine.GroupInfo, at time.Time) sample {
 	return s
 }
 
-// rates keeps two samples per group: the baseline, and the one that will replace it.
+// rates keeps two counter samples per group: the baseline that rates are computed from, and a later one that will replace it.
 type rates struct {
 	mu      sync.Mutex
 	byGroup map[engine.GroupRef][2]sample
 }
 
-// compare records a new sample and returns the baseline. ok is false if there is no baseline or it is too recent.
+// compare records a new sample of a group's counters, and returns the earlier sample to compute rates from. ok is false if there is none or
+// it is too recent.
 func (r *rates) compare(key engine.GroupRef, now sample) (base sample, ok bool) {
 	r.mu.Lock()
 	defer r.mu.Unlock()

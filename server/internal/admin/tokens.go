@@ -15,7 +15,6 @@ import (
 	"tercet.dev/tercet/server/wire"
 )
 
-// storedTokens reads the cluster's tokens.
 func storedTokens(ctx context.Context, x *request.Context) ([]auth.Token, *errs.Error) {
 	tokens, _, err := auth.Stored(func(q engine.Query) (engine.Answer, error) { return x.Backend.Query(ctx, q) })
 	if err != nil {
@@ -145,7 +144,7 @@ func revokeToken(x *request.Context) (any, *errs.Error) {
 	configured, others := configuredTokens(x)
 	left := slices.DeleteFunc(slices.Clone(stored), func(t auth.Token) bool { return t.Name == name })
 	found := len(left) < len(stored)
-	// An expiring admin token does not count: the cluster would have no administrator once it expires.
+	// Count only admin tokens that never expire. Otherwise the cluster would lose its last administrator when the token expires.
 	administers := func(t auth.Token) bool { return t.Everything(auth.Admin) && t.Expires.IsZero() }
 	administered := others || slices.ContainsFunc(left, administers) || slices.ContainsFunc(configured, administers)
 	open := x.R.URL.Query().Get("open")
@@ -157,7 +156,8 @@ func revokeToken(x *request.Context) (any, *errs.Error) {
 		e = errs.New(errs.Precondition, "cannot revoke the last non-expiring admin token while other tokens exist")
 		e.Hint = "create another non-expiring admin token, or revoke the other tokens first"
 	case len(left) == 0 && open != "true":
-		// Always ask for confirmation: other nodes may lack this node's configured tokens.
+		// Revoking the last replicated token always needs confirmation: it turns authentication off on nodes whose configuration has no
+		// tokens.
 		e = errs.New(errs.Precondition, "revoking the cluster's last token turns authentication off on every node that has no configured token")
 		e.Hint = "confirm with ?open=true (--open)"
 	}

@@ -30,7 +30,7 @@ type headConn struct {
 	s    *Server
 	addr netip.Addr
 	// silent and silentOfAddr are the connection's elements in the global and per-address lists of connections that have sent nothing yet.
-	// connections.mu guards them.
+	// The mutex of the type connections guards them.
 	silent, silentOfAddr *list.Element
 	// state is one of connSilent, connBusy, connIdle and connClosed.
 	state    atomic.Int32
@@ -40,7 +40,7 @@ type headConn struct {
 
 	mu     sync.Mutex
 	inHead bool
-	// line holds the start of the current, incomplete line; see bufferLine.
+	// line holds the start of a request head's current line, while that line is incomplete and spans several reads.
 	line                           []byte
 	sawRequestLine                 bool
 	hasLength, hasTransferEncoding bool
@@ -116,7 +116,7 @@ func (c *headConn) CloseWrite() error {
 	return nil
 }
 
-// expect turns scanning for a request head on or off, and resets the scan.
+// expect turns the request smuggling scan of request heads on or off, and resets its state.
 func (c *headConn) expect(head bool) {
 	c.mu.Lock()
 	c.inHead = head && !c.http2

@@ -64,8 +64,8 @@ func (k *connections) admit(c *headConn) bool {
 	return true
 }
 
-// evictLocked removes and returns the oldest silent connection of a list, if it was accepted before the given time. The caller closes
-// it.
+// evictLocked removes and returns the oldest connection from a list of those that have sent nothing yet, if it was accepted before the
+// given time. The caller closes it.
 func (k *connections) evictLocked(silent *list.List, before time.Time) *headConn {
 	for e := silent.Front(); e != nil; e = e.Next() {
 		c := e.Value.(*headConn)
@@ -114,8 +114,8 @@ func (k *connections) removeLocked(c *headConn) {
 	}
 }
 
-// closeIfIdle closes the silent connections that were accepted before the given time. If all others are idle, it closes them too. It
-// reports whether it closed every connection. A newer silent connection counts as busy.
+// closeIfIdle closes the connections that have sent nothing and were accepted before the given time. If all others are idle, it closes them
+// too. It reports whether it closed every connection. A newer connection that has sent nothing counts as busy.
 func (k *connections) closeIfIdle(before time.Time) bool {
 	settled := true
 	var ended []*headConn
@@ -154,7 +154,6 @@ func (k *connections) close() {
 	}
 }
 
-// count is the number of open connections.
 func (k *connections) count() int {
 	k.mu.Lock()
 	defer k.mu.Unlock()

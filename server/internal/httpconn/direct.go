@@ -18,9 +18,9 @@ import (
 	"tercet.dev/tercet/server/wire"
 )
 
-// direct is the direct loop, a fast path that serves a connection without net/http's server for as long as parse accepts its requests.
-// Nearly all queue requests qualify. At the first one that does not, net/http takes over the connection and the buffered bytes. Handlers
-// see net/http's usual types.
+// direct serves one connection on a fast path that bypasses net/http's server, for as long as the requests are plain HTTP/1.1 ones. Nearly
+// all queue requests qualify. At the first one that does not, net/http takes over the connection and the buffered bytes. Handlers see
+// net/http's usual types.
 type direct struct {
 	s    *Server
 	conn *headConn
@@ -46,7 +46,7 @@ type direct struct {
 	// requestsAtCheck is the connection's request count at the last check for a disconnect.
 	requestsAtCheck uint32
 
-	// now caches the time at which the current request was parsed, or the last one finished.
+	// now caches the time at which the current request was parsed, or the previous request finished.
 	now time.Time
 	// readUntil and writeUntil are the connection's deadlines, zero when unknown.
 	readUntil, writeUntil time.Time
@@ -116,8 +116,8 @@ func (d *direct) await() bool {
 	}
 }
 
-// extend sets a deadline to now plus by, and returns it. It keeps the old deadline if that is within 1/64 of by, because setting one
-// costs as much as parsing a request.
+// extend sets a connection deadline to now plus the duration by, and returns it. It keeps the old deadline if that is off by at most 1/64
+// of the duration, because setting a deadline costs as much as parsing a request.
 func (d *direct) extend(until time.Time, by time.Duration, set func(time.Time) error) time.Time {
 	if until.Sub(d.now) > by-by/64 {
 		return until

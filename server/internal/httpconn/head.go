@@ -7,7 +7,7 @@ import (
 // headLineMax is how much of a line is buffered if it spans reads. It is enough to recognise Content-Length and Transfer-Encoding.
 const headLineMax = 64
 
-// scanHead scans the next bytes of a request head, and reports false if the head is ambiguous.
+// scanHead scans the next bytes of a request head, and reports false if a proxy could parse the head differently (request smuggling).
 func (c *headConn) scanHead(p []byte) bool {
 	for c.inHead {
 		end := bytes.IndexByte(p, '\n')
@@ -29,7 +29,8 @@ func (c *headConn) scanHead(p []byte) bool {
 	return true
 }
 
-// bufferLine appends to the incomplete line. It truncates at headLineMax but always keeps the last byte, for the check for CR.
+// bufferLine appends p to the incomplete line of a request head. It truncates the line at headLineMax but always keeps the last byte, to
+// check that CR precedes the LF.
 func (c *headConn) bufferLine(p []byte) {
 	if len(p) == 0 {
 		return
@@ -45,7 +46,7 @@ func (c *headConn) bufferLine(p []byte) {
 	c.line[len(c.line)-1] = p[len(p)-1]
 }
 
-// endOfLine checks a complete line, given without its LF, and reports whether it is acceptable.
+// endOfLine checks a complete line of a request head, given without its LF, and reports whether it is acceptable.
 func (c *headConn) endOfLine(line []byte) bool {
 	if len(line) == 0 || line[len(line)-1] != '\r' {
 		return false
@@ -74,7 +75,7 @@ func (c *headConn) endOfLine(line []byte) bool {
 	return !c.hasLength || !c.hasTransferEncoding
 }
 
-// namesHeader reports whether the line is the header of that name.
+// namesHeader reports whether a header line has the given header name.
 func namesHeader(line []byte, name string) bool {
 	if len(line) < len(name)+1 || line[len(name)] != ':' {
 		return false

@@ -7,8 +7,8 @@ import (
 	"time"
 )
 
-// listener enforces the connection limits and can stop without resetting accepted connections (see refuse). Its Accept gives net/http
-// the connections that this package's own HTTP/1.1 loop does not serve.
+// listener enforces the connection limits and can stop without resetting the connections in the kernel's accept queue. Its Accept gives
+// net/http the connections that this package's own HTTP/1.1 loop does not serve.
 type listener struct {
 	net.Listener
 	s *Server
@@ -87,7 +87,7 @@ func (l *listener) acceptNext() (*headConn, error) {
 		}
 		conn := &headConn{Conn: c, s: l.s, accepted: time.Now(), inHead: true}
 		if l.s.config.TLS != nil {
-			// TLS ends here, so that headConn scans clear text.
+			// Terminate TLS here, below net/http, so that the request smuggling scan sees clear text.
 			conn.raw, conn.Conn = c, tls.Server(c, l.s.config.TLS)
 		}
 		if l.s.connections.admit(conn) {
@@ -95,7 +95,7 @@ func (l *listener) acceptNext() (*headConn, error) {
 		}
 		l.s.refused.Add(1)
 		if l.s.config.TLS == nil {
-			// The rejection fits the socket buffer, so a client that does not read cannot block the accept loop.
+			// The error response fits the socket buffer, so a client that does not read cannot block the accept loop.
 			c.SetWriteDeadline(time.Now().Add(50 * time.Millisecond))
 			_, _ = c.Write(l.s.config.TooMany)
 		}
@@ -114,8 +114,8 @@ func (l *listener) refuse() bool {
 	return l.refusing
 }
 
-// nextFromBacklog returns a connection taken from the kernel's accept queue at shutdown, or else err. After the last one it blocks until
-// Close, because net/http treats an earlier accept error as a failure.
+// nextFromBacklog returns the next of the connections that were in the kernel's accept queue at shutdown, or err if shutdown has not begun.
+// After the last one it blocks until Close, because net/http would treat an accept error before that as a failure.
 func (l *listener) nextFromBacklog(err error) (net.Conn, error) {
 	l.mu.Lock()
 	refusing := l.refusing

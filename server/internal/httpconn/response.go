@@ -76,7 +76,6 @@ func (w *Response) SetWriteDeadline(t time.Time) error {
 	return w.d.conn.SetWriteDeadline(t)
 }
 
-// end completes the response.
 func (w *Response) end() error {
 	w.WriteHeader(http.StatusOK)
 	return w.send(nil, true)
@@ -170,13 +169,14 @@ func (w *Response) Memo() any { return w.d.memo }
 // SetMemo caches a value derived only from the request's headers, for later requests on the connection that repeat them.
 func (w *Response) SetMemo(v any) { w.d.memo = v }
 
-// Untouched reports whether the shortcut Created may write the response: the request body has been read, and no header is set.
+// Untouched reports whether the request body has been read and no response header is set, so that the method Created may write the response
+// directly.
 func (w *Response) Untouched() bool {
 	return !w.headSent && len(w.header) == 0 && w.d.body.left == 0 && w.err == nil
 }
 
-// Created writes the 201 response to a send. The bytes are the same as through Header and Write, but the header map would double this
-// package's cost per request.
+// Created writes the 201 response to a single-message publish. The bytes are the same as through Header and Write, but filling the header
+// map would double this package's cost per request.
 func (w *Response) Created(position, term uint64, zones int, id, requestID string) {
 	b := append(w.buf.b, "HTTP/1.1 201 Created\r\nContent-Type: "+wire.MediaJSON+"\r\n"+wire.HeaderPosition+": "...)
 	b = strconv.AppendUint(b, position, 10)

@@ -71,7 +71,8 @@ func (x *Context) CountPublish(n int) *errs.Error {
 // refund returns the bytes of a rejected publish to the token's daily quota.
 func (x *Context) refund() {
 	if use := x.metered; use.Bytes > 0 && use.Limits.BytesPerDay > 0 {
-		// Clear Publish in the refund request: a leader of an older release ignores the refund flag Back, and would count a second publish.
+		// Mark the usage as a refund (Back) and not as a publish. A leader of an older release ignores the refund flag, and would otherwise
+		// count a second publish.
 		x.metered, use.Back, use.Publish = auth.Use{}, true, false
 		_ = x.count(use)
 	}
@@ -101,7 +102,7 @@ func (x *Context) count(use auth.Use) *errs.Error {
 	return e
 }
 
-// askMeter has the leader count the usage. ok is false if there is no leader or it did not respond.
+// askMeter asks the leader to count a token's usage against its limits. ok is false if there is no leader or it did not respond.
 func (x *Context) askMeter(use *auth.Use) (v auth.Verdict, ok bool) {
 	b, ok := x.Backend.(leaderAsker)
 	if !ok {

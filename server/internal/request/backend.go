@@ -19,7 +19,7 @@ type Backend interface {
 	Status() raft.Status
 }
 
-// leaderAsker is a Backend through which a server can send a request to the leader's server.
+// leaderAsker is a Backend that can pass a request to the HTTP server on the leader.
 type leaderAsker interface {
 	OnAsk(subject string, answer func(question []byte) ([]byte, error))
 	AskLeader(ctx context.Context, subject string, question []byte) ([]byte, error)

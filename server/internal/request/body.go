@@ -16,7 +16,7 @@ const FirstRead = 4 << 10
 
 const rateEnforcedAfter = 250 * time.Millisecond
 
-// ReadBody reads a request body that the server parses: like ReadRaw, but it also decompresses it.
+// ReadBody reads a request body that the server will parse, and decompresses it according to its Content-Encoding.
 func (x *Context) ReadBody(dst []byte, max int) ([]byte, *errs.Error) {
 	if e := x.DecodeBody(); e != nil {
 		return dst, e
@@ -43,8 +43,8 @@ func (x *Context) ReadRaw(dst []byte, max int) ([]byte, *errs.Error) {
 	if length > 0 {
 		room = min(room, int(length))
 	}
-	// The first read is charged but never rejected, so that slow clients with large bodies cannot block small messages or lease
-	// extensions.
+	// Count the first read's buffer against the memory budget even if that is exhausted, so that slow clients with large bodies cannot
+	// block small messages or lease extensions.
 	x.ChargeBytes(int64(room))
 	if cap(dst)-len(dst) < room {
 		dst = append(make([]byte, 0, len(dst)+room), dst...)
@@ -107,9 +107,9 @@ func (env *Env) transferTime(n int64) time.Duration {
 	return env.TransferGrace + time.Duration(n)*time.Second/time.Duration(env.TransferRate)
 }
 
-// SetReadDeadline holds a client that has sent n bytes since start to the minimum transfer rate. It also moves the write deadline:
-// net/http counts that from the request's headers, and with HTTP/2 cancels the request when it passes. Errors are ignored: they occur
-// only in tests without a connection.
+// SetReadDeadline sets the read deadline that enforces the minimum transfer rate, for a client that has sent n bytes since start. It also
+// moves the write deadline: net/http counts that from the request's headers, and with HTTP/2 cancels the request when it passes. Errors are
+// ignored: they occur only in tests without a connection.
 func (x *Context) SetReadDeadline(start time.Time, n int64) {
 	c, t := http.NewResponseController(x.W), start.Add(x.transferTime(n))
 	_ = c.SetReadDeadline(t)

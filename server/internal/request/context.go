@@ -33,7 +33,7 @@ type Env struct {
 	// TransferRate is the minimum transfer rate, in bytes per second.
 	TransferRate int64
 	Load         Load
-	// Drained ends when the server begins to drain.
+	// Drained is a context that is cancelled when the server begins its graceful shutdown.
 	Drained context.Context
 
 	meters   auth.Meters
@@ -94,7 +94,7 @@ type Context struct {
 	Principal *auth.Principal
 
 	id string
-	// metered is the usage that a publish was charged, for a refund if it fails.
+	// metered is the usage that this publish was charged against the token's limits. It is refunded if the publish fails.
 	metered auth.Use
 	// bytes is the request's share of the memory budget. slot is set while it counts against the limit on concurrent commands.
 	bytes int64

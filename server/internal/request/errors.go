@@ -18,14 +18,14 @@ import (
 	"tercet.dev/tercet/server/wire"
 )
 
-// retryAfterDefault is the Retry-After of an error that has none of its own. An election or a full queue lasts about this long, and
-// the header has no finer unit.
+// retryAfterDefault is the Retry-After of an error that has none of its own. An election or an overload lasts about this long, and the
+// header has no finer unit.
 const retryAfterDefault = time.Second
 
 // Status returns the HTTP status of an error.
 //
-// A publish never gets 502 or 503, which the Vercel SDK misinterprets (decision 27). It gets 429 instead if it had no effect. An
-// unknown outcome is 500, or 504 if the server's own deadline passed.
+// A publish never gets 502 or 503, which the Vercel SDK misinterprets. It gets 429 instead if it had no effect. An unknown outcome is 500,
+// or 504 if the server's own deadline passed.
 func Status(e *errs.Error, publish bool) int {
 	info := e.Code.Info()
 	if info.Outcome == errs.Unknown {
@@ -79,7 +79,7 @@ func (x *Context) Fail(e *errs.Error) {
 	}
 }
 
-// retrySeconds rounds up, because an early retry would be rejected again.
+// retrySeconds converts a delay to whole seconds for Retry-After. It rounds up, because an early retry would be rejected again.
 func retrySeconds(d time.Duration) int64 {
 	return int64(math.Ceil(cmp.Or(max(d, 0), retryAfterDefault).Seconds()))
 }

@@ -58,7 +58,7 @@ func (x *Context) ReadJSON(document any) *errs.Error {
 	return DecodeUTF8(buf.B, document)
 }
 
-// DecodeUTF8 is Decode, but rejects a body that is not valid UTF-8.
+// DecodeUTF8 decodes one JSON object into document, as Decode does, but rejects a body that is not valid UTF-8.
 func DecodeUTF8(body []byte, document any) *errs.Error {
 	if !utf8.Valid(body) {
 		return errs.New(errs.InvalidBody, "the body is not UTF-8")
@@ -82,7 +82,7 @@ func Decode(body []byte, document any) *errs.Error {
 
 // describeJSONError returns a message suffix that names the field that could not be decoded, or "".
 func describeJSONError(err error) string {
-	const shown = 100 // the client chooses the name, which may be long
+	const shown = 100 // maximum length of a field name quoted in the error, since the client chooses it
 	if name, ok := strings.CutPrefix(err.Error(), "json: unknown field "); ok && len(name) < shown {
 		return ": unknown field " + name
 	}

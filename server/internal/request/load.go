@@ -46,7 +46,7 @@ func (x *Context) ChargeBytes(n int64) {
 // body, so that slow clients do not use up the limit.
 func (x *Context) TakeSlot() *errs.Error {
 	if x.slot {
-		return nil // the request is already counted, until Release
+		return nil // the request already counts against the concurrency limit
 	}
 	l := &x.Load
 	if x.LongPoll {

@@ -28,7 +28,7 @@ func alphanumeric(also string) (set byteSet) {
 	return set
 }
 
-// spans reports whether s is not empty and has only bytes of the set.
+// spans reports whether s is not empty and consists only of bytes in the set.
 func (set *byteSet) spans(s string) bool {
 	for i := 0; i < len(s); i++ {
 		if !set[s[i]] {
