@@ -55,12 +55,12 @@ func (n *Node) Backup(ctx context.Context) (*Backup, error) {
 	return b, nil
 }
 
-// copyTail copies the log from the checkpoint up to a new entry. That entry follows every acknowledged one, and every entry
-// that has rows in the checkpoint.
+// copyTail proposes an empty entry, and copies the log from the checkpoint up to it into the backup. That entry follows every acknowledged
+// entry, and every entry that has rows in the checkpoint.
 func (n *Node) copyTail(ctx context.Context, b *Backup) error {
 	barrier, err := n.Propose(ctx, Proposal{Command: (&engine.Tick{}).AppendTo(nil)})
 	if errs.CodeOf(err) == errs.OutcomeUnknown {
-		err = errs.Of(errs.NoLeader).With(err) // the failed command was only a tick, so the caller can safely retry
+		err = errs.Of(errs.NoLeader).With(err) // the command that failed was an empty one (Tick), so the caller can safely retry
 	}
 	if err == nil {
 		err = n.replica.WaitApplied(ctx, barrier.Index)
@@ -119,7 +119,7 @@ func (b *Backup) Close() error {
 	return b.export.Close()
 }
 
-// replayTail applies the entries of a log tail.
+// replayTail applies the log entries that a backup holds after its checkpoint.
 func replayTail(eng *engine.Engine, tail io.Reader) error {
 	r := bufio.NewReader(tail)
 	var fx engine.Effects

@@ -38,7 +38,7 @@ const kindIntroduce = peer.KindUser + 48
 // introduceEvery is how often a bootstrapping node polls its peers.
 const introduceEvery = 100 * time.Millisecond
 
-// joinEvery is how often a node asks for admission.
+// joinEvery is how often a node asks the members to admit it to the cluster.
 const joinEvery = 500 * time.Millisecond
 
 // introduction is the bootstrap or join request that a node sends before it is in a cluster, and also the response.
@@ -48,7 +48,7 @@ type introduction struct {
 	ID   engine.NodeID `json:"id"`
 	Zone string        `json:"zone"`
 	Addr string        `json:"addr"`
-	// Level is the highest feature level the node's release knows.
+	// Level is the highest feature level that the node's release supports.
 	Level *uint32 `json:"level,omitempty"`
 	// View maps the names of the bootstrap peers to their identities, once all are known.
 	View map[string]engine.NodeID `json:"view,omitempty"`
@@ -59,13 +59,13 @@ type introduction struct {
 	Cluster      string                   `json:"cluster,omitempty"`
 	Members      map[engine.NodeID]string `json:"members,omitempty"`
 	Leader       string                   `json:"leader,omitempty"`
-	// Admitted says that the asking node is a member.
+	// Admitted is set in a response if the requesting node is a member of the cluster.
 	Admitted bool `json:"admitted,omitempty"`
 	// Applied says whether the answering node's applied configuration lists the asking node.
 	Applied membership `json:"applied,omitzero"`
-	// Known is the member that has the requesting node's name but another incarnation.
+	// Known is set in a response to the ID of a member that has the requesting node's name but another data directory (incarnation).
 	Known engine.NodeID `json:"known,omitempty"`
-	// Taken is the member with another name that is listed at the requesting node's address.
+	// Taken is set in a response to the ID of a member that has another name but is listed at the requesting node's address.
 	Taken engine.NodeID `json:"taken,omitempty"`
 	// NeedLevel is the cluster's feature level, set if the requesting node's release is too old for it.
 	NeedLevel uint32 `json:"needLevel,omitempty"`
@@ -306,16 +306,16 @@ func (n *Node) agreeOnPeers(ctx context.Context) (hraft.Configuration, error) {
 			case a.Bootstrapped:
 				return hraft.Configuration{}, errBootstrapped
 			case f.view() != nil && f.view()[p.Name] != a.ID:
-				// The peer was wiped, so start over. Discarding the collected identities between rounds is safe, because a node bootstraps
-				// only on the responses of a single round. For two nodes to bootstrap differently, each would have to respond to the other
-				// before its own round began, which is impossible.
+				// The peer's data directory was wiped, so collect the peers' identities again. Discarding them between polling rounds is
+				// safe, because a node bootstraps only on the responses of a single round. For two nodes to bootstrap differently, each
+				// would have to respond to the other before its own round began, which is impossible.
 				f = begin()
 				break round
 			}
 			n.directory.PutLevel(a.ID, a.Level)
 			f.saw(a.ID, len(n.cfg.Peers))
 			if view := f.view(); view != nil {
-				// The first peer to bootstrap connects at once, and must not be rejected as unknown.
+				// Add the peers to the peer table now: the first one to bootstrap connects at once, and must not be rejected as unknown.
 				n.mesh.SetPeers(transport.Peers(n.configurationOf(view)))
 				if maps.Equal(view, a.View) {
 					agreed++
@@ -406,8 +406,8 @@ func (n *Node) join(ctx context.Context, members []string) error {
 				n.admitted(a)
 				return nil
 			}
-			// Another incarnation of this node's name is a member, so the directory was wiped. The exception is the incarnation that a
-			// repair replaced, which a lagging member may still list.
+			// A member has this node's name but another incarnation, so this node's data directory was wiped. The exception is the
+			// incarnation that a repair replaced, which a lagging member may still list.
 			if a.Known != "" && a.Known != n.dir.Identity.Replaces {
 				return n.wiped(a)
 			}

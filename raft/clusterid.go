@@ -13,7 +13,7 @@ import (
 // all of them, so the first ID in its state may be outdated. The authoritative ID is the one in node.json or, for a joining node, the
 // one it was given on admission.
 
-// checkClusterID compares the replayed state with node.json at start.
+// checkClusterID compares, at start, the cluster ID in the replayed state with the one in node.json.
 func (n *Node) checkClusterID() error {
 	have, ident := n.replica.Engine.ClusterID(), n.dir.Identity
 	switch {

@@ -15,7 +15,7 @@ import (
 // exchangeEvery is how often nodes exchange status messages.
 const exchangeEvery = 500 * time.Millisecond
 
-// exchange periodically sends this node's status to the others and records theirs, until the node stops.
+// exchange periodically sends this node's status message to the other nodes and records theirs, until the node stops.
 func (n *Node) exchange() {
 	t := time.NewTicker(exchangeEvery)
 	defer t.Stop()
@@ -96,7 +96,7 @@ func (n *Node) ownStatus() directory.Status {
 		Expected: n.directory.Invitations(n.now())}
 }
 
-// space returns the free bytes of the data directory and the reserve, the free space below which publishes are refused.
+// space returns the free bytes of the data directory, and the disk reserve: the free space below which publishes are refused.
 func (n *Node) space() (free, reserve int64) {
 	s, err := n.wal.Space()
 	if err != nil {
@@ -109,7 +109,7 @@ func (n *Node) space() (free, reserve int64) {
 // diskStatusAgeMax is the age after which a node's reported free space is ignored.
 const diskStatusAgeMax = 10 * time.Second
 
-// noteDisk records whether any in-sync node's free space has dropped to its reserve.
+// noteDisk records whether any in-sync node's free space has dropped to its disk reserve, so that publishes must be refused.
 func (n *Node) noteDisk() {
 	set := n.replica.InSync()
 	if set == nil {

@@ -25,8 +25,8 @@ const (
 	kindQueryHere
 )
 
-// take sees each forwarded request in arrival order. It passes commands to the leader service in that order, and reports whether it handled
-// the request.
+// take is called for each request that another node forwards, in arrival order. It passes commands to the leader's proposal queue in that
+// order, and reports whether it handled the request.
 func (n *Node) take(r *peer.Request) bool {
 	if r.Kind == kindQuery {
 		if q, err := engine.DecodeQuery(r.Body); err == nil && q.Wait > 0 {
@@ -36,11 +36,11 @@ func (n *Node) take(r *peer.Request) bool {
 	return r.Kind == proposal.KindCommand && n.running() && n.replica.Service.Take(r)
 }
 
-// forward handles the forwarded requests that take did not consume.
+// forward handles the requests that other nodes forward and that need no ordering, such as reads, status messages and membership changes.
 func (n *Node) forward(ctx context.Context, from peer.Remote, kind peer.Kind, body []byte) ([]byte, error) {
 	switch {
 	case kind == proposal.KindCommand:
-		return proposal.NotServing(), nil // the command was not accepted on arrival, because the node was not running
+		return proposal.NotServing(), nil // a command reaches this handler only if the node was not running when it arrived
 	case n.running():
 	case kind == kindAdmin:
 		return json.Marshal(adminReplyOf(errs.Of(errs.NotLeader))) // tells the sender that nothing happened, so it can retry

@@ -13,7 +13,7 @@ import (
 	"tercet.dev/tercet/raft/internal/proposal"
 )
 
-// drainPoll is the polling interval of Leave and Drain.
+// drainPoll is how often a graceful shutdown (Leave and Drain) checks its progress.
 const drainPoll = 2 * time.Millisecond
 
 // Leave is the first half of a shutdown. Afterwards the cluster no longer depends on the node, which keeps serving.
@@ -118,7 +118,8 @@ func (n *Node) Drain(ctx context.Context) error {
 }
 
 const (
-	// handOverTries is the number of leadership transfers that a stopping leader attempts. It serves for handOverRest between them.
+	// handOverTries is the number of leadership transfers that a stopping leader attempts. Between two attempts it serves requests for the
+	// duration handOverRest.
 	handOverTries = 8
 	handOverRest  = 400 * time.Millisecond
 )
@@ -137,7 +138,7 @@ func (n *Node) handOver(ctx context.Context) error {
 			}
 			// There is no leader, and this node may be elected next, so keep waiting.
 		case !leads:
-			// The leader proposes the removal from the in-sync set; a follower asks it to.
+			// Leave the in-sync set. A leader proposes that itself, and a follower forwards the command to the leader.
 			if err := n.leaveSet(ctx); err != nil {
 				return err
 			}

@@ -67,7 +67,8 @@ func (n *Node) stepMembership() {
 	}
 	n.replica.StepZones()
 	if own := hraft.ServerAddress(n.cfg.PeerAddr); len(config.Servers) == 1 && config.Servers[0].Address != own {
-		// Correct the address of a single-node cluster, which often starts on loopback.
+		// This is a single-node cluster whose address has changed, as when it first ran on loopback. Update the address in the
+		// configuration.
 		n.change("moving", func() hraft.IndexFuture { return n.replica.Raft.AddNonvoter(hraft.ServerID(n.id), own, 0, 0) })
 		return
 	}
@@ -75,7 +76,8 @@ func (n *Node) stepMembership() {
 	for _, s := range config.Servers {
 		id := engine.NodeID(s.ID)
 		at := n.mesh.At(peerID(id))
-		// Raft rejects duplicate addresses, so an address that another member had must wait until that member's entry is updated.
+		// Raft rejects duplicate addresses, so a node that moved to another member's old address must wait until that member's address is
+		// updated.
 		taken := slices.ContainsFunc(config.Servers, func(o hraft.Server) bool { return string(o.Address) == at })
 		if at != "" && !taken && at == n.alternativeAddr(peerID(id)) {
 			moving = func() hraft.IndexFuture {
@@ -111,8 +113,8 @@ func (n *Node) stepMembership() {
 	}
 }
 
-// admit adds a joining node as a non-voter. It returns nil if the feature level has risen beyond the node's since it asked. The level
-// cannot rise after this check, because Finalize waits for the change in progress.
+// admit adds a joining node as a non-voter. It returns nil if the cluster's feature level has risen beyond what the node supports since it
+// asked to join. The level cannot rise after this check, because Finalize waits for the change in progress.
 func (n *Node) admit(st joiner) hraft.IndexFuture {
 	if c, _ := n.directory.Get(st.id); c.LevelKnown() && n.tooOld(*c.Level) {
 		return nil
@@ -127,7 +129,8 @@ func placeTaken(members []hraft.Server, st joiner) bool {
 	})
 }
 
-// change runs a configuration change in a new goroutine, unless one is in progress. do returns nil to cancel the change.
+// change runs a configuration change in a new goroutine, unless one is in progress. The function do starts the change, or returns nil to
+// cancel it.
 func (n *Node) change(what string, do func() hraft.IndexFuture) {
 	if !n.changing.CompareAndSwap(false, true) {
 		return
@@ -289,8 +292,8 @@ func (n *Node) administer(ctx context.Context, a adminRequest) error {
 	case "remove":
 		return n.remove(ctx, a.Name, true)
 	case "replace":
-		// Invite the name even if the removal's outcome is unknown: a node that requested its own replacement cannot ask again once the
-		// removal commits.
+		// Invite a new node of this name to join even if the removal's outcome is unknown: a node that requested its own replacement cannot
+		// ask again once the removal commits.
 		err := n.remove(ctx, a.Name, false)
 		if err == nil || errs.CodeOf(err) == errs.OutcomeUnknown {
 			n.directory.Invite(a.Name, now.Add(directory.InvitationLife))
@@ -332,7 +335,7 @@ func (n *Node) remove(ctx context.Context, name string, must bool) error {
 	return n.replica.Remove(ctx, id)
 }
 
-// validName checks a node id.
+// validName reports whether name is a valid node name.
 func validName(name string) bool {
 	if name == "" || len(name) > 64 {
 		return false

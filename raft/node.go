@@ -39,8 +39,8 @@ type testHooks struct {
 	fs   vfs.FS
 	dial func(ctx context.Context, address string) (net.Conn, error)
 	wall func() time.Time
-	// oneDisk is set if the WAL's and the store's file systems (disk and fs) show the same files. inLogBytes overrides
-	// engine.Options.InLogBytes.
+	// oneDisk is set if the WAL's and the store's file systems (disk and fs) show the same files. inLogBytes overrides the engine's option
+	// InLogBytes.
 	oneDisk    bool
 	inLogBytes int64
 	// checkpointLogBytes overrides engine.Options.CheckpointLogBytes.
@@ -50,11 +50,12 @@ type testHooks struct {
 	direct       wal.DirectMode
 	// installGrace overrides how long the log is kept after a snapshot was sent, when not zero.
 	installGrace time.Duration
-	// parkSlice, if not zero, overrides parkSliceMax and disables all other renewals of long polls.
+	// parkSlice, if not zero, overrides how long a long poll waits before it is resent under a new sequence number, and disables resending
+	// for any other reason.
 	parkSlice time.Duration
 	// forwardMax overrides the limit on forwarded requests in progress, when not zero.
 	forwardMax int
-	// levelMax, when not nil, is the highest feature level the node claims to know: an older release.
+	// levelMax, when not nil, is the highest feature level that the node claims to support, to simulate an older release.
 	levelMax *uint32
 	// keepAlive overrides the keep-alive interval of client sessions, when not zero.
 	keepAlive time.Duration
@@ -63,7 +64,8 @@ type testHooks struct {
 	raftTimeout time.Duration
 	// repairPatience overrides rebuild.Patience, when not zero.
 	repairPatience time.Duration
-	// noWatermark acknowledges publishes once a majority has them, deliberately violating R4.
+	// noWatermark acknowledges publishes once a majority has them, without waiting for the in-sync zones, which deliberately violates
+	// invariant R4.
 	noWatermark bool
 	// quorumCheck wraps the quorum check that reads wait for.
 	quorumCheck func(replica.QuorumCheck) replica.QuorumCheck
@@ -94,7 +96,7 @@ type Node struct {
 
 	// leaderCtx is cancelled when this node learns that the leader has changed or that there is none.
 	leaderCtx       atomic.Pointer[context.Context]
-	cancelLeaderCtx context.CancelFunc // used only by tick
+	cancelLeaderCtx context.CancelFunc // cancels leaderCtx; only the goroutine that runs the periodic checks uses it
 
 	// draining is set when Leave begins a graceful stop, and drained when Drain begins to reject requests.
 	draining, drained atomic.Bool
@@ -102,11 +104,12 @@ type Node struct {
 	changing          atomic.Bool // a membership change is under way
 	clusterID         atomic.Pointer[string]
 
-	// peerEvents wakes tick when a peer connection comes up or is refused.
+	// peerEvents wakes the goroutine that runs the periodic checks when a peer connection comes up or is refused.
 	peerEvents   chan struct{}
 	exchangeKick chan struct{}
 
-	// listedAt is the index of the latest committed configuration known to list this node. After the start, only watchRemoval uses it.
+	// listedAt is the index of the latest committed configuration known to list this node. After the start, only the goroutine that watches
+	// for this node's removal uses it.
 	listedAt uint64
 
 	// membersNext is when the next membership step is due. Only the tick goroutine uses it.
@@ -115,7 +118,7 @@ type Node struct {
 
 	// broadcast is the handler set by OnBroadcast.
 	broadcast atomic.Pointer[func([]byte) []byte]
-	// asked holds the handlers set by OnAsk, by subject.
+	// asked holds the handlers for other nodes' requests (see OnAsk), by subject.
 	asked sync.Map // string → func([]byte) ([]byte, error)
 
 	joinersMu sync.Mutex
@@ -123,7 +126,7 @@ type Node struct {
 	joiners map[string]joiner
 
 	bootstrapping atomic.Pointer[bootstrapView]
-	quiet         sync.Map // time of the last log line, by logEvery's key
+	quiet         sync.Map // time of the last rate-limited warning, by the warning's key
 
 	tasks *tasks.Group
 	done  chan struct{}
@@ -349,7 +352,7 @@ func (n *Node) openStorage() error {
 		return err
 	}
 	if entries, _, err := n.replica.Stored(); err == nil && !entries && cfg.Repair && n.dir.Identity.Cluster != "" {
-		// The log was emptied by a snapshot install, and that snapshot is gone.
+		// A snapshot install emptied the log, but the store does not hold that snapshot, so the store has lost data.
 		return &engine.CorruptError{File: store.Dir, Detail: "holds no checkpoint"}
 	}
 	if have := n.replica.Engine.Level(); have > n.levelMax() {
@@ -371,7 +374,7 @@ func (n *Node) queueBytes() int64 {
 	return max(n.cfg.MemoryBudget/8, 16<<20)
 }
 
-// alternativeAddr returns an alternative address to try for a node that may have moved from its configured one.
+// alternativeAddr returns another address to dial for a node that may have moved from its address in the Raft configuration.
 func (n *Node) alternativeAddr(id peer.ID) string {
 	status, heard := n.directory.Get(engine.NodeID(id))
 	if !heard.IsZero() {
@@ -384,10 +387,10 @@ func (n *Node) alternativeAddr(id peer.ID) string {
 	return chooseAddr(n.mesh.Peers()[id], status.Peer, listed, n.now())
 }
 
-// chooseAddr picks an alternative address for a node that has sent no status since this process started. configured is its address in the
-// Raft configuration, told the one that it reported before the restart, and listed the one in Config.Peers; the last two may be empty.
-// listed is newer if all nodes moved at once, while told is usually newer if it differs from configured. If members swapped addresses,
-// either can be right, so the result alternates between the two every second.
+// chooseAddr picks another address to dial for a node that has sent no status message since this process started. configured is its address
+// in the Raft configuration. told is the address that it last reported before this process restarted, and listed the one in Config.Peers;
+// both may be empty. listed is the newer one if all nodes moved at once, while told is usually the newer one if it differs from configured.
+// If members swapped addresses, either can be right, so the result alternates between the two every second.
 func chooseAddr(configured, told, listed string, now time.Time) string {
 	if listed != "" && (told == "" || told == configured || now.Unix()%2 == 0) {
 		return listed

@@ -11,7 +11,7 @@ import (
 	"tercet.dev/tercet/internal/limits"
 )
 
-// othersWindow is how long a publish counts as concurrent traffic, which makes partPacer throttle downloads.
+// othersWindow is how long after a publish downloads of large messages stay rate-limited.
 const othersWindow = 250 * time.Millisecond
 
 // partPacer rate-limits downloads of large messages while other clients publish. Unthrottled, a few downloads use all CPUs and make
@@ -20,7 +20,7 @@ type partPacer struct {
 	limiter *rate.Limiter
 
 	mu     sync.Mutex
-	since  time.Time // start of the current window
+	since  time.Time // start of the current window in which publishes are counted
 	seen   uint64    // number of applied log entries with messages when the window began
 	others bool      // whether the previous window had any publishes
 }
@@ -30,7 +30,8 @@ func newPartPacer() *partPacer {
 	return &partPacer{limiter: rate.NewLimiter(rate.Limit(perSecond), limits.PartBytes)}
 }
 
-// wait blocks until the next part may be sent. appended is the number of entries with messages that the node has applied.
+// wait blocks until the next part of a large message may be sent. appended is the number of entries with messages that the node has
+// applied.
 func (p *partPacer) wait(ctx context.Context, now time.Time, appended uint64) error {
 	p.mu.Lock()
 	if now.Sub(p.since) >= othersWindow {

@@ -93,7 +93,7 @@ func (n *Node) newCall(p Proposal) (*proposal.Call, error) {
 	return c, nil
 }
 
-// release returns the messages of a receive whose client has gone without seeing them.
+// release ends the leases of the messages that a receive got after its client had gone, so that they can be delivered again.
 func (n *Node) release(receive []byte, ds []engine.Delivery) {
 	var topic, group string
 	op := engine.Extend // extending a lease by zero ends it
@@ -104,7 +104,7 @@ func (n *Node) release(receive []byte, ds []engine.Delivery) {
 			op = engine.TakeBack
 		}
 	case *engine.ReceiveID:
-		topic, group = cmd.Topic, cmd.Group // not TakeBack: if it took over a routed lease, that delivery was the previous holder's and must still count
+		topic, group = cmd.Topic, cmd.Group // a receive by ID may have taken over a push's lease, whose delivery must still count, so do not use TakeBack, which would undo the count
 	default:
 		n.log.Warn("cannot release the messages of an abandoned receive", "error", err)
 		return

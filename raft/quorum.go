@@ -63,7 +63,8 @@ func (n *Node) quorum() quorumView {
 	}
 	slices.Sort(q.lostVoters)
 	leader := n.replica.RaftLeader()
-	// A leader without a majority is about to step down, so do not report it. A follower trusts any leader that it can reach.
+	// Report a leader only if it is reachable. If this node is the leader but has no majority, it is about to step down and is not reported
+	// either.
 	if id := leader; !slices.Contains(q.unreachable, id) && (id != n.id || q.majority()) {
 		q.leader = id
 	}
@@ -100,7 +101,8 @@ func (q quorumView) health(inSync, intended int) (Health, string) {
 	return Healthy, ""
 }
 
-// explain replaces an error that suggests waiting for an election when there is no quorum to hold one.
+// explain changes an error that suggests waiting for an election into one that reports the lost quorum, if too few voters are reachable to
+// elect a leader.
 func (n *Node) explain(e *errs.Error) *errs.Error {
 	if e.Code != errs.NoLeader && e.Code != errs.NotLeader {
 		return e

@@ -60,7 +60,8 @@ func (n *Node) askLeader(ctx context.Context, leader engine.NodeID, body []byte)
 		return nil, err
 	}
 	if n.replica.LeaderNow() != leader {
-		// The leader changed meanwhile, so leaderCtx may belong to the new leader and would not cancel this call.
+		// The leader has changed meanwhile, so give up: the context leaderCtx may belong to the new leader, and would then not cancel this
+		// call to the old one.
 		return nil, errs.Of(errs.NotLeader)
 	}
 	ctx, cancel := context.WithCancel(ctx)
@@ -111,8 +112,8 @@ func (n *Node) tryQuery(ctx context.Context, q *engine.Query) (engine.Answer, er
 	return answer, err
 }
 
-// readHere runs a query locally because its result is too large to forward. To stay linearizable, it first proposes a Tick and waits
-// until this node has applied it.
+// readHere runs a query locally because its result is too large to forward. To stay linearizable, it first proposes an empty command (Tick)
+// and waits until this node has applied it.
 func (n *Node) readHere(ctx context.Context, q *engine.Query) (engine.Answer, error) {
 	r, err := n.Propose(ctx, Proposal{Command: (&engine.Tick{}).AppendTo(nil)})
 	if errs.CodeOf(err) == errs.OutcomeUnknown {
@@ -144,7 +145,7 @@ func (n *Node) QueryMember(ctx context.Context, name string, q engine.Query) (en
 	return readAnswer(reply)
 }
 
-// readAnswer decodes a response encoded by answerOf.
+// readAnswer decodes another node's response to a query into its result or error.
 func readAnswer(reply []byte) (engine.Answer, error) {
 	r := codec.Reader{Rest: reply}
 	code := errs.Code(r.Uvarint())
@@ -169,7 +170,7 @@ func (n *Node) serveQuery(ctx context.Context, body []byte) ([]byte, error) {
 	}
 	switch q.Kind {
 	case engine.QueryCall, engine.QueryKeys, engine.QueryString, engine.QueryScan:
-		q.Max = 1 // a nonzero Max makes the leader reject a large read, which the client's node then runs itself
+		q.Max = 1 // a nonzero Max makes the leader reject a large read, so that the client's node runs it on its own state
 	default:
 	}
 	return answerOf(n.replica.ReadLocal(ctx, &q)), nil

@@ -39,12 +39,12 @@ func (n *Node) planRepair() error {
 	return nil
 }
 
-// rebuild carries out a repair plan. The node has connections meanwhile, but no replica.
+// rebuild carries out a repair plan. Meanwhile the node is connected to the other nodes, but does not take part in Raft.
 func (n *Node) rebuild(ctx context.Context, plan *rebuild.Plan) error {
 	n.repairing = true
 	n.mesh.Start()
 	log, store := n.storageOptions()
-	log.OnFatal, store.OnFatal = nil, nil // rebuild.Run returns errors instead of stopping the node
+	log.OnFatal, store.OnFatal = nil, nil // during a repair, errors are returned instead of stopping the node
 	err := rebuild.Run(ctx, rebuild.Options{Dir: n.dir, Cluster: rebuildPeers{n}, WAL: log, Store: store,
 		Patience: cmp.Or(n.cfg.test.repairPatience, rebuild.Patience), Logger: n.log}, plan)
 	return cmp.Or(err, errRepaired)
@@ -64,7 +64,7 @@ func listenAgain(closed []net.Listener) ([]net.Listener, error) {
 	return open, nil
 }
 
-// sweepEvery is how often a node looks for set-aside files that it may delete.
+// sweepEvery is how often a node looks for damaged files that a repair set aside and that it may delete.
 const sweepEvery = 10 * time.Second
 
 // sweep deletes the files that repairs have set aside, while the node and at least one other are in sync.
@@ -155,7 +155,8 @@ func (c rebuildPeers) Replace(ctx context.Context, leader rebuild.Peer) error {
 // connectTimeout limits the wait for a connection during a repair.
 const connectTimeout = 3 * time.Second
 
-// call is Mesh.Call with a limit on the wait for a connection, but none on the request: a source may take long to export its snapshot.
+// call sends a request to another node. It limits the wait for a connection, but not the wait for the response, because that node may take
+// long to export its snapshot.
 func (c rebuildPeers) call(ctx context.Context, to engine.NodeID, kind peer.Kind, body ...[]byte) ([]byte, error) {
 	link, err := c.n.mesh.Link(peerID(to), peer.Forward)
 	if err != nil {

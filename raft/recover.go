@@ -141,8 +141,8 @@ func newClusterID() string {
 	return hex.EncodeToString(b[:])
 }
 
-// appendTakeover appends, in a new term after last, the entries that make self the only member of a cluster with a new ID. voters
-// is the old cluster's number of voters, which durability all keeps requiring.
+// appendTakeover appends, in a new term after last, the entries that make self the only member of a cluster with a new ID. voters is the
+// old cluster's number of voters, which stays the number of zones that durability "all" requires.
 func appendTakeover(log *logstore.Store, eng *engine.Engine, last hraft.Log, self hraft.Server, clusterID string, voters int) error {
 	current, err := log.GetUint64(replica.CurrentTerm)
 	if err != nil {
@@ -158,7 +158,7 @@ func appendTakeover(log *logstore.Store, eng *engine.Engine, last hraft.Log, sel
 	eb.Reset(eng.Level(), eng.Stamp(), len(cmd)+engine.EntryOverhead)
 	eb.Add(0, 0, 0, cmd)
 	if voters > 1 {
-		eb.Add(0, 0, 0, replica.KeepZones(voters).AppendTo(nil)) // no effect if the number of zones is recorded already
+		eb.Add(0, 0, 0, replica.KeepZones(voters).AppendTo(nil)) // record how many zones durability "all" requires, unless a number is recorded already
 	}
 	now := time.Now()
 	alone := hraft.Configuration{Servers: []hraft.Server{self}}

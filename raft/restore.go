@@ -70,12 +70,12 @@ func startLog(d *datadir.Dir, eng *engine.Engine) (err error) {
 	if _, err := log.Reconcile(last.Index, last.Term); err != nil {
 		return err
 	}
-	// The only member of a cluster corrects its own address when it starts.
+	// The address here is a placeholder: the only member of a cluster corrects its own address when it starts.
 	self := hraft.Server{ID: hraft.ServerID(d.Identity.ID()), Address: "restored:0"}
 	return appendTakeover(log, eng, hraft.Log{Index: last.Index, Term: last.Term}, self, d.Identity.Cluster, countVoters(config))
 }
 
-// installBackup installs the backup's checkpoint, replays its log tail, and checkpoints the result.
+// installBackup installs the backup's checkpoint, replays the log entries that follow it, and checkpoints the result.
 func installBackup(eng *engine.Engine, o RestoreOptions) error {
 	in, err := eng.BeginInstall()
 	if err != nil {

@@ -11,7 +11,7 @@ import (
 	"tercet.dev/tercet/raft/internal/repair"
 )
 
-// openScrubber creates the scrub and repair service, which the engine needs before it opens.
+// openScrubber creates the scrub and repair service, which must exist before the engine is opened.
 func (n *Node) openScrubber() {
 	n.scrubber = repair.New(repair.Options{Node: scrubHost{n}, Name: n.cfg.Name, Journal: n.dir.Repairs, Logger: n.log, Repair: n.cfg.Repair})
 	n.OnAsk(repair.FetchSubject, n.scrubber.ServeFetch)
@@ -75,7 +75,8 @@ func (h scrubHost) apply(ctx context.Context, command []byte) (Reply, error) {
 
 func (h scrubHost) ScrubLog(pace integrity.Pace) error { return h.n.wal.Scrub(pace) }
 
-// DiscardLog puts an entry into a new segment, because Raft needs the checkpoint's last entry, and truncates everything before it.
+// DiscardLog frees all current log segments. It first puts an entry into a new segment, because Raft needs the checkpoint's last entry, and
+// then truncates everything before that entry.
 func (h scrubHost) DiscardLog(ctx context.Context) error {
 	if err := h.n.wal.Rotate(); err != nil {
 		return err

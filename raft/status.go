@@ -140,11 +140,12 @@ func (n *Node) notReady() *errs.Error {
 	}
 	last := n.replica.Log.Last()
 	if id := leader; id != n.id {
-		// Receiving heartbeats is not enough: requests are forwarded on a separate, outgoing connection.
+		// A follower is ready only if it can forward requests. Receiving heartbeats does not show that, because requests go on a separate,
+		// outgoing connection.
 		if _, err := n.toLeader(id); err != nil {
 			return errs.New(errs.NoLeader, "this node cannot reach the leader")
 		}
-		// Compare with the leader's position too, because the log of a node that was down is also behind.
+		// Compare the applied index with the leader's too. A node that was down may have applied its whole log and still be far behind.
 		status, at := n.directory.Get(id)
 		if at.IsZero() {
 			return errs.New(errs.NoLeader, "this node has not received the leader's log position yet")

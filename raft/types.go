@@ -86,7 +86,7 @@ type Config struct {
 	// Join lists the addresses of members that a node with an empty directory asks for admission.
 	Join []string
 
-	// Durability applies to proposals made through this node with Require Default, whichever node is the leader.
+	// Durability applies to the proposals made through this node whose Require is Default, whichever node is the leader.
 	Durability Durability
 	// ZoneTimeout is how long a silent zone stays in the in-sync set (default 2 s).
 	ZoneTimeout time.Duration
@@ -95,8 +95,8 @@ type Config struct {
 	DiskReserve int64
 	// WALSegmentSize is the size of a log segment (default 64 MiB).
 	WALSegmentSize int64
-	// MemoryBudget bounds caches, memtables, the log's ring and the queues together (default: a quarter of
-	// the memory this process may use, at most 1 GiB).
+	// MemoryBudget bounds caches, memtables, the log's cache of recent entries and the queues together (default: a quarter of the memory
+	// this process may use, at most 1 GiB).
 	MemoryBudget int64
 	// Repair makes the node repair damaged data from the other nodes. Without it, damage that a read finds stops the node.
 	Repair bool
@@ -119,7 +119,7 @@ type Config struct {
 type Require = proposal.Require
 
 const (
-	// Default is the node's Durability for a publish and for a write to Valkey keys, and Majority for every other command.
+	// Default selects the node's configured Durability for a publish and for a write to Valkey keys, and Majority for every other command.
 	Default = proposal.Default
 	// Majority waits for the commit by a majority, and the apply on the leader.
 	Majority = proposal.Majority
@@ -141,8 +141,8 @@ func (d Durability) require() Require {
 	return InSyncZones
 }
 
-// Proposal is one command for the replicated engine: the encoded Command, the durability to Require, how long a receive may Wait, a
-// way to Stop that wait, and a Timeout for the outcome.
+// Proposal is one command for the replicated engine. Its fields are the encoded command (Command), the durability that it needs (Require),
+// how long a receive may wait (Wait), a channel that ends that wait (Stop), and a timeout for the outcome (Timeout).
 type Proposal = proposal.Proposal
 
 // Reply is the engine.Result of a proposal, with the Index and Term of its entry and the number of Zones that held it.
@@ -179,7 +179,7 @@ type Status struct {
 	Level uint32
 	// InSync lists the zones of the in-sync set, sorted. Without a quorum the set cannot change, and unreachable zones are left out here.
 	InSync []string
-	// IntendedZones is how many zones durability all requires.
+	// IntendedZones is how many zones durability "all" requires.
 	IntendedZones int
 	// Health says whether the cluster can serve. Unless it is Healthy, Hint gives the cause and the remedy.
 	Health Health
@@ -201,7 +201,7 @@ type NodeStatus struct {
 	Unreachable bool
 	// MatchIndex is the last entry the member is known to have on disk. Only the leader knows it for other members.
 	MatchIndex uint64
-	// LevelMax is the highest feature level the member's release knows, 0 where unknown.
+	// LevelMax is the highest feature level that the member's release supports, or 0 if unknown.
 	LevelMax uint32
 	// DiskFree is the free space that the member last reported, in bytes, or 0 if unknown.
 	DiskFree int64
@@ -223,8 +223,8 @@ var (
 	ErrRefused = datadir.ErrRefused
 )
 
-// StartError is a deliberate refusal to start, which an operator must resolve. Kind is one of the errors above, Message describes the
-// problem, and Remedy says what to do. Programs exit with status 4.
+// StartError is a deliberate refusal to start, which an operator must resolve. Kind is a sentinel error such as ErrWiped, Message describes
+// the problem, and Remedy says what to do. Programs exit with status 4.
 type StartError = datadir.StartError
 
 // ErrClosed is what Err returns after Close.

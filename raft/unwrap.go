@@ -9,8 +9,8 @@ import (
 	"tercet.dev/tercet/internal/limits"
 )
 
-// unwrap replaces a wrapped result with the actual one. A large result is stored as an upload, which this node reads from its own
-// store once it has applied the entry.
+// unwrap replaces a reference to a large result with the result itself. A large result is stored in parts, as an upload, which this node
+// reads from its own store once it has applied the log entry.
 func (n *Node) unwrap(reply *Reply) error {
 	ctx, cancel := context.WithTimeout(context.Background(), limits.UploadIdleMax)
 	defer cancel()
@@ -25,7 +25,7 @@ func (n *Node) unwrap(reply *Reply) error {
 		return errs.Of(errs.OutcomeUnknown).With(err)
 	}
 	if reply.Result = result; upload != 0 {
-		n.tasks.Go(func() { // if the abort fails, the upload expires by itself
+		n.tasks.Go(func() { // delete the upload that held the result; if that fails, it expires by itself
 			_, _ = n.Propose(context.Background(), Proposal{Command: (&engine.UploadAbort{Upload: upload}).AppendTo(nil), Timeout: 5 * time.Second})
 		})
 	}

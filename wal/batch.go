@@ -15,7 +15,7 @@ const batchBytes = 1 << 20
 const sparesMax = 8
 
 // batch is the unit of one write and one sync: a header and records, padded to whole blocks. Its location is fixed at creation, because its
-// records' checksums include it. It is filled under WAL.mu, and owned by the committer once sealed.
+// records' checksums include it. It is filled under WAL.mu. Once it is closed (sealed), the goroutine that writes batches owns it.
 type batch struct {
 	seg   *segment
 	off   int64 // the batch's offset in its segment
@@ -26,14 +26,15 @@ type batch struct {
 	count uint32
 	flags uint32
 
-	prevSeg, prevEnd uint64 // links to the previous segment or batch, as stored in the batch's header
+	prevSeg, prevEnd uint64 // link to the previous batch, or in a segment's first batch to the previous segment; stored in the batch's header
 
-	// oldest, if not 0, is the oldest segment that the log still needs, according to the last snapshot of the shards' state (state record)
-	// in this batch. Older segments are freed once the batch is durable.
+	// oldest, if not 0, is the oldest segment that the log still needs, as stated by the last state record (a snapshot of all shards'
+	// state) in this batch. Older segments are freed once the batch is durable.
 	oldest uint64
 	// began is when the first record was appended, in nanoseconds since WAL.epoch.
 	began int64
-	// moves are entries whose location changes once the batch is durable.
+	// moves lists the entries that were copied into this batch from an old segment. Reads switch to the new copies once the batch is
+	// durable.
 	moves []move
 }
 
@@ -68,7 +69,7 @@ func (w *WAL) reserve(n int64) *batch {
 	return w.cur
 }
 
-// newBatch begins a batch at the tail with room for a record of n bytes. Called with mu.
+// newBatch begins a batch at the end of the log with room for a record of n bytes. Called with mu.
 func (w *WAL) newBatch(n int64) *batch {
 	room := w.tail.seg.size - blockSize - w.tail.off
 	capacity := min(max(batchBytes, disk.AlignUp(batchHeaderSize+n)), room)
@@ -127,7 +128,8 @@ func (w *WAL) put(h recordHeader, data, aux []byte) (location, LSN) {
 	return location{seg: b.seg, off: uint32(at), size: uint32(size)}, end
 }
 
-// record appends a record that is not an entry, and so is not indexed. Called with mu.
+// record appends a record that is not a log entry, such as a truncation or a stable value, and so gets no place in a shard's index. Called
+// with mu.
 func (w *WAL) record(h recordHeader, data, aux []byte) LSN {
 	h.dataLen, h.auxLen = uint32(len(data)), uint32(len(aux))
 	h.payloadSum = payloadSum(data, aux)
@@ -136,8 +138,8 @@ func (w *WAL) record(h recordHeader, data, aux []byte) LSN {
 	return lsn
 }
 
-// seal closes the current batch and passes it to the committer. It adds the staged commit indexes if they fit. Called with mu; cur must not
-// be nil.
+// seal closes the current batch and passes it to the goroutine that writes batches. It adds the shards' latest commit indexes if they fit.
+// Called with mu; cur must not be nil.
 func (w *WAL) seal() {
 	b := w.cur
 	w.cur = nil
@@ -149,7 +151,7 @@ func (w *WAL) seal() {
 	w.written.Store(uint64(w.tail.lsn))
 }
 
-// putCommits appends a commit record for each shard whose staged index is newer than the recorded one.
+// putCommits appends a commit record for each shard whose commit index has advanced since it was last written.
 func (w *WAL) putCommits(b *batch) {
 	for _, s := range w.order {
 		staged := s.staged.Load()
@@ -167,8 +169,8 @@ func (w *WAL) putCommits(b *batch) {
 	}
 }
 
-// rotate starts a new segment. Its first record is a state record, so the shards' state can be recovered without earlier segments. Called
-// with mu, when no batch is open.
+// rotate starts a new segment. Its first record is a snapshot of all shards' state (a state record), so the shards' state can be recovered
+// without earlier segments. Called with mu, when no batch is open.
 func (w *WAL) rotate() {
 	w.rotations.Add(1)
 	w.beginSegment(w.tail.seg.id, uint64(w.tail.off))
@@ -209,14 +211,14 @@ func (w *WAL) putState(oldest uint64) {
 	}
 }
 
-// releaseOld appends a state record if a segment has become obsolete since the last one. The segment is freed once the record is durable.
-// Called with mu.
+// releaseOld appends a snapshot of all shards' state (a state record) if a segment has become obsolete since the last such record. The
+// segment is freed once the record is durable. Called with mu.
 func (w *WAL) releaseOld() {
 	if w.oldestNeeded() == w.oldest {
 		return
 	}
 	w.reserve(recordHeaderSize + int64(w.stateBytes))
-	// If reserve started a new segment, it has already written a state record.
+	// Check again: making room may have started a new segment, which has already written a state record that frees the old ones.
 	if oldest := w.oldestNeeded(); oldest != w.oldest {
 		w.putState(oldest)
 	}

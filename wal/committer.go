@@ -7,7 +7,7 @@ import (
 	"tercet.dev/tercet/wal/disk"
 )
 
-// signal tells the committer that something is buffered.
+// signal wakes the goroutine that writes batches, because records are buffered.
 func (w *WAL) signal() {
 	select {
 	case w.kick <- struct{}{}:
@@ -177,7 +177,7 @@ func (w *WAL) markDurable(b *batch) {
 	b.buf = nil
 	w.wake()
 	if len(b.moves) > 0 {
-		w.prealloc.poke() // entries were moved out of the oldest segment; have the preallocator check the next one too
+		w.prealloc.poke() // entries were copied out of the oldest segment, so have the preallocator check whether the next oldest can be freed too
 	}
 	if len(freed) > 0 {
 		w.freed.Add(int64(len(freed)))
@@ -185,7 +185,8 @@ func (w *WAL) markDurable(b *batch) {
 	}
 }
 
-// relocate points the index at the new copy of a moved entry, unless the entry was truncated meanwhile. Called with WAL.mu.
+// relocate points the index at the new copy of an entry that was copied out of an old segment, unless the entry was truncated meanwhile.
+// Called with WAL.mu.
 func (s *Shard) relocate(m move) {
 	s.mu.Lock()
 	defer s.mu.Unlock()

@@ -155,9 +155,10 @@ type recordPosition struct {
 	offset          int64
 }
 
-// sum hashes a record's position into the seed of its header's CRC. Different seeds give different CRCs, and multiplying by an odd constant
-// keeps different 32-bit inputs different. A stale header at the same offset of a recycled file therefore never matches unless the segment
-// numbers are 2^32 or more apart. A header from another log matches with probability 2^-32.
+// sum hashes a record's position into the seed of its header's CRC, so that a header is valid only at that position. Different seeds give
+// different CRCs, and multiplying by an odd constant keeps different 32-bit inputs different. A stale header at the same offset of a
+// recycled file therefore never matches unless the segment numbers are 2^32 or more apart. A header from another log matches with
+// probability 2^-32.
 func (p recordPosition) sum() uint32 {
 	return uint32(p.segment)*0x9e3779b1 ^ uint32(p.segment>>32)*0x85ebca77 ^ uint32(p.offset) ^
 		uint32(p.stream)*0xc2b2ae3d ^ uint32(p.stream>>32)*0x27d4eb2f

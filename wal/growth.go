@@ -3,14 +3,16 @@ package wal
 // A log that starts without spare segments grows with its load: it begins with three smaller segments, and fills its pool of spare files
 // only when it has reached a full-size one. With the default size an idle log takes 4 + 16 MiB instead of 4 × 64 MiB.
 
-// growthShifts give the sizes of a new log's first three segments, as right shifts of Options.SegmentSize. The second size is twice that of
-// the largest state record (a snapshot of all shards' state).
+// growthShifts give the sizes of a new log's first three segments, as right shifts of Options.SegmentSize. The second segment is twice as
+// large as the largest state record (a snapshot of all shards' state).
 var growthShifts = [...]uint{4, 2, 1}
 
-// growFromDefault is the smallest segment size for which growing saves enough to matter.
+// growFromDefault is the smallest configured segment size at which a new log starts with smaller segments. Below it, that would save too
+// little disk space.
 const growFromDefault = 16 << 20
 
-// planGrowth decides whether the segments from first on start small. It is called once, before the first one is made.
+// planGrowth decides whether the log begins with smaller segments, starting with segment number first. It is called once, before the first
+// one is made.
 func (w *WAL) planGrowth(first uint64) {
 	if w.opts.SegmentSize < w.opts.growFrom || len(w.prealloc.pool) > 0 {
 		return

@@ -13,12 +13,13 @@ import (
 )
 
 const (
-	// A new segment is zero-filled in synced chunks of fillChunk, so that the log's own syncs never queue behind a whole segment. While the
-	// log is active, the preallocator pauses for fillPause after each chunk (50 MB/s), unless the committer is waiting for the segment.
+	// A new segment file is zero-filled in synced chunks of fillChunk bytes, so that the log's own syncs never queue behind a whole
+	// segment. While the log is active, the preallocator pauses for fillPause after each chunk (50 MB/s), unless the committer goroutine is
+	// waiting for the segment.
 	fillChunk = 1 << 20
 	fillPause = 20 * time.Millisecond
-	// fillRate is the log's write rate, in bytes per second, above which new segments are only allocated. Zero-filling would then cost more
-	// disk time than it saves.
+	// fillRate is the log's write rate, in bytes per second, above which new segments are allocated with fallocate instead of being
+	// zero-filled. Zero-filling would then cost more disk time than it saves.
 	fillRate = 8 << 20
 	// rateSpan is the shortest interval over which the write rate is measured.
 	rateSpan = 50 * time.Millisecond
@@ -28,30 +29,33 @@ const (
 	// new segment for spareIdle.
 	poolSpare = 2
 	spareIdle = time.Minute
-	// rewriteAfter is the number of segments from which the oldest is freed by copying its live entries to the tail, provided that they
-	// fill at most 1/rewriteShare of it. A busy shard truncates its entries before the log is that long, so it pays for no needless copies.
+	// rewriteAfter is the log length, in segments, from which the oldest segment is freed by copying its live entries to the end of the
+	// log, provided that they fill at most 1/rewriteShare of it. A busy shard truncates its entries before the log is that long, so it pays
+	// for no needless copies.
 	rewriteAfter = 8
 	rewriteShare = 4
 )
 
-// preallocator prepares segments ahead of the committer, recycles freed ones, and moves the last live entries out of old ones. It runs in its own
-// goroutine, except in stepped mode, where the caller runs pass.
+// preallocator prepares segment files before the committer goroutine needs them, recycles freed ones, and copies the last live entries out
+// of old ones. It runs in its own goroutine, except in deterministic tests (Options.stepped), which call its method pass directly.
 type preallocator struct {
 	w *WAL
 
-	// work serialises the steps of preparing segments. The committer takes it too, when the preallocator's goroutine is not running.
+	// work is a mutex that serialises the steps of preparing segments. The committer goroutine locks it too, to do those steps itself when
+	// the preallocator's goroutine is not running.
 	work sync.Mutex
-	// filling is the new segment being filled, nil when there is none. Guarded by work.
+	// filling is the new segment file that is being zero-filled, or nil. The mutex work guards it.
 	filling *newSegmentFile
 	zeros   []byte // source buffer for zero-filling; nil when nothing is being filled
-	// small is the path of a file that is ready to become the next segment, when that segment is smaller than the pooled spare files.
-	// Guarded by work.
+	// small is the path of a file that is ready to become the next segment, if that is one of a new log's smaller first segments. The mutex
+	// work guards it.
 	small string
-	// mustFill is set if the file system does not support Allocate.
+	// mustFill is set if the file system does not support fallocate, so that new segments must be zero-filled.
 	mustFill bool
-	// busy is set if the log's write rate was above fillRate at the last measurement. Guarded by work.
+	// busy is set if the log's write rate was too high for zero-filling new segments (fillRate) at the last measurement. The mutex work
+	// guards it.
 	busy bool
-	// measuredAt is when the write rate was last measured, and written the log's total of bytes written then. Guarded by work.
+	// measuredAt is when the write rate was last measured, and written the log's total of bytes written then. The mutex work guards both.
 	measuredAt time.Time
 	written    int64
 
@@ -62,10 +66,10 @@ type preallocator struct {
 	nextID uint64
 	// wanted is the number of the next segment to prepare.
 	wanted  uint64
-	waiting bool // the committer is blocked waiting for the next segment
-	full    bool // the disk was full at the last try
+	waiting bool // the committer goroutine is blocked waiting for the next segment
+	full    bool // the disk was full at the last attempt to create a segment file
 	low     bool // the free space was below the reserve when Space was last called
-	// rotated is when the committer last took a segment.
+	// rotated is when the committer goroutine last started a new segment.
 	rotated time.Time
 	pool    []string
 	poolSeq uint64
@@ -92,7 +96,7 @@ func (k *preallocator) init(w *WAL) {
 	k.kick = make(chan struct{}, 1)
 }
 
-// wake wakes the preallocator's goroutine and any committer that is blocked in take.
+// wake wakes the preallocator's goroutine, and the committer goroutine if it is waiting for a segment file.
 func (k *preallocator) wake() {
 	k.mu.Lock()
 	k.cond.Broadcast()
@@ -178,7 +182,7 @@ func (k *preallocator) free(segs []*segment) {
 	k.wake()
 }
 
-// take hands the file of a segment to the committer, which waits for it only if the preallocator has fallen behind.
+// take hands the file of a segment to the committer goroutine, which waits for it only if the preallocator has fallen behind.
 func (k *preallocator) take(seg *segment) (disk.File, error) {
 	w := k.w
 	k.mu.Lock()
@@ -257,8 +261,8 @@ func (k *preallocator) run() {
 	}
 }
 
-// pass does all pending work, and reports whether some must be retried later. Errors other than a full disk make the log refuse further
-// writes.
+// pass does all of the preallocator's pending work, and reports whether some must be retried later. Errors other than a full disk make the
+// log refuse further writes.
 func (k *preallocator) pass() (again bool) {
 	w := k.w
 	for w.Err() == nil {
@@ -314,8 +318,8 @@ func (k *preallocator) measure() {
 	k.measuredAt, k.written = now, written
 }
 
-// advance does one step: it recycles freed segments, prepares the next one from the pool, and zero-fills one chunk of a new file if the
-// pool is short. It reports whether there is more to fill. k.work is held.
+// advance does one step of the preallocator's work: it recycles freed segments, prepares the next segment from the pool of spare files, and
+// zero-fills one chunk of a new file if the pool has too few. It reports whether there is more to fill. The mutex k.work is held.
 func (k *preallocator) advance() (more bool, err error) {
 	if err := k.recycle(); err != nil {
 		return false, err
@@ -330,7 +334,8 @@ func (k *preallocator) advance() (more bool, err error) {
 	ready, size := k.nextID == k.wanted, k.w.segmentSize(k.wanted)
 	lacking := len(k.pool) < k.w.opts.Prefill && k.wanted > k.w.fullFrom
 	waiting := k.waiting
-	// Skip zero-filling if the committer is waiting for the segment. The first segment, created during Open, is always zero-filled.
+	// Skip zero-filling if the committer goroutine is waiting for the segment. The first segment, created during Open, is always
+	// zero-filled.
 	hurry := waiting && (k.started || k.w.opts.stepped)
 	k.mu.Unlock()
 	if k.started {
@@ -339,7 +344,8 @@ func (k *preallocator) advance() (more bool, err error) {
 	if ready && !lacking && k.filling == nil {
 		return false, nil
 	}
-	// room is the free disk space required to create the file. Only a segment that the committer is waiting for may use up the disk.
+	// room is the free disk space required to create the file. Only a segment that the committer goroutine is waiting for may take the last
+	// free space.
 	room := size
 	switch {
 	case ready:
@@ -373,8 +379,9 @@ func (k *preallocator) advance() (more bool, err error) {
 	return true, k.prepare()
 }
 
-// recycle moves freed segments without readers into the pool, or deletes them if it is full. No sync is needed. If a power loss restores a
-// freed segment, the state record still marks it as obsolete, and a reused file is renamed and synced again before it is written.
+// recycle moves freed segments that have no readers into the pool of spare files, or deletes them if the pool is full. No sync is needed.
+// If a power loss restores a freed segment, the log's newest state record still marks it as obsolete, and a reused file is renamed and
+// synced again before it is written.
 func (k *preallocator) recycle() error {
 	k.mu.Lock()
 	freed := k.freed
@@ -450,8 +457,8 @@ func (k *preallocator) trim() error {
 	return nil
 }
 
-// adopt removes a hard link to a segment that Shard.Place created. If it was the file's last link, the file may join the pool of spare
-// segments. A power loss may restore the link, which is harmless because its owner no longer refers to it.
+// adopt removes a hard link to a segment, which Shard.Place created for the caller. If it was the file's last link, the file may join the
+// pool of spare segments instead. A power loss may restore the link, which is harmless because the caller no longer refers to it.
 func (k *preallocator) adopt(path string) error {
 	if k.poolHasRoom() && k.reusable(path) {
 		k.mu.Lock()
@@ -567,8 +574,8 @@ func (k *preallocator) allocate(size, room int64) error {
 	return k.addSpare(f)
 }
 
-// fill writes and syncs the next chunk of zeros. In space that is only allocated, every sync of the log would also wait for the file
-// system's journal.
+// fill writes and syncs the next chunk of zeros in a new segment file. Without zero-filling, every sync of the log into newly allocated
+// space would also wait for the file system's journal.
 func (k *preallocator) fill() error {
 	f := k.filling
 	n := min(fillChunk, f.size-f.off)
@@ -603,8 +610,8 @@ func (k *preallocator) dropFilling() {
 	}
 }
 
-// rewrite copies the remaining entries of the oldest segment to the tail, if they are few and the log is long. Otherwise an idle shard
-// would pin every segment since its last entry. The old copies stay valid until the new ones are durable.
+// rewrite copies the remaining entries of the oldest segment to the end of the log, if they are few and the log is long. Otherwise an idle
+// shard would pin every segment since its last entry. The old copies stay valid until the new ones are durable.
 func (k *preallocator) rewrite() error {
 	w := k.w
 	type item struct {
@@ -614,14 +621,15 @@ func (k *preallocator) rewrite() error {
 	}
 	var items []item
 	w.mu.Lock()
-	// Do nothing while earlier copies of entries are not durable yet, or those entries would be copied again. Waiting for them could
-	// deadlock, because the committer may be waiting for the preallocator.
+	// Do nothing while entries copied out of an old segment are not durable yet, or they would be copied again. Waiting for them here could
+	// deadlock, because the committer goroutine may be waiting for the preallocator.
 	if len(w.segs) < rewriteAfter || w.moving > 0 || w.usable() != nil {
 		w.mu.Unlock()
 		return nil
 	}
 	front := w.segs[0]
-	// The oldest segment is fully durable once the next one has a durable batch.
+	// Copy the oldest segment's entries only if they are few and the whole segment is durable, which it is once the next segment has a
+	// durable batch.
 	if front.live == 0 || front.liveBytes > w.opts.SegmentSize/rewriteShare || w.segs[1].synced.Load() == 0 {
 		w.mu.Unlock()
 		return nil

@@ -32,7 +32,7 @@ func (s *Shard) Preload(from uint64) error {
 	s.mu.Lock()
 	s.recentFirst = from
 	for _, e := range entries {
-		r := cachedEntry{Entry: e} // the entry keeps LSN 0, which counts as durable, so it can be evicted
+		r := cachedEntry{Entry: e} // the cached entry keeps LSN 0, which counts as durable, so it can be evicted
 		s.recent.push(r)
 		w.ring.bytes += r.bytes()
 		w.ring.refs.push(ringRef{shard: s})

@@ -14,7 +14,7 @@ const (
 	// readAheadMax.
 	readAhead    = 128 << 10
 	readAheadMax = 1 << 20
-	// chunksMax is the number of cached chunks, enough for a few readers at different positions.
+	// chunksMax is the number of segment chunks in the read cache, enough for a few readers at different positions.
 	chunksMax = 4
 )
 

@@ -41,12 +41,13 @@ func list(fsys disk.FS, dir string) (listing, error) {
 	return l, nil
 }
 
-// chain classifies a directory's segment files. links are the segments that form the log, oldest first.
+// chain is the result of sorting a log directory's segment files into those that belong to the log and those that do not. links are the
+// former, oldest first.
 type chain struct {
 	links  []link
 	stream uint64
-	unused []uint64 // segments after the log's last one: preallocated, or their first batch was never synced
-	stale  []uint64 // segments before or between the log's: freed or abandoned, then restored by a crash
+	unused []uint64 // segments after the log's last one: they were preallocated, or their first batch was never synced
+	stale  []uint64 // segments that lie before or between those of the log: they were freed or abandoned, and a crash undid their removal
 	maxID  uint64
 }
 
@@ -249,8 +250,9 @@ type replay struct {
 	observer visitor
 }
 
-// replayedShard is a shard's log during replay. Entries [firstRead, next) have been read. Entries [first, firstRead) exist according to the first
-// state record, but were written to segments that are now freed, so each must turn up as a copy in moved.
+// replayedShard is a shard's log during replay. Entries [firstRead, next) have been read. Entries [first, firstRead) exist according to the
+// first state record, but their segments have been freed. Each of those must appear later in the log as a relocated copy, which is recorded
+// in moved.
 type replayedShard struct {
 	first, firstRead, next uint64
 
@@ -394,8 +396,8 @@ func (p *replay) record(r *scannedRecord) error {
 	return nil
 }
 
-// applyState initialises the shards from the first state record, and checks later ones against the replayed state. A later record may only
-// raise a shard's first index, because prefix truncations have no record of their own.
+// applyState initialises the shards from the first state record (a snapshot of all shards' state), and checks each later one against the
+// replayed state. A later one may differ only by a higher first index, because prefix truncations have no record of their own.
 func (p *replay) applyState(r *scannedRecord, bad func(string, ...any) error) error {
 	st, ok := decodeState(r.data)
 	if !ok {
@@ -547,11 +549,11 @@ func (s *scanner) visitFrom(off int64, v visitor) {
 	}
 }
 
-// recovered is the result of recover, which startWriting uses to make the log writable.
+// recovered is what reading the log at start found. It is needed to make the log writable.
 type recovered struct {
 	chain chain
 	list  listing
-	// lastID is the last segment, 0 for a new log, and tail is how it ends.
+	// lastID is the number of the log's last segment, or 0 for a new log. tail describes where and how that segment ends.
 	lastID uint64
 	tail   scanResult
 }

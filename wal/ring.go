@@ -42,22 +42,22 @@ func (f *fifo[T]) cutBack(n int) {
 	f.items = f.items[:f.head+n]
 }
 
-// ringRef refers to a cached entry. The ring holds them in append order across all shards. A ref is stale if its shard's oldest cached
-// entry has a different LSN.
+// ringRef refers to an entry in the cache of recent entries. The cache's eviction queue holds these references in append order across all
+// shards. A reference is stale if its shard's oldest cached entry has a different LSN.
 type ringRef struct {
 	shard *Shard
 	lsn   LSN
 }
 
-// ring bounds the bytes of recent entries over all shards. Guarded by WAL.mu.
+// ring bounds the total size of the recent entries that all shards cache in memory. Guarded by WAL.mu.
 type ring struct {
 	refs  fifo[ringRef]
 	bytes int64
 	max   int64
 }
 
-// evict drops the oldest cached entries until the ring is within its limit. Entries that are not durable stay, because they cannot be read
-// from disk. Called with WAL.mu and without any Shard.mu.
+// evict drops the oldest cached entries until their total size is within the limit. Entries that are not durable stay, because they cannot
+// be read from disk. Called with WAL.mu and without any Shard.mu.
 func (r *ring) evict(durable LSN) {
 	n := 0
 	for n < r.refs.len() {

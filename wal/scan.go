@@ -70,11 +70,11 @@ type visitor interface {
 type scanResult struct {
 	// end is the offset up to which the segment is valid.
 	end int64
-	// clean is set if the scan reached the expected end offset. If there was none, it is set if the scan stopped between two batches.
+	// clean is set if the scan reached the segment's expected end offset or, if no end was expected, stopped exactly between two batches.
 	clean bool
-	// next is where to look for later batches.
+	// next is the offset from which to search for valid batches after the point where the scan stopped.
 	next int64
-	// started is set if the data at end shows that a batch was being written.
+	// started is set if the data at the offset where the scan stopped shows that a batch was being written there.
 	started bool
 	reason  string
 	// batches counts the complete batches, and last is the offset of the last one.

@@ -11,8 +11,8 @@ import (
 )
 
 // Scrub reads the durable part of every segment in use from the disk and verifies its checksums. pace is called with the size of each read,
-// and its error ends the scrub. The first damage is returned as a *CorruptionError. Unlike a read, Scrub does not poison the log, so the
-// caller may still free the segment: see Rotate.
+// and its error ends the scrub. The first damage is returned as a *CorruptionError. Unlike damage found by a read, it does not make the log
+// refuse writes, so the caller can still free the segment with Rotate and a truncation.
 func (w *WAL) Scrub(pace func(bytes int) error) error {
 	w.mu.Lock()
 	segs := slices.Clone(w.segs)
@@ -34,14 +34,14 @@ func (w *WAL) Scrub(pace func(bytes int) error) error {
 	return nil
 }
 
-// needs reports whether the newest state record includes a segment.
+// needs reports whether a segment is still part of the log, according to the newest state record.
 func (w *WAL) needs(seg *segment) bool {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	return seg.id >= w.oldest
 }
 
-// scrubSegment opens the file again by name, to notice a missing one and to bypass the page cache.
+// scrubSegment verifies one segment. It opens the file again by name, to notice a missing one and to bypass the page cache.
 func (w *WAL) scrubSegment(seg *segment, pace func(int) error) error {
 	end := min(seg.synced.Load(), seg.limit)
 	if end == 0 {

@@ -35,7 +35,7 @@ func parseName(name, prefix, suffix string) (uint64, bool) {
 	return n, err == nil
 }
 
-// segment is one file of the log. The file is opened by recovery, or attached when the committer first writes to a new segment.
+// segment is one file of the log. The file is opened by recovery, or for a new segment, set when the log first writes to it.
 type segment struct {
 	id   uint64
 	path string
@@ -48,9 +48,10 @@ type segment struct {
 	// synced is the offset up to which the file is durable and will not be written again.
 	synced atomic.Int64
 
-	// limit is where the log ends in a recovered segment that is not continued, and otherwise the size.
+	// limit is the offset at which the log ends in this segment, if it was recovered at start and is not appended to. Otherwise it is the
+	// file's size.
 	limit int64
-	// damaged is set by Scrub. The file is then not reused.
+	// damaged is set when a scrub finds damage in this segment. Its file is then not reused.
 	damaged atomic.Bool
 
 	// live and liveBytes count the entries located here that their shards still need. Guarded by WAL.mu.

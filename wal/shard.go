@@ -108,8 +108,9 @@ func (s *Shard) Get(index uint64, e *Entry) error {
 }
 
 // Place returns the segment number of a durable entry and the file offset of its data, so that the caller can keep the data without copying
-// it. have is the segment that the caller linked last. For any other segment, Place creates a hard link to it at the path link, which must
-// be on the same file system. A linked file is never overwritten. The caller must sync link's directory before it truncates the log.
+// it. have is the number of the segment to which the caller already has a hard link. If the entry is in another segment, Place creates a
+// hard link to it at the path link, which must be on the same file system. A linked file is never overwritten. The caller must sync link's
+// directory before it truncates the log.
 func (s *Shard) Place(index, have uint64, link string) (segment uint64, offset int64, err error) {
 	s.mu.RLock()
 	if index < s.first || index >= s.next {
@@ -127,7 +128,8 @@ func (s *Shard) Place(index, have uint64, link string) (segment uint64, offset i
 		if err := s.w.fs.Link(loc.seg.path, link); err != nil {
 			return 0, 0, fmt.Errorf("wal: link %s as %s: %w", loc.seg.path, link, err)
 		}
-		// Some file systems support links but report no link count, which recycling depends on.
+		// Some file systems support hard links but report no link count. Treat those as unsupported, because the count keeps a linked
+		// segment from being reused.
 		if n, err := s.w.fs.Links(link); err != nil || n < 2 {
 			return 0, 0, errors.Join(fmt.Errorf("wal: link %s as %s: link count is %d: %w", loc.seg.path, link, n, errors.ErrUnsupported), err, s.w.fs.Remove(link))
 		}
@@ -288,8 +290,8 @@ func (s *Shard) TruncateSuffix(from uint64) (LSN, error) {
 		return w.Written(), nil
 	}
 	if from <= s.first {
-		// All entries are dropped, so write a reset record instead of a truncate record. Prefix truncations are recorded lazily, so after a
-		// crash a truncate record could leave older entries behind.
+		// All entries are dropped, so write a reset record instead of a truncate record. Prefix truncations reach the disk only later, so
+		// after a crash a truncate record could leave older entries behind.
 		return s.reset(max(from, 1)), nil
 	}
 	lsn := w.record(recordHeader{typ: recordTruncate, shard: s.id, index: from}, nil, nil)
@@ -317,7 +319,7 @@ func (s *Shard) TruncatePrefix(through uint64) error {
 		s.drop(through+1, s.next)
 	}
 	w.releaseOld()
-	w.prealloc.wake() // wake the preallocator: the oldest segment may now have few enough live entries to relocate them and free it
+	w.prealloc.wake() // wake the preallocator: the oldest segment may now have few enough live entries to copy them out and free it
 	return nil
 }
 
@@ -373,7 +375,7 @@ func (s *Shard) setStable(key string, value []byte) (LSN, error) {
 	return lsn, nil
 }
 
-// stableRemoved is the entryType of a stable record that removes its key.
+// stableRemoved is the value of the field entryType in a record that removes a stable value instead of setting it.
 const stableRemoved = 1
 
 func (s *Shard) applyStable(key string, value []byte) {

@@ -18,7 +18,7 @@ func (w *WAL) startWriting(f *recovered) error {
 	resume := w.canResume(f)
 	keep := 0
 	if !resume && w.opts.SegmentSize < w.opts.growFrom {
-		keep = 1 // keep one spare file, because the new segment needs a full-size one
+		keep = 1 // keep one spare segment file, because the log must start a new segment and that needs a full-size file
 	}
 	if err := w.prealloc.releaseSpares(keep); err != nil {
 		return err
@@ -77,8 +77,9 @@ func (w *WAL) canResume(f *recovered) bool {
 
 // resume continues the last segment after its last batch.
 //
-// A crash may have persisted later blocks of a batch without its header. Their records are valid for their location, so they could pass for
-// the rest of a new batch that is torn in turn. The extent of the largest possible batch is therefore zeroed and synced first.
+// A crash may have persisted later blocks of a batch without its header. The checksums of their records are valid at those offsets, so they
+// could be mistaken for the rest of a new batch that a second crash tears. resume therefore first zeroes and syncs the space that the
+// largest possible batch would cover.
 func (w *WAL) resume(tail scanResult) error {
 	seg := w.segs[len(w.segs)-1]
 	end := min(tail.end+disk.AlignUp(batchHeaderSize+limits.WALRecordBytesMax), seg.size)
@@ -99,11 +100,12 @@ func (w *WAL) resume(tail scanResult) error {
 	return nil
 }
 
-// headroom is the free space that spare segments leave to the other users of the disk, so that those can start.
+// headroom is the free disk space that the log's spare segment files must leave, so that the other users of the disk, such as the store,
+// can start.
 func (w *WAL) headroom() int64 { return min(w.opts.Reserve, w.opts.SegmentSize) }
 
-// releaseSpares deletes spare segment files, down to keep, until the disk has the free space that WAL.headroom asks for. Called before the
-// preallocator runs.
+// releaseSpares deletes spare segment files, down to keep, until the disk has enough free space for its other users to start
+// (WAL.headroom). Called before the preallocator runs.
 func (k *preallocator) releaseSpares(keep int) error {
 	w := k.w
 	for len(k.pool) > keep && w.headroom() > 0 {

@@ -31,7 +31,7 @@ const (
 	Auto DirectMode = iota
 	// On requires direct I/O; Open fails where it does not work.
 	On
-	// Off writes through the page cache.
+	// Off writes through the page cache, without direct I/O.
 	Off
 )
 
@@ -40,7 +40,8 @@ const (
 	// SegmentSizeDefault is the size of a segment file. With the prepared next segment and the pool, a log that has seen load
 	// takes at least four times this.
 	SegmentSizeDefault = 64 << 20
-	// SegmentSizeMin leaves room for a state record, a record of half a segment and a marker in each segment.
+	// SegmentSizeMin is the smallest segment size. It leaves room for a state record (a snapshot of all shards' state), a record of half a
+	// segment and an empty marker batch.
 	SegmentSizeMin = 32 << 10
 	// SegmentSizeMax keeps offsets within 32 bits.
 	SegmentSizeMax = 1 << 30
@@ -79,8 +80,8 @@ type Options struct {
 	// negative means never.
 	MarkerDelay time.Duration
 
-	// stepped disables the background goroutines, so that crash tests are deterministic. WaitDurable then commits batches and runs the
-	// preallocator itself.
+	// stepped disables the background goroutines, so that crash tests are deterministic. WaitDurable then writes the batches and prepares
+	// segment files itself.
 	stepped bool
 	// stream fixes the otherwise random ID of a new log, for golden files.
 	stream uint64
@@ -143,7 +144,8 @@ type WAL struct {
 	mu     sync.Mutex
 	shards map[uint16]*Shard
 	order  []*Shard // the shards, sorted by ID
-	// cur is the batch being filled, nil when nothing is buffered. sealed are full batches before it, in order.
+	// cur is the batch being filled, nil when nothing is buffered. sealed lists the closed batches that precede it and wait to be written,
+	// in order.
 	cur    *batch
 	sealed fifo[*batch]
 	spare  [][]byte // buffers to reuse
@@ -180,7 +182,7 @@ type WAL struct {
 	fatal  atomic.Pointer[fatalError]
 	closed atomic.Bool
 
-	// commitMu is held while writing a batch: by the committer, or in stepped mode by the caller.
+	// commitMu is held while a batch is written: by the committer goroutine, or in deterministic tests (Options.stepped) by the caller.
 	commitMu sync.Mutex
 	kick     chan struct{}
 	stop     chan struct{}
@@ -316,7 +318,7 @@ func (w *WAL) WaitDurable(lsn LSN, cancel <-chan struct{}) error {
 		w.waitMu.Lock()
 		ch := w.notify
 		w.waitMu.Unlock()
-		// Check again, to catch a change that happened before notify was read.
+		// Check the durable position again, in case it advanced before the notification channel was read.
 		if w.Durable() >= lsn {
 			return nil
 		}
@@ -411,7 +413,7 @@ type Stats struct {
 	// Syncs and SyncedBytes count the batches since Open and their padded size. Markers counts the batches that were empty and written only
 	// to prove a sync.
 	Syncs, SyncedBytes, Markers int64
-	// Rotations counts new segments, and RotationWaits how often the committer had to wait for one.
+	// Rotations counts new segments, and RotationWaits how often the committer goroutine had to wait for one.
 	Rotations, RotationWaits int64
 	// Freed counts freed segments, and Rewritten the entries that were moved to free them.
 	Freed, Rewritten int64
@@ -498,8 +500,8 @@ func (w *WAL) Close() error {
 	return errors.Join(w.Err(), w.lock.Close())
 }
 
-// recordMax is the largest record that may be appended. Together with the bound on the state record it makes sure
-// that any record fits into a fresh segment with its marker.
+// recordMax is the size of the largest record that may be appended. Together with the size limit of state records, it ensures that any
+// record fits in a new segment and leaves room for an empty marker batch.
 func (w *WAL) recordMax() int64 { return min(w.opts.SegmentSize/2, limits.WALRecordBytesMax) }
 
 // stateMax is the largest payload of a state record.

@@ -24,9 +24,9 @@ const (
 // HasTerm reports whether Raft has ever saved a term in a shard.
 func HasTerm(s *wal.Shard) bool { return s.Stable(keyTerm) != nil }
 
-// SetUint64 implements hraft.StableStore. It returns when the value is durable, except that a vote's term is buffered until its
-// candidate is set, so that both form one record (decision 4). Otherwise a crash between Raft's two calls would pair the new term with
-// the old candidate, and Raft would treat that candidate's request as a repeat and grant it without comparing logs.
+// SetUint64 implements hraft.StableStore. It returns when the value is durable, except that a vote's term is buffered until Raft sets the
+// vote's candidate, so that both form one record (decision 4). Otherwise a crash between Raft's two calls would pair the new term with the
+// old candidate, and Raft would treat that candidate's request as a repeat and grant it without comparing logs.
 func (s *Store) SetUint64(key []byte, v uint64) error {
 	s.stable.Lock()
 	defer s.stable.Unlock()

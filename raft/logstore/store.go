@@ -30,12 +30,12 @@ type Options struct {
 	// WAL is the write-ahead log, and Shard is this Raft group's log in it.
 	WAL   WAL
 	Shard *wal.Shard
-	// Base is the cluster configuration as of the checkpoint or snapshot that the log follows. BaseIndex is the index of that
-	// configuration's entry, or zero if there is none.
+	// Base is the cluster configuration as of the checkpoint or snapshot that precedes the log's first entry. BaseIndex is the index of
+	// that configuration's entry, or zero if there is none.
 	Base      hraft.Configuration
 	BaseIndex uint64
-	// Applied, if not zero, is the index of that checkpoint. No configuration lies between BaseIndex and it, so Open skips those
-	// entries. The caller must still call Reconcile.
+	// Applied, if not zero, is the index of the checkpoint that the log follows. No configuration entry lies between BaseIndex and that
+	// index, so Open does not scan those entries. The caller must still call Reconcile.
 	Applied uint64
 	// OnConfiguration, if set, is called with the latest configuration whenever it changes: when a configuration entry is stored or
 	// truncated, and once by Open if there is one. It runs before Raft acts on the configuration, so the transport can update its peer
@@ -75,13 +75,13 @@ type Store struct {
 
 	stable struct {
 		sync.Mutex
-		// held is a vote's term, buffered until its candidate is set.
+		// held is the term of a vote, buffered until Raft sets the vote's candidate, so that both are written as one record.
 		held   uint64
 		isHeld bool
 	}
 }
 
-// mark says that everything up to index is durable once lsn is.
+// mark pairs a log index with a WAL position: all entries up to index are durable once the WAL is durable up to lsn.
 type mark struct {
 	index uint64
 	lsn   wal.LSN
@@ -172,7 +172,7 @@ func (s *Store) StoreLog(l *hraft.Log) error { return s.StoreLogs([]*hraft.Log{l
 
 // StoreLogs implements hraft.LogStore. The entries are readable when it returns. It waits for the fsync only if one of them is a
 // configuration, or if the latest configuration has a single voter or is unknown. In those cases Raft could commit on this node's copy
-// alone, with no gated follower response to delay it (decision 3a).
+// alone, without any follower response that the transport could delay until this node's fsync (decision 3a).
 func (s *Store) StoreLogs(logs []*hraft.Log) error {
 	if len(logs) == 0 {
 		return nil
@@ -285,7 +285,8 @@ func (s *Store) deleteLocked(from, through uint64) error {
 				through = retain - 1
 			}
 		}
-		// The newest configuration in the deleted prefix becomes the base.
+		// The newest cluster configuration among the deleted entries becomes the base configuration, which applies before the log's first
+		// entry.
 		if n := sort.Search(len(s.mu.configs), func(i int) bool { return s.mu.configs[i].index > through }); n > 0 {
 			s.mu.base = s.mu.configs[n-1]
 			s.mu.configs = append([]configuration(nil), s.mu.configs[n:]...)
@@ -296,7 +297,7 @@ func (s *Store) deleteLocked(from, through uint64) error {
 	}
 }
 
-// cutLocked drops the pending marks and configurations of the entries at or above from. s.mu is held.
+// cutLocked forgets the unsynced appends and the cluster configurations of the entries at or above the index from. s.mu is held.
 func (s *Store) cutLocked(from uint64) {
 	for i := range s.mu.pending {
 		if s.mu.pending[i].index >= from {
@@ -325,8 +326,8 @@ func (s *Store) SetBase(index uint64, c hraft.Configuration) {
 	}
 }
 
-// Configuration returns the latest configuration, committed or not, and the index of its entry (0 if there is none). If the log holds
-// no configuration, it returns the base.
+// Configuration returns the latest configuration, committed or not, and the index of its entry (0 if there is none). If the log holds no
+// configuration, it returns that of the checkpoint or snapshot before the log.
 func (s *Store) Configuration() (uint64, hraft.Configuration) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -346,7 +347,7 @@ func (s *Store) Position(index uint64) wal.LSN {
 	if i < len(s.mu.pending) {
 		return s.mu.pending[i].lsn
 	}
-	// The entry was truncated or is covered by a snapshot, so wait for everything written so far.
+	// The entry is not in the log, because it was truncated or a snapshot covers it, so wait for everything written so far.
 	return s.o.WAL.Written()
 }
 

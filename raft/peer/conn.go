@@ -85,7 +85,7 @@ func (c *Conn) Call(ctx context.Context, kind Kind, shard uint16, body ...[]byte
 		return a.reply, a.err
 	case <-ctx.Done():
 		if c.take(id) == nil {
-			// The response arrived before the cancellation.
+			// The response arrived before the request could be cancelled, so return it.
 			a := <-got
 			return a.reply, a.err
 		}

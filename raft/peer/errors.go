@@ -28,8 +28,8 @@ const (
 	RefusedCluster RefusedCode = 2
 	// RefusedTarget: the node that answered is not the one that was dialled.
 	RefusedTarget RefusedCode = 3
-	// RefusedIdentity: the node's name is known with another incarnation (it was wiped), or it shares no cluster with this node and is
-	// not in the peer table.
+	// RefusedIdentity: the node's name is known with another incarnation, because its data directory was wiped; or the node shares no
+	// cluster with this one and is not in the peer table.
 	RefusedIdentity RefusedCode = 4
 	// RefusedPurpose: the purpose is unknown here or not served.
 	RefusedPurpose RefusedCode = 5

@@ -110,8 +110,8 @@ func negotiate(newest, oldest uint16) (uint16, *RefusedError) {
 //
 // If both nodes have a cluster ID, the IDs must match. If either has none yet, the sender must be in the peer table; that lets the first
 // leader reach followers that have not applied the entry with the ID. A name that is known with another incarnation belongs to a wiped node
-// and is refused, unless the node is in the same cluster. Then one incarnation has replaced the other, Raft can tell which, and the sender
-// may be the leader that replicates this change. Its forwarded client requests are refused until it is in the peer table.
+// and is refused, unless the node is in the same cluster. In that case one incarnation has replaced the other, and Raft can tell which; the
+// sender may be the leader that replicates this change. Its forwarded client requests are refused until it is in the peer table.
 func checkIdentity(h Hello, cluster string, table map[string][]ID) *RefusedError {
 	known := false
 	other := ID("")

@@ -20,7 +20,8 @@ const (
 	Up EventKind = 1 + iota
 	// Lost: an established connection ended. The link redials at once and reports the result as the next event.
 	Lost
-	// PortRefused: the connection was refused, so the process is down. On a redial, this removes its zone from the in-sync set at once.
+	// PortRefused: the dial got "connection refused", so the node's process is down. If the node was connected before, its zone leaves the
+	// in-sync set at once.
 	PortRefused
 	// TimedOut: dialling or the handshake got no answer: the machine, the network or the process hangs.
 	TimedOut
@@ -60,7 +61,7 @@ type Event struct {
 	// Kind is what happened, and Err the cause (nil for Up).
 	Kind EventKind
 	Err  error
-	// Redial tells whether this link had a connection to that node before.
+	// Redial is set if this link had been connected to that node before.
 	Redial bool
 	// At is the time of the event.
 	At time.Time
@@ -88,14 +89,14 @@ type Link struct {
 	mesh    *Mesh
 	peer    ID
 	purpose Purpose
-	kick    chan struct{} // capacity 1; a signal skips the backoff and dials at once
+	kick    chan struct{} // capacity 1; a signal makes the link skip its backoff and dial at once
 
 	mu struct {
 		sync.Mutex
 		address string
 		conn    *Conn
 		at      string        // the address at which conn was dialled
-		changed chan struct{} // closed and replaced when conn or gone changes
+		changed chan struct{} // closed and replaced when the link gets or loses its connection, or is closed for good
 		gone    error         // why the link was permanently closed
 		lastErr error         // the error of the last dial or connection
 		linger  *time.Timer   // closes the link shortly after its node has left the peer table
@@ -125,7 +126,7 @@ func (l *Link) Current() *Conn {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if l.mu.conn != nil && l.mu.conn.ended() {
-		return nil // it has ended, but run has not cleared it yet
+		return nil // the connection has ended, but the link's goroutine has not cleared it yet
 	}
 	return l.mu.conn
 }
@@ -178,7 +179,7 @@ func (l *Link) run(ctx context.Context) {
 	log := m.log.With("peer", string(l.peer), "purpose", l.purpose.String())
 	backoff := m.o.RedialMin
 	redial := false
-	quietly := EventKind(0) // the last kind of failure logged, to avoid repeating it
+	quietly := EventKind(0) // the kind of the last dial failure that was logged, so that repeats are not logged
 	for ctx.Err() == nil {
 		l.mu.Lock()
 		address := l.mu.address
@@ -200,7 +201,7 @@ func (l *Link) run(ctx context.Context) {
 				conn, err = m.dial(ctx, l.peer, told, l.purpose)
 			}
 			if err != nil {
-				if l.pause(ctx, backoff) { // do not grow the backoff if the pause was cut short: the node is up
+				if l.pause(ctx, backoff) { // do not grow the backoff if the pause was cut short, which means that the other node is up
 					backoff = min(backoff*2, m.o.RedialMax)
 				}
 				continue
@@ -260,7 +261,8 @@ func (l *Link) pause(ctx context.Context, d time.Duration) bool {
 	return true
 }
 
-// retire closes the link after a delay, so that messages in flight can still tell a removed node of its removal. stay cancels it.
+// retire closes the link after a delay, so that messages in flight can still tell a removed node of its removal. The method stay cancels
+// the closing.
 func (l *Link) retire(after time.Duration) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -272,7 +274,8 @@ func (l *Link) retire(after time.Duration) {
 	}
 }
 
-// stay updates the link's address and cancels a pending retire. It returns false if the link is already closed.
+// stay updates the link's address and cancels the delayed closing that retire has scheduled. It returns false if the link is already
+// closed.
 func (l *Link) stay(address string) bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()

@@ -43,8 +43,8 @@ type Options struct {
 	Logger hclog.Logger
 	// Observe, if set, receives the links' connection events. It is called from the links' goroutines and must not block.
 	Observe func(Event)
-	// Take, if set, sees each forwarded request first, in arrival order and on the connection's goroutine, so it must not block. If it
-	// returns true, it owns the request and may respond at any time. Otherwise the request goes to Forward.
+	// Take, if set, is called first for each forwarded request, in arrival order and on the connection's goroutine, so it must not block.
+	// If it returns true, it owns the request and may respond at any time. Otherwise the request goes to the handler Forward.
 	Take func(r *Request) bool
 	// Forward and Introduce serve forwarded requests and bootstrap or join requests; nil refuses them.
 	Forward   ForwardHandler
@@ -122,7 +122,7 @@ type Mesh struct {
 	created time.Time
 
 	forwarding     atomic.Int64 // number of forwarded requests in progress
-	forwardBytes   atomic.Int64 // total size of those requests
+	forwardBytes   atomic.Int64 // total size of the forwarded requests in progress
 	nextForward    atomic.Uint64
 	rejectLoggedAt atomic.Int64 // when a rejected connection was last logged, in Unix nanoseconds
 
@@ -133,9 +133,9 @@ type Mesh struct {
 		started, closed bool
 		cluster         string
 		peers           map[ID]string
-		names           map[string][]ID // every identity known for a name, this node's included
+		names           map[string][]ID // every node ID known for a node name, this node's included
 		links           map[linkKey]*Link
-		wires           map[*wire]*Conn // every established connection; nil for accepted ones
+		wires           map[*wire]*Conn // every established connection, with its Conn if this node dialled it and nil if it accepted it
 		sessions        int             // number of accepted connections, including those still in the handshake
 		greeting        map[string]int  // number of handshakes in progress, by source address
 		heard           map[ID]*atomic.Int64
@@ -211,7 +211,7 @@ func (m *Mesh) ID() ID { return m.o.ID }
 // Addr returns where the mesh listens.
 func (m *Mesh) Addr() net.Addr { return m.o.Listener.Addr() }
 
-// SetCluster sets the cluster ID once it is known. Existing connections are kept, because they were admitted by the peer table.
+// SetCluster sets the cluster ID once it is known. Existing connections are kept, because their nodes are in the peer table.
 func (m *Mesh) SetCluster(id string) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -255,7 +255,7 @@ func (m *Mesh) Peers() map[ID]string {
 	return peers
 }
 
-// relink creates and retires links to match the peer table. m.mu is held.
+// relink creates and closes the links to other nodes to match the peer table. m.mu is held.
 func (m *Mesh) relink() {
 	for key, l := range m.mu.links {
 		address, ok := m.mu.peers[key.peer]
@@ -406,7 +406,7 @@ func (m *Mesh) observe(e Event) {
 // clock returns the monotonic nanoseconds since the mesh was created, a timestamp that can be stored atomically.
 func (m *Mesh) clock() int64 { return int64(time.Since(m.created)) }
 
-// markActive records that a node is active now, and returns its last-activity timestamp for a connection to update.
+// markActive records that a node is active now, and returns a pointer to its last-activity timestamp, which its connections update.
 func (m *Mesh) markActive(id ID) *atomic.Int64 {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -434,7 +434,7 @@ func (m *Mesh) outageLevel(id ID, err error) hclog.Level {
 	return hclog.Warn
 }
 
-// forming reports whether err is the refusal of a node that is not known yet, while the cluster is still being bootstrapped.
+// forming reports whether err is the expected refusal of a node that is not in the peer table yet, while the cluster is being bootstrapped.
 func (m *Mesh) forming(err error) bool {
 	refused, ok := errors.AsType[*RefusedError](err)
 	return ok && refused.Code == RefusedIdentity && m.Cluster() == ""
@@ -474,7 +474,7 @@ func (m *Mesh) silence(p Purpose) time.Duration {
 	return m.o.Silence
 }
 
-// newWire wraps a network connection for a purpose.
+// newWire wraps a network connection in the framing layer, configured for the connection's purpose.
 func (m *Mesh) newWire(nc net.Conn, p Purpose) *wire {
 	w := newWire(nc, m.clock, m.silence(p), max(m.silence(p), 10*time.Second))
 	w.gathers = p == Forward
@@ -490,7 +490,7 @@ func (m *Mesh) checkHello(h Hello, nc net.Conn) *RefusedError {
 		m.mu.Lock()
 		cluster, names := m.mu.cluster, m.mu.names
 		m.mu.Unlock()
-		// names is safe to read without the lock: SetPeers replaces the map and never modifies it.
+		// The map names is safe to read without the lock: SetPeers replaces it and never modifies it.
 		if refused := checkIdentity(h, cluster, names); refused != nil {
 			return refused
 		}
@@ -517,7 +517,7 @@ func (m *Mesh) dial(ctx context.Context, target ID, address string, purpose Purp
 		return nil, err
 	}
 	// Cancelling ctx aborts a stuck handshake.
-	socket := nc // TLS replaces nc while the callback may run
+	socket := nc // keep the TCP connection for the cancellation callback, because nc is reassigned to the TLS connection
 	stop := context.AfterFunc(ctx, func() { _ = socket.SetDeadline(time.Unix(1, 0)) })
 	defer stop()
 	_ = nc.SetDeadline(time.Now().Add(m.o.HandshakeTimeout))
@@ -697,7 +697,7 @@ func (m *Mesh) logRejected(level hclog.Level, msg string, args ...any) {
 // serve handles an accepted connection until it ends. It calls greeted when the handshake is over, possibly more than once.
 func (m *Mesh) serve(nc net.Conn, greeted func()) {
 	defer greeted()
-	socket := nc // TLS replaces nc while the callback may run
+	socket := nc // keep the TCP connection for the cancellation callback, because nc is reassigned to the TLS connection
 	stop := context.AfterFunc(m.ctx, func() { _ = socket.Close() })
 	defer stop()
 	_ = nc.SetDeadline(time.Now().Add(m.o.HandshakeTimeout))
@@ -706,7 +706,7 @@ func (m *Mesh) serve(nc net.Conn, greeted func()) {
 		if err := tc.HandshakeContext(m.ctx); err != nil {
 			m.logRejected(hclog.Warn, "connection without a valid certificate", "from", nc.RemoteAddr().String(), "error", err)
 			if plain, ok := errors.AsType[tls.RecordHeaderError](err); ok && plain.Conn != nil {
-				// Send the reason: otherwise a node that was started without its token sees only EOF.
+				// Tell the other node that TLS is required. Otherwise a node that was started without its join token sees only EOF.
 				_ = writeFrame(nc, kindRefuse, encodeRefusal(&RefusedError{Code: RefusedPlaintext, Reason: "this cluster requires TLS between nodes"}))
 			}
 			_ = nc.Close()

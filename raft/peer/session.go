@@ -64,7 +64,7 @@ type Request struct {
 	Body []byte
 
 	answered atomic.Bool
-	// counted is set while the request counts against Options.ForwardMax.
+	// counted is set while the request counts against the limit on forwarded requests in progress (Options.ForwardMax).
 	counted bool
 }
 
@@ -77,8 +77,9 @@ func (r *Request) answer() bool {
 	return true
 }
 
-// Rest exempts a forwarded request from Options.ForwardMax and ForwardBytesMax. It is for cheap requests that wait a long time, such
-// as long polls, whose number the sender must bound. Call it from Options.Take, before the request can be answered.
+// Rest exempts a forwarded request from the limits on forwarded requests in progress (Options.ForwardMax and ForwardBytesMax). It is for
+// cheap requests that wait a long time, such as long polls, whose number the sender must bound. Call it from Options.Take, before the
+// request can be answered.
 func (r *Request) Rest() {
 	if r.counted {
 		r.counted = false

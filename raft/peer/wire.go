@@ -41,14 +41,14 @@ type wire struct {
 	done  chan struct{}
 	onEnd func()
 
-	// heard is when bytes last arrived, as a value of clock (see Mesh.clock).
+	// heard is when bytes last arrived, in monotonic nanoseconds since the mesh was created.
 	heard atomic.Int64
 	clock func() int64
 	// nodeHeard points to the time when bytes last arrived on any of the node's connections. It is nil before the handshake.
 	nodeHeard atomic.Pointer[atomic.Int64]
 	// writing is when the write in progress began, 0 when none is.
 	writing atomic.Int64
-	// The connection is closed if it receives nothing for silence, or one write takes longer than stall.
+	// silence is how long the connection may receive nothing before it is closed, and stall how long one write may take.
 	silence, stall time.Duration
 
 	mu struct {
@@ -165,9 +165,9 @@ func (w *wire) writeLoop() {
 // gatherRounds bounds how often the writer yields before one write.
 const gatherRounds = 8
 
-// gatherLocked yields to other goroutines for as long as they add frames. The scheduler runs the writer right after the
-// goroutine that woke it, ahead of all others that are about to send, so each frame would otherwise get a system call of its
-// own on both nodes. With nothing else to run, it returns at once.
+// gatherLocked yields to other goroutines for as long as they add frames to the write queue. The scheduler runs the writer right after the
+// goroutine that woke it, ahead of all others that are about to send, so each frame would otherwise get a system call of its own on both
+// nodes. With nothing else to run, it returns at once.
 func (w *wire) gatherLocked() {
 	for round, seen := 0, 0; round < gatherRounds && w.mu.bytes > seen && w.mu.bytes < readBuffer; round++ {
 		seen = w.mu.bytes

@@ -53,7 +53,7 @@ func (t *Transport) AppendEntries(id hraft.ServerID, _ hraft.ServerAddress, args
 	return t.leaderGate(gate, n.ctx.Done(), func() error { return context.Cause(n.ctx) })
 }
 
-// appendPart sends one frame of an append until it is answered.
+// appendPart sends one frame of an AppendEntries request, and resends it until the follower responds.
 func (t *Transport) appendPart(n *tenure, link *peer.Link, id hraft.ServerID, term uint64, p *part) (hraft.AppendEntriesResponse, error) {
 	pause := retryMin
 	for {
@@ -82,7 +82,7 @@ func (t *Transport) appendPart(n *tenure, link *peer.Link, id hraft.ServerID, te
 		case errors.As(err, &remote) && remote.Code == peer.CodeFailed:
 			return hraft.AppendEntriesResponse{}, err
 		case errors.As(err, &remote):
-			// The follower is starting or busy.
+			// The follower is starting or busy, so back off before resending.
 			select {
 			case <-time.After(pause):
 			case <-n.ctx.Done():
@@ -90,12 +90,12 @@ func (t *Transport) appendPart(n *tenure, link *peer.Link, id hraft.ServerID, te
 			}
 			pause = min(pause*2, retryMax)
 		}
-		// Otherwise the connection was lost, and link.Conn waits for the next one.
+		// For any other error the connection was lost, and the next iteration waits for a new one.
 	}
 }
 
-// note records a follower's response in the table of durable log indexes. It does not wait for the leader's disk, which is tracked
-// separately.
+// note records a follower's response in the table of durable log indexes. It does not wait for the leader's own fsync, because the table
+// has a separate row for the leader.
 func (t *Transport) note(id hraft.ServerID, term, last uint64, sent time.Time, r *hraft.AppendEntriesResponse) {
 	if r.Term != term {
 		return
@@ -108,7 +108,7 @@ func (t *Transport) note(id hraft.ServerID, term, last uint64, sent time.Time, r
 }
 
 // leaderGate waits until the leader's disk holds the entries of a request. Raft counts the leader's copy as soon as it is buffered, so
-// passing the response on earlier could commit an entry that is not durable here.
+// passing the follower's response to Raft before then could commit an entry that is not durable here.
 func (t *Transport) leaderGate(at wal.LSN, cancel <-chan struct{}, cause func() error) error {
 	if at == 0 || t.faults.openLeaderGate {
 		return nil
@@ -157,7 +157,7 @@ type pipeline struct {
 
 	mu struct {
 		sync.Mutex
-		cond    *sync.Cond // signalled when window or broken changes, or a response arrives
+		cond    *sync.Cond // signalled when the list of unanswered frames changes, a response arrives or the pipeline fails
 		tenure  *tenure
 		stop    func() bool // unregisters the callback that fails the pipeline when the term ends
 		conn    *peer.Conn  // nil between connections
@@ -168,7 +168,7 @@ type pipeline struct {
 	}
 }
 
-// inflight is one frame of one append.
+// inflight is one frame of an AppendEntries request that awaits its response.
 type inflight struct {
 	part
 	future   *appendFuture
@@ -200,7 +200,7 @@ func (f *appendFuture) Request() *hraft.AppendEntriesRequest { return f.args }
 // Response implements hraft.AppendFuture.
 func (f *appendFuture) Response() *hraft.AppendEntriesResponse { return f.resp }
 
-// AppendEntries implements hraft.AppendPipeline. It blocks while the window is full, or the disk stalled.
+// AppendEntries implements hraft.AppendPipeline. It blocks while too many requests are unanswered, or this node's disk is stalled.
 func (p *pipeline) AppendEntries(args *hraft.AppendEntriesRequest, resp *hraft.AppendEntriesResponse) (hraft.AppendFuture, error) {
 	t := p.t
 	if err := p.begin(args.Term); err != nil {
@@ -282,11 +282,11 @@ func (p *pipeline) send(in *inflight) {
 			p.mu.cond.Broadcast()
 			p.mu.Unlock()
 		case errors.As(err, &remote):
-			// The follower did not pass this request to its Raft, so later ones may have been rejected for the gap. Abort, and let Raft find
-			// the follower's last index again.
+			// The follower did not pass this append to Raft, so it may have rejected later ones because of the gap in its log. Abort the
+			// pipeline, and let Raft find the follower's last index again.
 			p.fail(ErrPipelineAborted)
 		}
-		// Otherwise the connection was lost, and connect resends the unanswered frames.
+		// For any other error the connection was lost, and the unanswered frames are resent on the next one.
 	})
 }
 
@@ -368,7 +368,8 @@ func (p *pipeline) deliver() {
 			return
 		}
 		if !in.resp.Success {
-			// Raft stops reading after a failure, so a further delivery would block for ever.
+			// End the pipeline, because Raft stops reading responses after an unsuccessful one, and delivering another would block for
+			// ever.
 			p.fail(ErrPipelineAborted)
 			return
 		}

@@ -134,10 +134,11 @@ func decodeHeartbeat(from peer.ID, body []byte) (*hraft.AppendEntriesRequest, er
 // entryMeta is the size of each entry's metadata in an append, which precedes the payloads.
 const entryMeta = 8 + 1 + 8 + 4 + 4
 
-// part is one frame of an append. It is a valid request by itself.
+// part is one frame of an AppendEntries request. It is a valid request by itself.
 type part struct {
 	body [][]byte
-	// last is the index up to which a success proves that the logs match: the last entry, or the previous index if there is none.
+	// last is the index up to which a successful response proves that the follower's log matches: that of the frame's last entry, or the
+	// request's previous index if the frame has no entries.
 	last  uint64
 	bytes int
 }
@@ -199,8 +200,9 @@ func encodeAppend(a *hraft.AppendEntriesRequest, limit int) ([]part, error) {
 	}
 }
 
-// besideLarge is the entry size from which decodeAppend copies much smaller entries (under an eighth) out of the same frame. The
-// engine's cache counts only an entry's own size, so a small entry would otherwise pin the whole frame.
+// besideLarge is the size from which an entry counts as large in a received frame. Entries of less than an eighth of a large one's size are
+// copied out of its frame. The engine's cache counts only an entry's own size, so a small entry would otherwise keep the whole frame in
+// memory.
 const besideLarge = 64 << 10
 
 // decodeAppend decodes one frame of an append. The entries' payloads alias body, which must not be reused: Raft, the log's ring and
@@ -406,7 +408,7 @@ func decodeSnapshotBegin(from peer.ID, body []byte) (*hraft.InstallSnapshotReque
 	if err := d.end(); err != nil {
 		return nil, err
 	}
-	// Version 0 would make raft read the deprecated peer list, which is not sent.
+	// Reject snapshot version 0: it would make Raft read the deprecated peer list, which is not sent.
 	if a.Term == 0 || a.Size < 0 || a.SnapshotVersion < 1 || !decodable(a.Configuration) {
 		return nil, errMalformed
 	}

@@ -150,7 +150,7 @@ func (t *Transport) serveHeartbeats() {
 	}
 }
 
-// responder sends the responses to one connection's appends, in order, each once its entries are on disk.
+// responder sends the responses to one connection's AppendEntries requests, in order, each once its entries are on disk.
 type responder struct {
 	t       *Transport
 	session *peer.Session
@@ -186,8 +186,8 @@ func (t *Transport) takeAppend(r *peer.Request) error {
 		r.Fail(peer.CodeBusy, "too many bytes are waiting for raft")
 		return nil
 	}
-	// Check for room in the response queue before passing the request to Raft, so that the queue has the same order as Raft's. Only this
-	// connection's goroutine adds to the queue, so the room cannot disappear.
+	// Check for room in the response queue before passing the request to Raft, so that responses are queued in the order in which Raft gets
+	// the requests. Only this connection's goroutine adds to the queue, so the room cannot disappear.
 	if len(a.queue) == cap(a.queue) {
 		t.inboxBytes.Add(-h.bytes)
 		r.Fail(peer.CodeBusy, "too many requests of one connection are waiting for raft")
@@ -200,7 +200,7 @@ func (t *Transport) takeAppend(r *peer.Request) error {
 	}
 	a.queue <- h
 	if a.ctx.Err() != nil {
-		a.finish() // the responder may have stopped before this append was queued
+		a.finish() // the goroutine that sends responses may have stopped before this append was queued, so release the queue here
 	}
 	return nil
 }
@@ -223,7 +223,7 @@ func (t *Transport) handOverAppend(req *hraft.AppendEntriesRequest, answer chan 
 	return t.handOver(hraft.RPC{Command: req, RespChan: answer})
 }
 
-// responderOf returns a connection's answerer, creating it on the first append.
+// responderOf returns the responder that answers a connection's AppendEntries requests, creating it on the first one.
 func (t *Transport) responderOf(s *peer.Session) (*responder, error) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -251,7 +251,7 @@ func (t *Transport) responderOf(s *peer.Session) (*responder, error) {
 	return a, nil
 }
 
-// finish drops the queued appends and releases their bytes from the inbox limit.
+// finish drops the queued appends and releases their bytes from the limit on unanswered requests.
 func (a *responder) finish() {
 	for {
 		select {
@@ -303,7 +303,7 @@ func (a *responder) run(ctx context.Context) {
 	}
 }
 
-// followerGate waits until the WAL is durable up to the position that a response vouches for.
+// followerGate waits until the WAL is durable up to the entries that this follower's response will confirm.
 func (t *Transport) followerGate(ctx context.Context, at wal.LSN) error {
 	if at == 0 {
 		return nil

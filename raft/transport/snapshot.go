@@ -13,8 +13,8 @@ import (
 	"tercet.dev/tercet/raft/peer"
 )
 
-// snapshotPart is the size of one snapshot frame. snapshotRoom is the number of queued bytes at which the sender blocks.
-// snapshotBuffers is the number of buffers used in rotation, enough that each is written before it is reused.
+// snapshotPart is the size of one snapshot frame. snapshotRoom is the number of queued bytes at which the sender blocks. snapshotBuffers is
+// the number of frame buffers used in rotation, enough that each has been sent before it is reused.
 const (
 	snapshotPart    = 256 << 10
 	snapshotRoom    = 2 * snapshotPart
@@ -86,7 +86,7 @@ func (t *Transport) InstallSnapshot(id hraft.ServerID, _ hraft.ServerAddress, ar
 				return fmt.Errorf("read snapshot: %w", err)
 			}
 		}
-		return nil // the follower responded early, so it does not need the rest
+		return nil // the follower has already responded, so it does not need the rest of the snapshot
 	}()
 	var a answer
 	if sent != nil {
@@ -158,7 +158,7 @@ func (s *install) Read(p []byte) (int, error) {
 	return n, nil
 }
 
-// put adds a part, waiting until the previous one has been read. It returns false if the stream has ended.
+// put adds a part of the snapshot, waiting until the previous one has been read. It returns false if the stream has ended.
 func (s *install) put(part []byte) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -221,7 +221,7 @@ func (t *Transport) takeSnapshot(r *peer.Request) error {
 	s := t.mu.install
 	t.mu.Unlock()
 	if s == nil || s.session != r.Session || s.number != r.Number {
-		// This install has ended. The sender learns that from the response or from the closed connection.
+		// Drop the frame: the snapshot install has ended. The sender learns that from the response or from the closed connection.
 		return nil
 	}
 	switch r.Kind {
@@ -287,7 +287,7 @@ func (t *Transport) beginInstall(r *peer.Request) error {
 			s.fail(hraft.ErrTransportShutdown)
 			return
 		}
-		s.fail(errSuperseded) // Raft has stopped reading, so unblock a put that is waiting on the connection's goroutine
+		s.fail(errSuperseded) // Raft has stopped reading the snapshot, so unblock the connection's goroutine if it is waiting to add a part
 		resp, ok := a.Response.(*hraft.InstallSnapshotResponse)
 		switch {
 		case a.Error != nil:
@@ -296,7 +296,8 @@ func (t *Transport) beginInstall(r *peer.Request) error {
 			r.Fail(peer.CodeFailed, "raft did not respond")
 		default:
 			if resp.Success && !t.faults.openInstallGate {
-				// Wait for everything written so far, because the deletion of the old log must be durable too.
+				// Before confirming the snapshot, wait until everything in the WAL is synced, because the deletion of the old log must be
+				// durable too.
 				ctx, cancel := context.WithCancel(r.Session.Context())
 				defer cancel()
 				defer context.AfterFunc(t.ctx, cancel)()

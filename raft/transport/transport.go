@@ -54,11 +54,11 @@ type Options struct {
 	// Log and WAL are this node's log store and write-ahead log.
 	Log Log
 	WAL WAL
-	// Compacted, if not zero, is the last index of this node's snapshot, when the log holds only later entries. The leader may not know
-	// that the node has that snapshot. The node's term must be at least the one in which that index was committed.
+	// Compacted, if not zero, is the last index of this node's snapshot, when the log holds only later entries. The leader may not know of
+	// that snapshot and may resend entries that it covers. The node's term must be at least the one in which that index was committed.
 	Compacted uint64
-	// OnAdvance, if set, is called whenever the watermark or the leadership confirmation time advances. Calls do not overlap or go
-	// backwards. It runs on connection goroutines and must not block.
+	// OnAdvance, if set, is called whenever the log index that the required nodes have on disk, or the time at which a majority last
+	// confirmed the leadership, advances. Calls do not overlap or go backwards. It runs on connection goroutines and must not block.
 	OnAdvance func(Advance)
 	// ObserveGate, if not nil, is told how long each response was delayed for an fsync, on the follower's or leader's side.
 	ObserveGate func(leader bool, held time.Duration)
@@ -128,7 +128,8 @@ type Transport struct {
 		tenures map[*tenure]struct{}
 		answers map[*peer.Session]*responder
 		install *install // the snapshot being received, nil if none
-		// overtaken is set once a snapshot has begun to arrive, which outdates Options.Compacted.
+		// overtaken is set once a new snapshot has begun to arrive. Options.Compacted, the index of the previous snapshot, is then
+		// outdated.
 		overtaken bool
 	}
 
@@ -400,8 +401,8 @@ func (t *Transport) RequestPreVote(id hraft.ServerID, _ hraft.ServerAddress, arg
 	reply, _, err := t.call(t.ctx, id, kindPreVote, encodePreVote(args))
 	if err != nil {
 		if strings.Contains(err.Error(), "unexpected command") {
-			// Raft treats this text as a node without pre-vote support and counts the vote as granted. Every release supports pre-votes, so
-			// replace the text.
+			// Raft would take this error text to mean that the node does not support pre-votes, and would count the vote as granted. Every
+			// release supports pre-votes, so replace the text.
 			return fmt.Errorf("pre-vote: %s did not understand it", id)
 		}
 		return err

@@ -13,12 +13,13 @@ import (
 // ErrTermPassed says that a newer term has begun, or leadership was lost, while something waited.
 var ErrTermPassed = errors.New("transport: the term has passed")
 
-// Advance is a reading of the watermark: how much of this term's log is on disk, and when the leadership was last confirmed.
+// Advance is a snapshot of the leader's replication state: how much of this term's log is on disk, and when the leadership was last
+// confirmed.
 type Advance struct {
 	// Term is the term to which the other fields apply.
 	Term uint64
-	// Set identifies the version of the in-sync set (the SetRequired call) from which Required was computed. Ignore Required if Set is out
-	// of date.
+	// Set is the version of the in-sync set from which Required was computed; each call of SetRequired starts a new version. Ignore
+	// Required if Set is out of date.
 	Set uint64
 	// Required is the highest log index that every node of the in-sync set has on disk.
 	Required uint64
@@ -75,7 +76,7 @@ type Watermark struct {
 		voters   []hraft.ServerID
 		required []hraft.ServerID
 		set      uint64
-		changed  chan struct{} // closed and replaced when confirmed, term or voters change
+		changed  chan struct{} // closed and replaced when the leadership confirmation time, the term or the voters change
 	}
 
 	// notifying serialises the calls of onAdvance, so that the reported values never decrease.
@@ -126,7 +127,7 @@ func (w *Watermark) row(id hraft.ServerID) *row {
 	return r
 }
 
-// wakeLocked wakes the callers of WaitConfirmed. w.mu is held.
+// wakeLocked wakes the callers that wait for a majority to confirm the leadership. w.mu is held.
 func (w *Watermark) wakeLocked() {
 	close(w.mu.changed)
 	w.mu.changed = make(chan struct{})
@@ -173,7 +174,7 @@ func (w *Watermark) exchanged(id hraft.ServerID, term uint64, sent, now time.Tim
 	}
 }
 
-// logDurable handles an advance of this node's durable index, marking followers that lack it as behind.
+// logDurable handles an advance of this node's durable index, and marks the followers that have not reached that index as behind.
 func (w *Watermark) logDurable() {
 	w.mu.Lock()
 	if w.mu.term == 0 {
@@ -296,8 +297,9 @@ func (w *Watermark) SetConfiguration(c hraft.Configuration) {
 	w.wakeLocked()
 }
 
-// SetRequired sets the nodes that an acknowledgement waits for: the in-sync set. It returns the watermark for the new set without calling
-// OnAdvance. That may be lower than before, so the caller must replace its copy and ignore later reports for older sets (Advance.Set).
+// SetRequired sets the nodes that an acknowledgement waits for: the in-sync set. It returns the durable log indexes for the new set,
+// without calling OnAdvance. They may be lower than before, so the caller must replace its copy and ignore later reports for older sets
+// (Advance.Set).
 func (w *Watermark) SetRequired(ids ...hraft.ServerID) Advance {
 	w.mu.Lock()
 	defer w.mu.Unlock()

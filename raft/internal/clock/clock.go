@@ -28,7 +28,7 @@ type Clock struct {
 	mu   sync.Mutex
 	base engine.Stamp
 	at   time.Time
-	// term is the newest term from which a timestamp was seen.
+	// term is the newest Raft term whose leader's timestamp this clock has seen.
 	term uint64
 	// stamped is the highest cluster time this node has given to an entry.
 	stamped int64
@@ -61,8 +61,8 @@ func (c *Clock) Follow(term uint64, s engine.Stamp) {
 		}
 	}
 	lead := now.Sub(c.at).Milliseconds()
-	// Keep the higher of the timestamp and the estimate, so that the clock runs at the monotonic rate. Resetting to every timestamp
-	// would lose each entry's commit latency.
+	// Keep the higher of the entry's timestamp and the current estimate of cluster time, so that the clock runs at the monotonic rate.
+	// Resetting to every timestamp would lose each entry's commit latency.
 	if s.Cluster > c.base.Cluster+lead {
 		c.base.Cluster, c.at = s.Cluster, now
 		if s.Wall > c.base.Wall || !c.virtual {
@@ -91,7 +91,8 @@ func (c *Clock) setLocked(cluster int64, now time.Time) {
 	c.base.Cluster, c.at = cluster, now
 }
 
-// virtualLead returns how far wall time has advanced from base after lead milliseconds: lead for a virtual clock, and otherwise 0.
+// virtualLead returns how many milliseconds to add to the last known wall time, given that lead milliseconds have passed since. That is
+// lead for a virtual clock, and 0 for a real one, which reads the machine's clock.
 func (c *Clock) virtualLead(lead int64) int64 {
 	if c.virtual {
 		return lead
@@ -115,7 +116,8 @@ func (c *Clock) Now() engine.Stamp {
 	defer c.mu.Unlock()
 	lead := mono.Sub(c.at).Milliseconds()
 	s := engine.Stamp{Cluster: c.base.Cluster + lead, Wall: max(c.base.Wall+c.virtualLead(lead), wall)}
-	// Remember the wall time as a floor, because a leader can stamp a second entry before the first is applied.
+	// Remember the wall time as a lower bound, so that it never goes backwards: a leader can timestamp a second entry before the first is
+	// applied.
 	c.base.Wall = max(c.base.Wall, s.Wall-c.virtualLead(lead))
 	return s
 }

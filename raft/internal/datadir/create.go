@@ -12,8 +12,8 @@ import (
 // mountPointEntry is the one entry allowed in an empty directory, because a fresh file system has it.
 const mountPointEntry = "lost+found"
 
-// Create locks an empty or absent directory and lets fill populate it and complete its new identity. The identity is written
-// last, so Open refuses what a crash leaves behind. After an error the directory is empty again.
+// Create locks an empty or absent directory and calls fill to populate it and to complete the node's new identity (node.json). The identity
+// is written last, so Open refuses what a crash leaves behind. After an error the directory is empty again.
 func Create(path, name string, fill func(*Dir) error) (err error) {
 	entries, err := os.ReadDir(path)
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
@@ -34,7 +34,7 @@ func Create(path, name string, fill func(*Dir) error) (err error) {
 		err = d.SetIdentity(d.Identity)
 	}
 	if err == nil {
-		return d.chownLike(".", nil, []string{"."}) // root may restore into a service user's directory
+		return d.chownLike(".", nil, []string{"."}) // give the files to the data directory's owner, because root may be restoring for a service user
 	}
 	entries, _ = os.ReadDir(path)
 	for _, e := range entries {

@@ -57,15 +57,17 @@ type Identity struct {
 	// Joins is set once the node has asked a cluster for admission. It may then be a member that has not received anything yet, so it
 	// must never bootstrap a cluster, alone or after its peers.
 	Joins bool `json:"joins,omitempty"`
-	// Previous is an earlier ID of the cluster. It is set until the node applies the log entry that changes the ID to Cluster: after
-	// Recover, and on a node that joins a recovered cluster.
+	// Previous is an earlier ID of the cluster. It is set until the node applies the log entry that changes the ID to Cluster: after a
+	// forced recovery (Recover), and on a node that joins a recovered cluster.
 	Previous string `json:"previous,omitempty"`
-	// Replaces is the node's former ID if a repair gave it this incarnation, and Via the members' addresses at that time.
+	// Replaces is the node's former ID, if repairing a damaged log made it rejoin under a new ID. Via lists the members' addresses at that
+	// time.
 	Replaces engine.NodeID `json:"replaces,omitempty"`
 	Via      []string      `json:"via,omitempty"`
 }
 
-// Successor returns a new incarnation of the node, which will ask for admission at the given addresses.
+// Successor returns the identity with a new random incarnation, under which the node will ask the members at the given addresses for
+// admission.
 func (i Identity) Successor(via []string) Identity {
 	next := newIdentity(i.Name)
 	next.Joins, next.Replaces, next.Via = true, i.ID(), via
@@ -172,7 +174,6 @@ func ReadIdentity(fs disk.FS, dir string) (id Identity, err error) {
 	return id, err
 }
 
-// parseIdentity reads the content of node.json.
 func parseIdentity(raw []byte, id *Identity) error {
 	if err := json.Unmarshal(raw, id); err != nil {
 		return err
@@ -216,7 +217,8 @@ func (d *Dir) SetIdentity(id Identity) error {
 	return nil
 }
 
-// CheckIdentity reports whether node.json is as it was read or written. With repair, it rewrites a damaged one.
+// CheckIdentity reports whether node.json still holds the identity that this process last read or wrote. With repair, it rewrites a damaged
+// file.
 func (d *Dir) CheckIdentity(repair bool) (intact bool, err error) {
 	d.identityMu.Lock()
 	defer d.identityMu.Unlock()
@@ -230,7 +232,7 @@ func (d *Dir) CheckIdentity(repair bool) (intact bool, err error) {
 // Close releases the lock.
 func (d *Dir) Close() error { return d.lock.Close() }
 
-// Join returns the path of a file in the directory.
+// Join returns the path of a file in the data directory.
 func (d *Dir) Join(name string) string { return filepath.Join(d.path, name) }
 
 // ReplaceRemedy returns the operator's instructions for replacing a node whose data directory is lost or damaged.

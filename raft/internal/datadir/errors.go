@@ -20,7 +20,7 @@ var (
 
 // StartError is a deliberate refusal to start, which an operator must resolve. Programs exit with status 4.
 type StartError struct {
-	// Kind is one of the errors above.
+	// Kind is the class of the refusal: ErrWiped, ErrForeign, ErrLocked, ErrDamaged or ErrRefused.
 	Kind error
 	// Message describes the problem.
 	Message string

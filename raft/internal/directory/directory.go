@@ -28,7 +28,7 @@ type Status struct {
 	Applied uint64 `json:"applied,omitempty"`
 	// Leads is the term in which the node is serving as leader, or 0 if it is not.
 	Leads uint64 `json:"leads,omitempty"`
-	// Stalled says that the node's disk has not synced for too long.
+	// Stalled is set if an fsync of the node's log has been pending for too long.
 	Stalled bool `json:"stalled,omitempty"`
 	// Draining says that the node is about to stop.
 	Draining bool `json:"draining,omitempty"`
@@ -62,7 +62,7 @@ type Directory struct {
 	dirty    bool
 
 	refusing sync.Map // set of engine.NodeID whose ports refused the last redial
-	// FullDisk is set while a node of the in-sync set is below its disk reserve.
+	// FullDisk is set while a node of the in-sync set has less free space than its disk reserve.
 	FullDisk atomic.Pointer[FullDisk]
 }
 
@@ -77,7 +77,7 @@ type directoryFile struct {
 	Expected map[string]int64 `json:"expected,omitempty"`
 }
 
-// Open loads members.json. A missing or damaged file gives an empty directory.
+// Open loads the other nodes' details from members.json. If the file is missing or damaged, no nodes are known.
 func Open(d *datadir.Dir) *Directory {
 	dir := &Directory{fs: d.FS, path: d.Join(datadir.MembersName),
 		statuses: make(map[engine.NodeID]statusAt), expected: make(map[string]time.Time)}
@@ -93,7 +93,7 @@ func Open(d *datadir.Dir) *Directory {
 	return dir
 }
 
-// Put records a node's status and merges its invitations.
+// Put records a node's status message, and merges the join invitations that it carries.
 func (d *Directory) Put(c Status, now time.Time) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -178,7 +178,7 @@ func (d *Directory) Invite(name string, until time.Time) {
 	d.dirty = true
 }
 
-// Uninvite removes an invitation that has been used.
+// Uninvite removes an invitation to join the cluster that has been used.
 func (d *Directory) Uninvite(name string) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -213,7 +213,7 @@ func (d *Directory) Invitations(now time.Time) map[string]int64 {
 	return out
 }
 
-// Save writes members.json if its content has changed. keep selects the nodes to retain, and is called with the directory's lock held.
+// Save writes members.json if its content has changed. keep selects the nodes to retain, and is called with d's mutex held.
 func (d *Directory) Save(keep func(id engine.NodeID, heard bool) bool) error {
 	d.mu.Lock()
 	if !d.dirty {
@@ -258,7 +258,7 @@ func (d *Directory) Refusing(id engine.NodeID) bool {
 	return ok
 }
 
-// Stays reports whether a node is neither known to be down nor about to stop.
+// Stays reports whether a node can be counted on: it is neither known to be down nor about to stop.
 func (d *Directory) Stays(id engine.NodeID) bool {
 	c, at := d.Get(id)
 	return !d.Refusing(id) && (!c.Draining || time.Since(at) >= statusAgeMax)

@@ -4,7 +4,7 @@ package directory
 type FullDisk struct {
 	// Node is the node's name.
 	Node string
-	// Exhausted is set if the reserve itself is nearly used up: see Status.DiskExhausted.
+	// Exhausted is set if even the disk reserve is nearly used up, so that consumers may not add data either.
 	Exhausted bool
 }
 
@@ -15,5 +15,6 @@ const exhaustedBelow = 64 << 20
 // DiskFull reports whether the node's free space is below its reserve.
 func (c Status) DiskFull() bool { return c.Free < c.Reserve }
 
-// DiskExhausted reports whether less than a quarter of the reserve, and less than exhaustedBelow, is free.
+// DiskExhausted reports whether the node's disk is nearly full: less than a quarter of its disk reserve, and less than exhaustedBelow, is
+// free.
 func (c Status) DiskExhausted() bool { return c.Free < min(c.Reserve/4, exhaustedBelow) }

@@ -41,11 +41,11 @@ type Voter struct {
 	ID engine.NodeID
 	// Match is the last index the voter is known to have on disk in this term.
 	Match uint64
-	// BehindBytes estimates the log between Match and the head.
+	// BehindBytes estimates how many bytes of the leader's log the voter does not have on disk yet.
 	BehindBytes int64
 	// Connected is set if data arrived from the voter recently.
 	Connected bool
-	// Refused says that the voter's port refused the last redial.
+	// Refused is set if the last attempt to reconnect to the voter got "connection refused", so its process is down.
 	Refused bool
 	// Stalled is set if the voter reports that its disk is stalled.
 	Stalled bool
@@ -71,10 +71,10 @@ type Policy struct {
 	// set.
 	Leaving bool
 	voters  map[engine.NodeID]*voterRecord
-	// Lacking is set if the last Step found an unavailable voter outside the in-sync set, so that no entry will reach every voter's disk
-	// soon.
+	// Lacking is set if the last call of Step found a voter that is unavailable and outside the in-sync set, so that no entry will reach
+	// every voter's disk soon.
 	Lacking bool
-	// proposedEpoch is the epoch of the in-sync set for which a change is under way.
+	// proposedEpoch is the version (epoch) of the in-sync set for which the leader has proposed a change that is not applied yet.
 	proposedEpoch uint64
 	proposedAt    time.Time
 }
@@ -95,7 +95,7 @@ type voterRecord struct {
 	closeSince time.Time
 }
 
-// New returns the in-sync set policy in its follower state.
+// New returns the policy for changing the in-sync set, on a node that is not the leader yet.
 func New(timeout time.Duration) *Policy {
 	if timeout <= 0 {
 		timeout = TimeoutDefault
@@ -128,8 +128,8 @@ func (p *Policy) Observe(now time.Time, set engine.InSync) {
 	p.set = engine.InSync{Epoch: set.Epoch, Nodes: slices.Clone(set.Nodes)}
 }
 
-// Lead starts a term of leadership. since gives the time from which a voter's timeout runs, such as the last contact with the former
-// leader. For other voters it runs from now.
+// Lead starts a term of leadership. since gives, for some voters, the time from which their timeout for dropping out of the in-sync set
+// runs, such as the last contact with the former leader. For the other voters the timeout runs from now.
 func (p *Policy) Lead(now time.Time, voters []engine.NodeID, since map[engine.NodeID]time.Time) {
 	p.leading = true
 	p.proposedEpoch = 0
@@ -168,8 +168,8 @@ func (p *Policy) Step(now time.Time, self engine.NodeID, head uint64, voters []V
 			r.since = now
 		}
 		in := slices.Contains(p.set.Nodes, v.ID)
-		// A voter near the head of the log must also be making progress. One that is stuck a few entries behind would drop out again at
-		// once.
+		// To rejoin the in-sync set, a voter near the head of the log must also be making progress. One that is stuck a few entries behind
+		// would drop out again at once.
 		close := v.Connected && !v.Refused && !v.Stalled && v.Match > 0 && v.BehindBytes <= ReturnBytesMax &&
 			now.Sub(r.since) < p.Timeout/2
 		switch {

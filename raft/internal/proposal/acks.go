@@ -73,8 +73,8 @@ func (a *acks) advance() {
 	repliedTo(reply)
 }
 
-// giveUp fails the publishes that wait for every voter, because one is unavailable. Otherwise they would pin their sessions' windows
-// until their deadlines, and block later commands.
+// giveUp fails the publishes that wait for every voter, because one is unavailable. Otherwise they would stay outstanding until their
+// deadlines and block their client sessions, which allow only a limited range of outstanding sequence numbers.
 func (a *acks) giveUp() {
 	a.advance()
 	a.mu.Lock()
@@ -86,13 +86,14 @@ func (a *acks) giveUp() {
 	}
 }
 
-// endUnreplicated ends a committed command that required every zone and cannot reach one.
+// endUnreplicated ends a command that is committed, but required every zone to have it on disk while one zone is unavailable.
 func (o *op) endUnreplicated() {
 	o.end(outcome{kind: refused, err: errs.New(errs.OutcomeUnknown, "committed, but not yet replicated to a zone that is unreachable or was removed")})
 }
 
-// reached removes waiting publishes from the head of queue. Those with an index up to mark go to ready, and abandoned ones to dropped. An
-// abandoned publish has not reached its zones and must not be acknowledged, because its caller may be waiting for a retry of it.
+// reached removes publishes from the head of queue: those with a log index up to mark, which is durable in the required zones, go to ready,
+// and those whose callers gave up go to dropped. The latter have not reached their zones and must not be acknowledged, because the caller
+// may be waiting for a retry.
 func reached(queue []*op, mark uint64, ready, dropped []*op) (rest, readyOut, droppedOut []*op) {
 	n := 0
 	for ; n < len(queue); n++ {
@@ -111,8 +112,8 @@ func reached(queue []*op, mark uint64, ready, dropped []*op) (rest, readyOut, dr
 	return queue[n:], ready, dropped
 }
 
-// setClosed closes or opens acks. Closing returns all waiting publishes to their senders for a retry, because the replication they wait for
-// belongs to a term that has ended.
+// setClosed stops or resumes accepting publishes that wait for other zones' disks. Stopping returns all waiting publishes to their senders
+// for a retry, because the replication they wait for belongs to a term that has ended.
 func (a *acks) setClosed(closed bool) {
 	a.mu.Lock()
 	a.closed = closed

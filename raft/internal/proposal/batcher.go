@@ -12,13 +12,13 @@ import (
 	"tercet.dev/tercet/internal/limits"
 )
 
-// entriesInFlight is the maximum number of entries that are proposed but not yet applied. Below it, ops are proposed as soon as there
-// are enough for an entry (enoughLocked). At the limit they accumulate for the next entry. Batches therefore form under load, and a
-// lone publisher never waits.
+// entriesInFlight is the maximum number of log entries that are proposed but not yet applied. Below it, commands are proposed as soon as
+// there are enough for an entry. At the limit they accumulate for the next entry. Batches therefore form under load, and a lone publisher
+// never waits.
 const entriesInFlight = 3
 
-// smallRecently is the number of entries after the last ordinary command during which upload parts are proposed one at a time, so that
-// the next ordinary command waits behind at most one part.
+// smallRecently is the number of log entries after the last ordinary command during which the parts of large messages are proposed one at a
+// time, so that the next ordinary command waits behind at most one part.
 const smallRecently = 16
 
 // While there is other traffic, each upload part is followed by a pause of partPauseFactor times its duration, because parts load every
@@ -28,16 +28,17 @@ const (
 	partPauseMax    = 100 * time.Millisecond
 )
 
-// Callers that just got a response usually send their next command at once. If the last entry in flight had at least lingerOpsMin ops,
-// the next entry therefore waits for three quarters of those callers, for up to twice that entry's latency and at most lingerMax. If
-// they do not return, the wait is skipped for a growing number of entries, up to lingerBackoffMax.
+// Callers that just got a response usually send their next command at once. If the last entry in flight had at least lingerOpsMin commands,
+// the next entry therefore waits for three quarters of those callers, for up to twice that entry's latency and at most lingerMax. If they
+// do not return, the wait is skipped for a growing number of entries, up to lingerBackoffMax.
 const (
 	lingerOpsMin     = 4
 	lingerMax        = 5 * time.Millisecond
 	lingerBackoffMax = 63
 )
 
-// gatherRounds is the maximum number of times that the batcher yields before it builds an entry.
+// gatherRounds is the maximum number of times that the batcher yields to other goroutines, so that they can add commands, before it builds
+// a log entry.
 const gatherRounds = 16
 
 // pressurePoll is how often the batcher rechecks a log that has too much unsynced data.
@@ -54,15 +55,15 @@ type batcherEnv struct {
 	pressed func() bool
 	// refuse returns the error with which a command must be rejected now, or nil if it may be proposed.
 	refuse func(kind engine.Kind, w Workload, stores bool, require Require) *errs.Error
-	// eng is the engine, which waiters asks whether a long poll can be served.
+	// eng is the engine, which is asked whether a waiting long poll can be served.
 	eng parker
 	// fatal stops the node.
 	fatal func(error)
 }
 
 // batcher batches the commands (ops) that reach the leader into log entries. One goroutine (run) builds and proposes them. It does not wait
-// for Raft's futures: Raft drops an entry only when leadership is lost or transferred, and the node then closes the batcher, which ends all
-// ops in flight.
+// for Raft's futures: Raft drops an entry only when leadership is lost or transferred, and the node then closes the batcher, which returns
+// all commands in flight to their senders.
 type batcher struct {
 	env      batcherEnv
 	waiters  *waiters
@@ -80,12 +81,12 @@ type batcher struct {
 	urgent []*op
 	// parts queues the parts of large messages, which have the lowest priority.
 	parts []*op
-	// sinceSmall counts the log entries since the last command that was not part of an upload. partYielded is set if the next upload part
-	// has already let one entry of other commands go first.
+	// sinceSmall counts the log entries since the last command that was not a part of a large message. partYielded is set if the next such
+	// part has already let one entry of other commands go first.
 	sinceSmall  int
 	partYielded bool
-	// partFrom is the earliest time at which the next upload part may be proposed while there is other traffic. partDelay is how far off
-	// that was when the last log entry was built, or 0 if no part is waiting.
+	// partFrom is the earliest time at which the next part of a large message may be proposed while there is other traffic. partDelay is
+	// the time that remained until partFrom when the last log entry was built, or 0 if no part is waiting.
 	partFrom  time.Time
 	partDelay time.Duration
 	// orders tracks, per client session, the pipelined (ordered) commands accepted since the batcher last opened.
@@ -95,8 +96,8 @@ type batcher struct {
 	idle    bool
 	// last is the number of commands in the last log entry.
 	last int
-	// While no log entry is in flight, the next one is delayed until lingerOps commands are queued or until lingerUntil. After such a wait
-	// times out, the next lingerBackoff entries do not wait; lingerSkips counts them down.
+	// While no log entry is in flight, the next one is delayed until lingerOps commands are queued or the time lingerUntil has come. After
+	// such a delay times out, the next lingerBackoff entries are not delayed; lingerSkips is how many of those remain.
 	lingerOps                  int
 	lingerUntil                time.Time
 	lingerBackoff, lingerSkips int
@@ -104,9 +105,9 @@ type batcher struct {
 	inFlight map[*byte]*Batch
 }
 
-// sessionOrder tracks the order of one client session's pipelined commands (ordered ops) since the batcher was last closed or paused. Each
-// op is checked on arrival, so that an out-of-order one is returned early. It is checked again when its entry is built, because its
-// predecessor may meanwhile have been rejected and queued again behind it.
+// sessionOrder keeps one client session's pipelined commands in sequence. Its state starts over when the leader stops or pauses proposing.
+// Each command is checked on arrival, so that an out-of-order one is returned to its sender early. It is checked again when its log entry
+// is built, because its predecessor may meanwhile have been rejected and queued again behind it.
 type sessionOrder struct{ queued, proposed order }
 
 // orderLocked returns a session's ordering state, creating it if needed.
@@ -128,13 +129,13 @@ type order struct {
 	last uint64
 	// floor is the lowest sequence number of a pipelined command that the client session is known to be waiting for.
 	floor uint64
-	// holes holds the sequence numbers from floor to last that were rejected or returned.
+	// holes holds the sequence numbers, between floor and last, of the pipelined commands that were rejected or returned to their sender.
 	holes map[uint64]struct{}
 }
 
-// accept reports whether a pipelined command (ordered op) may proceed (R12). Each op names its outstanding predecessor, which must have
-// been accepted here; by induction, so have all earlier ones. If the predecessor has not arrived, or was rejected or returned, the session
-// may still resend it. This op is then returned too, to be resent after it.
+// accept reports whether a pipelined command may proceed (R12). Each command names its outstanding predecessor, which must have been
+// accepted here; by induction, so have all earlier ones. If the predecessor has not arrived, or was rejected or returned, the client
+// session may still resend it. This command is then returned too, to be resent after it.
 func (s *order) accept(o *op) bool {
 	for ; s.floor < o.floor && len(s.holes) > 0; s.floor++ {
 		delete(s.holes, s.floor) // the client session already has this command's outcome
@@ -152,14 +153,15 @@ func (s *order) accept(o *op) bool {
 	return true
 }
 
-// leaveOut records the gap that a refused pipelined command leaves in its session's order.
+// leaveOut records that a pipelined command was rejected, so that later commands of its client session are returned to be resent after it.
 func (s *order) leaveOut(o *op) {
 	if s.accept(o) {
 		s.holes[o.number] = struct{}{}
 	}
 }
 
-// leaveOut tells the session's ordering check that a command is refused instead of proposed.
+// leaveOut records that a command is rejected instead of proposed, so that later pipelined commands of its client session do not overtake a
+// retry of it.
 func (c *batcher) leaveOut(o *op) {
 	if !o.ordered {
 		return
@@ -182,12 +184,13 @@ type Mode uint8
 const (
 	// Closed: the node is not serving as leader. Commands are returned to their senders for a retry.
 	Closed Mode = iota
-	// Gathering: the node leads but has not yet applied an entry of its term; only urgent commands are proposed.
+	// Gathering: the node leads but has not yet applied an entry of its term; only its own urgent commands, such as changes of the in-sync
+	// set, are proposed.
 	Gathering
 	// Open: commands are proposed.
 	Open
-	// Paused: the node is transferring leadership. Commands are returned to their senders for a retry, urgent ones wait, and nothing is
-	// proposed.
+	// Paused: the node is transferring leadership. Commands are returned to their senders for a retry, the leader's own urgent commands
+	// wait, and nothing is proposed.
 	Paused
 )
 
@@ -269,7 +272,8 @@ func (c *batcher) enqueue(o *op) {
 	}
 }
 
-// addPop makes a blocking pop wait. It counts towards the next log entry like a queued command.
+// addPop puts a blocking pop (such as BLPOP) in the wait queues of its keys. The pop counts as a queued command when the batcher decides
+// whether to start a log entry.
 func (c *batcher) addPop(o *op) parking {
 	place := c.pops.add(o)
 	c.mu.Lock()
@@ -295,7 +299,8 @@ func (c *batcher) enoughLocked() bool {
 	return c.last < lingerOpsMin || n >= 2*c.last
 }
 
-// startLingerLocked sets how many commands the next log entry waits for. It is called when b, the last entry in flight, is applied.
+// startLingerLocked sets how many commands the next log entry waits for, because the callers of the entry b are likely to send more. It is
+// called when b, the last entry in flight, is applied.
 func (c *batcher) startLingerLocked(b *Batch) {
 	switch {
 	case len(b.ops) < lingerOpsMin || c.mode != Open:
@@ -308,7 +313,8 @@ func (c *batcher) startLingerLocked(b *Batch) {
 	}
 }
 
-// lingerLocked ends the wait for returning callers once they have arrived or it has timed out. It returns the time left to wait.
+// lingerLocked returns how much longer the next log entry waits for further commands from the previous entry's callers. It ends the wait
+// once enough have arrived or it has timed out.
 func (c *batcher) lingerLocked() time.Duration {
 	if c.lingerOps == 0 {
 		return 0
@@ -343,7 +349,7 @@ func (c *batcher) setMode(m Mode) {
 	if m == Closed || m == Paused {
 		queued = append(append(c.fence.close(m == Closed), c.queue[c.head:]...), c.parts...)
 		c.queue, c.head, c.parts, c.bytes = nil, 0, nil, 0
-		c.orders = nil // accepted commands are being returned, so the checks of pipeline order start over
+		c.orders = nil // the accepted commands go back to their senders, so the ordering state of pipelined commands starts over
 		parked = append(c.waiters.close(), c.pops.close()...)
 	}
 	if m == Open {
@@ -374,7 +380,7 @@ func (c *batcher) setMode(m Mode) {
 	c.signal()
 }
 
-// take returns the batch whose entry this is, if this node proposed it and still waits for it.
+// take removes and returns the batch of commands for a log entry, if this node proposed the entry and still waits for it.
 func (c *batcher) take(entry []byte) *Batch {
 	key := unsafe.SliceData(entry)
 	c.mu.Lock()
@@ -446,7 +452,8 @@ func (c *batcher) yieldToCallers() {
 	}
 }
 
-// next builds the next entry. If there is nothing to propose, it returns nil and how long to sleep; 0 means until it is woken.
+// next builds the next log entry. If there is nothing to propose, it returns nil and how long the batcher should sleep; 0 means until it is
+// woken.
 func (c *batcher) next() (*Batch, time.Duration) {
 	var stamp engine.Stamp
 	var woken []*op
@@ -454,7 +461,7 @@ func (c *batcher) next() (*Batch, time.Duration) {
 	c.mu.Lock()
 	if c.mode == Open && len(c.inFlight) < entriesInFlight {
 		c.mu.Unlock()
-		// Release c.mu, because waiters calls the engine, whose lock is held for a whole apply.
+		// The mutex c.mu is not held here, because checking the long polls calls the engine, whose lock is held for a whole apply.
 		if pressed := c.env.pressed(); pressed {
 			c.setPressed(true)
 		} else {
@@ -576,9 +583,9 @@ func ofLargeMessage(k engine.Kind) bool {
 	return k == engine.CmdUploadOpen || k == engine.CmdUploadPart || k == engine.CmdUploadCommit || k == engine.CmdUploadAbort
 }
 
-// partLocked adds at most one upload part to the next log entry; two would exceed the target size. A part delays the small publishes behind
-// it on the disk. So while there is such traffic, only one part is in flight at a time, each part lets one entry of other commands go
-// first, and a pause follows it.
+// partLocked adds at most one part of a large message to the next log entry; two would exceed the entry's target size. A part delays the
+// small publishes behind it on the disk. So while there is such traffic, only one part is in flight at a time, each part lets one entry of
+// other commands go first, and a pause follows it.
 func (c *batcher) partLocked(ops []*op) []*op {
 	if len(c.parts) == 0 {
 		return ops
@@ -626,8 +633,8 @@ func (c *batcher) build(ops, woken []*op) *Batch {
 	}
 	var topics []published
 	for _, o := range ops {
-		// A retry must not be rejected, because an earlier leader may have proposed it. The exception is a command above the cluster's
-		// feature level: no leader proposes one, since it would stop the nodes of an older release.
+		// A retried command must not be rejected as having had no effect, because an earlier leader may have proposed it. The exception is
+		// a command above the cluster's feature level: no leader proposes one, since it would stop the nodes of an older release.
 		if err := c.env.refuse(o.kind, o, o.stores, o.require); err != nil && (!o.repeat || err.Code == errs.Unsupported) {
 			if o.phase.CompareAndSwap(phaseQueued, phaseWithdrawn) {
 				c.leaveOut(o)
@@ -702,7 +709,7 @@ func (c *batcher) build(ops, woken []*op) *Batch {
 	b := &Batch{entry: eb.Bytes(), ops: kept, part: part, since: time.Now()}
 	c.mu.Lock()
 	if c.mode == Closed || c.mode == Paused {
-		// The batcher's mode changed while the log entry was being built. Raft has not seen the entry.
+		// The leader stopped or paused proposing while this log entry was being built, so the entry is not passed to Raft.
 		c.mu.Unlock()
 		for _, o := range kept {
 			o.endAgain(true)

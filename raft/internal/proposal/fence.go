@@ -8,9 +8,9 @@ import (
 	"tercet.dev/tercet/internal/feature"
 )
 
-// fence is the batcher's write barrier for scripts, guarded by the batcher's lock. While it is up, the leader holds back commands that may
-// change keys, so that the state a script read is unchanged when its writes are applied. It only ensures progress; for safety, the engine
-// rejects the writes of a script whose reads are out of date.
+// fence is a write barrier for Lua scripts, guarded by the batcher's mutex. While it is up, the leader holds back commands that may change
+// keys, so that the state a script read is unchanged when its writes are applied. It only ensures progress; for safety, the engine rejects
+// the writes of a script whose reads are out of date.
 type fence struct {
 	// up is set while commands that may change keys are held back for a script. all extends that to every command.
 	up, all bool
@@ -18,29 +18,30 @@ type fence struct {
 	// groups is set if that is so for any topic.
 	streams map[string]bool
 	groups  bool
-	// held lists the commands held back while a script runs. blocked lists the sessions with a held pipelined command, whose later ones
-	// must not overtake it (R12).
+	// held lists the commands held back while a script runs. blocked lists the client sessions that have a pipelined command among those,
+	// which their later commands must not overtake (R12).
 	held    []*op
 	blocked []engine.IntakeID
-	// released counts the commands at the head of the queue that were held back for the last batch of scripts. Writes are not held back
-	// again until these have left the queue.
+	// released counts the commands at the head of the queue that were held back while the last batch of scripts ran. The next batch of
+	// scripts may not hold back writes until these have been proposed, so that they do not starve.
 	released int
-	// pops is set while blocking pops are being added to a log entry, or are postponed for a script. Writes are not held back for the next
-	// batch of scripts until it is clear.
+	// pops is set while blocking pops are being added to a log entry, or are waiting because a script held them back. The next batch of
+	// scripts may not hold back writes until it is clear.
 	pops bool
-	// halted lists, in order, the commands that the engine returned unapplied because they, or earlier ones of their sessions, did not fit
-	// in its work budget. Their sessions are blocked until the goroutine that runs scripts takes the commands.
+	// halted lists, in order, the commands that the engine did not apply because they, or earlier commands of their client sessions,
+	// exceeded the work budget of one log entry. Those sessions are blocked until the goroutine that runs scripts takes the commands over.
 	halted []*op
-	// haltIndex is the index of the last log entry that returned a command unapplied. resume, if not 0, is sent in the next entry to
-	// unblock the client sessions that were halted up to that index (engine.Fence.Resume).
+	// haltIndex is the index of the last log entry in which the engine left a command unapplied for exceeding its work budget. resume, if
+	// not 0, is a log index that the next entry carries (engine.Fence.Resume), to unblock the client sessions that were blocked that way up
+	// to that index.
 	haltIndex, resume uint64
 	// effects holds the commands that carry scripts' writes, which go first in the next entry.
 	effects []*op
 
-	// gathered counts the log entries that the batcher began to build, and settled those that were applied or dropped. The goroutine that
-	// runs scripts waits until settled reaches awaited.
+	// gathered counts the log entries that the batcher began to build, and settled those of them that were applied or dropped. Before
+	// scripts run, their goroutine waits until settled reaches awaited, so that no earlier write is still in flight.
 	gathered, settled, awaited uint64
-	// epoch counts how often the batcher was closed or paused.
+	// epoch counts how often the leader stopped or paused proposing, so that a script can tell whether that happened while it ran.
 	epoch uint64
 	// progress wakes the goroutine that runs scripts when the state that it waits for may have changed.
 	progress chan struct{}
@@ -69,8 +70,8 @@ func (f *fence) block(session engine.IntakeID) {
 	}
 }
 
-// mark prepends an engine.Fence command to a log entry while writes are held back for a script, or if halted client sessions must be
-// unblocked. It does nothing below feature level 4.
+// mark prepends an engine.Fence command to a log entry's commands while writes are held back for a script, or if client sessions that the
+// engine blocked for exceeding its work budget must be unblocked. It does nothing below feature level 4.
 func (f *fence) mark(ops []*op, level uint32) []*op {
 	if level < feature.Level4 || !f.up && f.resume == 0 {
 		return ops
@@ -104,10 +105,11 @@ func (f *fence) covers(o *op) bool {
 	case engine.CmdReceive, engine.CmdReceiveID, engine.CmdSettle, engine.CmdHold, engine.CmdParked:
 		return f.all || f.streams[string(o.topic)]
 	case engine.CmdStreamGroup, engine.CmdStreamReadGroup, engine.CmdStreamAck, engine.CmdStreamClaim, engine.CmdStreamAutoClaim, engine.CmdStreamNack:
-		// The batcher does not know these commands' topics, so it holds them back if the script uses any consumer group.
+		// The topics of these commands are not known here, so hold them back if the running script uses any consumer group.
 		return f.all || f.groups
 	case engine.CmdStreamTrim, engine.CmdStreamDelete, engine.CmdExec:
-		// Even a read-only Exec is held back, because it may find that a key has expired.
+		// Hold back even a read-only Valkey command (engine.Exec) while a script runs, because it may find that a key has expired, which
+		// changes the state.
 		return true
 	default:
 		return f.all || o.writesKeys
@@ -133,8 +135,8 @@ func (f *fence) takeEffects(ops []*op) (_ []*op, size int) {
 	return ops, size
 }
 
-// close stops holding back writes for scripts, and returns the commands that were held back, returned unapplied, or queued with scripts'
-// writes.
+// close stops holding back writes for scripts. It returns the commands that were held back, those that the engine left unapplied, and those
+// that carry scripts' writes and are not proposed yet.
 func (f *fence) close(inFlightToo bool) []*op {
 	ops := slices.Concat(f.halted, f.held, f.effects)
 	f.all, f.halted = false, nil
@@ -180,7 +182,7 @@ func (c *batcher) await(stop <-chan struct{}, done func(f *fence) bool) bool {
 	}
 }
 
-// awaitEffects waits until the script writes that were last passed to proposeEffects are applied or lost.
+// awaitEffects waits until the log entry with the last batch of scripts' writes is applied or dropped.
 func (c *batcher) awaitEffects(stop <-chan struct{}) bool {
 	return c.await(stop, func(f *fence) bool { return len(f.effects) == 0 && f.settled >= f.awaited })
 }
@@ -207,8 +209,9 @@ func (c *batcher) holdAll(all bool) {
 // lowerFence releases the commands that were held back while scripts ran.
 func (c *batcher) lowerFence() { c.proposeEffects(nil, 0, false) }
 
-// proposeEffects puts scripts' writes first in the next log entry, if this leader has accepted proposals ever since openEpoch gave epoch. Unless
-// keepFence is set, it also releases the commands that were held back for the scripts, which follow those writes.
+// proposeEffects puts scripts' writes first in the next log entry, provided that this leader has not stopped or paused proposing since the
+// call of openEpoch that returned epoch. Unless keepFence is set, it also releases the commands that were held back while the scripts ran;
+// they follow those writes.
 func (c *batcher) proposeEffects(effects []*op, epoch uint64, keepFence bool) {
 	c.mu.Lock()
 	f := &c.fence
@@ -229,8 +232,8 @@ func (c *batcher) proposeEffects(effects []*op, epoch uint64, keepFence bool) {
 	c.signal()
 }
 
-// halt queues for the script runner a command that was not applied because it, or an earlier one of its session, did not fit in the
-// engine's work budget.
+// halt hands a command to the goroutine that runs scripts. The engine did not apply the command because it, or an earlier one of its client
+// session, exceeded the work budget of one log entry.
 func (c *batcher) halt(o *op) {
 	c.mu.Lock()
 	f, open := &c.fence, c.mode == Open
@@ -250,9 +253,9 @@ func (c *batcher) hasHalted() bool {
 	return len(c.fence.halted) > 0
 }
 
-// takeHalted dequeues the commands that the engine returned unapplied for exceeding its work budget. It returns them up to the first that
-// should not run in a transaction; the rest are proposed again later. The caller must have called raiseFence, which holds back other writes
-// and waits for earlier entries. epoch is the value of openEpoch, or 0 if stop was closed.
+// takeHalted dequeues the commands that the engine left unapplied for exceeding a log entry's work budget. It returns the leading ones that
+// should run in a transaction; the rest are proposed again later. The caller must have called raiseFence, which holds back other writes and
+// waits for earlier entries. epoch is the value of openEpoch, or 0 if stop was closed.
 func (c *batcher) takeHalted(stop <-chan struct{}) (taken []*op, epoch uint64) {
 	// Wait for the log entries in flight. They may hold later commands of the same client sessions, which the engine returns unapplied too.
 	if !c.raiseFence(stop, nil) {
@@ -262,8 +265,8 @@ func (c *batcher) takeHalted(stop <-chan struct{}) (taken []*op, epoch uint64) {
 	defer c.mu.Unlock()
 	f := &c.fence
 	n := slices.IndexFunc(f.halted, func(o *op) bool {
-		// Take ordinary key writes even if they are not oversized. A transaction can run them all, and is faster than proposing them again
-		// in log entries that keep exceeding the work budget.
+		// Take ordinary writes of Valkey keys too, even those that fit a log entry's work budget by themselves. One transaction can run
+		// them all, which is faster than proposing them again in entries that together keep exceeding the budget.
 		_, oversized := o.reply.Halted()
 		return !oversized && (!o.writesKeys || o.kind == engine.CmdExec || o.popKeys != nil)
 	})

@@ -39,8 +39,8 @@ const (
 	commandRepeat      = 4
 	commandParks       = 8
 	commandOrdered     = 16
-	// commandInSync is a flag of a forwarded command: its Default durability means InSyncZones. A leader of an older release ignores the
-	// flag and uses its own Durability.
+	// commandInSync is a flag of a forwarded command. It says that the durability Default stands for InSyncZones. A leader of an older
+	// release ignores the flag and uses its own default durability.
 	commandInSync = 32
 
 	againProposed = 1
@@ -76,11 +76,11 @@ func appendCommand(b []byte, o *op, now time.Time) []byte {
 	return b // the caller sends the command as a separate buffer, to avoid a copy
 }
 
-// waitMaxMs bounds the waiting times that another node may ask for.
+// waitMaxMs bounds how long a forwarded long poll or blocking pop may ask to wait, in milliseconds.
 const waitMaxMs = uint64(time.Hour / time.Millisecond)
 
-// waitedMaxMs bounds the age that a forwarded command may report. It is huge, because a blocking pop can wait indefinitely and keeps
-// its place by its age.
+// waitedMaxMs bounds how long, in milliseconds, a forwarded command may claim to have waited already. It is huge, because a blocking pop
+// can wait indefinitely, and that time sets its place in the wait queue.
 const waitedMaxMs = 1 << 42
 
 func decodeForwarded(b []byte, now time.Time) (*op, error) {
@@ -228,7 +228,7 @@ func decodeOutcome(b []byte, o *op) (outcome, error) {
 	return out, nil
 }
 
-// outbox implements sender. It delivers this process's commands to the leader, locally or over a forward connection.
+// outbox implements the interface sender: it delivers this process's commands to the leader, locally or over a forward connection.
 type outbox struct {
 	self engine.NodeID
 	mesh *peer.Mesh
@@ -267,7 +267,7 @@ func (b *outbox) send(to engine.NodeID, ops []*op) bool {
 			o.end(out)
 		})
 		if o.dropped.Load() {
-			b.withdraw(to, o) // withdraw again, because the first withdrawal may have overtaken the command
+			b.withdraw(to, o) // cancel the command again, because the first cancellation may have reached the leader before the command
 		}
 	}
 	return true
@@ -290,7 +290,7 @@ func (b *outbox) withdraw(to engine.NodeID, o *op) {
 		return
 	}
 	if o.parkUntil.IsZero() {
-		return // the command is not a long poll or blocking pop, so it ends soon and its response is ignored
+		return // the command is not a long poll or blocking pop, so it needs no cancellation: it ends soon, and its response is ignored
 	}
 	o.dropped.Store(true)
 	link, err := b.mesh.Link(peer.ID(to), peer.Forward)
@@ -304,7 +304,7 @@ func (b *outbox) withdraw(to engine.NodeID, o *op) {
 	}
 }
 
-// inbox holds the forwarded receives and blocking pops that are in progress on the leader, so that they can be withdrawn.
+// inbox holds the forwarded receives and blocking pops that are in progress on the leader, so that their senders can cancel them.
 type inbox struct {
 	mu  sync.Mutex
 	ops map[forwardKey]*op
@@ -319,7 +319,7 @@ type forwardKey struct {
 type forwarded struct {
 	l *Leader
 	r *peer.Request
-	// left unregisters the callback that drops the command when the connection ends. It is nil if there is none.
+	// left unregisters the callback that cancels the forwarded command when its connection ends. It is nil if there is no such callback.
 	left func() bool
 }
 
@@ -356,8 +356,8 @@ func (l *Leader) received(body []byte) (*op, error) {
 	return o, nil
 }
 
-// Take accepts forwarded commands in arrival order. Unordered receives are accepted on another goroutine, because their check of the
-// engine can block behind an apply.
+// Take accepts the commands that other nodes forward, in arrival order. A receive that is not pipelined is accepted on another goroutine,
+// because it queries the engine, which can block behind an apply.
 func (l *Leader) Take(r *peer.Request) bool {
 	o, err := l.received(r.Body)
 	if err != nil {
@@ -369,8 +369,8 @@ func (l *Leader) Take(r *peer.Request) bool {
 	f := &forwarded{l: l, r: r}
 	o.from = f
 	if o.receive == nil && o.popKeys == nil || o.ordered {
-		// A closed connection does not withdraw the command. The sender resends unanswered commands, and an accepted one keeps its place in
-		// the order.
+		// The command is not cancelled if its connection closes. The sender resends unanswered commands, and an accepted one keeps its
+		// place in its session's order.
 		l.accept(o)
 		return true
 	}
@@ -381,7 +381,7 @@ func (l *Leader) Take(r *peer.Request) bool {
 	earlier := l.inbox.ops[forwardKey{o.session, o.number}]
 	l.inbox.ops[forwardKey{o.session, o.number}] = o
 	l.inbox.mu.Unlock()
-	f.left = context.AfterFunc(r.Session.Context(), func() { l.dropOp(o) }) // the sender can no longer get a response
+	f.left = context.AfterFunc(r.Session.Context(), func() { l.dropOp(o) }) // cancel the command when its connection ends, since the sender can no longer get a response
 	if o.popKeys != nil {
 		if earlier != nil {
 			l.dropOp(earlier) // cancel the pop's earlier attempt: its connection is broken, so an element that it popped would be lost
@@ -392,7 +392,7 @@ func (l *Leader) Take(r *peer.Request) bool {
 	return l.env.Spawn(func() { l.accept(o) })
 }
 
-// dropOp withdraws a command whose caller has gone.
+// dropOp cancels a command whose caller no longer waits for it.
 func (l *Leader) dropOp(o *op) {
 	o.withdraw()
 	if !o.parkUntil.IsZero() {

@@ -12,7 +12,7 @@ import (
 type Env struct {
 	Engine *engine.Engine
 	Clock  *clock.Clock
-	// Propose appends an entry to the log. The same bytes come back to Claim when the entry is applied.
+	// Propose appends an entry to the log. When the entry is applied, the same byte slice must be passed to Leader.Claim.
 	Propose func(entry []byte)
 	// Pressed reports whether the log has too much unsynced data.
 	Pressed func() bool
@@ -20,7 +20,8 @@ type Env struct {
 	Refuse func(kind engine.Kind, w Workload, stores bool, require Require) *errs.Error
 	// Watermark returns two indexes: the last that is on disk on every in-sync node, and the last that is on disk on every voter.
 	Watermark func() (inSync, all uint64)
-	// Holding counts the zones that have a log index on disk; Intended is how many zones the durability AllZones requires at least.
+	// Holding returns how many zones have a log index on disk. Intended returns the minimum number of zones that the durability AllZones
+	// requires.
 	Holding  func(index uint64) int
 	Intended func() int
 	// Confirm calls done once a majority has confirmed that this node was still the leader after the call (R7).
@@ -29,18 +30,20 @@ type Env struct {
 	Spawn func(f func()) bool
 	// Fatal stops the node.
 	Fatal func(error)
-	// Publishes is the default durability of a publish that an earlier release forwards.
+	// Publishes is the durability of a publish that specifies none and is forwarded by a node of an earlier release.
 	Publishes Require
 	// BytesMax limits the total size of the commands queued for an entry.
 	BytesMax int64
 }
 
-// Workload is a command or transaction that can be classified as by engine.Consumes. A nil Workload counts as a producer's.
+// Workload is a command or transaction that reports whether it consumes data, and so may proceed on a nearly full disk (see
+// engine.Consumes). A nil Workload counts as one that only adds data.
 type Workload interface {
 	Consumes() (consumes, grows bool)
 }
 
-// Leader is the leader's side of proposals. It is Closed while its node does not lead.
+// Leader is the leader's side of proposals: it batches commands into log entries and returns their results. Its mode is Closed while its
+// node is not the leader.
 type Leader struct {
 	env     Env
 	batcher *batcher
@@ -72,8 +75,9 @@ func NewLeader(env Env) *Leader {
 // Run builds and proposes entries until stop is closed.
 func (l *Leader) Run(stop <-chan struct{}) { l.batcher.run(stop) }
 
-// SetMode changes what happens to commands. Closing returns every command that is queued, waiting as a long poll or blocking pop, in flight
-// or waiting for zones to its session, which resends it to the next leader.
+// SetMode opens, pauses or closes the proposal of commands. Closing returns every unfinished command to its client session, which resends
+// it to the next leader. That covers commands that are queued, in flight, waiting for other zones' disks, or waiting as a long poll or
+// blocking pop.
 func (l *Leader) SetMode(m Mode) {
 	if m == Gathering {
 		l.acks.setClosed(false)
@@ -97,7 +101,7 @@ func (l *Leader) Urge(cmd engine.Command, done func(applied bool)) {
 	})})
 }
 
-// Claim returns the batch of an entry that is about to be applied, or nil if nobody waits for it here.
+// Claim returns the batch of commands in a log entry that is about to be applied, or nil if no caller on this node waits for that entry.
 func (l *Leader) Claim(entry []byte) *Batch { return l.batcher.take(entry) }
 
 // Waits reports whether a group has waiting long polls.
@@ -131,11 +135,11 @@ func (l *Leader) accept(o *op) {
 		l.placed(o, l.batcher.addPop(o))
 		return
 	}
-	// Only a first attempt of an unpipelined receive may skip the log. A pipelined one must see the commands submitted before it, which may
-	// not be applied yet.
+	// Only the first attempt of a receive that is not pipelined may be answered without a log entry. A pipelined receive must see the
+	// commands submitted before it, which may not be applied yet.
 	if o.receive != nil && !o.repeat && !o.ordered && l.batcher.isOpen() {
-		// A poll that finds nothing needs no log entry, and is answered or queued as a long poll from the applied state. engine.Park
-		// returns false if the poll must be proposed anyway, because it creates the group or must report a limit.
+		// A receive that finds no message needs no log entry: it is answered from the applied state, or queued as a long poll. engine.Park
+		// returns false if the receive must be proposed anyway, because it creates the group or must report a limit.
 		place := parked
 		park := func() { place = l.batcher.waiters.add(o) }
 		if o.parkUntil.IsZero() {
@@ -155,8 +159,8 @@ func (l *Leader) accept(o *op) {
 	l.batcher.enqueue(o)
 }
 
-// wait puts in a wait queue a receive or blocking pop whose log entry found nothing. No result is recorded under its number, and no entry
-// of an earlier term can still commit, so it counts as never proposed.
+// wait puts a receive or blocking pop in a wait queue after its log entry found nothing. The command then counts as never proposed: no
+// result is recorded under its sequence number, and no entry of an earlier term can still commit.
 func (l *Leader) wait(o *op) {
 	o.repeat = false
 	o.phase.Store(phaseQueued)

@@ -25,25 +25,26 @@ type pops struct {
 	signal func()
 	// length returns how many elements a key has now, or -1 if it holds another type.
 	length func(engine.PopKey) (int, error)
-	// empty ends a blocking pop that has taken nothing.
+	// empty ends a blocking pop with an empty result.
 	empty func(*op)
 
-	// size counts the queued blocking pops. pending counts those that arrived since the batcher last called take, and is at least 1
-	// whenever take has work to do.
+	// size counts the queued blocking pops. pending counts those that arrived since the batcher last collected the pops that can be served,
+	// and is at least 1 whenever there may be any to collect.
 	size, pending atomic.Int64
 
 	mu     sync.Mutex
 	opened bool
 	queues map[engine.PopKey]*popQueue
 	ready  []*popQueue
-	// arrived lists the pops whose keys' types have not been checked yet. overdue lists those that have timed out.
+	// arrived lists the new blocking pops whose keys have not been checked for the right type yet. overdue lists the pops that have timed
+	// out.
 	arrived, overdue []*op
 	// entry is a local counter that identifies the log entry being built, and used is the total size of the blocking pops in it.
 	entry uint64
 	used  int
 }
 
-// popQueue is the queue of pops that wait for one key, ordered by request.since.
+// popQueue is the queue of pops that wait for one key, in the order in which they began to wait.
 type popQueue struct {
 	key engine.PopKey
 	ops []*op
@@ -56,9 +57,9 @@ type popQueue struct {
 type popState struct {
 	park     parkState
 	canceled bool
-	// blocked is set once the pop has begun to wait, after which a key of the wrong type no longer fails it.
+	// blocked is set once the blocking pop has begun to wait. From then on, a key of the wrong type no longer makes it fail.
 	blocked bool
-	// entry identifies the log entry to which the pop was last added (see pops.entry).
+	// entry is the local number of the log entry to which the blocking pop was last added.
 	entry uint64
 	timer *time.Timer
 }
@@ -70,7 +71,8 @@ const popBytesMax = 64 << 10
 // fails on a key of another type; one that is already blocked keeps waiting.
 const newPopAge = parkSliceMax / 4
 
-// add puts a blocking pop in its keys' queues, or makes a proposed one that found nothing wait again. The caller wakes the batcher.
+// add puts a blocking pop in the wait queues of its keys. For a pop that was proposed and found nothing, it resumes the wait. The caller
+// wakes the batcher.
 func (p *pops) add(o *op) parking {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -152,7 +154,8 @@ func (p *pops) remove(o *op) {
 	p.removeLocked(o)
 }
 
-// timeOut marks a pop as overdue. take decides whether it ends, because a pop must not time out while one of its keys has elements.
+// timeOut marks a blocking pop as timed out. The batcher later decides whether to end it, because a pop must not time out while one of its
+// keys has elements.
 func (p *pops) timeOut(o *op) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -175,7 +178,7 @@ func (p *pops) cancel(o *op) {
 	}
 }
 
-// wake marks as ready the queues of the keys that an entry has changed.
+// wake marks the blocking pops on the keys that a log entry has changed, so that the batcher checks whether they can be served.
 func (p *pops) wake(names []string) {
 	if p.size.Load() == 0 {
 		return
@@ -251,7 +254,7 @@ func (p *pops) lengthUnlocking(key engine.PopKey) (int, error) {
 }
 
 // expireLocked ends a timed-out blocking pop if all its keys are empty. Otherwise the pop is about to be served or its keys are about to
-// change, so it is checked again at the next call of take.
+// change, so it is checked again when the batcher next collects pops.
 func (p *pops) expireLocked(o *op) error {
 	empty := true
 	for i := 0; empty && i < len(o.popKeys) && o.pop.park == waiting; i++ {
@@ -274,7 +277,8 @@ func (p *pops) expireLocked(o *op) error {
 	return nil
 }
 
-// takeForPushes appends to woken the blocking pops that the pushes among ops can serve in the same entry.
+// takeForPushes appends to woken the blocking pops that can be served, in the same log entry, by the commands in ops that add elements to
+// their keys.
 func (p *pops) takeForPushes(ops, woken []*op) []*op {
 	if p.size.Load() == 0 {
 		return woken
@@ -336,7 +340,8 @@ func (p *pops) open() {
 	}
 }
 
-// close empties the queues and returns the pops that were waiting. Those attached to an entry end with that entry.
+// close empties the wait queues and returns the blocking pops that were waiting. Pops that are already in a log entry get their outcome
+// from that entry.
 func (p *pops) close() (out []*op) {
 	p.mu.Lock()
 	defer p.mu.Unlock()

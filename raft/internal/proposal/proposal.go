@@ -13,7 +13,7 @@ import (
 type Require uint8
 
 const (
-	// Default is the node's Durability for a publish and for a write to Valkey keys, and Majority for every other command.
+	// Default selects the node's configured Durability for a publish and for a write to Valkey keys, and Majority for every other command.
 	Default Require = iota
 	// Majority waits for the commit by a majority, and the apply on the leader.
 	Majority
@@ -52,7 +52,7 @@ type Proposal struct {
 	// cheaper than a context deadline. For a submitted command or a write of Valkey keys, it excludes the time that the leader spends on
 	// scripts and large transactions.
 	Timeout time.Duration
-	// Bare omits the payloads of deliveries if this node can load them later (Reply.Bare).
+	// Bare asks for deliveries without their payloads, if this node can load those later. Reply.Bare says whether they were omitted.
 	Bare bool
 }
 
@@ -109,7 +109,7 @@ func NewCall(p Proposal, publishes Require) (*Call, error) {
 	return c, nil
 }
 
-// ownRequest makes the request of a command that a node issues itself.
+// ownRequest wraps a command that the node issues itself, not for a client, in a request.
 func ownRequest(cmd engine.Command) request {
 	return request{cmd: cmd.AppendTo(nil), kind: cmd.Kind(), require: Majority}
 }

@@ -16,11 +16,11 @@ type request struct {
 	stores, writesKeys bool
 	// topic is the name of the command's topic. It points into cmd.
 	topic []byte
-	// refs lists the groups of a receive that may wait. It is served by whichever has a message first.
+	// refs lists the groups that a long poll waits on. The poll is served by whichever group has a message first.
 	refs []engine.GroupRef
 	// count is the number of messages in a publish, or the batch size of a receive.
 	count int
-	// receive is the decoded receive, as passed to engine.Park.
+	// receive is the decoded command if it is a receive.
 	receive *engine.Receive
 	// popKeys are the keys that a blocking pop waits for; nil for other commands.
 	popKeys []engine.PopKey
@@ -40,8 +40,9 @@ type op struct {
 	parkUntil time.Time
 	// repeat is set if an earlier attempt may have been proposed. The command must then not be rejected as having had no effect.
 	repeat bool
-	// ordered is set for a pipelined command, which is accepted only in sequence number order. after is the number of the session's
-	// previous outstanding pipelined command, or 0 for none. floor is the number of its oldest one, which may be this command.
+	// ordered is set for a pipelined command, which the leader accepts only in sequence number order. after is the sequence number of the
+	// client session's previous outstanding pipelined command, or 0 for none. floor is the sequence number of its oldest outstanding one,
+	// which may be this command.
 	ordered      bool
 	after, floor uint64
 	// urgent commands, such as changes of the in-sync set, skip the queue and are exempt from backpressure.
@@ -51,21 +52,22 @@ type op struct {
 	// attempt distinguishes the retries of one sequence number.
 	attempt uint32
 
-	// phase settles the race between proposing and withdrawing the command.
+	// phase decides the race between the leader proposing the command and its sender cancelling it.
 	phase atomic.Uint32
 	// dropped is set when nobody waits for this attempt's outcome any more.
 	dropped atomic.Bool
 	// finished ensures that this attempt gets only one outcome.
 	finished atomic.Bool
 
-	// Guarded by waiters.mu.
+	// park is the state of a long poll or blocking pop in its wait queues. Guarded by waiters.mu.
 	park    parkState
 	expired bool
 	timer   *time.Timer
 
 	pop popState
 
-	// reply is set before the attempt ends with an outcome of replied or stillWaiting. The sender owns it from then on.
+	// reply is the command's result. It is set before the attempt ends with the outcome replied or stillWaiting, and belongs to the
+	// command's sender from then on.
 	reply Reply
 
 	// self backs a one-element slice of this op, to avoid an allocation.
@@ -75,9 +77,9 @@ type op struct {
 // The phases of a command's attempt on the leader.
 const (
 	phaseQueued uint32 = iota
-	// phaseProposed: handed to raft; from here on the outcome may be unknown.
+	// phaseProposed: the command was passed to Raft, so from now on its outcome may be unknown.
 	phaseProposed
-	// phaseWithdrawn: will not be proposed.
+	// phaseWithdrawn: the command was cancelled and will not be proposed.
 	phaseWithdrawn
 )
 
@@ -87,7 +89,7 @@ func (o *op) withdraw() bool {
 	return o.phase.CompareAndSwap(phaseQueued, phaseWithdrawn)
 }
 
-// claim reports whether the command may still be proposed, and if so keeps it from being withdrawn.
+// claim reports whether the command may still be proposed, and if so marks it as proposed, so that its sender can no longer cancel it.
 func (o *op) claim() bool {
 	return !o.dropped.Load() && (o.phase.Load() == phaseProposed || o.phase.CompareAndSwap(phaseQueued, phaseProposed))
 }
@@ -124,7 +126,7 @@ type outcome struct {
 	kind outcomeKind
 	// err is the error, if kind is refused.
 	err *errs.Error
-	// proposed is set, if kind is again (retry), when the command may have been proposed.
+	// proposed is set if the command must be retried (kind is again) and may already have been proposed.
 	proposed bool
 	// zones is the number of zones that had the entry on disk at the time of the reply.
 	zones int
@@ -135,12 +137,12 @@ type outcomeKind uint8
 const (
 	// replied: the command was applied, and the op's result, index and term are set.
 	replied outcomeKind = iota
-	// refused: nothing happened and nothing will, unless the command is a retry or err says that the outcome is unknown.
+	// refused: the command was rejected. It had no effect and never will, unless it is a retry or err says that the outcome is unknown.
 	refused
 	// again: this node is not serving as leader, so the sender should resend the command to the leader.
 	again
-	// stillWaiting: this attempt's wait timed out or was withdrawn. Nothing was delivered, and nothing is recorded under the command's
-	// sequence number.
+	// stillWaiting: this attempt of a long poll or blocking pop timed out or was cancelled. Nothing was delivered, and no result is
+	// recorded under the command's sequence number.
 	stillWaiting
 )
 

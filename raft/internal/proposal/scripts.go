@@ -11,19 +11,22 @@ import (
 	"tercet.dev/tercet/internal/limits"
 )
 
-// ScriptFunc runs the request of an engine.Script against a speculation and returns its reply. Calls do not overlap.
+// ScriptFunc runs the request of an engine.Script command against a speculation, a private overlay of the applied state, and returns its
+// reply. Calls do not overlap.
 type ScriptFunc func(s *engine.Speculation, request []byte) (reply []byte)
 
 const (
-	// contentionMemory is how long after a conflict script batches keep holding back other writes to keys.
+	// contentionMemory is how long, after a script has conflicted with a concurrent write, batches of scripts hold back other writes to
+	// keys.
 	contentionMemory = time.Second
-	// A script is rejected once it has had more than conflictsMin conflicts and the first was longer ago than the duration conflictsMax.
+	// A script that conflicts with concurrent writes is run again. It is rejected once it has had more than conflictsMin conflicts and the
+	// time conflictsMax has passed since the first.
 	conflictsMin = 2
 	conflictsMax = 3 * time.Second
 )
 
-// scripts is the leader's script queue. One goroutine takes all waiting requests as a batch, runs them back to back on one
-// speculation, proposes their effects in one entry, and waits until that entry is applied. See compat/SCRIPTS.md.
+// scripts is the leader's script queue. One goroutine takes all waiting requests as a batch, runs them back to back on one private overlay
+// of the applied state (a speculation), proposes their writes in one entry, and waits until that entry is applied. See compat/SCRIPTS.md.
 type scripts struct {
 	l    *Leader
 	fn   atomic.Pointer[ScriptFunc]
@@ -36,7 +39,7 @@ type scripts struct {
 	lingerUntil time.Time
 
 	mu sync.Mutex
-	// retries holds requests that had a conflict. They run before those in queue.
+	// retries holds the script requests that conflicted with a concurrent write. They run before the new requests in queue.
 	retries, queue []*scriptCall
 	bytes          int64
 	// contended is the time until which batches of scripts hold back other writes to keys, because of a recent conflict. streams holds the
@@ -45,17 +48,17 @@ type scripts struct {
 	streams   map[string]bool
 }
 
-// scriptCall is a queued script request or a command that the engine returned unapplied (see engine.Result.Halted). It receives the outcome
-// of the command that replicates its writes.
+// scriptCall is a queued script request, or a command that the engine left unapplied for exceeding a log entry's work budget
+// (engine.Result.Halted). It receives the outcome of the command that replicates its writes.
 type scriptCall struct {
 	s         *scripts
 	o         *op
 	conflicts int
-	// since is the time of the first conflict.
+	// since is when the script first conflicted with a concurrent write.
 	since time.Time
-	// streams holds the streams that the request's last batch of scripts used.
+	// streams holds the streams that were used by the batch of scripts in which this request last ran.
 	streams map[string]bool
-	// stores says that the request's last run in a transaction added data.
+	// stores is set if the request added data when it last ran in a transaction.
 	stores bool
 }
 
@@ -69,7 +72,8 @@ func (l *Leader) RunScripts(stop <-chan struct{}) {
 	watcher.Go(func() { s.watch(stop) })
 	defer watcher.Wait()
 	for {
-		// Wait before checking for commands that the engine returned unapplied, because the wait may consume their wake-up signal.
+		// Wait for further scripts first, and only then check for commands that the engine left unapplied, because the wait may consume the
+		// signal that announces those.
 		s.linger(stop)
 		if l.batcher.hasHalted() && !s.runHalted(stop) {
 			return
@@ -180,7 +184,7 @@ func (s *scripts) putBack(calls []*scriptCall) {
 	s.queue = append(calls, s.queue...)
 }
 
-// runBatch runs a batch at feature level 3, where each request is replicated as its write commands.
+// runBatch runs a batch of scripts at feature level 3, where each script is replicated as the write commands that it issued.
 func (s *scripts) runBatch(calls []*scriptCall) {
 	b, env := s.l.batcher, &s.l.env
 	fn, epoch := s.fn.Load(), b.openEpoch()
@@ -209,7 +213,8 @@ func (s *scripts) runBatch(calls []*scriptCall) {
 			conflicted = c
 			continue
 		}
-		// A retry is always proposed: only the log knows whether an earlier attempt was applied.
+		// A script that wrote nothing, after no script of its batch did, needs no log entry. A retry always does: only the log knows
+		// whether an earlier attempt was applied.
 		if !spec.Wrote() && len(effects) == 0 && !o.repeat {
 			o.reply.Stream = &engine.StreamResult{Value: reply}
 			reads = append(reads, o)
@@ -254,14 +259,15 @@ func sendBack(calls []*scriptCall) {
 	}
 }
 
-// standIn returns the command that replaces a script request in the log, under the same sequence number.
+// standIn returns the command that carries a script's outcome in the log, in place of the script request and under its sequence number.
 func (c *scriptCall) standIn(cmd []byte, stores bool) *op {
 	o, kind := c.o, engine.Kind(cmd[0])
 	require := o.require
 	if require == AllZones && !stores {
 		require = InSyncZones // a script that adds no data must still work while a zone is down, like pops and deletions
 	}
-	// A transaction's result command must not be rejected for storing data, because the commit before it is applied regardless.
+	// The command that records a script's result must not be rejected as one that adds data, because the transaction's commit precedes it
+	// and is applied regardless.
 	return &op{request: request{cmd: cmd, kind: kind, stores: stores && kind != engine.CmdTransaction, require: require},
 		session: o.session, number: o.number, lowest: o.lowest, repeat: o.repeat, from: c}
 }
@@ -273,12 +279,12 @@ func (c *scriptCall) finish(standIn *op, out outcome) {
 		c.o.reply = standIn.reply
 		c.end(out)
 	case standIn.kind == engine.CmdScriptEffects:
-		// The script's reads were out of date; at feature level 4 the transaction retries it instead.
+		// Run the script again, because keys that it read have changed since. At feature level 4, the transaction does that instead.
 		c.retry()
 	}
 }
 
-// end gives the request its outcome.
+// end passes the outcome to the sender of the script request.
 func (c *scriptCall) end(out outcome) {
 	if c.o.popKeys != nil {
 		c.s.l.batcher.pops.remove(c.o)
@@ -286,7 +292,8 @@ func (c *scriptCall) end(out outcome) {
 	c.o.end(out)
 }
 
-// conflict counts a conflict, and reports whether the request may be run again. Otherwise it is refused.
+// conflict counts one conflict of the script with a concurrent write, and reports whether the script may be run again. Otherwise it is
+// rejected.
 func (c *scriptCall) conflict() bool {
 	if c.conflicts++; c.conflicts == 1 {
 		c.since = time.Now()
@@ -302,7 +309,7 @@ func (c *scriptCall) conflict() bool {
 	return false
 }
 
-// retry requeues a request whose reads were out of date.
+// retry queues a script again because keys that it read have changed since.
 func (c *scriptCall) retry() {
 	if !c.conflict() {
 		return

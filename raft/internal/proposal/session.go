@@ -27,17 +27,18 @@ import (
 // outstanding predecessor, and a leader that has not accepted the predecessor returns the command (order.accept). Commands can be
 // reordered in transit by a reconnect or a leader change, so the leader restores the order before it builds entries.
 
-// The engine keeps every result from a session's lowest outstanding sequence number on, so one long wait would pin many results. A long
-// poll therefore waits under one number for at most parkSliceMax, and is renumbered within a second once heldBackMax results, messages and
-// stream entries have accumulated behind it. Between renewals it costs the leader nothing. Renewals are spread over renewRounds slots per
-// second, so that polls that began together do not all renew together.
+// The engine keeps the result of every command from a client session's lowest outstanding sequence number on, so one long wait would keep
+// many results in memory. A long poll therefore waits under one sequence number for at most parkSliceMax, and is then resent under a new
+// one (renewed). It is also renewed within a second once heldBackMax results, messages and stream entries have accumulated behind it.
+// Between renewals it costs the leader nothing. Renewals are spread over renewRounds slots per second, so that polls that began together do
+// not all renew together.
 const (
 	parkSliceMax = 10 * time.Second
 	heldBackMax  = 1 << 14
 	renewRounds  = 16
 )
 
-// AgainDelay is the delay before a command that the leader returned is retried on the same node.
+// AgainDelay is the delay before a command is sent again to the same leader, after that leader returned it for a retry.
 const AgainDelay = 15 * time.Millisecond
 
 // AbandonedMax is how long the session waits for the outcome of an abandoned receive, in order to release any messages it leased.
@@ -54,7 +55,7 @@ type Route struct {
 type sender interface {
 	// send sends commands. It returns false if none was sent.
 	send(to engine.NodeID, ops []*op) bool
-	// withdraw tells the node that nobody waits for the command any more.
+	// withdraw tells the leader that nobody waits for the command any more.
 	withdraw(to engine.NodeID, o *op)
 }
 
@@ -67,14 +68,14 @@ type Session struct {
 	// release releases the messages that an abandoned receive leased.
 	release  func(receive []byte, deliveries []engine.Delivery)
 	bytesMax int64
-	// busyMarks, if set, returns how often the leader has announced that it is busy with transactions. marks is the value that it last
-	// returned, and is used only by Run.
+	// busyMarks, if set, returns how often the leader has announced in the log that it is busy with scripts or large transactions. marks is
+	// the count at the last check, and is used only by Run.
 	busyMarks func() uint64
 	marks     uint64
-	// slice is how long a long poll waits under one sequence number, parkSliceMax. Tests raise it, so that renewals cannot hide a lost
-	// wake-up.
+	// slice is how long a long poll waits before it is resent under a new sequence number: parkSliceMax. Tests raise it, so that resending
+	// cannot hide a lost wake-up.
 	slice time.Duration
-	// opening is used only by the goroutine that calls Open.
+	// opening is the state of the request that opens this client session. Only the goroutine that calls Open uses it.
 	opening struct {
 		number uint64
 		route  Route
@@ -100,7 +101,7 @@ type Session struct {
 	// sending them.
 	outgoing []*Call
 	pumping  bool
-	// numberedAt is when the last sequence number was assigned.
+	// numberedAt is when the session last assigned a sequence number to a command.
 	numberedAt time.Time
 	// resultWeight is a running estimate of the memory taken by all results so far: one unit for each result, message, stream entry and KiB
 	// of values.
@@ -117,11 +118,11 @@ type Session struct {
 type Call struct {
 	number  uint64
 	attempt uint32
-	// resultWeight is the session's running total of result sizes at the time the call got its sequence number.
+	// resultWeight is the session's running estimate of the memory taken by all results, as of when this call got its sequence number.
 	resultWeight uint64
 	// waitUntil is when a receive gives up waiting; zero for other commands.
 	waitUntil time.Time
-	// stop ends the waiting when it is closed.
+	// stop ends a long poll's wait when it is closed.
 	stop <-chan struct{}
 
 	// sentTo is the node that has the call's current attempt, or empty if none does. The session's lock guards it and the following fields.
@@ -133,22 +134,24 @@ type Call struct {
 	heldAt   time.Time
 	// abandoned is when the caller stopped waiting, or zero if it has not.
 	abandoned time.Time
-	// current is the call's current attempt. Its phase shows whether it was proposed only if this node was the leader.
+	// current is the latest attempt to send this command. Its field phase tells whether it was proposed, but only if this node was the
+	// leader.
 	current *op
 	isLocal bool
 
-	// ordered is set while the call is in the session's list of outstanding ordered calls.
+	// ordered is set while the call is in the session's list of outstanding pipelined calls.
 	ordered      bool
 	isOutgoing   bool
 	before, next *Call
 	// deadline is when the call times out (Proposal.Timeout), or zero for never.
 	deadline time.Time
-	// timeout is Proposal.Timeout. extended is the total time added to the deadline because the leader was busy with transactions.
+	// timeout is Proposal.Timeout. extended is the total time added to the deadline because the leader was busy with scripts or large
+	// transactions.
 	timeout, extended time.Duration
 
-	// first is the op of the first attempt. It holds the request.
+	// first is the first attempt to send this command. It also holds the request, which later attempts share.
 	first op
-	// The outcome is reported by calling notify or, if that is nil, on done. Exactly one of reply and err is then set.
+	// The outcome is reported by calling notify or, if that is nil, by a send on done. Exactly one of reply and err is set by then.
 	done   chan struct{}
 	notify func(*Call)
 	reply  *Reply
@@ -170,7 +173,8 @@ func (s *Session) unlock() {
 	}
 }
 
-// setOutcomeLocked records c's outcome, for unlock to deliver. It must be called only once per call.
+// setOutcomeLocked records the outcome of call c, whose caller is notified when the session's lock is released. It must be called only once
+// per call.
 func (s *Session) setOutcomeLocked(c *Call, reply *Reply, err *errs.Error) {
 	c.reply, c.err = reply, err
 	if !c.deadline.IsZero() {
@@ -179,7 +183,8 @@ func (s *Session) setOutcomeLocked(c *Call, reply *Reply, err *errs.Error) {
 	s.finished = append(s.finished, c)
 }
 
-// deliver delivers the outcome. It runs without the session's lock, because the caller may submit another command at once.
+// deliver notifies the caller of the call's outcome. It runs without the session's lock, because the caller may submit another command at
+// once.
 func (c *Call) deliver() {
 	if c.notify != nil {
 		c.notify(c)
@@ -191,8 +196,8 @@ func (c *Call) deliver() {
 // doneChannels is a pool of empty channels for Call.done.
 var doneChannels = sync.Pool{New: func() any { return make(chan struct{}, 1) }}
 
-// submit takes a command without waiting for its outcome: c.notify is called with it. Ordered calls are applied in the
-// order in which they were submitted.
+// submit takes a command without waiting for its outcome: c.notify is called with it. Pipelined (ordered) calls are applied in the order in
+// which they were submitted.
 func (s *Session) submit(c *Call) {
 	s.mu.Lock()
 	defer s.unlock()
@@ -267,7 +272,7 @@ func (s *Session) pumpLocked() {
 			c.isOutgoing = false
 			switch {
 			case c.isHeld || s.findLocked(c.number) != c:
-				// The call has finished, or must wait again because the leader changed.
+				// Do not send the call: it has finished, or must wait again because the leader changed.
 			case s.mustHoldLocked(c):
 				s.holdLocked(c)
 			case c.sessionChanged(s.id):
@@ -342,13 +347,15 @@ func (s *Session) Do(ctx context.Context, c *Call) (Reply, *errs.Error) {
 	return *c.reply, nil
 }
 
-// mustHoldLocked reports whether c cannot be sent yet: the session is not open, has no leader, or its window is full. The engine keeps
-// results for IntakeOpenMax numbers from the lowest outstanding one, and a publish that waits for a silent zone can pin that window.
+// mustHoldLocked reports whether c cannot be sent yet: the session is not open, has no leader, or c is too far ahead of the lowest
+// outstanding sequence number. The engine keeps results for only IntakeOpenMax numbers from that one on, and a publish that waits for an
+// unresponsive zone can stay outstanding for long.
 func (s *Session) mustHoldLocked(c *Call) bool {
 	return s.id == 0 || s.route.Node == "" || c.number-s.lowest >= limits.IntakeOpenMax-1
 }
 
-// smallCommand is the size up to which a command is exempt from the byte limit. It is less than a Call's own overhead.
+// smallCommand is the size up to which a command is exempt from the limit on the session's outstanding bytes. It is less than the memory
+// that a Call takes anyway.
 const smallCommand = 256
 
 // roomLocked returns an error if a command of n bytes would exceed the session's limits.
@@ -358,14 +365,15 @@ func (s *Session) roomLocked(n int) *errs.Error {
 	if s.open >= limits.IntakeOpenMax-1 || s.next-s.lowest >= 2*limits.IntakeOpenMax {
 		return &errs.Error{Code: errs.Overloaded, Message: "too many requests are outstanding on this node", RetryAfter: time.Second}
 	}
-	// Publishes that wait for a zone may fill the queue, so small commands such as acknowledgements are limited only by count.
+	// Publishes that wait for a zone's disk may use up the session's byte limit, so small commands such as acknowledgements are limited
+	// only by count.
 	if n > smallCommand && s.bytes > 0 && s.bytes+int64(n) > s.bytesMax {
 		return &errs.Error{Code: errs.Overloaded, Message: "this node's request queue is full", RetryAfter: time.Second}
 	}
 	return nil
 }
 
-// takeLocked numbers c and registers it as outstanding.
+// takeLocked assigns call c a sequence number and registers it as outstanding.
 func (s *Session) takeLocked(c *Call) {
 	s.numberLocked(c)
 	s.open++
@@ -390,7 +398,7 @@ func (s *Session) numberLocked(c *Call) {
 	s.calls[c.number%uint64(len(s.calls))] = c
 }
 
-// forgetLocked removes c from the outstanding calls, so that its sequence number no longer holds the window back.
+// forgetLocked removes c from the outstanding calls, so that the session's lowest outstanding sequence number can advance past it.
 func (s *Session) forgetLocked(c *Call) {
 	if c.ordered {
 		c.ordered = false
@@ -424,7 +432,8 @@ func (s *Session) findLocked(number uint64) *Call {
 	return s.calls[number%uint64(len(s.calls))]
 }
 
-// sessionChanged reports whether c may have been applied under an earlier session ID, so that the engine could not deduplicate a retry.
+// sessionChanged reports whether call c may have been applied under an earlier session ID, so that the engine could not deduplicate a
+// retry.
 func (c *Call) sessionChanged(id engine.IntakeID) bool { return c.proposed && c.session != id }
 
 // sendLocked builds c's next attempt, addressed to the current leader.
@@ -476,7 +485,7 @@ func (c *Call) takeBackLocked() bool {
 	return c.isLocal && c.current.withdraw()
 }
 
-// holdLocked keeps c until it can be sent.
+// holdLocked adds call c to the calls that wait until they can be sent.
 func (s *Session) holdLocked(c *Call) {
 	if c.isHeld {
 		return
@@ -498,7 +507,7 @@ func (s *Session) unholdLocked(c *Call) {
 	if c.isHeld && c.ordered {
 		s.orderedHeld--
 	}
-	c.isHeld = false // c stays in the list of unsent calls, where flush skips it
+	c.isHeld = false // c stays in the list of unsent calls, but is skipped when those are sent
 }
 
 // endLocked finishes c with the given reply or error.
@@ -533,13 +542,13 @@ func valueBytes(r *engine.Result) int {
 	return n
 }
 
-// complete handles the outcome of one attempt.
+// complete handles the outcome of one attempt to send a command to the leader.
 func (s *Session) complete(number uint64, attempt uint32, reply *Reply, out outcome) {
 	s.mu.Lock()
 	c := s.findLocked(number)
 	if c == nil || c.attempt != attempt && (out.kind != replied || c.first.kind == engine.CmdScript && reply.Index == 0) {
-		// Ignore a late outcome of an earlier attempt. Only a result from the log is valid for every attempt. The reply of a script that
-		// wrote nothing is not: the current attempt may write.
+		// This is a late outcome of an earlier attempt to send the command, so ignore it. Only a result from the log holds for every
+		// attempt. The reply of a script that wrote nothing is not from the log, and the current attempt may still write.
 		if c != nil && out.proposed {
 			c.proposed = true
 		}
@@ -571,15 +580,16 @@ func (s *Session) complete(number uint64, attempt uint32, reply *Reply, out outc
 		s.holdLocked(c)
 	case stillWaiting:
 		if c.isHeld && c.abandoned.IsZero() {
-			// The long poll was withdrawn for a leader change and will be resent. Ignore the old leader's empty result, which no quorum
-			// confirmed.
+			// The long poll was cancelled because of a leader change, and will be resent. Ignore the old leader's empty result, because no
+			// quorum confirmed it.
 			break
 		}
 		if !c.abandoned.IsZero() || !s.now().Before(c.waitUntil) || s.roomLocked(0) != nil {
 			s.endLocked(c, reply, nil)
 			break
 		}
-		// Nothing is recorded under the old number, so renumber the call to let the window advance.
+		// No result is recorded under the long poll's old sequence number, so give it a new one. That lets the session's lowest outstanding
+		// number advance.
 		s.forgetLocked(c)
 		s.numberLocked(c)
 		c.proposed = false
@@ -614,7 +624,7 @@ func (s *Session) finishAll(ops []*op) {
 		switch {
 		case c == nil:
 		case !c.abandoned.IsZero() || o.reply.Code == errs.IntakeClosed:
-			// These cases are rare, and need the extra handling in complete.
+			// Fall back to the general method complete for these rare cases. It takes the lock itself.
 			s.unlock()
 			s.complete(o.number, o.attempt, &o.reply, outcome{kind: replied, zones: o.reply.Zones})
 			s.mu.Lock()
@@ -652,7 +662,7 @@ func (s *Session) endWait(c *Call) {
 	}
 }
 
-// endWaitLocked implements endWait. It returns the op that the caller must withdraw, and from which node.
+// endWaitLocked ends a long poll early. It returns the attempt that the caller must cancel, and the node that has it.
 func (s *Session) endWaitLocked(c *Call) (to engine.NodeID, o *op) {
 	switch {
 	case c.isHeld && !c.proposed:
@@ -667,7 +677,7 @@ func (s *Session) endWaitLocked(c *Call) (to engine.NodeID, o *op) {
 	}
 }
 
-// abandon is called when the caller does not wait any longer.
+// abandon gives up a call whose caller no longer waits for its outcome.
 func (s *Session) abandon(c *Call) {
 	s.mu.Lock()
 	if s.findLocked(c.number) != c || !c.abandoned.IsZero() {
@@ -681,7 +691,7 @@ func (s *Session) abandon(c *Call) {
 	}
 }
 
-// giveUpLocked ends a call before its outcome is known, and returns what to withdraw from which node.
+// giveUpLocked ends a call before its outcome is known, and returns the attempt that the caller must cancel and the node that has it.
 func (s *Session) giveUpLocked(c *Call) (to engine.NodeID, o *op) {
 	var err *errs.Error
 	possible := !c.takeBackLocked()
@@ -734,7 +744,7 @@ func (s *Session) opened(id engine.IntakeID) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.id = id
-	s.numberedAt = s.now() // opening counts as activity for the keep-alive
+	s.numberedAt = s.now() // opening the session counts as activity, so no keep-alive command is due yet
 	s.kickLocked()
 }
 
@@ -786,7 +796,8 @@ func (s *Session) Run(stop <-chan struct{}) {
 	}
 }
 
-// Renewals renumbers long polls whose old sequence numbers keep the session's window from advancing, until stop is closed.
+// Renewals resends old long polls under new sequence numbers until stop is closed, so that the session's lowest outstanding number can
+// advance.
 func (s *Session) Renewals(stop <-chan struct{}) {
 	t := time.NewTicker(time.Second / renewRounds)
 	defer t.Stop()
@@ -800,8 +811,8 @@ func (s *Session) Renewals(stop <-chan struct{}) {
 	}
 }
 
-// renew renumbers long polls whose old sequence numbers make the engine keep too many results. turn selects the fraction of them to handle
-// in this round. It withdraws them from the leader, and they are then resent under new numbers.
+// renew resends long polls under new sequence numbers if their old ones make the engine keep too many results. turn selects which fraction
+// of the polls to handle in this round. It cancels them on the leader, which causes the resend.
 func (s *Session) renew(turn uint64) {
 	var ops []*op
 	s.mu.Lock()
@@ -812,9 +823,10 @@ func (s *Session) renew(turn uint64) {
 			continue
 		}
 		if s.resultWeight-c.resultWeight < heldBackMax || c.waitUntil.IsZero() {
-			break // if an earlier call that is not a long poll pins the window, renumbering later ones does not help
+			break // an earlier call that is not a long poll is still outstanding, so giving later polls new sequence numbers frees nothing
 		}
-		// Renew a long poll only in its own round, or in every round if the session's window is half full.
+		// Give a long poll a new sequence number only in the round assigned to it, or in any round once half of the range of numbers that a
+		// session may have outstanding is in use.
 		mine := n%renewRounds == turn || s.next-s.lowest >= limits.IntakeOpenMax/2
 		if mine && !c.isHeld && c.waitUntil.After(soon) {
 			ops = append(ops, c.current)
@@ -845,7 +857,7 @@ func (s *Session) flush() time.Duration {
 	slices.SortFunc(s.held, func(a, b *Call) int { return cmp.Compare(a.number, b.number) })
 	var batch []*op
 	rest := s.held[:0]
-	blocked := false // set once an ordered call has to wait, so that later ones wait too
+	blocked := false // set once a pipelined call has to wait, so that later ones wait too
 	for _, c := range s.held {
 		var wait time.Duration
 		switch {
@@ -886,7 +898,8 @@ func (s *Session) flush() time.Duration {
 // busyWaitMax bounds how long a call waits beyond its timeout for a leader that is busy with transactions.
 const busyWaitMax = 5 * time.Minute
 
-// expire fails the calls whose deadline has passed. A call's timeout restarts whenever the log shows that the leader is busy.
+// expire fails the calls whose deadline has passed. A call's timeout restarts whenever the log shows that the leader is busy with scripts
+// or large transactions.
 func (s *Session) expire() {
 	type withdrawal struct {
 		to engine.NodeID
@@ -926,13 +939,13 @@ func (s *Session) expire() {
 	}
 }
 
-// sweepLocked forgets abandoned calls that have had no outcome for AbandonedMax.
+// sweepLocked forgets the calls whose callers gave up at least AbandonedMax ago and that still have no outcome.
 func (s *Session) sweepLocked(now time.Time) {
 	for n := s.lowest; n < s.next; n++ {
 		c := s.calls[n%uint64(len(s.calls))]
 		if c == nil || c.abandoned.IsZero() {
 			if c != nil {
-				break // a call that is not abandoned keeps the window from advancing, so forgetting later ones gains nothing
+				break // this call still has a caller and stays outstanding, so forgetting later calls would not advance the lowest outstanding sequence number
 			}
 			continue
 		}

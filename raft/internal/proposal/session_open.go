@@ -20,7 +20,7 @@ type SessionOptions struct {
 	Release func(receive []byte, deliveries []engine.Delivery)
 	// BytesMax limits the total size of the outstanding commands.
 	BytesMax int64
-	// ParkSlice, if not zero, overrides how long a long poll waits under one sequence number.
+	// ParkSlice, if not zero, overrides how long a long poll waits before it is resent under a new sequence number.
 	ParkSlice time.Duration
 }
 

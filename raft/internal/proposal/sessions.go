@@ -9,8 +9,9 @@ import (
 	"tercet.dev/tercet/internal/errs"
 )
 
-// Sessions holds a process's two sessions. Submitted commands and writes of Valkey keys can wait many seconds for a script. They have
-// their own session, because an outstanding command limits how many later ones its session may send.
+// Sessions holds a process's two client sessions. Pipelined commands (Submit) and writes of Valkey keys can wait many seconds for a script,
+// so they have a session of their own. Otherwise they would block queue commands, because a session may send only a limited number of
+// commands after an outstanding one.
 type Sessions struct {
 	*Session
 	keys *Session
@@ -76,7 +77,7 @@ func (s *Sessions) Close(err *errs.Error) { s.both(func(s *Session) { s.Close(er
 // Run runs both sessions' send loops until stop is closed.
 func (s *Sessions) Run(stop <-chan struct{}) { s.concurrently(func(s *Session) { s.Run(stop) }) }
 
-// Renewals runs both sessions' long-poll renewals until stop is closed.
+// Renewals resends both sessions' old long polls under new sequence numbers, until stop is closed.
 func (s *Sessions) Renewals(stop <-chan struct{}) {
 	s.concurrently(func(s *Session) { s.Renewals(stop) })
 }

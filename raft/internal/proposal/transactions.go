@@ -13,24 +13,26 @@ import (
 // From feature level 4 the leader runs each batch of scripts in an engine.Transaction. It does the same for commands that the engine
 // returned unapplied because they exceed a log entry's work budget. See compat/SCRIPTS.md.
 
-// commitsMax is the number of attempts to commit a transaction, with other writes held back, before its requests are run again.
+// commitsMax is the number of attempts to commit a transaction, with other writes held back, before its scripts are run again.
 const commitsMax = 3
 
 // busyEvery is how often the leader tells all nodes that it is still running transactions, so that waiting commands do not time out.
 const busyEvery = 250 * time.Millisecond
 
-// errNotLeading ends a transaction if the batcher has closed or paused since it began.
+// errNotLeading ends a transaction if the leader has stopped or paused proposing since the transaction began.
 var errNotLeading = errors.New("the leader has closed or paused")
 
-// transaction is one batch of scripts, or of commands that the engine returned unapplied, on its way from the queue to the log.
+// transaction is one batch on its way from the script queue to the log. It holds either scripts, or commands that the engine left unapplied
+// for exceeding a log entry's work budget.
 type transaction struct {
 	*engine.Transaction
 	s     *scripts
 	stop  <-chan struct{}
 	epoch uint64
-	// keepFence holds back other writes until the commit is applied. Otherwise the held commands follow the commit in its entry.
+	// keepFence is set to hold back other writes until the transaction's commit is applied. Otherwise those writes follow the commit in the
+	// same log entry.
 	keepFence bool
-	// calls are the requests whose results the commit records.
+	// calls are the script requests whose results the transaction's commit records.
 	calls []*scriptCall
 }
 
@@ -60,8 +62,8 @@ func (s *scripts) watch(stop <-chan struct{}) {
 	}
 }
 
-// runHalted runs in transactions the first commands that the engine returned unapplied (see engine.Result.Halted), with other writes held
-// back, and lets the others be proposed again.
+// runHalted handles the commands that the engine left unapplied for exceeding a log entry's work budget (engine.Result.Halted). It runs the
+// leading ones in transactions, with other writes held back, and lets the rest be proposed again.
 func (s *scripts) runHalted(stop <-chan struct{}) bool {
 	b := s.l.batcher
 	if !b.raiseFence(stop, nil) {
@@ -134,8 +136,8 @@ func (t *transaction) runCalls(calls []*scriptCall) (rest []*scriptCall, err err
 	began := time.Now()
 	for i, c := range calls {
 		o := c.o
-		// If a command that adds data would be rejected now, as on a full disk, run this request in a transaction of its own: only a whole
-		// transaction can be discarded.
+		// If commands that add data are being rejected, as on a full disk, run this script in a transaction of its own. It may turn out to
+		// add data, and only a whole transaction can be discarded.
 		doubtful := env.Refuse(o.kind, nil, true, o.require) != nil
 		probe := t.Probe(o.session, o.number)
 		if i > 0 && (t.Ended() || t.Full() || time.Since(began) >= limits.ScriptBatchTime) || len(t.calls) > 0 && (doubtful || probe != nil) {
@@ -182,7 +184,7 @@ func (t *transaction) runCalls(calls []*scriptCall) (rest []*scriptCall, err err
 	return nil, nil
 }
 
-// fitsReply reports whether a script's result can reach its origin without an upload.
+// fitsReply reports whether a script's result is small enough to be sent to its caller directly, instead of being stored in parts first.
 func fitsReply(o *op, res *engine.Result) bool {
 	_, local := o.from.(*Session)
 	return local || len(res.Stream.Value) <= limits.EntryBytesMax
@@ -211,7 +213,8 @@ func (t *transaction) commit() error {
 			ops = append(ops, c.standIn(outcomes[i], c.stores))
 		}
 		calls := t.calls
-		// Each request is now answered through its proposed result command. t.calls keeps only the requests that still need an outcome.
+		// Each script request now gets its outcome from the proposed command that records its result. t.calls keeps only the requests that
+		// still need an outcome.
 		t.calls = nil
 		if err := t.propose(ops, t.keepFence); err != nil {
 			return err
@@ -225,14 +228,14 @@ func (t *transaction) commit() error {
 			return nil
 		}
 		// The commit failed because a command that was not held back, such as a publish that creates a topic, was applied after the
-		// validation. Hold back every command and try again.
+		// transaction was validated. Hold back every command and try again.
 		if b.holdAll(true); !b.raiseFence(t.stop, t.Streams()) {
 			return errNotLeading
 		}
 	}
 }
 
-// proposeOwn proposes the leader's own commands in one entry, ahead of those held back, and returns their results.
+// proposeOwn proposes the leader's own commands in one entry, ahead of the commands held back for scripts, and returns their results.
 func (t *transaction) proposeOwn(cmds [][]byte) ([]engine.Result, error) {
 	ops := make([]*op, len(cmds))
 	for i, cmd := range cmds {

@@ -27,14 +27,15 @@ import (
 // The engine is asked only about the head of a queue. Receives with different concurrency limits therefore have separate queues, so
 // that one that is blocked by its limit does not hold back the others.
 type waiters struct {
-	// signal wakes the batcher, the only goroutine that attaches receives to entries.
+	// signal wakes the batcher, the only goroutine that adds waiting receives to log entries.
 	signal func()
 
 	// expired is called, without mu held, when a long poll times out or is withdrawn.
 	expired func(o *op)
 	// deleted is called with the receives that waited for a topic when it was deleted.
 	deleted func(ops []*op)
-	// held reports whether the receives of a topic are held back while a script runs. They stay ready.
+	// held reports whether the long polls of a topic are held back while a script runs. Their queues stay marked as ready, so they are
+	// served afterwards.
 	held func(topic string) bool
 
 	mu     sync.Mutex
@@ -42,7 +43,8 @@ type waiters struct {
 	groups map[engine.GroupRef][]*waitQueue
 	topics map[string][]*waitQueue
 	ready  []*waitQueue
-	// stale lists the wait queues whose next due time must be read again from the engine. dues is a heap of the queues that have one.
+	// stale lists the wait queues for which the time at which the next message becomes deliverable must be read again from the engine. dues
+	// is a heap of the queues that have such a time.
 	stale []*waitQueue
 	dues  dues
 	size  int
@@ -107,18 +109,19 @@ const (
 	notParked parkState = iota
 	// waiting: in a wait queue.
 	waiting
-	// attached: woken and attached to an entry that is not yet applied.
+	// attached: woken, and added to a log entry that is not applied yet.
 	attached
 )
 
-// attachedBytesMax limits the total size of the long polls attached to one entry's publishes.
+// attachedBytesMax limits the total size of the long polls that are added to one log entry to receive its publishes.
 const attachedBytesMax = 64 << 10
 
-// WakeBatch is the number of one group's long polls that are proposed together when messages become deliverable without a publish,
-// so that their count is unknown. If they are served, the next ones follow.
+// WakeBatch is how many of a group's long polls are proposed together when an unknown number of messages becomes deliverable, as when
+// leases expire. If all of them get messages, the next polls follow.
 const WakeBatch = 16
 
-// dueRetryMs is the delay before a due time that had no effect is retried, as when the group is at its concurrency limit.
+// dueRetryMs is the delay, in milliseconds, before a group's long polls are woken again after a timed wake-up delivered nothing, as when
+// the group is at its concurrency limit.
 const dueRetryMs = 20
 
 func newWaiters(signal func()) *waiters {
@@ -131,7 +134,7 @@ type parking uint8
 
 const (
 	parked parking = iota
-	// timeOver: the wait has timed out or was withdrawn.
+	// timeOver: the wait has already timed out or was cancelled.
 	timeOver
 	// waitersClosed: the node does not lead any more.
 	waitersClosed
@@ -187,8 +190,8 @@ func (l *waiters) done(o *op) {
 	}
 }
 
-// expire ends o's wait, because it timed out or was withdrawn. A long poll that is already in a log entry is only marked, and the entry
-// decides its outcome.
+// expire ends the wait of long poll o, because it timed out or was cancelled. If the poll is already in a log entry, it is only marked as
+// expired, and the entry decides its outcome.
 func (l *waiters) expire(o *op) {
 	l.mu.Lock()
 	o.expired = true
@@ -207,7 +210,7 @@ func (l *waiters) expire(o *op) {
 	}
 }
 
-// leaveLocked removes o from all its wait queues except but.
+// leaveLocked removes long poll o from all its wait queues, except the queue but.
 func (l *waiters) leaveLocked(o *op, but *waitQueue) {
 	for _, ref := range o.refs {
 		w := l.queueLocked(ref, o)
@@ -231,7 +234,7 @@ func (l *waiters) removedLocked(w *waitQueue) {
 	without(l.topics, w.ref.Topic, w)
 }
 
-// without takes w out of the list under key.
+// without removes the wait queue w from the list that lists holds under key.
 func without[K comparable](lists map[K][]*waitQueue, key K, w *waitQueue) {
 	if rest := slices.DeleteFunc(lists[key], func(x *waitQueue) bool { return x == w }); len(rest) > 0 {
 		lists[key] = rest
@@ -240,7 +243,7 @@ func without[K comparable](lists map[K][]*waitQueue, key K, w *waitQueue) {
 	}
 }
 
-// wake marks a group's queues as ready, because it may now have a deliverable message.
+// wake marks a group's long polls to be checked again, because the group may now have a deliverable message.
 func (l *waiters) wake(ref engine.GroupRef) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -264,7 +267,7 @@ func (l *waiters) waits(ref engine.GroupRef) bool {
 	return len(l.groups[ref]) > 0
 }
 
-// touch marks a group's due time for refreshing.
+// touch records that the time at which a group's next message becomes deliverable must be read again from the engine.
 func (l *waiters) touch(ref engine.GroupRef) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -318,7 +321,7 @@ func (l *waiters) takeLocked(w *waitQueue, n int, woken []*op) []*op {
 	return woken
 }
 
-// parker is the part of the engine that waiters needs.
+// parker is the part of the engine that is needed to decide when a long poll can be served.
 type parker interface {
 	Park(r *engine.Receive, now engine.Stamp, register func()) (bool, error)
 	NextDue(topic, group string) (int64, bool)
@@ -339,7 +342,7 @@ func (l *waiters) takeReady(eng parker, now engine.Stamp, woken []*op) ([]*op, e
 		}
 		w := l.ready[0]
 		l.ready = l.ready[1:]
-		w.isReady = false // cleared before the engine is asked, so that a concurrent wake-up is not lost (rule 4 above)
+		w.isReady = false // cleared before the engine is asked for a message, so that a concurrent wake-up sets it again and is not lost
 		var head *op
 		if len(w.ops) > 0 {
 			head = w.ops[0]
@@ -364,8 +367,8 @@ func (l *waiters) takeReady(eng parker, now engine.Stamp, woken []*op) ([]*op, e
 			l.mu.Unlock()
 			continue
 		}
-		// A receive creates its topic, so proposing a long poll whose topic was deleted while it waited would recreate the topic. That does
-		// not apply to XREADGROUP, whose Bound is negative.
+		// Do not propose a long poll whose topic was deleted while it waited, because a receive would create the topic again. XREADGROUP,
+		// whose Bound is negative, creates no topic and is exempt.
 		if head.receive.Bound() >= 0 && !eng.HasTopic(w.ref.Topic) {
 			l.mu.Lock()
 			ops := l.takeLocked(w, len(w.ops), nil)
@@ -382,7 +385,8 @@ func (l *waiters) takeReady(eng parker, now engine.Stamp, woken []*op) ([]*op, e
 	}
 }
 
-// refresh updates the stale due times and marks the groups that are due as ready. It returns the earliest future due time, or 0 for none.
+// refresh rereads, where needed, the time at which each group's next message becomes deliverable, and wakes the groups for which it has
+// come. It returns the earliest such time in the future, or 0 for none.
 func (l *waiters) refresh(eng parker, now int64) int64 {
 	for {
 		l.mu.Lock()
@@ -414,7 +418,7 @@ func (l *waiters) refresh(eng parker, now int64) int64 {
 		if w.due > now {
 			return w.due
 		}
-		// Clear the queue's due time. It is read again from the engine after the wake-up, whether or not that delivers a message.
+		// Clear the queue's wake-up time. It is read again from the engine after this wake-up, whether or not a message is delivered.
 		l.setDueLocked(w, 0)
 		w.notBefore = now + dueRetryMs
 		l.readyLocked(w)
@@ -439,7 +443,7 @@ func (l *waiters) close() []*op {
 		for _, w := range queues {
 			for _, o := range w.ops {
 				if o.park == notParked {
-					continue // already collected from another group's queue
+					continue // this long poll was already collected from another group's wait queue
 				}
 				o.park = notParked
 				if o.timer != nil {

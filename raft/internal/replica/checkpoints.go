@@ -8,14 +8,14 @@ import (
 const (
 	// checkpointEvery is the longest time between two checkpoints of a state that changes.
 	checkpointEvery = 30 * time.Second
-	// checkpointPoll is how often the loop checks whether a checkpoint is due.
+	// checkpointPoll is how often the replica checks whether a checkpoint is due.
 	checkpointPoll = 250 * time.Millisecond
 	// keepLogBytes is how much of the log is kept below the checkpoint for lagging followers. Catching up from the log is cheaper than a
 	// snapshot, for both sides.
 	keepLogBytes = 128 << 20
-	// keepLogBytesFull replaces keepLogBytes while the disk is below its reserve.
+	// keepLogBytesFull is how much of the log is kept below the checkpoint while the disk's free space is below its reserve.
 	keepLogBytesFull = 32 << 20
-	// reclaimPoll is how often the loop asks whether a checkpoint would free disk space.
+	// reclaimPoll is how often the replica checks whether a checkpoint would free disk space.
 	reclaimPoll = time.Second
 )
 
@@ -54,12 +54,13 @@ func (r *Replica) checkpoints() {
 // reclaimer triggers checkpoints that free disk space, even while nothing is published.
 type reclaimer struct {
 	looked time.Time
-	// waiting is set while the reclaimer waits for its proposed Tick, that is, for the applied index to move past index.
+	// waiting is set after an empty command (Tick) was proposed so that messages expire, until the applied index has moved past index.
 	waiting bool
 	index   uint64
 }
 
-// due reports whether to make a checkpoint now. Messages expire for the engine only with an entry, so it first proposes a tick.
+// due reports whether a checkpoint should be made now to free disk space. The engine expires messages only when it applies an entry, so due
+// first proposes an empty one (Tick).
 func (c *reclaimer) due(r *Replica, applied uint64) bool {
 	if c.waiting {
 		c.waiting = applied == c.index
@@ -69,7 +70,8 @@ func (c *reclaimer) due(r *Replica, applied uint64) bool {
 		return false
 	}
 	c.looked = time.Now()
-	// Start reclaiming aggressively a little above the reserve, which may avoid rejecting publishes at all.
+	// Start freeing disk space aggressively while the free space is still a little above the disk reserve, which may avoid rejecting
+	// publishes at all.
 	space, err := r.cfg.WAL.Space()
 	r.Engine.SetDiskPressure(err == nil && space.Free < space.Reserve+space.Reserve/4)
 	if r.Engine.NeedsReclaim(r.Clock.Now().Cluster) {
@@ -106,8 +108,8 @@ func (r *Replica) keptBelow() uint64 {
 	end := r.cfg.WAL.Written()
 	below := r.meter.indexBehind(keep, end)
 	if floor, ok := r.snaps.floor(); ok && floor <= below {
-		// Keep the log from the snapshot being sent if that takes little extra space. The size samples cover only recent entries, so also
-		// keep it if the whole log is smaller than a quarter of the free space.
+		// Keep the log entries after a snapshot that is being sent, if they take little extra space. Their size can be estimated only for
+		// recent entries, so also keep them if the whole log is smaller than a quarter of the free space.
 		if r.meter.between(floor, below, end) < keep || r.cfg.WAL.Stats().Bytes < space.Free/4 {
 			return floor - 1
 		}

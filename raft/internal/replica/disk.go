@@ -7,8 +7,9 @@ import (
 	"tercet.dev/tercet/raft/internal/proposal"
 )
 
-// refuseOnFullDisk returns an error if a full disk forbids a command that adds data. Below the reserve only consumers may write, since
-// they free space. When the reserve itself is nearly used up, they may only move elements.
+// refuseOnFullDisk returns an error if a full disk forbids a command that adds data. While free space is below the disk reserve, only
+// commands that consume data may write, since they free space. When the reserve itself is nearly used up, they may move elements between
+// keys but not add any.
 func (r *Replica) refuseOnFullDisk(w proposal.Workload) *errs.Error {
 	full := r.cfg.Directory.FullDisk.Load()
 	if full == nil {

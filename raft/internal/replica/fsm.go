@@ -16,7 +16,8 @@ type machine struct {
 
 	fx      engine.Effects
 	results []engine.Result
-	// responses is a reusable slice of nils, because hraft needs one response per entry. Real results go through Service.Settle.
+	// responses is a reusable slice of nils, because hraft needs one response per entry. The commands' results reach their callers through
+	// Service.Settle instead.
 	responses []any
 	// dead is set after a fatal error. No further entries are applied.
 	dead bool
@@ -65,7 +66,7 @@ func (m *machine) apply(l *hraft.Log) error {
 	case hraft.LogCommand:
 		b := m.r.Service.Claim(l.Data)
 		if applied, _ := eng.Applied(); l.Index <= applied {
-			return nil // replayed before hraft started; nobody waits for it
+			return nil // the entry is being replayed before Raft has started, so no caller waits for it
 		}
 		m.fx.Answer = b != nil
 		results, err := eng.Apply(l.Index, l.Term, l.Data, m.results[:0], &m.fx)
@@ -80,7 +81,7 @@ func (m *machine) apply(l *hraft.Log) error {
 				return err
 			}
 		}
-		m.r.Service.Wake(&m.fx) // after Settle, so that long polls that this entry began are woken too
+		m.r.Service.Wake(&m.fx) // wake long polls after the results are handled, so that polls that this entry queued are woken too
 		clear(m.results)        // let the deliveries in the results be garbage collected
 		return nil
 	case hraft.LogConfiguration:
@@ -178,7 +179,7 @@ func (r *Replica) noteEffects(fx *engine.Effects) {
 		}
 		r.Watches.signal(WatchDocuments, table)
 	}
-	for _, w := range fx.Unused { // the watched version cancels the deletion if the topic has changed since
+	for _, w := range fx.Unused { // the command names the topic's version, so it has no effect if the topic has changed since
 		remove := engine.ExecOp{Command: &engine.KeyDelete{Keys: []string{w.Key}}}
 		r.Service.Urge(&engine.Exec{Ops: []engine.ExecOp{remove}, Watches: []engine.Watch{w}}, nil)
 	}

@@ -20,7 +20,7 @@ const (
 	// votingSyncs is the minimum election timeout, in fsyncs. The candidate and the voter each store a term and a vote, and one more
 	// fsync may be in progress.
 	votingSyncs = 5
-	// electionTimeoutMax is the maximum election timeout, in heartbeat timeouts. Each of those fsyncs may take limits.StallMax.
+	// electionTimeoutMax is the maximum election timeout, in heartbeat timeouts. Each fsync of an election may take limits.StallMax.
 	electionTimeoutMax = 16
 	// maxAppendEntries limits the entries per append request. Each entry is itself limited in size.
 	maxAppendEntries = 16
@@ -46,7 +46,7 @@ func (r *Replica) raftConfig() *hraft.Config {
 	return c
 }
 
-// campaign makes a follower that has heard from no leader start an election now. hraft has no call for this, but it fires the
+// campaign makes a follower that has heard from no leader start an election now. The Raft library has no call for this, but it fires the
 // heartbeat timer whenever the heartbeat timeout is lowered.
 func (r *Replica) campaign() {
 	usual := r.Raft.ReloadableConfig()

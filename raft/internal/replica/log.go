@@ -80,7 +80,7 @@ func (r *Replica) Bootstrap(c hraft.Configuration) error {
 	return nil
 }
 
-// describe names members for a log line.
+// describe formats a configuration's members for a log message.
 func describe(c hraft.Configuration) string {
 	out := ""
 	for i, s := range c.Servers {

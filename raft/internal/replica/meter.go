@@ -23,7 +23,7 @@ type syncedLog struct {
 	durable wal.LSN
 	at      time.Time // when the WAL's durable position was last seen to advance
 	stalled time.Duration
-	// last is the duration of the last sync. syncTime is the shorter of the last two, which ignores a single outlier.
+	// last is the duration of the last fsync. syncTime is the shorter of the last two, which ignores a single outlier.
 	last, syncTime time.Duration
 }
 
@@ -63,9 +63,9 @@ const (
 	meterSamples = 4096
 )
 
-// logMeter tells roughly how many bytes of log lie between two indexes.
+// logMeter estimates how many bytes of log lie between two log indexes, from samples of index and WAL position.
 type logMeter struct {
-	// recovered is the size of the log when it was opened. WAL positions restart from zero at each start, so it is added to them.
+	// recovered is the size of the log when it was opened. It is added to WAL positions, which restart from zero at each start.
 	recovered wal.LSN
 
 	mu      sync.Mutex
@@ -85,7 +85,7 @@ func (m *logMeter) recover(sizes iter.Seq2[uint64, int64]) {
 	}
 }
 
-// note records that the log was at a position when index was applied.
+// note records that the WAL had reached the position at when the entry index was applied.
 func (m *logMeter) note(index uint64, at wal.LSN) {
 	at += m.recovered
 	m.mu.Lock()
@@ -114,8 +114,8 @@ func (m *logMeter) between(index, head uint64, end wal.LSN) int64 {
 		return int64(end - m.samples[i].at)
 	}
 	if len(m.samples) > 0 {
-		// index precedes every sample, so it is behind by at least the sampled range. That exceeds the callers' thresholds unless the log
-		// is very short.
+		// index is older than every sample, so it lags by at least the whole sampled range. Unless the log is very short, that lower bound
+		// already exceeds what callers compare it with.
 		return int64(end-m.samples[0].at) + int64(m.samples[0].index-index)
 	}
 	return int64(head - index)

@@ -89,13 +89,13 @@ func (r *Replica) openLog() error {
 	}
 	r.trans.Store(transport.New(transport.Options{Compacted: compacted, Mesh: r.cfg.Mesh, Shard: r.cfg.Store.Shard, Address: hraft.ServerAddress(r.cfg.Addr),
 		Log: store, WAL: r.synced, OnAdvance: func(transport.Advance) { r.Service.Advance() }, Logger: r.log, CallTimeout: r.cfg.Test.RaftTimeout}))
-	// The store reported its configuration before the transport existed, so repeat it for the transport, which tracks the voters' durable
-	// indexes.
+	// The log store reported the cluster configuration before the transport existed. Report it again, because the transport tracks the
+	// voters' durable log indexes.
 	r.configured(store.Configuration())
 	return nil
 }
 
-// buildService creates the leader's services for commands and reads.
+// buildService creates the parts that serve commands and linearizable reads while this replica is the leader.
 func (r *Replica) buildService() {
 	wait, watermark := QuorumCheck(r.checkQuorum), r.watermark
 	if r.cfg.Test.QuorumCheck != nil {

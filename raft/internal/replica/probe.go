@@ -45,7 +45,7 @@ func NewProbe(r *Replica) Probe {
 		SnapshotFloor: r.snaps.floor, Unsynced: r.synced.Unsynced, WaitingReads: r.waitingReads.Load, Watches: r.Watches.count.Load}
 }
 
-// LeadAt returns when the leader service last began to open. If set is not zero, it first overwrites that time.
+// LeadAt returns when this replica last began to start serving as leader. If set is not zero, it first overwrites that time.
 func (p Probe) LeadAt(set time.Time) time.Time {
 	p.r.serviceMu.Lock()
 	defer p.r.serviceMu.Unlock()
@@ -81,7 +81,8 @@ func (p Probe) PretendSnapshot(index uint64) {
 	p.r.snaps.exports[&export{s: p.r.snaps, index: index, openedAt: time.Now().Add(time.Hour)}] = struct{}{}
 }
 
-// SetMeter replaces the log meter's samples with one, which places index at the end of the log or at its start.
+// SetMeter replaces the samples that map log indexes to WAL positions with a single one, which places index at the end of the log or at its
+// start.
 func (p Probe) SetMeter(index uint64, atEnd bool) {
 	m := &p.r.meter
 	m.mu.Lock()

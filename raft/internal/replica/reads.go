@@ -18,8 +18,8 @@ const readTimeout = 2 * time.Second
 // sent at or after since.
 type QuorumCheck func(ctx context.Context, since time.Time) error
 
-// readRounds makes reads linearizable (R7, decision 13): a read waits until a majority has responded, in this term, to a request sent
-// after the read arrived. Reads that arrive during one round of this check share the next.
+// readRounds makes reads linearizable (R7, decision 13): a read waits until a majority has responded, in this term, to a request sent after
+// the read arrived. Reads that arrive while one such quorum check runs share the next one.
 type readRounds struct {
 	check QuorumCheck
 	now   func() time.Time
@@ -161,8 +161,8 @@ func (r *Replica) ReadLocal(ctx context.Context, q *engine.Query) (engine.Answer
 		return r.readWaiting(ctx, q)
 	}
 	if q.Kind >= engine.QueryStreamRange { // queries of streams and keys
-		// Wait for the commit index. A follower may have applied further and invalidated clients' caches, and their next read must see
-		// that change.
+		// Wait until this leader has applied everything committed. A follower may have applied further and told its clients to invalidate
+		// their caches, and their next read must see that change.
 		if err := r.WaitApplied(ctx, r.Raft.CommitIndex()); err != nil {
 			return engine.Answer{}, err
 		}

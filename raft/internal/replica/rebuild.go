@@ -37,7 +37,7 @@ func CreateStore(o engine.Options, w *wal.WAL, m *hraft.SnapshotMeta, stream io.
 	return sink.Close()
 }
 
-// roomOf returns a function that reports the free bytes above the reserve.
+// roomOf returns a function that reports the free bytes above the disk reserve.
 func roomOf(w *wal.WAL) func() (int64, error) {
 	return func() (int64, error) {
 		s, err := w.Space()

@@ -42,7 +42,8 @@ type Config struct {
 	// Publishes is the durability of a publish that specifies none. QueueBytes limits the leader's queue.
 	Publishes  proposal.Require
 	QueueBytes int64
-	// Wall is the wall clock. VirtualClock keeps wall time ahead of it after an engine.Advance.
+	// Wall returns the wall-clock time. With VirtualClock, an engine.Advance command moves the cluster's wall time ahead of that clock for
+	// good.
 	Wall         func() time.Time
 	VirtualClock bool
 
@@ -56,7 +57,7 @@ type Config struct {
 	Tick func()
 	// FirstLevel returns the feature level that a new cluster starts with.
 	FirstLevel func() uint32
-	// Bootstrapping reports that the cluster has no ID yet, so that an election is no reason to warn.
+	// Bootstrapping reports whether the cluster has no ID yet. An election is then expected, and is not logged as a warning.
 	Bootstrapping func() bool
 	// VerifyStore checks, and if possible repairs, the store before a snapshot is sent.
 	VerifyStore func() error
@@ -107,17 +108,18 @@ type Replica struct {
 
 	appliedSignal signal
 	appended      atomic.Uint64
-	// discarded is the index through which the log is not kept for followers, because it is damaged.
+	// discarded is the log index up to which entries are no longer kept for lagging followers, because that part of the log is damaged.
 	discarded atomic.Uint64
 	// waitingReads counts the blocking stream reads that are waiting on this node.
 	waitingReads atomic.Int64
 	warnRetain   rate.Sometimes
 
-	// serviceMu serialises opening and closing the leader service.
+	// serviceMu serialises the transitions between serving and not serving as leader.
 	serviceMu sync.Mutex
-	// leadAt is when the leader service last began to open.
+	// leadAt is when this replica last began to start serving as leader.
 	leadAt time.Time
-	// opensIn is the term whose first applied entry will open the leader service, or 0 if it is not about to open.
+	// opensIn is the term in which this replica was elected but is not serving as leader yet, or 0. It starts serving once an entry of that
+	// term is applied.
 	opensIn  atomic.Uint64
 	openTerm atomic.Uint64
 	stalled  atomic.Bool
@@ -129,8 +131,8 @@ type Replica struct {
 
 	// shownLeader is the leader that the last check saw. Only Tick uses it and the following fields.
 	shownLeader     engine.NodeID
-	abdicatedAt     time.Time // when watchReplication last asked for an election
-	electedIn       uint64    // the term at the last call of stepElections
+	abdicatedAt     time.Time // when this leader last asked a follower to start an election, because it could not replicate
+	electedIn       uint64    // the term at the last adjustment of the election timeout
 	leaderlessTerms int       // number of consecutive terms without a leader
 }
 
@@ -139,7 +141,8 @@ func (r *Replica) Start() (err error) {
 	if r.Raft, err = hraft.NewRaft(r.raftConfig(), r.machine, r.Log, r.Log, r.snaps, r.trans.Load()); err != nil {
 		return fmt.Errorf("starting raft: %w", err)
 	}
-	// A single node has no leader to wait for. Only tests, which have a virtual clock, start often enough for this to matter.
+	// A single node has no leader to wait for, so it starts an election at once. Only tests, which have a virtual clock, start nodes often
+	// enough for this to matter.
 	if r.cfg.VirtualClock && len(r.Raft.GetConfiguration().Configuration().Servers) == 1 {
 		r.campaign()
 	}
@@ -152,14 +155,14 @@ func (r *Replica) Start() (err error) {
 	return nil
 }
 
-// Stop ends the service, the replica's goroutines and raft. The state can be read until Close.
+// Stop stops serving as leader, and ends the replica's goroutines and Raft. The state can be read until Close.
 func (r *Replica) Stop() error {
 	r.tasks.Stop()
 	r.serviceMu.Lock()
 	r.closeService()
 	r.serviceMu.Unlock()
-	// Start Raft's shutdown before waiting for the goroutines, which may be blocked on a Raft whose main goroutine has exited
-	// (Log.GetLog). Wait for Raft only after closing the transport, in which its replication goroutines may be blocked.
+	// Begin Raft's shutdown before waiting for the replica's goroutines: they may be blocked on Raft, whose main goroutine exits after a
+	// failed read of the log. Wait for Raft only after closing the transport, in which its replication goroutines may be blocked.
 	var down hraft.Future
 	if r.Raft != nil {
 		down = r.Raft.Shutdown()

@@ -15,7 +15,7 @@ import (
 	"tercet.dev/tercet/raft/internal/proposal"
 )
 
-// The leader service: what a replica does while it leads.
+// This file holds the leader service, which accepts and proposes commands. It is open only while this replica is the leader.
 
 // holding counts the voters whose disks hold index.
 func (r *Replica) holding(index uint64) int {
@@ -35,7 +35,7 @@ func (r *Replica) watermark() (inSync, all uint64) {
 	return level.Required, level.All
 }
 
-// incomplete says why a publish cannot reach every intended zone now, "" if it can.
+// incomplete returns the reason that a publish cannot reach all the zones that durability "all" requires now, or "" if it can.
 func (r *Replica) incomplete() string {
 	set, voters := r.inSync.Load(), 0
 	for _, s := range r.Configuration().Servers {
@@ -71,7 +71,7 @@ func (r *Replica) refuse(kind engine.Kind, w proposal.Workload, stores bool, req
 	return r.refuseOnFullDisk(w)
 }
 
-// leadership opens and closes the leader service on hraft's notifications.
+// leadership starts and stops serving as leader, following the Raft library's leadership notifications.
 func (r *Replica) leadership() {
 	for {
 		select {
@@ -88,8 +88,8 @@ func (r *Replica) leadership() {
 	}
 }
 
-// lead starts to open the leader service. Commands are queued until an entry of this term has been applied, because only then is the state
-// certain to include everything acknowledged earlier (R6).
+// lead prepares this newly elected replica to serve as leader. Commands are queued until an entry of this term has been applied, because
+// only then is the state certain to include everything acknowledged earlier (R6).
 func (r *Replica) lead() {
 	r.serviceMu.Lock()
 	defer r.serviceMu.Unlock()
@@ -98,7 +98,7 @@ func (r *Replica) lead() {
 		return
 	}
 	term := r.Raft.CurrentTerm()
-	// The transport starts tracking the new term on its first send, but a single-node cluster sends nothing.
+	// Tell the transport of the new term now. It would otherwise notice on its first send, but a single-node cluster sends nothing.
 	r.trans.Load().Watermark().Lead(term)
 	now := time.Now()
 	since := make(map[engine.NodeID]time.Time)
@@ -126,9 +126,9 @@ func (r *Replica) lead() {
 	r.Service.Urge(cmd, nil)
 }
 
-// opened opens the leader service, once an entry of the term has been applied.
+// opened starts serving as leader, once an entry of the term has been applied.
 func (r *Replica) opened(term uint64) {
-	// This runs on the apply goroutine, so it must not block for long. lead and follow hold serviceMu only briefly, and never while
+	// This runs on the apply goroutine, so it must not block for long. The other users of serviceMu hold it only briefly, and never while
 	// waiting for an apply.
 	r.serviceMu.Lock()
 	defer r.serviceMu.Unlock()
@@ -143,8 +143,8 @@ func (r *Replica) opened(term uint64) {
 	r.log.Info("open for service", "term", term)
 }
 
-// serve opens or pauses the leader service, if this node still leads in that term. It also returns false if the service is already in
-// that mode, so that only one of two concurrent transfers proceeds.
+// serve resumes or pauses the proposal of commands, and reports whether it did. It does nothing unless this node is still the leader in
+// that term. It also returns false if the mode is m already, so that only one of two concurrent leadership transfers proceeds.
 func (r *Replica) serve(term uint64, m proposal.Mode) bool {
 	r.serviceMu.Lock()
 	defer r.serviceMu.Unlock()
@@ -172,7 +172,7 @@ func (r *Replica) Urgently(ctx context.Context, cmd engine.Command) error {
 	}
 }
 
-// follow closes the leader service. Commands that are queued, in flight, or waiting for messages or other zones return to their senders,
+// follow stops serving as leader. Commands that are queued, in flight, or waiting for messages or other zones return to their senders,
 // which resend them to the next leader under the same sequence numbers.
 func (r *Replica) follow() {
 	r.serviceMu.Lock()
@@ -183,7 +183,7 @@ func (r *Replica) follow() {
 
 func (r *Replica) closeService() {
 	if term := r.openTerm.Swap(0); term != 0 && r.Raft != nil && r.Raft.State() != hraft.Leader {
-		// Pass the term that was open, not the current one, in which this node may be the leader again.
+		// Pass the term in which this node was serving as leader, not the current term, in which it may have been elected again.
 		r.trans.Load().LeadershipLost(term)
 	}
 	r.opensIn.Store(0)
@@ -208,8 +208,8 @@ func (r *Replica) belowLevel(kind engine.Kind) *errs.Error {
 	return nil
 }
 
-// reopen closes the leader service and opens it again with a new entry. Closing ends the commands of any entries that Raft may have
-// dropped.
+// reopen stops serving as leader and starts again with a new log entry. Stopping returns the commands of any entries that Raft may have
+// dropped to their senders for a retry.
 func (r *Replica) reopen() {
 	r.follow()
 	if r.Raft.State() == hraft.Leader {

@@ -45,15 +45,16 @@ var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 // installedPrefix marks the ID of a snapshot that was just received, whose state is already on disk.
 const installedPrefix = "installed-"
 
-// installGrace is how long the log from an exported snapshot on is kept after the export, so that the follower
-// finds the entries it needs next.
+// installGrace is how long the log entries after a snapshot are kept once the snapshot has been sent, so that the follower finds the
+// entries it needs next.
 const installGrace = 30 * time.Second
 
 // unreadMax is how long an exported snapshot waits for its receiver to connect. The export pins store files and the log, so it is then
 // discarded, and a later receiver gets a new one.
 const unreadMax = 10 * time.Second
 
-// verifiedFor is how long a verification holds while no receiver connects. Raft keeps opening snapshots for a node that is down.
+// verifiedFor is how long a check of the store's checksums stays valid while no follower reads a snapshot. Raft keeps opening snapshots for
+// a node that is down, and each would otherwise repeat the check.
 const verifiedFor = time.Hour
 
 // errUnread is returned when reading a snapshot that was discarded after unreadMax.
@@ -71,11 +72,12 @@ type snapshots struct {
 	// verify checks the store before an export, and sender names the node that a received snapshot comes from.
 	verify func() error
 	sender func() string
-	// verifiedAt is when the store was last verified, or zero once a receiver has read a snapshot since. sending guards it.
+	// verifiedAt is when the store's checksums were last verified, or zero if a follower has read a snapshot since. The semaphore sending
+	// guards it.
 	verifiedAt time.Time
 
 	mu sync.Mutex
-	// exports holds the snapshots that are being sent or were sent within grace.
+	// exports holds the snapshots that are being sent or were sent recently enough that the log entries after them are still kept.
 	exports map[*export]struct{}
 	// sending is a semaphore that allows one export at a time. stop cancels the wait for it.
 	sending chan struct{}
@@ -125,7 +127,7 @@ func (s *snapshots) Open(id string) (*hraft.SnapshotMeta, io.ReadCloser, error) 
 		case <-s.stop:
 			return nil, nil, hraft.ErrRaftShutdown
 		case <-time.After(100 * time.Millisecond):
-			s.floor() // as a side effect, discards an exported snapshot that nobody reads
+			s.floor() // called only for its side effect: it discards an exported snapshot that no follower reads
 		}
 	}
 	x, err := s.export()
@@ -147,7 +149,7 @@ func (s *snapshots) Open(id string) (*hraft.SnapshotMeta, io.ReadCloser, error) 
 	return hraftMeta(x.Meta, id, size), e, nil
 }
 
-// export verifies the store and exports its checkpoint. The caller holds sending.
+// export verifies the store and exports its checkpoint. The caller holds the semaphore sending.
 func (s *snapshots) export() (*engine.Export, error) {
 	if time.Since(s.verifiedAt) > verifiedFor {
 		if err := s.verify(); err != nil {
@@ -212,7 +214,7 @@ type export struct {
 	openedAt time.Time
 	closedAt time.Time // guarded by s.mu
 
-	// state settles the race between the first read and abandon.
+	// state decides the race between the follower's first read of the snapshot and discarding it as unread.
 	state atomic.Uint32
 
 	head io.Reader // the stream's header, or the previous file's checksum, still to be sent
@@ -318,7 +320,7 @@ func (s *snapshots) Create(_ hraft.SnapshotVersion, index, term uint64, c hraft.
 	k.done = make(chan error, 1)
 	go func() {
 		err := k.receive(bufio.NewReaderSize(r, 256<<10))
-		_ = r.CloseWithError(err) // on success this only rejects further writes; receive has read to the end
+		_ = r.CloseWithError(err) // after a successful install this only rejects further writes, because the whole stream has been read
 		k.done <- err
 	}()
 	s.log.Info("receiving a snapshot", "index", index, "term", term)
@@ -358,7 +360,7 @@ func (k *sink) Close() error {
 			k.got.Index, k.got.Term, k.want.Index, k.want.Term), k.in.Abort())
 	}
 	if err := k.in.Commit(k.got); err != nil {
-		if c, damaged := errors.AsType[*engine.CorruptError](err); damaged { // the files arrived with the sender's checksums
+		if c, damaged := errors.AsType[*engine.CorruptError](err); damaged { // the files passed the transfer's checksums, so the damage is in the sender's store
 			return fmt.Errorf("the snapshot is damaged on its sender, %s: %s: %s", k.s.sender(), filepath.Base(c.File), c.Detail)
 		}
 		return err

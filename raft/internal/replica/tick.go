@@ -23,7 +23,7 @@ func (r *Replica) Tick(draining bool) {
 	r.stepRing()
 }
 
-// watchLeader notes changes of the leader.
+// watchLeader records a change of the cluster's leader and notifies the watchers.
 func (r *Replica) watchLeader() {
 	leader := r.RaftLeader()
 	if leader != "" && leader != r.lastLeader {
@@ -42,12 +42,12 @@ func (r *Replica) formerLeader() engine.NodeID {
 	r.policyMu.Lock()
 	defer r.policyMu.Unlock()
 	if r.lastLeader != r.cfg.ID {
-		return r.lastLeader // watchLeader has not seen this node's election yet
+		return r.lastLeader // this node's own election is not recorded yet, so the last recorded leader is the former one
 	}
 	return r.former
 }
 
-// watchDisk closes the leader service while the disk is stalled (decision 5). The transport stops heartbeats at the same threshold.
+// watchDisk stops serving as leader while the disk is stalled (decision 5). The transport stops heartbeats after the same stall time.
 func (r *Replica) watchDisk() {
 	_, since := r.synced.Unsynced()
 	stalled := since > limits.StallMax
@@ -73,7 +73,7 @@ func (r *Replica) watchDisk() {
 // openingMax is how long a new leader waits for its first entry to reach the log before it proposes another.
 const openingMax = time.Second
 
-// watchOpening retries opening the leader service if this node has been elected but is not serving after openingMax.
+// watchOpening starts over with a new first log entry if this node has been elected but is still not serving as leader after openingMax.
 func (r *Replica) watchOpening() {
 	if r.openTerm.Load() != 0 || r.Raft.State() != hraft.Leader {
 		return
@@ -86,8 +86,8 @@ func (r *Replica) watchOpening() {
 	}
 }
 
-// opensLater reports whether the log ends with an unapplied entry of this leader's term. That entry will open the service once the
-// disks have it, so proposing another would not help.
+// opensLater reports whether the log ends with an unapplied entry of this leader's term. This node starts serving as leader once that entry
+// is applied, so proposing another would not help.
 func (r *Replica) opensLater() bool {
 	var l hraft.Log
 	last := r.Log.Last()
@@ -107,7 +107,7 @@ func (r *Replica) stepElections() {
 	case leader != "":
 		timeout, r.leaderlessTerms = c.HeartbeatTimeout, 0
 	case term != r.electedIn && r.electedIn != 0:
-		// Do not double after the first failed term, which may be just a split vote.
+		// Do not double the election timeout after the first term without a leader, which may be just a split vote.
 		if r.leaderlessTerms++; r.leaderlessTerms > 1 {
 			timeout *= 2
 		}
@@ -160,8 +160,8 @@ func (r *Replica) stepPolicy(draining bool) {
 	r.Service.Urge(cmd, nil)
 }
 
-// view returns another voter's state for the in-sync policy. A stopping voter counts as not connected, so that it does not rejoin the
-// in-sync set and make publishes wait for it after it has stopped.
+// view returns another voter's state for the policy that changes the in-sync set. A stopping voter counts as not connected, so that it does
+// not rejoin the in-sync set and make publishes wait for it after it has stopped.
 func (r *Replica) view(id engine.NodeID, head uint64, now time.Time) insync.Voter {
 	match := r.Match(id)
 	return insync.Voter{ID: id, Match: match, BehindBytes: r.meter.between(match, head, r.cfg.WAL.Written()),
@@ -171,8 +171,8 @@ func (r *Replica) view(id engine.NodeID, head uint64, now time.Time) insync.Vote
 // ringKeep is how much of the log stays in memory after it is applied here and replicated to every member.
 const ringKeep = 8 << 20
 
-// stepRing evicts applied and replicated entries from the WAL's in-memory ring. The engine holds its own references to the entries that
-// consumers need. It holds none to the parts of large messages, so eviction frees their memory.
+// stepRing evicts applied and replicated entries from the WAL's in-memory cache of recent entries (the ring). The engine holds its own
+// references to the entries that consumers need. It holds none to the parts of large messages, so eviction frees their memory.
 func (r *Replica) stepRing() {
 	through, _ := r.Engine.Applied()
 	through = min(through, r.Raft.AppliedIndex()) // after a start, raft reads again what the engine has replayed
@@ -186,8 +186,8 @@ func (r *Replica) stepRing() {
 	r.Log.Shard.Forget(through, ringKeep)
 }
 
-// stepDue proposes a Tick when the engine has timed work, such as a delayed message or an abandoned upload, which only a log entry can
-// trigger.
+// stepDue proposes an empty command (Tick) when the engine has timed work, such as a delayed message or an abandoned upload, which only a
+// log entry can trigger.
 func (r *Replica) stepDue() {
 	if r.openTerm.Load() == 0 || r.Raft.State() != hraft.Leader {
 		return

@@ -45,7 +45,7 @@ func (r *Replica) Transfer(ctx context.Context, name string) error {
 	return nil
 }
 
-// transferTo waits for a successor to catch up and makes it start an election. The leader service must be paused.
+// transferTo waits for a successor to catch up and makes it start an election. The caller must have paused the proposal of commands.
 func (r *Replica) transferTo(ctx context.Context, to engine.NodeID) error {
 	wait := func(what string, ok func() bool) error {
 		ctx, cancel := context.WithTimeoutCause(ctx, transferMax, errors.New(what))
@@ -64,7 +64,7 @@ func (r *Replica) transferTo(ctx context.Context, to engine.NodeID) error {
 	if err := wait("it did not catch up", func() bool { return r.Service.InFlight() == 0 && r.Match(to) >= r.Log.Last() }); err != nil {
 		return err
 	}
-	// Give publishes that wait for a zone a moment to be acknowledged here. After that, the next leader handles them.
+	// Give publishes that wait for another zone's disk a moment to be acknowledged by this node. After that, the next leader handles them.
 	for until := time.Now().Add(100 * time.Millisecond); r.Service.AwaitingZones() > 0 && time.Now().Before(until); {
 		if err := r.tasks.Sleep(ctx, transferPoll); err != nil {
 			return err
@@ -139,7 +139,7 @@ func (r *Replica) unfit(id engine.NodeID) string {
 	return ""
 }
 
-// StepDown transfers leadership before a shutdown. If in is set, it first removes this node from the in-sync set.
+// StepDown transfers leadership before a shutdown. If the argument in is set, it first removes this node from the in-sync set.
 func (r *Replica) StepDown(ctx context.Context, in bool) error {
 	if _, err := r.successor(""); err != nil {
 		return err

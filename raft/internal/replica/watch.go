@@ -27,7 +27,7 @@ type Watches struct {
 	mu sync.Mutex
 	by map[watchKey]map[chan struct{}]struct{}
 
-	// keys is the function set by OnKeys.
+	// keys is the callback that is told which Valkey keys each applied entry changed. OnKeys sets it.
 	keys atomic.Pointer[func(keys []string)]
 }
 

@@ -9,9 +9,10 @@ import (
 	"tercet.dev/tercet/internal/errs"
 )
 
-// Durability "all" requires the intended number of zones: the number of voters, or the number stored under this replicated configuration
-// key if that is larger. The key is written before a removal, Recover or Restore reduces the voters, and only SetIntendedZones lowers it.
-// Configuration keys exist at every feature level, so nodes of an earlier release replicate it without interpreting it.
+// Durability "all" requires the intended number of zones: the number of voters, or the number stored under this key of the replicated
+// configuration if that is larger. The key is written before a member's removal, a recovery or a restore reduces the voters, and only
+// SetIntendedZones lowers it. Configuration keys exist at every feature level, so nodes of an earlier release replicate it without
+// interpreting it.
 const (
 	clusterTable = "cluster"
 	zonesKey     = "zones"
@@ -31,14 +32,15 @@ func PutZones(zones int) *engine.Document {
 // KeepZones returns the command that records how many zones durability "all" requires, unless a number is recorded already.
 func KeepZones(zones int) *engine.Document { return zonesDocument{}.raise(zones) }
 
-// raise returns the command that replaces the recorded number of zones, d. The command fails if the record has changed meanwhile.
+// raise returns the command that replaces d, the recorded number of zones that durability "all" requires. The command fails if the record
+// has changed meanwhile.
 func (d zonesDocument) raise(zones int) *engine.Document {
 	put := PutZones(zones)
 	put.IfRevision, put.IfAbsent = d.revision, d.revision == 0
 	return put
 }
 
-// loadZones reads the recorded number of zones from the applied state.
+// loadZones reads the number of zones that durability "all" requires from the applied state.
 func (r *Replica) loadZones() {
 	var d zonesDocument
 	a, err := r.Engine.Query(engine.Query{Kind: engine.QueryDocuments, Table: clusterTable, Key: zonesKey})
@@ -55,7 +57,8 @@ func (r *Replica) loadZones() {
 // RecordedZones returns the recorded number of zones that durability "all" requires, or 0 if there is none.
 func (r *Replica) RecordedZones() int { return r.zones.Load().zones }
 
-// recordZones raises the recorded number of zones to the current number of voters. The leader calls it before it removes one.
+// recordZones raises the recorded number of zones that durability "all" requires to the current number of voters. The leader calls it
+// before it removes a voter, so that the removal does not lower the requirement.
 func (r *Replica) recordZones(ctx context.Context) error {
 	for {
 		d, voters := r.zones.Load(), len(r.Voters())
@@ -71,8 +74,8 @@ func (r *Replica) recordZones(ctx context.Context) error {
 	}
 }
 
-// StepZones raises the recorded number of required zones if it is below the number of voters. Recover can leave it too low: it does not
-// replay the log, so it writes the number only if none is recorded.
+// StepZones raises the recorded number of required zones if it is below the number of voters. A forced recovery (Recover) can leave the
+// number too low, because it does not replay the log and so writes a number only if none is recorded.
 func (r *Replica) StepZones() {
 	if d, voters := r.zones.Load(), len(r.Voters()); d.revision != 0 && d.zones < voters {
 		r.Service.Urge(d.raise(voters), nil)

@@ -34,7 +34,7 @@ func (g *Group) Go(f func()) bool {
 	return true
 }
 
-// Stop closes Done. It does not wait.
+// Stop closes the channel that Done returns. It does not wait for the goroutines.
 func (g *Group) Stop() {
 	g.mu.Lock()
 	defer g.mu.Unlock()

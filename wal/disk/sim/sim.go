@@ -67,7 +67,8 @@ const (
 // Disk is a simulated disk. It implements disk.FS.
 type Disk struct {
 	*state
-	// ignoreCrash makes operations keep succeeding after a crash, although their effects are never recovered; see Store.
+	// ignoreCrash makes operations keep succeeding after a crash, although their effects are never recovered. Pebble needs that, because it
+	// kills the process when a write fails.
 	ignoreCrash bool
 }
 
@@ -390,7 +391,7 @@ func (d *Disk) keepWrites(f *node, keep Keep) []byte {
 		}
 		return out
 	}
-	// Each sector survives independently.
+	// Each unsynced sector survives the power loss independently of the others.
 	odds := [...]int{1, 2, 9}[d.rng.IntN(3)]
 	for _, w := range pending {
 		for at := int64(0); at < int64(len(w.data)); {
@@ -486,7 +487,7 @@ func (d *Disk) begin(kind string, waits bool) (outcome, error) {
 	}
 	d.ops++
 	d.kinds[kind]++
-	// Compare with >=, because the operation that was meant to crash may have returned early with another error.
+	// Compare with >=, because the operation at which the power was to fail may have returned early with another error.
 	if d.crashAt > 0 && d.ops >= d.crashAt && !d.dead {
 		return crashes, nil
 	}
@@ -512,7 +513,7 @@ func (d *Disk) deadLocked() error {
 	return ErrCrashed
 }
 
-// finish ends an operation that begin let through: it releases mu and turns the injected outcome into an error.
+// finish ends a disk operation: it releases mu, and turns the fault chosen for the operation, if any, into an error.
 func (d *Disk) finish(v outcome) error {
 	switch v {
 	case crashes:

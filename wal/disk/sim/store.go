@@ -16,7 +16,8 @@ import (
 )
 
 // Store returns the disk as a Pebble file system, so that a store and a log can share files and lose power together. Pebble kills the
-// process when a write fails, so its operations keep succeeding after a crash. They affect only the crashed Disk, which is never reopened.
+// process when a write fails, so this file system's operations keep succeeding after a simulated crash. They affect only the crashed Disk,
+// which is never reopened.
 func (d *Disk) Store() vfs.FS { return store{&Disk{state: d.state, ignoreCrash: true}} }
 
 type store struct{ d *Disk }
