@@ -7,4 +7,5 @@ import (
 	"time"
 )
 
-func giveUpAfter(syscall.RawConn, time.Duration) {}
+// setUserTimeout does nothing: only Linux has TCP_USER_TIMEOUT.
+func setUserTimeout(syscall.RawConn, time.Duration) {}
