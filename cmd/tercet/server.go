@@ -3,8 +3,6 @@ package main
 import (
 	"context"
 	"errors"
-	"fmt"
-	"io"
 
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
@@ -150,10 +148,7 @@ func (a *app) server(ctx context.Context, o *serverOptions) error {
 		if err := o.CheckFiles(); err != nil {
 			return fromDaemon(err)
 		}
-		return a.Print(map[string]bool{"valid": true}, func(w io.Writer) error {
-			_, err := fmt.Fprintln(w, "the configuration is valid")
-			return err
-		})
+		return a.Printf(map[string]bool{"valid": true}, "the configuration is valid\n")
 	}
 	ctx, stop := a.untilSignal(ctx, log)
 	defer stop()

@@ -30,8 +30,6 @@ func (a *app) valkeyCommand() *cobra.Command {
 		Short:   "Copy keys between Valkey, Redis and Tercet",
 		GroupID: cli.GroupManage,
 		Example: cli.Examples(copyExamples),
-		Args:    cobra.NoArgs,
-		RunE:    func(cmd *cobra.Command, _ []string) error { return cmd.Help() },
 	}
 	cmd.AddCommand(a.valkeyCopyCommand())
 	return cmd

@@ -26,8 +26,6 @@ func (a *app) walCommand() *cobra.Command {
 			tercet wal verify --data /var/lib/tercet
 			tercet wal dump --data /var/lib/tercet --kind entry --from 1000
 			tercet wal dump --data tercet-data/n1 -o json | jq -r .kind | sort | uniq -c`),
-		Args: cobra.NoArgs,
-		RunE: func(cmd *cobra.Command, _ []string) error { return cmd.Help() },
 	}
 	cmd.AddCommand(a.walDumpCommand(), a.walVerifyCommand())
 	return cmd

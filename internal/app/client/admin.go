@@ -12,9 +12,8 @@ import (
 )
 
 // Node returns what the server in use says of itself. It is never forwarded, and no other server is asked.
-func (c *Client) Node(ctx context.Context) (n wire.Node, err error) {
-	err = c.json(ctx, request{method: http.MethodGet, path: "/v1/node", only: true}, &n)
-	return n, err
+func (c *Client) Node(ctx context.Context) (wire.Node, error) {
+	return call[wire.Node](ctx, c, request{method: http.MethodGet, path: "/v1/node", only: true})
 }
 
 // Ready returns nil when the server in use takes requests.
@@ -28,70 +27,53 @@ func (c *Client) Live(ctx context.Context) error {
 }
 
 // Cluster returns the cluster as the server in use sees it.
-func (c *Client) Cluster(ctx context.Context) (s wire.Cluster, err error) {
-	err = c.json(ctx, request{method: http.MethodGet, path: "/v1/cluster"}, &s)
-	return s, err
+func (c *Client) Cluster(ctx context.Context) (wire.Cluster, error) {
+	return get[wire.Cluster](ctx, c, "/v1/cluster")
 }
 
-// post sends a JSON document. Membership changes are not repeated once their outcome is unknown.
+// post sends a JSON document. The request is not repeated once its outcome is unknown.
 func (c *Client) post(ctx context.Context, path string, document, answer any) error {
-	body, err := json.Marshal(document)
-	if err != nil {
-		return err
-	}
-	return c.json(ctx, request{method: http.MethodPost, path: path, header: http.Header{"Content-Type": {wire.MediaJSON}}, body: body}, answer)
+	return c.json(ctx, request{method: http.MethodPost, path: path, document: document}, answer)
 }
 
 // AddMember admits the node that waits under this id and returns once it votes.
-func (c *Client) AddMember(ctx context.Context, id string) (s wire.Cluster, err error) {
-	err = c.post(ctx, "/v1/cluster/members", wire.Member{ID: id}, &s)
-	return s, err
+func (c *Client) AddMember(ctx context.Context, id string) (wire.Cluster, error) {
+	return call[wire.Cluster](ctx, c, request{method: http.MethodPost, path: "/v1/cluster/members", document: wire.Member{ID: id}})
 }
 
 // RemoveMember takes a member out of the cluster.
-func (c *Client) RemoveMember(ctx context.Context, id string) (s wire.Cluster, err error) {
-	err = c.json(ctx, request{method: http.MethodDelete, path: "/v1/cluster/members/" + url.PathEscape(id)}, &s)
-	return s, err
+func (c *Client) RemoveMember(ctx context.Context, id string) (wire.Cluster, error) {
+	return call[wire.Cluster](ctx, c, request{method: http.MethodDelete, path: "/v1/cluster/members/" + url.PathEscape(id)})
 }
 
 // ReplaceMember removes a member's present incarnation and admits the next one of the same id.
-func (c *Client) ReplaceMember(ctx context.Context, id string) (s wire.Cluster, err error) {
-	err = c.json(ctx, request{method: http.MethodPost, path: "/v1/cluster/members/" + url.PathEscape(id) + "/replace"}, &s)
-	return s, err
+func (c *Client) ReplaceMember(ctx context.Context, id string) (wire.Cluster, error) {
+	return call[wire.Cluster](ctx, c, request{method: http.MethodPost, path: "/v1/cluster/members/" + url.PathEscape(id) + "/replace"})
 }
 
 // Transfer hands leadership to a member, or to the most advanced one when id is empty.
-func (c *Client) Transfer(ctx context.Context, id string) (s wire.Cluster, err error) {
-	err = c.post(ctx, "/v1/cluster/transfer", wire.Member{ID: id}, &s)
-	return s, err
+func (c *Client) Transfer(ctx context.Context, id string) (wire.Cluster, error) {
+	return call[wire.Cluster](ctx, c, request{method: http.MethodPost, path: "/v1/cluster/transfer", document: wire.Member{ID: id}})
 }
 
 // Finalize raises the feature level to what every member knows.
-func (c *Client) Finalize(ctx context.Context) (s wire.Cluster, err error) {
-	err = c.json(ctx, request{method: http.MethodPost, path: "/v1/cluster/finalize"}, &s)
-	return s, err
+func (c *Client) Finalize(ctx context.Context) (wire.Cluster, error) {
+	return call[wire.Cluster](ctx, c, request{method: http.MethodPost, path: "/v1/cluster/finalize"})
 }
 
 // Scrubs returns each member's scrubs and repairs.
-func (c *Client) Scrubs(ctx context.Context) (s wire.Scrubs, err error) {
-	err = c.json(ctx, request{method: http.MethodGet, path: "/v1/cluster/scrub"}, &s)
-	return s, err
+func (c *Client) Scrubs(ctx context.Context) (wire.Scrubs, error) {
+	return get[wire.Scrubs](ctx, c, "/v1/cluster/scrub")
 }
 
 // StartScrubs starts a scrub on every member, without waiting for it.
-func (c *Client) StartScrubs(ctx context.Context) (s wire.Scrubs, err error) {
-	err = c.json(ctx, request{method: http.MethodPost, path: "/v1/cluster/scrub"}, &s)
-	return s, err
+func (c *Client) StartScrubs(ctx context.Context) (wire.Scrubs, error) {
+	return call[wire.Scrubs](ctx, c, request{method: http.MethodPost, path: "/v1/cluster/scrub"})
 }
 
 // SetZones sets how many zones durability all requires.
-func (c *Client) SetZones(ctx context.Context, zones int) (s wire.Cluster, err error) {
-	body, err := json.Marshal(wire.Zones{Zones: zones})
-	if err != nil {
-		return s, err
-	}
-	err = c.json(ctx, request{method: http.MethodPut, path: "/v1/cluster/zones", header: http.Header{"Content-Type": {wire.MediaJSON}}, body: body}, &s)
-	return s, err
+func (c *Client) SetZones(ctx context.Context, zones int) (wire.Cluster, error) {
+	return call[wire.Cluster](ctx, c, request{method: http.MethodPut, path: "/v1/cluster/zones", document: wire.Zones{Zones: zones}})
 }
 
 // AdvanceClock moves the virtual clock.
@@ -99,42 +81,30 @@ func (c *Client) AdvanceClock(ctx context.Context, by time.Duration) error {
 	return c.post(ctx, "/v1/clock/advance", wire.Advance{Seconds: int64(by / time.Second)}, nil)
 }
 
-func page(path, key, value string, limit int) string {
-	q := url.Values{}
-	if value != "" {
-		q.Set(key, value)
-	}
-	if limit > 0 {
-		q.Set("limit", strconv.Itoa(limit))
-	}
-	if len(q) > 0 {
-		path += "?" + q.Encode()
-	}
-	return path
+// page returns the path of one page of a list.
+func page(path, after string, limit int) string {
+	o := BrowseOptions{After: after, Limit: limit}
+	return withQuery(path, o.query())
 }
 
 // Topics lists topics by name after a name.
-func (c *Client) Topics(ctx context.Context, after string, limit int) (t wire.Topics, err error) {
-	err = c.json(ctx, request{method: http.MethodGet, path: page("/v1/topics", "after", after, limit)}, &t)
-	return t, err
+func (c *Client) Topics(ctx context.Context, after string, limit int) (wire.Topics, error) {
+	return get[wire.Topics](ctx, c, page("/v1/topics", after, limit))
 }
 
 // Topic describes one topic.
-func (c *Client) Topic(ctx context.Context, topic string) (t wire.Topic, err error) {
-	err = c.json(ctx, request{method: http.MethodGet, path: "/v1/topics/" + url.PathEscape(topic)}, &t)
-	return t, err
+func (c *Client) Topic(ctx context.Context, topic string) (wire.Topic, error) {
+	return get[wire.Topic](ctx, c, adminTopic(topic))
 }
 
 // Groups lists a topic's groups by name after a name.
-func (c *Client) Groups(ctx context.Context, topic, after string, limit int) (g wire.Groups, err error) {
-	err = c.json(ctx, request{method: http.MethodGet, path: page("/v1/topics/"+url.PathEscape(topic)+"/groups", "after", after, limit)}, &g)
-	return g, err
+func (c *Client) Groups(ctx context.Context, topic, after string, limit int) (wire.Groups, error) {
+	return get[wire.Groups](ctx, c, page(adminTopic(topic)+"/groups", after, limit))
 }
 
 // Group describes one group.
-func (c *Client) Group(ctx context.Context, topic, group string) (g wire.Group, err error) {
-	err = c.json(ctx, request{method: http.MethodGet, path: adminGroup(topic, group) + "?rates=false"}, &g)
-	return g, err
+func (c *Client) Group(ctx context.Context, topic, group string) (wire.Group, error) {
+	return get[wire.Group](ctx, c, adminGroup(topic, group)+"?rates=false")
 }
 
 // BrowseOptions say which stored messages are meant. The zero value means all of them.
@@ -170,15 +140,16 @@ func (o *BrowseOptions) query() url.Values {
 	set("header", o.Header)
 	set("value", o.Value)
 	set("after", o.After)
-	set("since", timeText(o.Since))
-	set("until", timeText(o.Until))
+	set("since", TimeText(o.Since))
+	set("until", TimeText(o.Until))
 	if o.NoBody {
 		q.Set("body", "false")
 	}
 	return q
 }
 
-func timeText(t time.Time) string {
+// TimeText formats a time for a request. The zero time is the empty string.
+func TimeText(t time.Time) string {
 	if t.IsZero() {
 		return ""
 	}
@@ -198,9 +169,8 @@ func (c *Client) Browse(ctx context.Context, topic string, from uint64, limit in
 }
 
 // Find returns a page of stored messages.
-func (c *Client) Find(ctx context.Context, topic string, o BrowseOptions) (m wire.Messages, err error) {
-	err = c.json(ctx, request{method: http.MethodGet, path: withQuery(adminTopic(topic)+"/messages", o.query())}, &m)
-	return m, err
+func (c *Client) Find(ctx context.Context, topic string, o BrowseOptions) (wire.Messages, error) {
+	return get[wire.Messages](ctx, c, withQuery(adminTopic(topic)+"/messages", o.query()))
 }
 
 func adminTopic(topic string) string { return "/v1/topics/" + url.PathEscape(topic) }
@@ -215,15 +185,7 @@ func adminMessage(topic, id string) string {
 
 // change sends a JSON document whose effect is the same however often it arrives.
 func (c *Client) change(ctx context.Context, method, path string, document, answer any) error {
-	q := request{method: method, path: path, repeatable: true}
-	if document != nil {
-		body, err := json.Marshal(document)
-		if err != nil {
-			return err
-		}
-		q.header, q.body = http.Header{"Content-Type": {wire.MediaJSON}}, body
-	}
-	return c.json(ctx, q, answer)
+	return c.json(ctx, request{method: method, path: path, document: document, repeatable: true}, answer)
 }
 
 // Settings are a topic's or a group's by the names they have in JSON; those that are absent stay as they are.
@@ -242,9 +204,8 @@ func (c *Client) ChangeTopic(ctx context.Context, topic string, s Settings) (t w
 }
 
 // PurgeTopic drops every message of a topic.
-func (c *Client) PurgeTopic(ctx context.Context, topic string) (t wire.Topic, err error) {
-	err = c.json(ctx, request{method: http.MethodPost, path: adminTopic(topic) + "/purge"}, &t)
-	return t, err
+func (c *Client) PurgeTopic(ctx context.Context, topic string) (wire.Topic, error) {
+	return call[wire.Topic](ctx, c, request{method: http.MethodPost, path: adminTopic(topic) + "/purge"})
 }
 
 // DeleteTopic deletes a topic with all that belongs to it.
@@ -253,9 +214,8 @@ func (c *Client) DeleteTopic(ctx context.Context, topic string) error {
 }
 
 // GroupRates describes one group with its rates, which the first look takes a moment for.
-func (c *Client) GroupRates(ctx context.Context, topic, group string) (g wire.Group, err error) {
-	err = c.json(ctx, request{method: http.MethodGet, path: adminGroup(topic, group)}, &g)
-	return g, err
+func (c *Client) GroupRates(ctx context.Context, topic, group string) (wire.Group, error) {
+	return get[wire.Group](ctx, c, adminGroup(topic, group))
 }
 
 // CreateGroup makes topic and group if need be, at a place, and sets what settings name.
@@ -277,9 +237,8 @@ func (c *Client) ChangeGroup(ctx context.Context, topic, group string, s Setting
 }
 
 // SeekGroup moves a group.
-func (c *Client) SeekGroup(ctx context.Context, topic, group string, to wire.Start) (g wire.Group, err error) {
-	err = c.post(ctx, adminGroup(topic, group)+"/seek", to, &g)
-	return g, err
+func (c *Client) SeekGroup(ctx context.Context, topic, group string, to wire.Start) (wire.Group, error) {
+	return call[wire.Group](ctx, c, request{method: http.MethodPost, path: adminGroup(topic, group) + "/seek", document: to})
 }
 
 // DeleteGroup deletes a group with its leases and parked messages.
@@ -288,13 +247,12 @@ func (c *Client) DeleteGroup(ctx context.Context, topic, group string) error {
 }
 
 // Story returns what became of a message; with verify every node reads it from its own disk.
-func (c *Client) Story(ctx context.Context, topic, id string, verify bool) (s wire.Story, err error) {
+func (c *Client) Story(ctx context.Context, topic, id string, verify bool) (wire.Story, error) {
 	path := adminMessage(topic, id)
 	if verify {
 		path += "?verify=true"
 	}
-	err = c.json(ctx, request{method: http.MethodGet, path: path}, &s)
-	return s, err
+	return get[wire.Story](ctx, c, path)
 }
 
 // CancelDelayed cancels a delayed message.
@@ -310,49 +268,42 @@ func (c *Client) MoveDelayed(ctx context.Context, topic, id string, delay time.D
 
 // Parked returns a page of what a group gave up. Of the options From, Limit, Since, Until and NoBody count; reason is a
 // part of the last error.
-func (c *Client) Parked(ctx context.Context, topic, group, reason string, o BrowseOptions) (p wire.Parked, err error) {
+func (c *Client) Parked(ctx context.Context, topic, group, reason string, o BrowseOptions) (wire.Parked, error) {
 	q := o.query()
 	if reason != "" {
 		q.Set("error", reason)
 	}
-	err = c.json(ctx, request{method: http.MethodGet, path: withQuery(adminGroup(topic, group)+"/parked", q)}, &p)
-	return p, err
+	return get[wire.Parked](ctx, c, withQuery(adminGroup(topic, group)+"/parked", q))
 }
 
 // Redrive makes parked messages deliverable again.
-func (c *Client) Redrive(ctx context.Context, topic, group string, what wire.ParkedChange) (n wire.ParkedChanged, err error) {
-	err = c.post(ctx, adminGroup(topic, group)+"/parked/redrive", what, &n)
-	return n, err
+func (c *Client) Redrive(ctx context.Context, topic, group string, what wire.ParkedChange) (wire.ParkedChanged, error) {
+	return call[wire.ParkedChanged](ctx, c, request{method: http.MethodPost, path: adminGroup(topic, group) + "/parked/redrive", document: what})
 }
 
 // DropParked ends parked messages for the group.
-func (c *Client) DropParked(ctx context.Context, topic, group string, what wire.ParkedChange) (n wire.ParkedChanged, err error) {
-	err = c.post(ctx, adminGroup(topic, group)+"/parked/drop", what, &n)
-	return n, err
+func (c *Client) DropParked(ctx context.Context, topic, group string, what wire.ParkedChange) (wire.ParkedChanged, error) {
+	return call[wire.ParkedChanged](ctx, c, request{method: http.MethodPost, path: adminGroup(topic, group) + "/parked/drop", document: what})
 }
 
 // NodeAuthority returns the authority that signs the certificates of the nodes.
-func (c *Client) NodeAuthority(ctx context.Context) (a wire.NodeAuthority, err error) {
-	err = c.json(ctx, request{method: http.MethodGet, path: "/v1/cluster/authority"}, &a)
-	return a, err
+func (c *Client) NodeAuthority(ctx context.Context) (wire.NodeAuthority, error) {
+	return get[wire.NodeAuthority](ctx, c, "/v1/cluster/authority")
 }
 
 // RotateNodeAuthority has it replaced, and does not wait for it.
-func (c *Client) RotateNodeAuthority(ctx context.Context) (a wire.NodeAuthority, err error) {
-	err = c.json(ctx, request{method: http.MethodPost, path: "/v1/cluster/authority/rotate", repeatable: true}, &a)
-	return a, err
+func (c *Client) RotateNodeAuthority(ctx context.Context) (wire.NodeAuthority, error) {
+	return call[wire.NodeAuthority](ctx, c, request{method: http.MethodPost, path: "/v1/cluster/authority/rotate", repeatable: true})
 }
 
 // JoinTokens lists the tokens that let nodes into the cluster.
-func (c *Client) JoinTokens(ctx context.Context) (t wire.JoinTokens, err error) {
-	err = c.json(ctx, request{method: http.MethodGet, path: "/v1/cluster/tokens"}, &t)
-	return t, err
+func (c *Client) JoinTokens(ctx context.Context) (wire.JoinTokens, error) {
+	return get[wire.JoinTokens](ctx, c, "/v1/cluster/tokens")
 }
 
 // CreateJoinToken makes a token that lets one node into the cluster, once.
-func (c *Client) CreateJoinToken(ctx context.Context, t wire.NewJoinToken) (out wire.CreatedJoinToken, err error) {
-	err = c.post(ctx, "/v1/cluster/tokens", t, &out)
-	return out, err
+func (c *Client) CreateJoinToken(ctx context.Context, t wire.NewJoinToken) (wire.CreatedJoinToken, error) {
+	return call[wire.CreatedJoinToken](ctx, c, request{method: http.MethodPost, path: "/v1/cluster/tokens", document: t})
 }
 
 // RevokeJoinToken ends a token that no node has used.
@@ -361,15 +312,13 @@ func (c *Client) RevokeJoinToken(ctx context.Context, id string) error {
 }
 
 // Tokens lists the cluster's tokens and those of the configuration of the server in use.
-func (c *Client) Tokens(ctx context.Context) (t wire.Tokens, err error) {
-	err = c.json(ctx, request{method: http.MethodGet, path: "/v1/tokens"}, &t)
-	return t, err
+func (c *Client) Tokens(ctx context.Context) (wire.Tokens, error) {
+	return get[wire.Tokens](ctx, c, "/v1/tokens")
 }
 
 // CreateToken makes a token.
-func (c *Client) CreateToken(ctx context.Context, t wire.NewToken) (out wire.CreatedToken, err error) {
-	err = c.post(ctx, "/v1/tokens", t, &out)
-	return out, err
+func (c *Client) CreateToken(ctx context.Context, t wire.NewToken) (wire.CreatedToken, error) {
+	return call[wire.CreatedToken](ctx, c, request{method: http.MethodPost, path: "/v1/tokens", document: t})
 }
 
 // RevokeToken ends a token. open allows that it is the last one, after which requests need none.
@@ -382,15 +331,13 @@ func (c *Client) RevokeToken(ctx context.Context, name string, open bool) error 
 }
 
 // Users lists the users of the Valkey port.
-func (c *Client) Users(ctx context.Context) (u wire.ACLUsers, err error) {
-	err = c.json(ctx, request{method: http.MethodGet, path: "/v1/acl/users"}, &u)
-	return u, err
+func (c *Client) Users(ctx context.Context) (wire.ACLUsers, error) {
+	return get[wire.ACLUsers](ctx, c, "/v1/acl/users")
 }
 
 // User returns a user of the Valkey port.
-func (c *Client) User(ctx context.Context, name string) (u wire.ACLUser, err error) {
-	err = c.json(ctx, request{method: http.MethodGet, path: "/v1/acl/users/" + url.PathEscape(name)}, &u)
-	return u, err
+func (c *Client) User(ctx context.Context, name string) (wire.ACLUser, error) {
+	return get[wire.ACLUser](ctx, c, "/v1/acl/users/"+url.PathEscape(name))
 }
 
 // SetUser makes a user of the Valkey port out of rules, whatever it was before.

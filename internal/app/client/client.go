@@ -99,7 +99,10 @@ func parseServers(servers []string) (bases []*url.URL, err error) {
 
 // New makes a Client. It opens no connection.
 func New(o Options) (*Client, error) {
-	c := &Client{token: o.Token, agent: o.UserAgent, patience: o.Patience, quiet: time.Second, lookEvery: 2 * time.Second, lookMax: 5 * time.Second, region: o.Region}
+	c := &Client{
+		token: o.Token, agent: cmp.Or(o.UserAgent, "tercet"), patience: cmp.Or(o.Patience, 15*time.Second), region: o.Region,
+		quiet: time.Second, lookEvery: 2 * time.Second, lookMax: 5 * time.Second,
+	}
 	var err error
 	if c.bases, err = parseServers(o.Servers); err != nil {
 		return nil, err
@@ -110,14 +113,8 @@ func New(o Options) (*Client, error) {
 	if len(c.bases) == 0 {
 		return nil, errors.New("at least one server address is required")
 	}
-	if c.agent == "" {
-		c.agent = "tercet"
-	}
 	if c.waiting = o.Waiting; c.waiting == nil {
 		c.waiting = func(error) {}
-	}
-	if c.patience == 0 {
-		c.patience = 15 * time.Second
 	}
 	dialer := &net.Dialer{Timeout: 3 * time.Second}
 	c.http.Transport = &http.Transport{
@@ -212,6 +209,8 @@ type request struct {
 	method, path string
 	header       http.Header
 	body         []byte
+	// document, if set, is sent as JSON instead of header and body.
+	document any
 	// repeatable: doing it twice does no harm, so it is tried again even when it may have been done.
 	repeatable bool
 	// short: the answer is read at once, so that one which breaks off counts as none.
@@ -228,6 +227,12 @@ const pauseMax = 5 * time.Second
 // do carries a request out. The answer has a 2xx status; its body is the caller's to close. unknown reports that an
 // earlier attempt may have been carried out.
 func (c *Client) do(ctx context.Context, q request) (res *http.Response, unknown bool, err error) {
+	if q.document != nil {
+		if q.body, err = json.Marshal(q.document); err != nil {
+			return nil, false, err
+		}
+		q.header = http.Header{"Content-Type": {wire.MediaJSON}}
+	}
 	var failing time.Time // since when: a long wait or a large body before it is no failure
 	var begun time.Time
 	if q.failover != "" {
@@ -292,11 +297,9 @@ func (c *Client) do(ctx context.Context, q request) (res *http.Response, unknown
 		if time.Since(failing) > c.quiet {
 			c.told.Do(func() { c.waiting(e) })
 		}
-		timer := time.NewTimer(pause)
 		select {
-		case <-timer.C:
+		case <-time.After(pause):
 		case <-ctx.Done():
-			timer.Stop()
 			return nil, unknown, final(e, unknown)
 		}
 	}
@@ -477,6 +480,17 @@ func (c *Client) json(ctx context.Context, q request, document any) error {
 	}
 	defer res.Body.Close()
 	return decode(res, document)
+}
+
+// call carries a request out and returns its decoded response.
+func call[T any](ctx context.Context, c *Client, q request) (response T, err error) {
+	err = c.json(ctx, q, &response)
+	return response, err
+}
+
+// get returns the decoded response to a GET.
+func get[T any](ctx context.Context, c *Client, path string) (T, error) {
+	return call[T](ctx, c, request{method: http.MethodGet, path: path})
 }
 
 func decode(res *http.Response, document any) error {

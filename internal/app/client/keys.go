@@ -33,7 +33,6 @@ func (c *Client) releaseCoalesced(ctx context.Context, topic, group, receipt str
 }
 
 // GroupKeys lists the blocked and the busiest keys of a group.
-func (c *Client) GroupKeys(ctx context.Context, topic, group string) (keys wire.GroupKeys, err error) {
-	err = c.json(ctx, request{method: http.MethodGet, path: adminGroup(topic, group) + "/keys"}, &keys)
-	return keys, err
+func (c *Client) GroupKeys(ctx context.Context, topic, group string) (wire.GroupKeys, error) {
+	return get[wire.GroupKeys](ctx, c, adminGroup(topic, group)+"/keys")
 }

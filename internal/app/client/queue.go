@@ -3,7 +3,6 @@ package client
 import (
 	"bytes"
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
@@ -60,6 +59,10 @@ func topicPath(topic string) string { return "/api/v3/topic/" + url.PathEscape(t
 
 func groupPath(topic, group string) string {
 	return topicPath(topic) + "/consumer/" + url.PathEscape(group)
+}
+
+func leasePath(topic, group, receipt string) string {
+	return groupPath(topic, group) + "/lease/" + url.PathEscape(receipt)
 }
 
 func (m *Message) header() http.Header {
@@ -366,7 +369,7 @@ func (c *Client) ReceiveID(ctx context.Context, topic, group, id string, o Recei
 // Acknowledge settles a message for its group, for good. It may be repeated; that a repetition finds the message
 // gone is no error.
 func (c *Client) Acknowledge(ctx context.Context, topic, group, receipt string) error {
-	res, unknown, err := c.do(ctx, request{method: http.MethodDelete, path: groupPath(topic, group) + "/lease/" + url.PathEscape(receipt), repeatable: true})
+	res, unknown, err := c.do(ctx, request{method: http.MethodDelete, path: leasePath(topic, group, receipt), repeatable: true})
 	if err != nil {
 		if e, ok := errors.AsType[*Error](err); ok && unknown && e.Status == http.StatusNotFound {
 			return nil
@@ -390,13 +393,7 @@ func (c *Client) ExtendAll(ctx context.Context, topic, group string, receipts []
 }
 
 func (c *Client) settleAll(ctx context.Context, topic, group, action, done string, leases wire.Leases) error {
-	body, err := json.Marshal(leases)
-	if err != nil {
-		return err
-	}
-	res, unknown, err := c.do(ctx, request{
-		method: http.MethodPost, path: groupPath(topic, group) + action, header: http.Header{"Content-Type": {wire.MediaJSON}}, body: body, repeatable: true,
-	})
+	res, unknown, err := c.do(ctx, request{method: http.MethodPost, path: groupPath(topic, group) + action, document: leases, repeatable: true})
 	if err != nil {
 		return err
 	}
@@ -422,25 +419,12 @@ func (c *Client) settleAll(ctx context.Context, topic, group, action, done strin
 
 // Extend makes a lease end d from now; zero releases the message at once.
 func (c *Client) Extend(ctx context.Context, topic, group, receipt string, d time.Duration) error {
-	body, err := json.Marshal(wire.Extend{VisibilityTimeoutSeconds: int64(d / time.Second)})
-	if err != nil {
-		return err
-	}
-	return c.json(ctx, request{
-		method: http.MethodPatch, path: groupPath(topic, group) + "/lease/" + url.PathEscape(receipt),
-		header: http.Header{"Content-Type": {wire.MediaJSON}}, body: body, repeatable: true,
-	}, nil)
+	return c.change(ctx, http.MethodPatch, leasePath(topic, group, receipt), wire.Extend{VisibilityTimeoutSeconds: int64(d / time.Second)}, nil)
 }
 
 // Release ends a lease: the message is delivered again after the delay. The reason is kept as its last error for the
 // group. It is not repeated when its outcome is unknown: the message may be somebody else's by then.
 func (c *Client) Release(ctx context.Context, topic, group, receipt string, delay time.Duration, reason string) error {
-	body, err := json.Marshal(wire.Extend{VisibilityTimeoutSeconds: int64(delay / time.Second), Release: true, Reason: reason})
-	if err != nil {
-		return err
-	}
-	return c.json(ctx, request{
-		method: http.MethodPatch, path: groupPath(topic, group) + "/lease/" + url.PathEscape(receipt),
-		header: http.Header{"Content-Type": {wire.MediaJSON}}, body: body,
-	}, nil)
+	release := wire.Extend{VisibilityTimeoutSeconds: int64(delay / time.Second), Release: true, Reason: reason}
+	return c.json(ctx, request{method: http.MethodPatch, path: leasePath(topic, group, receipt), document: release}, nil)
 }

@@ -2,7 +2,6 @@ package client
 
 import (
 	"context"
-	"encoding/json"
 	"net/http"
 	"net/url"
 	"slices"
@@ -97,20 +96,15 @@ func (c *Client) regionAt(ctx context.Context, neighbour *url.URL) string {
 }
 
 // Regions returns the cluster's region and its neighbours.
-func (c *Client) Regions(ctx context.Context) (r wire.Regions, err error) {
-	err = c.json(ctx, request{method: http.MethodGet, path: "/v1/regions"}, &r)
-	return r, err
+func (c *Client) Regions(ctx context.Context) (wire.Regions, error) {
+	return get[wire.Regions](ctx, c, "/v1/regions")
 }
 
 // Residency returns the residency of a topic, after setting it unless set is empty.
-func (c *Client) Residency(ctx context.Context, topic, set string) (r wire.Residency, err error) {
-	q := request{method: http.MethodGet, path: "/v1/topics/" + url.PathEscape(topic) + "/residency"}
-	if set != "" {
-		q.method, q.header, q.repeatable = http.MethodPut, http.Header{"Content-Type": {wire.MediaJSON}}, true
-		if q.body, err = json.Marshal(wire.Residency{Residency: set}); err != nil {
-			return r, err
-		}
+func (c *Client) Residency(ctx context.Context, topic, set string) (wire.Residency, error) {
+	path := adminTopic(topic) + "/residency"
+	if set == "" {
+		return get[wire.Residency](ctx, c, path)
 	}
-	err = c.json(ctx, q, &r)
-	return r, err
+	return call[wire.Residency](ctx, c, request{method: http.MethodPut, path: path, document: wire.Residency{Residency: set}, repeatable: true})
 }

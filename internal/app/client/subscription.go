@@ -18,11 +18,7 @@ func (c *Client) CreateSubscription(ctx context.Context, s wire.Subscription, dr
 	if dryRun {
 		path += "?dryRun=true"
 	}
-	body, err := json.Marshal(settings.Subscription(&s))
-	if err != nil {
-		return out, err
-	}
-	err = c.json(ctx, request{method: http.MethodPost, path: path, header: http.Header{"Content-Type": {wire.MediaJSON}}, body: body, repeatable: true}, settings.Subscription(&out))
+	err = c.change(ctx, http.MethodPost, path, settings.Subscription(&s), settings.Subscription(&out))
 	return out, err
 }
 
@@ -35,7 +31,7 @@ func (c *Client) Subscriptions(ctx context.Context) ([]wire.Subscription, error)
 			Subscriptions []json.RawMessage
 			Next          string
 		}
-		if err := c.json(ctx, request{method: http.MethodGet, path: page("/v1/subscriptions", "after", after, 500)}, &p); err != nil {
+		if err := c.json(ctx, request{method: http.MethodGet, path: page("/v1/subscriptions", after, 500)}, &p); err != nil {
 			return nil, err
 		}
 		for _, document := range p.Subscriptions {
@@ -69,7 +65,6 @@ func (c *Client) RotateSecret(ctx context.Context, id string, r wire.RotateSecre
 }
 
 // DrainDeployment says what a deployment's subscriptions have left to do.
-func (c *Client) DrainDeployment(ctx context.Context, deployment string) (d wire.DeploymentDrain, err error) {
-	err = c.json(ctx, request{method: http.MethodGet, path: "/v1/deployments/" + url.PathEscape(deployment) + "/drain"}, &d)
-	return d, err
+func (c *Client) DrainDeployment(ctx context.Context, deployment string) (wire.DeploymentDrain, error) {
+	return get[wire.DeploymentDrain](ctx, c, "/v1/deployments/"+url.PathEscape(deployment)+"/drain")
 }

@@ -17,6 +17,7 @@ import (
 	"tercet.dev/tercet/internal/app/region"
 	"tercet.dev/tercet/internal/certs"
 	"tercet.dev/tercet/internal/limits"
+	"tercet.dev/tercet/internal/problems"
 	"tercet.dev/tercet/raft"
 	"tercet.dev/tercet/server"
 	"tercet.dev/tercet/server/push"
@@ -74,87 +75,65 @@ var nodeName = regexp.MustCompile(`^[A-Za-z0-9_-]{1,64}$`)
 
 // Raft checks all settings and returns those of the consensus layer. It opens nothing.
 func (o *Config) Raft() (raft.Config, error) {
-	var problems []error
-	problem := func(format string, args ...any) { problems = append(problems, fmt.Errorf(format, args...)) }
+	var invalid problems.List
 	cfg := raft.Config{
 		Name: o.NodeID, Zone: o.Zone, Dir: o.Data, Version: o.Version, Join: o.Join,
 		ZoneTimeout: o.ZoneTimeout, DiskReserve: o.DiskReserve, WALSegmentSize: o.WALSegmentSize,
 		MemoryBudget: o.Memory, VirtualClock: o.VirtualClock, SyncDelay: o.SyncDelay, Repair: o.Repair,
 	}
 	if o.NodeID == "" {
-		problem("--node-id is required")
+		invalid.Addf("--node-id is required")
 	} else if !nodeName.MatchString(o.NodeID) {
-		problem("--node-id %q: want 1 to 64 characters out of A-Z a-z 0-9 _ -", o.NodeID)
+		invalid.Addf("--node-id %q: want 1 to 64 characters out of A-Z a-z 0-9 _ -", o.NodeID)
 	}
 	if cfg.Zone == "" {
 		cfg.Zone = o.NodeID
 	} else if !nodeName.MatchString(cfg.Zone) {
-		problem("--zone %q: want 1 to 64 characters out of A-Z a-z 0-9 _ -", o.Zone)
+		invalid.Addf("--zone %q: want 1 to 64 characters out of A-Z a-z 0-9 _ -", o.Zone)
 	}
 	if err := region.CheckCode(o.Region); err != nil {
-		problem("--region %w", err)
+		invalid.Addf("--region %w", err)
 	}
-	if err := o.Failover.Check(o.Region, o.Insecure); err != nil {
-		problem("%w", err)
-	}
-	if o.Data == "" {
-		problem("--data is required")
-	}
-	if o.ZoneTimeout < 500*time.Millisecond {
-		problem("--zone-timeout %s: want at least 500ms", o.ZoneTimeout)
-	}
+	invalid.Add(o.Failover.Check(o.Region, o.Insecure))
+	invalid.AddIf(o.Data == "", "--data is required")
+	invalid.AddIf(o.ZoneTimeout < 500*time.Millisecond, "--zone-timeout %s: want at least 500ms", o.ZoneTimeout)
 	// An entry takes half a segment at most, and one that the log does not take would be tried again for ever.
 	if n := o.WALSegmentSize; n != 0 && (n < 2*limits.EntryBytesMax || n%4096 != 0) {
-		problem("--wal-segment-size %d: want a multiple of 4096 from %d MiB up", n, 2*limits.EntryBytesMax>>20)
+		invalid.Addf("--wal-segment-size %d: want a multiple of 4096 from %d MiB up", n, 2*limits.EntryBytesMax>>20)
 	}
 	securePeers := o.securePeers()
 	if o.PeerToken != "" {
-		if err := nodecert.CheckToken(o.PeerToken); err != nil {
-			problem("--peer-token: %w", err)
-		}
+		invalid.Wrap("--peer-token", nodecert.CheckToken(o.PeerToken))
 		if o.PeerTLS != (raft.PeerFiles{}) {
-			problem("--peer-token and --peer-tls-cert exclude each other: use the cluster's CA or your own certificates")
+			invalid.Addf("--peer-token and --peer-tls-cert exclude each other: use the cluster's CA or your own certificates")
 		}
 	}
 	if o.PeerTLS != (raft.PeerFiles{}) && (o.PeerTLS.Cert == "" || o.PeerTLS.Key == "" || o.PeerTLS.CA == "") {
-		problem("--peer-tls-cert, --peer-tls-key and --peer-tls-ca must be set together")
+		invalid.Addf("--peer-tls-cert, --peer-tls-key and --peer-tls-ca must be set together")
 	}
 	durability, err := raft.ParseDurability(o.Durability)
-	if err != nil {
-		problem("--durability: %w", err)
-	}
+	invalid.Wrap("--durability", err)
 	cfg.Durability = durability
 	if o.Majority {
 		cfg.Durability = raft.OnlyMajority
 	}
-	if err := o.Security.Check(); err != nil {
-		problem("%w", err)
-	}
+	invalid.Add(o.Security.Check())
 	for _, f := range []struct {
 		flag, addr    string
 		authenticated bool
 	}{{"--http", o.HTTP, o.Security.Authenticated()}, {"--peer", o.Peer, true}} {
-		if f.addr == "" {
-			continue
-		}
-		if err := CheckAddress(f.addr, f.authenticated, o.Insecure); err != nil {
-			problem("%s: %w", f.flag, err)
+		if f.addr != "" {
+			invalid.Wrap(f.flag, CheckAddress(f.addr, f.authenticated, o.Insecure))
 		}
 	}
 	if public, _ := server.CheckBind(o.Peer, true, false); public && !securePeers && !o.Insecure {
-		problem("--peer: address %q can be reached from other machines: give the nodes certificates with --peer-token or --peer-tls-cert, or pass --insecure", o.Peer)
+		invalid.Addf("--peer: address %q can be reached from other machines: give the nodes certificates with --peer-token or --peer-tls-cert, or pass --insecure", o.Peer)
 	}
-	if err := o.Valkey.check(o.Security.Files.ClientCA != ""); err != nil {
-		problem("%w", err)
-	}
-	if o.HTTP == o.Peer && !strings.HasSuffix(o.HTTP, ":0") {
-		problem("--http and --peer are both %s", o.HTTP)
-	}
+	invalid.Add(o.Valkey.check(o.Security.Files.ClientCA != ""))
+	invalid.AddIf(o.HTTP == o.Peer && !strings.HasSuffix(o.HTTP, ":0"), "--http and --peer are both %s", o.HTTP)
 	cfg.HTTPAddr, cfg.PeerAddr, cfg.ValkeyAddr = advertised(o.HTTP), advertised(o.Peer), o.Valkey.advertised()
 	cfg.Peers, err = parsePeers(o.Peers)
-	if err != nil {
-		problem("--peers: %w", err)
-	}
+	invalid.Wrap("--peers", err)
 	own := false
 	for _, p := range cfg.Peers {
 		if p.Name == o.NodeID {
@@ -165,18 +144,16 @@ func (o *Config) Raft() (raft.Config, error) {
 	if len(o.Join) > 0 || !own && raft.Belongs(o.Data) {
 		cfg.Peers = nil
 	}
-	if len(cfg.Peers) > 0 && !own {
-		problem("--peers names no node %q: the list must include this node", o.NodeID)
-	}
+	invalid.AddIf(len(cfg.Peers) > 0 && !own, "--peers names no node %q: the list must include this node", o.NodeID)
 	if host, _, err := net.SplitHostPort(cfg.PeerAddr); err == nil {
 		if ip, err := netip.ParseAddr(host); err == nil && ip.IsUnspecified() {
-			problem("--peer %s is not an address that others can dial: use a specific one, or list this node in --peers", o.Peer)
+			invalid.Addf("--peer %s is not an address that others can dial: use a specific one, or list this node in --peers", o.Peer)
 		}
 	}
 	if _, err := push.ParseAllow(o.PushAllow); err != nil {
-		problem("--push-allow: %w", err)
+		invalid.Addf("--push-allow: %w", err)
 	}
-	return cfg, errors.Join(problems...)
+	return cfg, invalid.Err()
 }
 
 // CheckFiles loads the certificates and the ACL file as Start would, and reports every one that is unusable.

@@ -133,8 +133,6 @@ func (n *Node) start(ctx context.Context) error {
 	n.onClose(n.valkey.close)
 	if n.valkey != nil {
 		n.console.SetValkey(n.valkey.srv)
-	}
-	if n.valkey != nil {
 		n.valkeyServer.Store(n.valkey.srv)
 		n.background(n.warnOfOpenPort)
 	}

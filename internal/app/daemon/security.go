@@ -2,7 +2,6 @@ package daemon
 
 import (
 	"crypto/tls"
-	"errors"
 	"fmt"
 	"os"
 
@@ -11,6 +10,7 @@ import (
 	"go.yaml.in/yaml/v3"
 
 	"tercet.dev/tercet/internal/certs"
+	"tercet.dev/tercet/internal/problems"
 	"tercet.dev/tercet/internal/userfile"
 	"tercet.dev/tercet/server"
 	"tercet.dev/tercet/server/auth"
@@ -55,28 +55,18 @@ type SecurityConfig struct {
 
 // Check reads what the configuration file says of tokens, and checks that the flags fit together.
 func (o *SecurityConfig) Check() error {
-	var problems []error
+	var invalid problems.List
 	from, err := readAuth(o.File)
-	if err != nil {
-		problems = append(problems, err)
-	}
+	invalid.Add(err)
 	o.from = from
-	if (o.Files.Cert == "") != (o.Files.Key == "") {
-		problems = append(problems, errors.New("--tls-cert and --tls-key must be set together"))
-	}
-	if o.Files.ClientCA != "" && o.Files.Cert == "" {
-		problems = append(problems, errors.New("--tls-client-ca needs --tls-cert and --tls-key"))
-	}
-	if o.Files.ClientsOptional && o.Files.ClientCA == "" {
-		problems = append(problems, errors.New("--tls-client-optional needs --tls-client-ca"))
-	}
-	if err := server.CheckDropHeaders(o.DropHeaders); err != nil {
-		problems = append(problems, fmt.Errorf("--drop-header: %w", err))
-	}
+	invalid.AddIf((o.Files.Cert == "") != (o.Files.Key == ""), "--tls-cert and --tls-key must be set together")
+	invalid.AddIf(o.Files.ClientCA != "" && o.Files.Cert == "", "--tls-client-ca needs --tls-cert and --tls-key")
+	invalid.AddIf(o.Files.ClientsOptional && o.Files.ClientCA == "", "--tls-client-optional needs --tls-client-ca")
+	invalid.Wrap("--drop-header", server.CheckDropHeaders(o.DropHeaders))
 	if _, err := auth.New(o.options()); err != nil {
-		problems = append(problems, fmt.Errorf("auth: %w", err))
+		invalid.Addf("auth: %w", err)
 	}
-	return errors.Join(problems...)
+	return invalid.Err()
 }
 
 func (o *SecurityConfig) options() auth.Options {

@@ -1,8 +1,8 @@
 package daemon
 
 import (
+	"cmp"
 	"context"
-	"errors"
 	"fmt"
 	"net"
 	"strings"
@@ -12,6 +12,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"tercet.dev/tercet/compat"
+	"tercet.dev/tercet/internal/problems"
 	"tercet.dev/tercet/raft"
 )
 
@@ -34,41 +35,29 @@ type ValkeyConfig struct {
 
 // check checks the flags; clientCA says that clients' certificates are looked at.
 func (o *ValkeyConfig) check(clientCA bool) error {
-	var problems []error
+	var invalid problems.List
 	if o.Addr != "" {
 		// Any address will do: as long as the default user has no password, the port turns other machines away.
-		if err := CheckAddress(o.Addr, true, false); err != nil {
-			problems = append(problems, fmt.Errorf("--valkey: %w", err))
-		}
+		invalid.Wrap("--valkey", CheckAddress(o.Addr, true, false))
 	}
-	if o.Mode != "standalone" && o.Mode != "cluster" {
-		problems = append(problems, fmt.Errorf("--valkey-mode %q: want standalone or cluster", o.Mode))
-	}
+	invalid.AddIf(o.Mode != "standalone" && o.Mode != "cluster", "--valkey-mode %q: want standalone or cluster", o.Mode)
 	if o.Announce != "" {
 		if _, _, err := net.SplitHostPort(o.Announce); err != nil {
-			problems = append(problems, fmt.Errorf("--valkey-announce %q: want HOST:PORT", o.Announce))
+			invalid.Addf("--valkey-announce %q: want HOST:PORT", o.Announce)
 		}
 	}
 	for _, name := range o.MasterNames {
 		if name == "" || len(name) > 256 || strings.ContainsFunc(name, unicode.IsSpace) {
-			problems = append(problems, fmt.Errorf("--valkey-master-name %q: want 1 to 256 bytes without spaces", name))
+			invalid.Addf("--valkey-master-name %q: want 1 to 256 bytes without spaces", name)
 		}
 	}
-	if o.CertUsers && !clientCA {
-		problems = append(problems, errors.New("--valkey-cert-users needs --tls-client-ca to verify the certificates"))
-	}
-	return errors.Join(problems...)
+	invalid.AddIf(o.CertUsers && !clientCA, "--valkey-cert-users needs --tls-client-ca to verify the certificates")
+	return invalid.Err()
 }
 
 // advertised is what others are told about where this node's Valkey port is.
 func (o *ValkeyConfig) advertised() string {
-	switch {
-	case o.Announce != "":
-		return o.Announce
-	case o.Addr == "":
-		return ""
-	}
-	return advertised(o.Addr)
+	return cmp.Or(o.Announce, advertised(o.Addr))
 }
 
 // valkeyMemory is what the buffers of Valkey clients may take beside a node's budget: a quarter as much, within bounds. An
@@ -77,9 +66,8 @@ func valkeyMemory(budget int64) int64 { return min(max(budget/4, 64<<20), 256<<2
 
 // valkeyPort is the running front end; nil when there is none.
 type valkeyPort struct {
-	srv       *compat.Server
-	listeners []net.Listener
-	failed    chan error
+	srv    *compat.Server
+	failed chan error
 }
 
 // open makes the front end.
@@ -105,7 +93,7 @@ func (o *ValkeyConfig) open(node *raft.Node, listeners []net.Listener, secured *
 	if err != nil {
 		return nil, err
 	}
-	p := &valkeyPort{srv: srv, listeners: listeners, failed: make(chan error, len(listeners))}
+	p := &valkeyPort{srv: srv, failed: make(chan error, len(listeners))}
 	for _, l := range listeners {
 		go func() { p.failed <- srv.Serve(l) }()
 	}

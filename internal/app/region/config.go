@@ -3,7 +3,6 @@ package region
 import (
 	"cmp"
 	"crypto/tls"
-	"errors"
 	"fmt"
 	"net/netip"
 	"net/url"
@@ -12,6 +11,7 @@ import (
 	"strings"
 
 	"tercet.dev/tercet/internal/certs"
+	"tercet.dev/tercet/internal/problems"
 	"tercet.dev/tercet/internal/userfile"
 	"tercet.dev/tercet/server/wire"
 )
@@ -64,8 +64,7 @@ func (c *Config) Check(local string, insecure bool) error {
 }
 
 func (c *Config) parse(local string, insecure bool) ([]*Remote, error) {
-	var problems []error
-	problem := func(format string, args ...any) { problems = append(problems, fmt.Errorf(format, args...)) }
+	var invalid problems.List
 	var remotes []*Remote
 	find := func(region string) *Remote {
 		if i := slices.IndexFunc(remotes, func(r *Remote) bool { return r.Region == region }); i >= 0 {
@@ -76,16 +75,16 @@ func (c *Config) parse(local string, insecure bool) ([]*Remote, error) {
 	for _, item := range c.URLs {
 		region, address, ok := cutItem(item)
 		if !ok {
-			problem("--neighbour %q: want REGION=URL for each node, as in cle1=https://n1.cle1.example.com:7300", item)
+			invalid.Addf("--neighbour %q: want REGION=URL for each node, as in cle1=https://n1.cle1.example.com:7300", item)
 			continue
 		}
 		base, err := parseURL(address, insecure)
 		if err = cmp.Or(CheckCode(region), err); err != nil {
-			problem("--neighbour: %w", err)
+			invalid.Addf("--neighbour: %w", err)
 			continue
 		}
 		if region == local {
-			problem("--neighbour: %s is this cluster's own --region", region)
+			invalid.Addf("--neighbour: %s is this cluster's own --region", region)
 			continue
 		}
 		r := find(region)
@@ -97,19 +96,17 @@ func (c *Config) parse(local string, insecure bool) ([]*Remote, error) {
 			r.URLs = append(r.URLs, base)
 		}
 	}
-	if len(remotes) > neighboursMax {
-		problem("--neighbour names %d regions; the limit is %d", len(remotes), neighboursMax)
-	}
+	invalid.AddIf(len(remotes) > neighboursMax, "--neighbour names %d regions; the limit is %d", len(remotes), neighboursMax)
 	assign := func(flag string, items []string, field func(*Remote) *string) {
 		for _, item := range items {
 			region, file, ok := cutItem(item)
 			switch r := find(region); {
 			case !ok:
-				problem("%s: want REGION=FILE", flag) // the value may be a token pasted by mistake
+				invalid.Addf("%s: want REGION=FILE", flag) // the value may be a token pasted by mistake
 			case r == nil:
-				problem("%s: %q is not a region of --neighbour", flag, region)
+				invalid.Addf("%s: %q is not a region of --neighbour", flag, region)
 			case *field(r) != "":
-				problem("%s: %s is listed twice", flag, region)
+				invalid.Addf("%s: %s is listed twice", flag, region)
 			default:
 				*field(r) = file
 			}
@@ -117,13 +114,11 @@ func (c *Config) parse(local string, insecure bool) ([]*Remote, error) {
 	}
 	assign("--neighbour-token-file", c.TokenFiles, func(r *Remote) *string { return &r.tokenFile })
 	assign("--neighbour-ca", c.CAFiles, func(r *Remote) *string { return &r.caFile })
-	if (c.CertFile == "") != (c.KeyFile == "") {
-		problem("--neighbour-cert and --neighbour-key must be set together")
-	}
+	invalid.AddIf((c.CertFile == "") != (c.KeyFile == ""), "--neighbour-cert and --neighbour-key must be set together")
 	if _, ok := ParseResidency(c.Residency); !ok {
-		problem("--residency %q: want failover or strict", c.Residency)
+		invalid.Addf("--residency %q: want failover or strict", c.Residency)
 	}
-	return remotes, errors.Join(problems...)
+	return remotes, invalid.Err()
 }
 
 func cutItem(item string) (region, value string, ok bool) {

@@ -42,8 +42,6 @@ that other processes used. docs/benchmarks.md explains the figures.`,
 			tercet bench publish --via leader --publishers 256 --size 1024
 			tercet bench publish --kill leader
 			tercet bench disk`),
-		Args: cobra.NoArgs,
-		RunE: func(cmd *cobra.Command, _ []string) error { return cmd.Help() },
 	}
 	cmd.AddCommand(a.benchPublishCommand(), a.benchDiskCommand(), a.benchBacklogCommand(), a.benchDrainedCommand(),
 		a.benchExpiryCommand(), a.benchDurabilityCommand(), a.benchPushCommand(), a.benchLargeCommand(), a.benchKeysCommand(), a.benchDelayedCommand())

@@ -116,6 +116,7 @@ unknown (the request may have been carried out).`,
 		&cobra.Group{ID: GroupSetup, Title: "Set up the CLI:"},
 	)
 	root.AddCommand(commands...)
+	helpByDefault(root)
 	asUsage(root)
 	return root
 }
@@ -162,6 +163,17 @@ var otherNames = map[string][]string{
 	"tercet cluster": {"status", "nodes", "members"},
 	"tercet topic":   {"queue", "stream"},
 	"tercet parked":  {"dlq", "dead", "redrive"},
+}
+
+// helpByDefault makes the commands below c that only group subcommands print their help, and refuse unknown subcommands.
+func helpByDefault(c *cobra.Command) {
+	for _, child := range c.Commands() {
+		if !child.Runnable() {
+			child.Args = cobra.NoArgs
+			child.RunE = func(cmd *cobra.Command, _ []string) error { return cmd.Help() }
+		}
+		helpByDefault(child)
+	}
 }
 
 // asUsage makes wrong arguments exit with the usage code and say what would be right, for all commands below c.

@@ -1,6 +1,7 @@
 package cli
 
 import (
+	"cmp"
 	"context"
 	"crypto/tls"
 	"errors"
@@ -101,10 +102,7 @@ func (c *Connection) open(a *App) (*client.Client, error) {
 	if c.Timeout < 0 {
 		return nil, usageError{fmt.Errorf("--timeout %s: must not be negative", c.Timeout)}
 	}
-	patience := c.Timeout
-	if patience == 0 {
-		patience = -1 // the client's way to say never
-	}
+	patience := cmp.Or(c.Timeout, -1) // a negative patience turns retries off
 	token, err := c.Token(a.Getenv)
 	if err != nil {
 		return nil, err
@@ -187,10 +185,8 @@ func WholeSeconds(flag string, d time.Duration) error {
 
 // Pause waits; it reports false when the context ends first.
 func Pause(ctx context.Context, d time.Duration) bool {
-	t := time.NewTimer(d)
-	defer t.Stop()
 	select {
-	case <-t.C:
+	case <-time.After(d):
 		return true
 	case <-ctx.Done():
 		return false

@@ -1,6 +1,7 @@
 package cli
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -29,8 +30,13 @@ type usageError struct{ error }
 
 func (e usageError) Unwrap() error { return e.error }
 
-// Usage marks err as a usage error, which exits with ExitUsage.
-func Usage(err error) error { return usageError{err} }
+// Usage marks err as a usage error, which exits with ExitUsage. It returns nil for nil.
+func Usage(err error) error {
+	if err == nil {
+		return nil
+	}
+	return usageError{err}
+}
 
 // codedError is an error whose exit code its origin knows better than its type tells.
 type codedError struct {
@@ -136,9 +142,7 @@ func Describe(err error) string {
 			text += "\nrequest " + answer.RequestID
 		}
 	case errors.As(err, &known):
-		if hint = known.Hint; hint == "" {
-			hint = known.Code.Info().Hint
-		}
+		hint = cmp.Or(known.Hint, known.Code.Info().Hint)
 	}
 	if hint == "" {
 		return text
@@ -148,12 +152,10 @@ func Describe(err error) string {
 
 // FromLocal gives an error of the local cluster its exit code.
 func FromLocal(err error) error {
-	var port *local.PortError
-	if errors.As(err, &port) {
+	if errors.As(err, new(*local.PortError)) {
 		return codedError{ExitPrecondition, err}
 	}
-	var exit *local.ExitError
-	if errors.As(err, &exit) && exit.Code > 0 {
+	if exit, ok := errors.AsType[*local.ExitError](err); ok && exit.Code > 0 {
 		return codedError{exit.Code, err}
 	}
 	return err

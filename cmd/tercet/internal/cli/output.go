@@ -4,8 +4,11 @@ import (
 	"encoding/json"
 	"fmt"
 	"io"
+	"os"
 	"strings"
 	"text/tabwriter"
+
+	"golang.org/x/term"
 
 	"tercet.dev/tercet/internal/buildinfo"
 )
@@ -42,6 +45,20 @@ func (a *App) Print(value any, text func(io.Writer) error) error {
 		return enc.Encode(value)
 	}
 	return text(a.Out)
+}
+
+// Printf writes one value: as a line of JSON, or as formatted text.
+func (a *App) Printf(value any, format string, args ...any) error {
+	return a.Print(value, func(w io.Writer) error {
+		_, err := fmt.Fprintf(w, format, args...)
+		return err
+	})
+}
+
+// IsTerminal reports whether one of an App's streams is a terminal.
+func IsTerminal(stream any) bool {
+	f, ok := stream.(*os.File)
+	return ok && term.IsTerminal(int(f.Fd()))
 }
 
 // Note writes one line for people to stderr.
@@ -82,8 +99,5 @@ func SizeText(n int64) string {
 // PrintVersion prints the version of the binary.
 func (a *App) PrintVersion() error {
 	b := buildinfo.Read(a.Version)
-	return a.Print(b, func(w io.Writer) error {
-		_, err := fmt.Fprintf(w, "tercet %s (%s, %s)\n", b.Version, b.Go, b.Platform)
-		return err
-	})
+	return a.Printf(b, "tercet %s (%s, %s)\n", b.Version, b.Go, b.Platform)
 }

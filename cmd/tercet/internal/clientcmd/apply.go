@@ -1,6 +1,7 @@
 package clientcmd
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -9,6 +10,7 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"strings"
 
 	"github.com/spf13/cobra"
 	"go.yaml.in/yaml/v3"
@@ -16,6 +18,7 @@ import (
 	"tercet.dev/tercet/cmd/tercet/internal/cli"
 	"tercet.dev/tercet/internal/app/client"
 	"tercet.dev/tercet/internal/app/vercel"
+	"tercet.dev/tercet/internal/problems"
 	"tercet.dev/tercet/internal/settings"
 	"tercet.dev/tercet/internal/userfile"
 	"tercet.dev/tercet/server/wire"
@@ -147,7 +150,7 @@ func readManifest(file string, prune bool, in io.Reader, getenv func(string) (st
 			source = "apply:" + filepath.Base(file)
 		}
 	}
-	var problems []error
+	var invalid problems.List
 	for i := range m.Subscriptions {
 		s := &m.Subscriptions[i]
 		w := wire.Subscription{
@@ -155,7 +158,7 @@ func readManifest(file string, prune bool, in io.Reader, getenv func(string) (st
 			InlineBytesMax: s.InlineBytesMax, BatchSize: s.BatchSize, LeaseSeconds: s.LeaseSeconds, TimeoutSeconds: s.TimeoutSeconds, Paused: s.Paused, Source: source,
 		}
 		if err := setSettings(&w, s.Settings); err != nil {
-			problems = append(problems, fmt.Errorf("%s: topic %q, group %q: %w", file, s.Topic, s.ConsumerGroup, err))
+			invalid.Addf("%s: topic %q, group %q: %w", file, s.Topic, s.ConsumerGroup, err)
 		}
 		for _, v := range []struct {
 			name     string
@@ -168,28 +171,20 @@ func readManifest(file string, prune bool, in io.Reader, getenv func(string) (st
 			{"caCertificate", &s.CACertificate, &w.CACertificate, readPEM},
 		} {
 			if *v.to, err = v.from.read(dir, getenv, v.readFile); err != nil {
-				problems = append(problems, fmt.Errorf("%s:%d: %s: %w", file, v.from.line, v.name, err))
+				invalid.Addf("%s:%d: %s: %w", file, v.from.line, v.name, err)
 			}
 		}
 		subs = append(subs, w)
 	}
 	for i := range m.Vercel {
 		v := &m.Vercel[i]
-		if v.File == "" {
-			v.File = "vercel.json"
-		}
+		v.File = cmp.Or(v.File, "vercel.json")
 		more, err := ReadVercel(relativeTo(dir, userfile.ExpandHome(v.File, getenv)), v.App, v.DeploymentID, source, warn)
-		if err != nil {
-			problems = append(problems, err)
-		}
+		invalid.Add(err)
 		token, err := v.BearerToken.read(dir, getenv, userfile.Secret)
-		if err != nil {
-			problems = append(problems, fmt.Errorf("%s:%d: bearerToken: %w", file, v.BearerToken.line, err))
-		}
+		invalid.AddIf(err != nil, "%s:%d: bearerToken: %w", file, v.BearerToken.line, err)
 		signing, err := v.Secret.read(dir, getenv, userfile.Secret)
-		if err != nil {
-			problems = append(problems, fmt.Errorf("%s:%d: secret: %w", file, v.Secret.line, err))
-		}
+		invalid.AddIf(err != nil, "%s:%d: secret: %w", file, v.Secret.line, err)
 		for j := range more {
 			more[j].BearerToken, more[j].Secret = token, signing
 			if more[j].MaxDeliveries != nil {
@@ -204,12 +199,10 @@ func readManifest(file string, prune bool, in io.Reader, getenv func(string) (st
 	seen := map[[3]string]bool{}
 	for _, s := range subs {
 		key := [3]string{s.Topic, s.ConsumerGroup, s.DeploymentID}
-		if seen[key] {
-			problems = append(problems, fmt.Errorf("%s: topic %q, group %q, deployment %q: defined twice", file, s.Topic, s.ConsumerGroup, s.DeploymentID))
-		}
+		invalid.AddIf(seen[key], "%s: topic %q, group %q, deployment %q: defined twice", file, s.Topic, s.ConsumerGroup, s.DeploymentID)
 		seen[key] = true
 	}
-	return source, subs, errors.Join(problems...)
+	return source, subs, invalid.Err()
 }
 
 // ReadVercel makes subscriptions of a vercel.json's queue triggers; warn is told of those it cannot make any of.
@@ -364,7 +357,7 @@ format.`,
 			counts := map[string]int{}
 			err = ApplySubscriptions(ctx, cl, source, subs, prune, dryRun, func(s Applied) error {
 				counts[s.Change]++
-				return a.Print(s, func(w io.Writer) error { return writeApplied(w, s) })
+				return a.Printf(s, "%s", appliedText(s))
 			})
 			if err != nil {
 				return err
@@ -388,22 +381,14 @@ format.`,
 // signs stand before the lines of apply.
 var signs = map[string]string{"created": "+", "changed": "~", "deleted": "-", "unchanged": "="}
 
-func writeApplied(w io.Writer, s Applied) error {
+func appliedText(s Applied) string {
 	name := s.Topic + " " + s.ConsumerGroup
 	if s.DeploymentID != "" {
 		name += " " + s.DeploymentID
 	}
-	if _, err := fmt.Fprintf(w, "%s %s %s %s\n", signs[s.Change], s.ID, name, s.URL); err != nil {
-		return err
-	}
-	lines := slices.Clone(s.Fields)
+	lines := append([]string{fmt.Sprintf("%s %s %s %s", signs[s.Change], s.ID, name, s.URL)}, s.Fields...)
 	if s.Secret != "" {
 		lines = append(lines, "secret "+s.Secret+" (shown only now)")
 	}
-	for _, l := range lines {
-		if _, err := fmt.Fprintf(w, "    %s\n", l); err != nil {
-			return err
-		}
-	}
-	return nil
+	return strings.Join(lines, "\n    ") + "\n"
 }

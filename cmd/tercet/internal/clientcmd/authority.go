@@ -27,8 +27,6 @@ func (a *app) authorityCommand() *cobra.Command {
 			tercet cluster authority show
 			tercet cluster authority show -o json | jq -r .fingerprint
 			tercet cluster authority rotate`),
-		Args: cobra.NoArgs,
-		RunE: func(cmd *cobra.Command, _ []string) error { return cmd.Help() },
 	}
 	cmd.AddCommand(
 		a.verb("show", "Show the CA that signs node certificates", "", `
@@ -55,15 +53,11 @@ Unused join tokens become invalid.`, `
 			},
 			func(ctx context.Context, cl *client.Client, _ []string) error {
 				now, err := cl.RotateNodeAuthority(ctx)
-				tick := time.NewTicker(authorityLook)
-				defer tick.Stop()
 				for end := time.Now().Add(wait); err == nil && now.Rotating && time.Now().Before(end); {
-					select {
-					case <-tick.C:
-						now, err = cl.NodeAuthority(ctx)
-					case <-ctx.Done():
+					if !cli.Pause(ctx, authorityLook) {
 						return context.Cause(ctx)
 					}
+					now, err = cl.NodeAuthority(ctx)
 				}
 				if err != nil {
 					return err

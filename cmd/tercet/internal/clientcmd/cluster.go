@@ -1,6 +1,7 @@
 package clientcmd
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -25,8 +26,6 @@ func (a *app) clusterCommand(offline []*cobra.Command) *cobra.Command {
 			tercet cluster status
 			tercet cluster replace n2
 			tercet cluster transfer n3`),
-		Args: cobra.NoArgs,
-		RunE: func(cmd *cobra.Command, _ []string) error { return cmd.Help() },
 	}
 	cmd.AddCommand(
 		a.clusterStatusCommand(),
@@ -75,21 +74,15 @@ NODE a snapshot. Publishes with durability all are refused until it is in sync.`
 }
 
 func (a *app) clusterStatusCommand() *cobra.Command {
-	var c cli.Connection
-	cmd := &cobra.Command{
-		Use:   "status",
-		Short: "Show members, leader, and the zones that are in sync",
-		Long: `Shows the cluster as the responding node sees it. A member is unreachable when its port is closed or it has
+	return a.verb("status", "Show members, leader, and the zones that are in sync", `Shows the cluster as the responding node sees it. A member is unreachable when its port is closed or it has
 been silent for 2 seconds. Only the leader knows the log index of the other nodes.
 
 The exit code is 5 if the node cannot reach a quorum. It is 0 during an election, while a zone is
-missing and while a disk is full; scripts read "health" in the JSON output: ok, degraded, electing or no_quorum.`,
-		Example: cli.Examples(`
+missing and while a disk is full; scripts read "health" in the JSON output: ok, degraded, electing or no_quorum.`, `
 			tercet cluster status
 			tercet cluster status --server http://127.0.0.1:7302
-			tercet cluster status -o json | jq -r .leader`),
-		Args: cobra.NoArgs,
-		RunE: a.WithClient(&c, func(ctx context.Context, cl *client.Client, _ []string) error {
+			tercet cluster status -o json | jq -r .leader`, cobra.NoArgs, nil,
+		func(ctx context.Context, cl *client.Client, _ []string) error {
 			s, err := cl.Cluster(ctx)
 			if err != nil {
 				return err
@@ -98,10 +91,7 @@ missing and while a disk is full; scripts read "health" in the JSON output: ok, 
 				return err
 			}
 			return cli.WithExit(cli.ExitUnavailable, errors.New("the cluster has no quorum"))
-		}),
-	}
-	c.Register(cmd)
-	return cmd
+		})
 }
 
 // healthNoQuorum is the wire.Cluster.Health of a cluster that cannot elect a leader.
@@ -110,12 +100,8 @@ const healthNoQuorum = "no_quorum"
 // printCluster prints the cluster document.
 func (a *app) printCluster(s wire.Cluster) error {
 	return a.Print(s, func(w io.Writer) error {
-		leader := s.Leader
-		if leader == "" {
-			leader = "none"
-		}
 		if _, err := fmt.Fprintf(w, "cluster %s, term %d, leader %s, durability %s, feature level %d, in sync: %s\n\n",
-			s.ClusterID, s.Term, leader, s.Durability, s.Level, strings.Join(s.InSync, ", ")); err != nil {
+			s.ClusterID, s.Term, cmp.Or(s.Leader, "none"), s.Durability, s.Level, strings.Join(s.InSync, ", ")); err != nil {
 			return err
 		}
 		rows := [][]string{{"NODE", "ZONE", "ROLE", "IN SYNC", "LOG INDEX", "HTTP", "PEER", "DISK FREE"}}
@@ -134,7 +120,7 @@ func (a *app) printCluster(s wire.Cluster) error {
 			}
 			rows = append(rows, []string{
 				n.ID, n.Zone, role, inSync, cli.OrUnknown(n.MatchIndex != 0, strconv.FormatUint(n.MatchIndex, 10)),
-				cli.OrUnknown(n.HTTP != "", n.HTTP), n.Peer, free,
+				orDash(n.HTTP), n.Peer, free,
 			})
 		}
 		if err := cli.Table(w, rows); err != nil || s.Hint == "" {
@@ -148,14 +134,8 @@ func (a *app) printCluster(s wire.Cluster) error {
 // memberCommand is a command that changes the membership of one node and prints the cluster as it then is. joins says that
 // the node is to become a member, which takes it a moment.
 func (a *app) memberCommand(use, short, long, example string, joins bool, change func(*client.Client, context.Context, string) (wire.Cluster, error)) *cobra.Command {
-	var c cli.Connection
-	cmd := &cobra.Command{
-		Use:     use,
-		Short:   short,
-		Long:    long,
-		Example: cli.Examples(example),
-		Args:    cobra.ExactArgs(1),
-		RunE: a.WithClient(&c, func(ctx context.Context, cl *client.Client, args []string) error {
+	return a.verb(use, short, long, example, cobra.ExactArgs(1), nil,
+		func(ctx context.Context, cl *client.Client, args []string) error {
 			s, err := change(cl, ctx, args[0])
 			if err != nil {
 				return err
@@ -165,10 +145,7 @@ func (a *app) memberCommand(use, short, long, example string, joins bool, change
 					"a --peer-token from: tercet cluster token create %[1]s", args[0])
 			}
 			return a.printCluster(s)
-		}),
-	}
-	c.Register(cmd)
-	return cmd
+		})
 }
 
 func (a *app) clusterZonesCommand() *cobra.Command {
@@ -194,17 +171,11 @@ recovery: this command is the only way to lower it. It cannot be less than the n
 }
 
 func (a *app) clusterTransferCommand() *cobra.Command {
-	var c cli.Connection
-	cmd := &cobra.Command{
-		Use:   "transfer [NODE]",
-		Short: "Transfer leadership to another node",
-		Long:  `Transfers leadership to NODE, or to the in-sync voter with the longest log.`,
-		Example: cli.Examples(`
+	return a.verb("transfer [NODE]", "Transfer leadership to another node", `Transfers leadership to NODE, or to the in-sync voter with the longest log.`, `
 			tercet cluster transfer
 			tercet cluster transfer n3
-			tercet cluster transfer n3 -o json | jq -r .leader`),
-		Args: cobra.MaximumNArgs(1),
-		RunE: a.WithClient(&c, func(ctx context.Context, cl *client.Client, args []string) error {
+			tercet cluster transfer n3 -o json | jq -r .leader`, cobra.MaximumNArgs(1), nil,
+		func(ctx context.Context, cl *client.Client, args []string) error {
 			to := ""
 			if len(args) > 0 {
 				to = args[0]
@@ -214,33 +185,21 @@ func (a *app) clusterTransferCommand() *cobra.Command {
 				return err
 			}
 			return a.printCluster(s)
-		}),
-	}
-	c.Register(cmd)
-	return cmd
+		})
 }
 
 func (a *app) clusterFinalizeCommand() *cobra.Command {
-	var c cli.Connection
-	cmd := &cobra.Command{
-		Use:   "finalize",
-		Short: "Enable a new release's features after an upgrade",
-		Long: `Raises the cluster's feature level to the highest that every member supports. Run it after all nodes are
+	return a.verb("finalize", "Enable a new release's features after an upgrade", `Raises the cluster's feature level to the highest that every member supports. Run it after all nodes are
 upgraded. Until then the cluster writes nothing that the older release cannot read, and you can downgrade;
-afterwards nodes of the older release are refused. It fails while a member is unreachable.`,
-		Example: cli.Examples(`
+afterwards nodes of the older release are refused. It fails while a member is unreachable.`, `
 			tercet cluster finalize
 			tercet cluster finalize --server http://127.0.0.1:7302
-			tercet cluster finalize -o json | jq .featureLevel`),
-		Args: cobra.NoArgs,
-		RunE: a.WithClient(&c, func(ctx context.Context, cl *client.Client, _ []string) error {
+			tercet cluster finalize -o json | jq .featureLevel`, cobra.NoArgs, nil,
+		func(ctx context.Context, cl *client.Client, _ []string) error {
 			s, err := cl.Finalize(ctx)
 			if err != nil {
 				return err
 			}
 			return a.printCluster(s)
-		}),
-	}
-	c.Register(cmd)
-	return cmd
+		})
 }

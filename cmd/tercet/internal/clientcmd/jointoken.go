@@ -26,8 +26,6 @@ tokens of clients, see 'tercet token'.`,
 			tercet cluster token create --founding > founding.token
 			tercet cluster token create n4 > n4.token
 			tercet cluster token list`),
-		Args: cobra.NoArgs,
-		RunE: func(cmd *cobra.Command, _ []string) error { return cmd.Help() },
 	}
 	cmd.AddCommand(a.joinTokenCreateCommand(), a.joinTokenListCommand(), a.joinTokenRevokeCommand())
 	return cmd
@@ -62,10 +60,7 @@ cluster runs.`,
 				return cli.Usage(errors.New("want the id of a node, or --founding"))
 			case founding:
 				t := foundingToken{nodecert.NewFounding(time.Now())}
-				return a.Print(t, func(w io.Writer) error {
-					_, err := fmt.Fprintln(w, t.Token)
-					return err
-				})
+				return a.Printf(t, "%s\n", t.Token)
 			case ttl < 0:
 				return cli.Usage(fmt.Errorf("--ttl %s: want no negative time", ttl))
 			}
@@ -76,10 +71,7 @@ cluster runs.`,
 				}
 				a.Note("valid once, for %s, until %s; also run: tercet cluster add %s (or replace, if it was a member)",
 					created.Node, created.ExpiresAt.Format(time.RFC3339), created.Node)
-				return a.Print(created, func(w io.Writer) error {
-					_, err := fmt.Fprintln(w, created.Token)
-					return err
-				})
+				return a.Printf(created, "%s\n", created.Token)
 			})(cmd, args)
 		},
 	}
@@ -90,16 +82,11 @@ cluster runs.`,
 }
 
 func (a *app) joinTokenListCommand() *cobra.Command {
-	var c cli.Connection
-	cmd := &cobra.Command{
-		Use:   "list",
-		Short: "List join tokens, including the last day's used and expired ones",
-		Example: cli.Examples(`
+	return a.verb("list", "List join tokens, including the last day's used and expired ones", "", `
 			tercet cluster token list
 			tercet cluster token list --server http://127.0.0.1:7301
-			tercet cluster token list -o json | jq -r '.tokens[] | select(.used | not) | .id'`),
-		Args: cobra.NoArgs,
-		RunE: a.WithClient(&c, func(ctx context.Context, cl *client.Client, _ []string) error {
+			tercet cluster token list -o json | jq -r '.tokens[] | select(.used | not) | .id'`, cobra.NoArgs, nil,
+		func(ctx context.Context, cl *client.Client, _ []string) error {
 			list, err := cl.JoinTokens(ctx)
 			if err != nil {
 				return err
@@ -122,33 +109,15 @@ func (a *app) joinTokenListCommand() *cobra.Command {
 				}
 				return cli.Table(w, rows)
 			})
-		}),
-	}
-	c.Register(cmd)
-	return cmd
+		})
 }
 
 func (a *app) joinTokenRevokeCommand() *cobra.Command {
-	var c cli.Connection
-	cmd := &cobra.Command{
-		Use:   "revoke ID...",
-		Short: "Revoke join tokens",
-		Long:  `Revokes join tokens by ID. A node that already has its certificate keeps it.`,
-		Example: cli.Examples(`
+	return a.verb("revoke ID...", "Revoke join tokens", `Revokes join tokens by ID. A node that already has its certificate keeps it.`, `
 			tercet cluster token revoke 6f1d0c8a2b9e4475
 			tercet cluster token revoke 6f1d0c8a2b9e4475 90aa1f4e7c3b2d16
-			tercet cluster token list -o json | jq -r '.tokens[].id' | xargs tercet cluster token revoke`),
-		Args: cobra.MinimumNArgs(1),
-		RunE: a.WithClient(&c, func(ctx context.Context, cl *client.Client, args []string) error {
-			var failure error
-			for _, id := range args {
-				if err := cl.RevokeJoinToken(ctx, id); err != nil {
-					failure = errors.Join(failure, fmt.Errorf("%s: %w", id, err))
-				}
-			}
-			return failure
-		}),
-	}
-	c.Register(cmd)
-	return cmd
+			tercet cluster token list -o json | jq -r '.tokens[].id' | xargs tercet cluster token revoke`, cobra.MinimumNArgs(1), nil,
+		func(ctx context.Context, cl *client.Client, args []string) error {
+			return eachOf(args, func(id string) error { return cl.RevokeJoinToken(ctx, id) })
+		})
 }

@@ -78,25 +78,32 @@ that the group would receive next. Delivery counts and group positions do not ch
 
 // browse prints up to most stored messages from an offset on.
 func (a *app) browse(ctx context.Context, cl *client.Client, topic string, from uint64, most int) error {
+	return printPages(a, most, "no messages", a.printStored, func(limit int) ([]wire.BrowsedMessage, bool, error) {
+		page, err := cl.Browse(ctx, topic, from, limit)
+		from = page.Next
+		return page.Messages, page.Next != 0, err
+	})
+}
+
+// printPages shows up to most items, which next fetches a page at a time. If there are no items, it writes the note none.
+func printPages[T any](a *app, most int, none string, show func(*T) error, next func(limit int) (page []T, more bool, err error)) error {
 	shown := 0
 	for shown < most {
-		page, err := cl.Browse(ctx, topic, from, min(browsePage, most-shown))
+		page, more, err := next(min(browsePage, most-shown))
 		if err != nil {
 			return err
 		}
-		for i := range page.Messages {
-			if err := a.printStored(&page.Messages[i]); err != nil {
+		for i := range page {
+			if err := show(&page[i]); err != nil {
 				return err
 			}
 		}
-		shown += len(page.Messages)
-		if page.Next == 0 {
+		if shown += len(page); !more {
 			break
 		}
-		from = page.Next
 	}
 	if shown == 0 {
-		a.Note("no messages")
+		a.Note("%s", none)
 	}
 	return nil
 }

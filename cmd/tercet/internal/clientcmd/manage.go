@@ -1,6 +1,8 @@
 package clientcmd
 
 import (
+	"bytes"
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -21,10 +23,7 @@ import (
 
 // noun is a command that only holds others.
 func (a *app) noun(use, short, example string, verbs ...*cobra.Command) *cobra.Command {
-	cmd := &cobra.Command{
-		Use: use, Short: short, Example: cli.Examples(example), GroupID: cli.GroupManage, Args: cobra.NoArgs,
-		RunE: func(cmd *cobra.Command, _ []string) error { return cmd.Help() },
-	}
+	cmd := &cobra.Command{Use: use, Short: short, Example: cli.Examples(example), GroupID: cli.GroupManage}
 	cmd.AddCommand(verbs...)
 	return cmd
 }
@@ -76,62 +75,49 @@ func printGroups(w io.Writer, list []wire.Group) error {
 	return cli.Table(w, rows)
 }
 
-// fields prints a document as names and values, in the order and by the names of its JSON.
-func fields(w io.Writer, document any) error {
-	data, err := json.Marshal(document)
+// printDocument prints the result of a request: as JSON, or as a table of its JSON fields in their order.
+func (a *app) printDocument(document any, err error) error {
 	if err != nil {
 		return err
 	}
-	dec := json.NewDecoder(strings.NewReader(string(data)))
-	dec.UseNumber()
-	var rows [][]string
-	var read func(prefix string) error
-	read = func(prefix string) error {
-		if _, err := dec.Token(); err != nil {
+	return a.Print(document, func(w io.Writer) error {
+		data, err := json.Marshal(document)
+		if err != nil {
 			return err
 		}
-		for dec.More() {
-			name, err := dec.Token()
-			if err != nil {
-				return err
-			}
-			key := prefix + fmt.Sprint(name)
-			var raw json.RawMessage
-			if err := dec.Decode(&raw); err != nil {
-				return err
-			}
-			if raw[0] == '{' {
-				outer := dec
-				dec = json.NewDecoder(strings.NewReader(string(raw)))
-				err := read(key + ".")
-				dec = outer
-				if err != nil {
-					return err
-				}
-				continue
-			}
-			text := string(raw)
-			var s string
-			if json.Unmarshal(raw, &s) == nil {
-				text = printable(s)
-			}
-			rows = append(rows, []string{key, text})
+		rows, err := appendFields(nil, "", data)
+		if err != nil {
+			return err
 		}
-		_, err := dec.Token()
-		return err
-	}
-	if err := read(""); err != nil {
-		return err
-	}
-	return cli.Table(w, rows)
+		return cli.Table(w, rows)
+	})
 }
 
-func (a *app) printTopic(t wire.Topic) error {
-	return a.Print(t, func(w io.Writer) error { return fields(w, t) })
-}
-
-func (a *app) printGroup(g wire.Group) error {
-	return a.Print(g, func(w io.Writer) error { return fields(w, g) })
+// appendFields appends a row for each field of a JSON object. The fields of nested objects get dotted names.
+func appendFields(rows [][]string, prefix string, object []byte) ([][]string, error) {
+	dec := json.NewDecoder(bytes.NewReader(object))
+	if _, err := dec.Token(); err != nil {
+		return nil, err
+	}
+	for dec.More() {
+		name, err := dec.Token()
+		var value json.RawMessage
+		if err = cmp.Or(err, dec.Decode(&value)); err != nil {
+			return nil, err
+		}
+		var text string
+		switch key := prefix + fmt.Sprint(name); {
+		case value[0] == '{':
+			if rows, err = appendFields(rows, key+".", value); err != nil {
+				return nil, err
+			}
+		case json.Unmarshal(value, &text) == nil:
+			rows = append(rows, []string{key, printable(text)})
+		default:
+			rows = append(rows, []string{key, string(value)})
+		}
+	}
+	return rows, nil
 }
 
 func (a *app) topicCommand() *cobra.Command {
@@ -146,11 +132,7 @@ func (a *app) topicCommand() *cobra.Command {
 			tercet topic %[1]s orders --server http://127.0.0.1:7301
 			tercet topic %[1]s orders -o json`, use), cobra.ExactArgs(1), nil,
 			func(ctx context.Context, cl *client.Client, args []string) error {
-				t, err := cl.ChangeTopic(ctx, args[0], client.Settings{"paused": paused})
-				if err != nil {
-					return err
-				}
-				return a.printTopic(t)
+				return a.printDocument(cl.ChangeTopic(ctx, args[0], client.Settings{"paused": paused}))
 			})
 	}
 	return a.noun("topic", "Inspect and manage topics", `
@@ -180,22 +162,14 @@ func (a *app) topicCommand() *cobra.Command {
 			tercet topic show orders --server http://127.0.0.1:7302
 			tercet topic show orders -o json | jq .settings`, cobra.ExactArgs(1), nil,
 			func(ctx context.Context, cl *client.Client, args []string) error {
-				t, err := cl.Topic(ctx, args[0])
-				if err != nil {
-					return err
-				}
-				return a.printTopic(t)
+				return a.printDocument(cl.Topic(ctx, args[0]))
 			}),
 		a.verb("create TOPIC", "Create a topic with settings", "The first publish creates a topic automatically. Use this command to give it settings beforehand.", `
 			tercet topic create orders
 			tercet topic create orders --retention 72h --depth-max 1000000
 			tercet topic create orders --message-bytes-max 65536 -o json`, cobra.ExactArgs(1), flags,
 			func(ctx context.Context, cl *client.Client, args []string) error {
-				t, err := cl.CreateTopic(ctx, args[0], given)
-				if err != nil {
-					return err
-				}
-				return a.printTopic(t)
+				return a.printDocument(cl.CreateTopic(ctx, args[0], given))
 			}),
 		a.verb("set TOPIC", "Change a topic's settings", "Changes only the settings that you name. 0 restores the cluster's default.", `
 			tercet topic set orders --retention 72h
@@ -205,11 +179,7 @@ func (a *app) topicCommand() *cobra.Command {
 				if len(given) == 0 {
 					return cli.Usage(errors.New("nothing to change: pass at least one setting flag"))
 				}
-				t, err := cl.ChangeTopic(ctx, args[0], given)
-				if err != nil {
-					return err
-				}
-				return a.printTopic(t)
+				return a.printDocument(cl.ChangeTopic(ctx, args[0], given))
 			}),
 		pause("pause", "Pause delivery from a topic; publishing continues", true),
 		pause("resume", "Resume delivery from a topic", false),
@@ -222,11 +192,7 @@ undone; to stop delivery temporarily, use tercet topic pause.`, `
 				if err := confirmed(args[0], yes); err != nil {
 					return err
 				}
-				t, err := cl.PurgeTopic(ctx, args[0])
-				if err != nil {
-					return err
-				}
-				return a.printTopic(t)
+				return a.printDocument(cl.PurgeTopic(ctx, args[0]))
 			}),
 		a.verb("delete TOPIC", "Delete a topic with its groups and messages", `A topic created later with the same name is a new one: the old receipt handles and message IDs return
 404.`, `
@@ -323,11 +289,7 @@ func (a *app) groupCommand() *cobra.Command {
 			tercet group %[1]s orders billing --server http://127.0.0.1:7301
 			tercet group %[1]s orders billing -o json`, use), cobra.ExactArgs(2), nil,
 			func(ctx context.Context, cl *client.Client, args []string) error {
-				g, err := cl.ChangeGroup(ctx, args[0], args[1], client.Settings{"paused": paused})
-				if err != nil {
-					return err
-				}
-				return a.printGroup(g)
+				return a.printDocument(cl.ChangeGroup(ctx, args[0], args[1], client.Settings{"paused": paused}))
 			})
 	}
 	return a.noun("group", "Inspect and manage consumer groups", `
@@ -357,11 +319,7 @@ func (a *app) groupCommand() *cobra.Command {
 			tercet group show orders billing --server http://127.0.0.1:7302
 			tercet group show orders billing -o json | jq .rates`, cobra.ExactArgs(2), nil,
 			func(ctx context.Context, cl *client.Client, args []string) error {
-				g, err := cl.GroupRates(ctx, args[0], args[1])
-				if err != nil {
-					return err
-				}
-				return a.printGroup(g)
+				return a.printDocument(cl.GroupRates(ctx, args[0], args[1]))
 			}),
 		a.verb("create TOPIC GROUP", "Create a group with a start position and settings", `The first receive creates a group automatically, at the beginning of its topic. Use this command to
 choose another start position or settings. An existing group keeps its position.`, `
@@ -376,13 +334,10 @@ choose another start position or settings. An existing group keeps its position.
 				}
 				_, none := cl.Group(ctx, args[0], args[1])
 				g, err := cl.CreateGroup(ctx, args[0], args[1], at, given)
-				if err != nil {
-					return err
-				}
-				if none == nil && at != (wire.Start{}) {
+				if err == nil && none == nil && at != (wire.Start{}) {
 					a.Note("the group already exists and keeps its position; tercet group seek moves it")
 				}
-				return a.printGroup(g)
+				return a.printDocument(g, err)
 			}),
 		a.verb("set TOPIC GROUP", "Change a group's settings", "Changes only the settings that you name.", `
 			tercet group set orders billing --max-deliveries 5 --park
@@ -392,11 +347,7 @@ choose another start position or settings. An existing group keeps its position.
 				if len(given) == 0 {
 					return cli.Usage(errors.New("nothing to change: pass at least one setting flag"))
 				}
-				g, err := cl.ChangeGroup(ctx, args[0], args[1], given)
-				if err != nil {
-					return err
-				}
-				return a.printGroup(g)
+				return a.printDocument(cl.ChangeGroup(ctx, args[0], args[1], given))
 			}),
 		a.groupKeysCommand(),
 		pause("pause", "Pause delivery to a group; messages in flight can still be acknowledged", true),
@@ -411,11 +362,7 @@ choose another start position or settings. An existing group keeps its position.
 				if err != nil {
 					return err
 				}
-				g, err := cl.SeekGroup(ctx, args[0], args[1], at)
-				if err != nil {
-					return err
-				}
-				return a.printGroup(g)
+				return a.printDocument(cl.SeekGroup(ctx, args[0], args[1], at))
 			}),
 		a.verb("delete TOPIC GROUP", "Delete a group with its leases and dead letters", "", `
 			tercet group delete orders billing --confirm billing

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"maps"
 	"slices"
 	"strconv"
 	"strings"
@@ -26,8 +27,8 @@ type findFlags struct {
 	most                               int
 }
 
-func (o *findFlags) options(limit int) (b client.BrowseOptions, err error) {
-	b = client.BrowseOptions{From: o.from, Limit: limit, Group: o.group, State: o.state}
+func (o *findFlags) options() (b client.BrowseOptions, err error) {
+	b = client.BrowseOptions{From: o.from, Group: o.group, State: o.state}
 	// As `tercet send --header` takes it, or with an equals sign.
 	if i := strings.IndexAny(o.header, ":="); i >= 0 {
 		b.Header, b.Value = o.header[:i], strings.TrimSpace(o.header[i+1:])
@@ -125,36 +126,19 @@ func eachOf(ids []string, do func(id string) error) (failure error) {
 
 // findMessages prints messages page by page.
 func (a *app) findMessages(ctx context.Context, cl *client.Client, topic string, o *findFlags) error {
-	shown := 0
-	options, err := o.options(0)
+	options, err := o.options()
 	if err != nil {
 		return err
 	}
-	for shown < o.most {
-		options.Limit = min(browsePage, o.most-shown)
+	show := func(m *wire.BrowsedMessage) error {
+		return a.Printf(m, "%s  %s  %d bytes  %s\n", m.MessageID, m.Timestamp, m.Bytes, excerpt(m.Body))
+	}
+	return printPages(a, o.most, "no messages", show, func(limit int) ([]wire.BrowsedMessage, bool, error) {
+		options.Limit = limit
 		page, err := cl.Find(ctx, topic, options)
-		if err != nil {
-			return err
-		}
-		for i := range page.Messages {
-			m := &page.Messages[i]
-			if err := a.Print(m, func(w io.Writer) error {
-				_, err := fmt.Fprintf(w, "%s  %s  %d bytes  %s\n", m.MessageID, m.Timestamp, m.Bytes, excerpt(m.Body))
-				return err
-			}); err != nil {
-				return err
-			}
-		}
-		shown += len(page.Messages)
 		options.From, options.After = page.Next, page.After
-		if page.Next == 0 && page.After == "" {
-			break
-		}
-	}
-	if shown == 0 {
-		a.Note("no messages")
-	}
-	return nil
+		return page.Messages, page.Next != 0 || page.After != "", err
+	})
 }
 
 // excerpt is the beginning of a body as a person can read it on one line.
@@ -183,12 +167,7 @@ func printStory(w io.Writer, s *wire.Story) error {
 	add("deployment", s.DeploymentID)
 	add("content type", s.ContentType)
 	add("size", strconv.FormatInt(s.Bytes, 10)+" bytes, crc32c "+s.CRC32C)
-	names := make([]string, 0, len(s.Headers))
-	for name := range s.Headers {
-		names = append(names, name)
-	}
-	slices.Sort(names)
-	for _, name := range names {
+	for _, name := range slices.Sorted(maps.Keys(s.Headers)) {
 		add("header "+name, printable(s.Headers[name]))
 	}
 	if err := cli.Table(w, rows); err != nil {
@@ -247,14 +226,7 @@ func (o *parkedFlags) change(ids []string) (c wire.ParkedChange, err error) {
 	if err != nil {
 		return c, err
 	}
-	for _, t := range []struct {
-		at  time.Time
-		out *string
-	}{{since, &c.Since}, {until, &c.Until}} {
-		if !t.at.IsZero() {
-			*t.out = t.at.UTC().Format(time.RFC3339Nano)
-		}
-	}
+	c.Since, c.Until = client.TimeText(since), client.TimeText(until)
 	return c, nil
 }
 
@@ -275,14 +247,10 @@ func (a *app) parkedCommand() *cobra.Command {
 			if err != nil {
 				return err
 			}
-			return a.Print(n, func(w io.Writer) error {
-				if n.DryRun {
-					_, err := fmt.Fprintf(w, "%d would be %s\n", n.Count, done)
-					return err
-				}
-				_, err := fmt.Fprintf(w, "%d %s\n", n.Count, done)
-				return err
-			})
+			if n.DryRun {
+				return a.Printf(n, "%d would be %s\n", n.Count, done)
+			}
+			return a.Printf(n, "%d %s\n", n.Count, done)
 		}
 	}
 	return a.noun("parked", "Inspect, redrive and drop dead letters", `
@@ -296,35 +264,19 @@ func (a *app) parkedCommand() *cobra.Command {
 			f.StringVar(&reason, "error", "", "only dead letters whose last error contains this `text`")
 			o.times(f, "parked")
 		}, func(ctx context.Context, cl *client.Client, args []string) error {
-			options, err := o.options(0)
+			options, err := o.options()
 			if err != nil {
 				return err
 			}
-			shown := 0
-			for shown < o.most {
-				options.Limit = min(browsePage, o.most-shown)
+			show := func(m *wire.ParkedMessage) error {
+				return a.Printf(m, "%s  parked %s after %d deliveries  %s  %s  %s\n", m.MessageID, m.ParkedAt, m.Deliveries, m.Reason, printable(m.LastError), excerpt(m.Body))
+			}
+			return printPages(a, o.most, "no dead letters", show, func(limit int) ([]wire.ParkedMessage, bool, error) {
+				options.Limit = limit
 				page, err := cl.Parked(ctx, args[0], args[1], reason, options)
-				if err != nil {
-					return err
-				}
-				for i := range page.Messages {
-					m := &page.Messages[i]
-					if err := a.Print(m, func(w io.Writer) error {
-						_, err := fmt.Fprintf(w, "%s  parked %s after %d deliveries  %s  %s  %s\n", m.MessageID, m.ParkedAt, m.Deliveries, m.Reason, printable(m.LastError), excerpt(m.Body))
-						return err
-					}); err != nil {
-						return err
-					}
-				}
-				shown += len(page.Messages)
-				if options.From = page.Next; page.Next == 0 {
-					break
-				}
-			}
-			if shown == 0 {
-				a.Note("no dead letters")
-			}
-			return nil
+				options.From = page.Next
+				return page.Messages, page.Next != 0, err
+			})
 		}),
 		a.verb("redrive TOPIC GROUP [ID...]", "Return dead letters to the group for delivery", `Select dead letters by ID, with the filter flags, or with --all. Their delivery counts keep rising, but
 each gets --max-deliveries new attempts.`, `

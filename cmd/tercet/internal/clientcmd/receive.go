@@ -21,6 +21,7 @@ import (
 	"tercet.dev/tercet/internal/app/client"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/limits"
+	"tercet.dev/tercet/internal/problems"
 	"tercet.dev/tercet/server/wire"
 )
 
@@ -106,27 +107,15 @@ Without either flag, the receipt handle for ack, release and extend is printed o
 }
 
 func (o *receiveOptions) check() error {
-	var problems []error
-	if o.max < 0 {
-		problems = append(problems, fmt.Errorf("--max %d: must not be negative", o.max))
-	}
-	if o.wait > limits.WaitMax {
-		problems = append(problems, fmt.Errorf("--wait %s: want at most %s", o.wait, limits.WaitMax))
-	}
-	if o.lease < time.Second || o.lease > limits.VisibilityMax {
-		problems = append(problems, fmt.Errorf("--lease %s: want 1s to %s", o.lease, limits.VisibilityMax))
-	}
-	if o.ack && o.exec != "" {
-		problems = append(problems, errors.New("--ack and --exec exclude each other: --exec acknowledges by its exit status"))
-	}
-	if o.parallel < 1 || o.parallel > 256 {
-		problems = append(problems, fmt.Errorf("--parallel %d: want 1 to 256", o.parallel))
-	}
-	problems = append(problems, cli.WholeSeconds("--wait", o.wait), cli.WholeSeconds("--lease", o.lease))
-	if err := errors.Join(problems...); err != nil {
-		return cli.Usage(err)
-	}
-	return nil
+	var invalid problems.List
+	invalid.AddIf(o.max < 0, "--max %d: must not be negative", o.max)
+	invalid.AddIf(o.wait > limits.WaitMax, "--wait %s: want at most %s", o.wait, limits.WaitMax)
+	invalid.AddIf(o.lease < time.Second || o.lease > limits.VisibilityMax, "--lease %s: want 1s to %s", o.lease, limits.VisibilityMax)
+	invalid.AddIf(o.ack && o.exec != "", "--ack and --exec exclude each other: --exec acknowledges by its exit status")
+	invalid.AddIf(o.parallel < 1 || o.parallel > 256, "--parallel %d: want 1 to 256", o.parallel)
+	invalid.Add(cli.WholeSeconds("--wait", o.wait))
+	invalid.Add(cli.WholeSeconds("--lease", o.lease))
+	return cli.Usage(invalid.Err())
 }
 
 // settles reports whether the run settles what it receives.
@@ -237,9 +226,7 @@ func (r *receiver) whyNone(ctx context.Context) string {
 func (r *receiver) fail(err error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if r.failure == nil {
-		r.failure = err
-	}
+	r.failure = cmp.Or(r.failure, err)
 }
 
 // claim takes up to n of the messages that may still be asked for.
@@ -547,11 +534,9 @@ func (r *receiver) run(ctx context.Context, d *client.Delivery) error {
 // prolong has leases extended, in good time, until the context ends. That it fails is no reason to stop what they are for: the
 // acknowledgement will tell.
 func (r *receiver) prolong(ctx context.Context, extend func()) {
-	tick := time.NewTicker(max(r.o.lease/3, time.Second/2))
-	defer tick.Stop()
-	for {
+	for tick := time.Tick(max(r.o.lease/3, time.Second/2)); ; {
 		select {
-		case <-tick.C:
+		case <-tick:
 			extend()
 		case <-ctx.Done():
 			return

@@ -59,10 +59,7 @@ func (a *app) residency(ctx context.Context, cl *client.Client, args []string) e
 	if set != "" && set != r.Residency {
 		a.Note("the cluster's --residency %s takes precedence", r.Residency)
 	}
-	return a.Print(r, func(w io.Writer) error {
-		_, err := fmt.Fprintln(w, r.Residency)
-		return err
-	})
+	return a.Printf(r, "%s\n", r.Residency)
 }
 
 func printRegions(w io.Writer, r wire.Regions) error {

@@ -80,10 +80,8 @@ func (a *app) runScrubs(ctx context.Context, cl *client.Client) (wire.Scrubs, er
 	result := wire.Scrubs{Nodes: slices.Clone(started.Nodes)}
 	seen := slices.Repeat([]time.Time{time.Now()}, len(started.Nodes))
 	for shown := time.Now(); ; {
-		select {
-		case <-ctx.Done():
+		if !cli.Pause(ctx, scrubPoll) {
 			return result, context.Cause(ctx)
-		case <-time.After(scrubPoll):
 		}
 		now, pollErr := cl.Scrubs(ctx)
 		var progress []string

@@ -2,6 +2,7 @@ package clientcmd
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"crypto/rand"
 	"encoding/json"
@@ -9,18 +10,17 @@ import (
 	"fmt"
 	"io"
 	"net/http"
-	"os"
 	"strings"
 	"time"
 	"unicode/utf8"
 
 	"github.com/spf13/cobra"
-	"golang.org/x/term"
 
 	"tercet.dev/tercet/cmd/tercet/internal/cli"
 	"tercet.dev/tercet/internal/app/client"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/limits"
+	"tercet.dev/tercet/internal/problems"
 	"tercet.dev/tercet/internal/userfile"
 	"tercet.dev/tercet/server/wire"
 )
@@ -126,22 +126,20 @@ are added. A line whose number has changed is stored again.`,
 // message checks the flags and returns a message without body.
 func (o *sendOptions) message() (client.Message, client.Durability, error) {
 	m := client.Message{ContentType: o.contentType, Retention: o.retention, Delay: o.delay}
-	var problems []error
+	var invalid problems.List
 	if o.retention != 0 {
 		if o.retention < limits.RetentionMin || o.retention > limits.RetentionMax {
-			problems = append(problems, fmt.Errorf("--retention %s: want %s to %s", o.retention, limits.RetentionMin, limits.RetentionMax))
+			invalid.Addf("--retention %s: want %s to %s", o.retention, limits.RetentionMin, limits.RetentionMax)
 		}
-		problems = append(problems, cli.WholeSeconds("--retention", o.retention))
+		invalid.Add(cli.WholeSeconds("--retention", o.retention))
 	}
-	if o.delay < 0 || o.delay > limits.DelayMax {
-		problems = append(problems, fmt.Errorf("--delay %s: want 0s to %s", o.delay, limits.DelayMax))
-	}
-	problems = append(problems, cli.WholeSeconds("--delay", o.delay))
+	invalid.AddIf(o.delay < 0 || o.delay > limits.DelayMax, "--delay %s: want 0s to %s", o.delay, limits.DelayMax)
+	invalid.Add(cli.WholeSeconds("--delay", o.delay))
 	for _, h := range o.headers {
 		name, value, ok := strings.Cut(h, ":")
 		if !ok || name == "" || control(strings.ReplaceAll(h, "\t", " ")) || strings.ContainsAny(name, "\t \"(),/;<=>?@[\\]{}") ||
 			strings.ContainsFunc(name, func(r rune) bool { return r > '~' }) {
-			problems = append(problems, fmt.Errorf("--header %q: want 'Name: value'", h))
+			invalid.Addf("--header %q: want 'Name: value'", h)
 			continue
 		}
 		if m.Header == nil {
@@ -157,52 +155,37 @@ func (o *sendOptions) message() (client.Message, client.Durability, error) {
 		}
 		m.Header.Set(wire.HeaderResidency, o.residency)
 	default:
-		problems = append(problems, fmt.Errorf("--residency %q: want strict or failover", o.residency))
+		invalid.Addf("--residency %q: want strict or failover", o.residency)
 	}
 	switch d := client.Durability(o.durability); d {
 	case client.Default, client.InSync, client.All:
 	default:
-		problems = append(problems, fmt.Errorf("--durability %q: want in-sync or all", o.durability))
+		invalid.Addf("--durability %q: want in-sync or all", o.durability)
 	}
 	if o.key != "" {
 		if o.jsonl {
-			problems = append(problems, errors.New("--idempotency-key is for one message: with --jsonl use --key-field or --run"))
+			invalid.Addf("--idempotency-key is for one message: with --jsonl use --key-field or --run")
 		} else if err := validKey(o.key); err != nil {
-			problems = append(problems, fmt.Errorf("--idempotency-key: %w", err))
+			invalid.Addf("--idempotency-key: %w", err)
 		}
 	}
-	if (o.run != "" || o.keyField != "") && !o.jsonl {
-		problems = append(problems, errors.New("--run and --key-field are for --jsonl"))
-	}
-	if o.run != "" && o.keyField != "" {
-		problems = append(problems, errors.New("--run and --key-field exclude each other: both determine the idempotency key"))
-	}
+	invalid.AddIf((o.run != "" || o.keyField != "") && !o.jsonl, "--run and --key-field are for --jsonl")
+	invalid.AddIf(o.run != "" && o.keyField != "", "--run and --key-field exclude each other: both determine the idempotency key")
 	if o.run != "" {
 		if len(o.run) > runBytesMax {
-			problems = append(problems, fmt.Errorf("--run: at most %d bytes", runBytesMax))
+			invalid.Addf("--run: at most %d bytes", runBytesMax)
 		} else if err := validKey(o.run); err != nil {
-			problems = append(problems, fmt.Errorf("--run: %w", err))
+			invalid.Addf("--run: %w", err)
 		}
 	}
 	if o.messageKey != "" {
-		if err := validHeaderKey("a message key", o.messageKey); err != nil {
-			problems = append(problems, fmt.Errorf("--message-key: %w", err))
-		}
+		invalid.Wrap("--message-key", validHeaderKey("a message key", o.messageKey))
 		m = withKey(m, o.messageKey)
 	}
-	if o.messageKeyField != "" && (!o.jsonl || o.messageKey != "") {
-		problems = append(problems, errors.New("--message-key-field needs --jsonl, and excludes --message-key"))
-	}
-	if o.batch < 1 || o.batch > limits.BatchMessagesMax {
-		problems = append(problems, fmt.Errorf("--batch %d: want 1 to %d", o.batch, limits.BatchMessagesMax))
-	}
-	if o.inflight < 1 || o.inflight > 256 {
-		problems = append(problems, fmt.Errorf("--inflight %d: want 1 to 256", o.inflight))
-	}
-	if err := errors.Join(problems...); err != nil {
-		return m, "", cli.Usage(err)
-	}
-	return m, client.Durability(o.durability), nil
+	invalid.AddIf(o.messageKeyField != "" && (!o.jsonl || o.messageKey != ""), "--message-key-field needs --jsonl, and excludes --message-key")
+	invalid.AddIf(o.batch < 1 || o.batch > limits.BatchMessagesMax, "--batch %d: want 1 to %d", o.batch, limits.BatchMessagesMax)
+	invalid.AddIf(o.inflight < 1 || o.inflight > 256, "--inflight %d: want 1 to 256", o.inflight)
+	return m, client.Durability(o.durability), cli.Usage(invalid.Err())
 }
 
 func (a *app) sendOne(ctx context.Context, cl *client.Client, args []string, o *sendOptions) error {
@@ -213,7 +196,7 @@ func (a *app) sendOne(ctx context.Context, cl *client.Client, args []string, o *
 	if len(args) > 1 {
 		m.Body = []byte(args[1])
 	} else {
-		if f, ok := a.In.(*os.File); ok && term.IsTerminal(int(f.Fd())) {
+		if cli.IsTerminal(a.In) {
 			a.Note("type the message; Ctrl-D on a line of its own ends it")
 		}
 		if m.Body, err = a.ReadAll(ctx, limits.LargeMessageBytesMax+1); err != nil {
@@ -229,9 +212,7 @@ func (a *app) sendOne(ctx context.Context, cl *client.Client, args []string, o *
 	if m.ContentType == "" {
 		m.ContentType = sniff(m.Body)
 	}
-	if m.Key = o.key; m.Key == "" {
-		m.Key = rand.Text()
-	}
+	m.Key = cmp.Or(o.key, rand.Text())
 	id, stored, err := cl.Send(ctx, args[0], m, durability)
 	if e, ok := errors.AsType[*client.Error](err); ok && e.Outcome == errs.Unknown && o.key == "" {
 		a.Note("send it again with --idempotency-key %s to avoid a duplicate", m.Key)

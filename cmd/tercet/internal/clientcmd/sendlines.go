@@ -13,15 +13,12 @@ import (
 	"fmt"
 	"io"
 	"maps"
-	"os"
 	"slices"
 	"strconv"
 	"strings"
 	"sync"
 	"time"
 	"unicode/utf8"
-
-	"golang.org/x/term"
 
 	"tercet.dev/tercet/cmd/tercet/internal/cli"
 	"tercet.dev/tercet/internal/app/client"
@@ -63,21 +60,18 @@ type sentLines struct {
 	Seconds float64 `json:"seconds"`
 }
 
-func (s *sentLines) text(w io.Writer) error {
-	_, err := fmt.Fprintf(w, "%d of %d messages sent in %.1f s", s.Sent, s.Lines, s.Seconds)
-	if err == nil && s.Sent > 0 {
-		_, err = fmt.Fprintf(w, ", each on %d zones or more", s.Zones)
+func (s *sentLines) text() string {
+	text := fmt.Sprintf("%d of %d messages sent in %.1f s", s.Sent, s.Lines, s.Seconds)
+	if s.Sent > 0 {
+		text += fmt.Sprintf(", each on %d zones or more", s.Zones)
 	}
-	if err == nil && s.Deferred > 0 {
-		_, err = fmt.Fprintf(w, "; %d deferred in a neighbouring region", s.Deferred)
+	if s.Deferred > 0 {
+		text += fmt.Sprintf("; %d deferred in a neighbouring region", s.Deferred)
 	}
-	if err == nil && s.Repeated > 0 {
-		_, err = fmt.Fprintf(w, "; %d of them more than once, and stored once", s.Repeated)
+	if s.Repeated > 0 {
+		text += fmt.Sprintf("; %d of them more than once, and stored once", s.Repeated)
 	}
-	if err == nil {
-		_, err = fmt.Fprintln(w)
-	}
-	return err
+	return text
 }
 
 // lineSender sends the lines of one input.
@@ -107,9 +101,7 @@ func (a *app) sendLines(ctx context.Context, cl *client.Client, topic string, o 
 	if err != nil {
 		return err
 	}
-	if form.ContentType == "" {
-		form.ContentType = "application/json"
-	}
+	form.ContentType = cmp.Or(form.ContentType, "application/json")
 	start := time.Now()
 	ctx, stop := context.WithCancel(ctx)
 	defer stop()
@@ -145,7 +137,7 @@ func (a *app) sendLines(ctx context.Context, cl *client.Client, topic string, o 
 	defer s.mu.Unlock()
 	s.sum.Unsent = s.sum.Lines - s.sum.Sent - s.sum.Refused
 	s.sum.Seconds = time.Since(start).Seconds()
-	if err := a.Print(s.sum, s.sum.text); err != nil {
+	if err := a.Printf(s.sum, "%s\n", s.sum.text()); err != nil {
 		return err
 	}
 	if err := cmp.Or(s.failure, context.Cause(ctx)); err != nil {
@@ -456,26 +448,19 @@ func (s *lineSender) giveUp(ctx context.Context, batch []line, err error) {
 // progress shows on stderr how far it is: on a terminal in one line that is written over, else every few seconds.
 func (s *lineSender) progress(start time.Time) (end func()) {
 	every, format, last := 5*time.Second, "%d messages sent, %.0f a second\n", ""
-	if f, ok := s.app.Err.(*os.File); ok && term.IsTerminal(int(f.Fd())) {
+	if cli.IsTerminal(s.app.Err) {
 		every, format, last = 200*time.Millisecond, "\r%d messages sent, %.0f a second ", "\r\x1b[K"
 	}
-	done, ended := make(chan struct{}), make(chan struct{})
-	go func() {
-		defer close(ended)
-		tick := time.NewTicker(every)
-		defer tick.Stop()
-		for {
-			select {
-			case <-tick.C:
-				s.mu.Lock()
-				n := s.sum.Sent
-				s.mu.Unlock()
-				fmt.Fprintf(s.app.Err, format, n, float64(n)/time.Since(start).Seconds())
-			case <-done:
-				fmt.Fprint(s.app.Err, last)
-				return
-			}
+	ctx, cancel := context.WithCancel(context.Background())
+	var showing sync.WaitGroup
+	showing.Go(func() {
+		for cli.Pause(ctx, every) {
+			s.mu.Lock()
+			n := s.sum.Sent
+			s.mu.Unlock()
+			fmt.Fprintf(s.app.Err, format, n, float64(n)/time.Since(start).Seconds())
 		}
-	}()
-	return func() { close(done); <-ended }
+		fmt.Fprint(s.app.Err, last)
+	})
+	return func() { cancel(); showing.Wait() }
 }

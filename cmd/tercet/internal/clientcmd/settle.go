@@ -2,9 +2,7 @@ package clientcmd
 
 import (
 	"context"
-	"errors"
 	"fmt"
-	"io"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -26,22 +24,16 @@ func (a *app) settleEach(receipts []string, done string, settle func(receipt str
 	var failure error
 	for _, receipt := range receipts {
 		err := settle(receipt)
-		doc := settled{ReceiptHandle: receipt, OK: err == nil}
+		doc, text := settled{ReceiptHandle: receipt, OK: err == nil}, done+"\n"
 		if err != nil {
-			doc.Error = err.Error()
+			doc.Error, text = err.Error(), ""
 			if failure == nil {
 				failure = err
 			} else {
 				a.Note("tercet: %s", cli.Describe(err))
 			}
 		}
-		if err := a.Print(doc, func(w io.Writer) error {
-			if !doc.OK {
-				return nil
-			}
-			_, err := fmt.Fprintln(w, done)
-			return err
-		}); err != nil {
+		if err := a.Printf(doc, "%s", text); err != nil {
 			return err
 		}
 	}
@@ -124,8 +116,8 @@ outlast the message's retention.`,
 			if lease < time.Second || lease > limits.VisibilityMax {
 				return cli.Usage(fmt.Errorf("--lease %s: want 1s to %s", lease, limits.VisibilityMax))
 			}
-			if err := errors.Join(cli.WholeSeconds("--lease", lease)); err != nil {
-				return cli.Usage(err)
+			if err := cli.WholeSeconds("--lease", lease); err != nil {
+				return err
 			}
 			return a.settleEach(args[1:], fmt.Sprintf("leased for %s from now", lease), func(receipt string) error {
 				return cl.Extend(ctx, args[0], group, receipt, lease)

@@ -1,6 +1,7 @@
 package clientcmd
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -32,8 +33,6 @@ consumer group. See docs/push.md.`,
 			tercet subscription create orders --group billing --url https://app.example.com/api/queues/billing
 			tercet subscription list
 			tercet subscription show sub_abc`),
-		Args: cobra.NoArgs,
-		RunE: func(cmd *cobra.Command, _ []string) error { return cmd.Help() },
 	}
 	cmd.AddCommand(a.subscriptionCreate(), a.subscriptionList(), a.subscriptionShow(), a.subscriptionDelete(), a.subscriptionRotate(), a.subscriptionDrain())
 	return cmd
@@ -126,16 +125,11 @@ only once. Your own secrets are read from files, to keep them out of the shell's
 			if err != nil {
 				return err
 			}
-			return a.Print(settings.Subscription(&out), func(w io.Writer) error {
-				if _, err := fmt.Fprintf(w, "%s %s\n", out.ID, out.Change); err != nil {
-					return err
-				}
-				if out.Secret != "" {
-					_, err := fmt.Fprintf(w, "secret %s (shown only now)\n", out.Secret)
-					return err
-				}
-				return nil
-			})
+			text := out.ID + " " + out.Change
+			if out.Secret != "" {
+				text += "\nsecret " + out.Secret + " (shown only now)"
+			}
+			return a.Printf(settings.Subscription(&out), "%s\n", text)
 		}),
 	}
 	c.Register(cmd)
@@ -162,16 +156,11 @@ only once. Your own secrets are read from files, to keep them out of the shell's
 }
 
 func (a *app) subscriptionList() *cobra.Command {
-	var c cli.Connection
-	cmd := &cobra.Command{
-		Use:   "list",
-		Short: "List subscriptions and the state of their endpoints",
-		Example: cli.Examples(`
+	return a.verb("list", "List subscriptions and the state of their endpoints", "", `
 			tercet subscription list
 			tercet subscription list -o json | jq -r 'select(.state.breaker=="open") | .url'
-			tercet subscription list -o json | jq -r 'select(.source=="dev") | .id'`),
-		Args: cobra.NoArgs,
-		RunE: a.WithClient(&c, func(ctx context.Context, cl *client.Client, _ []string) error {
+			tercet subscription list -o json | jq -r 'select(.source=="dev") | .id'`, cobra.NoArgs, nil,
+		func(ctx context.Context, cl *client.Client, _ []string) error {
 			all, err := cl.Subscriptions(ctx)
 			if err != nil {
 				return err
@@ -197,39 +186,23 @@ func (a *app) subscriptionList() *cobra.Command {
 				rows = append(rows, []string{s.ID, s.Topic, s.ConsumerGroup, orDash(s.DeploymentID), state, inflight, failed, s.URL})
 			}
 			return cli.Table(a.Out, rows)
-		}),
-	}
-	c.Register(cmd)
-	return cmd
+		})
 }
 
-func orDash(s string) string {
-	if s == "" {
-		return "-"
-	}
-	return s
-}
+func orDash(s string) string { return cmp.Or(s, "-") }
 
 func (a *app) subscriptionShow() *cobra.Command {
-	var c cli.Connection
-	cmd := &cobra.Command{
-		Use:   "show ID",
-		Short: "Show one subscription: its settings, and the state of its endpoint",
-		Example: cli.Examples(`
+	return a.verb("show ID", "Show one subscription: its settings, and the state of its endpoint", "", `
 			tercet subscription show sub_abc
 			tercet subscription show sub_abc -o json | jq .state
-			tercet subscription show sub_abc --server https://queue.example.com:7300`),
-		Args: cobra.ExactArgs(1),
-		RunE: a.WithClient(&c, func(ctx context.Context, cl *client.Client, args []string) error {
+			tercet subscription show sub_abc --server https://queue.example.com:7300`, cobra.ExactArgs(1), nil,
+		func(ctx context.Context, cl *client.Client, args []string) error {
 			s, err := cl.Subscription(ctx, args[0])
 			if err != nil {
 				return err
 			}
 			return a.Print(settings.Subscription(&s), func(w io.Writer) error { return showSubscription(w, &s) })
-		}),
-	}
-	c.Register(cmd)
-	return cmd
+		})
 }
 
 func showSubscription(w io.Writer, s *wire.Subscription) error {
@@ -305,18 +278,12 @@ func bound(v *int64) string {
 }
 
 func (a *app) subscriptionDelete() *cobra.Command {
-	var c cli.Connection
-	cmd := &cobra.Command{
-		Use:   "delete ID...",
-		Short: "Delete subscriptions",
-		Long: `Deletes subscriptions. Their consumer groups remain, so a subscription that is created again resumes
-where this one stopped.`,
-		Example: cli.Examples(`
+	return a.verb("delete ID...", "Delete subscriptions", `Deletes subscriptions. Their consumer groups remain, so a subscription that is created again resumes
+where this one stopped.`, `
 			tercet subscription delete sub_abc
 			tercet subscription delete sub_abc sub_def
-			tercet subscription list -o json | jq -r 'select(.deploymentId=="dpl_1") | .id' | xargs tercet subscription delete`),
-		Args: cobra.MinimumNArgs(1),
-		RunE: a.WithClient(&c, func(ctx context.Context, cl *client.Client, args []string) error {
+			tercet subscription list -o json | jq -r 'select(.deploymentId=="dpl_1") | .id' | xargs tercet subscription delete`, cobra.MinimumNArgs(1), nil,
+		func(ctx context.Context, cl *client.Client, args []string) error {
 			for _, id := range args {
 				if err := cl.DeleteSubscription(ctx, id); err != nil {
 					return err
@@ -324,10 +291,7 @@ where this one stopped.`,
 				a.Note("deleted %s", id)
 			}
 			return nil
-		}),
-	}
-	c.Register(cmd)
-	return cmd
+		})
 }
 
 func (a *app) subscriptionRotate() *cobra.Command {
@@ -361,10 +325,7 @@ secrets, so you can update the endpoint without failures.`,
 			if err != nil {
 				return err
 			}
-			return a.Print(settings.Subscription(&out), func(w io.Writer) error {
-				_, err := fmt.Fprintln(w, out.Secret)
-				return err
-			})
+			return a.Printf(settings.Subscription(&out), "%s\n", out.Secret)
 		}),
 	}
 	c.Register(cmd)
@@ -392,33 +353,31 @@ nothing publishes to it and none remain.`,
 		Args: cobra.ExactArgs(1),
 		RunE: a.WithClient(&c, func(ctx context.Context, cl *client.Client, args []string) error {
 			until := time.Now().Add(wait)
-			for {
-				d, err := cl.DrainDeployment(ctx, args[0])
-				if err != nil {
-					return err
+			d, err := cl.DrainDeployment(ctx, args[0])
+			for err == nil && !d.Drained && time.Now().Before(until) {
+				if !cli.Pause(ctx, time.Second) {
+					return context.Cause(ctx)
 				}
-				if !d.Drained && time.Now().Before(until) {
-					if !cli.Pause(ctx, time.Second) {
-						return context.Cause(ctx)
-					}
-					continue
-				}
-				err = a.Print(d, func(w io.Writer) error {
-					if d.Drained {
-						_, err := fmt.Fprintln(w, "nothing is left")
-						return err
-					}
-					rows := [][]string{{"TOPIC", "GROUP", "DELAYED", "NEVER DELIVERED", "NOT ACKNOWLEDGED"}}
-					for _, g := range d.Groups {
-						rows = append(rows, []string{g.Topic, g.ConsumerGroup, strconv.FormatUint(g.Delayed, 10), strconv.FormatUint(g.Ready, 10), strconv.FormatUint(g.Unsettled, 10)})
-					}
-					return cli.Table(w, rows)
-				})
-				if err == nil && !d.Drained {
-					err = cli.WithExit(cli.ExitPrecondition, errNotDrained)
-				}
+				d, err = cl.DrainDeployment(ctx, args[0])
+			}
+			if err != nil {
 				return err
 			}
+			err = a.Print(d, func(w io.Writer) error {
+				if d.Drained {
+					_, err := fmt.Fprintln(w, "nothing is left")
+					return err
+				}
+				rows := [][]string{{"TOPIC", "GROUP", "DELAYED", "NEVER DELIVERED", "NOT ACKNOWLEDGED"}}
+				for _, g := range d.Groups {
+					rows = append(rows, []string{g.Topic, g.ConsumerGroup, strconv.FormatUint(g.Delayed, 10), strconv.FormatUint(g.Ready, 10), strconv.FormatUint(g.Unsettled, 10)})
+				}
+				return cli.Table(w, rows)
+			})
+			if err == nil && !d.Drained {
+				err = cli.WithExit(cli.ExitPrecondition, errNotDrained)
+			}
+			return err
 		}),
 	}
 	c.Register(cmd)

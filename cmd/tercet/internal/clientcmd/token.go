@@ -26,8 +26,6 @@ func (a *app) tokenCommand() *cobra.Command {
 			tercet token create root --scope admin,publish,receive
 			tercet token list
 			tercet token revoke shop`),
-		Args: cobra.NoArgs,
-		RunE: func(cmd *cobra.Command, _ []string) error { return cmd.Help() },
 	}
 	cmd.AddCommand(a.tokenCreateCommand(), a.tokenListCommand(), a.tokenRevokeCommand())
 	return cmd
@@ -116,16 +114,11 @@ the old one.`,
 }
 
 func (a *app) tokenListCommand() *cobra.Command {
-	var c cli.Connection
-	cmd := &cobra.Command{
-		Use:   "list",
-		Short: "List tokens and what they may do",
-		Example: cli.Examples(`
+	return a.verb("list", "List tokens and what they may do", "", `
 			tercet token list
 			tercet token list --server http://127.0.0.1:7301
-			tercet token list -o json | jq -r '.tokens[].name'`),
-		Args: cobra.NoArgs,
-		RunE: a.WithClient(&c, func(ctx context.Context, cl *client.Client, _ []string) error {
+			tercet token list -o json | jq -r '.tokens[].name'`, cobra.NoArgs, nil,
+		func(ctx context.Context, cl *client.Client, _ []string) error {
 			list, err := cl.Tokens(ctx)
 			if err != nil {
 				return err
@@ -145,10 +138,7 @@ func (a *app) tokenListCommand() *cobra.Command {
 				}
 				return cli.Table(w, rows)
 			})
-		}),
-	}
-	c.Register(cmd)
-	return cmd
+		})
 }
 
 // limitsOf says what a node allows a token.
@@ -184,13 +174,7 @@ authentication off.`,
 			tercet token revoke root --open`),
 		Args: cobra.MinimumNArgs(1),
 		RunE: a.WithClient(&c, func(ctx context.Context, cl *client.Client, args []string) error {
-			var failure error
-			for _, name := range args {
-				if err := cl.RevokeToken(ctx, name, open); err != nil {
-					failure = errors.Join(failure, fmt.Errorf("%s: %w", name, err))
-				}
-			}
-			return failure
+			return eachOf(args, func(name string) error { return cl.RevokeToken(ctx, name, open) })
 		}),
 	}
 	c.Register(cmd)

@@ -3,7 +3,6 @@ package clientcmd
 import (
 	"context"
 	"crypto/sha256"
-	"errors"
 	"fmt"
 	"io"
 	"strings"
@@ -24,8 +23,6 @@ func (a *app) userCommand() *cobra.Command {
 			tercet user set alice on '~orders:*' +@stream --password-file ./alice.password
 			tercet user list
 			tercet user show alice`),
-		Args: cobra.NoArgs,
-		RunE: func(cmd *cobra.Command, _ []string) error { return cmd.Help() },
 	}
 	cmd.AddCommand(a.userSetCommand(), a.userListCommand(), a.userShowCommand(), a.userDeleteCommand())
 	return cmd
@@ -56,11 +53,7 @@ Adding users does not turn off access without a password; "tercet user set defau
 				}
 				rules = append(rules, fmt.Sprintf("#%x", sha256.Sum256([]byte(password))))
 			}
-			u, err := cl.SetUser(ctx, args[0], rules)
-			if err != nil {
-				return err
-			}
-			return a.printUser(u)
+			return a.printUser(cl.SetUser(ctx, args[0], rules))
 		}),
 	}
 	c.Register(cmd)
@@ -68,24 +61,20 @@ Adding users does not turn off access without a password; "tercet user set defau
 	return cmd
 }
 
-func (a *app) printUser(u wire.ACLUser) error {
-	return a.Print(u, func(w io.Writer) error {
-		_, err := fmt.Fprintln(w, strings.Join(u.Rules, " "))
+// printUser prints the result of a request for a user.
+func (a *app) printUser(u wire.ACLUser, err error) error {
+	if err != nil {
 		return err
-	})
+	}
+	return a.Printf(u, "%s\n", strings.Join(u.Rules, " "))
 }
 
 func (a *app) userListCommand() *cobra.Command {
-	var c cli.Connection
-	cmd := &cobra.Command{
-		Use:   "list",
-		Short: "List the users of the Valkey port",
-		Example: cli.Examples(`
+	return a.verb("list", "List the users of the Valkey port", "", `
 			tercet user list
 			tercet user list --server http://127.0.0.1:7301
-			tercet user list -o json | jq -r '.users[].name'`),
-		Args: cobra.NoArgs,
-		RunE: a.WithClient(&c, func(ctx context.Context, cl *client.Client, _ []string) error {
+			tercet user list -o json | jq -r '.users[].name'`, cobra.NoArgs, nil,
+		func(ctx context.Context, cl *client.Client, _ []string) error {
 			list, err := cl.Users(ctx)
 			if err != nil {
 				return err
@@ -101,56 +90,26 @@ func (a *app) userListCommand() *cobra.Command {
 				}
 				return cli.Table(w, rows)
 			})
-		}),
-	}
-	c.Register(cmd)
-	return cmd
+		})
 }
 
 func (a *app) userShowCommand() *cobra.Command {
-	var c cli.Connection
-	cmd := &cobra.Command{
-		Use:   "show NAME",
-		Short: "Show a user's rules",
-		Example: cli.Examples(`
+	return a.verb("show NAME", "Show a user's rules", "", `
 			tercet user show alice
 			tercet user show alice -o json
-			tercet user show default --server http://127.0.0.1:7301`),
-		Args: cobra.ExactArgs(1),
-		RunE: a.WithClient(&c, func(ctx context.Context, cl *client.Client, args []string) error {
-			u, err := cl.User(ctx, args[0])
-			if err != nil {
-				return err
-			}
-			return a.printUser(u)
-		}),
-	}
-	c.Register(cmd)
-	return cmd
+			tercet user show default --server http://127.0.0.1:7301`, cobra.ExactArgs(1), nil,
+		func(ctx context.Context, cl *client.Client, args []string) error {
+			return a.printUser(cl.User(ctx, args[0]))
+		})
 }
 
 func (a *app) userDeleteCommand() *cobra.Command {
-	var c cli.Connection
-	cmd := &cobra.Command{
-		Use:   "delete NAME...",
-		Short: "Delete users",
-		Long: `Deletes users and disconnects their clients. The default user cannot be deleted; disable it with "tercet
-user set default off".`,
-		Example: cli.Examples(`
+	return a.verb("delete NAME...", "Delete users", `Deletes users and disconnects their clients. The default user cannot be deleted; disable it with "tercet
+user set default off".`, `
 			tercet user delete alice
 			tercet user delete alice bob
-			tercet user delete alice --server http://127.0.0.1:7301`),
-		Args: cobra.MinimumNArgs(1),
-		RunE: a.WithClient(&c, func(ctx context.Context, cl *client.Client, args []string) error {
-			var failure error
-			for _, name := range args {
-				if err := cl.DeleteUser(ctx, name); err != nil {
-					failure = errors.Join(failure, fmt.Errorf("%s: %w", name, err))
-				}
-			}
-			return failure
-		}),
-	}
-	c.Register(cmd)
-	return cmd
+			tercet user delete alice --server http://127.0.0.1:7301`, cobra.MinimumNArgs(1), nil,
+		func(ctx context.Context, cl *client.Client, args []string) error {
+			return eachOf(args, func(name string) error { return cl.DeleteUser(ctx, name) })
+		})
 }
