@@ -1,7 +1,6 @@
 package bench
 
 import (
-	"bufio"
 	"bytes"
 	"context"
 	"errors"
@@ -9,8 +8,8 @@ import (
 	"io"
 	"net"
 	"net/http"
+	"slices"
 	"strconv"
-	"sync/atomic"
 	"time"
 
 	"tercet.dev/tercet/internal/errs"
@@ -20,33 +19,20 @@ import (
 // requests and parses responses in place, without allocating. It understands only what Tercet's server sends, and returns an error for
 // anything else.
 type conn struct {
-	addrs   []string
-	at      int // index of the current address
-	timeout time.Duration
-	used    time.Time // when the last request began
-
-	c    net.Conn
-	open atomic.Pointer[net.Conn] // the open connection, for other goroutines to interrupt
-	// bound is the context whose cancellation interrupts requests. All requests of a benchmark run share one context, so the
-	// cancellation callback is registered only once.
-	bound  context.Context
-	unbind func() bool
-	r      *bufio.Reader
-	body   []byte // the last response's body; the buffer is reused
+	socket
+	used time.Time // when the last request began
+	body []byte    // the last response's body; the buffer is reused
 	// pieces and out are reusable buffers for the vectored write of a request.
 	pieces [2][]byte
 	out    net.Buffers
 }
-
-// dialTimeout bounds one attempt to connect.
-const dialTimeout = time.Second
 
 // idleMax is the longest idle time after which a connection is still reused. The server closes it after two idle minutes.
 const idleMax = time.Minute
 
 // newConn returns a client that connects lazily to addrs[first], and moves to the next address after a failure.
 func newConn(addrs []string, first int, timeout time.Duration) *conn {
-	return &conn{addrs: addrs, at: first % len(addrs), timeout: timeout, r: bufio.NewReaderSize(nil, 16<<10)}
+	return &conn{socket: newSocket(addrs, first, timeout, 16<<10)}
 }
 
 // response is a parsed HTTP response.
@@ -58,78 +44,14 @@ type response struct {
 	body []byte
 }
 
-// interrupt makes a blocked request return at once. Any goroutine may call it.
-func (c *conn) interrupt() {
-	if open := c.open.Load(); open != nil {
-		_ = (*open).SetDeadline(time.Unix(1, 0)) // fails only if the connection is already closed
-	}
-}
-
-// bind arranges for a blocked request to be interrupted when ctx is cancelled.
-func (c *conn) bind(ctx context.Context) {
-	if c.bound == ctx {
-		return
-	}
-	if c.unbind != nil {
-		c.unbind()
-	}
-	c.bound, c.unbind = ctx, context.AfterFunc(ctx, c.interrupt)
-}
-
-// Close closes the connection and unregisters its context's cancellation callback.
-func (c *conn) Close() error {
-	if c.unbind != nil {
-		c.unbind()
-	}
-	return c.disconnect()
-}
-
-// disconnect closes the connection. The next request makes a new one.
-func (c *conn) disconnect() error {
-	c.open.Store(nil)
-	if c.c == nil {
-		return nil
-	}
-	err := c.c.Close()
-	c.c = nil
-	return err
-}
-
-// connect dials the current address unless a connection is open.
-func (c *conn) connect(ctx context.Context) error {
-	if c.c != nil {
-		return nil
-	}
-	dialer := net.Dialer{Timeout: dialTimeout}
-	nc, err := dialer.DialContext(ctx, "tcp", c.addrs[c.at])
-	if err != nil {
-		c.at = (c.at + 1) % len(c.addrs)
-		// The dial failed, so return a retryable error: nothing was sent.
-		return errs.Of(errs.NotLeader).With(err)
-	}
-	c.c = nc
-	c.open.Store(&nc)
-	c.r.Reset(nc)
-	return nil
-}
-
 // do sends a request, given as head and optional body, and reads the response. After an I/O error the outcome is unknown: the connection is
 // closed, and the next request uses the next address.
 func (c *conn) do(ctx context.Context, head, body []byte) (response, error) {
-	c.bind(ctx)
 	if time.Since(c.used) > idleMax {
 		_ = c.disconnect() // ignore the close error: no request is in flight
 	}
-	if err := c.connect(ctx); err != nil {
-		return response{}, err
-	}
 	c.used = time.Now()
-	if err := c.c.SetDeadline(c.used.Add(c.timeout)); err != nil {
-		c.nextAddr()
-		return response{}, errs.Of(errs.NotLeader).With(err) // nothing was sent
-	}
-	// Check ctx only now: a cancellation interrupts requests by setting a past deadline, which SetDeadline above may have overwritten.
-	if err := ctx.Err(); err != nil {
+	if err := c.beginRequest(ctx); err != nil {
 		return response{}, err
 	}
 	a, again, err := c.exchange(head, body)
@@ -141,12 +63,6 @@ func (c *conn) do(ctx context.Context, head, body []byte) (response, error) {
 		_ = c.disconnect() // ignore the close error: the whole response has been read
 	}
 	return a, nil
-}
-
-// nextAddr closes the connection and makes the next request go to the next address.
-func (c *conn) nextAddr() {
-	_ = c.disconnect() // ignore the error: the connection is being abandoned
-	c.at = (c.at + 1) % len(c.addrs)
 }
 
 // exchange writes a request and reads its response. again reports whether the connection can be reused.
@@ -218,21 +134,8 @@ func (c *conn) read() (a response, again bool, err error) {
 	return a, again, err
 }
 
-// equalFold reports whether b equals to, ignoring case. to must be in lower case.
-func equalFold(b []byte, to string) bool {
-	if len(b) != len(to) {
-		return false
-	}
-	for i, x := range b {
-		if 'A' <= x && x <= 'Z' {
-			x += 'a' - 'A'
-		}
-		if x != to[i] {
-			return false
-		}
-	}
-	return true
-}
+// equalFold reports whether b equals s, ignoring case.
+func equalFold(b []byte, s string) bool { return bytes.EqualFold(b, []byte(s)) }
 
 // line reads one line without its line ending. The result is valid until the next read.
 func (c *conn) line() ([]byte, error) {
@@ -240,11 +143,7 @@ func (c *conn) line() ([]byte, error) {
 	if err != nil {
 		return nil, err
 	}
-	line = line[:len(line)-1]
-	if n := len(line); n > 0 && line[n-1] == '\r' {
-		line = line[:n-1]
-	}
-	return line, nil
+	return bytes.TrimSuffix(line[:len(line)-1], []byte("\r")), nil
 }
 
 // responseBytesMax limits the size of a response.
@@ -256,10 +155,7 @@ func (c *conn) append(n int64) error {
 	if n > responseBytesMax-int64(have) {
 		return fmt.Errorf("response is larger than %d bytes", int64(responseBytesMax))
 	}
-	if need := have + int(n); cap(c.body) < need {
-		c.body = append(make([]byte, 0, max(need, 2*cap(c.body))), c.body...)
-	}
-	c.body = c.body[:have+int(n)]
+	c.body = slices.Grow(c.body, int(n))[:have+int(n)]
 	_, err := io.ReadFull(c.r, c.body[have:])
 	return err
 }
@@ -292,12 +188,7 @@ func (c *conn) chunks() error {
 
 // failure converts an error response to an error.
 func (a response) failure() error {
-	code := errs.Internal
-	if name := stringMember(a.body, "code"); name != "" {
-		if known, ok := errs.ByName(name); ok {
-			code = known
-		}
-	}
+	code, _ := errs.ByName(stringMember(a.body, "code")) // Internal for an unknown name
 	return errs.New(code, "status %d: %.200s", a.status, a.body)
 }
 

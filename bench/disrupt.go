@@ -1,6 +1,7 @@
 package bench
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -305,20 +306,16 @@ func account(ctx context.Context, s *Subject, w Workload, group string, ledger *
 // stateHashes polls all nodes until they report the same applied index, and returns their state hashes.
 func (s *Subject) stateHashes(ctx context.Context) (hashes map[string]string, equal bool) {
 	for range 1000 {
-		nodes := map[string]wire.Node{}
+		hashes = map[string]string{}
+		indexes, values := map[uint64]bool{}, map[string]bool{}
 		for _, n := range s.Nodes {
 			var doc wire.Node
 			if err := getJSON(ctx, n.HTTP, "/v1/node", &doc); err == nil {
-				nodes[n.ID] = doc
+				hashes[n.ID] = fmt.Sprintf("%s at %d", doc.StateHash, doc.AppliedIndex)
+				indexes[doc.AppliedIndex], values[doc.StateHash] = true, true
 			}
 		}
-		hashes = map[string]string{}
-		indexes, values := map[uint64]bool{}, map[string]bool{}
-		for id, doc := range nodes {
-			hashes[id] = fmt.Sprintf("%s at %d", doc.StateHash, doc.AppliedIndex)
-			indexes[doc.AppliedIndex], values[doc.StateHash] = true, true
-		}
-		if len(nodes) == len(s.Nodes) && len(indexes) == 1 {
+		if len(hashes) == len(s.Nodes) && len(indexes) == 1 {
 			return hashes, len(values) == 1
 		}
 		pause(ctx, 100*time.Millisecond)
@@ -335,12 +332,7 @@ func (r *DisruptReport) Text(w io.Writer) error {
 	row("gap", "%d ms without an acknowledgement by the other servers (before it %d ms)", r.Gap.Milliseconds(),
 		r.GapBefore.Milliseconds())
 	row("longest", "%d ms for one publish through them", r.Longest.Milliseconds())
-	none := func(failed map[string]int64) string {
-		if len(failed) == 0 {
-			return "none"
-		}
-		return failuresText(failed)
-	}
+	none := func(failed map[string]int64) string { return cmp.Or(failuresText(failed), "none") }
 	row("failed", "through the other servers: %s; through the victim: %s", none(r.Failed), none(r.FailedVictim))
 	if r.InSyncAgain >= 0 {
 		row("in sync", "all zones, %s after the load ended", r.InSyncAgain.Round(time.Millisecond))

@@ -45,20 +45,15 @@ func Listen(addr string, node Node) (*Endpoint, error) {
 	mux.HandleFunc("GET /debug/pprof/trace", pprof.Trace)
 	// Block and mutex profiling have a cost, so they are turned on only on request.
 	mux.HandleFunc("POST /debug/contention", func(_ http.ResponseWriter, r *http.Request) {
-		on := r.URL.Query().Get("on") == "true"
 		rate, fraction := 0, 0
-		if on {
+		if r.URL.Query().Get("on") == "true" {
 			rate, fraction = 10_000, 10
 		}
 		runtime.SetBlockProfileRate(rate)
 		runtime.SetMutexProfileFraction(fraction)
 	})
 	e.server = http.Server{Handler: mux, ReadHeaderTimeout: 5 * time.Second}
-	e.served.Add(1)
-	go func() {
-		defer e.served.Done()
-		_ = e.server.Serve(l) // Serve returns when Close is called
-	}()
+	e.served.Go(func() { _ = e.server.Serve(l) }) // Serve returns when Close is called
 	return e, nil
 }
 

@@ -2,6 +2,7 @@ package bench
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -37,9 +38,7 @@ func (d *HTTPDriver) Prepare() error {
 	if len(d.Addrs) == 0 {
 		return errors.New("no server address")
 	}
-	if d.Timeout == 0 {
-		d.Timeout = 30 * time.Second
-	}
+	d.Timeout = cmp.Or(d.Timeout, 30*time.Second)
 	if d.Workload.Publishers > 0 {
 		d.requests = prepare(d.Workload, d.request)
 	}
@@ -185,13 +184,9 @@ func (c *httpConsumer) Receive(ctx context.Context) (int, error) {
 
 // headLine returns the value of the named header in a message's header block, or nil.
 func headLine(head []byte, name string) []byte {
-	for len(head) > 0 {
-		var line []byte
-		line, head, _ = bytes.Cut(head, []byte{'\n'})
-		if value, ok := bytes.CutPrefix(line, []byte(name)); ok {
-			if value, ok := bytes.CutPrefix(value, []byte(": ")); ok {
-				return value
-			}
+	for line := range bytes.SplitSeq(head, []byte("\n")) {
+		if key, value, ok := bytes.Cut(line, []byte(": ")); ok && string(key) == name {
+			return value
 		}
 	}
 	return nil

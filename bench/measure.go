@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"sync"
 	"time"
 
 	"tercet.dev/tercet/wal/disk"
@@ -69,10 +70,7 @@ func Measure(ctx context.Context, s *Subject, p Plan) (*Report, error) {
 		return nil, fmt.Errorf("the leader %s is not among the given servers", cluster.Leader)
 	}
 	r.Leader, r.Durability, r.InSync = cluster.Leader, cluster.Durability, cluster.InSync
-	if len(cluster.Nodes) > 0 {
-		r.Nodes = len(cluster.Nodes)
-	}
-	probes := prober{dir: s.Dir, delay: s.Delay, duration: p.Probe, report: r}
+	r.Nodes = len(cluster.Nodes)
 	if s.Dir != "" {
 		if err := Fits(s.Dir, p.Workload, len(s.Nodes)); err != nil {
 			return nil, err
@@ -80,14 +78,14 @@ func Measure(ctx context.Context, s *Subject, p Plan) (*Report, error) {
 	}
 	// Measure the fsync time of a one-block write. The write-ahead log pads each write to a block, so a single publisher sees this
 	// time.
-	if err := probes.run(ctx, disk.BlockSize, 1); err != nil {
+	if err := r.probe(ctx, s, p.Probe, disk.BlockSize, 1); err != nil {
 		return nil, err
 	}
 	if err := r.load(ctx, s, p, leader); err != nil {
 		return nil, err
 	}
 	if size := r.SyncBytes; size > 0 {
-		if err := errors.Join(probes.run(ctx, size, 1), probes.run(ctx, size, 3)); err != nil {
+		if err := errors.Join(r.probe(ctx, s, p.Probe, size, 1), r.probe(ctx, s, p.Probe, size, 3)); err != nil {
 			return nil, err
 		}
 	}
@@ -100,9 +98,8 @@ func (r *Report) load(ctx context.Context, s *Subject, p Plan, leader SubjectNod
 	var (
 		before, after map[string]Counters
 		meter         *Meter
-		during        = make(chan struct{})
+		during        sync.WaitGroup
 	)
-	close(during)
 	hooks := Hooks{
 		Progress: p.Progress,
 		Begin: func() {
@@ -112,8 +109,7 @@ func (r *Report) load(ctx context.Context, s *Subject, p Plan, leader SubjectNod
 				meter, _ = StartMeter(s.Pids())
 			}
 			if p.During != nil {
-				during = make(chan struct{})
-				go func() { defer close(during); p.During(ctx, s, leader.ID) }()
+				during.Go(func() { p.During(ctx, s, leader.ID) })
 			}
 		},
 		End: func() {
@@ -152,7 +148,7 @@ func (r *Report) load(ctx context.Context, s *Subject, p Plan, leader SubjectNod
 		}
 		r.Result, err = RunRemote(ctx, leader.Endpoint, p.Workload, hooks)
 	}
-	<-during
+	during.Wait()
 	if err != nil {
 		return err
 	}
@@ -174,26 +170,15 @@ func runPrepared(ctx context.Context, w Workload, d interface {
 	return Run(ctx, w, d, hooks)
 }
 
-// prober measures the disk's fsync latency and adds the results to a report.
-type prober struct {
-	dir      string
-	delay    time.Duration
-	duration time.Duration
-	report   *Report
-}
-
-// run measures the disk's fsync latency and appends the result to the report. Like the write-ahead log, it overwrites preallocated
-// blocks, with direct I/O if possible.
-func (p *prober) run(ctx context.Context, size int64, streams int) error {
-	if p.dir == "" || p.duration <= 0 {
+// probe measures the disk's fsync latency for the duration d and appends the result to the report. Like the write-ahead log, it
+// overwrites preallocated blocks, with direct I/O if possible.
+func (r *Report) probe(ctx context.Context, s *Subject, d time.Duration, size int64, streams int) error {
+	if s.Dir == "" || d <= 0 {
 		return nil
 	}
-	probe, err := Probe(ctx, ProbeOptions{
-		Dir: p.dir, Direct: DirectWorks(p.dir), Prefilled: true, Size: size, Streams: streams,
-		Duration: p.duration, Delay: p.delay,
-	})
+	result, err := Probe(ctx, ProbeOptions{Dir: s.Dir, Direct: DirectWorks(s.Dir), Prefilled: true, Size: size, Streams: streams, Duration: d, Delay: s.Delay})
 	if err == nil {
-		p.report.Probes = append(p.report.Probes, probe)
+		r.Probes = append(r.Probes, result)
 	}
 	return err
 }

@@ -2,6 +2,7 @@ package bench
 
 import (
 	"bytes"
+	"encoding/binary"
 	"fmt"
 	"math/rand/v2"
 	"sync"
@@ -20,9 +21,7 @@ type bodies struct{ r *rand.ChaCha8 }
 
 func newBodies(seed uint64) *bodies {
 	var key [32]byte
-	for i := range 8 {
-		key[i] = byte(seed >> (8 * i))
-	}
+	binary.LittleEndian.PutUint64(key[:], seed)
 	return &bodies{r: rand.NewChaCha8(key)}
 }
 

@@ -107,19 +107,14 @@ func Probe(ctx context.Context, o ProbeOptions) (ProbeResult, error) {
 	}
 
 	hist := NewHistogram()
-	counts := make([]int64, r.Streams)
 	before, err := ReadProcess(os.Getpid())
 	if err != nil {
 		return r, err
 	}
 	start := time.Now()
 	group, ctx := errgroup.WithContext(ctx)
-	for i, f := range files {
-		group.Go(func() error {
-			n, err := probeStream(ctx, f, body, span, start.Add(o.Duration), o.Prefilled, hist)
-			counts[i] = n
-			return err
-		})
+	for _, f := range files {
+		group.Go(func() error { return probeStream(ctx, f, body, span, start.Add(o.Duration), o.Prefilled, hist) })
 	}
 	if err := group.Wait(); err != nil {
 		return r, err
@@ -129,12 +124,8 @@ func Probe(ctx context.Context, o ProbeOptions) (ProbeResult, error) {
 	if err != nil {
 		return r, err
 	}
-	var syncs int64
-	for _, n := range counts {
-		syncs += n
-	}
 	r.Sync = hist.Percentiles()
-	if syncs > 0 {
+	if syncs := r.Sync.Count; syncs > 0 {
 		r.SyncsPerSecond = float64(syncs) / float64(r.Streams) / elapsed
 		r.BytesPerSecond = r.SyncsPerSecond * float64(size)
 		r.CPUPerSync = float64(after.Sub(before).CPU().Microseconds()) / float64(syncs)
@@ -160,16 +151,16 @@ func prepareProbeFile(name string, body []byte, span int64, prefilled bool) erro
 }
 
 // probeStream writes and syncs one file until the deadline, and at least once.
-func probeStream(ctx context.Context, f disk.File, body []byte, span int64, deadline time.Time, wrap bool, hist *Histogram) (int64, error) {
+func probeStream(ctx context.Context, f disk.File, body []byte, span int64, deadline time.Time, wrap bool, hist *Histogram) error {
 	rec := recorder{to: hist}
 	defer rec.flush()
 	var n, off int64
 	for at := time.Now(); (n == 0 || at.Before(deadline)) && ctx.Err() == nil; n++ {
 		if _, err := f.WriteAt(body, off); err != nil {
-			return n, err
+			return err
 		}
 		if err := f.Sync(); err != nil {
-			return n, err
+			return err
 		}
 		now := time.Now()
 		rec.record(now.Sub(at))
@@ -179,7 +170,7 @@ func probeStream(ctx context.Context, f disk.File, body []byte, span int64, dead
 			off = 0
 		}
 	}
-	return n, ctx.Err()
+	return ctx.Err()
 }
 
 // QuickestSync returns the lowest median sync time among the results that wrote only one file.

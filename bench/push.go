@@ -1,7 +1,7 @@
 package bench
 
 import (
-	"bytes"
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -26,7 +26,7 @@ type PushDriver struct {
 
 	listener net.Listener
 	server   http.Server
-	served   chan struct{}
+	served   sync.WaitGroup
 	arrived  []chan pushed // one channel of pushed messages for each topic and consumer group
 	ids      []string      // IDs of the subscriptions
 }
@@ -58,18 +58,14 @@ func (d *PushDriver) Prepare() error {
 		mux.HandleFunc(fmt.Sprintf("POST /%d", i), func(rw http.ResponseWriter, r *http.Request) { take(rw, r, d.arrived[i]) })
 	}
 	d.server = http.Server{Handler: mux, ReadHeaderTimeout: 10 * time.Second}
-	d.served = make(chan struct{})
-	go func() {
-		defer close(d.served)
-		_ = d.server.Serve(d.listener) // Serve returns when Close is called
-	}()
+	d.served.Go(func() { _ = d.server.Serve(d.listener) }) // Serve returns when Close is called
 	for i := range d.arrived {
 		topic, group := w.Consumes(i)
-		var made wire.Subscription
-		err := d.admin(http.MethodPost, "/v1/subscriptions", wire.Subscription{
+		body, err := d.admin(http.MethodPost, "/v1/subscriptions", wire.Subscription{
 			Topic: topic, ConsumerGroup: group, URL: fmt.Sprintf("http://%s/%d", d.listener.Addr(), i), MaxConcurrency: d.Concurrency,
-		}, &made)
-		if err != nil {
+		})
+		var made wire.Subscription
+		if err := cmp.Or(err, json.Unmarshal(body, &made)); err != nil {
 			return err
 		}
 		d.ids = append(d.ids, made.ID)
@@ -97,52 +93,24 @@ func take(w http.ResponseWriter, r *http.Request, to chan<- pushed) {
 	}
 }
 
-// admin sends an administrative request to the first server.
-func (d *PushDriver) admin(method, path string, body, into any) error {
-	text, err := json.Marshal(body)
-	if err != nil {
-		return err
-	}
+// admin sends an administrative request to the first server, and returns the response's body.
+func (d *PushDriver) admin(method, path string, document any) ([]byte, error) {
 	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
 	defer cancel()
-	req, err := http.NewRequestWithContext(ctx, method, "http://"+d.Addrs[0]+path, bytes.NewReader(text))
-	if err != nil {
-		return err
-	}
-	req.Header.Set("Content-Type", wire.MediaJSON)
-	if d.Token != "" {
-		req.Header.Set("Authorization", "Bearer "+d.Token)
-	}
-	resp, err := (&http.Client{Transport: launch.Default.HTTP.Transport}).Do(req) // no timeout: an election may be under way
-	if err != nil {
-		return err
-	}
-	defer resp.Body.Close()
-	answer, err := io.ReadAll(io.LimitReader(resp.Body, 1<<16))
-	if err != nil {
-		return err
-	}
-	if resp.StatusCode/100 != 2 {
-		return fmt.Errorf("%s %s: %s: %.200s", method, path, resp.Status, answer)
-	}
-	if into == nil {
-		return nil
-	}
-	return json.Unmarshal(answer, into)
+	client := launch.Client{HTTP: launch.Patient.HTTP, Token: d.Token}
+	return client.Do(ctx, method, "http://"+d.Addrs[0]+path, document)
 }
 
 // Close deletes the subscriptions and stops the server.
 func (d *PushDriver) Close() error {
 	var failed error
 	for _, id := range d.ids {
-		if err := d.admin(http.MethodDelete, "/v1/subscriptions/"+id, nil, nil); err != nil {
+		if _, err := d.admin(http.MethodDelete, "/v1/subscriptions/"+id, nil); err != nil {
 			failed = err
 		}
 	}
-	if d.served != nil {
-		_ = d.server.Close() // the messages of aborted pushes are redelivered when their leases end
-		<-d.served
-	}
+	_ = d.server.Close() // the messages of aborted pushes are redelivered when their leases end
+	d.served.Wait()
 	return failed
 }
 
@@ -169,12 +137,10 @@ type pushConsumer struct {
 // Receive implements Consumer.
 func (c *pushConsumer) Receive(ctx context.Context) (int, error) {
 	c.leased = c.leased[:0]
-	timer := time.NewTimer(receiveWait)
-	defer timer.Stop()
 	select {
 	case p := <-c.arrived:
 		c.leased = append(c.leased, p)
-	case <-timer.C:
+	case <-time.After(receiveWait):
 		return 0, nil
 	case <-ctx.Done():
 		return 0, ctx.Err()

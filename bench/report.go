@@ -124,7 +124,7 @@ const crowded = 0.6
 
 // Text writes the report as text.
 func (r *Report) Text(w io.Writer) error {
-	b := newTable("")
+	b := newTable(r.Command)
 	row := b.row
 	r.heading(row)
 	if r.Workload.Publishers > 0 {
@@ -168,9 +168,6 @@ func (r *Report) Text(w io.Writer) error {
 }
 
 func (r *Report) heading(row func(name, format string, args ...any)) {
-	if r.Command != "" {
-		row("command", "%s", r.Command)
-	}
 	m, l := r.Machine, r.Workload
 	row("variant", "%s %s; %s, raft %s, pebble %s", r.Variant, r.Version, m.Go, m.Raft, m.Pebble)
 	row("machine", "%d × %s, Linux %s, %s; %s", m.CPUs, m.CPU, m.Kernel, m.Filesystem, r.At.UTC().Format(time.RFC3339))

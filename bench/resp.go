@@ -3,13 +3,14 @@ package bench
 import (
 	"bufio"
 	"bytes"
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"io"
 	"net"
 	"strconv"
-	"sync/atomic"
+	"strings"
 	"time"
 
 	"tercet.dev/tercet/internal/errs"
@@ -39,9 +40,7 @@ func (d *RESPDriver) Prepare() error {
 	if d.Workload.AllZones {
 		return errors.New("the Valkey protocol cannot set the durability of a single request")
 	}
-	if d.Timeout == 0 {
-		d.Timeout = 30 * time.Second
-	}
+	d.Timeout = cmp.Or(d.Timeout, 30*time.Second)
 	if d.Workload.Publishers > 0 {
 		d.requests = prepare(d.Workload, d.command)
 	}
@@ -92,104 +91,52 @@ func (d *RESPDriver) Publisher(i int) (Publisher, error) {
 
 // respConn is a RESP connection with one request in flight at a time.
 type respConn struct {
+	socket
 	d       *RESPDriver
-	at      int // index of the current address
-	c       net.Conn
-	open    atomic.Pointer[net.Conn] // the open connection, for other goroutines to interrupt
-	bound   context.Context
-	unbind  func() bool
-	r       *bufio.Reader
 	scratch []byte
 }
 
 func newRESPConn(d *RESPDriver, i int) *respConn {
-	return &respConn{d: d, at: i % len(d.Addrs), r: bufio.NewReaderSize(nil, 64<<10)}
+	return &respConn{socket: newSocket(d.Addrs, i, d.Timeout, 64<<10), d: d}
 }
 
-func (c *respConn) connect(ctx context.Context) error {
-	if c.bound != ctx {
-		if c.unbind != nil {
-			c.unbind()
-		}
-		c.bound, c.unbind = ctx, context.AfterFunc(ctx, c.interrupt)
-	}
-	if c.c != nil {
-		return nil
-	}
-	dialer := net.Dialer{Timeout: dialTimeout}
-	nc, err := dialer.DialContext(ctx, "tcp", c.d.Addrs[c.at])
-	if err != nil {
-		c.at = (c.at + 1) % len(c.d.Addrs)
-		return errs.Of(errs.NotLeader).With(err) // nothing was sent
-	}
-	c.c = nc
-	c.open.Store(&nc)
-	c.r.Reset(nc)
-	return nil
-}
-
-// interrupt makes a blocked request return at once. Any goroutine may call it.
-func (c *respConn) interrupt() {
-	if open := c.open.Load(); open != nil {
-		_ = (*open).SetDeadline(time.Unix(1, 0)) // fails only if the connection is already closed
-	}
-}
-
-// disconnect closes the connection; the next request goes to the next address.
-func (c *respConn) disconnect() {
-	c.open.Store(nil)
-	if c.c != nil {
-		_ = c.c.Close() // the connection is being abandoned
-		c.c = nil
-	}
-	c.at = (c.at + 1) % len(c.d.Addrs)
-}
-
-// Close closes the connection and unregisters its context's cancellation callback.
+// Close closes the connection.
 func (c *respConn) Close() error {
-	if c.unbind != nil {
-		c.unbind()
-	}
-	c.disconnect()
+	_ = c.socket.Close() // ignore the error: a failed pipeline has closed the connection already
 	return nil
 }
 
-// do sends commands, reads the given number of replies, and calls the function each for every one. A reply's bytes are valid until the
-// next is read. An error reply is returned after all replies were read, and leaves the connection open.
+// do sends commands and passes the given number of replies to readReplies. An error reply leaves the connection open.
 func (c *respConn) do(ctx context.Context, commands []byte, replies int, each func(i int, v respValue) error) error {
-	if err := c.connect(ctx); err != nil {
+	if err := c.beginRequest(ctx); err != nil {
 		return err
-	}
-	if err := c.c.SetDeadline(time.Now().Add(c.d.Timeout)); err != nil {
-		c.disconnect()
-		return errs.Of(errs.NotLeader).With(err) // nothing was sent
-	}
-	// Check ctx only now: a cancellation interrupts requests by setting a past deadline, which SetDeadline above may have overwritten.
-	if err := ctx.Err(); err != nil {
-		return err
-	}
-	if _, err := c.c.Write(commands); err != nil {
-		c.disconnect()
-		return errs.Of(errs.OutcomeUnknown).With(err)
 	}
 	var refused error
-	for i := range replies {
-		v, err := readRESP(c.r, &c.scratch)
-		if err != nil {
-			c.disconnect()
-			return errs.Of(errs.OutcomeUnknown).With(err)
-		}
-		if err := v.failure(); err != nil {
-			refused = err
-			continue
-		}
-		if each != nil {
-			if err := each(i, v); err != nil && refused == nil {
-				refused = err
-			}
-		}
+	_, err := c.c.Write(commands)
+	if err == nil {
+		refused, err = readReplies(c.r, &c.scratch, replies, each)
+	}
+	if err != nil {
+		c.nextAddr()
+		return errs.Of(errs.OutcomeUnknown).With(err)
 	}
 	return refused
+}
+
+// readReplies reads n replies and calls the function each, unless nil, with those that are not errors. A reply's bytes are valid until
+// the next is read. refused is the first error reply or error of each, and err is a failure of the connection.
+func readReplies(r *bufio.Reader, scratch *[]byte, n int, each func(i int, v respValue) error) (refused, err error) {
+	for i := range n {
+		v, err := readRESP(r, scratch)
+		if err != nil {
+			return nil, err
+		}
+		if err = v.failure(); err == nil && each != nil {
+			err = each(i, v)
+		}
+		refused = cmp.Or(refused, err)
+	}
+	return refused, nil
 }
 
 // replyChecker checks the replies to one publish request.
@@ -253,7 +200,7 @@ func (p *respPublisher) Send(ctx context.Context, due time.Time, done func(Ack, 
 		if p.line != nil {
 			p.line.close()
 			p.line = nil
-			p.disconnect()
+			p.nextAddr()
 		}
 		if err := p.connect(ctx); err != nil {
 			return err
@@ -365,18 +312,14 @@ func (l *respPipeline) read(r *bufio.Reader) {
 	var broken error
 	for s := range l.inFlight {
 		j := replyChecker{d: l.d}
-		var refused error
-		for i := 0; i < l.d.replies(s.request) && broken == nil; i++ {
-			v, err := readRESP(r, &scratch)
-			if err != nil {
-				broken = errs.Of(errs.OutcomeUnknown).With(err)
-				close(l.failed)
-				_ = l.c.Close() // close the connection to unblock the writing goroutine
-				break
-			}
-			if err := errors.Join(v.failure(), j.replyUnlessError(v)); err != nil && refused == nil {
-				refused = err
-			}
+		var refused, err error
+		if broken == nil {
+			refused, err = readReplies(r, &scratch, l.d.replies(s.request), j.reply)
+		}
+		if err != nil {
+			broken = errs.Of(errs.OutcomeUnknown).With(err)
+			close(l.failed)
+			_ = l.c.Close() // close the connection to unblock the writing goroutine
 		}
 		switch {
 		case broken != nil:
@@ -388,14 +331,6 @@ func (l *respPipeline) read(r *bufio.Reader) {
 			s.done(s.ack, nil)
 		}
 	}
-}
-
-// replyUnlessError checks one reply to a publish, but ignores error replies.
-func (j *replyChecker) replyUnlessError(v respValue) error {
-	if v.kind == '-' {
-		return nil
-	}
-	return j.reply(0, v)
 }
 
 // close ends the pipeline. It fails the outstanding requests, calling their done before it returns.
@@ -440,7 +375,7 @@ func (c *respConsumer) Receive(ctx context.Context) (int, error) {
 	c.ids = c.ids[:0]
 	if !c.created {
 		err := c.do(ctx, c.create, 1, nil)
-		if err != nil && !bytes.Contains([]byte(err.Error()), []byte("BUSYGROUP")) {
+		if err != nil && !strings.Contains(err.Error(), "BUSYGROUP") {
 			return 0, err
 		}
 		c.created = true

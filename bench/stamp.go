@@ -46,11 +46,9 @@ const StampSize = 8 + 1 + 16
 
 // put writes the stamp over the beginning of a body.
 func (s Stamp) put(body []byte) {
-	b := [12]byte{
-		byte(s.Publisher >> 24), byte(s.Publisher >> 16), byte(s.Publisher >> 8), byte(s.Publisher),
-		byte(s.Number >> 56), byte(s.Number >> 48), byte(s.Number >> 40), byte(s.Number >> 32),
-		byte(s.Number >> 24), byte(s.Number >> 16), byte(s.Number >> 8), byte(s.Number),
-	}
+	var b [12]byte
+	binary.BigEndian.PutUint32(b[:4], s.Publisher)
+	binary.BigEndian.PutUint64(b[4:], s.Number)
 	hex.Encode(body[:8], b[:4])
 	body[8] = '-'
 	hex.Encode(body[9:StampSize], b[4:])
@@ -68,14 +66,7 @@ func parseStamp(body []byte) (Stamp, error) {
 	if _, err := hex.Decode(b[4:], body[9:StampSize]); err != nil {
 		return Stamp{}, err
 	}
-	var s Stamp
-	for _, x := range b[:4] {
-		s.Publisher = s.Publisher<<8 | uint32(x)
-	}
-	for _, x := range b[4:] {
-		s.Number = s.Number<<8 | uint64(x)
-	}
-	return s, nil
+	return Stamp{binary.BigEndian.Uint32(b[:4]), binary.BigEndian.Uint64(b[4:])}, nil
 }
 
 // Ledger tracks which stamped messages of a run were acknowledged to publishers, and which were received by consumers.

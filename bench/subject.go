@@ -7,12 +7,11 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"maps"
+	"slices"
 	"strconv"
 	"strings"
+	"sync"
 	"time"
-
-	"golang.org/x/sync/errgroup"
 
 	"tercet.dev/tercet/internal/launch"
 	"tercet.dev/tercet/server/wire"
@@ -187,17 +186,13 @@ func ReadCounters(ctx context.Context, addr string) (Counters, error) {
 
 // parseMetrics reads the named samples of a Prometheus text page; samples that differ in labels alone are added up.
 func parseMetrics(page io.Reader, names ...string) (map[string]float64, error) {
-	wanted := make(map[string]bool, len(names))
-	for _, n := range names {
-		wanted[n] = true
-	}
 	values := map[string]float64{}
 	lines := bufio.NewScanner(page)
 	lines.Buffer(nil, 1<<20)
 	for lines.Scan() {
 		line := lines.Text()
 		end := strings.IndexAny(line, "{ ")
-		if end < 0 || !wanted[line[:end]] {
+		if end < 0 || !slices.Contains(names, line[:end]) {
 			continue
 		}
 		if labels := strings.LastIndexByte(line, '}'); labels >= 0 {
@@ -217,36 +212,29 @@ func parseMetrics(page io.Reader, names ...string) (map[string]float64, error) {
 
 // counters reads the metrics of all servers concurrently. A server that does not respond is left out.
 func (s *Subject) counters(ctx context.Context) map[string]Counters {
-	found := make([]*Counters, len(s.Nodes))
-	var group errgroup.Group
-	for i, n := range s.Nodes {
-		group.Go(func() error {
+	all := map[string]Counters{}
+	var mu sync.Mutex
+	var reading sync.WaitGroup
+	for _, n := range s.Nodes {
+		reading.Go(func() {
 			if c, err := ReadCounters(ctx, n.HTTP); err == nil {
-				found[i] = &c
+				mu.Lock()
+				defer mu.Unlock()
+				all[n.ID] = c
 			}
-			return nil
 		})
 	}
-	_ = group.Wait() // the goroutines return no errors
-	all := map[string]Counters{}
-	for i, c := range found {
-		if c != nil {
-			all[s.Nodes[i].ID] = *c
-		}
-	}
+	reading.Wait()
 	return all
 }
 
 // countersSince returns each node's increase in counters from earlier to now. Nodes missing from either are left out.
 func countersSince(now, earlier map[string]Counters) map[string]Counters {
-	diff := maps.Clone(now)
+	diff := map[string]Counters{}
 	for id, c := range now {
-		before, ok := earlier[id]
-		if !ok {
-			delete(diff, id)
-			continue
+		if before, ok := earlier[id]; ok {
+			diff[id] = c.Sub(before)
 		}
-		diff[id] = c.Sub(before)
 	}
 	return diff
 }

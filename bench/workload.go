@@ -10,6 +10,7 @@ import (
 
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/limits"
+	"tercet.dev/tercet/internal/problems"
 )
 
 // Workload describes the load to put on a cluster. It is sent as JSON to the process that runs it.
@@ -62,12 +63,8 @@ type Workload struct {
 
 // Validate checks the workload for consistency and against the protocol's limits.
 func (w *Workload) Validate() error {
-	var problems []error
-	check := func(ok bool, format string, args ...any) {
-		if !ok {
-			problems = append(problems, fmt.Errorf(format, args...))
-		}
-	}
+	var invalid problems.List
+	check := func(ok bool, format string, args ...any) { invalid.AddIf(!ok, format, args...) }
 	check(w.Topic != "", "a topic is required")
 	check(w.Publishers >= 0 && w.Consumers >= 0 && w.Publishers+w.Consumers > 0, "at least one publisher or consumer is required")
 	check(w.Publishers <= 1<<16 && w.Consumers <= 1<<16, "more than 65536 publishers or consumers")
@@ -95,7 +92,7 @@ func (w *Workload) Validate() error {
 		check(w.Batch == 1 && w.Window <= 1 && len(w.Sizes) == 0 && w.topics() == 1 && !w.Timed && w.Size >= StampSize,
 			"stamped messages need at least %d bytes, and cannot be combined with batches, a window, mixed sizes, several topics or timing", StampSize)
 	}
-	return errors.Join(problems...)
+	return invalid.Err()
 }
 
 // topicsMax limits a workload's topics, because each needs at least one prepared request.
@@ -627,10 +624,8 @@ func codeName(err error) string { return errs.CodeOf(err).String() }
 
 // pause sleeps for d, or until ctx ends.
 func pause(ctx context.Context, d time.Duration) {
-	timer := time.NewTimer(d)
-	defer timer.Stop()
 	select {
-	case <-timer.C:
+	case <-time.After(d):
 	case <-ctx.Done():
 	}
 }

@@ -36,7 +36,7 @@ func (n Node) Arguments() []string {
 	return args
 }
 
-// Client sends GET requests to nodes, without retries.
+// Client sends requests to nodes, without retries.
 type Client struct {
 	HTTP *http.Client
 	// Token, if set, is sent as a bearer token.
@@ -46,7 +46,10 @@ type Client struct {
 // Default has no token and a short timeout, and opens a connection for each request because nodes are killed.
 var Default = Client{HTTP: &http.Client{Timeout: 2 * time.Second, Transport: &http.Transport{DisableKeepAlives: true}}}
 
-// StatusError is a response with a status other than 200.
+// Patient has no token and no timeout, for requests that may have to wait for an election or a profile.
+var Patient = Client{HTTP: &http.Client{Transport: Default.HTTP.Transport}}
+
+// StatusError is a response with a status other than 2xx.
 type StatusError struct {
 	Code int
 	text string
@@ -57,9 +60,22 @@ func (e *StatusError) Error() string { return e.text }
 
 // Get returns the body of the response, also with a [StatusError].
 func (c Client) Get(ctx context.Context, url string) ([]byte, error) {
-	req, err := http.NewRequestWithContext(ctx, http.MethodGet, url, nil)
+	return c.Do(ctx, http.MethodGet, url, nil)
+}
+
+// Do sends a request, with document as its JSON body unless that is nil. It returns the body of the response, also with a [StatusError].
+func (c Client) Do(ctx context.Context, method, url string, document any) (body []byte, err error) {
+	if document != nil {
+		if body, err = json.Marshal(document); err != nil {
+			return nil, err
+		}
+	}
+	req, err := http.NewRequestWithContext(ctx, method, url, bytes.NewReader(body))
 	if err != nil {
 		return nil, err
+	}
+	if document != nil {
+		req.Header.Set("Content-Type", "application/json")
 	}
 	if c.Token != "" {
 		req.Header.Set("Authorization", "Bearer "+c.Token)
@@ -69,9 +85,9 @@ func (c Client) Get(ctx context.Context, url string) ([]byte, error) {
 		return nil, err
 	}
 	defer resp.Body.Close()
-	body, err := io.ReadAll(io.LimitReader(resp.Body, 64<<20))
-	if err == nil && resp.StatusCode != http.StatusOK {
-		err = &StatusError{resp.StatusCode, fmt.Sprintf("GET %s: %s: %.1000s", url, resp.Status, bytes.TrimSpace(body))}
+	body, err = io.ReadAll(io.LimitReader(resp.Body, 64<<20))
+	if err == nil && resp.StatusCode/100 != 2 {
+		err = &StatusError{resp.StatusCode, fmt.Sprintf("%s %s: %s: %.1000s", method, url, resp.Status, bytes.TrimSpace(body))}
 	}
 	return body, err
 }

@@ -2,6 +2,7 @@ package harness
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -10,6 +11,7 @@ import (
 	"net/http"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"sync"
 	"syscall"
@@ -104,13 +106,11 @@ type Member struct {
 // New makes a cluster without starting a process.
 func New(tb testing.TB, opts Options) *Cluster {
 	tb.Helper()
-	if opts.Nodes == 0 {
-		opts.Nodes = 3
-	}
+	opts.Nodes = cmp.Or(opts.Nodes, 3)
 	if opts.Binary == "" {
 		opts.Binary = Binary(tb)
 	}
-	dir, err := os.MkdirTemp("", "tercet-"+strings.Map(fileName, tb.Name())+"-")
+	dir, err := os.MkdirTemp("", "tercet-"+strings.NewReplacer("/", "-", " ", "-").Replace(tb.Name())+"-")
 	if err != nil {
 		tb.Fatal(err)
 	}
@@ -160,13 +160,6 @@ func Start(tb testing.TB, opts Options) *Cluster {
 	c.WaitInSync(c.Zones()...)
 	tb.Logf("%d nodes in sync after %v", len(c.Nodes), time.Since(start).Round(time.Millisecond))
 	return c
-}
-
-func fileName(r rune) rune {
-	if r == '/' || r == ' ' {
-		return '-'
-	}
-	return r
 }
 
 // scanLogs fails the test when a node has panicked or, built with the race detector, found a race.
@@ -380,7 +373,7 @@ func (n *Node) URL() string {
 // requestTimeout bounds a status request. A busy machine or a stalled disk can take seconds.
 const requestTimeout = 20 * time.Second
 
-// get decodes the response to a GET into out, which may be nil. Any status but 200 is an error.
+// get decodes the response to a GET into out, which may be nil. Any status but 2xx is an error.
 func (n *Node) get(path string, out any) error {
 	return n.c.client.JSON(context.Background(), n.URL()+path, out)
 }
@@ -428,13 +421,7 @@ func (n *Node) WaitReady() {
 
 // Up returns the nodes whose processes run.
 func (c *Cluster) Up() []*Node {
-	var up []*Node
-	for _, n := range c.Nodes {
-		if n.Alive() {
-			up = append(up, n)
-		}
-	}
-	return up
+	return slices.DeleteFunc(slices.Clone(c.Nodes), func(n *Node) bool { return !n.Alive() })
 }
 
 // FindLeader returns the leader if all running nodes agree on it and on the term, and its own role is leader.
@@ -487,12 +474,7 @@ func (c *Cluster) Leader() *Node {
 func (c *Cluster) Followers() (followers []*Node, leader *Node) {
 	c.TB.Helper()
 	leader = c.Leader()
-	for _, n := range c.Up() {
-		if n != leader {
-			followers = append(followers, n)
-		}
-	}
-	return followers, leader
+	return slices.DeleteFunc(c.Up(), func(n *Node) bool { return n == leader }), leader
 }
 
 // WaitInSync waits until every running node is ready and reports exactly these zones as in sync. A node that has

@@ -1,0 +1,102 @@
+package bench
+
+import (
+	"bufio"
+	"context"
+	"net"
+	"sync/atomic"
+	"time"
+
+	"tercet.dev/tercet/internal/errs"
+)
+
+// dialTimeout bounds one attempt to connect.
+const dialTimeout = time.Second
+
+// socket is the TCP connection of an HTTP or RESP client. It connects lazily, and moves to the next address after a failure.
+type socket struct {
+	addrs   []string
+	at      int // index of the current address
+	timeout time.Duration
+
+	c    net.Conn
+	r    *bufio.Reader
+	open atomic.Pointer[net.Conn] // the open connection, for other goroutines to interrupt
+	// bound is the context whose cancellation interrupts requests. All requests of a benchmark run share one context, so the
+	// cancellation callback is registered only once.
+	bound  context.Context
+	unbind func() bool
+}
+
+// newSocket returns a socket that starts at addrs[first]. timeout bounds each request.
+func newSocket(addrs []string, first int, timeout time.Duration, bufferBytes int) socket {
+	return socket{addrs: addrs, at: first % len(addrs), timeout: timeout, r: bufio.NewReaderSize(nil, bufferBytes)}
+}
+
+// connect dials the current address unless a connection is open, and makes the cancellation of ctx interrupt requests.
+func (c *socket) connect(ctx context.Context) error {
+	if c.bound != ctx {
+		if c.unbind != nil {
+			c.unbind()
+		}
+		c.bound, c.unbind = ctx, context.AfterFunc(ctx, c.interrupt)
+	}
+	if c.c != nil {
+		return nil
+	}
+	dialer := net.Dialer{Timeout: dialTimeout}
+	nc, err := dialer.DialContext(ctx, "tcp", c.addrs[c.at])
+	if err != nil {
+		c.nextAddr()
+		return errs.Of(errs.NotLeader).With(err) // a retryable error, because nothing was sent
+	}
+	c.c = nc
+	c.open.Store(&nc)
+	c.r.Reset(nc)
+	return nil
+}
+
+// beginRequest connects if necessary and sets the deadline of one request.
+func (c *socket) beginRequest(ctx context.Context) error {
+	if err := c.connect(ctx); err != nil {
+		return err
+	}
+	if err := c.c.SetDeadline(time.Now().Add(c.timeout)); err != nil {
+		c.nextAddr()
+		return errs.Of(errs.NotLeader).With(err) // a retryable error, because nothing was sent
+	}
+	// Check ctx only now: a cancellation interrupts requests by setting a past deadline, which SetDeadline above may have overwritten.
+	return ctx.Err()
+}
+
+// interrupt makes a blocked request return at once. Any goroutine may call it.
+func (c *socket) interrupt() {
+	if open := c.open.Load(); open != nil {
+		_ = (*open).SetDeadline(time.Unix(1, 0)) // fails only if the connection is already closed
+	}
+}
+
+// Close closes the connection and unregisters its context's cancellation callback.
+func (c *socket) Close() error {
+	if c.unbind != nil {
+		c.unbind()
+	}
+	return c.disconnect()
+}
+
+// disconnect closes the connection. The next request makes a new one.
+func (c *socket) disconnect() error {
+	c.open.Store(nil)
+	if c.c == nil {
+		return nil
+	}
+	err := c.c.Close()
+	c.c = nil
+	return err
+}
+
+// nextAddr closes the connection and makes the next request go to the next address.
+func (c *socket) nextAddr() {
+	_ = c.disconnect() // ignore the error: the connection is being abandoned
+	c.at = (c.at + 1) % len(c.addrs)
+}
