@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"io"
 	"net/http"
-	"os"
 	"strconv"
 	"strings"
 	"time"
@@ -15,10 +14,8 @@ import (
 	"github.com/prometheus/client_golang/prometheus/promhttp"
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
-	"golang.org/x/term"
 
 	"tercet.dev/tercet/cmd/tercet/internal/cli"
-	"tercet.dev/tercet/compat/gateway"
 	"tercet.dev/tercet/compat/gateway/bridge"
 	"tercet.dev/tercet/internal/app/daemon"
 )
@@ -26,12 +23,12 @@ import (
 // bridgeOptions are the flags of `tercet bridge` and `tercet bridge migrate`.
 type bridgeOptions struct {
 	endpointOptions
-	stream, copy        string
-	consumer            string
-	once, noGroups      bool
-	partial             bool
-	metrics             string
-	logFormat, logLevel string
+	stream, copy   string
+	consumer       string
+	once, noGroups bool
+	partial        bool
+	metrics        string
+	log            logOptions
 }
 
 func (o *bridgeOptions) register(f *pflag.FlagSet) {
@@ -42,8 +39,7 @@ func (o *bridgeOptions) register(f *pflag.FlagSet) {
 	f.StringVar(&o.consumer, "gateway-consumer", "tercet", "consumer `name` that gateways on the other server use (their --consumer)")
 	f.BoolVar(&o.partial, "partial", false, "proceed even if some state cannot be copied; without this flag, the error lists it")
 	f.StringVar(&o.metrics, "metrics", "", "loopback `address` to serve /metrics on (default: none)")
-	f.StringVar(&o.logFormat, "log-format", "text", "`format` of the log: text or json")
-	f.StringVar(&o.logLevel, "log-level", "warn", "lowest `level` that is logged: trace, debug, info, warn or error")
+	o.log.register(f, "warn")
 }
 
 func (a *app) bridgeCommand() *cobra.Command {
@@ -83,7 +79,7 @@ func (a *app) bridge(ctx context.Context, o *bridgeOptions, run func(context.Con
 	if o.from == "" || o.stream == "" {
 		return cli.Usage(errors.New("--from and --stream are required"))
 	}
-	log, err := newLogger(o.logFormat, o.logLevel)
+	log, err := o.log.newLogger()
 	if err != nil {
 		return cli.Usage(err)
 	}
@@ -105,11 +101,8 @@ func (a *app) bridge(ctx context.Context, o *bridgeOptions, run func(context.Con
 		From: o.source, To: o.receiving, Stream: o.stream, Copy: o.copy, Groups: !o.noGroups, Consumer: o.consumer, Partial: o.partial,
 		Progress: shown.tell, Logger: log,
 	})
-	switch {
-	case err != nil && gateway.Unreachable(err):
-		return cli.WithExit(cli.ExitUnavailable, err)
-	case err != nil:
-		return cli.WithExit(cli.ExitPrecondition, err)
+	if err != nil {
+		return fromUpstream(err)
 	}
 	defer b.Close()
 	return run(ctx, b, shown)
@@ -147,8 +140,7 @@ type bridgeView struct {
 }
 
 func (a *app) newBridgeView(o *bridgeOptions) *bridgeView {
-	f, ok := a.Err.(*os.File)
-	v := &bridgeView{a: a, live: ok && term.IsTerminal(int(f.Fd())), registry: prometheus.NewRegistry()}
+	v := &bridgeView{a: a, live: cli.IsTerminal(a.Err), registry: prometheus.NewRegistry()}
 	gauge := func(name, help string) prometheus.Gauge {
 		g := prometheus.NewGauge(prometheus.GaugeOpts{Name: name, Help: help, ConstLabels: prometheus.Labels{"stream": o.stream}})
 		v.registry.MustRegister(g)

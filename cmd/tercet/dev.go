@@ -159,7 +159,6 @@ func (a *app) dev(ctx context.Context, o devOptions) error {
 	cluster := clusters[0]
 
 	ctx, cancel := context.WithCancel(ctx)
-	defer cancel()
 	var following sync.WaitGroup
 	defer following.Wait()
 	defer cancel()

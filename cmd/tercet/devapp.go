@@ -42,11 +42,7 @@ func (o *devOptions) checkApp() error {
 
 // followVercel keeps the subscriptions what the vercel.json says, until ctx ends.
 func (a *app) followVercel(ctx context.Context, cluster *local.Cluster, o devOptions, token string) {
-	var servers []string
-	for _, n := range cluster.Nodes {
-		servers = append(servers, n.HTTP)
-	}
-	cl, err := client.New(client.Options{Servers: servers, Token: token, UserAgent: "tercet/" + version})
+	cl, err := client.New(client.Options{Servers: cluster.URLs(), Token: token, UserAgent: "tercet/" + version})
 	if err != nil {
 		a.Note("--app: %v", err)
 		return

@@ -170,9 +170,7 @@ func awaitNeighbours(ctx context.Context, url, token string) error {
 func (d devClusters) urls() string {
 	var urls []string
 	for _, c := range d {
-		for _, n := range c.Nodes {
-			urls = append(urls, n.HTTP)
-		}
+		urls = append(urls, c.URLs()...)
 	}
 	return strings.Join(urls, ",")
 }

@@ -64,23 +64,31 @@ func (o *upstreamOptions) target(ctx context.Context, flag, addr string) (gatewa
 	return t, err
 }
 
+// fromUpstream gives its exit code to an error that keeps a gateway or bridge from using a server.
+func fromUpstream(err error) error {
+	if gateway.Unreachable(err) {
+		return cli.WithExit(cli.ExitUnavailable, err)
+	}
+	return cli.WithExit(cli.ExitPrecondition, err)
+}
+
 // gatewayOptions are the flags of `tercet gateway`.
 type gatewayOptions struct {
 	upstreamOptions
-	upstream, http      string
-	reader, az          string
-	publicHosts         []string
-	waitReplicas        int
-	waitFsync           bool
-	multiAZLog          bool
-	waitTimeout         time.Duration
-	requireDurability   string
-	consumer            string
-	maxDeliveries       int
-	park, insecure      bool
-	logFormat, logLevel string
-	security            daemon.SecurityConfig
-	contact             server.ContactOptions
+	upstream, http    string
+	reader, az        string
+	publicHosts       []string
+	waitReplicas      int
+	waitFsync         bool
+	multiAZLog        bool
+	waitTimeout       time.Duration
+	requireDurability string
+	consumer          string
+	maxDeliveries     int
+	park, insecure    bool
+	log               logOptions
+	security          daemon.SecurityConfig
+	contact           server.ContactOptions
 }
 
 // defaultUpstream is where the contact-form template looks, and the port every server listens on.
@@ -101,8 +109,7 @@ func (o *gatewayOptions) registerServing(f *pflag.FlagSet) {
 	f.BoolVar(&o.park, "park", false, "keep messages that reach --max-deliveries as dead letters instead of dropping them")
 	registerContact(f, &o.contact)
 	f.BoolVar(&o.insecure, "insecure", false, "allow non-loopback addresses without authentication")
-	f.StringVar(&o.logFormat, "log-format", "text", "`format` of the log: text or json")
-	f.StringVar(&o.logLevel, "log-level", "info", "lowest `level` that is logged: trace, debug, info, warn or error")
+	o.log.register(f, "info")
 	registerSecurity(f, &o.security)
 	f.StringVar(&o.security.File, "config", "", "YAML `file` whose keys are the flag names; flags and environment override it")
 }
@@ -140,15 +147,10 @@ func (o *gatewayOptions) reading() (gateway.Reading, error) {
 	return r, nil
 }
 
-// address is where the upstream is: the flag, the template's variable, the default.
+// upstreamAddress returns the given address, or else VALKEY_ENDPOINT (the contact-form template's variable), or else the default.
 func (a *app) upstreamAddress(given string) string {
-	if given != "" {
-		return given
-	}
-	if v, ok := a.Getenv("VALKEY_ENDPOINT"); ok && v != "" {
-		return v
-	}
-	return defaultUpstream
+	variable, _ := a.Getenv("VALKEY_ENDPOINT")
+	return cmp.Or(given, variable, defaultUpstream)
 }
 
 func (a *app) gatewayCommand() *cobra.Command {
@@ -180,7 +182,7 @@ refuses to start below a level. "tercet gateway test" checks an upstream.`,
 
 // gateway runs a gateway until a signal.
 func (a *app) gateway(ctx context.Context, o *gatewayOptions) error {
-	log, err := newLogger(o.logFormat, o.logLevel)
+	log, err := o.log.newLogger()
 	if err != nil {
 		return cli.Usage(err)
 	}
@@ -224,10 +226,7 @@ func (a *app) gateway(ctx context.Context, o *gatewayOptions) error {
 		Version: version, Patience: upstreamPatience, Logger: log, Registerer: registry,
 	})
 	if err != nil {
-		if gateway.Unreachable(err) {
-			return cli.WithExit(cli.ExitUnavailable, err)
-		}
-		return cli.WithExit(cli.ExitPrecondition, err)
+		return fromUpstream(err)
 	}
 	defer g.Close()
 	report := g.Report()
@@ -333,9 +332,8 @@ changes nothing. The exit code is 4 if the gateway would not start.`,
 				Upstream: target.String(), Server: r.Server, Version: r.Version, Mode: string(r.Mode), Role: r.Role, Replicas: r.Replicas,
 				AppendOnly: r.AppendOnly, Fsync: r.Fsync, MaxMemoryPolicy: r.MaxMemoryPolicy, TLS: r.TLS,
 				LatencyMicros: r.Latency.Microseconds(), Durability: r.Level.String(), User: r.User, Refused: append([]string{}, r.Refused...),
-				Readers: r.Readers, Problems: []string{}, Remarks: []string{},
+				Readers: r.Readers, Problems: append([]string{}, r.Problems...), Remarks: append([]string{}, r.Remarks...),
 			}
-			p.Problems, p.Remarks = append(p.Problems, r.Problems...), append(p.Remarks, r.Remarks...)
 			if err := a.Print(p, p.text); err != nil {
 				return err
 			}
@@ -355,12 +353,7 @@ changes nothing. The exit code is 4 if the gateway would not start.`,
 }
 
 func (p probed) text(w io.Writer) error {
-	orUnknown := func(s string) string {
-		if s == "" {
-			return "not readable"
-		}
-		return s
-	}
+	orUnknown := func(s string) string { return cmp.Or(s, "not readable") }
 	yes := func(b bool) string {
 		if b {
 			return "yes"

@@ -24,17 +24,25 @@ import (
 
 // This file holds what the long-running commands (server, gateway, bridge) share.
 
-// newLogger returns the log that --log-format and --log-level ask for.
-func newLogger(format, levelName string) (hclog.Logger, error) {
-	level := hclog.LevelFromString(levelName)
+// logOptions are the flags --log-format and --log-level.
+type logOptions struct{ format, level string }
+
+func (o *logOptions) register(f *pflag.FlagSet, level string) {
+	f.StringVar(&o.format, "log-format", "text", "`format` of the log: text or json")
+	f.StringVar(&o.level, "log-level", level, "lowest `level` that is logged: trace, debug, info, warn or error")
+}
+
+// newLogger returns the log that the flags ask for.
+func (o *logOptions) newLogger() (hclog.Logger, error) {
+	level := hclog.LevelFromString(o.level)
 	if level == hclog.NoLevel {
-		return nil, fmt.Errorf("--log-level %q: want trace, debug, info, warn or error", levelName)
+		return nil, fmt.Errorf("--log-level %q: want trace, debug, info, warn or error", o.level)
 	}
-	if format != "text" && format != "json" {
-		return nil, fmt.Errorf("--log-format %q: want text or json", format)
+	if o.format != "text" && o.format != "json" {
+		return nil, fmt.Errorf("--log-format %q: want text or json", o.format)
 	}
 	return hclog.New(&hclog.LoggerOptions{
-		Name: "tercet", Level: level, Output: os.Stderr, JSONFormat: format == "json",
+		Name: "tercet", Level: level, Output: os.Stderr, JSONFormat: o.format == "json",
 		TimeFormat: "2006-01-02T15:04:05.000Z07:00", TimeFn: func() time.Time { return time.Now().UTC() },
 	}), nil
 }

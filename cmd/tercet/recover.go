@@ -51,11 +51,9 @@ Without --force it only reports what it would do.`,
 				return cli.Usage(errors.New("--data is required"))
 			}
 			report, err := raft.Recover(data, force)
-			if err != nil {
-				var refusal *raft.StartError
-				if errors.As(err, &refusal) {
-					return cli.WithExit(cli.ExitPrecondition, err)
-				}
+			if errors.As(err, new(*raft.StartError)) {
+				return cli.WithExit(cli.ExitPrecondition, err)
+			} else if err != nil {
 				return err
 			}
 			return a.printRecovery(report, force)
@@ -68,10 +66,7 @@ Without --force it only reports what it would do.`,
 
 func (a *app) printRecovery(r raft.RecoverReport, done bool) error {
 	doc := recovery{
-		Node: r.Node, ClusterID: r.ClusterID, Committed: r.Applied, Last: r.Last, Lost: r.Lost, Done: done,
-	}
-	if doc.Lost == nil {
-		doc.Lost = []string{}
+		Node: r.Node, ClusterID: r.ClusterID, Committed: r.Applied, Last: r.Last, Lost: append([]string{}, r.Lost...), Done: done,
 	}
 	if !r.At.IsZero() {
 		doc.LastAt = r.At.UTC().Format(time.RFC3339Nano)

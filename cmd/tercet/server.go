@@ -15,8 +15,8 @@ import (
 // serverOptions are the flags of `tercet server`.
 type serverOptions struct {
 	daemon.Config
-	logFormat, logLevel string
-	checkOnly           bool
+	log       logOptions
+	checkOnly bool
 	// upstream is the address of Valkey.Upstream.
 	upstream string
 	login    upstreamOptions
@@ -50,8 +50,7 @@ func (o *serverOptions) register(f *pflag.FlagSet) {
 	f.BoolVar(&o.Repair, "repair", o.Repair, "repair damaged data from the other nodes; with --repair=false, damage stops the node")
 	f.BoolVar(&o.Insecure, "insecure", false, "allow non-loopback addresses without authentication")
 	f.BoolVar(&o.VirtualClock, "virtual-clock", false, "let POST /v1/clock/advance move the cluster's time, for tests")
-	f.StringVar(&o.logFormat, "log-format", "text", "`format` of the log: text or json")
-	f.StringVar(&o.logLevel, "log-level", "info", "lowest `level` that is logged: trace, debug, info, warn or error")
+	o.log.register(f, "info")
 	f.BoolVar(&o.ConsoleKill, "console-kill", false, "let the console kill this node; set by tercet dev")
 	f.Lookup("console-kill").Hidden = true
 	o.bench.Register(f)
@@ -135,7 +134,7 @@ func (o *serverOptions) checkUpstream() error {
 // server runs one node until a signal or a fatal error.
 func (a *app) server(ctx context.Context, o *serverOptions) error {
 	_, problem := o.Raft()
-	log, err := newLogger(o.logFormat, o.logLevel)
+	log, err := o.log.newLogger()
 	if err := errors.Join(problem, o.checkUpstream(), err); err != nil {
 		return cli.Usage(err)
 	}

@@ -5,14 +5,12 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"os"
 	"regexp"
 	"strings"
 	"time"
 
 	"github.com/hashicorp/go-hclog"
 	"github.com/spf13/cobra"
-	"golang.org/x/term"
 
 	"tercet.dev/tercet/cmd/tercet/internal/cli"
 	"tercet.dev/tercet/cmd/tercet/internal/valkeycopy"
@@ -85,8 +83,7 @@ func (a *app) valkeyCopy(ctx context.Context, ends *endpointOptions, o valkeycop
 	}
 	ctx, stop := a.untilSignal(ctx, hclog.NewNullLogger())
 	defer stop()
-	f, ok := a.Err.(*os.File)
-	bar := &copyBar{app: a, terminal: ok && term.IsTerminal(int(f.Fd())), drawn: time.Now()}
+	bar := &copyBar{app: a, terminal: cli.IsTerminal(a.Err), drawn: time.Now()}
 	o.Progress, o.Warn = bar.update, bar.warn
 	report, err := valkeycopy.Run(ctx, o)
 	bar.end()

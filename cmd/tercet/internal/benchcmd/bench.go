@@ -2,6 +2,7 @@
 package benchcmd
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -17,13 +18,14 @@ import (
 
 	"github.com/spf13/cobra"
 	"golang.org/x/sync/errgroup"
-	"golang.org/x/term"
 
 	"tercet.dev/tercet/bench"
 	"tercet.dev/tercet/cmd/tercet/internal/cli"
 	"tercet.dev/tercet/cmd/tercet/internal/local"
 	"tercet.dev/tercet/internal/freeport"
+	"tercet.dev/tercet/internal/launch"
 	"tercet.dev/tercet/internal/limits"
+	"tercet.dev/tercet/internal/problems"
 )
 
 // app is the receiver of this package's commands.
@@ -84,6 +86,25 @@ func (o *benchCluster) start(ctx context.Context, a *app, variant, binary string
 		return nil, nil, errors.Join(err, os.RemoveAll(dir))
 	}
 	return s, func() { stop(); o.discard(a, dir) }, nil
+}
+
+// withCluster checks the flags, starts three servers of this binary and calls run, with a context that a signal cancels.
+func (a *app) withCluster(ctx context.Context, o *benchCluster, restart bool, run func(context.Context, *bench.Subject) error) error {
+	if err := o.check(); err != nil {
+		return err
+	}
+	binary, err := os.Executable()
+	if err != nil {
+		return err
+	}
+	ctx, cancel := a.Interruptible(ctx)
+	defer cancel()
+	s, stop, err := o.start(ctx, a, "tercet", binary, restart)
+	if err != nil {
+		return ended(ctx, err)
+	}
+	defer stop()
+	return ended(ctx, run(ctx, s))
 }
 
 // discard removes the servers' data, or says where it is.
@@ -166,14 +187,13 @@ func ended(ctx context.Context, err error) error {
 
 // progress shows a line on a terminal that the next one overwrites, and nothing elsewhere.
 func (a *app) progress() func(published, acknowledged int64) {
-	f, ok := a.Err.(*os.File)
-	if !ok || !term.IsTerminal(int(f.Fd())) {
+	if !cli.IsTerminal(a.Err) {
 		return nil
 	}
 	var last int64
 	return func(published, acknowledged int64) {
 		now := published + acknowledged
-		fmt.Fprintf(f, "\r\x1b[K%s published, %s acknowledged (%s a second)\r", bench.FormatCount(float64(published)),
+		fmt.Fprintf(a.Err, "\r\x1b[K%s published, %s acknowledged (%s a second)\r", bench.FormatCount(float64(published)),
 			bench.FormatCount(float64(acknowledged)), bench.FormatCount(float64(now-last)))
 		last = now
 	}
@@ -299,27 +319,19 @@ message that it delayed.`,
 }
 
 func (o *publishFlags) check() error {
-	var problems []error
-	problem := func(when bool, format string, args ...any) {
-		if when {
-			problems = append(problems, fmt.Errorf(format, args...))
-		}
-	}
+	var invalid problems.List
 	if _, err := bench.ParseVia(o.via); err != nil {
-		problem(true, "--via %w", err)
+		invalid.Addf("--via %w", err)
 	}
-	problem(o.format != "compact" && o.format != "multipart", "--format %q: want compact or multipart", o.format)
-	problem(o.Timed && o.Consumers == 0, "--end-to-end needs --consumers")
-	problem(o.pairs < 1, "--pairs %d: want at least 1", o.pairs)
+	invalid.AddIf(o.format != "compact" && o.format != "multipart", "--format %q: want compact or multipart", o.format)
+	invalid.AddIf(o.Timed && o.Consumers == 0, "--end-to-end needs --consumers")
+	invalid.AddIf(o.pairs < 1, "--pairs %d: want at least 1", o.pairs)
 	foreign := len(o.servers) > 0
-	problem(foreign && (o.via != "http" || o.delay > 0 || o.baseline || o.kill != "" || o.profile != ""),
+	invalid.AddIf(foreign && (o.via != "http" || o.delay > 0 || o.baseline || o.kill != "" || o.profile != ""),
 		"--via leader, --via resp, --emulate-sync, --baseline, --kill and --profile need servers that this command starts: leave out --server")
-	problem(o.kill != "" && o.via != "http", "--kill publishes over HTTP: leave out --via %s", o.via)
-	problem(o.baseline && o.via != "leader", "--baseline has no HTTP interface: add --via leader")
-	if err := errors.Join(problems...); err != nil {
-		return cli.Usage(err)
-	}
-	return o.benchCluster.check()
+	invalid.AddIf(o.kill != "" && o.via != "http", "--kill publishes over HTTP: leave out --via %s", o.via)
+	invalid.AddIf(o.baseline && o.via != "leader", "--baseline has no HTTP interface: add --via leader")
+	return cmp.Or(cli.Usage(invalid.Err()), o.benchCluster.check())
 }
 
 func (o *publishFlags) plan(a *app, w bench.Workload) bench.Plan {
@@ -359,35 +371,15 @@ func profileAll(ctx context.Context, s *bench.Subject, leader, dir string, durin
 // profile fetches the profiles of one server into files that begin with prefix.
 func profile(ctx context.Context, server bench.SubjectNode, prefix string, during time.Duration) error {
 	fetch := func(path, file string) error {
-		req, err := http.NewRequestWithContext(ctx, http.MethodGet, "http://"+server.Endpoint+"/debug/pprof/"+path, nil)
+		data, err := launch.Patient.Get(ctx, "http://"+server.Endpoint+"/debug/pprof/"+path)
 		if err != nil {
 			return err
 		}
-		resp, err := http.DefaultClient.Do(req)
-		if err != nil {
-			return err
-		}
-		defer resp.Body.Close()
-		if resp.StatusCode != http.StatusOK {
-			return fmt.Errorf("GET %s: %s", path, resp.Status)
-		}
-		f, err := os.Create(prefix + file)
-		if err != nil {
-			return err
-		}
-		_, err = io.Copy(f, resp.Body)
-		return errors.Join(err, f.Close())
+		return os.WriteFile(prefix+file, data, 0o666)
 	}
 	contention := func(on bool) error {
-		req, err := http.NewRequestWithContext(ctx, http.MethodPost, fmt.Sprintf("http://%s/debug/contention?on=%t", server.Endpoint, on), nil)
-		if err != nil {
-			return err
-		}
-		resp, err := http.DefaultClient.Do(req)
-		if err != nil {
-			return err
-		}
-		return resp.Body.Close()
+		_, err := launch.Patient.Do(ctx, http.MethodPost, fmt.Sprintf("http://%s/debug/contention?on=%t", server.Endpoint, on), nil)
+		return err
 	}
 	// One after the other, since each costs the server something: most of the time for CPU, then a second of what is
 	// waited for, and a trace, which is large.
@@ -567,27 +559,20 @@ func (a *app) benchKill(cmd *cobra.Command, o publishFlags) error {
 	if err != nil {
 		return err
 	}
-	binary, err := os.Executable()
-	if err != nil {
-		return err
-	}
-	ctx, cancel := a.Interruptible(cmd.Context())
-	defer cancel()
-	s, stop, err := o.start(ctx, a, "tercet", binary, true)
-	if err != nil {
-		return ended(ctx, err)
-	}
-	defer stop()
-	r, err := bench.Disrupt(ctx, s, w, d)
-	if err != nil {
-		return ended(ctx, err)
-	}
-	r.Command, r.Version = commandLine(), a.Version
-	if err := a.Print(r, r.Text); err != nil {
-		return err
-	}
-	if r.Balance.Lost > 0 || !r.Equal {
-		return fmt.Errorf("%d acknowledged messages are lost, replicas equal: %t", r.Balance.Lost, r.Equal)
+	return a.withCluster(cmd.Context(), &o.benchCluster, true, func(ctx context.Context, s *bench.Subject) error {
+		r, err := bench.Disrupt(ctx, s, w, d)
+		if err != nil {
+			return err
+		}
+		r.Command, r.Version = commandLine(), a.Version
+		return cmp.Or(a.Print(r, r.Text), checkIntact(r.Balance.Lost, r.Equal))
+	})
+}
+
+// checkIntact returns an error if a run with faults lost acknowledged messages or left the replicas different.
+func checkIntact(lost int64, equal bool) error {
+	if lost > 0 || !equal {
+		return fmt.Errorf("%d acknowledged messages are lost, replicas equal: %t", lost, equal)
 	}
 	return nil
 }
@@ -639,9 +624,7 @@ func (a *app) benchDisk(ctx context.Context, o diskFlags) error {
 		}
 		sizes = append(sizes, int64(size))
 	}
-	if o.dir == "" {
-		o.dir = os.TempDir()
-	}
+	o.dir = cmp.Or(o.dir, os.TempDir())
 	ctx, cancel := a.Interruptible(ctx)
 	defer cancel()
 	modes := []bool{false}
@@ -686,29 +669,17 @@ type campaignFlags struct {
 
 // campaign starts three servers and runs one campaign on them.
 func (a *app) campaign(ctx context.Context, o *campaignFlags, restart bool, run func(ctx context.Context, s *bench.Subject, w bench.Workload) error) error {
-	if err := o.benchCluster.check(); err != nil {
-		return err
-	}
 	o.Topic, o.Group, o.ReceiveMax = "bench", "bench", limits.ReceiveBatchMax
 	w, err := o.workload()
 	if err != nil {
 		return err
 	}
-	binary, err := os.Executable()
-	if err != nil {
-		return err
-	}
-	ctx, cancel := a.Interruptible(ctx)
-	defer cancel()
-	s, stop, err := o.start(ctx, a, "tercet", binary, restart)
-	if err != nil {
-		return ended(ctx, err)
-	}
-	defer stop()
-	if err := bench.Fits(s.Dir, w, len(s.Nodes)); err != nil {
-		return cli.WithExit(cli.ExitPrecondition, err)
-	}
-	return ended(ctx, run(ctx, s, w))
+	return a.withCluster(ctx, &o.benchCluster, restart, func(ctx context.Context, s *bench.Subject) error {
+		if err := bench.Fits(s.Dir, w, len(s.Nodes)); err != nil {
+			return cli.WithExit(cli.ExitPrecondition, err)
+		}
+		return run(ctx, s, w)
+	})
 }
 
 func (a *app) benchBacklogCommand() *cobra.Command {

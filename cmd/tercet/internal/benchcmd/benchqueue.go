@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"os"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -16,30 +15,18 @@ import (
 
 // queueFigure starts three servers, measures, and prints. The servers may push to this machine.
 func (a *app) queueFigure(ctx context.Context, o *benchCluster, w bench.Workload, measure func(ctx context.Context, s *bench.Subject) (*bench.QueueReport, error)) error {
-	if err := o.check(); err != nil {
-		return err
-	}
-	binary, err := os.Executable()
-	if err != nil {
-		return err
-	}
-	ctx, cancel := a.Interruptible(ctx)
-	defer cancel()
 	o.serverArgs = append([]string{"--push-allow=127.0.0.0/8"}, o.serverArgs...)
-	s, stop, err := o.start(ctx, a, "tercet", binary, false)
-	if err != nil {
-		return ended(ctx, err)
-	}
-	defer stop()
-	if err := bench.Fits(s.Dir, w, len(s.Nodes)); err != nil {
-		return cli.WithExit(cli.ExitPrecondition, err)
-	}
-	r, err := measure(ctx, s)
-	if err != nil {
-		return ended(ctx, err)
-	}
-	r.Command, r.Version = commandLine(), a.Version
-	return a.Print(r, r.Text)
+	return a.withCluster(ctx, o, false, func(ctx context.Context, s *bench.Subject) error {
+		if err := bench.Fits(s.Dir, w, len(s.Nodes)); err != nil {
+			return cli.WithExit(cli.ExitPrecondition, err)
+		}
+		r, err := measure(ctx, s)
+		if err != nil {
+			return err
+		}
+		r.Command, r.Version = commandLine(), a.Version
+		return a.Print(r, r.Text)
+	})
 }
 
 func (a *app) benchPushCommand() *cobra.Command {

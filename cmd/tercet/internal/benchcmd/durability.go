@@ -7,6 +7,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"sync"
 	"time"
 
@@ -95,8 +96,7 @@ func (a *app) benchDurability(ctx context.Context, o durabilityFlags) error {
 	if err != nil {
 		return errors.Join(ended(ctx, err), unmount(), os.RemoveAll(dir))
 	}
-	var once sync.Once
-	stop := func() { once.Do(stopCluster) }
+	stop := sync.OnceFunc(stopCluster)
 	defer func() {
 		stop()
 		if err := unmount(); err != nil {
@@ -119,10 +119,7 @@ func (a *app) benchDurability(ctx context.Context, o durabilityFlags) error {
 	if printed := a.Print(r, r.Text); printed != nil || err != nil {
 		return errors.Join(printed, ended(ctx, err))
 	}
-	if lost := r.Lost(); lost > 0 || !r.Equal {
-		return fmt.Errorf("%d acknowledged messages are lost, replicas equal: %t", lost, r.Equal)
-	}
-	return nil
+	return checkIntact(r.Lost(), r.Equal)
 }
 
 // volumes makes a file system for each server, if a fault needs them. unmount removes them.
@@ -135,10 +132,7 @@ func (o *durabilityFlags) volumes(ctx context.Context, dir string, kinds []bench
 		}
 		return failed
 	}
-	for _, k := range kinds {
-		if k != bench.FaultPower || len(all) > 0 {
-			continue
-		}
+	if slices.Contains(kinds, bench.FaultPower) {
 		for i := range 3 {
 			id := fmt.Sprintf("n%d", i+1)
 			v, err := bench.NewVolume(ctx, filepath.Join(dir, id), int64(o.volume))

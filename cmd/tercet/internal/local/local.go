@@ -5,6 +5,7 @@ package local
 import (
 	"bufio"
 	"bytes"
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -74,11 +75,11 @@ type Node struct {
 type Cluster struct {
 	Nodes [3]Node
 
-	opts     Options
-	stopping chan struct{}
-	stopOnce sync.Once
-	// closeOnce closes stopping.
-	closeOnce sync.Once
+	opts Options
+	// stopping is cancelled by beginStop, when Stop or Kill is called.
+	stopping  context.Context
+	beginStop context.CancelFunc
+	stopOnce  sync.Once
 	// failed receives the first fatal error.
 	failed chan error
 	done   sync.WaitGroup
@@ -131,10 +132,9 @@ func (e *PortError) Unwrap() error { return e.Cause }
 
 // Start starts the three processes. They keep running until Stop.
 func Start(opts Options) (*Cluster, error) {
-	if opts.RestartAfter == 0 {
-		opts.RestartAfter = restartAfterDefault
-	}
-	c := &Cluster{opts: opts, stopping: make(chan struct{}), failed: make(chan error, 1)}
+	opts.RestartAfter = cmp.Or(opts.RestartAfter, restartAfterDefault)
+	c := &Cluster{opts: opts, failed: make(chan error, 1)}
+	c.stopping, c.beginStop = context.WithCancel(context.Background())
 	if err := c.choosePorts(); err != nil {
 		return nil, err
 	}
@@ -253,14 +253,7 @@ func (c *Cluster) spawn(i int, cmd *exec.Cmd) (p *launch.Process, err error) {
 	return c.mu.processes[i], err
 }
 
-func (c *Cluster) isStopping() bool {
-	select {
-	case <-c.stopping:
-		return true
-	default:
-		return false
-	}
-}
+func (c *Cluster) isStopping() bool { return c.stopping.Err() != nil }
 
 // exited restarts node i after its process p has exited, or fails the cluster. last is what copyLog returned.
 func (c *Cluster) exited(i int, p *launch.Process, last string) {
@@ -293,7 +286,7 @@ func (c *Cluster) exited(i int, p *launch.Process, last string) {
 	}
 	select {
 	case <-time.After(c.opts.RestartAfter):
-	case <-c.stopping:
+	case <-c.stopping.Done():
 		return
 	}
 	if err := c.startNode(i); err != nil {
@@ -317,11 +310,11 @@ func (c *Cluster) copyLog(n Node, pipe io.Reader, log io.Writer) string {
 		if len(line) > 0 {
 			_, _ = log.Write(line) // a full disk must not stop the node's log from being drained
 			text := string(bytes.TrimRight(line, "\n"))
-			if strings.HasPrefix(text, "tercet: ") || last == "" || !strings.HasPrefix(last, "tercet: ") {
+			if strings.HasPrefix(text, "tercet: ") || !strings.HasPrefix(last, "tercet: ") {
 				last = text
 			}
-			if c.alarming(text) && c.opts.Notice != nil {
-				c.opts.Notice("[" + n.ID + "] " + text)
+			if c.alarming(text) {
+				c.notice("[%s] %s", n.ID, text)
 			}
 		}
 		if err != nil {
@@ -376,6 +369,9 @@ func (c *Cluster) Pids() [3]int {
 	return pids
 }
 
+// URLs returns the base URLs of the nodes.
+func (c *Cluster) URLs() []string { return []string{c.Nodes[0].HTTP, c.Nodes[1].HTTP, c.Nodes[2].HTTP} }
+
 // othersRun reports whether both other nodes are running or about to be restarted, that is, neither refuses to start.
 func (c *Cluster) othersRun(i int) bool {
 	c.mu.Lock()
@@ -404,9 +400,8 @@ var ErrToken = errors.New("the cluster requires a token, and no valid one was gi
 func (c *Cluster) WaitInSync(ctx context.Context) (launch.Status, error) {
 	client := launch.Client{HTTP: launch.Default.HTTP, Token: c.opts.Token}
 	for {
-		s, err := client.InSync(ctx, []string{c.Nodes[0].HTTP, c.Nodes[1].HTTP, c.Nodes[2].HTTP}, nil)
-		var status *launch.StatusError
-		if errors.As(err, &status) && (status.Code == http.StatusUnauthorized || status.Code == http.StatusForbidden) {
+		s, err := client.InSync(ctx, c.URLs(), nil)
+		if status, ok := errors.AsType[*launch.StatusError](err); ok && (status.Code == http.StatusUnauthorized || status.Code == http.StatusForbidden) {
 			err = ErrToken
 		}
 		if err == nil || errors.Is(err, ErrToken) {
@@ -428,7 +423,7 @@ func (c *Cluster) WaitInSync(ctx context.Context) (launch.Status, error) {
 func (c *Cluster) Stop() { c.stopOnce.Do(c.stop) }
 
 func (c *Cluster) stop() {
-	c.closeOnce.Do(func() { close(c.stopping) })
+	c.beginStop()
 	tick := time.NewTicker(launch.PollInterval / 5)
 	defer tick.Stop()
 	timeout := time.After(stopTimeout)
@@ -455,7 +450,7 @@ func (c *Cluster) stop() {
 
 // Kill kills all nodes. Call Stop to wait for them.
 func (c *Cluster) Kill() {
-	c.closeOnce.Do(func() { close(c.stopping) })
+	c.beginStop()
 	c.signal(syscall.SIGKILL, 0, 1, 2)
 }
 

@@ -317,7 +317,7 @@ func TestTakenPort(t *testing.T) {
 
 // TestAlarming: what follows from a node's death is said once, and not by each of the others in its own words.
 func TestAlarming(t *testing.T) {
-	c := &Cluster{stopping: make(chan struct{})}
+	c := &Cluster{stopping: t.Context()}
 	c.formed.Store(true)
 	for line, want := range map[string]bool{
 		"[WARN]  tercet.raft.peer: cannot connect: peer=n1 error=EOF":          false,
