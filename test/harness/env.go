@@ -1,6 +1,7 @@
 package harness
 
 import (
+	"hash/fnv"
 	"math/rand/v2"
 	"os"
 	"testing"
@@ -30,11 +31,9 @@ func Seed(tb testing.TB) uint64 {
 
 // Rand returns a source of choices for the named part of a test, independent of the other parts.
 func Rand(seed uint64, part string) *rand.Rand {
-	h := uint64(14695981039346656037)
-	for i := 0; i < len(part); i++ {
-		h = (h ^ uint64(part[i])) * 1099511628211
-	}
-	return rand.New(rand.NewPCG(seed, h))
+	h := fnv.New64a()
+	h.Write([]byte(part))
+	return rand.New(rand.NewPCG(seed, h.Sum64()))
 }
 
 // Patience is how much longer than usual bounded waits may take, since machines are busy and their caches cold: only

@@ -3,6 +3,7 @@ package history
 import (
 	"cmp"
 	"fmt"
+	"maps"
 	"net/http"
 	"slices"
 	"strings"
@@ -128,14 +129,9 @@ func Check(h *History) *Report {
 }
 
 func sortedKeys[V any](m map[messageKey]V) []messageKey {
-	keys := make([]messageKey, 0, len(m))
-	for k := range m {
-		keys = append(keys, k)
-	}
-	slices.SortFunc(keys, func(a, b messageKey) int {
+	return slices.SortedFunc(maps.Keys(m), func(a, b messageKey) int {
 		return cmp.Or(strings.Compare(a.group, b.group), strings.Compare(a.key, b.key))
 	})
-	return keys
 }
 
 func checkPublishes(h *History, r *Report) map[string]Publish {

@@ -21,6 +21,8 @@ package history
 
 import (
 	"fmt"
+	"maps"
+	"slices"
 	"sync"
 	"time"
 
@@ -219,19 +221,16 @@ func (r *Recorder) PublishedOK() int {
 func (r *Recorder) History() *History {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	h := &History{
-		Publishes: append([]Publish(nil), r.publishes...),
-		Receives:  append([]Receive(nil), r.receives...),
-		Grants:    append([]Grant(nil), r.grants...),
-		Settles:   append([]Settle(nil), r.settles...),
-		Broken:    append([]string(nil), r.broken...),
-		Marks:     append([]Mark(nil), r.marks...),
+	return &History{
+		Groups:    slices.Collect(maps.Keys(r.open)),
+		Publishes: slices.Clone(r.publishes),
+		Receives:  slices.Clone(r.receives),
+		Grants:    slices.Clone(r.grants),
+		Settles:   slices.Clone(r.settles),
+		Broken:    slices.Clone(r.broken),
+		Marks:     slices.Clone(r.marks),
 		Disaster:  r.disaster,
 	}
-	for g := range r.open {
-		h.Groups = append(h.Groups, g)
-	}
-	return h
 }
 
 // A History is a finished record.

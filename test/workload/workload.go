@@ -6,6 +6,7 @@ package workload
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"fmt"
 	"hash/fnv"
@@ -74,24 +75,14 @@ type Load struct {
 // Start begins the load. Finish ends it.
 func Start(tb testing.TB, c *harness.Cluster, o Options) *Load {
 	tb.Helper()
-	if o.Topic == "" {
-		o.Topic = "load"
-	}
+	o.Topic = cmp.Or(o.Topic, "load")
 	if o.Groups == nil {
 		o.Groups = []string{"g1", "g2"}
 	}
-	if o.Publishers == 0 {
-		o.Publishers = 6
-	}
-	if o.Consumers == 0 {
-		o.Consumers = 3
-	}
-	if o.Pace == 0 {
-		o.Pace = 20 * time.Millisecond
-	}
-	if o.Timeout == 0 {
-		o.Timeout = 5 * time.Second
-	}
+	o.Publishers = cmp.Or(o.Publishers, 6)
+	o.Consumers = cmp.Or(o.Consumers, 3)
+	o.Pace = cmp.Or(o.Pace, 20*time.Millisecond)
+	o.Timeout = cmp.Or(o.Timeout, 5*time.Second)
 	if o.Nodes == nil {
 		for i := range c.Nodes {
 			o.Nodes = append(o.Nodes, i)
@@ -103,23 +94,19 @@ func Start(tb testing.TB, c *harness.Cluster, o Options) *Load {
 	for i := range o.Publishers {
 		p := &publisher{load: l, name: fmt.Sprintf("%s-p%d", o.Topic, i)}
 		p.clients.start(l, i)
-		l.publishers.Add(1)
-		go func() {
-			defer l.publishers.Done()
+		l.publishers.Go(func() {
 			defer p.clients.close()
 			p.run(ctx)
-		}()
+		})
 	}
 	for _, group := range o.Groups {
 		for i := range o.Consumers {
 			w := &consumer{load: l, group: group, rng: harness.Rand(o.Seed, fmt.Sprintf("%s/%s/%d", o.Topic, group, i)), refused: map[string]string{}}
 			w.clients.start(l, i)
-			l.consumers.Add(1)
-			go func() {
-				defer l.consumers.Done()
+			l.consumers.Go(func() {
 				defer w.clients.close()
 				w.run(ctx)
-			}()
+			})
 		}
 	}
 	tb.Cleanup(func() {
@@ -146,11 +133,7 @@ func (l *Load) WaitPublished(n int) {
 }
 
 // Run lets the load go on for this long. It is the length of an experiment and waits for nothing.
-func (l *Load) Run(d time.Duration) {
-	timer := time.NewTimer(d)
-	defer timer.Stop()
-	<-timer.C
-}
+func (l *Load) Run(d time.Duration) { time.Sleep(d) }
 
 // Finish stops publishing, has each group receive until nothing is left, and checks what was recorded. The cluster
 // must be whole again.
@@ -244,10 +227,8 @@ func (cs *clients) next() { cs.current = (cs.current + 1) % len(cs.all) }
 
 // pause waits, unless ctx ends.
 func pause(ctx context.Context, d time.Duration) {
-	timer := time.NewTimer(d)
-	defer timer.Stop()
 	select {
-	case <-timer.C:
+	case <-time.After(d):
 	case <-ctx.Done():
 	}
 }

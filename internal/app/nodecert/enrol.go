@@ -119,9 +119,9 @@ func (k *Keeper) admit(ctx context.Context, q *enrolRequest) (certificate []byte
 		return nil, nil, errs.New(errs.Overloaded, "the cluster's CA is being rotated")
 	}
 	for {
-		public, again, err := k.useToken(ctx, *backend, q)
+		public, err := k.useToken(ctx, *backend, q)
 		switch {
-		case again:
+		case errs.CodeOf(err) == errs.Conflict:
 			continue
 		case err != nil:
 			return nil, nil, err
@@ -131,62 +131,52 @@ func (k *Keeper) admit(ctx context.Context, q *enrolRequest) (certificate []byte
 	}
 }
 
-// useToken checks a token and marks it as used, or says that it has changed meanwhile.
-func (k *Keeper) useToken(ctx context.Context, b Backend, q *enrolRequest) (public crypto.PublicKey, again bool, err error) {
+// useToken checks a token and marks it as used. The error is a conflict if the token has changed meanwhile.
+func (k *Keeper) useToken(ctx context.Context, b Backend, q *enrolRequest) (public crypto.PublicKey, err error) {
 	if id, err := hex.DecodeString(q.Token); err != nil || len(id) != 8 {
-		return nil, false, refuse("the cluster does not know this token")
+		return nil, refuse("the cluster does not know this token")
 	}
 	d, err := document(ctx, b, tokenTable, q.Token)
 	if err != nil {
-		return nil, false, err
+		return nil, err
 	}
 	if d == nil {
-		return nil, false, refuse("the cluster does not know this token")
+		return nil, refuse("the cluster does not know this token")
 	}
 	t, err := decodeToken(d.Value)
 	if err != nil {
-		return nil, false, err
+		return nil, err
 	}
 	hash := sha256.Sum256(q.Secret)
 	if subtle.ConstantTimeCompare(hash[:], t.SHA256) != 1 {
-		return nil, false, refuse("the cluster does not know this token")
+		return nil, refuse("the cluster does not know this token")
 	}
 	if t.Node != q.Node {
-		return nil, false, refuse("the token is for node %s, not for %s", t.Node, q.Node)
+		return nil, refuse("the token is for node %s, not for %s", t.Node, q.Node)
 	}
 	public, err = readRequest(q.Request, q.Node)
 	if err != nil {
-		return nil, false, refuse("the certificate request is not valid: %s", err)
+		return nil, refuse("the certificate request is not valid: %s", err)
 	}
 	der, err := x509.MarshalPKIXPublicKey(public)
 	if err != nil {
-		return nil, false, err
+		return nil, err
 	}
 	used := sha256.Sum256(der)
 	switch {
 	case len(t.Used) > 0 && !bytes.Equal(t.Used, used[:]):
-		return nil, false, refuse("the token has been used")
+		return nil, refuse("the token has been used")
 	case k.o.now().After(t.Expires):
-		return nil, false, refuse("the token expired at %s", t.Expires.UTC().Format(time.RFC3339))
+		return nil, refuse("the token expired at %s", t.Expires.UTC().Format(time.RFC3339))
 	case len(t.Used) > 0:
-		return public, false, nil
+		return public, nil
 	}
 	t.Used = used[:]
 	value, err := json.Marshal(&t)
 	if err != nil {
-		return nil, false, err
+		return nil, err
 	}
-	c := &engine.Document{Table: tokenTable, Key: q.Token, Value: value, IfRevision: d.Revision}
-	reply, err := b.Propose(ctx, raft.Proposal{Command: c.AppendTo(nil)})
-	switch {
-	case err != nil:
-		return nil, false, err
-	case reply.Code == errs.Conflict:
-		return nil, true, nil
-	case reply.Code != errs.OK:
-		return nil, false, errs.Of(reply.Code)
-	}
-	return public, false, nil
+	return public, propose(ctx, b, &engine.Document{Table: tokenTable, Key: q.Token, Value: value, IfRevision: d.Revision})
 }
 
 // join asks members for a certificate until one signs it or refuses.

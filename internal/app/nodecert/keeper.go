@@ -1,7 +1,7 @@
 package nodecert
 
 import (
-	"bytes"
+	"cmp"
 	"context"
 	"crypto/ed25519"
 	"crypto/rand"
@@ -192,21 +192,16 @@ func (k *Keeper) use(key ed25519.PrivateKey, leaf []byte, authorities ...*x509.C
 	if err != nil {
 		return err
 	}
-	var b bytes.Buffer
-	blocks := []*pem.Block{{Type: "PRIVATE KEY", Bytes: der}, {Type: "CERTIFICATE", Bytes: leaf}}
+	text := pem.EncodeToMemory(&pem.Block{Type: "PRIVATE KEY", Bytes: der})
+	text = append(text, pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: leaf})...)
 	for _, a := range authorities {
-		blocks = append(blocks, &pem.Block{Type: "CERTIFICATE", Bytes: a.Raw})
+		text = append(text, pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: a.Raw})...)
 	}
-	for _, block := range blocks {
-		if err := pem.Encode(&b, block); err != nil {
-			return err
-		}
-	}
-	c, err := parseCredentials(b.Bytes())
+	c, err := parseCredentials(text)
 	if err != nil {
 		return err
 	}
-	if err := k.write(nodeFile, b.Bytes()); err != nil {
+	if err := k.write(nodeFile, text); err != nil {
 		return err
 	}
 	k.current.Store(c)
@@ -286,13 +281,10 @@ func (k *Keeper) Follow(ctx context.Context, b Backend) {
 				k.o.Logger.Warn("cannot use the cluster's CA; retrying", "error", err)
 			}
 		}
-		t := time.NewTimer(wait)
 		select {
-		case <-t.C:
+		case <-time.After(wait):
 		case <-changed:
-			t.Stop()
 		case <-ctx.Done():
-			t.Stop()
 			return
 		}
 	}
@@ -321,13 +313,9 @@ func (k *Keeper) handOver(ctx context.Context, b Backend) error {
 		if err != nil {
 			return err
 		}
-		c := &engine.Document{Table: authorityTable, Key: authorityKey, Value: value, IfAbsent: true}
-		reply, err := b.Propose(ctx, raft.Proposal{Command: c.AppendTo(nil)})
-		if err != nil {
+		err = propose(ctx, b, &engine.Document{Table: authorityTable, Key: authorityKey, Value: value, IfAbsent: true})
+		if err != nil && errs.CodeOf(err) != errs.Conflict {
 			return err
-		}
-		if reply.Code != errs.OK && reply.Code != errs.Conflict {
-			return errs.Of(reply.Code)
 		}
 		k.o.Logger.Info("the CA is now stored in the cluster; delete the founding token")
 	}
@@ -390,6 +378,15 @@ func document(ctx context.Context, b Backend, table, key string) (*engine.Stored
 		}
 	}
 	return nil, nil //nolint:nilnil // no document is no error
+}
+
+// propose writes or deletes a document. A result that refuses the command is an error with the result's code.
+func propose(ctx context.Context, b Backend, d *engine.Document) error {
+	reply, err := b.Propose(ctx, raft.Proposal{Command: d.AppendTo(nil)})
+	if err == nil && reply.Code != errs.OK {
+		return errs.Of(reply.Code)
+	}
+	return err
 }
 
 // pendingKey is the key that a certificate is asked for with: the same one until it was obtained, so that an answer that
@@ -456,10 +453,7 @@ func (k *Keeper) write(name string, content []byte) error {
 	if _, err = f.WriteAt(content, 0); err == nil {
 		err = f.Sync()
 	}
-	if e := f.Close(); err == nil {
-		err = e
-	}
-	if err != nil {
+	if err := cmp.Or(err, f.Close()); err != nil {
 		return err
 	}
 	if err := k.o.fs.Rename(tmp, k.path(name)); err != nil {

@@ -202,7 +202,7 @@ func TestJoin(t *testing.T) {
 	wrongID.id[3] ^= 1
 	elsewhere.fingerprint = fingerprint(other.keeper.current.Load().authority)
 	revoked := m.create("n5", time.Hour)
-	if err := m.tokens.command(context.Background(), &engine.Document{Table: tokenTable, Key: revoked.ID, Delete: true}); err != nil {
+	if err := propose(context.Background(), m.tokens.b, &engine.Document{Table: tokenTable, Key: revoked.ID, Delete: true}); err != nil {
 		t.Fatal(err)
 	}
 	fresh := m.token("n5", time.Hour)

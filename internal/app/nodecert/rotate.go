@@ -118,12 +118,7 @@ func (h *held) put(ctx context.Context, b Backend, revision uint64) error {
 	if err != nil {
 		return err
 	}
-	c := &engine.Document{Table: authorityTable, Key: authorityKey, Value: value, IfRevision: revision}
-	reply, err := b.Propose(ctx, raft.Proposal{Command: c.AppendTo(nil)})
-	if err == nil && reply.Code != errs.OK {
-		err = errs.Of(reply.Code)
-	}
-	return err
+	return propose(ctx, b, &engine.Document{Table: authorityTable, Key: authorityKey, Value: value, IfRevision: revision})
 }
 
 // conform has the node trust, and show a certificate of, what the cluster says.

@@ -13,7 +13,6 @@ import (
 	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/limits"
-	"tercet.dev/tercet/raft"
 	"tercet.dev/tercet/server"
 	"tercet.dev/tercet/server/wire"
 )
@@ -77,17 +76,6 @@ func (t tokens) all(ctx context.Context) (ids []string, stored map[string]stored
 	}
 }
 
-func (t tokens) command(ctx context.Context, d *engine.Document) error {
-	reply, err := t.b.Propose(ctx, raft.Proposal{Command: d.AppendTo(nil)})
-	if err != nil {
-		return err
-	}
-	if reply.Code != errs.OK {
-		return errs.Of(reply.Code)
-	}
-	return nil
-}
-
 func (t tokens) create(c *server.Call) (int, any, error) {
 	var in wire.NewJoinToken
 	if err := c.Decode(&in); err != nil {
@@ -119,7 +107,7 @@ func (t tokens) create(c *server.Call) (int, any, error) {
 	}
 	for _, id := range ids {
 		if now.Sub(stored[id].Expires) > tokenShown {
-			if err := t.command(ctx, &engine.Document{Table: tokenTable, Key: id, Delete: true}); err != nil && errs.CodeOf(err) != errs.NotFound {
+			if err := propose(ctx, t.b, &engine.Document{Table: tokenTable, Key: id, Delete: true}); err != nil && errs.CodeOf(err) != errs.NotFound {
 				return 0, nil, err
 			}
 		}
@@ -133,7 +121,7 @@ func (t tokens) create(c *server.Call) (int, any, error) {
 	if err != nil {
 		return 0, nil, err
 	}
-	if err := t.command(ctx, &engine.Document{Table: tokenTable, Key: j.key(), Value: value, IfAbsent: true}); err != nil {
+	if err := propose(ctx, t.b, &engine.Document{Table: tokenTable, Key: j.key(), Value: value, IfAbsent: true}); err != nil {
 		return 0, nil, err
 	}
 	return http.StatusCreated, wire.CreatedJoinToken{JoinToken: shown(j.key(), &s), Token: j.text()}, nil
@@ -157,7 +145,7 @@ func (t tokens) list(c *server.Call) (int, any, error) {
 }
 
 func (t tokens) revoke(c *server.Call) (int, any, error) {
-	err := t.command(c.Context(), &engine.Document{Table: tokenTable, Key: c.Param("id"), Delete: true})
+	err := propose(c.Context(), t.b, &engine.Document{Table: tokenTable, Key: c.Param("id"), Delete: true})
 	if errs.CodeOf(err) == errs.NotFound {
 		err = errs.New(errs.NotFound, "there is no join token of that id")
 	}

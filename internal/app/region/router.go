@@ -178,11 +178,9 @@ func (r *Router) propose(ctx context.Context, c engine.Command) (raft.Reply, err
 
 // await waits for a signal or for d, and reports false if ctx ends first.
 func await(ctx context.Context, signal <-chan struct{}, d time.Duration) bool {
-	timer := time.NewTimer(d)
-	defer timer.Stop()
 	select {
 	case <-signal:
-	case <-timer.C:
+	case <-time.After(d):
 	case <-ctx.Done():
 	}
 	return ctx.Err() == nil
