@@ -103,7 +103,7 @@ func notHeld(code errs.Code) string {
 	switch code {
 	case errs.Coalesced:
 		return "coalesced"
-	case errs.ConcurrencyLimit, errs.UnsettledLimit:
+	case errs.ConcurrencyLimit, errs.UnsettledLimit, errs.DeliveryRateLimit:
 		return "concurrency_limited"
 	case errs.KeyBusy, errs.Paused, errs.NotYetVisible:
 		return "lost"

@@ -648,6 +648,7 @@ components:
           type: object
           description: "The nonzero counts of expired, max_deliveries, dead_letter_expired, removed, purged, skipped, dropped and damaged."
           additionalProperties: {type: integer, format: int64}
+        rateLimited: {type: boolean, description: "True while messages wait for the group's rate or keyRate, and otherwise absent."}
         lastLostAt: {type: string, format: date-time, description: "About when the last message was lost, purges, seeks and drops aside. Absent if the leader has seen no loss since it started."}
         oldestAt: {type: string, format: date-time}
         settings: {$ref: "#/components/schemas/GroupSettings"}

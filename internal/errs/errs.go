@@ -93,6 +93,7 @@ const (
 	Coalesced
 	CoalescedPending
 	KeyedGroup
+	DeliveryRateLimit
 	codeCount
 )
 
@@ -179,7 +180,8 @@ var catalogue = [codeCount]Info{
 	KeyBusy:             {"key_busy", 409, None, "an earlier message with the same key comes first, or the key has reached its limit of leases", "acknowledge the key's other messages, then try again"},
 	Coalesced:           {"coalesced", 410, None, "the message was coalesced into the delivery that holds its concurrency key", "nothing to do"},
 	CoalescedPending:    {"concurrency_coalesced_pending", 409, None, "messages were coalesced into this delivery, and the acknowledgement does not cover them", "handle the message again, then acknowledge with Vqs-Experimental-If-Coalesced set to coalescedCount"},
-	KeyedGroup:          {"keyed_group", 409, None, "XREADGROUP cannot read new entries of a group that is ordered, fair or has a key concurrency", "receive over HTTP, or use another group"},
+	KeyedGroup:          {"keyed_group", 409, None, "XREADGROUP cannot read new entries of a group that is ordered, fair or limited per key", "receive over HTTP, or use another group"},
+	DeliveryRateLimit:   {"delivery_rate_limit", 429, None, "the consumer group or the message key has reached its delivery rate", "try again after Retry-After seconds"},
 }
 
 // Info returns the catalogue's entry; an unknown code reads as Internal.

@@ -59,4 +59,12 @@ var Groups = Table{
 		Label: "Keys take turns", Help: "let keys take turns, so that one key's backlog does not delay the others", field: "Fair", mask: OnlyFair},
 	{Name: "keyConcurrency", Type: Count, Max: math.MaxInt32, Default: "no limit", Level: feature.Level3, Flag: "key-concurrency", Combine: Strictest,
 		Label: "Maximum in flight per key", Help: "maximum number of messages in flight per key", field: "KeyConcurrency", mask: OnlyKeyConcurrency},
+	{Name: "rate", Type: Rate, Max: rateMax, Default: "no limit", Level: feature.Level4, Flag: "rate", Valkey: "rate", Combine: Strictest,
+		Label: "Delivery rate", Help: "maximum delivery rate of all consumers together, retries included, such as 100/s, 10/m, 5/h or 1/d"},
+	{Name: "burst", Type: Count, Max: burstMax, Default: "30 ms of the rate", Level: feature.Level4, Flag: "burst", Valkey: "burst", Combine: Strictest,
+		Label: "Burst", Help: "number of deliveries that the rate allows at once after an idle period"},
+	{Name: "keyRate", Type: Rate, Max: rateMax, Default: "no limit", Level: feature.Level4, Flag: "key-rate", Valkey: "keyrate", Combine: Strictest,
+		Label: "Delivery rate per key", Help: "maximum delivery rate of each message key, retries included, such as 10/m"},
+	{Name: "keyBurst", Type: Count, Max: burstMax, Default: "30 ms of the key rate", Level: feature.Level4, Flag: "key-burst", Valkey: "keyburst", Combine: Strictest,
+		Label: "Burst per key", Help: "number of deliveries that the key rate allows a key at once after an idle period"},
 }

@@ -323,6 +323,8 @@ type Group struct {
 	Lost         uint64            `json:"lost"`
 	LostByReason map[string]uint64 `json:"lostByReason,omitempty"`
 	LastLostAt   string            `json:"lastLostAt,omitempty"`
+	// RateLimited is set while messages wait for the group's rate or keyRate.
+	RateLimited bool `json:"rateLimited,omitempty"`
 	// OldestAt is when the group's oldest unacknowledged message was published.
 	OldestAt string `json:"oldestAt,omitempty"`
 	// Settings are the effective settings. With push subscriptions, they combine OwnSettings and SubscriptionSettings.

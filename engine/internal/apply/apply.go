@@ -42,6 +42,7 @@ func Entry(sh *shard.Shard, index, term uint64, entry []byte, results []proto.Re
 	if err := sh.Delays.Mature(); err != nil {
 		return results, err
 	}
+	sh.Groups.ExpireKeyBuckets()
 	var it proto.EntryItem
 	var in *session.Session
 	for {

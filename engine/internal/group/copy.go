@@ -111,6 +111,7 @@ func (gs *Set) CopyGroup(t *topic.Topic, from *Group, p *CopyPlan) error {
 	g.Settings = from.Settings
 	g.Settings.ExcludeDeployments = slices.Clone(from.Settings.ExcludeDeployments)
 	g.indexExcludes()
+	g.setRates()
 	g.Lost, _ = gs.Audit(from).Lost()
 	if g.Override.Merged = from.Override.Merged; from.Override.Layers != nil {
 		g.Override.Layers = proto.CloneLayers(from.Override.Layers) // copy the push subscriptions' settings too; the leader removes them if no subscription matches the new topic

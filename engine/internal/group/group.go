@@ -47,6 +47,7 @@ type Group struct {
 	noteBytes int
 	streamGroup
 	keyedGroup
+	rateLimits
 	// Parts holds a cursor for each deployment that was received from. excludes holds the deployments that receives without a deployment
 	// skip.
 	Parts    map[uint64]*Partition

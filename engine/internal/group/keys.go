@@ -8,9 +8,10 @@ import (
 	"tercet.dev/tercet/engine/internal/order"
 	"tercet.dev/tercet/engine/internal/proto"
 	"tercet.dev/tercet/engine/internal/topic"
+	"tercet.dev/tercet/internal/settings"
 )
 
-// A keyed group (Ordered, Fair or KeyConcurrency) delivers out of log order. It uses the same state as a receive by ID: a message delivered
+// A keyed group (see ByKey) delivers out of log order. It uses the same state as a receive by ID: a message delivered
 // ahead of the cursor has an entry in the unacknowledged set, which remains after acknowledgement until the cursor passes it. A message
 // that waits for its key is simply undelivered, so counts, retention and paging need no special case. Package keyed picks the next message.
 
@@ -30,12 +31,15 @@ type keyedGroup struct {
 // KeyChanges holds a group's index by message key, and the changes to the group that the index has not processed yet.
 type KeyChanges struct {
 	Changed []uint64 // the offsets of the unacknowledged messages whose state has changed
+	Buckets []uint64 // the message keys whose token buckets have changed
 	Deleted bool     // XDEL or XTRIM has removed messages
 	Index   any      // a *keyed.Index; untyped to avoid an import cycle
 }
 
 // ByKey reports whether the settings make a group deliver by key.
-func ByKey(s *proto.GroupSettings) bool { return s.Ordered || s.Fair || s.KeyConcurrency > 0 }
+func ByKey(s *proto.GroupSettings) bool {
+	return s.Ordered || s.Fair || s.KeyConcurrency > 0 || s.Extra != settings.Extra{} && keyRateOf(s).Enabled()
+}
 
 // Orders reports whether the messages of a key are delivered in publish order.
 func (g *Group) Orders(key uint64) bool { return key != 0 && g.Settings.Ordered }

@@ -22,7 +22,7 @@ func (gs *Set) SaveRemoved(batch *pebble.Batch) {
 			continue // the group's rows were deleted with its topic
 		}
 		_ = batch.Delete(gs.Key(store.RowGroup, ids[0], ids[1]), nil)
-		for _, kind := range []byte{store.RowChunk, store.RowConsumer, store.RowTurn} {
+		for _, kind := range []byte{store.RowChunk, store.RowConsumer, store.RowTurn, store.RowBucket} {
 			_ = batch.DeleteRange(gs.Key(kind, ids[0], ids[1]), gs.Key(kind, ids[0], ids[1]+1), nil)
 		}
 	}
@@ -49,6 +49,7 @@ func (gs *Set) Save(batch *pebble.Batch) {
 		gs.encodeConsumers(batch, g)
 		gs.EncodeChunks(batch, g)
 		gs.encodeTurns(batch, g)
+		gs.encodeKeyBuckets(batch, g)
 	}
 }
 
@@ -67,7 +68,7 @@ func (g *Group) appendRowWith(b []byte, lost proto.Lost) []byte {
 	b = binary.AppendUvarint(b, g.Redelivered)
 	b = binary.AppendUvarint(b, g.Acked)
 	if more {
-		b = settings.AppendGroup(b, &g.Settings)
+		b = g.appendRates(settings.AppendGroup(b, &g.Settings))
 	}
 	if ByKey(&g.Settings) {
 		b = binary.LittleEndian.AppendUint64(binary.AppendUvarint(b, g.Horizon), g.Turns.sum)
@@ -94,6 +95,7 @@ func Parse(t *topic.Topic, inc uint64, row []byte) (*Group, error) {
 	if f&1 != 0 {
 		g.Settings = r.GroupSettings()
 		g.indexExcludes()
+		g.parseRates(&r)
 	}
 	if ByKey(&g.Settings) {
 		g.Horizon = r.Uvarint()
@@ -132,6 +134,9 @@ func (gs *Set) Load() error {
 		return err
 	}
 	if err := gs.Scan(store.RowChunk, gs.loadChunk); err != nil {
+		return err
+	}
+	if err := gs.Scan(store.RowBucket, gs.loadKeyBucket); err != nil {
 		return err
 	}
 	for _, g := range gs.All {

@@ -21,6 +21,7 @@ type Set struct {
 	freeGroups []uint64 // free indexes in All, left by deleted groups
 	// removedGroups lists the deleted groups, as (topic, group) numbers, whose rows the next checkpoint deletes.
 	removedGroups [][2]uint64
+	keyRated      []*Group // the groups with a key rate, sorted by Inc
 	slots         slotPool
 	Pager         pager
 	Limit         shardLimit
@@ -50,7 +51,7 @@ func (gs *Set) Reset() {
 	gs.Limit.Held, gs.Limit.leases, gs.Limit.Full = 0, 0, false
 	gs.slots, gs.Pager = slotPool{}, pager{gs: gs}
 	gs.Past = pastLeases{stamp: &gs.Stamp, Last: make([]PastLease, pastLeasesMax)}
-	gs.Due, gs.foldAt = nil, 0
+	gs.Due, gs.foldAt, gs.keyRated = nil, 0, nil
 }
 
 // Begin starts a log entry: it clears the lists of acknowledged messages and of groups whose long polls must be rechecked.
@@ -99,6 +100,7 @@ func (gs *Set) Add(t *topic.Topic, g *Group) {
 	g.pager, g.Shift, g.Fork = &gs.Pager, gs.ChunkShift(), gs.Fork
 	gs.Limit.Held += g.Unsettled()
 	g.rekey(&proto.GroupSettings{})
+	gs.listKeyRated(g, g.KeyRates.Limit().Enabled())
 	if n := len(gs.freeGroups); n > 0 {
 		g.number = gs.freeGroups[n-1]
 		gs.freeGroups = gs.freeGroups[:n-1]
@@ -158,6 +160,7 @@ func (gs *Set) Drop(g *Group) {
 	delete(Of(g.Topic).ByInc, g.Inc)
 	g.unkeepAll()
 	g.unkey()
+	gs.listKeyRated(g, false)
 	gs.Pager.forget(g)
 	g.Topic.Changed, g.Topic.Dirty = gs.Index, true
 	gs.NoteKey(g.Topic.Name)

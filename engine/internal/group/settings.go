@@ -64,6 +64,7 @@ func (gs *Set) Configure(g *Group, own, override *proto.GroupSettings) (errs.Cod
 	gs.wakeWaiters(g) // wake the long polls first: they are registered under the group's default deployment, which may change
 	g.Override.Layers = layers
 	g.set(s, gs.Stamp.Cluster)
+	gs.listKeyRated(g, g.KeyRates.Limit().Enabled())
 	return errs.OK, nil
 }
 
@@ -73,6 +74,7 @@ func (g *Group) set(s *proto.GroupSettings, now int64) {
 	g.Settings = *s
 	g.indexExcludes()
 	g.rekey(&old)
+	g.setRates()
 	// Rewrite the chunks with expiries processed under the old settings, or a restart would process their old rows under the new ones.
 	// Messages that have reached the new MaxDeliveries are dead-lettered or dropped now.
 	for c := range g.ChunksIn(0, order.Endless) {

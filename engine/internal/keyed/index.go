@@ -142,6 +142,12 @@ func (x *Index) update() {
 			x.touch(x.Queues[t.Off])
 		}
 	}
+	for _, key := range x.Buckets {
+		if q := x.Queues[key]; q != nil {
+			x.touch(q)
+		}
+	}
+	x.Buckets = reuse(x.Buckets)
 	for _, q := range x.dirty {
 		if q.dirty {
 			x.refresh(q.key)
@@ -161,7 +167,7 @@ func reuse[T any](list []T) []T {
 
 func (x *Index) rebuild() {
 	g := x.g
-	x.Changed, x.Deleted = nil, false
+	x.Changed, x.Buckets, x.Deleted = nil, nil, false
 	*x = Index{KeyChanges: x.KeyChanges, gs: x.gs, g: g, Queues: make(map[uint64]*keyQueue), pending: make(map[uint64]pendingEntry),
 		byDeployment: make(map[uint64]*queueHeap), spanning: make(map[uint64]int64)}
 	x.enqueue(g.NearestCursor(), g.Horizon, math.MaxInt, math.MaxInt)
@@ -422,7 +428,7 @@ func (x *Index) refresh(key uint64) {
 				}
 			}
 		}
-		x.setRank(q, x.g.Turns.Delay(key, next))
+		x.setRank(q, x.throttle(key, x.g.Turns.Delay(key, next)))
 		if q.Leases == 0 && q.Retries == nil && len(q.Backlog) == 0 {
 			*link = q.Sibling
 		} else {
@@ -435,6 +441,15 @@ func (x *Index) refresh(key uint64) {
 	case head != first:
 		x.Queues[key] = head
 	}
+}
+
+// throttle delays a rank until the key's rate allows a delivery. The key breaks ties: the offset must not, because it may belong to a
+// message that has expired and is still queued on some replicas.
+func (x *Index) throttle(key uint64, r group.Rank) group.Rank {
+	if at := x.g.KeyRates.NextAt(key); at > 0 && at >= r.At {
+		r.At, r.Turn = at, key
+	}
+	return r
 }
 
 // oldest returns the queue with the next message of an ordered key: its first retry, or else its first undelivered message.

@@ -64,9 +64,12 @@ func Peek(gs *group.Set, g *group.Group, dep uint64, limit int, now int64) (mess
 	retry := func(off uint64) {
 		if l := g.Find(off); len(messages) < limit && l.Expiry > now && !g.Topic.Removed(off) {
 			b := x.pendingBlock(off)
-			add(b, uint32(off-b.Base), gs.RedeliveryIn(b, uint32(off-b.Base), g, l))
+			if i := uint32(off - b.Base); g.KeyRates.NextAt(b.Key(i).ID()) <= now {
+				add(b, i, gs.RedeliveryIn(b, i, g, l))
+			}
 		}
 	}
+	spare := func(key uint64) int { return min(x.spare(key), g.KeyRates.Available(key, now)) }
 	for _, t := range g.DueRetries(dep, limit, now) {
 		if g.Find(t.Off).Running() {
 			retry(t.Off)
@@ -75,13 +78,13 @@ func Peek(gs *group.Set, g *group.Group, dep uint64, limit int, now int64) (mess
 	clear(shown) // restart the count of listed messages per key: those listed so far are already included in their keys' lease counts
 	queues := x.upcoming(dep, limit, now)
 	for _, q := range queues {
-		if q.retry && shown[q.key] < x.spare(q.key) {
+		if q.retry && shown[q.key] < spare(q.key) {
 			retry(q.Next.Off)
 		}
 	}
 	for round := 0; len(queues) > 0 && round < proto.BrowseScanMax; round++ {
 		queues = slices.DeleteFunc(queues, func(q *keyQueue) bool {
-			if len(messages) == limit || round >= len(q.Backlog) || shown[q.key] >= x.spare(q.key) {
+			if len(messages) == limit || round >= len(q.Backlog) || shown[q.key] >= spare(q.key) {
 				return true
 			}
 			if b, i := x.queuedBlock(q.Backlog[round]); b != nil && b.Expiry(i) > now && g.DeliverableFrom(b) <= now {
@@ -100,7 +103,7 @@ func Newest(gs *group.Set, g *group.Group, dep uint64, now int64) (newest *proto
 	ranked := x.ranked(dep)
 	for _, q := range ranked[max(len(ranked)-group.SkipsMax, 0):] {
 		m := len(q.Backlog) - 1
-		if m < 0 || q.retry && g.Orders(q.key) {
+		if m < 0 || q.retry && g.Orders(q.key) || g.KeyRates.NextAt(q.key) > now {
 			continue
 		}
 		if g.Orders(q.key) {
@@ -122,6 +125,18 @@ func Newest(gs *group.Set, g *group.Group, dep uint64, now int64) (newest *proto
 	return newest
 }
 
+// NextToken returns the time from which the key rate allows the group's next message, or 0 if it has not delayed that message. It reads
+// the index as of its last update, so the read lock is enough.
+func NextToken(g *group.Group) int64 {
+	if g.Keys == nil {
+		return 0
+	}
+	if ranked := g.Keys.Index.(*Index).ranked(0); len(ranked) > 0 {
+		return g.KeyRates.NextAt(ranked[0].key)
+	}
+	return 0
+}
+
 // keyTally holds a key's statistics and the offset of its first pending entry.
 type keyTally struct {
 	proto.GroupKey
@@ -139,7 +154,7 @@ type Summary struct {
 }
 
 // Summarize returns up to limit of the busiest keys, and up to limit blocked ones.
-func Summarize(gs *group.Set, g *group.Group, limit int) (a Summary) {
+func Summarize(gs *group.Set, g *group.Group, limit int, now int64) (a Summary) {
 	if !group.ByKey(&g.Settings) {
 		return a
 	}
@@ -162,7 +177,7 @@ func Summarize(gs *group.Set, g *group.Group, limit int) (a Summary) {
 		for q := first; q != nil; q = q.Sibling {
 			k.Ready += uint64(len(q.Backlog))
 		}
-		if k.State != proto.KeyFailing && k.Ready+k.Waiting > 0 && k.Inflight >= uint64(g.KeyLimit(key)) {
+		if k.State != proto.KeyFailing && k.Ready+k.Waiting > 0 && (k.Inflight >= uint64(g.KeyLimit(key)) || g.KeyRates.NextAt(key) > now) {
 			k.State = proto.KeyLimited
 		}
 		a.Total++
@@ -176,7 +191,7 @@ func Summarize(gs *group.Set, g *group.Group, limit int) (a Summary) {
 		}
 	}
 	for i := range busiest {
-		if d, ok := x.describe(&busiest[i]); ok {
+		if d, ok := x.describe(&busiest[i], now); ok {
 			a.Keys, a.Messages = append(a.Keys, busiest[i].GroupKey), append(a.Messages, d)
 		}
 	}
@@ -220,7 +235,7 @@ func (x *Index) tallyPending() map[uint64]*keyTally {
 }
 
 // describe fills in the oldest message of a key, and returns it. It reports false if the key has no message left.
-func (x *Index) describe(k *keyTally) (d proto.Delivery, ok bool) {
+func (x *Index) describe(k *keyTally, now int64) (d proto.Delivery, ok bool) {
 	gs, g := x.gs, x.g
 	if k.pending != order.Endless {
 		b, l := x.pendingBlock(k.pending), g.Find(k.pending)
@@ -234,6 +249,9 @@ func (x *Index) describe(k *keyTally) (d proto.Delivery, ok bool) {
 		if b, i := x.firstQueued(q); b != nil && (!ok || b.Base+uint64(i) < d.Receipt.Offset) {
 			d, ok = gs.DeliveryAt(g.Topic, g, b, i), true
 		}
+	}
+	if at := g.KeyRates.NextAt(k.key); at > now && k.Ready+k.Waiting > 0 {
+		k.NextAt = max(k.NextAt, gs.WallAt(at))
 	}
 	k.ID, k.PublishedAt = d.ID, d.PublishedAt
 	return d, ok

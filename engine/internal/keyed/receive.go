@@ -67,7 +67,7 @@ func Receive(gs *group.Set, g *group.Group, v *proto.ReceiveView, ds []proto.Del
 		if q == nil || q.Next.At > now {
 			break
 		}
-		off := q.Next.Off
+		off, before := q.Next.Off, len(ds)
 		if !q.retry {
 			b, i := x.firstQueued(q)
 			if !bytes.Charge(b.SizeOf(i), !bytes.NonEmpty) {
@@ -87,9 +87,15 @@ func Receive(gs *group.Set, g *group.Group, v *proto.ReceiveView, ds []proto.Del
 				break
 			}
 		}
+		if len(ds) > before { // a coalesced message is no delivery
+			gs.TakeKeyToken(g, q.key)
+		}
 		if g.Settings.Fair {
 			x.takeTurn(q.key)
 		}
+	}
+	if len(x.Buckets) > 0 {
+		x.update() // for NextToken
 	}
 	return ds, Pass(gs, g)
 }

@@ -17,7 +17,7 @@ type KeyState uint8
 const (
 	// KeyActive: nothing blocks the key.
 	KeyActive KeyState = iota
-	// KeyLimited: messages wait because the key has as many leases as the group allows.
+	// KeyLimited: messages wait because the key has as many leases as the group allows, or has reached the key rate.
 	KeyLimited
 	// KeyFailing: a message of an ordered key has failed, and the key waits for its retry.
 	KeyFailing
@@ -35,7 +35,7 @@ type GroupKey struct {
 	// Ready counts undelivered messages, Inflight live leases, Waiting retries. Ready may include messages that have just expired.
 	Ready, Inflight, Waiting uint64
 	// These fields describe the key's oldest unacknowledged message: its ID, its publish and next retry times (Unix ms; NextAt is 0 if
-	// no retry is waiting), its delivery count and the reason for its last release.
+	// it waits neither for a retry nor for the key rate), its delivery count and the reason for its last release.
 	ID                  MessageID
 	PublishedAt, NextAt int64
 	Count               uint32

@@ -175,4 +175,6 @@ type GroupInfo struct {
 	// LostAt is the approximate time, in Unix ms, of the group's last message loss that no operator requested. It is 0 if this node has
 	// seen none since it started.
 	LostAt int64
+	// RateLimited is set while messages wait for the group's delivery rate or key rate.
+	RateLimited bool
 }

@@ -118,6 +118,7 @@ func appendGroupExtras(b []byte, groups []GroupInfo) []byte {
 	}
 	for i := range groups {
 		b = AppendLayers(codec.AppendVarint(AppendLost(b, &groups[i].Lost), groups[i].LostAt), groups[i].Layers)
+		b = codec.AppendBool(b, groups[i].RateLimited)
 	}
 	return b
 }
@@ -128,6 +129,7 @@ func (r *Reader) groupExtras(groups []GroupInfo) {
 	}
 	for i := range groups {
 		groups[i].Lost, groups[i].LostAt, groups[i].Layers = r.Lost(), r.Varint(), r.SettingsLayers()
+		groups[i].RateLimited = r.Bool()
 	}
 	if !anyGroupExtras(groups) {
 		r.Fail()
@@ -135,7 +137,7 @@ func (r *Reader) groupExtras(groups []GroupInfo) {
 }
 
 func anyGroupExtras(groups []GroupInfo) bool {
-	return slices.ContainsFunc(groups, func(g GroupInfo) bool { return g.Lost != Lost{} || g.Layers != nil })
+	return slices.ContainsFunc(groups, func(g GroupInfo) bool { return g.Lost != Lost{} || g.Layers != nil || g.RateLimited })
 }
 
 // DecodeAnswer decodes what AppendAnswer wrote. Bodies point into b.

@@ -138,12 +138,12 @@ func (s keysResult) answer() (proto.Answer, []uint64) {
 	return proto.Answer{Keys: s.Keys, Messages: s.Messages, Next: s.Total}, nil
 }
 
-func (r keysRequest) run(sh *shard.Shard, _ int64) (keysResult, error) {
+func (r keysRequest) run(sh *shard.Shard, now int64) (keysResult, error) {
 	_, g, err := r.find(sh)
 	if err != nil {
 		return keysResult{}, err
 	}
-	return keysResult(keyed.Summarize(sh.Groups, g, min(r.limit, limits.ReceiveBatchMax))), nil
+	return keysResult(keyed.Summarize(sh.Groups, g, min(r.limit, limits.ReceiveBatchMax), now)), nil
 }
 
 // documentsRequest asks for the replicated configuration value with that key or, if key is empty, for those whose keys sort above after.
@@ -213,6 +213,7 @@ func groupInfo(gs *group.Set, g *group.Group, deployed string, now int64) (proto
 		info.Ready, first, err = backlog.ReadyOfAll(gs, g, now)
 		oldest = min(oldest, first)
 	}
+	info.RateLimited = (info.Ready > 0 || info.Unsettled > info.Inflight) && rateLimited(g, now)
 	if err != nil || oldest == order.Never {
 		return info, err
 	}
@@ -222,6 +223,16 @@ func groupInfo(gs *group.Set, g *group.Group, deployed string, now int64) (proto
 	}
 	info.OldestAt = b.PublishedWall(i)
 	return info, nil
+}
+
+// rateLimitedFor is how long, in ms, a group still counts as rate limited after its next delivery became allowed. At a high rate a token
+// is available most of the time, while the receive that takes it is being committed.
+const rateLimitedFor = 250
+
+// rateLimited reports whether a group that has a backlog is waiting for its rate, or for the key rate of its next message.
+func rateLimited(g *group.Group, now int64) bool {
+	next := max(g.NextToken(), keyed.NextToken(g))
+	return next > 0 && now < next+rateLimitedFor && !g.Paused()
 }
 
 // countExpiring estimates how many of a group's undelivered messages will expire before it reaches them. rate is in messages per 1000

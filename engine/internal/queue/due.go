@@ -116,6 +116,9 @@ func nextDueOf(gs *group.Set, g *group.Group, since, now int64) (at int64, info 
 			info.Ready = 1
 		}
 	}
+	if next := g.NextToken(); next > now && info.Ready > 0 {
+		info.Ready, at = 0, min(at, next)
+	}
 	if most := g.Settings.MaxConcurrency; most > 0 && running >= most {
 		info.Ready = 0
 	}

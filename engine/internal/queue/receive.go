@@ -47,7 +47,7 @@ func Receive(sh *shard.Shard, r *proto.Reader, res *proto.Result) error {
 	g.Fold(now, math.MaxInt)
 	sh.Groups.Audit(g).CatchUp()
 	var err error
-	room := v.Max
+	room := min(v.Max, g.Tokens(now))
 	most := g.Concurrency(v.MaxConcurrency)
 	if most > 0 {
 		room = min(room, most-g.Inflight)
@@ -135,6 +135,7 @@ func Receive(sh *shard.Shard, r *proto.Reader, res *proto.Result) error {
 		sh.Groups.RecheckWaiters(g) // the group's long polls must be rechecked when the new leases end
 	}
 	if len(ds) > 0 {
+		g.TakeTokens(len(ds), now)
 		res.Deliveries = slices.Clone(ds)
 		sh.Groups.Past.RecordConsumer(ds, v.By)
 		for i := range ds {
@@ -296,6 +297,7 @@ func ReceiveMessage(sh *shard.Shard, v *proto.ReceiveIDView, res *proto.Result) 
 			return err
 		}
 	}
+	nextToken := max(g.NextToken(), g.KeyRates.NextAt(b.Key(i).ID()))
 	most := g.Concurrency(v.MaxConcurrency)
 	switch {
 	case l == nil && g.Passed(off, b.Dep(i)), l != nil && l.State == group.SettledAhead:
@@ -337,6 +339,9 @@ func ReceiveMessage(sh *shard.Shard, v *proto.ReceiveIDView, res *proto.Result) 
 	case l == nil && !sh.Groups.HasRoomByID(g), !sh.Groups.HasRoomForRetry(g):
 		res.Code, res.Inflight = errs.UnsettledLimit, g.Inflight
 		return nil
+	case nextToken > now:
+		wait(errs.DeliveryRateLimit, nextToken)
+		return nil
 	case l == nil:
 		l = g.GrantFirst(off, b.Dep(i), b.StreamOf(i), b.Expiry(i), now, v.Visibility)
 	default:
@@ -355,6 +360,8 @@ func ReceiveMessage(sh *shard.Shard, v *proto.ReceiveIDView, res *proto.Result) 
 	res.Deliveries = []proto.Delivery{sh.Groups.RedeliveryIn(b, i, g, l)}
 	sh.Groups.Past.RecordConsumer(res.Deliveries, v.By)
 	g.Ages.Note(now, sh.Stamp.Wall-b.PublishedWall(i))
+	g.TakeTokens(1, now)
+	sh.Groups.TakeKeyToken(g, b.Key(i).ID())
 	return nil
 }
 

@@ -18,6 +18,7 @@ const (
 	RowGroup        = 'G' // topic, group -> group; checkpoint
 	RowChunk        = 'U' // topic, group, chunk -> unacknowledged messages; checkpoint
 	RowTurn         = 't' // topic, group, key -> the key's last delivery in a fair group; checkpoint
+	RowBucket       = 'r' // topic, group, key -> the key's token bucket; checkpoint, from feature level 4
 	RowIntake       = 'N' // session ID -> client session; checkpoint
 	RowState        = 'S' // applied index and other shard-wide state; checkpoint
 	RowKey          = 'K' // class, bucket, hash prefix -> idempotency keys; checkpoints merge in new keys
@@ -46,7 +47,7 @@ const (
 
 // TopicRows are the kinds whose key begins with a topic.
 var TopicRows = []byte{RowBlock, RowByIndex, RowByStream, RowTopic, RowGroup, RowChunk, RowFloor, RowStaged, RowStagedIndex, RowPlace, RowPart, RowPosting, RowKept,
-	RowKeptID, RowTurn, RowMarks, RowConsumer}
+	RowKeptID, RowTurn, RowBucket, RowMarks, RowConsumer}
 
 // RowVersion is the first byte of most rows' values.
 const RowVersion = 1

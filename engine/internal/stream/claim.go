@@ -26,6 +26,10 @@ func claim(gs *group.Set, g *group.Group, k *group.Consumer, off uint64, l *grou
 	}
 	s, size := proto.StreamEntry{ID: l.Stream}, uint64(0)
 	if !justID {
+		if g.Tokens(at) == 0 {
+			return nil // skip the entry, like one that is not idle long enough
+		}
+		g.TakeTokens(1, at)
 		b, i, err := gs.Topics.BlockAt(g.Topic, nil, off)
 		if err != nil {
 			return err
@@ -103,7 +107,7 @@ func applyClaim(sh *shard.Shard, c *proto.StreamClaim, res *proto.Result) error 
 		}
 		minIdle, retry := c.MinIdle, c.RetryCount
 		switch {
-		case l == nil && (b == nil || !c.Force || !sh.Groups.HasRoomByID(g)):
+		case l == nil && (b == nil || !c.Force || !sh.Groups.HasRoomByID(g) || !c.JustID && g.Tokens(at.Cluster) == 0):
 			continue
 		case l == nil:
 			off = b.Base + uint64(i)

@@ -82,7 +82,9 @@ func applyReadGroup(sh *shard.Shard, c *proto.StreamReadGroup, res *proto.Result
 		if fresh {
 			proto.MarkNew(&read)
 			var limited bool
-			limited, err = readNew(sh.Groups, g, k, c, count, &read, room)
+			at := sh.CommandTime().Cluster
+			limited, err = readNew(sh.Groups, g, k, c, min(count, uint64(g.Tokens(at))), &read, room)
+			g.TakeTokens(len(read.Entries), at)
 			full = full || limited
 		} else {
 			err = readHistory(sh.Topics, g, k, count, &read, room)

@@ -79,7 +79,11 @@ func canWait(gs *group.Set, r *proto.Receive, topic string, now proto.Stamp) (bo
 	if proto.ProbeOf(r).Claim != nil {
 		return claimsNothing(gs, g, proto.ProbeOf(r).Claim, at), nil
 	}
+	throttled := g.NextToken() > at
 	if proto.ProbeOf(r).Consumer != "" { // XREADGROUP ignores the group's deployment and concurrency limit
+		if throttled {
+			return true, nil
+		}
 		ok, err := readable(gs, g, at, false)
 		if ok || err != nil || gs.HasRoom(g) || g.Paused() {
 			return !ok && err == nil, err
@@ -90,6 +94,9 @@ func canWait(gs *group.Set, r *proto.Receive, topic string, now proto.Stamp) (bo
 		return b == nil, err
 	}
 	if most := g.Concurrency(r.MaxConcurrency); most <= 0 || g.LiveLeases(at) < most {
+		if throttled {
+			return true, nil
+		}
 		ok, err := deliverable(gs, g, g.DeploymentOrDefault(r.Deployment), at, false)
 		if err != nil || ok {
 			return false, err
@@ -159,6 +166,30 @@ func Add(gs *group.Set, g *group.Group, deployment string) {
 // nextEvent returns the next time at which a lease, retry or expiry of the group is due, or a message held back by a delay becomes
 // deliverable.
 func nextEvent(gs *group.Set, g *group.Group, now int64, apply bool) (int64, error) {
+	at, err := nextTimer(gs, g, now, apply)
+	token := g.NextToken()
+	if err != nil || token <= now {
+		return at, err
+	}
+	// Nothing is delivered before the next token, and the token alone is no reason to wake: the leader would poll an empty group.
+	for _, d := range g.AwaitedDeployments() {
+		if ok, err := awaitedReady(gs, g, d, now, apply); ok || err != nil {
+			return token, err
+		}
+	}
+	return max(at, token), nil
+}
+
+// awaitedReady reports whether the long polls for a deployment would get a message at now, if the group's rate allows it.
+func awaitedReady(gs *group.Set, g *group.Group, deployment string, now int64, apply bool) (bool, error) {
+	if deployment == "" {
+		return readable(gs, g, now, apply)
+	}
+	return deliverable(gs, g, deployment, now, apply)
+}
+
+// nextTimer is nextEvent without regard to the group's rate.
+func nextTimer(gs *group.Set, g *group.Group, now int64, apply bool) (int64, error) {
 	at := g.NextEvent()
 	if gs.Limit.Full && g.Counted() >= gs.Limit.Allowance {
 		at = min(at, now+group.FullRecheckInterval)
@@ -233,13 +264,10 @@ func ReportDeliverable(gs *group.Set) error {
 		g.Fold(now, math.MaxInt)
 		pruneWaits(gs.Store, g)
 		for _, d := range g.AwaitedDeployments() {
-			var ok bool
-			var err error
-			if d == "" {
-				ok, err = readable(gs, g, now, true)
-			} else {
-				ok, err = deliverable(gs, g, d, now, true)
+			if g.NextToken() > now {
+				break
 			}
+			ok, err := awaitedReady(gs, g, d, now, true)
 			if err != nil {
 				return err
 			}

@@ -380,6 +380,7 @@ func (l *waiters) takeReady(eng parker, now engine.Stamp, woken []*op) ([]*op, e
 			continue
 		}
 		l.mu.Lock()
+		w.notBefore = 0 // the wake-up found a message; a rate-limited group may have its next one within a millisecond
 		woken = l.takeLocked(w, min(WakeBatch, len(w.ops)), woken)
 		l.mu.Unlock()
 	}

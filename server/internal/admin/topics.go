@@ -110,7 +110,7 @@ func groupOf(g *engine.GroupInfo) wire.Group {
 		Topic: g.Topic, Name: g.Name, NextOffset: g.Offset, Depth: g.Ready + uint64(g.Unsettled), Ready: g.Ready, Inflight: g.Inflight,
 		Returned: g.Unsettled - g.Inflight, Parked: g.Parked, Delivered: g.Delivered, Redelivered: g.Redelivered, Acknowledged: g.Acknowledged,
 		OldestAt: request.FormatTime(g.OldestAt), Settings: groupSettingsOf(&g.Settings),
-		Lost: g.Lost.Total(), LastLostAt: request.FormatTime(g.LostAt),
+		Lost: g.Lost.Total(), LastLostAt: request.FormatTime(g.LostAt), RateLimited: g.RateLimited,
 	}
 	for why, n := range g.Lost.All() {
 		if n == 0 {

@@ -1,0 +1,155 @@
+package group
+
+import (
+	"cmp"
+	"encoding/binary"
+	"fmt"
+	"slices"
+
+	"github.com/cockroachdb/pebble/v2"
+
+	"tercet.dev/tercet/engine/internal/proto"
+	"tercet.dev/tercet/engine/internal/rate"
+	"tercet.dev/tercet/engine/internal/store"
+)
+
+// rateLimits is a group's replicated state for its delivery rate limits.
+type rateLimits struct {
+	limit  rate.Limit
+	bucket rate.Bucket
+	// KeyRates limits each message key. Messages without a key have no bucket.
+	KeyRates rate.Keys
+}
+
+func keyRateOf(s *proto.GroupSettings) rate.Limit {
+	return rate.NewLimit(s.Extra.Get("keyRate").N, s.Extra.Get("keyBurst").N)
+}
+
+// setRates takes the rate limits from the group's settings.
+func (g *Group) setRates() {
+	if g.limit = rate.NewLimit(g.Settings.Extra.Get("rate").N, g.Settings.Extra.Get("burst").N); !g.limit.Enabled() {
+		g.bucket = rate.Bucket{}
+	}
+	if l := keyRateOf(&g.Settings); l != g.KeyRates.Limit() {
+		g.KeyRates.SetLimit(l)
+		g.Keys = nil // the ranks depend on the limit
+	}
+}
+
+// Tokens returns the number of deliveries that the group's rate allows at now.
+func (g *Group) Tokens(now int64) int { return g.limit.Available(g.bucket, now) }
+
+// NextToken returns the time from which the group's rate allows a delivery, or 0 if the last delivery left a token.
+func (g *Group) NextToken() int64 { return g.limit.NextAt(g.bucket) }
+
+// TakeTokens counts n deliveries against the group's rate.
+func (g *Group) TakeTokens(n int, now int64) {
+	if n > 0 && g.limit.Enabled() {
+		g.bucket, g.Dirty = g.limit.Take(g.bucket, n, now), true
+	}
+}
+
+// keyBucketBytes is the approximate size of a key's bucket in a checkpoint.
+const keyBucketBytes = 48
+
+// TakeKeyToken counts one delivery against the rate of a message key.
+func (gs *Set) TakeKeyToken(g *Group, key uint64) {
+	if key == 0 || !g.KeyRates.Limit().Enabled() {
+		return
+	}
+	g.KeyRates.Take(key, gs.Stamp.Cluster)
+	gs.keyBucketChanged(g, key)
+	gs.expireKeyBuckets(g, 2) // more than it adds, so that full buckets cannot accumulate
+}
+
+// keyBucketsPerEntry bounds the buckets that ExpireKeyBuckets drops.
+const keyBucketsPerEntry = 256
+
+// ExpireKeyBuckets drops full buckets of one group with a key rate, so that idle groups release them too. The entry's index selects the
+// group, because all replicas must drop the same buckets.
+func (gs *Set) ExpireKeyBuckets() {
+	if n := uint64(len(gs.keyRated)); n > 0 {
+		gs.expireKeyBuckets(gs.keyRated[gs.Index%n], keyBucketsPerEntry)
+	}
+}
+
+func (gs *Set) expireKeyBuckets(g *Group, most int) {
+	for range most {
+		key, ok := g.KeyRates.Expire(gs.Stamp.Cluster)
+		if !ok {
+			return
+		}
+		gs.keyBucketChanged(g, key)
+	}
+}
+
+func (gs *Set) keyBucketChanged(g *Group, key uint64) {
+	if g.Dirty = true; g.Keys != nil {
+		g.Keys.Buckets = append(g.Keys.Buckets, key)
+	}
+	gs.DirtyBytes.Add(keyBucketBytes)
+}
+
+// listKeyRated adds a group to Set.keyRated, or removes it.
+func (gs *Set) listKeyRated(g *Group, listed bool) {
+	i, found := slices.BinarySearchFunc(gs.keyRated, g.Inc, func(o *Group, inc uint64) int { return cmp.Compare(o.Inc, inc) })
+	switch {
+	case listed && !found:
+		gs.keyRated = slices.Insert(gs.keyRated, i, g)
+	case !listed && found:
+		gs.keyRated = slices.Delete(gs.keyRated, i, i+1)
+	}
+}
+
+// appendRates appends the rate limits' part of the group's row, which is empty without a limit.
+func (g *Group) appendRates(b []byte) []byte {
+	if g.limit.Enabled() {
+		b = g.bucket.Append(b)
+	}
+	if g.KeyRates.Limit().Enabled() {
+		b = binary.LittleEndian.AppendUint64(b, g.KeyRates.Sum())
+	}
+	return b
+}
+
+// parseRates decodes what appendRates wrote. The group's settings must be set.
+func (g *Group) parseRates(r *proto.Reader) {
+	if g.setRates(); g.limit.Enabled() {
+		g.bucket = rate.ReadBucket(&r.Reader)
+	}
+	if g.KeyRates.Limit().Enabled() {
+		r.Uint64() // loading the buckets recomputes their checksum
+	}
+}
+
+// encodeKeyBuckets puts the changed buckets of a group's keys into a checkpoint.
+func (gs *Set) encodeKeyBuckets(batch *pebble.Batch, g *Group) {
+	g.KeyRates.Save(func() {
+		_ = batch.DeleteRange(gs.Key(store.RowBucket, g.Topic.Inc, g.Inc), gs.Key(store.RowBucket, g.Topic.Inc, g.Inc+1), nil)
+	}, func(key uint64, b rate.Bucket) {
+		if b == (rate.Bucket{}) {
+			_ = batch.Delete(gs.Key(store.RowBucket, g.Topic.Inc, g.Inc, key), nil)
+			return
+		}
+		gs.Put(batch, b.Append(append(gs.RowBuf[:0], store.RowVersion)), store.RowBucket, g.Topic.Inc, g.Inc, key)
+	})
+}
+
+func (gs *Set) loadKeyBucket(rowKey, row []byte) error {
+	topic, _ := store.KeyPart(rowKey, 0)
+	group, _ := store.KeyPart(rowKey, 1)
+	key, ok := store.KeyPart(rowKey, 2)
+	var g *Group
+	if t := gs.Topics.ByInc[topic]; ok && t != nil {
+		g = Of(t).ByInc[group]
+	}
+	if g == nil || !g.KeyRates.Limit().Enabled() {
+		return fmt.Errorf("token bucket of group %d, which has no key rate: %w", group, proto.ErrMalformed)
+	}
+	r := proto.NewReader(row)
+	if v := r.Byte(); v != store.RowVersion {
+		return store.RowError(store.RowBucket, v)
+	}
+	g.KeyRates.Load(key, rate.ReadBucket(&r.Reader))
+	return r.Err()
+}

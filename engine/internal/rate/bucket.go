@@ -1,0 +1,87 @@
+package rate
+
+import (
+	"encoding/binary"
+	"math"
+
+	"tercet.dev/tercet/internal/codec"
+)
+
+// token is the cost of one delivery. It is the number of milliseconds in a day, so a rate of n a day refills n units per millisecond.
+const token = 24 * 60 * 60 * 1000
+
+// defaultBurstMillis sizes the default burst: the deliveries that the rate allows in this time, rounded up. A bucket must hold what
+// accrues while a consumer waits for a commit, or the rate is not reached. A larger one lets a second exceed the rate by more: 30 ms is 3 %.
+const defaultBurstMillis = 30
+
+// A Limit is a rate and a burst. The zero Limit allows everything.
+type Limit struct{ perDay, burst int64 }
+
+// NewLimit returns the limit for a number of deliveries per day, or the zero Limit for 0. A burst of 0 selects the default.
+func NewLimit(perDay, burst uint64) Limit {
+	l := Limit{int64(perDay), int64(burst)}
+	if perDay == 0 || burst == 0 {
+		l.burst = ceilDiv(l.perDay*defaultBurstMillis, token)
+	}
+	return l
+}
+
+// Enabled reports whether l limits anything.
+func (l Limit) Enabled() bool { return l.perDay > 0 }
+
+// A Bucket is the state of a token bucket. The zero Bucket is full.
+type Bucket struct {
+	at   int64 // the time of the last delivery
+	used int64 // the units missing from the bucket just after it
+}
+
+// Append appends the encoding of b.
+func (b Bucket) Append(to []byte) []byte {
+	return binary.AppendUvarint(binary.AppendUvarint(to, uint64(b.at)), uint64(b.used))
+}
+
+// ReadBucket decodes what Bucket.Append wrote.
+func ReadBucket(r *codec.Reader) Bucket {
+	return Bucket{at: int64(r.UpTo(1 << 61)), used: int64(r.UpTo(1 << 61))}
+}
+
+// Available returns the number of deliveries that b allows at now.
+func (l Limit) Available(b Bucket, now int64) int {
+	if !l.Enabled() {
+		return math.MaxInt
+	}
+	return int(l.burst - ceilDiv(l.usedAt(b, now), token))
+}
+
+// NextAt returns the time from which b allows a delivery, or 0 if its last delivery left a token.
+func (l Limit) NextAt(b Bucket) int64 {
+	if !l.Enabled() {
+		return 0
+	}
+	missing := l.used(b) - (l.burst-1)*token
+	if missing <= 0 {
+		return 0
+	}
+	return b.at + ceilDiv(missing, l.perDay)
+}
+
+// Take returns b after n deliveries at now, which must be available. l must be enabled.
+func (l Limit) Take(b Bucket, n int, now int64) Bucket {
+	return Bucket{at: max(b.at, now), used: l.usedAt(b, now) + int64(n)*token}
+}
+
+// used caps b.used, which may stem from a larger burst.
+func (l Limit) used(b Bucket) int64 { return min(b.used, l.burst*token) }
+
+// fullAt returns the time from which b is the same as a new bucket.
+func (l Limit) fullAt(b Bucket) int64 { return b.at + ceilDiv(l.used(b), l.perDay) }
+
+// usedAt returns the units missing from b at now. In a script, now may be before the last delivery.
+func (l Limit) usedAt(b Bucket, now int64) int64 {
+	if now >= l.fullAt(b) {
+		return 0
+	}
+	return l.used(b) - max(now-b.at, 0)*l.perDay
+}
+
+func ceilDiv(a, b int64) int64 { return (a + b - 1) / b }
