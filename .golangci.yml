@@ -68,11 +68,12 @@ linters:
         engine-topic: {files: ["**/engine/internal/{order,proto,store,block,session,document}/*"], deny: [{pkg: tercet.dev/tercet/engine/internal/topic$}]}
         engine-idempotency: {files: ["**/engine/internal/{order,proto,store,block,session,document,topic}/*"], deny: [{pkg: tercet.dev/tercet/engine/internal/idempotency$}]}
         engine-ledger: {files: ["**/engine/internal/{order,proto,store,block,session,document,topic,idempotency}/*"], deny: [{pkg: tercet.dev/tercet/engine/internal/ledger$}]}
-        engine-group: {files: ["**/engine/internal/{order,proto,store,block,session,document,topic,idempotency,ledger}/*"], deny: [{pkg: tercet.dev/tercet/engine/internal/group$}]}
-        engine-backlog: {files: ["**/engine/internal/{order,proto,store,block,session,document,topic,idempotency,ledger,group}/*"], deny: [{pkg: tercet.dev/tercet/engine/internal/backlog$}]}
-        engine-keyed: {files: ["**/engine/internal/{order,proto,store,block,session,document,topic,idempotency,ledger,group,backlog}/*"], deny: [{pkg: tercet.dev/tercet/engine/internal/keyed$}]}
-        engine-waiter: {files: ["**/engine/internal/{order,proto,store,block,session,document,topic,idempotency,ledger,group,backlog,keyed}/*"], deny: [{pkg: tercet.dev/tercet/engine/internal/waiter$}]}
-        engine-delay: {files: ["**/engine/internal/{order,proto,store,block,session,document,topic,idempotency,ledger,group,backlog,keyed,waiter}/*"], deny: [{pkg: tercet.dev/tercet/engine/internal/delay$}]}
+        engine-rate: {files: ["**/engine/internal/{order,proto,store,block,session,document,topic,idempotency,ledger}/*"], deny: [{pkg: tercet.dev/tercet/engine/internal/rate$}]}
+        engine-group: {files: ["**/engine/internal/{order,proto,store,block,session,document,topic,idempotency,ledger,rate}/*"], deny: [{pkg: tercet.dev/tercet/engine/internal/group$}]}
+        engine-backlog: {files: ["**/engine/internal/{order,proto,store,block,session,document,topic,idempotency,ledger,rate,group}/*"], deny: [{pkg: tercet.dev/tercet/engine/internal/backlog$}]}
+        engine-keyed: {files: ["**/engine/internal/{order,proto,store,block,session,document,topic,idempotency,ledger,rate,group,backlog}/*"], deny: [{pkg: tercet.dev/tercet/engine/internal/keyed$}]}
+        engine-waiter: {files: ["**/engine/internal/{order,proto,store,block,session,document,topic,idempotency,ledger,rate,group,backlog,keyed}/*"], deny: [{pkg: tercet.dev/tercet/engine/internal/waiter$}]}
+        engine-delay: {files: ["**/engine/internal/{order,proto,store,block,session,document,topic,idempotency,ledger,rate,group,backlog,keyed,waiter}/*"], deny: [{pkg: tercet.dev/tercet/engine/internal/delay$}]}
         engine-upload: {files: ["**/engine/internal/*/*", "!**/engine/internal/{upload,keyspace,publish,shard,queue,keys,stream,apply,checkpoint,speculation,scrub}/*"], deny: [{pkg: tercet.dev/tercet/engine/internal/upload$}]}
         engine-keyspace: {files: ["**/engine/internal/*/*", "!**/engine/internal/{keyspace,publish,shard,queue,keys,stream,apply,checkpoint,speculation,scrub}/*"], deny: [{pkg: tercet.dev/tercet/engine/internal/keyspace$}]}
         engine-publish: {files: ["**/engine/internal/*/*", "!**/engine/internal/{publish,shard,queue,keys,stream,apply,checkpoint,speculation,scrub}/*"], deny: [{pkg: tercet.dev/tercet/engine/internal/publish$}]}

@@ -70,10 +70,20 @@ func parseSetting(s *settings.Setting, text []byte) (v settings.Value, want stri
 	return v, want
 }
 
-// writeSettings writes a RESP map with the value of each setting in holder, and a last pair with the name counter and the value count.
+// writeSettings writes a RESP map of the settings in holder, and a pair with the name counter and the value count. Settings that the
+// releases lack come last and only if they are set, so the reply is unchanged for clients that use none.
 func writeSettings(w *resp.Buffer, table settings.Table, holder any, counter string, count int64) {
 	table = offered(table)
-	w.Map(len(table) + 1)
+	extra := table.InExtra()
+	released, extra := table[:len(table)-len(extra)], extra.Nonzero(holder)
+	w.Map(len(released) + 1 + len(extra))
+	writeValues(w, released, holder)
+	w.String(counter)
+	w.Int(count)
+	writeValues(w, extra, holder)
+}
+
+func writeValues(w *resp.Buffer, table settings.Table, holder any) {
 	for _, s := range table {
 		w.String(s.Valkey)
 		switch v := s.JSON(s.Get(holder)).(type) {
@@ -87,8 +97,6 @@ func writeSettings(w *resp.Buffer, table settings.Table, holder any, counter str
 			w.String(v)
 		}
 	}
-	w.String(counter)
-	w.Int(count)
 }
 
 // settingsHelp returns the lines of TERCET HELP for a table.

@@ -317,11 +317,16 @@ func TestKeyedReplicasAgree(t *testing.T) {
 			m.Deployment, m.Retention = oneOf(r, "", "", "x", "y"), oneOf(r, 6*time.Second, time.Minute, 0)
 			return m
 		}
+		level := oneOf[uint32](r, KeyLevel, feature.Max, feature.Max)
 		settings := func() *GroupSettings {
-			return &GroupSettings{Ordered: r.IntN(2) == 0, Fair: r.IntN(2) == 0, KeyConcurrency: oneOf(r, 0, 0, 2), MaxDeliveries: oneOf[uint32](r, 0, 2),
+			s := GroupSettings{Ordered: r.IntN(2) == 0, Fair: r.IntN(2) == 0, KeyConcurrency: oneOf(r, 0, 0, 2), MaxDeliveries: oneOf[uint32](r, 0, 2),
 				Park: r.IntN(4) > 0, ParkedRetention: oneOf(r, 0, time.Hour), InitialDelay: oneOf(r, 0, 0, 0, time.Second), ExcludeDeployments: oneOf(r, nil, nil, []string{"x"})}
+			if level >= feature.Level4 && r.IntN(2) == 0 {
+				s = withRates(s, oneOf(r, "", "2/s"), 3, oneOf(r, "", "1/s", "20/m"), oneOf[uint64](r, 1, 2))
+			}
+			return &s
 		}
-		do(&Init{ClusterID: "c", Level: oneOf[uint32](r, KeyLevel, feature.Max, feature.Max)})
+		do(&Init{ClusterID: "c", Level: level})
 		do(&GroupSet{Topic: "t", Group: "g", Create: true, Settings: settings()})
 		do(&TopicSet{Topic: "t", Settings: &TopicSettings{DropAcknowledged: r.IntN(4) == 0}})
 		for range 300 {

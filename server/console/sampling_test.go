@@ -76,6 +76,10 @@ func TestGroupStates(t *testing.T) {
 	if got := s.run(sampleInterval, 0, 0).topics[0].State; got != stateSteady {
 		t.Errorf("a group that was just resumed is %s", got)
 	}
+	s.topics[0].Groups[0].RateLimited = true
+	if got := s.run(2*time.Minute, 0, 0).topics[0].State; got != stateLimited {
+		t.Errorf("a group that waits for its rate is %s", got)
+	}
 }
 
 func TestHistoryKeepsOneHour(t *testing.T) {

@@ -28,12 +28,13 @@ const (
 	stateKeepingUp = "keeping_up"
 	stateDraining  = "draining"
 	stateSteady    = "steady"
+	stateLimited   = "rate_limited"
 	statePaused    = "paused"
 	stateGrowing   = "growing"
 	stateStalled   = "stalled"
 )
 
-var severity = map[string]int{stateEmpty: 1, stateKeepingUp: 2, stateDraining: 3, stateSteady: 4, statePaused: 5, stateGrowing: 6, stateStalled: 7}
+var severity = map[string]int{stateEmpty: 1, stateKeepingUp: 2, stateDraining: 3, stateSteady: 4, stateLimited: 5, statePaused: 6, stateGrowing: 7, stateStalled: 8}
 
 // figures are the backlog and rate statistics of a group, a topic (the sum of its groups) or several topics.
 type figures struct {
@@ -225,7 +226,7 @@ func (t *tracker) remember(s *engine.TopicStats, at time.Time) {
 	for i := range s.Groups {
 		g := &s.Groups[i]
 		trend := t.advance(trendKey{s.Incarnation, g.Incarnation}, groupMark(g, at))
-		if progress := g.Delivered + g.Acknowledged; progress != trend.progress || g.Ready == 0 || s.Paused || g.Settings.Paused {
+		if progress := g.Delivered + g.Acknowledged; progress != trend.progress || g.Ready == 0 || s.Paused || g.Settings.Paused || g.RateLimited {
 			trend.progress, trend.progressAt = progress, at
 		}
 	}
@@ -264,6 +265,9 @@ func (t *tracker) figuresOf(s *engine.TopicStats, at time.Time, wall int64) topi
 		stalled := trend != nil && info.Ready > 0 && trend.progress == info.Delivered+info.Acknowledged &&
 			at.Sub(trend.progressAt) >= stalledAfter+info.Settings.InitialDelay
 		g.State, g.SecondsToDrain = classify(float64(g.backlog()), g.AckRate, growth, s.Paused || g.paused, stalled)
+		if info.RateLimited && (g.State == stateDraining || g.State == stateSteady) {
+			g.State = stateLimited
+		}
 		topic.addGroups(&g.figures)
 	}
 	if s.Paused {

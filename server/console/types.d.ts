@@ -1,6 +1,6 @@
 // The JSON documents that the console reads. The Go types in this package and in server/wire define them.
 
-type GroupState = "no_groups" | "empty" | "keeping_up" | "draining" | "steady" | "paused" | "growing" | "stalled";
+type GroupState = "no_groups" | "empty" | "keeping_up" | "draining" | "steady" | "rate_limited" | "paused" | "growing" | "stalled";
 
 interface Figures {
   ready: number;
@@ -47,6 +47,7 @@ interface StoredGroup {
   ownSettings?: Settings;
   subscriptionSettings?: Settings;
   lostByReason?: Record<string, number>;
+  rateLimited?: boolean;
 }
 
 interface TopicDetail {

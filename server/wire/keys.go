@@ -54,7 +54,7 @@ type GroupKeys struct {
 // GroupKey describes one key of a group.
 type GroupKey struct {
 	Key string `json:"key"`
-	// State is active, limited (it has as many leases as the group allows) or failing (an ordered key waits for a retry).
+	// State is active, limited (it has as many leases as the group allows, or waits for the key rate) or failing (an ordered key waits for a retry).
 	State string `json:"state"`
 	// Ready, Inflight and Returned count the key's messages that are undelivered, leased, and waiting for redelivery.
 	Ready    uint64 `json:"ready"`

@@ -11,7 +11,7 @@ const perSecond = 24 * 60 * 60
 // A consumer that takes everything every 7 ms gets the rate exactly, whether or not the interval is a whole number of milliseconds.
 func TestNoDrift(t *testing.T) {
 	for _, rate := range []int{3, 100, 333, 10_000, 1_000_000} {
-		l, b, total := NewLimit(uint64(rate)*perSecond, uint64(max(rate/100, 2))), Bucket{}, 0
+		l, b, total := NewLimit(uint64(rate)*perSecond, uint64(rate/100+2)), Bucket{}, 0
 		for now := int64(0); now <= 70_000; now += 7 {
 			n := l.Available(b, now)
 			b, total = l.Take(b, n, now), total+n

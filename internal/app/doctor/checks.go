@@ -277,6 +277,8 @@ func checkGroups(f *Facts, report report) string {
 		backlog := fmt.Sprintf("%d unacknowledged messages, the oldest from %s", g.Depth, g.OldestAt)
 		show := fmt.Sprintf("; see `tercet group show %s %s`", shellWord(g.Topic), shellWord(g.Name))
 		switch {
+		case g.RateLimited:
+			report(Warning, fmt.Sprintf("group %q of topic %q is behind at its delivery rate limit: %s", g.Name, g.Topic, backlog), "raise the group's rate or keyRate"+show)
 		case g.Ready > 0 && g.Inflight == 0 && (g.Rates == nil || g.Rates.DrainPerSecond == 0):
 			report(Failure, fmt.Sprintf("group %q of topic %q is stuck: nothing consumes its %s", g.Name, g.Topic, backlog), "start a consumer, or pause or delete the group if it is unused"+show)
 		case g.Ready > 0:

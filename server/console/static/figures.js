@@ -12,6 +12,7 @@ const states = {
   keeping_up: ["good", "Keeping up"],
   draining: ["info", "Draining"],
   steady: ["muted", "Waiting"],
+  rate_limited: ["info", "Rate limited"],
   paused: ["warn", "Paused"],
   growing: ["warn", "Falling behind"],
   stalled: ["bad", "Stalled"],

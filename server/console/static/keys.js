@@ -24,8 +24,12 @@ import { badge, card, empty, muted, table } from "./ui.js";
 /** @type {Record<GroupKey["state"], [Tone, string]>} */
 const states = { active: ["good", "Active"], limited: ["warn", "At its limit"], failing: ["bad", "Failing"] };
 
-/** @param {GroupKey} k */
-function cause(k) {
+/**
+ * @param {GroupKey} k
+ * @param {Settings} settings
+ */
+function cause(k, settings) {
+  if (k.state === "limited" && settings.keyRate && k.nextAt) return muted(`Next delivery ${relative(k.nextAt)}`);
   if (k.state !== "failing") return muted("Waits for its messages in flight");
   return `${k.lastError ?? "No error recorded"} (${plural(k.deliveryCount, "attempt")}${k.nextAt ? `, next ${relative(k.nextAt)}` : ""})`;
 }
@@ -36,7 +40,7 @@ function cause(k) {
  * @param {Settings} settings
  */
 export async function keyCards(route, group, settings) {
-  if (!settings.ordered && !settings.fair && !settings.keyConcurrency) return [];
+  if (!settings.ordered && !settings.fair && !settings.keyConcurrency && !settings.keyRate) return [];
   /** @type {{total: number, blocked: GroupKey[], busiest: GroupKey[]}} */
   const { total, blocked, busiest } = await read(route, `v1/${pathOf(group)}/keys`);
   /** @type {Column<GroupKey>[]} */
@@ -49,7 +53,7 @@ export async function keyCards(route, group, settings) {
     blocked.length > 0 && card("Blocked keys", null, table([
       ...shared,
       { title: "First message", class: "wide", cell: (k) => h("a", { class: "mono", href: messageLink(group.topicPath, k.messageId) }, k.messageId) },
-      { title: "Cause", class: "grow", cell: cause },
+      { title: "Cause", class: "grow", cell: (k) => cause(k, settings) },
     ], blocked)),
     card("Busiest keys", muted(plural(total, "key")), total === 0 ? empty("No keys", "No unacknowledged message has a key.") : table([
       ...shared,

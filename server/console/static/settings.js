@@ -58,7 +58,7 @@ function editor(name, value) {
     return field(labelOf(name), control);
   }
   const numeric = typeof value === "number";
-  const unit = syntaxOf(name) === "seconds" ? "Seconds. " : syntaxOf(name) === "bytes" ? "Bytes. " : Array.isArray(value) ? "Comma-separated. " : "";
+  const unit = syntaxOf(name) === "seconds" ? "Seconds. " : syntaxOf(name) === "bytes" ? "Bytes. " : syntaxOf(name) === "n/unit" ? "Such as 100/s, 10/m, 5/h or 1/d. " : Array.isArray(value) ? "Comma-separated. " : "";
   const control = h("input", { name, value: textOf(value), ...(numeric ? { type: "number", min: 0, step: "any", required: true } : {}) });
   return field(labelOf(name), control, `${unit}${numeric ? "0" : "Empty"} means ${defaultOf(name)}`);
 }

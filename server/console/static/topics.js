@@ -88,13 +88,15 @@ export async function topicPage(route) {
 /**
  * @param {GroupDetail} group
  * @param {Row} topic
+ * @param {StoredGroup} stored
  */
-function groupNotices(group, topic) {
+function groupNotices(group, topic, stored) {
   return [
     topic.paused && notice("warn", "The topic is paused.", "No group receives messages until it is resumed."),
+    stored.rateLimited && notice("warn", "This group is at its delivery rate limit.", "Messages wait for the rate in its settings. More consumers do not speed it up."),
     group.state === "stalled" && notice("bad", "This group is stalled.", "It has ready messages and has received none for a minute. Check that its consumers are running."),
     group.expiring !== null && group.expiring > 0 && notice("warn", `${plural(group.expiring, "message")} will expire unprocessed.`,
-      group.ackRate > 0 ? "At its current rate the group does not reach them within their retention. Add consumers." : "They expire unless the group starts consuming again."),
+      stored.rateLimited ? "Raise the delivery rate." : group.ackRate > 0 ? "At its current rate the group does not reach them within their retention. Add consumers." : "They expire unless the group starts consuming again."),
   ];
 }
 
@@ -145,7 +147,7 @@ export async function groupPage(route) {
         may.admin && [pauseButton(group), seekButton(group), deleteButton(group)],
       ],
     }),
-    h("div", { class: "stack" }, groupNotices(group, topic)),
+    h("div", { class: "stack" }, groupNotices(group, topic, stored)),
     tiles([...countTiles(group), { label: "Will expire", value: expiring(group), help: "Ready messages that expire before the group reaches them" }]),
     charts(series, group),
     may.receive && await keyCards(route, group, stored.settings),

@@ -15,9 +15,10 @@ import (
 )
 
 func (a *app) groupKeysCommand() *cobra.Command {
-	return a.verb("keys TOPIC GROUP", "List a group's blocked and busiest keys", `Lists the keys of a group that is ordered, fair or has a key concurrency: blocked keys first, then those
+	return a.verb("keys TOPIC GROUP", "List a group's blocked and busiest keys", `Lists the keys of a group that is ordered, fair or limited per key: blocked keys first, then those
 with the most messages. A key is "failing" while it waits for the retry of an ordered message, and
-"limited" while it has as many messages in flight as the group allows. See docs/keys.md.`, `
+"limited" while it has as many messages in flight as the group allows, or waits for the key rate.
+See docs/keys.md.`, `
 			tercet group keys orders billing
 			tercet group keys orders billing --server http://127.0.0.1:7302
 			tercet group keys orders billing -o json | jq -r '.blocked[].messageId'`, cobra.ExactArgs(2), nil,

@@ -70,7 +70,11 @@ func printable(name string) string {
 func printGroups(w io.Writer, list []wire.Group) error {
 	rows := [][]string{{"GROUP", "READY", "INFLIGHT", "RETURNED", "PARKED", "OLDEST", "STATE"}}
 	for _, g := range list {
-		rows = append(rows, []string{printable(g.Name), strconv.FormatUint(g.Ready, 10), strconv.Itoa(g.Inflight), strconv.Itoa(g.Returned), strconv.Itoa(g.Parked), g.OldestAt, stateOf(g.Settings.Paused)})
+		state := stateOf(g.Settings.Paused)
+		if g.RateLimited {
+			state = "rate-limited"
+		}
+		rows = append(rows, []string{printable(g.Name), strconv.FormatUint(g.Ready, 10), strconv.Itoa(g.Inflight), strconv.Itoa(g.Returned), strconv.Itoa(g.Parked), g.OldestAt, state})
 	}
 	return cli.Table(w, rows)
 }
@@ -326,6 +330,7 @@ choose another start position or settings. An existing group keeps its position.
 			tercet group create orders billing
 			tercet group create orders billing --at end
 			tercet group create orders billing --ordered
+			tercet group create orders billing --rate 100/s --key-rate 10/m
 			tercet group create orders billing --time 2h --max-deliveries 5 --park`, cobra.ExactArgs(2), func(f *pflag.FlagSet) { flags(f); begin.register(f) },
 			func(ctx context.Context, cl *client.Client, args []string) error {
 				at, err := begin.start(false)

@@ -217,6 +217,8 @@ func (r *receiver) whyNone(ctx context.Context) string {
 	case err != nil:
 	case g.Settings.Paused:
 		return fmt.Sprintf(": the group is paused (tercet group resume %s %s)", r.topic, r.o.group)
+	case g.RateLimited:
+		return ": the group is at its delivery rate limit (--wait waits for the next delivery)"
 	case g.Inflight+g.Returned > 0 || t.Delayed > 0:
 		return fmt.Sprintf(" at the moment (%d leased, %d waiting for a retry, %d delayed)", g.Inflight, g.Returned, t.Delayed)
 	}
@@ -298,12 +300,26 @@ func (r *receiver) work(ctx context.Context) error {
 				cli.Pause(ctx, r.keyPause())
 				continue
 			}
+			if wait == 0 && r.rateLimited(ctx) {
+				wait = rateWait
+				continue
+			}
 			if !r.outstanding(ctx, waited) {
 				return nil
 			}
 			wait, waited = max(wait, time.Second), true
 		}
 	}
+}
+
+// rateWait is how long a run without --wait waits for each delivery of a rate-limited group. It covers rates from 1/s.
+const rateWait = 2 * time.Second
+
+// rateLimited reports whether the group has a rate limit and messages that may be waiting for it.
+func (r *receiver) rateLimited(ctx context.Context) bool {
+	g, err := r.client.Group(ctx, r.topic, r.o.group)
+	extra := g.Settings.Extra
+	return err == nil && !g.Settings.Paused && (g.Ready > 0 || g.RateLimited) && extra.Get("rate").N+extra.Get("keyRate").N > 0
 }
 
 // keyPause is the time between receives while the run's own leases block all keys.
