@@ -10,9 +10,7 @@ import (
 	"time"
 
 	"tercet.dev/tercet/engine/internal/group"
-	"tercet.dev/tercet/engine/internal/proto"
 	"tercet.dev/tercet/engine/internal/speculation"
-	"tercet.dev/tercet/internal/codec"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/feature"
 	"tercet.dev/tercet/internal/limits"
@@ -470,14 +468,4 @@ func TestStreamsInScriptsAtLevelThree(t *testing.T) {
 	want(t, "kind", effects.Kind(), CmdScriptEffects)
 	l.apply(effects, readNewOf("s", "c", 1))
 	want(t, "the group's version", group.Of(l.e.shard.Topics.ByName["s"]).ByName["g"].Version, 0)
-}
-
-func FuzzStreamGuard(f *testing.F) {
-	f.Add((&proto.StreamGuard{At: testStart, Until: 5, Crowded: true, Groups: []proto.GroupVersion{{Topic: 1, Group: 2, Version: 3}}, Uploads: []uint64{4}}).AppendTo(nil))
-	f.Fuzz(func(t *testing.T, b []byte) {
-		r := proto.NewReader(codec.AppendBytes(nil, b))
-		if g := r.StreamGuard(); r.Err() == nil && !bytes.Equal(g.AppendTo(nil), b) {
-			t.Errorf("%x is encoded as %x", b, g.AppendTo(nil))
-		}
-	})
 }

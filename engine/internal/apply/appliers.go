@@ -22,8 +22,8 @@ var Appliers [256]applier
 
 func init() {
 	Appliers = [256]applier{
-		proto.CmdInit:       parsing(applyInit),
-		proto.CmdOpenIntake: parsing(infallible(applyOpenIntake)),
+		proto.CmdInit:       proto.Decoded(applyInit),
+		proto.CmdOpenIntake: proto.Decoded(infallible(applyOpenIntake)),
 		proto.CmdTick:       func(*shard.Shard, proto.Reader, uint32, *proto.Result) error { return nil },
 		proto.CmdPublish: func(sh *shard.Shard, r proto.Reader, end uint32, res *proto.Result) error {
 			return queue.Publish(sh, &r, end, res)
@@ -37,25 +37,20 @@ func init() {
 		proto.CmdSettle: func(sh *shard.Shard, r proto.Reader, _ uint32, res *proto.Result) error {
 			return queue.Settle(sh.Groups, &r, res)
 		},
-		proto.CmdShrink:  parsing(infallible(applyShrink)),
-		proto.CmdExpand:  parsing(infallible(applyExpand)),
-		proto.CmdAdvance: parsing(infallible(applyAdvance)),
-		proto.CmdLevel:   parsing(applyLevel),
+		proto.CmdShrink:  proto.Decoded(infallible(applyShrink)),
+		proto.CmdExpand:  proto.Decoded(infallible(applyExpand)),
+		proto.CmdAdvance: proto.Decoded(infallible(applyAdvance)),
+		proto.CmdLevel:   proto.Decoded(applyLevel),
 
-		proto.CmdDocument: func(sh *shard.Shard, r proto.Reader, _ uint32, res *proto.Result) error {
-			sh.Documents.Apply(&r, res)
-			return nil
-		},
+		proto.CmdDocument:    proto.Decoded(infallible(func(sh *shard.Shard, c *proto.Document, res *proto.Result) { sh.Documents.Apply(c, res) })),
 		proto.CmdTopicSet:    parsing(infallible(queue.SetTopic)),
 		proto.CmdTopicDelete: parsing(infallible(queue.DeleteTopic)),
 		proto.CmdPurge:       parsing(infallible(queue.Purge)),
 		proto.CmdGroupSet:    parsing(queue.SetGroup),
 		proto.CmdGroupDelete: parsing(infallible(queue.DeleteGroup)),
 		proto.CmdParked:      parsing(queue.ChangeDeadLetters),
-		proto.CmdDelayed: func(sh *shard.Shard, r proto.Reader, _ uint32, res *proto.Result) error {
-			return sh.Delays.Change(&r, res)
-		},
-		proto.CmdUploadOpen: parsing(queue.OpenUpload),
+		proto.CmdDelayed:     proto.Decoded(func(sh *shard.Shard, c *proto.Delayed, res *proto.Result) error { return sh.Delays.Change(c, res) }),
+		proto.CmdUploadOpen:  parsing(queue.OpenUpload),
 		proto.CmdUploadPart: func(sh *shard.Shard, r proto.Reader, end uint32, res *proto.Result) error {
 			sh.Uploads.AddPart(&r, end, res)
 			return nil

@@ -2,7 +2,6 @@ package apply
 
 import (
 	"encoding/binary"
-	"math"
 	"slices"
 
 	"github.com/cespare/xxhash/v2"
@@ -129,23 +128,22 @@ func ChainHash(chain, index uint64, entry []byte) uint64 {
 	return xxhash.Sum64(head[:])
 }
 
-func applyInit(sh *shard.Shard, r *proto.Reader, res *proto.Result) error {
-	id, secret, level, refound := r.Text(), r.Bytes(), r.UpTo(math.MaxUint32), r.Bool()
-	if r.Err() != nil || id == "" {
+func applyInit(sh *shard.Shard, c *proto.Init, res *proto.Result) error {
+	if c.ClusterID == "" {
 		res.Code = errs.BadRequest
 		return nil
 	}
-	if level > feature.Max {
-		return &proto.UnknownError{What: "feature level", Value: level}
+	if c.Level > feature.Max {
+		return &proto.UnknownError{What: "feature level", Value: uint64(c.Level)}
 	}
 	switch {
 	case sh.ClusterID == "":
-		sh.ClusterID, sh.Secret = id, slices.Clone(secret)
-		sh.SetLevel(uint32(level))
-	case refound:
-		sh.ClusterID = id
-		if len(secret) > 0 {
-			sh.Secret = slices.Clone(secret)
+		sh.ClusterID, sh.Secret = c.ClusterID, slices.Clone(c.Secret)
+		sh.SetLevel(c.Level)
+	case c.Refound:
+		sh.ClusterID = c.ClusterID
+		if len(c.Secret) > 0 {
+			sh.Secret = slices.Clone(c.Secret)
 		}
 		skipCounters(sh.Groups)
 	}
@@ -166,18 +164,17 @@ func skipCounters(gs *group.Set) {
 	}
 }
 
-func applyOpenIntake(sh *shard.Shard, r *proto.Reader, res *proto.Result) {
-	node, nonce := proto.NodeID(r.Bytes()), r.Uvarint()
-	if r.Err() != nil || node == "" {
+func applyOpenIntake(sh *shard.Shard, c *proto.OpenIntake, res *proto.Result) {
+	if c.Node == "" {
 		res.Code = errs.BadRequest
 		return
 	}
 	for _, id := range order.SortedKeys(sh.Sessions.ByID) {
 		in := sh.Sessions.ByID[id]
-		if in.Node != node {
+		if in.Node != c.Node {
 			continue
 		}
-		if in.Nonce == nonce {
+		if in.Nonce == c.Nonce {
 			in.LastActive = sh.Stamp.Cluster
 			res.Intake, res.Repeat = id, true
 			continue
@@ -189,17 +186,14 @@ func applyOpenIntake(sh *shard.Shard, r *proto.Reader, res *proto.Result) {
 	}
 	sh.IntakeCount++
 	id := proto.IntakeID(sh.IntakeCount)
-	sh.Sessions.ByID[id] = &session.Session{ID: id, Node: node, Nonce: nonce, LastActive: sh.Stamp.Cluster}
+	sh.Sessions.ByID[id] = &session.Session{ID: id, Node: c.Node, Nonce: c.Nonce, LastActive: sh.Stamp.Cluster}
 	res.Intake = id
 }
 
-func applyShrink(sh *shard.Shard, r *proto.Reader, res *proto.Result) {
-	node, epoch := proto.NodeID(r.Bytes()), r.Uvarint()
-	i := slices.Index(sh.InSync.Nodes, node)
+func applyShrink(sh *shard.Shard, c *proto.Shrink, res *proto.Result) {
+	i := slices.Index(sh.InSync.Nodes, c.Node)
 	switch {
-	case r.Err() != nil:
-		res.Code = errs.BadRequest
-	case epoch != sh.InSync.Epoch:
+	case c.Epoch != sh.InSync.Epoch:
 		res.Code = errs.Conflict
 	case i < 0:
 	case len(sh.InSync.Nodes) == 1:
@@ -209,18 +203,15 @@ func applyShrink(sh *shard.Shard, r *proto.Reader, res *proto.Result) {
 	}
 }
 
-func applyExpand(sh *shard.Shard, r *proto.Reader, res *proto.Result) {
-	node, epoch := proto.NodeID(r.Bytes()), r.Uvarint()
+func applyExpand(sh *shard.Shard, c *proto.Expand, res *proto.Result) {
 	switch {
-	case r.Err() != nil:
-		res.Code = errs.BadRequest
-	case epoch != sh.InSync.Epoch:
+	case c.Epoch != sh.InSync.Epoch:
 		res.Code = errs.Conflict
-	case slices.Contains(sh.InSync.Nodes, node):
-	case !slices.Contains(sh.Members, proto.Member{ID: node, Voter: true}):
+	case slices.Contains(sh.InSync.Nodes, c.Node):
+	case !slices.Contains(sh.Members, proto.Member{ID: c.Node, Voter: true}):
 		res.Code = errs.Precondition
 	default:
-		set := append(slices.Clone(sh.InSync.Nodes), node)
+		set := append(slices.Clone(sh.InSync.Nodes), c.Node)
 		slices.Sort(set)
 		setInSync(sh.Store, set)
 	}
@@ -233,27 +224,17 @@ func setInSync(st *store.Store, nodes []proto.NodeID) {
 	}
 }
 
-func applyAdvance(sh *shard.Shard, r *proto.Reader, res *proto.Result) {
-	ms := r.UpTo(proto.AdvanceLimit)
-	if r.Err() != nil {
-		res.Code = errs.BadRequest
-		return
-	}
+func applyAdvance(sh *shard.Shard, c *proto.Advance, _ *proto.Result) {
 	// The virtual clock's jump takes effect with the next log entry, so that all messages of an entry have the same timestamp.
-	sh.Advance += int64(ms)
+	sh.Advance += c.By.Milliseconds()
 }
 
-func applyLevel(sh *shard.Shard, r *proto.Reader, res *proto.Result) error {
-	level := r.UpTo(math.MaxUint32)
-	if r.Err() != nil {
-		res.Code = errs.BadRequest
-		return nil
+func applyLevel(sh *shard.Shard, c *proto.Level, _ *proto.Result) error {
+	if c.Level > feature.Max {
+		return &proto.UnknownError{What: "feature level", Value: uint64(c.Level)}
 	}
-	if level > feature.Max {
-		return &proto.UnknownError{What: "feature level", Value: level}
-	}
-	if uint32(level) > sh.Level {
-		sh.SetLevel(uint32(level))
+	if c.Level > sh.Level {
+		sh.SetLevel(c.Level)
 	}
 	return nil
 }

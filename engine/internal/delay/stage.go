@@ -357,24 +357,19 @@ func (dq *Set) stagedBy(x topic.StagedEntry) ([]block.RefRun, error) {
 }
 
 // Change applies a Delayed command, which cancels or reschedules a message. A message that is already deliverable gives errs.Conflict.
-func (dq *Set) Change(r *proto.Reader, res *proto.Result) error {
-	topic, id, cancel, delay := r.Text(), r.MessageID(), r.Flags(1) != 0, r.Duration()
-	if r.Err() != nil {
-		res.Code = errs.BadRequest
-		return nil
-	}
+func (dq *Set) Change(cmd *proto.Delayed, res *proto.Result) error {
 	now := dq.Stamp.Cluster
 	res.Code = errs.MessageNotFound
-	t := dq.Topics.ByName[topic]
+	t := dq.Topics.ByName[cmd.Topic]
 	if t == nil {
 		return nil
 	}
-	run, _, ok, err := dq.FindDelayed(t, id)
+	run, _, ok, err := dq.FindDelayed(t, cmd.ID)
 	if err != nil {
 		return err
 	}
 	if !ok {
-		b, i, err := dq.Topics.ByID(t, id)
+		b, i, err := dq.Topics.ByID(t, cmd.ID)
 		if err == nil && b != nil && b.Expiry(i) > now {
 			res.Code = errs.Conflict
 		}
@@ -383,14 +378,14 @@ func (dq *Set) Change(r *proto.Reader, res *proto.Result) error {
 	if run.Expiry() <= now {
 		return nil
 	}
-	key := MessageRef{t.Inc, id.Index, id.Pos}
-	to := now + delay.Milliseconds()
+	key := MessageRef{t.Inc, cmd.ID.Index, cmd.ID.Pos}
+	to := now + cmd.Delay.Milliseconds()
 	c := dq.Changes.find(key)
 	switch {
-	case !cancel && to > run.Expiry():
+	case !cmd.Cancel && to > run.Expiry():
 		res.Code = errs.BadRequest
 		return nil
-	case c == nil && (!cancel || dq.Level < feature.Level2) && !dq.mayChange(t.Inc):
+	case c == nil && (!cmd.Cancel || dq.Level < feature.Level2) && !dq.mayChange(t.Inc):
 		res.Code = errs.Overloaded
 		return nil
 	case c == nil:
@@ -398,8 +393,8 @@ func (dq *Set) Change(r *proto.Reader, res *proto.Result) error {
 		dq.Changes.add(key, c)
 	}
 	res.Code = errs.OK
-	c.dirty, c.cancelled, c.due = true, cancel, to
-	if cancel {
+	c.dirty, c.cancelled, c.due = true, cmd.Cancel, to
+	if cmd.Cancel {
 		c.due = order.Never
 		t.Delayed -= min(t.Delayed, 1)
 		t.Dirty = true

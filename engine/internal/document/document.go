@@ -4,6 +4,7 @@ import (
 	"encoding/binary"
 	"slices"
 	"sort"
+	"strings"
 	"unicode/utf8"
 
 	"tercet.dev/tercet/engine/internal/order"
@@ -38,60 +39,57 @@ type documentTable struct {
 type documentName struct{ table, key string }
 
 // validName reports whether name is a valid table or document name of at most limit bytes.
-func validName(name []byte, limit int) bool {
-	return len(name) > 0 && len(name) <= limit && utf8.Valid(name) && !slices.Contains(name, 0)
+func validName(name string, limit int) bool {
+	return len(name) > 0 && len(name) <= limit && utf8.ValidString(name) && !strings.ContainsRune(name, 0)
 }
 
 // Apply applies a Document command, which writes or deletes one replicated configuration value, optionally on a condition.
-func (dt *Tables) Apply(r *proto.Reader, res *proto.Result) {
-	f := r.Flags(2)
-	ifAbsent, remove := f&1 != 0, f&2 != 0
-	table, key, revision, value := r.Bytes(), r.Bytes(), r.Uvarint(), r.Bytes()
+func (dt *Tables) Apply(c *proto.Document, res *proto.Result) {
 	switch {
-	case r.Err() != nil || remove && (ifAbsent || len(value) > 0):
+	case c.Delete && (c.IfAbsent || len(c.Value) > 0):
 		res.Code = errs.BadRequest
 		return
-	case !validName(table, limits.DocumentTableBytesMax) || !validName(key, limits.DocumentKeyBytesMax):
+	case !validName(c.Table, limits.DocumentTableBytesMax) || !validName(c.Key, limits.DocumentKeyBytesMax):
 		res.Code = errs.InvalidName
 		return
-	case len(value) > limits.DocumentBytesMax:
+	case len(c.Value) > limits.DocumentBytesMax:
 		res.Code = errs.MessageTooLarge
 		return
 	}
-	t := dt.documents[string(table)]
+	t := dt.documents[c.Table]
 	var d *Document
 	if t != nil {
-		d = t.docs[string(key)]
+		d = t.docs[c.Key]
 	}
 	switch {
-	case d == nil && remove:
+	case d == nil && c.Delete:
 		res.Code = errs.NotFound
 		return
-	case d == nil && revision != 0, d != nil && (ifAbsent || revision != 0 && revision != d.revision):
+	case d == nil && c.IfRevision != 0, d != nil && (c.IfAbsent || c.IfRevision != 0 && c.IfRevision != d.revision):
 		res.Code = errs.Conflict
 		return
 	case d == nil && t != nil && len(t.docs) >= limits.DocumentsPerTableMax, t == nil && len(dt.documents) >= limits.DocumentTablesMax:
 		res.Code = errs.Overloaded
 		return
 	}
-	if remove {
-		delete(t.docs, string(key))
-		dt.removedDocuments = append(dt.removedDocuments, documentName{string(table), string(key)})
+	if c.Delete {
+		delete(t.docs, c.Key)
+		dt.removedDocuments = append(dt.removedDocuments, documentName{c.Table, c.Key})
 		if len(t.docs) == 0 {
-			delete(dt.documents, string(table))
+			delete(dt.documents, c.Table)
 		}
 	} else {
 		if t == nil {
 			t = &documentTable{docs: make(map[string]*Document)}
-			dt.documents[string(table)] = t
+			dt.documents[c.Table] = t
 		}
 		// Copy the value, so that it does not keep the whole log entry in memory.
-		t.docs[string(key)] = &Document{value: slices.Clone(value), revision: dt.Index, dirty: true}
+		t.docs[c.Key] = &Document{value: append([]byte{}, c.Value...), revision: dt.Index, dirty: true}
 		res.Revision = dt.Index
 	}
-	dt.DirtyBytes.Add(int64(len(key) + len(value) + 64))
-	if dt.Effects != nil && !slices.Contains(dt.Effects.Documents, string(table)) {
-		dt.Effects.Documents = append(dt.Effects.Documents, string(table))
+	dt.DirtyBytes.Add(int64(len(c.Key) + len(c.Value) + 64))
+	if dt.Effects != nil && !slices.Contains(dt.Effects.Documents, c.Table) {
+		dt.Effects.Documents = append(dt.Effects.Documents, c.Table)
 	}
 }
 

@@ -1,7 +1,6 @@
 package proto
 
 import (
-	"encoding/binary"
 	"slices"
 
 	"tercet.dev/tercet/internal/kv"
@@ -154,13 +153,10 @@ type Uploaded struct {
 func (c *Uploaded) Kind() Kind { return CmdUploaded }
 
 // AppendTo implements Command.
-func (c *Uploaded) AppendTo(b []byte) []byte {
-	b = binary.AppendUvarint(append(b, byte(CmdUploaded), commandVersion), c.Upload)
-	return binary.AppendUvarint(b, uint64(c.Bytes))
-}
+func (c *Uploaded) AppendTo(b []byte) []byte { return c.layout(encoder(b, c.Kind())).Rest }
 
-func decodeUploaded(r *Reader) Command {
-	return &Uploaded{Upload: r.Uvarint(), Bytes: int64(r.UpTo(limits.TransactionBytesMax))}
+func (c *Uploaded) layout(f coder) coder {
+	return unsigned(f.uvarint(&c.Upload), limits.TransactionBytesMax, &c.Bytes)
 }
 
 // Uploadable reports whether an encoded command may be sent as an upload (see Uploaded): a Call, or an Exec that adds no messages.

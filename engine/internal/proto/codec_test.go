@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"maps"
 	"reflect"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -373,5 +374,26 @@ func want[T comparable](t *testing.T, what string, got, want T) {
 	t.Helper()
 	if got != want {
 		t.Errorf("%s:\n got %v\nwant %v", what, got, want)
+	}
+}
+
+func FuzzStreamGuard(f *testing.F) {
+	seed := StreamGuard{At: Stamp{Cluster: 1, Wall: 2}, Until: 5, Crowded: true, Groups: []GroupVersion{{1, 2, 3}}, Uploads: []uint64{4}}
+	f.Add(seed.layout(coder{}).Rest)
+	f.Fuzz(func(t *testing.T, b []byte) {
+		var g StreamGuard
+		if in := g.layout(decoder(NewReader(b))); in.Done() && !slices.Equal(g.layout(coder{}).Rest, b) {
+			t.Errorf("%x is encoded as %x", b, g.layout(coder{}).Rest)
+		}
+	})
+}
+
+// A transaction's reads of a topic or group have the same optional fields as the answer to a query.
+func TestExecAnswerWithLaterFields(t *testing.T) {
+	for _, a := range []Answer{{Topics: []TopicInfo{{Name: "t", Dead: 1}}}, {Groups: []GroupInfo{{Name: "g", Lost: Lost{n: [lossReasons]uint64{1}}}}}} {
+		r := Result{Stream: &StreamResult{Exec: []ExecResult{{Answer: &a}}}}
+		if got, err := DecodeResult(AppendResult(nil, &r)); err != nil || !reflect.DeepEqual(got, r) {
+			t.Errorf("%+v came back as %+v: %v", a, got, err)
+		}
 	}
 }

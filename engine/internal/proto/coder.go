@@ -2,20 +2,36 @@ package proto
 
 import (
 	"encoding/binary"
+	"math"
 	"slices"
+	"time"
 
 	"tercet.dev/tercet/internal/codec"
 )
 
-// A coder encodes fields or decodes them, so that a command's layout method describes its format once, for both directions. It decodes
-// from r if that is set, and otherwise appends to b. It is passed by value to keep it off the heap.
+// A coder encodes fields or decodes them, so that a type's layout method describes its format once, for both directions. When decoding,
+// Rest is the unread input; when encoding, it is the output so far. Encoding never writes to a field, so a value may be encoded while
+// others read it. A coder is passed by value to keep it off the heap.
+//
+// Publish, Receive, Settle, StreamAdd and Call have no layout: they are the most frequent commands, and Apply parses most of them in place.
 type coder struct {
-	b []byte
-	r *Reader
+	Reader
+	decoding bool
 }
 
+// Limits on decoded numbers, so that arithmetic on them cannot overflow.
+const (
+	countLimit = 1 << 40
+	stampLimit = 1 << 60
+)
+
+// appendTo returns a coder that encodes to the end of b.
+func appendTo(b []byte) coder { return coder{Reader: NewReader(b)} }
+
 // encoder starts the encoding of a command.
-func encoder(b []byte, kind Kind) coder { return coder{b: append(b, byte(kind), commandVersion)} }
+func encoder(b []byte, kind Kind) coder { return appendTo(append(b, byte(kind), commandVersion)) }
+
+func decoder(r Reader) coder { return coder{r, true} }
 
 // decodeLayout decodes the body of a command that has a layout method.
 func decodeLayout[T any, C interface {
@@ -24,34 +40,59 @@ func decodeLayout[T any, C interface {
 	layout(coder) coder
 }](r *Reader) Command {
 	c := C(new(T))
-	c.layout(coder{r: r})
+	*r = c.layout(decoder(*r)).Reader
 	return c
 }
 
-// flags encodes or decodes up to eight booleans as one byte, with the first field in its lowest bit.
-func (f coder) flags(fields ...*bool) coder {
-	var bits byte
-	if f.r != nil {
-		bits = f.r.Flags(len(fields))
+// require makes decoding fail unless ok is true.
+func (f coder) require(ok bool) coder {
+	if f.decoding && !ok {
+		f.Fail()
 	}
-	for i, v := range fields {
-		if f.r != nil {
-			*v = bits&(1<<i) != 0
-		}
-		bits |= Bit(*v, 1<<i)
+	return f
+}
+
+// more reports whether optional fields at the end of an encoding follow. When encoding, that is the argument.
+func (f coder) more(present bool) bool {
+	if f.decoding {
+		return len(f.Rest) > 0
 	}
-	if f.r == nil {
-		f.b = append(f.b, bits)
+	return present
+}
+
+func (f coder) byte(v *uint8) coder {
+	if f.decoding {
+		*v = f.Byte()
+	} else {
+		f.Rest = append(f.Rest, *v)
 	}
 	return f
 }
 
 // enum encodes or decodes one byte. Decoding fails unless it is from first to last.
 func (f coder) enum(v *uint8, first, last uint8) coder {
-	if f.r == nil {
-		f.b = append(f.b, *v)
-	} else if *v = f.r.Byte(); *v < first || *v > last {
-		f.r.Fail()
+	f = f.byte(v)
+	return f.require(*v >= first && *v <= last)
+}
+
+// version encodes a constant byte. Decoding fails on any other value.
+func (f coder) version(v uint8) coder { return f.enum(&v, v, v) }
+
+// flags encodes or decodes up to eight booleans as one byte, with the first field in its lowest bit.
+func (f coder) flags(fields ...*bool) coder {
+	var bits byte
+	if f.decoding {
+		bits = f.Flags(len(fields))
+	}
+	for i, v := range fields {
+		if f.decoding {
+			*v = bits&(1<<i) != 0
+		} else if *v {
+			bits |= 1 << i
+		}
+	}
+	if !f.decoding {
+		f.Rest = append(f.Rest, bits)
 	}
 	return f
 }
@@ -59,10 +100,10 @@ func (f coder) enum(v *uint8, first, last uint8) coder {
 // text encodes or decodes strings, each with its length.
 func (f coder) text(fields ...*string) coder {
 	for _, v := range fields {
-		if f.r != nil {
-			*v = f.r.Text()
+		if f.decoding {
+			*v = f.Text()
 		} else {
-			f.b = codec.AppendBytes(f.b, *v)
+			f.Rest = codec.AppendBytes(f.Rest, *v)
 		}
 	}
 	return f
@@ -71,10 +112,10 @@ func (f coder) text(fields ...*string) coder {
 // varint encodes or decodes signed numbers.
 func (f coder) varint(fields ...*int64) coder {
 	for _, v := range fields {
-		if f.r != nil {
-			*v = f.r.Varint()
+		if f.decoding {
+			*v = f.Varint()
 		} else {
-			f.b = codec.AppendVarint(f.b, *v)
+			f.Rest = codec.AppendVarint(f.Rest, *v)
 		}
 	}
 	return f
@@ -83,45 +124,177 @@ func (f coder) varint(fields ...*int64) coder {
 // uvarint encodes or decodes unsigned numbers.
 func (f coder) uvarint(fields ...*uint64) coder {
 	for _, v := range fields {
-		if f.r != nil {
-			*v = f.r.Uvarint()
+		if f.decoding {
+			*v = f.Uvarint()
 		} else {
-			f.b = binary.AppendUvarint(f.b, *v)
+			f.Rest = binary.AppendUvarint(f.Rest, *v)
 		}
 	}
 	return f
 }
 
-// bytes encodes or decodes a value with its length. Decoding copies it.
+// unsigned encodes or decodes a number as an unsigned varint. Decoding fails if it exceeds limit.
+func unsigned[T ~uint16 | ~uint32 | ~int64](f coder, limit uint64, v *T) coder {
+	if f.decoding {
+		*v = T(f.UpTo(limit))
+	} else {
+		f.Rest = binary.AppendUvarint(f.Rest, uint64(*v))
+	}
+	return f
+}
+
+func (f coder) uint32(v *uint32) coder { return unsigned(f, math.MaxUint32, v) }
+
+// int encodes or decodes counts of at most limit. A negative count is encoded as 0.
+func (f coder) int(limit uint64, fields ...*int) coder {
+	for _, v := range fields {
+		if f.decoding {
+			*v = int(f.UpTo(limit))
+		} else {
+			f.Rest = binary.AppendUvarint(f.Rest, uint64(max(*v, 0)))
+		}
+	}
+	return f
+}
+
+// millis encodes or decodes a duration in milliseconds. A negative duration is encoded as 0.
+func (f coder) millis(v *time.Duration) coder {
+	ms := max(v.Milliseconds(), 0)
+	if f = unsigned(f, AdvanceLimit, &ms); f.decoding {
+		*v = time.Duration(ms) * time.Millisecond
+	}
+	return f
+}
+
+// fixed64 encodes or decodes a number as eight little-endian bytes.
+func (f coder) fixed64(v *uint64) coder {
+	if f.decoding {
+		*v = f.Uint64()
+	} else {
+		f.Rest = binary.LittleEndian.AppendUint64(f.Rest, *v)
+	}
+	return f
+}
+
+// view encodes or decodes bytes with their length. The decoded slice points into the input.
+func (f coder) view(v *[]byte) coder {
+	if f.decoding {
+		*v = f.Bytes()
+	} else {
+		f.Rest = codec.AppendBytes(f.Rest, *v)
+	}
+	return f
+}
+
+// viewOrNil is view, but decodes an empty value as nil.
+func (f coder) viewOrNil(v *[]byte) coder {
+	if f = f.view(v); f.decoding && len(*v) == 0 {
+		*v = nil
+	}
+	return f
+}
+
+// bytes encodes or decodes bytes with their length. The decoded slice is a copy, and is never nil.
 func (f coder) bytes(v *[]byte) coder {
-	if f.r != nil {
-		*v = slices.Clone(f.r.Bytes())
-	} else {
-		f.b = codec.AppendBytes(f.b, *v)
+	if f = f.view(v); f.decoding {
+		*v = codec.Append([]byte{}, *v)
 	}
 	return f
 }
 
-func (f coder) texts(v *[]string) coder { return code(f, v, (*Reader).strings, appendStrings) }
-
-func (f coder) id(v *StreamID) coder { return code(f, v, (*Reader).StreamID, AppendStreamID) }
-
-func (f coder) ids(v *[]StreamID) coder { return code(f, v, (*Reader).streamIDs, appendStreamIDs) }
-
-func (f coder) positions(v *[]StreamPosition) coder {
-	return code(f, v, (*Reader).positions, appendPositions)
-}
-
-func (f coder) trim(v *Trim) coder {
-	return code(f, v, (*Reader).trim, func(b []byte, t Trim) []byte { return t.append(b) })
-}
-
-// code encodes or decodes a field whose type has its own pair of functions.
-func code[T any](f coder, v *T, read func(*Reader) T, write func([]byte, T) []byte) coder {
-	if f.r != nil {
-		*v = read(f.r)
+// tail encodes or decodes bytes that extend to the end of the encoding. The decoded slice points into the input.
+func (f coder) tail(v *[]byte) coder {
+	if f.decoding {
+		*v = f.Take(uint64(len(f.Rest)))
 	} else {
-		f.b = write(f.b, *v)
+		f.Rest = append(f.Rest, *v...)
 	}
 	return f
+}
+
+// nested encodes or decodes a layout with its length in bytes. Decoding fails unless the layout reads all of them.
+func (f coder) nested(layout func(coder) coder) coder {
+	if !f.decoding {
+		f.Rest = codec.AppendBytes(f.Rest, layout(coder{}).Rest)
+		return f
+	}
+	inner := layout(decoder(NewReader(f.Bytes())))
+	return f.require(inner.Done())
+}
+
+func (f coder) id(v *StreamID) coder { return f.uvarint(&v.Ms, &v.Seq) }
+
+func (f coder) stamp(v *Stamp) coder {
+	return unsigned(unsigned(f, stampLimit, &v.Cluster), stampLimit, &v.Wall)
+}
+
+func (f coder) messageID(v *MessageID) coder {
+	if f.decoding {
+		*v = f.MessageID()
+	} else {
+		f.Rest = AppendMessageID(f.Rest, *v)
+	}
+	return f
+}
+
+func (f coder) texts(v *[]string) coder {
+	return list(f, v, 1, func(s *string, f coder) coder { return f.text(s) })
+}
+
+func (f coder) ids(v *[]StreamID) coder {
+	return list(f, v, 2, func(id *StreamID, f coder) coder { return f.id(id) })
+}
+
+func (f coder) messageIDs(v *[]MessageID) coder {
+	return list(f, v, 4, func(id *MessageID, f coder) coder { return f.messageID(id) })
+}
+
+// listPreallocMax is the most items that list allocates before it has decoded them. An item may take far more memory than input.
+const listPreallocMax = 4096
+
+// list encodes or decodes the length of a list and then its items, each of which takes at least itemBytesMin. An empty list is decoded as
+// nil.
+func list[T any](f coder, v *[]T, itemBytesMin uint64, layout func(*T, coder) coder) coder {
+	n := len(*v)
+	if !f.decoding {
+		f.Rest = binary.AppendUvarint(f.Rest, uint64(n))
+	} else if n = f.Count(itemBytesMin); n > 0 {
+		*v = make([]T, 0, min(n, listPreallocMax))
+	}
+	for i := 0; i < n && !f.Failed; i++ {
+		if f.decoding {
+			*v = slices.Grow(*v, 1)[:i+1]
+		}
+		f = layout(&(*v)[i], f)
+	}
+	return f
+}
+
+// optional encodes or decodes a byte that says whether a pointer is set, and then the value that it points to.
+func optional[T any](f coder, v **T, layout func(*T, coder) coder) coder {
+	present := *v != nil
+	if f = f.flags(&present); present {
+		f = layout(allocate(v), f)
+	}
+	return f
+}
+
+// allocate points *v to a new value if it is nil, as it is when an optional field is decoded, and returns *v.
+func allocate[T any](v **T) *T {
+	if *v == nil {
+		*v = new(T)
+	}
+	return *v
+}
+
+// extension encodes or decodes further fields for each item of a list, at the end of an encoding. They are present only if isSet is true
+// for some item.
+func extension[T any](f coder, items []T, isSet func(T) bool, layout func(*T, coder) coder) coder {
+	if len(items) == 0 || !f.more(slices.ContainsFunc(items, isSet)) {
+		return f
+	}
+	for i := range items {
+		f = layout(&items[i], f)
+	}
+	return f.require(slices.ContainsFunc(items, isSet))
 }

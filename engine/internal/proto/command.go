@@ -25,15 +25,6 @@ const TakeBackLevel = feature.Level2
 func LevelMax() uint32 { return feature.Max }
 
 // Kind implements Command.
-func (c *Init) Kind() Kind { return CmdInit }
-
-// Kind implements Command.
-func (c *OpenIntake) Kind() Kind { return CmdOpenIntake }
-
-// Kind implements Command.
-func (c *Tick) Kind() Kind { return CmdTick }
-
-// Kind implements Command.
 func (c *Publish) Kind() Kind { return CmdPublish }
 
 // Kind implements Command.
@@ -45,43 +36,12 @@ func (c *ReceiveID) Kind() Kind { return CmdReceiveID }
 // Kind implements Command.
 func (c *Settle) Kind() Kind { return CmdSettle }
 
-// Kind implements Command.
-func (c *Shrink) Kind() Kind { return CmdShrink }
-
-// Kind implements Command.
-func (c *Expand) Kind() Kind { return CmdExpand }
-
-// Kind implements Command.
-func (c *Advance) Kind() Kind { return CmdAdvance }
-
-// Kind implements Command.
-func (c *Level) Kind() Kind { return CmdLevel }
-
 func seconds(d time.Duration) uint64 {
 	if d <= 0 {
 		return 0
 	}
 	return uint64(d / time.Second)
 }
-
-// AppendTo implements Command.
-func (c *Init) AppendTo(b []byte) []byte {
-	b = append(b, byte(CmdInit), commandVersion)
-	b = codec.AppendBytes(b, c.ClusterID)
-	b = codec.AppendBytes(b, c.Secret)
-	b = binary.AppendUvarint(b, uint64(c.Level))
-	return codec.AppendBool(b, c.Refound)
-}
-
-// AppendTo implements Command.
-func (c *OpenIntake) AppendTo(b []byte) []byte {
-	b = append(b, byte(CmdOpenIntake), commandVersion)
-	b = codec.AppendBytes(b, c.Node)
-	return binary.AppendUvarint(b, c.Nonce)
-}
-
-// AppendTo implements Command.
-func (c *Tick) AppendTo(b []byte) []byte { return append(b, byte(CmdTick), commandVersion) }
 
 // AppendTo implements Command.
 func (c *Publish) AppendTo(b []byte) []byte {
@@ -106,17 +66,7 @@ func (c *Receive) AppendTo(b []byte) []byte {
 	b = binary.AppendUvarint(b, seconds(c.Visibility))
 	b = binary.AppendUvarint(b, uint64(max(c.MaxConcurrency, 0)))
 	b = codec.AppendBytes(b, c.Deployment)
-	var flags byte
-	if c.Latest {
-		flags |= 1
-	}
-	if c.Park {
-		flags |= 2
-	}
-	if c.Existing {
-		flags |= receiveExisting
-	}
-	return appendBy(append(b, flags), c.By)
+	return appendBy(append(b, Flags(c.Latest, c.Park, c.Existing)), c.By)
 }
 
 // appendBy appends the optional consumer name. It comes last, so commands written without it still decode.
@@ -197,32 +147,6 @@ func (c *Settle) AppendTo(b []byte) []byte {
 	return b
 }
 
-// AppendTo implements Command.
-func (c *Shrink) AppendTo(b []byte) []byte {
-	b = append(b, byte(CmdShrink), commandVersion)
-	b = codec.AppendBytes(b, c.Node)
-	return binary.AppendUvarint(b, c.Epoch)
-}
-
-// AppendTo implements Command.
-func (c *Expand) AppendTo(b []byte) []byte {
-	b = append(b, byte(CmdExpand), commandVersion)
-	b = codec.AppendBytes(b, c.Node)
-	return binary.AppendUvarint(b, c.Epoch)
-}
-
-// AppendTo implements Command.
-func (c *Advance) AppendTo(b []byte) []byte {
-	b = append(b, byte(CmdAdvance), commandVersion)
-	return binary.AppendUvarint(b, uint64(max(c.By, 0)/time.Millisecond))
-}
-
-// AppendTo implements Command.
-func (c *Level) AppendTo(b []byte) []byte {
-	b = append(b, byte(CmdLevel), commandVersion)
-	return binary.AppendUvarint(b, uint64(c.Level))
-}
-
 // AppendMessageID appends the binary form of id. Sealer makes the text that clients see.
 func AppendMessageID(b []byte, id MessageID) []byte {
 	b = binary.AppendUvarint(b, uint64(id.Shard))
@@ -284,10 +208,7 @@ func (v *ReceiveView) Parse(r *Reader) {
 	v.Visibility = int64(r.UpTo(visibilityLimit)) * 1000
 	v.MaxConcurrency = int(r.UpTo(1 << 31))
 	v.Deployment = r.Bytes()
-	flags := r.Byte()
-	if flags > 7 {
-		r.Fail()
-	}
+	flags := r.Flags(3)
 	v.Latest, v.Park, v.Existing = flags&1 != 0, flags&2 != 0, flags&receiveExisting != 0
 	v.By = r.by()
 }
@@ -376,16 +297,6 @@ func ParkProbe(cmd []byte) *Receive {
 	return nil
 }
 
-func decodeInit(r *Reader) Command {
-	return &Init{ClusterID: r.Text(), Secret: append([]byte(nil), r.Bytes()...), Level: uint32(r.UpTo(1<<32 - 1)), Refound: r.Bool()}
-}
-
-func decodeOpenIntake(r *Reader) Command {
-	return &OpenIntake{Node: NodeID(r.Bytes()), Nonce: r.Uvarint()}
-}
-
-func decodeTick(_ *Reader) Command { return &Tick{} }
-
 func decodePublish(r *Reader) Command {
 	p := &Publish{Topic: r.Text()}
 	n := r.Count(RecordBytesMin)
@@ -423,16 +334,6 @@ func decodeSettle(r *Reader) Command {
 	}
 	return s
 }
-
-func decodeShrink(r *Reader) Command { return &Shrink{Node: NodeID(r.Bytes()), Epoch: r.Uvarint()} }
-
-func decodeExpand(r *Reader) Command { return &Expand{Node: NodeID(r.Bytes()), Epoch: r.Uvarint()} }
-
-func decodeAdvance(r *Reader) Command {
-	return &Advance{By: time.Duration(r.UpTo(AdvanceLimit)) * time.Millisecond}
-}
-
-func decodeLevel(r *Reader) Command { return &Level{Level: uint32(r.UpTo(1<<32 - 1))} }
 
 func inspectPublish(r Reader) (CommandInfo, error) {
 	info := CommandInfo{Topic: r.Bytes(), Messages: r.Count(RecordBytesMin)}

@@ -1,11 +1,5 @@
 package proto
 
-import (
-	"encoding/binary"
-
-	"tercet.dev/tercet/internal/codec"
-)
-
 // QueryGroupKeys returns, in Answer.Keys, a group's Max message keys with the most messages and its Max most blocked keys. Answer.Next is
 // the number of keys that have messages.
 const QueryGroupKeys QueryKind = 40
@@ -42,25 +36,7 @@ type GroupKey struct {
 	Error               string
 }
 
-// appendGroupKeys appends Answer.Keys to an encoded Answer, unless there are none. An Answer with Keys has no Topics, whose optional fields
-// would go in the same place.
-func appendGroupKeys(b []byte, keys []GroupKey) []byte {
-	for i := range keys {
-		k := &keys[i]
-		b = append(codec.AppendBytes(b, k.Key), byte(k.State))
-		for _, n := range [...]uint64{k.Ready, k.Inflight, k.Waiting} {
-			b = binary.AppendUvarint(b, n)
-		}
-		b = codec.AppendVarint(codec.AppendVarint(AppendMessageID(b, k.ID), k.PublishedAt), k.NextAt)
-		b = codec.AppendBytes(binary.AppendUvarint(b, uint64(k.Count)), k.Error)
-	}
-	return b
-}
-
-func (r *Reader) groupKeys() (keys []GroupKey) {
-	for len(r.Rest) > 0 && !r.Failed {
-		keys = append(keys, GroupKey{Key: r.Text(), State: KeyState(r.Byte()), Ready: r.Uvarint(), Inflight: r.Uvarint(), Waiting: r.Uvarint(),
-			ID: r.MessageID(), PublishedAt: r.Varint(), NextAt: r.Varint(), Count: uint32(r.UpTo(1<<32 - 1)), Error: r.Text()})
-	}
-	return keys
+func (k *GroupKey) layout(f coder) coder {
+	f = f.text(&k.Key).byte((*uint8)(&k.State)).uvarint(&k.Ready, &k.Inflight, &k.Waiting)
+	return f.messageID(&k.ID).varint(&k.PublishedAt, &k.NextAt).uint32(&k.Count).text(&k.Error)
 }

@@ -1,7 +1,5 @@
 package proto
 
-import "encoding/binary"
-
 // CmdLose is the kind of Lose.
 const CmdLose Kind = 56
 
@@ -16,19 +14,6 @@ type Lose struct {
 func (c *Lose) Kind() Kind { return CmdLose }
 
 // AppendTo implements Command.
-func (c *Lose) AppendTo(b []byte) []byte {
-	b = binary.AppendUvarint(append(b, byte(CmdLose), commandVersion), c.Topic)
-	b = binary.AppendUvarint(b, uint64(len(c.IDs)))
-	for _, id := range c.IDs {
-		b = AppendMessageID(b, id)
-	}
-	return b
-}
+func (c *Lose) AppendTo(b []byte) []byte { return c.layout(encoder(b, c.Kind())).Rest }
 
-func decodeLose(r *Reader) Command {
-	c := &Lose{Topic: r.Uvarint()}
-	for range r.Count(4) {
-		c.IDs = append(c.IDs, r.MessageID())
-	}
-	return c
-}
+func (c *Lose) layout(f coder) coder { return f.uvarint(&c.Topic).messageIDs(&c.IDs) }

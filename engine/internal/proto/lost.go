@@ -1,9 +1,6 @@
 package proto
 
-import (
-	"encoding/binary"
-	"iter"
-)
+import "iter"
 
 // LossReason says why a message left a group without an acknowledgement.
 type LossReason uint8
@@ -49,6 +46,16 @@ func (r LossReason) Requested() bool { return r == LostPurged || r == LostSkippe
 // Lost counts the messages that left a group without an acknowledgement, from feature level 4 on.
 type Lost struct{ n [lossReasons]uint64 }
 
+// layout has the number of loss reasons, then a count for each. An older release knows fewer reasons.
+func (l *Lost) layout(f coder) coder {
+	reasons := len(l.n)
+	f = f.int(lossReasons, &reasons)
+	for why := range reasons {
+		f = f.uvarint(&l.n[why])
+	}
+	return f
+}
+
 // LossCounts returns the counters of l, indexed by LossReason.
 func LossCounts(l *Lost) *[lossReasons]uint64 { return &l.n }
 
@@ -71,19 +78,11 @@ func (l Lost) Total() (total uint64) {
 	return total
 }
 
-// AppendLost appends the number of loss reasons and a count for each.
-func AppendLost(b []byte, l *Lost) []byte {
-	b = append(b, lossReasons)
-	for _, n := range l.n {
-		b = binary.AppendUvarint(b, n)
-	}
-	return b
-}
+// AppendLost appends the encoding of a group's counters of lost messages.
+func AppendLost(b []byte, l *Lost) []byte { return l.layout(appendTo(b)).Rest }
 
 // Lost decodes a group's counters of lost messages, as written by AppendLost.
 func (r *Reader) Lost() (l Lost) {
-	for why := range r.UpTo(lossReasons) {
-		l.n[why] = r.Uvarint()
-	}
+	*r = l.layout(decoder(*r)).Reader
 	return l
 }

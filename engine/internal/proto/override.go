@@ -1,10 +1,8 @@
 package proto
 
 import (
-	"encoding/binary"
 	"slices"
 
-	"tercet.dev/tercet/internal/codec"
 	"tercet.dev/tercet/internal/settings"
 )
 
@@ -33,33 +31,19 @@ type GroupOverride struct {
 func (c *GroupOverride) Kind() Kind { return CmdGroupOverride }
 
 // AppendTo implements Command.
-func (c *GroupOverride) AppendTo(b []byte) []byte {
-	b = append(b, byte(CmdGroupOverride), commandVersion)
-	b = binary.AppendUvarint(codec.AppendBytes(codec.AppendBytes(b, c.Topic), c.Group), c.Revision)
-	return appendOptionalSettings(appendOptionalSettings(b, c.Settings), c.Merged)
-}
+func (c *GroupOverride) AppendTo(b []byte) []byte { return c.layout(encoder(b, c.Kind())).Rest }
 
-func decodeGroupOverride(r *Reader) Command {
-	return &GroupOverride{Topic: r.Text(), Group: r.Text(), Revision: r.Uvarint(), Settings: r.optionalSettings(), Merged: r.optionalSettings()}
-}
-
-func appendOptionalSettings(b []byte, s *GroupSettings) []byte {
-	if b = codec.AppendBool(b, s != nil); s == nil {
-		return b
-	}
-	return settings.AppendGroup(b, s)
-}
-
-func (r *Reader) optionalSettings() *GroupSettings {
-	if !r.Bool() {
-		return nil
-	}
-	s := r.GroupSettings()
-	return &s
+func (c *GroupOverride) layout(f coder) coder {
+	f = f.text(&c.Topic, &c.Group).uvarint(&c.Revision)
+	return optional(optional(f, &c.Settings, groupSettings), &c.Merged, groupSettings)
 }
 
 // SettingsLayers holds the two sources of a group's effective settings: its own, and the override from its push subscriptions.
 type SettingsLayers struct{ Own, Override GroupSettings }
+
+func (l *SettingsLayers) layout(f coder) coder {
+	return groupSettings(&l.Override, groupSettings(&l.Own, f))
+}
 
 // OwnSettings returns the settings configured on the group itself, without the override from its push subscriptions.
 func (g *GroupInfo) OwnSettings() GroupSettings {
@@ -89,18 +73,13 @@ func CloneLayers(l *SettingsLayers) *SettingsLayers {
 
 // AppendLayers appends the encoding of a group's own settings and their override. l may be nil.
 func AppendLayers(b []byte, l *SettingsLayers) []byte {
-	if b = codec.AppendBool(b, l != nil); l == nil {
-		return b
-	}
-	return settings.AppendGroup(settings.AppendGroup(b, &l.Own), &l.Override)
+	return optional(appendTo(b), &l, (*SettingsLayers).layout).Rest
 }
 
 // SettingsLayers decodes a group's own settings and their override, as written by AppendLayers.
-func (r *Reader) SettingsLayers() *SettingsLayers {
-	if !r.Bool() {
-		return nil
-	}
-	return &SettingsLayers{r.GroupSettings(), r.GroupSettings()}
+func (r *Reader) SettingsLayers() (l *SettingsLayers) {
+	*r = optional(decoder(*r), &l, (*SettingsLayers).layout).Reader
+	return l
 }
 
 // Unmerge splits a group's settings s into its own and those that push subscriptions imposed (merged). Below feature level 4 both were

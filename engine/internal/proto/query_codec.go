@@ -1,13 +1,6 @@
 package proto
 
-import (
-	"encoding/binary"
-	"slices"
-
-	"tercet.dev/tercet/internal/codec"
-	"tercet.dev/tercet/internal/kv"
-	"tercet.dev/tercet/internal/settings"
-)
+import "tercet.dev/tercet/internal/kv"
 
 const (
 	queryVersion  = 1
@@ -15,197 +8,79 @@ const (
 )
 
 // AppendQuery appends the encoding of q, which a follower sends to the leader.
-func AppendQuery(b []byte, q *Query) []byte {
-	b = append(b, queryVersion, byte(q.Kind))
-	b = codec.AppendBytes(b, q.Topic)
-	b = codec.AppendBytes(b, q.Group)
-	b = binary.AppendUvarint(b, uint64(max(q.Max, 0)))
-	b = binary.AppendUvarint(b, q.From)
-	b = codec.AppendBytes(b, q.After)
-	b = AppendMessageID(b, q.ID)
-	b = codec.AppendBytes(b, q.Deployment)
-	b = codec.AppendVarint(b, q.Now)
-	b = codec.AppendBytes(b, q.Table)
-	b = codec.AppendBytes(b, q.Key)
-	b = q.Filter.append(b)
-	b = q.Parked.append(b)
-	b = binary.AppendUvarint(b, q.DrainRate)
-	b = appendMillis(b, q.Wait)
-	if b = q.Stream.append(b); q.DB != 0 { // the database number is omitted if 0: nodes below feature level 3 reject it
-		b = append(b, q.DB)
-	}
-	return b
-}
+func AppendQuery(b []byte, q *Query) []byte { return q.layout(appendTo(b)).Rest }
 
 // DecodeQuery decodes what AppendQuery wrote.
-func DecodeQuery(b []byte) (Query, error) {
-	r := NewReader(b)
-	if r.Byte() != queryVersion {
+func DecodeQuery(b []byte) (q Query, err error) {
+	if f := q.layout(decoder(NewReader(b))); !f.Done() {
 		return Query{}, ErrMalformed
-	}
-	q := Query{Kind: QueryKind(r.Byte()), Topic: r.Text(), Group: r.Text(), Max: int(r.UpTo(1 << 31)), From: r.Uvarint(), After: r.Text(),
-		ID: r.MessageID(), Deployment: r.Text(), Now: r.Varint(), Table: r.Text(), Key: r.Text(), Filter: r.messageFilter(), Parked: r.parkedFilter(),
-		DrainRate: r.Uvarint(), Wait: r.Duration(), Stream: r.streamQuery()}
-	if len(r.Rest) > 0 {
-		if q.DB = r.Byte(); q.DB == 0 || q.DB >= kv.Databases {
-			r.Fail()
-		}
-	}
-	if err := r.Err(); err != nil {
-		return Query{}, err
 	}
 	return q, nil
 }
 
+func (q *Query) layout(f coder) coder {
+	f = f.version(queryVersion).byte((*uint8)(&q.Kind)).text(&q.Topic, &q.Group).int(1<<31, &q.Max).uvarint(&q.From).text(&q.After)
+	f = f.messageID(&q.ID).text(&q.Deployment).varint(&q.Now).text(&q.Table, &q.Key)
+	f = q.Parked.layout(q.Filter.layout(f)).uvarint(&q.DrainRate).millis(&q.Wait)
+	f = optional(f, &q.Stream, (*StreamQuery).layout)
+	if f.more(q.DB != 0) { // the database number is omitted if 0: nodes below feature level 3 reject it
+		f = f.enum(&q.DB, 1, kv.Databases-1)
+	}
+	return f
+}
+
 // AppendAnswer appends the encoding of a, which the leader sends back to a follower.
-func AppendAnswer(b []byte, a *Answer) []byte {
-	b = append(b, answerVersion)
-	b = appendDeliveries(b, a.Messages)
-	b = binary.AppendUvarint(b, uint64(len(a.Topics)))
-	for i := range a.Topics {
-		t := &a.Topics[i]
-		b = codec.AppendBytes(b, t.Name)
-		b = binary.AppendUvarint(b, t.Incarnation)
-		b = binary.AppendUvarint(b, t.First)
-		b = binary.AppendUvarint(b, t.Next)
-		b = AppendStreamID(b, t.Last)
-		b = binary.AppendUvarint(b, t.Published)
-		b = binary.AppendUvarint(b, t.Bytes)
-		b = binary.AppendUvarint(b, uint64(t.Groups))
-		b = codec.AppendVarint(b, t.OldestAt)
-		b = binary.AppendUvarint(b, t.Delayed)
-		b = settings.AppendTopic(b, &t.Settings)
-	}
-	b = binary.AppendUvarint(b, uint64(len(a.Groups)))
-	for i := range a.Groups {
-		g := &a.Groups[i]
-		b = codec.AppendBytes(b, g.Topic)
-		b = codec.AppendBytes(b, g.Name)
-		b = binary.AppendUvarint(b, g.Incarnation)
-		b = AppendStreamID(b, g.Position)
-		b = binary.AppendUvarint(b, g.Offset)
-		b = binary.AppendUvarint(b, g.Ready)
-		b = binary.AppendUvarint(b, uint64(g.Unsettled))
-		b = binary.AppendUvarint(b, uint64(g.Inflight))
-		b = binary.AppendUvarint(b, g.Delivered)
-		b = binary.AppendUvarint(b, g.Redelivered)
-		b = binary.AppendUvarint(b, g.Acknowledged)
-		b = codec.AppendVarint(b, g.OldestAt)
-		b = codec.AppendVarint(b, g.AgeMax)
-		b = codec.AppendVarint(b, g.CountMax)
-		b = binary.AppendUvarint(b, uint64(g.Parked))
-		b = binary.AppendUvarint(b, g.Expiring)
-		b = settings.AppendGroup(b, &g.Settings)
-	}
-	b = binary.AppendUvarint(b, a.Next)
-	b = codec.AppendBool(b, a.More)
-	b = appendDocuments(b, a.Documents)
-	b = appendParked(b, a.Parked)
-	b = a.Story.append(b)
-	b = codec.AppendBytes(b, a.Last)
-	b = codec.AppendBool(b, a.Refusal != nil)
-	if a.Refusal != nil {
-		b = codec.AppendBytes(b, AppendResult(nil, a.Refusal))
-	}
-	return appendGroupKeys(appendDead(appendGroupExtras(a.Stream.append(b), a.Groups), a.Topics), a.Keys)
-}
-
-// appendGroupExtras appends the fields of GroupInfo that feature level 4 adds, unless all are zero: older nodes reject these bytes. An
-// answer with such groups has neither Topics nor Keys.
-func appendGroupExtras(b []byte, groups []GroupInfo) []byte {
-	if !anyGroupExtras(groups) {
-		return b
-	}
-	for i := range groups {
-		b = AppendLayers(codec.AppendVarint(AppendLost(b, &groups[i].Lost), groups[i].LostAt), groups[i].Layers)
-		b = codec.AppendBool(b, groups[i].RateLimited)
-	}
-	return b
-}
-
-func (r *Reader) groupExtras(groups []GroupInfo) {
-	if len(r.Rest) == 0 || len(groups) == 0 {
-		return
-	}
-	for i := range groups {
-		groups[i].Lost, groups[i].LostAt, groups[i].Layers = r.Lost(), r.Varint(), r.SettingsLayers()
-		groups[i].RateLimited = r.Bool()
-	}
-	if !anyGroupExtras(groups) {
-		r.Fail()
-	}
-}
-
-func anyGroupExtras(groups []GroupInfo) bool {
-	return slices.ContainsFunc(groups, func(g GroupInfo) bool { return g.Lost != Lost{} || g.Layers != nil || g.RateLimited })
-}
+func AppendAnswer(b []byte, a *Answer) []byte { return a.layout(appendTo(b)).Rest }
 
 // DecodeAnswer decodes what AppendAnswer wrote. Bodies point into b.
-func DecodeAnswer(b []byte) (Answer, error) {
-	r := NewReader(b)
-	a := r.answer()
-	if len(a.Topics) == 0 {
-		r.groupExtras(a.Groups)
-		a.Keys = r.groupKeys()
-	}
-	r.dead(a.Topics)
-	if err := r.Err(); err != nil {
-		return Answer{}, err
+func DecodeAnswer(b []byte) (a Answer, err error) {
+	if f := a.layout(decoder(NewReader(b))); !f.Done() {
+		return Answer{}, ErrMalformed
 	}
 	return a, nil
 }
 
-func (r *Reader) answer() Answer {
-	if r.Byte() != answerVersion {
-		r.Fail()
+func (a *Answer) layout(f coder) coder {
+	f = f.version(answerVersion).deliveries(&a.Messages)
+	f = list(f, &a.Topics, 10, (*TopicInfo).layout)
+	f = list(f, &a.Groups, 15, (*GroupInfo).layout).uvarint(&a.Next).flags(&a.More)
+	f = list(f, &a.Documents, 4, (*StoredDocument).layout)
+	f = list(f, &a.Parked, deliveryBytesMin, (*ParkedMessage).layout)
+	f = optional(f, &a.Story, (*Story).layout).text(&a.Last)
+	f = optional(f, &a.Refusal, nestedResult)
+	return a.laterFields(optional(f, &a.Stream, (*StreamAnswer).layout))
+}
+
+// laterFields is the layout of the fields that feature levels 3 and 4 add at the end of an Answer. Each part is omitted if it is all zero,
+// because older nodes reject its bytes. An Answer with Topics has no other such part.
+func (a *Answer) laterFields(f coder) coder {
+	if len(a.Topics) > 0 {
+		return extension(f, a.Topics, func(t TopicInfo) bool { return t.Dead > 0 }, func(t *TopicInfo, f coder) coder { return f.uvarint(&t.Dead) })
 	}
-	a := Answer{Messages: r.deliveries()}
-	for range r.Count(10) {
-		a.Topics = append(a.Topics, TopicInfo{Name: r.Text(), Incarnation: r.Uvarint(), First: r.Uvarint(), Next: r.Uvarint(), Last: r.StreamID(),
-			Published: r.Uvarint(), Bytes: r.Uvarint(), Groups: int(r.UpTo(1 << 40)), OldestAt: r.Varint(), Delayed: r.Uvarint(), Settings: r.TopicSettings()})
-	}
-	for range r.Count(15) {
-		a.Groups = append(a.Groups, GroupInfo{Topic: r.Text(), Name: r.Text(), Incarnation: r.Uvarint(), Position: r.StreamID(), Offset: r.Uvarint(),
-			Ready: r.Uvarint(), Unsettled: int(r.UpTo(1 << 40)), Inflight: int(r.UpTo(1 << 40)), Delivered: r.Uvarint(), Redelivered: r.Uvarint(),
-			Acknowledged: r.Uvarint(), OldestAt: r.Varint(), AgeMax: r.Varint(), CountMax: r.Varint(), Parked: int(r.UpTo(1 << 40)), Expiring: r.Uvarint(), Settings: r.GroupSettings()})
-	}
-	a.Next, a.More = r.Uvarint(), r.Bool()
-	a.Documents, a.Parked, a.Story, a.Last = r.documents(), r.parkedMessages(), r.story(), r.Text()
-	if r.Bool() {
-		refusal := NewReader(r.Bytes())
-		result := refusal.result(1) // depth 1 means that the refusal may not contain the results of a transaction
-		if a.Refusal = &result; !refusal.Done() {
-			r.Fail()
+	f = extension(f, a.Groups, hasLevel4Fields, (*GroupInfo).level4Layout)
+	for i := 0; f.more(i < len(a.Keys)); i++ {
+		if f.decoding {
+			a.Keys = append(a.Keys, GroupKey{})
 		}
+		f = a.Keys[i].layout(f)
 	}
-	a.Stream = r.streamAnswer()
-	return a
+	return f
 }
 
-// appendDead appends TopicInfo.Dead of each topic to an encoded Answer, unless all are 0. Nodes below feature level 3 reject these bytes,
-// which is why Dead is 0 there.
-func appendDead(b []byte, topics []TopicInfo) []byte {
-	if !anyDead(topics) {
-		return b
-	}
-	for i := range topics {
-		b = binary.AppendUvarint(b, topics[i].Dead)
-	}
-	return b
+func (t *TopicInfo) layout(f coder) coder {
+	f = f.text(&t.Name).uvarint(&t.Incarnation, &t.First, &t.Next).id(&t.Last).uvarint(&t.Published, &t.Bytes)
+	return topicSettings(&t.Settings, f.int(countLimit, &t.Groups).varint(&t.OldestAt).uvarint(&t.Delayed))
 }
 
-func (r *Reader) dead(topics []TopicInfo) {
-	if len(r.Rest) == 0 {
-		return
-	}
-	for i := range topics {
-		topics[i].Dead = r.Uvarint()
-	}
-	if !anyDead(topics) {
-		r.Fail()
-	}
+func (g *GroupInfo) layout(f coder) coder {
+	f = f.text(&g.Topic, &g.Name).uvarint(&g.Incarnation).id(&g.Position).uvarint(&g.Offset, &g.Ready).int(countLimit, &g.Unsettled, &g.Inflight)
+	f = f.uvarint(&g.Delivered, &g.Redelivered, &g.Acknowledged).varint(&g.OldestAt, &g.AgeMax, &g.CountMax)
+	return groupSettings(&g.Settings, f.int(countLimit, &g.Parked).uvarint(&g.Expiring))
 }
 
-func anyDead(topics []TopicInfo) bool {
-	return slices.ContainsFunc(topics, func(t TopicInfo) bool { return t.Dead > 0 })
+// level4Layout is the layout of the fields of GroupInfo that feature level 4 adds.
+func (g *GroupInfo) level4Layout(f coder) coder {
+	return optional(g.Lost.layout(f).varint(&g.LostAt), &g.Layers, (*SettingsLayers).layout).flags(&g.RateLimited)
 }
+
+func hasLevel4Fields(g GroupInfo) bool { return g.Lost != Lost{} || g.Layers != nil || g.RateLimited }

@@ -36,12 +36,26 @@ type Document struct {
 	Delete   bool
 }
 
+// Kind implements Command.
+func (c *Document) Kind() Kind { return CmdDocument }
+
+// AppendTo implements Command.
+func (c *Document) AppendTo(b []byte) []byte { return c.layout(encoder(b, c.Kind())).Rest }
+
+func (c *Document) layout(f coder) coder {
+	return f.flags(&c.IfAbsent, &c.Delete).text(&c.Table, &c.Key).uvarint(&c.IfRevision).viewOrNil(&c.Value)
+}
+
 // StoredDocument is a replicated configuration value with its key and revision.
 type StoredDocument struct {
 	Table, Key string
 	Value      []byte
 	// Revision is the raft index of the last change.
 	Revision uint64
+}
+
+func (d *StoredDocument) layout(f coder) coder {
+	return f.text(&d.Table, &d.Key).viewOrNil(&d.Value).uvarint(&d.Revision)
 }
 
 // TopicSet changes a topic's settings; nil Settings leaves them unchanged. A missing topic is created if Create is set, and returns
@@ -56,8 +70,35 @@ type TopicSet struct {
 	Also string
 }
 
+// Kind implements Command.
+func (c *TopicSet) Kind() Kind { return CmdTopicSet }
+
+// AppendTo implements Command.
+func (c *TopicSet) AppendTo(b []byte) []byte { return c.layout(encoder(b, c.Kind())).Rest }
+
+func (c *TopicSet) layout(f coder) coder {
+	hasSettings := c.Settings != nil
+	if f = f.text(&c.Topic).flags(&c.Create, &hasSettings); hasSettings {
+		f = topicSettings(allocate(&c.Settings), f).selection(&c.Only, &c.Also, OnlyOrdered-1)
+	}
+	return f
+}
+
+// TopicSet reads the body of a TopicSet command.
+func (r *Reader) TopicSet() *TopicSet { return decodeLayout[TopicSet](r).(*TopicSet) }
+
 // SettingMask selects settings of a topic or group.
 type SettingMask = settings.Mask
+
+// selection encodes or decodes which settings a command replaces. Decoding fails if the mask exceeds limit.
+func (f coder) selection(only *SettingMask, also *string, limit SettingMask) coder {
+	if f.decoding {
+		*only, *also = settings.ReadSelection(&f.Reader.Reader, limit)
+	} else {
+		f.Rest = settings.AppendSelection(f.Rest, *only, *also)
+	}
+	return f
+}
 
 // The bits of SettingMask. OnlyPaused applies to topics and groups.
 const (
@@ -83,11 +124,39 @@ const (
 // TopicSettings are the settings of a topic.
 type TopicSettings = settings.Topic
 
+// TopicSettings reads a topic's settings in the encoding of package settings.
+func (r *Reader) TopicSettings() TopicSettings { return settings.ReadTopic(&r.Reader) }
+
+func topicSettings(s *TopicSettings, f coder) coder {
+	if f.decoding {
+		*s = f.TopicSettings()
+	} else {
+		f.Rest = settings.AppendTopic(f.Rest, s)
+	}
+	return f
+}
+
 // TopicDelete deletes a topic with its groups, messages, delayed messages and settings. A later topic of the same name is unrelated to it.
 type TopicDelete struct{ Topic string }
 
+// Kind implements Command.
+func (c *TopicDelete) Kind() Kind { return CmdTopicDelete }
+
+// AppendTo implements Command.
+func (c *TopicDelete) AppendTo(b []byte) []byte { return c.layout(encoder(b, c.Kind())).Rest }
+
+func (c *TopicDelete) layout(f coder) coder { return f.text(&c.Topic) }
+
 // Purge drops every message a topic holds, delayed ones included, for all groups. Groups and settings stay.
 type Purge struct{ Topic string }
+
+// Kind implements Command.
+func (c *Purge) Kind() Kind { return CmdPurge }
+
+// AppendTo implements Command.
+func (c *Purge) AppendTo(b []byte) []byte { return c.layout(encoder(b, c.Kind())).Rest }
+
+func (c *Purge) layout(f coder) coder { return f.text(&c.Topic) }
 
 // StartKind says where a group begins to read.
 type StartKind uint8
@@ -113,6 +182,17 @@ type Start struct {
 	ID StreamID
 }
 
+func (s *Start) layout(f coder) coder {
+	switch f = f.enum((*uint8)(&s.Kind), 0, uint8(StartID)); s.Kind {
+	case StartTime:
+		return f.varint(&s.Time)
+	case StartID:
+		return f.id(&s.ID)
+	default:
+		return f
+	}
+}
+
 // GroupSet creates a group, seeks it, or changes its settings. Each action is skipped if its fields are zero.
 type GroupSet struct {
 	Topic, Group string
@@ -129,11 +209,59 @@ type GroupSet struct {
 	Also     string
 }
 
+// Kind implements Command.
+func (c *GroupSet) Kind() Kind { return CmdGroupSet }
+
+// AppendTo implements Command.
+func (c *GroupSet) AppendTo(b []byte) []byte { return c.layout(encoder(b, c.Kind())).Rest }
+
+func (c *GroupSet) layout(f coder) coder {
+	hasSettings := c.Settings != nil
+	if f = c.Start.layout(f.text(&c.Topic, &c.Group).flags(&c.Create, &c.Seek, &hasSettings)); hasSettings {
+		f = groupSettings(allocate(&c.Settings), f).selection(&c.Only, &c.Also, ^SettingMask(0))
+	}
+	return f
+}
+
+// GroupSet reads the body of a GroupSet command.
+func (r *Reader) GroupSet() *GroupSet { return decodeLayout[GroupSet](r).(*GroupSet) }
+
 // GroupSettings are the settings of a consumer group.
 type GroupSettings = settings.Group
 
+// GroupSettings reads a group's settings in the encoding of package settings.
+func (r *Reader) GroupSettings() GroupSettings { return settings.ReadGroup(&r.Reader) }
+
+func groupSettings(s *GroupSettings, f coder) coder {
+	if f.decoding {
+		*s = f.GroupSettings()
+	} else {
+		f.Rest = settings.AppendGroup(f.Rest, s)
+	}
+	return f
+}
+
+// ResolveSettings returns a copy of group settings in the stored form: the relative StartDelay has become the time NotBefore, and the
+// excluded deployments are a sorted set.
+func ResolveSettings(s *GroupSettings, now int64) *GroupSettings {
+	out := *s
+	if out.StartDelay > 0 {
+		out.NotBefore, out.StartDelay = now+out.StartDelay.Milliseconds(), 0
+	}
+	out.ExcludeDeployments = slices.Compact(slices.Sorted(slices.Values(out.ExcludeDeployments)))
+	return &out
+}
+
 // GroupDelete deletes a group with its leases and dead letters.
 type GroupDelete struct{ Topic, Group string }
+
+// Kind implements Command.
+func (c *GroupDelete) Kind() Kind { return CmdGroupDelete }
+
+// AppendTo implements Command.
+func (c *GroupDelete) AppendTo(b []byte) []byte { return c.layout(encoder(b, c.Kind())).Rest }
+
+func (c *GroupDelete) layout(f coder) coder { return f.text(&c.Topic, &c.Group) }
 
 // ParkedOp is what a Parked command does with dead letters.
 type ParkedOp uint8
@@ -157,6 +285,19 @@ type Parked struct {
 	DryRun       bool
 }
 
+// Kind implements Command.
+func (c *Parked) Kind() Kind { return CmdParked }
+
+// AppendTo implements Command.
+func (c *Parked) AppendTo(b []byte) []byte { return c.layout(encoder(b, c.Kind())).Rest }
+
+func (c *Parked) layout(f coder) coder {
+	return c.Filter.layout(f.text(&c.Topic, &c.Group).byte((*uint8)(&c.Op)).flags(&c.DryRun).int(1<<31, &c.Max).uvarint(&c.From))
+}
+
+// ParkedCommand reads the body of a Parked command, which redrives or drops dead letters.
+func (r *Reader) ParkedCommand() *Parked { return decodeLayout[Parked](r).(*Parked) }
+
 // ParkedFilter selects dead letters. All conditions that are set must match.
 type ParkedFilter struct {
 	IDs []MessageID
@@ -168,6 +309,10 @@ type ParkedFilter struct {
 	Since, Until int64
 }
 
+func (p *ParkedFilter) layout(f coder) coder {
+	return f.messageIDs(&p.IDs).ids(&p.Streams).text(&p.Error).varint(&p.Since, &p.Until)
+}
+
 // Delayed cancels or reschedules a delayed message. It returns errs.Conflict if the message is already visible.
 type Delayed struct {
 	Topic string
@@ -177,45 +322,14 @@ type Delayed struct {
 	Delay  time.Duration
 }
 
-// UploadOpen starts the upload of a large message and returns its ID in Result.Upload. Topic is empty if a StreamAdd will complete the
-// upload. If Key is a known idempotency key, no upload starts and the result is that of a duplicate Publish. An upload ends when it is
-// committed or aborted, limits.UploadIdleMax after its last part, or when its client session closes.
-type UploadOpen struct {
-	Topic           string
-	Key, Deployment string
-}
+// Kind implements Command.
+func (c *Delayed) Kind() Kind { return CmdDelayed }
 
-// UploadPart adds a part to an upload. Parts are numbered from 0 and must arrive in order; all but the last have limits.PartBytes. A
-// repeated part is ignored.
-type UploadPart struct {
-	Upload uint64
-	Number uint32
-	Data   []byte
-}
+// AppendTo implements Command.
+func (c *Delayed) AppendTo(b []byte) []byte { return c.layout(encoder(b, c.Kind())).Rest }
 
-// UploadCommit publishes an upload as the body of Message. Its result is that of a Publish of one message.
-type UploadCommit struct {
-	Upload  uint64
-	Message NewMessage
-	// Parts, Bytes and CRC must match the uploaded data. Otherwise the result is errs.Conflict and the upload stays open.
-	Parts uint32
-	Bytes int64
-	// CRC is the CRC-32C of the content.
-	CRC uint32
-}
-
-// UploadAbort drops an upload.
-type UploadAbort struct{ Upload uint64 }
-
-// Large refers to the parts of a large message's body. Engine.LoadPart reads them.
-type Large struct {
-	// Topic is the topic's unique number, and Upload the ID of the upload that stored the parts.
-	Topic, Upload uint64
-	Parts         uint32
-	Bytes         int64
-	CRC           uint32
-	// Fields is set if the content is the fields of an XADD entry, encoded by WriteFields.
-	Fields bool
+func (c *Delayed) layout(f coder) coder {
+	return f.text(&c.Topic).messageID(&c.ID).flags(&c.Cancel).millis(&c.Delay)
 }
 
 // MessageState is the state of a message in its topic or in one group.
@@ -269,6 +383,10 @@ type MessageFilter struct {
 	Header, Value string
 }
 
+func (m *MessageFilter) layout(f coder) coder {
+	return f.byte((*uint8)(&m.State)).varint(&m.Since, &m.Until).text(&m.Header, &m.Value)
+}
+
 // ParkedMessage is a dead letter.
 type ParkedMessage struct {
 	// Delivery holds the message. Its Count is the number of deliveries, and its ExpiresAt is when the dead letter expires.
@@ -278,6 +396,10 @@ type ParkedMessage struct {
 	// Reason is how the last delivery ended. Error is the consumer's error text, or a description of Reason if it gave none.
 	Reason ParkReason
 	Error  string
+}
+
+func (p *ParkedMessage) layout(f coder) coder {
+	return f.delivery(&p.Delivery).varint(&p.ParkedAt).byte((*uint8)(&p.Reason)).text(&p.Error)
 }
 
 // ParkReason is how the last allowed delivery of a dead letter ended.
@@ -331,6 +453,11 @@ type Story struct {
 	Groups []GroupStory
 }
 
+func (s *Story) layout(f coder) coder {
+	f = f.delivery(&s.Message).byte((*uint8)(&s.State)).varint(&s.VisibleAt, &s.Bytes).uint32(&s.CRC)
+	return list(f, &s.Groups, 11, (*GroupStory).layout)
+}
+
 // GroupStory is a message's state and delivery history in one group.
 type GroupStory struct {
 	Group string
@@ -350,6 +477,11 @@ type GroupStory struct {
 	Error string
 }
 
+func (g *GroupStory) layout(f coder) coder {
+	f = f.text(&g.Group).byte((*uint8)(&g.State)).uint32(&g.Count).varint(&g.LeasedAt, &g.LeasedUntil, &g.NextAt, &g.ParkedAt)
+	return f.byte((*uint8)(&g.Reason)).text(&g.Error, &g.Consumer, &g.By)
+}
+
 // Totals are counts over all topics and groups, for metrics.
 type Totals struct {
 	Topics, Groups int
@@ -361,56 +493,3 @@ type Totals struct {
 	// OldestAt is the publish time, in Unix ms, of the oldest message that some group has not received, or 0 if there is none.
 	OldestAt int64
 }
-
-// Kind implements Command.
-func (c *Document) Kind() Kind { return CmdDocument }
-
-// Kind implements Command.
-func (c *TopicSet) Kind() Kind { return CmdTopicSet }
-
-// Kind implements Command.
-func (c *TopicDelete) Kind() Kind { return CmdTopicDelete }
-
-// Kind implements Command.
-func (c *Purge) Kind() Kind { return CmdPurge }
-
-// Kind implements Command.
-func (c *GroupSet) Kind() Kind { return CmdGroupSet }
-
-// Kind implements Command.
-func (c *GroupDelete) Kind() Kind { return CmdGroupDelete }
-
-// Kind implements Command.
-func (c *Parked) Kind() Kind { return CmdParked }
-
-// Kind implements Command.
-func (c *Delayed) Kind() Kind { return CmdDelayed }
-
-// Kind implements Command.
-func (c *UploadOpen) Kind() Kind { return CmdUploadOpen }
-
-// Kind implements Command.
-func (c *UploadPart) Kind() Kind { return CmdUploadPart }
-
-// Kind implements Command.
-func (c *UploadCommit) Kind() Kind { return CmdUploadCommit }
-
-// Kind implements Command.
-func (c *UploadAbort) Kind() Kind { return CmdUploadAbort }
-
-// ResolveSettings returns a copy of group settings in the stored form: the relative StartDelay has become the time NotBefore, and the
-// excluded deployments are a sorted set.
-func ResolveSettings(s *GroupSettings, now int64) *GroupSettings {
-	out := *s
-	if out.StartDelay > 0 {
-		out.NotBefore, out.StartDelay = now+out.StartDelay.Milliseconds(), 0
-	}
-	out.ExcludeDeployments = slices.Compact(slices.Sorted(slices.Values(out.ExcludeDeployments)))
-	return &out
-}
-
-// TopicSettings reads a topic's settings in the encoding of package settings.
-func (r *Reader) TopicSettings() TopicSettings { return settings.ReadTopic(&r.Reader) }
-
-// GroupSettings reads a group's settings in the encoding of package settings.
-func (r *Reader) GroupSettings() GroupSettings { return settings.ReadGroup(&r.Reader) }

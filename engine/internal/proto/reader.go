@@ -16,3 +16,22 @@ func (r *Reader) nested() Reader {
 	field := r.Bytes()
 	return Reader{codec.Reader{Rest: field, Failed: r.Failed}}
 }
+
+// Flags packs conditions into a byte, the first into the lowest bit.
+func Flags(list ...bool) byte {
+	var b byte
+	for i, on := range list {
+		if on {
+			b |= 1 << i
+		}
+	}
+	return b
+}
+
+// Bit returns flag if on is set, and otherwise 0.
+func Bit(on bool, flag byte) byte {
+	if on {
+		return flag
+	}
+	return 0
+}

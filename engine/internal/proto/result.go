@@ -35,11 +35,26 @@ const (
 )
 
 // AppendResult appends the encoding of r, including the payloads of its deliveries, for sending to another node.
-func AppendResult(b []byte, r *Result) []byte {
-	var flags uint64
-	set := func(f uint64, on bool) {
+func AppendResult(b []byte, r *Result) []byte { return r.layout(appendTo(b), false).Rest }
+
+// DecodeResult decodes what AppendResult wrote. Bodies point into b.
+func DecodeResult(b []byte) (r Result, err error) {
+	if f := r.layout(decoder(NewReader(b)), false); !f.Done() {
+		return Result{}, ErrMalformed
+	}
+	return r, nil
+}
+
+// nestedResult is the layout of a length-prefixed Result inside a transaction's result or an Answer.
+func nestedResult(r *Result, f coder) coder {
+	return f.nested(func(f coder) coder { return r.layout(f, true) })
+}
+
+// fieldFlags returns the flags of the fields that are not zero.
+func (r *Result) fieldFlags() (flags int) {
+	set := func(flag int, on bool) {
 		if on {
-			flags |= f
+			flags |= flag
 		}
 	}
 	set(resultRepeat, r.Repeat)
@@ -59,165 +74,101 @@ func AppendResult(b []byte, r *Result) []byte {
 	set(resultUpload, r.Upload != 0)
 	set(resultStream, r.Stream != nil)
 	set(resultWrapped, r.wrapped)
-	b = append(b, resultVersion)
-	b = binary.AppendUvarint(b, uint64(r.Code))
-	b = binary.AppendUvarint(b, flags)
-	if flags&resultIntake != 0 {
-		b = binary.AppendUvarint(b, uint64(r.Intake))
+	return flags
+}
+
+// layout has only the fields that are not zero. A nested result may not contain a transaction's results, which bounds the recursion.
+func (r *Result) layout(f coder, nested bool) coder {
+	var flags int
+	if !f.decoding {
+		flags = r.fieldFlags()
 	}
-	if flags&resultPublished != 0 {
-		p := &r.Published
-		b = binary.AppendUvarint(b, uint64(p.Shard))
-		b = binary.AppendUvarint(b, p.Index)
-		b = binary.AppendUvarint(b, uint64(p.Pos))
-		b = binary.AppendUvarint(b, uint64(p.Count))
-		b = binary.AppendUvarint(b, p.Offset)
-		b = AppendStreamID(b, p.Stream)
+	if f = errorCode(&r.Code, f.version(resultVersion)).int(resultFlagsEnd-1, &flags); f.decoding {
+		r.Repeat, r.Parked, r.wrapped = flags&resultRepeat != 0, flags&resultParked != 0, flags&resultWrapped != 0
+	}
+	if flags&resultIntake != 0 {
+		f = f.uvarint((*uint64)(&r.Intake))
+	}
+	if p := &r.Published; flags&resultPublished != 0 {
+		f = unsigned(f, math.MaxUint16, &p.Shard).uvarint(&p.Index).uint32(&p.Pos).uint32(&p.Count).uvarint(&p.Offset).id(&p.Stream)
 	}
 	if flags&resultDeliveries != 0 {
-		b = appendDeliveries(b, r.Deliveries)
+		f = f.deliveries(&r.Deliveries)
 	}
 	if flags&resultCodes != 0 {
-		b = binary.AppendUvarint(b, uint64(len(r.Codes)))
-		for _, c := range r.Codes {
-			b = binary.AppendUvarint(b, uint64(c))
-		}
+		f = list(f, &r.Codes, 1, errorCode)
 	}
 	if flags&resultRetryAfter != 0 {
-		b = codec.AppendVarint(b, int64(r.RetryAfter/time.Millisecond))
+		ms := r.RetryAfter.Milliseconds()
+		f = f.varint(&ms)
+		if f = f.require(ms >= -AdvanceLimit && ms <= AdvanceLimit); f.decoding {
+			r.RetryAfter = time.Duration(ms) * time.Millisecond
+		}
 	}
 	if flags&resultInflight != 0 {
-		b = binary.AppendUvarint(b, uint64(max(r.Inflight, 0)))
+		f = f.int(countLimit, &r.Inflight)
 	}
 	if flags&resultExpiresAt != 0 {
-		b = codec.AppendVarint(b, r.ExpiresAt)
+		f = f.varint(&r.ExpiresAt)
 	}
 	if flags&resultOriginal != 0 {
-		b = AppendMessageID(b, r.Original)
+		f = f.messageID(&r.Original)
 	}
 	if flags&resultCount != 0 {
-		b = codec.AppendVarint(b, r.Count)
+		f = f.varint(&r.Count)
 	}
 	if flags&resultRevision != 0 {
-		b = binary.AppendUvarint(b, r.Revision)
+		f = f.uvarint(&r.Revision)
 	}
 	if flags&resultNext != 0 {
-		b = binary.AppendUvarint(b, r.Next)
+		f = f.uvarint(&r.Next)
 	}
 	if flags&resultUpload != 0 {
-		b = binary.AppendUvarint(b, r.Upload)
+		f = f.uvarint(&r.Upload)
 	}
 	if flags&resultKinds != 0 {
-		b = binary.AppendUvarint(b, uint64(len(r.Published.Kinds)))
-		for _, k := range r.Published.Kinds {
-			b = append(b, byte(k))
-		}
-		b = appendIDs(b, r.Published.Originals)
+		f = r.Published.kindsLayout(f)
 	}
 	if flags&resultStream != 0 {
-		b = r.Stream.append(b)
+		f = allocate(&r.Stream).layout(f, nested)
 	}
-	return b
+	return f
 }
 
-// DecodeResult decodes what AppendResult wrote. Bodies point into b.
-func DecodeResult(b []byte) (Result, error) {
-	r := NewReader(b)
-	out := r.result(0)
-	if err := r.Err(); err != nil {
-		return Result{}, err
-	}
-	return out, nil
-}
+func errorCode(c *errs.Code, f coder) coder { return unsigned(f, math.MaxUint16, c) }
 
-// result decodes a Result. depth is the number of enclosing transactions, at most 1.
-func (r *Reader) result(depth int) Result {
-	var out Result
-	if r.Byte() != resultVersion {
-		r.Fail()
-	}
-	out.Code = errs.Code(r.UpTo(1<<16 - 1))
-	flags := r.UpTo(resultFlagsEnd - 1)
-	out.Repeat = flags&resultRepeat != 0
-	out.Parked = flags&resultParked != 0
-	out.wrapped = flags&resultWrapped != 0
-	if flags&resultIntake != 0 {
-		out.Intake = IntakeID(r.Uvarint())
-	}
-	if flags&resultPublished != 0 {
-		out.Published = Published{Shard: uint16(r.UpTo(1<<16 - 1)), Index: r.Uvarint(), Pos: uint32(r.UpTo(1<<32 - 1)), Count: uint32(r.UpTo(1<<32 - 1)), Offset: r.Uvarint(), Stream: r.StreamID()}
-	}
-	if flags&resultDeliveries != 0 {
-		out.Deliveries = r.deliveries()
-	}
-	if flags&resultCodes != 0 {
-		n := r.Count(1)
-		for range n {
-			out.Codes = append(out.Codes, errs.Code(r.UpTo(1<<16-1)))
+// kindsLayout has a kind for each message, and an original for each duplicate.
+func (p *Published) kindsLayout(f coder) coder {
+	duplicates := 0
+	f = list(f, &p.Kinds, 1, func(k *MessageKind, f coder) coder {
+		if f = f.byte((*uint8)(k)); *k == KindDuplicate {
+			duplicates++
 		}
-	}
-	if flags&resultRetryAfter != 0 {
-		out.RetryAfter = r.millis()
-	}
-	if flags&resultInflight != 0 {
-		out.Inflight = int(r.UpTo(1 << 40))
-	}
-	if flags&resultExpiresAt != 0 {
-		out.ExpiresAt = r.Varint()
-	}
-	if flags&resultOriginal != 0 {
-		out.Original = r.MessageID()
-	}
-	if flags&resultCount != 0 {
-		out.Count = r.Varint()
-	}
-	if flags&resultRevision != 0 {
-		out.Revision = r.Uvarint()
-	}
-	if flags&resultNext != 0 {
-		out.Next = r.Uvarint()
-	}
-	if flags&resultUpload != 0 {
-		out.Upload = r.Uvarint()
-	}
-	if flags&resultKinds != 0 {
-		duplicates := 0
-		for range r.Count(1) {
-			k := MessageKind(r.Byte())
-			if k == KindDuplicate {
-				duplicates++
-			}
-			out.Published.Kinds = append(out.Published.Kinds, k)
-		}
-		out.Published.Originals = r.ids()
-		if uint64(len(out.Published.Kinds)) != uint64(out.Published.Count) || len(out.Published.Originals) != duplicates {
-			r.Fail()
-		}
-	}
-	if flags&resultStream != 0 {
-		out.Stream = r.streamResult(depth)
-	}
-	return out
+		return f
+	})
+	f = f.messageIDs(&p.Originals)
+	return f.require(uint64(len(p.Kinds)) == uint64(p.Count) && len(p.Originals) == duplicates)
 }
 
-// millis decodes a duration in milliseconds, and fails on values that could overflow.
-func (r *Reader) millis() time.Duration {
-	ms := r.Varint()
-	if ms > AdvanceLimit || ms < -AdvanceLimit {
-		r.Fail()
-		return 0
+// deliveries encodes or decodes a list of deliveries. Every receive has one, so each direction is written out for speed.
+func (f coder) deliveries(v *[]Delivery) coder {
+	if f.decoding {
+		*v = f.Reader.deliveries()
+	} else {
+		f.Rest = appendDeliveries(f.Rest, *v)
 	}
-	return time.Duration(ms) * time.Millisecond
+	return f
 }
 
-// AppendStreamID appends the two numbers of a stream ID.
-func AppendStreamID(b []byte, id StreamID) []byte {
-	b = binary.AppendUvarint(b, id.Ms)
-	return binary.AppendUvarint(b, id.Seq)
+// delivery encodes or decodes a list of deliveries that has exactly one item.
+func (f coder) delivery(d *Delivery) coder {
+	ds := []Delivery{*d}
+	f = f.deliveries(&ds)
+	if f = f.require(len(ds) == 1); f.decoding && !f.Failed {
+		*d = ds[0]
+	}
+	return f
 }
-
-// StreamID reads what AppendStreamID wrote.
-func (r *Reader) StreamID() StreamID { return StreamID{Ms: r.Uvarint(), Seq: r.Uvarint()} }
 
 func appendDeliveries(b []byte, ds []Delivery) []byte {
 	size := 0

@@ -1,11 +1,6 @@
 package proto
 
-import (
-	"encoding/binary"
-
-	"tercet.dev/tercet/internal/codec"
-	"tercet.dev/tercet/internal/limits"
-)
+import "tercet.dev/tercet/internal/limits"
 
 // The command kinds for scripts. The engine does not run scripts: the leader runs them on a Speculation and proposes their effects.
 const (
@@ -24,11 +19,9 @@ type Script struct {
 func (c *Script) Kind() Kind { return CmdScript }
 
 // AppendTo implements Command.
-func (c *Script) AppendTo(b []byte) []byte {
-	return append(append(b, byte(CmdScript), commandVersion), c.Request...)
-}
+func (c *Script) AppendTo(b []byte) []byte { return c.layout(encoder(b, c.Kind())).Rest }
 
-func decodeScript(r *Reader) Command { return &Script{Request: r.Take(uint64(len(r.Rest)))} }
+func (c *Script) layout(f coder) coder { return f.tail(&c.Request) }
 
 // ScriptRequest returns the Request of an encoded Script.
 func ScriptRequest(cmd []byte) []byte { return cmd[2:] }
@@ -59,30 +52,20 @@ type ScriptEffects struct {
 func (c *ScriptEffects) Kind() Kind { return CmdScriptEffects }
 
 // AppendTo implements Command.
-func (c *ScriptEffects) AppendTo(b []byte) []byte {
-	b = append(b, byte(CmdScriptEffects), commandVersion)
-	for _, n := range [...]uint64{c.Position, uint64(c.At.Cluster), uint64(c.At.Wall), c.Rows, c.Streams} {
-		b = binary.AppendUvarint(b, n)
+func (c *ScriptEffects) AppendTo(b []byte) []byte { return c.layout(encoder(b, c.Kind())).Rest }
+
+func (c *ScriptEffects) layout(f coder) coder {
+	f = f.uvarint(&c.Position).stamp(&c.At).uvarint(&c.Rows, &c.Streams)
+	f = f.require(c.Streams <= limits.TopicsMax).flags(&c.Listed).watches(&c.Reads).view(&c.Writes).view(&c.Reply)
+	for writes := NewReader(c.Writes); f.decoding && len(writes.Rest) > 0; {
+		cmd := writes.Bytes()
+		f = f.require(len(cmd) >= 2 && scriptWrite(Kind(cmd[0])))
 	}
-	b = binary.AppendUvarint(codec.AppendBool(b, c.Listed), uint64(len(c.Reads)))
-	for _, w := range c.Reads {
-		b = binary.AppendUvarint(codec.AppendBytes(b, w.Key), w.Version)
-	}
-	return codec.AppendBytes(codec.AppendBytes(b, c.Writes), c.Reply)
+	return f
 }
 
 // DecodeScriptEffects reads the body of a ScriptEffects, and fails r if it has a command that scripts cannot write.
-func DecodeScriptEffects(r *Reader) Command {
-	c := &ScriptEffects{Position: r.Uvarint(), At: Stamp{Cluster: int64(r.UpTo(1 << 60)), Wall: int64(r.UpTo(1 << 60))}, Rows: r.Uvarint(),
-		Streams: r.UpTo(limits.TopicsMax), Listed: r.Bool(), Reads: r.ExecWatches(), Writes: r.Bytes(), Reply: r.Bytes()}
-	for writes := NewReader(c.Writes); len(writes.Rest) > 0; {
-		if cmd := writes.Bytes(); len(cmd) < 2 || !scriptWrite(Kind(cmd[0])) {
-			r.Fail()
-			break
-		}
-	}
-	return c
-}
+func DecodeScriptEffects(r *Reader) Command { return decodeLayout[ScriptEffects](r) }
 
 func scriptWrite(k Kind) bool {
 	return k == CmdCall || k == CmdStreamAdd || k == CmdStreamTrim || k == CmdStreamDelete

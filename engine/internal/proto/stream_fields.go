@@ -3,6 +3,7 @@ package proto
 import (
 	"bytes"
 	"encoding/base64"
+	"encoding/binary"
 	"fmt"
 	"io"
 	"slices"
@@ -10,6 +11,7 @@ import (
 	"strings"
 	"unicode/utf8"
 
+	"tercet.dev/tercet/internal/codec"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/limits"
 )
@@ -484,4 +486,42 @@ func (s *StreamEntry) SetBody(body []byte) (err error) {
 	}
 	s.location.Large = nil
 	return err
+}
+
+// FieldsLen returns the number of bytes that AppendFields appends.
+func FieldsLen(fields [][]byte) int {
+	n := codec.UvarintLen(uint64(len(fields)))
+	for _, f := range fields {
+		n += codec.UvarintLen(uint64(len(f))) + len(f)
+	}
+	return n
+}
+
+// AppendFields appends the body of a stream entry's record: a count, then each length-prefixed field.
+func AppendFields(b []byte, fields [][]byte) []byte {
+	b = binary.AppendUvarint(b, uint64(len(fields)))
+	for _, f := range fields {
+		b = codec.AppendBytes(b, f)
+	}
+	return b
+}
+
+// checkFields reports whether body is a well-formed list of alternating names and values.
+func checkFields(body []byte) bool {
+	r := NewReader(body)
+	n := r.Count(1)
+	for range n {
+		r.Bytes()
+	}
+	return r.Done() && n%2 == 0
+}
+
+// decodeFields decodes a body that passed checkFields. The fields alias body.
+func decodeFields(body []byte) [][]byte {
+	r := NewReader(body)
+	out := make([][]byte, r.Count(1))
+	for i := range out {
+		out[i] = r.Bytes()
+	}
+	return out
 }

@@ -1,12 +1,10 @@
 package proto
 
 import (
-	"encoding/binary"
 	"math"
 
 	"tercet.dev/tercet/engine/internal/order"
 	"tercet.dev/tercet/engine/internal/rowbuf"
-	"tercet.dev/tercet/internal/codec"
 	"tercet.dev/tercet/internal/errs"
 )
 
@@ -39,13 +37,11 @@ type Fence struct {
 func (c *Fence) Kind() Kind { return CmdTransaction }
 
 // AppendTo implements Command.
-func (c *Fence) AppendTo(b []byte) []byte {
-	return codec.AppendBool(binary.AppendUvarint(appendStep(b, stepFence), c.Resume), c.Busy)
-}
+func (c *Fence) AppendTo(b []byte) []byte { return c.layout(stepEncoder(b, stepFence)).Rest }
 
-func appendStep(b []byte, step byte) []byte {
-	return append(b, byte(CmdTransaction), commandVersion, step)
-}
+func (c *Fence) layout(f coder) coder { return f.uvarint(&c.Resume).flags(&c.Busy) }
+
+func stepEncoder(b []byte, step byte) coder { return encoder(b, CmdTransaction).byte(&step) }
 
 // StageOpen opens an upload for the changed rows of a large transaction, and aborts the previous such upload.
 type StageOpen struct{}
@@ -54,13 +50,15 @@ type StageOpen struct{}
 func (*StageOpen) Kind() Kind { return CmdTransaction }
 
 // AppendTo implements Command.
-func (*StageOpen) AppendTo(b []byte) []byte { return appendStep(b, stepStage) }
+func (*StageOpen) AppendTo(b []byte) []byte { return stepEncoder(b, stepStage).Rest }
 
 // RequestID names a command by its client session and number.
 type RequestID struct {
 	Intake IntakeID
 	Number uint64
 }
+
+func (id *RequestID) layout(f coder) coder { return f.uvarint((*uint64)(&id.Intake), &id.Number) }
 
 // TransactionCommit applies a transaction's changes, provided that the keys, streams and groups are still in the state against which the
 // leader validated it. Otherwise its result is errs.KeyChanged.
@@ -86,18 +84,15 @@ func (c *TransactionCommit) Kind() Kind { return CmdTransaction }
 
 // AppendTo implements Command.
 func (c *TransactionCommit) AppendTo(b []byte) []byte {
-	b = binary.LittleEndian.AppendUint64(appendStep(b, stepCommit), c.Rows)
-	for _, n := range [...]uint64{c.Staged, uint64(max(c.FirstExpiry, 0)), uint64(len(c.Requests))} {
-		b = binary.AppendUvarint(b, n)
-	}
-	for _, id := range c.Requests {
-		b = binary.AppendUvarint(binary.AppendUvarint(b, uint64(id.Intake)), id.Number)
-	}
-	b = binary.AppendUvarint(b, uint64(len(c.Streams)))
-	for _, w := range c.Streams {
-		b = binary.AppendUvarint(codec.AppendBytes(b, w.Key), w.Version)
-	}
-	return append(codec.AppendBytes(codec.AppendBytes(b, c.StreamGuard.AppendTo(nil)), c.Delta), c.Changes...)
+	clamped := *c
+	clamped.FirstExpiry = max(c.FirstExpiry, 0)
+	return clamped.layout(stepEncoder(b, stepCommit)).Rest
+}
+
+func (c *TransactionCommit) layout(f coder) coder {
+	f = unsigned(f.fixed64(&c.Rows).uvarint(&c.Staged), math.MaxInt64, &c.FirstExpiry)
+	f = list(f, &c.Requests, 2, (*RequestID).layout).watches(&c.Streams).nested(c.StreamGuard.layout).view(&c.Delta).tail(&c.Changes)
+	return f.require(!f.decoding || len(rowbuf.Decode(c.Delta, nil)) == 0)
 }
 
 // TransactionOutcome records the result of one client request that ran in a transaction. The leader proposes it under the request's
@@ -114,28 +109,22 @@ func (c *TransactionOutcome) Kind() Kind { return CmdTransaction }
 
 // AppendTo implements Command.
 func (c *TransactionOutcome) AppendTo(b []byte) []byte {
-	return append(binary.AppendUvarint(appendStep(b, stepOutcome), c.Upload), c.Result...)
+	return c.layout(stepEncoder(b, stepOutcome)).Rest
 }
+
+func (c *TransactionOutcome) layout(f coder) coder { return f.uvarint(&c.Upload).tail(&c.Result) }
 
 // DecodeTransaction reads the body of a CmdTransaction, whose first byte selects Fence, StageOpen, TransactionCommit or TransactionOutcome.
 func DecodeTransaction(r *Reader) Command {
 	switch r.Byte() {
 	case stepFence:
-		return &Fence{Resume: r.Uvarint(), Busy: r.Bool()}
+		return decodeLayout[Fence](r)
 	case stepStage:
 		return &StageOpen{}
 	case stepCommit:
-		c := &TransactionCommit{Rows: r.Uint64(), Staged: r.Uvarint(), FirstExpiry: int64(r.UpTo(math.MaxInt64))}
-		for range r.Count(2) {
-			c.Requests = append(c.Requests, RequestID{IntakeID(r.Uvarint()), r.Uvarint()})
-		}
-		c.Streams, c.StreamGuard, c.Delta, c.Changes = r.ExecWatches(), r.StreamGuard(), r.Bytes(), r.Take(uint64(len(r.Rest)))
-		if len(rowbuf.Decode(c.Delta, nil)) > 0 {
-			r.Fail()
-		}
-		return c
+		return decodeLayout[TransactionCommit](r)
 	case stepOutcome:
-		return &TransactionOutcome{Upload: r.Uvarint(), Result: r.Take(uint64(len(r.Rest)))}
+		return decodeLayout[TransactionOutcome](r)
 	}
 	r.Fail()
 	return nil
@@ -175,43 +164,15 @@ type StreamGuard struct {
 	Uploads []uint64
 }
 
+func (g *StreamGuard) layout(f coder) coder {
+	if !f.more(g.At != Stamp{}) {
+		return f
+	}
+	f = unsigned(f.stamp(&g.At), order.Never, &g.Until).flags(&g.Crowded)
+	f = f.require(g.At != Stamp{})
+	f = list(f, &g.Groups, 3, func(v *GroupVersion, f coder) coder { return f.uvarint(&v.Topic, &v.Group, &v.Version) })
+	return list(f, &g.Uploads, 1, func(id *uint64, f coder) coder { return f.uvarint(id) })
+}
+
 // GroupVersion is the version of a group that a script used. Topic and Group are unique numbers, not names.
 type GroupVersion struct{ Topic, Group, Version uint64 }
-
-// AppendTo appends the encoded preconditions of a script's stream commands, or nothing if g.At is zero.
-func (g *StreamGuard) AppendTo(b []byte) []byte {
-	if g.At == (Stamp{}) {
-		return b
-	}
-	b = binary.AppendUvarint(binary.AppendUvarint(b, uint64(g.At.Cluster)), uint64(g.At.Wall))
-	b = codec.AppendBool(binary.AppendUvarint(b, uint64(g.Until)), g.Crowded)
-	b = binary.AppendUvarint(b, uint64(len(g.Groups)))
-	for _, v := range g.Groups {
-		b = binary.AppendUvarint(binary.AppendUvarint(binary.AppendUvarint(b, v.Topic), v.Group), v.Version)
-	}
-	b = binary.AppendUvarint(b, uint64(len(g.Uploads)))
-	for _, id := range g.Uploads {
-		b = binary.AppendUvarint(b, id)
-	}
-	return b
-}
-
-// StreamGuard reads a length-prefixed guard.
-func (r *Reader) StreamGuard() (g StreamGuard) {
-	in := NewReader(r.Bytes())
-	if len(in.Rest) == 0 {
-		return g
-	}
-	g.At = Stamp{Cluster: int64(in.UpTo(1 << 60)), Wall: int64(in.UpTo(1 << 60))}
-	g.Until, g.Crowded = int64(in.UpTo(order.Never)), in.Bool()
-	for range in.Count(3) {
-		g.Groups = append(g.Groups, GroupVersion{in.Uvarint(), in.Uvarint(), in.Uvarint()})
-	}
-	for range in.Count(1) {
-		g.Uploads = append(g.Uploads, in.Uvarint())
-	}
-	if in.Err() != nil || g.At == (Stamp{}) {
-		r.Fail()
-	}
-	return g
-}

@@ -85,27 +85,6 @@ type Command interface {
 	AppendTo(b []byte) []byte
 }
 
-// Init sets the cluster's ID, secret and feature level at bootstrap. A later Init has no effect unless Refound is set.
-type Init struct {
-	ClusterID string
-	// Secret keys the check code of receipt handles and message IDs, and the hashes of idempotency keys (32 bytes).
-	Secret []byte
-	Level  uint32
-	// Refound gives existing state a new cluster ID, because a forced recovery creates a different cluster. If Secret is not empty it also
-	// replaces the secret, which invalidates all idempotency keys.
-	Refound bool
-}
-
-// OpenIntake opens a client session for a node process and closes the node's earlier ones. Result.Intake is its ID.
-type OpenIntake struct {
-	Node NodeID
-	// Nonce distinguishes a retry of this command from a request for a new session.
-	Nonce uint64
-}
-
-// Tick advances the clocks to its entry's Stamp.
-type Tick struct{}
-
 // Publish appends messages to a topic, all or none.
 type Publish struct {
 	Topic    string
@@ -245,24 +224,6 @@ type Receipt struct {
 	// Epoch is the lease's sequence number within the group. A peek has 0, which cannot change any lease.
 	Epoch uint64
 }
-
-// Shrink removes a node from the in-sync set, if Epoch equals the set's current epoch.
-type Shrink struct {
-	Node  NodeID
-	Epoch uint64
-}
-
-// Expand adds a member to the in-sync set, if Epoch equals the set's current epoch.
-type Expand struct {
-	Node  NodeID
-	Epoch uint64
-}
-
-// Advance adds to both clocks (virtual clock).
-type Advance struct{ By time.Duration }
-
-// Level raises the replicated feature level.
-type Level struct{ Level uint32 }
 
 // Result is the result of applying one command. Only the fields for that command's kind are set.
 type Result struct {
