@@ -146,7 +146,7 @@ func TestTrimKeepsTheCount(t *testing.T) {
 		return l.do(&StreamTrim{Key: "s", Trim: Trim{By: TrimMaxLen, MaxLen: left}}).Count
 	}
 	want(t, "trimmed", trim(200), 10*topic.ReadAhead-200)
-	l.e.shard.Topics.Headers.Reset()
+	l.e.shard.Topics.Headers.Reset(8 << 20)
 	want(t, "trimmed", trim(199), 1)
 	if n := len(l.e.shard.Topics.Headers.M); n > 3*topic.ReadAhead {
 		t.Errorf("%d of 200 blocks were looked at", n)

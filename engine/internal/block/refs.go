@@ -59,10 +59,7 @@ func AppendRuns(b []byte, cluster, wall int64, runs []RefRun) []byte {
 
 // ParseRuns decodes what AppendRuns wrote for the log entry at index. kind is the row's kind, for errors.
 func ParseRuns(kind byte, index uint64, row []byte) ([]RefRun, error) {
-	r := proto.NewReader(row)
-	if v := r.Byte(); v != store.RowVersion {
-		return nil, store.RowError(kind, v)
-	}
+	r := store.ReadRow(kind, row)
 	keyed := r.Flags(1) != 0
 	cluster, wall := int64(r.UpTo(1<<60)), int64(r.UpTo(1<<60))
 	var runs []RefRun
@@ -75,7 +72,7 @@ func ParseRuns(kind byte, index uint64, row []byte) ([]RefRun, error) {
 		runs = append(runs, run)
 	}
 	if keyed {
-		parseRunKeys(&r, runs)
+		parseRunKeys(&r.Reader, runs)
 	}
 	return runs, r.Err()
 }

@@ -59,78 +59,10 @@ func FullHash(sh *shard.Shard) (index uint64, hash uint64, err error) {
 func logicalRows(sh *shard.Shard, visit func(key, value []byte) error) (err error) {
 	defer sh.RecoverCorruption(&err)
 	now := sh.Stamp.Cluster
-	get := func(kind byte, parts ...uint64) ([]byte, []byte, error) {
-		key := sh.Key(kind, parts...)
-		v, closer, err := sh.DB.Get(key)
-		if err != nil {
-			return nil, nil, fmt.Errorf("engine: row %x: %w", key, err)
-		}
-		v = append([]byte(nil), v...)
-		return key, v, closer.Close()
-	}
 	for _, inc := range order.SortedKeys(sh.Topics.ByInc) {
 		t := sh.Topics.ByInc[inc]
-		it, err := sh.DB.NewIter(&pebble.IterOptions{LowerBound: sh.Key(store.RowBlock, inc), UpperBound: sh.Key(store.RowBlock, inc, t.Next)})
-		if err != nil {
+		if err := sh.Topics.EachHeader(inc, 0, t.Next, func(b *block.Block) error { return blockRows(sh.Store, t, b, visit) }); err != nil {
 			return err
-		}
-		for it.First(); it.Valid(); it.Next() {
-			base, _ := store.KeyPart(it.Key(), 1)
-			v, err := it.ValueAndErr()
-			if err != nil {
-				_ = it.Close()
-				return err
-			}
-			b, err := block.Parse(inc, base, v)
-			if err != nil {
-				_ = it.Close()
-				return err
-			}
-			if b.LastExpiry <= now || b.End() <= t.First || t.AllRemoved(b) {
-				continue
-			}
-			err = visit(it.Key(), b.AppendHeader(nil))
-			if err == nil && b.Refs == nil {
-				var payload []byte
-				if payload, err = logicalPayload(sh.Store, t, b); err == nil {
-					err = visit(nil, payload)
-				}
-			}
-			lead := [][]uint64{{store.RowByStream, inc, b.Stream.Ms, b.Stream.Seq, base}}
-			if b.Refs == nil {
-				lead = append(lead, []uint64{store.RowByIndex, inc, b.Index})
-			}
-			for _, r := range b.Refs {
-				if r.Expiry() > now {
-					lead = append(lead, []uint64{store.RowStaged, inc, r.Index}, []uint64{store.RowPlace, inc, r.Index, uint64(r.Pos)})
-				}
-			}
-			if b.LastExpiry != order.Never {
-				lead = append(lead, append([]uint64{store.RowExpiry}, topic.ExpiryKey(store.ExpiryTick(b.LastExpiry), b.Index, b.Refs != nil)...))
-			}
-			for _, l := range lead {
-				if err != nil {
-					break
-				}
-				var key, row []byte
-				if key, row, err = get(byte(l[0]), l[1:]...); err == nil && l[0] == store.RowExpiry {
-					err = listed(row, b)
-				}
-				if err == nil {
-					err = visit(key, row)
-				}
-			}
-			if err != nil {
-				_ = it.Close()
-				return err
-			}
-		}
-		err = it.Error()
-		if cerr := it.Close(); err == nil {
-			err = cerr
-		}
-		if err != nil {
-			return fmt.Errorf("engine: reading topic %q: %w", t.Name, err)
 		}
 	}
 	if err := delayedRows(sh.Delays, visit, now); err != nil {
@@ -140,6 +72,45 @@ func logicalRows(sh *shard.Shard, visit func(key, value []byte) error) (err erro
 		return err
 	}
 	return keyRows(sh.Store, visit, now)
+}
+
+// blockRows visits the header, payload and index rows of a block, unless it has no live message.
+func blockRows(st *store.Store, t *topic.Topic, b *block.Block, visit func(key, value []byte) error) error {
+	now := st.Stamp.Cluster
+	if b.LastExpiry <= now || b.End() <= t.First || t.AllRemoved(b) {
+		return nil
+	}
+	err := visit(st.Key(store.RowBlock, t.Inc, b.Base), b.AppendHeader(nil))
+	keys := [][]byte{st.Key(store.RowByStream, t.Inc, b.Stream.Ms, b.Stream.Seq, b.Base)}
+	if err == nil && b.Refs == nil {
+		var payload []byte
+		if payload, err = logicalPayload(st, t, b); err == nil {
+			err = visit(nil, payload)
+		}
+		keys = append(keys, st.Key(store.RowByIndex, t.Inc, b.Index))
+	}
+	for _, r := range b.Refs {
+		if r.Expiry() > now {
+			keys = append(keys, st.Key(store.RowStaged, t.Inc, r.Index), st.Key(store.RowPlace, t.Inc, r.Index, uint64(r.Pos)))
+		}
+	}
+	for i := 0; i < len(keys) && err == nil; i++ {
+		err = requireRow(st, keys[i], visit)
+	}
+	if err != nil || b.LastExpiry == order.Never {
+		return err
+	}
+	expiry := st.Key(store.RowExpiry, topic.ExpiryKey(store.ExpiryTick(b.LastExpiry), b.Index, b.Refs != nil)...)
+	return requireRow(st, expiry, func(key, row []byte) error { return cmp.Or(listed(row, b), visit(key, row)) })
+}
+
+// requireRow visits the row with that key, and fails if there is none.
+func requireRow(st *store.Store, key []byte, visit func(key, value []byte) error) error {
+	found, err := st.Get(key, func(row []byte) error { return visit(key, row) })
+	if !found && err == nil {
+		err = fmt.Errorf("engine: row %x: %w", key, pebble.ErrNotFound)
+	}
+	return err
 }
 
 // keyRows visits each live idempotency key separately, for FullHash. The stored rows cannot be hashed directly, because replicas group the
@@ -195,27 +166,13 @@ func delayedRows(dq *delay.Set, visit func(key, value []byte) error, now int64) 
 			if err := visit(key, block.AppendRuns(nil, r.Cluster, r.Wall, runs)); err != nil {
 				return err
 			}
-			for _, kind := range []byte{store.RowStaged, store.RowStagedIndex} {
-				key := dq.Key(kind, at.Topic, at.Index)
-				v, closer, err := dq.DB.Get(key)
-				if err != nil {
-					return fmt.Errorf("engine: row %x: %w", key, err)
-				}
-				if kind == store.RowStagedIndex {
-					runs, err = dq.RunsOf(kind, at.Topic, at.Index, v)
-					v = block.AppendRuns(nil, r.Cluster, r.Wall, runs)
-				}
-				if err == nil {
-					err = visit(key, v)
-				}
-				if cerr := closer.Close(); err == nil {
-					err = cerr
-				}
-				if err != nil {
-					return err
-				}
+			if err := requireRow(dq.Store, dq.Key(store.RowStaged, at.Topic, at.Index), visit); err != nil {
+				return err
 			}
-			break
+			return requireRow(dq.Store, dq.Key(store.RowStagedIndex, at.Topic, at.Index), func(key, row []byte) error {
+				runs, err := dq.RunsOf(store.RowStagedIndex, at.Topic, at.Index, row)
+				return cmp.Or(err, visit(key, block.AppendRuns(nil, r.Cluster, r.Wall, runs)))
+			})
 		}
 		return nil
 	})

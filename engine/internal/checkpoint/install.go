@@ -117,20 +117,7 @@ func verify(config store.Config, dir string, gen uint64, m proto.Meta, pace func
 		if s = v.Durable.Load(); s == nil || s.Index != m.Index || s.Term != m.Term {
 			return fmt.Errorf("the store is not the checkpoint of entry %d, term %d", m.Index, m.Term)
 		}
-		it, err := db.NewIter(nil)
-		if err != nil {
-			return err
-		}
-		for it.First(); it.Valid(); it.Next() {
-			value, err := it.ValueAndErr()
-			if err == nil {
-				err = pace(len(it.Key()) + len(value))
-			}
-			if err != nil {
-				return errors.Join(err, it.Close())
-			}
-		}
-		if err := errors.Join(it.Error(), it.Close()); err != nil {
+		if err := v.ScanRange(nil, nil, func(key, value []byte) error { return pace(len(key) + len(value)) }); err != nil {
 			return err
 		}
 		read := func(topic, base uint64, at pack.Place) error {

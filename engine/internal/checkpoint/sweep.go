@@ -1,7 +1,6 @@
 package checkpoint
 
 import (
-	"fmt"
 	"slices"
 
 	"github.com/cockroachdb/pebble/v2"
@@ -28,30 +27,19 @@ func Sweep(sh *shard.Shard, batch *pebble.Batch, s *store.State, removed map[uin
 	for inc, r := range removed {
 		byTopic[inc] = r.Dead
 	}
-	it, err := sh.DB.NewIter(&pebble.IterOptions{
-		LowerBound: sh.Key(store.RowExpiry, uint64(sh.Swept)), UpperBound: sh.Key(store.RowExpiry, uint64(upto)+1)})
-	if err != nil {
-		return nil, 0, fmt.Errorf("engine: reading the expiry index: %w", err)
-	}
-	defer func() { _ = it.Close() }()
-	for it.First(); it.Valid(); it.Next() {
-		v, err := it.ValueAndErr()
-		if err != nil {
-			return nil, 0, fmt.Errorf("engine: reading the expiry index: %w", err)
-		}
-		blocks, err := topic.ParseExpiry(v)
-		if err != nil {
-			return nil, 0, fmt.Errorf("engine: expiry row %x: %w", it.Key(), err)
-		}
+	from, to := sh.Key(store.RowExpiry, uint64(sh.Swept)), sh.Key(store.RowExpiry, uint64(upto)+1)
+	err = sh.ScanRange(from, to, func(_, row []byte) error {
+		blocks, err := topic.ParseExpiry(row)
 		for _, x := range blocks {
 			byTopic[x.Topic] = append(byTopic[x.Topic], x.Base)
 			for _, d := range x.Deps {
 				_ = batch.Delete(sh.Key(store.RowPosting, x.Topic, d, x.Base), nil)
 			}
 		}
-	}
-	if err := it.Error(); err != nil {
-		return nil, 0, fmt.Errorf("engine: reading the expiry index: %w", err)
+		return err
+	})
+	if err != nil {
+		return nil, 0, err
 	}
 	floors = make(map[uint64]topic.Floor)
 	gone := topic.GoneBlocks{Floors: floors, Dead: make(map[uint64]map[uint64]bool), Staged: make(map[topic.StagedEntry]bool), Packs: make(map[uint64]bool)}
@@ -115,7 +103,7 @@ func Sweep(sh *shard.Shard, batch *pebble.Batch, s *store.State, removed map[uin
 		return nil, 0, err
 	}
 	if upto > sh.Swept {
-		_ = batch.DeleteRange(sh.Key(store.RowExpiry, uint64(sh.Swept)), sh.Key(store.RowExpiry, uint64(upto)+1), nil)
+		_ = batch.DeleteRange(from, to, nil)
 	}
 	sh.Put(batch, topic.Floor{Offset: uint64(upto)}.AppendRow(nil), store.RowFloor, 0)
 	return floors, upto, nil

@@ -5,8 +5,6 @@ import (
 	"math"
 	"slices"
 
-	"github.com/cockroachdb/pebble/v2"
-
 	"tercet.dev/tercet/engine/internal/block"
 	"tercet.dev/tercet/engine/internal/order"
 	"tercet.dev/tercet/engine/internal/proto"
@@ -57,12 +55,7 @@ func (dq *Set) List(t *topic.Topic, cursor string, filter *proto.MessageFilter, 
 			moved = append(moved, m)
 		}
 	}
-	slices.SortFunc(moved, func(a, b movedItem) int {
-		if a.before(b) {
-			return -1
-		}
-		return 1
-	})
+	slices.SortFunc(moved, movedItem.compare)
 	last, bytes := after, uint64(0)
 	cut := func() (Page, error) {
 		a.More, a.Last = true, fmt.Sprintf("%d.%d.%d", last.due, last.key.Index, last.key.Pos)
@@ -94,15 +87,11 @@ func (dq *Set) List(t *topic.Topic, cursor string, filter *proto.MessageFilter, 
 		}
 		return true
 	}
-	it, err := dq.DB.NewIter(&pebble.IterOptions{LowerBound: append(dq.Key(store.RowDue, uint64(dq.Matured.Due), dq.Matured.Topic, dq.Matured.Index), 0),
-		UpperBound: dq.KeyEnd(store.RowDue)})
-	if err != nil {
-		return a, fmt.Errorf("engine: reading due messages: %w", err)
-	}
-	defer func() { _ = it.Close() }()
+	rows := dq.dueCursor()
+	defer rows.Close(&err)
 	looks := proto.BrowseScanMax
-	for valid := it.SeekGE(dq.Key(store.RowDue, uint64(after.due), t.Inc, after.key.Index)); valid; {
-		at := store.DueOf(it.Key())
+	for valid := rows.SeekGE(dq.Key(store.RowDue, uint64(after.due), t.Inc, after.key.Index)); valid; {
+		at := store.DueOf(rows.Key())
 		if at.Topic != t.Inc {
 			if at.Topic > t.Inc {
 				at.Due++
@@ -113,18 +102,14 @@ func (dq *Set) List(t *topic.Topic, cursor string, filter *proto.MessageFilter, 
 				}
 				return cut()
 			}
-			valid = it.SeekGE(dq.Key(store.RowDue, uint64(at.Due), t.Inc))
+			valid = rows.SeekGE(dq.Key(store.RowDue, uint64(at.Due), t.Inc))
 			continue
 		}
 		if at.Index > dq.Index {
-			valid = it.Next()
+			valid = rows.Next()
 			continue
 		}
-		v, err := it.ValueAndErr()
-		if err != nil {
-			return a, fmt.Errorf("engine: reading due messages: %w", err)
-		}
-		runs, err := dq.RunsOf(store.RowDue, t.Inc, at.Index, v)
+		runs, err := dq.RunsOf(store.RowDue, t.Inc, at.Index, rows.Value())
 		if err != nil {
 			return a, err
 		}
@@ -148,10 +133,7 @@ func (dq *Set) List(t *topic.Topic, cursor string, filter *proto.MessageFilter, 
 				}
 			}
 		}
-		valid = it.Next()
-	}
-	if err := it.Error(); err != nil {
-		return a, fmt.Errorf("engine: reading due messages: %w", err)
+		valid = rows.Next()
 	}
 	if !addMoved(movedItem{due: order.Never}) {
 		return cut()
@@ -166,22 +148,15 @@ func (dq *Set) CountDelayed(t *topic.Topic, dep, from uint64, now int64) (count,
 	if t.Delayed == 0 {
 		return 0, 0, nil
 	}
-	it, err := dq.DB.NewIter(&pebble.IterOptions{LowerBound: dq.Key(store.RowStagedIndex, t.Inc, from), UpperBound: dq.Key(store.RowStagedIndex, t.Inc, dq.Index+1)})
-	if err != nil {
-		return 0, 0, fmt.Errorf("engine: reading staged messages: %w", err)
-	}
-	defer func() { _ = it.Close() }()
+	rows := dq.Cursor(dq.Key(store.RowStagedIndex, t.Inc, from), dq.Key(store.RowStagedIndex, t.Inc, dq.Index+1))
+	defer rows.Close(&err)
 	looks := 10 * proto.BrowseScanMax
-	for it.First(); it.Valid(); it.Next() {
-		index, _ := store.KeyPart(it.Key(), 1)
+	for ok := rows.First(); ok; ok = rows.Next() {
+		index := rows.Part(1)
 		if looks <= 0 {
 			return count, index, nil
 		}
-		v, err := it.ValueAndErr()
-		if err != nil {
-			return 0, 0, fmt.Errorf("engine: reading staged messages: %w", err)
-		}
-		runs, err := dq.RunsOf(store.RowStagedIndex, t.Inc, index, v)
+		runs, err := dq.RunsOf(store.RowStagedIndex, t.Inc, index, rows.Value())
 		if err != nil {
 			return 0, 0, err
 		}
@@ -199,9 +174,6 @@ func (dq *Set) CountDelayed(t *topic.Topic, dep, from uint64, now int64) (count,
 				}
 			}
 		}
-	}
-	if err := it.Error(); err != nil {
-		return 0, 0, fmt.Errorf("engine: reading staged messages: %w", err)
 	}
 	return count, 0, nil
 }

@@ -2,8 +2,8 @@ package delay
 
 import (
 	"cmp"
+	"container/heap"
 	"encoding/binary"
-	"errors"
 	"fmt"
 	"slices"
 	"sort"
@@ -98,6 +98,12 @@ func (dq *Set) Unstage(t *topic.Topic) {
 	}
 }
 
+// dueCursor opens a cursor over the rows of the due-time index that have not been processed yet.
+func (dq *Set) dueCursor() store.Cursor {
+	last := dq.Key(store.RowDue, uint64(dq.Matured.Due), dq.Matured.Topic, dq.Matured.Index)
+	return dq.Cursor(append(last, 0), dq.KeyEnd(store.RowDue))
+}
+
 // Mature makes the delayed messages that are due at the entry's timestamp deliverable. It stops after limits.MaturePerEntryMax
 // messages, but always finishes the current row.
 func (dq *Set) Mature() (err error) {
@@ -106,13 +112,9 @@ func (dq *Set) Mature() (err error) {
 		return nil
 	}
 	defer dq.RecoverCorruption(&err)
-	it, err := dq.DB.NewIter(&pebble.IterOptions{LowerBound: append(dq.Key(store.RowDue, uint64(dq.Matured.Due), dq.Matured.Topic, dq.Matured.Index), 0),
-		UpperBound: dq.KeyEnd(store.RowDue)})
-	if err != nil {
-		return fmt.Errorf("reading due messages: %w", err)
-	}
-	defer func() { _ = it.Close() }()
-	valid := it.First()
+	rows := dq.dueCursor()
+	defer rows.Close(&err)
+	valid := rows.First()
 	var topics []*topic.Topic
 	// From feature level 2, the limit on work per log entry counts only the messages that become deliverable, and at least one per row.
 	// Cancelled messages must not count, because nodes remove them from the due-time rows at different times.
@@ -121,7 +123,7 @@ func (dq *Set) Mature() (err error) {
 	for {
 		at := store.DueKey{Due: order.Never}
 		if valid {
-			at = store.DueOf(it.Key())
+			at = store.DueOf(rows.Key())
 		}
 		m, c := dq.firstMoved()
 		isMoved := c != nil && !at.Before(store.DueKey{Due: m.due, Topic: m.key.Topic, Index: m.key.Index})
@@ -134,7 +136,7 @@ func (dq *Set) Mature() (err error) {
 		}
 		if isMoved {
 			left--
-			dq.popMoved()
+			heap.Pop(&dq.Moved)
 			if t := dq.Topics.ByInc[m.key.Topic]; t != nil && !t.PurgedDelayed(c.run.Index, c.run.Pos) {
 				topics = dq.matureRun(topics, t, c.run, now)
 			}
@@ -142,11 +144,7 @@ func (dq *Set) Mature() (err error) {
 			dq.settleChange(m.key, c)
 			continue
 		}
-		v, err := it.ValueAndErr()
-		if err != nil {
-			return fmt.Errorf("reading due messages: %w", err)
-		}
-		runs, err := dq.RunsOf(store.RowDue, at.Topic, at.Index, v)
+		runs, err := dq.RunsOf(store.RowDue, at.Topic, at.Index, rows.Value())
 		if err != nil {
 			return err
 		}
@@ -186,10 +184,10 @@ func (dq *Set) Mature() (err error) {
 		if byRow {
 			left -= max(n, 1)
 		}
-		valid = it.Next()
+		valid = rows.Next()
 	}
-	if err := it.Error(); err != nil {
-		return fmt.Errorf("reading due messages: %w", err)
+	if err := rows.Err(); err != nil {
+		return err
 	}
 	return dq.placeMatured(topics)
 }
@@ -342,15 +340,12 @@ func (dq *Set) stagedBy(x topic.StagedEntry) ([]block.RefRun, error) {
 	if dq.Asked == x {
 		return dq.CachedRuns, nil
 	}
-	v, closer, err := dq.DB.Get(dq.Key(store.RowStagedIndex, x.Topic, x.Index))
-	if errors.Is(err, pebble.ErrNotFound) {
-		return nil, nil
-	}
-	if err != nil {
-		return nil, fmt.Errorf("reading staged messages: %w", err)
-	}
-	runs, err := block.ParseRuns(store.RowStagedIndex, x.Index, v)
-	if err = errors.Join(err, closer.Close()); err == nil && dq.Applying {
+	var runs []block.RefRun
+	found, err := dq.Get(dq.Key(store.RowStagedIndex, x.Topic, x.Index), func(row []byte) (err error) {
+		runs, err = block.ParseRuns(store.RowStagedIndex, x.Index, row)
+		return err
+	})
+	if found && dq.Applying {
 		dq.Asked, dq.CachedRuns = x, runs
 	}
 	return runs, err

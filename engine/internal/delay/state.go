@@ -2,6 +2,7 @@ package delay
 
 import (
 	"cmp"
+	"container/heap"
 	"encoding/binary"
 	"math"
 	"slices"
@@ -27,7 +28,7 @@ type Set struct {
 	// those that the running checkpoint is removing, and is read-only.
 	Changes          delayChanges
 	RemovedChanges   []MessageRef
-	Moved            []movedItem
+	Moved            movedHeap
 	Settled, Leaving settledDelays
 	// Asked and CachedRuns cache the last lookup of a log entry's delayed messages: the entry, and the result.
 	Asked      topic.StagedEntry
@@ -109,10 +110,20 @@ type movedItem struct {
 	key MessageRef
 }
 
-func (a movedItem) before(b movedItem) bool {
-	x, y := store.DueKey{Due: a.due, Topic: a.key.Topic, Index: a.key.Index}, store.DueKey{Due: b.due, Topic: b.key.Topic, Index: b.key.Index}
-	return x.Before(y) || x == y && a.key.Pos < b.key.Pos
+func (a movedItem) compare(b movedItem) int {
+	return cmp.Or(cmp.Compare(a.due, b.due), cmp.Compare(a.key.Topic, b.key.Topic), cmp.Compare(a.key.Index, b.key.Index), cmp.Compare(a.key.Pos, b.key.Pos))
 }
+
+func (a movedItem) before(b movedItem) bool { return a.compare(b) < 0 }
+
+// movedHeap implements heap.Interface for the rescheduled messages, by due time.
+type movedHeap []movedItem
+
+func (h movedHeap) Len() int           { return len(h) }
+func (h movedHeap) Less(i, j int) bool { return h[i].before(h[j]) }
+func (h movedHeap) Swap(i, j int)      { h[i], h[j] = h[j], h[i] }
+func (h *movedHeap) Push(m any)        { *h = append(*h, m.(movedItem)) }
+func (h *movedHeap) Pop() any          { *h = (*h)[:len(*h)-1]; return nil }
 
 // delayChanges holds the reschedule and cancellation records of all topics, indexed by topic.
 type delayChanges struct {
@@ -207,16 +218,7 @@ func (dq *Set) RunsOf(kind byte, topic, index uint64, row []byte) ([]block.RefRu
 }
 
 func (dq *Set) pushMoved(m movedItem) {
-	s := append(dq.Moved, m)
-	for i := len(s) - 1; i > 0; {
-		p := (i - 1) / 2
-		if !s[i].before(s[p]) {
-			break
-		}
-		s[i], s[p] = s[p], s[i]
-		i = p
-	}
-	dq.Moved = s
+	heap.Push(&dq.Moved, m)
 	dq.DelayNext = min(dq.DelayNext, m.due)
 	if len(dq.Moved) > 2*dq.Changes.N+64 { // most items are stale, because their messages were rescheduled again: rebuild the heap
 		dq.Moved = dq.Moved[:0]
@@ -230,28 +232,6 @@ func (dq *Set) pushMoved(m movedItem) {
 	}
 }
 
-func (dq *Set) popMoved() {
-	s := dq.Moved
-	n := len(s) - 1
-	s[0] = s[n]
-	s = s[:n]
-	for i := 0; ; {
-		c := 2*i + 1
-		if c >= n {
-			break
-		}
-		if c+1 < n && s[c+1].before(s[c]) {
-			c++
-		}
-		if !s[c].before(s[i]) {
-			break
-		}
-		s[i], s[c] = s[c], s[i]
-		i = c
-	}
-	dq.Moved = s
-}
-
 // firstMoved returns the rescheduled message that is due first, dropping stale heap items.
 func (dq *Set) firstMoved() (movedItem, *Change) {
 	for len(dq.Moved) > 0 {
@@ -259,7 +239,7 @@ func (dq *Set) firstMoved() (movedItem, *Change) {
 		if c := dq.Changes.find(m.key); c != nil && c.due == m.due {
 			return m, c
 		}
-		dq.popMoved()
+		heap.Pop(&dq.Moved)
 	}
 	return movedItem{}, nil
 }
@@ -276,10 +256,7 @@ func (c *Change) AppendRow(b []byte) []byte {
 
 // ParseChange decodes the row that records the cancellation or new due time of message k.
 func ParseChange(k MessageRef, row []byte) (*Change, error) {
-	r := proto.NewReader(row)
-	if v := r.Byte(); v != store.RowVersion {
-		return nil, store.RowError(store.RowChange, v)
-	}
+	r := store.ReadRow(store.RowChange, row)
 	f := r.Flags(2)
 	c := &Change{stored: true, cancelled: f&1 != 0, due: int64(r.UpTo(order.Never))}
 	c.run = block.RefRun{Index: k.Index, Pos: k.Pos, Count: 1, Cluster: int64(r.UpTo(1 << 61)), Wall: int64(r.UpTo(1 << 61)), Due: int64(r.UpTo(1 << 61)),

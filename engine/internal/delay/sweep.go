@@ -4,15 +4,14 @@ import (
 	"bytes"
 	"cmp"
 	"context"
-	"errors"
 	"fmt"
+	"maps"
 	"slices"
 
 	"github.com/cockroachdb/pebble/v2"
 
 	"tercet.dev/tercet/engine/internal/block"
 	"tercet.dev/tercet/engine/internal/order"
-	"tercet.dev/tercet/engine/internal/proto"
 	"tercet.dev/tercet/engine/internal/store"
 	"tercet.dev/tercet/engine/internal/topic"
 )
@@ -25,18 +24,12 @@ func (dq *Set) RemoveCancelledRows(batch *pebble.Batch, s *store.State) (err err
 	if len(dq.Leaving) == 0 {
 		return nil
 	}
-	staged, err := dq.RowIter(store.RowStagedIndex)
-	if err != nil {
-		return err
-	}
-	defer func() { _ = staged.Close() }()
-	due, err := dq.RowIter(store.RowDue)
-	if err != nil {
-		return err
-	}
-	defer func() { _ = due.Close() }()
-	rewrite := func(it *pebble.Iterator, kind byte, topic, index uint64, key []byte) error {
-		runs, err := runsAt(it, kind, index, key)
+	staged := dq.Cursor(dq.Key(store.RowStagedIndex), dq.KeyEnd(store.RowStagedIndex))
+	defer staged.Close(&err)
+	due := dq.Cursor(dq.Key(store.RowDue), dq.KeyEnd(store.RowDue))
+	defer due.Close(&err)
+	rewrite := func(c *store.Cursor, kind byte, topic, index uint64, key []byte) error {
+		runs, err := runsAt(c, kind, index, key)
 		if err == nil && len(runs) > 0 { // an empty list means that the row of delayed messages has expired and was deleted
 			_ = batch.Set(key, block.AppendRuns(nil, runs[0].Cluster, runs[0].Wall, dq.Leaving.without(topic, runs)), nil) // a write to an in-memory batch cannot fail
 		}
@@ -50,12 +43,12 @@ func (dq *Set) RemoveCancelledRows(batch *pebble.Batch, s *store.State) (err err
 		slices.SortFunc(places, func(a, b store.DueKey) int { return cmp.Or(cmp.Compare(a.Index, b.Index), cmp.Compare(a.Due, b.Due)) })
 		for i, at := range slices.Compact(places) {
 			if i == 0 || places[i-1].Index != at.Index {
-				if err := rewrite(staged, store.RowStagedIndex, topic, at.Index, dq.Key(store.RowStagedIndex, topic, at.Index)); err != nil {
+				if err := rewrite(&staged, store.RowStagedIndex, topic, at.Index, dq.Key(store.RowStagedIndex, topic, at.Index)); err != nil {
 					return err
 				}
 			}
 			if s.Matured.Before(at) {
-				if err := rewrite(due, store.RowDue, topic, at.Index, dq.Key(store.RowDue, uint64(at.Due), topic, at.Index)); err != nil {
+				if err := rewrite(&due, store.RowDue, topic, at.Index, dq.Key(store.RowDue, uint64(at.Due), topic, at.Index)); err != nil {
 					return err
 				}
 			}
@@ -65,15 +58,11 @@ func (dq *Set) RemoveCancelledRows(batch *pebble.Batch, s *store.State) (err err
 }
 
 // runsAt returns the delayed messages in the row with that key, or nil if the row does not exist.
-func runsAt(it *pebble.Iterator, kind byte, index uint64, key []byte) ([]block.RefRun, error) {
-	if !it.SeekGE(key) || !bytes.Equal(it.Key(), key) {
-		return nil, it.Error()
+func runsAt(c *store.Cursor, kind byte, index uint64, key []byte) ([]block.RefRun, error) {
+	if !c.SeekGE(key) || !bytes.Equal(c.Key(), key) {
+		return nil, c.Err()
 	}
-	v, err := it.ValueAndErr()
-	if err != nil {
-		return nil, fmt.Errorf("engine: reading staged messages: %w", err)
-	}
-	runs, err := block.ParseRuns(kind, index, v)
+	runs, err := block.ParseRuns(kind, index, c.Value())
 	if err != nil {
 		return nil, fmt.Errorf("engine: staged messages of entry %d: %w", index, err)
 	}
@@ -82,29 +71,10 @@ func runsAt(it *pebble.Iterator, kind byte, index uint64, key []byte) ([]block.R
 
 // SweepStaged deletes expired delayed messages and their index rows.
 func (dq *Set) SweepStaged(batch *pebble.Batch, upto int64) error {
-	from, to := dq.Key(store.RowStagedExpiry, uint64(dq.Swept)), dq.Key(store.RowStagedExpiry, uint64(upto)+1)
-	it, err := dq.DB.NewIter(&pebble.IterOptions{LowerBound: from, UpperBound: to})
-	if err != nil {
-		return fmt.Errorf("engine: reading the expiry index: %w", err)
-	}
-	defer func() { _ = it.Close() }()
-	any := false
-	for it.First(); it.Valid(); it.Next() {
-		inc, _ := store.KeyPart(it.Key(), 1)
-		index, ok := store.KeyPart(it.Key(), 2)
-		if !ok {
-			return fmt.Errorf("engine: expiry row %x: %w", it.Key(), proto.ErrMalformed)
-		}
-		any = true
+	_, err := dq.SweepExpiries(batch, store.RowStagedExpiry, upto, func(inc, index uint64) {
 		dq.removeStaged(batch, topic.StagedEntry{Topic: inc, Index: index}, true)
-	}
-	if err := it.Error(); err != nil {
-		return fmt.Errorf("engine: reading the expiry index: %w", err)
-	}
-	if any {
-		_ = batch.DeleteRange(from, to, nil)
-	}
-	return nil
+	})
+	return err
 }
 
 func (dq *Set) removeStaged(batch *pebble.Batch, x topic.StagedEntry, matured bool) {
@@ -118,31 +88,21 @@ func (dq *Set) removeStaged(batch *pebble.Batch, x topic.StagedEntry, matured bo
 
 // DropStaged deletes the stored delayed messages of each log entry in gone.Staged that no block refers to and that has no message still
 // delayed, as of checkpoint s.
-func (dq *Set) DropStaged(batch *pebble.Batch, gone *topic.GoneBlocks, s *store.State) error {
+func (dq *Set) DropStaged(batch *pebble.Batch, gone *topic.GoneBlocks, s *store.State) (err error) {
 	if len(gone.Staged) == 0 {
 		return nil
 	}
-	staged, err := dq.RowIter(store.RowStagedIndex)
-	if err != nil {
-		return err
-	}
-	defer func() { _ = staged.Close() }()
-	places, err := dq.RowIter(store.RowPlace)
-	if err != nil {
-		return err
-	}
-	defer func() { _ = places.Close() }()
-	order := make([]topic.StagedEntry, 0, len(gone.Staged))
-	for x := range gone.Staged {
-		order = append(order, x)
-	}
-	slices.SortFunc(order, func(a, b topic.StagedEntry) int {
+	staged := dq.Cursor(dq.Key(store.RowStagedIndex), dq.KeyEnd(store.RowStagedIndex))
+	defer staged.Close(&err)
+	places := dq.Cursor(dq.Key(store.RowPlace), dq.KeyEnd(store.RowPlace))
+	defer places.Close(&err)
+	order := slices.SortedFunc(maps.Keys(gone.Staged), func(a, b topic.StagedEntry) int {
 		return cmp.Or(cmp.Compare(a.Topic, b.Topic), cmp.Compare(a.Index, b.Index))
 	})
 	for _, x := range order {
-		needed, err := dq.stagedWaits(staged, x, s)
+		needed, err := dq.stagedWaits(&staged, x, s)
 		if err == nil && !needed {
-			needed, err = dq.stagedReferenced(places, x, gone, s)
+			needed, err = dq.stagedReferenced(&places, x, gone, s)
 		}
 		if err != nil {
 			return err
@@ -165,7 +125,7 @@ func (dq *Set) DropStaged(batch *pebble.Batch, gone *topic.GoneBlocks, s *store.
 }
 
 // stagedWaits reports whether any delayed message published by log entry x may still be waiting for its due time.
-func (dq *Set) stagedWaits(staged *pebble.Iterator, x topic.StagedEntry, s *store.State) (bool, error) {
+func (dq *Set) stagedWaits(staged *store.Cursor, x topic.StagedEntry, s *store.State) (bool, error) {
 	runs, err := runsAt(staged, store.RowStagedIndex, x.Index, dq.Key(store.RowStagedIndex, x.Topic, x.Index))
 	if err != nil {
 		return false, err
@@ -187,50 +147,29 @@ func (dq *Set) stagedWaits(staged *pebble.Iterator, x topic.StagedEntry, s *stor
 }
 
 // stagedReferenced reports whether any delayed message published by log entry x is referenced by a block that this checkpoint keeps.
-func (dq *Set) stagedReferenced(places *pebble.Iterator, x topic.StagedEntry, gone *topic.GoneBlocks, s *store.State) (bool, error) {
+func (dq *Set) stagedReferenced(places *store.Cursor, x topic.StagedEntry, gone *topic.GoneBlocks, s *store.State) (_ bool, err error) {
 	of := dq.Key(store.RowPlace, x.Topic, x.Index)
 	if gone.Staged[x] = places.SeekGE(of) && bytes.HasPrefix(places.Key(), of); !gone.Staged[x] {
-		return false, places.Error()
+		return false, places.Err()
 	}
-	blocks, err := dq.DB.NewIter(&pebble.IterOptions{LowerBound: dq.Key(store.RowBlock, x.Topic), UpperBound: dq.Key(store.RowBlock, x.Topic+1)})
-	if err != nil {
-		return false, fmt.Errorf("engine: reading block headers: %w", err)
-	}
-	defer func() { _ = blocks.Close() }()
-	for ; places.Valid() && bytes.HasPrefix(places.Key(), of); places.Next() {
-		v, err := places.ValueAndErr()
-		if err != nil {
-			return false, fmt.Errorf("engine: reading the offset of a delayed message: %w", err)
-		}
-		index, off, _, err := topic.ParsePlace(v)
-		if err != nil {
-			return false, err
-		}
-		if index > s.Index {
-			return true, nil
+	blocks := dq.Cursor(dq.Key(store.RowBlock, x.Topic), dq.Key(store.RowBlock, x.Topic+1))
+	defer blocks.Close(&err)
+	for ok := true; ok; ok = places.Next() && bytes.HasPrefix(places.Key(), of) {
+		index, off, _, err := topic.ParsePlace(places.Value())
+		if err != nil || index > s.Index {
+			return true, err
 		}
 		if !blocks.SeekLT(dq.Key(store.RowBlock, x.Topic, off+1)) {
-			if err := blocks.Error(); err != nil { // check now: the next seek clears the error
-				return false, fmt.Errorf("engine: reading block headers: %w", err)
-			}
 			continue
 		}
-		base, _ := store.KeyPart(blocks.Key(), 1)
-		if base < gone.Floors[x.Topic].Offset || gone.Dead[x.Topic][base] {
+		if base := blocks.Part(1); base < gone.Floors[x.Topic].Offset || gone.Dead[x.Topic][base] {
 			continue
 		}
-		if v, err = blocks.ValueAndErr(); err != nil {
-			return false, fmt.Errorf("engine: reading a block header: %w", err)
-		}
-		b, err := block.Parse(x.Topic, base, v)
-		if err != nil {
-			return false, fmt.Errorf("engine: block header at offset %d: %w", base, err)
-		}
-		if off < b.End() {
-			return true, nil
+		if b, err := topic.HeaderAt(&blocks); err != nil || off < b.End() {
+			return true, err
 		}
 	}
-	return false, errors.Join(places.Error(), blocks.Error())
+	return false, places.Err()
 }
 
 // CompactStaged compacts the rows of delayed payloads if most of their disk space is garbage. An idle Pebble would not, because the values

@@ -77,21 +77,15 @@ func (ik *Keys) FindKey(h dedup.Hash, now int64) (proto.MessageID, bool, error) 
 		if b.Over(now) || !f.Has(h) {
 			continue
 		}
-		v, closer, err := ik.DB.Get(ik.Key(store.RowKey, b.Class, b.Epoch, h.Row()))
-		if errors.Is(err, pebble.ErrNotFound) {
-			continue
-		}
-		if err != nil {
-			return proto.MessageID{}, false, fmt.Errorf("reading a key: %w", err)
-		}
 		var found dedup.Ref
-		err = ParseKeys(v, b, func(k *dedup.Entry) bool {
-			if k.Hash == h {
-				found = k.Ref
-			}
-			return k.Hash != h
+		_, err := ik.Get(ik.Key(store.RowKey, b.Class, b.Epoch, h.Row()), func(row []byte) error {
+			return ParseKeys(row, b, func(k *dedup.Entry) bool {
+				if k.Hash == h {
+					found = k.Ref
+				}
+				return k.Hash != h
+			})
 		})
-		_ = closer.Close()
 		if err != nil {
 			return proto.MessageID{}, false, err
 		}

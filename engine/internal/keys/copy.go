@@ -116,10 +116,7 @@ func copyRecords(ts *topic.Set, src *topic.Topic, items []group.CopyItem) (recor
 		}
 		ds = append(ds, d)
 	}
-	cold, err := ts.LoadRecent(ds)
-	if err == nil && cold {
-		err = ts.LoadStored(ds)
-	}
+	err = ts.LoadLocked(ds)
 	if errs.CodeOf(err) == errs.MessageNotFound && ts.Fork == nil { // a damaged block came from a replica that had already dropped records
 		err = &store.CorruptError{File: ts.Config.Dir, Detail: "a live message has no payload", Remedy: store.RemedyReplace}
 	}

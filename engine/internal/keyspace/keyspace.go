@@ -103,15 +103,12 @@ func (ks *State) Measure() {
 // Load reads the rolling hash of the last checkpoint, and from feature level 4 the halted client sessions and the staged transaction.
 func (ks *State) Load(scan store.ScanFunc) error {
 	return scan(store.RowKeyspaceHash, func(_, row []byte) error {
-		r := proto.NewReader(row)
-		if v := r.Byte(); v != store.RowVersion {
-			return store.RowError(store.RowKeyspaceHash, v)
-		}
+		r := store.ReadRow(store.RowKeyspaceHash, row)
 		if ks.Rows.Hash = r.Uint64(); ks.Level < feature.Level4 {
 			return r.Err()
 		}
 		upload := r.Uvarint()
-		if ks.Halt = parseHalt(&r); r.Err() != nil {
+		if ks.Halt = parseHalt(&r.Reader); r.Err() != nil {
 			return r.Err()
 		}
 		return ks.Uploads.LoadStagedRows(upload)

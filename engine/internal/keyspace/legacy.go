@@ -54,10 +54,7 @@ func (s *StringKey) appendRow(b []byte) []byte {
 }
 
 func parseString(inc uint64, row []byte) (*StringKey, error) {
-	r := proto.NewReader(row)
-	if v := r.Byte(); v != store.RowVersion {
-		return nil, store.RowError(store.RowString, v)
-	}
+	r := store.ReadRow(store.RowString, row)
 	s := &StringKey{Inc: inc, Name: r.Text(), Changed: r.Uvarint(), ExpireAt: r.Varint(), ExpireWall: r.Varint(), Value: slices.Clone(r.Bytes())}
 	return s, r.Err()
 }

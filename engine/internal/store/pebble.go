@@ -97,12 +97,9 @@ func (p pebbleLogger) Fatalf(format string, args ...any) {
 // AnyExpired reports whether an expiry index has a row that is due at now. It returns true on a read error, which the checkpoint then
 // reports.
 func (st *Store) AnyExpired(kind byte, now int64) bool {
-	it, err := st.DB.NewIter(&pebble.IterOptions{LowerBound: st.Key(kind), UpperBound: st.Key(kind, uint64(now/ExpiryUnit))})
-	if err != nil {
-		return true
-	}
-	found := it.First()
-	return it.Close() != nil || found
+	c := st.Cursor(st.Key(kind), st.Key(kind, uint64(now/ExpiryUnit)))
+	defer c.Close(new(error))
+	return c.First() || c.Err() != nil
 }
 
 // RowBytes estimates the disk space of a kind of rows. It undercounts values in blob files, which Pebble apportions by the size of their keys.
@@ -133,29 +130,6 @@ func (st *Store) Flush() error {
 	case <-st.failure:
 		return st.Err()
 	}
-}
-
-// Scan visits all rows of a kind.
-func (st *Store) Scan(kind byte, visit func(key, value []byte) error) (err error) {
-	defer st.RecoverCorruption(&err)
-	it, err := st.DB.NewIter(&pebble.IterOptions{LowerBound: st.Key(kind), UpperBound: st.KeyEnd(kind)})
-	if err != nil {
-		return fmt.Errorf("engine: reading rows %c: %w", kind, err)
-	}
-	defer func() { _ = it.Close() }()
-	for it.First(); it.Valid(); it.Next() {
-		v, err := it.ValueAndErr()
-		if err == nil {
-			err = visit(it.Key(), v)
-		}
-		if err != nil {
-			return fmt.Errorf("engine: row %x: %w", it.Key(), err)
-		}
-	}
-	if err := it.Error(); err != nil {
-		return fmt.Errorf("engine: reading rows %c: %w", kind, err)
-	}
-	return nil
 }
 
 // RowIter returns an iterator over all rows of a kind, for callers that look up many rows in sequence.

@@ -90,10 +90,7 @@ func (s *State) AppendReplicated(b []byte) []byte {
 
 // ParseState decodes the state row.
 func ParseState(row []byte) (State, error) {
-	r := proto.NewReader(row)
-	if v := r.Byte(); v != RowVersion {
-		return State{}, RowError(RowState, v)
-	}
+	r := ReadRow(RowState, row)
 	var s State
 	s.Index, s.Term = r.Uvarint(), r.Uvarint()
 	s.Stamp = proto.Stamp{Cluster: int64(r.UpTo(1 << 61)), Wall: int64(r.UpTo(1 << 61))}
@@ -113,7 +110,7 @@ func ParseState(row []byte) (State, error) {
 	s.ConfigurationIndex = r.Uvarint()
 	s.Matured = DueKey{Due: int64(r.UpTo(1 << 61)), Topic: r.Uvarint(), Index: r.Uvarint()}
 	if s.Level >= feature.Level3 {
-		s.Walls = parseWallHistory(&r)
+		s.Walls = parseWallHistory(&r.Reader)
 	}
 	for len(r.Rest) > 0 && !r.Failed {
 		i := r.UpTo(goneSlots - 1)

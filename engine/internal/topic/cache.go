@@ -91,65 +91,56 @@ func (ts *Set) TrimRecent() {
 	}
 }
 
-// headerCache is a FIFO cache of decoded block headers.
-type headerCache struct {
-	mu    sync.Mutex
-	M     map[headerKey]*block.Block
-	order []headerKey
-	head  int
+// blockCache is a FIFO cache of one value per block, limited in bytes. It is safe for concurrent use.
+type blockCache[V any] struct {
+	mu           sync.Mutex
+	M            map[blockKey]V
+	order        []cachedBlock
+	bytes, limit int64
+}
+
+type blockKey struct{ topic, base uint64 }
+
+type cachedBlock struct {
+	blockKey
 	bytes int64
-	limit int64
 }
 
-type headerKey struct{ topic, base uint64 }
-
-func (c *headerCache) get(topic, base uint64) *block.Block {
+func (c *blockCache[V]) get(topic, base uint64) V {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	return c.M[headerKey{topic, base}]
+	return c.M[blockKey{topic, base}]
 }
 
-func (c *headerCache) put(b *block.Block) {
+func (c *blockCache[V]) put(topic, base uint64, v V, bytes int64) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	k := headerKey{b.Topic, b.Base}
+	k := blockKey{topic, base}
 	if _, ok := c.M[k]; ok {
 		return
 	}
 	if c.M == nil {
-		c.M = make(map[headerKey]*block.Block)
+		c.M = make(map[blockKey]V)
 	}
-	c.M[k] = b
-	c.order = append(c.order, k)
-	c.bytes += block.HeaderBytes(b)
-	for c.bytes > c.limit && c.head < len(c.order) {
-		old := c.order[c.head]
-		c.bytes -= block.HeaderBytes(c.M[old])
-		delete(c.M, old)
-		c.head++
-	}
-	if c.head > 256 && c.head > len(c.order)/2 {
-		n := copy(c.order, c.order[c.head:])
-		c.order, c.head = c.order[:n], 0
+	c.M[k], c.order = v, append(c.order, cachedBlock{k, bytes})
+	for c.bytes += bytes; c.bytes > c.limit && len(c.order) > 0; c.order = c.order[1:] {
+		c.bytes -= c.order[0].bytes
+		delete(c.M, c.order[0].blockKey)
 	}
 }
 
-func (c *headerCache) Reset() {
+// Reset empties the cache and sets its limit.
+func (c *blockCache[V]) Reset(limit int64) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.M, c.order, c.head, c.bytes = nil, nil, 0, 0
+	c.M, c.order, c.bytes, c.limit = nil, nil, 0, limit
 }
 
 // payloadCache is a FIFO cache of block payloads. Consumers of a backlog request each block many times.
 type payloadCache struct {
+	blockCache[[]byte]
 	// reading holds striped locks, chosen by a hash of the block, that are held during a payload read. Lock order: reading, then mu.
 	reading [1 << readingBits]sync.Mutex
-
-	mu    sync.Mutex
-	m     map[headerKey][]byte
-	order []headerKey
-	bytes int64
-	limit int64
 }
 
 const readingBits = 6
@@ -169,39 +160,7 @@ func (c *payloadCache) load(topic, base uint64, read func() ([]byte, error)) ([]
 	}
 	b, err := read()
 	if b != nil {
-		c.put(topic, base, b)
+		c.put(topic, base, b, int64(len(b))+64)
 	}
 	return b, err
-}
-
-func (c *payloadCache) get(topic, base uint64) []byte {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	return c.m[headerKey{topic, base}]
-}
-
-func (c *payloadCache) put(topic, base uint64, payload []byte) {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	k := headerKey{topic, base}
-	if c.m[k] != nil {
-		return
-	}
-	if c.m == nil {
-		c.m = make(map[headerKey][]byte)
-	}
-	c.m[k] = payload
-	c.order = append(c.order, k)
-	c.bytes += int64(len(payload)) + 64
-	for c.bytes > c.limit && len(c.order) > 0 {
-		c.bytes -= int64(len(c.m[c.order[0]])) + 64
-		delete(c.m, c.order[0])
-		c.order = c.order[1:]
-	}
-}
-
-func (c *payloadCache) Reset(limit int64) {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	c.m, c.order, c.bytes, c.limit = nil, nil, 0, limit
 }

@@ -2,12 +2,9 @@ package topic
 
 import (
 	"encoding/binary"
-	"errors"
 	"fmt"
 	"iter"
 	"math/bits"
-
-	"github.com/cockroachdb/pebble/v2"
 
 	"tercet.dev/tercet/engine/internal/block"
 	"tercet.dev/tercet/engine/internal/order"
@@ -91,10 +88,7 @@ func AppendKeptID(b []byte, off, upload uint64) []byte {
 }
 
 func parseKeptID(row []byte) (off, upload uint64, err error) {
-	r := proto.NewReader(row)
-	if v := r.Byte(); v != store.RowVersion {
-		return 0, 0, store.RowError(store.RowKeptID, v)
-	}
+	r := store.ReadRow(store.RowKeptID, row)
 	off, upload = r.Uvarint(), r.Uvarint()
 	return off, upload, r.Err()
 }
@@ -105,15 +99,11 @@ func (ts *Set) CopyOf(t *Topic, id proto.MessageID) (off uint64, ok bool, err er
 		return off, ok, nil
 	}
 	defer ts.RecoverCorruption(&err)
-	row, closer, err := ts.DB.Get(ts.Layout.KeptIDKey(t.Inc, id))
-	if errors.Is(err, pebble.ErrNotFound) {
-		return 0, false, nil
-	}
-	if err != nil {
-		return 0, false, fmt.Errorf("engine: looking up a parked message: %w", err)
-	}
-	off, _, err = parseKeptID(row)
-	return off, err == nil, errors.Join(err, closer.Close())
+	ok, err = ts.Get(ts.Layout.KeptIDKey(t.Inc, id), func(row []byte) (err error) {
+		off, _, err = parseKeptID(row)
+		return err
+	})
+	return off, ok, err
 }
 
 // LoadCopies rebuilds the in-memory record of stored dead-letter copies. From feature level 3 it reads only their index rows.
@@ -167,22 +157,18 @@ func AppendKept(b []byte, d *proto.Delivery, dep uint64) []byte {
 }
 
 func parseKept(row []byte, d *proto.Delivery, contents bool) (dep uint64, err error) {
-	r := proto.NewReader(row)
-	if v := r.Byte(); v != store.RowVersion {
-		return 0, store.RowError(store.RowKept, v)
-	}
+	r := store.ReadRow(store.RowKept, row)
 	id, stream, published := r.MessageID(), r.StreamID(), r.Varint()
 	dep = r.Uvarint()
 	var rec proto.Record
-	proto.ParseRecord(&r, &rec)
+	proto.ParseRecord(&r.Reader, &rec)
 	if err := r.Err(); err != nil {
 		return 0, err
 	}
 	d.ID, d.Stream, d.PublishedAt, proto.SourceOf(d).Key = id, stream, published, rec.MessageKey()
 	if contents {
 		proto.FillDelivery(d, &rec)
-		d.Body = append(make([]byte, 0, len(d.Body)), d.Body...)
-		proto.SourceOf(d).Fields = proto.CloneFields(proto.SourceOf(d).Fields)
+		detach(d)
 	}
 	return dep, nil
 }
@@ -196,16 +182,12 @@ func (ts *Set) LoadKept(topic, off uint64, d *proto.Delivery, contents bool) (ok
 // readKept reads a dead-letter copy into d, and returns the message's deployment and the copy's size, which is 0 if there is none.
 func (ts *Set) readKept(topic, off uint64, d *proto.Delivery, contents bool) (dep uint64, size uint32, err error) {
 	defer ts.RecoverCorruption(&err)
-	v, closer, err := ts.DB.Get(ts.Key(store.RowKept, topic, off))
-	if errors.Is(err, pebble.ErrNotFound) {
-		return 0, 0, nil
-	}
-	if err != nil {
-		return 0, 0, fmt.Errorf("engine: reading a parked message: %w", err)
-	}
-	size = uint32(len(v))
-	dep, err = parseKept(v, d, contents)
-	return dep, size, errors.Join(err, closer.Close())
+	_, err = ts.Get(ts.Key(store.RowKept, topic, off), func(row []byte) (err error) {
+		size = uint32(len(row))
+		dep, err = parseKept(row, d, contents)
+		return err
+	})
+	return dep, size, err
 }
 
 // keptBlock builds a one-message block from a dead letter's copy, for use after the original block was deleted.

@@ -1,11 +1,9 @@
 package topic
 
 import (
+	"cmp"
 	"encoding/binary"
-	"errors"
 	"fmt"
-
-	"github.com/cockroachdb/pebble/v2"
 
 	"tercet.dev/tercet/engine/internal/block"
 	"tercet.dev/tercet/engine/internal/pack"
@@ -29,7 +27,7 @@ func (ts *Set) LoadAll(ds []proto.Delivery) error {
 		return err
 	}
 	ts.Mu.RLock()
-	cold, err := ts.LoadRecent(ds)
+	cold, err := ts.loadRecent(ds)
 	ts.Mu.RUnlock()
 	if !cold || err != nil {
 		return err
@@ -37,8 +35,8 @@ func (ts *Set) LoadAll(ds []proto.Delivery) error {
 	return ts.LoadStored(ds)
 }
 
-// LoadRecent loads the deliveries whose log entries are still cached, and reports whether any others remain. The caller holds Mu.
-func (ts *Set) LoadRecent(ds []proto.Delivery) (cold bool, err error) {
+// loadRecent loads the deliveries whose log entries are still cached, and reports whether any others remain. The caller holds Mu.
+func (ts *Set) loadRecent(ds []proto.Delivery) (cold bool, err error) {
 	for i := range ds {
 		d := &ds[i]
 		t := ts.ByInc[d.Receipt.Topic]
@@ -51,144 +49,125 @@ func (ts *Set) LoadRecent(ds []proto.Delivery) (cold bool, err error) {
 			cold = true
 			continue
 		}
-		var rec proto.Record
 		r := proto.NewReader(b.Data[b.Starts[d.Receipt.Offset-b.Base]:])
-		proto.ParseRecord(&r, &rec)
-		if r.Failed {
-			return false, fmt.Errorf("engine: record at offset %d of topic %q: %w", d.Receipt.Offset, t.Name, proto.ErrMalformed)
-		}
-		proto.FillDelivery(d, &rec)
-		proto.SourceOf(d).Index = b.Index
-		if d.Body == nil {
-			d.Body = []byte{}
+		if err := fill(d, &r, b.Index); err != nil {
+			return false, err
 		}
 	}
 	return cold, nil
 }
 
+// LoadLocked reads the payloads of ds for Apply or a speculation, which already holds the engine's lock.
+func (ts *Set) LoadLocked(ds []proto.Delivery) error {
+	if cold, err := ts.loadRecent(ds); !cold || err != nil {
+		return err
+	}
+	return ts.LoadStored(ds)
+}
+
 // LoadStored loads the deliveries that have no body yet from the store.
 func (ts *Set) LoadStored(ds []proto.Delivery) (err error) {
 	defer ts.RecoverCorruption(&err)
-	it, err := ts.DB.NewIter(&pebble.IterOptions{LowerBound: ts.Key(store.RowBlock), UpperBound: ts.KeyEnd(store.RowBlock)})
-	if err != nil {
-		return fmt.Errorf("engine: reading messages: %w", err)
-	}
-	defer func() { _ = it.Close() }()
+	p := payloadReader{ts: ts, headers: ts.Cursor(ts.Key(store.RowBlock), ts.KeyEnd(store.RowBlock))}
+	defer p.headers.Close(&err)
+	defer p.refs.end()
 	gone := false
-	var (
-		topic, base, count uint64 // the block being read: its topic, base offset and number of records
-		rest               proto.Reader
-		at                 uint64 // position in the block of the next record in rest
-		index              uint64 // log index of the block
-		valid              bool
-		key                []byte
-		borrowed           payloadRefs
-	)
-	defer borrowed.end()
 	for i := range ds {
-		d := &ds[i]
-		if d.Body != nil {
+		d, ok := &ds[i], false
+		switch {
+		case d.Body != nil:
 			continue
+		case d.ID.Kind == proto.KindDelayed:
+			ok, err = ts.loadStaged(d)
+		default:
+			ok, err = p.load(d)
 		}
-		if d.ID.Kind == proto.KindDelayed {
-			proto.SourceOf(d).Index = d.ID.Index
-			ok, err := ts.loadStaged(d)
-			if err == nil && !ok {
-				ok, err = ts.LoadKept(d.Receipt.Topic, d.Receipt.Offset, d, true)
-			}
-			if err != nil {
-				return err
-			}
-			d.Gone = !ok
-			gone = gone || !ok
-			continue
+		if err == nil && !ok { // the payload is gone, but a dead letter may have a copy
+			ok, err = ts.LoadKept(d.Receipt.Topic, d.Receipt.Offset, d, true)
 		}
-		off := d.Receipt.Offset
-		if !valid || topic != d.Receipt.Topic || off < base+at || off >= base+count {
-			key = ts.Layout.Append(key[:0], store.RowBlock, d.Receipt.Topic, off+1)
-			valid = it.SeekLT(key)
-			if !valid {
-				if err := it.Error(); err != nil {
-					return fmt.Errorf("engine: reading messages: %w", err)
-				}
-				ok, err := ts.LoadKept(d.Receipt.Topic, off, d, true)
-				if err != nil {
-					return err
-				}
-				d.Gone = !ok
-				gone = gone || !ok
-				continue
-			}
-			topic, _ = store.KeyPart(it.Key(), 0)
-			base, _ = store.KeyPart(it.Key(), 1)
-			v, err := it.ValueAndErr()
-			if err != nil {
-				return fmt.Errorf("engine: reading the block at offset %d: %w", base, err)
-			}
-			b, err := block.Parse(topic, base, v)
-			if err != nil {
-				return fmt.Errorf("engine: block header of topic %d at offset %d: %w", topic, base, err)
-			}
-			v = nil
-			if topic == d.Receipt.Topic && off < b.End() && b.Refs == nil {
-				if v, err = ts.Payload(topic, base, b.At, proto.SourceOf(d).Disk); err != nil {
-					return err
-				}
-			}
-			borrowed.begin(v)
-			rest, at, index = proto.NewReader(v), 0, b.Index
-			if v == nil { // the payload is gone; a dead letter may have a copy
-				ok, err := ts.LoadKept(d.Receipt.Topic, off, d, true)
-				if err != nil {
-					return err
-				}
-				valid, d.Gone = false, !ok
-				gone = gone || !ok
-				continue
-			}
-			if ver := rest.Byte(); ver != store.RowVersion {
-				return fmt.Errorf("engine: payload of topic %d at offset %d: %w", topic, base, proto.ErrMalformed)
-			}
-			count = rest.Uvarint()
-			if topic != d.Receipt.Topic || off-base >= count {
-				ok, err := ts.LoadKept(d.Receipt.Topic, off, d, true)
-				if err != nil {
-					return err
-				}
-				valid, d.Gone = false, !ok
-				gone = gone || !ok
-				continue
-			}
+		if err != nil {
+			return err
 		}
-		for ; at < off-base; at++ {
-			rest.Bytes()
-		}
-		if len(rest.Rest) > 0 && rest.Rest[0] == 0 { // an empty record: compaction of the payload file dropped this message
-			ok, err := ts.LoadKept(d.Receipt.Topic, off, d, true)
-			if err != nil {
-				return err
-			}
-			d.Gone = !ok
-			gone = gone || !ok
-			continue
-		}
-		var rec proto.Record
-		r := rest
-		proto.ParseRecord(&r, &rec)
-		if r.Failed {
-			return fmt.Errorf("engine: record %d of the block at offset %d: %w", off-base, base, proto.ErrMalformed)
-		}
-		proto.FillDelivery(d, &rec)
-		proto.SourceOf(d).Index = index
-		if d.Body == nil {
-			d.Body = []byte{}
-		}
-		borrowed.add(d, len(rest.Rest)-len(r.Rest))
+		d.Gone, gone = !ok, gone || !ok
 	}
 	if gone {
 		return errs.New(errs.MessageNotFound, "a message expired while it was being delivered")
 	}
 	return nil
+}
+
+// payloadReader reads messages from stored blocks. It keeps its position in the last payload, because deliveries are mostly consecutive.
+type payloadReader struct {
+	ts      *Set
+	headers store.Cursor
+	key     []byte
+	block   *block.Block // the block whose payload is being read, or nil
+	rest    proto.Reader // the payload's records from offset next up to offset end
+	refs    payloadRefs
+
+	next, end uint64
+}
+
+// seek starts reading the payload that holds the message of d, and reports whether there is one.
+func (p *payloadReader) seek(d *proto.Delivery) (bool, error) {
+	topic, off := d.Receipt.Topic, d.Receipt.Offset
+	p.block, p.key = nil, p.ts.Layout.Append(p.key[:0], store.RowBlock, topic, off+1)
+	if !p.headers.SeekLT(p.key) {
+		return false, p.headers.Err()
+	}
+	b, err := HeaderAt(&p.headers)
+	if err != nil || b.Topic != topic || off >= b.End() || b.Refs != nil {
+		return false, err
+	}
+	payload, err := p.ts.Payload(topic, b.Base, b.At, proto.SourceOf(d).Disk)
+	if err != nil || payload == nil {
+		return false, err
+	}
+	p.refs.begin(payload)
+	if p.rest = proto.NewReader(payload); p.rest.Byte() != store.RowVersion {
+		return false, fmt.Errorf("engine: payload of topic %d at offset %d: %w", topic, b.Base, proto.ErrMalformed)
+	}
+	p.block, p.next, p.end = b, b.Base, b.Base+p.rest.Uvarint()
+	return off < p.end, nil
+}
+
+// load fills d from its block's payload, and reports whether the message is still there.
+func (p *payloadReader) load(d *proto.Delivery) (bool, error) {
+	off := d.Receipt.Offset
+	if p.block == nil || p.block.Topic != d.Receipt.Topic || off < p.next || off >= p.end {
+		if ok, err := p.seek(d); !ok {
+			return false, err
+		}
+	}
+	for ; p.next < off; p.next++ {
+		p.rest.Bytes()
+	}
+	r := p.rest
+	if len(r.Rest) > 0 && r.Rest[0] == 0 { // an empty record: compaction of the payload file dropped this message
+		return false, nil
+	}
+	err := fill(d, &r, p.block.Index)
+	p.refs.add(d, len(p.rest.Rest)-len(r.Rest))
+	return true, err
+}
+
+// fill puts the next record of r into d. index is the log entry that carried the record.
+func fill(d *proto.Delivery, r *proto.Reader, index uint64) error {
+	var rec proto.Record
+	if proto.ParseRecord(r, &rec); r.Failed {
+		return fmt.Errorf("engine: record at offset %d of topic %d, from entry %d: %w", d.Receipt.Offset, d.Receipt.Topic, index, proto.ErrMalformed)
+	}
+	proto.FillDelivery(d, &rec)
+	if proto.SourceOf(d).Index = index; d.Body == nil {
+		d.Body = []byte{}
+	}
+	return nil
+}
+
+// detach copies the contents of d out of the buffer that they point into.
+func detach(d *proto.Delivery) {
+	d.Body = append(make([]byte, 0, len(d.Body)), d.Body...)
+	proto.SourceOf(d).Fields = proto.CloneFields(proto.SourceOf(d).Fields)
 }
 
 // pinnedPerByteMax is the most payload memory that loaded deliveries may keep alive per byte that they use.
@@ -218,8 +197,7 @@ func (b *payloadRefs) end() {
 		return
 	}
 	for _, d := range b.list {
-		d.Body = append(make([]byte, 0, len(d.Body)), d.Body...)
-		proto.SourceOf(d).Fields = proto.CloneFields(proto.SourceOf(d).Fields)
+		detach(d)
 	}
 }
 
@@ -242,53 +220,30 @@ func (ts *Set) readPayload(topic, base uint64, at pack.Place, disk bool) ([]byte
 		return nil, nil
 	}
 	return ts.ReadPack(integrity.PayloadID{Topic: topic, Base: base}, at, disk, func() (pack.Place, error) {
-		v, closer, err := ts.DB.Get(ts.Key(store.RowBlock, topic, base))
-		if errors.Is(err, pebble.ErrNotFound) {
-			return pack.Place{}, nil
-		}
-		if err != nil {
-			return pack.Place{}, fmt.Errorf("engine: reading a block header: %w", err)
-		}
-		h, err := block.Parse(topic, base, v)
-		if err = errors.Join(err, closer.Close()); err != nil {
+		b, err := ts.storedHeader(topic, base)
+		if b == nil {
 			return pack.Place{}, err
 		}
-		return h.At, nil
+		return b.At, nil
 	})
 }
 
 // loadStaged loads a delayed message's payload into d from its store.RowStaged row.
 func (ts *Set) loadStaged(d *proto.Delivery) (ok bool, err error) {
 	defer ts.RecoverCorruption(&err)
-	v, closer, err := ts.DB.Get(ts.Key(store.RowStaged, d.Receipt.Topic, d.ID.Index))
-	if errors.Is(err, pebble.ErrNotFound) {
-		return false, nil
-	}
-	if err != nil {
-		return false, fmt.Errorf("engine: reading staged messages of entry %d: %w", d.ID.Index, err)
-	}
-	defer func() { _ = closer.Close() }()
-	r := proto.NewReader(v)
-	if ver := r.Byte(); ver != store.RowVersion {
-		return false, store.RowError(store.RowStaged, ver)
-	}
-	for range r.Count(proto.RecordBytesMin + 1) {
-		pos := r.Uvarint()
-		if pos != uint64(d.ID.Pos) {
+	proto.SourceOf(d).Index = d.ID.Index
+	return ts.Get(ts.Key(store.RowStaged, d.Receipt.Topic, d.ID.Index), func(row []byte) error {
+		r := store.ReadRow(store.RowStaged, row)
+		for range r.Count(proto.RecordBytesMin + 1) {
+			if r.Uvarint() == uint64(d.ID.Pos) {
+				err := fill(d, &r.Reader, d.ID.Index)
+				detach(d)
+				return err
+			}
 			r.Bytes()
-			continue
 		}
-		var rec proto.Record
-		proto.ParseRecord(&r, &rec)
-		if r.Failed {
-			break
-		}
-		proto.FillDelivery(d, &rec)
-		d.Body = append(make([]byte, 0, len(d.Body)), d.Body...)
-		proto.SourceOf(d).Fields = proto.CloneFields(proto.SourceOf(d).Fields)
-		return true, nil
-	}
-	return false, fmt.Errorf("engine: staged message %d of entry %d: %w", d.ID.Pos, d.ID.Index, proto.ErrMalformed)
+		return cmp.Or(r.Err(), proto.ErrMalformed)
+	})
 }
 
 // LoadEntries loads the entries' fields, and marks entries that were removed meanwhile as Deleted. DBMu must be held.
@@ -297,21 +252,13 @@ func (ts *Set) LoadEntries(list []*proto.StreamEntry) error {
 	if len(ds) == 0 {
 		return nil
 	}
-	err := ts.LoadAll(ds)
-	return proto.LoadedEntries(ds, todo, err)
+	return proto.LoadedEntries(ds, todo, ts.LoadAll(ds))
 }
 
 // LoadEntriesLocked loads the fields of stream entries for Apply or a speculation, which already holds the engine's lock.
 func (ts *Set) LoadEntriesLocked(list []*proto.StreamEntry) error {
 	ds, todo := proto.EntryDeliveries(list)
-	if len(ds) == 0 {
-		return nil
-	}
-	cold, err := ts.LoadRecent(ds)
-	if err == nil && cold {
-		err = ts.LoadStored(ds)
-	}
-	return proto.LoadedEntries(ds, todo, err)
+	return proto.LoadedEntries(ds, todo, ts.LoadLocked(ds))
 }
 
 // LoadResult reads the payloads of a result's deliveries and stream entries. It takes the locks itself.

@@ -1,11 +1,9 @@
 package topic
 
 import (
-	"errors"
+	"cmp"
 	"fmt"
 	"sort"
-
-	"github.com/cockroachdb/pebble/v2"
 
 	"tercet.dev/tercet/engine/internal/block"
 	"tercet.dev/tercet/engine/internal/proto"
@@ -56,55 +54,47 @@ func (ts *Set) storedBlock(t *Topic, off, bound uint64) (found *block.Block, err
 	if b := ts.Headers.get(t.Inc, off); b != nil {
 		return b, nil
 	}
-	it, err := ts.DB.NewIter(&pebble.IterOptions{
-		LowerBound: ts.Key(store.RowBlock, t.Inc, t.Floor.Offset), UpperBound: ts.Key(store.RowBlock, t.Inc, bound)})
-	if err != nil {
-		return nil, fmt.Errorf("engine: reading block headers: %w", err)
-	}
-	defer func() { _ = it.Close() }()
-	if it.SeekLT(ts.Key(store.RowBlock, t.Inc, off+1)) {
-		b, err := ts.headerAt(t, it)
+	c := ts.Cursor(ts.Key(store.RowBlock, t.Inc, t.Floor.Offset), ts.Key(store.RowBlock, t.Inc, bound))
+	defer c.Close(&err)
+	above := ts.Key(store.RowBlock, t.Inc, off+1)
+	for ok, n := c.SeekLT(above) || c.SeekGE(above), 0; ok; ok = n < ReadAhead && c.Next() {
+		b, err := ts.appliedHeader(&c)
 		if err != nil {
 			return nil, err
 		}
 		if b.End() > off {
-			found = b
-			ts.Headers.put(b)
+			found, n = cmp.Or(found, b), n+1
+			ts.Headers.put(b.Topic, b.Base, b, block.HeaderBytes(b))
 		}
 	}
-	if it.Error() == nil && found == nil && it.SeekGE(ts.Key(store.RowBlock, t.Inc, off+1)) {
-		if found, err = ts.headerAt(t, it); err != nil {
-			return nil, err
-		}
-		ts.Headers.put(found)
-	}
-	for n := 1; found != nil && n < ReadAhead && it.Next(); n++ {
-		b, err := ts.headerAt(t, it)
-		if err != nil {
-			return nil, err
-		}
-		ts.Headers.put(b)
-	}
-	if err := it.Error(); err != nil {
-		return nil, fmt.Errorf("engine: reading block headers of topic %q: %w", t.Name, err)
-	}
-	return found, nil
+	return found, c.Err()
 }
 
-func (ts *Set) headerAt(t *Topic, it *pebble.Iterator) (*block.Block, error) {
-	base, _ := store.KeyPart(it.Key(), 1)
-	v, err := it.ValueAndErr()
-	if err != nil {
-		return nil, fmt.Errorf("engine: reading a block header of topic %q: %w", t.Name, err)
+// HeaderAt decodes the block header at a cursor over store.RowBlock rows.
+func HeaderAt(c *store.Cursor) (*block.Block, error) {
+	b, err := block.Parse(c.Part(0), c.Part(1), c.Value())
+	if err != nil && c.Err() == nil {
+		err = fmt.Errorf("engine: block header of topic %d at offset %d: %w", c.Part(0), c.Part(1), err)
 	}
-	b, err := block.Parse(t.Inc, base, v)
-	if err != nil {
-		return nil, fmt.Errorf("engine: block header of topic %q at offset %d: %w", t.Name, base, err)
-	}
-	if !ts.SeeLaterRows && b.Index > ts.Index {
+	return b, err
+}
+
+// appliedHeader is HeaderAt, but fails if the block's log entry has not been applied.
+func (ts *Set) appliedHeader(c *store.Cursor) (*block.Block, error) {
+	b, err := HeaderAt(c)
+	if err == nil && !ts.SeeLaterRows && b.Index > ts.Index {
 		return nil, fmt.Errorf("engine: block of entry %d in view of entry %d", b.Index, ts.Index)
 	}
-	return b, nil
+	return b, err
+}
+
+// storedHeader reads the header of the block that starts at offset base, or returns nil if there is none.
+func (ts *Set) storedHeader(topic, base uint64) (b *block.Block, err error) {
+	_, err = ts.Get(ts.Key(store.RowBlock, topic, base), func(row []byte) (err error) {
+		b, err = block.Parse(topic, base, row)
+		return err
+	})
+	return b, err
 }
 
 // BlockFor returns the block that contains off, or else the first one after off, or nil at the end of the topic.
@@ -220,19 +210,14 @@ func (ts *Set) ByID(t *Topic, id proto.MessageID) (*block.Block, uint32, error) 
 		}
 	}
 	if b == nil {
-		v, closer, err := ts.DB.Get(ts.Key(store.RowByIndex, t.Inc, id.Index))
-		if errors.Is(err, pebble.ErrNotFound) {
-			return nil, 0, nil
-		}
-		if err != nil {
-			return nil, 0, fmt.Errorf("engine: reading the index row of entry %d: %w", id.Index, err)
-		}
-		r := proto.NewReader(v)
-		base := r.Uvarint()
-		bad := r.Err()
-		_ = closer.Close()
-		if bad != nil {
-			return nil, 0, fmt.Errorf("engine: index row of entry %d: %w", id.Index, bad)
+		var base uint64
+		found, err := ts.Get(ts.Key(store.RowByIndex, t.Inc, id.Index), func(row []byte) error {
+			r := proto.NewReader(row)
+			base = r.Uvarint()
+			return r.Err()
+		})
+		if !found {
+			return nil, 0, err
 		}
 		if b, err = ts.BlockFor(t, base); err != nil {
 			return nil, 0, err
@@ -264,22 +249,14 @@ func (ts *Set) SeekID(t *Topic, id proto.StreamID) (uint64, error) {
 func (ts *Set) seekStored(t *Topic, id proto.StreamID) (off uint64, err error) {
 	defer ts.RecoverCorruption(&err)
 	start := max(t.First, t.Floor.Offset)
-	it, err := ts.DB.NewIter(&pebble.IterOptions{LowerBound: ts.Key(store.RowByStream, t.Inc), UpperBound: ts.Key(store.RowByStream, t.Inc+1)})
-	if err != nil {
-		return 0, fmt.Errorf("engine: reading the ID index: %w", err)
-	}
-	defer func() { _ = it.Close() }()
+	c := ts.Cursor(ts.Key(store.RowByStream, t.Inc), ts.Key(store.RowByStream, t.Inc+1))
+	defer c.Close(&err)
 	key := ts.Key(store.RowByStream, t.Inc, id.Ms, id.Seq, ^uint64(0))
-	for ok := it.SeekLT(key); ok; ok = it.Prev() {
-		base, _ := store.KeyPart(it.Key(), 3)
-		v, err := it.ValueAndErr()
-		if err != nil {
-			return 0, fmt.Errorf("engine: reading the ID index: %w", err)
-		}
-		r := proto.NewReader(v)
+	for ok := c.SeekLT(key); ok; ok = c.Prev() {
+		base, r := c.Part(3), proto.NewReader(c.Value())
 		index := r.Uvarint()
 		if err := r.Err(); err != nil {
-			return 0, fmt.Errorf("engine: ID row %x: %w", it.Key(), err)
+			return 0, fmt.Errorf("engine: ID row of the block at offset %d: %w", base, err)
 		}
 		if !ts.SeeLaterRows && (index > ts.Index || ts.Applying && index == ts.Index) {
 			continue // written by a Raft entry that has not been replayed yet
@@ -295,9 +272,6 @@ func (ts *Set) seekStored(t *Topic, id proto.StreamID) (off uint64, err error) {
 			return max(base, start), nil // the block's header has been deleted
 		}
 		return max(base+uint64(b.SearchID(id)), start), nil
-	}
-	if err := it.Error(); err != nil {
-		return 0, fmt.Errorf("engine: reading the ID index: %w", err)
 	}
 	return start, nil
 }
@@ -340,15 +314,13 @@ func (ts *Set) blockBefore(t *Topic, off uint64) (b *block.Block, err error) {
 	if k := sort.Search(len(live), func(i int) bool { return live[i].Base >= off }); k > 0 {
 		return live[k-1], nil
 	}
-	it, err := ts.DB.NewIter(&pebble.IterOptions{LowerBound: ts.Key(store.RowBlock, t.Inc, t.Floor.Offset), UpperBound: ts.Key(store.RowBlock, t.Inc, min(off, t.Next))})
-	if err != nil {
-		return nil, fmt.Errorf("engine: reading block headers: %w", err)
+	end := ts.Key(store.RowBlock, t.Inc, min(off, t.Next))
+	c := ts.Cursor(ts.Key(store.RowBlock, t.Inc, t.Floor.Offset), end)
+	defer c.Close(&err)
+	if !c.SeekLT(end) {
+		return nil, nil
 	}
-	defer func() { _ = it.Close() }()
-	if !it.Last() {
-		return nil, it.Error()
-	}
-	return ts.headerAt(t, it)
+	return ts.appliedHeader(&c)
 }
 
 // LastLive returns the last entry below off that is live at now, or a nil block.
@@ -397,25 +369,10 @@ func (ts *Set) NextOf(t *Topic, dep, off uint64, now int64) (found *block.Block,
 		return 0, false
 	}
 	if off < bound {
-		it, err := ts.DB.NewIter(&pebble.IterOptions{LowerBound: ts.Key(store.RowPosting, t.Inc, dep), UpperBound: ts.Key(store.RowPosting, t.Inc, dep, bound)})
-		if err != nil {
-			return nil, 0, fmt.Errorf("reading postings: %w", err)
-		}
-		defer func() { _ = it.Close() }()
-		valid := it.SeekLT(ts.Key(store.RowPosting, t.Inc, dep, off+1))
-		if !valid && it.Error() == nil {
-			valid = it.First()
-		}
-		for ; valid; valid = it.Next() {
-			base, _ := store.KeyPart(it.Key(), 2)
-			v, err := it.ValueAndErr()
-			if err != nil {
-				return nil, 0, fmt.Errorf("reading postings: %w", err)
-			}
-			r := proto.NewReader(v)
-			if ver := r.Byte(); ver != store.RowVersion {
-				return nil, 0, store.RowError(store.RowPosting, ver)
-			}
+		c := ts.Cursor(ts.Key(store.RowPosting, t.Inc, dep), ts.Key(store.RowPosting, t.Inc, dep, bound))
+		defer c.Close(&err)
+		for ok := c.SeekLT(ts.Key(store.RowPosting, t.Inc, dep, off+1)) || c.First(); ok; ok = c.Next() {
+			base, r := c.Part(2), store.ReadRow(store.RowPosting, c.Value())
 			r.Uvarint()
 			last := int64(r.UpTo(1 << 61))
 			if err := r.Err(); err != nil {
@@ -435,8 +392,8 @@ func (ts *Set) NextOf(t *Topic, dep, off uint64, now int64) (found *block.Block,
 				return b, i, nil
 			}
 		}
-		if err := it.Error(); err != nil {
-			return nil, 0, fmt.Errorf("reading postings: %w", err)
+		if err := c.Err(); err != nil {
+			return nil, 0, err
 		}
 	}
 	if t.Open != nil && off < t.Open.End() {
@@ -453,20 +410,13 @@ func (ts *Set) maturedOffset(t *Topic, id proto.MessageID) (off uint64, ok bool,
 		return 0, false, nil
 	}
 	defer ts.RecoverCorruption(&err)
-	it, err := ts.DB.NewIter(&pebble.IterOptions{LowerBound: ts.Key(store.RowPlace, t.Inc, id.Index), UpperBound: ts.Key(store.RowPlace, t.Inc, id.Index+1)})
-	if err != nil {
-		return 0, false, fmt.Errorf("reading the offset of a delayed message: %w", err)
-	}
-	defer func() { _ = it.Close() }()
+	c := ts.Cursor(ts.Key(store.RowPlace, t.Inc, id.Index), ts.Key(store.RowPlace, t.Inc, id.Index+1))
+	defer c.Close(&err)
 	// Scan backwards to the last row that is already applied. One log entry's delayed messages may become due in several later entries, and
 	// rows of entries that are not replayed yet may survive from before a crash.
-	for valid := it.SeekLT(ts.Key(store.RowPlace, t.Inc, id.Index, uint64(id.Pos)+1)); valid; valid = it.Prev() {
-		pos, _ := store.KeyPart(it.Key(), 2)
-		v, err := it.ValueAndErr()
-		if err != nil {
-			return 0, false, fmt.Errorf("reading the offset of a delayed message: %w", err)
-		}
-		index, base, count, err := ParsePlace(v)
+	for valid := c.SeekLT(ts.Key(store.RowPlace, t.Inc, id.Index, uint64(id.Pos)+1)); valid; valid = c.Prev() {
+		pos := c.Part(2)
+		index, base, count, err := ParsePlace(c.Value())
 		if err != nil {
 			return 0, false, err
 		}
@@ -474,16 +424,13 @@ func (ts *Set) maturedOffset(t *Topic, id proto.MessageID) (off uint64, ok bool,
 			return base + uint64(id.Pos) - pos, index <= ts.Index || ts.SeeLaterRows, nil
 		}
 	}
-	return 0, false, it.Error()
+	return 0, false, nil
 }
 
 // ParsePlace decodes a store.RowPlace row: the index of the log entry in which delayed messages became deliverable, their first offset and
 // their count.
 func ParsePlace(row []byte) (index, base, count uint64, err error) {
-	r := proto.NewReader(row)
-	if v := r.Byte(); v != store.RowVersion {
-		return 0, 0, 0, store.RowError(store.RowPlace, v)
-	}
+	r := store.ReadRow(store.RowPlace, row)
 	index, base, count = r.Uvarint(), r.Uvarint(), r.Uvarint()
 	return index, base, count, r.Err()
 }

@@ -205,10 +205,7 @@ func (c *markChunk) appendRow(b []byte) []byte {
 }
 
 func parseMarks(row []byte) (*markChunk, error) {
-	r := proto.NewReader(row)
-	if v := r.Byte(); v != store.RowVersion {
-		return nil, store.RowError(store.RowMarks, v)
-	}
+	r := store.ReadRow(store.RowMarks, row)
 	c := &markChunk{stored: true}
 	for i := range c.bits {
 		c.bits[i] = r.Uvarint()

@@ -5,6 +5,7 @@ import (
 
 	"github.com/cockroachdb/pebble/v2"
 
+	"tercet.dev/tercet/engine/internal/block"
 	"tercet.dev/tercet/engine/internal/order"
 	"tercet.dev/tercet/engine/internal/store"
 )
@@ -25,7 +26,7 @@ type Set struct {
 	Recent          []RecentEntry // the cached entries are Recent[recentHead:]
 	recentHead      int
 	RecentBytes     int64
-	Headers         *headerCache
+	Headers         *blockCache[*block.Block]
 	Payloads        payloadCache
 	deploymentNames map[string]uint64 // caches the hashes of deployment names
 
@@ -39,7 +40,7 @@ func (ts *Set) Reset() {
 	ts.Dropping, ts.KeptUploads = make(map[uint64]bool), make(map[uint64]bool)
 	ts.RemovedTopics, ts.Open = nil, nil
 	ts.Recent, ts.recentHead, ts.RecentBytes = nil, 0, 0
-	ts.Headers = &headerCache{limit: max(ts.Config.CacheBytes/8, 1<<20)}
+	ts.Headers = &blockCache[*block.Block]{limit: max(ts.Config.CacheBytes/8, 1<<20)}
 	ts.Payloads.Reset(max(ts.Config.CacheBytes/2, 1<<20))
 }
 

@@ -1,8 +1,6 @@
 package topic
 
 import (
-	"errors"
-	"fmt"
 	"slices"
 
 	"github.com/cockroachdb/pebble/v2"
@@ -92,52 +90,35 @@ func (g *GoneBlocks) note(b *block.Block) {
 
 // RaiseFloor returns the position below which a checkpoint may delete all of a topic's rows: that of the first block that ends above offset
 // first and is not listed in gone.
-func (ts *Set) RaiseFloor(inc uint64, old Floor, gone *GoneBlocks, first uint64, s *store.State) (Floor, error) {
-	it, err := ts.DB.NewIter(&pebble.IterOptions{LowerBound: ts.Key(store.RowBlock, inc, old.Offset), UpperBound: ts.Key(store.RowBlock, inc+1)})
-	if err != nil {
-		return old, fmt.Errorf("engine: reading block headers: %w", err)
-	}
-	defer func() { _ = it.Close() }()
-	f := old
-	for it.First(); it.Valid(); it.Next() {
-		base, _ := store.KeyPart(it.Key(), 1)
-		v, err := it.ValueAndErr()
+func (ts *Set) RaiseFloor(inc uint64, old Floor, gone *GoneBlocks, first uint64, s *store.State) (f Floor, err error) {
+	c := ts.Cursor(ts.Key(store.RowBlock, inc, old.Offset), ts.Key(store.RowBlock, inc+1))
+	defer c.Close(&err)
+	f = old
+	for ok := c.First(); ok; ok = c.Next() {
+		b, err := HeaderAt(&c)
 		if err != nil {
-			return old, fmt.Errorf("engine: reading a block header: %w", err)
+			return old, err
 		}
-		b, err := block.Parse(inc, base, v)
-		if err != nil {
-			return old, fmt.Errorf("engine: block header at offset %d: %w", base, err)
-		}
-		if !gone.Dead[inc][base] && b.End() > first || b.Index > s.Index {
+		if !gone.Dead[inc][b.Base] && b.End() > first || b.Index > s.Index {
 			if f == old {
 				return old, nil
 			}
-			return Floor{Offset: base, Index: b.Index, Stream: b.Stream}, nil
+			return Floor{Offset: b.Base, Index: b.Index, Stream: b.Stream}, nil
 		}
 		gone.note(b)
 		f = Floor{Offset: b.End(), Index: b.Index + 1, Stream: proto.NextID(b.StreamOf(b.Count - 1))}
 	}
-	return f, it.Error()
+	return f, nil
 }
 
 // RemoveBlock removes the rows of one block.
 func (ts *Set) RemoveBlock(batch *pebble.Batch, inc, base uint64, gone *GoneBlocks) error {
-	key := ts.Key(store.RowBlock, inc, base)
-	v, closer, err := ts.DB.Get(key)
-	if errors.Is(err, pebble.ErrNotFound) {
-		return nil
-	}
-	if err != nil {
-		return fmt.Errorf("engine: reading a block header: %w", err)
-	}
-	b, err := block.Parse(inc, base, v)
-	_ = closer.Close()
-	if err != nil {
-		return fmt.Errorf("engine: block header at offset %d: %w", base, err)
+	b, err := ts.storedHeader(inc, base)
+	if b == nil {
+		return err
 	}
 	gone.note(b)
-	_ = batch.Delete(key, nil)
+	_ = batch.Delete(ts.Key(store.RowBlock, inc, base), nil)
 	if b.Refs == nil {
 		_ = batch.Delete(ts.Key(store.RowByIndex, inc, b.Index), nil)
 	}
@@ -249,22 +230,19 @@ func (ts *Set) TakeRemoved() map[uint64]RemovedBlocks {
 
 // removeIDs deletes the ID index rows of the stored blocks that start in [from, to).
 func (ts *Set) removeIDs(batch *pebble.Batch, inc, from, to uint64) error {
-	it, err := ts.DB.NewIter(&pebble.IterOptions{LowerBound: ts.Key(store.RowBlock, inc, from), UpperBound: ts.Key(store.RowBlock, inc, to)})
-	if err != nil {
-		return fmt.Errorf("engine: reading block headers: %w", err)
-	}
-	defer func() { _ = it.Close() }()
-	for it.First(); it.Valid(); it.Next() {
-		base, _ := store.KeyPart(it.Key(), 1)
-		v, err := it.ValueAndErr()
+	return ts.EachHeader(inc, from, to, func(b *block.Block) error {
+		return batch.Delete(ts.Key(store.RowByStream, inc, b.Stream.Ms, b.Stream.Seq, b.Base), nil)
+	})
+}
+
+// EachHeader visits a topic's stored blocks that start at offsets in [from, to).
+func (ts *Set) EachHeader(inc, from, to uint64, visit func(b *block.Block) error) error {
+	return ts.ScanRange(ts.Key(store.RowBlock, inc, from), ts.Key(store.RowBlock, inc, to), func(key, row []byte) error {
+		base, _ := store.KeyPart(key, 1)
+		b, err := block.Parse(inc, base, row)
 		if err != nil {
-			return fmt.Errorf("engine: reading a block header: %w", err)
+			return err
 		}
-		b, err := block.Parse(inc, base, v)
-		if err != nil {
-			return fmt.Errorf("engine: block header at offset %d: %w", base, err)
-		}
-		_ = batch.Delete(ts.Key(store.RowByStream, inc, b.Stream.Ms, b.Stream.Seq, base), nil)
-	}
-	return it.Error()
+		return visit(b)
+	})
 }

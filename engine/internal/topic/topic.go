@@ -83,17 +83,14 @@ func (t *Topic) appendRow(b []byte) []byte {
 
 // Parse decodes a topic's checkpoint row.
 func Parse(inc uint64, row []byte) (*Topic, error) {
-	r := proto.NewReader(row)
-	if v := r.Byte(); v != store.RowVersion {
-		return nil, store.RowError(store.RowTopic, v)
-	}
+	r := store.ReadRow(store.RowTopic, row)
 	f := r.Flags(1)
 	t := New(r.Text(), inc)
 	t.Next, t.Last, t.Published, t.Bytes = r.Uvarint(), r.StreamID(), r.Uvarint(), r.Uvarint()
 	if f&1 != 0 {
-		t.parseMore(&r)
+		t.parseMore(&r.Reader)
 	}
-	t.streamState = parseStreamPart(&r)
+	t.streamState = parseStreamPart(&r.Reader)
 	t.Gone = t.First
 	return t, r.Err()
 }
@@ -210,10 +207,7 @@ func (f Floor) AppendRow(b []byte) []byte {
 
 // ParseFloor decodes the row that records where a topic's stored rows start.
 func ParseFloor(row []byte) (Floor, error) {
-	r := proto.NewReader(row)
-	if v := r.Byte(); v != store.RowVersion {
-		return Floor{}, store.RowError(store.RowFloor, v)
-	}
+	r := store.ReadRow(store.RowFloor, row)
 	f := Floor{Offset: r.Uvarint(), Index: r.Uvarint(), Stream: r.StreamID()}
 	return f, r.Err()
 }

@@ -9,7 +9,6 @@ import (
 	"tercet.dev/tercet/engine/internal/block"
 	"tercet.dev/tercet/engine/internal/order"
 	"tercet.dev/tercet/engine/internal/pack"
-	"tercet.dev/tercet/engine/internal/proto"
 	"tercet.dev/tercet/engine/internal/store"
 )
 
@@ -141,10 +140,7 @@ type Expiring struct {
 
 // ParseExpiry decodes the blocks that an expiry row lists.
 func ParseExpiry(row []byte) (blocks []Expiring, err error) {
-	r := proto.NewReader(row)
-	if v := r.Byte(); v != store.RowVersion {
-		return nil, store.RowError(store.RowExpiry, v)
-	}
+	r := store.ReadRow(store.RowExpiry, row)
 	for len(r.Rest) > 0 {
 		x := Expiring{Topic: r.Uvarint(), Base: r.Uvarint()}
 		for range r.Count(8) {

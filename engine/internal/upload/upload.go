@@ -204,10 +204,7 @@ func (l *NewLarge) appendRow(b []byte, index uint64) []byte {
 
 // ParseLargeRow decodes the row that maps an upload to its message, and the index of the entry that wrote it.
 func ParseLargeRow(row []byte) (l NewLarge, index uint64, err error) {
-	r := proto.NewReader(row)
-	if v := r.Byte(); v != store.RowVersion {
-		return l, 0, store.RowError(store.RowLarge, v)
-	}
+	r := store.ReadRow(store.RowLarge, row)
 	index, l.Topic, l.Large.Topic, l.ID = r.Uvarint(), r.Uvarint(), r.Uvarint(), r.MessageID()
 	return l, index, r.Err()
 }
@@ -277,16 +274,12 @@ func (us *Set) LoadPart(l proto.Large, number uint32) (data []byte, err error) {
 
 // readPart reads a stored part, or returns nil if there is none. With disk it bypasses the caches.
 func (us *Set) readPart(topic, upload uint64, number uint32, disk bool) ([]byte, error) {
-	lookup := func() (pack.Place, error) {
-		v, closer, err := us.DB.Get(us.Key(store.RowPart, topic, upload, uint64(number)))
-		if errors.Is(err, pebble.ErrNotFound) {
-			return pack.Place{}, nil
-		}
-		if err != nil {
-			return pack.Place{}, fmt.Errorf("engine: reading part %d of upload %d: %w", number, upload, err)
-		}
-		_, at, err := ParsePart(v)
-		return at, errors.Join(err, closer.Close())
+	lookup := func() (at pack.Place, err error) {
+		_, err = us.Get(us.Key(store.RowPart, topic, upload, uint64(number)), func(row []byte) (err error) {
+			_, at, err = ParsePart(row)
+			return err
+		})
+		return at, err
 	}
 	at, err := lookup()
 	if err != nil || at.Length == 0 {
@@ -312,12 +305,9 @@ func AppendPart(b []byte, index uint64, at pack.Place) []byte {
 
 // ParsePart decodes what AppendPart wrote.
 func ParsePart(row []byte) (index uint64, at pack.Place, err error) {
-	r := proto.NewReader(row)
-	if v := r.Byte(); v != store.RowVersion {
-		return 0, pack.Place{}, store.RowError(store.RowPart, v)
-	}
+	r := store.ReadRow(store.RowPart, row)
 	index = r.Uvarint()
-	at = pack.ReadPlace(&r.Reader)
+	at = pack.ReadPlace(&r.Reader.Reader)
 	return index, at, r.Err()
 }
 
@@ -330,10 +320,7 @@ func (u *Upload) appendRow(b []byte) []byte {
 }
 
 func parseUpload(id uint64, row []byte) (*Upload, error) {
-	r := proto.NewReader(row)
-	if v := r.Byte(); v != store.RowVersion {
-		return nil, store.RowError(store.RowUpload, v)
-	}
+	r := store.ReadRow(store.RowUpload, row)
 	u := &Upload{ID: id, ended: r.Flags(1) != 0, Topic: r.Uvarint(), Intake: proto.IntakeID(r.Uvarint()), Parts: uint32(r.UpTo(math.MaxUint32)),
 		Bytes: int64(r.UpTo(1 << 50)), CRC: uint32(r.UpTo(math.MaxUint32)), Deadline: int64(r.UpTo(1 << 61))}
 	return u, r.Err()
@@ -341,39 +328,22 @@ func parseUpload(id uint64, row []byte) (*Upload, error) {
 
 // SweepLarge removes the parts of messages that have expired.
 func (us *Set) SweepLarge(batch *pebble.Batch, upto int64) error {
-	from, to := us.Key(store.RowLargeExpiry, uint64(us.Swept)), us.Key(store.RowLargeExpiry, uint64(upto)+1)
-	it, err := us.DB.NewIter(&pebble.IterOptions{LowerBound: from, UpperBound: to})
-	if err != nil {
-		return fmt.Errorf("engine: reading the expiry index: %w", err)
-	}
-	defer func() { _ = it.Close() }()
-	any := false
-	for it.First(); it.Valid(); it.Next() {
-		topic, _ := store.KeyPart(it.Key(), 1)
-		upload, ok := store.KeyPart(it.Key(), 2)
-		if !ok {
-			return fmt.Errorf("engine: expiry row %x: %w", it.Key(), proto.ErrMalformed)
-		}
-		any = true
+	found, err := us.SweepExpiries(batch, store.RowLargeExpiry, upto, func(topic, upload uint64) {
 		us.Mu.RLock()
 		kept := us.Topics.KeptUploads[upload]
 		us.Mu.RUnlock()
 		if kept {
 			us.Put(batch, nil, store.RowLargeExpiry, keptRecheckTick(upto), topic, upload)
-			continue
+		} else {
+			_ = batch.DeleteRange(us.Key(store.RowPart, topic, upload), us.Key(store.RowPart, topic, upload+1), nil)
 		}
-		_ = batch.DeleteRange(us.Key(store.RowPart, topic, upload), us.Key(store.RowPart, topic, upload+1), nil)
-	}
-	if err := it.Error(); err != nil {
-		return fmt.Errorf("engine: reading the expiry index: %w", err)
-	}
-	if any {
+	})
+	if found {
 		us.Mu.Lock()
 		us.Packs.Loosen()
 		us.Mu.Unlock()
-		_ = batch.DeleteRange(from, to, nil)
 	}
-	return nil
+	return err
 }
 
 // AbortUpload ends an upload, if it exists, and discards its parts.
