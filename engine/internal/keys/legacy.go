@@ -1,6 +1,7 @@
 package keys
 
 import (
+	"cmp"
 	"slices"
 
 	"tercet.dev/tercet/engine/internal/keyspace"
@@ -197,4 +198,41 @@ func Flush(sh *shard.Shard, _ *proto.Flush, _ *proto.Result) {
 	for _, name := range order.SortedKeys(sh.Keyspace.Strings) {
 		sh.Keyspace.DropString(sh.Keyspace.Strings[name])
 	}
+}
+
+// AnswerLegacy runs a read-only query on Valkey keys below feature level 3.
+func AnswerLegacy(ks *keyspace.State, q *proto.Query, now int64, out *proto.StreamAnswer) error {
+	s := cmp.Or(q.Stream, &proto.StreamQuery{})
+	switch q.Kind {
+	case proto.QueryKeys:
+		for _, name := range s.Keys {
+			out.Keys = append(out.Keys, ks.KeyInfo(name, now))
+		}
+	case proto.QueryString:
+		if ks.Topics.ByNameAt(q.Topic, now) != nil {
+			return errs.Of(errs.WrongType)
+		}
+		if k := ks.StringAt(q.Topic, now); k != nil {
+			out.Value = append([]byte{}, k.Value...)
+		}
+	case proto.QueryDBSize:
+		out.Count = uint64(len(ks.Topics.ByName) + len(ks.Strings))
+		for _, name := range ks.ByExpiry {
+			if ks.Topics.ByNameAt(name, now) == nil && ks.StringAt(name, now) == nil {
+				out.Count--
+			}
+		}
+	case proto.QueryScan:
+		return ks.ScanKeys(s, now, out)
+	case proto.QueryRandomKey:
+		keys, _ := ks.SortedNames(true, proto.AnswerWork(out))
+		for n := 0; n < len(keys); n++ {
+			k := keys[(s.Cursor+uint64(n))%uint64(len(keys))]
+			if info := ks.KeyInfo(k.Name, now); info.Type != proto.KeyNone {
+				out.Keys = append(out.Keys, info)
+				break
+			}
+		}
+	}
+	return nil
 }
