@@ -39,10 +39,14 @@ func (e *Engine) Durable() Meta { return e.shard.DurableMeta() }
 
 // Export copies the durable checkpoint, making one first if there is none. Close deletes the copy. Only one export exists at a time: a
 // previous one that was left open is deleted, so that leaked exports cannot fill the disk.
-func (e *Engine) Export() (*Export, error) { return checkpoint.ExportSnapshot(e.shard) }
+func (e *Engine) Export() (*Export, error) {
+	return checkpoint.ExportTo(e.shard, e.shard.ExportDir(), false)
+}
 
 // ExportBackup makes a new checkpoint and exports it. The result can be open at the same time as one from Export.
-func (e *Engine) ExportBackup() (*Export, error) { return checkpoint.ExportBackup(e.shard) }
+func (e *Engine) ExportBackup() (*Export, error) {
+	return checkpoint.ExportTo(e.shard, e.shard.BackupDir(), true)
+}
 
 // StateHash returns the applied index and a hash that must be equal on all replicas at that index. It covers the entries applied so far and
 // the state in memory. It reads a chunk of unacknowledged messages from disk only if a lease or message in it has expired since its
@@ -85,7 +89,7 @@ func (e *Engine) NextDue(topic, group string) (cluster int64, ok bool) {
 
 // SetDiskPressure tells the engine whether its disk is nearly full. Checkpoints then also compact payload files (packs) with too little
 // garbage to be compacted otherwise.
-func (e *Engine) SetDiskPressure(on bool) { checkpoint.SetDiskPressure(e.shard.Store, on) }
+func (e *Engine) SetDiskPressure(on bool) { e.shard.Pressure.Store(on) }
 
 // NeedsReclaim reports whether a checkpoint as of cluster time now would free disk space. The engine's time advances only with entries,
 // so the caller proposes a Tick first.
@@ -138,7 +142,7 @@ func (e *Engine) Totals() Totals { return queue.Totals(e.shard.Uploads) }
 
 // BusyMarks counts the "busy" notices (Fence.Busy) applied on this node. The leader logs them while it runs long transactions, so that
 // waiting commands do not time out. It takes no lock.
-func (e *Engine) BusyMarks() uint64 { return apply.BusyMarks(e.shard.Keyspace) }
+func (e *Engine) BusyMarks() uint64 { return e.shard.Keyspace.BusyMarks.Load() }
 
 // Unwrap returns the result that r carries if r.Wrapped() is true: a transaction's result, encoded in r or stored in the upload r.Upload.
 // In the second case this engine must have applied r's log entry, and the caller aborts the upload afterwards.

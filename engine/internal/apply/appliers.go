@@ -70,9 +70,7 @@ func init() {
 		proto.CmdStringSet:    byLevel(infallible(keys.SetString)),
 		proto.CmdStringGetDel: byLevel(infallible(keys.GetDelString)),
 		proto.CmdFlush:        byLevel(infallible(keys.Flush)),
-		proto.CmdExec: func(sh *shard.Shard, r proto.Reader, end uint32, res *proto.Result) error {
-			return applyExec(sh, &r, end, res)
-		},
+		proto.CmdExec:         applyExec,
 
 		proto.CmdUploaded:     proto.Decoded(applyUploaded),
 		proto.CmdBlockingCall: proto.Decoded(keys.BlockingCall),

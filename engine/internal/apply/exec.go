@@ -16,8 +16,7 @@ import (
 )
 
 // applyExec applies an Exec command: the operations of a Valkey MULTI/EXEC transaction.
-func applyExec(sh *shard.Shard, in *proto.Reader, end uint32, res *proto.Result) error {
-	x := *in
+func applyExec(sh *shard.Shard, x proto.Reader, end uint32, res *proto.Result) error {
 	watches := x.ExecWatches()
 	n := x.Count(2)
 	items := make([]proto.ExecItem, 0, n)
@@ -169,14 +168,8 @@ func execRead(sh *shard.Shard, it *proto.ExecItem, r *proto.ExecResult, room *pr
 	} else if a, err = stream.AnswerStream(sh, &q, &proto.ReplyBudget{Left: proto.AnswerBytes}); err == nil {
 		err = sh.Topics.LoadEntriesLocked(proto.AnswerEntries(a.Stream))
 	}
-	var refused *errs.Error
 	if err != nil {
-		refused = errs.From(err)
-		if refused.Code == errs.Internal {
-			return err
-		}
-		r.Result.Code = refused.Code
-		return nil
+		return proto.RefuseWith(&r.Result, err)
 	}
 	if !room.Charge(uint64(len(proto.AppendAnswer(nil, &a))), false) {
 		room.Left = 0

@@ -18,10 +18,6 @@ import (
 	"tercet.dev/tercet/internal/kv"
 )
 
-// BusyMarks counts the "busy" notices (Fence.Busy) applied on this node. The leader logs them while it runs long transactions, so that
-// waiting commands do not time out. It takes no lock.
-func BusyMarks(ks *keyspace.State) uint64 { return ks.BusyMarks.Load() }
-
 func applyTransaction(sh *shard.Shard, r proto.Reader, end uint32, res *proto.Result) error {
 	decoded := proto.DecodeTransaction(&r)
 	if r.Err() != nil || sh.Level < feature.Level4 {
@@ -42,7 +38,7 @@ func applyTransaction(sh *shard.Shard, r proto.Reader, end uint32, res *proto.Re
 		if err := queue.OpenUpload(sh, &open, res); err != nil || res.Code != errs.OK {
 			return err
 		}
-		sh.Uploads.Staged = upload.StagedRows{Upload: res.Upload, Delta: rowbuf.NewStaged()}
+		sh.Uploads.Staged = upload.StagedRows{Upload: res.Upload, Delta: new(rowbuf.Staged)}
 	case *proto.TransactionCommit:
 		if sh.Committed = commitHolds(sh, c); !sh.Committed {
 			res.Code = errs.KeyChanged

@@ -214,28 +214,8 @@ func (b *Block) AppendRow(dst []byte) []byte {
 
 // AppendHeader appends the part of the encoded block header that is the same on every node.
 func (b *Block) AppendHeader(dst []byte) []byte {
-	var flags byte
-	if b.Refs != nil {
-		flags |= blockReferences
-	}
-	if b.Deps != nil {
-		flags |= blockDeployments
-	}
-	if !b.Uniform && b.Refs == nil {
-		flags |= blockRetentionTable
-	}
-	if len(b.Runs) > 1 {
-		flags |= blockRunTable
-	}
-	if b.ids != nil {
-		flags |= blockIDTable
-	}
-	if b.sizes != nil {
-		flags |= blockSizeTable
-	}
-	if b.keys != nil || anyKey(b.Refs) {
-		flags |= blockKeys
-	}
+	// The conditions are in the order of the flags' bits.
+	flags := proto.Flags(!b.Uniform && b.Refs == nil, len(b.Runs) > 1, b.ids != nil, b.Refs != nil, b.Deps != nil, b.sizes != nil, b.keys != nil || anyKey(b.Refs))
 	dst = append(dst, store.RowVersion, flags)
 	dst = binary.AppendUvarint(dst, b.Index)
 	dst = binary.AppendUvarint(dst, uint64(b.Cluster))

@@ -31,21 +31,28 @@ func checkpointLocked(sh *shard.Shard) (proto.Meta, error) {
 	sh.DBMu.RLock()
 	defer sh.DBMu.RUnlock()
 	sh.Mu.Lock()
-	if d := sh.Durable.Load(); d != nil && d.Index == sh.Index && !sh.Packs.Damage.RewriteRequested() {
-		sh.Mu.Unlock()
-		return d.Meta(), nil
-	}
+	d := sh.Durable.Load()
+	current := d != nil && d.Index == sh.Index && !sh.Packs.Damage.RewriteRequested()
 	sh.Mu.Unlock()
+	if !current {
+		if err := write(sh); err != nil {
+			sh.Fail(err)
+			return proto.Meta{}, err
+		}
+	}
+	return sh.DurableMeta(), nil
+}
+
+// write makes a checkpoint, with CheckpointMu and DBMu held. An error is fatal.
+func write(sh *shard.Shard) error {
 	if err := copyEarly(sh.Groups); err != nil {
-		sh.Fail(err)
-		return proto.Meta{}, err
+		return err
 	}
 	batch := sh.DB.NewBatch()
 	defer func() { _ = batch.Close() }()
 	rewritten, gone, err := rewritePacks(sh.Uploads, batch)
 	if err != nil {
-		sh.Fail(err)
-		return proto.Meta{}, err
+		return err
 	}
 	nextKeys := dedup.NewTable(sh.Dedup.KeysTaken) // the next table of new idempotency keys, sized for as many as the previous checkpoint wrote
 	sh.Mu.Lock()
@@ -66,41 +73,31 @@ func checkpointLocked(sh *shard.Shard) (proto.Meta, error) {
 	sh.Mu.Unlock()
 
 	if err != nil {
-		sh.Fail(err)
-		return proto.Meta{}, err
+		return err
 	}
 	if err := sh.Keyspace.Frozen.WriteTo(batch); err != nil {
-		err = fmt.Errorf("engine: writing the keyspace: %w", err)
-		sh.Fail(err)
-		return proto.Meta{}, err
+		return fmt.Errorf("engine: writing the keyspace: %w", err)
 	}
 	if err := writeCopies(sh.Topics, &copies); err != nil {
-		sh.Fail(err)
-		return proto.Meta{}, err
+		return err
 	}
 	// Idempotency keys are written first, so that a durable checkpoint implies that they are durable.
 	if err := sh.Dedup.SaveKeys(s.Stamp.Cluster); err != nil {
-		sh.Fail(err)
-		return proto.Meta{}, err
+		return err
 	}
 	sh.Uploads.DropLarge(batch, gone)
 	if err := sh.Delays.RemoveCancelledRows(batch, &s); err != nil {
-		sh.Fail(err)
-		return proto.Meta{}, err
+		return err
 	}
 	floors, swept, err := Sweep(sh, batch, &s, removed, settled)
 	if err != nil {
-		sh.Fail(err)
-		return proto.Meta{}, err
+		return err
 	}
 	if err := packs.Sync(); err != nil {
-		sh.Fail(err)
-		return proto.Meta{}, err
+		return err
 	}
 	if err := batch.Commit(pebble.NoSync); err != nil {
-		err = fmt.Errorf("engine: writing the checkpoint of entry %d: %w", s.Index, err)
-		sh.Fail(err)
-		return proto.Meta{}, err
+		return fmt.Errorf("engine: writing the checkpoint of entry %d: %w", s.Index, err)
 	}
 	// Release the write buffer's copy of the checkpointed keyspace rows. Pebble now has them, and they would otherwise be in memory twice
 	// during the flush.
@@ -116,8 +113,7 @@ func checkpointLocked(sh *shard.Shard) (proto.Meta, error) {
 		err = sh.WriteDurable(&s)
 	}
 	if err != nil {
-		sh.Fail(err)
-		return proto.Meta{}, err
+		return err
 	}
 	sh.Mu.Lock()
 	sh.Delays.Leaving, sh.Delays.Asked, sh.Delays.CachedRuns = nil, topic.StagedEntry{}, nil
@@ -135,12 +131,10 @@ func checkpointLocked(sh *shard.Shard) (proto.Meta, error) {
 	sh.LogBytes.Add(-logBytes)
 	sh.DirtyBytes.Add(-dirt)
 	if err := sh.Delays.CompactStaged(); err != nil {
-		err = fmt.Errorf("engine: compacting delayed messages: %w", err)
-		sh.Fail(err)
-		return proto.Meta{}, err
+		return fmt.Errorf("engine: compacting delayed messages: %w", err)
 	}
 	sh.Keyspace.Compact(s.Stamp.Cluster)
-	return s.Meta(), nil
+	return nil
 }
 
 // EncodeDirty adds every changed row to the batch, in sorted order, so that equal histories write equal batches. It blocks Apply, so

@@ -34,14 +34,9 @@ type ExportFile struct {
 	Size int64
 }
 
-// ExportSnapshot exports the durable checkpoint for a Raft snapshot, making one first if there is none. It replaces the previous such
-// export.
-func ExportSnapshot(sh *shard.Shard) (*Export, error) { return exportTo(sh, sh.ExportDir(), false) }
-
-// ExportBackup makes a new checkpoint and exports it. It has a directory of its own, so it can be open beside a snapshot's export.
-func ExportBackup(sh *shard.Shard) (*Export, error) { return exportTo(sh, sh.BackupDir(), true) }
-
-func exportTo(sh *shard.Shard, dir string, fresh bool) (*Export, error) {
+// ExportTo exports the durable checkpoint into dir, replacing an earlier export there. It makes a checkpoint first if fresh is set or
+// there is none.
+func ExportTo(sh *shard.Shard, dir string, fresh bool) (*Export, error) {
 	sh.CheckpointMu.Lock()
 	defer sh.CheckpointMu.Unlock()
 	if err := sh.Err(); err != nil {

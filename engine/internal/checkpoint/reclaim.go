@@ -9,10 +9,6 @@ import (
 // Disk space is reclaimed by checkpoints: they delete expired packs, rewrite those that are mostly dead, and compact the rows of delayed
 // messages. This file tells the engine's owner when a checkpoint is worth making for that alone.
 
-// SetDiskPressure records whether the disk is nearly full. Checkpoints then also compact payload files (packs) with too little garbage to
-// be compacted otherwise.
-func SetDiskPressure(st *store.Store, on bool) { st.Pressure.Store(on) }
-
 // NeedsReclaim reports whether a checkpoint as of cluster time now would free disk space, and the last one is old enough.
 func NeedsReclaim(ks *keyspace.State, now int64) bool {
 	ks.DBMu.RLock()

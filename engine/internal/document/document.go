@@ -18,8 +18,8 @@ import (
 // Tables holds the replicated configuration (tokens, subscriptions and so on) as named key-value tables, and saves it in checkpoints.
 type Tables struct {
 	*store.Store
-	// documents holds the replicated configuration tables by name.
-	documents        map[string]*documentTable
+	// documents holds the replicated configuration values by table and key.
+	documents        map[string]map[string]*Document
 	removedDocuments []documentName
 }
 
@@ -28,11 +28,6 @@ type Document struct {
 	value    []byte
 	revision uint64
 	dirty    bool
-}
-
-// documentTable holds the keys and values of one replicated configuration table.
-type documentTable struct {
-	docs map[string]*Document
 }
 
 // documentName identifies a replicated configuration value by table and key.
@@ -57,10 +52,7 @@ func (dt *Tables) Apply(c *proto.Document, res *proto.Result) {
 		return
 	}
 	t := dt.documents[c.Table]
-	var d *Document
-	if t != nil {
-		d = t.docs[c.Key]
-	}
+	d := t[c.Key]
 	switch {
 	case d == nil && c.Delete:
 		res.Code = errs.NotFound
@@ -68,23 +60,19 @@ func (dt *Tables) Apply(c *proto.Document, res *proto.Result) {
 	case d == nil && c.IfRevision != 0, d != nil && (c.IfAbsent || c.IfRevision != 0 && c.IfRevision != d.revision):
 		res.Code = errs.Conflict
 		return
-	case d == nil && t != nil && len(t.docs) >= limits.DocumentsPerTableMax, t == nil && len(dt.documents) >= limits.DocumentTablesMax:
+	case d == nil && len(t) >= limits.DocumentsPerTableMax, t == nil && len(dt.documents) >= limits.DocumentTablesMax:
 		res.Code = errs.Overloaded
 		return
 	}
 	if c.Delete {
-		delete(t.docs, c.Key)
+		delete(t, c.Key)
 		dt.removedDocuments = append(dt.removedDocuments, documentName{c.Table, c.Key})
-		if len(t.docs) == 0 {
+		if len(t) == 0 {
 			delete(dt.documents, c.Table)
 		}
 	} else {
-		if t == nil {
-			t = &documentTable{docs: make(map[string]*Document)}
-			dt.documents[c.Table] = t
-		}
 		// Copy the value, so that it does not keep the whole log entry in memory.
-		t.docs[c.Key] = &Document{value: append([]byte{}, c.Value...), revision: dt.Index, dirty: true}
+		dt.put(c.Table, c.Key, &Document{value: append([]byte{}, c.Value...), revision: dt.Index, dirty: true})
 		res.Revision = dt.Index
 	}
 	dt.DirtyBytes.Add(int64(len(c.Key) + len(c.Value) + 64))
@@ -114,18 +102,9 @@ func Parse(row []byte) (*Document, error) {
 	return d, nil
 }
 
-func splitDocumentKey(row []byte) (table, key string, ok bool) {
-	rest := row[min(3, len(row)):]
-	i := slices.Index(rest, 0)
-	if i <= 0 || i+1 == len(rest) {
-		return "", "", false
-	}
-	return string(rest[:i]), string(rest[i+1:]), true
-}
-
 // Reset removes all replicated configuration values from memory.
 func (dt *Tables) Reset() {
-	dt.documents, dt.removedDocuments = make(map[string]*documentTable), nil
+	dt.documents, dt.removedDocuments = make(map[string]map[string]*Document), nil
 }
 
 // Load reads the replicated configuration values of the last checkpoint.
@@ -139,8 +118,8 @@ func (dt *Tables) Save(w *store.CheckpointWriter) {
 	dt.removedDocuments = nil
 	for _, table := range order.SortedKeys(dt.documents) {
 		t := dt.documents[table]
-		for _, key := range order.SortedKeys(t.docs) {
-			if d := t.docs[key]; d.dirty {
+		for _, key := range order.SortedKeys(t) {
+			if d := t[key]; d.dirty {
 				d.dirty = false
 				_ = w.Batch.Set(w.Keys.DocumentKey(table, key), d.appendRow(nil), nil)
 			}
@@ -150,31 +129,32 @@ func (dt *Tables) Save(w *store.CheckpointWriter) {
 
 // loadDocument adds the configuration value in a stored row to its in-memory table.
 func (dt *Tables) loadDocument(rowKey, row []byte) error {
-	table, key, ok := splitDocumentKey(rowKey)
-	if !ok {
+	table, key, _ := strings.Cut(string(rowKey[min(3, len(rowKey)):]), "\x00")
+	if table == "" || key == "" {
 		return proto.ErrMalformed
 	}
 	d, err := Parse(row)
-	if err != nil {
-		return err
+	if err == nil {
+		dt.put(table, key, d)
 	}
-	t := dt.documents[table]
-	if t == nil {
-		t = &documentTable{docs: make(map[string]*Document)}
-		dt.documents[table] = t
+	return err
+}
+
+func (dt *Tables) put(table, key string, d *Document) {
+	if dt.documents[table] == nil {
+		dt.documents[table] = make(map[string]*Document)
 	}
-	t.docs[key] = d
-	return nil
+	dt.documents[table][key] = d
 }
 
 // AppendHash appends the canonical form of the configuration tables for the state hash.
 func (dt *Tables) AppendHash(b []byte) []byte {
 	for _, table := range order.SortedKeys(dt.documents) {
 		t := dt.documents[table]
-		for _, key := range order.SortedKeys(t.docs) {
+		for _, key := range order.SortedKeys(t) {
 			b = codec.AppendBytes(b, table)
 			b = codec.AppendBytes(b, key)
-			b = codec.AppendBytes(b, t.docs[key].appendRow(nil))
+			b = codec.AppendBytes(b, t[key].appendRow(nil))
 		}
 	}
 	return append(b, 0)
@@ -184,17 +164,17 @@ func (dt *Tables) AppendHash(b []byte) []byte {
 // after, in key order.
 func (dt *Tables) List(table, key, after string, limit int) (list []proto.StoredDocument, more bool) {
 	t := dt.documents[table]
-	if t == nil || key != "" && t.docs[key] == nil {
+	if t == nil || key != "" && t[key] == nil {
 		return nil, false
 	}
 	keys := []string{key}
 	if key == "" {
-		keys = order.SortedKeys(t.docs)
+		keys = order.SortedKeys(t)
 		keys = keys[sort.Search(len(keys), func(i int) bool { return keys[i] > after }):]
 	}
 	size := 0
 	for _, key := range keys {
-		d := t.docs[key]
+		d := t[key]
 		if size += len(key) + len(d.value); len(list) == limit || size > proto.AnswerBytes && len(list) > 0 {
 			return list, true
 		}

@@ -2,13 +2,11 @@ package keys
 
 import (
 	"cmp"
-	"slices"
 
 	"tercet.dev/tercet/engine/internal/keyspace"
 	"tercet.dev/tercet/engine/internal/order"
 	"tercet.dev/tercet/engine/internal/proto"
 	"tercet.dev/tercet/engine/internal/shard"
-	"tercet.dev/tercet/engine/internal/store"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/limits"
 )
@@ -60,11 +58,6 @@ func Rename(sh *shard.Shard, c *proto.KeyRename, res *proto.Result) {
 	sh.KeyCreatedOrDeleted(c.From)
 }
 
-// deadline converts a client's deadline into cluster time and Unix time.
-func deadline(st *store.Store, d proto.Deadline) (cluster, wall int64) {
-	return proto.ResolveDeadline(d, st.Stamp)
-}
-
 // Expire applies EXPIRE and PERSIST below feature level 3.
 func Expire(sh *shard.Shard, c *proto.KeyExpire, res *proto.Result) {
 	t, s := sh.Topics.ByName[c.Key], sh.Keyspace.Strings[c.Key]
@@ -80,7 +73,7 @@ func Expire(sh *shard.Shard, c *proto.KeyExpire, res *proto.Result) {
 	}
 	var cluster, told int64
 	if c.By.Set {
-		cluster, told = deadline(sh.Store, c.By)
+		cluster, told = proto.ResolveDeadline(c.By, sh.Stamp)
 		if !proto.ConditionHolds(c.When, *at, cluster) {
 			return
 		}
@@ -101,21 +94,8 @@ func Expire(sh *shard.Shard, c *proto.KeyExpire, res *proto.Result) {
 // SetString applies SET below feature level 3.
 func SetString(sh *shard.Shard, c *proto.StringSet, res *proto.Result) {
 	t, s := sh.Topics.ByName[c.Key], sh.Keyspace.Strings[c.Key]
-	if c.Get {
-		if t != nil {
-			res.Code = errs.WrongType
-			return
-		}
-		if s != nil {
-			if !valueFits(sh.Store, s) {
-				res.Code = errs.ReplyTooLarge
-				return
-			}
-			res.Stream = &proto.StreamResult{Value: slices.Clone(s.Value)}
-			if res.Stream.Value == nil {
-				res.Stream.Value = []byte{}
-			}
-		}
+	if c.Get && !giveLegacyString(sh, c.Key, res) {
+		return
 	}
 	there := t != nil || s != nil
 	switch {
@@ -127,7 +107,7 @@ func SetString(sh *shard.Shard, c *proto.StringSet, res *proto.Result) {
 	}
 	var at, wall int64
 	if c.By.Set {
-		at, wall = deadline(sh.Store, c.By)
+		at, wall = proto.ResolveDeadline(c.By, sh.Stamp)
 	} else if c.KeepTTL && s != nil {
 		at, wall = s.ExpireAt, s.ExpireWall
 	} else if c.KeepTTL && t != nil {
@@ -168,25 +148,26 @@ func SetString(sh *shard.Shard, c *proto.StringSet, res *proto.Result) {
 	sh.DirtyBytes.Add(n.Bytes())
 }
 
-// valueFits charges a string's value to the reply budget and reports whether it fits.
-func valueFits(st *store.Store, s *keyspace.StringKey) bool {
-	room, _ := st.ReplyBudget()
-	return room.Charge(uint64(len(s.Value)), !room.NonEmpty)
+// giveLegacyString puts the value of a string key into res, if the key exists. It sets an error code and returns false if the key holds a
+// stream or the value exceeds the reply budget.
+func giveLegacyString(sh *shard.Shard, key string, res *proto.Result) bool {
+	room, _ := sh.ReplyBudget()
+	switch s := sh.Keyspace.Strings[key]; {
+	case sh.Topics.ByName[key] != nil:
+		res.Code = errs.WrongType
+	case s == nil:
+	case !room.Charge(uint64(len(s.Value)), !room.NonEmpty):
+		res.Code = errs.ReplyTooLarge
+	default:
+		res.Stream = &proto.StreamResult{Value: append([]byte{}, s.Value...)}
+	}
+	return res.Code == errs.OK
 }
 
 // GetDelString applies GETDEL below feature level 3.
 func GetDelString(sh *shard.Shard, c *proto.StringGetDel, res *proto.Result) {
-	if sh.Topics.ByName[c.Key] != nil {
-		res.Code = errs.WrongType
-		return
-	}
-	if s := sh.Keyspace.Strings[c.Key]; s != nil {
-		if !valueFits(sh.Store, s) {
-			res.Code = errs.ReplyTooLarge
-			return
-		}
-		res.Stream = &proto.StreamResult{Value: append([]byte{}, s.Value...)}
-		sh.Keyspace.DropString(s)
+	if giveLegacyString(sh, c.Key, res) {
+		sh.DropKey(c.Key)
 	}
 }
 

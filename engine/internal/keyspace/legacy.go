@@ -1,6 +1,7 @@
 package keyspace
 
 import (
+	"cmp"
 	"encoding/binary"
 	"math"
 	"slices"
@@ -242,12 +243,7 @@ func (ks *State) SortedNames(whole bool, work *int) (keys []KeyName, isWhole boo
 	for name, s := range ks.Strings {
 		list = append(list, KeyName{s.Inc, name})
 	}
-	slices.SortFunc(list, func(a, b KeyName) int {
-		if a.inc < b.inc {
-			return -1
-		}
-		return 1
-	})
+	slices.SortFunc(list, func(a, b KeyName) int { return cmp.Compare(a.inc, b.inc) })
 	if !changing {
 		ks.ScanList, ks.ScanVersion = list, ks.Absent
 	}
@@ -260,10 +256,7 @@ const scanWork = 1 << 22
 // ScanKeys answers SCAN, or KEYS if s.Count is 0, below feature level 3. The cursor is the creation number of the last key visited.
 func (ks *State) ScanKeys(s *proto.StreamQuery, now int64, out *proto.StreamAnswer) error {
 	keys, whole := ks.SortedNames(s.Count == 0, proto.AnswerWork(out))
-	count := s.Count
-	if count == 0 {
-		count = math.MaxUint64
-	}
+	count := cmp.Or(s.Count, math.MaxUint64)
 	room := proto.ReplyBudget{Left: proto.AnswerBytes}
 	last, steps := s.Cursor, 0
 	defer func() { *proto.AnswerWork(out) += steps }()

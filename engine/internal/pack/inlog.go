@@ -2,9 +2,7 @@ package pack
 
 import (
 	"encoding/binary"
-	"errors"
 	"fmt"
-	"io"
 
 	"github.com/cespare/xxhash/v2"
 
@@ -78,10 +76,7 @@ func AppendRanges(b []byte, ranges []Range) []byte {
 func (p *Set) readLog(at Place) ([]byte, error) {
 	buf := make([]byte, len(at.head)+int(at.Length))
 	n := copy(buf, at.head)
-	if err := p.readAt(at.Pack, buf[n:], int64(at.offset)); err != nil {
-		if errors.Is(err, io.EOF) {
-			return nil, p.cut(at)
-		}
+	if err := p.readAt(at, buf[n:]); err != nil {
 		return nil, err
 	}
 	if xxhash.Sum64(buf[n:]) != at.sum {

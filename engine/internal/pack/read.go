@@ -23,10 +23,7 @@ func (p *Set) Read(topic, base uint64, at Place) ([]byte, error) {
 	if p.queue.read(at, buf) {
 		return buf[packHead:], nil
 	}
-	if err := p.readAt(at.Pack, buf, int64(at.offset)); err != nil {
-		if errors.Is(err, io.EOF) {
-			return nil, p.cut(at)
-		}
+	if err := p.readAt(at, buf); err != nil {
 		return nil, err
 	}
 	if xxhash.Sum64(buf[8:]) != binary.LittleEndian.Uint64(buf) || binary.LittleEndian.Uint64(buf[8:]) != topic ||
@@ -36,16 +33,22 @@ func (p *Set) Read(topic, base uint64, at Place) ([]byte, error) {
 	return buf[packHead:], nil
 }
 
-func (p *Set) cut(at Place) error {
-	return p.o.Corrupt(p.Path(at.Pack), fmt.Sprintf("ends within the block at byte %d", at.offset))
-}
-
 func (p *Set) damaged(at Place) error {
 	return p.o.Corrupt(p.Path(at.Pack), fmt.Sprintf("the block at byte %d is damaged", at.offset))
 }
 
-func (p *Set) readAt(number uint64, buf []byte, off int64) error {
-	return p.use(number, func(f vfs.File) error { return readFull(f, buf, off) })
+// readAt fills buf from a payload file, starting at a location.
+func (p *Set) readAt(at Place, buf []byte) error {
+	return p.use(at.Pack, func(f vfs.File) error {
+		switch n, err := f.ReadAt(buf, int64(at.offset)); {
+		case n == len(buf):
+			return nil
+		case err == nil || errors.Is(err, io.EOF):
+			return p.o.Corrupt(p.Path(at.Pack), fmt.Sprintf("ends within the block at byte %d", at.offset))
+		default:
+			return fmt.Errorf("engine: reading a pack: %w", err)
+		}
+	})
 }
 
 // use calls do with a pack's file, opening it for reading if necessary.
@@ -79,17 +82,6 @@ func (p *Set) use(number uint64, do func(f vfs.File) error) error {
 		p.open[number] = f
 	}
 	return do(f)
-}
-
-func readFull(f vfs.File, buf []byte, off int64) error {
-	n, err := f.ReadAt(buf, off)
-	if n == len(buf) {
-		return nil
-	}
-	if err == nil {
-		err = io.EOF
-	}
-	return fmt.Errorf("engine: reading a pack: %w", err)
 }
 
 // Unwritten reports whether a payload is still in memory only.

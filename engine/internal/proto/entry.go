@@ -110,31 +110,19 @@ type EntryItem struct {
 // NextItem reads a log entry's next command into the item; ok is false at the end of the entry. Pass the same item to each call, because it
 // carries the current client session from one command to the next.
 func NextItem(r *Reader, it *EntryItem) (ok bool, err error) {
-	it.Opened = false
-	for len(r.Rest) > 0 {
+	for it.Opened = false; len(r.Rest) > 0; {
 		switch r.Byte() {
 		case tagIntake:
-			it.Intake = IntakeID(r.Uint64())
-			it.Lowest = r.Uvarint()
-			it.Opened = true
-			if r.Failed {
-				return false, ErrMalformed
-			}
+			it.Intake, it.Lowest, it.Opened = IntakeID(r.Uint64()), r.Uvarint(), true
 		case tagCommand:
-			it.Number = r.Uvarint()
-			it.Command = r.Bytes()
-			if r.Failed {
-				return false, ErrMalformed
+			if it.Number, it.Command = r.Uvarint(), r.Bytes(); !r.Failed {
+				return true, nil
 			}
-			return true, nil
 		default:
-			return false, ErrMalformed
+			r.Fail()
 		}
 	}
-	if r.Failed {
-		return false, ErrMalformed
-	}
-	return false, nil
+	return false, r.Err()
 }
 
 // EntryInfo is the head of an entry, for tools that print a log.

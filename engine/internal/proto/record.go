@@ -108,23 +108,10 @@ type Record struct {
 	Body        []byte
 }
 
-// recordHead reads the flags and retention of the next record in r, and advances r past the record. rest holds the record's bytes
-// after the retention.
-func recordHead(r *Reader) (flags byte, retention uint64, rest Reader) {
-	rest = r.nested()
-	flags = rest.Byte()
-	retention = rest.UpTo(retentionLimit)
-	if rest.Failed || flags&^recordKnownFlags != 0 {
-		r.Fail()
-	}
-	return flags, retention, rest
-}
-
 // ParseRecord parses the next record in r. Headers are validated but left encoded.
 func ParseRecord(r *Reader, rec *Record) {
-	*rec = Record{}
-	var in Reader
-	rec.Flags, rec.Retention, in = recordHead(r)
+	in := r.nested()
+	*rec = Record{Flags: in.Byte(), Retention: in.UpTo(retentionLimit)}
 	if rec.Flags&RecordDelay != 0 {
 		rec.Delay = in.UpTo(retentionLimit)
 	}
@@ -143,7 +130,7 @@ func ParseRecord(r *Reader, rec *Record) {
 			in.Bytes()
 		}
 	}
-	if in.Failed || rec.Flags&(RecordFields|RecordLarge) == RecordFields && !checkFields(in.Rest) {
+	if in.Failed || rec.Flags&^recordKnownFlags != 0 || rec.Flags&(RecordFields|RecordLarge) == RecordFields && !checkFields(in.Rest) {
 		r.Fail()
 		return
 	}

@@ -217,38 +217,27 @@ func textPiece(s []byte) []byte {
 	return s[:n]
 }
 
+// JSON escapes each of escapedBytes as a backslash and the character at the same index of escapeLetters.
+const escapedBytes, escapeLetters = "\"\\\b\f\n\r\t", `"\bfnrt`
+
 // appendEscaped appends s with JSON string escapes, as encoding/json would.
 func appendEscaped(b, s []byte) []byte {
 	const hex = "0123456789abcdef"
 	from := 0
 	for i, c := range s {
-		var short byte
 		switch {
-		case c == '"' || c == '\\':
-			short = c
-		case c == '\b':
-			short = 'b'
-		case c == '\f':
-			short = 'f'
-		case c == '\n':
-			short = 'n'
-		case c == '\r':
-			short = 'r'
-		case c == '\t':
-			short = 't'
-		case c < ' ':
-			b = append(append(b, s[from:i]...), '\\', 'u', '0', '0', hex[c>>4], hex[c&15])
+		case c == '"' || c == '\\' || c < ' ':
+			b = append(b, s[from:i]...)
+			if k := strings.IndexByte(escapedBytes, c); k >= 0 {
+				b = append(b, '\\', escapeLetters[k])
+			} else {
+				b = append(b, '\\', 'u', '0', '0', hex[c>>4], hex[c&15])
+			}
 			from = i + 1
-			continue
 		case c == 0xe2 && i+2 < len(s) && s[i+1] == 0x80 && s[i+2]&^1 == 0xa8: // line and paragraph separator
 			b = append(append(b, s[from:i]...), '\\', 'u', '2', '0', '2', hex[s[i+2]&15])
 			from = i + 3
-			continue
-		default:
-			continue
 		}
-		b = append(append(b, s[from:i]...), '\\', short)
-		from = i + 1
 	}
 	return append(b, s[from:]...)
 }
@@ -324,33 +313,18 @@ func (r *fieldsReader) quoted() []byte {
 		}
 		c := r.b[r.at+1]
 		r.at += 2
-		switch c {
-		case '"', '\\':
-		case 'b':
-			c = '\b'
-		case 'f':
-			c = '\f'
-		case 'n':
-			c = '\n'
-		case 'r':
-			c = '\r'
-		case 't':
-			c = '\t'
-		case 'u':
-			if r.at+4 > len(r.b) {
-				r.bad = true
-				return nil
-			}
+		switch k := strings.IndexByte(escapeLetters, c); {
+		case k >= 0:
+			r.b[to] = escapedBytes[k]
+			to++
+		case c == 'u' && r.at+4 <= len(r.b):
 			code, err := strconv.ParseUint(string(r.b[r.at:r.at+4]), 16, 16)
 			r.bad = err != nil
 			r.at += 4
 			to += utf8.EncodeRune(r.b[to:r.at], rune(code))
-			continue
 		default:
 			r.bad = true
 		}
-		r.b[to] = c
-		to++
 	}
 	r.bad = true
 	return nil

@@ -78,7 +78,7 @@ func TestBufferAgainstMap(t *testing.T) {
 			}
 			delta = AppendRow(delta, key, []byte(model[key]))
 		}
-		staged := NewStaged()
+		staged := new(Staged)
 		for piece := range slices.Chunk(delta, 1+rng.IntN(300)) {
 			staged.Add(piece)
 		}
@@ -131,7 +131,7 @@ func TestBufferAgainstMap(t *testing.T) {
 func TestMalformedDeltaIsIncomplete(t *testing.T) {
 	row := func(delta []byte, key string) []byte { return AppendRow(delta, key, []byte("v")) }
 	for name, delta := range map[string][]byte{"descending": row(row(nil, "b"), "a"), "repeated": row(row(nil, "a"), "a"), "cut": row(nil, "a")[:3]} {
-		staged := NewStaged()
+		staged := new(Staged)
 		for piece := range slices.Chunk(delta, 1) {
 			staged.Add(piece)
 		}

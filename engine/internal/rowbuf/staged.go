@@ -40,9 +40,6 @@ func (b *block) row(i int) (key, value []byte) {
 // stagedRowOverhead covers a row's element of block.starts, and what a Pebble batch adds to its encoding.
 const stagedRowOverhead = 8
 
-// NewStaged returns an empty Staged, to which Add appends a transaction's changed rows.
-func NewStaged() *Staged { return &Staged{} }
-
 // Add indexes the rows in the next uploaded piece of the transaction's changes.
 func (s *Staged) Add(piece []byte) {
 	b := block{data: codec.Append(s.partial, piece)}

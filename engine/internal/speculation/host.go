@@ -2,6 +2,7 @@ package speculation
 
 import (
 	"math"
+	"slices"
 	"sync/atomic"
 
 	"tercet.dev/tercet/engine/internal/proto"
@@ -61,14 +62,8 @@ func (h *Host) Invalidate(fx *proto.Effects) {
 	if s.stale = s.stale || fx == nil || fx.Flushed != 0 || s.streamState.outdated(); s.stale {
 		return
 	}
-	for _, names := range [...][]string{fx.Keys, fx.Appended} {
-		for _, name := range names {
-			if _, read := s.keys[name]; read {
-				s.stale = true
-				return
-			}
-		}
-	}
+	read := func(name string) bool { _, ok := s.keys[name]; return ok }
+	s.stale = slices.ContainsFunc(fx.Keys, read) || slices.ContainsFunc(fx.Appended, read)
 }
 
 // AwaitEarlier waits for the open transaction if it began before cluster time at, and reports whether it did.

@@ -104,9 +104,7 @@ func applyNack(sh *shard.Shard, c *proto.StreamNack, res *proto.Result) error {
 		releasePending(sh.Store, g, off, l, count)
 	}
 	sh.DirtyBytes.Add(48 * res.Count)
-	if g.HasWaiters {
-		sh.Groups.RecheckWaiters(g)
-	}
+	recheckWaiters(sh.Groups, g)
 	return nil
 }
 

@@ -7,14 +7,14 @@ import (
 )
 
 // applyAdd applies one or more XADDs to one key. The records are at the end of the command and are stored unchanged.
-func applyAdd(sh *shard.Shard, in *proto.Reader, end uint32, res *proto.Result) error {
+func applyAdd(sh *shard.Shard, in proto.Reader, end uint32, res *proto.Result) error {
 	var v proto.AddView
-	v.Parse(in)
+	v.Parse(&in)
 	sh.Publisher.BeginPublish()
 	var rec proto.Record
 	for n := 0; n == 0 || len(in.Rest) > 0; n++ {
 		start := end - uint32(len(in.Rest))
-		v.Record(in, n, &rec)
+		v.Record(&in, n, &rec)
 		if in.Failed {
 			break
 		}

@@ -52,22 +52,25 @@ func claim(gs *group.Set, g *group.Group, k *group.Consumer, off uint64, l *grou
 	return nil
 }
 
-func applyClaim(sh *shard.Shard, c *proto.StreamClaim, res *proto.Result) error {
-	g, code := groupForUpdate(sh, c.Key, c.Group)
+// beginClaim returns the group and consumer of an XCLAIM or XAUTOCLAIM, or the code that rejects the command.
+func beginClaim(sh *shard.Shard, key, name, consumer string) (*group.Group, *group.Consumer, errs.Code) {
+	g, code := groupForUpdate(sh, key, name)
 	if g == nil {
-		res.Code = code
+		return nil, nil, code
+	}
+	if _, usedUp := sh.ReplyBudget(); usedUp {
+		return nil, nil, errs.ReplyTooLarge
+	}
+	k, code := consumerFor(sh.Groups, g, consumer)
+	return g, k, code
+}
+
+func applyClaim(sh *shard.Shard, c *proto.StreamClaim, res *proto.Result) error {
+	g, k, code := beginClaim(sh, c.Key, c.Group, c.Consumer)
+	if res.Code = code; code != errs.OK {
 		return nil
 	}
-	room, usedUp := sh.ReplyBudget()
-	if usedUp {
-		res.Code = errs.ReplyTooLarge
-		return nil
-	}
-	k, code := consumerFor(sh.Groups, g, c.Consumer)
-	if code != errs.OK {
-		res.Code = code
-		return nil
-	}
+	room, _ := sh.ReplyBudget()
 	t, now, at := g.Topic, sh.Stamp.Cluster, sh.CommandTime()
 	granted := at.Cluster
 	if c.Idle >= 0 {
@@ -125,28 +128,16 @@ func applyClaim(sh *shard.Shard, c *proto.StreamClaim, res *proto.Result) error 
 			return err
 		}
 	}
-	if g.HasWaiters {
-		sh.Groups.RecheckWaiters(g)
-	}
+	recheckWaiters(sh.Groups, g)
 	return nil
 }
 
 func applyAutoClaim(sh *shard.Shard, c *proto.StreamAutoClaim, res *proto.Result) error {
-	g, code := groupForUpdate(sh, c.Key, c.Group)
-	if g == nil {
-		res.Code = code
+	g, k, code := beginClaim(sh, c.Key, c.Group, c.Consumer)
+	if res.Code = code; code != errs.OK {
 		return nil
 	}
-	room, usedUp := sh.ReplyBudget()
-	if usedUp {
-		res.Code = errs.ReplyTooLarge
-		return nil
-	}
-	k, code := consumerFor(sh.Groups, g, c.Consumer)
-	if code != errs.OK {
-		res.Code = code
-		return nil
-	}
+	room, _ := sh.ReplyBudget()
 	t, now, at := g.Topic, sh.Stamp.Cluster, sh.CommandTime().Cluster
 	count, scan := proto.AutoClaimBounds(c)
 	out := &proto.StreamResult{}
@@ -195,8 +186,6 @@ func applyAutoClaim(sh *shard.Shard, c *proto.StreamAutoClaim, res *proto.Result
 			return err
 		}
 	}
-	if g.HasWaiters {
-		sh.Groups.RecheckWaiters(g)
-	}
+	recheckWaiters(sh.Groups, g)
 	return nil
 }

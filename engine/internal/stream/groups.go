@@ -62,9 +62,7 @@ func applyGroup(sh *shard.Shard, c *proto.StreamGroup, res *proto.Result) error 
 		}
 		g.EntriesRead = max(c.EntriesRead, -1)
 		sh.Topics.MarkChanged(t)
-		if g.HasWaiters {
-			sh.Groups.RecheckWaiters(g)
-		}
+		recheckWaiters(sh.Groups, g)
 		sh.Topics.ScheduleDrop(t)
 		return sh.Groups.SetPosition(g, id, c.Op == proto.GroupCreate)
 	case proto.GroupDestroy:
@@ -93,11 +91,16 @@ func applyGroup(sh *shard.Shard, c *proto.StreamGroup, res *proto.Result) error 
 		res.Count = int64(n)
 		g.DeleteConsumer(k)
 		sh.DirtyBytes.Add(int64(24 * n))
-		if g.HasWaiters {
-			sh.Groups.RecheckWaiters(g)
-		}
+		recheckWaiters(sh.Groups, g)
 	}
 	return nil
+}
+
+// recheckWaiters schedules a check of the group's long polls, if it has any, after a command has changed the group.
+func recheckWaiters(gs *group.Set, g *group.Group) {
+	if g.HasWaiters {
+		gs.RecheckWaiters(g)
+	}
 }
 
 // consumerFor returns the consumer for a read or claim, creating it if needed, or an error code.

@@ -1,6 +1,7 @@
 package stream
 
 import (
+	"cmp"
 	"math"
 	"slices"
 
@@ -62,10 +63,7 @@ func applyReadGroup(sh *shard.Shard, c *proto.StreamReadGroup, res *proto.Result
 		room.Left = size
 		defer func() { room.Left += aside }()
 	}
-	total := c.Total
-	if total == 0 {
-		total = math.MaxUint64
-	}
+	total := cmp.Or(c.Total, math.MaxUint64)
 	out := &proto.StreamResult{}
 	full, cut := false, false
 	for i := range c.Streams {
@@ -73,10 +71,7 @@ func applyReadGroup(sh *shard.Shard, c *proto.StreamReadGroup, res *proto.Result
 		sh.Groups.Fold(g)
 		sh.Groups.Audit(g).CatchUp()
 		read := proto.StreamRead{Key: p.Key, From: p.ID}
-		count := total
-		if c.Count > 0 {
-			count = min(count, c.Count)
-		}
+		count := min(total, cmp.Or(c.Count, total))
 		var err error
 		fresh := p.New || p.ID == proto.StreamIDMax
 		if fresh {
@@ -99,9 +94,7 @@ func applyReadGroup(sh *shard.Shard, c *proto.StreamReadGroup, res *proto.Result
 			out.Reads = append(out.Reads, read)
 		}
 		total -= uint64(len(read.Entries))
-		if g.HasWaiters {
-			sh.Groups.RecheckWaiters(g)
-		}
+		recheckWaiters(sh.Groups, g)
 	}
 	if len(out.Reads) > 0 {
 		res.Stream = out

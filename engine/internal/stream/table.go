@@ -18,10 +18,8 @@ type Command struct {
 // Commands lists the stream commands. The same function runs a command by itself, in a transaction and in a script.
 var Commands = map[proto.Kind]Command{
 	proto.CmdStreamAdd: { // not decoded, so that its records go from the entry to the block without a copy
-		Apply: func(sh *shard.Shard, r proto.Reader, end uint32, res *proto.Result) error {
-			return applyAdd(sh, &r, end, res)
-		},
-		Use: func(c proto.Command) Use { return useOfAdd(c.(*proto.StreamAdd)) },
+		Apply: applyAdd,
+		Use:   func(c proto.Command) Use { return useOfAdd(c.(*proto.StreamAdd)) },
 	},
 	proto.CmdStreamDelete:    command(applyDelete, func(c *proto.StreamDelete) Use { return ofRemoval(c.Key, c.Refs) }),
 	proto.CmdStreamTrim:      command(applyTrim, func(c *proto.StreamTrim) Use { return ofRemoval(c.Key, c.Trim.Refs) }),

@@ -65,9 +65,7 @@ func trim(gs *group.Set, t *topic.Topic, c *proto.Trim) (uint64, error) {
 	}
 	gs.DeletedFrom(t)
 	dropTrimmedIfFull(gs, t)
-	t.Changed, t.Dirty = gs.Index, true
-	gs.NoteKey(t.Name)
-	gs.DirtyBytes.Add(64)
+	gs.Topics.MarkChanged(t)
 	return n, nil
 }
 
@@ -128,9 +126,7 @@ func dropRefs(gs *group.Set, t *topic.Topic, to uint64) {
 		g := group.Of(t).ByInc[inc]
 		gs.Fold(g)
 		gs.DirtyBytes.Add(int64(24 * g.RemoveAll(group.Removal{To: to, Stored: true, Lost: proto.LostRemoved})))
-		if g.HasWaiters {
-			gs.RecheckWaiters(g)
-		}
+		recheckWaiters(gs, g)
 	}
 }
 
@@ -153,9 +149,7 @@ func dropTrimmedIfFull(gs *group.Set, t *topic.Topic) {
 			return pending && (kind == group.KindWaiting || kind == group.KindLeased && consumer != 0) || parkedFull && kind == group.KindParked
 		}})
 		gs.DirtyBytes.Add(int64(24 * n))
-		if g.HasWaiters {
-			gs.RecheckWaiters(g)
-		}
+		recheckWaiters(gs, g)
 	}
 }
 
@@ -223,9 +217,7 @@ func deleteEntry(gs *group.Set, t *topic.Topic, id proto.StreamID, refs proto.Re
 		// Remove a dead letter's reference whatever the policy: without its message it could be neither listed nor redriven.
 		if l := g.Find(off); l != nil && (refs == proto.DelRef || gs.Level >= feature.Level2 && l.State == group.Parked) {
 			g.RemoveAsLost(off, l, proto.LostRemoved)
-			if g.HasWaiters {
-				gs.RecheckWaiters(g)
-			}
+			recheckWaiters(gs, g)
 		}
 	}
 	gs.DeletedFrom(t)
@@ -241,9 +233,7 @@ func dropRefsTo(gs *group.Set, t *topic.Topic, id proto.StreamID) {
 			g.RaiseVersion()
 			g.DropRemoved(off, l)
 			gs.DirtyBytes.Add(24)
-			if g.HasWaiters {
-				gs.RecheckWaiters(g)
-			}
+			recheckWaiters(gs, g)
 		}
 	}
 }

@@ -34,7 +34,7 @@ func (us *Set) LoadStagedRows(upload uint64) error {
 	if u == nil {
 		return nil
 	}
-	us.Staged = StagedRows{upload, rowbuf.NewStaged()}
+	us.Staged = StagedRows{upload, new(rowbuf.Staged)}
 	for number := range u.Parts {
 		part, err := us.readPart(0, upload, number, false)
 		if err != nil {
