@@ -103,7 +103,7 @@ func (e *Engine) Reopen() error {
 		return err
 	}
 	e.shard.Installed = nil
-	return e.shard.RemoveGenerations(gen)
+	return e.shard.RemoveLeftovers(gen, false)
 }
 
 // Open opens the engine's store in Options.Dir, creating it on first start, and loads its checkpoint.

@@ -43,14 +43,16 @@ func init() {
 		proto.CmdLevel:   proto.Decoded(applyLevel),
 
 		proto.CmdDocument:    proto.Decoded(infallible(func(sh *shard.Shard, c *proto.Document, res *proto.Result) { sh.Documents.Apply(c, res) })),
-		proto.CmdTopicSet:    parsing(infallible(queue.SetTopic)),
-		proto.CmdTopicDelete: parsing(infallible(queue.DeleteTopic)),
-		proto.CmdPurge:       parsing(infallible(queue.Purge)),
-		proto.CmdGroupSet:    parsing(queue.SetGroup),
-		proto.CmdGroupDelete: parsing(infallible(queue.DeleteGroup)),
-		proto.CmdParked:      parsing(queue.ChangeDeadLetters),
-		proto.CmdDelayed:     proto.Decoded(func(sh *shard.Shard, c *proto.Delayed, res *proto.Result) error { return sh.Delays.Change(c, res) }),
-		proto.CmdUploadOpen:  parsing(queue.OpenUpload),
+		proto.CmdTopicSet:    proto.Decoded(infallible(queue.SetTopic)),
+		proto.CmdTopicDelete: proto.Decoded(infallible(queue.DeleteTopic)),
+		proto.CmdPurge:       proto.Decoded(infallible(queue.Purge)),
+		proto.CmdGroupSet:    proto.Decoded(queue.SetGroup),
+		proto.CmdGroupDelete: proto.Decoded(infallible(queue.DeleteGroup)),
+		proto.CmdParked: func(sh *shard.Shard, r proto.Reader, _ uint32, res *proto.Result) error {
+			return queue.ChangeDeadLetters(sh, &r, res)
+		},
+		proto.CmdDelayed:    proto.Decoded(func(sh *shard.Shard, c *proto.Delayed, res *proto.Result) error { return sh.Delays.Change(c, res) }),
+		proto.CmdUploadOpen: proto.Decoded(queue.OpenUpload),
 		proto.CmdUploadPart: func(sh *shard.Shard, r proto.Reader, end uint32, res *proto.Result) error {
 			sh.Uploads.AddPart(&r, end, res)
 			return nil
@@ -58,7 +60,7 @@ func init() {
 		proto.CmdUploadCommit: func(sh *shard.Shard, r proto.Reader, end uint32, res *proto.Result) error {
 			return queue.CommitUpload(sh, &r, end, res)
 		},
-		proto.CmdUploadAbort:   parsing(infallible(queue.AbortUpload)),
+		proto.CmdUploadAbort:   proto.Decoded(infallible(queue.AbortUpload)),
 		proto.CmdGroupOverride: proto.Decoded(queue.OverrideGroup),
 		proto.CmdLose:          proto.Decoded(queue.Lose),
 		proto.CmdHold:          applyHold,
@@ -96,11 +98,6 @@ func Command(sh *shard.Shard, cmd []byte, at uint32, res *proto.Result) error {
 		return err
 	}
 	return Appliers[kind](sh, r, at+uint32(len(cmd)), res)
-}
-
-// parsing adapts a handler that decodes its own command body to the applier signature.
-func parsing(apply func(*shard.Shard, *proto.Reader, *proto.Result) error) applier {
-	return func(sh *shard.Shard, r proto.Reader, _ uint32, res *proto.Result) error { return apply(sh, &r, res) }
 }
 
 // infallible converts a command handler that returns no fatal error into an applier.

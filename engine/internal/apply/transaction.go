@@ -34,8 +34,7 @@ func applyTransaction(sh *shard.Shard, r proto.Reader, end uint32, res *proto.Re
 		}
 	case *proto.StageOpen:
 		sh.Uploads.AbortUpload(sh.Uploads.Staged.Upload)
-		open := proto.NewReader((&proto.UploadOpen{}).AppendTo(nil)[2:])
-		if err := queue.OpenUpload(sh, &open, res); err != nil || res.Code != errs.OK {
+		if err := queue.OpenUpload(sh, &proto.UploadOpen{}, res); err != nil || res.Code != errs.OK {
 			return err
 		}
 		sh.Uploads.Staged = upload.StagedRows{Upload: res.Upload, Delta: new(rowbuf.Staged)}

@@ -4,7 +4,6 @@ import (
 	"encoding/binary"
 	"sort"
 
-	"tercet.dev/tercet/engine/internal/order"
 	"tercet.dev/tercet/engine/internal/pack"
 	"tercet.dev/tercet/engine/internal/proto"
 	"tercet.dev/tercet/engine/internal/store"
@@ -86,10 +85,7 @@ func (b *Block) Expiry(i uint32) int64 {
 	if b.Refs != nil {
 		return b.Ref(i).Expiry()
 	}
-	if r := b.retentionOf(i); r != 0 {
-		return b.Cluster + int64(r)*1000
-	}
-	return order.Never
+	return ExpiryAfter(b.Cluster, b.retentionOf(i))
 }
 
 // WallExpiry returns the i-th message's expiry in wall time, as reported to clients, or 0 if it never expires.

@@ -23,20 +23,31 @@ type RefRun struct {
 	From          uint32
 }
 
-// Expiry returns the cluster time at which the run's messages expire, or order.Never.
-func (r *RefRun) Expiry() int64 {
-	if r.Retention == 0 {
+// ExpiryAfter returns the cluster time at which a message published at that time expires, or order.Never. retention is in seconds.
+func ExpiryAfter(published int64, retention uint32) int64 {
+	if retention == 0 {
 		return order.Never
 	}
-	return r.Cluster + int64(r.Retention)*1000
+	return published + int64(retention)*1000
 }
 
-// AddBytes adds n to Bytes, saturating.
-func (r *RefRun) AddBytes(n uint32) { r.Bytes += min(n, math.MaxUint32-r.Bytes) }
+// Expiry returns the cluster time at which the run's messages expire, or order.Never.
+func (r *RefRun) Expiry() int64 { return ExpiryAfter(r.Cluster, r.Retention) }
 
-// Follows reports whether o directly continues the run r.
-func (r *RefRun) Follows(o *RefRun) bool {
+// followedBy reports whether o directly continues the run r.
+func (r *RefRun) followedBy(o *RefRun) bool {
 	return r.Index == o.Index && r.Pos+r.Count == o.Pos && r.Retention == o.Retention && r.Due == o.Due && r.Dep == o.Dep && r.Key == o.Key
+}
+
+// AddRun appends r to runs. If r directly continues the last run, it extends that instead.
+func AddRun(runs []RefRun, r RefRun) []RefRun {
+	if len(runs) == 0 || !runs[len(runs)-1].followedBy(&r) {
+		return append(runs, r)
+	}
+	last := &runs[len(runs)-1]
+	last.Count += r.Count
+	last.Bytes += min(r.Bytes, math.MaxUint32-last.Bytes)
+	return runs
 }
 
 // AppendRuns encodes runs of delayed messages as the value of a store.RowDue or store.RowStagedIndex row.
@@ -81,12 +92,7 @@ func ParseRuns(kind byte, index uint64, row []byte) ([]RefRun, error) {
 // itself.
 func (b *Block) AddRefs(run RefRun) {
 	run.From = b.Count
-	if k := len(b.Refs) - 1; k >= 0 && b.Refs[k].Follows(&run) {
-		b.Refs[k].Count += run.Count
-		b.Refs[k].AddBytes(run.Bytes)
-	} else {
-		b.Refs = append(b.Refs, run)
-	}
+	b.Refs = AddRun(b.Refs, run)
 	b.Count += run.Count
 	b.Bytes += uint64(run.Bytes)
 	b.LastExpiry = max(b.LastExpiry, run.Expiry())

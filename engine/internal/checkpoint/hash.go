@@ -181,7 +181,7 @@ func delayedRows(dq *delay.Set, visit func(key, value []byte) error, now int64) 
 // logicalPayload returns a block's payload without the records of expired or removed messages, which some replicas may already have
 // dropped.
 func logicalPayload(st *store.Store, t *topic.Topic, b *block.Block) ([]byte, error) {
-	alive, dead := t.AliveIn(b, st.Stamp.Cluster, true)
+	alive, dead := t.AliveIn(b, st.Stamp.Cluster)
 	if alive == 0 {
 		return nil, nil
 	}

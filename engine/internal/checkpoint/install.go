@@ -34,7 +34,7 @@ func BeginInstall(sh *shard.Shard) (*Install, error) {
 	if sh.Installed != nil {
 		return nil, errors.New("engine: an installed snapshot has not been opened yet")
 	}
-	if err := sh.RemoveGenerations(sh.Gen); err != nil {
+	if err := sh.RemoveLeftovers(sh.Gen, false); err != nil {
 		return nil, err
 	}
 	in := &Install{sh: sh, gen: sh.Gen + 1}

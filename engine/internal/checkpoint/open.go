@@ -28,7 +28,7 @@ func OpenStore(sh *shard.Shard) error {
 			return err
 		}
 	}
-	if err := sh.RemoveLeftovers(gen); err != nil {
+	if err := sh.RemoveLeftovers(gen, true); err != nil {
 		return err
 	}
 	if err := OpenGeneration(sh, gen); err != nil {
@@ -45,30 +45,22 @@ func createFirst(sh *shard.Shard) (uint64, error) {
 	if err != nil {
 		return 0, fmt.Errorf("engine: listing %s: %w", sh.Config.Dir, err)
 	}
+	missing := func(though string) error {
+		return &store.CorruptError{File: fs.PathJoin(sh.Config.Dir, store.CurrentFile), Detail: "missing, though " + though, Remedy: store.RemedyReplace}
+	}
 	for _, name := range names {
-		if _, ok := store.GenerationNumber(name); !ok {
-			continue
+		if n, ok := store.GenerationNumber(name); ok && n != 1 {
+			return 0, missing(name + " exists")
 		}
-		if name != store.GenerationName(1) {
-			return 0, &store.CorruptError{File: fs.PathJoin(sh.Config.Dir, store.CurrentFile), Detail: "missing, though " + name + " exists", Remedy: store.RemedyReplace}
-		}
-		if err := OpenGeneration(sh, 1); err != nil {
-			return 0, err
-		}
-		held := sh.Durable.Load()
-		if err := CloseStore(sh.Keyspace); err != nil {
-			return 0, fmt.Errorf("engine: closing %s: %w", name, err)
-		}
-		if held != nil {
-			return 0, &store.CorruptError{File: fs.PathJoin(sh.Config.Dir, store.CurrentFile), Detail: "missing, though " + name + " holds a checkpoint", Remedy: store.RemedyReplace}
-		}
-		return 1, store.WriteCurrent(fs, sh.Config.Dir, 1)
 	}
 	if err := OpenGeneration(sh, 1); err != nil {
 		return 0, err
 	}
 	if err := CloseStore(sh.Keyspace); err != nil {
 		return 0, fmt.Errorf("engine: creating the store: %w", err)
+	}
+	if sh.Durable.Load() != nil {
+		return 0, missing(store.GenerationName(1) + " holds a checkpoint")
 	}
 	if err := store.SyncDir(fs, fs.PathJoin(sh.Config.Dir, store.GenerationName(1))); err != nil {
 		return 0, err

@@ -79,7 +79,6 @@ func Sweep(sh *shard.Shard, batch *pebble.Batch, s *store.State, removed map[uin
 			if err := sh.Topics.RemoveBlocks(batch, inc, old, f, removed[inc].Rewound); err != nil {
 				return nil, 0, err
 			}
-			sh.Put(batch, f.AppendRow(nil), store.RowFloor, inc)
 		}
 		for _, base := range byTopic[inc] {
 			if base < f.Offset {

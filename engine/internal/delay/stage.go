@@ -40,12 +40,7 @@ func (dq *Set) stagedRuns(t *topic.Topic) []block.RefRun {
 	for i := range t.Staged {
 		m := &t.Staged[i]
 		one := block.RefRun{Index: dq.Index, Pos: m.Pos, Count: 1, Cluster: dq.Stamp.Cluster, Wall: dq.Stamp.Wall, Due: m.Due, Retention: m.Retention, Bytes: m.Whole, Dep: m.Dep, Key: m.Key}
-		if k := len(runs) - 1; k >= 0 && runs[k].Follows(&one) {
-			runs[k].Count++
-			runs[k].AddBytes(one.Bytes)
-		} else {
-			runs = append(runs, one)
-		}
+		runs = block.AddRun(runs, one)
 	}
 	return runs
 }
@@ -204,7 +199,7 @@ func (dq *Set) settleChange(k MessageRef, c *Change) {
 		dq.RemovedChanges = append(dq.RemovedChanges, k)
 	}
 	if !passed {
-		dq.Settled.add(k, c.run.Due)
+		putByTopic(&dq.Settled, k, c.run.Due)
 	}
 }
 

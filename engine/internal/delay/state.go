@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"container/heap"
 	"encoding/binary"
+	"maps"
 	"math"
 	"slices"
 
@@ -94,6 +95,10 @@ type MessageRef struct {
 	Pos          uint32
 }
 
+func (a MessageRef) compare(b MessageRef) int {
+	return cmp.Or(cmp.Compare(a.Topic, b.Topic), cmp.Compare(a.Index, b.Index), cmp.Compare(a.Pos, b.Pos))
+}
+
 // Change records that a delayed message was rescheduled. The record lasts until the message becomes deliverable or is cancelled. Below
 // feature level 2 a cancellation has a record too, and every record lasts until the message's original due time has also passed.
 type Change struct {
@@ -111,7 +116,7 @@ type movedItem struct {
 }
 
 func (a movedItem) compare(b movedItem) int {
-	return cmp.Or(cmp.Compare(a.due, b.due), cmp.Compare(a.key.Topic, b.key.Topic), cmp.Compare(a.key.Index, b.key.Index), cmp.Compare(a.key.Pos, b.key.Pos))
+	return cmp.Or(cmp.Compare(a.due, b.due), a.key.compare(b.key))
 }
 
 func (a movedItem) before(b movedItem) bool { return a.compare(b) < 0 }
@@ -134,14 +139,19 @@ type delayChanges struct {
 func (s *delayChanges) find(k MessageRef) *Change { return s.of[k.Topic][k] }
 
 func (s *delayChanges) add(k MessageRef, c *Change) {
-	if s.of == nil {
-		s.of = make(map[uint64]map[MessageRef]*Change)
-	}
-	if s.of[k.Topic] == nil {
-		s.of[k.Topic] = make(map[MessageRef]*Change)
-	}
-	s.of[k.Topic][k] = c
+	putByTopic(&s.of, k, c)
 	s.N++
+}
+
+// putByTopic adds v to a map of maps by topic, and creates the maps that are missing.
+func putByTopic[M ~map[uint64]map[MessageRef]V, V any](m *M, k MessageRef, v V) {
+	if *m == nil {
+		*m = make(M)
+	}
+	if (*m)[k.Topic] == nil {
+		(*m)[k.Topic] = make(map[MessageRef]V)
+	}
+	(*m)[k.Topic][k] = v
 }
 
 func (s *delayChanges) remove(k MessageRef) {
@@ -155,29 +165,16 @@ func (s *delayChanges) remove(k MessageRef) {
 // keys returns the rescheduled or cancelled messages that have a record, sorted.
 func (s *delayChanges) keys() []MessageRef {
 	keys := make([]MessageRef, 0, s.N)
-	for _, topic := range order.SortedKeys(s.of) {
-		from := len(keys)
-		for k := range s.of[topic] {
-			keys = append(keys, k)
-		}
-		slices.SortFunc(keys[from:], func(a, b MessageRef) int { return cmp.Or(cmp.Compare(a.Index, b.Index), cmp.Compare(a.Pos, b.Pos)) })
+	for _, changes := range s.of {
+		keys = slices.AppendSeq(keys, maps.Keys(changes))
 	}
+	slices.SortFunc(keys, MessageRef.compare)
 	return keys
 }
 
 // settledDelays holds, by topic, the cancelled or rescheduled messages that must not become deliverable at their original due time. The
 // value is that time.
 type settledDelays map[uint64]map[MessageRef]int64
-
-func (s *settledDelays) add(k MessageRef, due int64) {
-	if *s == nil {
-		*s = make(settledDelays)
-	}
-	if (*s)[k.Topic] == nil {
-		(*s)[k.Topic] = make(map[MessageRef]int64)
-	}
-	(*s)[k.Topic][k] = due
-}
 
 func (s settledDelays) has(k MessageRef) bool {
 	_, ok := s[k.Topic][k]
@@ -191,22 +188,17 @@ func (s settledDelays) without(topic uint64, runs []block.RefRun) []block.RefRun
 	}
 	var left []block.RefRun
 	for _, r := range runs {
-		from := len(left)
+		var pieces []block.RefRun
 		for pos := r.Pos; pos < r.Pos+r.Count; pos++ {
-			one := r
-			one.Pos, one.Count, one.Bytes = pos, 1, r.Bytes/r.Count
-			switch k := len(left) - 1; {
-			case s.has(MessageRef{topic, r.Index, pos}):
-			case k >= from && left[k].Follows(&one):
-				left[k].Count++
-				left[k].AddBytes(one.Bytes)
-			default:
-				left = append(left, one)
+			if one := r; !s.has(MessageRef{topic, r.Index, pos}) {
+				one.Pos, one.Count, one.Bytes = pos, 1, r.Bytes/r.Count
+				pieces = block.AddRun(pieces, one)
 			}
 		}
-		if len(left) == from+1 && left[from].Count == r.Count {
-			left[from] = r // the run lost no message, so keep the original with its exact byte count
+		if len(pieces) == 1 && pieces[0].Count == r.Count {
+			pieces[0] = r // the run lost no message, so keep the original with its exact byte count
 		}
+		left = append(left, pieces...)
 	}
 	return left
 }

@@ -56,7 +56,7 @@ const (
 )
 
 func (s *streamGroup) append(b []byte) []byte {
-	b = append(b, proto.Bit(s.Valkey, groupValkey)|proto.Bit(s.Version > 0, groupVersioned))
+	b = append(b, proto.Flags(s.Valkey, s.Version > 0))
 	if s.Version > 0 {
 		b = binary.AppendUvarint(b, s.Version)
 	}

@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"hash/crc32"
 
+	"tercet.dev/tercet/engine/internal/block"
 	"tercet.dev/tercet/engine/internal/group"
 	"tercet.dev/tercet/engine/internal/order"
 	"tercet.dev/tercet/engine/internal/proto"
@@ -190,10 +191,7 @@ func copyParts(us *upload.Set, t *topic.Topic, c *proto.RecordCopy) error {
 		l.CRC = crc32.Update(l.CRC, proto.Castagnoli, data)
 		us.NewParts = append(us.NewParts, upload.Part{Topic: l.Topic, Upload: l.Upload, Number: n, Data: data})
 	}
-	expiry := int64(order.Never)
-	if c.Retention != 0 {
-		expiry = us.Stamp.Cluster + int64(c.Retention)*1000
-	}
+	expiry := block.ExpiryAfter(us.Stamp.Cluster, c.Retention)
 	us.NewLarge = append(us.NewLarge, upload.NewLarge{Topic: t.Inc, Large: *l, ID: proto.MessageID{Shard: us.Config.Shard, Index: us.Index, Pos: us.Pos, Kind: proto.KindPlain}, Expiry: expiry})
 	return nil
 }

@@ -39,11 +39,7 @@ func Name(n uint64) string { return fmt.Sprintf("%s%06d", packPrefix, n) }
 
 // Number is the inverse of Name.
 func Number(name string) (uint64, bool) {
-	digits, ok := strings.CutPrefix(name, packPrefix)
-	if !ok || len(digits) < 6 {
-		return 0, false
-	}
-	n, err := strconv.ParseUint(digits, 10, 64)
+	n, err := strconv.ParseUint(strings.TrimPrefix(name, packPrefix), 10, 64)
 	return n, err == nil && Name(n) == name
 }
 

@@ -84,9 +84,6 @@ func (c *TopicSet) layout(f coder) coder {
 	return f
 }
 
-// TopicSet reads the body of a TopicSet command.
-func (r *Reader) TopicSet() *TopicSet { return decodeLayout[TopicSet](r).(*TopicSet) }
-
 // SettingMask selects settings of a topic or group.
 type SettingMask = settings.Mask
 
@@ -222,9 +219,6 @@ func (c *GroupSet) layout(f coder) coder {
 	}
 	return f
 }
-
-// GroupSet reads the body of a GroupSet command.
-func (r *Reader) GroupSet() *GroupSet { return decodeLayout[GroupSet](r).(*GroupSet) }
 
 // GroupSettings are the settings of a consumer group.
 type GroupSettings = settings.Group

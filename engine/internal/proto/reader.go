@@ -27,11 +27,3 @@ func Flags(list ...bool) byte {
 	}
 	return b
 }
-
-// Bit returns flag if on is set, and otherwise 0.
-func Bit(on bool, flag byte) byte {
-	if on {
-		return flag
-	}
-	return 0
-}

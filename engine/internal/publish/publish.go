@@ -140,12 +140,10 @@ func (pb *Publisher) PublishAt(t *topic.Topic, at proto.StreamID, res *proto.Res
 				due := pb.Stamp.Cluster + int64(pb.options[i].delay)*1000
 				pb.Delays.Stage(t, topic.StagedMessage{Pos: pb.Pos, Start: h.start, Size: h.size, Whole: h.fullSize(), Due: due, Retention: h.Retention,
 					Dep: pb.Topics.DeploymentOf(pb.options[i].deployment), Key: h.key})
-			}
-			pb.Pos++
-			if p.Kinds[i] == proto.KindDelayed {
 				t.Published++
 				t.Bytes += pb.PublishedSize(h.size, h.fullSize())
 			}
+			pb.Pos++
 			continue
 		}
 		b.Add(pb.Pos, h.Retention, int(h.size), int(h.fullSize()))
@@ -231,14 +229,11 @@ func (pb *Publisher) applyTopicLimits(t *topic.Topic) (errs.Code, error) {
 		if s.MessageBytesMax > 0 && int64(h.body) > s.MessageBytesMax {
 			return errs.MessageTooLarge, nil
 		}
-		if len(pb.options) > 0 && pb.options[i].byDefault {
-			h.Retention = uint32(limits.RetentionDefault / time.Second)
-			if s.RetentionDefault > 0 {
-				h.Retention = uint32(min(int64(s.RetentionDefault/time.Second), math.MaxUint32))
-			}
-		}
-		if h.Retention == 0 && s.RetentionDefault > 0 { // XADD without a retention
+		switch byDefault := len(pb.options) > 0 && pb.options[i].byDefault; {
+		case s.RetentionDefault > 0 && (byDefault || h.Retention == 0): // an XADD without a retention gets the topic's default too
 			h.Retention = uint32(min(int64(s.RetentionDefault/time.Second), math.MaxUint32))
+		case byDefault:
+			h.Retention = uint32(limits.RetentionDefault / time.Second)
 		}
 		if longest > 0 && (h.Retention == 0 || h.Retention > longest) {
 			h.Retention = longest

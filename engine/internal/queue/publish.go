@@ -47,9 +47,9 @@ func Publish(sh *shard.Shard, r *proto.Reader, end uint32, res *proto.Result) er
 }
 
 // OpenUpload applies an UploadOpen command, which starts the upload of a large message.
-func OpenUpload(sh *shard.Shard, r *proto.Reader, res *proto.Result) error {
-	name, key, deployment := r.Bytes(), r.Bytes(), r.Bytes()
-	if r.Err() != nil || len(key) > limits.IdempotencyKeyBytesMax || len(deployment) > limits.NameBytesMax {
+func OpenUpload(sh *shard.Shard, c *proto.UploadOpen, res *proto.Result) error {
+	name, key, deployment := []byte(c.Topic), []byte(c.Key), []byte(c.Deployment)
+	if len(key) > limits.IdempotencyKeyBytesMax || len(deployment) > limits.NameBytesMax {
 		res.Code = errs.BadRequest
 		return nil
 	}
@@ -142,15 +142,8 @@ func CommitUpload(sh *shard.Shard, r *proto.Reader, end uint32, res *proto.Resul
 }
 
 // AbortUpload applies an UploadAbort command, which ends an upload and discards its parts.
-func AbortUpload(sh *shard.Shard, r *proto.Reader, res *proto.Result) {
-	id := r.Uvarint()
-	u := sh.Uploads.ByID[id]
-	switch {
-	case r.Err() != nil:
-		res.Code = errs.BadRequest
-	case u == nil:
+func AbortUpload(sh *shard.Shard, c *proto.UploadAbort, res *proto.Result) {
+	if !sh.Uploads.AbortUpload(c.Upload) {
 		res.Code = errs.UploadNotFound
-	default:
-		sh.Uploads.EndUpload(u, true)
 	}
 }

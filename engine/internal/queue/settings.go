@@ -14,8 +14,7 @@ import (
 )
 
 // SetTopic applies a TopicSet command, which creates a topic or changes its settings.
-func SetTopic(sh *shard.Shard, r *proto.Reader, res *proto.Result) {
-	c := r.TopicSet()
+func SetTopic(sh *shard.Shard, c *proto.TopicSet, res *proto.Result) {
 	t := sh.Topics.ByName[c.Topic]
 	s := c.Settings
 	if s != nil && (c.Only != 0 || c.Also != "") {
@@ -24,7 +23,7 @@ func SetTopic(sh *shard.Shard, r *proto.Reader, res *proto.Result) {
 		}
 		settings.Topics.Selected(c.Only, c.Also).Copy(s, c.Settings)
 	}
-	if r.Err() != nil || s != nil && (!settings.Topics.Accepts(sh.Level, c.Settings, c.Settings.Extra, c.Also) || !validRetention(s)) {
+	if s != nil && (!settings.Topics.Accepts(sh.Level, c.Settings, c.Settings.Extra, c.Also) || !validRetention(s)) {
 		res.Code = errs.BadRequest
 		return
 	}
@@ -56,52 +55,36 @@ func validRetention(s *proto.TopicSettings) bool {
 }
 
 // DeleteTopic applies a TopicDelete command, which removes a topic with its messages and groups.
-func DeleteTopic(sh *shard.Shard, r *proto.Reader, res *proto.Result) {
-	name := r.Text()
-	t := sh.Topics.ByName[name]
-	switch {
-	case r.Err() != nil:
-		res.Code = errs.BadRequest
-	case t == nil:
-		res.Code = errs.TopicNotFound
-	default:
+func DeleteTopic(sh *shard.Shard, c *proto.TopicDelete, res *proto.Result) {
+	if t := sh.Topics.ByName[c.Topic]; t != nil {
 		sh.DropTopic(t)
+	} else {
+		res.Code = errs.TopicNotFound
 	}
 }
 
 // Purge applies a Purge command, which removes a topic's messages and keeps its groups and settings.
-func Purge(sh *shard.Shard, r *proto.Reader, res *proto.Result) {
-	name := r.Text()
-	t := sh.Topics.ByName[name]
-	switch {
-	case r.Err() != nil:
-		res.Code = errs.BadRequest
-	case t == nil:
-		res.Code = errs.TopicNotFound
-	default:
+func Purge(sh *shard.Shard, c *proto.Purge, res *proto.Result) {
+	if t := sh.Topics.ByName[c.Topic]; t != nil {
 		sh.Purge(t)
+	} else {
+		res.Code = errs.TopicNotFound
 	}
 }
 
 // DeleteGroup applies a GroupDelete command.
-func DeleteGroup(sh *shard.Shard, r *proto.Reader, res *proto.Result) {
-	topic, name := r.Text(), r.Text()
-	if r.Err() != nil {
-		res.Code = errs.BadRequest
-		return
-	}
-	g, code := sh.Groups.Find(topic, name)
+func DeleteGroup(sh *shard.Shard, c *proto.GroupDelete, res *proto.Result) {
+	g, code := sh.Groups.Find(c.Topic, c.Group)
 	if res.Code = code; code == errs.OK {
 		sh.Groups.Drop(g)
 	}
 }
 
 // SetGroup applies a GroupSet command, which creates a group, moves its cursor or changes its settings. A seek keeps the dead letters.
-func SetGroup(sh *shard.Shard, r *proto.Reader, res *proto.Result) error {
-	c := r.GroupSet()
+func SetGroup(sh *shard.Shard, c *proto.GroupSet, res *proto.Result) error {
 	// Below feature level 3, also reject a mask that selects OnlyOrdered or a later setting, because older releases cannot decode those
 	// bits.
-	if r.Err() != nil || c.Settings != nil && (!group.ValidSettings(sh.Level, c.Settings, c.Also) || sh.Level < proto.KeyLevel && c.Only >= proto.OnlyOrdered) {
+	if c.Settings != nil && (!group.ValidSettings(sh.Level, c.Settings, c.Also) || sh.Level < proto.KeyLevel && c.Only >= proto.OnlyOrdered) {
 		res.Code = errs.BadRequest
 		return nil
 	}

@@ -2,6 +2,7 @@ package session
 
 import (
 	"encoding/binary"
+	"math/bits"
 	"slices"
 
 	"tercet.dev/tercet/engine/internal/proto"
@@ -26,7 +27,7 @@ type Session struct {
 
 // Outcome is a recorded result, without payloads.
 type Outcome struct {
-	kind outcomeKind
+	done bool // false in a slot without a result
 	code errs.Code
 	// acked is the number of receipts of a Settle in which all succeeded. That common result needs no other field.
 	acked     uint32
@@ -34,13 +35,6 @@ type Outcome struct {
 	count     int64
 	more      *outcomeMore
 }
-
-type outcomeKind uint8
-
-const (
-	outcomeNone outcomeKind = iota
-	outcomeDone
-)
 
 // outcomeMore holds the fields that most results do not need.
 type outcomeMore struct {
@@ -60,7 +54,7 @@ type grantRecord struct {
 }
 
 func (o *Outcome) set(r *proto.Result) {
-	*o = Outcome{kind: outcomeDone, code: r.Code, published: r.Published, count: r.Count}
+	*o = Outcome{done: true, code: r.Code, published: r.Published, count: r.Count}
 	plain := r.Intake == 0 && r.RetryAfter == 0 && r.Inflight == 0 && r.ExpiresAt == 0 && r.Original == (proto.MessageID{}) &&
 		r.Revision == 0 && r.Next == 0 && r.Upload == 0 && r.Stream == nil
 	if plain && len(r.Deliveries) == 0 && !slices.ContainsFunc(r.Codes, func(c errs.Code) bool { return c != errs.OK }) {
@@ -135,7 +129,7 @@ func (in *Session) Find(n uint64) *Outcome {
 	if n < in.Lowest || n >= in.High {
 		return nil
 	}
-	if o := in.slot(n); o.kind != outcomeNone {
+	if o := in.slot(n); o.done {
 		return o
 	}
 	return nil
@@ -146,20 +140,20 @@ func (in *Session) InWindow(n uint64) bool { return n-in.Lowest < limits.IntakeO
 
 // Record stores the result of command n, which must be within the window (see InWindow).
 func (in *Session) Record(n uint64, r *proto.Result) {
-	need := n - in.Lowest + 1
-	if need > uint64(len(in.slots)) {
-		size := max(uint64(len(in.slots)), 64)
-		for size < need {
-			size *= 2
-		}
+	in.extend(n + 1)
+	in.slot(n).set(r)
+}
+
+// extend raises High to at least high, and grows the ring buffer to cover all numbers below it.
+func (in *Session) extend(high uint64) {
+	if need := high - in.Lowest; need > uint64(len(in.slots)) {
 		old := *in
-		in.slots = make([]Outcome, size)
+		in.slots = make([]Outcome, max(64, 1<<bits.Len64(need-1)))
 		for k := old.Lowest; k < old.High; k++ {
 			*in.slot(k) = *old.slot(k)
 		}
 	}
-	in.slot(n).set(r)
-	in.High = max(in.High, n+1)
+	in.High = max(in.High, high)
 }
 
 const intakeRowVersion = 1
@@ -200,6 +194,7 @@ func Parse(id proto.IntakeID, row []byte) (*Session, error) {
 		return nil, proto.ErrMalformed
 	}
 	in.High = in.Lowest
+	in.extend(high)
 	n := in.Lowest
 	for len(r.Rest) > 0 {
 		n += r.Uvarint()
@@ -213,16 +208,5 @@ func Parse(id proto.IntakeID, row []byte) (*Session, error) {
 		}
 		in.Record(n, &res)
 	}
-	if r.Failed {
-		return nil, proto.ErrMalformed
-	}
-	// Grow the ring to cover all numbers below High, even those without a result.
-	if high > in.High {
-		if need := high - in.Lowest; need > uint64(len(in.slots)) {
-			in.Record(high-1, &proto.Result{})
-			*in.slot(high - 1) = Outcome{}
-		}
-		in.High = high
-	}
-	return in, nil
+	return in, r.Err()
 }

@@ -23,11 +23,7 @@ func GenerationName(n uint64) string { return fmt.Sprintf("%s%06d", GenerationPr
 
 // GenerationNumber is the inverse of GenerationName. It reports false for any other name.
 func GenerationNumber(name string) (uint64, bool) {
-	digits, ok := strings.CutPrefix(name, GenerationPrefix)
-	if !ok || len(digits) < 6 {
-		return 0, false
-	}
-	n, err := strconv.ParseUint(digits, 10, 64)
+	n, err := strconv.ParseUint(strings.TrimPrefix(name, GenerationPrefix), 10, 64)
 	return n, err == nil && GenerationName(n) == name
 }
 
@@ -62,16 +58,15 @@ func (st *Store) CheckDurable() error {
 	return nil
 }
 
-// RemoveLeftovers deletes the directories left by an interrupted snapshot install or export.
-func (st *Store) RemoveLeftovers(current uint64) error {
+// RemoveLeftovers deletes all store directories (generations) except number keep and, if exports is set, all exported checkpoints.
+func (st *Store) RemoveLeftovers(keep uint64, exports bool) error {
 	names, err := st.Config.FS.List(st.Config.Dir)
 	if err != nil {
 		return fmt.Errorf("engine: listing %s: %w", st.Config.Dir, err)
 	}
 	for _, name := range names {
-		n, isGen := GenerationNumber(name)
-		if isGen && n != current || strings.HasPrefix(name, exportPrefix) {
-			st.Config.Logger.Info("removing the remains of an interrupted snapshot install or export", "name", name)
+		if n, ok := GenerationNumber(name); ok && n != keep || exports && strings.HasPrefix(name, exportPrefix) {
+			st.Config.Logger.Info("removing a replaced store, or the remains of a snapshot install or export", "name", name)
 			if err := st.Config.FS.RemoveAll(st.Config.FS.PathJoin(st.Config.Dir, name)); err != nil {
 				return fmt.Errorf("engine: removing %s: %w", name, err)
 			}
@@ -123,20 +118,4 @@ func (st *Store) Exporting() bool {
 		_, err := st.Config.FS.Stat(dir)
 		return err == nil
 	})
-}
-
-// RemoveGenerations deletes all store directories (generations) except number keep.
-func (st *Store) RemoveGenerations(keep uint64) error {
-	names, err := st.Config.FS.List(st.Config.Dir)
-	if err != nil {
-		return fmt.Errorf("engine: listing %s: %w", st.Config.Dir, err)
-	}
-	for _, name := range names {
-		if n, ok := GenerationNumber(name); ok && n != keep {
-			if err := st.Config.FS.RemoveAll(st.Config.FS.PathJoin(st.Config.Dir, name)); err != nil {
-				return fmt.Errorf("engine: removing %s: %w", name, err)
-			}
-		}
-	}
-	return nil
 }

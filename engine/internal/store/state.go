@@ -2,6 +2,7 @@ package store
 
 import (
 	"bytes"
+	"cmp"
 	"encoding/binary"
 	"math"
 	"slices"
@@ -138,13 +139,7 @@ type DueKey struct {
 
 // Before reports whether k sorts before o, as their rows do.
 func (k DueKey) Before(o DueKey) bool {
-	switch {
-	case k.Due != o.Due:
-		return k.Due < o.Due
-	case k.Topic != o.Topic:
-		return k.Topic < o.Topic
-	}
-	return k.Index < o.Index
+	return cmp.Or(cmp.Compare(k.Due, o.Due), cmp.Compare(k.Topic, o.Topic), cmp.Compare(k.Index, o.Index)) < 0
 }
 
 // DueOf decodes the key of a row in the due-time index of delayed messages.

@@ -89,35 +89,32 @@ func (t *Topic) MarksIn(from, to uint64) uint64 {
 		return 0
 	}
 	n := uint64(0)
-	count := func(key uint64, c *markChunk) {
-		lo, hi := uint64(0), uint64(store.ChunkMask+1)
-		if key == from>>store.ChunkShift {
-			lo = from & store.ChunkMask
-		}
-		if key == to>>store.ChunkShift {
-			hi = to & store.ChunkMask
-		}
-		if lo == 0 && hi == store.ChunkMask+1 {
+	t.eachMarks(from>>store.ChunkShift, to>>store.ChunkShift+1, func(key uint64, c *markChunk) {
+		base := key << store.ChunkShift
+		if lo, hi := max(from, base)-base, min(to-base, store.ChunkMask+1); hi-lo > store.ChunkMask {
 			n += c.n
-		} else if hi > lo {
+		} else {
 			n += c.below(hi) - c.below(lo)
 		}
-	}
-	first, last := from>>store.ChunkShift, to>>store.ChunkShift
-	if last-first > uint64(len(t.Marks)) {
+	})
+	return n
+}
+
+// eachMarks visits the deletion bitmaps with keys in [from, to), in no particular order. visit may delete the one that it is given.
+func (t *Topic) eachMarks(from, to uint64, visit func(key uint64, c *markChunk)) {
+	if to-from > uint64(len(t.Marks)) {
 		for key, c := range t.Marks {
-			if key >= first && key <= last {
-				count(key, c)
+			if key >= from && key < to {
+				visit(key, c)
 			}
 		}
-		return n
+		return
 	}
-	for key := first; key <= last; key++ {
+	for key := from; key < to; key++ {
 		if c := t.Marks[key]; c != nil {
-			count(key, c)
+			visit(key, c)
 		}
 	}
-	return n
 }
 
 // Mark records the removal of a live entry.
@@ -163,20 +160,7 @@ func (t *Topic) RemoveBelow(off uint64) {
 	last := off >> store.ChunkShift
 	if t.Marked > 0 {
 		t.ownMarks(last)
-		if last-t.First>>store.ChunkShift > uint64(len(t.Marks)) {
-			for key, c := range t.Marks {
-				if key < last {
-					drop(key, c)
-				}
-			}
-			slices.Sort(t.goneMarks)
-		} else {
-			for key := t.First >> store.ChunkShift; key < last; key++ {
-				if c := t.Marks[key]; c != nil {
-					drop(key, c)
-				}
-			}
-		}
+		t.eachMarks(t.First>>store.ChunkShift, last, drop)
 		if c := t.Marks[last]; c != nil {
 			low := off & store.ChunkMask
 			n := c.below(low)
@@ -274,6 +258,7 @@ func (t *Topic) AllRemoved(b *block.Block) bool {
 
 // encodeMarks puts the changed deletion bitmaps of a topic into a checkpoint.
 func (ts *Set) encodeMarks(batch *pebble.Batch, t *Topic) {
+	slices.Sort(t.goneMarks) // equal histories write equal batches
 	for _, key := range t.goneMarks {
 		_ = batch.Delete(ts.Key(store.RowMarks, t.Inc, key), nil) // writes to an in-memory batch cannot fail
 	}

@@ -95,9 +95,10 @@ func (ts *Set) Save(batch *pebble.Batch) (purged bool, err error) {
 		}
 		if t.Cut.Offset > t.Floor.Offset {
 			ts.Packs.Loosen()
-			if err := ts.removeBelow(batch, t, t.Cut); err != nil {
+			if err := ts.RemoveBlocks(batch, inc, t.Floor, t.Cut, t.Rewound); err != nil {
 				return false, err
 			}
+			t.Floor = t.Cut
 		}
 	}
 	return purged, nil

@@ -42,18 +42,8 @@ func (ts *Set) removePurged(batch *pebble.Batch, t *Topic) (removed bool) {
 	return true
 }
 
-// removeBelow deletes the rows of a topic's blocks below f, after their messages were explicitly removed.
-func (ts *Set) removeBelow(batch *pebble.Batch, t *Topic, f Floor) error {
-	old := t.Floor
-	if err := ts.RemoveBlocks(batch, t.Inc, old, f, t.Rewound); err != nil {
-		return err
-	}
-	t.Floor = f
-	ts.Put(batch, f.AppendRow(nil), store.RowFloor, t.Inc)
-	return nil
-}
-
-// RemoveBlocks removes the rows of all blocks of a topic from position from up to position to.
+// RemoveBlocks removes the rows of all blocks of a topic from position from up to position to, and records that as
+// the start of its stored rows.
 func (ts *Set) RemoveBlocks(batch *pebble.Batch, inc uint64, from, to Floor, rewound bool) error {
 	switch {
 	case rewound:
@@ -66,6 +56,7 @@ func (ts *Set) RemoveBlocks(batch *pebble.Batch, inc uint64, from, to Floor, rew
 	}
 	_ = batch.DeleteRange(ts.Key(store.RowBlock, inc, from.Offset), ts.Key(store.RowBlock, inc, to.Offset), nil)
 	_ = batch.DeleteRange(ts.Key(store.RowByIndex, inc, from.Index), ts.Key(store.RowByIndex, inc, to.Index), nil)
+	ts.Put(batch, to.AppendRow(nil), store.RowFloor, inc)
 	return nil
 }
 
@@ -151,23 +142,20 @@ func (ts *Set) AliveIn(b *block.Block, now int64) (n uint32, dead []bool) {
 	if b.Uniform && t.Marked == 0 && b.Base >= t.First {
 		return b.Count, nil
 	}
-	return t.AliveIn(b, now, true)
+	return t.AliveIn(b, now)
 }
 
-// AliveIn counts the messages of a block that are neither expired nor removed. If which is set, dead marks the others, and is nil if there
-// are none.
-func (t *Topic) AliveIn(b *block.Block, now int64, which bool) (n uint32, dead []bool) {
+// AliveIn counts the messages of a block that are neither expired nor removed. dead marks the others, and is nil if there are none.
+func (t *Topic) AliveIn(b *block.Block, now int64) (n uint32, dead []bool) {
 	for i := range b.Count {
 		if b.Expiry(i) > now && !t.Removed(b.Base+uint64(i)) {
 			n++
 			continue
 		}
-		if which && dead == nil {
+		if dead == nil {
 			dead = make([]bool, b.Count)
 		}
-		if which {
-			dead[i] = true
-		}
+		dead[i] = true
 	}
 	return n, dead
 }

@@ -10,6 +10,7 @@ import (
 
 	"github.com/cockroachdb/pebble/v2"
 
+	"tercet.dev/tercet/engine/internal/block"
 	"tercet.dev/tercet/engine/internal/group"
 	"tercet.dev/tercet/engine/internal/order"
 	"tercet.dev/tercet/engine/internal/pack"
@@ -101,10 +102,7 @@ func (us *Set) EndLarge(u *Upload, t *topic.Topic, retention uint32, res *proto.
 		return
 	}
 	us.EndUpload(u, false)
-	expiry := int64(order.Never)
-	if retention != 0 {
-		expiry = us.Stamp.Cluster + int64(retention)*1000
-	}
+	expiry := block.ExpiryAfter(us.Stamp.Cluster, retention)
 	us.NewLarge = append(us.NewLarge, NewLarge{t.Inc, proto.Large{Topic: u.Topic, Upload: u.ID}, res.Published.ID(0), expiry})
 }
 
@@ -346,11 +344,13 @@ func (us *Set) SweepLarge(batch *pebble.Batch, upto int64) error {
 	return err
 }
 
-// AbortUpload ends an upload, if it exists, and discards its parts.
-func (us *Set) AbortUpload(id uint64) {
-	if u := us.ByID[id]; u != nil {
+// AbortUpload ends an upload and discards its parts. It reports whether the upload existed.
+func (us *Set) AbortUpload(id uint64) bool {
+	u := us.ByID[id]
+	if u != nil {
 		us.EndUpload(u, true)
 	}
+	return u != nil
 }
 
 // ReadUpload returns the first size bytes of an upload that holds a large command or result, not a message. It returns fewer if a
