@@ -153,7 +153,7 @@ type Uploaded struct {
 func (c *Uploaded) Kind() Kind { return CmdUploaded }
 
 // AppendTo implements Command.
-func (c *Uploaded) AppendTo(b []byte) []byte { return c.layout(encoder(b, c.Kind())).Rest }
+func (c *Uploaded) AppendTo(b []byte) []byte { return c.layout(encoder(b, c.Kind())).b }
 
 func (c *Uploaded) layout(f coder) coder {
 	return unsigned(f.uvarint(&c.Upload), limits.TransactionBytesMax, &c.Bytes)

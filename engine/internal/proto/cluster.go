@@ -17,7 +17,7 @@ type Init struct {
 func (c *Init) Kind() Kind { return CmdInit }
 
 // AppendTo implements Command.
-func (c *Init) AppendTo(b []byte) []byte { return c.layout(encoder(b, c.Kind())).Rest }
+func (c *Init) AppendTo(b []byte) []byte { return c.layout(encoder(b, c.Kind())).b }
 
 func (c *Init) layout(f coder) coder {
 	return f.text(&c.ClusterID).viewOrNil(&c.Secret).uint32(&c.Level).flags(&c.Refound)
@@ -34,7 +34,7 @@ type OpenIntake struct {
 func (c *OpenIntake) Kind() Kind { return CmdOpenIntake }
 
 // AppendTo implements Command.
-func (c *OpenIntake) AppendTo(b []byte) []byte { return c.layout(encoder(b, c.Kind())).Rest }
+func (c *OpenIntake) AppendTo(b []byte) []byte { return c.layout(encoder(b, c.Kind())).b }
 
 func (c *OpenIntake) layout(f coder) coder { return f.text((*string)(&c.Node)).uvarint(&c.Nonce) }
 
@@ -45,7 +45,7 @@ type Tick struct{}
 func (c *Tick) Kind() Kind { return CmdTick }
 
 // AppendTo implements Command.
-func (c *Tick) AppendTo(b []byte) []byte { return c.layout(encoder(b, c.Kind())).Rest }
+func (c *Tick) AppendTo(b []byte) []byte { return c.layout(encoder(b, c.Kind())).b }
 
 func (c *Tick) layout(f coder) coder { return f }
 
@@ -59,7 +59,7 @@ type Shrink struct {
 func (c *Shrink) Kind() Kind { return CmdShrink }
 
 // AppendTo implements Command.
-func (c *Shrink) AppendTo(b []byte) []byte { return c.layout(encoder(b, c.Kind())).Rest }
+func (c *Shrink) AppendTo(b []byte) []byte { return c.layout(encoder(b, c.Kind())).b }
 
 func (c *Shrink) layout(f coder) coder { return f.text((*string)(&c.Node)).uvarint(&c.Epoch) }
 
@@ -73,7 +73,7 @@ type Expand struct {
 func (c *Expand) Kind() Kind { return CmdExpand }
 
 // AppendTo implements Command.
-func (c *Expand) AppendTo(b []byte) []byte { return c.layout(encoder(b, c.Kind())).Rest }
+func (c *Expand) AppendTo(b []byte) []byte { return c.layout(encoder(b, c.Kind())).b }
 
 func (c *Expand) layout(f coder) coder { return f.text((*string)(&c.Node)).uvarint(&c.Epoch) }
 
@@ -84,7 +84,7 @@ type Advance struct{ By time.Duration }
 func (c *Advance) Kind() Kind { return CmdAdvance }
 
 // AppendTo implements Command.
-func (c *Advance) AppendTo(b []byte) []byte { return c.layout(encoder(b, c.Kind())).Rest }
+func (c *Advance) AppendTo(b []byte) []byte { return c.layout(encoder(b, c.Kind())).b }
 
 func (c *Advance) layout(f coder) coder { return f.millis(&c.By) }
 
@@ -95,6 +95,6 @@ type Level struct{ Level uint32 }
 func (c *Level) Kind() Kind { return CmdLevel }
 
 // AppendTo implements Command.
-func (c *Level) AppendTo(b []byte) []byte { return c.layout(encoder(b, c.Kind())).Rest }
+func (c *Level) AppendTo(b []byte) []byte { return c.layout(encoder(b, c.Kind())).b }
 
 func (c *Level) layout(f coder) coder { return f.uint32(&c.Level) }

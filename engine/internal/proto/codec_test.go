@@ -379,11 +379,11 @@ func want[T comparable](t *testing.T, what string, got, want T) {
 
 func FuzzStreamGuard(f *testing.F) {
 	seed := StreamGuard{At: Stamp{Cluster: 1, Wall: 2}, Until: 5, Crowded: true, Groups: []GroupVersion{{1, 2, 3}}, Uploads: []uint64{4}}
-	f.Add(seed.layout(coder{}).Rest)
+	f.Add(seed.layout(coder{}).b)
 	f.Fuzz(func(t *testing.T, b []byte) {
 		var g StreamGuard
-		if in := g.layout(decoder(NewReader(b))); in.Done() && !slices.Equal(g.layout(coder{}).Rest, b) {
-			t.Errorf("%x is encoded as %x", b, g.layout(coder{}).Rest)
+		if in := g.layout(decoder(NewReader(b))); in.done() && !slices.Equal(g.layout(coder{}).b, b) {
+			t.Errorf("%x is encoded as %x", b, g.layout(coder{}).b)
 		}
 	})
 }

@@ -9,14 +9,14 @@ import (
 	"tercet.dev/tercet/internal/codec"
 )
 
-// A coder encodes fields or decodes them, so that a type's layout method describes its format once, for both directions. When decoding,
-// Rest is the unread input; when encoding, it is the output so far. Encoding never writes to a field, so a value may be encoded while
-// others read it. A coder is passed by value to keep it off the heap.
+// A coder encodes fields or decodes them, so that a type's layout method describes its format once, for both directions. Encoding never
+// writes to a field, so a value may be encoded while others read it. A coder is passed by value to keep it off the heap. It must stay within
+// four words, and its address must not be taken: otherwise Go copies it through memory, which makes layouts several times slower.
 //
 // Publish, Receive, Settle, StreamAdd and Call have no layout: they are the most frequent commands, and Apply parses most of them in place.
 type coder struct {
-	Reader
-	decoding bool
+	b                []byte // the unread input when decoding, and the output so far when encoding
+	decoding, failed bool
 }
 
 // Limits on decoded numbers, so that arithmetic on them cannot overflow.
@@ -25,13 +25,16 @@ const (
 	stampLimit = 1 << 60
 )
 
-// appendTo returns a coder that encodes to the end of b.
-func appendTo(b []byte) coder { return coder{Reader: NewReader(b)} }
-
 // encoder starts the encoding of a command.
-func encoder(b []byte, kind Kind) coder { return appendTo(append(b, byte(kind), commandVersion)) }
+func encoder(b []byte, kind Kind) coder { return coder{b: append(b, byte(kind), commandVersion)} }
 
-func decoder(r Reader) coder { return coder{r, true} }
+// decoder returns a coder that decodes from where r stands, and reader is the inverse.
+func decoder(r Reader) coder { return coder{r.Rest, true, r.Failed} }
+
+func (f coder) reader() Reader { return Reader{codec.Reader{Rest: f.b, Failed: f.failed}} }
+
+// done reports whether all input was decoded without a failure.
+func (f coder) done() bool { return !f.failed && len(f.b) == 0 }
 
 // decodeLayout decodes the body of a command that has a layout method.
 func decodeLayout[T any, C interface {
@@ -40,14 +43,14 @@ func decodeLayout[T any, C interface {
 	layout(coder) coder
 }](r *Reader) Command {
 	c := C(new(T))
-	*r = c.layout(decoder(*r)).Reader
+	*r = c.layout(decoder(*r)).reader()
 	return c
 }
 
 // require makes decoding fail unless ok is true.
 func (f coder) require(ok bool) coder {
 	if f.decoding && !ok {
-		f.Fail()
+		f.b, f.failed = nil, true
 	}
 	return f
 }
@@ -55,16 +58,19 @@ func (f coder) require(ok bool) coder {
 // more reports whether optional fields at the end of an encoding follow. When encoding, that is the argument.
 func (f coder) more(present bool) bool {
 	if f.decoding {
-		return len(f.Rest) > 0
+		return len(f.b) > 0
 	}
 	return present
 }
 
 func (f coder) byte(v *uint8) coder {
-	if f.decoding {
-		*v = f.Byte()
-	} else {
-		f.Rest = append(f.Rest, *v)
+	switch {
+	case !f.decoding:
+		f.b = append(f.b, *v)
+	case len(f.b) == 0:
+		f.failed = true
+	default:
+		*v, f.b = f.b[0], f.b[1:]
 	}
 	return f
 }
@@ -82,28 +88,27 @@ func (f coder) version(v uint8) coder { return f.enum(&v, v, v) }
 func (f coder) flags(fields ...*bool) coder {
 	var bits byte
 	if f.decoding {
-		bits = f.Flags(len(fields))
+		f = f.byte(&bits)
+		for i, v := range fields {
+			*v = bits&(1<<i) != 0
+		}
+		return f.require(bits>>len(fields) == 0)
 	}
 	for i, v := range fields {
-		if f.decoding {
-			*v = bits&(1<<i) != 0
-		} else if *v {
-			bits |= 1 << i
-		}
+		bits |= Flags(*v) << i
 	}
-	if !f.decoding {
-		f.Rest = append(f.Rest, bits)
-	}
-	return f
+	return f.byte(&bits)
 }
 
 // text encodes or decodes strings, each with its length.
 func (f coder) text(fields ...*string) coder {
 	for _, v := range fields {
 		if f.decoding {
-			*v = f.Text()
+			r := f.reader()
+			*v = r.Text()
+			f = decoder(r)
 		} else {
-			f.Rest = codec.AppendBytes(f.Rest, *v)
+			f.b = codec.AppendBytes(f.b, *v)
 		}
 	}
 	return f
@@ -113,9 +118,11 @@ func (f coder) text(fields ...*string) coder {
 func (f coder) varint(fields ...*int64) coder {
 	for _, v := range fields {
 		if f.decoding {
-			*v = f.Varint()
+			r := f.reader()
+			*v = r.Varint()
+			f = decoder(r)
 		} else {
-			f.Rest = codec.AppendVarint(f.Rest, *v)
+			f.b = codec.AppendVarint(f.b, *v)
 		}
 	}
 	return f
@@ -125,9 +132,11 @@ func (f coder) varint(fields ...*int64) coder {
 func (f coder) uvarint(fields ...*uint64) coder {
 	for _, v := range fields {
 		if f.decoding {
-			*v = f.Uvarint()
+			r := f.reader()
+			*v = r.Uvarint()
+			f = decoder(r)
 		} else {
-			f.Rest = binary.AppendUvarint(f.Rest, *v)
+			f.b = binary.AppendUvarint(f.b, *v)
 		}
 	}
 	return f
@@ -136,9 +145,11 @@ func (f coder) uvarint(fields ...*uint64) coder {
 // unsigned encodes or decodes a number as an unsigned varint. Decoding fails if it exceeds limit.
 func unsigned[T ~uint16 | ~uint32 | ~int64](f coder, limit uint64, v *T) coder {
 	if f.decoding {
-		*v = T(f.UpTo(limit))
+		r := f.reader()
+		*v = T(r.UpTo(limit))
+		f = decoder(r)
 	} else {
-		f.Rest = binary.AppendUvarint(f.Rest, uint64(*v))
+		f.b = binary.AppendUvarint(f.b, uint64(*v))
 	}
 	return f
 }
@@ -149,9 +160,11 @@ func (f coder) uint32(v *uint32) coder { return unsigned(f, math.MaxUint32, v) }
 func (f coder) int(limit uint64, fields ...*int) coder {
 	for _, v := range fields {
 		if f.decoding {
-			*v = int(f.UpTo(limit))
+			r := f.reader()
+			*v = int(r.UpTo(limit))
+			f = decoder(r)
 		} else {
-			f.Rest = binary.AppendUvarint(f.Rest, uint64(max(*v, 0)))
+			f.b = binary.AppendUvarint(f.b, uint64(max(*v, 0)))
 		}
 	}
 	return f
@@ -169,9 +182,11 @@ func (f coder) millis(v *time.Duration) coder {
 // fixed64 encodes or decodes a number as eight little-endian bytes.
 func (f coder) fixed64(v *uint64) coder {
 	if f.decoding {
-		*v = f.Uint64()
+		r := f.reader()
+		*v = r.Uint64()
+		f = decoder(r)
 	} else {
-		f.Rest = binary.LittleEndian.AppendUint64(f.Rest, *v)
+		f.b = binary.LittleEndian.AppendUint64(f.b, *v)
 	}
 	return f
 }
@@ -179,9 +194,11 @@ func (f coder) fixed64(v *uint64) coder {
 // view encodes or decodes bytes with their length. The decoded slice points into the input.
 func (f coder) view(v *[]byte) coder {
 	if f.decoding {
-		*v = f.Bytes()
+		r := f.reader()
+		*v = r.Bytes()
+		f = decoder(r)
 	} else {
-		f.Rest = codec.AppendBytes(f.Rest, *v)
+		f.b = codec.AppendBytes(f.b, *v)
 	}
 	return f
 }
@@ -205,21 +222,21 @@ func (f coder) bytes(v *[]byte) coder {
 // tail encodes or decodes bytes that extend to the end of the encoding. The decoded slice points into the input.
 func (f coder) tail(v *[]byte) coder {
 	if f.decoding {
-		*v = f.Take(uint64(len(f.Rest)))
+		*v, f.b = slices.Clip(f.b), nil
 	} else {
-		f.Rest = append(f.Rest, *v...)
+		f.b = append(f.b, *v...)
 	}
 	return f
 }
 
 // nested encodes or decodes a layout with its length in bytes. Decoding fails unless the layout reads all of them.
 func (f coder) nested(layout func(coder) coder) coder {
+	var inner []byte
 	if !f.decoding {
-		f.Rest = codec.AppendBytes(f.Rest, layout(coder{}).Rest)
-		return f
+		inner = layout(coder{}).b
 	}
-	inner := layout(decoder(NewReader(f.Bytes())))
-	return f.require(inner.Done())
+	f = f.view(&inner)
+	return f.require(!f.decoding || layout(decoder(NewReader(inner))).done())
 }
 
 func (f coder) id(v *StreamID) coder { return f.uvarint(&v.Ms, &v.Seq) }
@@ -230,9 +247,11 @@ func (f coder) stamp(v *Stamp) coder {
 
 func (f coder) messageID(v *MessageID) coder {
 	if f.decoding {
-		*v = f.MessageID()
+		r := f.reader()
+		*v = r.MessageID()
+		f = decoder(r)
 	} else {
-		f.Rest = AppendMessageID(f.Rest, *v)
+		f.b = AppendMessageID(f.b, *v)
 	}
 	return f
 }
@@ -254,14 +273,13 @@ const listPreallocMax = 4096
 
 // list encodes or decodes the length of a list and then its items, each of which takes at least itemBytesMin. An empty list is decoded as
 // nil.
-func list[T any](f coder, v *[]T, itemBytesMin uint64, layout func(*T, coder) coder) coder {
+func list[T any](f coder, v *[]T, itemBytesMin int, layout func(*T, coder) coder) coder {
 	n := len(*v)
-	if !f.decoding {
-		f.Rest = binary.AppendUvarint(f.Rest, uint64(n))
-	} else if n = f.Count(itemBytesMin); n > 0 {
+	f = f.int(math.MaxInt, &n)
+	if f = f.require(n <= len(f.b)/itemBytesMin); f.decoding && !f.failed && n > 0 {
 		*v = make([]T, 0, min(n, listPreallocMax))
 	}
-	for i := 0; i < n && !f.Failed; i++ {
+	for i := 0; i < n && !f.failed; i++ {
 		if f.decoding {
 			*v = slices.Grow(*v, 1)[:i+1]
 		}

@@ -36,12 +36,7 @@ func (c *ReceiveID) Kind() Kind { return CmdReceiveID }
 // Kind implements Command.
 func (c *Settle) Kind() Kind { return CmdSettle }
 
-func seconds(d time.Duration) uint64 {
-	if d <= 0 {
-		return 0
-	}
-	return uint64(d / time.Second)
-}
+func seconds(d time.Duration) uint64 { return uint64(max(d, 0) / time.Second) }
 
 // AppendTo implements Command.
 func (c *Publish) AppendTo(b []byte) []byte {

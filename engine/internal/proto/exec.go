@@ -37,7 +37,7 @@ func (c *Exec) Kind() Kind { return CmdExec }
 
 // AppendTo implements Command.
 func (c *Exec) AppendTo(b []byte) []byte {
-	b = binary.AppendUvarint(encoder(b, CmdExec).watches(&c.Watches).Rest, uint64(len(c.Ops)))
+	b = binary.AppendUvarint(encoder(b, CmdExec).watches(&c.Watches).b, uint64(len(c.Ops)))
 	var op []byte
 	for _, o := range c.Ops {
 		if o.Query != nil {
@@ -89,7 +89,7 @@ type ExecItem struct {
 
 // ExecWatches reads an Exec's watched keys, which precede its operations.
 func (r *Reader) ExecWatches() (watches []Watch) {
-	*r = decoder(*r).watches(&watches).Reader
+	*r = decoder(*r).watches(&watches).reader()
 	return watches
 }
 

@@ -7,7 +7,7 @@ type KeyDelete struct{ Keys []string }
 func (c *KeyDelete) Kind() Kind { return CmdKeyDelete }
 
 // AppendTo implements Command.
-func (c *KeyDelete) AppendTo(b []byte) []byte { return c.layout(encoder(b, c.Kind())).Rest }
+func (c *KeyDelete) AppendTo(b []byte) []byte { return c.layout(encoder(b, c.Kind())).b }
 
 func (c *KeyDelete) layout(f coder) coder { return f.texts(&c.Keys) }
 
@@ -21,7 +21,7 @@ type KeyRename struct {
 func (c *KeyRename) Kind() Kind { return CmdKeyRename }
 
 // AppendTo implements Command.
-func (c *KeyRename) AppendTo(b []byte) []byte { return c.layout(encoder(b, c.Kind())).Rest }
+func (c *KeyRename) AppendTo(b []byte) []byte { return c.layout(encoder(b, c.Kind())).b }
 
 func (c *KeyRename) layout(f coder) coder { return f.text(&c.From, &c.To).flags(&c.KeepTarget) }
 
@@ -35,7 +35,7 @@ type KeyCopy struct {
 func (c *KeyCopy) Kind() Kind { return CmdKeyCopy }
 
 // AppendTo implements Command.
-func (c *KeyCopy) AppendTo(b []byte) []byte { return c.layout(encoder(b, c.Kind())).Rest }
+func (c *KeyCopy) AppendTo(b []byte) []byte { return c.layout(encoder(b, c.Kind())).b }
 
 func (c *KeyCopy) layout(f coder) coder { return f.text(&c.From, &c.To).flags(&c.Replace) }
 
@@ -99,7 +99,7 @@ type KeyExpire struct {
 func (c *KeyExpire) Kind() Kind { return CmdKeyExpire }
 
 // AppendTo implements Command.
-func (c *KeyExpire) AppendTo(b []byte) []byte { return c.layout(encoder(b, c.Kind())).Rest }
+func (c *KeyExpire) AppendTo(b []byte) []byte { return c.layout(encoder(b, c.Kind())).b }
 
 func (c *KeyExpire) layout(f coder) coder {
 	return f.text(&c.Key).flags(&c.By.Set, &c.By.Absolute).varint(&c.By.Ms).enum((*uint8)(&c.When), 0, uint8(IfSooner))
@@ -120,7 +120,7 @@ type StringSet struct {
 func (c *StringSet) Kind() Kind { return CmdStringSet }
 
 // AppendTo implements Command.
-func (c *StringSet) AppendTo(b []byte) []byte { return c.layout(encoder(b, c.Kind())).Rest }
+func (c *StringSet) AppendTo(b []byte) []byte { return c.layout(encoder(b, c.Kind())).b }
 
 func (c *StringSet) layout(f coder) coder {
 	return f.text(&c.Key).flags(&c.By.Set, &c.By.Absolute).varint(&c.By.Ms).flags(&c.KeepTTL, &c.Get).
@@ -134,7 +134,7 @@ type StringGetDel struct{ Key string }
 func (c *StringGetDel) Kind() Kind { return CmdStringGetDel }
 
 // AppendTo implements Command.
-func (c *StringGetDel) AppendTo(b []byte) []byte { return c.layout(encoder(b, c.Kind())).Rest }
+func (c *StringGetDel) AppendTo(b []byte) []byte { return c.layout(encoder(b, c.Kind())).b }
 
 func (c *StringGetDel) layout(f coder) coder { return f.text(&c.Key) }
 
@@ -145,6 +145,6 @@ type Flush struct{}
 func (c *Flush) Kind() Kind { return CmdFlush }
 
 // AppendTo implements Command.
-func (c *Flush) AppendTo(b []byte) []byte { return c.layout(encoder(b, c.Kind())).Rest }
+func (c *Flush) AppendTo(b []byte) []byte { return c.layout(encoder(b, c.Kind())).b }
 
 func (c *Flush) layout(f coder) coder { return f }

@@ -14,6 +14,6 @@ type Lose struct {
 func (c *Lose) Kind() Kind { return CmdLose }
 
 // AppendTo implements Command.
-func (c *Lose) AppendTo(b []byte) []byte { return c.layout(encoder(b, c.Kind())).Rest }
+func (c *Lose) AppendTo(b []byte) []byte { return c.layout(encoder(b, c.Kind())).b }
 
 func (c *Lose) layout(f coder) coder { return f.uvarint(&c.Topic).messageIDs(&c.IDs) }

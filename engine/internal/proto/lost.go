@@ -79,10 +79,10 @@ func (l Lost) Total() (total uint64) {
 }
 
 // AppendLost appends the encoding of a group's counters of lost messages.
-func AppendLost(b []byte, l *Lost) []byte { return l.layout(appendTo(b)).Rest }
+func AppendLost(b []byte, l *Lost) []byte { return l.layout(coder{b: b}).b }
 
 // Lost decodes a group's counters of lost messages, as written by AppendLost.
 func (r *Reader) Lost() (l Lost) {
-	*r = l.layout(decoder(*r)).Reader
+	*r = l.layout(decoder(*r)).reader()
 	return l
 }

@@ -31,7 +31,7 @@ type GroupOverride struct {
 func (c *GroupOverride) Kind() Kind { return CmdGroupOverride }
 
 // AppendTo implements Command.
-func (c *GroupOverride) AppendTo(b []byte) []byte { return c.layout(encoder(b, c.Kind())).Rest }
+func (c *GroupOverride) AppendTo(b []byte) []byte { return c.layout(encoder(b, c.Kind())).b }
 
 func (c *GroupOverride) layout(f coder) coder {
 	f = f.text(&c.Topic, &c.Group).uvarint(&c.Revision)
@@ -73,12 +73,12 @@ func CloneLayers(l *SettingsLayers) *SettingsLayers {
 
 // AppendLayers appends the encoding of a group's own settings and their override. l may be nil.
 func AppendLayers(b []byte, l *SettingsLayers) []byte {
-	return optional(appendTo(b), &l, (*SettingsLayers).layout).Rest
+	return optional(coder{b: b}, &l, (*SettingsLayers).layout).b
 }
 
 // SettingsLayers decodes a group's own settings and their override, as written by AppendLayers.
 func (r *Reader) SettingsLayers() (l *SettingsLayers) {
-	*r = optional(decoder(*r), &l, (*SettingsLayers).layout).Reader
+	*r = optional(decoder(*r), &l, (*SettingsLayers).layout).reader()
 	return l
 }
 

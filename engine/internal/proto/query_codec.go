@@ -8,11 +8,11 @@ const (
 )
 
 // AppendQuery appends the encoding of q, which a follower sends to the leader.
-func AppendQuery(b []byte, q *Query) []byte { return q.layout(appendTo(b)).Rest }
+func AppendQuery(b []byte, q *Query) []byte { return q.layout(coder{b: b}).b }
 
 // DecodeQuery decodes what AppendQuery wrote.
 func DecodeQuery(b []byte) (q Query, err error) {
-	if f := q.layout(decoder(NewReader(b))); !f.Done() {
+	if f := q.layout(decoder(NewReader(b))); !f.done() {
 		return Query{}, ErrMalformed
 	}
 	return q, nil
@@ -30,11 +30,11 @@ func (q *Query) layout(f coder) coder {
 }
 
 // AppendAnswer appends the encoding of a, which the leader sends back to a follower.
-func AppendAnswer(b []byte, a *Answer) []byte { return a.layout(appendTo(b)).Rest }
+func AppendAnswer(b []byte, a *Answer) []byte { return a.layout(coder{b: b}).b }
 
 // DecodeAnswer decodes what AppendAnswer wrote. Bodies point into b.
 func DecodeAnswer(b []byte) (a Answer, err error) {
-	if f := a.layout(decoder(NewReader(b))); !f.Done() {
+	if f := a.layout(decoder(NewReader(b))); !f.done() {
 		return Answer{}, ErrMalformed
 	}
 	return a, nil

@@ -40,7 +40,7 @@ type Document struct {
 func (c *Document) Kind() Kind { return CmdDocument }
 
 // AppendTo implements Command.
-func (c *Document) AppendTo(b []byte) []byte { return c.layout(encoder(b, c.Kind())).Rest }
+func (c *Document) AppendTo(b []byte) []byte { return c.layout(encoder(b, c.Kind())).b }
 
 func (c *Document) layout(f coder) coder {
 	return f.flags(&c.IfAbsent, &c.Delete).text(&c.Table, &c.Key).uvarint(&c.IfRevision).viewOrNil(&c.Value)
@@ -74,7 +74,7 @@ type TopicSet struct {
 func (c *TopicSet) Kind() Kind { return CmdTopicSet }
 
 // AppendTo implements Command.
-func (c *TopicSet) AppendTo(b []byte) []byte { return c.layout(encoder(b, c.Kind())).Rest }
+func (c *TopicSet) AppendTo(b []byte) []byte { return c.layout(encoder(b, c.Kind())).b }
 
 func (c *TopicSet) layout(f coder) coder {
 	hasSettings := c.Settings != nil
@@ -90,9 +90,11 @@ type SettingMask = settings.Mask
 // selection encodes or decodes which settings a command replaces. Decoding fails if the mask exceeds limit.
 func (f coder) selection(only *SettingMask, also *string, limit SettingMask) coder {
 	if f.decoding {
-		*only, *also = settings.ReadSelection(&f.Reader.Reader, limit)
+		r := f.reader()
+		*only, *also = settings.ReadSelection(&r.Reader, limit)
+		f = decoder(r)
 	} else {
-		f.Rest = settings.AppendSelection(f.Rest, *only, *also)
+		f.b = settings.AppendSelection(f.b, *only, *also)
 	}
 	return f
 }
@@ -126,9 +128,11 @@ func (r *Reader) TopicSettings() TopicSettings { return settings.ReadTopic(&r.Re
 
 func topicSettings(s *TopicSettings, f coder) coder {
 	if f.decoding {
-		*s = f.TopicSettings()
+		r := f.reader()
+		*s = r.TopicSettings()
+		f = decoder(r)
 	} else {
-		f.Rest = settings.AppendTopic(f.Rest, s)
+		f.b = settings.AppendTopic(f.b, s)
 	}
 	return f
 }
@@ -140,7 +144,7 @@ type TopicDelete struct{ Topic string }
 func (c *TopicDelete) Kind() Kind { return CmdTopicDelete }
 
 // AppendTo implements Command.
-func (c *TopicDelete) AppendTo(b []byte) []byte { return c.layout(encoder(b, c.Kind())).Rest }
+func (c *TopicDelete) AppendTo(b []byte) []byte { return c.layout(encoder(b, c.Kind())).b }
 
 func (c *TopicDelete) layout(f coder) coder { return f.text(&c.Topic) }
 
@@ -151,7 +155,7 @@ type Purge struct{ Topic string }
 func (c *Purge) Kind() Kind { return CmdPurge }
 
 // AppendTo implements Command.
-func (c *Purge) AppendTo(b []byte) []byte { return c.layout(encoder(b, c.Kind())).Rest }
+func (c *Purge) AppendTo(b []byte) []byte { return c.layout(encoder(b, c.Kind())).b }
 
 func (c *Purge) layout(f coder) coder { return f.text(&c.Topic) }
 
@@ -210,7 +214,7 @@ type GroupSet struct {
 func (c *GroupSet) Kind() Kind { return CmdGroupSet }
 
 // AppendTo implements Command.
-func (c *GroupSet) AppendTo(b []byte) []byte { return c.layout(encoder(b, c.Kind())).Rest }
+func (c *GroupSet) AppendTo(b []byte) []byte { return c.layout(encoder(b, c.Kind())).b }
 
 func (c *GroupSet) layout(f coder) coder {
 	hasSettings := c.Settings != nil
@@ -228,9 +232,11 @@ func (r *Reader) GroupSettings() GroupSettings { return settings.ReadGroup(&r.Re
 
 func groupSettings(s *GroupSettings, f coder) coder {
 	if f.decoding {
-		*s = f.GroupSettings()
+		r := f.reader()
+		*s = r.GroupSettings()
+		f = decoder(r)
 	} else {
-		f.Rest = settings.AppendGroup(f.Rest, s)
+		f.b = settings.AppendGroup(f.b, s)
 	}
 	return f
 }
@@ -253,7 +259,7 @@ type GroupDelete struct{ Topic, Group string }
 func (c *GroupDelete) Kind() Kind { return CmdGroupDelete }
 
 // AppendTo implements Command.
-func (c *GroupDelete) AppendTo(b []byte) []byte { return c.layout(encoder(b, c.Kind())).Rest }
+func (c *GroupDelete) AppendTo(b []byte) []byte { return c.layout(encoder(b, c.Kind())).b }
 
 func (c *GroupDelete) layout(f coder) coder { return f.text(&c.Topic, &c.Group) }
 
@@ -283,7 +289,7 @@ type Parked struct {
 func (c *Parked) Kind() Kind { return CmdParked }
 
 // AppendTo implements Command.
-func (c *Parked) AppendTo(b []byte) []byte { return c.layout(encoder(b, c.Kind())).Rest }
+func (c *Parked) AppendTo(b []byte) []byte { return c.layout(encoder(b, c.Kind())).b }
 
 func (c *Parked) layout(f coder) coder {
 	return c.Filter.layout(f.text(&c.Topic, &c.Group).byte((*uint8)(&c.Op)).flags(&c.DryRun).int(1<<31, &c.Max).uvarint(&c.From))
@@ -320,7 +326,7 @@ type Delayed struct {
 func (c *Delayed) Kind() Kind { return CmdDelayed }
 
 // AppendTo implements Command.
-func (c *Delayed) AppendTo(b []byte) []byte { return c.layout(encoder(b, c.Kind())).Rest }
+func (c *Delayed) AppendTo(b []byte) []byte { return c.layout(encoder(b, c.Kind())).b }
 
 func (c *Delayed) layout(f coder) coder {
 	return f.text(&c.Topic).messageID(&c.ID).flags(&c.Cancel).millis(&c.Delay)

@@ -35,11 +35,11 @@ const (
 )
 
 // AppendResult appends the encoding of r, including the payloads of its deliveries, for sending to another node.
-func AppendResult(b []byte, r *Result) []byte { return r.layout(appendTo(b), false).Rest }
+func AppendResult(b []byte, r *Result) []byte { return r.layout(coder{b: b}, false).b }
 
 // DecodeResult decodes what AppendResult wrote. Bodies point into b.
 func DecodeResult(b []byte) (r Result, err error) {
-	if f := r.layout(decoder(NewReader(b)), false); !f.Done() {
+	if f := r.layout(decoder(NewReader(b)), false); !f.done() {
 		return Result{}, ErrMalformed
 	}
 	return r, nil
@@ -83,7 +83,7 @@ func (r *Result) layout(f coder, nested bool) coder {
 	if !f.decoding {
 		flags = r.fieldFlags()
 	}
-	if f = errorCode(&r.Code, f.version(resultVersion)).int(resultFlagsEnd-1, &flags); f.decoding {
+	if f = unsigned(f.version(resultVersion), math.MaxUint16, &r.Code).int(resultFlagsEnd-1, &flags); f.decoding {
 		r.Repeat, r.Parked, r.wrapped = flags&resultRepeat != 0, flags&resultParked != 0, flags&resultWrapped != 0
 	}
 	if flags&resultIntake != 0 {
@@ -96,7 +96,7 @@ func (r *Result) layout(f coder, nested bool) coder {
 		f = f.deliveries(&r.Deliveries)
 	}
 	if flags&resultCodes != 0 {
-		f = list(f, &r.Codes, 1, errorCode)
+		f = f.codes(&r.Codes)
 	}
 	if flags&resultRetryAfter != 0 {
 		ms := r.RetryAfter.Milliseconds()
@@ -135,7 +135,21 @@ func (r *Result) layout(f coder, nested bool) coder {
 	return f
 }
 
-func errorCode(c *errs.Code, f coder) coder { return unsigned(f, math.MaxUint16, c) }
+// codes encodes or decodes a list of codes. Every Settle's result has one, so each direction is written out for speed.
+func (f coder) codes(v *[]errs.Code) coder {
+	if f.decoding {
+		r := f.reader()
+		for range r.Count(1) {
+			*v = append(*v, errs.Code(r.UpTo(math.MaxUint16)))
+		}
+		return decoder(r)
+	}
+	f.b = binary.AppendUvarint(f.b, uint64(len(*v)))
+	for _, c := range *v {
+		f.b = binary.AppendUvarint(f.b, uint64(c))
+	}
+	return f
+}
 
 // kindsLayout has a kind for each message, and an original for each duplicate.
 func (p *Published) kindsLayout(f coder) coder {
@@ -153,9 +167,11 @@ func (p *Published) kindsLayout(f coder) coder {
 // deliveries encodes or decodes a list of deliveries. Every receive has one, so each direction is written out for speed.
 func (f coder) deliveries(v *[]Delivery) coder {
 	if f.decoding {
-		*v = f.Reader.deliveries()
+		r := f.reader()
+		*v = r.deliveries()
+		f = decoder(r)
 	} else {
-		f.Rest = appendDeliveries(f.Rest, *v)
+		f.b = appendDeliveries(f.b, *v)
 	}
 	return f
 }
@@ -164,7 +180,7 @@ func (f coder) deliveries(v *[]Delivery) coder {
 func (f coder) delivery(d *Delivery) coder {
 	ds := []Delivery{*d}
 	f = f.deliveries(&ds)
-	if f = f.require(len(ds) == 1); f.decoding && !f.Failed {
+	if f = f.require(len(ds) == 1); f.decoding && !f.failed {
 		*d = ds[0]
 	}
 	return f

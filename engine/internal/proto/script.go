@@ -19,7 +19,7 @@ type Script struct {
 func (c *Script) Kind() Kind { return CmdScript }
 
 // AppendTo implements Command.
-func (c *Script) AppendTo(b []byte) []byte { return c.layout(encoder(b, c.Kind())).Rest }
+func (c *Script) AppendTo(b []byte) []byte { return c.layout(encoder(b, c.Kind())).b }
 
 func (c *Script) layout(f coder) coder { return f.tail(&c.Request) }
 
@@ -52,7 +52,7 @@ type ScriptEffects struct {
 func (c *ScriptEffects) Kind() Kind { return CmdScriptEffects }
 
 // AppendTo implements Command.
-func (c *ScriptEffects) AppendTo(b []byte) []byte { return c.layout(encoder(b, c.Kind())).Rest }
+func (c *ScriptEffects) AppendTo(b []byte) []byte { return c.layout(encoder(b, c.Kind())).b }
 
 func (c *ScriptEffects) layout(f coder) coder {
 	f = f.uvarint(&c.Position).stamp(&c.At).uvarint(&c.Rows, &c.Streams)

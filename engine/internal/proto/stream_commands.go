@@ -105,9 +105,11 @@ func (r *Reader) trim() Trim {
 
 func (t *Trim) layout(f coder) coder {
 	if f.decoding {
-		*t = f.trim()
+		r := f.reader()
+		*t = r.trim()
+		f = decoder(r)
 	} else {
-		f.Rest = t.append(f.Rest)
+		f.b = t.append(f.b)
 	}
 	return f
 }
@@ -142,7 +144,7 @@ type StreamDelete struct {
 func (c *StreamDelete) Kind() Kind { return CmdStreamDelete }
 
 // AppendTo implements Command.
-func (c *StreamDelete) AppendTo(b []byte) []byte { return c.layout(encoder(b, c.Kind())).Rest }
+func (c *StreamDelete) AppendTo(b []byte) []byte { return c.layout(encoder(b, c.Kind())).b }
 
 func (c *StreamDelete) layout(f coder) coder {
 	return f.text(&c.Key).flags(&c.Each).enum((*uint8)(&c.Refs), 0, uint8(Acked)).ids(&c.IDs)
@@ -165,7 +167,7 @@ type StreamTrim struct {
 func (c *StreamTrim) Kind() Kind { return CmdStreamTrim }
 
 // AppendTo implements Command.
-func (c *StreamTrim) AppendTo(b []byte) []byte { return c.layout(encoder(b, c.Kind())).Rest }
+func (c *StreamTrim) AppendTo(b []byte) []byte { return c.layout(encoder(b, c.Kind())).b }
 
 func (c *StreamTrim) layout(f coder) coder { return c.Trim.layout(f.text(&c.Key)) }
 
@@ -183,7 +185,7 @@ type StreamSetID struct {
 func (c *StreamSetID) Kind() Kind { return CmdStreamSetID }
 
 // AppendTo implements Command.
-func (c *StreamSetID) AppendTo(b []byte) []byte { return c.layout(encoder(b, c.Kind())).Rest }
+func (c *StreamSetID) AppendTo(b []byte) []byte { return c.layout(encoder(b, c.Kind())).b }
 
 func (c *StreamSetID) layout(f coder) coder {
 	return f.text(&c.Key).id(&c.ID).varint(&c.EntriesAdded).id(&c.MaxDeleted)
@@ -218,7 +220,7 @@ type StreamGroup struct {
 func (c *StreamGroup) Kind() Kind { return CmdStreamGroup }
 
 // AppendTo implements Command.
-func (c *StreamGroup) AppendTo(b []byte) []byte { return c.layout(encoder(b, c.Kind())).Rest }
+func (c *StreamGroup) AppendTo(b []byte) []byte { return c.layout(encoder(b, c.Kind())).b }
 
 func (c *StreamGroup) layout(f coder) coder {
 	return f.enum((*uint8)(&c.Op), uint8(GroupCreate), uint8(GroupDelConsumer)).text(&c.Key, &c.Group, &c.Consumer).
@@ -267,7 +269,7 @@ type StreamReadGroup struct {
 func (c *StreamReadGroup) Kind() Kind { return CmdStreamReadGroup }
 
 // AppendTo implements Command.
-func (c *StreamReadGroup) AppendTo(b []byte) []byte { return c.layout(encoder(b, c.Kind())).Rest }
+func (c *StreamReadGroup) AppendTo(b []byte) []byte { return c.layout(encoder(b, c.Kind())).b }
 
 func (c *StreamReadGroup) layout(f coder) coder {
 	f = list(f.text(&c.Group, &c.Consumer), &c.Streams, 4, (*StreamPosition).layout)
@@ -302,7 +304,7 @@ func (c *StreamReadGroup) otherKeys() []string {
 
 func inspectStreamReadGroup(r Reader) (info CommandInfo, err error) {
 	var g StreamReadGroup
-	if r = g.layout(decoder(r)).Reader; r.Done() && g.canWait() {
+	if r = g.layout(decoder(r)).reader(); r.Done() && g.canWait() {
 		info.Topic, info.Group, info.Consumer = []byte(g.Streams[0].Key), []byte(g.Group), []byte(g.Consumer)
 		info.Max, info.Park, info.Others = int(min(g.Count, 1<<20)), g.Park, g.otherKeys()
 	}
@@ -322,7 +324,7 @@ type StreamAck struct {
 func (c *StreamAck) Kind() Kind { return CmdStreamAck }
 
 // AppendTo implements Command.
-func (c *StreamAck) AppendTo(b []byte) []byte { return c.layout(encoder(b, c.Kind())).Rest }
+func (c *StreamAck) AppendTo(b []byte) []byte { return c.layout(encoder(b, c.Kind())).b }
 
 func (c *StreamAck) layout(f coder) coder {
 	return f.text(&c.Key, &c.Group).flags(&c.Delete, &c.Each).enum((*uint8)(&c.Refs), 0, uint8(Acked)).ids(&c.IDs)
@@ -347,7 +349,7 @@ type StreamClaim struct {
 func (c *StreamClaim) Kind() Kind { return CmdStreamClaim }
 
 // AppendTo implements Command.
-func (c *StreamClaim) AppendTo(b []byte) []byte { return c.layout(encoder(b, c.Kind())).Rest }
+func (c *StreamClaim) AppendTo(b []byte) []byte { return c.layout(encoder(b, c.Kind())).b }
 
 func (c *StreamClaim) layout(f coder) coder {
 	return f.text(&c.Key, &c.Group, &c.Consumer).varint(&c.MinIdle).ids(&c.IDs).varint(&c.Idle, &c.Time, &c.RetryCount).
@@ -367,7 +369,7 @@ type StreamAutoClaim struct {
 func (c *StreamAutoClaim) Kind() Kind { return CmdStreamAutoClaim }
 
 // AppendTo implements Command.
-func (c *StreamAutoClaim) AppendTo(b []byte) []byte { return c.layout(encoder(b, c.Kind())).Rest }
+func (c *StreamAutoClaim) AppendTo(b []byte) []byte { return c.layout(encoder(b, c.Kind())).b }
 
 func (c *StreamAutoClaim) layout(f coder) coder {
 	return f.text(&c.Key, &c.Group, &c.Consumer).varint(&c.MinIdle).id(&c.Start).uvarint(&c.Count).flags(&c.JustID)
@@ -412,7 +414,7 @@ type StreamNack struct {
 func (c *StreamNack) Kind() Kind { return CmdStreamNack }
 
 // AppendTo implements Command.
-func (c *StreamNack) AppendTo(b []byte) []byte { return c.layout(encoder(b, c.Kind())).Rest }
+func (c *StreamNack) AppendTo(b []byte) []byte { return c.layout(encoder(b, c.Kind())).b }
 
 func (c *StreamNack) layout(f coder) coder {
 	return f.text(&c.Key, &c.Group).enum((*uint8)(&c.Mode), 0, uint8(NackFatal)).flags(&c.Force).varint(&c.RetryCount).ids(&c.IDs)

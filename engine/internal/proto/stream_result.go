@@ -117,9 +117,11 @@ func LocationOf(s *StreamEntry) *EntryLocation { return &s.location }
 // entries encodes or decodes a list of stream entries. Every stream read has one, so each direction is written out for speed.
 func (f coder) entries(v *[]StreamEntry) coder {
 	if f.decoding {
-		*v = f.streamEntries()
+		r := f.reader()
+		*v = r.streamEntries()
+		f = decoder(r)
 	} else {
-		f.Rest = appendStreamEntries(f.Rest, *v)
+		f.b = appendStreamEntries(f.b, *v)
 	}
 	return f
 }

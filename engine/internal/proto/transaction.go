@@ -37,7 +37,7 @@ type Fence struct {
 func (c *Fence) Kind() Kind { return CmdTransaction }
 
 // AppendTo implements Command.
-func (c *Fence) AppendTo(b []byte) []byte { return c.layout(stepEncoder(b, stepFence)).Rest }
+func (c *Fence) AppendTo(b []byte) []byte { return c.layout(stepEncoder(b, stepFence)).b }
 
 func (c *Fence) layout(f coder) coder { return f.uvarint(&c.Resume).flags(&c.Busy) }
 
@@ -50,7 +50,7 @@ type StageOpen struct{}
 func (*StageOpen) Kind() Kind { return CmdTransaction }
 
 // AppendTo implements Command.
-func (*StageOpen) AppendTo(b []byte) []byte { return stepEncoder(b, stepStage).Rest }
+func (*StageOpen) AppendTo(b []byte) []byte { return stepEncoder(b, stepStage).b }
 
 // RequestID names a command by its client session and number.
 type RequestID struct {
@@ -86,7 +86,7 @@ func (c *TransactionCommit) Kind() Kind { return CmdTransaction }
 func (c *TransactionCommit) AppendTo(b []byte) []byte {
 	clamped := *c
 	clamped.FirstExpiry = max(c.FirstExpiry, 0)
-	return clamped.layout(stepEncoder(b, stepCommit)).Rest
+	return clamped.layout(stepEncoder(b, stepCommit)).b
 }
 
 func (c *TransactionCommit) layout(f coder) coder {
@@ -109,7 +109,7 @@ func (c *TransactionOutcome) Kind() Kind { return CmdTransaction }
 
 // AppendTo implements Command.
 func (c *TransactionOutcome) AppendTo(b []byte) []byte {
-	return c.layout(stepEncoder(b, stepOutcome)).Rest
+	return c.layout(stepEncoder(b, stepOutcome)).b
 }
 
 func (c *TransactionOutcome) layout(f coder) coder { return f.uvarint(&c.Upload).tail(&c.Result) }

@@ -18,7 +18,7 @@ type UploadOpen struct {
 func (c *UploadOpen) Kind() Kind { return CmdUploadOpen }
 
 // AppendTo implements Command.
-func (c *UploadOpen) AppendTo(b []byte) []byte { return c.layout(encoder(b, c.Kind())).Rest }
+func (c *UploadOpen) AppendTo(b []byte) []byte { return c.layout(encoder(b, c.Kind())).b }
 
 func (c *UploadOpen) layout(f coder) coder { return f.text(&c.Topic, &c.Key, &c.Deployment) }
 
@@ -34,7 +34,7 @@ type UploadPart struct {
 func (c *UploadPart) Kind() Kind { return CmdUploadPart }
 
 // AppendTo implements Command.
-func (c *UploadPart) AppendTo(b []byte) []byte { return c.layout(encoder(b, c.Kind())).Rest }
+func (c *UploadPart) AppendTo(b []byte) []byte { return c.layout(encoder(b, c.Kind())).b }
 
 func (c *UploadPart) layout(f coder) coder {
 	return f.uvarint(&c.Upload).uint32(&c.Number).view(&c.Data)
@@ -85,7 +85,7 @@ type UploadAbort struct{ Upload uint64 }
 func (c *UploadAbort) Kind() Kind { return CmdUploadAbort }
 
 // AppendTo implements Command.
-func (c *UploadAbort) AppendTo(b []byte) []byte { return c.layout(encoder(b, c.Kind())).Rest }
+func (c *UploadAbort) AppendTo(b []byte) []byte { return c.layout(encoder(b, c.Kind())).b }
 
 func (c *UploadAbort) layout(f coder) coder { return f.uvarint(&c.Upload) }
 
