@@ -56,7 +56,6 @@ type Options struct {
 	fatal       func() // for tests: called instead of panicking on a fatal Pebble error; must not return
 }
 
-// config fills in the defaults.
 func (o Options) config() store.Config {
 	if o.FS == nil {
 		o.FS = vfs.Default

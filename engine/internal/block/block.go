@@ -336,7 +336,6 @@ func (b *Block) Parse(topic, base uint64, row []byte) error {
 	return r.Err()
 }
 
-// appendRefs appends the encoding of b.Refs, the block's references to delayed messages.
 func (b *Block) appendRefs(dst []byte) []byte {
 	dst = binary.AppendUvarint(dst, uint64(len(b.Refs)))
 	for i := range b.Refs {

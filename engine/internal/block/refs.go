@@ -34,7 +34,6 @@ func ExpiryAfter(published int64, retention uint32) int64 {
 // Expiry returns the cluster time at which the run's messages expire, or order.Never.
 func (r *RefRun) Expiry() int64 { return ExpiryAfter(r.Cluster, r.Retention) }
 
-// followedBy reports whether o directly continues the run r.
 func (r *RefRun) followedBy(o *RefRun) bool {
 	return r.Index == o.Index && r.Pos+r.Count == o.Pos && r.Retention == o.Retention && r.Due == o.Due && r.Dep == o.Dep && r.Key == o.Key
 }

@@ -183,7 +183,6 @@ func GatherCopies(gs *group.Set, batch *pebble.Batch) (work CopyWork, err error)
 // keptBatchBytes bounds a batch of dead-letter copies, or of their deletions.
 const keptBatchBytes = 8 << 20
 
-// commitCopies commits and resets the batch if it is full or last is set.
 func commitCopies(batch *pebble.Batch, last bool) error {
 	if batch.Empty() || !last && batch.Len() < keptBatchBytes {
 		return nil

@@ -104,7 +104,6 @@ func blockRows(st *store.Store, t *topic.Topic, b *block.Block, visit func(key, 
 	return requireRow(st, expiry, func(key, row []byte) error { return cmp.Or(listed(row, b), visit(key, row)) })
 }
 
-// requireRow visits the row with that key, and fails if there is none.
 func requireRow(st *store.Store, key []byte, visit func(key, value []byte) error) error {
 	found, err := st.Get(key, func(row []byte) error { return visit(key, row) })
 	if !found && err == nil {

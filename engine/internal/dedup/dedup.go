@@ -57,8 +57,8 @@ func Class(window int64) uint64 {
 // width returns the time span of the expiry times in one bucket of a window size class, in milliseconds.
 func width(class uint64) uint64 { return 500 << class }
 
-// BucketOf returns the expiry bucket of an idempotency key that expires at a cluster time.
-func BucketOf(class uint64, expiry int64) Bucket {
+// bucketOf returns the expiry bucket of an idempotency key that expires at a cluster time.
+func bucketOf(class uint64, expiry int64) Bucket {
 	return Bucket{Class: class, Epoch: uint64(expiry) / width(class)}
 }
 

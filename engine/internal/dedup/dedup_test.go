@@ -41,7 +41,7 @@ func TestKeyTable(t *testing.T) {
 			last := uint64(0)
 			for _, i := range places {
 				k := &table.Keys[i]
-				if k.Ref.Expiry <= 500 || BucketOf(uint64(k.Ref.Class), k.Ref.Expiry) != b || k.Hash.Row() < last {
+				if k.Ref.Expiry <= 500 || bucketOf(uint64(k.Ref.Class), k.Ref.Expiry) != b || k.Hash.Row() < last {
 					t.Fatalf("bucket %v has %+v behind row %d", b, k, last)
 				}
 				last = k.Hash.Row()
@@ -69,7 +69,7 @@ func TestKeyFilterMemory(t *testing.T) {
 		// As many of each order of magnitude.
 		window := int64(60_000) << rng.IntN(14)
 		window = min(window+rng.Int64N(window), limits.RetentionMax.Milliseconds())
-		b := BucketOf(Class(window), now+window)
+		b := bucketOf(Class(window), now+window)
 		f := filters[b]
 		if f == nil {
 			f = NewFilter(0)
@@ -143,9 +143,9 @@ func TestKeyBuckets(t *testing.T) {
 		window := 1000 + rng.Int64N(8*86_400_000)
 		again := 1000 + rng.Int64N(8*86_400_000)
 		now := rng.Int64N(1 << 40)
-		first := BucketOf(Class(window), now+window)
+		first := bucketOf(Class(window), now+window)
 		later := now + window + rng.Int64N(1000)
-		if second := BucketOf(Class(again), later+again); second == first {
+		if second := bucketOf(Class(again), later+again); second == first {
 			t.Fatalf("windows of %d and, from %d on, %d share a bucket", window, later-now, again)
 		}
 		if first.Over(now + window - 1) {

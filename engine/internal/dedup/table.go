@@ -72,7 +72,7 @@ func (t *Table) Rows(now int64) map[Bucket][]uint32 {
 	out := make(map[Bucket][]uint32)
 	for i := range t.Len() {
 		if ref := &t.Keys[i].Ref; ref.Expiry > now {
-			b := BucketOf(uint64(ref.Class), ref.Expiry)
+			b := bucketOf(uint64(ref.Class), ref.Expiry)
 			out[b] = append(out[b], uint32(i))
 		}
 	}

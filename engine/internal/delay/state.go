@@ -109,7 +109,6 @@ type Change struct {
 	dirty, stored bool
 }
 
-// movedItem is an item in the heap of rescheduled messages.
 type movedItem struct {
 	due int64
 	key MessageRef
@@ -121,7 +120,6 @@ func (a movedItem) compare(b movedItem) int {
 
 func (a movedItem) before(b movedItem) bool { return a.compare(b) < 0 }
 
-// movedHeap implements heap.Interface for the rescheduled messages, by due time.
 type movedHeap []movedItem
 
 func (h movedHeap) Len() int           { return len(h) }

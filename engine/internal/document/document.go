@@ -33,7 +33,6 @@ type Document struct {
 // documentName identifies a replicated configuration value by table and key.
 type documentName struct{ table, key string }
 
-// validName reports whether name is a valid table or document name of at most limit bytes.
 func validName(name string, limit int) bool {
 	return len(name) > 0 && len(name) <= limit && utf8.ValidString(name) && !strings.ContainsRune(name, 0)
 }

@@ -259,7 +259,6 @@ func keyspaceStats(ks *keyspace.State) proto.Keyspace {
 	return out
 }
 
-// averageTTL divides a sum of milliseconds by a number of keys.
 func averageTTL(sum float64, keys int) time.Duration {
 	return time.Duration(min(sum/float64(max(keys, 1)), float64(math.MaxInt64/time.Millisecond/2))) * time.Millisecond
 }

@@ -105,7 +105,6 @@ func (ks *State) ScheduleExpiry(inc uint64, name string, at int64) {
 	ks.Expiries.Push(order.Timer{At: at, Off: inc})
 }
 
-// rebuildExpiries rebuilds the expiry heap without its stale timers.
 func (ks *State) rebuildExpiries() {
 	ks.Expiries = ks.Expiries[:0]
 	for inc, name := range ks.ByExpiry {

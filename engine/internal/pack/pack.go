@@ -174,7 +174,6 @@ func New(o Options) *Set {
 // Path returns the path of a pack.
 func (p *Set) Path(number uint64) string { return p.fs.PathJoin(p.o.Dir, Name(number)) }
 
-// create starts a new payload file.
 func (p *Set) create() (*packWriter, error) {
 	p.last++
 	f, err := p.fs.Create(p.Path(p.last), vfs.WriteCategoryUnspecified)
@@ -230,7 +229,6 @@ func (p *Set) seal(w **packWriter) error {
 	return err
 }
 
-// sealIfOpen seals a pack if payloads are being appended to it.
 func (p *Set) sealIfOpen(k *pack) error {
 	for _, w := range []**packWriter{&p.cur, &p.parts} {
 		if *w != nil && (*w).pack == k {

@@ -113,7 +113,6 @@ func (q *packQueue) hand(c packPart) error {
 	return q.err
 }
 
-// write writes all queued chunks to their payload files.
 func (q *packQueue) write() {
 	q.mu.Lock()
 	for len(q.waiting) > 0 && q.err == nil {

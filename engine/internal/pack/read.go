@@ -37,7 +37,6 @@ func (p *Set) damaged(at Place) error {
 	return p.o.Corrupt(p.Path(at.Pack), fmt.Sprintf("the block at byte %d is damaged", at.offset))
 }
 
-// readAt fills buf from a payload file, starting at a location.
 func (p *Set) readAt(at Place, buf []byte) error {
 	return p.use(at.Pack, func(f vfs.File) error {
 		switch n, err := f.ReadAt(buf, int64(at.offset)); {

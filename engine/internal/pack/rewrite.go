@@ -24,7 +24,7 @@ const (
 	openWaste = 8
 )
 
-// scans decides when to scan the store for live payloads.
+// scans holds the state that decides when to scan the store for the live payloads of each payload file.
 type scans struct {
 	next     int64 // earliest time of the next scan
 	loosened bool  // payloads were removed before their expiry, so only a scan can tell how much of each file is garbage

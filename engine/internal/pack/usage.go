@@ -6,7 +6,7 @@ import "math/bits"
 // the store. It has one span for each power of two of remaining lifetime.
 type Lifetimes []span
 
-// span is a number of bytes that expire between first and last.
+// span counts the payload bytes that expire between the times first and last.
 type span struct {
 	class       int
 	bytes       uint64

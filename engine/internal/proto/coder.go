@@ -28,7 +28,7 @@ const (
 // encoder starts the encoding of a command.
 func encoder(b []byte, kind Kind) coder { return coder{b: append(b, byte(kind), commandVersion)} }
 
-// decoder returns a coder that decodes from where r stands, and reader is the inverse.
+// decoder returns a coder that decodes the unread input of r.
 func decoder(r Reader) coder { return coder{r.Rest, true, r.Failed} }
 
 func (f coder) reader() Reader { return Reader{codec.Reader{Rest: f.b, Failed: f.failed}} }
@@ -173,7 +173,7 @@ func (f coder) int(limit uint64, fields ...*int) coder {
 // millis encodes or decodes a duration in milliseconds. A negative duration is encoded as 0.
 func (f coder) millis(v *time.Duration) coder {
 	ms := max(v.Milliseconds(), 0)
-	if f = unsigned(f, AdvanceLimit, &ms); f.decoding {
+	if f = unsigned(f, advanceLimit, &ms); f.decoding {
 		*v = time.Duration(ms) * time.Millisecond
 	}
 	return f

@@ -184,8 +184,8 @@ func (r *Reader) Receipt() Receipt {
 // visibilityLimit bounds a visibility timeout, in seconds, so that adding it to a time cannot overflow.
 const visibilityLimit = 1 << 32
 
-// AdvanceLimit bounds one step of the virtual clock, in milliseconds: 100 years.
-const AdvanceLimit = 100 * 366 * 86400 * 1000
+// advanceLimit bounds one step of the virtual clock, in milliseconds: 100 years.
+const advanceLimit = 100 * 366 * 86400 * 1000
 
 // ReceiveView is a Receive parsed without copying: its names point into the entry. Times are in milliseconds.
 type ReceiveView struct {

@@ -101,7 +101,7 @@ func (r *Result) layout(f coder, nested bool) coder {
 	if flags&resultRetryAfter != 0 {
 		ms := r.RetryAfter.Milliseconds()
 		f = f.varint(&ms)
-		if f = f.require(ms >= -AdvanceLimit && ms <= AdvanceLimit); f.decoding {
+		if f = f.require(ms >= -advanceLimit && ms <= advanceLimit); f.decoding {
 			r.RetryAfter = time.Duration(ms) * time.Millisecond
 		}
 	}

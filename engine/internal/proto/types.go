@@ -283,7 +283,6 @@ type Published struct {
 	IDs []MessageID
 }
 
-// isZero reports that nothing was published.
 func (p *Published) isZero() bool { return p.Count == 0 && p.Index == 0 }
 
 // ID returns the ID of the i-th message.

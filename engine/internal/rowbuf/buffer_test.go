@@ -76,7 +76,7 @@ func TestBufferAgainstMap(t *testing.T) {
 			if model[key] = strings.Repeat("v", rng.IntN(4)*70); model[key] == "" {
 				delete(model, key)
 			}
-			delta = AppendRow(delta, key, []byte(model[key]))
+			delta = appendRow(delta, key, []byte(model[key]))
 		}
 		staged := new(Staged)
 		for piece := range slices.Chunk(delta, 1+rng.IntN(300)) {
@@ -129,7 +129,7 @@ func TestBufferAgainstMap(t *testing.T) {
 }
 
 func TestMalformedDeltaIsIncomplete(t *testing.T) {
-	row := func(delta []byte, key string) []byte { return AppendRow(delta, key, []byte("v")) }
+	row := func(delta []byte, key string) []byte { return appendRow(delta, key, []byte("v")) }
 	for name, delta := range map[string][]byte{"descending": row(row(nil, "b"), "a"), "repeated": row(row(nil, "a"), "a"), "cut": row(nil, "a")[:3]} {
 		staged := new(Staged)
 		for piece := range slices.Chunk(delta, 1) {

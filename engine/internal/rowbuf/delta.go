@@ -12,8 +12,8 @@ import (
 // A delta is the replicated form of changed rows: a sequence of length-prefixed keys and values. An empty value deletes the row. An empty
 // key deletes all rows that have the value as their prefix.
 
-// AppendRow appends a changed row to a delta. A nil value is a deletion.
-func AppendRow(delta []byte, key string, value []byte) []byte {
+// appendRow appends a changed row to a delta. A nil value is a deletion.
+func appendRow(delta []byte, key string, value []byte) []byte {
 	return codec.AppendBytes(codec.AppendBytes(delta, key), value)
 }
 
@@ -51,7 +51,7 @@ func EncodeCounters(delta []byte, t *kv.Transaction, current kv.RowReader) ([]by
 	dropped := outermost(t.Dropped())
 	err := t.CounterChanges(current, func(key string, value []byte) {
 		if !dropped.cover(key) {
-			delta = AppendRow(delta, key, value)
+			delta = appendRow(delta, key, value)
 		}
 	})
 	return delta, err

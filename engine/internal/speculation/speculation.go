@@ -74,7 +74,6 @@ var (
 	errRolledBack = errors.New("the speculation was rolled back")
 )
 
-// writeBuffers pools the buffers for ScriptEffects.Writes.
 var writeBuffers = sync.Pool{New: func() any { return new([]byte) }}
 
 // speculationReplyBytes bounds the reply to one command of a speculation that is not a Transaction.

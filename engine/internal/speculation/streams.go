@@ -22,7 +22,6 @@ import (
 // A speculation runs stream commands on a fork, a private copy of the topics and groups that they use. This file fills the fork on demand,
 // and records the commands that change something.
 
-// speculatedStreams is the stream state of a Speculation.
 type speculatedStreams struct {
 	// fork is the private copy of the topics and groups in use, made by the first stream command that needs it.
 	fork *fork

@@ -14,7 +14,6 @@ import (
 	"tercet.dev/tercet/internal/limits"
 )
 
-// trim trims a topic and returns the number of entries removed.
 func trim(gs *group.Set, t *topic.Topic, c *proto.Trim) (uint64, error) {
 	now := gs.Stamp.Cluster
 	var n uint64
