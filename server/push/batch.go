@@ -57,19 +57,13 @@ func (l *topicWorker) startBatches(ds []engine.Delivery, bare bool, granted time
 
 // startBatch starts one request that pushes several messages. The request continues even if the worker stops.
 func (l *topicWorker) startBatch(ds []engine.Delivery, bare bool, t *ticket, granted time.Time) {
-	l.d.pushes.Add(1)
-	l.d.underway.Add(1)
 	l.count(int64(len(ds)))
 	t.offer(l, &ds[len(ds)-1])
 	b := &batch{d: l.d, runner: l.runner, worker: l, ticket: t, messages: ds, bare: bare}
-	go func() {
-		defer l.d.pushes.Done()
+	l.d.goPush(func() {
 		b.run(granted)
 		l.count(-int64(len(ds)))
-		if l.d.underway.Add(-1) == 0 {
-			l.d.idleCount.Add(1)
-		}
-	}()
+	})
 }
 
 // A batch is one request with several messages. Unlike a single push, its response settles the messages, and the dispatcher extends their
@@ -98,7 +92,7 @@ func receiptsOf(ds []engine.Delivery) []engine.Receipt {
 
 // run sends the batch's HTTP request, then acknowledges or releases its messages.
 func (b *batch) run(granted time.Time) {
-	sub, ep := b.runner.sub, b.runner.ep
+	sub := b.runner.sub
 	stop, valid := b.keepLeases(granted)
 	defer stop()
 	if b.ticket.wait(b.worker.ctx) != nil || b.worker.ctx.Err() != nil {
@@ -124,11 +118,7 @@ func (b *batch) run(granted time.Time) {
 	b.route()
 	a, results := b.send()
 	b.d.metrics.observe(a)
-	if b.ticket.end() && a.verdict == overloaded && a.pause == 0 {
-		a.verdict = ignoredOverload
-	}
-	ep.release(a.verdict, a.reason, a.pause)
-	b.ticket.observe(&a)
+	b.ticket.finish(a, a.reason)
 	stop()
 	if a.noResponse && b.d.life.Err() != nil {
 		return // shutdown aborted the request and the handler may still be running, so let the leases expire
@@ -247,9 +237,7 @@ func (b *batch) finish(results map[string]result, failed result) {
 		// For a message pushed without its body, the endpoint may have taken over the lease with a receive by ID. Look up the current
 		// lease.
 		if !b.inline(d) {
-			if a, err := b.single(d).queryLease(0); err == nil && a.Next != 0 && a.Story.Groups[0].Count == d.Count {
-				receipt.Epoch = a.Next
-			}
+			receipt, _, _ = b.single(d).currentLease()
 		}
 		byResult[r] = append(byResult[r], receipt)
 	}

@@ -18,6 +18,7 @@ import (
 
 	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/internal/latin1"
+	"tercet.dev/tercet/server/internal/request"
 	"tercet.dev/tercet/server/wire"
 )
 
@@ -55,8 +56,8 @@ type batchEvent struct {
 func (b *batch) event(d *engine.Delivery) batchEvent {
 	id, topic, group := b.d.sealer.Load().MessageID(d.ID), b.worker.topic, b.runner.sub.Group
 	e := batchEvent{
-		SpecVersion: "1.0", Type: eventV2Beta, Source: "/topic/" + topic + "/consumer/" + group, ID: id, Time: timeText(d.PublishedAt),
-		Topic: topic, Group: group, MessageID: id, Region: b.d.region, DeliveryCount: d.Count, ExpiresAt: timeText(d.ExpiresAt),
+		SpecVersion: "1.0", Type: eventV2Beta, Source: "/topic/" + topic + "/consumer/" + group, ID: id, Time: request.FormatTime(d.PublishedAt),
+		Topic: topic, Group: group, MessageID: id, Region: b.d.region, DeliveryCount: d.Count, ExpiresAt: request.FormatTime(d.ExpiresAt),
 		Handoffs: d.Handoffs, Key: latin1.ToUTF8(engine.MessageKey(d.Headers)), ContentType: latin1.ToUTF8(cmp.Or(d.ContentType, wire.MediaOctets)),
 	}
 	if len(d.Headers) > 0 {

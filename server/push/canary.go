@@ -9,6 +9,7 @@ import (
 	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/raft"
+	"tercet.dev/tercet/server/internal/request"
 )
 
 // A run of poison messages looks like an outage: every request fails or hangs. Probes use the oldest message, so they would keep confirming
@@ -178,18 +179,11 @@ func (d *Dispatcher) workersOf(f *runner) []*topicWorker {
 	return slices.Collect(maps.Values(f.workers))
 }
 
-// staleReader is a Backend that can read its own state without a quorum check.
-type staleReader interface {
-	StaleQuery(q engine.Query) (engine.Answer, error)
-}
-
-var _ staleReader = (*raft.Node)(nil)
-
 // peek queries the worker's group in the leader's local state. It skips the quorum check, because the result is only a hint and a
 // subscription may have thousands of workers.
 func (l *topicWorker) peek(kind engine.QueryKind) (engine.Answer, error) {
 	q := engine.Query{Kind: kind, Topic: l.topic, Group: l.runner.sub.Group, Deployment: l.runner.sub.Deployment}
-	if b, ok := l.d.backend.(staleReader); ok {
+	if b, ok := l.d.backend.(request.StaleReader); ok {
 		return b.StaleQuery(q)
 	}
 	ctx, cancel := context.WithTimeout(l.ctx, askTimeout)

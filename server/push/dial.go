@@ -8,6 +8,7 @@ import (
 	"net/http"
 	"net/netip"
 	"net/url"
+	"slices"
 	"strconv"
 	"syscall"
 	"time"
@@ -110,10 +111,8 @@ func (g *Guard) Check(addr netip.AddrPort, tls bool) error {
 	if g.Own != nil && g.Own(addr) {
 		return &BlockedError{addr, "a node of this cluster"}
 	}
-	for _, p := range g.Allow {
-		if p.Contains(a) {
-			return nil
-		}
+	if slices.ContainsFunc(g.Allow, func(p netip.Prefix) bool { return p.Contains(a) }) {
+		return nil
 	}
 	if reason := private(a); reason != "" {
 		return &BlockedError{addr, reason + " not listed in --push-allow"}

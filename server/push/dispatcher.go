@@ -1,6 +1,7 @@
 package push
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -134,14 +135,11 @@ func New(o Options) (*Dispatcher, error) {
 	if o.Logger == nil {
 		o.Logger = hclog.NewNullLogger()
 	}
-	if o.Region == "" {
-		o.Region = regionDefault
-	}
 	if o.BodyBytes <= 0 {
 		o.BodyBytes = bodyBytesDefault
 	}
 	d := &Dispatcher{
-		backend: o.Backend, log: o.Logger, region: o.Region, agent: "tercet/" + o.Version, pool: pool{free: poolMax},
+		backend: o.Backend, log: o.Logger, region: cmp.Or(o.Region, regionDefault), agent: "tercet/" + o.Version, pool: pool{free: poolMax},
 		loads: semaphore.NewWeighted(loadsMax), bodies: semaphore.NewWeighted(o.BodyBytes), share: o.BodyBytes / bodyShare,
 		runners: make(map[string]*runner), stuckAfter: canaryGap,
 	}
@@ -161,11 +159,7 @@ func New(o Options) (*Dispatcher, error) {
 func (d *Dispatcher) Start() {
 	ctx, cancel := context.WithCancel(d.life)
 	d.stop = cancel
-	d.loop.Add(1)
-	go func() {
-		defer d.loop.Done()
-		d.run(ctx)
-	}()
+	d.loop.Go(func() { d.run(ctx) })
 }
 
 // Drain stops receiving messages and waits for the requests in progress. When ctx ends it aborts them and leaves their leases to expire.
@@ -234,10 +228,14 @@ func (d *Dispatcher) run(ctx context.Context) {
 func (d *Dispatcher) stopRunners() {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	for id, f := range d.runners {
+	d.stopRunnersLocked()
+}
+
+func (d *Dispatcher) stopRunnersLocked() {
+	for _, f := range d.runners {
 		f.stop()
-		delete(d.runners, id)
 	}
+	clear(d.runners)
 	d.term, d.workers = 0, 0
 }
 
@@ -268,13 +266,9 @@ func (d *Dispatcher) reconcile(ctx context.Context, term uint64) error {
 	if err != nil {
 		return err
 	}
-	known := make(map[string][]string)
-	for _, s := range subs {
-		if prefix, wild := strings.CutSuffix(s.Topic, "*"); wild && known[prefix] == nil {
-			if known[prefix], err = topics(ctx, d.backend, prefix); err != nil {
-				return err
-			}
-		}
+	known, err := matchingTopics(ctx, d.backend, subs)
+	if err != nil {
+		return err
 	}
 	p := makePlan(subs, known).at(revision)
 	d.setRunners(subs, p, term)
@@ -290,11 +284,7 @@ func (d *Dispatcher) setRunners(subs []*Subscription, plan *plan, term uint64) {
 		return
 	}
 	if d.term != term {
-		for id, f := range d.runners {
-			f.stop()
-			delete(d.runners, id)
-		}
-		d.workers = 0
+		d.stopRunnersLocked()
 		d.sealer.Store(engine.NewSealer(secret))
 		d.term = term
 		d.log.Info("pushing", "term", term, "subscriptions", len(subs))
@@ -353,11 +343,7 @@ func (d *Dispatcher) setWorkers(f *runner, p *plan) {
 		l.ctx, l.cancel = context.WithCancel(f.ctx)
 		f.workers[topic] = l
 		d.workers++
-		d.loop.Add(1)
-		go func() {
-			defer d.loop.Done()
-			l.run()
-		}()
+		d.loop.Go(l.run)
 	}
 	f.overLimit.Store(false)
 }

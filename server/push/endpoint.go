@@ -139,8 +139,7 @@ type endpoint struct {
 	canary canaryState
 
 	requests, succeeded, failed uint64
-	lastError                   string
-	lastErrorAt, lastPushAt     time.Time
+	lastPushAt                  time.Time
 	recent                      recentErrors
 	health                      health
 }
@@ -214,10 +213,7 @@ func (e *endpoint) await(ctx context.Context, notBefore time.Time) (permit, erro
 			e.inflight++
 			e.nextLocked()
 		case e.breaker == breakerOpen:
-			until = e.probeAt
-			if notBefore.After(until) {
-				until = notBefore
-			}
+			until = later(e.probeAt, notBefore)
 		case now.Before(notBefore):
 			until = notBefore
 		default: // another worker is sending the circuit breaker's probe, so wait for the result
@@ -239,13 +235,13 @@ func (e *endpoint) await(ctx context.Context, notBefore time.Time) (permit, erro
 	}
 }
 
+func later(a, b time.Time) time.Time { return slices.MaxFunc([]time.Time{a, b}, time.Time.Compare) }
+
 // waitUntil waits for a signal, a time (zero: none), or the end of ctx.
 func waitUntil(ctx context.Context, signal <-chan struct{}, until time.Time) error {
 	var timer <-chan time.Time
 	if !until.IsZero() {
-		t := time.NewTimer(time.Until(until))
-		defer t.Stop()
-		timer = t.C
+		timer = time.After(time.Until(until))
 	}
 	select {
 	case <-ctx.Done():
@@ -329,13 +325,11 @@ func (t *ticket) wait(ctx context.Context) error {
 // leave removes the request from the endpoint's queue, or returns its concurrency slot if it has just been admitted.
 func (t *ticket) leave() {
 	t.e.mu.Lock()
-	for i, w := range t.e.waiters {
-		if w == t {
-			t.e.waiters = append(t.e.waiters[:i], t.e.waiters[i+1:]...)
-			t.e.notifyLocked()
-			t.e.mu.Unlock()
-			return
-		}
+	if i := slices.Index(t.e.waiters, t); i >= 0 {
+		t.e.waiters = slices.Delete(t.e.waiters, i, i+1)
+		t.e.notifyLocked()
+		t.e.mu.Unlock()
+		return
 	}
 	t.e.mu.Unlock()
 	t.cancel()
@@ -344,7 +338,27 @@ func (t *ticket) leave() {
 // cancel returns a concurrency slot that was not used for a request.
 func (t *ticket) cancel() {
 	t.end()
-	t.e.cancelled(t.probe)
+	e := t.e
+	e.mu.Lock()
+	wake := e.returnSlotLocked()
+	if t.probe && e.breaker == breakerProbing {
+		e.breaker = breakerOpen
+	}
+	e.admitWaitersLocked()
+	e.notifyLocked()
+	e.mu.Unlock()
+	wake.offerPoolSlot()
+}
+
+// finish returns the concurrency slot of a request that was made, and records its outcome. failure is empty for a success.
+func (t *ticket) finish(a outcome, failure string) {
+	// An overload response with Retry-After always affects the circuit breaker and the concurrency limit, even if the request stalled or
+	// was a test push.
+	if t.end() && a.verdict == overloaded && a.pause == 0 {
+		a.verdict = ignoredOverload
+	}
+	t.e.release(a.verdict, failure, a.pause)
+	t.observe(&a)
 }
 
 // stall frees the concurrency slot of a request that is still running but no longer expected to succeed. It reports whether this is the
@@ -360,7 +374,6 @@ func (t *ticket) stall(reason string) bool {
 	t.stalled = true
 	e.canary.unreachable = false // a stalled request did connect, so the endpoint is reachable
 	e.stalled++
-	e.lastError, e.lastErrorAt = reason, now
 	e.recent.note(reason, now)
 	// Count the stalled request as an overload, with two exceptions that would each trigger a needless probe: a test push (canary), and an
 	// older request that stalls while the circuit breaker's probe is running.
@@ -455,18 +468,12 @@ func (e *endpoint) release(v verdict, reason string, pause time.Duration) {
 	e.mu.Lock()
 	full := e.inflight >= e.slotsLocked() || e.growth > 0
 	e.growth = max(e.growth-1, 0)
-	e.inflight--
-	var wake *endpoint
-	if e.pooled > max(e.inflight-requestsFree, 0) {
-		e.pooled--
-		wake = e.pool.give()
-	}
+	wake := e.returnSlotLocked()
 	e.requests++
 	if reason == "" {
 		e.succeeded++
 	} else {
 		e.failed++
-		e.lastError, e.lastErrorAt = reason, now
 		e.recent.note(reason, now)
 	}
 	switch v {
@@ -483,22 +490,14 @@ func (e *endpoint) release(v verdict, reason string, pause time.Duration) {
 	wake.offerPoolSlot()
 }
 
-// cancelled returns a concurrency slot that was not used for a request.
-func (e *endpoint) cancelled(probe bool) {
-	e.mu.Lock()
-	e.inflight--
-	var wake *endpoint
-	if e.pooled > max(e.inflight-requestsFree, 0) {
-		e.pooled--
-		wake = e.pool.give()
+// returnSlotLocked counts one running request less. If that frees a slot of the shared pool, it returns the endpoint that waits for one, on
+// which the caller must call offerPoolSlot with no lock held.
+func (e *endpoint) returnSlotLocked() *endpoint {
+	if e.inflight--; e.pooled <= max(e.inflight-requestsFree, 0) {
+		return nil
 	}
-	if probe && e.breaker == breakerProbing {
-		e.breaker = breakerOpen
-	}
-	e.admitWaitersLocked()
-	e.notifyLocked()
-	e.mu.Unlock()
-	wake.offerPoolSlot()
+	e.pooled--
+	return e.pool.give()
 }
 
 // offerPoolSlot gives a freed slot of the concurrency pool that all subscriptions share to one of e's queued requests, or passes it to the
@@ -582,8 +581,7 @@ type snapshot struct {
 	openSince, nextProbe        time.Time
 	inflight, limit, stalled    int
 	requests, succeeded, failed uint64
-	lastError                   string
-	lastErrorAt, lastPushAt     time.Time
+	lastPushAt                  time.Time
 	recent                      recentErrors
 	health                      health
 }
@@ -593,21 +591,18 @@ func (e *endpoint) snapshot() snapshot {
 	defer e.mu.Unlock()
 	s := snapshot{
 		state: "active", breaker: e.breaker.String(), inflight: e.inflight - e.stalled, limit: max(int(e.limit), 1), stalled: e.stalled,
-		requests: e.requests, succeeded: e.succeeded, failed: e.failed, lastError: e.lastError, lastErrorAt: e.lastErrorAt, lastPushAt: e.lastPushAt,
+		requests: e.requests, succeeded: e.succeeded, failed: e.failed, lastPushAt: e.lastPushAt,
 		recent: slices.Clone(e.recent), health: e.health.asOf(time.Now()),
 	}
 	switch {
 	case e.paused:
 		s.state = "paused"
 	case e.breaker != breakerClosed:
-		s.state, s.openSince, s.nextProbe = "failing", e.openSince, e.probeAt
+		s.state, s.openSince, s.nextProbe = "failing", e.openSince, later(e.probeAt, e.notBefore)
 	case time.Now().Before(e.notBefore):
 		s.state = "throttled"
 	case s.health.failing():
 		s.state = "failing"
-	}
-	if e.notBefore.After(s.nextProbe) && s.state == "failing" && e.breaker != breakerClosed {
-		s.nextProbe = e.notBefore
 	}
 	return s
 }

@@ -41,6 +41,7 @@ func (c groupChange) apply(ctx context.Context, b Backend) error {
 	return nil
 }
 
+// missing reports whether err says that a topic or a group does not exist.
 func missing(err error) bool {
 	code := errs.CodeOf(err)
 	return code == errs.TopicNotFound || code == errs.GroupNotFound
@@ -66,7 +67,7 @@ func (c groupChange) ensure(ctx context.Context, b Backend) error {
 }
 
 // groupOf returns a group, nil if there is none.
-func groupOf(ctx context.Context, b querier, key groupKey) (*engine.GroupInfo, error) {
+func groupOf(ctx context.Context, b Backend, key groupKey) (*engine.GroupInfo, error) {
 	a, err := b.Query(ctx, engine.Query{Kind: engine.QueryGroup, Topic: key.topic, Group: key.group, Max: 1})
 	if len(a.Groups) > 0 {
 		return &a.Groups[0], nil
@@ -75,15 +76,6 @@ func groupOf(ctx context.Context, b querier, key groupKey) (*engine.GroupInfo, e
 		err = nil
 	}
 	return nil, err
-}
-
-// settingsOf returns the effective settings of a group, if there is one.
-func settingsOf(ctx context.Context, b querier, topic, group string) (s engine.GroupSettings, exists bool, err error) {
-	g, err := groupOf(ctx, b, groupKey{topic, group})
-	if g == nil {
-		return s, false, err
-	}
-	return g.Settings, true, nil
 }
 
 // removeOrphans removes the subscription-requested settings from groups that have no subscription in the plan p, which must cover all

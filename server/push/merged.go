@@ -12,7 +12,7 @@ import (
 // Below feature level 4 a group has one set of settings, and the subscriptions' values are merged into it. A setting is assumed to come
 // from a subscription if it has the requested value, so removing a subscription cannot restore the group's own value.
 
-func (c groupChange) merge(ctx context.Context, b proposer) error {
+func (c groupChange) merge(ctx context.Context, b Backend) error {
 	g, err := groupOf(ctx, b, c.groupKey)
 	if err != nil {
 		return err
@@ -21,7 +21,7 @@ func (c groupChange) merge(ctx context.Context, b proposer) error {
 }
 
 // mergeInto writes the subscriptions' settings into the group's own, below feature level 4. g is nil if the group does not exist.
-func (c groupChange) mergeInto(ctx context.Context, b proposer, g *engine.GroupInfo) error {
+func (c groupChange) mergeInto(ctx context.Context, b Backend, g *engine.GroupInfo) error {
 	var have engine.GroupSettings
 	if g != nil {
 		have = g.Settings
@@ -60,7 +60,7 @@ func (c groupChange) mergeInto(ctx context.Context, b proposer, g *engine.GroupI
 // ensureMerged merges the subscriptions' settings into the group's own, for a push worker whose copy of them may be outdated. If that copy
 // and the group disagree on the excluded deployments, it rereads the stored subscriptions and writes their settings instead, until the
 // subscriptions are unchanged across a write.
-func (c groupChange) ensureMerged(ctx context.Context, b proposer) error {
+func (c groupChange) ensureMerged(ctx context.Context, b Backend) error {
 	g, err := groupOf(ctx, b, c.groupKey)
 	if err != nil {
 		return err

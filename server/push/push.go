@@ -47,14 +47,13 @@ func (p *push) run() {
 		return
 	}
 	defer p.releaseBudget()
-	sub, ep := p.runner.sub, p.runner.ep
+	sub := p.runner.sub
 	if p.exceedsMaxDeliveries() {
 		p.ticket.cancel()
 		p.settle(engine.Settle{Op: engine.Acknowledge})
 		return
 	}
-	ready := p.load()
-	if !ready {
+	if !p.load() {
 		p.ticket.cancel()
 		return
 	}
@@ -63,23 +62,20 @@ func (p *push) run() {
 	delay, failure := max(time.Duration(sub.RetryAfter)*time.Second, a.pause), a.reason
 	// After a successful push without a body, release the message in case the handler never fetched it. If the handler did fetch it with a
 	// receive by ID, the push's receipt is stale and the release has no effect.
-	if failure == "" && p.routing && p.d.release(p.topic, sub, p.delivery.Receipt, delay, notReceived) {
+	if failure == "" && p.routing && p.release(p.delivery.Receipt, delay, notReceived) {
 		failure = notReceived
 	}
-	// An overload response with Retry-After always affects the circuit breaker and the concurrency limit, even if the request stalled or
-	// was a test push.
-	if p.ticket.end() && a.verdict == overloaded && a.pause == 0 {
-		a.verdict = ignoredOverload
-	}
-	ep.release(a.verdict, failure, a.pause)
-	p.ticket.observe(&a)
+	p.ticket.finish(a, failure)
 	if a.noResponse && p.handlerRunning() {
 		return
 	}
 	// A successful response does not acknowledge the message. The SDK does that with its own request.
 	if a.reason != "" {
-		if held := p.d.release(p.topic, sub, p.delivery.Receipt, delay, a.reason); !held && p.routing {
-			p.releaseTaken(delay, a.reason)
+		if held := p.release(p.delivery.Receipt, delay, a.reason); !held && p.routing {
+			// The failed handler may have taken the lease over with a receive by ID.
+			if r, _, ok := p.currentLease(); ok {
+				p.release(r, delay, a.reason)
+			}
 		}
 	}
 	if a.sdkSucceeded && (sub.MaxConcurrency > 0 || sub.KeyConcurrency > 0) {
@@ -93,15 +89,23 @@ const notReceived = "responded without receiving the message by ID"
 // releaseIfPostponed releases a message for the rest of its lease if the handler asked for a later delivery. The SDK asks by extending the lease, which
 // would occupy a concurrency slot while no handler is running.
 func (p *push) releaseIfPostponed() {
+	if r, left, ok := p.currentLease(); ok {
+		// Commands take whole seconds. Round up, so that the message is not delivered early.
+		p.release(r, left+time.Second-time.Millisecond, "the handler asked for a later delivery")
+	}
+}
+
+// currentLease returns the receipt and the remaining time of this delivery's lease, even if the handler has taken it over with a receive by
+// ID. A takeover keeps the delivery count, and any other lease raises it. ok is false if the message was settled or redelivered, its lease
+// has expired, or the query failed.
+func (p *push) currentLease() (r engine.Receipt, left time.Duration, ok bool) {
+	r = p.delivery.Receipt
 	a, err := p.queryLease(0)
 	if err != nil || a.Next == 0 || a.Story.Groups[0].Count != p.delivery.Count {
-		return // already acknowledged, which is the usual case
+		return r, 0, false
 	}
-	r, l := p.delivery.Receipt, a.Story.Groups[0]
 	r.Epoch = a.Next
-	// Commands take whole seconds. Round up, so that the message is not delivered early.
-	left := time.Duration(l.LeasedUntil-a.Story.VisibleAt)*time.Millisecond + time.Second - time.Millisecond
-	p.d.release(p.topic, p.runner.sub, r, left, "the handler asked for a later delivery")
+	return r, time.Duration(a.Story.Groups[0].LeasedUntil-a.Story.VisibleAt) * time.Millisecond, true
 }
 
 // extensionSlack is how far a lease's end may differ from the one that the push last set, before the difference is taken for an extension
@@ -143,18 +147,6 @@ func (p *push) queryLease(most int) (engine.Answer, error) {
 	ctx, cancel := context.WithTimeout(context.Background(), commandTimeout)
 	defer cancel()
 	return p.d.backend.Query(ctx, engine.Query{Kind: engine.QueryGrant, Topic: p.topic, Group: p.runner.sub.Group, From: p.delivery.Receipt.Offset, Max: most})
-}
-
-// releaseTaken releases the lease that a failed handler took over with a receive by ID. The delivery count shows whether the lease still
-// belongs to this delivery: a takeover keeps the count, and any other lease raises it.
-func (p *push) releaseTaken(delay time.Duration, reason string) {
-	r := p.delivery.Receipt
-	a, err := p.queryLease(0)
-	if err != nil || a.Next == 0 || a.Story.Groups[0].Count != p.delivery.Count {
-		return // nothing to release: the message was settled or redelivered, or its lease expired
-	}
-	r.Epoch = a.Next
-	p.d.release(p.topic, p.runner.sub, r, delay, reason)
 }
 
 // waitForSlot waits for a concurrency slot, extending the lease meanwhile, and reports whether to send the request. If the subscription changes,
@@ -204,11 +196,11 @@ func (p *push) giveBack() bool {
 	// delivery must be pushed, or it would be dropped unseen.
 	ctx, cancel := context.WithTimeout(p.d.life, commandTimeout)
 	defer cancel()
-	s, _, err := settingsOf(ctx, p.d.backend, p.topic, sub.Group)
-	if err != nil || s.MaxDeliveries > 0 && p.delivery.Count >= s.MaxDeliveries {
+	g, err := groupOf(ctx, p.d.backend, groupKey{p.topic, sub.Group})
+	if err != nil || g != nil && g.Settings.MaxDeliveries > 0 && p.delivery.Count >= g.Settings.MaxDeliveries {
 		return false
 	}
-	p.d.release(p.topic, sub, receipt, 0, "")
+	p.release(receipt, 0, "")
 	return true
 }
 
@@ -247,11 +239,7 @@ func (p *push) reserveBudget(size int64) bool {
 	if size <= bodyFree {
 		return true
 	}
-	if p.runner.http.bytes.Add(size) > p.d.share {
-		p.runner.http.bytes.Add(-size)
-		return false
-	}
-	if !p.d.bodies.TryAcquire(size) {
+	if p.runner.http.bytes.Add(size) > p.d.share || !p.d.bodies.TryAcquire(size) {
 		p.runner.http.bytes.Add(-size)
 		return false
 	}
@@ -340,16 +328,15 @@ func (p *push) watchForStall(ctx context.Context) {
 // keepLease extends the lease of a message pushed without its body, until stop is called or the handler takes the lease over.
 func (p *push) keepLease(ctx context.Context) (stop func()) {
 	ctx, cancel := context.WithCancel(ctx)
-	done := make(chan struct{})
-	go func() {
-		defer close(done)
+	var extending sync.WaitGroup
+	extending.Go(func() {
 		for waitUntil(ctx, nil, time.Now().Add(p.lease()/3)) == nil {
 			if !p.extend() {
 				return
 			}
 		}
-	}()
-	return func() { cancel(); <-done }
+	})
+	return func() { cancel(); extending.Wait() }
 }
 
 // extend extends the push's lease, and reports whether the push still holds it. An unknown outcome counts as held until the next call.
@@ -391,9 +378,7 @@ func (d *Dispatcher) change(topic string, sub *Subscription, receipt engine.Rece
 }
 
 // release makes a message deliverable again after a delay. It reports false, and does nothing, if the receipt is stale.
-func (d *Dispatcher) release(topic string, sub *Subscription, receipt engine.Receipt, delay time.Duration, reason string) bool {
-	if len(reason) > limits.ReasonBytesMax {
-		reason = reason[:limits.ReasonBytesMax]
-	}
-	return d.settle(topic, sub, receipt, engine.Settle{Op: engine.Release, Visibility: delay, Reason: reason})
+func (p *push) release(receipt engine.Receipt, delay time.Duration, reason string) bool {
+	reason = reason[:min(len(reason), limits.ReasonBytesMax)]
+	return p.d.settle(p.topic, p.runner.sub, receipt, engine.Settle{Op: engine.Release, Visibility: delay, Reason: reason})
 }

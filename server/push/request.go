@@ -17,6 +17,7 @@ import (
 
 	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/internal/limits"
+	"tercet.dev/tercet/server/internal/request"
 	"tercet.dev/tercet/server/wire"
 )
 
@@ -137,7 +138,7 @@ func (e *event) messageHeaders(to http.Header) {
 		size += len(headerPrefix) + len(h.Name) + len(h.Value) + 4
 	}
 	for _, h := range e.delivery.Headers {
-		if !token(h.Name) || !printable(h.Value) {
+		if !request.ValidToken(h.Name) || !request.ValidValue(h.Value) {
 			continue // the header is not valid in HTTP; the message came over the Valkey protocol
 		}
 		if name, ok := traceHeaders[h.Name]; ok {
@@ -148,22 +149,6 @@ func (e *event) messageHeaders(to http.Header) {
 			to[headerPrefix+h.Name] = append(to[headerPrefix+h.Name], h.Value)
 		}
 	}
-}
-
-// token reports whether s is a valid HTTP header name.
-func token(s string) bool {
-	for i := 0; i < len(s); i++ {
-		c := s[i]
-		if c <= ' ' || c >= 0x7f || strings.IndexByte(`()<>@,;:\"/[]?={}`, c) >= 0 {
-			return false
-		}
-	}
-	return s != ""
-}
-
-// printable reports whether s is a valid HTTP header value. Only control characters other than tab are invalid.
-func printable(s string) bool {
-	return !strings.ContainsFunc(s, func(r rune) bool { return r < ' ' && r != '\t' || r == 0x7f })
 }
 
 // outcome is the classified result of a request.
@@ -193,6 +178,9 @@ const retryAfterHeaderMax = time.Hour
 // responseBytesMax is how much of a response body is read. If there is more, the connection is closed.
 const responseBytesMax = 64 << 10
 
+// responseHeadBytes is how much of a response body is examined, to recognise the SDK's success response or to quote a failure.
+const responseHeadBytes = 512
+
 // reasonBytesMax limits how much of a response body is quoted in a failure reason.
 const reasonBytesMax = 200
 
@@ -202,10 +190,13 @@ func classify(res *http.Response, err error, now time.Time) outcome {
 		return classifyError(err)
 	}
 	defer res.Body.Close()
-	head := make([]byte, 0, 512)
+	var head []byte
 	var readErr error
 	if res.StatusCode != http.StatusSwitchingProtocols { // after a 101 the body is the open connection, and reading it could block forever
-		head, readErr = readSome(res.Body, head)
+		head, readErr = io.ReadAll(io.LimitReader(res.Body, responseHeadBytes))
+		if readErr == nil && len(head) == responseHeadBytes {
+			_, readErr = io.Copy(io.Discard, io.LimitReader(res.Body, responseBytesMax-responseHeadBytes))
+		}
 	}
 	a := outcome{kind: strconv.Itoa(res.StatusCode/100) + "xx"}
 	switch code := res.StatusCode; {
@@ -231,23 +222,6 @@ func classify(res *http.Response, err error, now time.Time) outcome {
 		a.reason += ": " + text
 	}
 	return a
-}
-
-// readSome reads up to responseBytesMax of a response body, and returns as much of its start as fits in head.
-func readSome(r io.Reader, head []byte) ([]byte, error) {
-	r = io.LimitReader(r, responseBytesMax)
-	for len(head) < cap(head) {
-		n, err := r.Read(head[len(head):cap(head)])
-		head = head[:len(head)+n]
-		if errors.Is(err, io.EOF) {
-			return head, nil
-		}
-		if err != nil {
-			return head, err
-		}
-	}
-	_, err := io.Copy(io.Discard, r)
-	return head, err
 }
 
 // classifyError classifies a request that got no response. The reason includes the address but not the URL.
@@ -305,9 +279,6 @@ func clean(b []byte) string {
 
 // retryAfter parses a Retry-After header, given in seconds or as a date, and caps it at retryAfterHeaderMax.
 func retryAfter(value string, now time.Time) time.Duration {
-	if value == "" {
-		return 0
-	}
 	if s, err := strconv.ParseUint(value, 10, 31); err == nil {
 		return min(time.Duration(s)*time.Second, retryAfterHeaderMax)
 	}

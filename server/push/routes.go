@@ -115,16 +115,11 @@ func (d *Dispatcher) serveList(c *server.Call) (int, any, error) {
 	if err != nil {
 		return 0, nil, err
 	}
-	kept := out.Subscriptions[:0]
-	for _, s := range out.Subscriptions {
-		if c.Allows(readAccess, s.Topic) == nil {
-			kept = append(kept, s)
-		}
-	}
-	out.Subscriptions = kept
-	asked := make([]*wire.Subscription, len(out.Subscriptions))
+	var asked []*wire.Subscription
 	for i := range out.Subscriptions {
-		asked[i] = &out.Subscriptions[i]
+		if s := &out.Subscriptions[i]; c.Allows(readAccess, s.Topic) == nil {
+			asked = append(asked, s)
+		}
 	}
 	d.fillStates(c.Context(), asked)
 	documents := make([]*settings.Document, len(asked))

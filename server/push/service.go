@@ -1,9 +1,9 @@
 package push
 
 import (
+	"cmp"
 	"context"
 	"slices"
-	"sort"
 	"strings"
 	"time"
 
@@ -11,6 +11,7 @@ import (
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/limits"
 	"tercet.dev/tercet/internal/settings"
+	"tercet.dev/tercet/server/internal/request"
 	"tercet.dev/tercet/server/wire"
 )
 
@@ -179,10 +180,8 @@ func planFor(subs []*Subscription, names []string) *plan {
 			fit = append(fit, s)
 			continue
 		}
-		for _, n := range names {
-			if s.Topic == n {
-				fit = append(fit, s)
-			}
+		if slices.Contains(names, s.Topic) {
+			fit = append(fit, s)
 		}
 	}
 	return makePlan(fit, known)
@@ -250,10 +249,7 @@ func (d *Dispatcher) Delete(ctx context.Context, id string) error {
 // Rotate gives a subscription a new signing secret. Pushes are also signed with the old secrets until the overlap period ends.
 func (d *Dispatcher) Rotate(ctx context.Context, id string, r wire.RotateSecret) (wire.Subscription, error) {
 	var out wire.Subscription
-	overlap := overlapDefault
-	if r.OverlapSeconds != nil {
-		overlap = *r.OverlapSeconds
-	}
+	overlap := *cmp.Or(r.OverlapSeconds, new(overlapDefault))
 	if overlap < 0 || overlap > overlapMax {
 		return out, errs.New(errs.InvalidBody, "overlapSeconds must be from 0 to %d", overlapMax)
 	}
@@ -298,28 +294,23 @@ func (d *Dispatcher) Rotate(ctx context.Context, id string, r wire.RotateSecret)
 // Drained reports how many of a deployment's messages its subscriptions have not finished, by group.
 func (d *Dispatcher) Drained(ctx context.Context, deployment string) (wire.DeploymentDrain, error) {
 	out := wire.DeploymentDrain{DeploymentID: deployment, Drained: true, Groups: []wire.DrainGroup{}}
-	if !validName(deployment) {
+	if !request.ValidName(deployment) {
 		return out, errs.New(errs.InvalidName, "a deployment ID must have 1 to %d characters from A-Z a-z 0-9 _ -", limits.NameBytesMax)
 	}
 	subs, err := list(ctx, d.backend)
 	if err != nil {
 		return out, err
 	}
-	known := make(map[string][]string)
-	for _, s := range subs {
-		if prefix, wild := strings.CutSuffix(s.Topic, "*"); wild && s.Deployment == deployment && known[prefix] == nil {
-			if known[prefix], err = topics(ctx, d.backend, prefix); err != nil {
-				return out, err
-			}
-		}
+	subs = slices.DeleteFunc(subs, func(s *Subscription) bool { return s.Deployment != deployment })
+	if len(subs) == 0 {
+		return out, errs.New(errs.NotFound, "no subscription has the deployment %q", deployment)
+	}
+	known, err := matchingTopics(ctx, d.backend, subs)
+	if err != nil {
+		return out, err
 	}
 	p := makePlan(subs, known)
-	found := false
 	for _, s := range subs {
-		if s.Deployment != deployment {
-			continue
-		}
-		found = true
 		for _, topic := range p.topics[s.ID] {
 			// Count delayed messages first, so that one that becomes visible meanwhile is counted twice instead of missed.
 			left := wire.DrainGroup{SubscriptionID: s.ID, Topic: topic, ConsumerGroup: s.Group}
@@ -327,7 +318,7 @@ func (d *Dispatcher) Drained(ctx context.Context, deployment string) (wire.Deplo
 				return out, err
 			}
 			a, err := d.backend.Query(ctx, engine.Query{Kind: engine.QueryGroup, Topic: topic, Group: s.Group, Deployment: deployment, Max: 1})
-			if code := errs.CodeOf(err); err != nil && code != errs.TopicNotFound && code != errs.GroupNotFound {
+			if err != nil && !missing(err) {
 				return out, err
 			}
 			if len(a.Groups) > 0 {
@@ -339,12 +330,8 @@ func (d *Dispatcher) Drained(ctx context.Context, deployment string) (wire.Deplo
 			}
 		}
 	}
-	if !found {
-		return out, errs.New(errs.NotFound, "no subscription has the deployment %q", deployment)
-	}
-	sort.Slice(out.Groups, func(i, j int) bool {
-		a, b := &out.Groups[i], &out.Groups[j]
-		return a.Topic < b.Topic || a.Topic == b.Topic && a.ConsumerGroup < b.ConsumerGroup
+	slices.SortFunc(out.Groups, func(a, b wire.DrainGroup) int {
+		return cmp.Or(cmp.Compare(a.Topic, b.Topic), cmp.Compare(a.ConsumerGroup, b.ConsumerGroup))
 	})
 	return out, nil
 }
@@ -372,18 +359,18 @@ func (d *Dispatcher) delayed(ctx context.Context, topic, deployment string) (n u
 func (d *Dispatcher) State(id string, revision uint64) *wire.SubscriptionState {
 	d.mu.Lock()
 	f := d.runners[id]
-	topics := 0
-	if f != nil {
-		topics = len(f.workers)
-	}
 	d.mu.Unlock()
 	if f == nil || f.sub.Revision != revision {
 		return nil
 	}
 	s, reason := d.snapshotOf(f)
+	var last recentError
+	if len(s.recent) > 0 {
+		last = s.recent[0]
+	}
 	return &wire.SubscriptionState{
 		State: s.state, BlockedReason: reason, Breaker: s.breaker, OpenSince: text(s.openSince), NextProbe: text(s.nextProbe), Inflight: s.inflight, Limit: s.limit, Stalled: s.stalled,
-		Topics: topics, Requests: s.requests, Succeeded: s.succeeded, Failed: s.failed, LastError: s.lastError, LastErrorAt: text(s.lastErrorAt),
+		Topics: len(d.workersOf(f)), Requests: s.requests, Succeeded: s.succeeded, Failed: s.failed, LastError: last.reason, LastErrorAt: text(last.at),
 		RecentRequests: s.health.count, RecentFailed: s.health.failed(),
 		RecentErrors: s.recent.document(), LastPushAt: text(s.lastPushAt), OldestPushAt: text(f.http.oldest()),
 	}
@@ -393,5 +380,5 @@ func text(t time.Time) string {
 	if t.IsZero() {
 		return ""
 	}
-	return timeText(t.UnixMilli())
+	return request.FormatTime(t.UnixMilli())
 }

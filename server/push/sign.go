@@ -44,19 +44,12 @@ func secretKey(text string) ([]byte, error) {
 // sign returns the value of webhook-signature: one signature for each key, the newest key's first, so that a
 // receiver that knows any of them accepts the request.
 func sign(keys [][]byte, id string, unixSeconds int64, body []byte) string {
-	var b strings.Builder
+	signatures := make([]string, len(keys))
 	for i, key := range keys {
-		if i > 0 {
-			b.WriteByte(' ')
-		}
 		m := hmac.New(sha256.New, key)
-		m.Write([]byte(id))
-		m.Write([]byte{'.'})
-		m.Write(strconv.AppendInt(nil, unixSeconds, 10))
-		m.Write([]byte{'.'})
+		m.Write([]byte(id + "." + strconv.FormatInt(unixSeconds, 10) + "."))
 		m.Write(body)
-		b.WriteString("v1,")
-		b.WriteString(base64.StdEncoding.EncodeToString(m.Sum(nil)))
+		signatures[i] = "v1," + base64.StdEncoding.EncodeToString(m.Sum(nil))
 	}
-	return b.String()
+	return strings.Join(signatures, " ")
 }

@@ -3,6 +3,7 @@ package push
 import (
 	"context"
 	"encoding/json"
+	"strings"
 
 	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/internal/errs"
@@ -17,7 +18,7 @@ const Table = "subscriptions"
 const pageMax = 500
 
 // list returns all subscriptions, sorted by ID. It skips those that it cannot decode, which a newer release may have written.
-func list(ctx context.Context, b querier) ([]*Subscription, error) {
+func list(ctx context.Context, b Backend) ([]*Subscription, error) {
 	var out []*Subscription
 	after := ""
 	for {
@@ -37,15 +38,6 @@ func list(ctx context.Context, b querier) ([]*Subscription, error) {
 	}
 }
 
-type querier interface {
-	Query(ctx context.Context, q engine.Query) (engine.Answer, error)
-}
-
-type proposer interface {
-	querier
-	Propose(ctx context.Context, p raft.Proposal) (raft.Reply, error)
-}
-
 func decode(doc *engine.StoredDocument) (*Subscription, error) {
 	s := new(Subscription)
 	if err := json.Unmarshal(doc.Value, settings.Subscription(s)); err != nil {
@@ -56,7 +48,7 @@ func decode(doc *engine.StoredDocument) (*Subscription, error) {
 }
 
 // find returns the subscription of this ID, nil for none.
-func find(ctx context.Context, b querier, id string) (*Subscription, error) {
+func find(ctx context.Context, b Backend, id string) (*Subscription, error) {
 	a, err := b.Query(ctx, engine.Query{Kind: engine.QueryDocuments, Table: Table, Key: id, Max: 1})
 	if err != nil || len(a.Documents) == 0 {
 		return nil, err
@@ -65,7 +57,7 @@ func find(ctx context.Context, b querier, id string) (*Subscription, error) {
 }
 
 // put stores a subscription if it is still at the revision it was read at (0: it must not exist).
-func put(ctx context.Context, b proposer, s *Subscription, revision uint64) error {
+func put(ctx context.Context, b Backend, s *Subscription, revision uint64) error {
 	value, err := json.Marshal(settings.Subscription(s))
 	if err != nil {
 		return errs.Of(errs.Internal).With(err)
@@ -79,7 +71,7 @@ func put(ctx context.Context, b proposer, s *Subscription, revision uint64) erro
 }
 
 // apply proposes a command, and turns a result code other than OK into an error.
-func apply(ctx context.Context, b proposer, c engine.Command) (raft.Reply, error) {
+func apply(ctx context.Context, b Backend, c engine.Command) (raft.Reply, error) {
 	r, err := b.Propose(ctx, raft.Proposal{Command: c.AppendTo(nil)})
 	if err == nil && r.Code != errs.OK {
 		e := errs.Of(r.Code)
@@ -89,8 +81,21 @@ func apply(ctx context.Context, b proposer, c engine.Command) (raft.Reply, error
 	return r, err
 }
 
+// matchingTopics returns, by prefix, the existing topics that match the prefix patterns of subs.
+func matchingTopics(ctx context.Context, b Backend, subs []*Subscription) (known map[string][]string, err error) {
+	known = make(map[string][]string)
+	for _, s := range subs {
+		if prefix, wild := strings.CutSuffix(s.Topic, "*"); wild && known[prefix] == nil {
+			if known[prefix], err = topics(ctx, b, prefix); err != nil {
+				return nil, err
+			}
+		}
+	}
+	return known, nil
+}
+
 // topics lists the topics that begin with prefix and have names that are valid in the HTTP protocol.
-func topics(ctx context.Context, b querier, prefix string) ([]string, error) {
+func topics(ctx context.Context, b Backend, prefix string) ([]string, error) {
 	out := []string{}
 	after := ""
 	if prefix != "" {

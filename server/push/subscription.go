@@ -16,6 +16,7 @@ import (
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/limits"
 	"tercet.dev/tercet/internal/settings"
+	"tercet.dev/tercet/server/internal/request"
 	"tercet.dev/tercet/server/wire"
 )
 
@@ -93,60 +94,39 @@ func SubscriptionID(topic, group, deployment string) string {
 	return "sub_" + strings.ToLower(base32.StdEncoding.WithPadding(base32.NoPadding).EncodeToString(sum[:15]))
 }
 
-// validName reports whether s is a topic, group or deployment name of the queue protocol.
-func validName(s string) bool {
-	if len(s) == 0 || len(s) > limits.NameBytesMax {
-		return false
-	}
-	for i := 0; i < len(s); i++ {
-		switch c := s[i]; {
-		case c >= 'a' && c <= 'z', c >= 'A' && c <= 'Z', c >= '0' && c <= '9', c == '_', c == '-':
-		default:
-			return false
-		}
-	}
-	return true
-}
-
 // validPattern reports whether s is a name, or a prefix of one followed by *.
 func validPattern(s string) bool {
 	prefix, wild := strings.CutSuffix(s, "*")
-	return wild && prefix == "" || validName(prefix)
+	return wild && prefix == "" || request.ValidName(prefix)
 }
 
 // Matches reports whether a topic matches a pattern, which is a name or a prefix followed by *.
 func Matches(pattern, topic string) bool {
 	if prefix, wild := strings.CutSuffix(pattern, "*"); wild {
-		return strings.HasPrefix(topic, prefix) && validName(topic)
+		return strings.HasPrefix(topic, prefix) && request.ValidName(topic)
 	}
 	return pattern == topic
 }
 
 // visible reports whether s consists of printable ASCII characters.
 func visible(s string) bool {
-	for i := 0; i < len(s); i++ {
-		if s[i] < ' ' || s[i] >= 0x7f {
-			return false
-		}
-	}
-	return true
-}
-
-// number returns *v, or def if v is nil. If the value is out of range, it adds a message to problems.
-func number(problems *[]string, name string, v *int64, def, least, most int64) int64 {
-	switch {
-	case v == nil:
-		return def
-	case *v < least || *v > most:
-		*problems = append(*problems, fmt.Sprintf("%s must be from %d to %d", name, least, most))
-	}
-	return *v
+	return !strings.ContainsFunc(s, func(r rune) bool { return r < ' ' || r >= 0x7f })
 }
 
 // fromWire validates a request's subscription and converts it. It does not generate a secret.
 func fromWire(w *wire.Subscription, guard *Guard) (*Subscription, error) {
 	var problems []string
 	problem := func(format string, args ...any) { problems = append(problems, fmt.Sprintf(format, args...)) }
+	// number returns *v, or def if v is nil, and records a problem if the value is out of range.
+	number := func(name string, v *int64, def, least, most int64) int64 {
+		if v == nil {
+			return def
+		}
+		if *v < least || *v > most {
+			problem("%s must be from %d to %d", name, least, most)
+		}
+		return *v
+	}
 	s := &Subscription{
 		Topic: w.Topic, Group: w.ConsumerGroup, URL: w.URL, Deployment: w.DeploymentID, Type: w.Type, Paused: w.Paused, Source: w.Source,
 		BearerToken: w.BearerToken, ClientCertificate: w.ClientCertificate, ClientKey: w.ClientKey, CACertificate: w.CACertificate,
@@ -154,10 +134,10 @@ func fromWire(w *wire.Subscription, guard *Guard) (*Subscription, error) {
 	if !validPattern(s.Topic) {
 		problem("topic must be a name of 1 to %d characters from A-Z a-z 0-9 _ -, or a prefix of names followed by one *", limits.NameBytesMax)
 	}
-	if !validName(s.Group) {
+	if !request.ValidName(s.Group) {
 		problem("consumerGroup must be a name of 1 to %d characters from A-Z a-z 0-9 _ -", limits.NameBytesMax)
 	}
-	if s.Deployment != "" && !validName(s.Deployment) {
+	if s.Deployment != "" && !request.ValidName(s.Deployment) {
 		problem("deploymentId must be a name of 1 to %d characters from A-Z a-z 0-9 _ -", limits.NameBytesMax)
 	}
 	switch {
@@ -171,7 +151,7 @@ func fromWire(w *wire.Subscription, guard *Guard) (*Subscription, error) {
 	} else if _, err := guard.CheckURL(s.URL); err != nil {
 		problem("url: %v", err)
 	}
-	s.RetryAfter = number(&problems, "retryAfterSeconds", w.RetryAfterSeconds, retryAfterDefault, 1, retryAfterMax)
+	s.RetryAfter = number("retryAfterSeconds", w.RetryAfterSeconds, retryAfterDefault, 1, retryAfterMax)
 	for _, setting := range settings.Subscriptions() {
 		if err := setting.CheckSubscription(w); err != nil {
 			problem("%v", err)
@@ -186,13 +166,13 @@ func fromWire(w *wire.Subscription, guard *Guard) (*Subscription, error) {
 	if !s.Park && w.ParkedRetentionSeconds != nil {
 		problem("parkedRetentionSeconds needs park")
 	}
-	s.InlineMax = number(&problems, "inlineBytesMax", w.InlineBytesMax, inlineBytesMax, 0, inlineBytesMax)
-	s.BatchSize = number(&problems, "batchSize", w.BatchSize, 0, 1, batchSizeMax)
+	s.InlineMax = number("inlineBytesMax", w.InlineBytesMax, inlineBytesMax, 0, inlineBytesMax)
+	s.BatchSize = number("batchSize", w.BatchSize, 0, 1, batchSizeMax)
 	if w.BatchSize != nil && s.Type == wire.PushV1Beta {
 		problem("batchSize needs the type %s", wire.PushV2Beta)
 	}
-	s.Lease = number(&problems, "leaseSeconds", w.LeaseSeconds, leaseDefault, leaseMin, leaseMax)
-	s.Timeout = number(&problems, "timeoutSeconds", w.TimeoutSeconds, timeoutDefault, 1, timeoutMax)
+	s.Lease = number("leaseSeconds", w.LeaseSeconds, leaseDefault, leaseMin, leaseMax)
+	s.Timeout = number("timeoutSeconds", w.TimeoutSeconds, timeoutDefault, 1, timeoutMax)
 	if len(s.Source) > sourceBytesMax {
 		problem("source is longer than %d bytes", sourceBytesMax)
 	}
@@ -219,17 +199,16 @@ func fromWire(w *wire.Subscription, guard *Guard) (*Subscription, error) {
 
 // toWire converts s to its API form, without secrets.
 func (s *Subscription) toWire() wire.Subscription {
-	some := func(v int64) *int64 { return &v }
 	w := wire.Subscription{
 		ID: s.ID, Topic: s.Topic, ConsumerGroup: s.Group, URL: s.URL, DeploymentID: s.Deployment, Type: s.Type,
-		RetryAfterSeconds: some(s.RetryAfter), InlineBytesMax: some(s.InlineMax),
-		LeaseSeconds: some(s.Lease), TimeoutSeconds: some(s.Timeout), Paused: s.Paused, Source: s.Source,
+		RetryAfterSeconds: new(s.RetryAfter), InlineBytesMax: new(s.InlineMax),
+		LeaseSeconds: new(s.Lease), TimeoutSeconds: new(s.Timeout), Paused: s.Paused, Source: s.Source,
 		ClientCertificate: s.ClientCertificate, CACertificate: s.CACertificate, HasBearerToken: s.BearerToken != "",
-		CreatedAt: timeText(s.CreatedAt), ChangedAt: timeText(s.ChangedAt), Revision: s.Revision,
+		CreatedAt: request.FormatTime(s.CreatedAt), ChangedAt: request.FormatTime(s.ChangedAt), Revision: s.Revision,
 	}
 	settings.Subscriptions().Copy(&w, s)
 	if s.BatchSize > 0 {
-		w.BatchSize = some(s.BatchSize)
+		w.BatchSize = new(s.BatchSize)
 	}
 	return w
 }
@@ -241,13 +220,6 @@ func (s *Subscription) same(t *Subscription) bool {
 	x, errX := json.Marshal(&a)
 	y, errY := json.Marshal(&b)
 	return errX == nil && errY == nil && string(x) == string(y) && a.Extra == b.Extra
-}
-
-func timeText(ms int64) string {
-	if ms <= 0 {
-		return ""
-	}
-	return string(wire.AppendTime(nil, ms))
 }
 
 // keys returns the signing keys that are valid at nowMs.

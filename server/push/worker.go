@@ -280,18 +280,23 @@ func (l *topicWorker) start(delivery engine.Delivery, bare bool, t *ticket, gran
 		l.startBatch([]engine.Delivery{delivery}, bare, t, granted)
 		return
 	}
-	l.d.pushes.Add(1)
-	l.d.underway.Add(1)
 	l.count(1)
 	t.offer(l, &delivery)
 	p := &push{d: l.d, runner: l.runner, topic: l.topic, worker: l, delivery: delivery, bare: bare, ticket: t, begun: granted}
 	p.until = p.begun.Add(p.lease())
-	go func() {
-		defer l.d.pushes.Done()
+	l.d.goPush(func() {
 		p.run()
 		p.leaveWorker()
-		if l.d.underway.Add(-1) == 0 {
-			l.d.idleCount.Add(1)
+	})
+}
+
+// goPush runs a single or batched push on its own goroutine, which Drain waits for.
+func (d *Dispatcher) goPush(run func()) {
+	d.underway.Add(1)
+	d.pushes.Go(func() {
+		run()
+		if d.underway.Add(-1) == 0 {
+			d.idleCount.Add(1)
 		}
-	}()
+	})
 }
