@@ -2,6 +2,7 @@ package server
 
 import (
 	"context"
+	"fmt"
 	"strconv"
 	"strings"
 	"time"
@@ -78,10 +79,7 @@ func (c *NodeContact) Produce(ctx context.Context, m ContactMessage) (string, ra
 // Consume implements ContactStore.
 func (c *NodeContact) Consume(ctx context.Context, consumer string) (*ContactDelivery, error) {
 	d, err := c.consume(ctx, consumer)
-	if err == nil {
-		return d, nil
-	}
-	if code := errs.From(err).Code; code == errs.GroupNotFound || code == errs.TopicNotFound {
+	if code := errs.CodeOf(err); code == errs.GroupNotFound || code == errs.TopicNotFound {
 		create := engine.StreamGroup{Op: engine.GroupCreate, Key: c.o.Stream, Group: c.o.Group, Create: true, EntriesRead: -1}
 		if _, err := c.do(ctx, &create); err != nil && errs.From(err).Code != errs.GroupExists {
 			return nil, err
@@ -195,6 +193,4 @@ func (c *NodeContact) Acknowledge(ctx context.Context, id string) (int, error) {
 	return int(reply.Count), nil
 }
 
-func streamIDText(id engine.StreamID) string {
-	return strconv.FormatUint(id.Ms, 10) + "-" + strconv.FormatUint(id.Seq, 10)
-}
+func streamIDText(id engine.StreamID) string { return fmt.Sprintf("%d-%d", id.Ms, id.Seq) }

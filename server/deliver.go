@@ -166,20 +166,17 @@ func (m *messageWriter) write(d *engine.Delivery) error {
 	case formatNDJSON:
 		b = m.appendLine(b, d)
 	}
-	if d.Large != nil {
-		m.buf.B = b
+	m.buf.B = b
+	switch {
+	case d.Large != nil:
 		return m.writeLarge(d)
-	}
-	if m.f == formatNDJSON {
-		m.buf.B = b
+	case m.f == formatNDJSON:
 		return m.flush(false)
-	}
-	if len(d.Body) < flushAfter {
+	case len(d.Body) < flushAfter:
 		m.buf.B = append(b, d.Body...)
 		return m.flush(false)
 	}
 	// Write a large body directly, without copying it to the buffer.
-	m.buf.B = b
 	if err := m.flush(true); err != nil {
 		return err
 	}
@@ -220,16 +217,14 @@ func (m *messageWriter) flush(always bool) error {
 // end completes the response. Nothing may follow the last multipart delimiter, not even CR LF: the Vercel SDK's parser fails if that
 // arrives in a packet of its own.
 func (m *messageWriter) end() error {
-	b := m.buf.B
 	if m.f == formatMultipart {
-		b = append(b, "\r\n--"...)
-		b = append(b, m.boundary...)
-		b = append(b, '-', '-')
+		m.buf.B = append(m.buf.B, "\r\n--"...)
+		m.buf.B = append(m.buf.B, m.boundary...)
+		m.buf.B = append(m.buf.B, "--"...)
 	}
-	m.buf.B = b
 	if !m.sent {
 		// The whole response is in the buffer, so avoid chunked encoding.
-		m.x.W.Header()["Content-Length"] = []string{strconv.Itoa(len(b))}
+		m.x.W.Header()["Content-Length"] = []string{strconv.Itoa(len(m.buf.B))}
 	}
 	return m.flush(true)
 }

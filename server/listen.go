@@ -59,7 +59,7 @@ func Listen(ctx context.Context, addr string) ([]net.Listener, error) {
 		switch {
 		case err == nil:
 			return []net.Listener{four, six}, nil
-		case !addressTaken(err):
+		case !errors.Is(err, syscall.EADDRINUSE):
 			return []net.Listener{four}, nil // IPv6 is unavailable, so listen on IPv4 only
 		}
 		four.Close()
@@ -68,6 +68,3 @@ func Listen(ctx context.Context, addr string) ([]net.Listener, error) {
 		}
 	}
 }
-
-// addressTaken reports whether another socket has the address.
-func addressTaken(err error) bool { return errors.Is(err, syscall.EADDRINUSE) }

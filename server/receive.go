@@ -127,13 +127,9 @@ func (x *exchange) receiveID() *errs.Error {
 	if e != nil {
 		return e
 	}
-	sealer, e := x.Sealer()
+	id, _, e := x.ParseMessageID(x.Param("messageId"))
 	if e != nil {
 		return e
-	}
-	id, err := sealer.ParseMessageID(x.Param("messageId"))
-	if err != nil {
-		return errs.From(err)
 	}
 	if d.visibility == 0 {
 		return x.peek(d, engine.Query{Kind: engine.QueryMessage, Topic: x.Topic, Group: x.Group, ID: id, Deployment: d.deployment, Max: 1})
@@ -189,14 +185,12 @@ func (x *exchange) proposeReceive(p raft.Proposal) ([]engine.Delivery, *errs.Err
 	if p.Wait > 0 {
 		p.Stop = x.Drained.Done()
 	}
-	reply, err := x.Backend.Propose(ctx, p)
-	switch {
-	case err == nil && reply.Code == errs.OK && len(reply.Deliveries) == 0 && p.Wait > 0 && x.Draining():
+	reply, e := x.ProposeContext(ctx, p)
+	if e != nil {
+		return nil, e
+	}
+	if len(reply.Deliveries) == 0 && p.Wait > 0 && x.Draining() {
 		return nil, errs.New(errs.Draining, "the node is shutting down and has ended the long poll")
-	case err != nil:
-		return nil, errs.From(err)
-	case reply.Code != errs.OK:
-		return nil, x.ResultError(&reply.Result)
 	}
 	return reply.Deliveries, nil
 }

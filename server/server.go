@@ -56,11 +56,8 @@ type Server struct {
 	conns   *httpconn.Server
 
 	// drain cancels the context env.Drained, which begins a graceful shutdown.
-	drain context.CancelCauseFunc
+	drain context.CancelFunc
 }
-
-// errDraining is the cause with which Drain cancels env.Drained.
-var errDraining = errors.New("the server is draining")
 
 // New returns a Server for the backend and limits in o. It starts no goroutine.
 func New(o Options) (*Server, error) {
@@ -120,7 +117,7 @@ func New(o Options) (*Server, error) {
 	for _, h := range o.PublicHosts {
 		s.hosts[normalHost(h)] = true
 	}
-	s.env.Drained, s.drain = context.WithCancelCause(context.Background())
+	s.env.Drained, s.drain = context.WithCancel(context.Background())
 	s.env.Init()
 	s.conns = httpconn.New(httpconn.Config{
 		Handler: s.ServeHTTP, DirectPrefix: topicPrefix, Log: o.Logger, TLS: o.TLS, H2C: o.H2C,

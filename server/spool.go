@@ -140,9 +140,9 @@ func (x *exchange) spool(prefix []byte) (_ *spool, e *errs.Error) {
 		return nil, errs.New(errs.MessageTooLarge, "the body has %d bytes; the limit is %d", length, limits.LargeBatchBytesMax)
 	}
 	st := x.Backend.Status()
-	for i := range st.Nodes {
+	for _, n := range st.Nodes {
 		// Leave half of the free space to the log and the store, which stop the node if the disk is full.
-		if n := &st.Nodes[i]; n.ID == st.ID && n.DiskFree > 0 && n.DiskFree/2 < x.s.spooled.Load()*limits.LargeBatchBytesMax {
+		if n.ID == st.ID && n.DiskFree > 0 && n.DiskFree/2 < x.s.spooled.Load()*limits.LargeBatchBytesMax {
 			return nil, errs.New(errs.DiskFull, "this node's disk has no room for another large batch")
 		}
 	}
@@ -232,12 +232,12 @@ func (x *exchange) storeInSteps(b *batch, src source, require raft.Require) *err
 			most = n / 2
 			continue
 		case rejectedByTopic(e):
-			b.failOne(at, e)
+			b.fail(at, at+1, e)
 			continue
 		case at == 0:
 			return e
 		}
-		b.failFrom(at, e)
+		b.fail(at, len(b.messages), e)
 		break
 	}
 	if len(b.ids) > 0 {
@@ -280,31 +280,17 @@ func (x *exchange) storeStep(b *batch, src source, at, end int, require raft.Req
 	return reply, e
 }
 
-// failOne marks b.messages[at] as failed and removes it.
-func (b *batch) failOne(at int, e *errs.Error) {
-	b.messages, b.extents = slices.Delete(b.messages, at, at+1), slices.Delete(b.extents, at, at+1)
-	for i, verdict := range b.failures {
-		if verdict != nil {
+// fail marks b.messages[from:to] as failed and removes them.
+func (b *batch) fail(from, to int, e *errs.Error) {
+	b.messages, b.extents = slices.Delete(b.messages, from, to), slices.Delete(b.extents, from, to)
+	at := 0 // the index that the next message without a failure had in b.messages
+	for i, failure := range b.failures {
+		if failure != nil {
 			continue
 		}
-		if at == 0 {
-			b.failures[i] = e
-			break
-		}
-		at--
-	}
-}
-
-// failFrom marks b.messages[at:] as failed.
-func (b *batch) failFrom(at int, e *errs.Error) {
-	sent := 0
-	for i, verdict := range b.failures {
-		if verdict != nil {
-			continue
-		}
-		if sent >= at {
+		if from <= at && at < to {
 			b.failures[i] = e
 		}
-		sent++
+		at++
 	}
 }

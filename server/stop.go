@@ -11,7 +11,7 @@ const handshakeGrace = 50 * time.Millisecond
 
 // Drain makes /readyz fail and ends long polls with an error that tells clients to try another node. Other requests are still served,
 // and each response closes its connection.
-func (s *Server) Drain() { s.drain(errDraining) }
+func (s *Server) Drain() { s.drain() }
 
 // Draining reports whether Drain was called.
 func (s *Server) Draining() bool { return s.env.Draining() }

@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"net/http"
 	"net/textproto"
+	"slices"
 	"strings"
 
 	"tercet.dev/tercet/server/internal/request"
@@ -54,29 +55,19 @@ var neverStored = newHeaderSet(transportHeaders, credentialHeaders)
 // newHeaderSet takes header names and prefixes followed by an asterisk, in any letter case.
 func newHeaderSet(lists ...[]string) headerSet {
 	s := headerSet{names: make(map[string]bool)}
-	for _, list := range lists {
-		for _, pattern := range list {
-			name, isPrefix := strings.CutSuffix(pattern, "*")
-			if name = textproto.CanonicalMIMEHeaderKey(name); isPrefix {
-				s.prefixes = append(s.prefixes, name)
-			} else {
-				s.names[name] = true
-			}
+	for _, pattern := range slices.Concat(lists...) {
+		name, isPrefix := strings.CutSuffix(pattern, "*")
+		if name = textproto.CanonicalMIMEHeaderKey(name); isPrefix {
+			s.prefixes = append(s.prefixes, name)
+		} else {
+			s.names[name] = true
 		}
 	}
 	return s
 }
 
 func (s headerSet) has(name string) bool {
-	if s.names[name] {
-		return true
-	}
-	for _, prefix := range s.prefixes {
-		if strings.HasPrefix(name, prefix) {
-			return true
-		}
-	}
-	return false
+	return s.names[name] || slices.ContainsFunc(s.prefixes, func(prefix string) bool { return strings.HasPrefix(name, prefix) })
 }
 
 // CheckDropHeaders validates a value for Options.DropHeaders.

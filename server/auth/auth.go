@@ -7,6 +7,7 @@ package auth
 import (
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 )
 
@@ -140,26 +141,10 @@ func (p *Principal) AllowsPattern(access Access, pattern string) bool {
 }
 
 func (p *Principal) allows(access Access, pattern string, wild bool) bool {
-	if p == nil {
-		return true
-	}
-	for _, s := range p.scopes {
-		if s.Access&access != 0 && s.covers(pattern, wild) {
-			return true
-		}
-	}
-	return false
+	return p == nil || slices.ContainsFunc(p.scopes, func(s Scope) bool { return s.Access&access != 0 && s.covers(pattern, wild) })
 }
 
 // AllowsSome reports whether the principal has any of the permissions in access on at least one topic or pattern.
 func (p *Principal) AllowsSome(access Access) bool {
-	if p == nil {
-		return true
-	}
-	for _, s := range p.scopes {
-		if s.Access&access != 0 {
-			return true
-		}
-	}
-	return false
+	return p == nil || slices.ContainsFunc(p.scopes, func(s Scope) bool { return s.Access&access != 0 })
 }

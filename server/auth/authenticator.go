@@ -56,15 +56,15 @@ func NewSecret() string {
 // secretBytesMin is the minimum length of a user-chosen token.
 const secretBytesMin = 20
 
+func invisible(r rune) bool { return r <= ' ' || r >= 0x7f }
+
 // HashSecret validates a token's text and returns its SHA-256 in hexadecimal.
 func HashSecret(secret string) (string, error) {
 	if len(secret) < secretBytesMin || len(secret) > credentialBytesMax {
 		return "", fmt.Errorf("a token must have %d to %d characters", secretBytesMin, credentialBytesMax)
 	}
-	for i := 0; i < len(secret); i++ {
-		if c := secret[i]; c <= ' ' || c >= 0x7f {
-			return "", errors.New("a token must contain only visible ASCII characters")
-		}
+	if strings.ContainsFunc(secret, invisible) {
+		return "", errors.New("a token must contain only visible ASCII characters")
 	}
 	sum := sha256.Sum256([]byte(secret))
 	return hex.EncodeToString(sum[:]), nil
@@ -75,10 +75,8 @@ func (t *Token) Check() error {
 	if t.Name == "" || len(t.Name) > 128 {
 		return errors.New("a token's name must have 1 to 128 characters")
 	}
-	for _, c := range []byte(t.Name) {
-		if c <= ' ' || c >= 0x7f || c == '/' || c == '"' || c == '\\' {
-			return fmt.Errorf("token name %q: want visible ASCII characters without / \" \\", t.Name)
-		}
+	if strings.ContainsFunc(t.Name, invisible) || strings.ContainsAny(t.Name, `/"\`) {
+		return fmt.Errorf("token name %q: want visible ASCII characters without / \" \\", t.Name)
 	}
 	if sum, err := hex.DecodeString(t.SHA256); err != nil || len(sum) != sha256.Size {
 		return fmt.Errorf("token %s: sha256 must have 64 hexadecimal digits", t.Name)
@@ -204,22 +202,16 @@ func (a *Authenticator) build() error {
 	t := &table{byHash: make(map[[sha256.Size]byte]*entry), loaded: a.loaded}
 	t.required = len(a.configured)+len(a.issuers)+len(a.stored) > 0
 	var problems []error
-	add := func(token *Token) {
+	for _, token := range slices.Concat(a.stored, a.configured) {
 		if err := token.Check(); err != nil {
 			problems = append(problems, err)
-			return
+			continue
 		}
 		scopes, _ := ParseScopes(token.Scopes)
 		e := &entry{expires: token.Expires}
 		_, _ = hex.Decode(e.hash[:], []byte(token.SHA256))
 		e.principal = &Principal{Name: token.Name, scopes: scopes, limits: token.Limits, key: hex.EncodeToString(e.hash[:])}
 		t.byHash[e.hash] = e
-	}
-	for i := range a.stored {
-		add(&a.stored[i])
-	}
-	for i := range a.configured {
-		add(&a.configured[i])
 	}
 	a.table.Store(t)
 	return errors.Join(problems...)

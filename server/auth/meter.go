@@ -4,6 +4,7 @@ import (
 	"encoding/json"
 	"errors"
 	"maps"
+	"math"
 	"sync"
 	"time"
 )
@@ -22,7 +23,7 @@ type Limits struct {
 // Check rejects negative limits, and a Burst without RequestsPerSecond.
 func (l Limits) Check() error {
 	if l.RequestsPerSecond < 0 || l.Burst < 0 || l.BytesPerSecond < 0 || l.BytesPerDay < 0 ||
-		l.RequestsPerSecond != l.RequestsPerSecond || l.Burst > 0 && l.RequestsPerSecond == 0 {
+		math.IsNaN(l.RequestsPerSecond) || l.Burst > 0 && l.RequestsPerSecond == 0 {
 		return errLimits
 	}
 	return nil

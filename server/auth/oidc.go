@@ -112,20 +112,13 @@ func newIssuer(c Issuer, client *http.Client, now func() time.Time, log hclog.Lo
 
 // checkURL requires https, except on loopback, so that keys cannot be replaced in transit.
 func checkURL(s string) error {
-	u, err := url.Parse(s)
-	if err != nil || u.Host == "" {
-		return errors.New("want an https URL")
-	}
-	if u.Scheme == "http" {
-		host := u.Hostname()
-		if ip, err := netip.ParseAddr(host); host == "localhost" || err == nil && ip.IsLoopback() {
+	if u, err := url.Parse(s); err == nil && u.Host != "" {
+		ip, _ := netip.ParseAddr(u.Hostname()) // the zero address, for a host name, is not a loopback address
+		if u.Scheme == "https" || u.Scheme == "http" && (u.Hostname() == "localhost" || ip.IsLoopback()) {
 			return nil
 		}
 	}
-	if u.Scheme != "https" {
-		return errors.New("want an https URL")
-	}
-	return nil
+	return errors.New("want an https URL")
 }
 
 // claimedIssuer returns a JWT's iss claim without verifying it.

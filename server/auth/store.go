@@ -1,6 +1,7 @@
 package auth
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"fmt"
@@ -22,39 +23,28 @@ type Backend interface {
 	Watch(kind raft.WatchKind, name string) (<-chan struct{}, func())
 }
 
-func documents(table string, query func(engine.Query) (engine.Answer, error)) ([]engine.StoredDocument, error) {
-	var all []engine.StoredDocument
-	for after := ""; ; {
-		answer, err := query(engine.Query{Kind: engine.QueryDocuments, Table: table, After: after, Max: 1000})
-		if err != nil {
-			return nil, err
-		}
-		all = append(all, answer.Documents...)
-		if !answer.More || len(answer.Documents) == 0 {
-			return all, nil
-		}
-		after = answer.Documents[len(answer.Documents)-1].Key
-	}
-}
-
 // Stored reads the replicated token table through query. A document that cannot be parsed is returned as a token with only a name, and
 // reported in unreadable.
 func Stored(query func(engine.Query) (engine.Answer, error)) (tokens []Token, unreadable, err error) {
-	docs, err := documents(Table, query)
-	if err != nil {
-		return nil, nil, err
-	}
-	tokens = make([]Token, 0, len(docs))
-	for _, d := range docs {
-		var t Token
-		if e := json.Unmarshal(d.Value, &t); e != nil || t.Name != d.Key {
-			unreadable = fmt.Errorf("the stored token %q cannot be parsed", d.Key)
-			// Keep a placeholder for the unreadable token, so that authentication stays required.
-			t = Token{Name: d.Key}
+	tokens = []Token{}
+	for q := (engine.Query{Kind: engine.QueryDocuments, Table: Table, Max: 1000}); ; {
+		answer, err := query(q)
+		if err != nil {
+			return nil, nil, err
 		}
-		tokens = append(tokens, t)
+		for _, d := range answer.Documents {
+			var t Token
+			if e := json.Unmarshal(d.Value, &t); e != nil || t.Name != d.Key {
+				unreadable = fmt.Errorf("the stored token %q cannot be parsed", d.Key)
+				// Keep a placeholder for the unreadable token, so that authentication stays required.
+				t = Token{Name: d.Key}
+			}
+			tokens, q.After = append(tokens, t), d.Key
+		}
+		if !answer.More || len(answer.Documents) == 0 {
+			return tokens, unreadable, nil
+		}
 	}
-	return tokens, unreadable, nil
 }
 
 // Intervals for rereading the replicated token table.
@@ -74,10 +64,7 @@ func (a *Authenticator) Follow(ctx context.Context, b Backend, log hclog.Logger)
 		wait := followEvery
 		tokens, problem, err := Stored(query)
 		if err == nil {
-			if e := a.SetStored(tokens); problem == nil {
-				problem = e
-			}
-			if problem != nil {
+			if problem = cmp.Or(problem, a.SetStored(tokens)); problem != nil {
 				log.Warn("a stored token cannot be used", "error", problem)
 			}
 		} else {
@@ -86,14 +73,11 @@ func (a *Authenticator) Follow(ctx context.Context, b Backend, log hclog.Logger)
 				log.Warn("the cluster's tokens cannot be read", "error", err)
 			}
 		}
-		timer := time.NewTimer(wait)
 		select {
 		case <-changed:
-		case <-timer.C:
+		case <-time.After(wait):
 		case <-ctx.Done():
-			timer.Stop()
 			return
 		}
-		timer.Stop()
 	}
 }

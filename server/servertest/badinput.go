@@ -7,6 +7,7 @@ package servertest
 import (
 	"bufio"
 	"bytes"
+	"cmp"
 	"compress/gzip"
 	"context"
 	"crypto/rand"
@@ -50,7 +51,7 @@ type row struct {
 	// raw is the request. HOST stands for the target's host and port, TOPIC for a topic of this run that stays
 	// empty.
 	raw string
-	// status lists the acceptable HTTP statuses; 0 means that the connection is closed without a response.
+	// status lists the acceptable HTTP statuses.
 	status []int
 	// code is the expected error code. It is empty if net/http rejects the request before the handler runs.
 	code string
@@ -273,7 +274,7 @@ func rows() []row {
 		t = append(t, row{name: "host " + host, raw: raw, status: []int{400}})
 		t = append(t, row{name: "page for host " + host, raw: strings.Replace(post("GET", "/", ""), "Host: HOST", "Host: "+host, 1), status: []int{400}})
 	}
-	add("absolute form for another host", strings.Replace(post("POST", "http://evil.example"+sendPath, "x"), "Host: HOST", "Host: HOST", 1), "misdirected_host", 400)
+	add("absolute form for another host", post("POST", "http://evil.example"+sendPath, "x"), "misdirected_host", 400)
 	for _, h := range []string{"Sec-Fetch-Site: cross-site", "Sec-Fetch-Site: same-site", "Origin: http://evil.example", "Origin: null"} {
 		add("page elsewhere: "+h, post("POST", sendPath, "x", h), "forbidden", 403)
 		add("page elsewhere settles: "+h, post("DELETE", leasePath+"x", "", h), "forbidden", 403)
@@ -373,12 +374,10 @@ func (r *row) run(t *testing.T, host, topic string) {
 	}()
 	defer func() { conn.Close(); <-written }()
 	in := bufio.NewReader(conn)
-	res, err := http.ReadResponse(in, &http.Request{Method: method(raw)})
+	method, _, _ := strings.Cut(raw, " ")
+	res, err := http.ReadResponse(in, &http.Request{Method: method})
 	if err != nil {
-		if !slices.Contains(r.status, 0) {
-			t.Fatalf("no answer: %v, want %v", err, r.status)
-		}
-		return
+		t.Fatalf("no answer: %v, want %v", err, r.status)
 	}
 	body, err := io.ReadAll(res.Body)
 	if err != nil {
@@ -387,7 +386,7 @@ func (r *row) run(t *testing.T, host, topic string) {
 	if !slices.Contains(r.status, res.StatusCode) {
 		t.Fatalf("answered %d %s, want %v", res.StatusCode, body, r.status)
 	}
-	if r.code != "" && method(raw) != "HEAD" {
+	if r.code != "" && method != "HEAD" {
 		checkError(t, res.Header, body, r.code)
 	}
 	if r.closed {
@@ -395,11 +394,6 @@ func (r *row) run(t *testing.T, host, topic string) {
 			t.Error("the connection is still open and sends more")
 		}
 	}
-}
-
-func method(raw string) string {
-	m, _, _ := strings.Cut(raw, " ")
-	return m
 }
 
 // checkError checks the headers and JSON body of an error response.
@@ -454,26 +448,27 @@ func request(t *testing.T, target Target, method, path, body string, headers ...
 	return answer{res.StatusCode, res.Header, data}
 }
 
-// leased publishes a message and leases it for a group.
-func leased(t *testing.T, target Target, topic, group string) (id, receipt string) {
+// leased publishes a message and leases it for the group g.
+func leased(t *testing.T, target Target, topic, body string, headers ...string) wire.Message {
 	t.Helper()
-	sent := request(t, target, "POST", "/api/v3/topic/"+topic, "a secret")
+	sent := request(t, target, "POST", "/api/v3/topic/"+topic, body, headers...)
 	if sent.status != http.StatusCreated {
 		t.Fatalf("send: %d %s", sent.status, sent.body)
 	}
-	got := request(t, target, "POST", "/api/v3/topic/"+topic+"/consumer/"+group, "", "Accept: application/x-ndjson")
+	got := request(t, target, "POST", "/api/v3/topic/"+topic+"/consumer/g", "", "Accept: application/x-ndjson")
 	var m wire.Message
 	if err := json.Unmarshal(got.body, &m); got.status != http.StatusOK || err != nil {
 		t.Fatalf("receive: %d %s", got.status, got.body)
 	}
-	return m.MessageID, m.ReceiptHandle
+	return m
 }
 
 // receipts checks that valid receipt handles are rejected when altered or used in the wrong place.
 func receipts(t *testing.T, target Target, topic string) {
 	topic += "-receipts"
-	id, receipt := leased(t, target, topic, "g")
-	_, elsewhere := leased(t, target, topic+"-2", "g")
+	m := leased(t, target, topic, "a secret")
+	id, receipt := m.MessageID, m.ReceiptHandle
+	elsewhere := leased(t, target, topic+"-2", "a secret").ReceiptHandle
 	lease := func(topic, group, receipt string) string {
 		return "/api/v3/topic/" + topic + "/consumer/" + group + "/lease/" + url.PathEscape(receipt)
 	}
@@ -504,10 +499,7 @@ func receipts(t *testing.T, target Target, topic string) {
 		}
 		var e wire.Error
 		json.Unmarshal(res.body, &e)
-		if first == "" {
-			first = e.Error
-		}
-		if e.Error != first {
+		if first = cmp.Or(first, e.Error); e.Error != first {
 			t.Errorf("bit %d flipped: %q, and others %q", i, e.Error, first)
 		}
 	}
@@ -554,32 +546,16 @@ func parts(t *testing.T, target Target, topic string) {
 func bomb(t *testing.T, target Target, topic string) {
 	var body bytes.Buffer
 	w := gzip.NewWriter(&body)
-	if _, err := io.CopyN(w, zeros{}, 16<<20); err != nil {
+	if _, err := w.Write(make([]byte, 16<<20)); err != nil {
 		t.Fatal(err)
 	}
 	if err := w.Close(); err != nil {
 		t.Fatal(err)
 	}
-	sent := request(t, target, "POST", "/api/v3/topic/"+topic, body.String(), "Content-Encoding: gzip", "Content-Type: text/plain")
-	if sent.status != http.StatusCreated {
-		t.Fatalf("send: %d %s", sent.status, sent.body)
-	}
-	got := request(t, target, "POST", "/api/v3/topic/"+topic+"/consumer/g", "", "Accept: application/x-ndjson")
-	var m wire.Message
-	if err := json.Unmarshal(got.body, &m); got.status != http.StatusOK || err != nil {
-		t.Fatalf("receive: %d, %v", got.status, err)
-	}
+	m := leased(t, target, topic, body.String(), "Content-Encoding: gzip", "Content-Type: text/plain")
 	if !bytes.Equal(m.Body, body.Bytes()) || m.Headers["content-encoding"] != "gzip" {
 		t.Errorf("%d bytes came back of %d, with the headers %v", len(m.Body), body.Len(), m.Headers)
 	}
-}
-
-// zeros is an endless reader of zero bytes.
-type zeros struct{}
-
-func (zeros) Read(p []byte) (int, error) {
-	clear(p)
-	return len(p), nil
 }
 
 // slowClient is a client that sends its request too slowly.
@@ -632,19 +608,13 @@ func (c *slowClient) run(ctx context.Context, host string, begun func()) error {
 	var writer sync.WaitGroup
 	stop := make(chan struct{})
 	writer.Go(func() {
-		tick := time.NewTicker(200 * time.Millisecond)
-		defer tick.Stop()
-		if _, err := io.WriteString(conn, replace.Replace(c.begin)); err != nil || c.more == "" {
-			return
-		}
-		for {
+		_, err := io.WriteString(conn, replace.Replace(c.begin))
+		for err == nil && c.more != "" {
 			select {
 			case <-stop:
 				return
-			case <-tick.C:
-				if _, err := io.WriteString(conn, c.more); err != nil {
-					return
-				}
+			case <-time.After(200 * time.Millisecond):
+				_, err = io.WriteString(conn, c.more)
 			}
 		}
 	})

@@ -44,7 +44,7 @@ func Nodes(t testing.TB, size int) []*raft.Node {
 				Name: p.Name, Zone: "zone-" + p.Name, Dir: filepath.Join(dir, p.Name), PeerAddr: p.Addr, PeerListeners: listeners[i : i+1], Peers: peers,
 				WALSegmentSize: 8 << 20, MemoryBudget: 64 << 20, DiskReserve: 1 << 20, VirtualClock: true,
 				ZoneTimeout: time.Minute, // long, so that a stalled test machine drops no zone from the in-sync set
-				Logger:      hclog.New(&hclog.LoggerOptions{Output: testLog{t}, Level: hclog.Error}),
+				Logger:      hclog.New(&hclog.LoggerOptions{Output: t.Output(), Level: hclog.Error}),
 			})
 		})
 	}
@@ -80,13 +80,4 @@ func Nodes(t testing.TB, size int) []*raft.Node {
 			t.Fatalf("%d of %d nodes became ready", ready, size)
 		}
 	}
-}
-
-// testLog hands the nodes' log to the test.
-type testLog struct{ t testing.TB }
-
-// Write implements io.Writer.
-func (w testLog) Write(p []byte) (int, error) {
-	w.t.Logf("%s", p)
-	return len(p), nil
 }

@@ -46,20 +46,8 @@ var (
 
 // apply applies a command and returns only its error, including a rejection by the engine.
 func apply(ctx context.Context, x *request.Context, c engine.Command) *errs.Error {
-	_, e := applyReply(ctx, x, c)
+	_, e := x.ProposeContext(ctx, raft.Proposal{Command: c.AppendTo(nil)})
 	return e
-}
-
-// applyReply applies a command. It returns the engine's rejection as an error.
-func applyReply(ctx context.Context, x *request.Context, c engine.Command) (raft.Reply, *errs.Error) {
-	reply, err := x.Backend.Propose(ctx, raft.Proposal{Command: c.AppendTo(nil)})
-	if err != nil {
-		return reply, errs.From(err)
-	}
-	if reply.Code != errs.OK {
-		return reply, x.ResultError(&reply.Result)
-	}
-	return reply, nil
 }
 
 // inSlot calls do under the request timeout, with the request counted against the limit on concurrent commands. The caller must have read

@@ -51,13 +51,9 @@ func parseStart(ctx context.Context, x *request.Context, w wire.Start) (s engine
 
 // beforeMessage returns the stream ID just before a message, so that a group that starts there receives the message first.
 func beforeMessage(ctx context.Context, x *request.Context, text string) (at engine.StreamID, e *errs.Error) {
-	sealer, e := x.Sealer()
+	id, _, e := x.ParseMessageID(text)
 	if e != nil {
 		return at, e
-	}
-	id, err := sealer.ParseMessageID(text)
-	if err != nil {
-		return at, errs.From(err)
 	}
 	answer, e := x.Query(ctx, engine.Query{Kind: engine.QueryStory, Topic: x.Topic, ID: id.Original(), Max: 1})
 	switch {

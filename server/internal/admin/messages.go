@@ -112,22 +112,9 @@ func messageOf(sealer *engine.Sealer, d *engine.Delivery, body bool) wire.Browse
 	return m
 }
 
-// messageID parses the message ID in the path.
-func messageID(x *request.Context) (engine.MessageID, *engine.Sealer, *errs.Error) {
-	sealer, e := x.Sealer()
-	if e != nil {
-		return engine.MessageID{}, nil, e
-	}
-	id, err := sealer.ParseMessageID(x.Param("messageId"))
-	if err != nil {
-		return engine.MessageID{}, nil, errs.From(err)
-	}
-	return id, sealer, nil
-}
-
 // showTimeline handles GET /v1/topics/{topic}/messages/{messageId}.
 func showTimeline(x *request.Context) (any, *errs.Error) {
-	id, sealer, e := messageID(x)
+	id, sealer, e := x.ParseMessageID(x.Param("messageId"))
 	if e != nil {
 		return nil, e
 	}
@@ -249,7 +236,7 @@ func moveDelayed(x *request.Context) (any, *errs.Error) {
 }
 
 func changeDelayed(x *request.Context, change engine.Delayed) (any, *errs.Error) {
-	id, _, e := messageID(x)
+	id, _, e := x.ParseMessageID(x.Param("messageId"))
 	if e != nil {
 		return nil, e
 	}

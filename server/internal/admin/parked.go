@@ -9,6 +9,7 @@ import (
 	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/limits"
+	"tercet.dev/tercet/raft"
 	"tercet.dev/tercet/server/internal/request"
 	"tercet.dev/tercet/server/wire"
 )
@@ -131,7 +132,7 @@ func changeParked(x *request.Context, op engine.ParkedOp) (any, *errs.Error) {
 			command.Filter.IDs, ids = ids[:n], ids[n:]
 		}
 		ctx, cancel := x.CommandContext()
-		reply, e := applyReply(ctx, x, &command)
+		reply, e := x.ProposeContext(ctx, raft.Proposal{Command: command.AppendTo(nil)})
 		cancel()
 		if e != nil {
 			return nil, partialError(e, op, &out)

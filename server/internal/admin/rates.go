@@ -1,6 +1,7 @@
 package admin
 
 import (
+	"cmp"
 	"context"
 	"math"
 	"sync"
@@ -57,10 +58,7 @@ func (r *rates) compare(key engine.GroupRef, now sample) (base sample, ok bool) 
 		r.byGroup = make(map[engine.GroupRef][2]sample)
 	}
 	kept, known := r.byGroup[key]
-	if known && (kept[0].incarnation != now.incarnation || now.at.Sub(kept[1].at) > sampleTTL || now.acknowledged < kept[0].acknowledged) {
-		known = false
-	}
-	if !known {
+	if !known || kept[0].incarnation != now.incarnation || now.at.Sub(kept[1].at) > sampleTTL || now.acknowledged < kept[0].acknowledged {
 		if len(r.byGroup) >= ratesMax {
 			clear(r.byGroup)
 		}
@@ -88,21 +86,14 @@ func (r *rates) groupRates(ctx context.Context, x *request.Context) (*engine.Gro
 		now := sampleOf(t, g, time.Now())
 		base, ok := r.compare(key, now)
 		if !ok {
-			timer := time.NewTimer(rateWindowMin)
-			select {
-			case <-timer.C:
-			case <-ctx.Done():
-				timer.Stop()
+			if pause(ctx, rateWindowMin); ctx.Err() != nil {
 				return nil, nil, errs.Of(errs.Overloaded).With(ctx.Err())
 			}
 			continue
 		}
 		over := now.at.Sub(base.at).Seconds()
 		per := func(later, earlier uint64) float64 {
-			if later < earlier {
-				return 0
-			}
-			return math.Round(float64(later-earlier)/over*1000) / 1000
+			return math.Round(float64(later-min(earlier, later))/over*1000) / 1000
 		}
 		out := &wire.GroupRates{
 			OverSeconds: math.Round(over*1000) / 1000, ArrivalPerSecond: per(now.arrived, base.arrived), DrainPerSecond: per(now.acknowledged, base.acknowledged),
@@ -116,10 +107,7 @@ func (r *rates) groupRates(ctx context.Context, x *request.Context) (*engine.Gro
 			}
 			out.SecondsToDrain = &seconds
 		}
-		drain := uint64(out.ReachedPerSecond * 1000)
-		if drain == 0 {
-			drain = engine.DrainNone
-		}
+		drain := cmp.Or(uint64(out.ReachedPerSecond*1000), engine.DrainNone)
 		answer, e := x.Query(ctx, engine.Query{Kind: engine.QueryGroup, Topic: x.Topic, Group: x.Group, Max: 1, DrainRate: drain})
 		if e != nil {
 			return nil, nil, e

@@ -164,8 +164,5 @@ func revokeToken(x *request.Context) (any, *errs.Error) {
 	if e != nil {
 		return nil, e
 	}
-	if e := apply(ctx, x, &engine.Document{Table: auth.Table, Key: name, Delete: true}); e != nil {
-		return nil, e
-	}
-	return nil, nil
+	return nil, apply(ctx, x, &engine.Document{Table: auth.Table, Key: name, Delete: true})
 }

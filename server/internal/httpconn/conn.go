@@ -9,6 +9,7 @@ import (
 	"net"
 	"net/http"
 	"net/netip"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -94,12 +95,7 @@ func (c *headConn) awaitTLS() bool {
 
 // looksLikeHTTP reports whether the five bytes of a supposed TLS record header are the start of a clear-text HTTP request.
 func looksLikeHTTP(head []byte) bool {
-	for _, method := range []string{"GET /", "HEAD ", "POST ", "PUT /", "PATCH", "DELET"} {
-		if string(head) == method {
-			return true
-		}
-	}
-	return false
+	return slices.Contains([]string{"GET /", "HEAD ", "POST ", "PUT /", "PATCH", "DELET"}, string(head))
 }
 
 // Close implements net.Conn.

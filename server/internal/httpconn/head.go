@@ -1,8 +1,6 @@
 package httpconn
 
-import (
-	"bytes"
-)
+import "bytes"
 
 // headLineMax is how much of a line is buffered if it spans reads. It is enough to recognise Content-Length and Transfer-Encoding.
 const headLineMax = 64
@@ -77,8 +75,5 @@ func (c *headConn) endOfLine(line []byte) bool {
 
 // namesHeader reports whether a header line has the given header name.
 func namesHeader(line []byte, name string) bool {
-	if len(line) < len(name)+1 || line[len(name)] != ':' {
-		return false
-	}
-	return bytes.EqualFold(line[:len(name)], []byte(name))
+	return len(line) > len(name) && line[len(name)] == ':' && bytes.EqualFold(line[:len(name)], []byte(name))
 }

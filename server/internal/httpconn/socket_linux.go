@@ -57,19 +57,12 @@ func acceptBacklog(l net.Listener) (rest []net.Conn, ended bool) {
 
 // hungUp reports whether the peer has closed the connection. It consumes no data.
 func hungUp(c net.Conn) bool {
-	raw, ok := c.(syscall.Conn)
-	if !ok {
-		return false
-	}
-	conn, err := raw.SyscallConn()
-	if err != nil {
-		return false
-	}
+	_, socket := c.(syscall.Conn)
 	gone := false
-	err = conn.Control(func(fd uintptr) {
+	open := control(c, func(fd int) {
 		var one [1]byte
-		n, _, err := unix.Recvfrom(int(fd), one[:], unix.MSG_PEEK|unix.MSG_DONTWAIT)
+		n, _, err := unix.Recvfrom(fd, one[:], unix.MSG_PEEK|unix.MSG_DONTWAIT)
 		gone = err == nil && n == 0 || errors.Is(err, unix.ECONNRESET)
 	})
-	return gone || err != nil
+	return gone || socket && !open
 }

@@ -62,7 +62,12 @@ func (env *Env) NeedLevel(need uint32, what string) *errs.Error {
 // Propose applies a command under the request timeout. It returns the engine's rejection as an error.
 func (x *Context) Propose(p raft.Proposal) (raft.Reply, *errs.Error) {
 	p.Timeout = x.RequestTimeout
-	reply, err := x.Backend.Propose(x.R.Context(), p)
+	return x.ProposeContext(x.R.Context(), p)
+}
+
+// ProposeContext applies a command, waiting until ctx ends. It returns the engine's rejection as an error.
+func (x *Context) ProposeContext(ctx context.Context, p raft.Proposal) (raft.Reply, *errs.Error) {
+	reply, err := x.Backend.Propose(ctx, p)
 	if err != nil {
 		return reply, errs.From(err)
 	}
@@ -142,6 +147,18 @@ func (x *Context) Sealer() (*engine.Sealer, *errs.Error) {
 	k := &cachedSealer{secret: bytes.Clone(secret), sealer: engine.NewSealer(secret)}
 	x.sealer.Store(k)
 	return k.sealer, nil
+}
+
+// ParseMessageID decodes a message ID from a client. It also returns the Sealer, for encoding the response.
+func (x *Context) ParseMessageID(text string) (id engine.MessageID, sealer *engine.Sealer, e *errs.Error) {
+	if sealer, e = x.Sealer(); e != nil {
+		return id, nil, e
+	}
+	id, err := sealer.ParseMessageID(text)
+	if err != nil {
+		e = errs.From(err)
+	}
+	return id, sealer, e
 }
 
 // CheckJoined fails until the node knows the cluster's secret. Call it before proposing a command whose response needs a Sealer, so

@@ -96,9 +96,9 @@ type Context struct {
 	id string
 	// metered is the usage that this publish was charged against the token's limits. It is refunded if the publish fails.
 	metered auth.Use
-	// bytes is the request's share of the memory budget. slot is set while it counts against the limit on concurrent commands.
+	// bytes is the request's share of the memory budget. slot is the counter of commands or long polls that includes it, if any.
 	bytes int64
-	slot  bool
+	slot  *atomic.Int64
 }
 
 // Param returns the decoded value of a variable of the pattern, or "" if the pattern has no such variable.
@@ -136,10 +136,8 @@ var (
 
 // Sleep waits for d. It reports false if the client disconnects or the server drains first.
 func (x *Context) Sleep(d time.Duration) bool {
-	timer := time.NewTimer(d)
-	defer timer.Stop()
 	select {
-	case <-timer.C:
+	case <-time.After(d):
 		return true
 	case <-x.R.Context().Done():
 	case <-x.Drained.Done():

@@ -89,7 +89,7 @@ func describeJSONError(err error) string {
 	if wrong, ok := errors.AsType[*settings.ValueError](err); ok {
 		return ": " + wrong.Error()
 	}
-	if wrong := (*json.UnmarshalTypeError)(nil); errors.As(err, &wrong) && wrong.Field != "" && len(wrong.Value) < shown {
+	if wrong, ok := errors.AsType[*json.UnmarshalTypeError](err); ok && wrong.Field != "" && len(wrong.Value) < shown {
 		return ": " + wrong.Field + " cannot be a JSON " + wrong.Value
 	}
 	return ""

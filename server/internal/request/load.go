@@ -45,34 +45,28 @@ func (x *Context) ChargeBytes(n int64) {
 // TakeSlot counts the request, once, against the limit on concurrent commands, or on long polls if it is one. Call it after reading the
 // body, so that slow clients do not use up the limit.
 func (x *Context) TakeSlot() *errs.Error {
-	if x.slot {
+	if x.slot != nil {
 		return nil // the request already counts against the concurrency limit
 	}
-	l := &x.Load
+	counter, bound := &x.Load.Requests, x.Load.RequestsMax
 	if x.LongPoll {
-		x.slot = TryAdd(&l.Waits, 1, l.WaitsMax)
-	} else {
-		x.slot = TryAdd(&l.Requests, 1, l.RequestsMax)
+		counter, bound = &x.Load.Waits, x.Load.WaitsMax
 	}
-	if !x.slot {
+	if !TryAdd(counter, 1, bound) {
 		x.Load.RefusedRequests.Add(1)
 		return errs.New(errs.Overloaded, "too many requests are in flight on this node")
 	}
+	x.slot = counter
 	return nil
 }
 
 // Release returns the request's share of the memory budget and of the limit on concurrent commands.
 func (x *Context) Release() {
-	l := &x.Load
 	if x.bytes > 0 {
-		l.Bytes.Add(-x.bytes)
+		x.Load.Bytes.Add(-x.bytes)
 	}
-	if x.slot {
-		if x.LongPoll {
-			l.Waits.Add(-1)
-		} else {
-			l.Requests.Add(-1)
-		}
+	if x.slot != nil {
+		x.slot.Add(-1)
 	}
 }
 

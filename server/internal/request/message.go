@@ -22,8 +22,7 @@ func HeaderMap(list []engine.Header) map[string]string {
 	out := make(map[string]string, len(list))
 	for _, h := range list {
 		if before, ok := out[h.Name]; ok {
-			out[h.Name] = before + ", " + h.Value
-			continue
+			h.Value = before + ", " + h.Value
 		}
 		out[h.Name] = h.Value
 	}
