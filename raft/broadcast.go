@@ -32,9 +32,7 @@ func (n *Node) Broadcast(ctx context.Context, payload []byte) [][]byte {
 		if id == peerID(n.id) || !n.mesh.Connected(id) {
 			continue
 		}
-		wg.Add(1)
-		go func() {
-			defer wg.Done()
+		wg.Go(func() {
 			answer, err := n.mesh.Call(ctx, id, kindBroadcast, payload)
 			if err != nil {
 				n.log.Debug("broadcast failed", "to", engine.NodeID(id), "error", err)
@@ -43,7 +41,7 @@ func (n *Node) Broadcast(ctx context.Context, payload []byte) [][]byte {
 			mu.Lock()
 			defer mu.Unlock()
 			answers = append(answers, answer)
-		}()
+		})
 	}
 	wg.Wait()
 	return answers
@@ -72,7 +70,7 @@ func (n *Node) AskLeader(ctx context.Context, subject string, question []byte) (
 	case n.id:
 		return n.answer(subject, question)
 	default:
-		conn, err := n.toLeader(leader)
+		conn, err := n.connTo(leader)
 		if err != nil {
 			return nil, errs.Of(errs.NoLeader).With(err)
 		}

@@ -22,8 +22,7 @@ func (n *Node) exchange() {
 	for {
 		mine := n.ownStatus()
 		n.directory.Put(mine, n.now())
-		body, err := json.Marshal(mine)
-		if err == nil {
+		if body, err := json.Marshal(mine); err == nil {
 			for id := range n.mesh.Peers() {
 				n.sendStatus(id, body)
 			}
@@ -40,12 +39,8 @@ func (n *Node) exchange() {
 
 // sendStatus sends this node's encoded status to a peer, and records the peer's reply asynchronously.
 func (n *Node) sendStatus(id peer.ID, body []byte) {
-	link, err := n.mesh.Link(id, peer.Forward)
+	conn, err := n.connTo(engine.NodeID(id))
 	if err != nil {
-		return
-	}
-	conn := link.Current()
-	if conn == nil {
 		return
 	}
 	conn.Go(kindStatus, 0, [][]byte{body}, func(reply []byte, err error) {

@@ -3,6 +3,8 @@ package raft
 import (
 	"context"
 	"encoding/json"
+	"maps"
+	"regexp"
 	"slices"
 	"time"
 
@@ -85,10 +87,7 @@ func (n *Node) stepMembership() {
 				return n.replica.Raft.AddNonvoter(s.ID, hraft.ServerAddress(at), 0, 0) // only updates the address: a voter stays a voter
 			}
 		}
-		if s.Suffrage == hraft.Voter {
-			continue
-		}
-		if !n.replica.CaughtUp(id) {
+		if s.Suffrage == hraft.Voter || !n.replica.CaughtUp(id) {
 			continue
 		}
 		if other, taken := zoneVoter[n.directory.Zone(id)]; taken {
@@ -99,10 +98,7 @@ func (n *Node) stepMembership() {
 		return
 	}
 	for _, st := range n.pendingJoiners(now) {
-		if placeTaken(config.Servers, st) {
-			continue
-		}
-		if !n.directory.Invited(datadir.NameOf(st.id), now) {
+		if placeTaken(config.Servers, st) || !n.directory.Invited(datadir.NameOf(st.id), now) {
 			continue
 		}
 		n.change("admitting", func() hraft.IndexFuture { return n.admit(st) })
@@ -165,15 +161,8 @@ func (n *Node) beginChange(ctx context.Context) error {
 func (n *Node) pendingJoiners(now time.Time) []joiner {
 	n.joinersMu.Lock()
 	defer n.joinersMu.Unlock()
-	var out []joiner
-	for name, s := range n.joiners {
-		if now.Sub(s.at) > joinRequestLife {
-			delete(n.joiners, name)
-			continue
-		}
-		out = append(out, s)
-	}
-	return out
+	maps.DeleteFunc(n.joiners, func(_ string, j joiner) bool { return now.Sub(j.at) > joinRequestLife })
+	return slices.Collect(maps.Values(n.joiners))
 }
 
 // adminRequest is an operator's membership request, as forwarded to the leader.
@@ -242,7 +231,7 @@ func (n *Node) admin(ctx context.Context, a adminRequest) error {
 			}
 			var raw []byte
 			var conn *peer.Conn
-			if conn, err = n.toLeader(leader); err == nil {
+			if conn, err = n.connTo(leader); err == nil {
 				// Unlike a read, this call is not cancelled by a leader change, because the request may be a leadership transfer.
 				raw, err = conn.Call(ctx, kindAdmin, 0, body)
 			}
@@ -257,9 +246,7 @@ func (n *Node) admin(ctx context.Context, a adminRequest) error {
 				err = errs.Of(errs.NotLeader).With(err)
 			}
 		}
-		switch errs.CodeOf(err) {
-		case errs.NoLeader, errs.NotLeader:
-		default:
+		if !lacksLeader(err) {
 			return err
 		}
 		select {
@@ -336,19 +323,7 @@ func (n *Node) remove(ctx context.Context, name string, must bool) error {
 }
 
 // validName reports whether name is a valid node name.
-func validName(name string) bool {
-	if name == "" || len(name) > 64 {
-		return false
-	}
-	for _, c := range []byte(name) {
-		switch {
-		case c >= 'a' && c <= 'z', c >= 'A' && c <= 'Z', c >= '0' && c <= '9', c == '-', c == '_':
-		default:
-			return false
-		}
-	}
-	return true
-}
+var validName = regexp.MustCompile(`^[A-Za-z0-9_-]{1,64}$`).MatchString
 
 // peerID converts a node ID to the type of package peer.
 func peerID(id engine.NodeID) peer.ID { return peer.ID(id) }

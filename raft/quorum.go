@@ -62,10 +62,9 @@ func (n *Node) quorum() quorumView {
 		}
 	}
 	slices.Sort(q.lostVoters)
-	leader := n.replica.RaftLeader()
 	// Report a leader only if it is reachable. If this node is the leader but has no majority, it is about to step down and is not reported
 	// either.
-	if id := leader; !slices.Contains(q.unreachable, id) && (id != n.id || q.majority()) {
+	if id := n.replica.RaftLeader(); !slices.Contains(q.unreachable, id) && (id != n.id || q.majority()) {
 		q.leader = id
 	}
 	return q
@@ -101,10 +100,16 @@ func (q quorumView) health(inSync, intended int) (Health, string) {
 	return Healthy, ""
 }
 
+// lacksLeader reports whether a request failed only because it reached no leader, so that it can be retried after an election.
+func lacksLeader(err error) bool {
+	code := errs.CodeOf(err)
+	return code == errs.NoLeader || code == errs.NotLeader
+}
+
 // explain changes an error that suggests waiting for an election into one that reports the lost quorum, if too few voters are reachable to
 // elect a leader.
 func (n *Node) explain(e *errs.Error) *errs.Error {
-	if e.Code != errs.NoLeader && e.Code != errs.NotLeader {
+	if !lacksLeader(e) {
 		return e
 	}
 	q := n.quorum()

@@ -19,9 +19,7 @@ func (n *Node) Query(ctx context.Context, q engine.Query) (engine.Answer, error)
 		if err == nil {
 			return answer, nil
 		}
-		switch errs.CodeOf(err) {
-		case errs.NotLeader, errs.NoLeader:
-		default:
+		if !lacksLeader(err) {
 			return engine.Answer{}, err
 		}
 		if n.tasks.Stopping() {
@@ -39,15 +37,16 @@ func (n *Node) Query(ctx context.Context, q engine.Query) (engine.Answer, error)
 	}
 }
 
-// toLeader returns the current connection to the leader. It does not wait for one, because an unreachable leader is soon replaced.
-func (n *Node) toLeader(leader engine.NodeID) (*peer.Conn, error) {
-	link, err := n.mesh.Link(peerID(leader), peer.Forward)
+// connTo returns the current connection for forwarding requests to a node. It does not wait for one, because an unreachable leader is soon
+// replaced.
+func (n *Node) connTo(id engine.NodeID) (*peer.Conn, error) {
+	link, err := n.mesh.Link(peerID(id), peer.Forward)
 	if err != nil {
 		return nil, err
 	}
 	conn := link.Current()
 	if conn == nil {
-		return nil, &peer.ConnError{Peer: peerID(leader), Cause: errs.Of(errs.NoLeader)}
+		return nil, &peer.ConnError{Peer: peerID(id), Cause: errs.Of(errs.NoLeader)}
 	}
 	return conn, nil
 }
@@ -55,7 +54,7 @@ func (n *Node) toLeader(leader engine.NodeID) (*peer.Conn, error) {
 // askLeader forwards a read to the leader, and cancels it if the leader changes.
 func (n *Node) askLeader(ctx context.Context, leader engine.NodeID, body []byte) ([]byte, error) {
 	leaderCtx := *n.leaderCtx.Load()
-	conn, err := n.toLeader(leader)
+	conn, err := n.connTo(leader)
 	if err != nil {
 		return nil, err
 	}

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"slices"
 	"time"
 
@@ -75,9 +76,7 @@ func (n *Node) othersReportRemoval(ctx context.Context) bool {
 	for _, p := range n.cfg.Peers {
 		addrs = append(addrs, p.Addr)
 	}
-	for _, addr := range n.mesh.Peers() {
-		addrs = append(addrs, addr)
-	}
+	addrs = slices.AppendSeq(addrs, maps.Values(n.mesh.Peers()))
 	slices.Sort(addrs)
 	for _, addr := range slices.Compact(addrs) {
 		if addr == n.cfg.PeerAddr {

@@ -49,11 +49,10 @@ func (n *Node) updateRoute() {
 		// message instead; forwarding needs no local disk.
 		if id, term := n.directory.Leader(n.now()); id != n.id {
 			r = proposal.Route{Node: id, Term: term}
-			node = id
 		}
 	}
 	n.sessions.SetRoute(r)
-	if node != "" {
+	if r.Node != "" {
 		n.sessions.Open(r)
 	}
 }

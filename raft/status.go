@@ -1,6 +1,7 @@
 package raft
 
 import (
+	"cmp"
 	"slices"
 	"strings"
 	"time"
@@ -68,12 +69,7 @@ func (n *Node) Status() Status {
 	}
 	s.IntendedZones = max(q.voters, n.replica.RecordedZones())
 	slices.Sort(s.InSync)
-	slices.SortFunc(s.Nodes, func(a, b NodeStatus) int {
-		if a.ID < b.ID {
-			return -1
-		}
-		return 1
-	})
+	slices.SortFunc(s.Nodes, func(a, b NodeStatus) int { return cmp.Compare(a.ID, b.ID) })
 	s.Health, s.Hint = q.health(len(s.InSync), s.IntendedZones)
 	if hint := fullDiskHint(s.Nodes); hint != "" {
 		switch s.Health {
@@ -139,14 +135,14 @@ func (n *Node) notReady() *errs.Error {
 		return errs.New(errs.NoLeader, "this node has just been elected")
 	}
 	last := n.replica.Log.Last()
-	if id := leader; id != n.id {
+	if leader != n.id {
 		// A follower is ready only if it can forward requests. Receiving heartbeats does not show that, because requests go on a separate,
 		// outgoing connection.
-		if _, err := n.toLeader(id); err != nil {
+		if _, err := n.connTo(leader); err != nil {
 			return errs.New(errs.NoLeader, "this node cannot reach the leader")
 		}
 		// Compare the applied index with the leader's too. A node that was down may have applied its whole log and still be far behind.
-		status, at := n.directory.Get(id)
+		status, at := n.directory.Get(leader)
 		if at.IsZero() {
 			return errs.New(errs.NoLeader, "this node has not received the leader's log position yet")
 		}
@@ -171,11 +167,8 @@ func (n *Node) Live() error {
 
 // lag returns the time since this node last heard from a leader.
 func (n *Node) lag() time.Duration {
-	if n.replica.Raft.State() == hraft.Leader {
-		return 0
-	}
 	at := n.replica.Raft.LastContact()
-	if at.IsZero() {
+	if n.replica.Raft.State() == hraft.Leader || at.IsZero() {
 		return 0
 	}
 	return time.Since(at)

@@ -82,8 +82,7 @@ func listen(addr string, given []net.Listener) (net.Listener, error) {
 	}
 	m := &multiListener{listeners: given, conns: make(chan accepted), closed: make(chan struct{})}
 	for _, l := range given {
-		m.wg.Add(1)
-		go m.accept(l)
+		m.wg.Go(func() { m.accept(l) })
 	}
 	return m, nil
 }
@@ -103,7 +102,6 @@ type accepted struct {
 }
 
 func (m *multiListener) accept(l net.Listener) {
-	defer m.wg.Done()
 	for {
 		c, err := l.Accept()
 		select {

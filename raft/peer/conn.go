@@ -42,10 +42,11 @@ func (c *Conn) Close() { c.end(errLinger) }
 //
 // Go never blocks, so the caller must bound its outstanding requests. One caller's requests arrive in the order of its calls.
 func (c *Conn) Go(kind Kind, shard uint16, body [][]byte, done func(reply []byte, err error)) {
-	_ = c.request(kind, shard, body, done)
+	_ = c.Begin(kind, shard, body, done)
 }
 
-func (c *Conn) request(kind Kind, shard uint16, body [][]byte, done func([]byte, error)) uint64 {
+// Begin is like Go, but also returns the request's number for Stream.
+func (c *Conn) Begin(kind Kind, shard uint16, body [][]byte, done func(reply []byte, err error)) uint64 {
 	id := c.last.Add(1)
 	c.pending.Lock()
 	if c.pending.ended {
@@ -79,7 +80,7 @@ func (c *Conn) Call(ctx context.Context, kind Kind, shard uint16, body ...[]byte
 		err   error
 	}
 	got := make(chan answer, 1)
-	id := c.request(kind, shard, body, func(reply []byte, err error) { got <- answer{reply, err} })
+	id := c.Begin(kind, shard, body, func(reply []byte, err error) { got <- answer{reply, err} })
 	select {
 	case a := <-got:
 		return a.reply, a.err
@@ -101,11 +102,6 @@ func (c *Conn) Stream(kind Kind, shard uint16, request uint64, body [][]byte, ro
 		return &ConnError{Peer: c.remote.ID, Sent: true, Cause: err}
 	}
 	return nil
-}
-
-// Begin is like Go, but also returns the request's number for Stream.
-func (c *Conn) Begin(kind Kind, shard uint16, body [][]byte, done func(reply []byte, err error)) uint64 {
-	return c.request(kind, shard, body, done)
 }
 
 // readLoop passes responses to their callbacks until the connection ends, and then fails the outstanding requests.

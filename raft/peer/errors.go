@@ -1,9 +1,11 @@
 package peer
 
 import (
+	"cmp"
 	"encoding/binary"
 	"errors"
 	"fmt"
+	"strings"
 	"unicode/utf8"
 )
 
@@ -43,30 +45,21 @@ const (
 	RefusedPlaintext RefusedCode = 9
 )
 
+var refusedNames = map[RefusedCode]string{
+	RefusedVersion:   "version",
+	RefusedCluster:   "cluster",
+	RefusedTarget:    "target",
+	RefusedIdentity:  "identity",
+	RefusedPurpose:   "purpose",
+	RefusedBusy:      "busy",
+	RefusedPolicy:    "policy",
+	RefusedProtocol:  "protocol",
+	RefusedPlaintext: "plaintext",
+}
+
 // String returns the reason's stable name.
 func (c RefusedCode) String() string {
-	switch c {
-	case RefusedVersion:
-		return "version"
-	case RefusedCluster:
-		return "cluster"
-	case RefusedTarget:
-		return "target"
-	case RefusedIdentity:
-		return "identity"
-	case RefusedPurpose:
-		return "purpose"
-	case RefusedBusy:
-		return "busy"
-	case RefusedPolicy:
-		return "policy"
-	case RefusedProtocol:
-		return "protocol"
-	case RefusedPlaintext:
-		return "plaintext"
-	default:
-		return fmt.Sprintf("code %d", uint8(c))
-	}
+	return cmp.Or(refusedNames[c], fmt.Sprintf("code %d", uint8(c)))
 }
 
 // RefusedError reports a rejected handshake. The refusing end logs it and sends it to the other end.
@@ -125,22 +118,14 @@ func (e *RemoteError) Error() string {
 const remoteTextMax = 1 << 10
 
 func encodeRemoteError(code Code, text string) []byte {
-	if len(text) > remoteTextMax {
-		text = text[:remoteTextMax]
-	}
-	b := make([]byte, 1, 1+len(text))
-	b[0] = byte(code)
-	return append(b, text...)
+	return append([]byte{byte(code)}, text[:min(len(text), remoteTextMax)]...)
 }
 
 func decodeRemoteError(b []byte) *RemoteError {
 	if len(b) == 0 {
 		return &RemoteError{Code: CodeFailed, Text: "no reason given"}
 	}
-	text := b[1:]
-	if len(text) > remoteTextMax {
-		text = text[:remoteTextMax]
-	}
+	text := b[1:min(len(b), 1+remoteTextMax)]
 	e := &RemoteError{Code: Code(b[0]), Text: string(text)}
 	if !utf8.ValidString(e.Text) {
 		e.Text = fmt.Sprintf("%q", e.Text)
@@ -170,12 +155,8 @@ func (e *ConnError) Error() string {
 func (e *ConnError) Unwrap() error { return e.Cause }
 
 func encodeRefusal(e *RefusedError) []byte {
-	reason := e.Reason
-	if len(reason) > remoteTextMax {
-		reason = reason[:remoteTextMax]
-	}
 	b := binary.LittleEndian.AppendUint16(nil, uint16(e.Code))
-	return append(b, reason...)
+	return append(b, e.Reason[:min(len(e.Reason), remoteTextMax)]...)
 }
 
 func decodeRefusal(b []byte) (*RefusedError, bool) {
@@ -188,11 +169,8 @@ func decodeRefusal(b []byte) (*RefusedError, bool) {
 	}
 	reason := string(b[2:])
 	// The text is untrusted and will be logged, so quote control characters to prevent forged log lines.
-	for _, r := range reason {
-		if r < ' ' || r == utf8.RuneError {
-			reason = fmt.Sprintf("%q", reason)
-			break
-		}
+	if strings.ContainsFunc(reason, func(r rune) bool { return r < ' ' || r == utf8.RuneError }) {
+		reason = fmt.Sprintf("%q", reason)
 	}
 	return &RefusedError{Code: RefusedCode(code), Reason: reason, ByRemote: true}, true
 }

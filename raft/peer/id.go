@@ -1,6 +1,7 @@
 package peer
 
 import (
+	"cmp"
 	"strings"
 )
 
@@ -50,22 +51,17 @@ const (
 	Introduction Purpose = 5
 )
 
+var purposeNames = map[Purpose]string{
+	Control:      "control",
+	Data:         "data",
+	Snapshot:     "snapshot",
+	Forward:      "forward",
+	Introduction: "introduction",
+}
+
 // String returns the purpose's name as logs and metrics show it.
 func (p Purpose) String() string {
-	switch p {
-	case Control:
-		return "control"
-	case Data:
-		return "data"
-	case Snapshot:
-		return "snapshot"
-	case Forward:
-		return "forward"
-	case Introduction:
-		return "introduction"
-	default:
-		return "unknown"
-	}
+	return cmp.Or(purposeNames[p], "unknown")
 }
 
 func (p Purpose) valid() bool { return p >= Control && p <= Introduction }

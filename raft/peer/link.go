@@ -1,6 +1,7 @@
 package peer
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -31,24 +32,18 @@ const (
 	Failed
 )
 
+var eventNames = map[EventKind]string{
+	Up:          "up",
+	Lost:        "lost",
+	PortRefused: "port refused",
+	TimedOut:    "timed out",
+	Rejected:    "rejected",
+	Failed:      "failed",
+}
+
 // String returns the event's name as logs show it.
 func (k EventKind) String() string {
-	switch k {
-	case Up:
-		return "up"
-	case Lost:
-		return "lost"
-	case PortRefused:
-		return "port refused"
-	case TimedOut:
-		return "timed out"
-	case Rejected:
-		return "rejected"
-	case Failed:
-		return "failed"
-	default:
-		return "unknown"
-	}
+	return cmp.Or(eventNames[k], "unknown")
 }
 
 // Event reports a change in the state of a connection to a node.
@@ -69,15 +64,13 @@ type Event struct {
 
 // classify maps the error of a dial or handshake to an EventKind.
 func classify(err error) EventKind {
-	var refused *RefusedError
-	if errors.As(err, &refused) {
+	if _, refused := errors.AsType[*RefusedError](err); refused {
 		return Rejected
 	}
 	if errors.Is(err, syscall.ECONNREFUSED) {
 		return PortRefused
 	}
-	var ne net.Error
-	if errors.Is(err, context.DeadlineExceeded) || errors.As(err, &ne) && ne.Timeout() {
+	if ne, ok := errors.AsType[net.Error](err); ok && ne.Timeout() || errors.Is(err, context.DeadlineExceeded) {
 		return TimedOut
 	}
 	return Failed
@@ -110,11 +103,7 @@ func newLink(m *Mesh, peer ID, address string, purpose Purpose) *Link {
 	l.mu.changed = make(chan struct{})
 	ctx, cancel := context.WithCancel(m.ctx)
 	l.cancel = cancel
-	m.wg.Add(1)
-	go func() {
-		defer m.wg.Done()
-		l.run(ctx)
-	}()
+	m.wg.Go(func() { l.run(ctx) })
 	return l
 }
 
@@ -235,10 +224,8 @@ func (l *Link) run(ctx context.Context) {
 		// short-lived, to avoid a busy loop with a node that accepts and closes immediately.
 		if time.Since(established) > m.o.RedialMax {
 			backoff = m.o.RedialMin
-		} else {
-			if l.pause(ctx, backoff) {
-				backoff = min(backoff*2, m.o.RedialMax)
-			}
+		} else if l.pause(ctx, backoff) {
+			backoff = min(backoff*2, m.o.RedialMax)
 		}
 	}
 	l.set(func() {
@@ -250,10 +237,8 @@ func (l *Link) run(ctx context.Context) {
 
 // pause waits for d with ±25% jitter. It returns false if the link was woken early.
 func (l *Link) pause(ctx context.Context, d time.Duration) bool {
-	t := time.NewTimer(d*3/4 + rand.N(d/2+1))
-	defer t.Stop()
 	select {
-	case <-t.C:
+	case <-time.After(d*3/4 + rand.N(d/2+1)):
 	case <-ctx.Done():
 	case <-l.kick:
 		return false

@@ -2,12 +2,15 @@ package peer
 
 import (
 	"bufio"
+	"cmp"
 	"context"
 	"crypto/tls"
 	"errors"
 	"fmt"
+	"maps"
 	"net"
 	"net/netip"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -72,32 +75,26 @@ type Options struct {
 	Linger time.Duration
 }
 
+// setDefault replaces a zero or negative value.
+func setDefault[T ~int | ~int64](v *T, value T) {
+	if *v <= 0 {
+		*v = value
+	}
+}
+
 func (o *Options) fill() {
-	def := func(d *time.Duration, v time.Duration) {
-		if *d <= 0 {
-			*d = v
-		}
-	}
-	def(&o.DialTimeout, time.Second)
-	def(&o.HandshakeTimeout, 2*time.Second)
-	def(&o.RedialMin, 20*time.Millisecond)
-	def(&o.RedialMax, 500*time.Millisecond)
-	def(&o.KeepAlive, time.Second)
-	def(&o.Silence, 4*time.Second)
-	def(&o.SnapshotSilence, 30*time.Second)
-	def(&o.Linger, 2*time.Second)
-	if o.ForwardMax <= 0 {
-		o.ForwardMax = 16 << 10
-	}
-	if o.ForwardBytesMax <= 0 {
-		o.ForwardBytesMax = 256 << 20
-	}
-	if o.ForwardConns <= 0 {
-		o.ForwardConns = 2
-	}
-	if o.SessionsMax <= 0 {
-		o.SessionsMax = 256
-	}
+	setDefault(&o.DialTimeout, time.Second)
+	setDefault(&o.HandshakeTimeout, 2*time.Second)
+	setDefault(&o.RedialMin, 20*time.Millisecond)
+	setDefault(&o.RedialMax, 500*time.Millisecond)
+	setDefault(&o.KeepAlive, time.Second)
+	setDefault(&o.Silence, 4*time.Second)
+	setDefault(&o.SnapshotSilence, 30*time.Second)
+	setDefault(&o.Linger, 2*time.Second)
+	setDefault(&o.ForwardMax, 16<<10)
+	setDefault(&o.ForwardBytesMax, 256<<20)
+	setDefault(&o.ForwardConns, 2)
+	setDefault(&o.SessionsMax, 256)
 	if o.Logger == nil {
 		o.Logger = hclog.NewNullLogger()
 	}
@@ -173,9 +170,8 @@ func (m *Mesh) Start() {
 		return
 	}
 	m.mu.started = true
-	m.wg.Add(2)
-	go m.accept()
-	go m.keepAlive()
+	m.wg.Go(m.accept)
+	m.wg.Go(m.keepAlive)
 	m.relink()
 }
 
@@ -189,10 +185,7 @@ func (m *Mesh) Close() error {
 	}
 	m.mu.closed = true
 	m.cancel()
-	wires := make([]*wire, 0, len(m.mu.wires))
-	for w := range m.mu.wires {
-		wires = append(wires, w)
-	}
+	wires := slices.Collect(maps.Keys(m.mu.wires))
 	m.mu.Unlock()
 	err := m.o.Listener.Close()
 	for _, w := range wires {
@@ -248,11 +241,7 @@ func (m *Mesh) SetPeers(peers map[ID]string) {
 func (m *Mesh) Peers() map[ID]string {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	peers := make(map[ID]string, len(m.mu.peers))
-	for id, address := range m.mu.peers {
-		peers[id] = address
-	}
-	return peers
+	return maps.Clone(m.mu.peers)
 }
 
 // relink creates and closes the links to other nodes to match the peer table. m.mu is held.
@@ -316,10 +305,7 @@ func (m *Mesh) Dial(ctx context.Context, id ID, purpose Purpose) (*Conn, error) 
 	if !ok {
 		return nil, ErrUnknownPeer
 	}
-	if at != "" {
-		address = at
-	}
-	conn, err := m.dial(ctx, id, address, purpose)
+	conn, err := m.dial(ctx, id, cmp.Or(at, address), purpose)
 	if err != nil {
 		return nil, &ConnError{Peer: id, Cause: err}
 	}
@@ -553,9 +539,8 @@ func (m *Mesh) dial(ctx context.Context, target ID, address string, purpose Purp
 	if !m.adopt(w, c) {
 		return nil, ErrClosed
 	}
-	m.wg.Add(2)
-	go func() { defer m.wg.Done(); w.writeLoop() }()
-	go func() { defer m.wg.Done(); defer m.drop(w); c.readLoop() }()
+	m.wg.Go(w.writeLoop)
+	m.wg.Go(func() { defer m.drop(w); c.readLoop() })
 	return c, nil
 }
 
@@ -612,7 +597,6 @@ func writeFrame(nc net.Conn, kind Kind, body []byte) error {
 
 // accept takes connections until the listener closes.
 func (m *Mesh) accept() {
-	defer m.wg.Done()
 	pause := m.o.RedialMin
 	for {
 		nc, err := m.o.Listener.Accept()
@@ -621,11 +605,9 @@ func (m *Mesh) accept() {
 				return
 			}
 			m.log.Error("cannot accept connections", "error", err)
-			t := time.NewTimer(pause)
 			select {
-			case <-t.C:
+			case <-time.After(pause):
 			case <-m.ctx.Done():
-				t.Stop()
 				return
 			}
 			pause = min(pause*2, m.o.RedialMax)
@@ -750,8 +732,7 @@ func (m *Mesh) serve(nc net.Conn, greeted func()) {
 		return
 	}
 	defer m.drop(w)
-	m.wg.Add(1)
-	go func() { defer m.wg.Done(); w.writeLoop() }()
+	m.wg.Go(w.writeLoop)
 	s.readLoop()
 	if err := w.reason(); m.ctx.Err() == nil && !isOrdinaryClose(err) {
 		m.log.Warn("incoming connection ended", "peer", string(h.ID), "purpose", h.Purpose.String(), "error", err)
@@ -806,7 +787,6 @@ func (m *Mesh) wake(id ID) {
 
 // keepAlive pings idle connections and closes those that stay silent.
 func (m *Mesh) keepAlive() {
-	defer m.wg.Done()
 	t := time.NewTicker(max(m.o.KeepAlive/2, time.Millisecond))
 	defer t.Stop()
 	for {
@@ -816,20 +796,13 @@ func (m *Mesh) keepAlive() {
 		case <-t.C:
 		}
 		now := m.clock()
-		type entry struct {
-			w *wire
-			c *Conn
-		}
 		m.mu.Lock()
-		all := make([]entry, 0, len(m.mu.wires))
-		for w, c := range m.mu.wires {
-			all = append(all, entry{w, c})
-		}
+		wires := maps.Clone(m.mu.wires)
 		m.mu.Unlock()
-		for _, e := range all {
-			e.w.check(now, m.o.Silence)
-			if e.c != nil && time.Duration(now-e.w.heard.Load()) >= m.o.KeepAlive {
-				_ = e.w.send(kindPing, 0, 0, 0, nil) // it fails only if the connection has ended
+		for w, c := range wires {
+			w.check(now, m.o.Silence)
+			if c != nil && time.Duration(now-w.heard.Load()) >= m.o.KeepAlive {
+				_ = w.send(kindPing, 0, 0, 0, nil) // it fails only if the connection has ended
 			}
 		}
 	}

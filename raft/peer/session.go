@@ -223,9 +223,7 @@ func (s *Session) introduce(r *Request) {
 		s.endAfter(errLinger)
 		return
 	}
-	m.wg.Add(1)
-	go func() {
-		defer m.wg.Done()
+	m.wg.Go(func() {
 		ctx, cancel := context.WithTimeout(m.ctx, m.o.HandshakeTimeout)
 		defer cancel()
 		stop := context.AfterFunc(ctx, func() { s.end(errSilent) })
@@ -237,5 +235,5 @@ func (s *Session) introduce(r *Request) {
 			r.Reply(reply)
 		}
 		s.endAfter(errLinger)
-	}()
+	})
 }

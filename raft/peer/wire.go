@@ -2,6 +2,7 @@ package peer
 
 import (
 	"bufio"
+	"cmp"
 	"errors"
 	"net"
 	"runtime"
@@ -105,12 +106,7 @@ func (w *wire) send(kind Kind, flags uint8, shard uint16, request uint64, body [
 	return nil
 }
 
-func (w *wire) endedErr() error {
-	if w.mu.err != nil {
-		return w.mu.err
-	}
-	return errLinger
-}
+func (w *wire) endedErr() error { return cmp.Or(w.mu.err, errLinger) }
 
 // sendWait queues a frame with backpressure: it first waits until at most room bytes are queued.
 func (w *wire) sendWait(kind Kind, flags uint8, shard uint16, request uint64, body [][]byte, room int) error {

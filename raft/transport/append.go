@@ -1,6 +1,7 @@
 package transport
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"sync"
@@ -62,10 +63,7 @@ func (t *Transport) appendPart(n *tenure, link *peer.Link, id hraft.ServerID, te
 		}
 		conn, err := link.Conn(n.ctx)
 		if err != nil {
-			if cause := context.Cause(n.ctx); cause != nil {
-				err = cause
-			}
-			return hraft.AppendEntriesResponse{}, err
+			return hraft.AppendEntriesResponse{}, cmp.Or(context.Cause(n.ctx), err)
 		}
 		sent := time.Now()
 		reply, err := conn.Call(n.ctx, kindAppend, t.o.Shard, p.body...)
@@ -135,9 +133,8 @@ func (t *Transport) AppendEntriesPipeline(id hraft.ServerID, _ hraft.ServerAddre
 	p := &pipeline{t: t, id: id, link: link, out: make(chan hraft.AppendFuture, t.o.InFlightMax), closed: make(chan struct{})}
 	p.mu.cond = sync.NewCond(&p.mu)
 	p.ctx, p.cancel = context.WithCancel(t.ctx)
-	p.wg.Add(2)
-	go p.connect()
-	go p.deliver()
+	p.wg.Go(p.connect)
+	p.wg.Go(p.deliver)
 	return p, nil
 }
 
@@ -257,10 +254,7 @@ func (p *pipeline) begin(term uint64) error {
 func (p *pipeline) whyBroken(err error) error {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if p.mu.broken != nil {
-		return p.mu.broken
-	}
-	return err
+	return cmp.Or(p.mu.broken, err)
 }
 
 // send sends a frame on the current connection. p.mu is held. The response is handled on the connection's goroutine.
@@ -292,7 +286,6 @@ func (p *pipeline) send(in *inflight) {
 
 // connect keeps the pipeline connected, and resends the unanswered frames on each new connection.
 func (p *pipeline) connect() {
-	defer p.wg.Done()
 	for {
 		conn, err := p.link.Conn(p.ctx)
 		if err != nil {
@@ -327,7 +320,6 @@ func (p *pipeline) connect() {
 
 // deliver passes responses to Raft in order, each once the leader's own disk has its entries.
 func (p *pipeline) deliver() {
-	defer p.wg.Done()
 	for {
 		p.mu.Lock()
 		for p.mu.broken == nil && (len(p.mu.window) == 0 || !p.mu.window[0].answered) {

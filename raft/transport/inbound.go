@@ -66,19 +66,24 @@ func take[Req, Resp any](t *Transport, r *peer.Request, decode func(peer.ID, []b
 	return t.spawn(func() {
 		select {
 		case a := <-answer:
-			resp, ok := a.Response.(*Resp)
-			switch {
-			case a.Error != nil:
-				r.Fail(peer.CodeFailed, a.Error.Error())
-			case !ok:
-				r.Fail(peer.CodeFailed, "raft did not respond")
-			default:
+			if resp, ok := responseOf[Resp](r, a); ok {
 				r.Reply(encode(resp))
 			}
 		case <-r.Session.Done():
 		case <-t.ctx.Done():
 		}
 	})
+}
+
+// responseOf returns Raft's response to the request r. If Raft returned an error or no response, it fails r and reports false.
+func responseOf[Resp any](r *peer.Request, a hraft.RPCResponse) (*Resp, bool) {
+	resp, ok := a.Response.(*Resp)
+	if a.Error != nil {
+		r.Fail(peer.CodeFailed, a.Error.Error())
+	} else if !ok {
+		r.Fail(peer.CodeFailed, "raft did not respond")
+	}
+	return resp, ok && a.Error == nil
 }
 
 // spawn runs f on a goroutine that Close waits for.
@@ -88,11 +93,7 @@ func (t *Transport) spawn(f func()) error {
 	if t.mu.closed {
 		return hraft.ErrTransportShutdown
 	}
-	t.wg.Add(1)
-	go func() {
-		defer t.wg.Done()
-		f()
-	}()
+	t.wg.Go(f)
 	return nil
 }
 
@@ -121,7 +122,6 @@ func (t *Transport) takeHeartbeat(r *peer.Request) error {
 // A follower responds even if its disk is stalled. The response only states the follower's term, which is still true. Withholding it
 // would cost a healthy leader its lease and its reads, and would help no commit.
 func (t *Transport) serveHeartbeats() {
-	defer t.wg.Done()
 	for {
 		var b *beat
 		select {
@@ -237,9 +237,7 @@ func (t *Transport) responderOf(s *peer.Session) (*responder, error) {
 	a := &responder{t: t, session: s, queue: make(chan *pendingAppend, inboxMax), ctx: ctx}
 	t.mu.answers[s] = a
 	stop := context.AfterFunc(t.ctx, cancel)
-	t.wg.Add(1)
-	go func() {
-		defer t.wg.Done()
+	t.wg.Go(func() {
 		defer stop()
 		a.run(ctx)
 		cancel()
@@ -247,7 +245,7 @@ func (t *Transport) responderOf(s *peer.Session) (*responder, error) {
 		delete(t.mu.answers, s)
 		t.mu.Unlock()
 		a.finish()
-	}()
+	})
 	return a, nil
 }
 
@@ -280,13 +278,8 @@ func (a *responder) run(ctx context.Context) {
 			return
 		}
 		t.inboxBytes.Add(-h.bytes)
-		resp, ok := answer.Response.(*hraft.AppendEntriesResponse)
-		if !ok || answer.Error != nil {
-			text := "raft did not respond"
-			if answer.Error != nil {
-				text = answer.Error.Error()
-			}
-			h.r.Fail(peer.CodeFailed, text)
+		resp, ok := responseOf[hraft.AppendEntriesResponse](h.r, answer)
+		if !ok {
 			continue
 		}
 		if resp.Success && !t.faults.openFollowerGate {

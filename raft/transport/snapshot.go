@@ -1,6 +1,7 @@
 package transport
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -93,18 +94,12 @@ func (t *Transport) InstallSnapshot(id hraft.ServerID, _ hraft.ServerAddress, ar
 		// The follower may have responded before it closed the connection. Prefer its response to the write error.
 		conn.Close()
 		if a = <-got; a.err != nil {
-			if cause := context.Cause(n.ctx); cause != nil {
-				return cause
-			}
-			return errors.Join(sent, a.err)
+			return cmp.Or(context.Cause(n.ctx), errors.Join(sent, a.err))
 		}
 	} else {
 		a = <-got // cannot hang: the connection is closed when the term ends
 		if a.err != nil {
-			if cause := context.Cause(n.ctx); cause != nil {
-				return cause
-			}
-			return a.err
+			return cmp.Or(context.Cause(n.ctx), a.err)
 		}
 	}
 	term, success, err := decodeVerdict(a.reply)
@@ -288,13 +283,7 @@ func (t *Transport) beginInstall(r *peer.Request) error {
 			return
 		}
 		s.fail(errSuperseded) // Raft has stopped reading the snapshot, so unblock the connection's goroutine if it is waiting to add a part
-		resp, ok := a.Response.(*hraft.InstallSnapshotResponse)
-		switch {
-		case a.Error != nil:
-			r.Fail(peer.CodeFailed, a.Error.Error())
-		case !ok:
-			r.Fail(peer.CodeFailed, "raft did not respond")
-		default:
+		if resp, ok := responseOf[hraft.InstallSnapshotResponse](r, a); ok {
 			if resp.Success && !t.faults.openInstallGate {
 				// Before confirming the snapshot, wait until everything in the WAL is synced, because the deletion of the old log must be
 				// durable too.

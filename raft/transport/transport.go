@@ -160,8 +160,7 @@ func New(o Options) *Transport {
 	t.mu.tenures = make(map[*tenure]struct{})
 	t.mu.answers = make(map[*peer.Session]*responder)
 	t.marks = newWatermark(hraft.ServerID(t.self), t.ownDurable, o.OnAdvance)
-	t.wg.Add(1)
-	go t.serveHeartbeats()
+	t.wg.Go(t.serveHeartbeats)
 	o.Mesh.Bind(o.Shard, t)
 	return t
 }
