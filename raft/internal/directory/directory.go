@@ -3,6 +3,7 @@
 package directory
 
 import (
+	"cmp"
 	"encoding/json"
 	"sync"
 	"sync/atomic"
@@ -154,20 +155,14 @@ func (d *Directory) Leader(now time.Time) (id engine.NodeID, term uint64) {
 
 // Stalled reports whether a node recently reported that its disk is stalled.
 func (d *Directory) Stalled(id engine.NodeID, now time.Time) bool {
-	d.mu.Lock()
-	defer d.mu.Unlock()
-	c, ok := d.statuses[id]
-	return ok && c.Stalled && now.Sub(c.at) < statusAgeMax
+	c, at := d.Get(id)
+	return c.Stalled && now.Sub(at) < statusAgeMax
 }
 
 // Zone returns a node's zone, or its name if the zone is unknown.
 func (d *Directory) Zone(id engine.NodeID) string {
-	d.mu.Lock()
-	defer d.mu.Unlock()
-	if c, ok := d.statuses[id]; ok && c.Zone != "" {
-		return c.Zone
-	}
-	return datadir.NameOf(id)
+	c, _ := d.Get(id)
+	return cmp.Or(c.Zone, datadir.NameOf(id))
 }
 
 // Invite lets a node of this name join.
@@ -192,23 +187,18 @@ func (d *Directory) Uninvite(name string) {
 func (d *Directory) Invited(name string, now time.Time) bool {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	until, ok := d.expected[name]
-	return ok && now.Before(until)
+	return now.Before(d.expected[name])
 }
 
 // Invitations returns the unexpired invitations, for this node's status message.
 func (d *Directory) Invitations(now time.Time) map[string]int64 {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	var out map[string]int64
+	out := make(map[string]int64)
 	for name, until := range d.expected {
-		if !now.Before(until) {
-			continue
+		if now.Before(until) {
+			out[name] = until.Unix()
 		}
-		if out == nil {
-			out = make(map[string]int64)
-		}
-		out[name] = until.Unix()
 	}
 	return out
 }
@@ -221,7 +211,7 @@ func (d *Directory) Save(keep func(id engine.NodeID, heard bool) bool) error {
 		return nil
 	}
 	d.dirty = false
-	var f directoryFile
+	f := directoryFile{Expected: make(map[string]int64)}
 	for id, c := range d.statuses {
 		if !keep(id, !c.at.IsZero()) {
 			delete(d.statuses, id)
@@ -230,9 +220,6 @@ func (d *Directory) Save(keep func(id engine.NodeID, heard bool) bool) error {
 		f.Statuses = append(f.Statuses, Status{ID: c.ID, Zone: c.Zone, Peer: c.Peer, HTTP: c.HTTP, Valkey: c.Valkey})
 	}
 	for name, until := range d.expected {
-		if f.Expected == nil {
-			f.Expected = make(map[string]int64)
-		}
 		f.Expected[name] = until.Unix()
 	}
 	d.mu.Unlock()

@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"runtime"
+	"strings"
 
 	hraft "github.com/hashicorp/raft"
 
@@ -82,14 +83,11 @@ func (r *Replica) Bootstrap(c hraft.Configuration) error {
 
 // describe formats a configuration's members for a log message.
 func describe(c hraft.Configuration) string {
-	out := ""
-	for i, s := range c.Servers {
-		if i > 0 {
-			out += ", "
-		}
-		out += fmt.Sprintf("%s at %s (%s)", s.ID, s.Address, s.Suffrage)
+	var members []string
+	for _, s := range c.Servers {
+		members = append(members, fmt.Sprintf("%s at %s (%s)", s.ID, s.Address, s.Suffrage))
 	}
-	return out
+	return strings.Join(members, ", ")
 }
 
 // Stored reports whether the replica has entries or a snapshot, and returns the term it has saved.

@@ -252,8 +252,7 @@ func (r *Replica) Voters() []engine.NodeID {
 
 // LeaderNow returns the current leader according to Raft or, if Raft cannot tell, according to the nodes' status messages.
 func (r *Replica) LeaderNow() engine.NodeID {
-	_, id := r.Raft.LeaderWithID()
-	node := engine.NodeID(id)
+	node := r.RaftLeader()
 	if node == "" || node == r.cfg.ID && r.stalled.Load() {
 		if other, _ := r.cfg.Directory.Leader(time.Now()); other != r.cfg.ID {
 			return other

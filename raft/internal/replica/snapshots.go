@@ -3,6 +3,7 @@ package replica
 import (
 	"bufio"
 	"bytes"
+	"cmp"
 	"encoding/binary"
 	"errors"
 	"fmt"
@@ -273,10 +274,7 @@ func (e *export) Read(p []byte) (int, error) {
 			e.head = bytes.NewReader(binary.LittleEndian.AppendUint32(nil, e.sum.Sum32()))
 			continue
 		}
-		if int64(len(p)) > e.left {
-			p = p[:e.left]
-		}
-		n, err := e.file.Read(p)
+		n, err := e.file.Read(p[:min(int64(len(p)), e.left)])
 		e.left -= int64(n)
 		_, _ = e.sum.Write(p[:n])
 		if err == io.EOF && e.left > 0 {
@@ -431,10 +429,7 @@ func (k *sink) receiveFile(r io.Reader, f engine.ExportFile) error {
 	sum := crc32.New(castagnoli)
 	// Hash before writing, because Pebble's files may modify the buffer passed to Write.
 	_, err = io.CopyN(io.MultiWriter(sum, w), r, f.Size)
-	if cerr := w.Close(); err == nil {
-		err = cerr
-	}
-	if err != nil {
+	if err = cmp.Or(err, w.Close()); err != nil {
 		return err
 	}
 	var want [crc32.Size]byte

@@ -10,13 +10,15 @@
 package sim
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"io"
 	"io/fs"
+	"maps"
 	"math/rand/v2"
 	"path/filepath"
-	"sort"
+	"slices"
 	"sync"
 	"syscall"
 	"time"
@@ -123,18 +125,11 @@ func New(seed uint64, o Options) *Disk {
 	d := &Disk{state: &state{
 		opts: o, seed: seed, rng: rand.New(rand.NewPCG(seed, 0x7465726365740001)),
 		names: make(map[string]*node), durable: make(map[string]*node), dirs: make(map[string]bool),
+		locks: make(map[string]bool), kinds: make(map[string]int),
+		deadCh: make(chan struct{}), released: make(chan struct{}), thawed: make(chan struct{}),
 	}}
-	d.reset()
-	return d
-}
-
-func (d *Disk) reset() {
-	d.locks = make(map[string]bool)
-	d.kinds = make(map[string]int)
-	d.deadCh = make(chan struct{})
-	d.released = make(chan struct{})
-	d.thawed = make(chan struct{})
 	close(d.thawed)
+	return d
 }
 
 // Seed returns the seed of the disk, for messages.
@@ -180,11 +175,7 @@ func (d *Disk) Ops() int {
 func (d *Disk) OpsByKind() map[string]int {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	out := make(map[string]int, len(d.kinds))
-	for k, v := range d.kinds {
-		out[k] = v
-	}
-	return out
+	return maps.Clone(d.kinds)
 }
 
 // FailAt makes the n-th operation from now fail with err, or with ErrInjected if err is nil. A failed write is applied partially. A failed
@@ -192,10 +183,7 @@ func (d *Disk) OpsByKind() map[string]int {
 func (d *Disk) FailAt(n int, err error) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	if err == nil {
-		err = ErrInjected
-	}
-	d.failAt, d.failErr = d.ops+n, err
+	d.failAt, d.failErr = d.ops+n, cmp.Or(err, ErrInjected)
 }
 
 // Failed returns the kind of the operation that FailAt made fail, or "" if it has not been reached.
@@ -272,15 +260,8 @@ func (d *Disk) Clone() *Disk {
 
 // next builds the disk that a restart would see. With cached set, unsynced changes are carried over as they are. Called with mu.
 func (d *Disk) next(keep Keep, cached bool) *Disk {
-	seed := d.rng.Uint64()
-	n := &Disk{state: &state{
-		opts: d.opts, seed: seed, rng: rand.New(rand.NewPCG(seed, 0x7465726365740001)),
-		names: make(map[string]*node), durable: make(map[string]*node), dirs: make(map[string]bool),
-	}}
-	n.reset()
-	for dir := range d.dirs {
-		n.dirs[dir] = true
-	}
+	n := New(d.rng.Uint64(), d.opts)
+	maps.Copy(n.dirs, d.dirs)
 	copies := make(map[*node]*node)
 	if cached {
 		clone := func(old *node) *node {
@@ -305,17 +286,9 @@ func (d *Disk) next(keep Keep, cached bool) *Disk {
 		n.used = d.used
 		return n
 	}
-	names := make(map[string]*node, len(d.durable))
-	for name, old := range d.durable {
-		names[name] = old
-	}
+	names := maps.Clone(d.durable)
 	d.keepNames(names, keep)
-	sorted := make([]string, 0, len(names))
-	for name := range names {
-		sorted = append(sorted, name)
-	}
-	sort.Strings(sorted)
-	for _, name := range sorted {
+	for _, name := range slices.Sorted(maps.Keys(names)) {
 		old := names[name]
 		c := copies[old]
 		if c == nil {
@@ -529,6 +502,12 @@ func (d *Disk) finish(v outcome) error {
 	}
 }
 
+// reject ends a disk operation that is not valid: it releases mu and returns the error.
+func (d *Disk) reject(op, name string, err error) error {
+	d.mu.Unlock()
+	return pathError(op, name, err)
+}
+
 // sleep waits for the configured sync latency, or until a power loss.
 func (d *Disk) sleep() {
 	d.mu.Lock()
@@ -538,10 +517,8 @@ func (d *Disk) sleep() {
 		return
 	}
 	if t := fn(); t > 0 {
-		timer := time.NewTimer(t)
-		defer timer.Stop()
 		select {
-		case <-timer.C:
+		case <-time.After(t):
 		case <-dead:
 		}
 	}
@@ -562,12 +539,10 @@ func (d *Disk) Create(name string, mode disk.Mode) (disk.File, error) {
 		return nil, d.finish(v)
 	}
 	if d.names[name] != nil {
-		d.mu.Unlock()
-		return nil, pathError("create", name, fs.ErrExist)
+		return nil, d.reject("create", name, fs.ErrExist)
 	}
 	if !d.dirs[filepath.Dir(name)] {
-		d.mu.Unlock()
-		return nil, pathError("create", name, fs.ErrNotExist)
+		return nil, d.reject("create", name, fs.ErrNotExist)
 	}
 	f := &node{}
 	d.names[name] = f
@@ -608,8 +583,7 @@ func (d *Disk) Rename(from, to string) error {
 	}
 	f := d.names[from]
 	if f == nil {
-		d.mu.Unlock()
-		return pathError("rename", from, fs.ErrNotExist)
+		return d.reject("rename", from, fs.ErrNotExist)
 	}
 	old := d.names[to]
 	delete(d.names, from)
@@ -631,8 +605,7 @@ func (d *Disk) Remove(name string) error {
 	}
 	f := d.names[name]
 	if f == nil {
-		d.mu.Unlock()
-		return pathError("remove", name, fs.ErrNotExist)
+		return d.reject("remove", name, fs.ErrNotExist)
 	}
 	delete(d.names, name)
 	d.unlinked(f)
@@ -667,11 +640,9 @@ func (d *Disk) Link(from, to string) error {
 	switch {
 	case v == fails:
 	case f == nil || !d.dirs[filepath.Dir(to)]:
-		d.mu.Unlock()
-		return pathError("link", from, fs.ErrNotExist)
+		return d.reject("link", from, fs.ErrNotExist)
 	case d.names[to] != nil:
-		d.mu.Unlock()
-		return pathError("link", to, fs.ErrExist)
+		return d.reject("link", to, fs.ErrExist)
 	default:
 		d.names[to] = f
 		d.dirOps = append(d.dirOps, dirOp{dir: filepath.Dir(to), to: to, node: f})
@@ -687,8 +658,7 @@ func (d *Disk) Links(name string) (int, error) {
 	}
 	f := d.names[filepath.Clean(name)]
 	if f == nil {
-		d.mu.Unlock()
-		return 0, pathError("links", name, fs.ErrNotExist)
+		return 0, d.reject("links", name, fs.ErrNotExist)
 	}
 	n := d.links(f)
 	return n, d.finish(v)
@@ -720,7 +690,7 @@ func (d *Disk) in(dir string) []string {
 			names = append(names, filepath.Base(name))
 		}
 	}
-	sort.Strings(names)
+	slices.Sort(names)
 	return names
 }
 
@@ -852,11 +822,9 @@ func (f *file) WriteAt(p []byte, off int64) (int, error) {
 	}
 	switch {
 	case f.closed:
-		d.mu.Unlock()
-		return 0, pathError("write", f.name, fs.ErrClosed)
+		return 0, d.reject("write", f.name, fs.ErrClosed)
 	case f.mode == disk.ReadOnly, f.mode == disk.Direct && !disk.IsAligned(p, off):
-		d.mu.Unlock()
-		return 0, pathError("write", f.name, syscall.EINVAL)
+		return 0, d.reject("write", f.name, syscall.EINVAL)
 	}
 	n := len(p)
 	if v == fails {
@@ -864,8 +832,7 @@ func (f *file) WriteAt(p []byte, off int64) (int, error) {
 	}
 	if grow := off + int64(n) - int64(len(f.node.data)); grow > 0 {
 		if d.opts.Capacity > 0 && d.used+grow > d.opts.Capacity {
-			d.mu.Unlock()
-			return 0, pathError("write", f.name, syscall.ENOSPC)
+			return 0, d.reject("write", f.name, syscall.ENOSPC)
 		}
 		d.used += grow
 	}
@@ -886,8 +853,7 @@ func (f *file) Sync() error {
 		return err
 	}
 	if f.closed {
-		d.mu.Unlock()
-		return pathError("sync", f.name, fs.ErrClosed)
+		return d.reject("sync", f.name, fs.ErrClosed)
 	}
 	if v == proceed || v == fails {
 		for _, w := range f.node.pending {
@@ -908,13 +874,11 @@ func (f *file) Allocate(n int64) error {
 		return err
 	}
 	if d.opts.NoAllocate {
-		d.mu.Unlock()
-		return pathError("allocate", f.name, errors.ErrUnsupported)
+		return d.reject("allocate", f.name, errors.ErrUnsupported)
 	}
 	if grow := n - int64(len(f.node.data)); v != fails && grow > 0 {
 		if d.opts.Capacity > 0 && d.used+grow > d.opts.Capacity {
-			d.mu.Unlock()
-			return pathError("allocate", f.name, syscall.ENOSPC)
+			return d.reject("allocate", f.name, syscall.ENOSPC)
 		}
 		d.used += grow
 		w := write{int64(len(f.node.data)), make([]byte, grow)}
@@ -944,12 +908,7 @@ func (f *file) Close() error {
 func (d *Disk) Names() []string {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	names := make([]string, 0, len(d.names))
-	for name := range d.names {
-		names = append(names, name)
-	}
-	sort.Strings(names)
-	return names
+	return slices.Sorted(maps.Keys(d.names))
 }
 
 // ReadFile returns a copy of a file's content, nil if there is none.
