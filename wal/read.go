@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"slices"
 	"sync"
 
 	"tercet.dev/tercet/wal/disk"
@@ -50,13 +51,10 @@ func (c *chunkCache) get(loc location) []byte {
 func (c *chunkCache) sequential(loc location) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	for _, ch := range c.chunks {
+	return slices.ContainsFunc(c.chunks, func(ch *chunk) bool {
 		end := ch.off + int64(len(ch.data))
-		if ch.seg == loc.seg && int64(loc.off) <= end && int64(loc.off)+int64(loc.size) > end {
-			return true
-		}
-	}
-	return false
+		return ch.seg == loc.seg && int64(loc.off) <= end && int64(loc.off)+int64(loc.size) > end
+	})
 }
 
 func (c *chunkCache) put(ch *chunk) {
@@ -73,18 +71,7 @@ func (c *chunkCache) put(ch *chunk) {
 func (c *chunkCache) drop(segs []*segment) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	kept := c.chunks[:0]
-	for _, ch := range c.chunks {
-		gone := false
-		for _, seg := range segs {
-			gone = gone || ch.seg == seg
-		}
-		if !gone {
-			kept = append(kept, ch)
-		}
-	}
-	clear(c.chunks[len(kept):])
-	c.chunks = kept
+	c.chunks = slices.DeleteFunc(c.chunks, func(ch *chunk) bool { return slices.Contains(segs, ch.seg) })
 }
 
 // readEntry reads a durable entry from its segment. The caller must have pinned the segment.

@@ -3,6 +3,7 @@ package transport
 import (
 	"context"
 	"errors"
+	"maps"
 	"slices"
 	"sync"
 	"time"
@@ -289,11 +290,7 @@ func (w *Watermark) SetConfiguration(c hraft.Configuration) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	w.mu.voters = voters
-	for id := range w.mu.rows {
-		if !keep[id] {
-			delete(w.mu.rows, id)
-		}
-	}
+	maps.DeleteFunc(w.mu.rows, func(id hraft.ServerID, _ *row) bool { return !keep[id] })
 	w.wakeLocked()
 }
 

@@ -9,7 +9,6 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
-	"sort"
 	"sync"
 
 	"golang.org/x/sys/unix"
@@ -79,8 +78,7 @@ func (osFS) List(dir string) ([]string, error) {
 	for i, e := range entries {
 		names[i] = e.Name()
 	}
-	sort.Strings(names)
-	return names, nil
+	return names, nil // os.ReadDir has sorted them
 }
 
 func (o osFS) MkdirAll(dir string) error {

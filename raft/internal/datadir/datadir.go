@@ -3,6 +3,7 @@ package datadir
 
 import (
 	"bytes"
+	"cmp"
 	"crypto/rand"
 	"encoding/hex"
 	"encoding/json"
@@ -75,10 +76,7 @@ func (i Identity) Successor(via []string) Identity {
 }
 
 // ID is the node's identity in the cluster.
-func (i Identity) ID() engine.NodeID { return nodeID(i.Name, i.Incarnation) }
-
-// nodeID builds a node ID from the node's name and its data directory's random incarnation.
-func nodeID(name, incarnation string) engine.NodeID { return engine.NodeID(name + "." + incarnation) }
+func (i Identity) ID() engine.NodeID { return engine.NodeID(i.Name + "." + i.Incarnation) }
 
 // SplitID splits a node ID into the node's name and its data directory's random incarnation.
 func SplitID(id engine.NodeID) (name, incarnation string) {
@@ -130,18 +128,18 @@ func lock(fs disk.FS, path string) (*Dir, error) {
 		return nil, err
 	}
 	lock, err := fs.Lock(filepath.Join(path, lockName))
+	if errors.Is(err, disk.ErrLocked) {
+		return nil, &StartError{Kind: ErrLocked, Message: fmt.Sprintf("%s is in use by another process", path),
+			Remedy: "stop the other process, or choose another --data"}
+	}
 	if err != nil {
-		if errors.Is(err, disk.ErrLocked) {
-			return nil, &StartError{Kind: ErrLocked, Message: fmt.Sprintf("%s is in use by another process", path),
-				Remedy: "stop the other process, or choose another --data"}
-		}
 		return nil, err
 	}
 	return &Dir{FS: fs, path: path, lock: lock}, nil
 }
 
 func (d *Dir) load(name string) error {
-	raw, err := ReadFile(d.FS, filepath.Join(d.path, IdentityName))
+	raw, err := ReadFile(d.FS, d.Join(IdentityName))
 	if errors.Is(err, disk.ErrNotExist) {
 		return d.initIdentity(name)
 	}
@@ -150,7 +148,7 @@ func (d *Dir) load(name string) error {
 	}
 	var id Identity
 	if err := parseIdentity(raw, &id); err != nil {
-		return &StartError{Kind: ErrDamaged, Message: fmt.Sprintf("%s cannot be read", filepath.Join(d.path, IdentityName)),
+		return &StartError{Kind: ErrDamaged, Message: fmt.Sprintf("%s cannot be read", d.Join(IdentityName)),
 			Remedy: ReplaceRemedy(name), Cause: err}
 	}
 	if id.Format > dataFormat {
@@ -187,7 +185,7 @@ func parseIdentity(raw []byte, id *Identity) error {
 // initIdentity gives an empty directory a new identity. It refuses a directory that has a log or a store but no identity.
 func (d *Dir) initIdentity(name string) error {
 	for _, sub := range []string{WALDirName, StoreDirName} {
-		if names, err := d.FS.List(filepath.Join(d.path, sub)); err == nil && len(names) > 0 {
+		if names, err := d.FS.List(d.Join(sub)); err == nil && len(names) > 0 {
 			return &StartError{Kind: ErrDamaged, Message: fmt.Sprintf("%s holds %s but no %s", d.path, sub, IdentityName),
 				Remedy: ReplaceRemedy(name)}
 		}
@@ -278,10 +276,7 @@ func WriteFile(fs disk.FS, name string, content []byte) error {
 	if _, err = f.WriteAt(content, 0); err == nil {
 		err = f.Sync()
 	}
-	if cerr := f.Close(); err == nil {
-		err = cerr
-	}
-	if err != nil {
+	if err = cmp.Or(err, f.Close()); err != nil {
 		return err
 	}
 	if err := fs.Rename(tmp, name); err != nil {

@@ -389,20 +389,17 @@ func (c *batcher) next() (*Batch, time.Duration) {
 	if c.mode == Open && len(c.inFlight) < entriesInFlight {
 		c.mu.Unlock()
 		// The mutex c.mu is not held here, because checking the long polls calls the engine, whose lock is held for a whole apply.
-		if pressed := c.env.pressed(); pressed {
-			c.setPressed(true)
-		} else {
-			c.setPressed(false)
-			if c.waiters.len() > 0 {
-				stamp = c.env.stamp()
-				if due := c.waiters.refresh(c.env.eng, stamp.Cluster); due > 0 {
-					wait = max(time.Duration(due-stamp.Cluster)*time.Millisecond, time.Millisecond)
-				}
-				var err error
-				if woken, err = c.waiters.takeReady(c.env.eng, stamp, nil); err != nil {
-					c.env.fatal(err)
-					return nil, 0
-				}
+		pressed := c.env.pressed()
+		c.setPressed(pressed)
+		if !pressed && c.waiters.len() > 0 {
+			stamp = c.env.stamp()
+			if due := c.waiters.refresh(c.env.eng, stamp.Cluster); due > 0 {
+				wait = max(time.Duration(due-stamp.Cluster)*time.Millisecond, time.Millisecond)
+			}
+			var err error
+			if woken, err = c.waiters.takeReady(c.env.eng, stamp, nil); err != nil {
+				c.env.fatal(err)
+				return nil, 0
 			}
 		}
 		c.mu.Lock()

@@ -37,12 +37,7 @@ func (x *Context) Authorize(access auth.Access) *errs.Error {
 		return errs.From(err)
 	}
 	x.Principal = p
-	allowed := false
-	if access&SomeTopics != 0 {
-		allowed = p.AllowsSome(access)
-	} else {
-		allowed = p.Allows(access, x.Topic)
-	}
+	allowed := p.Allows(access, x.Topic) || access&SomeTopics != 0 && p.AllowsSome(access)
 	if !allowed {
 		return Forbidden(access, x.Topic)
 	}

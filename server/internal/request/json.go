@@ -49,13 +49,11 @@ const JSONBodyMax = 64 << 10
 
 // ReadJSON reads the request body and decodes it with DecodeUTF8.
 func (x *Context) ReadJSON(document any) *errs.Error {
-	buf := GetBuffer(0)
-	defer PutBuffer(buf)
-	var e *errs.Error
-	if buf.B, e = x.ReadBody(buf.B, JSONBodyMax); e != nil {
+	body, e := x.ReadBody(nil, JSONBodyMax)
+	if e != nil {
 		return e
 	}
-	return DecodeUTF8(buf.B, document)
+	return DecodeUTF8(body, document)
 }
 
 // DecodeUTF8 decodes one JSON object into document, as Decode does, but rejects a body that is not valid UTF-8.

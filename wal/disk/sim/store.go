@@ -4,6 +4,7 @@ import (
 	"errors"
 	"io"
 	"io/fs"
+	"maps"
 	"os"
 	"path/filepath"
 	"strings"
@@ -90,11 +91,7 @@ func (s store) RemoveAll(name string) error {
 	}
 	s.d.mu.Lock()
 	defer s.d.mu.Unlock()
-	for dir := range s.d.dirs {
-		if dir == name || strings.HasPrefix(dir, name+"/") {
-			delete(s.d.dirs, dir)
-		}
-	}
+	maps.DeleteFunc(s.d.dirs, func(dir string, _ bool) bool { return dir == name || strings.HasPrefix(dir, name+"/") })
 	return nil
 }
 
