@@ -146,7 +146,7 @@ linters:
           allow: [$gostd, tercet.dev/tercet/engine, tercet.dev/tercet/internal/repairlog, tercet.dev/tercet/raft/internal/datadir, tercet.dev/tercet/wal/disk]
         raft-proposal:
           files: ["**/raft/internal/proposal/**", "!$test"]
-          allow: [$gostd, tercet.dev/tercet/engine, tercet.dev/tercet/internal, tercet.dev/tercet/raft/internal/clock, tercet.dev/tercet/raft/peer]
+          allow: [$gostd, tercet.dev/tercet/engine, tercet.dev/tercet/internal, tercet.dev/tercet/raft/internal/clock, tercet.dev/tercet/raft/internal/tasks, tercet.dev/tercet/raft/peer]
         raft-replica:
           files: ["**/raft/internal/replica/**"]
           deny:

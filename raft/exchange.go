@@ -9,6 +9,7 @@ import (
 	"tercet.dev/tercet/internal/codec"
 	"tercet.dev/tercet/raft/internal/datadir"
 	"tercet.dev/tercet/raft/internal/directory"
+	"tercet.dev/tercet/raft/internal/tasks"
 	"tercet.dev/tercet/raft/peer"
 )
 
@@ -60,12 +61,7 @@ func (n *Node) recordStatus(c directory.Status) {
 }
 
 // exchangeNow triggers an immediate status exchange.
-func (n *Node) exchangeNow() {
-	select {
-	case n.exchangeKick <- struct{}{}:
-	default:
-	}
-}
+func (n *Node) exchangeNow() { tasks.Signal(n.exchangeKick) }
 
 // serveStatus records another node's status and responds with this node's.
 func (n *Node) serveStatus(from engine.NodeID, body []byte) ([]byte, error) {

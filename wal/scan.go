@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"slices"
 
 	"tercet.dev/tercet/wal/disk"
 )
@@ -210,10 +211,8 @@ func (s *scanner) records(h *batchHeader, off, end int64, v visitor) (pos int64,
 	if err != nil {
 		return pos, n, "", err
 	}
-	for _, c := range pad {
-		if c != 0 {
-			return pos, n, "the padding after a batch is not zero", nil
-		}
+	if slices.ContainsFunc(pad, func(c byte) bool { return c != 0 }) {
+		return pos, n, "the padding after a batch is not zero", nil
 	}
 	return pos, n, "", nil
 }

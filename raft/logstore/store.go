@@ -9,6 +9,7 @@ import (
 	hclog "github.com/hashicorp/go-hclog"
 	hraft "github.com/hashicorp/raft"
 
+	"tercet.dev/tercet/raft/internal/tasks"
 	"tercet.dev/tercet/wal"
 )
 
@@ -237,10 +238,7 @@ func (s *Store) latest() configuration {
 // pushLocked records an append that is not yet durable. s.mu is held.
 func (s *Store) pushLocked(index uint64, lsn wal.LSN) {
 	s.mu.pending = append(s.mu.pending, mark{index, lsn})
-	select {
-	case s.mu.grown <- struct{}{}:
-	default:
-	}
+	tasks.Signal(s.mu.grown)
 }
 
 // DeleteRange implements hraft.LogStore. Raft deletes a suffix that conflicts with the leader, a prefix that a snapshot covers, or

@@ -10,6 +10,8 @@ import (
 	"sync"
 	"syscall"
 	"time"
+
+	"tercet.dev/tercet/raft/internal/tasks"
 )
 
 // EventKind is the type of a connection event on a Link.
@@ -155,12 +157,7 @@ func (l *Link) set(change func()) {
 }
 
 // wake cuts the link's backoff short, because the other node is known to be up.
-func (l *Link) wake() {
-	select {
-	case l.kick <- struct{}{}:
-	default:
-	}
-}
+func (l *Link) wake() { tasks.Signal(l.kick) }
 
 // run dials and redials until the link ends.
 func (l *Link) run(ctx context.Context) {

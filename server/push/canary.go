@@ -217,10 +217,7 @@ func (e *endpoint) closedToNewLocked() bool {
 func (e *endpoint) wakeCanariesLocked() {
 	if c := &e.canary; (c.asleep || c.healthy) && e.closedToNewLocked() {
 		c.asleep = false
-		select {
-		case c.wake <- struct{}{}:
-		default:
-		}
+		signal(c.wake)
 	}
 }
 

@@ -237,8 +237,16 @@ func (e *endpoint) await(ctx context.Context, notBefore time.Time) (permit, erro
 
 func later(a, b time.Time) time.Time { return slices.MaxFunc([]time.Time{a, b}, time.Time.Compare) }
 
+// signal sends on c unless that would block.
+func signal(c chan<- struct{}) {
+	select {
+	case c <- struct{}{}:
+	default:
+	}
+}
+
 // waitUntil waits for a signal, a time (zero: none), or the end of ctx.
-func waitUntil(ctx context.Context, signal <-chan struct{}, until time.Time) error {
+func waitUntil(ctx context.Context, wake <-chan struct{}, until time.Time) error {
 	var timer <-chan time.Time
 	if !until.IsZero() {
 		timer = time.After(time.Until(until))
@@ -246,7 +254,7 @@ func waitUntil(ctx context.Context, signal <-chan struct{}, until time.Time) err
 	select {
 	case <-ctx.Done():
 		return context.Cause(ctx)
-	case <-signal:
+	case <-wake:
 	case <-timer:
 	}
 	return nil
@@ -268,10 +276,7 @@ func (e *endpoint) cancelProbe() {
 	defer e.mu.Unlock()
 	if e.breaker == breakerProbing {
 		e.breaker = breakerOpen
-		select {
-		case e.turns <- struct{}{}:
-		default:
-		}
+		signal(e.turns)
 	}
 }
 

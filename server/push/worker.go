@@ -195,10 +195,7 @@ func (l *topicWorker) room() int {
 // count adds n to the number of running pushes.
 func (l *topicWorker) count(n int64) {
 	if l.underway.Add(n); n < 0 {
-		select {
-		case l.ended <- struct{}{}:
-		default:
-		}
+		signal(l.ended)
 	}
 }
 

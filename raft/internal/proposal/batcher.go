@@ -10,6 +10,7 @@ import (
 	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/limits"
+	"tercet.dev/tercet/raft/internal/tasks"
 )
 
 // entriesInFlight is the maximum number of log entries that are proposed but not yet applied. Below it, commands are proposed as soon as
@@ -142,12 +143,7 @@ func newBatcher(env batcherEnv, bytesMax int64) *batcher {
 }
 
 // signal wakes the goroutine that builds log entries.
-func (c *batcher) signal() {
-	select {
-	case c.wake <- struct{}{}:
-	default:
-	}
-}
+func (c *batcher) signal() { tasks.Signal(c.wake) }
 
 // enqueue queues a command for the next log entry, or ends it if the batcher is closed or full or the command is out of order.
 func (c *batcher) enqueue(o *op) {

@@ -9,6 +9,7 @@ import (
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/feature"
 	"tercet.dev/tercet/internal/limits"
+	"tercet.dev/tercet/raft/internal/tasks"
 )
 
 // ScriptFunc runs the request of an engine.Script command against a speculation, a private overlay of the applied state, and returns its
@@ -122,12 +123,7 @@ func (s *scripts) enqueue(o *op) {
 	s.signal()
 }
 
-func (s *scripts) signal() {
-	select {
-	case s.wake <- struct{}{}:
-	default:
-	}
-}
+func (s *scripts) signal() { tasks.Signal(s.wake) }
 
 // scriptLingerMax bounds how long a batch waits for more requests.
 const scriptLingerMax = 2 * time.Millisecond

@@ -10,6 +10,7 @@ import (
 	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/limits"
+	"tercet.dev/tercet/raft/internal/tasks"
 )
 
 // A session carries this process's commands into the replicated log. Every command gets a sequence number and keeps it until its
@@ -498,7 +499,7 @@ func (s *Session) holdLocked(c *Call) {
 	c.sentTo = ""
 	s.held = append(s.held, c)
 	if !s.mustHoldLocked(c) {
-		s.kickLocked()
+		tasks.Signal(s.kick)
 	}
 }
 
@@ -736,7 +737,7 @@ func (s *Session) SetRoute(r Route) {
 		s.holdLocked(c)
 		c.heldAt = time.Time{} // a new leader needs no retry delay
 	}
-	s.kickLocked()
+	tasks.Signal(s.kick)
 }
 
 // opened records that the session is open under id.
@@ -745,7 +746,13 @@ func (s *Session) opened(id engine.IntakeID) {
 	defer s.mu.Unlock()
 	s.id = id
 	s.numberedAt = s.now() // opening the session counts as activity, so no keep-alive command is due yet
-	s.kickLocked()
+	tasks.Signal(s.kick)
+}
+
+// A withdrawal is a command to take back from the node it was sent to, once the session's mutex is released.
+type withdrawal struct {
+	to engine.NodeID
+	o  *op
 }
 
 // Refuse makes all new calls fail with err, and ends the long polls.
@@ -754,30 +761,19 @@ func (s *Session) Refuse(err *errs.Error) {
 	if s.closing == nil {
 		s.closing = err
 	}
-	type sent struct {
-		to engine.NodeID
-		o  *op
-	}
-	var waiting []sent
+	var out []withdrawal
 	for n := s.lowest; n < s.next; n++ {
 		c := s.calls[n%uint64(len(s.calls))]
 		if c == nil || c.waitUntil.IsZero() || !c.abandoned.IsZero() {
 			continue
 		}
 		if to, o := s.endWaitLocked(c); to != "" {
-			waiting = append(waiting, sent{to, o})
+			out = append(out, withdrawal{to, o})
 		}
 	}
 	s.unlock()
-	for _, w := range waiting {
+	for _, w := range out {
 		s.sender.withdraw(w.to, w.o)
-	}
-}
-
-func (s *Session) kickLocked() {
-	select {
-	case s.kick <- struct{}{}:
-	default:
 	}
 }
 
@@ -851,7 +847,7 @@ func (s *Session) flush() time.Duration {
 	s.sweepLocked(now)
 	next := deadlineEvery
 	if s.id == 0 || s.route.Node == "" || len(s.held) == 0 {
-		s.held = compact(s.held)
+		s.held = slices.DeleteFunc(s.held, func(c *Call) bool { return !c.isHeld })
 		return next
 	}
 	slices.SortFunc(s.held, func(a, b *Call) int { return cmp.Compare(a.number, b.number) })
@@ -901,10 +897,6 @@ const busyWaitMax = 5 * time.Minute
 // expire fails the calls whose deadline has passed. A call's timeout restarts whenever the log shows that the leader is busy with scripts
 // or large transactions.
 func (s *Session) expire() {
-	type withdrawal struct {
-		to engine.NodeID
-		o  *op
-	}
 	var out []withdrawal
 	busy := false
 	if s.busyMarks != nil {
@@ -943,29 +935,17 @@ func (s *Session) expire() {
 func (s *Session) sweepLocked(now time.Time) {
 	for n := s.lowest; n < s.next; n++ {
 		c := s.calls[n%uint64(len(s.calls))]
-		if c == nil || c.abandoned.IsZero() {
-			if c != nil {
-				break // this call still has a caller and stays outstanding, so forgetting later calls would not advance the lowest outstanding sequence number
-			}
+		if c == nil {
 			continue
+		}
+		if c.abandoned.IsZero() {
+			break // this call still has a caller and stays outstanding, so forgetting later calls would not advance the lowest outstanding sequence number
 		}
 		if now.Sub(c.abandoned) < AbandonedMax {
 			break
 		}
 		s.endLocked(c, new(Reply), nil)
 	}
-}
-
-// compact removes from the list the calls that no longer wait to be sent.
-func compact(held []*Call) []*Call {
-	rest := held[:0]
-	for _, c := range held {
-		if c.isHeld {
-			rest = append(rest, c)
-		}
-	}
-	clear(held[len(rest):])
-	return rest
 }
 
 // Close fails all outstanding calls: with an unknown outcome if they may have been proposed, and otherwise with err.

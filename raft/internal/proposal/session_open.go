@@ -3,6 +3,7 @@ package proposal
 import (
 	"cmp"
 	"crypto/rand"
+	"encoding/binary"
 	"time"
 
 	"tercet.dev/tercet/engine"
@@ -73,10 +74,7 @@ func (s *Session) Open(r Route) {
 		// Keep one nonce across retries, so that they all open the same session.
 		var b [8]byte
 		_, _ = rand.Read(b[:]) // crypto/rand.Read never fails
-		for i, v := range b {
-			s.opening.number |= uint64(v) << (8 * i)
-		}
-		s.opening.number |= 1
+		s.opening.number = binary.LittleEndian.Uint64(b[:]) | 1
 	}
 	s.opening.route, s.opening.next = r, now.Add(250*time.Millisecond)
 	cmd := &engine.OpenIntake{Node: s.name, Nonce: s.opening.number}

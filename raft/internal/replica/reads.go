@@ -9,6 +9,7 @@ import (
 
 	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/internal/errs"
+	"tercet.dev/tercet/raft/internal/tasks"
 )
 
 // readTimeout limits one quorum check for reads. A leader without a majority loses its lease well before that.
@@ -49,10 +50,7 @@ func (r *readRounds) confirm(done func(error)) {
 	first := len(r.waiting) == 1
 	r.mu.Unlock()
 	if first {
-		select {
-		case r.wake <- struct{}{}:
-		default:
-		}
+		tasks.Signal(r.wake)
 	}
 }
 

@@ -3,6 +3,8 @@ package replica
 import (
 	"sync"
 	"sync/atomic"
+
+	"tercet.dev/tercet/raft/internal/tasks"
 )
 
 // WatchKind selects the kind of change that a watch reports.
@@ -84,7 +86,7 @@ func (w *Watches) signal(kind WatchKind, name string) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	for ch := range w.by[watchKey{kind, name}] {
-		tell(ch)
+		tasks.Signal(ch)
 	}
 }
 
@@ -95,7 +97,7 @@ func (w *Watches) signalAll() {
 	defer w.mu.Unlock()
 	for _, set := range w.by {
 		for ch := range set {
-			tell(ch)
+			tasks.Signal(ch)
 		}
 	}
 }
@@ -104,12 +106,5 @@ func (w *Watches) signalAll() {
 func (w *Watches) keysChanged(keys []string) {
 	if f := w.keys.Load(); f != nil {
 		(*f)(keys)
-	}
-}
-
-func tell(ch chan struct{}) {
-	select {
-	case ch <- struct{}{}:
-	default: // a signal is already pending
 	}
 }
