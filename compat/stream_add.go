@@ -102,7 +102,7 @@ loop:
 				i++
 			}
 		case xadd && more > 0 && (is(opt, "delay") || is(opt, "retention")):
-			most := secondsOf(limits.DelayMax)
+			most := secondsOf(limits.RaisedRetentionMax)
 			into := &t.delay
 			if is(opt, "retention") {
 				most, into = settings.StreamRetentionMax, &t.retention

@@ -240,8 +240,8 @@ func TestTercetDelay(t *testing.T) {
 	for _, x := range []struct{ line, want string }{
 		{"XADD k DELAY 1 5-5 v 1", "-ERR DELAY needs the ID *"},
 		{"XADD k DELAY 61 RETENTION 60 * v 1", "-ERR DELAY is longer than RETENTION"},
-		{"XADD k DELAY 604801 * v 1", "-ERR the value of 'delay' must be a whole number from 0 to 604800"},
-		{"XADD k DELAY x * v 1", "-ERR the value of 'delay' must be a whole number from 0 to 604800"},
+		{"XADD k DELAY 31622401 * v 1", "-ERR the value of 'delay' must be a whole number from 0 to 31622400"},
+		{"XADD k DELAY x * v 1", "-ERR the value of 'delay' must be a whole number from 0 to 31622400"},
 		{"XADD k NOMKSTREAM DELAY 0 1-1 v 1", "-ERR The ID specified in XADD is equal or smaller than the target stream top item"},
 		{"XLEN k", ":0"},
 	} {

@@ -192,6 +192,7 @@ const (
 	TakeBack              = proto.TakeBack
 	AcknowledgeCoalesced  = proto.AcknowledgeCoalesced
 	HandOff               = proto.HandOff
+	Postpone              = proto.Postpone
 	ByLevel               = proto.ByLevel
 	TakeBackLevel         = proto.TakeBackLevel
 	ParkStreamsMax        = proto.ParkStreamsMax

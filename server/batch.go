@@ -25,6 +25,7 @@ type batch struct {
 	failures []*errs.Error
 
 	regional *regional
+	times    longTimes
 	unknown  *unknownHeaders
 	dropped  headerSet
 	base     messageHead // defaults for every message of the batch, from the request's headers
@@ -61,7 +62,7 @@ func (x *exchange) sendBatch() *errs.Error {
 	}
 	b := batches.Get().(*batch)
 	defer func() { b.reset(); batches.Put(b) }()
-	b.server = x.s
+	b.server, b.times = x.s, longTimes{x: x}
 	if e := b.defaults(h); e != nil {
 		return e
 	}

@@ -76,6 +76,9 @@ func (b *batch) add(head []byte, src source, at extent) *errs.Error {
 		e = errs.New(errs.MessageTooLarge, "the message has %d bytes; the limit is %d", at.len(), most)
 	}
 	msg := &b.parsed.msg
+	if e == nil {
+		e = b.times.check(msg)
+	}
 	if e == nil && b.regional != nil {
 		var prepared engine.NewMessage
 		prepared, e = b.regional.prepare(*msg, len(b.failures), at.len(), head)

@@ -615,7 +615,7 @@ func TestDelayed(t *testing.T) {
 	}
 	m.do(204, "PATCH", "/v1/topics/orders/messages/"+ids["c"], `{"delaySeconds":30}`, nil)
 	m.do(204, "DELETE", "/v1/topics/orders/messages/"+ids["b"], "", nil)
-	for _, body := range []string{`{}`, `{"delaySeconds":-1}`, `{"delaySeconds":604801}`, `{"delaySeconds":1.5}`, `{"at":1}`} {
+	for _, body := range []string{`{}`, `{"delaySeconds":-1}`, `{"delaySeconds":31622401}`, `{"delaySeconds":1.5}`, `{"at":1}`} {
 		expect(t, call(t, "PATCH", base+"/v1/topics/orders/messages/"+ids["a"], []byte(body)), 400, "invalid_body")
 	}
 	// A send that is repeated under its key has an id of its own, which stands for the one message that there is.

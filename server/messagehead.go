@@ -18,7 +18,7 @@ const (
 	retentionMin     = int64(limits.RetentionMin / time.Second)
 	retentionMax     = int64(limits.RetentionMax / time.Second)
 	retentionDefault = int64(limits.RetentionDefault / time.Second)
-	delayMax         = int64(limits.DelayMax / time.Second)
+	raisedMax        = int64(limits.RaisedRetentionMax / time.Second)
 )
 
 // parseMessage builds a message without a body from the request's headers.
@@ -79,10 +79,10 @@ func (p *messageHead) set(name, value string) (e *errs.Error) {
 		}
 		p.msg.ContentType, p.hasContentType = value, true
 	case wire.HeaderRetention:
-		p.retention, e = parseNumber(name, value, retentionMin, retentionMax)
+		p.retention, e = parseNumber(name, value, retentionMin, raisedMax)
 		p.hasRetention = true
 	case wire.HeaderDelay:
-		p.delay, e = parseNumber(name, value, 0, delayMax)
+		p.delay, e = parseNumber(name, value, 0, raisedMax)
 	case wire.HeaderIdempotencyKey:
 		if len(value) == 0 || len(value) > limits.IdempotencyKeyBytesMax || !request.ValidValue(value) {
 			return errs.New(errs.InvalidHeader, "%s must have 1 to %d bytes and no control characters", name, limits.IdempotencyKeyBytesMax)

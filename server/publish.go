@@ -16,6 +16,9 @@ import (
 // send handles POST /api/v3/topic/{topic}: one message.
 func (x *exchange) send() *errs.Error {
 	head, e := x.sendHead()
+	if e == nil {
+		e = (&longTimes{x: x}).check(&head.msg)
+	}
 	if e == nil && head.hold != nil && !x.regional.deferring() { // a message kept for another region cannot be leased to its publisher
 		e = x.beginHold(head.hold, head.msg.Deployment)
 	}

@@ -12,6 +12,7 @@ import (
 
 	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/internal/errs"
+	"tercet.dev/tercet/internal/feature"
 	"tercet.dev/tercet/internal/limits"
 	"tercet.dev/tercet/raft"
 	"tercet.dev/tercet/server/internal/request"
@@ -47,10 +48,9 @@ func (x *exchange) extend() *errs.Error {
 	if e != nil {
 		return e
 	}
-	visibility := time.Duration(in.seconds) * time.Second
-	settle := engine.Settle{Op: engine.Extend, Visibility: visibility}
-	if in.release {
-		settle.Op, settle.Reason = engine.Release, in.reason
+	settle, e := in.command(x.Env)
+	if e != nil {
+		return e
 	}
 	handoff, e := x.readHandoff(&settle)
 	var accepted int64
@@ -59,7 +59,7 @@ func (x *exchange) extend() *errs.Error {
 	}
 	if e != nil {
 		if e.Code == errs.ExtendPastExpiry && e.Fields != nil {
-			e.Fields["requestedExpiresAt"] = string(wire.AppendTime(nil, time.Now().Add(visibility).UnixMilli()))
+			e.Fields["requestedExpiresAt"] = string(wire.AppendTime(nil, time.Now().Add(settle.Visibility).UnixMilli()))
 		}
 		return e
 	}
@@ -121,14 +121,14 @@ func (x *exchange) extendMany() *errs.Error {
 	}
 	seconds := in.VisibilityTimeoutSeconds
 	switch {
-	case seconds == nil || *seconds < 0 || *seconds > visibilityMax:
-		return errs.New(errs.InvalidBody, "visibilityTimeoutSeconds must be a whole number from 0 to %d", visibilityMax)
+	case seconds == nil:
+		return badVisibility()
 	case len(in.Reason) > limits.ReasonBytesMax || in.Reason != "" && !in.Release:
 		return errs.New(errs.InvalidBody, "reason must have at most %d bytes and needs \"release\": true", limits.ReasonBytesMax)
 	}
-	s := engine.Settle{Op: engine.Extend, Visibility: time.Duration(*seconds) * time.Second}
-	if in.Release {
-		s.Op, s.Reason = engine.Release, in.Reason
+	s, e := visibilityChange{*seconds, in.Release, in.Reason}.command(x.Env)
+	if e != nil {
+		return e
 	}
 	return x.settleMany(in.ReceiptHandles, s)
 }
@@ -243,6 +243,26 @@ type visibilityChange struct {
 	reason string
 }
 
+// command checks the range of the change and returns its command, without receipts.
+func (in visibilityChange) command(env *request.Env) (engine.Settle, *errs.Error) {
+	s := engine.Settle{Op: engine.Extend, Visibility: time.Duration(in.seconds) * time.Second, Reason: in.reason}
+	switch {
+	case in.seconds < 0, in.seconds > raisedMax, in.seconds > visibilityMax && !in.release:
+		return s, badVisibility()
+	case in.seconds > visibilityMax:
+		// Unlike a shorter release, this one is refused if the message would expire before its redelivery.
+		s.Op = engine.Postpone
+		return s, env.NeedLevel(feature.Level4, "a release for more than an hour")
+	case in.release:
+		s.Op = engine.Release
+	}
+	return s, nil
+}
+
+func badVisibility() *errs.Error {
+	return errs.New(errs.InvalidBody, `visibilityTimeoutSeconds must be a whole number from 0 to %d, or with "release": true to %d`, visibilityMax, raisedMax)
+}
+
 // parseExtend parses {"visibilityTimeoutSeconds": n, "release": bool, "reason": text}; the last two are optional. It ignores unknown
 // scalar fields, and rejects duplicate fields, fractions, exponents and trailing data.
 func parseExtend(body []byte) (in visibilityChange, e *errs.Error) {
@@ -282,7 +302,7 @@ func parseExtend(body []byte) (in visibilityChange, e *errs.Error) {
 			if ok {
 				in.seconds, ok = jsonInteger(n.String())
 			}
-			if !ok || in.seconds > visibilityMax {
+			if !ok {
 				return in, malformed
 			}
 		case "release":
@@ -302,7 +322,7 @@ func parseExtend(body []byte) (in visibilityChange, e *errs.Error) {
 	if _, err := dec.Token(); err != nil || !seen[member] { // the closing brace
 		return in, malformed
 	}
-	if _, err := dec.Token(); err != io.EOF {
+	if _, err := dec.Token(); err != io.EOF || in.seconds > visibilityMax && !in.release {
 		return in, malformed
 	}
 	if in.reason != "" && !in.release {

@@ -45,11 +45,13 @@ const (
 const (
 	// RetentionMin is the shortest retention of a message.
 	RetentionMin = 60 * time.Second
-	// RetentionMax is the longest retention of a message.
+	// RetentionMax is the longest retention of a message, unless its topic's retentionMaxSeconds is higher.
 	RetentionMax = 7 * 24 * time.Hour
+	// RaisedRetentionMax bounds a topic's retentionMaxSeconds, and thus every delay of a publish or a release.
+	RaisedRetentionMax = 366 * 24 * time.Hour
 	// RetentionDefault is the default retention.
 	RetentionDefault = 24 * time.Hour
-	// DelayMax bounds a message's delay. The delay must not exceed the retention either.
+	// DelayMax bounds a message's delay over HTTP, unless its topic's retentionMaxSeconds is higher, and a group's initial delay.
 	DelayMax = 7 * 24 * time.Hour
 	// VisibilityMax bounds a lease or an extension, counted from the request.
 	VisibilityMax = time.Hour

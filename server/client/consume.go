@@ -45,9 +45,12 @@ type ConsumeOptions struct {
 	// Lease is how long a message stays hidden from other consumers after this one crashes. It is renewed while the handler
 	// runs, so it does not limit the handler. The default is 1 minute and the maximum 1 hour.
 	Lease time.Duration
-	// RetryDelay returns how long a message waits for redelivery after its handler failed with err, up to 1 hour. The default
+	// RetryDelay returns how long a message waits for redelivery after its handler failed with err. The default
 	// starts at 1 second and doubles with each attempt, up to 5 minutes.
 	RetryDelay func(d *Delivery, err error) time.Duration
+	// MaxRetryDelay caps the result of RetryDelay. The default is 1 hour. A longer delay needs feature level 4, and is shortened if the
+	// message would expire first.
+	MaxRetryDelay time.Duration
 	// ShutdownTimeout is how long running handlers may continue after the context of Consume ends, before their own contexts are
 	// cancelled. The default is 30 seconds; a negative value cancels them at once.
 	ShutdownTimeout time.Duration
@@ -71,8 +74,8 @@ const (
 // nil. It outlasts outages of the cluster, and returns an error only if retrying cannot help, as with [ErrUnauthorized] or
 // [ErrInvalid].
 func (c *Client) Consume(ctx context.Context, topic, group string, handler Handler, opts ConsumeOptions) error {
-	if handler == nil || opts.Concurrency < 0 || opts.Lease < 0 {
-		return invalid("Consume needs a handler, and Concurrency and Lease must not be negative")
+	if handler == nil || opts.Concurrency < 0 || opts.Lease < 0 || opts.MaxRetryDelay < 0 {
+		return invalid("Consume needs a handler, and Concurrency, Lease and MaxRetryDelay must not be negative")
 	}
 	opts.Lease = roundUp(cmp.Or(opts.Lease, limits.VisibilityDefault))
 	if opts.RetryDelay == nil {
@@ -190,7 +193,7 @@ func (k *consumer) process(handlers context.Context, m *api.Delivery) {
 		k.log.Warn("tercet: handler failed", "id", m.ID, "attempt", m.Count, "error", failure)
 		var delay time.Duration // stays 0 if shutdown canceled the handler, so that another consumer can take over at once
 		if handlers.Err() == nil {
-			delay = roundUp(min(max(k.opts.RetryDelay(d, failure), 0), limits.VisibilityMax))
+			delay = roundUp(min(max(k.opts.RetryDelay(d, failure), 0), cmp.Or(k.opts.MaxRetryDelay, time.Hour), limits.RaisedRetentionMax))
 		}
 		reason := failure.Error()
 		reason = strings.ToValidUTF8(reason[:min(len(reason), limits.ReasonBytesMax)], "")

@@ -11,6 +11,7 @@ import (
 
 	"tercet.dev/tercet/internal/app/client"
 	"tercet.dev/tercet/internal/errs"
+	"tercet.dev/tercet/internal/limits"
 	"tercet.dev/tercet/server/wire"
 )
 
@@ -226,7 +227,7 @@ func TestEachResultStandsAlone(t *testing.T) {
 	}
 	for id, want := range map[string]result{
 		"ack": {acknowledged: true}, "fraction": {delay: 3 * time.Second, reason: "e"}, "string": {delay: 30 * time.Second, reason: "e"},
-		"huge": {delay: time.Duration(retryAfterMax) * time.Second, reason: "e"}, "negative": {reason: "e"}, "null": {delay: time.Minute, reason: "e"},
+		"huge": {delay: limits.RaisedRetentionMax, reason: "e"}, "negative": {reason: "e"}, "null": {delay: time.Minute, reason: "e"},
 		"nan": {delay: time.Minute, reason: "e"}, "object": {delay: time.Minute, reason: `{"code":5}`},
 	} {
 		if got[id] != want {
@@ -240,7 +241,7 @@ func FuzzParseResults(f *testing.F) {
 	f.Fuzz(func(t *testing.T, text []byte) {
 		results, _ := parseResults(text, 60)
 		for id, r := range results {
-			if r.delay < 0 || r.delay > time.Duration(retryAfterMax)*time.Second || r.delay%time.Second != 0 || r.acknowledged == (r.reason != "") {
+			if r.delay < 0 || r.delay > limits.RaisedRetentionMax || r.delay%time.Second != 0 || r.acknowledged == (r.reason != "") {
 				t.Errorf("%q: %+v", id, r)
 			}
 		}

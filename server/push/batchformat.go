@@ -18,6 +18,7 @@ import (
 
 	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/internal/latin1"
+	"tercet.dev/tercet/internal/limits"
 	"tercet.dev/tercet/server/internal/request"
 	"tercet.dev/tercet/server/wire"
 )
@@ -184,7 +185,7 @@ func parseResults(text []byte, retryAfter int64) (map[string]result, error) {
 		}
 		seconds := retryAfter
 		if asked, err := strconv.ParseFloat(string(r.RetryAfterSeconds), 64); err == nil && !math.IsNaN(asked) {
-			seconds = int64(math.Ceil(min(max(asked, 0), float64(retryAfterMax))))
+			seconds = int64(math.Ceil(min(max(asked, 0), limits.RaisedRetentionMax.Seconds())))
 		}
 		reason := cmp.Or(clean([]byte(r.Error)), "the endpoint asked for a retry")
 		if r.Status != "retry" {

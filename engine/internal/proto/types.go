@@ -213,6 +213,9 @@ const (
 	// HandOff ends the lease now, and the delivery counts towards neither MaxDeliveries nor the backoff. Result.Count is the number of
 	// handoffs accepted; beyond limits.HandoffsMax it is a Release. Below KeyLevel it is refused.
 	HandOff SettleOp = 7
+	// Postpone is Release, except that it returns errs.ExtendPastExpiry and keeps the lease if the message would expire before its
+	// redelivery. It requires feature level 4.
+	Postpone SettleOp = 8
 )
 
 // Receipt is a decoded receipt handle. It identifies one delivery of a message to a group.

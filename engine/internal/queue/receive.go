@@ -370,8 +370,8 @@ func Settle(gs *group.Set, r *proto.Reader, res *proto.Result) error {
 	var v proto.SettleView
 	v.Parse(r)
 	switch {
-	case r.Failed || v.Count == 0 || len(v.Reason) > limits.ReasonBytesMax || v.Op < proto.Acknowledge || v.Op > proto.HandOff || v.Op == proto.TakeBack && gs.Level < feature.Level2 ||
-		v.Op > proto.TakeBack && gs.Level < proto.KeyLevel:
+	case r.Failed || v.Count == 0 || len(v.Reason) > limits.ReasonBytesMax || v.Op < proto.Acknowledge || v.Op > proto.Postpone || v.Op == proto.TakeBack && gs.Level < feature.Level2 ||
+		v.Op > proto.TakeBack && gs.Level < proto.KeyLevel || v.Op == proto.Postpone && gs.Level < feature.Level4:
 		res.Code = errs.BadRequest
 		return nil
 	}
@@ -417,6 +417,7 @@ func settle(gs *group.Set, g *group.Group, rc proto.Receipt, v *proto.SettleView
 		return errs.LeaseExpired, nil
 	}
 	l := g.Find(rc.Offset)
+	releases := v.Op == proto.Release || v.Op == proto.Postpone || v.Op == proto.HandOff || v.Visibility == 0
 	switch {
 	case l == nil || l.State == group.SettledAhead, len(v.Deployment) > 0 && l.Dep != gs.Topics.DeploymentOf(v.Deployment):
 		return errs.MessageNotFound, nil
@@ -444,15 +445,14 @@ func settle(gs *group.Set, g *group.Group, rc proto.Receipt, v *proto.SettleView
 		g.Touch(rc.Offset)
 	case v.Op == proto.TakeBack:
 		g.TakeBack(rc.Offset, l, now)
-	case v.Op == proto.Release || v.Op == proto.HandOff || v.Visibility == 0:
+	case releases && g.Settings.MaxDeliveries > 0 && l.Count-l.Base >= g.Settings.MaxDeliveries:
 		g.SetLastError(rc.Offset, v.Reason)
-		if most := g.Settings.MaxDeliveries; most > 0 && l.Count-l.Base >= most {
-			g.Park(rc.Offset, l, now, proto.ParkReleased)
-			gs.NoteAcknowledged(g, rc.Offset)
-			break
-		}
+		g.Park(rc.Offset, l, now, proto.ParkReleased)
+		gs.NoteAcknowledged(g, rc.Offset)
+	case releases && (v.Op != proto.Postpone || now+v.Visibility < l.Expiry || g.Topic.Removed(rc.Offset)):
+		g.SetLastError(rc.Offset, v.Reason)
 		g.Release(rc.Offset, l, now+v.Visibility)
-	case l.Expiry != order.Never && now+v.Visibility > l.Expiry && !g.Topic.Removed(rc.Offset):
+	case releases, l.Expiry != order.Never && now+v.Visibility > l.Expiry && !g.Topic.Removed(rc.Offset):
 		d, err := gs.Redelivery(g, rc.Offset, l)
 		if err != nil {
 			return errs.OK, err

@@ -1,8 +1,11 @@
 package admin
 
 import (
+	"time"
+
 	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/internal/errs"
+	"tercet.dev/tercet/internal/limits"
 	"tercet.dev/tercet/internal/settings"
 	"tercet.dev/tercet/server/internal/request"
 	"tercet.dev/tercet/server/wire"
@@ -46,12 +49,16 @@ func patchSettings[W any](x *request.Context, table settings.Table, current any,
 // patchTopic fills c with the settings in the JSON body that differ from t.
 func patchTopic(x *request.Context, c *engine.TopicSet, t engine.TopicSettings, body []byte) *errs.Error {
 	type fields wire.TopicSettings
+	old := t
 	changed, e := patchSettings[fields](x, settings.Topics, &t, body)
 	switch {
 	case len(changed) == 0: // a command that selects no setting would overwrite all of them
 		return e
 	case t.RetentionMax > 0 && t.RetentionDefault > t.RetentionMax:
 		return errs.New(errs.InvalidBody, "retentionDefaultSeconds is above retentionMaxSeconds")
+	case t.RetentionMax == 0 && t.RetentionDefault > limits.RetentionMax && (t.RetentionDefault != old.RetentionDefault || old.RetentionMax != 0):
+		// TERCET SETSTREAM can leave a topic in this state, and its other settings must stay changeable.
+		return errs.New(errs.InvalidBody, "a retentionDefaultSeconds above %d needs a retentionMaxSeconds that is at least as high", limits.RetentionMax/time.Second)
 	}
 	c.Settings = &t
 	c.Only, c.Also = changed.Selection()

@@ -100,8 +100,9 @@ retention.`, `
 			tercet message move orders ID --delay 10m
 			tercet message move orders ID --delay 0s
 			tercet message move orders ID1 ID2 --delay 1h`, cobra.MinimumNArgs(2), func(f *pflag.FlagSet) {
-			f.DurationVar(&delay, "delay", -1, "how long from now until the message is visible (required)")
-			f.Lookup("delay").DefValue = "0s" // a zero is not shown as a default
+			delay = -1
+			f.Var((*cli.LongDuration)(&delay), "delay", "how long from now until the message is visible (required)")
+			f.Lookup("delay").DefValue = "0" // a zero is not shown as a default
 		}, func(ctx context.Context, cl *client.Client, args []string) error {
 			if delay < 0 {
 				return cli.Usage(errors.New("--delay is required; 0s delivers at once"))

@@ -107,8 +107,8 @@ are added. A line whose number has changed is stored again.`,
 	o.RegisterFailover(cmd)
 	f := cmd.Flags()
 	f.StringVar(&o.contentType, "content-type", "", "media `type` of the messages (default: detect JSON and UTF-8 text)")
-	f.DurationVar(&o.retention, "retention", 0, "how long the messages are kept, from 1m to 168h (default 24h)")
-	f.DurationVar(&o.delay, "delay", 0, "delay before the messages can be delivered")
+	f.Var((*cli.LongDuration)(&o.retention), "retention", "how long the messages are kept, from 1m to 7d or the topic's --retention-max (default 24h)")
+	f.Var((*cli.LongDuration)(&o.delay), "delay", "delay before the messages can be delivered")
 	f.StringArrayVar(&o.headers, "header", nil, "application `header` as 'Name: value', may be repeated")
 	f.StringVar(&o.durability, "durability", "", "`level`: in-sync, or all, which fails while a zone is down (default: the node's setting)")
 	f.StringVar(&o.residency, "residency", "", "`policy`: strict fails while the home region is down, instead of storing messages in another one")
@@ -128,12 +128,12 @@ func (o *sendOptions) message() (client.Message, client.Durability, error) {
 	m := client.Message{ContentType: o.contentType, Retention: o.retention, Delay: o.delay}
 	var invalid problems.List
 	if o.retention != 0 {
-		if o.retention < limits.RetentionMin || o.retention > limits.RetentionMax {
-			invalid.Addf("--retention %s: want %s to %s", o.retention, limits.RetentionMin, limits.RetentionMax)
+		if o.retention < limits.RetentionMin || o.retention > limits.RaisedRetentionMax {
+			invalid.Addf("--retention %s: want %s to %s", o.retention, limits.RetentionMin, limits.RaisedRetentionMax)
 		}
 		invalid.Add(cli.WholeSeconds("--retention", o.retention))
 	}
-	invalid.AddIf(o.delay < 0 || o.delay > limits.DelayMax, "--delay %s: want 0s to %s", o.delay, limits.DelayMax)
+	invalid.AddIf(o.delay < 0 || o.delay > limits.RaisedRetentionMax, "--delay %s: want 0s to %s", o.delay, limits.RaisedRetentionMax)
 	invalid.Add(cli.WholeSeconds("--delay", o.delay))
 	for _, h := range o.headers {
 		name, value, ok := strings.Cut(h, ":")

@@ -79,8 +79,8 @@ error, which tercet message show and tercet parked list display.`,
 			tercet release orders RECEIPT --delay 5m --reason 'no stock'`),
 		Args: cobra.MinimumNArgs(2),
 		RunE: a.WithClient(&c, func(ctx context.Context, cl *client.Client, args []string) error {
-			if delay < 0 || delay > limits.VisibilityMax {
-				return cli.Usage(fmt.Errorf("--delay %s: want 0s to %s", delay, limits.VisibilityMax))
+			if delay < 0 || delay > limits.RaisedRetentionMax {
+				return cli.Usage(fmt.Errorf("--delay %s: want 0s to %s", delay, limits.RaisedRetentionMax))
 			}
 			if err := cli.WholeSeconds("--delay", delay); err != nil {
 				return err
@@ -92,7 +92,7 @@ error, which tercet message show and tercet parked list display.`,
 	}
 	c.Register(cmd)
 	cmd.Flags().StringVar(&group, "group", defaultGroup, "consumer `group` that received the messages")
-	cmd.Flags().DurationVar(&delay, "delay", 0, "how long until the messages are delivered again")
+	cmd.Flags().Var((*cli.LongDuration)(&delay), "delay", "how long until the messages are delivered again, at most until they expire")
 	cmd.Flags().StringVar(&reason, "reason", "", "error text to record with the message")
 	return cmd
 }

@@ -55,9 +55,9 @@ func (s *wholeTime) Set(text string) error {
 		*s = wholeTime(n)
 		return nil
 	}
-	d, err := time.ParseDuration(text)
+	d, err := cli.ParseDuration(text)
 	if err != nil || d%time.Second != 0 {
-		return errors.New("want whole seconds, such as 90 or 1m30s")
+		return errors.New("want whole seconds, such as 90, 1m30s or 30d")
 	}
 	*s = wholeTime(d / time.Second)
 	return nil

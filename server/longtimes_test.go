@@ -1,0 +1,106 @@
+package server
+
+import (
+	"bytes"
+	"encoding/json"
+	"strconv"
+	"testing"
+	"time"
+
+	"tercet.dev/tercet/server/servertest"
+	"tercet.dev/tercet/server/wire"
+)
+
+const oneDay = 24 * time.Hour
+
+func inDays(n int) string { return strconv.Itoa(n * 24 * 3600) }
+
+func TestLongTimesNeedARaisedLimit(t *testing.T) {
+	t.Parallel()
+	nodes := servertest.Nodes(t, 3)
+	var bases []string
+	for _, n := range nodes {
+		_, base := start(t, Options{Backend: n})
+		bases = append(bases, base)
+	}
+	m := manager{t, bases[0]}
+	send := func(base string, headers ...string) reply {
+		return call(t, "POST", base+"/api/v3/topic/t", []byte("x"), headers...)
+	}
+	batch := func() (codes []string) {
+		body := wire.AppendFrame(nil, nil, []byte("short"))
+		body = wire.AppendFrame(body, []byte("vqs-retention-seconds: 604801\n"), []byte("long"))
+		var out wire.Batch
+		if r := call(t, "POST", bases[1]+"/api/v3/topic/t/batch", body, "Content-Type", wire.MediaBatch); json.Unmarshal(r.body, &out) != nil || len(out.Results) != 2 {
+			t.Fatal(r)
+		}
+		return []string{out.Results[0].Code, out.Results[1].Code}
+	}
+	expect(t, send(bases[1], wire.HeaderRetention, "604801"), 400, "invalid_header")
+	expect(t, call(t, "GET", bases[0]+"/v1/topics/t", nil), 404, "topic_not_found")
+	if codes := batch(); codes[0] != "" || codes[1] != "invalid_header" {
+		t.Errorf("with the default limit: %q", codes)
+	}
+	expect(t, send(bases[1], wire.HeaderDelay, "604801"), 400, "invalid_header")
+	for _, body := range []string{`{"retentionMaxSeconds":31622401}`, `{"retentionDefaultSeconds":604801}`} {
+		expect(t, call(t, "PUT", bases[0]+"/v1/topics/t", []byte(body)), 400, "invalid_body")
+	}
+
+	m.do(200, "PUT", "/v1/topics/t", `{"retentionMaxSeconds":31622400}`, nil)
+	for _, base := range bases {
+		expect(t, send(base, wire.HeaderRetention, inDays(366), wire.HeaderDelay, inDays(365)), 201, "")
+	}
+	if codes := batch(); codes[0] != "" || codes[1] != "" {
+		t.Errorf("with the raised limit: %q", codes)
+	}
+	expect(t, send(bases[1], wire.HeaderRetention, "31622401"), 400, "invalid_header")
+	expect(t, send(bases[1], wire.HeaderDelay, inDays(30)), 400, "invalid_header") // the default retention is still a day
+	m.do(200, "PUT", "/v1/topics/t", `{"retentionDefaultSeconds":`+inDays(40)+`}`, nil)
+	expect(t, send(bases[1], wire.HeaderDelay, inDays(30)), 201, "")
+	expect(t, call(t, "PUT", bases[0]+"/v1/topics/t", []byte(`{"retentionMaxSeconds":0}`)), 400, "invalid_body")
+}
+
+func TestLongDelays(t *testing.T) {
+	t.Parallel()
+	_, base := start(t, Options{Backend: newNode(t), VirtualClock: true})
+	m := manager{t, base}
+	m.do(200, "PUT", "/v1/topics/t", `{"retentionMaxSeconds":31622400,"retentionDefaultSeconds":31622400}`, nil)
+	large := bytes.Repeat([]byte("large"), 500_000)
+	sendMessage(t, base, "t", large, wire.HeaderDelay, inDays(300))
+	moved := sendMessage(t, base, "t", []byte("moved"), wire.HeaderDelay, "60", wire.HeaderIdempotencyKey, "k")
+	m.do(204, "PATCH", "/v1/topics/t/messages/"+moved, `{"delaySeconds":`+inDays(200)+`}`, nil)
+
+	// take checks that nothing is delivered a minute before the wait is over, and want is delivered a minute after it.
+	take := func(wait time.Duration, want []byte) string {
+		t.Helper()
+		m.advance(wait - time.Minute)
+		if got := receiveMessages(t, base, "t", "g", wire.MediaMultipart); len(got) != 0 {
+			t.Fatalf("%d messages are delivered early", len(got))
+		}
+		m.advance(2 * time.Minute)
+		got := receiveMessages(t, base, "t", "g", wire.MediaMultipart, wire.HeaderMaxMessages, "10")
+		if len(got) != 1 || !bytes.Equal(got[0].body, want) {
+			t.Fatalf("%d messages are delivered, want one of %d bytes", len(got), len(want))
+		}
+		return got[0].head["vqs-receipt-handle"]
+	}
+	change := func(receipt, body string) reply {
+		return call(t, "PATCH", lease(base, "t", "g", receipt), []byte(body))
+	}
+
+	receipt := take(200*oneDay, []byte("moved"))
+	sendMessage(t, base, "t", []byte("repeat"), wire.HeaderIdempotencyKey, "k")
+	expect(t, change(receipt, `{"visibilityTimeoutSeconds":3601}`), 400, "invalid_body")
+	expect(t, change(receipt, `{"visibilityTimeoutSeconds":31622401,"release":true}`), 400, "invalid_body")
+	expect(t, change(receipt, `{"visibilityTimeoutSeconds":`+inDays(166)+`,"release":true}`), 400, "extend_past_expiry")
+	expect(t, change(receipt, `{"visibilityTimeoutSeconds":`+inDays(50)+`,"release":true,"reason":"later"}`), 200, "")
+
+	receipt = take(50*oneDay, []byte("moved"))
+	body := `{"receiptHandles":["` + receipt + `"],"visibilityTimeoutSeconds":` + inDays(115) + `,"release":true}`
+	var settled wire.Settled
+	if m.do(200, "POST", "/api/v3/topic/t/consumer/g/extend", body, &settled); settled.Succeeded != 1 {
+		t.Fatalf("%+v", settled)
+	}
+	expect(t, call(t, "DELETE", lease(base, "t", "g", take(50*oneDay-2*time.Minute, large)), nil), 204, "")
+	take(65*oneDay+time.Minute, []byte("moved"))
+}
