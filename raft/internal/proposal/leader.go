@@ -137,7 +137,7 @@ func (l *Leader) accept(o *op) {
 	}
 	// Only the first attempt of a receive that is not pipelined may be answered without a log entry. A pipelined receive must see the
 	// commands submitted before it, which may not be applied yet.
-	if o.receive != nil && !o.repeat && !o.ordered && l.batcher.isOpen() {
+	if o.receive != nil && !o.repeat && !o.ordered && l.batcher.isOpen() && !l.needsTick(o) {
 		// A receive that finds no message needs no log entry: it is answered from the applied state, or queued as a long poll. engine.Park
 		// returns false if the receive must be proposed anyway, because it creates the group or must report a limit.
 		place := parked
@@ -157,6 +157,16 @@ func (l *Leader) accept(o *op) {
 		}
 	}
 	l.batcher.enqueue(o)
+}
+
+// needsTick reports whether a receive that does not wait must go through the log because timed work is overdue: a message whose delay has
+// passed becomes deliverable only with the next entry.
+func (l *Leader) needsTick(o *op) bool {
+	if !o.parkUntil.IsZero() {
+		return false
+	}
+	at, ok := l.env.Engine.NextTick()
+	return ok && at <= l.env.Clock.Now().Cluster
 }
 
 // wait puts a receive or blocking pop in a wait queue after its log entry found nothing. The command then counts as never proposed: no
