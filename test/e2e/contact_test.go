@@ -28,7 +28,7 @@ func TestContactRequests(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	script := shellBlocks(t, string(text), "The contact-form template")
+	script := shellBlocks(t, string(text), "Contact-form routes")
 	if strings.Count(script, "http://localhost:3000/api/messages/") != 3 {
 		t.Fatalf("want three requests to port 3000:\n%s", script)
 	}
