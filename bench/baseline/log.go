@@ -2,7 +2,6 @@ package main
 
 import (
 	"os"
-	"path/filepath"
 	"sync/atomic"
 	"time"
 
@@ -79,12 +78,9 @@ func (f *meteredFile) Sync() error {
 	return err
 }
 
-// discardSnapshots provides the snapshot store that raft needs to truncate its log. The snapshots are empty: the state is in the engine's
+// openSnapshots opens the snapshot store that raft needs to truncate its log. The snapshots are empty: the state is in the engine's
 // store, and no node in a benchmark lags far enough to need one.
-type discardSnapshots struct{ dir string }
-
-func (d discardSnapshots) store() (hraft.SnapshotStore, error) {
-	dir := filepath.Join(d.dir, "snapshots")
+func openSnapshots(dir string) (hraft.SnapshotStore, error) {
 	if err := os.MkdirAll(dir, 0o700); err != nil {
 		return nil, err
 	}

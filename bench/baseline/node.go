@@ -88,11 +88,10 @@ func start(o options) (*node, error) {
 	if err := n.startRaft(); err != nil {
 		return nil, errors.Join(err, n.engine.Close())
 	}
-	n.done.Add(4)
-	go n.coalesce()
-	go n.complete()
-	go n.lead()
-	go n.checkpoint()
+	n.done.Go(n.coalesce)
+	n.done.Go(n.complete)
+	n.done.Go(n.lead)
+	n.done.Go(n.checkpoint)
 	return n, nil
 }
 
@@ -112,7 +111,7 @@ func (n *node) startRaft() error {
 		return err
 	}
 	n.wal = wal
-	snapshots, err := discardSnapshots{n.o.dir}.store()
+	snapshots, err := openSnapshots(filepath.Join(n.o.dir, "snapshots"))
 	if err != nil {
 		return err
 	}
@@ -154,7 +153,6 @@ func (n *node) close() error {
 
 // lead proposes the engine's Init command whenever this node becomes the leader. The engine applies only the first Init.
 func (n *node) lead() {
-	defer n.done.Done()
 	for {
 		select {
 		case leads := <-n.raft.LeaderCh():
@@ -209,7 +207,6 @@ func (n *node) Propose(ctx context.Context, p raft.Proposal) (raft.Reply, error)
 // coalesce batches the queued commands into log entries. It proposes as soon as another entry may be in flight, without waiting for more
 // commands.
 func (n *node) coalesce() {
-	defer n.done.Done()
 	for {
 		var ops []*op
 		select {
@@ -240,16 +237,14 @@ func (n *node) coalesce() {
 
 // complete returns the results of each entry's proposals, in log order.
 func (n *node) complete() {
-	defer n.done.Done()
 	for {
-		var f *flight
 		select {
-		case f = <-n.flying:
+		case f := <-n.flying:
+			n.answer(f)
+			<-n.slots
 		case <-n.stop:
 			return
 		}
-		n.answer(f)
-		<-n.slots
 	}
 }
 
@@ -281,7 +276,6 @@ func (n *node) answer(f *flight) {
 
 // checkpoint checkpoints the engine and truncates the log on the same schedule as Tercet.
 func (n *node) checkpoint() {
-	defer n.done.Done()
 	tick := time.NewTicker(100 * time.Millisecond)
 	defer tick.Stop()
 	last := time.Now()

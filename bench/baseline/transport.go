@@ -1,6 +1,7 @@
 package main
 
 import (
+	"maps"
 	"sync"
 
 	hraft "github.com/hashicorp/raft"
@@ -64,11 +65,7 @@ func (w *watermark) wait(index uint64) bool {
 func (w *watermark) matched() map[hraft.ServerID]uint64 {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	all := make(map[hraft.ServerID]uint64, len(w.match))
-	for id, m := range w.match {
-		all[id] = m
-	}
-	return all
+	return maps.Clone(w.match)
 }
 
 func (w *watermark) close() {

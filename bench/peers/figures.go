@@ -5,8 +5,9 @@ import (
 	"fmt"
 	"math"
 	"slices"
-	"strconv"
 	"strings"
+
+	"tercet.dev/tercet/bench"
 )
 
 // spread is the minimum, median and maximum of a metric over n repeated measurements.
@@ -19,8 +20,7 @@ func spreadOf(values []float64) spread {
 	if len(values) == 0 {
 		return spread{}
 	}
-	v := slices.Clone(values)
-	slices.Sort(v)
+	v := slices.Sorted(slices.Values(values))
 	median := v[len(v)/2]
 	if len(v)%2 == 0 {
 		median = (median + v[len(v)/2-1]) / 2
@@ -45,13 +45,7 @@ func rateText(x float64) string {
 	return countText(int64(math.Round(x/unit) * unit))
 }
 
-func countText(n int64) string {
-	s := strconv.FormatInt(n, 10)
-	for at := len(s) - 3; at > 0; at -= 3 {
-		s = s[:at] + "," + s[at:]
-	}
-	return s
-}
+func countText(n int64) string { return strings.ReplaceAll(bench.FormatCount(float64(n)), " ", ",") }
 
 func millisText(ms float64) string { return fmt.Sprintf("%.2f ms", ms) }
 

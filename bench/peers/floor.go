@@ -40,11 +40,11 @@ func (floor) promise() string {
 func (floor) missing() string { return "" }
 
 type floorCluster struct {
-	leader    string
-	processes []*process
+	servers
+	leader string
 }
 
-func (f floor) start(ctx context.Context, h *host, dir string) (cluster, error) {
+func (f floor) start(ctx context.Context, h *host, dir string) (_ cluster, err error) {
 	binary, err := os.Executable()
 	if err != nil {
 		return nil, err
@@ -59,7 +59,8 @@ func (f floor) start(ctx context.Context, h *host, dir string) (cluster, error) 
 			return nil, err
 		}
 	}
-	c := &floorCluster{leader: loopback(ports[2])}
+	c := &floorCluster{servers{product: "floor, a stub"}, loopback(ports[2])}
+	defer c.stopOnError(&err)
 	for i, port := range ports {
 		name, addr := fmt.Sprintf("floor%d", i+1), loopback(port)
 		args := []string{"floor", addr}
@@ -72,16 +73,11 @@ func (f floor) start(ctx context.Context, h *host, dir string) (cluster, error) 
 			err = p.Await(ctx, "it listens", func() error { return dialable(addr) })
 		}
 		if err != nil {
-			c.stop()
 			return nil, err
 		}
 	}
 	return c, nil
 }
-
-func (c *floorCluster) version() string { return "floor, a stub" }
-
-func (c *floorCluster) pids() map[string]int { return pidsOf(c.processes) }
 
 func (c *floorCluster) run(ctx context.Context, w bench.Workload, _ string, hooks bench.Hooks) (*bench.Result, error) {
 	return drive(ctx, w, &bench.RESPDriver{Addrs: []string{c.leader}, Workload: w}, hooks)
@@ -92,12 +88,6 @@ func (c *floorCluster) respAddr(context.Context, string) (string, int, error) {
 }
 
 func (c *floorCluster) clean(context.Context, bench.Workload) error { return nil }
-
-func (c *floorCluster) stop() {
-	for _, p := range c.processes {
-		p.stop(0)
-	}
-}
 
 const (
 	// floorLogBytes is the size of the fsync-only stub's log file, which is overwritten in a cycle.

@@ -2,6 +2,7 @@ package main
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -46,12 +47,7 @@ func gatewayTable(ctx context.Context, o options) error {
 	if o.measure > 0 { // a short trial run
 		s.duration, s.backlog, s.requests, s.entries = o.measure, 500, 2_000, 3_000
 	}
-	if o.warmup > 0 {
-		s.warmup = o.warmup
-	}
-	if o.rounds > 0 {
-		s.rounds = o.rounds
-	}
+	s.warmup, s.rounds = cmp.Or(o.warmup, s.warmup), cmp.Or(o.rounds, s.rounds)
 	binary, err := which(filepath.Join(o.bin, "tercet"))
 	if err != nil {
 		return err
@@ -87,10 +83,7 @@ func (g *gatewayBench) server(ctx context.Context, name, cpu string) (*process, 
 	if err != nil {
 		return nil, "", err
 	}
-	return p, addr, p.Await(ctx, "it answers", func() error {
-		_, err := redisCommand(ctx, addr, "PING")
-		return err
-	})
+	return p, addr, p.awaitPing(ctx, addr)
 }
 
 // taken is the result of one measurement.
@@ -100,7 +93,7 @@ type taken struct {
 }
 
 // measure runs a workload, and records the processes' CPU time over the measured period.
-func (g *gatewayBench) measure(ctx context.Context, w bench.Workload, d prepared, server, between *process) (taken, *bench.Result, error) {
+func (g *gatewayBench) measure(ctx context.Context, w bench.Workload, d prepared, server, between *process) (taken, error) {
 	var cpu [2][2]time.Duration
 	read := func(at int) {
 		for i, p := range []*process{server, between} {
@@ -113,19 +106,19 @@ func (g *gatewayBench) measure(ctx context.Context, w bench.Workload, d prepared
 	}
 	r, err := drive(ctx, w, d, bench.Hooks{Begin: func() { read(0) }, End: func() { read(1) }})
 	if err != nil {
-		return taken{}, nil, err
+		return taken{}, err
 	}
 	h, n := r.Publish, r.Messages
 	if w.Publishers == 0 {
 		h, n = r.Receive, r.Acknowledged
 	}
 	if n == 0 {
-		return taken{}, nil, fmt.Errorf("no message completed; failed: %v", r.Failed)
+		return taken{}, fmt.Errorf("no message completed; failed: %v", r.Failed)
 	}
 	per := func(i int) float64 { return float64((cpu[i][1] - cpu[i][0]).Microseconds()) / float64(n) }
 	return taken{
 		rate: float64(n) / r.Elapsed.Seconds(), p50: millis(h.Quantile(50).Microseconds()), p99: millis(h.Quantile(99).Microseconds()), server: per(0), inBetween: per(1),
-	}, r, nil
+	}, nil
 }
 
 // medianOf returns the median of each field over all measurements.
@@ -187,17 +180,17 @@ func (g *gatewayBench) operations(ctx context.Context) error {
 					if way {
 						fillBy = &bench.RESPDriver{Addrs: []string{addr}, Workload: fill}
 					}
-					if _, _, err := g.measure(ctx, fill, fillBy, nil, nil); err != nil {
+					if _, err := g.measure(ctx, fill, fillBy, nil, nil); err != nil {
 						return fmt.Errorf("%s: backlog: %w", x.name, err)
 					}
 				}
 				var t taken
 				var err error
 				if way {
-					t, _, err = g.measure(ctx, w, &bench.RESPDriver{Addrs: []string{addr}, Workload: w}, server, nil)
+					t, err = g.measure(ctx, w, &bench.RESPDriver{Addrs: []string{addr}, Workload: w}, server, nil)
 					direct = append(direct, t)
 				} else {
-					t, _, err = g.measure(ctx, w, &bench.HTTPDriver{Addrs: []string{front}, Workload: w}, server, gate)
+					t, err = g.measure(ctx, w, &bench.HTTPDriver{Addrs: []string{front}, Workload: w}, server, gate)
 					through = append(through, t)
 				}
 				if err != nil {
@@ -323,7 +316,12 @@ func (g *gatewayBench) haproxy(ctx context.Context, binary, addr, server string)
 	if err != nil {
 		return nil, err
 	}
-	return p, p.Await(ctx, "it serves", func() error {
+	return p, p.awaitPing(ctx, addr)
+}
+
+// awaitPing waits until the process answers PING at addr.
+func (p *process) awaitPing(ctx context.Context, addr string) error {
+	return p.Await(ctx, "it answers", func() error {
 		_, err := redisCommand(ctx, addr, "PING")
 		return err
 	})

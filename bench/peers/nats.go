@@ -35,13 +35,11 @@ func (s jetStream) missing() string {
 }
 
 type jetStreamCluster struct {
-	s         jetStream
-	processes []*process
-	urls      map[string]string // client URLs by server name
-	text      string
+	servers
+	urls map[string]string // client URLs by server name
 }
 
-func (s jetStream) start(ctx context.Context, h *host, dir string) (cluster, error) {
+func (s jetStream) start(ctx context.Context, h *host, dir string) (_ cluster, err error) {
 	binary, err := which(s.binary)
 	if err != nil {
 		return nil, err
@@ -50,7 +48,9 @@ func (s jetStream) start(ctx context.Context, h *host, dir string) (cluster, err
 	if err != nil {
 		return nil, err
 	}
-	c := &jetStreamCluster{s: s, urls: map[string]string{}, text: strings.Replace(commandVersion(ctx, binary, "--version"), "nats-server: v", "NATS ", 1)}
+	c := &jetStreamCluster{urls: map[string]string{}}
+	c.product = strings.Replace(commandVersion(ctx, binary, "--version"), "nats-server: v", "NATS ", 1)
+	defer c.stopOnError(&err)
 	var links, routes [3]string
 	for i := range links {
 		if links[i], err = h.link(loopback(ports[2*i+1]), s.rtt, nil); err != nil {
@@ -81,7 +81,6 @@ cluster { name: bench, listen: "%s", advertise: %q, routes: [%q, %q] }
 		}
 		p, err := h.start(dir, name, nil, binary, "-c", file)
 		if err != nil {
-			c.stop()
 			return nil, err
 		}
 		c.processes, c.urls[name] = append(c.processes, p), "nats://"+loopback(ports[2*i])
@@ -98,11 +97,7 @@ cluster { name: bench, listen: "%s", advertise: %q, routes: [%q, %q] }
 			return js.DeleteStream(ctx, "probe")
 		})
 	})
-	if err != nil {
-		c.stop()
-		return nil, err
-	}
-	return c, nil
+	return c, err
 }
 
 func streamConfig(name string, retention time.Duration) jetstream.StreamConfig {
@@ -133,10 +128,6 @@ func (c *jetStreamCluster) connected(url string, f func(*natsgo.Conn, jetstream.
 	defer nc.Close()
 	return f(nc, js)
 }
-
-func (c *jetStreamCluster) version() string      { return c.text }
-func (c *jetStreamCluster) pids() map[string]int { return pidsOf(c.processes) }
-func (c *jetStreamCluster) stop()                { stopAll(0, c.processes...) }
 
 func (c *jetStreamCluster) run(ctx context.Context, w bench.Workload, _ string, hooks bench.Hooks) (*bench.Result, error) {
 	d := &jetStreamDriver{c: c, w: w}
@@ -204,24 +195,25 @@ type jetStreamPublisher struct {
 func (p *jetStreamPublisher) Publish(ctx context.Context, due time.Time) (bench.Ack, error) {
 	topic, bodies := p.feed.Next(due)
 	if len(bodies) == 1 {
-		if _, err := p.js.Publish(ctx, topic, bodies[0]); err != nil {
-			return bench.Ack{}, err
-		}
-		return p.feed.Ack(2), nil
+		_, err := p.js.Publish(ctx, topic, bodies[0])
+		return p.feed.Ack(2), err
 	}
-	futures := make([]jetstream.PubAckFuture, len(bodies))
+	futures, err := p.send(topic, bodies)
+	if err != nil {
+		return bench.Ack{}, err
+	}
+	return p.feed.Ack(2), awaitAll(ctx, futures, awaitPubAck)
+}
+
+// send publishes messages without waiting for their acknowledgements.
+func (p *jetStreamPublisher) send(topic string, bodies [][]byte) (futures []jetstream.PubAckFuture, err error) {
+	futures = make([]jetstream.PubAckFuture, len(bodies))
 	for i, body := range bodies {
-		var err error
 		if futures[i], err = p.js.PublishAsync(topic, body); err != nil {
-			return bench.Ack{}, err
+			return nil, err
 		}
 	}
-	for _, f := range futures {
-		if err := awaitPubAck(ctx, f); err != nil {
-			return bench.Ack{}, err
-		}
-	}
-	return p.feed.Ack(2), nil
+	return futures, nil
 }
 
 func awaitPubAck(ctx context.Context, f jetstream.PubAckFuture) error {
@@ -240,13 +232,9 @@ func (p *jetStreamPublisher) Send(ctx context.Context, due time.Time, done func(
 	if p.wait == nil {
 		p.wait = newInOrder(ctx, awaitPubAck)
 	}
-	topic, bodies := p.feed.Next(due)
-	futures := make([]jetstream.PubAckFuture, len(bodies))
-	for i, body := range bodies {
-		var err error
-		if futures[i], err = p.js.PublishAsync(topic, body); err != nil {
-			return err
-		}
+	futures, err := p.send(p.feed.Next(due))
+	if err != nil {
+		return err
 	}
 	p.wait.add(futures, p.feed.Ack(2), done)
 	return nil

@@ -88,6 +88,31 @@ func stopAll(patience time.Duration, ps ...*process) {
 	group.Wait()
 }
 
+// servers holds the processes of one running system. It implements the part of the cluster interface that all systems share.
+type servers struct {
+	product   string // the system's name and version
+	processes []*process
+}
+
+func (s *servers) version() string { return s.product }
+
+func (s *servers) pids() map[string]int {
+	pids := map[string]int{}
+	for _, p := range s.processes {
+		pids[p.name] = p.PID
+	}
+	return pids
+}
+
+func (s *servers) stop() { stopAll(0, s.processes...) }
+
+// stopOnError kills the processes if *err is set. A system's start method defers it.
+func (s *servers) stopOnError(err *error) {
+	if *err != nil {
+		s.stop()
+	}
+}
+
 // freePorts returns unused ports on the loopback address.
 func freePorts(n int) ([]int, error) {
 	first, err := freeport.Choose(n)

@@ -352,12 +352,7 @@ func (p *rabbitPublisher) Publish(ctx context.Context, due time.Time) (bench.Ack
 	if err != nil {
 		return bench.Ack{}, err
 	}
-	for _, c := range confirms {
-		if err := awaitConfirm(ctx, c); err != nil {
-			return bench.Ack{}, err
-		}
-	}
-	return p.feed.Ack(2), nil
+	return p.feed.Ack(2), awaitAll(ctx, confirms, awaitConfirm)
 }
 
 // Send implements bench.Pipeline.

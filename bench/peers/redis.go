@@ -41,12 +41,11 @@ func (r redis) missing() string {
 }
 
 type redisCluster struct {
-	addrs     []string
-	processes []*process
-	text      string
+	servers
+	addrs []string
 }
 
-func (r redis) start(ctx context.Context, h *host, dir string) (cluster, error) {
+func (r redis) start(ctx context.Context, h *host, dir string) (_ cluster, err error) {
 	binary, err := r.binary()
 	if err != nil {
 		return nil, err
@@ -60,7 +59,8 @@ func (r redis) start(ctx context.Context, h *host, dir string) (cluster, error) 
 		return nil, err
 	}
 	version, _, _ := strings.Cut(commandVersion(ctx, binary, "--version"), " sha=") // the output looks like "Valkey server v=9.1.0 sha=…"
-	c := &redisCluster{text: strings.Replace(version, "server v=", "", 1)}
+	c := &redisCluster{servers: servers{product: strings.Replace(version, "server v=", "", 1)}}
+	defer c.stopOnError(&err)
 	for i, port := range ports {
 		args := []string{
 			"--bind", "127.0.0.1", "--port", strconv.Itoa(port), "--protected-mode", "no", "--save", "",
@@ -73,12 +73,10 @@ func (r redis) start(ctx context.Context, h *host, dir string) (cluster, error) 
 		name := fmt.Sprintf("redis%d", i+1)
 		p, err := h.start(dir+"/"+name, name, nil, binary, args...)
 		if err != nil {
-			c.stop()
 			return nil, err
 		}
 		c.processes, c.addrs = append(c.processes, p), append(c.addrs, loopback(port))
 		if err := p.Await(ctx, "it listens", func() error { return dialable(loopback(port)) }); err != nil {
-			c.stop()
 			return nil, err
 		}
 	}
@@ -90,11 +88,7 @@ func (r redis) start(ctx context.Context, h *host, dir string) (cluster, error) 
 		}
 		return err
 	})
-	if err != nil {
-		c.stop()
-		return nil, err
-	}
-	return c, nil
+	return c, err
 }
 
 // redisCommand sends one command and returns the first line of the reply.
@@ -138,19 +132,6 @@ func commandVersion(ctx context.Context, binary string, args ...string) string {
 	return strings.TrimSpace(line)
 }
 
-func (c *redisCluster) version() string { return c.text }
-
-func (c *redisCluster) pids() map[string]int { return pidsOf(c.processes) }
-
-// pidsOf maps the processes' names to their pids.
-func pidsOf(ps []*process) map[string]int {
-	pids := map[string]int{}
-	for _, p := range ps {
-		pids[p.name] = p.PID
-	}
-	return pids
-}
-
 func (c *redisCluster) run(ctx context.Context, w bench.Workload, _ string, hooks bench.Hooks) (*bench.Result, error) {
 	for _, topic := range topicsOf(w) {
 		for _, group := range groupsOf(w) {
@@ -170,5 +151,3 @@ func (c *redisCluster) clean(ctx context.Context, w bench.Workload) error {
 	_, err := redisCommand(ctx, c.addrs[0], append([]string{"UNLINK"}, topicsOf(w)...)...)
 	return err
 }
-
-func (c *redisCluster) stop() { stopAll(0, c.processes...) }

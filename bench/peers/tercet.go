@@ -36,15 +36,14 @@ func (t tercet) missing() string {
 }
 
 type tercetCluster struct {
+	servers
 	t         tercet
-	processes []*process
 	http      []string // the nodes' HTTP addresses
 	endpoints []string
 	valkey    []string
-	text      string
 }
 
-func (t tercet) start(ctx context.Context, h *host, dir string) (cluster, error) {
+func (t tercet) start(ctx context.Context, h *host, dir string) (_ cluster, err error) {
 	binary, err := which(t.binary)
 	if err != nil {
 		return nil, err
@@ -54,6 +53,7 @@ func (t tercet) start(ctx context.Context, h *host, dir string) (cluster, error)
 		return nil, err
 	}
 	c := &tercetCluster{t: t}
+	defer c.stopOnError(&err)
 	var peers []string
 	for i := range 3 {
 		addr, err := h.link(loopback(ports[4*i]), t.rtt, nil)
@@ -72,7 +72,6 @@ func (t tercet) start(ctx context.Context, h *host, dir string) (cluster, error)
 		}
 		p, err := h.start(dir, n.ID, nil, binary, append(args, t.extra...)...)
 		if err != nil {
-			c.stop()
 			return nil, err
 		}
 		c.processes = append(c.processes, p)
@@ -82,22 +81,16 @@ func (t tercet) start(ctx context.Context, h *host, dir string) (cluster, error)
 	for _, p := range c.processes {
 		err := p.Await(ctx, "all zones are in sync", func() error { _, err := launch.Default.InSync(ctx, urls, nil); return err })
 		if err != nil {
-			c.stop()
 			return nil, err
 		}
 	}
 	var node struct{ Version string }
 	if err := launch.Default.JSON(ctx, urls[0]+"/v1/node", &node); err != nil {
-		c.stop()
 		return nil, err
 	}
-	c.text = strings.Replace(t.as, sysTercet, "Tercet", 1) + " " + node.Version
+	c.product = strings.Replace(t.as, sysTercet, "Tercet", 1) + " " + node.Version
 	return c, nil
 }
-
-func (c *tercetCluster) version() string      { return c.text }
-func (c *tercetCluster) pids() map[string]int { return pidsOf(c.processes) }
-func (c *tercetCluster) stop()                { stopAll(0, c.processes...) }
 
 // leader returns the index of the leader.
 func (c *tercetCluster) leader(ctx context.Context) (int, error) {
@@ -180,17 +173,9 @@ func (c *tercetCluster) clean(ctx context.Context, w bench.Workload) error {
 
 // httpDelete deletes a resource, if it exists.
 func httpDelete(ctx context.Context, url string) error {
-	req, err := http.NewRequestWithContext(ctx, http.MethodDelete, url, nil)
-	if err != nil {
-		return err
+	_, err := launch.Patient.Do(ctx, http.MethodDelete, url, nil)
+	if status, ok := errors.AsType[*launch.StatusError](err); ok && status.Code == http.StatusNotFound {
+		return nil
 	}
-	resp, err := http.DefaultClient.Do(req)
-	if err != nil {
-		return err
-	}
-	resp.Body.Close()
-	if resp.StatusCode/100 != 2 && resp.StatusCode != http.StatusNotFound {
-		return fmt.Errorf("DELETE %s: %s", req.URL.Path, resp.Status)
-	}
-	return nil
+	return err
 }

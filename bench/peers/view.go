@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"io"
 	"os"
+	"strings"
 	"sync"
 	"syscall"
 	"time"
@@ -42,18 +43,9 @@ func (v *view) show(rest string) {
 		return
 	}
 	const width = 20
-	full := 0
-	if v.all > 0 {
-		full = width * v.lines / v.all
-	}
-	bar := make([]rune, width)
-	for i := range bar {
-		bar[i] = '·'
-		if i < full {
-			bar[i] = '█'
-		}
-	}
-	fmt.Fprintf(v.out, "\r\x1b[K%s %s %s %s", time.Since(v.started).Round(time.Second), string(bar), v.at, rest)
+	full := width * v.lines / max(v.all, 1)
+	bar := strings.Repeat("█", full) + strings.Repeat("·", width-full)
+	fmt.Fprintf(v.out, "\r\x1b[K%s %s %s %s", time.Since(v.started).Round(time.Second), bar, v.at, rest)
 }
 
 // note prints a line.
