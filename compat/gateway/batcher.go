@@ -92,11 +92,7 @@ func (l *publishBatchers) enqueue(j *batchJob) error {
 		if a == nil {
 			a = &publishBatcher{topic: j.topic, jobs: make(chan *batchJob, publishesPerWait)}
 			l.byTopic[j.topic] = a
-			l.running.Add(1)
-			go func() {
-				defer l.running.Done()
-				l.serve(a)
-			}()
+			l.running.Go(func() { l.serve(a) })
 		}
 		// Send under the lock: a batcher stops only while it holds the lock and its queue is empty.
 		select {
@@ -106,11 +102,7 @@ func (l *publishBatchers) enqueue(j *batchJob) error {
 		default:
 		}
 		l.mu.Unlock()
-		timer := time.NewTimer(time.Millisecond)
-		select {
-		case <-timer.C:
-		case <-j.ctx.Done():
-			timer.Stop()
+		if !sleep(j.ctx, time.Millisecond) {
 			return errs.New(errs.Overloaded, "too many publishes to topic %s wait for replicas", j.topic)
 		}
 	}
@@ -123,14 +115,12 @@ func (l *publishBatchers) serve(a *publishBatcher) {
 	batch := make([]*batchJob, 0, publishesPerWait)
 	for {
 		batch = batch[:0]
-		idle := time.NewTimer(batcherIdle)
 		select {
 		case j := <-a.jobs:
 			batch = append(batch, j)
 		case <-l.g.ctx.Done():
-		case <-idle.C:
+		case <-time.After(batcherIdle):
 		}
-		idle.Stop()
 		if len(batch) == 0 {
 			l.mu.Lock()
 			if len(a.jobs) == 0 {
@@ -266,7 +256,7 @@ func (l *publishBatchers) sendBatch(conn *dedicated, batch []*batchJob) {
 
 // waitRefused reports whether an error of WAIT is permanent: the command is missing or forbidden.
 func waitRefused(err error) bool {
-	return lacksCommand(err) || isServerError(err) && strings.HasPrefix(err.Error(), "NOPERM")
+	return lacksCommand(err) || isReply(err, "NOPERM")
 }
 
 // countReplicas counts the primary's healthy replicas, and makes the publishes that asked for all replicas wait for that many. If replicas

@@ -46,12 +46,16 @@ type upstreamConn struct {
 	written atomic.Int64
 }
 
-func dialConn(ctx context.Context, addr string, d *net.Dialer, secure *tls.Config) (net.Conn, error) {
-	dial := d.DialContext
+// dialTCP connects to addr, with TLS unless secure is nil.
+func dialTCP(ctx context.Context, addr string, d *net.Dialer, secure *tls.Config) (net.Conn, error) {
 	if secure != nil {
-		dial = (&tls.Dialer{NetDialer: d, Config: secure}).DialContext
+		return (&tls.Dialer{NetDialer: d, Config: secure}).DialContext(ctx, "tcp", addr)
 	}
-	c, err := dial(ctx, "tcp", addr)
+	return d.DialContext(ctx, "tcp", addr)
+}
+
+func dialConn(ctx context.Context, addr string, d *net.Dialer, secure *tls.Config) (net.Conn, error) {
+	c, err := dialTCP(ctx, addr, d, secure)
 	if err != nil {
 		return nil, notSentError{err}
 	}

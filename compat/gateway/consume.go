@@ -2,12 +2,14 @@ package gateway
 
 import (
 	"context"
+	"math"
 	"strconv"
 	"strings"
 	"time"
 
 	"github.com/valkey-io/valkey-go"
 
+	"tercet.dev/tercet/compat/internal/tuple"
 	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/limits"
@@ -26,42 +28,19 @@ func leaseEpoch(count uint64, granted int64) uint64 {
 	return uint64(granted)<<countBits | count&(1<<countBits-1)
 }
 
-// delivery parses a script's row {id, count, delivery time, deadline, fields}.
-func (g *Gateway) delivery(topic, group string, row []valkey.ValkeyMessage, leased bool) (engine.Delivery, error) {
+// delivery parses one message that a Lua script returned as {id, delivery count, delivery time, lease deadline, fields}.
+func (g *Gateway) delivery(topic, group string, row tuple.Tuple, leased bool) (engine.Delivery, error) {
 	var d engine.Delivery
-	bad := func(err error) (engine.Delivery, error) {
-		return d, errs.New(errs.Internal, "malformed message from upstream: %v", err)
-	}
-	if len(row) != 5 {
-		return bad(nil)
-	}
-	text, err := row[0].ToString()
-	if err != nil {
-		return bad(err)
+	var text string
+	var count uint64
+	var granted int64
+	var pairs []string
+	if err := row.Scan("a script that returns messages", &text, &count, &granted, &d.LeaseUntil, &pairs); err != nil {
+		return d, err
 	}
 	id, ok := parseID(text)
-	if !ok || id.seq >= 1<<32 {
-		return bad(nil)
-	}
-	var count uint64
-	if text, err = row[1].ToString(); err == nil {
-		count, err = strconv.ParseUint(text, 10, 32)
-	}
-	if err != nil {
-		return bad(err)
-	}
-	var granted int64
-	for i, at := range []*int64{&granted, &d.LeaseUntil} {
-		if text, err = row[2+i].ToString(); err == nil {
-			*at, err = strconv.ParseInt(text, 10, 64)
-		}
-		if err != nil {
-			return bad(err)
-		}
-	}
-	pairs, err := row[4].AsStrSlice()
-	if err != nil {
-		return bad(err)
+	if !ok || id.seq > math.MaxUint32 || count > math.MaxUint32 {
+		return d, errs.New(errs.Internal, "malformed message from upstream: ID %q, delivery count %d", text, count)
 	}
 	d.ID, d.Stream, d.Count = id.message(), engine.StreamID{Ms: id.ms, Seq: id.seq}, uint32(count)
 	d.PublishedAt, d.ExpiresAt = int64(min(id.ms, foreverMs)), foreverMs
@@ -71,6 +50,18 @@ func (g *Gateway) delivery(topic, group string, row []valkey.ValkeyMessage, leas
 	}
 	fill(&d, pairs)
 	return d, nil
+}
+
+// appendDeliveries parses the messages that a Lua script returned and appends them to list.
+func (g *Gateway) appendDeliveries(list []engine.Delivery, topic, group string, rows []valkey.ValkeyMessage, leased bool) ([]engine.Delivery, error) {
+	for _, row := range rows {
+		d, err := g.delivery(topic, group, tuple.Of(row.ToArray()), leased)
+		if err != nil {
+			return nil, err
+		}
+		list = append(list, d)
+	}
+	return list, nil
 }
 
 // fill sets a delivery's body, headers and metadata from an entry's fields.
@@ -149,40 +140,21 @@ func (g *Gateway) tryReceive(ctx context.Context, c *engine.Receive) (raft.Reply
 	due := time.Duration(-1)
 	err := g.up.call(ctx, false, func(client valkey.Client) error {
 		// Ignore cancellation: if the reply were discarded, the script's messages would stay leased without any consumer receiving them.
-		result, err := scriptReceive.Exec(context.WithoutCancel(ctx), client, keysOf(c.Topic, c.Group), args).ToArray()
-		if err != nil {
-			return err
-		}
-		if len(result) != 4 {
-			return errs.New(errs.Internal, "malformed upstream response to the receive script: %d elements", len(result))
-		}
-		rows, err := result[0].ToArray()
-		if err != nil {
-			return err
-		}
-		for _, row := range rows {
-			parts, err := row.ToArray()
-			if err != nil {
-				return err
-			}
-			d, err := g.delivery(c.Topic, c.Group, parts, true)
-			if err != nil {
-				return err
-			}
-			reply.Deliveries = append(reply.Deliveries, d)
-		}
-		left, err := result[1].ToInt64()
+		result := scriptReceive.Exec(context.WithoutCancel(ctx), client, keysOf(c.Topic, c.Group), args)
+		var rows []valkey.ValkeyMessage
+		var left, busy, limited int64
+		err := tuple.Of(result.ToArray()).Scan("the receive script", &rows, &left, &busy, &limited)
 		if err != nil {
 			return err
 		}
 		if left >= 0 {
 			due = time.Duration(left) * time.Millisecond
 		}
-		busy, _ := result[2].ToInt64()
-		if limited, _ := result[3].ToInt64(); limited == 1 {
+		if limited == 1 {
 			reply.Code, reply.Inflight, reply.Count = errs.ConcurrencyLimit, int(busy), int64(c.MaxConcurrency)
 		}
-		return nil
+		reply.Deliveries, err = g.appendDeliveries(nil, c.Topic, c.Group, rows, true)
+		return err
 	})
 	if err == nil {
 		reply, err = g.releaseIfCanceled(ctx, c.Topic, c.Group, reply)
@@ -271,25 +243,14 @@ func (g *Gateway) byID(ctx context.Context, c *engine.ReceiveID, peek, stale boo
 		}
 		var n int64
 		if len(result) == 2 && status != "ok" {
-			text, err := result[1].ToString()
-			if err != nil {
-				return err
-			}
-			if n, err = strconv.ParseInt(text, 10, 64); err != nil {
+			if n, err = result[1].AsInt64(); err != nil {
 				return err
 			}
 		}
 		switch status {
 		case "ok":
-			parts, err := result[1].ToArray()
-			if err != nil {
-				return err
-			}
-			d, err := g.delivery(c.Topic, c.Group, parts, !peek)
-			if err != nil {
-				return err
-			}
-			reply.Deliveries = []engine.Delivery{d}
+			reply.Deliveries, err = g.appendDeliveries(nil, c.Topic, c.Group, result[1:], !peek)
+			return err
 		case "gone":
 			reply.Code = errs.MessageNotFound
 		case "acknowledged":
@@ -343,25 +304,18 @@ func (g *Gateway) settle(ctx context.Context, c *engine.Settle) (raft.Reply, err
 		return reply, nil
 	}
 	err := g.up.call(ctx, false, func(client valkey.Client) error {
-		result, err := scriptSettle.Exec(ctx, client, keysOf(c.Topic, c.Group), args).ToArray()
-		if err != nil {
+		result := scriptSettle.Exec(ctx, client, keysOf(c.Topic, c.Group), args)
+		var codes []string
+		if err := tuple.Of(result.ToArray()).Scan("the settle script", &codes, &reply.ExpiresAt); err != nil {
 			return err
 		}
-		if len(result) != 2 {
-			return errs.New(errs.Internal, "malformed upstream response to the settle script: %d elements", len(result))
-		}
-		codes, err := result[0].AsStrSlice()
-		if err != nil || len(codes) != len(asked) {
-			return errs.New(errs.Internal, "malformed upstream response to the settle script: %d codes for %d leases: %v", len(codes), len(asked), err)
+		if len(codes) != len(asked) {
+			return errs.New(errs.Internal, "malformed upstream response to the settle script: %d codes for %d leases", len(codes), len(asked))
 		}
 		for i, code := range codes {
 			reply.Codes[asked[i]] = settleCodes[code]
 		}
-		limit, err := result[1].ToString()
-		if err == nil {
-			reply.ExpiresAt, err = strconv.ParseInt(limit, 10, 64)
-		}
-		return err
+		return nil
 	})
 	switch {
 	case err != nil:
@@ -391,29 +345,13 @@ func (g *Gateway) peek(ctx context.Context, q engine.Query) ([]engine.Delivery, 
 		cursor := ""
 		for range peekRounds {
 			args := []string{q.Group, strconv.Itoa(max(q.Max, 1) - len(ds)), q.Deployment, strconv.Itoa(g.o.MaxDeliveries), cursor}
-			result, err := scriptPeek.Exec(ctx, client, keysOf(q.Topic, q.Group), args).ToArray()
+			result := scriptPeek.Exec(ctx, client, keysOf(q.Topic, q.Group), args)
+			var rows []valkey.ValkeyMessage
+			err := tuple.Of(result.ToArray()).Scan("the peek script", &rows, &cursor)
 			if err != nil {
 				return err
 			}
-			if len(result) != 2 {
-				return errs.New(errs.Internal, "malformed upstream response to the peek script: %d elements", len(result))
-			}
-			rows, err := result[0].ToArray()
-			if err != nil {
-				return err
-			}
-			for _, row := range rows {
-				parts, err := row.ToArray()
-				if err != nil {
-					return err
-				}
-				d, err := g.delivery(q.Topic, q.Group, parts, false)
-				if err != nil {
-					return err
-				}
-				ds = append(ds, d)
-			}
-			if cursor, err = result[1].ToString(); err != nil || cursor == "" {
+			if ds, err = g.appendDeliveries(ds, q.Topic, q.Group, rows, false); err != nil || cursor == "" {
 				return err
 			}
 		}

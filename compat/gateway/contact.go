@@ -9,6 +9,7 @@ import (
 
 	"github.com/valkey-io/valkey-go"
 
+	"tercet.dev/tercet/compat/internal/tuple"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/raft"
 	"tercet.dev/tercet/server"
@@ -72,7 +73,7 @@ func (c *Contact) consume(ctx context.Context, v valkey.Client, consumer string)
 		if err != nil {
 			return nil, err
 		}
-		if own.idle >= c.o.Timeout {
+		if time.Duration(own.idleMs)*time.Millisecond >= c.o.Timeout {
 			break // the consumer's pending entry has timed out, so leave it to XAUTOCLAIM
 		}
 		entries, err := v.Do(ctx, v.B().Xrange().Key(c.o.Stream).Start(own.id).End(own.id).Build()).AsXRange()
@@ -107,15 +108,13 @@ func (c *Contact) consume(ctx context.Context, v valkey.Client, consumer string)
 			if err != nil {
 				return nil, err
 			}
-			count := int64(1)
+			own := pendingEntry{count: 1}
 			if len(rows) > 0 {
-				own, err := pendingOf(rows[0])
-				if err != nil {
+				if own, err = pendingOf(rows[0]); err != nil {
 					return nil, err
 				}
-				count = own.count
 			}
-			return c.delivery(entries[0], count), nil
+			return c.delivery(entries[0], own.count), nil
 		}
 		if cursor, err = claimed[0].ToString(); err != nil {
 			return nil, err
@@ -138,25 +137,13 @@ func (c *Contact) consume(ctx context.Context, v valkey.Client, consumer string)
 
 // pendingEntry is a row of the extended form of XPENDING.
 type pendingEntry struct {
-	id    string
-	idle  time.Duration
-	count int64
+	id     string
+	idleMs int64
+	count  int64
 }
 
 func pendingOf(row valkey.ValkeyMessage) (p pendingEntry, err error) {
-	parts, err := row.ToArray()
-	if err != nil || len(parts) != 4 {
-		return p, errs.New(errs.Internal, "malformed upstream response to XPENDING: a row of %d elements: %v", len(parts), err)
-	}
-	if p.id, err = parts[0].ToString(); err != nil {
-		return p, err
-	}
-	idle, err := parts[2].AsInt64()
-	if err != nil {
-		return p, err
-	}
-	p.idle = time.Duration(idle) * time.Millisecond
-	p.count, err = parts[3].AsInt64()
+	err = tuple.Of(row.ToArray()).Scan("XPENDING", &p.id, nil, &p.idleMs, &p.count)
 	return p, err
 }
 

@@ -195,7 +195,8 @@ func probe(ctx context.Context, c valkey.Client, t Target, w Worth) (Report, err
 		}
 		best = append(best, time.Since(start))
 	}
-	r.Latency = median(best)
+	slices.Sort(best)
+	r.Latency = best[len(best)/2]
 	if r.clockAhead, err = clockAhead(ctx, one); err != nil {
 		return r, probeError("TIME", err, w)
 	}
@@ -216,7 +217,8 @@ func probe(ctx context.Context, c valkey.Client, t Target, w Worth) (Report, err
 	if keys {
 		problem("the user may not touch keys named %s*: add ~tercet:gateway:*, and for each topic T ~T and ~{T}:tercet:*, to its access string", probePrefix)
 	}
-	major := versionOf(r.Version)
+	majorText, _, _ := strings.Cut(r.Version, ".")
+	major, _ := strconv.Atoi(majorText)
 	if major < 7 {
 		problem("version %s is older than 7.0: upgrade", r.Version)
 	}
@@ -417,18 +419,4 @@ func modeOf(info map[string]string) Mode {
 		return Cluster
 	}
 	return Single
-}
-
-func median(ds []time.Duration) time.Duration {
-	slices.Sort(ds)
-	return ds[len(ds)/2]
-}
-
-func versionOf(s string) int {
-	first, _, _ := strings.Cut(s, ".")
-	n, err := strconv.Atoi(first)
-	if err != nil {
-		return 0
-	}
-	return n
 }

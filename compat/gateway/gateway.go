@@ -77,9 +77,7 @@ func Open(ctx context.Context, o Options) (*Gateway, error) {
 	if o.Logger == nil {
 		o.Logger = hclog.NewNullLogger()
 	}
-	if o.Consumer == "" {
-		o.Consumer = "tercet"
-	}
+	o.Consumer = cmp.Or(o.Consumer, "tercet")
 	if o.Worth.Timeout <= 0 {
 		o.Worth.Timeout = 5 * time.Second
 	}
@@ -147,15 +145,40 @@ func connect(ctx context.Context, o Options) (*Upstream, error) {
 		if !logged {
 			o.Logger.Warn("waiting for the upstream", "upstream", o.Target.String(), "patience", o.Patience, "error", err)
 		}
-		timer := time.NewTimer(redialEvery)
-		select {
-		case <-timer.C:
-		case <-limited.Done(): // the time for retries is over, so make one last attempt to connect
-			timer.Stop()
-			if ctx.Err() != nil {
-				return nil, err
-			}
+		// When only the time for retries is over, one last attempt to connect follows.
+		if !sleep(limited, redialEvery) && ctx.Err() != nil {
+			return nil, err
 		}
+	}
+}
+
+// every calls work at each interval until the gateway is closed. It logs an error with the given message and upstream key, unless
+// the previous call failed in the same way.
+func (g *Gateway) every(interval time.Duration, work func(context.Context) error, message, key string) {
+	ticks := time.Tick(interval)
+	logged := ""
+	for {
+		select {
+		case <-g.ctx.Done():
+			return
+		case <-ticks:
+		}
+		if err := work(g.ctx); err == nil {
+			logged = ""
+		} else if g.ctx.Err() == nil && err.Error() != logged {
+			logged = err.Error()
+			g.log.Warn(message, "key", key, "error", err)
+		}
+	}
+}
+
+// sleep waits for d, and returns false at once if ctx ends first.
+func sleep(ctx context.Context, d time.Duration) bool {
+	select {
+	case <-time.After(d):
+		return ctx.Err() == nil
+	case <-ctx.Done():
+		return false
 	}
 }
 

@@ -7,7 +7,7 @@ import (
 
 	"github.com/valkey-io/valkey-go"
 
-	"tercet.dev/tercet/internal/errs"
+	"tercet.dev/tercet/compat/internal/tuple"
 )
 
 // idempotencyKey is the upstream key that stores an idempotency key of a topic and deployment. It has no TTL, because the
@@ -27,18 +27,8 @@ func (g *Gateway) expireKeys(ctx context.Context, topic string) (time.Duration, 
 		keys := append([]string{keyIndex(topic)}, expired...)
 		var left int64
 		err := g.up.call(ctx, true, func(c valkey.Client) error {
-			result, err := scriptExpireKeys.Exec(ctx, c, keys, []string{strconv.Itoa(sweepScanMax)}).ToArray()
-			if err != nil {
-				return err
-			}
-			if len(result) != 2 {
-				return errs.New(errs.Internal, "malformed upstream response to the key expiry script: %d elements", len(result))
-			}
-			if expired, err = result[0].AsStrSlice(); err != nil {
-				return err
-			}
-			left, err = result[1].ToInt64()
-			return err
+			result := scriptExpireKeys.Exec(ctx, c, keys, []string{strconv.Itoa(sweepScanMax)})
+			return tuple.Of(result.ToArray()).Scan("the key expiry script", &expired, &left)
 		})
 		if err != nil || len(expired) == 0 {
 			return time.Duration(left) * time.Millisecond, err

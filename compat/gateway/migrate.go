@@ -3,12 +3,13 @@ package gateway
 import (
 	"context"
 	_ "embed"
-	"fmt"
 	"strconv"
 	"strings"
 	"time"
 
 	"github.com/valkey-io/valkey-go"
+
+	"tercet.dev/tercet/compat/internal/tuple"
 )
 
 // This file gives package bridge access to the gateway's message fields and auxiliary keys.
@@ -80,30 +81,13 @@ func TakeDelayed(ctx context.Context, c valkey.Client, topic string, most int, m
 	}
 	list := make([]Delayed, 0, len(rows))
 	for _, row := range rows {
-		parts, err := row.ToArray()
-		if err != nil || len(parts) != 4 {
-			return nil, fmt.Errorf("a delayed message of %d parts: %w", len(parts), err)
-		}
-		var texts [3]string
-		for i := range texts {
-			if texts[i], err = parts[i].ToString(); err != nil {
-				return nil, err
-			}
-		}
-		pairs, err := parts[3].AsStrSlice()
-		if err != nil {
+		var m Delayed
+		var due, expires int64
+		if err := tuple.Of(row.ToArray()).Scan("the delayed message script", &m.Number, &due, &expires, &m.Pairs); err != nil {
 			return nil, err
 		}
-		due, err := strconv.ParseInt(texts[1], 10, 64)
-		if err != nil {
-			return nil, err
-		}
-		expires, err := strconv.ParseInt(texts[2], 10, 64)
-		if err != nil {
-			return nil, err
-		}
-		list = append(list, Delayed{Number: texts[0], Publication: reserved(pairs, fieldPublished), Due: time.Duration(due) * time.Millisecond,
-			Expires: time.Duration(expires) * time.Millisecond, Pairs: pairs})
+		m.Publication, m.Due, m.Expires = reserved(m.Pairs, fieldPublished), time.Duration(due)*time.Millisecond, time.Duration(expires)*time.Millisecond
+		list = append(list, m)
 	}
 	return list, nil
 }

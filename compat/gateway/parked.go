@@ -6,6 +6,7 @@ import (
 
 	"github.com/valkey-io/valkey-go"
 
+	"tercet.dev/tercet/compat/internal/tuple"
 	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/raft"
@@ -50,10 +51,7 @@ func (g *Gateway) listParked(ctx context.Context, q engine.Query) (next uint64, 
 // parked lists, redrives or drops a group's dead letters with one script call. The paging cursors, c.From and next, are an index into the
 // sorted set of dead letters plus one, so that 0 can mean the first page (c.From) or no more pages (next).
 func (g *Gateway) parked(ctx context.Context, c *engine.Parked, operation, deployment string) (count int64, next uint64, rows []engine.ParkedMessage, err error) {
-	rank, dry := uint64(0), "0"
-	if c.From > 0 {
-		rank = c.From - 1
-	}
+	rank, dry := max(c.From, 1)-1, "0"
 	if c.DryRun {
 		dry = "1"
 	}
@@ -67,21 +65,9 @@ func (g *Gateway) parked(ctx context.Context, c *engine.Parked, operation, deplo
 		}
 	}
 	err = g.up.call(ctx, operation != "redrive", func(client valkey.Client) error {
-		result, err := scriptParked.Exec(ctx, client, keysOf(c.Topic, c.Group), args).ToArray()
-		if err != nil {
-			return err
-		}
-		if len(result) != 3 {
-			return errs.New(errs.Internal, "malformed upstream response to the dead letter script: %d elements", len(result))
-		}
-		if count, err = result[0].AsInt64(); err != nil {
-			return err
-		}
-		if next, err = result[1].AsUint64(); err != nil {
-			return err
-		}
-		list, err := result[2].ToArray()
-		if err != nil {
+		result := scriptParked.Exec(ctx, client, keysOf(c.Topic, c.Group), args)
+		var list []valkey.ValkeyMessage
+		if err := tuple.Of(result.ToArray()).Scan("the dead letter script", &count, &next, &list); err != nil {
 			return err
 		}
 		rows = make([]engine.ParkedMessage, 0, len(list))
@@ -91,7 +77,7 @@ func (g *Gateway) parked(ctx context.Context, c *engine.Parked, operation, deplo
 				return errs.New(errs.Internal, "malformed dead letter from upstream: %v", err)
 			}
 			p := engine.ParkedMessage{}
-			if p.Delivery, err = g.delivery(c.Topic, c.Group, parts[:5], false); err != nil {
+			if p.Delivery, err = g.delivery(c.Topic, c.Group, tuple.Of(parts[:5], nil), false); err != nil {
 				return err
 			}
 			p.ParkedAt, p.Delivery.LeaseUntil = p.Delivery.LeaseUntil, 0

@@ -48,24 +48,10 @@ func (g *Gateway) openSecret(ctx context.Context) error {
 
 // keepSecret periodically restores a lost secret and measures the upstream's clock offset, until the gateway is closed.
 func (g *Gateway) keepSecret() {
-	ticker := time.NewTicker(secretEvery)
-	defer ticker.Stop()
-	logged := ""
-	for {
-		select {
-		case <-g.ctx.Done():
-			return
-		case <-ticker.C:
-		}
+	g.every(secretEvery, func(ctx context.Context) error {
 		g.syncClock()
-		err := g.agreeOnSecret(g.ctx)
-		if err == nil {
-			logged = ""
-		} else if g.ctx.Err() == nil && err.Error() != logged {
-			logged = err.Error()
-			g.log.Warn("cannot check the receipt secret", "key", secretKey, "error", err)
-		}
-	}
+		return g.agreeOnSecret(ctx)
+	}, "cannot check the receipt secret", secretKey)
 }
 
 // syncClock measures the clock offset again, because clocks drift and a failover changes the server. On an error it keeps the old value.

@@ -1,11 +1,12 @@
 package gateway
 
 import (
+	"cmp"
 	"context"
-	"crypto/tls"
 	"errors"
 	"fmt"
 	"net"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -24,17 +25,7 @@ func (t Target) Session(ctx context.Context, addr string, version, database int)
 	if database >= 0 {
 		t.Database = database
 	}
-	if addr != "" {
-		t.Addr = addr
-	}
-	var nc net.Conn
-	var err error
-	dialer := &net.Dialer{KeepAlive: 15 * time.Second}
-	if t.TLS != nil {
-		nc, err = (&tls.Dialer{NetDialer: dialer, Config: t.TLS}).DialContext(ctx, "tcp", t.Addr)
-	} else {
-		nc, err = dialer.DialContext(ctx, "tcp", t.Addr)
-	}
+	nc, err := dialTCP(ctx, cmp.Or(addr, t.Addr), &net.Dialer{KeepAlive: 15 * time.Second}, t.TLS)
 	if err != nil {
 		return nil, err
 	}
@@ -80,13 +71,12 @@ func (t Target) login(ctx context.Context, nc net.Conn, version int) error {
 	if t.Database > 0 {
 		commands = append(commands, []string{"SELECT", strconv.Itoa(t.Database)})
 	}
-	_, err = exchange(nc, commands)
-	return err
+	return exchange(nc, commands)
 }
 
-// exchange sends commands and returns their replies, or the first error reply as an error. The connection must have no other replies
-// outstanding.
-func exchange(nc net.Conn, commands [][]string) ([][]byte, error) {
+// exchange sends commands and waits for their replies. It returns the first error reply as an error. The connection must have no other
+// replies outstanding.
+func exchange(nc net.Conn, commands [][]string) error {
 	var out resp.Buffer
 	for _, c := range commands {
 		out.Array(len(c))
@@ -95,34 +85,27 @@ func exchange(nc net.Conn, commands [][]string) ([][]byte, error) {
 		}
 	}
 	if _, err := nc.Write(out.B); err != nil {
-		return nil, err
+		return err
 	}
 	var scan resp.Scanner
-	var replies [][]byte
-	buf := make([]byte, 0, 4096)
-	for len(replies) < len(commands) {
-		n, err := scan.Reply(buf)
-		if err != nil {
-			return nil, err
-		}
-		if n == 0 {
-			if len(buf) == cap(buf) {
-				buf = append(make([]byte, 0, 2*cap(buf)), buf...)
+	var buf []byte
+	for left := len(commands); left > 0; {
+		switch n, err := scan.Reply(buf); {
+		case err != nil:
+			return err
+		case n == 0:
+			buf = slices.Grow(buf, 4096)
+			if n, err = nc.Read(buf[len(buf):cap(buf)]); err != nil {
+				return err
 			}
-			got, err := nc.Read(buf[len(buf):cap(buf)])
-			if err != nil {
-				return nil, err
-			}
-			buf = buf[:len(buf)+got]
-			continue
+			buf = buf[:len(buf)+n]
+		case buf[0] == '-':
+			return errors.New(string(buf[1 : n-2]))
+		default:
+			buf, left = buf[n:], left-1
 		}
-		if buf[0] == '-' {
-			return nil, errors.New(string(buf[1 : n-2]))
-		}
-		replies = append(replies, buf[:n:n])
-		buf = buf[n:]
 	}
-	return replies, nil
+	return nil
 }
 
 // withNode runs f with a temporary connection to t.Addr alone, even in cluster mode.
@@ -300,9 +283,7 @@ func (t Target) Shards(ctx context.Context, known []string) ([]compat.UpstreamSh
 		if err == nil {
 			return shards, nil
 		}
-		if first == nil {
-			first = err
-		}
+		first = cmp.Or(first, err)
 	}
 	return nil, first
 }

@@ -11,6 +11,7 @@ import (
 
 	"github.com/valkey-io/valkey-go"
 
+	"tercet.dev/tercet/compat/internal/tuple"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/limits"
 )
@@ -126,23 +127,7 @@ func (t *tasks) scheduleDurably(ctx context.Context, k task, after time.Duration
 
 // run processes due tasks until the gateway is closed.
 func (t *tasks) run() {
-	ticker := time.NewTicker(tasksEvery)
-	defer ticker.Stop()
-	logged := ""
-	for {
-		select {
-		case <-t.g.ctx.Done():
-			return
-		case <-ticker.C:
-		}
-		err := t.work(t.g.ctx)
-		if err == nil {
-			logged = ""
-		} else if t.g.ctx.Err() == nil && err.Error() != logged {
-			logged = err.Error()
-			t.g.log.Warn("cannot fetch maintenance tasks: expired messages are not being removed", "key", tasksKey, "error", err)
-		}
-	}
+	t.g.every(tasksEvery, t.work, "cannot fetch maintenance tasks: expired messages are not being removed", tasksKey)
 }
 
 // work runs all tasks that are due now.
@@ -262,43 +247,22 @@ func (g *Gateway) sweep(ctx context.Context, k task) (time.Duration, error) {
 	for range sweepRounds {
 		var cursor string
 		var left int64
-		var messages [][]string
+		var messages []valkey.ValkeyMessage
 		var groups []string
 		err := g.up.call(ctx, true, func(c valkey.Client) error {
-			result, err := scriptSweep.Exec(ctx, c, keysOf(k.topic, ""), args).ToArray()
-			if err != nil {
-				return err
-			}
-			if len(result) != 4 {
-				return errs.New(errs.Internal, "malformed upstream response to the sweep script: %d elements", len(result))
-			}
-			if cursor, err = result[0].ToString(); err != nil {
-				return err
-			}
-			if left, err = result[1].ToInt64(); err != nil {
-				return err
-			}
-			rows, err := result[2].ToArray()
-			if err != nil {
-				return err
-			}
-			messages = messages[:0]
-			for _, row := range rows {
-				m, err := row.AsStrSlice()
-				if err != nil || len(m) != 3 {
-					return errs.New(errs.Internal, "malformed message %q in the upstream response to the sweep script: %v", m, err)
-				}
-				messages = append(messages, m)
-			}
-			groups, err = result[3].AsStrSlice()
-			return err
+			result := scriptSweep.Exec(ctx, c, keysOf(k.topic, ""), args)
+			return tuple.Of(result.ToArray()).Scan("the sweep script", &cursor, &left, &messages, &groups)
 		})
 		if err != nil || cursor == "" {
 			return time.Duration(left) * time.Millisecond, err
 		}
 		args = append(head[:2:2], cursor)
 		var known []string
-		for _, m := range messages {
+		for _, row := range messages {
+			m, err := row.AsStrSlice()
+			if err != nil || len(m) != 3 {
+				return 0, errs.New(errs.Internal, "malformed message %q in the upstream response to the sweep script: %v", m, err)
+			}
 			args, known = append(args, m[0], m[1]), append(known, m[0], m[2])
 		}
 		for _, group := range groups {

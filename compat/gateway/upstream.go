@@ -10,6 +10,7 @@ import (
 	"io"
 	"net"
 	"net/url"
+	"slices"
 	"strconv"
 	"strings"
 	"sync"
@@ -77,36 +78,27 @@ func ParseTarget(s, caFile string) (Target, error) {
 	switch u.Scheme {
 	case "redis", "valkey":
 	case "rediss", "valkeys":
-		t.TLS = &tls.Config{MinVersion: tls.VersionTLS12, ServerName: ""}
+		t.TLS = &tls.Config{MinVersion: tls.VersionTLS12}
 	default:
 		return t, fmt.Errorf("upstream: scheme %q: want redis, rediss, valkey or valkeys", u.Scheme)
 	}
 	if host == "" {
 		return t, errors.New("upstream: no host")
 	}
-	port := u.Port()
-	if port == "" {
-		port = "6379"
-	}
-	t.Addr = net.JoinHostPort(host, port)
+	t.Addr = net.JoinHostPort(host, cmp.Or(u.Port(), "6379"))
 	for _, a := range others {
 		o, err := url.Parse("redis://" + a)
 		if err != nil || o.Hostname() == "" || o.User != nil || o.Path != "" {
 			return t, fmt.Errorf("upstream: %q among several addresses: want host:port", a)
 		}
-		if port = o.Port(); port == "" {
-			port = "6379"
-		}
-		t.Others = append(t.Others, net.JoinHostPort(o.Hostname(), port))
+		t.Others = append(t.Others, net.JoinHostPort(o.Hostname(), cmp.Or(o.Port(), "6379")))
 	}
 	if u.User != nil {
 		t.Username = u.User.Username()
 		t.Password, _ = u.User.Password()
-		if t.Password == "" {
-			// In redis://secret@host, "secret" is a user name. Reject that form: a password alone must be written redis://:secret@host.
-			if t.Username != "" {
-				return t, errors.New("upstream: a user without a password; write redis://:PASSWORD@host for a password alone")
-			}
+		// In redis://secret@host, "secret" is a user name. Reject that form: a password alone must be written redis://:secret@host.
+		if t.Password == "" && t.Username != "" {
+			return t, errors.New("upstream: a user without a password; write redis://:PASSWORD@host for a password alone")
 		}
 	}
 	if path := strings.Trim(u.Path, "/"); path != "" {
@@ -218,9 +210,7 @@ func (t Target) dialFrom(turn int) (valkey.Client, int, error) {
 		if err == nil {
 			return c, at, nil
 		}
-		if first == nil {
-			first = err
-		}
+		first = cmp.Or(first, err)
 	}
 	return nil, 0, first
 }
@@ -413,38 +403,25 @@ func (u *Upstream) Close() {
 
 var errClosed = errors.New("the gateway is closed")
 
+// isReply reports whether err is an error reply from the server that begins with one of the prefixes.
+func isReply(err error, prefixes ...string) bool {
+	ve, ok := valkey.IsValkeyErr(err)
+	return ok && slices.ContainsFunc(prefixes, func(p string) bool { return strings.HasPrefix(ve.Error(), p) })
+}
+
 // notWritable reports whether err means that the server is not a writable primary at the moment. The command did not run.
 func notWritable(err error) bool {
-	ve, ok := valkey.IsValkeyErr(err)
-	if !ok {
-		return false
-	}
-	text := ve.Error()
-	for _, p := range []string{"READONLY", "LOADING", "MASTERDOWN", "CLUSTERDOWN", "TRYAGAIN", "UNBLOCKED", "MOVED", "ASK", "BUSY ", "max number of clients"} {
-		if strings.HasPrefix(text, p) {
-			return true
-		}
-	}
-	return false
+	return isReply(err, "READONLY", "LOADING", "MASTERDOWN", "CLUSTERDOWN", "TRYAGAIN", "UNBLOCKED", "MOVED", "ASK", "BUSY ", "max number of clients")
 }
 
 // transient reports whether a retry after err needs no new client: a migrating or unassigned slot, a loading data set, a cluster election,
 // a long-running script, or too many connections.
 func transient(err error) bool {
-	ve, ok := valkey.IsValkeyErr(err)
-	return errors.Is(err, valkey.ErrNoSlot) || ok && (ve.IsTryAgain() || ve.IsLoading() || ve.IsClusterDown() || strings.HasPrefix(ve.Error(), "BUSY ") || strings.HasPrefix(ve.Error(), "max number of clients") || redirected(err))
+	return errors.Is(err, valkey.ErrNoSlot) || isReply(err, "TRYAGAIN", "LOADING", "CLUSTERDOWN", "BUSY ", "max number of clients") || redirected(err)
 }
 
 // redirected reports whether err is MOVED or ASK. The shared client follows these itself, but a dedicated connection must be replaced.
-func redirected(err error) bool {
-	ve, ok := valkey.IsValkeyErr(err)
-	if !ok {
-		return false
-	}
-	_, gone := ve.IsMoved()
-	_, going := ve.IsAsk()
-	return gone || going
-}
+func redirected(err error) bool { return isReply(err, "MOVED", "ASK") }
 
 // renewing reports whether an open connection has reauthenticated with a new IAM token in the last few seconds.
 func (t Target) renewing() bool {
@@ -452,10 +429,7 @@ func (t Target) renewing() bool {
 }
 
 // refusedLogin reports whether credentials were refused, which for IAM means that the token was too old.
-func refusedLogin(err error) bool {
-	ve, ok := valkey.IsValkeyErr(err)
-	return ok && (strings.HasPrefix(ve.Error(), "WRONGPASS") || strings.HasPrefix(ve.Error(), "NOAUTH"))
-}
+func refusedLogin(err error) bool { return isReply(err, "WRONGPASS", "NOAUTH") }
 
 // Use runs f once with the current client. If f's error shows a broken connection, a rejected login or a moved primary, it replaces the
 // client for the next call.
@@ -511,13 +485,7 @@ func (u *Upstream) call(ctx context.Context, repeatable bool, f func(valkey.Clie
 				return errs.Of(errs.Draining)
 			}
 		}
-		timer := time.NewTimer(delay)
-		select {
-		case <-ctx.Done():
-			timer.Stop()
-		case <-timer.C:
-		}
-		if ctx.Err() != nil {
+		if !sleep(ctx, delay) {
 			return errs.New(errs.NoLeader, "the upstream is not accepting requests: %v", err)
 		}
 		delay = min(2*delay, time.Second)

@@ -104,15 +104,13 @@ func (m *waiter) awaitWatcher(ctx context.Context) {
 // wait sleeps until the receive should retry. It returns false if ctx ends or stop is closed. due is the time until a message may become
 // due, or negative for never.
 func (m *waiter) wait(ctx context.Context, stop <-chan struct{}, due time.Duration) bool {
-	sleep := pollEvery
-	if due >= 0 && due < sleep {
-		sleep = due + time.Millisecond
+	limit := pollEvery
+	if due >= 0 && due < limit {
+		limit = due + time.Millisecond
 	}
-	timer := time.NewTimer(sleep)
-	defer timer.Stop()
 	select {
 	case <-m.woken:
-	case <-timer.C:
+	case <-time.After(limit):
 	case <-ctx.Done():
 		return false
 	case <-stop:
@@ -197,13 +195,8 @@ func (w *waits) watch(ctx context.Context, topic string, a *watcher) {
 			delete(w.byTopic, topic)
 		}
 		w.mu.Unlock()
-		if err != nil && !idle && ctx.Err() == nil {
-			timer := time.NewTimer(pollEvery)
-			select {
-			case <-ctx.Done():
-			case <-timer.C:
-			}
-			timer.Stop()
+		if err != nil && !idle {
+			sleep(ctx, pollEvery)
 		}
 	}
 	if !armed {

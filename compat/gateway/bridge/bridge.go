@@ -8,6 +8,7 @@
 package bridge
 
 import (
+	"cmp"
 	"context"
 	"encoding/binary"
 	"errors"
@@ -23,6 +24,7 @@ import (
 	"github.com/valkey-io/valkey-go"
 
 	"tercet.dev/tercet/compat/gateway"
+	"tercet.dev/tercet/compat/internal/tuple"
 )
 
 // Options configure a Bridge. From, To and Stream are required.
@@ -105,18 +107,14 @@ const (
 // Open connects to both sides and finds the position to resume from. It fails if the destination stream holds anything but a prefix of the
 // source.
 func Open(ctx context.Context, o Options) (*Bridge, error) {
-	if o.Copy == "" {
-		o.Copy = o.Stream
-	}
+	o.Copy = cmp.Or(o.Copy, o.Stream)
 	if o.BatchEntries <= 0 {
 		o.BatchEntries = 2000
 	}
 	if o.BatchBytes <= 0 {
 		o.BatchBytes = 2 << 20
 	}
-	if o.Consumer == "" {
-		o.Consumer = "tercet"
-	}
+	o.Consumer = cmp.Or(o.Consumer, "tercet")
 	if o.Logger == nil {
 		o.Logger = hclog.NewNullLogger()
 	}
@@ -132,15 +130,9 @@ func Open(ctx context.Context, o Options) (*Bridge, error) {
 		b.from.Close()
 		return nil, err
 	}
-	err = b.retry(ctx, "source", func() (err error) {
-		b.fromTercet, err = b.isTercet(ctx, b.from, o.Stream)
-		return err
-	})
+	b.fromTercet, err = retryValue(ctx, b, "source", func() (bool, error) { return b.isTercet(ctx, b.from, o.Stream) })
 	if err == nil {
-		err = b.retry(ctx, "receiving side", func() (err error) {
-			b.toTercet, err = b.isTercet(ctx, b.to, o.Copy)
-			return err
-		})
+		b.toTercet, err = retryValue(ctx, b, "receiving side", func() (bool, error) { return b.isTercet(ctx, b.to, o.Copy) })
 	}
 	if err == nil {
 		err = b.retry(ctx, "copy", func() error { return b.locate(ctx) })
@@ -170,25 +162,15 @@ func (b *Bridge) checkDistinct(ctx context.Context) error {
 	if b.o.Stream != b.o.Copy {
 		return nil
 	}
-	same := false
-	look := func() error {
-		return b.retry(ctx, "source", func() error {
-			text, err := b.do(ctx, b.from, "GET", b.key).ToString()
-			if valkey.IsValkeyNil(err) {
-				err = nil
-			}
-			same = text == b.stored
-			return err
-		})
-	}
-	if err := look(); err != nil || !same {
+	atSource := func() (string, error) { return optional(b.do(ctx, b.from, "GET", b.key)) }
+	if text, err := retryValue(ctx, b, "source", atSource); err != nil || text != b.stored {
 		return err
 	}
 	b.Turn += rand.Uint64N(1 << 32) // make the checkpoint record differ from any other bridge's
-	if _, err := b.transact(ctx, b.record, func(valkey.Client) []valkey.Completed { return nil }); err != nil {
+	if err := b.saveRecord(ctx, b.record); err != nil {
 		return err
 	}
-	if err := look(); err != nil || !same {
+	if text, err := retryValue(ctx, b, "source", atSource); err != nil || text != b.stored {
 		return err
 	}
 	return fmt.Errorf("source and copy are the same stream: %s and %s lead to the same server", b.o.From, b.o.To)
@@ -225,15 +207,11 @@ func (b *Bridge) Position() string { return b.Place }
 // locate loads the checkpoint record from the destination and determines the position to resume from.
 func (b *Bridge) locate(ctx context.Context) error {
 	b.record = record{Source: b.o.Stream, Place: "0-0"}
-	text, err := b.do(ctx, b.to, "GET", b.key).ToString()
-	if err != nil && !valkey.IsValkeyNil(err) {
-		return fmt.Errorf("receiving side: %w", err)
-	}
-	last, err := b.do(ctx, b.to, "XREVRANGE", b.o.Copy, "+", "-", "COUNT", "1").ToArray()
+	text, err := optional(b.do(ctx, b.to, "GET", b.key))
 	if err != nil {
 		return fmt.Errorf("receiving side: %w", err)
 	}
-	mine, err := entriesOf(last)
+	mine, err := entriesOf(b.do(ctx, b.to, "XREVRANGE", b.o.Copy, "+", "-", "COUNT", "1").ToArray())
 	if err != nil {
 		return fmt.Errorf("receiving side: %w", err)
 	}
@@ -272,11 +250,7 @@ func (b *Bridge) locate(ctx context.Context) error {
 	}
 	// The destination has entries that no bridge in this direction wrote, as when migrating back after a switch-over. Resume only if the
 	// source has the newest of them too.
-	same, err := b.do(ctx, b.from, "XRANGE", b.o.Stream, mine[0].id, mine[0].id).ToArray()
-	if err != nil {
-		return fmt.Errorf("source: %w", err)
-	}
-	theirs, err := entriesOf(same)
+	theirs, err := entriesOf(b.do(ctx, b.from, "XRANGE", b.o.Stream, mine[0].id, mine[0].id).ToArray())
 	if err != nil {
 		return fmt.Errorf("source: %w", err)
 	}
@@ -293,8 +267,8 @@ func (b *Bridge) locate(ctx context.Context) error {
 func (b *Bridge) locateMissing(ctx context.Context, known record, newest string) error {
 	// The source may itself be a copy of the destination, made by a bridge in the other direction, so read that bridge's checkpoint record.
 	// Entries that it copied, and that the source has since expired or deleted, need not be copied back.
-	text, err := b.do(ctx, b.from, "GET", recordKey(b.o.Stream)).ToString()
-	if err != nil && !valkey.IsValkeyNil(err) {
+	text, err := optional(b.do(ctx, b.from, "GET", recordKey(b.o.Stream)))
+	if err != nil {
 		return fmt.Errorf("source: %w", err)
 	}
 	if rec, err := parseRecord(text); err == nil && rec.Source == b.o.Copy && !less(rec.Place, newest) {
@@ -305,11 +279,7 @@ func (b *Bridge) locateMissing(ctx context.Context, known record, newest string)
 	}
 	// Delayed messages were moved to the destination, and it appends them to the copy when they become due. Entries that the source lacks
 	// are therefore expected, as long as the source has no newer entry.
-	list, err := b.do(ctx, b.from, "XREVRANGE", b.o.Stream, "+", "-", "COUNT", "1").ToArray()
-	if err != nil {
-		return fmt.Errorf("source: %w", err)
-	}
-	theirs, err := entriesOf(list)
+	theirs, err := entriesOf(b.do(ctx, b.from, "XREVRANGE", b.o.Stream, "+", "-", "COUNT", "1").ToArray())
 	if err != nil {
 		return fmt.Errorf("source: %w", err)
 	}
@@ -347,24 +317,22 @@ type entry struct {
 	pairs []string
 }
 
-func entriesOf(list []valkey.ValkeyMessage) ([]entry, error) {
-	es := make([]entry, 0, len(list))
-	for _, m := range list {
-		parts, err := m.ToArray()
-		if err != nil || len(parts) != 2 {
-			return nil, fmt.Errorf("an entry of %d parts: %w", len(parts), err)
-		}
-		id, err := parts[0].ToString()
-		if err != nil {
-			return nil, err
-		}
-		pairs, err := parts[1].AsStrSlice()
-		if err != nil {
-			return nil, err
-		}
-		es = append(es, entry{id, pairs})
+// entriesOf parses an array of stream entries. It takes both results of ToArray, and returns err if that is set.
+func entriesOf(list []valkey.ValkeyMessage, err error) ([]entry, error) {
+	es := make([]entry, len(list))
+	for i := 0; i < len(list) && err == nil; i++ {
+		err = tuple.Of(list[i].ToArray()).Scan("a stream read", &es[i].id, &es[i].pairs)
 	}
-	return es, nil
+	return es, err
+}
+
+// optional returns a string reply, or "" for a null reply.
+func optional(r valkey.ValkeyResult) (string, error) {
+	text, err := r.ToString()
+	if valkey.IsValkeyNil(err) {
+		return "", nil
+	}
+	return text, err
 }
 
 // clockSlack is the clock skew between the bridge and the servers that is tolerated when checking expiry.
@@ -489,11 +457,7 @@ func (b *Bridge) run(ctx context.Context, follow bool) error {
 // copy. If the source's clock is also behind, it may append IDs below the copy's end. They cannot be copied in order, which is a fatal
 // error. Checking one entry is enough: nothing can be appended below an entry that both sides have.
 func (b *Bridge) checkSource(ctx context.Context) error {
-	list, err := b.do(ctx, b.from, "XREVRANGE", b.o.Stream, "+", "-", "COUNT", "1").ToArray()
-	if err != nil {
-		return err
-	}
-	newest, err := entriesOf(list)
+	newest, err := entriesOf(b.do(ctx, b.from, "XREVRANGE", b.o.Stream, "+", "-", "COUNT", "1").ToArray())
 	if err != nil {
 		return err
 	}
@@ -509,22 +473,16 @@ func (b *Bridge) checkSource(ctx context.Context) error {
 	if len(newest) == 0 {
 		return nil
 	}
-	if list, err = b.do(ctx, b.from, "XREVRANGE", b.o.Stream, b.Place, "-", "COUNT", "1").ToArray(); err != nil {
-		return err
-	}
-	theirs, err := entriesOf(list)
+	theirs, err := entriesOf(b.do(ctx, b.from, "XREVRANGE", b.o.Stream, b.Place, "-", "COUNT", "1").ToArray())
 	if err != nil || len(theirs) == 0 || theirs[0].expired() {
 		return err
 	}
 	// Fetch the copy's entry with that ID, or the next one.
-	if list, err = b.do(ctx, b.to, "XRANGE", b.o.Copy, theirs[0].id, "+", "COUNT", "1").ToArray(); err != nil {
-		return err
-	}
-	mine, err := entriesOf(list)
+	mine, err := entriesOf(b.do(ctx, b.to, "XRANGE", b.o.Copy, theirs[0].id, "+", "COUNT", "1").ToArray())
 	if err != nil || len(mine) == 1 && chain(0, mine) == chain(0, theirs) {
 		return err
 	}
-	if list, err = b.do(ctx, b.to, "XREVRANGE", b.o.Copy, theirs[0].id, "-", "COUNT", "1").ToArray(); err != nil || len(list) == 0 {
+	if list, err := b.do(ctx, b.to, "XREVRANGE", b.o.Copy, theirs[0].id, "-", "COUNT", "1").ToArray(); err != nil || len(list) == 0 {
 		return err // a failed read, or the copy was trimmed past that entry and cannot be compared
 	}
 	return fatal{fmt.Errorf("the source lost entries and reused lower IDs: entry %s cannot follow %s in the copy; copy into another "+
@@ -652,7 +610,7 @@ func (b *Bridge) info(ctx context.Context, side *gateway.Upstream, stream string
 	for name, id := range map[string]*string{"first-entry": &s.first, "last-entry": &s.last} {
 		if m, ok := facts[name]; ok && err == nil && !m.IsNil() {
 			var es []entry
-			if es, err = entriesOf([]valkey.ValkeyMessage{m}); err == nil {
+			if es, err = entriesOf([]valkey.ValkeyMessage{m}, nil); err == nil {
 				*id = es[0].id
 			}
 		}
@@ -665,7 +623,6 @@ type reader struct {
 	b      *Bridge
 	got    chan batch
 	cancel context.CancelFunc
-	done   chan struct{}
 	behind bool    // the source stream had more entries at the last read
 	rest   []entry // entries that were read but not yet stored
 	err    error   // the error that ended reading
@@ -682,7 +639,7 @@ type batch struct {
 func (b *Bridge) reader(ctx context.Context) *reader {
 	// Drop the deadline: with one, the client would not interrupt a blocking read, and stop would hang.
 	ctx, cancel := context.WithCancel(context.WithoutCancel(ctx))
-	r := &reader{b: b, got: make(chan batch, 2), cancel: cancel, done: make(chan struct{}), behind: true}
+	r := &reader{b: b, got: make(chan batch, 2), cancel: cancel, behind: true}
 	go r.run(ctx, b.Place)
 	return r
 }
@@ -691,13 +648,11 @@ func (r *reader) stop() {
 	r.cancel()
 	for range r.got { // drain until the goroutine closes the channel
 	}
-	<-r.done
 }
 
 // run reads the source's entries after the ID place and sends them to r.got. While that channel is full, it keeps collecting entries until
 // they fill one destination transaction.
 func (r *reader) run(ctx context.Context, place string) {
-	defer close(r.done)
 	defer close(r.got)
 	block := false
 	count := 1 // read one entry first: its size determines the COUNT of the next read
@@ -717,7 +672,7 @@ func (r *reader) run(ctx context.Context, place string) {
 				} else {
 					built = cmd.ReadOnly()
 				}
-				reply, err := c.Do(ctx, built).ToAny()
+				reply, err := c.Do(ctx, built).ToMessage()
 				if valkey.IsValkeyNil(err) {
 					es = nil
 					return nil
@@ -754,44 +709,18 @@ func (r *reader) run(ctx context.Context, place string) {
 }
 
 // fromXRead parses the RESP2 or RESP3 reply to an XREAD of one stream.
-func fromXRead(reply any) ([]entry, error) {
-	var list any
-	switch a := reply.(type) {
-	case map[string]any:
-		for _, v := range a {
-			list = v
-		}
-	case []any:
-		if len(a) == 1 {
-			if pair, ok := a[0].([]any); ok && len(pair) == 2 {
-				list = pair[1]
-			}
+func fromXRead(reply valkey.ValkeyMessage) ([]entry, error) {
+	if streams, err := reply.ToMap(); err == nil {
+		for _, list := range streams {
+			return entriesOf(list.ToArray())
 		}
 	}
-	rows, ok := list.([]any)
-	if !ok {
-		return nil, fmt.Errorf("the source responded to XREAD with %T", reply)
+	var stream, list []valkey.ValkeyMessage
+	if err := tuple.Of(reply.ToArray()).Scan("XREAD", &stream); err != nil {
+		return nil, err
 	}
-	es := make([]entry, 0, len(rows))
-	for _, row := range rows {
-		parts, ok := row.([]any)
-		if !ok || len(parts) != 2 {
-			return nil, fmt.Errorf("malformed entry in the source's response to XREAD")
-		}
-		id, _ := parts[0].(string)
-		fields, ok := parts[1].([]any)
-		if id == "" || !ok {
-			return nil, fmt.Errorf("malformed entry in the source's response to XREAD")
-		}
-		pairs := make([]string, len(fields))
-		for i, f := range fields {
-			if pairs[i], ok = f.(string); !ok {
-				return nil, fmt.Errorf("the source's response to XREAD has a field that is not a string")
-			}
-		}
-		es = append(es, entry{id, pairs})
-	}
-	return es, nil
+	err := tuple.Of(stream, nil).Scan("XREAD", nil, &list)
+	return entriesOf(list, err)
 }
 
 // batchSize returns how many entries of the same average size as es fit in a transaction.
@@ -865,15 +794,22 @@ func (b *Bridge) retry(ctx context.Context, what string, f func() error) error {
 			return fmt.Errorf("%s: %w%s", what, err, b.hint(what, err))
 		}
 		b.log.Warn("waiting", "side", what, "error", err, "retry", delay)
-		timer := time.NewTimer(delay)
 		select {
 		case <-ctx.Done():
-			timer.Stop()
 			return ctx.Err()
-		case <-timer.C:
+		case <-time.After(delay):
 		}
 		delay = min(2*delay, retryMax)
 	}
+}
+
+// retryValue is like Bridge.retry, for a function that also returns a value.
+func retryValue[T any](ctx context.Context, b *Bridge, what string, f func() (T, error)) (value T, err error) {
+	err = b.retry(ctx, what, func() (err error) {
+		value, err = f()
+		return err
+	})
+	return value, err
 }
 
 // hint returns a hint to append to a server's error, or "".

@@ -52,14 +52,11 @@ func (b *Bridge) Left(ctx context.Context) (left []string, err error) {
 // Newer returns the ID of the source's last entry if it has not been copied, or "". After a switch-over, an ID means that a client still
 // writes to the source.
 func (b *Bridge) Newer(ctx context.Context) (id string, err error) {
-	err = b.retry(ctx, "source", func() error {
-		s, err := b.info(ctx, b.from, b.o.Stream)
-		if id = ""; err == nil && s.last != "" && less(b.Place, s.last) {
-			id = s.last
-		}
-		return err
-	})
-	return id, err
+	s, err := retryValue(ctx, b, "source", func() (streamInfo, error) { return b.info(ctx, b.from, b.o.Stream) })
+	if err != nil || !less(b.Place, s.last) {
+		return "", err
+	}
+	return s.last, nil
 }
 
 // movesDelayed reports whether delayed messages can be moved, which works only from a gateway's upstream to a Tercet cluster.
@@ -113,17 +110,13 @@ func (b *Bridge) MoveDelayed(ctx context.Context) (moved int, err error) {
 	if !b.movesDelayed() {
 		return 0, nil
 	}
-	var n int64
-	err = b.retry(ctx, "source", func() (err error) {
-		n, err = b.delayed(ctx)
-		return err
-	})
+	n, err := retryValue(ctx, b, "source", func() (int64, error) { return b.delayed(ctx) })
 	if err != nil || n == 0 {
 		return 0, err
 	}
 	next := b.record
 	next.Delayed = true
-	if _, err := b.transact(ctx, next, func(valkey.Client) []valkey.Completed { return nil }); err != nil {
+	if err := b.saveRecord(ctx, next); err != nil {
 		return 0, err
 	}
 	var done []string

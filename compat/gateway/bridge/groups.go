@@ -11,6 +11,7 @@ import (
 	"github.com/valkey-io/valkey-go"
 
 	"tercet.dev/tercet/compat/gateway"
+	"tercet.dev/tercet/compat/internal/tuple"
 	"tercet.dev/tercet/engine"
 )
 
@@ -57,10 +58,7 @@ func (b *Bridge) groups(ctx context.Context, side *gateway.Upstream, stream stri
 		}
 		var g groupInfo
 		text := func(name string) string {
-			v, ok := m[name]
-			if !ok {
-				return ""
-			}
+			v := m[name]
 			if n, err := v.ToInt64(); err == nil {
 				return strconv.FormatInt(n, 10)
 			}
@@ -153,13 +151,8 @@ func (b *Bridge) copyGroup(ctx context.Context, g groupInfo, theirs map[string]g
 	if given, ok := b.Groups[name]; ok && exists && less(given, old.position) {
 		b.log.Warn("the group has consumers at the destination: its state is no longer copied", "group", g.name)
 		next := b.record
-		next.Own = maps.Clone(b.Own)
-		if next.Own == nil {
-			next.Own = make(map[string]bool)
-		}
-		next.Own[name] = true
-		_, err := b.transact(ctx, next, func(valkey.Client) []valkey.Completed { return nil })
-		return err
+		next.Own = with(b.Own, name, true)
+		return b.saveRecord(ctx, next)
 	}
 	position, read := g.position, g.read
 	if less(b.Place, position) {
@@ -183,10 +176,7 @@ func (b *Bridge) copyGroup(ctx context.Context, g groupInfo, theirs map[string]g
 			return nil
 		}
 		next := b.record
-		if next.Groups = maps.Clone(b.Groups); next.Groups == nil {
-			next.Groups = make(map[string]string)
-		}
-		next.Groups[name] = position
+		next.Groups = with(b.Groups, name, position)
 		results, err := b.transact(ctx, next, todo.build)
 		if err != nil {
 			return err
@@ -199,13 +189,13 @@ func (b *Bridge) copyGroup(ctx context.Context, g groupInfo, theirs map[string]g
 		todo.clear()
 		return nil
 	}
-	here, err := newPages(ctx, b, true, g.name)
+	here, err := newPages(ctx, b, b.from, b.fromTercet, b.o.Stream, g.name)
 	if err != nil {
 		return err
 	}
 	there := &pages{}
 	if exists {
-		if there, err = newPages(ctx, b, false, g.name); err != nil {
+		if there, err = newPages(ctx, b, b.to, b.toTercet, b.o.Copy, g.name); err != nil {
 			return err
 		}
 	}
@@ -240,52 +230,43 @@ func (b *Bridge) copyGroup(ctx context.Context, g groupInfo, theirs map[string]g
 	return flush(0)
 }
 
-// pages iterates over a group's pending entries, a page at a time.
-type pages struct {
-	b      *Bridge
-	source bool
-	group  string
-	queue  string // this server's consumer name for HTTP leases
-	list   []pending
-	more   bool
-	at     pending
-	ok     bool
+// with returns a copy of m, which may be nil, with key set to value.
+func with[V any](m map[string]V, key string, value V) map[string]V {
+	out := maps.Collect(maps.All(m))
+	out[key] = value
+	return out
 }
 
-func newPages(ctx context.Context, b *Bridge, source bool, group string) (*pages, error) {
-	p := &pages{b: b, source: source, group: group, queue: b.o.Consumer, more: true}
-	if source && b.fromTercet || !source && b.toTercet {
+// pages iterates over a group's pending entries, a page at a time.
+type pages struct {
+	b          *Bridge
+	side       *gateway.Upstream
+	key, group string
+	queue      string // this server's consumer name for HTTP leases
+	list       []pending
+	more       bool
+	at         pending
+	ok         bool
+}
+
+// newPages returns an iterator at the first pending entry of a group. tercet says whether side is a Tercet cluster.
+func newPages(ctx context.Context, b *Bridge, side *gateway.Upstream, tercet bool, key, group string) (*pages, error) {
+	p := &pages{b: b, side: side, key: key, group: group, queue: b.o.Consumer, more: true}
+	if tercet {
 		p.queue = engine.HTTPConsumer // a Tercet cluster uses this reserved consumer name for HTTP leases
 	}
 	return p, p.fetch(ctx, "-")
 }
 
 func (p *pages) fetch(ctx context.Context, from string) error {
-	side, key := p.b.to, p.b.o.Copy
-	if p.source {
-		side, key = p.b.from, p.b.o.Stream
-	}
-	rows, err := p.b.do(ctx, side, "XPENDING", key, p.group, from, "+", strconv.Itoa(pageSize)).ToArray()
+	rows, err := p.b.do(ctx, p.side, "XPENDING", p.key, p.group, from, "+", strconv.Itoa(pageSize)).ToArray()
 	if err != nil {
 		return err
 	}
 	p.list = p.list[:0]
 	for _, row := range rows {
-		parts, err := row.ToArray()
-		if err != nil || len(parts) != 4 {
-			return fmt.Errorf("XPENDING returned a row of %d elements: %w", len(parts), err)
-		}
 		var e pending
-		if e.id, err = parts[0].ToString(); err == nil {
-			e.consumer, err = parts[1].ToString()
-		}
-		if err == nil {
-			e.idle, err = parts[2].AsInt64()
-		}
-		if err == nil {
-			e.count, err = parts[3].AsInt64()
-		}
-		if err != nil {
+		if err := tuple.Of(row.ToArray()).Scan("XPENDING", &e.id, &e.consumer, &e.idle, &e.count); err != nil {
 			return err
 		}
 		e.count = min(e.count, math.MaxUint32) // XNACK FATAL sets a count too large for a Lua number

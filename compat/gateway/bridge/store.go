@@ -154,6 +154,12 @@ func (b *Bridge) transact(ctx context.Context, next record, build func(valkey.Cl
 	return replies, nil
 }
 
+// saveRecord writes the checkpoint record next in a transaction that has no other commands.
+func (b *Bridge) saveRecord(ctx context.Context, next record) error {
+	_, err := b.transact(ctx, next, func(valkey.Client) []valkey.Completed { return nil })
+	return err
+}
+
 func (b *Bridge) attempt(ctx context.Context, client valkey.Client, text string, build func(valkey.Client) []valkey.Completed) ([]valkey.ValkeyMessage, error) {
 	w := &b.writer
 	c := w.get(client)
@@ -164,11 +170,7 @@ func (b *Bridge) attempt(ctx context.Context, client valkey.Client, text string,
 		if err := watched.Error(); err != nil {
 			return "", err
 		}
-		at, err := got.ToString()
-		if valkey.IsValkeyNil(err) {
-			err = nil
-		}
-		return at, err
+		return optional(got)
 	}
 	if !w.watching {
 		first := c.DoMulti(ctx, look()...)
@@ -251,11 +253,7 @@ func (b *Bridge) store(ctx context.Context, es []entry) error {
 	}
 	if results == nil {
 		// The reply was lost, so check whether the entry was rejected. An entry that may be too large is always alone in its transaction.
-		var had streamInfo
-		err := b.retry(ctx, "receiving side", func() (err error) {
-			had, err = b.info(ctx, b.to, b.o.Copy)
-			return err
-		})
+		had, err := retryValue(ctx, b, "receiving side", func() (streamInfo, error) { return b.info(ctx, b.to, b.o.Copy) })
 		if err != nil {
 			return err
 		}

@@ -4,6 +4,8 @@ import (
 	"context"
 	"fmt"
 	"strconv"
+
+	"tercet.dev/tercet/compat/gateway"
 )
 
 // Comparison is the result of comparing a stream with its copy.
@@ -43,11 +45,10 @@ func (b *Bridge) Verify(ctx context.Context, since Comparison, progress func(int
 		return c, fmt.Errorf("source: %w", err)
 	}
 	c.Trimmed = b.Trimmed
-	source := &ranges{b: b, source: true, last: c.Position}
-	copied := &ranges{b: b, last: c.Position}
+	source := &ranges{b: b, side: b.from, key: b.o.Stream, last: c.Position}
+	copied := &ranges{b: b, side: b.to, key: b.o.Copy, last: c.Position}
 	c.Position = b.Place
 	var gone streamInfo
-	known := false
 	for {
 		s, okS, err := source.next(ctx)
 		if err != nil {
@@ -91,16 +92,12 @@ func (b *Bridge) Verify(ctx context.Context, since Comparison, progress func(int
 			copied.back(okD)
 		default:
 			expired := d.expired()
-			if !expired && (!known || !gone.had(d.id)) {
+			if !expired && !gone.had(d.id) {
 				// Refresh the source's XINFO: the entry may have been deleted since the last one.
-				err := b.retry(ctx, "source", func() (err error) {
-					gone, err = b.info(ctx, b.from, b.o.Stream)
-					return err
-				})
+				gone, err = retryValue(ctx, b, "source", func() (streamInfo, error) { return b.info(ctx, b.from, b.o.Stream) })
 				if err != nil {
 					return c, fmt.Errorf("source: %w", err)
 				}
-				known = true
 			}
 			c.Copy++
 			if expired || gone.had(d.id) {
@@ -119,11 +116,12 @@ func (b *Bridge) Verify(ctx context.Context, since Comparison, progress func(int
 
 // ranges iterates over the source stream or its copy with XRANGE, up to the last entry that the bridge copied.
 type ranges struct {
-	b      *Bridge
-	source bool // true for the source, false for the copy
-	list   []entry
-	at     int
-	last   string
+	b    *Bridge
+	side *gateway.Upstream
+	key  string
+	list []entry
+	at   int
+	last string
 	// count is the COUNT of the next XRANGE, chosen from the size of the previous entries.
 	count int
 	end   bool
@@ -138,25 +136,17 @@ func (r *ranges) back(ok bool) {
 
 func (r *ranges) next(ctx context.Context) (entry, bool, error) {
 	if r.at == len(r.list) && !r.end {
-		side, key, from := r.b.to, r.b.o.Copy, "-"
-		if r.source {
-			side, key = r.b.from, r.b.o.Stream
-		}
+		from := "-"
 		if r.last != "" {
 			from = "(" + r.last
 		}
-		err := r.b.retry(ctx, "verify", func() error {
-			list, err := r.b.do(ctx, side, "XRANGE", key, from, r.b.Place, "COUNT", strconv.Itoa(max(1, r.count))).ToArray()
-			if err != nil {
-				return err
-			}
-			r.list, err = entriesOf(list)
-			return err
+		list, err := retryValue(ctx, r.b, "verify", func() ([]entry, error) {
+			return entriesOf(r.b.do(ctx, r.side, "XRANGE", r.key, from, r.b.Place, "COUNT", strconv.Itoa(max(1, r.count))).ToArray())
 		})
 		if err != nil {
 			return entry{}, false, err
 		}
-		r.at = 0
+		r.list, r.at = list, 0
 		// Only an empty page marks the end of the stream: a short one may just have hit the reply size limit.
 		r.end = len(r.list) == 0
 		if len(r.list) > 0 {
