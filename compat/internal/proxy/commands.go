@@ -22,8 +22,7 @@ func (c *Client) Send(args [][]byte, slot int, after []byte) {
 // sendTo sends a command on one session. replies is 1, or -1 for a command answered by push messages. after is sent to the client after the
 // reply.
 func (c *Client) sendTo(u *session, args [][]byte, replies int, after []byte) {
-	c.loginAgain(u)
-	full := u.room()
+	full := u.prepare()
 	c.p.Passed(1)
 	var raw resp.Buffer
 	var w *pendingReply
@@ -61,9 +60,7 @@ func (c *Client) deliver(u *session, args [][]byte, raw []byte, w *pendingReply)
 	case w == nil:
 		c.conn.Push([]byte(errNotSent))
 	default:
-		if u.answer(w, []byte(errNotSent)) {
-			c.conn.Flush()
-		}
+		c.fail(w, errNotSent)
 	}
 }
 
@@ -92,8 +89,7 @@ func (c *Client) Exec(t *Transaction, after []byte) {
 	}
 	t.raw.Array(1)
 	t.raw.String("EXEC")
-	c.loginAgain(u)
-	u.room()
+	u.prepare()
 	sent := &sentCommand{raw: t.raw.B, replies: t.commands + 2, watched: watched != nil, v3: c.conn.V3(), selects: t.selects}
 	c.p.Passed(t.commands)
 	c.deliver(u, nil, sent.raw, &pendingReply{s: c.conn.Place(after), sent: sent})
@@ -110,8 +106,7 @@ func (c *Client) Wait(args [][]byte) {
 		c.Unreachable(err)
 		return
 	}
-	c.loginAgain(u)
-	u.room()
+	u.prepare()
 	c.p.Passed(1)
 	var raw resp.Buffer
 	appendCommand(&raw, [][]byte{[]byte("PUBLISH"), []byte(waitChannel), nil})
@@ -134,8 +129,7 @@ func (c *Client) Watch(args [][]byte, slot int) {
 		c.conn.Respond((*resp.Buffer).OK)
 		return
 	}
-	c.loginAgain(u)
-	u.room()
+	u.prepare()
 	var raw resp.Buffer
 	appendCommand(&raw, args)
 	sent := &sentCommand{raw: raw.B, replies: 1, at: u}
@@ -163,14 +157,8 @@ func (c *Client) unreachableText(err error) string {
 	return "ERR the upstream " + c.p.Upstream.String() + " cannot be reached: " + oneLine(err.Error())
 }
 
-func oneLine(s string) string {
-	return strings.Map(func(r rune) rune {
-		if r == '\r' || r == '\n' {
-			return ' '
-		}
-		return r
-	}, s)
-}
+// oneLine makes an error text fit in a RESP error reply.
+var oneLine = strings.NewReplacer("\r", " ", "\n", " ").Replace
 
 // Subscribe forwards a subscribe or unsubscribe command, whose replies are push messages.
 func (c *Client) Subscribe(name string, args [][]byte, slot int) {
@@ -244,16 +232,11 @@ func (c *Client) SendKeyless(name string, args [][]byte, everywhere bool, policy
 		w := &pendingReply{sent: &sentCommand{merger: f, part: i, replies: 1}}
 		u, err := c.sessionAt(c.routes.shards[at])
 		if err != nil {
-			if f.take(i, []byte("-ERR the upstream's shard "+c.routes.shards[at]+" cannot be reached: "+oneLine(err.Error())+"\r\n")) {
-				c.conn.Flush()
-			}
+			c.fail(w, "-ERR the upstream's shard "+c.routes.shards[at]+" cannot be reached: "+oneLine(err.Error())+"\r\n")
 			continue
 		}
-		c.loginAgain(u)
-		u.room()
-		if !u.enqueue(nil, raw.B, w) && f.take(i, []byte(errNotSent)) {
-			c.conn.Flush()
-		}
+		u.prepare()
+		c.deliver(u, nil, raw.B, w)
 	}
 }
 
@@ -283,9 +266,6 @@ func (c *Client) scan(args [][]byte) {
 	words[1] = strconv.AppendUint(nil, cursor/n, 10)
 	f := &merger{s: c.conn.Place(nil), policy: "scan", shard: at, shards: n, replies: make([][]byte, 1), left: 1}
 	c.p.Passed(1)
-	c.loginAgain(u)
-	u.room()
-	if !u.enqueue(words, nil, &pendingReply{sent: &sentCommand{merger: f, replies: 1}}) && f.take(0, []byte(errNotSent)) {
-		c.conn.Flush()
-	}
+	u.prepare()
+	c.deliver(u, words, nil, &pendingReply{sent: &sentCommand{merger: f, replies: 1}})
 }

@@ -11,21 +11,19 @@ import (
 )
 
 // loginAgain sends a fresh login ahead of the next command when it is due.
-func (c *Client) loginAgain(u *session) {
-	u.login.renew(c.p, func(raw []byte) { u.enqueue(nil, raw, &pendingReply{}) })
+func (u *session) loginAgain() {
+	u.login.renew(u.c.p, func(raw []byte) { u.enqueue(nil, raw, &pendingReply{}) })
 }
 
 // stayLoggedIn renews the login whenever it is due, until the session ends. A subscriber sends no commands that would trigger the renewal.
 func (u *session) stayLoggedIn() {
 	for {
 		// Wake at least once a minute, because a rejected login moves the next renewal forward.
-		timer := time.NewTimer(min(u.login.left(), time.Minute))
 		select {
 		case <-u.ended:
-			timer.Stop()
 			return
-		case <-timer.C:
-			u.c.loginAgain(u)
+		case <-time.After(min(u.login.left(), time.Minute)):
+			u.loginAgain()
 			u.send()
 		}
 	}

@@ -46,11 +46,8 @@ func (p *Pool) fetchRoutes(ctx context.Context) error {
 	}
 	p.asked = time.Now()
 	shards, err := p.Shards(ctx, known)
-	if err != nil {
+	if err != nil || shards == nil {
 		return err
-	}
-	if shards == nil {
-		return nil
 	}
 	r := &routes{}
 	for i := range r.slot {
@@ -210,9 +207,7 @@ func (u *session) follow(w *pendingReply) bool {
 		c.conn.Recheck() // the new connection's reader may be blocked waiting for the client
 		return true
 	}
-	if u.answer(&next, []byte(refusal)) {
-		c.conn.Flush()
-	}
+	c.fail(&next, refusal)
 	return true
 }
 

@@ -3,6 +3,7 @@ package proxy
 import (
 	"bytes"
 	"context"
+	"maps"
 	"net"
 	"slices"
 	"strconv"
@@ -143,8 +144,10 @@ func (u *session) enqueue(args [][]byte, raw []byte, w *pendingReply) bool {
 	return true
 }
 
-// room blocks until the session can take another command, and reports whether the send buffer is full.
-func (u *session) room() (full bool) {
+// prepare must be called before a command is enqueued. It renews the login if that is due, blocks until the session can take another
+// command, and reports whether the send buffer is full.
+func (u *session) prepare() (full bool) {
+	u.loginAgain()
 	u.mu.Lock()
 	defer u.mu.Unlock()
 	if !u.closed && !u.reserveLocked() {
@@ -271,11 +274,7 @@ func (u *session) isClosed() bool {
 func (c *Client) allSessions() []*session {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	list := make([]*session, 0, len(c.sessions))
-	for _, u := range c.sessions {
-		list = append(list, u)
-	}
-	return list
+	return slices.AppendSeq(make([]*session, 0, len(c.sessions)), maps.Values(c.sessions))
 }
 
 // subscribedSession returns the client's upstream connection that has subscriptions, or nil.
@@ -297,25 +296,25 @@ func (u *session) subscribed() bool {
 	return u.subs > 0
 }
 
+func respVersion(v3 bool) int {
+	if v3 {
+		return 3
+	}
+	return 2
+}
+
 func (c *Client) dial(addr string) (*session, error) {
 	ctx, cancel := context.WithTimeout(context.Background(), DialTimeout)
 	defer cancel()
-	version, v3 := 2, c.v3.Load()
-	if v3 {
-		version = 3
-	}
-	nc, err := c.p.Upstream.Session(ctx, addr, version, int(c.database.Load()))
+	v3 := c.v3.Load()
+	nc, err := c.p.Upstream.Session(ctx, addr, respVersion(v3), int(c.database.Load()))
 	if err != nil {
 		return nil, err
 	}
 	u := &session{c: c, addr: addr, nc: nc, v3: v3, ended: make(chan struct{})}
 	u.login.begin(ctx, c.p)
 	u.moved.L = &u.mu
-	c.p.Group.Add(1)
-	go func() {
-		defer c.p.Group.Done()
-		u.receive()
-	}()
+	c.p.Group.Go(u.receive)
 	if u.login.expires {
 		c.p.Group.Go(u.stayLoggedIn)
 	}
@@ -411,9 +410,7 @@ func (u *session) receive() {
 	u.moved.Broadcast()
 	u.mu.Unlock()
 	for _, w := range rest {
-		if u.answer(&w, []byte(errOutcomeUnknown)) {
-			u.c.conn.Flush()
-		}
+		u.c.fail(&w, errOutcomeUnknown)
 	}
 	if wasSubscribed {
 		// Disconnect the client, as the upstream would have, so that it subscribes again.
@@ -422,15 +419,22 @@ func (u *session) receive() {
 }
 
 // answer delivers a reply, which must not be modified afterwards, and reports whether the client's writer must be woken.
-func (u *session) answer(w *pendingReply, reply []byte) bool {
+func (c *Client) answer(w *pendingReply, reply []byte) bool {
 	switch {
 	case w.sent != nil && w.sent.merger != nil:
 		return w.sent.merger.take(w.sent.part, reply)
 	case w.sent != nil && w.sent.sub != "":
-		u.c.conn.Push(reply)
+		c.conn.Push(reply)
 		return false
 	}
 	return w.s != nil && w.s.Fill(reply)
+}
+
+// fail sends the client an encoded error as the reply to the command w.
+func (c *Client) fail(w *pendingReply, reply string) {
+	if c.answer(w, []byte(reply)) {
+		c.conn.Flush()
+	}
 }
 
 // toKeep returns a copy of reply, unless it is large and so already owns its buffer.
@@ -501,7 +505,7 @@ func (u *session) take(reply []byte) (due bool) {
 		if w.s == nil && w.sent == nil {
 			u.login.answered(u.c.p, reply)
 		}
-		due = u.answer(&w, toKeep(reply))
+		due = u.c.answer(&w, toKeep(reply))
 	}
 	if last || refused {
 		u.nc.Close() // after READONLY, the next command dials the new primary

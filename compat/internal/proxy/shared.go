@@ -172,11 +172,7 @@ func (r *relay) join() bool {
 func (r *relay) dial(v3 bool) error {
 	ctx, cancel := context.WithTimeout(context.Background(), DialTimeout)
 	defer cancel()
-	version := 2
-	if v3 {
-		version = 3
-	}
-	nc, err := r.p.Upstream.Session(ctx, "", version, noDatabase)
+	nc, err := r.p.Upstream.Session(ctx, "", respVersion(v3), noDatabase)
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if err != nil {
@@ -185,15 +181,8 @@ func (r *relay) dial(v3 bool) error {
 	}
 	r.nc = nc
 	r.login.begin(ctx, r.p)
-	r.p.Group.Add(2)
-	go func() {
-		defer r.p.Group.Done()
-		r.write()
-	}()
-	go func() {
-		defer r.p.Group.Done()
-		r.receive()
-	}()
+	r.p.Group.Go(r.write)
+	r.p.Group.Go(r.receive)
 	return nil
 }
 
@@ -315,9 +304,8 @@ func (r *relay) receive() {
 	r.wakeWriter()
 	for _, w := range rest {
 		if w.s != nil {
-			c := w.c
 			w.s.Add(bytes.Repeat([]byte(errOutcomeUnknown), w.left), true)
-			c.conn.Flush()
+			w.c.conn.Flush()
 		}
 	}
 }
