@@ -208,10 +208,7 @@ func (s *Spec) Arguments(n int) bool {
 }
 
 // Number returns the ID of a command name, including Valkey commands that Tercet does not implement. It is the same as AnyID.
-func Number(name string) (ID, bool) {
-	id, ok := ids[name]
-	return id, ok
-}
+func Number(name string) (ID, bool) { return AnyID(name) }
 
 // Name returns the name of the command or subcommand with this ID.
 func Name(id ID) string { return names[id] }

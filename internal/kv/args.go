@@ -76,6 +76,17 @@ func indexRange(start, stop int64, size int) (from, to int) {
 	return int(start), atMost(stop, size-1) + 1
 }
 
+// popCountArg returns the optional count of SPOP, ZPOPMIN or ZPOPMAX, which is 1 if it is not given.
+func popCountArg(args [][]byte) int64 {
+	if len(args) > 3 {
+		fail(errSyntax)
+	}
+	if len(args) == 2 {
+		return 1
+	}
+	return intFrom(args[2], 0, errPositive)
+}
+
 // either reports whether arg is the second of two options.
 func either(arg []byte, first, second string) bool {
 	option := lower(arg)

@@ -186,11 +186,8 @@ func (c expireCondition) allows(old, next int64) bool {
 func expireCommand(unit int64, absolute bool) func(*Keyspace, [][]byte) Value {
 	return func(k *Keyspace, args [][]byte) Value {
 		condition := parseExpireCondition(args[3:])
-		n, base := intArg(args[2]), k.Wall*int64(btoi(!absolute))
-		if n > (math.MaxInt64-base)/unit || n < math.MinInt64/unit {
-			fail("ERR invalid expire time in '" + string(args[0]) + "' command")
-		}
-		o, expiry := k.open(args[1]), k.expiryAt(base+n*unit)
+		expiry := k.expiryArg(args[0], args[2], math.MinInt64/unit, unit, absolute)
+		o := k.open(args[1])
 		if o.kind == KindNone || !condition.allows(o.expiry.At, expiry.At) {
 			return Int(0)
 		}

@@ -1,9 +1,6 @@
 package kv
 
-import (
-	"math"
-	"slices"
-)
+import "slices"
 
 // This file has the hash commands that take their fields after the keyword FIELDS.
 
@@ -34,24 +31,6 @@ func countedFields(args [][]byte, width int, otherwise string) [][]byte {
 		fail(otherwise)
 	}
 	return rest
-}
-
-// fieldExpiry parses a time in units of that many milliseconds. Unlike that of a key, it may be 0 but not negative.
-func (k *Keyspace) fieldExpiry(command, arg []byte, unit int64, absolute bool) Expiry {
-	n, base := intArg(arg), k.Wall*int64(btoi(!absolute))
-	if n < 0 || n > (math.MaxInt64-base)/unit {
-		fail("ERR invalid expire time in '" + string(command) + "' command")
-	}
-	return k.expiryAt(base + n*unit)
-}
-
-// optionalFieldExpiry returns the expiry that the options of HGETEX or HSETEX set, if any.
-func (k *Keyspace) optionalFieldExpiry(command []byte, o *setOptions) Expiry {
-	if !o.timed {
-		return Expiry{}
-	}
-	unit, absolute := timeOption(o.expiry)
-	return k.fieldExpiry(command, o.time, unit, absolute)
 }
 
 // expire changes the expiry of a field. One that has passed deletes it.
@@ -89,7 +68,7 @@ func cmdHExpire(unit int64, absolute bool) func(*Keyspace, [][]byte) Value {
 		options, counted := cutFields(args[3:])
 		condition := parseExpireCondition(options)
 		names := countedFields(counted, 1, errNumFields)
-		expiry := k.fieldExpiry(args[0], args[2], unit, absolute)
+		expiry := k.expiryArg(args[0], args[2], fieldTimeMin, unit, absolute)
 		return k.editFields(args[1], names, func(h *hash, name []byte, f field) int {
 			if !condition.allows(f.expiry.Wall, expiry.Wall) {
 				return fieldUnchanged
@@ -167,7 +146,7 @@ func cmdHGetEx(k *Keyspace, args [][]byte) Value {
 		k.allowSearches(names)
 		return mapArgs(names, h.reply)
 	}
-	return h.getAndExpire(names, k.optionalFieldExpiry(args[0], &options))
+	return h.getAndExpire(names, k.optionalExpiry(args[0], &options, fieldTimeMin))
 }
 
 func cmdHSetEx(k *Keyspace, args [][]byte) Value {
@@ -178,7 +157,7 @@ func cmdHSetEx(k *Keyspace, args [][]byte) Value {
 	if !options.allows(h.fields.count > 0) {
 		return Int(0)
 	}
-	expiry := k.optionalFieldExpiry(args[0], &options)
+	expiry := k.optionalExpiry(args[0], &options, fieldTimeMin)
 	if options.fieldCondition != "" {
 		k.allowSearches(pairs[:len(pairs)/2])
 		for pair := range slices.Chunk(pairs, 2) {

@@ -198,7 +198,7 @@ func (k *Keyspace) openIn(db int, name []byte) *object {
 func (k *Keyspace) openAs(name []byte, kind Kind) *object {
 	o := k.open(name)
 	if o.kind != kind && o.kind != KindNone {
-		fail("WRONGTYPE Operation against a key holding the wrong kind of value")
+		fail(errWrongType)
 	}
 	return o
 }

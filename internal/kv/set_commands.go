@@ -51,13 +51,7 @@ func cmdSMove(k *Keyspace, args [][]byte) Value {
 }
 
 func cmdSPop(k *Keyspace, args [][]byte) Value {
-	if len(args) > 3 {
-		fail(errSyntax)
-	}
-	count := int64(1)
-	if len(args) == 3 {
-		count = intFrom(args[2], 0, errPositive)
-	}
+	count := popCountArg(args)
 	s := k.openSet(args[1])
 	var members []Value
 	for _, e := range s.sample(count) {

@@ -61,20 +61,23 @@ func timeOption(option string) (unit int64, absolute bool) {
 	return unit, len(option) == len("exat")
 }
 
-// expiryArg parses the argument of the option ex, px, exat or pxat.
-func (k *Keyspace) expiryArg(command []byte, option string, arg []byte) Expiry {
-	unit, absolute := timeOption(option)
+// The lowest time that the options ex, px, exat and pxat accept for a key, and for a field of a hash.
+const keyTimeMin, fieldTimeMin = 1, 0
+
+// expiryArg parses an expiry time of at least least, in units of that many milliseconds. It is a Unix time if absolute is set.
+func (k *Keyspace) expiryArg(command, arg []byte, least, unit int64, absolute bool) Expiry {
 	n, base := intArg(arg), k.Wall*int64(btoi(!absolute))
-	if n <= 0 || n > (math.MaxInt64-base)/unit {
+	if n < least || n > (math.MaxInt64-base)/unit {
 		fail("ERR invalid expire time in '" + string(command) + "' command")
 	}
 	return k.expiryAt(base + n*unit)
 }
 
-// optionalExpiry returns the expiry that options set for a key, if any.
-func (k *Keyspace) optionalExpiry(command []byte, o *setOptions) Expiry {
+// optionalExpiry returns the expiry that the options set, if any. least is keyTimeMin or fieldTimeMin.
+func (k *Keyspace) optionalExpiry(command []byte, o *setOptions, least int64) Expiry {
 	if !o.timed {
 		return Expiry{}
 	}
-	return k.expiryArg(command, o.expiry, o.time)
+	unit, absolute := timeOption(o.expiry)
+	return k.expiryArg(command, o.time, least, unit, absolute)
 }

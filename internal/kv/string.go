@@ -111,7 +111,7 @@ func (k *Keyspace) checkStringLen(offset int64, n int) {
 
 func cmdSet(k *Keyspace, args [][]byte) Value {
 	options := parseSetOptions(args[3:], "nx", "xx", "ifeq", "get", "keepttl")
-	expiry := k.optionalExpiry(args[0], &options)
+	expiry := k.optionalExpiry(args[0], &options, keyTimeMin)
 	var o *object
 	if options.get || options.condition == "ifeq" {
 		o = k.openAs(args[1], KindString)
@@ -144,8 +144,9 @@ func cmdSetNX(k *Keyspace, args [][]byte) Value {
 
 // cmdSetExpiring returns SETEX or PSETEX, which are SET with the given option.
 func cmdSetExpiring(option string) func(*Keyspace, [][]byte) Value {
+	unit, absolute := timeOption(option)
 	return func(k *Keyspace, args [][]byte) Value {
-		expiry := k.expiryArg(args[0], option, args[2])
+		expiry := k.expiryArg(args[0], args[2], keyTimeMin, unit, absolute)
 		k.putString(k.open(args[1]), args[3], expiry)
 		return OK
 	}
@@ -184,7 +185,7 @@ func cmdMSetEx(k *Keyspace, args [][]byte) Value {
 		fail(errSyntax)
 	}
 	pairs, options := args[2:2+2*n], parseSetOptions(args[2+2*n:], "nx", "xx", "keepttl")
-	expiry := k.optionalExpiry(args[0], &options)
+	expiry := k.optionalExpiry(args[0], &options, keyTimeMin)
 	for i := 0; i < len(pairs) && options.condition != ""; i += 2 {
 		if !options.allows(k.open(pairs[i]).kind != KindNone) {
 			return Int(0)
@@ -234,7 +235,7 @@ func cmdGetDel(k *Keyspace, args [][]byte) Value {
 
 func cmdGetEx(k *Keyspace, args [][]byte) Value {
 	options := parseSetOptions(args[2:], "persist")
-	expiry := k.optionalExpiry(args[0], &options)
+	expiry := k.optionalExpiry(args[0], &options, keyTimeMin)
 	o := k.openAs(args[1], KindString)
 	reply := k.stringReply(o)
 	if o.kind != KindNone && options.expiry != "" && o.expiry != expiry {

@@ -112,8 +112,6 @@ func IdleSweeper() (s Sweeper) {
 // Expect tells the Sweeper that a transaction has added a row for that time to an expiry index.
 func (s *Sweeper) Expect(at int64) {
 	for db := range s.dbs {
-		if at <= s.dbs[db].at {
-			s.dbs[db] = sweepFloor{at: at}
-		}
+		s.lower(db, at)
 	}
 }

@@ -178,13 +178,7 @@ func popZSetNested(k *Keyspace, o *object, highest bool, count int64) (values []
 // cmdZPop returns ZPOPMIN or ZPOPMAX.
 func cmdZPop(highest bool) func(*Keyspace, [][]byte) Value {
 	return func(k *Keyspace, args [][]byte) Value {
-		if len(args) > 3 {
-			fail(errSyntax)
-		}
-		count := int64(1)
-		if len(args) == 3 {
-			count = intFrom(args[2], 0, errPositive)
-		}
+		count := popCountArg(args)
 		return scoredReply(popZSet(k, k.openAs(args[1], KindZSet), highest, count), len(args) == 3)
 	}
 }
