@@ -2,8 +2,7 @@ package compat
 
 import (
 	"context"
-	"crypto/rand"
-	"encoding/hex"
+	"slices"
 	"strconv"
 	"strings"
 	"sync"
@@ -35,12 +34,7 @@ type aclEntry struct {
 }
 
 func (l *aclLog) add(reason, context, object, user string, c *conn) {
-	if len(object) > 256 {
-		object = object[:256]
-	}
-	if len(user) > 256 {
-		user = user[:256]
-	}
+	object, user = object[:min(len(object), 256)], user[:min(len(user), 256)]
 	now := time.Now()
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -55,10 +49,7 @@ func (l *aclLog) add(reason, context, object, user string, c *conn) {
 	}
 	e := &aclEntry{id: l.next, count: 1, reason: reason, context: context, object: object, user: user, client: c.line(), created: now, updated: now}
 	l.next++
-	l.entries = append([]*aclEntry{e}, l.entries...)
-	if len(l.entries) > aclLogMax {
-		l.entries = l.entries[:aclLogMax]
-	}
+	l.entries = slices.Insert(l.entries[:min(len(l.entries), aclLogMax-1)], 0, e)
 }
 
 func cmdACLLog(c *conn, a [][]byte) {
@@ -72,9 +63,8 @@ func cmdACLLog(c *conn, a [][]byte) {
 			c.w.OK()
 			return
 		}
-		n, ok := resp.ParseInt(a[2])
+		n, ok := c.integer(a[2])
 		if !ok {
-			c.w.Error("ERR value is not an integer or out of range")
 			return
 		}
 		limit = max(n, 0)
@@ -85,31 +75,20 @@ func cmdACLLog(c *conn, a [][]byte) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	n := min(int(min(limit, aclLogMax)), len(l.entries))
-	w := &c.w
-	w.Array(n)
+	c.w.Array(n)
 	now := time.Now()
 	for _, e := range l.entries[:n] {
-		w.Map(10)
-		w.String("count")
-		w.Int(int64(e.count))
-		w.String("reason")
-		w.String(e.reason)
-		w.String("context")
-		w.String(e.context)
-		w.String("object")
-		w.String(e.object)
-		w.String("username")
-		w.String(e.user)
-		w.String("age-seconds")
-		w.Double(now.Sub(e.created).Seconds())
-		w.String("client-info")
-		w.String(e.client)
-		w.String("entry-id")
-		w.Int(e.id)
-		w.String("timestamp-created")
-		w.Int(e.created.UnixMilli())
-		w.String("timestamp-last-updated")
-		w.Int(e.updated.UnixMilli())
+		writeMap(&c.w,
+			"count", e.count,
+			"reason", e.reason,
+			"context", e.context,
+			"object", e.object,
+			"username", e.user,
+			"age-seconds", now.Sub(e.created).Seconds(),
+			"client-info", e.client,
+			"entry-id", e.id,
+			"timestamp-created", e.created.UnixMilli(),
+			"timestamp-last-updated", e.updated.UnixMilli())
 	}
 }
 
@@ -139,33 +118,18 @@ func cmdACLGetUser(c *conn, a [][]byte) {
 		return
 	}
 	own, selectors := u.Permissions()
-	w.Map(6)
-	w.String("flags")
-	flags := u.Flags()
-	w.Set(len(flags))
-	for _, f := range flags {
-		w.String(f)
-	}
-	w.String("passwords")
-	w.Array(len(u.Passwords()))
-	for _, p := range u.Passwords() {
-		w.String(p)
-	}
-	permissions := func(p acl.Permissions) {
-		w.String("commands")
-		w.String(p.Commands)
-		w.String("keys")
-		w.String(p.Keys)
-		w.String("channels")
-		w.String(p.Channels)
-	}
-	permissions(own)
-	w.String("selectors")
-	w.Array(len(selectors))
-	for _, s := range selectors {
-		w.Map(3)
-		permissions(s)
-	}
+	writeMap(w,
+		"flags", func() { writeStringSet(w, u.Flags()) },
+		"passwords", u.Passwords(),
+		"commands", own.Commands,
+		"keys", own.Keys,
+		"channels", own.Channels,
+		"selectors", func() {
+			w.Array(len(selectors))
+			for _, s := range selectors {
+				writeMap(w, "commands", s.Commands, "keys", s.Keys, "channels", s.Channels)
+			}
+		})
 }
 
 // requestContext returns a context that times out after Limits.RequestTimeout.
@@ -202,11 +166,10 @@ func cmdACLSetUser(c *conn, a [][]byte) {
 		c.w.Error("ERR Usernames can't contain spaces or null characters")
 		return
 	}
-	rules := make([]string, len(a)-3)
-	for i, r := range a[3:] {
-		rules[i] = string(r)
-		if !validRule(rules[i]) {
-			c.w.Error("ERR Error in ACL SETUSER modifier '" + rules[i] + "': Syntax error")
+	rules := strs(a[3:])
+	for _, rule := range rules {
+		if !validRule(rule) {
+			c.w.Error("ERR Error in ACL SETUSER modifier '" + rule + "': Syntax error")
 			return
 		}
 	}
@@ -216,9 +179,9 @@ func cmdACLSetUser(c *conn, a [][]byte) {
 	}
 	ctx, cancel := c.requestContext()
 	defer cancel()
-	var text string
+	var err error
 	c.changingUsers(func() {
-		text = c.s.changeUser(ctx, name, func(stored func() (*acl.User, error)) (*acl.User, error) {
+		_, err = changeUser(ctx, c.s.backend, name, func(stored func() (*acl.User, error)) (*acl.User, error) {
 			if len(rules) > 0 && command.Lower(rules[0]) == "reset" {
 				return acl.NewUser(name).Set(rules...)
 			}
@@ -228,9 +191,12 @@ func cmdACLSetUser(c *conn, a [][]byte) {
 			}
 			return u.Set(rules...)
 		})
+		if err == nil {
+			err = c.s.enforceUsers(ctx)
+		}
 	})
-	if text != "" {
-		c.w.Error(text)
+	if err != nil {
+		c.w.Error(errorText(err))
 		return
 	}
 	c.logAudit("acl|setuser", strconv.Quote(name)) // omit the rules, which may contain passwords
@@ -252,17 +218,19 @@ func cmdACLDelUser(c *conn, a [][]byte) {
 		n := 0
 		for _, name := range a[2:] {
 			ctx, cancel := c.requestContext()
-			gone, text := c.s.deleteUser(ctx, string(name))
+			gone, err := deleteUser(ctx, c.s.backend, string(name))
+			if gone {
+				err = c.s.enforceUsers(ctx)
+			}
 			cancel()
-			if text != "" {
-				c.w.Error(text)
+			if err != nil {
+				c.w.Error(errorText(err))
 				return
 			}
-			if !gone {
-				continue
+			if gone {
+				n++
+				c.logAudit("acl|deluser", strconv.Quote(string(name)))
 			}
-			n++
-			c.logAudit("acl|deluser", strconv.Quote(string(name)))
 		}
 		c.w.Int(int64(n))
 	})
@@ -274,11 +242,7 @@ func cmdACLCat(c *conn, a [][]byte) {
 		return
 	}
 	if len(a) == 2 {
-		names := command.Categories()
-		c.w.Array(len(names))
-		for _, n := range names {
-			c.w.String(n)
-		}
+		writeStrings(&c.w, command.Categories())
 		return
 	}
 	ids, ok := command.InCategory(lower(a[2]))
@@ -306,9 +270,7 @@ func cmdACLGenPass(c *conn, a [][]byte) {
 		return
 	}
 	digits := int(bits+3) / 4
-	b := make([]byte, (digits+1)/2)
-	rand.Read(b)
-	c.w.String(hex.EncodeToString(b)[:digits])
+	c.w.String(randomHex((digits + 1) / 2)[:digits])
 }
 
 func cmdACLLoad(c *conn, _ [][]byte) {

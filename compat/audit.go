@@ -65,11 +65,7 @@ func (l *audits) due(user, command string, key []byte) bool {
 // audit logs a validated command before it runs.
 func (c *conn) audit(spec *command.Spec, args [][]byte, how auditing) {
 	if handlers[spec.ID].call != nil {
-		var keys [][]byte // log only the keys, never the values
-		for _, u := range spec.Keys(nil, args) {
-			keys = append(keys, args[u.Index])
-		}
-		if c.namesStream(keys) {
+		if keys := keyArgs(spec, args); c.namesStream(keys) { // log only the keys, never the values
 			c.logAudit(spec.Name, quoteArguments(keys))
 		}
 		return
@@ -99,6 +95,14 @@ func (c *conn) audit(spec *command.Spec, args [][]byte, how auditing) {
 		}
 	}
 	c.logAudit(spec.Name, quoteArguments(args))
+}
+
+// keyArgs returns the arguments of a command that are keys.
+func keyArgs(spec *command.Spec, args [][]byte) (keys [][]byte) {
+	for _, u := range spec.Keys(nil, args) {
+		keys = append(keys, args[u.Index])
+	}
+	return keys
 }
 
 func quoteArguments(args [][]byte) string {

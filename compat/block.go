@@ -40,10 +40,9 @@ const (
 type wait struct {
 	c *conn
 	// wake is signalled when the blocking command has a result.
-	wake  chan struct{}
-	timer *time.Timer
-	time  <-chan time.Time
-	from  chan unblock
+	wake chan struct{}
+	time <-chan time.Time
+	from chan ending
 	// gone is closed when the client disconnects; goneErr then holds the read error. watched is closed when the goroutine that detects
 	// disconnects has exited.
 	gone    chan struct{}
@@ -57,23 +56,28 @@ const aheadMax = 64 << 10
 // block marks the client as blocked and starts watching for its disconnect. The caller must first call settle, which waits for the client's
 // earlier commands.
 func (c *conn) block(timeout time.Duration) *wait {
-	b := &wait{c: c, wake: make(chan struct{}, 1), from: make(chan unblock, 1), gone: make(chan struct{}), watched: make(chan struct{})}
+	b := &wait{c: c, wake: make(chan struct{}, 1), from: make(chan ending, 1), gone: make(chan struct{}), watched: make(chan struct{})}
 	// Submit the client's buffered commands first: they alias the read buffer, which moves when input is read during the wait.
 	c.passOn()
 	if timeout > 0 {
-		b.timer = time.NewTimer(timeout)
-		b.time = b.timer.C
+		b.time = time.After(timeout)
 	}
 	c.s.blocked.Add(1)
+	c.setBlocked(b.from)
+	go b.watch()
+	return b
+}
+
+// setBlocked sets the channel through which CLIENT UNBLOCK ends the client's wait, or nil if the client is not waiting. It also clears the
+// read deadline, unless the connection is closing.
+func (c *conn) setBlocked(unblock chan ending) {
 	c.mu.Lock()
-	c.blocked = b.from
+	defer c.mu.Unlock()
+	c.blocked = unblock
 	if !c.finishing && !c.dead {
 		c.nc.SetReadDeadline(time.Time{})
 		c.hasDeadline = false
 	}
-	c.mu.Unlock()
-	go b.watch()
-	return b
 }
 
 // watch reads ahead on the blocked connection, to detect a disconnect.
@@ -94,20 +98,10 @@ func (b *wait) watch() {
 
 // end unblocks the client and stops the goroutine that watches for its disconnect.
 func (b *wait) end() {
-	c := b.c
-	if b.timer != nil {
-		b.timer.Stop()
-	}
-	c.nc.SetReadDeadline(time.Unix(1, 0))
+	b.c.nc.SetReadDeadline(time.Unix(1, 0))
 	<-b.watched
-	c.mu.Lock()
-	c.blocked = nil
-	if !c.finishing && !c.dead {
-		c.nc.SetReadDeadline(time.Time{})
-		c.hasDeadline = false
-	}
-	c.mu.Unlock()
-	c.s.blocked.Add(-1)
+	b.c.setBlocked(nil)
+	b.c.s.blocked.Add(-1)
 }
 
 // next blocks until the wait ends, and returns why.
@@ -123,11 +117,8 @@ func (b *wait) next() ending {
 		return woken
 	case <-b.time:
 		return timedOut
-	case u := <-b.from:
-		if u.withError {
-			return unblockedError
-		}
-		return unblockedNull
+	case how := <-b.from:
+		return how
 	case <-b.gone:
 		b.c.ended(b.goneErr)
 		return clientGone
@@ -147,7 +138,7 @@ func (c *conn) finishWait(e ending) {
 	case unblockedError:
 		c.w.Error(errUnblocked)
 	case revoked:
-		c.w.Error(c.deny(c.grant.spec, c.grant.verdict, c.grant.object))
+		c.w.Error(c.deny(c.grant.spec.Name, c.grant.verdict, c.grant.object))
 	case clientGone:
 		return
 	default:
@@ -194,10 +185,9 @@ func (c *conn) await(block, slice time.Duration, ask func(ctx, waiting context.C
 		var out outcome
 		waits := b != nil
 		if !waits {
-			soon := time.NewTimer(blockedAfter)
 			select {
 			case out = <-done:
-			case <-soon.C:
+			case <-time.After(blockedAfter):
 				timeout := block
 				if block > 0 {
 					// The leader normally times the blocking read out. This timer covers the case that there is no leader.
@@ -205,7 +195,6 @@ func (c *conn) await(block, slice time.Duration, ask func(ctx, waiting context.C
 				}
 				b, waits = c.block(timeout), true
 			}
-			soon.Stop()
 		}
 		ended := woken
 		if waits {
@@ -245,11 +234,9 @@ func (c *conn) awaitOutcome(b *wait, received <-chan struct{}, ended ending) {
 	if ended == clientGone {
 		return
 	}
-	timer := time.NewTimer(c.s.limits.RequestTimeout)
-	defer timer.Stop()
 	select {
 	case <-received:
-	case <-timer.C:
+	case <-time.After(c.s.limits.RequestTimeout):
 	case <-b.gone:
 	case <-c.done:
 	}

@@ -20,8 +20,7 @@ const inlineBytesMax = limits.EntryBytesMax - 4<<10
 func (c *conn) submitBulk(op *operation) {
 	cmd, st, err := c.stageBulk(encode(op))
 	if err != nil {
-		c.w.Error(errorText(err))
-		c.emit()
+		c.replyError(errorText(err))
 		return
 	}
 	c.submit(cmd, op.format, st, c.replyRoom(op))

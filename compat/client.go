@@ -3,6 +3,7 @@ package compat
 import (
 	"crypto/rand"
 	"encoding/hex"
+	"slices"
 
 	"tercet.dev/tercet/internal/limits"
 )
@@ -48,29 +49,20 @@ func cmdReset(c *conn, _ [][]byte) {
 	c.subs = nil
 	c.endTracking()
 	c.endMonitor()
-	c.noReply, c.skipReply, c.readOnly, c.asking = false, false, false, false
+	c.noReply, c.skipReply, c.readOnly = false, false, false
 	c.w.V3 = false
 	c.selectDB(0)
 	c.desc.set(func(d *description) {
 		d.name, d.proto, d.multi, d.watch, d.sub, d.psub, d.ssub = "", 2, -1, 0, 0, 0, 0
 		d.noEvict, d.noTouch = false, false
 	})
-	u := c.s.users.Default()
-	c.setUser(u, u.Enabled && u.NoPassword)
+	c.useDefaultUser()
 	c.w.Simple("RESET")
 }
 
 // validName reports whether b is a valid client or library name: printable ASCII without spaces, within the length limit.
 func validName(b []byte) bool {
-	if len(b) > limits.ClientNameBytesMax {
-		return false
-	}
-	for _, ch := range b {
-		if ch < '!' || ch > '~' {
-			return false
-		}
-	}
-	return true
+	return len(b) <= limits.ClientNameBytesMax && !slices.ContainsFunc(b, func(ch byte) bool { return ch < '!' || ch > '~' })
 }
 
 const errName = "ERR Client names cannot contain spaces, newlines or special characters."
@@ -229,10 +221,5 @@ func cmdReadOnly(c *conn, _ [][]byte) {
 
 func cmdReadWrite(c *conn, _ [][]byte) {
 	c.readOnly = false
-	c.w.OK()
-}
-
-func cmdAsking(c *conn, _ [][]byte) {
-	c.asking = true
 	c.w.OK()
 }

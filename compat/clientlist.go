@@ -1,8 +1,10 @@
 package compat
 
 import (
+	"cmp"
 	"encoding/binary"
 	"fmt"
+	"maps"
 	"math/rand/v2"
 	"slices"
 	"strings"
@@ -21,33 +23,23 @@ type description struct {
 	lastAt      atomic.Int64 // time of the last read from the client, in Unix nanoseconds
 	lastCommand atomic.Pointer[command.Spec]
 
-	mu          sync.Mutex
-	name        string
-	libName     string
-	libVer      string
-	user        string
-	proto       int
-	db          uint8
-	sub, psub   int
-	ssub        int
-	multi       int // queued commands, -1 outside of a transaction
-	watch       int
-	qbuf        int
-	flags       string
-	redirect    int64 // ID of the client that receives invalidations; -1 without tracking
-	monitor     bool
-	noEvict     bool
-	noTouch     bool
-	initialized bool
-}
-
-func (d *description) setUser(name string) {
-	d.mu.Lock()
-	defer d.mu.Unlock()
-	d.user = name
-	if !d.initialized {
-		d.initialized, d.proto, d.multi, d.redirect = true, 2, -1, -1
-	}
+	mu        sync.Mutex
+	name      string
+	libName   string
+	libVer    string
+	user      string
+	proto     int
+	db        uint8
+	sub, psub int
+	ssub      int
+	multi     int // queued commands, -1 outside of a transaction
+	watch     int
+	qbuf      int
+	flags     string
+	redirect  int64 // ID of the client that receives invalidations; -1 without tracking
+	monitor   bool
+	noEvict   bool
+	noTouch   bool
 }
 
 func (d *description) set(f func(d *description)) {
@@ -97,16 +89,6 @@ func (c *conn) line() string {
 		c.id, c.nc.RemoteAddr(), c.nc.LocalAddr(), d.name, int(now.Sub(c.since).Seconds()),
 		int(now.Sub(time.Unix(0, d.lastAt.Load())).Seconds()), flags, d.db, d.sub, d.psub, d.ssub, d.multi, d.watch, d.qbuf,
 		obl, oll, obl, obl+d.qbuf, last, d.user, d.redirect, d.proto, d.libName, d.libVer)
-}
-
-func sortByID(list []*conn) []*conn {
-	slices.SortFunc(list, func(a, b *conn) int {
-		if a.id < b.id {
-			return -1
-		}
-		return 1
-	})
-	return list
 }
 
 // clientFilter holds the filter options of CLIENT LIST and CLIENT KILL.
@@ -300,9 +282,8 @@ func cmdClientUnblock(c *conn, a [][]byte) {
 		c.w.Error(subcommandSyntax(a))
 		return
 	}
-	n, ok := resp.ParseInt(a[2])
+	n, ok := c.integer(a[2])
 	if !ok {
-		c.w.Error("ERR value is not an integer or out of range")
 		return
 	}
 	args := [][]byte{idKey(uint64(n)), codec.AppendBool(nil, withError)}
@@ -318,21 +299,22 @@ func (s *Server) serveUnblockClient(args [][]byte) []peers.Item {
 	if len(args) != 2 || len(args[0]) != 8 || len(args[1]) != 1 {
 		return nil
 	}
-	if k := s.clients.get(binary.BigEndian.Uint64(args[0])); k == nil || !k.unblock(unblock{args[1][0] != 0}) {
+	how := unblockedNull
+	if args[1][0] != 0 {
+		how = unblockedError
+	}
+	if k := s.clients.get(binary.BigEndian.Uint64(args[0])); k == nil || !k.unblock(how) {
 		return nil
 	}
 	return []peers.Item{{Key: string(args[0])}}
 }
 
 // unblock interrupts a blocked read. It returns false if the client is not blocked.
-func (c *conn) unblock(u unblock) bool {
+func (c *conn) unblock(how ending) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if c.blocked == nil {
-		return false
-	}
 	select {
-	case c.blocked <- u:
+	case c.blocked <- how: // never ready while the channel is nil
 		return true
 	default:
 		return false
@@ -391,9 +373,5 @@ func (k *clients) count() int {
 func (k *clients) list() []*conn {
 	k.mu.Lock()
 	defer k.mu.Unlock()
-	out := make([]*conn, 0, len(k.byID))
-	for _, c := range k.byID {
-		out = append(out, c)
-	}
-	return sortByID(out)
+	return slices.SortedFunc(maps.Values(k.byID), func(a, b *conn) int { return cmp.Compare(a.id, b.id) })
 }

@@ -1,16 +1,17 @@
 package compat
 
 import (
+	"bytes"
 	"crypto/sha256"
 	"encoding/hex"
 	"fmt"
 	"net"
+	"slices"
 	"strconv"
 	"strings"
 
 	"tercet.dev/tercet/compat/command"
 	"tercet.dev/tercet/compat/resp"
-	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/raft"
 )
 
@@ -34,10 +35,9 @@ var crc16Table = func() (t [256]uint16) {
 
 // keySlot returns a key's hash slot. If the key has a non-empty hash tag in braces, only that is hashed.
 func keySlot(key []byte) int {
-	if open := strings.IndexByte(string(key), '{'); open >= 0 {
-		if n := strings.IndexByte(string(key[open+1:]), '}'); n > 0 {
-			key = key[open+1 : open+1+n]
-		}
+	_, rest, _ := bytes.Cut(key, []byte("{"))
+	if tag, _, ok := bytes.Cut(rest, []byte("}")); ok && len(tag) > 0 {
+		key = tag
 	}
 	var crc uint16
 	for _, b := range key {
@@ -105,7 +105,6 @@ type shardNode struct {
 	raft.NodeStatus
 	host, port, id string
 	leader, online bool
-	offset         uint64
 }
 
 // shard lists the nodes that cluster-mode clients can use, the leader first.
@@ -118,7 +117,7 @@ func (c *conn) shard() []shardNode {
 		}
 		host, port := c.addressOf(&n, st.ID)
 		k := shardNode{NodeStatus: n, host: host, port: port, id: hexID(n.ID + "." + n.Incarnation), leader: n.ID == st.Leader,
-			online: n.InSync || n.ID == st.ID, offset: max(n.MatchIndex, 0)}
+			online: n.InSync || n.ID == st.ID}
 		if k.leader {
 			out = append([]shardNode{k}, out...)
 		} else {
@@ -176,33 +175,24 @@ func cmdClusterShards(c *conn, _ [][]byte) {
 	c.w.Array(len(nodes))
 	for _, n := range nodes {
 		port, _ := strconv.ParseInt(n.port, 10, 64)
-		portName := "port"
+		portName, role, health := "port", "replica", "fail"
 		if c.s.opts.TLS != nil {
 			portName = "tls-port"
 		}
-		c.w.Map(7)
-		c.w.String("id")
-		c.w.String(n.id)
-		c.w.String(portName)
-		c.w.Int(port)
-		c.w.String("ip")
-		c.w.String(n.host)
-		c.w.String("endpoint")
-		c.w.String(n.host)
-		c.w.String("role")
 		if n.leader {
-			c.w.String("master")
-		} else {
-			c.w.String("replica")
+			role = "master"
 		}
-		c.w.String("replication-offset")
-		c.w.Int(int64(n.offset))
-		c.w.String("health")
 		if n.online {
-			c.w.String("online")
-		} else {
-			c.w.String("fail")
+			health = "online"
 		}
+		writeMap(&c.w,
+			"id", n.id,
+			portName, port,
+			"ip", n.host,
+			"endpoint", n.host,
+			"role", role,
+			"replication-offset", n.MatchIndex,
+			"health", health)
 	}
 }
 
@@ -238,14 +228,12 @@ func cmdClusterNodes(c *conn, _ [][]byte) {
 
 func cmdClusterReplicas(c *conn, a [][]byte) {
 	nodes := c.shard()
-	if len(nodes) == 0 || nodes[0].id != string(a[2]) {
-		for _, n := range nodes {
-			if n.id == string(a[2]) {
-				c.w.Error("ERR The specified node is not a master")
-				return
-			}
-		}
+	switch i := slices.IndexFunc(nodes, func(n shardNode) bool { return n.id == string(a[2]) }); {
+	case i < 0:
 		c.w.Error("ERR Unknown node " + string(a[2]))
+		return
+	case i > 0:
+		c.w.Error("ERR The specified node is not a master")
 		return
 	}
 	term := c.s.backend.Status().Term
@@ -267,12 +255,10 @@ func cmdClusterInfo(c *conn, _ [][]byte) {
 		state, slotCount, slotCount, len(st.Nodes), st.Term, st.Term))
 }
 
-func (s *Server) myID() string {
-	st := s.backend.Status()
-	return hexID(st.ID + "." + st.Incarnation)
+func cmdClusterMyID(c *conn, _ [][]byte) {
+	st := c.s.backend.Status()
+	c.w.String(hexID(st.ID + "." + st.Incarnation))
 }
-
-func cmdClusterMyID(c *conn, _ [][]byte) { c.w.String(c.s.myID()) }
 
 func cmdClusterMyShardID(c *conn, _ [][]byte) { c.w.String(hexID(c.s.backend.Status().ClusterID)) }
 
@@ -280,22 +266,7 @@ func cmdClusterKeySlot(c *conn, a [][]byte) { c.w.Int(int64(keySlot(a[2]))) }
 
 // slotKeys calls f for each key of a slot that the client's user may read, until f returns false.
 func (c *conn) slotKeys(slot int, f func(key string) bool) error {
-	q := engine.Query{Kind: engine.QueryScan, Stream: &engine.StreamQuery{Count: scanCountMax}}
-	for {
-		a, err := c.read(&q)
-		if err != nil {
-			return err
-		}
-		for _, k := range a.Stream.Keys {
-			if keySlot([]byte(k.Name)) == slot && c.user.MayRead(k.Name) && !f(k.Name) {
-				return nil
-			}
-		}
-		if a.Stream.Next == 0 {
-			return nil
-		}
-		q.Stream.Cursor = a.Stream.Next
-	}
+	return c.eachKey("*", func(key string) bool { return keySlot([]byte(key)) != slot || f(key) })
 }
 
 func (c *conn) slotArgument(b []byte) (int, bool) {
@@ -337,10 +308,7 @@ func cmdClusterGetKeys(c *conn, a [][]byte) {
 			return
 		}
 	}
-	c.w.Array(len(keys))
-	for _, k := range keys {
-		c.w.String(k)
-	}
+	writeStrings(&c.w, keys)
 }
 
 // cmdClusterRefused rejects the subcommands that would change membership, leadership or slot assignment.

@@ -50,11 +50,7 @@ func writeSpec(w *resp.Buffer, s *command.Spec) {
 	w.Int(int64(s.Last))
 	w.Int(int64(s.Step))
 	writeFlags(w, strings.Fields(s.Categories), "@")
-	tips := strings.Fields(s.Tips)
-	w.Set(len(tips))
-	for _, t := range tips {
-		w.String(t)
-	}
+	writeStringSet(w, strings.Fields(s.Tips))
 	writeKeySpecs(w, s)
 	if len(s.Subcommands) == 0 {
 		w.Set(0)
@@ -79,93 +75,44 @@ func writeKeySpecs(w *resp.Buffer, s *command.Spec) {
 	}
 	w.Set(len(uses))
 	for i, flags := range uses {
-		w.Map(3)
-		w.String("flags")
-		writeFlags(w, strings.Fields(flags), "")
-		last, limit := 0, 0
-		w.String("begin_search")
-		w.Map(2)
-		w.String("type")
-		if s.NumKeys != 0 && i == len(uses)-1 {
-			writeCountedKeys(w, s.NumKeys, 1+s.NumKeysSkip)
-			continue
+		begin, find := keySearch(s, i, i == len(uses)-1)
+		if sorts && i > 0 { // only COMMAND GETKEYS can find these keys
+			begin = searchStep("unknown")
+			find = begin
 		}
-		if sorts && i > 0 {
-			writeUnknownKeys(w)
-			continue
-		}
-		if s.First == 0 { // XREAD and XREADGROUP: the keys are the first half of what follows STREAMS
-			last, limit = -1, 2
-			w.String("keyword")
-			w.String("spec")
-			w.Map(2)
-			w.String("keyword")
-			w.String("STREAMS")
-			w.String("startfrom")
-			if s.Name == "xreadgroup" {
-				w.Int(4) // start the keyword search after the group and consumer, which may be named STREAMS
-			} else {
-				w.Int(1)
-			}
-		} else {
-			if i == len(uses)-1 { // the last specification covers all remaining keys
-				if last = s.Last; last > 0 {
-					last -= s.First + i
-				}
-			}
-			writeIndexSearch(w, s.First+i)
-		}
-		w.String("find_keys")
-		w.Map(2)
-		w.String("type")
-		w.String("range")
-		w.String("spec")
-		w.Map(3)
-		w.String("lastkey")
-		w.Int(int64(last))
-		w.String("keystep")
-		w.Int(int64(max(s.Step, 1)))
-		w.String("limit")
-		w.Int(int64(limit))
+		writeMap(w,
+			"flags", func() { writeFlags(w, strings.Fields(flags), "") },
+			"begin_search", begin,
+			"find_keys", find)
 	}
 }
 
-func writeIndexSearch(w *resp.Buffer, index int) {
-	w.String("index")
-	w.String("spec")
-	w.Map(1)
-	w.String("index")
-	w.Int(int64(index))
+// keySearch returns the two steps of a command's key specification number i: where the search for keys begins, and how it finds them from
+// there. final is set for the command's last specification.
+func keySearch(s *command.Spec, i int, final bool) (begin, find mapReply) {
+	if s.NumKeys != 0 && final {
+		return searchStep("index", "index", s.NumKeys), searchStep("keynum", "keynumidx", 0, "firstkey", 1, "keystep", 1+s.NumKeysSkip)
+	}
+	begin = searchStep("index", "index", s.First+i)
+	last, limit := 0, 0
+	switch {
+	case s.First == 0: // XREAD and XREADGROUP: the keys are the first half of what follows STREAMS
+		from := 1
+		if s.Name == "xreadgroup" {
+			from = 4 // start the keyword search after the group and consumer, which may be named STREAMS
+		}
+		begin, last, limit = searchStep("keyword", "keyword", "STREAMS", "startfrom", from), -1, 2
+	case final: // the last specification covers all remaining keys
+		if last = s.Last; last > 0 {
+			last -= s.First + i
+		}
+	}
+	return begin, searchStep("range", "lastkey", last, "keystep", max(s.Step, 1), "limit", limit)
 }
 
-// writeCountedKeys completes a key specification for keys that follow a numkeys argument.
-func writeCountedKeys(w *resp.Buffer, numKeys, step int) {
-	writeIndexSearch(w, numKeys)
-	w.String("find_keys")
-	w.Map(2)
-	w.String("type")
-	w.String("keynum")
-	w.String("spec")
-	w.Map(3)
-	w.String("keynumidx")
-	w.Int(0)
-	w.String("firstkey")
-	w.Int(1)
-	w.String("keystep")
-	w.Int(int64(step))
-}
-
-// writeUnknownKeys completes a key specification for keys that only COMMAND GETKEYS can find.
-func writeUnknownKeys(w *resp.Buffer) {
-	w.String("unknown")
-	w.String("spec")
-	w.Map(0)
-	w.String("find_keys")
-	w.Map(2)
-	w.String("type")
-	w.String("unknown")
-	w.String("spec")
-	w.Map(0)
+// searchStep returns the begin_search or find_keys part of a key specification. spec alternates names and values.
+func searchStep(kind string, spec ...any) mapReply {
+	return mapReply{"type", kind, "spec", mapReply(spec)}
 }
 
 func cmdCommandDocs(c *conn, a [][]byte) {
@@ -178,60 +125,35 @@ func cmdCommandDocs(c *conn, a [][]byte) {
 			}
 		}
 	}
-	c.w.Map(len(specs))
+	writeMap(&c.w, commandDocs(&c.w, specs)...)
+}
+
+// commandDocs returns the COMMAND DOCS entries of the commands, by name. They must be written to w.
+func commandDocs(w *resp.Buffer, specs []*command.Spec) (all mapReply) {
 	for _, s := range specs {
-		c.w.String(s.Name)
-		writeDocs(&c.w, s)
+		docs := mapReply{"summary", s.Summary, "since", s.Since, "group", s.Group}
+		if len(s.Syntax) > 0 {
+			docs = append(docs, "arguments", func() { writeArguments(w, s.Syntax) })
+		}
+		if len(s.Subcommands) > 0 {
+			docs = append(docs, "subcommands", commandDocs(w, s.Subcommands))
+		}
+		all = append(all, s.Name, docs)
 	}
+	return all
 }
 
-func writeDocs(w *resp.Buffer, s *command.Spec) {
-	n := 3
-	if len(s.Syntax) > 0 {
-		n++
-	}
-	if len(s.Subcommands) > 0 {
-		n++
-	}
-	w.Map(n)
-	w.String("summary")
-	w.String(s.Summary)
-	w.String("since")
-	w.String(s.Since)
-	w.String("group")
-	w.String(s.Group)
-	if len(s.Syntax) > 0 {
-		w.String("arguments")
-		w.Array(len(s.Syntax))
-		for _, text := range s.Syntax {
-			writeArgument(w, text)
+// writeArguments writes the COMMAND DOCS entries for a command's arguments. Those in brackets are optional.
+func writeArguments(w *resp.Buffer, syntax []string) {
+	w.Array(len(syntax))
+	for _, text := range syntax {
+		if inner, optional := strings.CutPrefix(text, "["); optional {
+			flags := func() { writeFlags(w, []string{"optional"}, "") }
+			writeMap(w, "flags", flags, "name", strings.TrimSuffix(inner, "]"), "type", "string")
+		} else {
+			writeMap(w, "name", text, "type", "string")
 		}
 	}
-	if len(s.Subcommands) > 0 {
-		w.String("subcommands")
-		w.Map(len(s.Subcommands))
-		for _, sub := range s.Subcommands {
-			w.String(sub.Name)
-			writeDocs(w, sub)
-		}
-	}
-}
-
-// writeArgument writes the COMMAND DOCS entry for one argument or optional group of arguments.
-func writeArgument(w *resp.Buffer, text string) {
-	inner, optional := strings.CutPrefix(text, "[")
-	if !optional {
-		w.Map(2)
-	} else {
-		w.Map(3)
-		w.String("flags")
-		writeFlags(w, []string{"optional"}, "")
-		inner = strings.TrimSuffix(inner, "]")
-	}
-	w.String("name")
-	w.String(inner)
-	w.String("type")
-	w.String("string")
 }
 
 func cmdCommandList(c *conn, a [][]byte) {
@@ -242,11 +164,7 @@ func cmdCommandList(c *conn, a [][]byte) {
 		keep = func(*command.Spec) bool { return false }
 	case len(a) == 5 && is(a[2], "filterby") && is(a[3], "aclcat"):
 		ids, _ := command.InCategory(lower(a[4]))
-		in := map[command.ID]bool{}
-		for _, id := range ids {
-			in[id] = true
-		}
-		keep = func(s *command.Spec) bool { return in[s.ID] }
+		keep = func(s *command.Spec) bool { return slices.Contains(ids, s.ID) }
 	case len(a) == 5 && is(a[2], "filterby") && is(a[3], "pattern"):
 		pattern := string(a[4])
 		keep = func(s *command.Spec) bool { return acl.Match(command.Lower(pattern), s.Name) }
@@ -265,10 +183,7 @@ func cmdCommandList(c *conn, a [][]byte) {
 			}
 		}
 	}
-	c.w.Array(len(names))
-	for _, n := range names {
-		c.w.String(n)
-	}
+	writeStrings(&c.w, names)
 }
 
 // keysOf returns the keys of the command in a, or writes an error.

@@ -49,7 +49,7 @@ func (s *Server) configuration(c *conn) [][2]string {
 }
 
 func cmdConfigGet(c *conn, a [][]byte) {
-	var found [][2]string
+	var found mapReply
 	for _, kv := range c.s.configuration(c) {
 		for _, pattern := range a[2:] {
 			if acl.Match(lower(pattern), kv[0]) {
@@ -57,16 +57,12 @@ func cmdConfigGet(c *conn, a [][]byte) {
 					// As in Valkey, a parameter requested by its exact name is returned in the letter case that the client used.
 					kv[0] = clip(pattern, len(kv[0]))
 				}
-				found = append(found, kv)
+				found = append(found, kv[0], kv[1])
 				break
 			}
 		}
 	}
-	c.w.Map(len(found))
-	for _, kv := range found {
-		c.w.String(kv[0])
-		c.w.String(kv[1])
-	}
+	writeMap(&c.w, found...)
 }
 
 func cmdConfigSet(c *conn, a [][]byte) {

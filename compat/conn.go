@@ -1,6 +1,7 @@
 package compat
 
 import (
+	"context"
 	"crypto/tls"
 	"errors"
 	"io"
@@ -40,7 +41,6 @@ type conn struct {
 	multi         *transaction
 	watches       []engine.Watch
 	readOnly      bool
-	asking        bool
 	tracking      tracking
 	subs          *subscriber
 	monitor       *monitor.Session
@@ -117,7 +117,7 @@ type conn struct {
 	// reply; the client's output limit is raised by that much so that the reply can be sent.
 	upDue, upWhole int
 	// blocked is non-nil while the client waits in a blocking command. CLIENT UNBLOCK ends the wait by sending on this channel.
-	blocked chan unblock
+	blocked chan ending
 	// grant is non-nil while a blocking command runs, and lets an ACL change cancel that command. Only the reader goroutine assigns it.
 	grant     *grant
 	finishing bool
@@ -138,9 +138,6 @@ type conn struct {
 	readEnd    chan struct{} // closed when the reader has ended
 }
 
-// unblock is a CLIENT UNBLOCK request.
-type unblock struct{ withError bool }
-
 // outFree is the amount of buffered output that is not charged to the memory budget.
 const outFree = 16 << 10
 
@@ -150,6 +147,7 @@ func newConn(s *Server, nc net.Conn) *conn {
 	var input share
 	c.r = resp.NewReader(counted{nc, &s.counts}, func(n int) bool { return input.resize(s, input.bytes+n, true) })
 	c.w.OnError, c.out.OnError = s.counts.errors.add, s.counts.errors.add
+	c.desc.proto, c.desc.multi, c.desc.redirect = 2, -1, -1
 	c.desc.lastAt.Store(c.since.UnixNano())
 	return c
 }
@@ -194,14 +192,12 @@ func (c *conn) serve() {
 // begin sets the client's initial user: the one named by its certificate, or the default user. It returns false if the TLS handshake fails.
 func (c *conn) begin() bool {
 	c.usersRev = c.s.usersRev.Load()
-	c.setUser(c.s.users.Default(), false)
-	c.authenticated = c.user.Enabled && c.user.NoPassword
-	c.limits()
+	c.useDefaultUser()
 	secured, ok := c.nc.(*tls.Conn)
 	if !ok || !c.s.opts.CertificateUsers {
 		return true
 	}
-	ctx, cancel := c.s.untilClosing(c.s.limits.LoginTimeout)
+	ctx, cancel := context.WithTimeout(c.s.ctx, c.s.limits.LoginTimeout)
 	defer cancel()
 	if err := secured.HandshakeContext(ctx); err != nil {
 		c.kill("login")
@@ -224,15 +220,17 @@ func (c *conn) begin() bool {
 	return true
 }
 
+// useDefaultUser makes the client the default user, authenticated if that user needs no password.
+func (c *conn) useDefaultUser() {
+	u := c.s.users.Default()
+	c.setUser(u, u.Enabled && u.NoPassword)
+}
+
 // setUser makes u the client's user.
 func (c *conn) setUser(u *acl.User, authenticated bool) {
 	c.user, c.authenticated = u, authenticated
-	c.desc.setUser(u.Name)
-	c.limits()
-}
-
-func (c *conn) limits() {
-	if c.authenticated {
+	c.desc.set(func(d *description) { d.user = u.Name })
+	if authenticated {
 		c.r.SetLimits(resp.Limits{Args: limits.CommandArgumentsMax, Bulk: limits.TransactionBytesMax, Command: limits.TransactionBytesMax})
 	} else {
 		c.r.SetLimits(resp.BeforeAuthentication)
@@ -268,8 +266,7 @@ func (c *conn) beforeRead() bool {
 func (c *conn) ended(err error) {
 	if p, ok := errors.AsType[*resp.ProtocolError](err); ok {
 		c.s.log.Debug("protocol error", "client", c.nc.RemoteAddr(), "error", p.Text)
-		c.w.Error("ERR " + p.Text)
-		c.emit()
+		c.replyError("ERR " + p.Text)
 		c.finish("protocol")
 		return
 	}

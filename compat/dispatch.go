@@ -243,16 +243,12 @@ func encode(op *operation) []byte {
 
 // reject replies with an error to a command that has not run. An open transaction will then fail at EXEC.
 func (c *conn) reject(spec *command.Spec, text string) {
-	if c.multi != nil {
-		c.multi.dirty = true
-		c.dropQueued() // EXEC will fail
-	}
+	c.failTransaction()
 	if spec != nil && spec.Name == "exec" {
 		c.endTransaction()
-		text = "EXECABORT Transaction discarded because of: " + strings.TrimPrefix(text, "ERR ")
+		text = execAbort(text)
 	}
-	c.w.Error(text)
-	c.emit()
+	c.replyError(text)
 }
 
 func wrongArguments(spec *command.Spec) string {
@@ -273,9 +269,7 @@ func unknownCommand(args [][]byte) string {
 
 // clip returns at most n bytes of b, stopping at a NUL byte.
 func clip(b []byte, n int) string {
-	if i := bytes.IndexByte(b, 0); i >= 0 {
-		b = b[:i]
-	}
+	b, _, _ = bytes.Cut(b, []byte{0})
 	return string(b[:min(n, len(b))])
 }
 

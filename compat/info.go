@@ -195,22 +195,28 @@ func infoErrors(c *conn, b *strings.Builder) {
 	}
 }
 
+// leaderAddress returns where the client can reach the leader's Valkey port, and whether the leader is known.
+func (c *conn) leaderAddress(st *raft.Status) (host, port string, known bool) {
+	i := slices.IndexFunc(st.Nodes, func(n raft.NodeStatus) bool { return n.ID == st.Leader })
+	if i < 0 {
+		return "", "0", false
+	}
+	host, port = c.addressOf(&st.Nodes[i], st.ID)
+	return host, port, true
+}
+
+// otherNodes returns the cluster's members except this node.
+func otherNodes(st *raft.Status) []raft.NodeStatus {
+	return slices.DeleteFunc(slices.Clone(st.Nodes), func(n raft.NodeStatus) bool { return n.ID == st.ID })
+}
+
 func infoReplication(c *conn, b *strings.Builder) {
 	st := c.s.backend.Status()
-	others := 0
-	for _, n := range st.Nodes {
-		if n.ID != st.ID {
-			others++
-		}
-	}
 	if !c.s.leads() {
-		host, port := "", "0"
+		host, port, known := c.leaderAddress(&st)
 		linkStatus := "down"
-		for _, n := range st.Nodes {
-			if n.ID == st.Leader {
-				host, port = c.addressOf(&n, st.ID)
-				linkStatus = "up"
-			}
+		if known {
+			linkStatus = "up"
 		}
 		line(b, "role", "slave")
 		line(b, "master_host", host)
@@ -226,19 +232,15 @@ func infoReplication(c *conn, b *strings.Builder) {
 		line(b, "connected_slaves", 0)
 	} else {
 		line(b, "role", "master")
-		line(b, "connected_slaves", others)
-		i := 0
-		for _, n := range st.Nodes {
-			if n.ID == st.ID {
-				continue
-			}
+		others := otherNodes(&st)
+		line(b, "connected_slaves", len(others))
+		for i, n := range others {
 			host, port := c.addressOf(&n, st.ID)
 			state := "online"
 			if !n.InSync {
 				state = "wait_bgsave"
 			}
 			fmt.Fprintf(b, "slave%d:ip=%s,port=%s,state=%s,offset=%d,lag=0\r\n", i, host, port, state, n.MatchIndex)
-			i++
 		}
 	}
 	line(b, "master_failover_state", "no-failover")
@@ -303,13 +305,10 @@ func cmdLolwut(c *conn, _ [][]byte) {
 func cmdRole(c *conn, _ [][]byte) {
 	st := c.s.backend.Status()
 	if !c.s.leads() {
-		host, port := "", "0"
+		host, port, known := c.leaderAddress(&st)
 		state := "connect"
-		for _, n := range st.Nodes {
-			if n.ID == st.Leader {
-				host, port = c.addressOf(&n, st.ID)
-				state = "connected"
-			}
+		if known {
+			state = "connected"
 		}
 		n, _ := strconv.ParseInt(port, 10, 64)
 		c.w.Array(5)
@@ -323,19 +322,11 @@ func cmdRole(c *conn, _ [][]byte) {
 	c.w.Array(3)
 	c.w.String("master")
 	c.w.Int(int64(st.AppliedIndex))
-	var others []raft.NodeStatus
-	for _, n := range st.Nodes {
-		if n.ID != st.ID {
-			others = append(others, n)
-		}
-	}
+	others := otherNodes(&st)
 	c.w.Array(len(others))
 	for _, n := range others {
 		host, port := c.addressOf(&n, st.ID)
-		c.w.Array(3)
-		c.w.String(host)
-		c.w.String(port)
-		c.w.String(strconv.FormatUint(n.MatchIndex, 10))
+		writeStrings(&c.w, []string{host, port, strconv.FormatUint(n.MatchIndex, 10)})
 	}
 }
 
@@ -368,5 +359,3 @@ func cmdLatencyDoctor(c *conn, _ [][]byte) {
 func cmdLatencyGraph(c *conn, a [][]byte) {
 	c.w.Error("ERR No samples available for event '" + string(a[2]) + "'")
 }
-
-func cmdLatencyReset(c *conn, _ [][]byte) { c.w.Int(0) }

@@ -6,7 +6,6 @@ import (
 
 	"tercet.dev/tercet/compat/resp"
 	"tercet.dev/tercet/engine"
-	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/kv"
 )
 
@@ -27,21 +26,19 @@ func buildDel(_ *conn, a [][]byte) (operation, bool) {
 }
 
 // keysQuery returns an operation that looks up keys and formats the result with format.
-func keysQuery(keys [][]byte, format func(w *resp.Buffer, keys []engine.KeyInfo)) operation {
+func keysQuery(keys []string, format func(w *resp.Buffer, keys []engine.KeyInfo)) operation {
 	return operation{
-		query: &engine.Query{Kind: engine.QueryKeys, Stream: &engine.StreamQuery{Keys: strs(keys)}}, block: noBlock,
+		query: &engine.Query{Kind: engine.QueryKeys, Stream: &engine.StreamQuery{Keys: keys}}, block: noBlock,
 		format: func(w *resp.Buffer, r *engine.Result, a *engine.Answer) {
-			if r.Code != errs.OK {
-				w.Error(codeText(r.Code))
-				return
+			if !failed(w, r) {
+				format(w, a.Stream.Keys)
 			}
-			format(w, a.Stream.Keys)
 		},
 	}
 }
 
 func buildExists(_ *conn, a [][]byte) (operation, bool) {
-	return keysQuery(a[1:], func(w *resp.Buffer, keys []engine.KeyInfo) {
+	return keysQuery(strs(a[1:]), func(w *resp.Buffer, keys []engine.KeyInfo) {
 		n := int64(0)
 		for i := range keys {
 			if keys[i].Type != engine.KeyNone {
@@ -53,7 +50,7 @@ func buildExists(_ *conn, a [][]byte) (operation, bool) {
 }
 
 func buildType(_ *conn, a [][]byte) (operation, bool) {
-	return keysQuery(a[1:2], func(w *resp.Buffer, keys []engine.KeyInfo) {
+	return keysQuery(strs(a[1:2]), func(w *resp.Buffer, keys []engine.KeyInfo) {
 		w.Simple(keys[0].Type.String())
 	}), true
 }
@@ -61,7 +58,7 @@ func buildType(_ *conn, a [][]byte) (operation, bool) {
 // buildTTL returns the builder for TTL, PTTL, EXPIRETIME or PEXPIRETIME.
 func buildTTL(absolute, seconds bool) func(c *conn, a [][]byte) (operation, bool) {
 	return func(_ *conn, a [][]byte) (operation, bool) {
-		return keysQuery(a[1:2], func(w *resp.Buffer, keys []engine.KeyInfo) {
+		return keysQuery(strs(a[1:2]), func(w *resp.Buffer, keys []engine.KeyInfo) {
 			k := &keys[0]
 			n := k.TTL
 			if absolute {
@@ -188,7 +185,7 @@ func buildCopy(c *conn, a [][]byte) (operation, bool) {
 
 func buildObject(what string) func(c *conn, a [][]byte) (operation, bool) {
 	return func(_ *conn, a [][]byte) (operation, bool) {
-		return keysQuery(a[2:3], func(w *resp.Buffer, keys []engine.KeyInfo) {
+		return keysQuery(strs(a[2:3]), func(w *resp.Buffer, keys []engine.KeyInfo) {
 			switch {
 			case keys[0].Type == engine.KeyNone:
 				w.Null()
@@ -211,7 +208,7 @@ func buildMemoryUsage(c *conn, a [][]byte) (operation, bool) {
 	if len(a) != 3 && (len(a) != 5 || !is(a[3], "samples")) {
 		return c.fail(errSyntax)
 	}
-	return keysQuery(a[2:3], func(w *resp.Buffer, keys []engine.KeyInfo) {
+	return keysQuery(strs(a[2:3]), func(w *resp.Buffer, keys []engine.KeyInfo) {
 		if keys[0].Type == engine.KeyNone {
 			w.Null()
 			return

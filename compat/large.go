@@ -157,8 +157,7 @@ func (st *staging) end(drop bool) {
 func (c *conn) submitLarge(op *operation) {
 	st, err := c.stage(op.command.(*engine.StreamAdd))
 	if err != nil {
-		c.w.Error(errorText(err))
-		c.emit()
+		c.replyError(errorText(err))
 		return
 	}
 	c.submit(op.command.AppendTo(nil), op.format, st, 0)
@@ -212,10 +211,8 @@ func (c *conn) assembleOne(s *engine.StreamEntry) error {
 	d := s.Parts()
 	body := make([]byte, 0, d.Large.Bytes)
 	for n := range d.Large.Parts {
-		select {
-		case <-c.done:
+		if closed(c.done) {
 			return net.ErrClosed
-		default:
 		}
 		ctx, cancel := c.requestContext()
 		part, err := c.s.backend.LoadPart(ctx, d, n)

@@ -335,11 +335,7 @@ func TestShutdownAnswersFirst(t *testing.T) {
 	done := <-release
 	stopped := make(chan error, 1)
 	go func() { stopped <- s.Shutdown(t.Context()) }()
-	waitFor(t, "the shutdown to begin", func() bool {
-		s.mu.Lock()
-		defer s.mu.Unlock()
-		return s.closed
-	})
+	waitFor(t, "the shutdown to begin", func() bool { return s.ctx.Err() != nil })
 	var r raft.Reply
 	r.Published.Stream = engine.StreamID{Ms: 5, Seq: 1}
 	done(r, nil)

@@ -5,15 +5,13 @@ import (
 	"time"
 
 	"tercet.dev/tercet/compat/acl"
-	"tercet.dev/tercet/compat/resp"
 )
 
 func cmdHello(c *conn, a [][]byte) {
 	proto := 0
 	if len(a) > 1 {
-		n, ok := resp.ParseInt(a[1])
+		n, ok := c.integerOr(a[1], "ERR Protocol version is not an integer or out of range")
 		if !ok {
-			c.w.Error("ERR Protocol version is not an integer or out of range")
 			return
 		}
 		if n < 2 || n > 3 {
@@ -60,28 +58,18 @@ func cmdHello(c *conn, a [][]byte) {
 		c.w.V3 = proto == 3
 		c.desc.set(func(d *description) { d.proto = proto })
 	}
-	w := &c.w
-	w.Map(8)
-	w.String("server")
-	w.String("valkey")
-	w.String("version")
-	w.String(valkeyVersion)
-	w.String("proto")
-	if w.V3 {
-		w.Int(3)
-	} else {
-		w.Int(2)
+	if proto = 2; c.w.V3 {
+		proto = 3
 	}
-	w.String("id")
-	w.Int(int64(c.id))
-	w.String("mode")
-	w.String(c.s.mode())
-	w.String("role")
-	w.String(c.s.role())
-	w.String("modules")
-	w.Array(0)
-	w.String("availability_zone")
-	w.String(c.s.zone)
+	writeMap(&c.w,
+		"server", "valkey",
+		"version", valkeyVersion,
+		"proto", proto,
+		"id", c.id,
+		"mode", c.s.mode(),
+		"role", c.s.role(),
+		"modules", []string{},
+		"availability_zone", c.s.zone)
 }
 
 func cmdAuth(c *conn, a [][]byte) {
@@ -142,11 +130,9 @@ func (l *logins) failed(c *conn) {
 	if wait <= 0 {
 		return
 	}
-	t := time.NewTimer(wait)
-	defer t.Stop()
 	select {
-	case <-t.C:
+	case <-time.After(wait):
 	case <-c.done:
-	case <-c.s.closing:
+	case <-c.s.ctx.Done():
 	}
 }

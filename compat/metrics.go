@@ -30,26 +30,19 @@ const unsupportedNamesMax = 200
 
 func newMetrics(reg prometheus.Registerer, s *Server) (*metrics, error) {
 	m := &metrics{names: map[string]bool{}, ofCommand: make([]atomic.Pointer[prometheus.Counter], command.Count())}
-	m.unsupported = prometheus.NewCounterVec(prometheus.CounterOpts{
-		Name: "tercet_compat_unsupported_total",
-		Help: "Commands that clients of the Valkey port asked for and that do not exist here, by name.",
-	}, []string{"command"})
-	m.closed = prometheus.NewCounterVec(prometheus.CounterOpts{
-		Name: "tercet_compat_closed_total",
-		Help: "Connections to the Valkey port that this node closed, by reason.",
-	}, []string{"reason"})
-	m.refused = prometheus.NewCounterVec(prometheus.CounterOpts{
-		Name: "tercet_compat_denied_total",
-		Help: "Commands of the Valkey port that were refused for want of authentication or permission.",
-	}, []string{"reason"})
-	m.commands = prometheus.NewCounterVec(prometheus.CounterOpts{
-		Name: "tercet_compat_commands_total",
-		Help: "Commands of the Valkey port by name.",
-	}, []string{"command"})
-	m.upstream = prometheus.NewCounterVec(prometheus.CounterOpts{
-		Name: "tercet_compat_upstream_commands_total",
-		Help: "Commands of the Valkey port that were the upstream's, by what became of them: passed, or refused because it could not be reached.",
-	}, []string{"result"})
+	counter := func(name, label, help string) *prometheus.CounterVec {
+		return prometheus.NewCounterVec(prometheus.CounterOpts{Name: name, Help: help}, []string{label})
+	}
+	m.unsupported = counter("tercet_compat_unsupported_total", "command",
+		"Commands that clients of the Valkey port asked for and that do not exist here, by name.")
+	m.closed = counter("tercet_compat_closed_total", "reason",
+		"Connections to the Valkey port that this node closed, by reason.")
+	m.refused = counter("tercet_compat_denied_total", "reason",
+		"Commands of the Valkey port that were refused for want of authentication or permission.")
+	m.commands = counter("tercet_compat_commands_total", "command",
+		"Commands of the Valkey port by name.")
+	m.upstream = counter("tercet_compat_upstream_commands_total", "result",
+		"Commands of the Valkey port that were the upstream's, by what became of them: passed, or refused because it could not be reached.")
 	m.passed = m.upstream.WithLabelValues("passed")
 	gauge := func(name, help string, v func() float64) prometheus.Collector {
 		return prometheus.NewGaugeFunc(prometheus.GaugeOpts{Name: name, Help: help}, v)

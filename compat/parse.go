@@ -1,7 +1,6 @@
 package compat
 
 import (
-	"bytes"
 	"math"
 	"strconv"
 	"strings"
@@ -59,13 +58,9 @@ func parseUint(s string) (uint64, bool) {
 		return uint64(n), n >= 0
 	}
 	t := strings.TrimLeft(s, " \t\n\v\f\r")
-	neg := false
-	if t != "" && (t[0] == '+' || t[0] == '-') {
-		neg = t[0] == '-'
-		t = t[1:]
-	}
-	if t == "" || t[0] < '0' || t[0] > '9' {
-		return 0, false
+	t, neg := strings.CutPrefix(t, "-")
+	if !neg {
+		t = strings.TrimPrefix(t, "+")
 	}
 	n, err := strconv.ParseUint(t, 10, 64)
 	if err != nil {
@@ -77,32 +72,25 @@ func parseUint(s string) (uint64, bool) {
 	return n, true
 }
 
-// idText returns b up to its first NUL byte, or false if b is too long for an ID.
-func idText(b []byte) (string, bool) {
-	if len(b) > 127 {
-		return "", false
-	}
-	if i := bytes.IndexByte(b, 0); i >= 0 {
-		b = b[:i]
-	}
-	return string(b), true
-}
+// idBytesMax is the length of the longest argument that Valkey accepts as a stream ID.
+const idBytesMax = 127
 
 // parseID parses a stream ID. missing is the default sequence number. "-" and "+" are accepted only if extremes is set.
 func parseID(b []byte, missing uint64, extremes bool) (engine.StreamID, bool) {
 	if id, ok := parseSimpleID(b); ok {
 		return id, true
 	}
-	s, ok := idText(b)
-	if !ok {
+	if len(b) > idBytesMax {
 		return engine.StreamID{}, false
 	}
-	if s == "-" || s == "+" {
-		if s == "-" {
-			return engine.StreamIDMin, extremes
-		}
+	s := clip(b, idBytesMax)
+	switch s {
+	case "-":
+		return engine.StreamIDMin, extremes
+	case "+":
 		return engine.StreamIDMax, extremes
 	}
+	var ok bool
 	ms, seq, hasSeq := strings.Cut(s, "-")
 	id := engine.StreamID{Seq: missing}
 	if id.Ms, ok = parseUint(ms); !ok {
@@ -180,6 +168,14 @@ func parseRangeEnd(b []byte) (engine.StreamID, string) {
 		}
 	}
 	return id, ""
+}
+
+// parseRange parses both bounds of a range of stream IDs. It returns the error text, if any.
+func parseRange(from, to []byte) (start, end engine.StreamID, text string) {
+	if start, text = parseRangeStart(from); text == "" {
+		end, text = parseRangeEnd(to)
+	}
+	return start, end, text
 }
 
 func parseBound(b []byte, missing uint64) (id engine.StreamID, open, ok bool) {

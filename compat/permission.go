@@ -16,14 +16,14 @@ func (c *conn) permission(spec *command.Spec, args [][]byte) string {
 	if verdict == acl.Allowed {
 		return ""
 	}
-	return c.deny(spec, verdict, object)
+	return c.deny(spec.Name, verdict, object)
 }
 
 // deny records an ACL denial in the metrics and in ACL LOG, and returns the NOPERM error reply.
-func (c *conn) deny(spec *command.Spec, verdict acl.Verdict, object string) string {
+func (c *conn) deny(name string, verdict acl.Verdict, object string) string {
 	c.s.metrics.refused.WithLabelValues("permission").Inc()
 	c.s.aclLog.add(verdict.String(), c.context(), object, c.user.Name, c)
-	return denial(verdict, c.user.Name, spec.Name)
+	return denial(verdict, c.user.Name, name)
 }
 
 // verdict says whether the client's user may run a command and, if not, names the command, key or channel that is denied.

@@ -59,26 +59,20 @@ func (c *conn) pop(op *operation) {
 	call.Args = cloneArgs(call.Args) // copy the arguments: reading ahead moves the buffer that they refer to
 	p := c.s.startPop(call, timeout)
 	ended := c.awaitPop(p, timeout)
-	select {
-	case <-p.done:
-		if ended != clientGone {
-			break
-		}
+	switch done := closed(p.done); {
+	case done && ended == clientGone:
 		c.s.pushBack(p)
-		return
-	default:
+	case !done:
 		go c.s.pushBack(p)
 		if ended != clientGone {
 			c.w.Error(errUnknownOutcome)
 		}
-		return
-	}
-	if p.empty() {
+	case p.empty():
 		c.finishWait(ended)
-		return
+	default:
+		c.noteWrite(&p.reply, p.err)
+		formatOutcome(&c.w, formatCall, &p.reply.Result, p.err)
 	}
-	c.noteWrite(&p.reply, p.err)
-	formatOutcome(&c.w, formatCall, &p.reply.Result, p.err)
 }
 
 func (s *Server) startPop(call *engine.Call, timeout time.Duration) *blockedPop {
@@ -106,12 +100,10 @@ func (p *blockedPop) empty() bool {
 // awaitPop blocks the client until the pop has an outcome. If the wait ends first, it stops the pop and allows the request timeout
 // for the outcome.
 func (c *conn) awaitPop(p *blockedPop, timeout time.Duration) ending {
-	soon := time.NewTimer(blockedAfter)
-	defer soon.Stop()
 	select {
 	case <-p.done:
 		return woken
-	case <-soon.C:
+	case <-time.After(blockedAfter):
 	}
 	b := c.block(timeout + leaderGrace)
 	b.wake = p.done

@@ -208,10 +208,7 @@ func (c *conn) emitConfirmation() {
 
 func unsubscribe(kind int) func(c *conn, a [][]byte) {
 	return func(c *conn, a [][]byte) {
-		var names []string
-		for _, arg := range a[1:] {
-			names = append(names, string(arg))
-		}
+		names := strs(a[1:])
 		if len(a) == 1 && c.subs != nil {
 			names = slices.Sorted(maps.Keys(c.subs.names[kind]))
 		}

@@ -84,6 +84,12 @@ func (c *conn) emit() {
 	}
 }
 
+// replyError sends an error as the current command's reply.
+func (c *conn) replyError(text string) {
+	c.w.Error(text)
+	c.emit()
+}
+
 // silence reports whether CLIENT REPLY suppresses the current command's reply.
 func (c *conn) silence() bool {
 	if c.skipReply {
@@ -108,6 +114,16 @@ func (c *conn) newSlot() *slot {
 	s := slots.Get().(*slot)
 	s.c = c
 	s.v3 = c.w.V3
+	return s
+}
+
+// reserveReply appends an element to the reply queue for a reply that will arrive already encoded. after is sent right after that reply.
+func (c *conn) reserveReply(after []byte) *slot {
+	s := c.newSlot()
+	s.silent, s.after = c.silence(), after
+	c.mu.Lock()
+	c.queue = append(c.queue, s)
+	c.mu.Unlock()
 	return s
 }
 

@@ -8,7 +8,6 @@ import (
 	"tercet.dev/tercet/compat/acl"
 	"tercet.dev/tercet/compat/resp"
 	"tercet.dev/tercet/engine"
-	"tercet.dev/tercet/internal/errs"
 )
 
 // scanCountMax limits the keys that one SCAN call examines, and keysMax the keys that KEYS returns.
@@ -60,56 +59,63 @@ func buildScan(c *conn, a [][]byte) (operation, bool) {
 	user := c.user
 	return operation{query: &engine.Query{Kind: engine.QueryScan, DB: c.db, Stream: sq}, block: noBlock,
 		format: func(w *resp.Buffer, r *engine.Result, a *engine.Answer) {
-			if r.Code != errs.OK {
-				w.Error(codeText(r.Code))
-				return
-			}
-			var keys []string
-			for i := range a.Stream.Keys {
-				if name := a.Stream.Keys[i].Name; !none && user.MayRead(name) {
-					keys = append(keys, name)
+			if !failed(w, r) {
+				w.Array(2)
+				w.Uint(a.Stream.Next)
+				if none {
+					w.Array(0)
+				} else {
+					writeStrings(w, visibleKeys(a.Stream.Keys, user, "*"))
 				}
-			}
-			w.Array(2)
-			w.Uint(a.Stream.Next)
-			w.Array(len(keys))
-			for _, k := range keys {
-				w.String(k)
 			}
 		}}, true
 }
 
-// cmdKeys implements KEYS as a series of SCAN queries, so that it does not block other commands.
-func cmdKeys(c *conn, a [][]byte) {
-	pattern := string(a[1])
-	q := engine.Query{Kind: engine.QueryScan, DB: c.db, Stream: &engine.StreamQuery{Count: scanCountMax}}
-	var keys []string
-	bytes := 0
-	for {
-		answer, err := c.read(&q)
-		if err != nil {
-			c.w.Error(errorText(err))
-			return
+// visibleKeys returns the names of the keys that match a glob pattern and that the user may read.
+func visibleKeys(keys []engine.KeyInfo, user *acl.User, pattern string) (names []string) {
+	for i := range keys {
+		if name := keys[i].Name; (pattern == "*" || acl.Match(pattern, name)) && user.MayRead(name) {
+			names = append(names, name)
 		}
-		for i := range answer.Stream.Keys {
-			name := answer.Stream.Keys[i].Name
-			if (pattern == "*" || acl.Match(pattern, name)) && c.user.MayRead(name) {
-				keys = append(keys, name)
-				bytes += len(name) + 16
+	}
+	return names
+}
+
+// eachKey calls visit for each key of the selected database that matches a glob pattern and that the client's user may read, until visit
+// returns false. It runs a series of SCAN queries, so that it does not block other commands.
+func (c *conn) eachKey(pattern string, visit func(name string) bool) error {
+	q := engine.Query{Kind: engine.QueryScan, DB: c.db, Stream: &engine.StreamQuery{Count: scanCountMax}}
+	for {
+		a, err := c.read(&q)
+		if err != nil {
+			return err
+		}
+		for _, name := range visibleKeys(a.Stream.Keys, c.user, pattern) {
+			if !visit(name) {
+				return nil
 			}
 		}
-		if len(keys) > keysMax || bytes > c.s.limits.OutputBytes/2 {
-			c.w.Error("ERR too many keys: use SCAN")
-			return
+		if q.Stream.Cursor = a.Stream.Next; a.Stream.Next == 0 {
+			return nil
 		}
-		if answer.Stream.Next == 0 {
-			break
-		}
-		q.Stream.Cursor = answer.Stream.Next
 	}
-	c.w.Array(len(keys))
-	for _, k := range keys {
-		c.w.String(k)
+}
+
+func cmdKeys(c *conn, a [][]byte) {
+	var keys []string
+	bytes, fits := 0, true
+	err := c.eachKey(string(a[1]), func(name string) bool {
+		keys, bytes = append(keys, name), bytes+len(name)+16
+		fits = len(keys) <= keysMax && bytes <= c.s.limits.OutputBytes/2
+		return fits
+	})
+	switch {
+	case err != nil:
+		c.w.Error(errorText(err))
+	case !fits:
+		c.w.Error("ERR too many keys: use SCAN")
+	default:
+		writeStrings(&c.w, keys)
 	}
 }
 
@@ -119,33 +125,20 @@ func buildKeys(c *conn, a [][]byte) (operation, bool) {
 	return operation{query: &engine.Query{Kind: engine.QueryScan, DB: c.db, Stream: &engine.StreamQuery{Count: scanCountMax}}, block: noBlock,
 		format: func(w *resp.Buffer, r *engine.Result, a *engine.Answer) {
 			switch {
-			case r.Code != errs.OK:
-				w.Error(codeText(r.Code))
-				return
+			case failed(w, r):
 			case a.Stream.Next != 0:
 				w.Error("ERR too many keys for KEYS in a transaction: use SCAN")
-				return
-			}
-			var keys []string
-			for i := range a.Stream.Keys {
-				if name := a.Stream.Keys[i].Name; (pattern == "*" || acl.Match(pattern, name)) && user.MayRead(name) {
-					keys = append(keys, name)
-				}
-			}
-			w.Array(len(keys))
-			for _, k := range keys {
-				w.String(k)
+			default:
+				writeStrings(w, visibleKeys(a.Stream.Keys, user, pattern))
 			}
 		}}, true
 }
 
 func buildDBSize(c *conn, _ [][]byte) (operation, bool) {
 	return operation{query: &engine.Query{Kind: engine.QueryDBSize, DB: c.db}, block: noBlock, format: func(w *resp.Buffer, r *engine.Result, a *engine.Answer) {
-		if r.Code != errs.OK {
-			w.Error(codeText(r.Code))
-			return
+		if !failed(w, r) {
+			w.Int(int64(a.Stream.Count))
 		}
-		w.Int(int64(a.Stream.Count))
 	}}, true
 }
 
@@ -170,8 +163,7 @@ func buildRandomKey(c *conn, _ [][]byte) (operation, bool) {
 	q := &engine.Query{Kind: engine.QueryRandomKey, DB: c.db, Stream: &engine.StreamQuery{Cursor: rand.Uint64()}}
 	return operation{query: q, block: noBlock, format: func(w *resp.Buffer, r *engine.Result, a *engine.Answer) {
 		switch {
-		case r.Code != errs.OK:
-			w.Error(codeText(r.Code))
+		case failed(w, r):
 		case len(a.Stream.Keys) == 0 || !user.MayRead(a.Stream.Keys[0].Name):
 			w.Null()
 		default:

@@ -104,10 +104,7 @@ func (r *scriptRunner) call(args [][]byte, v3 bool) (kv.Value, error) {
 	removals := r.spec.StreamRemovals()
 	reply, err := run(r, spec, args)
 	if err == nil && r.spec.StreamRemovals() != removals {
-		words := [][]byte{[]byte(spec.Name)}
-		for _, u := range spec.Keys(nil, args) {
-			words = append(words, args[u.Index])
-		}
+		words := append([][]byte{[]byte(spec.Name)}, keyArgs(spec, args)...)
 		err = r.note(noteAudit, words[:min(len(words), 1+auditArguments)]...)
 	}
 	return reply, err

@@ -109,13 +109,13 @@ func (c *conn) execScripts(t *transaction, watches []engine.Watch, refused map[i
 			continue
 		case scriptCommands[q.spec.ID] == nil:
 			c.db = db
-			c.w.Error("EXECABORT Transaction discarded because of: '" + q.spec.Name + "' cannot be in a transaction with a script")
+			c.w.Error(execAbort("'" + q.spec.Name + "' cannot be in a transaction with a script"))
 			return
 		case needsGroupGuard(q.spec):
 			// Below feature level 4 a transaction with a script cannot contain this command, so abort the whole transaction.
 			if text := c.needLevel(q.spec.Name, feature.Level4); text != "" {
 				c.db = db
-				c.w.Error("EXECABORT Transaction discarded because of: " + strings.TrimPrefix(text, "ERR "))
+				c.w.Error(execAbort(text))
 				return
 			}
 		}
@@ -140,7 +140,7 @@ func (c *conn) execScripts(t *transaction, watches []engine.Watch, refused map[i
 		case unitWatchFailed:
 			w.NullArray()
 		case unitAborted:
-			w.Error("EXECABORT Transaction discarded because of: " + strings.TrimPrefix(string(o.replies[0]), "ERR "))
+			w.Error(execAbort(string(o.replies[0])))
 		default:
 			c.formatExec(w, parts, o.results(steps))
 		}

@@ -57,11 +57,7 @@ func (c *conn) addUnit(p *pendingUnit, u *scriptUnit, alone bool) {
 	q.encoded = u.appendTo(q.encoded)
 	p.size, q.units = len(q.encoded)-before, append(q.units, p)
 	if !alone {
-		p.slot = c.newSlot()
-		p.slot.silent = c.silence()
-		c.mu.Lock()
-		c.queue = append(c.queue, p.slot)
-		c.mu.Unlock()
+		p.slot = c.reserveReply(nil)
 	}
 	if alone || len(q.encoded) >= limits.EntryBytesTarget {
 		c.runScripts()

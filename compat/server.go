@@ -1,12 +1,12 @@
 package compat
 
 import (
+	"cmp"
 	"context"
 	"crypto/tls"
 	"errors"
 	"fmt"
 	"net"
-	"net/netip"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -96,34 +96,26 @@ type Limits struct {
 }
 
 func (l *Limits) setDefaults() {
-	def := func(v *int, d int) {
-		if *v <= 0 {
-			*v = d
-		}
+	setDefault(&l.Connections, 16384)
+	setDefault(&l.OutputBytes, 64<<20)
+	setDefault(&l.MemoryBytes, 256<<20)
+	setDefault(&l.LargeBytes, 1<<30)
+	setDefault(&l.WriteTimeout, time.Minute)
+	setDefault(&l.CommandTimeout, time.Minute)
+	setDefault(&l.LoginTimeout, 30*time.Second)
+	setDefault(&l.RequestTimeout, 4500*time.Millisecond)
+	setDefault(&l.UpstreamSilence, 5*time.Second)
+	setDefault(&l.TransactionBytes, 512<<20)
+	setDefault(&l.Watches, 4096)
+	setDefault(&l.PipelineCommands, 4096)
+	setDefault(&l.PipelineBytes, 8<<20)
+	setDefault(&l.AuthFailures, 50)
+}
+
+func setDefault[T ~int | ~int64](limit *T, value T) {
+	if *limit <= 0 {
+		*limit = value
 	}
-	defTime := func(v *time.Duration, d time.Duration) {
-		if *v <= 0 {
-			*v = d
-		}
-	}
-	def(&l.Connections, 16384)
-	def(&l.OutputBytes, 64<<20)
-	if l.MemoryBytes <= 0 {
-		l.MemoryBytes = 256 << 20
-	}
-	if l.LargeBytes <= 0 {
-		l.LargeBytes = 1 << 30
-	}
-	defTime(&l.WriteTimeout, time.Minute)
-	defTime(&l.CommandTimeout, time.Minute)
-	defTime(&l.LoginTimeout, 30*time.Second)
-	defTime(&l.RequestTimeout, 4500*time.Millisecond)
-	defTime(&l.UpstreamSilence, 5*time.Second)
-	def(&l.TransactionBytes, 512<<20)
-	def(&l.Watches, 4096)
-	def(&l.PipelineCommands, 4096)
-	def(&l.PipelineBytes, 8<<20)
-	def(&l.AuthFailures, 50)
 }
 
 // Server answers the Valkey protocol for one node.
@@ -170,15 +162,16 @@ type Server struct {
 	upstream           upstreamTable
 	proxy              *proxy.Pool // nil without an upstream
 
-	// draining is closed by Drain, and closing when the server stops accepting connections.
-	draining, closing chan struct{}
-	drainOnce         sync.Once
-	closeOnce         sync.Once
-	wg                sync.WaitGroup
+	// draining is closed by Drain.
+	draining  chan struct{}
+	drainOnce sync.Once
+	// ctx ends when the server stops accepting connections. cancel is called with mu held.
+	ctx    context.Context
+	cancel context.CancelFunc
+	wg     sync.WaitGroup
 
 	mu        sync.Mutex
 	listeners map[net.Listener]struct{}
-	closed    bool
 }
 
 // New makes a Server. It starts no goroutine before Serve.
@@ -193,15 +186,14 @@ func New(o Options) (*Server, error) {
 	if o.Registerer == nil {
 		o.Registerer = prometheus.NewRegistry()
 	}
-	if o.Version == "" {
-		o.Version = "0.0.0"
-	}
+	o.Version = cmp.Or(o.Version, "0.0.0")
 	s := &Server{
 		backend: o.Backend, opts: o, log: o.Logger, limits: o.Limits, users: acl.NewStore(),
 		memory: memory{max: o.Limits.MemoryBytes}, large: memory{max: o.Limits.LargeBytes}, started: time.Now(),
-		draining: make(chan struct{}), closing: make(chan struct{}), listeners: map[net.Listener]struct{}{},
+		draining: make(chan struct{}), listeners: map[net.Listener]struct{}{},
 		runID: randomHex(20), zone: o.Backend.Status().Zone,
 	}
+	s.ctx, s.cancel = context.WithCancel(context.Background())
 	s.counts.rates.last.at = s.started
 	s.assemblingMax = max(o.Limits.MemoryBytes/2, 1)
 	s.staged, s.assembling = semaphore.NewWeighted(stagedMax), semaphore.NewWeighted(s.assemblingMax)
@@ -227,7 +219,7 @@ func New(o Options) (*Server, error) {
 // Serve answers clients on the listener until Shutdown or Close, and then returns nil. The listener is closed.
 func (s *Server) Serve(l net.Listener) error {
 	s.mu.Lock()
-	if s.closed {
+	if s.ctx.Err() != nil {
 		s.mu.Unlock()
 		l.Close()
 		return nil
@@ -243,10 +235,8 @@ func (s *Server) Serve(l net.Listener) error {
 			s.accept(nc)
 			continue
 		}
-		select {
-		case <-s.closing:
+		if s.ctx.Err() != nil {
 			return nil
-		default:
 		}
 		var temporary interface{ Temporary() bool }
 		if !errors.As(err, &temporary) || !temporary.Temporary() {
@@ -257,7 +247,7 @@ func (s *Server) Serve(l net.Listener) error {
 		s.log.Warn("cannot accept connections", "error", err)
 		select {
 		case <-time.After(pause):
-		case <-s.closing:
+		case <-s.ctx.Done():
 			return nil
 		}
 	}
@@ -274,23 +264,18 @@ func (s *Server) begin() {
 	s.firstUsers()
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.closed {
+	if s.ctx.Err() != nil {
 		return
 	}
 	leaderChanged, endWatch := s.backend.Watch(raft.WatchLeader, "")
-	s.sentinel.Start(&s.wg, leaderChanged, s.closing)
+	s.sentinel.Start(&s.wg, leaderChanged, s.ctx.Done())
 	s.wg.Go(func() {
-		<-s.closing
+		<-s.ctx.Done()
 		endWatch()
 	})
-	if s.opts.UsersFrom != "" {
-		return
+	if s.opts.UsersFrom == "" {
+		s.wg.Go(s.watchUsers)
 	}
-	s.wg.Add(1)
-	go func() {
-		defer s.wg.Done()
-		s.watchUsers()
-	}()
 }
 
 // errTooMany and errProtected are the replies to a rejected connection.
@@ -335,22 +320,15 @@ func (s *Server) accept(nc net.Conn) {
 		c.up = s.proxy.NewClient(proxied{c}, c.id)
 	}
 	s.mu.Lock()
-	if s.closed {
+	if s.ctx.Err() != nil {
 		s.mu.Unlock()
 		s.clients.remove(c)
 		nc.Close()
 		return
 	}
-	s.wg.Add(2)
+	s.wg.Go(c.write)
+	s.wg.Go(c.serve)
 	s.mu.Unlock()
-	go func() {
-		defer s.wg.Done()
-		c.write()
-	}()
-	go func() {
-		defer s.wg.Done()
-		c.serve()
-	}()
 }
 
 // protected reports whether protected mode rejects the connection: it is remote, and no authentication is required.
@@ -364,16 +342,8 @@ func (s *Server) protected(nc net.Conn) bool {
 	if s.opts.TLS != nil && s.opts.ClientCertificates {
 		return false
 	}
-	addr, ok := remoteIP(nc)
-	return !ok || !addr.IsLoopback()
-}
-
-func remoteIP(nc net.Conn) (netip.Addr, bool) {
-	tcp, ok := nc.RemoteAddr().(*net.TCPAddr)
-	if !ok {
-		return netip.Addr{}, false
-	}
-	return tcp.AddrPort().Addr().Unmap(), true
+	addr, ok := nc.RemoteAddr().(*net.TCPAddr)
+	return !ok || !addr.IP.IsLoopback()
 }
 
 // Drain ends blocked reads as if they had timed out.
@@ -416,8 +386,7 @@ func (s *Server) Close() error {
 func (s *Server) stopListening() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.closed = true
-	s.closeOnce.Do(func() { close(s.closing) })
+	s.cancel()
 	for l := range s.listeners {
 		l.Close()
 	}

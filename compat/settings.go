@@ -6,7 +6,6 @@ import (
 
 	"tercet.dev/tercet/compat/resp"
 	"tercet.dev/tercet/engine"
-	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/settings"
 )
 
@@ -155,8 +154,7 @@ func buildGetStream(_ *conn, a [][]byte) (operation, bool) {
 	return operation{query: &engine.Query{Kind: engine.QueryTopic, Topic: string(a[2])}, block: noBlock,
 		format: func(w *resp.Buffer, r *engine.Result, a *engine.Answer) {
 			switch {
-			case r.Code != errs.OK:
-				w.Error(codeText(r.Code))
+			case failed(w, r):
 			case len(a.Topics) != 1:
 				w.Error(errNoKey)
 			default:

@@ -1,6 +1,7 @@
 package compat
 
 import (
+	"slices"
 	"strings"
 
 	"tercet.dev/tercet/compat/resp"
@@ -24,20 +25,16 @@ func detach(cmd engine.Command) engine.Command {
 
 // formatCount writes r.Count as an integer reply, or the error if the command failed.
 func formatCount(w *resp.Buffer, r *engine.Result, _ *engine.Answer) {
-	if r.Code != errs.OK {
-		w.Error(codeText(r.Code))
-		return
+	if !failed(w, r) {
+		w.Int(r.Count)
 	}
-	w.Int(r.Count)
 }
 
 // formatOK writes +OK, or the error if the command failed.
 func formatOK(w *resp.Buffer, r *engine.Result, _ *engine.Answer) {
-	if r.Code != errs.OK {
-		w.Error(codeText(r.Code))
-		return
+	if !failed(w, r) {
+		w.OK()
 	}
-	w.OK()
 }
 
 // formatCountOrZero is like formatCount, but writes 0 for a missing key or group.
@@ -53,58 +50,61 @@ func formatCountOrZero(w *resp.Buffer, r *engine.Result, a *engine.Answer) {
 // that is "". If they exist it replies with the error text; otherwise it calls missing to write the reply.
 func unlessMissing(key, group, text string, missing func(w *resp.Buffer, hasKey bool)) operation {
 	if group == "" {
-		return operation{
-			query: &engine.Query{Kind: engine.QueryKeys, Stream: &engine.StreamQuery{Keys: []string{key}}},
-			block: noBlock,
-			format: func(w *resp.Buffer, r *engine.Result, a *engine.Answer) {
-				switch {
-				case r.Code != errs.OK:
-					w.Error(codeText(r.Code))
-				case len(a.Stream.Keys) == 0 || a.Stream.Keys[0].Type == engine.KeyNone:
-					missing(w, false)
-				case a.Stream.Keys[0].Type != engine.KeyStream:
-					w.Error(errWrongType)
-				default:
-					w.Error(text)
-				}
-			},
-		}
+		return streamExists(key, func(w *resp.Buffer, exists bool) {
+			if exists {
+				w.Error(text)
+			} else {
+				missing(w, false)
+			}
+		})
 	}
 	return operation{
 		query: &engine.Query{Kind: engine.QueryStreamGroups, Topic: key, Stream: &engine.StreamQuery{}},
 		block: noBlock,
 		format: func(w *resp.Buffer, r *engine.Result, a *engine.Answer) {
-			switch r.Code {
-			case errs.OK:
-				for i := range a.Stream.Info.Groups {
-					if a.Stream.Info.Groups[i].Name == group {
-						w.Error(text)
-						return
-					}
-				}
-				missing(w, true)
-			case errs.TopicNotFound:
+			switch {
+			case r.Code == errs.TopicNotFound:
 				missing(w, false)
+			case failed(w, r):
+			case hasGroup(a, group):
+				w.Error(text)
 			default:
-				w.Error(codeText(r.Code))
+				missing(w, true)
 			}
 		},
 	}
+}
+
+// streamExists returns an operation that looks up a key and calls reply with the result. A key of another type gets WRONGTYPE instead.
+func streamExists(key string, reply func(w *resp.Buffer, exists bool)) operation {
+	return keysQuery([]string{key}, func(w *resp.Buffer, keys []engine.KeyInfo) {
+		if slices.ContainsFunc(keys, isOtherType) {
+			w.Error(errWrongType)
+		} else {
+			reply(w, len(keys) > 0 && keys[0].Type == engine.KeyStream)
+		}
+	})
+}
+
+// isOtherType reports whether a key exists and is not a stream.
+func isOtherType(k engine.KeyInfo) bool {
+	return k.Type != engine.KeyNone && k.Type != engine.KeyStream
+}
+
+// hasGroup reports whether the answer to a QueryStreamGroups lists the named consumer group.
+func hasGroup(a *engine.Answer, name string) bool {
+	return slices.ContainsFunc(a.Stream.Info.Groups, func(g engine.StreamGroupInfo) bool { return g.Name == name })
 }
 
 func missingIsZero(w *resp.Buffer, _ bool) { w.Int(0) }
 
 // noGroup writes the error, if r has one, and reports whether it did. A missing key or group gives NOGROUP.
 func noGroup(w *resp.Buffer, r *engine.Result, key, group string) bool {
-	switch r.Code {
-	case errs.OK:
-		return false
-	case errs.TopicNotFound, errs.GroupNotFound:
+	if r.Code == errs.TopicNotFound || r.Code == errs.GroupNotFound {
 		w.Error(errNoGroup(key, group))
-	default:
-		w.Error(codeText(r.Code))
+		return true
 	}
-	return true
+	return failed(w, r)
 }
 
 // subcommandSyntax returns the error for a subcommand with invalid options.

@@ -37,9 +37,8 @@ const (
 // trimLimitDefault is the default LIMIT for "~": 100 nodes of 100 entries, as in Valkey.
 const trimLimitDefault = 100 * 100
 
-// parseTrim reads the options of XADD up to its ID, or those of XTRIM.
-func (c *conn) parseTrim(a [][]byte, xadd bool) (trimArgs, bool) {
-	t := trimArgs{idAt: -1}
+// parseTrim parses the options of XADD up to its ID, or those of XTRIM. It returns the error text, if any.
+func parseTrim(a [][]byte, xadd bool) (t trimArgs, text string) {
 	refsGiven := false
 	i := 2
 loop:
@@ -47,56 +46,35 @@ loop:
 		more := len(a) - 1 - i
 		opt := a[i]
 		switch {
-		case xadd && len(opt) == 1 && opt[0] == '*':
+		case xadd && string(opt) == "*":
 			break loop
 		case more > 0 && (is(opt, "maxlen") || is(opt, "minid")):
 			if t.trim.By != engine.TrimNone {
-				c.w.Error(errTwoTrims)
-				return t, false
+				return t, errTwoTrims
 			}
-			t.trim.Approx = false
-			if more >= 2 && len(a[i+1]) == 1 && (a[i+1][0] == '~' || a[i+1][0] == '=') {
+			if more >= 2 && (string(a[i+1]) == "~" || string(a[i+1]) == "=") {
 				t.trim.Approx = a[i+1][0] == '~'
 				i++
 			}
 			i++
 			if is(opt, "maxlen") {
-				n, ok := c.integer(a[i])
-				if !ok {
-					return t, false
-				}
-				if n < 0 {
-					c.w.Error("ERR The MAXLEN argument must be >= 0.")
-					return t, false
-				}
-				t.trim.By, t.trim.MaxLen = engine.TrimMaxLen, uint64(n)
-			} else {
-				id, ok := c.streamID(a[i])
-				if !ok {
-					return t, false
-				}
+				t.trim.By = engine.TrimMaxLen
+				t.trim.MaxLen, text = parseTrimCount(a[i], "MAXLEN")
+			} else if id, ok := parseID(a[i], 0, false); ok {
 				t.trim.By, t.trim.MinID = engine.TrimMinID, id
+			} else {
+				text = errInvalidID
 			}
 		case more > 0 && is(opt, "limit"):
-			n, ok := c.integer(a[i+1])
-			if !ok {
-				return t, false
-			}
-			if n < 0 {
-				c.w.Error("ERR The LIMIT argument must be >= 0.")
-				return t, false
-			}
-			t.trim.Limit, t.limitGiven = uint64(n), true
 			i++
+			t.limitGiven = true
+			t.trim.Limit, text = parseTrimCount(a[i], "LIMIT")
 		case xadd && is(opt, "nomkstream"):
 			t.noCreate = true
 		case !refsGiven && isRefPolicy(opt, &t.trim.Refs):
 			refsGiven = true
 		case xadd && is(opt, "idmp") && more >= 2, xadd && is(opt, "idmpauto") && more >= 1:
-			if text := t.parseToken(a[i:]); text != "" {
-				c.w.Error(text)
-				return t, false
-			}
+			text = t.parseToken(a[i:])
 			i++
 			if !t.auto {
 				i++
@@ -109,40 +87,48 @@ loop:
 			}
 			n, ok := resp.ParseInt(a[i+1])
 			if !ok || n < 0 || n > most {
-				c.w.Error("ERR the value of '" + lower(opt) + "' must be a whole number from 0 to " + itoa(most))
-				return t, false
+				return t, "ERR the value of '" + lower(opt) + "' must be a whole number from 0 to " + itoa(most)
 			}
 			*into = n
 			i++
 		case xadd:
 			if !t.parseAddID(opt) {
-				c.w.Error(errInvalidID)
-				return t, false
+				return t, errInvalidID
 			}
 			break loop
 		default:
-			c.w.Error(errSyntax)
-			return t, false
+			return t, errSyntax
+		}
+		if text != "" {
+			return t, text
 		}
 	}
 	t.idAt = i
 	switch {
 	case t.token != "" && t.by != engine.AddAuto:
-		c.w.Error("ERR syntax error, IDMP/IDMPAUTO can be used only with auto-generated IDs")
-		return t, false
+		return t, "ERR syntax error, IDMP/IDMPAUTO can be used only with auto-generated IDs"
 	case t.trim.Limit > 0 && t.trim.By == engine.TrimNone:
-		c.w.Error(errLimitNoTrim)
-		return t, false
+		return t, errLimitNoTrim
 	case !xadd && t.trim.By == engine.TrimNone:
-		c.w.Error(errTrimNothing)
-		return t, false
+		return t, errTrimNothing
 	case t.limitGiven && !t.trim.Approx:
-		c.w.Error(errLimitNoTil)
-		return t, false
+		return t, errLimitNoTil
 	case !t.limitGiven && t.trim.Approx:
 		t.trim.Limit = trimLimitDefault
 	}
-	return t, true
+	return t, ""
+}
+
+// parseTrimCount parses the argument of the option MAXLEN or LIMIT. It returns the error text, if any.
+func parseTrimCount(b []byte, option string) (count uint64, text string) {
+	n, ok := resp.ParseInt(b)
+	switch {
+	case !ok:
+		return 0, errNotInteger
+	case n < 0:
+		return 0, "ERR The " + option + " argument must be >= 0."
+	}
+	return uint64(n), ""
 }
 
 // parseToken parses the IDMP or IDMPAUTO option at the start of a, and returns the error text, if any.
@@ -182,12 +168,9 @@ func idempotencyToken(producer, id []byte) string {
 }
 
 func buildXAdd(c *conn, a [][]byte) (operation, bool) {
-	t := trimArgs{idAt: 2}
-	if len(a[2]) != 1 || a[2][0] != '*' {
-		var ok bool
-		if t, ok = c.parseTrim(a, true); !ok {
-			return operation{}, false
-		}
+	t, text := parseTrim(a, true)
+	if text != "" {
+		return c.fail(text)
 	}
 	fields := t.idAt + 1
 	if n := len(a) - fields; n < 2 || n%2 == 1 {
@@ -258,9 +241,9 @@ func buildXDel(_ *conn, a [][]byte) (operation, bool) {
 }
 
 func buildXTrim(c *conn, a [][]byte) (operation, bool) {
-	t, ok := c.parseTrim(a, false)
-	if !ok {
-		return operation{}, false
+	t, text := parseTrim(a, false)
+	if text != "" {
+		return c.fail(text)
 	}
 	return operation{command: &engine.StreamTrim{Key: string(a[1]), Trim: t.trim}, format: formatCountOrZero, size: len(a[1])}, true
 }

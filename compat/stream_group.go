@@ -6,66 +6,60 @@ import (
 	"tercet.dev/tercet/internal/errs"
 )
 
-func buildXGroupCreate(c *conn, a [][]byte) (operation, bool) {
-	return buildXGroupPosition(c, a, engine.GroupCreate)
-}
-
-func buildXGroupSetID(c *conn, a [][]byte) (operation, bool) {
-	return buildXGroupPosition(c, a, engine.GroupSetID)
-}
-
-// buildXGroupPosition builds XGROUP CREATE and SETID.
-func buildXGroupPosition(c *conn, a [][]byte, op engine.GroupOp) (operation, bool) {
-	key, group := string(a[2]), string(a[3])
-	cmd := &engine.StreamGroup{Op: op, Key: key, Group: group, EntriesRead: -1}
-	for i := 5; i < len(a); i++ {
+// buildXGroupPosition returns the builder for XGROUP CREATE or XGROUP SETID.
+func buildXGroupPosition(op engine.GroupOp) func(c *conn, a [][]byte) (operation, bool) {
+	return func(c *conn, a [][]byte) (operation, bool) {
+		key, group := string(a[2]), string(a[3])
+		cmd := &engine.StreamGroup{Op: op, Key: key, Group: group, EntriesRead: -1}
+		for i := 5; i < len(a); i++ {
+			switch {
+			case op == engine.GroupCreate && is(a[i], "mkstream"):
+				cmd.Create = true
+			case i+1 < len(a) && is(a[i], "entriesread"):
+				i++
+				n, ok := c.integer(a[i])
+				if !ok {
+					return operation{}, false
+				}
+				if n < -1 {
+					return c.fail("ERR value for ENTRIESREAD must be positive or -1")
+				}
+				cmd.EntriesRead = n
+			default:
+				return c.fail(subcommandSyntax(a))
+			}
+		}
+		missing := func(w *resp.Buffer, hasKey bool) {
+			if !hasKey {
+				w.Error(errGroupNeedsKey)
+			} else {
+				w.Error(errNoGroupOfKey(key, group))
+			}
+		}
+		bad := ""
+		var ok bool
 		switch {
-		case op == engine.GroupCreate && is(a[i], "mkstream"):
-			cmd.Create = true
-		case i+1 < len(a) && is(a[i], "entriesread"):
-			i++
-			n, ok := c.integer(a[i])
-			if !ok {
-				return operation{}, false
-			}
-			if n < -1 {
-				return c.fail("ERR value for ENTRIESREAD must be positive or -1")
-			}
-			cmd.EntriesRead = n
+		case op == engine.GroupCreate && len(a) > 8, op == engine.GroupSetID && len(a) != 5 && len(a) != 7:
+			bad = subcommandSyntax(a)
+		case len(a[4]) == 1 && a[4][0] == '$':
+			cmd.Last = true
 		default:
-			return c.fail(subcommandSyntax(a))
-		}
-	}
-	missing := func(w *resp.Buffer, hasKey bool) {
-		if !hasKey {
-			w.Error(errGroupNeedsKey)
-		} else {
-			w.Error(errNoGroupOfKey(key, group))
-		}
-	}
-	bad := ""
-	var ok bool
-	switch {
-	case op == engine.GroupCreate && len(a) > 8, op == engine.GroupSetID && len(a) != 5 && len(a) != 7:
-		bad = subcommandSyntax(a)
-	case len(a[4]) == 1 && a[4][0] == '$':
-		cmd.Last = true
-	default:
-		if cmd.ID, ok = parseID(a[4], 0, op == engine.GroupSetID); !ok {
-			bad = errInvalidID
-		}
-	}
-	if bad != "" {
-		of := group
-		if op == engine.GroupCreate {
-			of = ""
-			if cmd.Create {
-				missing = func(w *resp.Buffer, _ bool) { w.Error(bad) }
+			if cmd.ID, ok = parseID(a[4], 0, op == engine.GroupSetID); !ok {
+				bad = errInvalidID
 			}
 		}
-		return unlessMissing(key, of, bad, missing), true
+		if bad != "" {
+			of := group
+			if op == engine.GroupCreate {
+				of = ""
+				if cmd.Create {
+					missing = func(w *resp.Buffer, _ bool) { w.Error(bad) }
+				}
+			}
+			return unlessMissing(key, of, bad, missing), true
+		}
+		return operation{command: cmd, size: len(key) + len(group) + 40, format: formatGroup(key, group, formatOK)}, true
 	}
-	return operation{command: cmd, size: len(key) + len(group) + 40, format: formatGroup(key, group, formatOK)}, true
 }
 
 // formatGroup wraps format with XGROUP's errors for a missing key or group.

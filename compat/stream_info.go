@@ -27,104 +27,83 @@ func buildXInfoStream(c *conn, a [][]byte) (operation, bool) {
 	}
 	return operation{query: &engine.Query{Kind: engine.QueryStreamInfo, Topic: key, Stream: sq}, block: noBlock,
 		format: func(w *resp.Buffer, r *engine.Result, a *engine.Answer) {
-			if r.Code != errs.OK {
-				w.Error(codeText(r.Code))
-				return
+			if !failed(w, r) {
+				writeStreamInfo(w, a.Stream.Info, sq.Full)
 			}
-			writeStreamInfo(w, a.Stream.Info, sq.Full)
 		}}, true
 }
 
 func writeStreamInfo(w *resp.Buffer, s *engine.StreamInfo, full bool) {
-	n := 10
+	info := mapReply{
+		"length", s.Length,
+		"radix-tree-keys", int64(s.RadixKeys),
+		"radix-tree-nodes", int64(s.RadixNodes),
+		"last-generated-id", s.Last,
+		"max-deleted-entry-id", s.MaxDeleted,
+		"entries-added", s.EntriesAdded,
+		"recorded-first-entry-id", s.FirstID,
+	}
 	if full {
-		n = 9
+		info = append(info,
+			"entries", func() { writeEntries(w, s.Entries, false) },
+			"groups", func() { writeFullGroups(w, s.Groups) })
+	} else {
+		info = append(info,
+			"groups", s.GroupCount,
+			"first-entry", func() { writeEntryOrNull(w, s.First) },
+			"last-entry", func() { writeEntryOrNull(w, s.Final) })
 	}
-	w.Map(n)
-	w.String("length")
-	w.Int(int64(s.Length))
-	w.String("radix-tree-keys")
-	w.Int(int64(s.RadixKeys))
-	w.String("radix-tree-nodes")
-	w.Int(int64(s.RadixNodes))
-	w.String("last-generated-id")
-	writeID(w, s.Last)
-	w.String("max-deleted-entry-id")
-	writeID(w, s.MaxDeleted)
-	w.String("entries-added")
-	w.Int(int64(s.EntriesAdded))
-	w.String("recorded-first-entry-id")
-	writeID(w, s.FirstID)
-	if !full {
-		w.String("groups")
-		w.Int(int64(s.GroupCount))
-		for _, e := range []struct {
-			name  string
-			entry *engine.StreamEntry
-		}{{"first-entry", s.First}, {"last-entry", s.Final}} {
-			w.String(e.name)
-			if e.entry == nil {
-				w.Null()
-			} else {
-				writeEntry(w, e.entry, false)
-			}
-		}
-		return
-	}
-	w.String("entries")
-	w.Array(len(s.Entries))
-	for i := range s.Entries {
-		writeEntry(w, &s.Entries[i], false)
-	}
-	w.String("groups")
-	w.Array(len(s.Groups))
-	for i := range s.Groups {
-		g := &s.Groups[i]
-		w.Map(7)
-		w.String("name")
-		w.String(g.Name)
-		w.String("last-delivered-id")
-		writeID(w, g.LastDelivered)
-		w.String("entries-read")
-		writeUnknown(w, g.EntriesRead)
-		w.String("lag")
-		writeUnknown(w, g.Lag)
-		w.String("pel-count")
-		w.Int(int64(g.Pending))
-		w.String("pending")
-		w.Array(len(g.Entries))
-		for k := range g.Entries {
-			e := &g.Entries[k]
-			w.Array(4)
-			writeID(w, e.ID)
-			w.String(e.Consumer)
-			w.Int(e.DeliveredAt)
-			writeDeliveries(w, e.Count)
-		}
-		w.String("consumers")
-		w.Array(len(g.Consumers))
-		for k := range g.Consumers {
-			writeFullConsumer(w, &g.Consumers[k])
-		}
+	writeMap(w, info...)
+}
+
+func writeEntryOrNull(w *resp.Buffer, e *engine.StreamEntry) {
+	if e == nil {
+		w.Null()
+	} else {
+		writeEntry(w, e, false)
 	}
 }
 
-func writeFullConsumer(w *resp.Buffer, k *engine.ConsumerInfo) {
-	w.Map(5)
-	w.String("name")
-	w.String(k.Name)
-	w.String("seen-time")
-	w.Int(k.SeenAt)
-	w.String("active-time")
-	w.Int(max(k.ActiveAt, -1))
-	w.String("pel-count")
-	w.Int(int64(k.Pending))
-	w.String("pending")
-	w.Array(len(k.Entries))
-	for i := range k.Entries {
-		e := &k.Entries[i]
-		w.Array(3)
-		writeID(w, e.ID)
+// writeFullGroups writes the consumer groups of XINFO STREAM FULL.
+func writeFullGroups(w *resp.Buffer, groups []engine.StreamGroupInfo) {
+	w.Array(len(groups))
+	for _, g := range groups {
+		writeMap(w,
+			"name", g.Name,
+			"last-delivered-id", g.LastDelivered,
+			"entries-read", func() { writeUnknown(w, g.EntriesRead) },
+			"lag", func() { writeUnknown(w, g.Lag) },
+			"pel-count", g.Pending,
+			"pending", func() { writeFullPending(w, g.Entries, true) },
+			"consumers", func() { writeFullConsumers(w, g.Consumers) })
+	}
+}
+
+// writeFullConsumers writes a group's consumers for XINFO STREAM FULL.
+func writeFullConsumers(w *resp.Buffer, consumers []engine.ConsumerInfo) {
+	w.Array(len(consumers))
+	for _, k := range consumers {
+		writeMap(w,
+			"name", k.Name,
+			"seen-time", k.SeenAt,
+			"active-time", max(k.ActiveAt, -1),
+			"pel-count", k.Pending,
+			"pending", func() { writeFullPending(w, k.Entries, false) })
+	}
+}
+
+// writeFullPending writes a group's or a consumer's pending entries for XINFO STREAM FULL.
+func writeFullPending(w *resp.Buffer, entries []engine.PendingEntry, withConsumer bool) {
+	w.Array(len(entries))
+	for _, e := range entries {
+		if withConsumer {
+			w.Array(4)
+			writeID(w, e.ID)
+			w.String(e.Consumer)
+		} else {
+			w.Array(3)
+			writeID(w, e.ID)
+		}
 		w.Int(e.DeliveredAt)
 		writeDeliveries(w, e.Count)
 	}
@@ -142,27 +121,18 @@ func writeUnknown(w *resp.Buffer, n int64) {
 func buildXInfoGroups(_ *conn, a [][]byte) (operation, bool) {
 	return operation{query: &engine.Query{Kind: engine.QueryStreamGroups, Topic: string(a[2]), Stream: &engine.StreamQuery{}}, block: noBlock,
 		format: func(w *resp.Buffer, r *engine.Result, a *engine.Answer) {
-			if r.Code != errs.OK {
-				w.Error(codeText(r.Code))
+			if failed(w, r) {
 				return
 			}
-			groups := a.Stream.Info.Groups
-			w.Array(len(groups))
-			for i := range groups {
-				g := &groups[i]
-				w.Map(6)
-				w.String("name")
-				w.String(g.Name)
-				w.String("consumers")
-				w.Int(int64(g.ConsumerCount))
-				w.String("pending")
-				w.Int(int64(g.Pending))
-				w.String("last-delivered-id")
-				writeID(w, g.LastDelivered)
-				w.String("entries-read")
-				writeUnknown(w, g.EntriesRead)
-				w.String("lag")
-				writeUnknown(w, g.Lag)
+			w.Array(len(a.Stream.Info.Groups))
+			for _, g := range a.Stream.Info.Groups {
+				writeMap(w,
+					"name", g.Name,
+					"consumers", g.ConsumerCount,
+					"pending", g.Pending,
+					"last-delivered-id", g.LastDelivered,
+					"entries-read", func() { writeUnknown(w, g.EntriesRead) },
+					"lag", func() { writeUnknown(w, g.Lag) })
 			}
 		}}, true
 }
@@ -171,27 +141,14 @@ func buildXInfoConsumers(_ *conn, a [][]byte) (operation, bool) {
 	key, group := string(a[2]), string(a[3])
 	return operation{query: &engine.Query{Kind: engine.QueryStreamConsumers, Topic: key, Group: group, Stream: &engine.StreamQuery{}}, block: noBlock,
 		format: func(w *resp.Buffer, r *engine.Result, a *engine.Answer) {
-			switch {
-			case r.Code == errs.GroupNotFound:
+			if r.Code == errs.GroupNotFound {
 				w.Error(errNoGroupOfKey(key, group))
-				return
-			case r.Code != errs.OK:
-				w.Error(codeText(r.Code))
-				return
-			}
-			consumers := a.Stream.Info.Groups[0].Consumers
-			w.Array(len(consumers))
-			for i := range consumers {
-				k := &consumers[i]
-				w.Map(4)
-				w.String("name")
-				w.String(k.Name)
-				w.String("pending")
-				w.Int(int64(k.Pending))
-				w.String("idle")
-				w.Int(k.Idle)
-				w.String("inactive")
-				w.Int(max(k.Inactive, -1))
+			} else if !failed(w, r) {
+				consumers := a.Stream.Info.Groups[0].Consumers
+				w.Array(len(consumers))
+				for _, k := range consumers {
+					writeMap(w, "name", k.Name, "pending", k.Pending, "idle", k.Idle, "inactive", max(k.Inactive, -1))
+				}
 			}
 		}}, true
 }

@@ -1,6 +1,7 @@
 package compat
 
 import (
+	"cmp"
 	"math"
 	"time"
 
@@ -79,10 +80,9 @@ func buildXClaim(_ *conn, a [][]byte) (operation, bool) {
 		}
 	}
 	return operation{command: cmd, size: len(a[1]) + len(a[2]) + len(a[3]) + 20*len(cmd.IDs) + 64, format: func(w *resp.Buffer, r *engine.Result, _ *engine.Answer) {
-		if noGroup(w, r, key, group) {
-			return
+		if !noGroup(w, r, key, group) {
+			writeClaimed(w, r, cmd.JustID)
 		}
-		writeClaimed(w, r, cmd.JustID)
 	}}, true
 }
 
@@ -134,11 +134,7 @@ func buildXAutoClaim(c *conn, a [][]byte) (operation, bool) {
 		if noGroup(w, r, key, group) {
 			return
 		}
-		var none engine.StreamResult
-		s := r.Stream
-		if s == nil {
-			s = &none
-		}
+		s := cmp.Or(r.Stream, &engine.StreamResult{})
 		w.Array(3)
 		writeID(w, s.Next)
 		writeClaimed(w, r, cmd.JustID)
@@ -179,10 +175,7 @@ func buildXPending(c *conn, a [][]byte) (operation, bool) {
 		return operation{}, false
 	}
 	var text string
-	if sq.Start, text = parseRangeStart(a[at]); text == "" {
-		sq.End, text = parseRangeEnd(a[at+1])
-	}
-	if text != "" {
+	if sq.Start, sq.End, text = parseRange(a[at], a[at+1]); text != "" {
 		return c.fail(text)
 	}
 	if at+3 < len(a) {

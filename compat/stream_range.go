@@ -30,11 +30,7 @@ func buildRange(reverse bool) func(c *conn, a [][]byte) (operation, bool) {
 		if reverse {
 			from, to = to, from
 		}
-		start, text := parseRangeStart(from)
-		var end engine.StreamID
-		if text == "" {
-			end, text = parseRangeEnd(to)
-		}
+		start, end, text := parseRange(from, to)
 		if text != "" {
 			return c.fail(text)
 		}
@@ -53,16 +49,13 @@ func buildRange(reverse bool) func(c *conn, a [][]byte) (operation, bool) {
 		q := &engine.Query{Kind: engine.QueryStreamRange, Topic: string(a[1]), Stream: &engine.StreamQuery{Start: start, End: end, Reverse: reverse}}
 		if count == 0 {
 			// COUNT 0 returns no entries, but the reply still depends on the key's existence and type.
-			op := unlessMissing(q.Topic, "", "", func(w *resp.Buffer, _ bool) { w.Array(0) })
-			format := op.format
-			op.format = func(w *resp.Buffer, r *engine.Result, a *engine.Answer) {
-				if r.Code == errs.OK && len(a.Stream.Keys) == 1 && a.Stream.Keys[0].Type == engine.KeyStream {
+			return streamExists(q.Topic, func(w *resp.Buffer, exists bool) {
+				if exists {
 					w.NullArray()
-					return
+				} else {
+					w.Array(0)
 				}
-				format(w, r, a)
-			}
-			return op, true
+			}), true
 		}
 		if count < 0 {
 			return operation{query: q, block: noBlock, format: formatWholeRange}, true
@@ -85,9 +78,7 @@ func formatRange(w *resp.Buffer, r *engine.Result, a *engine.Answer) {
 	switch {
 	case r.Code == errs.TopicNotFound, r.Code == errs.OK && len(a.Stream.Reads) == 0:
 		w.Array(0)
-	case r.Code != errs.OK:
-		w.Error(codeText(r.Code))
-	default:
+	case !failed(w, r):
 		writeEntries(w, a.Stream.Reads[0].Entries, false)
 	}
 }

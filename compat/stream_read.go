@@ -2,6 +2,7 @@ package compat
 
 import (
 	"math"
+	"slices"
 	"strings"
 	"time"
 
@@ -23,8 +24,9 @@ type readArgs struct {
 	keys, ids       [][]byte
 }
 
-func (c *conn) parseRead(a [][]byte, name string, symbol string) (readArgs, bool) {
-	r := readArgs{block: noBlock}
+// parseRead parses the arguments of XREAD or XREADGROUP, and returns the error text, if any. newID is the command's special ID for new entries.
+func parseRead(a [][]byte, name, newID string) (r readArgs, text string) {
+	r.block = noBlock
 	isGroup := name == "xreadgroup"
 	var ok bool
 	for i := 1; i < len(a); i++ {
@@ -32,21 +34,20 @@ func (c *conn) parseRead(a [][]byte, name string, symbol string) (readArgs, bool
 		switch opt := a[i]; {
 		case more > 0 && is(opt, "block"):
 			i++
-			if r.block, ok = c.timeout(a[i]); !ok {
-				return r, false
+			if r.block, text = parseBlock(a[i]); text != "" {
+				return r, text
 			}
 		case more > 0 && is(opt, "count"):
 			i++
-			if r.count, ok = c.integer(a[i]); !ok {
-				return r, false
+			if r.count, ok = resp.ParseInt(a[i]); !ok {
+				return r, errNotInteger
 			}
 			r.count = max(r.count, 0)
 		case more > 0 && (is(opt, "maxcount") || is(opt, "maxsize")):
 			i++
 			n, ok := resp.ParseInt(a[i])
 			if !ok || n < 1 {
-				c.w.Error("ERR " + strings.ToUpper(string(opt)) + " must be a positive integer")
-				return r, false
+				return r, "ERR " + strings.ToUpper(string(opt)) + " must be a positive integer"
 			}
 			if is(opt, "maxcount") {
 				r.total = uint64(n)
@@ -56,76 +57,76 @@ func (c *conn) parseRead(a [][]byte, name string, symbol string) (readArgs, bool
 		case more > 0 && is(opt, "streams"):
 			rest := a[i+1:]
 			if len(rest)%2 != 0 {
-				c.w.Error("ERR Unbalanced '" + name + "' list of streams: for each stream key an ID or '" + symbol + "' must be specified.")
-				return r, false
+				return r, "ERR Unbalanced '" + name + "' list of streams: for each stream key an ID or '" + newID + "' must be specified."
 			}
 			r.keys, r.ids = rest[:len(rest)/2], rest[len(rest)/2:]
 			i = len(a)
 		case more >= 2 && is(opt, "group"):
 			if !isGroup {
-				c.w.Error("ERR The GROUP option is only supported by XREADGROUP. You called XREAD instead.")
-				return r, false
+				return r, errOnlyReadGroup("GROUP")
 			}
 			r.hasGroup, r.group, r.consumer = true, a[i+1], a[i+2]
 			i += 2
 		case is(opt, "noack"):
 			if !isGroup {
-				c.w.Error("ERR The NOACK option is only supported by XREADGROUP. You called XREAD instead.")
-				return r, false
+				return r, errOnlyReadGroup("NOACK")
 			}
 			r.noAck = true
 		case more > 0 && is(opt, "claim"):
 			if !isGroup {
-				c.w.Error("ERR The CLAIM option is only supported by XREADGROUP. You called XREAD instead.")
-				return r, false
+				return r, errOnlyReadGroup("CLAIM")
 			}
 			i++
 			r.hasClaim = true
-			if r.claim, ok = c.integerOr(a[i], "ERR min-idle-time is not an integer or out of range"); !ok {
-				return r, false
+			if r.claim, ok = resp.ParseInt(a[i]); !ok {
+				return r, "ERR min-idle-time is not an integer or out of range"
 			}
 			if r.claim < 0 {
-				c.w.Error("ERR min-idle-time must be a positive integer")
-				return r, false
+				return r, "ERR min-idle-time must be a positive integer"
 			}
 		default:
-			c.w.Error(errSyntax)
-			return r, false
+			return r, errSyntax
 		}
 	}
 	switch {
 	case r.keys == nil:
-		c.w.Error(errSyntax)
+		return r, errSyntax
 	case isGroup && !r.hasGroup:
-		c.w.Error("ERR Missing GROUP option for XREADGROUP")
-	default:
-		return r, true
+		return r, "ERR Missing GROUP option for XREADGROUP"
 	}
-	return r, false
+	return r, ""
 }
 
-// timeout reads the milliseconds of BLOCK.
-func (c *conn) timeout(b []byte) (time.Duration, bool) {
-	n, ok := c.integerOr(b, "ERR timeout is not an integer or out of range")
-	if !ok {
-		return 0, false
-	}
-	if n < 0 {
-		c.w.Error("ERR timeout is negative")
-		return 0, false
-	}
+func errOnlyReadGroup(option string) string {
+	return "ERR The " + option + " option is only supported by XREADGROUP. You called XREAD instead."
+}
+
+// parseBlock parses the milliseconds of the BLOCK option. It returns the error text, if any.
+func parseBlock(b []byte) (time.Duration, string) {
+	n, text := parseTimeout(b)
 	if n > math.MaxInt64-time.Now().UnixMilli() {
-		c.w.Error("ERR timeout is out of range")
-		return 0, false
+		return 0, "ERR timeout is out of range"
 	}
 	// Clamp to the longest time.Duration, about 292 years.
-	return time.Duration(min(n, math.MaxInt64/int64(time.Millisecond))) * time.Millisecond, true
+	return time.Duration(min(n, math.MaxInt64/int64(time.Millisecond))) * time.Millisecond, text
+}
+
+// parseTimeout parses a timeout in milliseconds. It returns the error text, if any.
+func parseTimeout(b []byte) (ms int64, text string) {
+	ms, ok := resp.ParseInt(b)
+	switch {
+	case !ok:
+		return 0, "ERR timeout is not an integer or out of range"
+	case ms < 0:
+		return 0, "ERR timeout is negative"
+	}
+	return ms, ""
 }
 
 func buildXRead(c *conn, a [][]byte) (operation, bool) {
-	r, ok := c.parseRead(a, "xread", "$")
-	if !ok {
-		return operation{}, false
+	r, text := parseRead(a, "xread", "$")
+	if text != "" {
+		return c.fail(text)
 	}
 	positions := make([]engine.StreamPosition, len(r.keys))
 	for i, key := range r.keys {
@@ -137,10 +138,11 @@ func buildXRead(c *conn, a [][]byte) (operation, bool) {
 		case "+":
 			p.Tail = true
 		case ">":
-			return readIDError(r.keys[:i+1], nil, "ERR The > ID can be specified only when calling XREADGROUP using the GROUP <group> <consumer> option."), true
+			return readIDError(r.keys[:i+1], "ERR The > ID can be specified only when calling XREADGROUP using the GROUP <group> <consumer> option."), true
 		default:
+			var ok bool
 			if p.ID, ok = parseID(r.ids[i], 0, false); !ok {
-				return readIDError(r.keys[:i+1], nil, errInvalidID), true
+				return readIDError(r.keys[:i+1], errInvalidID), true
 			}
 		}
 	}
@@ -150,46 +152,26 @@ func buildXRead(c *conn, a [][]byte) (operation, bool) {
 
 // readIDError returns the operation for an XREAD whose last key has an invalid ID. It replies WRONGTYPE if any of the keys is not a stream,
 // as Valkey does, and otherwise with the error text.
-func readIDError(keys [][]byte, _ []byte, text string) operation {
-	names := make([]string, len(keys))
-	for i, k := range keys {
-		names[i] = string(k)
-	}
-	return operation{
-		query: &engine.Query{Kind: engine.QueryKeys, Stream: &engine.StreamQuery{Keys: names}}, block: noBlock,
-		format: func(w *resp.Buffer, r *engine.Result, a *engine.Answer) {
-			if r.Code != errs.OK {
-				w.Error(codeText(r.Code))
-				return
-			}
-			for i := range a.Stream.Keys {
-				if t := a.Stream.Keys[i].Type; t != engine.KeyNone && t != engine.KeyStream {
-					w.Error(errWrongType)
-					return
-				}
-			}
+func readIDError(keys [][]byte, text string) operation {
+	return keysQuery(strs(keys), func(w *resp.Buffer, keys []engine.KeyInfo) {
+		if slices.ContainsFunc(keys, isOtherType) {
+			w.Error(errWrongType)
+		} else {
 			w.Error(text)
-		},
-	}
+		}
+	})
 }
 
 // hasEntries reports whether a read returned any entries.
 func hasEntries(reads []engine.StreamRead) bool {
-	for i := range reads {
-		if len(reads[i].Entries) > 0 {
-			return true
-		}
-	}
-	return false
+	return slices.ContainsFunc(reads, func(r engine.StreamRead) bool { return len(r.Entries) > 0 })
 }
 
 // formatRead writes the reply to XREAD.
 func formatRead(w *resp.Buffer, r *engine.Result, a *engine.Answer) {
-	if r.Code != errs.OK {
-		w.Error(codeText(r.Code))
-		return
+	if !failed(w, r) {
+		writeReads(w, a.Stream.Reads, false, nil)
 	}
-	writeReads(w, a.Stream.Reads, false, nil)
 }
 
 // writeReads writes the reply to XREAD or XREADGROUP. Streams without entries are omitted unless empty is set. For XREADGROUP CLAIM, claims
@@ -229,9 +211,9 @@ func writeReads(w *resp.Buffer, reads []engine.StreamRead, empty bool, claims []
 }
 
 func buildXReadGroup(c *conn, a [][]byte) (operation, bool) {
-	r, ok := c.parseRead(a, "xreadgroup", ">")
-	if !ok {
-		return operation{}, false
+	r, text := parseRead(a, "xreadgroup", ">")
+	if text != "" {
+		return c.fail(text)
 	}
 	cmd := &engine.StreamReadGroup{Group: string(r.group), Consumer: string(r.consumer), Count: uint64(r.count), Total: r.total, Size: r.size, NoAck: r.noAck,
 		Claim: r.hasClaim, ClaimIdle: r.claim, Streams: make([]engine.StreamPosition, len(r.keys))}
@@ -239,7 +221,6 @@ func buildXReadGroup(c *conn, a [][]byte) (operation, bool) {
 	for i, key := range r.keys {
 		p := &cmd.Streams[i]
 		p.Key = string(key)
-		text := ""
 		switch string(r.ids[i]) {
 		case ">":
 			p.New = true
@@ -248,6 +229,7 @@ func buildXReadGroup(c *conn, a [][]byte) (operation, bool) {
 		case "+":
 			text = "ERR The + ID is meaningless in the context of XREADGROUP: you want to read the history of this consumer by specifying a proper ID, or use the > ID to get new messages. The + ID would just return an empty result set."
 		default:
+			var ok bool
 			if p.ID, ok = parseID(r.ids[i], 0, false); !ok {
 				text = errInvalidID
 			}
@@ -280,13 +262,7 @@ func buildXReadGroup(c *conn, a [][]byte) (operation, bool) {
 func (c *conn) readGroupIDError(keys [][]byte, group, text string) operation {
 	for _, k := range keys[:len(keys)-1] {
 		a, err := c.read(&engine.Query{Kind: engine.QueryStreamGroups, Topic: string(k), Stream: &engine.StreamQuery{}})
-		found := false
-		if err == nil {
-			for i := range a.Stream.Info.Groups {
-				found = found || a.Stream.Info.Groups[i].Name == group
-			}
-		}
-		if !found {
+		if err != nil || !hasGroup(&a, group) {
 			keys = [][]byte{k}
 			break
 		}

@@ -77,9 +77,7 @@ func formatStatuses(n int) formatFunc {
 		switch {
 		case r.Code == errs.TopicNotFound, r.Code == errs.GroupNotFound, r.Code == errs.OK && r.Stream == nil:
 			writeNotFound(w, n)
-		case r.Code != errs.OK:
-			w.Error(codeText(r.Code))
-		default:
+		case !failed(w, r):
 			w.Array(len(r.Stream.Statuses))
 			for _, s := range r.Stream.Statuses {
 				w.Int(int64(s))

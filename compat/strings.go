@@ -48,17 +48,13 @@ func buildSet(c *conn, a [][]byte) (operation, bool) {
 		if !ok {
 			return operation{}, false
 		}
-		if n <= 0 {
-			return c.fail(errExpire("set"))
-		}
-		if cmd.By, ok = deadline(n, absolute, seconds); !ok {
+		if cmd.By, ok = deadline(n, absolute, seconds); !ok || n <= 0 {
 			return c.fail(errExpire("set"))
 		}
 	}
 	return operation{command: cmd, size: len(a[1]) + len(a[2]), format: func(w *resp.Buffer, r *engine.Result, _ *engine.Answer) {
 		switch {
-		case r.Code != errs.OK:
-			w.Error(codeText(r.Code))
+		case failed(w, r):
 		case cmd.Get:
 			writeValue(w, r.Stream)
 		case r.Count == 0:
@@ -82,8 +78,7 @@ func buildGet(_ *conn, a [][]byte) (operation, bool) {
 		switch {
 		case r.Code == errs.TopicNotFound:
 			w.Null()
-		case r.Code != errs.OK:
-			w.Error(codeText(r.Code))
+		case failed(w, r):
 		case a.Stream == nil || a.Stream.Value == nil:
 			w.Null()
 		default:
@@ -94,10 +89,8 @@ func buildGet(_ *conn, a [][]byte) (operation, bool) {
 
 func buildGetDel(_ *conn, a [][]byte) (operation, bool) {
 	return operation{command: &engine.StringGetDel{Key: string(a[1])}, size: len(a[1]), format: func(w *resp.Buffer, r *engine.Result, _ *engine.Answer) {
-		if r.Code != errs.OK {
-			w.Error(codeText(r.Code))
-			return
+		if !failed(w, r) {
+			writeValue(w, r.Stream)
 		}
-		writeValue(w, r.Stream)
 	}}, true
 }

@@ -1,6 +1,8 @@
 package compat
 
 import (
+	"strings"
+
 	"tercet.dev/tercet/compat/command"
 	"tercet.dev/tercet/compat/internal/pubsub"
 	"tercet.dev/tercet/compat/internal/sentinel"
@@ -23,6 +25,10 @@ type handler struct {
 // handlers is indexed by command.ID. Commands that Tercet does not implement have the zero handler.
 var handlers []handler
 
+// refusedClusterCommands are the subcommands of CLUSTER that Tercet knows and rejects.
+const refusedClusterCommands = "addslots addslotsrange bumpepoch count-failure-reports delslots delslotsrange failover flushslots " +
+	"forget meet replicate reset set-config-epoch setslot slot-stats"
+
 // init binds a handler to every command of the catalog, and panics on a gap. The commands of internal/kv need no line here.
 func init() {
 	handlers = make([]handler, command.Count())
@@ -40,7 +46,7 @@ func init() {
 		"acl|setuser":                       {local: cmdACLSetUser},
 		"acl|users":                         {local: cmdACLUsers},
 		"acl|whoami":                        {local: cmdACLWhoami},
-		"asking":                            {local: cmdAsking},
+		"asking":                            {local: cmdOK},
 		"auth":                              {local: cmdAuth},
 		"client|caching":                    {local: cmdClientCaching},
 		"client|capa":                       {local: cmdClientCapa},
@@ -61,34 +67,19 @@ func init() {
 		"client|trackinginfo":               {local: cmdClientTrackingInfo},
 		"client|unblock":                    {local: cmdClientUnblock},
 		"client|unpause":                    {local: cmdOK},
-		"cluster|addslots":                  {local: clustered(cmdClusterRefused)},
-		"cluster|addslotsrange":             {local: clustered(cmdClusterRefused)},
-		"cluster|bumpepoch":                 {local: clustered(cmdClusterRefused)},
-		"cluster|count-failure-reports":     {local: clustered(cmdClusterRefused)},
 		"cluster|countkeysinslot":           {local: clustered(cmdClusterCountKeys)},
-		"cluster|delslots":                  {local: clustered(cmdClusterRefused)},
-		"cluster|delslotsrange":             {local: clustered(cmdClusterRefused)},
-		"cluster|failover":                  {local: clustered(cmdClusterRefused)},
-		"cluster|flushslots":                {local: clustered(cmdClusterRefused)},
-		"cluster|forget":                    {local: clustered(cmdClusterRefused)},
 		"cluster|getkeysinslot":             {local: clustered(cmdClusterGetKeys)},
 		"cluster|help":                      {local: clustered(help(clusterHelp...))},
 		"cluster|info":                      {local: clustered(cmdClusterInfo)},
 		"cluster|keyslot":                   {local: clustered(cmdClusterKeySlot)},
 		"cluster|links":                     {local: clustered(cmdEmpty)},
-		"cluster|meet":                      {local: clustered(cmdClusterRefused)},
 		"cluster|myid":                      {local: clustered(cmdClusterMyID)},
 		"cluster|myshardid":                 {local: clustered(cmdClusterMyShardID)},
 		"cluster|nodes":                     {local: clustered(cmdClusterNodes)},
 		"cluster|replicas":                  {local: clustered(cmdClusterReplicas)},
-		"cluster|replicate":                 {local: clustered(cmdClusterRefused)},
-		"cluster|reset":                     {local: clustered(cmdClusterRefused)},
 		"cluster|saveconfig":                {local: clustered(cmdOK)},
-		"cluster|set-config-epoch":          {local: clustered(cmdClusterRefused)},
-		"cluster|setslot":                   {local: clustered(cmdClusterRefused)},
 		"cluster|shards":                    {local: clustered(cmdClusterShards)},
 		"cluster|slaves":                    {local: clustered(cmdClusterReplicas)},
-		"cluster|slot-stats":                {local: clustered(cmdClusterRefused)},
 		"cluster|slots":                     {local: clustered(cmdClusterSlots)},
 		"command":                           {local: cmdCommand},
 		"command|count":                     {local: cmdCommandCount},
@@ -131,7 +122,7 @@ func init() {
 		"latency|histogram":                 {local: cmdEmptyMap},
 		"latency|history":                   {local: cmdEmpty},
 		"latency|latest":                    {local: cmdEmpty},
-		"latency|reset":                     {local: cmdLatencyReset},
+		"latency|reset":                     {local: cmdZero},
 		"lolwut":                            {local: cmdLolwut},
 		"memory|help":                       {local: help(memoryHelp...)},
 		"memory|usage":                      {build: rowOr("memory", buildMemoryUsage)},
@@ -220,12 +211,12 @@ func init() {
 		"xclaim":                            {build: buildXClaim},
 		"xdel":                              {build: buildXDel, audit: auditedRateLimited},
 		"xdelex":                            {build: buildXDelEx, audit: auditedRateLimited},
-		"xgroup|create":                     {build: buildXGroupCreate, audit: audited},
+		"xgroup|create":                     {build: buildXGroupPosition(engine.GroupCreate), audit: audited},
 		"xgroup|createconsumer":             {build: buildXGroup(engine.GroupAddConsumer)},
 		"xgroup|delconsumer":                {build: buildXGroup(engine.GroupDelConsumer), audit: audited},
 		"xgroup|destroy":                    {build: buildXGroup(engine.GroupDestroy), audit: audited},
 		"xgroup|help":                       {local: help(xgroupHelp...)},
-		"xgroup|setid":                      {build: buildXGroupSetID, audit: audited},
+		"xgroup|setid":                      {build: buildXGroupPosition(engine.GroupSetID), audit: audited},
 		"xinfo|consumers":                   {build: buildXInfoConsumers},
 		"xinfo|groups":                      {build: buildXInfoGroups},
 		"xinfo|help":                        {local: help(xinfoHelp...)},
@@ -245,6 +236,9 @@ func init() {
 			panic("compat: " + name + " is not in the catalog")
 		}
 		handlers[spec.ID] = h
+	}
+	for name := range strings.FieldsSeq(refusedClusterCommands) {
+		handlers[command.Lookup("cluster|"+name).ID].local = clustered(cmdClusterRefused)
 	}
 	for i := range kv.Commands() {
 		// Give each internal/kv command a handler, unless it already has one here, which works at every feature level. The internal/kv

@@ -1,6 +1,7 @@
 package compat
 
 import (
+	"cmp"
 	"hash/maphash"
 	"slices"
 	"strings"
@@ -240,19 +241,12 @@ func (c *conn) invalidate(redirect uint64, keys []string) {
 	default:
 		return // a RESP2 client can receive invalidations only by subscribing to their channel
 	}
-	appendKeys(&w, keys)
-	to.push(w.B)
-}
-
-func appendKeys(w *resp.Buffer, keys []string) {
 	if keys == nil {
 		w.NullArray()
-		return
+	} else {
+		writeStrings(&w, keys)
 	}
-	w.Array(len(keys))
-	for _, k := range keys {
-		w.String(k)
-	}
+	to.push(w.B)
 }
 
 func cmdClientTracking(c *conn, a [][]byte) {
@@ -320,11 +314,7 @@ func cmdClientTracking(c *conn, a [][]byte) {
 	case t.bcast && len(old.prefixes)+len(t.prefixes) > prefixesMax:
 		c.w.Error("ERR a client may track at most " + itoa(prefixesMax) + " prefixes")
 	default:
-		if text := overlap(old.prefixes, t.prefixes); text != "" {
-			c.w.Error(text)
-			return
-		}
-		if text := c.refuseTracking(&t); text != "" {
+		if text := cmp.Or(overlap(old.prefixes, t.prefixes), c.refuseTracking(&t)); text != "" {
 			c.w.Error(text)
 			return
 		}
@@ -379,14 +369,13 @@ func (c *conn) endTracking() {
 
 func (c *conn) describeTracking() {
 	t := &c.tracking
-	flags, redirect := "", int64(-1)
-	if t.on {
-		flags, redirect = "t", int64(t.redirect)
-		if t.bcast {
-			flags += "B"
-		}
+	flags := ""
+	if t.bcast {
+		flags = "tB"
+	} else if t.on {
+		flags = "t"
 	}
-	c.desc.set(func(d *description) { d.flags, d.redirect = flags, redirect })
+	c.desc.set(func(d *description) { d.flags, d.redirect = flags, t.target() })
 }
 
 func cmdClientTrackingInfo(c *conn, _ [][]byte) {
@@ -404,27 +393,20 @@ func cmdClientTrackingInfo(c *conn, _ [][]byte) {
 			}
 		}
 	}
-	c.w.Map(3)
-	c.w.String("flags")
-	c.w.Set(len(flags))
-	for _, f := range flags {
-		c.w.String(f)
-	}
-	c.w.String("redirect")
-	cmdClientGetRedir(c, nil)
-	c.w.String("prefixes")
-	c.w.Array(len(t.prefixes))
-	for _, p := range t.prefixes {
-		c.w.String(p)
-	}
+	writeMap(&c.w,
+		"flags", func() { writeStringSet(&c.w, flags) },
+		"redirect", t.target(),
+		"prefixes", t.prefixes)
 }
 
-func cmdClientGetRedir(c *conn, _ [][]byte) {
-	if c.tracking.on {
-		c.w.Int(int64(c.tracking.redirect))
-	} else {
-		c.w.Int(-1)
+func cmdClientGetRedir(c *conn, _ [][]byte) { c.w.Int(c.tracking.target()) }
+
+// target returns the ID of the client that receives this client's cache invalidations: 0 for itself, or -1 if tracking is off.
+func (t *tracking) target() int64 {
+	if !t.on {
+		return -1
 	}
+	return int64(t.redirect)
 }
 
 // tracked reports whether CLIENT TRACKING applies to the current command's reads. It clears the CLIENT CACHING choice, which holds for one
@@ -445,6 +427,6 @@ func (c *conn) invalidateNames(w *resp.Buffer, names []string) {
 	if c.w.V3 && len(names) > 0 {
 		w.Push(2)
 		w.String("invalidate")
-		appendKeys(w, names)
+		writeStrings(w, names)
 	}
 }

@@ -33,6 +33,15 @@ type queued struct {
 // queuedOverhead is the size charged for a queued command, and for each argument, in addition to its bytes.
 const queuedOverhead = 48
 
+// queuedSize returns the memory that is charged for queueing a command.
+func queuedSize(args [][]byte) int {
+	size := queuedOverhead
+	for _, a := range args {
+		size += len(a) + queuedOverhead
+	}
+	return size
+}
+
 func (c *conn) queueCommand(spec *command.Spec, args [][]byte) {
 	t := c.multi
 	if t.dirty { // EXEC will fail, so do not store the command
@@ -40,10 +49,7 @@ func (c *conn) queueCommand(spec *command.Spec, args [][]byte) {
 		c.emit()
 		return
 	}
-	size := queuedOverhead
-	for _, a := range args {
-		size += len(a) + queuedOverhead
-	}
+	size := queuedSize(args)
 	if t.bytes+size > c.s.limits.TransactionBytes {
 		c.reject(spec, "ERR the transaction is larger than "+itoa(int64(c.s.limits.TransactionBytes))+" bytes")
 		return
@@ -85,6 +91,19 @@ func (c *conn) dropQueued() {
 		t.taken.release()
 		t.commands = nil
 	}
+}
+
+// failTransaction makes the open transaction, if any, fail at EXEC.
+func (c *conn) failTransaction() {
+	if c.multi != nil {
+		c.multi.dirty = true
+		c.dropQueued()
+	}
+}
+
+// execAbort returns the error reply to an EXEC that ran no command, from the error text that gives the reason.
+func execAbort(reason string) string {
+	return "EXECABORT Transaction discarded because of: " + strings.TrimPrefix(reason, "ERR ")
 }
 
 // endTransaction leaves MULTI mode and unwatches all keys. It does not release the queued commands' memory.
@@ -172,13 +191,8 @@ func cmdExec(c *conn, _ [][]byte) {
 			c.audit(q.spec, q.args, h.audit)
 		}
 		p.format = op.format
-		if op.command != nil {
-			// A command builder reuses its result for the next command, so copy it.
-			op.command = detach(op.command)
-			exec.Ops = append(exec.Ops, engine.ExecOp{Command: op.command})
-		} else {
-			exec.Ops = append(exec.Ops, engine.ExecOp{Query: op.query})
-		}
+		op.command = detach(op.command)
+		exec.Ops = append(exec.Ops, engine.ExecOp{Command: op.command, Query: op.query})
 		ops = append(ops, op)
 		size += op.size + 16
 		room = max(room, c.replyRoom(&op))
@@ -190,19 +204,16 @@ func cmdExec(c *conn, _ [][]byte) {
 		return
 	}
 	format := func(w *resp.Buffer, r *engine.Result, _ *engine.Answer) {
-		if r.Code == errs.KeyChanged {
+		switch {
+		case r.Code == errs.KeyChanged:
 			w.NullArray()
-			return
-		}
-		if r.Code == errs.ReplyTooLarge {
-			w.Error("EXECABORT Transaction discarded because of: the replies of the reads before a write would be too large, use COUNT or a narrower range")
-			return
-		}
-		if r.Code != errs.OK || r.Stream == nil {
+		case r.Code == errs.ReplyTooLarge:
+			w.Error(execAbort("the replies of the reads before a write would be too large, use COUNT or a narrower range"))
+		case r.Code != errs.OK || r.Stream == nil:
 			w.Error(codeText(r.Code))
-			return
+		default:
+			c.formatExec(w, parts, r.Stream.Exec)
 		}
-		c.formatExec(w, parts, r.Stream.Exec)
 	}
 	staged, err := c.stageExec(ops)
 	var cmd []byte
@@ -214,17 +225,14 @@ func cmdExec(c *conn, _ [][]byte) {
 		cmd = exec.AppendTo(nil)
 	}
 	if errs.CodeOf(err) == errs.MessageTooLarge {
-		c.w.Error("EXECABORT Transaction discarded because of: " + errs.From(err).Text())
+		c.w.Error(execAbort(errs.From(err).Text()))
 		return
 	}
 	if err != nil {
 		c.w.Error(errorText(err))
 		return
 	}
-	local := false
-	for i := range parts {
-		local = local || parts[i].local.spec != nil
-	}
+	local := slices.ContainsFunc(parts, func(p execPart) bool { return p.local.spec != nil })
 	if !local && !c.answering {
 		for _, op := range exec.Ops {
 			c.beforeRemoval(op.Command)
@@ -309,11 +317,7 @@ func cmdWatch(c *conn, a [][]byte) {
 		return
 	}
 	for i, k := range answer.Stream.Keys {
-		known := false
-		for _, w := range c.watches {
-			known = known || w.Key == keys[i]
-		}
-		if !known {
+		if !slices.ContainsFunc(c.watches, func(w engine.Watch) bool { return w.Key == keys[i] }) {
 			c.watches = append(c.watches, engine.Watch{Key: keys[i], Version: k.Version})
 		}
 	}

@@ -34,8 +34,6 @@ func (c *conn) sideOf(spec *command.Spec, name string, args [][]byte, known Upst
 		}
 	}
 	switch {
-	case len(c.keyUses) == 0:
-		return sideUpstream
 	case logs == 0:
 		return sideUpstream
 	case spec == nil, isScripting(spec): // a script can use keys that it does not declare
@@ -117,12 +115,7 @@ func (s *Server) isLocalKey(key []byte) bool {
 	if name, rest, ok := bytes.Cut(key, []byte("}")); ok && len(name) > 1 && name[0] == '{' && bytes.HasPrefix(rest, []byte(":tercet:")) {
 		key = name[1:]
 	}
-	for _, p := range s.opts.UpstreamKeep {
-		if acl.Match(p, string(key)) {
-			return true
-		}
-	}
-	return false
+	return slices.ContainsFunc(s.opts.UpstreamKeep, func(p string) bool { return acl.Match(p, string(key)) })
 }
 
 // upstreamPermission checks a forwarded command against the client's ACL rules. The upstream cannot, because all sessions use one upstream
@@ -151,13 +144,11 @@ func (c *conn) upstreamPermission(spec *command.Spec, name string, args [][]byte
 	if verdict == acl.Allowed {
 		return ""
 	}
-	c.s.metrics.refused.WithLabelValues("permission").Inc()
 	what := name
 	if verdict != acl.DeniedCommand {
 		what = string(args[object])
 	}
-	c.s.aclLog.add(verdict.String(), c.context(), what, c.user.Name, c)
-	return denial(verdict, c.user.Name, name)
+	return c.deny(name, verdict, what)
 }
 
 // side is where a command runs: in Tercet (sideLog) or on the upstream.

@@ -69,12 +69,8 @@ func (c *conn) refuseInMulti(text string) {
 	if c.upMulti != multiNone {
 		c.upDirty = true
 	}
-	if c.multi != nil {
-		c.multi.dirty = true
-		c.dropQueued()
-	}
-	c.w.Error(text)
-	c.emit()
+	c.failTransaction()
+	c.replyError(text)
 }
 
 // queueUpstream queues a command in an upstream transaction and replies QUEUED.
@@ -99,10 +95,7 @@ func (c *conn) addUpstream(args [][]byte, known UpstreamCommand, isKnown bool, s
 	case slot >= 0 && t.Slot() >= 0 && slot != t.Slot() && c.s.proxy.Clustered():
 		return "CROSSSLOT Keys in request don't hash to the same slot"
 	}
-	size := queuedOverhead
-	for _, a := range args {
-		size += len(a) + queuedOverhead
-	}
+	size := queuedSize(args)
 	if !c.s.memory.take(size) {
 		return "ERR no memory for a transaction of this size"
 	}

@@ -27,15 +27,7 @@ func (p proxied) Respond(write func(w *resp.Buffer)) {
 	p.c.emit()
 }
 
-func (p proxied) Place(after []byte) proxy.Reply {
-	c := p.c
-	s := c.newSlot()
-	s.silent, s.after = c.silence(), after
-	c.mu.Lock()
-	c.queue = append(c.queue, s)
-	c.mu.Unlock()
-	return s
-}
+func (p proxied) Place(after []byte) proxy.Reply { return p.c.reserveReply(after) }
 
 func (p proxied) Recheck() {
 	p.c.mu.Lock()

@@ -80,7 +80,7 @@ func (c *conn) passThrough(spec *command.Spec, args [][]byte) bool {
 	}
 	known, isKnown := lookUp(table, name, args)
 	where := c.sideOf(spec, name, args, known, isKnown)
-	if (where == sideLog || where == sideUpstream) && (c.up.Watching() && where == sideLog || len(c.watches) > 0 && where == sideUpstream) &&
+	if (c.up.Watching() && where == sideLog || len(c.watches) > 0 && where == sideUpstream) &&
 		(name == "watch" || c.upMulti == multiOpen) {
 		where = sideBoth
 	}

@@ -27,29 +27,34 @@ const usersTable = "acl"
 // clients under outdated rules.
 const loadUsersTimeout = 10 * time.Second
 
-// fetchUsers reads the users of the cluster.
-func (s *Server) fetchUsers(query func(q engine.Query) (engine.Answer, error)) ([]*acl.User, error) {
-	var users []*acl.User
+// storedUsers reads the replicated documents that hold the ACL users' rules, a page at a time.
+func storedUsers(query func(engine.Query) (engine.Answer, error)) (all []engine.StoredDocument, err error) {
 	q := engine.Query{Kind: engine.QueryDocuments, Table: usersTable, Max: 1000}
 	for {
 		a, err := query(q)
 		if err != nil {
 			return nil, err
 		}
-		for _, d := range a.Documents {
-			u, err := acl.NewUser(d.Key).Set(strings.Fields(string(d.Value))...)
-			if err != nil {
-				// A rule from a newer release: disable the user on this node.
-				s.log.Error("a user's rules cannot be read: the user is off on this node", "user", d.Key, "error", err)
-				u = acl.NewUser(d.Key)
-			}
-			users = append(users, u)
+		if all = append(all, a.Documents...); !a.More || len(a.Documents) == 0 {
+			return all, nil
 		}
-		if !a.More || len(a.Documents) == 0 {
-			return users, nil
-		}
-		q.After = a.Documents[len(a.Documents)-1].Key
+		q.After = all[len(all)-1].Key
 	}
+}
+
+// fetchUsers reads and parses the cluster's ACL users.
+func (s *Server) fetchUsers(query func(engine.Query) (engine.Answer, error)) (users []*acl.User, err error) {
+	documents, err := storedUsers(query)
+	for _, d := range documents {
+		u, err := acl.NewUser(d.Key).Set(strings.Fields(string(d.Value))...)
+		if err != nil {
+			// A rule from a newer release: disable the user on this node.
+			s.log.Error("a user's rules cannot be read: the user is off on this node", "user", d.Key, "error", err)
+			u = acl.NewUser(d.Key)
+		}
+		users = append(users, u)
+	}
+	return users, err
 }
 
 // loadUsers reloads the users. Loads are serialized, so that an older result never replaces a newer one.
@@ -126,25 +131,19 @@ func (s *Server) firstUsers() {
 	if s.opts.UsersFrom != "" {
 		return
 	}
-	ctx, cancel := s.untilClosing(loadUsersTimeout)
+	ctx, cancel := context.WithTimeout(s.ctx, loadUsersTimeout)
 	defer cancel()
-	for {
-		err := s.loadUsers(ctx)
-		if err == nil {
+	for ctx.Err() == nil {
+		if s.loadUsers(ctx) == nil {
 			return
-		}
-		if ctx.Err() != nil {
-			break
 		}
 		select {
 		case <-ctx.Done():
 		case <-time.After(50 * time.Millisecond):
 		}
 	}
-	select {
-	case <-s.closing:
+	if s.ctx.Err() != nil {
 		return
-	default:
 	}
 	users, err := s.fetchUsers(s.backend.StaleQuery)
 	if err != nil {
@@ -157,23 +156,6 @@ func (s *Server) firstUsers() {
 	s.usersMu.Unlock()
 }
 
-// untilClosing returns a context that ends with the server or after d.
-func (s *Server) untilClosing(d time.Duration) (context.Context, context.CancelFunc) {
-	ctx, cancel := context.WithTimeout(context.Background(), d)
-	stop := make(chan struct{})
-	go func() {
-		select {
-		case <-s.closing:
-			cancel()
-		case <-stop:
-		}
-	}()
-	return ctx, func() {
-		close(stop)
-		cancel()
-	}
-}
-
 // watchUsers follows changes of the users until the server closes.
 func (s *Server) watchUsers() {
 	changed, end := s.backend.Watch(raft.WatchDocuments, usersTable)
@@ -183,11 +165,11 @@ func (s *Server) watchUsers() {
 		select {
 		case <-changed:
 		case <-again:
-		case <-s.closing:
+		case <-s.ctx.Done():
 			return
 		}
 		again = nil
-		ctx, cancel := s.untilClosing(s.limits.RequestTimeout)
+		ctx, cancel := context.WithTimeout(s.ctx, s.limits.RequestTimeout)
 		if err := s.loadUsers(ctx); err != nil {
 			again = time.After(100 * time.Millisecond)
 		}
@@ -198,17 +180,6 @@ func (s *Server) watchUsers() {
 // errUsersFile returns the error for changing a user when the users come from a file.
 func (s *Server) errUsersFile() string {
 	return "ERR the users of this node come from the file " + s.opts.UsersFrom + ": change it on every node and run ACL LOAD"
-}
-
-// changeUser stores a changed user and enforces the change on this node. It returns the error text, or "".
-func (s *Server) changeUser(ctx context.Context, name string, change userChange) string {
-	if _, err := changeUser(ctx, s.backend, name, change); err != nil {
-		return errorText(err)
-	}
-	if err := s.enforceUsers(ctx); err != nil {
-		return errorText(err)
-	}
-	return ""
 }
 
 // enforceUsers reloads the replicated ACL users on this node, and waits until the blocking commands that the new rules forbid have ended.
@@ -224,7 +195,7 @@ func (s *Server) enforceUsers(ctx context.Context) error {
 
 // serveReloadUsers reloads and enforces the ACL users when another node reports a change.
 func (s *Server) serveReloadUsers([][]byte) []peers.Item {
-	ctx, cancel := s.untilClosing(peers.Timeout)
+	ctx, cancel := context.WithTimeout(s.ctx, peers.Timeout)
 	defer cancel()
 	_ = s.enforceUsers(ctx) // on failure, the watch on the users tries again
 	return nil
@@ -315,21 +286,6 @@ func isLevel4Rule(rule string) bool {
 	_, known := command.AnyID(name)
 	return !known || name == "script|show" || strings.HasPrefix(name, "sentinel") ||
 		slices.ContainsFunc(kv.Commands(), func(c kv.Command) bool { return c.Name == name && strings.HasPrefix(c.Since, "9.") })
-}
-
-// deleteUser removes an ACL user from the replicated state and reports whether it existed.
-func (s *Server) deleteUser(ctx context.Context, name string) (bool, string) {
-	gone, err := deleteUser(ctx, s.backend, name)
-	if err != nil {
-		return false, errorText(err)
-	}
-	if !gone {
-		return false, ""
-	}
-	if err := s.enforceUsers(ctx); err != nil {
-		return false, errorText(err)
-	}
-	return true, ""
 }
 
 // deleteUser removes an ACL user from the replicated state and reports whether it existed.

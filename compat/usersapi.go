@@ -44,21 +44,15 @@ func UsersExtension(b UserDocuments, from string) server.Extension {
 }
 
 func (u usersAPI) list(c *server.Call) (int, any, error) {
-	out := wire.ACLUsers{Users: []wire.ACLUser{}}
-	q := engine.Query{Kind: engine.QueryDocuments, Table: usersTable, Max: 1000}
-	for {
-		a, err := u.b.Query(c.Context(), q)
-		if err != nil {
-			return 0, nil, err
-		}
-		for _, d := range a.Documents {
-			out.Users = append(out.Users, storedUser(&d))
-		}
-		if !a.More || len(a.Documents) == 0 {
-			return http.StatusOK, out, nil
-		}
-		q.After = a.Documents[len(a.Documents)-1].Key
+	documents, err := storedUsers(func(q engine.Query) (engine.Answer, error) { return u.b.Query(c.Context(), q) })
+	if err != nil {
+		return 0, nil, err
 	}
+	out := wire.ACLUsers{Users: []wire.ACLUser{}}
+	for _, d := range documents {
+		out.Users = append(out.Users, storedUser(&d))
+	}
+	return http.StatusOK, out, nil
 }
 
 func storedUser(d *engine.StoredDocument) wire.ACLUser {

@@ -12,26 +12,18 @@ import (
 // cmdWait replies with the number of other zones that hold the client's writes. A write is acknowledged once every in-sync zone has it, so
 // WAIT blocks only while a zone is out of sync.
 func cmdWait(c *conn, a [][]byte) {
-	n, ok1 := resp.ParseInt(a[1])
-	timeout, ok2 := resp.ParseInt(a[2])
-	switch {
-	case !ok1:
-		c.w.Error("ERR value is not an integer or out of range")
-	case !ok2:
-		c.w.Error("ERR timeout is not an integer or out of range")
-	case timeout < 0:
-		c.w.Error("ERR timeout is negative")
-	default:
-		if others, ok := c.replicas(n, timeout); ok {
-			c.w.Int(others)
-		}
+	n, ok := c.integer(a[1])
+	if !ok {
+		return
+	}
+	if others, ok := c.replicas(n, a[2]); ok {
+		c.w.Int(others)
 	}
 }
 
 func cmdWaitAOF(c *conn, a [][]byte) {
 	local, ok0 := resp.ParseInt(a[1])
 	n, ok1 := resp.ParseInt(a[2])
-	timeout, ok2 := resp.ParseInt(a[3])
 	switch {
 	case !ok0 || !ok1:
 		c.w.Error("ERR value is not an integer or out of range")
@@ -39,12 +31,8 @@ func cmdWaitAOF(c *conn, a [][]byte) {
 		c.w.Error("ERR value is out of range, value must between 0 and 1")
 	case n < 0:
 		c.w.Error("ERR value is out of range, must be positive")
-	case !ok2:
-		c.w.Error("ERR timeout is not an integer or out of range")
-	case timeout < 0:
-		c.w.Error("ERR timeout is negative")
 	default:
-		if others, ok := c.replicas(n, timeout); ok {
+		if others, ok := c.replicas(n, a[3]); ok {
 			c.w.Array(2)
 			c.w.Int(1)
 			c.w.Int(others)
@@ -58,9 +46,14 @@ const zonesEvery = 50 * time.Millisecond
 // waitMax bounds the time-out of WAIT, in milliseconds.
 const waitMax = int64(1 << 40)
 
-// replicas waits until n other zones hold the client's writes, and returns how many do. timeout is in milliseconds; 0 means for ever. In a
-// transaction it does not wait. It returns false if the client has disconnected or was sent an error.
-func (c *conn) replicas(n, timeout int64) (held int64, ok bool) {
+// replicas waits until n other zones hold the client's writes, and returns how many do. timeout is the client's argument, in milliseconds; 0
+// means for ever. In a transaction it does not wait. It returns false if the client has disconnected or was sent an error.
+func (c *conn) replicas(n int64, timeout []byte) (held int64, ok bool) {
+	ms, text := parseTimeout(timeout)
+	if text != "" {
+		c.w.Error(text)
+		return 0, false
+	}
 	if !c.settle() {
 		return 0, false
 	}
@@ -72,7 +65,7 @@ func (c *conn) replicas(n, timeout int64) (held int64, ok bool) {
 	if held >= n || c.inExec {
 		return held, true
 	}
-	most := time.Duration(min(timeout, waitMax)) * time.Millisecond
+	most := time.Duration(min(ms, waitMax)) * time.Millisecond
 	if held = max(held, c.zonesHoldingAll(n, most)); held >= n {
 		return held, true
 	}

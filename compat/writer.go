@@ -34,7 +34,8 @@ func (c *conn) write() {
 				end := c.finishing && len(c.queue) == c.head
 				reason := c.reason
 				c.mu.Unlock()
-				if end && c.readerEnded() {
+				// If the reader goroutine is still running, it will exit soon and wake this goroutine again.
+				if end && closed(c.readEnd) {
 					c.linger(reason)
 					return
 				}
@@ -61,17 +62,6 @@ func (c *conn) write() {
 				return
 			}
 		}
-	}
-}
-
-// readerEnded reports whether the goroutine that reads commands has exited. That goroutine exits soon after the connection begins to close,
-// and then wakes the writer goroutine.
-func (c *conn) readerEnded() bool {
-	select {
-	case <-c.readEnd:
-		return true
-	default:
-		return false
 	}
 }
 
@@ -109,12 +99,7 @@ func (c *conn) linger(reason string) {
 }
 
 // flush wakes the goroutine that writes the client's replies.
-func (c *conn) flush() {
-	select {
-	case c.wake <- struct{}{}:
-	default:
-	}
-}
+func (c *conn) flush() { signal(c.wake) }
 
 // flushDelay is how long a finished reply may be held back to share a write with later replies of its pipeline.
 const flushDelay = time.Millisecond

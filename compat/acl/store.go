@@ -31,12 +31,7 @@ func (s *Store) Default() *User { return s.Get(DefaultName) }
 
 // All returns all users, sorted by name.
 func (s *Store) All() []*User {
-	m := *s.users.Load()
-	out := make([]*User, 0, len(m))
-	for _, name := range slices.Sorted(maps.Keys(m)) {
-		out = append(out, m[name])
-	}
-	return out
+	return slices.SortedFunc(maps.Values(*s.users.Load()), func(a, b *User) int { return strings.Compare(a.Name, b.Name) })
 }
 
 // Replace replaces all users. If users has no default user, an unrestricted one is added, or a disabled one if closed is set and users is

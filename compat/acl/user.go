@@ -172,45 +172,34 @@ func HashPassword(password string) string {
 	return hex.EncodeToString(sum[:])
 }
 
-func validHash(s string) bool {
-	if len(s) != 64 {
-		return false
-	}
-	for i := range len(s) {
-		if c := s[i]; (c < '0' || c > '9') && (c < 'a' || c > 'f') {
-			return false
-		}
-	}
-	return true
-}
+func validHash(s string) bool { return len(s) == 64 && strings.Trim(s, "0123456789abcdef") == "" }
 
 func (u *User) set(rule string) error {
-	low := command.Lower(rule)
-	switch low {
+	switch command.Lower(rule) {
+	case "":
+		return errSyntax
 	case "on":
 		u.Enabled = true
-		return nil
 	case "off":
 		u.Enabled = false
-		return nil
 	case "nopass":
 		u.NoPassword, u.passwords = true, nil
-		return nil
 	case "resetpass":
 		u.NoPassword, u.passwords = false, nil
-		return nil
-	case "sanitize-payload", "skip-sanitize-payload":
-		return nil // these ACL rules affect only RESTORE, which Tercet does not have
+	case "sanitize-payload", "skip-sanitize-payload": // these ACL rules affect only RESTORE, which Tercet does not have
 	case "clearselectors":
 		u.selectors = u.selectors[:1]
-		return nil
 	case "reset":
 		*u = *NewUser(u.Name)
-		return nil
+	default:
+		return u.setPrefixed(rule)
 	}
-	if rule == "" {
-		return errSyntax
-	}
+	return nil
+}
+
+// setPrefixed applies a rule that its first character identifies: a password, a password hash or a selector in parentheses. Any other
+// rule changes the user's root permissions.
+func (u *User) setPrefixed(rule string) error {
 	switch rule[0] {
 	case '>':
 		u.addPassword(HashPassword(rule[1:]))
@@ -258,33 +247,25 @@ func (u *User) addPassword(hash string) {
 }
 
 func (s *selector) set(rule string) error {
-	switch command.Lower(rule) {
-	case "allkeys", "~*":
+	switch word := command.Lower(rule); {
+	case word == "":
+		return errSyntax
+	case word == "allkeys", word == "~*":
 		s.allKeys, s.keys = true, nil
-		return nil
-	case "resetkeys":
+	case word == "resetkeys":
 		s.allKeys, s.keys = false, nil
-		return nil
-	case "allchannels", "&*":
+	case word == "allchannels", word == "&*":
 		s.allChannels, s.channels = true, nil
-		return nil
-	case "resetchannels":
+	case word == "resetchannels":
 		s.allChannels, s.channels = false, nil
-		return nil
-	case "allcommands", "+@all":
+	case word == "allcommands", word == "+@all":
 		s.future, s.rules, s.firstArgs = true, nil, nil
 		for i := range s.commands {
 			s.commands[i] = ^uint64(0)
 		}
-		return nil
-	case "nocommands", "-@all":
+	case word == "nocommands", word == "-@all":
 		s.future, s.rules, s.firstArgs = false, nil, nil
 		clear(s.commands)
-		return nil
-	}
-	switch {
-	case rule == "":
-		return errSyntax
 	case rule[0] == '~' || rule[0] == '%':
 		return s.addKeys(rule)
 	case rule[0] == '&':
@@ -294,11 +275,12 @@ func (s *selector) set(rule string) error {
 		if !slices.Contains(s.channels, rule[1:]) {
 			s.channels = append(s.channels, rule[1:])
 		}
-		return nil
 	case (rule[0] == '+' || rule[0] == '-') && len(rule) > 1:
-		return s.setCommands(rule[0] == '+', command.Lower(rule[1:]))
+		return s.setCommands(rule[0] == '+', word[1:])
+	default:
+		return errSyntax
 	}
-	return errSyntax
+	return nil
 }
 
 // addKeys applies a ~pattern or %RW~pattern rule.
@@ -483,12 +465,10 @@ func (s *selector) key(key string, read, write bool) bool {
 
 // channel reports whether name matches one of the selector's channel patterns or, with literal, equals one.
 func (s *selector) channel(name string, literal bool) bool {
-	for _, p := range s.channels {
-		if literal && p == name || !literal && Match(p, name) {
-			return true
-		}
+	if literal {
+		return slices.Contains(s.channels, name)
 	}
-	return false
+	return slices.ContainsFunc(s.channels, func(p string) bool { return Match(p, name) })
 }
 
 // AllKeys reports whether the user has access to every key. Commands that act on the whole keyspace require that.

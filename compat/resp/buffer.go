@@ -158,19 +158,15 @@ func (b *Buffer) Map(n int) {
 }
 
 // Set begins a set of n members: in RESP2 an array.
-func (b *Buffer) Set(n int) {
-	if b.V3 {
-		b.head('~', int64(n))
-	} else {
-		b.head('*', int64(n))
-	}
-}
+func (b *Buffer) Set(n int) { b.aggregate('~', n) }
 
 // Push begins an out-of-band push message, which is an array in RESP2.
-func (b *Buffer) Push(n int) {
-	if b.V3 {
-		b.head('>', int64(n))
-	} else {
-		b.head('*', int64(n))
+func (b *Buffer) Push(n int) { b.aggregate('>', n) }
+
+// aggregate begins n members of the RESP3 type t, or of an array in RESP2.
+func (b *Buffer) aggregate(t byte, n int) {
+	if !b.V3 {
+		t = '*'
 	}
+	b.head(t, int64(n))
 }

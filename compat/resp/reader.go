@@ -2,10 +2,13 @@ package resp
 
 import (
 	"bytes"
+	"cmp"
+	"encoding/hex"
 	"errors"
 	"fmt"
 	"io"
 	"slices"
+	"strings"
 
 	"tercet.dev/tercet/internal/codec"
 )
@@ -100,15 +103,7 @@ func NewReader(src io.Reader, reserve func(n int) bool) *Reader {
 
 // SetLimits changes the limits of the commands that follow.
 func (r *Reader) SetLimits(l Limits) {
-	if l.Args == 0 {
-		l.Args = ArgsMax
-	}
-	if l.Bulk == 0 {
-		l.Bulk = BulkMax
-	}
-	if l.Command == 0 {
-		l.Command = CommandMax
-	}
+	l.Args, l.Bulk, l.Command = cmp.Or(l.Args, ArgsMax), cmp.Or(l.Bulk, BulkMax), cmp.Or(l.Command, CommandMax)
 	r.limits = l
 }
 
@@ -336,15 +331,10 @@ func (r *Reader) inline(in []byte) (args [][]byte, done bool, err error) {
 	}
 	line = in[:length]
 	// Valkey reads the line as a C string.
-	if nul := bytes.IndexByte(line, 0); nul >= 0 {
-		line = line[:nul]
-	}
+	line, _, _ = bytes.Cut(line, []byte{0})
 	r.start += length + 1
 	r.pos, r.last = 0, length+1
-	if n := len(line); n > 0 && line[n-1] == '\r' {
-		line = line[:n-1]
-	}
-	args, ok = splitWords(r.args[:0], line)
+	args, ok = splitWords(r.args[:0], bytes.TrimSuffix(line, []byte{'\r'}))
 	if !ok {
 		return nil, false, &ProtocolError{"Protocol error: unbalanced quotes in request"}
 	}
@@ -430,22 +420,13 @@ func quotedWord(word, line []byte, i int) (_ []byte, next int, ok bool) {
 		case quote == 0:
 			word = append(word, c)
 		case quote == '"' && c == '\\' && i+3 < len(line) && line[i+1] == 'x' && isHex(line[i+2]) && isHex(line[i+3]):
-			word = append(word, unhex(line[i+2])<<4|unhex(line[i+3]))
+			word, _ = hex.AppendDecode(word, line[i+2:i+4]) // cannot fail: both are hexadecimal digits
 			i += 3
 		case quote == '"' && c == '\\' && i+1 < len(line):
 			i++
 			c = line[i]
-			switch c {
-			case 'n':
-				c = '\n'
-			case 'r':
-				c = '\r'
-			case 't':
-				c = '\t'
-			case 'b':
-				c = '\b'
-			case 'a':
-				c = '\a'
+			if k := strings.IndexByte("nrtba", c); k >= 0 {
+				c = "\n\r\t\b\a"[k]
 			}
 			word = append(word, c)
 		case quote == '\'' && c == '\\' && i+1 < len(line) && line[i+1] == '\'':
@@ -468,16 +449,6 @@ func isSpace(c byte) bool { return c == ' ' || c >= '\t' && c <= '\r' }
 
 func isHex(c byte) bool {
 	return c >= '0' && c <= '9' || c >= 'a' && c <= 'f' || c >= 'A' && c <= 'F'
-}
-
-func unhex(c byte) byte {
-	switch {
-	case c <= '9':
-		return c - '0'
-	case c >= 'a':
-		return c - 'a' + 10
-	}
-	return c - 'A' + 10
 }
 
 func printable(c byte) rune {

@@ -71,11 +71,9 @@ func (b *Bus) Remove(c Client, kind int, name string) {
 }
 
 func (b *Bus) removeLocked(c Client, kind int, name string) {
-	if set := b.subs[kind][name]; set != nil {
-		delete(set, c)
-		if len(set) == 0 {
-			delete(b.subs[kind], name)
-		}
+	set := b.subs[kind][name]
+	if delete(set, c); len(set) == 0 {
+		delete(b.subs[kind], name)
 	}
 }
 
@@ -168,9 +166,7 @@ func (b *Bus) Deliver(shard bool, channel, message string) int {
 			n++
 		}
 	}
-	if set := b.subs[kind][channel]; set != nil {
-		send(set, Words[kind][2], channel, message)
-	}
+	send(b.subs[kind][channel], Words[kind][2], channel, message)
 	for _, pattern := range patterns {
 		send(b.subs[Pattern][pattern], "pmessage", pattern, channel, message)
 	}
