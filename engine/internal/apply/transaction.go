@@ -122,7 +122,8 @@ func (w rowWriter) Delete(row []byte) {
 
 func (w rowWriter) Drop(prefix []byte) { w.sh.Keyspace.Rows.Drop(prefix) }
 
-// Unwrap returns the actual result encoded inside r, reading it from r's upload if it has one.
+// Unwrap returns the result of a script or transaction that is encoded inside r. A result too large for a log entry was replicated in
+// parts, as an upload, and is read from there.
 func Unwrap(us *upload.Set, r *proto.Result) (proto.Result, error) {
 	if r.Upload == 0 {
 		return proto.DecodeResult(r.Stream.Value)
@@ -130,7 +131,7 @@ func Unwrap(us *upload.Set, r *proto.Result) (proto.Result, error) {
 	switch contents, err := us.LoadUpload(r.Upload, r.Count); {
 	case err != nil:
 		return proto.Result{}, err
-	case r.Stream != nil: // the upload holds only the raw reply (Stream.Value), not an encoded Result
+	case r.Stream != nil: // contents is the RESP reply itself, not an encoded Result
 		return proto.Result{Stream: &proto.StreamResult{Value: contents}}, nil
 	default:
 		return proto.DecodeResult(contents)

@@ -51,8 +51,8 @@ func (a *Answer) layout(f coder) coder {
 	return a.laterFields(optional(f, &a.Stream, (*StreamAnswer).layout))
 }
 
-// laterFields is the layout of the fields that feature levels 3 and 4 add at the end of an Answer. Each part is omitted if it is all zero,
-// because older nodes reject its bytes. An Answer with Topics has no other such part.
+// laterFields is the layout of the fields that feature levels 3 and 4 add at the end of an Answer: either the topics' Dead
+// counts, or the groups' new fields and the message keys. They are omitted if all are zero, because older nodes reject extra bytes.
 func (a *Answer) laterFields(f coder) coder {
 	if len(a.Topics) > 0 {
 		return extension(f, a.Topics, func(t TopicInfo) bool { return t.Dead > 0 }, func(t *TopicInfo, f coder) coder { return f.uvarint(&t.Dead) })

@@ -157,7 +157,8 @@ const (
 const (
 	// ReclaimEvery is the interval for checkpoints that are made only to delete or compact payload files.
 	ReclaimEvery = 10_000
-	// ReclaimRowsEvery is the interval for checkpoints that delete expired delayed or large messages, whose size is not known in advance.
+	// ReclaimRowsEvery is the interval for checkpoints that delete the rows of delayed messages and of large messages after they expire.
+	// It is longer than ReclaimEvery because nothing tracks how much space those rows take.
 	ReclaimRowsEvery = 30_000
 	// ReclaimPressureEvery is the interval under disk pressure, when checkpoints are made unconditionally.
 	ReclaimPressureEvery = 4_000
