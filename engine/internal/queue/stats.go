@@ -88,7 +88,7 @@ func topicStats(gs *group.Set, t *topic.Topic, now int64) (proto.TopicStats, err
 }
 
 // OldestOffset returns the offset of a group's oldest unacknowledged message, dead letters aside, or its cursor if it has none.
-func OldestOffset(gs *group.Set, topic, groupName string, now int64) (uint64, error) {
+func OldestOffset(gs *group.Set, topic, groupName string, now int64) (_ uint64, err error) {
 	gs.DBMu.RLock()
 	defer gs.DBMu.RUnlock()
 	if err := gs.Err(); err != nil {
@@ -96,6 +96,7 @@ func OldestOffset(gs *group.Set, topic, groupName string, now int64) (uint64, er
 	}
 	gs.Mu.RLock()
 	defer gs.Mu.RUnlock()
+	defer gs.RecoverPageFault(&err)
 	t := gs.Topics.ByName[topic]
 	if t == nil || group.Of(t).ByName[groupName] == nil {
 		return 0, errs.New(errs.GroupNotFound, "consumer group %q not found", groupName)
