@@ -274,7 +274,7 @@ var specs = []Spec{
 	{Name: "script|show", Arity: 3, Flags: "noscript stale", Categories: "slow scripting",
 		Since: "8.0.0", Group: "scripting", Summary: "Returns the source of a cached script.", syntax: "sha1"},
 	{Name: "select", Arity: 2, Flags: "loading stale fast", Categories: "fast connection",
-		Since: "1.0.0", Group: "connection", Summary: "Selects database 0, the only one.", syntax: "index"},
+		Since: "1.0.0", Group: "connection", Summary: "Selects the database of the connection.", syntax: "index"},
 	{Name: "sentinel", Arity: -2, Categories: "slow",
 		Since: "2.8.4", Group: "sentinel", Summary: "Commands that discover the leader."},
 	{Name: "sentinel|ckquorum", Arity: 3, Flags: "noscript loading stale", Categories: "slow connection",
