@@ -35,7 +35,6 @@ func newConn(addrs []string, first int, timeout time.Duration) *conn {
 	return &conn{socket: newSocket(addrs, first, timeout, 16<<10)}
 }
 
-// response is a parsed HTTP response.
 type response struct {
 	status int
 	// zones is the value of the Tercet-Zones response header, or -1 if the header is absent.
@@ -134,7 +133,6 @@ func (c *conn) read() (a response, again bool, err error) {
 	return a, again, err
 }
 
-// equalFold reports whether b equals s, ignoring case.
 func equalFold(b []byte, s string) bool { return bytes.EqualFold(b, []byte(s)) }
 
 // line reads one line without its line ending. The result is valid until the next read.
@@ -149,7 +147,6 @@ func (c *conn) line() ([]byte, error) {
 // responseBytesMax limits the size of a response.
 const responseBytesMax = 64 << 20
 
-// append reads n more bytes into c.body.
 func (c *conn) append(n int64) error {
 	have := len(c.body)
 	if n > responseBytesMax-int64(have) {
@@ -160,7 +157,6 @@ func (c *conn) append(n int64) error {
 	return err
 }
 
-// chunks reads a body in chunked encoding.
 func (c *conn) chunks() error {
 	for {
 		line, err := c.line()
@@ -186,7 +182,6 @@ func (c *conn) chunks() error {
 	}
 }
 
-// failure converts an error response to an error.
 func (a response) failure() error {
 	code, _ := errs.ByName(stringMember(a.body, "code")) // Internal for an unknown name
 	return errs.New(code, "status %d: %.200s", a.status, a.body)

@@ -184,7 +184,6 @@ func (g *gapWatch) disrupt(at time.Time) {
 	g.disrupted = at
 }
 
-// published records a response to publisher i.
 func (g *gapWatch) published(i int, at time.Time, err error) {
 	g.mu.Lock()
 	defer g.mu.Unlock()

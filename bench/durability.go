@@ -240,7 +240,6 @@ type silence struct {
 	gaps    int
 }
 
-// acknowledged records that a publish was acknowledged at the given time.
 func (s *silence) acknowledged(at time.Time) {
 	s.mu.Lock()
 	defer s.mu.Unlock()

@@ -49,7 +49,6 @@ func ThisMachine(dir string) Machine {
 	return m
 }
 
-// cpuModel reads the first model name of /proc/cpuinfo.
 func cpuModel(text string) string {
 	for line := range strings.Lines(text) {
 		if name, value, ok := strings.Cut(line, ":"); ok && strings.TrimSpace(name) == "model name" {

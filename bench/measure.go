@@ -159,7 +159,6 @@ func (r *Report) load(ctx context.Context, s *Subject, p Plan, leader SubjectNod
 	return nil
 }
 
-// runPrepared prepares a driver and runs the workload with it.
 func runPrepared(ctx context.Context, w Workload, d interface {
 	Driver
 	Prepare() error

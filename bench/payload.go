@@ -48,7 +48,6 @@ type request struct {
 // keyPlaceholder is the placeholder for an idempotency key in a prepared request.
 const keyPlaceholder = "key:seed:publisher:number......."
 
-// putKey overwrites a placeholder with a unique key.
 func putKey(b []byte, seed uint64, publisher uint32, number uint64) {
 	copy(b[:len(keyPlaceholder)], fmt.Sprintf("%08x%08x%016x", uint32(seed), publisher, number)) //nolint:gosec // seeds fit in 32 bits
 }
@@ -110,7 +109,6 @@ type feed struct {
 	keys  uint64 // number of idempotency keys generated
 }
 
-// feed returns publisher i's iterator over the prepared requests.
 func (rs *requests) feed(i int) *feed {
 	// Spread the publishers' starting positions over the pool.
 	return &feed{rs: rs, next: i * len(rs.pool) / max(1, rs.w.Publishers), stamp: Stamp{Publisher: uint32(i)}}

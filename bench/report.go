@@ -69,7 +69,6 @@ type Report struct {
 	AboveSyncMicros int64 `json:"aboveSyncUs"`
 }
 
-// finish computes the derived figures.
 func (r *Report) finish() {
 	res := r.Result
 	r.Latency = res.Publish.Percentiles()
@@ -199,7 +198,6 @@ func several(n int, of string) string {
 	return fmt.Sprintf(", %d %s", n, of)
 }
 
-// sizesText formats a workload's body sizes.
 func sizesText(w *Workload) string {
 	var parts []string
 	for _, size := range w.sizes() {

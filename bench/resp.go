@@ -223,7 +223,6 @@ func (p *respPublisher) Close() error {
 	return err
 }
 
-// sent is one pipelined request.
 type sent struct {
 	request
 	ack  Ack

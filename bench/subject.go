@@ -42,7 +42,6 @@ type SubjectNode struct {
 	Data string
 }
 
-// httpAddrs returns the servers' HTTP addresses.
 func (s *Subject) httpAddrs() []string {
 	addrs := make([]string, len(s.Nodes))
 	for i, n := range s.Nodes {
@@ -76,7 +75,6 @@ func (s *Subject) identify(ctx context.Context) error {
 	return nil
 }
 
-// getJSON decodes the response to a GET from the node at addr.
 func getJSON(ctx context.Context, addr, path string, into any) error {
 	return launch.Default.JSON(ctx, "http://"+addr+path, into)
 }

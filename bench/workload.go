@@ -426,7 +426,6 @@ func (r *run) done() bool {
 	return r.publishing.Load() == 0 && r.acknowledged.Load()/groups >= max(r.w.Messages, r.published.Load())
 }
 
-// publish is one publisher's loop.
 func (r *run) publish(ctx context.Context, i int, p Publisher) {
 	rec := recorder{to: r.result.Publish}
 	defer rec.flush()
@@ -463,7 +462,6 @@ func (r *run) publish(ctx context.Context, i int, p Publisher) {
 	}
 }
 
-// count adds a successful publish request to the result's totals.
 func (r *Result) count(ack Ack) {
 	r.Messages += int64(ack.Messages)
 	r.Bytes += int64(ack.Bytes)
@@ -531,7 +529,6 @@ func (r *run) pipeline(ctx context.Context, p Pipeline) {
 	}
 }
 
-// consume is one consumer's loop.
 func (r *run) consume(ctx context.Context, c Consumer) {
 	receive, acknowledge := recorder{to: r.result.Receive}, recorder{to: r.result.Acknowledge}
 	defer receive.flush()
@@ -619,7 +616,6 @@ func (r *run) add(local *Result) {
 	}
 }
 
-// codeName returns the name of an error's code.
 func codeName(err error) string { return errs.CodeOf(err).String() }
 
 // pause sleeps for d, or until ctx ends.

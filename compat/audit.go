@@ -97,7 +97,6 @@ func (c *conn) audit(spec *command.Spec, args [][]byte, how auditing) {
 	c.logAudit(spec.Name, quoteArguments(args))
 }
 
-// keyArgs returns the arguments of a command that are keys.
 func keyArgs(spec *command.Spec, args [][]byte) (keys [][]byte) {
 	for _, u := range spec.Keys(nil, args) {
 		keys = append(keys, args[u.Index])

@@ -23,7 +23,6 @@ func signal(ch chan struct{}) {
 	}
 }
 
-// ending is the reason why a client's blocking command stopped waiting.
 type ending uint8
 
 const (
@@ -152,7 +151,6 @@ const waitSlice = 10 * time.Minute
 // blockedAfter is how long a read may take before the client is marked as blocked.
 const blockedAfter = 3 * time.Millisecond
 
-// outcome is the result of one attempt of a blocking read.
 type outcome struct {
 	reply  raft.Reply
 	answer engine.Answer

@@ -74,7 +74,6 @@ func (c *conn) needLevel(name string, level uint32) string {
 	return ""
 }
 
-// hasLevel reports whether the cluster has reached a feature level.
 func (c *conn) hasLevel(level uint32) (bool, error) {
 	s := c.s
 	if s.level.Load() >= level {

@@ -91,7 +91,6 @@ func (c *conn) line() string {
 		obl, oll, obl, obl+d.qbuf, last, d.user, d.redirect, d.proto, d.libName, d.libVer)
 }
 
-// clientFilter holds the filter options of CLIENT LIST and CLIENT KILL.
 type clientFilter struct {
 	ids                      []uint64
 	addr, laddr              string
@@ -321,7 +320,6 @@ func (c *conn) unblock(how ending) bool {
 	}
 }
 
-// clients is the registry of this node's open client connections.
 type clients struct {
 	mu   sync.Mutex
 	last uint64

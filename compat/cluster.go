@@ -100,7 +100,6 @@ func (c *conn) redirect(spec *command.Spec, args [][]byte) bool {
 	return false
 }
 
-// shardNode is one node as cluster clients see it.
 type shardNode struct {
 	raft.NodeStatus
 	host, port, id string
@@ -196,7 +195,6 @@ func cmdClusterShards(c *conn, _ [][]byte) {
 	}
 }
 
-// nodeLine is a node's line of CLUSTER NODES.
 func (c *conn) nodeLine(n *shardNode, leader string, term uint64) string {
 	flags, of, slots := "slave", leader, ""
 	if n.leader {

@@ -226,7 +226,6 @@ func (c *conn) useDefaultUser() {
 	c.setUser(u, u.Enabled && u.NoPassword)
 }
 
-// setUser makes u the client's user.
 func (c *conn) setUser(u *acl.User, authenticated bool) {
 	c.user, c.authenticated = u, authenticated
 	c.desc.set(func(d *description) { d.user = u.Name })

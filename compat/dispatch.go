@@ -35,7 +35,6 @@ type operation struct {
 // noBlock is the blocking timeout of an operation that does not wait.
 const noBlock = time.Duration(-1)
 
-// dispatch checks and runs one command.
 func (c *conn) dispatch(args [][]byte) {
 	s := c.s
 	s.counts.commands.Add(1)

@@ -39,7 +39,6 @@ func writeMap(w *resp.Buffer, pairs ...any) {
 	}
 }
 
-// writeStrings writes an array of bulk strings.
 func writeStrings(w *resp.Buffer, list []string) {
 	w.Array(len(list))
 	for _, s := range list {
@@ -47,7 +46,6 @@ func writeStrings(w *resp.Buffer, list []string) {
 	}
 }
 
-// writeStringSet writes a set of bulk strings.
 func writeStringSet(w *resp.Buffer, list []string) {
 	w.Set(len(list))
 	for _, s := range list {

@@ -36,7 +36,6 @@ func errorText(err error) string {
 	return respError(e.Code, e.Text())
 }
 
-// codeText formats an error code with its default text.
 func codeText(code errs.Code) string { return respError(code, code.Info().Text) }
 
 func respError(code errs.Code, text string) string {

@@ -7,7 +7,6 @@ import (
 	"tercet.dev/tercet/internal/settings"
 )
 
-// help returns the handler of a HELP subcommand.
 func help(lines ...string) func(c *conn, a [][]byte) {
 	return func(c *conn, a [][]byte) {
 		name := strings.ToUpper(string(a[0]))

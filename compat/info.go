@@ -205,7 +205,6 @@ func (c *conn) leaderAddress(st *raft.Status) (host, port string, known bool) {
 	return host, port, true
 }
 
-// otherNodes returns the cluster's members except this node.
 func otherNodes(st *raft.Status) []raft.NodeStatus {
 	return slices.DeleteFunc(slices.Clone(st.Nodes), func(n raft.NodeStatus) bool { return n.ID == st.ID })
 }

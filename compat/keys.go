@@ -78,7 +78,6 @@ func buildTTL(absolute, seconds bool) func(c *conn, a [][]byte) (operation, bool
 	}
 }
 
-// errExpire returns Valkey's error for an invalid expiry time.
 func errExpire(name string) string { return "ERR invalid expire time in '" + name + "' command" }
 
 // deadline converts a client's expiry argument to an engine deadline. It reports false on overflow.

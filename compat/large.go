@@ -246,7 +246,6 @@ func entryBytes(list []engine.StreamEntry) (n int) {
 // fieldBytes is the memory overhead of a field.
 const fieldBytes = 16
 
-// contentBytes estimates the memory used by a result's entries and values.
 func contentBytes(s *engine.StreamResult) (n int) {
 	if s == nil {
 		return 0

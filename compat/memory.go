@@ -51,7 +51,6 @@ func (h *share) resize(s *Server, bytes int, large bool) bool {
 	return true
 }
 
-// release returns a buffer's bytes to its memory budget.
 func (h *share) release() {
 	if h.from != nil {
 		h.from.take(-h.bytes)
@@ -59,5 +58,4 @@ func (h *share) release() {
 	*h = share{}
 }
 
-// bufferBytes returns the memory of all connections' buffers.
 func (s *Server) bufferBytes() int64 { return s.memory.used.Load() + s.large.used.Load() }

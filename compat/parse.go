@@ -187,7 +187,6 @@ func parseBound(b []byte, missing uint64) (id engine.StreamID, open, ok bool) {
 	return id, false, ok
 }
 
-// appendID writes an ID as text.
 func appendID(b []byte, id engine.StreamID) []byte {
 	b = strconv.AppendUint(b, id.Ms, 10)
 	b = append(b, '-')
@@ -199,7 +198,6 @@ func writeID(w *resp.Buffer, id engine.StreamID) {
 	w.Bulk(appendID(d[:0], id))
 }
 
-// lower returns an argument in lower case.
 func lower(b []byte) string { return command.Lower(b) }
 
 func is(b []byte, name string) bool { return command.Is(b, name) }

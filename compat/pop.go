@@ -27,7 +27,6 @@ const pushBackTimeout = 30 * time.Second
 // noRows is an empty keyspace, used to validate the arguments of a blocking command.
 var noRows = kv.NewOverlay(nil)
 
-// blockedPop is a blocking pop in progress.
 type blockedPop struct {
 	call *engine.Call
 	// Closing stop tells the leader to stop waiting for elements. Calling cancel stops waiting for the leader's response.

@@ -72,7 +72,6 @@ func (s *subscriber) allowedFor(u *acl.User) bool {
 // subscriptionsMax bounds the subscriptions of one connection.
 const subscriptionsMax = 10000
 
-// unsubscribeAll ends all subscriptions of a connection.
 func (c *conn) unsubscribeAll() {
 	if c.subs == nil {
 		return
@@ -131,7 +130,6 @@ func (s *Server) publish(shard bool, channel, message []byte) int {
 	return n
 }
 
-// received handles another node's broadcast.
 func (s *Server) received(payload []byte) []byte {
 	if peers.IsRequest(payload) {
 		return s.peers.Serve(payload)

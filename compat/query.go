@@ -88,7 +88,6 @@ func (c *conn) continueRange(q *engine.Query, a *engine.Answer, ask func(engine.
 	return nil
 }
 
-// isTruncated reports whether a is a truncated result of XRANGE.
 func isTruncated(q *engine.Query, a *engine.Answer) bool {
 	return q.Kind == engine.QueryStreamRange && len(a.Stream.Reads) == 1 && a.Stream.Reads[0].Cut
 }

@@ -84,7 +84,6 @@ func (c *conn) emit() {
 	}
 }
 
-// replyError sends an error as the current command's reply.
 func (c *conn) replyError(text string) {
 	c.w.Error(text)
 	c.emit()
@@ -226,7 +225,6 @@ func (s *slot) keepLocked(n int) {
 	s.c.accountLocked()
 }
 
-// finish is the callback for a submitted command's result.
 func (s *slot) finish(r raft.Reply, err error) {
 	s.staged.end(err != nil || r.Code != errs.OK)
 	if err == nil && r.Stream != nil {
@@ -368,7 +366,6 @@ func (c *conn) settle() bool {
 	return !c.dead
 }
 
-// hasInFlight reports whether the client has a command in flight.
 func (c *conn) hasInFlight() bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()

@@ -49,7 +49,6 @@ func (c *conn) submitAdd(add *engine.StreamAdd, size int) {
 	r.key, r.noCreate, r.trim = append(r.key[:0], add.Key...), add.NoCreate, add.Trim
 }
 
-// submitAck submits an XACK of one entry.
 func (c *conn) submitAck(ack *engine.StreamAck, size int) {
 	r := &c.runs
 	if r.slot == nil || len(r.ids) == 0 || ack.Key != string(r.key) || ack.Group != string(r.group) || !c.extendRun(size) {

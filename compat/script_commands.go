@@ -14,7 +14,6 @@ import (
 // isScripting reports whether a command is SCRIPT or of the EVAL family.
 func isScripting(spec *command.Spec) bool { return spec.Group == "scripting" }
 
-// isEval reports whether a command runs a script.
 func isEval(spec *command.Spec) bool { return isScripting(spec) && spec.NumKeys != 0 }
 
 // evalCommand returns the handler of a command of the EVAL family, outside a transaction.

@@ -253,7 +253,6 @@ func (s *Server) Serve(l net.Listener) error {
 	}
 }
 
-// begin loads the users and starts the server's background goroutines.
 func (s *Server) begin() {
 	if b, ok := s.backend.(Broadcaster); ok {
 		b.OnBroadcast(s.received)

@@ -98,7 +98,6 @@ func writeValues(w *resp.Buffer, table settings.Table, holder any) {
 	}
 }
 
-// settingsHelp returns the lines of TERCET HELP for a table.
 func settingsHelp(table settings.Table) (lines []string) {
 	for _, s := range offered(table) {
 		syntax := "<" + s.Type.Syntax + ">"

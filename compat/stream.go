@@ -107,7 +107,6 @@ func noGroup(w *resp.Buffer, r *engine.Result, key, group string) bool {
 	return failed(w, r)
 }
 
-// subcommandSyntax returns the error for a subcommand with invalid options.
 func subcommandSyntax(a [][]byte) string {
 	return "ERR unknown subcommand or wrong number of arguments for '" + clip(a[1], 128) + "'. Try " + strings.ToUpper(string(a[0])) + " HELP."
 }

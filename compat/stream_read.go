@@ -11,7 +11,6 @@ import (
 	"tercet.dev/tercet/internal/errs"
 )
 
-// readArgs are the arguments of XREAD and XREADGROUP.
 type readArgs struct {
 	group, consumer []byte
 	hasGroup        bool
@@ -162,12 +161,10 @@ func readIDError(keys [][]byte, text string) operation {
 	})
 }
 
-// hasEntries reports whether a read returned any entries.
 func hasEntries(reads []engine.StreamRead) bool {
 	return slices.ContainsFunc(reads, func(r engine.StreamRead) bool { return len(r.Entries) > 0 })
 }
 
-// formatRead writes the reply to XREAD.
 func formatRead(w *resp.Buffer, r *engine.Result, a *engine.Answer) {
 	if !failed(w, r) {
 		writeReads(w, a.Stream.Reads, false, nil)

@@ -16,7 +16,6 @@ import (
 // Client-side caching. A client receives an invalidation when a log entry changes a key, whichever node proposed it. With BCAST it covers
 // the keys with the client's prefixes, and otherwise the keys that the client has read since their last change.
 
-// tracking holds a client's CLIENT TRACKING options.
 type tracking struct {
 	on, optIn, optOut, noLoop, bcast bool
 	// caching is the CLIENT CACHING choice (yes or no) for the next command. It is valid only if cachingSet is true.
@@ -36,7 +35,6 @@ type KeyFollower interface {
 // invalidateChannel is the channel for invalidations that are redirected to a RESP2 client.
 const invalidateChannel = "__redis__:invalidate"
 
-// trackers holds the clients that have tracking enabled.
 type trackers struct {
 	count atomic.Int64 // number of tracking clients, so that key changes need no lock if it is 0
 	mu    sync.Mutex
@@ -357,7 +355,6 @@ func overlap(old, given []string) string {
 	return ""
 }
 
-// endTracking turns tracking off.
 func (c *conn) endTracking() {
 	if c.tracking.on {
 		c.s.trackers.remove(c)

@@ -12,7 +12,6 @@ import (
 	"tercet.dev/tercet/internal/errs"
 )
 
-// transaction holds the commands queued between MULTI and EXEC.
 type transaction struct {
 	// user is the client's user at MULTI. If it has changed by EXEC, permissions are checked again.
 	user     *acl.User
@@ -33,7 +32,6 @@ type queued struct {
 // queuedOverhead is the size charged for a queued command, and for each argument, in addition to its bytes.
 const queuedOverhead = 48
 
-// queuedSize returns the memory that is charged for queueing a command.
 func queuedSize(args [][]byte) int {
 	size := queuedOverhead
 	for _, a := range args {
@@ -85,7 +83,6 @@ func cmdMulti(c *conn, _ [][]byte) {
 	c.w.OK()
 }
 
-// dropQueued forgets the commands of the open transaction.
 func (c *conn) dropQueued() {
 	if t := c.multi; t != nil {
 		t.taken.release()
@@ -330,7 +327,6 @@ func cmdUnwatch(c *conn, _ [][]byte) {
 	c.w.OK()
 }
 
-// unwatch forgets the watched keys.
 func (c *conn) unwatch() {
 	c.watches = nil
 	c.reserveNames(watchedNames, 0)

@@ -73,7 +73,6 @@ func (c *conn) refuseInMulti(text string) {
 	c.replyError(text)
 }
 
-// queueUpstream queues a command in an upstream transaction and replies QUEUED.
 func (c *conn) queueUpstream(args [][]byte, known UpstreamCommand, isKnown bool, slot int) {
 	if refusal := c.addUpstream(args, known, isKnown, slot); refusal != "" {
 		c.refuseInMulti(refusal)
@@ -109,14 +108,12 @@ func (c *conn) addUpstream(args [][]byte, known UpstreamCommand, isKnown bool, s
 	return ""
 }
 
-// upstreamQueue is an open upstream transaction.
 type upstreamQueue struct {
 	proxy.Transaction
 	taken int      // bytes charged to the memory budget
 	reads []string // the keys that were read under CLIENT TRACKING
 }
 
-// dropUpstreamMulti forgets the open transaction.
 func (c *conn) dropUpstreamMulti() {
 	c.s.memory.take(-c.upQueue.taken)
 	c.upQueue = upstreamQueue{}
@@ -156,7 +153,6 @@ func (c *conn) endUpstreamMulti(name string) bool {
 	return true
 }
 
-// execUpstream sends the buffered transaction.
 func (c *conn) execUpstream() {
 	if _, err := c.s.upstreamCommands(); err != nil {
 		c.up.Unreachable(err)

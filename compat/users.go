@@ -42,7 +42,6 @@ func storedUsers(query func(engine.Query) (engine.Answer, error)) (all []engine.
 	}
 }
 
-// fetchUsers reads and parses the cluster's ACL users.
 func (s *Server) fetchUsers(query func(engine.Query) (engine.Answer, error)) (users []*acl.User, err error) {
 	documents, err := storedUsers(query)
 	for _, d := range documents {

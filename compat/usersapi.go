@@ -15,7 +15,6 @@ import (
 //go:embed openapi.yaml
 var openAPI []byte
 
-// usersAPI serves the HTTP API for the Valkey port's users.
 type usersAPI struct {
 	b    UserDocuments
 	from string

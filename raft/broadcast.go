@@ -47,7 +47,6 @@ func (n *Node) Broadcast(ctx context.Context, payload []byte) [][]byte {
 	return answers
 }
 
-// serveBroadcast answers another node's broadcast.
 func (n *Node) serveBroadcast(payload []byte) ([]byte, error) {
 	answer := n.broadcast.Load()
 	if answer == nil {

@@ -52,7 +52,6 @@ func (n *Node) sendStatus(id peer.ID, body []byte) {
 	})
 }
 
-// recordStatus records another node's status.
 func (n *Node) recordStatus(c directory.Status) {
 	n.directory.Put(c, n.now())
 	if c.Leads != 0 {
@@ -60,10 +59,8 @@ func (n *Node) recordStatus(c directory.Status) {
 	}
 }
 
-// exchangeNow triggers an immediate status exchange.
 func (n *Node) exchangeNow() { tasks.Signal(n.exchangeKick) }
 
-// serveStatus records another node's status and responds with this node's.
 func (n *Node) serveStatus(from engine.NodeID, body []byte) ([]byte, error) {
 	var c directory.Status
 	if err := json.Unmarshal(body, &c); err != nil || c.ID != from {
@@ -73,7 +70,6 @@ func (n *Node) serveStatus(from engine.NodeID, body []byte) ([]byte, error) {
 	return json.Marshal(n.ownStatus())
 }
 
-// ownStatus returns this node's current status message.
 func (n *Node) ownStatus() directory.Status {
 	free, reserve := n.space()
 	index, _ := n.replica.Engine.Applied()

@@ -20,7 +20,6 @@ const levelStatusAgeMax = 3 * time.Second
 // sameRelease is the remedy shown to a node whose release is too old.
 const sameRelease = "run the release that the other nodes run"
 
-// levelMax returns the highest feature level that this node supports.
 func (n *Node) levelMax() uint32 {
 	if n.cfg.test.levelMax != nil {
 		return *n.cfg.test.levelMax

@@ -29,7 +29,6 @@ import (
 // Invitations are spread in the nodes' status messages, so any leader can take the next step. An operator's call returns after the
 // first step. A zone has one voter (decision 11): a second node stays a non-voter until the first is removed.
 
-// joiner is a node that has asked to join.
 type joiner struct {
 	id   engine.NodeID
 	addr string
@@ -157,7 +156,6 @@ func (n *Node) beginChange(ctx context.Context) error {
 	return nil
 }
 
-// pendingJoiners returns the nodes with an unexpired join request.
 func (n *Node) pendingJoiners(now time.Time) []joiner {
 	n.joinersMu.Lock()
 	defer n.joinersMu.Unlock()
@@ -172,7 +170,6 @@ type adminRequest struct {
 	Name string `json:"name"`
 }
 
-// adminReply is the leader's response to an adminRequest.
 type adminReply struct {
 	Code    errs.Code `json:"code"`
 	Message string    `json:"message,omitempty"`
@@ -296,7 +293,6 @@ func (n *Node) administer(ctx context.Context, a adminRequest) error {
 	}
 }
 
-// memberID returns the member of that name.
 func (n *Node) memberID(name string) (engine.NodeID, bool) {
 	for _, s := range n.replica.Configuration().Servers {
 		if datadir.NameOf(engine.NodeID(s.ID)) == name {
@@ -322,8 +318,6 @@ func (n *Node) remove(ctx context.Context, name string, must bool) error {
 	return n.replica.Remove(ctx, id)
 }
 
-// validName reports whether name is a valid node name.
 var validName = regexp.MustCompile(`^[A-Za-z0-9_-]{1,64}$`).MatchString
 
-// peerID converts a node ID to the type of package peer.
 func peerID(id engine.NodeID) peer.ID { return peer.ID(id) }

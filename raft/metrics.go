@@ -88,7 +88,6 @@ func newMetrics(n *Node) *metrics {
 	return m
 }
 
-// add registers collectors.
 func (m *metrics) add(log hclog.Logger, collectors ...prometheus.Collector) {
 	m.collectors = append(m.collectors, collectors...)
 	for _, c := range collectors {

@@ -161,7 +161,6 @@ func readAnswer(reply []byte) (engine.Answer, error) {
 	return a, nil
 }
 
-// serveQuery handles a linearizable read forwarded by another node.
 func (n *Node) serveQuery(ctx context.Context, body []byte) ([]byte, error) {
 	q, err := engine.DecodeQuery(body)
 	if err != nil {

@@ -30,7 +30,6 @@ type membership struct {
 	Listed bool   `json:"listed"`
 }
 
-// appliedMembership looks id up in this node's applied configuration.
 func (n *Node) appliedMembership(id engine.NodeID) membership {
 	encoded, index := n.replica.Engine.Configuration()
 	if len(encoded) == 0 {
@@ -90,7 +89,6 @@ func (n *Node) othersReportRemoval(ctx context.Context) bool {
 	return false
 }
 
-// checkNotRemoved refuses to start a node that has learned of its removal.
 func (n *Node) checkNotRemoved() error {
 	_, err := datadir.ReadFile(n.dir.FS, n.dir.Join(datadir.RemovedName))
 	switch {

@@ -33,7 +33,6 @@ func (n *Node) tick() {
 	}
 }
 
-// updateRoute tells the client sessions which node is the leader.
 func (n *Node) updateRoute() {
 	node := n.replica.RaftLeader()
 	if node != n.shownLeader {

@@ -87,7 +87,6 @@ func listen(addr string, given []net.Listener) (net.Listener, error) {
 	return m, nil
 }
 
-// multiListener accepts from several listeners.
 type multiListener struct {
 	listeners []net.Listener
 	conns     chan accepted

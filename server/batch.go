@@ -125,7 +125,6 @@ func rejectedByTopic(e *errs.Error) bool {
 	return e.Code == errs.MessageTooLarge || e.Code == errs.InvalidHeader
 }
 
-// writeBatch responds to a batch publish with the result of each message.
 func (x *exchange) writeBatch(b *batch, buf *request.Buffer) *errs.Error {
 	if b.regional.deferring() {
 		b.finishDeferred()
@@ -150,7 +149,6 @@ func (x *exchange) writeBatch(b *batch, buf *request.Buffer) *errs.Error {
 	return nil
 }
 
-// appendJSON appends the result of each message of the batch to dst, as JSON.
 func (b *batch) appendJSON(dst []byte, sealer *engine.Sealer) []byte {
 	dst = append(dst, `{"results":[`...)
 	sent := 0

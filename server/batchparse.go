@@ -96,7 +96,6 @@ func (b *batch) add(head []byte, src source, at extent) *errs.Error {
 	return nil
 }
 
-// parseHead parses a message's header block into b.parsed.
 func (b *batch) parseHead(head []byte) *errs.Error {
 	last := b.parsed.msg.ContentType
 	b.parsed = b.base
@@ -188,7 +187,6 @@ func (b *batch) parse(src source, boundary string) *errs.Error {
 	return b.parseMultipart(src, boundary)
 }
 
-// parseFrames reads a body in the compact framing.
 func (b *batch) parseFrames(src source) *errs.Error {
 	malformed := func() *errs.Error {
 		return errs.New(errs.InvalidBody, "frame %d of the batch is malformed or ends early", len(b.failures)+1)

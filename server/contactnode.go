@@ -158,7 +158,6 @@ func (c *NodeContact) consume(ctx context.Context, consumer string) (*ContactDel
 	return nil, nil
 }
 
-// pending lists pending entries of the group.
 func (c *NodeContact) pending(ctx context.Context, q engine.StreamQuery) ([]engine.PendingEntry, error) {
 	answer, err := c.backend.Query(ctx, engine.Query{Kind: engine.QueryPendingRange, Topic: c.o.Stream, Group: c.o.Group, Stream: &q})
 	if err != nil || answer.Stream == nil || answer.Stream.Pending == nil {

@@ -127,7 +127,6 @@ func newBoundary() string {
 	return string(hex.AppendEncode(text, random[:]))
 }
 
-// messageWriter writes the messages of one response.
 type messageWriter struct {
 	x        *exchange
 	f        format
@@ -266,7 +265,6 @@ func (m *messageWriter) appendHead(b []byte, d *engine.Delivery, eol string) []b
 	return b
 }
 
-// appendLine appends a message as a line of JSON.
 func (m *messageWriter) appendLine(b []byte, d *engine.Delivery) []byte {
 	b = append(b, `{"messageId":"`...)
 	b = m.sealer.AppendMessageID(b, d.ID)

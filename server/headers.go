@@ -24,7 +24,6 @@ func singleHeader(h http.Header, name string) (value string, present bool, e *er
 	return "", false, errs.New(errs.InvalidHeader, "%s appears more than once", name)
 }
 
-// parseNumber parses a numeric header value and checks its range.
 func parseNumber(name, value string, low, high int64) (int64, *errs.Error) {
 	v, ok := request.ParseDecimal(value)
 	if !ok || v < low || v > high {

@@ -15,13 +15,11 @@ import (
 
 var plainType = []string{"text/plain; charset=utf-8"}
 
-// check is one line of a health report.
 type check struct {
 	name string
 	err  error
 }
 
-// checks runs the checks that determine readiness.
 func (s *Server) checks() []check {
 	var draining error
 	if s.Draining() {
@@ -93,7 +91,6 @@ func (x *exchange) plain(status int, text string) *errs.Error {
 	return nil
 }
 
-// showMetrics handles /metrics.
 func (x *exchange) showMetrics() *errs.Error {
 	promhttp.HandlerFor(x.s.gatherer, promhttp.HandlerOpts{ErrorHandling: promhttp.ContinueOnError}).ServeHTTP(x.W, x.R)
 	return nil

@@ -23,7 +23,6 @@ const largeMemory = 2 * limits.PartBytes
 // cleanupTimeout limits aborting an upload or ending unsent leases. If that fails, the upload or lease expires on its own.
 const cleanupTimeout = 5 * time.Second
 
-// partLoader is a Backend that can read the parts of large messages.
 type partLoader interface {
 	LoadPart(ctx context.Context, d *engine.Delivery, number uint32) ([]byte, error)
 }
@@ -41,7 +40,6 @@ func (x *exchange) sendLarge(msg engine.NewMessage, prefix []byte, require raft.
 	return e
 }
 
-// upload is a large message that is being stored in parts.
 type upload struct {
 	x       *exchange
 	require raft.Require
@@ -190,7 +188,6 @@ func (u *upload) pace(since time.Time, got int) {
 	}
 }
 
-// discard reads and throws away the rest of the request body.
 func (u *upload) discard() *errs.Error {
 	buf := request.GetBuffer(discardBuffer)
 	defer request.PutBuffer(buf)

@@ -112,7 +112,6 @@ func (m *metrics) published(zones, n int) {
 	(*p).Add(float64(n))
 }
 
-// totaler is a Backend that counts its messages.
 type totaler interface{ Totals() engine.Totals }
 
 // totalsCollector exports totals over all topics and groups. Each node computes them from its own replica, so one node's series

@@ -72,7 +72,6 @@ func (x *exchange) send() *errs.Error {
 	return nil
 }
 
-// sendHead holds the parsed headers of a single-message publish.
 type sendHead struct {
 	msg     engine.NewMessage // the message's metadata; its body is not set
 	require raft.Require
@@ -192,7 +191,6 @@ func (x *exchange) setDurability(reply raft.Reply, more int) headerSetter {
 	return out
 }
 
-// parseDurability reads Tercet-Durability.
 func parseDurability(h http.Header) (raft.Require, *errs.Error) {
 	value, present, e := singleHeader(h, wire.HeaderDurability)
 	switch {

@@ -21,7 +21,6 @@ const (
 	concurrencyMax    = 1<<31 - 1
 )
 
-// receiveOptions holds the parsed headers of a receive.
 type receiveOptions struct {
 	format      format
 	max         int64
@@ -32,7 +31,6 @@ type receiveOptions struct {
 	wait        int64
 }
 
-// format is the encoding of a response with messages.
 type format uint8
 
 const (

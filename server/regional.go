@@ -108,7 +108,6 @@ func (r *regional) values(head []byte, name string) (values []string) {
 	return values
 }
 
-// header returns the first value of a header of the message.
 func (r *regional) header(head []byte, name string) string {
 	if values := r.values(head, name); len(values) > 0 {
 		return values[0]

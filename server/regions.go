@@ -60,7 +60,6 @@ func (x *exchange) routeLocal(rest string, escaped bool) (handler, Access, *errs
 	return h, access, e
 }
 
-// routeRegion finds the handler for a path under /regions/.
 func (x *exchange) routeRegion(rest string, escaped bool) (handler, Access, *errs.Error) {
 	name, _, _ := strings.Cut(rest, "/")
 	rest, ok := strings.CutPrefix(rest[len(name):], topicPrefix)

@@ -85,7 +85,6 @@ func (t *routeTable) add(r route) error {
 
 func variable(segment string) bool { return strings.HasPrefix(segment, "{") }
 
-// overlap reports whether some path segment matches both pattern segments.
 func overlap(a, b string) bool { return a == b || variable(a) || variable(b) }
 
 // route returns the route for a method, or nil.

@@ -85,7 +85,6 @@ func (x *exchange) acknowledgeMany() *errs.Error {
 	return x.settleMany(in.ReceiptHandles, engine.Settle{Op: engine.Acknowledge})
 }
 
-// readLeases reads the body of a request that changes several leases.
 func (x *exchange) readLeases() (in wire.Leases, e *errs.Error) {
 	buf := request.GetBuffer(0)
 	defer request.PutBuffer(buf)

@@ -134,7 +134,6 @@ func (x *exchange) sendSpooled(b *batch, prefix []byte, boundary string, require
 	return x.writeBatch(b, buf)
 }
 
-// spool reads the body into a file.
 func (x *exchange) spool(prefix []byte) (_ *spool, e *errs.Error) {
 	if length := x.R.ContentLength; length > limits.LargeBatchBytesMax {
 		return nil, errs.New(errs.MessageTooLarge, "the body has %d bytes; the limit is %d", length, limits.LargeBatchBytesMax)

@@ -78,7 +78,6 @@ func nameBefore(prefix string) string {
 	return prefix[:last] + string([]byte{prefix[last] - 1, 0xff})
 }
 
-// topicCollector exports the topics and groups of one scrape.
 type topicCollector struct {
 	topics    []engine.TopicInfo
 	groups    []engine.GroupInfo

@@ -104,7 +104,6 @@ func decodeBatchHeader(b []byte, stream, segment uint64, offset int64) (h batchH
 	return h, true, nil
 }
 
-// recordType says what a record does to its shard.
 type recordType uint8
 
 const (
@@ -215,7 +214,6 @@ func fromUnixNano(n int64) time.Time {
 	return time.Unix(0, n)
 }
 
-// shardState is one shard's part of a state record.
 type shardState struct {
 	id          uint16
 	first, next uint64 // the log holds [first, next)
@@ -228,7 +226,6 @@ type keyValue struct {
 	value []byte
 }
 
-// logState is the payload of a state record.
 type logState struct {
 	oldest uint64       // the lowest segment the log still needs
 	shards []shardState // sorted by id

@@ -123,7 +123,6 @@ func (k *preallocator) stats() (n int, bytes int64) {
 	return n, bytes
 }
 
-// setLow records whether the free space is below the reserve.
 func (k *preallocator) setLow(low bool) {
 	k.mu.Lock()
 	k.low = low
@@ -442,7 +441,6 @@ func (k *preallocator) poolMax() int {
 	return k.w.opts.Prefill + poolSpare
 }
 
-// trim deletes the spare segment files in excess of poolMax.
 func (k *preallocator) trim() error {
 	k.mu.Lock()
 	keep := min(len(k.pool), k.poolMax())
@@ -478,7 +476,6 @@ func (k *preallocator) adopt(path string) error {
 	return k.w.fs.Remove(path)
 }
 
-// moveToPool renames a file into the pool of spare segments.
 func (k *preallocator) moveToPool(path string) error {
 	k.mu.Lock()
 	name := k.w.path(poolName(k.poolSeq))

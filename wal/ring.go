@@ -23,7 +23,6 @@ func (f *fifo[T]) at(i int) *T { return &f.items[f.head+i] }
 
 func (f *fifo[T]) push(v T) { f.items = append(f.items, v) }
 
-// dropFront forgets the first n items.
 func (f *fifo[T]) dropFront(n int) {
 	clear(f.items[f.head : f.head+n])
 	f.head += n

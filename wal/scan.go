@@ -67,7 +67,6 @@ type visitor interface {
 	record(r *scannedRecord) error
 }
 
-// scanResult describes where and why a scan ended.
 type scanResult struct {
 	// end is the offset up to which the segment is valid.
 	end int64

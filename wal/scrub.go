@@ -87,7 +87,6 @@ func (f pacedFile) ReadAt(p []byte, off int64) (n int, err error) {
 	return n, nil
 }
 
-// noVisitor ignores what a scan finds.
 type noVisitor struct{}
 
 func (noVisitor) batch(*batchHeader) error { return nil }

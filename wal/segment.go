@@ -88,7 +88,6 @@ func (s *segment) unpin() {
 	}
 }
 
-// location is the position and size of an entry's record.
 type location struct {
 	seg  *segment
 	off  uint32

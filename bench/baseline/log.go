@@ -26,7 +26,6 @@ func openLog(dir string, delay time.Duration, stats *syncStats) (*raftwal.WAL, h
 	return wal, cached, err
 }
 
-// syncStats counts the syncs of the log.
 type syncStats struct {
 	count, nanos, bytes atomic.Int64
 }

@@ -38,7 +38,6 @@ type options struct {
 	delay   time.Duration
 }
 
-// node is one member of the baseline's Raft cluster.
 type node struct {
 	o         options
 	log       hclog.Logger
@@ -295,7 +294,6 @@ func (n *node) checkpoint() {
 	}
 }
 
-// fsm is the node's hraft.FSM.
 type fsm node
 
 // Apply implements hraft.FSM.
@@ -342,7 +340,6 @@ func (s snapshot) Persist(sink hraft.SnapshotSink) error {
 // Release implements hraft.FSMSnapshot.
 func (snapshot) Release() {}
 
-// handler serves the routes that the benchmark reads.
 func (n *node) handler() http.Handler {
 	mux := http.NewServeMux()
 	answer := func(path string, document func() any) {
@@ -383,7 +380,6 @@ func (n *node) cluster() wire.Cluster {
 	return c
 }
 
-// version returns the versions of the Raft libraries being measured.
 func version() string {
 	info, ok := debug.ReadBuildInfo()
 	if !ok {

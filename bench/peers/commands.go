@@ -132,12 +132,10 @@ func (o options) sized(short, normal, full int) int {
 	return normal
 }
 
-// timed appends the benchmark's --duration flag to a `tercet bench` command.
 func (o options) timed(command string) string {
 	return fmt.Sprintf("%s --duration %s", command, cmp.Or(o.measure, 5*time.Second))
 }
 
-// publish returns the start of a `tercet bench publish` command.
 func (o options) publish() string {
 	return fmt.Sprintf("%s --warmup %s ", o.timed("publish"), cmp.Or(o.warmup, time.Duration(o.sized(1, 8, 25))*time.Second))
 }

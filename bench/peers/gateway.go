@@ -19,7 +19,6 @@ import (
 	"tercet.dev/tercet/internal/launch"
 )
 
-// gatewayShape sets the durations and sizes of the gateway benchmarks.
 type gatewayShape struct {
 	warmup, duration time.Duration
 	rounds           int
@@ -86,7 +85,6 @@ func (g *gatewayBench) server(ctx context.Context, name, cpu string) (*process, 
 	return p, addr, p.awaitPing(ctx, addr)
 }
 
-// taken is the result of one measurement.
 type taken struct {
 	rate, p50, p99    float64 // rate in messages per second; latencies in milliseconds
 	server, inBetween float64 // CPU microseconds per message, of the server and of the gateway
@@ -121,7 +119,6 @@ func (g *gatewayBench) measure(ctx context.Context, w bench.Workload, d prepared
 	}, nil
 }
 
-// medianOf returns the median of each field over all measurements.
 func medianOf(all []taken) taken {
 	pick := func(f func(t taken) float64) float64 {
 		var v []float64
@@ -305,7 +302,6 @@ func (g *gatewayBench) passed(ctx context.Context, where, others, own string) er
 	return nil
 }
 
-// haproxy starts HAProxy on addr, forwarding to a server.
 func (g *gatewayBench) haproxy(ctx context.Context, binary, addr, server string) (*process, error) {
 	config := filepath.Join(g.dir, "haproxy.cfg")
 	text := fmt.Sprintf("defaults\n mode tcp\n timeout connect 5s\n timeout client 1m\n timeout server 1m\nlisten cache\n bind %s\n server cache %s\n", addr, server)

@@ -102,7 +102,6 @@ var (
 	smokeShape  = shape{rounds: 1, backlog: 2_000, counted: true}
 )
 
-// lineTable builds the list of workloads to compare.
 type lineTable struct {
 	shape
 	set   string
@@ -140,7 +139,6 @@ func paced(l *line, w *bench.Workload) {
 	l.Latency, w.Timed, w.Rate, w.Publishers = true, true, 500, 4
 }
 
-// lines returns every workload of the comparison.
 func (s shape) lines() []line {
 	t := &lineTable{shape: s}
 	t.report()

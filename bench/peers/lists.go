@@ -19,7 +19,6 @@ const (
 	listWorkers   = "workers"   // half of the clients LPUSH, the others BRPOP
 )
 
-// respServer is a cluster that speaks RESP.
 type respServer interface {
 	// respAddr returns the server address for the client type way, and the number of replicas that a client must WAIT for after a write.
 	respAddr(ctx context.Context, way string) (addr string, replicas int, err error)

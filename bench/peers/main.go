@@ -43,7 +43,6 @@ func main() {
 	}
 }
 
-// options holds the command-line flags.
 type options struct {
 	bin, dir, out   string
 	lines, systems  string
@@ -226,7 +225,6 @@ func commandLine() string {
 	return strings.Join(append([]string{filepath.Base(os.Args[0])}, os.Args[1:]...), " ")
 }
 
-// revision returns the git description of the working tree.
 func revision(ctx context.Context) string {
 	out, err := exec.CommandContext(ctx, "git", "describe", "--tags", "--always", "--dirty").Output()
 	if err != nil {

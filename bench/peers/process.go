@@ -34,7 +34,6 @@ func (h *host) close() {
 	stopAll(0, h.children...)
 }
 
-// process is a running server process of a system under test.
 type process struct {
 	*launch.Process
 	name   string
@@ -77,7 +76,6 @@ func (p *process) stop(grace time.Duration) {
 	<-p.Done()
 }
 
-// stopAll stops processes at the same time.
 func stopAll(patience time.Duration, ps ...*process) {
 	var group sync.WaitGroup
 	for _, p := range ps {
@@ -113,7 +111,6 @@ func (s *servers) stopOnError(err *error) {
 	}
 }
 
-// freePorts returns unused ports on the loopback address.
 func freePorts(n int) ([]int, error) {
 	first, err := freeport.Choose(n)
 	if err != nil {
@@ -126,7 +123,6 @@ func freePorts(n int) ([]int, error) {
 	return ports, nil
 }
 
-// loopback returns the loopback address with a port.
 func loopback(port int) string { return fmt.Sprintf("127.0.0.1:%d", port) }
 
 // dialable returns nil if a TCP connection to addr succeeds.

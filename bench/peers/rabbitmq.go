@@ -235,7 +235,6 @@ func queueName(topic, group string) string {
 	return topic + "." + group
 }
 
-// queuesOf lists the queues of a topic.
 func queuesOf(w bench.Workload, topic string) []string {
 	if len(groupsOf(w)) == 0 {
 		return []string{queueName(topic, "")}

@@ -113,7 +113,6 @@ func redisCommand(ctx context.Context, addr string, args ...string) (string, err
 	return line, err
 }
 
-// respCommand encodes a command.
 func respCommand(args ...string) string {
 	command := fmt.Sprintf("*%d\r\n", len(args))
 	for _, a := range args {

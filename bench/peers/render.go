@@ -18,7 +18,6 @@ func render(r *results, dir string, png bool) error {
 	return err
 }
 
-// page builds the Markdown text of a report.
 type page struct {
 	strings.Builder
 	*results

@@ -67,7 +67,6 @@ type prepared interface {
 	Prepare() error
 }
 
-// drive prepares a driver and runs the workload with it.
 func drive(ctx context.Context, w bench.Workload, d prepared, hooks bench.Hooks) (*bench.Result, error) {
 	if err := d.Prepare(); err != nil {
 		return nil, err
@@ -75,7 +74,6 @@ func drive(ctx context.Context, w bench.Workload, d prepared, hooks bench.Hooks)
 	return bench.Run(ctx, w, d, hooks)
 }
 
-// topicsOf lists the names of a workload's topics.
 func topicsOf(w bench.Workload) []string {
 	var names []string
 	for i := range max(1, w.Topics) {

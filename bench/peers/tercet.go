@@ -92,7 +92,6 @@ func (t tercet) start(ctx context.Context, h *host, dir string) (_ cluster, err 
 	return c, nil
 }
 
-// leader returns the index of the leader.
 func (c *tercetCluster) leader(ctx context.Context) (int, error) {
 	ctx, cancel := context.WithTimeout(ctx, time.Minute) // long enough for an election
 	defer cancel()

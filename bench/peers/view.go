@@ -48,7 +48,6 @@ func (v *view) show(rest string) {
 	fmt.Fprintf(v.out, "\r\x1b[K%s %s %s %s", time.Since(v.started).Round(time.Second), bar, v.at, rest)
 }
 
-// note prints a line.
 func (v *view) note(format string, args ...any) {
 	v.mu.Lock()
 	defer v.mu.Unlock()
@@ -77,7 +76,6 @@ func (v *view) progress(published, acknowledged int64) {
 	}
 }
 
-// measured prints the result of one measurement.
 func (v *view) measured(m *measurement, took time.Duration) {
 	v.mu.Lock()
 	v.last = 0

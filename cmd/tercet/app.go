@@ -12,7 +12,6 @@ import (
 	"tercet.dev/tercet/cmd/tercet/internal/clientcmd"
 )
 
-// app is the receiver of this package's commands.
 type app struct{ *cli.App }
 
 func newApp(in io.Reader, out, err io.Writer, signals <-chan os.Signal) *app {
@@ -21,10 +20,8 @@ func newApp(in io.Reader, out, err io.Writer, signals <-chan os.Signal) *app {
 	return &app{a}
 }
 
-// run executes one command line and returns the exit code.
 func (a *app) run(args []string) int { return a.Run(a.root(), args) }
 
-// root returns the whole command tree.
 func (a *app) root() *cobra.Command { return a.Root(a.commands()...) }
 
 func (a *app) commands() []*cobra.Command {

@@ -20,7 +20,6 @@ import (
 	"tercet.dev/tercet/internal/app/daemon"
 )
 
-// bridgeOptions are the flags of `tercet bridge` and `tercet bridge migrate`.
 type bridgeOptions struct {
 	endpointOptions
 	stream, copy   string
@@ -74,7 +73,6 @@ One bridge copies in one direction.`,
 	return cmd
 }
 
-// bridge opens a bridge, shows its progress, and runs it.
 func (a *app) bridge(ctx context.Context, o *bridgeOptions, run func(context.Context, *bridge.Bridge, *bridgeView) error) error {
 	if o.from == "" || o.stream == "" {
 		return cli.Usage(errors.New("--from and --stream are required"))

@@ -20,7 +20,6 @@ import (
 	"tercet.dev/tercet/internal/launch"
 )
 
-// devOptions are the flags of `tercet dev`.
 type devOptions struct {
 	data               string
 	httpPort, peerPort int

@@ -21,7 +21,6 @@ const (
 	devSource = "dev"
 )
 
-// checkApp checks the flags that belong to --app.
 func (o *devOptions) checkApp() error {
 	if o.app == "" {
 		if o.deployment != "" {

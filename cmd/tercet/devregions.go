@@ -22,7 +22,6 @@ import (
 // devRegionPorts is the distance between the ports of two regions.
 const devRegionPorts = 10
 
-// checkRegions checks --regions.
 func (o *devOptions) checkRegions() error {
 	for i, name := range o.regions {
 		if err := region.CheckCode(name); err != nil {

@@ -38,7 +38,6 @@ func (o *endpointOptions) register(f *pflag.FlagSet, defaultTo, toUsage string) 
 	f.StringVar(&o.upstreamSide, "upstream-side", "", "`side` that --upstream-mode and --iam-… apply to: from or to (default: from, unless only --to is rediss://)")
 }
 
-// sides reads both addresses.
 func (o *endpointOptions) sides(ctx context.Context) (err error) {
 	switch o.upstreamSide {
 	case "from", "to":
@@ -87,7 +86,6 @@ func (o *endpointOptions) side(ctx context.Context, name, addr, passwordFile str
 	return t, nil
 }
 
-// withPassword puts the password of a file into an address.
 func withPassword(addr, file string) (string, error) {
 	password, err := userfile.Secret(file)
 	if err != nil {

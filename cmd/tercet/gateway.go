@@ -72,7 +72,6 @@ func fromUpstream(err error) error {
 	return cli.WithExit(cli.ExitPrecondition, err)
 }
 
-// gatewayOptions are the flags of `tercet gateway`.
 type gatewayOptions struct {
 	upstreamOptions
 	upstream, http    string

@@ -24,7 +24,6 @@ import (
 
 // This file holds what the long-running commands (server, gateway, bridge) share.
 
-// logOptions are the flags --log-format and --log-level.
 type logOptions struct{ format, level string }
 
 func (o *logOptions) register(f *pflag.FlagSet, level string) {
@@ -32,7 +31,6 @@ func (o *logOptions) register(f *pflag.FlagSet, level string) {
 	f.StringVar(&o.level, "log-level", level, "lowest `level` that is logged: trace, debug, info, warn or error")
 }
 
-// newLogger returns the log that the flags ask for.
 func (o *logOptions) newLogger() (hclog.Logger, error) {
 	level := hclog.LevelFromString(o.level)
 	if level == hclog.NoLevel {
@@ -97,7 +95,6 @@ func (a *app) untilSignal(ctx context.Context, log hclog.Logger) (context.Contex
 	}
 }
 
-// registerSecurity registers the TLS flags of nodes and gateways.
 func registerSecurity(f *pflag.FlagSet, o *daemon.SecurityConfig) {
 	f.StringSliceVar(&o.DropHeaders, "drop-header", nil, "header `names` or PREFIX* never to store with a message, in addition to the built-in list of credential headers")
 	f.StringVar(&o.Files.Cert, "tls-cert", "", "PEM `file` with the certificate of the HTTP and Valkey ports; reloaded on change and on SIGHUP")

@@ -12,7 +12,6 @@ import (
 	"tercet.dev/tercet/internal/app/daemon"
 )
 
-// serverOptions are the flags of `tercet server`.
 type serverOptions struct {
 	daemon.Config
 	log       logOptions
@@ -116,7 +115,6 @@ the tokens of the --config file.`,
 	return cmd
 }
 
-// checkUpstream checks that --upstream and the flags around it fit together.
 func (o *serverOptions) checkUpstream() error {
 	switch {
 	case o.upstream != "" && len(o.Valkey.UpstreamKeep) == 0:

@@ -26,7 +26,6 @@ type User struct {
 	selectors []selector
 }
 
-// selector is one set of permissions.
 type selector struct {
 	commands []uint64
 	// firstArgs maps an otherwise denied command to the values of its first argument with which it is allowed, as in the rule +select|0.
@@ -111,7 +110,6 @@ func (e *UnmatchedError) Error() string {
 	return "Unmatched parenthesis in acl selector starting at '" + e.Rule + "'."
 }
 
-// ruleText is Valkey's error text for an invalid rule.
 type ruleText string
 
 func (t ruleText) Error() string { return string(t) }

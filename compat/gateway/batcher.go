@@ -61,7 +61,6 @@ func (l *publishBatchers) init(g *Gateway) {
 	l.g, l.byTopic, l.keep = g, make(map[string]*publishBatcher), blockingConnsMax/4
 }
 
-// close rejects new jobs and waits for the batchers to stop.
 func (l *publishBatchers) close() {
 	l.mu.Lock()
 	l.closed = true

@@ -162,7 +162,6 @@ func (g *Gateway) tryReceive(ctx context.Context, c *engine.Receive) (raft.Reply
 	return reply, due, err
 }
 
-// deliveryLimitArgs returns the script arguments for MaxDeliveries and Park.
 func (g *Gateway) deliveryLimitArgs() []string {
 	park := "0"
 	if g.o.Park {
@@ -188,7 +187,6 @@ func (g *Gateway) releaseIfCanceled(ctx context.Context, topic, group string, re
 	return raft.Reply{}, errs.New(errs.NoLeader, "the upstream did not respond in time: %v", ctx.Err())
 }
 
-// receiveID leases one message by its ID.
 func (g *Gateway) receiveID(ctx context.Context, c *engine.ReceiveID) (raft.Reply, error) {
 	reply, err := g.byID(ctx, c, false, false)
 	if err != nil {

@@ -402,7 +402,6 @@ func (r *Report) checkCommands(ctx context.Context, c valkey.Client, w Worth) (u
 	return unknown, keys
 }
 
-// parseInfo reads the answer of INFO.
 func parseInfo(s string) map[string]string {
 	m := make(map[string]string)
 	for line := range strings.Lines(s) {

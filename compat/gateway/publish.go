@@ -111,7 +111,6 @@ func (g *Gateway) store(ctx context.Context, job *publishJob, repeatable bool) (
 	return reply, nil
 }
 
-// publishJob holds the command for one publish, and its result.
 type publishJob struct {
 	topic      string
 	durability Worth
@@ -182,7 +181,6 @@ func (j *publishJob) run(ctx context.Context, c valkey.Client) error {
 	return j.parseReply(c.Do(ctx, j.command(c.B())))
 }
 
-// parseReply parses the reply into j.ids.
 func (j *publishJob) parseReply(a valkey.ValkeyResult) error {
 	if j.add != nil {
 		text, err := a.ToString()
@@ -239,7 +237,6 @@ func publishedID(row []string) (engine.MessageID, error) {
 	return engine.MessageID{}, errs.New(errs.Internal, "malformed upstream response to the publish script: %q", row)
 }
 
-// streamID is the ID of an entry.
 type streamID struct{ ms, seq uint64 }
 
 func parseID(s string) (streamID, bool) {

@@ -130,7 +130,6 @@ func (t *tasks) run() {
 	t.g.every(tasksEvery, t.work, "cannot fetch maintenance tasks: expired messages are not being removed", tasksKey)
 }
 
-// work runs all tasks that are due now.
 func (t *tasks) work(ctx context.Context) error {
 	for {
 		due, err := t.exchange(ctx)

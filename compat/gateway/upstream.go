@@ -156,7 +156,6 @@ func (t Target) String() string {
 // polls, and a quarter may stay assigned to topics that publish with WAIT.
 const blockingConnsMax = 4096
 
-// options returns the client options for this target.
 func (t Target) options() valkey.ClientOption {
 	o := valkey.ClientOption{
 		InitAddress: []string{t.Addr},
@@ -293,7 +292,6 @@ func (r *clientRef) retire() {
 	r.Client.Close()
 }
 
-// use runs f with the client.
 func (r *clientRef) use(f func(valkey.Client) error) error {
 	r.users.RLock()
 	defer r.users.RUnlock()
@@ -513,13 +511,11 @@ func neverSent(err error) bool {
 	return notDialled(err) || unheard || errors.Is(err, valkey.ErrNoSlot)
 }
 
-// notDialled reports whether err is a failure to dial.
 func notDialled(err error) bool {
 	var op *net.OpError
 	return errors.As(err, &op) && op.Op == "dial"
 }
 
-// hasKnownOutcome reports whether err is an *errs.Error with a known outcome.
 func hasKnownOutcome(err error) bool {
 	e, ok := errors.AsType[*errs.Error](err)
 	return ok && e.Code != errs.OutcomeUnknown
@@ -530,7 +526,6 @@ func isServerError(err error) bool {
 	return ok
 }
 
-// serverError converts an error reply to an *errs.Error.
 func (u *Upstream) serverError(err error) error {
 	text := err.Error()
 	switch {

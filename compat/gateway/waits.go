@@ -121,7 +121,6 @@ func (m *waiter) wait(ctx context.Context, stop <-chan struct{}, due time.Durati
 	return true
 }
 
-// wake wakes all waiters of a topic.
 func (w *waits) wake(topic string) {
 	w.mu.Lock()
 	defer w.mu.Unlock()

@@ -59,7 +59,6 @@ func Address() (string, error) {
 	return fmt.Sprintf("127.0.0.1:%d", port), err
 }
 
-// unused reports whether nothing listens on the port.
 func unused(port int) bool {
 	for _, host := range []string{"127.0.0.1", "[::1]"} {
 		l, err := net.Listen("tcp", fmt.Sprintf("%s:%d", host, port))

@@ -96,7 +96,6 @@ func either(arg []byte, first, second string) bool {
 	return option == second
 }
 
-// mapArgs returns an array with one reply for each argument.
 func mapArgs(args [][]byte, reply func(arg []byte) Value) Value {
 	values := make([]Value, len(args))
 	for i, arg := range args {

@@ -26,10 +26,8 @@ func (k *Keyspace) blobAt(space []byte, id, number uint64, size int) blob {
 	return blob{slices.Clip(binary.AppendUvarint(append(k.objectPrefix(space, id, 4), subChunk), number)), size}
 }
 
-// needsBlob reports whether a value of that size is stored in a blob.
 func (k *Keyspace) needsBlob(size int) bool { return size > inlineBytes && k.Level >= feature.Level4 }
 
-// chunksOf returns the number of chunks that hold size bytes.
 func chunksOf(size int) int { return (size + chunkBytes - 1) / chunkBytes }
 
 // chunkOf returns a chunk of value, which is empty past its end.
@@ -67,7 +65,6 @@ func (k *Keyspace) blobReply(b blob) Value {
 	return Bulk(k.readBlob(b))
 }
 
-// writeBlob stores a value of the blob's size.
 func (k *Keyspace) writeBlob(b blob, value []byte) {
 	for i := range chunksOf(len(value)) {
 		k.set(b.row(i), bytes.Clone(chunkOf(value, i)))
@@ -102,5 +99,4 @@ func (k *Keyspace) freeBlob(b blob) {
 	}
 }
 
-// freeWork returns the work of freeing a blob of that size.
 func freeWork(size int) int { return min(chunksOf(size), deleteChunksMax) * writeWork }

@@ -147,5 +147,4 @@ func (d *dict) entries() []entry {
 	return entries
 }
 
-// save stores a set.
 func (d *dict) save() { d.k.saveTrees(d.o, d.kind, &d.tree) }

@@ -147,7 +147,6 @@ func cmdCopy(k *Keyspace, args [][]byte) Value {
 	return Int(1)
 }
 
-// expireCondition is the options of the EXPIRE and HEXPIRE families.
 type expireCondition struct{ nx, xx, gt, lt bool }
 
 func parseExpireCondition(options [][]byte) (c expireCondition) {

@@ -129,7 +129,6 @@ func (h *hash) valueOf(f field) []byte {
 	return h.fields.k.readBlob(h.blobOf(f))
 }
 
-// valueReply returns a field's value as a reply.
 func (h *hash) valueReply(f field) Value {
 	h.fields.k.reserve(f.size)
 	return Bulk(h.valueOf(f))

@@ -123,7 +123,6 @@ func (l *list) save() {
 	l.head.k.saveTrees(l.head.o, KindList, &l.head, &l.middle, &l.tail)
 }
 
-// replies returns the elements of a range as replies.
 func (l *list) replies(from, to int, reverse bool) []Value {
 	values := make([]Value, 0, l.head.k.capacity(to-from))
 	l.walk(from, to, reverse, func(e entry) bool {

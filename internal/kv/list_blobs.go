@@ -35,7 +35,6 @@ func (k *Keyspace) ownedRow(space []byte, list uint64, ref blobRef) []byte {
 	return binary.BigEndian.AppendUint64(append(k.objectPrefix(space, list, 9), subOwned), ref.id)
 }
 
-// valueOf returns the contents of an element.
 func (l *list) valueOf(e entry) []byte {
 	if !e.tagged {
 		return e.value
@@ -43,7 +42,6 @@ func (l *list) valueOf(e entry) []byte {
 	return l.head.k.readBlob(l.head.k.blobOf(l.head.o.space, parseBlobRef(e.value)))
 }
 
-// reply returns an element as a reply.
 func (l *list) reply(e entry) Value {
 	if !e.tagged {
 		return l.head.k.bulk(e.value)

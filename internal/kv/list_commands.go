@@ -29,7 +29,6 @@ func cmdPush(right, mustExist bool) func(*Keyspace, [][]byte) Value {
 	}
 }
 
-// popList removes up to count elements from one end of a list.
 func popList(k *Keyspace, o *object, right bool, count int64) []Value {
 	l := k.listOf(o)
 	from, to := endRange(l.len(), right, atMost(count, l.len()))

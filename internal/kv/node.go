@@ -50,7 +50,6 @@ func isTagged(node []byte) bool {
 	return len(node) > 1 && node[0] == tagMark[0] && node[1] == tagMark[1]
 }
 
-// entry is a decoded element.
 type entry struct {
 	key, value []byte
 	// tagged means that value is not the client's bytes, but an encoded field of a hash or a list's reference to a blob.
@@ -88,7 +87,6 @@ func (b *batch) add(e entry) {
 // batchOf returns a batch that is valid until the command ends.
 func (k *Keyspace) batchOf(e entry) batch { return batch{e.appendTo(k.temp(e.maxSize())), 1} }
 
-// child is an entry of an inner node.
 type child struct {
 	// separator is above all keys of the previous child, and not above any key of this one. That of a first child means nothing.
 	separator []byte
@@ -109,7 +107,6 @@ func (c child) appendTo(b []byte) []byte {
 	return appendEntry(b, c.separator, binary.AppendUvarint(binary.AppendUvarint(value[:0], c.node), uint64(c.count)))
 }
 
-// piece is a part of a split node.
 type piece struct {
 	child
 	entries []byte

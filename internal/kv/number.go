@@ -112,7 +112,6 @@ func longDoubleArg(arg []byte, otherwise string) *big.Float {
 	return f.SetRat(exact)
 }
 
-// addLongDoubles returns the text of a + b.
 func addLongDoubles(a, b *big.Float) []byte {
 	if a.IsInf() || b.IsInf() || a.Add(a, b).MantExp(nil) > longDoubleExpMax {
 		fail("ERR increment would produce NaN or Infinity")

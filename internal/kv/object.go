@@ -54,7 +54,6 @@ func (k *Keyspace) expiryAt(wall int64) Expiry {
 	return Expiry{At: max(1, k.Now+min(max(wall, -far), far)-k.Wall), Wall: wall}
 }
 
-// due reports whether the expiry has passed.
 func (k *Keyspace) due(e Expiry) bool {
 	if e.At == 0 || e.At > k.Now {
 		return false

@@ -65,7 +65,6 @@ func (k *Keyspace) choose(n, size int, repeat bool, at func(rank int) entry) []e
 	return chosen
 }
 
-// randomArgs are the arguments of SRANDMEMBER, HRANDFIELD and ZRANDMEMBER.
 type randomArgs struct {
 	count          int64
 	single, paired bool

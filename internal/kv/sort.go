@@ -8,7 +8,6 @@ import (
 	"tercet.dev/tercet/internal/feature"
 )
 
-// sortOptions are the options of SORT.
 type sortOptions struct {
 	descending, alpha, unsorted, stores bool
 	by, destination                     []byte

@@ -43,7 +43,6 @@ func (k *Keyspace) stringOf(o *object) []byte {
 	return k.get(k.stringRow(o))
 }
 
-// stringEquals reports whether a string exists and has the given contents.
 func (k *Keyspace) stringEquals(o *object, value []byte) bool {
 	return o.kind == KindString && stringLen(o) == len(value) && bytes.Equal(k.stringOf(o), value)
 }

@@ -15,7 +15,6 @@ type zset struct{ tree }
 
 func (k *Keyspace) openZSet(key []byte) *zset { return &zset{k.treeOf(k.openAs(key, KindZSet))} }
 
-// scored is a member with its score.
 type scored struct {
 	member []byte
 	score  float64
@@ -202,7 +201,6 @@ func (z *zset) fill(members []scored) {
 	z.pageIfLarge()
 }
 
-// storeZSet replaces a key by a sorted set and returns the reply.
 func (k *Keyspace) storeZSet(key []byte, members []scored) Value {
 	k.spend(len(members) * writeWork)
 	slices.SortFunc(members, compareScored)
@@ -229,7 +227,6 @@ func (k *Keyspace) appendScored(values []Value, m scored, withScore bool) []Valu
 	return values
 }
 
-// scoredReply returns the reply of what appendScored has appended.
 func scoredReply(values []Value, withScores bool) Value {
 	if withScores {
 		return Pairs(values)

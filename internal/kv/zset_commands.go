@@ -7,7 +7,6 @@ import (
 
 var zsetEnds = [2]string{"min", "max"}
 
-// zaddOptions are the options of ZADD.
 type zaddOptions struct{ nx, xx, gt, lt, ch, incr bool }
 
 func cmdZAdd(k *Keyspace, args [][]byte) Value {

@@ -24,7 +24,6 @@ const (
 // to a range of members whose scores differ.
 type rankRange func(z *zset, r zrange) (from, to int)
 
-// parse validates two limits.
 func (by rangeBy) parse(low, high []byte) rankRange {
 	if by == byRank {
 		start, stop := intArg(low), intArg(high)

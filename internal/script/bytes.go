@@ -125,7 +125,6 @@ func (b *buffer) WriteByte(c byte) error {
 	return nil
 }
 
-// finish returns the string.
 func (b *buffer) finish() string {
 	b.machine.heap.track(asString(b.bytes[:cap(b.bytes)]))
 	return asString(b.bytes)

@@ -25,7 +25,6 @@ func function(name string, f func(call) int) *lua.LFunction {
 	}}
 }
 
-// result pushes a function's results.
 func (c call) result(values ...lua.LValue) int {
 	for _, v := range values {
 		c.Push(v)

@@ -83,7 +83,6 @@ func reword(message string) string {
 // errorBytesMax bounds the message in the reply to a failed script.
 const errorBytesMax = 64 << 10
 
-// errorReply is the reply to a script that ended with an uncaught error.
 func (m *machine) errorReply(value lua.LValue) kv.Value {
 	prefix, text := "ERR ", "unknown error"
 	if t, ok := value.(*lua.LTable); ok {

@@ -48,7 +48,6 @@ func address(s string) uintptr { return uintptr(unsafe.Pointer(unsafe.StringData
 // beginCall declares that all the script's values are reachable from its stacks.
 func (h *heap) beginCall() { h.calls, h.pending = h.calls+1, 0 }
 
-// track records the allocation of a new string.
 func (h *heap) track(s string) {
 	if len(s) >= blockBytesMin {
 		h.blocks = append(h.blocks, block{bytes: s, call: h.calls})

@@ -22,7 +22,6 @@ type tableFields struct {
 
 func fieldsOf(t *lua.LTable) *tableFields { return (*tableFields)(unsafe.Pointer(t)) }
 
-// stackOf returns the registers of all of L's frames.
 func stackOf(L *lua.LState) []lua.LValue {
 	registry := reflect.ValueOf(L).Elem().FieldByName("reg").Elem()
 	values := *(*[]lua.LValue)(registry.FieldByName("array").Addr().UnsafePointer())

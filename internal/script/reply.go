@@ -113,13 +113,11 @@ func (c call) fromRESP3(v *kv.Value) lua.LValue {
 	return nil
 }
 
-// replyItems allocates the items of a reply.
 func (c call) replyItems(n int) []kv.Value {
 	c.charge(n * int(unsafe.Sizeof(kv.Value{})))
 	return make([]kv.Value, 0, n)
 }
 
-// countReply counts a string of the reply.
 func (c call) countReply(s lua.LString) {
 	if c.replyBytes += len(s); c.replyBytes > c.limit.reply {
 		c.abort(fmt.Errorf("%w of %d MiB in its reply", ErrLimit, c.limit.reply>>20))

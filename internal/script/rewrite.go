@@ -95,7 +95,6 @@ func (r *rewriter) declare(node ast.PositionHolder, names ...string) {
 	}
 }
 
-// operator returns a call of one of operators.
 func (r *rewriter) operator(node ast.PositionHolder, name string, args ...ast.Expr) *ast.FuncCallExpr {
 	r.constant(node, name)
 	return at(node, &ast.FuncCallExpr{Func: at(node, &ast.StringExpr{Value: operatorPrefix + name}), Args: args, AdjustRet: true})
@@ -155,7 +154,6 @@ func (r *rewriter) block(node ast.PositionHolder, variables []string, stmts []as
 	return stmts
 }
 
-// loop rewrites the body of a loop.
 func (r *rewriter) loop(node ast.PositionHolder, variables []string, stmts []ast.Stmt, until *ast.Expr) []ast.Stmt {
 	breaks, closures := r.fn.breaks, r.fn.closures
 	stmts = r.block(node, variables, stmts, until)

@@ -35,7 +35,6 @@ func (c call) newTable(slots int) *lua.LTable {
 	return t
 }
 
-// field returns a table with one field.
 func (c call) field(name, value lua.LValue) *lua.LTable {
 	t := c.newTable(0)
 	c.setHashed(t, name, value)

@@ -59,7 +59,6 @@ func (c *checker) problem(node *yaml.Node, format string, args ...any) {
 	c.problems = append(c.problems, fmt.Errorf("%s:%d: %s", c.name, node.Line, fmt.Sprintf(format, args...)))
 }
 
-// check checks node, the value of key, against t.
 func (c *checker) check(node *yaml.Node, t reflect.Type, key string) {
 	node = resolve(node)
 	for t.Kind() == reflect.Pointer {

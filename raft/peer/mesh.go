@@ -467,7 +467,6 @@ func (m *Mesh) newWire(nc net.Conn, p Purpose) *wire {
 	return w
 }
 
-// checkHello applies the admission rules to the other end's handshake.
 func (m *Mesh) checkHello(h Hello, nc net.Conn) *RefusedError {
 	if h.ID == m.o.ID {
 		return &RefusedError{Code: RefusedIdentity, Reason: fmt.Sprintf("%s is this node itself", h.ID)}
@@ -544,7 +543,6 @@ func (m *Mesh) dial(ctx context.Context, target ID, address string, purpose Purp
 	return c, nil
 }
 
-// clientHandshake is the dialling side of the handshake.
 func (m *Mesh) clientHandshake(nc net.Conn, target ID, purpose Purpose) (Hello, uint16, error) {
 	mine := Hello{Newest: VersionNewest, Oldest: VersionOldest, Purpose: purpose,
 		Cluster: m.Cluster(), ID: m.o.ID, Zone: m.o.Zone, Target: target}
@@ -585,7 +583,6 @@ func (m *Mesh) clientHandshake(nc net.Conn, target ID, purpose Purpose) (Hello, 
 	return h, h.Newest, nil
 }
 
-// writeFrame writes one frame of the handshake.
 func writeFrame(nc net.Conn, kind Kind, body []byte) error {
 	vec, _, err := appendFrame(nil, kind, 0, 0, 0, [][]byte{body})
 	if err != nil {

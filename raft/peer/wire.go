@@ -21,7 +21,6 @@ var (
 	errLinger  = errors.New("closed by this node")
 )
 
-// timeoutError is a net.Error that times out.
 type timeoutError struct{ text string }
 
 func (e *timeoutError) Error() string   { return e.text }
@@ -244,7 +243,6 @@ func (w *wire) endAfter(err error) {
 	w.mu.cond.Broadcast()
 }
 
-// ended tells whether the connection has ended.
 func (w *wire) ended() bool {
 	select {
 	case <-w.done:
@@ -254,7 +252,6 @@ func (w *wire) ended() bool {
 	}
 }
 
-// reason returns why the connection ended.
 func (w *wire) reason() error {
 	w.mu.Lock()
 	defer w.mu.Unlock()

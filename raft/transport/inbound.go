@@ -86,7 +86,6 @@ func responseOf[Resp any](r *peer.Request, a hraft.RPCResponse) (*Resp, bool) {
 	return resp, ok && a.Error == nil
 }
 
-// spawn runs f on a goroutine that Close waits for.
 func (t *Transport) spawn(f func()) error {
 	t.mu.Lock()
 	defer t.mu.Unlock()

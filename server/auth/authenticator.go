@@ -197,7 +197,6 @@ func (a *Authenticator) SetStored(tokens []Token) error {
 	return a.build()
 }
 
-// build rebuilds the lookup table from the configured and the replicated tokens.
 func (a *Authenticator) build() error {
 	t := &table{byHash: make(map[[sha256.Size]byte]*entry), loaded: a.loaded}
 	t.required = len(a.configured)+len(a.issuers)+len(a.stored) > 0

@@ -51,7 +51,6 @@ const (
 // algorithms are the accepted signature algorithms. All are asymmetric, so a public key can never be misused as an HMAC secret.
 var algorithms = []jose.SignatureAlgorithm{jose.RS256, jose.ES256, jose.EdDSA}
 
-// issuer checks the tokens of one issuer.
 type issuer struct {
 	config   Issuer
 	scopes   []Scope
@@ -138,7 +137,6 @@ func claimedIssuer(jwt string) string {
 	return claims.Issuer
 }
 
-// check verifies a JWT and returns its principal.
 func (i *issuer) check(ctx context.Context, jwt string, hash [sha256.Size]byte) (*Principal, error) {
 	now := i.now()
 	i.mu.Lock()
@@ -198,7 +196,6 @@ func (i *issuer) check(ctx context.Context, jwt string, hash [sha256.Size]byte) 
 	return p, nil
 }
 
-// texts returns the value of a JWT claim as a list of strings.
 func texts(v any) (out []string) {
 	switch v := v.(type) {
 	case string:

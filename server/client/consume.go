@@ -99,7 +99,6 @@ func backoff(d *Delivery, _ error) time.Duration {
 	return min(time.Second<<min(max(d.Attempt-1, 0), 10), 5*time.Minute)
 }
 
-// consumer holds the state of one call of Consume.
 type consumer struct {
 	api          *api.Client
 	topic, group string

@@ -21,7 +21,6 @@ type cacheEntry[V any] struct {
 	at    time.Time
 }
 
-// has reports whether key has an unexpired value.
 func (c *cache[K, V]) has(key K) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()

@@ -13,7 +13,6 @@ import (
 	"tercet.dev/tercet/server"
 )
 
-// historyResponse is the response to GET /v1/console/history.
 type historyResponse struct {
 	// From and To are the ends of the time axis in Unix ms.
 	From   int64   `json:"from"`

@@ -31,7 +31,6 @@ const (
 	killDelay = 200 * time.Millisecond
 )
 
-// report is a node's status, as reported by that node.
 type report struct {
 	Version string `json:"version"`
 	// Problem is why the node is not ready.
@@ -100,7 +99,6 @@ func askMembers[T any](c *Console, subject string, question []byte) []reply[T] {
 	return replies
 }
 
-// member is a node as the cluster page shows it.
 type member struct {
 	ID        string `json:"id"`
 	Zone      string `json:"zone"`
@@ -140,7 +138,6 @@ func (c *Console) currentMembers() []member {
 	return members
 }
 
-// clusterResponse is the response to GET /v1/console/cluster.
 type clusterResponse struct {
 	ClusterID    string   `json:"clusterId"`
 	Term         uint64   `json:"term"`

@@ -17,7 +17,6 @@ const (
 // seriesKey names a topic, or with Group a group. The zero key is the whole cluster.
 type seriesKey struct{ Topic, Group string }
 
-// point is one data point of a chart.
 type point struct {
 	// At is the point's time in Unix milliseconds.
 	At            int64   `json:"at"`

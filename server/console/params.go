@@ -48,7 +48,6 @@ func (p *params) fail(format string, args ...any) {
 // each name in this form too.
 func escape(name string) string { return strings.ReplaceAll(url.QueryEscape(name), "+", "%20") }
 
-// unescape decodes a percent-encoded name.
 func unescape(escaped string) string {
 	name, _ := url.QueryUnescape(escaped) // invalid input yields "", which matches no name
 	return name

@@ -95,7 +95,6 @@ var sortKeys = map[string]func(*figures) float64{
 	},
 }
 
-// listing is the search, sort order and page requested for a list.
 type listing struct {
 	search, sort  string
 	descending    bool
@@ -205,7 +204,6 @@ func (c *Console) serveGroups(call *server.Call) (any, error) {
 	return l.list(entries), nil
 }
 
-// overview is the response to GET /v1/console/overview.
 type overview struct {
 	Totals figures `json:"totals"`
 	Topics int     `json:"topics"`
@@ -248,7 +246,6 @@ func (c *Console) serveOverview(call *server.Call) (any, error) {
 	return out, nil
 }
 
-// topicResponse is the response to GET /v1/console/topics/{topic}.
 type topicResponse struct {
 	Topic row `json:"topic"`
 	// Total counts the groups that match; Groups is one page of them.

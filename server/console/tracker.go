@@ -210,7 +210,6 @@ func (t *tracker) snapshotOf(stats []engine.TopicStats, at time.Time, wall int64
 	return s
 }
 
-// topic returns the figures of one topic whose counters were just read.
 func (t *tracker) topic(stats *engine.TopicStats, wall int64) topicFigures {
 	t.mu.Lock()
 	defer t.mu.Unlock()

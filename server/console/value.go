@@ -46,7 +46,6 @@ type valueResponse struct {
 	Next string     `json:"next"`
 }
 
-// keyReader reads one key from this node's state.
 type keyReader struct {
 	node *raft.Node
 	db   uint8

@@ -172,7 +172,6 @@ func (c *canaries) send(m *candidate) bool {
 	return true
 }
 
-// workersOf returns the current per-topic workers of a running subscription.
 func (d *Dispatcher) workersOf(f *runner) []*topicWorker {
 	d.mu.Lock()
 	defer d.mu.Unlock()

@@ -111,7 +111,6 @@ type Dispatcher struct {
 	workers int
 }
 
-// runner is the running state of one subscription.
 type runner struct {
 	sub     *Subscription
 	ep      *endpoint

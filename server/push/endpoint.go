@@ -41,7 +41,6 @@ const (
 	ignoredOverload
 )
 
-// breakerState is the state of a circuit breaker.
 type breakerState uint8
 
 const (
@@ -580,7 +579,6 @@ func (e *endpoint) overloadedLocked(now time.Time, pause time.Duration) {
 	e.probeAt = now.Add(e.probeGap)
 }
 
-// snapshot is a copy of an endpoint's state.
 type snapshot struct {
 	state, breaker              string
 	openSince, nextProbe        time.Time

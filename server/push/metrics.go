@@ -58,7 +58,6 @@ var (
 	workersDesc       = prometheus.NewDesc("tercet_push_topics", "Topics that this node pushes, counted once for each subscription.", nil, nil)
 )
 
-// stateCollector computes the state gauges at scrape time.
 type stateCollector struct{ d *Dispatcher }
 
 // Describe implements prometheus.Collector.

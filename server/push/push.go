@@ -34,7 +34,6 @@ type push struct {
 	held int64
 }
 
-// lease returns the subscription's lease duration.
 func (p *push) lease() time.Duration { return time.Duration(p.runner.sub.Lease) * time.Second }
 
 // leaveWorker removes the push from its worker's count, so that the worker can receive another message.
@@ -254,7 +253,6 @@ func (p *push) releaseBudget() {
 	}
 }
 
-// send makes the HTTP request to the endpoint and classifies the response.
 func (p *push) send() outcome {
 	d, sub := p.d, p.runner.sub
 	if p.runner.http.err != nil {

@@ -10,7 +10,6 @@ import (
 	"time"
 )
 
-// requester is a subscription's HTTP client.
 type requester struct {
 	client *http.Client
 	url    *url.URL

@@ -244,14 +244,12 @@ func (d *Dispatcher) busy(ctx context.Context) bool {
 // askTimeout is the timeout for AskLeader. It is short, because a response is still useful without the leader's part.
 const askTimeout = 2 * time.Second
 
-// pushState is the state of one revision of a subscription.
 type pushState struct {
 	ID       string                  `json:"id"`
 	Revision uint64                  `json:"revision"`
 	State    *wire.SubscriptionState `json:"state,omitempty"`
 }
 
-// answerStates serves other nodes' requests for subscription states.
 func (d *Dispatcher) answerStates(question []byte) ([]byte, error) {
 	var of []pushState
 	if err := json.Unmarshal(question, &of); err != nil {

@@ -18,14 +18,12 @@ const (
 	secretBytes    = 32
 )
 
-// newSecret generates a random signing secret.
 func newSecret() string {
 	var b [secretBytes]byte
 	_, _ = rand.Read(b[:]) // never fails, by its contract
 	return secretPrefix + base64.StdEncoding.EncodeToString(b[:])
 }
 
-// secretKey decodes a secret's text into its HMAC key.
 func secretKey(text string) ([]byte, error) {
 	encoded, ok := strings.CutPrefix(text, secretPrefix)
 	if !ok {

@@ -236,7 +236,6 @@ func (s *Subscription) keys(nowMs int64) [][]byte {
 	return keys
 }
 
-// tlsConfig builds the TLS configuration from the subscription's certificates.
 func (s *Subscription) tlsConfig() (*tls.Config, error) {
 	c := &tls.Config{MinVersion: tls.VersionTLS12}
 	if (s.ClientCertificate == "") != (s.ClientKey == "") {
@@ -286,5 +285,4 @@ func (s *Subscription) client(guard *Guard, connections int) (*http.Client, *url
 	return &http.Client{Transport: t, CheckRedirect: noRedirects}, u, nil
 }
 
-// groupKey identifies a consumer group.
 type groupKey struct{ topic, group string }

@@ -192,7 +192,6 @@ func (l *topicWorker) room() int {
 	return int(most - l.underway.Load())
 }
 
-// count adds n to the number of running pushes.
 func (l *topicWorker) count(n int64) {
 	if l.underway.Add(n); n < 0 {
 		signal(l.ended)

@@ -298,7 +298,6 @@ func rows() []row {
 	return t
 }
 
-// manyHeaders returns n header lines of different names.
 func manyHeaders(n int) []string {
 	out := make([]string, n)
 	for i := range out {
@@ -396,7 +395,6 @@ func (r *row) run(t *testing.T, host, topic string) {
 	}
 }
 
-// checkError checks the headers and JSON body of an error response.
 func checkError(t *testing.T, h http.Header, body []byte, code string) {
 	t.Helper()
 	if got := h.Get("Content-Type"); got != wire.MediaJSON {
@@ -417,7 +415,6 @@ func checkError(t *testing.T, h http.Header, body []byte, code string) {
 	}
 }
 
-// answer is a complete HTTP response.
 type answer struct {
 	status int
 	header http.Header
@@ -558,7 +555,6 @@ func bomb(t *testing.T, target Target, topic string) {
 	}
 }
 
-// slowClient is a client that sends its request too slowly.
 type slowClient struct {
 	begin string
 	// more is the text that the client keeps sending, slowly.

@@ -63,7 +63,6 @@ func appendField(b []byte, how byte, name, value string) []byte {
 	return appendText(appendText(append(b, how), name), value)
 }
 
-// postHead is the head of a POST over HTTP/2.
 func postHead(host, path string, fields ...string) []byte {
 	b := []byte{0x83, 0x87}               // :method POST, :scheme https
 	b = appendText(append(b, 0x04), path) // :path
@@ -87,7 +86,6 @@ type http2Flood struct {
 	fine func(http2Answers) bool
 }
 
-// http2Answers are the frames that a server has sent.
 type http2Answers struct {
 	resets int
 	heads  [][]byte

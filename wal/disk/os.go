@@ -155,7 +155,6 @@ func (o osFS) DirectWorks(dir string) bool {
 	return got[0] == 0x5a
 }
 
-// osFile is a file of the operating system.
 type osFile struct {
 	f    *os.File
 	mode Mode

@@ -28,7 +28,6 @@ func syncData(f *os.File) error {
 // dropCache asks the kernel to drop the file's clean cached pages. It is only a hint, so errors are ignored.
 func dropCache(f *os.File) { _ = unix.Fadvise(int(f.Fd()), 0, 0, unix.FADV_DONTNEED) }
 
-// allocate reserves the first n bytes of a file.
 func allocate(f *os.File, n int64) error {
 	for {
 		err := unix.Fallocate(int(f.Fd()), 0, 0, n)

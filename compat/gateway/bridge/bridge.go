@@ -762,7 +762,6 @@ func (r *reader) next(ctx context.Context) ([]entry, error) {
 	}
 }
 
-// cut removes and returns the first n buffered entries.
 func (r *reader) cut(n int) []entry {
 	out := r.rest[:n]
 	r.rest = r.rest[n:]

@@ -70,7 +70,6 @@ func (b *Bridge) delayed(ctx context.Context) (int64, error) {
 	return b.setSize(ctx, gateway.DelayedKey(b.o.Stream))
 }
 
-// parked counts a group's dead letters at the source.
 func (b *Bridge) parked(ctx context.Context, group string) (int64, error) {
 	if b.fromTercet {
 		return b.setting(ctx, "TERCET GETGROUP", "parked", group)

@@ -157,7 +157,6 @@ func (c *Client) unreachableText(err error) string {
 	return "ERR the upstream " + c.p.Upstream.String() + " cannot be reached: " + oneLine(err.Error())
 }
 
-// oneLine makes an error text fit in a RESP error reply.
 var oneLine = strings.NewReplacer("\r", " ", "\n", " ").Replace
 
 // Subscribe forwards a subscribe or unsubscribe command, whose replies are push messages.

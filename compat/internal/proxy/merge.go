@@ -33,7 +33,6 @@ func (f *merger) take(part int, reply []byte) bool {
 	return left == 0 && f.s.Fill(f.merged())
 }
 
-// merged returns the merged reply.
 func (f *merger) merged() []byte {
 	first := f.replies[0]
 	var failed, succeeded []byte

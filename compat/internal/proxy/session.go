@@ -42,7 +42,6 @@ type session struct {
 	ended       chan struct{}
 }
 
-// pendingReply is a command that awaits its reply on a session.
 type pendingReply struct {
 	s    Reply // receives the reply; nil to discard it
 	sent *sentCommand
@@ -75,7 +74,6 @@ type sentCommand struct {
 // noDatabase stands for the database that the upstream's address names.
 const noDatabase = -1
 
-// selection is a SELECT that awaits its reply.
 type selection struct {
 	database int32
 	at       int // index of the SELECT in its transaction, or -1
@@ -270,7 +268,6 @@ func (u *session) isClosed() bool {
 	return u.closed
 }
 
-// allSessions returns all of the client's own upstream connections.
 func (c *Client) allSessions() []*session {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -513,7 +510,6 @@ func (u *session) take(reply []byte) (due bool) {
 	return due
 }
 
-// refusesWrites reports whether reply is a READONLY error.
 func refusesWrites(reply []byte) bool { return bytes.HasPrefix(reply, []byte("-READONLY ")) }
 
 // head returns the state of the command whose reply is next.
@@ -526,7 +522,6 @@ func (u *session) head() *sentCommand {
 
 var noCommand sentCommand
 
-// pop removes the oldest waiting command.
 func (u *session) pop() {
 	if sent := u.waiting[0].sent; sent != nil {
 		u.kept -= len(sent.raw)

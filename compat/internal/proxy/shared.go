@@ -19,7 +19,6 @@ type relays struct {
 	open map[relayKey]*relay
 }
 
-// relayKey identifies a shared connection by protocol version and number.
 type relayKey struct {
 	v3 bool
 	n  uint64
@@ -224,7 +223,6 @@ func (r *relay) enqueue(raw []byte, w relayWait) bool {
 	return true
 }
 
-// wakeWriter wakes the goroutine that writes buffered commands to the upstream.
 func (r *relay) wakeWriter() {
 	select {
 	case r.wake <- struct{}{}:

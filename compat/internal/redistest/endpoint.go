@@ -21,13 +21,11 @@ type Endpoint struct {
 	group   sync.WaitGroup
 }
 
-// pair holds the client-side and server-side sockets of one proxied connection.
 type pair struct {
 	client, server net.Conn
 	lost           atomic.Bool // silently drop data in both directions
 }
 
-// copy forwards data in one direction.
 func (p *pair) copy(to, from net.Conn) {
 	buf := make([]byte, 32<<10)
 	for {

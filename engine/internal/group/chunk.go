@@ -388,7 +388,6 @@ func (g *Group) addChunk(key uint64, c *Chunk) error {
 	return nil
 }
 
-// loadChunk adds a stored chunk to its group.
 func (gs *Set) loadChunk(key, v []byte) error {
 	tinc, _ := store.KeyPart(key, 0)
 	ginc, _ := store.KeyPart(key, 1)

@@ -28,7 +28,6 @@ func (g *Group) keepsDeadLetter(off uint64) bool {
 	return g.Settings.Park && (*g.level < feature.Level2 || !g.Topic.Removed(off))
 }
 
-// asDeadLetter returns l converted to a dead letter.
 func (g *Group) asDeadLetter(l *Lease, why proto.ParkReason) Lease {
 	p := *l
 	p.State, p.Flags, p.Routed, p.Consumer, p.Why, p.Coalesced = Parked, 0, false, 0, why, false

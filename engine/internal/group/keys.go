@@ -15,7 +15,6 @@ import (
 // ahead of the cursor has an entry in the unacknowledged set, which remains after acknowledgement until the cursor passes it. A message
 // that waits for its key is simply undelivered, so counts, retention and paging need no special case. Package keyed picks the next message.
 
-// keyedGroup is a group's state for message keys.
 type keyedGroup struct {
 	// Horizon is the end of the look-ahead window: messages at or above this offset are not yet considered for delivery. It bounds the
 	// index's memory and the work of one command.
@@ -73,7 +72,6 @@ func (g *Group) rekey(old *proto.GroupSettings) {
 	}
 }
 
-// unkey turns off delivery by key for the group.
 func (g *Group) unkey() {
 	Of(g.Topic).Keyed = slices.DeleteFunc(Of(g.Topic).Keyed, func(o *Group) bool { return o == g })
 	g.resetKeyed()

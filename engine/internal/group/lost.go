@@ -31,7 +31,6 @@ func (g *Group) Received(off uint64) {
 	}
 }
 
-// loseUndelivered counts an undelivered message as lost.
 func (g *Group) loseUndelivered(off uint64, why proto.LossReason) {
 	g.Received(off)
 	g.Lose(why, 1)

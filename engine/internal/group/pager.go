@@ -191,7 +191,6 @@ func (p *pager) open(c *Chunk) *Chunk {
 	return read
 }
 
-// read decodes an evicted chunk.
 func (p *pager) read(c *Chunk) *Chunk {
 	read, err := p.decode(c)
 	if err != nil {

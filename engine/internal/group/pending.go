@@ -112,7 +112,6 @@ func (gs *Set) loadConsumer(key, v []byte) error {
 	return nil
 }
 
-// encodeConsumers puts the changed consumers of a group into a checkpoint.
 func (gs *Set) encodeConsumers(batch *pebble.Batch, g *Group) {
 	for _, num := range g.goneConsumers {
 		_ = batch.Delete(gs.Key(store.RowConsumer, g.Topic.Inc, g.Inc, uint64(num)), nil) // writes to an in-memory batch cannot fail

@@ -13,7 +13,6 @@ import (
 	"tercet.dev/tercet/engine/internal/store"
 )
 
-// rateLimits is a group's replicated state for its delivery rate limits.
 type rateLimits struct {
 	limit  rate.Limit
 	bucket rate.Bucket
@@ -25,7 +24,6 @@ func keyRateOf(s *proto.GroupSettings) rate.Limit {
 	return rate.NewLimit(s.Extra.Get("keyRate").N, s.Extra.Get("keyBurst").N)
 }
 
-// setRates takes the rate limits from the group's settings.
 func (g *Group) setRates() {
 	if g.limit = rate.NewLimit(g.Settings.Extra.Get("rate").N, g.Settings.Extra.Get("burst").N); !g.limit.Enabled() {
 		g.bucket = rate.Bucket{}
@@ -122,7 +120,6 @@ func (g *Group) parseRates(r *proto.Reader) {
 	}
 }
 
-// encodeKeyBuckets puts the changed buckets of a group's keys into a checkpoint.
 func (gs *Set) encodeKeyBuckets(batch *pebble.Batch, g *Group) {
 	g.KeyRates.Save(func() {
 		_ = batch.DeleteRange(gs.Key(store.RowBucket, g.Topic.Inc, g.Inc), gs.Key(store.RowBucket, g.Topic.Inc, g.Inc+1), nil)

@@ -25,7 +25,6 @@ func (g *Group) AwaitedDeployments() []string {
 
 var onlyAll = []string{""}
 
-// wakeWaiters wakes all long polls on this node that wait for the group.
 func (gs *Set) wakeWaiters(g *Group) {
 	if g.HasWaiters && gs.Effects != nil {
 		for _, d := range order.SortedKeys(g.Waits) {

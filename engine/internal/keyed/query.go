@@ -137,7 +137,6 @@ func NextToken(g *group.Group) int64 {
 	return 0
 }
 
-// keyTally holds a key's statistics and the offset of its first pending entry.
 type keyTally struct {
 	proto.GroupKey
 	key, pending uint64

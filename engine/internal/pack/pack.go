@@ -70,7 +70,6 @@ func parsePack(number uint64, row []byte) (*pack, error) {
 	return k, r.Err()
 }
 
-// packWriter appends to one pack.
 type packWriter struct {
 	*pack
 	q *packQueue

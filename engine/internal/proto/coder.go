@@ -25,10 +25,8 @@ const (
 	stampLimit = 1 << 60
 )
 
-// encoder starts the encoding of a command.
 func encoder(b []byte, kind Kind) coder { return coder{b: append(b, byte(kind), commandVersion)} }
 
-// decoder returns a coder that decodes the unread input of r.
 func decoder(r Reader) coder { return coder{r.Rest, true, r.Failed} }
 
 func (f coder) reader() Reader { return Reader{codec.Reader{Rest: f.b, Failed: f.failed}} }
@@ -36,7 +34,6 @@ func (f coder) reader() Reader { return Reader{codec.Reader{Rest: f.b, Failed: f
 // done reports whether all input was decoded without a failure.
 func (f coder) done() bool { return !f.failed && len(f.b) == 0 }
 
-// decodeLayout decodes the body of a command that has a layout method.
 func decodeLayout[T any, C interface {
 	*T
 	Command

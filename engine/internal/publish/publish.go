@@ -38,7 +38,6 @@ type recordInfo struct {
 	key         proto.HashedKey
 }
 
-// publishOptions holds the optional attributes of a message being published.
 type publishOptions struct {
 	delay           uint32 // seconds
 	byDefault       bool   // the retention is the topic's default

@@ -17,7 +17,6 @@ import (
 	"tercet.dev/tercet/internal/limits"
 )
 
-// topicPage is the result of topicRequest and topicsRequest.
 type topicPage struct {
 	topics []proto.TopicInfo
 	more   bool
@@ -64,7 +63,6 @@ func page[T any](names []string, after string, limit int, describe func(name str
 	return items, len(names) > limit, nil
 }
 
-// groupPage is the result of groupRequest, groupsRequest and overriddenRequest.
 type groupPage struct {
 	groups []proto.GroupInfo
 	more   bool

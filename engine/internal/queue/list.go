@@ -15,7 +15,6 @@ import (
 	"tercet.dev/tercet/internal/limits"
 )
 
-// messagePage is the result of peekRequest and browseRequest.
 type messagePage struct {
 	messages []proto.Delivery
 	sizes    []uint64

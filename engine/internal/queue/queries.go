@@ -91,7 +91,6 @@ func handle[R result, Q request[R]](parse func(*proto.Query) Q) handler {
 
 func limitOf(q *proto.Query) int { return min(max(q.Max, 1), browseMax) }
 
-// target names the topic, group and deployment that a request is about.
 type target struct{ topic, group, deployment string }
 
 func targetOf(q *proto.Query) target { return target{q.Topic, q.Group, q.Deployment} }

@@ -33,7 +33,6 @@ func Totals(us *upload.Set) proto.Totals {
 	return out
 }
 
-// addTotals adds the statistics of the given topics to out.
 func addTotals(ts *topic.Set, out *proto.Totals, incs []uint64) {
 	ts.Mu.Lock()
 	defer ts.Mu.Unlock()

@@ -107,7 +107,6 @@ func (t *Transaction) addChange(encoded []byte) {
 	t.wrote, t.streamLog = true, codec.AppendBytes(t.streamLog, encoded)
 }
 
-// record adds a stream command to the transaction's stream changes.
 func (t *Transaction) record(c proto.Command) {
 	p := &t.transactionPoint
 	p.wrote = true

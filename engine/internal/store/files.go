@@ -52,7 +52,6 @@ func (m FS) Create(name string, category vfs.DiskWriteCategory) (vfs.File, error
 	return f, nil
 }
 
-// readFile reads a small marker file such as CURRENT.
 func readFile(fs vfs.FS, path string) (string, error) {
 	f, err := fs.Open(path)
 	if err != nil {

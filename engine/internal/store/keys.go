@@ -52,7 +52,6 @@ var TopicRows = []byte{RowBlock, RowByIndex, RowByStream, RowTopic, RowGroup, Ro
 // RowVersion is the first byte of most rows' values.
 const RowVersion = 1
 
-// keyLayout builds keys of one shard.
 type keyLayout struct{ shard uint16 }
 
 func (k keyLayout) Append(b []byte, kind byte, parts ...uint64) []byte {

@@ -10,7 +10,6 @@ import (
 	"tercet.dev/tercet/internal/limits"
 )
 
-// pendingResult is the result of pendingSummaryRequest and pendingRangeRequest.
 type pendingResult proto.PendingInfo
 
 func (p pendingResult) put(out *proto.StreamAnswer) { out.Pending = new(proto.PendingInfo(p)) }

@@ -21,7 +21,6 @@ import (
 // removed entries may be out of order. A search by ID may still start at any block whose first ID is not above the target: while the target
 // entry is live, all later blocks begin with a higher ID.
 
-// streamState is a topic's state as a stream.
 type streamState struct {
 	// Marks has the deletion bitmaps for offsets from Topic.First on, and Marked counts their set bits. Every offset below Topic.First is
 	// removed.
@@ -256,7 +255,6 @@ func (t *Topic) AllRemoved(b *block.Block) bool {
 	return b.End() <= from || t.MarksIn(from, b.End()) == b.End()-from
 }
 
-// encodeMarks puts the changed deletion bitmaps of a topic into a checkpoint.
 func (ts *Set) encodeMarks(batch *pebble.Batch, t *Topic) {
 	slices.Sort(t.goneMarks) // equal histories write equal batches
 	for _, key := range t.goneMarks {

@@ -42,7 +42,6 @@ type Result struct {
 // checkpoint is newer, so it can meet further ones.
 const transfersMax = 3
 
-// creation is the state of one Create.
 type creation struct {
 	CreateOptions
 	store  Store

@@ -148,7 +148,6 @@ func openChunk(name digest, object []byte, d *decrypter) ([]byte, error) {
 	return content, nil
 }
 
-// decrypter reads the chunks of one backup.
 type decrypter struct {
 	identities []age.Identity
 	// hashes maps each chunk's name to the SHA-256 of its plaintext.

@@ -143,7 +143,6 @@ func decodeManifest(data []byte) (*Manifest, error) {
 	return m, nil
 }
 
-// checkFormat refuses a manifest of a later format.
 func (m *Manifest) checkFormat() error {
 	if m.Format != formatPlain && m.Format != formatEncrypted {
 		return fmt.Errorf("the backup has format %d, and this release reads formats up to %d: use tercet %s or later", m.Format, formatEncrypted, m.Version)

@@ -77,7 +77,6 @@ type Client struct {
 	failedOverAt atomic.Pointer[time.Time]
 }
 
-// parseServers returns the base URLs of servers.
 func parseServers(servers []string) (bases []*url.URL, err error) {
 	for _, s := range servers {
 		if !strings.Contains(s, "://") {
@@ -204,7 +203,6 @@ func (e *Error) transient() bool {
 	return false
 }
 
-// request is one call.
 type request struct {
 	method, path string
 	header       http.Header
@@ -447,7 +445,6 @@ func handshakeHint(err error) string {
 // errorBytesMax bounds how much of an error's body is read.
 const errorBytesMax = 64 << 10
 
-// errorOf reads an answer that is an error.
 func errorOf(res *http.Response, server string) *Error {
 	e := &Error{Status: res.StatusCode, Server: server, RequestID: res.Header.Get(wire.HeaderRequestID)}
 	if s, err := strconv.ParseUint(res.Header.Get("Retry-After"), 10, 32); err == nil {
@@ -482,13 +479,11 @@ func (c *Client) json(ctx context.Context, q request, document any) error {
 	return decode(res, document)
 }
 
-// call carries a request out and returns its decoded response.
 func call[T any](ctx context.Context, c *Client, q request) (response T, err error) {
 	err = c.json(ctx, q, &response)
 	return response, err
 }
 
-// get returns the decoded response to a GET.
 func get[T any](ctx context.Context, c *Client, path string) (T, error) {
 	return call[T](ctx, c, request{method: http.MethodGet, path: path})
 }

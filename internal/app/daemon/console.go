@@ -6,7 +6,6 @@ import (
 	"tercet.dev/tercet/server/console"
 )
 
-// openConsole starts the console's sampling.
 func (n *Node) openConsole() {
 	o := console.Options{Node: n.Raft, Logger: n.log.Named("console")}
 	if n.cfg.ConsoleKill {

@@ -7,7 +7,6 @@ import (
 	"tercet.dev/tercet/internal/userfile"
 )
 
-// regionOptions reads the files that region failover needs.
 func (o *Config) regionOptions() (region.Options, error) {
 	remotes, err := o.Failover.Load(o.Region, o.Insecure)
 	if err != nil {
@@ -25,7 +24,6 @@ func (o *Config) regionOptions() (region.Options, error) {
 	return options, nil
 }
 
-// openRegions starts probing the neighbours and relocating their messages.
 func (n *Node) openRegions(o region.Options) (err error) {
 	o.Node, o.Tokens, o.Logger, o.Registerer = n.Raft, n.security.Tokens, n.log.Named("region"), n.registry
 	if n.regions, err = region.New(o); err != nil {

@@ -22,7 +22,6 @@ type authSettings struct {
 	OIDC   []auth.Issuer `yaml:"oidc"`
 }
 
-// readAuth reads the part of a configuration file.
 func readAuth(file string) (s authSettings, err error) {
 	if file == "" {
 		return s, nil

@@ -70,7 +70,6 @@ type valkeyPort struct {
 	failed chan error
 }
 
-// open makes the front end.
 func (o *ValkeyConfig) open(node *raft.Node, listeners []net.Listener, secured *Security, clientCerts, insecure bool, version string, log hclog.Logger, registry prometheus.Registerer) (*valkeyPort, error) {
 	if o.Addr == "" {
 		compat.RunScripts(node, log.Named("valkey"), o.reserveOutboxes)

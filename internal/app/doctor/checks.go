@@ -40,7 +40,6 @@ const (
 	reserveMultiple = 2
 )
 
-// report records a problem.
 type report func(status Status, message, fix string)
 
 // checks report problems, and return the message for when there are none.

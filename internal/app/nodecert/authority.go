@@ -75,7 +75,6 @@ func (a *authority) issue(name string, public crypto.PublicKey, now time.Time) (
 	}, a.cert, public, a.key)
 }
 
-// storedAuthority is the authority as a document.
 type storedAuthority struct {
 	Certificate []byte `json:"certificate"`
 	Key         []byte `json:"key"`

@@ -38,7 +38,6 @@ const (
 	enrolEvery = 500 * time.Millisecond
 )
 
-// enrolRequest is what a newcomer says.
 type enrolRequest struct {
 	// Token is the id of its token, and Secret what only who has the token knows.
 	Token  string `json:"token"`

@@ -462,7 +462,6 @@ func (k *Keeper) write(name string, content []byte) error {
 	return k.o.fs.SyncDir(k.path(""))
 }
 
-// storedToken is a join token as a document.
 type storedToken struct {
 	Node    string    `json:"node"`
 	SHA256  []byte    `json:"sha256"`

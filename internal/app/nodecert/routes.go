@@ -55,7 +55,6 @@ type tokens struct {
 	now func() time.Time
 }
 
-// all reads the tokens.
 func (t tokens) all(ctx context.Context) (ids []string, stored map[string]storedToken, err error) {
 	stored = make(map[string]storedToken)
 	for after := ""; ; {

@@ -48,7 +48,6 @@ func unavailable(e *responseError, p *forward.Request) bool {
 	return e.status >= http.StatusInternalServerError
 }
 
-// attempt sends a request to one node.
 func (n *Neighbour) attempt(ctx context.Context, t target, p *forward.Request) (*forward.Response, error) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()

@@ -48,7 +48,6 @@ type Neighbour struct {
 	deferred, relocated, refused, expired prometheus.Counter
 }
 
-// endpoint is one node of a neighbour.
 type endpoint struct {
 	url string
 	// up is nil while the node is down. It is cancelled when the node goes down, which ends the requests that wait for it.

@@ -131,7 +131,6 @@ func sizeOf(d *engine.Delivery) int64 {
 	return quotaBytes(d.Headers, int64(len(d.Body)))
 }
 
-// backlog is the state of an outbox.
 type backlog struct {
 	exists bool
 	// waiting messages are to be relocated, and leased of them are in a relocation pass. parked were refused.

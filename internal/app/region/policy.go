@@ -53,7 +53,6 @@ func (e Entries) Digest() string {
 	return fmt.Sprintf("%x", h.Sum(nil)[:16])
 }
 
-// readTable returns the documents of a table.
 func readTable(table string, query func(engine.Query) (engine.Answer, error)) (Entries, error) {
 	entries := Entries{}
 	for q := (engine.Query{Kind: engine.QueryDocuments, Table: table, Max: 1000}); ; {

@@ -79,14 +79,12 @@ type Policy struct {
 	proposedAt    time.Time
 }
 
-// dropRecord counts how often a node left the in-sync set.
 type dropRecord struct {
 	count int
 	// at is when the node last left the in-sync set, and returned when it last rejoined.
 	at, returned time.Time
 }
 
-// voterRecord is the progress of one voter under this leader.
 type voterRecord struct {
 	match uint64
 	// since is when the voter last made progress or had nothing to do.

@@ -142,7 +142,6 @@ func newBatcher(env batcherEnv, bytesMax int64) *batcher {
 	return c
 }
 
-// signal wakes the goroutine that builds log entries.
 func (c *batcher) signal() { tasks.Signal(c.wake) }
 
 // enqueue queues a command for the next log entry, or ends it if the batcher is closed or full or the command is out of order.
@@ -255,7 +254,6 @@ func (c *batcher) lingerLocked() time.Duration {
 	return max(0, left)
 }
 
-// isOpen reports whether commands are being proposed.
 func (c *batcher) isOpen() bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()

@@ -112,7 +112,6 @@ func (p *pops) readyLocked(queue *popQueue) {
 	p.pending.CompareAndSwap(0, 1)
 }
 
-// removeLocked removes a blocking pop from the wait queues of all its keys.
 func (p *pops) removeLocked(o *op) {
 	if o.pop.park == notParked {
 		return
@@ -195,7 +194,6 @@ func (p *pops) wake(names []string) {
 	}
 }
 
-// wakeAll marks the blocking pops of every key to be checked again.
 func (p *pops) wakeAll() {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -331,7 +329,6 @@ func (p *pops) endEntry() {
 	p.used = 0
 }
 
-// open allows blocking pops to be queued.
 func (p *pops) open() {
 	p.mu.Lock()
 	defer p.mu.Unlock()

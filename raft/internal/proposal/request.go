@@ -121,7 +121,6 @@ func repliedTo(ops []*op) {
 	}
 }
 
-// outcome is how one attempt of a command ended.
 type outcome struct {
 	kind outcomeKind
 	// err is the error, if kind is refused.
@@ -153,7 +152,6 @@ func (o *op) end(out outcome) {
 	}
 }
 
-// endAgain tells the command's sender to retry it on the current leader.
 func (o *op) endAgain(proposed bool) { o.end(outcome{kind: again, proposed: proposed || o.repeat}) }
 
 // originFunc adapts a function to the origin interface, which receives commands' outcomes.

@@ -194,7 +194,6 @@ func (c *Call) deliver() {
 	c.done <- struct{}{} // never blocks: the channel has capacity 1
 }
 
-// doneChannels is a pool of empty channels for Call.done.
 var doneChannels = sync.Pool{New: func() any { return make(chan struct{}, 1) }}
 
 // submit takes a command without waiting for its outcome: c.notify is called with it. Pipelined (ordered) calls are applied in the order in
@@ -249,7 +248,6 @@ func (s *Session) LowestNumber() uint64 {
 	return s.lowest
 }
 
-// passLocked queues a pipelined call for sending.
 func (s *Session) passLocked(c *Call) {
 	if !c.isOutgoing {
 		c.isOutgoing = true
@@ -384,7 +382,6 @@ func (s *Session) takeLocked(c *Call) {
 	}
 }
 
-// numberLocked gives c the session's next sequence number.
 func (s *Session) numberLocked(c *Call) {
 	c.number, c.resultWeight = s.next, s.resultWeight
 	s.next++
@@ -740,7 +737,6 @@ func (s *Session) SetRoute(r Route) {
 	tasks.Signal(s.kick)
 }
 
-// opened records that the session is open under id.
 func (s *Session) opened(id engine.IntakeID) {
 	s.mu.Lock()
 	defer s.mu.Unlock()

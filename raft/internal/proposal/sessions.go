@@ -33,7 +33,6 @@ func (s *Sessions) both(f func(*Session)) {
 	f(s.keys)
 }
 
-// concurrently runs f on both sessions in parallel, and waits for both.
 func (s *Sessions) concurrently(f func(*Session)) {
 	var wg sync.WaitGroup
 	s.both(func(s *Session) { wg.Go(func() { f(s) }) })

@@ -85,7 +85,6 @@ func (s *scripts) runHalted(stop <-chan struct{}) bool {
 	return true
 }
 
-// runTransaction runs a batch of scripts.
 func (s *scripts) runTransaction(stop <-chan struct{}, calls []*scriptCall) {
 	retries, rest := s.transact(stop, calls, s.l.batcher.openEpoch(), false)
 	s.l.batcher.lowerFence()

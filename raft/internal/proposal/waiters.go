@@ -180,7 +180,6 @@ func (l *waiters) queueLocked(ref engine.GroupRef, o *op) *waitQueue {
 	return nil
 }
 
-// done stops the timer of a long poll that has its outcome.
 func (l *waiters) done(o *op) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -260,7 +259,6 @@ func (l *waiters) readyLocked(w *waitQueue) {
 	}
 }
 
-// waits reports whether long polls are waiting for a group.
 func (l *waiters) waits(ref engine.GroupRef) bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -427,7 +425,6 @@ func (l *waiters) refresh(eng parker, now int64) int64 {
 	return 0
 }
 
-// open allows long polls to join the wait queues.
 func (l *waiters) open() {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -461,7 +458,6 @@ func (l *waiters) close() []*op {
 	return out
 }
 
-// len returns the number of waiting long polls.
 func (l *waiters) len() int {
 	l.mu.Lock()
 	defer l.mu.Unlock()

@@ -59,7 +59,6 @@ func (m *machine) die(err error) {
 	m.r.cfg.Fatal(err)
 }
 
-// apply applies one entry.
 func (m *machine) apply(l *hraft.Log) error {
 	eng := m.r.Engine
 	switch l.Type {

@@ -81,7 +81,6 @@ func (r *Replica) Bootstrap(c hraft.Configuration) error {
 	return nil
 }
 
-// describe formats a configuration's members for a log message.
 func describe(c hraft.Configuration) string {
 	var members []string
 	for _, s := range c.Servers {

@@ -50,7 +50,6 @@ func (l *syncedLog) Unsynced() (bytes int64, stalled time.Duration) {
 	return bytes, l.stalled
 }
 
-// syncDuration returns the estimated duration of a sync.
 func (l *syncedLog) syncDuration() time.Duration {
 	l.mu.Lock()
 	defer l.mu.Unlock()

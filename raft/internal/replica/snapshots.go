@@ -97,7 +97,6 @@ func newSnapshots(s store, room func() (int64, error), log hclog.Logger) *snapsh
 		verify: func() error { return nil }, sender: func() string { return "the leader" }}
 }
 
-// hraftMeta converts a checkpoint's metadata to hraft's type.
 func hraftMeta(m engine.Meta, id string, size int64) *hraft.SnapshotMeta {
 	return &hraft.SnapshotMeta{
 		Version: hraft.SnapshotVersionMax, ID: id, Index: m.Index, Term: m.Term, Size: size,
@@ -161,7 +160,6 @@ func (s *snapshots) export() (*engine.Export, error) {
 	return s.store.Export()
 }
 
-// leaderName names the leader, for errors.
 func (r *Replica) leaderName() string {
 	if !r.started.Load() || r.RaftLeader() == "" {
 		return "the leader"

@@ -78,7 +78,6 @@ func (w *Watches) addChannel(key watchKey, ch chan struct{}) (<-chan struct{}, f
 	}
 }
 
-// signal notifies the watchers of the given kind and name.
 func (w *Watches) signal(kind WatchKind, name string) {
 	if w.count.Load() == 0 {
 		return

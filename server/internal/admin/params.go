@@ -43,7 +43,6 @@ func readPage(x *request.Context) (q url.Values, limit int, e *errs.Error) {
 // starts with the marker is encoded too.
 const base64Marker = string(utf8.RuneError)
 
-// nextAfter returns the cursor for the page that follows name.
 func nextAfter(name string) string {
 	if utf8.ValidString(name) && !strings.HasPrefix(name, base64Marker) {
 		return name

@@ -71,7 +71,6 @@ func (r *rates) compare(key engine.GroupRef, now sample) (base sample, ok bool) 
 	return kept[0], now.at.Sub(kept[0].at) >= rateWindowMin
 }
 
-// groupRates returns a group's current state and its rates.
 func (r *rates) groupRates(ctx context.Context, x *request.Context) (*engine.GroupInfo, *wire.GroupRates, *errs.Error) {
 	key := engine.GroupRef{Topic: x.Topic, Group: x.Group}
 	for {

@@ -60,7 +60,6 @@ func listTokens(x *request.Context) (any, *errs.Error) {
 	return out, nil
 }
 
-// tokenIssuer creates tokens.
 type tokenIssuer struct{ warning func() string }
 
 // createToken handles POST /v1/tokens.

@@ -10,7 +10,6 @@ import (
 	"time"
 )
 
-// connections tracks the open connections and enforces their limits.
 type connections struct {
 	max, perAddrMax int
 	// grace is how long a new connection may send nothing before it can be evicted at a limit.
@@ -144,7 +143,6 @@ func (k *connections) closeIfIdle(before time.Time) bool {
 	return settled
 }
 
-// close closes all connections.
 func (k *connections) close() {
 	k.mu.Lock()
 	open := slices.Collect(maps.Keys(k.open))

@@ -276,7 +276,6 @@ func (d *direct) checkDisconnect() {
 	d.watch.Reset(watchEvery)
 }
 
-// directBody is the body of a request.
 type directBody struct {
 	d    *direct
 	left int64

@@ -73,7 +73,6 @@ func (c *headConn) endOfLine(line []byte) bool {
 	return !c.hasLength || !c.hasTransferEncoding
 }
 
-// namesHeader reports whether a header line has the given header name.
 func namesHeader(line []byte, name string) bool {
 	return len(line) > len(name) && line[len(name)] == ':' && bytes.EqualFold(line[:len(name)], []byte(name))
 }

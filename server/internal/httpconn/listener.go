@@ -25,7 +25,6 @@ type listener struct {
 	backlog  []net.Conn
 }
 
-// accepted is the result of one Accept.
 type accepted struct {
 	conn *headConn
 	err  error

@@ -154,7 +154,6 @@ func (w *Response) appendHead(b []byte, size int, last bool) []byte {
 	return append(b, "\r\n"...)
 }
 
-// appendDate appends the Date header.
 func (d *direct) appendDate(b []byte) []byte {
 	if at := time.Now(); at.Unix() != d.dateAt {
 		d.dateAt = at.Unix()

@@ -171,7 +171,6 @@ func (x *Context) CheckJoined() *errs.Error {
 	return e
 }
 
-// cachedSealer is a Sealer and the secret that it was made from.
 type cachedSealer struct {
 	secret []byte
 	sealer *engine.Sealer

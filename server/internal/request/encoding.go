@@ -51,7 +51,6 @@ func (b *rawBody) Read(p []byte) (int, error) {
 	return n, err
 }
 
-// gzipBody decompresses a request body.
 type gzipBody struct {
 	raw rawBody
 	z   *gzip.Reader

@@ -84,7 +84,6 @@ func retrySeconds(d time.Duration) int64 {
 	return int64(math.Ceil(cmp.Or(max(d, 0), retryAfterDefault).Seconds()))
 }
 
-// appendError appends the JSON body of an error.
 func appendError(b []byte, e *errs.Error, requestID string) []byte {
 	info := e.Code.Info()
 	b = append(b, `{"error":`...)

@@ -17,7 +17,6 @@ func ParseDecimal(s string) (v int64, ok bool) {
 	return v, true
 }
 
-// byteSet is a lookup table of allowed bytes.
 type byteSet [256]bool
 
 // alphanumeric returns the set of ASCII letters, digits and the given characters.

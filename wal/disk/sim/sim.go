@@ -783,7 +783,6 @@ func (d *Disk) Free(string) (int64, error) {
 // DirectWorks implements disk.FS.
 func (d *Disk) DirectWorks(string) bool { return !d.opts.NoDirect }
 
-// file is an open file.
 type file struct {
 	d      *Disk
 	node   *node

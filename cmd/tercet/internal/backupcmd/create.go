@@ -73,7 +73,6 @@ back, and transferred again if it is damaged.`,
 	return cmd
 }
 
-// reportCreated records a new backup in the cluster and prints it.
 func (a *app) reportCreated(ctx context.Context, cl *client.Client, s backup.Store, c backup.Result) error {
 	for _, path := range c.Repaired {
 		a.Note("replaced %s, which was damaged or archived", path)

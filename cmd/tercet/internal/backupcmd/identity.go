@@ -11,7 +11,6 @@ import (
 	"tercet.dev/tercet/cmd/tercet/internal/cli"
 )
 
-// identityFiles is the value of --identity.
 type identityFiles []string
 
 func (f *identityFiles) register(cmd *cobra.Command) {

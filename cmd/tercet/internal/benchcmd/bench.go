@@ -28,7 +28,6 @@ import (
 	"tercet.dev/tercet/internal/problems"
 )
 
-// app is the receiver of this package's commands.
 type app struct{ *cli.App }
 
 // Command returns `tercet bench`.
@@ -50,7 +49,6 @@ that other processes used. docs/benchmarks.md explains the figures.`,
 	return cmd
 }
 
-// benchCluster are the flags of the servers that a bench starts.
 type benchCluster struct {
 	dir        string
 	durability string
@@ -208,7 +206,6 @@ func commandLine() string {
 	return strings.Join(args, " ")
 }
 
-// workloadFlags are the flags of what is published.
 type workloadFlags struct {
 	bench.Workload
 	size  cli.ByteSize
@@ -239,7 +236,6 @@ func (o *workloadFlags) workload() (bench.Workload, error) {
 	return w, nil
 }
 
-// publishFlags are the flags of `tercet bench publish`.
 type publishFlags struct {
 	benchCluster
 	workloadFlags
@@ -531,7 +527,6 @@ func buildBaseline(ctx context.Context, source string) (binary string, remove fu
 	return binary, remove, nil
 }
 
-// benchKill runs `tercet bench publish --kill`.
 func (a *app) benchKill(cmd *cobra.Command, o publishFlags) error {
 	if err := o.check(); err != nil {
 		return err
@@ -577,7 +572,6 @@ func checkIntact(lost int64, equal bool) error {
 	return nil
 }
 
-// diskFlags are the flags of `tercet bench disk`.
 type diskFlags struct {
 	dir      string
 	sizes    []string
@@ -659,7 +653,6 @@ func (a *app) benchDisk(ctx context.Context, o diskFlags) error {
 	})
 }
 
-// campaignFlags are the flags that the campaigns share.
 type campaignFlags struct {
 	benchCluster
 	workloadFlags

@@ -21,7 +21,6 @@ import (
 	"tercet.dev/tercet/raft"
 )
 
-// durabilityFlags are the flags of `tercet bench durability`.
 type durabilityFlags struct {
 	benchCluster
 	workloadFlags

@@ -176,7 +176,6 @@ func environmentName(flag string) string {
 	return "TERCET_" + strings.ToUpper(strings.ReplaceAll(flag, "-", "_"))
 }
 
-// setting is one key of the configuration file.
 type setting struct {
 	key  string
 	line int

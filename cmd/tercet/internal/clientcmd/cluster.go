@@ -97,7 +97,6 @@ missing and while a disk is full; scripts read "health" in the JSON output: ok, 
 // healthNoQuorum is the wire.Cluster.Health of a cluster that cannot elect a leader.
 const healthNoQuorum = "no_quorum"
 
-// printCluster prints the cluster document.
 func (a *app) printCluster(s wire.Cluster) error {
 	return a.Print(s, func(w io.Writer) error {
 		if _, err := fmt.Fprintf(w, "cluster %s, term %d, leader %s, durability %s, feature level %d, in sync: %s\n\n",

@@ -233,7 +233,6 @@ func confirmed(name, again string) error {
 	return nil
 }
 
-// startFlags are the flags of a place in a topic.
 type startFlags struct{ at, time, message, id string }
 
 func (s *startFlags) register(f *pflag.FlagSet) {

@@ -52,7 +52,6 @@ const brokenMax = 3
 // lostMargin is added to a lease that is waited for: time for one more look when it is over.
 const lostMargin = 3 * time.Second
 
-// receiveOptions are the flags of `tercet receive`.
 type receiveOptions struct {
 	cli.Connection
 	group    string
@@ -118,10 +117,8 @@ func (o *receiveOptions) check() error {
 	return cli.Usage(invalid.Err())
 }
 
-// settles reports whether the run settles what it receives.
 func (o *receiveOptions) settles() bool { return o.ack || o.exec != "" }
 
-// receiver is one `tercet receive` at work.
 type receiver struct {
 	app    *app
 	client *client.Client
@@ -457,7 +454,6 @@ func (r *receiver) acknowledge(receipts []string) {
 	})
 }
 
-// show prints a message.
 func (r *receiver) show(d *client.Delivery) error {
 	r.mu.Lock()
 	defer r.mu.Unlock()

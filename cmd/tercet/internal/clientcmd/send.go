@@ -25,7 +25,6 @@ import (
 	"tercet.dev/tercet/server/wire"
 )
 
-// sendOptions are the flags of `tercet send`.
 type sendOptions struct {
 	cli.Connection
 	contentType string

@@ -30,7 +30,6 @@ import (
 // batchBytesTarget is where a batch of lines is closed: well below what a server takes.
 const batchBytesTarget = 1 << 20
 
-// line is one message of the input.
 type line struct {
 	number int
 	key    string
@@ -74,7 +73,6 @@ func (s *sentLines) text() string {
 	return text
 }
 
-// lineSender sends the lines of one input.
 type lineSender struct {
 	app        *app
 	client     *client.Client

@@ -92,7 +92,6 @@ func setSettings(s *wire.Subscription, given map[string]any) error {
 	return json.Unmarshal(data, settings.Subscription(s))
 }
 
-// settingText formats a group setting of a subscription.
 func settingText(setting *settings.Setting, s *wire.Subscription) string {
 	v := setting.Get(s)
 	if v.IsZero() && setting.Type != settings.Bool && !setting.ExplicitZero {
@@ -101,7 +100,6 @@ func settingText(setting *settings.Setting, s *wire.Subscription) string {
 	return fmt.Sprint(setting.JSON(v))
 }
 
-// manifestSettings are the group settings of a subscription in a manifest.
 type manifestSettings map[string]any
 
 // Keys implements userfile.Keyed.

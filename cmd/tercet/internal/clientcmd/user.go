@@ -61,7 +61,6 @@ Adding users does not turn off access without a password; "tercet user set defau
 	return cmd
 }
 
-// printUser prints the result of a request for a user.
 func (a *app) printUser(u wire.ACLUser, err error) error {
 	if err != nil {
 		return err

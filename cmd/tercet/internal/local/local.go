@@ -195,7 +195,6 @@ func (c *Cluster) choosePorts() (err error) {
 	return nil
 }
 
-// arguments is the command line of node i.
 func (c *Cluster) arguments(i int) []string {
 	peers := make([]string, len(c.Nodes))
 	for j, n := range c.Nodes {
@@ -208,7 +207,6 @@ func (c *Cluster) arguments(i int) []string {
 	return args
 }
 
-// startNode starts node i and the goroutine that supervises it.
 func (c *Cluster) startNode(i int) error {
 	n := c.Nodes[i]
 	cmd := exec.Command(c.opts.Binary, c.arguments(i)...)

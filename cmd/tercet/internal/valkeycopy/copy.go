@@ -197,7 +197,6 @@ func (c *copier) warn(s *side, key, text string) {
 	}
 }
 
-// differ counts a difference.
 func (c *copier) differ(count *int64, s *side, key, kind string) {
 	c.update(func() {
 		if *count++; *count <= examplesMax {

@@ -33,7 +33,6 @@ func sizeOf(items []string) (n int) {
 	return n
 }
 
-// reader reads the value of one key.
 type reader struct {
 	*side
 	key string
@@ -55,7 +54,6 @@ type header struct {
 // errUnsupported is the error for a module's type.
 var errUnsupported = errors.New("unsupported type")
 
-// read emits the key's elements.
 func (r *reader) read(ctx context.Context) (h header, err error) {
 	if h.kind, err = r.do(ctx, r.key, "TYPE").ToString(); err != nil {
 		return h, err

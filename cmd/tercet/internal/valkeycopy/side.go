@@ -96,7 +96,6 @@ func (s *side) pipeline(ctx context.Context, key string, commands ...command) (r
 	return replies, err
 }
 
-// do runs one command.
 func (s *side) do(ctx context.Context, key, name string, args ...string) valkey.ValkeyResult {
 	replies, err := s.pipeline(ctx, key, command{name, args})
 	if err != nil {
