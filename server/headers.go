@@ -110,3 +110,12 @@ func deliveryHeader(name string) bool {
 	const prefix = "Vqs-"
 	return len(name) >= len(prefix) && strings.EqualFold(name[:len(prefix)], prefix) || strings.EqualFold(name, "Content-Type")
 }
+
+// deploymentHeader returns the deployment that a request names, or "" if it names none.
+func deploymentHeader(h http.Header) (string, *errs.Error) {
+	value, present, e := singleHeader(h, wire.HeaderDeployment)
+	if e != nil || !present {
+		return "", e
+	}
+	return parseDeployment(value)
+}

@@ -57,14 +57,8 @@ func parseReceive(h http.Header, byID bool) (d receiveOptions, e *errs.Error) {
 	if d.concurrency, e = numberHeader(h, wire.HeaderMaxConcurrency, 1, concurrencyMax, 0); e != nil {
 		return d, e
 	}
-	value, present, e := singleHeader(h, wire.HeaderDeployment)
-	if e != nil {
+	if d.deployment, e = deploymentHeader(h); e != nil {
 		return d, e
-	}
-	if present {
-		if d.deployment, e = parseDeployment(value); e != nil {
-			return d, e
-		}
 	}
 	d.max = 1
 	if byID {
@@ -83,7 +77,7 @@ func parseReceive(h http.Header, byID bool) (d receiveOptions, e *errs.Error) {
 	if d.wait > 0 && d.visibility == 0 {
 		return d, errs.New(errs.InvalidHeader, "%s cannot be used with a peek (visibility timeout 0)", wire.HeaderWait)
 	}
-	switch value, present, e = singleHeader(h, wire.HeaderCursorFallback); {
+	switch value, present, e := singleHeader(h, wire.HeaderCursorFallback); {
 	case e != nil:
 		return d, e
 	case value == "latest":

@@ -187,12 +187,9 @@ func (x *exchange) settleMany(handles []string, s engine.Settle) *errs.Error {
 }
 
 // scopeSettle sets the command's topic, group and, if the request names one, deployment.
-func (x *exchange) scopeSettle(s *engine.Settle) *errs.Error {
+func (x *exchange) scopeSettle(s *engine.Settle) (e *errs.Error) {
 	s.Topic, s.Group = x.Topic, x.Group
-	value, present, e := singleHeader(x.R.Header, wire.HeaderDeployment)
-	if e == nil && present {
-		s.Deployment, e = parseDeployment(value)
-	}
+	s.Deployment, e = deploymentHeader(x.R.Header)
 	return e
 }
 
