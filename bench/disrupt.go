@@ -142,7 +142,6 @@ func Disrupt(ctx context.Context, s *Subject, w Workload, d Disruption) (*Disrup
 	return r, nil
 }
 
-// disrupt waits for the delay and then injects the fault d into the node named victim.
 func disrupt(ctx context.Context, s *Subject, delay time.Duration, d Disruption, victim string, watch *gapWatch) error {
 	if pause(ctx, delay); ctx.Err() != nil {
 		return ctx.Err()

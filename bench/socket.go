@@ -95,7 +95,6 @@ func (c *socket) disconnect() error {
 	return err
 }
 
-// nextAddr closes the connection and makes the next request go to the next address.
 func (c *socket) nextAddr() {
 	_ = c.disconnect() // ignore the error: the connection is being abandoned
 	c.at = (c.at + 1) % len(c.addrs)

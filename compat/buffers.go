@@ -21,7 +21,6 @@ func growReply(b []byte, n int) []byte {
 	return slices.Grow(b, n)
 }
 
-// recycleReply returns a reply buffer that has been sent to the pool for large replies.
 func recycleReply(b []byte) {
 	if cap(b) <= pooledBytesMax {
 		largeBuffers.Put(&b)

@@ -25,7 +25,6 @@ func buildDel(_ *conn, a [][]byte) (operation, bool) {
 	return operation{command: &engine.KeyDelete{Keys: strs(a[1:])}, format: formatCount, size: size}, true
 }
 
-// keysQuery returns an operation that looks up keys and formats the result with format.
 func keysQuery(keys []string, format func(w *resp.Buffer, keys []engine.KeyInfo)) operation {
 	return operation{
 		query: &engine.Query{Kind: engine.QueryKeys, Stream: &engine.StreamQuery{Keys: keys}}, block: noBlock,

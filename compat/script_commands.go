@@ -16,7 +16,6 @@ func isScripting(spec *command.Spec) bool { return spec.Group == "scripting" }
 
 func isEval(spec *command.Spec) bool { return isScripting(spec) && spec.NumKeys != 0 }
 
-// evalCommand returns the handler of a command of the EVAL family, outside a transaction.
 func evalCommand(name string) func(*conn, [][]byte) {
 	spec := command.Lookup(name)
 	return func(c *conn, a [][]byte) {

@@ -48,7 +48,6 @@ func (c *conn) topology() *sentinel.Topology {
 	return t
 }
 
-// aboutMaster returns the handler of a SENTINEL subcommand whose argument is a master name.
 func aboutMaster(write func(t *sentinel.Topology, w *resp.Buffer, name string)) func(*conn, [][]byte) {
 	return func(c *conn, a [][]byte) {
 		if len(a[2]) > sentinel.NameBytesMax {

@@ -91,7 +91,6 @@ func isOtherType(k engine.KeyInfo) bool {
 	return k.Type != engine.KeyNone && k.Type != engine.KeyStream
 }
 
-// hasGroup reports whether the answer to a QueryStreamGroups lists the named consumer group.
 func hasGroup(a *engine.Answer, name string) bool {
 	return slices.ContainsFunc(a.Stream.Info.Groups, func(g engine.StreamGroupInfo) bool { return g.Name == name })
 }

@@ -64,7 +64,6 @@ func buildParked(c *conn, a [][]byte) (operation, bool) {
 		}}, true
 }
 
-// buildParkedOp builds TERCET REDRIVE and TERCET DROP, which act on dead letters.
 func buildParkedOp(op engine.ParkedOp) func(c *conn, a [][]byte) (operation, bool) {
 	return func(c *conn, a [][]byte) (operation, bool) {
 		key, group := string(a[2]), string(a[3])

@@ -287,7 +287,6 @@ func isLevel4Rule(rule string) bool {
 		slices.ContainsFunc(kv.Commands(), func(c kv.Command) bool { return c.Name == name && strings.HasPrefix(c.Since, "9.") })
 }
 
-// deleteUser removes an ACL user from the replicated state and reports whether it existed.
 func deleteUser(ctx context.Context, b UserDocuments, name string) (bool, error) {
 	doc := engine.Document{Table: usersTable, Key: name, Delete: true}
 	reply, err := b.Propose(ctx, raft.Proposal{Command: doc.AppendTo(nil)})

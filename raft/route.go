@@ -56,7 +56,6 @@ func (n *Node) updateRoute() {
 	}
 }
 
-// resetLeaderCtx cancels the previous leader's context and creates one for the current leader.
 func (n *Node) resetLeaderCtx() {
 	if n.cancelLeaderCtx != nil {
 		n.cancelLeaderCtx()

@@ -171,7 +171,6 @@ func (s *headerSetter) set(name, value string) {
 	s.h[name] = s.values[n : n+1 : n+1]
 }
 
-// recordPublish counts the published messages in the metrics and sets the durability headers.
 func (x *exchange) recordPublish(reply raft.Reply, more int) headerSetter {
 	x.s.metrics.published(reply.Zones, int(reply.Published.Count))
 	return x.setDurability(reply, more)

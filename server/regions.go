@@ -51,7 +51,6 @@ type regionRouter interface {
 	Backdate(m engine.NewMessage, age time.Duration, topic *engine.TopicSettings) (engine.NewMessage, *errs.Error)
 }
 
-// routeLocal finds the handler for a path under /api/v3/topic/ of the local region.
 func (x *exchange) routeLocal(rest string, escaped bool) (handler, Access, *errs.Error) {
 	h, access, e := x.routeTopic(rest, escaped)
 	if e == nil && x.s.leaderless.Load() && x.Op.Publishes() {

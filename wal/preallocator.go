@@ -423,7 +423,6 @@ func (k *preallocator) recycle() error {
 	return nil
 }
 
-// poolHasRoom reports whether the pool of spare segments has room for another file.
 func (k *preallocator) poolHasRoom() bool {
 	k.mu.Lock()
 	defer k.mu.Unlock()

@@ -10,7 +10,6 @@ import (
 	"tercet.dev/tercet/bench"
 )
 
-// spread is the minimum, median and maximum of a metric over n repeated measurements.
 type spread struct {
 	min, median, max float64
 	n                int
@@ -118,7 +117,6 @@ type peerFigure struct {
 	spread
 }
 
-// rows returns the rows of the report's table that compares Tercet with the other systems.
 func (r *results) rows() []row {
 	var all []row
 	for i := range r.Lines {

@@ -40,7 +40,6 @@ type gatewayBench struct {
 	table  strings.Builder
 }
 
-// gatewayTable runs the `peers gateway` command, which prints the gateway's overhead.
 func gatewayTable(ctx context.Context, o options) error {
 	s := gatewayShape{warmup: time.Second, duration: 4 * time.Second, rounds: 3, backlog: 20_000, requests: 1_000_000, entries: 400_000}
 	if o.measure > 0 { // a short trial run

@@ -86,7 +86,6 @@ func contenders(variant string, ways ...string) []contender {
 	return all
 }
 
-// shape sets the durations, number of rounds and backlog size of a run's workloads.
 type shape struct {
 	warmup, duration time.Duration
 	rounds           int

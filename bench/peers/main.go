@@ -233,7 +233,6 @@ func revision(ctx context.Context) string {
 	return strings.TrimSpace(string(out))
 }
 
-// report runs the `peers report` command, which measures all systems and writes the report.
 func report(ctx context.Context, o options) error {
 	lines, err := o.chosen(o.shape(), setReport, setLists)
 	if err != nil {

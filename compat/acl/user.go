@@ -140,7 +140,6 @@ func (u *User) Set(rules ...string) (*User, error) {
 	return c, nil
 }
 
-// mergeSelectors rejoins selectors in parentheses that were split into several arguments.
 func mergeSelectors(rules []string) ([]string, error) {
 	var out []string
 	for i := 0; i < len(rules); i++ {

@@ -52,7 +52,6 @@ func (g *Gateway) delivery(topic, group string, row tuple.Tuple, leased bool) (e
 	return d, nil
 }
 
-// appendDeliveries parses the messages that a Lua script returned and appends them to list.
 func (g *Gateway) appendDeliveries(list []engine.Delivery, topic, group string, rows []valkey.ValkeyMessage, leased bool) ([]engine.Delivery, error) {
 	for _, row := range rows {
 		d, err := g.delivery(topic, group, tuple.Of(row.ToArray()), leased)

@@ -8,7 +8,6 @@ import (
 	"tercet.dev/tercet/internal/errs"
 )
 
-// metrics are the gateway's own Prometheus metrics, in addition to those of its HTTP server.
 type metrics struct {
 	operations *prometheus.HistogramVec
 }

@@ -444,7 +444,6 @@ func (e *endpoint) takeLocked() bool {
 	return true
 }
 
-// admitWaitersLocked admits queued requests, in order, while the concurrency limit allows.
 func (e *endpoint) admitWaitersLocked() {
 	for len(e.waiters) > 0 && e.admitLocked() {
 		e.nextLocked()

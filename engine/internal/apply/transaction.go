@@ -57,7 +57,6 @@ func applyTransaction(sh *shard.Shard, r proto.Reader, end uint32, res *proto.Re
 	return nil
 }
 
-// commitHolds reports whether the preconditions of a transaction's commit still hold.
 func commitHolds(sh *shard.Shard, c *proto.TransactionCommit) bool {
 	if c.Rows != sh.Keyspace.Rows.Hash || c.Staged != 0 && (c.Staged != sh.Uploads.Staged.Upload || !sh.Uploads.Staged.Delta.Complete()) {
 		return false

@@ -103,7 +103,6 @@ func (g *Group) Excluded(dep uint64) bool {
 	return dep != 0 && g.excludes != nil && g.excludes[dep]
 }
 
-// indexExcludes rebuilds the set of excluded deployments from the group's settings.
 func (g *Group) indexExcludes() {
 	g.excludes = nil
 	for _, name := range g.Settings.ExcludeDeployments {

@@ -196,7 +196,6 @@ func (l *Lease) HeldByHTTP(now int64) bool {
 // IdleAt returns the time since the last delivery. It is 0 if now is earlier, as in a script that started before the delivery.
 func (l *Lease) IdleAt(now int64) int64 { return max(now-l.Granted, 0) }
 
-// releasedAndDue reports whether the entry was released and its redelivery delay has passed.
 func (l *Lease) releasedAndDue(now int64) bool { return l.State == Released && l.Deadline <= now }
 
 // Unowned reports whether a pending entry has no owner: it was released, or its HTTP lease expired.

@@ -163,7 +163,6 @@ func (ik *Keys) putKeys(keys []dedup.Entry, rows map[dedup.Bucket][]uint32) erro
 	return nil
 }
 
-// filterKeys adds stored idempotency keys to the Bloom filters of their expiry buckets.
 func (ik *Keys) filterKeys(keys []dedup.Entry, rows map[dedup.Bucket][]uint32) {
 	for b, places := range rows {
 		f := ik.keyFilters[b]

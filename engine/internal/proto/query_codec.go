@@ -78,7 +78,6 @@ func (g *GroupInfo) layout(f coder) coder {
 	return groupSettings(&g.Settings, f.int(countLimit, &g.Parked).uvarint(&g.Expiring))
 }
 
-// level4Layout is the layout of the fields of GroupInfo that feature level 4 adds.
 func (g *GroupInfo) level4Layout(f coder) coder {
 	return optional(g.Lost.layout(f).varint(&g.LostAt), &g.Layers, (*SettingsLayers).layout).flags(&g.RateLimited)
 }

@@ -52,7 +52,6 @@ func (s *speculatedStreams) use(name string) {
 // outdated reports whether a log entry has changed a topic or group that the speculation used.
 func (s *speculatedStreams) outdated() bool { return s.fork != nil && s.fork.outdated() }
 
-// guardAt returns the preconditions for committing a transaction that ran at now.
 func (s *speculatedStreams) guardAt(now proto.Stamp) proto.StreamGuard {
 	guard := s.guard
 	if s.fork != nil {

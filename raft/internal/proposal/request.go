@@ -154,7 +154,6 @@ func (o *op) end(out outcome) {
 
 func (o *op) endAgain(proposed bool) { o.end(outcome{kind: again, proposed: proposed || o.repeat}) }
 
-// originFunc adapts a function to the origin interface, which receives commands' outcomes.
 type originFunc func(*op, outcome)
 
 func (f originFunc) finish(o *op, out outcome) { f(o, out) }

@@ -23,7 +23,6 @@ func (r *Replica) Tick(draining bool) {
 	r.stepRing()
 }
 
-// watchLeader records a change of the cluster's leader and notifies the watchers.
 func (r *Replica) watchLeader() {
 	leader := r.RaftLeader()
 	if leader != "" && leader != r.lastLeader {

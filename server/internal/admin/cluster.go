@@ -57,7 +57,6 @@ func changeMember(x *request.Context, name string, change func(context.Context, 
 	return changeCluster(x, func(ctx context.Context) error { return change(ctx, name) })
 }
 
-// changeCluster calls change under the request timeout and returns the cluster's status.
 func changeCluster(x *request.Context, change func(context.Context) error) (any, *errs.Error) {
 	ctx, cancel := x.CommandContext()
 	defer cancel()

@@ -14,7 +14,6 @@ import (
 	"tercet.dev/tercet/server/wire"
 )
 
-// parkedQuery parses the query parameters that filter parked messages (dead letters).
 func parkedQuery(q url.Values) (f engine.ParkedFilter, e *errs.Error) {
 	f.Error = q.Get("error")
 	if f.Since, e = parseTime("since", q.Get("since")); e == nil {

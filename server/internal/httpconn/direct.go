@@ -220,7 +220,6 @@ func (d *direct) parseFields(fields string) bool {
 	return true
 }
 
-// plainText reports whether s consists of ASCII letters, digits and the characters in also.
 func plainText(s, also string) bool {
 	for i := 0; i < len(s); i++ {
 		c := s[i]

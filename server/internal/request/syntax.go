@@ -19,7 +19,6 @@ func ParseDecimal(s string) (v int64, ok bool) {
 
 type byteSet [256]bool
 
-// alphanumeric returns the set of ASCII letters, digits and the given characters.
 func alphanumeric(also string) (set byteSet) {
 	for _, c := range "ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789" + also {
 		set[c] = true
