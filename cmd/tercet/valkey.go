@@ -7,6 +7,7 @@ import (
 	"io"
 	"regexp"
 	"strings"
+	"time"
 
 	"github.com/hashicorp/go-hclog"
 	"github.com/spf13/cobra"
@@ -82,7 +83,7 @@ func (a *app) valkeyCopy(ctx context.Context, ends *endpointOptions, o valkeycop
 	}
 	ctx, stop := a.untilSignal(ctx, hclog.NewNullLogger())
 	defer stop()
-	bar := &copyBar{out: cli.NewProgress(a.Err)}
+	bar := &copyBar{app: a, terminal: cli.IsTerminal(a.Err), drawn: time.Now()}
 	o.Progress, o.Warn = bar.update, bar.warn
 	report, err := valkeycopy.Run(ctx, o)
 	bar.end()
@@ -118,9 +119,12 @@ func writeCopyReport(w io.Writer, r valkeycopy.Report) error {
 	return err
 }
 
+// copyBar shows progress on stderr: redrawn in place on a terminal, and as a line every five seconds elsewhere.
 type copyBar struct {
-	out    cli.Progress
-	latest valkeycopy.Progress
+	app      *app
+	terminal bool
+	drawn    time.Time
+	latest   valkeycopy.Progress
 }
 
 func (b *copyBar) update(p valkeycopy.Progress) {
@@ -128,8 +132,8 @@ func (b *copyBar) update(p valkeycopy.Progress) {
 		b.end()
 	}
 	b.latest = p
-	if b.out.Due() {
-		b.draw(false)
+	if since := time.Since(b.drawn); since > 5*time.Second || b.terminal && since > 100*time.Millisecond {
+		b.draw(!b.terminal)
 	}
 }
 
@@ -140,14 +144,25 @@ func (b *copyBar) end() {
 	}
 }
 
-func (b *copyBar) warn(text string) { b.out.Note("warning: " + text) }
+func (b *copyBar) warn(text string) { b.print("warning: "+text, true) }
 
-func (b *copyBar) draw(keep bool) {
+func (b *copyBar) draw(newline bool) {
 	p, verb := b.latest, "copying  "
 	if p.Comparing {
 		verb = "comparing"
 	}
+	b.drawn = time.Now()
 	filled := int(barWidth * p.Fraction)
-	b.out.Draw(fmt.Sprintf("%s [%s%s] %3d%%  %d keys  %s", verb, strings.Repeat("#", filled), strings.Repeat(".", barWidth-filled),
-		int(100*p.Fraction), p.Keys, cli.SizeText(p.Bytes)), keep)
+	b.print(fmt.Sprintf("%s [%s%s] %3d%%  %d keys  %s", verb, strings.Repeat("#", filled), strings.Repeat(".", barWidth-filled),
+		int(100*p.Fraction), p.Keys, cli.SizeText(p.Bytes)), newline)
+}
+
+func (b *copyBar) print(line string, newline bool) {
+	if b.terminal {
+		line = "\r\x1b[K" + line
+	}
+	if newline {
+		line += "\n"
+	}
+	fmt.Fprint(b.app.Err, line)
 }

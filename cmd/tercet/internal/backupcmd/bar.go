@@ -2,24 +2,31 @@ package backupcmd
 
 import (
 	"fmt"
+	"os"
 	"strings"
 	"time"
+
+	"golang.org/x/term"
 
 	"tercet.dev/tercet/cmd/tercet/internal/cli"
 )
 
 const barWidth = 30
 
+// bar shows progress on stderr: redrawn in place on a terminal, and as a line every five seconds elsewhere.
 type bar struct {
-	out         cli.Progress
-	verb        string
-	start       time.Time
-	done, total int64
-	startDone   int64 // done at start
+	app          *cli.App
+	verb         string
+	terminal     bool
+	start, drawn time.Time
+	done, total  int64
+	startDone    int64 // done at start
 }
 
 func newBar(a *cli.App, verb string) *bar {
-	return &bar{out: cli.NewProgress(a.Err), verb: verb, start: time.Now()}
+	f, ok := a.Err.(*os.File)
+	now := time.Now()
+	return &bar{app: a, verb: verb, terminal: ok && term.IsTerminal(int(f.Fd())), start: now, drawn: now}
 }
 
 func (b *bar) update(done, total int64) {
@@ -27,8 +34,8 @@ func (b *bar) update(done, total int64) {
 		b.start, b.startDone = time.Now(), done
 	}
 	b.done, b.total = done, total
-	if b.out.Due() {
-		b.draw(false)
+	if since := time.Since(b.drawn); since > 5*time.Second || b.terminal && since > 100*time.Millisecond {
+		b.draw(!b.terminal)
 	}
 }
 
@@ -39,9 +46,16 @@ func (b *bar) end() {
 	b.done, b.total = 0, 0
 }
 
-func (b *bar) draw(keep bool) {
+func (b *bar) draw(newline bool) {
+	b.drawn = time.Now()
 	filled := int(barWidth * b.done / b.total)
 	line := fmt.Sprintf("%s [%s%s] %3d%%  %s of %s  %s/s", b.verb, strings.Repeat("#", filled), strings.Repeat(".", barWidth-filled),
 		100*b.done/b.total, cli.SizeText(b.done), cli.SizeText(b.total), cli.SizeText(int64(float64(b.done-b.startDone)/max(time.Since(b.start).Seconds(), 0.001))))
-	b.out.Draw(line, keep)
+	if b.terminal {
+		line = "\r\x1b[K" + line
+	}
+	if newline {
+		line += "\n"
+	}
+	fmt.Fprint(b.app.Err, line)
 }
