@@ -3,6 +3,7 @@ package raft
 import (
 	"context"
 	"errors"
+	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
 
@@ -15,6 +16,10 @@ import (
 func (n *Node) Stats() (topics []engine.TopicStats, wall int64, err error) {
 	return n.replica.Engine.Stats(n.replica.Clock.Now().Cluster)
 }
+
+// WallTime returns the date that an entry proposed now on this node would get. It follows the virtual clock, and is never before the date
+// of an applied entry.
+func (n *Node) WallTime() time.Time { return time.UnixMilli(n.replica.Clock.Now().Wall) }
 
 // StatsOf returns the counters of one topic as this node has applied them.
 func (n *Node) StatsOf(topic string) (s engine.TopicStats, wall int64, err error) {

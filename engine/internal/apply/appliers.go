@@ -65,6 +65,8 @@ func init() {
 		proto.CmdLose:          proto.Decoded(queue.Lose),
 		proto.CmdHold:          applyHold,
 
+		proto.CmdConditionalPublish: applyConditionalPublish,
+
 		proto.CmdKeyDelete:    byLevel(infallible(keys.Delete)),
 		proto.CmdKeyRename:    byLevel(infallible(keys.Rename)),
 		proto.CmdKeyCopy:      byLevel(keys.Copy),
@@ -124,6 +126,22 @@ func applyHold(sh *shard.Shard, r proto.Reader, end uint32, res *proto.Result) e
 		}
 	}
 	res.Codes, res.Deliveries = []errs.Code{received.Code}, received.Deliveries
+	return nil
+}
+
+func applyConditionalPublish(sh *shard.Shard, r proto.Reader, end uint32, res *proto.Result) error {
+	table, key, revision, value := r.DocumentSwap()
+	if r.Failed || sh.Level < feature.Level4 {
+		res.Code = errs.BadRequest
+		return nil
+	}
+	if res.Code = sh.Documents.CheckSwap(table, key, revision, value); res.Code != errs.OK {
+		return nil
+	}
+	if err := queue.Publish(sh, &r, end, res); err != nil || res.Code != errs.OK {
+		return err
+	}
+	sh.Documents.Swap(table, key, value)
 	return nil
 }
 

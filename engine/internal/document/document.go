@@ -80,6 +80,23 @@ func (dt *Tables) Apply(c *proto.Document, res *proto.Result) {
 	}
 }
 
+// CheckSwap returns errs.OK if the document exists at that revision and value may replace it.
+func (dt *Tables) CheckSwap(table, key []byte, revision uint64, value []byte) errs.Code {
+	if len(value) > limits.DocumentBytesMax {
+		return errs.MessageTooLarge
+	}
+	if d := dt.documents[string(table)][string(key)]; d == nil || d.revision != revision {
+		return errs.Conflict
+	}
+	return errs.OK
+}
+
+// Swap replaces a document that CheckSwap has accepted, without notifying the table's watchers.
+func (dt *Tables) Swap(table, key, value []byte) {
+	dt.documents[string(table)][string(key)] = &Document{value: slices.Clone(value), revision: dt.Index, dirty: true}
+	dt.DirtyBytes.Add(int64(len(key) + len(value) + 64))
+}
+
 func (d *Document) appendRow(b []byte) []byte {
 	b = append(b, store.RowVersion, 0)
 	b = binary.AppendUvarint(b, d.revision)

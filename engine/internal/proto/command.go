@@ -40,7 +40,10 @@ func seconds(d time.Duration) uint64 { return uint64(max(d, 0) / time.Second) }
 
 // AppendTo implements Command.
 func (c *Publish) AppendTo(b []byte) []byte {
-	b = append(b, byte(CmdPublish), commandVersion)
+	return appendPublishBody(append(b, byte(CmdPublish), commandVersion), c)
+}
+
+func appendPublishBody(b []byte, c *Publish) []byte {
 	b = codec.AppendBytes(b, c.Topic)
 	b = binary.AppendUvarint(b, uint64(len(c.Messages)))
 	for i := range c.Messages {

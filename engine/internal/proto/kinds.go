@@ -68,6 +68,8 @@ func init() {
 		CmdLose:          {Decode: decodeLayout[Lose], level: feature.Level4},
 		CmdHold:          {Decode: decodeHold, route: byGroup, level: KeyLevel, Stores: always},
 
+		CmdConditionalPublish: {Decode: decodeConditionalPublish, inspect: inspectConditionalPublish, level: feature.Level4, Stores: always},
+
 		CmdStreamAdd:       {Decode: decodeStreamAdd, inspect: inspectStreamAdd, level: 1, Stores: always, InExec: true},
 		CmdStreamDelete:    {Decode: decodeLayout[StreamDelete], level: 1, InExec: true},
 		CmdStreamTrim:      {Decode: decodeLayout[StreamTrim], level: 1, InExec: true},

@@ -99,7 +99,7 @@ func (f *fence) endPops() {
 
 func (f *fence) covers(o *op) bool {
 	switch o.kind {
-	case engine.CmdPublish, engine.CmdStreamAdd:
+	case engine.CmdPublish, engine.CmdConditionalPublish, engine.CmdStreamAdd:
 		_, used := f.streams[string(o.topic)]
 		return f.all || used
 	case engine.CmdReceive, engine.CmdReceiveID, engine.CmdSettle, engine.CmdHold, engine.CmdParked:
