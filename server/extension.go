@@ -5,7 +5,10 @@ import (
 	"io"
 	"net/http"
 	"net/url"
+	"slices"
+	"time"
 
+	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/server/auth"
 	"tercet.dev/tercet/server/internal/request"
@@ -21,6 +24,9 @@ type Extension struct {
 	OpenAPI []byte
 	// Busy, if set, reports whether the extension has work in progress that the virtual clock must wait for.
 	Busy func(context.Context) bool
+	// Due, if set, is called at each step of the virtual clock. It runs the extension's work that is due, and returns the time until the
+	// next, or false if there is none. The clock stops there, and stands still while the time is not positive.
+	Due func(context.Context) (time.Duration, bool)
 	// CheckHold, if set, may refuse a publish that asks to lease its own message, before anything is stored. deployment may be empty.
 	CheckHold func(ctx context.Context, topic, group, deployment string) error
 	// Pages, if set, serves GET / in place of the status page, and the paths below /console/. They need no token.
@@ -44,7 +50,10 @@ type Route struct {
 }
 
 // Call is one request to a Route.
-type Call struct{ x *request.Context }
+type Call struct {
+	x       *request.Context
+	dropped *headerSet
+}
 
 // Context ends when the client disconnects or the request timeout passes.
 func (c *Call) Context() context.Context { return c.x.R.Context() }
@@ -74,6 +83,26 @@ func (c *Call) Allows(access Access, pattern string) error {
 	return nil
 }
 
+// Message returns the message, without a body, that a send with these headers would publish. It returns the send's error, and also rejects
+// a header that a send would drop. The names must be in canonical form.
+func (c *Call) Message(h http.Header) (engine.NewMessage, error) {
+	for name, values := range h {
+		switch {
+		case !request.ValidToken(name):
+			return engine.NewMessage{}, errs.New(errs.InvalidHeader, "%q is not a header name", name)
+		case slices.ContainsFunc(values, func(v string) bool { return !request.ValidValue(v) }):
+			return engine.NewMessage{}, errs.New(errs.InvalidHeader, "%s has a control character", name)
+		case !interpreted(name) && (!stored(name) || c.dropped.has(name)):
+			return engine.NewMessage{}, errs.New(errs.InvalidHeader, "%s is not stored with messages", name)
+		}
+	}
+	m, e := parseMessage(h, *c.dropped)
+	if e != nil {
+		return m, e
+	}
+	return m, nil
+}
+
 // Principal returns the authenticated client, or nil if authentication is off.
 func (c *Call) Principal() *auth.Principal { return c.x.Principal }
 
@@ -94,7 +123,7 @@ func (r *Route) serve(x *exchange) *errs.Error {
 	ctx, cancel := x.CommandContext()
 	defer cancel()
 	x.R = x.R.WithContext(ctx)
-	status, document, err := r.Handle(&Call{&x.Context})
+	status, document, err := r.Handle(&Call{&x.Context, &x.s.dropped})
 	switch stream, streamed := document.(Stream); {
 	case err != nil:
 		x.fail(errs.From(err)) // before cancel, which Fail would take for a disconnect

@@ -26,8 +26,8 @@ func parseMessage(h http.Header, dropped headerSet) (engine.NewMessage, *errs.Er
 	var p messageHead
 	p.init()
 	for name, values := range h {
-		switch name {
-		case "Content-Type", wire.HeaderRetention, wire.HeaderDelay, wire.HeaderIdempotencyKey, wire.HeaderDeployment, wire.HeaderKey, wire.HeaderConcurrencyKey:
+		switch {
+		case interpreted(name):
 			value, _, e := singleHeader(h, name)
 			if e != nil {
 				return p.msg, e
@@ -53,6 +53,15 @@ func parseMessage(h http.Header, dropped headerSet) (engine.NewMessage, *errs.Er
 	}
 	e := p.finish()
 	return p.msg, e
+}
+
+// interpreted reports whether a header sets an attribute of the message. name is in canonical form.
+func interpreted(name string) bool {
+	switch name {
+	case "Content-Type", wire.HeaderRetention, wire.HeaderDelay, wire.HeaderIdempotencyKey, wire.HeaderDeployment, wire.HeaderKey, wire.HeaderConcurrencyKey:
+		return true
+	}
+	return false
 }
 
 // messageHead collects a message's headers, from a request or from a part of a batch.

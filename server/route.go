@@ -46,6 +46,9 @@ func (s *Server) listRoutes(o Options) []route {
 	}
 	options := admin.Options{Members: o.Backend, Version: o.Version, VirtualClock: o.VirtualClock, TokenWarning: o.TokenWarning}
 	for _, extension := range o.Extensions {
+		if extension.Due != nil {
+			options.Due = append(options.Due, extension.Due)
+		}
 		if extension.Busy != nil {
 			options.Busy = append(options.Busy, extension.Busy)
 		}

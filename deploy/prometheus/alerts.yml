@@ -148,6 +148,14 @@ groups:
           summary: "A push subscription is failing or blocked."
           runbook_url: docs/monitoring.md#tercetpushfailing
 
+      - alert: TercetScheduleFailing
+        expr: sum by (cluster) (tercet_schedules{state="failing"}) > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "A schedule cannot publish."
+          runbook_url: docs/monitoring.md#tercetschedulefailing
+
       - alert: TercetCertificateExpiring
         expr: >-
           tercet_tls_certificate_expiry_timestamp_seconds - time() < 21 * 86400

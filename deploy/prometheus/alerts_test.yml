@@ -269,6 +269,20 @@ tests:
 
   - interval: 1m
     input_series:
+      - {series: 'tercet_schedules{cluster="c",state="failing"}', values: 0x10 1x60}
+      - {series: 'tercet_schedules{cluster="c",state="active"}', values: 2x70}
+    alert_rule_test:
+      - {alertname: TercetScheduleFailing, eval_time: 10m}
+      - alertname: TercetScheduleFailing
+        eval_time: 60m
+        exp_alerts:
+          - exp_labels: {severity: warning, cluster: c}
+            exp_annotations:
+              summary: "A schedule cannot publish."
+              runbook_url: docs/monitoring.md#tercetschedulefailing
+
+  - interval: 1m
+    input_series:
       - {series: 'tercet_tls_certificate_expiry_timestamp_seconds{instance="n1"}', values: 1816000x70}
     alert_rule_test:
       - {alertname: TercetCertificateExpiring, eval_time: 10m}

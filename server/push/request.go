@@ -35,8 +35,13 @@ const headersBytesMax = 8 << 10
 // headerPrefix is prepended to application headers, so that they cannot be mistaken for the event's own.
 const headerPrefix = "tercet-header-"
 
-// traceHeaders maps the producer's trace headers and the message key to their names in a push. They get no headerPrefix.
-var traceHeaders = map[string]string{
+// unprefixedHeaders maps the producer's trace headers, the message key and a schedule's headers to their names in a push.
+var unprefixedHeaders = map[string]string{
+	wire.HeaderSchedule:            wire.HeaderSchedule,
+	wire.HeaderScheduleDue:         wire.HeaderScheduleDue,
+	wire.HeaderScheduleMissedSince: wire.HeaderScheduleMissedSince,
+	wire.HeaderScheduleManual:      wire.HeaderScheduleManual,
+
 	engine.HeaderKey: engine.HeaderKey,
 	"traceparent":    "x-vercel-queue-traceparent",
 	"tracestate":     "x-vercel-queue-tracestate",
@@ -141,7 +146,7 @@ func (e *event) messageHeaders(to http.Header) {
 		if !request.ValidToken(h.Name) || !request.ValidValue(h.Value) {
 			continue // the header is not valid in HTTP; the message came over the Valkey protocol
 		}
-		if name, ok := traceHeaders[h.Name]; ok {
+		if name, ok := unprefixedHeaders[h.Name]; ok {
 			if len(h.Value) <= headersBytesMax/4 {
 				to[name] = []string{h.Value}
 			}

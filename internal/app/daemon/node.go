@@ -23,6 +23,7 @@ import (
 	"tercet.dev/tercet/internal/app/nodecert"
 	"tercet.dev/tercet/internal/app/region"
 	regionapi "tercet.dev/tercet/internal/app/region/api"
+	"tercet.dev/tercet/internal/app/schedule"
 	"tercet.dev/tercet/internal/buildinfo"
 	"tercet.dev/tercet/raft"
 	"tercet.dev/tercet/server"
@@ -213,7 +214,7 @@ func (n *Node) openPeerTLS(ctx context.Context, cfg *raft.Config) (keeper *nodec
 	return keeper, nil
 }
 
-// serveHTTP starts the HTTP server and push delivery.
+// serveHTTP starts the HTTP server, push delivery and schedules.
 func (n *Node) serveHTTP(listeners []net.Listener) error {
 	c := &n.cfg
 	allow, err := push.ParseAllow(c.PushAllow)
@@ -225,7 +226,9 @@ func (n *Node) serveHTTP(listeners []net.Listener) error {
 		return err
 	}
 	n.onClose(func() { n.pusher.Close() })
-	n.registry.MustRegister(backup.Metric(n.Raft))
+	scheduler := schedule.New(n.Raft, n.log.Named("schedule"))
+	n.background(scheduler.Run)
+	n.registry.MustRegister(scheduler, backup.Metric(n.Raft))
 	n.http, err = server.New(server.Options{
 		Backend: n.Raft, Spool: c.Data, Version: c.Version, Logger: n.log.Named("http"), Registerer: n.registry, Gatherer: n.registry,
 		PublicHosts: c.PublicHosts, VirtualClock: c.VirtualClock, Contact: server.NewNodeContact(n.Raft, c.Contact),
@@ -233,6 +236,7 @@ func (n *Node) serveHTTP(listeners []net.Listener) error {
 		Regions: n.regions,
 		Extensions: []server.Extension{
 			n.pusher.Extension(),
+			scheduler.Extension(),
 			n.console.Extension(),
 			nodecert.Extension(n.Raft),
 			backup.Extension(n.Raft),

@@ -33,6 +33,7 @@ const (
 type clock struct {
 	virtual bool
 	busy    []func(context.Context) bool
+	due     []func(context.Context) (time.Duration, bool)
 }
 
 // advanceClock handles POST /v1/clock/advance {"seconds","waitSeconds"}.
@@ -55,7 +56,7 @@ func (c clock) advanceClock(x *request.Context) (any, *errs.Error) {
 		return nil, errs.New(errs.InvalidBody, "waitSeconds must be from 0 to %d", waitMax)
 	}
 	_ = http.NewResponseController(x.W).SetWriteDeadline(time.Time{})
-	w := clockWalk{x: x, extensions: c.busy, left: time.Duration(a.Seconds) * time.Second, wait: time.Duration(wait) * time.Second, deadline: time.Now().Add(advanceTimeout),
+	w := clockWalk{x: x, extensions: c.busy, timers: c.due, left: time.Duration(a.Seconds) * time.Second, wait: time.Duration(wait) * time.Second, deadline: time.Now().Add(advanceTimeout),
 		groups: make(map[engine.GroupRef]*progress)}
 	w.stepMin = w.left / advanceStepsMax
 	if e := w.run(); e != nil {
@@ -66,10 +67,11 @@ func (c clock) advanceClock(x *request.Context) (any, *errs.Error) {
 
 // clockWalk advances the virtual clock from one due time to the next, so that events happen in order. For example, a message that is
 // visible for only an hour of a skipped day is still delivered, and a failing delivery is retried as often as in real time. It stops
-// only for consumers that are waiting for messages, including push subscriptions. Without any, it advances in one step.
+// only for schedules and for consumers that are waiting for messages, including push subscriptions. Without any, it advances in one step.
 type clockWalk struct {
 	x          *request.Context
 	extensions []func(context.Context) bool
+	timers     []func(context.Context) (time.Duration, bool)
 	// left is the virtual time still to advance, and stepMin the smallest step.
 	left, stepMin time.Duration
 	moved         bool
@@ -98,6 +100,7 @@ func (w *clockWalk) run() *errs.Error {
 		return e
 	}
 	for {
+		timer := w.runTimers()
 		// Ask whether pushes are in progress before querying the engine, so that a push worker that has just gone idle shows in the query
 		// as a waiting consumer.
 		pushing := w.wait > 0 && !w.moved && w.pushing()
@@ -111,7 +114,7 @@ func (w *clockWalk) run() *errs.Error {
 				return e
 			}
 			continue
-		case w.busy(&due, pushing):
+		case w.busy(&due, pushing), timer <= 0 && time.Now().Before(w.deadline):
 			if !w.x.Sleep(clockPoll) {
 				return errs.Of(errs.RequestTimeout)
 			}
@@ -120,8 +123,11 @@ func (w *clockWalk) run() *errs.Error {
 			return nil
 		}
 		step := w.left
-		if due.Next > 0 && time.Now().Before(w.deadline) {
-			step = min(step, max(time.Duration(due.Next-1)*time.Millisecond, w.stepMin))
+		if due.Next > 0 {
+			timer = min(timer, time.Duration(due.Next-1)*time.Millisecond)
+		}
+		if time.Now().Before(w.deadline) {
+			step = min(step, max(timer, w.stepMin))
 		}
 		if e := w.propose(&engine.Advance{By: step}); e != nil {
 			return e
@@ -188,6 +194,19 @@ func (a *progress) waited(now time.Time) time.Duration {
 		a.since = now
 	}
 	return now.Sub(a.since)
+}
+
+// runTimers runs the extensions' work that is due, and returns the time until the next, at most advanceMax.
+func (w *clockWalk) runTimers() time.Duration {
+	ctx, cancel := w.x.CommandContext()
+	defer cancel()
+	next := advanceMax
+	for _, due := range w.timers {
+		if wait, ok := due(ctx); ok {
+			next = min(next, wait)
+		}
+	}
+	return next
 }
 
 // pushing reports whether an extension has work in progress.

@@ -8,6 +8,7 @@ package admin
 import (
 	"context"
 	"net/http"
+	"time"
 
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/server/auth"
@@ -25,6 +26,8 @@ type Options struct {
 	TokenWarning func() string
 	// Busy holds the Busy function of each server.Extension.
 	Busy []func(context.Context) bool
+	// Due holds the Due function of each server.Extension.
+	Due []func(context.Context) (time.Duration, bool)
 }
 
 // Route is one method of one path.
@@ -36,7 +39,7 @@ type Route struct {
 
 // Routes returns the routes of one server. Each must also be described in server/openapi.yaml.
 func Routes(o Options) []Route {
-	cluster, clock, issuer, rates := cluster{o.Members, o.Version}, clock{o.VirtualClock, o.Busy}, tokenIssuer{o.TokenWarning}, new(rates)
+	cluster, clock, issuer, rates := cluster{o.Members, o.Version}, clock{o.VirtualClock, o.Busy, o.Due}, tokenIssuer{o.TokenWarning}, new(rates)
 	return []Route{
 		{"GET", "/v1/node", auth.Admin | auth.Monitor, cluster.showNode},
 		{"GET", "/v1/cluster", auth.Admin | auth.Monitor, showCluster},
