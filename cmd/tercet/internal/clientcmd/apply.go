@@ -26,10 +26,18 @@ import (
 
 // manifest is what `tercet apply` reads.
 type manifest struct {
-	// Source names the manifest: --prune deletes subscriptions of this source that the manifest does not have.
+	// Source names the manifest: --prune deletes subscriptions and schedules of this source that the manifest does not have.
 	Source        string                 `yaml:"source"`
 	Subscriptions []manifestSubscription `yaml:"subscriptions"`
 	Vercel        []manifestVercel       `yaml:"vercel"`
+	Schedules     []manifestSchedule     `yaml:"schedules"`
+}
+
+// desired is the state that a manifest asks for.
+type desired struct {
+	source        string
+	subscriptions []wire.Subscription
+	schedules     []manifestSchedule
 }
 
 // manifestSubscription is wire.Subscription as it stands in YAML. Secrets stand in files beside it, or in variables.
@@ -118,7 +126,7 @@ type manifestVercel struct {
 
 // readManifest reads and checks a manifest; all problems are reported at once, and warn is told what is left out. To prune,
 // it has to name its source itself: files of one name in two projects would delete each other's subscriptions.
-func readManifest(file string, prune bool, in io.Reader, getenv func(string) (string, bool), warn func(string, ...any)) (source string, subs []wire.Subscription, err error) {
+func readManifest(file string, prune bool, in io.Reader, getenv func(string) (string, bool), warn func(string, ...any)) (want desired, err error) {
 	var text []byte
 	dir, stdin := filepath.Dir(file), file == "-"
 	if stdin {
@@ -128,22 +136,23 @@ func readManifest(file string, prune bool, in io.Reader, getenv func(string) (st
 		text, err = userfile.Read(file)
 	}
 	if err != nil {
-		return "", nil, err
+		return want, err
 	}
 	root, err := userfile.ParseYAML(file, text)
 	if err != nil {
-		return "", nil, err
+		return want, err
 	}
 	if root == nil {
-		return "", nil, fmt.Errorf("%s is empty; for no subscriptions, write \"subscriptions: []\"", file)
+		return want, fmt.Errorf("%s is empty; for no subscriptions, write \"subscriptions: []\"", file)
 	}
 	var m manifest
 	if err := userfile.DecodeYAML(file, root, &m); err != nil {
-		return "", nil, err
+		return want, err
 	}
-	if source = m.Source; source == "" {
+	source := m.Source
+	if source == "" {
 		if prune {
-			return "", nil, fmt.Errorf("%s has no \"source: NAME\", which --prune needs to find the file's own subscriptions", file)
+			return want, fmt.Errorf("%s has no \"source: NAME\", which --prune needs to find the file's own subscriptions", file)
 		}
 		source = "apply"
 		if !stdin {
@@ -151,6 +160,7 @@ func readManifest(file string, prune bool, in io.Reader, getenv func(string) (st
 		}
 	}
 	var invalid problems.List
+	var subs []wire.Subscription
 	for i := range m.Subscriptions {
 		s := &m.Subscriptions[i]
 		w := wire.Subscription{
@@ -202,7 +212,8 @@ func readManifest(file string, prune bool, in io.Reader, getenv func(string) (st
 		invalid.AddIf(seen[key], "%s: topic %q, group %q, deployment %q: defined twice", file, s.Topic, s.ConsumerGroup, s.DeploymentID)
 		seen[key] = true
 	}
-	return source, subs, invalid.Err()
+	invalid.Add(checkScheduleNames(file, m.Schedules))
+	return desired{source, subs, m.Schedules}, invalid.Err()
 }
 
 // ReadVercel makes subscriptions of a vercel.json's queue triggers; warn is told of those it cannot make any of.
@@ -338,29 +349,45 @@ func (a *app) applyCommand() *cobra.Command {
 	var prune, dryRun bool
 	cmd := &cobra.Command{
 		Use:     "apply",
-		Short:   "Create and update subscriptions from a YAML file",
+		Short:   "Create and update subscriptions and schedules from a YAML file",
 		GroupID: cli.GroupEveryday,
-		Long: `Creates and updates subscriptions to match a YAML file, which can also refer to a vercel.json. Applying
-the same file again changes nothing, and neither does a file with an invalid subscription. --prune
-deletes the subscriptions that have the file's source and are no longer in it. docs/push.md describes the
-format.`,
+		Long: `Creates and updates subscriptions and schedules to match a YAML file, which can also refer to a
+vercel.json. Applying the same file again changes nothing, and neither does a file with an invalid item.
+--prune deletes the items that have the file's source and are no longer in it. docs/push.md and
+docs/schedules.md describe the format.`,
 		Example: cli.Examples(`
 			tercet apply -f subscriptions.yaml
 			tercet apply -f subscriptions.yaml --prune --dry-run
 			generate | tercet apply -f -`),
 		Args: cobra.NoArgs,
 		RunE: a.WithClient(&c, func(ctx context.Context, cl *client.Client, _ []string) error {
-			source, subs, err := readManifest(file, prune, a.In, a.Getenv, a.Note)
+			want, err := readManifest(file, prune, a.In, a.Getenv, a.Note)
 			if err != nil {
 				return cli.Usage(err)
 			}
+			schedules, err := planSchedules(ctx, cl, want.source, want.schedules, prune)
+			if err != nil {
+				return err
+			}
 			counts := map[string]int{}
-			err = ApplySubscriptions(ctx, cl, source, subs, prune, dryRun, func(s Applied) error {
+			err = ApplySubscriptions(ctx, cl, want.source, want.subscriptions, prune, dryRun, func(s Applied) error {
 				counts[s.Change]++
 				return a.Printf(s, "%s", appliedText(s))
 			})
 			if err != nil {
 				return err
+			}
+			for i := range schedules {
+				s := &schedules[i]
+				if !dryRun {
+					if err := s.apply(ctx, cl); err != nil {
+						return err
+					}
+				}
+				counts[s.Change]++
+				if err := a.Printf(s, "%s", s.text()); err != nil {
+					return err
+				}
 			}
 			verb := ""
 			if dryRun {
@@ -372,7 +399,7 @@ format.`,
 	}
 	c.Register(cmd)
 	cmd.Flags().StringVarP(&file, "file", "f", "", "YAML `file`, - for stdin (required)")
-	cmd.Flags().BoolVar(&prune, "prune", false, "delete subscriptions with the same source that are not in the file")
+	cmd.Flags().BoolVar(&prune, "prune", false, "delete subscriptions and schedules with the same source that are not in the file")
 	cmd.Flags().BoolVar(&dryRun, "dry-run", false, "print the changes without making them")
 	_ = cmd.MarkFlagRequired("file") // there is such a flag
 	return cmd

@@ -18,8 +18,8 @@ const completionsMax = 1000
 // lister returns the names that start with prefix. args are the arguments typed so far.
 type lister func(ctx context.Context, cl *client.Client, args []string, prefix string) []string
 
-// addCompletion makes cmd and its subcommands complete what their usage lines call TOPIC and GROUP, subscription IDs, and the
-// flags --group and --context.
+// addCompletion makes cmd and its subcommands complete what their usage lines call TOPIC and GROUP, subscription IDs, schedule
+// names, and the flags --group, --topic and --context.
 func (a *app) addCompletion(cmd *cobra.Command) {
 	for _, child := range cmd.Commands() {
 		a.addCompletion(child)
@@ -30,6 +30,9 @@ func (a *app) addCompletion(cmd *cobra.Command) {
 	listers := map[string]lister{"TOPIC": listTopics, "GROUP": listGroups}
 	if cmd.HasParent() && cmd.Parent().Name() == "subscription" {
 		listers["ID"], listers["ID..."] = listSubscriptions, listSubscriptions
+	}
+	if cmd.HasParent() && cmd.Parent().Name() == "schedule" {
+		listers["NAME"], listers["NAME..."] = listSchedules, listSchedules
 	}
 	operands := strings.Fields(cmd.Use)[1:]
 	cmd.ValidArgsFunction = func(cmd *cobra.Command, args []string, prefix string) ([]string, cobra.ShellCompDirective) {
@@ -44,6 +47,7 @@ func (a *app) addCompletion(cmd *cobra.Command) {
 	}
 	// Registering fails only for a flag that the command does not have.
 	_ = cmd.RegisterFlagCompletionFunc("group", a.completer(listGroups))
+	_ = cmd.RegisterFlagCompletionFunc("topic", a.completer(listTopics))
 	_ = cmd.RegisterFlagCompletionFunc("context", a.completeContexts)
 }
 
@@ -84,6 +88,14 @@ func listSubscriptions(ctx context.Context, cl *client.Client, _ []string, _ str
 		ids = append(ids, s.ID)
 	}
 	return ids
+}
+
+func listSchedules(ctx context.Context, cl *client.Client, _ []string, prefix string) (names []string) {
+	page, _ := cl.SchedulePage(ctx, justBefore(prefix))
+	for _, s := range page.Schedules {
+		names = append(names, s.Name)
+	}
+	return names
 }
 
 // justBefore returns a page cursor that sorts directly before the names with the prefix. Cursors are exclusive.

@@ -81,8 +81,8 @@ func TestManifestFiles(t *testing.T) {
 	read := func(text string) ([]wire.Subscription, string, error) {
 		var warnings strings.Builder
 		getenv := func(name string) (string, bool) { return " ", name == "BLANK" }
-		_, subs, err := readManifest("-", false, strings.NewReader(text), getenv, func(format string, args ...any) { fmt.Fprintf(&warnings, format, args...) })
-		return subs, warnings.String(), err
+		m, err := readManifest("-", false, strings.NewReader(text), getenv, func(format string, args ...any) { fmt.Fprintf(&warnings, format, args...) })
+		return m.subscriptions, warnings.String(), err
 	}
 	subscription := func(more string) string {
 		return "subscriptions:\r\n- {topic: t, consumerGroup: g, url: 'https://app.example.com', " + more + "}\r\n"
