@@ -37,7 +37,7 @@ type statusResponse struct {
 	Cluster bool `json:"cluster"`
 	// Admin is set if the token has the admin scope for the whole cluster.
 	Admin bool `json:"admin"`
-	// Subscriptions is set if the token may see the push subscriptions of some topic.
+	// Subscriptions is set if the token may see the push subscriptions and schedules of some topic.
 	Subscriptions bool `json:"subscriptions"`
 	// Serving is false while the node is not ready or the cluster has no quorum.
 	Serving bool   `json:"serving"`

@@ -79,6 +79,30 @@ interface Status {
   health: { level: "ok" | "warning" | "critical"; summary: string; detail: string };
 }
 
+interface ScheduleSpec {
+  topic: string;
+  cron: string;
+  timezone: string;
+  missed: string;
+  body?: string;
+  contentType: string;
+  headers?: Record<string, string>;
+  messageKey?: string;
+  deploymentId?: string;
+  retentionSeconds?: number;
+  source?: string;
+}
+
+interface Schedule extends ScheduleSpec {
+  name: string;
+  paused: boolean;
+  state: "active" | "paused" | "failing";
+  error?: string;
+  next: string[];
+  lastDue?: string;
+  change?: "created" | "changed" | "unchanged";
+}
+
 interface Point {
   at: number;
   publishRate: number;

@@ -228,6 +228,41 @@ test("a failing subscription says why", async (t) => {
   assert.equal(await page.locator("main img, main b").count(), 0);
 });
 
+test("create, run, pause, edit and delete a schedule", async () => {
+  await follow("Schedules", page.getByRole("navigation", { name: "Sections" }));
+  await see("No schedules");
+  await click("Create schedule");
+  for (const [label, text] of [[/^Name/, "weekly"], [/^Topic/, "reports"], [/^Cron expression/, "0 25 * * MON"], [/^Time zone/, "Europe/Berlin"], [/^Body/, markup]]) {
+    await dialog().getByLabel(label).fill(text);
+  }
+  await click("Create", dialog());
+  await see('hour field "25"', dialog());
+  await dialog().getByLabel(/^Cron expression/).fill("0 9 1 1 *");
+  await confirm("Create");
+  await see(/-01-01 09:00 \+01:00/, region("Next times"));
+  await seeMarkupAsText(region("Message"));
+
+  await click("Run now");
+  await confirm("Run");
+  await see("Message published.");
+  assert.deepEqual((await receive("reports", "mailer")).map((m) => m.headers["tercet-schedule"]), ["weekly"]);
+  await click("Pause");
+  await confirm("Pause");
+  await click("Edit");
+  await dialog().getByLabel(/^Missed ticks/).selectOption("all");
+  await confirm("Save");
+  const { paused, missed, body } = await api("GET", "/v1/schedules/weekly");
+  assert.deepEqual({ paused, missed, body }, { paused: true, missed: "all", body: markup });
+
+  await open("schedules");
+  await see("Paused", page.getByRole("row").filter({ hasText: "weekly" }));
+  await follow("weekly");
+  await click("Delete");
+  await dialog().getByLabel("Type weekly to confirm").fill("weekly");
+  await confirm("Delete schedule");
+  await see("No schedules");
+});
+
 test("Valkey keys, clients and unsupported commands", async (t) => {
   const socket = await valkey(["CLIENT", "SETNAME", markup], ["XADD", markup, "*", "f", markup], ["XGROUP", "CREATE", markup, markup, "0"], ["<b>no</b>"], ["<b>no</b>"],
     ["SELECT", "3"], ["RPUSH", "jobs", markup, ...Array.from({ length: 59 }, (_, i) => `job ${i + 1}`)], ["SET", "..", '{"a":1}']);

@@ -15,7 +15,7 @@ export const describe = (row) => (row.group ? `group ${row.group}` : `topic ${ro
  * Returns what has to be typed to confirm: the name, unless a keyboard cannot produce it.
  * @param {string} name
  */
-const confirmation = (name) => (/[\p{C}\ufffd]/u.test(name) || name.length > 64 ? "confirm" : name);
+export const confirmation = (name) => (/[\p{C}\ufffd]/u.test(name) || name.length > 64 ? "confirm" : name);
 
 /** @param {Row} row */
 export function pauseButton(row) {
@@ -83,7 +83,7 @@ export const seekButton = (group) => button("Seek", () => ask({
 }));
 
 /** @param {string} text lines of "Name: value" */
-function parseHeaders(text) {
+export function parseHeaders(text) {
   return Object.fromEntries(text.split("\n").filter((line) => line.trim()).map((line) => {
     const [, name, value] = /^\s*([\w!#$%&'*+.^`|~-]+):\s*([\t -~]*?)\s*$/.exec(line) ?? [];
     if (name === undefined || value === undefined) throw new Error(`write each header as Name: value, in ASCII; this line is not one: ${line}`);

@@ -10,6 +10,7 @@ import { loginForm, logOut } from "./login.js";
 import { messagePage } from "./message.js";
 import { chooseTopicPage, messagesPage } from "./messages.js";
 import { healthNotice, overviewPage } from "./overview.js";
+import { schedulePage, schedulesPage } from "./schedules.js";
 import { subscriptionsPage } from "./subscriptions.js";
 import { groupPage, topicPage, topicsPage } from "./topics.js";
 import { button, empty, errorNotice, heading, notice } from "./ui.js";
@@ -23,6 +24,7 @@ const sections = [
   { label: "Messages", path: "messages", needs: "observe", outline: "M2 3.5h12v9H2zM2 4l6 5 6-5" },
   { label: "Dead letters", path: "dead-letters", needs: "observe", outline: "M8 2l6.5 11.5h-13zM8 6.5v3M8 11.5v.01" },
   { label: "Subscriptions", path: "subscriptions", needs: "subscriptions", outline: "M14 2L2 7l4.5 2.5L9 14zM14 2L6.5 9.5" },
+  { label: "Schedules", path: "schedules", needs: "subscriptions", outline: "M8 2a6 6 0 100 12A6 6 0 008 2zM8 4.5V8l2.5 1.5" },
   { label: "Cluster", path: "cluster", needs: "cluster", outline: "M6 2h4v4H6zM1.5 10h4v4h-4zM10.5 10h4v4h-4zM8 6v2M3.5 10V8h9v2" },
   { label: "Valkey", path: "valkey", needs: "cluster", outline: "M2 3h12v10H2zM5 6.5l2 1.5-2 1.5M8.5 10H11" },
 ];
@@ -41,6 +43,8 @@ const routes = [
   { pattern: "dead-letters", section: "dead-letters", page: deadLetterGroupsPage },
   { pattern: "topics/*/groups/*/dead-letters", section: "dead-letters", page: deadLettersPage },
   { pattern: "subscriptions", section: "subscriptions", page: subscriptionsPage },
+  { pattern: "schedules", section: "schedules", page: schedulesPage },
+  { pattern: "schedules/*", section: "schedules", page: schedulePage },
   { pattern: "cluster", section: "cluster", page: clusterPage, pollMs: 500 },
   { pattern: "valkey", section: "valkey", page: valkeyPage },
   { pattern: "valkey/value", section: "valkey", page: valuePage, once: true },
