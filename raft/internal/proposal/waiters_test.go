@@ -173,3 +173,36 @@ func BenchmarkWaitersRefresh(b *testing.B) {
 		})
 	}
 }
+
+// alwaysDue is an engine whose group has a deliverable message, and its next one at this time.
+type alwaysDue int64
+
+func (alwaysDue) Park(*engine.Receive, engine.Stamp, func()) (bool, error) { return false, nil }
+
+func (d alwaysDue) NextDue(string, string) (int64, bool) { return int64(d), true }
+
+func (alwaysDue) HasTopic(string) bool { return true }
+
+// A wake-up that finds a message does not postpone the next one, which would cap a group's delivery rate.
+func TestWaitersWakeAgainWithoutBackoff(t *testing.T) {
+	l, ref := newWaiters(func() {}), engine.GroupRef{Topic: "t", Group: "g"}
+	l.open()
+	defer l.close()
+	var ops []*op
+	for range 2 * WakeBatch {
+		o := &op{parkUntil: time.Now().Add(time.Hour)}
+		o.receive, o.refs = &engine.Receive{}, []engine.GroupRef{ref}
+		l.add(o)
+		ops = append(ops, o)
+	}
+	for now := int64(1); now <= 2; now++ {
+		l.touch(ref)
+		l.refresh(alwaysDue(now), now)
+		if woken, err := l.takeReady(alwaysDue(now), engine.Stamp{Cluster: now}, nil); err != nil || len(woken) != WakeBatch {
+			t.Errorf("at %d ms: %d long polls woken, %v", now, len(woken), err)
+		}
+	}
+	for _, o := range ops {
+		l.done(o)
+	}
+}

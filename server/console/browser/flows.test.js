@@ -198,6 +198,20 @@ test("an ordered group shows its blocked and busiest keys", async () => {
   await api("DELETE", "/v1/topics/payments");
 });
 
+test("a key rate is set in the form, and the group says that it is limited", async () => {
+  await api("PUT", "/v1/topics/calls/groups/api", {});
+  for (const body of ["1", "2"]) await send("calls", body, { "Tercet-Key": "tenant" });
+  await open("topics/calls/groups/api");
+  await click("Edit");
+  await dialog().getByLabel("Delivery rate per key").fill("1/h");
+  await confirm("Save");
+  assert.equal((await receive("calls", "api", 2)).length, 1);
+  await see("This group is at its delivery rate limit.");
+  await see("Next delivery in", region("Blocked keys"));
+  await open("topics");
+  await api("DELETE", "/v1/topics/calls");
+});
+
 test("a group shows its lost messages and what its subscription overrides", async (t) => {
   const endpoint = createServer((_, response) => response.end()).listen(0, "127.0.0.1");
   t.after(() => endpoint.close().closeAllConnections());
