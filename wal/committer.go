@@ -139,7 +139,7 @@ func (w *WAL) write(b *batch) error {
 	if w.opts.ObserveSync != nil {
 		w.opts.ObserveSync(time.Since(start), int(n))
 	}
-	return nil
+	return w.advanceHead(b.seg.id)
 }
 
 // markDurable publishes that a batch is durable: it wakes waiters, switches to the new copies of moved entries and frees obsolete segments.

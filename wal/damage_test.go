@@ -349,18 +349,16 @@ func TestTruncatedAndMissingFilesAreDamage(t *testing.T) {
 			}
 		}
 	}
-	names := im.disk.Names()
-	first := ""
-	for _, name := range names {
-		if im.used[name] > 0 {
-			first = name
-			break
+	for name := range im.used {
+		d := im.disk.Clone()
+		d.RemoveFile(name)
+		if out := open(t, d); out.corrupt == nil || out.corrupt.File != name {
+			t.Fatalf("without %s: %+v", name, out.corrupt)
 		}
-	}
-	d := im.disk.Clone()
-	d.RemoveFile(first)
-	if out := open(t, d); out.corrupt == nil || out.corrupt.File != first {
-		t.Fatalf("a missing segment: %+v", out)
+		d.WriteFile(name, make([]byte, len(im.disk.ReadFile(name))))
+		if out := open(t, d); out.corrupt == nil || out.corrupt.File != name {
+			t.Fatalf("with %s zeroed: %+v", name, out.corrupt)
+		}
 	}
 }
 

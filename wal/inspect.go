@@ -171,7 +171,7 @@ func inspect(fsys disk.FS, dir string, fn func(*Record) error) (*Report, error) 
 		rep.Spare = append(rep.Spare, poolName(n))
 	}
 	rep.Spare = append(rep.Spare, l.temps...)
-	c, err := p.findChain(l.segments)
+	c, err := p.findChain(l)
 	if err != nil {
 		return rep, wrapOpen(err)
 	}

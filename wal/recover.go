@@ -16,7 +16,8 @@ type listing struct {
 	segments []uint64
 	pool     []uint64
 	temps    []string
-	lock     bool // the directory has a lock file
+	head     uint64 // the segment that the head file names, or 0
+	lock     bool   // the directory has a lock file
 }
 
 func list(fsys disk.FS, dir string) (listing, error) {
@@ -30,6 +31,8 @@ func list(fsys disk.FS, dir string) (listing, error) {
 			l.segments = append(l.segments, id)
 		} else if n, ok := parseName(name, poolPrefix, poolSuffix); ok {
 			l.pool = append(l.pool, n)
+		} else if id, ok := parseName(name, headPrefix, ""); ok {
+			l.head = max(l.head, id)
 		} else if len(name) > len(tempPrefix) && name[:len(tempPrefix)] == tempPrefix {
 			l.temps = append(l.temps, name)
 		} else if name == lockName {
@@ -144,13 +147,12 @@ func (s *scanner) head() (*batchHeader, *logState, error) {
 // findChain determines which segments form the log. The last is the highest one with a valid first batch. Any valid batch in a higher
 // segment is corruption, because a first batch is synced before the next is written. findChain then follows prevSeg back to the oldest
 // segment that the newest state record needs.
-func (p *segmentOpener) findChain(ids []uint64) (chain, error) {
-	c := chain{}
-	if len(ids) == 0 {
-		return c, nil
-	}
-	c.maxID = ids[len(ids)-1]
+func (p *segmentOpener) findChain(l listing) (chain, error) {
+	c, ids := chain{}, l.segments
 	last := len(ids) - 1
+	if last >= 0 {
+		c.maxID = ids[last]
+	}
 	var head *batchHeader
 	for ; last >= 0; last-- {
 		err := p.with(ids[last], 0, func(sc *scanner) (err error) {
@@ -182,6 +184,9 @@ func (p *segmentOpener) findChain(ids []uint64) (chain, error) {
 			return c, err
 		}
 		c.unused = append(c.unused, id)
+	}
+	if l.head != 0 && (head == nil || ids[last] < l.head) {
+		return c, p.corrupt(l.head, 0, "the newest segment is missing or its first batch is unreadable, but the head file shows that it was synced")
 	}
 	if head == nil {
 		return c, nil
@@ -570,7 +575,7 @@ func (w *WAL) recover() (*recovered, error) {
 		return nil, fmt.Errorf("wal: list %s: %w", w.opts.Dir, err)
 	}
 	p := &segmentOpener{fs: w.fs, dir: w.opts.Dir, mode: w.mode}
-	if f.chain, err = p.findChain(f.list.segments); err != nil {
+	if f.chain, err = p.findChain(f.list); err != nil {
 		return nil, wrapOpen(err)
 	}
 	c := &f.chain

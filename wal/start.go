@@ -23,7 +23,7 @@ func (w *WAL) startWriting(f *recovered) error {
 	if err := w.prealloc.releaseSpares(keep); err != nil {
 		return err
 	}
-	w.nextSegment = f.chain.maxID + 1
+	w.head, w.nextSegment = f.list.head, f.chain.maxID+1
 	w.planGrowth(w.nextSegment)
 	w.prealloc.wanted = w.nextSegment
 	if resume {

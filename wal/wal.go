@@ -160,6 +160,8 @@ type WAL struct {
 	segs []*segment
 	// nextSegment is the number of the segment after the tail. It is above every number found at Open.
 	nextSegment uint64
+	// head is the segment that the head file names, or 0. Guarded by commitMu.
+	head uint64
 	// oldest is the lowest segment the log needs according to the newest state record that was appended.
 	oldest uint64
 	// stateBytes is the size of a state record's payload.
