@@ -19,12 +19,17 @@ import (
 	"tercet.dev/tercet/test/harness"
 )
 
-var backupTo = flag.String("backup-to", "", "destination of BenchmarkBackupUnderLoad (default: a directory on the nodes' disk)")
+var (
+	backupTo       = flag.String("backup-to", "", "destination of BenchmarkBackupUnderLoad (default: a directory on the nodes' disk)")
+	backupMiB      = flag.Int("backup-mib", 5<<10, "data that BenchmarkBackupUnderLoad backs up")
+	backupBaseline = flag.Duration("backup-baseline", time.Minute, "how long BenchmarkBackupUnderLoad measures before the backup")
+)
 
-// BenchmarkBackupUnderLoad backs up 5 GiB from a follower. It compares the publish latency
-// during the backup with that of the minute before, and reports peak memory. Run it with -benchtime 1x.
+// BenchmarkBackupUnderLoad backs up a follower. It compares the publish latency during the backup with that before, and reports peak
+// memory. Run it with -benchtime 1x.
 func BenchmarkBackupUnderLoad(b *testing.B) {
-	const messageBytes, totalBytes, fillers = 512 << 10, 5 << 30, 8
+	const messageBytes, fillers = 512 << 10, 8
+	totalBytes := *backupMiB << 20
 	c := harness.Start(b, harness.Options{})
 	followers, leader := c.Followers()
 	client := leader.NewClient()
@@ -85,8 +90,8 @@ func BenchmarkBackupUnderLoad(b *testing.B) {
 	}
 
 	for b.Loop() {
-		measure("settling", func() { time.Sleep(30 * time.Second) })
-		measure("before", func() { time.Sleep(time.Minute) })
+		measure("settling", func() { time.Sleep(*backupBaseline / 2) })
+		measure("before", func() { time.Sleep(*backupBaseline) })
 		backup := exec.CommandContext(b.Context(), harness.Binary(b), "backup", "create", cmp.Or(*backupTo, b.TempDir()), "--server", followers[0].URL())
 		start := time.Now()
 		measure("during", func() {
