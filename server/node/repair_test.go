@@ -10,6 +10,7 @@ import (
 	"path/filepath"
 	"strings"
 	"sync"
+	"syscall"
 	"testing"
 	"time"
 
@@ -30,9 +31,10 @@ func TestRepair(t *testing.T) {
 	configs, peers := make([]node.Config, 3), map[string]string{}
 	for i := range configs {
 		l, err := net.Listen("tcp", fmt.Sprintf("127.0.29.%d:0", i+1)) // no other socket takes a port of this address
-		if err != nil {
+		if errors.Is(err, syscall.EADDRNOTAVAIL) {
 			t.Skip("the system has one loopback address")
 		}
+		check(err)
 		id := fmt.Sprint("n", i+1)
 		configs[i], peers[id] = node.Config{ID: id, Dir: t.TempDir(), Peers: peers, HTTPAddr: fmt.Sprintf("127.0.29.%d:0", i+11),
 			ValkeyAddr: fmt.Sprintf("127.0.29.%d:0", i+21)}, l.Addr().String()
