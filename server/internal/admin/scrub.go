@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"tercet.dev/tercet/internal/errs"
+	"tercet.dev/tercet/internal/feature"
 	"tercet.dev/tercet/internal/repairlog"
 	"tercet.dev/tercet/server/internal/request"
 	"tercet.dev/tercet/server/wire"
@@ -39,6 +40,10 @@ func askScrubs(x *request.Context, question string) (any, *errs.Error) {
 	for i, m := range members {
 		if m.Unreachable {
 			out.Nodes[i] = wire.NodeScrub{ID: m.ID, Error: "the node is unreachable"}
+			continue
+		}
+		if m.LevelMax != 0 && m.LevelMax < feature.Level4 {
+			out.Nodes[i] = wire.NodeScrub{ID: m.ID, Error: "the node runs an older release, which cannot scrub; upgrade it"}
 			continue
 		}
 		wg.Go(func() {
