@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"math/bits"
 	"math/rand/v2"
 	"slices"
 	"strings"
@@ -145,6 +146,40 @@ func TestRepairWaitsWhileThePeerHasDroppedALiveRecord(t *testing.T) {
 	l.apply(&Tick{})
 	if scrubAndRepair(t, l.e) != 0 {
 		t.Fatal("not repaired after catching up")
+	}
+	sameContents(t, l.e, twin.e)
+}
+
+// A checkpoint leaves out the dead letter in an unavailable block, and a later one copies it, also after a restart.
+func TestDeadLetterCopyWaitsForItsPayload(t *testing.T) {
+	fs := vfs.NewMem()
+	l, twin := openTwins(t, fs)
+	for _, x := range []*testLog{l, twin} {
+		x.apply(&GroupSet{Topic: "t", Group: "g", Create: true, Start: Start{Kind: StartBeginning},
+			Settings: &GroupSettings{MaxDeliveries: 1, Park: true, ParkedRetention: 24 * time.Hour}})
+		x.apply(&Receive{Topic: "t", Group: "g", Max: 20, Visibility: time.Second})
+		x.pass(2 * time.Second)
+	}
+	flipIn(t, fs, firstGeneration, "pack-", atText("body-07"))
+	twinFS := twin.e.shard.Config.FS
+	flipIn(t, twinFS, firstGeneration, "pack-", atText("body-07"))
+	copies := func(n int) {
+		t.Helper()
+		l.apply(&Tick{})
+		twin.apply(&Tick{})
+		l.checkpoint()
+		want(t, "copies", bits.OnesCount64(l.e.shard.Topics.ByName["t"].Copied[0]), n)
+	}
+	copies(18)
+	copies(18)
+	l.close()
+	l.open()
+	flipIn(t, twinFS, firstGeneration, "pack-", atText("cody-07")) // undoes the damage
+	copies(20)
+	for _, x := range []*testLog{l, twin} {
+		x.pass(2 * time.Hour)
+		x.apply(&Tick{})
+		x.checkpoint()
 	}
 	sameContents(t, l.e, twin.e)
 }

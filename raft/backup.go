@@ -43,7 +43,12 @@ type Backup struct {
 
 // Backup returns a copy of the state that includes everything acknowledged before the call. It works on any member while
 // there is a quorum, and does not pause the node. At most one Backup of a node may be open at a time.
+//
+// It first reads and checks the whole store, and repairs it if Config.Repair is set. If damage remains, the error matches ErrDamaged.
 func (n *Node) Backup(ctx context.Context) (*Backup, error) {
+	if err := n.scrubber.VerifyStore(ctx); err != nil {
+		return nil, err
+	}
 	x, err := n.replica.Engine.ExportBackup()
 	if err != nil {
 		return nil, err
@@ -99,9 +104,6 @@ func anonymousFile(dir string) (*os.File, error) {
 	}
 	return f, nil
 }
-
-// Verify checks the checkpoint's own checksums as Restore does (engine.Export.Verify). The log entries were checked when they were copied.
-func (b *Backup) Verify(pace func(bytes int) error) error { return b.export.Verify(pace) }
 
 // Open opens one of Files.
 func (b *Backup) Open(name string) (io.ReadCloser, error) {

@@ -209,6 +209,9 @@ func (n *Node) enterCluster(ctx context.Context) error {
 			others = append(others, p.Addr)
 		}
 	}
+	if entries && term == 0 && n.dir.Identity.Cluster != "" {
+		return &StartError{Kind: ErrDamaged, Message: "the write-ahead log is missing", Remedy: datadir.ReplaceRemedy(n.cfg.Name)}
+	}
 	// A term without entries or a cluster ID is left by an interrupted bootstrap. Raft has never run then, so the node counts as empty.
 	if entries || term > 0 && n.dir.Identity.Cluster != "" {
 		if members := slices.Concat(others, n.cfg.Join, n.dir.Identity.Via); n.dir.Identity.Joins && n.dir.Identity.Cluster == "" && len(members) > 0 {

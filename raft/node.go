@@ -277,11 +277,12 @@ func (n *Node) start(ctx context.Context) error {
 	if err := n.enterCluster(ctx); err != nil {
 		return err
 	}
+	n.scrubber.Start(n.replica.Engine.Integrity(), n.tasks.Done(), n.tasks.Go)
 	if err := n.replica.Start(); err != nil {
 		return err
 	}
 	n.ready.Store(true)
-	n.scrubber.Start(n.replica.Engine.Integrity(), n.tasks.Done(), n.tasks.Go)
+	n.scrubber.Run(n.tasks.Go)
 	n.tasks.Go(n.tick)
 	n.tasks.Go(n.exchange)
 	n.tasks.Go(n.saveDirectory)
@@ -341,7 +342,7 @@ func (n *Node) openStorage() error {
 		ZoneTimeout: cfg.ZoneTimeout, Publishes: cfg.Durability.require(), QueueBytes: n.queueBytes(),
 		Wall: cfg.test.wall, VirtualClock: cfg.VirtualClock, Logger: n.log, Metrics: n.metrics.replica, Fatal: n.fatal,
 		OnConfiguration: n.syncPeers, OnApplied: n.applied, OnStall: n.exchangeNow, Tick: func() { n.sessions.Tick() }, FirstLevel: n.bootstrapLevel,
-		VerifyStore:   n.scrubber.VerifyStore,
+		VerifyStore:   func() error { return n.scrubber.VerifyStore(context.Background()) },
 		Bootstrapping: func() bool { return n.clusterID.Load() == nil },
 		Test: replica.TestHooks{RaftTimeout: cfg.test.raftTimeout, KeepLogBytes: cfg.test.keepLogBytes, InstallGrace: cfg.test.installGrace,
 			NoWatermark: cfg.test.noWatermark, QuorumCheck: cfg.test.quorumCheck}})

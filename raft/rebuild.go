@@ -106,7 +106,7 @@ func (c rebuildPeers) Survey(ctx context.Context) ([]rebuild.Peer, error) {
 		if err != nil || a.Cluster != n.dir.Identity.Cluster || slices.ContainsFunc(peers, func(p rebuild.Peer) bool { return p.ID == a.ID }) {
 			continue
 		}
-		p := rebuild.Peer{ID: a.ID, Addr: addr, Members: a.Members, Source: a.Source}
+		p := rebuild.Peer{ID: a.ID, Addr: addr, Members: a.Members, Lists: a.Applied.Listed, Source: a.Source}
 		for id, at := range a.Members {
 			if at == a.Leader {
 				p.Leader = id

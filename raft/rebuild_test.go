@@ -345,10 +345,42 @@ func TestRejoinNeedsAQuorum(t *testing.T) {
 	}
 }
 
+// A log without its newest segment, or without any, has lost votes and acknowledged entries.
+func TestRejoinAfterLosingTheEndOfTheLog(t *testing.T) {
+	c := newRepairing(t, nil)
+	victim := c.follower()
+	dir := filepath.Join(c.dirs[victim], datadir.WALDirName)
+	if err := c.node(victim).wal.Rotate(); err != nil {
+		t.Fatal(err)
+	}
+	c.write(2)
+	c.agree()
+	c.stop(victim)
+	heads, _ := filepath.Glob(filepath.Join(dir, "head-*"))
+	if len(heads) != 1 {
+		t.Fatalf("the head files are %v", heads)
+	}
+	if err := os.Remove(filepath.Join(dir, strings.TrimPrefix(filepath.Base(heads[0]), "head-")+".wal")); err != nil {
+		t.Fatal(err)
+	}
+	strict := func(cfg *Config) { cfg.Repair = false }
+	c.refused(victim, strict)
+	if err := os.Rename(dir, dir+".kept"); err != nil {
+		t.Fatal(err)
+	}
+	c.refused(victim, strict)
+	if err := errors.Join(os.RemoveAll(dir), os.Rename(dir+".kept", dir)); err != nil {
+		t.Fatal(err)
+	}
+	c.start(victim)
+	c.repaired(victim, repairlog.Log)
+	c.verify()
+}
+
 func TestRebuildRefusals(t *testing.T) {
 	c := newRepairing(t, nil)
 	n := c.node("n1")
-	for range 3 {
+	for range 4 {
 		if err := n.dir.Repairs.Add(repairlog.Repair{Kind: repairlog.Store}); err != nil {
 			t.Fatal(err)
 		}

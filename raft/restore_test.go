@@ -7,16 +7,8 @@ import (
 	"testing"
 )
 
-func TestRestoreKeepsTheIntendedZones(t *testing.T) {
-	c := newCluster(t, nil)
-	c.start(founders...)
-	c.inSync(3)
-	b, err := c.node(c.leader()).Backup(testContext(t))
-	if err != nil {
-		t.Fatal(err)
-	}
-	dir := filepath.Join(t.TempDir(), "restored")
-	_, err = Restore(RestoreOptions{Dir: dir, Name: "n1", Index: b.Index, Term: b.Term, Copy: func(create func(string) (io.WriteCloser, error)) error {
+func restoreBackup(b *Backup, dir string) (clusterID string, err error) {
+	return Restore(RestoreOptions{Dir: dir, Name: "n1", Index: b.Index, Term: b.Term, Copy: func(create func(string) (io.WriteCloser, error)) error {
 		for _, f := range b.Files {
 			from, err := b.Open(f.Name)
 			if err != nil {
@@ -33,6 +25,18 @@ func TestRestoreKeepsTheIntendedZones(t *testing.T) {
 		}
 		return nil
 	}})
+}
+
+func TestRestoreKeepsTheIntendedZones(t *testing.T) {
+	c := newCluster(t, nil)
+	c.start(founders...)
+	c.inSync(3)
+	b, err := c.node(c.leader()).Backup(testContext(t))
+	if err != nil {
+		t.Fatal(err)
+	}
+	dir := filepath.Join(t.TempDir(), "restored")
+	_, err = restoreBackup(b, dir)
 	if err := errors.Join(err, b.Close()); err != nil {
 		t.Fatal(err)
 	}

@@ -289,13 +289,114 @@ func TestMessagesWithoutAnIntactCopyAreCountedAsLost(t *testing.T) {
 	c.agree()
 }
 
+// A node is down, so the loss cannot be recorded. Commands that read the block fail, and the nodes keep running.
+func TestCommandsThatReadAnUnavailablePayload(t *testing.T) {
+	c := newScrubbed(t, true)
+	c.discardLogs()
+	c.stop("n3")
+	c.makeLeader("n1")
+	c.stop("n2")
+	for _, name := range founders {
+		c.damage(name, 1, "flip")
+	}
+	c.start("n2") // only n1 has the block in its cache
+	c.makeLeader("n1")
+	propose := func(command engine.Command) (Reply, error) {
+		return c.node("n1").Propose(testContext(t), Proposal{Command: command.AppendTo(nil)})
+	}
+	copyStream := &engine.KeyCopy{From: "t", To: "u"}
+	for _, command := range []engine.Command{copyStream, &engine.Exec{Ops: []engine.ExecOp{{Command: copyStream}}}} {
+		if r, err := propose(command); errs.CodeOf(err) != errs.Internal {
+			t.Fatalf("%T: %+v, %v", command, r, err)
+		}
+	}
+	c.makeLeader("n2")
+	all := &engine.Query{Kind: engine.QueryStreamRange, Topic: "t", Stream: &engine.StreamQuery{End: engine.StreamIDMax, Count: 3}}
+	r, err := propose(&engine.Exec{Ops: []engine.ExecOp{{Query: all}, {Command: &engine.StreamGroup{Op: engine.GroupCreate, Key: "t", Group: "s"}}}})
+	if err != nil || r.Stream.Exec[0].Result.Code != errs.Internal || r.Stream.Exec[1].Result.Code != errs.OK {
+		t.Fatalf("a read and a write: %+v, %v", r.Stream, err)
+	}
+	read := &engine.StreamReadGroup{Group: "s", Consumer: "c", Count: 3, Streams: []engine.StreamPosition{{Key: "t", New: true}}}
+	if r, err := propose(&engine.Exec{Ops: []engine.ExecOp{{Command: read}}}); errs.CodeOf(err) != errs.OutcomeUnknown {
+		t.Fatalf("XREADGROUP: %+v, %v", r, err)
+	}
+	c.agree()
+
+	c.start("n3")
+	c.eventually("a COPY after the loss is recorded", func() bool {
+		r, err := propose(copyStream)
+		return err == nil && r.Code == errs.OK
+	})
+	c.bodies = slices.Delete(c.bodies, 1, 2)
+	c.readAll()
+	c.agree()
+}
+
+// All nodes restart with different blocks damaged, and each must replay a COPY that reads them.
+func TestReplayWaitsForADamagedPayload(t *testing.T) {
+	c := newScrubbed(t, true)
+	must(t, c.node(c.leader()), Proposal{Command: (&engine.KeyCopy{From: "t", To: "u"}).AppendTo(nil)})
+	c.agree()
+	c.restart(func() {
+		for i, name := range founders {
+			c.damage(name, i, "flip")
+		}
+	})
+	for _, name := range founders {
+		c.eventually("a repair of "+name, func() bool { return len(c.node(name).dir.Repairs.Record().Repairs) > 0 })
+		if r := c.node(name).dir.Repairs.Record().Repairs; r[0].Kind != repairlog.Payload {
+			t.Fatalf("%s: %+v", name, r)
+		}
+	}
+	c.agree()
+	c.readAll()
+}
+
+func TestBackupRepairsTheStore(t *testing.T) {
+	c := newScrubbed(t, true)
+	n := c.node(c.follower())
+	c.damage(n.cfg.Name, 1, "flip")
+	b, err := n.Backup(testContext(t))
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer b.Close()
+	if _, err := restoreBackup(b, t.TempDir()); err != nil {
+		t.Fatal(err)
+	}
+}
+
+// A cluster's only node cannot be rebuilt, so it reports a damaged table and keeps running.
+func TestScrubKeepsTheOnlyNodeRunning(t *testing.T) {
+	c := newCluster(t, func(cfg *Config) { cfg.Repair, cfg.Peers = true, nil })
+	c.start("n1")
+	n := c.node(c.leader())
+	must(t, n, Proposal{Command: publishCommand("t", "body")})
+	if _, err := n.replica.Engine.Checkpoint(); err != nil {
+		t.Fatal(err)
+	}
+	tables, _ := filepath.Glob(filepath.Join(n.cfg.Dir, "engine", "gen-*", "*.sst"))
+	// The engine keeps the table open, so only the scrub misses it.
+	if _, _, err := n.replica.Engine.FullHash(); err != nil {
+		t.Fatal(err)
+	}
+	if err := os.Remove(tables[0]); err != nil {
+		t.Fatal(err)
+	}
+	scrubStatus(t, n, repairlog.Start)
+	c.eventually("the end of the pass", func() bool { return n.Err() != nil || !n.dir.Repairs.Record().LastScrub.Finished.IsZero() })
+	if pass := n.dir.Repairs.Record().LastScrub; n.Err() != nil || pass.Damaged == 0 {
+		t.Fatalf("%+v, %v", pass, n.Err())
+	}
+}
+
 func TestNothingIsLostWhileANodeWithACopyIsDown(t *testing.T) {
 	c := newScrubbed(t, true)
 	c.stop("n3")
 	lead := c.node(c.leader())
 	c.damage("n1", 1, "flip")
 	c.damage("n2", 1, "flip")
-	if err := lead.scrubber.VerifyStore(); err == nil || !strings.Contains(err.Error(), "node "+lead.cfg.Name) {
+	if err := lead.scrubber.VerifyStore(testContext(t)); err == nil || !strings.Contains(err.Error(), "node "+lead.cfg.Name) {
 		t.Fatalf("verifying a store that cannot be repaired: %v", err)
 	}
 	c.start("n3")
@@ -334,7 +435,7 @@ func TestWithoutRepairDamageIsOnlyReported(t *testing.T) {
 	if got := s["n2"]; got.LastScrub.Damaged != 3 || len(got.Repairs) != 0 || len(got.Damaged) != 1 || !strings.HasPrefix(got.Damaged[0], pack) || s["n1"].LastScrub.Damaged != 0 {
 		t.Fatalf("%+v", s)
 	}
-	if err := c.node("n2").scrubber.VerifyStore(); err == nil || !strings.Contains(err.Error(), "node n2: "+pack) || c.node("n2").Err() != nil {
+	if err := c.node("n2").scrubber.VerifyStore(testContext(t)); err == nil || !strings.Contains(err.Error(), "node n2: "+pack) || c.node("n2").Err() != nil {
 		t.Fatalf("verifying: %v; the node: %v", err, c.node("n2").Err())
 	}
 }

@@ -2,7 +2,13 @@
 // fetches intact copies from other nodes. raft/internal/repair/DESIGN.md describes both sides.
 package integrity
 
-import "errors"
+import (
+	"context"
+	"errors"
+)
+
+// LostDir is the store's directory for packs with lost messages.
+const LostDir = "lost"
 
 // PayloadID names a block's payload, or a part of a large message, on every replica.
 type PayloadID struct {
@@ -29,6 +35,8 @@ var (
 	ErrAbsent = errors.New("it does not store the payload")
 	// ErrNoCopy is returned by Peers.Fetch if no other member has an intact copy or can get one.
 	ErrNoCopy = errors.New("no node has an intact copy")
+	// ErrUnavailable matches the error of a read whose payload is damaged and could not be fetched.
+	ErrUnavailable = errors.New("the payload is unavailable")
 )
 
 // Peers is what the engine needs from its node to repair payloads.
@@ -41,6 +49,21 @@ type Peers interface {
 
 // Pace is called with the size of each read of a scrub, and blocks to limit the rate. An error ends the scrub.
 type Pace func(bytes int) error
+
+type paceKey struct{}
+
+// WithPace returns a context that makes raft.Node.Backup pace its check of the store.
+func WithPace(ctx context.Context, pace Pace) context.Context {
+	return context.WithValue(ctx, paceKey{}, pace)
+}
+
+// PaceOf returns the Pace of WithPace. Without one, it returns a Pace that never waits and fails when ctx ends.
+func PaceOf(ctx context.Context) Pace {
+	if pace, ok := ctx.Value(paceKey{}).(Pace); ok {
+		return pace
+	}
+	return func(int) error { return ctx.Err() }
+}
 
 // Store is the engine's side of scrubbing and repair. Its methods are safe for concurrent use, except that only one RepairPack may run.
 type Store interface {
@@ -57,7 +80,7 @@ type Store interface {
 	DamagedPacks() []DamagedPack
 	// RepairPack fetches a pack's damaged payloads and makes a checkpoint that moves everything readable to a new pack. It needs Peers.
 	RepairPack(number uint64) (PackRepair, error)
-	// Preserve hard-links a pack into the directory "lost" of the store, where it is never deleted.
+	// Preserve hard-links a pack into LostDir, where it is never deleted.
 	Preserve(number uint64) error
 }
 

@@ -25,3 +25,27 @@ func TestRecordSurvivesReopening(t *testing.T) {
 		t.Fatalf("reopened as %+v", r)
 	}
 }
+
+func TestDiskFailsOnlyAfterRepeatedDamage(t *testing.T) {
+	now := time.Now()
+	for _, c := range []struct {
+		kind    Kind
+		count   int
+		apart   time.Duration
+		failing bool
+	}{
+		{Payload, 20, time.Second, false},
+		{Payload, 5, 2 * time.Hour, true},
+		{Payload, 20, 8 * time.Hour, false},
+		{Store, 4, time.Second, false},
+		{Log, 5, time.Second, true},
+	} {
+		var repairs []Repair
+		for i := c.count; i > 0; i-- {
+			repairs = append(repairs, Repair{Kind: c.kind, Time: now.Add(-time.Duration(i) * c.apart)})
+		}
+		if err := CheckDisk(repairs, now); (err != nil) != c.failing {
+			t.Errorf("%+v: %v", c, err)
+		}
+	}
+}

@@ -1,6 +1,7 @@
 package apply
 
 import (
+	"errors"
 	"fmt"
 	"slices"
 
@@ -12,6 +13,7 @@ import (
 	"tercet.dev/tercet/engine/internal/upload"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/feature"
+	"tercet.dev/tercet/internal/integrity"
 	"tercet.dev/tercet/internal/limits"
 )
 
@@ -104,7 +106,9 @@ func applyExec(sh *shard.Shard, x proto.Reader, end uint32, res *proto.Result) e
 		}
 		if r.Result.Stream != nil && answers {
 			// Load the stream entries' fields now: a later command in this transaction may delete the entries.
-			if err := sh.Topics.LoadEntriesLocked(proto.ResultEntries(r.Result.Stream)); err != nil {
+			// Unavailable entries stay unloaded, so that LoadResult tries again and reports the error.
+			err := sh.Topics.LoadEntriesLocked(proto.ResultEntries(r.Result.Stream))
+			if err != nil && !errors.Is(err, integrity.ErrUnavailable) {
 				return err
 			}
 		}
@@ -167,6 +171,10 @@ func execRead(sh *shard.Shard, it *proto.ExecItem, r *proto.ExecResult, room *pr
 		a, _, err = queue.QueryLocked(sh, &q)
 	} else if a, err = stream.AnswerStream(sh, &q, &proto.ReplyBudget{Left: proto.AnswerBytes}); err == nil {
 		err = sh.Topics.LoadEntriesLocked(proto.AnswerEntries(a.Stream))
+	}
+	if errors.Is(err, integrity.ErrUnavailable) { // a read of payloads is not recorded, so it may fail on this node alone
+		r.Result.Code = errs.Internal
+		return nil
 	}
 	if err != nil {
 		return proto.RefuseWith(&r.Result, err)

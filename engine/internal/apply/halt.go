@@ -16,6 +16,8 @@ import (
 // From feature level 4, the work of an entry's key commands is bounded. A command that would exceed the bound has no effect and halts
 // its client session. The session's later commands then have no effect either, which keeps pipelines in order. The leader runs them in
 // a Transaction and ends the halt with a Fence.
+//
+// COPY of a stream always counts as too large, so that the leader can refuse it if a payload is unavailable. Apply could only stop the node.
 
 // stepReplyBytes limits the total reply size of the key commands in a MULTI/EXEC that Apply runs directly, under the engine's lock.
 const stepReplyBytes = 1 << 20
@@ -71,7 +73,8 @@ func meteredCommand(sh *shard.Shard, cmd []byte, at uint32, res *proto.Result) (
 func execFits(ks *keyspace.State, r proto.Reader) (bool, error) {
 	r.ExecWatches()
 	var k keys.Access
-	replies := 0
+	var streams trialStreams
+	items, replies := r, 0
 	for range r.Count(2) {
 		it := r.ExecItem()
 		if len(it.Bytes) < 2 || it.Read && !proto.KeyQuery(proto.QueryKind(it.Bytes[1])) || !it.Read && !proto.KeyCommand(proto.Kind(it.Bytes[0])) {
@@ -86,7 +89,7 @@ func execFits(ks *keyspace.State, r proto.Reader) (bool, error) {
 		}
 		if k.Keyspace == nil {
 			k.Keyspace = ks.Writer()
-			k.Rows, k.Streams, k.Sweeper, k.OnChange = kv.NewOverlay(ks.Rows), noStreams{}, nil, nil
+			k.Rows, k.Streams, k.Sweeper, k.OnChange = kv.NewOverlay(ks.Rows), &streams, nil, nil
 			k.Budget, k.Room = &kv.Budget{Command: limits.StepWorkMax}, stepReplyBytes
 			defer func() { ks.Budget.Spent += max(2*k.Budget.Total-kv.SmallWork, 0) }()
 		}
@@ -98,14 +101,35 @@ func execFits(ks *keyspace.State, r proto.Reader) (bool, error) {
 			return false, nil
 		}
 	}
-	return true, nil
+	return !streams.copied || needsApply(items), nil
 }
 
-// noStreams is a no-op kv.Streams for trial runs.
-type noStreams struct{}
+// needsApply reports whether a MULTI/EXEC has a command that a Transaction cannot run.
+func needsApply(items proto.Reader) bool {
+	for range items.Count(2) {
+		it := items.ExecItem()
+		op, _ := it.Decode() // a malformed Exec is rejected either way
+		switch c := op.Command.(type) {
+		case *proto.Publish, *proto.Delayed:
+			return true
+		case *proto.StreamAdd:
+			if c.Delay != 0 || len(c.More) > 0 {
+				return true
+			}
+		}
+	}
+	return false
+}
 
-func (noStreams) DropStream(int, []byte)              {}
-func (noStreams) ExpireStream(int, []byte, kv.Expiry) {}
-func (noStreams) MoveStream(_, _ kv.Key) error        { return nil }
-func (noStreams) CopyStream(_, _ kv.Key) error        { return nil }
-func (noStreams) FlushStreams(int)                    {}
+// trialStreams is the kv.Streams of a trial run. It only notes whether a stream was copied.
+type trialStreams struct{ copied bool }
+
+func (*trialStreams) DropStream(int, []byte)              {}
+func (*trialStreams) ExpireStream(int, []byte, kv.Expiry) {}
+func (*trialStreams) MoveStream(_, _ kv.Key) error        { return nil }
+func (*trialStreams) FlushStreams(int)                    {}
+
+func (s *trialStreams) CopyStream(_, _ kv.Key) error {
+	s.copied = true
+	return nil
+}

@@ -1,6 +1,7 @@
 package checkpoint
 
 import (
+	"errors"
 	"fmt"
 	"math/bits"
 	"slices"
@@ -14,6 +15,7 @@ import (
 	"tercet.dev/tercet/engine/internal/store"
 	"tercet.dev/tercet/engine/internal/topic"
 	"tercet.dev/tercet/internal/feature"
+	"tercet.dev/tercet/internal/integrity"
 )
 
 // Dead letters may outlive their block. Each checkpoint copies every dead letter that is retained past its message's expiry into its own
@@ -31,6 +33,9 @@ type keptItem struct {
 	topic *topic.Topic
 	dep   uint64
 	d     proto.Delivery
+	// base is the first offset of the message's block. postponable is set if the block outlives the checkpoint.
+	base        uint64
+	postponable bool
 }
 
 // CopyWork lists the dead-letter copies that a checkpoint must create, delete or index.
@@ -120,7 +125,8 @@ func missingCopies(gs *group.Set, words []copyWord) ([]keptItem, error) {
 			if b, i, err = gs.Topics.BlockAt(w.topic, b, off); err != nil {
 				return nil, err
 			}
-			items = append(items, keptItem{topic: w.topic, dep: b.Dep(i), d: gs.DeliveryAt(w.topic, nil, b, i)})
+			items = append(items, keptItem{topic: w.topic, dep: b.Dep(i), d: gs.DeliveryAt(w.topic, nil, b, i),
+				base: b.Base, postponable: b.Expiry(i) > gs.Stamp.Cluster})
 		}
 	}
 	return items, nil
@@ -194,6 +200,36 @@ func commitCopies(batch *pebble.Batch, last bool) error {
 	return nil
 }
 
+// loadItems loads dead letters, and returns those that it has loaded. It leaves the ones in a block with an unavailable payload to a later
+// checkpoint, by when the pack is repaired or the messages are removed as lost.
+func loadItems(ts *topic.Set, items []keptItem) (loaded []keptItem, ds []proto.Delivery, err error) {
+	ds = make([]proto.Delivery, len(items))
+	for i := range items {
+		ds[i] = items[i].d
+		proto.SourceOf(&ds[i]).Keep = true
+	}
+	if err = ts.LoadAll(ds); !errors.Is(err, integrity.ErrUnavailable) {
+		return items, ds, err
+	}
+	if n := slices.IndexFunc(items, func(k keptItem) bool { return k.topic != items[0].topic || k.base != items[0].base }); n > 0 {
+		loaded, ds, err := loadItems(ts, items[:n])
+		if err != nil {
+			return nil, nil, err
+		}
+		rest, more, err := loadItems(ts, items[n:])
+		return slices.Concat(loaded, rest), slices.Concat(ds, more), err
+	}
+	ts.Mu.Lock()
+	defer ts.Mu.Unlock()
+	for _, k := range items {
+		if !k.postponable {
+			return nil, nil, err
+		}
+		k.topic.Recheck.Add(k.d.Receipt.Offset>>topic.WordShift, topic.OffsetBit(k.d.Receipt.Offset))
+	}
+	return nil, nil, nil
+}
+
 // writeCopies writes the missing dead-letter copies, without holding Mu. Its batches precede the checkpoint's, so they are durable if the
 // checkpoint is.
 func writeCopies(ts *topic.Set, work *CopyWork) error {
@@ -203,12 +239,8 @@ func writeCopies(ts *topic.Set, work *CopyWork) error {
 	batch := ts.DB.NewBatch()
 	defer func() { _ = batch.Close() }()
 	for items := range slices.Chunk(work.Missing, 64) {
-		ds := make([]proto.Delivery, len(items))
-		for i := range items {
-			ds[i] = items[i].d
-			proto.SourceOf(&ds[i]).Keep = true
-		}
-		if err := ts.LoadAll(ds); err != nil {
+		items, ds, err := loadItems(ts, items)
+		if err != nil {
 			return fmt.Errorf("engine: copying parked messages: %w", err)
 		}
 		ts.Mu.Lock()

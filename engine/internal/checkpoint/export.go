@@ -7,7 +7,6 @@ import (
 	"slices"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
-	"github.com/hashicorp/go-hclog"
 
 	"tercet.dev/tercet/engine/internal/pack"
 	"tercet.dev/tercet/engine/internal/proto"
@@ -22,10 +21,8 @@ type Export struct {
 	// Files lists the export's files, sorted by name.
 	Files []ExportFile
 
-	fs     vfs.FS
-	dir    string
-	config store.Config
-	gen    uint64
+	fs  vfs.FS
+	dir string
 }
 
 // ExportFile is one file of an Export.
@@ -51,7 +48,7 @@ func ExportTo(sh *shard.Shard, dir string, fresh bool) (*Export, error) {
 		}
 	}
 	fs := sh.Config.FS
-	x := &Export{Meta: sh.Durable.Load().Meta(), fs: fs, dir: dir, config: sh.Config, gen: sh.Gen}
+	x := &Export{Meta: sh.Durable.Load().Meta(), fs: fs, dir: dir}
 	if err := fs.RemoveAll(x.dir); err != nil {
 		return nil, fmt.Errorf("engine: removing an earlier export: %w", err)
 	}
@@ -106,20 +103,6 @@ func (x *Export) Open(name string) (io.ReadCloser, error) {
 type exportReader struct {
 	io.Reader
 	io.Closer
-}
-
-// verifyCacheBytes is the size of the block cache and the memtable for Verify, which runs beside the engine and reads sequentially.
-const verifyCacheBytes = 4 << 20
-
-// Verify loads the exported checkpoint and reads every row and payload, as Install.Commit does. It calls pace with the size of each row and
-// payload, so that the caller can limit the rate, and stops if pace returns an error. Damage that Verify finds does not stop the engine.
-func (x *Export) Verify(pace func(bytes int) error) error {
-	config := x.config
-	config.CacheBytes, config.MemTableBytes, config.Logger = verifyCacheBytes, verifyCacheBytes, hclog.NewNullLogger()
-	if _, err := verify(config, x.dir, x.gen, x.Meta, pace); err != nil {
-		return fmt.Errorf("engine: verifying the export: %w", store.New(config).AsCorruption(x.gen, err))
-	}
-	return nil
 }
 
 // Close deletes the exported files.

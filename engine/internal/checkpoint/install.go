@@ -75,7 +75,7 @@ func (in *Install) Commit(m proto.Meta) error {
 	if in.done {
 		return errors.New("engine: the install has ended")
 	}
-	s, err := verify(sh.Config, in.dir, in.gen, m, func(int) error { return nil })
+	s, err := verify(sh.Config, in.dir, in.gen, m)
 	if err != nil {
 		return fmt.Errorf("engine: verifying the received snapshot: %w", err)
 	}
@@ -96,9 +96,8 @@ func (in *Install) Commit(m proto.Meta) error {
 	return nil
 }
 
-// verify opens the checkpoint in dir read-only and reads every row and payload. It calls pace with the size of each, and stops if pace
-// returns an error.
-func verify(config store.Config, dir string, gen uint64, m proto.Meta, pace func(bytes int) error) (*store.State, error) {
+// verify opens the checkpoint in dir read-only and reads every row and payload.
+func verify(config store.Config, dir string, gen uint64, m proto.Meta) (*store.State, error) {
 	v := shard.New(config)
 	v.Config.OnFatal, v.Config.Peers = nil, nil
 	db, err := pebble.Open(dir, v.PebbleOptions(true))
@@ -117,14 +116,12 @@ func verify(config store.Config, dir string, gen uint64, m proto.Meta, pace func
 		if s = v.Durable.Load(); s == nil || s.Index != m.Index || s.Term != m.Term {
 			return fmt.Errorf("the store is not the checkpoint of entry %d, term %d", m.Index, m.Term)
 		}
-		if err := v.ScanRange(nil, nil, func(key, value []byte) error { return pace(len(key) + len(value)) }); err != nil {
+		if err := v.ScanRange(nil, nil, func(_, _ []byte) error { return nil }); err != nil {
 			return err
 		}
 		read := func(topic, base uint64, at pack.Place) error {
-			if _, err := v.Packs.Read(topic, base, at); err != nil {
-				return err
-			}
-			return pace(int(at.Length))
+			_, err := v.Packs.Read(topic, base, at)
+			return err
 		}
 		err = v.Topics.EachStored(func(b *block.Block) error {
 			if b.Index > s.Index {

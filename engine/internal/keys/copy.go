@@ -127,6 +127,19 @@ func copyRecords(ts *topic.Set, src *topic.Topic, items []group.CopyItem) (recor
 	for k := range records {
 		bytes += records[k].Size()
 	}
+	if ts.Fork == nil || bytes > limits.CopyBytesMax {
+		return records, bytes, nil
+	}
+	// Replicas fetch from the packs, so the leader must not rely on its caches.
+	var checked *block.Block
+	for _, it := range items {
+		if b := it.Block; b != nil && (checked == nil || b.Base != checked.Base) {
+			if err := ts.CheckPayload(b.Topic, b.Base); err != nil {
+				return nil, 0, fmt.Errorf("copying topic %q: %w", src.Name, err)
+			}
+			checked = b
+		}
+	}
 	return records, bytes, nil
 }
 

@@ -6,6 +6,7 @@ import (
 	"tercet.dev/tercet/engine/internal/shard"
 	"tercet.dev/tercet/engine/internal/store"
 	"tercet.dev/tercet/engine/internal/topic"
+	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/kv"
 )
 
@@ -43,8 +44,12 @@ func (m *Mirror) MoveStream(from, to kv.Key) error {
 	return proto.ErrorOf(res.Code)
 }
 
-// CopyStream implements kv.Streams.
+// CopyStream implements kv.Streams. It always exceeds a log entry's work budget, so that the leader reads the payloads in a transaction first.
 func (m *Mirror) CopyStream(from, to kv.Key) error {
+	if ks := m.Keyspace; ks.Meter == &ks.Budget {
+		ks.Budget.Exceeded = true
+		return errs.Of(errs.Overloaded)
+	}
 	var res proto.Result
 	m.Follow(func(sh *shard.Shard) {
 		store.MustRead(Copy(sh, &proto.KeyCopy{From: kv.Qualify(from.DB, from.Name), To: kv.Qualify(to.DB, to.Name), Replace: true}, &res))

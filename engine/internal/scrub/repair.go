@@ -16,12 +16,8 @@ import (
 	"tercet.dev/tercet/internal/integrity"
 )
 
-const (
-	// lostDir is the store's directory for packs with lost messages.
-	lostDir = "lost"
-	// lossMessagesMax limits the messages of one Loss, and so the work of its command.
-	lossMessagesMax = 1000
-)
+// lossMessagesMax limits the messages of one Loss, and so the work of its command.
+const lossMessagesMax = 1000
 
 // RepairPack implements integrity.Store.
 func (s *Store) RepairPack(number uint64) (r integrity.PackRepair, err error) {
@@ -171,7 +167,7 @@ func (s *Store) addPartLoss(id integrity.PayloadID, r *integrity.PackRepair) err
 func (s *Store) Preserve(number uint64) error {
 	return s.reading(nil, func() error {
 		o := &s.Shard.Config
-		dir := o.FS.PathJoin(o.Dir, lostDir)
+		dir := o.FS.PathJoin(o.Dir, integrity.LostDir)
 		if err := store.MkdirSync(o.FS, dir); err != nil {
 			return err
 		}

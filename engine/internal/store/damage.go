@@ -39,8 +39,13 @@ func (st *Store) MarkDamaged(number uint64, detail string) {
 	}
 }
 
-// fetchPayload returns another node's copy of a damaged payload. A failure does not stop the engine, unless the caller is Apply or a
-// checkpoint.
+// unavailableError is a *CorruptError that matches integrity.ErrUnavailable.
+type unavailableError struct{ *CorruptError }
+
+func (e unavailableError) Unwrap() []error { return []error{e.CorruptError, integrity.ErrUnavailable} }
+
+// fetchPayload returns another node's copy of a damaged payload. A failure does not stop the engine, unless the caller cannot go on without
+// the payload.
 func (st *Store) fetchPayload(id integrity.PayloadID, at pack.Place, detail string) ([]byte, error) {
 	if patch, ok := st.Packs.Damage.Patch(at); ok {
 		return patch.Payload, nil
@@ -48,7 +53,7 @@ func (st *Store) fetchPayload(id integrity.PayloadID, at pack.Place, detail stri
 	st.MarkDamaged(at.Pack, detail)
 	c, err := st.Config.Peers.Fetch(id, func([]byte) bool { return true })
 	if err != nil {
-		return nil, &CorruptError{File: st.Packs.Path(at.Pack), Detail: fmt.Sprintf("%s, and fetching it failed: %v", detail, err)}
+		return nil, unavailableError{&CorruptError{File: st.Packs.Path(at.Pack), Detail: fmt.Sprintf("%s, and fetching it failed: %v", detail, err)}}
 	}
 	st.Packs.Damage.AddPatch(at, pack.Patch(c), readPatchBytes)
 	return c.Payload, nil

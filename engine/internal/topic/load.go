@@ -228,6 +228,16 @@ func (ts *Set) readPayload(topic, base uint64, at pack.Place, disk bool) ([]byte
 	})
 }
 
+// CheckPayload returns an error unless a block's payload, if it has one, can be read from its file or from another node.
+func (ts *Set) CheckPayload(topic, base uint64) (err error) {
+	defer ts.RecoverCorruption(&err)
+	b, err := ts.storedHeader(topic, base)
+	if b != nil {
+		_, err = ts.readPayload(topic, base, b.At, false)
+	}
+	return err
+}
+
 // loadStaged loads a delayed message's payload into d from its store.RowStaged row.
 func (ts *Set) loadStaged(d *proto.Delivery) (ok bool, err error) {
 	defer ts.RecoverCorruption(&err)

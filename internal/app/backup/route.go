@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	_ "embed"
-	"errors"
 	"io"
 	"net/http"
 	"strconv"
@@ -49,32 +48,21 @@ func (s *source) serve(c *server.Call) (int, any, error) {
 	if err != nil {
 		return 0, nil, errs.New(errs.InvalidBody, "the body is not a list of chunks: %v", err)
 	}
+	if err := s.node.Ready(); err != nil { // later errors can only be reported in the stream
+		return 0, nil, err
+	}
 	if !s.running.TryLock() {
 		e := errs.New(errs.Overloaded, "another backup of this node is running")
 		e.Hint, e.RetryAfter = "wait for it to finish, or back up another node", time.Second
 		return 0, nil, e
 	}
-	created, pacer := time.Now(), newPacer(float64(perSecond), s.node.DiskStats)
-	b, err := s.node.Backup(c.Context())
-	if err != nil {
-		s.running.Unlock()
-		return 0, nil, err
-	}
-	status := s.node.Status()
-	m := &Manifest{
-		Format: formatPlain, Created: created.UTC().Truncate(time.Millisecond), Cluster: status.ClusterID, Node: status.ID, Version: status.Version,
-		FeatureLevel: status.Level, Index: b.Index, Term: b.Term, Checked: true,
-	}
-	for _, f := range b.Files {
-		m.Files = append(m.Files, File{Name: f.Name, Size: f.Size})
-	}
-	header := streamHeader{Manifest: m}
+	out := sender{node: s.node, known: known, pacer: newPacer(float64(perSecond), s.node.DiskStats)}
 	if encrypted {
-		m.Format, header.NameKey = formatEncrypted, newNameKey(s.node.Secret(), recipients)
+		out.nameKey = newNameKey(s.node.Secret(), recipients)
 	}
 	return http.StatusOK, server.Stream(func(ctx context.Context, w io.Writer) error {
 		defer s.running.Unlock()
-		out := sender{w: w, header: header, backup: b, known: known, pacer: pacer}
-		return errors.Join(out.send(ctx), b.Close())
+		out.w = w
+		return out.send(ctx)
 	}), nil
 }

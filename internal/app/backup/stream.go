@@ -12,7 +12,7 @@ import (
 	"slices"
 	"time"
 
-	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/internal/integrity"
 	"tercet.dev/tercet/raft"
 )
 
@@ -77,59 +77,63 @@ const keepAliveInterval = time.Second
 
 // sender writes the stream of a backup.
 type sender struct {
-	w      io.Writer
-	header streamHeader
-	backup *raft.Backup
-	known  map[chunk]bool
-	pacer  *pacer
+	w     io.Writer
+	node  *raft.Node
+	known map[chunk]bool
+	pacer *pacer
+	// nameKey is set for an encrypted backup.
+	nameKey nameKey
 }
 
-func (s *sender) send(ctx context.Context) error {
-	if err := s.verify(ctx); err != nil {
-		return err
+func (s *sender) send(ctx context.Context) (err error) {
+	created := time.Now()
+	b, err := s.node.Backup(integrity.WithPace(ctx, s.checkPace(ctx)))
+	if err != nil {
+		return errors.Join(err, json.NewEncoder(s.w).Encode(streamHeader{Error: err.Error(), Damaged: errors.Is(err, raft.ErrDamaged)}))
 	}
-	if err := json.NewEncoder(s.w).Encode(s.header); err != nil {
+	defer func() { err = errors.Join(err, b.Close()) }()
+	status := s.node.Status()
+	m := &Manifest{
+		Format: formatPlain, Created: created.UTC().Truncate(time.Millisecond), Cluster: status.ClusterID, Node: status.ID, Version: status.Version,
+		FeatureLevel: status.Level, Index: b.Index, Term: b.Term, Checked: true,
+	}
+	if s.nameKey != nil {
+		m.Format = formatEncrypted
+	}
+	for _, f := range b.Files {
+		m.Files = append(m.Files, File{Name: f.Name, Size: f.Size})
+	}
+	if err := json.NewEncoder(s.w).Encode(streamHeader{Manifest: m, NameKey: s.nameKey}); err != nil {
 		return err
 	}
 	buf := make([]byte, chunkBytes)
-	for i := range s.header.Files {
-		if err := s.sendFile(ctx, &s.header.Files[i], buf); err != nil {
+	for i := range m.Files {
+		if err := s.sendFile(ctx, b, &m.Files[i], buf); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-// verify checks the data's own checksums. It reports a failure to the client in place of the manifest.
-func (s *sender) verify(ctx context.Context) error {
+// checkPace paces the node's check of its data, and keeps the connection alive meanwhile.
+func (s *sender) checkPace(ctx context.Context) integrity.Pace {
 	var sent time.Time
-	var interrupted error
 	unpaced := 0
-	err := s.backup.Verify(func(bytes int) error {
+	return func(bytes int) (err error) {
 		if unpaced += bytes; unpaced < paceBytes {
 			return nil
 		}
-		interrupted, unpaced = s.pacer.wait(ctx, unpaced), 0
-		if interrupted == nil && time.Since(sent) >= keepAliveInterval {
+		err, unpaced = s.pacer.wait(ctx, unpaced), 0
+		if err == nil && time.Since(sent) >= keepAliveInterval {
 			sent = time.Now()
-			_, interrupted = io.WriteString(s.w, " ")
+			_, err = io.WriteString(s.w, " ")
 		}
-		return interrupted
-	})
-	if err == nil || interrupted != nil {
 		return err
 	}
-	problem := err.Error()
-	corrupt, damaged := errors.AsType[*engine.CorruptError](err)
-	if damaged {
-		problem = corrupt.File + ": " + corrupt.Detail
-	}
-	text := fmt.Sprintf("node %s: %s; run tercet cluster scrub, or back up another node", s.header.Node, problem)
-	return errors.Join(errors.New(text), json.NewEncoder(s.w).Encode(streamHeader{Error: text, Damaged: damaged}))
 }
 
-func (s *sender) sendFile(ctx context.Context, f *File, buf []byte) error {
-	r, err := s.backup.Open(f.Name)
+func (s *sender) sendFile(ctx context.Context, b *raft.Backup, f *File, buf []byte) error {
+	r, err := b.Open(f.Name)
 	if err != nil {
 		return err
 	}
@@ -145,7 +149,7 @@ func (s *sender) sendFile(ctx context.Context, f *File, buf []byte) error {
 			}
 		}
 		sum := sha256.Sum256(data)
-		known := s.known[chunk{s.header.NameKey.name(sum), uint32(len(data))}]
+		known := s.known[chunk{s.nameKey.name(sum), uint32(len(data))}]
 		if err := binary.Write(s.w, binary.LittleEndian, chunkHeader{sum, !known}); err != nil {
 			return err
 		}
@@ -169,9 +173,9 @@ func readHeader(r *bufio.Reader) (h streamHeader, err error) {
 	case err != nil:
 		return h, fmt.Errorf("the server's response is not a backup: %w", err)
 	case h.Damaged:
-		return h, fmt.Errorf("%w: %s", ErrNodeDamaged, h.Error)
+		return h, fmt.Errorf("%w: %s; run tercet cluster scrub --status, or back up another node", ErrNodeDamaged, h.Error)
 	case h.Error != "":
-		return h, fmt.Errorf("no backup was made, because the node could not check its data: %s", h.Error)
+		return h, fmt.Errorf("no backup was made: %s", h.Error)
 	}
 	return h, h.checkFormat()
 }

@@ -5,8 +5,8 @@ package rebuild
 import (
 	"encoding/json"
 	"errors"
-	"fmt"
 	"os"
+	"path/filepath"
 	"slices"
 	"strings"
 	"time"
@@ -14,6 +14,7 @@ import (
 	"github.com/cockroachdb/pebble/v2"
 
 	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/internal/integrity"
 	"tercet.dev/tercet/internal/repairlog"
 	"tercet.dev/tercet/raft/internal/datadir"
 	"tercet.dev/tercet/raft/logstore"
@@ -30,9 +31,6 @@ const (
 	asidePrefix = "damaged-"
 	asideLayout = "20060102T150405.000Z"
 
-	// A node that has made rebuildsMax rebuilds within rebuildsWindow refuses another.
-	rebuildsMax    = 3
-	rebuildsWindow = 24 * time.Hour
 	// asideLife is how long set-aside directories are kept while the disk has room.
 	asideLife = 24 * time.Hour
 )
@@ -156,22 +154,8 @@ func (p *Plan) finish(d *datadir.Dir) error {
 	return discard(d)
 }
 
-// checkDisk returns an error if the node has been rebuilt too often.
-func checkDisk(repairs []repairlog.Repair, now time.Time) error {
-	recent := 0
-	for _, r := range repairs {
-		if (r.Kind == repairlog.Store || r.Kind == repairlog.Log) && now.Sub(r.Time) < rebuildsWindow {
-			recent++
-		}
-	}
-	if recent < rebuildsMax {
-		return nil
-	}
-	return fmt.Errorf("the disk is failing and must be replaced: this node was rebuilt %d times in the last %.0f hours", recent, rebuildsWindow.Hours())
-}
-
 // Sweep deletes the set-aside directories that are older than asideLife, or all of them if the disk is low on space, and returns their
-// names. Call it only while the node is in the in-sync set.
+// names. It keeps the packs of lost messages, as lost-TIME. Call it only while the node is in the in-sync set.
 func Sweep(d *datadir.Dir, now time.Time, low bool) (deleted []string, err error) {
 	names, err := d.FS.List(d.Join("."))
 	if err != nil {
@@ -182,6 +166,15 @@ func Sweep(d *datadir.Dir, now time.Time, low bool) (deleted []string, err error
 		stamp, _, _ := strings.Cut(rest, "-")
 		if at, err := time.Parse(asideLayout, stamp); !ok || err != nil || !low && now.Sub(at) < asideLife {
 			continue
+		}
+		switch err := d.FS.Rename(filepath.Join(d.Join(name), integrity.LostDir), d.Join(integrity.LostDir+"-"+stamp)); {
+		case errors.Is(err, disk.ErrNotExist):
+		case err != nil:
+			return deleted, err
+		default:
+			if err := d.FS.SyncDir(d.Join(".")); err != nil {
+				return deleted, err
+			}
 		}
 		if err := os.RemoveAll(d.Join(name)); err != nil {
 			return deleted, err

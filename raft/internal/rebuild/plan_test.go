@@ -9,7 +9,6 @@ import (
 	"testing"
 	"time"
 
-	"tercet.dev/tercet/internal/repairlog"
 	"tercet.dev/tercet/raft/internal/datadir"
 	"tercet.dev/tercet/wal/disk"
 )
@@ -29,22 +28,10 @@ func TestWriteErrorIsNotDamage(t *testing.T) {
 	}
 }
 
-func TestOnlyRecentRebuildsCountAsAFailingDisk(t *testing.T) {
-	now := time.Now()
-	repairs := []repairlog.Repair{{Kind: repairlog.Store, Time: now.Add(-rebuildsWindow)}, {Kind: repairlog.Payload, Time: now},
-		{Kind: repairlog.Store, Time: now}, {Kind: repairlog.Log, Time: now}}
-	if err := checkDisk(repairs, now); err != nil {
-		t.Error(err)
-	}
-	if checkDisk(repairs, now.Add(-time.Second)) == nil {
-		t.Error("a fourth rebuild was allowed")
-	}
-}
-
 func TestSweep(t *testing.T) {
 	d, now := openDir(t), time.Now().UTC()
 	old, recent := asidePrefix+now.Add(-asideLife).Format(asideLayout)+"-wal", asidePrefix+now.Format(asideLayout)+"-engine"
-	for _, name := range []string{old, recent, "damaged-notes", "engine"} {
+	for _, name := range []string{old, recent, recent + "/lost", "damaged-notes", "engine"} {
 		if err := os.MkdirAll(d.Join(name+"/sub"), 0o700); err != nil {
 			t.Fatal(err)
 		}
@@ -53,5 +40,8 @@ func TestSweep(t *testing.T) {
 		if deleted, err := Sweep(d, now, i == 1); err != nil || !slices.Equal(deleted, []string{want}) {
 			t.Errorf("deleted %v, %v; want %s", deleted, err, want)
 		}
+	}
+	if _, err := os.Stat(d.Join("lost-" + now.Format(asideLayout) + "/sub")); err != nil {
+		t.Errorf("the packs of lost messages were not kept: %v", err)
 	}
 }

@@ -39,6 +39,8 @@ type Peer struct {
 	// Members is its latest configuration, and Leader the leader that it knows, if any.
 	Members map[engine.NodeID]string
 	Leader  engine.NodeID
+	// Lists is set if its applied, and so committed, configuration has this node.
+	Lists bool
 	// Source is set if its release serves Subject.
 	Source bool
 }
@@ -108,7 +110,8 @@ func Run(ctx context.Context, o Options, p *Plan) error {
 
 // prepare takes the repair up to its commit point.
 func (r *repair) prepare(ctx context.Context) error {
-	if err := checkDisk(r.Dir.Repairs.Record().Repairs, time.Now()); err != nil {
+	pending := repairlog.Repair{Kind: r.plan.Kind, Time: time.Now()}
+	if err := repairlog.CheckDisk(append(slices.Clip(r.Dir.Repairs.Record().Repairs), pending), pending.Time); err != nil {
 		return err
 	}
 	if r.Dir.Identity.Cluster == "" {
@@ -265,6 +268,9 @@ func (r *repair) leave(ctx context.Context, peers []Peer) error {
 			return waitError{fmt.Errorf("the leader did not remove this node's incarnation: %w", err)}
 		}
 		return waitError{errors.New("the other members have not confirmed the removal of this node's incarnation")}
+	}
+	if leader.Lists {
+		return waitError{errors.New("the removal of this node's incarnation is not committed")}
 	}
 	replaced := slices.ContainsFunc(slices.Collect(maps.Keys(leader.Members)), func(id engine.NodeID) bool { return datadir.NameOf(id) == r.Dir.Identity.Name })
 	if !r.plan.Requested || replaced {

@@ -1,6 +1,7 @@
 package rebuild
 
 import (
+	"context"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -87,6 +88,14 @@ func (s *Source) open(q request) ([]byte, error) {
 		return nil, errors.New("only the leader can rebuild a node whose log is empty")
 	case applied+1 < q.LogFirst:
 		return nil, fmt.Errorf("its state ends at entry %d, and entry %d is needed", applied, q.LogFirst-1)
+	}
+	if q.LogFirst == 0 {
+		// The lost snapshot may have come from a follower that had applied more than this leader.
+		ctx, cancel := context.WithTimeout(context.Background(), idleMax)
+		defer cancel()
+		if err := r.WaitApplied(ctx, r.Raft.CommitIndex()); err != nil {
+			return nil, err
+		}
 	}
 	meta, stream, err := r.ExportSnapshot() // waits until the previous export is closed
 	if err != nil {

@@ -26,16 +26,3 @@ func TestSchedule(t *testing.T) {
 		}
 	}
 }
-
-func TestDiskFailsOnlyAfterRepeatedDamage(t *testing.T) {
-	now := time.Now()
-	for apart, want := range map[time.Duration]bool{time.Second: false, 2 * time.Hour: true, 8 * time.Hour: false} {
-		var repairs []repairlog.Repair
-		for i := 20; i >= 0; i-- {
-			repairs = append(repairs, repairlog.Repair{Kind: repairlog.Payload, Time: now.Add(-time.Duration(i) * apart)})
-		}
-		if failing(repairs, now) != want {
-			t.Errorf("repairs %v apart: failing is not %t", apart, want)
-		}
-	}
-}

@@ -172,14 +172,14 @@ func (s *Service) unrepaired(err error) {
 	})
 }
 
-// corrupt handles corruption of the store or the log, and returns any other error. With repair enabled the node stops as after a read of the
-// damage, which starts its rebuild.
+// corrupt handles corruption of the store or the log, and returns any other error. If a rebuild is possible, the node stops as after a read of the
+// damage, which starts it.
 func (s *Service) corrupt(part string, err error) error {
 	if _, damaged := errors.AsType[*engine.CorruptError](err); !damaged && !errors.Is(err, wal.ErrCorrupt) {
 		return err
 	}
 	err = fmt.Errorf("%s: %w", part, err)
-	if s.Repair {
+	if s.canRebuild() {
 		s.Node.Fatal(err)
 		return errStopping
 	}
@@ -187,6 +187,9 @@ func (s *Service) corrupt(part string, err error) error {
 	s.unrepaired(fmt.Errorf("node %s: %w", s.Name, err))
 	return nil
 }
+
+// canRebuild reports whether stopping leads to a repair. A cluster's only node keeps serving what is intact.
+func (s *Service) canRebuild() bool { return s.Repair && len(s.Node.Members()) > 0 }
 
 // scrubLog checks the log. A checkpoint makes all of its entries obsolete, so a running node repairs it by discarding them.
 func (s *Service) scrubLog(ctx context.Context, pace integrity.Pace) error {
@@ -222,26 +225,4 @@ func (s *Service) scrubFiles() error {
 		}
 	}
 	return nil
-}
-
-// VerifyStore checks and repairs everything that a snapshot contains, at full speed. Its error names this node.
-func (s *Service) VerifyStore() (err error) {
-	if !s.running() {
-		return errNotRunning
-	}
-	if problems := s.settle(s.ctx); len(problems) > 0 {
-		return errors.Join(problems...) // known damage: do not read everything again for each of Raft's retries
-	}
-	pace := func(int) error { return s.ctx.Err() }
-	err = s.store.ScrubTables(pace)
-	for cursor, more := []byte(nil), true; more && err == nil; more = cursor != nil {
-		cursor, err = s.store.ScrubPayloads(cursor, pace)
-	}
-	if _, damaged := errors.AsType[*engine.CorruptError](err); damaged && s.Repair {
-		s.Node.Fatal(fmt.Errorf("store: %w", err))
-	}
-	if err != nil {
-		return fmt.Errorf("node %s: %w", s.Name, err)
-	}
-	return errors.Join(s.settle(s.ctx)...)
 }

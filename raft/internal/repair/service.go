@@ -4,7 +4,6 @@ package repair
 import (
 	"context"
 	"encoding/json"
-	"fmt"
 	"sync"
 	"time"
 
@@ -80,7 +79,7 @@ func New(o Options) *Service {
 		silentUntil: make(map[string]time.Time)}
 }
 
-// Start runs the service with spawn, until stop is closed.
+// Start lets the service fetch payloads and serve requests, until stop is closed. It must precede Raft's start, because Apply may fetch.
 func (s *Service) Start(store integrity.Store, stop <-chan struct{}, spawn func(func()) bool) {
 	ctx, cancel := context.WithCancel(context.Background())
 	s.store, s.ctx = store, ctx
@@ -88,6 +87,10 @@ func (s *Service) Start(store integrity.Store, stop <-chan struct{}, spawn func(
 	if !spawn(func() { <-stop; cancel() }) {
 		cancel()
 	}
+}
+
+// Run spawns the scrubber and the repairer, which need Raft.
+func (s *Service) Run(spawn func(func()) bool) {
 	spawn(s.runScrubs)
 	if s.Repair {
 		spawn(s.runRepairs)
@@ -151,24 +154,9 @@ func (s *Service) record(r repairlog.Repair, n int) {
 		s.Logger.Warn("repaired damaged data", "kind", r.Kind, "file", r.File, "source", r.Source, "detail", r.Detail)
 	}
 	s.saved(s.Journal.Add(r))
-	if failing(s.Journal.Record().Repairs, time.Now()) && len(s.store.DamagedPacks()) == 0 {
-		s.Node.Retire(fmt.Sprintf("the disk is failing and must be replaced: it needed repairs on %d occasions within a day", occasionsMax))
+	if err := repairlog.CheckDisk(s.Journal.Record().Repairs, time.Now()); err != nil && len(s.store.DamagedPacks()) == 0 {
+		s.Node.Retire(err.Error())
 	}
-}
-
-// occasionsMax is the number of occasions for repair within a day at which a disk counts as failing.
-const occasionsMax = 5
-
-// failing reports whether a disk is failing. Repairs within an hour are one occasion, because one event can damage many files.
-func failing(repairs []repairlog.Repair, now time.Time) bool {
-	occasions := 0
-	var last time.Time
-	for _, r := range repairs {
-		if now.Sub(r.Time) < 24*time.Hour && r.Time.Sub(last) >= time.Hour {
-			occasions, last = occasions+1, r.Time
-		}
-	}
-	return occasions >= occasionsMax
 }
 
 // problemMax limits Scrub.Problem, in bytes.

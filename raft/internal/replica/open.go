@@ -5,12 +5,14 @@ import (
 	"errors"
 	"fmt"
 	"math"
+	"sync/atomic"
 	"time"
 
 	hraft "github.com/hashicorp/raft"
 	"golang.org/x/time/rate"
 
 	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/internal/integrity"
 	"tercet.dev/tercet/raft/internal/clock"
 	"tercet.dev/tercet/raft/internal/datadir"
 	"tercet.dev/tercet/raft/internal/insync"
@@ -23,8 +25,38 @@ import (
 
 // Open opens the engine and the group's shard of the log, and replays the entries known to be committed (R2). Corruption is reported
 // as a *datadir.StartError.
+//
+// Replay cannot fetch a damaged payload, because the node has no connections yet. Open then starts over and stops before the entry that needs
+// it, which Raft applies later.
 func Open(cfg Config) (*Replica, error) {
-	eng, err := engine.Open(cfg.Store)
+	for limit := uint64(math.MaxUint64); ; {
+		r, err := open(cfg, limit)
+		stalled, ok := errors.AsType[*stalledReplay](err)
+		if !ok {
+			return r, err
+		}
+		limit = stalled.index - 1
+		cfg.Logger.Warn("an entry needs a damaged payload; it will be applied once other nodes are connected", "index", stalled.index)
+	}
+}
+
+// stalledReplay ends a replay at an entry that needs an unavailable payload.
+type stalledReplay struct{ index uint64 }
+
+func (e *stalledReplay) Error() string {
+	return fmt.Sprintf("entry %d needs a damaged payload", e.index)
+}
+
+// open opens the replica, and replays no entry above limit.
+func open(cfg Config, limit uint64) (*Replica, error) {
+	var replaying atomic.Bool
+	store := cfg.Store
+	store.OnFatal = func(err error) {
+		if cfg.Store.OnFatal != nil && !(replaying.Load() && errors.Is(err, integrity.ErrUnavailable)) {
+			cfg.Store.OnFatal(err)
+		}
+	}
+	eng, err := engine.Open(store)
 	if refusal := damagedStore(cfg.ID, err); refusal != nil {
 		return nil, refusal
 	}
@@ -44,7 +76,9 @@ func Open(cfg Config) (*Replica, error) {
 	}
 	r.Clock = r.recoveredClock()
 	r.buildService()
-	if err := r.replay(); err != nil {
+	replaying.Store(true)
+	defer replaying.Store(false)
+	if err := r.replay(limit); err != nil {
 		return nil, errors.Join(err, r.Stop(), r.Close())
 	}
 	return r, nil
@@ -112,22 +146,30 @@ func (r *Replica) buildService() {
 	r.machine.fx.Waits = r.Service.Waits
 }
 
-// replay applies the committed entries after the engine's checkpoint (decision 1).
-func (r *Replica) replay() error {
+// replay applies the committed entries after the engine's checkpoint (decision 1), up to limit.
+func (r *Replica) replay(limit uint64) error {
 	set := r.Engine.InSync()
 	r.inSync.Store(&set)
 	r.policy.Observe(time.Now(), set)
 	r.requireSet(set)
 	r.loadZones()
 	first, _ := r.Engine.Applied()
-	through, err := r.Log.ReplayCommitted(first, r.machine.apply)
+	through, err := r.Log.ReplayCommitted(first, func(l *hraft.Log) error {
+		if l.Index > limit {
+			return nil
+		}
+		return r.machine.apply(l)
+	})
+	if errors.Is(err, integrity.ErrUnavailable) {
+		return &stalledReplay{through + 1}
+	}
 	if _, corrupt := errors.AsType[*wal.CorruptionError](err); corrupt {
 		return damaged(datadir.NameOf(r.cfg.ID), err)
 	}
 	if err != nil {
 		return cmp.Or(damagedStore(r.cfg.ID, r.Engine.Err()), fmt.Errorf("replaying the log: %w", err))
 	}
-	if through > first {
+	if through = min(through, limit); through > first {
 		r.log.Info("replayed the log", "from", first+1, "through", through)
 	}
 	return nil
