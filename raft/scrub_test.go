@@ -320,7 +320,6 @@ func TestCommandsThatReadAnUnavailablePayload(t *testing.T) {
 	if r, err := propose(&engine.Exec{Ops: []engine.ExecOp{{Command: read}}}); errs.CodeOf(err) != errs.OutcomeUnknown {
 		t.Fatalf("XREADGROUP: %+v, %v", r, err)
 	}
-	c.agree()
 
 	c.start("n3")
 	c.eventually("a COPY after the loss is recorded", func() bool {
@@ -329,6 +328,9 @@ func TestCommandsThatReadAnUnavailablePayload(t *testing.T) {
 	})
 	c.bodies = slices.Delete(c.bodies, 1, 2)
 	c.readAll()
+	c.eventually("the repair of all packs", func() bool {
+		return !slices.ContainsFunc(c.all(), func(n *Node) bool { _, _, err := n.replica.Engine.FullHash(); return err != nil })
+	})
 	c.agree()
 }
 

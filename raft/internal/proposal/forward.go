@@ -10,6 +10,7 @@ import (
 	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/internal/codec"
 	"tercet.dev/tercet/internal/errs"
+	"tercet.dev/tercet/internal/integrity"
 	"tercet.dev/tercet/raft/peer"
 )
 
@@ -338,11 +339,14 @@ func (f *forwarded) finish(o *op, out outcome) {
 		return
 	}
 	f.l.env.Spawn(func() { // if the node is stopping, this does not run, and the sender sees the connection close
-		if err := Load(f.l.env.Engine, o.kind, &o.reply.Result); err != nil {
+		switch err := Load(f.l.env.Engine, o.kind, &o.reply.Result); {
+		case err == nil:
+			f.r.Reply(outcomeFrame(o, out))
+		case errors.Is(err, integrity.ErrUnavailable): // the sender would retry a failed call until its deadline
+			f.r.Reply(appendOutcome(nil, nil, outcome{kind: refused, err: errs.From(err)}))
+		default:
 			f.r.Fail(peer.CodeFailed, err.Error())
-			return
 		}
-		f.r.Reply(outcomeFrame(o, out))
 	})
 }
 
