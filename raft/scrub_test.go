@@ -306,7 +306,7 @@ func TestCommandsThatReadAnUnavailablePayload(t *testing.T) {
 	}
 	copyStream := &engine.KeyCopy{From: "t", To: "u"}
 	for _, command := range []engine.Command{copyStream, &engine.Exec{Ops: []engine.ExecOp{{Command: copyStream}}}} {
-		if r, err := propose(command); errs.CodeOf(err) != errs.Internal {
+		if r, err := propose(command); errs.CodeOf(err) != errs.Overloaded {
 			t.Fatalf("%T: %+v, %v", command, r, err)
 		}
 	}

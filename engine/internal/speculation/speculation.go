@@ -13,6 +13,7 @@ import (
 	"tercet.dev/tercet/engine/internal/shard"
 	"tercet.dev/tercet/internal/codec"
 	"tercet.dev/tercet/internal/errs"
+	"tercet.dev/tercet/internal/integrity"
 	"tercet.dev/tercet/internal/kv"
 	"tercet.dev/tercet/internal/limits"
 )
@@ -230,6 +231,8 @@ func (s *Speculation) run(command func() error) (err error) {
 	defer s.sh.RecoverPageFault(&s.err)
 	switch err = command(); {
 	case s.err != nil:
+	case errors.Is(err, integrity.ErrUnavailable):
+		s.err = errs.New(errs.Overloaded, "a message is damaged and no intact copy is reachable; see tercet cluster scrub --status")
 	case errs.CodeOf(err) == errs.Internal:
 		s.err = err
 	case s.txn != nil:

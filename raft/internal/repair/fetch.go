@@ -35,6 +35,8 @@ const (
 	// fetchTimeout limits a request, for which a consumer or Apply may be waiting. A member that exceeds it is skipped for silentFor.
 	fetchTimeout = 5 * time.Second
 	silentFor    = 5 * time.Second
+	// connectGrace is how long after its start a node retries a fetch. Apply may need a payload before the node has connected to the others.
+	connectGrace = 3 * time.Second
 )
 
 var errNotRunning = errors.New("the node is starting or stopping")
@@ -76,6 +78,16 @@ func (s *Service) Fetch(id integrity.PayloadID, accept func([]byte) bool) (integ
 	if !s.running() {
 		return integrity.Copy{}, errNotRunning
 	}
+	for {
+		c, err := s.fetchOnce(id, accept)
+		if err == nil || errors.Is(err, integrity.ErrNoCopy) || time.Since(s.startedAt) > connectGrace || sleep(s.ctx, connectGrace/30) != nil {
+			return c, err
+		}
+	}
+}
+
+// fetchOnce asks each member in turn.
+func (s *Service) fetchOnce(id integrity.PayloadID, accept func([]byte) bool) (integrity.Copy, error) {
 	var reasons []string
 	hopeless := true
 	for _, member := range s.Node.Members() {

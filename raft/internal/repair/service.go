@@ -55,8 +55,9 @@ type Service struct {
 	store integrity.Store
 	// ctx is set by Start, and ends when the node stops.
 	ctx context.Context
-	// started is closed by Start.
-	started chan struct{}
+	// started is closed by Start, at startedAt.
+	started   chan struct{}
+	startedAt time.Time
 	// damaged and requested wake the repairer and the scrubber.
 	damaged, requested chan struct{}
 
@@ -82,7 +83,7 @@ func New(o Options) *Service {
 // Start lets the service fetch payloads and serve requests, until stop is closed. It must precede Raft's start, because Apply may fetch.
 func (s *Service) Start(store integrity.Store, stop <-chan struct{}, spawn func(func()) bool) {
 	ctx, cancel := context.WithCancel(context.Background())
-	s.store, s.ctx = store, ctx
+	s.store, s.ctx, s.startedAt = store, ctx, time.Now()
 	close(s.started)
 	if !spawn(func() { <-stop; cancel() }) {
 		cancel()

@@ -14,6 +14,7 @@ import (
 
 	"tercet.dev/tercet/cmd/tercet/internal/cli"
 	"tercet.dev/tercet/internal/app/client"
+	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/repairlog"
 	"tercet.dev/tercet/server/wire"
 )
@@ -50,6 +51,9 @@ a node could not be checked.`,
 				get = func(ctx context.Context) (wire.Scrubs, error) { return a.runScrubs(ctx, cl) }
 			}
 			s, err := get(ctx)
+			if errors.Is(err, errs.Of(errs.NotFound)) {
+				return cli.WithExit(cli.ExitUnavailable, errors.New("the node runs an older release, which cannot scrub; upgrade it, or name an upgraded node with --server"))
+			}
 			if err != nil {
 				return err
 			}
