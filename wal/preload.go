@@ -1,9 +1,16 @@
 package wal
 
 // Preload caches the recovered entries from index from in memory, or the newest of them that fit. It helps a caller that reads them several
-// times at start, since direct I/O has no page cache. Call it once, before any append or truncation.
+// times at start, since direct I/O has no page cache. It does nothing if the shard has cached entries.
+// It must not run concurrently with appends or truncations.
 func (s *Shard) Preload(from uint64) error {
 	w := s.w
+	s.mu.Lock()
+	cached := s.recent.len() > 0
+	s.mu.Unlock()
+	if cached {
+		return nil
+	}
 	// Total the entries' sizes with their padding: cached entries point into whole chunks of their segment, so the padding takes memory
 	// too.
 	var rest int64

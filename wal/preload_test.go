@@ -33,6 +33,7 @@ func TestPreload(t *testing.T) {
 	w = mustOpen(t, o)
 	s := w.Shard(0)
 	must(t, s.Preload(36))
+	must(t, s.Preload(36))
 	check := func(from, through, newTermFrom uint64) {
 		t.Helper()
 		for i := from; i <= through; i++ {
