@@ -1,0 +1,79 @@
+package e2e
+
+import (
+	"os"
+	"os/exec"
+	"path/filepath"
+	"regexp"
+	"strconv"
+	"strings"
+	"testing"
+	"time"
+
+	"tercet.dev/tercet/internal/testenv"
+	"tercet.dev/tercet/test/harness"
+)
+
+// tutorialStep matches a block of commands and the block of output that may follow it.
+var tutorialStep = regexp.MustCompile("(?s)```sh\n(.*?)```\n(?:\n```text\n(.*?)```\n)?")
+
+// outputPattern converts the output that the tutorial shows to a regular expression. An ellipsis stands for one word or, alone on its
+// line, for one or more lines. Column widths do not count.
+func outputPattern(shown string) *regexp.Regexp {
+	pattern := regexp.QuoteMeta(strings.TrimSpace(shown))
+	pattern = regexp.MustCompile(`(?m)^…$`).ReplaceAllLiteralString(pattern, `(?s:.+)`)
+	pattern = regexp.MustCompile(` +`).ReplaceAllLiteralString(pattern, ` +`)
+	return regexp.MustCompile(`^` + strings.ReplaceAll(pattern, "…", `\S+`) + `$`)
+}
+
+// TestTutorial runs the tutorial's commands in one shell and compares their output with the page's. It starts the cluster of `make run`
+// itself, on free ports.
+func TestTutorial(t *testing.T) {
+	testenv.Integration(t)
+	t.Parallel()
+	page, err := os.ReadFile("../../docs/tutorial.md")
+	if err != nil {
+		t.Fatal(err)
+	}
+	steps := tutorialStep.FindAllStringSubmatch(string(page), -1)
+	if len(steps) < 2 || steps[0][1] != "make run\n" {
+		t.Fatalf("the tutorial does not begin with make run: %q", steps)
+	}
+	steps = steps[1:]
+
+	dir := t.TempDir()
+	if err := os.Mkdir(filepath.Join(dir, "bin"), 0o700); err != nil {
+		t.Fatal(err)
+	}
+	if err := os.Symlink(harness.Binary(t), filepath.Join(dir, "bin", "tercet")); err != nil {
+		t.Fatal(err)
+	}
+	args, port := devArguments(t, filepath.Join(dir, "tercet-data"), "-o", "json")
+	nodes := document(t, startDev(t, args)).Nodes
+
+	const separator = "--- exit status"
+	var script string
+	for _, step := range steps {
+		script += step[1] + "echo \"" + separator + " $?\"\n"
+	}
+	var servers []string
+	for i, node := range nodes {
+		script = strings.ReplaceAll(script, "127.0.0.1:"+strconv.Itoa(7301+i), "127.0.0.1:"+strconv.Itoa(port+i))
+		servers = append(servers, node.HTTP)
+	}
+	shell := exec.CommandContext(t.Context(), "bash", "-u", "-o", "pipefail", "-c", script)
+	shell.Dir, shell.WaitDelay = dir, time.Second
+	shell.Env = append(harness.Environment(), "TMPDIR="+dir, "TERCET_TIMEOUT=5m", "TERCET_SERVER="+strings.Join(servers, ","))
+	out, err := shell.CombinedOutput()
+	results := regexp.MustCompile(`(?s)(.*?)`+separator+` (\d+)\n`).FindAllStringSubmatch(string(out), -1)
+	if err != nil || len(results) != len(steps) {
+		t.Fatalf("%d of %d steps ran: %v\n%s", len(results), len(steps), err, out)
+	}
+	for i, step := range steps {
+		commands, shown, got, status := step[1], step[2], strings.TrimSpace(results[i][1]), results[i][2]
+		// A step may fail only if the page shows its error.
+		if !outputPattern(shown).MatchString(got) || (status != "0") != strings.Contains(shown, "tercet: ") {
+			t.Errorf("%sexited with %s and printed:\n%s\nthe tutorial shows:\n%s", commands, status, got, shown)
+		}
+	}
+}
