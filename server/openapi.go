@@ -14,30 +14,32 @@ import (
 	"tercet.dev/tercet/server/wire"
 )
 
-// openAPISource is the OpenAPI document of the built-in routes.
-//
-//go:embed openapi.yaml
-var openAPISource []byte
+// The OpenAPI document of the built-in routes: administration, and the queue protocol.
+var (
+	//go:embed openapi.yaml
+	openAPISource []byte
+	//go:embed openapi_queue.yaml
+	openAPIQueueSource []byte
+)
 
 // openAPI is the assembled document, as YAML and as JSON.
 type openAPI struct{ yaml, json []byte }
 
 // assembleOpenAPI merges the extensions' documents into the built-in one and expands the settings schemas.
 func assembleOpenAPI(extensions []Extension) (openAPI, error) {
-	var document map[string]any
-	if err := yaml.Unmarshal(openAPISource, &document); err != nil {
-		return openAPI{}, fmt.Errorf("openapi.yaml: %w", err)
-	}
+	sources := [][]byte{openAPISource, openAPIQueueSource}
 	for _, e := range extensions {
-		if len(e.OpenAPI) == 0 {
-			continue
-		}
+		sources = append(sources, e.OpenAPI)
+	}
+	document := map[string]any{}
+	for _, source := range sources {
 		var more map[string]any
-		if err := yaml.Unmarshal(e.OpenAPI, &more); err != nil {
-			return openAPI{}, fmt.Errorf("OpenAPI document of an extension: %w", err)
+		err := yaml.Unmarshal(source, &more)
+		if err == nil {
+			err = merge(document, more, "")
 		}
-		if err := merge(document, more, ""); err != nil {
-			return openAPI{}, fmt.Errorf("OpenAPI document of an extension: %w", err)
+		if err != nil {
+			return openAPI{}, fmt.Errorf("assembling the OpenAPI document: %w", err)
 		}
 	}
 	for _, schema := range document["components"].(map[string]any)["schemas"].(map[string]any) {

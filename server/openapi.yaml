@@ -4,7 +4,7 @@ info:
   summary: Administration and queue protocol of a Tercet node.
   description: >-
     Any node serves any request; a follower forwards it to the leader and never redirects. The queue protocol below
-    /api/v3 is that of Vercel Queues. docs/http.md has every header and every limit. A GET below /v1/topics with
+    /api/v3 is that of Vercel Queues, with extensions. Responses echo or generate X-Request-Id. A GET below /v1/topics with
     ?stale=true reads this node's copy of the state: it needs no quorum and may lack recent changes.
   version: "1"
   license: {name: Apache-2.0, identifier: Apache-2.0}
@@ -14,7 +14,8 @@ security:
   - {}
   - bearer: []
 tags:
-  - {name: messages, description: The queue protocol.}
+  - {name: queue, description: "The queue protocol: send, receive, acknowledge."}
+  - {name: messages, description: Stored messages and dead letters.}
   - {name: topics}
   - {name: groups}
   - {name: cluster}
@@ -411,7 +412,8 @@ paths:
       operationId: browseMessages
       summary: Browses stored messages from an offset, whether acknowledged or not.
       description: >-
-        Browsing changes nothing. A page may be short or empty and still not be the last.
+        Browsing changes nothing. The work of one request is bounded, so a page may be short or empty and still not be
+        the last. Pass next as from and after as after, until a page has neither.
       parameters:
         - {name: from, in: query, schema: {type: integer, format: int64, minimum: 0}, description: The first offset.}
         - {$ref: "#/components/parameters/limit"}
@@ -421,7 +423,8 @@ paths:
         - {name: until, in: query, schema: {type: string, format: date-time}, description: Exclusive upper bound.}
         - {name: header, in: query, schema: {type: string}, description: A header that the message has.}
         - {name: value, in: query, schema: {type: string}, description: The value of that header.}
-        - {name: after, in: query, schema: {type: string}, description: "For delayed messages, the after value of the previous page."}
+        - {name: text, in: query, schema: {type: string, maxLength: 1024}, description: "Bytes that the body contains, 1024 at most; case-sensitive."}
+        - {name: after, in: query, schema: {type: string}, description: The after value of the previous page.}
         - {name: body, in: query, schema: {type: boolean, default: true}, description: Whether bodies are shown.}
       responses:
         "200": {description: A page., content: {application/json: {schema: {$ref: "#/components/schemas/Messages"}}}}
@@ -497,6 +500,7 @@ components:
         currentInflight: {type: integer}
         maxConcurrency: {type: integer}
         originalMessageId: {type: string}
+        coalescedCount: {type: integer}
         messageExpiresAt: {type: string, format: date-time}
         requestedExpiresAt: {type: string, format: date-time}
     Node:
@@ -804,6 +808,7 @@ components:
         messages: {type: array, items: {$ref: "#/components/schemas/BrowsedMessage"}}
         next: {type: integer, format: int64, description: Pass as from to get the next page; 0 at the end.}
         after: {type: string, description: Pass as after to get the next page.}
+        searched: {type: integer, description: "With text, the number of bodies that this request searched."}
     BrowsedMessage:
       type: object
       required: [messageId, offset, timestamp, contentType, bytes]

@@ -101,7 +101,7 @@ func TestOpenAPIRoutes(t *testing.T) {
 	for _, p := range s.routes {
 		for _, r := range p.routes {
 			method := r.method
-			if method == http.MethodHead || p.prefix != adminPrefix {
+			if method == http.MethodHead || p.prefix != adminPrefix && p.prefix != topicPrefix {
 				continue
 			}
 			if doc.Paths[p.pattern][strings.ToLower(method)] == nil {
@@ -166,13 +166,14 @@ var wireDocuments = []any{
 	wire.Error{}, wire.Node{}, wire.Cluster{}, wire.ClusterNode{}, wire.Member{}, wire.Zones{}, wire.Scrubs{}, wire.NodeScrub{}, wire.ScrubPass{}, wire.Repair{}, wire.Advance{}, wire.Topics{}, wire.Topic{}, wire.Groups{}, wire.Group{},
 	wire.Messages{}, wire.BrowsedMessage{}, wire.TopicSettings{}, wire.GroupSettings{}, wire.GroupRates{}, wire.GroupKeys{}, wire.GroupKey{}, wire.Start{}, wire.NewGroup{}, wire.Parked{},
 	wire.ParkedMessage{}, wire.ParkedChange{}, wire.ParkedChanged{}, wire.Move{}, wire.Story{}, wire.GroupStory{}, wire.ZoneCopy{}, wire.Tokens{}, wire.Token{}, wire.TokenLimits{}, wire.NewToken{}, wire.CreatedToken{},
+	wire.Sent{}, wire.SentHeld{}, wire.Hold{}, wire.Batch{}, wire.BatchResult{}, wire.Message{}, wire.Extend{}, wire.Leases{}, wire.Settled{}, wire.SettleFailure{},
 }
 
 // TestOpenAPISchemas compares the schemas with the Go types: the same members, of the same kind, required where they
 // are always there.
 func TestOpenAPISchemas(t *testing.T) {
 	doc := loadSpec(t)
-	seen := map[string]bool{"Role": true, "Scopes": true}
+	seen := map[string]bool{"Role": true, "Scopes": true, "Name": true, "Frames": true, "MessageHeaders": true}
 	for _, d := range wireDocuments {
 		typ := reflect.TypeOf(d)
 		seen[typ.Name()] = true

@@ -101,6 +101,9 @@ type Error struct {
 	MaxConcurrency  int `json:"maxConcurrency,omitempty"`
 	// OriginalMessageID is the ID of the message that a duplicate repeats. It is set for the error code duplicate.
 	OriginalMessageID string `json:"originalMessageId,omitempty"`
+	// CoalescedCount is the number of messages that an acknowledgement must cover. It is set for the error code
+	// concurrency_coalesced_pending.
+	CoalescedCount int `json:"coalescedCount,omitempty"`
 	// MessageExpiresAt is when the message expires, and RequestedExpiresAt when the extended lease would have ended. They are set for the
 	// error code extend_past_expiry.
 	MessageExpiresAt   string `json:"messageExpiresAt,omitempty"`
@@ -165,6 +168,7 @@ type Message struct {
 	MessageID     string `json:"messageId"`
 	ReceiptHandle string `json:"receiptHandle"`
 	DeliveryCount uint32 `json:"deliveryCount"`
+	HandoffCount  uint32 `json:"handoffCount,omitempty"`
 	Timestamp     string `json:"timestamp"`
 	// ExpiresAt is omitted if the message never expires.
 	ExpiresAt   string `json:"expiresAt,omitempty"`
@@ -509,12 +513,15 @@ type ZoneCopy struct {
 	Error string `json:"error,omitempty"`
 }
 
-// Messages is the response to GET /v1/topics/{topic}/messages. Next is the ?from= of the next page, or 0 at the end.
+// Messages is the response to GET /v1/topics/{topic}/messages. Next and After are the ?from= and ?after= of the next page. The last page
+// has neither.
 type Messages struct {
 	Messages []BrowsedMessage `json:"messages"`
 	Next     uint64           `json:"next"`
-	// After, when set, is the ?after= of the next page of delayed messages.
+	// After is set in a list of delayed messages, and when a search stopped within a large message.
 	After string `json:"after,omitempty"`
+	// Searched is set only with ?text=. It counts the bodies that this request searched.
+	Searched *int `json:"searched,omitempty"`
 }
 
 // BrowsedMessage is a stored message, independent of any group. Body is base64 on the wire.

@@ -3,6 +3,7 @@ package client
 import (
 	"context"
 	"encoding/json"
+	"errors"
 	"net/http"
 	"net/url"
 	"strconv"
@@ -116,6 +117,8 @@ type BrowseOptions struct {
 	// Since and Until bound the time of publishing, Header and Value what was sent with it.
 	Since, Until  time.Time
 	Header, Value string
+	// Text selects messages whose body contains it.
+	Text string
 	// After goes on with delayed messages.
 	After string
 	// NoBody leaves the bodies out.
@@ -139,6 +142,7 @@ func (o *BrowseOptions) query() url.Values {
 	set("state", o.State)
 	set("header", o.Header)
 	set("value", o.Value)
+	set("text", o.Text)
 	set("after", o.After)
 	set("since", TimeText(o.Since))
 	set("until", TimeText(o.Until))
@@ -170,7 +174,12 @@ func (c *Client) Browse(ctx context.Context, topic string, from uint64, limit in
 
 // Find returns a page of stored messages.
 func (c *Client) Find(ctx context.Context, topic string, o BrowseOptions) (wire.Messages, error) {
-	return get[wire.Messages](ctx, c, withQuery(adminTopic(topic)+"/messages", o.query()))
+	m, err := get[wire.Messages](ctx, c, withQuery(adminTopic(topic)+"/messages", o.query()))
+	if err == nil && o.Text != "" && m.Searched == nil {
+		// An older release ignores the parameter and lists every message.
+		return wire.Messages{}, errors.New("this node's release cannot search by text; upgrade it")
+	}
+	return m, err
 }
 
 func adminTopic(topic string) string { return "/v1/topics/" + url.PathEscape(topic) }

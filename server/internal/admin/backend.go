@@ -23,6 +23,11 @@ type memberReader interface {
 	QueryMember(ctx context.Context, name string, q engine.Query) (engine.Answer, error)
 }
 
+// partLoader is a Backend that can read the parts of large messages.
+type partLoader interface {
+	LoadPart(ctx context.Context, d *engine.Delivery, number uint32) ([]byte, error)
+}
+
 // finalizer is a Backend whose cluster has a feature level.
 type finalizer interface {
 	Finalize(ctx context.Context) error
@@ -42,6 +47,7 @@ var (
 	_ zoneSetter   = (*raft.Node)(nil)
 	_ topicSizer   = (*raft.Node)(nil)
 	_ memberReader = (*raft.Node)(nil)
+	_ partLoader   = (*raft.Node)(nil)
 )
 
 // apply applies a command and returns only its error, including a rejection by the engine.

@@ -54,8 +54,8 @@ func browseFilter(q url.Values) (f engine.MessageFilter, e *errs.Error) {
 	return f, nil
 }
 
-// listMessages handles GET /v1/topics/{topic}/messages. It lists stored messages from an offset, optionally filtered by state, time or
-// header. Delayed messages have no offset yet, so they are paged with ?after=.
+// listMessages handles GET /v1/topics/{topic}/messages. It lists stored messages from an offset, optionally filtered by state, time,
+// header or text. Delayed messages have no offset yet, so they are paged with ?after=.
 func listMessages(x *request.Context) (any, *errs.Error) {
 	q, limit, e := readPage(x)
 	if e != nil {
@@ -69,32 +69,28 @@ func listMessages(x *request.Context) (any, *errs.Error) {
 	if e != nil {
 		return nil, e
 	}
-	query := engine.Query{Kind: engine.QueryBrowse, Topic: x.Topic, Group: q.Get("group"), From: from, Max: limit, Filter: filter}
+	s := scan{
+		x: x, text: []byte(q.Get("text")), limit: limit, bodies: q.Get("body") != "false", page: wire.Messages{Messages: []wire.BrowsedMessage{}},
+		query: engine.Query{Kind: engine.QueryBrowse, Topic: x.Topic, Group: q.Get("group"), From: from, Filter: filter},
+	}
+	if len(s.text) > SearchTextMax {
+		return nil, errs.New(errs.BadRequest, "text must have at most %d bytes", SearchTextMax)
+	}
+	if len(s.text) > 0 {
+		s.page.Searched = &s.searched
+	}
 	if filter.State == engine.StateDelayed {
-		query.Kind, query.After = engine.QueryDelayed, q.Get("after")
+		s.query.Kind = engine.QueryDelayed
 	}
-	answer, e := x.QueryInSlot(query)
-	if e != nil {
+	if e = s.setCursor(q.Get("after")); e != nil {
 		return nil, e
 	}
-	sealer, e := x.Sealer()
-	if e != nil {
-		return nil, e
-	}
-	bodies := q.Get("body") != "false"
-	out := wire.Messages{Messages: make([]wire.BrowsedMessage, 0, len(answer.Messages)), Next: answer.Next}
-	if answer.More && query.Kind == engine.QueryDelayed {
-		out.After = answer.Last
-	}
-	for i := range answer.Messages {
-		d := &answer.Messages[i]
-		if d.Gone {
-			continue
+	return inSlot(x, func(ctx context.Context) (any, *errs.Error) {
+		if e = s.run(ctx); e != nil {
+			return nil, e
 		}
-		x.ChargeBytes(int64(len(d.Body)))
-		out.Messages = append(out.Messages, messageOf(sealer, d, bodies))
-	}
-	return out, nil
+		return s.page, nil
+	})
 }
 
 // messageOf converts a message to its JSON form in the /v1 API.

@@ -49,6 +49,10 @@ func TestManageCommands(t *testing.T) {
 	expect(cli.ExitOK, "receive", "orders", "--group", "billing")
 	contains(expect(cli.ExitOK, "message", "list", "orders", "--group", "billing", "--state", "leased"), "hello", "5 bytes")
 	contains(expect(cli.ExitOK, "message", "list", "orders", "--header", "x-customer=17"), "hello")
+	contains(expect(cli.ExitOK, "message", "list", "orders", "--text", "ell"), "hello")
+	if out := expect(cli.ExitOK, "message", "list", "orders", "--text", "Hello"); strings.Contains(out, "hello") {
+		t.Errorf("--text Hello lists %q", out)
+	}
 	contains(expect(cli.ExitOK, "message", "list", "orders", "--header", "x-customer: 17"), "hello")
 	if out := expect(cli.ExitOK, "message", "list", "orders", "--header", "x-customer=18"); out != "" {
 		t.Errorf("found %q", out)

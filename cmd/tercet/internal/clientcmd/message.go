@@ -22,13 +22,13 @@ import (
 
 // findFlags are the flags of a search for messages.
 type findFlags struct {
-	group, state, header, since, until string
+	group, state, header, text, since, until string
 	from                               uint64
 	most                               int
 }
 
 func (o *findFlags) options() (b client.BrowseOptions, err error) {
-	b = client.BrowseOptions{From: o.from, Group: o.group, State: o.state}
+	b = client.BrowseOptions{From: o.from, Group: o.group, State: o.state, Text: o.text}
 	// As `tercet send --header` takes it, or with an equals sign.
 	if i := strings.IndexAny(o.header, ":="); i >= 0 {
 		b.Header, b.Value = o.header[:i], strings.TrimSpace(o.header[i+1:])
@@ -57,14 +57,16 @@ func (a *app) messageCommand() *cobra.Command {
 			tercet message list orders --group billing --state waiting
 			tercet message show orders ID
 			tercet message cancel orders ID`,
-		a.verb("list TOPIC", "Find messages by state, time or header", `Listing does not affect delivery. --state is delayed or, with --group, one of ready, leased, waiting (for
+		a.verb("list TOPIC", "Find messages by state, time, header or text", `Listing does not affect delivery. --state is delayed or, with --group, one of ready, leased, waiting (for
 a retry), parked and acknowledged.`, `
 			tercet message list orders --group billing --state waiting
 			tercet message list orders --state delayed
+			tercet message list orders --text ada@example.com --since 24h
 			tercet message list orders --header x-customer=17 --since 2h -o json | jq -r .messageId`, cobra.ExactArgs(1), func(f *pflag.FlagSet) {
 			f.StringVar(&o.group, "group", "", "consumer `group` that --state refers to")
 			f.StringVar(&o.state, "state", "", "only messages in this `state`")
 			f.StringVar(&o.header, "header", "", "only messages with this header: `NAME`, NAME=VALUE or 'NAME: VALUE'")
+			f.StringVar(&o.text, "text", "", "only messages whose body contains this `text` (case-sensitive)")
 			o.times(f, "published")
 		}, func(ctx context.Context, cl *client.Client, args []string) error {
 			return a.findMessages(ctx, cl, args[0], &o)

@@ -1,0 +1,168 @@
+package admin
+
+import (
+	"bytes"
+	"context"
+	"fmt"
+	"slices"
+	"strconv"
+	"strings"
+
+	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/internal/errs"
+	"tercet.dev/tercet/server/internal/request"
+	"tercet.dev/tercet/server/wire"
+)
+
+// The limits of one request that searches by text or time. The engine bounds each query and releases its locks between them.
+const (
+	searchQueriesMax = 10
+	// SearchBytesMax bounds the body bytes that are searched. The last body or part may exceed it.
+	SearchBytesMax = 16 << 20
+	// SearchTextMax bounds the length of the text. It is less than a part, so a match spans at most two.
+	SearchTextMax = 1 << 10
+)
+
+// A scan collects one page of a message listing. The engine filters by state, time and header, and the scan by text.
+type scan struct {
+	x      *request.Context
+	sealer *engine.Sealer
+	query  engine.Query
+	text   []byte
+	limit  int
+	bodies bool
+
+	// resumeID and resumePart say where in the first query's answer the previous request stopped.
+	resumeID   string
+	resumePart uint32
+
+	searched, bytes int
+	page            wire.Messages
+}
+
+// setCursor parses ?after=. It is either the engine's cursor, or MESSAGE:PART:CURSOR for a position within the answer at that cursor.
+func (s *scan) setCursor(after string) *errs.Error {
+	if fields := strings.SplitN(after, ":", 3); len(fields) == 3 {
+		part, err := strconv.ParseUint(fields[1], 10, 32)
+		if err != nil {
+			return errs.New(errs.BadRequest, "after must be the after value of a previous page")
+		}
+		s.resumeID, s.resumePart, after = fields[0], uint32(part), fields[2]
+	}
+	if s.query.Kind == engine.QueryDelayed {
+		s.query.After = after
+	}
+	return nil
+}
+
+// run fills the page and sets its cursor.
+func (s *scan) run(ctx context.Context) *errs.Error {
+	queries := 1
+	if len(s.text) > 0 || s.query.Filter.Since != 0 || s.query.Filter.Until != 0 {
+		queries = searchQueriesMax
+	}
+	for range queries {
+		if s.query.Max = PageMax; len(s.text) == 0 {
+			s.query.Max = s.limit - len(s.page.Messages)
+		}
+		answer, e := s.x.Query(ctx, s.query)
+		if e != nil {
+			return e
+		}
+		if s.sealer, e = s.x.Sealer(); e != nil {
+			return e
+		}
+		if stopped, e := s.collect(ctx, answer.Messages); stopped || e != nil {
+			return e
+		}
+		s.page.Next, s.page.After = answer.Next, ""
+		if answer.More && s.query.Kind == engine.QueryDelayed {
+			s.page.After = answer.Last
+		}
+		if !answer.More || s.full() {
+			break
+		}
+		s.query.From, s.query.After = s.page.Next, s.page.After
+	}
+	return nil
+}
+
+func (s *scan) full() bool { return len(s.page.Messages) == s.limit || s.bytes >= SearchBytesMax }
+
+// collect adds the matching messages of one answer to the page. If it stops before the answer's end, it sets the page's cursor.
+func (s *scan) collect(ctx context.Context, messages []engine.Delivery) (stopped bool, e *errs.Error) {
+	var part uint32
+	if s.resumeID != "" {
+		// If that message is gone, start with the first: a delayed message may then be listed twice, but none is missed.
+		if i := slices.IndexFunc(messages, func(d engine.Delivery) bool { return s.sealer.MessageID(d.ID) == s.resumeID }); i >= 0 {
+			messages, part = messages[i:], s.resumePart
+		}
+		s.resumeID = ""
+	}
+	for i := range messages {
+		d := &messages[i]
+		switch {
+		case d.Gone:
+		case s.full():
+			s.stopAt(d, 0)
+			return true, nil
+		case d.Large != nil && len(s.text) > 0:
+			if stopped, e = s.searchParts(ctx, d, part); stopped || e != nil {
+				return stopped, e
+			}
+			s.searched++
+		default:
+			s.searched++
+			s.bytes += len(d.Body)
+			if bytes.Contains(d.Body, s.text) {
+				s.add(d)
+			}
+		}
+		part = 0
+	}
+	return false, nil
+}
+
+// searchParts searches a large message from the given part on, and adds it to the page if it matches.
+func (s *scan) searchParts(ctx context.Context, d *engine.Delivery, first uint32) (stopped bool, e *errs.Error) {
+	parts, ok := s.x.Backend.(partLoader)
+	if !ok {
+		return false, errs.New(errs.Unsupported, "this backend cannot read large messages")
+	}
+	var window []byte
+	for number := first; number < d.Large.Parts; number++ {
+		if s.full() {
+			s.stopAt(d, number-1) // the text may begin in the previous part
+			return true, nil
+		}
+		part, err := parts.LoadPart(ctx, d, number)
+		if errs.CodeOf(err) == errs.MessageNotFound {
+			break // it expired during the search
+		} else if err != nil {
+			return false, errs.From(err)
+		}
+		s.bytes += len(part)
+		overlap := window[max(len(window)-len(s.text), 0):]
+		if window = append(append(window[:0], overlap...), part...); bytes.Contains(window, s.text) {
+			s.add(d)
+			break
+		}
+	}
+	return false, nil
+}
+
+func (s *scan) add(d *engine.Delivery) {
+	s.x.ChargeBytes(int64(len(d.Body)))
+	s.page.Messages = append(s.page.Messages, messageOf(s.sealer, d, s.bodies))
+}
+
+// stopAt makes the next page begin with the given part of d.
+func (s *scan) stopAt(d *engine.Delivery, part uint32) {
+	delayed := s.query.Kind == engine.QueryDelayed
+	if !delayed {
+		s.page.Next = d.Receipt.Offset
+	}
+	if delayed || part > 0 {
+		s.page.After = fmt.Sprintf("%s:%d:%s", s.sealer.MessageID(d.ID), part, s.query.After)
+	}
+}

@@ -1,0 +1,430 @@
+# The queue protocol. assembleOpenAPI merges this file into openapi.yaml.
+paths:
+  /api/v3/topic/{topic}:
+    parameters: [{$ref: "#/components/parameters/queueTopic"}]
+    post:
+      tags: [queue]
+      operationId: send
+      summary: Stores the body, byte for byte, as one message. Creates the topic if needed.
+      description: >-
+        Needs the scope publish. Content-Type and up to 128 application headers, such as traceparent, are stored and
+        delivered with the message. Below /regions/{region}, the same path sends to a neighbouring region.
+      parameters:
+        - {$ref: "#/components/parameters/retention"}
+        - {$ref: "#/components/parameters/delay"}
+        - {$ref: "#/components/parameters/sendDeployment"}
+        - {$ref: "#/components/parameters/durability"}
+        - {$ref: "#/components/parameters/residency"}
+        - name: Vqs-Idempotency-Key
+          in: header
+          schema: {type: string, minLength: 1, maxLength: 256}
+          description: At most 256 bytes. Until the original expires, a repeat in the same topic and deployment gets its own ID and is dropped.
+        - name: Tercet-Key
+          in: header
+          schema: {type: string, minLength: 1, maxLength: 256}
+          description: The message key, by which ordered and fair groups schedule deliveries. At most 256 bytes.
+        - name: Vqs-Experimental-Concurrency-Key
+          in: header
+          schema: {type: string, minLength: 1, maxLength: 256}
+          description: A message key that also coalesces. While a message with it is leased, that delivery covers the further ones.
+        - name: Vqs-Hold-Consumer-Group
+          in: header
+          schema: {$ref: "#/components/schemas/Name"}
+          description: Leases the message to the sender in this group. Needs the scope receive too, and excludes a delay.
+        - name: Vqs-Hold-Visibility-Timeout-Seconds
+          in: header
+          schema: {type: integer, minimum: 1, maximum: 3600, default: 30}
+          description: The duration of that lease.
+      requestBody:
+        description: Up to 100 MiB. Content-Type defaults to application/octet-stream.
+        content: {"*/*": {schema: {type: string, format: binary}}}
+      responses:
+        "201":
+          description: The message is on disk in every in-sync zone.
+          headers:
+            Vqs-Message-Id: {required: true, schema: {type: string}, description: The same as messageId.}
+            Tercet-Zones: {$ref: "#/components/headers/Zones"}
+            Tercet-Position: {$ref: "#/components/headers/Position"}
+            Tercet-Term: {$ref: "#/components/headers/Term"}
+            Tercet-Warning: {$ref: "#/components/headers/Warning"}
+          content: {application/json: {schema: {anyOf: [{$ref: "#/components/schemas/Sent"}, {$ref: "#/components/schemas/SentHeld"}]}}}
+        "202":
+          description: The home region is unavailable, and a neighbouring region has stored the message. It has no ID yet.
+          content: {application/json: {schema: {type: object, required: [deferred], properties: {deferred: {type: boolean, enum: [true]}}}}}
+        "400": {$ref: "#/components/responses/Invalid"}
+        "413": {$ref: "#/components/responses/TooLarge"}
+        "429": {$ref: "#/components/responses/SendLater"}
+        default: {$ref: "#/components/responses/QueueError"}
+  /api/v3/topic/{topic}/batch:
+    parameters: [{$ref: "#/components/parameters/queueTopic"}]
+    post:
+      tags: [queue]
+      operationId: sendBatch
+      summary: Stores 1 to 100 messages, of 100 MiB in all.
+      description: >-
+        Needs the scope publish. Each part or frame takes the headers of a send, except for a hold, and the request's
+        headers are their defaults. An invalid message fails alone. A malformed body stores nothing.
+      parameters:
+        - {$ref: "#/components/parameters/retention"}
+        - {$ref: "#/components/parameters/delay"}
+        - {$ref: "#/components/parameters/sendDeployment"}
+        - {$ref: "#/components/parameters/durability"}
+        - {$ref: "#/components/parameters/residency"}
+      requestBody:
+        required: true
+        content:
+          multipart/mixed: {schema: {type: string, format: binary, description: "One part per message, with CR LF line ends and no preamble."}}
+          application/vnd.tercet.batch: {schema: {$ref: "#/components/schemas/Frames"}}
+      responses:
+        "200":
+          description: >-
+            One result per message, in order; JSON unless Accept names frames. A result frame has an empty head and the
+            message ID, or a head with status and code and the error text. That of a deferred message is empty.
+          headers:
+            Tercet-Zones: {$ref: "#/components/headers/Zones"}
+            Tercet-Position: {$ref: "#/components/headers/Position"}
+            Tercet-Term: {$ref: "#/components/headers/Term"}
+            Tercet-Warning: {$ref: "#/components/headers/Warning"}
+          content:
+            application/json: {schema: {$ref: "#/components/schemas/Batch"}}
+            application/vnd.tercet.batch: {schema: {$ref: "#/components/schemas/Frames"}}
+        "400": {$ref: "#/components/responses/Invalid"}
+        "429": {$ref: "#/components/responses/SendLater"}
+        default: {$ref: "#/components/responses/QueueError"}
+
+  /api/v3/topic/{topic}/consumer/{group}:
+    parameters: [{$ref: "#/components/parameters/queueTopic"}, {$ref: "#/components/parameters/queueGroup"}]
+    post:
+      tags: [queue]
+      operationId: receive
+      summary: Leases the group's next messages. Creates the group if needed.
+      description: Needs the scope receive, and an Accept header that names one of the response's formats. Wildcards do not count.
+      parameters:
+        - {$ref: "#/components/parameters/visibility"}
+        - {$ref: "#/components/parameters/maxConcurrency"}
+        - {$ref: "#/components/parameters/receiveDeployment"}
+        - name: Vqs-Max-Messages
+          in: header
+          schema: {type: integer, minimum: 1, maximum: 100, default: 1}
+          description: Above 10 only with the format application/vnd.tercet.batch.
+        - name: Vqs-Cursor-Fallback
+          in: header
+          schema: {type: string, enum: [earliest, latest], default: earliest}
+          description: Where a new group starts.
+        - name: Tercet-Wait-Seconds
+          in: header
+          schema: {type: integer, minimum: 0, maximum: 60, default: 0}
+          description: How long to wait if there is no message. Not with a peek.
+      responses:
+        "200": {$ref: "#/components/responses/Delivered"}
+        "204": {description: No message is ready.}
+        "400": {$ref: "#/components/responses/Invalid"}
+        "429": {$ref: "#/components/responses/ReceiveLater"}
+        default: {$ref: "#/components/responses/QueueError"}
+  /api/v3/topic/{topic}/consumer/{group}/id/{messageId}:
+    parameters: [{$ref: "#/components/parameters/queueTopic"}, {$ref: "#/components/parameters/queueGroup"}, {$ref: "#/components/parameters/messageId"}]
+    post:
+      tags: [queue]
+      operationId: receiveByID
+      summary: Leases one message by its ID.
+      description: Needs the scope receive, and an Accept header that names one of the response's formats. Wildcards do not count.
+      parameters:
+        - {$ref: "#/components/parameters/visibility"}
+        - {$ref: "#/components/parameters/maxConcurrency"}
+        - {$ref: "#/components/parameters/receiveDeployment"}
+      responses:
+        "200": {$ref: "#/components/responses/Delivered"}
+        "400": {$ref: "#/components/responses/Invalid"}
+        "404": {$ref: "#/components/responses/NoMessage"}
+        "409":
+          description: >-
+            The message cannot be leased now: `leased_elsewhere`, `not_yet_visible`, `parked`, `paused`, `key_busy`, or
+            `duplicate` with originalMessageId.
+          headers: {Retry-After: {$ref: "#/components/headers/RetryAfter"}}
+          content: {application/json: {schema: {$ref: "#/components/schemas/Error"}}}
+        "410":
+          description: "The group is done with the message: `already_acknowledged`, `coalesced`."
+          content: {application/json: {schema: {$ref: "#/components/schemas/Error"}}}
+        "429": {$ref: "#/components/responses/ReceiveLater"}
+        default: {$ref: "#/components/responses/QueueError"}
+
+  /api/v3/topic/{topic}/consumer/{group}/lease/{receiptHandle}:
+    parameters: &lease
+      - {$ref: "#/components/parameters/queueTopic"}
+      - {$ref: "#/components/parameters/queueGroup"}
+      - {name: receiptHandle, in: path, required: true, schema: {type: string}, description: The handle as the receive returned it.}
+      - {$ref: "#/components/parameters/receiveDeployment"}
+    delete:
+      tags: [queue]
+      operationId: acknowledge
+      summary: Acknowledges a leased message, so that the group does not get it again.
+      description: Needs the scope receive.
+      parameters:
+        - name: Vqs-Experimental-If-Coalesced
+          in: header
+          schema: {type: integer, minimum: 0, maximum: 2147483647, default: 0}
+          description: The number of coalesced messages that the acknowledgement covers.
+      responses:
+        "204": {description: Acknowledged.}
+        "400": {$ref: "#/components/responses/Invalid"}
+        "404": {$ref: "#/components/responses/NoMessage"}
+        "409":
+          description: >-
+            The lease is over: `lease_expired`, `not_in_flight`, `not_holder`. With `concurrency_coalesced_pending` it
+            continues: handle the message again, and acknowledge with Vqs-Experimental-If-Coalesced.
+          headers:
+            Vqs-Error-Code: {schema: {type: string, enum: [concurrency_coalesced_pending]}}
+            Vqs-Experimental-Coalesced: {schema: {type: integer}, description: The same as coalescedCount.}
+          content: {application/json: {schema: {$ref: "#/components/schemas/Error"}}}
+        default: {$ref: "#/components/responses/QueueError"}
+    patch: &changeVisibility
+      tags: [queue]
+      operationId: changeVisibility
+      summary: Sets when a lease ends, or releases the message for a retry.
+      description: Needs the scope receive.
+      parameters:
+        - name: Vqs-Experimental-Handoff
+          in: header
+          schema: {type: integer, minimum: 0, maximum: 1, default: 0}
+          description: With 1 and a timeout of 0, the message is redelivered at once and this delivery does not count as failed.
+      requestBody:
+        required: true
+        content: {application/json: {schema: {$ref: "#/components/schemas/Extend"}}}
+      responses:
+        "200":
+          description: Changed. Unless the message was released, its receipt handle stays valid.
+          headers:
+            Vqs-Experimental-Handoff: {schema: {type: string, enum: [accepted, not_immediate, limit_reached]}, description: The outcome of a handoff.}
+          content: {application/json: {schema: {type: object, required: [success], properties: {success: {type: boolean, enum: [true]}}}}}
+        "400": {$ref: "#/components/responses/Invalid"}
+        "404": {$ref: "#/components/responses/NoMessage"}
+        "409":
+          description: "The lease is over: `lease_expired`, `not_in_flight`, `not_holder`."
+          content: {application/json: {schema: {$ref: "#/components/schemas/Error"}}}
+        default: {$ref: "#/components/responses/QueueError"}
+  /api/v3/topic/{topic}/consumer/{group}/lease/{receiptHandle}/visibility:
+    parameters: *lease
+    patch:
+      <<: *changeVisibility
+      operationId: changeVisibilityAlias
+      summary: The same as changeVisibility.
+  /api/v3/topic/{topic}/consumer/{group}/acknowledge:
+    parameters: &leases
+      - {$ref: "#/components/parameters/queueTopic"}
+      - {$ref: "#/components/parameters/queueGroup"}
+      - {$ref: "#/components/parameters/receiveDeployment"}
+    post:
+      tags: [queue]
+      operationId: acknowledgeBatch
+      summary: Acknowledges 1 to 100 messages.
+      description: Needs the scope receive.
+      requestBody:
+        required: true
+        content:
+          application/json:
+            schema: {type: object, required: [receiptHandles], properties: {receiptHandles: {type: array, minItems: 1, maxItems: 100, items: {type: string}}}}
+      responses:
+        "200": {$ref: "#/components/responses/Settled"}
+        "400": {$ref: "#/components/responses/Invalid"}
+        default: {$ref: "#/components/responses/QueueError"}
+  /api/v3/topic/{topic}/consumer/{group}/extend:
+    parameters: *leases
+    post:
+      tags: [queue]
+      operationId: changeVisibilityBatch
+      summary: Extends or releases 1 to 100 leases.
+      description: Needs the scope receive.
+      requestBody:
+        required: true
+        content: {application/json: {schema: {$ref: "#/components/schemas/Leases", required: [visibilityTimeoutSeconds]}}}
+      responses:
+        "200": {$ref: "#/components/responses/Settled"}
+        "400": {$ref: "#/components/responses/Invalid"}
+        default: {$ref: "#/components/responses/QueueError"}
+
+components:
+  parameters:
+    queueTopic: {name: topic, in: path, required: true, schema: {$ref: "#/components/schemas/Name"}}
+    queueGroup: {name: group, in: path, required: true, schema: {$ref: "#/components/schemas/Name"}, description: The consumer group.}
+    retention:
+      name: Vqs-Retention-Seconds
+      in: header
+      schema: {type: integer, minimum: 60, maximum: 31622400}
+      description: >-
+        How long the message is kept, counted from the send; by default the topic's setting, or else a day. The topic's
+        retentionMaxSeconds caps it, and must be raised for more than 604800.
+    delay:
+      name: Vqs-Delay-Seconds
+      in: header
+      schema: {type: integer, minimum: 0, maximum: 31622400, default: 0}
+      description: The time until the message is visible, at most its retention.
+    sendDeployment: {name: Vqs-Deployment-Id, in: header, schema: {$ref: "#/components/schemas/Name"}, description: The message's deployment.}
+    receiveDeployment: {name: Vqs-Deployment-Id, in: header, schema: {$ref: "#/components/schemas/Name"}, description: Only messages of this deployment.}
+    durability:
+      name: Tercet-Durability
+      in: header
+      schema: {type: string, enum: [in-sync, all]}
+      description: With all, nothing is stored unless every intended zone is in sync. The default is the node's.
+    residency:
+      name: Tercet-Residency
+      in: header
+      schema: {type: string, enum: [failover, strict], default: failover}
+      description: With strict, the send fails while the home region is unavailable.
+    visibility:
+      name: Vqs-Visibility-Timeout-Seconds
+      in: header
+      schema: {type: integer, minimum: 0, maximum: 3600, default: 60}
+      description: The duration of the lease. 0 peeks, which changes nothing and returns expired receipt handles.
+    maxConcurrency:
+      name: Vqs-Max-Concurrency
+      in: header
+      schema: {type: integer, minimum: 1, maximum: 2147483647}
+      description: The number of leases that the group may hold at once; unlimited by default.
+  headers:
+    Zones: {schema: {type: integer}, description: The number of zones that had the message on disk.}
+    Position: {schema: {type: integer, format: int64}, description: Its Raft log index.}
+    Term: {schema: {type: integer, format: int64}, description: The leader's term.}
+    Warning: {schema: {type: string}, description: Says that a message was stored but will expire undelivered.}
+    RetryAfter: {schema: {type: integer}, description: Seconds to wait before a retry.}
+  responses:
+    Delivered:
+      description: The messages. If Accept names several formats, frames are preferred, then multipart/mixed.
+      content:
+        application/x-ndjson: {schema: {$ref: "#/components/schemas/Message", description: One per line.}}
+        multipart/mixed:
+          schema: {type: string, format: binary, description: "One part per message, with the headers of MessageHeaders. No line end follows the last delimiter."}
+        application/vnd.tercet.batch: {schema: {$ref: "#/components/schemas/Frames", description: "One frame per message, with the headers of MessageHeaders."}}
+    Settled:
+      description: Each lease succeeds or fails on its own.
+      content: {application/json: {schema: {$ref: "#/components/schemas/Settled"}}}
+    Invalid:
+      description: >-
+        Nothing happened: `invalid_name`, `invalid_header`, `invalid_body`, `bad_request`; for a receive
+        `not_acceptable`; for a lease `invalid_receipt`, or `extend_past_expiry` with messageExpiresAt.
+      content: {application/json: {schema: {$ref: "#/components/schemas/Error"}}}
+    TooLarge:
+      description: "The body exceeds 100 MiB or the topic's messageBytesMax: `message_too_large`."
+      content: {application/json: {schema: {$ref: "#/components/schemas/Error"}}}
+    NoMessage:
+      description: "The message has expired, was acknowledged, or belongs to another topic, group or deployment: `message_not_found`."
+      content: {application/json: {schema: {$ref: "#/components/schemas/Error"}}}
+    SendLater:
+      description: >-
+        Nothing was stored; retry on any node. Among the codes are `no_leader`, `draining`, `overloaded`, `disk_full`,
+        `topic_full`, `zones_unavailable`, `region_unavailable`, `rate_limited` and `quota_exceeded`. A send never gets 503.
+      headers: {Retry-After: {$ref: "#/components/headers/RetryAfter"}}
+      content: {application/json: {schema: {$ref: "#/components/schemas/Error"}}}
+    ReceiveLater:
+      description: Nothing was leased. Among the codes are `concurrency_limit`, `unsettled_limit`, `delivery_rate_limit`, `overloaded` and `rate_limited`.
+      headers: {Retry-After: {$ref: "#/components/headers/RetryAfter"}}
+      content: {application/json: {schema: {$ref: "#/components/schemas/Error"}}}
+    QueueError:
+      description: >-
+        Any other error, such as 401 for a missing token or 403 for a missing scope. After 429 or 503 nothing happened;
+        retry on any node. After 500 or 504 the outcome is unknown, so retry a send only with an idempotency key.
+      headers: {Retry-After: {$ref: "#/components/headers/RetryAfter"}}
+      content: {application/json: {schema: {$ref: "#/components/schemas/Error"}}}
+  schemas:
+    Name: {type: string, minLength: 1, maxLength: 256, pattern: "^[A-Za-z0-9_-]+$"}
+    Frames:
+      type: string
+      format: binary
+      description: >-
+        A sequence of frames. Each has the length of its remainder and the length of its head, both as minimal unsigned
+        LEB128 varints, then the head, then the body. The head has one "name: value" line per header, ending in LF.
+    Sent:
+      type: object
+      required: [messageId]
+      properties:
+        messageId: {type: string}
+    SentHeld:
+      type: object
+      description: The response to a send with Vqs-Hold-Consumer-Group.
+      required: [messageId, hold]
+      properties:
+        messageId: {type: string}
+        hold: {$ref: "#/components/schemas/Hold"}
+    Hold:
+      type: object
+      required: [status, consumerGroup]
+      properties:
+        status: {type: string, enum: [held, duplicate, coalesced, concurrency_limited, lost, error], description: Only with held does the sender have the lease.}
+        consumerGroup: {type: string}
+        receiptHandle: {type: string}
+        deliveryCount: {type: integer}
+        leaseExpiresAt: {type: string, format: date-time}
+        createdAt: {type: string, format: date-time}
+        expiresAt: {type: string, format: date-time}
+        originalMessageId: {type: string}
+    Batch:
+      type: object
+      required: [results]
+      properties:
+        results: {type: array, items: {$ref: "#/components/schemas/BatchResult"}}
+    BatchResult:
+      type: object
+      required: [status]
+      properties:
+        status: {type: string, enum: [sent, deferred, failed]}
+        messageId: {anyOf: [{type: string}, {type: "null"}], description: Null for a deferred message.}
+        statusCode: {type: integer, description: The status with which a single send would have failed.}
+        code: {type: string}
+        error: {type: string}
+        retryable: {type: boolean}
+    Message:
+      type: object
+      required: [messageId, receiptHandle, deliveryCount, timestamp, contentType, body]
+      properties:
+        messageId: {type: string}
+        receiptHandle: {type: string, description: Identifies this lease.}
+        deliveryCount: {type: integer, minimum: 1, description: Counted per group.}
+        handoffCount: {type: integer}
+        timestamp: {type: string, format: date-time, description: When the message was sent.}
+        expiresAt: {type: string, format: date-time}
+        contentType: {type: string}
+        headers: {type: object, additionalProperties: {type: string}, description: The stored headers. Repeated ones are joined with commas.}
+        body: {type: string, contentEncoding: base64}
+    MessageHeaders:
+      type: object
+      description: The headers of a delivered part or frame. The stored headers follow, with their names in lower case.
+      required: [Content-Type, Vqs-Message-Id, Vqs-Receipt-Handle, Vqs-Delivery-Count, Vqs-Timestamp]
+      properties:
+        Content-Type: {type: string}
+        Vqs-Message-Id: {type: string}
+        Vqs-Receipt-Handle: {type: string}
+        Vqs-Delivery-Count: {type: string, pattern: "^[0-9]+$"}
+        Vqs-Experimental-Handoff-Count: {type: string, pattern: "^[0-9]+$"}
+        Vqs-Timestamp: {type: string, format: date-time}
+        Vqs-Expires-At: {type: string, format: date-time}
+    Extend:
+      type: object
+      required: [visibilityTimeoutSeconds]
+      properties:
+        visibilityTimeoutSeconds: &timeout
+          type: integer
+          minimum: 0
+          maximum: 31622400
+          description: The lease ends this long from now, at most 3600. With release, the delay before the redelivery.
+        release: &release {type: boolean, default: false, description: Ends the lease now.}
+        reason: &reason {type: string, maxLength: 1024, description: "With release, becomes the message's last error. At most 1024 bytes."}
+    Leases:
+      type: object
+      required: [receiptHandles]
+      properties:
+        receiptHandles: {type: array, minItems: 1, maxItems: 100, items: {type: string}}
+        visibilityTimeoutSeconds: *timeout
+        release: *release
+        reason: *reason
+    Settled:
+      type: object
+      required: [succeeded, failed]
+      properties:
+        succeeded: {type: integer}
+        failed: {type: array, items: {$ref: "#/components/schemas/SettleFailure"}}
+    SettleFailure:
+      type: object
+      required: [receiptHandle, code, error]
+      properties:
+        receiptHandle: {type: string}
+        code: {type: string, description: The error code that a request for this lease alone would get.}
+        error: {type: string}
