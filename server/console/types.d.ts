@@ -192,6 +192,7 @@ interface MessagePage<T> {
   messages: T[];
   next: number;
   after?: string;
+  searched?: number;
 }
 
 interface GroupStory {

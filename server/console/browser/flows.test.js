@@ -12,7 +12,7 @@ const secrets = {};
 let browser, page, failed;
 
 async function newPage() {
-  const context = await browser.newContext();
+  const context = await browser.newContext({ timezoneId: "Asia/Kolkata" });
   context.setDefaultTimeout(Number(process.env.PATIENCE_MS ?? 60_000));
   context.on("request", (request) => request.url().startsWith(home.http) || problems.push(`request to ${request.url()}`));
   context.on("weberror", (error) => problems.push(error.error().stack));
@@ -29,6 +29,11 @@ const follow = (name, within = page.getByRole("main")) => within.getByRole("link
 const region = (name) => page.getByRole("region", { name, exact: true });
 const dialog = () => page.getByRole("dialog");
 const group = (path) => api("GET", `/v1/topics/${path}?rates=false`);
+
+async function screenshot(name) {
+  const directory = process.env.TERCET_TEST_SCREENSHOTS;
+  if (directory) await page.screenshot({ path: `${directory}/console-${name}.png` });
+}
 
 async function confirm(action) {
   await click(action, dialog());
@@ -129,6 +134,59 @@ test("browse by state and ID without disturbing delivery", async () => {
   assert.deepEqual(await group("orders/groups/billing"), counts);
   await open("topics/orders/messages/nonsense");
   await page.locator("main .notice.bad").waitFor();
+});
+
+test("find messages by text and by time", async () => {
+  const rows = () => page.locator("main tbody tr");
+  const search = async (fields, expected) => {
+    for (const [label, value] of Object.entries(fields)) await page.getByLabel(label, { exact: true }).fill(value);
+    await click("Search");
+    await see(expected, page.getByRole("main"));
+  };
+  const needle = `${markup} é&=#%`;
+  for (let i = 0; i < 30; i++) await send("haystack", `straw ${i}`);
+  const text = await send("haystack", `a ${needle} b`);
+  const binary = await send("haystack", Buffer.concat([Buffer.from([0, 0xff]), Buffer.from(needle)]));
+  const large = await send("haystack", "x".repeat(1_500_000) + needle);
+  const delayed = await send("haystack", needle, { "Vqs-Delay-Seconds": 600 });
+
+  await open("topics/haystack/messages");
+  await search({ "Text in the body": needle }, "Searched 33 messages");
+  assert.deepEqual(await rows().getByRole("link").allTextContents(), [text, binary, large]);
+  await seeMarkupAsText();
+  await screenshot("search");
+  await follow("Delayed");
+  await see(delayed, region("Delayed"));
+  await follow("All");
+  await see(large);
+
+  await search({ "Text in the body": "straw" }, "straw 24");
+  await follow("Next");
+  await see("straw 29");
+  assert.equal(await rows().count(), 5);
+
+  // The browser is in India, 5.5 hours ahead of UTC.
+  const local = (minutes) => new Date(Date.now() + (330 + minutes) * 60_000).toISOString().slice(0, 16);
+  await search({ "Text in the body": "", From: local(30) }, "No message matches");
+  await search({ From: local(-30), Before: local(30) }, "straw 0");
+  const before = local(-20);
+  await search({ Before: before }, "No message matches");
+  await page.reload();
+  assert.equal(await page.getByLabel("Before", { exact: true }).inputValue(), before);
+  await follow("Clear");
+  await see("Newest first");
+  assert.equal(await page.getByLabel("From", { exact: true }).inputValue(), "");
+  await api("DELETE", "/v1/topics/haystack");
+});
+
+test("a long name leaves the last column of Topics in view", async () => {
+  const name = "long-name-".repeat(25);
+  await send(name, "x");
+  await open("topics");
+  await see(name);
+  await screenshot("topics");
+  assert.equal(await page.locator("main .scroll").evaluate((table) => table.scrollWidth - table.clientWidth), 0);
+  await api("DELETE", `/v1/topics/${name}`);
 });
 
 test("send a test message", async () => {
@@ -338,7 +396,7 @@ test("charts are there on opening, and pages fit a phone", async () => {
   await open("");
   await page.getByRole("img", { name: /^Backlog over the last/ }).hover();
   await page.locator(".cursor").waitFor();
-  for (const [path, text] of [["", "Busiest topics"], ["topics", "Ready"], ["topics/orders", "Settings"], [`topics/orders/messages/${failed}`, "Timeline"], ["cluster", "Elections"], ["valkey", "Unsupported"]]) {
+  for (const [path, text] of [["", "Busiest topics"], ["topics", "Ready"], ["topics/orders", "Settings"], ["topics/orders/messages?text=order", "Searched"], [`topics/orders/messages/${failed}`, "Timeline"], ["cluster", "Elections"], ["valkey", "Unsupported"]]) {
     await open(path);
     await see(text, page.getByRole("main"));
     assert.equal(await page.evaluate(() => document.documentElement.scrollWidth), 375, path);

@@ -44,9 +44,9 @@ export const nameLink = (label, href) => h("a", { class: "name", href, title: la
 
 /** @satisfies {Record<string, Column<Row>>} */
 export const columns = {
-  topic: { title: "Topic", sort: "name", cell: (r) => nameLink(r.topic, `#/topics/${r.topicPath}`) },
-  group: { title: "Group", sort: "name", cell: (r) => nameLink(r.group ?? "", `#/${pathOf(r)}`) },
-  topicAndGroup: { title: "Group", sort: "name", cell: (r) => nameLink(`${r.topic} / ${r.group}`, `#/${pathOf(r)}`) },
+  topic: { title: "Topic", sort: "name", class: "subject", cell: (r) => nameLink(r.topic, `#/topics/${r.topicPath}`) },
+  group: { title: "Group", sort: "name", class: "subject", cell: (r) => nameLink(r.group ?? "", `#/${pathOf(r)}`) },
+  topicAndGroup: { title: "Group", sort: "name", class: "subject", cell: (r) => nameLink(`${r.topic} / ${r.group}`, `#/${pathOf(r)}`) },
   state: { title: "State", sort: "state", cell: stateBadge },
   backlog: { title: "Backlog", sort: "backlog", class: "num", cell: (r) => figure(backlog(r)) },
   ready: { title: "Ready", sort: "ready", class: "num", cell: (r) => figure(r.ready) },

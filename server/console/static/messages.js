@@ -5,14 +5,15 @@ import { get, getGroup, pathOf, read } from "./api.js";
 import { preview } from "./body.js";
 import { h } from "./dom.js";
 import { columns, figure, nameLink } from "./figures.js";
-import { bytes, count, shellWord } from "./format.js";
+import { bytes, count, plural, shellWord } from "./format.js";
 import { go, refresh, withQuery } from "./location.js";
 import { crumbsOf, topicTable } from "./topics.js";
 import { button, card, empty, footer, heading, linkButton, moment, table, tabs } from "./ui.js";
 
 const limit = 25;
-/** One request examines a bounded number of messages, so a page of a rare state may take several. */
-const requestsPerPageMax = 10;
+const firstPage = { cursor: null, after: null, before: null };
+/** One request examines a bounded number of messages, so a page of rare ones may take many. No request starts after this time. */
+const searchMs = 3000;
 
 /** @type {Record<string, string>} the API's states and their labels */
 export const stateLabels = { ready: "Ready", delayed: "Delayed", leased: "In flight", waiting: "Retrying", parked: "Dead", acknowledged: "Acknowledged" };
@@ -41,7 +42,9 @@ export async function chooseTopicPage(route) {
   ];
 }
 
-/** @typedef {{messages: Message[], note: string, links: Child}} Page */
+/** @typedef {{messages: Message[], note: string, links: Child, partial?: boolean}} Page */
+/** @typedef {{from: string, after: string}} Cursor */
+/** @typedef {{text: string, since: string, until: string}} Search */
 
 /**
  * The messages that precede an offset, newest first.
@@ -54,7 +57,7 @@ async function latest(route, topic) {
   const { firstOffset, nextOffset } = await read(route, `v1/${pathOf(topic)}`);
   const before = Math.min(Number(route.query.get("before")) || nextOffset, nextOffset);
   const from = Math.max(before - limit, firstOffset);
-  const { messages } = await collect(route, `v1/${pathOf(topic)}/messages`, {}, String(from), Math.max(before - from, 1));
+  const { messages } = await collect(route, `v1/${pathOf(topic)}/messages`, {}, { from: String(from), after: "" }, Math.max(before - from, 1));
   return {
     messages: messages.filter((m) => m.offset < before).reverse(),
     note: "Newest first",
@@ -66,46 +69,101 @@ async function latest(route, topic) {
 }
 
 /**
- * Follows the API's cursor until a page is full. The cursor is an offset, except for delayed messages.
+ * Follows the API's cursor until a page is full, the time is up or the user has left the view. The cursor is null at the end.
  * @param {Route} route
  * @param {string} path
- * @param {{state?: string}} filter
- * @param {string} cursor
+ * @param {Record<string, string>} filter
+ * @param {Cursor | null} cursor
  * @param {number} wanted
  */
 async function collect(route, path, filter, cursor, wanted) {
   /** @type {Message[]} */
   const messages = [];
-  for (let i = 0; i < requestsPerPageMax && messages.length < wanted; i++) {
+  const view = location.hash;
+  const deadline = performance.now() + searchMs;
+  let searched = 0;
+  while (cursor && messages.length < wanted && performance.now() < deadline && location.hash === view) {
     /** @type {MessagePage<Message>} */
-    const page = await read(route, path, { ...filter, [filter.state === "delayed" ? "after" : "from"]: cursor, limit: wanted - messages.length });
+    const page = await read(route, path, { ...filter, ...cursor, limit: wanted - messages.length });
     messages.push(...page.messages);
-    cursor = page.after ?? (page.next ? String(page.next) : "");
-    if (!cursor) break;
+    searched += page.searched ?? 0;
+    cursor = page.next || page.after ? { from: String(page.next || ""), after: page.after ?? "" } : null;
   }
-  return { messages, cursor };
+  return { messages, cursor, searched };
 }
 
 /**
- * The messages in one state, oldest first.
+ * The messages that match a search and are in a state, oldest first. Either may be empty.
  * @param {Route} route
  * @param {Row} topic
+ * @param {Search} search
  * @param {string} state
  * @param {GroupDetail | undefined} group
  * @returns {Promise<Page>}
  */
-async function inState(route, topic, state, group) {
-  const given = route.query.get("cursor");
-  const start = given ?? (group && ["ready", "leased", "waiting"].includes(state) ? String(group.oldestOffset) : "");
+async function matching(route, topic, search, state, group) {
+  const given = route.query.has("cursor") || route.query.has("after");
+  const oldest = group && ["ready", "leased", "waiting"].includes(state) ? String(group.oldestOffset) : "";
+  const start = { from: route.query.get("cursor") ?? oldest, after: route.query.get("after") ?? "" };
   const none = group && { leased: group.inflight, waiting: group.retrying }[state] === 0;
-  const all = `v1/${pathOf(topic)}/messages`;
-  const path = !group ? all : state === "parked" ? `v1/${pathOf(group)}/parked` : `${all}?group=${group.groupPath}`;
-  const { messages, cursor } = none ? { messages: [], cursor: "" } : await collect(route, path, state === "parked" ? {} : { state }, start, limit);
+  // The list of dead letters is faster and includes those kept beyond their retention, but it cannot search.
+  const parked = group && state === "parked" && !isSet(search);
+  const path = parked ? `v1/${pathOf(group)}/parked` : `v1/${pathOf(topic)}/messages${group && state ? `?group=${group.groupPath}` : ""}`;
+  const { messages, cursor, searched } = await collect(route, path, parked ? {} : { ...search, state }, none ? null : start, limit);
+  const partial = cursor !== null && messages.length < limit;
   return {
     messages,
-    note: cursor && messages.length < limit ? "The search stopped before the end of the topic. Next continues it." : state === "delayed" ? "Next due first" : "Oldest first",
-    links: [linkButton("First", given !== null && withQuery({ cursor: null }), "small"), linkButton("Next", cursor !== "" && withQuery({ cursor }), "small")],
+    partial,
+    note: [
+      state === "delayed" ? "Next due first." : "Oldest first.",
+      search.text && `Searched ${plural(searched, "message")}.`,
+      partial && "The search stopped before the end of the topic. Next continues it.",
+    ].filter(Boolean).join(" "),
+    links: [
+      linkButton("First", given && withQuery(firstPage), "small"),
+      linkButton("Next", cursor !== null && withQuery({ cursor: cursor.from, after: cursor.after }), "small"),
+    ],
   };
+}
+
+/** @param {Search} search */
+const isSet = (search) => Object.values(search).some(Boolean);
+
+/**
+ * Converts a time to the value of a datetime-local field, which is in the browser's time zone.
+ * @param {string} time
+ */
+function localTime(time) {
+  const date = new Date(time);
+  return Number.isNaN(date.getTime()) ? "" : new Date(date.getTime() - date.getTimezoneOffset() * 60_000).toISOString().slice(0, 19);
+}
+
+/**
+ * The URL holds the times in UTC, so that a shared link finds the same messages in every time zone.
+ * @param {Search} search
+ */
+function searchForm(search) {
+  /** @param {Event} event */
+  const onsubmit = (event) => {
+    event.preventDefault();
+    if (!(event.target instanceof HTMLFormElement)) return;
+    const form = new FormData(event.target);
+    /** @param {string} name */
+    const utc = (name) => (form.get(name) ? new Date(String(form.get(name))).toISOString() : null);
+    go(withQuery({ ...firstPage, text: String(form.get("text")), since: utc("since"), until: utc("until") }));
+  };
+  /**
+   * @param {string} label
+   * @param {"since" | "until"} name
+   */
+  const timeField = (label, name) => h("label", { class: "inline", title: "Publish time, in your browser's time zone" }, label,
+    h("input", { type: "datetime-local", name, step: 1, min: "1970-01-02T00:00", max: "9999-01-01T00:00", value: localTime(search[name]) }));
+  return h("form", { class: "actions filters", role: "search", "aria-label": "Search messages", onsubmit },
+    h("input", { type: "text", name: "text", placeholder: "Text in the body (case-sensitive)", "aria-label": "Text in the body", autocomplete: "off", value: search.text }),
+    timeField("From", "since"),
+    timeField("Before", "until"),
+    h("button", { type: "submit" }, "Search"),
+    isSet(search) && linkButton("Clear", withQuery({ ...firstPage, text: null, since: null, until: null })));
 }
 
 /** @param {Row} topic */
@@ -129,18 +187,23 @@ export async function messagesPage(route) {
   const listed = groups.find((g) => name === null || g.group === name);
   const groupPath = listed?.groupPath ?? encodeURIComponent(name ?? "");
   const group = groupPath ? (await getGroup(topicPath, groupPath)).group : undefined;
-  const page = state ? await inState(route, topic, state, group) : await latest(route, topic);
+  const search = { text: route.query.get("text") ?? "", since: route.query.get("since") ?? "", until: route.query.get("until") ?? "" };
+  const page = state || isSet(search) ? await matching(route, topic, search, state, group) : await latest(route, topic);
 
   const states = [["", "All"], ...Object.entries(stateLabels)].filter(([value]) => group || value === "" || value === "delayed");
-  const stateTabs = tabs("State", states.map(([value = "", label = ""]) => ({ label, href: withQuery({ state: value, cursor: null, before: null }), current: value === state })));
+  const stateTabs = tabs("State", states.map(([value = "", label = ""]) => ({ label, href: withQuery({ ...firstPage, state: value }), current: value === state })));
   /** @param {Event} event */
-  const onchange = ({ target }) => target instanceof HTMLSelectElement && go(withQuery({ group: target.value, cursor: null }));
+  const onchange = ({ target }) => target instanceof HTMLSelectElement && go(withQuery({ ...firstPage, group: target.value }));
   const groupChoice = group && state !== "" && state !== "delayed" && h("label", { class: "inline" }, "Group",
     h("select", { onchange }, (listed ? groups : [group, ...groups]).map((g) => h("option", { value: g.group, selected: g.group === group.group }, g.group))));
-  const none = state ? empty("No messages in this state") : empty("No messages", undefined, `tercet send ${shellWord(topic.topic)} '{"id": 1}'`);
+  const none = page.partial ? empty("No match so far")
+    : isSet(search) ? empty("No message matches", state ? undefined : "Delayed messages are searched on their own tab.")
+    : state ? empty("No messages in this state")
+    : empty("No messages", undefined, `tercet send ${shellWord(topic.topic)} '{"id": 1}'`);
   return [
     heading("Messages", { crumbs: crumbsOf(topic), note: "Browsing does not affect delivery.", actions: [button("Refresh", refresh), may.publish && sendButton(topic)] }),
     h("div", { class: "bar" }, stateTabs, groupChoice),
+    searchForm(search),
     card(state ? (stateLabels[state] ?? state) : "All messages", findById(topic),
       page.messages.length === 0 ? none : table([
         idColumn(topicPath),
