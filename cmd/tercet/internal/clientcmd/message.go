@@ -23,8 +23,8 @@ import (
 // findFlags are the flags of a search for messages.
 type findFlags struct {
 	group, state, header, text, since, until string
-	from                               uint64
-	most                               int
+	from                                     uint64
+	most                                     int
 }
 
 func (o *findFlags) options() (b client.BrowseOptions, err error) {
