@@ -18,6 +18,7 @@ tags:
   - {name: messages, description: Stored messages and dead letters.}
   - {name: topics}
   - {name: groups}
+  - {name: schedules}
   - {name: cluster}
   - {name: tokens}
   - {name: node}
