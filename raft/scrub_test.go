@@ -507,12 +507,15 @@ func TestScrubContinuesAfterARestart(t *testing.T) {
 }
 
 // BenchmarkPublishWhileScrubbing compares the latency of 1 KiB publishes with and without a scrub on all three nodes, which share the disk
-// of TMPDIR. Each iteration is one whole pass, and then as long without one. Use -benchtime=4x.
+// of TMPDIR. Each iteration is one whole pass, and then as long without one. Use -benchtime=3x.
+//
+// Latency also rises for several seconds now and then without a scrub, and the p99 of all publishes mostly shows which half that fell into. The
+// median of the half-second phases' p99 does not.
 func BenchmarkPublishWhileScrubbing(b *testing.B) {
 	const (
 		publishers = 4
 		pause      = 2 * time.Millisecond
-		phase      = 250 * time.Millisecond
+		phase      = 500 * time.Millisecond
 	)
 	nodes, lead := startBenchNodes(b)
 	publish := func(command []byte) time.Duration {
@@ -541,26 +544,33 @@ func BenchmarkPublishWhileScrubbing(b *testing.B) {
 			})
 		}
 		wg.Wait()
-		return slices.Concat(latencies...)
+		return slices.Sorted(slices.Values(slices.Concat(latencies...)))
 	}
 	idle := func() bool {
 		return !slices.ContainsFunc(nodes, func(n *Node) bool { return !scrubStatus(b, n, "").Current.Started.IsZero() })
 	}
-	var without, with []time.Duration
+	var without, with [][]time.Duration
 	for b.Loop() {
 		for _, n := range nodes {
 			scrubStatus(b, n, repairlog.Start)
 		}
 		phases := 0
 		for ; phases == 0 || !idle(); phases++ {
-			with = append(with, measure()...)
+			with = append(with, measure())
 		}
 		for range phases {
-			without = append(without, measure()...)
+			without = append(without, measure())
 		}
 	}
-	for name, all := range map[string][]time.Duration{"idle": without, "scrub": with} {
+	for name, phases := range map[string][][]time.Duration{"idle": without, "scrub": with} {
+		var p99s []time.Duration
+		for _, phase := range phases {
+			p99s = append(p99s, phase[len(phase)*99/100])
+		}
+		all := slices.Concat(phases...)
 		slices.Sort(all)
+		slices.Sort(p99s)
+		b.ReportMetric(float64(p99s[len(p99s)/2].Microseconds()), name+"-median-p99-us")
 		b.ReportMetric(float64(all[len(all)/2].Microseconds()), name+"-p50-us")
 		b.ReportMetric(float64(all[len(all)*99/100].Microseconds()), name+"-p99-us")
 	}
