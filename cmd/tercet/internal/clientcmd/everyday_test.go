@@ -231,7 +231,7 @@ func TestMistakes(t *testing.T) {
 		{cli.ExitUsage, "name", []string{"send", "no such topic", "x"}},
 		{cli.ExitUsage, "--retention", []string{"send", "t", "x", "--retention", "1s"}},
 		{cli.ExitUsage, "whole seconds", []string{"send", "t", "x", "--delay", "1500ms"}},
-		{cli.ExitUsage, "--delay 200h0m0s: want 0s to 168h0m0s", []string{"send", "t", "x", "--delay", "200h"}},
+		{cli.ExitUsage, "--delay 8808h0m0s: want 0s to 8784h0m0s", []string{"send", "t", "x", "--delay", "367d"}},
 		{cli.ExitUsage, "--durability", []string{"send", "t", "x", "--durability", "most"}},
 		{cli.ExitUsage, "--header", []string{"send", "t", "x", "--header", "novalue"}},
 		{cli.ExitUsage, "--header", []string{"send", "t", "x", "--header", "a b: c"}},
