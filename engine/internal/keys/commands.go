@@ -56,7 +56,7 @@ func (k Access) Apply(c proto.Command, res *proto.Result) error {
 	return errs.Of(errs.BadRequest)
 }
 
-// admit rejects a command that may write much more than its own size, once the log entry or transaction has used up its write budget. That
+// Admit rejects a command that may write much more than its own size, once the log entry or transaction has used up its write budget. That
 // bounds the write buffer, which only a checkpoint between entries can empty.
 func Admit(ks *keyspace.State) error {
 	if ks.Rows.EntryBytes()-ks.RowBytesExempt > ks.Config.EntryRowBytes {

@@ -62,7 +62,7 @@ func TestNext(t *testing.T) {
 
 // TestNextAgainstAClock compares the calendar with a model that watches the zone's clock minute by minute around a change of offset.
 func TestNextAgainstAClock(t *testing.T) {
-	random := rand.New(rand.NewPCG(uint64(testenv.Seed(t)), 0))
+	random := rand.New(rand.NewPCG(testenv.Seed(t), 0))
 	zones := []string{"Europe/Berlin", "America/New_York", "Australia/Lord_Howe", "America/Santiago", "America/Havana", "Antarctica/Troll", "Pacific/Chatham", "America/Nuuk"}
 	for range 200 {
 		minutes, hours := []int{random.IntN(60), 15 * random.IntN(4)}, []int{random.IntN(4), (22 + random.IntN(6)) % 24}
