@@ -29,6 +29,12 @@ func buildRelease(commit string) (string, error) {
 // releaseBuilds maps a commit to its memoized buildRelease.
 var releaseBuilds sync.Map
 
+// ReleasedBinary returns the path of the latest release's binary, like BinaryOfRelease.
+func ReleasedBinary(tb testing.TB) string {
+	tb.Helper()
+	return BinaryOfRelease(tb, "")
+}
+
 // BinaryOfRelease returns the path of the binary of a release that .ci/released lists. It is built from git history on
 // first use and cached outside the tree, so it needs a full clone: call it from integration tests only.
 func BinaryOfRelease(tb testing.TB, commit string) string {
