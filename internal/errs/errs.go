@@ -94,6 +94,8 @@ const (
 	CoalescedPending
 	KeyedGroup
 	DeliveryRateLimit
+	Moved
+	CellUnavailable
 	codeCount
 )
 
@@ -182,6 +184,8 @@ var catalogue = [codeCount]Info{
 	CoalescedPending:    {"concurrency_coalesced_pending", 409, None, "messages were coalesced into this delivery, and the acknowledgement does not cover them", "handle the message again, then acknowledge with Vqs-Experimental-If-Coalesced set to coalescedCount"},
 	KeyedGroup:          {"keyed_group", 409, None, "XREADGROUP cannot read new entries of a group that is ordered, fair or limited per key", "receive over HTTP, or use another group"},
 	DeliveryRateLimit:   {"delivery_rate_limit", 429, None, "the consumer group or the message key has reached its delivery rate", "try again after Retry-After seconds"},
+	Moved:               {"moved", 409, None, "the topic has been moved or spread to other cells", "use it over HTTP, through any node"},
+	CellUnavailable:     {"cell_unavailable", 503, None, "a cell that the request needs is unavailable", "try again; tercet cell list shows the cells"},
 }
 
 // Info returns the catalogue's entry; an unknown code reads as Internal.

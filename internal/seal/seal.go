@@ -1,0 +1,114 @@
+// Package seal defines the command and the query with which the cell layer controls a topic in one cell's engine. Both need feature
+// level 4.
+//
+// A topic's seal is a replicated pair of numbers: the epoch of the oldest route that may still publish to it, and the number of the last
+// management command. It outlives the topic. While a topic has no seal, the engine treats it as in a single cluster. With one:
+//
+//   - A publish fails with errs.Moved if its epoch is below the seal's, unless all its messages are duplicates. A publish that is not
+//     wrapped in a Command has epoch 0.
+//   - TopicSet, TopicDelete, Purge, GroupSet and GroupDelete fail with errs.Moved unless they are wrapped. So do a receive, a receive by ID
+//     and the receive of a Hold that would create the topic or the group. GroupOverride is exempt, because each cell's leader maintains it.
+//   - A receive or receive by ID that leases a message has the seal's epoch in Result.Revision, so that its node notices a stale route.
+//   - Valkey commands on the topic's key fail with errs.Moved.
+package seal
+
+import (
+	"encoding/binary"
+
+	"tercet.dev/tercet/internal/codec"
+)
+
+const (
+	// CommandKind is the engine.Kind of a Command, and QueryKind the engine.QueryKind that returns a State.
+	CommandKind = 59
+	QueryKind   = 41
+
+	commandVersion = 1
+)
+
+// Op says what a Command does.
+type Op uint8
+
+const (
+	// Publish applies Inner, which is a Publish, Hold, UploadOpen or UploadCommit of the topic, as routed by Epoch. It does not change the
+	// seal, and creates a missing topic.
+	Publish Op = iota + 1
+	// Raise creates the seal, or raises its epoch to Epoch. It has no Inner. It fails with errs.Precondition if the topic has no seal yet
+	// and has been used as a Valkey stream, or if its name is a Valkey key of another type.
+	Raise
+	// Manage is Raise, and then applies Inner, a management command of the topic, and records Number. If Number is below the recorded one,
+	// nothing changes and the code is errs.KeyChanged.
+	Manage
+	// ManageOnce is Manage, except that a Number equal to the recorded one gives errs.KeyChanged too.
+	ManageOnce
+)
+
+// Command wraps an encoded engine command. Its result is that of Inner.
+type Command struct {
+	Op            Op
+	Topic         string
+	Epoch, Number uint64
+	Inner         []byte
+}
+
+// Encode returns the encoded command. Inner comes last and has no length.
+func (c *Command) Encode() []byte {
+	b := make([]byte, 0, len(c.Topic)+len(c.Inner)+32)
+	b = codec.AppendBytes(append(b, CommandKind, commandVersion, byte(c.Op)), c.Topic)
+	b = binary.AppendUvarint(binary.AppendUvarint(b, c.Epoch), c.Number)
+	return append(b, c.Inner...)
+}
+
+// Key is an idempotency key with the deployment that scopes it.
+type Key struct{ Deployment, Key string }
+
+// EncodeKeys returns the Query.Key of a query that asks which of the idempotency keys the topic holds.
+func EncodeKeys(keys []Key) string {
+	var b []byte
+	for _, k := range keys {
+		b = codec.AppendBytes(codec.AppendBytes(b, k.Deployment), k.Key)
+	}
+	return string(b)
+}
+
+// DecodeKeys is the inverse of EncodeKeys.
+func DecodeKeys(text string) (keys []Key, err error) {
+	r := codec.Reader{Rest: []byte(text)}
+	for len(r.Rest) > 0 {
+		keys = append(keys, Key{r.Text(), r.Text()})
+	}
+	return keys, r.Err()
+}
+
+// State describes Query.Topic in one cell. It is returned in Answer.Last, also for a topic that does not exist.
+type State struct {
+	// Epoch is the seal's epoch, or 0 without a seal.
+	Epoch uint64
+	// Streamed is set if the topic has been used as a Valkey stream. Coalesces is set if it has had a message with a concurrency key.
+	Streamed, Coalesces bool
+	// Now is the cell's cluster time. Every idempotency key of the topic expires by IdempotentUntil, and every message with a message key
+	// by KeyedUntil.
+	Now, IdempotentUntil, KeyedUntil int64
+	// Held says for each key of the query whether it is held.
+	Held []bool
+}
+
+// Encode returns the Answer.Last for s.
+func (s *State) Encode() string {
+	b := codec.AppendBool(codec.AppendBool(binary.AppendUvarint(nil, s.Epoch), s.Streamed), s.Coalesces)
+	b = codec.AppendVarint(codec.AppendVarint(codec.AppendVarint(b, s.Now), s.IdempotentUntil), s.KeyedUntil)
+	for _, held := range s.Held {
+		b = codec.AppendBool(b, held)
+	}
+	return string(b)
+}
+
+// DecodeState is the inverse of State.Encode.
+func DecodeState(text string) (State, error) {
+	r := codec.Reader{Rest: []byte(text)}
+	s := State{Epoch: r.Uvarint(), Streamed: r.Bool(), Coalesces: r.Bool(), Now: r.Varint(), IdempotentUntil: r.Varint(), KeyedUntil: r.Varint()}
+	for len(r.Rest) > 0 {
+		s.Held = append(s.Held, r.Bool())
+	}
+	return s, r.Err()
+}
