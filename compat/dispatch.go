@@ -87,6 +87,12 @@ func (c *conn) dispatch(args [][]byte) {
 			return
 		}
 	}
+	if s.cell != nil {
+		if err := s.cell.RefuseValkey(); err != nil && usesData(spec) {
+			c.reject(spec, "ERR "+err.Error())
+			return
+		}
+	}
 	if s.opts.Cluster && c.redirect(spec, args) {
 		return
 	}

@@ -62,6 +62,8 @@ func respError(code errs.Code, text string) string {
 		return "CLUSTERDOWN The cluster is down: " + text + ", nothing was done"
 	case errs.Overloaded, errs.Draining:
 		return "TRYAGAIN " + text + ", nothing was done"
+	case errs.Moved: // not the prefix MOVED, which cluster clients follow
+		return "ERR " + code.Info().Text + ": " + code.Info().Hint
 	case errs.TooManyConsumers:
 		return "ERR " + text + ": delete unused consumers with XGROUP DELCONSUMER, and reuse consumer names"
 	case errs.MessageTooLarge:

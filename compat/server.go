@@ -125,6 +125,7 @@ func setDefault[T ~int | ~int64](limit *T, value T) {
 type Server struct {
 	sealed   atomic.Pointer[sealed]
 	backend  Backend
+	cell     cellBackend // nil if the backend knows no cells
 	opts     Options
 	log      hclog.Logger
 	limits   Limits
@@ -198,6 +199,7 @@ func New(o Options) (*Server, error) {
 	s.assemblingMax = max(o.Limits.MemoryBytes/2, 1)
 	s.staged, s.assembling = semaphore.NewWeighted(stagedMax), semaphore.NewWeighted(s.assemblingMax)
 	s.bus = pubsub.NewBus()
+	s.cell, _ = o.Backend.(cellBackend)
 	s.peers.Transport, _ = o.Backend.(peers.Transport)
 	s.clients.init(s.peers.Transport != nil)
 	s.sentinel = newSentinel(s)

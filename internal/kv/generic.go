@@ -29,6 +29,7 @@ func (k *Keyspace) del(key Key) bool {
 
 // rename replaces to by from, which exists and is another key.
 func (k *Keyspace) rename(from, to *object) {
+	refuse(k.CheckSeal(to.key())) // it may be in another database
 	switch {
 	case from.kind == KindStream:
 		refuse(k.Streams.MoveStream(from.key(), to.key()))
@@ -44,6 +45,7 @@ func (k *Keyspace) rename(from, to *object) {
 
 // duplicate replaces to by a copy of from, which exists and is another key.
 func (k *Keyspace) duplicate(from, to *object) {
+	refuse(k.CheckSeal(to.key()))
 	k.clear(to)
 	if from.kind == KindStream {
 		refuse(k.Streams.CopyStream(from.key(), to.key()))

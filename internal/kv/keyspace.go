@@ -35,6 +35,8 @@ type Keyspace struct {
 	Rows Rows
 	// Streams may be nil if no key is a stream.
 	Streams Streams
+	// Seals is nil if no key is sealed.
+	Seals Seals
 	// Sweeper, if set, is told of each new expiry.
 	Sweeper *Sweeper
 	// Level is the cluster's feature level. It decides the limits and the row formats that commands use. Zero means FirstLevel.
@@ -69,7 +71,7 @@ type Keyspace struct {
 
 // Run executes a command. args has the command's arity and begins with its name in lower case. The reply may refer to args.
 //
-// A client's mistake is an error reply. With the errors errs.InvalidName and errs.ReplyTooLarge nothing has changed either.
+// A client's mistake is an error reply. With the errors errs.InvalidName, errs.Moved and errs.ReplyTooLarge nothing has changed either.
 // errs.Internal means that a row is unreadable, and the command may have been applied in part.
 func (k *Keyspace) Run(cmd *Command, args [][]byte) (reply Value, err error) {
 	if cmd.Stores() || strings.Contains(cmd.KeyFlags, "insert") {
@@ -79,6 +81,11 @@ func (k *Keyspace) Run(cmd *Command, args [][]byte) (reply Value, err error) {
 			}
 		})
 		if err != nil {
+			return Null, err
+		}
+	}
+	if k.Seals != nil && cmd.Writes() {
+		if err := k.checkSeals(cmd, args); err != nil {
 			return Null, err
 		}
 	}

@@ -1,6 +1,10 @@
 package kv
 
-import "encoding/binary"
+import (
+	"encoding/binary"
+
+	"tercet.dev/tercet/internal/errs"
+)
 
 // generationRows has the key of each database's generation.
 var generationRows = func() (rows [Databases][]byte) {
@@ -55,6 +59,9 @@ func (k *Keyspace) expiring(db int) uint64 { return k.counter(k.rowIn(k.spaceOf(
 func (k *Keyspace) flush(db int) {
 	if k.size(db) == 0 {
 		return
+	}
+	if db == 0 && k.Seals != nil && k.Seals.AnySealed() {
+		refuse(errs.Of(errs.Moved))
 	}
 	k.Rows.Drop(k.spaceOf(db))
 	k.addTo(generationRows[db], 1)

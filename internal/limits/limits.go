@@ -192,6 +192,8 @@ const (
 	DocumentTableBytesMax = 256
 	// DocumentsPerTableMax bounds the documents of one table.
 	DocumentsPerTableMax = 10_000
+	// SealsMax bounds the topics of one cell that have ever been moved or spread. A topic's seal outlives it.
+	SealsMax = 100_000
 	// DocumentTablesMax bounds the tables of documents.
 	DocumentTablesMax = 64
 )

@@ -9,7 +9,7 @@
 //   - TopicSet, TopicDelete, Purge, GroupSet and GroupDelete fail with errs.Moved unless they are wrapped. So do a receive, a receive by ID
 //     and the receive of a Hold that would create the topic or the group. GroupOverride is exempt, because each cell's leader maintains it.
 //   - A receive or receive by ID that leases a message has the seal's epoch in Result.Revision, so that its node notices a stale route.
-//   - Valkey commands on the topic's key fail with errs.Moved.
+//   - Valkey stream commands and write commands on the topic's key fail with errs.Moved. So does a flush while the topic exists.
 package seal
 
 import (
@@ -57,6 +57,16 @@ func (c *Command) Encode() []byte {
 	b = codec.AppendBytes(append(b, CommandKind, commandVersion, byte(c.Op)), c.Topic)
 	b = binary.AppendUvarint(binary.AppendUvarint(b, c.Epoch), c.Number)
 	return append(b, c.Inner...)
+}
+
+// Inner returns the Inner of an encoded Command. It is empty for any other command.
+func Inner(cmd []byte) []byte {
+	if len(cmd) < 3 || cmd[0] != CommandKind {
+		return nil
+	}
+	r := codec.Reader{Rest: cmd[3:]}
+	_, _, _ = r.Bytes(), r.Uvarint(), r.Uvarint()
+	return r.Rest
 }
 
 // Key is an idempotency key with the deployment that scopes it.

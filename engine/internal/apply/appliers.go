@@ -66,6 +66,7 @@ func init() {
 		proto.CmdHold:          applyHold,
 
 		proto.CmdConditionalPublish: applyConditionalPublish,
+		proto.CmdSeal:               applySeal,
 
 		proto.CmdKeyDelete:    byLevel(infallible(keys.Delete)),
 		proto.CmdKeyRename:    byLevel(infallible(keys.Rename)),

@@ -21,6 +21,8 @@ type Tables struct {
 	// documents holds the replicated configuration values by table and key.
 	documents        map[string]map[string]*Document
 	removedDocuments []documentName
+	// seals is documents[sealTable], and nil without seals.
+	seals map[string]*Document
 }
 
 // Document is one replicated value in a table. Like all mutable state, it lives in memory and is saved by checkpoints.
@@ -85,7 +87,7 @@ func (dt *Tables) CheckSwap(table, key []byte, revision uint64, value []byte) er
 	if len(value) > limits.DocumentBytesMax {
 		return errs.MessageTooLarge
 	}
-	if d := dt.documents[string(table)][string(key)]; d == nil || d.revision != revision {
+	if d := dt.documents[string(table)][string(key)]; d == nil || d.revision != revision || string(table) == sealTable {
 		return errs.Conflict
 	}
 	return errs.OK
@@ -120,7 +122,7 @@ func Parse(row []byte) (*Document, error) {
 
 // Reset removes all replicated configuration values from memory.
 func (dt *Tables) Reset() {
-	dt.documents, dt.removedDocuments = make(map[string]map[string]*Document), nil
+	dt.documents, dt.removedDocuments, dt.seals = make(map[string]map[string]*Document), nil, nil
 }
 
 // Load reads the replicated configuration values of the last checkpoint.
@@ -159,6 +161,7 @@ func (dt *Tables) loadDocument(rowKey, row []byte) error {
 func (dt *Tables) put(table, key string, d *Document) {
 	if dt.documents[table] == nil {
 		dt.documents[table] = make(map[string]*Document)
+		dt.seals = dt.documents[sealTable]
 	}
 	dt.documents[table][key] = d
 }

@@ -50,11 +50,20 @@ func (ik *Keys) AppendHash(b []byte) []byte { return b }
 // HashKey hashes an idempotency key with its topic and deployment. A purge changes the topic's number in the hash, which invalidates
 // its keys. The cluster secret is mixed in, so that clients cannot choose keys that collide in a table, filter or row.
 func (ik *Keys) HashKey(t *topic.Topic, deployment, key []byte) dedup.Hash {
-	b := ik.RowBuf[:0]
-	b = binary.BigEndian.AppendUint64(b, max(t.Inc, t.KeySpace)^ik.keySecret())
+	return ik.hashKey(&ik.RowBuf, t, deployment, key)
+}
+
+// Holds reports whether a topic holds an idempotency key at now. Unlike HashKey, it needs only a read lock.
+func (ik *Keys) Holds(t *topic.Topic, deployment, key []byte, now int64) (bool, error) {
+	_, held, err := ik.FindKey(ik.hashKey(new([]byte), t, deployment, key), now)
+	return held, err
+}
+
+func (ik *Keys) hashKey(buf *[]byte, t *topic.Topic, deployment, key []byte) dedup.Hash {
+	b := binary.BigEndian.AppendUint64((*buf)[:0], max(t.Inc, t.KeySpace)^ik.keySecret())
 	b = codec.AppendBytes(b, deployment)
 	b = append(b, key...)
-	ik.RowBuf = b[:0]
+	*buf = b[:0]
 	sum := sha256.Sum256(b)
 	return dedup.Hash{Hi: binary.BigEndian.Uint64(sum[0:]), Lo: binary.BigEndian.Uint64(sum[8:])}
 }
@@ -89,7 +98,8 @@ func (ik *Keys) FindKey(h dedup.Hash, now int64) (proto.MessageID, bool, error) 
 		if err != nil {
 			return proto.MessageID{}, false, err
 		}
-		if (found.Index < ik.Index || ik.SeeLaterRows) && found.Expiry > now {
+		applied := found.Index < ik.Index || found.Index == ik.Index && !ik.Applying
+		if (applied || ik.SeeLaterRows) && found.Expiry > now {
 			return ik.heldBy(&found), true, nil
 		}
 	}

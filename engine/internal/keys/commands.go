@@ -33,6 +33,13 @@ func Writer(sh *shard.Shard) Access {
 
 // Apply runs a key command. A rejection is returned as an error, not put in res.
 func (k Access) Apply(c proto.Command, res *proto.Result) error {
+	if k.Seals != nil {
+		for _, name := range keysOf(c) {
+			if err := k.CheckSeal(store.KeyOf(name)); err != nil {
+				return err
+			}
+		}
+	}
 	switch c := c.(type) {
 	case *proto.Call:
 		return k.call(c, res)
@@ -54,6 +61,25 @@ func (k Access) Apply(c proto.Command, res *proto.Result) error {
 		return k.Flush()
 	}
 	return errs.Of(errs.BadRequest)
+}
+
+// keysOf returns the keys of a key command other than a Call, whose keys kv checks itself.
+func keysOf(c proto.Command) []string {
+	switch c := c.(type) {
+	case *proto.KeyDelete:
+		return c.Keys
+	case *proto.KeyRename:
+		return []string{c.From, c.To}
+	case *proto.KeyCopy:
+		return []string{c.From, c.To}
+	case *proto.KeyExpire:
+		return []string{c.Key}
+	case *proto.StringSet:
+		return []string{c.Key}
+	case *proto.StringGetDel:
+		return []string{c.Key}
+	}
+	return nil
 }
 
 // Admit rejects a command that may write much more than its own size, once the log entry or transaction has used up its write budget. That

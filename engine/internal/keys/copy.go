@@ -76,7 +76,8 @@ func Copy(sh *shard.Shard, c *proto.KeyCopy, res *proto.Result) error {
 	if t == nil {
 		return fmt.Errorf("copying a stream: %s", code) // unreachable: name and limit were checked above
 	}
-	t.Settings, t.Rewound = src.Settings, src.Rewound
+	t.Settings, t.Rewound, t.Usage = src.Settings, src.Rewound, src.Usage
+	sh.Topics.MarkStreamed(t)
 	if err := copyEntries(sh, t, src, plan.Items, records); err != nil {
 		return err
 	}

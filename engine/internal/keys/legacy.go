@@ -42,6 +42,7 @@ func Rename(sh *shard.Shard, c *proto.KeyRename, res *proto.Result) {
 	sh.Keyspace.ScanList = nil // the key list cached for SCAN has the old name
 	if t := sh.Topics.ByName[c.From]; t != nil {
 		sh.Groups.WakeAllWaiters(t)
+		sh.Topics.MarkStreamed(t)
 		delete(sh.Topics.ByName, c.From)
 		t.Name, t.Dirty, t.Changed = c.To, true, sh.Index
 		sh.Topics.ByName[c.To] = t

@@ -33,6 +33,7 @@ func (m *Mirror) ExpireStream(db int, key []byte, expiry kv.Expiry) {
 	t.ExpireAt, t.ExpireWall = expiry.At, expiry.Wall
 	sh.Keyspace.ScheduleExpiry(t.Inc, t.Name, t.ExpireAt)
 	sh.Topics.MarkChanged(t)
+	sh.Topics.MarkStreamed(t)
 }
 
 // MoveStream implements kv.Streams.

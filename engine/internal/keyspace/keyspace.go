@@ -8,6 +8,7 @@ import (
 
 	"github.com/cespare/xxhash/v2"
 
+	"tercet.dev/tercet/engine/internal/document"
 	"tercet.dev/tercet/engine/internal/group"
 	"tercet.dev/tercet/engine/internal/order"
 	"tercet.dev/tercet/engine/internal/proto"
@@ -24,9 +25,10 @@ import (
 // including topics. Below that level it is empty, and legacy.go implements the keyspace.
 type State struct {
 	*store.Store
-	Topics  *topic.Set
-	Groups  *group.Set
-	Uploads *upload.Set
+	Documents *document.Tables
+	Topics    *topic.Set
+	Groups    *group.Set
+	Uploads   *upload.Set
 	// Streams updates a topic after internal/kv has changed its key's header row. engine.Open sets it.
 	Streams kv.Streams
 
@@ -146,7 +148,11 @@ func (ks *State) At(db int, now int64) *kv.Keyspace {
 	if !ks.Applying {
 		binary.LittleEndian.PutUint64(seed[16:], ks.queries.Add(1))
 	}
-	return &kv.Keyspace{Rows: ks.Rows, Streams: ks.Streams, Sweeper: &ks.Sweeper, OnChange: ks.onChange, Level: ks.Level,
+	var seals kv.Seals
+	if ks.Documents.Seals() > 0 {
+		seals = ks
+	}
+	return &kv.Keyspace{Rows: ks.Rows, Streams: ks.Streams, Seals: seals, Sweeper: &ks.Sweeper, OnChange: ks.onChange, Level: ks.Level,
 		DB: db, Now: now, Wall: ks.Stamp.Wall + now - ks.Stamp.Cluster, Version: ks.Index, Seed: xxhash.Sum64(seed[:]), Room: replyBytes}
 }
 

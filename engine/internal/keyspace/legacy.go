@@ -182,6 +182,9 @@ func (ks *State) ChangedKey(t *topic.Topic, s *StringKey) {
 
 // FindStream returns a key's topic, or nil and an error code if the key is missing or has another type.
 func (ks *State) FindStream(key string) (*topic.Topic, errs.Code) {
+	if ks.Documents.Sealed(key) {
+		return nil, errs.Moved
+	}
 	if t := ks.Topics.ByName[key]; t != nil {
 		return t, errs.OK
 	}

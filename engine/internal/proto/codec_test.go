@@ -12,6 +12,7 @@ import (
 
 	"tercet.dev/tercet/engine/internal/golden"
 	"tercet.dev/tercet/internal/errs"
+	"tercet.dev/tercet/internal/seal"
 )
 
 func sampleCommands() map[string]Command {
@@ -36,6 +37,9 @@ func sampleQueueCommands() map[string]Command {
 			{ContentType: "application/json", Headers: []Header{{Name: "a", Value: "b"}, {Name: "traceparent", Value: "00-1"}}, Retention: 60 * time.Second, Delay: 5 * time.Second, Key: "k", Deployment: "dpl_1", Body: []byte("{}")},
 			{},
 		}},
+		"seal raise":    &Seal{Op: seal.Raise, Topic: "orders", Epoch: 300},
+		"seal publish":  &Seal{Op: seal.Publish, Topic: "orders", Epoch: 2, Inner: (&Publish{Topic: "orders", Messages: []NewMessage{{Body: []byte("hello")}}}).AppendTo(nil)},
+		"seal manage":   &Seal{Op: seal.ManageOnce, Topic: "orders", Epoch: 2, Number: 7, Inner: (&Purge{Topic: "orders"}).AppendTo(nil)},
 		"receive":       &Receive{Topic: "orders", Group: "billing", Max: 10, Visibility: 300 * time.Second, MaxConcurrency: 7, Deployment: "dpl_1", Latest: true, Park: true},
 		"receive by":    &Receive{Topic: "orders", Group: "billing", Max: 10, Visibility: 300 * time.Second, By: "app"},
 		"receive of":    &Receive{Topic: "orders", Group: "billing", Max: 10, Visibility: 300 * time.Second, Existing: true, By: "app"},

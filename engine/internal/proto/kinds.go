@@ -69,6 +69,7 @@ func init() {
 		CmdHold:          {Decode: decodeHold, route: byGroup, level: KeyLevel, Stores: always},
 
 		CmdConditionalPublish: {Decode: decodeConditionalPublish, inspect: inspectConditionalPublish, level: feature.Level4, Stores: always},
+		CmdSeal:               {Decode: decodeSeal, inspect: inspectSeal, level: feature.Level4, Stores: sealStores},
 
 		CmdStreamAdd:       {Decode: decodeStreamAdd, inspect: inspectStreamAdd, level: 1, Stores: always, InExec: true},
 		CmdStreamDelete:    {Decode: decodeLayout[StreamDelete], level: 1, InExec: true},

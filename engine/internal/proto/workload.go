@@ -1,6 +1,9 @@
 package proto
 
-import "tercet.dev/tercet/internal/kv"
+import (
+	"tercet.dev/tercet/internal/kv"
+	"tercet.dev/tercet/internal/seal"
+)
 
 // Consumes classifies an encoded command that adds data (CommandInfo.Stores), so that a node with a nearly full disk can reject
 // producers and still serve consumers. consumes is set for commands that workers use to fetch, lock and finish jobs; kv.Workload has
@@ -34,6 +37,10 @@ func Classify(w *kv.Workload, cmd []byte) {
 	case CmdCall:
 		r := NewReader(cmd[2:])
 		w.Call(decodeCall(&r).(*Call).Args)
+	case CmdSeal:
+		if inner := seal.Inner(cmd); len(inner) > 0 {
+			Classify(w, inner)
+		}
 	case CmdStreamAdd, CmdPublish:
 		w.Push()
 	case CmdStreamReadGroup, CmdStreamAck, CmdStreamClaim, CmdStreamAutoClaim:

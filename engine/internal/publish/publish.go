@@ -4,6 +4,7 @@ import (
 	"math"
 	"time"
 
+	"tercet.dev/tercet/engine/internal/block"
 	"tercet.dev/tercet/engine/internal/delay"
 	"tercet.dev/tercet/engine/internal/group"
 	"tercet.dev/tercet/engine/internal/idempotency"
@@ -134,6 +135,10 @@ func (pb *Publisher) PublishAt(t *topic.Topic, at proto.StreamID, res *proto.Res
 	}
 	for i := range pb.Records {
 		h := &pb.Records[i]
+		if h.key != 0 && pb.Level >= feature.Level4 && (p.Kinds == nil || p.Kinds[i] != proto.KindDuplicate) {
+			t.Usage.Coalesces = t.Usage.Coalesces || h.key.Coalesces()
+			t.Usage.KeyedUntil = max(t.Usage.KeyedUntil, block.ExpiryAfter(pb.Stamp.Cluster, h.Retention))
+		}
 		if p.Kinds != nil && p.Kinds[i] != proto.KindPlain {
 			if p.Kinds[i] == proto.KindDelayed {
 				due := pb.Stamp.Cluster + int64(pb.options[i].delay)*1000
@@ -263,7 +268,7 @@ func (pb *Publisher) applyTopicLimits(t *topic.Topic) (errs.Code, error) {
 			}
 		}
 		if held > s.DepthMax {
-			known, err := pb.countDuplicates(t)
+			known, err := pb.CountDuplicates(t)
 			if err != nil {
 				return errs.OK, err
 			}
@@ -280,8 +285,8 @@ func (pb *Publisher) applyTopicLimits(t *topic.Topic) (errs.Code, error) {
 	return errs.OK, nil
 }
 
-// countDuplicates counts the pending messages that are duplicates by idempotency key. They do not add to the topic's depth.
-func (pb *Publisher) countDuplicates(t *topic.Topic) (n int, err error) {
+// CountDuplicates counts the pending messages that are duplicates by idempotency key. They do not add to the topic's depth.
+func (pb *Publisher) CountDuplicates(t *topic.Topic) (n int, err error) {
 	for i := range pb.options {
 		if x := &pb.options[i]; len(x.key) > 0 {
 			_, held, err := pb.Dedup.FindKey(pb.Dedup.HashKey(t, x.deployment, x.key), pb.Stamp.Cluster)
@@ -318,7 +323,11 @@ func (pb *Publisher) classify(t *topic.Topic, res *proto.Result) (plain int, err
 				kind = proto.KindDuplicate
 				p.Originals = append(p.Originals, original)
 			} else {
-				pb.Dedup.HoldKey(h, pb.Pos+uint32(i), kind, now, idempotency.KeyWindow(pb.Records[i].Retention))
+				window := idempotency.KeyWindow(pb.Records[i].Retention)
+				pb.Dedup.HoldKey(h, pb.Pos+uint32(i), kind, now, window)
+				if pb.Level >= feature.Level4 {
+					t.Usage.IdempotentUntil = max(t.Usage.IdempotentUntil, now+window)
+				}
 			}
 		}
 		p.Kinds[i] = kind

@@ -38,6 +38,10 @@ func Publish(sh *shard.Shard, r *proto.Reader, end uint32, res *proto.Result) er
 	if res.Code != errs.OK {
 		return nil
 	}
+	if code, err := admit(sh, name); code != errs.OK || err != nil {
+		res.Code = code
+		return err
+	}
 	t, code := sh.EnsureTopic(name)
 	if code != errs.OK {
 		res.Code = code
@@ -51,6 +55,14 @@ func OpenUpload(sh *shard.Shard, c *proto.UploadOpen, res *proto.Result) error {
 	name, key, deployment := []byte(c.Topic), []byte(c.Key), []byte(c.Deployment)
 	if len(key) > limits.IdempotencyKeyBytesMax || len(deployment) > limits.NameBytesMax {
 		res.Code = errs.BadRequest
+		return nil
+	}
+	if sh.CheckRoute(name) == errs.Moved {
+		res.Code = errs.Moved
+		if t := sh.Topics.ByName[c.Topic]; t != nil {
+			_, err := answerDuplicate(sh, t, deployment, key, res)
+			return err
+		}
 		return nil
 	}
 	var node proto.NodeID
@@ -91,24 +103,29 @@ func OpenUpload(sh *shard.Shard, c *proto.UploadOpen, res *proto.Result) error {
 		res.Code = errs.BadRequest
 		return nil
 	}
-	now := sh.Stamp.Cluster
-	if len(key) > 0 {
-		original, held, err := sh.Dedup.FindKey(sh.Dedup.HashKey(t, deployment, key), now)
-		if err != nil {
-			return err
-		}
-		if held {
-			res.Published = proto.Published{Shard: sh.Config.Shard, Index: sh.Index, Pos: sh.Pos, Count: 1, Kinds: []proto.MessageKind{proto.KindDuplicate}, Originals: []proto.MessageID{original}}
-			sh.Pos++
-			return nil
-		}
+	if duplicate, err := answerDuplicate(sh, t, deployment, key, res); duplicate || err != nil {
+		return err
 	}
 	sh.Incarnations++
-	u := &upload.Upload{ID: sh.Incarnations, Topic: t.Inc, Intake: sh.Session, Deadline: now + limits.UploadIdleMax.Milliseconds(), Dirty: true}
+	u := &upload.Upload{ID: sh.Incarnations, Topic: t.Inc, Intake: sh.Session, Deadline: sh.Stamp.Cluster + limits.UploadIdleMax.Milliseconds(), Dirty: true}
 	sh.Uploads.ByID[u.ID] = u
 	res.Upload = u.ID
 	sh.DirtyBytes.Add(64)
 	return nil
+}
+
+// answerDuplicate reports whether the topic holds an upload's idempotency key, and if so sets res to the result of a duplicate publish.
+func answerDuplicate(sh *shard.Shard, t *topic.Topic, deployment, key []byte, res *proto.Result) (bool, error) {
+	if len(key) == 0 {
+		return false, nil
+	}
+	original, held, err := sh.Dedup.FindKey(sh.Dedup.HashKey(t, deployment, key), sh.Stamp.Cluster)
+	if held {
+		res.Code = errs.OK
+		res.Published = proto.Published{Shard: sh.Config.Shard, Index: sh.Index, Pos: sh.Pos, Count: 1, Kinds: []proto.MessageKind{proto.KindDuplicate}, Originals: []proto.MessageID{original}}
+		sh.Pos++
+	}
+	return held, err
 }
 
 // CommitUpload publishes a large message whose parts have been uploaded. end is where the command ends in the entry.
@@ -134,10 +151,15 @@ func CommitUpload(sh *shard.Shard, r *proto.Reader, end uint32, res *proto.Resul
 	if res.Code = sh.Publisher.AddRecord(&rec, start, size); res.Code != errs.OK {
 		return nil
 	}
-	if err := sh.Publisher.Publish(sh.Topics.ByInc[u.Topic], res); err != nil || res.Code != errs.OK {
+	t := sh.Topics.ByInc[u.Topic]
+	if code, err := admit(sh, []byte(t.Name)); code != errs.OK || err != nil {
+		res.Code = code
 		return err
 	}
-	sh.Uploads.EndLarge(u, sh.Topics.ByInc[u.Topic], sh.Publisher.Records[0].Retention, res)
+	if err := sh.Publisher.Publish(t, res); err != nil || res.Code != errs.OK {
+		return err
+	}
+	sh.Uploads.EndLarge(u, t, sh.Publisher.Records[0].Retention, res)
 	return nil
 }
 

@@ -11,6 +11,7 @@ import (
 	"tercet.dev/tercet/engine/internal/order"
 	"tercet.dev/tercet/engine/internal/proto"
 	"tercet.dev/tercet/engine/internal/shard"
+	"tercet.dev/tercet/engine/internal/topic"
 	"tercet.dev/tercet/engine/internal/waiter"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/feature"
@@ -31,6 +32,11 @@ func Receive(sh *shard.Shard, r *proto.Reader, res *proto.Result) error {
 		if _, res.Code = sh.Groups.Find(string(v.Topic), string(v.Group)); res.Code != errs.OK {
 			return nil
 		}
+	}
+	seal, sealed := sh.Documents.Seal(v.Topic)
+	if sealed && !hasGroup(sh.Topics.ByName[string(v.Topic)], v.Group) {
+		res.Code = errs.Moved
+		return nil
 	}
 	t, code := sh.EnsureTopic(v.Topic)
 	if code != errs.OK {
@@ -136,7 +142,7 @@ func Receive(sh *shard.Shard, r *proto.Reader, res *proto.Result) error {
 	}
 	if len(ds) > 0 {
 		g.TakeTokens(len(ds), now)
-		res.Deliveries = slices.Clone(ds)
+		res.Deliveries, res.Revision = slices.Clone(ds), seal.Epoch
 		sh.Groups.Past.RecordConsumer(ds, v.By)
 		for i := range ds {
 			g.Ages.Note(now, sh.Stamp.Wall-ds[i].PublishedAt)
@@ -165,6 +171,10 @@ func Receive(sh *shard.Shard, r *proto.Reader, res *proto.Result) error {
 		waiter.Add(sh.Groups, g, string(v.Deployment))
 	}
 	return nil
+}
+
+func hasGroup(t *topic.Topic, name []byte) bool {
+	return t != nil && group.Of(t).ByName[string(name)] != nil
 }
 
 // receiveDeployment leases the messages of one deployment: new ones first, then retries.
@@ -236,7 +246,11 @@ func ReceiveID(sh *shard.Shard, r *proto.Reader, res *proto.Result) error {
 		res.Code = errs.BadRequest
 		return nil
 	}
-	return ReceiveMessage(sh, &v, res)
+	err := ReceiveMessage(sh, &v, res)
+	if seal, _ := sh.Documents.Seal(v.Topic); len(res.Deliveries) > 0 {
+		res.Revision = seal.Epoch
+	}
+	return err
 }
 
 // ReceiveMessage leases one message by its ID, for ReceiveID and Hold.
@@ -269,6 +283,10 @@ func ReceiveMessage(sh *shard.Shard, v *proto.ReceiveIDView, res *proto.Result) 
 		return err
 	}
 	if t.Removed(b.Base+uint64(i)) || len(v.Deployment) > 0 && b.Dep(i) != sh.Topics.DeploymentOf(v.Deployment) {
+		return nil
+	}
+	if sh.Documents.Sealed(t.Name) && !hasGroup(t, v.Group) {
+		res.Code = errs.Moved
 		return nil
 	}
 	g, code := sh.Groups.Ensure(t, v.Group, false)

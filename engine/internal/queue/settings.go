@@ -15,6 +15,9 @@ import (
 
 // SetTopic applies a TopicSet command, which creates a topic or changes its settings.
 func SetTopic(sh *shard.Shard, c *proto.TopicSet, res *proto.Result) {
+	if res.Code = sh.CheckManage(c.Topic); res.Code != errs.OK {
+		return
+	}
 	t := sh.Topics.ByName[c.Topic]
 	s := c.Settings
 	if s != nil && (c.Only != 0 || c.Also != "") {
@@ -56,6 +59,9 @@ func validRetention(s *proto.TopicSettings) bool {
 
 // DeleteTopic applies a TopicDelete command, which removes a topic with its messages and groups.
 func DeleteTopic(sh *shard.Shard, c *proto.TopicDelete, res *proto.Result) {
+	if res.Code = sh.CheckManage(c.Topic); res.Code != errs.OK {
+		return
+	}
 	if t := sh.Topics.ByName[c.Topic]; t != nil {
 		sh.DropTopic(t)
 	} else {
@@ -65,6 +71,9 @@ func DeleteTopic(sh *shard.Shard, c *proto.TopicDelete, res *proto.Result) {
 
 // Purge applies a Purge command, which removes a topic's messages and keeps its groups and settings.
 func Purge(sh *shard.Shard, c *proto.Purge, res *proto.Result) {
+	if res.Code = sh.CheckManage(c.Topic); res.Code != errs.OK {
+		return
+	}
 	if t := sh.Topics.ByName[c.Topic]; t != nil {
 		sh.Purge(t)
 	} else {
@@ -74,6 +83,9 @@ func Purge(sh *shard.Shard, c *proto.Purge, res *proto.Result) {
 
 // DeleteGroup applies a GroupDelete command.
 func DeleteGroup(sh *shard.Shard, c *proto.GroupDelete, res *proto.Result) {
+	if res.Code = sh.CheckManage(c.Topic); res.Code != errs.OK {
+		return
+	}
 	g, code := sh.Groups.Find(c.Topic, c.Group)
 	if res.Code = code; code == errs.OK {
 		sh.Groups.Drop(g)
@@ -82,6 +94,9 @@ func DeleteGroup(sh *shard.Shard, c *proto.GroupDelete, res *proto.Result) {
 
 // SetGroup applies a GroupSet command, which creates a group, moves its cursor or changes its settings. A seek keeps the dead letters.
 func SetGroup(sh *shard.Shard, c *proto.GroupSet, res *proto.Result) error {
+	if res.Code = sh.CheckManage(c.Topic); res.Code != errs.OK {
+		return nil
+	}
 	// Below feature level 3, also reject a mask that selects OnlyOrdered or a later setting, because older releases cannot decode those
 	// bits.
 	if c.Settings != nil && (!group.ValidSettings(sh.Level, c.Settings, c.Also) || sh.Level < proto.KeyLevel && c.Only >= proto.OnlyOrdered) {

@@ -46,6 +46,8 @@ type Shard struct {
 	// Fenced is set if this log entry was proposed while the leader held back key writes (it has a Fence command). Committed is set once
 	// the entry has committed a transaction.
 	Fenced, Committed bool
+	// Route is set while a command runs that is wrapped in a seal command.
+	Route Route
 
 	// BeforeStore, if set, runs before each log entry's rows are written. The crash tests use it to break the crash-safety rules 16(b) and
 	// (c) of DESIGN.md on purpose, to show that the tests notice.
@@ -60,8 +62,9 @@ func New(c store.Config) *Shard {
 	ik := &idempotency.Keys{Store: st, NewKeysMax: idempotency.NewKeysMax}
 	dq := &delay.Set{Store: st, Topics: ts, Groups: gs, ChangesMax: limits.DelayedChangesMax}
 	us := &upload.Set{Store: st, Topics: ts, Delays: dq}
-	return &Shard{Store: st, Sessions: &session.Table{}, Documents: &document.Tables{Store: st}, Topics: ts, Groups: gs,
-		Dedup: ik, Delays: dq, Uploads: us, Keyspace: &keyspace.State{Store: st, Topics: ts, Groups: gs, Uploads: us},
+	dt := &document.Tables{Store: st}
+	return &Shard{Store: st, Sessions: &session.Table{}, Documents: dt, Topics: ts, Groups: gs,
+		Dedup: ik, Delays: dq, Uploads: us, Keyspace: &keyspace.State{Store: st, Documents: dt, Topics: ts, Groups: gs, Uploads: us},
 		Publisher: &publish.Publisher{Store: st, Topics: ts, Groups: gs, Delays: dq, Dedup: ik}}
 }
 
@@ -153,6 +156,11 @@ func (sh *Shard) SetLevel(level uint32) {
 		if g != nil && accounts {
 			g.Override.Merged = true
 			sh.Groups.Audit(g).ResetLedger()
+		}
+	}
+	if accounts {
+		for _, t := range sh.Topics.ByInc {
+			t.Usage, t.Dirty = inferUsage(t, sh.Stamp.Cluster), true
 		}
 	}
 }

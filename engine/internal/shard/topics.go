@@ -53,6 +53,7 @@ func (sh *Shard) Purge(t *topic.Topic) {
 	// hash its keys with.
 	sh.Incarnations++
 	t.KeySpace = sh.Incarnations
+	t.Usage.IdempotentUntil, t.Usage.KeyedUntil = 0, 0
 	if b := t.Open; b != nil {
 		t.Cut = topic.Floor{Offset: b.Base, Index: b.Index, Stream: b.Stream}
 	} else {

@@ -30,6 +30,9 @@ func (h *Host) Speculate(now proto.Stamp, txn *Transaction) *Speculation {
 	s.overlay = kv.Keyspace{Streams: (*forkStreams)(s), Now: s.now.Cluster, Wall: s.now.Wall, Version: math.MaxInt64,
 		Room: speculationReplyBytes, OnRead: s.read, OnChange: s.changed, Level: sh.Level, InScript: true}
 	s.overlay.Streams = &streamRecorder{s, s.overlay.Streams}
+	if sh.Documents.Seals() > 0 { // a later seal makes the commit fail
+		s.overlay.Seals = lockedSeals{s}
+	}
 	applied := &rowbuf.Guarded{Lock: s.lock, Unlock: s.unlock}
 	if txn == nil {
 		s.rows = kv.NewScratch(applied)

@@ -177,6 +177,9 @@ func (s *Speculation) prepare(f *fork, u *stream.Use, topics []*topic.Topic) ([]
 
 func (s *Speculation) openStream(f *fork, name string) (*topic.Topic, error) {
 	s.streamState.use(name)
+	if s.sh.Documents.Sealed(name) {
+		return nil, errs.Of(errs.Moved)
+	}
 	if f.scratch.Topics.ByName[name] != nil {
 		return f.topic(name)
 	}

@@ -14,7 +14,7 @@ import (
 
 func applyAck(sh *shard.Shard, c *proto.StreamAck, res *proto.Result) error {
 	g, code := groupForUpdate(sh, c.Key, c.Group)
-	if code == errs.WrongType {
+	if code == errs.WrongType || code == errs.Moved {
 		res.Code = code
 		return nil
 	}

@@ -61,6 +61,10 @@ func applyLargeAdd(sh *shard.Shard, v *proto.AddView, rec *proto.Record, res *pr
 
 // add appends the entries that AddRecord has collected.
 func add(sh *shard.Shard, v *proto.AddView, res *proto.Result) error {
+	if sh.Keyspace.Sealed(v.Key) {
+		res.Code = errs.Moved
+		return nil
+	}
 	t := sh.Topics.ByName[string(v.Key)]
 	if t == nil {
 		switch {
@@ -88,6 +92,7 @@ func add(sh *shard.Shard, v *proto.AddView, res *proto.Result) error {
 			return nil
 		}
 	}
+	sh.Topics.MarkStreamed(t)
 	publish := sh.Publisher.PublishAt
 	if len(sh.Publisher.Records) > 1 && t.Settings != (proto.TopicSettings{}) {
 		publish = sh.Publisher.PublishEach
@@ -173,5 +178,6 @@ func applySetID(sh *shard.Shard, c *proto.StreamSetID, res *proto.Result) error 
 		t.MaxDeleted = c.MaxDeleted
 	}
 	sh.Topics.MarkChanged(t)
+	sh.Topics.MarkStreamed(t)
 	return nil
 }

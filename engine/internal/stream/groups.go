@@ -11,7 +11,7 @@ import (
 
 func applyGroup(sh *shard.Shard, c *proto.StreamGroup, res *proto.Result) error {
 	t, code := sh.Keyspace.FindStream(c.Key)
-	if t == nil && (code == errs.WrongType || c.Op != proto.GroupCreate || !c.Create) {
+	if t == nil && (code != errs.TopicNotFound || c.Op != proto.GroupCreate || !c.Create) {
 		res.Code = code
 		return nil
 	}
@@ -29,6 +29,7 @@ func applyGroup(sh *shard.Shard, c *proto.StreamGroup, res *proto.Result) error 
 	}
 	if g != nil && c.Op != proto.GroupCreate {
 		g.RaiseVersion()
+		sh.Topics.MarkStreamed(t)
 	}
 	switch c.Op {
 	case proto.GroupCreate:
@@ -53,6 +54,7 @@ func applyGroup(sh *shard.Shard, c *proto.StreamGroup, res *proto.Result) error 
 		g = group.New(t, c.Group, sh.Incarnations)
 		g.Valkey, g.Dirty = true, true
 		sh.Groups.Add(t, g)
+		sh.Topics.MarkStreamed(t)
 		sh.DirtyBytes.Add(int64(len(c.Group)) + 64)
 		fallthrough
 	case proto.GroupSetID:
@@ -143,6 +145,7 @@ func groupForUpdate(sh *shard.Shard, key, name string) (*group.Group, errs.Code)
 		return nil, errs.GroupNotFound
 	}
 	g.RaiseVersion()
+	sh.Topics.MarkStreamed(t)
 	sh.Groups.Fold(g)
 	sh.Groups.Audit(g).CatchUp()
 	return g, errs.OK

@@ -104,6 +104,9 @@ type reader struct {
 
 // stream returns the topic of a key, or nil if the key does not exist.
 func (r reader) stream(key string) (*topic.Topic, error) {
+	if r.Documents.Sealed(key) {
+		return nil, errs.Of(errs.Moved)
+	}
 	t := r.Topics.ByNameAt(key, r.now)
 	if t == nil && r.Keyspace.HoldsValue(key, r.now) {
 		return nil, errs.Of(errs.WrongType)

@@ -21,7 +21,7 @@ func applyReadGroup(sh *shard.Shard, c *proto.StreamReadGroup, res *proto.Result
 	groups := make([]*group.Group, len(c.Streams))
 	for i := range c.Streams {
 		t, code := sh.Keyspace.FindStream(c.Streams[i].Key)
-		if code == errs.WrongType {
+		if code == errs.WrongType || code == errs.Moved {
 			res.Code = code
 			return nil
 		}
@@ -57,6 +57,7 @@ func applyReadGroup(sh *shard.Shard, c *proto.StreamReadGroup, res *proto.Result
 			return nil
 		}
 		consumers[i] = k
+		sh.Topics.MarkStreamed(g.Topic)
 	}
 	if size := int64(min(c.Size, proto.AnswerBytes)); size > 0 && size < room.Left {
 		aside := room.Left - size

@@ -155,19 +155,22 @@ func dropTrimmedIfFull(gs *group.Set, t *topic.Topic) {
 func applyTrim(sh *shard.Shard, c *proto.StreamTrim, res *proto.Result) error {
 	t, code := sh.Keyspace.FindStream(c.Key)
 	if t == nil {
-		if code == errs.WrongType {
+		if code != errs.TopicNotFound {
 			res.Code = code
 		}
 		return nil
 	}
 	n, err := trim(sh.Groups, t, &c.Trim)
+	if n > 0 {
+		sh.Topics.MarkStreamed(t)
+	}
 	res.Count = int64(n)
 	return err
 }
 
 func applyDelete(sh *shard.Shard, c *proto.StreamDelete, res *proto.Result) error {
 	t, code := sh.Keyspace.FindStream(c.Key)
-	if code == errs.WrongType {
+	if code == errs.WrongType || code == errs.Moved {
 		res.Code = code
 		return nil
 	}
@@ -183,6 +186,7 @@ func applyDelete(sh *shard.Shard, c *proto.StreamDelete, res *proto.Result) erro
 			}
 		}
 		if status == proto.StatusDeleted {
+			sh.Topics.MarkStreamed(t)
 			res.Count++
 		}
 		if c.Each {

@@ -43,6 +43,7 @@ type streamState struct {
 	counts map[uint64]rangeCount
 	// dropping is set while the removal of acknowledged messages from the head of the log is unfinished.
 	dropping bool
+	Usage    Usage
 
 	goneMarks []uint64 // stored bitmap rows that are now empty; the next checkpoint deletes them
 	dead      []uint64 // base offsets of blocks whose entries were all deleted since the last checkpoint
@@ -202,19 +203,32 @@ func parseMarks(row []byte) (*markChunk, error) {
 
 // append encodes the stream fields that are stored in the topic's row. The deletion bitmaps have their own rows.
 func (s *streamState) append(b []byte) []byte {
-	b = append(b, proto.Flags(s.Rewound, s.Expires, s.Mixed, s.dropping))
+	u := &s.Usage
+	bounds := u.IdempotentUntil != 0 || u.KeyedUntil != 0
+	b = append(b, proto.Flags(s.Rewound, s.Expires, s.Mixed, s.dropping, u.Streamed, u.Coalesces, bounds))
 	b = binary.AppendUvarint(b, s.Added)
 	b = proto.AppendStreamID(b, s.MaxDeleted)
 	b = binary.AppendUvarint(b, s.Changed)
 	b = codec.AppendVarint(b, s.ExpireAt)
 	b = codec.AppendVarint(b, s.ExpireWall)
-	return codec.AppendVarint(b, s.TopExpiry)
+	b = codec.AppendVarint(b, s.TopExpiry)
+	if bounds {
+		b = codec.AppendVarint(codec.AppendVarint(b, u.IdempotentUntil), u.KeyedUntil)
+	}
+	return b
 }
 
 func parseStreamPart(r *proto.Reader) streamState {
-	f := r.Flags(4)
-	return streamState{Rewound: f&1 != 0, Expires: f&2 != 0, Mixed: f&4 != 0, dropping: f&8 != 0, Added: r.Uvarint(), MaxDeleted: r.StreamID(),
+	f := r.Flags(7)
+	s := streamState{Rewound: f&1 != 0, Expires: f&2 != 0, Mixed: f&4 != 0, dropping: f&8 != 0, Added: r.Uvarint(), MaxDeleted: r.StreamID(),
 		Changed: r.Uvarint(), ExpireAt: r.Varint(), ExpireWall: r.Varint(), TopExpiry: r.Varint()}
+	if s.Usage = (Usage{Streamed: f&16 != 0, Coalesces: f&32 != 0}); f&64 != 0 {
+		s.Usage.IdempotentUntil, s.Usage.KeyedUntil = r.Varint(), r.Varint()
+		if s.Usage.IdempotentUntil == 0 && s.Usage.KeyedUntil == 0 {
+			r.Fail()
+		}
+	}
+	return s
 }
 
 // CountAdded updates the topic's counters for a newly added message with the given expiry.

@@ -553,7 +553,7 @@ func (c *batcher) build(ops, woken []*op) *Batch {
 	for _, o := range ops {
 		// A retried command must not be rejected as having had no effect, because an earlier leader may have proposed it. The exception is
 		// a command above the cluster's feature level: no leader proposes one, since it would stop the nodes of an older release.
-		if err := c.env.refuse(o.kind, o, o.stores, o.require); err != nil && (!o.repeat || err.Code == errs.Unsupported) {
+		if err := c.env.refuse(o.outerKind(), o, o.stores, o.require); err != nil && (!o.repeat || err.Code == errs.Unsupported) {
 			if o.phase.CompareAndSwap(phaseQueued, phaseWithdrawn) {
 				c.leaveOut(o)
 				o.end(outcome{kind: refused, err: err})

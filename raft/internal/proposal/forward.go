@@ -11,6 +11,7 @@ import (
 	"tercet.dev/tercet/internal/codec"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/integrity"
+	"tercet.dev/tercet/internal/seal"
 	"tercet.dev/tercet/raft/peer"
 )
 
@@ -126,7 +127,10 @@ func (o *op) inspect() error {
 		return err
 	}
 	o.kind, o.stores, o.writesKeys = info.Kind, info.Stores, info.WritesKeys
-	switch o.topic = info.Topic; info.Kind {
+	if inner := seal.Inner(o.cmd); len(inner) > 0 {
+		o.kind, o.sealed = engine.Kind(inner[0]), true
+	}
+	switch o.topic = info.Topic; o.kind {
 	case engine.CmdPublish, engine.CmdStreamAdd:
 		o.count = info.Messages
 	case engine.CmdStreamReadGroup, engine.CmdStreamAutoClaim:

@@ -6,12 +6,15 @@ import (
 
 	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/internal/errs"
+	"tercet.dev/tercet/internal/seal"
 )
 
 // request holds the fields of a command that are the same in every attempt.
 type request struct {
-	cmd  []byte
-	kind engine.Kind
+	cmd []byte
+	// kind is the command's kind. If sealed is set, it is that of the command inside a seal.Command.
+	kind   engine.Kind
+	sealed bool
 	// stores and writesKeys say whether the command adds data, and whether it changes Valkey keys.
 	stores, writesKeys bool
 	// topic is the name of the command's topic. It points into cmd.
@@ -27,6 +30,14 @@ type request struct {
 	require Require
 	// since is when the command began to wait. It orders the wait queues.
 	since time.Time
+}
+
+// outerKind returns the kind that decides which feature level the command needs.
+func (q *request) outerKind() engine.Kind {
+	if q.sealed {
+		return seal.CommandKind
+	}
+	return q.kind
 }
 
 // An op is one attempt of a command on the leader: queued, proposed, applied, waiting for other zones' disks, or waiting as a long poll or

@@ -1,0 +1,58 @@
+package queue
+
+import (
+	"tercet.dev/tercet/engine/internal/proto"
+	"tercet.dev/tercet/engine/internal/shard"
+	"tercet.dev/tercet/internal/errs"
+	"tercet.dev/tercet/internal/feature"
+	"tercet.dev/tercet/internal/seal"
+)
+
+// admit checks the pending publish against the topic's seal. A publish with a stale epoch is admitted if it has only duplicates.
+func admit(sh *shard.Shard, name []byte) (errs.Code, error) {
+	code := sh.CheckRoute(name)
+	if code != errs.Moved {
+		return code, nil
+	}
+	t := sh.Topics.ByName[string(name)]
+	if t == nil {
+		return code, nil
+	}
+	n, err := sh.Publisher.CountDuplicates(t)
+	if n == len(sh.Publisher.Records) {
+		code = errs.OK
+	}
+	return code, err
+}
+
+// sealRequest asks for a topic's seal and usage, and which of some idempotency keys it holds.
+type sealRequest struct{ topic, keys string }
+
+type sealResult seal.State
+
+func (q sealRequest) run(sh *shard.Shard, now int64) (*sealResult, error) {
+	if sh.Level < feature.Level4 {
+		return nil, errs.New(errs.Unsupported, "seals need feature level %d", feature.Level4)
+	}
+	keys, err := seal.DecodeKeys(q.keys)
+	if err != nil {
+		return nil, errs.Of(errs.BadRequest).With(err)
+	}
+	s, _ := sh.Documents.Seal([]byte(q.topic))
+	r := &sealResult{Epoch: s.Epoch, Now: now, Held: make([]bool, len(keys))}
+	t := sh.Topics.ByName[q.topic]
+	if t == nil {
+		return r, nil
+	}
+	r.Streamed, r.Coalesces, r.IdempotentUntil, r.KeyedUntil = t.Usage.Streamed, t.Usage.Coalesces, t.Usage.IdempotentUntil, t.Usage.KeyedUntil
+	for i, k := range keys {
+		if r.Held[i], err = sh.Dedup.Holds(t, []byte(k.Deployment), []byte(k.Key), now); err != nil {
+			return nil, err
+		}
+	}
+	return r, nil
+}
+
+func (r *sealResult) answer() (proto.Answer, []uint64) {
+	return proto.Answer{Last: (*seal.State)(r).Encode()}, nil
+}

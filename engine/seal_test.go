@@ -1,0 +1,311 @@
+package engine
+
+import (
+	"hash/crc32"
+	"reflect"
+	"slices"
+	"testing"
+	"time"
+
+	"tercet.dev/tercet/engine/internal/proto"
+	"tercet.dev/tercet/internal/errs"
+	"tercet.dev/tercet/internal/feature"
+	"tercet.dev/tercet/internal/limits"
+	"tercet.dev/tercet/internal/seal"
+)
+
+// sealLog is an engine whose tests work on the topic "t".
+type sealLog struct{ *testLog }
+
+func openSealLog(t *testing.T, level uint32) sealLog {
+	l := sealLog{openTest(t, Options{})}
+	t.Cleanup(l.close)
+	l.do(&Init{ClusterID: "c", Secret: []byte("0123456789abcdef"), Level: level})
+	return l
+}
+
+func sealed(op seal.Op, epoch, number uint64, inner Command) Command {
+	c := &proto.Seal{Op: op, Topic: "t", Epoch: epoch, Number: number}
+	if inner != nil {
+		c.Inner = inner.AppendTo(nil)
+	}
+	return c
+}
+
+func routed(epoch uint64, inner Command) Command { return sealed(seal.Publish, epoch, 0, inner) }
+
+func raised(epoch uint64) Command { return sealed(seal.Raise, epoch, 0, nil) }
+
+// idempotent publishes a message for each idempotency key, which may be empty.
+func idempotent(keys ...string) *Publish {
+	p := &Publish{Topic: "t"}
+	for _, key := range keys {
+		p.Messages = append(p.Messages, NewMessage{Key: key, Retention: time.Hour, Body: []byte("m" + key)})
+	}
+	return p
+}
+
+func (l sealLog) expect(code errs.Code, cmds ...Command) (last Result) {
+	l.t.Helper()
+	for i, c := range cmds {
+		if last = l.apply(c)[0]; last.Code != code || last.Parked {
+			l.t.Fatalf("command %d, %T: code %v, parked %t; want %v", i, c, last.Code, last.Parked, code)
+		}
+	}
+	return last
+}
+
+func (l sealLog) sealState(topic string, keys ...string) seal.State {
+	l.t.Helper()
+	var asked []seal.Key
+	for _, key := range keys {
+		asked = append(asked, seal.Key{Key: key})
+	}
+	a, err := l.e.Query(Query{Kind: seal.QueryKind, Topic: topic, Key: seal.EncodeKeys(asked), Now: l.now.Cluster})
+	if err != nil {
+		l.t.Fatal(err)
+	}
+	s, err := seal.DecodeState(a.Last)
+	if err != nil {
+		l.t.Fatal(err)
+	}
+	return s
+}
+
+func (l sealLog) hasTopic() bool {
+	_, err := l.e.Query(Query{Kind: QueryTopic, Topic: "t"})
+	return err == nil
+}
+
+// survives checks that a restart from a checkpoint keeps the state, and that a replica that only replays the log agrees.
+func (l sealLog) survives() {
+	l.t.Helper()
+	state, hash := l.sealState("t"), l.fullHash()
+	l.checkpoint()
+	l.close()
+	l.open()
+	if got := l.sealState("t"); !reflect.DeepEqual(got, state) || l.fullHash() != hash {
+		l.t.Fatalf("after a restart: %+v, want %+v; hashes equal: %t", got, state, l.fullHash() == hash)
+	}
+	replica := openTest(l.t.(testing.TB), Options{})
+	defer replica.close()
+	for _, en := range l.entries {
+		replica.append(en)
+	}
+	if replica.fullHash() != hash {
+		l.t.Fatal("a replica differs")
+	}
+}
+
+func TestSealRefusesStalePublishes(t *testing.T) {
+	l := openSealLog(t, feature.Level3)
+	l.expect(errs.BadRequest, raised(1), routed(1, idempotent("")))
+	l.do(&Level{Level: feature.Level4})
+	l.do(raised(2))
+	if len(l.fx.Documents) > 0 {
+		t.Fatalf("a seal notified the watchers of %q", l.fx.Documents)
+	}
+	cursor := l.do(&Document{Table: "cursors", Key: "k"}).Revision
+	l.expect(errs.Moved, idempotent(""), routed(1, idempotent("a")), &UploadOpen{Topic: "t"}, routed(1, &UploadOpen{Topic: "t", Key: "a"}),
+		routed(1, &Hold{Topic: "t", Group: "g", Visibility: time.Minute, Publish: idempotent("")}),
+		&ConditionalPublish{Table: "cursors", Key: "k", IfRevision: cursor, Publish: *idempotent("")})
+	if l.hasTopic() {
+		t.Fatal("a refused publish created the topic")
+	}
+
+	first := l.do(routed(2, idempotent("a", "b"))).Published
+	l.checkpoint()
+	if held := l.sealState("t", "a", "c", "b").Held; !slices.Equal(held, []bool{true, false, true}) {
+		t.Fatalf("held keys: %v", held)
+	}
+	l.expect(errs.OK, routed(9, idempotent("")), raised(3), raised(1))
+	if epoch := l.sealState("t").Epoch; epoch != 3 {
+		t.Fatalf("epoch %d", epoch)
+	}
+	l.expect(errs.Moved, routed(2, idempotent("a", "c")), routed(2, idempotent("a", "")), routed(2, idempotent("c", "c")))
+	for _, c := range []Command{idempotent("a"), routed(2, idempotent("a", "b")), routed(2, &UploadOpen{Topic: "t", Key: "a"})} {
+		if r := l.do(c); r.Published.ID(0).Original() != first.ID(0) || r.Upload != 0 {
+			t.Fatalf("a stale duplicate: %+v", r)
+		}
+	}
+	a, err := l.e.Query(Query{Kind: QueryBrowse, Topic: "t", Max: 10})
+	if err != nil || len(a.Messages) != 3 || string(a.Messages[1].Body) != "mb" {
+		t.Fatalf("messages %+v, %v", a.Messages, err)
+	}
+	l.survives()
+
+	l.do(sealed(seal.Manage, 3, 1, &TopicDelete{Topic: "t"}))
+	l.survives()
+	if l.expect(errs.Moved, routed(2, idempotent("a"))); l.hasTopic() {
+		t.Fatal("a stale publish recreated the topic")
+	}
+}
+
+func TestSealDecidesAnUploadAtItsCommit(t *testing.T) {
+	l := openSealLog(t, feature.Level4)
+	body := []byte("large")
+	upload := func(topic, key string) *UploadCommit {
+		id := l.do(&UploadOpen{Topic: topic, Key: key}).Upload
+		l.do(&UploadPart{Upload: id, Data: body})
+		return &UploadCommit{Upload: id, Message: NewMessage{Key: key, Retention: 2 * time.Hour}, Parts: 1, Bytes: int64(len(body)), CRC: crc32.Checksum(body, proto.Castagnoli)}
+	}
+	one, twin, other := upload("t", "a"), upload("t", "a"), upload("u", "")
+	l.do(raised(1))
+	l.expect(errs.Moved, one, routed(0, one))
+	l.expect(errs.BadRequest, routed(1, other))
+	first := l.do(routed(1, one)).Published
+	if s := l.sealState("t"); s.IdempotentUntil != l.now.Cluster+2*time.Hour.Milliseconds() {
+		t.Fatalf("%+v", s)
+	}
+	if got := l.do(twin).Published; got.ID(0).Original() != first.ID(0) {
+		t.Fatalf("a stale duplicate: %+v", got)
+	}
+}
+
+func TestSealRejectsMalformedCommands(t *testing.T) {
+	l := openSealLog(t, feature.Level4)
+	elsewhere := &Publish{Topic: "u", Messages: messages(time.Hour, "m")}
+	for i, c := range []Command{routed(1, elsewhere), routed(1, nil), routed(1, routed(1, idempotent(""))), routed(1, &Purge{Topic: "t"}),
+		routed(1, &UploadOpen{}), sealed(seal.Raise, 1, 0, idempotent("")), sealed(seal.Manage, 1, 1, idempotent("")),
+		sealed(seal.Manage, 1, 1, &Purge{Topic: "u"}), sealed(seal.Manage, 1, 1, raised(1)), sealed(0, 1, 1, nil), sealed(seal.ManageOnce+1, 1, 1, nil)} {
+		if _, err := Inspect(c.AppendTo(nil)); err == nil {
+			t.Errorf("Inspect accepts command %d", i)
+		}
+		l.expect(errs.BadRequest, c)
+	}
+	l.expect(errs.BadRequest, routed(1, &Hold{Topic: "t", Group: "g", Visibility: time.Minute, Publish: elsewhere}))
+	l.expect(errs.InvalidName, &proto.Seal{Op: seal.Raise, Epoch: 1})
+	if l.sealState("t").Epoch != 0 || l.hasTopic() {
+		t.Fatal("a malformed command had an effect")
+	}
+}
+
+func TestSealNumbersManagementCommands(t *testing.T) {
+	l := openSealLog(t, feature.Level4)
+	create, purge := &GroupSet{Topic: "t", Group: "g", Create: true}, &Purge{Topic: "t"}
+	l.expect(errs.TopicNotFound, sealed(seal.ManageOnce, 1, 5, purge))
+	l.expect(errs.KeyChanged, sealed(seal.ManageOnce, 2, 5, create), sealed(seal.Manage, 2, 4, create))
+	if l.sealState("t").Epoch != 1 || l.hasTopic() {
+		t.Fatal("an old number had an effect")
+	}
+	l.expect(errs.OK, sealed(seal.Manage, 2, 5, create), sealed(seal.Manage, 2, 5, create), sealed(seal.ManageOnce, 1, 6, nil), raised(2))
+	l.survives()
+	l.expect(errs.KeyChanged, sealed(seal.ManageOnce, 2, 6, purge))
+	l.expect(errs.Moved, create, purge, &TopicSet{Topic: "t"}, &TopicDelete{Topic: "t"}, &GroupDelete{Topic: "t", Group: "g"})
+	l.expect(errs.OK, &GroupOverride{Topic: "t", Group: "push", Revision: 1, Settings: &GroupSettings{}}, &GroupSet{Topic: "u", Group: "g", Create: true})
+}
+
+func TestSealAndReceives(t *testing.T) {
+	l := openSealLog(t, feature.Level4)
+	receive := func(group string, existing bool) *Receive {
+		return &Receive{Topic: "t", Group: group, Max: 1, Visibility: time.Minute, Park: true, Existing: existing}
+	}
+	l.do(raised(4))
+	l.expect(errs.Moved, receive("g", false))
+	l.expect(errs.TopicNotFound, receive("g", true))
+	published := l.do(routed(4, idempotent("", ""))).Published
+	byID := &ReceiveID{Topic: "t", Group: "g", ID: published.ID(1), Visibility: time.Minute}
+	hold := routed(4, &Hold{Topic: "t", Group: "g", Visibility: time.Minute, Publish: idempotent("")})
+	l.expect(errs.Moved, receive("g", false), byID)
+	l.expect(errs.GroupNotFound, receive("g", true))
+	if r := l.do(hold); !slices.Equal(r.Codes, []errs.Code{errs.Moved}) {
+		t.Fatalf("a hold without its group: %+v", r)
+	}
+
+	l.do(sealed(seal.Manage, 4, 1, &GroupSet{Topic: "t", Group: "g", Create: true}))
+	for _, c := range []Command{byID, receive("g", false), receive("g", false)} {
+		r := l.do(c)
+		if len(r.Deliveries) != 1 || r.Revision != 4 {
+			t.Fatalf("%T: %+v", c, r)
+		}
+		l.do(&Settle{Topic: "t", Group: "g", Op: Acknowledge, Receipts: []Receipt{r.Deliveries[0].Receipt}})
+	}
+	if r := l.do(hold); len(r.Deliveries) != 1 {
+		t.Fatalf("a hold: %+v", r)
+	}
+	if r := l.apply(receive("g", false))[0]; !r.Parked || r.Revision != 0 {
+		t.Fatalf("an empty long poll: %+v", r)
+	}
+}
+
+func TestSealStateBoundsKeys(t *testing.T) {
+	l := openSealLog(t, feature.Level4)
+	publish := func(m NewMessage) { l.do(&Publish{Topic: "t", Messages: []NewMessage{m}}) }
+	start, hour := l.now.Cluster, time.Hour.Milliseconds()
+	publish(NewMessage{Retention: 9 * time.Hour})
+	publish(NewMessage{Retention: 2 * time.Hour, Delay: time.Hour, Key: "a"})
+	publish(NewMessage{Retention: 3 * time.Hour, Delay: time.Hour, Headers: []Header{{Name: proto.HeaderKey, Value: "k"}}})
+	if s, want := l.sealState("t"), (seal.State{Now: start, IdempotentUntil: start + 2*hour, KeyedUntil: start + 3*hour}); !reflect.DeepEqual(s, want) {
+		t.Fatalf("%+v, want %+v", s, want)
+	}
+	publish(NewMessage{Retention: time.Hour, Key: "b", Headers: []Header{{Name: proto.HeaderConcurrencyKey, Value: "k"}}})
+	l.survives()
+	l.pass(90 * time.Minute)
+	want := seal.State{Coalesces: true, Now: l.now.Cluster, IdempotentUntil: start + 2*hour, KeyedUntil: start + 3*hour, Held: []bool{true, false}}
+	if s := l.sealState("t", "a", "b"); !reflect.DeepEqual(s, want) {
+		t.Fatalf("%+v, want %+v", s, want)
+	}
+	l.do(&Purge{Topic: "t"})
+	if s := l.sealState("t", "a"); s.IdempotentUntil != 0 || s.KeyedUntil != 0 || s.Held[0] {
+		t.Fatalf("after a purge: %+v", s)
+	}
+}
+
+func TestSealRefusesStreams(t *testing.T) {
+	group := &GroupSet{Topic: "t", Group: "g", Create: true}
+	for name, use := range map[string][]Command{
+		"XADD":       {&StreamAdd{Key: "t", Fields: fieldsOf("f", "v")}},
+		"XGROUP":     {&StreamGroup{Op: GroupCreate, Key: "t", Group: "g", EntriesRead: -1}},
+		"XREADGROUP": {group, &StreamReadGroup{Group: "g", Consumer: "c", Streams: []StreamPosition{{Key: "t", New: true}}}},
+		"EXPIRE":     {&KeyExpire{Key: "t", By: Deadline{Set: true, Ms: 60_000}}},
+	} {
+		for _, level := range []uint32{feature.Level3, feature.Level4} {
+			l := openSealLog(t, level)
+			l.do(idempotent(""))
+			l.expect(errs.OK, append(use, &Level{Level: feature.Level4})...)
+			if !l.sealState("t").Streamed {
+				t.Errorf("%s at level %d is not recorded", name, level)
+			}
+			l.expect(errs.Precondition, raised(1), sealed(seal.Manage, 1, 1, group))
+			l.survives()
+		}
+	}
+	l := openSealLog(t, feature.Level3)
+	l.expect(errs.OK, idempotent(""), &TopicSet{Topic: "empty", Create: true}, &Level{Level: feature.Level4})
+	week := l.now.Cluster + limits.RetentionMax.Milliseconds()
+	if s, empty := l.sealState("t"), l.sealState("empty"); s.Streamed || s.IdempotentUntil != week || s.KeyedUntil != week || empty.KeyedUntil != 0 {
+		t.Fatalf("topics from level 3: %+v and %+v", s, empty)
+	}
+	l.expect(errs.OK, &KeyRename{From: "t", To: "u"}, &StringSet{Key: "t", Value: []byte("v")})
+	l.expect(errs.Precondition, raised(1), &proto.Seal{Op: seal.Raise, Topic: "u", Epoch: 1})
+}
+
+func TestSealRefusesValkeyCommands(t *testing.T) {
+	l := openSealLog(t, feature.Level4)
+	callIn := func(db uint8, args ...string) Command { return &Call{DB: db, Args: fieldsOf(args...)} }
+	l.expect(errs.OK, idempotent(""), &GroupSet{Topic: "t", Group: "g", Create: true}, callIn(0, "set", "s", "v"), callIn(1, "set", "t", "v"), raised(1))
+	refused := []Command{&StreamAdd{Key: "t", Fields: fieldsOf("f", "v")}, &StreamDelete{Key: "t", IDs: []StreamID{{Ms: 1}}},
+		&StreamTrim{Key: "t", Trim: Trim{By: TrimMaxLen}}, &StreamSetID{Key: "t", EntriesAdded: -1}, &StreamAck{Key: "t", Group: "g", IDs: []StreamID{{Ms: 1}}},
+		&StreamGroup{Op: GroupCreate, Key: "t", Group: "h", Create: true, EntriesRead: -1}, &StreamAutoClaim{Key: "t", Group: "g", Consumer: "c", Count: 1},
+		&StreamReadGroup{Group: "g", Consumer: "c", Streams: []StreamPosition{{Key: "t", New: true}}},
+		&KeyDelete{Keys: []string{"s", "t"}}, &KeyRename{From: "t", To: "u"}, &KeyRename{From: "s", To: "t"}, &KeyCopy{From: "t", To: "u"},
+		&KeyExpire{Key: "t", By: Deadline{Set: true, Ms: 1}}, &StringSet{Key: "t"},
+		callIn(0, "del", "s", "t"), callIn(0, "mset", "s", "w", "t", "w"), callIn(0, "pexpire", "t", "1"), callIn(1, "copy", "t", "t", "db", "0", "replace")}
+	check := func() {
+		t.Helper()
+		l.expect(errs.Moved, refused...)
+		if _, err := l.e.Query(Query{Kind: QueryStreamLen, Topic: "t"}); errs.CodeOf(err) != errs.Moved {
+			t.Fatalf("XLEN: %v", err)
+		}
+		if a, err := l.e.Query(Query{Kind: QueryString, Topic: "s"}); err != nil || string(a.Stream.Value) != "v" {
+			t.Fatalf("a refused command changed another key: %+v, %v", a.Stream, err)
+		}
+	}
+	l.expect(errs.Moved, &Flush{}, callIn(0, "flushdb"), callIn(1, "flushall"))
+	check()
+	l.do(sealed(seal.Manage, 1, 1, &TopicDelete{Topic: "t"}))
+	check()
+	l.expect(errs.Moved, callIn(1, "move", "t", "0"))
+	l.expect(errs.OK, callIn(1, "set", "t", "w"), &Flush{})
+	l.survives()
+}
