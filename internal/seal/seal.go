@@ -36,8 +36,8 @@ const (
 	// Raise creates the seal, or raises its epoch to Epoch. It has no Inner. It fails with errs.Precondition if the topic has no seal yet
 	// and has been used as a Valkey stream, or if its name is a Valkey key of another type.
 	Raise
-	// Manage is Raise, and then applies Inner, a management command of the topic, and records Number. If Number is below the recorded one,
-	// nothing changes and the code is errs.KeyChanged.
+	// Manage is Raise, and then applies Inner, a management command of the topic, and records Number, even if Inner is empty or refused. If
+	// Number is below the recorded one, nothing changes and the code is errs.KeyChanged.
 	Manage
 	// ManageOnce is Manage, except that a Number equal to the recorded one gives errs.KeyChanged too.
 	ManageOnce

@@ -51,7 +51,9 @@ func raiseSeal(sh *shard.Shard, v *proto.SealView) errs.Code {
 		}
 		// The leader may have run a transaction on this key without the seal. Changing the hash of the rows makes its commit fail.
 		sh.Keyspace.Rows.Hash++
-		sh.NoteKey(name)
+		if sh.NoteKey(name); sh.Effects != nil {
+			sh.Effects.Appended = append(sh.Effects.Appended, name) // wakes a blocked XREAD, which then fails
+		}
 	}
 	s.Epoch = max(s.Epoch, v.Epoch)
 	sh.Documents.SetSeal(name, s)

@@ -5,6 +5,7 @@ import (
 
 	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/internal/errs"
+	"tercet.dev/tercet/internal/seal"
 	"tercet.dev/tercet/raft/internal/clock"
 )
 
@@ -63,6 +64,11 @@ func NewLeader(env Env) *Leader {
 	l.batcher.waiters.expired = l.foundNothing
 	l.batcher.pops.empty = l.foundNothing
 	l.batcher.pops.length = func(key engine.PopKey) (int, error) { return env.Engine.Poppable(key, env.Clock.Now().Cluster) }
+	l.batcher.waiters.sealed = func(topic string) bool {
+		a, _ := env.Engine.Query(engine.Query{Kind: seal.QueryKind, Topic: topic}) // it fails below feature level 4, which has no seals
+		state, err := seal.DecodeState(a.Last)
+		return err == nil && state.Epoch > 0
+	}
 	l.batcher.waiters.deleted = func(ops []*op) {
 		for _, o := range ops {
 			o.reply = Reply{}

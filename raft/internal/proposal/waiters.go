@@ -34,6 +34,8 @@ type waiters struct {
 	expired func(o *op)
 	// deleted is called with the receives that waited for a topic when it was deleted.
 	deleted func(ops []*op)
+	// sealed reports whether a topic has a seal.
+	sealed func(topic string) bool
 	// held reports whether the long polls of a topic are held back while a script runs. Their queues stay marked as ready, so they are
 	// served afterwards.
 	held func(topic string) bool
@@ -125,7 +127,8 @@ const WakeBatch = 16
 const dueRetryMs = 20
 
 func newWaiters(signal func()) *waiters {
-	return &waiters{signal: signal, expired: func(*op) {}, deleted: func([]*op) {}, held: func(string) bool { return false }, closed: true,
+	never := func(string) bool { return false }
+	return &waiters{signal: signal, expired: func(*op) {}, deleted: func([]*op) {}, sealed: never, held: never, closed: true,
 		groups: make(map[engine.GroupRef][]*waitQueue), topics: make(map[string][]*waitQueue)}
 }
 
@@ -366,8 +369,8 @@ func (l *waiters) takeReady(eng parker, now engine.Stamp, woken []*op) ([]*op, e
 			continue
 		}
 		// Do not propose a long poll whose topic was deleted while it waited, because a receive would create the topic again. XREADGROUP,
-		// whose Bound is negative, creates no topic and is exempt.
-		if head.receive.Bound() >= 0 && !eng.HasTopic(w.ref.Topic) {
+		// whose Bound is negative, creates no topic and is exempt. So is a receive on a sealed topic, which the engine refuses.
+		if head.receive.Bound() >= 0 && !eng.HasTopic(w.ref.Topic) && !l.sealed(w.ref.Topic) {
 			l.mu.Lock()
 			ops := l.takeLocked(w, len(w.ops), nil)
 			l.mu.Unlock()
