@@ -50,6 +50,8 @@ type DiskStats struct {
 	SyncSeconds float64
 	// SyncBuckets is the cumulative histogram of their durations.
 	SyncBuckets []SyncBucket
+	// SyncedBytes is the number of bytes that they made durable.
+	SyncedBytes uint64
 }
 
 // SyncBucket counts the fsyncs that took at most Seconds.
@@ -64,14 +66,15 @@ func (n *Node) DiskStats() (DiskStats, error) {
 	s.Free, s.Reserve = n.space()
 	// Gathering the node's own registry would run every collector, and some of them visit all topics.
 	registry := prometheus.NewRegistry()
-	if err := registry.Register(n.metrics.fsync); err != nil {
+	if err := errors.Join(registry.Register(n.metrics.fsync), registry.Register(n.metrics.synced)); err != nil {
 		return s, err
 	}
 	families, err := registry.Gather()
 	if err != nil {
 		return s, err
 	}
-	h := families[0].GetMetric()[0].GetHistogram()
+	h := families[0].GetMetric()[0].GetHistogram() // the families are sorted by name
+	s.SyncedBytes = uint64(families[1].GetMetric()[0].GetCounter().GetValue())
 	s.Syncs, s.SyncSeconds = h.GetSampleCount(), h.GetSampleSum()
 	for _, b := range h.GetBucket() {
 		s.SyncBuckets = append(s.SyncBuckets, SyncBucket{b.GetUpperBound(), b.GetCumulativeCount()})

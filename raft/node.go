@@ -261,7 +261,7 @@ func (n *Node) start(ctx context.Context) error {
 		return err
 	}
 	n.mesh = peer.New(peer.Options{ID: peerID(n.id), Zone: cfg.Zone, Cluster: n.dir.Identity.Cluster, Listener: listener,
-		TLS: cfg.PeerTLS, Enrol: cfg.Enrol, Admit: admitPeer, Dial: cfg.test.dial, Told: n.alternativeAddr, Logger: n.log, Observe: n.observe, Take: n.take, Forward: n.forward, Introduce: n.introduce,
+		TLS: cfg.PeerTLS, Enrol: cfg.Enrol, Divert: cfg.Divert, Admit: admitPeer, Dial: cfg.test.dial, Told: n.alternativeAddr, Logger: n.log, Observe: n.observe, Take: n.take, Forward: n.forward, Introduce: n.introduce,
 		ForwardMax: cfg.test.forwardMax})
 	if plan != nil && cfg.Repair {
 		return n.rebuild(ctx, plan)

@@ -76,6 +76,8 @@ type Config struct {
 	// Enrol, if set, handles and closes connections that negotiated an ALPN protocol. They come from nodes that are requesting a
 	// certificate, so PeerTLS may accept them without one. They can reach nothing else.
 	Enrol func(ctx context.Context, conn net.Conn)
+	// Divert has handlers for other protocols on the peer port, by the first four bytes of a connection. See peer.Options.Divert.
+	Divert map[string]func(ctx context.Context, conn net.Conn)
 	// HTTPAddr and ValkeyAddr are advertised to the other nodes for Status. The node does not listen on them.
 	HTTPAddr, ValkeyAddr string
 

@@ -8,6 +8,7 @@ import (
 	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/limits"
+	"tercet.dev/tercet/raft"
 	"tercet.dev/tercet/server/internal/request"
 	"tercet.dev/tercet/server/wire"
 )
@@ -108,9 +109,7 @@ func (x *exchange) sendBatch() *errs.Error {
 			e = x.storeInSteps(b, memory(buf.B), require)
 		} else if e == nil {
 			x.recordPublish(reply, 0)
-			for i := range b.messages {
-				b.ids = append(b.ids, reply.Published.ID(i))
-			}
+			b.record(&reply, len(b.messages))
 		}
 		if e != nil {
 			return e
@@ -118,6 +117,22 @@ func (x *exchange) sendBatch() *errs.Error {
 	}
 	// The response reuses the buffer of the request body.
 	return x.writeBatch(b, buf)
+}
+
+// record takes the results of the next n messages from a reply, and returns the last failure among them that is not the topic's
+// rejection. Only a batch that was split between cells has failures.
+func (b *batch) record(reply *raft.Reply, n int) (last *errs.Error) {
+	for i := range n {
+		if len(reply.Codes) == 0 || reply.Codes[i] == errs.OK {
+			b.ids = append(b.ids, reply.Published.ID(i))
+			continue
+		}
+		e := publishError(errs.Of(reply.Codes[i]))
+		if b.fail(len(b.ids), len(b.ids)+1, e); !rejectedByTopic(e) {
+			last = e
+		}
+	}
+	return last
 }
 
 // rejectedByTopic reports whether an error means that the topic's settings forbid one of the messages, so a retry would fail too.

@@ -11,6 +11,7 @@ import (
 	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/limits"
+	"tercet.dev/tercet/internal/seal"
 	"tercet.dev/tercet/raft"
 	"tercet.dev/tercet/server/internal/request"
 )
@@ -80,6 +81,15 @@ func (u *upload) run(prefix []byte) (e *errs.Error) {
 
 // store stores the message, and aborts the upload if that fails before the commit can have been applied.
 func (u *upload) store(prefix []byte) *errs.Error {
+	var key string
+	for _, h := range u.msg.Headers {
+		if h.Name == engine.HeaderKey || h.Name == engine.HeaderConcurrencyKey {
+			key = h.Value
+		}
+	}
+	plain := u.x.R
+	defer func() { u.x.R = plain }()
+	u.x.R = plain.WithContext(seal.WithUpload(plain.Context(), u.x.Topic, key))
 	e := u.steps(prefix)
 	if e != nil && u.id != 0 && !u.committing {
 		u.x.cleanUp(&engine.UploadAbort{Upload: u.id}, raft.Majority, "cannot abort a failed upload; it will expire")

@@ -152,11 +152,16 @@ func (x *exchange) store(command []byte, require raft.Require) (raft.Reply, *err
 		return raft.Reply{}, e
 	}
 	reply, e := x.Propose(raft.Proposal{Command: command, Require: require})
+	return reply, publishError(e)
+}
+
+// publishError explains the engine's rejection of a publish. e may be nil.
+func publishError(e *errs.Error) *errs.Error {
 	if e != nil && e.Code == errs.BadRequest {
 		// The delay exceeds the topic's retention, which only the engine knows. Everything else was validated already.
 		e = errs.New(errs.InvalidHeader, "%s is longer than the message's retention in this topic", wire.HeaderDelay)
 	}
-	return reply, e
+	return e
 }
 
 // headerSetter sets response headers whose values share one backing array, to save allocations.

@@ -219,14 +219,14 @@ func (x *exchange) storeInSteps(b *batch, src source, require raft.Require) *err
 		switch {
 		case e == nil:
 			most = min(2*most, len(b.messages))
-			x.s.metrics.published(reply.Zones, n)
+			x.s.metrics.published(reply.Zones, int(reply.Published.Count))
 			if at == 0 || reply.Zones <= weakest.Zones {
 				weakest = reply
 			}
-			for i := range n {
-				b.ids = append(b.ids, reply.Published.ID(i))
+			if e = b.record(&reply, n); e == nil {
+				continue
 			}
-			continue
+			at = len(b.ids)
 		case rejectedByTopic(e) && n > 1:
 			most = n / 2
 			continue

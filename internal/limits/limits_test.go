@@ -32,7 +32,7 @@ func TestPage(t *testing.T) {
 	fset := token.NewFileSet()
 	var files []*ast.File
 	var decls []ast.Decl
-	for _, name := range []string{"limits.go", "scripts.go", "transactions.go"} {
+	for _, name := range []string{"limits.go", "scripts.go", "transactions.go", "cells.go"} {
 		file, err := parser.ParseFile(fset, name, nil, parser.ParseComments)
 		if err != nil {
 			t.Fatal(err)

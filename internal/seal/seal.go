@@ -30,8 +30,8 @@ const (
 type Op uint8
 
 const (
-	// Publish applies Inner, which is a Publish, Hold, UploadOpen or UploadCommit of the topic, as routed by Epoch. It does not change the
-	// seal, and creates a missing topic.
+	// Publish applies Inner, which is a Publish, ConditionalPublish, Hold, UploadOpen or UploadCommit of the topic, as routed by Epoch. It
+	// does not change the seal, and creates a missing topic.
 	Publish Op = iota + 1
 	// Raise creates the seal, or raises its epoch to Epoch. It has no Inner. It fails with errs.Precondition if the topic has no seal yet
 	// and has been used as a Valkey stream, or if its name is a Valkey key of another type.

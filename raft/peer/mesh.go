@@ -7,6 +7,7 @@ import (
 	"crypto/tls"
 	"errors"
 	"fmt"
+	"io"
 	"maps"
 	"net"
 	"net/netip"
@@ -39,6 +40,9 @@ type Options struct {
 	// connection is from a node that has no certificate yet. It never reaches the peer handshake, and is closed at once if Enrol is nil.
 	// ctx ends when the mesh closes.
 	Enrol func(ctx context.Context, conn net.Conn)
+	// Divert has handlers that take over and close each accepted connection that begins with their four bytes, before TLS. They must
+	// authenticate it themselves. ctx ends when the mesh closes.
+	Divert map[string]func(ctx context.Context, conn net.Conn)
 	// Admit, if set, is the last check of every handshake, incoming or outgoing. An error refuses the connection with that text. It is
 	// the place to compare certificate names with identities.
 	Admit func(h Hello, state *tls.ConnectionState) error
@@ -673,6 +677,22 @@ func (m *Mesh) logRejected(level hclog.Level, msg string, args ...any) {
 	}
 }
 
+// unread is a connection whose first bytes have been read already.
+type unread struct {
+	net.Conn
+	first []byte
+}
+
+// Read implements io.Reader.
+func (c *unread) Read(p []byte) (int, error) {
+	if len(c.first) == 0 {
+		return c.Conn.Read(p)
+	}
+	n := copy(p, c.first)
+	c.first = c.first[n:]
+	return n, nil
+}
+
 // serve handles an accepted connection until it ends. It calls greeted when the handshake is over, possibly more than once.
 func (m *Mesh) serve(nc net.Conn, greeted func()) {
 	defer greeted()
@@ -680,8 +700,16 @@ func (m *Mesh) serve(nc net.Conn, greeted func()) {
 	stop := context.AfterFunc(m.ctx, func() { _ = socket.Close() })
 	defer stop()
 	_ = nc.SetDeadline(time.Now().Add(m.o.HandshakeTimeout))
+	var first [4]byte
+	n, _ := io.ReadFull(nc, first[:]) // the handshake meets the same error
+	if divert := m.o.Divert[string(first[:n])]; divert != nil {
+		greeted()
+		divert(m.ctx, nc)
+		return
+	}
+	var opening net.Conn = &unread{nc, first[:n]}
 	if m.o.TLS != nil {
-		tc := tls.Server(nc, m.o.TLS)
+		tc := tls.Server(opening, m.o.TLS)
 		if err := tc.HandshakeContext(m.ctx); err != nil {
 			m.logRejected(hclog.Warn, "connection without a valid certificate", "from", nc.RemoteAddr().String(), "error", err)
 			if plain, ok := errors.AsType[tls.RecordHeaderError](err); ok && plain.Conn != nil {
@@ -699,9 +727,9 @@ func (m *Mesh) serve(nc net.Conn, greeted func()) {
 			m.o.Enrol(m.ctx, tc)
 			return
 		}
-		nc = tc
+		nc, opening = tc, tc
 	}
-	h, version, err := m.serverHandshake(nc)
+	h, version, err := m.serverHandshake(opening)
 	if err != nil {
 		_ = nc.Close()
 		if m.ctx.Err() == nil && !isOrdinaryClose(err) {

@@ -70,6 +70,14 @@ func (l Lost) All() iter.Seq2[LossReason, uint64] {
 	}
 }
 
+// Plus returns the sum of two counts, by reason.
+func (l Lost) Plus(other Lost) Lost {
+	for why, n := range other.n {
+		l.n[why] += n
+	}
+	return l
+}
+
 // Total returns the number of lost messages, summed over all reasons.
 func (l Lost) Total() (total uint64) {
 	for _, n := range l.n {

@@ -50,7 +50,10 @@ func (v *SealView) valid() bool {
 	switch kind {
 	case CmdUploadCommit: // its topic is that of the upload
 		return v.Op == seal.Publish
-	case CmdPublish, CmdHold, CmdUploadOpen:
+	case CmdPublish, CmdHold, CmdUploadOpen, CmdConditionalPublish:
+		if kind == CmdConditionalPublish {
+			r.DocumentSwap()
+		}
 		return v.Op == seal.Publish && bytes.Equal(r.Bytes(), v.Topic)
 	case CmdTopicSet, CmdTopicDelete, CmdPurge, CmdGroupSet, CmdGroupDelete, CmdGroupOverride, CmdParked, CmdDelayed:
 		info, err := Inspect(v.Inner)

@@ -46,6 +46,7 @@ type Config struct {
 	Repair             bool
 	Insecure           bool
 	VirtualClock       bool
+	AwaitCell          bool
 	Valkey             ValkeyConfig
 	Security           SecurityConfig
 	Contact            server.ContactOptions

@@ -20,6 +20,8 @@ import (
 
 	"tercet.dev/tercet/compat"
 	"tercet.dev/tercet/internal/app/backup"
+	"tercet.dev/tercet/internal/app/cell"
+	"tercet.dev/tercet/internal/app/cell/link"
 	"tercet.dev/tercet/internal/app/nodecert"
 	"tercet.dev/tercet/internal/app/region"
 	regionapi "tercet.dev/tercet/internal/app/region/api"
@@ -53,10 +55,13 @@ type Node struct {
 	pusher   *push.Dispatcher
 	console  *console.Console
 	regions  *region.Router
+	cells    *cell.Router
 	valkey   *valkeyPort
 	// valkeyServer is valkey.srv for HTTP requests, which may arrive while the port is being opened.
 	valkeyServer atomic.Pointer[compat.Server]
-	failed       chan error // of the HTTP listeners
+	// linked is cells for the peer port, which is open earlier.
+	linked atomic.Pointer[cell.Router]
+	failed chan error // of the HTTP listeners
 	// closers run in reverse order at Close.
 	closers []func()
 }
@@ -110,6 +115,7 @@ func (n *Node) start(ctx context.Context) error {
 		"http", c.HTTP, "peer", c.Peer, "valkey", c.Valkey.Addr, "durability", cfg.Durability, "pid", os.Getpid())
 
 	cfg.Logger, cfg.Registerer = n.log, n.registry
+	cfg.Divert = map[string]func(context.Context, net.Conn){link.Preamble: n.serveLink}
 	formed := serveForming(httpListeners, n.security.TLS, formingPatience, n.log.Named("server"))
 	n.Raft, err = raft.Start(ctx, cfg)
 	formed()
@@ -122,6 +128,9 @@ func (n *Node) start(ctx context.Context) error {
 		n.background(func(ctx context.Context) { keeper.Follow(ctx, n.Raft) })
 	}
 
+	if err := n.openCells(); err != nil {
+		return err
+	}
 	if err := n.openRegions(regions); err != nil {
 		return err
 	}
@@ -130,7 +139,7 @@ func (n *Node) start(ctx context.Context) error {
 		return err
 	}
 	c.Valkey.reserveOutboxes = n.regions.HasNeighbours()
-	n.valkey, err = c.Valkey.open(n.Raft, valkeyListeners, n.security, c.Security.certified(), c.Insecure, c.Version, n.log, n.registry)
+	n.valkey, err = c.Valkey.open(valkeyBackend{n.Raft, n.cells}, valkeyListeners, n.security, c.Security.certified(), c.Insecure, c.Version, n.log, n.registry)
 	n.onClose(n.valkey.close)
 	if n.valkey != nil {
 		n.console.SetValkey(n.valkey.srv)
@@ -221,33 +230,35 @@ func (n *Node) serveHTTP(listeners []net.Listener) error {
 	if err != nil {
 		return err
 	}
-	n.pusher, err = push.New(push.Options{Backend: n.Raft, Region: c.Region, Allow: allow, Version: c.Version, Logger: n.log.Named("push"), Registerer: n.registry})
+	n.pusher, err = push.New(push.Options{Backend: n.cells.Local(), Region: c.Region, Allow: allow, Version: c.Version, Logger: n.log.Named("push"), Registerer: n.registry})
 	if err != nil {
 		return err
 	}
 	n.onClose(func() { n.pusher.Close() })
-	scheduler := schedule.New(n.Raft, n.log.Named("schedule"))
+	scheduler := schedule.New(n.cells, n.log.Named("schedule"))
 	n.background(scheduler.Run)
 	n.registry.MustRegister(scheduler, backup.Metric(n.Raft))
 	n.http, err = server.New(server.Options{
-		Backend: n.Raft, Spool: c.Data, Version: c.Version, Logger: n.log.Named("http"), Registerer: n.registry, Gatherer: n.registry,
-		PublicHosts: c.PublicHosts, VirtualClock: c.VirtualClock, Contact: server.NewNodeContact(n.Raft, c.Contact),
+		Backend: n.cells, Spool: c.Data, Version: c.Version, Logger: n.log.Named("http"), Registerer: n.registry, Gatherer: n.registry,
+		PublicHosts: c.PublicHosts, VirtualClock: c.VirtualClock, Contact: server.NewNodeContact(n.cells, c.Contact),
 		Authorizer: n.security.Tokens, TLS: n.security.TLS, DropHeaders: c.Security.DropHeaders, TokenWarning: n.openPortWarning,
 		Regions: n.regions,
 		Extensions: []server.Extension{
-			n.pusher.Extension(),
-			scheduler.Extension(),
+			n.cells.AtRoot(n.pusher.Extension(), push.Table),
+			n.cells.AtRoot(scheduler.Extension(), ""),
 			n.console.Extension(),
 			nodecert.Extension(n.Raft),
 			backup.Extension(n.Raft),
-			regionapi.Extension(n.regions),
-			compat.UsersExtension(n.Raft, c.Valkey.ACL),
+			n.cells.AtRoot(regionapi.Extension(n.regions), region.ResidencyTable, "/v1/topics/{topic}/residency"),
+			n.cells.AtRoot(compat.UsersExtension(n.Raft, c.Valkey.ACL), ""),
+			n.cells.Extension(),
 		},
 	})
 	if err != nil {
 		return err
 	}
 	n.onClose(func() { _ = n.http.Close() })
+	n.cells.SetHandler(n.http)
 	n.pusher.Start()
 	n.failed = make(chan error, len(listeners))
 	for _, l := range listeners {
@@ -267,7 +278,7 @@ func (n *Node) background(f func(context.Context)) {
 }
 
 // Ready returns nil when the node can serve requests.
-func (n *Node) Ready() error { return cmp.Or(n.Raft.Ready(), n.security.Tokens.Ready()) }
+func (n *Node) Ready() error { return cmp.Or(n.cells.Ready(), n.security.Tokens.Ready()) }
 
 // Wait returns nil when ctx ends, or the error that stops the node before that.
 func (n *Node) Wait(ctx context.Context) error {

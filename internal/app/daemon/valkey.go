@@ -13,7 +13,6 @@ import (
 
 	"tercet.dev/tercet/compat"
 	"tercet.dev/tercet/internal/problems"
-	"tercet.dev/tercet/raft"
 )
 
 // ValkeyConfig holds the settings of the Valkey port. Without Addr there is none.
@@ -70,9 +69,9 @@ type valkeyPort struct {
 	failed chan error
 }
 
-func (o *ValkeyConfig) open(node *raft.Node, listeners []net.Listener, secured *Security, clientCerts, insecure bool, version string, log hclog.Logger, registry prometheus.Registerer) (*valkeyPort, error) {
+func (o *ValkeyConfig) open(node valkeyBackend, listeners []net.Listener, secured *Security, clientCerts, insecure bool, version string, log hclog.Logger, registry prometheus.Registerer) (*valkeyPort, error) {
 	if o.Addr == "" {
-		compat.RunScripts(node, log.Named("valkey"), o.reserveOutboxes)
+		compat.RunScripts(node.Node, log.Named("valkey"), o.reserveOutboxes)
 		return nil, nil
 	}
 	options := compat.Options{

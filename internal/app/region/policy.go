@@ -79,7 +79,7 @@ func (r *Router) Probe(ctx context.Context) (Probe, error) {
 	if r.Isolated() {
 		return Probe{}, errs.New(errs.NoLeader, "this node has no quorum")
 	}
-	if _, err := r.node.Query(ctx, engine.Query{Kind: engine.QueryDocuments, Table: residencyTable, Max: 1}); err != nil {
+	if _, err := r.node.Query(ctx, engine.Query{Kind: engine.QueryDocuments, Table: ResidencyTable, Max: 1}); err != nil {
 		return Probe{}, err
 	}
 	if err := r.node.Ready(); err != nil {
@@ -94,7 +94,7 @@ func (r *Router) Policy(ctx context.Context) (Entries, error) {
 	if err := r.o.Tokens.Ready(); err != nil { // the policy would lack the stored tokens
 		return nil, err
 	}
-	strict, err := readTable(residencyTable, r.linearizable(ctx))
+	strict, err := readTable(ResidencyTable, r.linearizable(ctx))
 	if err != nil {
 		return nil, err
 	}

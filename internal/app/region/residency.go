@@ -12,12 +12,12 @@ import (
 	"tercet.dev/tercet/server/wire"
 )
 
-// residencyTable has a document for each local topic with strict residency.
-const residencyTable = "residency"
+// ResidencyTable has a document for each local topic with strict residency.
+const ResidencyTable = "residency"
 
 // strictTopic reports whether a local topic has strict residency of its own.
 func strictTopic(topic string, query func(engine.Query) (engine.Answer, error)) (bool, error) {
-	answer, err := query(engine.Query{Kind: engine.QueryDocuments, Table: residencyTable, Key: topic})
+	answer, err := query(engine.Query{Kind: engine.QueryDocuments, Table: ResidencyTable, Key: topic})
 	return len(answer.Documents) > 0, err
 }
 
@@ -41,7 +41,7 @@ func (r *Router) Residency(ctx context.Context, topic string) (wire.Residency, e
 
 // SetResidency changes the residency of a local topic and has the neighbours fetch the new policy.
 func (r *Router) SetResidency(ctx context.Context, topic string, strict bool) (wire.Residency, error) {
-	change := &engine.Document{Table: residencyTable, Key: topic, Delete: !strict}
+	change := &engine.Document{Table: ResidencyTable, Key: topic, Delete: !strict}
 	if strict {
 		change.Value = []byte("{}")
 	}

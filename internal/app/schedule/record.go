@@ -131,6 +131,22 @@ func documents(ctx context.Context, b Backend, after string) iter.Seq2[*engine.S
 	}
 }
 
+// topicChecker is a Backend that cannot publish ticks to every topic.
+type topicChecker interface{ CheckSchedule(topic string) error }
+
+// Of returns the name of a schedule that publishes to the topic, or to any topic if that is empty. It is "" if there is none.
+func Of(ctx context.Context, b Backend, topic string) (string, error) {
+	for doc, err := range documents(ctx, b, "") {
+		if err != nil {
+			return "", err
+		}
+		if r, err := decode(doc); err == nil && (topic == "" || r.Topic == topic) {
+			return r.name, nil
+		}
+	}
+	return "", nil
+}
+
 // propose applies a command, and returns a result code other than OK as an error.
 func propose(ctx context.Context, b Backend, c engine.Command) (raft.Reply, error) {
 	reply, err := b.Propose(ctx, raft.Proposal{Command: c.AppendTo(nil)})

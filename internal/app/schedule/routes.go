@@ -149,6 +149,9 @@ func (s *Scheduler) servePut(c *server.Call) (int, any, error) {
 	if err == nil {
 		err = d.checkRetention(c.Context(), s.backend)
 	}
+	if cells, ok := s.backend.(topicChecker); ok && err == nil {
+		err = cells.CheckSchedule(d.Topic)
+	}
 	if err != nil {
 		return 0, nil, err
 	}

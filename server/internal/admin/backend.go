@@ -23,6 +23,11 @@ type memberReader interface {
 	QueryMember(ctx context.Context, name string, q engine.Query) (engine.Answer, error)
 }
 
+// cellReader is a Backend whose messages may be stored by other nodes than its own members.
+type cellReader interface {
+	MembersOf(id engine.MessageID) []raft.NodeStatus
+}
+
 // partLoader is a Backend that can read the parts of large messages.
 type partLoader interface {
 	LoadPart(ctx context.Context, d *engine.Delivery, number uint32) ([]byte, error)

@@ -177,6 +177,9 @@ const (
 // verifyCopies has every member read the message from its own disk, and compares the size and checksum with those of the publish.
 func verifyCopies(ctx context.Context, x *request.Context, members memberReader, query engine.Query, sent *engine.Story) []wire.ZoneCopy {
 	nodes := x.Backend.Status().Nodes
+	if cells, ok := x.Backend.(cellReader); ok {
+		nodes = cells.MembersOf(query.ID)
+	}
 	copies := make([]wire.ZoneCopy, len(nodes))
 	query.Kind = engine.QueryVerify
 	ctx, cancel := context.WithTimeout(ctx, verifyTimeout+time.Duration(sent.Bytes)*time.Second/verifyRate)

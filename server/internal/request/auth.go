@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"tercet.dev/tercet/internal/errs"
+	"tercet.dev/tercet/internal/limits"
 	"tercet.dev/tercet/server/auth"
 )
 
@@ -74,8 +75,6 @@ func (x *Context) refund() {
 }
 
 const (
-	// meterSubject names the node-to-node request with which the leader counts token usage for the whole cluster.
-	meterSubject = "token use"
 	// MeterTimeout is how long a node waits for the leader to count a token's usage before it counts locally.
 	MeterTimeout = 500 * time.Millisecond
 )
@@ -109,7 +108,7 @@ func (x *Context) askMeter(use *auth.Use) (v auth.Verdict, ok bool) {
 	}
 	ctx, cancel := context.WithTimeout(x.R.Context(), MeterTimeout)
 	defer cancel()
-	answer, err := b.AskLeader(ctx, meterSubject, question)
+	answer, err := b.AskLeader(ctx, limits.MeterSubject, question)
 	if err == nil {
 		err = json.Unmarshal(answer, &v)
 	}

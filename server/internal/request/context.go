@@ -17,6 +17,7 @@ import (
 
 	"github.com/hashicorp/go-hclog"
 
+	"tercet.dev/tercet/internal/limits"
 	"tercet.dev/tercet/server/auth"
 	"tercet.dev/tercet/server/wire"
 )
@@ -54,7 +55,7 @@ func (env *Env) Init() {
 	rand.Read(random[:])
 	env.idPrefix = hex.EncodeToString(random[:]) + "-"
 	if b, ok := env.Backend.(leaderAsker); ok {
-		b.OnAsk(meterSubject, env.meters.Answer)
+		b.OnAsk(limits.MeterSubject, env.meters.Answer)
 	}
 }
 

@@ -1,0 +1,176 @@
+// Package control changes an installation: it adds and removes cells, changes routes, applies management commands in all cells of a
+// topic, copies the root's tables to the other cells, and balances load.
+//
+// Any node of the root may do this work, and two may do it at once. Each step is recorded by a conditional write of a document, and
+// commands to other cells carry a number that fences earlier ones. The root's leader finishes what others have left.
+package control
+
+import (
+	"context"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/hashicorp/go-hclog"
+	"golang.org/x/sync/singleflight"
+
+	"tercet.dev/tercet/internal/app/cell/network"
+	"tercet.dev/tercet/internal/app/cell/route"
+	"tercet.dev/tercet/internal/errs"
+	"tercet.dev/tercet/raft"
+)
+
+const (
+	// workTimeout bounds one attempt at a change of route, a command or a copy of a table.
+	workTimeout = 10 * time.Second
+	// tickEvery is how often a leader looks for work.
+	tickEvery = 250 * time.Millisecond
+	// abandonedAfter is how long a route with unfinished work must be unchanged before the leader takes it over.
+	abandonedAfter = time.Second
+	// sweepEvery is the least time between two passes over the draining cells and earlier epochs of all routes.
+	sweepEvery = time.Second
+)
+
+// Options configure a Control.
+type Options struct {
+	Network *network.Network
+	Logger  hclog.Logger
+	// Scheduled returns the name of a schedule that publishes to the topic, or "".
+	Scheduled func(ctx context.Context, topic string) (string, error)
+	// Occupied returns what a cluster holds, besides topics and keys, that prevents adding it as a cell, or "".
+	Occupied func(ctx context.Context) (string, error)
+}
+
+// Control is one node's part in administering the installation.
+type Control struct {
+	o    Options
+	net  *network.Network
+	node *raft.Node
+	log  hclog.Logger
+
+	// busy has a channel for each topic that this node is working on. It is closed when the work ends.
+	busy      sync.Map
+	refreshes singleflight.Group
+	notes     notes
+	// Changed and Refused count the changes of route that this node has completed and given up.
+	Changed, Refused atomic.Uint64
+}
+
+// New returns a Control, and registers its handlers with the network.
+func New(o Options) *Control {
+	c := &Control{o: o, net: o.Network, node: o.Network.Node(), log: o.Logger}
+	askManage.Handle(c.net, c.serveManage)
+	askGather.Handle(c.net, c.serveGather)
+	askCopy.Handle(c.net, c.serveCopy)
+	askAdopt.Handle(c.net, c.serveAdopt)
+	askJoin.HandleFrom(c.net, c.serveJoin)
+	askActivate.HandleFrom(c.net, c.serveActivate)
+	askActivity.Handle(c.net, c.serveActivity)
+	c.node.OnAsk(subjectLoad, c.serveLoad)
+	c.node.OnAsk(subjectNotes, c.notes.serve)
+	return c
+}
+
+// Run does the work of a cell's leader whenever this node is one, until ctx ends.
+func (c *Control) Run(ctx context.Context) {
+	for v := c.net.View(); v.Cells == nil; v = c.net.View() {
+		select {
+		case <-v.Changed:
+		case <-ctx.Done():
+			return
+		}
+	}
+	var running sync.WaitGroup
+	defer running.Wait()
+	lead := func(every time.Duration, rootOnly bool, work func(context.Context, *network.View)) {
+		running.Go(func() {
+			for pause := every; network.Sleep(ctx, pause); {
+				v, start := c.net.View(), time.Now()
+				if _, leading := c.node.Leading(); leading && !v.Detached && (!rootOnly || v.Self == route.Root) {
+					work(ctx, v)
+				}
+				pause = max(every, min(time.Since(start), 10*every))
+			}
+		})
+	}
+	lead(tickEvery, false, c.followOthers)
+	lead(tickEvery, true, (&finisher{c: c, seen: map[string]sighting{}, running: &running}).pass)
+	lead(sweepEvery, true, c.sweep)
+	lead(sweepEvery, true, (&evacuator{c: c, next: map[string]time.Time{}}).pass)
+	lead(balanceEvery, true, (&balancer{c: c}).pass)
+}
+
+// finisher takes over the routes that another node, or an earlier attempt, has left unfinished.
+type finisher struct {
+	c       *Control
+	seen    map[string]sighting
+	running *sync.WaitGroup
+}
+
+type sighting struct {
+	version uint64
+	since   time.Time
+}
+
+func (f *finisher) pass(ctx context.Context, v *network.View) {
+	for topic, r := range v.Routes {
+		switch s := f.seen[topic]; {
+		case !r.Unfinished():
+			delete(f.seen, topic)
+		case s.version != r.Version:
+			f.seen[topic] = sighting{r.Version, time.Now()}
+		case time.Since(s.since) >= abandonedAfter:
+			f.seen[topic] = sighting{r.Version, time.Now()}
+			if _, working := f.c.busy.Load(topic); !working {
+				f.running.Go(func() { _, _ = f.c.edit(ctx, topic, (*edit).finish) }) // a later pass tries again
+			}
+		}
+	}
+}
+
+// lock makes this node's work on one topic sequential, so that its attempts do not fence each other.
+func (c *Control) lock(ctx context.Context, topic string) (unlock func(), err error) {
+	done := make(chan struct{})
+	for {
+		other, taken := c.busy.LoadOrStore(topic, done)
+		if !taken {
+			return func() { c.busy.Delete(topic); close(done) }, nil
+		}
+		select {
+		case <-other.(chan struct{}):
+		case <-ctx.Done():
+			return nil, errs.New(errs.Overloaded, "another change of the topic is taking long").With(ctx.Err())
+		}
+	}
+}
+
+// Refresh reads a topic's route after a cell has refused a command that was routed by stale, and returns the newest one known. The cell
+// that refused normally has it, so the root need not be up.
+func (c *Control) Refresh(ctx context.Context, topic string, stale *route.Route, from route.Cell) *route.Route {
+	if c.net.View().Cells == nil {
+		_ = c.net.Load(ctx) // this node lags behind its cluster's joining; the caller tries again after a failure
+	}
+	for _, cell := range []route.Cell{from, route.Root} {
+		if r := c.net.View().Route(topic); r.Version > stale.Version || !c.net.Up(cell) {
+			continue
+		}
+		_, _, _ = c.refreshes.Do(network.MemberKey(cell)+topic, func() (any, error) {
+			ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), copyTimeout)
+			defer cancel()
+			r := new(route.Route)
+			revision, err := c.net.Get(ctx, cell, network.RoutesTable, topic, r)
+			if err == nil && revision != 0 {
+				c.net.Learn(r)
+			}
+			return nil, err
+		})
+	}
+	return c.net.View().Route(topic)
+}
+
+// refuse returns the error for a change that would break a guarantee or cannot be made now.
+func refuse(hint, format string, args ...any) *errs.Error {
+	e := errs.New(errs.Precondition, format, args...)
+	e.Hint = hint
+	return e
+}

@@ -1,0 +1,456 @@
+package control
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"crypto/ed25519"
+	"crypto/rand"
+	"crypto/sha256"
+	"encoding/base64"
+	"encoding/hex"
+	"encoding/json"
+	"errors"
+	"slices"
+	"strings"
+	"time"
+
+	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/internal/app/cell/link"
+	"tercet.dev/tercet/internal/app/cell/network"
+	"tercet.dev/tercet/internal/app/cell/route"
+	"tercet.dev/tercet/internal/errs"
+	"tercet.dev/tercet/internal/feature"
+	"tercet.dev/tercet/internal/limits"
+	"tercet.dev/tercet/internal/seal"
+	"tercet.dev/tercet/server/wire"
+)
+
+const (
+	// tokenTable has a storedToken for each join token, under the hash of its secret. Only the root has it.
+	tokenTable  = "cell-tokens"
+	tokenPrefix = "tercet-cell-"
+	tokenLife   = time.Hour
+	// subjectLoad makes a member of this cell bring its view up to date.
+	subjectLoad = "cell load"
+)
+
+// token lets one cluster join. Its text is the prefix and the JSON in base64url.
+type token struct {
+	Secret []byte `json:"s"`
+	// Key is the root's public key, and Peers are the addresses of its nodes.
+	Key   []byte   `json:"k"`
+	Peers []string `json:"p"`
+}
+
+type storedToken struct {
+	Expires time.Time `json:"expires"`
+	// UsedBy is the key of the cell that has used the token. It may use it again, since a response can be lost.
+	UsedBy []byte `json:"usedBy,omitempty"`
+}
+
+func tokenKey(secret []byte) string {
+	hash := sha256.Sum256(secret)
+	return hex.EncodeToString(hash[:])
+}
+
+func parseToken(text string) (t token, err error) {
+	text, ok := strings.CutPrefix(strings.TrimSpace(text), tokenPrefix)
+	raw, err := base64.RawURLEncoding.DecodeString(text)
+	if !ok || err != nil || json.Unmarshal(raw, &t) != nil || len(t.Key) != len(link.Key{}) || len(t.Peers) == 0 {
+		return t, errs.New(errs.InvalidBody, "token is not a whole token from tercet cell token")
+	}
+	return t, nil
+}
+
+// identity returns this cell's key pair, and creates it the first time.
+func (c *Control) identity(ctx context.Context) (*link.Identity, error) {
+	if level := c.node.FeatureLevel(); level < feature.Level4 {
+		return nil, refuse("upgrade all nodes, then run tercet cluster finalize", "cells need feature level %d, and the cluster is at %d", feature.Level4, level)
+	}
+	for {
+		stored, err := c.net.Read(ctx, c.net.View().Self, network.IdentityTable, network.IdentityKey)
+		if err != nil {
+			return nil, err
+		}
+		if len(stored) > 0 {
+			return link.NewIdentity(stored[0].Value)
+		}
+		seed := make([]byte, ed25519.SeedSize)
+		_, _ = rand.Read(seed) // never fails
+		_, err = c.net.Write(ctx, &engine.Document{Table: network.IdentityTable, Key: network.IdentityKey, Value: seed, IfAbsent: true})
+		if err != nil && errs.CodeOf(err) != errs.Conflict {
+			return nil, err
+		}
+	}
+}
+
+// NewToken returns a join token. It runs on a node of the root. The first one makes a single cluster the root of an installation.
+func (c *Control) NewToken(ctx context.Context) (out wire.CellToken, err error) {
+	identity, err := c.identity(ctx)
+	if err != nil {
+		return out, err
+	}
+	nodes, clusterID := c.net.Members()
+	if c.net.View().Cells == nil {
+		if err := c.net.Refusal(); err != nil {
+			return out, err
+		}
+		_, err = c.net.Put(ctx, network.CellsTable, network.InstallationKey, network.Installation{Secret: c.node.Secret(), Balancer: defaultBalancer}, 0)
+		if err == nil || errs.CodeOf(err) == errs.Conflict {
+			root := network.Member{ID: route.Root, State: wire.CellActive, ClusterID: clusterID, Key: identity.Key[:], Nodes: nodes}
+			_, err = c.net.Put(ctx, network.CellsTable, network.MemberKey(route.Root), root, 0)
+		}
+		if err != nil && errs.CodeOf(err) != errs.Conflict {
+			return out, err
+		}
+		_ = c.loadEverywhere(ctx) // a node that is down loads the tables when it returns
+	}
+	old, err := c.net.Read(ctx, c.net.View().Self, tokenTable, "")
+	for _, d := range old {
+		if stored := (storedToken{}); json.Unmarshal(d.Value, &stored) != nil || time.Now().After(stored.Expires) {
+			_, _ = c.net.Write(ctx, &engine.Document{Table: tokenTable, Key: d.Key, Delete: true}) // the next token tries again
+		}
+	}
+	t, expires := token{Secret: []byte(rand.Text()), Key: identity.Key[:]}, time.Now().Add(tokenLife)
+	for _, node := range nodes {
+		t.Peers = append(t.Peers, node.Peer)
+	}
+	if err == nil {
+		_, err = c.net.Put(ctx, tokenTable, tokenKey(t.Secret), storedToken{Expires: expires}, 0)
+	}
+	raw, _ := json.Marshal(t) // plain data
+	return wire.CellToken{Token: tokenPrefix + base64.RawURLEncoding.EncodeToString(raw), ExpiresAt: string(wire.AppendTime(nil, expires.UnixMilli()))}, err
+}
+
+// loadEverywhere returns once every member of this cell has an up-to-date view.
+func (c *Control) loadEverywhere(ctx context.Context) error {
+	nodes, _ := c.net.Members()
+	_, failures := network.Each(nodes, func(node wire.CellNode) ([]byte, error) {
+		ctx, cancel := context.WithTimeout(ctx, 2*copyTimeout)
+		defer cancel()
+		return c.node.AskMember(ctx, node.ID, subjectLoad, nil)
+	})
+	return cmp.Or(failures...)
+}
+
+func (c *Control) serveLoad([]byte) ([]byte, error) {
+	ctx, cancel := context.WithTimeout(context.Background(), 2*copyTimeout)
+	defer cancel()
+	return nil, c.net.Load(ctx)
+}
+
+type joinRequest struct {
+	Secret    []byte
+	ClusterID string
+	Nodes     []wire.CellNode
+	// Former is the number of a cell that has joined before, and Root the key of the root that it joined.
+	Former route.Cell
+	Root   []byte
+}
+
+var (
+	// askJoin returns the root's table of cells, with a record for the caller.
+	askJoin     = network.Subject[joinRequest, []engine.StoredDocument]{Name: network.SubjectJoin}
+	askActivate = network.Subject[bool, *network.Member]{Name: "activate", Repeatable: true}
+)
+
+// Join adds this node's cluster to the installation that issued the token, or adds it again after a restore. It can be repeated.
+func (c *Control) Join(ctx context.Context, text string) (*network.Member, error) {
+	t, err := parseToken(text)
+	if err == nil {
+		err = c.net.Load(ctx)
+	}
+	if err != nil {
+		return nil, err
+	}
+	identity, err := c.identity(ctx)
+	if err != nil {
+		return nil, err
+	}
+	v, request := c.net.View(), joinRequest{Secret: t.Secret}
+	request.Nodes, request.ClusterID = c.net.Members()
+	switch {
+	case bytes.Equal(t.Key, identity.Key[:]):
+		return c.reattachRoot(ctx, request)
+	case v.Cells == nil:
+		err = c.checkEmpty(ctx)
+	case !bytes.Equal(t.Key, v.Member(route.Root).Key):
+		err = refuse("add a new cluster", "this cluster is cell %d of another installation", v.Self)
+	default:
+		request.Former, request.Root = v.Self, t.Key
+	}
+	if err == nil {
+		if err = c.loadEverywhere(ctx); err != nil {
+			err = refuse("start all its nodes", "a node of the cluster to be added does not respond: %s", errs.From(err).Text())
+		}
+	}
+	if err != nil {
+		return nil, err
+	}
+	cells, err := register(ctx, identity, t, request)
+	if err != nil {
+		return nil, err
+	}
+	m, err := c.enter(ctx, identity, cells, v.Cells == nil)
+	if err != nil && errs.CodeOf(err) != errs.Precondition {
+		e := errs.New(errs.OutcomeUnknown, "the cell is registered, and has not finished joining: %s", errs.From(err).Text())
+		e.Hint = "add it again"
+		return nil, e
+	}
+	return m, err
+}
+
+// register presents the token to the first node of the root that responds.
+func register(ctx context.Context, identity *link.Identity, t token, request joinRequest) ([]engine.StoredDocument, error) {
+	var last error
+	for _, address := range t.Peers {
+		client, err := identity.Dial(ctx, address, link.Key(t.Key))
+		if last = err; err != nil {
+			continue
+		}
+		cells, err := askJoin.AskAt(ctx, client, request)
+		if client.Close(); err == nil || errs.CodeOf(err) == errs.Precondition {
+			return cells, err
+		}
+		last = err
+	}
+	e := errs.New(errs.CellUnavailable, "cannot join through the first cell's peer addresses %s: %v", strings.Join(t.Peers, ", "), last)
+	e.Hint = "the nodes of all cells must be able to reach each other's peer ports"
+	return nil, e
+}
+
+// enter stores the root's table of cells, copies the other tables, and asks to be made active.
+func (c *Control) enter(ctx context.Context, identity *link.Identity, cells []engine.StoredDocument, first bool) (*network.Member, error) {
+	// The cell's own record makes it a member, so it is written last.
+	i := slices.IndexFunc(cells, func(d engine.StoredDocument) bool {
+		var m network.Member
+		return json.Unmarshal(d.Value, &m) == nil && bytes.Equal(m.Key, identity.Key[:])
+	})
+	if i < 0 {
+		return nil, errors.New("the first cell has no record of this cell")
+	}
+	for _, d := range slices.Concat(cells[:i], cells[i+1:], cells[i:i+1]) {
+		if _, err := c.net.Write(ctx, &engine.Document{Table: network.CellsTable, Key: d.Key, Value: d.Value}); err != nil {
+			return nil, err
+		}
+	}
+	err := c.loadEverywhere(ctx)
+	if err == nil && first { // no node takes messages of its own from here on
+		err = c.checkEmpty(ctx)
+	}
+	for _, table := range c.net.Tables() {
+		if err == nil {
+			err = c.copy(ctx, table, "")
+		}
+	}
+	if err != nil {
+		return nil, err
+	}
+	m, err := askActivate.Ask(ctx, c.net, route.Root, true)
+	if err == nil {
+		err = c.copy(ctx, network.CellsTable, "")
+	}
+	if err == nil {
+		err = c.loadEverywhere(ctx)
+	}
+	return m, err
+}
+
+// checkEmpty refuses a cluster whose data would become unreachable in a cell.
+func (c *Control) checkEmpty(ctx context.Context) error {
+	a, err := c.node.Query(ctx, engine.Query{Kind: engine.QueryTopics, Max: 1000})
+	if err != nil {
+		return err
+	}
+	outboxes := len(a.Topics)
+	topics := slices.DeleteFunc(a.Topics, func(t engine.TopicInfo) bool { return strings.HasPrefix(t.Name, limits.OutboxPrefix) })
+	what, err := c.o.Occupied(ctx)
+	if outboxes -= len(topics); len(topics) > 0 {
+		what = "topics"
+	} else if c.node.Keyspace().Keys > outboxes {
+		what = "Valkey keys"
+	}
+	if what != "" {
+		return refuse("add a new cluster, started with --await-cell", "the cluster to be added has %s, which would become unreachable", what)
+	}
+	return err
+}
+
+// useToken marks a token as used by a cell.
+func (c *Control) useToken(ctx context.Context, secret []byte, by link.Key) error {
+	var stored storedToken
+	switch revision, err := c.net.Get(ctx, route.Root, tokenTable, tokenKey(secret), &stored); {
+	case err != nil:
+		return err
+	case revision == 0 || time.Now().After(stored.Expires):
+		return refuse("create another: tercet cell token", "the token is unknown or has expired")
+	case stored.UsedBy == nil:
+		stored.UsedBy = by[:]
+		_, err = c.net.Put(ctx, tokenTable, tokenKey(secret), stored, revision)
+		return err
+	case !bytes.Equal(stored.UsedBy, by[:]):
+		return refuse("create another: tercet cell token", "another cluster has used the token")
+	}
+	return nil
+}
+
+func (c *Control) serveJoin(ctx context.Context, caller link.Key, request joinRequest) ([]engine.StoredDocument, error) {
+	if c.net.View().Self != route.Root {
+		return nil, refuse("create the token again", "this is not the first cell")
+	}
+	if err := c.useToken(ctx, request.Secret, caller); err != nil {
+		return nil, err
+	}
+	for {
+		members, err := c.members(ctx)
+		if err != nil {
+			return nil, err
+		}
+		if i := slices.IndexFunc(members, func(m network.Member) bool { return bytes.Equal(m.Key, caller[:]) }); i >= 0 {
+			_, err = c.editMember(ctx, members[i].ID, func(m *network.Member) error { return c.replace(m, request) })
+		} else {
+			id := members[len(members)-1].ID + 1
+			if request.Root != nil { // the root has been restored from a backup that is older than this cell
+				id = request.Former
+			}
+			if id >= limits.CellsMax {
+				return nil, refuse("", "the installation has had %d cells, which is the limit", limits.CellsMax)
+			}
+			m := network.Member{ID: id, State: wire.CellJoining, ClusterID: request.ClusterID, Key: caller[:], Nodes: request.Nodes}
+			if _, err = c.net.Put(ctx, network.CellsTable, network.MemberKey(id), m, 0); errs.CodeOf(err) == errs.Conflict {
+				if request.Root == nil {
+					continue
+				}
+				err = refuse("restore the first cell from a later backup", "number %d has been given to another cell", id)
+			}
+		}
+		if err != nil {
+			return nil, err
+		}
+		_ = c.loadEverywhere(ctx) // a node that has not loaded the record refuses the cell's connections until it has
+		return c.net.Read(ctx, route.Root, network.CellsTable, "")
+	}
+}
+
+// replace lets a restored or recovered cluster take the place of a cell.
+func (c *Control) replace(m *network.Member, request joinRequest) error {
+	switch {
+	case m.State == network.Removed:
+		return refuse("start its nodes with empty data directories", "this cluster was cell %d, which has been removed", m.ID)
+	case m.ClusterID == request.ClusterID:
+	case len(c.net.Statuses(m.ID)) > 0:
+		return errStillRunning(m.ID)
+	default:
+		m.State, m.ClusterID, m.Nodes = wire.CellJoining, request.ClusterID, request.Nodes
+	}
+	return nil
+}
+
+func errStillRunning(cell route.Cell) error {
+	return refuse("stop all nodes of the original first", "this cluster is a copy of cell %d, which is still running", cell)
+}
+
+func (c *Control) serveActivate(ctx context.Context, caller link.Key, _ bool) (*network.Member, error) {
+	v := c.net.View()
+	i := slices.IndexFunc(v.Cells, func(m *network.Member) bool { return bytes.Equal(m.Key, caller[:]) })
+	if i < 0 {
+		return nil, errs.Of(errs.CellUnavailable)
+	}
+	return c.activate(ctx, v.Cells[i].ID)
+}
+
+// activate brings a joining cell's seals and groups up to date, and then lets it serve.
+func (c *Control) activate(ctx context.Context, cell route.Cell) (*network.Member, error) {
+	if err := c.net.Load(ctx); err != nil {
+		return nil, err
+	}
+	v := c.net.View()
+	for topic, r := range v.Routes {
+		if r.Managed && v.Member(cell).State == wire.CellJoining {
+			if _, err := c.edit(ctx, topic, func(e *edit) error { return e.catchUp(cell) }); err != nil {
+				return nil, err
+			}
+		}
+	}
+	m, err := c.editMember(ctx, cell, func(m *network.Member) error {
+		if m.State == wire.CellJoining {
+			m.State = wire.CellActive
+		}
+		return nil
+	})
+	if err == nil {
+		_ = c.loadEverywhere(ctx) // the others follow by themselves
+		c.Distribute(ctx, network.CellsTable, "")
+		for until := time.Now().Add(copyTimeout); !c.net.Up(cell) && time.Now().Before(until) && network.Sleep(ctx, 10*time.Millisecond); {
+		}
+		c.log.Info("cell added", "cell", cell)
+	}
+	return m, err
+}
+
+// catchUp gives a cell that may have been restored the topic's current seal, settings and groups.
+func (e *edit) catchUp(cell route.Cell) error {
+	own, err := e.c.readPart(e.ctx, cell, e.Topic)
+	if err != nil || !e.Managed || own == nil && !e.Holds(cell) && cell != route.Root {
+		return err
+	}
+	if !e.Holds(cell) && !own.empty() {
+		e.Draining = route.Union(e.Draining, []route.Cell{cell})
+	}
+	// The commands that wait are applied first, because a higher number would fence them.
+	for _, command := range e.Commands {
+		if err := e.send(cell, seal.ManageOnce, command.Number, command.Bytes); err != nil && errs.CodeOf(err) == errs.CellUnavailable {
+			return err
+		}
+	}
+	if err = e.publish(); err == nil {
+		err = e.raise([]route.Cell{cell})
+	}
+	for _, source := range route.Without(e.Holders(), cell) {
+		if err == nil && e.Holds(cell) && e.c.net.Up(source) {
+			var current *part
+			if current, err = e.c.readPart(e.ctx, source, e.Topic); err == nil {
+				return e.copySettings(cell, current, source)
+			}
+		}
+	}
+	return err
+}
+
+// reattachRoot lets a restored or recovered root serve again, after it has taken over the newer routes of the cells that it can reach.
+func (c *Control) reattachRoot(ctx context.Context, request joinRequest) (*network.Member, error) {
+	v := c.net.View()
+	if v.Cells == nil || v.Refusal == nil {
+		return nil, refuse("give the URL of a node of the new cluster", "this cluster is the first cell already")
+	}
+	identity, err := c.identity(ctx)
+	if err == nil {
+		err = c.useToken(ctx, request.Secret, identity.Key)
+	}
+	if err != nil {
+		return nil, err
+	}
+	if c.net.Runs(ctx, v.Member(route.Root)) && v.Detached {
+		return nil, errStillRunning(route.Root)
+	}
+	_, err = c.editMember(ctx, route.Root, func(m *network.Member) error {
+		m.State, m.ClusterID, m.Nodes = wire.CellJoining, request.ClusterID, request.Nodes
+		return nil
+	})
+	if err != nil {
+		return nil, err
+	}
+	_ = c.loadEverywhere(ctx) // the others follow by themselves
+	lists, _ := network.Each(route.Without(v.IDs(), route.Root), func(cell route.Cell) ([]engine.StoredDocument, error) {
+		return c.net.Read(ctx, cell, network.RoutesTable, "") // a cell that is down offers its routes when it returns
+	})
+	for _, d := range slices.Concat(lists...) {
+		if r := routeOf(d); r.Version > c.net.View().Route(r.Topic).Version {
+			if _, err := c.serveAdopt(ctx, r); err != nil {
+				return nil, err
+			}
+		}
+	}
+	return c.activate(ctx, route.Root)
+}

@@ -1,0 +1,194 @@
+package control
+
+import (
+	"cmp"
+	"context"
+	"slices"
+
+	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/internal/app/cell/network"
+	"tercet.dev/tercet/internal/app/cell/route"
+	"tercet.dev/tercet/internal/errs"
+	"tercet.dev/tercet/internal/seal"
+	"tercet.dev/tercet/internal/settings"
+	"tercet.dev/tercet/raft"
+)
+
+// commandsMax bounds the commands of one topic that wait for a cell.
+const commandsMax = 100
+
+type manageRequest struct {
+	Topic   string
+	Command []byte
+	// Implicit is set for the creation of a group by its first receive. It goes ahead while a cell of the topic is down.
+	Implicit bool
+}
+
+type manageResponse struct {
+	Code  errs.Code
+	Route *route.Route
+}
+
+var askManage = network.Subject[manageRequest, manageResponse]{Name: "manage"}
+
+// Manage applies a TopicSet, TopicDelete, Purge, GroupSet or GroupDelete once in every cell of a topic, and returns its result code.
+func (c *Control) Manage(ctx context.Context, topic string, command []byte) (errs.Code, error) {
+	return c.askManage(ctx, manageRequest{Topic: topic, Command: command})
+}
+
+// CreateGroup creates a group in every cell of a topic, as its first receive would in a single cluster.
+func (c *Control) CreateGroup(ctx context.Context, topic, group string, latest bool) error {
+	create := engine.GroupSet{Topic: topic, Group: group, Create: true}
+	if latest {
+		create.Start.Kind = engine.StartEnd
+	}
+	command := create.AppendTo(nil)
+	_, err, _ := c.refreshes.Do(string(command), func() (any, error) {
+		code, err := c.askManage(context.WithoutCancel(ctx), manageRequest{topic, command, true})
+		if err != nil { // the receive has leased nothing, whatever became of the group
+			err = errs.New(errs.CellUnavailable, "the new consumer group cannot be created now: %s", errs.From(err).Text())
+		} else if code != errs.OK {
+			err = errs.Of(code)
+		}
+		return nil, err
+	})
+	return err
+}
+
+func (c *Control) askManage(ctx context.Context, request manageRequest) (errs.Code, error) {
+	ctx, cancel := context.WithTimeout(ctx, workTimeout)
+	defer cancel()
+	response, err := askManage.Ask(ctx, c.net, route.Root, request)
+	if err == nil {
+		c.net.Learn(response.Route)
+	}
+	return response.Code, err
+}
+
+func (c *Control) serveManage(ctx context.Context, request manageRequest) (out manageResponse, err error) {
+	command, err := engine.DecodeCommand(request.Command)
+	if err != nil {
+		return out, errs.Of(errs.BadRequest).With(err)
+	}
+	out.Route, err = c.edit(context.WithoutCancel(ctx), request.Topic, func(e *edit) (err error) {
+		if e.Change != nil {
+			if err = e.change(); e.Change != nil || errs.CodeOf(err) == errs.OutcomeUnknown {
+				return errs.New(errs.CellUnavailable, "the topic's route is being changed").With(err)
+			}
+		}
+		if !e.Managed {
+			reply, err := c.node.Propose(e.ctx, raft.Proposal{Command: request.Command})
+			if out.Code = reply.Code; reply.Code == errs.Moved {
+				return errOvertaken
+			}
+			return err
+		}
+		out.Code, err = e.record(command, request.Implicit)
+		return err
+	})
+	return out, err
+}
+
+// record adds a command to the route and applies it.
+func (e *edit) record(command engine.Command, implicit bool) (errs.Code, error) {
+	up := slices.DeleteFunc(slices.Clone(e.Holders()), func(cell route.Cell) bool { return !e.c.net.Up(cell) })
+	if down := route.Without(e.Holders(), up...); len(down) > 0 && (!implicit || len(up) == 0 || len(e.Commands) >= commandsMax) {
+		return 0, network.Unavailable(down[0])
+	}
+	if set, ok := command.(*engine.GroupSet); ok {
+		found, failures := network.Each(up, func(cell route.Cell) (engine.Answer, error) {
+			return e.c.net.Query(e.ctx, cell, engine.Query{Kind: engine.QueryGroup, Topic: e.Topic, Group: set.Group})
+		})
+		if implicit && cmp.Or(failures...) == nil {
+			return errs.OK, nil
+		}
+		if err := e.checkGroup(set, found); err != nil {
+			return 0, err
+		}
+		// A cell may apply the command late, and must not skip what it has stored meanwhile.
+		if set.Start.Kind == engine.StartEnd {
+			set.Start = engine.Start{Kind: engine.StartTime, Time: e.c.node.WallTime().UnixMilli() + 1}
+		}
+	}
+	number := e.Version + 1
+	e.Commands = append(e.Commands, route.Command{Number: number, Bytes: command.AppendTo(nil)})
+	if err := e.save(); err != nil {
+		return 0, err
+	}
+	codes, err := e.applyCommands()
+	if code, applied := codes[number]; err == nil || implicit && applied {
+		return code, nil
+	}
+	return 0, errs.New(errs.OutcomeUnknown, "the change is recorded, and some cells will apply it later: %s", errs.From(err).Text())
+}
+
+// checkGroup refuses a command that would make a group deliver by key, from messages whose keys are split between cells. found has the
+// group's state in the cells where it exists.
+func (e *edit) checkGroup(set *engine.GroupSet, found []engine.Answer) error {
+	var before engine.GroupSettings
+	var exists, backlog bool
+	for _, a := range found {
+		for _, g := range a.Groups {
+			before, exists, backlog = g.Settings, true, backlog || g.Ready+uint64(g.Unsettled) > 0
+		}
+	}
+	after := before
+	if set.Settings != nil && set.Only == 0 && set.Also == "" {
+		after = *set.Settings
+	} else if set.Settings != nil {
+		settings.Groups.Selected(set.Only, set.Also).Copy(&after, set.Settings)
+	}
+	reads := backlog && !ByKey(&before)
+	if set.Seek || !exists {
+		reads = set.Start.Kind != engine.StartEnd
+	}
+	if reads && ByKey(&after) && e.SplitsKeys() {
+		return ErrSplitKeys()
+	}
+	return nil
+}
+
+// ErrSplitKeys returns the error for a group that would deliver by key from messages that were published before and after a move.
+func ErrSplitKeys() error {
+	return refuse("start the group at the end, or wait until the earlier messages have expired",
+		"the topic's message keys have moved to other cells, so order and limits per key cannot hold for the messages from before")
+}
+
+// applyCommands applies the recorded commands in order in each holder, and removes those that all have applied. It returns the result code
+// of each command that some cell has applied: OK if it succeeded in any.
+func (e *edit) applyCommands() (map[uint64]errs.Code, error) {
+	if len(e.Commands) == 0 {
+		return nil, nil
+	}
+	results, failures := network.Each(e.Holders(), func(cell route.Cell) (codes []errs.Code, _ error) {
+		if !e.c.net.Up(cell) {
+			return nil, network.Unavailable(cell)
+		}
+		for _, c := range e.Commands {
+			command := seal.Command{Op: seal.ManageOnce, Topic: e.Topic, Epoch: e.Epoch, Number: c.Number, Inner: c.Bytes}
+			reply, err := e.c.net.Propose(e.ctx, cell, raft.Proposal{Command: command.Encode()})
+			if err != nil {
+				return codes, err
+			}
+			if reply.Code == errs.KeyChanged { // an earlier attempt applied it
+				reply.Code = errs.OK
+			}
+			codes = append(codes, reply.Code)
+		}
+		return codes, nil
+	})
+	merged, everywhere := map[uint64]errs.Code{}, len(e.Commands)
+	for _, codes := range results {
+		everywhere = min(everywhere, len(codes))
+		for i, code := range codes {
+			if _, known := merged[e.Commands[i].Number]; !known || code == errs.OK {
+				merged[e.Commands[i].Number] = code
+			}
+		}
+	}
+	if everywhere > 0 {
+		e.Commands = e.Commands[everywhere:]
+		_ = e.publish() // otherwise the commands are sent again, without effect
+	}
+	return merged, cmp.Or(failures...)
+}

@@ -1,0 +1,146 @@
+package control
+
+import (
+	"context"
+	"encoding/json"
+	"slices"
+
+	"tercet.dev/tercet/internal/app/cell/network"
+	"tercet.dev/tercet/internal/app/cell/route"
+	"tercet.dev/tercet/internal/errs"
+	"tercet.dev/tercet/server/wire"
+)
+
+// members returns the records of all cells, removed ones included, in order.
+func (c *Control) members(ctx context.Context) (all []network.Member, err error) {
+	documents, err := c.net.Read(ctx, route.Root, network.CellsTable, "")
+	for _, d := range documents {
+		var m network.Member
+		if d.Key != network.InstallationKey && err == nil {
+			err = json.Unmarshal(d.Value, &m)
+			all = append(all, m)
+		}
+	}
+	return all, err
+}
+
+// editDocument changes a document in this cell's table of cells. It returns errs.NotFound if there is none.
+func editDocument[T any](ctx context.Context, c *Control, key string, change func(*T) error) (*T, error) {
+	for {
+		value := new(T)
+		revision, err := c.net.Get(ctx, c.net.View().Self, network.CellsTable, key, value)
+		if err == nil && revision == 0 {
+			err = errs.Of(errs.NotFound)
+		}
+		if err == nil {
+			err = change(value)
+		}
+		if err == nil {
+			_, err = c.net.Put(ctx, network.CellsTable, key, value, revision)
+		}
+		if err == nil {
+			_ = c.net.Load(ctx) // the view follows by itself, a little later
+		}
+		if errs.CodeOf(err) != errs.Conflict {
+			return value, err
+		}
+	}
+}
+
+func (c *Control) editMember(ctx context.Context, cell route.Cell, change func(*network.Member) error) (*network.Member, error) {
+	m, err := editDocument(ctx, c, network.MemberKey(cell), change)
+	if errs.CodeOf(err) == errs.NotFound {
+		err = errNoCell(cell)
+	}
+	return m, err
+}
+
+func errNoCell(cell route.Cell) error {
+	e := errs.New(errs.NotFound, "there is no cell %d", cell)
+	e.Hint = "tercet cell list shows the cells"
+	return e
+}
+
+// SetDraining starts or stops moving all topics away from a cell. It runs on a node of the root.
+func (c *Control) SetDraining(ctx context.Context, cell route.Cell, draining bool) (*network.Member, error) {
+	m, err := c.editMember(ctx, cell, func(m *network.Member) error {
+		switch {
+		case m.State == network.Removed:
+			return errNoCell(cell)
+		case m.State == wire.CellJoining:
+			return refuse("add it again, or remove it", "cell %d has not finished joining", cell)
+		case cell == route.Root && draining:
+			return refuse("move its topics one by one", "the first cell holds the configuration and every new topic, and cannot be drained")
+		}
+		if m.State = wire.CellActive; draining {
+			m.State = wire.CellDraining
+		}
+		return nil
+	})
+	if err == nil {
+		c.Distribute(ctx, network.CellsTable, "")
+	}
+	return m, err
+}
+
+// Remove takes a cell that holds nothing out of the installation, and revokes its key. It runs on a node of the root.
+func (c *Control) Remove(ctx context.Context, cell route.Cell) error {
+	if cell == route.Root {
+		return refuse("", "the first cell cannot be removed")
+	}
+	unused := func() error {
+		if err := c.net.Load(ctx); err != nil {
+			return err
+		}
+		for topic, r := range c.net.View().Routes {
+			switch {
+			case slices.Contains(r.Open, cell) || r.Change != nil && slices.Contains(r.Change.To.Open, cell):
+				return refuse("drain it first: tercet cell drain", "cell %d takes the messages of topic %s", cell, topic)
+			case r.Holds(cell):
+				return refuse("wait until they have expired, or purge the topic", "cell %d still holds messages or idempotency keys of topic %s", cell, topic)
+			}
+		}
+		return nil
+	}
+	// No change of route chooses a draining cell, so the second check is final.
+	_, err := c.editMember(ctx, cell, func(m *network.Member) error {
+		if m.State == wire.CellActive {
+			m.State = wire.CellDraining
+		}
+		return unused()
+	})
+	if err == nil {
+		_, err = c.editMember(ctx, cell, func(m *network.Member) error {
+			m.State, m.Nodes = network.Removed, nil
+			return unused()
+		})
+	}
+	if err == nil {
+		c.Distribute(ctx, network.CellsTable, "")
+		c.log.Info("cell removed", "cell", cell)
+	}
+	return err
+}
+
+// SetBalancer changes the balancer's settings. It runs on a node of the root.
+func (c *Control) SetBalancer(ctx context.Context, change func(*wire.Balancer)) error {
+	_, err := editDocument(ctx, c, network.InstallationKey, func(i *network.Installation) error {
+		change(&i.Balancer)
+		switch b := i.Balancer; {
+		case b.CPU <= 0 || b.CPU > 1 || b.Disk <= 0 || b.Disk > 1:
+			return errs.New(errs.InvalidBody, "cpu and disk must be above 0 and at most 1")
+		case b.LogBytesPerSecond <= 0:
+			return errs.New(errs.InvalidBody, "logBytesPerSecond must be above 0")
+		case b.WindowSeconds < 1 || b.WindowSeconds > 86400:
+			return errs.New(errs.InvalidBody, "windowSeconds must be from 1 to 86400")
+		}
+		return nil
+	})
+	if errs.CodeOf(err) == errs.NotFound {
+		return refuse("add a cell first: tercet cell add", "a single cluster has no balancer")
+	}
+	if err == nil {
+		c.Distribute(ctx, network.CellsTable, "")
+	}
+	return err
+}

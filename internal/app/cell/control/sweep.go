@@ -1,0 +1,125 @@
+package control
+
+import (
+	"context"
+	"fmt"
+	"maps"
+	"slices"
+	"time"
+
+	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/internal/app/cell/network"
+	"tercet.dev/tercet/internal/app/cell/route"
+	"tercet.dev/tercet/internal/errs"
+	"tercet.dev/tercet/server/wire"
+)
+
+// sweep forgets expired keys, and drops the draining cells that hold nothing of their topics.
+func (c *Control) sweep(ctx context.Context, v *network.View) {
+	for topic, r := range v.Routes {
+		if len(r.Draining)+len(r.Past) > 0 && !r.Unfinished() && ctx.Err() == nil {
+			if _, err := c.edit(ctx, topic, (*edit).sweep); err != nil {
+				c.log.Debug("cannot check a topic's draining cells", "topic", topic, "error", err)
+			}
+		}
+	}
+}
+
+func (e *edit) sweep() error {
+	if e.Unfinished() {
+		return nil
+	}
+	watched := e.Draining
+	for _, p := range e.Past {
+		watched = route.Union(watched, p.Open)
+	}
+	var dropped []route.Cell
+	changed := false
+	for _, cell := range watched {
+		if !e.Holds(cell) || !e.c.net.Up(cell) {
+			continue
+		}
+		state, err := e.c.net.Seal(e.ctx, cell, e.Topic)
+		if err != nil {
+			return err
+		}
+		part, err := e.c.readPart(e.ctx, cell, e.Topic)
+		if err != nil {
+			return err
+		}
+		needed := !part.empty()
+		expire := func(until map[route.Cell]int64, now int64) {
+			if at, ok := until[cell]; ok && min(at, now) <= state.Now {
+				delete(until, cell)
+				changed = true
+			} else if ok {
+				needed = true
+			}
+		}
+		if part.empty() {
+			state.KeyedUntil = 0
+		}
+		for _, p := range e.Past {
+			expire(p.Idempotent, state.IdempotentUntil)
+			expire(p.Keyed, state.KeyedUntil)
+		}
+		if !needed && slices.Contains(e.Draining, cell) {
+			dropped = append(dropped, cell)
+		}
+	}
+	if !changed && dropped == nil {
+		return nil
+	}
+	e.Draining = route.Without(e.Draining, dropped...)
+	e.dropSpent()
+	if err := e.publish(); err != nil {
+		return err
+	}
+	for _, cell := range dropped {
+		if err := e.manage(cell, &engine.TopicDelete{Topic: e.Topic}); err != nil && !Missing(err) {
+			return err // an empty topic stays behind, which nothing shows
+		}
+		e.step("dropped")
+	}
+	return nil
+}
+
+// evacuateRetry is the pause before a refused move from a draining cell is tried again. Each attempt may pause publishing.
+const evacuateRetry = 10 * time.Second
+
+// evacuator moves the topics of draining cells to other cells.
+type evacuator struct {
+	c *Control
+	// next has the time of the next attempt for each topic whose move was refused.
+	next map[string]time.Time
+}
+
+func (ev *evacuator) pass(ctx context.Context, v *network.View) {
+	c := ev.c
+	maps.DeleteFunc(ev.next, func(_ string, at time.Time) bool { return time.Now().After(at) })
+	for _, cell := range v.IDs(wire.CellDraining) {
+		for topic, r := range v.Routes {
+			if _, waits := ev.next[topic]; waits || !slices.Contains(r.Open, cell) || ctx.Err() != nil {
+				continue
+			}
+			_, err := c.Change(ctx, topic, fmt.Sprintf("cell %d is being drained", cell), func(r *route.Route) (route.Placement, error) {
+				rest := route.Without(r.Open, c.net.View().IDs(wire.CellDraining)...)
+				switch {
+				case len(rest) == len(r.Open):
+					return r.Placement, nil
+				case r.Pinned:
+					return r.Placement, refuse("", "it is pinned")
+				case len(rest) == 0:
+					return route.In(c.leastLoaded(ctx)), nil
+				}
+				return r.Over(rest, r.Keys), nil
+			})
+			if err != nil {
+				c.note(cell, topic, errs.From(err).Text(), evacuateRetry*2)
+			}
+			if errs.CodeOf(err) == errs.Precondition {
+				ev.next[topic] = time.Now().Add(evacuateRetry)
+			}
+		}
+	}
+}

@@ -1,0 +1,197 @@
+package cell
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"math"
+	"sync"
+	"time"
+
+	"golang.org/x/time/rate"
+
+	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/internal/app/cell/control"
+	"tercet.dev/tercet/internal/app/cell/network"
+	"tercet.dev/tercet/internal/app/cell/route"
+	"tercet.dev/tercet/internal/errs"
+	"tercet.dev/tercet/internal/settings"
+	"tercet.dev/tercet/raft"
+)
+
+// Each engine enforces a group's whole limit on its own messages. For a topic in several cells, a receive first leases, then counts the
+// leases in all cells, and takes back what exceeds the limit before anybody has seen it. Of any set of delivered leases, the last to be
+// committed has counted all the others, so the limit holds with no coordinator. A rate has one token bucket, at the home cell's leader.
+
+const (
+	// limitPoll is the mean interval at which a long poll checks a concurrency limit that has been reached.
+	limitPoll = 20 * time.Millisecond
+	// limitTTL is how long a group's settings are cached while its route is unchanged. Only a subscription changes them without the route.
+	limitTTL = time.Second
+	// defaultBurst is how much of its rate a group without a burst setting may use at once, as in the engine.
+	defaultBurst = 30 * time.Millisecond
+)
+
+type limit struct {
+	concurrency   int
+	perDay, burst uint64
+}
+
+func (l limit) any() bool { return l.concurrency > 0 || l.perDay > 0 }
+
+type cachedLimit struct {
+	limit
+	version uint64
+	until   time.Time
+}
+
+// limitOf returns the limit that a receive must keep over the cells of a route. asked is the receive's own concurrency limit. The error
+// is errs.GroupNotFound for a group that must be created first.
+func (r *Router) limitOf(ctx context.Context, c *consumer, rt *route.Route, asked int) (limit, error) {
+	if !rt.Managed {
+		return limit{}, nil
+	}
+	c.mu.Lock()
+	cached := c.limit
+	c.mu.Unlock()
+	if cached.version != rt.Version || time.Now().After(cached.until) {
+		cell := rt.Home
+		for _, holder := range rt.Holders() {
+			if r.net.Up(holder) && (holder == r.net.View().Self || !r.net.Up(cell)) {
+				cell = holder
+			}
+		}
+		a, err := r.net.Query(ctx, cell, engine.Query{Kind: engine.QueryGroup, Topic: c.Topic, Group: c.Group})
+		if control.Missing(err) {
+			err = errs.Of(errs.GroupNotFound)
+		}
+		if err != nil {
+			return limit{}, err
+		}
+		s := &a.Groups[0].Settings
+		cached = cachedLimit{limit{s.MaxConcurrency, s.Extra.Get("rate").N, s.Extra.Get("burst").N}, rt.Version, time.Now().Add(limitTTL)}
+		c.mu.Lock()
+		c.limit = cached
+		c.mu.Unlock()
+	}
+	if len(rt.Holders()) == 1 {
+		return limit{}, nil
+	}
+	cached.concurrency = int(settings.Strictest(uint64(cached.concurrency), uint64(asked)))
+	return cached.limit, nil
+}
+
+// room is how many deliveries a limit allows.
+type room struct {
+	n int
+	// If n is not positive, refusal is the result of a receive, and after is when the rate has a token, or 0.
+	refusal engine.Result
+	after   time.Duration
+}
+
+// room returns how many messages may be delivered. leased is how many the caller has just leased, and takes their tokens.
+func (r *Router) room(ctx context.Context, c *consumer, rt *route.Route, l limit, leased int) (room, error) {
+	out := room{n: 1 << 30}
+	if l.concurrency > 0 {
+		answers, failures := network.Each(rt.Holders(), func(cell route.Cell) (engine.Answer, error) {
+			return r.net.Query(ctx, cell, engine.Query{Kind: engine.QueryGroup, Topic: c.Topic, Group: c.Group})
+		})
+		inflight := -leased
+		for i, a := range answers {
+			if err := failures[i]; err == nil {
+				inflight += a.Groups[0].Inflight
+			} else if !control.Missing(err) {
+				return room{}, errLimitUnknown(rt.Holders()[i], err)
+			}
+		}
+		if out.n = l.concurrency - inflight; out.n <= 0 {
+			out.refusal = engine.Result{Code: errs.ConcurrencyLimit, Inflight: inflight, Count: int64(l.concurrency)}
+			return out, nil
+		}
+	}
+	if l.perDay > 0 {
+		question, _ := json.Marshal(tokenRequest{c.Topic, c.Group, l.perDay, l.burst, min(leased, out.n)}) // plain data
+		raw, err := r.net.AskLeader(ctx, rt.Home, subjectTokens, question)
+		var tokens tokenResponse
+		if err = cmp.Or(err, json.Unmarshal(raw, &tokens)); err != nil {
+			return room{}, errLimitUnknown(rt.Home, err)
+		}
+		out.n, out.after = min(out.n, tokens.Available), tokens.After
+	}
+	return out, nil
+}
+
+func errLimitUnknown(cell route.Cell, cause error) error {
+	return errs.New(errs.CellUnavailable, "the consumer group has a limit, which cannot be checked while cell %d is unavailable", cell).With(cause)
+}
+
+// admit takes back those of a reply's deliveries that exceed the group's limits. If none is left, the code says which limit was reached.
+func (r *Router) admit(ctx context.Context, c *consumer, asked int, reply *raft.Reply) (errs.Code, error) {
+	rt, leased := r.net.View().Route(c.Topic), len(reply.Deliveries)
+	var err error
+	for deadline := (time.Time{}); reply.Revision > rt.Epoch && err == nil; { // the cell has a later epoch, which may have more cells
+		rt, err = r.reroute(ctx, c.Topic, rt, reply.Deliveries[0].Receipt.Shard, &deadline)
+	}
+	var l limit
+	if err == nil {
+		l, err = r.limitOf(ctx, c, rt, asked)
+	}
+	allowed := room{n: leased}
+	if err != nil {
+		allowed.n = 0
+	} else if l.any() {
+		allowed, err = r.room(ctx, c, rt, l, leased)
+	}
+	keep := min(max(allowed.n, 0), leased)
+	r.takeBack(c.GroupRef, reply.Deliveries[keep:])
+	if reply.Deliveries = reply.Deliveries[:keep]; keep > 0 {
+		return errs.OK, nil
+	}
+	reply.Inflight, reply.Count, reply.RetryAfter = allowed.refusal.Inflight, allowed.refusal.Count, allowed.after
+	return cmp.Or(allowed.refusal.Code, errs.DeliveryRateLimit), err
+}
+
+// subjectTokens is the request to the home cell's leader for the tokens of a group's rate.
+const subjectTokens = "cell rate"
+
+type tokenRequest struct {
+	Topic, Group  string
+	PerDay, Burst uint64
+	// Take is the most tokens to take.
+	Take int
+}
+
+type tokenResponse struct {
+	// Available counts the tokens before any were taken. If there were none, After is the time until the next.
+	Available int
+	After     time.Duration
+}
+
+// buckets holds a leader's token buckets. A new leader's are full.
+type buckets struct {
+	mu      sync.Mutex
+	byGroup map[engine.GroupRef]*rate.Limiter
+}
+
+func (b *buckets) serve(question []byte) ([]byte, error) {
+	var q tokenRequest
+	if err := json.Unmarshal(question, &q); err != nil {
+		return nil, err
+	}
+	perSecond := float64(q.PerDay) / (24 * time.Hour).Seconds()
+	burst := cmp.Or(int(q.Burst), int(math.Ceil(perSecond*defaultBurst.Seconds())))
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	ref, now := engine.GroupRef{Topic: q.Topic, Group: q.Group}, time.Now()
+	bucket := b.byGroup[ref]
+	if bucket == nil || bucket.Limit() != rate.Limit(perSecond) || bucket.Burst() != burst {
+		if b.byGroup == nil || len(b.byGroup) >= consumersMax {
+			b.byGroup = map[engine.GroupRef]*rate.Limiter{}
+		}
+		bucket = rate.NewLimiter(rate.Limit(perSecond), burst)
+		b.byGroup[ref] = bucket
+	}
+	tokens := bucket.TokensAt(now)
+	bucket.AllowN(now, min(q.Take, int(tokens)))
+	return json.Marshal(tokenResponse{int(tokens), time.Duration(max(1-tokens, 0) / perSecond * float64(time.Second))})
+}

@@ -1,0 +1,138 @@
+package cell
+
+import (
+	"context"
+	"slices"
+	"sync"
+
+	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/internal/app/cell/control"
+	"tercet.dev/tercet/internal/app/cell/network"
+	"tercet.dev/tercet/internal/app/cell/route"
+	"tercet.dev/tercet/internal/errs"
+	"tercet.dev/tercet/raft"
+)
+
+// Local is a node as push delivery sees it. It reaches only its own cell's messages, but their IDs and receipts are valid in every cell,
+// and its receives keep a group's limits over all of them.
+type Local struct {
+	*raft.Node
+	r *Router
+}
+
+// Local returns the node's view of its own cell.
+func (r *Router) Local() Local { return Local{r.Node, r} }
+
+// Secret is Router.Secret.
+func (l Local) Secret() []byte { return l.r.Secret() }
+
+// Holds reports whether this cell has, or may get, messages of a topic that it is allowed to deliver.
+func (l Local) Holds(topic string) bool {
+	v := l.r.net.View()
+	return v.Refusal == nil && v.Route(topic).Holds(v.Self)
+}
+
+// Propose applies a command in this cell.
+func (l Local) Propose(ctx context.Context, p raft.Proposal) (raft.Reply, error) {
+	v, err := l.r.view(ctx, p.Timeout)
+	if err != nil {
+		return raft.Reply{}, err
+	}
+	if v.Cells == nil {
+		return l.Node.Propose(ctx, p)
+	}
+	switch engine.Kind(p.Command[0]) {
+	case engine.CmdReceive:
+		if err := l.r.net.Refusal(); err != nil {
+			return raft.Reply{}, err
+		}
+		return l.r.receive(ctx, p, true)
+	case engine.CmdReceiveID, engine.CmdSettle:
+		return l.r.Propose(ctx, p)
+	default:
+		return l.r.net.Propose(ctx, v.Self, p)
+	}
+}
+
+// Query reads this cell's state.
+func (l Local) Query(ctx context.Context, q engine.Query) (engine.Answer, error) {
+	return l.query(ctx, q, false)
+}
+
+// StaleQuery reads this node's applied state.
+func (l Local) StaleQuery(q engine.Query) (engine.Answer, error) {
+	return l.query(context.Background(), q, true)
+}
+
+func (l Local) query(ctx context.Context, q engine.Query, stale bool) (engine.Answer, error) {
+	if q.ID = network.LocalID(q.ID); q.Kind == engine.QueryGrant {
+		_, q.From = route.Split(q.From)
+	}
+	return l.r.net.QueryAs(ctx, l.r.net.View().Self, q, stale)
+}
+
+// QueryAll is Router.Query.
+func (l Local) QueryAll(ctx context.Context, q engine.Query) (engine.Answer, error) {
+	return l.r.Query(ctx, q)
+}
+
+// AskLeaders sends a request to the leaders of the other cells that are up, and returns the responses of those that answered.
+func (l Local) AskLeaders(ctx context.Context, subject string, question []byte) [][]byte {
+	v := l.r.net.View()
+	cells := slices.DeleteFunc(route.Without(v.IDs(), v.Self), func(cell route.Cell) bool { return !l.r.net.Up(cell) })
+	answers, _ := network.Each(cells, func(cell route.Cell) ([]byte, error) { return l.r.net.AskLeader(ctx, cell, subject, question) })
+	return slices.DeleteFunc(answers, func(answer []byte) bool { return len(answer) == 0 })
+}
+
+// Load reads the payloads of deliveries of this cell.
+func (l Local) Load(ds []engine.Delivery) error {
+	for i := range ds {
+		ds[i].ID, ds[i].Receipt = network.LocalID(ds[i].ID), network.LocalReceipt(ds[i].Receipt)
+	}
+	err := l.Node.Load(ds)
+	for i := range ds {
+		network.QualifyDelivery(l.r.net.View().Self, &ds[i])
+	}
+	return err
+}
+
+// CheckGroup returns an error if a subscription would make a group deliver by key, from messages whose keys are split between cells.
+func (l Local) CheckGroup(ctx context.Context, topic, group string, s *engine.GroupSettings) error {
+	if !control.ByKey(s) || !l.r.net.View().Route(topic).SplitsKeys() {
+		return nil
+	}
+	a, err := l.r.Query(ctx, engine.Query{Kind: engine.QueryGroup, Topic: topic, Group: group})
+	if err == nil && (control.ByKey(&a.Groups[0].Settings) || a.Groups[0].Ready+uint64(a.Groups[0].Unsettled) == 0) {
+		return nil
+	}
+	if err == nil || errs.CodeOf(err) == errs.GroupNotFound {
+		return control.ErrSplitKeys()
+	}
+	return err
+}
+
+// Watch is raft.Node.Watch, except that raft.WatchTopics also reports when Holds may have changed.
+func (l Local) Watch(kind raft.WatchKind, name string) (<-chan struct{}, func()) {
+	topics, stop := l.Node.Watch(kind, name)
+	if kind != raft.WatchTopics {
+		return topics, stop
+	}
+	both, done := make(chan struct{}, 1), make(chan struct{})
+	changed := l.r.net.View().Changed
+	go func() {
+		for {
+			select {
+			case <-topics:
+			case <-changed:
+				changed = l.r.net.View().Changed
+			case <-done:
+				return
+			}
+			select {
+			case both <- struct{}{}:
+			default:
+			}
+		}
+	}()
+	return both, sync.OnceFunc(func() { stop(); close(done) })
+}

@@ -1,0 +1,291 @@
+package network
+
+import (
+	"context"
+	"encoding/binary"
+	"encoding/json"
+	"errors"
+	"time"
+
+	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/internal/app/cell/link"
+	"tercet.dev/tercet/internal/app/cell/route"
+	"tercet.dev/tercet/internal/codec"
+	"tercet.dev/tercet/internal/errs"
+	"tercet.dev/tercet/internal/seal"
+	"tercet.dev/tercet/raft"
+)
+
+// The methods of a link. A reply begins with an errs.Code. An error's text, hint and retry delay follow, or else the result.
+const (
+	// methodHeartbeat: Status → Status, as JSON.
+	methodHeartbeat = link.FirstMethod + iota
+	// methodPropose: durability u8 | wait ms | timeout ms | command → index | term | zones | result.
+	methodPropose
+	// methodQuery: stale u8 | query → answer.
+	methodQuery
+	// methodAsk: subject | request → response.
+	methodAsk
+)
+
+// SubjectJoin is the only subject that a cell may use before it is a member.
+const SubjectJoin = "join"
+
+// connectWait is how long a request waits for a connection to a cell that has none, as just after a start.
+const connectWait = time.Second
+
+// Unavailable returns the error for a cell that cannot be reached.
+func Unavailable(cell route.Cell) *errs.Error {
+	return errs.New(errs.CellUnavailable, "cell %d is unavailable", cell)
+}
+
+// call sends a request to a node of another cell. If the connection is lost, a request that has no effect is repeated, and any other has an
+// unknown outcome.
+func (n *Network) call(ctx context.Context, cell route.Cell, stop <-chan struct{}, hasEffect bool, method byte, parts ...[]byte) ([]byte, error) {
+	var until time.Time
+	for {
+		failure := Unavailable(cell)
+		if p := n.pick(cell); p != nil {
+			raw, err := p.client.Call(ctx, stop, method, parts...)
+			if err == nil {
+				if raw, err = decodeReply(raw); errs.CodeOf(err) != errs.Draining { // another node will take it
+					return raw, err
+				}
+			} else if hasEffect && !errors.Is(err, link.ErrNotSent) {
+				return nil, errs.New(errs.OutcomeUnknown, "a node of cell %d stopped responding", cell).With(err)
+			}
+			failure.Cause = err
+		}
+		if until.IsZero() {
+			until = time.Now().Add(connectWait)
+		}
+		if n.View().Member(cell) == nil || time.Now().After(until) || !Sleep(ctx, 20*time.Millisecond) {
+			return nil, failure
+		}
+	}
+}
+
+func decodeReply(raw []byte) ([]byte, error) {
+	r := codec.Reader{Rest: raw}
+	if code := errs.Code(r.UpTo(1<<16 - 1)); code != errs.OK {
+		return nil, &errs.Error{Code: code, Message: r.Text(), Hint: r.Text(), RetryAfter: time.Duration(r.Varint())}
+	}
+	return r.Rest, r.Err()
+}
+
+func encodeError(err error) []byte {
+	e := errs.From(err)
+	b := binary.AppendUvarint(nil, uint64(e.Code))
+	return codec.AppendVarint(codec.AppendBytes(codec.AppendBytes(b, e.Message), e.Hint), int64(e.RetryAfter))
+}
+
+// Propose applies a command in a cell. IDs and offsets in the command must be that cell's own, and those in the reply are qualified.
+func (n *Network) Propose(ctx context.Context, cell route.Cell, p raft.Proposal) (reply raft.Reply, err error) {
+	if cell == n.View().Self {
+		reply, err = n.node.Propose(ctx, p)
+		qualifyResult(cell, &reply.Result)
+		return reply, err
+	}
+	if int(cell) < len(n.Forwarded) {
+		n.Forwarded[cell].Add(1)
+	}
+	head := append(make([]byte, 0, 16), byte(p.Require))
+	head = codec.AppendVarint(codec.AppendVarint(head, (p.Wait+time.Millisecond-1).Milliseconds()), p.Timeout.Milliseconds())
+	raw, err := n.call(ctx, cell, p.Stop, true, methodPropose, head, p.Command)
+	if err != nil {
+		return reply, err
+	}
+	r := codec.Reader{Rest: raw}
+	reply.Index, reply.Term, reply.Zones = r.Uvarint(), r.Uvarint(), int(r.UpTo(1<<16))
+	reply.Result, err = engine.DecodeResult(r.Rest)
+	qualifyResult(cell, &reply.Result)
+	return reply, err
+}
+
+// Query reads a cell's state linearizably. IDs and offsets are treated as in Propose.
+func (n *Network) Query(ctx context.Context, cell route.Cell, q engine.Query) (engine.Answer, error) {
+	return n.QueryAs(ctx, cell, q, false)
+}
+
+// QueryAs is Query. With stale it reads one node's applied state, which needs no quorum.
+func (n *Network) QueryAs(ctx context.Context, cell route.Cell, q engine.Query, stale bool) (a engine.Answer, err error) {
+	if cell == n.View().Self {
+		a, err = n.queryHere(ctx, q, stale)
+	} else {
+		var raw []byte
+		if raw, err = n.call(ctx, cell, nil, false, methodQuery, engine.AppendQuery(codec.AppendBool(nil, stale), &q)); err == nil {
+			a, err = engine.DecodeAnswer(raw)
+		}
+	}
+	QualifyAnswer(cell, q.Kind, &a)
+	return a, err
+}
+
+func (n *Network) queryHere(ctx context.Context, q engine.Query, stale bool) (engine.Answer, error) {
+	if stale {
+		return n.node.StaleQuery(q)
+	}
+	return n.node.Query(ctx, q)
+}
+
+// Seal returns a topic's state in a cell, and which of the idempotency keys it holds.
+func (n *Network) Seal(ctx context.Context, cell route.Cell, topic string, keys ...seal.Key) (seal.State, error) {
+	a, err := n.Query(ctx, cell, engine.Query{Kind: seal.QueryKind, Topic: topic, Key: seal.EncodeKeys(keys)})
+	if err != nil {
+		return seal.State{}, err
+	}
+	s, err := seal.DecodeState(a.Last)
+	if err == nil && len(s.Held) != len(keys) {
+		err = codec.ErrMalformed
+	}
+	return s, err
+}
+
+// serve handles a request of the cell with that key. Membership is checked for each request, so that removing a cell takes effect at once.
+func (n *Network) serve(ctx context.Context, key link.Key, r link.Request) []byte {
+	reply, err := n.dispatch(ctx, key, r, append(make([]byte, 0, 64), byte(errs.OK)))
+	if err == nil && len(reply) > link.BodyMax {
+		err = errs.New(errs.ReplyTooLarge, "the response has %d bytes, and the limit between cells is %d", len(reply), link.BodyMax)
+	}
+	if err != nil {
+		return encodeError(err)
+	}
+	return reply
+}
+
+func (n *Network) dispatch(ctx context.Context, key link.Key, request link.Request, out []byte) ([]byte, error) {
+	v, r := n.View(), codec.Reader{Rest: request.Body}
+	caller := v.byKey[key]
+	var subject string
+	if request.Method == methodAsk {
+		subject = r.Text()
+	}
+	switch {
+	case subject == SubjectJoin && !v.Detached:
+	case caller == nil:
+		return nil, errs.New(errs.CellUnavailable, "cell %d does not know the calling cell", v.Self)
+	case caller.State == Removed:
+		return nil, errs.New(errs.Forbidden, "cell %d has been removed", caller.ID)
+	case v.Detached && request.Method != methodHeartbeat:
+		return nil, v.Refusal
+	}
+	switch request.Method {
+	case methodHeartbeat:
+		s := new(Status)
+		if err := json.Unmarshal(r.Rest, s); err != nil {
+			return nil, err
+		}
+		n.hear(caller.ID, s)
+		own, err := json.Marshal(n.Status())
+		return append(out, own...), err
+	case methodPropose:
+		p := raft.Proposal{Require: raft.Require(r.Byte()), Wait: time.Duration(r.Varint()) * time.Millisecond, Timeout: time.Duration(r.Varint()) * time.Millisecond}
+		p.Command, p.Stop = r.Rest, request.Stop
+		if v.Refusal != nil && !catchesUp(p.Command) {
+			return nil, v.Refusal
+		}
+		reply, err := n.node.Propose(ctx, p)
+		out = binary.AppendUvarint(binary.AppendUvarint(binary.AppendUvarint(out, reply.Index), reply.Term), uint64(reply.Zones))
+		return engine.AppendResult(out, &reply.Result), err
+	case methodQuery:
+		stale := r.Bool()
+		q, err := engine.DecodeQuery(r.Rest)
+		if err != nil {
+			return nil, errs.Of(errs.BadRequest).With(err)
+		}
+		a, err := n.queryHere(ctx, q, stale)
+		return engine.AppendAnswer(out, &a), err
+	case methodAsk:
+		if handle := n.handlers[subject]; handle != nil {
+			response, err := handle(ctx, key, r.Rest)
+			return append(out, response...), err
+		}
+	}
+	return nil, errs.New(errs.Unsupported, "cell %d runs a release that does not know the request", v.Self)
+}
+
+// catchesUp reports whether a command is one with which the root brings a joining cell up to date.
+func catchesUp(command []byte) bool {
+	return len(command) > 2 && command[0] == seal.CommandKind && seal.Op(command[2]) != seal.Publish
+}
+
+type handler func(ctx context.Context, caller link.Key, request []byte) ([]byte, error)
+
+// A Subject names a kind of request between cells, with the types of its request and response. They travel as JSON, except for []byte.
+type Subject[In, Out any] struct {
+	Name string
+	// Repeatable is set if the request may be sent again after a connection is lost.
+	Repeatable bool
+}
+
+// Handle registers the subject's handler. It must be called before Network.Run.
+func (s Subject[In, Out]) Handle(n *Network, handle func(context.Context, In) (Out, error)) {
+	s.HandleFrom(n, func(ctx context.Context, _ link.Key, in In) (Out, error) { return handle(ctx, in) })
+}
+
+// HandleFrom is Handle for a handler that needs the calling cell's key.
+func (s Subject[In, Out]) HandleFrom(n *Network, handle func(context.Context, link.Key, In) (Out, error)) {
+	n.handlers[s.Name] = func(ctx context.Context, caller link.Key, request []byte) ([]byte, error) {
+		in, err := decode[In](request, nil)
+		if err != nil {
+			return nil, errs.Of(errs.BadRequest).With(err)
+		}
+		out, err := handle(ctx, caller, in)
+		if err != nil {
+			return nil, err
+		}
+		return encode(out), nil
+	}
+}
+
+// Ask sends a request to a node of a cell. If that is this node's cell, it runs here.
+func (s Subject[In, Out]) Ask(ctx context.Context, n *Network, cell route.Cell, in In) (Out, error) {
+	if v := n.View(); cell == v.Self {
+		return decode[Out](n.handlers[s.Name](ctx, v.identity.Key, encode(in)))
+	}
+	return decode[Out](n.call(ctx, cell, nil, !s.Repeatable, methodAsk, codec.AppendBytes(nil, s.Name), encode(in)))
+}
+
+// AskAt sends a request over a connection that the caller has made.
+func (s Subject[In, Out]) AskAt(ctx context.Context, client *link.Client, in In) (Out, error) {
+	raw, err := client.Call(ctx, nil, methodAsk, codec.AppendBytes(nil, s.Name), encode(in))
+	if err == nil {
+		raw, err = decodeReply(raw)
+	}
+	return decode[Out](raw, err)
+}
+
+func encode(value any) []byte {
+	raw, ok := value.([]byte)
+	if !ok {
+		raw, _ = json.Marshal(value) // the subjects' types are plain data
+	}
+	return raw
+}
+
+func decode[T any](raw []byte, err error) (value T, _ error) {
+	if bytes, ok := any(&value).(*[]byte); ok || err != nil {
+		if ok {
+			*bytes = raw
+		}
+		return value, err
+	}
+	err = json.Unmarshal(raw, &value)
+	return value, err
+}
+
+var askLeader = Subject[[]byte, []byte]{Name: "leader"}
+
+// AskLeader is raft.Node.AskLeader for any cell.
+func (n *Network) AskLeader(ctx context.Context, cell route.Cell, subject string, question []byte) ([]byte, error) {
+	if cell == n.View().Self {
+		return n.node.AskLeader(ctx, subject, question)
+	}
+	return askLeader.Ask(ctx, n, cell, append(codec.AppendBytes(nil, subject), question...))
+}
+
+func (n *Network) serveAskLeader(ctx context.Context, request []byte) ([]byte, error) {
+	r := codec.Reader{Rest: request}
+	subject := r.Text()
+	return n.node.AskLeader(ctx, subject, r.Rest)
+}

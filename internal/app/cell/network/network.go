@@ -1,0 +1,208 @@
+// Package network connects a node to the other cells. It keeps the node's view of the cells and routes, a connection to every node of every
+// other cell, and their health. Its methods reach a cell by number, this node's own included.
+package network
+
+import (
+	"context"
+	"encoding/json"
+	"net"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/hashicorp/go-hclog"
+
+	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/internal/app/cell/link"
+	"tercet.dev/tercet/internal/app/cell/route"
+	"tercet.dev/tercet/internal/errs"
+	"tercet.dev/tercet/internal/limits"
+	"tercet.dev/tercet/raft"
+)
+
+// Options configure a Network.
+type Options struct {
+	Node   *raft.Node
+	Logger hclog.Logger
+	// Shared names the document tables, besides the cells and routes, of which every cell keeps a copy.
+	Shared []string
+	// Await refuses messages until the cluster has been added to an installation.
+	Await bool
+	// Dir is the data directory, whose file system counts towards the node's load.
+	Dir string
+}
+
+// Network is one node's access to all cells.
+type Network struct {
+	o    Options
+	node *raft.Node
+	log  hclog.Logger
+
+	view   atomic.Pointer[View]
+	viewMu sync.Mutex
+	// decoded has the revision of each stored route that the view reflects, and cellsRevision the highest revision in CellsTable.
+	decoded       map[string]uint64
+	cellsRevision uint64
+
+	handlers  map[string]handler
+	strangers chan struct{}
+	peers     peers
+	own       atomic.Pointer[Status]
+	meter     meter
+	// Forwarded counts the commands sent to each other cell.
+	Forwarded [limits.CellsMax]atomic.Uint64
+}
+
+// New returns a Network with the view that the node has stored. Register handlers, then call Run.
+func New(o Options) (*Network, error) {
+	n := &Network{o: o, node: o.Node, log: o.Logger, decoded: map[string]uint64{}, handlers: map[string]handler{}, strangers: make(chan struct{}, strangersMax)}
+	v := &View{Routes: map[string]*route.Route{}, digests: map[string]uint64{}, Changed: make(chan struct{})}
+	if o.Await {
+		v.Refusal = errs.New(errs.CellUnavailable, "this cluster was started with --await-cell, and has not been added as a cell yet")
+		v.Refusal.Hint = "run tercet cell add with the URL of one of its nodes"
+	}
+	n.view.Store(v)
+	n.node.OnAsk(subjectStatus, func([]byte) ([]byte, error) { return json.Marshal(n.Status()) })
+	askLeader.Handle(n, n.serveAskLeader)
+	n.own.Store(new(Status))
+	n.peers.byCell.Store(&map[route.Cell][]*peer{})
+	n.peers.heard = map[route.Cell]*Status{}
+	return n, n.reload(n.node.StaleQuery, false, n.Tables()...)
+}
+
+// Node returns this node.
+func (n *Network) Node() *raft.Node { return n.node }
+
+// Tables returns the tables that every cell copies from the root.
+func (n *Network) Tables() []string { return append([]string{CellsTable, RoutesTable}, n.o.Shared...) }
+
+// retryEvery is the pause before the view is read again after a failure.
+const retryEvery = 100 * time.Millisecond
+
+// Run keeps the view and the connections up to date until ctx ends.
+func (n *Network) Run(ctx context.Context) {
+	var running sync.WaitGroup
+	defer running.Wait()
+	for _, table := range n.Tables() {
+		running.Go(func() { n.follow(ctx, table) })
+	}
+	running.Go(func() {
+		// The stored state may be old or empty, and a node of another cell must not take itself for a single cluster.
+		for n.Load(ctx) != nil && Sleep(ctx, retryEvery) {
+		}
+	})
+	for v := n.View(); v.Cells == nil; v = n.View() {
+		select {
+		case <-v.Changed:
+		case <-ctx.Done():
+			return
+		}
+	}
+	n.connect(ctx)
+}
+
+// follow reloads a table whenever this node applies a change to it.
+func (n *Network) follow(ctx context.Context, table string) {
+	changed, stop := n.node.Watch(raft.WatchDocuments, table)
+	defer stop()
+	tables := []string{table}
+	if table == CellsTable {
+		tables = n.Tables() // the others are not read before the cluster is a cell
+	}
+	for {
+		if err := n.reload(n.node.StaleQuery, false, tables...); err != nil && n.node.Err() == nil {
+			n.log.Warn("cannot read the cells' configuration", "error", err)
+		}
+		select {
+		case <-changed:
+		case <-ctx.Done():
+			return
+		}
+	}
+}
+
+// strangersMax bounds the connections of unknown callers that are served at once.
+const strangersMax = 8
+
+// Serve handles a connection from another cell, whose link.Preamble has been read, and closes it.
+func (n *Network) Serve(ctx context.Context, conn net.Conn) {
+	identity := n.View().identity
+	if identity == nil {
+		_ = conn.Close()
+		return
+	}
+	release := func() {}
+	defer func() { release() }()
+	identity.Serve(ctx, conn, func(key link.Key) (link.Handler, bool) {
+		known := n.View().byKey[key] != nil
+		if !known {
+			select {
+			case n.strangers <- struct{}{}:
+				release = func() { <-n.strangers }
+			default:
+				return nil, false
+			}
+		}
+		return func(ctx context.Context, r link.Request) []byte { return n.serve(ctx, key, r) }, known
+	})
+}
+
+// Put stores a value as JSON in this cell, if the document is at that revision, which is 0 for a new one. It returns the new revision.
+func (n *Network) Put(ctx context.Context, table, key string, value any, revision uint64) (uint64, error) {
+	raw, err := json.Marshal(value)
+	if err != nil {
+		return 0, err
+	}
+	reply, err := n.Write(ctx, &engine.Document{Table: table, Key: key, Value: raw, IfRevision: revision, IfAbsent: revision == 0})
+	return reply.Revision, err
+}
+
+// Write applies a command in this cell, and returns a result code other than OK as an error.
+func (n *Network) Write(ctx context.Context, d *engine.Document) (raft.Reply, error) {
+	reply, err := n.node.Propose(ctx, raft.Proposal{Command: d.AppendTo(nil)})
+	if err == nil && reply.Code != errs.OK {
+		err = errs.Of(reply.Code)
+	}
+	return reply, err
+}
+
+// Read returns the documents of a cell's table, or the one with the key, linearizably.
+func (n *Network) Read(ctx context.Context, cell route.Cell, table, key string) ([]engine.StoredDocument, error) {
+	return Documents(func(q engine.Query) (engine.Answer, error) { return n.Query(ctx, cell, q) }, table, key)
+}
+
+// Get reads a JSON document of a cell into value, and returns its revision. That is 0, and value is unchanged, if there is none.
+func (n *Network) Get(ctx context.Context, cell route.Cell, table, key string, value any) (revision uint64, err error) {
+	documents, err := n.Read(ctx, cell, table, key)
+	if err != nil || len(documents) == 0 {
+		return 0, err
+	}
+	return documents[0].Revision, json.Unmarshal(documents[0].Value, value)
+}
+
+// Sleep waits for d, and reports false if ctx ends first.
+func Sleep(ctx context.Context, d time.Duration) bool {
+	t := time.NewTimer(d)
+	defer t.Stop()
+	select {
+	case <-t.C:
+		return true
+	case <-ctx.Done():
+		return false
+	}
+}
+
+// Each calls do for all items concurrently, and returns the results and errors in their order.
+func Each[T, R any](items []T, do func(T) (R, error)) ([]R, []error) {
+	results, failures := make([]R, len(items)), make([]error, len(items))
+	var others sync.WaitGroup
+	for i, item := range items {
+		if i == len(items)-1 {
+			results[i], failures[i] = do(item)
+		} else {
+			others.Go(func() { results[i], failures[i] = do(item) })
+		}
+	}
+	others.Wait()
+	return results, failures
+}

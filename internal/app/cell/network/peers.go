@@ -1,0 +1,302 @@
+package network
+
+import (
+	"context"
+	"encoding/json"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"tercet.dev/tercet/internal/app/cell/link"
+	"tercet.dev/tercet/internal/app/cell/route"
+	"tercet.dev/tercet/internal/errs"
+	"tercet.dev/tercet/raft"
+	"tercet.dev/tercet/server/wire"
+)
+
+const (
+	heartbeatEvery = 500 * time.Millisecond
+	// heartbeatLate is how long a node may take to answer a heartbeat before it gets no more requests.
+	heartbeatLate = time.Second
+	redialEvery   = 200 * time.Millisecond
+)
+
+// Status is what a node says about itself in heartbeats, in both directions.
+type Status struct {
+	Node      string `json:"node"`
+	Version   string `json:"version"`
+	ClusterID string `json:"clusterId"`
+	Level     uint32 `json:"level"`
+	// Serving is set if the cell serves messages, and Ready if the node has a leader.
+	Serving  bool          `json:"serving"`
+	Detached bool          `json:"detached"`
+	Ready    bool          `json:"ready"`
+	Leader   bool          `json:"leader"`
+	Load     wire.CellLoad `json:"load"`
+	// Nodes are the cell's members, and Digests the hashes of its shared tables. Only a leader sends them.
+	Nodes   []wire.CellNode   `json:"nodes,omitempty"`
+	Digests map[string]uint64 `json:"digests,omitempty"`
+
+	at time.Time
+}
+
+// peer is the connection to one node of another cell.
+type peer struct {
+	address string
+	stop    context.CancelFunc
+	// live is nil unless the node answers heartbeats.
+	live atomic.Pointer[livePeer]
+}
+
+type livePeer struct {
+	client *link.Client
+	status *Status
+}
+
+type peers struct {
+	byCell atomic.Pointer[map[route.Cell][]*peer]
+	// removed is set once the root has said that this cell is no longer a member.
+	removed atomic.Bool
+
+	mu sync.Mutex
+	// heard has the last status of each cell's leader. It may come from a node whose address is not known yet.
+	heard map[route.Cell]*Status
+}
+
+// Members returns the members of this node's cell.
+func (n *Network) Members() (nodes []wire.CellNode, clusterID string) {
+	s := n.node.Status()
+	return nodesOf(&s), s.ClusterID
+}
+
+func nodesOf(s *raft.Status) (nodes []wire.CellNode) {
+	for _, m := range s.Nodes {
+		nodes = append(nodes, wire.CellNode{ID: m.ID, Zone: m.Zone, HTTP: m.HTTP, Peer: m.Peer})
+	}
+	return nodes
+}
+
+// Status returns this node's current status.
+func (n *Network) Status() *Status {
+	s, v := n.node.Status(), n.View()
+	own := &Status{Node: s.ID, Version: s.Version, ClusterID: s.ClusterID, Level: s.Level, Serving: v.Refusal == nil, Detached: v.Detached,
+		Ready: n.node.Ready() == nil, Leader: s.Role == raft.Leader, Load: n.own.Load().Load, at: time.Now()}
+	if own.Leader {
+		own.Nodes, own.Digests = nodesOf(&s), v.digests
+	}
+	return own
+}
+
+// connect keeps a connection to every node of the other cells, and measures this node's load, until ctx ends.
+func (n *Network) connect(ctx context.Context) {
+	var running sync.WaitGroup
+	defer running.Wait()
+	tick := time.NewTicker(heartbeatEvery)
+	defer tick.Stop()
+	for {
+		v, old := n.View(), *n.peers.byCell.Load()
+		byCell := map[route.Cell][]*peer{}
+		for _, m := range v.Cells {
+			for _, node := range m.Nodes {
+				if m.ID == v.Self || v.Detached || node.Peer == "" {
+					continue
+				}
+				if i := slices.IndexFunc(old[m.ID], func(p *peer) bool { return p.address == node.Peer }); i >= 0 {
+					byCell[m.ID] = append(byCell[m.ID], old[m.ID][i])
+					continue
+				}
+				ctx, stop := context.WithCancel(ctx)
+				p := &peer{address: node.Peer, stop: stop}
+				byCell[m.ID] = append(byCell[m.ID], p)
+				running.Go(func() { n.keep(ctx, v.identity, m, p) })
+			}
+		}
+		n.peers.byCell.Store(&byCell)
+		for id, list := range old {
+			for _, p := range list {
+				if !slices.Contains(byCell[id], p) {
+					p.stop()
+				}
+			}
+		}
+		select {
+		case <-v.Changed:
+		case <-tick.C:
+			if v.clusterID != n.node.Status().ClusterID {
+				_ = n.reload(n.node.StaleQuery, false, CellsTable) // the next tick tries again
+			}
+			n.own.Store(&Status{Load: n.meter.read(n.node, n.o.Dir)})
+		case <-ctx.Done():
+			return
+		}
+	}
+}
+
+// keep connects to one node again and again, until ctx ends.
+func (n *Network) keep(ctx context.Context, identity *link.Identity, m *Member, p *peer) {
+	logged := false
+	for {
+		client, err := identity.Dial(ctx, p.address, link.Key(m.Key))
+		for err == nil {
+			if err = n.heartbeat(ctx, m.ID, p, client); err == nil {
+				logged = false
+				select {
+				case <-time.After(heartbeatEvery):
+				case <-client.Done():
+				case <-ctx.Done():
+				}
+			}
+		}
+		if p.live.Store(nil); client != nil {
+			client.Close()
+		}
+		if !logged && ctx.Err() == nil {
+			logged = true
+			n.log.Info("no connection to a node of another cell", "cell", m.ID, "address", p.address, "error", err)
+		}
+		if !Sleep(ctx, redialEvery) {
+			return
+		}
+	}
+}
+
+// heartbeat exchanges statuses with a node.
+func (n *Network) heartbeat(ctx context.Context, cell route.Cell, p *peer, client *link.Client) error {
+	own, err := json.Marshal(n.Status())
+	if err != nil {
+		return err
+	}
+	late := time.AfterFunc(heartbeatLate, func() { p.live.Store(nil) })
+	raw, err := client.Call(ctx, nil, methodHeartbeat, own)
+	if late.Stop(); err != nil {
+		return err
+	}
+	raw, err = decodeReply(raw)
+	if cell == route.Root {
+		n.peers.removed.Store(errs.CodeOf(err) == errs.Forbidden)
+	}
+	s := new(Status)
+	if err == nil {
+		err = json.Unmarshal(raw, s)
+	}
+	if err != nil {
+		return err
+	}
+	n.hear(cell, s)
+	p.live.Store(&livePeer{client, s})
+	return nil
+}
+
+// hear records the status of a cell's leader.
+func (n *Network) hear(cell route.Cell, s *Status) {
+	if s.at = time.Now(); s.Leader && !s.Detached {
+		n.peers.mu.Lock()
+		defer n.peers.mu.Unlock()
+		n.peers.heard[cell] = s
+	}
+}
+
+// Leader returns the recent status of a cell's leader, or nil.
+func (n *Network) Leader(cell route.Cell) *Status {
+	n.peers.mu.Lock()
+	defer n.peers.mu.Unlock()
+	if s := n.peers.heard[cell]; s != nil && time.Since(s.at) < heartbeatEvery+heartbeatLate {
+		return s
+	}
+	return nil
+}
+
+// Statuses returns the statuses of the nodes of another cell that answer heartbeats.
+func (n *Network) Statuses(cell route.Cell) (all []*Status) {
+	m := n.View().Member(cell)
+	for _, p := range (*n.peers.byCell.Load())[cell] {
+		if l := p.live.Load(); l != nil && m != nil && l.status.ClusterID == m.ClusterID {
+			all = append(all, l.status)
+		}
+	}
+	return all
+}
+
+// subjectStatus asks a member of this cell for its Status.
+const subjectStatus = "cell status"
+
+// AllStatuses is Statuses for any cell. The members of this node's own cell are asked.
+func (n *Network) AllStatuses(ctx context.Context, cell route.Cell) []*Status {
+	if cell != n.View().Self {
+		return n.Statuses(cell)
+	}
+	ctx, cancel := context.WithTimeout(ctx, heartbeatEvery)
+	defer cancel()
+	nodes, _ := n.Members()
+	all, _ := Each(nodes, func(node wire.CellNode) (*Status, error) {
+		return decode[*Status](n.node.AskMember(ctx, node.ID, subjectStatus, nil))
+	})
+	return slices.DeleteFunc(all, func(s *Status) bool { return s == nil })
+}
+
+// pick returns the best node of another cell: its leader, or else one that has a leader, or else any. It is nil if none answers.
+func (n *Network) pick(cell route.Cell) (best *livePeer) {
+	m, bestRank := n.View().Member(cell), 0
+	for _, p := range (*n.peers.byCell.Load())[cell] {
+		l := p.live.Load()
+		if l == nil || m == nil || l.status.ClusterID != m.ClusterID || l.status.Detached {
+			continue
+		}
+		select {
+		case <-l.client.Done():
+			continue
+		default:
+		}
+		rank := 1
+		if l.status.Ready {
+			if rank = 2; l.status.Leader {
+				rank = 3
+			}
+		}
+		if rank > bestRank {
+			best, bestRank = l, rank
+		}
+	}
+	return best
+}
+
+// Up reports whether a cell is expected to serve a request now.
+func (n *Network) Up(cell route.Cell) bool {
+	v := n.View()
+	if cell == v.Self {
+		return v.Refusal == nil && n.node.Ready() == nil
+	}
+	l := n.pick(cell)
+	return l != nil && l.status.Ready && v.Member(cell).State != wire.CellJoining
+}
+
+// Refusal returns why this node serves no messages, or nil.
+func (n *Network) Refusal() error {
+	if e := n.View().Refusal; e != nil {
+		clone := *e // callers may add to an error
+		return &clone
+	}
+	if n.peers.removed.Load() {
+		return &errs.Error{Code: errs.CellUnavailable, Message: "this cell has been removed from its installation", Hint: "use a node of another cell"}
+	}
+	return nil
+}
+
+// Runs reports whether a node of the cluster in a cell's record answers at one of the recorded addresses.
+func (n *Network) Runs(ctx context.Context, m *Member) bool {
+	running, _ := Each(m.Nodes, func(node wire.CellNode) (bool, error) {
+		client, err := n.View().identity.Dial(ctx, node.Peer, link.Key(m.Key))
+		if err != nil {
+			return false, err
+		}
+		defer client.Close()
+		raw, err := client.Call(ctx, nil, methodHeartbeat, []byte("{}"))
+		if err == nil {
+			raw, err = decodeReply(raw)
+		}
+		s, err := decode[Status](raw, err)
+		return s.ClusterID == m.ClusterID, err
+	})
+	return slices.Contains(running, true)
+}

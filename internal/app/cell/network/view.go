@@ -1,0 +1,270 @@
+package network
+
+import (
+	"context"
+	"encoding/json"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+
+	"github.com/cespare/xxhash/v2"
+
+	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/internal/app/cell/link"
+	"tercet.dev/tercet/internal/app/cell/route"
+	"tercet.dev/tercet/internal/codec"
+	"tercet.dev/tercet/internal/errs"
+	"tercet.dev/tercet/internal/limits"
+	"tercet.dev/tercet/server/wire"
+)
+
+// The document tables of the cell layer.
+const (
+	// IdentityTable has the cell's private key under IdentityKey. It is not shared.
+	IdentityTable, IdentityKey = "cell-identity", "self"
+	// CellsTable has a Member for each cell, and the Installation under InstallationKey.
+	CellsTable, InstallationKey = "cells", "installation"
+	// RoutesTable has a route.Route for each topic that has one.
+	RoutesTable = "routes"
+)
+
+// Removed is the Member.State of a cell that has left. Its record stays, so that its number is not reused.
+const Removed = "removed"
+
+// Member is a cell's record.
+type Member struct {
+	ID route.Cell `json:"id"`
+	// State is wire.CellJoining, wire.CellActive, wire.CellDraining or Removed.
+	State string `json:"state"`
+	// ClusterID is the ID that the cluster had when it was added. A restore or forced recovery gives it another.
+	ClusterID string          `json:"clusterId"`
+	Key       []byte          `json:"key"`
+	Nodes     []wire.CellNode `json:"nodes"`
+}
+
+// MemberKey returns the key of a cell's record in CellsTable.
+func MemberKey(id route.Cell) string { return fmt.Sprintf("%03d", id) }
+
+// Installation holds what is common to all cells.
+type Installation struct {
+	// Secret authenticates message IDs and receipts in every cell. It is the root's, so that those from before the second cell stay valid.
+	Secret   []byte        `json:"secret"`
+	Balancer wire.Balancer `json:"balancer"`
+}
+
+// View is a node's knowledge of the installation, from its own cell's copies. It is immutable.
+type View struct {
+	// Single is set if the cluster is known to be in no installation. Known is set if that is known either way.
+	Single, Known bool
+	Self          route.Cell
+	Installation
+	// Cells are sorted by number, and leave out those that were removed.
+	Cells []*Member
+	// Detached is set if the cluster has been restored or recovered since it was added.
+	Detached bool
+	// Refusal is why this cell serves no messages, or nil.
+	Refusal *errs.Error
+	Routes  map[string]*route.Route
+	// Changed is closed when the view is replaced.
+	Changed chan struct{}
+
+	// clusterID is the one that Detached was derived from.
+	clusterID string
+	identity  *link.Identity
+	byKey     map[link.Key]*Member
+	digests   map[string]uint64
+}
+
+// Route returns a topic's route.
+func (v *View) Route(topic string) *route.Route {
+	if r := v.Routes[topic]; r != nil {
+		return r
+	}
+	if strings.HasPrefix(topic, limits.OutboxPrefix) { // each cell relocates the messages that it has deferred
+		return &route.Route{Placement: route.In(v.Self)}
+	}
+	return route.Default
+}
+
+// Member returns a cell's record, or nil.
+func (v *View) Member(id route.Cell) *Member {
+	if i, ok := slices.BinarySearchFunc(v.Cells, id, func(m *Member, id route.Cell) int { return int(m.ID) - int(id) }); ok {
+		return v.Cells[i]
+	}
+	return nil
+}
+
+// IDs returns the numbers of the cells, or with states those of the cells in one of them.
+func (v *View) IDs(states ...string) (ids []route.Cell) {
+	for _, m := range v.Cells {
+		if len(states) == 0 || slices.Contains(states, m.State) {
+			ids = append(ids, m.ID)
+		}
+	}
+	return ids
+}
+
+// Documents returns the documents of a table, or the one with the key if that is not empty.
+func Documents(query func(engine.Query) (engine.Answer, error), table, key string) (all []engine.StoredDocument, err error) {
+	for q := (engine.Query{Kind: engine.QueryDocuments, Table: table, Key: key, Max: 1000}); ; q.After = all[len(all)-1].Key {
+		a, err := query(q)
+		if all = append(all, a.Documents...); err != nil || !a.More {
+			return all, err
+		}
+	}
+}
+
+// View returns the current view.
+func (n *Network) View() *View { return n.view.Load() }
+
+// Load brings the view of the cells and routes up to date with this cell's log.
+func (n *Network) Load(ctx context.Context) error {
+	return n.reload(func(q engine.Query) (engine.Answer, error) { return n.node.Query(ctx, q) }, true, CellsTable, RoutesTable)
+}
+
+// Learn adds a route that was read elsewhere to the view, if it is newer.
+func (n *Network) Learn(r *route.Route) {
+	n.update(func(v *View) bool {
+		newer := r.Version > v.Route(r.Topic).Version
+		if newer {
+			v.Routes = maps.Clone(v.Routes)
+			v.Routes[r.Topic] = r
+		}
+		return newer
+	})
+}
+
+// update replaces the view with a changed copy, if change reports true.
+func (n *Network) update(change func(*View) bool) {
+	n.viewMu.Lock()
+	defer n.viewMu.Unlock()
+	old := n.View()
+	v := *old
+	if change(&v) {
+		v.Changed = make(chan struct{})
+		n.view.Store(&v)
+		close(old.Changed)
+	}
+}
+
+// reload reads tables into the view. current says that query is linearizable.
+func (n *Network) reload(query func(engine.Query) (engine.Answer, error), current bool, tables ...string) error {
+	for _, table := range tables {
+		if table != CellsTable && n.View().Cells == nil {
+			continue
+		}
+		documents, err := Documents(query, table, "")
+		if err != nil {
+			return err
+		}
+		var identity []engine.StoredDocument
+		if table == CellsTable && len(documents) > 0 {
+			if identity, err = Documents(query, IdentityTable, IdentityKey); err != nil {
+				return err
+			}
+		}
+		n.update(func(v *View) bool {
+			switch table {
+			case CellsTable:
+				err = n.setCells(v, documents, identity, current)
+			case RoutesTable:
+				err = n.setRoutes(v, documents)
+			}
+			v.digests = maps.Clone(v.digests)
+			v.digests[table] = digest(documents)
+			return err == nil
+		})
+		if err != nil {
+			return fmt.Errorf("table %s: %w", table, err)
+		}
+	}
+	return nil
+}
+
+func digest(documents []engine.StoredDocument) uint64 {
+	h := xxhash.New()
+	for _, d := range documents {
+		_, _ = h.Write(codec.AppendBytes(codec.AppendBytes(nil, d.Key), d.Value))
+	}
+	return h.Sum64()
+}
+
+// setRoutes keeps the newer of each stored and known route. The caller holds viewMu.
+func (n *Network) setRoutes(v *View, documents []engine.StoredDocument) error {
+	v.Routes = maps.Clone(v.Routes)
+	for _, d := range documents {
+		if n.decoded[d.Key] >= d.Revision {
+			continue
+		}
+		r := new(route.Route)
+		if err := json.Unmarshal(d.Value, r); err != nil {
+			return err
+		}
+		if r.Version >= v.Route(d.Key).Version {
+			v.Routes[d.Key] = r
+		}
+		n.decoded[d.Key] = d.Revision
+	}
+	return nil
+}
+
+// setCells derives the cell's membership from its tables. The caller holds viewMu.
+func (n *Network) setCells(v *View, documents, identity []engine.StoredDocument, current bool) (err error) {
+	var newest uint64
+	for _, d := range documents {
+		newest = max(newest, d.Revision)
+	}
+	if newest < n.cellsRevision {
+		return nil // a concurrent or linearizable read has seen a later state
+	}
+	n.cellsRevision = newest
+	var self *Member
+	cells, byKey := []*Member{}, map[link.Key]*Member{}
+	if len(identity) > 0 && v.identity == nil {
+		if v.identity, err = link.NewIdentity(identity[0].Value); err != nil {
+			return err
+		}
+	}
+	for _, d := range documents {
+		if d.Key == InstallationKey {
+			v.Installation = Installation{}
+			if err := json.Unmarshal(d.Value, &v.Installation); err != nil {
+				return err
+			}
+			continue
+		}
+		m := new(Member)
+		if err := json.Unmarshal(d.Value, m); err != nil || len(m.Key) != len(link.Key{}) {
+			return fmt.Errorf("the record of cell %s cannot be parsed", d.Key)
+		}
+		if byKey[link.Key(m.Key)] = m; m.State != Removed {
+			cells = append(cells, m)
+		}
+	}
+	if v.identity != nil {
+		self = byKey[v.identity.Key]
+	}
+	// A cell's own record is written after the others, so a cluster without one is still on its own.
+	if self == nil {
+		v.Known = v.Known || current
+		v.Single = v.Known && !n.o.Await
+		return nil
+	}
+	v.Single, v.Known, v.Self, v.Cells, v.byKey = false, true, self.ID, cells, byKey
+	v.clusterID = n.node.Status().ClusterID
+	switch v.Detached, v.Refusal = v.clusterID != self.ClusterID, nil; {
+	case v.clusterID == "":
+		v.Refusal = errs.New(errs.NoLeader, "this node does not know its cluster's ID yet")
+	case v.Detached:
+		v.Refusal = errs.New(errs.CellUnavailable, "cell %d has been restored or recovered, and serves no messages until it is added again", self.ID)
+		v.Refusal.Hint = "run tercet cell add with the URL of one of its nodes"
+	case self.State == wire.CellJoining:
+		v.Refusal = errs.New(errs.CellUnavailable, "cell %d is still being added", self.ID)
+		v.Refusal.Hint = "if tercet cell add has failed, run it again"
+	case self.State == Removed:
+		v.Refusal = errs.New(errs.CellUnavailable, "cell %d has been removed from its installation", self.ID)
+		v.Refusal.Hint = "use a node of another cell"
+	}
+	return nil
+}

@@ -1,0 +1,438 @@
+package cell
+
+import (
+	"cmp"
+	"context"
+	"math/rand/v2"
+	"slices"
+	"time"
+
+	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/internal/app/cell/network"
+	"tercet.dev/tercet/internal/app/cell/route"
+	"tercet.dev/tercet/internal/errs"
+	"tercet.dev/tercet/internal/seal"
+	"tercet.dev/tercet/raft"
+	"tercet.dev/tercet/server/wire"
+)
+
+const (
+	// rerouteMax is how long a command waits for a route that its cell accepts.
+	rerouteMax = 5 * time.Second
+	// reroutePause is the pause before a route that has not changed is read again.
+	reroutePause = 20 * time.Millisecond
+)
+
+// A target is a cell, and the epoch of the route by which a message goes there.
+type target struct {
+	cell  route.Cell
+	epoch uint64
+}
+
+// keys are what decides a message's cell.
+type keys struct {
+	message     string
+	idempotency seal.Key
+}
+
+func (k keys) none() bool { return k.message == "" && k.idempotency.Key == "" }
+
+func (k keys) owner(p route.Placement) route.Cell { return p.Owner(k.message, k.idempotency.Key) }
+
+func keysOf(m *engine.NewMessage) keys {
+	k := keys{idempotency: seal.Key{Deployment: m.Deployment, Key: m.Key}}
+	for _, h := range m.Headers {
+		if h.Name == engine.HeaderKey || h.Name == engine.HeaderConcurrencyKey {
+			k.message = h.Value
+		}
+	}
+	return k
+}
+
+// publish is a command that stores messages, on its way to the cells that must store them.
+type publish struct {
+	r     *Router
+	ctx   context.Context
+	p     raft.Proposal
+	topic string
+	route *route.Route
+	// command is decoded, and keys is set, only if the route makes the keys matter.
+	command engine.Command
+	keys    []keys
+	// upload is the cell that has the parts, if the command commits an upload.
+	upload *route.Cell
+	// avoid lists the open cells that could not take these messages without keys.
+	avoid    []route.Cell
+	deadline time.Time
+}
+
+func (r *Router) publish(ctx context.Context, p raft.Proposal, topic string) (raft.Reply, error) {
+	x := publish{r: r, ctx: ctx, p: p, topic: topic, route: r.net.View().Route(topic)}
+	if engine.Kind(p.Command[0]) != engine.CmdHold {
+		return x.run()
+	}
+	hold := decode[*engine.Hold](p.Command)
+	if commit, ok := hold.Publish.(*engine.UploadCommit); ok {
+		x.commits(commit)
+		x.p = with(p, hold)
+	}
+	c := r.consumers.get(topic, hold.Group, "")
+	if _, err := r.limitOf(ctx, c, x.route, 0); errs.CodeOf(err) == errs.GroupNotFound {
+		_ = r.control.CreateGroup(ctx, topic, hold.Group, false) // otherwise the message is stored and not held
+	}
+	reply, err := x.run()
+	if len(reply.Deliveries) > 0 {
+		if code, err := r.admit(ctx, c, 0, &reply); len(reply.Deliveries) == 0 {
+			reply.Codes = []errs.Code{cmp.Or(errs.CodeOf(err), code)}
+		}
+	}
+	return reply, err
+}
+
+// upload sends a step of an upload to the cell that opened it.
+func (r *Router) upload(ctx context.Context, p raft.Proposal) (raft.Reply, error) {
+	var cell route.Cell
+	command := decode[engine.Command](p.Command)
+	switch c := command.(type) {
+	case *engine.UploadPart:
+		cell, c.Upload = route.Split(c.Upload)
+	case *engine.UploadAbort:
+		cell, c.Upload = route.Split(c.Upload)
+	case *engine.UploadCommit:
+		topic, _ := seal.UploadOf(ctx)
+		x := publish{r: r, ctx: ctx, topic: topic, route: r.net.View().Route(topic)}
+		x.commits(c)
+		x.p = with(p, c)
+		return x.run()
+	}
+	if cell != route.Root {
+		p = with(p, command)
+	}
+	return r.net.Propose(ctx, cell, p)
+}
+
+// commits binds the publish to the cell of an upload, and gives the command that cell's own ID for it.
+func (x *publish) commits(c *engine.UploadCommit) {
+	x.upload = new(route.Cell)
+	*x.upload, c.Upload = route.Split(c.Upload)
+}
+
+// tick applies a schedule's publish, which only the root can make atomic with the schedule's cursor.
+func (r *Router) tick(ctx context.Context, p raft.Proposal, topic string) (raft.Reply, error) {
+	if err := r.CheckSchedule(topic); err != nil {
+		return raft.Reply{}, err
+	}
+	x := publish{r: r, ctx: ctx, p: p, topic: topic, route: r.net.View().Route(topic)}
+	return x.send(target{route.Root, x.route.Epoch}, p.Command)
+}
+
+// readKeys decodes the command.
+func (x *publish) readKeys() {
+	x.command = decode[engine.Command](x.p.Command)
+	inner := x.command
+	if hold, ok := inner.(*engine.Hold); ok {
+		inner = hold.Publish
+	}
+	switch c := inner.(type) {
+	case *engine.Publish:
+		x.keys = make([]keys, len(c.Messages))
+		for i := range c.Messages {
+			x.keys[i] = keysOf(&c.Messages[i])
+		}
+	case *engine.UploadCommit:
+		x.keys = []keys{keysOf(&c.Message)}
+	case *engine.UploadOpen:
+		_, key := seal.UploadOf(x.ctx)
+		x.keys = []keys{{key, seal.Key{Deployment: c.Deployment, Key: c.Key}}}
+	}
+}
+
+// run stores the messages. After a refusal it tries a newer route or another cell, and after an unknown outcome nothing.
+func (x *publish) run() (raft.Reply, error) {
+	for {
+		targets, err := x.place(nil)
+		if err != nil {
+			return raft.Reply{}, err
+		}
+		to := targets[0]
+		if slices.ContainsFunc(targets, func(t target) bool { return t != to }) {
+			return x.split()
+		}
+		if x.upload != nil && *x.upload != to.cell {
+			return raft.Reply{}, errs.New(errs.Overloaded, "the topic's route changed during the upload of the large message")
+		}
+		reply, err := x.send(to, x.p.Command)
+		switch {
+		case reply.Code == errs.Moved:
+			if err := x.reroute(to.cell); err != nil {
+				return raft.Reply{}, err
+			}
+		case x.mayGoElsewhere(to.cell, err):
+			x.avoid = append(x.avoid, to.cell)
+		default:
+			return reply, err
+		}
+	}
+}
+
+// mayGoElsewhere reports whether a cell has refused messages for a reason of its own, and another open cell may take them.
+func (x *publish) mayGoElsewhere(cell route.Cell, err error) bool {
+	if err == nil || x.upload != nil || x.keyed() || x.ctx.Err() != nil || slices.Contains(x.avoid, cell) {
+		return false
+	}
+	switch errs.CodeOf(err) {
+	case errs.CellUnavailable, errs.DiskFull, errs.NoLeader, errs.NotLeader, errs.ZonesUnavailable, errs.Draining:
+		return slices.ContainsFunc(route.Without(x.route.Open, append(x.avoid, cell)...), x.r.net.Up)
+	default:
+		return false
+	}
+}
+
+func (x *publish) keyed() bool {
+	return slices.ContainsFunc(x.keys, func(k keys) bool { return !k.none() })
+}
+
+func (x *publish) send(to target, command []byte) (raft.Reply, error) {
+	p := x.p
+	if p.Command = command; x.route.Managed {
+		p.Command = (&seal.Command{Op: seal.Publish, Topic: x.topic, Epoch: to.epoch, Inner: command}).Encode()
+	}
+	return x.r.net.Propose(x.ctx, to.cell, p)
+}
+
+// reroute gets a newer route, from a cell that has refused this one if it can.
+func (x *publish) reroute(from route.Cell) (err error) {
+	x.route, err = x.r.reroute(x.ctx, x.topic, x.route, from, &x.deadline)
+	return err
+}
+
+// reroute returns the newest route, after a pause if that is still the stale one. It fails rerouteMax after the first call with a deadline.
+func (r *Router) reroute(ctx context.Context, topic string, stale *route.Route, from route.Cell, deadline *time.Time) (*route.Route, error) {
+	if deadline.IsZero() {
+		*deadline = time.Now().Add(rerouteMax)
+	}
+	changed := r.net.View().Changed
+	if r.control.Refresh(ctx, topic, stale, from).Version == stale.Version {
+		select {
+		case <-changed:
+		case <-time.After(reroutePause):
+		case <-ctx.Done():
+		}
+	}
+	if ctx.Err() != nil || time.Now().After(*deadline) {
+		return stale, errs.New(errs.CellUnavailable, "the topic's route is being changed, and the first cell has not finished")
+	}
+	return r.net.View().Route(topic), nil
+}
+
+// place returns a target for each of the messages with these indexes, or with nil for all. If the keys do not matter, it returns one.
+func (x *publish) place(indexes []int) ([]target, error) {
+	for again := true; again; {
+		if again = x.route.Frozen; again {
+			if err := x.reroute(route.Root); err != nil {
+				return nil, err
+			}
+			continue
+		}
+		if x.keys == nil && len(x.route.Open) == 1 && len(x.route.Past) == 0 {
+			return []target{{x.route.Home, x.route.Epoch}}, nil
+		}
+		if x.keys == nil {
+			x.readKeys()
+		}
+		if !x.keyed() {
+			return []target{{x.anyOpen(x.route), x.route.Epoch}}, nil
+		}
+		var err error
+		switch past := x.route.Unsealed(); {
+		case len(x.keys) == 1 && x.keys[0].message == "":
+		case x.route.Keys == wire.KeysIdempotency:
+			err = x.r.control.Gather(x.ctx, x.topic)
+			x.route, again = x.r.net.View().Route(x.topic), true
+		case past != nil && past.Keys == wire.KeysIdempotency: // these messages must not fall back to that placement
+			err, again = x.reroute(route.Root), true
+		}
+		if err != nil {
+			return nil, err
+		}
+	}
+	all := x.keys
+	if indexes != nil {
+		all = make([]keys, len(indexes))
+		for i, index := range indexes {
+			all[i] = x.keys[index]
+		}
+	}
+	return x.placeKeyed(x.route, all)
+}
+
+func (x *publish) placeKeyed(rt *route.Route, all []keys) ([]target, error) {
+	targets := make([]target, len(all))
+	// Messages without a key go with the first that has one, so that a batch is split no further than its keys demand.
+	rest := rt.Home
+	if i := slices.IndexFunc(all, func(k keys) bool { return !k.none() }); i >= 0 {
+		rest = all[i].owner(rt.Placement)
+	}
+	for i, k := range all {
+		if targets[i] = (target{rest, rt.Epoch}); !k.none() {
+			targets[i].cell = k.owner(rt.Placement)
+		}
+	}
+	sealed, err := x.lookUp(rt, all, targets)
+	if err != nil || sealed {
+		return targets, err
+	}
+	// A miss is final only in a sealed cell. Until then, the previous route is still in force.
+	n := len(rt.Past) - 1
+	return x.placeKeyed(&route.Route{Placement: rt.Past[n].Placement, Epoch: rt.Past[n].Epoch, Past: rt.Past[:n]}, all)
+}
+
+// lookUp asks the earlier owners of idempotency keys for them, and directs each message whose key is held to the cell that holds it. There
+// it is a duplicate, which a seal lets through. sealed is false if an earlier owner still takes new messages.
+func (x *publish) lookUp(rt *route.Route, all []keys, targets []target) (sealed bool, err error) {
+	type question struct {
+		target
+		indexes []int
+		keys    []seal.Key
+	}
+	var questions []question
+	for i, k := range all {
+		for n := range rt.Past {
+			past := &rt.Past[n]
+			owner := target{k.owner(past.Placement), past.Epoch}
+			if k.idempotency.Key == "" || owner.cell == targets[i].cell || !past.MayHold(owner.cell) {
+				continue
+			}
+			at := slices.IndexFunc(questions, func(q question) bool { return q.target == owner })
+			if at < 0 {
+				at, questions = len(questions), append(questions, question{target: owner})
+			}
+			questions[at].indexes, questions[at].keys = append(questions[at].indexes, i), append(questions[at].keys, k.idempotency)
+		}
+	}
+	if questions == nil {
+		return true, nil
+	}
+	ctx, cancel := context.WithTimeout(x.ctx, rerouteMax)
+	defer cancel()
+	states, failures := network.Each(questions, func(q question) (seal.State, error) { return x.r.net.Seal(ctx, q.cell, x.topic, q.keys...) })
+	for i, q := range questions {
+		if failures[i] != nil {
+			return false, errs.New(errs.CellUnavailable, "cell %d may hold the idempotency key, and is unavailable", q.cell).With(failures[i])
+		}
+		if past := rt.Unsealed(); past != nil && q.epoch == past.Epoch && states[i].Epoch <= q.epoch {
+			return false, nil
+		}
+		for n, held := range states[i].Held {
+			if held {
+				targets[q.indexes[n]] = q.target
+			}
+		}
+	}
+	return true, nil
+}
+
+// anyOpen chooses the cell for messages without keys: this node's own if it can, which saves a hop.
+func (x *publish) anyOpen(rt *route.Route) route.Cell {
+	if x.upload != nil && slices.Contains(rt.Open, *x.upload) {
+		return *x.upload
+	}
+	usable := func(cell route.Cell) bool { return !slices.Contains(x.avoid, cell) && x.r.net.Up(cell) }
+	self := x.r.net.View().Self
+	if slices.Contains(rt.Open, self) && usable(self) {
+		return self
+	}
+	first := rand.IntN(len(rt.Open))
+	for i := range rt.Open {
+		if cell := rt.Open[(first+i)%len(rt.Open)]; usable(cell) {
+			return cell
+		}
+	}
+	return rt.Open[first]
+}
+
+// split stores a batch whose messages belong to several cells. The reply has an ID and a code for each message. If none was stored and all
+// failed alike, that is the result of the whole.
+func (x *publish) split() (raft.Reply, error) {
+	messages := x.command.(*engine.Publish).Messages
+	out := raft.Reply{Result: engine.Result{Codes: make([]errs.Code, len(messages))}}
+	out.Published.IDs = make([]engine.MessageID, len(messages))
+	var firstErr error
+	fail := func(indexes []int, code errs.Code, err error) {
+		firstErr = cmp.Or(firstErr, err)
+		for _, i := range indexes {
+			out.Codes[i] = cmp.Or(errs.CodeOf(err), code)
+		}
+	}
+	all := make([]int, len(messages))
+	for i := range all {
+		all[i] = i
+	}
+	// Each round takes the next list, so that the messages of a key stay in order.
+	for pending := [][]int{all}; len(pending) > 0; {
+		indexes := pending[0]
+		pending = pending[1:]
+		targets, err := x.place(indexes)
+		if err != nil {
+			fail(indexes, 0, err)
+			continue
+		}
+		parts := partition(indexes, targets)
+		replies, failures := network.Each(parts, func(p part) (raft.Reply, error) {
+			c := engine.Publish{Topic: x.topic}
+			for _, i := range p.indexes {
+				c.Messages = append(c.Messages, messages[i])
+			}
+			return x.send(p.target, c.AppendTo(nil))
+		})
+		var again [][]int
+		var moved []int
+		for n, p := range parts {
+			switch reply := &replies[n]; {
+			case failures[n] == nil && reply.Code == errs.OK:
+				if out.Published.Count == 0 || reply.Zones < out.Zones {
+					out.Index, out.Term, out.Zones, out.Published.Index = reply.Index, reply.Term, reply.Zones, reply.Published.Index
+				}
+				for k, i := range p.indexes {
+					out.Published.IDs[i] = reply.Published.ID(k)
+					out.Published.Count++
+				}
+			case reply.Code == errs.Moved:
+				if err := x.reroute(p.cell); err != nil {
+					fail(p.indexes, 0, err)
+				} else {
+					moved = append(moved, p.indexes...)
+				}
+			case (reply.Code == errs.MessageTooLarge || reply.Code == errs.BadRequest) && len(p.indexes) > 1: // find the message that the topic rejects
+				again = append(again, p.indexes[:len(p.indexes)/2], p.indexes[len(p.indexes)/2:])
+			default:
+				fail(p.indexes, reply.Code, failures[n])
+			}
+		}
+		if slices.Sort(moved); moved != nil {
+			again = append(again, moved)
+		}
+		pending = append(again, pending...)
+	}
+	if code := out.Codes[0]; code != errs.OK && !slices.ContainsFunc(out.Codes, func(c errs.Code) bool { return c != code }) {
+		return raft.Reply{Result: engine.Result{Code: code}}, firstErr
+	}
+	return out, nil
+}
+
+// A part is the messages of a batch that go to one target.
+type part struct {
+	target
+	indexes []int
+}
+
+func partition(indexes []int, targets []target) (parts []part) {
+	for n, i := range indexes {
+		at := slices.IndexFunc(parts, func(p part) bool { return p.target == targets[n] })
+		if at < 0 {
+			at, parts = len(parts), append(parts, part{target: targets[n]})
+		}
+		parts[at].indexes = append(parts[at].indexes, i)
+	}
+	return parts
+}

@@ -1,0 +1,233 @@
+package cell
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/internal/app/cell/control"
+	"tercet.dev/tercet/internal/app/cell/network"
+	"tercet.dev/tercet/internal/app/cell/route"
+	"tercet.dev/tercet/internal/errs"
+)
+
+// staleTimeout bounds a read of other cells for a caller that has no context.
+const staleTimeout = 2 * time.Second
+
+// Query reads the cells that a query concerns, and merges their answers. They are not one snapshot.
+func (r *Router) Query(ctx context.Context, q engine.Query) (engine.Answer, error) {
+	v, err := r.view(ctx, 0)
+	switch {
+	case err != nil:
+		return engine.Answer{}, err
+	case v.Cells == nil:
+		return r.Node.Query(ctx, q)
+	}
+	return reader{r.net, v, ctx, false}.read(q)
+}
+
+// StaleQuery is Query without a quorum. It leaves out the cells that are down.
+func (r *Router) StaleQuery(q engine.Query) (engine.Answer, error) {
+	v := r.net.View()
+	if v.Cells == nil {
+		return r.Node.StaleQuery(q)
+	}
+	ctx, cancel := context.WithTimeout(context.Background(), staleTimeout)
+	defer cancel()
+	return reader{r.net, v, ctx, true}.read(q)
+}
+
+// reader answers queries from several cells.
+type reader struct {
+	net   *network.Network
+	view  *network.View
+	ctx   context.Context
+	stale bool
+}
+
+func (x reader) read(q engine.Query) (engine.Answer, error) {
+	rt := x.view.Route(q.Topic)
+	switch q.Kind {
+	case engine.QueryDocuments:
+		return x.in(documentCell(x.view, q.Table), q)
+	case engine.QueryDue, engine.QueryOverriddenGroups:
+		return x.in(x.view.Self, q)
+	case engine.QueryMessage, engine.QueryStory, engine.QueryVerify:
+		cell := q.ID.Shard
+		if x.view.Member(cell) == nil {
+			return engine.Answer{}, errs.Of(errs.MessageNotFound)
+		}
+		q.ID = network.LocalID(q.ID)
+		return x.in(cell, q)
+	case engine.QueryGrant:
+		var cell route.Cell
+		cell, q.From = route.Split(q.From)
+		return x.in(cell, q)
+	case engine.QueryBrowse, engine.QueryParked, engine.QueryDelayedOf:
+		return x.page(rt, q)
+	case engine.QueryDelayed:
+		return x.delayed(rt, q)
+	case engine.QueryTopics:
+		return x.topics(q)
+	case engine.QueryTopic, engine.QueryGroup, engine.QueryGroups, engine.QueryGroupKeys, engine.QueryPeek, engine.QueryGroupLimit:
+		if !rt.Managed {
+			return x.in(rt.Home, q)
+		}
+		return x.merged(rt, q)
+	default:
+		return x.in(route.Root, q)
+	}
+}
+
+func (x reader) in(cell route.Cell, q engine.Query) (engine.Answer, error) {
+	return x.net.QueryAs(x.ctx, cell, q, x.stale)
+}
+
+// reachable returns those of the cells that can answer now.
+func (x reader) reachable(cells []route.Cell) []route.Cell {
+	return slices.DeleteFunc(slices.Clone(cells), func(cell route.Cell) bool {
+		if x.stale {
+			return cell != x.view.Self && len(x.net.Statuses(cell)) == 0
+		}
+		return !x.net.Up(cell)
+	})
+}
+
+// merged runs a query in all cells of a topic. Counts of one topic or group are complete or an error. Lists, peeks and stale reads leave
+// out the cells that are down.
+func (x reader) merged(rt *route.Route, q engine.Query) (out engine.Answer, err error) {
+	cells := rt.Holders()
+	if up := x.reachable(cells); len(up) > 0 && (x.stale || q.Kind == engine.QueryGroups || q.Kind == engine.QueryPeek) {
+		cells = up
+	}
+	if q.DrainRate != 0 && q.DrainRate != engine.DrainNone {
+		q.DrainRate = max(q.DrainRate/uint64(len(rt.Open)), 1)
+	}
+	answers, failures := network.Each(cells, func(cell route.Cell) (engine.Answer, error) { return x.in(cell, q) })
+	var last string // of the shortest truncated list
+	found := false
+	for i, a := range answers {
+		if control.Missing(failures[i]) {
+			if errs.CodeOf(err) != errs.GroupNotFound {
+				err = failures[i]
+			}
+			continue
+		} else if failures[i] != nil {
+			return engine.Answer{}, failures[i]
+		}
+		found = true
+		out.Topics, out.Groups = mergeTopics(out.Topics, a.Topics, cells[i]), mergeGroups(out.Groups, a.Groups, cells[i])
+		out.Messages, out.Keys, out.Refusal = append(out.Messages, a.Messages...), append(out.Keys, a.Keys...), cmp.Or(out.Refusal, a.Refusal)
+		if out.Next += a.Next; a.More && len(a.Groups) > 0 && (!out.More || a.Groups[len(a.Groups)-1].Name < last) {
+			out.More, last = true, a.Groups[len(a.Groups)-1].Name
+		}
+	}
+	if !found {
+		return out, err
+	}
+	slices.SortStableFunc(out.Messages, func(a, b engine.Delivery) int { return cmp.Compare(a.PublishedAt, b.PublishedAt) })
+	out.Messages = out.Messages[:min(len(out.Messages), max(q.Max, 1))]
+	out.Groups, out.More = cut(out.Groups, func(g engine.GroupInfo) string { return g.Name }, out.More, last, q.Max)
+	return out, nil
+}
+
+// cut shortens a merged, sorted list to most items and, if one of its sources was truncated, to the names up to that source's last.
+func cut[T any](items []T, name func(T) string, truncated bool, last string, most int) (_ []T, more bool) {
+	items = slices.DeleteFunc(items, func(item T) bool { return truncated && name(item) > last })
+	most = max(most, 1)
+	return items[:min(len(items), most)], truncated || len(items) > most
+}
+
+// topics lists the topics of all cells that are up.
+func (x reader) topics(q engine.Query) (out engine.Answer, err error) {
+	cells := route.Union(x.reachable(x.view.IDs()), []route.Cell{x.view.Self})
+	for {
+		answers, failures := network.Each(cells, func(cell route.Cell) (engine.Answer, error) { return x.in(cell, q) })
+		if err := cmp.Or(failures...); err != nil {
+			return out, err
+		}
+		var last string
+		truncated := false
+		for i, a := range answers {
+			if a.More && (!truncated || a.Topics[len(a.Topics)-1].Name < last) {
+				truncated, last = true, a.Topics[len(a.Topics)-1].Name
+			}
+			for _, t := range a.Topics {
+				if rt := x.view.Route(t.Name); rt.Managed && rt.Holds(cells[i]) {
+					out.Topics = mergeTopics(out.Topics, []engine.TopicInfo{t}, cells[i])
+				} else if rt.Holds(cells[i]) {
+					at, _ := slices.BinarySearchFunc(out.Topics, t.Name, byTopicName)
+					out.Topics = slices.Insert(out.Topics, at, t)
+				}
+			}
+		}
+		out.Topics, out.More = cut(out.Topics, func(t engine.TopicInfo) string { return t.Name }, truncated, last, q.Max)
+		if q.After = last; len(out.Topics) > 0 || !out.More {
+			return out, nil
+		}
+	}
+}
+
+// page lists by offset, going through the cells in order.
+func (x reader) page(rt *route.Route, q engine.Query) (a engine.Answer, err error) {
+	first, from := route.Split(q.From)
+	cells, found := cellsFrom(rt, first), first != route.Root
+	for i, cell := range cells {
+		if q.From = 0; cell == first {
+			q.From = from
+		}
+		if a, err = x.in(cell, q); control.Missing(err) {
+			continue
+		}
+		if found = true; err != nil || a.More || a.Next != 0 {
+			return a, err
+		}
+		if len(a.Messages)+len(a.Parked)+len(a.Topics) > 0 {
+			if i+1 < len(cells) {
+				a.More, a.Next = true, route.Qualify(cells[i+1], 0)
+			}
+			return a, nil
+		}
+	}
+	if found {
+		err = nil
+	}
+	return a, err
+}
+
+// delayed lists delayed messages, going through the cells in order. A cursor is CELL/CURSOR, except in the root.
+func (x reader) delayed(rt *route.Route, q engine.Query) (a engine.Answer, err error) {
+	first, after := route.Root, q.After
+	if text, rest, ok := strings.Cut(after, "/"); ok {
+		if n, err := strconv.ParseUint(text, 10, 16); err == nil {
+			first, after = route.Cell(n), rest
+		}
+	}
+	cells, found := cellsFrom(rt, first), first != route.Root
+	for i, cell := range cells {
+		if q.After = ""; cell == first {
+			q.After = after
+		}
+		if a, err = x.in(cell, q); control.Missing(err) {
+			continue
+		}
+		switch found = true; {
+		case a.More && cell != route.Root:
+			a.Last = fmt.Sprintf("%d/%s", cell, a.Last)
+		case !a.More && len(a.Messages) > 0 && i+1 < len(cells):
+			a.More, a.Last = true, fmt.Sprintf("%d/", cells[i+1])
+		}
+		if err != nil || a.More || len(a.Messages) > 0 {
+			return a, err
+		}
+	}
+	if found {
+		err = nil
+	}
+	return a, err
+}

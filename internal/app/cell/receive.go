@@ -1,0 +1,359 @@
+package cell
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"math/rand/v2"
+	"slices"
+	"time"
+
+	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/internal/app/cell/control"
+	"tercet.dev/tercet/internal/app/cell/network"
+	"tercet.dev/tercet/internal/app/cell/route"
+	"tercet.dev/tercet/internal/errs"
+	"tercet.dev/tercet/raft"
+)
+
+const (
+	// scoutAfter is how long a long poll waits in one cell before it also waits in the others.
+	scoutAfter = 20 * time.Millisecond
+	// downPause is the pause before a long poll tries a cell again that has failed.
+	downPause = 200 * time.Millisecond
+	// answerMax is how long a cell may take to answer a long poll after its wait has ended, and to end leases.
+	answerMax = 15 * time.Second
+	// contendedMax is how often a receive that may not wait competes for the last room under a limit.
+	contendedMax = 3
+)
+
+// errRouteChanged ends a wait in cells that are no longer the topic's.
+var errRouteChanged = errors.New("the route has changed")
+
+// receive is one receive of a topic that may be in several cells.
+type receive struct {
+	r       *Router
+	ctx     context.Context
+	p       raft.Proposal
+	command engine.Receive
+	c       *consumer
+	route   *route.Route
+	// own restricts it to this node's cell.
+	own bool
+	// until is when a long poll ends.
+	until time.Time
+	// from is the cell of the last reply.
+	from route.Cell
+}
+
+func (r *Router) receive(ctx context.Context, p raft.Proposal, own bool) (raft.Reply, error) {
+	x := receive{r: r, ctx: ctx, p: p, command: *decode[*engine.Receive](p.Command), own: own, until: time.Now().Add(p.Wait)}
+	x.c = r.consumers.get(x.command.Topic, x.command.Group, x.command.Deployment)
+	for deadline := (time.Time{}); ; {
+		x.route = r.net.View().Route(x.c.Topic)
+		if own && !x.route.Holds(r.net.View().Self) {
+			return refused(errs.TopicNotFound)
+		}
+		reply, err := x.withinLimit()
+		if errors.Is(err, errRouteChanged) {
+			continue
+		}
+		if reply.Code != errs.Moved {
+			return reply, err
+		}
+		if err := r.admitGroup(ctx, x.c.GroupRef, x.command.Latest, x.route, x.from, &deadline); err != nil {
+			return raft.Reply{}, err
+		}
+	}
+}
+
+// admitGroup acts on a cell's refusal to create a group: either the route is stale, or the group must be created in all cells.
+func (r *Router) admitGroup(ctx context.Context, g engine.GroupRef, latest bool, stale *route.Route, from route.Cell, deadline *time.Time) error {
+	if deadline.IsZero() {
+		*deadline = time.Now().Add(rerouteMax)
+	} else if _, err := r.reroute(ctx, g.Topic, stale, from, deadline); err != nil {
+		return err
+	}
+	if !r.control.Refresh(ctx, g.Topic, stale, from).Holds(from) {
+		return nil
+	}
+	return r.control.CreateGroup(ctx, g.Topic, g.Group, latest)
+}
+
+// left returns how long the receive may still wait.
+func (x *receive) left() time.Duration {
+	select {
+	case <-x.p.Stop:
+		return 0
+	default:
+		return max(time.Until(x.until), 0)
+	}
+}
+
+// pause waits for at most d, and reports whether the receive may go on waiting.
+func (x *receive) pause(d time.Duration) bool {
+	select {
+	case <-time.After(min(d, x.left())):
+	case <-x.p.Stop:
+	case <-x.ctx.Done():
+	}
+	return x.left() > 0 && x.ctx.Err() == nil
+}
+
+// withinLimit leases messages, and keeps those that the group's limits allow over all cells.
+func (x *receive) withinLimit() (raft.Reply, error) {
+	for contended := 1; ; contended++ {
+		l, err := x.r.limitOf(x.ctx, x.c, x.route, x.command.MaxConcurrency)
+		if err != nil && !control.Missing(err) {
+			return raft.Reply{}, err
+		}
+		room := room{n: x.command.Max}
+		if l.any() {
+			if room, err = x.awaitRoom(l); err != nil || room.n <= 0 {
+				return raft.Reply{Result: room.refusal}, err
+			}
+		}
+		reply, err := x.poll(min(room.n, x.command.Max))
+		if len(reply.Deliveries) == 0 {
+			return reply, err
+		}
+		code, err := x.r.admit(x.ctx, x.c, x.command.MaxConcurrency, &reply)
+		if len(reply.Deliveries) > 0 || err != nil {
+			return reply, err
+		}
+		if x.left() == 0 && contended >= contendedMax || !network.Sleep(x.ctx, rand.N(limitPoll)) {
+			if code == errs.DeliveryRateLimit {
+				code = errs.OK // a receive at the rate limit is empty
+			}
+			return refused(code)
+		}
+		x.route = x.r.net.View().Route(x.c.Topic)
+	}
+}
+
+// awaitRoom returns the room under a group's limits. A long poll waits until there is some.
+func (x *receive) awaitRoom(l limit) (room, error) {
+	room, err := x.r.room(x.ctx, x.c, x.route, l, 0)
+	if err != nil || room.n > 0 || x.left() == 0 {
+		return room, err
+	}
+	select {
+	case x.c.gate <- struct{}{}:
+		defer func() { <-x.c.gate }()
+	case <-time.After(x.left()):
+	case <-x.p.Stop:
+	case <-x.ctx.Done():
+	}
+	for err == nil && room.n <= 0 && x.pause(min(cmp.Or(room.after, limitPoll/2+rand.N(limitPoll)), limitTTL)) {
+		if rt := x.r.net.View().Route(x.c.Topic); rt.Version != x.route.Version { // the limit may have changed too
+			return room, errRouteChanged
+		}
+		room, err = x.r.room(x.ctx, x.c, x.route, l, 0)
+	}
+	return room, err
+}
+
+// cells returns the cells to receive from, in the order in which to try them. It leaves out those that are down, unless all are.
+func (x *receive) cells() []route.Cell {
+	self, holders := x.r.net.View().Self, x.route.Holders()
+	if x.own {
+		return []route.Cell{self}
+	} else if len(holders) == 1 {
+		return holders
+	}
+	cells := slices.DeleteFunc(slices.Clone(holders), func(cell route.Cell) bool { return !x.r.net.Up(cell) })
+	if len(cells) == 0 {
+		return []route.Cell{x.route.Home}
+	}
+	x.c.order(cells, self, time.Now())
+	return cells
+}
+
+// poll returns the first messages that a cell has. A long poll then waits for some.
+func (x *receive) poll(most int) (reply raft.Reply, err error) {
+	command := x.command
+	command.Max = most
+	p := with(x.p, &command)
+	for {
+		cells := x.cells()
+		// A long poll waits in its own cell if that gets new messages. Only the cells before that one need to be tried first.
+		primary := max(slices.IndexFunc(cells, func(cell route.Cell) bool { return slices.Contains(x.route.Open, cell) }), 0)
+		if i := slices.Index(cells, x.r.net.View().Self); i >= 0 && slices.Contains(x.route.Open, cells[i]) {
+			primary = i
+		}
+		var refusal raft.Reply
+		answered := false
+		for i, cell := range cells {
+			if x.left() > 0 && i == primary {
+				break
+			}
+			p.Wait, x.from = 0, cell
+			reply, err = x.r.net.Propose(x.ctx, cell, p)
+			if x.c.tried(cell, reply.Deliveries, most, time.Now()); len(reply.Deliveries) > 0 || reply.Code == errs.Moved {
+				return reply, err
+			}
+			if err == nil && (!answered || reply.Code != errs.OK) {
+				refusal, answered = reply, true
+			}
+		}
+		if x.left() == 0 && answered {
+			return refusal, nil
+		} else if x.left() == 0 {
+			return reply, err
+		}
+		reply, err = x.wait(cells[primary], p, most)
+		if err == nil || errors.Is(err, errRouteChanged) || x.own || len(x.route.Holders()) == 1 || !x.pause(downPause) {
+			return reply, err
+		}
+	}
+}
+
+type polled struct {
+	cell  route.Cell
+	reply raft.Reply
+	err   error
+}
+
+// wait is a long poll in the primary cell, and through scouts in the others. It returns the first messages. If another cell leases some
+// before its wait has been stopped, they are taken back, which counts no delivery.
+func (x *receive) wait(primary route.Cell, p raft.Proposal, most int) (raft.Reply, error) {
+	// The polls outlive the request, so that what they lease is known.
+	ctx, cancel := context.WithDeadline(context.WithoutCancel(x.ctx), x.until.Add(answerMax))
+	waiting, stop := context.WithCancel(ctx)
+	r, c, until, results, running := x.r, x.c, x.until, make(chan polled), 1
+	poll := func(cell route.Cell) polled {
+		p := p
+		p.Wait, p.Stop = max(time.Until(until), time.Millisecond), waiting.Done()
+		reply, err := r.net.Propose(ctx, cell, p)
+		if len(reply.Deliveries) > 0 {
+			c.tried(cell, reply.Deliveries, most, time.Now())
+		}
+		return polled{cell, reply, err}
+	}
+	go func() { results <- poll(primary) }()
+	defer func() {
+		if stop(); running == 0 {
+			cancel()
+			return
+		}
+		go func() {
+			defer cancel()
+			for range running {
+				late := <-results
+				r.takeBack(c.GroupRef, late.reply.Deliveries)
+			}
+		}()
+	}()
+	var scouts <-chan time.Time
+	if !x.own && len(x.route.Holders()) > 1 {
+		scouts = time.After(scoutAfter)
+	}
+	for callerStop, stale := x.p.Stop, false; ; {
+		v := r.net.View()
+		if rt := v.Route(c.Topic); rt.Epoch != x.route.Epoch || !slices.Equal(rt.Draining, x.route.Draining) {
+			stale = true
+			stop()
+		}
+		select {
+		case <-v.Changed:
+		case <-callerStop:
+			callerStop = nil
+			stop()
+		case <-x.ctx.Done():
+			return raft.Reply{}, errs.Of(errs.OutcomeUnknown).With(x.ctx.Err())
+		case <-scouts:
+			for _, cell := range route.Without(x.route.Holders(), primary) {
+				running++
+				go func() { results <- r.scout(waiting, c, cell, poll) }()
+			}
+		case got := <-results:
+			running--
+			found := len(got.reply.Deliveries) > 0
+			if x.from = got.cell; got.cell == primary && stale && !found {
+				return raft.Reply{}, errRouteChanged
+			} else if got.cell == primary || found || got.reply.Code == errs.Moved {
+				return got.reply, got.err
+			}
+		}
+	}
+}
+
+// scout waits in a cell until it has messages or ctx ends. A node has one scout at a time in each cell for a group, which bounds both the
+// waiters that idle consumers cost and the messages that have to be taken back.
+func (r *Router) scout(ctx context.Context, c *consumer, cell route.Cell, poll func(route.Cell) polled) polled {
+	turn := c.scout(cell)
+	select {
+	case turn <- struct{}{}:
+		defer func() { <-turn }()
+	case <-ctx.Done():
+	}
+	for ctx.Err() == nil {
+		if r.net.Up(cell) {
+			if got := poll(cell); got.err == nil {
+				return got
+			}
+		}
+		network.Sleep(ctx, downPause)
+	}
+	return polled{cell: cell}
+}
+
+// takeBack undoes deliveries of one cell that no consumer has seen. If that fails, the leases expire.
+func (r *Router) takeBack(g engine.GroupRef, deliveries []engine.Delivery) {
+	if len(deliveries) == 0 {
+		return
+	}
+	s := engine.Settle{Topic: g.Topic, Group: g.Group, Op: engine.TakeBack}
+	for i := range deliveries {
+		s.Receipts = append(s.Receipts, network.LocalReceipt(deliveries[i].Receipt))
+	}
+	ctx, cancel := context.WithTimeout(context.Background(), answerMax)
+	defer cancel()
+	if _, err := r.net.Propose(ctx, deliveries[0].Receipt.Shard, with(raft.Proposal{}, &s)); err != nil && r.Err() == nil {
+		r.log.Warn("undelivered messages stay leased until their leases expire", "topic", g.Topic, "group", g.Group, "error", err)
+	}
+}
+
+// receiveID leases a message in the cell that its ID names.
+func (r *Router) receiveID(ctx context.Context, p raft.Proposal) (raft.Reply, error) {
+	command := decode[*engine.ReceiveID](p.Command)
+	cell, c := command.ID.Shard, r.consumers.get(command.Topic, command.Group, command.Deployment)
+	if r.net.View().Member(cell) == nil {
+		return refused(errs.MessageNotFound)
+	}
+	command.ID = network.LocalID(command.ID)
+	for deadline := (time.Time{}); ; {
+		rt := r.net.View().Route(c.Topic)
+		l, err := r.limitOf(ctx, c, rt, command.MaxConcurrency)
+		if err != nil && !control.Missing(err) {
+			return raft.Reply{}, err
+		}
+		counted := l.any() && r.pushed(ctx, cell, command)
+		reply, err := r.net.Propose(ctx, cell, with(p, command))
+		if len(reply.Deliveries) > 0 && !counted {
+			var code errs.Code
+			if code, err = r.admit(ctx, c, command.MaxConcurrency, &reply); len(reply.Deliveries) == 0 {
+				reply.Code = code
+			}
+		}
+		if reply.Code != errs.Moved {
+			return reply, err
+		}
+		if !r.control.Refresh(ctx, c.Topic, rt, cell).Holds(cell) {
+			return refused(errs.MessageNotFound)
+		}
+		if err := r.admitGroup(ctx, c.GroupRef, false, rt, cell, &deadline); err != nil {
+			return raft.Reply{}, err
+		}
+	}
+}
+
+// pushed reports whether a receive by ID would take over the lease of a push, which the group's limits have counted already.
+func (r *Router) pushed(ctx context.Context, cell route.Cell, c *engine.ReceiveID) bool {
+	a, err := r.net.Query(ctx, cell, engine.Query{Kind: engine.QueryMessage, Topic: c.Topic, Group: c.Group, ID: c.ID, Max: 1})
+	if err != nil || len(a.Messages) == 0 {
+		return false
+	}
+	a, err = r.net.Query(ctx, cell, engine.Query{Kind: engine.QueryGrant, Topic: c.Topic, Group: c.Group, From: network.LocalReceipt(a.Messages[0].Receipt).Offset})
+	return err == nil && a.Next != 0
+}

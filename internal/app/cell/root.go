@@ -1,0 +1,127 @@
+package cell
+
+import (
+	"bytes"
+	"context"
+	"encoding/json"
+	"io"
+	"net/http"
+	"slices"
+
+	"tercet.dev/tercet/internal/app/cell/network"
+	"tercet.dev/tercet/internal/app/cell/route"
+	"tercet.dev/tercet/internal/errs"
+	"tercet.dev/tercet/server"
+	"tercet.dev/tercet/server/wire"
+)
+
+// forwardedBodyMax exceeds the largest body that a /v1 route accepts, so that the root reports a body that is too large.
+const forwardedBodyMax = 4 << 20
+
+type httpRequest struct {
+	Method, URL string
+	Header      http.Header
+	Body        []byte
+}
+
+type httpResponse struct {
+	Status int
+	Body   []byte
+
+	header http.Header
+}
+
+var askHTTP = network.Subject[httpRequest, *httpResponse]{Name: "http"}
+
+// SetHandler names the node's HTTP server, which serves the requests that other cells pass on.
+func (r *Router) SetHandler(h http.Handler) { r.handler.Store(&h) }
+
+// AtRoot makes the root serve routes of an extension: those with the given patterns, or all. If they change a shared table, name it, and
+// their responses wait briefly until the other cells have copied it.
+func (r *Router) AtRoot(e server.Extension, table string, patterns ...string) server.Extension {
+	e.Routes = slices.Clone(e.Routes)
+	for i := range e.Routes {
+		if len(patterns) == 0 || slices.Contains(patterns, e.Routes[i].Pattern) {
+			e.Routes[i].Handle = r.atRoot(e.Routes[i].Handle, table)
+		}
+	}
+	return e
+}
+
+type handler = func(*server.Call) (int, any, error)
+
+func (r *Router) atRoot(handle handler, table string) handler {
+	return func(c *server.Call) (int, any, error) {
+		v, err := r.view(c.Context(), 0)
+		if err != nil {
+			return 0, nil, err
+		}
+		if v.Self != route.Root {
+			return r.passToRoot(c)
+		}
+		status, document, err := handle(c)
+		if method := c.Request().Method; err == nil && table != "" && method != http.MethodGet && method != http.MethodHead {
+			r.control.Distribute(c.Context(), table, "")
+		}
+		return status, document, err
+	}
+}
+
+// passToRoot has a node of the root serve a request. That node checks the client's credentials again.
+func (r *Router) passToRoot(c *server.Call) (int, any, error) {
+	in := c.Request()
+	out := httpRequest{Method: in.Method, URL: in.URL.RequestURI(), Header: http.Header{}}
+	if out.Method == http.MethodHead {
+		out.Method = http.MethodGet
+	}
+	for _, name := range []string{"Authorization", "Content-Type", "Content-Encoding", wire.HeaderRequestID} {
+		if values := in.Header[name]; values != nil {
+			out.Header[name] = values
+		}
+	}
+	var err error
+	if out.Body, err = io.ReadAll(io.LimitReader(in.Body, forwardedBodyMax)); err != nil {
+		return 0, nil, errs.New(errs.InvalidBody, "the body cannot be read").With(err)
+	}
+	ask := askHTTP
+	ask.Repeatable = out.Method == http.MethodGet
+	response, err := ask.Ask(c.Context(), r.net, route.Root, out)
+	if err != nil {
+		return 0, nil, err
+	}
+	if response.Status < http.StatusBadRequest {
+		return response.Status, json.RawMessage(response.Body), nil
+	}
+	var failure wire.Error
+	_ = json.Unmarshal(response.Body, &failure) // without a code, it is an internal error
+	code, _ := errs.ByName(failure.Code)
+	return 0, nil, &errs.Error{Code: code, Message: failure.Error, Hint: failure.Hint}
+}
+
+func (r *Router) serveHTTP(ctx context.Context, in httpRequest) (out *httpResponse, err error) {
+	handler := r.handler.Load()
+	request, err := http.NewRequestWithContext(ctx, in.Method, "http://localhost"+in.URL, bytes.NewReader(in.Body))
+	if err != nil || handler == nil {
+		return nil, network.Unavailable(route.Root).With(err)
+	}
+	defer func() {
+		if recover() != nil { // the server has logged it
+			err = errs.Of(errs.Internal)
+		}
+	}()
+	request.Header, out = in.Header, &httpResponse{Status: http.StatusOK, header: http.Header{}}
+	(*handler).ServeHTTP(out, request)
+	return out, nil
+}
+
+// Header implements http.ResponseWriter.
+func (w *httpResponse) Header() http.Header { return w.header }
+
+// WriteHeader implements http.ResponseWriter.
+func (w *httpResponse) WriteHeader(status int) { w.Status = status }
+
+// Write implements http.ResponseWriter.
+func (w *httpResponse) Write(p []byte) (int, error) {
+	w.Body = append(w.Body, p...)
+	return len(p), nil
+}

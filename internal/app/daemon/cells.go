@@ -1,0 +1,40 @@
+package daemon
+
+import (
+	"context"
+	"net"
+
+	"tercet.dev/tercet/internal/app/cell"
+	"tercet.dev/tercet/internal/app/region"
+	"tercet.dev/tercet/internal/app/schedule"
+	"tercet.dev/tercet/raft"
+)
+
+func (n *Node) openCells() (err error) {
+	n.cells, err = cell.New(cell.Options{
+		Node: n.Raft, Logger: n.log.Named("cell"), Registerer: n.registry, Dir: n.cfg.Data, Await: n.cfg.AwaitCell, Shared: []string{region.ResidencyTable},
+		Scheduled: func(ctx context.Context, topic string) (string, error) { return schedule.Of(ctx, n.Raft, topic) },
+	})
+	if err == nil {
+		n.linked.Store(n.cells)
+		n.background(n.cells.Run)
+	}
+	return err
+}
+
+// serveLink handles a connection that another cell has made to the peer port.
+func (n *Node) serveLink(ctx context.Context, conn net.Conn) {
+	if cells := n.linked.Load(); cells != nil {
+		cells.ServeLink(ctx, conn)
+	}
+	_ = conn.Close()
+}
+
+// valkeyBackend is the node itself, since the keyspace is in one cell.
+type valkeyBackend struct {
+	*raft.Node
+	cells *cell.Router
+}
+
+// RefuseValkey returns an error if the keyspace is in another cell.
+func (b valkeyBackend) RefuseValkey() error { return b.cells.RefuseValkey() }
