@@ -214,8 +214,11 @@ func (a api) showRoute(c *server.Call) (int, any, error) {
 		}
 		return share, err
 	})
-	if out.Shares = shares; rt.Version == 0 && control.Missing(failures[0]) {
+	if rt.Version == 0 && control.Missing(failures[0]) {
 		return 0, nil, errs.Of(errs.TopicNotFound)
+	}
+	if v.Cells != nil {
+		out.Shares = shares
 	}
 	return http.StatusOK, out, nil
 }

@@ -70,7 +70,10 @@ func decodeReply(raw []byte) ([]byte, error) {
 	if code := errs.Code(r.UpTo(1<<16 - 1)); code != errs.OK {
 		return nil, &errs.Error{Code: code, Message: r.Text(), Hint: r.Text(), RetryAfter: time.Duration(r.Varint())}
 	}
-	return r.Rest, r.Err()
+	if r.Failed {
+		return nil, codec.ErrMalformed
+	}
+	return r.Rest, nil
 }
 
 func encodeError(err error) []byte {
