@@ -185,7 +185,7 @@ var catalogue = [codeCount]Info{
 	KeyedGroup:          {"keyed_group", 409, None, "XREADGROUP cannot read new entries of a group that is ordered, fair or limited per key", "receive over HTTP, or use another group"},
 	DeliveryRateLimit:   {"delivery_rate_limit", 429, None, "the consumer group or the message key has reached its delivery rate", "try again after Retry-After seconds"},
 	Moved:               {"moved", 409, None, "the topic has been moved or spread to other cells", "use it over HTTP, through any node"},
-	CellUnavailable:     {"cell_unavailable", 503, None, "a cell that the request needs is unavailable", "try again; tercet cell list shows the cells"},
+	CellUnavailable:     {"cell_unavailable", 503, None, "a cell that the request needs is unavailable", "try again; to see which cell is down, run tercet cell list"},
 }
 
 // Info returns the catalogue's entry; an unknown code reads as Internal.
