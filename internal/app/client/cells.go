@@ -3,6 +3,8 @@ package client
 import (
 	"context"
 	"errors"
+	"fmt"
+	"net"
 	"net/http"
 	"net/url"
 	"slices"
@@ -19,6 +21,17 @@ func (c *Client) Cells(ctx context.Context) (wire.Cells, error) {
 	if e, ok := errors.AsType[*Error](err); ok && e.Status == http.StatusNotFound {
 		return wire.Cells{}, nil
 	}
+	return cells, err
+}
+
+// CellsAt is Cells of the server at a base URL, which need not be one of Servers. It does not retry.
+func (c *Client) CellsAt(ctx context.Context, base string) (cells wire.Cells, err error) {
+	res, err := c.getAt(ctx, base, "/v1/cells")
+	if err != nil {
+		return cells, err
+	}
+	defer res.Body.Close()
+	err = decode(res, &cells)
 	return cells, err
 }
 
@@ -64,6 +77,11 @@ func (c *Client) RemoveCell(ctx context.Context, id int) error {
 	return c.json(ctx, request{method: http.MethodPost, path: cellPath(id) + "/remove"}, nil)
 }
 
+// ForceRemoveCell removes a cell that is lost for good, and gives up its messages.
+func (c *Client) ForceRemoveCell(ctx context.Context, id int) error {
+	return c.json(ctx, request{method: http.MethodPost, path: cellPath(id) + "/remove?force=true"}, nil)
+}
+
 // Routes returns the routes of all topics that have been moved, spread or pinned, sorted by topic.
 func (c *Client) Routes(ctx context.Context) (all []wire.TopicRoute, err error) {
 	for after := ""; ; {
@@ -107,6 +125,24 @@ func (c *Client) UnpinTopic(ctx context.Context, topic string) (wire.TopicRoute,
 	return c.changeRoute(ctx, topic, "unpin", nil)
 }
 
+// NodeAddress returns the HOST:PORT of a node's HTTP port. A node that listens on all interfaces is reached at its peer address's host.
+func NodeAddress(n wire.CellNode) string {
+	host, port, err := net.SplitHostPort(n.HTTP)
+	peerHost, _, peerErr := net.SplitHostPort(n.Peer)
+	if err != nil || peerErr != nil || !net.ParseIP(host).IsUnspecified() {
+		return n.HTTP
+	}
+	return net.JoinHostPort(peerHost, port)
+}
+
+// CheckCell fails if the cluster ID in a response to one of CellClients is not the cell's.
+func CheckCell(cell wire.Cell, clusterID string) error {
+	if clusterID == cell.ClusterID {
+		return nil
+	}
+	return fmt.Errorf("cluster %s responded instead of %s; list the cell's own nodes in --server, or add it again if it was restored", clusterID, cell.ClusterID)
+}
+
 // probeTimeout bounds the request that asks a server for its cluster ID.
 const probeTimeout = 3 * time.Second
 
@@ -115,7 +151,7 @@ const probeTimeout = 3 * time.Second
 //
 // Each tries the cell's advertised addresses: first those that are among c's servers, then the others in the order of Nodes. Last
 // come c's other servers that respond as that cluster, for when the advertised addresses cannot be reached from here. Such a server
-// may be a load balancer over all cells, so callers must check the cluster ID in responses.
+// may be a load balancer over all cells, so callers pass the responses to CheckCell.
 func (c *Client) CellClients(ctx context.Context, cells []wire.Cell) []*Client {
 	probe, cancel := context.WithTimeout(ctx, probeTimeout)
 	defer cancel()
@@ -132,20 +168,20 @@ func (c *Client) CellClients(ctx context.Context, cells []wire.Cell) []*Client {
 	for i, cell := range cells {
 		var named, advertised, others []*url.URL
 		for j, base := range c.bases {
-			if slices.ContainsFunc(cell.Nodes, func(n wire.CellNode) bool { return n.HTTP == base.Host }) {
+			if slices.ContainsFunc(cell.Nodes, func(n wire.CellNode) bool { return NodeAddress(n) == base.Host }) {
 				named = append(named, base)
 			} else if clusterIDs[j] == cell.ClusterID {
 				others = append(others, base)
 			}
 		}
 		for _, n := range cell.Nodes {
-			if n.HTTP != "" && !slices.ContainsFunc(named, func(u *url.URL) bool { return u.Host == n.HTTP }) {
-				advertised = append(advertised, &url.URL{Scheme: c.bases[c.index()].Scheme, Host: n.HTTP})
+			if host := NodeAddress(n); host != "" && !slices.ContainsFunc(named, func(u *url.URL) bool { return u.Host == host }) {
+				advertised = append(advertised, &url.URL{Scheme: c.bases[c.index()].Scheme, Host: host})
 			}
 		}
 		bases := slices.Concat(named, advertised, others)
 		if len(bases) == 0 {
-			bases = c.bases // the caller's check of the cluster ID then fails
+			bases = c.bases // CheckCell then fails
 		}
 		clients[i] = &Client{
 			bases: bases, token: c.token, agent: c.agent, patience: c.patience, waiting: c.waiting, quiet: c.quiet,
