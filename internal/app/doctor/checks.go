@@ -28,6 +28,8 @@ type Finding struct {
 	Status  Status `json:"status"`
 	Message string `json:"message"`
 	Fix     string `json:"fix,omitempty"`
+	// Cell is set if the check examined one cell of several.
+	Cell *int `json:"cell,omitempty"`
 }
 
 // The thresholds. docs/monitoring.md lists them.
@@ -42,35 +44,54 @@ const (
 
 type report func(status Status, message, fix string)
 
-// checks report problems, and return the message for when there are none.
-var checks = []struct {
+type check struct {
 	name string
-	run  func(*Facts, report) (ok string)
-}{
-	{"cluster", checkCluster},
-	{"quorum", checkQuorum},
-	{"nodes", checkNodes},
-	{"lag", checkLag},
-	{"disk", checkDisk},
-	{"fsync", checkFsync},
-	{"scrub", checkScrubs},
-	{"clock", checkClock},
-	{"certificates", checkCertificates},
-	{"versions", checkVersions},
-	{"authentication", checkAuthentication},
-	{"groups", checkGroups},
-	{"losses", checkLosses},
-	{"endpoints", checkEndpoints},
-	{"regions", checkRegions},
-	{"backup", checkBackup},
+	// run reports problems, and returns the message for when there are none.
+	run func(*Facts, report) (ok string)
+	// perCell checks examine one cluster, and the others the whole installation.
+	perCell bool
 }
 
-// Diagnose runs every check. Each yields its problems, or one OK finding.
+var checks = []check{
+	{"cluster", checkCluster, true},
+	{"quorum", checkQuorum, true},
+	{"nodes", checkNodes, true},
+	{"lag", checkLag, true},
+	{"disk", checkDisk, true},
+	{"fsync", checkFsync, true},
+	{"scrub", checkScrubs, true},
+	{"clock", checkClock, false},
+	{"certificates", checkCertificates, true},
+	{"versions", checkVersions, true},
+	{"authentication", checkAuthentication, true},
+	{"groups", checkGroups, false},
+	{"losses", checkLosses, false},
+	{"endpoints", checkEndpoints, false},
+	{"regions", checkRegions, false},
+	{"backup", checkBackup, true},
+}
+
+// Diagnose runs every check. Each yields its problems, or one OK finding. Schedules appear only if they fail.
 func Diagnose(f *Facts) (findings []Finding) {
+	if f.Installation != nil {
+		findings = diagnoseCells(f)
+	} else {
+		findings = run(f, checks...)
+	}
+	for _, s := range f.Schedules {
+		if s.State == wire.ScheduleFailing {
+			findings = append(findings, Finding{Check: "schedules", Status: Failure, Message: fmt.Sprintf("schedule %q cannot publish: %s", s.Name, s.Error),
+				Fix: fmt.Sprintf("remove the cause, and it resumes by itself; see `tercet schedule show %s`", shellWord(s.Name))})
+		}
+	}
+	return findings
+}
+
+func run(f *Facts, checks ...check) (findings []Finding) {
 	for _, c := range checks {
 		before := len(findings)
 		ok := c.run(f, func(status Status, message, fix string) {
-			findings = append(findings, Finding{c.name, status, message, fix})
+			findings = append(findings, Finding{Check: c.name, Status: status, Message: message, Fix: fix})
 		})
 		if len(findings) == before {
 			findings = append(findings, Finding{Check: c.name, Status: OK, Message: ok})

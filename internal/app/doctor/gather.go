@@ -39,6 +39,12 @@ type Facts struct {
 	Scrubs wire.Scrubs
 	// Regions are the neighbours.
 	Regions wire.Regions
+	// Schedules is empty if they could not be read, as from an older release.
+	Schedules []wire.Schedule
+	// Installation is nil for a single cluster. If it is set, it has each cell's own facts, and Nodes are those of all cells.
+	Installation *Installation
+	// cell is the number of the cell that Cluster is, or empty.
+	cell string
 	// GroupsErr, SubscriptionsErr and RegionsErr say why those could not be read.
 	GroupsErr, SubscriptionsErr, RegionsErr error
 }
@@ -53,35 +59,52 @@ type Node struct {
 	Asked, Responded time.Time
 }
 
-// Gather queries the cluster and each of its nodes. It fails only if no node reports the cluster's status.
+// Gather queries the cluster, or every cell, and each node. It fails only if no node reports the cluster's status.
 func Gather(ctx context.Context, c *client.Client, stuckAfter time.Duration) (*Facts, error) {
 	cluster, err := c.Cluster(ctx)
 	if err != nil {
 		return nil, err
 	}
-	f := &Facts{Time: time.Now(), Cluster: cluster, Nodes: make([]Node, len(cluster.Nodes))}
-	var wg sync.WaitGroup
-	for i, member := range cluster.Nodes {
-		wg.Go(func() { f.Nodes[i] = scrapeMember(ctx, c, member) })
+	f := &Facts{Time: time.Now(), Cluster: cluster}
+	ask, cancel := context.WithTimeout(ctx, 2*scrapeTimeout)
+	cells, _ := c.CellsAt(ask, c.Server()) // without them, the cluster that responded is still worth examining
+	cancel()
+	var unreadable error
+	if len(cells.Cells) > 0 {
+		unreadable = f.gatherCells(ctx, c, cells)
+	} else {
+		f.gatherNodes(ctx, c, c.Servers(), nil)
 	}
-	wg.Go(func() { f.Scrubs, _ = c.Scrubs(ctx) })
-	f.OtherClusters = otherClusters(ctx, c, &cluster)
-	wg.Wait()
 	if f.Regions, err = c.Regions(ctx); !errors.Is(err, errs.Of(errs.NotFound)) { // an older release has no neighbours
 		f.RegionsErr = err
 	}
-	if cluster.Leader == "" { // these reads would wait for a leader
-		f.GroupsErr = errors.New("the cluster has no leader")
-		f.SubscriptionsErr = f.GroupsErr
+	if cluster.Leader == "" {
+		unreadable = errors.New("the cluster has no leader")
+	}
+	if unreadable != nil { // these reads would wait
+		f.GroupsErr, f.SubscriptionsErr = unreadable, unreadable
 		return f, nil
 	}
 	f.GroupsErr = f.gatherGroups(ctx, c, f.Time.Add(-stuckAfter))
 	f.Subscriptions, f.SubscriptionsErr = c.Subscriptions(ctx)
+	f.Schedules, _ = c.Schedules(ctx)
 	return f, ctx.Err()
 }
 
+// gatherNodes examines the members of f.Cluster, and looks at the URLs for clusters other than it and the known ones.
+func (f *Facts) gatherNodes(ctx context.Context, c *client.Client, urls, known []string) {
+	f.Nodes = make([]Node, len(f.Cluster.Nodes))
+	var wg sync.WaitGroup
+	for i, member := range f.Cluster.Nodes {
+		wg.Go(func() { f.Nodes[i] = scrapeMember(ctx, c, member, f.cell) })
+	}
+	wg.Go(func() { f.Scrubs, _ = c.Scrubs(ctx) })
+	f.OtherClusters = otherClusters(ctx, c, &f.Cluster, urls, known)
+	wg.Wait()
+}
+
 // scrapeMember reads a member's metrics at its advertised address, or else at whichever of the client's servers it is.
-func scrapeMember(ctx context.Context, c *client.Client, member wire.ClusterNode) Node {
+func scrapeMember(ctx context.Context, c *client.Client, member wire.ClusterNode, cell string) Node {
 	scheme, _, _ := strings.Cut(c.Server(), "://")
 	var first error
 	for i, base := range append([]string{scheme + "://" + member.HTTP}, c.Servers()...) {
@@ -95,6 +118,9 @@ func scrapeMember(ctx context.Context, c *client.Client, member wire.ClusterNode
 		}
 		if err == nil {
 			id := n.Metrics.label("tercet_node_info", "node")
+			if other := n.Metrics.label("tercet_cell_info", "cell"); cell != "" && other != "" && other != cell {
+				id += " of cell " + other // node IDs are unique only within a cell
+			}
 			if id == member.ID || id == "" && i == 0 { // older releases do not export their ID
 				return n
 			}

@@ -17,10 +17,10 @@ type OtherCluster struct {
 	Cluster wire.Cluster
 }
 
-// otherClusters asks every given URL and every member for its cluster, and returns each cluster other than home once.
-func otherClusters(ctx context.Context, c *client.Client, home *wire.Cluster) (others []OtherCluster) {
+// otherClusters asks every given URL and every member for its cluster, and returns each cluster other than home and the
+// known ones once.
+func otherClusters(ctx context.Context, c *client.Client, home *wire.Cluster, urls, known []string) (others []OtherCluster) {
 	scheme, _, _ := strings.Cut(c.Server(), "://")
-	urls := c.Servers()
 	for _, member := range home.Nodes {
 		if url := scheme + "://" + member.HTTP; member.HTTP != "" && !slices.Contains(urls, url) {
 			urls = append(urls, url)
@@ -36,7 +36,7 @@ func otherClusters(ctx context.Context, c *client.Client, home *wire.Cluster) (o
 	wg.Wait()
 	seen := map[string]bool{"": true, home.ClusterID: true}
 	for i, view := range views {
-		if home.ClusterID != "" && !seen[view.ClusterID] {
+		if home.ClusterID != "" && !seen[view.ClusterID] && !slices.Contains(known, view.ClusterID) {
 			seen[view.ClusterID] = true
 			others = append(others, OtherCluster{urls[i], view})
 		}

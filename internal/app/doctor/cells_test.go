@@ -1,0 +1,58 @@
+package doctor
+
+import (
+	"errors"
+	"fmt"
+	"strings"
+	"testing"
+
+	"tercet.dev/tercet/server/wire"
+)
+
+func TestDiagnoseCells(t *testing.T) {
+	down := func(in *Installation) {
+		in.Cells.Cells[1].Up, in.PerCell[1] = false, CellFacts{Err: errors.New("refused")}
+	}
+	for _, c := range []struct {
+		change     func(*Installation)
+		want, says string
+	}{
+		{change: func(*Installation) {}},
+		{down, "fail cells", "--cell 4"},
+		{func(in *Installation) { down(in); in.PerCell[1].Detached = true }, "fail cells", "tercet cell add"},
+		{func(in *Installation) { down(in); in.Cells.Cells[1].State = wire.CellJoining }, "warn cells", "being added"},
+		{func(in *Installation) { in.Cells.Cells[1].Up = false }, "fail cells", "peer ports"},
+		{func(in *Installation) { in.PerCell[1] = CellFacts{Err: errors.New("no route")} }, "warn cells", "no route"},
+		{func(in *Installation) { in.Cells.Cells[1].Level = 5 }, "warn cells", "5 in cell 4"},
+		{func(in *Installation) { in.Cells.Cells[1].Nodes[0].Version = "v3" }, "warn cells", "v3 in cell 4"},
+		{func(in *Installation) { in.Notes = []wire.CellNote{{Topic: "t", Reason: "pinned"}} }, "warn balancer", "pinned"},
+		{func(in *Installation) { in.StuckRoutes = []wire.TopicRoute{{Topic: "orders"}} }, "fail routes", "orders"},
+		{func(in *Installation) { in.PerCell[1].Nodes[1].Unreachable = true }, "fail nodes: cell 4: n2", "--server http://cell4"},
+	} {
+		f := facts(t, "", "")
+		f.Installation = new(Installation)
+		for _, id := range []int{0, 4} {
+			in := f.Installation
+			in.Cells.Cells = append(in.Cells.Cells, wire.Cell{ID: id, State: wire.CellActive, Up: true, Level: 4, Nodes: []wire.CellNode{{Version: "v2"}}})
+			in.PerCell = append(in.PerCell, CellFacts{Facts: facts(t, "", ""), URL: fmt.Sprint("http://cell", id)})
+		}
+		c.change(f.Installation)
+		var problems []string
+		for _, p := range Diagnose(f) {
+			if p.Status != OK {
+				problems = append(problems, fmt.Sprintf("%s %s: %s: %s", p.Status, p.Check, p.Message, p.Fix))
+			}
+		}
+		if got := strings.Join(problems, "\n"); len(problems) != min(len(c.want), 1) || !strings.HasPrefix(got, c.want) || !strings.Contains(got, c.says) {
+			t.Errorf("want %q with %q, got %q", c.want, c.says, got)
+		}
+	}
+}
+
+func TestDiagnoseSchedules(t *testing.T) {
+	f := facts(t, "", "")
+	f.Schedules = []wire.Schedule{{Name: "a", State: wire.ScheduleActive}, {Name: "b", State: wire.ScheduleFailing, Error: "topic_full"}}
+	if extra := Diagnose(f)[len(checks):]; len(extra) != 1 || extra[0].Status != Failure || !strings.Contains(extra[0].Message, "topic_full") {
+		t.Errorf("%+v", extra)
+	}
+}
