@@ -6,6 +6,8 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"slices"
+	"time"
 
 	"golang.org/x/sync/errgroup"
 )
@@ -25,6 +27,10 @@ type CreateOptions struct {
 	EncryptTo *Recipients
 	// SkipReadBack checks only the size of the stored chunks that the backup reuses.
 	SkipReadBack bool
+	// Cell is the value of Manifest.Cell.
+	Cell *int
+	// CheckCluster, if set, can refuse the cluster that responded before anything is stored.
+	CheckCluster func(clusterID string) error
 	// Transfer and ReadBack report the progress of the two phases. They must be set.
 	Transfer, ReadBack Progress
 }
@@ -93,7 +99,7 @@ func (c *creation) transfer(ctx context.Context) (*Manifest, error) {
 		return nil, err
 	}
 	defer stream.Close()
-	m, err := receive(stream, c.EncryptTo, c.Transfer, func(k chunk, data []byte) {
+	m, err := c.receive(stream, func(k chunk, data []byte) {
 		if c.known[k] {
 			return
 		}
@@ -118,13 +124,18 @@ func (c *creation) transfer(ctx context.Context) (*Manifest, error) {
 }
 
 // receive reads a stream, passes the chunks whose content it includes to store, and returns the complete manifest.
-func receive(stream io.Reader, to *Recipients, progress Progress, store func(chunk, []byte)) (*Manifest, error) {
+func (o *CreateOptions) receive(stream io.Reader, store func(chunk, []byte)) (*Manifest, error) {
 	r := bufio.NewReader(stream)
 	h, err := readHeader(r)
 	if err != nil {
 		return nil, err
 	}
-	m := h.Manifest
+	m, to := h.Manifest, o.EncryptTo
+	if m.Cell = o.Cell; o.CheckCluster != nil {
+		if err := o.CheckCluster(m.Cluster); err != nil {
+			return nil, err
+		}
+	}
 	if to != nil && len(h.NameKey) == 0 {
 		return nil, fmt.Errorf("no backup was made: node %s runs tercet %s, which does not support encrypted backups; upgrade it", m.Node, m.Version)
 	}
@@ -143,7 +154,7 @@ func receive(stream io.Reader, to *Recipients, progress Progress, store func(chu
 			}
 			f.Chunks, hashes = append(f.Chunks, c.Sum), append(hashes, sum[:]...)
 			done += int64(c.Size)
-			progress(done, total)
+			o.Transfer(done, total)
 		}
 	}
 	// The node ends the response once it has released the export, so the next backup does not find it busy.
@@ -168,7 +179,14 @@ func commit(ctx context.Context, s Store, lock Lock, m *Manifest, to *Recipients
 			return fmt.Errorf("%s was deleted or archived during the backup, so no backup was made: run it again", s.Path(c.path()))
 		}
 	}
-	data, err := m.encode()
+	taken, err := ids(ctx, s)
+	if err != nil {
+		return err
+	}
+	for slices.Contains(taken, m.ID()) { // the clocks of different cells can give the same ID
+		m.Created = m.Created.Add(time.Millisecond)
+	}
+	data, err := encodeChecksummed(m)
 	if err != nil {
 		return err
 	}

@@ -5,6 +5,7 @@
 //
 //	backups/ID.json  a manifest: the checkpoint's position, and the files as lists of chunks
 //	chunks/SHA256    a chunk of up to 4 MiB
+//	sets/ID.json     with cells: a Set, which lists one backup of each cell
 //
 // In an encrypted backup each chunk is an age file with a checksum, stored under a keyed hash (encrypt.go).
 //

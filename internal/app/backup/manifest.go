@@ -22,6 +22,7 @@ const chunkBytes = 4 << 20
 const (
 	manifestDir = "backups"
 	chunkDir    = "chunks"
+	setDir      = "sets"
 )
 
 // Manifest describes one backup.
@@ -32,6 +33,8 @@ type Manifest struct {
 	Cluster string `json:"clusterId"`
 	Node    string `json:"node"`
 	Version string `json:"version"`
+	// Cell is the cluster's number in its installation. A single cluster has none.
+	Cell *int `json:"cell,omitempty"`
 	// FeatureLevel is the level that a release must support to restore the backup.
 	FeatureLevel uint32 `json:"featureLevel"`
 	// Index and Term identify the checkpoint.
@@ -56,6 +59,14 @@ type File struct {
 
 // ID names the backup. IDs sort by creation time.
 func (m *Manifest) ID() string { return m.Created.UTC().Format("20060102T150405.000Z") }
+
+// cell returns Cell, or 0 for a single cluster, which may become the first cell.
+func (m *Manifest) cell() int {
+	if m.Cell == nil {
+		return 0
+	}
+	return *m.Cell
+}
 
 // Size is the total size of the backup's files.
 func (m *Manifest) Size() (size int64) {
@@ -114,33 +125,29 @@ func (c chunk) path() string { return chunkDir + "/" + c.Sum.String() }
 
 func manifestPath(id string) string { return manifestDir + "/" + id + ".json" }
 
-// manifestFile is a stored manifest with the checksum of its bytes.
+// manifestFile is a stored Manifest or Set with the checksum of its bytes.
 type manifestFile struct {
 	SHA256   digest          `json:"sha256"`
 	Manifest json.RawMessage `json:"manifest"`
 }
 
-func (m *Manifest) encode() ([]byte, error) {
-	raw, err := json.Marshal(m)
+func encodeChecksummed(manifest any) ([]byte, error) {
+	raw, err := json.Marshal(manifest)
 	if err != nil {
 		return nil, err
 	}
 	return json.Marshal(manifestFile{sha256.Sum256(raw), raw})
 }
 
-func decodeManifest(data []byte) (*Manifest, error) {
+func decodeChecksummed(data []byte, manifest any) error {
 	var file manifestFile
 	if err := json.Unmarshal(data, &file); err != nil {
-		return nil, err
+		return err
 	}
 	if sha256.Sum256(file.Manifest) != file.SHA256 {
-		return nil, errors.New("checksum mismatch")
+		return errors.New("checksum mismatch")
 	}
-	m := new(Manifest)
-	if err := json.Unmarshal(file.Manifest, m); err != nil {
-		return nil, err
-	}
-	return m, nil
+	return json.Unmarshal(file.Manifest, manifest)
 }
 
 func (m *Manifest) checkFormat() error {

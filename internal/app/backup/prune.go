@@ -12,9 +12,10 @@ import (
 // PruneOptions select the backups to delete. With the zero value Prune removes only the leftovers of interrupted backups.
 type PruneOptions struct {
 	// Keep, if positive, deletes all but the newest Keep backups of each cluster. Counting per cluster prevents the backups of a
-	// new, empty cluster from displacing those of a lost one.
+	// new, empty cluster from displacing those of a lost one. The members of an installation's newest
+	// Keep sets stay too.
 	Keep int
-	// Delete names backups to delete, which may be damaged.
+	// Delete names backups or sets to delete, which may be damaged.
 	Delete []string
 	// Force deletes without verifying a backup that stays.
 	Force bool
@@ -29,6 +30,8 @@ type Pruned struct {
 	Deleted    []string `json:"deleted"`
 	Kept       int      `json:"kept"`
 	FreedBytes int64    `json:"freedBytes"`
+	// DeletedSets lists the sets that were named or have lost a member.
+	DeletedSets []string `json:"deletedSets,omitempty"`
 	// Spared lists the backups that were selected but not deleted.
 	Spared []Spared `json:"spared,omitempty"`
 }
@@ -52,7 +55,7 @@ func Prune(ctx context.Context, s Store, o PruneOptions) (Pruned, error) {
 		return p, err
 	}
 	var obsolete []string
-	for _, folder := range []string{manifestDir, chunkDir} { // manifests first, so that an interruption leaves no incomplete backup
+	for _, folder := range []string{setDir, manifestDir, chunkDir} { // in this order, an interruption leaves nothing incomplete
 		objects, err := s.List(ctx, folder)
 		if err != nil {
 			return p, err
@@ -60,7 +63,8 @@ func Prune(ctx context.Context, s Store, o PruneOptions) (Pruned, error) {
 		for _, name := range slices.Sorted(maps.Keys(objects)) {
 			var sum digest
 			stem, _, _ := strings.Cut(name, ".")
-			if folder == manifestDir && (slices.Contains(p.Deleted, strings.TrimSuffix(name, ".json")) || strings.HasSuffix(name, tempSuffix)) ||
+			id := strings.TrimSuffix(name, ".json")
+			if folder != chunkDir && (slices.Contains(p.Deleted, id) || slices.Contains(p.DeletedSets, id) || strings.HasSuffix(name, tempSuffix)) ||
 				folder == chunkDir && sum.UnmarshalText([]byte(stem)) == nil && (!needed[sum] || strings.HasSuffix(name, tempSuffix)) {
 				obsolete = append(obsolete, folder+"/"+name)
 				p.FreedBytes += objects[name].Size
@@ -97,14 +101,18 @@ func planPrune(ctx context.Context, s Store, o PruneOptions) (p Pruned, needed m
 		return p, nil, err
 	}
 	for _, id := range o.Delete {
-		if !slices.Contains(all, id) {
+		if !IsSetID(id) && !slices.Contains(all, id) {
 			return p, nil, fmt.Errorf("%w with ID %q in %s", ErrNotFound, id, s.Path(""))
 		}
+	}
+	sets, err := planSets(ctx, s, o)
+	if err != nil {
+		return p, nil, err
 	}
 	p.Deleted, needed = []string{}, make(map[digest]bool)
 	clusters := make(map[string]*selection)
 	for _, id := range slices.Backward(all) {
-		named := slices.Contains(o.Delete, id)
+		named := sets.named[id]
 		m, err := readStored(ctx, s, id)
 		if err != nil && named && (o.Force || errors.Is(err, ErrDamaged)) {
 			p.Deleted = append(p.Deleted, id)
@@ -117,13 +125,13 @@ func planPrune(ctx context.Context, s Store, o PruneOptions) (p Pruned, needed m
 			c = new(selection)
 			clusters[m.Cluster] = c
 		}
-		if named || o.Keep > 0 && len(c.keep) == o.Keep {
+		if named || o.Keep > 0 && len(c.keep) >= o.Keep && !sets.kept[id] {
 			c.remove = append(c.remove, m)
 		} else {
 			c.keep = append(c.keep, m)
 		}
 	}
-	results := chunkResults{}
+	results, remaining := chunkResults{}, make(map[string]bool)
 	for _, cluster := range slices.Sorted(maps.Keys(clusters)) {
 		c := clusters[cluster]
 		if len(c.remove) > 0 && !o.Force {
@@ -138,12 +146,14 @@ func planPrune(ctx context.Context, s Store, o PruneOptions) (p Pruned, needed m
 		}
 		for _, m := range c.keep {
 			p.Kept++
+			remaining[m.ID()] = true
 			for _, k := range m.chunks() {
 				needed[k.Sum] = true
 			}
 		}
 	}
 	slices.Sort(p.Deleted)
+	p.DeletedSets = sets.obsolete(remaining)
 	return p, needed, nil
 }
 

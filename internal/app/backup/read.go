@@ -14,8 +14,10 @@ import (
 )
 
 // ids returns the IDs of the complete backups, oldest first.
-func ids(ctx context.Context, s Store) (ids []string, err error) {
-	files, err := s.List(ctx, manifestDir)
+func ids(ctx context.Context, s Store) ([]string, error) { return idsIn(ctx, s, manifestDir) }
+
+func idsIn(ctx context.Context, s Store, folder string) (ids []string, err error) {
+	files, err := s.List(ctx, folder)
 	for _, name := range slices.Sorted(maps.Keys(files)) {
 		if id, ok := strings.CutSuffix(name, ".json"); ok && !strings.HasPrefix(id, ".") {
 			ids = append(ids, id)
@@ -29,8 +31,8 @@ func readStored(ctx context.Context, s Store, id string) (*Manifest, error) {
 	if err != nil {
 		return nil, err
 	}
-	m, err := decodeManifest(data)
-	if err == nil && m.ID() != id {
+	m := new(Manifest)
+	if err = decodeChecksummed(data, m); err == nil && m.ID() != id {
 		err = fmt.Errorf("it is the manifest of backup %s", m.ID())
 	}
 	if err != nil {

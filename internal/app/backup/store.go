@@ -46,6 +46,8 @@ var (
 	ErrArchived = errors.New("the object is in an archive storage class: retrieve it first")
 	// ErrNotFound means that the destination does not hold the requested backup.
 	ErrNotFound = errors.New("no complete backup")
+	// ErrCellRequired means that the newest backup is one of several cells', and no cell was named.
+	ErrCellRequired = errors.New("choose the cell to restore with --cell")
 	// ErrIdentity means that a backup is encrypted, and no identity was given that decrypts it.
 	ErrIdentity = errors.New("no identity decrypts the backup")
 	// ErrDamaged means that a file of a backup is missing or fails its checksum.

@@ -2,14 +2,17 @@
 package backupcmd
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"io"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
 
+	"filippo.io/age"
 	"github.com/spf13/cobra"
 
 	"tercet.dev/tercet/cmd/tercet/internal/cli"
@@ -79,6 +82,8 @@ func withExitCode(err error) error {
 	case refused, errors.Is(err, backup.ErrDamaged), errors.Is(err, backup.ErrArchived),
 		errors.Is(err, backup.ErrNodeDamaged), errors.Is(err, backup.ErrIdentity):
 		return cli.WithExit(cli.ExitPrecondition, err)
+	case errors.Is(err, backup.ErrCellRequired):
+		return cli.Usage(err)
 	case errors.Is(err, backup.ErrNotFound):
 		return cli.WithExit(cli.ExitNotFound, err)
 	case errors.Is(err, backup.ErrLocked), errors.Is(err, backup.ErrLockLost):
@@ -97,10 +102,13 @@ type summary struct {
 	Bytes     int64     `json:"bytes"`
 	// Recipients is empty unless the backup is encrypted.
 	Recipients []string `json:"recipients,omitempty"`
+	// Cell is set for the backup of a cell, and Set if that belongs to a backup of all cells.
+	Cell *int   `json:"cell,omitempty"`
+	Set  string `json:"set,omitempty"`
 }
 
 func summarize(m *backup.Manifest) summary {
-	s := summary{ID: m.ID(), Created: m.Created, ClusterID: m.Cluster, Node: m.Node, Version: m.Version, Bytes: m.Size()}
+	s := summary{ID: m.ID(), Created: m.Created, ClusterID: m.Cluster, Node: m.Node, Version: m.Version, Bytes: m.Size(), Cell: m.Cell}
 	if m.Encryption != nil {
 		s.Recipients = m.Encryption.Recipients
 	}
@@ -130,9 +138,28 @@ func (a *app) list() *cobra.Command {
 				a.Note("no backups in %s; take one with: tercet backup create DEST", s.Path(""))
 			}
 			rows := [][]string{{"ID", "SIZE", "NODE", "CLUSTER", "VERSION", "ENCRYPTED"}}
+			setOf := make(map[string]string)
+			withCells := slices.ContainsFunc(all, func(m *backup.Manifest) bool { return m.Cell != nil })
+			if withCells {
+				rows[0] = append(rows[0], "CELL", "SET")
+				sets, err := backup.ListSets(ctx, s)
+				unreadable = errors.Join(unreadable, err)
+				for _, set := range sets {
+					for _, m := range set.Members {
+						setOf[m.Backup] = set.ID()
+					}
+				}
+			}
 			for _, m := range all {
-				rows = append(rows, []string{m.ID(), cli.SizeText(m.Size()), m.Node, m.Cluster, m.Version, strconv.FormatBool(m.Encryption != nil)})
-				if err := a.Print(summarize(m), func(io.Writer) error { return nil }); err != nil {
+				out := summarize(m)
+				row := []string{m.ID(), cli.SizeText(m.Size()), m.Node, m.Cluster, m.Version, strconv.FormatBool(m.Encryption != nil)}
+				if out.Set = setOf[m.ID()]; m.Cell != nil {
+					row = append(row, strconv.Itoa(*m.Cell), cmp.Or(out.Set, "-"))
+				} else if withCells {
+					row = append(row, "-", "-")
+				}
+				rows = append(rows, row)
+				if err := a.Print(out, func(io.Writer) error { return nil }); err != nil {
 					return err
 				}
 			}
@@ -162,11 +189,8 @@ node still has its data. Encrypted backups need no identity; with --identity the
 			if err != nil {
 				return err
 			}
-			m, err := backup.Find(ctx, s, id)
-			backups := []*backup.Manifest{m}
-			if id == "" && !errors.Is(err, backup.ErrNotFound) {
-				backups, err = backup.List(ctx, s)
-			} else if err != nil {
+			backups, err := toVerify(ctx, s, id, identities)
+			if len(backups) == 0 {
 				return err
 			}
 			for _, m := range backups {
@@ -184,9 +208,34 @@ node still has its data. Encrypted backups need no identity; with --identity the
 			return a.report(map[string]int{"verified": len(backups)}, "verified %s", count(len(backups)))
 		}),
 	}
-	cmd.Flags().StringVar(&id, "id", "", "`ID` of the only backup to verify (default: all)")
+	cmd.Flags().StringVar(&id, "id", "", "`ID` of the only backup or backup set to verify (default: all)")
 	identity.register(cmd)
 	return cmd
+}
+
+// toVerify returns the readable backups that an ID selects, all for "", and the damage in their manifests and sets.
+func toVerify(ctx context.Context, s backup.Store, id string, identities []age.Identity) ([]*backup.Manifest, error) {
+	if backup.IsSetID(id) {
+		set, err := backup.FindSet(ctx, s, id)
+		if err != nil {
+			return nil, err
+		}
+		backups, err := set.Backups(ctx, s)
+		return backups, errors.Join(err, set.Unlock(identities))
+	}
+	m, err := backup.Find(ctx, s, id)
+	if id != "" && err == nil {
+		return []*backup.Manifest{m}, nil
+	} else if id != "" || errors.Is(err, backup.ErrNotFound) {
+		return nil, err
+	}
+	backups, err := backup.List(ctx, s)
+	sets, unreadable := backup.ListSets(ctx, s)
+	for _, set := range sets {
+		_, missing := set.Backups(ctx, s)
+		err = errors.Join(err, missing, set.Unlock(identities))
+	}
+	return backups, errors.Join(err, unreadable)
 }
 
 func (a *app) prune() *cobra.Command {
@@ -221,8 +270,8 @@ else all of them, and exits with 4.`,
 			if o.DryRun {
 				verb = "would delete"
 			}
-			if len(p.Deleted) > 0 {
-				which = " (" + strings.Join(p.Deleted, ", ") + ")"
+			if deleted := slices.Concat(p.Deleted, p.DeletedSets); len(deleted) > 0 {
+				which = " (" + strings.Join(deleted, ", ") + ")"
 			}
 			err = a.report(p, "%s %s%s and %s of data, leaving %s", verb, count(len(p.Deleted)), which, cli.SizeText(p.FreedBytes), count(p.Kept))
 			if err != nil || len(p.Spared) == 0 {
@@ -235,7 +284,7 @@ else all of them, and exits with 4.`,
 		}),
 	}
 	cmd.Flags().IntVar(&o.Keep, "keep", 0, "keep the newest `N` backups of each cluster and delete the others")
-	cmd.Flags().StringSliceVar(&o.Delete, "id", nil, "`IDs` of backups to delete")
+	cmd.Flags().StringSliceVar(&o.Delete, "id", nil, "`IDs` of backups or backup sets to delete")
 	cmd.Flags().BoolVar(&o.Force, "force", false, "verify nothing, and delete even the last intact backup of a cluster")
 	cmd.Flags().BoolVar(&o.DryRun, "dry-run", false, "report what would be deleted")
 	return cmd
@@ -243,17 +292,29 @@ else all of them, and exits with 4.`,
 
 func (a *app) restore() *cobra.Command {
 	var id, data, node string
+	var cell int
 	var identity identityFiles
 	cmd := &cobra.Command{
 		Use:   "restore DEST --data DIR",
 		Short: "Create the data directory of a new cluster from a backup",
 		Long: `Writes a data directory that 'tercet server' starts as a new single-node cluster, which other nodes can then join.
-DIR must be empty or absent. The new cluster resumes the push subscriptions in the backup as soon as it starts.`,
+DIR must be empty or absent. The new cluster resumes the push subscriptions in the backup as soon as it starts.
+
+Cells are restored one at a time, with --cell. Add each again afterwards with 'tercet cell add', the first cell first.`,
 		Example: cli.Examples(`
 			tercet backup restore /mnt/backups/tercet --data /var/lib/tercet
 			tercet backup restore s3://acme-backups/tercet --data /var/lib/tercet --id 20270114T020000.000Z --identity backup.key
-			tercet backup restore /mnt/backups/tercet --data /var/lib/tercet --node-id tercet-0`),
+			tercet backup restore /mnt/backups/tercet --data /var/lib/tercet --node-id tercet-0
+			tercet backup restore /mnt/backups/tercet --data /var/lib/tercet --cell 2`),
 		Args: cobra.ExactArgs(1),
+		PreRunE: func(cmd *cobra.Command, _ []string) error {
+			if !cmd.Flags().Changed("cell") {
+				cell = backup.NoCell
+			} else if cell < 0 {
+				return cli.Usage(fmt.Errorf("--cell %d: want the number of a cell", cell))
+			}
+			return nil
+		},
 		RunE: a.withStore(func(ctx context.Context, s backup.Store) error {
 			if data == "" {
 				return cli.Usage(errors.New("--data is required"))
@@ -262,7 +323,7 @@ DIR must be empty or absent. The new cluster resumes the push subscriptions in t
 			if err != nil {
 				return err
 			}
-			m, err := backup.Find(ctx, s, id)
+			m, err := backup.Select(ctx, s, id, cell)
 			if err == nil {
 				err = m.Unlock(identities)
 			}
@@ -275,12 +336,17 @@ DIR must be empty or absent. The new cluster resumes the push subscriptions in t
 			if err != nil {
 				return err
 			}
-			return a.report(map[string]string{"id": m.ID(), "node": node, "clusterId": cluster},
-				"restored backup %s as cluster %s\nstart it with: tercet server --node-id %s --data %s", m.ID(), cluster, node, data)
+			out := map[string]any{"id": m.ID(), "node": node, "clusterId": cluster}
+			if m.Cell != nil {
+				out["cell"] = *m.Cell
+				defer a.noteDetached(*m.Cell)
+			}
+			return a.report(out, "restored backup %s as cluster %s\nstart it with: tercet server --node-id %s --data %s", m.ID(), cluster, node, data)
 		}),
 	}
 	cmd.Flags().StringVar(&data, "data", "", "new data `directory` (required)")
-	cmd.Flags().StringVar(&id, "id", "", "`ID` of the backup (default: the newest)")
+	cmd.Flags().StringVar(&id, "id", "", "`ID` of the backup or backup set (default: the newest backup)")
+	cmd.Flags().IntVar(&cell, "cell", 0, "`number` of the cell to restore, if DEST holds backups of cells")
 	cmd.Flags().StringVar(&node, "node-id", "n1", "`ID` of the new cluster's first node")
 	identity.register(cmd)
 	return cmd

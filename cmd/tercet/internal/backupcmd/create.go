@@ -28,7 +28,9 @@ Only data that DEST lacks is transferred, so use the same node each time. An int
 one reuses what it copied. Needs the admin scope.
 
 The node checks its data first, and the command exits with 4 if that is damaged. Data that the backup reuses from DEST is read
-back, and transferred again if it is damaged.`,
+back, and transferred again if it is damaged.
+
+With cells, it backs up each cell from that cell's own nodes, and then writes a backup set that lists these backups.`,
 		Example: cli.Examples(`
 			tercet backup create /mnt/backups/tercet
 			tercet backup create /mnt/backups/tercet --encrypt-to "$(age-keygen -y backup.key)"
@@ -46,23 +48,7 @@ back, and transferred again if it is damaged.`,
 			if err != nil {
 				return err
 			}
-			transfer, readBack := newBar(a.App, "backing up"), newBar(a.App, "reading back")
-			o.Transfer = transfer.update
-			o.ReadBack = func(done, total int64) {
-				transfer.end()
-				readBack.update(done, total)
-			}
-			c, err := backup.Create(ctx, s, func(ctx context.Context, request []byte, recipientsHash string) (io.ReadCloser, error) {
-				readBack.end()
-				a.Note("waiting for the node to check its data")
-				return cl.Backup(ctx, request, recipientsHash, int64(rate))
-			}, o)
-			transfer.end()
-			readBack.end()
-			if err != nil {
-				return withExitCode(err)
-			}
-			return a.reportCreated(ctx, cl, s, c)
+			return withExitCode((&creator{a, s, o, int64(rate)}).create(ctx, cl))
 		}),
 	}
 	conn.Register(cmd)
@@ -73,23 +59,77 @@ back, and transferred again if it is damaged.`,
 	return cmd
 }
 
-func (a *app) reportCreated(ctx context.Context, cl *client.Client, s backup.Store, c backup.Result) error {
-	for _, path := range c.Repaired {
-		a.Note("replaced %s, which was damaged or archived", path)
+// creator is one run of `tercet backup create`.
+type creator struct {
+	*app
+	store   backup.Store
+	options backup.CreateOptions
+	rate    int64
+}
+
+func (c *creator) create(ctx context.Context, cl *client.Client) error {
+	all, err := cl.Cells(ctx)
+	if err != nil {
+		return err
 	}
-	if !c.Checked {
-		a.Note("node %s runs tercet %s, which does not check its data for a backup", c.Node, c.Version)
+	o := c.options
+	if all.Detached {
+		c.Note("cell %d is detached, so the other cells are not backed up", all.Self)
+		o.Cell = &all.Self
+	} else if len(all.Cells) > 0 {
+		return c.createSet(ctx, cl, all.Cells)
 	}
-	err := cl.RecordBackup(ctx, client.BackupRecord{
-		ID: c.ID(), Created: c.Created, ClusterID: c.Cluster, Node: c.Node, Bytes: c.Size(), Encrypted: c.Encryption != nil, Destination: s.Path(""),
+	result, err := c.createOne(ctx, cl, o)
+	if err != nil {
+		return err
+	}
+	return c.report(summarizeCreated(result), "%s", describe(result))
+}
+
+// createOne backs up one cluster, and records the backup in it.
+func (c *creator) createOne(ctx context.Context, cl *client.Client, o backup.CreateOptions) (backup.Result, error) {
+	transfer, readBack := newBar(c.App, "backing up"), newBar(c.App, "reading back")
+	o.Transfer = transfer.update
+	o.ReadBack = func(done, total int64) {
+		transfer.end()
+		readBack.update(done, total)
+	}
+	r, err := backup.Create(ctx, c.store, func(ctx context.Context, request []byte, recipientsHash string) (io.ReadCloser, error) {
+		readBack.end()
+		c.Note("waiting for the node to check its data")
+		return cl.Backup(ctx, request, recipientsHash, c.rate)
+	}, o)
+	transfer.end()
+	readBack.end()
+	if err != nil {
+		return r, err
+	}
+	for _, path := range r.Repaired {
+		c.Note("replaced %s, which was damaged or archived", path)
+	}
+	if !r.Checked {
+		c.Note("node %s runs tercet %s, which does not check its data for a backup", r.Node, r.Version)
+	}
+	err = cl.RecordBackup(ctx, client.BackupRecord{
+		ID: r.ID(), Created: r.Created, ClusterID: r.Cluster, Node: r.Node, Bytes: r.Size(), Encrypted: r.Encryption != nil, Destination: c.store.Path(""),
 	})
 	if err != nil {
-		a.Note("the backup is complete, but recording it in the cluster failed, so monitoring may not see it: %v", err)
+		c.Note("the backup is complete, but recording it in the cluster failed, so monitoring may not see it: %v", err)
 	}
-	return a.report(struct {
-		summary
-		CopiedBytes int64    `json:"copiedBytes"`
-		Repaired    []string `json:"repaired,omitempty"`
-	}{summarize(c.Manifest), c.CopiedBytes, c.Repaired},
-		"created backup %s from node %s: %s, of which %s new", c.ID(), c.Node, cli.SizeText(c.Size()), cli.SizeText(c.CopiedBytes))
+	return r, nil
+}
+
+// created is a new backup in JSON output.
+type created struct {
+	summary
+	CopiedBytes int64    `json:"copiedBytes"`
+	Repaired    []string `json:"repaired,omitempty"`
+}
+
+func summarizeCreated(r backup.Result) created {
+	return created{summarize(r.Manifest), r.CopiedBytes, r.Repaired}
+}
+
+func describe(r backup.Result) string {
+	return fmt.Sprintf("created backup %s from node %s: %s, of which %s new", r.ID(), r.Node, cli.SizeText(r.Size()), cli.SizeText(r.CopiedBytes))
 }
