@@ -93,6 +93,9 @@ wal-segment-size: 64MiB
 log-format: text
 log-level: info
 
+# For a cluster that is to become a further cell: serve no messages and fail /readyz until `tercet cell add` has added it.
+await-cell: false
+
 # Lets POST /v1/clock/advance move the cluster's time. For tests.
 virtual-clock: false
 

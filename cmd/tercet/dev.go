@@ -8,6 +8,7 @@ import (
 	"os"
 	"path"
 	"path/filepath"
+	"slices"
 	"strconv"
 	"strings"
 	"sync"
@@ -32,6 +33,9 @@ type devOptions struct {
 	app, vercelJSON    string
 	deployment         string
 	regions            []string
+	cells              int
+	// addCells is set if --cells was given. Without it, no cluster is added as a cell, so a removed one stays removed.
+	addCells bool
 }
 
 // The ports of the local cluster's first node.
@@ -56,16 +60,21 @@ With --app, messages are pushed to a local application: each function with a que
 gets the messages of its topic, at the route where Next.js or Vercel serves it.
 
 With --regions, each region gets a cluster, and the clusters fail over to each other. Each further region
-uses the previous one's ports + 10 and a subdirectory of --data. --app applies to the first.`,
+uses the previous one's ports + 10 and a subdirectory of --data. --app applies to the first.
+
+With --cells, several clusters form one installation, and any node serves any HTTP request. Each further
+cell uses the previous one's ports + 10 and a subdirectory of --data. Only the first has Valkey ports.`,
 		Example: cli.Examples(`
 			tercet dev
 			tercet dev --app http://localhost:3000 --vercel-json ./vercel.json
 			tercet dev --regions iad1,cle1
+			tercet dev --cells 3
 			tercet dev --data /tmp/second --http-port 7311 --peer-port 7411
 			tercet dev -o json | jq -r '.nodes[].http'`),
 		Args:        cobra.NoArgs,
 		Annotations: map[string]string{cli.AnnotationNode: "all"},
 		RunE: func(cmd *cobra.Command, _ []string) error {
+			o.addCells = cmd.Flags().Changed("cells")
 			return a.dev(cmd.Context(), o)
 		},
 	}
@@ -82,6 +91,7 @@ uses the previous one's ports + 10 and a subdirectory of --data. --app applies t
 	f.StringVar(&o.vercelJSON, "vercel-json", "vercel.json", "`file` with the application's queue triggers; read again when it changes")
 	f.StringVar(&o.deployment, "deployment-id", "", "push only messages of this deployment `ID`")
 	f.StringSliceVar(&o.regions, "regions", nil, "region `codes`, such as iad1,cle1: runs a cluster for each")
+	f.IntVar(&o.cells, "cells", 0, "`number` of cells, with three nodes each (default: as many as --data holds, or 1)")
 	f.BoolVar(&o.virtualClock, "virtual-clock", false, "let POST /v1/clock/advance move the cluster's time, for tests")
 	return cmd
 }
@@ -95,6 +105,9 @@ type devDocument struct {
 	Nodes  []devNode `json:"nodes"`
 	// Neighbours are the further regions of --regions.
 	Neighbours []devDocument `json:"neighbours,omitempty"`
+	// Cells are the further cells of --cells. Cell is the number of such a one, unless it has been removed.
+	Cells []devDocument `json:"cells,omitempty"`
+	Cell  int           `json:"cell,omitempty"`
 }
 
 type devNode struct {
@@ -127,15 +140,16 @@ func (a *app) dev(ctx context.Context, o devOptions) error {
 	if err != nil {
 		return err
 	}
-	if err := errors.Join(o.checkApp(), o.checkRegions()); err != nil {
+	if err := errors.Join(o.checkApp(), o.checkRegions(), o.checkCells()); err != nil {
 		return cli.Usage(err)
 	}
-	args := []string{"--durability", o.durability, "--valkey-mode", o.valkeyMode, "--flush-allowed", "--console-kill", "--push-allow", "127.0.0.0/8,::1/128"}
+	args := []string{"--durability", o.durability, "--console-kill", "--push-allow", "127.0.0.0/8,::1/128"}
+	valkeyArgs := []string{"--valkey-mode", o.valkeyMode, "--flush-allowed"}
 	var env []string
 	if o.upstream != "" || len(o.upstreamExcept) > 0 {
 		// The address may hold a password, and everybody on the machine can read command lines.
 		env = append(env, "TERCET_UPSTREAM="+o.upstream)
-		args = append(args, "--upstream-except", strings.Join(o.upstreamExcept, ","))
+		valkeyArgs = append(valkeyArgs, "--upstream-except", strings.Join(o.upstreamExcept, ","))
 	}
 	if o.virtualClock {
 		args = append(args, "--virtual-clock")
@@ -146,11 +160,10 @@ func (a *app) dev(ctx context.Context, o devOptions) error {
 	}
 	clusters, err := o.startClusters(local.Options{
 		Binary: binary, Data: o.data, HTTPPort: o.httpPort, PeerPort: o.peerPort, ValkeyPort: o.valkeyPort, Restart: true,
-		Args:   func(int) []string { return args },
 		Env:    env,
 		Token:  token,
 		Notice: func(line string) { a.Note("%s", line) },
-	})
+	}, args, valkeyArgs)
 	if err != nil {
 		return cli.FromLocal(err)
 	}
@@ -163,12 +176,25 @@ func (a *app) dev(ctx context.Context, o devOptions) error {
 	defer cancel()
 	ready := make(chan error, 1)
 	go func() {
-		statuses, err := clusters.wait(ctx, token)
+		statuses, err := clusters[:len(clusters)-(o.cells-1)].wait(ctx, token) // further cells are ready only once they are added
+		var cells []int
+		if err == nil && len(o.regions) <= 1 && (o.cells > 1 || o.addCells) {
+			cells, err = a.joinCells(ctx, clusters, o, token)
+		}
+		for i := 1; i < o.cells && err == nil; i++ {
+			var s launch.Status
+			if cells[i] >= 0 {
+				s, err = clusters[i].WaitInSync(ctx)
+			}
+			statuses = append(statuses, s)
+		}
 		if errors.Is(err, local.ErrToken) {
 			a.Note("the nodes are ready at %s and the next two ports; %v: set TERCET_TOKEN for more", cluster.Nodes[0].HTTP, err)
-			err = nil
+			if err = nil; o.addCells && o.cells > 1 {
+				a.Note("no cell was added: that needs a token with the admin scope")
+			}
 		} else if err == nil {
-			err = a.printDev(clusters, o, statuses)
+			err = a.printDev(clusters, o, statuses, cells)
 		}
 		ready <- err
 	}()
@@ -218,7 +244,7 @@ func (a *app) stopDev(clusters devClusters) error {
 func (o *devOptions) describeCluster(i int, cluster *local.Cluster, s launch.Status) devDocument {
 	doc := devDocument{Data: o.dataOf(i), Leader: s.Leader, InSync: s.InSync}
 	if len(o.regions) > 0 {
-		doc.Region = o.regions[i]
+		doc.Region = o.regions[min(i, len(o.regions)-1)]
 	}
 	pids := cluster.Pids()
 	for i, n := range cluster.Nodes {
@@ -227,16 +253,21 @@ func (o *devOptions) describeCluster(i int, cluster *local.Cluster, s launch.Sta
 	return doc
 }
 
-func (a *app) printDev(clusters devClusters, o devOptions, statuses []launch.Status) error {
+func (a *app) printDev(clusters devClusters, o devOptions, statuses []launch.Status, cells []int) error {
 	doc := o.describeCluster(0, clusters[0], statuses[0])
 	for i := 1; i < len(clusters); i++ {
-		doc.Neighbours = append(doc.Neighbours, o.describeCluster(i, clusters[i], statuses[i]))
+		if d := o.describeCluster(i, clusters[i], statuses[i]); o.cells > 1 {
+			d.Cell = max(cells[i], 0)
+			doc.Cells = append(doc.Cells, d)
+		} else {
+			doc.Neighbours = append(doc.Neighbours, d)
+		}
 	}
 	return a.Print(doc, func(w io.Writer) error {
 		rows := [][]string{{"NODE", "ZONE", "PID", "HTTP", "PEER", "VALKEY", "LOG"}}
-		for _, d := range append([]devDocument{doc}, doc.Neighbours...) {
+		for i, d := range slices.Concat([]devDocument{doc}, doc.Neighbours, doc.Cells) {
 			for _, n := range d.Nodes {
-				rows = append(rows, []string{path.Join(d.Region, n.ID), n.Zone, strconv.Itoa(n.Pid), n.HTTP, n.Peer, n.Valkey, n.Log})
+				rows = append(rows, []string{path.Join(o.nameOf(i), n.ID), n.Zone, strconv.Itoa(n.Pid), n.HTTP, n.Peer, n.Valkey, n.Log})
 			}
 		}
 		if err := cli.Table(w, rows); err != nil {
@@ -249,7 +280,7 @@ func (a *app) printDev(clusters devClusters, o devOptions, statuses []launch.Sta
 		// With a context selected, the commands below would go to that cluster.
 		if contexts, err := a.LoadContexts(); err != nil || a.DefaultContext(contexts) != "" || o.httpPort != devHTTPPort {
 			servers = "  export TERCET_SERVER=" + clusters[:1].urls() + "\n"
-			if len(clusters) > 1 {
+			if len(doc.Neighbours) > 0 {
 				servers += "  export TERCET_REGION=" + doc.Region + " TERCET_FAILOVER=" + clusters[1:].urls() + "\n"
 			}
 		}
@@ -260,7 +291,9 @@ func (a *app) printDev(clusters devClusters, o devOptions, statuses []launch.Sta
 			}
 		}
 		all := "three"
-		if len(clusters) > 1 {
+		if len(doc.Cells) > 0 {
+			fault, all = fmt.Sprintf("%s topic spread orders\n  %[1]s cell list", self), "nodes"
+		} else if len(doc.Neighbours) > 0 {
 			pids := fmt.Sprint(doc.Nodes[0].Pid, doc.Nodes[1].Pid, doc.Nodes[2].Pid)
 			fault = fmt.Sprintf("kill -STOP %s      # an outage of %s; send again meanwhile\n  kill -CONT %[1]s", pids, doc.Region)
 			all = "nodes"

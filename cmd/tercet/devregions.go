@@ -19,8 +19,8 @@ import (
 	"tercet.dev/tercet/server/wire"
 )
 
-// devRegionPorts is the distance between the ports of two regions.
-const devRegionPorts = 10
+// devPortStep is the distance between the ports of two regions or cells.
+const devPortStep = 10
 
 func (o *devOptions) checkRegions() error {
 	for i, name := range o.regions {
@@ -31,17 +31,18 @@ func (o *devOptions) checkRegions() error {
 			return fmt.Errorf("--regions: %s is listed twice", name)
 		}
 	}
-	if last := max(o.httpPort, o.peerPort, o.valkeyPort) + devRegionPorts*(len(o.regions)-1); last > 65533 {
+	if last := max(o.httpPort, o.peerPort, o.valkeyPort) + devPortStep*(len(o.regions)-1); last > 65533 {
 		return fmt.Errorf("--regions: the last region would begin at port %d; choose lower ports", last)
 	}
 	return nil
 }
 
-// devClusters are the clusters of `tercet dev`: one, or one for each of --regions.
+// devClusters are the clusters of `tercet dev`: one, or one for each of --regions or --cells.
 type devClusters []*local.Cluster
 
-// startClusters starts the first region as base describes it, and the others beside it.
-func (o *devOptions) startClusters(base local.Options) (devClusters, error) {
+// startClusters starts the first cluster as base describes it, and the others beside it. args are for all nodes, and valkeyArgs for
+// those that have a keyspace: of several cells only the first does.
+func (o *devOptions) startClusters(base local.Options, args, valkeyArgs []string) (devClusters, error) {
 	var tokenFile string
 	if base.Token != "" && len(o.regions) > 1 {
 		tokenFile = filepath.Join(o.data, "neighbour.token")
@@ -50,18 +51,23 @@ func (o *devOptions) startClusters(base local.Options) (devClusters, error) {
 		}
 	}
 	var clusters devClusters
-	for i := range max(len(o.regions), 1) {
-		options := base
+	for i := range max(len(o.regions), o.cells) {
+		options, own := base, slices.Concat(args, valkeyArgs)
+		if o.cells > 1 && i > 0 {
+			own, options.Env, options.ValkeyPort = append(slices.Clone(args), "--await-cell"), nil, 0
+		}
 		if len(o.regions) > 0 {
-			args := slices.Concat(base.Args(0), o.regionArgs(i, tokenFile))
-			options.Args = func(int) []string { return args }
-			options.Notice = func(line string) { base.Notice(o.regions[i] + ": " + line) }
+			own = append(own, o.regionArgs(min(i, len(o.regions)-1), tokenFile)...)
+		}
+		options.Args = func(int) []string { return own }
+		if name := o.nameOf(i); name != "" {
+			options.Notice = func(line string) { base.Notice(name + ": " + line) }
 		}
 		options.Data = o.dataOf(i)
-		options.HTTPPort += i * devRegionPorts
-		options.PeerPort += i * devRegionPorts
+		options.HTTPPort += i * devPortStep
+		options.PeerPort += i * devPortStep
 		if options.ValkeyPort != 0 {
-			options.ValkeyPort += i * devRegionPorts
+			options.ValkeyPort += i * devPortStep
 		}
 		cluster, err := local.Start(options)
 		if err != nil {
@@ -73,12 +79,23 @@ func (o *devOptions) startClusters(base local.Options) (devClusters, error) {
 	return clusters, nil
 }
 
-// dataOf returns the directory of the i-th cluster. The first keeps the data of runs without --regions.
+// dataOf returns the directory of the i-th cluster. The first keeps the data of runs without --regions or --cells.
 func (o *devOptions) dataOf(i int) string {
 	if i == 0 {
 		return o.data
 	}
-	return filepath.Join(o.data, o.regions[i])
+	return filepath.Join(o.data, o.nameOf(i))
+}
+
+// nameOf returns the name of the i-th cluster in output and paths. A single cluster has none.
+func (o *devOptions) nameOf(i int) string {
+	switch {
+	case o.cells > 1:
+		return cellName(i)
+	case len(o.regions) > 0:
+		return o.regions[i]
+	}
+	return ""
 }
 
 // regionArgs makes all other regions neighbours of the i-th.
@@ -89,7 +106,7 @@ func (o *devOptions) regionArgs(i int, tokenFile string) []string {
 			continue
 		}
 		for node := range 3 {
-			args = append(args, "--neighbour", fmt.Sprintf("%s=http://127.0.0.1:%d", name, o.httpPort+j*devRegionPorts+node))
+			args = append(args, "--neighbour", fmt.Sprintf("%s=http://127.0.0.1:%d", name, o.httpPort+j*devPortStep+node))
 		}
 		if tokenFile != "" {
 			args = append(args, "--neighbour-token-file", name+"="+tokenFile)

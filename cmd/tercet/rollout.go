@@ -14,10 +14,10 @@ import (
 func (a *app) rolloutCommand() *cobra.Command {
 	var dir string
 	cmd := &cobra.Command{
-		Use:    "rollout STATEFULSET",
-		Short:  "Restart the outdated pods of a Kubernetes StatefulSet without losing the quorum",
+		Use:    "rollout STATEFULSET...",
+		Short:  "Restart the outdated pods of Kubernetes StatefulSets without losing a quorum",
 		Hidden: true,
-		Args:   cobra.ExactArgs(1),
+		Args:   cobra.MinimumNArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			host, _ := a.Getenv("KUBERNETES_SERVICE_HOST")
 			port, _ := a.Getenv("KUBERNETES_SERVICE_PORT")
@@ -30,10 +30,12 @@ func (a *app) rolloutCommand() *cobra.Command {
 			}
 			ctx, cancel := a.Interruptible(cmd.Context())
 			defer cancel()
-			if err := rollout.Run(ctx, api, args[0], time.Second, func(status string) { a.Note("%s", status) }); err != nil {
-				return err
+			for _, name := range args {
+				if err := rollout.Run(ctx, api, name, time.Second, func(status string) { a.Note("%s", status) }); err != nil {
+					return err
+				}
+				a.Note("all pods of %s are up to date and in sync", name)
 			}
-			a.Note("all pods of %s are up to date and in sync", args[0])
 			return nil
 		},
 	}

@@ -47,6 +47,7 @@ func (o *serverOptions) register(f *pflag.FlagSet) {
 	f.Var((*cli.ByteSize)(&o.WALSegmentSize), "wal-segment-size", "size of a log segment (default 64 MiB)")
 	f.Var((*cli.ByteSize)(&o.Memory), "memory", "budget for caches, buffers and queues (default: a quarter of the memory, at most 1 GiB)")
 	f.BoolVar(&o.Repair, "repair", o.Repair, "repair damaged data from the other nodes; with --repair=false, damage stops the node")
+	f.BoolVar(&o.AwaitCell, "await-cell", false, "serve no messages and fail /readyz until 'tercet cell add' has added this cluster to an installation")
 	f.BoolVar(&o.Insecure, "insecure", false, "allow non-loopback addresses without authentication")
 	f.BoolVar(&o.VirtualClock, "virtual-clock", false, "let POST /v1/clock/advance move the cluster's time, for tests")
 	o.log.register(f, "info")

@@ -13,9 +13,9 @@ import (
 func TestSurface(t *testing.T) {
 	root := newApp(nil, io.Discard, io.Discard, nil).root()
 	for command, flags := range map[string]string{
-		"dev": "data http-port peer-port valkey-port valkey-mode virtual-clock app vercel-json deployment-id",
+		"dev": "data http-port peer-port valkey-port valkey-mode virtual-clock app vercel-json deployment-id cells",
 		"server": "node-id zone data http peer valkey peers join durability zone-timeout region flush-allowed push-allow disk-reserve " +
-			"wal-segment-size tls-cert tls-key tls-client-ca valkey-acl valkey-mode insecure config virtual-clock",
+			"wal-segment-size tls-cert tls-key tls-client-ca valkey-acl valkey-mode insecure config virtual-clock await-cell",
 		"send":             "jsonl durability server output",
 		"receive":          "group ack exec wait max server output",
 		"ack":              "server",
@@ -29,6 +29,8 @@ func TestSurface(t *testing.T) {
 		"cluster replace":  "server",
 		"cluster recover":  "data force",
 		"cluster transfer": "server",
+		"cell add":         "server wait cell-token-file cell-ca cell-cert cell-key",
+		"cell drain":       "server wait",
 		"wal dump":         "data",
 		"wal verify":       "data",
 		"bench publish":    "via publishers size",

@@ -99,6 +99,31 @@ func (c *Connection) open(a *App) (*client.Client, error) {
 	if err := c.applyContext(a); err != nil {
 		return nil, err
 	}
+	return c.newClient(a, "--server")
+}
+
+// Credentials are the files with which a client authenticates to a cluster and verifies it.
+type Credentials struct{ TokenFile, CA, Cert, Key string }
+
+// OpenOther returns a client of a second cluster, for use inside WithClient. Credentials that own leaves empty are those of c.
+func (c *Connection) OpenOther(a *App, servers []string, own Credentials) (*client.Client, error) {
+	other := *c
+	other.servers, other.ca = servers, cmp.Or(own.CA, c.ca)
+	if own.TokenFile != "" {
+		other.tokenFile, other.contextToken = own.TokenFile, true
+	}
+	if own.Cert != "" || own.Key != "" {
+		other.cert, other.key = own.Cert, own.Key
+	}
+	cl, err := other.newClient(a, "URL")
+	if err != nil {
+		return nil, fmt.Errorf("the other cluster: %w", err)
+	}
+	return cl, nil
+}
+
+// newClient builds the client. serversName is what the command line calls the servers.
+func (c *Connection) newClient(a *App, serversName string) (*client.Client, error) {
 	if c.Timeout < 0 {
 		return nil, usageError{fmt.Errorf("--timeout %s: must not be negative", c.Timeout)}
 	}
@@ -122,7 +147,7 @@ func (c *Connection) open(a *App) (*client.Client, error) {
 		Waiting: func(why error) { a.Note("%v; trying again for %s", why, c.Timeout) },
 	})
 	if err != nil {
-		return nil, usageError{fmt.Errorf("--server: %w", err)}
+		return nil, usageError{fmt.Errorf("%s: %w", serversName, err)}
 	}
 	return cl, nil
 }

@@ -186,19 +186,3 @@ func (a *app) clusterTransferCommand() *cobra.Command {
 			return a.printCluster(s)
 		})
 }
-
-func (a *app) clusterFinalizeCommand() *cobra.Command {
-	return a.verb("finalize", "Enable a new release's features after an upgrade", `Raises the cluster's feature level to the highest that every member supports. Run it after all nodes are
-upgraded. Until then the cluster writes nothing that the older release cannot read, and you can downgrade;
-afterwards nodes of the older release are refused. It fails while a member is unreachable.`, `
-			tercet cluster finalize
-			tercet cluster finalize --server http://127.0.0.1:7302
-			tercet cluster finalize -o json | jq .featureLevel`, cobra.NoArgs, nil,
-		func(ctx context.Context, cl *client.Client, _ []string) error {
-			s, err := cl.Finalize(ctx)
-			if err != nil {
-				return err
-			}
-			return a.printCluster(s)
-		})
-}

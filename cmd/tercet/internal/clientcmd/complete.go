@@ -4,6 +4,7 @@ import (
 	"context"
 	"regexp"
 	"slices"
+	"strconv"
 	"strings"
 	"unicode/utf8"
 
@@ -18,7 +19,7 @@ const completionsMax = 1000
 // lister returns the names that start with prefix. args are the arguments typed so far.
 type lister func(ctx context.Context, cl *client.Client, args []string, prefix string) []string
 
-// addCompletion makes cmd and its subcommands complete what their usage lines call TOPIC and GROUP, subscription IDs, schedule
+// addCompletion makes cmd and its subcommands complete what their usage lines call TOPIC, GROUP and CELL, subscription IDs, schedule
 // names, and the flags --group, --topic and --context.
 func (a *app) addCompletion(cmd *cobra.Command) {
 	for _, child := range cmd.Commands() {
@@ -27,7 +28,7 @@ func (a *app) addCompletion(cmd *cobra.Command) {
 	if cmd.Flags().Lookup("context") == nil {
 		return // it calls no cluster
 	}
-	listers := map[string]lister{"TOPIC": listTopics, "GROUP": listGroups}
+	listers := map[string]lister{"TOPIC": listTopics, "GROUP": listGroups, "CELL": listCells}
 	if cmd.HasParent() && cmd.Parent().Name() == "subscription" {
 		listers["ID"], listers["ID..."] = listSubscriptions, listSubscriptions
 	}
@@ -39,6 +40,9 @@ func (a *app) addCompletion(cmd *cobra.Command) {
 		at := len(args)
 		if strings.HasSuffix(cmd.Use, "...") {
 			at = min(at, len(operands)-1)
+		}
+		if at < len(operands) && operands[at] == "FILE" {
+			return nil, cobra.ShellCompDirectiveDefault
 		}
 		if at >= len(operands) || listers[operands[at]] == nil {
 			return nil, cobra.ShellCompDirectiveNoFileComp
@@ -80,6 +84,14 @@ func listGroups(ctx context.Context, cl *client.Client, args []string, prefix st
 		names = append(names, g.Name)
 	}
 	return names
+}
+
+func listCells(ctx context.Context, cl *client.Client, _ []string, _ string) (ids []string) {
+	all, _ := cl.Cells(ctx)
+	for _, c := range all.Cells {
+		ids = append(ids, strconv.Itoa(c.ID))
+	}
+	return ids
 }
 
 func listSubscriptions(ctx context.Context, cl *client.Client, _ []string, _ string) (ids []string) {

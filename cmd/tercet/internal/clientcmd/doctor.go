@@ -24,7 +24,8 @@ func (a *app) doctorCommand() *cobra.Command {
 		GroupID: cli.GroupDiagnose,
 		Long: `Checks that all URLs belong to one cluster, then quorum, replication lag, disk space, fsync latency, scrubs, clock skew, certificate
 expiry, mixed versions, ports without authentication, stuck consumer groups, failing push endpoints and messages deferred for
-other regions, and the age of the last backup. It changes nothing and needs the monitor scope.
+other regions, failing schedules, and the age of the last backup. With cells it checks each of them, the balancer and route
+changes. It changes nothing and needs the monitor scope.
 
 Exits with 0 if there are only warnings, 1 if a check fails, and 5 if no node responds.`,
 		Example: cli.Examples(`

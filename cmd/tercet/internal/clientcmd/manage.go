@@ -85,16 +85,20 @@ func (a *app) printDocument(document any, err error) error {
 		return err
 	}
 	return a.Print(document, func(w io.Writer) error {
-		data, err := json.Marshal(document)
-		if err != nil {
-			return err
-		}
-		rows, err := appendFields(nil, "", data)
+		rows, err := documentRows(document)
 		if err != nil {
 			return err
 		}
 		return cli.Table(w, rows)
 	})
+}
+
+func documentRows(document any) ([][]string, error) {
+	data, err := json.Marshal(document)
+	if err != nil {
+		return nil, err
+	}
+	return appendFields(nil, "", data)
 }
 
 // appendFields appends a row for each field of a JSON object. The fields of nested objects get dotted names.
@@ -139,7 +143,7 @@ func (a *app) topicCommand() *cobra.Command {
 				return a.printDocument(cl.ChangeTopic(ctx, args[0], client.Settings{"paused": paused}))
 			})
 	}
-	return a.noun("topic", "Inspect and manage topics", `
+	cmd := a.noun("topic", "Inspect and manage topics", `
 			tercet topic list
 			tercet topic create orders --retention 72h
 			tercet topic show orders`,
@@ -164,10 +168,7 @@ func (a *app) topicCommand() *cobra.Command {
 		a.verb("show TOPIC", "Show a topic and its settings", "", `
 			tercet topic show orders
 			tercet topic show orders --server http://127.0.0.1:7302
-			tercet topic show orders -o json | jq .settings`, cobra.ExactArgs(1), nil,
-			func(ctx context.Context, cl *client.Client, args []string) error {
-				return a.printDocument(cl.Topic(ctx, args[0]))
-			}),
+			tercet topic show orders -o json | jq .settings`, cobra.ExactArgs(1), nil, a.showTopic),
 		a.verb("create TOPIC", "Create a topic with settings", "The first publish creates a topic automatically. Use this command to give it settings beforehand.", `
 			tercet topic create orders
 			tercet topic create orders --retention 72h --depth-max 1000000
@@ -210,6 +211,8 @@ undone; to stop delivery temporarily, use tercet topic pause.`, `
 				return cl.DeleteTopic(ctx, args[0])
 			}),
 	)
+	cmd.AddCommand(a.routeCommands()...)
+	return cmd
 }
 
 // printEach prints a list: as lines of JSON, one value each, or as a table.
@@ -320,10 +323,7 @@ func (a *app) groupCommand() *cobra.Command {
 		a.verb("show TOPIC GROUP", "Show a group's backlog, rates, time to drain and messages at risk of expiring", "Rates come from two samples of the group, so the first call takes half a second.", `
 			tercet group show orders billing
 			tercet group show orders billing --server http://127.0.0.1:7302
-			tercet group show orders billing -o json | jq .rates`, cobra.ExactArgs(2), nil,
-			func(ctx context.Context, cl *client.Client, args []string) error {
-				return a.printDocument(cl.GroupRates(ctx, args[0], args[1]))
-			}),
+			tercet group show orders billing -o json | jq .rates`, cobra.ExactArgs(2), nil, a.showGroup),
 		a.verb("create TOPIC GROUP", "Create a group with a start position and settings", `The first receive creates a group automatically, at the beginning of its topic. Use this command to
 choose another start position or settings. An existing group keeps its position.`, `
 			tercet group create orders billing
