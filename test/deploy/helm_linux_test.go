@@ -38,10 +38,17 @@ type manifest struct {
 				}
 			}
 		} `yaml:"jobTemplate"`
+		Selector selector
 		Template struct {
-			Spec struct {
+			Metadata struct{ Labels map[string]string }
+			Spec     struct {
+				InitContainers []struct{ Args []string } `yaml:"initContainers"`
+				Spread         []struct {
+					Selector selector `yaml:"labelSelector"`
+				} `yaml:"topologySpreadConstraints"`
 				Containers []struct {
 					Args           []string
+					Ports          []struct{ Name string }
 					Env            []struct{ Name, Value string }
 					ReadinessProbe struct {
 						HTTPGet struct{ Path string } `yaml:"httpGet"`
@@ -50,6 +57,29 @@ type manifest struct {
 			}
 		}
 	}
+}
+
+// hosts returns the DNS names of a StatefulSet's pods.
+func (m *manifest) hosts() (hosts []string) {
+	for i := range m.Spec.Replicas {
+		hosts = append(hosts, fmt.Sprintf("%s-%d.%s.queue.svc.cluster.local", m.Metadata.Name, i, m.Spec.ServiceName))
+	}
+	return hosts
+}
+
+// start runs a pod of a StatefulSet.
+func (m *manifest) start(pod *container) {
+	name, _, _ := strings.Cut(pod.host, ".")
+	spec := m.Spec.Template.Spec.Containers[0]
+	var env []string
+	for _, v := range spec.Env {
+		env = append(env, v.Name+"="+v.Value)
+	}
+	args := slices.Clone(spec.Args)
+	for i := range args {
+		args[i] = strings.ReplaceAll(args[i], "$(POD_NAME)", name)
+	}
+	pod.start(env, args)
 }
 
 const backupJob = "CronJob/prod-tercet-backup"
@@ -103,28 +133,12 @@ func TestHelmChart(t *testing.T) {
 	t.Parallel()
 	const token = "helm-test-admin-token-0123456789"
 	set := render(t, "valkey=true")
-	var hosts []string
-	for i := range set.Spec.Replicas {
-		hosts = append(hosts, fmt.Sprintf("%s-%d.%s.queue.svc.cluster.local", set.Metadata.Name, i, set.Spec.ServiceName))
-	}
+	hosts := set.hosts()
 	pods := newContainers(t, hosts...)
 	secret := func(key, value string) {
 		for _, pod := range pods {
 			writeFile(t, pod.root+"/etc/tercet/"+key, value)
 		}
-	}
-	start := func(pod *container) {
-		name, _, _ := strings.Cut(pod.host, ".")
-		spec := set.Spec.Template.Spec.Containers[0]
-		var env []string
-		for _, v := range spec.Env {
-			env = append(env, v.Name+"="+v.Value)
-		}
-		args := slices.Clone(spec.Args)
-		for i := range args {
-			args[i] = strings.ReplaceAll(args[i], "$(POD_NAME)", name)
-		}
-		pod.start(env, args)
 	}
 	client := []string{"TERCET_TOKEN=" + token, "TERCET_SERVER=http://" + hosts[0] + ":7300"}
 	startAll := func() {
@@ -132,7 +146,7 @@ func TestHelmChart(t *testing.T) {
 			pod.kill()
 		}
 		for _, pod := range pods {
-			start(pod)
+			set.start(pod)
 		}
 		for _, pod := range pods {
 			pod.waitInSync(client)
@@ -181,7 +195,7 @@ func TestHelmChart(t *testing.T) {
 	pods[0].exec(client, "cluster", "replace", "prod-tercet-2")
 	secret("peer-token", pods[0].exec(client, "cluster", "token", "create", "prod-tercet-2"))
 	pods[2].newVolume()
-	start(pods[2])
+	set.start(pods[2])
 	pods[2].waitInSync(client)
 	pods[2].wantMessage(client, "billing", "from helm")
 }

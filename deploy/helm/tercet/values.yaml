@@ -6,12 +6,26 @@ imagePullSecrets: []
 # Required. The name of a Secret with two keys:
 #   tercet.yaml   the configuration file, with at least one token under auth
 #   peer-token    the bootstrap token, or the join token of a node that is being replaced
+# Each cell after the first has its own token, under peer-token-cell1, peer-token-cell2 and so on.
 # Other keys, such as TLS certificates, also appear in /etc/tercet.
 existingSecret: ""
 
 # Whether pods with empty volumes bootstrap a new cluster. Set it to false once the cluster exists: then they ask to
 # join it.
 bootstrap: true
+
+# The number of cells: clusters of three pods that form one installation. Read "Cells" in docs/deploying.md before you change it.
+cells: 1
+
+# With bootstrap=false, the cells that are new and still bootstrap, such as [2] when cells goes from 2 to 3.
+bootstrapCells: []
+
+# The Job that runs `tercet cell add` for each further cell that bootstraps.
+addCells:
+  # Required for that Job. A Secret with the key TERCET_TOKEN, which needs the admin scope.
+  existingSecret: ""
+  # With tls, tls.crt must cover the pods' DNS names. With a private CA, this is the key of its certificate in the nodes' Secret.
+  caKey: ""
 
 # Repair damaged data from the other pods. With false, damage stops the pod.
 repair: true
@@ -22,7 +36,7 @@ extraArgs: []
 # Serve HTTPS, and TLS on the Valkey port, with the Secret's keys tls.crt and tls.key.
 tls: false
 
-# Open the Valkey port. It rejects remote clients until the default user has a password or is off.
+# Open the Valkey port, in the first cell only. It rejects remote clients until the default user has a password or is off.
 valkey: false
 
 storage:
@@ -59,7 +73,7 @@ backup:
     requests: {cpu: 100m, memory: 128Mi}
     limits: {memory: 512Mi}
 
-# The three pods run on nodes with three different values of this label. Empty disables the constraint, for test clusters.
+# Each cell's three pods run on nodes with three different values of this label. Empty disables the constraint, for test clusters.
 zoneLabel: topology.kubernetes.io/zone
 
 clusterDomain: cluster.local

@@ -18,3 +18,40 @@ app.kubernetes.io/instance: {{ .Release.Name | quote }}
 app.kubernetes.io/managed-by: {{ .Release.Service }}
 helm.sh/chart: {{ .Chart.Name }}-{{ .Chart.Version }}
 {{- end -}}
+
+{{/* The StatefulSets as a JSON list, one for each cell. The first keeps the name of a single cluster. */}}
+{{- define "tercet.sets" -}}
+{{- $name := include "tercet.name" . }}
+{{- $sets := list $name }}
+{{- range untilStep 1 (.Values.cells | default 1 | int) 1 }}
+  {{- $sets = append $sets (printf "%s%d" (include "tercet.cellPrefix" $) .) }}
+{{- end }}
+{{- toJson $sets }}
+{{- end -}}
+
+{{- define "tercet.cellPrefix" -}}
+{{ include "tercet.name" . | trunc 45 | trimSuffix "-" }}-cell
+{{- end -}}
+
+{{/* "true" if the pods of a cell bootstrap a cluster. The argument is (list $ CELL). */}}
+{{- define "tercet.bootstraps" -}}
+{{- $values := (first .).Values }}
+{{- if or $values.bootstrap (has (toString (last .)) (toStrings ($values.bootstrapCells | default list))) }}true{{ end }}
+{{- end -}}
+
+{{/* The labels of a cell's pods. The first cell has no label of its own, because a StatefulSet's selector cannot change. The argument is (list $ CELL). */}}
+{{- define "tercet.podLabels" -}}
+{{ include "tercet.selector" (first .) }}
+{{- if last . }}
+tercet.dev/cell: {{ last . | quote }}
+{{- end }}
+{{- end -}}
+
+{{/* A label selector for the pods of one cell. The argument is (list $ CELL). */}}
+{{- define "tercet.cellSelector" -}}
+matchLabels: {{- include "tercet.podLabels" . | nindent 2 }}
+{{- if and (not (last .)) (gt ((first .).Values.cells | default 1 | int) 1) }}
+matchExpressions:
+  - {key: tercet.dev/cell, operator: DoesNotExist}
+{{- end }}
+{{- end -}}

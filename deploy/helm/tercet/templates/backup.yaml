@@ -29,8 +29,10 @@ volumeMounts:
 {{- $_ := required "set backup.existingSecret to a Secret with the key TERCET_TOKEN" $backup.existingSecret }}
 {{- /* Always the same pod first, because backups of different nodes share little data. */}}
 {{- $servers := list }}
-{{- range list 2 1 0 }}
-  {{- $servers = append $servers (printf "%s://%s-%d.%s:7300" (ternary "https" "http" $.Values.tls) $name . (include "tercet.domain" $)) }}
+{{- range $set := include "tercet.sets" . | fromJsonArray }}
+  {{- range list 2 1 0 }}
+    {{- $servers = append $servers (printf "%s://%s-%d.%s:7300" (ternary "https" "http" $.Values.tls) $set . (include "tercet.domain" $)) }}
+  {{- end }}
 {{- end }}
 apiVersion: batch/v1
 kind: CronJob

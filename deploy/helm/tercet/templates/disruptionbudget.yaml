@@ -1,9 +1,11 @@
+{{- range $cell, $name := include "tercet.sets" . | fromJsonArray }}
+---
 apiVersion: policy/v1
 kind: PodDisruptionBudget
 metadata:
-  name: {{ include "tercet.name" . }}
-  labels: {{- include "tercet.labels" . | nindent 4 }}
+  name: {{ $name }}
+  labels: {{- include "tercet.labels" $ | nindent 4 }}
 spec:
   maxUnavailable: 1
-  selector:
-    matchLabels: {{- include "tercet.selector" . | nindent 6 }}
+  selector: {{- include "tercet.cellSelector" (list $ $cell) | nindent 4 }}
+{{- end }}

@@ -1,5 +1,9 @@
 {{- $name := include "tercet.name" . }}
-{{- $pods := list (printf "%s-0" $name) (printf "%s-1" $name) (printf "%s-2" $name) }}
+{{- $sets := include "tercet.sets" . | fromJsonArray }}
+{{- $pods := list }}
+{{- range $sets }}
+  {{- $pods = concat $pods (list (printf "%s-0" .) (printf "%s-1" .) (printf "%s-2" .)) }}
+{{- end }}
 # After an upgrade or rollback, this Job restarts the outdated pods, each only while the other two are in sync.
 apiVersion: batch/v1
 kind: Job
@@ -32,7 +36,7 @@ spec:
         - name: rollout
           image: {{ .Values.image | quote }}
           imagePullPolicy: {{ .Values.imagePullPolicy }}
-          args: [rollout, {{ $name | quote }}]
+          args: [rollout{{ range reverse $sets }}, {{ quote . }}{{ end }}]
           resources:
             requests: {cpu: 10m, memory: 64Mi}
             limits: {memory: 128Mi}
@@ -53,7 +57,7 @@ metadata:
   name: {{ $name }}-rollout
   labels: {{- include "tercet.labels" . | nindent 4 }}
 rules:
-  - {apiGroups: [apps], resources: [statefulsets], resourceNames: [{{ $name | quote }}], verbs: [get]}
+  - {apiGroups: [apps], resources: [statefulsets], resourceNames: {{ toJson $sets }}, verbs: [get]}
   - {apiGroups: [""], resources: [pods], resourceNames: {{ toJson $pods }}, verbs: [get]}
   - {apiGroups: [""], resources: [pods/eviction], resourceNames: {{ toJson $pods }}, verbs: [create]}
 ---

@@ -8,6 +8,7 @@ spec:
   ports:
     - {name: http, port: 7300, targetPort: http}
     {{- if .Values.valkey }}
+    {{- /* Only the first cell's pods have a port of this name, so only they become its endpoints. */}}
     - {name: valkey, port: 6379, targetPort: valkey}
     {{- end }}
 ---

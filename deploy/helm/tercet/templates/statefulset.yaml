@@ -1,4 +1,14 @@
-{{- $name := include "tercet.name" . }}
+{{- $sets := include "tercet.sets" . | fromJsonArray }}
+{{- range dig "items" list (lookup "apps/v1" "StatefulSet" .Release.Namespace "") }}
+  {{- $labels := dig "spec" "selector" "matchLabels" dict . }}
+  {{- if and (hasKey $labels "tercet.dev/cell") (eq (get $labels "app.kubernetes.io/instance") $.Release.Name) (not (has .metadata.name $sets)) }}
+    {{- fail (printf "cells=%d leaves out the StatefulSet %s, which may hold messages. First run tercet cell drain and tercet cell remove for its cell, then: kubectl delete statefulset %s --namespace %s" (len $sets) .metadata.name .metadata.name $.Release.Namespace) }}
+  {{- end }}
+{{- end }}
+{{- range $cell, $name := $sets }}
+{{- with $ }}
+{{- $bootstrap := include "tercet.bootstraps" (list $ $cell) }}
+{{- $valkey := and .Values.valkey (not $cell) }}
 {{- $domain := include "tercet.domain" . }}
 {{- $peers := list }}
 {{- $addresses := list }}
@@ -13,25 +23,36 @@
     {{- fail (printf `server-side apply cannot change the update strategy of chart 0.1.0. Run this once; it restarts no pod: kubectl patch statefulset %s --namespace %s -p '{"spec": {"updateStrategy": {"type": "OnDelete", "rollingUpdate": null}}}'` $name $.Release.Namespace) }}
   {{- end }}
 {{- end }}
+{{- if and $cell (not $bootstrap) (not $live) (lookup "apps/v1" "StatefulSet" .Release.Namespace (first $sets)) }}
+  {{- if not (lookup "v1" "PersistentVolumeClaim" .Release.Namespace (printf "data-%s-0" $name)) }}
+    {{- fail (printf "%s is a new cell: add %d to bootstrapCells, and a founding token to the Secret as peer-token-cell%d" $name $cell $cell) }}
+  {{- end }}
+{{- end }}
 {{- $scheme := ternary "HTTPS" "HTTP" .Values.tls }}
+---
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:
   name: {{ $name }}
   labels: {{- include "tercet.labels" . | nindent 4 }}
+  {{- if $cell }}
+  annotations:
+    # A rollback or a lower number of cells must not stop a cell that holds messages.
+    helm.sh/resource-policy: keep
+  {{- end }}
 spec:
   replicas: 3
-  serviceName: {{ $name }}-peers
+  serviceName: {{ first $sets }}-peers
   # Bootstrap needs all three pods, and a restart needs two, before any of them is ready.
   podManagementPolicy: Parallel
   # With Parallel, a rolling update deletes a pod while another is down, so the Job in rollout.yaml restarts the pods.
   # The null removes the default that Kubernetes added to an existing StatefulSet.
   updateStrategy: {type: OnDelete, rollingUpdate: null}
   selector:
-    matchLabels: {{- include "tercet.selector" . | nindent 6 }}
+    matchLabels: {{- include "tercet.podLabels" (list $ $cell) | nindent 6 }}
   template:
     metadata:
-      labels: {{- include "tercet.selector" . | nindent 8 }}
+      labels: {{- include "tercet.podLabels" (list $ $cell) | nindent 8 }}
       annotations: {{- toYaml .Values.podAnnotations | nindent 8 }}
     spec:
       automountServiceAccountToken: false
@@ -47,8 +68,7 @@ spec:
           maxSkew: 1
           minDomains: 3
           whenUnsatisfiable: DoNotSchedule
-          labelSelector:
-            matchLabels: {{- include "tercet.selector" . | nindent 14 }}
+          labelSelector: {{- include "tercet.cellSelector" (list $ $cell) | nindent 12 }}
       {{- end }}
       securityContext:
         runAsNonRoot: true
@@ -69,10 +89,13 @@ spec:
             - --http=0.0.0.0:7300
             - --peer=0.0.0.0:7400
             - --peers={{ join "," $peers }}
-            {{- if not .Values.bootstrap }}
+            {{- if not $bootstrap }}
             - --join={{ join "," $addresses }}
             {{- end }}
-            {{- if .Values.valkey }}
+            {{- if $cell }}
+            - --await-cell
+            {{- end }}
+            {{- if $valkey }}
             - --valkey=0.0.0.0:6379
             - --valkey-announce=$(POD_NAME).{{ $domain }}:6379
             {{- end }}
@@ -91,11 +114,11 @@ spec:
           env:
             - name: POD_NAME
               valueFrom: {fieldRef: {fieldPath: metadata.name}}
-            - {name: TERCET_PEER_TOKEN_FILE, value: /etc/tercet/peer-token}
+            - {name: TERCET_PEER_TOKEN_FILE, value: /etc/tercet/peer-token{{ if $cell }}-cell{{ $cell }}{{ end }}}
           ports:
             - {name: http, containerPort: 7300}
             - {name: peer, containerPort: 7400}
-            {{- if .Values.valkey }}
+            {{- if $valkey }}
             - {name: valkey, containerPort: 6379}
             {{- end }}
           startupProbe:
@@ -133,3 +156,5 @@ spec:
         {{- end }}
         resources:
           requests: {storage: {{ .Values.storage.size | quote }}}
+{{- end }}
+{{- end }}
