@@ -17,7 +17,7 @@ type bodyResponse struct {
 
 // serveBody returns the body of a message by its ID, whatever its delivery state. No route of the queue protocol can do that.
 func (c *Console) serveBody(call *server.Call) (any, error) {
-	secret := c.node.Secret()
+	secret := c.topics.Secret()
 	if secret == nil {
 		return nil, errs.Of(errs.NoLeader)
 	}
@@ -26,9 +26,9 @@ func (c *Console) serveBody(call *server.Call) (any, error) {
 		return nil, err
 	}
 	q := engine.Query{Kind: engine.QueryStory, Topic: call.Param("topic"), ID: id.Original()}
-	a, err := c.node.StaleQuery(q)
+	a, err := c.topics.StaleQuery(q)
 	if err != nil && c.node.Ready() == nil { // this node may not have applied a new message yet
-		a, err = c.node.Query(call.Context(), q)
+		a, err = c.topics.Query(call.Context(), q)
 	}
 	if err != nil {
 		return nil, err
@@ -38,7 +38,7 @@ func (c *Console) serveBody(call *server.Call) (any, error) {
 	}
 	body := a.Story.Message.Body
 	if a.Story.Message.Large != nil {
-		if body, err = c.node.LoadPart(call.Context(), &a.Story.Message, 0); err != nil {
+		if body, err = c.topics.LoadPart(call.Context(), &a.Story.Message, 0); err != nil {
 			return nil, err
 		}
 	}

@@ -68,6 +68,15 @@ func TestBrowserRegions(t *testing.T) {
 	run("regions.test.js", fmt.Sprintf(`{"nodes":[{"id":"n1","http":%q}]}`, away.URL()))
 }
 
+// TestBrowserCells runs browser/cells.test.js against two single nodes, which it joins. The second one serves the pages.
+func TestBrowserCells(t *testing.T) {
+	testenv.Integration(t)
+	run := browser(t)
+	first := harness.Start(t, harness.Options{Nodes: 1, Args: []string{"--console-kill"}}).Nodes[0]
+	second := harness.Start(t, harness.Options{Nodes: 1}).Nodes[0]
+	run("cells.test.js", fmt.Sprintf(`{"leader":"first","nodes":[{"id":"first","http":%q},{"id":"second","http":%q}]}`, first.URL(), second.URL()))
+}
+
 // browser returns a function that runs a file of browser/ against a cluster, described as by `tercet dev -o json`.
 func browser(t *testing.T) (run func(file, cluster string)) {
 	chromium, err := exec.LookPath("chromium")

@@ -15,12 +15,13 @@ import (
 	"tercet.dev/tercet/server"
 )
 
-// The names of the node-to-node requests that the consoles of a cluster send each other.
+// The names of the node-to-node requests that the consoles send each other.
 const (
 	subjectReport  = "console report"
 	subjectHistory = "console history"
 	subjectValkey  = "console valkey"
 	subjectKill    = "console kill"
+	subjectPart    = "console part"
 )
 
 const (

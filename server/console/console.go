@@ -2,8 +2,8 @@
 //
 // This package is part of Tercet's implementation. Applications should use server/client or server/node.
 //
-// The API reads this node's applied state, so it responds without quorum. The browser makes changes through the ordinary /v1 routes,
-// which check scopes and write the audit log. The one exception is killing a node of a development cluster.
+// The API reads this node's applied state, and that of one node in each other cell, so it responds without quorum. The browser makes changes
+// through the ordinary /v1 routes, which check scopes and write the audit log. The one exception is killing a node of a development cluster.
 package console
 
 import (
@@ -30,6 +30,8 @@ type Options struct {
 	Logger hclog.Logger
 	// Kill ends this node's process without a drain. If it is nil, the console refuses to kill the node.
 	Kill func()
+	// Cells reads topics in all cells. If it is nil, the console shows those of Node's cluster.
+	Cells installation
 }
 
 // Valkey is what the console reads of the node's Valkey port. *compat.Server implements it.
@@ -40,6 +42,8 @@ type Valkey interface {
 // Console samples one node and serves the console.
 type Console struct {
 	node    *raft.Node
+	topics  topicReader
+	cells   installation
 	log     hclog.Logger
 	kill    func()
 	valkey  atomic.Pointer[Valkey]
@@ -61,13 +65,17 @@ func New(o Options) *Console {
 	if o.Logger == nil {
 		o.Logger = hclog.NewNullLogger()
 	}
-	c := &Console{node: o.Node, log: o.Logger, kill: o.Kill, started: time.Now()}
-	c.tracker.scan = o.Node.Stats
+	c := &Console{node: o.Node, topics: o.Node, cells: o.Cells, log: o.Logger, kill: o.Kill, started: time.Now()}
+	if o.Cells != nil {
+		c.topics = o.Cells
+	}
+	c.tracker.scan, c.tracker.hasCells = c.topics.Stats, c.hasCells
 	c.members.ttl, c.expiring.ttl, c.backfills.ttl = membersTTL, expiringTTL, backfillTTL
 	o.Node.OnAsk(subjectReport, c.answerReport)
 	o.Node.OnAsk(subjectHistory, c.answerHistory)
 	o.Node.OnAsk(subjectValkey, c.answerValkey)
 	o.Node.OnAsk(subjectKill, c.answerKill)
+	o.Node.OnAsk(subjectPart, c.answerPart)
 	ctx, stop := context.WithCancel(context.Background())
 	c.stop = stop
 	c.running.Go(func() { c.run(ctx) })
@@ -126,7 +134,7 @@ func (c *Console) run(ctx context.Context) {
 		status := c.node.Status()
 		c.observer.noteLeader(now, status.Term, status.Leader)
 		// Do not sample until the node is ready, or log replay would show as traffic.
-		if !now.Before(next) && c.node.Ready() == nil {
+		if !now.Before(next) && c.node.Ready() == nil && c.refusal() == nil {
 			next = now.Add(sampleInterval - leaderInterval/2)
 			if err := c.sample(); err != nil {
 				c.log.Warn("cannot sample the node", "error", err)

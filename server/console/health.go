@@ -42,6 +42,8 @@ type statusResponse struct {
 	// Serving is false while the node is not ready or the cluster has no quorum.
 	Serving bool   `json:"serving"`
 	Health  health `json:"health"`
+	// Cells is nil in a single cluster.
+	Cells *cellsStatus `json:"cells,omitempty"`
 }
 
 func (c *Console) serveStatus(call *server.Call) (any, error) {
@@ -51,6 +53,18 @@ func (c *Console) serveStatus(call *server.Call) (any, error) {
 		Serving: c.node.Ready() == nil && hasQuorum(members)}
 	if p != nil {
 		out.Token = p.Name
+	}
+	out.Health = clusterHealth(members, status.Durability == raft.All)
+	if out.Health.Level == levelOK && status.Health != raft.Healthy {
+		out.Health = health{levelWarning, "The cluster is degraded.", status.Hint}
+	}
+	if !out.Cluster {
+		out.Health = health{Level: out.Health.Level, Summary: restrictedSummaries[out.Health.Level]}
+	}
+	outline := c.outline()
+	out.Cells, out.Health = cellsStatusOf(outline), out.Health.withCells(outline, c.refusal())
+	if out.Health.Level != levelOK {
+		return out, nil
 	}
 	s, err := c.tracker.current()
 	if err != nil {
@@ -63,13 +77,6 @@ func (c *Console) serveStatus(call *server.Call) (any, error) {
 				stalled++
 			}
 		}
-	}
-	out.Health = clusterHealth(members, status.Durability == raft.All)
-	if out.Health.Level == levelOK && status.Health != raft.Healthy {
-		out.Health = health{levelWarning, "The cluster is degraded.", status.Hint}
-	}
-	if !out.Cluster {
-		out.Health = health{Level: out.Health.Level, Summary: restrictedSummaries[out.Health.Level]}
 	}
 	out.Health = out.Health.withStalled(stalled)
 	return out, nil

@@ -48,6 +48,8 @@ type series struct {
 	latest   values
 	readings []reading
 	seen     int64
+	// step holds the increase of the counters at the latest sample.
+	step struct{ published, acked uint64 }
 }
 
 // store records the series' latest values and reports whether they had changed, and so added a reading.
@@ -95,22 +97,30 @@ func (h *history) record(s *snapshot) {
 		h.detail = make(map[seriesKey]*series)
 	}
 	counters := make(map[trendKey]uint64, len(h.counters))
-	delta := func(key trendKey, counter uint64) uint64 {
+	// With cells, a new incarnation may be the same topic summed over other cells. Its counters are then only a baseline, and the previous
+	// increase stands in for the unknown one.
+	delta := func(key trendKey, counter, previous uint64) uint64 {
 		counters[key] = counter
-		return counter - min(h.counters[key], counter)
+		before, known := h.counters[key]
+		if !known && s.merged {
+			return previous
+		}
+		return counter - min(before, counter)
 	}
 	var sum figures
 	var published, acked uint64
 	for i := range s.topics {
 		t := &s.topics[i]
-		topicPublished, topicAcked := delta(trendKey{topic: t.incarnation}, t.published), uint64(0)
+		topic := h.seriesOf(seriesKey{Topic: t.name})
+		topicPublished, topicAcked := delta(trendKey{topic: t.incarnation}, t.published, topic.step.published), uint64(0)
 		for j := range t.groups {
 			g := &t.groups[j]
-			groupAcked := delta(trendKey{t.incarnation, g.incarnation}, g.acked)
-			h.seriesOf(seriesKey{t.name, g.name}).update(now.at, topicPublished, groupAcked, &g.figures)
+			group := h.seriesOf(seriesKey{t.name, g.name})
+			groupAcked := delta(trendKey{t.incarnation, g.incarnation}, g.acked, group.step.acked)
+			group.update(now.at, topicPublished, groupAcked, &g.figures)
 			topicAcked += groupAcked
 		}
-		h.seriesOf(seriesKey{Topic: t.name}).update(now.at, topicPublished, topicAcked, &t.figures)
+		topic.update(now.at, topicPublished, topicAcked, &t.figures)
 		published, acked = published+topicPublished, acked+topicAcked
 		sum.addGroups(&t.figures)
 	}
@@ -122,7 +132,13 @@ func (h *history) record(s *snapshot) {
 	due, stored := now.at >= h.nextDetail, int64(0)
 	for key, series := range h.detail {
 		if series.seen != now.at {
-			delete(h.detail, key)
+			// With cells, a missing topic may be in one that is down, so its chart is kept.
+			series.step.published, series.step.acked, series.latest.backlog, series.latest.oldestAt = 0, 0, 0, 0
+			if !s.merged || now.at-series.seen > historySpan.Milliseconds() {
+				delete(h.detail, key)
+			} else {
+				series.store(now.at)
+			}
 		} else if due && series.store(now.at) && len(series.readings) > 1 {
 			stored++
 		}
@@ -144,7 +160,7 @@ func (h *history) seriesOf(key seriesKey) *series {
 
 func (s *series) update(at int64, published, acked uint64, f *figures) {
 	s.latest = values{s.latest.published + published, s.latest.acked + acked, f.backlog(), f.oldestAt}
-	s.seen = at
+	s.seen, s.step.published, s.step.acked = at, published, acked
 }
 
 // points returns the chart points of the sum of the given series, oldest first.

@@ -173,11 +173,11 @@ func (c *Console) addSizes(entries []entry) error {
 	topics := make([]engine.TopicInfo, len(entries))
 	for i, e := range entries {
 		// A topic that was deleted since the snapshot has no size.
-		if a, err := c.node.StaleQuery(engine.Query{Kind: engine.QueryTopic, Topic: e.topic.name, Max: 1}); err == nil && len(a.Topics) > 0 {
+		if a, err := c.topics.StaleQuery(engine.Query{Kind: engine.QueryTopic, Topic: e.topic.name, Max: 1}); err == nil && len(a.Topics) > 0 {
 			topics[i] = a.Topics[0]
 		}
 	}
-	sizes, err := c.node.StoredBytes(topics)
+	sizes, err := c.topics.StoredBytes(topics)
 	for i, size := range sizes {
 		entries[i].topic = new(*entries[i].topic)
 		entries[i].topic.StoredBytes = size
@@ -254,6 +254,8 @@ type topicResponse struct {
 	May    permissions   `json:"may"`
 	// Now is the cluster's clock in Unix ms.
 	Now int64 `json:"now"`
+	// Parts has one entry for each cell that holds the topic and has responded. A single cluster has none.
+	Parts []part `json:"parts,omitempty"`
 }
 
 type groupDetail struct {
@@ -291,7 +293,7 @@ const (
 func (c *Console) serveTopic(call *server.Call) (any, error) {
 	q := params{Values: call.Query()}
 	name, only, l := call.Param("topic"), q.Get("group"), listingOf(&q)
-	stats, wall, err := c.node.StatsOf(name)
+	stats, wall, err := c.topics.StatsOf(name)
 	if err := cmp.Or(q.err, err); err != nil {
 		return nil, err
 	}
@@ -305,21 +307,22 @@ func (c *Console) serveTopic(call *server.Call) (any, error) {
 	if only != "" && len(entries) == 0 {
 		return nil, errs.New(errs.GroupNotFound, "consumer group %q not found", only)
 	}
+	held, err := c.holdingsOf(call.Context(), name, only)
+	if err != nil {
+		return nil, err
+	}
 	p := call.Principal()
-	out := topicResponse{Topic: entry{topic: &t}.row(), Total: len(entries), Groups: []groupDetail{}, Now: wall,
+	out := topicResponse{Topic: entry{topic: &t}.row(), Total: len(entries), Groups: []groupDetail{}, Now: wall, Parts: held.parts,
 		May: permissions{p.Allows(server.Publish, name), p.Allows(server.Receive, name), p.Allows(server.Admin, name)}}
-	consumers, deadline := c.node.Consumers(name), time.Now().Add(expiringBudget)
+	deadline := time.Now().Add(expiringBudget)
 	for _, e := range l.page(entries) {
 		g := groupDetail{row: e.row()}
 		if g.Expiring, err = c.expiringOf(name, e.group, deadline); err != nil {
 			return nil, err
 		}
-		list := activeConsumers(consumers[e.group.name], wall)
+		list := activeConsumers(held.consumers[e.group.name], wall)
 		if g.ConsumerCount = len(list); only != "" {
-			g.Consumers = list[:min(len(list), consumersMax)]
-			if g.OldestOffset, err = c.node.OldestOffset(name, only); err != nil {
-				return nil, err
-			}
+			g.Consumers, g.OldestOffset = list[:min(len(list), consumersMax)], held.oldestOffset
 		}
 		out.Groups = append(out.Groups, g)
 	}
@@ -367,7 +370,7 @@ func (c *Console) expiringOf(topic string, g *groupFigures, deadline time.Time) 
 		if key.consuming {
 			rate = max(uint64(g.AckRate*1000), 1)
 		}
-		a, err := c.node.StaleQuery(engine.Query{Kind: engine.QueryGroup, Topic: topic, Group: g.name, DrainRate: rate})
+		a, err := c.topics.StaleQuery(engine.Query{Kind: engine.QueryGroup, Topic: topic, Group: g.name, DrainRate: rate})
 		if err != nil || len(a.Groups) == 0 || a.Groups[0].Ready == 0 {
 			return 0, err
 		}

@@ -116,6 +116,8 @@ type snapshot struct {
 	// wall is the snapshot's time by the cluster's clock, in Unix ms.
 	wall   int64
 	topics []topicFigures
+	// merged is set if the counters are sums over cells.
+	merged bool
 }
 
 // mark is a sample of a topic's or group's counters at one time.
@@ -156,6 +158,8 @@ type trendKey struct{ topic, group uint64 }
 // tracker turns the engine's counters into rates and states.
 type tracker struct {
 	scan func() ([]engine.TopicStats, int64, error)
+	// hasCells may be nil for a single cluster.
+	hasCells func() bool
 
 	mu     sync.Mutex
 	trends map[trendKey]*trend
@@ -193,7 +197,7 @@ func (t *tracker) rescan(remember bool) (*snapshot, error) {
 }
 
 func (t *tracker) snapshotOf(stats []engine.TopicStats, at time.Time, wall int64, remember bool) *snapshot {
-	s := &snapshot{at: at, wall: wall, topics: make([]topicFigures, len(stats))}
+	s := &snapshot{at: at, wall: wall, topics: make([]topicFigures, len(stats)), merged: t.hasCells != nil && t.hasCells()}
 	for i := range stats {
 		if remember {
 			t.remember(&stats[i], at)

@@ -56,6 +56,60 @@ interface TopicDetail {
   groups: GroupDetail[];
   may: { publish: boolean; receive: boolean; admin: boolean };
   now: number;
+  parts?: TopicPart[];
+}
+
+interface TopicPart {
+  cell: number;
+  firstOffset: number;
+  nextOffset: number;
+  oldestOffset: number;
+  newestAt: number;
+}
+
+interface CellNode {
+  id: string;
+  zone: string;
+  http: string;
+  version?: string;
+  leader?: boolean;
+}
+
+interface InstallationCell {
+  id: number;
+  state: "active" | "draining" | "joining";
+  up: boolean;
+  level: number;
+  nodes: CellNode[];
+  load: { cpu: number; disk: number; logBytesPerSecond: number };
+  openTopics: number;
+  drainingTopics: number;
+}
+
+interface Cells {
+  self: number;
+  detached?: boolean;
+  cells: InstallationCell[];
+  balancer: { enabled: boolean; cpu: number; disk: number; logBytesPerSecond: number; windowSeconds: number };
+  notes: { cell: number; topic?: string; reason: string; at: string }[] | null;
+}
+
+interface TopicRoute {
+  topic: string;
+  open: number[];
+  draining: number[];
+  home: number;
+  keys: "home" | "idempotency" | "hashed";
+  pinned: boolean;
+  changing?: boolean;
+  reason?: string;
+  changedAt?: string;
+  shares?: { cell: number; up: boolean; stored: number; delayed: number }[];
+}
+
+interface TopicRoutes {
+  routes: TopicRoute[];
+  next?: string;
 }
 
 interface Overview {
@@ -76,6 +130,8 @@ interface Status {
   admin: boolean;
   subscriptions: boolean;
   serving: boolean;
+  /** Absent in a single cluster. */
+  cells?: { self: number; active: number[] };
   health: { level: "ok" | "warning" | "critical"; summary: string; detail: string };
 }
 

@@ -1,6 +1,7 @@
 // The console's frame: navigation, routing and polling.
 
 import { ApiError, get, setToken, token } from "./api.js";
+import { cellsPage } from "./cells.js";
 import { clusterPage } from "./cluster.js";
 import { deadLetterGroupsPage, deadLettersPage } from "./deadletters.js";
 import { byId, h, icon, patch } from "./dom.js";
@@ -17,7 +18,7 @@ import { button, empty, errorNotice, heading, notice } from "./ui.js";
 import { valkeyPage } from "./valkey.js";
 import { valuePage } from "./value.js";
 
-/** @type {{label: string, path: string, needs?: "observe" | "cluster" | "subscriptions", outline: string}[]} */
+/** @type {{label: string, path: string, needs?: "observe" | "cluster" | "subscriptions", cells?: true, outline: string}[]} */
 const sections = [
   { label: "Overview", path: "", outline: "M1.5 8.5h3l2-5 3 9 2-4h3" },
   { label: "Topics", path: "topics", needs: "observe", outline: "M2 5l6-3 6 3-6 3zM2 8l6 3 6-3M2 11l6 3 6-3" },
@@ -25,6 +26,7 @@ const sections = [
   { label: "Dead letters", path: "dead-letters", needs: "observe", outline: "M8 2l6.5 11.5h-13zM8 6.5v3M8 11.5v.01" },
   { label: "Subscriptions", path: "subscriptions", needs: "subscriptions", outline: "M14 2L2 7l4.5 2.5L9 14zM14 2L6.5 9.5" },
   { label: "Schedules", path: "schedules", needs: "subscriptions", outline: "M8 2a6 6 0 100 12A6 6 0 008 2zM8 4.5V8l2.5 1.5" },
+  { label: "Cells", path: "cells", needs: "cluster", cells: true, outline: "M2 2h5v5H2zM9 2h5v5H9zM2 9h5v5H2zM9 9h5v5H9z" },
   { label: "Cluster", path: "cluster", needs: "cluster", outline: "M6 2h4v4H6zM1.5 10h4v4h-4zM10.5 10h4v4h-4zM8 6v2M3.5 10V8h9v2" },
   { label: "Valkey", path: "valkey", needs: "cluster", outline: "M2 3h12v10H2zM5 6.5l2 1.5-2 1.5M8.5 10H11" },
 ];
@@ -45,6 +47,7 @@ const routes = [
   { pattern: "subscriptions", section: "subscriptions", page: subscriptionsPage },
   { pattern: "schedules", section: "schedules", page: schedulesPage },
   { pattern: "schedules/*", section: "schedules", page: schedulePage },
+  { pattern: "cells", section: "cells", page: cellsPage },
   { pattern: "cluster", section: "cluster", page: clusterPage, pollMs: 500 },
   { pattern: "valkey", section: "valkey", page: valkeyPage },
   { pattern: "valkey/value", section: "valkey", page: valuePage, once: true },
@@ -80,10 +83,10 @@ function drawSidebar(status, section) {
   patch(byId("sidebar"), [
     button("Skip to content", () => byId("main").focus(), "skip"),
     h("a", { class: "brand", href: "#/" }, h("img", { src: "console/icon.svg", alt: "", width: 26, height: 26 }), "Tercet"),
-    h("nav", { "aria-label": "Sections" }, sections.filter(({ needs }) => !needs || status[needs]).map(({ label, path, outline }) =>
+    h("nav", { "aria-label": "Sections" }, sections.filter(({ needs, cells }) => (!needs || status[needs]) && (!cells || status.cells)).map(({ label, path, outline }) =>
       h("a", { href: `#/${path}`, "aria-current": path === section && "page" }, icon(outline), label))),
     h("div", { class: "session" },
-      h("p", { class: "muted" }, `Node ${status.node} · ${status.version}`),
+      h("p", { class: "muted" }, `Node ${status.node}${status.cells ? ` of cell ${status.cells.self}` : ""} · ${status.version}`),
       h("p", { class: "muted" }, status.token ? `Token ${status.token}` : "No authentication"),
       h("div", { class: "actions" }, button(`Theme: ${theme()}`, nextTheme, "small"), status.token && button("Log out", logOut, "small"))),
   ]);
@@ -139,7 +142,7 @@ async function load(polling) {
     if (mine !== generation) return;
     document.body.className = "";
     drawSidebar(status, route.section);
-    const showsHealth = route.section === "" || route.section === "cluster";
+    const showsHealth = ["", "cells", "cluster"].includes(route.section);
     patch(byId("banner"), !showsHealth && status.health.level === "critical" && healthNotice(status));
     if (!(polling && route.once && shown.path === path && shown.loadedAt > 0)) {
       const content = await route.page({ args: route.args, query, status });

@@ -8,7 +8,7 @@ import { bytes, count, duration, relative } from "./format.js";
 import { healthNotice } from "./overview.js";
 import { regionsCard } from "./regions.js";
 import { scrubCards } from "./scrub.js";
-import { badge, button, card, empty, facts, footer, heading, moment, muted, table } from "./ui.js";
+import { badge, button, card, empty, facts, footer, heading, linkButton, moment, muted, table } from "./ui.js";
 
 /** @param {Member} node */
 const transfer = (node) => ask({
@@ -80,7 +80,10 @@ export async function clusterPage({ status }) {
   /** @type {[Cluster, Child, Child]} */
   const [cluster, regions, scrubs] = await Promise.all([get("v1/console/cluster"), regionsCard(), scrubCards()]);
   return [
-    heading("Cluster", { note: `Term ${count(cluster.term)} · durability ${cluster.durability} · feature level ${cluster.featureLevel} · ID ${cluster.clusterId}` }),
+    heading(status.cells ? `Cluster of cell ${status.cells.self}` : "Cluster", {
+      note: `Term ${count(cluster.term)} · durability ${cluster.durability} · feature level ${cluster.featureLevel} · ID ${cluster.clusterId}`,
+      actions: status.cells && linkButton("All cells", "#/cells"),
+    }),
     healthNotice(status),
     h("div", { class: "nodes" }, cluster.nodes.map((node) => nodeCard(node, status))),
     await backupCard(),

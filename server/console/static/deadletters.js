@@ -67,7 +67,7 @@ const causeLabel = (letter) => [badge("bad", reasonLabel(letter.reason)), " ", h
 /** @param {Route} route */
 export async function deadLettersPage(route) {
   const [topicPath = "", groupPath = ""] = route.args;
-  const { detail: { may }, group } = await getGroup(topicPath, groupPath);
+  const { detail: { may, parts }, group } = await getGroup(topicPath, groupPath);
   const top = heading("Dead letters", {
     crumbs: [...crumbsOf(group), [group.group, `#/${pathOf(group)}`]],
     note: plural(group.dead, "message"),
@@ -91,7 +91,7 @@ export async function deadLettersPage(route) {
       may.admin && button("Redrive", () => changeDeadLetters("redrive", group, selection), "small"));
   };
   const notes = [
-    partial && `Counted in the oldest ${count(letters.length)} of ${count(group.dead)} dead letters. A redrive covers all that have the reason.`,
+    partial && `Counted in the ${(parts?.length ?? 0) > 1 ? "first" : "oldest"} ${count(letters.length)} of ${count(group.dead)} dead letters. A redrive covers all that have the reason.`,
     causes.length > causesShownMax && `The ${causesShownMax} most frequent of ${count(causes.length)} reasons.`,
   ].filter(Boolean);
   return [

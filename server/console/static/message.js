@@ -7,6 +7,7 @@ import { nameLink } from "./figures.js";
 import { bytes, count, plural } from "./format.js";
 import { withQuery } from "./location.js";
 import { stateLabels } from "./messages.js";
+import { cellOf, offsetInCell } from "./placement.js";
 import { reasonLabel } from "./reasons.js";
 import { redriveMessage } from "./redrive.js";
 import { crumbsOf, receiveCommand } from "./topics.js";
@@ -95,7 +96,7 @@ export async function messagePage(route) {
       ["Expires", story.expiresAt ? moment(story.expiresAt) : "never"],
       ["Content type", story.contentType],
       ["Size", bytes(story.bytes)],
-      story.state !== "delayed" && ["Offset", count(story.offset)],
+      story.state !== "delayed" && ["Offset", route.status.cells ? `${count(offsetInCell(story.offset))} in cell ${cellOf(story.offset)}` : count(story.offset)],
       story.deploymentId !== undefined && ["Deployment", story.deploymentId],
     ])),
     h("div", { class: "pair" },

@@ -7,6 +7,7 @@ import { h } from "./dom.js";
 import { columns, figure, nameLink } from "./figures.js";
 import { bytes, count, plural, shellWord } from "./format.js";
 import { go, refresh, withQuery } from "./location.js";
+import { cellOf, offsetInCell } from "./placement.js";
 import { crumbsOf, topicTable } from "./topics.js";
 import { button, card, empty, footer, heading, linkButton, moment, table, tabs } from "./ui.js";
 
@@ -42,28 +43,33 @@ export async function chooseTopicPage(route) {
   ];
 }
 
-/** @typedef {{messages: Message[], note: string, links: Child, partial?: boolean}} Page */
+/** @typedef {{messages: Message[], note: string, links: Child, choice?: Child, partial?: boolean}} Page */
 /** @typedef {{from: string, after: string}} Cursor */
 /** @typedef {{text: string, since: string, until: string}} Search */
 
 /**
- * The messages that precede an offset, newest first.
+ * The messages that precede an offset, newest first. Of a topic in several cells it lists one cell's, by default that with the newest.
  * @param {Route} route
  * @param {Row} topic
+ * @param {TopicPart[]} parts
  * @returns {Promise<Page>}
  */
-async function latest(route, topic) {
-  /** @type {StoredTopic} */
-  const { firstOffset, nextOffset } = await read(route, `v1/${pathOf(topic)}`);
+async function latest(route, topic, parts) {
+  const part = parts.find((p) => String(p.cell) === route.query.get("cell")) ?? parts.toSorted((a, b) => b.newestAt - a.newestAt)[0];
+  /** @type {{firstOffset: number, nextOffset: number}} */
+  const { firstOffset, nextOffset } = part ?? await read(route, `v1/${pathOf(topic)}`);
+  const cell = part && parts.length > 1 ? part.cell : null;
   const before = Math.min(Number(route.query.get("before")) || nextOffset, nextOffset);
   const from = Math.max(before - limit, firstOffset);
-  const { messages } = await collect(route, `v1/${pathOf(topic)}/messages`, {}, { from: String(from), after: "" }, Math.max(before - from, 1));
+  const start = from < before ? { from: String(from), after: "" } : null;
+  const { messages } = await collect(route, `v1/${pathOf(topic)}/messages`, {}, start, before - from, (next) => (next < before ? next : null));
   return {
     messages: messages.filter((m) => m.offset < before).reverse(),
-    note: "Newest first",
+    note: cell === null ? "Newest first" : `The messages in cell ${cell}, newest first`,
+    choice: cell !== null && tabs("Cell", parts.map((p) => ({ label: `Cell ${p.cell}`, href: withQuery({ ...firstPage, cell: p.cell }), current: p === part }))),
     links: [
-      linkButton("Newer", before < nextOffset && withQuery({ before: before + limit < nextOffset ? before + limit : null }), "small"),
-      linkButton("Older", from > firstOffset && withQuery({ before: from }), "small"),
+      linkButton("Newer", before < nextOffset && withQuery({ cell, before: before + limit < nextOffset ? before + limit : null }), "small"),
+      linkButton("Older", from > firstOffset && withQuery({ cell, before: from }), "small"),
     ],
   };
 }
@@ -75,8 +81,9 @@ async function latest(route, topic) {
  * @param {Record<string, string>} filter
  * @param {Cursor | null} cursor
  * @param {number} wanted
+ * @param {(offset: number) => number | null} advance returns the offset at which to continue, or null to stop
  */
-async function collect(route, path, filter, cursor, wanted) {
+async function collect(route, path, filter, cursor, wanted, advance) {
   /** @type {Message[]} */
   const messages = [];
   const view = location.hash;
@@ -87,7 +94,8 @@ async function collect(route, path, filter, cursor, wanted) {
     const page = await read(route, path, { ...filter, ...cursor, limit: wanted - messages.length });
     messages.push(...page.messages);
     searched += page.searched ?? 0;
-    cursor = page.next || page.after ? { from: String(page.next || ""), after: page.after ?? "" } : null;
+    const next = page.next ? advance(page.next) : 0;
+    cursor = next || page.after ? { from: String(next || ""), after: page.after ?? "" } : null;
   }
   return { messages, cursor, searched };
 }
@@ -99,23 +107,27 @@ async function collect(route, path, filter, cursor, wanted) {
  * @param {Search} search
  * @param {string} state
  * @param {GroupDetail | undefined} group
+ * @param {TopicPart[]} parts
  * @returns {Promise<Page>}
  */
-async function matching(route, topic, search, state, group) {
+async function matching(route, topic, search, state, group, parts) {
   const given = route.query.has("cursor") || route.query.has("after");
-  const oldest = group && ["ready", "leased", "waiting"].includes(state) ? String(group.oldestOffset) : "";
+  const unacknowledged = group && ["ready", "leased", "waiting"].includes(state);
+  const oldest = unacknowledged ? String(group.oldestOffset) : "";
+  /** @type {(offset: number) => number} skips what the group has acknowledged in the offset's cell */
+  const advance = (offset) => Math.max(offset, (unacknowledged && parts.find((p) => p.cell === cellOf(offset))?.oldestOffset) || 0);
   const start = { from: route.query.get("cursor") ?? oldest, after: route.query.get("after") ?? "" };
   const none = group && { leased: group.inflight, waiting: group.retrying }[state] === 0;
   // The list of dead letters is faster and includes those kept beyond their retention, but it cannot search.
   const parked = group && state === "parked" && !isSet(search);
   const path = parked ? `v1/${pathOf(group)}/parked` : `v1/${pathOf(topic)}/messages${group && state ? `?group=${group.groupPath}` : ""}`;
-  const { messages, cursor, searched } = await collect(route, path, parked ? {} : { ...search, state }, none ? null : start, limit);
+  const { messages, cursor, searched } = await collect(route, path, parked ? {} : { ...search, state }, none ? null : start, limit, advance);
   const partial = cursor !== null && messages.length < limit;
   return {
     messages,
     partial,
     note: [
-      state === "delayed" ? "Next due first." : "Oldest first.",
+      `${state === "delayed" ? "Next due first" : "Oldest first"}${parts.length > 1 ? ", one cell after the other" : ""}.`,
       search.text && `Searched ${plural(searched, "message")}.`,
       partial && "The search stopped before the end of the topic. Next continues it.",
     ].filter(Boolean).join(" "),
@@ -181,14 +193,17 @@ function findById(topic) {
 export async function messagesPage(route) {
   const [topicPath = ""] = route.args;
   /** @type {TopicDetail} */
-  const { topic, groups, may } = await get(`v1/console/topics/${topicPath}`);
+  const { topic, groups, may, parts } = await get(`v1/console/topics/${topicPath}`);
   const state = route.query.get("state") ?? "";
   const name = route.query.get("group");
   const listed = groups.find((g) => name === null || g.group === name);
   const groupPath = listed?.groupPath ?? encodeURIComponent(name ?? "");
-  const group = groupPath ? (await getGroup(topicPath, groupPath)).group : undefined;
+  const { group, detail } = groupPath ? await getGroup(topicPath, groupPath) : {};
   const search = { text: route.query.get("text") ?? "", since: route.query.get("since") ?? "", until: route.query.get("until") ?? "" };
-  const page = state || isSet(search) ? await matching(route, topic, search, state, group) : await latest(route, topic);
+  const page = state || isSet(search) ? await matching(route, topic, search, state, group, detail?.parts ?? parts ?? []) : await latest(route, topic, parts ?? []);
+  /** @type {Column<Message>[]} */
+  const position = [{ title: "Offset", class: "num wide", cell: (m) => (state === "delayed" ? "–" : count(offsetInCell(m.offset))) }];
+  if (route.status.cells && state !== "delayed") position.unshift({ title: "Cell", class: "num wide", cell: (m) => String(cellOf(m.offset)) });
 
   const states = [["", "All"], ...Object.entries(stateLabels)].filter(([value]) => group || value === "" || value === "delayed");
   const stateTabs = tabs("State", states.map(([value = "", label = ""]) => ({ label, href: withQuery({ ...firstPage, state: value }), current: value === state })));
@@ -199,15 +214,16 @@ export async function messagesPage(route) {
   const none = page.partial ? empty("No match so far")
     : isSet(search) ? empty("No message matches", state ? undefined : "Delayed messages are searched on their own tab.")
     : state ? empty("No messages in this state")
+    : page.choice ? empty("No messages in this cell")
     : empty("No messages", undefined, `tercet send ${shellWord(topic.topic)} '{"id": 1}'`);
   return [
     heading("Messages", { crumbs: crumbsOf(topic), note: "Browsing does not affect delivery.", actions: [button("Refresh", refresh), may.publish && sendButton(topic)] }),
-    h("div", { class: "bar" }, stateTabs, groupChoice),
+    h("div", { class: "bar" }, stateTabs, groupChoice, page.choice),
     searchForm(search),
     card(state ? (stateLabels[state] ?? state) : "All messages", findById(topic),
       page.messages.length === 0 ? none : table([
         idColumn(topicPath),
-        { title: "Offset", class: "num wide", cell: (m) => (state === "delayed" ? "–" : count(m.offset)) },
+        ...position,
         { title: "Published", class: "wide", cell: (m) => moment(m.timestamp) },
         { title: "Size", class: "num wide", cell: (m) => bytes(m.bytes) },
         { title: "Body", class: "grow", cell: preview },

@@ -7,6 +7,7 @@ import { h } from "./dom.js";
 import { columns, countTiles, deadLettersLink, figure, stateBadge } from "./figures.js";
 import { bytes, count, duration, plural, shellWord } from "./format.js";
 import { keyCards } from "./keys.js";
+import { loadRoute, routeCard } from "./placement.js";
 import { loadSettings, overridesCard, settingsCard } from "./settings.js";
 import { card, empty, facts, footer, heading, linkButton, listing, muted, notice, pager, search, table, tiles } from "./ui.js";
 
@@ -56,9 +57,9 @@ function expiring({ expiring: n }) {
 export async function topicPage(route) {
   const [topicPath = ""] = route.args;
   const wanted = listing(route.query);
-  /** @type {[TopicDetail, StoredTopic, Series, void]} */
-  const [{ topic, groups, total, may }, stored, series] = await Promise.all([
-    get(`v1/console/topics/${topicPath}`, wanted), read(route, `v1/topics/${topicPath}`), loadSeries(route, topicPath), loadSettings(),
+  /** @type {[TopicDetail, StoredTopic, Series, TopicRoute | Error | undefined, void]} */
+  const [{ topic, groups, total, may }, stored, series, placed] = await Promise.all([
+    get(`v1/console/topics/${topicPath}`, wanted), read(route, `v1/topics/${topicPath}`), loadSeries(route, topicPath), loadRoute(route.status, topicPath), loadSettings(),
   ]);
   const c = columns;
   /** @type {Column<GroupDetail>[]} */
@@ -81,6 +82,7 @@ export async function topicPage(route) {
     tiles(countTiles(topic)),
     charts(series, topic),
     card("Consumer groups", (topic.groups > 5 || Boolean(wanted.search)) && search("Search groups"), total === 0 ? none : table(shown, groups, wanted), pager(wanted.offset, total)),
+    placed && routeCard(topic, placed, route.status),
     settingsCard(topic, stored.settings, may.admin),
   ];
 }

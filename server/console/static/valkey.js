@@ -1,6 +1,7 @@
 // The Valkey port: keys, clients and unsupported commands.
 
 import { get } from "./api.js";
+import { consoleLink } from "./cells.js";
 import { h } from "./dom.js";
 import { nameLink } from "./figures.js";
 import { count, duration, plural, sentence } from "./format.js";
@@ -43,8 +44,18 @@ async function keysCard({ query, status }, cli, databases) {
       linkButton("First", cursor !== null && withQuery({ cursor: null }), "small"), linkButton("Next", next !== "" && withQuery({ cursor: next }), "small")));
 }
 
+/** The page on a node of a cell other than the first. */
+async function keyspaceElsewhere() {
+  /** @type {Cells} */
+  const { cells } = await get("v1/cells");
+  return [heading("Valkey"), h("div", { class: "card" },
+    empty("The Valkey keyspace is in the first cell", "Its nodes' consoles show the keys and clients."),
+    footer("Consoles of the first cell", cells[0]?.nodes.map((node) => consoleLink(node, "valkey"))))];
+}
+
 /** @param {Route} route */
 export async function valkeyPage(route) {
+  if (route.status.cells?.self) return keyspaceElsewhere();
   /** @type {Valkey} */
   const { keys, databases, nodes } = await get("v1/console/valkey/activity");
   const addresses = nodes.map((n) => n.address).filter(Boolean);

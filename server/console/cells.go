@@ -1,0 +1,220 @@
+package console
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"fmt"
+	"maps"
+	"slices"
+	"strconv"
+	"strings"
+
+	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/internal/errs"
+	"tercet.dev/tercet/server/wire"
+)
+
+// topicReader reads topics and messages. *raft.Node implements it for one cluster.
+type topicReader interface {
+	Stats() (topics []engine.TopicStats, wall int64, err error)
+	StatsOf(topic string) (s engine.TopicStats, wall int64, err error)
+	Query(context.Context, engine.Query) (engine.Answer, error)
+	StaleQuery(engine.Query) (engine.Answer, error)
+	LoadPart(ctx context.Context, d *engine.Delivery, number uint32) ([]byte, error)
+	StoredBytes([]engine.TopicInfo) ([]uint64, error)
+	Secret() []byte
+}
+
+// installation reads topics and messages in all cells that are up. In its statistics, the incarnation of a topic or group is unique in the
+// installation, and changes when the counters are summed over other cells than before.
+type installation interface {
+	topicReader
+	// Outline returns the number, state and reachability of each cell without a request. A single cluster lists none.
+	Outline() wire.Cells
+	// Refusal returns why this node's cell serves no messages, or nil.
+	Refusal() error
+	// AskHolders sends a raft.Node.OnAsk request to one node of each cell that holds the topic, and returns the responses by cell.
+	AskHolders(ctx context.Context, topic, subject string, question []byte) map[int][]byte
+}
+
+// outline returns the cells, or none in a single cluster.
+func (c *Console) outline() wire.Cells {
+	if c.cells == nil {
+		return wire.Cells{}
+	}
+	return c.cells.Outline()
+}
+
+func (c *Console) hasCells() bool { return len(c.outline().Cells) > 0 }
+
+func (c *Console) refusal() error {
+	if c.cells == nil {
+		return nil
+	}
+	return c.cells.Refusal()
+}
+
+// cellsStatus tells every page that the cluster is a cell.
+type cellsStatus struct {
+	Self int `json:"self"`
+	// Active lists the cells that may be given topics.
+	Active []int `json:"active"`
+}
+
+func cellsStatusOf(outline wire.Cells) *cellsStatus {
+	if len(outline.Cells) == 0 {
+		return nil
+	}
+	s := &cellsStatus{Self: outline.Self, Active: []int{}}
+	for _, cell := range outline.Cells {
+		if cell.State == wire.CellActive {
+			s.Active = append(s.Active, cell.ID)
+		}
+	}
+	return s
+}
+
+// withCells turns the health of this node's cluster into that of its installation. refusal is why the cluster serves no messages, or nil.
+func (h health) withCells(outline wire.Cells, refusal error) health {
+	var down, joining []string
+	for _, cell := range outline.Cells {
+		switch {
+		case cell.Up || cell.ID == outline.Self:
+		case cell.State == wire.CellJoining:
+			joining = append(joining, strconv.Itoa(cell.ID))
+		default:
+			down = append(down, strconv.Itoa(cell.ID))
+		}
+	}
+	own := fmt.Sprintf("Cell %d: %s", outline.Self, h.Summary)
+	switch {
+	case outline.Detached:
+		return health{levelCritical, fmt.Sprintf("Cell %d is detached.", outline.Self),
+			"It was restored or recovered, and serves no messages until it is added again. Run tercet cell add with the URL of one of its nodes."}
+	case refusal != nil:
+		return health{levelCritical, "This cluster serves no messages.", errs.From(refusal).Text()}
+	case len(outline.Cells) == 0:
+		return h
+	case h.Level == levelCritical:
+		return health{h.Level, own, h.Detail}
+	case len(down) > 0:
+		detail := "The messages stored there wait, and counts and charts omit them."
+		if down[0] == "0" {
+			detail += " Without the first cell, routes, tokens, subscriptions and schedules cannot change."
+		}
+		return health{levelCritical, cellsAre(down) + " down.", detail}
+	case h.Level != levelOK:
+		return health{h.Level, own, h.Detail}
+	case len(joining) > 0:
+		return health{levelWarning, cellsAre(joining) + " being added.", "If tercet cell add has failed, run it again."}
+	case len(outline.Cells) == 1:
+		return health{levelOK, own, h.Detail}
+	}
+	return health{levelOK, fmt.Sprintf("All %d cells are up.", len(outline.Cells)), own}
+}
+
+func cellsAre(ids []string) string {
+	if len(ids) == 1 {
+		return "Cell " + are(ids)
+	}
+	return "Cells " + are(ids)
+}
+
+// cellOffsetBits is the width of an offset within a cell. The offsets of /v1 have the cell's number above it.
+const cellOffsetBits = 44
+
+// part locates the messages of a topic in one cell.
+type part struct {
+	Cell        int    `json:"cell"`
+	FirstOffset uint64 `json:"firstOffset"`
+	NextOffset  uint64 `json:"nextOffset"`
+	// OldestOffset is that of the requested group's oldest unacknowledged message.
+	OldestOffset uint64 `json:"oldestOffset"`
+	// NewestAt is when the newest message became visible, in Unix ms.
+	NewestAt uint64 `json:"newestAt"`
+}
+
+// partReport is a cell's response to subjectPart. Its offsets are the cell's own, and the keys of Consumers are escaped group names.
+type partReport struct {
+	part
+	Consumers map[string][]engine.ConsumerStats `json:"consumers"`
+}
+
+func (c *Console) answerPart(question []byte) ([]byte, error) {
+	topic, group, _ := strings.Cut(string(question), "/")
+	topic, group = unescape(topic), unescape(group)
+	a, err := c.node.StaleQuery(engine.Query{Kind: engine.QueryTopic, Topic: topic, Max: 1})
+	if err != nil || len(a.Topics) == 0 {
+		return nil, cmp.Or(err, error(errs.Of(errs.TopicNotFound)))
+	}
+	t := &a.Topics[0]
+	r := partReport{part{FirstOffset: t.First, NextOffset: t.Next, NewestAt: t.Last.Ms}, map[string][]engine.ConsumerStats{}}
+	if group != "" {
+		r.OldestOffset, _ = c.node.OldestOffset(topic, group) // 0 if the group has not reached this cell yet
+	}
+	for name, consumers := range c.node.Consumers(topic) {
+		if group == "" || name == group {
+			r.Consumers[escape(name)] = consumers
+		}
+	}
+	return json.Marshal(r)
+}
+
+// holdings is what only the nodes that store a topic know about it.
+type holdings struct {
+	// parts is nil in a single cluster.
+	parts     []part
+	consumers map[string][]engine.ConsumerStats
+	// oldestOffset is set if a group was requested.
+	oldestOffset uint64
+}
+
+// holdingsOf reads a topic's holdings, for one group unless group is empty.
+func (c *Console) holdingsOf(ctx context.Context, topic, group string) (h holdings, err error) {
+	if !c.hasCells() {
+		if h.consumers = c.node.Consumers(topic); group != "" {
+			h.oldestOffset, err = c.node.OldestOffset(topic, group)
+		}
+		return h, err
+	}
+	ctx, cancel := context.WithTimeout(ctx, askTimeout)
+	defer cancel()
+	return mergeParts(c.cells.AskHolders(ctx, topic, subjectPart, []byte(encodeKey(seriesKey{topic, group}))))
+}
+
+func mergeParts(responses map[int][]byte) (holdings, error) {
+	h := holdings{consumers: map[string][]engine.ConsumerStats{}}
+	for _, cell := range slices.Sorted(maps.Keys(responses)) {
+		var r partReport
+		if err := json.Unmarshal(responses[cell], &r); err != nil {
+			return h, err
+		}
+		base := uint64(cell) << cellOffsetBits
+		h.parts = append(h.parts, part{cell, base | r.FirstOffset, base | r.NextOffset, base | r.OldestOffset, r.NewestAt})
+		for group, consumers := range r.Consumers {
+			h.consumers[unescape(group)] = append(h.consumers[unescape(group)], consumers...)
+		}
+	}
+	if len(h.parts) > 0 {
+		h.oldestOffset = h.parts[0].OldestOffset
+	}
+	for group, consumers := range h.consumers {
+		h.consumers[group] = mergeConsumers(consumers)
+	}
+	return h, nil
+}
+
+// mergeConsumers sums the entries of a consumer that receives from several cells.
+func mergeConsumers(all []engine.ConsumerStats) (merged []engine.ConsumerStats) {
+	slices.SortStableFunc(all, func(a, b engine.ConsumerStats) int { return cmp.Compare(a.Name, b.Name) })
+	for _, s := range all {
+		if n := len(merged) - 1; n >= 0 && merged[n].Name == s.Name && merged[n].HTTP == s.HTTP {
+			merged[n].Inflight += s.Inflight
+			merged[n].LastAt = max(merged[n].LastAt, s.LastAt)
+		} else {
+			merged = append(merged, s)
+		}
+	}
+	return merged
+}

@@ -1,0 +1,87 @@
+package console
+
+import (
+	"reflect"
+	"strings"
+	"testing"
+	"time"
+
+	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/internal/errs"
+	"tercet.dev/tercet/server/wire"
+)
+
+func TestHealthWithCells(t *testing.T) {
+	// Each letter is a cell: up, down or joining. This node is in cell 1.
+	outline := func(cells string) wire.Cells {
+		o := wire.Cells{Self: 1}
+		for id, letter := range cells {
+			o.Cells = append(o.Cells, wire.Cell{ID: id, Up: letter == 'u', State: map[rune]string{'u': wire.CellActive, 'd': wire.CellActive, 'j': wire.CellJoining}[letter]})
+		}
+		return o
+	}
+	detached, refusal := outline("ddd"), errs.Of(errs.Overloaded)
+	detached.Detached = true
+	for _, c := range []struct {
+		own            string
+		outline        wire.Cells
+		refusal        error
+		level, summary string
+	}{
+		{levelWarning, wire.Cells{}, nil, levelWarning, "own"},
+		{levelOK, wire.Cells{}, refusal, levelCritical, "This cluster"},
+		{levelOK, outline("uuu"), nil, levelOK, "All 3 cells"},
+		{levelOK, outline("uuj"), nil, levelWarning, "Cell 2 is"},
+		{levelWarning, outline("uuu"), nil, levelWarning, "Cell 1: own"},
+		{levelWarning, outline("dud"), nil, levelCritical, "Cells 0 and 2 are down"},
+		{levelCritical, outline("udd"), nil, levelCritical, "Cell 1: own"},
+		{levelOK, detached, refusal, levelCritical, "Cell 1 is detached"},
+	} {
+		if got := (health{Level: c.own, Summary: "own"}).withCells(c.outline, c.refusal); got.Level != c.level || !strings.HasPrefix(got.Summary, c.summary) {
+			t.Errorf("%+v gives %+v", c, got)
+		}
+	}
+}
+
+func TestMergeParts(t *testing.T) {
+	got, err := mergeParts(map[int][]byte{
+		3: []byte(`{"firstOffset":1,"nextOffset":4,"oldestOffset":2,"consumers":{"a%2F%FF":[{"Name":"x","HTTP":true,"Inflight":1,"LastAt":9}]}}`),
+		1: []byte(`{"firstOffset":5,"nextOffset":8,"oldestOffset":7,"consumers":{"a%2F%FF":[{"Name":"x","HTTP":true,"Inflight":2,"LastAt":5},{"Name":"y","HTTP":true}]}}`),
+	})
+	want := holdings{
+		parts:        []part{{1, 1<<44 + 5, 1<<44 + 8, 1<<44 + 7, 0}, {3, 3<<44 + 1, 3<<44 + 4, 3<<44 + 2, 0}},
+		consumers:    map[string][]engine.ConsumerStats{"a/\xff": {{Name: "x", HTTP: true, Inflight: 3, LastAt: 9}, {Name: "y", HTTP: true}}},
+		oldestOffset: 1<<44 + 7,
+	}
+	if err != nil || !reflect.DeepEqual(got, want) {
+		t.Errorf("got %+v, %v", got, err)
+	}
+}
+
+// The summed counters of a topic jump when one of its cells goes down or returns. A chart must not show that as traffic.
+func TestChartsAcrossCellOutage(t *testing.T) {
+	s := newSimulation(1)
+	s.tracker.hasCells = func() bool { return true }
+	topic, group := &s.topics[0], &s.topics[0].Groups[0]
+	sumOver := func(incarnation, counter uint64) {
+		topic.Incarnation, topic.Published, group.Incarnation, group.Acknowledged = incarnation, counter, incarnation, counter
+		s.run(time.Minute, 10, 10)
+	}
+	sumOver(1, 1e6)
+	sumOver(2, 1e3)
+	sumOver(1, 2e6)
+	steady := len(s.history.points(seriesKey{}))
+	all := s.topics
+	s.topics = nil
+	s.run(time.Minute, 0, 0)
+	s.topics = all
+	sumOver(1, 3e6)
+	for _, key := range []seriesKey{{}, {Topic: "t0"}, {"t0", "g"}} {
+		points := s.history.points(key)
+		for i, p := range points {
+			if p.PublishRate > 10 || p.AckRate > 10 || (i < steady || i == len(points)-1) && (p.PublishRate != 10 || p.AckRate != 10) {
+				t.Errorf("%v, point %d: %+v", key, i, p)
+			}
+		}
+	}
+}
