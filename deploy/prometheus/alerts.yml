@@ -19,6 +19,23 @@ groups:
           summary: "A majority is reachable but has elected no leader."
           runbook_url: docs/monitoring.md#tercetnoleader
 
+      # Every node reports on every cell. Counting half of them ignores one isolated node, and catches a partition between two cells.
+      - alert: TercetCellDown
+        expr: avg by (installation, cell) (tercet_cell_up) <= 0.5
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "Cell {{ $labels.cell }} is down or cut off, so its messages wait."
+          runbook_url: docs/monitoring.md#tercetcelldown
+
+      - alert: TercetCellDetached
+        expr: max by (cluster) (tercet_cell_detached) == 1
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "The cell was restored or recovered, and serves no messages until it is added again."
+          runbook_url: docs/monitoring.md#tercetcelldetached
+
       - alert: TercetNodeDown
         expr: up{job="tercet"} == 0
         for: 2m
@@ -38,8 +55,11 @@ groups:
           summary: "Prometheus has no targets for the cluster, so no other alert can fire."
           runbook_url: docs/monitoring.md#tercettargetsmissing
 
+      # In an installation with cells, one node's /metrics/topics covers them all.
       - alert: TercetTopicMetricsMissing
-        expr: group by (cluster) (up{job="tercet"} == 1) unless group by (cluster) (up{job=~"tercet-topics.*"} == 1)
+        expr: >-
+          group by (cluster) (up{job="tercet"} == 1 unless on (installation) up{job=~"tercet-topics.*", installation!=""} == 1)
+          unless group by (cluster) (up{job=~"tercet-topics.*"} == 1)
         for: 10m
         labels: {severity: warning}
         annotations:

@@ -349,3 +349,65 @@ tests:
             exp_annotations:
               summary: "The last successful backup is over 50 hours old."
               runbook_url: docs/monitoring.md#tercetbackupoverdue
+
+  # Cell 2 loses its quorum. All along, one node of cell 0 is isolated.
+  - interval: 1m
+    input_series:
+      - {series: 'tercet_cell_up{installation="i",cluster="i-0",instance="a1",cell="1"}', values: 0x70}
+      - {series: 'tercet_cell_up{installation="i",cluster="i-0",instance="a2",cell="1"}', values: 1x70}
+      - {series: 'tercet_cell_up{installation="i",cluster="i-1",instance="b1",cell="1"}', values: 1x70}
+      - {series: 'tercet_cell_up{installation="i",cluster="i-0",instance="a1",cell="2"}', values: 0x70}
+      - {series: 'tercet_cell_up{installation="i",cluster="i-0",instance="a2",cell="2"}', values: 1x10 0x60}
+      - {series: 'tercet_cell_up{installation="i",cluster="i-1",instance="b1",cell="2"}', values: 1x10 0x60}
+      - {series: 'tercet_cell_up{installation="other",cluster="other-0",instance="m1",cell="2"}', values: 1x70}
+      - {series: 'tercet_raft_has_quorum{installation="i",cluster="i-0",instance="a2"}', values: 1x70}
+      - {series: 'tercet_raft_has_quorum{installation="i",cluster="i-1",instance="b1"}', values: 1x70}
+      - {series: 'tercet_raft_has_quorum{installation="i",cluster="i-2",instance="c1"}', values: 1x10 0x60}
+    alert_rule_test:
+      - {alertname: TercetCellDown, eval_time: 10m}
+      - alertname: TercetCellDown
+        eval_time: 60m
+        exp_alerts:
+          - exp_labels: {severity: critical, installation: i, cell: "2"}
+            exp_annotations:
+              summary: "Cell 2 is down or cut off, so its messages wait."
+              runbook_url: docs/monitoring.md#tercetcelldown
+      - alertname: TercetNoQuorum
+        eval_time: 60m
+        exp_alerts:
+          - exp_labels: {severity: critical, cluster: i-2}
+            exp_annotations:
+              summary: "No node reaches a majority, so the cluster serves no requests."
+              runbook_url: docs/monitoring.md#tercetnoquorum
+
+  - interval: 1m
+    input_series:
+      - {series: 'tercet_cell_detached{cluster="i-0",instance="a1"}', values: 0x70}
+      - {series: 'tercet_cell_detached{cluster="i-1",instance="b1"}', values: 0x10 1x60}
+    alert_rule_test:
+      - {alertname: TercetCellDetached, eval_time: 10m}
+      - alertname: TercetCellDetached
+        eval_time: 60m
+        exp_alerts:
+          - exp_labels: {severity: critical, cluster: i-1}
+            exp_annotations:
+              summary: "The cell was restored or recovered, and serves no messages until it is added again."
+              runbook_url: docs/monitoring.md#tercetcelldetached
+
+  # One topics target covers the cells of its installation, and no other cluster.
+  - interval: 1m
+    input_series:
+      - {series: 'up{job="tercet",installation="i",cluster="i-0",instance="a1"}', values: 1x70}
+      - {series: 'up{job="tercet",installation="i",cluster="i-1",instance="b1"}', values: 1x70}
+      - {series: 'up{job="tercet-topics",installation="i",cluster="i",instance="a1"}', values: 1x70}
+      - {series: 'up{job="tercet",cluster="c",instance="n1"}', values: 1x70}
+      - {series: 'up{job="tercet",cluster="d",instance="m1"}', values: 1x70}
+      - {series: 'up{job="tercet-topics",cluster="d",instance="m1"}', values: 1x70}
+    alert_rule_test:
+      - alertname: TercetTopicMetricsMissing
+        eval_time: 60m
+        exp_alerts:
+          - exp_labels: {severity: warning, cluster: c}
+            exp_annotations:
+              summary: "No node's /metrics/topics is scraped, so the alerts on groups cannot fire."
+              runbook_url: docs/monitoring.md#tercettopicmetricsmissing

@@ -18,6 +18,7 @@ import (
 	"go.yaml.in/yaml/v3"
 
 	"tercet.dev/tercet/internal/testenv"
+	"tercet.dev/tercet/server/wire"
 	"tercet.dev/tercet/test/harness"
 )
 
@@ -72,7 +73,8 @@ func TestPromtool(t *testing.T) {
 	}
 }
 
-// TestQueriesReturnData runs the dashboard's queries, and the selectors in the alerts, on Prometheus scraping a cluster.
+// TestQueriesReturnData runs the dashboard's queries, and the selectors in the alerts, on Prometheus scraping a cluster. For those
+// about cells it adds a second cell.
 func TestQueriesReturnData(t *testing.T) {
 	testenv.Integration(t)
 	t.Parallel()
@@ -87,16 +89,21 @@ func TestQueriesReturnData(t *testing.T) {
 	}
 	harness.StartProcess(t, filepath.Join(dir, "log"), dir, nil, "prometheus", "--config.file=prometheus.yml", "--storage.tsdb.path=data", "--web.listen-address="+addr)
 
-	var dashboard struct {
-		Panels []struct{ Targets []struct{ Expr string } }
+	type panel struct {
+		Targets []struct{ Expr string }
+		// Panels are those of a collapsed row.
+		Panels []panel
 	}
+	var dashboard panel
 	if err := json.Unmarshal([]byte(read(t, deploy+"grafana/tercet.json")), &dashboard); err != nil {
 		t.Fatal(err)
 	}
 	var queries []string
 	for _, p := range dashboard.Panels {
-		for _, target := range p.Targets {
-			queries = append(queries, strings.ReplaceAll(target.Expr, "$__rate_interval", "1m"))
+		for _, p := range append(p.Panels, p) {
+			for _, target := range p.Targets {
+				queries = append(queries, strings.ReplaceAll(target.Expr, "$__rate_interval", "1m"))
+			}
 		}
 	}
 	if len(queries) < len(dashboard.Panels) {
@@ -110,13 +117,31 @@ func TestQueriesReturnData(t *testing.T) {
 
 	client := c.Nodes[0].NewClient()
 	defer client.Close()
-	for _, q := range queries {
-		harness.Until(t, time.Minute, q, func() error {
-			client.Publish(t.Context(), "orders", []byte("x"), nil)
-			client.Receive(t.Context(), harness.Receive{Topic: "orders", Group: "billing", Visibility: time.Minute})
-			return hasData(addr, q)
-		})
+	expectData := func(ofCells bool) {
+		for _, q := range queries {
+			if strings.Contains(q, "tercet_cell_") != ofCells {
+				continue
+			}
+			harness.Until(t, time.Minute, q, func() error {
+				client.Publish(t.Context(), "orders", []byte("x"), nil)
+				client.Receive(t.Context(), harness.Receive{Topic: "orders", Group: "billing", Visibility: time.Minute})
+				return hasData(addr, q)
+			})
+		}
 	}
+	expectData(false)
+
+	second := harness.Start(t, harness.Options{Nodes: 1}).Nodes[0].NewClient()
+	defer second.Close()
+	token := client.Do(t.Context(), http.MethodPost, "/v1/cells/tokens", nil, nil)
+	var join wire.CellToken
+	if err := json.Unmarshal(token.Body, &join); err != nil {
+		t.Fatal(token, err)
+	}
+	if a := second.Do(t.Context(), http.MethodPost, "/v1/cells/join", nil, strings.NewReader(fmt.Sprintf(`{"token":%q}`, join.Token))); a.Status/100 != 2 {
+		t.Fatal(token, a)
+	}
+	expectData(true)
 	http.DefaultClient.CloseIdleConnections()
 }
 
