@@ -27,7 +27,7 @@ type topicReader interface {
 }
 
 // installation reads topics and messages in all cells that are up. In its statistics, the incarnation of a topic or group is unique in the
-// installation, and changes when the counters are summed over other cells than before.
+// installation, and changes when the counters are summed over other cells than before. StoredBytes needs only the topics' names.
 type installation interface {
 	topicReader
 	// Outline returns the number, state and reachability of each cell without a request. A single cluster lists none.
@@ -60,15 +60,17 @@ type cellsStatus struct {
 	Self int `json:"self"`
 	// Active lists the cells that may be given topics.
 	Active []int `json:"active"`
+	// AllUp is false while counts and lists may lack a cell.
+	AllUp bool `json:"allUp"`
 }
 
 func cellsStatusOf(outline wire.Cells) *cellsStatus {
 	if len(outline.Cells) == 0 {
 		return nil
 	}
-	s := &cellsStatus{Self: outline.Self, Active: []int{}}
+	s := &cellsStatus{Self: outline.Self, Active: []int{}, AllUp: true}
 	for _, cell := range outline.Cells {
-		if cell.State == wire.CellActive {
+		if s.AllUp = s.AllUp && cell.Up; cell.State == wire.CellActive {
 			s.Active = append(s.Active, cell.ID)
 		}
 	}

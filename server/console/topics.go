@@ -170,10 +170,12 @@ func (c *Console) serveTopics(call *server.Call) (any, error) {
 
 // addSizes replaces each entry's topic with a copy that has StoredBytes set. The sampler omits sizes, because they need store reads.
 func (c *Console) addSizes(entries []entry) error {
-	topics := make([]engine.TopicInfo, len(entries))
+	topics, byName := make([]engine.TopicInfo, len(entries)), c.hasCells()
 	for i, e := range entries {
-		// A topic that was deleted since the snapshot has no size.
-		if a, err := c.topics.StaleQuery(engine.Query{Kind: engine.QueryTopic, Topic: e.topic.name, Max: 1}); err == nil && len(a.Topics) > 0 {
+		// With cells, the name is enough. A topic that was deleted since the snapshot has no size.
+		if byName {
+			topics[i].Name = e.topic.name
+		} else if a, err := c.node.StaleQuery(engine.Query{Kind: engine.QueryTopic, Topic: e.topic.name, Max: 1}); err == nil && len(a.Topics) > 0 {
 			topics[i] = a.Topics[0]
 		}
 	}

@@ -131,7 +131,7 @@ interface Status {
   subscriptions: boolean;
   serving: boolean;
   /** Absent in a single cluster. */
-  cells?: { self: number; active: number[] };
+  cells?: { self: number; active: number[]; allUp: boolean };
   health: { level: "ok" | "warning" | "critical"; summary: string; detail: string };
 }
 

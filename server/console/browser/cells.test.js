@@ -109,7 +109,6 @@ test("move and spread a topic, read it in both cells, and lose a cell", async (t
   await open("topics/orders");
   await row("Route", /Cell 0\s*Open\s*Down/);
   await screenshot("topic-down");
-  await follow("Messages");
   await open("topics/orders/messages?text=leased");
   await row("All messages", "newer leased");
   assert.deepEqual(errors, []);

@@ -68,14 +68,14 @@ export function get(path, query = {}) {
 }
 
 /**
- * Reads from /v1/topics. Without a leader it asks for this node's copy.
+ * Reads from /v1/topics. Without a leader it asks for this node's copy, and while a cell is down for what the others have.
  * @template T
  * @param {Route} route
  * @param {string} path
  * @param {Parameters<typeof get>[1]} [query]
  * @returns {Promise<T>}
  */
-export const read = (route, path, query = {}) => get(path, { ...query, stale: route.status.serving ? null : true });
+export const read = (route, path, query = {}) => get(path, { ...query, stale: route.status.serving && route.status.cells?.allUp !== false ? null : true });
 
 /**
  * @template T

@@ -6,6 +6,7 @@ import { columns, deadLettersLink, nameLink } from "./figures.js";
 import { count, plural, relative, shellWord } from "./format.js";
 import { withQuery } from "./location.js";
 import { idColumn } from "./messages.js";
+import { continueAt } from "./placement.js";
 import { byCause, causeOf, errorPattern, reasonLabel } from "./reasons.js";
 import { changeDeadLetters } from "./redrive.js";
 import { crumbsOf } from "./topics.js";
@@ -45,17 +46,18 @@ let kept;
  * Reads a group's oldest dead letters, without bodies. A group can hold millions.
  * @param {Route} route
  * @param {GroupDetail} group
+ * @param {TopicPart[]} parts
  * @param {number} wanted
  */
-async function loadSample(route, group, wanted) {
+async function loadSample(route, group, parts, wanted) {
   const path = `v1/${pathOf(group)}/parked`;
   const fresh = kept?.path === path && (group.dead === kept.dead || (group.dead > kept.dead && (kept.next !== null || Date.now() - kept.at < sampleLifeMs)));
-  const sample = kept && fresh ? { ...kept } : { path, dead: group.dead, at: Date.now(), letters: [], next: 0 };
+  const sample = kept && fresh ? { ...kept } : { path, dead: group.dead, at: Date.now(), letters: [], next: continueAt(parts, 0) };
   for (let requests = 0; sample.next !== null && sample.letters.length < wanted && requests < wanted / 100; requests++) {
     /** @type {MessagePage<DeadLetter>} */
     const page = await read(route, path, { from: sample.next, limit: sampleStep, body: false });
     sample.letters = sample.letters.concat(page.messages);
-    sample.next = page.next || null;
+    sample.next = page.next ? continueAt(parts, page.next) : null;
   }
   kept = sample;
   return sample;
@@ -67,7 +69,7 @@ const causeLabel = (letter) => [badge("bad", reasonLabel(letter.reason)), " ", h
 /** @param {Route} route */
 export async function deadLettersPage(route) {
   const [topicPath = "", groupPath = ""] = route.args;
-  const { detail: { may, parts }, group } = await getGroup(topicPath, groupPath);
+  const { detail: { may, parts = [] }, group } = await getGroup(topicPath, groupPath);
   const top = heading("Dead letters", {
     crumbs: [...crumbsOf(group), [group.group, `#/${pathOf(group)}`]],
     note: plural(group.dead, "message"),
@@ -77,7 +79,7 @@ export async function deadLettersPage(route) {
   if (!may.receive) return [top, h("div", { class: "card" }, empty("Reasons are hidden", "Reading dead letters needs a token with the scope receive."))];
 
   const wanted = Math.min(Number(route.query.get("sample")) || sampleStep, sampleMax);
-  const { letters, next } = await loadSample(route, group, wanted);
+  const { letters, next } = await loadSample(route, group, parts, wanted);
   const partial = next !== null;
   const causes = byCause(letters);
   const chosen = route.query.get("cause");
@@ -91,7 +93,7 @@ export async function deadLettersPage(route) {
       may.admin && button("Redrive", () => changeDeadLetters("redrive", group, selection), "small"));
   };
   const notes = [
-    partial && `Counted in the ${(parts?.length ?? 0) > 1 ? "first" : "oldest"} ${count(letters.length)} of ${count(group.dead)} dead letters. A redrive covers all that have the reason.`,
+    partial && `Counted in the ${parts.length > 1 ? "first" : "oldest"} ${count(letters.length)} of ${count(group.dead)} dead letters. A redrive covers all that have the reason.`,
     causes.length > causesShownMax && `The ${causesShownMax} most frequent of ${count(causes.length)} reasons.`,
   ].filter(Boolean);
   return [

@@ -7,7 +7,7 @@ import { h } from "./dom.js";
 import { columns, figure, nameLink } from "./figures.js";
 import { bytes, count, plural, shellWord } from "./format.js";
 import { go, refresh, withQuery } from "./location.js";
-import { cellOf, offsetInCell } from "./placement.js";
+import { cellOf, continueAt, offsetInCell } from "./placement.js";
 import { crumbsOf, topicTable } from "./topics.js";
 import { button, card, empty, footer, heading, linkButton, moment, table, tabs } from "./ui.js";
 
@@ -113,9 +113,9 @@ async function collect(route, path, filter, cursor, wanted, advance) {
 async function matching(route, topic, search, state, group, parts) {
   const given = route.query.has("cursor") || route.query.has("after");
   const unacknowledged = group && ["ready", "leased", "waiting"].includes(state);
-  const oldest = unacknowledged ? String(group.oldestOffset) : "";
-  /** @type {(offset: number) => number} skips what the group has acknowledged in the offset's cell */
-  const advance = (offset) => Math.max(offset, (unacknowledged && parts.find((p) => p.cell === cellOf(offset))?.oldestOffset) || 0);
+  /** @param {number} offset */
+  const advance = (offset) => continueAt(parts, offset, unacknowledged);
+  const oldest = String((unacknowledged ? group.oldestOffset : advance(0)) || "");
   const start = { from: route.query.get("cursor") ?? oldest, after: route.query.get("after") ?? "" };
   const none = group && { leased: group.inflight, waiting: group.retrying }[state] === 0;
   // The list of dead letters is faster and includes those kept beyond their retention, but it cannot search.

@@ -16,6 +16,18 @@ export const cellOf = (offset) => Math.floor(offset / offsetsPerCell);
 /** @param {number} offset */
 export const offsetInCell = (offset) => offset % offsetsPerCell;
 
+/**
+ * Returns the offset at which a listing continues: the given one, or the start of the next cell that responds, or null after the last.
+ * @param {TopicPart[]} parts empty in a single cluster
+ * @param {number} offset
+ * @param {boolean} [unacknowledged] also skips what the group has acknowledged
+ */
+export function continueAt(parts, offset, unacknowledged) {
+  if (parts.length === 0) return offset;
+  const part = parts.find((p) => p.cell >= cellOf(offset));
+  return part ? Math.max(offset, unacknowledged ? part.oldestOffset : part.cell * offsetsPerCell) : null;
+}
+
 /** @param {number[]} ids */
 export const cellList = (ids) => `${ids.length === 1 ? "cell" : "cells"} ${ids.join(", ")}`;
 
