@@ -2,8 +2,11 @@ package cell
 
 import (
 	"cmp"
+	"encoding/binary"
 	"slices"
 	"strings"
+
+	"github.com/cespare/xxhash/v2"
 
 	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/internal/app/cell/route"
@@ -14,7 +17,7 @@ func byTopicName(t engine.TopicInfo, name string) int { return strings.Compare(t
 // incarnation returns a cell's term of a merged incarnation. The sum changes when the set of parts does, which tells those who compute
 // rates that the counters have started again.
 func incarnation(cell route.Cell, own uint64) uint64 {
-	return (route.Qualify(cell, own) + 1) * 0x9e3779b97f4a7c15
+	return xxhash.Sum64(binary.LittleEndian.AppendUint64(nil, route.Qualify(cell, own)))
 }
 
 // earliest returns the earlier of two times, where 0 is none.

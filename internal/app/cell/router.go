@@ -72,6 +72,7 @@ func New(o Options) (*Router, error) {
 	askMember.Handle(n, r.serveMember)
 	askSizes.Handle(n, r.serveSizes)
 	askStats.Handle(n, r.serveStats)
+	askHolder.Handle(n, r.serveHolder)
 	o.Node.OnAsk(subjectTokens, r.buckets.serve)
 	return r, o.Registerer.Register(collector{r})
 }

@@ -7,7 +7,7 @@ import (
 )
 
 func (n *Node) openConsole() {
-	o := console.Options{Node: n.Raft, Logger: n.log.Named("console")}
+	o := console.Options{Node: n.Raft, Cells: n.cells, Logger: n.log.Named("console")}
 	if n.cfg.ConsoleKill {
 		o.Kill = func() {
 			if self, err := os.FindProcess(os.Getpid()); err == nil {
