@@ -2,6 +2,7 @@ package cell_test
 
 import (
 	"fmt"
+	"net/http"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -198,4 +199,46 @@ func TestBalancer(t *testing.T) {
 	}
 	equal(t, "stored", stored(t, cells[0], "hot"), before)
 	equal(t, "keys", get(cells[1].Route(ctx, "hot")).must(t).Keys, wire.KeysHome)
+}
+
+func TestRemoveLostCell(t *testing.T) {
+	t.Parallel()
+	ctx, cells := t.Context(), celltest.Start(t, 3)
+	for _, topic := range []string{"moved", "spread"} {
+		create(t, cells[0], topic, client.Settings{"maxConcurrency": 100})
+		send(t, cells[0], topic, "kept", idempotent("kept"))
+		move(t, cells[0], topic, 2)
+		send(t, cells[0], topic, "lost", idempotent("lost"))
+	}
+	spread(t, cells[0], "spread")
+	force := func() int {
+		response, err := http.Post(cells[1].URL+"/v1/cells/2/remove?force=true", "", nil)
+		check(t, err)
+		defer response.Body.Close()
+		return response.StatusCode
+	}
+	equal(t, "status while the cell runs", force(), http.StatusPreconditionFailed)
+	cells[2].Stop()
+	equal(t, "status", force(), http.StatusNoContent)
+	for _, topic := range []string{"moved", "spread"} {
+		get(cells[1].Route(ctx, topic)).must(t) // brings the node's copy up to date
+		send(t, cells[1], topic, "duplicate", idempotent("kept"))
+		send(t, cells[1], topic, "new", idempotent("lost"))
+		sameItems(t, topic, consume(t, cells[1], topic, group), []string{"kept", "new"})
+	}
+}
+
+// TestShutdown stops a cell in order while another node's long poll waits in it.
+func TestShutdown(t *testing.T) {
+	t.Parallel()
+	cells := celltest.Start(t, 2)
+	create(t, cells[0], "t", nil)
+	spread(t, cells[0], "t")
+	poll := make(chan result[[]*client.Delivery])
+	go func() { poll <- tryReceive(t, cells[0], "t", group, client.ReceiveOptions{Wait: time.Minute}) }()
+	check(t, cells[1].Shutdown())
+	cells[1].Start()
+	celltest.AwaitUp(t, cells, 2)
+	send(t, cells[1], "t", "after the restart")
+	sameItems(t, "messages", bodies((<-poll).must(t)), []string{"after the restart"})
 }

@@ -51,6 +51,7 @@ paths:
       operationId: removeCell
       summary: Removes a cell and revokes its key.
       description: 412 while it holds messages or idempotency keys of a topic.
+      parameters: [{name: force, in: query, schema: {type: boolean}, description: Gives up the messages of a cell whose nodes are all gone.}]
       responses: {"204": {description: Removed.}, default: *error}
   /v1/routes:
     get:

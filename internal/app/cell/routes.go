@@ -153,7 +153,7 @@ func (a api) setDraining(draining bool) handler {
 func (a api) remove(c *server.Call) (int, any, error) {
 	cell, err := cellParam(c)
 	if err == nil {
-		err = a.control.Remove(c.Context(), cell)
+		err = a.control.Remove(c.Context(), cell, c.Query().Get("force") == "true")
 	}
 	return http.StatusNoContent, nil, err
 }

@@ -42,6 +42,8 @@ type pressure struct{ cpu, log, disk float64 }
 
 func (p pressure) work() float64 { return max(p.cpu, p.log) }
 
+func (p pressure) hasRoom() bool { return p.work() < roomBelow && p.disk < 1 }
+
 // pressures returns the pressure of every active cell that is up.
 func (c *Control) pressures(ctx context.Context) map[route.Cell]pressure {
 	v, all := c.net.View(), map[route.Cell]pressure{}
@@ -113,7 +115,7 @@ func (b *balancer) relieve(ctx context.Context, cell route.Cell, all map[route.C
 		cause = "log throughput"
 	}
 	cause = fmt.Sprintf("cell %d stayed above its %s threshold", cell, cause)
-	room := byLoad(all, func(p pressure) bool { return p.work() < roomBelow && p.disk < 1 })
+	room := byLoad(all, pressure.hasRoom)
 	if len(room) == 0 {
 		c.note(cell, "", cause+", and no other cell has room", 3*window)
 		return false
@@ -160,6 +162,9 @@ func (c *Control) restraints(ctx context.Context, r *route.Route) (keys string, 
 		return "", refuse("", "group %s delivers by key, and a change would pause publishing; move or spread it yourself", group)
 	}
 	for _, p := range parts {
+		if p.Settings.DepthMax > 0 {
+			return "", refuse("", "its depthMax would apply to each cell separately; move or spread it yourself")
+		}
 		if i := slices.IndexFunc(p.groups, func(g engine.GroupInfo) bool { return Limited(&g.Settings) }); i >= 0 {
 			return "", refuse("", "group %s has a concurrency or rate limit, and would need two cells to be up; move or spread it yourself", p.groups[i].Name)
 		}

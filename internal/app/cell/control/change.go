@@ -335,7 +335,12 @@ func (e *edit) sealPast() error {
 	if err := e.raise(e.Holders()); err != nil {
 		return err
 	}
-	states, failures := network.Each(past.Open, func(cell route.Cell) (seal.State, error) { return e.c.net.Seal(e.ctx, cell, e.Topic) })
+	states, failures := network.Each(past.Open, func(cell route.Cell) (seal.State, error) {
+		if !e.Holds(cell) { // it is lost
+			return seal.State{}, nil
+		}
+		return e.c.net.Seal(e.ctx, cell, e.Topic)
+	})
 	if err := cmp.Or(failures...); err != nil {
 		return err
 	}

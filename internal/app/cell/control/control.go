@@ -115,7 +115,7 @@ type sighting struct {
 func (f *finisher) pass(ctx context.Context, v *network.View) {
 	for topic, r := range v.Routes {
 		switch s := f.seen[topic]; {
-		case !r.Unfinished():
+		case !r.Unfinished() && !r.Uses(v.Removed):
 			delete(f.seen, topic)
 		case s.version != r.Version:
 			f.seen[topic] = sighting{r.Version, time.Now()}

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"time"
 
 	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/internal/app/cell/network"
@@ -84,6 +85,13 @@ func (e *edit) step(name string) {
 
 // finish does the route's unfinished work.
 func (e *edit) finish() error {
+	if removed := e.c.net.View().Removed; e.Uses(removed) {
+		e.Forget(removed)
+		e.Reason, e.ChangedAt = "one of its cells was removed by force", time.Now().UTC().Truncate(time.Millisecond)
+		if err := e.publish(); err != nil {
+			return err
+		}
+	}
 	if e.Change != nil {
 		if err := e.change(); err != nil {
 			return err

@@ -83,13 +83,17 @@ func (c *Control) SetDraining(ctx context.Context, cell route.Cell, draining boo
 	return m, err
 }
 
-// Remove takes a cell that holds nothing out of the installation, and revokes its key. It runs on a node of the root.
-func (c *Control) Remove(ctx context.Context, cell route.Cell) error {
+// Remove takes a cell that holds nothing out of the installation, and revokes its key. It runs on a node of the root. With lost, the cell
+// must be unreachable instead, and what it holds is given up.
+func (c *Control) Remove(ctx context.Context, cell route.Cell, lost bool) error {
 	if cell == route.Root {
 		return refuse("", "the first cell cannot be removed")
 	}
+	if m := c.net.View().Member(cell); lost && m != nil && c.net.Runs(ctx, m) {
+		return refuse("drain it instead, or stop all its nodes", "a node of cell %d is still running", cell)
+	}
 	unused := func() error {
-		if err := c.net.Load(ctx); err != nil {
+		if err := c.net.Load(ctx); err != nil || lost {
 			return err
 		}
 		for topic, r := range c.net.View().Routes {
@@ -115,11 +119,17 @@ func (c *Control) Remove(ctx context.Context, cell route.Cell) error {
 			return unused()
 		})
 	}
-	if err == nil {
-		c.Distribute(ctx, network.CellsTable, "")
-		c.log.Info("cell removed", "cell", cell)
+	if err != nil {
+		return err
 	}
-	return err
+	c.Distribute(ctx, network.CellsTable, "")
+	c.log.Info("cell removed", "cell", cell, "forced", lost)
+	for topic, r := range c.net.View().Routes {
+		if r.Uses([]route.Cell{cell}) {
+			_, _ = c.edit(ctx, topic, (*edit).finish) // the root's leader does what is left
+		}
+	}
+	return nil
 }
 
 // SetBalancer changes the balancer's settings. It runs on a node of the root.

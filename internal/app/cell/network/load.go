@@ -39,8 +39,10 @@ func (m *meter) read(node *raft.Node, dir string) (load wire.CellLoad) {
 	}
 	m.samples = append(m.samples[max(len(m.samples)+1-loadSamples, 0):], now)
 	var fs unix.Statfs_t
-	if unix.Statfs(dir, &fs) == nil && fs.Blocks > 0 && disk.Free > 0 {
-		load.Disk = min(1-float64(disk.Free-disk.Reserve)/(float64(fs.Blocks)*float64(fs.Bsize)), 1)
+	if unix.Statfs(dir, &fs) == nil && fs.Blocks > fs.Bfree {
+		// As df counts, except that the reserve is not available.
+		used := float64(fs.Blocks-fs.Bfree) * float64(fs.Bsize)
+		load.Disk = used / (used + float64(max(disk.Free-disk.Reserve, 0)))
 	}
 	return load
 }

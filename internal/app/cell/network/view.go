@@ -60,7 +60,8 @@ type View struct {
 	Self          route.Cell
 	Installation
 	// Cells are sorted by number, and leave out those that were removed.
-	Cells []*Member
+	Cells   []*Member
+	Removed []route.Cell
 	// Detached is set if the cluster has been restored or recovered since it was added.
 	Detached bool
 	// Refusal is why this cell serves no messages, or nil.
@@ -220,6 +221,7 @@ func (n *Network) setCells(v *View, documents, identity []engine.StoredDocument,
 	}
 	n.cellsRevision = newest
 	var self *Member
+	var removed []route.Cell
 	cells, byKey := []*Member{}, map[link.Key]*Member{}
 	if len(identity) > 0 && v.identity == nil {
 		if v.identity, err = link.NewIdentity(identity[0].Value); err != nil {
@@ -240,6 +242,8 @@ func (n *Network) setCells(v *View, documents, identity []engine.StoredDocument,
 		}
 		if byKey[link.Key(m.Key)] = m; m.State != Removed {
 			cells = append(cells, m)
+		} else {
+			removed = append(removed, m.ID)
 		}
 	}
 	if v.identity != nil {
@@ -251,7 +255,7 @@ func (n *Network) setCells(v *View, documents, identity []engine.StoredDocument,
 		v.Single = v.Known && !n.o.Await
 		return nil
 	}
-	v.Single, v.Known, v.Self, v.Cells, v.byKey = false, true, self.ID, cells, byKey
+	v.Single, v.Known, v.Self, v.Cells, v.Removed, v.byKey = false, true, self.ID, cells, removed, byKey
 	v.clusterID = n.node.Status().ClusterID
 	switch v.Detached, v.Refusal = v.clusterID != self.ClusterID, nil; {
 	case v.clusterID == "":

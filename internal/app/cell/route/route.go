@@ -185,6 +185,28 @@ func (r *Route) SplitsKeys() bool {
 	return slices.ContainsFunc(r.Past, func(p Past) bool { return len(p.Keyed) > 0 || !p.Sealed && p.MovesMessageKeys(r.Placement) })
 }
 
+// Uses reports whether the route names one of the cells as a holder or as the destination of a change.
+func (r *Route) Uses(cells []Cell) bool {
+	return slices.ContainsFunc(cells, func(c Cell) bool { return r.Holds(c) || r.Change != nil && slices.Contains(r.Change.To.Open, c) })
+}
+
+// Forget takes cells that are lost out of the route, and abandons a change. The keys of the other cells stay where they are.
+func (r *Route) Forget(lost []Cell) {
+	r.Draining = Without(r.Draining, lost...)
+	open := Without(r.Open, lost...)
+	if len(open) == 0 {
+		open = append(r.Draining[:len(r.Draining):len(r.Draining)], Root)[:1]
+	}
+	r.Placement, r.Draining = r.Over(open, r.Keys), Without(r.Draining, open...)
+	r.Epoch, r.Change, r.Frozen = r.Epoch+1, nil, false
+	for _, p := range r.Past {
+		for _, c := range lost {
+			delete(p.Idempotent, c)
+			delete(p.Keyed, c)
+		}
+	}
+}
+
 // Union returns the cells of all lists, sorted and each once.
 func Union(lists ...[]Cell) []Cell {
 	all := slices.Concat(lists...)
