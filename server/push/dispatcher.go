@@ -142,7 +142,8 @@ func New(o Options) (*Dispatcher, error) {
 		loads: semaphore.NewWeighted(loadsMax), bodies: semaphore.NewWeighted(o.BodyBytes), share: o.BodyBytes / bodyShare,
 		runners: make(map[string]*runner), stuckAfter: canaryGap,
 	}
-	own := ownAddresses{nodes: func() []raft.NodeStatus { return d.backend.Status().Nodes }, lookup: net.DefaultResolver.LookupNetIP}
+	nodes := func() []raft.NodeStatus { return slices.Concat(d.backend.Status().Nodes, d.cells().OtherNodes()) }
+	own := ownAddresses{nodes: nodes, lookup: net.DefaultResolver.LookupNetIP}
 	d.guard = &Guard{Allow: o.Allow, Own: own.has}
 	d.life, d.end = context.WithCancel(context.Background())
 	var err error
@@ -151,6 +152,7 @@ func New(o Options) (*Dispatcher, error) {
 	}
 	d.backend.OnAsk(stateSubject, d.answerStates)
 	d.backend.OnAsk(workSubject, d.answerWork)
+	d.backend.OnAsk(configureSubject, d.answerConfigure)
 	return d, nil
 }
 
@@ -270,6 +272,9 @@ func (d *Dispatcher) reconcile(ctx context.Context, term uint64) error {
 		return err
 	}
 	p := makePlan(subs, known).at(revision)
+	for id, names := range p.topics {
+		p.topics[id] = slices.DeleteFunc(names, func(topic string) bool { return !d.cells().Holds(topic) })
+	}
 	d.setRunners(subs, p, term)
 	return removeOrphans(ctx, d.backend, p)
 }
@@ -284,10 +289,10 @@ func (d *Dispatcher) setRunners(subs []*Subscription, plan *plan, term uint64) {
 	}
 	if d.term != term {
 		d.stopRunnersLocked()
-		d.sealer.Store(engine.NewSealer(secret))
 		d.term = term
 		d.log.Info("pushing", "term", term, "subscriptions", len(subs))
 	}
+	d.sealer.Store(engine.NewSealer(secret)) // the secret changes when the cluster is added as a cell
 	for id, f := range d.runners {
 		i, there := slices.BinarySearchFunc(subs, id, func(s *Subscription, id string) int { return strings.Compare(s.ID, id) })
 		// Stop a subscription that was deleted or changed. Also restart one that lost all its topics: no worker would be left to send the

@@ -27,7 +27,11 @@ type groupChange struct {
 
 func hasOverrides(b Backend) bool { return b.Status().Level >= feature.Level4 }
 
+// apply makes the change, unless the topic is in other cells. An override would create the topic here.
 func (c groupChange) apply(ctx context.Context, b Backend) error {
+	if !cellsOf(b).Holds(c.topic) {
+		return nil
+	}
 	if !hasOverrides(b) {
 		return c.merge(ctx, b)
 	}

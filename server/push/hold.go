@@ -62,7 +62,7 @@ func (h *holdCheck) check(ctx context.Context, topic, group, deployment string) 
 		}
 		// A publisher may lease its message in an existing group that has no push subscription, because such a group's consumers poll.
 		if !subscribed {
-			_, err := h.backend.Query(ctx, engine.Query{Kind: engine.QueryGroup, Topic: topic, Group: group})
+			_, err := cellsOf(h.backend).QueryAll(ctx, engine.Query{Kind: engine.QueryGroup, Topic: topic, Group: group})
 			if !missing(err) {
 				return err
 			}

@@ -6,6 +6,7 @@ import (
 	"encoding/json"
 	"net/http"
 	"net/url"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -235,19 +236,22 @@ func (d *Dispatcher) begun(ctx context.Context) bool {
 	return true
 }
 
-// busy reports whether the leader has pushes in progress or about to start.
+// busy reports whether the leader of any cell has pushes in progress or about to start.
 func (d *Dispatcher) busy(ctx context.Context) bool {
-	answer, err := d.backend.AskLeader(ctx, workSubject, nil)
-	return err == nil && len(answer) == 1 && answer[0] == 1
+	answers, _ := d.cells().AskOtherLeaders(ctx, workSubject, nil)
+	own, _ := d.backend.AskLeader(ctx, workSubject, nil)
+	return slices.ContainsFunc(append(answers, own), func(answer []byte) bool { return len(answer) == 1 && answer[0] == 1 })
 }
 
 // askTimeout is the timeout for AskLeader. It is short, because a response is still useful without the leader's part.
 const askTimeout = 2 * time.Second
 
 type pushState struct {
-	ID       string                  `json:"id"`
-	Revision uint64                  `json:"revision"`
-	State    *wire.SubscriptionState `json:"state,omitempty"`
+	ID       string `json:"id"`
+	Revision uint64 `json:"revision"`
+	// ChangedAt replaces Revision between cells, because each cell's copy of a subscription has its own revision.
+	ChangedAt string                  `json:"changedAt,omitempty"`
+	State     *wire.SubscriptionState `json:"state,omitempty"`
 }
 
 func (d *Dispatcher) answerStates(question []byte) ([]byte, error) {
@@ -256,37 +260,47 @@ func (d *Dispatcher) answerStates(question []byte) ([]byte, error) {
 		return nil, err
 	}
 	for i := range of {
-		of[i].State = d.State(of[i].ID, of[i].Revision)
+		if q := &of[i]; q.ChangedAt == "" {
+			q.State = d.State(q.ID, q.Revision)
+		} else if f := d.runnerOf(q.ID); f != nil && f.sub.toWire().ChangedAt == q.ChangedAt {
+			q.State = d.stateOf(f)
+		}
 	}
 	return json.Marshal(of)
 }
 
-// fillStates fetches the subscriptions' states from the leader, the only node that has them. On failure it leaves them unset.
+// fillStates fetches the subscriptions' states from the cells' leaders, the only nodes that have them. It leaves out a leader that does not
+// answer.
 func (d *Dispatcher) fillStates(ctx context.Context, subs []*wire.Subscription) {
-	if _, leads := d.backend.Leading(); leads || len(subs) == 0 {
-		return
-	}
-	of := make([]pushState, len(subs))
-	for i, s := range subs {
-		of[i] = pushState{ID: s.ID, Revision: s.Revision}
-	}
-	question, err := json.Marshal(of)
-	if err != nil {
+	if len(subs) == 0 {
 		return
 	}
 	ctx, cancel := context.WithTimeout(ctx, askTimeout)
 	defer cancel()
-	raw, err := d.backend.AskLeader(ctx, stateSubject, question)
-	if err != nil {
-		return
-	}
-	var answer []pushState
-	if json.Unmarshal(raw, &answer) != nil || len(answer) != len(subs) {
-		return
-	}
+	own, others := make([]pushState, len(subs)), make([]pushState, len(subs))
 	for i, s := range subs {
-		if answer[i].ID == s.ID && answer[i].Revision == s.Revision {
-			s.State = answer[i].State
+		own[i], others[i] = pushState{ID: s.ID, Revision: s.Revision}, pushState{ID: s.ID, ChangedAt: s.ChangedAt}
+	}
+	if _, leads := d.backend.Leading(); !leads {
+		question, _ := json.Marshal(own) // a pushState always encodes
+		answer, _ := d.backend.AskLeader(ctx, stateSubject, question)
+		for i, state := range decodeStates(answer, len(subs)) {
+			subs[i].State = state.State
 		}
 	}
+	question, _ := json.Marshal(others)
+	answers, _ := d.cells().AskOtherLeaders(ctx, stateSubject, question)
+	for _, answer := range answers {
+		for i, state := range decodeStates(answer, len(subs)) {
+			subs[i].State = mergeStates(subs[i].State, state.State)
+		}
+	}
+}
+
+// decodeStates returns the n states of an answer, or nil.
+func decodeStates(answer []byte, n int) (states []pushState) {
+	if json.Unmarshal(answer, &states) != nil || len(states) != n {
+		return nil
+	}
+	return states
 }

@@ -57,6 +57,9 @@ func (d *Dispatcher) Create(ctx context.Context, w *wire.Subscription, dryRun bo
 				return out, false, false, errs.New(errs.Unsupported, "%s needs feature level %d: upgrade all nodes, then run tercet cluster finalize", setting.Name, setting.Level)
 			}
 		}
+		if err := d.checkGroups(ctx, s); err != nil {
+			return out, false, false, err
+		}
 		if dryRun {
 			return next.toWire(), old == nil, true, nil
 		}
@@ -131,6 +134,15 @@ const (
 
 // configure updates the settings of the consumer groups of a subscription that is being added or removed.
 func (d *Dispatcher) configure(ctx context.Context, sub *Subscription, at stage) error {
+	err := d.configureHere(ctx, sub, at)
+	if err == nil {
+		d.configureOthers(ctx, sub, at)
+	}
+	return err
+}
+
+// configureHere is configure for the topics of this cell.
+func (d *Dispatcher) configureHere(ctx context.Context, sub *Subscription, at stage) error {
 	now, err := apply(ctx, d.backend, &engine.Tick{}) // propose an empty command to learn a current log index; this node's applied index may lag
 	if err != nil {
 		return err
@@ -139,7 +151,7 @@ func (d *Dispatcher) configure(ctx context.Context, sub *Subscription, at stage)
 	if err != nil {
 		return err
 	}
-	names, err := d.names(ctx, sub.Topic)
+	names, err := matches(ctx, d.backend, sub.Topic)
 	if err != nil {
 		return err
 	}
@@ -157,10 +169,10 @@ func (d *Dispatcher) configure(ctx context.Context, sub *Subscription, at stage)
 	return applyAll(ctx, d.backend, changes)
 }
 
-// names returns the existing topics that match a prefix pattern, or the pattern itself if it is an exact name.
-func (d *Dispatcher) names(ctx context.Context, pattern string) ([]string, error) {
+// matches returns the existing topics that match a prefix pattern, or the pattern itself if it is an exact name.
+func matches(ctx context.Context, b Backend, pattern string) ([]string, error) {
 	if prefix, wild := strings.CutSuffix(pattern, "*"); wild {
-		return topics(ctx, d.backend, prefix)
+		return topics(ctx, b, prefix)
 	}
 	return []string{pattern}, nil
 }
@@ -305,9 +317,15 @@ func (d *Dispatcher) Drained(ctx context.Context, deployment string) (wire.Deplo
 	if len(subs) == 0 {
 		return out, errs.New(errs.NotFound, "no subscription has the deployment %q", deployment)
 	}
-	known, err := matchingTopics(ctx, d.backend, subs)
+	known, err := matchingTopics(ctx, allCells{d.backend}, subs)
 	if err != nil {
 		return out, err
+	}
+	if len(known) > 0 {
+		// A list of topics leaves out the cells that are down, whose messages would then count as finished.
+		if _, err := d.cells().AskOtherLeaders(ctx, stateSubject, []byte("[]")); err != nil {
+			return out, err
+		}
 	}
 	p := makePlan(subs, known)
 	for _, s := range subs {
@@ -317,7 +335,7 @@ func (d *Dispatcher) Drained(ctx context.Context, deployment string) (wire.Deplo
 			if left.Delayed, err = d.delayed(ctx, topic, deployment); err != nil {
 				return out, err
 			}
-			a, err := d.backend.Query(ctx, engine.Query{Kind: engine.QueryGroup, Topic: topic, Group: s.Group, Deployment: deployment, Max: 1})
+			a, err := d.cells().QueryAll(ctx, engine.Query{Kind: engine.QueryGroup, Topic: topic, Group: s.Group, Deployment: deployment, Max: 1})
 			if err != nil && !missing(err) {
 				return out, err
 			}
@@ -339,7 +357,7 @@ func (d *Dispatcher) Drained(ctx context.Context, deployment string) (wire.Deplo
 // delayed counts the messages of a deployment in a topic that are not visible yet.
 func (d *Dispatcher) delayed(ctx context.Context, topic, deployment string) (n uint64, err error) {
 	for q := (engine.Query{Kind: engine.QueryDelayedOf, Topic: topic, Deployment: deployment}); ; {
-		a, err := d.backend.Query(ctx, q)
+		a, err := d.cells().QueryAll(ctx, q)
 		if errs.CodeOf(err) == errs.TopicNotFound {
 			return 0, nil
 		}
@@ -357,12 +375,21 @@ func (d *Dispatcher) delayed(ctx context.Context, topic, deployment string) (n u
 
 // State returns the state of a subscription's revision, or nil if this node is not pushing it.
 func (d *Dispatcher) State(id string, revision uint64) *wire.SubscriptionState {
-	d.mu.Lock()
-	f := d.runners[id]
-	d.mu.Unlock()
-	if f == nil || f.sub.Revision != revision {
-		return nil
+	if f := d.runnerOf(id); f != nil && f.sub.Revision == revision {
+		return d.stateOf(f)
 	}
+	return nil
+}
+
+func (d *Dispatcher) runnerOf(id string) *runner {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	return d.runners[id]
+}
+
+func (d *Dispatcher) stateOf(f *runner) *wire.SubscriptionState {
+	// A spread topic is counted by one of its cells.
+	homes := slices.DeleteFunc(d.workersOf(f), func(l *topicWorker) bool { return !d.cells().IsHome(l.topic) })
 	s, reason := d.snapshotOf(f)
 	var last recentError
 	if len(s.recent) > 0 {
@@ -370,7 +397,7 @@ func (d *Dispatcher) State(id string, revision uint64) *wire.SubscriptionState {
 	}
 	return &wire.SubscriptionState{
 		State: s.state, BlockedReason: reason, Breaker: s.breaker, OpenSince: text(s.openSince), NextProbe: text(s.nextProbe), Inflight: s.inflight, Limit: s.limit, Stalled: s.stalled,
-		Topics: len(d.workersOf(f)), Requests: s.requests, Succeeded: s.succeeded, Failed: s.failed, LastError: last.reason, LastErrorAt: text(last.at),
+		Topics: len(homes), Requests: s.requests, Succeeded: s.succeeded, Failed: s.failed, LastError: last.reason, LastErrorAt: text(last.at),
 		RecentRequests: s.health.count, RecentFailed: s.health.failed(),
 		RecentErrors: s.recent.document(), LastPushAt: text(s.lastPushAt), OldestPushAt: text(f.http.oldest()),
 	}

@@ -1,6 +1,7 @@
 package cell
 
 import (
+	"cmp"
 	"context"
 	"slices"
 	"sync"
@@ -11,6 +12,7 @@ import (
 	"tercet.dev/tercet/internal/app/cell/route"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/raft"
+	"tercet.dev/tercet/server/wire"
 )
 
 // Local is a node as push delivery sees it. It reaches only its own cell's messages, but their IDs and receipts are valid in every cell,
@@ -32,7 +34,13 @@ func (l Local) Holds(topic string) bool {
 	return v.Refusal == nil && v.Route(topic).Holds(v.Self)
 }
 
-// Propose applies a command in this cell.
+// IsHome reports whether this cell is the topic's home cell.
+func (l Local) IsHome(topic string) bool {
+	v := l.r.net.View()
+	return v.Route(topic).Home == v.Self
+}
+
+// Propose applies a command in this cell. After a change of a subscription it waits briefly until the other cells have copied it.
 func (l Local) Propose(ctx context.Context, p raft.Proposal) (raft.Reply, error) {
 	v, err := l.r.view(ctx, p.Timeout)
 	if err != nil {
@@ -49,6 +57,13 @@ func (l Local) Propose(ctx context.Context, p raft.Proposal) (raft.Reply, error)
 		return l.r.receive(ctx, p, true)
 	case engine.CmdReceiveID, engine.CmdSettle:
 		return l.r.Propose(ctx, p)
+	case engine.CmdDocument:
+		reply, err := l.r.Propose(ctx, p)
+		if err == nil && reply.Code == errs.OK {
+			d := decode[*engine.Document](p.Command)
+			l.r.control.Distribute(ctx, d.Table, d.Key)
+		}
+		return reply, err
 	default:
 		return l.r.net.Propose(ctx, v.Self, p)
 	}
@@ -76,12 +91,27 @@ func (l Local) QueryAll(ctx context.Context, q engine.Query) (engine.Answer, err
 	return l.r.Query(ctx, q)
 }
 
-// AskLeaders sends a request to the leaders of the other cells that are up, and returns the responses of those that answered.
-func (l Local) AskLeaders(ctx context.Context, subject string, question []byte) [][]byte {
+// AskOtherLeaders sends a request to the leader of each other cell. It returns the answers that arrived, and an error if one is missing.
+func (l Local) AskOtherLeaders(ctx context.Context, subject string, question []byte) ([][]byte, error) {
 	v := l.r.net.View()
-	cells := slices.DeleteFunc(route.Without(v.IDs(), v.Self), func(cell route.Cell) bool { return !l.r.net.Up(cell) })
-	answers, _ := network.Each(cells, func(cell route.Cell) ([]byte, error) { return l.r.net.AskLeader(ctx, cell, subject, question) })
-	return slices.DeleteFunc(answers, func(answer []byte) bool { return len(answer) == 0 })
+	answers, failures := network.Each(route.Without(v.IDs(wire.CellActive, wire.CellDraining), v.Self), func(cell route.Cell) ([]byte, error) {
+		if !l.r.net.Up(cell) {
+			return nil, network.Unavailable(cell)
+		}
+		return l.r.net.AskLeader(ctx, cell, subject, question)
+	})
+	return slices.DeleteFunc(answers, func(answer []byte) bool { return len(answer) == 0 }), cmp.Or(failures...)
+}
+
+// OtherNodes returns the addresses of the other cells' nodes.
+func (l Local) OtherNodes() (nodes []raft.NodeStatus) {
+	v := l.r.net.View()
+	for _, m := range v.Cells {
+		for i := 0; m.ID != v.Self && i < len(m.Nodes); i++ {
+			nodes = append(nodes, raft.NodeStatus{HTTP: m.Nodes[i].HTTP, Peer: m.Nodes[i].Peer})
+		}
+	}
+	return nodes
 }
 
 // Load reads the payloads of deliveries of this cell.
