@@ -114,6 +114,7 @@ func storedVectors(t testing.TB) map[string][]byte {
 		t.Fatal(err)
 	}
 	l.close()
+	maps.Copy(out, sealVectors(t))
 	return out
 }
 

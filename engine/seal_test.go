@@ -1,6 +1,7 @@
 package engine
 
 import (
+	"fmt"
 	"hash/crc32"
 	"reflect"
 	"slices"
@@ -8,6 +9,7 @@ import (
 	"time"
 
 	"tercet.dev/tercet/engine/internal/proto"
+	"tercet.dev/tercet/engine/internal/store"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/feature"
 	"tercet.dev/tercet/internal/limits"
@@ -308,4 +310,50 @@ func TestSealRefusesValkeyCommands(t *testing.T) {
 	l.expect(errs.Moved, callIn(1, "move", "t", "0"))
 	l.expect(errs.OK, callIn(1, "set", "t", "w"), &Flush{})
 	l.survives()
+}
+
+// TestSealStopsARunningTransaction checks that a transaction that ran before the seal cannot commit after it.
+func TestSealStopsARunningTransaction(t *testing.T) {
+	for _, c := range []Command{callOf("del t"), callOf("flushdb"), &StreamAdd{Key: "t", Fields: fieldsOf("f", "v")}} {
+		l := openLeaderLog(t)
+		l.do(idempotent(""))
+		exec := &Exec{Ops: []ExecOp{{Command: c}}}
+		txn := l.e.BeginTransaction(l.now)
+		l.add(txn, exec)
+		commit, outcomes, err := txn.Commands()
+		if err != nil {
+			t.Fatal(err)
+		}
+		l.do(raised(1))
+		if results := l.propose([][]byte{commit}, l.number, outcomes...); results[0].Code != errs.KeyChanged {
+			t.Fatalf("%+v: the commit gave %+v", c, results)
+		}
+		if _, _, err := txn.Commands(); err == nil {
+			t.Errorf("%+v: no conflict", c)
+		}
+		txn.Close()
+		if r := l.transact(exec); r.Stream == nil || r.Stream.Exec[0].Result.Code != errs.Moved {
+			t.Fatalf("%+v: the second run gave %+v", c, r)
+		}
+	}
+}
+
+// sealVectors returns the rows of a seal and of a topic with usage.
+func sealVectors(t testing.TB) map[string][]byte {
+	l := openTest(t, Options{})
+	defer l.close()
+	l.do(&Init{ClusterID: "c", Secret: []byte("s"), Level: feature.Level4})
+	l.do(sealed(seal.Manage, 2, 300, nil))
+	l.do(routed(2, &Publish{Topic: "t", Messages: []NewMessage{{Key: "a", Retention: time.Hour, Headers: []Header{{Name: proto.HeaderConcurrencyKey, Value: "k"}}}}}))
+	l.checkpoint()
+	out := map[string][]byte{}
+	for name, kind := range map[string]byte{"row of a seal": store.RowDocument, "row of a topic with usage": store.RowTopic} {
+		if err := l.e.shard.Scan(kind, func(key, value []byte) error {
+			out[fmt.Sprintf("%s %x", name, key[1:])] = slices.Clone(value)
+			return nil
+		}); err != nil {
+			t.Fatal(err)
+		}
+	}
+	return out
 }
