@@ -34,8 +34,8 @@ type installation interface {
 	Outline() wire.Cells
 	// Refusal returns why this node's cell serves no messages, or nil.
 	Refusal() error
-	// AskHolders sends a raft.Node.OnAsk request to one node of each cell that holds the topic, and returns the responses by cell.
-	AskHolders(ctx context.Context, topic, subject string, question []byte) map[int][]byte
+	// AskHolders sends a raft.Node.OnAsk request to one node of each cell that is up and holds the topic. It returns the responses by cell.
+	AskHolders(ctx context.Context, topic, subject string, question []byte) (map[int][]byte, error)
 }
 
 // outline returns the cells, or none in a single cluster.
@@ -101,7 +101,7 @@ func (h health) withCells(outline wire.Cells, refusal error) health {
 	case h.Level == levelCritical:
 		return health{h.Level, own, h.Detail}
 	case len(down) > 0:
-		detail := "The messages stored there wait, and counts and charts omit them."
+		detail := "The messages stored there wait, and counts and charts may omit them."
 		if down[0] == "0" {
 			detail += " Without the first cell, routes, tokens, subscriptions and schedules cannot change."
 		}
@@ -180,9 +180,11 @@ func (c *Console) holdingsOf(ctx context.Context, topic, group string) (h holdin
 		}
 		return h, err
 	}
-	ctx, cancel := context.WithTimeout(ctx, askTimeout)
-	defer cancel()
-	return mergeParts(c.cells.AskHolders(ctx, topic, subjectPart, []byte(encodeKey(seriesKey{topic, group}))))
+	responses, err := c.cells.AskHolders(ctx, topic, subjectPart, []byte(encodeKey(seriesKey{topic, group})))
+	if err != nil {
+		return h, err
+	}
+	return mergeParts(responses)
 }
 
 func mergeParts(responses map[int][]byte) (holdings, error) {

@@ -256,7 +256,7 @@ type topicResponse struct {
 	May    permissions   `json:"may"`
 	// Now is the cluster's clock in Unix ms.
 	Now int64 `json:"now"`
-	// Parts has one entry for each cell that holds the topic and has responded. A single cluster has none.
+	// Parts has one entry for each cell that holds the topic and is up. A single cluster has none.
 	Parts []part `json:"parts,omitempty"`
 }
 

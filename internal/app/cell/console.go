@@ -3,6 +3,7 @@ package cell
 import (
 	"context"
 
+	"tercet.dev/tercet/internal/app/cell/control"
 	"tercet.dev/tercet/internal/app/cell/network"
 	"tercet.dev/tercet/internal/app/cell/route"
 	"tercet.dev/tercet/server/wire"
@@ -31,8 +32,8 @@ type holderRequest struct {
 var askHolder = network.Subject[holderRequest, []byte]{Name: "holder", Repeatable: true}
 
 // AskHolders sends a raft.Node.OnAsk request without side effects to one node of each cell that holds the topic. It returns the responses by
-// cell, and leaves out the cells that are down or fail.
-func (r *Router) AskHolders(ctx context.Context, topic, subject string, question []byte) map[int][]byte {
+// cell, and leaves out the cells that are down or do not have the topic yet.
+func (r *Router) AskHolders(ctx context.Context, topic, subject string, question []byte) (map[int][]byte, error) {
 	v := r.net.View()
 	cells := reader{net: r.net, view: v, stale: true}.reachable(v.Route(topic).Holders())
 	responses, failures := network.Each(cells, func(cell route.Cell) ([]byte, error) {
@@ -42,9 +43,11 @@ func (r *Router) AskHolders(ctx context.Context, topic, subject string, question
 	for i, cell := range cells {
 		if failures[i] == nil {
 			byCell[int(cell)] = responses[i]
+		} else if !control.Missing(failures[i]) {
+			return nil, failures[i]
 		}
 	}
-	return byCell
+	return byCell, nil
 }
 
 func (r *Router) serveHolder(ctx context.Context, q holderRequest) ([]byte, error) {

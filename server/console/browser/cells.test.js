@@ -23,6 +23,7 @@ test("move and spread a topic, read it in both cells, and lose a cell", async (t
   const row = (name, hasText) => region(name).locator("tbody tr").filter({ hasText }).first().waitFor();
   const click = (name, within = page) => within.getByRole("button", { name, exact: true }).click();
   const follow = (name) => page.getByRole("link", { name, exact: true }).first().click();
+  const refresh = () => page.evaluate(() => dispatchEvent(new Event("refresh")));
   const act = async (button, action) => {
     await click(button);
     await click(action, page.getByRole("dialog"));
@@ -34,6 +35,8 @@ test("move and spread a topic, read it in both cells, and lose a cell", async (t
   assert.doesNotMatch(await page.locator("body").innerText(), /cell/i);
   const { token } = await (await postToFirst("/v1/cells/tokens")).json();
   await api("POST", "/v1/cells/join", { token });
+  await api("PATCH", "/v1/cells", { enabled: false });
+  await refresh();
   await see("All 2 cells are up.");
 
   // Each cell gets a dead letter and a message in flight.
@@ -50,6 +53,7 @@ test("move and spread a topic, read it in both cells, and lose a cell", async (t
   await act("Move", "Move topic");
   await row("Route", /Cell 0\s*Draining\s*2/);
   const newer = await fill("newer");
+  await refresh();
   await row("Route", /Cell 1\s*Open\s*2/);
   await see("4 messages published");
   await screenshot("topic");

@@ -37,7 +37,7 @@ function load(label, value, threshold, format) {
   if (threshold <= 0) return [label, format(value)];
   const tone = value > threshold && "warn";
   return [label, h("div", { class: "load" },
-    h("span", { class: tone }, format(value), muted(` of ${format(threshold)}`)),
+    h("span", { class: tone }, format(value), muted(` · busy at ${format(threshold)}`)),
     h("progress", { class: tone, max: threshold, value, "aria-label": label }))];
 }
 
@@ -46,7 +46,7 @@ function load(label, value, threshold, format) {
  * @param {Cells} all
  */
 function condition(cell, all) {
-  if (cell.id === all.self && all.detached) return badge("bad", "Detached");
+  if (all.detached) return cell.id === all.self ? badge("bad", "Detached") : badge("muted", "Unknown");
   if (cell.state === "joining") return badge("info", "Joining");
   return [cell.state === "draining" && badge("info", "Draining"), cell.up ? badge("good", "Up") : badge("bad", "Down")];
 }
@@ -59,7 +59,8 @@ function cellCard(cell, all) {
   const { balancer } = all;
   const name = `Cell ${cell.id}`;
   const own = cell.id === all.self;
-  return h("section", { class: cell.up ? "card node" : "card node down", "aria-label": name },
+  const known = own || !all.detached; // a detached cell does not connect to the others
+  return h("section", { class: cell.up || !known ? "card node" : "card node down", "aria-label": name },
     h("header", {}, h("div", { class: "title" }, h("h2", {}, name), cell.id === 0 && muted("first cell")), h("div", { class: "actions" }, condition(cell, all))),
     facts([
       cell.up && load("CPU", cell.load.cpu, balancer.cpu, percent),
@@ -69,7 +70,7 @@ function cellCard(cell, all) {
       cell.up && ["Feature level", String(cell.level)],
     ]),
     table([
-      { title: "Node", cell: (n) => [h("strong", {}, n.id), " ", n.leader ? badge("info", "Leader") : !n.version && badge("bad", "Unreachable")] },
+      { title: "Node", cell: (n) => [h("strong", {}, n.id), " ", n.leader ? badge("info", "Leader") : known && !n.version && badge("bad", "Unreachable")] },
       { title: "Zone", cell: (n) => n.zone },
       { title: "Console", class: "num", cell: (n) => consoleLink(n, "cluster") },
     ], cell.nodes),
@@ -103,7 +104,7 @@ function balancerCard({ balancer, notes, cells }) {
       { title: "Topic", class: "subject", cell: (n) => (n.topic ? topicLink(n.topic) : muted("all")) },
       { title: "Why it stays", class: "wrap", cell: (n) => sentence(n.reason) },
       { title: "Noted", class: "num wide", cell: (n) => relative(n.at) },
-    ], notes) : empty("No notes", "A note says why the balancer or a drain leaves a topic in place."),
+    ], notes) : cells[0]?.up && empty("No notes", "A note says why the balancer or a drain leaves a topic in place."),
     footer(`A cell is busy when a load has stayed above its threshold for ${duration(balancer.windowSeconds)}.`));
 }
 
@@ -114,7 +115,7 @@ export async function cellsPage({ status, query }) {
   /** @type {[Cells, TopicRoutes]} */
   const [all, routes] = await Promise.all([get("v1/cells"), get("v1/routes", { after, limit: pageSize })]);
   return [
-    heading("Cells", { note: `${plural(all.cells.length, "cell")}. Each load is the highest among a cell's nodes, against the balancer's threshold.` }),
+    heading("Cells", { note: `${plural(all.cells.length, "cell")}. Each load is the highest among a cell's nodes.` }),
     healthNotice(status),
     h("div", { class: "nodes cells" }, all.cells.map((cell) => cellCard(cell, all))),
     routesCard(routes, after),
