@@ -109,7 +109,7 @@ func (x *exchange) sendBatch() *errs.Error {
 			e = x.storeInSteps(b, memory(buf.B), require)
 		} else if e == nil {
 			x.recordPublish(reply, 0)
-			b.record(&reply, len(b.messages))
+			_ = b.record(&reply, len(b.messages)) // the response reports each failure
 		}
 		if e != nil {
 			return e

@@ -242,3 +242,17 @@ func TestShutdown(t *testing.T) {
 	send(t, cells[1], "t", "after the restart")
 	sameItems(t, "messages", bodies((<-poll).must(t)), []string{"after the restart"})
 }
+
+func TestOrderWaitsForDelayedMessages(t *testing.T) {
+	t.Parallel()
+	ctx, cells := t.Context(), celltest.Start(t, 2)
+	create(t, cells[0], "t", nil)
+	send(t, cells[0], "t", "first", keyed("k"), delayed(time.Hour))
+	move(t, cells[0], "t", 1)
+	ordered := client.Settings{"ordered": true}
+	get(cells[0].ChangeGroup(ctx, "t", group, ordered)).fails(t, "precondition")
+	get(cells[0].CreateGroup(ctx, "t", "new", wire.Start{At: "end"}, ordered)).fails(t, "precondition")
+	check(t, cells[0].AdvanceClock(ctx, time.Hour))
+	equal(t, "messages", fmt.Sprint(consume(t, cells[1], "t", group)), "[first]")
+	get(cells[0].ChangeGroup(ctx, "t", group, ordered)).must(t)
+}

@@ -7,7 +7,6 @@ import (
 	"sync"
 
 	"tercet.dev/tercet/engine"
-	"tercet.dev/tercet/internal/app/cell/control"
 	"tercet.dev/tercet/internal/app/cell/network"
 	"tercet.dev/tercet/internal/app/cell/route"
 	"tercet.dev/tercet/internal/errs"
@@ -128,17 +127,7 @@ func (l Local) Load(ds []engine.Delivery) error {
 
 // CheckGroup returns an error if a subscription would make a group deliver by key, from messages whose keys are split between cells.
 func (l Local) CheckGroup(ctx context.Context, topic, group string, s *engine.GroupSettings) error {
-	if !control.ByKey(s) || !l.r.net.View().Route(topic).SplitsKeys() {
-		return nil
-	}
-	a, err := l.r.Query(ctx, engine.Query{Kind: engine.QueryGroup, Topic: topic, Group: group})
-	if err == nil && (control.ByKey(&a.Groups[0].Settings) || a.Groups[0].Ready+uint64(a.Groups[0].Unsettled) == 0) {
-		return nil
-	}
-	if err == nil || errs.CodeOf(err) == errs.GroupNotFound {
-		return control.ErrSplitKeys()
-	}
-	return err
+	return l.r.control.CheckGroup(ctx, l.r.net.View().Route(topic), &engine.GroupSet{Topic: topic, Group: group}, s)
 }
 
 // Watch is raft.Node.Watch, except that raft.WatchTopics also reports when Holds may have changed.

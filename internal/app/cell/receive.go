@@ -289,7 +289,8 @@ func (r *Router) scout(ctx context.Context, c *consumer, cell route.Cell, poll f
 	}
 	for ctx.Err() == nil {
 		if r.net.Up(cell) {
-			if got := poll(cell); got.err == nil {
+			// A node that is shutting down ends a poll early and empty.
+			if got := poll(cell); len(got.reply.Deliveries) > 0 || got.reply.Code == errs.Moved {
 				return got
 			}
 		}

@@ -122,9 +122,14 @@ func (r *Router) CheckSchedule(topic string) error {
 // AskLeader counts the use of tokens at the root's leader, so that their limits hold for the installation. Other subjects stay in the cell.
 func (r *Router) AskLeader(ctx context.Context, subject string, question []byte) ([]byte, error) {
 	if subject == limits.MeterSubject && r.net.View().Self != route.Root && r.net.Up(route.Root) {
-		return r.net.AskLeader(ctx, route.Root, subject, question)
+		return r.AskRoot(ctx, subject, question)
 	}
 	return r.Node.AskLeader(ctx, subject, question)
+}
+
+// AskRoot is AskLeader for the root's leader.
+func (r *Router) AskRoot(ctx context.Context, subject string, question []byte) ([]byte, error) {
+	return r.net.AskLeader(ctx, route.Root, subject, question)
 }
 
 // view returns the view once the node knows whether it is in an installation. A timeout of 0 means none.

@@ -249,7 +249,7 @@ func (n *Node) serveHTTP(listeners []net.Listener) error {
 			n.console.Extension(),
 			nodecert.Extension(n.Raft),
 			backup.Extension(n.Raft),
-			n.cells.AtRoot(regionapi.Extension(n.regions), region.ResidencyTable, "/v1/topics/{topic}/residency"),
+			n.cells.AtRoot(regionapi.Extension(n.regions), region.ResidencyTable, "/v1/regions", "/v1/topics/{topic}/residency"),
 			n.cells.AtRoot(compat.UsersExtension(n.Raft, c.Valkey.ACL), ""),
 			n.cells.Extension(),
 		},

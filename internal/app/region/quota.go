@@ -92,7 +92,7 @@ func (n *Neighbour) askLeader(ctx context.Context, reserve forward.Amount) (answ
 	defer cancel()
 	data, err := json.Marshal(quotaQuestion{n.Region, reserve})
 	if err == nil {
-		data, err = n.router.node.AskLeader(ctx, quotaSubject, data)
+		data, err = n.router.o.AskOutbox(ctx, quotaSubject, data)
 	}
 	if err == nil {
 		err = json.Unmarshal(data, &answer)

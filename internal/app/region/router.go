@@ -33,6 +33,8 @@ const (
 // Options configure a Router.
 type Options struct {
 	Node *raft.Node
+	// AskOutbox sends a request to the leader of the cell that stores the outboxes. The default is Node.AskLeader.
+	AskOutbox func(ctx context.Context, subject string, question []byte) ([]byte, error)
 	// Region is the local region.
 	Region  string
 	Remotes []*Remote
@@ -67,6 +69,9 @@ func New(o Options) (*Router, error) {
 	messages := newMessageCounter()
 	for _, remote := range o.Remotes {
 		r.neighbours = append(r.neighbours, newNeighbour(r, remote, messages))
+	}
+	if r.o.AskOutbox == nil {
+		r.o.AskOutbox = r.node.AskLeader
 	}
 	r.node.OnAsk(quotaSubject, r.answerQuota)
 	return r, errors.Join(o.Registerer.Register(messages), o.Registerer.Register(collector{r}))

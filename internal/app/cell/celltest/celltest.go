@@ -3,6 +3,7 @@ package celltest
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"os"
 	"testing"
@@ -12,6 +13,7 @@ import (
 
 	"tercet.dev/tercet/internal/app/client"
 	"tercet.dev/tercet/internal/app/daemon"
+	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/freeport"
 	"tercet.dev/tercet/internal/limits"
 )
@@ -78,7 +80,13 @@ func (c *Cell) Start() {
 		return
 	}
 	c.node = node
-	if err := await(func() error { return node.Raft.Ready() }); err != nil {
+	err = await(func() error {
+		if _, err := c.Node(ctx); errors.Is(err, &client.Error{Code: errs.NoLeader.String()}) { // it has not loaded the tokens
+			return err
+		}
+		return node.Raft.Ready()
+	})
+	if err != nil {
 		c.t.Error(err)
 	}
 }

@@ -15,7 +15,6 @@ import (
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/limits"
 	"tercet.dev/tercet/internal/seal"
-	"tercet.dev/tercet/raft"
 	"tercet.dev/tercet/server/wire"
 )
 
@@ -33,6 +32,9 @@ type Plan func(r *route.Route) (route.Placement, error)
 
 // Change gives a topic a new placement. It runs on a node of the root, and goes on if the caller disconnects.
 func (c *Control) Change(ctx context.Context, topic, reason string, plan Plan) (*route.Route, error) {
+	if err := c.net.Refusal(); err != nil {
+		return nil, err
+	}
 	return c.edit(context.WithoutCancel(ctx), topic, func(e *edit) error {
 		if e.Unfinished() {
 			if err := e.finish(); errors.Is(err, errOvertaken) {
@@ -59,6 +61,9 @@ func (c *Control) Change(ctx context.Context, topic, reason string, plan Plan) (
 
 // Pin keeps the balancer and drains from changing a topic's route, or lets them again.
 func (c *Control) Pin(ctx context.Context, topic string, pinned bool) (*route.Route, error) {
+	if err := c.net.Refusal(); err != nil {
+		return nil, err
+	}
 	return c.edit(ctx, topic, func(e *edit) error {
 		if e.Pinned == pinned {
 			return nil
@@ -270,8 +275,7 @@ func (e *edit) copySettings(cell route.Cell, p *part, source route.Cell) error {
 		groups.Go(func() error {
 			err := e.manage(cell, &engine.GroupSet{Topic: e.Topic, Group: g.Name, Create: true, Settings: portable(g.OwnSettings())})
 			if err == nil && g.Layers != nil { // with revision 0, so that the cell's own push dispatcher replaces it
-				override := engine.GroupOverride{Topic: e.Topic, Group: g.Name, Settings: portable(g.Layers.Override)}
-				_, err = e.c.net.Propose(e.ctx, cell, raft.Proposal{Command: override.AppendTo(nil)})
+				err = e.manage(cell, &engine.GroupOverride{Topic: e.Topic, Group: g.Name, Settings: portable(g.Layers.Override)})
 			}
 			return err
 		})

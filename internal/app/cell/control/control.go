@@ -25,8 +25,9 @@ const (
 	workTimeout = 10 * time.Second
 	// tickEvery is how often a leader looks for work.
 	tickEvery = 250 * time.Millisecond
-	// abandonedAfter is how long a route with unfinished work must be unchanged before the leader takes it over.
-	abandonedAfter = time.Second
+	// abandonedAfter is how long a route with unfinished work must be unchanged before another node takes it over. It exceeds the
+	// longest wait between two steps.
+	abandonedAfter = copyTimeout + drainWait + 300*time.Millisecond
 	// sweepEvery is the least time between two passes over the draining cells and earlier epochs of all routes.
 	sweepEvery = time.Second
 )
@@ -82,22 +83,26 @@ func (c *Control) Run(ctx context.Context) {
 	}
 	var running sync.WaitGroup
 	defer running.Wait()
-	lead := func(every time.Duration, rootOnly bool, work func(context.Context, *network.View)) {
+	lead := func(every time.Duration, when func(*network.View) bool, work func(context.Context, *network.View)) {
 		running.Go(func() {
 			for pause := every; network.Sleep(ctx, pause); {
 				v, start := c.net.View(), time.Now()
-				if _, leading := c.node.Leading(); leading && !v.Detached && (!rootOnly || v.Self == route.Root) {
+				if _, leading := c.node.Leading(); leading && !v.Detached && when(v) {
 					work(ctx, v)
 				}
 				pause = max(every, min(time.Since(start), 10*every))
 			}
 		})
 	}
-	lead(tickEvery, false, c.followOthers)
-	lead(tickEvery, true, (&finisher{c: c, seen: map[string]sighting{}, running: &running}).pass)
-	lead(sweepEvery, true, c.sweep)
-	lead(sweepEvery, true, (&evacuator{c: c, next: map[string]time.Time{}}).pass)
-	lead(balanceEvery, true, (&balancer{c: c}).pass)
+	always := func(*network.View) bool { return true }
+	root := func(v *network.View) bool { return v.Self == route.Root && v.Refusal == nil }
+	restoredRoot := func(v *network.View) bool { return v.Self == route.Root && v.Refusal != nil }
+	lead(tickEvery, always, (&follower{c: c, differs: map[string]time.Time{}}).pass)
+	lead(tickEvery, root, (&finisher{c: c, seen: map[string]sighting{}, running: &running}).pass)
+	lead(sweepEvery, root, c.sweep)
+	lead(sweepEvery, restoredRoot, func(ctx context.Context, _ *network.View) { _ = c.resumeRoot(ctx) }) // the next pass tries again
+	lead(sweepEvery, root, (&evacuator{c: c, next: map[string]time.Time{}}).pass)
+	lead(balanceEvery, root, (&balancer{c: c}).pass)
 }
 
 // finisher takes over the routes that another node, or an earlier attempt, has left unfinished.
@@ -122,7 +127,7 @@ func (f *finisher) pass(ctx context.Context, v *network.View) {
 		case time.Since(s.since) >= abandonedAfter:
 			f.seen[topic] = sighting{r.Version, time.Now()}
 			if _, working := f.c.busy.Load(topic); !working {
-				f.running.Go(func() { _, _ = f.c.edit(ctx, topic, (*edit).finish) }) // a later pass tries again
+				f.running.Go(func() { _, _ = f.c.editAfter(ctx, topic, s, (*edit).finish) }) // a later pass tries again
 			}
 		}
 	}

@@ -26,8 +26,14 @@ type edit struct {
 // errOvertaken means that another node has changed the route, and has taken over its unfinished work.
 var errOvertaken = errs.New(errs.OutcomeUnknown, "another node changed the topic's route at the same time")
 
-// edit runs work on a topic's route, and returns the route as work has left it.
+// edit runs work on a topic's route, and returns the route as work has left it. It first waits for a change that another node is making,
+// since two that kept taking it over from each other would never finish.
 func (c *Control) edit(ctx context.Context, topic string, work func(*edit) error) (*route.Route, error) {
+	return c.editAfter(ctx, topic, sighting{}, work)
+}
+
+// editAfter is edit for a caller that has already watched the route.
+func (c *Control) editAfter(ctx context.Context, topic string, seen sighting, work func(*edit) error) (*route.Route, error) {
 	if v := c.net.View(); v.Cells == nil || v.Self != route.Root {
 		return nil, refuse("add a cell first: tercet cell add", "this cluster is not the first cell of an installation")
 	} else if v.Detached {
@@ -44,6 +50,13 @@ func (c *Control) edit(ctx context.Context, topic string, work func(*edit) error
 		e := &edit{Route: &route.Route{Topic: topic, Placement: route.In(route.Root)}, c: c, ctx: ctx}
 		if e.revision, err = c.net.Get(ctx, route.Root, network.RoutesTable, topic, e.Route); err != nil {
 			return nil, err
+		}
+		if e.Version != seen.version {
+			seen = sighting{e.Version, time.Now()}
+		}
+		if e.Change != nil && time.Since(seen.since) < abandonedAfter {
+			network.Sleep(ctx, 20*time.Millisecond) // the next read fails if ctx has ended
+			continue
 		}
 		read := e.revision
 		if err = work(e); !errors.Is(err, errOvertaken) || e.revision != read {

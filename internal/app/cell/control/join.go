@@ -22,7 +22,6 @@ import (
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/feature"
 	"tercet.dev/tercet/internal/limits"
-	"tercet.dev/tercet/internal/seal"
 	"tercet.dev/tercet/server/wire"
 )
 
@@ -192,7 +191,7 @@ func (c *Control) Join(ctx context.Context, text string) (*network.Member, error
 	if err != nil {
 		return nil, err
 	}
-	m, err := c.enter(ctx, identity, cells, v.Cells == nil)
+	m, err := c.enter(ctx, identity, cells)
 	if err != nil && errs.CodeOf(err) != errs.Precondition {
 		e := errs.New(errs.OutcomeUnknown, "the cell is registered, and has not finished joining: %s", errs.From(err).Text())
 		e.Hint = "add it again"
@@ -221,11 +220,12 @@ func register(ctx context.Context, identity *link.Identity, t token, request joi
 }
 
 // enter stores the root's table of cells, copies the other tables, and asks to be made active.
-func (c *Control) enter(ctx context.Context, identity *link.Identity, cells []engine.StoredDocument, first bool) (*network.Member, error) {
+func (c *Control) enter(ctx context.Context, identity *link.Identity, cells []engine.StoredDocument) (*network.Member, error) {
 	// The cell's own record makes it a member, so it is written last.
+	var own network.Member
 	i := slices.IndexFunc(cells, func(d engine.StoredDocument) bool {
-		var m network.Member
-		return json.Unmarshal(d.Value, &m) == nil && bytes.Equal(m.Key, identity.Key[:])
+		own = network.Member{}
+		return json.Unmarshal(d.Value, &own) == nil && bytes.Equal(own.Key, identity.Key[:])
 	})
 	if i < 0 {
 		return nil, errors.New("the first cell has no record of this cell")
@@ -236,7 +236,7 @@ func (c *Control) enter(ctx context.Context, identity *link.Identity, cells []en
 		}
 	}
 	err := c.loadEverywhere(ctx)
-	if err == nil && first { // no node takes messages of its own from here on
+	if err == nil && own.Fresh { // no node takes messages of its own from here on
 		err = c.checkEmpty(ctx)
 	}
 	for _, table := range c.net.Tables() {
@@ -317,7 +317,7 @@ func (c *Control) serveJoin(ctx context.Context, caller link.Key, request joinRe
 			if id >= limits.CellsMax {
 				return nil, refuse("", "the installation has had %d cells, which is the limit", limits.CellsMax)
 			}
-			m := network.Member{ID: id, State: wire.CellJoining, ClusterID: request.ClusterID, Key: caller[:], Nodes: request.Nodes}
+			m := network.Member{ID: id, State: wire.CellJoining, Fresh: request.Root == nil, ClusterID: request.ClusterID, Key: caller[:], Nodes: request.Nodes}
 			if _, err = c.net.Put(ctx, network.CellsTable, network.MemberKey(id), m, 0); errs.CodeOf(err) == errs.Conflict {
 				if request.Root == nil {
 					continue
@@ -349,108 +349,4 @@ func (c *Control) replace(m *network.Member, request joinRequest) error {
 
 func errStillRunning(cell route.Cell) error {
 	return refuse("stop all nodes of the original first", "this cluster is a copy of cell %d, which is still running", cell)
-}
-
-func (c *Control) serveActivate(ctx context.Context, caller link.Key, _ bool) (*network.Member, error) {
-	v := c.net.View()
-	i := slices.IndexFunc(v.Cells, func(m *network.Member) bool { return bytes.Equal(m.Key, caller[:]) })
-	if i < 0 {
-		return nil, errs.Of(errs.CellUnavailable)
-	}
-	return c.activate(ctx, v.Cells[i].ID)
-}
-
-// activate brings a joining cell's seals and groups up to date, and then lets it serve.
-func (c *Control) activate(ctx context.Context, cell route.Cell) (*network.Member, error) {
-	if err := c.net.Load(ctx); err != nil {
-		return nil, err
-	}
-	v := c.net.View()
-	for topic, r := range v.Routes {
-		if r.Managed && v.Member(cell).State == wire.CellJoining {
-			if _, err := c.edit(ctx, topic, func(e *edit) error { return e.catchUp(cell) }); err != nil {
-				return nil, err
-			}
-		}
-	}
-	m, err := c.editMember(ctx, cell, func(m *network.Member) error {
-		if m.State == wire.CellJoining {
-			m.State = wire.CellActive
-		}
-		return nil
-	})
-	if err == nil {
-		_ = c.loadEverywhere(ctx) // the others follow by themselves
-		c.Distribute(ctx, network.CellsTable, "")
-		for until := time.Now().Add(copyTimeout); !c.net.Up(cell) && time.Now().Before(until) && network.Sleep(ctx, 10*time.Millisecond); {
-		}
-		c.log.Info("cell added", "cell", cell)
-	}
-	return m, err
-}
-
-// catchUp gives a cell that may have been restored the topic's current seal, settings and groups.
-func (e *edit) catchUp(cell route.Cell) error {
-	own, err := e.c.readPart(e.ctx, cell, e.Topic)
-	if err != nil || !e.Managed || own == nil && !e.Holds(cell) && cell != route.Root {
-		return err
-	}
-	if !e.Holds(cell) && !own.empty() {
-		e.Draining = route.Union(e.Draining, []route.Cell{cell})
-	}
-	// The commands that wait are applied first, because a higher number would fence them.
-	for _, command := range e.Commands {
-		if err := e.send(cell, seal.ManageOnce, command.Number, command.Bytes); err != nil && errs.CodeOf(err) == errs.CellUnavailable {
-			return err
-		}
-	}
-	if err = e.publish(); err == nil {
-		err = e.raise([]route.Cell{cell})
-	}
-	for _, source := range route.Without(e.Holders(), cell) {
-		if err == nil && e.Holds(cell) && e.c.net.Up(source) {
-			var current *part
-			if current, err = e.c.readPart(e.ctx, source, e.Topic); err == nil {
-				return e.copySettings(cell, current, source)
-			}
-		}
-	}
-	return err
-}
-
-// reattachRoot lets a restored or recovered root serve again, after it has taken over the newer routes of the cells that it can reach.
-func (c *Control) reattachRoot(ctx context.Context, request joinRequest) (*network.Member, error) {
-	v := c.net.View()
-	if v.Cells == nil || v.Refusal == nil {
-		return nil, refuse("give the URL of a node of the new cluster", "this cluster is the first cell already")
-	}
-	identity, err := c.identity(ctx)
-	if err == nil {
-		err = c.useToken(ctx, request.Secret, identity.Key)
-	}
-	if err != nil {
-		return nil, err
-	}
-	if c.net.Runs(ctx, v.Member(route.Root)) && v.Detached {
-		return nil, errStillRunning(route.Root)
-	}
-	_, err = c.editMember(ctx, route.Root, func(m *network.Member) error {
-		m.State, m.ClusterID, m.Nodes = wire.CellJoining, request.ClusterID, request.Nodes
-		return nil
-	})
-	if err != nil {
-		return nil, err
-	}
-	_ = c.loadEverywhere(ctx) // the others follow by themselves
-	lists, _ := network.Each(route.Without(v.IDs(), route.Root), func(cell route.Cell) ([]engine.StoredDocument, error) {
-		return c.net.Read(ctx, cell, network.RoutesTable, "") // a cell that is down offers its routes when it returns
-	})
-	for _, d := range slices.Concat(lists...) {
-		if r := routeOf(d); r.Version > c.net.View().Route(r.Topic).Version {
-			if _, err := c.serveAdopt(ctx, r); err != nil {
-				return nil, err
-			}
-		}
-	}
-	return c.activate(ctx, route.Root)
 }

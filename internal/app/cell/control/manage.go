@@ -66,9 +66,8 @@ func (c *Control) askManage(ctx context.Context, request manageRequest) (errs.Co
 }
 
 func (c *Control) serveManage(ctx context.Context, request manageRequest) (out manageResponse, err error) {
-	command, err := engine.DecodeCommand(request.Command)
-	if err != nil {
-		return out, errs.Of(errs.BadRequest).With(err)
+	if err := c.net.Refusal(); err != nil {
+		return out, err
 	}
 	out.Route, err = c.edit(context.WithoutCancel(ctx), request.Topic, func(e *edit) (err error) {
 		if e.Change != nil {
@@ -82,6 +81,10 @@ func (c *Control) serveManage(ctx context.Context, request manageRequest) (out m
 				return errOvertaken
 			}
 			return err
+		}
+		command, err := engine.DecodeCommand(request.Command)
+		if err != nil {
+			return errs.Of(errs.BadRequest).With(err)
 		}
 		out.Code, err = e.record(command, request.Implicit)
 		return err
@@ -102,7 +105,19 @@ func (e *edit) record(command engine.Command, implicit bool) (errs.Code, error) 
 		if implicit && cmp.Or(failures...) == nil {
 			return errs.OK, nil
 		}
-		if err := e.checkGroup(set, found); err != nil {
+		var after engine.GroupSettings
+		if i := slices.Index(failures, nil); i >= 0 {
+			after = found[i].Groups[0].OwnSettings()
+			if implicit { // a restored cell lacks the group, and must not get it with other settings
+				after.NotBefore, set.Settings, set.Start = 0, &after, engine.Start{}
+			}
+		}
+		if set.Settings != nil && set.Only == 0 && set.Also == "" {
+			after = *set.Settings
+		} else if set.Settings != nil {
+			settings.Groups.Selected(set.Only, set.Also).Copy(&after, set.Settings)
+		}
+		if err := e.c.CheckGroup(e.ctx, e.Route, set, &after); err != nil {
 			return 0, err
 		}
 		// A cell may apply the command late, and must not skip what it has stored meanwhile.
@@ -119,39 +134,34 @@ func (e *edit) record(command engine.Command, implicit bool) (errs.Code, error) 
 	if code, applied := codes[number]; err == nil || implicit && applied {
 		return code, nil
 	}
-	return 0, errs.New(errs.OutcomeUnknown, "the change is recorded, and some cells will apply it later: %s", errs.From(err).Text())
+	return 0, errs.New(errs.OutcomeUnknown, "the change is recorded, and some cells will apply it later, also to the messages that they take until then: %s", errs.From(err).Text())
 }
 
-// checkGroup refuses a command that would make a group deliver by key, from messages whose keys are split between cells. found has the
-// group's state in the cells where it exists.
-func (e *edit) checkGroup(set *engine.GroupSet, found []engine.Answer) error {
-	var before engine.GroupSettings
-	var exists, backlog bool
-	for _, a := range found {
-		for _, g := range a.Groups {
-			before, exists, backlog = g.Settings, true, backlog || g.Ready+uint64(g.Unsettled) > 0
+// CheckGroup refuses a command that would make a group deliver by key, from messages whose keys are split between cells. s has the
+// settings that the group would get.
+func (c *Control) CheckGroup(ctx context.Context, r *route.Route, set *engine.GroupSet, s *engine.GroupSettings) error {
+	if !r.SplitsKeys() || !ByKey(s) && !set.Seek {
+		return nil
+	}
+	parts, err := c.readParts(ctx, r.Holders(), r.Topic)
+	if err != nil {
+		return err
+	}
+	// Until the earlier placement is sealed, its cells may get more messages.
+	exists, was, older := false, false, r.Unsealed() != nil
+	for _, p := range parts {
+		older = older || p.Delayed > 0
+		if i := slices.IndexFunc(p.groups, func(g engine.GroupInfo) bool { return g.Name == set.Group }); i >= 0 {
+			g := &p.groups[i]
+			exists, was, older = true, ByKey(&g.Settings), older || g.Parked > 0 || !set.Seek && g.Ready+uint64(g.Unsettled) > 0
 		}
 	}
-	after := before
-	if set.Settings != nil && set.Only == 0 && set.Also == "" {
-		after = *set.Settings
-	} else if set.Settings != nil {
-		settings.Groups.Selected(set.Only, set.Also).Copy(&after, set.Settings)
-	}
-	reads := backlog && !ByKey(&before)
-	if set.Seek || !exists {
-		reads = set.Start.Kind != engine.StartEnd
-	}
-	if reads && ByKey(&after) && e.SplitsKeys() {
-		return ErrSplitKeys()
+	replays := (set.Seek || !exists) && set.Start.Kind != engine.StartEnd
+	if replays && (was || ByKey(s)) || older && !was && ByKey(s) {
+		return refuse("start the group at the end while the topic has no delayed messages, or wait until the earlier messages have expired",
+			"the topic's message keys have moved to other cells, so order and limits per key cannot hold for the messages from before")
 	}
 	return nil
-}
-
-// ErrSplitKeys returns the error for a group that would deliver by key from messages that were published before and after a move.
-func ErrSplitKeys() error {
-	return refuse("start the group at the end, or wait until the earlier messages have expired",
-		"the topic's message keys have moved to other cells, so order and limits per key cannot hold for the messages from before")
 }
 
 // applyCommands applies the recorded commands in order in each holder, and removes those that all have applied. It returns the result code

@@ -109,16 +109,25 @@ func (c *Control) serveAdopt(ctx context.Context, newer *route.Route) (bool, err
 			return nil
 		}
 		e.Route = newer.Clone()
-		if err := e.save(); err != nil {
-			return err
-		}
-		return e.catchUp(route.Root)
+		e.Version-- // keep its version, so that another cell's copy is taken if that is newer still
+		return e.save()
 	})
 	return true, err
 }
 
-// followOthers acts on the heartbeats of other cells' leaders: it records their members, and copies the root's tables that differ.
-func (c *Control) followOthers(ctx context.Context, v *network.View) {
+// differsFor is how long a table's hash must differ from the root's before the whole table is copied. After every change it differs until
+// the root's next heartbeat.
+const differsFor = time.Second
+
+// follower acts on the heartbeats of other cells' leaders: it records their members, and copies the root's tables that differ.
+type follower struct {
+	c *Control
+	// differs has the time since which each table has differed.
+	differs map[string]time.Time
+}
+
+func (f *follower) pass(ctx context.Context, v *network.View) {
+	c := f.c
 	ctx, cancel := context.WithTimeout(ctx, workTimeout)
 	defer cancel()
 	var err error
@@ -139,8 +148,14 @@ func (c *Control) followOthers(ctx context.Context, v *network.View) {
 		}
 		own := c.net.Status()
 		for _, table := range c.net.Tables() {
-			if err == nil && own.Leader && root.Digests[table] != own.Digests[table] {
+			switch since := f.differs[table]; {
+			case root.Digests[table] == own.Digests[table]:
+				delete(f.differs, table)
+			case since.IsZero():
+				f.differs[table] = time.Now()
+			case err == nil && time.Since(since) > differsFor:
 				err = c.copy(ctx, table, "")
+				delete(f.differs, table)
 			}
 		}
 	}

@@ -79,6 +79,9 @@ func (n *Network) Tables() []string { return append([]string{CellsTable, RoutesT
 // retryEvery is the pause before the view is read again after a failure.
 const retryEvery = 100 * time.Millisecond
 
+// reloadPause is the pause after a table has been read, as a multiple of the time that took. A burst of changes then takes few reads.
+const reloadPause = 4
+
 // Run keeps the view and the connections up to date until ctx ends.
 func (n *Network) Run(ctx context.Context) {
 	var running sync.WaitGroup
@@ -110,9 +113,11 @@ func (n *Network) follow(ctx context.Context, table string) {
 		tables = n.Tables() // the others are not read before the cluster is a cell
 	}
 	for {
+		start := time.Now()
 		if err := n.reload(n.node.StaleQuery, false, tables...); err != nil && n.node.Err() == nil {
 			n.log.Warn("cannot read the cells' configuration", "error", err)
 		}
+		Sleep(ctx, min(reloadPause*time.Since(start), heartbeatEvery))
 		select {
 		case <-changed:
 		case <-ctx.Done():
@@ -134,7 +139,8 @@ func (n *Network) Serve(ctx context.Context, conn net.Conn) {
 	release := func() {}
 	defer func() { release() }()
 	identity.Serve(ctx, conn, func(key link.Key) (link.Handler, bool) {
-		known := n.View().byKey[key] != nil
+		caller := n.View().byKey[key]
+		known := caller != nil && caller.State != Removed
 		if !known {
 			select {
 			case n.strangers <- struct{}{}:

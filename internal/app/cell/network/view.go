@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"maps"
 	"slices"
-	"strings"
 
 	"github.com/cespare/xxhash/v2"
 
@@ -15,7 +14,6 @@ import (
 	"tercet.dev/tercet/internal/app/cell/route"
 	"tercet.dev/tercet/internal/codec"
 	"tercet.dev/tercet/internal/errs"
-	"tercet.dev/tercet/internal/limits"
 	"tercet.dev/tercet/server/wire"
 )
 
@@ -37,6 +35,8 @@ type Member struct {
 	ID route.Cell `json:"id"`
 	// State is wire.CellJoining, wire.CellActive, wire.CellDraining or Removed.
 	State string `json:"state"`
+	// Fresh is set until a new cell has confirmed that it is empty.
+	Fresh bool `json:"fresh,omitempty"`
 	// ClusterID is the ID that the cluster had when it was added. A restore or forced recovery gives it another.
 	ClusterID string          `json:"clusterId"`
 	Key       []byte          `json:"key"`
@@ -81,9 +81,6 @@ type View struct {
 func (v *View) Route(topic string) *route.Route {
 	if r := v.Routes[topic]; r != nil {
 		return r
-	}
-	if strings.HasPrefix(topic, limits.OutboxPrefix) { // each cell relocates the messages that it has deferred
-		return &route.Route{Placement: route.In(v.Self)}
 	}
 	return route.Default
 }
@@ -263,6 +260,9 @@ func (n *Network) setCells(v *View, documents, identity []engine.StoredDocument,
 	case v.Detached:
 		v.Refusal = errs.New(errs.CellUnavailable, "cell %d has been restored or recovered, and serves no messages until it is added again", self.ID)
 		v.Refusal.Hint = "run tercet cell add with the URL of one of its nodes"
+	case self.State == wire.CellJoining && self.ID == route.Root:
+		v.Refusal = errs.New(errs.CellUnavailable, "the first cell has been restored, and serves no messages until it has read the routes of all other cells")
+		v.Refusal.Hint = "start or add the other cells, or remove those that are lost"
 	case self.State == wire.CellJoining:
 		v.Refusal = errs.New(errs.CellUnavailable, "cell %d is still being added", self.ID)
 		v.Refusal.Hint = "if tercet cell add has failed, run it again"

@@ -1,0 +1,80 @@
+package cell_test
+
+import (
+	"net/http"
+	"net/http/httptest"
+	"os"
+	"testing"
+
+	"tercet.dev/tercet/internal/app/cell/celltest"
+	"tercet.dev/tercet/internal/app/client"
+	"tercet.dev/tercet/raft"
+	"tercet.dev/tercet/server/wire"
+)
+
+// save copies a cell's data. The result goes back to that copy under a new cluster ID, as a restore does.
+func save(t *testing.T, cells []*celltest.Cell, c *celltest.Cell) (restore func()) {
+	dir := t.TempDir()
+	c.Stop()
+	check(t, os.CopyFS(dir, os.DirFS(c.Config.Data)))
+	c.Start()
+	celltest.AwaitUp(t, cells, len(cells))
+	return func() {
+		c.Stop()
+		get(raft.Recover(dir, true)).must(t)
+		c.Config.Data = dir
+		c.Start()
+		t.Cleanup(c.Stop)
+		trySend(t, c, "t", "while detached").fails(t, "cell_unavailable")
+	}
+}
+
+func awaitReady(t *testing.T, cells []*celltest.Cell) {
+	celltest.AwaitUp(t, cells, len(cells))
+	for _, c := range cells {
+		celltest.Await(t, func() error { return c.Ready(t.Context()) })
+	}
+}
+
+func TestRestoredCellCatchesUp(t *testing.T) {
+	t.Parallel()
+	ctx, cells := t.Context(), celltest.Start(t, 2)
+	create(t, cells[0], "t", nil)
+	endpoint := httptest.NewServer(http.NotFoundHandler())
+	defer endpoint.Close()
+	get(cells[0].CreateSubscription(ctx, wire.Subscription{Topic: "t", ConsumerGroup: "pushed", URL: endpoint.URL}, false)).must(t)
+	spread(t, cells[0], "t")
+	sent := onePerCell(t, cells, "t")
+	restore := save(t, cells, cells[1])
+	get(cells[0].CreateGroup(ctx, "t", "paused", wire.Start{}, client.Settings{"paused": true})).must(t)
+	move(t, cells[0], "t", 0)
+
+	restore()
+	celltest.AwaitUp(t, cells[:1], 1)
+	equal(t, "number", get(cells[0].AddCell(ctx, cells[1].Client)).must(t).ID, 1)
+	awaitReady(t, cells)
+	send(t, cells[1], "t", "new")
+	equal(t, "stored", stored(t, cells[0], "t"), [3]uint64{2, 1})
+	equal(t, "a group that was paused after the copy", len(leaseAll(t, cells[1], "t", "paused")), 0)
+	sameItems(t, "messages", consume(t, cells[1], "t", group), append(sent, "new"))
+}
+
+func TestRestoredRootTakesNewerRoutes(t *testing.T) {
+	t.Parallel()
+	ctx, cells := t.Context(), celltest.Start(t, 2)
+	create(t, cells[0], "t", nil)
+	send(t, cells[0], "t", "old")
+	restore := save(t, cells, cells[0])
+	move(t, cells[0], "t", 1)
+	send(t, cells[0], "t", "moved", idempotent("k"))
+
+	cells[1].Stop()
+	restore()
+	equal(t, "state", get(cells[0].AddCell(ctx, cells[0].Client)).must(t).State, wire.CellJoining)
+	trySend(t, cells[0], "t", "duplicate", idempotent("k")).fails(t, "cell_unavailable")
+	cells[1].Start()
+	awaitReady(t, cells)
+	send(t, cells[0], "t", "duplicate", idempotent("k"))
+	sameItems(t, "messages", consume(t, cells[0], "t", group), []string{"old", "moved"})
+	equal(t, "purged", get(cells[1].PurgeTopic(ctx, "t")).must(t).Stored, 0)
+}
