@@ -120,7 +120,7 @@ func TestHelmGuardsTheNumberOfCells(t *testing.T) {
 		"cells=1": "kubectl delete statefulset prod-tercet-cell1", "cells=2": "", "cells=3": "add 2 to bootstrapCells", "cells=3,bootstrapCells={2}": "",
 	} {
 		cmd := exec.CommandContext(t.Context(), "helm", "template", "prod", "../../deploy/helm/tercet", "--namespace=queue", "--kube-version=1.30.0", "--dry-run=server",
-			"--disable-openapi-validation", "--kube-apiserver="+api.URL, "--set=image=tercet:test,existingSecret=tercet,addCells.existingSecret=admin,bootstrap=false,"+values)
+			"--disable-openapi-validation", "--take-ownership", "--kube-apiserver="+api.URL, "--set=image=tercet:test,existingSecret=tercet,addCells.existingSecret=admin,bootstrap=false,"+values)
 		cmd.Env = append(harness.Environment(), "KUBECONFIG="+filepath.Join(home, "none"), "KUBECACHEDIR="+home)
 		if out, err := cmd.CombinedOutput(); (err != nil) != (refusal != "") || !strings.Contains(string(out), refusal) {
 			t.Errorf("%s: %v, want %q: %.500s", values, err, refusal, out)
