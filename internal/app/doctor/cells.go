@@ -164,10 +164,12 @@ func checkCells(f *Facts, report report) string {
 		case c.State == wire.CellJoining:
 			report(Warning, fmt.Sprintf("cell %d is still being added", c.ID), "if this lasts, start all its nodes and repeat `tercet cell add`")
 		case !c.Up && own.Facts != nil && own.Cluster.Leader != "":
-			report(Failure, fmt.Sprintf("cell %d runs, but cell %d cannot reach it", c.ID, in.Self), "allow connections between the peer ports of all cells")
+			if !in.Detached { // a detached cell reaches none
+				report(Failure, fmt.Sprintf("cell %d runs, but cell %d cannot reach it", c.ID, in.Self), "allow connections between the peer ports of all cells")
+			}
 		case !c.Up:
 			report(Failure, fmt.Sprintf("cell %d is down, and its messages wait", c.ID),
-				fmt.Sprintf("start its nodes; if their data is lost, restore it with `tercet backup restore DEST --cell %d`", c.ID))
+				fmt.Sprintf("start its nodes; if their data is lost, restore it with `tercet backup restore DEST --cell %d`, or give it up with `tercet cell remove %[1]d --force`", c.ID))
 		case own.Err != nil:
 			report(Warning, fmt.Sprintf("the nodes of cell %d were not checked: %v", c.ID, own.Err), "list a URL for every node of every cell in --server, with a token that has the monitor scope")
 		}
