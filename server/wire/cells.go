@@ -121,6 +121,10 @@ type TopicShare struct {
 	Up      bool   `json:"up"`
 	Stored  uint64 `json:"stored"`
 	Delayed uint64 `json:"delayed"`
+	// FirstOffset, NextOffset and OldestAt are as in Topic, for this cell. The offsets include the cell's number, like those of messages.
+	FirstOffset uint64 `json:"firstOffset"`
+	NextOffset  uint64 `json:"nextOffset"`
+	OldestAt    string `json:"oldestAt,omitempty"`
 }
 
 // TopicRoutes is a page of GET /v1/routes?after=&limit=, which lists the topics that have been moved, spread or pinned.

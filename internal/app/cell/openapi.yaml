@@ -185,12 +185,15 @@ components:
         shares: {type: array, items: {$ref: "#/components/schemas/TopicShare"}}
     TopicShare:
       type: object
-      required: [cell, up, stored, delayed]
+      required: [cell, up, stored, delayed, firstOffset, nextOffset]
       properties:
         cell: {type: integer}
         up: {type: boolean}
         stored: {type: integer}
         delayed: {type: integer}
+        firstOffset: {type: integer, description: "The lowest offset that the cell may still store. Offsets include the cell's number."}
+        nextOffset: {type: integer}
+        oldestAt: {type: string, format: date-time}
     TopicRoutes:
       type: object
       required: [routes]

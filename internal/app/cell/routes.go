@@ -203,7 +203,7 @@ func (a api) showRoute(c *server.Call) (int, any, error) {
 	}
 	out := describeRoute(topic, rt)
 	shares, failures := network.Each(rt.Holders(), func(cell route.Cell) (wire.TopicShare, error) {
-		share := wire.TopicShare{Cell: int(cell)}
+		share := wire.TopicShare{Cell: int(cell), FirstOffset: route.Qualify(cell, 0), NextOffset: route.Qualify(cell, 0)}
 		if !a.net.Up(cell) {
 			return share, nil
 		}
@@ -211,6 +211,10 @@ func (a api) showRoute(c *server.Call) (int, any, error) {
 		if share.Up = err == nil || control.Missing(err); err == nil {
 			t := &answer.Topics[0]
 			share.Stored, share.Delayed = t.Next-t.First-t.Dead, t.Delayed
+			share.FirstOffset, share.NextOffset = route.Qualify(cell, t.First), route.Qualify(cell, t.Next)
+			if t.OldestAt != 0 {
+				share.OldestAt = string(wire.AppendTime(nil, t.OldestAt))
+			}
 		}
 		return share, err
 	})

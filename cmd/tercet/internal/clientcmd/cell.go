@@ -224,7 +224,9 @@ Interrupting --wait does not end the drain; 'tercet cell resume' does.`, `
 		withCell(func(ctx context.Context, cl *client.Client, id int) error {
 			cell, err := cl.DrainCell(ctx, id)
 			if err == nil && wait {
-				cell, err = a.awaitDrained(ctx, cl, id)
+				if cell, err = a.awaitDrained(ctx, cl, id); err == nil {
+					return a.Printf(cell, "cell %d is empty; remove it with: tercet cell remove %[1]d\n", id)
+				}
 			}
 			return a.printCell(cell, err)
 		}))

@@ -2,10 +2,13 @@ package clientcmd
 
 import (
 	"fmt"
+	"os"
+	"slices"
 	"strings"
 	"testing"
 
 	"tercet.dev/tercet/cmd/tercet/internal/cli"
+	"tercet.dev/tercet/cmd/tercet/internal/clitest"
 	"tercet.dev/tercet/internal/app/cell/celltest"
 )
 
@@ -43,4 +46,28 @@ func TestCellCommands(t *testing.T) {
 	run("", first, "cluster finalize --timeout 0s", cli.ExitUnavailable, "cell 1")
 	run("", first, "cell remove 1", 0, "")
 	run("", first, "cell drain 1", cli.ExitNotFound, "")
+}
+
+func TestTailFollowsEveryCell(t *testing.T) {
+	c := shell{t, celltest.Start(t, 2)[0].Server()}
+	var out, stderr clitest.Buffer
+	signals, ended := make(chan os.Signal, 1), make(chan int)
+	go func() { ended <- newApp(nil, &out, &stderr, signals).run([]string{"tail", "news", "--server", c.url}) }()
+	want := ""
+	for i, cell := range []string{"0", "1", "0", "1"} {
+		if i > 0 {
+			c.must("topic", "move", "news", cell)
+		}
+		c.must("send", "news", fmt.Sprint(i))
+		want += fmt.Sprintln(i)
+		clitest.Await(t, want, func() bool { return len(out.String()) >= len(want) })
+	}
+	signals <- os.Interrupt
+	if code := <-ended; code != 0 || out.String() != want {
+		t.Errorf("exit %d, printed %q, want %q: %s", code, out.String(), want, stderr.String())
+	}
+	c.must("topic", "purge", "news", "--confirm", "news")
+	if list := strings.Fields(c.must("topic", "list")); list[slices.Index(list, "news")+1] != "0" {
+		t.Errorf("a purged topic lists messages: %v", list)
+	}
 }

@@ -1,6 +1,7 @@
 package clientcmd
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -126,7 +127,7 @@ func (a *app) tailCommand() *cobra.Command {
 		Short:   "Follow a topic's messages as they are published",
 		GroupID: cli.GroupEveryday,
 		Long: `Prints a topic's last messages and then each new one, until interrupted. Consumer groups are not
-affected. The topic need not exist yet.`,
+affected. The topic need not exist yet. If it is in several cells, --last applies to each.`,
 		Example: cli.Examples(`
 			tercet tail orders
 			tercet tail orders --last 100
@@ -145,39 +146,72 @@ affected. The topic need not exist yet.`,
 	return cmd
 }
 
+// tailed is tail's position in one cell's part of a topic.
+type tailed struct {
+	was  wire.TopicShare
+	from uint64
+}
+
 func (a *app) tail(ctx context.Context, cl *client.Client, topic string, last uint64) error {
-	was, err := cl.Topic(ctx, topic)
-	if err != nil && !errors.Is(err, errs.Of(errs.TopicNotFound)) {
-		return err
-	}
-	from := was.NextOffset - min(was.NextOffset, last)
-	for {
-		page, err := cl.Browse(ctx, topic, from, browsePage)
-		if err != nil && !errors.Is(err, errs.Of(errs.TopicNotFound)) {
+	parts := make(map[int]*tailed)
+	for first := true; ; first = false {
+		shares, err := topicShares(ctx, cl, topic)
+		if err != nil {
 			return err
 		}
-		for i := range page.Messages {
-			m := &page.Messages[i]
-			if err := a.printStored(m); err != nil {
+		for _, now := range shares {
+			p := parts[now.Cell]
+			switch {
+			case p == nil && !now.Up:
+				parts[now.Cell] = &tailed{was: now}
+				continue
+			case !now.Up:
+				continue
+			case first || p != nil && !p.was.Up:
+				p = &tailed{from: now.NextOffset - min(now.NextOffset-now.FirstOffset, last)}
+			// Offsets begin anew with a topic that was deleted and made again: it has fewer, or another message is its oldest.
+			case p == nil, now.NextOffset < p.from, p.was.OldestAt != "" && now.FirstOffset <= p.was.FirstOffset && now.OldestAt != p.was.OldestAt:
+				p = &tailed{from: now.FirstOffset}
+			}
+			p.was, parts[now.Cell] = now, p
+			if err := a.printUpTo(ctx, cl, topic, p); err != nil {
 				return err
 			}
-			from = m.Offset + 1
-		}
-		if page.Next != 0 {
-			from = page.Next
-			continue
 		}
 		if !cli.Pause(ctx, tailEvery) {
 			return context.Cause(ctx)
 		}
-		now, err := cl.Topic(ctx, topic)
+	}
+}
+
+// printUpTo prints the messages from p.from up to p.was.NextOffset. A page may continue with later ones, or with another cell's.
+func (a *app) printUpTo(ctx context.Context, cl *client.Client, topic string, p *tailed) error {
+	for end := p.was.NextOffset; p.from < end; {
+		page, err := cl.Browse(ctx, topic, p.from, browsePage)
 		if err != nil && !errors.Is(err, errs.Of(errs.TopicNotFound)) {
 			return err
 		}
-		// Offsets begin anew with a topic that was deleted and made again: it has fewer, or another message is its oldest.
-		if now.NextOffset < from || was.OldestAt != "" && now.FirstOffset <= was.FirstOffset && now.OldestAt != was.OldestAt {
-			from = 0
+		for i := range page.Messages {
+			if m := &page.Messages[i]; m.Offset < end {
+				if err := a.printStored(m); err != nil {
+					return err
+				}
+			}
 		}
-		was = now
+		p.from = min(cmp.Or(page.Next, end), end)
 	}
+	return nil
+}
+
+// topicShares returns the offsets of a topic in each of its cells. A topic that has no route, or does not exist, has one share.
+func topicShares(ctx context.Context, cl *client.Client, topic string) ([]wire.TopicShare, error) {
+	route, err := cl.Route(ctx, topic)
+	if unavailable(err) || err == nil && (route.Epoch > 0 || route.Pinned) {
+		return route.Shares, err
+	}
+	t, err := cl.Topic(ctx, topic)
+	if errors.Is(err, errs.Of(errs.TopicNotFound)) {
+		err = nil
+	}
+	return []wire.TopicShare{{Up: true, FirstOffset: t.FirstOffset, NextOffset: t.NextOffset, OldestAt: t.OldestAt}}, err
 }

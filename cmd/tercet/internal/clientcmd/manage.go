@@ -43,7 +43,7 @@ func printTopics(w io.Writer, list []wire.Topic) error {
 	rows := [][]string{{"TOPIC", "STORED", "DELAYED", "GROUPS", "OLDEST", "STATE", "SIZE"}}
 	for _, t := range list {
 		stored := t.Stored
-		if stored == 0 { // the topic is empty, or the server predates the field
+		if stored == 0 && t.OldestAt != "" { // the server predates the field
 			stored = t.NextOffset - t.FirstOffset
 		}
 		rows = append(rows, []string{printable(t.Name), strconv.FormatUint(stored, 10), strconv.FormatUint(t.Delayed, 10), strconv.Itoa(t.Groups), t.OldestAt, stateOf(t.Settings.Paused),

@@ -101,11 +101,17 @@ func cellList(ids []int) string {
 	return "cells " + strings.ReplaceAll(strings.Trim(fmt.Sprint(ids), "[]"), " ", ", ")
 }
 
+// unavailable reports whether a request failed because no server could serve it.
+func unavailable(err error) bool {
+	e, ok := errors.AsType[*client.Error](err)
+	return ok && (e.Status == 0 || e.Status == http.StatusServiceUnavailable)
+}
+
 // showWithRoute prints a topic or group, and in an installation with cells also the topic's route. read returns the document with the
 // given route in it. While one of the topic's cells is down there are no counts, so it prints only the route and fails.
 func (a *app) showWithRoute(ctx context.Context, cl *client.Client, topic string, read func(*wire.TopicRoute) (any, error)) error {
 	route, err := cl.Route(ctx, topic)
-	if e, ok := errors.AsType[*client.Error](err); ok && (e.Status == 0 || e.Status == http.StatusServiceUnavailable) {
+	if unavailable(err) {
 		return err // the next request would wait as long again
 	}
 	withCells := err == nil // an error is from an older release, or read meets it too
