@@ -173,10 +173,18 @@ func (x reader) topics(q engine.Query) (out engine.Answer, err error) {
 	}
 }
 
+// from returns the cells through which a list continues. A stale read leaves out those that are down, unless all are.
+func (x reader) from(rt *route.Route, first route.Cell) []route.Cell {
+	if x.stale && len(x.reachable(rt.Holders())) > 0 {
+		return x.reachable(cellsFrom(rt, first))
+	}
+	return cellsFrom(rt, first)
+}
+
 // page lists by offset, going through the cells in order.
 func (x reader) page(rt *route.Route, q engine.Query) (a engine.Answer, err error) {
 	first, from := route.Split(q.From)
-	cells, found := cellsFrom(rt, first), first != route.Root
+	cells, found := x.from(rt, first), first != route.Root
 	for i, cell := range cells {
 		if q.From = 0; cell == first {
 			q.From = from
@@ -208,7 +216,7 @@ func (x reader) delayed(rt *route.Route, q engine.Query) (a engine.Answer, err e
 			first, after = route.Cell(n), rest
 		}
 	}
-	cells, found := cellsFrom(rt, first), first != route.Root
+	cells, found := x.from(rt, first), first != route.Root
 	for i, cell := range cells {
 		if q.After = ""; cell == first {
 			q.After = after

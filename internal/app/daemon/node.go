@@ -244,7 +244,7 @@ func (n *Node) serveHTTP(listeners []net.Listener) error {
 		Authorizer: n.security.Tokens, TLS: n.security.TLS, DropHeaders: c.Security.DropHeaders, TokenWarning: n.openPortWarning,
 		Regions: n.regions,
 		Extensions: []server.Extension{
-			n.cells.AtRoot(n.pusher.Extension(), push.Table),
+			n.cells.AtRoot(n.pusher.Extension(), ""),
 			n.cells.AtRoot(scheduler.Extension(), ""),
 			n.console.Extension(),
 			nodecert.Extension(n.Raft),

@@ -81,7 +81,7 @@ func (c *Cell) Start() {
 	}
 	c.node = node
 	err = await(func() error {
-		if _, err := c.Node(ctx); errors.Is(err, &client.Error{Code: errs.NoLeader.String()}) { // it has not loaded the tokens
+		if _, err := c.Node(ctx); errors.Is(err, errs.Of(errs.NoLeader)) { // it has not loaded the tokens
 			return err
 		}
 		return node.Raft.Ready()
