@@ -14,7 +14,7 @@ import (
 )
 
 // Forward sends a request to the neighbour's nodes in turn. It returns the first response that is about the request, be it an
-// error, or nil if no node is able to serve it.
+// error, or nil if no node is able to serve it or a cell that it needs is down.
 func (n *Neighbour) Forward(ctx context.Context, p *forward.Request) *forward.Response {
 	for _, t := range n.targets() {
 		if p.Consumed || ctx.Err() != nil {
@@ -23,6 +23,13 @@ func (n *Neighbour) Forward(ctx context.Context, p *forward.Request) *forward.Re
 		res, err := n.attempt(ctx, t, p)
 		if err == nil {
 			failure := failureOf(res)
+			// The region is up for other messages, and its other nodes would need the same cell.
+			if failure != nil && failure.code == errs.CellUnavailable.String() {
+				if p.Header[forward.HeaderRelocation] != nil {
+					return res // so that the region's status names the cell
+				}
+				return nil
+			}
 			if failure == nil || !unavailable(failure, p) {
 				return res
 			}
