@@ -2,12 +2,13 @@ package harness
 
 import (
 	"encoding/json"
+	"slices"
 	"testing"
 	"time"
 )
 
 // A HashWatch samples every node's applied index and state hash while a test runs. Whenever two samples, of
-// whatever nodes and times, show the same index, their hashes must be equal (S12).
+// whatever nodes of one cluster and at whatever times, show the same index, their hashes must be equal (S12).
 type HashWatch struct {
 	c    *Cluster
 	stop chan struct{}
@@ -28,8 +29,17 @@ func (c *Cluster) WatchHashes() *HashWatch {
 func (w *HashWatch) run() {
 	defer close(w.done)
 	type sample struct{ node, hash string }
-	seen := map[uint64]sample{}
-	ticker := time.NewTicker(40 * time.Millisecond)
+	// The nodes may belong to several cells, each with its own log.
+	type position struct {
+		cell  *Cluster
+		index uint64
+	}
+	seen := map[position]sample{}
+	every := 40 * time.Millisecond
+	if slices.ContainsFunc(w.c.Nodes, func(n *Node) bool { return n.c != w.c }) {
+		every *= 10 // several cells leave little CPU time
+	}
+	ticker := time.NewTicker(every)
 	defer ticker.Stop()
 	for {
 		select {
@@ -44,10 +54,10 @@ func (w *HashWatch) run() {
 			}
 			w.samples++
 			hash := string(s.StateHash)
-			first, ok := seen[s.AppliedIndex]
+			first, ok := seen[position{n.c, s.AppliedIndex}]
 			switch {
 			case !ok:
-				seen[s.AppliedIndex] = sample{n.ID, hash}
+				seen[position{n.c, s.AppliedIndex}] = sample{n.ID, hash}
 			case first.hash != hash:
 				b, _ := json.Marshal(s)
 				w.differences = append(w.differences, first.node+" had "+first.hash+", then "+string(b))

@@ -14,6 +14,27 @@ export const nodes = roles.map((entry) => {
   return { role, url };
 });
 
+// With TERCET_SPREAD, each node is in another cell, and every topic is spread over all cells just before its first use. Its value is
+// the number of nodes to send through.
+export const spread = Number(process.env.TERCET_SPREAD ?? 0);
+if (spread) {
+  const { fetch } = globalThis;
+  const spreading = new Map();
+  const spreadTopic = async (topic) => {
+    for (const [method, path, body] of [["PUT", "", "{}"], ["POST", "/spread"]]) {
+      const response = await fetch(new URL(`/v1/topics/${topic}${path}`, nodes[0].url), { method, body });
+      const text = await response.text();
+      if (!response.ok) throw new Error(`spread ${topic}: ${response.status} ${text}`);
+    }
+  };
+  globalThis.fetch = async (url, options) => {
+    const topic = /\/api\/v3\/topic\/([\w-]+)(\/|$)/.exec(url)?.[1];
+    if (topic && !spreading.has(topic)) spreading.set(topic, spreadTopic(topic));
+    await spreading.get(topic);
+    return fetch(url, options);
+  };
+}
+
 // client makes an unmodified client of one node, of the newest release.
 export const client = (node, options) => clientOf(newest, node, options);
 

@@ -1,7 +1,7 @@
 // The unmodified @vercel/queue client against each node of a healthy cluster. TERCET_SDK names its release.
 import assert from "node:assert/strict";
 import { after, before, describe, test } from "node:test";
-import { advance, clientOf, collect, gate, HandlerError, nodes } from "./cluster.mjs";
+import { advance, clientOf, collect, gate, HandlerError, nodes, spread } from "./cluster.mjs";
 
 const release = process.env.TERCET_SDK ?? "queue-newest";
 const sdk = await import(release);
@@ -34,7 +34,7 @@ async function bytesOf(stream) {
 
 const pattern = (size) => Buffer.from(Array.from({ length: size }, (_, i) => (i * 31 + (i >> 8)) & 255));
 
-nodes.forEach((node, index) => {
+nodes.slice(0, spread || nodes.length).forEach((node, index) => {
   // Sent through one node, received through the next: every pair of roles comes up.
   const other = nodes[(index + 1) % nodes.length];
   const topic = (name) => `${prefix}-${index}-${name}`;
@@ -392,7 +392,8 @@ nodes.forEach((node, index) => {
   });
 });
 
-test("long handlers: their leases are extended behind their backs", async () => {
+// This takes 20 s of real time. Across cells, the tests of retries change leases with the same request.
+if (!spread) test("long handlers: their leases are extended behind their backs", async () => {
   // The client extends a lease of 30 s every 10 s of real time. All nodes at once, since they share the clock.
   const topic = (index) => `${prefix}-${index}-long`;
   const other = (index) => nodes[(index + 1) % nodes.length];
