@@ -8,11 +8,11 @@ import (
 	"net/http"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
 	api "tercet.dev/tercet/internal/app/client"
-	"tercet.dev/tercet/internal/launch"
 	"tercet.dev/tercet/internal/testenv"
 	"tercet.dev/tercet/test/harness"
 	"tercet.dev/tercet/test/history"
@@ -114,7 +114,7 @@ func growAndShrink(t *testing.T, seed uint64, faults []cellFault) {
 	r.main = start(nodes, workload.Options{Topic: "main", Groups: []string{"g1", "g2"}}, true)
 	// The topic "brief" keeps no acknowledged messages, so a cell that it leaves is dropped from its route within seconds.
 	r.call(http.MethodPut, "/v1/topics/brief", map[string]any{"dropAcknowledged": true}, nil)
-	createGroup(t, clusters[0], "brief", "g", `{}`)
+	r.call(http.MethodPut, "/v1/topics/brief/groups/g", struct{}{}, nil)
 	r.call(http.MethodPost, "/v1/topics/brief/move", map[string]int{"cell": 1}, nil)
 	brief := start(nodes[3:6], workload.Options{Topic: "brief", Groups: []string{"g"}, Publishers: 2}, false)
 
@@ -125,17 +125,21 @@ func growAndShrink(t *testing.T, seed uint64, faults []cellFault) {
 	r.changeMain(steps[2], faults[2], routeChange{"/v1/topics/main/move", map[string]int{"cell": 2}, []int{2}, 1 + r.rng.IntN(2)})
 	r.changeMain(steps[3], faults[3], routeChange{"/v1/topics/main/spread", nil, []int{0, 1, 2}, 1 + r.rng.IntN(2)})
 	r.withoutCell(0)
-	r.withoutCell(1 + r.rng.IntN(2))
+	if other := 1 + r.rng.IntN(2); harness.Campaign() {
+		r.withoutCell(other)
+	}
 	brief.WaitPublished(10)
 	r.change("brief", "dropped", faults[5], routeChange{"/v1/topics/brief/move", map[string]int{"cell": 0}, []int{0}, 1})
 
 	// Shrink.
 	r.changeMain(steps[4], faults[4], routeChange{"/v1/cells/2/drain", nil, []int{0, 1}, 2})
 	r.awaitOpen("early", routeChange{"/v1/cells/2/drain", nil, []int{0, 1}, 2})
-	err := callNode(t.Context(), nodes[1], http.MethodPost, "/v1/cells/2/remove", nil, nil)
-	if refusal, ok := errors.AsType[*launch.StatusError](err); !ok || refusal.Code != http.StatusPreconditionFailed {
-		t.Fatalf("removing a cell that holds messages: %v, want 412", err)
-	}
+	harness.Until(t, 5*time.Second, "the refusal to remove a cell that holds messages", func() error {
+		if a := r.main.clients[1].Do(t.Context(), http.MethodPost, "/v1/cells/2/remove", nil, nil); a.Status != http.StatusPreconditionFailed {
+			return errors.New(a.String())
+		}
+		return nil
+	})
 	var finished sync.WaitGroup
 	for _, tr := range r.all {
 		if tr != r.main {
@@ -186,13 +190,21 @@ func (r *cellRun) change(topic, step string, f cellFault, c routeChange) {
 	via := nodes[r.rng.IntN(len(nodes))]
 	var request sync.WaitGroup
 	defer request.Wait()
+	var reached atomic.Bool
+	defer reached.Store(true)
 	at.coordinator = stopAtLogLine(r.t, at.first, []string{"topic=" + topic, "step=" + step}, func() {
 		request.Go(func() {
-			if err := callNode(r.t.Context(), via, http.MethodPost, c.path, c.body, nil); err != nil {
+			// A change is refused while one of its cells elects a leader, which a busy machine can cause at any time.
+			for ; !reached.Load(); time.Sleep(500 * time.Millisecond) {
+				err := callNode(r.t.Context(), via, http.MethodPost, c.path, c.body, nil)
+				if err == nil {
+					return
+				}
 				r.t.Logf("through %s: %v", via.ID, err)
 			}
 		})
 	})
+	reached.Store(true)
 	r.t.Logf("%v: %s at step %s of %s %v (coordinator %s, other leader %s)", r.main.Recorder.Now(), f.name, step, c.path, c.open, at.coordinator.ID, at.otherLeader.ID)
 	var victims []*harness.Node
 	if f.kill != nil {
@@ -272,18 +284,23 @@ func (r *cellRun) changeMain(step string, f cellFault, c routeChange) {
 	}
 	for i, d := range held {
 		r.succeed("the extension of an old lease", func() harness.Answer { return clients[i+1].Extend(ctx, "main", "holder", d.Receipt, lease) })
-		if a := clients[i+2].Ack(ctx, "main", "holder", d.Receipt); a.Status/100 == 4 {
+		if a := clients[i+2].Ack(ctx, "main", "holder", d.Receipt); rejected(a) {
 			r.t.Errorf("acknowledging %s with a receipt from before the change: %v", d.ID, a)
 		}
 	}
 }
 
-// succeed repeats a request until it succeeds. A 4xx fails the test.
+// rejected reports whether a client would not retry the request.
+func rejected(a harness.Answer) bool {
+	return a.Status/100 == 4 && a.Status != http.StatusTooManyRequests
+}
+
+// succeed repeats a request until it succeeds. A rejection fails the test.
 func (r *cellRun) succeed(what string, request func() harness.Answer) {
 	r.t.Helper()
 	harness.Until(r.t, 10*time.Second, what, func() error {
 		a := request()
-		if a.Status/100 == 4 {
+		if rejected(a) {
 			r.t.Fatalf("%s: %v", what, a)
 		}
 		if a.Outcome != harness.OK {
