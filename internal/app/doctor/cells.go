@@ -162,7 +162,7 @@ func checkCells(f *Facts, report report) string {
 			report(Failure, fmt.Sprintf("cell %d was restored or recovered, and serves no messages", c.ID),
 				fmt.Sprintf("run `tercet cell add %s`, with a node of the first cell as --server; add the first cell before the others", own.URL))
 		case c.State == wire.CellJoining:
-			report(Warning, fmt.Sprintf("cell %d is still being added", c.ID), "if this lasts, start all its nodes and repeat `tercet cell add`")
+			report(Warning, fmt.Sprintf("cell %d is still being added", c.ID), "if this lasts, start all its nodes and repeat `tercet cell add`; a restored first cell also waits until it reaches every other cell")
 		case !c.Up && own.Facts != nil && own.Cluster.Leader != "":
 			if !in.Detached { // a detached cell reaches none
 				report(Failure, fmt.Sprintf("cell %d runs, but cell %d cannot reach it", c.ID, in.Self), "allow connections between the peer ports of all cells")

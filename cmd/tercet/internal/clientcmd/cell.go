@@ -95,6 +95,9 @@ func (a *app) printCell(c wire.Cell, err error) error {
 	if err != nil {
 		return err
 	}
+	if c.State == wire.CellJoining {
+		a.Note("it serves no messages until the first cell reaches all others; tercet cell list shows which are down")
+	}
 	return a.Printf(c, "cell %d (cluster %s) is %s\n", c.ID, c.ClusterID, c.State)
 }
 
