@@ -148,6 +148,9 @@ func TestHelmCells(t *testing.T) {
 	}
 	client := []string{"TERCET_TOKEN=" + token, "TERCET_SERVER=http://localhost:7300"}
 	pods[0].exec(client[:1], all[addCellsJob].Spec.Template.Spec.Containers[0].Args...)
+	for _, pod := range pods { // the backup and finalize need every node
+		pod.waitInSync(client)
+	}
 	pods[0].exec(client, "topic", "create", "orders")
 	pods[0].exec(client, "topic", "move", "orders", "1")
 	pods[1].exec(client, "send", "orders", "from helm")

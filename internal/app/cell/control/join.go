@@ -64,6 +64,9 @@ func parseToken(text string) (t token, err error) {
 
 // identity returns this cell's key pair, and creates it the first time.
 func (c *Control) identity(ctx context.Context) (*link.Identity, error) {
+	if _, clusterID := c.net.Members(); clusterID == "" {
+		return nil, errs.New(errs.NoLeader, "this node has not joined its cluster yet")
+	}
 	if level := c.node.FeatureLevel(); level < feature.Level4 {
 		return nil, refuse("upgrade all nodes, then run tercet cluster finalize", "cells need feature level %d, and the cluster is at %d", feature.Level4, level)
 	}
@@ -181,7 +184,7 @@ func (c *Control) Join(ctx context.Context, text string) (*network.Member, error
 	}
 	if err == nil {
 		if err = c.loadEverywhere(ctx); err != nil {
-			err = refuse("start all its nodes", "a node of the cluster to be added does not respond: %s", errs.From(err).Text())
+			err = &errs.Error{Code: errs.CellUnavailable, Message: "a node of the cluster to be added does not respond: " + errs.From(err).Text(), Hint: "start all its nodes"}
 		}
 	}
 	if err != nil {
