@@ -101,6 +101,9 @@ func (w *WAL) commitOnce(marker bool) (did bool, err error) {
 		return false, w.fail(err)
 	}
 	w.markDurable(b)
+	if err := w.zeroAhead(b.seg, b.n); err != nil {
+		return false, w.fail(err)
+	}
 	return true, nil
 }
 

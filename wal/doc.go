@@ -7,7 +7,7 @@
 //   - The log is a stream of records.
 //   - A shard is one Raft group's entries in that stream, plus a few stable values such as its term and vote.
 //   - A batch is the unit of one write and one sync.
-//   - A segment is a fixed-size file of batches. It is zero-filled or preallocated before use, and recycled afterwards.
+//   - A segment is a fixed-size file of batches. It is preallocated before use, and recycled afterwards.
 //   - An LSN is a position in the stream. Everything before Written has been appended, and everything before Durable is on disk.
 //
 // Appending never blocks on the disk. A caller that needs durability waits for the LSN that the append returned. A batch is written only

@@ -13,14 +13,14 @@ import (
 )
 
 const (
-	// A new segment file is zero-filled in synced chunks of fillChunk bytes, so that the log's own syncs never queue behind a whole
-	// segment. While the log is active, the preallocator pauses for fillPause after each chunk (50 MB/s), unless the committer goroutine is
-	// waiting for the segment.
+	// Where the file system has no fallocate, a new segment file is zero-filled in synced chunks of fillChunk bytes, so that the log's own
+	// syncs never queue behind a whole segment. While the log is active, the preallocator pauses for fillPause after each chunk (50 MB/s),
+	// unless the committer goroutine is waiting for the segment.
 	fillChunk = 1 << 20
 	fillPause = 20 * time.Millisecond
-	// fillRate is the log's write rate, in bytes per second, above which new segments are allocated with fallocate instead of being
-	// zero-filled. Zero-filling would then cost more disk time than it saves.
-	fillRate = 8 << 20
+	// busyRate is the log's write rate, in bytes per second, above which the pool gets no new files. That leaves room for the segments that
+	// the next checkpoint frees.
+	busyRate = 8 << 20
 	// rateSpan is the shortest interval over which the write rate is measured.
 	rateSpan = 50 * time.Millisecond
 	// preallocRetry is how long the preallocator waits when the disk is full or a freed segment is still being read.
@@ -47,13 +47,12 @@ type preallocator struct {
 	// filling is the new segment file that is being zero-filled, or nil. The mutex work guards it.
 	filling *newSegmentFile
 	zeros   []byte // source buffer for zero-filling; nil when nothing is being filled
-	// small is the path of a file that is ready to become the next segment, if that is one of a new log's smaller first segments. The mutex
-	// work guards it.
-	small string
+	// small is the file that is ready to become the next segment, if that is one of a new log's smaller first segments. The mutex work
+	// guards it.
+	small spare
 	// mustFill is set if the file system does not support fallocate, so that new segments must be zero-filled.
 	mustFill bool
-	// busy is set if the log's write rate was too high for zero-filling new segments (fillRate) at the last measurement. The mutex work
-	// guards it.
+	// busy is set if the log's write rate was above busyRate at the last measurement. The mutex work guards it.
 	busy bool
 	// measuredAt is when the write rate was last measured, and written the log's total of bytes written then. The mutex work guards both.
 	measuredAt time.Time
@@ -64,6 +63,8 @@ type preallocator struct {
 	// next is the file that is ready to become the next segment, and nextID that segment's number, or 0 if no file is ready.
 	next   disk.File
 	nextID uint64
+	// nextWritten is spare.written for next.
+	nextWritten bool
 	// wanted is the number of the next segment to prepare.
 	wanted  uint64
 	waiting bool // the committer goroutine is blocked waiting for the next segment
@@ -71,7 +72,7 @@ type preallocator struct {
 	low     bool // the free space was below the reserve when Space was last called
 	// rotated is when the committer goroutine last started a new segment.
 	rotated time.Time
-	pool    []string
+	pool    []spare
 	poolSeq uint64
 	tempSeq uint64
 	// freed are the segments to recycle once they have no readers.
@@ -80,6 +81,13 @@ type preallocator struct {
 	kick chan struct{}
 	// started is set before the goroutine starts. Until then, callers do the preallocator's work themselves.
 	started bool
+}
+
+// spare is a file that can become a segment.
+type spare struct {
+	path string
+	// written is set if the file is known to have no unwritten extents, because it was zero-filled or has been a segment.
+	written bool
 }
 
 // newSegmentFile is a new segment file that is being zero-filled or allocated.
@@ -136,7 +144,7 @@ func (k *preallocator) setLow(low bool) {
 // preallocator runs.
 func (k *preallocator) addPool(path string) {
 	if k.reusable(path) {
-		k.pool = append(k.pool, path)
+		k.pool = append(k.pool, spare{path: path})
 		return
 	}
 	_ = k.w.fs.Remove(path)
@@ -216,6 +224,9 @@ func (k *preallocator) take(seg *segment) (disk.File, error) {
 		}
 	}
 	f := k.next
+	if k.nextWritten {
+		seg.zeroed = seg.size
+	}
 	k.next, k.nextID = nil, 0
 	k.wanted, k.rotated = seg.id+1, time.Now()
 	k.poke()
@@ -306,19 +317,19 @@ func (k *preallocator) pass() (again bool) {
 	return false
 }
 
-// measure records whether the log's recent write rate is too high for zero-filling. k.work is held.
+// measure records whether the log's recent write rate is above busyRate. k.work is held.
 func (k *preallocator) measure() {
 	now, written := time.Now(), k.w.syncedBytes.Load()
 	span := now.Sub(k.measuredAt)
 	if span < rateSpan {
 		return
 	}
-	k.busy = float64(written-k.written) > fillRate*span.Seconds()
+	k.busy = float64(written-k.written) > busyRate*span.Seconds()
 	k.measuredAt, k.written = now, written
 }
 
 // advance does one step of the preallocator's work: it recycles freed segments, prepares the next segment from the pool of spare files, and
-// zero-fills one chunk of a new file if the pool has too few. It reports whether there is more to fill. The mutex k.work is held.
+// allocates a new file, or zero-fills a chunk of one, if the pool has too few. It reports whether there is more to do. The mutex k.work is held.
 func (k *preallocator) advance() (more bool, err error) {
 	if err := k.recycle(); err != nil {
 		return false, err
@@ -333,14 +344,11 @@ func (k *preallocator) advance() (more bool, err error) {
 	ready, size := k.nextID == k.wanted, k.w.segmentSize(k.wanted)
 	lacking := len(k.pool) < k.w.opts.Prefill && k.wanted > k.w.fullFrom
 	waiting := k.waiting
-	// Skip zero-filling if the committer goroutine is waiting for the segment. The first segment, created during Open, is always
-	// zero-filled.
-	hurry := waiting && (k.started || k.w.opts.stepped)
 	k.mu.Unlock()
 	if k.started {
 		k.measure()
 	}
-	if ready && !lacking && k.filling == nil {
+	if ready && (k.busy || !lacking && k.filling == nil) {
 		return false, nil
 	}
 	// room is the free disk space required to create the file. Only a segment that the committer goroutine is waiting for may take the last
@@ -352,10 +360,8 @@ func (k *preallocator) advance() (more bool, err error) {
 	case !waiting:
 		room += k.w.headroom()
 	}
-	if !ready && (hurry || k.busy) && !k.mustFill {
-		if size < k.w.opts.SegmentSize {
-			k.dropFilling() // discard the half-filled file: it is too small for the later, larger segments
-		}
+	// The first segment is zero-filled during Open, when that delays no sync.
+	if (k.started || k.w.opts.stepped) && !k.mustFill {
 		err := k.allocate(size, room)
 		if err == nil {
 			return true, k.prepare()
@@ -363,9 +369,6 @@ func (k *preallocator) advance() (more bool, err error) {
 		if k.mustFill = errors.Is(err, errors.ErrUnsupported); !k.mustFill {
 			return false, err
 		}
-	}
-	if ready && k.busy {
-		return false, nil
 	}
 	if k.filling == nil {
 		if k.filling, err = k.create(size, room, k.w.mode); err != nil {
@@ -415,7 +418,7 @@ func (k *preallocator) recycle() error {
 			}
 			continue
 		}
-		if err := k.moveToPool(seg.path); err != nil {
+		if err := k.moveToPool(spare{seg.path, true}); err != nil {
 			left = append(left, freed[i+1:]...)
 			return err
 		}
@@ -446,9 +449,9 @@ func (k *preallocator) trim() error {
 	surplus := slices.Clone(k.pool[keep:])
 	k.pool = k.pool[:keep]
 	k.mu.Unlock()
-	for _, path := range surplus {
-		if err := k.w.fs.Remove(path); err != nil {
-			return fmt.Errorf("remove %s: %w", path, err)
+	for _, s := range surplus {
+		if err := k.w.fs.Remove(s.path); err != nil {
+			return fmt.Errorf("remove %s: %w", s.path, err)
 		}
 	}
 	return nil
@@ -467,7 +470,7 @@ func (k *preallocator) adopt(path string) error {
 				return errors.Join(err, k.w.fs.Remove(name))
 			}
 			k.mu.Lock()
-			k.pool = append(k.pool, name)
+			k.pool = append(k.pool, spare{name, true})
 			k.mu.Unlock()
 			return nil
 		}
@@ -475,27 +478,28 @@ func (k *preallocator) adopt(path string) error {
 	return k.w.fs.Remove(path)
 }
 
-func (k *preallocator) moveToPool(path string) error {
+func (k *preallocator) moveToPool(s spare) error {
 	k.mu.Lock()
 	name := k.w.path(poolName(k.poolSeq))
 	k.poolSeq++
 	k.mu.Unlock()
-	if err := k.w.fs.Rename(path, name); err != nil {
-		return fmt.Errorf("move %s to the pool: %w", path, err)
+	if err := k.w.fs.Rename(s.path, name); err != nil {
+		return fmt.Errorf("move %s to the pool: %w", s.path, err)
 	}
 	k.mu.Lock()
-	k.pool = append(k.pool, name)
+	k.pool = append(k.pool, spare{name, s.written})
 	k.mu.Unlock()
 	return nil
 }
 
 // addSpare makes a new, fully sized and synced file available as a segment. k.work is held.
 func (k *preallocator) addSpare(f *newSegmentFile) error {
+	s := spare{path: f.name, written: f.off == f.size}
 	if f.size < k.w.opts.SegmentSize {
-		k.small = f.name
+		k.small = s
 		return nil
 	}
-	return k.moveToPool(f.name)
+	return k.moveToPool(s)
 }
 
 // prepare renames a spare file to the wanted segment and opens it, unless that is done already or no file of the right size exists. It
@@ -509,19 +513,19 @@ func (k *preallocator) prepare() error {
 		from, k.pool = k.pool[n-1], k.pool[:n-1]
 	}
 	k.mu.Unlock()
-	if from == "" {
+	if from.path == "" {
 		return nil
 	}
 	to := w.path(segmentName(id))
-	if err := w.fs.Rename(from, to); err != nil {
-		if k.small == "" {
+	if err := w.fs.Rename(from.path, to); err != nil {
+		if k.small.path == "" {
 			k.mu.Lock()
 			k.pool = append(k.pool, from)
 			k.mu.Unlock()
 		}
 		return fmt.Errorf("rename a spare file to segment %d: %w", id, err)
 	}
-	k.small = ""
+	k.small = spare{}
 	if err := w.fs.SyncDir(w.opts.Dir); err != nil {
 		return fmt.Errorf("sync %s: %w", w.opts.Dir, err)
 	}
@@ -530,7 +534,7 @@ func (k *preallocator) prepare() error {
 		return fmt.Errorf("open segment %d: %w", id, err)
 	}
 	k.mu.Lock()
-	k.next, k.nextID = f, id
+	k.next, k.nextID, k.nextWritten = f, id, from.written
 	k.cond.Broadcast()
 	k.mu.Unlock()
 	return nil
@@ -570,8 +574,7 @@ func (k *preallocator) allocate(size, room int64) error {
 	return k.addSpare(f)
 }
 
-// fill writes and syncs the next chunk of zeros in a new segment file. Without zero-filling, every sync of the log into newly allocated
-// space would also wait for the file system's journal.
+// fill writes and syncs the next chunk of zeros in a new segment file.
 func (k *preallocator) fill() error {
 	f := k.filling
 	n := min(fillChunk, f.size-f.off)

@@ -47,6 +47,8 @@ type segment struct {
 
 	// synced is the offset up to which the file is durable and will not be written again.
 	synced atomic.Int64
+	// zeroed is the offset up to which the file is known to have no unwritten extents. Guarded by WAL.commitMu.
+	zeroed int64
 
 	// limit is the offset at which the log ends in this segment, if it was recovered at start and is not appended to. Otherwise it is the
 	// file's size.

@@ -91,7 +91,7 @@ func (w *WAL) resume(tail scanResult) error {
 		return fmt.Errorf("sync %s: %w", seg.path, err)
 	}
 	seg.synced.Store(tail.end)
-	seg.limit = seg.size
+	seg.limit, seg.zeroed = seg.size, end
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	w.tail.seg, w.tail.off, w.tail.prev = seg, tail.end, tail.last
@@ -117,8 +117,8 @@ func (k *preallocator) releaseSpares(keep int) error {
 			break
 		}
 		w.log.Warn("disk full: deleting a spare segment", "dir", w.opts.Dir, "free", free)
-		if err := w.fs.Remove(k.pool[0]); err != nil {
-			return fmt.Errorf("remove %s: %w", k.pool[0], err)
+		if err := w.fs.Remove(k.pool[0].path); err != nil {
+			return fmt.Errorf("remove %s: %w", k.pool[0].path, err)
 		}
 		k.pool = k.pool[1:]
 		// A journaling file system reuses the blocks only after the removal is committed.

@@ -62,7 +62,7 @@ type Options struct {
 	// SegmentSize is the size of new segment files, a multiple of 4096. Existing segments may have other sizes. From 16 MiB up, a log
 	// without spare segments starts with three smaller ones.
 	SegmentSize int64
-	// Prefill is the number of zero-filled spare segments, in addition to the prepared next one. Negative means none.
+	// Prefill is the number of spare segments, in addition to the prepared next one. Negative means none.
 	Prefill int
 	// Direct chooses direct I/O.
 	Direct DirectMode

@@ -1,0 +1,75 @@
+package wal
+
+import (
+	"bytes"
+	"testing"
+
+	"tercet.dev/tercet/wal/disk/sim"
+)
+
+func TestZeroAhead(t *testing.T) {
+	const segmentSize = 4 * zeroBytes
+	for _, c := range []struct {
+		name       string
+		entryBytes int
+		// want is the number of writes beside the batches, while the log fills its second segment.
+		want int
+	}{
+		{name: "small batches", entryBytes: 100, want: segmentSize / zeroBytes},
+		{name: "large batches", entryBytes: zeroBatchMax + 1},
+	} {
+		t.Run(c.name, func(t *testing.T) {
+			d := sim.New(1, sim.Options{})
+			o := Options{Dir: "/log", FS: d, SegmentSize: segmentSize, Prefill: -1, stepped: true}
+			w := mustOpen(t, o)
+			var index uint64
+			// fill appends until the log leaves its segment, and returns the extra writes for the batches in that segment.
+			fill := func() (extra int) {
+				for seg := w.tail.seg; ; {
+					writes, syncs := d.OpsByKind()["write"], w.Stats().Syncs
+					index++
+					must(t, w.WaitDurable(appendTo(t, w.Shard(0), index, 1, c.entryBytes), nil))
+					extra += d.OpsByKind()["write"] - writes - int(w.Stats().Syncs-syncs)
+					if w.tail.seg != seg {
+						return extra
+					}
+				}
+			}
+			fill()
+			if got := fill(); got != c.want {
+				t.Errorf("%d extra writes for a new segment, want %d", got, c.want)
+			}
+
+			// The zeros overwrite no entry.
+			o.FS = d.Crash()
+			w = mustOpen(t, o)
+			for i := uint64(1); i <= index; i++ {
+				var e Entry
+				if must(t, w.Shard(0).Get(i, &e)); !bytes.Equal(e.Data, payload(i, c.entryBytes)) {
+					t.Fatalf("entry %d changed", i)
+				}
+			}
+			must(t, w.Close())
+		})
+	}
+}
+
+// A log that reuses its segments writes each block once.
+func TestNoZeroAheadInReusedSegments(t *testing.T) {
+	d := sim.New(1, sim.Options{})
+	w := mustOpen(t, Options{Dir: "/log", FS: d, SegmentSize: 64 << 10, Prefill: -1, stepped: true})
+	s := w.Shard(0)
+	write := func(from, to uint64) {
+		for i := from; i < to; i++ {
+			must(t, w.WaitDurable(appendTo(t, s, i, 1, 100), nil))
+			must(t, s.TruncatePrefix(i-1))
+		}
+	}
+	write(1, 100)
+	writes, syncs := d.OpsByKind()["write"], w.Stats().Syncs
+	write(100, 200)
+	if writes, batches := d.OpsByKind()["write"]-writes, int(w.Stats().Syncs-syncs); writes != batches {
+		t.Errorf("%d writes for %d batches", writes, batches)
+	}
+	must(t, w.Close())
+}
