@@ -32,10 +32,14 @@ const (
 // Callers that just got a response usually send their next command at once. If the last entry in flight had at least lingerOpsMin commands,
 // the next entry therefore waits for three quarters of those callers, for up to twice that entry's latency and at most lingerMax. If they
 // do not return, the wait is skipped for a growing number of entries, up to lingerBackoffMax.
+//
+// Two or three publishes often share an entry by chance, and waiting for more would only delay the next. Consumers work in a loop of receive
+// and acknowledge, so lingerConsumersMin of their commands are enough. Woken long polls do not count, since their consumers have no backlog.
 const (
-	lingerOpsMin     = 4
-	lingerMax        = 5 * time.Millisecond
-	lingerBackoffMax = 63
+	lingerOpsMin       = 4
+	lingerConsumersMin = 2
+	lingerMax          = 5 * time.Millisecond
+	lingerBackoffMax   = 63
 )
 
 // gatherRounds is the maximum number of times that the batcher yields to other goroutines, so that they can add commands, before it builds
@@ -95,8 +99,10 @@ type batcher struct {
 	// pressed caches whether the log had too much unsynced data at the last check.
 	pressed bool
 	idle    bool
-	// last is the number of commands in the last log entry.
-	last int
+	// last is the number of commands in the last log entry. consumerLoop is set if at least lingerConsumersMin of them were receives or
+	// acknowledgements.
+	last         int
+	consumerLoop bool
 	// While no log entry is in flight, the next one is delayed until lingerOps commands are queued or the time lingerUntil has come. After
 	// such a delay times out, the next lingerBackoff entries are not delayed; lingerSkips is how many of those remain.
 	lingerOps                  int
@@ -209,7 +215,7 @@ func (c *batcher) addPop(o *op) parking {
 
 // enoughLocked reports whether enough commands are waiting to start a log entry. An entry costs about the same whatever its size, and the
 // log writes entries sequentially. So while others are in flight, a new entry needs half the target size in bytes, or twice as many
-// commands as the last entry. It does not wait if the last entry had fewer than lingerOpsMin commands.
+// commands as the last entry. It does not wait if the last entry was too small to linger for.
 func (c *batcher) enoughLocked() bool {
 	n := len(c.queue) - c.head + len(c.parts) + int(c.pops.pending.Load())
 	switch {
@@ -218,19 +224,23 @@ func (c *batcher) enoughLocked() bool {
 	case len(c.inFlight) == 0:
 		return n >= c.lingerOps
 	}
-	return c.last < lingerOpsMin || n >= 2*c.last
+	return c.last < lingerOpsMin && !c.consumerLoop || n >= 2*c.last
 }
 
 // startLingerLocked sets how many commands the next log entry waits for, because the callers of the entry b are likely to send more. It is
 // called when b, the last entry in flight, is applied.
 func (c *batcher) startLingerLocked(b *Batch) {
 	switch {
-	case len(b.ops) < lingerOpsMin || c.mode != Open:
+	case len(b.ops) < lingerOpsMin && !c.consumerLoop || c.mode != Open:
 	case c.lingerSkips > 0:
 		c.lingerSkips--
 	default:
 		now := time.Now()
-		c.lingerOps = len(c.queue) - c.head + int(c.pops.pending.Load()) + len(b.ops)*3/4
+		callers := len(b.ops) * 3 / 4
+		if c.consumerLoop {
+			callers = max(callers, min(len(b.ops), lingerOpsMin)) // one of a few that is left behind would cost an entry of its own
+		}
+		c.lingerOps = len(c.queue) - c.head + int(c.pops.pending.Load()) + callers
 		c.lingerUntil = now.Add(min(2*now.Sub(b.since), lingerMax))
 	}
 }
@@ -489,11 +499,22 @@ func (c *batcher) gatherLocked(hasWoken bool) []*op {
 	}
 	if len(ops) > 0 || hasWoken {
 		c.idle = false
-		c.last = len(ops)
+		c.last, c.consumerLoop = len(ops), consumerCommands(ops) >= lingerConsumersMin
 		c.fence.gathered++
 		ops = c.fence.mark(ops, c.env.level())
 	}
 	return ops
+}
+
+// consumerCommands counts the receives and acknowledgements in ops.
+func consumerCommands(ops []*op) (n int) {
+	for _, o := range ops {
+		switch o.kind {
+		case engine.CmdReceive, engine.CmdSettle, engine.CmdStreamReadGroup, engine.CmdStreamAck:
+			n++
+		}
+	}
+	return n
 }
 
 // ofLargeMessage reports whether a command is a step of a large message's upload.

@@ -241,6 +241,53 @@ func TestBatcherLinger(t *testing.T) {
 	}
 }
 
+// A few consumers that work through a backlog come to share each entry, which as few publishers do not.
+func TestBatcherLingersForConsumers(t *testing.T) {
+	c := newFedBatcher(t)
+	consume := func(cmd engine.Command, n int) {
+		for range n {
+			c.number++
+			o := &op{session: 1, number: c.number, lowest: 1, request: request{cmd: cmd.AppendTo(nil)}, from: &c.out}
+			if err := o.inspect(); err != nil {
+				t.Fatal(err)
+			}
+			c.enqueue(o)
+		}
+	}
+	applied := func(entry []byte) {
+		c.take(entry)
+		c.lingerUntil = time.Now().Add(time.Hour)
+	}
+	read := &engine.Receive{Topic: "t", Group: "g", Max: 100, Visibility: time.Minute}
+	ack := &engine.StreamAck{Key: "t", Group: "g", IDs: make([]engine.StreamID, 1)}
+
+	consume(read, 1)
+	applied(c.expect("one consumer", 1))
+	consume(ack, 1)
+	applied(c.expect("one consumer again", 1))
+
+	consume(read, 2)
+	entry := c.expect("two of four", 2)
+	consume(read, 2)
+	c.expect("the others, while that entry is in flight", 0)
+	applied(entry)
+	consume(ack, 1)
+	c.expect("three of four", 0)
+	consume(ack, 1)
+	applied(c.expect("all four", 4))
+	consume(read, 3)
+	c.expect("three of four again", 0)
+	c.lingerUntil = time.Now()
+	c.expect("after the wait", 3)
+
+	c = newFedBatcher(t)
+	c.bring(2, 10)
+	consume(ack, 1)
+	applied(c.expect("two publishers and a consumer", 3))
+	c.bring(1, 10)
+	c.expect("the next publish", 1)
+}
+
 // Parts of large messages go behind everything else, one at a time, while others publish, and as many as may be in flight
 // when nobody does.
 func TestBatcherParts(t *testing.T) {
