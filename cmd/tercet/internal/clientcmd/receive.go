@@ -184,7 +184,9 @@ func (a *app) receive(ctx context.Context, cl *client.Client, topic string, o *r
 	if r.failure != nil {
 		return r.failure
 	}
-	if n := len(r.failed); n > 0 {
+	if n := len(r.failed); n == 1 {
+		return errors.New("the command failed for 1 message, which was released")
+	} else if n > 1 {
 		return fmt.Errorf("the command failed for %d messages, which were released", n)
 	}
 	switch {
