@@ -194,27 +194,27 @@ func headLine(head []byte, name string) []byte {
 
 // Settle implements Consumer.
 func (c *httpConsumer) Settle(ctx context.Context) (int, error) {
-	return c.settler.settle(ctx, c.receipts)
+	return c.settler.settle(ctx, c.conn, c.receipts)
 }
 
 // Overlap implements Overlapper.
 func (c *httpConsumer) Overlap() func(ctx context.Context) (int, error) {
 	receipts := c.receipts
 	c.receipts = nil
-	return func(ctx context.Context) (int, error) { return c.settler.settle(ctx, receipts) }
+	return func(ctx context.Context) (int, error) { return c.settler.settle(ctx, c.settler.conn, receipts) }
 }
 
 // Close implements Consumer.
 func (c *httpConsumer) Close() error { return errors.Join(c.conn.Close(), c.settler.conn.Close()) }
 
-// settler acknowledges on a separate connection, so that the next receive need not wait for it.
+// settler sends acknowledgements.
 type settler struct {
-	conn *conn
+	conn *conn  // a second connection for Overlap, so that the next receive need not wait
 	head string // the HTTP request line and headers, up to the value of Content-Length
 	body []byte
 }
 
-func (s *settler) settle(ctx context.Context, receipts [][]byte) (int, error) {
+func (s *settler) settle(ctx context.Context, on *conn, receipts [][]byte) (int, error) {
 	s.body = append(s.body[:0], `{"receiptHandles":[`...)
 	for i, receipt := range receipts {
 		if i > 0 {
@@ -223,7 +223,7 @@ func (s *settler) settle(ctx context.Context, receipts [][]byte) (int, error) {
 		s.body = append(append(append(s.body, '"'), receipt...), '"')
 	}
 	s.body = append(s.body, "]}"...)
-	a, err := s.conn.do(ctx, fmt.Appendf(nil, "%s%d\r\n\r\n", s.head, len(s.body)), s.body)
+	a, err := on.do(ctx, fmt.Appendf(nil, "%s%d\r\n\r\n", s.head, len(s.body)), s.body)
 	switch {
 	case err != nil:
 		return 0, err

@@ -360,7 +360,7 @@ func (d *RESPDriver) Consumer(i int, found func(body []byte)) (Consumer, error) 
 
 type respConsumer struct {
 	*respConn
-	// acks is a second connection, so that acknowledgements do not wait behind a blocking read.
+	// acks is a second connection for Overlap, so that acknowledgements do not wait behind a blocking read.
 	acks         *respConn
 	topic, group string
 	found        func(body []byte)
@@ -400,26 +400,28 @@ func (c *respConsumer) Receive(ctx context.Context) (int, error) {
 }
 
 // Settle implements Consumer.
-func (c *respConsumer) Settle(ctx context.Context) (int, error) { return c.settle(ctx, c.ids) }
+func (c *respConsumer) Settle(ctx context.Context) (int, error) {
+	return c.settle(ctx, c.respConn, c.ids)
+}
 
 // Overlap implements Overlapper.
 func (c *respConsumer) Overlap() func(ctx context.Context) (int, error) {
 	ids := c.ids
 	c.ids = nil
-	return func(ctx context.Context) (int, error) { return c.settle(ctx, ids) }
+	return func(ctx context.Context) (int, error) { return c.settle(ctx, c.acks, ids) }
 }
 
 // Close implements Consumer.
 func (c *respConsumer) Close() error { return errors.Join(c.respConn.Close(), c.acks.Close()) }
 
-func (c *respConsumer) settle(ctx context.Context, ids []string) (int, error) {
+func (c *respConsumer) settle(ctx context.Context, conn *respConn, ids []string) (int, error) {
 	commands := c.d.appendWait(appendCommand(nil, append([]string{"XACK", c.topic, c.group}, ids...)...))
 	replies := 1
 	if c.d.WaitReplicas > 0 {
 		replies = 2
 	}
 	done := 0
-	err := c.acks.do(ctx, commands, replies, func(i int, v respValue) error {
+	err := conn.do(ctx, commands, replies, func(i int, v respValue) error {
 		switch {
 		case v.kind != ':':
 			return errs.New(errs.Internal, "unexpected XACK reply of type %q", v.kind)

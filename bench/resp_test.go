@@ -9,6 +9,7 @@ import (
 	"strconv"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -29,6 +30,7 @@ type streamServer struct {
 	refuse   string
 	// hangUpAfter ends each connection after so many commands.
 	hangUpAfter int
+	connections atomic.Int64
 }
 
 func serveStreams(t *testing.T) (*streamServer, string) {
@@ -53,6 +55,7 @@ func serveStreams(t *testing.T) (*streamServer, string) {
 }
 
 func (s *streamServer) serve(c net.Conn) {
+	s.connections.Add(1)
 	r := bufio.NewReader(c)
 	var scratch []byte
 	for n := 0; ; n++ {
@@ -178,6 +181,21 @@ func TestRESPRoundTrip(t *testing.T) {
 					t.Errorf("%d stored, %d published; %d acknowledged", stored, r.Messages, len(s.acked))
 				}
 			})
+		}
+	}
+}
+
+func TestSequentialConsumerUsesOneConnection(t *testing.T) {
+	for sequential, want := range map[bool]int64{true: 2, false: 3} {
+		s, addr := serveStreams(t)
+		w := respWorkload()
+		w.Publishers, w.Consumers, w.Groups, w.Sequential = 1, 1, 1, sequential
+		r, err := runPrepared(t.Context(), w, &RESPDriver{Addrs: []string{addr}, Workload: w}, Hooks{})
+		if err != nil {
+			t.Fatal(err)
+		}
+		if got := s.connections.Load(); got != want || r.Acknowledged != w.Messages {
+			t.Errorf("sequential %t: %d connections, want %d; %d acknowledged", sequential, got, want, r.Acknowledged)
 		}
 	}
 }

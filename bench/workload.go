@@ -51,6 +51,8 @@ type Workload struct {
 	ReceiveMax int    `json:"receiveMax,omitempty"`
 	// Groups is the number of consumer groups, named by GroupName. With 0 or 1 there is only Group.
 	Groups int `json:"groups,omitempty"`
+	// Sequential makes each consumer wait for the response to its acknowledgement before it receives again, even if it is an Overlapper.
+	Sequential bool `json:"sequential,omitempty"`
 
 	// Stamped starts each body with its publisher and sequence number, so that lost and duplicate messages can be detected.
 	Stamped bool `json:"stamped,omitempty"`
@@ -589,7 +591,7 @@ func (r *run) consume(ctx context.Context, c Consumer) {
 		}
 		finish()
 		busy = true
-		if over == nil {
+		if over == nil || r.w.Sequential {
 			settle(c.Settle)
 			finish()
 			continue
