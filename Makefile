@@ -108,14 +108,14 @@ bench-build: build ## build what the other bench targets run: the baseline, NATS
 bench-baseline: bench-build ## the same beside the same engine on hashicorp/raft-wal and the stock transport, in turn
 	bin/tercet bench publish --via leader --publishers 256 --size 1024 --baseline --baseline-binary bin/tercet-baseline
 
-bench-report: bench-build ## Tercet beside its peers, into bench/report (15 minutes; FULL=1 for a longer run, BENCHFLAGS for more)
+bench-report: bench-build ## Tercet beside its peers, into bench/report (30 minutes; FULL=1 for a longer run, BENCHFLAGS for more)
 	.ci/deps report
 	bin/tercet-peers report $(if $(FULL),-full) $(BENCHFLAGS)
 
 bench-core: bench-build ## latency, throughput, failover, memory and restart time (10 minutes)
 	bin/tercet-peers core $(if $(FULL),-full) $(BENCHFLAGS)
 
-bench-valkey: bench-build ## XADD and XREADGROUP beside Valkey (10 minutes)
+bench-valkey: bench-build ## XADD and XREADGROUP beside Valkey (15 minutes)
 	bin/tercet-peers valkey $(if $(FULL),-full) $(BENCHFLAGS)
 
 bench-gateway: bench-build ## what gateway, bridge and pass-through cost beside a real server (6 minutes)
@@ -124,7 +124,7 @@ bench-gateway: bench-build ## what gateway, bridge and pass-through cost beside 
 bench-queue: bench-build ## the figures of pushes, large messages, keys, delays, groups and topics (6 minutes)
 	bin/tercet-peers queue $(if $(FULL),-full) $(BENCHFLAGS)
 
-bench-lists: bench-build ## LPUSH and BRPOP beside Valkey (2 minutes)
+bench-lists: bench-build ## LPUSH and BRPOP beside Valkey (90 seconds)
 	bin/tercet-peers lists $(if $(FULL),-full) $(BENCHFLAGS)
 
 bench-soak: bench-build ## 30 minutes at half load: do memory, disk, file descriptors and p99 level off?

@@ -103,10 +103,12 @@ func (l *lineResult) spread(who contender, f figure) spread {
 	return spreadOf(values)
 }
 
-// row is one metric of one workload in the comparison table, for one of Tercet's protocols.
+// row is one metric of one workload in the comparison table, for one of Tercet's client types.
 type row struct {
 	figure
-	title, invalid          string
+	title, invalid string
+	// further is set if the row above has the same workload and metric, with another client type.
+	further                 bool
 	leader, follower, floor spread
 	// peers holds the other systems' results, best first.
 	peers []peerFigure
@@ -115,13 +117,14 @@ type row struct {
 type peerFigure struct {
 	product string
 	spread
+	who contender
 }
 
 func (r *results) rows() []row {
 	var all []row
 	for i := range r.Lines {
 		l := &r.Lines[i]
-		if l.Set == setExtra || l.Name == linePath {
+		if l.Set == setExtra {
 			continue
 		}
 		figures := []figure{rate}
@@ -130,10 +133,13 @@ func (r *results) rows() []row {
 				figures = append(figures, p99)
 			}
 		}
-		for _, own := range l.Contenders {
-			if program(own.System) == sysTercet && !strings.HasSuffix(own.Way, atFollower) {
-				for _, f := range figures {
-					all = append(all, r.row(l, own, f))
+		for _, f := range figures {
+			first := len(all)
+			for _, own := range l.Contenders {
+				if strings.TrimSuffix(own.System, zoned) == sysTercet && !strings.HasSuffix(own.Way, atFollower) {
+					w := r.row(l, own, f)
+					w.further = len(all) > first
+					all = append(all, w)
 				}
 			}
 		}
@@ -143,17 +149,18 @@ func (r *results) rows() []row {
 
 func (r *results) row(l *lineResult, own contender, f figure) row {
 	w := row{figure: f, title: l.Title + f.name, invalid: l.invalid(), leader: l.spread(own, f), follower: l.spread(contender{own.System, own.Way + atFollower}, f)}
-	if own.Way == wayHTTP {
-		w.title = "HTTP: " + w.title
-	}
+	w.title = map[string]string{wayHTTP: "HTTP: ", wayGoRedis: "client library: "}[own.Way] + w.title
 	for _, c := range l.Contenders {
 		switch s := l.spread(c, f); {
 		case s.n == 0 || program(c.System) == sysTercet:
+		case program(c.System) == sysValkey && (c.Way == wayGoRedis) != (own.Way == wayGoRedis):
 		case program(c.System) == sysFloor:
-			w.floor = s
+			if own.Way == wayRESP {
+				w.floor = s
+			}
 		default:
 			product, _, _ := strings.Cut(r.system(c.System).Version, " ")
-			w.peers = append(w.peers, peerFigure{product, s})
+			w.peers = append(w.peers, peerFigure{product, s, c})
 		}
 	}
 	slices.SortFunc(w.peers, func(a, b peerFigure) int { return cmp.Compare(1, f.advantage(a.spread, b.spread)) })

@@ -31,7 +31,10 @@ func sample(name string) *results {
 	lines, _ := selectLines(reportShape.lines(), []string{name})
 	l := lineResult{line: lines[0], Done: make([]round, 2)}
 	l.Rounds = 2
-	speed := map[string]float64{"tercet/resp": 3000, "tercet/resp-follower": 1000, sysValkey: 500, sysAlways: 1500, sysFloor: 4000}
+	speed := map[string]float64{
+		"tercet/resp": 3000, "tercet/resp-follower": 1000, sysValkey: 500, sysAlways: 1500, sysFloor: 4000,
+		"tercet/go-redis": 2400, "valkey/go-redis": 1600, "tercet/http": 1800, "tercet+5ms/resp": 160, "tercet+rtt5/resp": 100,
+	}
 	for n := range l.Done {
 		for _, c := range l.Contenders {
 			m := measurement{Contender: c, Error: "it fell over"}
@@ -50,10 +53,15 @@ func sample(name string) *results {
 func TestRender(t *testing.T) {
 	for name, wants := range map[string][]string{
 		"roundtrip": {
-			"| 3,000 ±10% | 1,000 ±10% | NATS 1,500 ±10% | 2.00 | 4,000 ±10% | Valkey 500 |", ": 1,000 at a follower, against NATS's 1,500.",
+			"| 3,000 ±10% | 1,000 ±10% | NATS 1,500 ±10% | 2.00 | 4,000 ±10% | Valkey 500 |", ": behind NATS, with clients at a follower.",
 			"`rabbitmq` has no result from round 1 on: it fell over", "(throughput.svg)", "(leader-kill.svg)",
 		},
-		"clients-1": {"| NATS 0.67 ms ±10% | 2.00 |", ": 1.01 ms at a follower, against NATS's 0.67 ms.", "(latency.svg)"},
+		"clients-1": {"| NATS 0.67 ms ±10% | 2.00 |", "| the leader | 5.98 ms | 9.76 ms | 1 | 2 |", "(latency.svg)"},
+		"clients-256": {
+			"| client library: publish, 256 clients | 2,400 ±10% | – | Valkey 1,600 ±10% | 1.50 | – | NATS 1,500 |",
+			"| publish, 256 clients | 3,000 ±10% | 1,000 ±10% | NATS, as above | 2.00 | 4,000 ±10% | Valkey 500 |",
+			"| HTTP: publish, 256 clients | 1,800 ±10% | – | NATS, as above | 1.20 | – | – |",
+		},
 	} {
 		dir := t.TempDir()
 		if err := write(sample(name), dir); err != nil {
@@ -67,6 +75,20 @@ func TestRender(t *testing.T) {
 			if !strings.Contains(string(text), want) {
 				t.Errorf("%s lacks %q:\n%s", name, want, text)
 			}
+		}
+	}
+}
+
+func TestRenderGrowth(t *testing.T) {
+	text := markdown(&results{Growth: []growthStep{{
+		Kind: "keys", Target: 10_000_000, Stored: 7_654_321, RSS: 900 << 20, Restart: 2500 * time.Millisecond,
+		Write: measurement{Rate: 20_000, ServerMicros: 80}, Read: measurement{Rate: 30_000, ServerMicros: 40},
+	}}}, nil)
+	for _, want := range []string{
+		"| 7,650,000 keys | 20,000 | 80.0 µs | 30,000 | 40.0 µs | 900 MiB | 2.5 s |", "Growth to 10,000,000 keys: the time limit ended it at 7,654,321.",
+	} {
+		if !strings.Contains(text, want) {
+			t.Errorf("the page lacks %q:\n%s", want, text)
 		}
 	}
 }

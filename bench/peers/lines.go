@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 	"strings"
@@ -18,8 +19,11 @@ type line struct {
 	// Contenders are the systems and client types to measure. Each of them is measured Rounds times, alternating with the others.
 	Contenders []contender `json:"contenders"`
 	Rounds     int         `json:"rounds"`
-	// Drain publishes W.Messages first, and measures how fast consumers then receive and acknowledge them.
-	Drain bool `json:"drain,omitempty"`
+	// Backlog, if set, is the number of messages that each system stores before the first round. In each turn a new consumer group then
+	// receives and acknowledges them, until W ends or none is left.
+	Backlog int64 `json:"backlog,omitempty"`
+	// BullMQ runs BullMQ jobs under Node.js instead of publishing.
+	BullMQ bool `json:"bullmq,omitempty"`
 	// List, if set, names the workload of Valkey list commands that the clients run instead of publishing.
 	List string `json:"list,omitempty"`
 	// Latency makes the report compare latency instead of throughput: end-to-end latency if W.Timed is set, and otherwise publish
@@ -55,9 +59,9 @@ const (
 
 const (
 	zoneRTT = time.Millisecond
-	// linePath is the name of the workload that counts how many fsyncs and network round trips a publish waits for. It adds the delay
-	// pathStep, far above the noise, to each of them, and measures the increase in latency.
-	linePath = "path"
+	// linePath is the name of the workload that also counts how many fsyncs and network round trips a publish waits for. Its systems
+	// sysSlow5 and sysFar add the delay pathStep, far above the noise, to each of them.
+	linePath = "clients-1"
 	pathStep = 5 * time.Millisecond
 )
 
@@ -67,38 +71,39 @@ func program(system string) string {
 	return name
 }
 
-// both returns two benchmark contenders for each client type in ways: one connected to the system's leader, and one to a follower.
-func both(system string, ways ...string) []contender {
-	var all []contender
-	for _, way := range ways {
-		all = append(all, contender{system, way}, contender{system, way + atFollower})
-	}
-	return all
+// both returns two contenders for a Tercet system: RESP clients of its leader, and of a follower.
+func both(system string) []contender {
+	return []contender{{system, wayRESP}, {system, wayRESP + atFollower}}
 }
 
-// contenders returns the systems that most workloads measure: Tercet with each of the given client types, the other queues that fsync,
-// and the fsync-only stub.
-func contenders(variant string, ways ...string) []contender {
-	all := both(sysTercet+variant, ways...)
-	for _, name := range []string{sysValkey, sysAlways, sysRabbit, sysFloor} {
-		all = append(all, contender{name + variant, wayNative})
+// native returns a contender for each system, with the system's own client type.
+func native(systems ...string) (who []contender) {
+	for _, system := range systems {
+		who = append(who, contender{system, wayNative})
 	}
-	return all
+	return who
+}
+
+// everyone returns Tercet, the other queues that fsync and the fsync-only stub, all with the name suffix variant.
+func everyone(variant string) []contender {
+	return append(both(sysTercet+variant), native(sysValkey+variant, sysAlways+variant, sysRabbit+variant, sysFloor+variant)...)
 }
 
 type shape struct {
 	warmup, duration time.Duration
 	rounds           int
 	backlog          int64
+	// growth lists the numbers of stored messages and keys at which the growth benchmark measures, in ascending order.
+	growth []int64
 	// counted makes workloads end after a number of messages instead of a time, so that a slow machine completes them too.
 	counted bool
 }
 
 var (
-	reportShape = shape{warmup: 400 * time.Millisecond, duration: 1400 * time.Millisecond, rounds: 3, backlog: 50_000}
-	fullShape   = shape{warmup: 2 * time.Second, duration: 6 * time.Second, rounds: 5, backlog: 1_000_000}
-	trialShape  = shape{warmup: 100 * time.Millisecond, rounds: 3, backlog: 2_000}
-	smokeShape  = shape{rounds: 1, backlog: 2_000, counted: true}
+	reportShape = shape{warmup: 500 * time.Millisecond, duration: 5 * time.Second, rounds: 3, backlog: 800_000, growth: []int64{1e6, 1e7}}
+	fullShape   = shape{warmup: 2 * time.Second, duration: 8 * time.Second, rounds: 5, backlog: 1_500_000, growth: reportShape.growth}
+	trialShape  = shape{warmup: 100 * time.Millisecond, rounds: 3, backlog: 30_000, growth: []int64{20_000, 200_000}}
+	smokeShape  = shape{rounds: 1, backlog: 2_000, growth: []int64{20_000}, counted: true}
 )
 
 type lineTable struct {
@@ -112,8 +117,8 @@ func (t *lineTable) add(name, title string, who []contender, change func(l *line
 		Size: 1024, Batch: 1, Publishers: 16, Warmup: t.warmup, Duration: t.duration, Retention: time.Minute, Seed: 1,
 	}}
 	change(&l, &l.W)
-	if w := &l.W; t.counted && !l.Drain {
-		w.Messages = int64(max(100, 2*w.Publishers*w.Batch*max(1, w.Window/8)))
+	if w := &l.W; t.counted {
+		w.Messages = cmp.Or(l.Backlog, int64(max(100, 2*w.Publishers*w.Batch*max(1, w.Window/8))))
 	}
 	t.lines = append(t.lines, l)
 }
@@ -123,19 +128,23 @@ func clients(n int) func(*line, *bench.Workload) {
 }
 
 func consume(w *bench.Workload, consumers, groups int) {
-	w.Consumers, w.Groups, w.Group, w.ReceiveMax = consumers, groups, "g", settleAt
+	w.Consumers, w.Groups, w.Group, w.ReceiveMax, w.Sequential = consumers, groups, "g", settleAt, true
 }
 
 func drain(backlog int64, consumers, count int) func(*line, *bench.Workload) {
 	return func(l *line, w *bench.Workload) {
 		consume(w, consumers, 1)
-		l.Drain, w.Batch, w.Messages, w.Retention, w.ReceiveMax = true, 100, backlog, time.Hour, count
+		l.Backlog, w.Publishers, w.Retention, w.ReceiveMax = backlog, 0, time.Hour, count
 	}
 }
 
 func paced(l *line, w *bench.Workload) {
 	consume(w, 4, 1)
 	l.Latency, w.Timed, w.Rate, w.Publishers = true, true, 500, 4
+}
+
+func listOf(mode string) func(*line, *bench.Workload) {
+	return func(l *line, w *bench.Workload) { l.List, w.Publishers, w.Size = mode, 50, 100 }
 }
 
 func (s shape) lines() []line {
@@ -146,30 +155,34 @@ func (s shape) lines() []line {
 	return t.lines
 }
 
+// valkeyPair holds the contenders of the workloads that only the Valkey protocol has.
+var valkeyPair = []contender{{sysTercet, wayRESP}, {sysValkey, wayNative}}
+
+// report adds the report's workloads. Each contender makes the report about 18 s longer.
 func (t *lineTable) report() {
 	t.set = setReport
-	resp, withHTTP := contenders("", wayRESP), contenders("", wayRESP, wayHTTP)
-	t.add("clients-256", "publish, 256 clients", withHTTP, clients(256))
-	t.add("batch", "publish, 16 clients, batches of 100", withHTTP, func(_ *line, w *bench.Workload) { w.Batch = 100 })
-	t.add("roundtrip", "publish, receive and ack, 16 + 4 clients", resp, func(_ *line, w *bench.Workload) { consume(w, 4, 1) })
-	t.add("fanout-3", "fan-out to 3 groups, deliveries", resp, func(_ *line, w *bench.Workload) { consume(w, 6, 3) })
-	t.add("drain", "drain a backlog, 4 consumers, 100 a read", withHTTP, drain(t.backlog, 4, settleAt))
-	t.add("clients-1", "publish, 1 client", resp, clients(1))
-	t.add("rate-500", "publish to consumer at 500/s", resp, paced)
+	queues := append(both(sysTercet), native(sysValkey, sysAlways, sysRabbit)...)
+	// The go-redis contenders come first, because a workload's first row shows the figures of NATS and RabbitMQ.
+	allWays := func(others ...string) []contender {
+		return slices.Concat([]contender{{sysTercet, wayGoRedis}, {sysValkey, wayGoRedis}}, both(sysTercet), []contender{{sysTercet, wayHTTP}}, native(others...))
+	}
+	t.add("clients-256", "publish, 256 clients", allWays(sysValkey, sysAlways, sysRabbit, sysFloor), clients(256))
+	t.add("batch", "publish, 16 clients, batches of 100", allWays(sysValkey, sysAlways, sysRabbit), func(_ *line, w *bench.Workload) { w.Batch = 100 })
+	// RabbitMQ has no consumer groups, so it would need a new backlog for each turn.
+	t.add("drain", "drain a backlog, 4 consumers, 100 a read", allWays(sysValkey, sysAlways), drain(t.backlog, 4, settleAt))
+	t.add("clients-16", "publish, 16 clients", queues, clients(16))
+	t.add("roundtrip", "publish, receive and ack, 16 + 4 clients", everyone(""), func(_ *line, w *bench.Workload) { consume(w, 4, 1) })
+	t.add(linePath, "publish, 1 client", slices.Concat(everyone(""), both(sysSlow5), both(sysFar)), clients(1))
+	t.add("rate-500", "publish to consumer at 500/s", append(both(sysTercet), native(sysValkey)...), paced)
 
 	t.set = setLists
-	for _, list := range [][2]string{{listPush, "LPUSH"}, {listAlternate, "LPUSH then BRPOP"}, {listWorkers, "half LPUSH, half BRPOP"}} {
-		t.add("list-"+list[0], list[1]+", 50 clients", append(both(sysTercet, wayRESP), contender{System: sysValkey}, contender{System: sysFloor}),
-			func(l *line, w *bench.Workload) { l.List, w.Publishers, w.Size = list[0], 50, 100 })
-	}
+	t.add("list-"+listPush, "LPUSH, 50 clients", valkeyPair, listOf(listPush))
+	t.add("list-"+listWorkers, "half LPUSH, half BRPOP, 50 clients", valkeyPair, listOf(listWorkers))
 
 	t.set = setReport
-	t.add(linePath, "publish, 1 client, slower fsyncs and round trips", slices.Concat(both(sysTercet, wayRESP), both(sysSlow5, wayRESP), both(sysFar, wayRESP)),
-		func(l *line, w *bench.Workload) {
-			l.Latency, w.Publishers, w.Warmup, w.Duration = true, 1, w.Warmup/2, w.Duration/2
-		})
-	t.add("rtt-1", "1 ms between nodes: publish, 1 client", contenders(zoned, wayRESP), clients(1))
-	t.add("rtt-256", "1 ms between nodes: publish, 256 clients", contenders(zoned, wayRESP), clients(256))
+	t.add("bullmq", "BullMQ jobs, added and completed", valkeyPair, func(l *line, w *bench.Workload) { l.BullMQ, w.Publishers, w.Size = true, 50, 100 })
+	t.add("rtt-1", "1 ms between nodes: publish, 1 client", append(both(sysTercet+zoned), native(sysValkey+zoned)...), clients(1))
+	t.add("rtt-256", "1 ms between nodes: publish, 256 clients", []contender{{sysTercet + zoned, wayRESP}, {sysValkey + zoned, wayNative}}, clients(256))
 }
 
 func (t *lineTable) valkey() {
@@ -196,8 +209,11 @@ func (t *lineTable) extra() {
 		}
 		return who
 	}
-	all := slices.Concat(inside(sysTercet), contenders("", wayRESP, wayHTTP), []contender{{System: sysDefault}})
-	for _, n := range []int{16, 64, 1024} {
+	all := slices.Concat(inside(sysTercet), everyone(""), []contender{{sysTercet, wayHTTP}, {sysTercet, wayHTTP + atFollower}}, native(sysDefault))
+	t.add("fanout-3", "fan-out to 3 groups, deliveries", everyone(""), func(_ *line, w *bench.Workload) { consume(w, 6, 3) })
+	t.add("list-"+listAlternate, "LPUSH then BRPOP, 50 clients", append(both(sysTercet), native(sysValkey, sysFloor)...), listOf(listAlternate))
+	t.add("rtt-16", "1 ms between nodes: publish, 16 clients", everyone(zoned), clients(16))
+	for _, n := range []int{64, 1024} {
 		t.add(fmt.Sprint("clients-", n), fmt.Sprintf("publish, %d clients", n), all, clients(n))
 	}
 	// The largest message size, 1023 KiB, just fits in a stream entry together with its field name.
@@ -209,16 +225,19 @@ func (t *lineTable) extra() {
 	t.add("topics-64", "publish, 256 clients, 64 topics", slices.DeleteFunc(slices.Clone(all), func(c contender) bool { return c.System == sysRabbit }),
 		func(_ *line, w *bench.Workload) { w.Publishers, w.Topics = 256, 64 })
 	// Leave Valkey out of the pipelined workload: on Valkey 9.1, a run with many pipelined WAITs on one connection does not finish.
-	pipelining := slices.DeleteFunc(contenders("", wayRESP), func(c contender) bool { return c.System == sysValkey })
+	pipelining := slices.DeleteFunc(everyone(""), func(c contender) bool { return c.System == sysValkey })
 	t.add("window", "publish, 16 clients, 64 requests in flight each", append(inside(sysTercet), pipelining...),
 		func(_ *line, w *bench.Workload) { w.Window = 64 })
 	t.add("push", "16 publishers, 16 consumers: push and pull", append(inside(sysTercet), contender{sysTercet, wayPush}, contender{sysTercet, wayHTTP}),
-		func(_ *line, w *bench.Workload) { consume(w, 16, 1); w.Timed = true })
+		func(_ *line, w *bench.Workload) { consume(w, 16, 1); w.Timed, w.Sequential = true, false })
 	t.add("baseline", "256 publishers in the leader, and on hashicorp/raft-wal", inside(sysTercet, sysRaftWAL), clients(256))
 	t.add("durability-1", "1 publisher in the leader, by durability", inside(sysTercet, sysAll, sysMajority), clients(1))
 	t.add("durability-256", "256 publishers in the leader, by durability", inside(sysTercet, sysAll, sysMajority), clients(256))
 	t.add("slow-disk", "1 publisher in the leader, slower fsyncs", inside(sysTercet, sysSlow1, sysSlow5), clients(1))
-	t.add("drain-10", "drain a tenfold backlog in the leader, 64 consumers", inside(sysTercet), drain(10*t.backlog, 64, settleAt))
+	t.add("drain-leader", "drain a backlog in the leader, 64 consumers", inside(sysTercet), func(l *line, w *bench.Workload) {
+		drain(t.backlog, 64, settleAt)(l, w)
+		w.Messages = t.backlog // only a count can end the run: consumers inside the leader do not call Hooks.Received
+	})
 }
 
 // selectLines returns the named workloads or, without names, those in the given sets.

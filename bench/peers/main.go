@@ -22,7 +22,8 @@ import (
 
 const usage = `want a command:
 
-  report   compare Tercet with its peers and write the report, in 15 minutes
+  report   compare Tercet with its peers and write the report: 22 minutes, and then 8 for growth
+  growth   cost per message, memory and restart time with 1 and 10 million messages or keys
   render   write the report again from its results.json
   list     the lines and the systems, and what is not installed
   soak     30 minutes (-duration) at half load: do memory, disk, file descriptors and p99 level off?
@@ -32,6 +33,9 @@ const usage = `want a command:
   gateway  the cost of the gateway, the bridge and the pass-through
   core     tercet bench for latency, throughput, failover, memory and restart time
   queue    tercet bench for pushes, large messages, idempotency keys, delays, groups and topics`
+
+// reportDir is the default directory of the report.
+const reportDir = "bench/report"
 
 func main() {
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
@@ -49,7 +53,7 @@ type options struct {
 	full            bool
 	warmup, measure time.Duration
 	rounds          int
-	budget          time.Duration
+	budget, load    time.Duration
 	png, profile    bool
 	again           bool
 }
@@ -69,25 +73,26 @@ func run(ctx context.Context, args []string) error {
 	f.StringVar(&o.lines, "lines", "", "names of the lines, with commas (default: those of the command)")
 	f.StringVar(&o.systems, "systems", "", "names of the systems, with commas (default: all)")
 	f.BoolVar(&o.full, "full", false, "five rounds of longer turns, and larger backlogs")
-	f.DurationVar(&o.warmup, "warmup", 0, "warm-up of each turn (default 0.4s, with -full 2s)")
-	f.DurationVar(&o.measure, "duration", 0, "duration of each turn (default 1.4s, with -full 6s); below 1s, backlogs and fault runs shrink too")
+	f.DurationVar(&o.warmup, "warmup", 0, "warm-up of each turn (default 0.5s, with -full 2s)")
+	f.DurationVar(&o.measure, "duration", 0, "duration of each turn (default 5s, with -full 8s); below 1s, backlogs, growth and fault runs shrink too")
 	f.IntVar(&o.rounds, "rounds", 0, "rounds (default 3, with -full 5)")
-	f.DurationVar(&o.budget, "budget", 0, "time after which a line gets one round; the run ends a tenth later (default 14m, or 4h with -full, -duration or -rounds)")
+	f.DurationVar(&o.budget, "budget", 0, "time after which a line gets one round; the lines end a tenth later (default 26m, or 4h with -full, -duration or -rounds)")
+	f.DurationVar(&o.load, "load", 5*time.Minute, "time limit for loading each size of growth, which then measures at the count reached")
 	f.BoolVar(&o.png, "png", false, "also write the charts as PNG")
 	f.BoolVar(&o.profile, "profile", false, "with report: take CPU, allocation, block and mutex profiles and a trace of each node")
-	f.BoolVar(&o.again, "again", false, "with report and -lines: replace these lines in the existing report, which must be of the same commit")
+	f.BoolVar(&o.again, "again", false, "with report and -lines, or with growth: replace that part of the existing report, which must be of the same commit")
 	if err := f.Parse(args[1:]); err != nil {
 		return err
 	}
 	if f.NArg() > 0 {
 		return fmt.Errorf("unexpected argument %q", f.Arg(0))
 	}
-	if o.warmup < 0 || o.measure < 0 || o.rounds < 0 || o.budget < 0 {
-		return errors.New("-warmup, -duration, -rounds and -budget must not be negative")
+	if o.warmup < 0 || o.measure < 0 || o.rounds < 0 || o.budget < 0 || o.load < 0 {
+		return errors.New("-warmup, -duration, -rounds, -budget and -load must not be negative")
 	}
 	switch command := args[0]; command {
 	case "report", "render":
-		o.out = cmp.Or(o.out, "bench/report")
+		o.out = cmp.Or(o.out, reportDir)
 		if command == "report" {
 			return report(ctx, o)
 		}
@@ -96,6 +101,8 @@ func run(ctx context.Context, args []string) error {
 			return err
 		}
 		return render(res, o.out, o.png)
+	case "growth":
+		return growthAlone(ctx, o)
 	case setLists, setValkey:
 		return compare(ctx, o, command)
 	case "core":
@@ -202,14 +209,14 @@ func list(o options) error {
 
 // newRunner returns a runner whose time budget starts now, and a context that ends after 110 % of the budget.
 func newRunner(ctx context.Context, o options) (*runner, context.Context, context.CancelFunc) {
-	budget := 14 * time.Minute
+	budget := 26 * time.Minute
 	if o.full || o.measure > 0 || o.rounds > 0 {
 		budget = 4 * time.Hour
 	}
 	budget = cmp.Or(o.budget, budget)
 	r := &runner{
-		dir: o.dir, systems: allSystems(o.bin), view: newView(os.Stderr), deadline: time.Now().Add(budget), spare: budget / 6,
-		save: func() error { return nil },
+		parent: o.dir, systems: allSystems(o.bin), view: newView(os.Stderr), deadline: time.Now().Add(budget), spare: budget / 6,
+		loadLimit: o.load, save: func() error { return nil },
 		results: &results{
 			Format: resultsFormat, Command: commandLine(), Version: revision(ctx), At: time.Now(),
 		},
@@ -233,13 +240,8 @@ func revision(ctx context.Context) string {
 	return strings.TrimSpace(string(out))
 }
 
-func report(ctx context.Context, o options) error {
-	lines, err := o.chosen(o.shape(), setReport, setLists)
-	if err != nil {
-		return err
-	}
-	r, ctx, cancel := newRunner(ctx, o)
-	defer cancel()
+// saveTo makes the runner store its results in the report's directory. With -again it continues from the results that are there.
+func (r *runner) saveTo(o options) error {
 	if o.again {
 		before, err := read(o.out)
 		if err != nil {
@@ -251,25 +253,63 @@ func report(ctx context.Context, o options) error {
 		before.Notes = append(before.Notes, fmt.Sprintf("Measured again at the same commit with `%s`.", r.results.Command))
 		r.results = before
 	}
-	res, began, earlier := r.results, time.Now(), r.results.Took
+	began, earlier := time.Now(), r.results.Took
 	r.save = func() error {
-		res.Took = earlier + time.Since(began)
-		return write(res, o.out)
+		r.results.Took = earlier + time.Since(began)
+		return write(r.results, o.out)
 	}
-	if o.lines == "" || o.again {
-		injectFaults(ctx, o, res)
+	return nil
+}
+
+// finish saves and renders the report, with a note if err ended the run early.
+func (r *runner) finish(o options, err error) error {
+	if err != nil {
+		r.results.Notes = append(r.results.Notes, fmt.Sprintf("The run is incomplete: %v.", err))
 	}
-	err = r.run(ctx, lines)
-	if len(res.Lines) == 0 {
+	return errors.Join(err, r.save(), render(r.results, o.out, o.png))
+}
+
+func report(ctx context.Context, o options) error {
+	lines, err := o.chosen(o.shape(), setReport, setLists)
+	if err != nil {
 		return err
 	}
+	r, budgeted, cancel := newRunner(ctx, o)
+	defer cancel()
+	if err := r.saveTo(o); err != nil {
+		return err
+	}
+	if o.lines == "" || o.again {
+		injectFaults(budgeted, o, r.results)
+	}
+	err = r.run(budgeted, lines)
+	if len(r.results.Lines) == 0 {
+		return err
+	}
+	if o.lines == "" && ctx.Err() == nil {
+		// Render first, so that the comparison can be read while growth is measured.
+		err = errors.Join(err, render(r.results, o.out, o.png), r.growth(ctx, o.shape().growth))
+	}
 	if err == nil && o.profile {
-		res.Profiles, err = profile(ctx, o)
+		r.results.Profiles, err = profile(ctx, o)
 	}
-	if err != nil {
-		res.Notes = append(res.Notes, fmt.Sprintf("The run is incomplete: %v.", err))
+	return r.finish(o, err)
+}
+
+// growthAlone runs the growth benchmark and prints its results. With -again it replaces them in the report instead.
+func growthAlone(ctx context.Context, o options) error {
+	r, _, cancel := newRunner(ctx, o)
+	defer cancel()
+	if o.again {
+		o.out = cmp.Or(o.out, reportDir)
+		if err := r.saveTo(o); err != nil {
+			return err
+		}
+		return r.finish(o, r.growth(ctx, o.shape().growth))
 	}
-	return errors.Join(err, r.save(), render(res, o.out, o.png))
+	err := r.growth(ctx, o.shape().growth)
+	r.results.Took = time.Since(r.results.At)
+	return errors.Join(err, o.print("growth", markdown(r.results, nil)))
 }
 
 // compare measures one named set of workloads and prints the table of results.

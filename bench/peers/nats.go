@@ -249,9 +249,8 @@ func (p *jetStreamPublisher) Close() error {
 	return nil
 }
 
-// How many messages another system's consumer prefetches, and how many it acknowledges at once.
 const (
-	prefetch = 1000
+	// settleAt is the most messages that a consumer receives and acknowledges at once.
 	settleAt = 100
 	// firstMessageWait is how long a receive waits for its first message.
 	firstMessageWait = 2 * time.Second
@@ -271,13 +270,8 @@ func (d *jetStreamDriver) Consumer(i int, found func(body []byte)) (bench.Consum
 		nc.Close()
 		return nil, err
 	}
-	c := &jetStreamConsumer{nc: nc, inbox: nc.NewRespInbox(), arrived: make(chan jetstream.Msg, 2*prefetch), found: found}
+	c := &jetStreamConsumer{nc: nc, consumer: consumer, inbox: nc.NewInbox(), found: found}
 	if c.acks, err = nc.SubscribeSync(c.inbox); err != nil {
-		nc.Close()
-		return nil, err
-	}
-	c.consume, err = consumer.Consume(func(m jetstream.Msg) { c.arrived <- m }, jetstream.PullMaxMessages(prefetch))
-	if err != nil {
 		nc.Close()
 		return nil, err
 	}
@@ -285,18 +279,45 @@ func (d *jetStreamDriver) Consumer(i int, found func(body []byte)) (bench.Consum
 }
 
 type jetStreamConsumer struct {
-	nc      *natsgo.Conn
-	consume jetstream.ConsumeContext
-	arrived chan jetstream.Msg
-	inbox   string
-	acks    *natsgo.Subscription
-	found   func(body []byte)
-	leased  []jetstream.Msg
+	nc       *natsgo.Conn
+	consumer jetstream.Consumer
+	inbox    string
+	acks     *natsgo.Subscription
+	found    func(body []byte)
+	leased   []jetstream.Msg
 }
 
-// Receive implements bench.Consumer.
+// fetched appends the messages of one pull request to c.leased.
+func (c *jetStreamConsumer) fetched(ctx context.Context, batch jetstream.MessageBatch) error {
+	for messages := batch.Messages(); ; {
+		select {
+		case m, ok := <-messages:
+			if !ok {
+				return batch.Error()
+			}
+			c.leased = append(c.leased, m)
+		case <-ctx.Done():
+			return ctx.Err()
+		}
+	}
+}
+
+// Receive implements bench.Consumer. A pull request that waits lasts until its batch is full, so Receive takes what is available, and
+// only if that is nothing waits for one message.
 func (c *jetStreamConsumer) Receive(ctx context.Context) (int, error) {
-	c.leased = gather(ctx, c.arrived, c.leased[:0])
+	c.leased = c.leased[:0]
+	batch, err := c.consumer.FetchNoWait(settleAt)
+	if err == nil {
+		err = c.fetched(ctx, batch)
+	}
+	if err == nil && len(c.leased) == 0 {
+		if batch, err = c.consumer.Fetch(1, jetstream.FetchMaxWait(firstMessageWait)); err == nil {
+			err = c.fetched(ctx, batch)
+		}
+	}
+	if len(c.leased) == 0 {
+		return 0, err
+	}
 	for _, m := range c.leased {
 		if c.found != nil {
 			c.found(m.Data())
@@ -307,32 +328,22 @@ func (c *jetStreamConsumer) Receive(ctx context.Context) (int, error) {
 
 // Settle implements bench.Consumer. It sends all acknowledgements concurrently, and waits for the server to confirm that each is
 // replicated.
-func (c *jetStreamConsumer) Settle(ctx context.Context) (int, error) { return c.Overlap()(ctx) }
-
-// Overlap implements bench.Overlapper.
-func (c *jetStreamConsumer) Overlap() func(ctx context.Context) (int, error) {
-	leased := c.leased
-	c.leased = nil
-	return func(ctx context.Context) (int, error) { return c.settle(ctx, leased) }
-}
-
-func (c *jetStreamConsumer) settle(ctx context.Context, leased []jetstream.Msg) (int, error) {
-	for _, m := range leased {
+func (c *jetStreamConsumer) Settle(ctx context.Context) (int, error) {
+	for _, m := range c.leased {
 		if err := c.nc.PublishRequest(m.Reply(), c.inbox, []byte("+ACK")); err != nil {
 			return 0, err
 		}
 	}
-	for i := range leased {
+	for i := range c.leased {
 		if _, err := c.acks.NextMsgWithContext(ctx); err != nil {
 			return i, err
 		}
 	}
-	return len(leased), nil
+	return len(c.leased), nil
 }
 
 // Close implements bench.Consumer.
 func (c *jetStreamConsumer) Close() error {
-	c.consume.Stop()
 	c.nc.Close()
 	return nil
 }

@@ -74,7 +74,7 @@ func bars(title string, rows []row) (*plot.Plot, error) {
 	for y, w := range rows {
 		titles = append(titles, w.title)
 		best := append(w.peers, peerFigure{})[0]
-		for i, bar := range []peerFigure{{"", w.leader}, {"", w.follower}, best} {
+		for i, bar := range []peerFigure{{spread: w.leader}, {spread: w.follower}, best} {
 			values[i] = append(values[i], bar.median)
 			if bar.n > 0 {
 				labels[i].XYs = append(labels[i].XYs, plotter.XY{X: bar.median, Y: float64(y)})

@@ -383,7 +383,8 @@ func (d *rabbitDriver) Consumer(i int, found func(body []byte)) (bench.Consumer,
 	if err != nil {
 		return nil, err
 	}
-	if err := ch.Qos(prefetch, 0, false); err != nil {
+	// AMQP pushes messages. A prefetch of one batch makes the server wait for an acknowledgement before it sends more.
+	if err := ch.Qos(settleAt, 0, false); err != nil {
 		return nil, errors.Join(err, conn.Close())
 	}
 	arrived, err := ch.Consume(queueName(topic, group), "", false, false, false, false, nil)

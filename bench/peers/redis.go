@@ -26,7 +26,7 @@ const redisReplicas = 2
 func (r redis) name() string { return r.as }
 
 func (redis) promise() string {
-	return "fsynced on all three: `appendfsync always` and `WAIT 2`, without AOF rewrites"
+	return "fsynced on all three: `appendfsync always` and `WAIT 2`, without AOF rewrites. Reads, acks and BullMQ do not wait for the replicas"
 }
 
 func (redis) binary() (string, error) {
@@ -131,15 +131,21 @@ func commandVersion(ctx context.Context, binary string, args ...string) string {
 	return strings.TrimSpace(line)
 }
 
-func (c *redisCluster) run(ctx context.Context, w bench.Workload, _ string, hooks bench.Hooks) (*bench.Result, error) {
-	for _, topic := range topicsOf(w) {
-		for _, group := range groupsOf(w) {
-			if _, err := redisCommand(ctx, c.addrs[0], "XGROUP", "CREATE", topic, group, "0", "MKSTREAM"); err != nil && !strings.Contains(err.Error(), "BUSYGROUP") {
-				return nil, err
-			}
-		}
+func (c *redisCluster) run(ctx context.Context, w bench.Workload, way string, hooks bench.Hooks) (*bench.Result, error) {
+	if way == wayGoRedis {
+		return bench.Run(ctx, w, &goRedisDriver{ctx: ctx, addr: c.addrs[0], replicas: redisReplicas, w: w}, hooks)
 	}
-	return drive(ctx, w, &bench.RESPDriver{Addrs: c.addrs[:1], Workload: w, WaitReplicas: redisReplicas}, hooks)
+	return drive(ctx, w, redisDriver{&bench.RESPDriver{Addrs: c.addrs[:1], Workload: w, WaitReplicas: redisReplicas}}, hooks)
+}
+
+// redisDriver is a RESPDriver whose publishers wait for the replicas and whose consumers do not.
+type redisDriver struct{ *bench.RESPDriver }
+
+// Consumer implements bench.Driver.
+func (d redisDriver) Consumer(i int, found func(body []byte)) (bench.Consumer, error) {
+	plain := *d.RESPDriver
+	plain.WaitReplicas = 0
+	return plain.Consumer(i, found)
 }
 
 func (c *redisCluster) respAddr(context.Context, string) (string, int, error) {

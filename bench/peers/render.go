@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"fmt"
 	"math"
 	"strings"
@@ -52,6 +53,7 @@ func markdown(r *results, charts map[string]string) string {
 		p.slower(rows)
 	}
 	p.path()
+	p.growth()
 	p.extras()
 	p.durability()
 	p.systems()
@@ -64,25 +66,39 @@ func markdown(r *results, charts map[string]string) string {
 
 func (p *page) comparison(rows []row) {
 	p.paragraph("## Throughput and latency")
-	p.paragraph("Messages per second, or latency: median ± half the range of alternating rounds (%d). Messages have 1 KiB and list elements 100 B.\n"+
-		"Tercet's clients speak RESP unless the row says HTTP. The peers' clients connect to the leader. A ratio above 1 means that Tercet's leader beats the best peer.", p.Lines[0].Rounds)
+	p.paragraph("Messages per second, or latency: median ± half the range of alternating rounds (%d) of %s. Messages have 1 KiB, list elements and jobs 100 B.\n"+
+		"In the rows “client library”, Tercet and Valkey are driven by go-redis, and elsewhere by a minimal RESP or HTTP client, or by BullMQ. "+
+		"NATS always uses nats.go, and RabbitMQ amqp091-go.\nThe peers' clients connect to the leader. A ratio above 1 means that Tercet's leader beats the best peer. "+
+		"A workload's rows give each peer's figure once.", p.Lines[0].Rounds, p.Lines[0].W.Duration)
 	var cells [][]string
+	shown := map[contender]bool{}
 	for _, w := range rows {
+		if !w.further {
+			clear(shown)
+		}
 		if w.invalid != "" {
 			cells = append(cells, []string{w.title, "invalid", "–", "–", "–", "–", "–"})
 			continue
 		}
-		best, ratio, others := "–", "–", []string{"–"}
-		if len(w.peers) > 0 {
-			best = w.peers[0].product + " " + w.peers[0].text(w.format)
-			if w.leader.n > 0 {
-				ratio = fmt.Sprintf("%.2f", w.advantage(w.leader, w.peers[0].spread))
+		best, ratio := "–", "–"
+		var others []string
+		for i, peer := range w.peers {
+			switch {
+			case i == 0 && shown[peer.who]:
+				best = peer.product + ", as above"
+			case i == 0:
+				best = peer.product + " " + peer.text(w.format)
+			case !shown[peer.who]:
+				others = append(others, peer.product+" "+w.format(peer.median))
 			}
-			for i, peer := range w.peers[1:] {
-				others = append(others[:i], peer.product+" "+w.format(peer.median))
-			}
+			shown[peer.who] = true
 		}
-		cells = append(cells, []string{w.title, w.leader.text(w.format), w.follower.text(w.format), best, ratio, w.floor.text(w.format), strings.Join(others, "; ")})
+		if len(w.peers) > 0 && w.leader.n > 0 {
+			ratio = fmt.Sprintf("%.2f", w.advantage(w.leader, w.peers[0].spread))
+		}
+		cells = append(cells, []string{
+			w.title, w.leader.text(w.format), w.follower.text(w.format), best, ratio, w.floor.text(w.format), cmp.Or(strings.Join(others, "; "), "–"),
+		})
 	}
 	p.table("--:", []string{"workload", "Tercet, leader", "Tercet, follower", "best peer", "ratio", "floor", "other peers"}, cells)
 	if p.RoundTrip > 0 {
@@ -101,11 +117,11 @@ func (p *page) slower(rows []row) {
 		var behind []string
 		for i, own := range []spread{w.leader, w.follower} {
 			if own.n > 0 && w.advantage(own, w.peers[0].spread) < 1 {
-				behind = append(behind, w.format(own.median)+[]string{" at the leader", " at a follower"}[i])
+				behind = append(behind, []string{"at the leader", "at a follower"}[i])
 			}
 		}
 		if len(behind) > 0 {
-			items = append(items, fmt.Sprintf("- %s: %s, against %s's %s.", w.title, strings.Join(behind, " and "), w.peers[0].product, w.format(w.peers[0].median)))
+			items = append(items, fmt.Sprintf("- %s: behind %s, with clients %s.", w.title, w.peers[0].product, strings.Join(behind, " and ")))
 		}
 	}
 	if len(items) == 0 {
@@ -130,14 +146,32 @@ func (p *page) path() {
 		base, disk, network := l.spread(contender{sysTercet, way}, p50), l.spread(contender{sysSlow5, way}, p50), l.spread(contender{sysFar, way}, p50)
 		if min(base.n, disk.n, network.n) > 0 {
 			cells = append(cells, []string{
-				[]string{"the leader", "a follower"}[i], base.text(millisText), disk.text(millisText), network.text(millisText),
+				[]string{"the leader", "a follower"}[i], millisText(disk.median - base.median), millisText(network.median - base.median),
 				fmt.Sprint(steps(base, disk)), fmt.Sprint(steps(base, network)),
 			})
 		}
 	}
 	if len(cells) > 0 {
-		p.paragraph("## What a publish waits for\n\nOne client's p50. Making every fsync, or every round trip between nodes, 5 ms longer shows how many are in the path.")
-		p.table("--:", []string{"client at", "unchanged", "fsync + 5 ms", "round trip + 5 ms", "fsyncs", "round trips"}, cells)
+		p.paragraph("## What a publish waits for\n\nThe increase of the row “%s, p50” when every fsync, or every round trip between nodes, takes 5 ms longer. "+
+			"It shows how many are in the path.", l.Title)
+		p.table("--:", []string{"client at", "fsync + 5 ms", "round trip + 5 ms", "fsyncs", "round trips"}, cells)
+	}
+}
+
+// growth appends the results of the growth benchmark.
+func (p *page) growth() {
+	var cells [][]string
+	for _, g := range p.Growth {
+		cells = append(cells, []string{
+			rateText(float64(g.Stored)) + " " + g.Kind, rateText(g.Write.Rate), fmt.Sprintf("%.1f µs", g.Write.ServerMicros),
+			rateText(g.Read.Rate), fmt.Sprintf("%.1f µs", g.Read.ServerMicros), fmt.Sprintf("%s MiB", countText(g.RSS>>20)), fmt.Sprintf("%.1f s", g.Restart.Seconds()),
+		})
+	}
+	if len(cells) > 0 {
+		p.paragraph("## Growth\n\nTercet alone, one run, with messages and values of 100 B. A write is a publish, or a `SET` of a new key. " +
+			"A read is a receive with its ack, or a `GET` of a random key.\nCPU time is the sum over the three nodes, and memory the largest resident size among them. " +
+			"A restart follows `kill -9` of all nodes, and lasts until a write is acknowledged.")
+		p.table("--:", []string{"stored", "writes/s", "CPU per write", "reads/s", "CPU per read", "a node's memory", "restart"}, cells)
 	}
 }
 
@@ -221,8 +255,15 @@ func (p *page) notes() {
 					add("`%s`, `%s` has no result from round %d on: %s", l.Name, m.Contender, n+1, m.Error)
 				} else if len(m.Failed) > 0 {
 					add("`%s`, `%s` had failed requests in round %d: %v", l.Name, m.Contender, n+1, m.Failed)
+				} else if l.Backlog > 0 && l.W.Messages == 0 && m.Elapsed < l.W.Duration {
+					add("`%s`, `%s` reached the end of the backlog after %.1f s in round %d.", l.Name, m.Contender, m.Elapsed.Seconds(), n+1)
 				}
 			}
+		}
+	}
+	for _, g := range p.Growth {
+		for _, problem := range g.problems() {
+			add("Growth to %s %s: %s.", countText(g.Target), g.Kind, problem)
 		}
 	}
 	for _, note := range p.Notes {

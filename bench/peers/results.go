@@ -12,7 +12,7 @@ import (
 	"tercet.dev/tercet/bench"
 )
 
-const resultsFormat = 2
+const resultsFormat = 3
 
 // results is the raw data of a run, as stored in results.json.
 type results struct {
@@ -28,6 +28,7 @@ type results struct {
 	Sync      time.Duration `json:"sync"`
 	RoundTrip time.Duration `json:"roundTrip,omitempty"`
 
+	Growth     []growthStep            `json:"growth,omitempty"`
 	Kill       *bench.DisruptReport    `json:"kill,omitempty"`
 	Durability *bench.DurabilityReport `json:"durability,omitempty"`
 	// Profiles lists the functions that used the most CPU on each node, as pprof prints them.
@@ -62,6 +63,8 @@ type round struct {
 // measurement is the result of one system and client type in one round of a workload.
 type measurement struct {
 	Contender contender `json:"contender"`
+	// Elapsed is the length of the measured period.
+	Elapsed time.Duration `json:"elapsed"`
 	// Rate is the throughput in messages per second: of acknowledgements if the workload has consumers, and otherwise of publishes.
 	Rate float64 `json:"rate"`
 	// P50 and P99 are latency percentiles in microseconds. They measure end-to-end latency if the workload is timed, receive latency

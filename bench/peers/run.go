@@ -29,6 +29,7 @@ const (
 // runner measures workloads on each system. It starts a system before the first workload that uses it, and stops it after the last.
 type runner struct {
 	host    *host
+	parent  string // directory in which dir is created
 	dir     string // directory for the servers' data
 	systems []system
 	view    *view
@@ -39,25 +40,35 @@ type runner struct {
 	deadline time.Time
 	// spare is the time left for repeating disturbed or failed measurements.
 	spare time.Duration
+	// loadLimit bounds the loading before each step of the growth benchmark.
+	loadLimit time.Duration
 	// smoke is set in a smoke test, which ignores noise from the disk and other programs, and always repeats a failed measurement.
 	smoke bool
 
 	clusters map[string]cluster
+	backlogs map[string]bench.Workload // the current line's backlog in each system
 	starts   map[string]int
 	probes   []float64
 	topics   int
 }
 
+// open prepares the runner for starting systems. The returned function stops them and removes their data.
+func (r *runner) open() (closeAll func(), err error) {
+	if r.dir, err = os.MkdirTemp(r.parent, "tercet-peers-"); err != nil {
+		return nil, err
+	}
+	r.host, r.clusters, r.backlogs, r.starts = newHost(), map[string]cluster{}, map[string]bench.Workload{}, map[string]int{}
+	r.results.Machine = bench.ThisMachine(r.dir)
+	return func() { r.host.close(); os.RemoveAll(r.dir) }, nil
+}
+
 // run measures the workloads. A system or measurement that fails is recorded and does not end the run.
 func (r *runner) run(ctx context.Context, lines []line) error {
-	dir, err := os.MkdirTemp(r.dir, "tercet-peers-")
+	closeAll, err := r.open()
 	if err != nil {
 		return err
 	}
-	defer os.RemoveAll(dir)
-	r.dir, r.host, r.clusters, r.starts = dir, newHost(), map[string]cluster{}, map[string]int{}
-	defer r.host.close()
-	r.results.Machine = bench.ThisMachine(dir)
+	defer closeAll()
 	if uses(lines, sysTercet+zoned) {
 		if r.results.RoundTrip, err = r.host.roundTrip(zoneRTT); err != nil {
 			return err
@@ -151,6 +162,7 @@ func (r *runner) stop(name string) {
 		c.stop()
 	}
 	delete(r.clusters, name)
+	delete(r.backlogs, name)
 	os.RemoveAll(filepath.Join(r.dir, name))
 }
 
@@ -164,6 +176,14 @@ func (r *runner) mayRepeat(began time.Time) bool {
 func (r *runner) line(ctx context.Context, l line) lineResult {
 	done := lineResult{line: l}
 	order := slices.DeleteFunc(slices.Clone(l.Contenders), func(c contender) bool { return r.cluster(ctx, c.System) == nil })
+	if l.Backlog > 0 {
+		defer r.dropBacklogs(ctx)
+		for _, who := range order {
+			if err := r.fill(ctx, l, who.System); err != nil {
+				r.view.note("  %s: %v", who.System, err) // the system's first turn tries again
+			}
+		}
+	}
 	for n := 0; n < l.Rounds && ctx.Err() == nil && (n == 0 || time.Now().Before(r.deadline)); n++ {
 		var this round
 		for attempt := 1; ; attempt++ {
@@ -271,43 +291,66 @@ func (r *runner) patience(w bench.Workload) time.Duration {
 	return 20*time.Second + w.Warmup + w.Duration + time.Duration(w.Messages)*time.Millisecond
 }
 
-// measure runs a workload against one system on new topics, and then deletes the topics.
-func (r *runner) measure(ctx context.Context, l line, who contender) (m measurement, err error) {
-	c := r.cluster(ctx, who.System)
-	if c == nil {
-		return m, errors.New("the servers are not running")
-	}
-	w := l.W
+// newName returns a name that no topic or group of this run has.
+func (r *runner) newName() string {
 	r.topics++
-	w.Topic = fmt.Sprintf("bench-%d", r.topics)
+	return fmt.Sprintf("bench-%d", r.topics)
+}
+
+// guarded calls f with a running system, and stops the system if f exceeds the timeout of the workload w.
+func (r *runner) guarded(ctx context.Context, system string, w bench.Workload, f func(context.Context, cluster) error) error {
+	c := r.cluster(ctx, system)
+	if c == nil {
+		return errors.New("the servers are not running")
+	}
 	if err := bench.Fits(r.dir, w, 3); err != nil {
-		return m, err
+		return err
 	}
 	ctx, cancel := context.WithTimeout(ctx, r.patience(w))
 	defer cancel()
+	defer syncDisk() // keep this workload's writeback out of the next one
 	// Some clients ignore their context, so a timeout stops the servers instead.
 	watchdog := context.AfterFunc(ctx, c.stop)
-	defer func() {
-		if !watchdog() {
-			r.stop(who.System)
-			err = errors.Join(fmt.Errorf("the turn, limited to %s, was stopped: %w", r.patience(w), ctx.Err()), err)
-		}
-		syncDisk() // keep this measurement's writeback out of the next one
-	}()
-	if l.List != "" {
-		return r.metered(c, w, func(hooks bench.Hooks) (*bench.Result, error) { return runList(ctx, c, l.List, w, who.Way, hooks) })
+	err := f(ctx, c)
+	if !watchdog() {
+		r.stop(system)
+		err = errors.Join(fmt.Errorf("the turn, limited to %s, was stopped: %w", r.patience(w), ctx.Err()), err)
 	}
-	defer func() { err = errors.Join(err, c.clean(ctx, w)) }()
-	if l.Drain {
-		fill := w
-		fill.Consumers = 0
-		filled, err := c.run(ctx, fill, who.Way, bench.Hooks{Progress: r.view.progress})
-		if err != nil {
-			return m, fmt.Errorf("publishing the backlog: %w", err)
+	return err
+}
+
+// measure runs one turn of a workload. It uses new topics and deletes them afterwards, unless the workload drains a backlog.
+func (r *runner) measure(ctx context.Context, l line, who contender) (m measurement, err error) {
+	w := l.W
+	if l.Backlog > 0 {
+		if err := r.fill(ctx, l, who.System); err != nil {
+			return m, err
 		}
-		w.Publishers, w.Messages = 0, filled.Messages
 	}
-	return r.metered(c, w, func(hooks bench.Hooks) (*bench.Result, error) { return c.run(ctx, w, who.Way, hooks) })
+	w.Topic = r.newName()
+	err = r.guarded(ctx, who.System, w, func(ctx context.Context, c cluster) (err error) {
+		pids := c.pids()
+		run := func(hooks bench.Hooks) (*bench.Result, error) { return c.run(ctx, w, who.Way, hooks) }
+		switch {
+		case l.Backlog > 0:
+			w.Topic, w.Group = r.backlogs[who.System].Topic, w.Topic
+			run = func(hooks bench.Hooks) (*bench.Result, error) {
+				return runDrain(ctx, c, w, r.backlogs[who.System].Messages, who.Way, hooks)
+			}
+		case l.List != "":
+			run = func(hooks bench.Hooks) (*bench.Result, error) { return runList(ctx, c, l.List, w, who.Way, hooks) }
+		case l.BullMQ:
+			pids = maps.Clone(pids)
+			run = func(hooks bench.Hooks) (*bench.Result, error) {
+				return runBullMQ(ctx, c, w, who.Way, func(pid int) { pids[clientProcess] = pid }, hooks)
+			}
+		default:
+			defer func() { err = errors.Join(err, c.clean(ctx, w)) }()
+		}
+		m, err = r.metered(pids, w, run)
+		return err
+	})
+	return m, err
 }
 
 // withKernelThreads adds the kernel's threads to the pids of a system under test. Their journalling and writeback then count as that
@@ -323,14 +366,17 @@ func withKernelThreads(pids map[string]int) map[string]int {
 	return pids
 }
 
-// metered runs a workload and returns its throughput, latency and CPU time per message.
-func (r *runner) metered(c cluster, w bench.Workload, run func(bench.Hooks) (*bench.Result, error)) (m measurement, err error) {
+// clientProcess is the name of a metered process that is a client instead of a server.
+const clientProcess = "client"
+
+// metered runs a workload and returns its throughput, latency and CPU time per message. It reads pids when the measured period begins.
+func (r *runner) metered(pids map[string]int, w bench.Workload, run func(bench.Hooks) (*bench.Result, error)) (m measurement, err error) {
 	var meter *bench.Meter
 	var cpu bench.CPUReport
 	var meterErr error
 	res, err := run(bench.Hooks{
 		Progress: r.view.progress,
-		Begin:    func() { meter, meterErr = bench.StartMeter(withKernelThreads(c.pids())) },
+		Begin:    func() { meter, meterErr = bench.StartMeter(withKernelThreads(pids)) },
 		End: func() {
 			if meterErr == nil {
 				cpu, meterErr = meter.Stop()
@@ -361,6 +407,8 @@ func (r *runner) metered(c cluster, w bench.Workload, run func(bench.Hooks) (*be
 	}
 	p := latency.Percentiles()
 	m.Rate, m.P50, m.P99, m.LostCores = float64(done)/res.Elapsed.Seconds(), p.P50, p.P99, cpu.LostCores()
-	m.ServerMicros, m.ClientMicros = float64(cpu.Servers().Microseconds())/float64(done), float64(cpu.Client.CPU().Microseconds())/float64(done)
+	perMessage := func(d time.Duration) float64 { return float64(d.Microseconds()) / float64(done) }
+	client := cpu.Processes[clientProcess].CPU()
+	m.Elapsed, m.ServerMicros, m.ClientMicros = res.Elapsed, perMessage(cpu.Servers()-client), perMessage(cpu.Client.CPU()+client)
 	return m, nil
 }

@@ -14,7 +14,7 @@ import (
 )
 
 // smokeExtras names the workloads that a smoke run executes in addition to the report's, to exercise more drivers and code paths.
-var smokeExtras = []string{"clients-16", "window", "push", "baseline", "durability-1"}
+var smokeExtras = []string{"fanout-3", "window", "push", "baseline", "durability-1"}
 
 // smoke runs the `peers smoke` command, a short run that checks that the benchmarks work.
 func smoke(ctx context.Context, o options) error {
@@ -29,8 +29,10 @@ func smoke(ctx context.Context, o options) error {
 	}
 	if o.lines == "" {
 		lines = slices.DeleteFunc(lines, func(l line) bool { return l.Set == setExtra && !slices.Contains(smokeExtras, l.Name) })
-		// Skip RabbitMQ with simulated cross-zone latency, which takes too long to start.
-		lines = without(lines, func(c contender) bool { return c.System == sysRabbit+zoned })
+	}
+	noBullMQ := bullMQMissing()
+	if noBullMQ != nil {
+		lines = slices.DeleteFunc(lines, func(l line) bool { return l.BullMQ })
 	}
 	o.budget = cmp.Or(o.budget, time.Hour)
 	r, ctx, cancel := newRunner(ctx, o)
@@ -39,12 +41,20 @@ func smoke(ctx context.Context, o options) error {
 	if err := r.run(ctx, lines); err != nil {
 		return err
 	}
+	if o.lines == "" {
+		if err := r.growth(ctx, smokeShape.growth); err != nil {
+			return err
+		}
+	}
 	res := r.results
 	if err := errors.Join(check(res), write(res, out), render(res, out, false)); err != nil {
 		return err
 	}
 	if err := smokeFaults(ctx, o); err != nil {
 		return err
+	}
+	if noBullMQ != nil {
+		res.Systems = append(res.Systems, systemResult{Name: "BullMQ", Skipped: noBullMQ.Error()})
 	}
 	fmt.Println(res.outcome(time.Since(res.At)))
 	return nil

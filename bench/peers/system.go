@@ -25,7 +25,7 @@ type cluster interface {
 	// pids are the servers' processes by name.
 	pids() map[string]int
 	// run creates a workload's topics and consumer groups, and runs the workload. way selects the client type, such as HTTP or RESP.
-	// The topics' names must be new.
+	// The groups' names must be new.
 	run(ctx context.Context, w bench.Workload, way string, hooks bench.Hooks) (*bench.Result, error)
 	// clean deletes the workload's topics and their messages, if the system can.
 	clean(ctx context.Context, w bench.Workload) error
@@ -41,6 +41,8 @@ const (
 	wayLeader = "leader"
 	wayHTTP   = "http"
 	wayRESP   = "resp"
+	// wayGoRedis is the client type that uses the go-redis library instead of this program's minimal RESP client.
+	wayGoRedis = "go-redis"
 	// wayPush publishes over HTTP and has messages pushed to the consumers.
 	wayPush = "push"
 	// atFollower is a suffix for a client type that connects to a follower instead of the leader.

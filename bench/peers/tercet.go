@@ -41,6 +41,8 @@ type tercetCluster struct {
 	http      []string // the nodes' HTTP addresses
 	endpoints []string
 	valkey    []string
+	// launchers start each node's process.
+	launchers []func() (*process, error)
 }
 
 func (t tercet) start(ctx context.Context, h *host, dir string) (_ cluster, err error) {
@@ -70,26 +72,66 @@ func (t tercet) start(ctx context.Context, h *host, dir string) (_ cluster, err 
 			args = append(args, "--valkey", loopback(own[3]), "--push-allow", "127.0.0.0/8")
 			c.valkey = append(c.valkey, loopback(own[3]))
 		}
-		p, err := h.start(dir, n.ID, nil, binary, append(args, t.extra...)...)
-		if err != nil {
-			return nil, err
-		}
-		c.processes = append(c.processes, p)
+		c.launchers = append(c.launchers, func() (*process, error) { return h.start(dir, n.ID, nil, binary, append(args, t.extra...)...) })
 		c.http, c.endpoints = append(c.http, loopback(own[1])), append(c.endpoints, loopback(own[2]))
 	}
-	urls := []string{"http://" + c.http[0], "http://" + c.http[1], "http://" + c.http[2]}
-	for _, p := range c.processes {
-		err := p.Await(ctx, "all zones are in sync", func() error { _, err := launch.Default.InSync(ctx, urls, nil); return err })
-		if err != nil {
-			return nil, err
-		}
+	if err := c.launch(); err != nil {
+		return nil, err
+	}
+	if err := c.awaitInSync(ctx); err != nil {
+		return nil, err
 	}
 	var node struct{ Version string }
-	if err := launch.Default.JSON(ctx, urls[0]+"/v1/node", &node); err != nil {
+	if err := launch.Default.JSON(ctx, "http://"+c.http[0]+"/v1/node", &node); err != nil {
 		return nil, err
 	}
 	c.product = strings.Replace(t.as, sysTercet, "Tercet", 1) + " " + node.Version
 	return c, nil
+}
+
+// launch starts the nodes' processes.
+func (c *tercetCluster) launch() error {
+	c.processes = nil
+	for _, start := range c.launchers {
+		p, err := start()
+		if err != nil {
+			return err
+		}
+		c.processes = append(c.processes, p)
+	}
+	return nil
+}
+
+func (c *tercetCluster) awaitInSync(ctx context.Context) error {
+	urls := []string{"http://" + c.http[0], "http://" + c.http[1], "http://" + c.http[2]}
+	for _, p := range c.processes {
+		err := p.Await(ctx, "all zones are in sync", func() error { _, err := launch.Default.InSync(ctx, urls, nil); return err })
+		if err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// restart kills all nodes and starts them again. It measures the time from the start until a write is acknowledged, and returns when all
+// zones are in sync.
+func (c *tercetCluster) restart(ctx context.Context) (time.Duration, error) {
+	ctx, cancel := context.WithTimeout(ctx, startPatience)
+	defer cancel()
+	c.stop()
+	began := time.Now()
+	if err := c.launch(); err != nil {
+		return 0, err
+	}
+	err := c.processes[0].Await(ctx, "a write is acknowledged", func() error {
+		_, err := redisCommand(ctx, c.valkey[0], "SET", "restarted", "1")
+		return err
+	})
+	if err != nil {
+		return 0, err
+	}
+	took := time.Since(began)
+	return took, c.awaitInSync(ctx)
 }
 
 func (c *tercetCluster) leader(ctx context.Context) (int, error) {
@@ -148,6 +190,8 @@ func (c *tercetCluster) run(ctx context.Context, w bench.Workload, way string, h
 		return res, errors.Join(err, d.Close())
 	case wayRESP:
 		return drive(ctx, w, &bench.RESPDriver{Addrs: c.valkey[i : i+1], Workload: w}, hooks)
+	case wayGoRedis:
+		return bench.Run(ctx, w, &goRedisDriver{ctx: ctx, addr: c.valkey[i], w: w}, hooks)
 	}
 	return nil, fmt.Errorf("unknown client type %q for %s", way, c.t.as)
 }

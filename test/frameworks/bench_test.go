@@ -45,14 +45,6 @@ func parseRate(b *testing.B, text string) float64 {
 	return rate
 }
 
-// BenchmarkBullMQ runs 10,000 jobs in each round.
-func BenchmarkBullMQ(b *testing.B) {
-	harness.InstallPackages(b, "bullmq")
-	compareRates(b, func(address string) map[string]float64 {
-		return map[string]float64{"jobs": parseRate(b, output(b, []string{"VALKEY_URL=" + url(address, 0)}, "node", "bullmq/bench.js", "10000"))}
-	})
-}
-
 // redisBenchmark returns the requests per second of one test of redis-benchmark.
 func redisBenchmark(b *testing.B, address, args string) float64 {
 	host, port, _ := net.SplitHostPort(address)
@@ -66,15 +58,4 @@ func BenchmarkLists(b *testing.B) {
 		const args = "-c 50 -d 100 -n 100000 -t "
 		return map[string]float64{"lpush": redisBenchmark(b, address, args+"lpush"), "rpop": redisBenchmark(b, address, args+"rpop")}
 	})
-}
-
-// BenchmarkNewKeys compares the rate of pipelined HSETs of new keys for the first 200,000 with that for the next 1.8 million.
-func BenchmarkNewKeys(b *testing.B) {
-	for b.Loop() {
-		address := harness.Start(b, harness.Options{}).Leader().Valkey
-		const args = " -c 50 -P 16 -r 2000000000 hset job:__rand_int__ data 0123456789012345678901234567890123456789"
-		first, next := redisBenchmark(b, address, "-n 200000"+args), redisBenchmark(b, address, "-n 1800000"+args)
-		b.ReportMetric(first, "first-keys/s")
-		b.ReportMetric(next, "next-keys/s")
-	}
 }

@@ -1,26 +1,47 @@
-// Adds argv[2] jobs from 50 producers while one worker completes them 50 at a time, and prints the jobs per second.
+// The BullMQ load of `tercet-peers report`: node bench.js URL QUEUE CONCURRENCY BYTES
+//
+// Producers add jobs while one worker completes them, until standard input ends. Each line of input is a number of jobs. Once that
+// many are complete, the script prints how many are.
+import { createInterface } from "node:readline";
 import { Queue, Worker } from "bullmq";
 
-const connection = { url: process.env.VALKEY_URL };
-const concurrency = 50;
-const data = { text: "x".repeat(100) };
-const queue = new Queue("bench", { connection, defaultJobOptions: { removeOnComplete: true } });
-const worker = new Worker("bench", async () => {}, { connection, concurrency });
+const [url, name] = process.argv.slice(2);
+const [concurrency, size] = process.argv.slice(4).map(Number);
+const data = { text: "x".repeat(size) };
+const queue = new Queue(name, { connection: { url }, defaultJobOptions: { removeOnComplete: true } });
+const worker = new Worker(name, async () => {}, { connection: { url }, concurrency });
 
-async function rate(jobs) {
-  const start = performance.now();
-  let added = 0;
-  let completed = 0;
-  const finished = new Promise((resolve, reject) => {
-    worker.on("completed", () => ++completed === jobs && resolve()).on("error", reject);
-  });
-  await Promise.all(Array.from({ length: concurrency }, async () => {
-    while (added++ < jobs) await queue.add("job", data);
-  }));
-  await finished;
-  return jobs / ((performance.now() - start) / 1000);
+// Producers wait at this many unfinished jobs, so that jobs are added as fast as they are completed.
+const unfinishedMax = 4 * concurrency;
+let added = 0;
+let completed = 0;
+let running = true;
+
+// The callbacks that wait for each number of completed jobs.
+const waiting = new Map();
+async function reached(jobs) {
+  if (completed < jobs) await new Promise((resolve) => waiting.set(jobs, [...(waiting.get(jobs) ?? []), resolve]));
 }
+worker.on("completed", () => {
+  waiting.get(++completed)?.forEach((resolve) => resolve());
+  waiting.delete(completed);
+});
+worker.on("error", (error) => {
+  console.error(error);
+  process.exit(1);
+});
 
-await rate(1000); // Loads the scripts and warms up the JIT compiler.
-console.log(await rate(Number(process.argv[2])));
+const producers = Array.from({ length: concurrency }, async () => {
+  while (running) {
+    await reached(++added - unfinishedMax);
+    await queue.add("job", data);
+  }
+});
+for await (const line of createInterface({ input: process.stdin })) {
+  await reached(Number(line));
+  console.log(completed);
+}
+running = false;
+await Promise.all(producers);
+await reached(added);
 await Promise.all([worker.close(), queue.close()]);
