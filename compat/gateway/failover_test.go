@@ -137,30 +137,49 @@ func TestFailover(t *testing.T) {
 	}
 }
 
-// TestSilentConnection has the connections die without a word. What can be repeated is, within the time of the request; of anything else the outcome is
-// unknown.
+// TestSilentConnection drops all traffic once the server has received a publish. One with an idempotency key is retried within its request,
+// and the outcome of any other is unknown. A connection lost any earlier may leave the publish unsent, and then it is safe to retry too.
 func TestSilentConnection(t *testing.T) {
 	testenv.Integration(t)
 	t.Parallel()
-	r := redistest.Start(t)
-	e := redistest.NewEndpoint(t, r.Addr())
-	front := server.Options{Limits: server.Limits{RequestTimeout: time.Minute}}
-	a := openServer(t, Options{Target: Target{Addr: e.Addr(), Mode: Single, timeout: responseTimeout}}, front, server.ContactOptions{})
-	a.send("t", "x")
-	e.Lose()
-	var wg sync.WaitGroup
-	wg.Go(func() {
-		if got, err := a.try(t.Context(), "POST", "/api/v3/topic/t", "y", "Vqs-Idempotency-Key", "k"); err != nil || got.status != 201 {
-			t.Errorf("a publish under a key: %d %s, %v", got.status, got.body, err)
-		}
-	})
-	wg.Go(func() {
-		if got, err := a.try(t.Context(), "POST", "/api/v3/topic/t", "z"); err != nil || !strings.Contains(got.body, "outcome_unknown") || !strings.Contains(got.body, "broke") {
-			t.Errorf("a publish without one: %d %s, %v", got.status, got.body, err)
-		}
-	})
-	wg.Wait()
-	a.send("t", "after")
+	const body = "loses the connection"
+	for _, c := range []struct {
+		name    string
+		headers []string
+		want    []string
+	}{
+		{"with a key", []string{"Vqs-Idempotency-Key", "k"}, []string{"messageId"}},
+		{"without a key", nil, []string{"outcome_unknown", "broke"}},
+	} {
+		t.Run(c.name, func(t *testing.T) {
+			t.Parallel()
+			var toLose atomic.Pointer[redistest.Endpoint]
+			f := newFront(t, redistest.Start(t).Addr(), func(_ net.Conn, args []string) []string {
+				if strings.Contains(strings.Join(args, " "), body) {
+					if e := toLose.Swap(nil); e != nil {
+						e.Lose()
+					}
+				}
+				return args
+			})
+			e := redistest.NewEndpoint(t, f.l.Addr().String())
+			toLose.Store(e)
+			front := server.Options{Limits: server.Limits{RequestTimeout: time.Minute}}
+			a := openServer(t, Options{Target: Target{Addr: e.Addr(), Mode: Single, timeout: responseTimeout}}, front, server.ContactOptions{})
+			a.send("t", "x")
+			got, err := a.try(t.Context(), "POST", "/api/v3/topic/t", body, c.headers...)
+			if err != nil || toLose.Load() != nil {
+				t.Fatalf("error %v; the connection was lost: %t", err, toLose.Load() == nil)
+			}
+			for _, want := range c.want {
+				if !strings.Contains(got.body, want) || (got.status == 201) != (c.headers != nil) {
+					t.Errorf("%d %s, want %q", got.status, got.body, want)
+				}
+			}
+			// After an unknown outcome the client is replaced in the background, so this may still meet a lost connection.
+			a.send("t", "after", "Vqs-Idempotency-Key", "after")
+		})
+	}
 }
 
 // TestBusy has other programs keep the server, by a script or by their connections: requests are held until they are done.
