@@ -74,6 +74,7 @@ type Bridge struct {
 	fromTercet, toTercet bool
 	log                  hclog.Logger
 
+	id     uint64 // the Writer of this bridge's checkpoint records
 	key    string // key of the bridge's checkpoint record at the destination
 	record        // the checkpoint as last written, or as found at start-up
 	writer writer
@@ -121,7 +122,7 @@ func Open(ctx context.Context, o Options) (*Bridge, error) {
 	if o.From.Addr == o.To.Addr && o.Stream == o.Copy {
 		return nil, errors.New("source and copy are the same stream")
 	}
-	b := &Bridge{o: o, log: o.Logger, key: recordKey(o.Copy)}
+	b := &Bridge{o: o, log: o.Logger, id: rand.Uint64(), key: recordKey(o.Copy)}
 	var err error
 	if b.from, err = b.connect(ctx, "source", o.From); err != nil {
 		return nil, err
@@ -166,7 +167,6 @@ func (b *Bridge) checkDistinct(ctx context.Context) error {
 	if text, err := retryValue(ctx, b, "source", atSource); err != nil || text != b.stored {
 		return err
 	}
-	b.Turn += rand.Uint64N(1 << 32) // make the checkpoint record differ from any other bridge's
 	if err := b.saveRecord(ctx, b.record); err != nil {
 		return err
 	}

@@ -727,3 +727,24 @@ func TestSecondChangeIsAnotherBridge(t *testing.T) {
 		}
 	}
 }
+
+// TestSameTransactionOfAnotherBridge has two bridges copy the same batch from the same record. The second must not take the first one's
+// commit for a commit of its own whose reply was lost.
+func TestSameTransactionOfAnotherBridge(t *testing.T) {
+	testenv.Integration(t)
+	from, to := redistest.Start(t), redistest.Start(t)
+	first := copyOrders(t, from, to, 10)
+	second, err := Open(t.Context(), Options{From: target(from), To: target(to), Stream: "orders"})
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer second.Close()
+	next := []entry{{id: from.Do("XADD", "orders", "*", "n", "10"), pairs: []string{"n", "10"}}}
+	if err := first.store(t.Context(), next); err != nil {
+		t.Fatal(err)
+	}
+	if err := second.store(t.Context(), next); !errors.Is(err, errOtherBridge) {
+		t.Errorf("the second bridge: %v, want %v", err, errOtherBridge)
+	}
+	equal(t, first, 11)
+}

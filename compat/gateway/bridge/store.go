@@ -33,6 +33,9 @@ type record struct {
 	Deleted string `json:"deleted,omitempty"`
 	// Turn counts the bridge's transactions, so that each checkpoint record differs from the previous one.
 	Turn uint64 `json:"turn"`
+	// Writer is the random ID of the bridge that wrote the record. Without it, two bridges that copy the same batch would write the same
+	// record, and each would take the other's commit for its own.
+	Writer uint64 `json:"writer,string,omitempty"`
 	// Delayed is set once MoveDelayed has begun. The copy is then complete, and groups are no longer copied.
 	Delayed bool `json:"delayed,omitempty"`
 	// Groups has the position that the bridge last set for each consumer group, keyed by the group's quoted name.
@@ -132,7 +135,7 @@ func (w *writer) release() {
 // if the stored checkpoint is unchanged. It retries, calling build each time; after a lost reply, the stored checkpoint shows whether the
 // attempt committed. It returns the commands' replies, or nil if they were lost.
 func (b *Bridge) transact(ctx context.Context, next record, build func(valkey.Client) []valkey.Completed) (replies []valkey.ValkeyMessage, err error) {
-	next.Turn = b.Turn + 1
+	next.Turn, next.Writer = b.Turn+1, b.id
 	text := next.text()
 	err = b.retry(ctx, "receiving side", func() error {
 		return b.to.Use(func(client valkey.Client) error {
