@@ -123,9 +123,7 @@ func (n *Network) connect(ctx context.Context) {
 		select {
 		case <-v.Changed:
 		case <-tick.C:
-			if v.clusterID != n.node.Status().ClusterID {
-				_ = n.reload(n.node.StaleQuery, false, CellsTable) // the next tick tries again
-			}
+			n.followClusterID()
 			n.own.Store(&Status{Load: n.meter.read(n.node, n.o.Dir)})
 		case <-ctx.Done():
 			return
@@ -273,6 +271,9 @@ func (n *Network) Up(cell route.Cell) bool {
 
 // Refusal returns why this node serves no messages, or nil.
 func (n *Network) Refusal() error {
+	if v := n.View(); v.Cells != nil && v.clusterID == "" {
+		n.followClusterID() // the node may be ready before the next tick
+	}
 	if e := n.View().Refusal; e != nil {
 		clone := *e // callers may add to an error
 		return &clone

@@ -121,6 +121,14 @@ func (n *Network) Load(ctx context.Context) error {
 	return n.reload(func(q engine.Query) (engine.Answer, error) { return n.node.Query(ctx, q) }, true, CellsTable, RoutesTable)
 }
 
+// followClusterID derives the cell's membership again if the node has learned its cluster ID since the view was made. A node that joins,
+// or starts after a restore or recovery, learns it from the log.
+func (n *Network) followClusterID() {
+	if n.View().clusterID != n.node.Status().ClusterID {
+		_ = n.reload(n.node.StaleQuery, false, CellsTable) // the next call tries again
+	}
+}
+
 // Learn adds a route that was read elsewhere to the view, if it is newer.
 func (n *Network) Learn(r *route.Route) {
 	n.update(func(v *View) bool {
