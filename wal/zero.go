@@ -18,8 +18,8 @@ const (
 var zeros = sync.OnceValue(func() []byte { return disk.Aligned(zeroBytes) })
 
 // zeroAhead zero-fills the blocks after the segment's last batch if another batch of that size would reach an unwritten extent. It runs
-// after the batch was reported durable, so it usually overlaps with the response. No batch has been written there (invariant 2), and
-// recovery reads zeros whether or not the write completes. w.commitMu is held.
+// after the batch was reported durable, so it usually overlaps with the response. No batch has been written there (invariant 2), so
+// after a crash the blocks hold zeros or stale data, and recovery ignores both. w.commitMu is held.
 func (w *WAL) zeroAhead(seg *segment, batchBytes int64) error {
 	end := seg.synced.Load()
 	from := max(end, seg.zeroed)

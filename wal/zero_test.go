@@ -2,6 +2,7 @@ package wal
 
 import (
 	"bytes"
+	"errors"
 	"testing"
 
 	"tercet.dev/tercet/wal/disk/sim"
@@ -72,4 +73,44 @@ func TestNoZeroAheadInReusedSegments(t *testing.T) {
 		t.Errorf("%d writes for %d batches", writes, batches)
 	}
 	must(t, w.Close())
+}
+
+// A failed zero-fill stops the log like any other failed write, and loses nothing that was durable.
+func TestZeroAheadFails(t *testing.T) {
+	injected := errors.New("injected")
+	// start returns a log with count entries, each in a batch of its own.
+	start := func(count uint64) (*sim.Disk, Options, *WAL) {
+		d := sim.New(1, sim.Options{})
+		o := Options{Dir: "/log", FS: d, SegmentSize: 2 * zeroBytes, Prefill: -1, stepped: true}
+		w := mustOpen(t, o)
+		for i := uint64(1); i <= count; i++ {
+			must(t, w.WaitDurable(appendTo(t, w.Shard(0), i, 1, 100), nil))
+		}
+		return d, o, w
+	}
+	// Find the last zero-fill of the second segment. Its write and sync are the last two operations of its batch.
+	d, _, w := start(0)
+	var index uint64
+	for first := w.tail.seg; w.tail.seg == first || w.tail.seg.zeroed < w.tail.seg.size; {
+		index++
+		must(t, w.WaitDurable(appendTo(t, w.Shard(0), index, 1, 100), nil))
+	}
+	ops := d.Ops()
+	must(t, w.Close())
+
+	for kind, op := range map[string]int{"write": ops - 1, "sync": ops} {
+		d, o, w := start(index - 1)
+		d.FailAt(op-d.Ops(), injected)
+		_ = w.WaitDurable(appendTo(t, w.Shard(0), index, 1, 100), nil) // the batch is durable before the failure
+		if err := w.Err(); !errors.Is(err, injected) || d.Failed() != kind {
+			t.Fatalf("%s: the log reports %v after a failed %q", kind, err, d.Failed())
+		}
+		_ = w.Close()
+		o.FS = d.Crash()
+		w = mustOpen(t, o)
+		if last := w.Shard(0).Last(); last != index {
+			t.Errorf("%s: the log ends at %d, want %d", kind, last, index)
+		}
+		must(t, w.Close())
+	}
 }
