@@ -54,6 +54,7 @@ type conn struct {
 	hasDeadline bool
 	add         engine.StreamAdd
 	runs        commandRun
+	readRun     readRun
 	scripts     scriptPipeline
 	// reading is set while a pipelined XRANGE or XREAD may be in flight. A later write that could delete entries waits for that read; see
 	// beforeWrite.
@@ -169,6 +170,7 @@ func (c *conn) serve() {
 			c.delayed.cancel()
 			c.flush()
 			c.passOn()
+			c.readRun.end()
 			if !c.beforeRead() {
 				return
 			}
@@ -182,6 +184,7 @@ func (c *conn) serve() {
 			return
 		}
 		c.delayed.start(c)
+		c.readRun.nextCommand()
 		c.dispatch(args)
 		if c.isEnding() {
 			return

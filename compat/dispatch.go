@@ -178,7 +178,7 @@ func (c *conn) execute(spec *command.Spec, args [][]byte, op *operation) {
 		c.submitRead(op)
 	default:
 		c.trackReads(queued{spec, args})
-		a, err := c.read(op.query)
+		a, err := c.readWith(op.query, c.readRun.add())
 		c.formatAnswer(&a, err, op)
 		c.emit()
 	}

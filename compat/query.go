@@ -7,8 +7,33 @@ import (
 	"tercet.dev/tercet/compat/resp"
 	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/internal/errs"
+	"tercet.dev/tercet/internal/readcheck"
 	"tercet.dev/tercet/raft"
 )
+
+// readRun is a run of consecutive reads that arrived together. They share one quorum check.
+type readRun struct {
+	check readcheck.Shared
+	// open is set if the next command can continue the run.
+	open bool
+}
+
+// add makes the current command part of the run, and returns the run's quorum check.
+func (r *readRun) add() *readcheck.Shared {
+	r.open = true
+	return &r.check
+}
+
+// nextCommand is called before each command. It starts a new run unless the previous command was added to this one.
+func (r *readRun) nextCommand() {
+	if !r.open {
+		r.check.Reset()
+	}
+	r.open = false
+}
+
+// end is called before more input is read: those commands may have been sent after the run's check.
+func (r *readRun) end() { r.open = false }
 
 // readsStale reports whether the client's reads are served from this follower's local, possibly stale state. That needs READONLY. Outside
 // cluster mode it also needs CLIENT CAPA stale, because every node appears to be the primary there and many clients send READONLY on every
@@ -23,7 +48,10 @@ func (c *conn) readsStale() bool {
 
 // read runs a query for the client. It first waits for the client's earlier commands to complete, unless the client has asked for stale
 // reads.
-func (c *conn) read(q *engine.Query) (engine.Answer, error) {
+func (c *conn) read(q *engine.Query) (engine.Answer, error) { return c.readWith(q, nil) }
+
+// readWith is read with a quorum check that it shares with other reads, or nil.
+func (c *conn) readWith(q *engine.Query, check *readcheck.Shared) (engine.Answer, error) {
 	if c.speculation != nil {
 		return c.speculation.Query(q)
 	}
@@ -34,10 +62,14 @@ func (c *conn) read(q *engine.Query) (engine.Answer, error) {
 	if c.awaitLarge(); stale {
 		return c.queryAll(q, c.s.backend.StaleQuery)
 	}
-	return c.queryAll(q, c.query)
+	return c.queryAll(q, func(q engine.Query) (engine.Answer, error) {
+		ctx, cancel := c.requestContext()
+		defer cancel()
+		return c.s.backend.Query(readcheck.With(ctx, check), q)
+	})
 }
 
-// query runs a linearizable query.
+// query runs a linearizable query with a quorum check of its own.
 func (c *conn) query(q engine.Query) (engine.Answer, error) {
 	ctx, cancel := c.requestContext()
 	defer cancel()

@@ -144,17 +144,19 @@ func TestLinearizable(t *testing.T) {
 	}
 }
 
-// writeAndRead is a write and a read of one key, or one of them.
+// writeAndRead is a pipeline on one key: a write and a read, one of them, or two reads.
 func writeAndRead(r *rand.Rand, key, value string) []keyOp {
 	ops := []keyOp{{key: "string" + key, name: "SET", value: value}, {key: "string" + key, name: "GET"}}
 	if r.IntN(2) == 0 {
 		ops = []keyOp{{key: "stream" + key, name: "XADD"}, {key: "stream" + key, name: "XLEN"}}
 	}
-	switch r.IntN(3) {
+	switch r.IntN(4) {
 	case 0:
 		return ops[:1]
 	case 1:
 		return ops[1:]
+	case 2:
+		return []keyOp{ops[1], ops[1]}
 	}
 	return ops
 }

@@ -9,6 +9,7 @@ import (
 
 	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/internal/errs"
+	"tercet.dev/tercet/internal/readcheck"
 	"tercet.dev/tercet/raft/internal/tasks"
 )
 
@@ -140,20 +141,33 @@ func (r *Replica) WaitApplied(ctx context.Context, entry uint64) error {
 	}
 }
 
-// ReadLocal performs a linearizable read. This node must be the leader.
-func (r *Replica) ReadLocal(ctx context.Context, q *engine.Query) (engine.Answer, error) {
-	if r.openTerm.Load() == 0 {
-		return engine.Answer{}, errs.Of(errs.NotLeader)
+// confirmLeadership waits for a quorum check, unless ctx carries one of the current term that the read may share.
+func (r *Replica) confirmLeadership(ctx context.Context) error {
+	term, shared := r.openTerm.Load(), readcheck.From(ctx)
+	switch {
+	case term == 0:
+		return errs.Of(errs.NotLeader)
+	case shared.Covers(term):
+		return nil
 	}
 	confirmed := make(chan error, 1)
 	r.reads.confirm(func(err error) { confirmed <- err })
 	select {
 	case err := <-confirmed:
 		if err != nil {
-			return engine.Answer{}, errs.Of(errs.NotLeader).With(err)
+			return errs.Of(errs.NotLeader).With(err)
 		}
 	case <-ctx.Done():
-		return engine.Answer{}, errs.Of(errs.NotLeader).With(ctx.Err())
+		return errs.Of(errs.NotLeader).With(ctx.Err())
+	}
+	shared.Record(term)
+	return nil
+}
+
+// ReadLocal performs a linearizable read. This node must be the leader.
+func (r *Replica) ReadLocal(ctx context.Context, q *engine.Query) (engine.Answer, error) {
+	if err := r.confirmLeadership(ctx); err != nil {
+		return engine.Answer{}, err
 	}
 	if q.Wait > 0 && q.Kind == engine.QueryStreamRead && q.Stream != nil {
 		return r.readWaiting(ctx, q)
