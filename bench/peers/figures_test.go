@@ -3,6 +3,7 @@ package main
 import (
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -121,11 +122,23 @@ func TestSteps(t *testing.T) {
 
 func TestOneCommitPerReport(t *testing.T) {
 	r := &results{Version: "abc1234"}
-	if err := r.resume("abc1234-dirty"); err != nil {
+	if err := r.resume(&results{Version: "abc1234-dirty"}); err != nil {
 		t.Error(err)
 	}
-	if r.resume("def5678") == nil {
+	if r.resume(&results{Version: "def5678"}) == nil {
 		t.Error("another commit is accepted")
+	}
+}
+
+func TestGrowthNamesItsCommit(t *testing.T) {
+	r := &results{Version: "abc1234", Notes: []string{"Another note."}}
+	for _, version := range []string{"def5678", "0123abc-dirty"} {
+		if err := r.resumeGrowth(&results{Version: version, Command: "growth -again"}); err != nil {
+			t.Fatal(err)
+		}
+	}
+	if want := []string{"Another note.", "Growth was measured at 0123abc with `growth -again`."}; !slices.Equal(r.Notes, want) {
+		t.Errorf("notes %q, want %q", r.Notes, want)
 	}
 }
 

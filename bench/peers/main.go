@@ -80,7 +80,7 @@ func run(ctx context.Context, args []string) error {
 	f.DurationVar(&o.load, "load", 5*time.Minute, "time limit for loading each size of growth, which then measures at the count reached")
 	f.BoolVar(&o.png, "png", false, "also write the charts as PNG")
 	f.BoolVar(&o.profile, "profile", false, "with report: take CPU, allocation, block and mutex profiles and a trace of each node")
-	f.BoolVar(&o.again, "again", false, "with report and -lines, or with growth: replace that part of the existing report, which must be of the same commit")
+	f.BoolVar(&o.again, "again", false, "with report and -lines, or with growth: replace that part of the existing report; -lines needs a report of the same commit")
 	if err := f.Parse(args[1:]); err != nil {
 		return err
 	}
@@ -240,18 +240,18 @@ func revision(ctx context.Context) string {
 	return strings.TrimSpace(string(out))
 }
 
-// saveTo makes the runner store its results in the report's directory. With -again it continues from the results that are there.
-func (r *runner) saveTo(o options) error {
+// saveTo makes the runner store its results in the report's directory. With -again it continues from the results that are there, if
+// resume accepts the new run.
+func (r *runner) saveTo(o options, resume func(stored, run *results) error) error {
 	if o.again {
-		before, err := read(o.out)
+		stored, err := read(o.out)
 		if err != nil {
 			return err
 		}
-		if err := before.resume(r.results.Version); err != nil {
+		if err := resume(stored, r.results); err != nil {
 			return err
 		}
-		before.Notes = append(before.Notes, fmt.Sprintf("Measured again at the same commit with `%s`.", r.results.Command))
-		r.results = before
+		r.results = stored
 	}
 	began, earlier := time.Now(), r.results.Took
 	r.save = func() error {
@@ -276,7 +276,7 @@ func report(ctx context.Context, o options) error {
 	}
 	r, budgeted, cancel := newRunner(ctx, o)
 	defer cancel()
-	if err := r.saveTo(o); err != nil {
+	if err := r.saveTo(o, (*results).resume); err != nil {
 		return err
 	}
 	if o.lines == "" || o.again {
@@ -302,7 +302,7 @@ func growthAlone(ctx context.Context, o options) error {
 	defer cancel()
 	if o.again {
 		o.out = cmp.Or(o.out, reportDir)
-		if err := r.saveTo(o); err != nil {
+		if err := r.saveTo(o, (*results).resumeGrowth); err != nil {
 			return err
 		}
 		return r.finish(o, r.growth(ctx, o.shape().growth))

@@ -97,15 +97,26 @@ func (r *results) line(name string) *lineResult {
 	return nil
 }
 
-// resume returns an error unless the stored results were measured at the git revision version, so that new results may be added to
-// them.
-func (r *results) resume(version string) error {
-	// Ignore "-dirty": writing the report itself modifies the working tree.
-	if strings.TrimSuffix(version, "-dirty") != strings.TrimSuffix(r.Version, "-dirty") {
-		return fmt.Errorf("the report is of %s and this is %s: a report has one commit, so run it without -again", r.Version, version)
+// resume notes that run measures some workloads again. It returns an error unless run is of the same commit, because the report's
+// workloads are compared with each other.
+func (r *results) resume(run *results) error {
+	if run.commit() != r.commit() {
+		return fmt.Errorf("the report is of %s and this is %s: its workloads have one commit, so run it without -again", r.Version, run.Version)
 	}
+	r.Notes = append(r.Notes, fmt.Sprintf("Measured again at the same commit with `%s`.", run.Command))
 	return nil
 }
+
+// resumeGrowth notes that run replaces the growth rows. They are compared with nothing else, so they may be of another commit.
+func (r *results) resumeGrowth(run *results) error {
+	const prefix = "Growth was measured at "
+	r.Notes = slices.DeleteFunc(r.Notes, func(note string) bool { return strings.HasPrefix(note, prefix) })
+	r.Notes = append(r.Notes, fmt.Sprintf("%s%s with `%s`.", prefix, run.commit(), run.Command))
+	return nil
+}
+
+// commit returns the git revision without "-dirty", since writing the report itself modifies the working tree.
+func (r *results) commit() string { return strings.TrimSuffix(r.Version, "-dirty") }
 
 func read(dir string) (*results, error) {
 	file := filepath.Join(dir, "results.json")
