@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -130,7 +131,8 @@ func (r *runner) cluster(ctx context.Context, name string) cluster {
 				r.starts[name] = attemptsMax
 			}
 		} else {
-			r.clusters[name], record.Version, record.Skipped = c, c.version(), ""
+			// A resumed report keeps the version that its workloads were measured with.
+			r.clusters[name], record.Version, record.Skipped = c, cmp.Or(record.Version, c.version()), ""
 			r.prime(starting, name, c)
 			r.view.note("  started %s in %.1f s", name, time.Since(began).Seconds())
 		}
