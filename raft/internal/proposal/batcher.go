@@ -224,14 +224,17 @@ func (c *batcher) enoughLocked() bool {
 	case len(c.inFlight) == 0:
 		return n >= c.lingerOps
 	}
-	return c.last < lingerOpsMin && !c.consumerLoop || n >= 2*c.last
+	return !c.worthLingeringLocked(c.last) || n >= 2*c.last
 }
+
+// worthLingeringLocked reports whether the callers of the last log entry, which had n commands, are worth waiting for.
+func (c *batcher) worthLingeringLocked(n int) bool { return n >= lingerOpsMin || c.consumerLoop }
 
 // startLingerLocked sets how many commands the next log entry waits for, because the callers of the entry b are likely to send more. It is
 // called when b, the last entry in flight, is applied.
 func (c *batcher) startLingerLocked(b *Batch) {
 	switch {
-	case len(b.ops) < lingerOpsMin && !c.consumerLoop || c.mode != Open:
+	case !c.worthLingeringLocked(len(b.ops)) || c.mode != Open:
 	case c.lingerSkips > 0:
 		c.lingerSkips--
 	default:

@@ -1,6 +1,7 @@
 package proposal
 
 import (
+	"fmt"
 	"sync"
 	"testing"
 	"time"
@@ -284,6 +285,30 @@ func TestBatcherLingersForConsumers(t *testing.T) {
 	c.bring(2, 10)
 	consume(ack, 1)
 	applied(c.expect("two publishers and a consumer", 3))
+	c.bring(1, 10)
+	c.expect("the next publish", 1)
+}
+
+// Long polls that a publish wakes have no backlog, so the next publish does not wait for their consumers.
+func TestBatcherDoesNotLingerForWokenPolls(t *testing.T) {
+	c := newFedBatcher(t)
+	c.env.eng = fakeDues{}
+	for i := range lingerConsumersMin {
+		c.number++
+		cmd := engine.Receive{Topic: "t", Group: fmt.Sprint("g", i), Max: 1, Visibility: time.Minute}
+		o := &op{session: 1, number: c.number, lowest: 1, request: request{cmd: cmd.AppendTo(nil)}, from: &c.out}
+		o.parkUntil = time.Now().Add(time.Hour)
+		if err := o.inspect(); err != nil {
+			t.Fatal(err)
+		}
+		if got := c.waiters.add(o); got != parked {
+			t.Fatalf("adding receive %d gave %v", i, got)
+		}
+		defer c.waiters.done(o)
+	}
+	c.bring(1, 10)
+	c.take(c.expect("a publish and the polls that it wakes", 1+lingerConsumersMin))
+	c.lingerUntil = time.Now().Add(time.Hour)
 	c.bring(1, 10)
 	c.expect("the next publish", 1)
 }
