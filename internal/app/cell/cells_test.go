@@ -256,3 +256,28 @@ func TestOrderWaitsForDelayedMessages(t *testing.T) {
 	equal(t, "messages", fmt.Sprint(consume(t, cells[1], "t", group)), "[first]")
 	get(cells[0].ChangeGroup(ctx, "t", group, ordered)).must(t)
 }
+
+// TestStartAtTheEnd gives the cells different clocks, and has one of them apply the creation of a group late.
+func TestStartAtTheEnd(t *testing.T) {
+	t.Parallel()
+	ctx, cells := t.Context(), celltest.Clusters(t, 3)
+	check(t, cells[1].AdvanceClock(ctx, time.Hour))
+	celltest.Join(t, cells)
+	create(t, cells[0], "t", nil)
+	spread(t, cells[0], "t")
+	onePerCell(t, cells, "t")
+
+	equal(t, "a first receive", len(tryReceive(t, cells[0], "t", "latest", client.ReceiveOptions{Latest: true}).must(t)), 0)
+	get(cells[0].CreateGroup(ctx, "t", "created", wire.Start{At: "end"}, nil)).must(t)
+	get(cells[0].SeekGroup(ctx, "t", group, wire.Start{At: "end"})).must(t)
+	cells[2].Stop()
+	celltest.AwaitUp(t, cells[:2], 2)
+	equal(t, "with a cell down", len(tryReceive(t, cells[0], "t", "late", client.ReceiveOptions{Latest: true}).must(t)), 0)
+	cells[2].Start()
+	celltest.AwaitUp(t, cells, 3)
+
+	sent := onePerCell(t, cells, "t")
+	for _, name := range []string{"latest", "created", group, "late"} {
+		sameItems(t, name, consume(t, cells[0], "t", name), sent)
+	}
+}

@@ -106,9 +106,15 @@ func (c *Cell) Shutdown() error {
 	return c.node.Shutdown()
 }
 
-// Start starts n clusters and makes them the cells of one installation, in order. The balancer is off.
+// Start starts n clusters and joins them.
 func Start(t testing.TB, n int, change ...func(*daemon.Config)) []*Cell {
 	cells := Clusters(t, n, change...)
+	Join(t, cells)
+	return cells
+}
+
+// Join makes clusters the cells of one installation, in order. The balancer is off.
+func Join(t testing.TB, cells []*Cell) {
 	for _, c := range cells[1:] {
 		if _, err := cells[0].AddCell(t.Context(), c.Client); err != nil {
 			t.Fatal(err)
@@ -117,8 +123,7 @@ func Start(t testing.TB, n int, change ...func(*daemon.Config)) []*Cell {
 	if _, err := cells[0].SetBalancer(t.Context(), client.Settings{"enabled": false}); err != nil {
 		t.Fatal(err)
 	}
-	AwaitUp(t, cells, n)
-	return cells
+	AwaitUp(t, cells, len(cells))
 }
 
 // Clusters starts n clusters at once.

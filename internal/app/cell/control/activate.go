@@ -79,7 +79,7 @@ func (e *edit) catchUp(cell route.Cell) error {
 	}
 	// The commands that wait are applied first, because a higher number would fence them.
 	for _, command := range e.Commands {
-		if err := e.send(cell, seal.ManageOnce, command.Number, command.Bytes); errs.CodeOf(err) == errs.CellUnavailable {
+		if err := e.send(cell, seal.ManageOnce, command.Number, command.For(cell)); errs.CodeOf(err) == errs.CellUnavailable {
 			return err
 		}
 	}

@@ -98,6 +98,7 @@ func (e *edit) record(command engine.Command, implicit bool) (errs.Code, error) 
 	if down := route.Without(e.Holders(), up...); len(down) > 0 && (!implicit || len(up) == 0 || len(e.Commands) >= commandsMax) {
 		return 0, network.Unavailable(down[0])
 	}
+	var last map[route.Cell]engine.StreamID
 	if set, ok := command.(*engine.GroupSet); ok {
 		found, failures := network.Each(up, func(cell route.Cell) (engine.Answer, error) {
 			return e.c.net.Query(e.ctx, cell, engine.Query{Kind: engine.QueryGroup, Topic: e.Topic, Group: set.Group})
@@ -120,13 +121,15 @@ func (e *edit) record(command engine.Command, implicit bool) (errs.Code, error) 
 		if err := e.c.CheckGroup(e.ctx, e.Route, set, &after); err != nil {
 			return 0, err
 		}
-		// A cell may apply the command late, and must not skip what it has stored meanwhile.
+		// A cell may apply the command late, and must not skip what it has stored meanwhile, so the end becomes a fixed position. Clocks
+		// differ between cells, so the time is only for those that do not answer.
 		if set.Start.Kind == engine.StartEnd {
 			set.Start = engine.Start{Kind: engine.StartTime, Time: e.c.node.WallTime().UnixMilli() + 1}
+			last = e.lastIDs(up)
 		}
 	}
 	number := e.Version + 1
-	e.Commands = append(e.Commands, route.Command{Number: number, Bytes: command.AppendTo(nil)})
+	e.Commands = append(e.Commands, route.Command{Number: number, Bytes: command.AppendTo(nil), After: last})
 	if err := e.save(); err != nil {
 		return 0, err
 	}
@@ -135,6 +138,22 @@ func (e *edit) record(command engine.Command, implicit bool) (errs.Code, error) 
 		return code, nil
 	}
 	return 0, errs.New(errs.OutcomeUnknown, "the change is recorded, and some cells will apply it later, also to the messages that they take until then: %s", errs.From(err).Text())
+}
+
+// lastIDs returns the stream ID of the topic's last message in each of the cells that answers. It is zero if the cell lacks the topic.
+func (e *edit) lastIDs(cells []route.Cell) map[route.Cell]engine.StreamID {
+	answers, failures := network.Each(cells, func(cell route.Cell) (engine.Answer, error) {
+		return e.c.net.Query(e.ctx, cell, engine.Query{Kind: engine.QueryTopic, Topic: e.Topic})
+	})
+	ids := map[route.Cell]engine.StreamID{}
+	for i, cell := range cells {
+		if failures[i] == nil {
+			ids[cell] = answers[i].Topics[0].Last
+		} else if Missing(failures[i]) {
+			ids[cell] = engine.StreamID{}
+		}
+	}
+	return ids
 }
 
 // CheckGroup refuses a command that would make a group deliver by key, from messages whose keys are split between cells. s has the
@@ -175,7 +194,7 @@ func (e *edit) applyCommands() (map[uint64]errs.Code, error) {
 			return nil, network.Unavailable(cell)
 		}
 		for _, c := range e.Commands {
-			command := seal.Command{Op: seal.ManageOnce, Topic: e.Topic, Epoch: e.Epoch, Number: c.Number, Inner: c.Bytes}
+			command := seal.Command{Op: seal.ManageOnce, Topic: e.Topic, Epoch: e.Epoch, Number: c.Number, Inner: c.For(cell)}
 			reply, err := e.c.net.Propose(e.ctx, cell, raft.Proposal{Command: command.Encode()})
 			if err != nil {
 				return codes, err

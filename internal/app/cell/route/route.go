@@ -10,6 +10,7 @@ import (
 
 	"github.com/cespare/xxhash/v2"
 
+	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/server/wire"
 )
 
@@ -113,6 +114,20 @@ type Change struct {
 type Command struct {
 	Number uint64 `json:"number"`
 	Bytes  []byte `json:"bytes"`
+	// After is set for a GroupSet that starts at the end. In the cells that it lists, the group starts after that stream ID.
+	After map[Cell]engine.StreamID `json:"after,omitempty"`
+}
+
+// For returns the encoded command that a cell applies.
+func (c *Command) For(cell Cell) []byte {
+	if id, listed := c.After[cell]; listed {
+		command, _ := engine.DecodeCommand(c.Bytes) // the cell reports a malformed command
+		if set, ok := command.(*engine.GroupSet); ok {
+			set.Start = engine.Start{Kind: engine.StartID, ID: id}
+			return set.AppendTo(nil)
+		}
+	}
+	return c.Bytes
 }
 
 // Route is a topic's document in the table of routes. Only the root changes it. A Route in a view is immutable.
