@@ -186,12 +186,14 @@ type WAL struct {
 
 	// commitMu is held while a batch is written: by the committer goroutine, or in deterministic tests (Options.stepped) by the caller.
 	commitMu sync.Mutex
-	kick     chan struct{}
-	stop     chan struct{}
-	done     sync.WaitGroup
-	prealloc preallocator
-	chunks   chunkCache
-	recovery Recovery
+	// smallBatches counts the batches since the last one above zeroBatchMax. Guarded by commitMu.
+	smallBatches uint64
+	kick         chan struct{}
+	stop         chan struct{}
+	done         sync.WaitGroup
+	prealloc     preallocator
+	chunks       chunkCache
+	recovery     Recovery
 
 	syncs, syncedBytes, rotations, rotationWaits, markers, diskReads, freed, rewritten atomic.Int64
 }

@@ -11,25 +11,33 @@ import (
 func TestZeroAhead(t *testing.T) {
 	const segmentSize = 4 * zeroBytes
 	for _, c := range []struct {
-		name       string
-		entryBytes int
+		name string
+		// largeEvery is the distance between large batches, or 0 for none.
+		largeEvery uint64
 		// want is the number of writes beside the batches, while the log fills its second segment.
 		want int
 	}{
-		{name: "small batches", entryBytes: 100, want: segmentSize / zeroBytes},
-		{name: "large batches", entryBytes: zeroBatchMax + 1},
+		{name: "small batches", want: segmentSize / zeroBytes},
+		{name: "large batches", largeEvery: 1},
+		{name: "small batches between large ones", largeEvery: zeroAfter},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			d := sim.New(1, sim.Options{})
 			o := Options{Dir: "/log", FS: d, SegmentSize: segmentSize, Prefill: -1, stepped: true}
 			w := mustOpen(t, o)
+			entryBytes := func(index uint64) int {
+				if c.largeEvery > 0 && index%c.largeEvery == 0 {
+					return zeroBatchMax + 1
+				}
+				return 100
+			}
 			var index uint64
 			// fill appends until the log leaves its segment, and returns the extra writes for the batches in that segment.
 			fill := func() (extra int) {
 				for seg := w.tail.seg; ; {
 					writes, syncs := d.OpsByKind()["write"], w.Stats().Syncs
 					index++
-					must(t, w.WaitDurable(appendTo(t, w.Shard(0), index, 1, c.entryBytes), nil))
+					must(t, w.WaitDurable(appendTo(t, w.Shard(0), index, 1, entryBytes(index)), nil))
 					extra += d.OpsByKind()["write"] - writes - int(w.Stats().Syncs-syncs)
 					if w.tail.seg != seg {
 						return extra
@@ -46,7 +54,7 @@ func TestZeroAhead(t *testing.T) {
 			w = mustOpen(t, o)
 			for i := uint64(1); i <= index; i++ {
 				var e Entry
-				if must(t, w.Shard(0).Get(i, &e)); !bytes.Equal(e.Data, payload(i, c.entryBytes)) {
+				if must(t, w.Shard(0).Get(i, &e)); !bytes.Equal(e.Data, payload(i, entryBytes(i))) {
 					t.Fatalf("entry %d changed", i)
 				}
 			}
