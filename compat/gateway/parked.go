@@ -73,7 +73,7 @@ func (g *Gateway) parked(ctx context.Context, c *engine.Parked, operation, deplo
 		rows = make([]engine.ParkedMessage, 0, len(list))
 		for _, row := range list {
 			parts, err := row.ToArray()
-			if err != nil || len(parts) != 6 {
+			if err != nil || len(parts) != 7 {
 				return errs.New(errs.Internal, "malformed dead letter from upstream: %v", err)
 			}
 			p := engine.ParkedMessage{}
@@ -81,8 +81,12 @@ func (g *Gateway) parked(ctx context.Context, c *engine.Parked, operation, deplo
 				return err
 			}
 			p.ParkedAt, p.Delivery.LeaseUntil = p.Delivery.LeaseUntil, 0
-			if p.Error, err = parts[5].ToString(); err != nil {
+			var expired int64
+			if err := tuple.Of(parts[5:], nil).Scan("the dead letter script", &p.Error, &expired); err != nil {
 				return err
+			}
+			if expired == 1 {
+				p.Reason = engine.ParkExpired
 			}
 			rows = append(rows, p)
 		}

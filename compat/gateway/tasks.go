@@ -249,7 +249,7 @@ func (g *Gateway) sweep(ctx context.Context, k task) (time.Duration, error) {
 		var messages []valkey.ValkeyMessage
 		var groups []string
 		err := g.up.call(ctx, true, func(c valkey.Client) error {
-			result := scriptSweep.Exec(ctx, c, keysOf(k.topic, ""), args)
+			result := scriptSweep.Exec(ctx, c, append(keysOf(k.topic, ""), "{"+k.topic+"}:tercet:kept"), args)
 			return tuple.Of(result.ToArray()).Scan("the sweep script", &cursor, &left, &messages, &groups)
 		})
 		if err != nil || cursor == "" {
@@ -265,11 +265,19 @@ func (g *Gateway) sweep(ctx context.Context, k task) (time.Duration, error) {
 			args, known = append(args, m[0], m[1]), append(known, m[0], m[2])
 		}
 		for _, group := range groups {
-			err := g.up.call(ctx, true, func(c valkey.Client) error {
-				return scriptForget.Exec(ctx, c, keysOf(k.topic, group), append([]string{group}, known...)).Error()
+			var kept []string
+			err := g.up.call(ctx, true, func(c valkey.Client) (err error) {
+				forget := slices.Concat([]string{group}, g.deliveryLimitArgs(), known)
+				kept, err = scriptForget.Exec(ctx, c, keysOf(k.topic, group), forget).AsStrSlice()
+				return err
 			})
 			if err != nil {
 				return 0, err
+			}
+			for i := len(head) + 1; i < len(args); i += 2 {
+				if slices.Contains(kept, args[i]) {
+					args[i+1] = "keep"
+				}
 			}
 		}
 	}

@@ -12,15 +12,22 @@ import (
 )
 
 // expire ends the lives of a topic's messages, which stay where they are.
-func expire(r *redistest.Server, topic string) {
+func expire(r *redistest.Server, topic string) { expireAt(r, topic, time.UnixMilli(1000)) }
+
+func expireAt(r *redistest.Server, topic string, at time.Time) {
 	r.Do("EVAL", `
 		local all = redis.call('XRANGE', KEYS[1], '-', '+')
 		redis.call('XTRIM', KEYS[1], 'MAXLEN', 0) -- behind an XDEL Valkey refuses to set the last ID back
 		redis.call('XSETID', KEYS[1], '0-1', 'ENTRIESADDED', 0, 'MAXDELETEDID', '0-0')
 		for _, e in ipairs(all) do
-			for i = 1, #e[2], 2 do if e[2][i] == 'tercet-expires' then e[2][i + 1] = '1000' end end
+			for i = 1, #e[2], 2 do if e[2][i] == 'tercet-expires' then e[2][i + 1] = ARGV[1] end end
 			redis.call('XADD', KEYS[1], e[1], unpack(e[2]))
-		end`, "1", topic)
+		end
+		for _, held in ipairs(redis.call('KEYS', '{' .. KEYS[1] .. '}:*:held')) do
+			for _, id in ipairs(redis.call('HKEYS', held)) do
+				redis.call('HSET', held, id, (string.gsub(redis.call('HGET', held, id), '^(%d+ %d+) %d+', '%1 ' .. ARGV[1])))
+			end
+		end`, "1", topic, fmt.Sprint(at.UnixMilli()))
 }
 
 // TestQuietTopics has a gateway publish and stop. Another one, which nobody has asked for the topics, does what time brings.

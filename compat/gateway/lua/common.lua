@@ -80,6 +80,14 @@ local deliveries, park = 0, false
 -- spent reports whether a message has reached the delivery limit.
 local function spent(h) return deliveries > 0 and h.count - h.base >= deliveries end
 
+-- dated gives an entry's fields the expiry in h, which is later once it has expired as a failure.
+local function dated(pairs, h)
+  for i = 1, #pairs, 2 do
+    if pairs[i] == 'tercet-expires' and h.expires > expiry(pairs) then pairs[i + 1] = number(h.expires) end
+  end
+  return pairs
+end
+
 -- grant leases a message and returns its result row. The writes are buffered until granted is
 -- called, because one command per key for all messages is much cheaper.
 local new = { held = {}, leases = {}, nexts = {} }
@@ -90,7 +98,7 @@ local function grant(id, pairs, h, visibility)
   new.held[n + 1], new.held[n + 2] = id, packed(h)
   new.leases[n + 1], new.leases[n + 2] = now + visibility, id
   new.nexts[n + 1], new.nexts[n + 2] = math.max(now + visibility, backoff(h)), id
-  return { id, number(h.count), number(now), number(now + visibility), pairs }
+  return { id, number(h.count), number(now), number(now + visibility), dated(pairs, h) }
 end
 
 local function granted()
@@ -125,18 +133,17 @@ local function finish(group, id, h)
   save(id, h)
 end
 
--- giveUp parks or drops a message that has reached the delivery limit.
-local function giveUp(group, id, h)
-  if not park then
-    finish(group, id, h)
-    return
-  end
-  redis.call('ZADD', parked, now, id)
-  if not redis.call('HGET', why, id) then -- keep a consumer's reason
-    redis.call('HSET', why, id, 'max_deliveries')
-  end
+-- parkAt makes a message a dead letter as of a time. A consumer's reason is kept.
+local function parkAt(id, at, reason)
+  redis.call('ZADD', parked, at, id)
+  if not redis.call('HGET', why, id) then redis.call('HSET', why, id, reason) end
   redis.call('ZREM', nexts, id)
   redis.call('ZREM', leases, id)
+end
+
+-- giveUp parks or drops a message that has reached the delivery limit.
+local function giveUp(group, id, h)
+  if park then parkAt(id, now, 'max_deliveries') else finish(group, id, h) end
 end
 
 -- before reports whether entry ID a is less than b.
@@ -174,6 +181,24 @@ end
 
 -- apart returns an entry's member in aside and late. Members sort by deployment, then by ID.
 local function apart(deployment, id) return deployment .. '\1' .. padded(id) end
+
+-- expiredRetention is how long a dead letter with the reason "expired" is kept, in ms.
+local expiredRetention = 7 * 24 * 3600 * 1000
+
+-- parkExpiring parks a message that was delivered without success and expires by the time due, and
+-- reports whether it did. The dead letter outlives the message's retention.
+local function parkExpiring(id, h, due)
+  local failed = h.count > h.base and h.ahead ~= 2
+  if not (park and failed and h.expires > 0 and h.expires <= due) or redis.call('ZSCORE', parked, id) then
+    return false
+  end
+  local at = math.min(now, h.expires)
+  h.expires = math.max(h.expires, at + expiredRetention)
+  save(id, h)
+  parkAt(id, at, 'expired')
+  redis.call('ZREM', late, apart(h.deployment, id))
+  return true
+end
 
 -- named reports whether an entry fits in a message ID. Entries with a sequence of 2^32 or more,
 -- which only other clients create, are left to native consumers.

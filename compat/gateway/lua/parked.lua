@@ -2,16 +2,24 @@
 -- ARGV: group, operation (list, redrive, drop), max, rank to begin at, dry run (1), part of the reason, since, until (ms, 0: no bound),
 --       deployment, max deliveries (0: no limit), park (1: keep as dead letters), then the selected IDs (none: all), each prefixed by its kind (p or d)
 -- Result: {count, rank to continue at or 0, rows}; a row is {id, deliveries, last delivery time,
--- time of parking, fields, reason}. The scan is bounded, so it may stop with fewer than max.
+-- time of parking, fields, reason, 1 if its expiry parked it}. The scan is bounded, so it may
+-- stop with fewer than max.
 local group, operation, max, rank = ARGV[1], ARGV[2], tonumber(ARGV[3]), tonumber(ARGV[4])
 local dry, part, since, till, deployment = ARGV[5] == '1', ARGV[6], tonumber(ARGV[7]), tonumber(ARGV[8]), ARGV[9]
 deliveries, park = tonumber(ARGV[10]), ARGV[11] == '1'
--- Park messages whose last lease has expired, even if no receive has run since.
-if deliveries > 0 then
-  for _, id in ipairs(redis.call('ZRANGE', leases, '-inf', now, 'BYSCORE', 'LIMIT', 0, 1000)) do
-    local h = load(id)
-    if h and spent(h) then giveUp(group, id, h) end
+-- Park messages that have expired or whose last lease has, even if no receive has run since.
+local function review(id)
+  local h = load(id)
+  if h and not parkExpiring(id, h, now) and spent(h) and tonumber(redis.call('ZSCORE', leases, id) or 0) <= now then
+    redis.call('ZREM', late, apart(h.deployment, id))
+    giveUp(group, id, h)
   end
+end
+if (park or deliveries > 0) and rank == 0 then
+  for _, set in ipairs({ leases, nexts }) do
+    for _, id in ipairs(redis.call('ZRANGE', set, 0, 999)) do review(id) end
+  end
+  for _, member in ipairs(redis.call('ZRANGE', late, 0, 999)) do review(unpadded(string.match(member, '\1(.*)$'))) end
 end
 local count, rows, looked, size = 0, {}, 0, 0
 
@@ -35,7 +43,8 @@ local function work(id, at)
   for _, text in ipairs(entry[2]) do size = size + #text end
   count = count + 1
   if operation == 'list' then
-    rows[#rows + 1] = { id, number(h.count), number(h.granted), number(at), entry[2], reason }
+    local expired = h.expires == at + expiredRetention and 1 or 0
+    rows[#rows + 1] = { id, number(h.count), number(h.granted), number(at), dated(entry[2], h), reason, expired }
     return true
   elseif dry then
     return true

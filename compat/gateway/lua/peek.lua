@@ -8,7 +8,7 @@ local out = {}
 -- show adds a message, unless it has expired, has reached the delivery limit, or is for another
 -- deployment.
 local function show(id, pairs, h)
-  local expires = expiry(pairs)
+  local expires = expiry(h and dated(pairs, h) or pairs)
   local own = field(pairs, 'tercet-deployment') or ''
   if named(id) and (expires == 0 or expires > now) and (deployment == '' or own == deployment) and not (h and spent(h)) then
     out[#out + 1] = { id, number((h and h.count or 0) + 1), number(now), number(now), pairs }

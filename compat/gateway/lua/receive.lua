@@ -28,7 +28,7 @@ end
 -- did.
 local function over(id, h)
   if h.expires > 0 and h.expires <= now then
-    forget(group, id)
+    if not parkExpiring(id, h, now) then forget(group, id) end
   elseif spent(h) then
     giveUp(group, id, h)
   else

@@ -39,10 +39,11 @@ for i = 8, #ARGV, 3 do
     elseif operation == 'release' then
       redis.call('ZREM', leases, id)
       if reason ~= '' then redis.call('HSET', why, id, reason) end
+      local due = math.max(now + ms, backoff(h))
       if spent(h) then
         giveUp(group, id, h)
-      else
-        redis.call('ZADD', nexts, math.max(now + ms, backoff(h)), id)
+      elseif not parkExpiring(id, h, due) then
+        redis.call('ZADD', nexts, due, id)
       end
     elseif h.expires > 0 and now + ms > h.expires then
       code, limit = 'expiry', h.expires

@@ -1,21 +1,36 @@
 -- Deletes the messages that the previous call listed, then scans on through the entries that have
--- reached an age, and lists the expired ones.
--- ARGV: age in ms, maximum entries to scan, cursor ("" at first), then for each message to delete:
--- id, number or ""
+-- reached an age, and lists the expired ones. One that a group keeps is listed again every hour.
+-- KEYS[12]: kept
+-- ARGV: age in ms, maximum entries to scan, cursor ("" at first), then for each listed message:
+-- id, and "keep" or its number or ""
 -- Result: {cursor or "" if nothing was scanned, ms until the next entry reaches the age or -1,
 -- messages, groups}; a message is {id, number, deployment}
 local age, most, place = tonumber(ARGV[1]), tonumber(ARGV[2]), ARGV[3]
 local mark = 'swept:' .. ARGV[1]
+local kept, recheck = KEYS[12], 3600 * 1000
 if place == '' then
   place = redis.call('HGET', placed, mark) or '0-0'
 else
   for i = 4, #ARGV, 2 do
-    redis.call('XDEL', stream, ARGV[i])
-    if ARGV[i + 1] ~= '' then redis.call('HDEL', placed, ARGV[i + 1]) end
+    if ARGV[i + 1] == 'keep' then
+      redis.call('ZADD', kept, now + recheck, ARGV[i])
+    else
+      redis.call('XDEL', stream, ARGV[i])
+      redis.call('ZREM', kept, ARGV[i])
+      if ARGV[i + 1] ~= '' then redis.call('HDEL', placed, ARGV[i + 1]) end
+    end
   end
   redis.call('HSET', placed, mark, place)
 end
 local found, looked, size = {}, 0, 0
+local function list(id, pairs)
+  found[#found + 1] = { id, field(pairs, 'tercet-id') or '', field(pairs, 'tercet-deployment') or '' }
+end
+for _, id in ipairs(redis.call('ZRANGE', kept, '-inf', now, 'BYSCORE', 'LIMIT', 0, 10)) do
+  local entry = redis.call('XRANGE', stream, id, id)[1]
+  looked = looked + 1
+  if entry then list(id, entry[2]) else redis.call('ZREM', kept, id) end
+end
 while looked < most and size < 2 ^ 20 do
   local got = redis.call('XRANGE', stream, '(' .. place, number(math.max(now - age, 0)), 'COUNT', math.min(most - looked, 10))
   if #got == 0 then break end
@@ -24,9 +39,7 @@ while looked < most and size < 2 ^ 20 do
     place = entry[1]
     for _, text in ipairs(entry[2]) do size = size + #text end
     local expires = expiry(entry[2])
-    if expires > 0 and expires <= now then
-      found[#found + 1] = { place, field(entry[2], 'tercet-id') or '', field(entry[2], 'tercet-deployment') or '' }
-    end
+    if expires > 0 and expires <= now then list(place, entry[2]) end
   end
 end
 local groups = {}
@@ -36,4 +49,6 @@ end
 local left = -1
 local first = redis.call('XRANGE', stream, '(' .. place, '+', 'COUNT', 1)[1]
 if first then left = math.max(string.match(first[1], '^%d+') + age - now, 0) end
+local due = redis.call('ZRANGE', kept, 0, 0, 'WITHSCORES')[2]
+if due and (left < 0 or due - now < left) then left = math.max(due - now, 0) end
 return { looked > 0 and place or '', left, found, groups }

@@ -1,0 +1,65 @@
+package gateway
+
+import (
+	"strings"
+	"testing"
+	"time"
+
+	"tercet.dev/tercet/compat/internal/redistest"
+	"tercet.dev/tercet/internal/testenv"
+)
+
+func TestFailedMessageIsParkedWhenItExpires(t *testing.T) {
+	testenv.Integration(t)
+	r := redistest.Start(t)
+	a := open(t, Options{Target: Target{Addr: r.Addr()}, MaxDeliveries: 5, Park: true})
+	expired := func(topic string) int {
+		return strings.Count(a.call("GET", "/v1/topics/"+topic+"/groups/g/parked", "").body, `"reason":"expired"`)
+	}
+	// The topic is named after what meets the expired messages first.
+	for topic, first := range map[string]func(){
+		"sweep":   func() {},
+		"receive": func() { a.none("receive", "g") },
+		"list": func() {
+			if n := expired("list"); n != 3 {
+				t.Errorf("%d dead letters before the sweep", n)
+			}
+		},
+	} {
+		a.send(topic, "x", "Vqs-Deployment-Id", "old")
+		a.extend(200, topic, "g", a.one(topic, "g", "x").Receipt, 0)
+		a.none(topic, "g", "Vqs-Deployment-Id", "new")
+		a.status(200, a.byID(topic, "g", a.send(topic, "x"))) // stays leased
+		a.extend(200, topic, "g", parse(t, a.byID(topic, "g", a.send(topic, "x")))[0].Receipt, 0)
+		a.send(topic, "never delivered")
+		expireAt(r, topic, time.Now().Add(-6*24*time.Hour))
+		first()
+		a.sweep(topic)
+		if n := expired(topic); n != 3 || r.Do("XLEN", topic) != "3" {
+			t.Fatalf("%s: %d dead letters, %s entries", topic, n, r.Do("XLEN", topic))
+		}
+		a.none(topic, "g")
+		a.none(topic, "other")
+		a.status(200, a.call("POST", "/v1/topics/"+topic+"/groups/g/parked/redrive", `{"all":true}`, "Content-Type", "application/json"))
+		a.one(topic, "g", "x", "Vqs-Visibility-Timeout-Seconds", "0")
+		a.ack(204, topic, "g", a.one(topic, "g", "x").Receipt)
+		for _, entries := range []string{"2", "0"} {
+			kept := "{" + topic + "}:tercet:kept"
+			r.Do("ZUNIONSTORE", kept, "1", kept, "WEIGHTS", "0") // an hour has passed
+			if a.sweep(topic); r.Do("XLEN", topic) != entries {
+				t.Fatalf("%s: %s entries, want %s", topic, r.Do("XLEN", topic), entries)
+			}
+			expire(r, topic)
+		}
+		if keys := r.Do("KEYS", "{"+topic+"}:tercet:[gk]*"); keys != "" {
+			t.Errorf("left over: %s", keys)
+		}
+	}
+
+	a.send("t", "x", "Vqs-Retention-Seconds", "600")
+	a.status(200, a.call("PATCH", "/api/v3/topic/t/consumer/g/lease/"+a.one("t", "g", "x").Receipt,
+		`{"visibilityTimeoutSeconds":700,"release":true}`))
+	if expired("t") != 1 {
+		t.Error("a retry beyond the expiry is not parked at once")
+	}
+}
