@@ -9,6 +9,7 @@ import (
 	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/feature"
+	"tercet.dev/tercet/internal/integrity"
 	"tercet.dev/tercet/internal/limits"
 	"tercet.dev/tercet/raft"
 )
@@ -158,14 +159,34 @@ func (b *batch) load(budget *push) bool {
 	if !b.bare {
 		return true // the bodies are already loaded: the receive was forwarded to a new leader, which returned them
 	}
+	loaded := func(err error) bool { return err == nil || errs.CodeOf(err) == errs.MessageNotFound }
 	read := func() ([]engine.Delivery, bool) {
 		if b.d.loads.Acquire(b.d.life, 1) != nil {
 			return nil, false
 		}
 		defer b.d.loads.Release(1)
 		ds := slices.Clone(b.messages)
-		err := b.d.backend.Load(ds)
-		return slices.DeleteFunc(ds, func(d engine.Delivery) bool { return d.Gone }), err == nil || errs.CodeOf(err) == errs.MessageNotFound
+		if !loaded(b.d.backend.Load(ds)) {
+			// Send the readable messages: taken back, they would return in the same batch.
+			var readable, unreadable []engine.Delivery
+			for i := range ds {
+				if loaded(b.d.backend.Load(ds[i : i+1])) {
+					readable = append(readable, ds[i])
+				} else {
+					unreadable = append(unreadable, ds[i])
+				}
+			}
+			if ds = readable; len(ds) == 0 {
+				return nil, false
+			}
+			if len(unreadable) > 0 {
+				b.settle(engine.Settle{Op: engine.TakeBack, Visibility: integrity.RedeliveryDelay}, receiptsOf(unreadable))
+			}
+			b.messages = slices.DeleteFunc(b.messages, func(d engine.Delivery) bool {
+				return slices.ContainsFunc(unreadable, func(u engine.Delivery) bool { return u.ID == d.ID })
+			})
+		}
+		return slices.DeleteFunc(ds, func(d engine.Delivery) bool { return d.Gone }), true
 	}
 	ds, ok := read()
 	var size int64
