@@ -112,7 +112,7 @@ func (x *exchange) receive() *errs.Error {
 		x.Op, x.LongPoll = request.OpReceiveWait, true
 		proposal.Wait = time.Duration(d.wait) * time.Second
 	}
-	return x.deliverWithinBudget(d.format, true, func() ([]engine.Delivery, *errs.Error) {
+	return x.deliverWithinBudget(d, func() ([]engine.Delivery, *errs.Error) {
 		p := proposal
 		proposal.Wait = 0 // a second attempt holds memory
 		return x.proposeReceive(p)
@@ -136,15 +136,14 @@ func (x *exchange) receiveID() *errs.Error {
 		Topic: x.Topic, Group: x.Group, ID: id, Visibility: time.Duration(d.visibility) * time.Second,
 		MaxConcurrency: int(d.concurrency), Deployment: d.deployment, By: x.clientName(),
 	}
-	messages, e := x.proposeReceive(raft.Proposal{Command: receive.AppendTo(make([]byte, 0, len(x.Topic)+len(x.Group)+len(d.deployment)+64))})
-	if e != nil && e.Code == errs.MessageNotFound && d.deployment != "" && x.handedOver(id) {
-		receive.Deployment, x.receiptSuffix = "", wire.HandedOver
-		messages, e = x.proposeReceive(raft.Proposal{Command: receive.AppendTo(nil)})
-	}
-	if e != nil {
-		return e
-	}
-	return x.deliver(d.format, messages)
+	return x.deliverWithinBudget(d, func() ([]engine.Delivery, *errs.Error) {
+		messages, e := x.proposeReceive(raft.Proposal{Command: receive.AppendTo(make([]byte, 0, len(x.Topic)+len(x.Group)+len(d.deployment)+64))})
+		if e != nil && e.Code == errs.MessageNotFound && d.deployment != "" && x.handedOver(id) {
+			receive.Deployment, x.receiptSuffix = "", wire.HandedOver
+			messages, e = x.proposeReceive(raft.Proposal{Command: receive.AppendTo(nil)})
+		}
+		return messages, e
+	})
 }
 
 // clientName returns the name that a message's timeline shows for this client: its token's name, or else its IP address.
@@ -196,7 +195,7 @@ func (x *exchange) proposeReceive(p raft.Proposal) ([]engine.Delivery, *errs.Err
 // peek responds with messages without leasing them.
 func (x *exchange) peek(d receiveOptions, q engine.Query) *errs.Error {
 	x.Op = request.OpPeek
-	return x.deliverWithinBudget(d.format, false, func() ([]engine.Delivery, *errs.Error) {
+	return x.deliverWithinBudget(d, func() ([]engine.Delivery, *errs.Error) {
 		answer, e := x.QueryInSlot(q)
 		if e == nil && answer.Refusal != nil {
 			e = x.ResultError(answer.Refusal)

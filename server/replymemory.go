@@ -1,19 +1,22 @@
 package server
 
 import (
+	"context"
+	"time"
+
 	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/internal/budget"
 	"tercet.dev/tercet/internal/errs"
-	"tercet.dev/tercet/raft"
+	"tercet.dev/tercet/server/internal/request"
 )
 
 // smallReplyBytes is the size up to which a response never waits for memory.
 const smallReplyBytes = 128 << 10
 
 // deliverWithinBudget responds with the messages that fetch returns. Their size is known only then.
-// If they fit neither the port's memory nor the node's budget for large replies, it drops them and
-// returns their leases, waits for the budget, and fetches again.
-func (x *exchange) deliverWithinBudget(f format, leased bool, fetch func() ([]engine.Delivery, *errs.Error)) *errs.Error {
+// If they fit neither the port's memory nor the node's budget for large replies, it drops them, waits
+// for the budget, and fetches again. Their leases are returned meanwhile, without counting a delivery.
+func (x *exchange) deliverWithinBudget(d receiveOptions, fetch func() ([]engine.Delivery, *errs.Error)) *errs.Error {
 	messages, e := fetch()
 	if e != nil {
 		return e
@@ -26,23 +29,29 @@ func (x *exchange) deliverWithinBudget(f format, leased bool, fetch func() ([]en
 	}
 	owner, ok := x.s.backend.(budget.Owner)
 	if !ok || size <= smallReplyBytes || x.Load.Bytes.Load()+size <= x.Load.BytesMax {
-		return x.deliver(f, messages)
+		return x.deliver(d.format, messages)
 	}
 	account := owner.LargeMemory().NewAccount()
 	if account.TryAcquire(size) {
 		defer account.Release(size)
-		return x.deliver(f, messages)
-	}
-	if leased {
-		back := &engine.Settle{Topic: x.Topic, Group: x.Group, Op: engine.TakeBack}
-		for i := range messages {
-			back.Receipts = append(back.Receipts, messages[i].Receipt)
-		}
-		x.cleanUp(back, raft.Majority, "undelivered messages stay leased until their leases expire")
+		return x.deliver(d.format, messages)
 	}
 	ctx, cancel := x.CommandContext()
 	defer cancel()
+	for i := range messages {
+		messages[i] = engine.Delivery{Receipt: messages[i].Receipt}
+	}
+	if x.Op == request.OpReceiveID {
+		// A returned message would be pushed again at once. A routed lease is kept for the second fetch.
+		x.takeBack(messages, engine.Route, 0)
+		ctx, cancel = context.WithTimeout(ctx, time.Duration(d.visibility)*time.Second/2)
+		defer cancel()
+	} else {
+		x.takeBack(messages, engine.TakeBack, 0)
+		messages = nil
+	}
 	if !account.Acquire(ctx, size) {
+		x.takeBack(messages, engine.TakeBack, 0)
 		x.Load.RefusedBytes.Add(1)
 		return errs.New(errs.Overloaded, "too many bytes are in flight on this node")
 	}
@@ -50,5 +59,5 @@ func (x *exchange) deliverWithinBudget(f format, leased bool, fetch func() ([]en
 	if messages, e = fetch(); e != nil {
 		return e
 	}
-	return x.deliver(f, messages)
+	return x.deliver(d.format, messages)
 }
