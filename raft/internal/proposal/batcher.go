@@ -9,6 +9,7 @@ import (
 
 	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/internal/errs"
+	"tercet.dev/tercet/internal/integrity"
 	"tercet.dev/tercet/internal/limits"
 	"tercet.dev/tercet/raft/internal/tasks"
 )
@@ -62,6 +63,8 @@ type batcherEnv struct {
 	refuse func(kind engine.Kind, w Workload, stores bool, require Require) *errs.Error
 	// eng is the engine, which is asked whether a waiting long poll can be served.
 	eng parker
+	// guard, if set, replaces the reads that would delete unread entries: see Leader.settleNoAck.
+	guard integrity.ReadGuard
 	// fatal stops the node.
 	fatal func(error)
 }
@@ -551,6 +554,16 @@ func (c *batcher) partLocked(ops []*op) []*op {
 	return append(ops, o)
 }
 
+// guarded returns the form in which a command is logged.
+func (c *batcher) guarded(cmd []byte) []byte {
+	if c.env.guard != nil {
+		if withAck := c.env.guard.WithAck(cmd); withAck != nil {
+			return withAck
+		}
+	}
+	return cmd
+}
+
 // build encodes a log entry and registers it as in flight. It returns nil if no command is left to propose.
 func (c *batcher) build(ops, woken []*op) *Batch {
 	kept := ops[:0]
@@ -646,7 +659,7 @@ func (c *batcher) build(ops, woken []*op) *Batch {
 	var eb engine.EntryBuilder
 	eb.Reset(c.env.level(), c.env.stamp(), size)
 	for _, o := range kept {
-		eb.Add(o.session, o.number, *lowest(o), o.cmd)
+		eb.Add(o.session, o.number, *lowest(o), c.guarded(o.cmd))
 	}
 	b := &Batch{entry: eb.Bytes(), ops: kept, part: part, since: time.Now()}
 	c.mu.Lock()

@@ -5,6 +5,7 @@ import (
 
 	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/internal/errs"
+	"tercet.dev/tercet/internal/integrity"
 	"tercet.dev/tercet/internal/seal"
 	"tercet.dev/tercet/raft/internal/clock"
 )
@@ -60,6 +61,7 @@ func NewLeader(env Env) *Leader {
 	l.acks = &acks{watermark: env.Watermark, zones: env.Holding, intended: env.Intended, closed: true}
 	l.batcher = newBatcher(batcherEnv{stamp: env.Clock.Stamp, level: env.Engine.Level, propose: env.Propose,
 		pressed: env.Pressed, refuse: env.Refuse, eng: env.Engine, fatal: env.Fatal}, env.BytesMax)
+	l.batcher.env.guard = env.Engine.Integrity().(integrity.ReadGuard)
 	l.scripts.l, l.scripts.wake = l, make(chan struct{}, 1)
 	l.batcher.waiters.expired = l.foundNothing
 	l.batcher.pops.empty = l.foundNothing

@@ -16,6 +16,9 @@ func (l *Leader) Load(c *Call, r *engine.Result) error { return l.load(&c.first.
 // bring them closer to being dropped or dead-lettered unseen.
 func (l *Leader) load(q *request, r *engine.Result) error {
 	err := Load(l.env.Engine, q.kind, r)
+	if r.Stream != nil {
+		err = l.settleNoAck(q, r.Stream, err)
+	}
 	if err == nil {
 		return nil
 	}

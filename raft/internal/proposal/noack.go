@@ -1,0 +1,144 @@
+package proposal
+
+import (
+	"cmp"
+	"slices"
+	"time"
+
+	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/internal/errs"
+)
+
+const (
+	// unreadableMax is the number of unreadable entries after which the rest of a read is not tried.
+	// Each attempt asks the other members.
+	unreadableMax = 256
+	// settleTimeout limits how long a reply waits for its entries to be acknowledged or taken back.
+	settleTimeout = 5 * time.Second
+)
+
+// settleNoAck completes the XREADGROUP NOACK in a command, if there is one. loadErr is the error of
+// loading its result, and the returned error replaces it.
+//
+// The group has passed the entries, so those that cannot be sent are made pending again. In a stream
+// that drops acknowledged entries they would be gone by now. Such a read is therefore logged without
+// NOACK, and acknowledged here.
+func (l *Leader) settleNoAck(q *request, r *engine.StreamResult, loadErr error) error {
+	pending := l.batcher.env.guard.WithAck(q.cmd) != nil
+	if loadErr == nil && !pending && len(r.InParts()) == 0 {
+		return nil
+	}
+	switch c, _ := engine.DecodeCommand(q.cmd); c := c.(type) {
+	case *engine.StreamReadGroup:
+		if c.NoAck {
+			return l.sendReadable(c, r, pending)
+		}
+	case *engine.Exec:
+		// A transaction's reply fails as a whole.
+		for i, op := range c.Ops {
+			if read, ok := op.Command.(*engine.StreamReadGroup); ok && read.NoAck && r.Exec[i].Result.Stream != nil {
+				if loadErr == nil {
+					loadErr = l.loadWhole(r)
+				}
+				for _, s := range r.Exec[i].Result.Stream.Reads {
+					if loadErr != nil && readsNew(read, s.Key) {
+						l.takeBackEntries(s.Key, read.Group, s.Entries)
+					}
+				}
+			}
+		}
+	}
+	return loadErr
+}
+
+// sendReadable leaves the readable entries in a result, and fails if there are only others. pending
+// says that the read was logged without NOACK.
+func (l *Leader) sendReadable(c *engine.StreamReadGroup, r *engine.StreamResult, pending bool) error {
+	var (
+		history  engine.StreamResult
+		failure  error
+		failures int
+	)
+	for _, s := range r.Reads {
+		if !readsNew(c, s.Key) {
+			history.Reads = append(history.Reads, s)
+		}
+	}
+	historyErr := l.loadWhole(&history) // a gap would tell the consumer that an entry is not pending
+	for i := range r.Reads {
+		s := &r.Reads[i]
+		if !readsNew(c, s.Key) {
+			continue
+		}
+		var sent, back []engine.StreamEntry
+		for _, entry := range s.Entries {
+			if historyErr == nil && failures < unreadableMax {
+				one := engine.StreamResult{Entries: []engine.StreamEntry{entry}}
+				err := l.loadWhole(&one)
+				if err == nil {
+					sent = append(sent, one.Entries...)
+					continue
+				}
+				failure, failures = err, failures+1
+			}
+			back = append(back, entry)
+		}
+		s.Entries = sent
+		l.takeBackEntries(s.Key, c.Group, back)
+		unclaimed := slices.DeleteFunc(slices.Clone(sent), func(e engine.StreamEntry) bool { return e.Claimed })
+		if pending && len(unclaimed) > 0 {
+			l.await(&engine.StreamAck{Key: s.Key, Group: c.Group, IDs: idsOf(unclaimed)})
+		}
+	}
+	r.Reads = slices.DeleteFunc(r.Reads, func(s engine.StreamRead) bool { return len(s.Entries) == 0 && readsNew(c, s.Key) })
+	if len(r.Reads) > 0 {
+		failure = nil
+	}
+	return cmp.Or(historyErr, failure)
+}
+
+// readsNew reports whether a command reads a stream's new entries, and not its history.
+func readsNew(c *engine.StreamReadGroup, key string) bool {
+	return slices.ContainsFunc(c.Streams, func(p engine.StreamPosition) bool {
+		return p.Key == key && (p.New || p.ID == engine.StreamIDMax)
+	})
+}
+
+// loadWhole loads a result's entries, and checks the parts of large ones, which the caller loads.
+func (l *Leader) loadWhole(r *engine.StreamResult) error {
+	err := l.env.Engine.LoadResult(&engine.Result{Stream: r})
+	for _, entry := range r.InParts() {
+		for large, i := *entry.Parts().Large, uint32(0); i < large.Parts && err == nil; i++ {
+			_, err = l.env.Engine.LoadPart(large, i)
+		}
+	}
+	if err == nil || errs.CodeOf(err) == errs.MessageNotFound {
+		return nil
+	}
+	return errs.Of(errs.OutcomeUnknown).With(err)
+}
+
+// takeBackEntries makes entries deliverable again, without counting a delivery.
+func (l *Leader) takeBackEntries(key, group string, entries []engine.StreamEntry) {
+	if len(entries) > 0 {
+		l.await(&engine.StreamNack{Key: key, Group: group, IDs: idsOf(entries), Mode: engine.NackSilent, RetryCount: -1, Force: true})
+	}
+}
+
+func idsOf(entries []engine.StreamEntry) []engine.StreamID {
+	ids := make([]engine.StreamID, len(entries))
+	for i := range entries {
+		ids[i] = entries[i].ID
+	}
+	return ids
+}
+
+// await proposes one of the leader's own commands, and waits so that the client sees its effect.
+func (l *Leader) await(cmd engine.Command) {
+	done := make(chan struct{})
+	l.Urge(cmd, func(bool) { close(done) })
+	select {
+	case <-done:
+	case <-time.After(settleTimeout):
+	}
+}
