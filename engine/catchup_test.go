@@ -6,6 +6,7 @@ import (
 	"io"
 	"math"
 	"math/rand/v2"
+	"slices"
 	"strings"
 	"sync"
 	"testing"
@@ -29,6 +30,9 @@ func catchUp(t *testing.T, from, to *testLog, sources integrity.Sources) (integr
 		t.Fatal(err)
 	}
 	defer x.Close()
+	if sources.AskRows != nil {
+		x.Files = nil
+	}
 	for _, f := range x.Files {
 		r, _ := x.Open(f.Name)
 		w, _ := in.Create(f.Name)
@@ -174,32 +178,85 @@ func TestSnapshotOfASenderWithoutAPack(t *testing.T) {
 }
 
 func TestCatchUpReusesAStoreThatWasSetAside(t *testing.T) {
-	for _, rowsLost := range []bool{false, true} {
+	for _, damaged := range []string{"", ".sst", "MANIFEST-"} {
+		for _, senderReads := range []bool{true, false} {
+			fs := vfs.NewMem()
+			old, sender := openTwins(t, fs)
+			for _, x := range []*testLog{old, sender} {
+				publishFilled(x, 's', 3) // after the padding of the first chunk
+				x.checkpoint()
+			}
+			old.close()
+			if damaged != "" {
+				flipIn(t, fs, firstGeneration, damaged, func(b []byte) int { return len(b) - 1 })
+				before, _ := fs.List(firstGeneration)
+				_, err := Open(old.o)
+				if after, _ := fs.List(firstGeneration); err == nil || !slices.Equal(slices.Sorted(slices.Values(before)), slices.Sorted(slices.Values(after))) {
+					t.Fatalf("the failed start changed %v to %v: %v", before, after, err)
+				}
+			}
+			if !senderReads {
+				hidePack(t, sender)
+			}
+			fs.Rename("engine", "aside")
+			l := openTest(t, Options{FS: fs})
+			t.Cleanup(func() { _ = l.e.Close() })
+			moved, err := catchUp(t, sender, l, integrity.Sources{Donors: []string{"aside"}, Room: func() int64 { return 3000 }})
+			if err != nil || moved.FetchedBytes != 0 {
+				t.Fatalf("damage in %q: %+v, %v", damaged, moved, err)
+			}
+			fs.RemoveAll("aside")
+			sender.e.shard.Config.FS.Rename("away", firstPack)
+			sameContents(t, l.e, sender.e)
+		}
+	}
+}
+
+func TestCatchUpNeedsRoomOnlyForChangedKeysAndDelayedMessages(t *testing.T) {
+	set := func(l *testLog, i int, b byte) {
+		value := bytes.Repeat([]byte{b}, 5000)
+		l.apply(&Call{Args: [][]byte{[]byte("set"), {'k', byte(i)}, value}},
+			&Publish{Topic: "later", Messages: []NewMessage{{ContentType: "a/b", Retention: time.Hour, Delay: time.Minute, Body: value}}})
+	}
+	for _, setAside := range []bool{false, true} {
 		fs := vfs.NewMem()
-		old, sender := openTwins(t, fs)
-		for _, x := range []*testLog{old, sender} {
-			publishFilled(x, 's', 3) // after the padding of the first chunk
-			x.checkpoint()
+		l, sender := openTwins(t, fs)
+		for i := range 200 {
+			set(l, i, 'o')
+			set(sender, i, 'o')
 		}
-		old.close()
-		if rowsLost {
-			flipIn(t, fs, firstGeneration, ".sst", func(b []byte) int { return len(b) - 1 })
-			hidePack(t, sender)
+		set(sender, 100, 'n')
+		sender.apply(&Call{Args: fieldsOf("del", "k\x07")})
+		room := int64(4000)
+		sources := integrity.Sources{AskRows: sender.e.scrub.SupplyRows, Room: func() int64 { return room }}
+		if l.checkpoint(); setAside {
+			l.close()
+			fs.Rename("engine", "aside")
+			l, sources.Donors = openTest(t, Options{FS: fs}), []string{"aside"}
+			t.Cleanup(func() { _ = l.e.Close() })
 		}
-		fs.Rename("engine", "aside")
-		l := openTest(t, Options{FS: fs})
-		t.Cleanup(func() { _ = l.e.Close() })
-		if moved := mustCatchUp(t, sender, l, "aside"); moved.FetchedBytes != 0 || moved.Unreadable != 0 {
-			t.Fatalf("rows lost: %t: %+v", rowsLost, moved)
+		before := l.fullHash()
+		_, err := catchUp(t, sender, l, sources)
+		short, ok := errors.AsType[*integrity.RoomError](err)
+		if !ok || l.fullHash() != before {
+			t.Fatal(err)
+		}
+		room += short.Short
+		if moved, err := catchUp(t, sender, l, sources); err != nil || room > 20_000 || moved.RowBytes > 200_000 {
+			t.Fatalf("with %d bytes for 2 MB of rows: %+v, %v", room, moved, err)
 		}
 		fs.RemoveAll("aside")
-		sender.e.shard.Config.FS.Rename("away", firstPack)
 		sameContents(t, l.e, sender.e)
 	}
 }
 
 // The power fails before each write in turn. The store is then the old state or the new one, whole.
 func TestPowerLossDuringCatchUp(t *testing.T) {
+	t.Run("tables", func(t *testing.T) { powerLossDuringCatchUp(t, false) })
+	t.Run("changed rows", func(t *testing.T) { powerLossDuringCatchUp(t, true) })
+}
+
+func powerLossDuringCatchUp(t *testing.T, delta bool) {
 	var (
 		mem     = vfs.NewCrashableMem()
 		mu      sync.Mutex
@@ -224,7 +281,13 @@ func TestPowerLossDuringCatchUp(t *testing.T) {
 	_, before, _ := l.e.FullHash()
 	_, after, _ := sender.e.FullHash()
 	take()
-	mustCatchUp(t, sender, l)
+	var sources integrity.Sources
+	if delta {
+		sources.AskRows = sender.e.scrub.SupplyRows
+	}
+	if _, err := catchUp(t, sender, l, sources); err != nil {
+		t.Fatal(err)
+	}
 	seen := make(map[uint64]bool)
 	for i, fs := range take() {
 		o := l.o

@@ -597,7 +597,7 @@ func TestSweepOfDeletedTopic(t *testing.T) {
 	s := l.e.shard.CloneState()
 	l.do(&TopicDelete{Topic: "t"})
 	batch := l.e.shard.DB.NewBatch()
-	if _, _, err := checkpoint.Sweep(l.e.shard, batch, &s, nil, nil); err != nil {
+	if _, _, err := checkpoint.Sweep(l.e.shard, batch, &s, checkpoint.NewHorizon(l.e.shard.Store), nil, nil); err != nil {
 		t.Fatal(err)
 	}
 	if err := batch.Commit(pebble.NoSync); err != nil {

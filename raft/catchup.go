@@ -21,8 +21,10 @@ func (n *Node) catchUpHint() string {
 	for _, s := range n.replica.Configuration().Servers {
 		id := engine.NodeID(s.ID)
 		if c, at := n.directory.Get(id); c.SnapshotShort > 0 && n.now().Sub(at) < diskStatusAgeMax {
-			hints = append(hints, fmt.Sprintf("%s cannot catch up, because its snapshot needs at least %d MiB more free space: "+
-				"grow its volume, or purge topics", datadir.NameOf(id), (c.SnapshotShort+1<<20-1)>>20))
+			hints = append(hints, fmt.Sprintf("%s cannot catch up, because its snapshot needs about %d MiB more free space: "+
+				"grow its volume; or, if the other nodes are undamaged and their data fits that volume, stop it, "+
+				"move its files off the volume and run: tercet cluster replace %[1]s (docs/operating.md#replace-a-node)",
+				datadir.NameOf(id), (c.SnapshotShort+1<<20-1)>>20))
 		}
 	}
 	return strings.Join(hints, "; ")

@@ -1,15 +1,20 @@
 package raft
 
 import (
+	"bytes"
+	"fmt"
 	"os"
+	"path/filepath"
 	"strings"
 	"sync/atomic"
 	"testing"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 
+	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/internal/repairlog"
 	"tercet.dev/tercet/internal/testenv"
+	"tercet.dev/tercet/raft/internal/directory"
 )
 
 // narrowStore is a store's file system with as much room as a test says.
@@ -100,4 +105,61 @@ func TestCatchUpFromALeaderThatJoinedMeanwhile(t *testing.T) {
 	c.start("n3")
 	c.inSync(4)
 	c.agree()
+}
+
+// withManyKeys returns a cluster with 24 MiB of keys, whose n3 has 4 MiB of room for snapshots.
+func withManyKeys(t *testing.T) (c *repairing, free *atomic.Uint64, setKeys func(b byte)) {
+	testenv.Integration(t)
+	free = new(atomic.Uint64)
+	c = newRepairing(t, func(cfg *Config) {
+		if cfg.Name == "n3" {
+			cfg.test.fs = narrowStore{vfs.Default, free}
+		}
+	})
+	free.Store(uint64(directory.StoreRoom(c.node("n3").cfg.DiskReserve)) + 4<<20)
+	setKeys = func(b byte) {
+		for i := range 48 {
+			set := engine.StringSet{Key: fmt.Sprint("large", i), Value: bytes.Repeat([]byte{b}, 512<<10)}
+			must(t, c.node(c.leader()), Proposal{Command: set.AppendTo(nil)})
+		}
+	}
+	setKeys('a')
+	c.checkpoint()
+	return c, free, setKeys
+}
+
+func TestCatchUpAndLogRepairNeedNoRoomForUnchangedKeys(t *testing.T) {
+	c, _, _ := withManyKeys(t)
+	c.stop("n3")
+	c.write(50)
+	(&scrubbed{cluster: c.cluster}).discardLogs()
+	c.start("n3")
+	c.verify()
+
+	c.stop("n3")
+	c.check(os.RemoveAll(filepath.Join(c.dirs["n3"], "wal")))
+	c.start("n3")
+	c.verify()
+	c.repaired("n3", repairlog.Log)
+}
+
+func TestNodeThatMissedMoreThanFitsKeepsItsStateUntilItIsReplaced(t *testing.T) {
+	c, free, setKeys := withManyKeys(t)
+	c.stop("n3")
+	c.write(50)
+	setKeys('b')
+	s := &scrubbed{cluster: c.cluster}
+	s.discardLogs()
+	c.start("n3")
+	c.eventually("the remedy in the status", func() bool {
+		return strings.Contains(c.node("n1").Status().Hint, "off the volume and run: tercet cluster replace n3")
+	})
+	a, err := c.node("n3").replica.Engine.Query(engine.Query{Kind: engine.QueryString, Topic: "large47"})
+	if err != nil || a.Stream.Value[0] != 'a' {
+		t.Fatal("the old state is gone:", err)
+	}
+	c.stop("n3")
+	free.Add(64 << 20) // its store and log
+	s.replace("n3")
+	c.verify()
 }

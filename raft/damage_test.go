@@ -115,7 +115,7 @@ func (c *repairing) damageUnreadBlock(name string) {
 	c.t.Fatalf("the value is in none of %v", tables)
 }
 
-func TestNodeOutlivesFailedCompactionsUntilLevel0IsFull(t *testing.T) {
+func TestNodeOutlivesFailedCompactionsWhileTheQuorumNeedsIt(t *testing.T) {
 	testenv.Integration(t)
 	c := newRepairing(t, nil)
 	c.stop("n3")
@@ -126,14 +126,14 @@ func TestNodeOutlivesFailedCompactionsUntilLevel0IsFull(t *testing.T) {
 		c.write(1)
 		c.check(n.replica.WaitApplied(testContext(t), c.node("n1").Status().AppliedIndex))
 		if _, err := n.replica.Engine.Checkpoint(); err != nil {
-			if checkpoints < 20 {
-				t.Fatalf("after %d checkpoints: %v", checkpoints, err)
-			}
-			c.restartForRepair("n2")
-			break
+			t.Fatalf("after %d checkpoints: %v", checkpoints, err)
 		}
 	}
 	c.write(1) // Pebble has stalled no write
+	c.start("n3")
+	c.restartForRepair("n2")
+	c.repaired("n2", repairlog.Store)
+	c.verify()
 }
 
 // scrubReports runs a pass on the named nodes, each of which must keep running and report a problem.

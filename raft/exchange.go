@@ -87,7 +87,8 @@ func (n *Node) ownStatus(theirs uint64) directory.Status {
 	return directory.Status{ID: n.id, Zone: n.cfg.Zone, Peer: n.cfg.PeerAddr, HTTP: n.cfg.HTTPAddr, Valkey: n.cfg.ValkeyAddr,
 		Version: n.cfg.Version, Free: free, Reserve: reserve, Applied: index, Level: &level, Leads: leads, Clock: clock, Stalled: n.replica.Stalled(), Draining: n.draining.Load(),
 		Points:   append(n.replica.History.Digest(theirs), replica.Head(n.replica.Engine)),
-		Expected: n.directory.Invitations(n.now()), SnapshotShort: n.replica.SnapshotShort()}
+		Expected: n.directory.Invitations(n.now()), SnapshotShort: n.replica.SnapshotShort(),
+		SnapshotDelta: n.replica.WantsDelta()}
 }
 
 // space returns the free bytes of the data directory, and the disk reserve: the free space below which publishes are refused.

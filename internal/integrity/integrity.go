@@ -29,6 +29,12 @@ type PayloadID struct {
 	Index uint64
 }
 
+// DeadLetterID names a node's copy of the dead letter at an offset. It has the number of a part that
+// cannot exist, so release 0.3.0 responds that it does not store it.
+func DeadLetterID(topic, offset uint64) PayloadID {
+	return PayloadID{Topic: topic, Base: offset, IsPart: true, Part: math.MaxUint32}
+}
+
 // Append appends the encoding of the ID, without Index: topic | base | is part u8 | part.
 func (id PayloadID) Append(b []byte) []byte {
 	b = binary.AppendUvarint(binary.AppendUvarint(b, id.Topic), id.Base)

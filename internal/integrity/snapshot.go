@@ -6,6 +6,8 @@ import "fmt"
 type Sources struct {
 	// Ask sends a request for payloads to the snapshot's sender.
 	Ask func(request []byte) ([]byte, error)
+	// AskRows sends a request for rows. It is set if the snapshot has carried no tables either.
+	AskRows func(request []byte) ([]byte, error)
 	// Donors are the directories of earlier stores of this node, which may be damaged. They are
 	// only read. The open store is always a donor.
 	Donors []string
@@ -19,6 +21,8 @@ type Sources struct {
 type Transfer struct {
 	// ReusedBytes were already on this node, and FetchedBytes came from the sender.
 	ReusedBytes, FetchedBytes int64
+	// RowBytes is the size of the rows that were fetched through Sources.AskRows.
+	RowBytes int64
 	// Unreadable counts the payloads that neither node could read.
 	Unreadable int
 }

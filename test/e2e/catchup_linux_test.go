@@ -54,7 +54,7 @@ func catchUp(t *testing.T, c *harness.Cluster, n *harness.Node) (fetched int64) 
 	return fetched
 }
 
-func TestCatchUpAndLogRepairOnAnEightyPercentFullDisk(t *testing.T) {
+func TestCatchUpAndRepairsOnAnEightyPercentFullDisk(t *testing.T) {
 	testenv.Integration(t)
 	testenv.Bulk(t)
 	beside(t)
@@ -74,17 +74,20 @@ func TestCatchUpAndLogRepairOnAnEightyPercentFullDisk(t *testing.T) {
 		t.Errorf("the node missed %d bytes and fetched %d", missedBytes, fetched)
 	}
 
-	n.Kill()
-	segments, _ := filepath.Glob(filepath.Join(n.Data, "wal", "*.wal"))
-	for _, segment := range segments {
-		if err := os.Remove(segment); err != nil {
-			t.Fatal(err)
+	for _, lost := range []string{"wal/*.wal", "engine/gen-*/MANIFEST-*"} {
+		n.Kill()
+		files, _ := filepath.Glob(filepath.Join(n.Data, lost))
+		setAside, _ := filepath.Glob(filepath.Join(n.Data, "damaged-*"))
+		for _, file := range append(files, setAside...) {
+			if err := os.RemoveAll(file); err != nil {
+				t.Fatal(err)
+			}
 		}
-	}
-	giveBack()
-	disk.Fill(size / 5)
-	if fetched := catchUp(t, c, n); fetched > missedBytes { // at most the log since its checkpoint
-		t.Errorf("the log repair fetched %d bytes", fetched)
+		giveBack()
+		giveBack = disk.Fill(size / 5)
+		if fetched := catchUp(t, c, n); fetched > missedBytes { // at most the log since its checkpoint
+			t.Errorf("without %s, the repair fetched %d bytes", lost, fetched)
+		}
 	}
 }
 

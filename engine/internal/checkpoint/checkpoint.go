@@ -45,12 +45,17 @@ func checkpointLocked(sh *shard.Shard) (proto.Meta, error) {
 
 // write makes a checkpoint, with CheckpointMu and DBMu held. An error is fatal.
 func write(sh *shard.Shard) error {
-	if err := copyEarly(sh.Groups); err != nil {
+	sh.AwaitCompactions()
+	h, err := copyEarly(sh.Groups)
+	if err != nil {
+		return err
+	}
+	if err := cmp.Or(h.holdPacks(sh.Topics), sh.Uploads.HoldParts(h.messages)); err != nil {
 		return err
 	}
 	batch := sh.DB.NewBatch()
 	defer func() { _ = batch.Close() }()
-	rewritten, gone, err := rewritePacks(sh.Uploads, batch)
+	rewritten, gone, err := rewritePacks(sh.Uploads, batch, h)
 	if err != nil {
 		return err
 	}
@@ -58,7 +63,7 @@ func write(sh *shard.Shard) error {
 	sh.Mu.Lock()
 	s := sh.CloneState()
 	sh.Dedup.NewKeys, sh.Dedup.LeavingKeys = nextKeys, sh.Dedup.NewKeys
-	packs, err := sh.CheckpointPacks(batch, rewritten)
+	packs, err := sh.CheckpointPacks(batch, h.tick, rewritten)
 	var copies CopyWork
 	if err == nil {
 		copies, err = GatherCopies(sh.Groups, batch)
@@ -78,7 +83,7 @@ func write(sh *shard.Shard) error {
 	if err := sh.Keyspace.Frozen.WriteTo(batch); err != nil {
 		return fmt.Errorf("engine: writing the keyspace: %w", err)
 	}
-	if err := writeCopies(sh.Topics, &copies); err != nil {
+	if err := writeCopies(sh.Topics, &copies, h); err != nil {
 		return err
 	}
 	// Idempotency keys are written first, so that a durable checkpoint implies that they are durable.
@@ -89,7 +94,7 @@ func write(sh *shard.Shard) error {
 	if err := sh.Delays.RemoveCancelledRows(batch, &s); err != nil {
 		return err
 	}
-	floors, swept, err := Sweep(sh, batch, &s, removed, settled)
+	floors, swept, err := Sweep(sh, batch, &s, h, removed, settled)
 	if err != nil {
 		return err
 	}

@@ -14,6 +14,7 @@ import (
 	"tercet.dev/tercet/engine/internal/proto"
 	"tercet.dev/tercet/engine/internal/store"
 	"tercet.dev/tercet/engine/internal/topic"
+	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/feature"
 	"tercet.dev/tercet/internal/integrity"
 )
@@ -33,9 +34,8 @@ type keptItem struct {
 	topic *topic.Topic
 	dep   uint64
 	d     proto.Delivery
-	// base is the first offset of the message's block. postponable is set if the block outlives the checkpoint.
-	base        uint64
-	postponable bool
+	// base is the first offset of the message's block.
+	base uint64
 }
 
 // CopyWork lists the dead-letter copies that a checkpoint must create, delete or index.
@@ -51,7 +51,7 @@ type CopyWork struct {
 
 // mayKeep reports whether the topic has, or may need, dead-letter copies. Most topics do not.
 func mayKeep(t *topic.Topic) bool {
-	if len(t.Copied)+len(t.Recheck) > 0 {
+	if len(t.Copied)+len(t.Recheck)+len(t.Uncopied) > 0 {
 		return true
 	}
 	for _, g := range group.Of(t).ByInc {
@@ -63,7 +63,7 @@ func mayKeep(t *topic.Topic) bool {
 }
 
 // wordsToCheck returns the ranges of 64 offsets in which a dead-letter copy may have to be written or deleted. In each range, mask has a
-// bit for each offset that needs a copy now.
+// bit for each offset that needs a copy now. It brings Topic.Uncopied up to date.
 func wordsToCheck(gs *group.Set) (words []copyWord, err error) {
 	defer gs.RecoverPageFault(&err)
 	for _, inc := range order.SortedWhere(gs.Topics.ByInc, mayKeep) {
@@ -85,12 +85,20 @@ func wordsToCheck(gs *group.Set) (words []copyWord, err error) {
 				}
 			}
 		}
+		for word, mask := range t.Uncopied {
+			t.Recheck.Add(word, mask)
+		}
+		t.Uncopied = nil
 		for _, word := range order.SortedKeys(t.Recheck) {
 			w := copyWord{topic: t, word: word}
 			for _, g := range parking {
 				w.mask |= g.Kept[word]
 			}
 			words = append(words, w)
+			w.mask &^= t.Copied[word]
+			if missing := w.needed(); missing != 0 {
+				t.Uncopied.Add(word, missing)
+			}
 		}
 	}
 	return words, nil
@@ -125,8 +133,7 @@ func missingCopies(gs *group.Set, words []copyWord) ([]keptItem, error) {
 			if b, i, err = gs.Topics.BlockAt(w.topic, b, off); err != nil {
 				return nil, err
 			}
-			items = append(items, keptItem{topic: w.topic, dep: b.Dep(i), d: gs.DeliveryAt(w.topic, nil, b, i),
-				base: b.Base, postponable: b.Expiry(i) > gs.Stamp.Cluster})
+			items = append(items, keptItem{topic: w.topic, dep: b.Dep(i), d: gs.DeliveryAt(w.topic, nil, b, i), base: b.Base})
 		}
 	}
 	return items, nil
@@ -136,23 +143,30 @@ func missingCopies(gs *group.Set, words []copyWord) ([]keptItem, error) {
 // Apply.
 const EarlyWords = 64
 
-// copyEarly makes most of the dead-letter copies that the next checkpoint needs, a few thousand at a time, because one settings change can
-// dead-letter millions of messages. Their blocks exist until that checkpoint deletes them.
-func copyEarly(gs *group.Set) error {
+// copyEarly makes the dead-letter copies that are needed now, and returns what the checkpoint may
+// reclaim. It makes a few thousand at a time, because one settings change can dead-letter millions.
+func copyEarly(gs *group.Set) (*Horizon, error) {
 	gs.Mu.Lock()
+	h := NewHorizon(gs.Store)
 	words, err := wordsToCheck(gs)
 	gs.Mu.Unlock()
-	for ; err == nil && len(words) > EarlyWords; words = words[EarlyWords:] {
+	if err != nil {
+		return nil, err
+	}
+	for words := range slices.Chunk(words, EarlyWords) {
 		var work CopyWork
 		gs.Mu.Lock()
 		work.indexed = gs.Level >= feature.Level3
-		work.Missing, err = missingCopies(gs, words[:EarlyWords])
+		work.Missing, err = missingCopies(gs, words)
 		gs.Mu.Unlock()
 		if err == nil {
-			err = writeCopies(gs.Topics, &work)
+			err = writeCopies(gs.Topics, &work, h)
+		}
+		if err != nil {
+			return nil, err
 		}
 	}
-	return err
+	return h, nil
 }
 
 // GatherCopies finds the dead-letter copies that are missing or obsolete as of the checkpoint. Mu is held.
@@ -200,65 +214,82 @@ func commitCopies(batch *pebble.Batch, last bool) error {
 	return nil
 }
 
-// loadItems loads dead letters, and returns those that it has loaded. It leaves the ones in a block with an unavailable payload to a later
-// checkpoint, by when the pack is repaired or the messages are removed as lost.
-func loadItems(ts *topic.Set, items []keptItem) (loaded []keptItem, ds []proto.Delivery, err error) {
-	ds = make([]proto.Delivery, len(items))
-	for i := range items {
-		ds[i] = items[i].d
-		proto.SourceOf(&ds[i]).Keep = true
-	}
-	if err = ts.LoadAll(ds); !errors.Is(err, integrity.ErrUnavailable) {
-		return items, ds, err
-	}
-	if n := slices.IndexFunc(items, func(k keptItem) bool { return k.topic != items[0].topic || k.base != items[0].base }); n > 0 {
-		loaded, ds, err := loadItems(ts, items[:n])
-		if err != nil {
-			return nil, nil, err
+// loadItems loads dead letters from their blocks, or else from other nodes' copies, and returns
+// those that it has loaded. It adds the others to h, for a later checkpoint.
+func loadItems(ts *topic.Set, items []keptItem, h *Horizon) (loaded []keptItem, err error) {
+	for len(items) > 0 {
+		n := 1
+		for n < len(items) && items[n].block() == items[0].block() {
+			n++
 		}
-		rest, more, err := loadItems(ts, items[n:])
-		return slices.Concat(loaded, rest), slices.Concat(ds, more), err
-	}
-	ts.Mu.Lock()
-	defer ts.Mu.Unlock()
-	for _, k := range items {
-		if !k.postponable {
-			return nil, nil, err
+		ds := make([]proto.Delivery, n)
+		for i := range ds {
+			ds[i] = items[i].d
+			proto.SourceOf(&ds[i]).Keep = true
 		}
-		k.topic.Recheck.Add(k.d.Receipt.Offset>>topic.WordShift, topic.OffsetBit(k.d.Receipt.Offset))
+		if !h.blocks[items[0].block()] {
+			// A record is not found if the payload came from a node that has copied and dropped it.
+			err := ts.LoadAll(ds)
+			waits := errors.Is(err, integrity.ErrUnavailable) || errs.CodeOf(err) == errs.MessageNotFound
+			if err != nil && (!waits || ts.Config.Peers == nil) {
+				return nil, err
+			}
+		}
+		for i, k := range items[:n] {
+			if k.d = ds[i]; k.d.Body != nil || !h.blocks[k.block()] && fetchCopy(ts.Config.Peers, &k.d) {
+				loaded = append(loaded, k)
+			} else {
+				h.hold(&k)
+			}
+		}
+		items = items[n:]
 	}
-	return nil, nil, nil
+	return loaded, nil
+}
+
+// fetchCopy fills a dead letter from the copy on another node, which may have deleted the block.
+func fetchCopy(peers integrity.Peers, d *proto.Delivery) bool {
+	id := integrity.DeadLetterID(d.Receipt.Topic, d.Receipt.Offset)
+	_, err := peers.Fetch(id, func(row []byte) bool { return topic.FillFromCopy(d, row) })
+	return err == nil
+}
+
+func (k *keptItem) block() blockID { return blockID{k.topic.Inc, k.base} }
+
+// put adds the rows of a loaded dead letter's copy to a batch, which is in memory and cannot fail.
+func (k *keptItem) put(st *store.Store, batch *pebble.Batch, indexed bool) {
+	off := k.d.Receipt.Offset
+	_ = batch.Set(st.Key(store.RowKept, k.topic.Inc, off), topic.AppendKept(nil, &k.d, k.dep), nil)
+	if indexed {
+		_ = batch.Set(st.Layout.KeptIDKey(k.topic.Inc, k.d.ID), topic.AppendKeptID(nil, off, proto.UploadOf(&k.d)), nil)
+	}
 }
 
 // writeCopies writes the missing dead-letter copies, without holding Mu. Its batches precede the checkpoint's, so they are durable if the
 // checkpoint is.
-func writeCopies(ts *topic.Set, work *CopyWork) error {
+func writeCopies(ts *topic.Set, work *CopyWork, h *Horizon) error {
 	if len(work.Missing) == 0 {
 		return nil
 	}
 	batch := ts.DB.NewBatch()
 	defer func() { _ = batch.Close() }()
 	for items := range slices.Chunk(work.Missing, 64) {
-		items, ds, err := loadItems(ts, items)
+		items, err := loadItems(ts, items, h)
 		if err != nil {
 			return fmt.Errorf("engine: copying parked messages: %w", err)
 		}
 		ts.Mu.Lock()
-		for i, k := range items {
+		for _, k := range items {
 			if ts.ByInc[k.topic.Inc] != k.topic {
 				continue
 			}
-			if ts.NoteCopy(k.topic, k.d.Receipt.Offset, proto.UploadOf(&ds[i])); !work.indexed {
+			if ts.NoteCopy(k.topic, k.d.Receipt.Offset, proto.UploadOf(&k.d)); !work.indexed {
 				k.topic.NoteUnindexed(k.d.ID, k.d.Receipt.Offset)
 			}
 		}
 		ts.Mu.Unlock()
-		for i, k := range items {
-			off := k.d.Receipt.Offset
-			_ = batch.Set(ts.Key(store.RowKept, k.topic.Inc, off), topic.AppendKept(nil, &ds[i], k.dep), nil)
-			if work.indexed {
-				_ = batch.Set(ts.Layout.KeptIDKey(k.topic.Inc, k.d.ID), topic.AppendKeptID(nil, off, proto.UploadOf(&ds[i])), nil)
-			}
+		for i := range items {
+			items[i].put(ts.Store, batch, work.indexed)
 		}
 		if err := commitCopies(batch, false); err != nil {
 			return err

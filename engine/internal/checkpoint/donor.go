@@ -6,11 +6,11 @@ import (
 	"io/fs"
 	"math"
 
-	"github.com/cockroachdb/pebble/v2"
-
 	"tercet.dev/tercet/engine/internal/pack"
+	"tercet.dev/tercet/engine/internal/proto"
 	"tercet.dev/tercet/engine/internal/shard"
 	"tercet.dev/tercet/engine/internal/store"
+	"tercet.dev/tercet/engine/internal/topic"
 	"tercet.dev/tercet/internal/codec"
 )
 
@@ -25,6 +25,9 @@ type donor struct {
 	// listed has the packs of the open store, and is nil for any other.
 	listed map[uint64]pack.File
 	links  map[uint64]*link
+	// index is set once a read of the database has failed: see reindex.
+	index    *store.Store
+	indexDir string
 }
 
 // link is a donor's pack in the new generation.
@@ -39,7 +42,6 @@ type link struct {
 // openDonors returns the open generation, and all those in dirs. The caller holds CheckpointMu.
 func openDonors(sh *shard.Shard, dirs []string) []*donor {
 	config := sh.Config
-	config.OnFatal, config.CacheBytes = nil, 8<<20
 	own := &donor{st: sh.Store, dir: config.FS.PathJoin(config.Dir, store.GenerationName(sh.Gen)),
 		through: sh.DurableMeta().Index, listed: make(map[uint64]pack.File), links: make(map[uint64]*link)}
 	for _, f := range sh.Packs.Durable() {
@@ -49,13 +51,15 @@ func openDonors(sh *shard.Shard, dirs []string) []*donor {
 	for _, dir := range dirs {
 		names, _ := config.FS.List(dir) // a directory that cannot be listed has nothing to offer
 		for _, name := range names {
-			if _, ok := store.GenerationNumber(name); !ok {
+			gen, ok := store.GenerationNumber(name)
+			if !ok {
 				continue
 			}
-			d := &donor{st: store.New(config), dir: config.FS.PathJoin(dir, name), through: math.MaxUint64,
+			config.Dir = dir
+			d := &donor{st: sideStore(config), dir: config.FS.PathJoin(dir, name), through: math.MaxUint64,
 				links: make(map[uint64]*link)}
-			if err := d.open(); err != nil {
-				config.Logger.Warn("cannot reuse the payloads of an earlier store", "directory", d.dir, "error", err)
+			if err := openReadOnly(d.st, gen); err != nil {
+				config.Logger.Warn("the database of an earlier store does not open", "directory", d.dir, "error", err)
 			}
 			donors = append(donors, d)
 		}
@@ -63,39 +67,56 @@ func openDonors(sh *shard.Shard, dirs []string) []*donor {
 	return donors
 }
 
-func (d *donor) open() (err error) {
-	defer d.st.RecoverCorruption(&err)
-	d.st.DB, err = pebble.Open(d.dir, d.st.PebbleOptions(true))
-	return err
-}
-
 // setAside reports whether the donor is not the open store. Its rows may then be incomplete.
 func (d *donor) setAside() bool { return d.listed == nil }
 
 func (d *donor) close() {
-	if d.setAside() && d.st.DB != nil {
-		defer d.st.RecoverCorruption(new(error)) // see CloseStore
-		_ = d.st.DB.Close()                      // opened read-only
+	if d.setAside() {
+		closeSide(d.st)
+	}
+	if d.index != nil {
+		closeSide(d.index)
+		_ = d.st.Config.FS.RemoveAll(d.indexDir) // the next start deletes what is left
 	}
 }
 
 // find returns the donor's location of a payload, whose length is 0 if it has none. The donor's row
 // must equal the snapshot's in everything but the location.
 func (d *donor) find(it *item) (at pack.Place, err error) {
-	if d.st.DB == nil || it.id.Index > d.through {
+	switch {
+	case it.id.Index > d.through:
 		return at, nil
+	case d.st.DB == nil:
+		return at, store.ErrClosed
 	}
 	defer d.st.RecoverCorruption(&err)
 	_, err = d.st.Get(it.key, func(row []byte) error {
-		if rest, ok := bytes.CutPrefix(row, it.header); ok {
-			r := codec.Reader{Rest: rest}
-			if found := pack.ReadPlace(&r); r.Done() && !found.IsPlaceholder() {
-				at = found
-			}
-		}
+		at = placeAfter(it.header, row)
 		return nil
 	})
 	return at, err
+}
+
+// placeAfter returns the location at the end of a row, if the row has that header and a payload.
+func placeAfter(header, row []byte) pack.Place {
+	rest, ok := bytes.CutPrefix(row, header)
+	r := codec.Reader{Rest: rest}
+	if at := pack.ReadPlace(&r); ok && r.Done() && !at.IsPlaceholder() {
+		return at
+	}
+	return pack.Place{}
+}
+
+// loadDeadLetter fills a dead letter from the donor's copy, if it has one.
+func (d *donor) loadDeadLetter(m *proto.Delivery) (ok bool) {
+	if d.st.DB != nil {
+		defer d.st.RecoverCorruption(new(error))
+		_, _ = d.st.Get(d.st.Key(store.RowKept, m.Receipt.Topic, m.Receipt.Offset), func(row []byte) error {
+			ok = topic.FillFromCopy(m, row)
+			return nil
+		})
+	}
+	return ok
 }
 
 // link hard-links the donor's pack of that number as path, which is the new generation's pack to.

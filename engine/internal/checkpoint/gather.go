@@ -6,7 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"iter"
-	"math"
 	"slices"
 
 	"github.com/cespare/xxhash/v2"
@@ -19,6 +18,7 @@ import (
 	"tercet.dev/tercet/engine/internal/shard"
 	"tercet.dev/tercet/engine/internal/store"
 	"tercet.dev/tercet/engine/internal/upload"
+	"tercet.dev/tercet/internal/feature"
 	"tercet.dev/tercet/internal/integrity"
 )
 
@@ -59,8 +59,9 @@ type gathering struct {
 	sender  sender
 	donors  []*donor
 	// v is the new generation, and linked has the numbers of its packs that come from donors.
-	v      *shard.Shard
-	linked map[uint64]bool
+	v       *shard.Shard
+	linked  map[uint64]bool
+	horizon *Horizon
 
 	batch         *pebble.Batch
 	blocks, parts *pack.Copier
@@ -79,7 +80,7 @@ func gather(in *Install, m proto.Meta, sources integrity.Sources) (g *gathering,
 	v.Config.OnFatal, v.Config.Peers, v.Gen = nil, integrity.Alone{}, in.gen
 	options := v.PebbleOptions(false)
 	// Compactions wait until the old generation is gone, because they need room too.
-	options.DisableAutomaticCompactions, options.L0StopWritesThreshold = true, math.MaxInt32
+	options.DisableAutomaticCompactions = true
 	options.ErrorIfNotExists = true
 	if v.DB, err = pebble.Open(in.dir, options); err != nil {
 		return nil, v.AsCorruption(in.gen, err)
@@ -91,7 +92,7 @@ func gather(in *Install, m proto.Meta, sources integrity.Sources) (g *gathering,
 	}
 	v.Packs = v.NewPacks(in.dir) // without the sender's packs
 	g = &gathering{sources: sources, sender: sources.Ask, donors: openDonors(in.sh, sources.Donors), v: v,
-		linked: make(map[uint64]bool), batch: v.DB.NewBatch(),
+		linked: make(map[uint64]bool), horizon: NewHorizon(v.Store), batch: v.DB.NewBatch(),
 		blocks: v.Packs.NewCopier(&v.Mu), parts: v.Packs.NewCopier(&v.Mu)}
 	err = errors.Join(g.run(), g.blocks.Close(), g.parts.Close())
 	if err == nil {
@@ -104,6 +105,9 @@ func gather(in *Install, m proto.Meta, sources integrity.Sources) (g *gathering,
 }
 
 func (g *gathering) run() error {
+	if err := g.keepDeadLetters(); err != nil {
+		return err
+	}
 	// The first pass reads no payload on either node, so a snapshot that cannot fit costs little.
 	err := g.eachBatch(func(items []*item) error {
 		for _, it := range items {
@@ -120,6 +124,25 @@ func (g *gathering) run() error {
 		return err
 	}
 	return g.settleUnreadable()
+}
+
+// keepDeadLetters finds the dead letters that the sender could not copy, so that their records count
+// as live, and takes over this node's copies of them.
+func (g *gathering) keepDeadLetters() error {
+	words, err := wordsToCheck(g.v.Groups)
+	if err != nil {
+		return err
+	}
+	missing, err := missingCopies(g.v.Groups, words)
+	for i := 0; i < len(missing) && err == nil; i++ {
+		k := &missing[i]
+		proto.SourceOf(&k.d).Keep = true
+		if slices.ContainsFunc(g.donors, func(d *donor) bool { return d.loadDeadLetter(&k.d) }) {
+			k.put(g.v.Store, g.batch, g.v.Level >= feature.Level3)
+			err = commitCopies(g.batch, false)
+		}
+	}
+	return err
 }
 
 // need estimates the bytes to write for the row and, unless this node has it, the payload.
@@ -159,7 +182,8 @@ func (g *gathering) eachBatch(visit func([]*item) error) error {
 		return failed
 	}
 	err := v.Topics.EachStored(func(b *block.Block) error {
-		it := &item{key: v.Key(store.RowBlock, b.Topic, b.Base), header: b.AppendHeader(nil), expiry: b.LastExpiry}
+		it := &item{key: v.Key(store.RowBlock, b.Topic, b.Base), header: b.AppendHeader(nil),
+			expiry: g.horizon.beyond(b.LastExpiry)}
 		live, dead := v.Topics.AliveIn(b, v.Stamp.Cluster)
 		it.wanted = wanted{integrity.PayloadID{Topic: b.Topic, Base: b.Base, Index: b.Index}, b.At, dead}
 		if live > 0 {
@@ -186,12 +210,20 @@ func (g *gathering) eachBatch(visit func([]*item) error) error {
 
 // locate finds a local copy of a live payload, and links its pack into the new generation.
 func (g *gathering) locate(it *item) error {
-	for _, d := range g.donors {
+	for i, d := range g.donors {
 		if it.liveBytes == 0 || it.present() {
 			break
 		}
 		at, err := d.find(it)
-		if err != nil && !d.setAside() {
+		if err != nil && d.setAside() {
+			if d.index == nil {
+				if err := g.reindex(d, g.v.IndexDir(i)); err != nil {
+					return err
+				}
+			}
+			at, err = d.findInIndex(it)
+		}
+		if err != nil {
 			return fmt.Errorf("reading this node's store: %s", err.Error()) // not the snapshot's corruption
 		}
 		if at.Length == 0 {
@@ -421,7 +453,7 @@ func (g *gathering) place(it *item, at pack.Place) {
 
 // commit syncs the finished packs, and writes their rows and the new locations.
 func (g *gathering) commit() error {
-	packs, err := g.v.CheckpointPacks(g.batch, nil)
+	packs, err := g.v.CheckpointPacks(g.batch, g.horizon.tick, nil)
 	if err != nil {
 		return err
 	}

@@ -96,10 +96,18 @@ func CommitRows(in *Install, m proto.Meta, sources integrity.Sources) (integrity
 	if err := sh.Err(); err != nil {
 		return integrity.Transfer{}, err
 	}
+	var rowBytes int64
+	if sources.AskRows != nil {
+		var err error
+		if rowBytes, err = pullRows(in, sources); err != nil {
+			return integrity.Transfer{}, err
+		}
+	}
 	g, err := gather(in, m, sources)
 	if err != nil {
 		return integrity.Transfer{}, fmt.Errorf("engine: gathering the snapshot's payloads: %w", err)
 	}
+	g.RowBytes = rowBytes
 	return g.Transfer, in.commit(m, func(at pack.Place) bool { return g.linked[at.Pack] || at.IsPlaceholder() })
 }
 

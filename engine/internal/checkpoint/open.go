@@ -31,10 +31,43 @@ func OpenStore(sh *shard.Shard) error {
 	if err := sh.RemoveLeftovers(gen, true); err != nil {
 		return err
 	}
+	if ok {
+		// With a damaged manifest, opening for writing would delete the tables that it fails to list.
+		st := sideStore(sh.Config)
+		if err := openReadOnly(st, gen); err != nil {
+			return sh.AsCorruption(gen, err)
+		}
+		closeSide(st)
+	}
 	if err := OpenGeneration(sh, gen); err != nil {
 		return sh.AsCorruption(gen, err)
 	}
 	return nil
+}
+
+// openReadOnly opens the database of a sideStore, provided that it has the durable checkpoint.
+func openReadOnly(st *store.Store, gen uint64) (err error) {
+	defer func() {
+		if err != nil {
+			closeSide(st)
+			st.DB = nil
+		}
+	}()
+	defer st.RecoverCorruption(&err)
+	st.Gen = gen
+	name := store.GenerationName(gen)
+	if st.DB, err = pebble.Open(st.Config.FS.PathJoin(st.Config.Dir, name), st.PebbleOptions(true)); err != nil {
+		return fmt.Errorf("engine: opening %s: %w", name, err)
+	}
+	err = st.Scan(store.RowState, func(_, row []byte) error {
+		s, err := store.ParseState(row)
+		st.Durable.Store(&s)
+		return err
+	})
+	if err != nil {
+		return err
+	}
+	return st.CheckDurable()
 }
 
 // createFirst creates the first store directory (generation) and then the CURRENT file that names it. A crash in between leaves a

@@ -21,11 +21,11 @@ import (
 //
 // A part of a large message counts as live while Pebble lists it; parts that this checkpoint deletes are reclaimed by a later one. gone
 // lists the large messages whose parts can be deleted.
-func rewritePacks(us *upload.Set, batch *pebble.Batch) (rewritten map[uint64]bool, gone []proto.Large, err error) {
+func rewritePacks(us *upload.Set, batch *pebble.Batch, h *Horizon) (rewritten map[uint64]bool, gone []proto.Large, err error) {
 	p := us.Packs
 	exporting := us.Exporting() // an export hard-links the payload files, so rewriting would free no space
 	us.Mu.Lock()
-	now, applied := us.Stamp.Cluster, us.Index
+	now, applied := h.now, us.Index
 	var scan *pack.Scan
 	if !exporting && us.Durable.Load() != nil && p.ScanDue(now, us.Pressure.Load()) {
 		scan = p.BeginScan()
@@ -84,7 +84,7 @@ func rewritePacks(us *upload.Set, batch *pebble.Batch) (rewritten map[uint64]boo
 		if payload == nil {
 			return err
 		}
-		b.At, err = blocks.Append(b.Topic, b.Base, int(b.Bytes), b.LastExpiry, func(dst []byte) []byte { return topic.AppendLiveRecords(dst, payload, dead) })
+		b.At, err = blocks.Append(b.Topic, b.Base, int(b.Bytes), h.beyond(b.LastExpiry), func(dst []byte) []byte { return topic.AppendLiveRecords(dst, payload, dead) })
 		if err != nil {
 			return err
 		}

@@ -15,10 +15,9 @@ import (
 // Sweep adds to the checkpoint of s the deletion of every block whose messages have all expired or been removed, and returns each topic's
 // new first stored offset (its floor). Such blocks at the head of a topic take one range deletion per row kind; others are deleted one by
 // one. Delayed payloads are deleted with the last block that refers to them, or once their last reschedule or cancellation is resolved.
-func Sweep(sh *shard.Shard, batch *pebble.Batch, s *store.State, removed map[uint64]topic.RemovedBlocks, settled []delay.MessageRef) (floors map[uint64]topic.Floor, swept int64, err error) {
+func Sweep(sh *shard.Shard, batch *pebble.Batch, s *store.State, h *Horizon, removed map[uint64]topic.RemovedBlocks, settled []delay.MessageRef) (floors map[uint64]topic.Floor, swept int64, err error) {
 	defer sh.RecoverCorruption(&err)
-	now := s.Stamp.Cluster
-	upto := max(now/store.ExpiryUnit, sh.Swept)
+	upto := h.tick
 	if upto == sh.Swept && len(removed) == 0 && len(settled) == 0 && len(sh.Delays.Leaving) == 0 {
 		return nil, sh.Swept, nil
 	}
@@ -30,7 +29,15 @@ func Sweep(sh *shard.Shard, batch *pebble.Batch, s *store.State, removed map[uin
 	from, to := sh.Key(store.RowExpiry, uint64(sh.Swept)), sh.Key(store.RowExpiry, uint64(upto)+1)
 	err = sh.ScanRange(from, to, func(_, row []byte) error {
 		blocks, err := topic.ParseExpiry(row)
+		requeued := false
 		for _, x := range blocks {
+			if h.blocks[blockID{x.Topic, x.Base}] {
+				if !requeued { // under index 0, which no entry has
+					sh.Put(batch, row, store.RowExpiry, uint64(upto)+1, 0, x.Topic, x.Base)
+				}
+				requeued = true
+				continue
+			}
 			byTopic[x.Topic] = append(byTopic[x.Topic], x.Base)
 			for _, d := range x.Deps {
 				_ = batch.Delete(sh.Key(store.RowPosting, x.Topic, d, x.Base), nil)

@@ -142,6 +142,25 @@ func (gs *Set) DropDeadLetter(g *Group, off uint64, l *Lease) {
 	g.end(off, l, proto.LostDropped)
 }
 
+// LoseDeadLetters removes, from feature level 5, the dead letters that have outlived a damaged
+// message, and reports whether there were any. Fold must have run on the topic's groups.
+func (gs *Set) LoseDeadLetters(t *topic.Topic, id proto.MessageID) (bool, error) {
+	if gs.Level < feature.Level5 {
+		return false, nil
+	}
+	off, found, err := gs.Topics.OffsetOf(t, id)
+	if !found || err != nil || !KeepsDeadLetter(t, off) {
+		return false, err
+	}
+	for _, inc := range order.SortedKeys(Of(t).ByInc) {
+		if g := Of(t).ByInc[inc]; g.Kept.Has(off) {
+			g.RemoveAsLost(off, g.Find(off), proto.LostDamaged)
+			gs.DirtyBytes.Add(24)
+		}
+	}
+	return true, nil
+}
+
 // Exhaust makes a leased or released message a dead letter now, or counts it as lost.
 func (g *Group) Exhaust(off uint64, l *Lease, now int64, why proto.ParkReason) {
 	l.Deadline = now

@@ -84,7 +84,7 @@ type State struct {
 
 // Reset starts an empty write buffer over the open database, and forgets the keys in memory.
 func (ks *State) Reset() {
-	ks.Rows = rowbuf.New(ks.DB, ks.Key(store.RowKeyspace), int(ks.Config.CacheBytes/8))
+	ks.Rows = rowbuf.New(ks.DB, ks.Key(store.RowKeyspace), int(ks.Config.CacheBytes/8), ks.CheckRead)
 	ks.Frozen, ks.Sweeper, ks.onChange, ks.Halt = nil, kv.Sweeper{}, ks.KeyChanged, Halt{}
 	ks.deletions = deletions{}
 	ks.Measure()

@@ -19,6 +19,13 @@ func (p *Set) Adopt(f File, at Place, expiry int64) {
 	k.size, k.expiry, k.listed = max(k.size, at.end()), max(k.expiry, expiry), unlisted
 }
 
+// Extend keeps a pack, if it is listed, at least until expiry.
+func (p *Set) Extend(number uint64, expiry int64) {
+	if k := p.list[number]; k != nil && k.expiry < expiry {
+		k.expiry, k.listed = expiry, unlisted
+	}
+}
+
 // Within reports whether the payload lies in the first size bytes of its file.
 func (at Place) Within(size uint64) bool { return at.end() <= size }
 

@@ -30,6 +30,13 @@ func Lose(sh *shard.Shard, c *proto.Lose, res *proto.Result) error {
 			return err
 		}
 		if b == nil || b.Expiry(i) <= sh.Stamp.Cluster || t.Removed(b.Base+uint64(i)) {
+			lost, err := gs.LoseDeadLetters(t, id)
+			if err != nil {
+				return err
+			}
+			if lost {
+				res.Count++
+			}
 			continue
 		}
 		off := b.Base + uint64(i)

@@ -40,9 +40,10 @@ type layer interface {
 	SetBase(base kv.RowReader)
 }
 
-// New returns an empty buffer above the rows of db that begin with prefix. It caches about cacheBytes of them.
-func New(db *pebble.DB, prefix []byte, cacheBytes int) *Buffer {
-	s := &store{source: db, prefix: slices.Clip(prefix), cache: cache{limit: cacheBytes / 2}}
+// New returns an empty buffer above the rows of db that begin with prefix. It caches about cacheBytes of them,
+// and reports read errors to failed.
+func New(db *pebble.DB, prefix []byte, cacheBytes int, failed func(error)) *Buffer {
+	s := &store{source: db, prefix: slices.Clip(prefix), cache: cache{limit: cacheBytes / 2}, failed: failed}
 	return &Buffer{db: db, store: s, active: kv.NewOverlay(s)}
 }
 
@@ -122,7 +123,7 @@ const snapshotCacheBytes = 1 << 20
 // Snapshot takes a snapshot in constant time. Only one may be open at a time.
 func (b *Buffer) Snapshot() *Snapshot {
 	s := &Snapshot{stored: b.db.NewSnapshot(), active: b.active}
-	s.store = &store{source: s.stored, prefix: b.store.prefix, cache: cache{limit: snapshotCacheBytes}}
+	s.store = &store{source: s.stored, prefix: b.store.prefix, cache: cache{limit: snapshotCacheBytes}, failed: b.store.failed}
 	s.RowReader = s.store
 	b.active.Save()
 	for _, layer := range b.layers {

@@ -26,7 +26,7 @@ func TestBufferAgainstMap(t *testing.T) {
 	db.Set([]byte("u"), []byte("before"), pebble.NoSync)
 	db.Set([]byte("w"), []byte("after"), pebble.NoSync)
 	rng := rand.New(rand.NewPCG(1, 2))
-	b, model := New(db, []byte("v"), 2000), map[string]string{}
+	b, model := New(db, []byte("v"), 2000, nil), map[string]string{}
 	defer b.Close()
 	objects, last := []int{0, 1, 2}, 2
 	write := func() {
@@ -124,7 +124,7 @@ func TestBufferAgainstMap(t *testing.T) {
 		b.Release()
 		compare("the buffer", b, model)
 		compareSnapshot(snapshot, saved)
-		compare("Pebble", New(db, []byte("v"), 0), then)
+		compare("Pebble", New(db, []byte("v"), 0, nil), then)
 	}
 }
 
@@ -151,7 +151,7 @@ func TestHashCoversEveryWrite(t *testing.T) {
 		func(b *Buffer) { b.Drop([]byte("k")) },
 		func(b *Buffer) { b.Delete([]byte("l")); b.Drop([]byte("k")) },
 	} {
-		b := New(nil, nil, 0)
+		b := New(nil, nil, 0, nil)
 		if write(b); seen[b.Hash] {
 			t.Errorf("history %d has the hash of another", i)
 		}

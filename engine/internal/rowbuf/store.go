@@ -2,7 +2,7 @@ package rowbuf
 
 import (
 	"bytes"
-	"errors"
+	"cmp"
 	"sync"
 	"time"
 
@@ -18,6 +18,8 @@ type store struct {
 	// prefix has no spare capacity, so appending to it copies.
 	prefix []byte
 	cache  cache
+	// failed is told the error of each read that fails.
+	failed func(error)
 
 	// mu guards iter, an iterator that point reads share because opening one costs more than a seek. An open iterator keeps Pebble from
 	// deleting tables, so the timer expiry closes it after iterLifetime.
@@ -36,6 +38,7 @@ func (s *store) Get(key []byte) ([]byte, bool, error) {
 	}
 	value, err := s.read(key)
 	if err != nil {
+		s.failed(err)
 		return nil, false, err
 	}
 	s.cache.put(key, value)
@@ -51,7 +54,7 @@ func (s *store) read(key []byte) (value []byte, err error) {
 			return nil, err
 		}
 		value, err = s.seek(it, key)
-		return value, errors.Join(err, it.Close())
+		return value, cmp.Or(err, it.Close())
 	}
 	defer s.mu.Unlock()
 	if s.iter == nil {
@@ -99,7 +102,11 @@ func (s *store) Scan(from, to []byte, visit func(key, value []byte) bool) (err e
 	if err != nil {
 		return err
 	}
-	defer func() { err = errors.Join(err, it.Close()) }() // deferred, because visit may panic
+	defer func() { // deferred, because visit may panic
+		if err = cmp.Or(err, it.Close()); err != nil {
+			s.failed(err)
+		}
+	}()
 	for it.First(); it.Valid(); it.Next() {
 		value, err := it.ValueAndErr()
 		if err != nil || !visit(it.Key()[len(s.prefix):], value) {

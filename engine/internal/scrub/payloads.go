@@ -95,6 +95,16 @@ func (s *Store) read(p payload) ([]byte, pack.Place, error) {
 // ReadPayload implements integrity.Store.
 func (s *Store) ReadPayload(id integrity.PayloadID) (data []byte, err error) {
 	err = s.reading(nil, func() error {
+		if id == integrity.DeadLetterID(id.Topic, id.Base) {
+			found, err := s.Shard.Get(s.Shard.Key(store.RowKept, id.Topic, id.Base), func(row []byte) error {
+				data = bytes.Clone(row)
+				return nil
+			})
+			if !found && err == nil {
+				return integrity.ErrAbsent
+			}
+			return err
+		}
 		at, err := s.locate(id)
 		if err != nil {
 			return err

@@ -17,6 +17,11 @@ func (s *Store) SupplyPayloads(request []byte) ([]byte, error) {
 	return checkpoint.SupplyPayloads(s.Shard, request, s.ReadPayload)
 }
 
+// SupplyRows calls checkpoint.SupplyRows.
+func (s *Store) SupplyRows(request []byte) ([]byte, error) {
+	return checkpoint.SupplyRows(s.Shard, request)
+}
+
 // CommitRows calls checkpoint.CommitRows.
 func (*Store) CommitRows(in *checkpoint.Install, m proto.Meta, sources integrity.Sources) (integrity.Transfer, error) {
 	return checkpoint.CommitRows(in, m, sources)

@@ -218,6 +218,7 @@ func (sh *Shard) WriteEntry(entry []byte) error {
 	sh.Delays.Staging, sh.Uploads.NewLarge = sh.Delays.Staging[:0], sh.Uploads.NewLarge[:0]
 	clear(sh.Uploads.NewParts) // drop the upload parts, which reference the log entry's buffer
 	sh.Uploads.NewParts = sh.Uploads.NewParts[:0]
+	sh.Throttle()
 	if err := batch.Commit(pebble.NoSync); err != nil {
 		return fmt.Errorf("writing blocks: %w", err)
 	}

@@ -1,9 +1,8 @@
 package store
 
 import (
-	"bytes"
 	"fmt"
-	"runtime/debug"
+	"sync/atomic"
 	"time"
 
 	"github.com/cockroachdb/pebble/v2"
@@ -12,52 +11,92 @@ import (
 )
 
 // A compaction that meets corruption changes nothing, and no request needs its result. The engine
-// therefore keeps running until a read meets the damage or level 0 fills up, and its node chooses
-// the time for a rebuild.
+// therefore keeps running until a read meets the damage, and its node chooses the time for a
+// rebuild. Pebble would stall writes for ever once level 0 is deep, so the store stalls them itself,
+// and only while compactions work.
 
 const (
-	// damagedSublevelsMax is the depth of level 0 at which a store that cannot compact stops. It is
-	// below the depth at which Pebble would stall writes for ever.
-	damagedSublevelsMax = 30
-	// compactionRetry is the pause after such a compaction. Pebble retries those of level 0 at once.
+	// sublevelsMax is the depth of level 0 at which writes wait for compactions.
+	sublevelsMax = 40
+	stallPoll    = 10 * time.Millisecond
+	// compactionRetry is the pause after a failed compaction. Pebble retries those of level 0 at once.
 	compactionRetry = time.Second
+	// failingFor is how long compactions count as failing. Pebble retries each within five minutes.
+	failingFor = 10 * time.Minute
 )
 
-// onCorruption runs on the goroutine that has read a damaged file.
-func (st *Store) onCorruption(info pebble.DataCorruptionInfo) {
-	damage := &CorruptError{File: info.Path, Detail: fmt.Sprint(info.Details), Remedy: RemedyReplace}
-	// Pebble does not say who was reading. A reader that is not recognised stops the engine.
-	watcher, ok := st.Config.Peers.(integrity.TableWatcher)
-	_, missing := st.Config.FS.Stat(damage.File)
-	if !ok || missing != nil || !bytes.Contains(debug.Stack(), []byte("pebble/v2.(*DB).compact(")) {
-		st.Fail(damage)
+// compactions is what the store knows of Pebble's background work.
+type compactions struct {
+	// failedAt is when one last met corruption.
+	failedAt atomic.Pointer[time.Time]
+	// headroom is the number of flushes after which level 0 may be too deep.
+	headroom atomic.Int32
+}
+
+// sinceFailure returns the time since a compaction has met corruption, at most failingFor.
+func (c *compactions) sinceFailure() time.Duration {
+	if at := c.failedAt.Load(); at != nil {
+		return min(time.Since(*at), failingFor)
+	}
+	return failingFor
+}
+
+// listener returns the handlers of Pebble's events.
+func (st *Store) listener() *pebble.EventListener {
+	// Pebble reports a failure with its lock held, so the pause is in the retry's other events.
+	pause := func() { time.Sleep(compactionRetry - st.compactions.sinceFailure()) }
+	return &pebble.EventListener{
+		BackgroundError: st.onBackgroundError,
+		DataCorruption:  func(pebble.DataCorruptionInfo) { pause() }, // the reader gets the error too
+		TableCreated: func(info pebble.TableCreateInfo) {
+			if info.Reason == "compacting" {
+				pause()
+			}
+		},
+		FlushEnd: func(pebble.FlushInfo) {
+			st.compactions.headroom.Add(-1)
+			select {
+			case st.flushed <- struct{}{}:
+			default:
+			}
+		},
+	}
+}
+
+func (st *Store) onBackgroundError(err error) {
+	if st.CompactionError(err) != nil {
+		st.Fail(fmt.Errorf("engine: the store failed in the background: %w", err))
 		return
 	}
-	if last := st.uncompactable.Swap(damage); last == nil || last.File != damage.File {
-		st.Config.Logger.Error("a compaction has met damage", "file", damage.File, "damage", damage.Detail)
-		watcher.TableDamaged()
+	if st.compactions.sinceFailure() == failingFor {
+		st.Config.Logger.Error("a compaction has met damage", "damage", st.corruption(err))
+		st.Config.Peers.(integrity.TableWatcher).TableDamaged()
 	}
-	select {
-	case <-st.failure:
-	case <-time.After(compactionRetry):
-	}
+	st.compactions.failedAt.Store(new(time.Now()))
 }
 
 // CompactionError returns a compaction's error, unless it is corruption that the engine tolerates.
 func (st *Store) CompactionError(err error) error {
-	if err != nil && st.Err() == nil && pebble.ExtractDataCorruptionInfo(err) != nil {
-		return nil // onCorruption has seen it
+	if _, rebuilds := st.Config.Peers.(integrity.TableWatcher); rebuilds && st.Err() == nil && pebble.IsCorruptionError(err) {
+		return nil
 	}
 	return err
 }
 
-// checkCompactions stops the engine if damage has kept level 0 from being compacted for too long.
-func (st *Store) checkCompactions() {
-	damage := st.uncompactable.Load()
-	if damage == nil || st.DB.Metrics().Levels[0].Sublevels < damagedSublevelsMax {
-		return
+// AwaitCompactions waits while level 0 is too deep and compactions can change that.
+func (st *Store) AwaitCompactions() {
+	for c := &st.compactions; st.Err() == nil; time.Sleep(stallPoll) {
+		headroom := sublevelsMax - st.DB.Metrics().Levels[0].Sublevels
+		if headroom > 0 || c.sinceFailure() < failingFor {
+			c.headroom.Store(max(headroom, 1))
+			return
+		}
 	}
-	if _, err := st.Config.FS.Stat(damage.File); err == nil { // else a snapshot or a deletion has removed it
-		st.Fail(damage)
+}
+
+// Throttle is AwaitCompactions for Apply. While checkpoints find level 0 shallow, it takes no lock.
+func (st *Store) Throttle() {
+	if st.compactions.headroom.Load() <= 0 {
+		st.AwaitCompactions()
 	}
 }

@@ -98,5 +98,10 @@ func (st *Store) ScrubDir(n uint64) string {
 	return st.Config.FS.PathJoin(st.Config.Dir, fmt.Sprintf("%sscrub-%d", exportPrefix, n))
 }
 
+// IndexDir is like ScrubDir, for the temporary index of a damaged store's payloads.
+func (st *Store) IndexDir(n int) string {
+	return st.Config.FS.PathJoin(st.Config.Dir, fmt.Sprintf("%sindex-%d", exportPrefix, n))
+}
+
 // AppliedSeen returns, without waiting for Apply, an index up to which all rows and payloads are readable.
 func (st *Store) AppliedSeen() uint64 { return st.indexSeen.Load() }

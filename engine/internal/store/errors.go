@@ -31,11 +31,28 @@ func (st *Store) RecoverCorruption(err *error) {
 	if p := recover(); p != nil {
 		*err = &CorruptError{File: st.Config.FS.PathJoin(st.Config.Dir, GenerationName(st.Gen)), Detail: fmt.Sprint("reading failed: ", p), Remedy: RemedyReplace}
 		st.Fail(*err)
-	} else if *err != nil && pebble.IsCorruptionError(*err) {
-		// Stop the engine here: Pebble reports a damaged table to its event listener, but a damaged value in a blob file only to the caller
-		// of the read.
-		st.Fail(st.AsCorruption(st.Gen, *err))
+	} else {
+		st.CheckRead(*err)
 	}
+}
+
+// CheckRead stops the engine if err, the result of reading rows, is corruption. Every read passes
+// its error here, because Pebble's events do not tell a read from a compaction.
+func (st *Store) CheckRead(err error) {
+	if err != nil && pebble.IsCorruptionError(err) {
+		st.Fail(st.AsCorruption(st.Gen, err))
+	}
+}
+
+// corruption turns Pebble's report of corruption into a *CorruptError, and returns other errors.
+func (st *Store) corruption(err error) error {
+	if info := pebble.ExtractDataCorruptionInfo(err); info != nil {
+		return &CorruptError{File: info.Path, Detail: fmt.Sprint(info.Details), Remedy: RemedyReplace}
+	}
+	if _, known := errors.AsType[*CorruptError](err); !known && pebble.IsCorruptionError(err) {
+		return &CorruptError{File: st.Config.Dir, Detail: err.Error(), Remedy: RemedyReplace} // in a blob file
+	}
+	return err
 }
 
 // RemedyReplace is the CorruptError.Remedy for damage that this node cannot repair.
@@ -49,8 +66,12 @@ func (st *Store) AsCorruption(gen uint64, err error) error {
 	if _, ok := errors.AsType[*CorruptError](err); ok {
 		return err
 	}
+	if pebble.ExtractDataCorruptionInfo(err) != nil {
+		return st.corruption(err)
+	}
 	// Pebble does not report as corruption a manifest that contradicts the directory, a changed OPTIONS file, or a missing format marker.
-	inconsistent := errors.Is(err, pebble.ErrDBNotPristine) || errors.As(err, new(pebble.ErrMissingWALRecoveryDir)) ||
+	inconsistent := errors.Is(err, pebble.ErrDBNotPristine) || errors.Is(err, pebble.ErrDBDoesNotExist) ||
+		errors.As(err, new(pebble.ErrMissingWALRecoveryDir)) ||
 		slices.ContainsFunc([]string{"object size mismatch", "unknown to the objstorage provider", "name from file"},
 			func(text string) bool { return strings.Contains(err.Error(), text) })
 	if !inconsistent && !pebble.IsCorruptionError(err) && !isNotExist(err) {
@@ -84,7 +105,7 @@ type Failure struct{ Err error }
 
 // Fail records the first fatal error. Later calls of Apply, Checkpoint and Load return it.
 func (st *Store) Fail(err error) {
-	if st.Failed.CompareAndSwap(nil, &Failure{err}) {
+	if err = st.corruption(err); st.Failed.CompareAndSwap(nil, &Failure{err}) {
 		close(st.failure)
 		if st.Config.OnFatal != nil {
 			st.Config.OnFatal(err)

@@ -34,11 +34,10 @@ func (st *Store) LoadPack(key, row []byte) error {
 	return st.Packs.Load(number, r.Rest)
 }
 
-// CheckpointPacks writes the list of payload files to a checkpoint's batch, and removes from it the packs that have fully expired or are in rewritten.
-// The caller holds Mu.
-func (st *Store) CheckpointPacks(batch *pebble.Batch, rewritten map[uint64]bool) (*pack.Checkpoint, error) {
-	expired := max(st.Stamp.Cluster/ExpiryUnit, st.Swept) * ExpiryUnit
-	return st.Packs.Checkpoint(expired, rewritten, func(number uint64, row []byte) {
+// CheckpointPacks writes the list of payload files to a checkpoint's batch, and removes from it the packs that have expired by
+// a tick of the expiry index or are in rewritten. The caller holds Mu.
+func (st *Store) CheckpointPacks(batch *pebble.Batch, tick int64, rewritten map[uint64]bool) (*pack.Checkpoint, error) {
+	return st.Packs.Checkpoint(tick*ExpiryUnit, rewritten, func(number uint64, row []byte) {
 		if row == nil {
 			_ = batch.Delete(st.Key(RowPack, number), nil) // writing to an unindexed batch cannot fail
 			return

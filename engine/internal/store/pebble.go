@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"errors"
 	"fmt"
+	"math"
 	"time"
 
 	"github.com/cockroachdb/pebble/v2"
@@ -35,7 +36,7 @@ func (st *Store) PebbleOptions(readOnly bool) *pebble.Options {
 		MemTableSize:                uint64(st.Config.MemTableBytes),
 		MemTableStopWritesThreshold: memTablesMax,
 		L0CompactionThreshold:       4,
-		L0StopWritesThreshold:       40,
+		L0StopWritesThreshold:       math.MaxInt32, // see AwaitCompactions
 		LBaseMaxBytes:               64 << 20,
 		BytesPerSync:                256 << 10,
 		FlushDelayDeleteRange:       10 * time.Second,
@@ -54,20 +55,7 @@ func (st *Store) PebbleOptions(readOnly bool) *pebble.Options {
 		o.Levels[i].Compression = func() *sstable.CompressionProfile { return sblock.NoCompression }
 		o.Levels[i].FilterPolicy = bloom.FilterPolicy(10) // creating a Valkey key starts with a lookup that misses
 	}
-	o.EventListener = &pebble.EventListener{
-		BackgroundError: func(err error) {
-			if st.CompactionError(err) != nil {
-				st.Fail(fmt.Errorf("engine: the store failed in the background: %w", err))
-			}
-		},
-		FlushEnd: func(pebble.FlushInfo) {
-			select {
-			case st.flushed <- struct{}{}:
-			default:
-			}
-		},
-		DataCorruption: st.onCorruption,
-	}
+	o.EventListener = st.listener()
 	return o
 }
 
@@ -115,7 +103,6 @@ func (st *Store) RowBytes(kind byte) uint64 {
 
 // Flush waits until all committed batches are on disk, or the store fails.
 func (st *Store) Flush() error {
-	st.checkCompactions()
 	// A batch that exceeds the memtables starts a flush of its own. Until that ends, AsyncFlush would wait with Pebble's commit lock held,
 	// and Apply behind it.
 	for st.DB.Metrics().MemTable.Size >= uint64(memTablesMax*st.Config.MemTableBytes) {

@@ -15,7 +15,7 @@ func (st *Store) Get(key []byte, use func(row []byte) error) (found bool, err er
 	if errors.Is(err, pebble.ErrNotFound) {
 		return false, nil
 	}
-	if err == nil {
+	if st.CheckRead(err); err == nil {
 		defer func() { _ = closer.Close() }() // Close only releases the row
 		err = use(row)
 	}
@@ -71,6 +71,7 @@ func (st *Store) SweepExpiries(batch *pebble.Batch, kind byte, upto int64, expir
 // A Cursor moves over a range of rows. Its methods that move report whether it is then at a row. Pebble's iterator forgets a read error at
 // the next seek; a Cursor keeps the first one, finds no row after it, and reports it from Close.
 type Cursor struct {
+	st  *Store
 	it  *pebble.Iterator
 	err error
 }
@@ -78,7 +79,7 @@ type Cursor struct {
 // Cursor opens a cursor over the rows with keys in [from, to). The caller must defer Close.
 func (st *Store) Cursor(from, to []byte) Cursor {
 	it, err := st.DB.NewIter(&pebble.IterOptions{LowerBound: from, UpperBound: to})
-	return Cursor{it, err}
+	return Cursor{st, it, err}
 }
 
 // Close releases the cursor. If a read has failed, it replaces *err by that error.
@@ -87,6 +88,7 @@ func (c *Cursor) Close(err *error) {
 		_ = c.it.Close() // Close only repeats the last read's error
 	}
 	if c.err != nil {
+		c.st.CheckRead(c.err)
 		*err = fmt.Errorf("engine: reading rows: %w", c.err)
 	}
 }

@@ -91,8 +91,8 @@ type Store struct {
 	Failed  atomic.Pointer[Failure]
 	failure chan struct{} // closed when Failed is set
 	flushed chan struct{} // signalled when Pebble has flushed
-	// uncompactable is the latest damage that a compaction has met.
-	uncompactable atomic.Pointer[CorruptError]
+
+	compactions compactions
 
 	// SeeLaterRows makes reads see the rows of log entries that have not been replayed yet, against rule 16(a) of DESIGN.md. The crash
 	// tests set it to show that they detect that bug.

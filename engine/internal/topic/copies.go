@@ -65,6 +65,7 @@ func (t *Topic) recheckCopy(off uint64) {
 // because the message may have been removed since, or the copy may belong to a checkpoint that a crash interrupted.
 func (ts *Set) NoteCopy(t *Topic, off, upload uint64) {
 	t.Copied.Add(off>>WordShift, OffsetBit(off))
+	t.Uncopied.Remove(off>>WordShift, OffsetBit(off))
 	t.Recheck.Add(off>>WordShift, OffsetBit(off))
 	if upload != 0 {
 		if t.CopyUploads == nil {
@@ -171,6 +172,26 @@ func parseKept(row []byte, d *proto.Delivery, contents bool) (dep uint64, err er
 		detach(d)
 	}
 	return dep, nil
+}
+
+// FillFromCopy fills d from another store's dead-letter copy, if that is a copy of the same message.
+func FillFromCopy(d *proto.Delivery, row []byte) bool {
+	filled := *d
+	if _, err := parseKept(row, &filled, true); err != nil || filled.ID != d.ID {
+		return false
+	}
+	*d = filled
+	return true
+}
+
+// PackOf returns the pack that now holds the payload of a stored block, or 0.
+func (ts *Set) PackOf(topic, base uint64) (number uint64, err error) {
+	defer ts.RecoverCorruption(&err)
+	b, err := ts.storedHeader(topic, base)
+	if b == nil {
+		return 0, err
+	}
+	return b.At.Pack, nil
 }
 
 // LoadKept fills a delivery from its message's dead-letter copy, if there is one.

@@ -3,6 +3,7 @@ package topic
 import (
 	"cmp"
 	"encoding/binary"
+	"errors"
 	"fmt"
 
 	"tercet.dev/tercet/engine/internal/block"
@@ -82,8 +83,10 @@ func (ts *Set) LoadStored(ds []proto.Delivery) (err error) {
 		default:
 			ok, err = p.load(d)
 		}
-		if err == nil && !ok { // the payload is gone, but a dead letter may have a copy
-			ok, err = ts.LoadKept(d.Receipt.Topic, d.Receipt.Offset, d, true)
+		if !ok && (err == nil || errors.Is(err, integrity.ErrUnavailable)) { // a dead letter may have a copy
+			if found, readErr := ts.LoadKept(d.Receipt.Topic, d.Receipt.Offset, d, true); found || readErr != nil {
+				ok, err = found, readErr
+			}
 		}
 		if err != nil {
 			return err

@@ -130,25 +130,29 @@ func (ts *Set) EachStored(visit func(b *block.Block) error) error {
 	})
 }
 
-// AliveIn counts the messages of a block that are neither expired nor removed. If n is not 0, dead marks the others, and is nil if there
-// are none.
+// AliveIn counts the records of a block that this node needs: those of live messages, and of dead
+// letters that are not copied yet. If n is not 0, dead marks the others, and is nil if there are none.
 func (ts *Set) AliveIn(b *block.Block, now int64) (n uint32, dead []bool) {
 	ts.Mu.RLock()
 	defer ts.Mu.RUnlock()
 	t := ts.ByInc[b.Topic]
-	if t == nil || b.LastExpiry <= now || b.End() <= t.First {
+	if t == nil || b.LastExpiry <= now && len(t.Uncopied) == 0 || b.End() <= t.First {
 		return 0, nil
 	}
-	if b.Uniform && t.Marked == 0 && b.Base >= t.First {
+	if b.Uniform && b.LastExpiry > now && t.Marked == 0 && b.Base >= t.First {
 		return b.Count, nil
 	}
-	return t.AliveIn(b, now)
+	return t.aliveIn(b, now, t.Uncopied)
 }
 
 // AliveIn counts the messages of a block that are neither expired nor removed. dead marks the others, and is nil if there are none.
 func (t *Topic) AliveIn(b *block.Block, now int64) (n uint32, dead []bool) {
+	return t.aliveIn(b, now, nil)
+}
+
+func (t *Topic) aliveIn(b *block.Block, now int64, unexpiring OffsetSet) (n uint32, dead []bool) {
 	for i := range b.Count {
-		if b.Expiry(i) > now && !t.Removed(b.Base+uint64(i)) {
+		if off := b.Base + uint64(i); (b.Expiry(i) > now || unexpiring.Has(off)) && !t.Removed(off) {
 			n++
 			continue
 		}

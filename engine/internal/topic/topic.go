@@ -182,6 +182,9 @@ type keptCopies struct {
 	// Copied holds the offsets of the dead letters that were copied into their own rows to outlive their blocks. Recheck holds the offsets
 	// for which the next checkpoint may have to create or delete such a copy.
 	Copied, Recheck OffsetSet
+	// Uncopied holds the dead letters that needed a copy when a checkpoint last looked, and have none.
+	// Their records count as live after they have expired.
+	Uncopied OffsetSet
 	// CopiesFrom is the value of Topic.First when a checkpoint last deleted the dead-letter copies of trimmed messages.
 	CopiesFrom uint64
 	// Unindexed maps IDs to offsets for dead-letter copies without an index row. That is every copy below feature level 3, and none after

@@ -25,6 +25,8 @@ type Set struct {
 	// NewParts and NewLarge are the parts and large messages that the entry being applied has added.
 	NewParts []Part
 	NewLarge []NewLarge
+	// held has the uploads of HoldParts. CheckpointMu guards it.
+	held map[uint64]bool
 }
 
 // Reset forgets all uploads and the staged transaction.

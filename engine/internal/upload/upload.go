@@ -232,12 +232,27 @@ func (us *Set) GoneLarge(applied uint64, now int64) (gone []proto.Large, err err
 	return gone, err
 }
 
+// HoldParts keeps the running checkpoint from deleting the parts of these messages. They are dead
+// letters whose records, which name their uploads, cannot be read.
+func (us *Set) HoldParts(messages map[proto.MessageID]bool) error {
+	if us.held = make(map[uint64]bool); len(messages) == 0 {
+		return nil
+	}
+	return us.Scan(store.RowLarge, func(key, row []byte) error {
+		l, _, err := ParseLargeRow(row)
+		if upload, _ := store.KeyPart(key, 0); messages[l.ID] {
+			us.held[upload] = true
+		}
+		return err
+	})
+}
+
 // DropLarge removes the parts of messages that are gone, unless a group keeps them as dead letters.
 func (us *Set) DropLarge(batch *pebble.Batch, gone []proto.Large) {
 	us.Mu.Lock()
 	defer us.Mu.Unlock()
 	for _, l := range gone {
-		if us.Topics.KeptUploads[l.Upload] {
+		if us.Topics.KeptUploads[l.Upload] || us.held[l.Upload] {
 			continue
 		}
 		us.Packs.Loosen()
@@ -332,7 +347,7 @@ func parseUpload(id uint64, row []byte) (*Upload, error) {
 func (us *Set) SweepLarge(batch *pebble.Batch, upto int64) error {
 	found, err := us.SweepExpiries(batch, store.RowLargeExpiry, upto, func(topic, upload uint64) {
 		us.Mu.RLock()
-		kept := us.Topics.KeptUploads[upload]
+		kept := us.Topics.KeptUploads[upload] || us.held[upload]
 		us.Mu.RUnlock()
 		if kept {
 			us.Put(batch, nil, store.RowLargeExpiry, keptRecheckTick(upto), topic, upload)

@@ -30,6 +30,8 @@ type Status struct {
 	Applied uint64 `json:"applied,omitempty"`
 	// SnapshotShort is how many more free bytes the node needs for the snapshot that it has refused.
 	SnapshotShort int64 `json:"snapshotShort,omitempty"`
+	// SnapshotDelta asks for snapshots that send only the rows in which the node differs.
+	SnapshotDelta bool `json:"snapshotDelta,omitempty"`
 	// Leads is the term in which the node is serving as leader, or 0 if it is not.
 	Leads uint64 `json:"leads,omitempty"`
 	// Stalled is set if an fsync of the node's log has been pending for too long.

@@ -19,7 +19,7 @@ import (
 // Check returns the name of a member from which a running node could carry out a plan, or the
 // obstacle. The name is empty among older releases. logFirst and term describe the node's log.
 func Check(ctx context.Context, o Options, p *Plan, logFirst, term uint64) (source string, err error) {
-	r := &repair{Options: o, plan: p}
+	r := &repair{Options: o, plan: p, tablesIntact: p.Kind == repairlog.Log}
 	if err := r.checkNode(); err != nil {
 		return "", err
 	}
@@ -59,7 +59,7 @@ func (r *repair) checkNode() (err error) {
 func (r *repair) checkRejoin(ctx context.Context, peers []Peer) (source string, err error) {
 	var size int64
 	if older(peers) {
-		size = treeBytes(r.Store.Dir)
+		size = treeBytes(r.Store.Dir, "")
 	} else if source, size, err = r.findSource(ctx, peers, request{LogFirst: 1}); err != nil {
 		return "", err
 	}
@@ -72,11 +72,11 @@ func (r *repair) checkRejoin(ctx context.Context, peers []Peer) (source string, 
 	return source, r.checkRoom(size, log)
 }
 
-// treeBytes returns the size of the readable files below a directory.
-func treeBytes(dir string) (bytes int64) {
+// treeBytes returns the size of the readable files below a directory whose names have a suffix.
+func treeBytes(dir, suffix string) (bytes int64) {
 	files := os.DirFS(dir)
 	_ = fs.WalkDir(files, ".", func(name string, _ fs.DirEntry, _ error) error {
-		if info, err := fs.Stat(files, name); err == nil {
+		if info, err := fs.Stat(files, name); err == nil && strings.HasSuffix(name, suffix) {
 			bytes += info.Size()
 		}
 		return nil
@@ -107,7 +107,11 @@ func (r *repair) findSource(ctx context.Context, peers []Peer, q request) (name 
 // roomFor estimates the room that a snapshot needs, assuming that the node's payloads are reusable.
 // The install finds the exact amount.
 func (r *repair) roomFor(o *offer) int64 {
-	return o.Meta.Size + max(o.LiveBytes-treeBytes(r.Store.Dir), 0)
+	tables := o.Meta.Size
+	if o.Delta && r.tablesIntact {
+		tables = max(tables-treeBytes(r.Store.Dir, ".sst")-treeBytes(r.Store.Dir, ".blob"), 0)
+	}
+	return tables + max(o.LiveBytes-treeBytes(r.Store.Dir, ""), 0)
 }
 
 // checkRoom checks that the volumes of the store and the log have that many bytes free.
@@ -121,7 +125,7 @@ func (r *repair) checkRoom(store, log int64) error {
 			return err
 		}
 		if free < need[dir] {
-			return fmt.Errorf("the repair needs %d bytes in %s, and %d are free", need[dir], dir, free)
+			return fmt.Errorf("the repair needs %d bytes in %s, and %d are free: grow that volume", need[dir], dir, free)
 		}
 	}
 	return nil

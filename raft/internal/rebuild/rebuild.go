@@ -85,6 +85,8 @@ type repair struct {
 	downloads int
 	// checked is set once checkRejoin has passed.
 	checked bool
+	// tablesIntact is set if only the log is known to be damaged.
+	tablesIntact bool
 }
 
 // waitError is an obstacle that may pass.
@@ -97,7 +99,7 @@ var errDiverged = errors.New("this node has diverged")
 
 // Run carries out a plan. If it cannot, it leaves the log and the store where they are and returns a *datadir.StartError with the reason.
 func Run(ctx context.Context, o Options, p *Plan) error {
-	r := &repair{Options: o, plan: p, deadline: time.Now().Add(o.Patience)}
+	r := &repair{Options: o, plan: p, tablesIntact: p.Kind == repairlog.Log, deadline: time.Now().Add(o.Patience)}
 	o.Logger.Warn("repairing damage", "kind", p.Kind, "damage", p.Detail)
 	err := r.prepare(ctx)
 	if r.wal != nil {
@@ -198,6 +200,7 @@ func (r *repair) logStore() (*logstore.Store, error) {
 func (r *repair) loadHistory() error {
 	if r.wal == nil {
 		r.history = []divergence.Point{r.Checkpoint()}
+		r.tablesIntact = r.tablesIntact && r.history[0].Index > 0
 		return nil
 	}
 	log, err := r.logStore()

@@ -47,6 +47,8 @@ type offer struct {
 	Term uint64 `json:"term"`
 	// LiveBytes estimates the source's live data. Release 0.3.0, whose Meta.Size includes it, sends 0.
 	LiveBytes int64 `json:"liveBytes,omitempty"`
+	// Delta says that the source would send a rejoining node only the rows in which it differs.
+	Delta bool `json:"delta,omitempty"`
 }
 
 // Source serves a running replica's snapshot to nodes that rebuild their store. It is safe for concurrent use.
@@ -122,7 +124,7 @@ func (s *Source) open(q request) ([]byte, error) {
 		}
 	})
 	return json.Marshal(offer{Export: export, Meta: *meta, Term: r.Raft.CurrentTerm(),
-		LiveBytes: int64(r.Engine.DiskUsage(0).Live)})
+		LiveBytes: int64(r.Engine.DiskUsage(0).Live), Delta: meta.Size >= replica.DeltaBytesMin})
 }
 
 // Close closes the open export, if there is one.

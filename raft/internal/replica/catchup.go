@@ -6,6 +6,7 @@ import (
 	"errors"
 	"io"
 	"math"
+	"slices"
 	"time"
 
 	hraft "github.com/hashicorp/raft"
@@ -21,10 +22,16 @@ import (
 )
 
 // SupplySubject is the subject of requests for the payloads of the snapshot that is being sent. The
-// request is the snapshot's index as a varint, followed by the engine's request.
+// request is the snapshot's index as a varint, followed by the engine's request. In version 3 a
+// byte between them says whether it asks for rows.
 const SupplySubject = "snapshot-payloads"
 
+// DeltaBytesMin is the size of the tables from which a receiver gets only the rows that differ.
+const DeltaBytesMin = 16 << 20
+
 const (
+	// statusWait is how long the leader waits for the first status of a snapshot's receiver.
+	statusWait = time.Second
 	// supplyTimeout limits one request for payloads.
 	supplyTimeout = 30 * time.Second
 	// shortageRetry is how long the leader holds a snapshot back from a follower that has no room for
@@ -37,6 +44,7 @@ const (
 type rowStore interface {
 	ExportRows() (*engine.Export, error)
 	SupplyPayloads(request []byte) ([]byte, error)
+	SupplyRows(request []byte) ([]byte, error)
 	CommitRows(in *engine.Install, m engine.Meta, sources integrity.Sources) (integrity.Transfer, error)
 }
 
@@ -72,6 +80,8 @@ func (t snapshotSender) InstallSnapshot(id hraft.ServerID, addr hraft.ServerAddr
 	version := byte(snapshotRows)
 	if status.LevelKnown() && *status.Level < feature.Level5 {
 		version = snapshotWhole
+	} else if status.SnapshotDelta {
+		version = snapshotDelta
 	}
 	meta, stream, err := t.r.snaps.open(version)
 	if err != nil {
@@ -92,7 +102,8 @@ func (t snapshotSender) InstallSnapshot(id hraft.ServerID, addr hraft.ServerAddr
 func (r *Replica) awaitRoom(id engine.NodeID) (directory.Status, error) {
 	for start := time.Now(); ; {
 		status, _ := r.cfg.Directory.Get(id)
-		if status.SnapshotShort == 0 || time.Since(start) >= shortageRetry {
+		waited := time.Since(start)
+		if status.SnapshotShort == 0 && (status.LevelKnown() || waited >= statusWait) || waited >= shortageRetry {
 			return status, nil
 		}
 		if err := r.tasks.Sleep(context.Background(), shortagePoll); err != nil {
@@ -110,6 +121,9 @@ func (s *snapshots) supply(request []byte) ([]byte, error) {
 	r := codec.Reader{Rest: request}
 	if index := r.Uvarint(); s.supplying == nil || s.supplying.index != index {
 		return nil, errors.New("the snapshot is no longer being sent")
+	}
+	if s.supplying.version == snapshotDelta && r.Bool() {
+		return s.rows.SupplyRows(r.Rest)
 	}
 	return s.rows.SupplyPayloads(r.Rest)
 }
@@ -153,11 +167,16 @@ func (k *sink) commit() (integrity.Transfer, error) {
 	case k.origin.Supply == nil:
 		return integrity.Transfer{}, errors.New("the node is starting")
 	}
-	ask := func(request []byte) ([]byte, error) {
-		return k.origin.Supply(append(binary.AppendUvarint(nil, k.got.Index), request...))
+	ask := func(flag ...byte) func([]byte) ([]byte, error) {
+		return func(request []byte) ([]byte, error) {
+			return k.origin.Supply(slices.Concat(binary.AppendUvarint(nil, k.got.Index), flag, request))
+		}
 	}
-	return k.s.rows.CommitRows(k.in, k.got,
-		integrity.Sources{Ask: ask, Donors: k.origin.Donors, Room: k.s.room, Placeholders: k.origin.Placeholders})
+	sources := integrity.Sources{Ask: ask(), Donors: k.origin.Donors, Room: k.s.room, Placeholders: k.origin.Placeholders}
+	if k.version == snapshotDelta {
+		sources.Ask, sources.AskRows = ask(0), ask(1)
+	}
+	return k.s.rows.CommitRows(k.in, k.got, sources)
 }
 
 // shortage records that the snapshot at index was refused, and how much room it needs.
@@ -166,10 +185,19 @@ type shortage struct {
 	need  int64
 }
 
-func (k *sink) noteShortage(err error) {
-	if e, ok := errors.AsType[*integrity.RoomError](err); ok {
+// noteFailure records what the result of a snapshot, which may be nil, means for the next one.
+func (k *sink) noteFailure(err error) {
+	e, short := errors.AsType[*integrity.RoomError](err)
+	if short {
 		k.s.shortage.Store(&shortage{index: k.got.Index, need: k.room + e.Short})
 	}
+	k.s.deltaFailed.Store(k.version == snapshotDelta && err != nil && !short)
+}
+
+// WantsDelta reports whether this node has tables that a snapshot should update instead of replace.
+func (r *Replica) WantsDelta() bool {
+	applied, _ := r.Engine.Applied()
+	return !r.snaps.deltaFailed.Load() && (applied > 0 || len(r.cfg.Donors()) > 0)
 }
 
 // SnapshotShort returns how many more free bytes this node needs to catch up, or 0.

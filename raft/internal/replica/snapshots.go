@@ -36,10 +36,12 @@ import (
 //
 // Numbers are little-endian. The size is known beforehand, as hraft requires. Version 1 has all
 // files. Version 2 has no packs: its receiver asks for the payloads that it lacks (catchup.go).
+// Version 3 has no files: its receiver also asks for the rows in which it differs.
 const (
 	snapshotMagic     = 0x54534e50
 	snapshotWhole     = 1
 	snapshotRows      = 2
+	snapshotDelta     = 3
 	snapshotHeaderMax = 16 << 20
 	snapshotNameMax   = 1 << 10
 )
@@ -82,8 +84,11 @@ type snapshots struct {
 	verifiedPayloads bool
 	// shortage is set while the last snapshot was refused for lack of room.
 	shortage atomic.Pointer[shortage]
+	// deltaFailed is set if the last snapshot was of version 3 and failed for another reason, such as
+	// damage in this node's tables.
+	deltaFailed atomic.Bool
 
-	// supplying is the open export of version 2, or nil. supplyMu keeps it open during a request.
+	// supplying is the open export of version 2 or 3, or nil. supplyMu keeps it open during a request.
 	supplyMu  sync.RWMutex
 	supplying *export
 
@@ -143,20 +148,31 @@ func (s *snapshots) open(version byte) (*hraft.SnapshotMeta, io.ReadCloser, erro
 		<-s.sending
 		return nil, nil, err
 	}
-	header := encodeSnapshotHeader(version, x)
-	size := int64(len(header))
-	for _, f := range x.Files {
-		size += f.Size + crc32.Size
+	if version == snapshotDelta {
+		if sizeOf(x.Files) < DeltaBytesMin {
+			version = snapshotRows
+		} else {
+			x.Files = nil
+		}
 	}
-	e := &export{s: s, x: x, index: x.Meta.Index, openedAt: time.Now(), head: bytes.NewReader(header)}
+	header := encodeSnapshotHeader(version, x)
+	size := int64(len(header)+crc32.Size*len(x.Files)) + sizeOf(x.Files)
+	e := &export{s: s, x: x, version: version, index: x.Meta.Index, openedAt: time.Now(), head: bytes.NewReader(header)}
 	s.mu.Lock()
 	s.exports[e] = struct{}{}
 	s.mu.Unlock()
-	if version == snapshotRows {
+	if version != snapshotWhole {
 		s.setSupplying(e)
 	}
 	s.log.Info("sending a snapshot", "index", x.Meta.Index, "term", x.Meta.Term, "bytes", size, "files", len(x.Files))
 	return hraftMeta(x.Meta, "", size), e, nil
+}
+
+func sizeOf(files []engine.ExportFile) (size int64) {
+	for _, f := range files {
+		size += f.Size
+	}
+	return size
 }
 
 // export verifies the store and exports its checkpoint. The caller holds the semaphore sending.
@@ -222,6 +238,7 @@ func encodeSnapshotHeader(version byte, x *engine.Export) []byte {
 type export struct {
 	s        *snapshots
 	x        *engine.Export
+	version  byte
 	index    uint64
 	openedAt time.Time
 	closedAt time.Time // guarded by s.mu
@@ -330,7 +347,7 @@ func (s *snapshots) Create(_ hraft.SnapshotVersion, index, term uint64, c hraft.
 	k.done = make(chan error, 1)
 	go func() {
 		err := k.receive(bufio.NewReaderSize(r, 256<<10))
-		k.noteShortage(err)
+		k.noteFailure(err)
 		_ = r.CloseWithError(err) // after a successful install this only rejects further writes, because the whole stream has been read
 		k.done <- err
 	}()
@@ -348,7 +365,7 @@ type sink struct {
 	w    *io.PipeWriter
 	done chan error
 	over bool
-	// version is the format's. Only version 2 uses origin.
+	// version is the format's. Version 1 does not use origin.
 	version byte
 	origin  Origin
 	// fileBytes is the size of the stream's files, and room what was available before they came.
@@ -376,7 +393,7 @@ func (k *sink) Close() error {
 			k.got.Index, k.got.Term, k.want.Index, k.want.Term), k.in.Abort())
 	}
 	t, err := k.commit()
-	k.noteShortage(err)
+	k.noteFailure(err)
 	// The files passed the transfer's checksums, so any damage is in the sender's store.
 	if c, damaged := errors.AsType[*engine.CorruptError](err); damaged && k.s.store.Err() == nil {
 		err = fmt.Errorf("the snapshot is damaged on its sender, %s: %s: %s", k.s.sender(), filepath.Base(c.File), c.Detail)
@@ -384,7 +401,7 @@ func (k *sink) Close() error {
 	if err != nil {
 		return errors.Join(err, k.in.Abort())
 	}
-	k.s.log.Info("snapshot installed", "index", k.got.Index, "term", k.got.Term, "file_bytes", k.fileBytes,
+	k.s.log.Info("snapshot installed", "index", k.got.Index, "term", k.got.Term, "file_bytes", k.fileBytes, "row_bytes", t.RowBytes,
 		"fetched_bytes", t.FetchedBytes, "reused_bytes", t.ReusedBytes, "unreadable_payloads", t.Unreadable)
 	return nil
 }
@@ -425,9 +442,7 @@ func (k *sink) receive(r *bufio.Reader) error {
 		return err
 	}
 	k.got, k.version, k.room = meta, header[0], k.s.room()
-	for _, f := range files {
-		k.fileBytes += f.Size
-	}
+	k.fileBytes = sizeOf(files)
 	if err := integrity.CheckRoom(k.fileBytes, k.room); err != nil {
 		return err
 	}
@@ -465,7 +480,7 @@ func (k *sink) receiveFile(r io.Reader, f engine.ExportFile) error {
 
 func decodeSnapshotHeader(b []byte) (engine.Meta, []engine.ExportFile, error) {
 	r := codec.Reader{Rest: b}
-	if v := r.Byte(); v != snapshotWhole && v != snapshotRows {
+	if v := r.Byte(); v < snapshotWhole || v > snapshotDelta {
 		return engine.Meta{}, nil, fmt.Errorf("snapshot version %d is unknown", v)
 	}
 	m := engine.Meta{Index: r.Uvarint(), Term: r.Uvarint(), ConfigurationIndex: r.Uvarint()}
