@@ -17,7 +17,7 @@ import (
 	"tercet.dev/tercet/internal/testenv"
 )
 
-// Tests that the project's decisions name and that belong to no other file: docs/testing.md lists them.
+// Tests that the project's decisions name and that belong to no other file: test/DESIGN.md lists them.
 
 // heapNow returns what is in use on the heap after a collection.
 func heapNow() int64 {

@@ -18,14 +18,13 @@ const page = "../../docs/errors.md"
 // TestPage keeps docs/errors.md equal to the catalogue.
 func TestPage(t *testing.T) {
 	var table bytes.Buffer
-	table.WriteString("| code | status | on send and batch | outcome | meaning | hint |\n| --- | --- | --- | --- | --- | --- |\n")
+	table.WriteString("| code | status | meaning |\n| --- | --- | --- |\n")
 	for _, c := range Codes() {
 		info := c.Info()
-		publish := info.Status
-		if info.Outcome == None && publish == 503 {
-			publish = 429
+		if (info.Outcome == Unknown) != (info.Status == 500) {
+			t.Errorf("%s has status %d and outcome %s, against \"When to retry\"", info.Name, info.Status, info.Outcome)
 		}
-		fmt.Fprintf(&table, "| `%s` | %d | %d | %s | %s | %s |\n", info.Name, info.Status, publish, info.Outcome, info.Text, info.Hint)
+		fmt.Fprintf(&table, "| `%s` | %d | %s |\n", info.Name, info.Status, info.Text)
 	}
 	old, err := os.ReadFile(page)
 	if err != nil {

@@ -1,8 +1,6 @@
 package limits
 
 import (
-	"bytes"
-	"flag"
 	"fmt"
 	"go/ast"
 	"go/build"
@@ -13,26 +11,74 @@ import (
 	"go/types"
 	"os"
 	"os/exec"
+	"path/filepath"
+	"regexp"
+	"strconv"
 	"strings"
 	"testing"
 	"time"
 )
 
-var update = flag.Bool("update", false, "rewrite the table in docs/limits.md")
+// TestManualStatesTheLimits checks the phrases in testdata/manual.txt against the manual, and that
+// the file accounts for every constant.
+func TestManualStatesTheLimits(t *testing.T) {
+	values, listed := constants(t), map[string]bool{}
+	reference := regexp.MustCompile(`\{\w+\}`)
+	for line := range strings.Lines(readFile(t, "testdata/manual.txt")) {
+		page, phrase, ok := strings.Cut(strings.TrimSpace(line), " ")
+		if !ok || page == "#" {
+			continue
+		}
+		phrase = reference.ReplaceAllStringFunc(phrase, func(name string) string {
+			name = strings.Trim(name, "{}")
+			if values[name] == "" {
+				t.Errorf("there is no constant %s", name)
+			}
+			listed[name] = true
+			return values[name]
+		})
+		if page == "-" {
+			continue
+		}
+		text := strings.Join(strings.Fields(readFile(t, "../../docs/"+page)), " ")
+		if !strings.Contains(text, phrase) {
+			t.Errorf("docs/%s does not say %q", page, phrase)
+		}
+	}
+	for name := range values {
+		if !listed[name] {
+			t.Errorf("testdata/manual.txt lacks %s", name)
+		}
+	}
+}
 
-const page = "../../docs/limits.md"
+func readFile(t *testing.T, path string) string {
+	t.Helper()
+	text, err := os.ReadFile(path)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return string(text)
+}
 
-// TestPage keeps docs/limits.md equal to this package: every constant with its value and its comment.
-func TestPage(t *testing.T) {
+// constants returns the formatted value of each numeric constant, which must have a comment.
+func constants(t *testing.T) map[string]string {
 	goroot, err := exec.Command("go", "env", "GOROOT").Output()
 	if err != nil {
 		t.Fatal(err)
 	}
 	build.Default.GOROOT = strings.TrimSpace(string(goroot)) // -trimpath leaves it empty
+	names, err := filepath.Glob("*.go")
+	if err != nil {
+		t.Fatal(err)
+	}
 	fset := token.NewFileSet()
 	var files []*ast.File
 	var decls []ast.Decl
-	for _, name := range []string{"limits.go", "scripts.go", "transactions.go", "cells.go"} {
+	for _, name := range names {
+		if strings.HasSuffix(name, "_test.go") {
+			continue
+		}
 		file, err := parser.ParseFile(fset, name, nil, parser.ParseComments)
 		if err != nil {
 			t.Fatal(err)
@@ -43,8 +89,7 @@ func TestPage(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	var table bytes.Buffer
-	table.WriteString("| constant | value | applies to |\n| --- | --- | --- |\n")
+	values := map[string]string{}
 	for _, decl := range decls {
 		g, ok := decl.(*ast.GenDecl)
 		if !ok || g.Tok != token.CONST {
@@ -54,52 +99,26 @@ func TestPage(t *testing.T) {
 			v := spec.(*ast.ValueSpec)
 			name := v.Names[0].Name
 			c := pkg.Scope().Lookup(name).(*types.Const)
-			fmt.Fprintf(&table, "| `%s` | %s | %s |\n", name, value(t, c), sentence(name, v.Doc.Text()))
+			if c.Val().Kind() == constant.String {
+				continue
+			}
+			values[name] = value(t, c)
 			if v.Doc.Text() == "" {
 				t.Errorf("%s has no comment of its own", name)
 			}
 		}
 	}
-	old, err := os.ReadFile(page)
-	if err != nil {
-		t.Fatal(err)
-	}
-	before, rest, ok1 := bytes.Cut(old, []byte("<!-- limits -->\n"))
-	_, after, ok2 := bytes.Cut(rest, []byte("<!-- end -->\n"))
-	if !ok1 || !ok2 {
-		t.Fatal("docs/limits.md has lost its markers")
-	}
-	want := bytes.Join([][]byte{before, []byte("<!-- limits -->\n"), table.Bytes(), []byte("<!-- end -->\n"), after}, nil)
-	if *update {
-		if err := os.WriteFile(page, want, 0o644); err != nil {
-			t.Fatal(err)
-		}
-		return
-	}
-	if !bytes.Equal(old, want) {
-		t.Errorf("docs/limits.md is not this package: go test ./internal/limits -update")
-	}
+	return values
 }
 
-// value writes a constant the way people read it.
+// value formats a constant as the manual does.
 func value(t *testing.T, c *types.Const) string {
 	n, exact := constant.Int64Val(c.Val())
 	if !exact {
 		t.Fatalf("%s is no whole number", c.Name())
 	}
 	if c.Type().String() == "time.Duration" {
-		d := time.Duration(n)
-		if d >= 48*time.Hour {
-			return fmt.Sprintf("%d days", d/(24*time.Hour))
-		}
-		s := d.String()
-		if strings.HasSuffix(s, "m0s") {
-			s = strings.TrimSuffix(s, "0s")
-		}
-		if strings.HasSuffix(s, "h0m") {
-			s = strings.TrimSuffix(s, "0m")
-		}
-		return s
+		return duration(time.Duration(n))
 	}
 	if strings.Contains(c.Name(), "Bytes") {
 		switch {
@@ -110,13 +129,23 @@ func value(t *testing.T, c *types.Const) string {
 		}
 		return fmt.Sprintf("%d bytes", n)
 	}
-	return fmt.Sprint(n)
+	s := strconv.FormatInt(n, 10)
+	for i := len(s) - 3; i > 0; i -= 3 {
+		s = s[:i] + "," + s[i:]
+	}
+	return s
 }
 
-// sentence is a doc comment without the name and verb it begins with, on one line.
-func sentence(name, doc string) string {
-	s := strings.Join(strings.Fields(doc), " ")
-	s = strings.TrimPrefix(s, name+" ")
-	s = strings.TrimPrefix(strings.TrimPrefix(s, "is "), "bounds ")
-	return strings.ToUpper(s[:min(1, len(s))]) + s[min(1, len(s)):]
+func duration(d time.Duration) string {
+	n, unit := d.Minutes(), "minute"
+	switch {
+	case d >= 48*time.Hour:
+		n, unit = d.Hours()/24, "day"
+	case d >= time.Hour:
+		n, unit = d.Hours(), "hour"
+	}
+	if n != 1 {
+		unit += "s"
+	}
+	return fmt.Sprintf("%g %s", n, unit)
 }

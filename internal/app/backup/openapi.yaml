@@ -4,7 +4,7 @@ paths:
       tags: [cluster]
       operationId: streamBackup
       summary: Streams a consistent backup that holds everything acknowledged before the request.
-      description: Used by `tercet backup create`; docs/backup.md describes both bodies. A node streams one backup at a time and responds 429 to a second request.
+      description: Used by `tercet backup create`; internal/app/backup/DESIGN.md describes both bodies. A node streams one backup at a time and responds 429 to a second request.
       parameters:
         - {name: bytesPerSecond, in: query, description: "Limits how fast the node reads its files. It reads more slowly while its log's fsyncs are slow. 0 turns both off.", schema: {type: integer, minimum: 0}}
         - {name: recipientsHash, in: query, description: "The SHA-256 of the age recipients, for a backup that the client encrypts.", schema: {type: string, pattern: "^[0-9a-f]{64}$"}}

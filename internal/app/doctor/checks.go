@@ -32,7 +32,7 @@ type Finding struct {
 	Cell *int `json:"cell,omitempty"`
 }
 
-// The thresholds. docs/monitoring.md lists them.
+// The thresholds. DESIGN.md lists them.
 const (
 	lagEntriesMax   = 5000
 	fsyncP99Max     = 100 * time.Millisecond

@@ -1,5 +1,5 @@
 // Creates 10,000 topics, then measures page loads with a backlog of 10 million (argument "pages") or what an open console costs ("cost").
-// docs/console.md has the command.
+// docs/benchmarks.md has the command.
 // It needs Linux, a cluster without tokens and the variable TERCET, the path of the binary.
 
 import assert from "node:assert/strict";
