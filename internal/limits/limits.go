@@ -192,7 +192,7 @@ const (
 	DocumentTableBytesMax = 256
 	// DocumentsPerTableMax bounds the documents of one table.
 	DocumentsPerTableMax = 10_000
-	// SealsMax bounds the topics of one cell that have ever been moved or spread. A topic's seal outlives it.
+	// SealsMax bounds the topics of one cell that have a seal. Those of deleted topics are evicted.
 	SealsMax = 100_000
 	// DocumentTablesMax bounds the tables of documents.
 	DocumentTablesMax = 64

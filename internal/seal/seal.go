@@ -2,7 +2,8 @@
 // level 4.
 //
 // A topic's seal is a replicated pair of numbers: the epoch of the oldest route that may still publish to it, and the number of the last
-// management command. It outlives the topic. While a topic has no seal, the engine treats it as in a single cluster. With one:
+// management command or version of the desired state. It outlives the topic.
+// While a topic has no seal, the engine treats it as in a single cluster. With one:
 //
 //   - A publish fails with errs.Moved if its epoch is below the seal's, unless all its messages are duplicates. A publish that is not
 //     wrapped in a Command has epoch 0.
@@ -41,7 +42,24 @@ const (
 	Manage
 	// ManageOnce is Manage, except that a Number equal to the recorded one gives errs.KeyChanged too.
 	ManageOnce
+	// Converge is Raise, and then applies Inner, a Plan, in one step and records Number and the plan's
+	// Mode. If Number is not above the recorded one, it only raises the epoch. It needs feature level 5.
+	Converge
+	// Renew lets the cell drop the acknowledged messages of versioned topics during the Raft term Epoch,
+	// until the cluster time Number. It has no Topic or Inner, and needs feature level 5.
+	Renew
+	// PublishFirst is Publish, except that it fails with errs.Conflict if Bar has named one of its
+	// idempotency keys. Both need feature level 5.
+	PublishFirst
+	// Bar has idempotency keys as its Inner, from EncodeKeys.
+	Bar
 )
+
+// Publishes reports whether the operation wraps a command that stores messages.
+func (op Op) Publishes() bool { return op == Publish || op == PublishFirst }
+
+// Wraps reports whether the operation's Inner, if any, is an engine command.
+func (op Op) Wraps() bool { return op != Converge && op != Bar }
 
 // Command wraps an encoded engine command. Its result is that of Inner.
 type Command struct {
@@ -59,9 +77,9 @@ func (c *Command) Encode() []byte {
 	return append(b, c.Inner...)
 }
 
-// Inner returns the Inner of an encoded Command. It is empty for any other command.
+// Inner returns the command that an encoded Command wraps. It is empty for any other command.
 func Inner(cmd []byte) []byte {
-	if len(cmd) < 3 || cmd[0] != CommandKind {
+	if len(cmd) < 3 || cmd[0] != CommandKind || !Op(cmd[2]).Wraps() {
 		return nil
 	}
 	r := codec.Reader{Rest: cmd[3:]}

@@ -3,7 +3,6 @@ package document
 import (
 	"encoding/binary"
 	"slices"
-	"sort"
 	"strings"
 	"unicode/utf8"
 
@@ -12,7 +11,9 @@ import (
 	"tercet.dev/tercet/engine/internal/store"
 	"tercet.dev/tercet/internal/codec"
 	"tercet.dev/tercet/internal/errs"
+	"tercet.dev/tercet/internal/feature"
 	"tercet.dev/tercet/internal/limits"
+	"tercet.dev/tercet/internal/seal"
 )
 
 // Tables holds the replicated configuration (tokens, subscriptions and so on) as named key-value tables, and saves it in checkpoints.
@@ -21,7 +22,7 @@ type Tables struct {
 	// documents holds the replicated configuration values by table and key.
 	documents        map[string]map[string]*Document
 	removedDocuments []documentName
-	// seals is documents[sealTable], and nil without seals.
+	// seals is documents[seal.Table], and nil without seals.
 	seals map[string]*Document
 }
 
@@ -39,6 +40,13 @@ func validName(name string, limit int) bool {
 	return len(name) > 0 && len(name) <= limit && utf8.ValidString(name) && !strings.ContainsRune(name, 0)
 }
 
+func (dt *Tables) bytesMax(table string) int {
+	if table == seal.RoutesTable && dt.Level >= feature.Level5 {
+		return limits.RouteBytesMax
+	}
+	return limits.DocumentBytesMax
+}
+
 // Apply applies a Document command, which writes or deletes one replicated configuration value, optionally on a condition.
 func (dt *Tables) Apply(c *proto.Document, res *proto.Result) {
 	switch {
@@ -48,7 +56,7 @@ func (dt *Tables) Apply(c *proto.Document, res *proto.Result) {
 	case !validName(c.Table, limits.DocumentTableBytesMax) || !validName(c.Key, limits.DocumentKeyBytesMax):
 		res.Code = errs.InvalidName
 		return
-	case len(c.Value) > limits.DocumentBytesMax:
+	case len(c.Value) > dt.bytesMax(c.Table):
 		res.Code = errs.MessageTooLarge
 		return
 	}
@@ -87,7 +95,7 @@ func (dt *Tables) CheckSwap(table, key []byte, revision uint64, value []byte) er
 	if len(value) > limits.DocumentBytesMax {
 		return errs.MessageTooLarge
 	}
-	if d := dt.documents[string(table)][string(key)]; d == nil || d.revision != revision || string(table) == sealTable {
+	if d := dt.documents[string(table)][string(key)]; d == nil || d.revision != revision || !utf8.Valid(table) {
 		return errs.Conflict
 	}
 	return errs.OK
@@ -113,7 +121,7 @@ func Parse(row []byte) (*Document, error) {
 	}
 	r.UpTo(0)
 	d := &Document{revision: r.Uvarint()}
-	if r.Failed || len(r.Rest) > limits.DocumentBytesMax {
+	if r.Failed || len(r.Rest) > limits.RouteBytesMax {
 		return nil, proto.ErrMalformed
 	}
 	d.value = slices.Clone(r.Rest)
@@ -161,7 +169,7 @@ func (dt *Tables) loadDocument(rowKey, row []byte) error {
 func (dt *Tables) put(table, key string, d *Document) {
 	if dt.documents[table] == nil {
 		dt.documents[table] = make(map[string]*Document)
-		dt.seals = dt.documents[sealTable]
+		dt.seals = dt.documents[seal.Table]
 	}
 	dt.documents[table][key] = d
 }
@@ -180,16 +188,21 @@ func (dt *Tables) AppendHash(b []byte) []byte {
 }
 
 // List returns the configuration value with that key in a table. If key is empty, it returns up to limit values whose keys sort above
-// after, in key order.
-func (dt *Tables) List(table, key, after string, limit int) (list []proto.StoredDocument, more bool) {
+// after and whose revisions are above since, in key order.
+func (dt *Tables) List(table, key, after string, since uint64, limit int) (list []proto.StoredDocument, more bool) {
 	t := dt.documents[table]
 	if t == nil || key != "" && t[key] == nil {
 		return nil, false
 	}
 	keys := []string{key}
 	if key == "" {
-		keys = order.SortedKeys(t)
-		keys = keys[sort.Search(len(keys), func(i int) bool { return keys[i] > after }):]
+		keys = keys[:0]
+		for key, d := range t {
+			if d.revision > since && key > after {
+				keys = append(keys, key)
+			}
+		}
+		slices.Sort(keys)
 	}
 	size := 0
 	for _, key := range keys {

@@ -2,41 +2,97 @@ package document
 
 import (
 	"encoding/binary"
+	"iter"
+	"maps"
 
 	"tercet.dev/tercet/internal/codec"
+	"tercet.dev/tercet/internal/limits"
+	"tercet.dev/tercet/internal/seal"
 )
 
-// sealTable holds the topics' seals by topic name. Its name is not valid UTF-8, so no command can write to it.
-const sealTable = "\xffseals"
+// leaseTable and leaseKey name the document with the cell's drop lease: a term and a cluster time.
+const leaseTable, leaseKey = "\xfflease", "drop"
 
-// Seal is a topic's seal, which package seal describes.
-type Seal struct{ Epoch, Number uint64 }
-
-// Seals returns the number of seals.
+// Seals returns the number of seal records.
 func (dt *Tables) Seals() int { return len(dt.seals) }
 
-// Sealed reports whether a topic has a seal.
-func (dt *Tables) Sealed(topic string) bool { return dt.seals != nil && dt.seals[topic] != nil }
+// SealNames yields the topics that have a seal record, in no particular order.
+func (dt *Tables) SealNames() iter.Seq[string] { return maps.Keys(dt.seals) }
 
-// Seal returns a topic's seal, or the zero Seal and false.
-func (dt *Tables) Seal(topic []byte) (Seal, bool) {
-	if dt.seals == nil {
-		return Seal{}, false
-	}
-	return dt.seals[string(topic)].seal()
+// Sealed reports whether a topic has a seal.
+func (dt *Tables) Sealed(topic string) bool {
+	_, sealed := dt.seals[topic].seal()
+	return sealed
 }
 
-func (d *Document) seal() (Seal, bool) {
-	if d == nil {
-		return Seal{}, false
+// Seal returns a topic's seal, or the zero Record and false.
+func (dt *Tables) Seal(topic []byte) (seal.Record, bool) { return dt.seals[string(topic)].seal() }
+
+func (d *Document) seal() (seal.Record, bool) {
+	if d != nil {
+		if s := seal.DecodeRecord(d.value); s.Mode != seal.Open {
+			return s, true
+		}
 	}
-	r := codec.Reader{Rest: d.value}
-	return Seal{Epoch: r.Uvarint(), Number: r.Uvarint()}, true
+	return seal.Record{}, false
+}
+
+// SealRecord is Seal, except that it also returns the record of a seal that has been opened.
+func (dt *Tables) SealRecord(topic string) (seal.Record, bool) {
+	if d := dt.seals[topic]; d != nil {
+		return seal.DecodeRecord(d.value), true
+	}
+	return seal.Record{}, false
 }
 
 // SetSeal creates or replaces a topic's seal. It notifies no watcher.
-func (dt *Tables) SetSeal(topic string, s Seal) {
-	value := binary.AppendUvarint(binary.AppendUvarint(nil, s.Epoch), s.Number)
-	dt.put(sealTable, topic, &Document{value: value, revision: dt.Index, dirty: true})
-	dt.DirtyBytes.Add(int64(len(topic) + len(value) + 64))
+func (dt *Tables) SetSeal(topic string, s seal.Record) { dt.setPrivate(seal.Table, topic, s.Encode()) }
+
+func (dt *Tables) setPrivate(table, key string, value []byte) {
+	dt.put(table, key, &Document{value: value, revision: dt.Index, dirty: true})
+	dt.DirtyBytes.Add(int64(len(key) + len(value) + 64))
+}
+
+// ReserveSeal reports whether there is room for another seal. At the limit it evicts the one that was
+// released first.
+func (dt *Tables) ReserveSeal() bool {
+	if len(dt.seals) < limits.SealsMax {
+		return true
+	}
+	var name string
+	var oldest *Document
+	for topic, d := range dt.seals { // the minimum does not depend on map order
+		older := oldest == nil || d.revision < oldest.revision || d.revision == oldest.revision && topic < name
+		if older && seal.DecodeRecord(d.value).Free() {
+			name, oldest = topic, d
+		}
+	}
+	if oldest != nil {
+		delete(dt.seals, name)
+		dt.removedDocuments = append(dt.removedDocuments, documentName{seal.Table, name})
+	}
+	return oldest != nil
+}
+
+// RenewDropLease records the lease of seal.Renew, and reports whether that has ended a lapse.
+func (dt *Tables) RenewDropLease(term, until uint64) (resumed bool) {
+	lapsed := !dt.hasDropLease()
+	dt.setPrivate(leaseTable, leaseKey, binary.AppendUvarint(binary.AppendUvarint(nil, term), until))
+	return lapsed && dt.hasDropLease()
+}
+
+// hasDropLease compares the term too, because cluster time may stand still between two leaders.
+func (dt *Tables) hasDropLease() bool {
+	d := dt.documents[leaseTable][leaseKey]
+	if d == nil {
+		return false
+	}
+	r := codec.Reader{Rest: d.value}
+	return r.Uvarint() == dt.Term && r.Uvarint() > uint64(dt.Stamp.Cluster)
+}
+
+// KeepsAcknowledged reports whether a topic may have a group that this cell does not know yet.
+func (dt *Tables) KeepsAcknowledged(topic string) bool {
+	s, _ := dt.seals[topic].seal()
+	return s.Mode != seal.Unversioned && !dt.hasDropLease()
 }

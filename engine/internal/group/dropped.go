@@ -46,7 +46,7 @@ func (gs *Set) DropAcknowledged() error {
 	var b *block.Block
 	for k := range gs.done {
 		t, off := gs.done[k].topic, gs.done[k].off
-		if gs.Topics.ByInc[t.Inc] != t || !t.Settings.DropAcknowledged {
+		if gs.Topics.ByInc[t.Inc] != t || !t.Settings.DropAcknowledged || gs.keepsAcknowledged(t.Name) {
 			continue
 		}
 		if !t.Removed(off) {
@@ -86,7 +86,7 @@ func (gs *Set) DropAcknowledged() error {
 // dropHead removes up to *left messages from the head of the topic, stopping at the first that a group still needs.
 func (gs *Set) dropHead(t *topic.Topic, left *int) error {
 	now := gs.Stamp.Cluster
-	if len(Of(t).ByInc) == 0 {
+	if len(Of(t).ByInc) == 0 || gs.keepsAcknowledged(t.Name) {
 		gs.Topics.SetDropping(t, false)
 		return nil
 	}

@@ -16,6 +16,8 @@ import (
 type Set struct {
 	*store.Store
 	Topics *topic.Set
+	// keepsAcknowledged reports whether DropAcknowledged is suspended for a topic.
+	keepsAcknowledged func(topic string) bool
 
 	All        []*Group // indexed by Group.number; nil where a group was deleted
 	freeGroups []uint64 // free indexes in All, left by deleted groups
@@ -40,8 +42,9 @@ type Set struct {
 }
 
 // NewSet returns an empty set with the default limits.
-func NewSet(ts *topic.Set) *Set {
-	return &Set{Store: ts.Store, Topics: ts, Limit: shardLimit{Allowance: limits.UnsettledAlways, Limit: limits.UnsettledPerShardMax},
+func NewSet(ts *topic.Set, keepsAcknowledged func(topic string) bool) *Set {
+	return &Set{Store: ts.Store, Topics: ts, keepsAcknowledged: keepsAcknowledged,
+		Limit:        shardLimit{Allowance: limits.UnsettledAlways, Limit: limits.UnsettledPerShardMax},
 		UnsettledMax: limits.UnsettledPerGroupMax, ValkeyMax: limits.UnsettledPerValkeyGroupMax, ConsumersMax: limits.ConsumersPerGroupMax}
 }
 

@@ -11,7 +11,6 @@ import (
 	"tercet.dev/tercet/internal/codec"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/feature"
-	"tercet.dev/tercet/internal/limits"
 	"tercet.dev/tercet/internal/settings"
 )
 
@@ -39,23 +38,14 @@ func (g *Group) Held(b *block.Block, i uint32) int64 {
 	return max(s.NotBefore, b.PublishedAt(i)+s.InitialDelay.Milliseconds())
 }
 
-// ValidSettings reports whether group settings s are within their limits and allowed at a feature level. also is the comma-separated list
-// of setting names from GroupSet.Also.
-func ValidSettings(level uint32, s *proto.GroupSettings, also string) bool {
-	return settings.Groups.Accepts(level, s, s.Extra, also) && s.ParkedRetention <= limits.ParkedRetentionMax &&
-		len(s.Deployment) <= limits.NameBytesMax && (s.Deployment == "" || len(s.ExcludeDeployments) == 0) &&
-		len(s.ExcludeDeployments) <= limits.DeploymentsPerGroupMax &&
-		!slices.ContainsFunc(s.ExcludeDeployments, func(d string) bool { return d == "" || len(d) > limits.NameBytesMax })
-}
-
-// ValidOverride is ValidSettings for an override, which from feature level 5 lists its subscribers.
+// ValidOverride is settings.ValidGroup for an override, which from feature level 5 lists its subscribers.
 func ValidOverride(level uint32, s *proto.GroupSettings) bool {
 	if level < feature.Level5 {
-		return ValidSettings(level, s, "")
+		return settings.ValidGroup(level, s, "")
 	}
 	subscribers, ok := settings.Subscribers(s)
-	invalid := func(s settings.Subscriber) bool { return !ValidSettings(level, &s.Group, "") }
-	return ok && !slices.ContainsFunc(subscribers, invalid) && ValidSettings(level, new(settings.WithSubscribers(*s, nil)), "")
+	invalid := func(s settings.Subscriber) bool { return !settings.ValidGroup(level, &s.Group, "") }
+	return ok && !slices.ContainsFunc(subscribers, invalid) && settings.ValidGroup(level, new(settings.WithSubscribers(*s, nil)), "")
 }
 
 // Configure sets a group's own settings and the override from its push subscriptions (nil for none). Group.Fold must have run, and both
@@ -65,7 +55,7 @@ func (gs *Set) Configure(g *Group, own, override *proto.GroupSettings) (errs.Cod
 	s := own
 	if override != nil {
 		layers = &proto.SettingsLayers{Own: *own, Override: *override}
-		if s = proto.EffectiveSettings(layers); !ValidSettings(gs.Level, s, "") {
+		if s = proto.EffectiveSettings(layers); !settings.ValidGroup(gs.Level, s, "") {
 			return errs.BadRequest, nil
 		}
 	}

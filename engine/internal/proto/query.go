@@ -27,7 +27,7 @@ const (
 	// Answer.Refusal holds the error, if any. Limits on leases are ignored.
 	QueryMessage QueryKind = 7
 	// QueryDocuments lists the replicated configuration values in Table in key order, starting after After. If Key is set it returns only
-	// that value, or nothing if it does not exist.
+	// that value, or nothing if it does not exist. A list leaves out the values whose revision is at most From.
 	QueryDocuments QueryKind = 8
 	// QueryParked lists a group's dead letters from offset From that match the Parked filter.
 	QueryParked QueryKind = 9

@@ -2,6 +2,7 @@ package proto
 
 import (
 	"bytes"
+	"slices"
 
 	"tercet.dev/tercet/internal/seal"
 )
@@ -41,7 +42,15 @@ func (v *SealView) Parse(r *Reader) {
 func (v *SealView) valid() bool {
 	manages := v.Op == seal.Manage || v.Op == seal.ManageOnce
 	if len(v.Inner) == 0 {
-		return manages || v.Op == seal.Raise
+		return manages || v.Op == seal.Raise || v.Op == seal.Renew
+	}
+	if v.Op == seal.Bar {
+		_, err := seal.DecodeKeys(string(v.Inner))
+		return err == nil
+	}
+	if v.Op == seal.Converge {
+		plan, err := seal.DecodePlan(v.Inner)
+		return err == nil && !slices.ContainsFunc(plan.Steps, func(s seal.Step) bool { return !v.manages(s.Command) })
 	}
 	kind, r, err := OpenCommand(v.Inner)
 	if err != nil {
@@ -49,15 +58,23 @@ func (v *SealView) valid() bool {
 	}
 	switch kind {
 	case CmdUploadCommit: // its topic is that of the upload
-		return v.Op == seal.Publish
+		return v.Op.Publishes()
 	case CmdPublish, CmdHold, CmdUploadOpen, CmdConditionalPublish:
 		if kind == CmdConditionalPublish {
 			r.DocumentSwap()
 		}
-		return v.Op == seal.Publish && bytes.Equal(r.Bytes(), v.Topic)
+		return v.Op.Publishes() && bytes.Equal(r.Bytes(), v.Topic)
+	default:
+		return manages && v.manages(v.Inner)
+	}
+}
+
+// manages reports whether a command is a management command of the topic.
+func (v *SealView) manages(command []byte) bool {
+	switch kind, _, _ := OpenCommand(command); kind {
 	case CmdTopicSet, CmdTopicDelete, CmdPurge, CmdGroupSet, CmdGroupDelete, CmdGroupOverride, CmdParked, CmdDelayed:
-		info, err := Inspect(v.Inner)
-		return manages && err == nil && bytes.Equal(info.Topic, v.Topic)
+		info, err := Inspect(command)
+		return err == nil && bytes.Equal(info.Topic, v.Topic)
 	default:
 		return false
 	}
@@ -80,11 +97,13 @@ func decodeSeal(r *Reader) Command {
 func inspectSeal(r Reader) (info CommandInfo, err error) {
 	var v SealView
 	v.Parse(&r)
-	if err = r.Err(); err == nil && len(v.Inner) > 0 {
+	if err = r.Err(); !v.Op.Wraps() {
+		info.Manages = true
+	} else if err == nil && len(v.Inner) > 0 {
 		info, err = Inspect(v.Inner)
 	}
 	info.Topic = v.Topic
 	return info, err
 }
 
-func sealStores(body []byte) bool { return len(body) > 0 && seal.Op(body[0]) == seal.Publish }
+func sealStores(body []byte) bool { return len(body) > 0 && seal.Op(body[0]).Publishes() }

@@ -147,6 +147,7 @@ func (r keysRequest) run(sh *shard.Shard, now int64) (keysResult, error) {
 // documentsRequest asks for the replicated configuration value with that key or, if key is empty, for those whose keys sort above after.
 type documentsRequest struct {
 	table, key, after string
+	since             uint64
 	limit             int
 }
 
@@ -160,7 +161,7 @@ func (p documentPage) answer() (proto.Answer, []uint64) {
 }
 
 func (r documentsRequest) run(sh *shard.Shard, _ int64) (p documentPage, _ error) {
-	p.documents, p.more = sh.Documents.List(r.table, r.key, r.after, r.limit)
+	p.documents, p.more = sh.Documents.List(r.table, r.key, r.after, r.since, r.limit)
 	return p, nil
 }
 

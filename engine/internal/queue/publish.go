@@ -59,7 +59,7 @@ func OpenUpload(sh *shard.Shard, c *proto.UploadOpen, res *proto.Result) error {
 	}
 	if sh.CheckRoute(name) == errs.Moved {
 		res.Code = errs.Moved
-		if t := sh.Topics.ByName[c.Topic]; t != nil {
+		if t := sh.Topics.ByName[c.Topic]; t != nil && !sh.RefusesDuplicates(name) {
 			_, err := answerDuplicate(sh, t, deployment, key, res)
 			return err
 		}

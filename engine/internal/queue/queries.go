@@ -46,8 +46,10 @@ var queries = map[proto.QueryKind]handler{
 	proto.QueryGroups:           handle(func(q *proto.Query) groupsRequest { return groupsRequest{q.Topic, q.After, limitOf(q)} }),
 	proto.QueryGroupKeys:        handle(func(q *proto.Query) keysRequest { return keysRequest{targetOf(q), limitOf(q)} }),
 	proto.QueryOverriddenGroups: handle(func(q *proto.Query) overriddenRequest { return overriddenRequest{q.From, limitOf(q)} }),
-	proto.QueryDocuments:        handle(func(q *proto.Query) documentsRequest { return documentsRequest{q.Table, q.Key, q.After, limitOf(q)} }),
-	proto.QuerySeal:             handle(func(q *proto.Query) sealRequest { return sealRequest{q.Topic, q.Key} }),
+	proto.QueryDocuments: handle(func(q *proto.Query) documentsRequest {
+		return documentsRequest{q.Table, q.Key, q.After, q.From, limitOf(q)}
+	}),
+	proto.QuerySeal: handle(func(q *proto.Query) sealRequest { return sealRequest{q.Topic, q.Key} }),
 
 	proto.QueryPeek:   handle(func(q *proto.Query) peekRequest { return peekRequest{targetOf(q), limitOf(q)} }),
 	proto.QueryBrowse: handle(func(q *proto.Query) browseRequest { return browseRequest{targetOf(q), &q.Filter, q.From, limitOf(q)} }),

@@ -11,11 +11,14 @@ import (
 // admit checks the pending publish against the topic's seal. A publish with a stale epoch is admitted if it has only duplicates.
 func admit(sh *shard.Shard, name []byte) (errs.Code, error) {
 	code := sh.CheckRoute(name)
+	if code == errs.OK && sh.Route.First {
+		return checkBars(sh, name)
+	}
 	if code != errs.Moved {
 		return code, nil
 	}
 	t := sh.Topics.ByName[string(name)]
-	if t == nil {
+	if t == nil || sh.RefusesDuplicates(name) {
 		return code, nil
 	}
 	n, err := sh.Publisher.CountDuplicates(t)

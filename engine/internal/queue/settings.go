@@ -1,8 +1,6 @@
 package queue
 
 import (
-	"time"
-
 	"tercet.dev/tercet/engine/internal/group"
 	"tercet.dev/tercet/engine/internal/keyed"
 	"tercet.dev/tercet/engine/internal/order"
@@ -26,7 +24,7 @@ func SetTopic(sh *shard.Shard, c *proto.TopicSet, res *proto.Result) {
 		}
 		settings.Topics.Selected(c.Only, c.Also).Copy(s, c.Settings)
 	}
-	if s != nil && (!settings.Topics.Accepts(sh.Level, c.Settings, c.Settings.Extra, c.Also) || !validRetention(s)) {
+	if s != nil && (!settings.Topics.Accepts(sh.Level, c.Settings, c.Settings.Extra, c.Also) || !settings.ValidRetention(s)) {
 		res.Code = errs.BadRequest
 		return
 	}
@@ -51,10 +49,6 @@ func SetTopic(sh *shard.Shard, c *proto.TopicSet, res *proto.Result) {
 			sh.Groups.RecheckWaiters(g)
 		}
 	}
-}
-
-func validRetention(s *proto.TopicSettings) bool {
-	return s.RetentionDefault%time.Second == 0 && s.RetentionMax%time.Second == 0 && (s.RetentionMax == 0 || s.RetentionDefault <= s.RetentionMax)
 }
 
 // DeleteTopic applies a TopicDelete command, which removes a topic with its messages and groups.
@@ -99,7 +93,7 @@ func SetGroup(sh *shard.Shard, c *proto.GroupSet, res *proto.Result) error {
 	}
 	// Below feature level 3, also reject a mask that selects OnlyOrdered or a later setting, because older releases cannot decode those
 	// bits.
-	if c.Settings != nil && (!group.ValidSettings(sh.Level, c.Settings, c.Also) || sh.Level < proto.KeyLevel && c.Only >= proto.OnlyOrdered) {
+	if c.Settings != nil && (!settings.ValidGroup(sh.Level, c.Settings, c.Also) || sh.Level < proto.KeyLevel && c.Only >= proto.OnlyOrdered) {
 		res.Code = errs.BadRequest
 		return nil
 	}

@@ -58,11 +58,11 @@ type Shard struct {
 func New(c store.Config) *Shard {
 	st := store.New(c)
 	ts := &topic.Set{Store: st}
-	gs := group.NewSet(ts)
+	dt := &document.Tables{Store: st}
+	gs := group.NewSet(ts, dt.KeepsAcknowledged)
 	ik := &idempotency.Keys{Store: st, NewKeysMax: idempotency.NewKeysMax}
 	dq := &delay.Set{Store: st, Topics: ts, Groups: gs, ChangesMax: limits.DelayedChangesMax}
 	us := &upload.Set{Store: st, Topics: ts, Delays: dq}
-	dt := &document.Tables{Store: st}
 	return &Shard{Store: st, Sessions: &session.Table{}, Documents: dt, Topics: ts, Groups: gs,
 		Dedup: ik, Delays: dq, Uploads: us, Keyspace: &keyspace.State{Store: st, Documents: dt, Topics: ts, Groups: gs, Uploads: us},
 		Publisher: &publish.Publisher{Store: st, Topics: ts, Groups: gs, Delays: dq, Dedup: ik}}

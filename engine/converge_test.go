@@ -1,0 +1,95 @@
+package engine
+
+import (
+	"testing"
+	"time"
+
+	"tercet.dev/tercet/engine/internal/proto"
+	"tercet.dev/tercet/internal/errs"
+	"tercet.dev/tercet/internal/feature"
+	"tercet.dev/tercet/internal/seal"
+)
+
+func converged(version uint64, plan seal.Plan, steps ...seal.Step) Command {
+	plan.Steps = steps
+	return &proto.Seal{Op: seal.Converge, Topic: "t", Epoch: 1, Number: version, Inner: plan.Encode()}
+}
+
+func purgeStep(version uint64) seal.Step {
+	return seal.Step{Version: version, Destructive: true, Command: (&Purge{Topic: "t"}).AppendTo(nil)}
+}
+
+func (l sealLog) stores(want uint64) {
+	l.t.Helper()
+	a, err := l.e.Query(Query{Kind: QueryTopic, Topic: "t"})
+	if err != nil || a.Topics[0].Next-a.Topics[0].First-a.Topics[0].Dead != want {
+		l.t.Fatalf("%+v, %v; want %d stored messages", a.Topics, err, want)
+	}
+}
+
+var servingPlan, fencedPlan = seal.Plan{Mode: seal.Serving}, seal.Plan{Mode: seal.Fenced}
+
+func TestPurgeReachesOnlyWhatWasFenced(t *testing.T) {
+	l := openSealLog(t, feature.Level4)
+	l.expect(errs.BadRequest, converged(1, servingPlan))
+	l.do(&Level{Level: feature.Level5})
+	l.expect(errs.OK, converged(1, servingPlan), routed(1, idempotent("a")), converged(2, servingPlan, purgeStep(2)))
+	l.stores(1)
+
+	l.do(converged(3, fencedPlan, purgeStep(2)))
+	l.survives()
+	l.expect(errs.Moved, routed(1, idempotent("b")), routed(1, idempotent("a")), routed(1, &UploadOpen{Topic: "t", Key: "a"}))
+	l.do(converged(4, servingPlan, purgeStep(4)))
+	l.stores(0)
+
+	// Late copies of both commands, and a fence that is given up, change nothing.
+	l.expect(errs.OK, converged(3, fencedPlan), routed(1, idempotent("a")), converged(4, servingPlan, purgeStep(4)),
+		converged(5, fencedPlan), converged(6, servingPlan, purgeStep(4)))
+	l.stores(1)
+	l.do(converged(7, seal.Plan{Mode: seal.Serving, Restored: true}, purgeStep(7)))
+	l.stores(0)
+}
+
+func TestOpenSealOnlyRefusesLateCommands(t *testing.T) {
+	l := openSealLog(t, feature.Level5)
+	l.expect(errs.OK, converged(1, servingPlan), converged(3, seal.Plan{Mode: seal.Open}), converged(2, fencedPlan))
+	l.survives()
+	l.expect(errs.KeyChanged, raised(1), sealed(seal.Manage, 1, 9, &TopicDelete{Topic: "t"}))
+	l.expect(errs.OK, idempotent(""), &Purge{Topic: "t"}, raised(2))
+	l.expect(errs.Moved, idempotent(""), &Purge{Topic: "t"})
+}
+
+func TestAcknowledgedMessagesAreDroppedOnlyUnderTheLease(t *testing.T) {
+	l := openSealLog(t, feature.Level5)
+	l.expect(errs.OK, &TopicSet{Topic: "t", Create: true, Settings: &TopicSettings{DropAcknowledged: true}},
+		&GroupSet{Topic: "t", Group: "g", Create: true}, converged(1, servingPlan))
+	pass := func() {
+		l.do(routed(1, idempotent("")))
+		d := l.do(&Receive{Topic: "t", Group: "g", Max: 1, Visibility: time.Minute}).Deliveries[0]
+		l.do(&Settle{Topic: "t", Group: "g", Op: Acknowledge, Receipts: []Receipt{d.Receipt}})
+	}
+	_, term := l.e.Applied()
+	renew := func(term uint64) {
+		l.do(&proto.Seal{Op: seal.Renew, Epoch: term, Number: uint64(l.now.Cluster + 2000)})
+	}
+	pass()
+	renew(term + 1)
+	l.stores(1)
+	renew(term)
+	l.survives()
+	pass()
+	l.stores(0)
+	l.now.Cluster += 2000
+	pass()
+	l.stores(1)
+}
+
+func TestBarRefusesOnlyTheFirstAttempt(t *testing.T) {
+	l := openSealLog(t, feature.Level5)
+	bar := &proto.Seal{Op: seal.Bar, Topic: "t", Inner: []byte(seal.EncodeKeys([]seal.Key{{Key: "a"}}))}
+	l.expect(errs.OK, converged(1, servingPlan), bar, bar)
+	l.survives()
+	l.expect(errs.Conflict, sealed(seal.PublishFirst, 1, 0, idempotent("b", "a")))
+	l.expect(errs.OK, sealed(seal.PublishFirst, 1, 0, idempotent("b")), routed(1, idempotent("a")))
+	l.stores(2)
+}

@@ -1,0 +1,47 @@
+package seal
+
+import (
+	"encoding/binary"
+
+	"tercet.dev/tercet/internal/codec"
+)
+
+// A Plan is the Inner of a Converge: the steps that bring a topic to a version of its desired state.
+type Plan struct {
+	Mode Mode
+	// Restored says that the cell has taken no message since it was restored, so that everything it
+	// holds predates the steps.
+	Restored bool
+	Steps    []Step
+}
+
+// A Step is a management command. A cell applies it if its seal's Number is below Version.
+type Step struct {
+	Version uint64
+	// Destructive steps are skipped unless the seal is Fenced or the cell Restored. They thus never
+	// reach a message that was published after their request was answered.
+	Destructive bool
+	Command     []byte
+}
+
+// Encode returns the encoded plan.
+func (p *Plan) Encode() []byte {
+	b := codec.AppendBool([]byte{byte(p.Mode)}, p.Restored)
+	for _, s := range p.Steps {
+		b = codec.AppendBytes(codec.AppendBool(binary.AppendUvarint(b, s.Version), s.Destructive), s.Command)
+	}
+	return b
+}
+
+// DecodePlan is the inverse of Plan.Encode. The commands alias b.
+func DecodePlan(b []byte) (Plan, error) {
+	r := codec.Reader{Rest: b}
+	p := Plan{Mode: Mode(r.Byte()), Restored: r.Bool()}
+	if p.Mode == Unversioned || p.Mode > Open {
+		r.Fail()
+	}
+	for len(r.Rest) > 0 {
+		p.Steps = append(p.Steps, Step{r.Uvarint(), r.Bool(), r.Bytes()})
+	}
+	return p, r.Err()
+}
