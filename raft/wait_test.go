@@ -8,7 +8,7 @@ import (
 
 	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/internal/errs"
-	"tercet.dev/tercet/raft/internal/proposal"
+	"tercet.dev/tercet/raft/internal/proposal/longpoll"
 )
 
 func addCommand(key string, fields ...string) []byte {
@@ -32,7 +32,7 @@ func readGroupCommand(group string, count uint64, keys ...string) []byte {
 func TestParkedReadOfSeveralStreams(t *testing.T) {
 	c := newCluster(t, func(cfg *Config) {
 		cfg.test.parkSlice = time.Hour               // none is on its way back when an entry comes
-		cfg.test.forwardMax = proposal.WakeBatch / 2 // what waits takes no place from others
+		cfg.test.forwardMax = longpoll.WakeBatch / 2 // what waits takes no place from others
 	})
 	c.start(founders...)
 	c.inSync(3)
@@ -87,7 +87,7 @@ func TestParkedReadOfSeveralStreams(t *testing.T) {
 		t.Errorf("when its time was over: %+v, %v", r.r, r.err)
 	}
 	var all []chan result
-	for i := range proposal.WakeBatch + 1 {
+	for i := range longpoll.WakeBatch + 1 {
 		all = append(all, wait(i+1, "a", "b"))
 	}
 	must(t, c.node(lead), Proposal{Command: (&engine.StreamGroup{Op: engine.GroupDestroy, Key: "b", Group: "g"}).AppendTo(nil)})

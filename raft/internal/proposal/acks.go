@@ -4,6 +4,7 @@ import (
 	"sync"
 
 	"tercet.dev/tercet/internal/errs"
+	"tercet.dev/tercet/raft/internal/proposal/command"
 )
 
 // acks holds the applied publishes that wait for the disks of the zones they require (R4). There is one queue per durability level, in
@@ -18,24 +19,24 @@ type acks struct {
 
 	mu     sync.Mutex
 	closed bool
-	inSync []*op
-	all    []*op
+	inSync []*command.Op
+	all    []*command.Op
 }
 
 // add queues an applied publish, or returns it to its sender for a retry if this node no longer leads.
-func (a *acks) add(o *op) {
+func (a *acks) add(o *command.Op) {
 	a.mu.Lock()
 	closed := a.closed
 	switch {
 	case closed:
-	case o.require == AllZones:
+	case o.Require == AllZones:
 		a.all = append(a.all, o)
 	default:
 		a.inSync = append(a.inSync, o)
 	}
 	a.mu.Unlock()
 	if closed {
-		o.endAgain(true)
+		o.EndAgain(true)
 	}
 }
 
@@ -48,26 +49,26 @@ func (a *acks) advance() {
 		return
 	}
 	inSync, all := a.watermark()
-	var ready, dropped []*op
+	var ready, dropped []*command.Op
 	a.inSync, ready, dropped = reached(a.inSync, inSync, ready, dropped)
 	a.all, ready, dropped = reached(a.all, all, ready, dropped)
 	a.mu.Unlock()
 	for _, o := range dropped {
-		o.endAgain(true)
+		o.EndAgain(true)
 	}
 	var index uint64
 	zones := 0
 	reply := ready[:0]
 	for _, o := range ready {
-		if o.reply.Index != index {
-			index = o.reply.Index
+		if o.Reply.Index != index {
+			index = o.Reply.Index
 			zones = a.zones(index)
 		}
-		if o.require == AllZones && zones < a.intended() {
-			o.endUnreplicated() // a voter was removed after the publish was proposed
+		if o.Require == AllZones && zones < a.intended() {
+			endUnreplicated(o) // a voter was removed after the publish was proposed
 			continue
 		}
-		o.reply.Zones = zones
+		o.Reply.Zones = zones
 		reply = append(reply, o)
 	}
 	repliedTo(reply)
@@ -82,24 +83,24 @@ func (a *acks) giveUp() {
 	a.all = nil
 	a.mu.Unlock()
 	for _, o := range out {
-		o.endUnreplicated()
+		endUnreplicated(o)
 	}
 }
 
 // endUnreplicated ends a command that is committed, but required every zone to have it on disk while one zone is unavailable.
-func (o *op) endUnreplicated() {
-	o.end(outcome{kind: refused, err: errs.New(errs.OutcomeUnknown, "committed, but not yet replicated to a zone that is unreachable or was removed")})
+func endUnreplicated(o *command.Op) {
+	o.End(command.Outcome{Kind: command.Refused, Err: errs.New(errs.OutcomeUnknown, "committed, but not yet replicated to a zone that is unreachable or was removed")})
 }
 
 // reached removes publishes from the head of queue: those with a log index up to mark, which is durable in the required zones, go to ready,
 // and those whose callers gave up go to dropped. The latter have not reached their zones and must not be acknowledged, because the caller
 // may be waiting for a retry.
-func reached(queue []*op, mark uint64, ready, dropped []*op) (rest, readyOut, droppedOut []*op) {
+func reached(queue []*command.Op, mark uint64, ready, dropped []*command.Op) (rest, readyOut, droppedOut []*command.Op) {
 	n := 0
 	for ; n < len(queue); n++ {
-		if o := queue[n]; o.reply.Index <= mark {
+		if o := queue[n]; o.Reply.Index <= mark {
 			ready = append(ready, o)
-		} else if o.dropped.Load() {
+		} else if o.Dropped.Load() {
 			dropped = append(dropped, o)
 		} else {
 			break
@@ -117,14 +118,14 @@ func reached(queue []*op, mark uint64, ready, dropped []*op) (rest, readyOut, dr
 func (a *acks) setClosed(closed bool) {
 	a.mu.Lock()
 	a.closed = closed
-	var out []*op
+	var out []*command.Op
 	if closed {
 		out = append(a.inSync, a.all...)
 		a.inSync, a.all = nil, nil
 	}
 	a.mu.Unlock()
 	for _, o := range out {
-		o.endAgain(true)
+		o.EndAgain(true)
 	}
 }
 

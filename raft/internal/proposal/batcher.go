@@ -11,6 +11,9 @@ import (
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/integrity"
 	"tercet.dev/tercet/internal/limits"
+	"tercet.dev/tercet/raft/internal/proposal/command"
+	"tercet.dev/tercet/raft/internal/proposal/longpoll"
+	"tercet.dev/tercet/raft/internal/proposal/scripting"
 	"tercet.dev/tercet/raft/internal/tasks"
 )
 
@@ -62,7 +65,7 @@ type batcherEnv struct {
 	// refuse returns the error with which a command must be rejected now, or nil if it may be proposed.
 	refuse func(kind engine.Kind, w Workload, stores bool, require Require) *errs.Error
 	// eng is the engine, which is asked whether a waiting long poll can be served.
-	eng parker
+	eng longpoll.Engine
 	// guard, if set, replaces the reads that would delete unread entries: see Leader.settleNoAck.
 	guard integrity.ReadGuard
 	// fatal stops the node.
@@ -74,21 +77,21 @@ type batcherEnv struct {
 // all commands in flight to their senders.
 type batcher struct {
 	env      batcherEnv
-	waiters  *waiters
-	pops     pops
-	fence    fence
+	polls    *longpoll.Polls
+	pops     longpoll.Pops
+	fence    *scripting.Fence
 	bytesMax int64
 
 	wake  chan struct{}
 	mu    sync.Mutex
 	mode  Mode
-	queue []*op
+	queue []*command.Op
 	// head is the index of the first command in queue.
 	head   int
 	bytes  int64
-	urgent []*op
+	urgent []*command.Op
 	// parts queues the parts of large messages, which have the lowest priority.
-	parts []*op
+	parts []*command.Op
 	// sinceSmall counts the log entries since the last command that was not a part of a large message. partYielded is set if the next such
 	// part has already let one entry of other commands go first.
 	sinceSmall  int
@@ -134,7 +137,7 @@ const (
 // Batch is one proposed log entry with the commands in it.
 type Batch struct {
 	entry []byte
-	ops   []*op
+	ops   []*command.Op
 	// part is set if ops includes a part of a large message.
 	part bool
 	// since is when the entry was built.
@@ -144,74 +147,82 @@ type Batch struct {
 func newBatcher(env batcherEnv, bytesMax int64) *batcher {
 	c := &batcher{env: env, bytesMax: bytesMax, wake: make(chan struct{}, 1),
 		inFlight: make(map[*byte]*Batch, entriesInFlight)}
-	c.waiters = newWaiters(c.signal)
-	c.waiters.held = c.holdsConsumers
-	c.pops.signal = c.signal
-	c.fence.progress = make(chan struct{}, 1)
+	c.polls = longpoll.NewPolls(c.Wake)
+	c.fence = scripting.NewFence(&c.mu, c)
+	c.polls.Held = c.fence.HoldsConsumers
+	c.pops.Signal = c.Wake
 	return c
 }
 
-func (c *batcher) signal() { tasks.Signal(c.wake) }
+// Proposing, Requeue, Charge and Wake implement scripting.Queue.
+
+func (c *batcher) Proposing() bool { return c.mode == Open }
+
+func (c *batcher) Requeue(ops []*command.Op) { c.queue, c.head = append(ops, c.queue[c.head:]...), 0 }
+
+func (c *batcher) Charge(bytes int) { c.bytes += int64(bytes) }
+
+func (c *batcher) Wake() { tasks.Signal(c.wake) }
 
 // enqueue queues a command for the next log entry, or ends it if the batcher is closed or full or the command is out of order.
-func (c *batcher) enqueue(o *op) {
+func (c *batcher) enqueue(o *command.Op) {
 	c.mu.Lock()
-	if c.mode == Closed || c.mode == Paused && !o.urgent {
+	if c.mode == Closed || c.mode == Paused && !o.Urgent {
 		c.mu.Unlock()
-		o.endAgain(false)
+		o.EndAgain(false)
 		return
 	}
-	if o.urgent {
+	if o.Urgent {
 		c.urgent = append(c.urgent, o)
 	} else {
-		if o.ordered && !c.orderLocked(o.session).queued.accept(o) {
+		if o.Ordered && !c.orderLocked(o.Session).queued.accept(o) {
 			c.mu.Unlock()
-			o.endAgain(false)
+			o.EndAgain(false)
 			return
 		}
-		if !o.repeat {
+		if !o.Repeat {
 			// While the disk lags, commands queue here instead of being rejected, because most disks stall briefly now and then. Only a
 			// full queue rejects them.
 			var err *errs.Error
-			if c.bytes > 0 && c.bytes+int64(len(o.cmd)) > c.bytesMax || len(c.queue)-c.head+len(c.parts) >= limits.IntakeOpenMax {
+			if c.bytes > 0 && c.bytes+int64(len(o.Bytes)) > c.bytesMax || len(c.queue)-c.head+len(c.parts) >= limits.IntakeOpenMax {
 				err = &errs.Error{Code: errs.Overloaded, Message: "the leader's queue is full", RetryAfter: time.Second}
 				if c.pressed {
 					err.Message = "the disk cannot keep up"
 				}
 			}
 			if err != nil {
-				if o.ordered {
-					c.orderLocked(o.session).queued.leaveOut(o)
+				if o.Ordered {
+					c.orderLocked(o.Session).queued.leaveOut(o)
 				}
 				c.mu.Unlock()
-				o.end(outcome{kind: refused, err: err})
+				o.End(command.Outcome{Kind: command.Refused, Err: err})
 				return
 			}
 		}
 		// A pipelined upload part stays in the main queue, so that later commands of its pipeline cannot overtake it (R12).
-		if o.kind == engine.CmdUploadPart && !o.ordered {
+		if o.Is(command.UploadPart) && !o.Ordered {
 			c.parts = append(c.parts, o)
 		} else {
 			c.queue = append(c.queue, o)
 		}
-		c.bytes += int64(len(o.cmd))
+		c.bytes += int64(len(o.Bytes))
 	}
 	wake := c.idle && c.enoughLocked()
 	c.mu.Unlock()
 	if wake {
-		c.signal()
+		c.Wake()
 	}
 }
 
 // addPop puts a blocking pop (such as BLPOP) in the wait queues of its keys. The pop counts as a queued command when the batcher decides
 // whether to start a log entry.
-func (c *batcher) addPop(o *op) parking {
-	place := c.pops.add(o)
+func (c *batcher) addPop(o *command.Op) longpoll.Placement {
+	place := c.pops.Add(o)
 	c.mu.Lock()
 	wake := c.enoughLocked()
 	c.mu.Unlock()
 	if wake {
-		c.signal()
+		c.Wake()
 	}
 	return place
 }
@@ -220,9 +231,9 @@ func (c *batcher) addPop(o *op) parking {
 // log writes entries sequentially. So while others are in flight, a new entry needs half the target size in bytes, or twice as many
 // commands as the last entry. It does not wait if the last entry was too small to linger for.
 func (c *batcher) enoughLocked() bool {
-	n := len(c.queue) - c.head + len(c.parts) + int(c.pops.pending.Load())
+	n := len(c.queue) - c.head + len(c.parts) + c.pops.Pending()
 	switch {
-	case len(c.urgent) > 0 || c.fence.due() || c.mode != Open || c.bytes >= limits.EntryBytesTarget/2:
+	case len(c.urgent) > 0 || c.fence.Due() || c.mode != Open || c.bytes >= limits.EntryBytesTarget/2:
 		return true
 	case len(c.inFlight) == 0:
 		return n >= c.lingerOps
@@ -246,7 +257,7 @@ func (c *batcher) startLingerLocked(b *Batch) {
 		if c.consumerLoop {
 			callers = max(callers, min(len(b.ops), lingerOpsMin)) // one of a few that is left behind would cost an entry of its own
 		}
-		c.lingerOps = len(c.queue) - c.head + int(c.pops.pending.Load()) + callers
+		c.lingerOps = len(c.queue) - c.head + c.pops.Pending() + callers
 		c.lingerUntil = now.Add(min(2*now.Sub(b.since), lingerMax))
 	}
 }
@@ -281,17 +292,17 @@ func (c *batcher) isOpen() bool {
 func (c *batcher) setMode(m Mode) {
 	c.mu.Lock()
 	c.mode = m
-	var queued, parked []*op
+	var queued, parked []*command.Op
 	var flying []*Batch
 	if m == Closed || m == Paused {
-		queued = append(append(c.fence.close(m == Closed), c.queue[c.head:]...), c.parts...)
+		queued = append(append(c.fence.Close(m == Closed), c.queue[c.head:]...), c.parts...)
 		c.queue, c.head, c.parts, c.bytes = nil, 0, nil, 0
 		c.orders = nil // the accepted commands go back to their senders, so the ordering state of pipelined commands starts over
-		parked = append(c.waiters.close(), c.pops.close()...)
+		parked = append(c.polls.Close(), c.pops.Close()...)
 	}
 	if m == Open {
-		c.waiters.open()
-		c.pops.open()
+		c.polls.Open()
+		c.pops.Open()
 	}
 	if m == Closed {
 		queued = append(queued, c.urgent...)
@@ -303,18 +314,18 @@ func (c *batcher) setMode(m Mode) {
 	}
 	c.mu.Unlock()
 	for _, o := range queued {
-		o.phase.CompareAndSwap(phaseQueued, phaseWithdrawn)
-		o.endAgain(false)
+		o.Phase.CompareAndSwap(command.Queued, command.Withdrawn)
+		o.EndAgain(false)
 	}
 	for _, o := range parked {
-		o.endAgain(false)
+		o.EndAgain(false)
 	}
 	for _, b := range flying {
 		for _, o := range b.ops {
-			o.endAgain(true)
+			o.EndAgain(true)
 		}
 	}
-	c.signal()
+	c.Wake()
 }
 
 // take removes and returns the batch of commands for a log entry, if this node proposed the entry and still waits for it.
@@ -336,7 +347,7 @@ func (c *batcher) take(entry []byte) *Batch {
 	wake := b != nil && c.idle
 	c.mu.Unlock()
 	if wake {
-		c.signal()
+		c.Wake()
 	}
 	return b
 }
@@ -378,7 +389,7 @@ func (c *batcher) yieldToCallers() {
 	seen := 0
 	for range gatherRounds {
 		c.mu.Lock()
-		n := len(c.queue) - c.head + int(c.pops.pending.Load())
+		n := len(c.queue) - c.head + c.pops.Pending()
 		full := c.mode != Open || len(c.inFlight) >= entriesInFlight
 		c.mu.Unlock()
 		if full || n == seen {
@@ -393,7 +404,7 @@ func (c *batcher) yieldToCallers() {
 // woken.
 func (c *batcher) next() (*Batch, time.Duration) {
 	var stamp engine.Stamp
-	var woken []*op
+	var woken []*command.Op
 	var wait time.Duration
 	c.mu.Lock()
 	if c.mode == Open && len(c.inFlight) < entriesInFlight {
@@ -401,13 +412,13 @@ func (c *batcher) next() (*Batch, time.Duration) {
 		// The mutex c.mu is not held here, because checking the long polls calls the engine, whose lock is held for a whole apply.
 		pressed := c.env.pressed()
 		c.setPressed(pressed)
-		if !pressed && c.waiters.len() > 0 {
+		if !pressed && c.polls.Len() > 0 {
 			stamp = c.env.stamp()
-			if due := c.waiters.refresh(c.env.eng, stamp.Cluster); due > 0 {
+			if due := c.polls.Refresh(c.env.eng, stamp.Cluster); due > 0 {
 				wait = max(time.Duration(due-stamp.Cluster)*time.Millisecond, time.Millisecond)
 			}
 			var err error
-			if woken, err = c.waiters.takeReady(c.env.eng, stamp, nil); err != nil {
+			if woken, err = c.polls.TakeReady(c.env.eng, stamp, nil); err != nil {
 				c.env.fatal(err)
 				return nil, 0
 			}
@@ -418,15 +429,15 @@ func (c *batcher) next() (*Batch, time.Duration) {
 		wait = company
 	}
 	receives := len(woken)
-	if c.pops.pending.Load() > 0 && c.mode == Open && !c.pressed && len(c.inFlight) < entriesInFlight && (receives > 0 || c.enoughLocked()) && c.fence.beginPops() {
+	if c.pops.Pending() > 0 && c.mode == Open && !c.pressed && len(c.inFlight) < entriesInFlight && (receives > 0 || c.enoughLocked()) && c.fence.BeginPops() {
 		c.mu.Unlock()
 		var err error
-		if woken, err = c.pops.take(woken); err != nil {
+		if woken, err = c.pops.Take(woken); err != nil {
 			c.env.fatal(err)
 			return nil, 0
 		}
 		c.mu.Lock()
-		c.fence.endPops()
+		c.fence.EndPops()
 	}
 	ops := c.gatherLocked(len(woken) > 0)
 	c.last += len(woken) - receives
@@ -443,7 +454,7 @@ func (c *batcher) next() (*Batch, time.Duration) {
 	}
 	b := c.build(ops, woken)
 	if b == nil {
-		c.entryDone()
+		c.fence.EntryDone()
 	}
 	return b, 0
 }
@@ -461,7 +472,7 @@ func (c *batcher) isPressed() bool {
 }
 
 // gatherLocked takes the queued commands that go into the next log entry.
-func (c *batcher) gatherLocked(hasWoken bool) []*op {
+func (c *batcher) gatherLocked(hasWoken bool) []*command.Op {
 	c.idle, c.partDelay = true, 0
 	if c.mode == Closed || c.mode == Paused || len(c.inFlight) >= entriesInFlight || !hasWoken && !c.enoughLocked() {
 		return nil
@@ -470,23 +481,23 @@ func (c *batcher) gatherLocked(hasWoken bool) []*op {
 	c.urgent = nil
 	if c.mode == Open && !c.pressed {
 		var size int
-		ops, size = c.fence.takeEffects(ops)
+		ops, size = c.fence.TakeEffects(ops)
 		small := size > 0
 		for c.head < len(c.queue) {
 			o := c.queue[c.head]
-			n := len(o.cmd) + engine.EntryOverhead
+			n := len(o.Bytes) + engine.EntryOverhead
 			if size > 0 && size+n > limits.EntryBytesTarget {
 				break
 			}
 			c.queue[c.head] = nil
 			c.head++
-			if c.fence.hold(o) {
+			if c.fence.Hold(o) {
 				continue
 			}
 			size += n
 			ops = append(ops, o)
-			small = small || !ofLargeMessage(o.kind)
-			c.bytes -= int64(len(o.cmd))
+			small = small || !o.Is(command.UploadStep)
+			c.bytes -= int64(len(o.Bytes))
 		}
 		switch {
 		case c.head == len(c.queue):
@@ -506,32 +517,25 @@ func (c *batcher) gatherLocked(hasWoken bool) []*op {
 	if len(ops) > 0 || hasWoken {
 		c.idle = false
 		c.last, c.consumerLoop = len(ops), consumerCommands(ops) >= lingerConsumersMin
-		c.fence.gathered++
-		ops = c.fence.mark(ops, c.env.level())
+		ops = c.fence.Mark(ops, c.env.level())
 	}
 	return ops
 }
 
 // consumerCommands counts the receives and acknowledgements in ops.
-func consumerCommands(ops []*op) (n int) {
+func consumerCommands(ops []*command.Op) (n int) {
 	for _, o := range ops {
-		switch o.kind {
-		case engine.CmdReceive, engine.CmdSettle, engine.CmdStreamReadGroup, engine.CmdStreamAck:
+		if o.Is(command.ConsumerLoop) {
 			n++
 		}
 	}
 	return n
 }
 
-// ofLargeMessage reports whether a command is a step of a large message's upload.
-func ofLargeMessage(k engine.Kind) bool {
-	return k == engine.CmdUploadOpen || k == engine.CmdUploadPart || k == engine.CmdUploadCommit || k == engine.CmdUploadAbort
-}
-
 // partLocked adds at most one part of a large message to the next log entry; two would exceed the entry's target size. A part delays the
 // small publishes behind it on the disk. So while there is such traffic, only one part is in flight at a time, each part lets one entry of
 // other commands go first, and a pause follows it.
-func (c *batcher) partLocked(ops []*op) []*op {
+func (c *batcher) partLocked(ops []*command.Op) []*command.Op {
 	if len(c.parts) == 0 {
 		return ops
 	}
@@ -550,7 +554,7 @@ func (c *batcher) partLocked(ops []*op) []*op {
 	}
 	o := c.parts[0]
 	c.parts = slices.Delete(c.parts, 0, 1)
-	c.bytes -= int64(len(o.cmd))
+	c.bytes -= int64(len(o.Bytes))
 	return append(ops, o)
 }
 
@@ -565,21 +569,21 @@ func (c *batcher) guarded(cmd []byte) []byte {
 }
 
 // build encodes a log entry and registers it as in flight. It returns nil if no command is left to propose.
-func (c *batcher) build(ops, woken []*op) *Batch {
+func (c *batcher) build(ops, woken []*command.Op) *Batch {
 	kept := ops[:0]
 	size, part := 0, false
-	keep := func(o *op) bool {
+	keep := func(o *command.Op) bool {
 		// From here on the command counts as proposed, unless its sender has already withdrawn it.
-		if o.phase.Load() == phaseProposed || o.phase.CompareAndSwap(phaseQueued, phaseProposed) {
+		if o.Phase.Load() == command.Proposed || o.Phase.CompareAndSwap(command.Queued, command.Proposed) {
 			kept = append(kept, o)
-			size += len(o.cmd) + engine.EntryOverhead
-			part = part || o.kind == engine.CmdUploadPart
+			size += len(o.Bytes) + engine.EntryOverhead
+			part = part || o.Is(command.UploadPart)
 			return true
 		}
-		if o.popKeys != nil {
-			c.pops.remove(o)
+		if o.PopKeys != nil {
+			c.pops.Remove(o)
 		}
-		o.endAgain(false)
+		o.EndAgain(false)
 		return false
 	}
 	type published struct {
@@ -590,49 +594,49 @@ func (c *batcher) build(ops, woken []*op) *Batch {
 	for _, o := range ops {
 		// A retried command must not be rejected as having had no effect, because an earlier leader may have proposed it. The exception is
 		// a command above the cluster's feature level: no leader proposes one, since it would stop the nodes of an older release.
-		if err := c.env.refuse(o.outerKind(), o, o.stores, o.require); err != nil && (!o.repeat || err.Code == errs.Unsupported) {
-			if o.phase.CompareAndSwap(phaseQueued, phaseWithdrawn) {
+		if err := c.env.refuse(o.LoggedKind(), o, o.Stores, o.Require); err != nil && (!o.Repeat || err.Code == errs.Unsupported) {
+			if o.Phase.CompareAndSwap(command.Queued, command.Withdrawn) {
 				c.leaveOut(o)
-				o.end(outcome{kind: refused, err: err})
+				o.End(command.Outcome{Kind: command.Refused, Err: err})
 			} else {
-				o.endAgain(false)
+				o.EndAgain(false)
 			}
 			continue
 		}
-		if o.ordered && !c.stillInOrder(o) {
-			o.phase.CompareAndSwap(phaseQueued, phaseWithdrawn)
-			o.endAgain(false)
+		if o.Ordered && !c.stillInOrder(o) {
+			o.Phase.CompareAndSwap(command.Queued, command.Withdrawn)
+			o.EndAgain(false)
 			continue
 		}
-		if !keep(o) || o.kind != engine.CmdPublish && o.kind != engine.CmdStreamAdd {
+		if !keep(o) || !o.Is(command.Appends) {
 			continue
 		}
 		found := false
 		for i := range topics {
-			if found = string(topics[i].topic) == string(o.topic); found {
-				topics[i].messages += o.count
+			if found = string(topics[i].topic) == string(o.Topic); found {
+				topics[i].messages += o.Messages
 				break
 			}
 		}
 		if !found {
-			topics = append(topics, published{o.topic, o.count})
+			topics = append(topics, published{o.Topic, o.Messages})
 		}
 	}
-	if c.waiters.len() > 0 {
-		budget := attachedBytesMax
+	if c.polls.Len() > 0 {
+		budget := longpoll.AttachedBytesMax
 		for _, t := range topics {
-			woken, budget = c.waiters.takeForPublish(string(t.topic), t.messages, budget, woken)
+			woken, budget = c.polls.TakeForPublish(string(t.topic), t.messages, budget, woken)
 		}
 	}
-	woken = c.pops.takeForPushes(kept, woken)
-	c.pops.endEntry()
+	woken = c.pops.TakeForPushes(kept, woken)
+	c.pops.EndEntry()
 	// Serve the longest-waiting receives and pops first, across all queues.
-	slices.SortStableFunc(woken, func(a, b *op) int { return a.since.Compare(b.since) })
+	slices.SortStableFunc(woken, func(a, b *command.Op) int { return a.Since.Compare(b.Since) })
 	for _, o := range woken {
 		keep(o)
 	}
 	if len(kept) == 0 {
-		c.signal() // there may be more in the queue
+		c.Wake() // there may be more in the queue
 		return nil
 	}
 	// Every command carries its session's lowest outstanding sequence number. The log entry records one such value per session: the
@@ -643,23 +647,23 @@ func (c *batcher) build(ops, woken []*op) *Batch {
 	}
 	var boundsArray [4]bound
 	bounds := boundsArray[:0]
-	lowest := func(o *op) *uint64 {
+	lowest := func(o *command.Op) *uint64 {
 		for i := range bounds {
-			if bounds[i].session == o.session {
+			if bounds[i].session == o.Session {
 				return &bounds[i].lowest
 			}
 		}
-		bounds = append(bounds, bound{o.session, 0})
+		bounds = append(bounds, bound{o.Session, 0})
 		return &bounds[len(bounds)-1].lowest
 	}
 	for _, o := range kept {
 		at := lowest(o)
-		*at = max(*at, o.lowest)
+		*at = max(*at, o.Lowest)
 	}
 	var eb engine.EntryBuilder
 	eb.Reset(c.env.level(), c.env.stamp(), size)
 	for _, o := range kept {
-		eb.Add(o.session, o.number, *lowest(o), c.guarded(o.cmd))
+		eb.Add(o.Session, o.Number, *lowest(o), c.guarded(o.Bytes))
 	}
 	b := &Batch{entry: eb.Bytes(), ops: kept, part: part, since: time.Now()}
 	c.mu.Lock()
@@ -667,7 +671,7 @@ func (c *batcher) build(ops, woken []*op) *Batch {
 		// The leader stopped or paused proposing while this log entry was being built, so the entry is not passed to Raft.
 		c.mu.Unlock()
 		for _, o := range kept {
-			o.endAgain(true)
+			o.EndAgain(true)
 		}
 		return nil
 	}

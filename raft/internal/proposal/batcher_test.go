@@ -9,6 +9,8 @@ import (
 	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/limits"
+	"tercet.dev/tercet/raft/internal/proposal/command"
+	"tercet.dev/tercet/raft/internal/proposal/longpoll"
 )
 
 // fakeLeader is what a batcher needs of a node.
@@ -64,28 +66,28 @@ func startBatcher(t *testing.T, f *fakeLeader, bytesMax int64) *batcher {
 // outcomes collects what becomes of ops.
 type outcomes struct {
 	mu  sync.Mutex
-	got map[uint64]outcome
+	got map[uint64]command.Outcome
 }
 
-func (o *outcomes) finish(p *op, out outcome) {
+func (o *outcomes) Finish(p *command.Op, out command.Outcome) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	if o.got == nil {
-		o.got = make(map[uint64]outcome)
+		o.got = make(map[uint64]command.Outcome)
 	}
-	o.got[p.number] = out
+	o.got[p.Number] = out
 }
 
-func (o *outcomes) of(number uint64) (outcome, bool) {
+func (o *outcomes) of(number uint64) (command.Outcome, bool) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	out, ok := o.got[number]
 	return out, ok
 }
 
-func publishOp(number uint64, size int, to origin) *op {
-	o := &op{session: 1, number: number, lowest: 1, request: request{cmd: publishCommand("t", string(make([]byte, size)))}, from: to}
-	if err := o.inspect(); err != nil {
+func publishOp(number uint64, size int, to command.Origin) *command.Op {
+	o := &command.Op{Session: 1, Number: number, Lowest: 1, Request: command.Request{Bytes: publishCommand("t", string(make([]byte, size)))}, From: to}
+	if err := o.Inspect(); err != nil {
 		panic(err)
 	}
 	return o
@@ -248,8 +250,8 @@ func TestBatcherLingersForConsumers(t *testing.T) {
 	consume := func(cmd engine.Command, n int) {
 		for range n {
 			c.number++
-			o := &op{session: 1, number: c.number, lowest: 1, request: request{cmd: cmd.AppendTo(nil)}, from: &c.out}
-			if err := o.inspect(); err != nil {
+			o := &command.Op{Session: 1, Number: c.number, Lowest: 1, Request: command.Request{Bytes: cmd.AppendTo(nil)}, From: &c.out}
+			if err := o.Inspect(); err != nil {
 				t.Fatal(err)
 			}
 			c.enqueue(o)
@@ -292,19 +294,19 @@ func TestBatcherLingersForConsumers(t *testing.T) {
 // Long polls that a publish wakes have no backlog, so the next publish does not wait for their consumers.
 func TestBatcherDoesNotLingerForWokenPolls(t *testing.T) {
 	c := newFedBatcher(t)
-	c.env.eng = fakeDues{}
+	c.env.eng = undeliverable{}
 	for i := range lingerConsumersMin {
 		c.number++
 		cmd := engine.Receive{Topic: "t", Group: fmt.Sprint("g", i), Max: 1, Visibility: time.Minute}
-		o := &op{session: 1, number: c.number, lowest: 1, request: request{cmd: cmd.AppendTo(nil)}, from: &c.out}
-		o.parkUntil = time.Now().Add(time.Hour)
-		if err := o.inspect(); err != nil {
+		o := &command.Op{Session: 1, Number: c.number, Lowest: 1, Request: command.Request{Bytes: cmd.AppendTo(nil)}, From: &c.out}
+		o.WaitUntil = time.Now().Add(time.Hour)
+		if err := o.Inspect(); err != nil {
 			t.Fatal(err)
 		}
-		if got := c.waiters.add(o); got != parked {
+		if got := c.polls.Add(o); got != longpoll.Waiting {
 			t.Fatalf("adding receive %d gave %v", i, got)
 		}
-		defer c.waiters.done(o)
+		defer c.polls.Done(o)
 	}
 	c.bring(1, 10)
 	c.take(c.expect("a publish and the polls that it wakes", 1+lingerConsumersMin))
@@ -321,8 +323,8 @@ func TestBatcherParts(t *testing.T) {
 	var out outcomes
 	part := func(number uint64) {
 		cmd := engine.UploadPart{Upload: 1, Number: uint32(number), Data: make([]byte, limits.PartBytes)}
-		o := &op{session: 1, number: number, lowest: 1, request: request{cmd: cmd.AppendTo(nil)}, from: &out}
-		if err := o.inspect(); err != nil {
+		o := &command.Op{Session: 1, Number: number, Lowest: 1, Request: command.Request{Bytes: cmd.AppendTo(nil)}, From: &out}
+		if err := o.Inspect(); err != nil {
 			t.Fatal(err)
 		}
 		c.enqueue(o)
@@ -378,13 +380,13 @@ func TestBatcherPartsRest(t *testing.T) {
 		c.mu.Lock()
 		c.partFrom = until
 		c.mu.Unlock()
-		c.signal()
+		c.Wake()
 	}
 	rest(time.Now().Add(time.Hour))
 	c.setMode(Open)
 	cmd := engine.UploadPart{Upload: 1, Data: make([]byte, limits.PartBytes)}
-	part := &op{session: 1, number: 1, lowest: 1, request: request{cmd: cmd.AppendTo(nil)}, from: &out}
-	if err := part.inspect(); err != nil {
+	part := &command.Op{Session: 1, Number: 1, Lowest: 1, Request: command.Request{Bytes: cmd.AppendTo(nil)}, From: &out}
+	if err := part.Inspect(); err != nil {
 		t.Fatal(err)
 	}
 	c.enqueue(part)
@@ -425,7 +427,7 @@ func TestBatcherRefusals(t *testing.T) {
 	expect := func(number uint64, code errs.Code) {
 		t.Helper()
 		got, ok := out.of(number)
-		if !ok || got.kind != refused || got.err.Code != code || got.err.RetryAfter <= 0 {
+		if !ok || got.Kind != command.Refused || got.Err.Code != code || got.Err.RetryAfter <= 0 {
 			t.Fatalf("op %d: %+v, %v", number, got, ok)
 		}
 	}
@@ -440,7 +442,7 @@ func TestBatcherRefusals(t *testing.T) {
 	}
 	expect(2, errs.Overloaded)
 	repeat := publishOp(5, 6<<10, &out)
-	repeat.repeat = true
+	repeat.Repeat = true
 	c.enqueue(repeat)
 	if got, ok := out.of(5); ok {
 		t.Fatalf("a repeat was refused: %+v", got)
@@ -454,12 +456,12 @@ func TestBatcherRefusals(t *testing.T) {
 	poll(t, "the refusal", func() bool { _, ok := out.of(3); return ok })
 	expect(3, errs.DiskFull)
 	repeat = publishOp(4, 10, &out)
-	repeat.repeat = true
+	repeat.Repeat = true
 	c.enqueue(repeat)
 	poll(t, "the repeat to be proposed", func() bool { return len(f.proposed()) == 2 })
 	f.set(func() { f.refusal = &errs.Error{Code: errs.Unsupported, RetryAfter: time.Second} })
 	repeat = publishOp(6, 10, &out)
-	repeat.repeat = true
+	repeat.Repeat = true
 	c.enqueue(repeat)
 	poll(t, "the refusal of what no leader proposes", func() bool { _, ok := out.of(6); return ok })
 	expect(6, errs.Unsupported)
@@ -483,13 +485,13 @@ func TestBatcherClose(t *testing.T) {
 	c.enqueue(publishOp(2, 10, &out))
 	withdrawn := publishOp(3, 10, &out)
 	c.enqueue(withdrawn)
-	if !withdrawn.withdraw() {
+	if !withdrawn.Withdraw() {
 		t.Fatal("a queued op cannot be taken back")
 	}
 	c.setMode(Closed)
 	c.enqueue(publishOp(4, 10, &out))
 	for number, proposed := range map[uint64]bool{1: true, 2: false, 3: false, 4: false} {
-		if got, ok := out.of(number); !ok || got.kind != again || got.proposed != proposed {
+		if got, ok := out.of(number); !ok || got.Kind != command.Again || got.Proposed != proposed {
 			t.Errorf("op %d: %+v, %v", number, got, ok)
 		}
 	}
@@ -513,7 +515,7 @@ func TestAcks(t *testing.T) {
 	var out outcomes
 	add := func(number, index uint64, r Require) {
 		o := publishOp(number, 1, &out)
-		o.reply.Index, o.require = index, r
+		o.Reply.Index, o.Require = index, r
 		a.add(o)
 	}
 	add(1, 10, InSyncZones)
@@ -525,7 +527,7 @@ func TestAcks(t *testing.T) {
 		for number := uint64(1); number <= 3; number++ {
 			got, ok := out.of(number)
 			zones, done := want[number]
-			if ok != done || ok && (got.kind != replied || got.zones != zones) {
+			if ok != done || ok && (got.Kind != command.Replied || got.Zones != zones) {
 				t.Errorf("marks %d and %d: publish %d: %+v, %v", inSync, all, number, got, ok)
 			}
 		}
@@ -542,16 +544,16 @@ func TestAcks(t *testing.T) {
 	}
 	// One that was taken back is not done for that: its caller waits for the next attempt.
 	o := publishOp(6, 1, &out)
-	o.reply.Index, o.require = 19, InSyncZones
-	o.phase.Store(phaseProposed)
-	o.withdraw()
+	o.Reply.Index, o.Require = 19, InSyncZones
+	o.Phase.Store(command.Proposed)
+	o.Withdraw()
 	a.add(o)
 	a.advance()
 	add(4, 20, InSyncZones)
 	a.setClosed(true)
 	add(5, 21, InSyncZones)
 	for _, number := range []uint64{6, 4, 5} {
-		if got, ok := out.of(number); !ok || got.kind != again || !got.proposed {
+		if got, ok := out.of(number); !ok || got.Kind != command.Again || !got.Proposed {
 			t.Errorf("publish %d: %+v, %v", number, got, ok)
 		}
 	}
@@ -563,14 +565,14 @@ func TestAcksWithFewerVotersThanIntended(t *testing.T) {
 	var out outcomes
 	for number, r := range []Require{AllZones, InSyncZones} {
 		o := publishOp(uint64(number), 1, &out)
-		o.reply.Index, o.require = 10, r
+		o.Reply.Index, o.Require = 10, r
 		a.add(o)
 	}
 	a.advance()
-	if got, ok := out.of(0); !ok || got.kind != refused || got.err.Code != errs.OutcomeUnknown {
+	if got, ok := out.of(0); !ok || got.Kind != command.Refused || got.Err.Code != errs.OutcomeUnknown {
 		t.Errorf("all: %+v, %v", got, ok)
 	}
-	if got, ok := out.of(1); !ok || got.kind != replied || got.zones != 2 {
+	if got, ok := out.of(1); !ok || got.Kind != command.Replied || got.Zones != 2 {
 		t.Errorf("in-sync: %+v, %v", got, ok)
 	}
 }

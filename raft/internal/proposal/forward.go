@@ -11,7 +11,7 @@ import (
 	"tercet.dev/tercet/internal/codec"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/integrity"
-	"tercet.dev/tercet/internal/seal"
+	"tercet.dev/tercet/raft/internal/proposal/command"
 	"tercet.dev/tercet/raft/peer"
 )
 
@@ -48,32 +48,32 @@ const (
 	againProposed = 1
 )
 
-func appendCommand(b []byte, o *op, now time.Time) []byte {
-	flags := byte(o.require)
-	if o.require == InSyncZones {
+func appendCommand(b []byte, o *command.Op, now time.Time) []byte {
+	flags := byte(o.Require)
+	if o.Require == InSyncZones {
 		flags = byte(Default) | commandInSync
 	}
-	if o.repeat {
+	if o.Repeat {
 		flags |= commandRepeat
 	}
 	var waited, wait int64
-	if !o.parkUntil.IsZero() {
+	if !o.WaitUntil.IsZero() {
 		flags |= commandParks
-		waited = max(now.Sub(o.since).Milliseconds(), 0)
-		wait = max(o.parkUntil.Sub(now).Milliseconds(), 0)
+		waited = max(now.Sub(o.Since).Milliseconds(), 0)
+		wait = max(o.WaitUntil.Sub(now).Milliseconds(), 0)
 	}
-	if o.ordered {
+	if o.Ordered {
 		flags |= commandOrdered
 	}
 	b = append(b, forwardVersion, flags)
-	b = binary.LittleEndian.AppendUint64(b, uint64(o.session))
-	b = binary.AppendUvarint(b, o.number)
-	b = binary.AppendUvarint(b, o.lowest)
+	b = binary.LittleEndian.AppendUint64(b, uint64(o.Session))
+	b = binary.AppendUvarint(b, o.Number)
+	b = binary.AppendUvarint(b, o.Lowest)
 	b = binary.AppendUvarint(b, uint64(waited))
 	b = binary.AppendUvarint(b, uint64(wait))
-	if o.ordered {
-		b = binary.AppendUvarint(b, o.after)
-		b = binary.AppendUvarint(b, o.floor)
+	if o.Ordered {
+		b = binary.AppendUvarint(b, o.After)
+		b = binary.AppendUvarint(b, o.Floor)
 	}
 	return b // the caller sends the command as a separate buffer, to avoid a copy
 }
@@ -85,7 +85,7 @@ const waitMaxMs = uint64(time.Hour / time.Millisecond)
 // can wait indefinitely, and that time sets its place in the wait queue.
 const waitedMaxMs = 1 << 42
 
-func decodeForwarded(b []byte, now time.Time) (*op, error) {
+func decodeForwarded(b []byte, now time.Time) (*command.Op, error) {
 	r := codec.Reader{Rest: b}
 	if r.Byte() != forwardVersion {
 		return nil, codec.ErrMalformed
@@ -94,141 +94,107 @@ func decodeForwarded(b []byte, now time.Time) (*op, error) {
 	if len(r.Rest) < 8 {
 		return nil, codec.ErrMalformed
 	}
-	o := &op{session: engine.IntakeID(binary.LittleEndian.Uint64(r.Rest))}
+	o := &command.Op{Session: engine.IntakeID(binary.LittleEndian.Uint64(r.Rest))}
 	r.Rest = r.Rest[8:]
-	o.number, o.lowest = r.Uvarint(), r.Uvarint()
+	o.Number, o.Lowest = r.Uvarint(), r.Uvarint()
 	waited, wait := r.Uvarint(), r.Uvarint()
-	if o.ordered = flags&commandOrdered != 0; o.ordered {
-		o.after, o.floor = r.Uvarint(), r.Uvarint()
+	if o.Ordered = flags&commandOrdered != 0; o.Ordered {
+		o.After, o.Floor = r.Uvarint(), r.Uvarint()
 	}
-	if r.Failed || o.ordered && (o.after >= o.number || o.floor > o.number) || waited > waitedMaxMs || wait > waitMaxMs || flags&commandRequireMask > byte(AllZones) {
+	if r.Failed || o.Ordered && (o.After >= o.Number || o.Floor > o.Number) || waited > waitedMaxMs || wait > waitMaxMs || flags&commandRequireMask > byte(AllZones) {
 		return nil, codec.ErrMalformed
 	}
-	o.require = Require(flags & commandRequireMask)
-	if o.require == Default && flags&commandInSync != 0 {
-		o.require = InSyncZones
+	o.Require = Require(flags & commandRequireMask)
+	if o.Require == Default && flags&commandInSync != 0 {
+		o.Require = InSyncZones
 	}
-	o.repeat = flags&commandRepeat != 0
-	o.cmd = r.Rest
-	if err := o.inspect(); err != nil {
+	o.Repeat = flags&commandRepeat != 0
+	o.Bytes = r.Rest
+	if err := o.Inspect(); err != nil {
 		return nil, err
 	}
 	if flags&commandParks != 0 {
-		o.since = now.Add(-time.Duration(waited) * time.Millisecond)
-		o.parkUntil = now.Add(time.Duration(wait) * time.Millisecond)
+		o.Since = now.Add(-time.Duration(waited) * time.Millisecond)
+		o.WaitUntil = now.Add(time.Duration(wait) * time.Millisecond)
 	}
 	return o, nil
 }
 
-// inspect validates the encoded command and fills in the fields that the leader needs.
-func (o *op) inspect() error {
-	info, err := engine.Inspect(o.cmd)
-	if err != nil {
-		return err
-	}
-	o.kind, o.stores, o.writesKeys, o.manages = info.Kind, info.Stores, info.WritesKeys, info.Manages
-	if inner := seal.Inner(o.cmd); len(inner) > 0 {
-		o.kind, o.sealed = engine.Kind(inner[0]), true
-	}
-	switch o.topic = info.Topic; o.kind {
-	case engine.CmdPublish, engine.CmdStreamAdd:
-		o.count = info.Messages
-	case engine.CmdStreamReadGroup, engine.CmdStreamAutoClaim:
-		if o.receive = engine.ParkProbe(o.cmd); o.receive != nil {
-			o.refs = o.receive.Refs()
-			o.count = info.Max
-		}
-	case engine.CmdBlockingCall:
-		if o.popKeys = engine.PopKeys(o.cmd); o.popKeys == nil || len(o.cmd) > popBytesMax {
-			return codec.ErrMalformed
-		}
-	case engine.CmdReceive:
-		c, err := engine.DecodeCommand(o.cmd)
-		if err != nil {
-			return err
-		}
-		o.receive = c.(*engine.Receive)
-		o.refs = o.receive.Refs()
-		o.count = info.Max
-	}
-	return nil
-}
-
-func appendOutcome(b []byte, o *op, out outcome) []byte {
-	b = append(b, forwardVersion, byte(out.kind))
-	switch out.kind {
-	case replied:
-		b = binary.AppendUvarint(b, o.reply.Index)
-		b = binary.AppendUvarint(b, o.reply.Term)
-		b = binary.AppendUvarint(b, uint64(out.zones))
-		b = engine.AppendResult(b, &o.reply.Result)
-	case refused:
-		b = binary.AppendUvarint(b, uint64(out.err.Code))
-		b = codec.AppendBytes(b, out.err.Message)
-		b = binary.AppendUvarint(b, uint64(max(out.err.RetryAfter.Milliseconds(), 0)))
-	case again:
+func appendOutcome(b []byte, o *command.Op, out command.Outcome) []byte {
+	b = append(b, forwardVersion, byte(out.Kind))
+	switch out.Kind {
+	case command.Replied:
+		b = binary.AppendUvarint(b, o.Reply.Index)
+		b = binary.AppendUvarint(b, o.Reply.Term)
+		b = binary.AppendUvarint(b, uint64(out.Zones))
+		b = engine.AppendResult(b, &o.Reply.Result)
+	case command.Refused:
+		b = binary.AppendUvarint(b, uint64(out.Err.Code))
+		b = codec.AppendBytes(b, out.Err.Message)
+		b = binary.AppendUvarint(b, uint64(max(out.Err.RetryAfter.Milliseconds(), 0)))
+	case command.Again:
 		var flags byte
-		if out.proposed {
+		if out.Proposed {
 			flags = againProposed
 		}
 		b = append(b, flags)
-	case stillWaiting:
-		b = binary.AppendUvarint(b, uint64(o.reply.Result.Code))
+	case command.StillWaiting:
+		b = binary.AppendUvarint(b, uint64(o.Reply.Result.Code))
 	}
 	return b
 }
 
 // outcomeFrame encodes an outcome for the forwarding node. A result too large for a frame is reported as an unknown outcome: the
 // command was applied, and a retry would return the same result.
-func outcomeFrame(o *op, out outcome) []byte {
+func outcomeFrame(o *command.Op, out command.Outcome) []byte {
 	b := appendOutcome(make([]byte, 0, 64), o, out)
 	if len(b) <= peer.BodyMax {
 		return b
 	}
 	err := errs.New(errs.OutcomeUnknown, "committed, but the result is too large to forward")
-	return appendOutcome(b[:0], o, outcome{kind: refused, err: err})
+	return appendOutcome(b[:0], o, command.Outcome{Kind: command.Refused, Err: err})
 }
 
 // decodeOutcome decodes the leader's response to a forwarded command into o.
-func decodeOutcome(b []byte, o *op) (outcome, error) {
+func decodeOutcome(b []byte, o *command.Op) (command.Outcome, error) {
 	r := codec.Reader{Rest: b}
 	if r.Byte() != forwardVersion {
-		return outcome{}, codec.ErrMalformed
+		return command.Outcome{}, codec.ErrMalformed
 	}
-	out := outcome{kind: outcomeKind(r.Byte())}
-	switch out.kind {
-	case replied:
-		o.reply.Index, o.reply.Term = r.Uvarint(), r.Uvarint()
-		out.zones = int(r.Uvarint())
+	out := command.Outcome{Kind: command.OutcomeKind(r.Byte())}
+	switch out.Kind {
+	case command.Replied:
+		o.Reply.Index, o.Reply.Term = r.Uvarint(), r.Uvarint()
+		out.Zones = int(r.Uvarint())
 		if r.Failed {
-			return outcome{}, codec.ErrMalformed
+			return command.Outcome{}, codec.ErrMalformed
 		}
 		var err error
-		if o.reply.Result, err = engine.DecodeResult(r.Rest); err != nil {
-			return outcome{}, err
+		if o.Reply.Result, err = engine.DecodeResult(r.Rest); err != nil {
+			return command.Outcome{}, err
 		}
 		r.Rest = nil
-	case refused:
+	case command.Refused:
 		code := r.Uvarint()
 		message := string(r.Bytes())
 		retry := r.Uvarint()
 		if code > 1<<16-1 || retry > waitMaxMs {
-			return outcome{}, codec.ErrMalformed
+			return command.Outcome{}, codec.ErrMalformed
 		}
-		out.err = &errs.Error{Code: errs.Code(code), Message: message, RetryAfter: time.Duration(retry) * time.Millisecond}
-	case again:
-		out.proposed = r.Byte()&againProposed != 0
-	case stillWaiting:
+		out.Err = &errs.Error{Code: errs.Code(code), Message: message, RetryAfter: time.Duration(retry) * time.Millisecond}
+	case command.Again:
+		out.Proposed = r.Byte()&againProposed != 0
+	case command.StillWaiting:
 		code := r.Uvarint()
 		if code > 1<<16-1 {
-			return outcome{}, codec.ErrMalformed
+			return command.Outcome{}, codec.ErrMalformed
 		}
-		o.reply.Result = engine.Result{Code: errs.Code(code)}
+		o.Reply.Result = engine.Result{Code: errs.Code(code)}
 	default:
-		return outcome{}, codec.ErrMalformed
+		return command.Outcome{}, codec.ErrMalformed
 	}
 	if r.Failed || len(r.Rest) > 0 {
-		return outcome{}, codec.ErrMalformed
+		return command.Outcome{}, codec.ErrMalformed
 	}
 	return out, nil
 }
@@ -239,10 +205,10 @@ type outbox struct {
 	mesh *peer.Mesh
 	now  func() time.Time
 	// local accepts a command when this node is the leader, and dropLocal withdraws one.
-	local, dropLocal func(o *op)
+	local, dropLocal func(o *command.Op)
 }
 
-func (b *outbox) send(to engine.NodeID, ops []*op) bool {
+func (b *outbox) send(to engine.NodeID, ops []*command.Op) bool {
 	if to == b.self {
 		for _, o := range ops {
 			b.local(o)
@@ -260,18 +226,18 @@ func (b *outbox) send(to engine.NodeID, ops []*op) bool {
 	now := b.now()
 	for _, o := range ops {
 		head := appendCommand(make([]byte, 0, 64), o, now)
-		conn.Go(KindCommand, 0, [][]byte{head, o.cmd}, func(reply []byte, err error) {
-			out := outcome{kind: again, proposed: o.repeat}
+		conn.Go(KindCommand, 0, [][]byte{head, o.Bytes}, func(reply []byte, err error) {
+			out := command.Outcome{Kind: command.Again, Proposed: o.Repeat}
 			if err == nil {
 				if out, err = decodeOutcome(reply, o); err != nil {
-					out = outcome{kind: again, proposed: true}
+					out = command.Outcome{Kind: command.Again, Proposed: true}
 				}
 			} else {
-				out.proposed = out.proposed || ReachedPeer(err)
+				out.Proposed = out.Proposed || ReachedPeer(err)
 			}
-			o.end(out)
+			o.End(out)
 		})
-		if o.dropped.Load() {
+		if o.Dropped.Load() {
 			b.withdraw(to, o) // cancel the command again, because the first cancellation may have reached the leader before the command
 		}
 	}
@@ -289,22 +255,22 @@ func ReachedPeer(err error) bool {
 	return false
 }
 
-func (b *outbox) withdraw(to engine.NodeID, o *op) {
+func (b *outbox) withdraw(to engine.NodeID, o *command.Op) {
 	if to == b.self {
 		b.dropLocal(o)
 		return
 	}
-	if o.parkUntil.IsZero() {
+	if o.WaitUntil.IsZero() {
 		return // the command is not a long poll or blocking pop, so it needs no cancellation: it ends soon, and its response is ignored
 	}
-	o.dropped.Store(true)
+	o.Dropped.Store(true)
 	link, err := b.mesh.Link(peer.ID(to), peer.Forward)
 	if err != nil {
 		return
 	}
 	if conn := link.Current(); conn != nil {
-		body := binary.LittleEndian.AppendUint64(nil, uint64(o.session))
-		body = binary.AppendUvarint(body, o.number)
+		body := binary.LittleEndian.AppendUint64(nil, uint64(o.Session))
+		body = binary.AppendUvarint(body, o.Number)
 		conn.Go(KindWithdraw, 0, [][]byte{body}, func([]byte, error) {})
 	}
 }
@@ -312,7 +278,7 @@ func (b *outbox) withdraw(to engine.NodeID, o *op) {
 // inbox holds the forwarded receives and blocking pops that are in progress on the leader, so that their senders can cancel them.
 type inbox struct {
 	mu  sync.Mutex
-	ops map[forwardKey]*op
+	ops map[forwardKey]*command.Op
 }
 
 type forwardKey struct {
@@ -328,26 +294,26 @@ type forwarded struct {
 	left func() bool
 }
 
-func (f *forwarded) finish(o *op, out outcome) {
+func (f *forwarded) Finish(o *command.Op, out command.Outcome) {
 	if f.left != nil {
 		f.left()
-		key := forwardKey{o.session, o.number}
+		key := forwardKey{o.Session, o.Number}
 		f.l.inbox.mu.Lock()
 		if f.l.inbox.ops[key] == o {
 			delete(f.l.inbox.ops, key)
 		}
 		f.l.inbox.mu.Unlock()
 	}
-	if out.kind != replied || !o.reply.Result.HasContents() {
+	if out.Kind != command.Replied || !o.Reply.Result.HasContents() {
 		f.r.Reply(outcomeFrame(o, out))
 		return
 	}
 	f.l.env.Spawn(func() { // if the node is stopping, this does not run, and the sender sees the connection close
-		switch err := f.l.load(&o.request, &o.reply.Result); {
+		switch err := f.l.load(&o.Request, &o.Reply.Result); {
 		case err == nil:
 			f.r.Reply(outcomeFrame(o, out))
 		case errors.Is(err, integrity.ErrUnavailable): // the sender would retry a failed call until its deadline
-			f.r.Reply(appendOutcome(nil, nil, outcome{kind: refused, err: errs.From(err)}))
+			f.r.Reply(appendOutcome(nil, nil, command.Outcome{Kind: command.Refused, Err: errs.From(err)}))
 		default:
 			f.r.Fail(peer.CodeFailed, err.Error())
 		}
@@ -355,12 +321,12 @@ func (f *forwarded) finish(o *op, out outcome) {
 }
 
 // received decodes a forwarded command and resolves its default durability, which older releases leave to the leader.
-func (l *Leader) received(body []byte) (*op, error) {
+func (l *Leader) received(body []byte) (*command.Op, error) {
 	o, err := decodeForwarded(body, time.Now())
 	if err != nil {
 		return nil, err
 	}
-	o.require = o.require.resolve(&o.request, l.env.Publishes)
+	o.Require = o.Durability(o.Require, l.env.Publishes)
 	return o, nil
 }
 
@@ -371,26 +337,26 @@ func (l *Leader) Take(r *peer.Request) bool {
 	if err != nil {
 		// The sender could parse the command and this leader cannot, so the sender runs a newer release. Rejecting even a retry is safe: no
 		// leader proposes a command that a member does not support.
-		r.Reply(appendOutcome(nil, nil, outcome{kind: refused, err: errs.New(errs.Unsupported, "the leader does not support this command: upgrade all nodes, then tercet cluster finalize")}))
+		r.Reply(appendOutcome(nil, nil, command.Outcome{Kind: command.Refused, Err: errs.New(errs.Unsupported, "the leader does not support this command: upgrade all nodes, then tercet cluster finalize")}))
 		return true
 	}
 	f := &forwarded{l: l, r: r}
-	o.from = f
-	if o.receive == nil && o.popKeys == nil || o.ordered {
+	o.From = f
+	if o.Receive == nil && o.PopKeys == nil || o.Ordered {
 		// The command is not cancelled if its connection closes. The sender resends unanswered commands, and an accepted one keeps its
 		// place in its session's order.
 		l.accept(o)
 		return true
 	}
-	if !o.parkUntil.IsZero() {
+	if !o.WaitUntil.IsZero() {
 		r.Rest() // long polls must not use up the forwarding limit and crowd out publishes
 	}
 	l.inbox.mu.Lock()
-	earlier := l.inbox.ops[forwardKey{o.session, o.number}]
-	l.inbox.ops[forwardKey{o.session, o.number}] = o
+	earlier := l.inbox.ops[forwardKey{o.Session, o.Number}]
+	l.inbox.ops[forwardKey{o.Session, o.Number}] = o
 	l.inbox.mu.Unlock()
 	f.left = context.AfterFunc(r.Session.Context(), func() { l.dropOp(o) }) // cancel the command when its connection ends, since the sender can no longer get a response
-	if o.popKeys != nil {
+	if o.PopKeys != nil {
 		if earlier != nil {
 			l.dropOp(earlier) // cancel the pop's earlier attempt: its connection is broken, so an element that it popped would be lost
 		}
@@ -401,19 +367,19 @@ func (l *Leader) Take(r *peer.Request) bool {
 }
 
 // dropOp cancels a command whose caller no longer waits for it.
-func (l *Leader) dropOp(o *op) {
-	o.withdraw()
-	if !o.parkUntil.IsZero() {
+func (l *Leader) dropOp(o *command.Op) {
+	o.Withdraw()
+	if !o.WaitUntil.IsZero() {
 		l.endWait(o)
 	}
 }
 
 // endWait ends the wait of a receive or a blocking pop.
-func (l *Leader) endWait(o *op) {
-	if o.popKeys != nil {
-		l.batcher.pops.cancel(o)
+func (l *Leader) endWait(o *command.Op) {
+	if o.PopKeys != nil {
+		l.batcher.pops.Cancel(o)
 	} else {
-		l.batcher.waiters.expire(o)
+		l.batcher.polls.Expire(o)
 	}
 }
 
@@ -440,4 +406,4 @@ func (l *Leader) ServeWithdraw(body []byte) ([]byte, error) {
 
 // NotServing is the response to a forwarded command from a node that is starting or stopping: try the next leader. An
 // error would leave open whether the command was proposed.
-func NotServing() []byte { return appendOutcome(nil, nil, outcome{kind: again}) }
+func NotServing() []byte { return appendOutcome(nil, nil, command.Outcome{Kind: command.Again}) }

@@ -8,6 +8,9 @@ import (
 	"tercet.dev/tercet/internal/integrity"
 	"tercet.dev/tercet/internal/seal"
 	"tercet.dev/tercet/raft/internal/clock"
+	"tercet.dev/tercet/raft/internal/proposal/command"
+	"tercet.dev/tercet/raft/internal/proposal/longpoll"
+	"tercet.dev/tercet/raft/internal/proposal/scripting"
 )
 
 // Env is what a Leader needs of its Raft group.
@@ -38,12 +41,6 @@ type Env struct {
 	BytesMax int64
 }
 
-// Workload is a command or transaction that reports whether it consumes data, and so may proceed on a nearly full disk (see
-// engine.Consumes). A nil Workload counts as one that only adds data.
-type Workload interface {
-	Consumes() (consumes, grows bool)
-}
-
 // Leader is the leader's side of proposals: it batches commands into log entries and returns their results. Its mode is Closed while its
 // node is not the leader.
 type Leader struct {
@@ -52,28 +49,33 @@ type Leader struct {
 	acks    *acks
 	inbox   inbox
 
-	scripts scripts
+	scripts *scripting.Runner
 }
 
 // NewLeader returns a Leader in the mode Closed, which proposes nothing until SetMode opens it.
 func NewLeader(env Env) *Leader {
-	l := &Leader{env: env, inbox: inbox{ops: make(map[forwardKey]*op)}}
+	l := &Leader{env: env, inbox: inbox{ops: make(map[forwardKey]*command.Op)}}
 	l.acks = &acks{watermark: env.Watermark, zones: env.Holding, intended: env.Intended, closed: true}
 	l.batcher = newBatcher(batcherEnv{stamp: env.Clock.Stamp, level: env.Engine.Level, propose: env.Propose,
 		pressed: env.Pressed, refuse: env.Refuse, eng: env.Engine, fatal: env.Fatal}, env.BytesMax)
 	l.batcher.env.guard = env.Engine.Integrity().(integrity.ReadGuard)
-	l.scripts.l, l.scripts.wake = l, make(chan struct{}, 1)
-	l.batcher.waiters.expired = l.foundNothing
-	l.batcher.pops.empty = l.foundNothing
-	l.batcher.pops.length = func(key engine.PopKey) (int, error) { return env.Engine.Poppable(key, env.Clock.Now().Cluster) }
-	l.batcher.waiters.sealed = func(topic string) bool {
+	l.scripts = scripting.NewRunner(scripting.Env{Engine: env.Engine, Clock: env.Clock, Fence: l.batcher.fence,
+		Pops: &l.batcher.pops, Refuse: env.Refuse, Confirm: env.Confirm, BytesMax: env.BytesMax, Urge: l.Urge, Wait: l.wait,
+		Local: func(o *command.Op) bool {
+			_, local := o.From.(*Session)
+			return local
+		}})
+	l.batcher.polls.Expired = l.foundNothing
+	l.batcher.pops.Empty = l.foundNothing
+	l.batcher.pops.Length = func(key engine.PopKey) (int, error) { return env.Engine.Poppable(key, env.Clock.Now().Cluster) }
+	l.batcher.polls.Sealed = func(topic string) bool {
 		a, _ := env.Engine.Query(engine.Query{Kind: seal.QueryKind, Topic: topic}) // it fails below feature level 4, which has no seals
 		state, err := seal.DecodeState(a.Last)
 		return err == nil && state.Epoch > 0
 	}
-	l.batcher.waiters.deleted = func(ops []*op) {
+	l.batcher.polls.Deleted = func(ops []*command.Op) {
 		for _, o := range ops {
-			o.reply = Reply{}
+			o.Reply = Reply{}
 		}
 		repliedTo(ops)
 	}
@@ -82,6 +84,12 @@ func NewLeader(env Env) *Leader {
 
 // Run builds and proposes entries until stop is closed.
 func (l *Leader) Run(stop <-chan struct{}) { l.batcher.run(stop) }
+
+// OnScript sets the function that runs scripts.
+func (l *Leader) OnScript(fn scripting.Func) { l.scripts.OnScript(fn) }
+
+// RunScripts runs scripts until stop is closed.
+func (l *Leader) RunScripts(stop <-chan struct{}) { l.scripts.Run(stop) }
 
 // SetMode opens, pauses or closes the proposal of commands. Closing returns every unfinished command to its client session, which resends
 // it to the next leader. That covers commands that are queued, in flight, waiting for other zones' disks, or waiting as a long poll or
@@ -102,9 +110,9 @@ func (l *Leader) IsOpen() bool { return l.batcher.isOpen() }
 // Urge queues one of the leader's own commands ahead of all others. done, if set, is told whether the command is known to have been
 // applied, and must not block.
 func (l *Leader) Urge(cmd engine.Command, done func(applied bool)) {
-	l.batcher.enqueue(&op{request: ownRequest(cmd), urgent: true, from: originFunc(func(_ *op, out outcome) {
+	l.batcher.enqueue(&command.Op{Request: command.OwnRequest(cmd), Urgent: true, From: command.OriginFunc(func(_ *command.Op, out command.Outcome) {
 		if done != nil {
-			done(out.kind == replied)
+			done(out.Kind == command.Replied)
 		}
 	})})
 }
@@ -113,7 +121,7 @@ func (l *Leader) Urge(cmd engine.Command, done func(applied bool)) {
 func (l *Leader) Claim(entry []byte) *Batch { return l.batcher.take(entry) }
 
 // Waits reports whether a group has waiting long polls.
-func (l *Leader) Waits(ref engine.GroupRef) bool { return l.batcher.waiters.waits(ref) }
+func (l *Leader) Waits(ref engine.GroupRef) bool { return l.batcher.polls.Waits(ref) }
 
 // Advance acknowledges the publishes that are now on disk in the zones they require. Call it when replication advances or the in-sync set
 // changes.
@@ -126,37 +134,37 @@ func (l *Leader) GiveUpAll() { l.acks.giveUp() }
 func (l *Leader) InFlight() int { return l.batcher.entriesPending() }
 
 // Parked counts the receives that wait for messages, and the blocking pops.
-func (l *Leader) Parked() int { return l.batcher.waiters.len() + int(l.batcher.pops.size.Load()) }
+func (l *Leader) Parked() int { return l.batcher.polls.Len() + l.batcher.pops.Len() }
 
 // AwaitingZones counts the applied publishes that wait for the disks of other zones.
 func (l *Leader) AwaitingZones() int { return l.acks.waiting() }
 
 // accept handles a command on the leader, from a local or a remote client session.
-func (l *Leader) accept(o *op) {
-	if o.kind == engine.CmdScript {
-		l.scripts.enqueue(o)
+func (l *Leader) accept(o *command.Op) {
+	if o.Is(command.Script) {
+		l.scripts.Enqueue(o)
 		return
 	}
 	// A first attempt of a blocking pop goes straight to the wait queues. A retry is always proposed, because an earlier leader's log entry
 	// may have leased or popped something under its sequence number.
-	if o.popKeys != nil && !o.repeat && !o.ordered && l.env.Refuse(o.kind, o, o.stores, o.require) == nil {
+	if o.PopKeys != nil && !o.Repeat && !o.Ordered && l.env.Refuse(o.Kind, o, o.Stores, o.Require) == nil {
 		l.placed(o, l.batcher.addPop(o))
 		return
 	}
 	// Only the first attempt of a receive that is not pipelined may be answered without a log entry. A pipelined receive must see the
 	// commands submitted before it, which may not be applied yet.
-	if o.receive != nil && !o.repeat && !o.ordered && l.batcher.isOpen() && !l.needsTick(o) {
+	if o.Receive != nil && !o.Repeat && !o.Ordered && l.batcher.isOpen() && !l.needsTick(o) {
 		// A receive that finds no message needs no log entry: it is answered from the applied state, or queued as a long poll. engine.Park
 		// returns false if the receive must be proposed anyway, because it creates the group or must report a limit.
-		place := parked
-		park := func() { place = l.batcher.waiters.add(o) }
-		if o.parkUntil.IsZero() {
-			park = func() { place = timeOver }
+		place := longpoll.Waiting
+		park := func() { place = l.batcher.polls.Add(o) }
+		if o.WaitUntil.IsZero() {
+			park = func() { place = longpoll.TimeOver }
 		}
-		empty, err := l.env.Engine.Park(o.receive, l.env.Clock.Now(), park)
+		empty, err := l.env.Engine.Park(o.Receive, l.env.Clock.Now(), park)
 		if err != nil {
 			l.env.Fatal(err)
-			o.endAgain(false)
+			o.EndAgain(false)
 			return
 		}
 		if empty {
@@ -169,8 +177,8 @@ func (l *Leader) accept(o *op) {
 
 // needsTick reports whether a receive that does not wait must go through the log because timed work is overdue: a message whose delay has
 // passed becomes deliverable only with the next entry.
-func (l *Leader) needsTick(o *op) bool {
-	if !o.parkUntil.IsZero() {
+func (l *Leader) needsTick(o *command.Op) bool {
+	if !o.WaitUntil.IsZero() {
 		return false
 	}
 	at, ok := l.env.Engine.NextTick()
@@ -179,38 +187,38 @@ func (l *Leader) needsTick(o *op) bool {
 
 // wait puts a receive or blocking pop in a wait queue after its log entry found nothing. The command then counts as never proposed: no
 // result is recorded under its sequence number, and no entry of an earlier term can still commit.
-func (l *Leader) wait(o *op) {
-	o.repeat = false
-	o.phase.Store(phaseQueued)
-	if o.popKeys != nil {
+func (l *Leader) wait(o *command.Op) {
+	o.Repeat = false
+	o.Phase.Store(command.Queued)
+	if o.PopKeys != nil {
 		l.placed(o, l.batcher.addPop(o))
 	} else {
-		l.placed(o, l.batcher.waiters.add(o))
+		l.placed(o, l.batcher.polls.Add(o))
 	}
 }
 
 // placed handles the result of adding a long poll or blocking pop to a wait queue, and ends it if it cannot wait.
-func (l *Leader) placed(o *op, place parking) {
+func (l *Leader) placed(o *command.Op, place longpoll.Placement) {
 	switch place {
-	case timeOver:
+	case longpoll.TimeOver:
 		l.foundNothing(o)
-	case waitersClosed:
-		o.endAgain(false)
+	case longpoll.Closed:
+		o.EndAgain(false)
 	}
 }
 
 // foundNothing gives a receive an empty result, once a majority has confirmed that this node was the leader when it checked (decision 13).
-func (l *Leader) foundNothing(o *op) {
-	if o.dropped.Load() {
-		o.end(outcome{kind: stillWaiting})
+func (l *Leader) foundNothing(o *command.Op) {
+	if o.Dropped.Load() {
+		o.End(command.Outcome{Kind: command.StillWaiting})
 		return
 	}
 	l.env.Confirm(func(err error) {
 		if err != nil {
-			o.endAgain(false)
+			o.EndAgain(false)
 			return
 		}
-		o.end(outcome{kind: stillWaiting})
+		o.End(command.Outcome{Kind: command.StillWaiting})
 	})
 }
 
@@ -223,51 +231,68 @@ func (l *Leader) Settle(b *Batch, index, term uint64, results []engine.Result) e
 	zones := 0
 	ended := b.ops[:0]
 	for i, o := range b.ops {
-		o.reply.Result, o.reply.Index, o.reply.Term = results[i], index, term
-		if halted, _ := o.reply.Halted(); halted {
-			l.batcher.halt(o)
-			l.scripts.signal()
+		o.Reply.Result, o.Reply.Index, o.Reply.Term = results[i], index, term
+		if d := o.Disposition(); d == command.Halted || d == command.Oversized {
+			l.scripts.TakeOver(o)
 			continue
 		}
-		if o.popKeys != nil {
-			l.batcher.pops.settle(o)
+		if o.PopKeys != nil {
+			l.batcher.pops.Settle(o)
 		}
 		switch {
-		case o.reply.Parked && o.kind != engine.CmdScriptEffects && o.kind != engine.CmdTransaction:
+		case o.Disposition() == command.FoundNothing:
 			l.wait(o)
 			continue
-		case o.reply.Code == errs.OK && (o.require == AllZones || o.require == InSyncZones):
+		case o.Reply.Code == errs.OK && (o.Require == AllZones || o.Require == InSyncZones):
 			l.acks.add(o)
 			continue
 		}
-		if !o.parkUntil.IsZero() {
-			l.batcher.waiters.done(o)
-			for _, ref := range o.refs {
-				l.batcher.waiters.wake(ref) // wake the group's other long polls: they may also get messages, or the same error
+		if !o.WaitUntil.IsZero() {
+			l.batcher.polls.Done(o)
+			for _, ref := range o.Groups {
+				l.batcher.polls.Wake(ref) // wake the group's other long polls: they may also get messages, or the same error
 			}
 		}
 		if zones == 0 {
 			zones = l.env.Holding(index)
 		}
-		o.reply.Zones = zones
+		o.Reply.Zones = zones
 		ended = append(ended, o)
 	}
 	repliedTo(ended)
 	l.acks.advance()
-	l.batcher.entryDone()
+	l.batcher.fence.EntryDone()
 	return nil
 }
 
 // Wake tells the long polls and blocking pops what an apply made deliverable, now or at a later time.
 func (l *Leader) Wake(fx *engine.Effects) {
-	l.batcher.pops.wake(fx.Keys)
+	l.batcher.pops.Wake(fx.Keys)
 	if fx.Flushed != 0 {
-		l.batcher.pops.wakeAll()
+		l.batcher.pops.WakeAll()
 	}
 	for _, ref := range fx.Deliverable {
-		l.batcher.waiters.wake(ref)
+		l.batcher.polls.Wake(ref)
 	}
 	for _, ref := range fx.Due {
-		l.batcher.waiters.touch(ref)
+		l.batcher.polls.Touch(ref)
+	}
+}
+
+// repliedTo passes the commands' replies to their senders. Consecutive commands of one local session are finished under one lock. The
+// caller has set reply.Zones.
+func repliedTo(ops []*command.Op) {
+	for i := 0; i < len(ops); {
+		s, many := ops[i].From.(*Session)
+		if !many {
+			ops[i].End(command.Outcome{Kind: command.Replied, Zones: ops[i].Reply.Zones})
+			i++
+			continue
+		}
+		n := i
+		for ; n < len(ops) && ops[n].From == command.Origin(s); n++ {
+		}
+		s.finishAll(ops[i:n])
+		i = n
 	}
 }

@@ -17,6 +17,7 @@ import (
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/limits"
 	"tercet.dev/tercet/raft/internal/clock"
+	"tercet.dev/tercet/raft/internal/proposal/command"
 	"tercet.dev/tercet/raft/internal/rafttest"
 	"tercet.dev/tercet/raft/peer"
 )
@@ -142,23 +143,23 @@ func (g *group) submit(s *Session, p Proposal) <-chan Reply {
 }
 
 // bring sends an op as a session would, and waits for its outcome.
-func (g *group) bring(s *Session, o *op) outcome {
+func (g *group) bring(s *Session, o *command.Op) command.Outcome {
 	g.t.Helper()
-	done := make(chan outcome, 1)
-	o.from = originFunc(func(_ *op, out outcome) { done <- out })
-	poll(g.t, "a connection to the leader", func() bool { return s.sender.send(leaderID, []*op{o}) })
+	done := make(chan command.Outcome, 1)
+	o.From = command.OriginFunc(func(_ *command.Op, out command.Outcome) { done <- out })
+	poll(g.t, "a connection to the leader", func() bool { return s.sender.send(leaderID, []*command.Op{o}) })
 	poll(g.t, "an outcome", func() bool { return len(done) == 1 })
 	return <-done
 }
 
 // receiveOp makes a receive of topic t under a number that the session does not reach.
-func (g *group) receiveOp(s *Session, group string, number uint64, wait time.Duration) *op {
+func (g *group) receiveOp(s *Session, group string, number uint64, wait time.Duration) *command.Op {
 	g.t.Helper()
 	c, err := NewCall(Proposal{Command: receiveCommand("t", group, 1), Wait: wait}, InSyncZones)
 	if err != nil {
 		g.t.Fatal(err)
 	}
-	return &op{request: c.first.request, session: s.ID(), number: 1<<10 + number, lowest: 1, parkUntil: c.waitUntil}
+	return &command.Op{Request: c.first.Request, Session: s.ID(), Number: 1<<10 + number, Lowest: 1, WaitUntil: c.waitUntil}
 }
 
 // A receive that an earlier leader may have proposed is proposed again though nothing is deliverable: what it was
@@ -169,11 +170,11 @@ func TestRepeatedReceiveGetsWhatItWasGiven(t *testing.T) {
 	for i, wait := range []time.Duration{0, time.Minute} {
 		give := func(repeat bool) *Reply {
 			o := g.receiveOp(g.local, fmt.Sprint("g", i), uint64(i), wait)
-			o.repeat = repeat
-			if out := g.bring(g.local, o); out.kind != replied || len(o.reply.Deliveries) != 1 {
-				t.Fatalf("waiting %v: outcome %+v, %+v", wait, out, o.reply.Result)
+			o.Repeat = repeat
+			if out := g.bring(g.local, o); out.Kind != command.Replied || len(o.Reply.Deliveries) != 1 {
+				t.Fatalf("waiting %v: outcome %+v, %+v", wait, out, o.Reply.Result)
 			}
-			return &o.reply
+			return &o.Reply
 		}
 		if first, second := give(false), give(true); !second.Repeat || first.Deliveries[0].Receipt != second.Deliveries[0].Receipt {
 			t.Fatalf("waiting %v: first %+v, again %+v", wait, first.Result, second.Result)
@@ -189,7 +190,7 @@ func TestWithdrawnOnTheWay(t *testing.T) {
 	o := g.receiveOp(g.remote, "g", 0, time.Hour)
 	g.remote.sender.withdraw(leaderID, o)
 	<-g.submit(g.remote, Proposal{Command: publishCommand("other", "x")}) // what was sent before has arrived
-	if out := g.bring(g.remote, o); out.kind != stillWaiting {
+	if out := g.bring(g.remote, o); out.Kind != command.StillWaiting {
 		t.Errorf("outcome %+v", out)
 	}
 }
@@ -197,27 +198,14 @@ func TestWithdrawnOnTheWay(t *testing.T) {
 // What a newer release forwards to a leader that does not know it is not proposed.
 func TestUnknownForwardedCommand(t *testing.T) {
 	g := newGroup(t)
-	if out := g.bring(g.remote, &op{request: request{cmd: []byte{0, 0}}}); out.kind != refused || out.err.Code != errs.Unsupported {
+	if out := g.bring(g.remote, &command.Op{Request: command.Request{Bytes: []byte{0, 0}}}); out.Kind != command.Refused || out.Err.Code != errs.Unsupported {
 		t.Fatalf("outcome %+v", out)
 	}
 }
 
 func TestNotServingMeansNotProposed(t *testing.T) {
-	if out, err := decodeOutcome(NotServing(), new(op)); err != nil || out.kind != again || out.proposed {
+	if out, err := decodeOutcome(NotServing(), new(command.Op)); err != nil || out.Kind != command.Again || out.Proposed {
 		t.Errorf("%+v, %v", out, err)
-	}
-}
-
-// A read of several streams that one of them serves leaves the lines of all.
-func TestServedReadLeavesEveryLine(t *testing.T) {
-	l := newWaiters(func() {})
-	l.open()
-	o := &op{parkUntil: time.Now().Add(time.Hour), request: request{receive: &engine.Receive{},
-		refs: []engine.GroupRef{{Topic: "a", Group: "g"}, {Topic: "b", Group: "g"}}}}
-	l.add(o)
-	defer l.done(o)
-	if woken, _ := l.takeForPublish("b", 1, attachedBytesMax, nil); len(woken) != 1 || l.size != 0 || len(l.groups) != 0 || len(l.topics) != 0 {
-		t.Errorf("%d ride; still waiting: %d, %v, %v", len(woken), l.size, l.groups, l.topics)
 	}
 }
 

@@ -7,6 +7,7 @@ import (
 
 	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/internal/errs"
+	"tercet.dev/tercet/raft/internal/proposal/command"
 )
 
 const (
@@ -23,12 +24,12 @@ const (
 // The group has passed the entries, so those that cannot be sent are made pending again. In a stream
 // that drops acknowledged entries they would be gone by now. Such a read is therefore logged without
 // NOACK, and acknowledged here.
-func (l *Leader) settleNoAck(q *request, r *engine.StreamResult, loadErr error) error {
-	pending := l.batcher.env.guard.WithAck(q.cmd) != nil
+func (l *Leader) settleNoAck(q *command.Request, r *engine.StreamResult, loadErr error) error {
+	pending := l.batcher.env.guard.WithAck(q.Bytes) != nil
 	if loadErr == nil && !pending && len(r.InParts()) == 0 {
 		return nil
 	}
-	switch c, _ := engine.DecodeCommand(q.cmd); c := c.(type) {
+	switch c, _ := engine.DecodeCommand(q.Bytes); c := c.(type) {
 	case *engine.StreamReadGroup:
 		if c.NoAck {
 			return l.sendReadable(c, r, pending)

@@ -1,6 +1,9 @@
 package proposal
 
-import "tercet.dev/tercet/engine"
+import (
+	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/raft/internal/proposal/command"
+)
 
 // sessionOrder keeps one client session's pipelined commands in sequence. Its state starts over when the leader stops or pauses proposing.
 // Each command is checked on arrival, so that an out-of-order one is returned to its sender early. It is checked again when its log entry
@@ -33,44 +36,44 @@ type order struct {
 // accept reports whether a pipelined command may proceed (R12). Each command names its outstanding predecessor, which must have been
 // accepted here; by induction, so have all earlier ones. If the predecessor has not arrived, or was rejected or returned, the client
 // session may still resend it. This command is then returned too, to be resent after it.
-func (s *order) accept(o *op) bool {
-	for ; s.floor < o.floor && len(s.holes) > 0; s.floor++ {
+func (s *order) accept(o *command.Op) bool {
+	for ; s.floor < o.Floor && len(s.holes) > 0; s.floor++ {
 		delete(s.holes, s.floor) // the client session already has this command's outcome
 	}
-	s.floor = max(s.floor, o.floor)
-	if o.number < s.floor || o.after > s.last {
+	s.floor = max(s.floor, o.Floor)
+	if o.Number < s.floor || o.After > s.last {
 		return false // either nobody waits for this command any more, or its predecessor has not arrived
 	}
-	s.last = max(s.last, o.number)
-	if _, hole := s.holes[o.after]; hole {
-		s.holes[o.number] = struct{}{}
+	s.last = max(s.last, o.Number)
+	if _, hole := s.holes[o.After]; hole {
+		s.holes[o.Number] = struct{}{}
 		return false
 	}
-	delete(s.holes, o.number)
+	delete(s.holes, o.Number)
 	return true
 }
 
 // leaveOut records that a pipelined command was rejected, so that later commands of its client session are returned to be resent after it.
-func (s *order) leaveOut(o *op) {
+func (s *order) leaveOut(o *command.Op) {
 	if s.accept(o) {
-		s.holes[o.number] = struct{}{}
+		s.holes[o.Number] = struct{}{}
 	}
 }
 
 // leaveOut records that a command is rejected instead of proposed, so that later pipelined commands of its client session do not overtake a
 // retry of it.
-func (c *batcher) leaveOut(o *op) {
-	if !o.ordered {
+func (c *batcher) leaveOut(o *command.Op) {
+	if !o.Ordered {
 		return
 	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.orderLocked(o.session).proposed.leaveOut(o)
+	c.orderLocked(o.Session).proposed.leaveOut(o)
 }
 
 // stillInOrder repeats the check of pipeline order just before a command is proposed.
-func (c *batcher) stillInOrder(o *op) bool {
+func (c *batcher) stillInOrder(o *command.Op) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	return c.orderLocked(o.session).proposed.accept(o)
+	return c.orderLocked(o.Session).proposed.accept(o)
 }

@@ -13,6 +13,7 @@ import (
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/limits"
 	"tercet.dev/tercet/internal/testenv"
+	"tercet.dev/tercet/raft/internal/proposal/command"
 )
 
 // unruly stands for the nodes behind a session and the network between: ops arrive late, connections break with what
@@ -29,13 +30,13 @@ type unruly struct {
 	// inOrder off is the negative control.
 	inOrder bool
 	// conns are what is on its way, by connection; ops of one connection arrive in order. queue is the leader's.
-	conns   [][]*op
-	queue   []*op
+	conns   [][]*command.Op
+	queue   []*command.Op
 	applied map[uint64]uint64 // number → place
 	places  []uint64          // numbers by place
 }
 
-func (u *unruly) send(to engine.NodeID, ops []*op) bool {
+func (u *unruly) send(to engine.NodeID, ops []*command.Op) bool {
 	u.mu.Lock()
 	defer u.mu.Unlock()
 	if u.rnd.IntN(20) == 0 {
@@ -49,31 +50,31 @@ func (u *unruly) send(to engine.NodeID, ops []*op) bool {
 	return true
 }
 
-func (u *unruly) withdraw(engine.NodeID, *op) {}
+func (u *unruly) withdraw(engine.NodeID, *command.Op) {}
 
 // judge decides whether an op goes on at one place of its lane. It returns the end of one that does not.
-func (u *unruly) judge(o *op, place func(*sessionOrder) *order) (end func()) {
+func (u *unruly) judge(o *command.Op, place func(*sessionOrder) *order) (end func()) {
 	if !u.inOrder {
 		return nil
 	}
 	u.order.mu.Lock()
 	defer u.order.mu.Unlock()
-	at := place(u.order.orderLocked(o.session))
+	at := place(u.order.orderLocked(o.Session))
 	switch {
-	case !o.repeat && u.rnd.IntN(20) == 0:
+	case !o.Repeat && u.rnd.IntN(20) == 0:
 		at.leaveOut(o)
 		if u.rnd.IntN(3) == 0 {
-			return func() { o.endAgain(true) } // the refusal got lost
+			return func() { o.EndAgain(true) } // the refusal got lost
 		}
-		return func() { o.end(outcome{kind: refused, err: errs.Of(errs.Overloaded)}) }
+		return func() { o.End(command.Outcome{Kind: command.Refused, Err: errs.Of(errs.Overloaded)}) }
 	case !at.accept(o):
-		return func() { o.endAgain(false) }
+		return func() { o.EndAgain(false) }
 	}
 	return nil
 }
 
 // handle is an op's arrival at the leader of the moment.
-func (u *unruly) handle(o *op) {
+func (u *unruly) handle(o *command.Op) {
 	u.mu.Lock()
 	end := u.judge(o, func(l *sessionOrder) *order { return &l.queued })
 	if end == nil {
@@ -104,18 +105,18 @@ func (u *unruly) propose() {
 }
 
 // apply returns the op's end.
-func (u *unruly) apply(o *op) (end func()) {
-	place, again := u.applied[o.number]
+func (u *unruly) apply(o *command.Op) (end func()) {
+	place, again := u.applied[o.Number]
 	if !again {
 		place = uint64(len(u.places))
-		u.applied[o.number] = place
-		u.places = append(u.places, o.number)
+		u.applied[o.Number] = place
+		u.places = append(u.places, o.Number)
 	}
-	o.reply.Result = engine.Result{Repeat: again, Original: engine.MessageID{Index: place}}
+	o.Reply.Result = engine.Result{Repeat: again, Original: engine.MessageID{Index: place}}
 	if u.rnd.IntN(6) == 0 {
-		return func() { o.endAgain(true) } // the reply got lost
+		return func() { o.EndAgain(true) } // the reply got lost
 	}
-	return func() { o.end(outcome{kind: replied}) }
+	return func() { o.End(command.Outcome{Kind: command.Replied}) }
 }
 
 // step lets something happen.
@@ -132,7 +133,7 @@ func (u *unruly) step() {
 			u.conns = slices.Delete(u.conns, i, i+1)
 		case u.rnd.IntN(12) == 0:
 			for _, o := range ops {
-				do = append(do, func() { o.endAgain(true) })
+				do = append(do, func() { o.EndAgain(true) })
 			}
 			u.conns = slices.Delete(u.conns, i, i+1)
 		default:
@@ -149,7 +150,7 @@ func (u *unruly) step() {
 		u.order = &batcher{}
 		for _, ops := range append(u.conns, u.queue) {
 			for _, o := range ops {
-				do = append(do, func() { o.endAgain(true) })
+				do = append(do, func() { o.EndAgain(true) })
 			}
 		}
 		u.conns, u.queue = nil, nil
@@ -174,7 +175,7 @@ func pipeline(t *testing.T, seed uint64, inOrder bool) (violations int) {
 	const commands = 400
 	var told, refused atomic.Int64
 	for i := range commands {
-		c := &Call{first: op{request: request{cmd: fmt.Append(nil, i), kind: engine.CmdTick}}, ordered: true}
+		c := &Call{first: command.Op{Request: command.Request{Bytes: fmt.Append(nil, i), Kind: engine.CmdTick}}, ordered: true}
 		var times atomic.Int32
 		c.notify = func(c *Call) {
 			if times.Add(1) > 1 {
@@ -240,7 +241,7 @@ func TestSubmitDeadline(t *testing.T) {
 	in.opened(1)
 	codes := make(chan errs.Code, 2)
 	submit := func() {
-		in.submit(&Call{first: op{request: request{cmd: []byte("x"), kind: engine.CmdTick}}, ordered: true, deadline: time.Unix(0, now.Load()).Add(time.Second),
+		in.submit(&Call{first: command.Op{Request: command.Request{Bytes: []byte("x"), Kind: engine.CmdTick}}, ordered: true, deadline: time.Unix(0, now.Load()).Add(time.Second),
 			notify: func(c *Call) { codes <- errs.CodeOf(c.err) }})
 	}
 	submit() // nobody leads: held
@@ -265,7 +266,7 @@ func TestSubmitDeadline(t *testing.T) {
 	if n := in.Outstanding(); n != 0 || in.timed != 0 || in.orderedFirst != nil {
 		t.Fatalf("%d calls are left, %d with a deadline", n, in.timed)
 	}
-	s.sent()[0].end(outcome{kind: replied}) // too late: told already
+	s.sent()[0].End(command.Outcome{Kind: command.Replied}) // too late: told already
 	select {
 	case code := <-codes:
 		t.Fatalf("told again: %v", code)
@@ -289,14 +290,14 @@ func newRefusing(t *testing.T) refusing {
 
 func (c refusing) publish(number, after, floor uint64) {
 	o := publishOp(number, 10, &c.out)
-	o.ordered, o.after, o.floor = true, after, floor
+	o.Ordered, o.After, o.Floor = true, after, floor
 	c.enqueue(o)
 }
 
 // ack brings a command that is not refused.
 func (c refusing) ack(number, after, floor uint64, size int) {
-	c.enqueue(&op{session: 1, number: number, lowest: 1, ordered: true, after: after, floor: floor,
-		request: request{cmd: make([]byte, size), kind: engine.CmdStreamAck}, from: &c.out})
+	c.enqueue(&command.Op{Session: 1, Number: number, Lowest: 1, Ordered: true, After: after, Floor: floor,
+		Request: command.Request{Bytes: make([]byte, size), Kind: engine.CmdStreamAck}, From: &c.out})
 }
 
 // proposes makes the next entry and compares the numbers of its ops.
@@ -305,7 +306,7 @@ func (c refusing) proposes(want ...uint64) {
 	var got []uint64
 	if b, _ := c.next(); b != nil {
 		for _, o := range b.ops {
-			got = append(got, o.number)
+			got = append(got, o.Number)
 		}
 		c.take(b.entry)
 	}
@@ -314,10 +315,10 @@ func (c refusing) proposes(want ...uint64) {
 	}
 }
 
-func (c refusing) ended(want outcomeKind, numbers ...uint64) {
+func (c refusing) ended(want command.OutcomeKind, numbers ...uint64) {
 	c.t.Helper()
 	for _, number := range numbers {
-		if got, ok := c.out.of(number); !ok || got.kind != want || got.proposed {
+		if got, ok := c.out.of(number); !ok || got.Kind != want || got.Proposed {
 			c.t.Fatalf("op %d: %+v, %v", number, got, ok)
 		}
 	}
@@ -329,16 +330,16 @@ func TestBatcherOrder(t *testing.T) {
 	c := newRefusing(t)
 	c.setMode(Gathering)
 	c.ack(4, 3, 1, 10)
-	c.ended(again, 4)
+	c.ended(command.Again, 4)
 	c.publish(1, 0, 1)
 	c.ack(2, 1, 1, 10)
 	c.setMode(Open)
 	c.proposes()
-	c.ended(refused, 1)
-	c.ended(again, 2)
+	c.ended(command.Refused, 1)
+	c.ended(command.Again, 2)
 	c.ack(3, 2, 2, 10) // the origin knows of 1, not yet of 2
 	c.proposes()
-	c.ended(again, 3)
+	c.ended(command.Again, 3)
 	c.ack(2, 0, 2, 10)
 	c.ack(3, 2, 2, 10)
 	c.proposes(2, 3)
@@ -352,15 +353,15 @@ func TestBatcherOrderBesideRefusals(t *testing.T) {
 	c.publish(3, 2, 1)
 	c.ack(4, 3, 1, 10)
 	c.proposes()
-	c.ended(refused, 1, 3)
-	c.ended(again, 2, 4)
+	c.ended(command.Refused, 1, 3)
+	c.ended(command.Again, 2, 4)
 	c.ack(2, 0, 2, 10)
 	c.ack(4, 2, 2, 10)
 	c.publish(5, 4, 2)
 	c.ack(6, 5, 2, 10)
 	c.proposes(2, 4)
-	c.ended(refused, 5)
-	c.ended(again, 6)
+	c.ended(command.Refused, 5)
+	c.ended(command.Again, 6)
 }
 
 // A command that comes again is not overtaken by one that was behind it and still waits for an entry.
@@ -372,9 +373,9 @@ func TestBatcherOrderAcrossEntries(t *testing.T) {
 	c.ack(3, 2, 1, 10)
 	c.proposes()
 	c.proposes()
-	c.ended(again, 2)
+	c.ended(command.Again, 2)
 	c.ack(2, 0, 2, large)
 	c.proposes()
-	c.ended(again, 3)
+	c.ended(command.Again, 3)
 	c.proposes(2)
 }

@@ -7,38 +7,25 @@ import (
 
 	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/internal/errs"
-	"tercet.dev/tercet/internal/limits"
+	"tercet.dev/tercet/raft/internal/proposal/command"
 )
 
-// Require is the durability that a proposal's entry must reach before Propose returns its result.
-type Require uint8
+type (
+	// Require is the durability of a proposal.
+	Require = command.Require
+	// Reply is its result.
+	Reply = command.Reply
+	// Workload says whether it consumes data.
+	Workload = command.Workload
+)
 
+// The durability levels.
 const (
-	// Default selects the node's configured Durability for a command that adds data, InSyncZones for
-	// other changes of keys, users, tokens and settings, and Majority for the work of consumers.
-	Default Require = iota
-	// Majority waits for the commit by a majority, and the apply on the leader.
-	Majority
-	// AllZones waits for every voter's disk. It is refused, with nothing proposed, while the in-sync set
-	// has fewer zones than Status.IntendedZones.
-	AllZones
-	// InSyncZones waits for the disk of every zone of the in-sync set.
-	InSyncZones
+	Default     = command.Default
+	Majority    = command.Majority
+	AllZones    = command.AllZones
+	InSyncZones = command.InSyncZones
 )
-
-// resolve replaces Default with a concrete durability. publishes is the default for a command that stores data. The node that received
-// the command resolves it, so the leader's own setting does not matter.
-func (r Require) resolve(q *request, publishes Require) Require {
-	switch {
-	case r != Default:
-		return r
-	case q.stores:
-		return publishes
-	case (q.writesKeys || q.manages) && publishes != Majority:
-		return InSyncZones // not AllZones: pops, deletions and revocations must still work while a zone is down
-	}
-	return Majority
-}
 
 // Proposal is one command for the replicated engine.
 type Proposal struct {
@@ -62,66 +49,44 @@ type Proposal struct {
 	Reserve func(ctx context.Context, bytes int64) bool
 }
 
-// Reply is the result of a proposal.
-type Reply struct {
-	engine.Result
-	// Index and Term identify the entry that produced the result. They are zero for an empty receive that needed no entry.
-	Index, Term uint64
-	// Zones is the number of zones that held the entry on disk when the reply was made.
-	Zones int
-	// Worth is the durability of a publish through a gateway, as reported in the Tercet-Durability header. It is empty on a node, which
-	// reports Zones instead.
-	Worth string
-	// Bare is set if the deliveries have no payloads. Node.Load loads them.
-	Bare bool
-}
-
-// commandBytesMax is the size of the largest command that fits in one entry.
-const commandBytesMax = limits.EntryBytesMax - engine.EntryOverhead - 64
-
 // NewCall validates a proposal and wraps it in a Call. publishes is the default durability of a publish.
 func NewCall(p Proposal, publishes Require) (*Call, error) {
-	if len(p.Command) > commandBytesMax {
-		return nil, errs.New(errs.MessageTooLarge, "the command is %d bytes long, and the limit is %d: split it", len(p.Command), commandBytesMax)
+	if len(p.Command) > command.BytesMax {
+		return nil, errs.New(errs.MessageTooLarge, "the command is %d bytes long, and the limit is %d: split it", len(p.Command), command.BytesMax)
 	}
-	if len(p.Command) > popBytesMax && engine.Kind(p.Command[0]) == engine.CmdBlockingCall {
-		return nil, errs.New(errs.MessageTooLarge, "the keys of a blocking command may have %d KiB in total", popBytesMax>>10)
+	if len(p.Command) > command.PopBytesMax && command.IsPop(p.Command) {
+		return nil, errs.New(errs.MessageTooLarge, "the keys of a blocking command may have %d KiB in total", command.PopBytesMax>>10)
 	}
-	c := &Call{first: op{request: request{cmd: p.Command}}}
+	c := &Call{first: command.Op{Request: command.Request{Bytes: p.Command}}}
 	o := &c.first
-	if err := o.inspect(); err != nil {
+	if err := o.Inspect(); err != nil {
 		return nil, errs.Of(errs.BadRequest).With(err)
 	}
-	o.require = p.Require.resolve(&o.request, publishes)
+	o.Require = o.Durability(p.Require, publishes)
 	if p.Timeout > 0 {
 		c.deadline, c.timeout = time.Now().Add(p.Timeout), p.Timeout
 	}
-	if o.kind != engine.CmdReceive && o.kind != engine.CmdStreamReadGroup && o.popKeys == nil {
+	if !o.Is(command.MayWait) {
 		return c, nil
 	}
-	wait := p.Wait > 0 && o.receive != nil || o.popKeys != nil
-	if o.receive != nil && o.receive.Park != wait {
+	wait := p.Wait > 0 && o.Receive != nil || o.PopKeys != nil
+	if o.Receive != nil && o.Receive.Park != wait {
 		cmd, err := engine.WithPark(p.Command, wait)
 		if err != nil {
 			return nil, errs.From(err)
 		}
-		o.cmd, o.receive.Park = cmd, wait
+		o.Bytes, o.Receive.Park = cmd, wait
 	}
 	if wait {
-		o.since = time.Now()
-		c.waitUntil = o.since.Add(p.Wait)
+		o.Since = time.Now()
+		c.waitUntil = o.Since.Add(p.Wait)
 		c.stop = p.Stop
 	}
 	return c, nil
 }
 
-// ownRequest wraps a command that the node issues itself, not for a client, in a request.
-func ownRequest(cmd engine.Command) request {
-	return request{cmd: cmd.AppendTo(nil), kind: cmd.Kind(), require: Majority}
-}
-
 // Kind returns the kind of the command.
-func (c *Call) Kind() engine.Kind { return c.first.kind }
+func (c *Call) Kind() engine.Kind { return c.first.Kind }
 
 // Local reports, once the outcome is known, whether this node was the leader. If so, the reply's deliveries have no payloads yet; see Load.
 func (c *Call) Local() bool { return c.isLocal }

@@ -23,8 +23,8 @@ func TestOnlyConsumersWaitForJustAMajority(t *testing.T) {
 				if err != nil {
 					t.Fatalf("%T: %v", cmd, err)
 				}
-				if c.first.require != want {
-					t.Errorf("%T has durability %d, want %d", cmd, c.first.require, want)
+				if c.first.Require != want {
+					t.Errorf("%T has durability %d, want %d", cmd, c.first.Require, want)
 				}
 			}
 		}

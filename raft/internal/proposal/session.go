@@ -10,6 +10,8 @@ import (
 	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/limits"
+	"tercet.dev/tercet/raft/internal/proposal/command"
+	"tercet.dev/tercet/raft/internal/proposal/longpoll"
 	"tercet.dev/tercet/raft/internal/tasks"
 )
 
@@ -29,14 +31,13 @@ import (
 // reordered in transit by a reconnect or a leader change, so the leader restores the order before it builds entries.
 
 // The engine keeps the result of every command from a client session's lowest outstanding sequence number on, so one long wait would keep
-// many results in memory. A long poll therefore waits under one sequence number for at most parkSliceMax, and is then resent under a new
+// many results in memory. A long poll therefore waits under one sequence number for at most longpoll.SliceMax, and is then resent under a new
 // one (renewed). It is also renewed within a second once heldBackMax results, messages and stream entries have accumulated behind it.
 // Between renewals it costs the leader nothing. Renewals are spread over renewRounds slots per second, so that polls that began together do
 // not all renew together.
 const (
-	parkSliceMax = 10 * time.Second
-	heldBackMax  = 1 << 14
-	renewRounds  = 16
+	heldBackMax = 1 << 14
+	renewRounds = 16
 )
 
 // AgainDelay is the delay before a command is sent again to the same leader, after that leader returned it for a retry.
@@ -55,9 +56,9 @@ type Route struct {
 // sender delivers commands to the leader. Its methods are called without locks held and do not block.
 type sender interface {
 	// send sends commands. It returns false if none was sent.
-	send(to engine.NodeID, ops []*op) bool
+	send(to engine.NodeID, ops []*command.Op) bool
 	// withdraw tells the leader that nobody waits for the command any more.
-	withdraw(to engine.NodeID, o *op)
+	withdraw(to engine.NodeID, o *command.Op)
 }
 
 // Session is a client session. It numbers this process's commands and resends each until its outcome is known.
@@ -73,7 +74,7 @@ type Session struct {
 	// the count at the last check, and is used only by Run.
 	busyMarks func() uint64
 	marks     uint64
-	// slice is how long a long poll waits before it is resent under a new sequence number: parkSliceMax. Tests raise it, so that resending
+	// slice is how long a long poll waits before it is resent under a new sequence number: longpoll.SliceMax. Tests raise it, so that resending
 	// cannot hide a lost wake-up.
 	slice time.Duration
 	// opening is the state of the request that opens this client session. Only the goroutine that calls Open uses it.
@@ -137,7 +138,7 @@ type Call struct {
 	abandoned time.Time
 	// current is the latest attempt to send this command. Its field phase tells whether it was proposed, but only if this node was the
 	// leader.
-	current *op
+	current *command.Op
 	isLocal bool
 
 	// ordered is set while the call is in the session's list of outstanding pipelined calls.
@@ -151,7 +152,7 @@ type Call struct {
 	timeout, extended time.Duration
 
 	// first is the first attempt to send this command. It also holds the request, which later attempts share.
-	first op
+	first command.Op
 	// The outcome is reported by calling notify or, if that is nil, by a send on done. Exactly one of reply and err is set by then.
 	done   chan struct{}
 	notify func(*Call)
@@ -160,7 +161,7 @@ type Call struct {
 }
 
 func newSession(self engine.NodeID, s sender, now func() time.Time, bytesMax int64) *Session {
-	return &Session{self: self, name: self, sender: s, now: now, bytesMax: bytesMax, slice: parkSliceMax, calls: make([]*Call, 256), lowest: 1, next: 1,
+	return &Session{self: self, name: self, sender: s, now: now, bytesMax: bytesMax, slice: longpoll.SliceMax, calls: make([]*Call, 256), lowest: 1, next: 1,
 		kick: make(chan struct{}, 1), release: func([]byte, []engine.Delivery) {}}
 }
 
@@ -203,7 +204,7 @@ func (s *Session) submit(c *Call) {
 	defer s.unlock()
 	err := s.closing
 	if err == nil {
-		err = s.roomLocked(len(c.first.cmd))
+		err = s.roomLocked(len(c.first.Bytes))
 	}
 	if err != nil {
 		c.deadline = time.Time{}
@@ -266,7 +267,7 @@ func (s *Session) pumpLocked() {
 		batch := s.outgoing
 		s.outgoing = nil
 		slices.SortFunc(batch, func(a, b *Call) int { return cmp.Compare(a.number, b.number) })
-		ops := make([]*op, 0, len(batch))
+		ops := make([]*command.Op, 0, len(batch))
 		for _, c := range batch {
 			c.isOutgoing = false
 			switch {
@@ -292,12 +293,12 @@ func (s *Session) pumpLocked() {
 }
 
 // sendAll sends commands to the leader. If that fails, they wait for a retry.
-func (s *Session) sendAll(to engine.NodeID, ops []*op) {
+func (s *Session) sendAll(to engine.NodeID, ops []*command.Op) {
 	if s.sender.send(to, ops) {
 		return
 	}
 	for _, o := range ops {
-		s.complete(o.number, o.attempt, nil, outcome{kind: again, proposed: o.repeat})
+		s.complete(o.Number, o.Attempt, nil, command.Outcome{Kind: command.Again, Proposed: o.Repeat})
 	}
 }
 
@@ -308,7 +309,7 @@ func (s *Session) Do(ctx context.Context, c *Call) (Reply, *errs.Error) {
 		s.mu.Unlock()
 		return Reply{}, s.closing
 	}
-	if err := s.roomLocked(len(c.first.cmd)); err != nil {
+	if err := s.roomLocked(len(c.first.Bytes)); err != nil {
 		s.mu.Unlock()
 		return Reply{}, err
 	}
@@ -376,7 +377,7 @@ func (s *Session) roomLocked(n int) *errs.Error {
 func (s *Session) takeLocked(c *Call) {
 	s.numberLocked(c)
 	s.open++
-	s.bytes += int64(len(c.first.cmd))
+	s.bytes += int64(len(c.first.Bytes))
 	if !c.deadline.IsZero() {
 		s.timed++
 	}
@@ -435,10 +436,10 @@ func (s *Session) findLocked(number uint64) *Call {
 func (c *Call) sessionChanged(id engine.IntakeID) bool { return c.proposed && c.session != id }
 
 // sendLocked builds c's next attempt, addressed to the current leader.
-func (s *Session) sendLocked(c *Call) *op {
+func (s *Session) sendLocked(c *Call) *command.Op {
 	o := &c.first
 	if c.current != nil {
-		o = &op{request: c.first.request}
+		o = &command.Op{Request: c.first.Request}
 	}
 	c.attempt++
 	c.sent++
@@ -447,29 +448,28 @@ func (s *Session) sendLocked(c *Call) *op {
 	c.isLocal = s.route.Node == s.self
 	c.session = s.id
 	c.current = o
-	o.session, o.number, o.lowest, o.attempt = s.id, c.number, s.lowest, c.attempt
-	o.repeat = c.proposed
-	if o.ordered = c.ordered; o.ordered {
-		o.floor = s.orderedFirst.number
+	o.Session, o.Number, o.Lowest, o.Attempt = s.id, c.number, s.lowest, c.attempt
+	o.Repeat = c.proposed
+	if o.Ordered = c.ordered; o.Ordered {
+		o.Floor = s.orderedFirst.number
 		if c.before != nil {
-			o.after = c.before.number
+			o.After = c.before.number
 		}
 	}
 	if !c.waitUntil.IsZero() {
-		o.parkUntil = c.waitUntil
+		o.WaitUntil = c.waitUntil
 		slice := s.slice - s.slice/2*time.Duration(c.number%renewRounds)/renewRounds
 		if end := s.now().Add(slice); end.Before(c.waitUntil) {
-			o.parkUntil = end
+			o.WaitUntil = end
 		}
 	}
-	o.from = s
+	o.From = s
 	return o
 }
 
 // sendOne sends one command to the leader. If that fails, it waits for a retry.
-func (s *Session) sendOne(to engine.NodeID, o *op) {
-	o.self[0] = o
-	s.sendAll(to, o.self[:])
+func (s *Session) sendOne(to engine.NodeID, o *command.Op) {
+	s.sendAll(to, o.Alone())
 }
 
 // takeBackLocked withdraws c's current attempt and reports whether it is certain that no node proposed it.
@@ -480,7 +480,7 @@ func (c *Call) takeBackLocked() bool {
 	if c.isHeld || c.sentTo == "" {
 		return true
 	}
-	return c.isLocal && c.current.withdraw()
+	return c.isLocal && c.current.Withdraw()
 }
 
 // holdLocked adds call c to the calls that wait until they can be sent.
@@ -512,7 +512,7 @@ func (s *Session) unholdLocked(c *Call) {
 func (s *Session) endLocked(c *Call, reply *Reply, err *errs.Error) {
 	s.forgetLocked(c)
 	s.open--
-	s.bytes -= int64(len(c.first.cmd))
+	s.bytes -= int64(len(c.first.Bytes))
 	s.resultWeight++
 	if reply != nil {
 		s.resultWeight += uint64(reply.Given() + valueBytes(&reply.Result)>>10)
@@ -541,20 +541,20 @@ func valueBytes(r *engine.Result) int {
 }
 
 // complete handles the outcome of one attempt to send a command to the leader.
-func (s *Session) complete(number uint64, attempt uint32, reply *Reply, out outcome) {
+func (s *Session) complete(number uint64, attempt uint32, reply *Reply, out command.Outcome) {
 	s.mu.Lock()
 	c := s.findLocked(number)
-	if c == nil || c.attempt != attempt && (out.kind != replied || c.first.kind == engine.CmdScript && reply.Index == 0) {
+	if c == nil || c.attempt != attempt && (out.Kind != command.Replied || c.first.Is(command.Script) && reply.Index == 0) {
 		// This is a late outcome of an earlier attempt to send the command, so ignore it. Only a result from the log holds for every
 		// attempt. The reply of a script that wrote nothing is not from the log, and the current attempt may still write.
-		if c != nil && out.proposed {
+		if c != nil && out.Proposed {
 			c.proposed = true
 		}
 		s.unlock()
 		return
 	}
-	switch out.kind {
-	case replied:
+	switch out.Kind {
+	case command.Replied:
 		if reply.Code == errs.IntakeClosed {
 			s.closedLocked(c)
 			s.unlock()
@@ -564,19 +564,19 @@ func (s *Session) complete(number uint64, attempt uint32, reply *Reply, out outc
 		s.endLocked(c, reply, nil)
 		s.unlock()
 		if abandoned && len(reply.Deliveries) > 0 {
-			s.release(c.first.cmd, reply.Deliveries)
+			s.release(c.first.Bytes, reply.Deliveries)
 		}
 		return
-	case refused:
-		s.endLocked(c, nil, out.err)
-	case again:
-		c.proposed = c.proposed || out.proposed
+	case command.Refused:
+		s.endLocked(c, nil, out.Err)
+	case command.Again:
+		c.proposed = c.proposed || out.Proposed
 		if !c.abandoned.IsZero() && !c.proposed {
 			s.endLocked(c, new(Reply), nil)
 			break
 		}
 		s.holdLocked(c)
-	case stillWaiting:
+	case command.StillWaiting:
 		if c.isHeld && c.abandoned.IsZero() {
 			// The long poll was cancelled because of a leader change, and will be resent. Ignore the old leader's empty result, because no
 			// quorum confirmed it.
@@ -603,31 +603,31 @@ func (s *Session) complete(number uint64, attempt uint32, reply *Reply, out outc
 	s.unlock()
 }
 
-// finish implements origin: it receives the outcome of an attempt of one of the session's commands.
-func (s *Session) finish(o *op, out outcome) {
-	o.reply.Zones = out.zones
-	s.complete(o.number, o.attempt, &o.reply, out)
+// Finish implements origin: it receives the outcome of an attempt of one of the session's commands.
+func (s *Session) Finish(o *command.Op, out command.Outcome) {
+	o.Reply.Zones = out.Zones
+	s.complete(o.Number, o.Attempt, &o.Reply, out)
 }
 
 // finishAll finishes commands that have replies, all under one lock.
-func (s *Session) finishAll(ops []*op) {
+func (s *Session) finishAll(ops []*command.Op) {
 	s.mu.Lock()
 	defer s.unlock()
 	s.finished = slices.Grow(s.finished, len(ops))
 	for _, o := range ops {
-		if !o.finished.CompareAndSwap(false, true) {
+		if !o.MarkEnded() {
 			continue
 		}
-		c := s.findLocked(o.number)
+		c := s.findLocked(o.Number)
 		switch {
 		case c == nil:
-		case !c.abandoned.IsZero() || o.reply.Code == errs.IntakeClosed:
+		case !c.abandoned.IsZero() || o.Reply.Code == errs.IntakeClosed:
 			// Fall back to the general method complete for these rare cases. It takes the lock itself.
 			s.unlock()
-			s.complete(o.number, o.attempt, &o.reply, outcome{kind: replied, zones: o.reply.Zones})
+			s.complete(o.Number, o.Attempt, &o.Reply, command.Outcome{Kind: command.Replied, Zones: o.Reply.Zones})
 			s.mu.Lock()
 		default:
-			s.endLocked(c, &o.reply, nil)
+			s.endLocked(c, &o.Reply, nil)
 		}
 	}
 }
@@ -650,7 +650,7 @@ func (s *Session) closedLocked(c *Call) {
 func (s *Session) endWait(c *Call) {
 	s.mu.Lock()
 	var to engine.NodeID
-	var o *op
+	var o *command.Op
 	if s.findLocked(c.number) == c && c.abandoned.IsZero() && !c.waitUntil.IsZero() {
 		to, o = s.endWaitLocked(c)
 	}
@@ -661,7 +661,7 @@ func (s *Session) endWait(c *Call) {
 }
 
 // endWaitLocked ends a long poll early. It returns the attempt that the caller must cancel, and the node that has it.
-func (s *Session) endWaitLocked(c *Call) (to engine.NodeID, o *op) {
+func (s *Session) endWaitLocked(c *Call) (to engine.NodeID, o *command.Op) {
 	switch {
 	case c.isHeld && !c.proposed:
 		s.endLocked(c, new(Reply), nil)
@@ -690,7 +690,7 @@ func (s *Session) abandon(c *Call) {
 }
 
 // giveUpLocked ends a call before its outcome is known, and returns the attempt that the caller must cancel and the node that has it.
-func (s *Session) giveUpLocked(c *Call) (to engine.NodeID, o *op) {
+func (s *Session) giveUpLocked(c *Call) (to engine.NodeID, o *command.Op) {
 	var err *errs.Error
 	possible := !c.takeBackLocked()
 	switch {
@@ -705,7 +705,7 @@ func (s *Session) giveUpLocked(c *Call) (to engine.NodeID, o *op) {
 		err.RetryAfter = time.Second
 	}
 	to, o = c.sentTo, c.current
-	if possible && (c.first.kind == engine.CmdReceive || c.first.kind == engine.CmdReceiveID) {
+	if possible && c.first.Is(command.Leases) {
 		// Keep the call outstanding, so that any messages it leased can be released when its outcome arrives.
 		c.abandoned = s.now()
 		s.setOutcomeLocked(c, nil, err)
@@ -748,7 +748,7 @@ func (s *Session) opened(id engine.IntakeID) {
 // A withdrawal is a command to take back from the node it was sent to, once the session's mutex is released.
 type withdrawal struct {
 	to engine.NodeID
-	o  *op
+	o  *command.Op
 }
 
 // Refuse makes all new calls fail with err, and ends the long polls.
@@ -806,7 +806,7 @@ func (s *Session) Renewals(stop <-chan struct{}) {
 // renew resends long polls under new sequence numbers if their old ones make the engine keep too many results. turn selects which fraction
 // of the polls to handle in this round. It cancels them on the leader, which causes the resend.
 func (s *Session) renew(turn uint64) {
-	var ops []*op
+	var ops []*command.Op
 	s.mu.Lock()
 	to, soon := s.route.Node, s.now().Add(time.Second)
 	for n := s.lowest; n < s.next; n++ {
@@ -847,7 +847,7 @@ func (s *Session) flush() time.Duration {
 		return next
 	}
 	slices.SortFunc(s.held, func(a, b *Call) int { return cmp.Compare(a.number, b.number) })
-	var batch []*op
+	var batch []*command.Op
 	rest := s.held[:0]
 	blocked := false // set once a pipelined call has to wait, so that later ones wait too
 	for _, c := range s.held {

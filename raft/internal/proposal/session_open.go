@@ -8,6 +8,7 @@ import (
 
 	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/internal/errs"
+	"tercet.dev/tercet/raft/internal/proposal/command"
 	"tercet.dev/tercet/raft/peer"
 )
 
@@ -49,7 +50,7 @@ func (s *Session) KeepAlive(every time.Duration) {
 
 // Tick sends an empty command, which advances the state's time on every node. It does not wait for the result.
 func (s *Session) Tick() {
-	s.submit(&Call{first: op{request: ownRequest(&engine.Tick{})}, notify: func(*Call) {}})
+	s.submit(&Call{first: command.Op{Request: command.OwnRequest(&engine.Tick{})}, notify: func(*Call) {}})
 }
 
 // ID returns the session's ID in the replicated state, or 0 while it is not open.
@@ -78,11 +79,11 @@ func (s *Session) Open(r Route) {
 	}
 	s.opening.route, s.opening.next = r, now.Add(250*time.Millisecond)
 	cmd := &engine.OpenIntake{Node: s.name, Nonce: s.opening.number}
-	o := &op{request: ownRequest(cmd), repeat: true}
-	o.from = originFunc(func(o *op, out outcome) {
-		if out.kind == replied && o.reply.Code == errs.OK && o.reply.Intake != 0 {
-			s.opened(o.reply.Intake)
+	o := &command.Op{Request: command.OwnRequest(cmd), Repeat: true}
+	o.From = command.OriginFunc(func(o *command.Op, out command.Outcome) {
+		if out.Kind == command.Replied && o.Reply.Code == errs.OK && o.Reply.Intake != 0 {
+			s.opened(o.Reply.Intake)
 		}
 	})
-	s.sender.send(r.Node, []*op{o})
+	s.sender.send(r.Node, []*command.Op{o})
 }

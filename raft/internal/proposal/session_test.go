@@ -13,6 +13,8 @@ import (
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/limits"
 	"tercet.dev/tercet/internal/testenv"
+	"tercet.dev/tercet/raft/internal/proposal/command"
+	"tercet.dev/tercet/raft/internal/proposal/longpoll"
 )
 
 // fakeCluster stands for everything behind a session: nodes of which one leads, whose replies may be lost, late, or
@@ -31,7 +33,7 @@ type fakeCluster struct {
 	dropped int
 }
 
-func (f *fakeCluster) send(to engine.NodeID, ops []*op) bool {
+func (f *fakeCluster) send(to engine.NodeID, ops []*command.Op) bool {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	if f.rnd.IntN(10) == 0 {
@@ -43,48 +45,48 @@ func (f *fakeCluster) send(to engine.NodeID, ops []*op) bool {
 	return true
 }
 
-func (f *fakeCluster) withdraw(engine.NodeID, *op) {}
+func (f *fakeCluster) withdraw(engine.NodeID, *command.Op) {}
 
 // handle is what happens to an op at a node, some time after it was sent.
-func (f *fakeCluster) handle(to engine.NodeID, o *op) {
-	if o.phase.Load() == phaseWithdrawn {
+func (f *fakeCluster) handle(to engine.NodeID, o *command.Op) {
+	if o.Phase.Load() == command.Withdrawn {
 		return
 	}
 	f.mu.Lock()
 	if to != f.leader && f.rnd.IntN(4) > 0 {
 		f.mu.Unlock()
-		o.endAgain(false)
+		o.EndAgain(false)
 		return
 	}
 	// Proposed. A deposed leader's entry may be applied as well: it then came before the new leader's.
-	o.phase.CompareAndSwap(phaseQueued, phaseProposed)
-	if o.lowest > f.lowest {
-		f.lowest = o.lowest
+	o.Phase.CompareAndSwap(command.Queued, command.Proposed)
+	if o.Lowest > f.lowest {
+		f.lowest = o.Lowest
 		for n := range f.applied {
 			if n < f.lowest {
 				delete(f.applied, n)
 			}
 		}
 	}
-	if o.number < f.lowest {
-		o.reply.Result.Code = errs.IntakeClosed
+	if o.Number < f.lowest {
+		o.Reply.Result.Code = errs.IntakeClosed
 	} else {
-		id, again := f.applied[o.number]
+		id, again := f.applied[o.Number]
 		if !again {
 			f.next++
 			id = engine.MessageID{Index: f.next}
-			f.applied[o.number] = id
+			f.applied[o.Number] = id
 		}
-		o.reply.Result = engine.Result{Repeat: again, Original: id}
+		o.Reply.Result = engine.Result{Repeat: again, Original: id}
 	}
 	lost := f.rnd.IntN(5) == 0
 	f.dropped++
 	f.mu.Unlock()
 	if lost {
-		o.endAgain(true)
+		o.EndAgain(true)
 		return
 	}
-	o.end(outcome{kind: replied})
+	o.End(command.Outcome{Kind: command.Replied})
 }
 
 // step lets something happen.
@@ -134,7 +136,7 @@ func TestSessionDoesEachCommandOnce(t *testing.T) {
 	for k := range callers {
 		wg.Go(func() {
 			for i := range each {
-				c := &Call{first: op{request: request{cmd: []byte("x"), kind: engine.CmdPublish}}}
+				c := &Call{first: command.Op{Request: command.Request{Bytes: []byte("x"), Kind: engine.CmdPublish}}}
 				r, err := f.in.Do(context.Background(), c)
 				if err != nil {
 					t.Errorf("caller %d, command %d: %v", k, i, err)
@@ -171,27 +173,27 @@ func TestSessionDoesEachCommandOnce(t *testing.T) {
 // quietSender takes everything and says nothing.
 type quietSender struct {
 	mu        sync.Mutex
-	ops       []*op
-	withdrawn []*op
+	ops       []*command.Op
+	withdrawn []*command.Op
 }
 
-func (s *quietSender) send(_ engine.NodeID, ops []*op) bool {
+func (s *quietSender) send(_ engine.NodeID, ops []*command.Op) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.ops = append(s.ops, ops...)
 	return true
 }
 
-func (s *quietSender) withdraw(_ engine.NodeID, o *op) {
+func (s *quietSender) withdraw(_ engine.NodeID, o *command.Op) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.withdrawn = append(s.withdrawn, o)
 }
 
-func (s *quietSender) sent() []*op {
+func (s *quietSender) sent() []*command.Op {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return append([]*op(nil), s.ops...)
+	return append([]*command.Op(nil), s.ops...)
 }
 
 // What a caller is told at its deadline depends on whether the command may have been proposed.
@@ -211,7 +213,7 @@ func TestSessionOutcomeAtTheDeadline(t *testing.T) {
 		t.Run(c.name, func(t *testing.T) {
 			s := newSession("self", &quietSender{}, time.Now, 1<<20)
 			c.prep(s)
-			_, err := s.Do(over, &Call{first: op{request: request{cmd: []byte("x"), kind: engine.CmdPublish}}})
+			_, err := s.Do(over, &Call{first: command.Op{Request: command.Request{Bytes: []byte("x"), Kind: engine.CmdPublish}}})
 			if err == nil || err.Code != c.want {
 				t.Fatalf("got %v, want %v", err, c.want)
 			}
@@ -233,7 +235,7 @@ func TestSessionDeadline(t *testing.T) {
 	stop := make(chan struct{})
 	defer close(stop)
 	go s.Run(stop)
-	c := &Call{first: op{request: request{cmd: []byte("x"), kind: engine.CmdPublish}}, deadline: time.Now().Add(10 * time.Millisecond)}
+	c := &Call{first: command.Op{Request: command.Request{Bytes: []byte("x"), Kind: engine.CmdPublish}}, deadline: time.Now().Add(10 * time.Millisecond)}
 	if _, err := s.Do(context.Background(), c); err == nil || err.Code != errs.OutcomeUnknown || !errors.Is(err, context.DeadlineExceeded) {
 		t.Errorf("got %v", err)
 	}
@@ -249,7 +251,7 @@ func TestSessionReleasesWhatAnAbandonedReceiveWasGiven(t *testing.T) {
 	in.SetRoute(Route{Node: "b"})
 	over, cancel := context.WithCancel(context.Background())
 	cancel()
-	c := &Call{first: op{request: request{cmd: []byte("x"), kind: engine.CmdReceive, since: time.Now()}}, waitUntil: time.Now().Add(time.Hour)}
+	c := &Call{first: command.Op{Request: command.Request{Bytes: []byte("x"), Kind: engine.CmdReceive, Since: time.Now()}}, waitUntil: time.Now().Add(time.Hour)}
 	if _, err := in.Do(over, c); err == nil || err.Code != errs.OutcomeUnknown {
 		t.Fatalf("got %v", err)
 	}
@@ -257,8 +259,8 @@ func TestSessionReleasesWhatAnAbandonedReceiveWasGiven(t *testing.T) {
 	if len(s.withdrawn) != 1 || s.withdrawn[0] != o || in.Outstanding() != 1 {
 		t.Fatalf("withdrawn %v, outstanding %d", s.withdrawn, in.Outstanding())
 	}
-	o.reply.Result.Deliveries = []engine.Delivery{{Count: 1}}
-	o.end(outcome{kind: replied})
+	o.Reply.Result.Deliveries = []engine.Delivery{{Count: 1}}
+	o.End(command.Outcome{Kind: command.Replied})
 	if len(released) != 1 || in.Outstanding() != 0 {
 		t.Fatalf("released %v, outstanding %d", released, in.Outstanding())
 	}
@@ -269,14 +271,14 @@ func TestSessionStopsWaiting(t *testing.T) {
 	for _, c := range []struct {
 		name string
 		prep func(s *Session)
-		end  func(o *op)
+		end  func(o *command.Op)
 		want int
 	}{
 		{"held", func(*Session) {}, nil, 0},
-		{"nothing given", func(s *Session) { s.SetRoute(Route{Node: "b"}) }, func(o *op) { o.end(outcome{kind: stillWaiting}) }, 0},
-		{"given", func(s *Session) { s.SetRoute(Route{Node: "b"}) }, func(o *op) {
-			o.reply.Result.Deliveries = []engine.Delivery{{Count: 1}}
-			o.end(outcome{kind: replied})
+		{"nothing given", func(s *Session) { s.SetRoute(Route{Node: "b"}) }, func(o *command.Op) { o.End(command.Outcome{Kind: command.StillWaiting}) }, 0},
+		{"given", func(s *Session) { s.SetRoute(Route{Node: "b"}) }, func(o *command.Op) {
+			o.Reply.Result.Deliveries = []engine.Delivery{{Count: 1}}
+			o.End(command.Outcome{Kind: command.Replied})
 		}, 1},
 	} {
 		t.Run(c.name, func(t *testing.T) {
@@ -292,7 +294,7 @@ func TestSessionStopsWaiting(t *testing.T) {
 			}
 			got := make(chan answer, 1)
 			go func() {
-				r, err := in.Do(context.Background(), &Call{first: op{request: request{cmd: []byte("x"), kind: engine.CmdReceive, since: time.Now()}}, stop: stop,
+				r, err := in.Do(context.Background(), &Call{first: command.Op{Request: command.Request{Bytes: []byte("x"), Kind: engine.CmdReceive, Since: time.Now()}}, stop: stop,
 					waitUntil: time.Now().Add(time.Hour)})
 				got <- answer{r, err}
 			}()
@@ -322,18 +324,18 @@ func TestSessionTakesNoOldWordForNothing(t *testing.T) {
 	in := newSession("self", s, func() time.Time { return now }, 1<<20)
 	in.opened(1)
 	in.SetRoute(Route{Node: "b"})
-	c := &Call{first: op{request: request{cmd: []byte("x"), kind: engine.CmdReceive, since: now}}, waitUntil: now}
+	c := &Call{first: command.Op{Request: command.Request{Bytes: []byte("x"), Kind: engine.CmdReceive, Since: now}}, waitUntil: now}
 	var got []*Reply
 	c.notify = func(c *Call) { got = append(got, c.reply) }
 	in.submit(c)
 	in.SetRoute(Route{})
-	s.sent()[0].end(outcome{kind: stillWaiting})
+	s.sent()[0].End(command.Outcome{Kind: command.StillWaiting})
 	if len(got) != 0 {
 		t.Fatal("the former leader's word was taken")
 	}
 	in.SetRoute(Route{Node: "c"})
 	in.flush()
-	s.sent()[1].end(outcome{kind: stillWaiting})
+	s.sent()[1].End(command.Outcome{Kind: command.StillWaiting})
 	if len(got) != 1 {
 		t.Fatal("the leader's word was not taken")
 	}
@@ -341,7 +343,7 @@ func TestSessionTakesNoOldWordForNothing(t *testing.T) {
 
 // waitingCall is a receive that waits for a minute.
 func waitingCall(now time.Time, notify func(*Call)) *Call {
-	return &Call{first: op{request: request{cmd: []byte("x"), kind: engine.CmdReceive, since: now}}, waitUntil: now.Add(time.Minute), notify: notify}
+	return &Call{first: command.Op{Request: command.Request{Bytes: []byte("x"), Kind: engine.CmdReceive, Since: now}}, waitUntil: now.Add(time.Minute), notify: notify}
 }
 
 // A receive that waits gets a new number with each slice, so that the lowest one rises, and keeps its place. It is brought to
@@ -359,11 +361,11 @@ func TestSessionRenewsTheNumberOfAWaitingReceive(t *testing.T) {
 	for ; !over; sent++ {
 		ops := s.sent()
 		o := ops[len(ops)-1]
-		if len(ops) != sent+1 || !o.since.Equal(start) || o.number != uint64(sent+1) || o.parkUntil.Sub(now) > parkSliceMax {
+		if len(ops) != sent+1 || !o.Since.Equal(start) || o.Number != uint64(sent+1) || o.WaitUntil.Sub(now) > longpoll.SliceMax {
 			t.Fatalf("slice %d: %+v", sent, o)
 		}
-		now = o.parkUntil
-		o.end(outcome{kind: stillWaiting})
+		now = o.WaitUntil
+		o.End(command.Outcome{Kind: command.StillWaiting})
 	}
 	if sent < 6 || sent > 12 || !now.Equal(start.Add(time.Minute)) || in.lowest != in.next {
 		t.Fatalf("sent %d times until %v, lowest %d of %d", sent, now, in.lowest, in.next)
@@ -383,17 +385,17 @@ func TestSessionRenewsWhatHoldsTooMuchBack(t *testing.T) {
 		return len(s.withdrawn)
 	}
 	in.submit(waitingCall(time.Now(), func(*Call) { t.Error("the receive has ended") }))
-	in.submit(&Call{first: op{request: request{cmd: []byte("x"), kind: engine.CmdReceive}}, notify: func(*Call) {}})
+	in.submit(&Call{first: command.Op{Request: command.Request{Bytes: []byte("x"), Kind: engine.CmdReceive}}, notify: func(*Call) {}})
 	if n := renewed(); n != 0 {
 		t.Fatal("renewed for nothing")
 	}
-	s.sent()[1].reply.Deliveries = make([]engine.Delivery, heldBackMax)
-	s.sent()[1].end(outcome{kind: replied})
+	s.sent()[1].Reply.Deliveries = make([]engine.Delivery, heldBackMax)
+	s.sent()[1].End(command.Outcome{Kind: command.Replied})
 	if n := renewed(); n != 1 || s.withdrawn[0] != s.sent()[0] {
 		t.Fatalf("%d receives are renewed", n)
 	}
-	s.withdrawn[0].end(outcome{kind: stillWaiting})
-	if ops := s.sent(); len(ops) != 3 || in.lowest != 3 || ops[2].number != 3 {
+	s.withdrawn[0].End(command.Outcome{Kind: command.StillWaiting})
+	if ops := s.sent(); len(ops) != 3 || in.lowest != 3 || ops[2].Number != 3 {
 		t.Fatalf("%d ops, lowest %d", len(ops), in.lowest)
 	}
 	if n := renewed(); n != 1 {
@@ -401,8 +403,8 @@ func TestSessionRenewsWhatHoldsTooMuchBack(t *testing.T) {
 	}
 	// Before the numbers run out it is renewed whoever's turn it is.
 	for range limits.IntakeOpenMax / 2 {
-		in.submit(&Call{first: op{request: request{cmd: []byte("x"), kind: engine.CmdReceive}}, notify: func(*Call) {}})
-		s.ops[len(s.ops)-1].end(outcome{kind: replied})
+		in.submit(&Call{first: command.Op{Request: command.Request{Bytes: []byte("x"), Kind: engine.CmdReceive}}, notify: func(*Call) {}})
+		s.ops[len(s.ops)-1].End(command.Outcome{Kind: command.Replied})
 	}
 	if in.renew(4); len(s.withdrawn) != 2 {
 		t.Errorf("%d renewals with %d numbers taken", len(s.withdrawn), in.next-in.lowest)
@@ -421,7 +423,7 @@ func TestSessionKeepsNearTheLowestNumber(t *testing.T) {
 	submitted, done := 0, 0
 	submit := func() {
 		submitted++
-		in.submit(&Call{first: op{request: request{cmd: []byte("x"), kind: engine.CmdSettle}}, ordered: submitted%2 == 0, notify: func(c *Call) {
+		in.submit(&Call{first: command.Op{Request: command.Request{Bytes: []byte("x"), Kind: engine.CmdSettle}}, ordered: submitted%2 == 0, notify: func(c *Call) {
 			if c.err != nil {
 				t.Fatalf("command %d of %d: %v", c.number, submitted, c.err)
 			}
@@ -430,10 +432,10 @@ func TestSessionKeepsNearTheLowestNumber(t *testing.T) {
 	}
 	answer := func() {
 		for _, o := range s.ops {
-			if o.number-o.lowest >= limits.IntakeOpenMax {
-				t.Fatalf("number %d is sent with %d as the lowest", o.number, o.lowest)
+			if o.Number-o.Lowest >= limits.IntakeOpenMax {
+				t.Fatalf("number %d is sent with %d as the lowest", o.Number, o.Lowest)
 			}
-			o.end(outcome{kind: replied})
+			o.End(command.Outcome{Kind: command.Replied})
 		}
 		s.ops = s.ops[:0]
 	}
@@ -457,14 +459,14 @@ func TestSessionKeepsNearTheLowestNumber(t *testing.T) {
 	over, cancel := context.WithCancel(context.Background())
 	cancel()
 	for code := errs.OK; code != errs.Overloaded; {
-		_, err := in.Do(over, &Call{first: op{request: request{cmd: []byte("x"), kind: engine.CmdSettle}}})
+		_, err := in.Do(over, &Call{first: command.Op{Request: command.Request{Bytes: []byte("x"), Kind: engine.CmdSettle}}})
 		if code = err.Code; in.next-in.lowest > 2*limits.IntakeOpenMax {
 			t.Fatal("numbers without end")
 		}
 	}
-	waits.end(outcome{kind: replied})
+	waits.End(command.Outcome{Kind: command.Replied})
 	in.renew(0)
-	s.withdrawn[0].end(outcome{kind: stillWaiting})
+	s.withdrawn[0].End(command.Outcome{Kind: command.StillWaiting})
 	now = now.Add(AgainDelay)
 	for range 2 { // then it is the receive's turn
 		in.flush()
@@ -479,19 +481,21 @@ func TestSessionKeepsNearTheLowestNumber(t *testing.T) {
 func TestSessionBounds(t *testing.T) {
 	s := newSession("self", &quietSender{}, time.Now, 1000)
 	s.opened(1)
-	go func() { _, _ = s.Do(context.Background(), &Call{first: op{request: request{cmd: make([]byte, 900)}}}) }()
+	go func() {
+		_, _ = s.Do(context.Background(), &Call{first: command.Op{Request: command.Request{Bytes: make([]byte, 900)}}})
+	}()
 	poll(t, "the first call", func() bool { return s.Outstanding() == 1 })
-	_, err := s.Do(context.Background(), &Call{first: op{request: request{cmd: make([]byte, 300)}}})
+	_, err := s.Do(context.Background(), &Call{first: command.Op{Request: command.Request{Bytes: make([]byte, 300)}}})
 	if err == nil || err.Code != errs.Overloaded || err.RetryAfter <= 0 {
 		t.Fatalf("got %v", err)
 	}
 	// What is as small as an acknowledgement is taken all the same.
-	s.submit(&Call{first: op{request: request{cmd: make([]byte, 200)}}, notify: func(*Call) {}})
+	s.submit(&Call{first: command.Op{Request: command.Request{Bytes: make([]byte, 200)}}, notify: func(*Call) {}})
 	if n := s.Outstanding(); n != 2 {
 		t.Fatalf("%d calls are open", n)
 	}
 	s.Close(errs.Of(errs.Draining))
-	if _, err := s.Do(context.Background(), &Call{first: op{request: request{cmd: []byte("x")}}}); err == nil || err.Code != errs.Draining {
+	if _, err := s.Do(context.Background(), &Call{first: command.Op{Request: command.Request{Bytes: []byte("x")}}}); err == nil || err.Code != errs.Draining {
 		t.Fatalf("got %v", err)
 	}
 }
@@ -506,7 +510,7 @@ func TestSessionClosedByTheCluster(t *testing.T) {
 	Call := func(cmd string, sent int) chan *errs.Error {
 		result := make(chan *errs.Error, 1)
 		go func() {
-			_, err := in.Do(context.Background(), &Call{first: op{request: request{cmd: []byte(cmd)}}})
+			_, err := in.Do(context.Background(), &Call{first: command.Op{Request: command.Request{Bytes: []byte(cmd)}}})
 			result <- err
 		}()
 		poll(t, cmd, func() bool { return len(s.sent()) == sent })
@@ -516,10 +520,10 @@ func TestSessionClosedByTheCluster(t *testing.T) {
 	in.SetRoute(Route{Node: "c", Term: 2}) // the first may have been proposed by b
 	in.flush()
 	second, third := Call("y", 3), Call("z", 4)
-	s.sent()[3].endAgain(true) // it waits for its repetition, and may have been applied
+	s.sent()[3].EndAgain(true) // it waits for its repetition, and may have been applied
 	for _, o := range s.sent()[1:3] {
-		o.reply.Result.Code = errs.IntakeClosed
-		o.end(outcome{kind: replied})
+		o.Reply.Result.Code = errs.IntakeClosed
+		o.End(command.Outcome{Kind: command.Replied})
 	}
 	if err := <-first; err == nil || err.Code != errs.OutcomeUnknown {
 		t.Fatalf("first: %v", err)
@@ -530,10 +534,10 @@ func TestSessionClosedByTheCluster(t *testing.T) {
 	in.opened(2)
 	in.flush()
 	ops := s.sent()
-	if len(ops) != 5 || ops[4].session != 2 || string(ops[4].cmd) != "y" {
+	if len(ops) != 5 || ops[4].Session != 2 || string(ops[4].Bytes) != "y" {
 		t.Fatalf("sent %d ops", len(ops))
 	}
-	ops[4].end(outcome{kind: replied})
+	ops[4].End(command.Outcome{Kind: command.Replied})
 	if err := <-second; err != nil {
 		t.Fatal(err)
 	}

@@ -6,16 +6,17 @@ import (
 	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/integrity"
+	"tercet.dev/tercet/raft/internal/proposal/command"
 )
 
 // Load loads the payloads in the result of a call that this node has applied as the leader.
-func (l *Leader) Load(c *Call, r *engine.Result) error { return l.load(&c.first.request, r) }
+func (l *Leader) Load(c *Call, r *engine.Result) error { return l.load(&c.first.Request, r) }
 
 // load loads the payloads in a command's result. A receive returns the messages that can be read,
 // and fails if there are none. The others are taken back, because a delivery that counts would
 // bring them closer to being dropped or dead-lettered unseen.
-func (l *Leader) load(q *request, r *engine.Result) error {
-	err := Load(l.env.Engine, q.kind, r)
+func (l *Leader) load(q *command.Request, r *engine.Result) error {
+	err := Load(l.env.Engine, q.Kind, r)
 	if r.Stream != nil {
 		err = l.settleNoAck(q, r.Stream, err)
 	}
@@ -26,7 +27,7 @@ func (l *Leader) load(q *request, r *engine.Result) error {
 		err = errs.New(errs.OutcomeUnknown, "a message's payload cannot be read now; tercet doctor names the file").With(err)
 	}
 	back := engine.Settle{Op: engine.TakeBack, Visibility: integrity.RedeliveryDelay}
-	switch c, _ := engine.DecodeCommand(q.cmd); c := c.(type) {
+	switch c, _ := engine.DecodeCommand(q.Bytes); c := c.(type) {
 	case *engine.Receive:
 		back.Topic, back.Group = c.Topic, c.Group
 	case *engine.ReceiveID:

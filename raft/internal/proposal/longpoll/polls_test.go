@@ -1,4 +1,4 @@
-package proposal
+package longpoll
 
 import (
 	"fmt"
@@ -10,6 +10,7 @@ import (
 
 	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/internal/testenv"
+	"tercet.dev/tercet/raft/internal/proposal/command"
 )
 
 // fakeDues answers when groups are due; nothing is ever deliverable.
@@ -24,36 +25,36 @@ func (f fakeDues) NextDue(topic, group string) (int64, bool) {
 
 func (fakeDues) HasTopic(string) bool { return true }
 
-// TestWaitersDueTimes parks and takes away receives of many groups, moves what they wait for, and lets time pass: waiters
+// TestPollsDueTimes parks and takes away receives of many groups, moves what they wait for, and lets time pass: waiters
 // wakes each group when its time has come and says rightly when to look again, and what nobody waits for any more
 // leaves nothing behind.
-func TestWaitersDueTimes(t *testing.T) {
+func TestPollsDueTimes(t *testing.T) {
 	const groups, steps = 40, 4000
 	seed := testenv.Seed(t)
 	rng := rand.New(rand.NewPCG(seed, 1))
-	l := newWaiters(func() {})
-	l.open()
+	l := NewPolls(func() {})
+	l.Open()
 	dues := fakeDues{}
-	var ops []*op
+	var ops []*command.Op
 	now, woken, left := int64(1), 0, 0
 	for step := range steps {
 		ref := engine.GroupRef{Topic: fmt.Sprint("t", rng.IntN(groups)), Group: "g"}
 		switch rng.IntN(4) {
 		case 0:
-			o := &op{parkUntil: time.Now().Add(time.Hour)}
-			o.receive, o.refs = &engine.Receive{MaxConcurrency: rng.IntN(2)}, []engine.GroupRef{ref}
+			o := &command.Op{WaitUntil: time.Now().Add(time.Hour)}
+			o.Receive, o.Groups = &engine.Receive{MaxConcurrency: rng.IntN(2)}, []engine.GroupRef{ref}
 			if rng.IntN(4) == 0 {
-				o.refs = append(o.refs, engine.GroupRef{Topic: ref.Topic, Group: "h"})
+				o.Groups = append(o.Groups, engine.GroupRef{Topic: ref.Topic, Group: "h"})
 			}
-			o.since = time.Unix(int64(step), 0)
-			if got := l.add(o); got != parked {
+			o.Since = time.Unix(int64(step), 0)
+			if got := l.Add(o); got != Waiting {
 				t.Fatalf("step %d: adding a receive gave %v", step, got)
 			}
 			ops = append(ops, o)
 		case 1:
 			if len(ops) > 0 {
 				k := rng.IntN(len(ops))
-				l.expire(ops[k])
+				l.Expire(ops[k])
 				ops = append(ops[:k], ops[k+1:]...)
 				left++
 			}
@@ -62,11 +63,11 @@ func TestWaitersDueTimes(t *testing.T) {
 			if rng.IntN(3) > 0 {
 				dues[ref] = now + rng.Int64N(500)
 			}
-			l.touch(ref)
+			l.Touch(ref)
 		case 3:
 			now += rng.Int64N(30)
 		}
-		next := l.refresh(dues, now)
+		next := l.Refresh(dues, now)
 		want, timed := int64(0), 0
 		for _, w := range slices.Concat(slices.Collect(maps.Values(l.groups))...) {
 			due, ok := dues[w.ref]
@@ -89,19 +90,19 @@ func TestWaitersDueTimes(t *testing.T) {
 		}
 		// The batcher asks the engine of those that are ready, which finds nothing.
 		woken += len(l.ready)
-		if woken, err := l.takeReady(dues, engine.Stamp{Cluster: now}, nil); err != nil || len(woken) > 0 {
+		if woken, err := l.TakeReady(dues, engine.Stamp{Cluster: now}, nil); err != nil || len(woken) > 0 {
 			t.Fatalf("step %d: %d receives ride: %v", step, len(woken), err)
 		}
 	}
 	if woken == 0 || left == 0 {
 		t.Errorf("%d groups woken, %d receives gone: the test tests nothing", woken, left)
 	}
-	l.close()
+	l.Close()
 	for _, o := range ops {
-		l.done(o)
+		l.Done(o)
 	}
-	if l.len() != 0 || len(l.dues) != 0 {
-		t.Errorf("closed, waiters holds %d receives and %d due times", l.len(), len(l.dues))
+	if l.Len() != 0 || len(l.dues) != 0 {
+		t.Errorf("closed, waiters holds %d receives and %d due times", l.Len(), len(l.dues))
 	}
 }
 
@@ -117,58 +118,58 @@ func (bounded) NextDue(string, string) (int64, bool) { return 0, false }
 func (bounded) HasTopic(string) bool { return true }
 
 // Receives that cannot be served now keep none of their group back that can.
-func TestWaitersAsksForEachBound(t *testing.T) {
-	l := newWaiters(func() {})
-	l.open()
-	var ops []*op
+func TestPollsAsksForEachBound(t *testing.T) {
+	l := NewPolls(func() {})
+	l.Open()
+	var ops []*command.Op
 	for i, cmd := range []engine.Command{
 		&engine.Receive{Topic: "t", Group: "g", Max: 1, Visibility: time.Second, MaxConcurrency: 2},
 		&engine.StreamReadGroup{Group: "g", Consumer: "c", Streams: []engine.StreamPosition{{Key: "t", New: true}}},
 		&engine.Receive{Topic: "t", Group: "g", Max: 1, Visibility: time.Second},
 		&engine.Receive{Topic: "t", Group: "g", Max: 1, Visibility: time.Second, MaxConcurrency: 3},
 	} {
-		o := &op{request: request{cmd: cmd.AppendTo(nil), since: time.Unix(int64(i), 0)}, parkUntil: time.Now().Add(time.Hour)}
-		if err := o.inspect(); err != nil {
+		o := &command.Op{Request: command.Request{Bytes: cmd.AppendTo(nil), Since: time.Unix(int64(i), 0)}, WaitUntil: time.Now().Add(time.Hour)}
+		if err := o.Inspect(); err != nil {
 			t.Fatal(err)
 		}
-		if got := l.add(o); got != parked {
+		if got := l.Add(o); got != Waiting {
 			t.Fatalf("adding receive %d gave %v", i, got)
 		}
-		defer l.done(o)
+		defer l.Done(o)
 		ops = append(ops, o)
 	}
-	l.wake(ops[0].refs[0])
-	woken, err := l.takeReady(bounded(2), engine.Stamp{}, nil)
-	if err != nil || len(woken) != 3 || slices.Contains(woken, ops[0]) || l.len() != 1 {
-		t.Fatalf("%d ride and %d stay, %v", len(woken), l.len(), err)
+	l.Wake(ops[0].Groups[0])
+	woken, err := l.TakeReady(bounded(2), engine.Stamp{}, nil)
+	if err != nil || len(woken) != 3 || slices.Contains(woken, ops[0]) || l.Len() != 1 {
+		t.Fatalf("%d ride and %d stay, %v", len(woken), l.Len(), err)
 	}
 }
 
-// BenchmarkWaitersRefresh is a step of the batcher while receives of n groups wait for leases to end.
-func BenchmarkWaitersRefresh(b *testing.B) {
+// BenchmarkPollsRefresh is a step of the batcher while receives of n groups wait for leases to end.
+func BenchmarkPollsRefresh(b *testing.B) {
 	for _, n := range []int{10, 10_000} {
 		b.Run(fmt.Sprint(n), func(b *testing.B) {
-			l := newWaiters(func() {})
-			l.open()
+			l := NewPolls(func() {})
+			l.Open()
 			dues := fakeDues{}
-			var ops []*op
+			var ops []*command.Op
 			for i := range n {
 				ref := engine.GroupRef{Topic: fmt.Sprint("t", i), Group: "g"}
 				dues[ref] = 1 << 40
-				o := &op{parkUntil: time.Now().Add(time.Hour)}
-				o.receive, o.refs = &engine.Receive{}, []engine.GroupRef{ref}
-				l.add(o)
+				o := &command.Op{WaitUntil: time.Now().Add(time.Hour)}
+				o.Receive, o.Groups = &engine.Receive{}, []engine.GroupRef{ref}
+				l.Add(o)
 				ops = append(ops, o)
 			}
 			defer func() {
 				for _, o := range ops {
-					l.done(o)
+					l.Done(o)
 				}
 			}()
-			l.refresh(dues, 1)
+			l.Refresh(dues, 1)
 			for b.Loop() {
-				l.touch(ops[0].refs[0])
-				l.refresh(dues, 1)
+				l.Touch(ops[0].Groups[0])
+				l.Refresh(dues, 1)
 			}
 		})
 	}
@@ -184,25 +185,38 @@ func (d alwaysDue) NextDue(string, string) (int64, bool) { return int64(d), true
 func (alwaysDue) HasTopic(string) bool { return true }
 
 // A wake-up that finds a message does not postpone the next one, which would cap a group's delivery rate.
-func TestWaitersWakeAgainWithoutBackoff(t *testing.T) {
-	l, ref := newWaiters(func() {}), engine.GroupRef{Topic: "t", Group: "g"}
-	l.open()
-	defer l.close()
-	var ops []*op
+func TestPollsWakeAgainWithoutBackoff(t *testing.T) {
+	l, ref := NewPolls(func() {}), engine.GroupRef{Topic: "t", Group: "g"}
+	l.Open()
+	defer l.Close()
+	var ops []*command.Op
 	for range 2 * WakeBatch {
-		o := &op{parkUntil: time.Now().Add(time.Hour)}
-		o.receive, o.refs = &engine.Receive{}, []engine.GroupRef{ref}
-		l.add(o)
+		o := &command.Op{WaitUntil: time.Now().Add(time.Hour)}
+		o.Receive, o.Groups = &engine.Receive{}, []engine.GroupRef{ref}
+		l.Add(o)
 		ops = append(ops, o)
 	}
 	for now := int64(1); now <= 2; now++ {
-		l.touch(ref)
-		l.refresh(alwaysDue(now), now)
-		if woken, err := l.takeReady(alwaysDue(now), engine.Stamp{Cluster: now}, nil); err != nil || len(woken) != WakeBatch {
+		l.Touch(ref)
+		l.Refresh(alwaysDue(now), now)
+		if woken, err := l.TakeReady(alwaysDue(now), engine.Stamp{Cluster: now}, nil); err != nil || len(woken) != WakeBatch {
 			t.Errorf("at %d ms: %d long polls woken, %v", now, len(woken), err)
 		}
 	}
 	for _, o := range ops {
-		l.done(o)
+		l.Done(o)
+	}
+}
+
+// A read of several streams that one of them serves leaves the lines of all.
+func TestServedReadLeavesEveryLine(t *testing.T) {
+	l := NewPolls(func() {})
+	l.Open()
+	o := &command.Op{WaitUntil: time.Now().Add(time.Hour), Request: command.Request{Receive: &engine.Receive{},
+		Groups: []engine.GroupRef{{Topic: "a", Group: "g"}, {Topic: "b", Group: "g"}}}}
+	l.Add(o)
+	defer l.Done(o)
+	if woken, _ := l.TakeForPublish("b", 1, AttachedBytesMax, nil); len(woken) != 1 || l.size != 0 || len(l.groups) != 0 || len(l.topics) != 0 {
+		t.Errorf("%d ride; still waiting: %d, %v, %v", len(woken), l.size, l.groups, l.topics)
 	}
 }

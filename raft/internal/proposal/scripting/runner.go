@@ -1,4 +1,4 @@
-package proposal
+package scripting
 
 import (
 	"sync"
@@ -9,12 +9,15 @@ import (
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/feature"
 	"tercet.dev/tercet/internal/limits"
+	"tercet.dev/tercet/raft/internal/clock"
+	"tercet.dev/tercet/raft/internal/proposal/command"
+	"tercet.dev/tercet/raft/internal/proposal/longpoll"
 	"tercet.dev/tercet/raft/internal/tasks"
 )
 
-// ScriptFunc runs the request of an engine.Script command against a speculation, a private overlay of the applied state, and returns its
+// Func runs the request of an engine.Script command against a speculation, a private overlay of the applied state, and returns its
 // reply. Calls do not overlap.
-type ScriptFunc func(s *engine.Speculation, request []byte) (reply []byte)
+type Func func(s *engine.Speculation, request []byte) (reply []byte)
 
 const (
 	// contentionMemory is how long, after a script has conflicted with a concurrent write, batches of scripts hold back other writes to
@@ -26,11 +29,32 @@ const (
 	conflictsMax = 3 * time.Second
 )
 
-// scripts is the leader's script queue. One goroutine takes all waiting requests as a batch, runs them back to back on one private overlay
+// Env is what a Runner needs of its leader.
+type Env struct {
+	Engine *engine.Engine
+	Clock  *clock.Clock
+	Fence  *Fence
+	Pops   *longpoll.Pops
+	// Refuse, Confirm and BytesMax are those of proposal.Env.
+	Refuse   func(kind engine.Kind, w command.Workload, stores bool, require command.Require) *errs.Error
+	Confirm  func(done func(error))
+	BytesMax int64
+	// Urge proposes one of the leader's own commands ahead of all others.
+	Urge func(cmd engine.Command, done func(applied bool))
+	// Wait returns a blocking pop that has found nothing to its queues.
+	Wait func(o *command.Op)
+	// Local reports whether a command comes from this node.
+	Local func(o *command.Op) bool
+}
+
+// NewRunner returns a Runner, which does nothing until Run is called.
+func NewRunner(env Env) *Runner { return &Runner{env: env, wake: make(chan struct{}, 1)} }
+
+// Runner is the leader's script queue. One goroutine takes all waiting requests as a batch, runs them back to back on one private overlay
 // of the applied state (a speculation), proposes their writes in one entry, and waits until that entry is applied. See compat/SCRIPTS.md.
-type scripts struct {
-	l    *Leader
-	fn   atomic.Pointer[ScriptFunc]
+type Runner struct {
+	env  Env
+	fn   atomic.Pointer[Func]
 	wake chan struct{}
 	// running is the open transaction, if any.
 	running atomic.Pointer[transaction]
@@ -52,8 +76,8 @@ type scripts struct {
 // scriptCall is a queued script request, or a command that the engine left unapplied for exceeding a log entry's work budget
 // (engine.Result.Halted). It receives the outcome of the command that replicates its writes.
 type scriptCall struct {
-	s         *scripts
-	o         *op
+	s         *Runner
+	o         *command.Op
 	conflicts int
 	// since is when the script first conflicted with a concurrent write.
 	since time.Time
@@ -64,11 +88,10 @@ type scriptCall struct {
 }
 
 // OnScript sets the function that runs scripts. Until it is set, scripts are returned to their senders for a retry.
-func (l *Leader) OnScript(fn ScriptFunc) { l.scripts.fn.Store(&fn) }
+func (s *Runner) OnScript(fn Func) { s.fn.Store(&fn) }
 
-// RunScripts runs scripts until stop is closed.
-func (l *Leader) RunScripts(stop <-chan struct{}) {
-	s := &l.scripts
+// Run runs scripts until stop is closed.
+func (s *Runner) Run(stop <-chan struct{}) {
 	var watcher sync.WaitGroup
 	watcher.Go(func() { s.watch(stop) })
 	defer watcher.Wait()
@@ -76,7 +99,7 @@ func (l *Leader) RunScripts(stop <-chan struct{}) {
 		// Wait for further scripts first, and only then check for commands that the engine left unapplied, because the wait may consume the
 		// signal that announces those.
 		s.linger(stop)
-		if l.batcher.hasHalted() && !s.runHalted(stop) {
+		if s.env.Fence.hasHalted() && !s.runHalted(stop) {
 			return
 		}
 		calls, fenced, streams := s.take()
@@ -88,56 +111,63 @@ func (l *Leader) RunScripts(stop <-chan struct{}) {
 				return
 			}
 		}
-		if fenced && !l.batcher.raiseFence(stop, streams) {
+		if fenced && !s.env.Fence.Raise(stop, streams) {
 			return
 		}
-		if l.env.Engine.Level() >= feature.Level4 {
+		if s.env.Engine.Level() >= feature.Level4 {
 			s.runTransaction(stop, calls)
 		} else {
 			s.runBatch(calls)
 		}
-		if !l.batcher.awaitEffects(stop) {
+		if !s.env.Fence.AwaitEffects(stop) {
 			return
 		}
 	}
 }
 
-func (s *scripts) enqueue(o *op) {
-	if !s.l.batcher.isOpen() {
-		o.endAgain(false)
+// Enqueue queues a script, or ends it if the leader is closed or the queue is full.
+func (s *Runner) Enqueue(o *command.Op) {
+	if s.env.Fence.OpenEpoch() == 0 {
+		o.EndAgain(false)
 		return
 	}
-	err := s.l.env.Refuse(o.kind, o, false, o.require)
+	err := s.env.Refuse(o.Kind, o, false, o.Require)
 	s.mu.Lock()
-	if err == nil && !o.repeat && s.bytes > 0 && s.bytes+int64(len(o.cmd)) > s.l.env.BytesMax {
+	if err == nil && !o.Repeat && s.bytes > 0 && s.bytes+int64(len(o.Bytes)) > s.env.BytesMax {
 		err = &errs.Error{Code: errs.Overloaded, Message: "the leader's script queue is full", RetryAfter: time.Second}
 	}
 	if err == nil {
 		s.queue = append(s.queue, &scriptCall{s: s, o: o})
-		s.bytes += int64(len(o.cmd))
+		s.bytes += int64(len(o.Bytes))
 	}
 	s.mu.Unlock()
 	if err != nil {
-		o.end(outcome{kind: refused, err: err})
+		o.End(command.Outcome{Kind: command.Refused, Err: err})
 	}
 	s.signal()
 }
 
-func (s *scripts) signal() { tasks.Signal(s.wake) }
+// TakeOver queues a command that the engine has halted.
+func (s *Runner) TakeOver(o *command.Op) {
+	s.env.Fence.Halt(o)
+	s.signal()
+}
+
+func (s *Runner) signal() { tasks.Signal(s.wake) }
 
 // scriptLingerMax bounds how long a batch waits for more requests.
 const scriptLingerMax = 2 * time.Millisecond
 
 // expect makes the next batch of scripts wait briefly for the clients of the last commit, given their number and the commit's duration.
 // They often send another script at once, which would otherwise just miss the batch and need a commit of its own.
-func (s *scripts) expect(callers int, took time.Duration) {
+func (s *Runner) expect(callers int, took time.Duration) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.expected, s.lingerUntil = len(s.queue)+callers-callers/4, time.Now().Add(min(took/2, scriptLingerMax))
 }
 
 // linger briefly waits for further scripts from the callers of the last batch.
-func (s *scripts) linger(stop <-chan struct{}) {
+func (s *Runner) linger(stop <-chan struct{}) {
 	left := time.Until(s.lingerUntil)
 	if left <= 0 {
 		return
@@ -155,14 +185,14 @@ func (s *scripts) linger(stop <-chan struct{}) {
 	}
 }
 
-func (s *scripts) awaitsMore() bool {
+func (s *Runner) awaitsMore() bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return len(s.retries) == 0 && len(s.queue) < s.expected
 }
 
 // take empties the queue and reports whether its scripts must run with other writes held back.
-func (s *scripts) take() (calls []*scriptCall, fenced bool, streams map[string]bool) {
+func (s *Runner) take() (calls []*scriptCall, fenced bool, streams map[string]bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	calls, fenced = append(s.retries, s.queue...), len(s.retries) > 0 || time.Now().Before(s.contended)
@@ -171,26 +201,26 @@ func (s *scripts) take() (calls []*scriptCall, fenced bool, streams map[string]b
 }
 
 // putBack returns the requests that did not fit in a batch to the head of the queue.
-func (s *scripts) putBack(calls []*scriptCall) {
+func (s *Runner) putBack(calls []*scriptCall) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for _, c := range calls {
-		s.bytes += int64(len(c.o.cmd))
+		s.bytes += int64(len(c.o.Bytes))
 	}
 	s.queue = append(calls, s.queue...)
 }
 
 // runBatch runs a batch of scripts at feature level 3, where each script is replicated as the write commands that it issued.
-func (s *scripts) runBatch(calls []*scriptCall) {
-	b, env := s.l.batcher, &s.l.env
-	fn, epoch := s.fn.Load(), b.openEpoch()
+func (s *Runner) runBatch(calls []*scriptCall) {
+	fence, env := s.env.Fence, &s.env
+	fn, epoch := s.fn.Load(), fence.OpenEpoch()
 	if fn == nil || epoch == 0 {
-		b.lowerFence()
+		fence.Lower()
 		sendBack(calls)
 		return
 	}
 	spec := env.Engine.Speculate(env.Clock.Now())
-	var effects, reads []*op
+	var effects, reads []*command.Op
 	var conflicted *scriptCall
 	size, began, n := 0, time.Now(), 0
 	for ; n < len(calls); n++ {
@@ -199,33 +229,33 @@ func (s *scripts) runBatch(calls []*scriptCall) {
 		if n > 0 && (spec.Ended() || size >= limits.EntryBytesTarget || time.Since(began) >= limits.ScriptBatchTime) {
 			break
 		}
-		if !o.claim() {
-			o.endAgain(false)
+		if !o.Claim() {
+			o.EndAgain(false)
 			continue
 		}
 		c.streams = spec.Streams()
-		reply := (*fn)(spec, engine.ScriptRequest(o.cmd))
+		reply := (*fn)(spec, engine.ScriptRequest(o.Bytes))
 		if spec.Conflict() {
 			conflicted = c
 			continue
 		}
 		// A script that wrote nothing, after no script of its batch did, needs no log entry. A retry always does: only the log knows
 		// whether an earlier attempt was applied.
-		if !spec.Wrote() && len(effects) == 0 && !o.repeat {
-			o.reply.Stream = &engine.StreamResult{Value: reply}
+		if !spec.Wrote() && len(effects) == 0 && !o.Repeat {
+			o.Reply.Stream = &engine.StreamResult{Value: reply}
 			reads = append(reads, o)
 			spec.Skip()
 			continue
 		}
 		cmd, stores := spec.Commit(reply)
-		if size += len(cmd) + engine.EntryOverhead; size > commandBytesMax && len(effects) > 0 {
+		if size += len(cmd) + engine.EntryOverhead; size > command.BytesMax && len(effects) > 0 {
 			break
 		}
 		effects = append(effects, c.standIn(cmd, stores))
 	}
 	spec.Close()
 	s.putBack(calls[n:])
-	b.proposeEffects(effects, epoch, false)
+	fence.ProposeEffects(effects, epoch, false)
 	if conflicted != nil {
 		conflicted.retry()
 	}
@@ -233,17 +263,17 @@ func (s *scripts) runBatch(calls []*scriptCall) {
 }
 
 // confirmReads finishes read-only requests, once a majority has confirmed that this node was the leader when they ran (R7).
-func (s *scripts) confirmReads(ops []*op, epoch uint64) {
+func (s *Runner) confirmReads(ops []*command.Op, epoch uint64) {
 	if len(ops) == 0 {
 		return
 	}
-	s.l.env.Confirm(func(err error) {
-		led := err == nil && s.l.batcher.openEpoch() == epoch
+	s.env.Confirm(func(err error) {
+		led := err == nil && s.env.Fence.OpenEpoch() == epoch
 		for _, o := range ops {
 			if led {
-				o.end(outcome{kind: replied})
+				o.End(command.Outcome{Kind: command.Replied})
 			} else {
-				o.endAgain(false)
+				o.EndAgain(false)
 			}
 		}
 	})
@@ -251,41 +281,41 @@ func (s *scripts) confirmReads(ops []*op, epoch uint64) {
 
 func sendBack(calls []*scriptCall) {
 	for _, c := range calls {
-		c.end(outcome{kind: again, proposed: c.o.repeat})
+		c.end(command.Outcome{Kind: command.Again, Proposed: c.o.Repeat})
 	}
 }
 
 // standIn returns the command that carries a script's outcome in the log, in place of the script request and under its sequence number.
-func (c *scriptCall) standIn(cmd []byte, stores bool) *op {
+func (c *scriptCall) standIn(cmd []byte, stores bool) *command.Op {
 	o, kind := c.o, engine.Kind(cmd[0])
-	require := o.require
-	if require == AllZones && !stores {
-		require = InSyncZones // a script that adds no data must still work while a zone is down, like pops and deletions
+	require := o.Require
+	if require == command.AllZones && !stores {
+		require = command.InSyncZones // a script that adds no data must still work while a zone is down, like pops and deletions
 	}
 	// The command that records a script's result must not be rejected as one that adds data, because the transaction's commit precedes it
 	// and is applied regardless.
-	return &op{request: request{cmd: cmd, kind: kind, stores: stores && kind != engine.CmdTransaction, require: require},
-		session: o.session, number: o.number, lowest: o.lowest, repeat: o.repeat, from: c}
+	return &command.Op{Request: command.Request{Bytes: cmd, Kind: kind, Stores: stores && kind != engine.CmdTransaction, Require: require},
+		Session: o.Session, Number: o.Number, Lowest: o.Lowest, Repeat: o.Repeat, From: c}
 }
 
-// finish implements origin.
-func (c *scriptCall) finish(standIn *op, out outcome) {
+// Finish implements origin.
+func (c *scriptCall) Finish(standIn *command.Op, out command.Outcome) {
 	switch {
-	case out.kind != replied || !standIn.reply.Parked:
-		c.o.reply = standIn.reply
+	case out.Kind != command.Replied || standIn.Disposition() == command.Applied:
+		c.o.Reply = standIn.Reply
 		c.end(out)
-	case standIn.kind == engine.CmdScriptEffects:
+	case standIn.Kind == engine.CmdScriptEffects:
 		// Run the script again, because keys that it read have changed since. At feature level 4, the transaction does that instead.
 		c.retry()
 	}
 }
 
 // end passes the outcome to the sender of the script request.
-func (c *scriptCall) end(out outcome) {
-	if c.o.popKeys != nil {
-		c.s.l.batcher.pops.remove(c.o)
+func (c *scriptCall) end(out command.Outcome) {
+	if c.o.PopKeys != nil {
+		c.s.env.Pops.Remove(c.o)
 	}
-	c.o.end(out)
+	c.o.End(out)
 }
 
 // conflict counts one conflict of the script with a concurrent write, and reports whether the script may be run again. Otherwise it is
@@ -298,10 +328,10 @@ func (c *scriptCall) conflict() bool {
 		return true
 	}
 	code := errs.Overloaded
-	if c.o.repeat {
+	if c.o.Repeat {
 		code = errs.OutcomeUnknown
 	}
-	c.end(outcome{kind: refused, err: errs.New(code, "the keys of the script or transaction kept changing while it ran")})
+	c.end(command.Outcome{Kind: command.Refused, Err: errs.New(code, "the keys of the script or transaction kept changing while it ran")})
 	return false
 }
 

@@ -1,4 +1,4 @@
-package proposal
+package scripting
 
 import (
 	"errors"
@@ -8,6 +8,7 @@ import (
 	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/limits"
+	"tercet.dev/tercet/raft/internal/proposal/command"
 )
 
 // From feature level 4 the leader runs each batch of scripts in an engine.Transaction. It does the same for commands that the engine
@@ -26,7 +27,7 @@ var errNotLeading = errors.New("the leader has closed or paused")
 // for exceeding a log entry's work budget.
 type transaction struct {
 	*engine.Transaction
-	s     *scripts
+	s     *Runner
 	stop  <-chan struct{}
 	epoch uint64
 	// keepFence is set to hold back other writes until the transaction's commit is applied. Otherwise those writes follow the commit in the
@@ -38,7 +39,7 @@ type transaction struct {
 
 // watch cancels the running transaction once it can no longer commit, and tells all nodes while transactions keep the leader busy. It
 // returns when stop is closed.
-func (s *scripts) watch(stop <-chan struct{}) {
+func (s *Runner) watch(stop <-chan struct{}) {
 	ticker := time.NewTicker(busyEvery)
 	defer ticker.Stop()
 	for wasBusy := false; ; {
@@ -53,10 +54,10 @@ func (s *scripts) watch(stop <-chan struct{}) {
 		t := s.running.Load()
 		switch {
 		case t == nil:
-		case t.epoch != s.l.batcher.openEpoch():
+		case t.epoch != s.env.Fence.OpenEpoch():
 			t.Cancel()
 		case wasBusy:
-			s.l.Urge(&engine.Fence{Busy: true}, nil)
+			s.env.Urge(&engine.Fence{Busy: true}, nil)
 		}
 		wasBusy = t != nil
 	}
@@ -64,30 +65,30 @@ func (s *scripts) watch(stop <-chan struct{}) {
 
 // runHalted handles the commands that the engine left unapplied for exceeding a log entry's work budget (engine.Result.Halted). It runs the
 // leading ones in transactions, with other writes held back, and lets the rest be proposed again.
-func (s *scripts) runHalted(stop <-chan struct{}) bool {
-	b := s.l.batcher
-	if !b.raiseFence(stop, nil) {
+func (s *Runner) runHalted(stop <-chan struct{}) bool {
+	fence := s.env.Fence
+	if !fence.Raise(stop, nil) {
 		return false
 	}
-	ops, epoch := b.takeHalted(stop)
+	ops, epoch := fence.TakeHalted(stop)
 	calls := make([]*scriptCall, len(ops))
 	for i, o := range ops {
 		calls[i] = &scriptCall{s: s, o: o}
 	}
 	for len(calls) > 0 {
-		if calls[0].conflicts > 0 && !b.raiseFence(stop, calls[0].streams) {
+		if calls[0].conflicts > 0 && !fence.Raise(stop, calls[0].streams) {
 			return false
 		}
 		retries, rest := s.transact(stop, calls, epoch, true)
 		calls = append(slices.DeleteFunc(retries, func(c *scriptCall) bool { return !c.conflict() }), rest...)
 	}
-	b.lowerFence()
+	fence.Lower()
 	return true
 }
 
-func (s *scripts) runTransaction(stop <-chan struct{}, calls []*scriptCall) {
-	retries, rest := s.transact(stop, calls, s.l.batcher.openEpoch(), false)
-	s.l.batcher.lowerFence()
+func (s *Runner) runTransaction(stop <-chan struct{}, calls []*scriptCall) {
+	retries, rest := s.transact(stop, calls, s.env.Fence.OpenEpoch(), false)
+	s.env.Fence.Lower()
 	s.putBack(rest)
 	for _, c := range retries {
 		c.retry()
@@ -96,9 +97,9 @@ func (s *scripts) runTransaction(stop <-chan struct{}, calls []*scriptCall) {
 
 // transact runs as many calls as fit in one transaction, and waits for its commit. It returns the calls that had a conflict, and those
 // that did not fit.
-func (s *scripts) transact(stop <-chan struct{}, calls []*scriptCall, epoch uint64, keepFence bool) (retries, rest []*scriptCall) {
-	env := &s.l.env
-	if epoch == 0 || epoch != s.l.batcher.openEpoch() {
+func (s *Runner) transact(stop <-chan struct{}, calls []*scriptCall, epoch uint64, keepFence bool) (retries, rest []*scriptCall) {
+	env := &s.env
+	if epoch == 0 || epoch != s.env.Fence.OpenEpoch() {
 		sendBack(calls)
 		return nil, nil
 	}
@@ -114,7 +115,7 @@ func (s *scripts) transact(stop <-chan struct{}, calls []*scriptCall, epoch uint
 	}
 	if len(t.calls) > 0 {
 		for _, abort := range t.Aborts() {
-			s.l.Urge(abort, nil)
+			s.env.Urge(abort, nil)
 		}
 	}
 	if errors.Is(err, errNotLeading) {
@@ -129,85 +130,84 @@ func (s *scripts) transact(stop <-chan struct{}, calls []*scriptCall, epoch uint
 
 // runCalls runs calls until the transaction is full, and returns the rest.
 func (t *transaction) runCalls(calls []*scriptCall) (rest []*scriptCall, err error) {
-	s, env := t.s, &t.s.l.env
-	var reads []*op
+	s, env := t.s, &t.s.env
+	var reads []*command.Op
 	defer func() { s.confirmReads(reads, t.epoch) }()
 	began := time.Now()
 	for i, c := range calls {
 		o := c.o
 		// If commands that add data are being rejected, as on a full disk, run this script in a transaction of its own. It may turn out to
 		// add data, and only a whole transaction can be discarded.
-		doubtful := env.Refuse(o.kind, nil, true, o.require) != nil
-		probe := t.Probe(o.session, o.number)
+		doubtful := env.Refuse(o.Kind, nil, true, o.Require) != nil
+		probe := t.Probe(o.Session, o.Number)
 		if i > 0 && (t.Ended() || t.Full() || time.Since(began) >= limits.ScriptBatchTime) || len(t.calls) > 0 && (doubtful || probe != nil) {
 			return calls[i:], nil
 		}
-		var script ScriptFunc
+		var script Func
 		if fn := s.fn.Load(); fn != nil {
 			script = *fn
 		}
-		if script == nil && o.kind == engine.CmdScript || !o.claim() {
+		if script == nil && o.Is(command.Script) || !o.Claim() {
 			sendBack(calls[i : i+1])
 			continue
 		}
 		if probe != nil {
 			outcome := c.standIn(probe, false)
-			if err = t.propose([]*op{outcome}, true); err != nil || !outcome.reply.Parked {
+			if err = t.propose([]*command.Op{outcome}, true); err != nil || outcome.Disposition() == command.Applied {
 				i++
 			}
 			return calls[i:], err
 		}
-		res, err := t.Run(o.cmd, script)
+		res, err := t.Run(o.Bytes, script)
 		var refusal *errs.Error
 		if err != nil {
 			refusal = errs.From(err)
 		} else if doubtful && t.Stores() {
-			refusal = env.Refuse(o.kind, t.Transaction, true, o.require)
+			refusal = env.Refuse(o.Kind, t.Transaction, true, o.Require)
 		}
 		switch {
 		case t.Conflict():
 			t.calls = append(t.calls, c)
 		case refusal != nil:
-			c.end(outcome{kind: refused, err: refusal})
+			c.end(command.Outcome{Kind: command.Refused, Err: refusal})
 			return calls[i+1:], nil
 		case res.Parked:
-			s.l.wait(o)
-		case o.kind == engine.CmdScript && !t.Wrote() && len(t.calls) == 0 && !o.repeat && fitsReply(o, &res):
-			o.reply.Result, reads = res, append(reads, o)
+			s.env.Wait(o)
+		case o.Is(command.Script) && !t.Wrote() && len(t.calls) == 0 && !o.Repeat && s.fitsReply(o, &res):
+			o.Reply.Result, reads = res, append(reads, o)
 			t.Skip()
 		default:
 			c.stores, t.calls = t.Stores(), append(t.calls, c)
-			t.Add(o.session, o.number, &res)
+			t.Add(o.Session, o.Number, &res)
 		}
 	}
 	return nil, nil
 }
 
 // fitsReply reports whether a script's result is small enough to be sent to its caller directly, instead of being stored in parts first.
-func fitsReply(o *op, res *engine.Result) bool {
-	_, local := o.from.(*Session)
-	return local || len(res.Stream.Value) <= limits.EntryBytesMax
+func (s *Runner) fitsReply(o *command.Op, res *engine.Result) bool {
+	return s.env.Local(o) || len(res.Stream.Value) <= limits.EntryBytesMax
 }
 
 // commit proposes the transaction and waits until it is applied. Calls that got no outcome remain in t.calls.
 func (t *transaction) commit() error {
-	b := t.s.l.batcher
+	fence := t.s.env.Fence
 	if t.Large() {
-		if t.keepFence = true; !b.raiseFence(t.stop, t.Streams()) {
+		if t.keepFence = true; !fence.Raise(t.stop, t.Streams()) {
 			return errNotLeading
 		}
 		if err := t.Stage(t.proposeOwn); err != nil {
 			return err
 		}
 	}
-	defer b.holdAll(false)
+	defer fence.holdAll(false)
 	for try := 1; ; try++ {
 		commit, outcomes, err := t.Commands()
 		if err != nil {
 			return err
 		}
-		ops := make([]*op, 1, 2+len(outcomes))
-		ops[0] = ownOp(commit)
+		ops := make([]*command.Op, 1, 2+len(outcomes))
+		ops[0] = command.OwnOp(commit)
 		for i, c := range t.calls {
 			ops = append(ops, c.standIn(outcomes[i], c.stores))
 		}
@@ -219,7 +219,7 @@ func (t *transaction) commit() error {
 			return err
 		}
 		for i, c := range calls {
-			if ops[1+i].reply.Parked {
+			if ops[1+i].Disposition() != command.Applied {
 				t.calls = append(t.calls, c)
 			}
 		}
@@ -228,7 +228,7 @@ func (t *transaction) commit() error {
 		}
 		// The commit failed because a command that was not held back, such as a publish that creates a topic, was applied after the
 		// transaction was validated. Hold back every command and try again.
-		if b.holdAll(true); !b.raiseFence(t.stop, t.Streams()) {
+		if fence.holdAll(true); !fence.Raise(t.stop, t.Streams()) {
 			return errNotLeading
 		}
 	}
@@ -236,27 +236,27 @@ func (t *transaction) commit() error {
 
 // proposeOwn proposes the leader's own commands in one entry, ahead of the commands held back for scripts, and returns their results.
 func (t *transaction) proposeOwn(cmds [][]byte) ([]engine.Result, error) {
-	ops := make([]*op, len(cmds))
+	ops := make([]*command.Op, len(cmds))
 	for i, cmd := range cmds {
-		ops[i] = ownOp(cmd)
+		ops[i] = command.OwnOp(cmd)
 	}
 	if err := t.propose(ops, true); err != nil {
 		return nil, err
 	}
 	results := make([]engine.Result, len(ops))
 	for i, o := range ops {
-		results[i] = o.reply.Result
+		results[i] = o.Reply.Result
 	}
 	return results, nil
 }
 
 // propose puts commands at the start of one entry and waits until it is applied. After an error they have been returned to their senders.
-func (t *transaction) propose(ops []*op, keepFence bool) error {
+func (t *transaction) propose(ops []*command.Op, keepFence bool) error {
 	// Append an empty command (Tick) whose completion shows that the log entry was applied. The other commands cannot show that, because
 	// they may go on waiting for other zones' disks.
 	applied := make(chan bool, 1)
-	last := &op{request: ownRequest(&engine.Tick{}), from: originFunc(func(_ *op, out outcome) { applied <- out.kind == replied })}
-	t.s.l.batcher.proposeEffects(append(ops, last), t.epoch, keepFence)
+	last := &command.Op{Request: command.OwnRequest(&engine.Tick{}), From: command.OriginFunc(func(_ *command.Op, out command.Outcome) { applied <- out.Kind == command.Replied })}
+	t.s.env.Fence.ProposeEffects(append(ops, last), t.epoch, keepFence)
 	select {
 	case ok := <-applied:
 		if ok {
@@ -265,9 +265,4 @@ func (t *transaction) propose(ops []*op, keepFence bool) error {
 	case <-t.stop:
 	}
 	return errNotLeading
-}
-
-// ownOp returns the queue item for one of the leader's own commands. Its outcome is discarded.
-func ownOp(cmd []byte) *op {
-	return &op{request: request{cmd: cmd, kind: engine.Kind(cmd[0]), require: Majority}, from: originFunc(func(*op, outcome) {})}
 }

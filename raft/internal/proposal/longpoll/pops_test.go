@@ -1,4 +1,4 @@
-package proposal
+package longpoll
 
 import (
 	"slices"
@@ -6,47 +6,48 @@ import (
 	"time"
 
 	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/raft/internal/proposal/command"
 )
 
 // popsFixture is a pops with lists of given lengths.
 type popsFixture struct {
-	pops
+	Pops
 	t       *testing.T
 	lengths map[string]int
-	ended   []*op
+	ended   []*command.Op
 	arrival time.Time
 }
 
 func newPopsFixture(t *testing.T) *popsFixture {
 	f := &popsFixture{t: t, lengths: map[string]int{}, arrival: time.Now().Add(time.Hour)}
-	f.signal = func() {}
-	f.length = func(key engine.PopKey) (int, error) { return f.lengths[key.Name], nil }
-	f.empty = func(o *op) { f.ended = append(f.ended, o) }
-	f.open()
-	t.Cleanup(func() { f.close() })
+	f.Signal = func() {}
+	f.Length = func(key engine.PopKey) (int, error) { return f.lengths[key.Name], nil }
+	f.Empty = func(o *command.Op) { f.ended = append(f.ended, o) }
+	f.Open()
+	t.Cleanup(func() { f.Close() })
 	return f
 }
 
-func (f *popsFixture) arrive(keys ...string) *op {
+func (f *popsFixture) arrive(keys ...string) *command.Op {
 	f.arrival = f.arrival.Add(time.Millisecond)
-	o := &op{request: request{cmd: []byte("pop"), since: f.arrival}, parkUntil: time.Now().Add(time.Hour)}
+	o := &command.Op{Request: command.Request{Bytes: []byte("pop"), Since: f.arrival}, WaitUntil: time.Now().Add(time.Hour)}
 	for _, key := range keys {
-		o.popKeys = append(o.popKeys, engine.PopKey{Name: key})
+		o.PopKeys = append(o.PopKeys, engine.PopKey{Name: key})
 	}
-	f.add(o)
+	f.Add(o)
 	return o
 }
 
 func (f *popsFixture) set(key string, length int) {
 	f.lengths[key] = length
-	f.wake([]string{key})
+	f.Wake([]string{key})
 }
 
 // nextEntry checks which pops the next entry takes.
-func (f *popsFixture) nextEntry(want ...*op) {
+func (f *popsFixture) nextEntry(want ...*command.Op) {
 	f.t.Helper()
-	got, err := f.take(nil)
-	f.endEntry()
+	got, err := f.Take(nil)
+	f.EndEntry()
 	if err != nil || !slices.Equal(got, want) {
 		f.t.Fatalf("the entry takes %p, %v; want %p", got, err, want)
 	}
@@ -60,16 +61,16 @@ func TestProposedPopIsNotOvertaken(t *testing.T) {
 	f.nextEntry(a)
 	f.set("k", 3)
 	f.nextEntry()
-	f.add(a) // its element was gone
+	f.Add(a) // its element was gone
 	f.nextEntry(a, b, c)
 	late := f.arrive("other")
 	f.set("other", 1)
 	f.nextEntry()
-	for _, o := range []*op{a, b, c} {
-		f.remove(o)
+	for _, o := range []*command.Op{a, b, c} {
+		f.Remove(o)
 	}
 	f.nextEntry(late)
-	if f.remove(late); f.size.Load() != 0 || len(f.queues) != 0 {
+	if f.Remove(late); f.size.Load() != 0 || len(f.queues) != 0 {
 		t.Errorf("%d pops and %d lines are left", f.size.Load(), len(f.queues))
 	}
 }
@@ -84,14 +85,14 @@ func TestPopTimesOutOnlyOnEmptyKeys(t *testing.T) {
 	f.timeOut(c)
 	f.nextEntry()
 	f.set("k", 1)
-	f.remove(a)
+	f.Remove(a)
 	f.nextEntry(b)
 	if len(f.ended) != 0 {
 		t.Fatal("a pop timed out although its key has elements")
 	}
 	f.set("k", 0)
-	f.remove(b)
-	if f.nextEntry(); !slices.Equal(f.ended, []*op{c}) {
+	f.Remove(b)
+	if f.nextEntry(); !slices.Equal(f.ended, []*command.Op{c}) {
 		t.Errorf("timed out: %p", f.ended)
 	}
 }

@@ -1,4 +1,4 @@
-package proposal
+package longpoll
 
 import (
 	"container/heap"
@@ -8,9 +8,10 @@ import (
 	"time"
 
 	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/raft/internal/proposal/command"
 )
 
-// waiters holds the long polls: receives that found nothing and wait in the leader's memory. No wake-up is lost (R8), because:
+// Polls holds the long polls: receives that found nothing and wait in the leader's memory. No wake-up is lost (R8), because:
 //
 //  1. A receive is parked only in the step that found nothing for it: inside engine.Park, under the lock that Apply takes, or on the
 //     apply goroutine before the next apply.
@@ -26,19 +27,19 @@ import (
 //
 // The engine is asked only about the head of a queue. Receives with different concurrency limits therefore have separate queues, so
 // that one that is blocked by its limit does not hold back the others.
-type waiters struct {
+type Polls struct {
 	// signal wakes the batcher, the only goroutine that adds waiting receives to log entries.
 	signal func()
 
-	// expired is called, without mu held, when a long poll times out or is withdrawn.
-	expired func(o *op)
-	// deleted is called with the receives that waited for a topic when it was deleted.
-	deleted func(ops []*op)
-	// sealed reports whether a topic has a seal.
-	sealed func(topic string) bool
-	// held reports whether the long polls of a topic are held back while a script runs. Their queues stay marked as ready, so they are
+	// Expired is called, without mu held, when a long poll times out or is withdrawn.
+	Expired func(o *command.Op)
+	// Deleted is called with the receives that waited for a topic when it was deleted.
+	Deleted func(ops []*command.Op)
+	// Sealed reports whether a topic has a seal.
+	Sealed func(topic string) bool
+	// Held reports whether the long polls of a topic are held back while a script runs. Their queues stay marked as ready, so they are
 	// served afterwards.
-	held func(topic string) bool
+	Held func(topic string) bool
 
 	mu     sync.Mutex
 	closed bool
@@ -57,7 +58,7 @@ type waitQueue struct {
 	ref   engine.GroupRef
 	bound int
 	// ops holds the long polls, sorted by the start of each wait.
-	ops     []*op
+	ops     []*command.Op
 	isReady bool
 	isStale bool
 	// due is the cluster time at which a message next becomes deliverable, or 0 for never. at is the queue's index in the dues heap, or
@@ -90,7 +91,7 @@ func (d *dues) Pop() any {
 }
 
 // setDueLocked sets w's due time, 0 for never, and updates the heap.
-func (l *waiters) setDueLocked(w *waitQueue, due int64) {
+func (l *Polls) setDueLocked(w *waitQueue, due int64) {
 	w.due = due
 	switch {
 	case due == 0 && w.at >= 0:
@@ -103,20 +104,8 @@ func (l *waiters) setDueLocked(w *waitQueue, due int64) {
 	}
 }
 
-// parkState is the state of a long poll or blocking pop.
-type parkState uint8
-
-const (
-	// notParked: not in a wait queue.
-	notParked parkState = iota
-	// waiting: in a wait queue.
-	waiting
-	// attached: woken, and added to a log entry that is not applied yet.
-	attached
-)
-
-// attachedBytesMax limits the total size of the long polls that are added to one log entry to receive its publishes.
-const attachedBytesMax = 64 << 10
+// AttachedBytesMax limits the total size of the long polls that are added to one log entry to receive its publishes.
+const AttachedBytesMax = 64 << 10
 
 // WakeBatch is how many of a group's long polls are proposed together when an unknown number of messages becomes deliverable, as when
 // leases expire. If all of them get messages, the next polls follow.
@@ -126,95 +115,97 @@ const WakeBatch = 16
 // the group is at its concurrency limit.
 const dueRetryMs = 20
 
-func newWaiters(signal func()) *waiters {
+// NewPolls returns closed queues. signal wakes the batcher.
+func NewPolls(signal func()) *Polls {
 	never := func(string) bool { return false }
-	return &waiters{signal: signal, expired: func(*op) {}, deleted: func([]*op) {}, sealed: never, held: never, closed: true,
+	return &Polls{signal: signal, Expired: func(*command.Op) {}, Deleted: func([]*command.Op) {}, Sealed: never, Held: never, closed: true,
 		groups: make(map[engine.GroupRef][]*waitQueue), topics: make(map[string][]*waitQueue)}
 }
 
-// parking is the result of an attempt to add a long poll or blocking pop to a wait queue.
-type parking uint8
+// Placement is the result of an attempt to add a long poll or blocking pop to a wait queue.
+type Placement uint8
 
 const (
-	parked parking = iota
-	// timeOver: the wait has already timed out or was cancelled.
-	timeOver
-	// waitersClosed: the node does not lead any more.
-	waitersClosed
+	Waiting Placement = iota
+	// TimeOver: the wait has already timed out or was cancelled.
+	TimeOver
+	// Closed: the node does not lead any more.
+	Closed
 )
 
-// add puts long poll o in its groups' wait queues, unless its wait has ended or the node no longer leads.
-func (l *waiters) add(o *op) parking {
+// Add puts long poll o in its groups' wait queues, unless its wait has ended or the node no longer leads.
+func (l *Polls) Add(o *command.Op) Placement {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	o.park = notParked
+	o.Wait.Position = command.Idle
 	if l.closed {
-		return waitersClosed
+		return Closed
 	}
-	if o.expired || o.dropped.Load() {
-		return timeOver
+	if o.Wait.Canceled || o.Dropped.Load() {
+		return TimeOver
 	}
-	if o.timer == nil {
-		o.timer = time.AfterFunc(time.Until(o.parkUntil), func() { l.expire(o) })
+	if o.Wait.Timer == nil {
+		o.Wait.Timer = time.AfterFunc(time.Until(o.WaitUntil), func() { l.Expire(o) })
 	}
-	for _, ref := range o.refs {
+	for _, ref := range o.Groups {
 		w := l.queueLocked(ref, o)
 		if w == nil {
-			w = &waitQueue{ref: ref, bound: o.receive.Bound(), at: -1}
+			w = &waitQueue{ref: ref, bound: o.Receive.Bound(), at: -1}
 			l.groups[ref] = append(l.groups[ref], w)
 			l.topics[ref.Topic] = append(l.topics[ref.Topic], w)
 		}
-		i := sort.Search(len(w.ops), func(i int) bool { return w.ops[i].since.After(o.since) })
+		i := sort.Search(len(w.ops), func(i int) bool { return w.ops[i].Since.After(o.Since) })
 		w.ops = slices.Insert(w.ops, i, o)
 		l.staleLocked(w)
 	}
-	o.park = waiting
+	o.Wait.Position = command.InQueue
 	l.size++
-	return parked
+	return Waiting
 }
 
 // queueLocked returns the group's wait queue for o's concurrency limit, or nil if there is none.
-func (l *waiters) queueLocked(ref engine.GroupRef, o *op) *waitQueue {
+func (l *Polls) queueLocked(ref engine.GroupRef, o *command.Op) *waitQueue {
 	for _, w := range l.groups[ref] {
-		if w.bound == o.receive.Bound() {
+		if w.bound == o.Receive.Bound() {
 			return w
 		}
 	}
 	return nil
 }
 
-func (l *waiters) done(o *op) {
+// Done ends the wait of a long poll that has its result.
+func (l *Polls) Done(o *command.Op) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	o.park = notParked
-	if o.timer != nil {
-		o.timer.Stop()
+	o.Wait.Position = command.Idle
+	if o.Wait.Timer != nil {
+		o.Wait.Timer.Stop()
 	}
 }
 
-// expire ends the wait of long poll o, because it timed out or was cancelled. If the poll is already in a log entry, it is only marked as
+// Expire ends the wait of long poll o, because it timed out or was cancelled. If the poll is already in a log entry, it is only marked as
 // expired, and the entry decides its outcome.
-func (l *waiters) expire(o *op) {
+func (l *Polls) Expire(o *command.Op) {
 	l.mu.Lock()
-	o.expired = true
-	if o.timer != nil {
-		o.timer.Stop()
+	o.Wait.Canceled = true
+	if o.Wait.Timer != nil {
+		o.Wait.Timer.Stop()
 	}
-	out := o.park == waiting
+	out := o.Wait.Position == command.InQueue
 	if out {
 		l.leaveLocked(o, nil)
 		l.size--
-		o.park = notParked
+		o.Wait.Position = command.Idle
 	}
 	l.mu.Unlock()
 	if out {
-		l.expired(o)
+		l.Expired(o)
 	}
 }
 
 // leaveLocked removes long poll o from all its wait queues, except the queue but.
-func (l *waiters) leaveLocked(o *op, but *waitQueue) {
-	for _, ref := range o.refs {
+func (l *Polls) leaveLocked(o *command.Op, but *waitQueue) {
+	for _, ref := range o.Groups {
 		w := l.queueLocked(ref, o)
 		if w == nil || w == but {
 			continue
@@ -227,7 +218,7 @@ func (l *waiters) leaveLocked(o *op, but *waitQueue) {
 }
 
 // removedLocked deletes the queue w if it is empty.
-func (l *waiters) removedLocked(w *waitQueue) {
+func (l *Polls) removedLocked(w *waitQueue) {
 	if len(w.ops) > 0 {
 		return
 	}
@@ -245,8 +236,8 @@ func without[K comparable](lists map[K][]*waitQueue, key K, w *waitQueue) {
 	}
 }
 
-// wake marks a group's long polls to be checked again, because the group may now have a deliverable message.
-func (l *waiters) wake(ref engine.GroupRef) {
+// Wake marks a group's long polls to be checked again, because the group may now have a deliverable message.
+func (l *Polls) Wake(ref engine.GroupRef) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	for _, w := range l.groups[ref] {
@@ -255,21 +246,22 @@ func (l *waiters) wake(ref engine.GroupRef) {
 	}
 }
 
-func (l *waiters) readyLocked(w *waitQueue) {
+func (l *Polls) readyLocked(w *waitQueue) {
 	if !w.isReady {
 		w.isReady = true
 		l.ready = append(l.ready, w)
 	}
 }
 
-func (l *waiters) waits(ref engine.GroupRef) bool {
+// Waits reports whether a group has waiting long polls.
+func (l *Polls) Waits(ref engine.GroupRef) bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	return len(l.groups[ref]) > 0
 }
 
-// touch records that the time at which a group's next message becomes deliverable must be read again from the engine.
-func (l *waiters) touch(ref engine.GroupRef) {
+// Touch records that the time at which a group's next message becomes deliverable must be read again from the engine.
+func (l *Polls) Touch(ref engine.GroupRef) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	for _, w := range l.groups[ref] {
@@ -277,7 +269,7 @@ func (l *waiters) touch(ref engine.GroupRef) {
 	}
 }
 
-func (l *waiters) staleLocked(w *waitQueue) {
+func (l *Polls) staleLocked(w *waitQueue) {
 	if !w.isStale {
 		w.isStale = true
 		l.stale = append(l.stale, w)
@@ -285,18 +277,18 @@ func (l *waiters) staleLocked(w *waitQueue) {
 	}
 }
 
-// takeForPublish appends to woken the long polls that a publish of the given number of messages to topic can serve in the same entry. It takes
+// TakeForPublish appends to woken the long polls that a publish of the given number of messages to topic can serve in the same entry. It takes
 // as many from each queue as could get a message, within budget bytes, and returns the remaining budget.
-func (l *waiters) takeForPublish(topic string, messages, budget int, woken []*op) ([]*op, int) {
+func (l *Polls) TakeForPublish(topic string, messages, budget int, woken []*command.Op) ([]*command.Op, int) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	queues := l.topics[topic]
 	for i := len(queues) - 1; i >= 0; i-- { // backwards, because takeLocked may remove the queue
 		w := queues[i]
 		served, n := 0, 0
-		for n < len(w.ops) && served < messages && len(w.ops[n].cmd) <= budget {
-			served += max(1, w.ops[n].count)
-			budget -= len(w.ops[n].cmd)
+		for n < len(w.ops) && served < messages && len(w.ops[n].Bytes) <= budget {
+			served += max(1, w.ops[n].BatchSize)
+			budget -= len(w.ops[n].Bytes)
 			n++
 		}
 		woken = l.takeLocked(w, n, woken)
@@ -305,13 +297,13 @@ func (l *waiters) takeForPublish(topic string, messages, budget int, woken []*op
 }
 
 // takeLocked moves the first n long polls of wait queue w to woken.
-func (l *waiters) takeLocked(w *waitQueue, n int, woken []*op) []*op {
+func (l *Polls) takeLocked(w *waitQueue, n int, woken []*command.Op) []*command.Op {
 	if n == 0 {
 		return woken
 	}
 	for _, o := range w.ops[:n] {
-		o.park = attached
-		if len(o.refs) > 1 {
+		o.Wait.Position = command.InEntry
+		if len(o.Groups) > 1 {
 			l.leaveLocked(o, w)
 		}
 	}
@@ -322,15 +314,15 @@ func (l *waiters) takeLocked(w *waitQueue, n int, woken []*op) []*op {
 	return woken
 }
 
-// parker is the part of the engine that is needed to decide when a long poll can be served.
-type parker interface {
+// Engine is the part of the engine that is needed to decide when a long poll can be served.
+type Engine interface {
 	Park(r *engine.Receive, now engine.Stamp, register func()) (bool, error)
 	NextDue(topic, group string) (int64, bool)
 	HasTopic(name string) bool
 }
 
-// takeReady appends to woken the long polls of ready groups that have a deliverable message now.
-func (l *waiters) takeReady(eng parker, now engine.Stamp, woken []*op) ([]*op, error) {
+// TakeReady appends to woken the long polls of ready groups that have a deliverable message now.
+func (l *Polls) TakeReady(eng Engine, now engine.Stamp, woken []*command.Op) ([]*command.Op, error) {
 	var held []*waitQueue
 	for {
 		l.mu.Lock()
@@ -344,7 +336,7 @@ func (l *waiters) takeReady(eng parker, now engine.Stamp, woken []*op) ([]*op, e
 		w := l.ready[0]
 		l.ready = l.ready[1:]
 		w.isReady = false // cleared before the engine is asked for a message, so that a concurrent wake-up sets it again and is not lost
-		var head *op
+		var head *command.Op
 		if len(w.ops) > 0 {
 			head = w.ops[0]
 		}
@@ -352,11 +344,11 @@ func (l *waiters) takeReady(eng parker, now engine.Stamp, woken []*op) ([]*op, e
 		if head == nil {
 			continue
 		}
-		if l.held(w.ref.Topic) {
+		if l.Held(w.ref.Topic) {
 			held = append(held, w)
 			continue
 		}
-		empty, err := eng.Park(head.receive, now, func() {})
+		empty, err := eng.Park(head.Receive, now, func() {})
 		if err != nil {
 			return woken, err
 		}
@@ -370,14 +362,14 @@ func (l *waiters) takeReady(eng parker, now engine.Stamp, woken []*op) ([]*op, e
 		}
 		// Do not propose a long poll whose topic was deleted while it waited, because a receive would create the topic again. XREADGROUP,
 		// whose Bound is negative, creates no topic and is exempt. So is a receive on a sealed topic, which the engine refuses.
-		if head.receive.Bound() >= 0 && !eng.HasTopic(w.ref.Topic) && !l.sealed(w.ref.Topic) {
+		if head.Receive.Bound() >= 0 && !eng.HasTopic(w.ref.Topic) && !l.Sealed(w.ref.Topic) {
 			l.mu.Lock()
 			ops := l.takeLocked(w, len(w.ops), nil)
 			l.mu.Unlock()
 			for _, o := range ops {
-				l.done(o)
+				l.Done(o)
 			}
-			l.deleted(ops)
+			l.Deleted(ops)
 			continue
 		}
 		l.mu.Lock()
@@ -387,9 +379,9 @@ func (l *waiters) takeReady(eng parker, now engine.Stamp, woken []*op) ([]*op, e
 	}
 }
 
-// refresh rereads, where needed, the time at which each group's next message becomes deliverable, and wakes the groups for which it has
+// Refresh rereads, where needed, the time at which each group's next message becomes deliverable, and wakes the groups for which it has
 // come. It returns the earliest such time in the future, or 0 for none.
-func (l *waiters) refresh(eng parker, now int64) int64 {
+func (l *Polls) Refresh(eng Engine, now int64) int64 {
 	for {
 		l.mu.Lock()
 		if len(l.stale) == 0 {
@@ -428,27 +420,28 @@ func (l *waiters) refresh(eng parker, now int64) int64 {
 	return 0
 }
 
-func (l *waiters) open() {
+// Open lets long polls wait.
+func (l *Polls) Open() {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.closed = false
 }
 
-// close removes and returns all long polls, and rejects new ones until open.
-func (l *waiters) close() []*op {
+// Close removes and returns all long polls, and rejects new ones until open.
+func (l *Polls) Close() []*command.Op {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.closed = true
-	var out []*op
+	var out []*command.Op
 	for _, queues := range l.groups {
 		for _, w := range queues {
 			for _, o := range w.ops {
-				if o.park == notParked {
+				if o.Wait.Position == command.Idle {
 					continue // this long poll was already collected from another group's wait queue
 				}
-				o.park = notParked
-				if o.timer != nil {
-					o.timer.Stop()
+				o.Wait.Position = command.Idle
+				if o.Wait.Timer != nil {
+					o.Wait.Timer.Stop()
 				}
 				out = append(out, o)
 			}
@@ -461,7 +454,8 @@ func (l *waiters) close() []*op {
 	return out
 }
 
-func (l *waiters) len() int {
+// Len returns the number of waiting long polls.
+func (l *Polls) Len() int {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	return l.size

@@ -1,4 +1,4 @@
-package proposal
+package longpoll
 
 import (
 	"slices"
@@ -8,9 +8,10 @@ import (
 	"time"
 
 	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/raft/internal/proposal/command"
 )
 
-// pops holds the leader's blocking pops (engine.BlockingCall), in one queue per key, ordered by arrival. A pop joins its queues even
+// Pops holds the leader's blocking pops (engine.BlockingCall), in one queue per key, ordered by arrival. A pop joins its queues even
 // if a key has elements, and is proposed only from there. While it waits, nothing is written to the log.
 //
 // Order (R13). A proposed pop keeps its place until its entry is applied, and until then no pop behind it is proposed in a later
@@ -19,14 +20,14 @@ import (
 // No wake-up is lost. A queue is marked ready when a pop joins it, when an applied entry changes its key, and when one of its proposed
 // pops gets its result. The mark is cleared before the engine is asked for the key's length.
 //
-// Only the batcher's goroutine calls take, takeForPushes and endEntry.
-type pops struct {
-	// signal wakes the batcher.
-	signal func()
-	// length returns how many elements a key has now, or -1 if it holds another type.
-	length func(engine.PopKey) (int, error)
-	// empty ends a blocking pop with an empty result.
-	empty func(*op)
+// Only the batcher's goroutine calls Take, TakeForPushes and EndEntry.
+type Pops struct {
+	// Signal wakes the batcher.
+	Signal func()
+	// Length returns how many elements a key has now, or -1 if it holds another type.
+	Length func(engine.PopKey) (int, error)
+	// Empty ends a blocking pop with an empty result.
+	Empty func(*command.Op)
 
 	// size counts the queued blocking pops. pending counts those that arrived since the batcher last collected the pops that can be served,
 	// and is at least 1 whenever there may be any to collect.
@@ -38,7 +39,7 @@ type pops struct {
 	ready  []*popQueue
 	// arrived lists the new blocking pops whose keys have not been checked for the right type yet. overdue lists the pops that have timed
 	// out.
-	arrived, overdue []*op
+	arrived, overdue []*command.Op
 	// entry is a local counter that identifies the log entry being built, and used is the total size of the blocking pops in it.
 	entry uint64
 	used  int
@@ -47,64 +48,59 @@ type pops struct {
 // popQueue is the queue of pops that wait for one key, in the order in which they began to wait.
 type popQueue struct {
 	key engine.PopKey
-	ops []*op
+	ops []*command.Op
 	// ready is set if the queue must be checked for pops that can be served. wrongType is set if the key held another type at the last
 	// check.
 	ready, wrongType bool
 }
 
-// popState is a blocking pop's state in the wait queues. It is guarded by pops.mu.
-type popState struct {
-	park     parkState
-	canceled bool
-	// blocked is set once the blocking pop has begun to wait. From then on, a key of the wrong type no longer makes it fail.
-	blocked bool
-	// entry is the local number of the log entry to which the blocking pop was last added.
-	entry uint64
-	timer *time.Timer
-}
-
-// popBytesMax limits the size of one pop, and the total size of the pops in one entry.
-const popBytesMax = 64 << 10
+// SliceMax is how long a command waits under one sequence number, before its session renews it.
+const SliceMax = 10 * time.Second
 
 // newPopAge is the age up to which a blocking pop counts as new, rather than as a long wait that was resent. As in Valkey, only a new pop
 // fails on a key of another type; one that is already blocked keeps waiting.
-const newPopAge = parkSliceMax / 4
+const newPopAge = SliceMax / 4
 
-// add puts a blocking pop in the wait queues of its keys. For a pop that was proposed and found nothing, it resumes the wait. The caller
+// Len returns the number of queued pops.
+func (p *Pops) Len() int { return int(p.size.Load()) }
+
+// Pending returns the number of pops that arrived since Take, and at least 1 if Take has work.
+func (p *Pops) Pending() int { return int(p.pending.Load()) }
+
+// Add puts a blocking pop in the wait queues of its keys. For a pop that was proposed and found nothing, it resumes the wait. The caller
 // wakes the batcher.
-func (p *pops) add(o *op) parking {
+func (p *Pops) Add(o *command.Op) Placement {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	switch {
 	case !p.opened:
-		return waitersClosed
-	case o.pop.canceled:
+		return Closed
+	case o.Wait.Canceled:
 		p.removeLocked(o)
-		return timeOver
-	case o.pop.park == notParked:
-		for _, key := range o.popKeys {
+		return TimeOver
+	case o.Wait.Position == command.Idle:
+		for _, key := range o.PopKeys {
 			queue := p.queues[key]
 			if queue == nil {
 				queue = &popQueue{key: key}
 				p.queues[key] = queue
 			}
-			i := sort.Search(len(queue.ops), func(i int) bool { return queue.ops[i].since.After(o.since) })
+			i := sort.Search(len(queue.ops), func(i int) bool { return queue.ops[i].Since.After(o.Since) })
 			queue.ops = slices.Insert(queue.ops, i, o)
 		}
-		o.pop.timer = time.AfterFunc(time.Until(o.parkUntil), func() { p.timeOut(o) })
+		o.Wait.Timer = time.AfterFunc(time.Until(o.WaitUntil), func() { p.timeOut(o) })
 		p.arrived = append(p.arrived, o)
 		p.size.Add(1)
 		p.pending.Add(1)
 	}
-	o.pop.park = waiting
-	for _, key := range o.popKeys {
+	o.Wait.Position = command.InQueue
+	for _, key := range o.PopKeys {
 		p.readyLocked(p.queues[key])
 	}
-	return parked
+	return Waiting
 }
 
-func (p *pops) readyLocked(queue *popQueue) {
+func (p *Pops) readyLocked(queue *popQueue) {
 	if !queue.ready {
 		queue.ready = true
 		p.ready = append(p.ready, queue)
@@ -112,42 +108,42 @@ func (p *pops) readyLocked(queue *popQueue) {
 	p.pending.CompareAndSwap(0, 1)
 }
 
-func (p *pops) removeLocked(o *op) {
-	if o.pop.park == notParked {
+func (p *Pops) removeLocked(o *command.Op) {
+	if o.Wait.Position == command.Idle {
 		return
 	}
-	for _, key := range o.popKeys {
+	for _, key := range o.PopKeys {
 		queue := p.queues[key]
 		i := slices.Index(queue.ops, o)
 		if queue.ops = slices.Delete(queue.ops, i, i+1); len(queue.ops) == 0 {
 			delete(p.queues, key)
-		} else if o.pop.park == attached {
+		} else if o.Wait.Position == command.InEntry {
 			p.readyLocked(queue)
-			p.signal()
+			p.Signal()
 		}
 	}
-	o.pop.park = notParked
-	o.pop.timer.Stop()
+	o.Wait.Position = command.Idle
+	o.Wait.Timer.Stop()
 	p.size.Add(-1)
 }
 
-// settle handles the result of a proposed blocking pop. If its keys had no elements and one had the wrong type, a new pop gets the
+// Settle handles the result of a proposed blocking pop. If its keys had no elements and one had the wrong type, a new pop gets the
 // WRONGTYPE error, while one that was already blocked keeps waiting.
-func (p *pops) settle(o *op) {
+func (p *Pops) Settle(o *command.Op) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if o.reply.Parked && o.reply.Stream != nil && !o.pop.blocked && time.Since(o.since) <= newPopAge {
-		o.reply.Parked = false
+	if o.Disposition() == command.FoundNothing && o.Reply.Stream != nil && !o.Wait.Blocked && time.Since(o.Since) <= newPopAge {
+		o.Reply.Parked = false
 	}
-	if o.reply.Parked {
-		o.pop.blocked = true
+	if o.Disposition() == command.FoundNothing {
+		o.Wait.Blocked = true
 	} else {
 		p.removeLocked(o)
 	}
 }
 
-// remove removes from the wait queues a blocking pop that was proposed and has its outcome.
-func (p *pops) remove(o *op) {
+// Remove removes from the wait queues a blocking pop that was proposed and has its outcome.
+func (p *Pops) Remove(o *command.Op) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.removeLocked(o)
@@ -155,30 +151,30 @@ func (p *pops) remove(o *op) {
 
 // timeOut marks a blocking pop as timed out. The batcher later decides whether to end it, because a pop must not time out while one of its
 // keys has elements.
-func (p *pops) timeOut(o *op) {
+func (p *Pops) timeOut(o *command.Op) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.overdue = append(p.overdue, o)
 	p.pending.CompareAndSwap(0, 1)
-	p.signal()
+	p.Signal()
 }
 
-// cancel ends a blocking pop's wait. If it has been proposed, its log entry decides the outcome.
-func (p *pops) cancel(o *op) {
+// Cancel ends a blocking pop's wait. If it has been proposed, its log entry decides the outcome.
+func (p *Pops) Cancel(o *command.Op) {
 	p.mu.Lock()
-	o.pop.canceled = true
-	waits := o.pop.park == waiting
+	o.Wait.Canceled = true
+	waits := o.Wait.Position == command.InQueue
 	if waits {
 		p.removeLocked(o)
 	}
 	p.mu.Unlock()
 	if waits {
-		p.empty(o)
+		p.Empty(o)
 	}
 }
 
-// wake marks the blocking pops on the keys that a log entry has changed, so that the batcher checks whether they can be served.
-func (p *pops) wake(names []string) {
+// Wake marks the blocking pops on the keys that a log entry has changed, so that the batcher checks whether they can be served.
+func (p *Pops) Wake(names []string) {
 	if p.size.Load() == 0 {
 		return
 	}
@@ -188,23 +184,24 @@ func (p *pops) wake(names []string) {
 		for _, sorted := range [...]bool{false, true} {
 			if queue := p.queues[engine.PopKey{Name: name, Sorted: sorted}]; queue != nil {
 				p.readyLocked(queue)
-				p.signal()
+				p.Signal()
 			}
 		}
 	}
 }
 
-func (p *pops) wakeAll() {
+// WakeAll is Wake for all keys.
+func (p *Pops) WakeAll() {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	for _, queue := range p.queues {
 		p.readyLocked(queue)
-		p.signal()
+		p.Signal()
 	}
 }
 
-// take appends the blocking pops that the applied state can serve to woken, and ends those that have timed out.
-func (p *pops) take(woken []*op) ([]*op, error) {
+// Take appends the blocking pops that the applied state can serve to woken, and ends those that have timed out.
+func (p *Pops) Take(woken []*command.Op) ([]*command.Op, error) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	ready, arrived, overdue := p.ready, p.arrived, p.overdue
@@ -223,11 +220,11 @@ func (p *pops) take(woken []*op) ([]*op, error) {
 	}
 	for _, o := range arrived {
 		wrongType := func(key engine.PopKey) bool { return p.queues[key].wrongType }
-		if o.pop.park != waiting {
+		if o.Wait.Position != command.InQueue {
 			continue
 		}
-		if !slices.ContainsFunc(o.popKeys, wrongType) || time.Since(o.since) > newPopAge {
-			o.pop.blocked = true
+		if !slices.ContainsFunc(o.PopKeys, wrongType) || time.Since(o.Since) > newPopAge {
+			o.Wait.Blocked = true
 			continue
 		}
 		if p.attachLocked(o) {
@@ -245,29 +242,29 @@ func (p *pops) take(woken []*op) ([]*op, error) {
 }
 
 // lengthUnlocking asks the engine for a key's length. It releases p.mu meanwhile, because the engine may be blocked by an apply.
-func (p *pops) lengthUnlocking(key engine.PopKey) (int, error) {
+func (p *Pops) lengthUnlocking(key engine.PopKey) (int, error) {
 	p.mu.Unlock()
 	defer p.mu.Lock()
-	return p.length(key)
+	return p.Length(key)
 }
 
 // expireLocked ends a timed-out blocking pop if all its keys are empty. Otherwise the pop is about to be served or its keys are about to
 // change, so it is checked again when the batcher next collects pops.
-func (p *pops) expireLocked(o *op) error {
+func (p *Pops) expireLocked(o *command.Op) error {
 	empty := true
-	for i := 0; empty && i < len(o.popKeys) && o.pop.park == waiting; i++ {
-		n, err := p.lengthUnlocking(o.popKeys[i])
+	for i := 0; empty && i < len(o.PopKeys) && o.Wait.Position == command.InQueue; i++ {
+		n, err := p.lengthUnlocking(o.PopKeys[i])
 		if err != nil {
 			return err
 		}
 		empty = n <= 0
 	}
 	switch {
-	case o.pop.park == notParked:
-	case o.pop.park == waiting && empty:
+	case o.Wait.Position == command.Idle:
+	case o.Wait.Position == command.InQueue && empty:
 		p.removeLocked(o)
 		p.mu.Unlock()
-		p.empty(o)
+		p.Empty(o)
 		p.mu.Lock()
 	default:
 		p.overdue = append(p.overdue, o)
@@ -275,14 +272,14 @@ func (p *pops) expireLocked(o *op) error {
 	return nil
 }
 
-// takeForPushes appends to woken the blocking pops that can be served, in the same log entry, by the commands in ops that add elements to
+// TakeForPushes appends to woken the blocking pops that can be served, in the same log entry, by the commands in ops that add elements to
 // their keys.
-func (p *pops) takeForPushes(ops, woken []*op) []*op {
+func (p *Pops) TakeForPushes(ops, woken []*command.Op) []*command.Op {
 	if p.size.Load() == 0 {
 		return woken
 	}
 	for _, o := range ops {
-		engine.Pushes(o.cmd, func(key engine.PopKey, elements int) {
+		engine.Pushes(o.Bytes, func(key engine.PopKey, elements int) {
 			p.mu.Lock()
 			defer p.mu.Unlock()
 			if queue := p.queues[key]; queue != nil {
@@ -295,12 +292,12 @@ func (p *pops) takeForPushes(ops, woken []*op) []*op {
 
 // takeLocked appends the first n waiting pops of a queue to woken. To keep their order, it stops at a pop that was proposed in an earlier
 // log entry and has no result yet.
-func (p *pops) takeLocked(queue *popQueue, n int, woken []*op) []*op {
+func (p *Pops) takeLocked(queue *popQueue, n int, woken []*command.Op) []*command.Op {
 	for _, o := range queue.ops {
 		switch {
-		case n <= 0, o.pop.park == attached && o.pop.entry != p.entry:
+		case n <= 0, o.Wait.Position == command.InEntry && o.Wait.Entry != p.entry:
 			return woken
-		case o.pop.park == attached:
+		case o.Wait.Position == command.InEntry:
 		case p.attachLocked(o):
 			woken = append(woken, o)
 			n--
@@ -313,23 +310,24 @@ func (p *pops) takeLocked(queue *popQueue, n int, woken []*op) []*op {
 }
 
 // attachLocked adds a blocking pop to the log entry that is being built, if it fits.
-func (p *pops) attachLocked(o *op) bool {
-	if p.used+len(o.cmd) > popBytesMax {
+func (p *Pops) attachLocked(o *command.Op) bool {
+	if p.used+len(o.Bytes) > command.PopBytesMax {
 		p.pending.CompareAndSwap(0, 1)
 		return false
 	}
-	p.used += len(o.cmd)
-	o.pop.park, o.pop.entry = attached, p.entry
+	p.used += len(o.Bytes)
+	o.Wait.Position, o.Wait.Entry = command.InEntry, p.entry
 	return true
 }
 
-// endEntry is called when the log entry being built takes no more blocking pops.
-func (p *pops) endEntry() {
+// EndEntry is called when the log entry being built takes no more blocking pops.
+func (p *Pops) EndEntry() {
 	p.entry++
 	p.used = 0
 }
 
-func (p *pops) open() {
+// Open lets pops wait.
+func (p *Pops) Open() {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if !p.opened {
@@ -337,18 +335,18 @@ func (p *pops) open() {
 	}
 }
 
-// close empties the wait queues and returns the blocking pops that were waiting. Pops that are already in a log entry get their outcome
+// Close empties the wait queues and returns the blocking pops that were waiting. Pops that are already in a log entry get their outcome
 // from that entry.
-func (p *pops) close() (out []*op) {
+func (p *Pops) Close() (out []*command.Op) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	for _, queue := range p.queues {
 		for _, o := range queue.ops {
-			if o.pop.park == waiting {
+			if o.Wait.Position == command.InQueue {
 				out = append(out, o)
 			}
-			o.pop.park = notParked
-			o.pop.timer.Stop()
+			o.Wait.Position = command.Idle
+			o.Wait.Timer.Stop()
 		}
 		queue.ops = nil
 	}

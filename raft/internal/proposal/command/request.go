@@ -1,0 +1,96 @@
+package command
+
+import (
+	"time"
+
+	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/internal/codec"
+	"tercet.dev/tercet/internal/limits"
+	"tercet.dev/tercet/internal/seal"
+)
+
+// BytesMax is the size of the largest command that fits in one entry.
+const BytesMax = limits.EntryBytesMax - engine.EntryOverhead - 64
+
+// PopBytesMax limits the size of one pop, and the total size of the pops in one entry.
+const PopBytesMax = 64 << 10
+
+// Request holds the fields of a command that are the same in every attempt.
+type Request struct {
+	Bytes []byte
+	// Kind is the command's kind. If sealed is set, it is that of the command inside a seal.Command.
+	Kind   engine.Kind
+	sealed bool
+	// Stores and WritesKeys say whether the command adds data, and whether it changes Valkey keys.
+	Stores, WritesKeys bool
+	// manages is engine.CommandInfo.Manages.
+	manages bool
+	// Topic is the name of the command's topic. It points into Bytes.
+	Topic []byte
+	// Groups lists the groups that a long poll waits on. The poll is served by whichever group has a message first.
+	Groups []engine.GroupRef
+	// Messages is the number of messages in a publish.
+	Messages int
+	// BatchSize is the most messages that a receive takes.
+	BatchSize int
+	// Receive is the decoded command if it is a receive.
+	Receive *engine.Receive
+	// PopKeys are the keys that a blocking pop waits for; nil for other commands.
+	PopKeys []engine.PopKey
+	Require Require
+	// Since is when the command began to wait. It orders the wait queues.
+	Since time.Time
+}
+
+// LoggedKind returns the kind that decides which feature level the command needs.
+func (q *Request) LoggedKind() engine.Kind {
+	if q.sealed {
+		return seal.CommandKind
+	}
+	return q.Kind
+}
+
+// Inspect validates the encoded command and fills in the fields that the leader needs.
+func (q *Request) Inspect() error {
+	info, err := engine.Inspect(q.Bytes)
+	if err != nil {
+		return err
+	}
+	q.Kind, q.Stores, q.WritesKeys, q.manages = info.Kind, info.Stores, info.WritesKeys, info.Manages
+	if inner := seal.Inner(q.Bytes); len(inner) > 0 {
+		q.Kind, q.sealed = engine.Kind(inner[0]), true
+	}
+	switch q.Topic = info.Topic; q.Kind {
+	case engine.CmdPublish, engine.CmdStreamAdd:
+		q.Messages = info.Messages
+	case engine.CmdStreamReadGroup, engine.CmdStreamAutoClaim:
+		if q.Receive = engine.ParkProbe(q.Bytes); q.Receive != nil {
+			q.Groups = q.Receive.Refs()
+			q.BatchSize = info.Max
+		}
+	case engine.CmdBlockingCall:
+		if q.PopKeys = engine.PopKeys(q.Bytes); q.PopKeys == nil || len(q.Bytes) > PopBytesMax {
+			return codec.ErrMalformed
+		}
+	case engine.CmdReceive:
+		c, err := engine.DecodeCommand(q.Bytes)
+		if err != nil {
+			return err
+		}
+		q.Receive = c.(*engine.Receive)
+		q.Groups = q.Receive.Refs()
+		q.BatchSize = info.Max
+	}
+	return nil
+}
+
+// OwnRequest wraps a command that the node issues itself, not for a client, in a request.
+func OwnRequest(cmd engine.Command) Request {
+	return Request{Bytes: cmd.AppendTo(nil), Kind: cmd.Kind(), Require: Majority}
+}
+
+// Workload is a command or transaction that reports whether it consumes data, and so may proceed on a nearly full disk (see
+// engine.Consumes). A nil Workload counts as one that only adds data.
+type Workload interface {
+	Consumes() (consumes, grows bool)
+}
