@@ -182,3 +182,19 @@ func TestTakeBackWaitsForItsDelay(t *testing.T) {
 		return before + ", then " + l.outcomes(ids...)
 	})
 }
+
+func TestLoweredMaxDeliveriesEndsWaitingRetries(t *testing.T) {
+	for park, five := range map[bool]string{true: "parked:released:no, 0 run", false: "lost:max_deliveries, 0 run"} {
+		atLevels4And5(t, GroupSettings{MaxDeliveries: 5}, "waiting, 10 run", five, func(l backlogLog) string {
+			ids, _ := l.fail(1000, time.Hour, time.Minute)
+			l.do(&GroupSet{Topic: "t", Group: "g", Settings: &GroupSettings{MaxDeliveries: 1, Park: park}})
+			l.restart()
+			state, run := l.outcomes(ids[999]), 0
+			l.pass(2 * time.Minute)
+			for range 10 {
+				run += len(l.do(&Receive{Topic: "t", Group: "g", Max: 1, Visibility: time.Minute}).Deliveries)
+			}
+			return fmt.Sprintf("%s, %d run", state, run)
+		})
+	}
+}

@@ -3,6 +3,7 @@ package group
 import (
 	"time"
 
+	"tercet.dev/tercet/engine/internal/order"
 	"tercet.dev/tercet/engine/internal/proto"
 	"tercet.dev/tercet/internal/feature"
 	"tercet.dev/tercet/internal/settings"
@@ -50,6 +51,36 @@ func (g *Group) derive() {
 	g.policies = p
 	g.setRates()
 	g.limit = g.limit.InBatches(settings.RateBatch(subscribers))
+}
+
+// awaitsRetry reports whether a message was released, and is to be delivered again by itself.
+func (l *Lease) awaitsRetry() bool {
+	return l.State == Released && !l.Coalesced && l.Deadline != order.Never
+}
+
+// endExhaustedRetries gives up the released messages to which the policies leave no delivery. Below
+// feature level 5 they still get the retry that they wait for.
+func (g *Group) endExhaustedRetries(now int64) {
+	if *g.level < feature.Level5 || g.policies.fewest == 0 {
+		return
+	}
+	for c := range g.ChunksIn(0, order.Endless) {
+		evicted := c.Evicted()
+		if evicted && c.Summary.released < g.policies.fewest {
+			continue
+		}
+		if evicted {
+			g.pager.pageIn(c)
+		}
+		g.EachIn(c, 0, order.Endless, func(off uint64, l *Lease) {
+			if l.awaitsRetry() && g.Exhausted(l) {
+				g.Exhaust(off, l, now, proto.ParkReleased)
+			}
+		})
+		if evicted {
+			g.pager.evictIfOver(c)
+		}
+	}
 }
 
 func (g *Group) policy(l *Lease) retryPolicy {

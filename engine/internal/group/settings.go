@@ -86,6 +86,7 @@ func (g *Group) set(s *proto.GroupSettings, now int64) {
 			g.foldEvicted(c, now)
 		}
 	}
+	g.endExhaustedRetries(now)
 	g.Rebuild()
 }
 

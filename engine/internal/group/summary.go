@@ -21,7 +21,8 @@ type summary struct {
 	// deliveries is the highest number of deliveries that count against MaxDeliveries, among the chunk's messages whose lease has expired.
 	// If MaxDeliveries is lowered to this value or less, the chunk must be read to dead-letter them.
 	deliveries uint32
-	coalesced  bool // some message waits to be acknowledged with another of its concurrency key
+	released   uint32 // the same among the released messages
+	coalesced  bool   // some message waits to be acknowledged with another of its concurrency key
 }
 
 // EntryKind classifies a message in the unacknowledged set, after expired leases have been processed.
@@ -94,6 +95,8 @@ func (c *Chunk) summarize(now int64, hash uint64) *summary {
 		}
 		if k.kind == KindWaiting && l.State == Leased {
 			s.deliveries = max(s.deliveries, l.Count-l.Base)
+		} else if l.awaitsRetry() {
+			s.released = max(s.released, l.Count-l.Base)
 		}
 	}
 	return s
