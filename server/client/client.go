@@ -10,7 +10,6 @@ package client
 import (
 	"cmp"
 	"context"
-	"crypto/rand"
 	"crypto/tls"
 	"errors"
 	"fmt"
@@ -21,6 +20,7 @@ import (
 	"time"
 
 	api "tercet.dev/tercet/internal/app/client"
+	"tercet.dev/tercet/internal/cellhttp"
 	"tercet.dev/tercet/internal/limits"
 )
 
@@ -155,7 +155,7 @@ func (m *Message) prepare() (api.Message, error) {
 		Key: m.IdempotencyKey, Delay: roundUp(m.Delay), Retention: roundUp(m.Retention),
 	}
 	if out.Key == "" {
-		out.Key = rand.Text()
+		out.Key, out.Fresh = cellhttp.GenerateKey(), true
 	}
 	if m.Key != "" {
 		out.Header = api.WithKey(m.Header, m.Key)

@@ -12,6 +12,7 @@ import (
 	"sync"
 	"time"
 
+	"tercet.dev/tercet/internal/cellhttp"
 	"tercet.dev/tercet/server/wire"
 )
 
@@ -189,4 +190,27 @@ func (c *Client) CellClients(ctx context.Context, cells []wire.Cell) []*Client {
 		}
 	}
 	return clients
+}
+
+// warnOfCells passes on what a response says about cells that are down.
+func (c *Client) warnOfCells(h http.Header) {
+	for _, note := range [...]struct{ header, text string }{
+		{cellhttp.HeaderPending, "the change is not in force yet in cell "},
+		{cellhttp.HeaderUnavailable, "the response leaves out cell "},
+	} {
+		if cells := h.Get(note.header); cells != "" && c.warn != nil {
+			if _, told := c.warned.LoadOrStore(note.text+cells, true); !told {
+				c.warn(note.text + cells)
+			}
+		}
+	}
+}
+
+// markFirstAttempt says in a request's header that its generated keys are new, if it has some and all are.
+func markFirstAttempt(h http.Header, messages ...Message) {
+	fresh := func(m Message) bool { return m.Fresh }
+	reused := func(m Message) bool { return !m.Fresh && cellhttp.Generated(m.Key) }
+	if slices.ContainsFunc(messages, fresh) && !slices.ContainsFunc(messages, reused) {
+		h.Set(cellhttp.HeaderFirstAttempt, "true")
+	}
 }

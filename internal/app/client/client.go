@@ -29,6 +29,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"tercet.dev/tercet/internal/cellhttp"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/server/wire"
 )
@@ -52,6 +53,8 @@ type Options struct {
 	TLS *tls.Config
 	// Waiting is told, once, why a request is being tried again for more than a moment.
 	Waiting func(why error)
+	// Warn is told, once for each text, that a response leaves out cells or is not in force in some.
+	Warn func(text string)
 }
 
 // Client is safe for concurrent use.
@@ -64,6 +67,8 @@ type Client struct {
 	// waiting is told once why a request is tried again for longer than quiet.
 	waiting func(why error)
 	told    sync.Once
+	warn    func(text string)
+	warned  sync.Map
 	quiet   time.Duration
 	http    http.Client
 	// lookEvery is how often the server of a waiting request is asked whether it lives, lookMax how long it has to answer.
@@ -100,7 +105,7 @@ func parseServers(servers []string) (bases []*url.URL, err error) {
 func New(o Options) (*Client, error) {
 	c := &Client{
 		token: o.Token, agent: cmp.Or(o.UserAgent, "tercet"), patience: cmp.Or(o.Patience, 15*time.Second), region: o.Region,
-		quiet: time.Second, lookEvery: 2 * time.Second, lookMax: 5 * time.Second,
+		warn: o.Warn, quiet: time.Second, lookEvery: 2 * time.Second, lookMax: 5 * time.Second,
 	}
 	var err error
 	if c.bases, err = parseServers(o.Servers); err != nil {
@@ -373,6 +378,16 @@ func (a answer) Close() error {
 
 // once makes one attempt at one server.
 func (c *Client) once(ctx context.Context, base *url.URL, q request) (*http.Response, *Error) {
+	res, e := c.exchange(ctx, base, q)
+	if e == nil {
+		c.warnOfCells(res.Header)
+	} else if e.Outcome != errs.None || e.Status != 0 && e.Code == "" { // a proxy may not know the outcome
+		q.header.Del(cellhttp.HeaderFirstAttempt)
+	}
+	return res, e
+}
+
+func (c *Client) exchange(ctx context.Context, base *url.URL, q request) (*http.Response, *Error) {
 	var body io.Reader
 	if len(q.body) > 0 {
 		body = bytes.NewReader(q.body)

@@ -26,7 +26,9 @@ type Message struct {
 	Retention   time.Duration // whole seconds
 	Delay       time.Duration // whole seconds
 	// Key is an idempotency key. With one, a send whose outcome is unknown is tried again.
-	Key        string
+	Key string
+	// Fresh says that Key comes from cellhttp.GenerateKey, and has never been sent.
+	Fresh      bool
 	Deployment string
 	// Header holds application headers, which consumers are given.
 	Header http.Header
@@ -94,6 +96,7 @@ func seconds(d time.Duration) string { return strconv.FormatInt(int64(d/time.Sec
 // Send publishes one message and returns its id, which is empty if another region has deferred it.
 func (c *Client) Send(ctx context.Context, topic string, m Message, d Durability) (id string, at Stored, err error) {
 	h := m.header()
+	markFirstAttempt(h, m)
 	if d != Default {
 		h[wire.HeaderDurability] = []string{string(d)}
 	}
@@ -135,6 +138,7 @@ func (s *SentMessage) Again() bool {
 func (c *Client) SendBatch(ctx context.Context, topic string, messages []Message, d Durability) ([]SentMessage, Stored, error) {
 	body, keyed := EncodeBatch(nil, messages)
 	h := http.Header{"Content-Type": {wire.MediaBatch}, "Accept": {wire.MediaBatch}}
+	markFirstAttempt(h, messages...)
 	if d != Default {
 		h[wire.HeaderDurability] = []string{string(d)}
 	}

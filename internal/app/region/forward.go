@@ -9,6 +9,7 @@ import (
 	"sync"
 	"sync/atomic"
 
+	"tercet.dev/tercet/internal/cellhttp"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/forward"
 )
@@ -21,6 +22,7 @@ func (n *Neighbour) Forward(ctx context.Context, p *forward.Request) *forward.Re
 			break
 		}
 		res, err := n.attempt(ctx, t, p)
+		p.Header.Del(cellhttp.HeaderFirstAttempt)
 		if err == nil {
 			failure := failureOf(res)
 			// The region is up for other messages, and its other nodes would need the same cell.

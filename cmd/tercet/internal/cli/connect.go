@@ -144,6 +144,7 @@ func (c *Connection) newClient(a *App, serversName string) (*client.Client, erro
 	}
 	cl, err := client.New(client.Options{
 		Servers: c.servers, Region: c.region, Failover: c.failover, UserAgent: "tercet/" + a.Version, Patience: patience, Token: token, TLS: secured,
+		Warn:    func(text string) { a.Note("warning: %s", text) },
 		Waiting: func(why error) { a.Note("%v; trying again for %s", why, c.Timeout) },
 	})
 	if err != nil {

@@ -4,7 +4,6 @@ import (
 	"bytes"
 	"cmp"
 	"context"
-	"crypto/rand"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -18,6 +17,7 @@ import (
 
 	"tercet.dev/tercet/cmd/tercet/internal/cli"
 	"tercet.dev/tercet/internal/app/client"
+	"tercet.dev/tercet/internal/cellhttp"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/limits"
 	"tercet.dev/tercet/internal/problems"
@@ -211,7 +211,7 @@ func (a *app) sendOne(ctx context.Context, cl *client.Client, args []string, o *
 	if m.ContentType == "" {
 		m.ContentType = sniff(m.Body)
 	}
-	m.Key = cmp.Or(o.key, rand.Text())
+	m.Key, m.Fresh = cmp.Or(o.key, cellhttp.GenerateKey()), o.key == ""
 	id, stored, err := cl.Send(ctx, args[0], m, durability)
 	if e, ok := errors.AsType[*client.Error](err); ok && e.Outcome == errs.Unknown && o.key == "" {
 		a.Note("send it again with --idempotency-key %s to avoid a duplicate", m.Key)

@@ -5,7 +5,6 @@ import (
 	"bytes"
 	"cmp"
 	"context"
-	"crypto/rand"
 	"crypto/sha256"
 	"encoding/base64"
 	"encoding/json"
@@ -22,6 +21,7 @@ import (
 
 	"tercet.dev/tercet/cmd/tercet/internal/cli"
 	"tercet.dev/tercet/internal/app/client"
+	"tercet.dev/tercet/internal/cellhttp"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/limits"
 	"tercet.dev/tercet/internal/userfile"
@@ -105,7 +105,7 @@ func (a *app) sendLines(ctx context.Context, cl *client.Client, topic string, o 
 	defer stop()
 	s := &lineSender{app: a, client: cl, topic: topic, form: form, durability: durability, run: o.run, keyField: o.keyField, messageKeyField: o.messageKeyField, patience: o.Timeout, stop: stop}
 	if s.run == "" && s.keyField == "" {
-		s.run = rand.Text()
+		s.run, s.form.Fresh = cellhttp.GenerateKey(), true
 	}
 	s.sum.Run = s.run
 
@@ -369,10 +369,10 @@ const linesAgainAfter = 200 * time.Millisecond
 // send sends one batch. The client tries again what was refused for the moment, and, since each line has a key, what
 // is not known to have been stored. Lines of which only that is true while others of the batch are stored are sent again here.
 func (s *lineSender) send(ctx context.Context, batch []line) {
-	for begun := time.Now(); len(batch) > 0; {
+	for begun, form := time.Now(), s.form; len(batch) > 0; form.Fresh = false {
 		messages := make([]client.Message, len(batch))
 		for i, l := range batch {
-			messages[i] = withKey(s.form, l.messageKey)
+			messages[i] = withKey(form, l.messageKey)
 			messages[i].Key, messages[i].Body = l.key, l.body
 		}
 		results, stored, err := s.client.SendBatch(ctx, s.topic, messages, s.durability)

@@ -1,0 +1,36 @@
+// Package cellhttp has what the HTTP server, the cell layer and Tercet's own clients share about
+// requests to an installation of several cells.
+package cellhttp
+
+import (
+	"crypto/rand"
+	"net/http"
+	"strings"
+)
+
+const (
+	// HeaderPending lists the cells in which a successful change is not in force yet.
+	HeaderPending = "Tercet-Pending-Cells"
+	// HeaderUnavailable lists the cells that a response leaves out.
+	HeaderUnavailable = "Tercet-Unavailable-Cells"
+	// HeaderFirstAttempt says that no earlier request can have stored the generated keys of a publish.
+	HeaderFirstAttempt = "Tercet-First-Attempt"
+
+	generatedPrefix = "tercet-generated-"
+)
+
+// GenerateKey returns a random idempotency key. The mark is part of the key, so that it survives
+// deferral in another region and a user's retry with the same key.
+func GenerateKey() string { return generatedPrefix + rand.Text() }
+
+// Generated reports whether an idempotency key begins with one from GenerateKey.
+func Generated(key string) bool { return strings.HasPrefix(key, generatedPrefix) }
+
+// Backend is implemented by a server backend that can be one of several cells.
+type Backend interface {
+	// Admit runs before authentication, and fails if this cell knows that its tokens are out of date.
+	// It returns the request to serve. topic is the one in the path, or "".
+	Admit(response http.Header, r *http.Request, topic string) (*http.Request, error)
+	// NoteUnavailable sets HeaderUnavailable if a cell of the topic is down.
+	NoteUnavailable(response http.Header, topic string)
+}
