@@ -61,6 +61,7 @@ func (x *exchange) deliver(f format, messages []engine.Delivery) *errs.Error {
 	h := x.W.Header()
 	h[wire.HeaderRequestID] = []string{x.RequestID()}
 	if n == 0 {
+		x.NoteUnavailable()
 		x.W.WriteHeader(http.StatusNoContent)
 		return nil
 	}

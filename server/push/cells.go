@@ -25,6 +25,8 @@ type cellBackend interface {
 	AskOtherLeaders(ctx context.Context, subject string, question []byte) ([][]byte, error)
 	// CheckGroup returns an error if the settings cannot hold for a group across the topic's cells.
 	CheckGroup(ctx context.Context, topic, group string, s *engine.GroupSettings) error
+	// CreateGroups creates a group in those topics of other cells that must not wait for it.
+	CreateGroups(ctx context.Context, pattern, group string) error
 	// OtherNodes returns the addresses of the other cells' nodes.
 	OtherNodes() []raft.NodeStatus
 }
@@ -54,6 +56,8 @@ func (singleCell) AskOtherLeaders(context.Context, string, []byte) ([][]byte, er
 func (singleCell) CheckGroup(context.Context, string, string, *engine.GroupSettings) error {
 	return nil
 }
+
+func (singleCell) CreateGroups(context.Context, string, string) error { return nil }
 
 // allCells is a Backend whose queries cover all cells.
 type allCells struct{ Backend }

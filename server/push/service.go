@@ -135,6 +135,9 @@ const (
 // configure updates the settings of the consumer groups of a subscription that is being added or removed.
 func (d *Dispatcher) configure(ctx context.Context, sub *Subscription, at stage) error {
 	err := d.configureHere(ctx, sub, at)
+	if err == nil && at == adding {
+		err = d.cells().CreateGroups(ctx, sub.Topic, sub.Group)
+	}
 	if err == nil {
 		d.configureOthers(ctx, sub, at)
 	}

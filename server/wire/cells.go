@@ -15,7 +15,9 @@ type Cells struct {
 	// Self is the number of the cell that responded.
 	Self int `json:"self"`
 	// Detached is set if the cell that responded was restored or recovered, and serves no messages until it is added again.
-	Detached bool     `json:"detached,omitempty"`
+	Detached bool `json:"detached,omitempty"`
+	// Retired is set if the cluster that responded has been removed or replaced.
+	Retired  bool     `json:"retired,omitempty"`
 	Cells    []Cell   `json:"cells"`
 	Balancer Balancer `json:"balancer"`
 	// Notes say why the balancer or a drain leaves topics in place. They are missing while the first cell is down.
@@ -38,6 +40,9 @@ type Cell struct {
 	// older messages. Topics that never moved are in the first cell and are not counted.
 	OpenTopics     int `json:"openTopics"`
 	DrainingTopics int `json:"drainingTopics"`
+	// Pending names the kinds of configuration, such as "tokens" and "routes", whose current state the cell
+	// has not confirmed. Routes include the settings of topics and groups.
+	Pending []string `json:"pending,omitempty"`
 }
 
 // CellNode is a member of a cell.

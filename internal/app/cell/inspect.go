@@ -25,13 +25,13 @@ var askPart = network.Subject[partRequest, []byte]{Name: "part", Repeatable: tru
 // LoadPart returns one part of a large message, from the cell that has it.
 func (r *Router) LoadPart(ctx context.Context, d *engine.Delivery, number uint32) ([]byte, error) {
 	if d.ID.Shard == r.net.View().Self || d.Large == nil {
-		return r.Node.LoadPart(ctx, d, number)
+		return r.node.LoadPart(ctx, d, number)
 	}
 	return askPart.Ask(ctx, r.net, d.ID.Shard, partRequest{d.ID.Index, *d.Large, number})
 }
 
 func (r *Router) servePart(ctx context.Context, q partRequest) ([]byte, error) {
-	return r.Node.LoadPart(ctx, &engine.Delivery{ID: engine.MessageID{Index: q.Index}, Large: &q.Large}, q.Number)
+	return r.node.LoadPart(ctx, &engine.Delivery{ID: engine.MessageID{Index: q.Index}, Large: &q.Large}, q.Number)
 }
 
 // MembersOf returns the nodes that have a copy of a message.
@@ -56,7 +56,7 @@ var askMember = network.Subject[memberRequest, []byte]{Name: "member", Repeatabl
 // QueryMember reads the state of the named member of the cell that the query's message ID names.
 func (r *Router) QueryMember(ctx context.Context, name string, q engine.Query) (engine.Answer, error) {
 	if r.net.View().Cells == nil {
-		return r.Node.QueryMember(ctx, name, q)
+		return r.node.QueryMember(ctx, name, q)
 	}
 	cell := q.ID.Shard
 	q.ID = network.LocalID(q.ID)
@@ -72,7 +72,7 @@ func (r *Router) serveMember(ctx context.Context, request memberRequest) ([]byte
 	if err != nil {
 		return nil, err
 	}
-	a, err := r.Node.QueryMember(ctx, request.Name, q)
+	a, err := r.node.QueryMember(ctx, request.Name, q)
 	return engine.AppendAnswer(nil, &a), err
 }
 
@@ -83,7 +83,7 @@ var askSizes = network.Subject[[][]byte, []uint64]{Name: "sizes", Repeatable: tr
 func (r *Router) StoredBytes(topics []engine.TopicInfo) ([]uint64, error) {
 	v := r.net.View()
 	if v.Cells == nil {
-		return r.Node.StoredBytes(topics)
+		return r.node.StoredBytes(topics)
 	}
 	ctx, cancel := context.WithTimeout(context.Background(), staleTimeout)
 	defer cancel()
@@ -115,25 +115,33 @@ func (r *Router) StoredBytes(topics []engine.TopicInfo) ([]uint64, error) {
 func (r *Router) serveSizes(_ context.Context, names [][]byte) ([]uint64, error) {
 	topics := make([]engine.TopicInfo, len(names))
 	for i, name := range names {
-		if a, err := r.Node.StaleQuery(engine.Query{Kind: engine.QueryTopic, Topic: string(name)}); err == nil {
+		if a, err := r.node.StaleQuery(engine.Query{Kind: engine.QueryTopic, Topic: string(name)}); err == nil {
 			topics[i] = a.Topics[0]
 		}
 	}
-	return r.Node.StoredBytes(topics)
+	return r.node.StoredBytes(topics)
 }
 
-// askStats returns the counters of the named topic, or with no name of all that a cell holds, as the topics and groups of an engine.Answer.
+// askStats returns the counters of the named topic, or with no name of all that a cell holds.
 var askStats = network.Subject[[]byte, []byte]{Name: "stats", Repeatable: true}
 
 func (r *Router) serveStats(_ context.Context, name []byte) ([]byte, error) {
 	var stats []engine.TopicStats
 	var err error
 	if len(name) == 0 {
-		stats, _, err = r.Node.Stats()
-	} else if s, _, err := r.Node.StatsOf(string(name)); err == nil {
+		stats, _, err = r.node.Stats()
+	} else if s, _, err := r.node.StatsOf(string(name)); err == nil {
 		stats = append(stats, s)
 	}
-	// An encoded answer has either topics or the later fields of groups, so each list gets its own.
+	return cellStats(stats).encode(), err
+}
+
+// cellStats is the response to askStats.
+type cellStats []engine.TopicStats
+
+// encode nests an answer with the groups in one with the topics, since an encoded answer has either
+// topics or the later fields of groups.
+func (stats cellStats) encode() []byte {
 	var topics, groups engine.Answer
 	for _, s := range stats {
 		t := engine.TopicInfo{Name: s.Name, Incarnation: s.Incarnation, Published: s.Published, Delayed: s.Delayed, Groups: len(s.Groups)}
@@ -141,7 +149,20 @@ func (r *Router) serveStats(_ context.Context, name []byte) ([]byte, error) {
 		topics.Topics, groups.Groups = append(topics.Topics, t), append(groups.Groups, s.Groups...)
 	}
 	topics.Last = string(engine.AppendAnswer(nil, &groups))
-	return engine.AppendAnswer(nil, &topics), err
+	return engine.AppendAnswer(nil, &topics)
+}
+
+// decodeStats is the inverse of cellStats.encode. A cell that has failed has no topics.
+func decodeStats(raw []byte) (stats cellStats) {
+	topics, _ := engine.DecodeAnswer(raw)
+	groups, _ := engine.DecodeAnswer([]byte(topics.Last))
+	for _, t := range topics.Topics {
+		own := groups.Groups[:min(t.Groups, len(groups.Groups))]
+		groups.Groups = groups.Groups[len(own):]
+		stats = append(stats, engine.TopicStats{Name: t.Name, Incarnation: t.Incarnation, Published: t.Published,
+			Delayed: t.Delayed, Paused: t.Settings.Paused, Groups: own})
+	}
+	return stats
 }
 
 // Stats returns the counters of all topics, summed over the cells that are up.
@@ -149,14 +170,14 @@ func (r *Router) Stats() ([]engine.TopicStats, int64, error) {
 	if v := r.net.View(); v.Cells != nil {
 		return r.stats(v, v.IDs(), "")
 	}
-	return r.Node.Stats()
+	return r.node.Stats()
 }
 
 // StatsOf is Stats for one topic.
 func (r *Router) StatsOf(topic string) (engine.TopicStats, int64, error) {
 	v := r.net.View()
 	if v.Cells == nil {
-		return r.Node.StatsOf(topic)
+		return r.node.StatsOf(topic)
 	}
 	stats, wall, err := r.stats(v, v.Route(topic).Holders(), topic)
 	if len(stats) == 0 {
@@ -175,19 +196,22 @@ func (r *Router) stats(v *network.View, cells []route.Cell, topic string) (all [
 	encoded, failures := network.Each(up, func(cell route.Cell) ([]byte, error) { return askStats.Ask(ctx, r.net, cell, []byte(topic)) })
 	index := map[string]int{}
 	for n, raw := range encoded {
-		topics, _ := engine.DecodeAnswer(raw) // a cell that has failed has no topics
-		groups, _ := engine.DecodeAnswer([]byte(topics.Last))
-		for _, t := range topics.Topics {
-			own := groups.Groups[:min(t.Groups, len(groups.Groups))]
-			if groups.Groups = groups.Groups[len(own):]; !v.Route(t.Name).Holds(up[n]) {
+		for _, t := range decodeStats(raw) {
+			if !v.Route(t.Name).Holds(up[n]) {
 				continue
 			}
 			if _, known := index[t.Name]; !known {
-				index[t.Name], all = len(all), append(all, engine.TopicStats{Name: t.Name, Paused: t.Settings.Paused})
+				index[t.Name], all = len(all), append(all, engine.TopicStats{Name: t.Name, Paused: t.Paused})
 			}
 			s := &all[index[t.Name]]
 			s.Incarnation, s.Published, s.Delayed = s.Incarnation+incarnation(up[n], t.Incarnation), s.Published+t.Published, s.Delayed+t.Delayed
-			s.Groups = mergeGroups(s.Groups, own, up[n])
+			s.Groups = mergeGroups(s.Groups, t.Groups, up[n])
+		}
+	}
+	for i := range all {
+		if d := v.Route(all[i].Name).Desired; d.Active() {
+			all[i].Published += d.Published
+			d.AddRetired(all[i].Groups)
 		}
 	}
 	if !slices.Contains(failures, nil) {

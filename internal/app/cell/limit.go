@@ -11,6 +11,7 @@ import (
 
 	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/internal/app/cell/control"
+	"tercet.dev/tercet/internal/app/cell/idle"
 	"tercet.dev/tercet/internal/app/cell/network"
 	"tercet.dev/tercet/internal/app/cell/route"
 	"tercet.dev/tercet/internal/errs"
@@ -27,6 +28,8 @@ const (
 	limitPoll = 20 * time.Millisecond
 	// limitTTL is how long a group's settings are cached while its route is unchanged. Only a subscription changes them without the route.
 	limitTTL = time.Second
+	// markTimeout is how long an acknowledgement waits for its cell to be marked as idle.
+	markTimeout = 250 * time.Millisecond
 )
 
 type limit struct {
@@ -42,16 +45,20 @@ type cachedLimit struct {
 	until   time.Time
 }
 
+func (c *consumer) cachedLimit(rt *route.Route) (_ cachedLimit, fresh bool) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return c.limit, c.limit.version == rt.Version && time.Now().Before(c.limit.until)
+}
+
 // limitOf returns the limit that a receive must keep over the cells of a route. asked is the receive's own concurrency limit. The error
 // is errs.GroupNotFound for a group that must be created first.
 func (r *Router) limitOf(ctx context.Context, c *consumer, rt *route.Route, asked int) (limit, error) {
 	if !rt.Managed {
 		return limit{}, nil
 	}
-	c.mu.Lock()
-	cached := c.limit
-	c.mu.Unlock()
-	if cached.version != rt.Version || time.Now().After(cached.until) {
+	cached, fresh := c.cachedLimit(rt)
+	if !fresh {
 		cell := rt.Home
 		for _, holder := range rt.Holders() {
 			if r.net.Up(holder) && (holder == r.net.View().Self || !r.net.Up(cell)) {
@@ -94,16 +101,13 @@ type room struct {
 func (r *Router) room(ctx context.Context, c *consumer, rt *route.Route, l limit, leased int) (room, error) {
 	out := room{n: 1 << 30}
 	if l.concurrency > 0 {
-		answers, failures := network.Each(rt.Holders(), func(cell route.Cell) (engine.Answer, error) {
-			return r.net.Query(ctx, cell, engine.Query{Kind: engine.QueryGroup, Topic: c.Topic, Group: c.Group})
-		})
+		counts, failures := network.Each(rt.Holders(), func(cell route.Cell) (int, error) { return r.leases(ctx, c, rt, cell) })
+		if err := cmp.Or(failures...); err != nil {
+			return room{}, err
+		}
 		inflight := -leased
-		for i, a := range answers {
-			if err := failures[i]; err == nil {
-				inflight += a.Groups[0].Inflight
-			} else if !control.Missing(err) {
-				return room{}, errLimitUnknown(rt.Holders()[i], err)
-			}
+		for _, n := range counts {
+			inflight += n
 		}
 		if out.n = l.concurrency - inflight; out.n <= 0 {
 			out.refusal = engine.Result{Code: errs.ConcurrencyLimit, Inflight: inflight, Count: int64(l.concurrency)}
@@ -122,6 +126,40 @@ func (r *Router) room(ctx context.Context, c *consumer, rt *route.Route, l limit
 	return out, nil
 }
 
+// leases counts a group's leases in one cell.
+func (r *Router) leases(ctx context.Context, c *consumer, rt *route.Route, cell route.Cell) (int, error) {
+	marks := idle.Group{Net: r.net, Route: rt, Name: c.Group}
+	if !r.net.Up(cell) && marks.Idle(ctx, cell) {
+		return 0, nil
+	}
+	switch a, err := r.net.Query(ctx, cell, engine.Query{Kind: engine.QueryGroup, Topic: c.Topic, Group: c.Group}); {
+	case err == nil:
+		return a.Groups[0].Inflight, nil
+	case control.Missing(err) || marks.Idle(ctx, cell):
+		return 0, nil
+	default:
+		return 0, errLimitUnknown(cell, err)
+	}
+}
+
+// markIdle records, after an acknowledgement, that a group with a concurrency limit has finished its
+// messages in a cell.
+func (r *Router) markIdle(ctx context.Context, topic, group string, cell route.Cell) {
+	rt := r.net.View().Route(topic)
+	if !idle.Applies(rt) {
+		return
+	}
+	c := r.consumers.get(topic, group, "")
+	if l, fresh := c.cachedLimit(rt); fresh && l.concurrency == 0 {
+		return
+	}
+	ctx, cancel := context.WithTimeout(ctx, markTimeout)
+	defer cancel()
+	if l, err := r.limitOf(ctx, c, rt, 0); err == nil && l.concurrency > 0 {
+		idle.Group{Net: r.net, Route: rt, Name: group}.Mark(ctx, cell)
+	}
+}
+
 func errLimitUnknown(cell route.Cell, cause error) error {
 	return errs.New(errs.CellUnavailable, "the consumer group has a limit, which cannot be checked while cell %d is unavailable", cell).With(cause)
 }
@@ -136,6 +174,9 @@ func (r *Router) admit(ctx context.Context, c *consumer, asked int, reply *raft.
 	var l limit
 	if err == nil {
 		l, err = r.limitOf(ctx, c, rt, asked)
+	}
+	if err == nil && l.concurrency > 0 && !(idle.Group{Net: r.net, Route: rt, Name: c.Group}).Clear(ctx, reply.Deliveries[0].Receipt.Shard) {
+		err = errs.New(errs.CellUnavailable, "the consumer group has a limit, which cannot be checked without most of the topic's cells")
 	}
 	allowed := room{n: leased}
 	if err != nil {

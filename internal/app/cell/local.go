@@ -3,6 +3,7 @@ package cell
 import (
 	"cmp"
 	"context"
+	"maps"
 	"slices"
 	"sync"
 
@@ -11,6 +12,7 @@ import (
 	"tercet.dev/tercet/internal/app/cell/route"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/raft"
+	"tercet.dev/tercet/server/push"
 	"tercet.dev/tercet/server/wire"
 )
 
@@ -22,7 +24,7 @@ type Local struct {
 }
 
 // Local returns the node's view of its own cell.
-func (r *Router) Local() Local { return Local{r.Node, r} }
+func (r *Router) Local() Local { return Local{r.node, r} }
 
 // Secret is Router.Secret.
 func (l Local) Secret() []byte { return l.r.Secret() }
@@ -50,7 +52,7 @@ func (l Local) Propose(ctx context.Context, p raft.Proposal) (raft.Reply, error)
 	}
 	switch engine.Kind(p.Command[0]) {
 	case engine.CmdReceive:
-		if err := l.r.net.Refusal(); err != nil {
+		if err := cmp.Or(l.r.net.Refusal(), l.r.net.AwaitCopies(ctx)); err != nil {
 			return raft.Reply{}, err
 		}
 		return l.r.receive(ctx, p, true)
@@ -60,7 +62,7 @@ func (l Local) Propose(ctx context.Context, p raft.Proposal) (raft.Reply, error)
 		reply, err := l.r.Propose(ctx, p)
 		if err == nil && reply.Code == errs.OK {
 			d := decode[*engine.Document](p.Command)
-			l.r.control.Distribute(ctx, d.Table, d.Key)
+			notePending(ctx, l.r.control.Distribute(ctx, d.Table, d.Key))
 		}
 		return reply, err
 	default:
@@ -128,6 +130,17 @@ func (l Local) Load(ds []engine.Delivery) error {
 // CheckGroup returns an error if a subscription would make a group deliver by key, from messages whose keys are split between cells.
 func (l Local) CheckGroup(ctx context.Context, topic, group string, s *engine.GroupSettings) error {
 	return l.r.control.CheckGroup(ctx, l.r.net.View().Route(topic), &engine.GroupSet{Topic: topic, Group: group}, s)
+}
+
+// CreateGroups creates a subscription's group in the matching topics that drop acknowledged messages, so
+// that a cell which is down keeps them for it.
+func (l Local) CreateGroups(ctx context.Context, pattern, group string) error {
+	return network.Concurrently(maps.Values(l.r.net.View().Routes), 1024, func(rt *route.Route) error {
+		if d := rt.Desired; !push.Matches(pattern, rt.Topic) || !d.Active() || !d.TopicSettings().DropAcknowledged {
+			return nil
+		}
+		return l.r.control.CreateGroup(ctx, rt.Topic, group, false)
+	})
 }
 
 // Watch is raft.Node.Watch, except that raft.WatchTopics also reports when Holds may have changed.

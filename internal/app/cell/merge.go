@@ -9,6 +9,8 @@ import (
 	"github.com/cespare/xxhash/v2"
 
 	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/internal/app/cell/desired"
+	"tercet.dev/tercet/internal/app/cell/network"
 	"tercet.dev/tercet/internal/app/cell/route"
 )
 
@@ -50,9 +52,18 @@ func mergeGroups(all, parts []engine.GroupInfo, cell route.Cell) []engine.GroupI
 		g := &all[i]
 		g.Incarnation, g.Offset, g.Ready, g.Expiring = g.Incarnation+p.Incarnation, g.Offset+p.Offset, g.Ready+p.Ready, g.Expiring+p.Expiring
 		g.Unsettled, g.Inflight, g.Parked = g.Unsettled+p.Unsettled, g.Inflight+p.Inflight, g.Parked+p.Parked
-		g.Delivered, g.Redelivered, g.Acknowledged = g.Delivered+p.Delivered, g.Redelivered+p.Redelivered, g.Acknowledged+p.Acknowledged
+		desired.AddCounters(g, &p)
 		g.OldestAt, g.AgeMax, g.CountMax = earliest(g.OldestAt, p.OldestAt), max(g.AgeMax, p.AgeMax), max(g.CountMax, p.CountMax)
-		g.Lost, g.LostAt, g.RateLimited = g.Lost.Plus(p.Lost), max(g.LostAt, p.LostAt), g.RateLimited || p.RateLimited
+		g.RateLimited = g.RateLimited || p.RateLimited
 	}
 	return all
+}
+
+// addRetired adds the counters of the cells that have left their routes to merged topics.
+func addRetired(v *network.View, topics []engine.TopicInfo) {
+	for i := range topics {
+		if t, d := &topics[i], v.Route(topics[i].Name).Desired; d.Active() {
+			t.Published, t.Bytes = t.Published+d.Published, t.Bytes+d.Bytes
+		}
+	}
 }

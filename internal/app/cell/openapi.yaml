@@ -110,6 +110,7 @@ components:
       properties:
         self: {type: integer, description: The number of the cell that responded.}
         detached: {type: boolean, description: "It has been restored or recovered, and must be added again."}
+        retired: {type: boolean, description: It has been removed or replaced.}
         cells: {type: array, items: {$ref: "#/components/schemas/Cell"}}
         balancer: {$ref: "#/components/schemas/Balancer"}
         notes: {type: array, items: {$ref: "#/components/schemas/CellNote"}}
@@ -126,6 +127,7 @@ components:
         load: {$ref: "#/components/schemas/CellLoad"}
         openTopics: {type: integer, description: Topics with a route whose new messages it takes.}
         drainingTopics: {type: integer, description: Topics of which it only holds older messages.}
+        pending: {type: array, items: {type: string}, description: The kinds of configuration whose current state it has not confirmed.}
     CellNode:
       type: object
       required: [id, zone, http, peer]

@@ -10,6 +10,7 @@ import (
 	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/internal/app/cell/network"
 	"tercet.dev/tercet/internal/app/cell/route"
+	"tercet.dev/tercet/internal/cellhttp"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/seal"
 	"tercet.dev/tercet/raft"
@@ -29,26 +30,6 @@ type target struct {
 	epoch uint64
 }
 
-// keys are what decides a message's cell.
-type keys struct {
-	message     string
-	idempotency seal.Key
-}
-
-func (k keys) none() bool { return k.message == "" && k.idempotency.Key == "" }
-
-func (k keys) owner(p route.Placement) route.Cell { return p.Owner(k.message, k.idempotency.Key) }
-
-func keysOf(m *engine.NewMessage) keys {
-	k := keys{idempotency: seal.Key{Deployment: m.Deployment, Key: m.Key}}
-	for _, h := range m.Headers {
-		if h.Name == engine.HeaderKey || h.Name == engine.HeaderConcurrencyKey {
-			k.message = h.Value
-		}
-	}
-	return k
-}
-
 // publish is a command that stores messages, on its way to the cells that must store them.
 type publish struct {
 	r     *Router
@@ -59,11 +40,15 @@ type publish struct {
 	// command is decoded, and keys is set, only if the route makes the keys matter.
 	command engine.Command
 	keys    []keys
+	// first is set if the client says that this is its first attempt, and some key is generated.
+	first bool
 	// upload is the cell that has the parts, if the command commits an upload.
 	upload *route.Cell
 	// avoid lists the open cells that could not take these messages without keys.
 	avoid    []route.Cell
 	deadline time.Time
+	// diverted is set once the topic has been moved out of a full cell.
+	diverted bool
 }
 
 func (r *Router) publish(ctx context.Context, p raft.Proposal, topic string) (raft.Reply, error) {
@@ -143,7 +128,12 @@ func (x *publish) readKeys() {
 		x.keys = []keys{keysOf(&c.Message)}
 	case *engine.UploadOpen:
 		_, key := seal.UploadOf(x.ctx)
-		x.keys = []keys{{key, seal.Key{Deployment: c.Deployment, Key: c.Key}}}
+		x.keys = []keys{{message: key, idempotency: seal.Key{Deployment: c.Deployment, Key: c.Key}}}
+	}
+	for i := range x.keys {
+		if k := &x.keys[i]; x.route.Desired.Active() && cellhttp.Generated(k.idempotency.Key) {
+			k.generated, x.first = true, x.ctx.Value(firstAttemptKey{}) != nil
+		}
 	}
 }
 
@@ -167,8 +157,13 @@ func (x *publish) run() (raft.Reply, error) {
 			if err := x.reroute(to.cell); err != nil {
 				return raft.Reply{}, err
 			}
+		case reply.Code == errs.Conflict && x.first: // its retry has overtaken it
+			x.first = false
 		case x.mayGoElsewhere(to.cell, err):
 			x.avoid = append(x.avoid, to.cell)
+		case errs.CodeOf(err) == errs.DiskFull && x.upload == nil && slices.Contains(x.route.Open, to.cell) &&
+			!x.diverted && x.r.control.Divert(x.ctx, x.topic, to.cell):
+			x.route, x.diverted = x.r.net.View().Route(x.topic), true
 		default:
 			return reply, err
 		}
@@ -188,16 +183,20 @@ func (x *publish) mayGoElsewhere(cell route.Cell, err error) bool {
 	}
 }
 
+// keyed reports whether the keys of some message decide its cell.
 func (x *publish) keyed() bool {
-	return slices.ContainsFunc(x.keys, func(k keys) bool { return !k.none() })
+	return slices.ContainsFunc(x.keys, func(k keys) bool { return k.owned() || k.generated && !x.firstOf(k) })
 }
 
 func (x *publish) send(to target, command []byte) (raft.Reply, error) {
-	p := x.p
-	if p.Command = command; x.route.Managed {
-		p.Command = (&seal.Command{Op: seal.Publish, Topic: x.topic, Epoch: to.epoch, Inner: command}).Encode()
+	p, op := x.p, seal.Publish
+	if x.first {
+		op = seal.PublishFirst
 	}
-	return x.r.net.Propose(x.ctx, to.cell, p)
+	if p.Command = command; x.route.Managed {
+		p.Command = (&seal.Command{Op: op, Topic: x.topic, Epoch: to.epoch, Inner: command}).Encode()
+	}
+	return x.r.net.ProposeBy(x.ctx, x.route, to.cell, p)
 }
 
 // reroute gets a newer route, from a cell that has refused this one if it can.
@@ -212,7 +211,7 @@ func (r *Router) reroute(ctx context.Context, topic string, stale *route.Route, 
 		*deadline = time.Now().Add(rerouteMax)
 	}
 	changed := r.net.View().Changed
-	if r.control.Refresh(ctx, topic, stale, from).Version == stale.Version {
+	if r.net.Refresh(ctx, topic, stale, from).Version == stale.Version {
 		select {
 		case <-changed:
 		case <-time.After(reroutePause):
@@ -220,7 +219,7 @@ func (r *Router) reroute(ctx context.Context, topic string, stale *route.Route, 
 		}
 	}
 	if ctx.Err() != nil || time.Now().After(*deadline) {
-		return stale, errs.New(errs.CellUnavailable, "the topic's route is being changed, and the first cell has not finished")
+		return stale, errs.New(errs.CellUnavailable, "the topic is being moved, purged or repositioned, and the first cell has not finished")
 	}
 	return r.net.View().Route(topic), nil
 }
@@ -240,12 +239,12 @@ func (x *publish) place(indexes []int) ([]target, error) {
 		if x.keys == nil {
 			x.readKeys()
 		}
-		if !x.keyed() {
+		if !x.keyed() && !x.first {
 			return []target{{x.anyOpen(x.route), x.route.Epoch}}, nil
 		}
 		var err error
 		switch past := x.route.Unsealed(); {
-		case len(x.keys) == 1 && x.keys[0].message == "":
+		case len(x.keys) == 1 && x.keys[0].message == "", !slices.ContainsFunc(x.keys, keys.owned):
 		case x.route.Keys == wire.KeysIdempotency:
 			err = x.r.control.Gather(x.ctx, x.topic)
 			x.route, again = x.r.net.View().Route(x.topic), true
@@ -270,11 +269,15 @@ func (x *publish) placeKeyed(rt *route.Route, all []keys) ([]target, error) {
 	targets := make([]target, len(all))
 	// Messages without a key go with the first that has one, so that a batch is split no further than its keys demand.
 	rest := rt.Home
-	if i := slices.IndexFunc(all, func(k keys) bool { return !k.none() }); i >= 0 {
+	if i := slices.IndexFunc(all, keys.owned); i >= 0 {
 		rest = all[i].owner(rt.Placement)
+	} else if !x.keyed() {
+		rest = x.anyOpen(rt)
+	} else if all[0].generated { // two retries must choose the same cell
+		rest = rt.Hash(all[0].idempotency.Key)
 	}
 	for i, k := range all {
-		if targets[i] = (target{rest, rt.Epoch}); !k.none() {
+		if targets[i] = (target{rest, rt.Epoch}); k.owned() {
 			targets[i].cell = k.owner(rt.Placement)
 		}
 	}
@@ -285,51 +288,6 @@ func (x *publish) placeKeyed(rt *route.Route, all []keys) ([]target, error) {
 	// A miss is final only in a sealed cell. Until then, the previous route is still in force.
 	n := len(rt.Past) - 1
 	return x.placeKeyed(&route.Route{Placement: rt.Past[n].Placement, Epoch: rt.Past[n].Epoch, Past: rt.Past[:n]}, all)
-}
-
-// lookUp asks the earlier owners of idempotency keys for them, and directs each message whose key is held to the cell that holds it. There
-// it is a duplicate, which a seal lets through. sealed is false if an earlier owner still takes new messages.
-func (x *publish) lookUp(rt *route.Route, all []keys, targets []target) (sealed bool, err error) {
-	type question struct {
-		target
-		indexes []int
-		keys    []seal.Key
-	}
-	var questions []question
-	for i, k := range all {
-		for n := range rt.Past {
-			past := &rt.Past[n]
-			owner := target{k.owner(past.Placement), past.Epoch}
-			if k.idempotency.Key == "" || owner.cell == targets[i].cell || !past.MayHold(owner.cell) {
-				continue
-			}
-			at := slices.IndexFunc(questions, func(q question) bool { return q.target == owner })
-			if at < 0 {
-				at, questions = len(questions), append(questions, question{target: owner})
-			}
-			questions[at].indexes, questions[at].keys = append(questions[at].indexes, i), append(questions[at].keys, k.idempotency)
-		}
-	}
-	if questions == nil {
-		return true, nil
-	}
-	ctx, cancel := context.WithTimeout(x.ctx, rerouteMax)
-	defer cancel()
-	states, failures := network.Each(questions, func(q question) (seal.State, error) { return x.r.net.Seal(ctx, q.cell, x.topic, q.keys...) })
-	for i, q := range questions {
-		if failures[i] != nil {
-			return false, errs.New(errs.CellUnavailable, "cell %d may hold the idempotency key, and is unavailable", q.cell).With(failures[i])
-		}
-		if past := rt.Unsealed(); past != nil && q.epoch == past.Epoch && states[i].Epoch <= q.epoch {
-			return false, nil
-		}
-		for n, held := range states[i].Held {
-			if held {
-				targets[q.indexes[n]] = q.target
-			}
-		}
-	}
-	return true, nil
 }
 
 // anyOpen chooses the cell for messages without keys: this node's own if it can, which saves a hop.
@@ -397,6 +355,8 @@ func (x *publish) split() (raft.Reply, error) {
 					out.Published.IDs[i] = reply.Published.ID(k)
 					out.Published.Count++
 				}
+			case reply.Code == errs.Conflict:
+				x.first, moved = false, append(moved, p.indexes...)
 			case reply.Code == errs.Moved:
 				if err := x.reroute(p.cell); err != nil {
 					fail(p.indexes, 0, err)

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"net/http"
 	"slices"
 	"strconv"
 	"strings"
@@ -13,6 +14,7 @@ import (
 	"tercet.dev/tercet/internal/app/cell/control"
 	"tercet.dev/tercet/internal/app/cell/network"
 	"tercet.dev/tercet/internal/app/cell/route"
+	"tercet.dev/tercet/internal/cellhttp"
 	"tercet.dev/tercet/internal/errs"
 )
 
@@ -26,16 +28,21 @@ func (r *Router) Query(ctx context.Context, q engine.Query) (engine.Answer, erro
 	case err != nil:
 		return engine.Answer{}, err
 	case v.Cells == nil:
-		return r.Node.Query(ctx, q)
+		return r.node.Query(ctx, q)
 	}
-	return reader{r.net, v, ctx, false}.read(q)
+	a, err := reader{r.net, v, ctx, false}.read(q)
+	// A cell may have left the route during the read, and taken its counters with it.
+	if now := r.net.View(); !slices.Equal(now.Route(q.Topic).Draining, v.Route(q.Topic).Draining) {
+		return reader{r.net, now, ctx, false}.read(q)
+	}
+	return a, err
 }
 
 // StaleQuery is Query without a quorum. It leaves out the cells that are down.
 func (r *Router) StaleQuery(q engine.Query) (engine.Answer, error) {
 	v := r.net.View()
 	if v.Cells == nil {
-		return r.Node.StaleQuery(q)
+		return r.node.StaleQuery(q)
 	}
 	ctx, cancel := context.WithTimeout(context.Background(), staleTimeout)
 	defer cancel()
@@ -78,6 +85,9 @@ func (x reader) read(q engine.Query) (engine.Answer, error) {
 		if !rt.Managed {
 			return x.in(rt.Home, q)
 		}
+		if response := responseOf(x.ctx); response != nil && rt.Desired.Active() && (q.Kind == engine.QueryTopic || q.Kind == engine.QueryGroup) {
+			return x.forChange(rt, q, response)
+		}
 		return x.merged(rt, q)
 	default:
 		return x.in(route.Root, q)
@@ -92,7 +102,7 @@ func (x reader) in(cell route.Cell, q engine.Query) (engine.Answer, error) {
 func (x reader) reachable(cells []route.Cell) []route.Cell {
 	return slices.DeleteFunc(slices.Clone(cells), func(cell route.Cell) bool {
 		if x.stale {
-			return cell != x.view.Self && len(x.net.Statuses(cell)) == 0
+			return cell != x.view.Self && (len(x.net.Statuses(cell)) == 0 || x.net.Quorum() != nil)
 		}
 		return !x.net.Up(cell)
 	})
@@ -100,11 +110,40 @@ func (x reader) reachable(cells []route.Cell) []route.Cell {
 
 // merged runs a query in all cells of a topic. Counts of one topic or group are complete or an error. Lists, peeks and stale reads leave
 // out the cells that are down.
-func (x reader) merged(rt *route.Route, q engine.Query) (out engine.Answer, err error) {
+func (x reader) merged(rt *route.Route, q engine.Query) (engine.Answer, error) {
 	cells := rt.Holders()
 	if up := x.reachable(cells); len(up) > 0 && (x.stale || q.Kind == engine.QueryGroups || q.Kind == engine.QueryPeek) {
 		cells = up
 	}
+	return x.mergedFrom(cells, rt, q)
+}
+
+// forChange reads a topic or group for a request that changes it, which goes ahead without the cells that
+// are down. Without any, the answer has only the desired settings.
+func (x reader) forChange(rt *route.Route, q engine.Query, response http.Header) (a engine.Answer, err error) {
+	var cancel context.CancelFunc
+	x.ctx, cancel = context.WithTimeout(x.ctx, staleTimeout)
+	defer cancel()
+	if up := x.reachable(rt.Holders()); len(up) > 0 {
+		if a, err = x.mergedFrom(up, rt, q); err == nil || control.Missing(err) {
+			setCells(response, cellhttp.HeaderUnavailable, route.Without(rt.Holders(), up...))
+			return a, err
+		}
+	}
+	setCells(response, cellhttp.HeaderUnavailable, rt.Holders())
+	switch d, g := rt.Desired, rt.Desired.Group(q.Group); {
+	case !d.Exists():
+		return a, network.Unavailable(rt.Home)
+	case q.Kind == engine.QueryTopic:
+		return engine.Answer{Topics: []engine.TopicInfo{{Name: q.Topic, Groups: len(d.Groups), Settings: d.TopicSettings()}}}, nil
+	case g == nil:
+		return a, errs.Of(errs.GroupNotFound)
+	default:
+		return engine.Answer{Groups: []engine.GroupInfo{{Topic: q.Topic, Name: q.Group, Settings: g.GroupSettings()}}}, nil
+	}
+}
+
+func (x reader) mergedFrom(cells []route.Cell, rt *route.Route, q engine.Query) (out engine.Answer, err error) {
 	if q.DrainRate != 0 && q.DrainRate != engine.DrainNone {
 		q.DrainRate = max(q.DrainRate/uint64(len(rt.Open)), 1)
 	}
@@ -129,6 +168,9 @@ func (x reader) merged(rt *route.Route, q engine.Query) (out engine.Answer, err 
 	}
 	if !found {
 		return out, err
+	}
+	if addRetired(x.view, out.Topics); rt.Desired.Active() {
+		rt.Desired.AddRetired(out.Groups)
 	}
 	slices.SortStableFunc(out.Messages, func(a, b engine.Delivery) int { return cmp.Compare(a.PublishedAt, b.PublishedAt) })
 	out.Messages = out.Messages[:min(len(out.Messages), max(q.Max, 1))]
@@ -168,6 +210,7 @@ func (x reader) topics(q engine.Query) (out engine.Answer, err error) {
 		}
 		out.Topics, out.More = cut(out.Topics, func(t engine.TopicInfo) string { return t.Name }, truncated, last, q.Max)
 		if q.After = last; len(out.Topics) > 0 || !out.More {
+			addRetired(x.view, out.Topics)
 			return out, nil
 		}
 	}

@@ -54,12 +54,16 @@ func (r *Router) receive(ctx context.Context, p raft.Proposal, own bool) (raft.R
 		if own && !x.route.Holds(r.net.View().Self) {
 			return refused(errs.TopicNotFound)
 		}
+		began := time.Now()
 		reply, err := x.withinLimit()
 		if errors.Is(err, errRouteChanged) {
 			continue
 		}
 		if reply.Code != errs.Moved {
 			return reply, err
+		}
+		if time.Since(began) > downPause && x.left() > 0 {
+			deadline = time.Time{} // a long poll may see several changes
 		}
 		if err := r.admitGroup(ctx, x.c.GroupRef, x.command.Latest, x.route, x.from, &deadline); err != nil {
 			return raft.Reply{}, err
@@ -74,7 +78,7 @@ func (r *Router) admitGroup(ctx context.Context, g engine.GroupRef, latest bool,
 	} else if _, err := r.reroute(ctx, g.Topic, stale, from, deadline); err != nil {
 		return err
 	}
-	if !r.control.Refresh(ctx, g.Topic, stale, from).Holds(from) {
+	if rt := r.net.Refresh(ctx, g.Topic, stale, from); !rt.Holds(from) || rt.Epoch != stale.Epoch {
 		return nil
 	}
 	return r.control.CreateGroup(ctx, g.Topic, g.Group, latest)
@@ -188,7 +192,7 @@ func (x *receive) poll(most int) (reply raft.Reply, err error) {
 				break
 			}
 			p.Wait, x.from = 0, cell
-			reply, err = x.r.net.Propose(x.ctx, cell, p)
+			reply, err = x.r.net.ProposeBy(x.ctx, x.route, cell, p)
 			if x.c.tried(cell, reply.Deliveries, most, time.Now()); len(reply.Deliveries) > 0 || reply.Code == errs.Moved {
 				return reply, err
 			}
@@ -220,11 +224,11 @@ func (x *receive) wait(primary route.Cell, p raft.Proposal, most int) (raft.Repl
 	// The polls outlive the request, so that what they lease is known.
 	ctx, cancel := context.WithDeadline(context.WithoutCancel(x.ctx), x.until.Add(answerMax))
 	waiting, stop := context.WithCancel(ctx)
-	r, c, until, results, running := x.r, x.c, x.until, make(chan polled), 1
+	r, c, by, until, results, running := x.r, x.c, x.route, x.until, make(chan polled), 1
 	poll := func(cell route.Cell) polled {
 		p := p
 		p.Wait, p.Stop = max(time.Until(until), time.Millisecond), waiting.Done()
-		reply, err := r.net.Propose(ctx, cell, p)
+		reply, err := r.net.ProposeBy(ctx, by, cell, p)
 		if len(reply.Deliveries) > 0 {
 			c.tried(cell, reply.Deliveries, most, time.Now())
 		}
@@ -310,7 +314,7 @@ func (r *Router) takeBack(g engine.GroupRef, deliveries []engine.Delivery) {
 	}
 	ctx, cancel := context.WithTimeout(context.Background(), answerMax)
 	defer cancel()
-	if _, err := r.net.Propose(ctx, deliveries[0].Receipt.Shard, with(raft.Proposal{}, &s)); err != nil && r.Err() == nil {
+	if _, err := r.net.Propose(ctx, deliveries[0].Receipt.Shard, with(raft.Proposal{}, &s)); err != nil && r.node.Err() == nil {
 		r.log.Warn("undelivered messages stay leased until their leases expire", "topic", g.Topic, "group", g.Group, "error", err)
 	}
 }
@@ -330,7 +334,7 @@ func (r *Router) receiveID(ctx context.Context, p raft.Proposal) (raft.Reply, er
 			return raft.Reply{}, err
 		}
 		counted := l.any() && r.pushed(ctx, cell, command)
-		reply, err := r.net.Propose(ctx, cell, with(p, command))
+		reply, err := r.net.ProposeBy(ctx, rt, cell, with(p, command))
 		if len(reply.Deliveries) > 0 && !counted {
 			var code errs.Code
 			if code, err = r.admit(ctx, c, command.MaxConcurrency, &reply); len(reply.Deliveries) == 0 {
@@ -340,7 +344,7 @@ func (r *Router) receiveID(ctx context.Context, p raft.Proposal) (raft.Reply, er
 		if reply.Code != errs.Moved {
 			return reply, err
 		}
-		if !r.control.Refresh(ctx, c.Topic, rt, cell).Holds(cell) {
+		if !r.net.Refresh(ctx, c.Topic, rt, cell).Holds(cell) {
 			return refused(errs.MessageNotFound)
 		}
 		if err := r.admitGroup(ctx, c.GroupRef, false, rt, cell, &deadline); err != nil {

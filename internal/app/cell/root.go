@@ -10,6 +10,7 @@ import (
 
 	"tercet.dev/tercet/internal/app/cell/network"
 	"tercet.dev/tercet/internal/app/cell/route"
+	"tercet.dev/tercet/internal/cellhttp"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/server"
 	"tercet.dev/tercet/server/wire"
@@ -27,6 +28,8 @@ type httpRequest struct {
 type httpResponse struct {
 	Status int
 	Body   []byte
+	// Pending is the value of cellhttp.HeaderPending.
+	Pending string
 
 	header http.Header
 }
@@ -61,7 +64,7 @@ func (r *Router) atRoot(handle handler, table string) handler {
 		}
 		status, document, err := handle(c)
 		if method := c.Request().Method; err == nil && table != "" && method != http.MethodGet && method != http.MethodHead {
-			r.control.Distribute(c.Context(), table, "")
+			notePending(c.Context(), r.control.Distribute(c.Context(), table, ""))
 		}
 		return status, document, err
 	}
@@ -89,6 +92,9 @@ func (r *Router) passToRoot(c *server.Call) (int, any, error) {
 	if err != nil {
 		return 0, nil, err
 	}
+	if h := responseOf(c.Context()); h != nil && response.Pending != "" {
+		h.Set(cellhttp.HeaderPending, response.Pending)
+	}
 	if response.Status < http.StatusBadRequest {
 		return response.Status, json.RawMessage(response.Body), nil
 	}
@@ -111,6 +117,7 @@ func (r *Router) serveHTTP(ctx context.Context, in httpRequest) (out *httpRespon
 	}()
 	request.Header, out = in.Header, &httpResponse{Status: http.StatusOK, header: http.Header{}}
 	(*handler).ServeHTTP(out, request)
+	out.Pending = out.header.Get(cellhttp.HeaderPending)
 	return out, nil
 }
 

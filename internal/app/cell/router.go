@@ -40,9 +40,10 @@ type Options struct {
 	Scheduled func(ctx context.Context, topic string) (string, error)
 }
 
-// Router is a node with access to all cells. What it does not override is about the node's own cell. In a single cluster it adds nothing.
+// Router is a node with access to all cells. In a single cluster it adds nothing.
 type Router struct {
-	*raft.Node
+	ownCell
+	node    *raft.Node
 	net     *network.Network
 	control *control.Control
 	log     hclog.Logger
@@ -58,7 +59,7 @@ func New(o Options) (*Router, error) {
 	if err != nil {
 		return nil, err
 	}
-	r := &Router{Node: o.Node, net: n, log: o.Logger}
+	r := &Router{ownCell: o.Node, node: o.Node, net: n, log: o.Logger}
 	r.control = control.New(control.Options{Network: n, Logger: o.Logger, Scheduled: o.Scheduled, Occupied: func(ctx context.Context) (string, error) {
 		schedule, err := o.Scheduled(ctx, "")
 		subscriptions, err2 := n.Read(ctx, n.View().Self, push.Table, "")
@@ -89,24 +90,31 @@ func (r *Router) Run(ctx context.Context) {
 func (r *Router) ServeLink(ctx context.Context, conn net.Conn) { r.net.Serve(ctx, conn) }
 
 // Ready returns nil if requests are expected to succeed.
-func (r *Router) Ready() error { return cmp.Or(r.Node.Ready(), r.net.Refusal()) }
+func (r *Router) Ready() error { return cmp.Or(r.node.Ready(), r.net.Refusal()) }
 
 // Secret returns the key of message IDs and receipts, which all cells share.
 func (r *Router) Secret() []byte {
 	if v := r.net.View(); v.Cells != nil {
 		return v.Secret
 	}
-	return r.Node.Secret()
+	return r.node.Secret()
 }
 
 // RefuseValkey returns an error unless this node may serve the Valkey keyspace.
 func (r *Router) RefuseValkey() error {
 	if v := r.net.View(); v.Self != route.Root {
 		return errs.New(errs.Unsupported, "the Valkey keyspace is in the first cell: connect to one of its nodes")
-	} else if v.Refusal != nil {
-		return r.net.Refusal()
 	}
-	return nil
+	return r.net.Refusal()
+}
+
+// NoteStreamRead keeps the topics of an XREAD in the first cell.
+func (r *Router) NoteStreamRead(ctx context.Context, q *engine.Query) {
+	if q.Kind == engine.QueryStreamRead && q.Stream != nil && r.net.View().Cells != nil {
+		for _, stream := range q.Stream.Streams {
+			r.control.NoteReader(ctx, stream.Key)
+		}
+	}
 }
 
 // CheckSchedule returns an error unless a schedule can publish to the topic exactly once.
@@ -124,7 +132,7 @@ func (r *Router) AskLeader(ctx context.Context, subject string, question []byte)
 	if subject == limits.MeterSubject && r.net.View().Self != route.Root && r.net.Up(route.Root) {
 		return r.AskRoot(ctx, subject, question)
 	}
-	return r.Node.AskLeader(ctx, subject, question)
+	return r.node.AskLeader(ctx, subject, question)
 }
 
 // AskRoot is AskLeader for the root's leader.
@@ -154,7 +162,7 @@ func (r *Router) Propose(ctx context.Context, p raft.Proposal) (raft.Reply, erro
 	}
 	if v.Single {
 		// Only a node that lags behind the arrival of the second cell can meet a seal here.
-		if reply, err := r.Node.Propose(ctx, p); reply.Code != errs.Moved || r.net.Load(ctx) != nil || r.net.View().Single {
+		if reply, err := r.node.Propose(ctx, p); reply.Code != errs.Moved || r.net.Load(ctx) != nil || r.net.View().Single {
 			return reply, err
 		}
 	}
@@ -194,7 +202,7 @@ func (r *Router) Propose(ctx context.Context, p raft.Proposal) (raft.Reply, erro
 		}
 		return replies[0], cmp.Or(failures...)
 	case engine.CmdTick:
-		return r.Node.Propose(ctx, p)
+		return r.node.Propose(ctx, p)
 	default:
 		return r.net.Propose(ctx, route.Root, p)
 	}
@@ -226,9 +234,12 @@ func documentCell(v *network.View, table string) route.Cell {
 
 func (r *Router) writeDocument(ctx context.Context, p raft.Proposal) (raft.Reply, error) {
 	d, v := decode[*engine.Document](p.Command), r.net.View()
+	if v.Retired {
+		return raft.Reply{}, r.net.Refusal()
+	}
 	reply, err := r.net.Propose(ctx, documentCell(v, d.Table), p)
 	if err == nil && d.Table == auth.Table {
-		r.control.Distribute(ctx, d.Table, d.Key)
+		notePending(ctx, r.control.Distribute(ctx, d.Table, d.Key))
 	}
 	return reply, err
 }
@@ -236,10 +247,11 @@ func (r *Router) writeDocument(ctx context.Context, p raft.Proposal) (raft.Reply
 // manage applies a command that changes a topic or group.
 func (r *Router) manage(ctx context.Context, p raft.Proposal, topic string) (raft.Reply, error) {
 	if rt := r.net.View().Route(topic); !rt.Managed {
-		if reply, err := r.net.Propose(ctx, rt.Home, p); reply.Code != errs.Moved {
+		if reply, err := r.net.ProposeBy(ctx, rt, rt.Home, p); reply.Code != errs.Moved {
 			return reply, err
 		}
 	}
-	code, err := r.control.Manage(ctx, topic, p.Command)
+	code, pending, err := r.control.Manage(ctx, topic, p.Command)
+	notePending(ctx, pending)
 	return raft.Reply{Result: engine.Result{Code: code}}, err
 }

@@ -52,7 +52,7 @@ type api struct{ *Router }
 
 func (a api) listCells(c *server.Call) (int, any, error) {
 	v := a.net.View()
-	out := wire.Cells{Self: int(v.Self), Detached: v.Detached, Cells: []wire.Cell{}, Balancer: v.Balancer, Notes: []wire.CellNote{}}
+	out := wire.Cells{Self: int(v.Self), Detached: v.Detached, Retired: v.Retired, Cells: []wire.Cell{}, Balancer: v.Balancer, Notes: []wire.CellNote{}}
 	for _, m := range v.Cells {
 		out.Cells = append(out.Cells, a.describe(c.Context(), m))
 	}
@@ -73,7 +73,11 @@ func (a api) describe(ctx context.Context, m *network.Member) wire.Cell {
 			out.Nodes[i].Version, out.Nodes[i].Leader, out.Level = s.Version, s.Leader, max(out.Level, s.Level)
 		}
 	}
+	out.Pending = a.net.Unconfirmed(m.ID)
 	for _, rt := range a.net.View().Routes {
+		if rt.Unused() {
+			continue
+		}
 		if slices.Contains(rt.Open, m.ID) {
 			out.OpenTopics++
 		} else if rt.Holds(m.ID) {
@@ -159,6 +163,9 @@ func (a api) remove(c *server.Call) (int, any, error) {
 }
 
 func describeRoute(topic string, rt *route.Route) wire.TopicRoute {
+	if rt.Unused() {
+		rt = route.Default
+	}
 	numbers := func(cells []route.Cell) []int {
 		out := []int{}
 		for _, cell := range cells {
@@ -167,7 +174,7 @@ func describeRoute(topic string, rt *route.Route) wire.TopicRoute {
 		return out
 	}
 	out := wire.TopicRoute{Topic: topic, Epoch: rt.Epoch, Open: numbers(rt.Open), Draining: numbers(rt.Draining), Home: int(rt.Home), Keys: rt.Keys,
-		Pinned: rt.Pinned, Changing: rt.Change != nil || rt.Unsealed() != nil, Reason: rt.Reason}
+		Pinned: rt.Pinned, Changing: rt.Change != nil || rt.Desired.Fenced() || rt.Unsealed() != nil, Reason: rt.Reason}
 	if !rt.ChangedAt.IsZero() {
 		out.ChangedAt = string(wire.AppendTime(nil, rt.ChangedAt.UnixMilli()))
 	}
@@ -183,7 +190,7 @@ func (a api) listRoutes(c *server.Call) (int, any, error) {
 	}
 	routes, after, out := a.net.View().Routes, c.Query().Get("after"), wire.TopicRoutes{Routes: []wire.TopicRoute{}}
 	for _, topic := range slices.Sorted(maps.Keys(routes)) {
-		if topic <= after || c.Allows(server.Observe, topic) != nil {
+		if topic <= after || routes[topic].Unused() || c.Allows(server.Observe, topic) != nil {
 			continue
 		}
 		if len(out.Routes) == limit {
@@ -199,7 +206,7 @@ func (a api) showRoute(c *server.Call) (int, any, error) {
 	topic, v := c.Param("topic"), a.net.View()
 	rt := v.Route(topic)
 	if v.Cells != nil { // this node's copy may lag
-		rt = a.control.Refresh(c.Context(), topic, rt, v.Self)
+		rt = a.net.Refresh(c.Context(), topic, rt, v.Self)
 	}
 	out := describeRoute(topic, rt)
 	shares, failures := network.Each(rt.Holders(), func(cell route.Cell) (wire.TopicShare, error) {
@@ -218,7 +225,7 @@ func (a api) showRoute(c *server.Call) (int, any, error) {
 		}
 		return share, err
 	})
-	if rt.Version == 0 && control.Missing(failures[0]) {
+	if rt.Unused() && control.Missing(failures[0]) {
 		return 0, nil, errs.Of(errs.TopicNotFound)
 	}
 	if v.Cells != nil {
@@ -255,7 +262,12 @@ func (a api) change(c *server.Call, what string, to func(*route.Route) route.Pla
 
 func (a api) spread(c *server.Call) (int, any, error) {
 	return a.change(c, "spread", func(rt *route.Route) route.Placement {
-		return rt.Over(a.net.View().IDs(wire.CellActive), wire.KeysHashed)
+		active := a.net.View().IDs(wire.CellActive)
+		roomy := slices.DeleteFunc(slices.Clone(active), func(cell route.Cell) bool { return a.control.Full(c.Context(), cell) })
+		if len(roomy) > 1 {
+			active = roomy
+		}
+		return rt.Over(active, wire.KeysHashed)
 	})
 }
 

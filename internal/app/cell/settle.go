@@ -30,7 +30,11 @@ func (r *Router) settle(ctx context.Context, p raft.Proposal) (raft.Reply, error
 		for n, i := range part.indexes {
 			local.Receipts[n] = network.LocalReceipt(command.Receipts[i])
 		}
-		return r.net.Propose(ctx, part.cell, with(p, &local))
+		reply, err := r.net.Propose(ctx, part.cell, with(p, &local))
+		if err == nil && command.Op == engine.Acknowledge {
+			r.markIdle(ctx, command.Topic, command.Group, part.cell)
+		}
+		return reply, err
 	})
 	if len(parts) == 1 {
 		return replies[0], failures[0]

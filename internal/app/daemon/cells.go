@@ -4,6 +4,7 @@ import (
 	"context"
 	"net"
 
+	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/internal/app/cell"
 	"tercet.dev/tercet/internal/app/region"
 	"tercet.dev/tercet/internal/app/schedule"
@@ -39,3 +40,9 @@ type valkeyBackend struct {
 
 // RefuseValkey returns an error if the keyspace is in another cell.
 func (b valkeyBackend) RefuseValkey() error { return b.cells.RefuseValkey() }
+
+// Query is raft.Node.Query, except that an XREAD keeps its topics in this cell.
+func (b valkeyBackend) Query(ctx context.Context, q engine.Query) (engine.Answer, error) {
+	b.cells.NoteStreamRead(ctx, &q)
+	return b.Node.Query(ctx, q)
+}

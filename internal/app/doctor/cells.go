@@ -154,6 +154,11 @@ func diagnoseCells(f *Facts) []Finding {
 
 func checkCells(f *Facts, report report) string {
 	in := f.Installation
+	if in.Retired {
+		report(Failure, fmt.Sprintf("this cluster was cell %d, and has been removed or replaced", in.Self),
+			"stop its nodes, and use a node of another cell as --server")
+		return ""
+	}
 	versions, levels := make(map[string][]string), make(map[string][]string)
 	for i, c := range in.Cells.Cells {
 		own, id := in.PerCell[i], strconv.Itoa(c.ID)
@@ -168,10 +173,18 @@ func checkCells(f *Facts, report report) string {
 				report(Failure, fmt.Sprintf("cell %d runs, but cell %d cannot reach it", c.ID, in.Self), "allow connections between the peer ports of all cells")
 			}
 		case !c.Up:
-			report(Failure, fmt.Sprintf("cell %d is down, and its messages wait", c.ID),
-				fmt.Sprintf("start its nodes; if their data is lost, restore it with `tercet backup restore DEST --cell %d`, or give it up with `tercet cell remove %[1]d --force`", c.ID))
+			fix := fmt.Sprintf("start its nodes; if their data is lost, restore it with `tercet backup restore DEST --cell %d`", c.ID)
+			if c.ID != 0 {
+				fix += fmt.Sprintf(", or give up its messages with `tercet cell remove %d --force`", c.ID)
+			}
+			report(Failure, fmt.Sprintf("cell %d is down, and its messages wait", c.ID), fix)
 		case own.Err != nil:
 			report(Warning, fmt.Sprintf("the nodes of cell %d were not checked: %v", c.ID, own.Err), "list a URL for every node of every cell in --server, with a token that has the monitor scope")
+		}
+		if len(c.Pending) > 0 && c.State != wire.CellJoining && !in.Detached {
+			what := strings.Replace(strings.Join(c.Pending, ", "), "routes", "routes and settings", 1)
+			report(Warning, fmt.Sprintf("cell %d has not confirmed the current %s, and may serve with older ones", c.ID, what),
+				"let it reach any other cell, and it catches up; until then keep clients away from its nodes")
 		}
 		if c.Level != 0 {
 			levels[fmt.Sprint(c.Level)] = append(levels[fmt.Sprint(c.Level)], id)

@@ -30,6 +30,12 @@ func Forbidden(access auth.Access, topic string) *errs.Error {
 // Authorize authenticates the client, checks its access to x.Topic, and counts the request. Without an Authorizer it allows
 // everything.
 func (x *Context) Authorize(access auth.Access) *errs.Error {
+	if x.cells != nil {
+		var err error
+		if x.R, err = x.cells.Admit(x.W.Header(), x.R, x.Topic); err != nil {
+			return errs.From(err)
+		}
+	}
 	if x.Authorizer == nil {
 		return nil
 	}

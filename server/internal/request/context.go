@@ -17,6 +17,7 @@ import (
 
 	"github.com/hashicorp/go-hclog"
 
+	"tercet.dev/tercet/internal/cellhttp"
 	"tercet.dev/tercet/internal/limits"
 	"tercet.dev/tercet/server/auth"
 	"tercet.dev/tercet/server/wire"
@@ -37,6 +38,8 @@ type Env struct {
 	// Drained is a context that is cancelled when the server begins its graceful shutdown.
 	Drained context.Context
 
+	// cells is Backend, if that can be one of several cells.
+	cells    cellhttp.Backend
 	meters   auth.Meters
 	sealer   atomic.Pointer[cachedSealer]
 	idPrefix string
@@ -54,6 +57,7 @@ func (env *Env) Init() {
 	var random [5]byte
 	rand.Read(random[:])
 	env.idPrefix = hex.EncodeToString(random[:]) + "-"
+	env.cells, _ = env.Backend.(cellhttp.Backend)
 	if b, ok := env.Backend.(leaderAsker); ok {
 		b.OnAsk(limits.MeterSubject, env.meters.Answer)
 	}
@@ -120,6 +124,13 @@ func (x *Context) RequestID() string {
 		}
 	}
 	return x.id
+}
+
+// NoteUnavailable names in the response the cells of x.Topic that are down.
+func (x *Context) NoteUnavailable() {
+	if x.cells != nil {
+		x.cells.NoteUnavailable(x.W.Header(), x.Topic)
+	}
 }
 
 // CommandContext returns the request's context with the request timeout.

@@ -12,6 +12,7 @@ import (
 	"tercet.dev/tercet/internal/app/cell/network"
 	"tercet.dev/tercet/internal/app/cell/route"
 	"tercet.dev/tercet/internal/errs"
+	"tercet.dev/tercet/internal/feature"
 	"tercet.dev/tercet/internal/seal"
 	"tercet.dev/tercet/server/wire"
 )
@@ -19,14 +20,31 @@ import (
 // versionSkip is added to the versions of a restored root's routes. The lost root may have numbered commands that no copy of a route shows.
 const versionSkip = 1 << 10
 
+// activateTimeout bounds the activation of a cell, which goes on when the request for it has ended.
+const activateTimeout = 5 * time.Minute
+
+// memberWith returns the cell that has a key, or nil.
+func (c *Control) memberWith(key link.Key) *network.Member {
+	cells := c.net.View().Cells
+	if i := slices.IndexFunc(cells, func(m *network.Member) bool { return bytes.Equal(m.Key, key[:]) }); i >= 0 {
+		return cells[i]
+	}
+	return nil
+}
+
 func (c *Control) serveActivate(ctx context.Context, caller link.Key, _ bool) (*network.Member, error) {
-	v := c.net.View()
-	i := slices.IndexFunc(v.Cells, func(m *network.Member) bool { return bytes.Equal(m.Key, caller[:]) })
-	if i < 0 {
+	m := c.memberWith(caller)
+	if m == nil {
 		return nil, errs.Of(errs.CellUnavailable)
 	}
-	m, err := c.editMember(ctx, v.Cells[i].ID, func(m *network.Member) error { m.Fresh = false; return nil })
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), activateTimeout)
+	defer cancel()
+	unlock, err := c.lock(ctx, "cell "+network.MemberKey(m.ID)) // no topic has this name
 	if err != nil {
+		return nil, err
+	}
+	defer unlock()
+	if m, err = c.editMember(ctx, m.ID, func(m *network.Member) error { m.Fresh = false; return nil }); err != nil {
 		return nil, err
 	}
 	if c.net.View().Member(route.Root).State == wire.CellJoining {
@@ -40,17 +58,22 @@ func (c *Control) serveActivate(ctx context.Context, caller link.Key, _ bool) (*
 // activate brings a joining cell's seals and groups up to date, and then lets it serve.
 func (c *Control) activate(ctx context.Context, cell route.Cell) error {
 	v := c.net.View()
-	if m := v.Member(cell); m == nil || m.State != wire.CellJoining || m.Fresh {
+	m := v.Member(cell)
+	if m == nil || m.State != wire.CellJoining || m.Fresh {
 		return nil
 	}
-	for topic, r := range v.Routes {
-		if r.Managed {
-			if _, err := c.edit(ctx, topic, func(e *edit) error { return e.catchUp(cell) }); err != nil {
-				return err
-			}
-		}
+	err := c.editAll(ctx, routesWhere(v, unversioned), func(e *edit) error { return e.catchUp(cell) })
+	if err == nil {
+		err = c.bringUpToDate(ctx, cell)
 	}
-	_, err := c.editMember(ctx, cell, func(m *network.Member) error {
+	if err == nil && m.Returned { // the root may have taken messages of the topics that it did not know were there
+		err = c.bringUpToDate(ctx, route.Root)
+	}
+	if err != nil {
+		return err
+	}
+	_, err = c.editMember(ctx, cell, func(m *network.Member) error {
+		m.Returned = false
 		if m.State == wire.CellJoining {
 			m.State = wire.CellActive
 		}
@@ -64,37 +87,84 @@ func (c *Control) activate(ctx context.Context, cell route.Cell) error {
 	for until := time.Now().Add(copyTimeout); !c.net.Up(cell) && time.Now().Before(until); {
 		network.Sleep(ctx, 10*time.Millisecond)
 	}
+	_ = c.enableVersions(ctx) // the root's leader tries again
 	c.log.Info("cell added", "cell", cell)
 	return nil
 }
 
-// catchUp gives a cell that may have been restored the topic's current seal, settings and groups.
-func (e *edit) catchUp(cell route.Cell) error {
-	own, err := e.c.readPart(e.ctx, cell, e.Topic)
-	if err != nil || own == nil && !e.Holds(cell) && cell != route.Root {
+// askConverge has a cell converge on all routes of the root. It returns the topics that the cell has,
+// although their routes do not name it.
+var askConverge = network.Subject[bool, []string]{Name: "converge", Repeatable: true}
+
+func (c *Control) serveConverge(ctx context.Context, _ bool) (strays []string, err error) {
+	if err := c.net.PullRoutes(ctx); err != nil {
+		return nil, err
+	}
+	v := c.net.View()
+	err = c.converge(ctx, v)
+	for _, r := range routesWhere(v, func(r *route.Route) bool { return r.Desired.Active() && !r.Holds(v.Self) }) {
+		if _, err := c.node.StaleQuery(engine.Query{Kind: engine.QueryTopic, Topic: r.Topic}); err == nil {
+			strays = append(strays, r.Topic)
+		}
+	}
+	return strays, err
+}
+
+// bringUpToDate has a cell converge, and makes it a holder of every topic of which it has messages.
+func (c *Control) bringUpToDate(ctx context.Context, cell route.Cell) error {
+	if len(routesWhere(c.net.View(), func(r *route.Route) bool { return r.Desired != nil })) == 0 {
+		return nil
+	}
+	if err := c.passReleasedSeals(ctx, cell); err != nil {
 		return err
 	}
-	if !e.Holds(cell) && !own.empty() {
-		e.Draining = route.Union(e.Draining, []route.Cell{cell})
+	strays, err := askConverge.Ask(ctx, c.net, cell, true)
+	if err != nil {
+		return err
 	}
-	// The commands that wait are applied first, because a higher number would fence them.
-	for _, command := range e.Commands {
-		if err := e.send(cell, seal.ManageOnce, command.Number, command.For(cell)); errs.CodeOf(err) == errs.CellUnavailable {
-			return err
-		}
-	}
-	if err = e.publish(); err == nil {
-		err = e.raise([]route.Cell{cell})
-	}
-	for _, source := range route.Without(e.Holders(), cell) {
-		if err == nil && e.Holds(cell) && (source == route.Root || e.c.net.Up(source)) {
-			var current *part
-			if current, err = e.c.readPart(e.ctx, source, e.Topic); err == nil {
-				return e.copySettings(cell, current, source)
+	return network.Concurrently(slices.Values(strays), copyConcurrency, func(topic string) error {
+		_, err := c.edit(ctx, topic, func(e *edit) error {
+			p, err := c.readPart(e.ctx, cell, topic)
+			if err != nil || e.Holds(cell) || !e.Desired.Active() {
+				return err
 			}
+			if p.empty() {
+				return e.clear(cell)
+			}
+			e.Draining = route.Union(e.Draining, []route.Cell{cell})
+			return e.publish()
+		})
+		return err
+	})
+}
+
+// passReleasedSeals raises the root's versions above the routes that a cell has released. A restored
+// root may not know of those.
+func (c *Control) passReleasedSeals(ctx context.Context, cell route.Cell) error {
+	documents, err := c.net.Read(ctx, cell, seal.Table, "")
+	if err != nil {
+		return err
+	}
+	v, released := c.net.View(), map[string]seal.Record{}
+	freed := v.Freed
+	for _, d := range documents {
+		if s := seal.DecodeRecord(d.Value); s.Free() {
+			freed.Cover(s.Number, s.Epoch)
+			released[d.Key] = s
 		}
 	}
-	return err
+	if freed != v.Freed {
+		err = c.editInstallation(ctx, func(i *network.Installation) error { i.Freed.Cover(freed.Version, freed.Epoch); return nil })
+	}
+	overtaken := func(r *route.Route) bool { return r.Desired.Active() && r.Desired.Version <= released[r.Topic].Number }
+	return cmp.Or(err, c.editAll(ctx, routesWhere(v, overtaken), func(e *edit) error {
+		if !overtaken(e.Route) {
+			return nil
+		}
+		s := released[e.Topic]
+		e.Version, e.Epoch, e.Desired.Joined = max(e.Version, s.Number), max(e.Epoch, s.Epoch)+1, nil
+		return e.publish()
+	}))
 }
 
 // reattachRoot makes a restored or recovered cluster the root. It stays in the state joining until resumeRoot succeeds.
@@ -113,12 +183,23 @@ func (c *Control) reattachRoot(ctx context.Context, request joinRequest) (*netwo
 	if v.Detached && c.net.Runs(ctx, v.Member(route.Root)) {
 		return nil, errStillRunning(route.Root)
 	}
+	// The other cells may know clusters that were the root after this one's backup.
+	var former []string
+	statuses, _ := network.Each(v.Cells[1:], func(m *network.Member) ([]*network.Status, error) { return c.net.Probe(ctx, m), nil })
+	for _, s := range slices.Concat(statuses...) {
+		if former = append(former, s.Caller...); s.Versioned && request.Level < feature.Level5 {
+			return nil, errOlderLevel()
+		}
+	}
 	_, err = c.editMember(ctx, route.Root, func(m *network.Member) error {
-		m.State, m.ClusterID, m.Nodes = wire.CellJoining, request.ClusterID, request.Nodes
+		m.Replace(request.ClusterID, former...)
+		m.State, m.Nodes = wire.CellJoining, request.Nodes
 		return nil
 	})
 	if err == nil {
 		_ = c.loadEverywhere(ctx) // the others follow by themselves
+		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), activateTimeout)
+		defer cancel()
 		err = c.resumeRoot(ctx)
 	}
 	return c.net.View().Member(route.Root), err
@@ -146,15 +227,22 @@ func (c *Control) resumeRoot(ctx context.Context) error {
 	if cmp.Or(failures...) != nil {
 		return nil
 	}
-	for _, d := range slices.Concat(lists...) {
-		if r := routeOf(d); r.Version > c.net.View().Route(r.Topic).Version {
-			if _, err := c.serveAdopt(ctx, r); err != nil {
-				return err
+	for i, list := range lists {
+		err = cmp.Or(err, network.Concurrently(slices.Values(list), copyConcurrency, func(d engine.StoredDocument) (err error) {
+			if r := routeOf(d); r.Version > c.net.View().Route(r.Topic).Version {
+				_, err = c.adopt(ctx, r, v.Member(others[i]).Returned)
 			}
-		}
+			return err
+		}))
 	}
-	for topic := range c.net.View().Routes {
-		if _, err := c.edit(ctx, topic, func(e *edit) error { e.Version += versionSkip; return e.save() }); err != nil {
+	if err != nil {
+		return err
+	}
+	if err := c.skipVersions(ctx); err != nil {
+		return err
+	}
+	for _, cell := range others {
+		if err := c.passReleasedSeals(ctx, cell); err != nil {
 			return err
 		}
 	}
@@ -165,4 +253,18 @@ func (c *Control) resumeRoot(ctx context.Context) error {
 		}
 	}
 	return nil
+}
+
+// skipVersions adds versionSkip to every route.
+func (c *Control) skipVersions(ctx context.Context) error {
+	documents, err := c.net.Read(ctx, route.Root, network.RoutesTable, "")
+	if err == nil {
+		err = network.Concurrently(slices.Values(documents), copyConcurrency, func(d engine.StoredDocument) error {
+			r := routeOf(d)
+			r.Version += versionSkip
+			_, err := c.net.Put(ctx, network.RoutesTable, d.Key, r, d.Revision)
+			return err
+		})
+	}
+	return cmp.Or(err, c.net.Load(ctx))
 }

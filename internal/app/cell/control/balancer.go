@@ -24,8 +24,8 @@ const (
 	restWindows = 10
 	// activityTime is how long a busy cell's topics are measured, and activityTop how many of them are considered.
 	activityTime = time.Second
-	activityTop  = 20
-	// activityMin is the rate of messages per second below which moving a topic would not help.
+	activityTop  = 200
+	// activityMin is the rate of messages per second of all topics below which moving some would not lower a cell's work.
 	activityMin = 10
 )
 
@@ -73,7 +73,7 @@ func (c *Control) leastLoaded(ctx context.Context) route.Cell {
 	return append(byLoad(c.pressures(ctx), func(pressure) bool { return true }), route.Root)[0]
 }
 
-// balancer makes at most one change of route in each window.
+// balancer relieves at most one cell in each window.
 type balancer struct {
 	c *Control
 	// busySince has the time since which each cell has been above a threshold, or since the balancer last acted.
@@ -105,8 +105,9 @@ func (b *balancer) pass(ctx context.Context, v *network.View) {
 	}
 }
 
-// relieve moves or spreads one topic of a busy cell, and reports whether it did.
-func (b *balancer) relieve(ctx context.Context, cell route.Cell, all map[route.Cell]pressure, window time.Duration) bool {
+// relieve spreads one topic of a busy cell, or moves its busiest until the rest fit. It reports whether
+// it changed a route.
+func (b *balancer) relieve(ctx context.Context, cell route.Cell, all map[route.Cell]pressure, window time.Duration) (relieved bool) {
 	c, p := b.c, all[cell]
 	cause := "CPU"
 	if p.disk >= 1 {
@@ -123,28 +124,39 @@ func (b *balancer) relieve(ctx context.Context, cell route.Cell, all map[route.C
 	ctx, cancel := context.WithTimeout(ctx, workTimeout)
 	defer cancel()
 	topics, err := askActivity.Ask(ctx, c.net, cell, p.disk >= 1 || p.log > p.cpu)
-	if err != nil || len(topics) == 0 {
+	if len(topics) == 0 && err == nil && p.disk >= 1 {
+		c.note(cell, "", cause+"; its messages stay until they expire, and its topics move when they get new ones", 3*window)
+	} else if len(topics) == 0 {
 		c.note(cell, "", cause+", and has no busy topic", 3*window)
 	}
+	left := 1.0
 	for _, t := range topics {
+		if room = byLoad(all, pressure.hasRoom); ctx.Err() != nil || len(room) == 0 || p.disk < 1 && left*p.work() < roomBelow {
+			break
+		}
 		reason := fmt.Sprintf("%s, and the topic was %.0f%% of its traffic", cause, 100*t.Share)
+		var added []route.Cell
 		changed := false
 		_, err := c.Change(ctx, t.Topic, reason, func(r *route.Route) (to route.Placement, err error) {
 			keys, err := c.restraints(ctx, r)
 			if err == nil {
 				to, err = choose(r, keys, t, cell, all, room, window)
 			}
-			changed = err == nil && !to.Equal(r.Placement)
+			changed, added = err == nil && !to.Equal(r.Placement), route.Without(to.Open, r.Open...)
 			return to, err
 		})
 		if err != nil {
 			c.note(cell, t.Topic, errs.From(err).Text(), 3*window)
 		} else if changed {
 			c.log.Info("the balancer changed a route", "topic", t.Topic, "reason", reason)
-			return true
+			relieved, left = true, left-t.Share
+			for _, to := range added {
+				share, old := t.Share/float64(len(added)), all[to]
+				all[to] = pressure{old.cpu + share*p.cpu, old.log + share*p.log, old.disk}
+			}
 		}
 	}
-	return false
+	return relieved
 }
 
 // restraints returns an error if an automatic change would weaken a guarantee of the topic. Otherwise it returns the Keys with which the
@@ -233,9 +245,12 @@ func (c *Control) serveActivity(ctx context.Context, byBytes bool) ([]activity, 
 				n *= float64(a.Topics[0].Bytes) / float64(max(a.Topics[0].Published, 1))
 			}
 		}
-		if total += n; n >= activityMin*activityTime.Seconds() && route.ValidTopic(t.Name) {
+		if total += n; n > 0 && route.ValidTopic(t.Name) {
 			topics = append(topics, activity{t.Name, n})
 		}
+	}
+	if !byBytes && total < activityMin*activityTime.Seconds() {
+		return nil, err
 	}
 	slices.SortFunc(topics, func(a, b activity) int { return cmp.Compare(b.Share, a.Share) })
 	topics = topics[:min(len(topics), activityTop)]

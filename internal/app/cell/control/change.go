@@ -7,8 +7,6 @@ import (
 	"slices"
 	"time"
 
-	"golang.org/x/sync/errgroup"
-
 	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/internal/app/cell/network"
 	"tercet.dev/tercet/internal/app/cell/route"
@@ -23,7 +21,7 @@ const (
 	drainWait = 700 * time.Millisecond
 	// drainBacklogMax is the backlog of such a group above which publishes are not paused at all.
 	drainBacklogMax = 10_000
-	// copyConcurrency is how many groups are created at once in a cell, so that they share log entries.
+	// copyConcurrency is how many groups or routes are written at once, so that they share log entries.
 	copyConcurrency = 64
 )
 
@@ -35,6 +33,7 @@ func (c *Control) Change(ctx context.Context, topic, reason string, plan Plan) (
 	if err := c.net.Refusal(); err != nil {
 		return nil, err
 	}
+	_ = c.enableVersions(ctx) // the route gets its desired state later
 	return c.edit(context.WithoutCancel(ctx), topic, func(e *edit) error {
 		if e.Unfinished() {
 			if err := e.finish(); errors.Is(err, errOvertaken) {
@@ -44,17 +43,28 @@ func (c *Control) Change(ctx context.Context, topic, reason string, plan Plan) (
 			}
 		}
 		to, err := plan(e.Route)
-		if err != nil || to.Equal(e.Placement) && e.revision != 0 {
+		if err != nil || to.Equal(e.Placement) && !e.Unused() {
 			return err
 		}
-		if _, err = e.check(to); err != nil || to.Equal(e.Placement) {
+		s, err := e.check(to)
+		if err != nil || to.Equal(e.Placement) {
 			return err
+		}
+		for _, cell := range route.Without(to.Open, e.Open...) {
+			if c.Full(e.ctx, cell) {
+				return refuse("choose another cell; tercet cell list shows their disks", "cell %d is full", cell)
+			}
 		}
 		e.Change = &route.Change{To: to, Reason: reason}
 		if err := e.change(); err != nil {
 			return err
 		}
 		_ = e.sealPast() // the change is in force, and the root's leader finishes it
+		for i := 0; s.parts[0] != nil && i < len(s.parts[0].groups); i++ {
+			if g := &s.parts[0].groups[i]; g.Settings.MaxConcurrency > 0 {
+				e.markIdle(g.Name)
+			}
+		}
 		return nil
 	})
 }
@@ -68,7 +78,7 @@ func (c *Control) Pin(ctx context.Context, topic string, pinned bool) (*route.Ro
 		if e.Pinned == pinned {
 			return nil
 		}
-		if e.revision == 0 {
+		if e.Unused() {
 			if _, err := c.net.Query(ctx, route.Root, engine.Query{Kind: engine.QueryTopic, Topic: topic}); err != nil {
 				return err
 			}
@@ -146,6 +156,11 @@ func (e *edit) check(to route.Placement) (s survey, err error) {
 			return s, errStreamed()
 		}
 	}
+	if e.ChangedAt.IsZero() {
+		if err := e.c.checkReaders(e.ctx, e.Topic); err != nil {
+			return s, err
+		}
+	}
 	switch schedule, err := e.c.o.Scheduled(e.ctx, e.Topic); {
 	case err != nil:
 		return s, err
@@ -194,6 +209,12 @@ func (s survey) undrained() (group string, backlog uint64) {
 // change carries out the recorded change, or gives it up. DESIGN.md explains the steps.
 func (e *edit) change() error {
 	to, managed := e.Change.To, e.Managed
+	if !managed && e.Desired != nil { // only a later epoch closes the seal that the release has opened
+		if err := e.c.net.ApplyRoute(e.ctx, e.Route); err != nil {
+			return notDone(err)
+		}
+		e.Epoch++
+	}
 	e.Managed = true
 	// A new version fences the commands of any earlier attempt.
 	if err := e.save(); err != nil {
@@ -231,12 +252,15 @@ func (e *edit) announce() error {
 		return err
 	}
 	added := route.Without(e.Change.To.Open, e.Holders()...)
+	source := e.Holders()[0]
+	if e.Desired != nil || e.c.net.View().Versioned {
+		e.importParts(s.parts)
+	}
 	_, failures := network.Each(added, func(cell route.Cell) (any, error) {
-		// Delete what an abandoned change has left.
-		if err := e.manage(cell, &engine.TopicDelete{Topic: e.Topic}); err != nil && !Missing(err) {
+		if err := e.clear(cell); err != nil || e.Desired != nil {
 			return nil, err
 		}
-		return nil, e.copySettings(cell, s.parts[0], e.Holders()[0])
+		return nil, e.copySettings(cell, s.parts[0], source)
 	})
 	if err := cmp.Or(failures...); err != nil {
 		return err
@@ -244,43 +268,54 @@ func (e *edit) announce() error {
 	e.step("prepared")
 	group, _ := s.undrained()
 	e.Draining, e.Epoch, e.Change.Announced = route.Union(e.Draining, added), e.Epoch+1, true
+	e.Change.Added = added
 	e.Frozen = group != "" && e.MovesMessageKeys(e.Change.To)
 	if err := e.publish(); err != nil {
 		return err
 	}
+	if e.Desired != nil {
+		if e.refused != errs.OK {
+			return errs.Of(e.refused)
+		}
+		if err := e.confirmed(); err != nil {
+			return err
+		}
+		_, failures = network.Each(added, func(cell route.Cell) (any, error) { return nil, e.copyOverrides(cell, s.parts[0], source) })
+	}
 	e.step("announced")
-	return nil
+	return cmp.Or(failures...)
 }
 
-// copySettings gives a cell the settings and groups of a part, which was read from the cell source. New groups start at the beginning.
-func (e *edit) copySettings(cell route.Cell, p *part, source route.Cell) error {
+// clear deletes the topic in a cell that is not a holder, unless it has messages there.
+func (e *edit) clear(cell route.Cell) error {
+	p, err := e.c.readPart(e.ctx, cell, e.Topic)
+	if err == nil && p != nil && p.empty() {
+		if err = e.manage(cell, &engine.TopicDelete{Topic: e.Topic}); Missing(err) {
+			return nil
+		}
+	}
+	return err
+}
+
+// copyOverrides gives a cell the settings that subscriptions impose on the groups of a part, which was
+// read from the cell source. They have revision 0, so the cell's own push dispatcher replaces them.
+func (e *edit) copyOverrides(cell route.Cell, p *part, source route.Cell) error {
 	if p == nil {
 		return nil
 	}
-	state, err := e.c.net.Seal(e.ctx, source, e.Topic)
-	if err == nil {
-		err = e.manage(cell, &engine.TopicSet{Topic: e.Topic, Create: true, Settings: &p.Settings})
-	}
-	if err != nil {
-		return err
-	}
-	// Cluster times of two cells are unrelated, so a start time is copied as the remaining delay.
-	portable := func(s engine.GroupSettings) *engine.GroupSettings {
-		s.StartDelay, s.NotBefore = time.Duration(max(s.NotBefore-state.Now, 0))*time.Millisecond, 0
-		return &s
-	}
-	var groups errgroup.Group
-	groups.SetLimit(copyConcurrency)
-	for _, g := range p.groups {
-		groups.Go(func() error {
-			err := e.manage(cell, &engine.GroupSet{Topic: e.Topic, Group: g.Name, Create: true, Settings: portable(g.OwnSettings())})
-			if err == nil && g.Layers != nil { // with revision 0, so that the cell's own push dispatcher replaces it
-				err = e.manage(cell, &engine.GroupOverride{Topic: e.Topic, Group: g.Name, Settings: portable(g.Layers.Override)})
-			}
+	return network.Concurrently(slices.Values(p.groups), copyConcurrency, func(g engine.GroupInfo) error {
+		if g.Layers == nil {
+			return nil
+		}
+		state, err := e.c.net.Seal(e.ctx, source, e.Topic)
+		if err != nil {
 			return err
-		})
-	}
-	return groups.Wait()
+		}
+		// Cluster times of two cells are unrelated, so a start time is copied as the remaining delay.
+		s := g.Layers.Override
+		s.StartDelay, s.NotBefore = time.Duration(max(s.NotBefore-state.Now, 0))*time.Millisecond, 0
+		return e.manage(cell, &engine.GroupOverride{Topic: e.Topic, Group: g.Name, Settings: &s})
+	})
 }
 
 // fence makes the holders refuse the epochs before the announcement. If publishes are frozen, it waits until the groups have drained.
@@ -308,13 +343,18 @@ func (e *edit) abandon(cause error) error {
 		return cause
 	}
 	var cancel context.CancelFunc
-	e.ctx, cancel = context.WithTimeout(context.WithoutCancel(e.ctx), copyTimeout*2)
+	e.ctx, cancel = context.WithTimeout(context.WithoutCancel(e.ctx), holderTimeout+copyTimeout)
 	defer cancel()
 	e.Epoch += uint64(oneIf(e.Frozen))
-	e.Change, e.Frozen = nil, false
+	added := e.Change.Added
+	e.Change, e.Frozen, e.Draining = nil, false, route.Without(e.Draining, added...)
+	if neverMoved(e.Route) && (e.Desired != nil || e.c.net.View().Versioned) {
+		e.Release()
+	}
 	if err := e.publish(); err != nil {
 		return undecided(err)
 	}
+	network.Each(e.c.up(added), func(cell route.Cell) (any, error) { return nil, e.clear(cell) })
 	e.c.Refused.Add(1)
 	e.c.log.Warn("route change abandoned", "topic", e.Topic, "reason", cause)
 	if failure := errs.From(cause); failure.Outcome() == errs.Unknown {

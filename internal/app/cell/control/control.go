@@ -7,6 +7,8 @@ package control
 
 import (
 	"context"
+	"maps"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -14,6 +16,8 @@ import (
 	"github.com/hashicorp/go-hclog"
 	"golang.org/x/sync/singleflight"
 
+	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/internal/app/cell/idle"
 	"tercet.dev/tercet/internal/app/cell/network"
 	"tercet.dev/tercet/internal/app/cell/route"
 	"tercet.dev/tercet/internal/errs"
@@ -26,7 +30,7 @@ const (
 	// tickEvery is how often a leader looks for work.
 	tickEvery = 250 * time.Millisecond
 	// abandonedAfter is how long a route with unfinished work must be unchanged before another node takes it over. It exceeds the
-	// longest wait between two steps.
+	// wait between two steps while the holders answer.
 	abandonedAfter = copyTimeout + drainWait + 300*time.Millisecond
 	// sweepEvery is the least time between two passes over the draining cells and earlier epochs of all routes.
 	sweepEvery = time.Second
@@ -53,6 +57,10 @@ type Control struct {
 	busy      sync.Map
 	refreshes singleflight.Group
 	notes     notes
+	ends      ends
+	readers   readers
+	// undiverted has the topics that Divert has just failed to move.
+	undiverted sync.Map
 	// Changed and Refused count the changes of route that this node has completed and given up.
 	Changed, Refused atomic.Uint64
 }
@@ -60,15 +68,19 @@ type Control struct {
 // New returns a Control, and registers its handlers with the network.
 func New(o Options) *Control {
 	c := &Control{o: o, net: o.Network, node: o.Network.Node(), log: o.Logger}
+	c.ends.byCluster = map[string]map[string]engine.StreamID{}
+	askDivert.Handle(c.net, c.serveDivert)
+	askConverge.Handle(c.net, c.serveConverge)
 	askManage.Handle(c.net, c.serveManage)
 	askGather.Handle(c.net, c.serveGather)
 	askCopy.Handle(c.net, c.serveCopy)
-	askAdopt.Handle(c.net, c.serveAdopt)
+	askAdopt.HandleFrom(c.net, c.serveAdopt)
 	askJoin.HandleFrom(c.net, c.serveJoin)
 	askActivate.HandleFrom(c.net, c.serveActivate)
 	askActivity.Handle(c.net, c.serveActivity)
 	c.node.OnAsk(subjectLoad, c.serveLoad)
 	c.node.OnAsk(subjectNotes, c.notes.serve)
+	c.node.OnAsk(subjectNote, c.serveNote)
 	return c
 }
 
@@ -83,16 +95,26 @@ func (c *Control) Run(ctx context.Context) {
 	}
 	var running sync.WaitGroup
 	defer running.Wait()
-	lead := func(every time.Duration, when func(*network.View) bool, work func(context.Context, *network.View)) {
+	repeat := func(every time.Duration, when func(*network.View) bool, work func(context.Context, *network.View)) {
 		running.Go(func() {
 			for pause := every; network.Sleep(ctx, pause); {
 				v, start := c.net.View(), time.Now()
-				if _, leading := c.node.Leading(); leading && !v.Detached && when(v) {
+				if !v.Isolated() && when(v) {
 					work(ctx, v)
 				}
 				pause = max(every, min(time.Since(start), 10*every))
 			}
 		})
+	}
+	lead := func(every time.Duration, when func(*network.View) bool, work func(context.Context, *network.View)) {
+		repeat(every, func(v *network.View) bool { _, leading := c.node.Leading(); return leading && when(v) }, work)
+	}
+	logged := func(what string, work func(context.Context, *network.View) error) func(context.Context, *network.View) {
+		return func(ctx context.Context, v *network.View) {
+			if err := work(ctx, v); err != nil {
+				c.log.Debug("cannot "+what+" now", "error", err)
+			}
+		}
 	}
 	always := func(*network.View) bool { return true }
 	root := func(v *network.View) bool { return v.Self == route.Root && v.Refusal == nil }
@@ -100,7 +122,18 @@ func (c *Control) Run(ctx context.Context) {
 	lead(tickEvery, always, (&follower{c: c, differs: map[string]time.Time{}}).pass)
 	lead(tickEvery, root, (&finisher{c: c, seen: map[string]sighting{}, running: &running}).pass)
 	lead(sweepEvery, root, c.sweep)
-	lead(sweepEvery, restoredRoot, func(ctx context.Context, _ *network.View) { _ = c.resumeRoot(ctx) }) // the next pass tries again
+	lead(tickEvery, always, logged("apply the topics' configuration", c.converge))
+	lead(renewEvery, always, logged("renew the drop lease", c.renewDropLease))
+	lead(sweepEvery, always, logged("record the idle cells", func(ctx context.Context, _ *network.View) error {
+		ctx, cancel := context.WithTimeout(ctx, workTimeout)
+		defer cancel()
+		return idle.Sweep(ctx, c.net)
+	}))
+	lead(sweepEvery, root, logged("upgrade the routes", c.upgradeRoutes))
+	lead(sweepEvery, root, logged("free the unused routes", c.free))
+	lead(readerRefresh, root, logged("forget the old stream readers", c.expireReaders))
+	repeat(endsEvery, root, c.noteEnds)
+	lead(sweepEvery, restoredRoot, logged("resume the first cell", func(ctx context.Context, _ *network.View) error { return c.resumeRoot(ctx) }))
 	lead(sweepEvery, root, (&evacuator{c: c, next: map[string]time.Time{}}).pass)
 	lead(balanceEvery, root, (&balancer{c: c}).pass)
 }
@@ -118,6 +151,7 @@ type sighting struct {
 }
 
 func (f *finisher) pass(ctx context.Context, v *network.View) {
+	maps.DeleteFunc(f.seen, func(topic string, _ sighting) bool { return v.Routes[topic] == nil })
 	for topic, r := range v.Routes {
 		switch s := f.seen[topic]; {
 		case !r.Unfinished() && !r.Uses(v.Removed):
@@ -149,28 +183,9 @@ func (c *Control) lock(ctx context.Context, topic string) (unlock func(), err er
 	}
 }
 
-// Refresh reads a topic's route after a cell has refused a command that was routed by stale, and returns the newest one known. The cell
-// that refused normally has it, so the root need not be up.
-func (c *Control) Refresh(ctx context.Context, topic string, stale *route.Route, from route.Cell) *route.Route {
-	if c.net.View().Cells == nil {
-		_ = c.net.Load(ctx) // this node lags behind its cluster's joining; the caller tries again after a failure
-	}
-	for _, cell := range []route.Cell{from, route.Root} {
-		if r := c.net.View().Route(topic); r.Version > stale.Version || !c.net.Up(cell) {
-			continue
-		}
-		_, _, _ = c.refreshes.Do(network.MemberKey(cell)+topic, func() (any, error) {
-			ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), copyTimeout)
-			defer cancel()
-			r := new(route.Route)
-			revision, err := c.net.Get(ctx, cell, network.RoutesTable, topic, r)
-			if err == nil && revision != 0 {
-				c.net.Learn(r)
-			}
-			return nil, err
-		})
-	}
-	return c.net.View().Route(topic)
+// up returns those of the cells that are up.
+func (c *Control) up(cells []route.Cell) []route.Cell {
+	return slices.DeleteFunc(slices.Clone(cells), func(cell route.Cell) bool { return !c.net.Up(cell) })
 }
 
 // refuse returns the error for a change that would break a guarantee or cannot be made now.

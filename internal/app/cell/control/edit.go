@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"slices"
 	"time"
 
 	"tercet.dev/tercet/engine"
@@ -21,6 +22,9 @@ type edit struct {
 	c        *Control
 	ctx      context.Context
 	revision uint64
+	// pending are the cells that did not confirm the last offer, and refused is what an engine refused of it.
+	pending []route.Cell
+	refused errs.Code
 }
 
 // errOvertaken means that another node has changed the route, and has taken over its unfinished work.
@@ -32,11 +36,19 @@ func (c *Control) edit(ctx context.Context, topic string, work func(*edit) error
 	return c.editAfter(ctx, topic, sighting{}, work)
 }
 
+// editAll runs work on many routes, and returns the first error.
+func (c *Control) editAll(ctx context.Context, routes []*route.Route, work func(*edit) error) error {
+	return network.Concurrently(slices.Values(routes), copyConcurrency, func(r *route.Route) error {
+		_, err := c.edit(ctx, r.Topic, work)
+		return err
+	})
+}
+
 // editAfter is edit for a caller that has already watched the route.
 func (c *Control) editAfter(ctx context.Context, topic string, seen sighting, work func(*edit) error) (*route.Route, error) {
 	if v := c.net.View(); v.Cells == nil || v.Self != route.Root {
 		return nil, refuse("add a cell first: tercet cell add", "this cluster is not the first cell of an installation")
-	} else if v.Detached {
+	} else if v.Isolated() {
 		return nil, c.net.Refusal()
 	}
 	ctx, cancel := context.WithTimeout(ctx, workTimeout)
@@ -51,10 +63,11 @@ func (c *Control) editAfter(ctx context.Context, topic string, seen sighting, wo
 		if e.revision, err = c.net.Get(ctx, route.Root, network.RoutesTable, topic, e.Route); err != nil {
 			return nil, err
 		}
+		c.net.Learn(e.Clone())
 		if e.Version != seen.version {
 			seen = sighting{e.Version, time.Now()}
 		}
-		if e.Change != nil && time.Since(seen.since) < abandonedAfter {
+		if (e.Change != nil || e.Desired.Fenced()) && time.Since(seen.since) < abandonedAfter {
 			network.Sleep(ctx, 20*time.Millisecond) // the next read fails if ctx has ended
 			continue
 		}
@@ -67,7 +80,16 @@ func (c *Control) editAfter(ctx context.Context, topic string, seen sighting, wo
 
 // save stores the route under the next version, unless another node has changed it.
 func (e *edit) save() error {
-	e.Version++
+	if e.Version == 0 {
+		var i network.Installation
+		if _, err := e.c.net.Get(e.ctx, route.Root, network.CellsTable, network.InstallationKey, &i); err != nil {
+			return err
+		}
+		e.Version, e.Epoch = i.Freed.Version, i.Freed.Epoch
+	}
+	if e.Version++; e.Desired.Active() {
+		e.Desired.SetHolders(e.Version, e.Holders())
+	}
 	revision, err := e.c.net.Put(e.ctx, network.RoutesTable, e.Topic, e.Route, e.revision)
 	switch errs.CodeOf(err) {
 	case errs.OK:
@@ -75,9 +97,11 @@ func (e *edit) save() error {
 		e.c.net.Learn(e.Clone())
 	case errs.Conflict:
 		err = errOvertaken
+	case errs.MessageTooLarge:
+		err = refuse("delete the groups that are not used", "the topic's settings and groups exceed the %d bytes of a route", limits.RouteBytesMax)
 	case errs.Overloaded:
 		if e.revision == 0 && len(e.c.net.View().Routes) >= limits.RoutesMax {
-			err = refuse("move or spread only the largest topics", "%d topics have a route, which is the limit", limits.RoutesMax)
+			err = refuse("deleting a topic that is no longer used frees its route", "%d topics have a route, which is the limit", limits.RoutesMax)
 		}
 	}
 	return err
@@ -86,7 +110,9 @@ func (e *edit) save() error {
 // publish saves the route, and waits briefly until the other cells have it.
 func (e *edit) publish() error {
 	err := e.save()
-	if err == nil {
+	if err == nil && e.Desired != nil {
+		e.offer()
+	} else if err == nil {
 		e.c.Distribute(e.ctx, network.RoutesTable, e.Topic)
 	}
 	return err
@@ -98,6 +124,9 @@ func (e *edit) step(name string) {
 
 // finish does the route's unfinished work.
 func (e *edit) finish() error {
+	if err := e.resume(); err != nil {
+		return err
+	}
 	if removed := e.c.net.View().Removed; e.Uses(removed) {
 		e.Forget(removed)
 		e.Reason, e.ChangedAt = "one of its cells was removed by force", time.Now().UTC().Truncate(time.Millisecond)
@@ -138,64 +167,3 @@ func (e *edit) raise(cells []route.Cell) error {
 	_, failures := network.Each(cells, func(cell route.Cell) (any, error) { return nil, e.send(cell, seal.Raise, 0, nil) })
 	return cmp.Or(failures...)
 }
-
-// Missing reports whether an error says that a topic or group does not exist.
-func Missing(err error) bool {
-	code := errs.CodeOf(err)
-	return code == errs.TopicNotFound || code == errs.GroupNotFound
-}
-
-// A part is what one cell has of a topic. It is nil if the cell does not have the topic.
-type part struct {
-	engine.TopicInfo
-	groups []engine.GroupInfo
-}
-
-func (c *Control) readPart(ctx context.Context, cell route.Cell, topic string) (*part, error) {
-	a, err := c.net.Query(ctx, cell, engine.Query{Kind: engine.QueryTopic, Topic: topic})
-	var p *part
-	if err == nil {
-		p = &part{TopicInfo: a.Topics[0]}
-	}
-	for after, more := "", err == nil; more; more = err == nil && a.More {
-		if a, err = c.net.Query(ctx, cell, engine.Query{Kind: engine.QueryGroups, Topic: topic, After: after, Max: 1000}); len(a.Groups) > 0 {
-			p.groups, after = append(p.groups, a.Groups...), a.Groups[len(a.Groups)-1].Name
-		}
-	}
-	if Missing(err) {
-		return nil, nil
-	}
-	return p, err
-}
-
-// readParts returns the topic's parts in those of the cells that have it.
-func (c *Control) readParts(ctx context.Context, cells []route.Cell, topic string) (parts []*part, err error) {
-	all, failures := network.Each(cells, func(cell route.Cell) (*part, error) { return c.readPart(ctx, cell, topic) })
-	for _, p := range all {
-		if p != nil {
-			parts = append(parts, p)
-		}
-	}
-	return parts, cmp.Or(failures...)
-}
-
-// empty reports whether the part has no message, delayed message or dead letter.
-func (p *part) empty() bool {
-	if p == nil {
-		return true
-	}
-	for i := range p.groups {
-		if p.groups[i].Parked+p.groups[i].Unsettled > 0 {
-			return false
-		}
-	}
-	return p.Next-p.First-p.Dead+p.Delayed == 0
-}
-
-// ByKey reports whether a group's guarantees need all messages with the same key in one cell.
-func ByKey(s *engine.GroupSettings) bool {
-	return s.Ordered || s.KeyConcurrency > 0 || s.Extra.Get("keyRate").N > 0
-}
-
-// Limited reports whether a group has a limit that must hold over all cells of its topic.
-func Limited(s *engine.GroupSettings) bool { return s.MaxConcurrency > 0 || s.Extra.Get("rate").N > 0 }

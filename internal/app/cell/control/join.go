@@ -149,6 +149,8 @@ type joinRequest struct {
 	// Former is the number of a cell that has joined before, and Root the key of the root that it joined.
 	Former route.Cell
 	Root   []byte
+	// Level is the cluster's feature level, which releases before level 5 leave out.
+	Level uint32
 }
 
 var (
@@ -170,9 +172,11 @@ func (c *Control) Join(ctx context.Context, text string) (*network.Member, error
 	if err != nil {
 		return nil, err
 	}
-	v, request := c.net.View(), joinRequest{Secret: t.Secret}
+	v, request := c.net.View(), joinRequest{Secret: t.Secret, Level: c.node.FeatureLevel()}
 	request.Nodes, request.ClusterID = c.net.Members()
 	switch {
+	case v.Retired:
+		return nil, errRetired(v.Self)
 	case bytes.Equal(t.Key, identity.Key[:]):
 		return c.reattachRoot(ctx, request)
 	case v.Cells == nil:
@@ -244,7 +248,7 @@ func (c *Control) enter(ctx context.Context, identity *link.Identity, cells []en
 	}
 	for _, table := range c.net.Tables() {
 		if err == nil {
-			err = c.copy(ctx, table, "")
+			err = c.copy(ctx, route.Root, table, "")
 		}
 	}
 	if err != nil {
@@ -252,7 +256,7 @@ func (c *Control) enter(ctx context.Context, identity *link.Identity, cells []en
 	}
 	m, err := askActivate.Ask(ctx, c.net, route.Root, true)
 	if err == nil {
-		err = c.copy(ctx, network.CellsTable, "")
+		err = c.copy(ctx, route.Root, network.CellsTable, "")
 	}
 	if err == nil {
 		err = c.loadEverywhere(ctx)
@@ -302,6 +306,9 @@ func (c *Control) serveJoin(ctx context.Context, caller link.Key, request joinRe
 	if c.net.View().Self != route.Root {
 		return nil, refuse("create the token again", "this is not the first cell")
 	}
+	if c.net.View().Versioned && request.Level < feature.Level5 {
+		return nil, errOlderLevel()
+	}
 	if err := c.useToken(ctx, request.Secret, caller); err != nil {
 		return nil, err
 	}
@@ -320,7 +327,8 @@ func (c *Control) serveJoin(ctx context.Context, caller link.Key, request joinRe
 			if id >= limits.CellsMax {
 				return nil, refuse("", "the installation has had %d cells, which is the limit", limits.CellsMax)
 			}
-			m := network.Member{ID: id, State: wire.CellJoining, Fresh: request.Root == nil, ClusterID: request.ClusterID, Key: caller[:], Nodes: request.Nodes}
+			m := network.Member{ID: id, State: wire.CellJoining, Fresh: request.Root == nil, Returned: request.Root != nil,
+				ClusterID: request.ClusterID, Key: caller[:], Nodes: request.Nodes}
 			if _, err = c.net.Put(ctx, network.CellsTable, network.MemberKey(id), m, 0); errs.CodeOf(err) == errs.Conflict {
 				if request.Root == nil {
 					continue
@@ -339,17 +347,28 @@ func (c *Control) serveJoin(ctx context.Context, caller link.Key, request joinRe
 // replace lets a restored or recovered cluster take the place of a cell.
 func (c *Control) replace(m *network.Member, request joinRequest) error {
 	switch {
-	case m.State == network.Removed:
-		return refuse("start its nodes with empty data directories", "this cluster was cell %d, which has been removed", m.ID)
+	case m.State == network.Removed || m.Replaced(request.ClusterID):
+		return errRetired(m.ID)
 	case m.ClusterID == request.ClusterID:
 	case len(c.net.Statuses(m.ID)) > 0:
 		return errStillRunning(m.ID)
 	default:
-		m.State, m.ClusterID, m.Nodes = wire.CellJoining, request.ClusterID, request.Nodes
+		m.Replace(request.ClusterID)
+		m.State, m.Nodes = wire.CellJoining, request.Nodes
 	}
 	return nil
 }
 
 func errStillRunning(cell route.Cell) error {
 	return refuse("stop all nodes of the original first", "this cluster is a copy of cell %d, which is still running", cell)
+}
+
+func errRetired(cell route.Cell) error {
+	return refuse("add a new cluster; tercet cluster recover --standalone gives access to what this one stores",
+		"this cluster was cell %d, and has been removed or replaced", cell)
+}
+
+func errOlderLevel() error {
+	return refuse("upgrade its nodes, and run tercet cluster finalize with one of them as --server",
+		"the other cells are at feature level %d, and the cluster to be added is not", feature.Level5)
 }

@@ -3,6 +3,7 @@ package control
 import (
 	"context"
 	"encoding/json"
+	"fmt"
 	"slices"
 
 	"tercet.dev/tercet/internal/app/cell/network"
@@ -87,7 +88,7 @@ func (c *Control) SetDraining(ctx context.Context, cell route.Cell, draining boo
 // must be unreachable instead, and what it holds is given up.
 func (c *Control) Remove(ctx context.Context, cell route.Cell, lost bool) error {
 	if cell == route.Root {
-		return refuse("", "the first cell cannot be removed")
+		return refuse("if it is lost, restore it: tercet backup restore DEST --cell 0", "the first cell cannot be removed")
 	}
 	if m := c.net.View().Member(cell); lost && m != nil && c.net.Runs(ctx, m) {
 		return refuse("drain it instead, or stop all its nodes", "a node of cell %d is still running", cell)
@@ -101,7 +102,7 @@ func (c *Control) Remove(ctx context.Context, cell route.Cell, lost bool) error 
 			case slices.Contains(r.Open, cell) || r.Change != nil && slices.Contains(r.Change.To.Open, cell):
 				return refuse("drain it first: tercet cell drain", "cell %d takes the messages of topic %s", cell, topic)
 			case r.Holds(cell):
-				return refuse("wait until they have expired, or purge the topic", "cell %d still holds messages or idempotency keys of topic %s", cell, topic)
+				return refuse(fmt.Sprintf("wait until they have expired: tercet cell drain %d --wait", cell), "cell %d still holds messages or idempotency keys of topic %s", cell, topic)
 			}
 		}
 		return nil
@@ -124,17 +125,14 @@ func (c *Control) Remove(ctx context.Context, cell route.Cell, lost bool) error 
 	}
 	c.Distribute(ctx, network.CellsTable, "")
 	c.log.Info("cell removed", "cell", cell, "forced", lost)
-	for topic, r := range c.net.View().Routes {
-		if r.Uses([]route.Cell{cell}) {
-			_, _ = c.edit(ctx, topic, (*edit).finish) // the root's leader does what is left
-		}
-	}
+	using := routesWhere(c.net.View(), func(r *route.Route) bool { return r.Uses([]route.Cell{cell}) })
+	_ = c.editAll(ctx, using, (*edit).finish) // the root's leader does what is left
 	return nil
 }
 
 // SetBalancer changes the balancer's settings. It runs on a node of the root.
 func (c *Control) SetBalancer(ctx context.Context, change func(*wire.Balancer)) error {
-	_, err := editDocument(ctx, c, network.InstallationKey, func(i *network.Installation) error {
+	err := c.editInstallation(ctx, func(i *network.Installation) error {
 		change(&i.Balancer)
 		switch b := i.Balancer; {
 		case b.CPU <= 0 || b.CPU > 1 || b.Disk <= 0 || b.Disk > 1:
@@ -149,6 +147,12 @@ func (c *Control) SetBalancer(ctx context.Context, change func(*wire.Balancer)) 
 	if errs.CodeOf(err) == errs.NotFound {
 		return refuse("add a cell first: tercet cell add", "a single cluster has no balancer")
 	}
+	return err
+}
+
+// editInstallation changes what is common to all cells, and has them copy it.
+func (c *Control) editInstallation(ctx context.Context, change func(*network.Installation) error) error {
+	_, err := editDocument(ctx, c, network.InstallationKey, change)
 	if err == nil {
 		c.Distribute(ctx, network.CellsTable, "")
 	}

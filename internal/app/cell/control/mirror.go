@@ -2,7 +2,6 @@ package control
 
 import (
 	"bytes"
-	"cmp"
 	"context"
 	"encoding/json"
 	"slices"
@@ -11,6 +10,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/internal/app/cell/link"
 	"tercet.dev/tercet/internal/app/cell/network"
 	"tercet.dev/tercet/internal/app/cell/route"
 	"tercet.dev/tercet/internal/errs"
@@ -27,41 +27,108 @@ var (
 	askAdopt = network.Subject[*route.Route, bool]{Name: "adopt", Repeatable: true}
 )
 
-// Distribute has the cells that are up copy a document, or with an empty key a table, from the root.
-func (c *Control) Distribute(ctx context.Context, table, key string) {
+// Distribute has the other cells copy a document, or with an empty key a table, from the root. It returns
+// those that have not confirmed it.
+func (c *Control) Distribute(ctx context.Context, table, key string) (pending []route.Cell) {
 	ctx, cancel := context.WithTimeout(ctx, copyTimeout)
 	defer cancel()
-	network.Each(route.Without(c.net.View().IDs(), route.Root), func(cell route.Cell) (bool, error) {
+	cells := route.Without(c.net.View().IDs(), route.Root)
+	_, failures := network.Each(cells, func(cell route.Cell) (bool, error) {
 		if !c.net.Up(cell) {
-			return false, nil
+			return false, network.Unavailable(cell)
 		}
 		return askCopy.Ask(ctx, c.net, cell, copyRequest{table, key})
 	})
+	return failed(cells, failures)
 }
 
 func (c *Control) serveCopy(ctx context.Context, r copyRequest) (bool, error) {
 	if c.net.View().Self == route.Root || !slices.Contains(c.net.Tables(), r.Table) {
 		return false, errs.New(errs.BadRequest, "table %q is not copied to this cell", r.Table)
 	}
-	return true, c.copy(ctx, r.Table, r.Key)
+	return true, c.copy(ctx, route.Root, r.Table, r.Key)
 }
 
-// copy makes this cell's table, or one document of it, equal to the root's. It reads its own first and writes on condition, so that it
-// cannot undo a concurrent, later copy.
-func (c *Control) copy(ctx context.Context, table, key string) error {
+// copy makes this cell's table, or one document of it, equal to that of the cell source. It reads its own
+// first and writes on condition, so that it cannot undo a concurrent, later copy.
+func (c *Control) copy(ctx context.Context, source route.Cell, table, key string) error {
+	stamped := c.stamped(table)
+	if stamped {
+		key = "" // a stamp is about the whole table
+	}
 	for {
 		own, err := c.net.Read(ctx, c.net.View().Self, table, key)
 		if err != nil {
 			return err
 		}
-		root, err := c.net.Read(ctx, route.Root, table, key)
-		if err == nil {
-			err = c.store(ctx, table, own, root)
+		if stamped {
+			err = c.copyStamped(ctx, source, table, own)
+		} else {
+			var theirs []engine.StoredDocument
+			if theirs, err = c.net.Read(ctx, route.Root, table, key); err == nil {
+				err = c.store(ctx, table, own, theirs)
+			}
 		}
 		if code := errs.CodeOf(err); code != errs.Conflict && code != errs.NotFound {
 			return err
 		}
 	}
+}
+
+// stamped reports whether the copies of a table have a network.Stamp.
+func (c *Control) stamped(table string) bool {
+	return table != network.RoutesTable && c.net.View().Versioned
+}
+
+// stampOf returns the stamp of a cell's table at this moment.
+func (c *Control) stampOf(ctx context.Context, cell route.Cell, table string) (s network.Stamp, err error) {
+	if cell != route.Root {
+		_, err = c.net.Get(ctx, cell, network.StampsTable, table, &s)
+		return s, err
+	}
+	s.Root = c.net.View().Member(route.Root).ClusterID
+	s.Low, err = c.net.RootIndex(ctx)
+	s.High = s.Low
+	return s, err
+}
+
+// copyStamped replaces the documents own. The stamp's upper bound is raised before the first write, and
+// its lower bound after the last. A cell other than the root must have a later copy.
+func (c *Control) copyStamped(ctx context.Context, source route.Cell, table string, own []engine.StoredDocument) error {
+	before, err := c.stampOf(ctx, source, table)
+	if err != nil {
+		return err
+	}
+	theirs, err := c.net.Read(ctx, source, table, "")
+	if err != nil {
+		return err
+	}
+	after, err := c.stampOf(ctx, source, table)
+	if err != nil {
+		return err
+	}
+	var stamp network.Stamp
+	revision, err := c.net.Get(ctx, c.net.View().Self, network.StampsTable, table, &stamp)
+	switch {
+	case err != nil || source != route.Root && !before.Supersedes(stamp):
+		return err
+	case stamp.Root != before.Root:
+		stamp = network.Stamp{Root: before.Root}
+	case stamp.Low >= before.Low: // a concurrent copy has done it
+		return nil
+	}
+	stamp.High = max(stamp.High, after.High)
+	if _, err = c.net.Put(ctx, network.StampsTable, table, stamp, revision); err == nil {
+		err = c.store(ctx, table, own, theirs)
+	}
+	if err == nil {
+		revision, err = c.net.Get(ctx, c.net.View().Self, network.StampsTable, table, &stamp)
+	}
+	if err == nil && stamp.Root == before.Root && stamp.Low < before.Low {
+		stamp.Low = before.Low
+		_, err = c.net.Put(ctx, network.StampsTable, table, stamp, revision)
+	}
+	return err
 }
 
 // store writes the differences between two lists of documents. Deletions come last, so that a table of tokens is never empty in between.
@@ -77,7 +144,7 @@ func (c *Control) store(ctx context.Context, table string, own, root []engine.St
 	}
 	for _, d := range root {
 		old, exists := left[d.Key]
-		if table == network.RoutesTable && exists && routeOf(old).Version > routeOf(d).Version {
+		if table == network.RoutesTable && exists && !bytes.Equal(old.Value, d.Value) && routeOf(old).Version > routeOf(d).Version {
 			continue
 		}
 		if delete(left, d.Key); !exists || !bytes.Equal(old.Value, d.Value) {
@@ -88,8 +155,8 @@ func (c *Control) store(ctx context.Context, table string, own, root []engine.St
 		return err
 	}
 	for _, d := range left {
-		if table == network.RoutesTable { // the root has been restored from a backup that is older than this route
-			writes.Go(func() error { _, err := askAdopt.Ask(ctx, c.net, route.Root, routeOf(d)); return err })
+		if table == network.RoutesTable {
+			writes.Go(func() error { return c.returnRoute(ctx, d) })
 		} else {
 			write(engine.Document{Table: table, Key: d.Key, Delete: true, IfRevision: d.Revision})
 		}
@@ -103,77 +170,46 @@ func routeOf(d engine.StoredDocument) *route.Route {
 	return r
 }
 
-func (c *Control) serveAdopt(ctx context.Context, newer *route.Route) (bool, error) {
-	_, err := c.edit(ctx, newer.Topic, func(e *edit) error {
-		if newer.Version <= e.Version {
-			return nil
-		}
-		e.Route = newer.Clone()
-		e.Version-- // keep its version, so that another cell's copy is taken if that is newer still
-		return e.save()
-	})
-	return true, err
-}
-
-// differsFor is how long a table's hash must differ from the root's before the whole table is copied. After every change it differs until
-// the root's next heartbeat.
-const differsFor = time.Second
-
-// follower acts on the heartbeats of other cells' leaders: it records their members, and copies the root's tables that differ.
-type follower struct {
-	c *Control
-	// differs has the time since which each table has differed.
-	differs map[string]time.Time
-}
-
-func (f *follower) pass(ctx context.Context, v *network.View) {
-	c := f.c
-	ctx, cancel := context.WithTimeout(ctx, workTimeout)
-	defer cancel()
-	var err error
-	if v.Self == route.Root {
-		for _, m := range v.Cells {
-			s := c.net.Leader(m.ID)
-			if m.ID == route.Root {
-				s = c.net.Status()
-			}
-			if s != nil && s.ClusterID == m.ClusterID {
-				err = cmp.Or(err, c.recordMembers(ctx, m, s))
-			}
-		}
-	} else if root := c.net.Leader(route.Root); root != nil {
-		// The root's record is copied like any other, except while it names nodes that no longer answer.
-		if len(c.net.Statuses(route.Root)) == 0 {
-			err = c.recordMembers(ctx, v.Member(route.Root), root)
-		}
-		own := c.net.Status()
-		for _, table := range c.net.Tables() {
-			switch since := f.differs[table]; {
-			case root.Digests[table] == own.Digests[table]:
-				delete(f.differs, table)
-			case since.IsZero():
-				f.differs[table] = time.Now()
-			case err == nil && time.Since(since) > differsFor:
-				err = c.copy(ctx, table, "")
-				delete(f.differs, table)
-			}
+// returnRoute offers the root a route that it lacks, as it does after a restore. If the root has freed
+// the route instead, this cell stops taking the topic's messages and deletes its copy.
+func (c *Control) returnRoute(ctx context.Context, d engine.StoredDocument) error {
+	r := routeOf(d)
+	if kept, err := askAdopt.Ask(ctx, c.net, route.Root, r); kept || err != nil {
+		return err
+	}
+	if r.Managed {
+		r.Release()
+		if err := c.net.ApplyRoute(ctx, r); err != nil {
+			return err
 		}
 	}
-	if err != nil {
-		c.log.Debug("cannot update the copy of the cells' configuration", "error", err)
-	}
-}
-
-// recordMembers stores the members that a cell's leader reports, if they have changed.
-func (c *Control) recordMembers(ctx context.Context, known *network.Member, s *network.Status) error {
-	if len(s.Nodes) == 0 || known.ClusterID == s.ClusterID && slices.Equal(known.Nodes, s.Nodes) {
-		return nil
-	}
-	_, err := c.editMember(ctx, known.ID, func(m *network.Member) error {
-		if m.ClusterID == known.ClusterID {
-			m.ClusterID, m.Nodes = s.ClusterID, s.Nodes
-		}
-		return nil
-	})
+	_, err := c.net.Write(ctx, &engine.Document{Table: d.Table, Key: d.Key, Delete: true, IfRevision: d.Revision})
 	return err
+}
+
+func (c *Control) serveAdopt(ctx context.Context, caller link.Key, newer *route.Route) (bool, error) {
+	m := c.memberWith(caller)
+	return c.adopt(ctx, newer, m != nil && m.Returned)
+}
+
+// adopt stores a cell's copy of a route if it is newer than the root's, and reports false if the root
+// has freed the route. It cannot have freed that of a cell which it did not know.
+func (c *Control) adopt(ctx context.Context, newer *route.Route, unknownCell bool) (kept bool, _ error) {
+	for {
+		var own route.Route
+		var installation network.Installation
+		revision, err := c.net.Get(ctx, route.Root, network.RoutesTable, newer.Topic, &own)
+		if err != nil || newer.Version <= own.Version {
+			return true, err
+		}
+		if revision == 0 && !unknownCell {
+			_, err = c.net.Get(ctx, route.Root, network.CellsTable, network.InstallationKey, &installation)
+			if err != nil || newer.Version <= installation.Freed.Version {
+				return false, err
+			}
+		}
+		if _, err = c.net.Put(ctx, network.RoutesTable, newer.Topic, newer, revision); errs.CodeOf(err) != errs.Conflict {
+			return true, err
+		}
+	}
 }

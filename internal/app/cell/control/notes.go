@@ -13,6 +13,7 @@ import (
 
 const (
 	subjectNotes = "cell notes"
+	subjectNote  = "cell note"
 	notesMax     = 100
 )
 
@@ -43,6 +44,21 @@ func (c *Control) note(cell route.Cell, topic, reason string, life time.Duration
 	if !known {
 		c.log.Info("not moving load from a cell", "cell", cell, "topic", topic, "reason", reason)
 	}
+}
+
+// noteAtLeader is note for a node of the root that may not be its leader.
+func (c *Control) noteAtLeader(ctx context.Context, cell route.Cell, topic, reason string) {
+	raw, _ := json.Marshal(wire.CellNote{Cell: int(cell), Topic: topic, Reason: reason}) // plain data
+	_, _ = c.node.AskLeader(ctx, subjectNote, raw)                                       // the next refusal notes it again
+}
+
+func (c *Control) serveNote(raw []byte) ([]byte, error) {
+	var n wire.CellNote
+	err := json.Unmarshal(raw, &n)
+	if err == nil {
+		c.note(route.Cell(n.Cell), n.Topic, n.Reason, 10*divertRetry)
+	}
+	return nil, err
 }
 
 func (n *notes) serve([]byte) ([]byte, error) {

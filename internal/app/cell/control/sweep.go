@@ -70,6 +70,11 @@ func (e *edit) sweep() error {
 	if !changed && dropped == nil {
 		return nil
 	}
+	for _, cell := range dropped {
+		if err := e.retire(cell); err != nil {
+			return err
+		}
+	}
 	e.Draining = route.Without(e.Draining, dropped...)
 	e.dropSpent()
 	if err := e.publish(); err != nil {
@@ -82,6 +87,22 @@ func (e *edit) sweep() error {
 		e.step("dropped")
 	}
 	return nil
+}
+
+// retire keeps the counters of a cell that is about to leave the route.
+func (e *edit) retire(cell route.Cell) error {
+	if !e.Desired.Active() {
+		return nil
+	}
+	// A query leaves out the losses of the last moments, unless a log entry has come after them.
+	if err := e.raise([]route.Cell{cell}); err != nil {
+		return err
+	}
+	p, err := e.c.readPart(e.ctx, cell, e.Topic)
+	if p != nil && err == nil {
+		e.Desired.Retire(e.Version+1, &p.TopicInfo, p.groups)
+	}
+	return err
 }
 
 // evacuateRetry is the pause before a refused move from a draining cell is tried again. Each attempt may pause publishing.

@@ -26,6 +26,8 @@ const (
 	methodQuery
 	// methodAsk: subject | request → response.
 	methodAsk
+	// methodProposeBy: topic | version | epoch of the route, and then as methodPropose.
+	methodProposeBy
 )
 
 // SubjectJoin is the only subject that a cell may use before it is a member.
@@ -42,6 +44,9 @@ func Unavailable(cell route.Cell) *errs.Error {
 // call sends a request to a node of another cell. If the connection is lost, a request that has no effect is repeated, and any other has an
 // unknown outcome.
 func (n *Network) call(ctx context.Context, cell route.Cell, stop <-chan struct{}, hasEffect bool, method byte, parts ...[]byte) ([]byte, error) {
+	if err := n.awaitQuorum(ctx); err != nil {
+		return nil, err
+	}
 	var until time.Time
 	for {
 		failure := Unavailable(cell)
@@ -89,12 +94,22 @@ func (n *Network) Propose(ctx context.Context, cell route.Cell, p raft.Proposal)
 		qualifyResult(cell, &reply.Result)
 		return reply, err
 	}
+	return n.forward(ctx, cell, p, nil)
+}
+
+// forward proposes a command in another cell. by is its route, or nil.
+func (n *Network) forward(ctx context.Context, cell route.Cell, p raft.Proposal, by *route.Route) (reply raft.Reply, _ error) {
 	if int(cell) < len(n.Forwarded) {
 		n.Forwarded[cell].Add(1)
 	}
-	head := append(make([]byte, 0, 16), byte(p.Require))
+	method, head := byte(methodPropose), make([]byte, 0, 64)
+	if by != nil {
+		method = methodProposeBy
+		head = binary.AppendUvarint(binary.AppendUvarint(codec.AppendBytes(head, by.Topic), by.Version), by.Epoch)
+	}
+	head = append(head, byte(p.Require))
 	head = codec.AppendVarint(codec.AppendVarint(head, (p.Wait+time.Millisecond-1).Milliseconds()), p.Timeout.Milliseconds())
-	raw, err := n.call(ctx, cell, p.Stop, true, methodPropose, head, p.Command)
+	raw, err := n.call(ctx, cell, p.Stop, true, method, head, p.Command)
 	if err != nil {
 		return reply, err
 	}
@@ -128,6 +143,9 @@ func (n *Network) queryHere(ctx context.Context, q engine.Query, stale bool) (en
 	if stale {
 		return n.node.StaleQuery(q)
 	}
+	if err := n.Converge(ctx, n.View().Route(q.Topic)); err != nil {
+		return engine.Answer{}, err
+	}
 	return n.node.Query(ctx, q)
 }
 
@@ -142,74 +160,6 @@ func (n *Network) Seal(ctx context.Context, cell route.Cell, topic string, keys 
 		err = codec.ErrMalformed
 	}
 	return s, err
-}
-
-// serve handles a request of the cell with that key. Membership is checked for each request, so that removing a cell takes effect at once.
-func (n *Network) serve(ctx context.Context, key link.Key, r link.Request) []byte {
-	reply, err := n.dispatch(ctx, key, r, append(make([]byte, 0, 64), byte(errs.OK)))
-	if err == nil && len(reply) > link.BodyMax {
-		err = errs.New(errs.ReplyTooLarge, "the response has %d bytes, and the limit between cells is %d", len(reply), link.BodyMax)
-	}
-	if err != nil {
-		return encodeError(err)
-	}
-	return reply
-}
-
-func (n *Network) dispatch(ctx context.Context, key link.Key, request link.Request, out []byte) ([]byte, error) {
-	v, r := n.View(), codec.Reader{Rest: request.Body}
-	caller := v.byKey[key]
-	var subject string
-	if request.Method == methodAsk {
-		subject = r.Text()
-	}
-	switch {
-	case subject == SubjectJoin && !v.Detached:
-	case caller == nil:
-		return nil, errs.New(errs.CellUnavailable, "cell %d does not know the calling cell", v.Self)
-	case caller.State == Removed:
-		return nil, errs.New(errs.Forbidden, "cell %d has been removed", caller.ID)
-	case v.Detached && request.Method != methodHeartbeat:
-		return nil, v.Refusal
-	}
-	switch request.Method {
-	case methodHeartbeat:
-		s := new(Status)
-		if err := json.Unmarshal(r.Rest, s); err != nil {
-			return nil, err
-		}
-		n.hear(caller.ID, s)
-		own, err := json.Marshal(n.Status())
-		return append(out, own...), err
-	case methodPropose:
-		p := raft.Proposal{Require: raft.Require(r.Byte()), Wait: time.Duration(r.Varint()) * time.Millisecond, Timeout: time.Duration(r.Varint()) * time.Millisecond}
-		p.Command, p.Stop = r.Rest, request.Stop
-		if v.Refusal != nil && !catchesUp(p.Command) {
-			return nil, v.Refusal
-		}
-		reply, err := n.node.Propose(ctx, p)
-		out = binary.AppendUvarint(binary.AppendUvarint(binary.AppendUvarint(out, reply.Index), reply.Term), uint64(reply.Zones))
-		return engine.AppendResult(out, &reply.Result), err
-	case methodQuery:
-		stale := r.Bool()
-		q, err := engine.DecodeQuery(r.Rest)
-		if err != nil {
-			return nil, errs.Of(errs.BadRequest).With(err)
-		}
-		a, err := n.queryHere(ctx, q, stale)
-		return engine.AppendAnswer(out, &a), err
-	case methodAsk:
-		if handle := n.handlers[subject]; handle != nil {
-			response, err := handle(ctx, key, r.Rest)
-			return append(out, response...), err
-		}
-	}
-	return nil, errs.New(errs.Unsupported, "cell %d runs a release that does not know the request", v.Self)
-}
-
-// catchesUp reports whether a command is one with which the root brings a joining cell up to date.
-func catchesUp(command []byte) bool {
-	return len(command) > 2 && command[0] == seal.CommandKind && seal.Op(command[2]) != seal.Publish
 }
 
 type handler func(ctx context.Context, caller link.Key, request []byte) ([]byte, error)

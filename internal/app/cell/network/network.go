@@ -5,12 +5,15 @@ package network
 import (
 	"context"
 	"encoding/json"
+	"iter"
 	"net"
 	"sync"
 	"sync/atomic"
 	"time"
 
 	"github.com/hashicorp/go-hclog"
+	"golang.org/x/sync/errgroup"
+	"golang.org/x/sync/singleflight"
 
 	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/internal/app/cell/link"
@@ -40,9 +43,17 @@ type Network struct {
 
 	view   atomic.Pointer[View]
 	viewMu sync.Mutex
-	// decoded has the revision of each stored route that the view reflects, and cellsRevision the highest revision in CellsTable.
-	decoded       map[string]uint64
+	// cellsRevision is the highest revision in CellsTable that the view reflects.
 	cellsRevision uint64
+
+	// converged has, by topic, a version of the route that this cell is known to have applied.
+	converged sync.Map
+	flights   singleflight.Group
+	cursors   routeCursors
+	lags      atomic.Pointer[map[string]lag]
+	started   time.Time
+	// informedUntil is the uptime until which requests need not wait for contact with the other cells.
+	informedUntil atomic.Int64
 
 	handlers  map[string]handler
 	strangers chan struct{}
@@ -55,8 +66,8 @@ type Network struct {
 
 // New returns a Network with the view that the node has stored. Register handlers, then call Run.
 func New(o Options) (*Network, error) {
-	n := &Network{o: o, node: o.Node, log: o.Logger, decoded: map[string]uint64{}, handlers: map[string]handler{}, strangers: make(chan struct{}, strangersMax)}
-	v := &View{Routes: map[string]*route.Route{}, digests: map[string]uint64{}, Changed: make(chan struct{})}
+	n := &Network{o: o, node: o.Node, log: o.Logger, started: time.Now(), handlers: map[string]handler{}, strangers: make(chan struct{}, strangersMax)}
+	v := &View{Routes: map[string]*route.Route{}, Stamps: map[string]Stamp{}, digests: map[string]uint64{}, Changed: make(chan struct{})}
 	if o.Await {
 		v.Refusal = errs.New(errs.CellUnavailable, "this cluster was started with --await-cell, and has not been added as a cell yet")
 		v.Refusal.Hint = "run tercet cell add with the URL of one of its nodes"
@@ -64,10 +75,14 @@ func New(o Options) (*Network, error) {
 	n.view.Store(v)
 	n.node.OnAsk(subjectStatus, func([]byte) ([]byte, error) { return json.Marshal(n.Status()) })
 	askLeader.Handle(n, n.serveAskLeader)
+	askRoute.Handle(n, n.serveRoute)
+	n.node.OnAsk(subjectIndex, n.serveIndex)
+	n.lags.Store(&map[string]lag{})
+	n.cursors.seen, n.peers.unchanged, n.peers.tried = map[string]uint64{}, map[copyOf]sighting{}, make(chan struct{}, 1)
 	n.own.Store(new(Status))
 	n.peers.byCell.Store(&map[route.Cell][]*peer{})
 	n.peers.heard = map[route.Cell]*Status{}
-	return n, n.reload(n.node.StaleQuery, false, n.Tables()...)
+	return n, n.reload(n.node.StaleQuery, false, n.followed()...)
 }
 
 // Node returns this node.
@@ -75,6 +90,9 @@ func (n *Network) Node() *raft.Node { return n.node }
 
 // Tables returns the tables that every cell copies from the root.
 func (n *Network) Tables() []string { return append([]string{CellsTable, RoutesTable}, n.o.Shared...) }
+
+// followed returns the tables that the view reflects.
+func (n *Network) followed() []string { return append(n.Tables(), StampsTable) }
 
 // retryEvery is the pause before the view is read again after a failure.
 const retryEvery = 100 * time.Millisecond
@@ -86,7 +104,7 @@ const reloadPause = 4
 func (n *Network) Run(ctx context.Context) {
 	var running sync.WaitGroup
 	defer running.Wait()
-	for _, table := range n.Tables() {
+	for _, table := range append(n.followed(), IdentityTable) {
 		running.Go(func() { n.follow(ctx, table) })
 	}
 	running.Go(func() {
@@ -101,6 +119,8 @@ func (n *Network) Run(ctx context.Context) {
 			return
 		}
 	}
+	running.Go(func() { n.forgetFreed(ctx) })
+	running.Go(func() { n.recordRetirement(ctx) })
 	n.connect(ctx)
 }
 
@@ -109,8 +129,8 @@ func (n *Network) follow(ctx context.Context, table string) {
 	changed, stop := n.node.Watch(raft.WatchDocuments, table)
 	defer stop()
 	tables := []string{table}
-	if table == CellsTable {
-		tables = n.Tables() // the others are not read before the cluster is a cell
+	if table == CellsTable || table == IdentityTable {
+		tables = n.followed() // the others are not read before the cluster is a cell
 	}
 	for {
 		start := time.Now()
@@ -139,8 +159,9 @@ func (n *Network) Serve(ctx context.Context, conn net.Conn) {
 	release := func() {}
 	defer func() { release() }()
 	identity.Serve(ctx, conn, func(key link.Key) (link.Handler, bool) {
-		caller := n.View().byKey[key]
-		known := caller != nil && caller.State != Removed
+		m, from := n.View().byKey[key], &caller{key: key}
+		from.status.Store(new(Status))
+		known := m != nil && m.State != Removed
 		if !known {
 			select {
 			case n.strangers <- struct{}{}:
@@ -149,7 +170,7 @@ func (n *Network) Serve(ctx context.Context, conn net.Conn) {
 				return nil, false
 			}
 		}
-		return func(ctx context.Context, r link.Request) []byte { return n.serve(ctx, key, r) }, known
+		return func(ctx context.Context, r link.Request) []byte { return n.serve(ctx, from, r) }, known
 	})
 }
 
@@ -211,4 +232,15 @@ func Each[T, R any](items []T, do func(T) (R, error)) ([]R, []error) {
 	}
 	others.Wait()
 	return results, failures
+}
+
+// Concurrently calls do for each item, up to limit at a time, and returns the first error. Commands that
+// are proposed together share log entries.
+func Concurrently[T any](items iter.Seq[T], limit int, do func(T) error) error {
+	var running errgroup.Group
+	running.SetLimit(limit)
+	for item := range items {
+		running.Go(func() error { return do(item) })
+	}
+	return running.Wait()
 }

@@ -8,8 +8,10 @@ import (
 	"sync/atomic"
 	"time"
 
+	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/internal/app/cell/link"
 	"tercet.dev/tercet/internal/app/cell/route"
+	"tercet.dev/tercet/internal/codec"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/raft"
 	"tercet.dev/tercet/server/wire"
@@ -34,9 +36,17 @@ type Status struct {
 	Ready    bool          `json:"ready"`
 	Leader   bool          `json:"leader"`
 	Load     wire.CellLoad `json:"load"`
-	// Nodes are the cell's members, and Digests the hashes of its shared tables. Only a leader sends them.
+	// Nodes are the cell's members, which only a leader sends. Digests are the hashes of its shared tables.
 	Nodes   []wire.CellNode   `json:"nodes,omitempty"`
 	Digests map[string]uint64 `json:"digests,omitempty"`
+	Stamps  map[string]Stamp  `json:"stamps,omitempty"`
+	// RoutesIndex is a log index that the digest of the routes covers.
+	RoutesIndex uint64 `json:"routesIndex,omitempty"`
+	// Former is Member.Former of this node's cell, and Versioned is Installation.Versioned.
+	Former    []string `json:"former,omitempty"`
+	Versioned bool     `json:"versioned,omitempty"`
+	// Caller, in a reply, has the cluster ID on record for the calling cell, and then its former ones.
+	Caller []string `json:"caller,omitempty"`
 
 	at time.Time
 }
@@ -47,6 +57,8 @@ type peer struct {
 	stop    context.CancelFunc
 	// live is nil unless the node answers heartbeats.
 	live atomic.Pointer[livePeer]
+	// tried is the uptime at which the last heartbeat that was answered, or dial that failed, began.
+	tried atomic.Int64
 }
 
 type livePeer struct {
@@ -56,12 +68,13 @@ type livePeer struct {
 
 type peers struct {
 	byCell atomic.Pointer[map[route.Cell][]*peer]
-	// removed is set once the root has said that this cell is no longer a member.
-	removed atomic.Bool
+	// tried wakes the connection loop while requests wait for contact.
+	tried chan struct{}
 
 	mu sync.Mutex
 	// heard has the last status of each cell's leader. It may come from a node whose address is not known yet.
-	heard map[route.Cell]*Status
+	heard     map[route.Cell]*Status
+	unchanged map[copyOf]sighting
 }
 
 // Members returns the members of this node's cell.
@@ -80,10 +93,14 @@ func nodesOf(s *raft.Status) (nodes []wire.CellNode) {
 // Status returns this node's current status.
 func (n *Network) Status() *Status {
 	s, v := n.node.Status(), n.View()
-	own := &Status{Node: s.ID, Version: s.Version, ClusterID: s.ClusterID, Level: s.Level, Serving: v.Refusal == nil, Detached: v.Detached,
-		Ready: n.node.Ready() == nil, Leader: s.Role == raft.Leader, Load: n.own.Load().Load, at: time.Now()}
+	own := &Status{Node: s.ID, Version: s.Version, ClusterID: s.ClusterID, Level: s.Level, Serving: v.Refusal == nil, Detached: v.Isolated(),
+		Ready: n.node.Ready() == nil, Leader: s.Role == raft.Leader, Load: n.own.Load().Load, at: time.Now(),
+		Digests: v.digests, Stamps: v.Stamps, RoutesIndex: v.routesIndex, Versioned: v.Versioned}
+	if m := v.Member(v.Self); m != nil {
+		own.Former = m.Former
+	}
 	if own.Leader {
-		own.Nodes, own.Digests = nodesOf(&s), v.digests
+		own.Nodes = nodesOf(&s)
 	}
 	return own
 }
@@ -94,12 +111,14 @@ func (n *Network) connect(ctx context.Context) {
 	defer running.Wait()
 	tick := time.NewTicker(heartbeatEvery)
 	defer tick.Stop()
-	for {
+	// resumed is the uptime since which this loop has run and dialled without a gap.
+	resumed := n.uptime()
+	for lastPass := resumed; ; {
 		v, old := n.View(), *n.peers.byCell.Load()
 		byCell := map[route.Cell][]*peer{}
 		for _, m := range v.Cells {
 			for _, node := range m.Nodes {
-				if m.ID == v.Self || v.Detached || node.Peer == "" {
+				if m.ID == v.Self || v.Isolated() || node.Peer == "" {
 					continue
 				}
 				if i := slices.IndexFunc(old[m.ID], func(p *peer) bool { return p.address == node.Peer }); i >= 0 {
@@ -120,9 +139,18 @@ func (n *Network) connect(ctx context.Context) {
 				}
 			}
 		}
+		now := n.uptime()
+		if v.Isolated() || now-lastPass > suspendedAfter {
+			resumed = now
+		} else if now-resumed > contactMax || triedSince(byCell, resumed) {
+			n.informedUntil.Store(int64(now + suspendedAfter))
+		}
+		lastPass = now
 		select {
 		case <-v.Changed:
+		case <-n.peers.tried:
 		case <-tick.C:
+			n.watchCopies(v)
 			n.followClusterID()
 			n.own.Store(&Status{Load: n.meter.read(n.node, n.o.Dir)})
 		case <-ctx.Done():
@@ -131,14 +159,39 @@ func (n *Network) connect(ctx context.Context) {
 	}
 }
 
+func triedSince(byCell map[route.Cell][]*peer, uptime time.Duration) bool {
+	for _, list := range byCell {
+		if slices.ContainsFunc(list, func(p *peer) bool { return p.tried.Load() < int64(uptime) }) {
+			return false
+		}
+	}
+	return true
+}
+
+// noteTried records that an attempt to reach a node, which began at that uptime, has had its result.
+func (n *Network) noteTried(p *peer, began time.Duration) {
+	if p.tried.Store(int64(began)); int64(n.uptime()) > n.informedUntil.Load() {
+		select {
+		case n.peers.tried <- struct{}{}:
+		default:
+		}
+	}
+}
+
 // keep connects to one node again and again, until ctx ends.
 func (n *Network) keep(ctx context.Context, identity *link.Identity, m *Member, p *peer) {
 	logged := false
 	for {
+		dialled := n.uptime()
 		client, err := identity.Dial(ctx, p.address, link.Key(m.Key))
+		if err != nil {
+			n.noteTried(p, dialled)
+		}
 		for err == nil {
+			began := n.uptime()
 			if err = n.heartbeat(ctx, m.ID, p, client); err == nil {
 				logged = false
+				n.noteTried(p, began)
 				select {
 				case <-time.After(heartbeatEvery):
 				case <-client.Done():
@@ -170,28 +223,60 @@ func (n *Network) heartbeat(ctx context.Context, cell route.Cell, p *peer, clien
 	if late.Stop(); err != nil {
 		return err
 	}
-	raw, err = decodeReply(raw)
-	if cell == route.Root {
-		n.peers.removed.Store(errs.CodeOf(err) == errs.Forbidden)
+	s, err := decode[*Status](decodeReply(raw))
+	if errs.CodeOf(err) == errs.Forbidden {
+		n.retire(err)
 	}
-	s := new(Status)
-	if err == nil {
-		err = json.Unmarshal(raw, s)
-	}
-	if err != nil {
+	v := n.View()
+	m := v.Member(cell)
+	if err != nil || m == nil {
 		return err
 	}
-	n.hear(cell, s)
+	n.hear(m, s)
+	if s.ClusterID == m.ClusterID && s.Serving && v.Self != route.Root {
+		err = n.catchUp(ctx, m, s, client)
+	}
 	p.live.Store(&livePeer{client, s})
-	return nil
+	return err
+}
+
+// catchUp acts on what a node of another cell knows and this one does not.
+func (n *Network) catchUp(ctx context.Context, m *Member, s *Status, client *link.Client) error {
+	v := n.View()
+	if len(s.Caller) > 0 && s.Caller[0] != v.clusterID {
+		// Records of feature level 4 list no former clusters, so the root's leader is believed. Any other
+		// node may lag, and so does a restored root that names one of this cell's predecessors.
+		self := v.Member(v.Self)
+		if m.ID == route.Root && s.Leader && s.Ready && self != nil && len(self.Former) == 0 && len(m.Former) == 0 && self.State != wire.CellJoining {
+			n.retire(errs.New(errs.Forbidden, "cell %d has been replaced by cluster %s", v.Self, s.Caller[0]))
+		}
+		return nil
+	}
+	if s.Ready {
+		n.compareCopies(m.ID, s)
+	}
+	if s.Digests[RoutesTable] == v.digests[RoutesTable] {
+		n.cursors.advance(m.ClusterID, s.RoutesIndex)
+		return nil
+	}
+	return n.pullRoutes(m, s.RoutesIndex, func(q engine.Query) (engine.Answer, error) {
+		raw, err := client.Call(ctx, nil, methodQuery, engine.AppendQuery(codec.AppendBool(nil, true), &q))
+		if err == nil {
+			raw, err = decodeReply(raw)
+		}
+		if err != nil {
+			return engine.Answer{}, err
+		}
+		return engine.DecodeAnswer(raw)
+	})
 }
 
 // hear records the status of a cell's leader.
-func (n *Network) hear(cell route.Cell, s *Status) {
-	if s.at = time.Now(); s.Leader && !s.Detached {
+func (n *Network) hear(m *Member, s *Status) {
+	if s.at = time.Now(); s.Leader && !s.Detached && !m.Replaced(s.ClusterID) {
 		n.peers.mu.Lock()
 		defer n.peers.mu.Unlock()
-		n.peers.heard[cell] = s
+		n.peers.heard[m.ID] = s
 	}
 }
 
@@ -269,35 +354,24 @@ func (n *Network) Up(cell route.Cell) bool {
 	return l != nil && l.status.Ready && v.Member(cell).State != wire.CellJoining
 }
 
-// Refusal returns why this node serves no messages, or nil.
-func (n *Network) Refusal() error {
-	if v := n.View(); v.Cells != nil && v.clusterID == "" {
-		n.followClusterID() // the node may be ready before the next tick
-	}
-	if e := n.View().Refusal; e != nil {
-		clone := *e // callers may add to an error
-		return &clone
-	}
-	if n.peers.removed.Load() {
-		return &errs.Error{Code: errs.CellUnavailable, Message: "this cell has been removed from its installation", Hint: "use a node of another cell"}
-	}
-	return nil
-}
-
 // Runs reports whether a node of the cluster in a cell's record answers at one of the recorded addresses.
 func (n *Network) Runs(ctx context.Context, m *Member) bool {
-	running, _ := Each(m.Nodes, func(node wire.CellNode) (bool, error) {
+	return slices.ContainsFunc(n.Probe(ctx, m), func(s *Status) bool { return s.ClusterID == m.ClusterID })
+}
+
+// Probe returns the statuses of the nodes that answer at a cell's recorded addresses.
+func (n *Network) Probe(ctx context.Context, m *Member) []*Status {
+	all, _ := Each(m.Nodes, func(node wire.CellNode) (*Status, error) {
 		client, err := n.View().identity.Dial(ctx, node.Peer, link.Key(m.Key))
 		if err != nil {
-			return false, err
+			return nil, err
 		}
 		defer client.Close()
 		raw, err := client.Call(ctx, nil, methodHeartbeat, []byte("{}"))
 		if err == nil {
 			raw, err = decodeReply(raw)
 		}
-		s, err := decode[Status](raw, err)
-		return s.ClusterID == m.ClusterID, err
+		return decode[*Status](raw, err)
 	})
-	return slices.Contains(running, true)
+	return slices.DeleteFunc(all, func(s *Status) bool { return s == nil })
 }

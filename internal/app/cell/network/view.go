@@ -25,7 +25,7 @@ const (
 	// CellsTable has a Member for each cell, and the Installation under InstallationKey.
 	CellsTable, InstallationKey = "cells", "installation"
 	// RoutesTable has a route.Route for each topic that has one.
-	RoutesTable = "routes"
+	RoutesTable = seal.RoutesTable
 )
 
 // Removed is the Member.State of a cell that has left. Its record stays, so that its number is not reused.
@@ -38,6 +38,10 @@ type Member struct {
 	State string `json:"state"`
 	// Fresh is set until a new cell has confirmed that it is empty.
 	Fresh bool `json:"fresh,omitempty"`
+	// Returned is set while a cell joins that a restored root did not know.
+	Returned bool `json:"returned,omitempty"`
+	// Former are the IDs of the clusters that have been this cell before.
+	Former []string `json:"former,omitempty"`
 	// ClusterID is the ID that the cluster had when it was added. A restore or forced recovery gives it another.
 	ClusterID string          `json:"clusterId"`
 	Key       []byte          `json:"key"`
@@ -52,6 +56,21 @@ type Installation struct {
 	// Secret authenticates message IDs and receipts in every cell. It is the root's, so that those from before the second cell stay valid.
 	Secret   []byte        `json:"secret"`
 	Balancer wire.Balancer `json:"balancer"`
+	// Versioned is set once every cell is at feature level 5. Routes then get a desired state.
+	Versioned bool `json:"versioned,omitempty"`
+	// Freed is where a new route starts, so that it supersedes a freed route of the same topic.
+	Freed Freed `json:"freed,omitzero"`
+}
+
+// Freed is at least the version, and above the epoch, of every route that has been freed.
+type Freed struct {
+	Version uint64 `json:"version"`
+	Epoch   uint64 `json:"epoch"`
+}
+
+// Cover raises f for a route.
+func (f *Freed) Cover(version, epoch uint64) {
+	*f = Freed{max(f.Version, version), max(f.Epoch, epoch+1)}
 }
 
 // View is a node's knowledge of the installation, from its own cell's copies. It is immutable.
@@ -65,6 +84,10 @@ type View struct {
 	Removed []route.Cell
 	// Detached is set if the cluster has been restored or recovered since it was added.
 	Detached bool
+	// Retired is set once the cluster knows that it has been removed or replaced.
+	Retired bool
+	// Stamps place the copies of the tables, by name.
+	Stamps map[string]Stamp
 	// Refusal is why this cell serves no messages, or nil.
 	Refusal *errs.Error
 	Routes  map[string]*route.Route
@@ -76,7 +99,13 @@ type View struct {
 	identity  *link.Identity
 	byKey     map[link.Key]*Member
 	digests   map[string]uint64
+	// stored describes this cell's table of routes, as of the log index routesIndex or later.
+	stored      map[string]storedRoute
+	routesIndex uint64
 }
+
+// Isolated reports whether the cluster must leave the other cells alone.
+func (v *View) Isolated() bool { return v.Detached || v.Retired }
 
 // Route returns a topic's route.
 func (v *View) Route(topic string) *route.Route {
@@ -126,20 +155,8 @@ func (n *Network) Load(ctx context.Context) error {
 // or starts after a restore or recovery, learns it from the log.
 func (n *Network) followClusterID() {
 	if n.View().clusterID != n.node.Status().ClusterID {
-		_ = n.reload(n.node.StaleQuery, false, CellsTable) // the next call tries again
+		_ = n.reload(n.node.StaleQuery, false, n.followed()...) // the next call tries again
 	}
-}
-
-// Learn adds a route that was read elsewhere to the view, if it is newer.
-func (n *Network) Learn(r *route.Route) {
-	n.update(func(v *View) bool {
-		newer := r.Version > v.Route(r.Topic).Version
-		if newer {
-			v.Routes = maps.Clone(v.Routes)
-			v.Routes[r.Topic] = r
-		}
-		return newer
-	})
 }
 
 // update replaces the view with a changed copy, if change reports true.
@@ -161,13 +178,14 @@ func (n *Network) reload(query func(engine.Query) (engine.Answer, error), curren
 		if table != CellsTable && n.View().Cells == nil {
 			continue
 		}
+		status := n.node.Status()
 		documents, err := Documents(query, table, "")
 		if err != nil {
 			return err
 		}
 		var identity []engine.StoredDocument
 		if table == CellsTable && len(documents) > 0 {
-			if identity, err = Documents(query, IdentityTable, IdentityKey); err != nil {
+			if identity, err = Documents(query, IdentityTable, ""); err != nil {
 				return err
 			}
 		}
@@ -176,7 +194,14 @@ func (n *Network) reload(query func(engine.Query) (engine.Answer, error), curren
 			case CellsTable:
 				err = n.setCells(v, documents, identity, current)
 			case RoutesTable:
-				err = n.setRoutes(v, documents)
+				v.routesIndex, err = status.AppliedIndex, n.setRoutes(v, documents)
+			case StampsTable:
+				err = v.setStamps(documents)
+				return err == nil
+			}
+			if v.Cells != nil && v.Self == route.Root {
+				v.Stamps = maps.Clone(v.Stamps)
+				v.Stamps[table] = Stamp{Root: status.ClusterID, Low: status.AppliedIndex}
 			}
 			v.digests = maps.Clone(v.digests)
 			v.digests[table] = digest(documents)
@@ -197,25 +222,6 @@ func digest(documents []engine.StoredDocument) uint64 {
 	return h.Sum64()
 }
 
-// setRoutes keeps the newer of each stored and known route. The caller holds viewMu.
-func (n *Network) setRoutes(v *View, documents []engine.StoredDocument) error {
-	v.Routes = maps.Clone(v.Routes)
-	for _, d := range documents {
-		if n.decoded[d.Key] >= d.Revision {
-			continue
-		}
-		r := new(route.Route)
-		if err := json.Unmarshal(d.Value, r); err != nil {
-			return err
-		}
-		if r.Version >= v.Route(d.Key).Version {
-			v.Routes[d.Key] = r
-		}
-		n.decoded[d.Key] = d.Revision
-	}
-	return nil
-}
-
 // setCells derives the cell's membership from its tables. The caller holds viewMu.
 func (n *Network) setCells(v *View, documents, identity []engine.StoredDocument, current bool) (err error) {
 	var newest uint64
@@ -229,9 +235,14 @@ func (n *Network) setCells(v *View, documents, identity []engine.StoredDocument,
 	var self *Member
 	var removed []route.Cell
 	cells, byKey := []*Member{}, map[link.Key]*Member{}
-	if len(identity) > 0 && v.identity == nil {
-		if v.identity, err = link.NewIdentity(identity[0].Value); err != nil {
-			return err
+	var retired string
+	for _, d := range identity {
+		if d.Key == retiredKey {
+			retired = string(d.Value)
+		} else if v.identity == nil {
+			if v.identity, err = link.NewIdentity(d.Value); err != nil {
+				return err
+			}
 		}
 	}
 	for _, d := range documents {
@@ -262,10 +273,14 @@ func (n *Network) setCells(v *View, documents, identity []engine.StoredDocument,
 		return nil
 	}
 	v.Single, v.Known, v.Self, v.Cells, v.Removed, v.byKey = false, true, self.ID, cells, removed, byKey
-	v.clusterID = n.node.Status().ClusterID
+	clusterID := n.node.Status().ClusterID
+	v.clusterID, v.Retired = clusterID, v.Retired && clusterID == v.clusterID
 	switch v.Detached, v.Refusal = v.clusterID != self.ClusterID, nil; {
 	case v.clusterID == "":
 		v.Refusal = errs.New(errs.NoLeader, "this node does not know its cluster's ID yet")
+	case v.Retired || retired == clusterID || self.Replaced(clusterID) || self.State == Removed:
+		v.Detached = false
+		v.retire()
 	case v.Detached:
 		v.Refusal = errs.New(errs.CellUnavailable, "cell %d has been restored or recovered, and serves no messages until it is added again", self.ID)
 		v.Refusal.Hint = "run tercet cell add with the URL of one of its nodes"
@@ -275,9 +290,6 @@ func (n *Network) setCells(v *View, documents, identity []engine.StoredDocument,
 	case self.State == wire.CellJoining:
 		v.Refusal = errs.New(errs.CellUnavailable, "cell %d is still being added", self.ID)
 		v.Refusal.Hint = "if tercet cell add has failed, run it again"
-	case self.State == Removed:
-		v.Refusal = errs.New(errs.CellUnavailable, "cell %d has been removed from its installation", self.ID)
-		v.Refusal.Hint = "use a node of another cell"
 	}
 	return nil
 }

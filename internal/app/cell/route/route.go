@@ -2,6 +2,7 @@
 package route
 
 import (
+	"cmp"
 	"encoding/binary"
 	"encoding/json"
 	"regexp"
@@ -10,7 +11,7 @@ import (
 
 	"github.com/cespare/xxhash/v2"
 
-	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/internal/app/cell/desired"
 	"tercet.dev/tercet/server/wire"
 )
 
@@ -53,16 +54,16 @@ func (p Placement) Equal(q Placement) bool {
 func (p Placement) Owner(messageKey, idempotencyKey string) Cell {
 	switch {
 	case p.Keys == wire.KeysHashed && messageKey != "":
-		return p.hash(messageKey)
+		return p.Hash(messageKey)
 	case p.Keys != wire.KeysHome && idempotencyKey != "":
-		return p.hash(idempotencyKey)
+		return p.Hash(idempotencyKey)
 	}
 	return p.Home
 }
 
-// hash is rendezvous hashing, so that adding or removing a cell moves only that cell's keys. Stored routes depend on it: it must never
+// Hash is rendezvous hashing, so that adding or removing a cell moves only that cell's keys. Stored routes depend on it: it must never
 // change.
-func (p Placement) hash(key string) (owner Cell) {
+func (p Placement) Hash(key string) (owner Cell) {
 	var pair [10]byte
 	binary.LittleEndian.PutUint64(pair[:], xxhash.Sum64String(key))
 	var best uint64
@@ -108,26 +109,8 @@ type Change struct {
 	Reason string    `json:"reason"`
 	// Announced is set once the new cells have the topic and are listed as holders.
 	Announced bool `json:"announced,omitempty"`
-}
-
-// Command is an encoded management command that some holder may not have applied yet.
-type Command struct {
-	Number uint64 `json:"number"`
-	Bytes  []byte `json:"bytes"`
-	// After is set for a GroupSet that starts at the end. In the cells that it lists, the group starts after that stream ID.
-	After map[Cell]engine.StreamID `json:"after,omitempty"`
-}
-
-// For returns the encoded command that a cell applies.
-func (c *Command) For(cell Cell) []byte {
-	if id, listed := c.After[cell]; listed {
-		command, _ := engine.DecodeCommand(c.Bytes) // the cell reports a malformed command
-		if set, ok := command.(*engine.GroupSet); ok {
-			set.Start = engine.Start{Kind: engine.StartID, ID: id}
-			return set.AppendTo(nil)
-		}
-	}
-	return c.Bytes
+	// Added are the cells that became holders for this change.
+	Added []Cell `json:"added,omitempty"`
 }
 
 // Route is a topic's document in the table of routes. Only the root changes it. A Route in a view is immutable.
@@ -141,13 +124,15 @@ type Route struct {
 	// Draining cells hold the topic and take no new messages.
 	Draining []Cell `json:"draining,omitempty"`
 	Past     []Past `json:"past,omitempty"`
-	// Managed is set if the topic may have a seal. Its settings and groups then change only through the root's list of Commands.
+	// Managed is set if the topic may have a seal. Its settings and groups then change only through the root.
 	Managed bool `json:"managed,omitempty"`
 	// Frozen makes publishes wait.
 	Frozen   bool      `json:"frozen,omitempty"`
 	Pinned   bool      `json:"pinned,omitempty"`
 	Change   *Change   `json:"change,omitempty"`
 	Commands []Command `json:"commands,omitempty"`
+	// Desired is nil until the route is first managed while every cell is at feature level 5.
+	Desired *desired.Topic `json:"desired,omitempty"`
 	// Reason and ChangedAt describe the last change of placement.
 	Reason    string    `json:"reason,omitempty"`
 	ChangedAt time.Time `json:"changedAt,omitzero"`
@@ -192,7 +177,17 @@ func (r *Route) Unsealed() *Past {
 
 // Unfinished reports whether the root has work left for this route.
 func (r *Route) Unfinished() bool {
-	return r.Change != nil || len(r.Commands) > 0 || r.Unsealed() != nil
+	return r.Change != nil || r.Desired.Fenced() || len(r.Commands) > 0 || r.Unsealed() != nil
+}
+
+// Unused reports whether the route says no more than Default, so that it can be freed.
+func (r *Route) Unused() bool { return !r.Managed && !r.Pinned && r.Change == nil }
+
+// Release gives the topic back to the root in the next version, as if it had never had a route.
+func (r *Route) Release() {
+	state := cmp.Or(r.Desired, new(desired.Topic))
+	state.Release(r.Version + 1)
+	*r = Route{Topic: r.Topic, Version: r.Version, Epoch: r.Epoch + 1, Placement: In(Root), Pinned: r.Pinned, Desired: state}
 }
 
 // SplitsKeys reports whether stored messages with the same message key may be in different cells.

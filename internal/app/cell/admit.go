@@ -1,0 +1,84 @@
+package cell
+
+import (
+	"context"
+	"net/http"
+	"slices"
+	"strconv"
+	"strings"
+
+	"tercet.dev/tercet/internal/app/cell/route"
+	"tercet.dev/tercet/internal/cellhttp"
+)
+
+// Keys of the values that Admit puts into a request's context.
+type (
+	// responseKey has the response header of an administrative request that changes something.
+	responseKey     struct{}
+	firstAttemptKey struct{}
+)
+
+// diagnosticPaths are served by a node that is behind, since that is when an operator needs them.
+var diagnosticPaths = []string{"/metrics", "/v1/node", "/v1/cluster", "/v1/cluster/scrub", "/v1/cells"}
+
+// Admit implements cellhttp.Backend.
+func (r *Router) Admit(response http.Header, in *http.Request, topic string) (*http.Request, error) {
+	if r.net.View().Cells == nil {
+		return in, nil
+	}
+	ctx, path, reads := in.Context(), in.URL.Path, in.Method == http.MethodGet || in.Method == http.MethodHead
+	switch {
+	case reads && slices.Contains(diagnosticPaths, path):
+		return in, nil
+	case reads && topic != "":
+		r.NoteUnavailable(response, topic)
+	case reads && slices.ContainsFunc(mergedPaths, func(prefix string) bool { return strings.HasPrefix(path, prefix) }):
+		setCells(response, cellhttp.HeaderUnavailable, r.down(r.net.View().IDs()))
+	case !reads && strings.HasPrefix(path, "/v1/"):
+		in = in.WithContext(context.WithValue(ctx, responseKey{}, response))
+	case in.Header.Get(cellhttp.HeaderFirstAttempt) == "true":
+		in = in.WithContext(context.WithValue(ctx, firstAttemptKey{}, true))
+	}
+	return in, r.net.AwaitCopies(ctx)
+}
+
+// mergedPaths begin the paths whose responses are merged from all cells.
+var mergedPaths = []string{"/v1/topics", "/v1/subscriptions", "/metrics/topics"}
+
+// NoteUnavailable implements cellhttp.Backend.
+func (r *Router) NoteUnavailable(response http.Header, topic string) {
+	if rt := r.net.View().Route(topic); rt.Managed {
+		setCells(response, cellhttp.HeaderUnavailable, r.down(rt.Holders()))
+	}
+}
+
+// down returns those of the cells that this node cannot use.
+func (r *Router) down(cells []route.Cell) []route.Cell {
+	if r.net.Quorum() != nil {
+		return cells
+	}
+	return slices.DeleteFunc(slices.Clone(cells), r.net.Up)
+}
+
+// responseOf returns the response header of a request that changes something, and otherwise nil.
+func responseOf(ctx context.Context) http.Header {
+	h, _ := ctx.Value(responseKey{}).(http.Header)
+	return h
+}
+
+// notePending names in the response the cells that lack its change. Only the request's own goroutine
+// may call it.
+func notePending(ctx context.Context, cells []route.Cell) {
+	setCells(responseOf(ctx), cellhttp.HeaderPending, cells)
+}
+
+func setCells(h http.Header, name string, cells []route.Cell) {
+	if h == nil || len(cells) == 0 {
+		return
+	}
+	numbers := make([]string, len(cells))
+	for i, cell := range cells {
+		numbers[i] = strconv.Itoa(int(cell))
+	}
+	h.Set(name, strings.Join(numbers, ","))
+}

@@ -1,0 +1,72 @@
+package control
+
+import (
+	"cmp"
+	"context"
+
+	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/internal/app/cell/network"
+	"tercet.dev/tercet/internal/app/cell/route"
+	"tercet.dev/tercet/internal/errs"
+)
+
+// Missing reports whether an error says that a topic or group does not exist.
+func Missing(err error) bool {
+	code := errs.CodeOf(err)
+	return code == errs.TopicNotFound || code == errs.GroupNotFound
+}
+
+// A part is what one cell has of a topic. It is nil if the cell does not have the topic.
+type part struct {
+	engine.TopicInfo
+	groups []engine.GroupInfo
+}
+
+func (c *Control) readPart(ctx context.Context, cell route.Cell, topic string) (*part, error) {
+	a, err := c.net.Query(ctx, cell, engine.Query{Kind: engine.QueryTopic, Topic: topic})
+	var p *part
+	if err == nil {
+		p = &part{TopicInfo: a.Topics[0]}
+	}
+	for after, more := "", err == nil; more; more = err == nil && a.More {
+		if a, err = c.net.Query(ctx, cell, engine.Query{Kind: engine.QueryGroups, Topic: topic, After: after, Max: 1000}); len(a.Groups) > 0 {
+			p.groups, after = append(p.groups, a.Groups...), a.Groups[len(a.Groups)-1].Name
+		}
+	}
+	if Missing(err) {
+		return nil, nil
+	}
+	return p, err
+}
+
+// readParts returns the topic's parts in those of the cells that have it.
+func (c *Control) readParts(ctx context.Context, cells []route.Cell, topic string) (parts []*part, err error) {
+	all, failures := network.Each(cells, func(cell route.Cell) (*part, error) { return c.readPart(ctx, cell, topic) })
+	for _, p := range all {
+		if p != nil {
+			parts = append(parts, p)
+		}
+	}
+	return parts, cmp.Or(failures...)
+}
+
+// empty reports whether the part has no message, delayed message or dead letter.
+func (p *part) empty() bool {
+	if p == nil {
+		return true
+	}
+	for i := range p.groups {
+		if p.groups[i].Parked+p.groups[i].Unsettled > 0 {
+			return false
+		}
+	}
+	return p.Next-p.First-p.Dead+p.Delayed == 0
+}
+
+// ByKey reports whether a group's guarantees need all messages with the same key in one cell.
+func ByKey(s *engine.GroupSettings) bool {
+	return s.Ordered || s.KeyConcurrency > 0 || s.Extra.Get("keyRate").N > 0
+}
+
+// Limited reports whether a group has a limit that must hold over all cells of its topic.
+func Limited(s *engine.GroupSettings) bool { return s.MaxConcurrency > 0 || s.Extra.Get("rate").N > 0 }

@@ -1,0 +1,78 @@
+package control
+
+import (
+	"context"
+	"encoding/json"
+	"sync"
+	"time"
+
+	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/internal/app/cell/network"
+	"tercet.dev/tercet/internal/app/cell/route"
+	"tercet.dev/tercet/internal/limits"
+	"tercet.dev/tercet/internal/seal"
+)
+
+// XREAD changes nothing in the engine, so the root records it here. A move would break such a reader.
+
+const (
+	// readersTable has, by topic, the time of a recent XREAD. Only the root has it.
+	readersTable = "stream-readers"
+	// readerLife is for how long a read keeps its topic in the root, and readerRefresh how often a node
+	// records the reads of one topic.
+	readerLife, readerRefresh = 7 * 24 * time.Hour, time.Hour
+)
+
+// readers has the time at which this node last recorded a read of each topic.
+type readers struct {
+	mu    sync.Mutex
+	noted map[string]time.Time
+}
+
+// NoteReader records that a Valkey client reads a topic without a group.
+func (c *Control) NoteReader(ctx context.Context, topic string) {
+	r, now := &c.readers, c.node.WallTime()
+	r.mu.Lock()
+	last := r.noted[topic]
+	r.mu.Unlock()
+	if now.Sub(last) < readerRefresh || !route.ValidTopic(topic) {
+		return
+	}
+	a, _ := c.node.StaleQuery(engine.Query{Kind: seal.QueryKind, Topic: topic}) // without an answer, the read is recorded
+	if state, _ := seal.DecodeState(a.Last); !state.Streamed && state.Epoch == 0 {
+		if _, err := c.node.StaleQuery(engine.Query{Kind: engine.QueryTopic, Topic: topic}); err != nil {
+			return // the read of its first message records it
+		}
+		value, _ := json.Marshal(now) // plain data
+		if _, err := c.net.Write(ctx, &engine.Document{Table: readersTable, Key: topic, Value: value}); err != nil {
+			now = now.Add(time.Second - readerRefresh) // a read in a second tries again
+		}
+	}
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if r.noted == nil || len(r.noted) >= limits.DocumentsPerTableMax {
+		r.noted = map[string]time.Time{}
+	}
+	r.noted[topic] = now
+}
+
+// checkReaders refuses to give a route to a topic that a Valkey client reads.
+func (c *Control) checkReaders(ctx context.Context, topic string) error {
+	var last time.Time
+	if _, err := c.net.Get(ctx, route.Root, readersTable, topic, &last); err != nil || c.node.WallTime().Sub(last) > readerLife {
+		return err
+	}
+	return refuse("move its consumers to HTTP; the topic can move 7 days after the last XREAD",
+		"the topic is read as a Valkey stream, and streams stay in the first cell")
+}
+
+// expireReaders deletes the records that are older than readerLife.
+func (c *Control) expireReaders(ctx context.Context, _ *network.View) error {
+	documents, err := network.Documents(c.node.StaleQuery, readersTable, "")
+	for _, d := range documents {
+		if last := (time.Time{}); err == nil && json.Unmarshal(d.Value, &last) == nil && c.node.WallTime().Sub(last) > readerLife {
+			_, err = c.net.Write(ctx, &engine.Document{Table: readersTable, Key: d.Key, Delete: true, IfRevision: d.Revision})
+		}
+	}
+	return err
+}
