@@ -319,11 +319,11 @@ func (g *generator) newerCommand() step {
 		}
 		return s
 	case n < 75:
-		// No COUNT: Tercet claims in the order of the stream, Redis those first that have been idle for longest.
+		// No COUNT: the order of entries whose idle time XCLAIM has set depends on the clock.
 		return step{"XREADGROUP", "GROUP", g.group(), g.consumer(), "CLAIM", g.idle(), "STREAMS", g.stream(), g.pick(">", ">", ">", g.id())}
 	case n < 85:
 		refs, trim := policy(), []string{"MINID", g.id()}
-		if g.chance(40) && !slices.Contains(refs, "ACKED") && !slices.Contains(refs, "acked") { // with it Tercet looks at fewer entries
+		if g.chance(40) {
 			trim = []string{"MAXLEN", g.number()}
 		}
 		if g.chance(50) {
@@ -350,8 +350,6 @@ func (g *generator) newerCommand() step {
 // excuseNewer lets pass what docs/valkey.md lists as differences from newer servers.
 func excuseNewer(s step, us, them *value) {
 	switch name := strings.ToUpper(s[0]); {
-	case name == "XADD" && us.t == '$' && messageForm.MatchString(us.text):
-		us.text, them.text = "7-0", "7-0" // the entry is gone
 	case name == "XNACK" && strings.Contains(us.text, "Unrecognized") && strings.Contains(them.text, "Unrecognized"):
 		us.text, them.text = "", "" // it may name an ID that * gave
 	case (name == "XDELEX" || name == "XACKDEL") && len(us.list) == len(them.list):

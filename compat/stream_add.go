@@ -227,6 +227,8 @@ func formatAdd(w *resp.Buffer, r *engine.Result, _ *engine.Answer) {
 		writeID(w, r.Published.Stream)
 	case errs.TopicNotFound:
 		w.Null()
+	case errs.Conflict:
+		w.Error(errTrimTooLong)
 	default:
 		w.Error(codeText(r.Code))
 	}
@@ -248,9 +250,11 @@ func buildXTrim(c *conn, a [][]byte) (operation, bool) {
 	return operation{command: &engine.StreamTrim{Key: string(a[1]), Trim: t.trim}, format: formatTrim, size: len(a[1])}, true
 }
 
+var errTrimTooLong = "ERR a trim with ACKED examines at most " + itoa(limits.TrimAckedMax) + " entries: trim in steps"
+
 func formatTrim(w *resp.Buffer, r *engine.Result, a *engine.Answer) {
 	if r.Code == errs.Conflict {
-		w.Error("ERR XTRIM with ACKED examines at most " + itoa(limits.TrimAckedMax) + " entries: trim in steps")
+		w.Error(errTrimTooLong)
 		return
 	}
 	formatCountOrZero(w, r, a)

@@ -24,7 +24,7 @@ const (
 	StepWorkMax = 4 << 20
 	// PendingPerReadMax bounds the entries that XPENDING lists in a script or transaction.
 	PendingPerReadMax = 1 << 16
-	// TrimAckedMax bounds the entries that XTRIM with ACKED and without ~ examines, from feature level 5.
+	// TrimAckedMax bounds the entries that a trim with ACKED and without ~ examines, from feature level 5.
 	TrimAckedMax = 1_000_000
 	// WatchDeletionsMax bounds the deleted keys that are remembered from feature level 5. After more
 	// deletions, a transaction that has watched a missing key fails with an error.

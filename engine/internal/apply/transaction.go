@@ -190,7 +190,9 @@ func applyStreamChanges(sh *shard.Shard, changes []byte, end uint32) (err error)
 // applyUploadedChanges applies stream changes that did not fit the commit's log entry.
 func applyUploadedChanges(sh *shard.Shard, pieces [][]byte) error {
 	for i, changes := range pieces {
-		pieces[i] = nil
+		if pieces[i] = nil; i > 0 && i == len(pieces)/16 {
+			sh.Topics.GrowOpen(len(pieces)/i + 1)
+		}
 		sh.Keyspace.BeginLongStep()
 		err := sh.Topics.WithRecordsFrom(changes, func() error {
 			return applyStreamChanges(sh, changes, uint32(len(changes)))

@@ -143,6 +143,7 @@ func keyRows(st *store.Store, visit func(key, value []byte) error, now int64) er
 		}
 		at = b
 		if k.Ref.Index <= st.Index && k.Ref.Expiry > now {
+			k.Ref.StreamID = [2]uint64{} // not all builds of level 5 store it
 			row = append(row, *k)
 		}
 		return nil

@@ -10,6 +10,7 @@ import (
 	"encoding/binary"
 	"fmt"
 	"math/bits"
+	"slices"
 
 	"tercet.dev/tercet/internal/codec"
 )
@@ -30,6 +31,9 @@ type Ref struct {
 	Pos    uint32
 	Kind   uint8
 	Class  uint8 // the size class of the deduplication window; stored in the row's key, not its value
+	// StreamID is the ID that XADD gave the message, so that a retry gets it after the entry has been
+	// deleted. It is zero for other messages, and below feature level 5.
+	StreamID [2]uint64
 }
 
 // Entry is an idempotency key's hash and the message that was first published with it.
@@ -67,7 +71,11 @@ func (b Bucket) Over(now int64) bool { return (b.Epoch+1)*width(b.Class) <= uint
 
 // AppendRow encodes the idempotency keys at the given indexes as one merge operand, which Pebble appends to the stored row.
 func AppendRow(b []byte, bucket Bucket, keys []Entry, places []uint32) []byte {
-	b = append(b, rowVersion)
+	version := byte(rowVersion)
+	if slices.ContainsFunc(places, func(i uint32) bool { return keys[i].Ref.StreamID != [2]uint64{} }) {
+		version = rowVersionWithIDs
+	}
+	b = append(b, version)
 	b = binary.AppendUvarint(b, uint64(len(places)))
 	for _, i := range places {
 		k := &keys[i]
@@ -77,6 +85,9 @@ func AppendRow(b []byte, bucket Bucket, keys []Entry, places []uint32) []byte {
 		b = binary.AppendUvarint(b, k.Ref.Index)
 		b = binary.AppendUvarint(b, uint64(k.Ref.Pos))
 		b = binary.AppendUvarint(b, uint64(k.Ref.Expiry)-bucket.Epoch*width(bucket.Class))
+		if version == rowVersionWithIDs {
+			b = binary.AppendUvarint(binary.AppendUvarint(b, k.Ref.StreamID[0]), k.Ref.StreamID[1])
+		}
 	}
 	return b
 }
@@ -86,12 +97,16 @@ func ParseRow(row []byte, bucket Bucket, visit func(*Entry) bool) error {
 	r := codec.Reader{Rest: row}
 	from := bucket.Epoch * width(bucket.Class)
 	for len(r.Rest) > 0 {
-		if v := r.Byte(); v != rowVersion {
+		v := r.Byte()
+		if v != rowVersion && v != rowVersionWithIDs {
 			return VersionError(v)
 		}
 		for range r.Count(20) {
 			k := Entry{Hash: Hash{r.Uint64(), r.Uint64()}}
 			k.Ref = Ref{Class: uint8(bucket.Class), Kind: r.Byte(), Index: r.Uvarint(), Pos: uint32(r.UpTo(1<<32 - 1)), Expiry: int64(from + r.UpTo(width(bucket.Class)-1))}
+			if v == rowVersionWithIDs {
+				k.Ref.StreamID = [2]uint64{r.Uvarint(), r.Uvarint()}
+			}
 			if r.Failed {
 				return codec.ErrMalformed
 			}
@@ -103,7 +118,10 @@ func ParseRow(row []byte, bucket Bucket, visit func(*Entry) bool) error {
 	return r.Err()
 }
 
-const rowVersion = 2
+const (
+	rowVersion        = 2
+	rowVersionWithIDs = 3 // each key is followed by its Ref.StreamID
+)
 
 // VersionError is the version of a row that this release cannot read.
 type VersionError byte

@@ -26,6 +26,7 @@ type Chunk struct {
 	live         int
 	consumerBits uint64 // a filter: bit n%64 is set if consumer number n may own messages in this chunk
 	Oldest       int64  // lower bound on the last delivery times of the chunk's pending messages; unknown if not positive
+	idleRankMin  int64  // lower bound on their Lease.idleRank; unknown if 0
 
 	lowest, highest proto.StreamID // lower and upper bound on the stream IDs of the chunk's messages
 

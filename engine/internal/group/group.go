@@ -141,7 +141,7 @@ func (g *Group) Find(off uint64) *Lease {
 // Touch marks the group and the chunk that covers off as dirty.
 func (g *Group) Touch(off uint64) {
 	c := g.chunk(off)
-	c.Dirty, c.used, c.Oldest = true, true, 0
+	c.Dirty, c.used, c.Oldest, c.idleRankMin = true, true, 0, 0
 	g.Dirty = true
 	g.entryChanged(off)
 }
@@ -166,7 +166,7 @@ func (g *Group) insert(off, dep uint64, stream proto.StreamID) *Lease {
 		c.Slots[i] = Lease{low: low, Dep: dep, Stream: stream}
 	}
 	c.live++
-	c.Dirty, g.Dirty = true, true
+	c.Dirty, g.Dirty, c.idleRankMin = true, true, 0
 	g.Live++
 	g.indexed++
 	g.crowd.Held++

@@ -77,9 +77,28 @@ func (ik *Keys) keySecret() uint64 {
 
 // FindKey returns the message that was published with an idempotency key, if the key has not expired by now.
 func (ik *Keys) FindKey(h dedup.Hash, now int64) (proto.MessageID, bool, error) {
+	ref, held, err := ik.find(h, now)
+	if !held {
+		return proto.MessageID{}, false, err
+	}
+	return ik.heldBy(&ref), true, nil
+}
+
+// RecordStreamID stores the stream ID of the message whose key HoldKey has just recorded.
+func (ik *Keys) RecordStreamID(id proto.StreamID) {
+	ik.NewKeys.Keys[len(ik.NewKeys.Keys)-1].Ref.StreamID = [2]uint64{id.Ms, id.Seq}
+}
+
+// FindStreamID returns the stream ID that is stored with a key, or 0-0.
+func (ik *Keys) FindStreamID(h dedup.Hash, now int64) (proto.StreamID, error) {
+	ref, _, err := ik.find(h, now)
+	return proto.StreamID{Ms: ref.StreamID[0], Seq: ref.StreamID[1]}, err
+}
+
+func (ik *Keys) find(h dedup.Hash, now int64) (dedup.Ref, bool, error) {
 	for _, t := range [...]*dedup.Table{ik.NewKeys, ik.LeavingKeys} {
 		if ref := t.Find(h); ref != nil && ref.Expiry > now {
-			return ik.heldBy(ref), true, nil
+			return *ref, true, nil
 		}
 	}
 	for b, f := range ik.keyFilters { // at most one bucket has a live match, so map order does not affect the result
@@ -96,14 +115,14 @@ func (ik *Keys) FindKey(h dedup.Hash, now int64) (proto.MessageID, bool, error) 
 			})
 		})
 		if err != nil {
-			return proto.MessageID{}, false, err
+			return dedup.Ref{}, false, err
 		}
 		applied := found.Index < ik.Index || found.Index == ik.Index && !ik.Applying
 		if (applied || ik.SeeLaterRows) && found.Expiry > now {
-			return ik.heldBy(&found), true, nil
+			return found, true, nil
 		}
 	}
-	return proto.MessageID{}, false, nil
+	return dedup.Ref{}, false, nil
 }
 
 // HoldKey records the idempotency key of a message that the current log entry publishes.

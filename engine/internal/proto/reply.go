@@ -22,6 +22,9 @@ const ExecReplyBytes = limits.FieldsBytesMax
 // entryOverhead is the reply size of an entry in addition to its record.
 const entryOverhead = 16
 
+// AnswerEntriesMax bounds the entries that fit in AnswerBytes.
+const AnswerEntriesMax = AnswerBytes / entryOverhead
+
 // Charge charges size bytes to the budget and reports whether they fit. With first they always fit.
 func (a *ReplyBudget) Charge(size uint64, first bool) bool {
 	if !first && a.Left < int64(size) {

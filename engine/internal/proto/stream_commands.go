@@ -249,7 +249,8 @@ func (p *StreamPosition) layout(f coder) coder {
 }
 
 // StreamReadGroup is XREADGROUP. Result.Stream.Reads has, in request order, every history read and every ">" read that found entries. If
-// there are none, Result.Stream is nil, and with Park, Result.Parked is set.
+// there are none, Result.Stream is nil, and with Park, Result.Parked is set. From feature level 5,
+// Result.Count is 1 if the limit on the reply's size left entries undelivered.
 type StreamReadGroup struct {
 	Group, Consumer string
 	Streams         []StreamPosition
@@ -330,7 +331,8 @@ func (c *StreamAck) layout(f coder) coder {
 	return f.text(&c.Key, &c.Group).flags(&c.Delete, &c.Each).enum((*uint8)(&c.Refs), 0, uint8(Acked)).ids(&c.IDs)
 }
 
-// StreamClaim is XCLAIM: Result.Stream.Entries are the claimed entries.
+// StreamClaim is XCLAIM: Result.Stream.Entries are the claimed entries. From feature level 5,
+// Result.Count is the number of last IDs that the limit on the reply's size left unprocessed.
 type StreamClaim struct {
 	Key, Group, Consumer string
 	MinIdle              int64 // milliseconds

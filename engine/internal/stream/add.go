@@ -4,6 +4,7 @@ import (
 	"tercet.dev/tercet/engine/internal/proto"
 	"tercet.dev/tercet/engine/internal/shard"
 	"tercet.dev/tercet/internal/errs"
+	"tercet.dev/tercet/internal/feature"
 )
 
 // applyAdd applies one or more XADDs to one key. The records are at the end of the command and are stored unchanged.
@@ -35,7 +36,7 @@ func applyAdd(sh *shard.Shard, in proto.Reader, end uint32, res *proto.Result) e
 	if res.Code != errs.OK {
 		return nil
 	}
-	return add(sh, &v, res)
+	return add(sh, &v, rec.Key, res)
 }
 
 // applyLargeAdd adds an entry whose fields were uploaded in parts, and ends the upload.
@@ -51,7 +52,7 @@ func applyLargeAdd(sh *shard.Shard, v *proto.AddView, rec *proto.Record, res *pr
 		return nil
 	}
 	if res.Code == errs.OK {
-		if err := add(sh, v, res); err != nil {
+		if err := add(sh, v, rec.Key, res); err != nil {
 			return err
 		}
 	}
@@ -59,8 +60,8 @@ func applyLargeAdd(sh *shard.Shard, v *proto.AddView, rec *proto.Record, res *pr
 	return nil
 }
 
-// add appends the entries that AddRecord has collected.
-func add(sh *shard.Shard, v *proto.AddView, res *proto.Result) error {
+// add appends the entries that AddRecord has collected. token is the idempotency key, if any.
+func add(sh *shard.Shard, v *proto.AddView, token []byte, res *proto.Result) error {
 	if sh.Keyspace.Sealed(v.Key) {
 		res.Code = errs.Moved
 		return nil
@@ -92,6 +93,10 @@ func add(sh *shard.Shard, v *proto.AddView, res *proto.Result) error {
 			return nil
 		}
 	}
+	if ok, err := canTrim(sh.Groups, t, &v.Trim); !ok {
+		res.Code = errs.Conflict
+		return err
+	}
 	sh.Topics.MarkStreamed(t)
 	publish := sh.Publisher.PublishAt
 	if len(sh.Publisher.Records) > 1 && t.Settings != (proto.TopicSettings{}) {
@@ -104,13 +109,18 @@ func add(sh *shard.Shard, v *proto.AddView, res *proto.Result) error {
 		b, i, err := sh.Topics.ByID(t, p.Originals[0])
 		if err == nil && b != nil {
 			p.Stream = b.StreamOf(i)
+		} else if err == nil {
+			p.Stream, err = sh.Dedup.FindStreamID(sh.Dedup.HashKey(t, nil, token), sh.Stamp.Cluster)
 		}
 		return err // nothing was added, so nothing is trimmed
+	}
+	if len(token) > 0 && len(sh.Publisher.Records) == 1 && sh.Level >= feature.Level5 {
+		sh.Dedup.RecordStreamID(res.Published.Stream)
 	}
 	if v.Trim.By == proto.TrimNone {
 		return nil
 	}
-	_, err := trim(sh.Groups, t, &v.Trim, false)
+	_, err := trim(sh.Groups, t, &v.Trim)
 	return err
 }
 

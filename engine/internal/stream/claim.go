@@ -88,7 +88,7 @@ func applyClaim(sh *shard.Shard, c *proto.StreamClaim, res *proto.Result) error 
 		}
 	}
 	res.Stream = &proto.StreamResult{}
-	for _, id := range c.IDs {
+	for done, id := range c.IDs {
 		off, l := g.FindID(id, now)
 		for l != nil && t.Removed(off) { // skip a pending entry whose message was deleted: after XSETID, a newer entry may have the same ID
 			g.DropRemoved(off, l)
@@ -105,6 +105,8 @@ func applyClaim(sh *shard.Shard, c *proto.StreamClaim, res *proto.Result) error 
 		if !room.CanClaim(size) {
 			if len(res.Stream.Entries) == 0 {
 				res.Code, res.Stream = errs.ReplyTooLarge, nil
+			} else if sh.Level >= feature.Level5 {
+				res.Count = int64(len(c.IDs) - done)
 			}
 			break
 		}

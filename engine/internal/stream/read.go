@@ -98,7 +98,9 @@ func applyReadGroup(sh *shard.Shard, c *proto.StreamReadGroup, res *proto.Result
 		recheckWaiters(sh.Groups, g)
 	}
 	if len(out.Reads) > 0 {
-		res.Stream = out
+		if res.Stream = out; cut && sh.Level >= feature.Level5 {
+			res.Count = 1
+		}
 		return nil
 	}
 	switch {
@@ -168,7 +170,12 @@ func readNew(gs *group.Set, g *group.Group, k *group.Consumer, c *proto.StreamRe
 		count = 0
 	}
 	if c.Claim && count > 0 {
-		if err := readIdle(gs.Topics, g, k, c.ClaimIdle, count, read, room); err != nil {
+		if gs.Level < feature.Level5 {
+			err = readIdleLevel4(gs.Topics, g, k, c.ClaimIdle, count, read, room)
+		} else if err = readIdle(gs, g, k, c.ClaimIdle, count, read, room); read.Cut {
+			return false, err
+		}
+		if err != nil {
 			return false, err
 		}
 	}
@@ -274,7 +281,7 @@ func readNew(gs *group.Set, g *group.Group, k *group.Consumer, c *proto.StreamRe
 		g.Ready.Pop()
 		again := gs.Topics.StreamEntry(b, i)
 		if c.Claim || c.ClaimIdle > 0 && gs.Level >= feature.Level2 {
-			again.Claimed, again.Idle, again.Count = true, l.IdleAt(at), uint64(l.Count)
+			again.Claimed, again.Idle, again.Count = true, idleTime(gs.Topics, l), uint64(l.Count)
 		}
 		read.Entries = append(read.Entries, again)
 		if c.NoAck {
@@ -291,9 +298,30 @@ func readNew(gs *group.Set, g *group.Group, k *group.Consumer, c *proto.StreamRe
 	return limited, nil
 }
 
-// readIdle claims, in stream order, pending entries that have been idle for at least idle ms. The pending list may be long, so it skips
+// readIdle claims pending entries that have been idle for at least idle ms, the longest idle first.
+func readIdle(gs *group.Set, g *group.Group, k *group.Consumer, idle int64, count uint64, read *proto.StreamRead,
+	room *proto.ReplyBudget) error {
+	for _, off := range g.LongestIdle(idle, int(min(count, proto.AnswerEntriesMax+1)), gs.Stamp.Cluster, gs.CommandTime().Cluster) {
+		gs.Pager.Trim()
+		if cut, err := claimIdle(gs.Topics, g, k, off, read, room); cut || err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// idleTime returns the idle time that XREADGROUP CLAIM reports for a pending entry.
+func idleTime(ts *topic.Set, l *group.Lease) int64 {
+	at := ts.CommandTime()
+	if ts.Level >= feature.Level5 && l.Nacked(at.Cluster) {
+		return at.Wall
+	}
+	return l.IdleAt(at.Cluster)
+}
+
+// readIdleLevel4 claims, in stream order, pending entries that have been idle for at least idle ms. The pending list may be long, so it skips
 // chunks whose oldest delivery is too recent.
-func readIdle(ts *topic.Set, g *group.Group, k *group.Consumer, idle int64, count uint64, read *proto.StreamRead, room *proto.ReplyBudget) error {
+func readIdleLevel4(ts *topic.Set, g *group.Group, k *group.Consumer, idle int64, count uint64, read *proto.StreamRead, room *proto.ReplyBudget) error {
 	t, now, at := g.Topic, ts.Stamp.Cluster, ts.CommandTime().Cluster
 	var offs []uint64
 	for c := range g.ChunksIn(t.First, order.Endless) {
@@ -343,7 +371,7 @@ func claimIdle(ts *topic.Set, g *group.Group, k *group.Consumer, off uint64, rea
 		return true, nil
 	}
 	s := ts.StreamEntry(b, i)
-	s.Claimed, s.Idle, s.Count = true, l.IdleAt(at), uint64(l.Count)
+	s.Claimed, s.Idle, s.Count = true, idleTime(ts, l), uint64(l.Count)
 	read.Entries = append(read.Entries, s)
 	g.Take(off, l, k, at, g.PendingDeadline(at), min(l.Count, math.MaxUint32-1)+1)
 	k.MarkActive(g, ts.Stamp.Wall)

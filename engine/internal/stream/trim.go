@@ -1,7 +1,6 @@
 package stream
 
 import (
-	"cmp"
 	"math"
 
 	"tercet.dev/tercet/engine/internal/block"
@@ -15,9 +14,8 @@ import (
 	"tercet.dev/tercet/internal/limits"
 )
 
-// trim removes entries. With whole, a trim with ACKED that cannot examine them all fails instead of
-// stopping early.
-func trim(gs *group.Set, t *topic.Topic, c *proto.Trim, whole bool) (uint64, error) {
+// excess returns how many entries a trim asks to remove.
+func excess(gs *group.Set, t *topic.Topic, c *proto.Trim) (uint64, error) {
 	now := gs.Stamp.Cluster
 	var n uint64
 	all := false
@@ -42,8 +40,15 @@ func trim(gs *group.Set, t *topic.Topic, c *proto.Trim, whole bool) (uint64, err
 		}
 		all = to == t.Next
 	}
-	if n = proto.TrimCount(c, n, all && gs.Level >= feature.Level2); n == 0 {
-		return 0, nil
+	return proto.TrimCount(c, n, all && gs.Level >= feature.Level2), nil
+}
+
+// trim removes entries, and returns their number. The caller has checked canTrim.
+func trim(gs *group.Set, t *topic.Topic, c *proto.Trim) (uint64, error) {
+	now := gs.Stamp.Cluster
+	n, err := excess(gs, t, c)
+	if n == 0 || err != nil {
+		return 0, err
 	}
 	to, err := gs.Topics.OffsetAfter(t, n, now)
 	if err != nil {
@@ -51,7 +56,7 @@ func trim(gs *group.Set, t *topic.Topic, c *proto.Trim, whole bool) (uint64, err
 	}
 	switch c.Refs {
 	case proto.Acked:
-		if n, err = trimAcked(gs, t, to, now, whole); n == 0 || err != nil {
+		if n, err = trimAcked(gs, t, c, n, to); n == 0 || err != nil {
 			return 0, err
 		}
 	case proto.DelRef:
@@ -81,16 +86,41 @@ func trimBelow(gs *group.Set, t *topic.Topic, to uint64) {
 	t.RemoveBelow(to)
 }
 
-// ackedScanMax limits the stream entries that one trim with ACKED examines. Without a limit, every such trim would rescan all entries that
-// are still pending.
+// ackedScanMax limits the entries that an approximate trim with ACKED examines, and below feature
+// level 5 an exact one.
 const ackedScanMax = 10_000
 
-// trimAcked removes the entries below an offset that every group has acknowledged.
-func trimAcked(gs *group.Set, t *topic.Topic, to uint64, now int64, whole bool) (n uint64, err error) {
-	for _, g := range group.Of(t).ByInc { // keep what any group has not received yet
+// canTrim reports false for an exact trim with ACKED that might have to examine more than
+// limits.TrimAckedMax entries.
+func canTrim(gs *group.Set, t *topic.Topic, c *proto.Trim) (bool, error) {
+	if c.Refs != proto.Acked || c.Approx || gs.Level < feature.Level5 || t.Next-t.First <= limits.TrimAckedMax {
+		return true, nil
+	}
+	examined, err := excess(gs, t, c)
+	if examined == 0 || err != nil {
+		return err == nil, err
+	}
+	if c.By == proto.TrimMaxLen { // each entry that is kept extends the scan
+		for _, inc := range order.SortedKeys(group.Of(t).ByInc) {
+			g := group.Of(t).ByInc[inc]
+			gs.Fold(g)
+			examined += uint64(g.Live)
+		}
+	}
+	to, err := receivedBelow(gs, t, t.Next)
+	if examined <= limits.TrimAckedMax || to <= t.First || err != nil {
+		return err == nil, err
+	}
+	received, err := gs.Topics.LiveBelow(t, to, gs.Stamp.Cluster)
+	return err == nil && received <= limits.TrimAckedMax, err
+}
+
+// receivedBelow lowers an offset to the first one that some group has yet to receive.
+func receivedBelow(gs *group.Set, t *topic.Topic, to uint64) (uint64, error) {
+	for _, g := range group.Of(t).ByInc { // map order does not matter
 		next := g.Next
 		if next < to && gs.Level >= feature.Level2 { // the group's last-delivered ID may be ahead of its cursor
-			b, i, err := gs.Topics.FirstLive(t, g.Cur, next, now, false)
+			b, i, err := gs.Topics.FirstLive(t, g.Cur, next, gs.Stamp.Cluster, false)
 			if err == nil && b != nil && !proto.Less(g.Pos, b.StreamOf(i)) {
 				next, err = gs.Topics.OffsetAfterID(t, g.Pos)
 			}
@@ -100,21 +130,29 @@ func trimAcked(gs *group.Set, t *topic.Topic, to uint64, now int64, whole bool) 
 		}
 		to = min(to, next)
 	}
-	most := uint64(ackedScanMax)
-	if whole && to > t.First {
-		if most, err = gs.Topics.LiveBelow(t, to, now); err != nil || most > limits.TrimAckedMax {
-			return 0, cmp.Or[error](err, errs.Of(errs.Conflict))
-		}
+	return to, nil
+}
+
+// trimAcked removes up to want entries that every group has acknowledged. The first want entries
+// end at offset to. From feature level 5, MAXLEN looks beyond that to make up for those it keeps.
+func trimAcked(gs *group.Set, t *topic.Topic, c *proto.Trim, want, to uint64) (n uint64, err error) {
+	now, scan := gs.Stamp.Cluster, ackedScanMax
+	if gs.Level >= feature.Level5 && c.By == proto.TrimMaxLen {
+		to = t.Next
+	}
+	if gs.Level >= feature.Level5 && !c.Approx {
+		scan = 2 * limits.TrimAckedMax // canTrim does not count the entries that XADD then adds
+	}
+	if to, err = receivedBelow(gs, t, to); err != nil {
+		return 0, err
 	}
 	var b *block.Block
 	var i uint32
-	off := t.First
-	for range most {
+	for off := t.First; scan > 0 && n < want; off, scan = off+1, scan-1 {
 		if b, i, err = gs.Topics.FirstLive(t, b, off, now, false); b == nil || err != nil {
 			return n, err
 		}
-		off = b.Base + uint64(i)
-		if off >= to {
+		if off = b.Base + uint64(i); off >= to {
 			return n, nil
 		}
 		if !group.Needed(t, b, i, now) {
@@ -123,7 +161,6 @@ func trimAcked(gs *group.Set, t *topic.Topic, to uint64, now int64, whole bool) 
 			}
 			n++
 		}
-		off++
 	}
 	return n, nil
 }
@@ -169,13 +206,15 @@ func applyTrim(sh *shard.Shard, c *proto.StreamTrim, res *proto.Result) error {
 		}
 		return nil
 	}
-	n, err := trim(sh.Groups, t, &c.Trim, sh.Level >= feature.Level5 && !c.Trim.Approx)
+	if ok, err := canTrim(sh.Groups, t, &c.Trim); !ok {
+		res.Code = errs.Conflict
+		return err
+	}
+	n, err := trim(sh.Groups, t, &c.Trim)
 	if n > 0 {
 		sh.Topics.MarkStreamed(t)
 	}
-	if res.Count = int64(n); errs.CodeOf(err) == errs.Conflict {
-		res.Code, err = errs.Conflict, nil
-	}
+	res.Count = int64(n)
 	return err
 }
 

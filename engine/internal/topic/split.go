@@ -8,7 +8,9 @@ import (
 	"tercet.dev/tercet/engine/internal/block"
 	"tercet.dev/tercet/engine/internal/proto"
 	"tercet.dev/tercet/engine/internal/store"
+	"tercet.dev/tercet/internal/codec"
 	"tercet.dev/tercet/internal/feature"
+	"tercet.dev/tercet/internal/limits"
 )
 
 // A large transaction can add far more to a topic than a log entry holds. Its commands see one open
@@ -27,6 +29,16 @@ func (ts *Set) WithRecordsFrom(buf []byte, apply func() error) error {
 	ts.Entry, ts.detached = buf, true
 	defer func() { ts.Entry, ts.detached = entry, false }()
 	return apply()
+}
+
+// GrowOpen makes room for the open blocks to grow by a factor, which spares a large transaction
+// the copies of repeated doubling.
+func (ts *Set) GrowOpen(factor int) {
+	for _, t := range ts.Open {
+		if b := t.Open; b.Own {
+			b.Data = codec.Grow(b.Data, min((factor-1)*len(b.Data), limits.TransactionRowBytesMax))
+		}
+	}
 }
 
 // appendOpen appends the blocks in which a topic's open block is stored, and writes the row that
