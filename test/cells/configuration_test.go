@@ -238,6 +238,20 @@ func TestRestoredCellAppliesWhatItMissed(t *testing.T) {
 	}
 }
 
+func TestTopicThatMovesBetweenTwoBackupsIsRestored(t *testing.T) {
+	in := start(t, 1, 1)
+	in.at(0).ok("PUT /v1/topics/t/groups/g", `{"settings":{"ordered":true}}`)
+	destination := in.backUp(1)
+	in.at(0).move("t", 1)
+	in.at(0).awaitDrained("t")
+	source := in.backUp(0)
+	destination()
+	in.at(0).publish("t", "x")
+	source()
+	equal(t, "ordered", in.at(0).group("t", "g").Settings.Ordered, true)
+	equal(t, "messages", in.at(0).consume("t", "g"), "x")
+}
+
 func TestCountersOutliveADrainedCell(t *testing.T) {
 	in := start(t, 1, 1)
 	root := in.at(0)

@@ -91,7 +91,7 @@ func (in *installation) cut(cell int, others ...int) {
 // and returns the original, which is stopped.
 func (in *installation) backUp(cell int) (restore func() node) {
 	in.t.Helper()
-	dir := in.t.TempDir()
+	dir, known := in.t.TempDir(), slices.Clone(in.cells)
 	in.at(0).cli("", "backup create "+dir)
 	return func() node {
 		in.t.Helper()
@@ -103,6 +103,11 @@ func (in *installation) backUp(cell int) (restore func() node) {
 		in.Start(n.Node)
 		in.cells[cell].Leader()
 		in.at(0).cli("", "cell add "+n.URL())
+		for other := 1; cell == 0 && other < len(known); other++ {
+			if in.cells[other] != known[other] { // neither has the other's addresses
+				n.cli("", "cell add "+in.at(other).URL())
+			}
+		}
 		in.awaitAll()
 		return old
 	}

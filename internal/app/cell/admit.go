@@ -6,6 +6,7 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"sync"
 
 	"tercet.dev/tercet/internal/app/cell/route"
 	"tercet.dev/tercet/internal/cellhttp"
@@ -13,7 +14,6 @@ import (
 
 // Keys of the values that Admit puts into a request's context.
 type (
-	// responseKey has the response header of an administrative request that changes something.
 	responseKey     struct{}
 	firstAttemptKey struct{}
 )
@@ -35,7 +35,7 @@ func (r *Router) Admit(response http.Header, in *http.Request, topic string) (*h
 	case reads && slices.ContainsFunc(mergedPaths, func(prefix string) bool { return strings.HasPrefix(path, prefix) }):
 		setCells(response, cellhttp.HeaderUnavailable, r.down(r.net.View().IDs()))
 	case !reads && strings.HasPrefix(path, "/v1/"):
-		in = in.WithContext(context.WithValue(ctx, responseKey{}, response))
+		in = in.WithContext(context.WithValue(ctx, responseKey{}, &changeResponse{header: response}))
 	case in.Header.Get(cellhttp.HeaderFirstAttempt) == "true":
 		in = in.WithContext(context.WithValue(ctx, firstAttemptKey{}, true))
 	}
@@ -60,20 +60,34 @@ func (r *Router) down(cells []route.Cell) []route.Cell {
 	return slices.DeleteFunc(slices.Clone(cells), r.net.Up)
 }
 
-// responseOf returns the response header of a request that changes something, and otherwise nil.
-func responseOf(ctx context.Context) http.Header {
-	h, _ := ctx.Value(responseKey{}).(http.Header)
-	return h
+// A changeResponse is the response header of a request that changes something. Its handler may use
+// several goroutines.
+type changeResponse struct {
+	mu     sync.Mutex
+	header http.Header
 }
 
-// notePending names in the response the cells that lack its change. Only the request's own goroutine
-// may call it.
+// responseOf returns nil for any other request.
+func responseOf(ctx context.Context) *changeResponse {
+	r, _ := ctx.Value(responseKey{}).(*changeResponse)
+	return r
+}
+
+func (r *changeResponse) name(header string, cells []route.Cell) {
+	if r != nil {
+		r.mu.Lock()
+		defer r.mu.Unlock()
+		setCells(r.header, header, cells)
+	}
+}
+
+// notePending names in the response the cells that lack its change.
 func notePending(ctx context.Context, cells []route.Cell) {
-	setCells(responseOf(ctx), cellhttp.HeaderPending, cells)
+	responseOf(ctx).name(cellhttp.HeaderPending, cells)
 }
 
 func setCells(h http.Header, name string, cells []route.Cell) {
-	if h == nil || len(cells) == 0 {
+	if len(cells) == 0 {
 		return
 	}
 	numbers := make([]string, len(cells))

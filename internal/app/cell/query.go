@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"fmt"
-	"net/http"
 	"slices"
 	"strconv"
 	"strings"
@@ -120,17 +119,17 @@ func (x reader) merged(rt *route.Route, q engine.Query) (engine.Answer, error) {
 
 // forChange reads a topic or group for a request that changes it, which goes ahead without the cells that
 // are down. Without any, the answer has only the desired settings.
-func (x reader) forChange(rt *route.Route, q engine.Query, response http.Header) (a engine.Answer, err error) {
+func (x reader) forChange(rt *route.Route, q engine.Query, response *changeResponse) (a engine.Answer, err error) {
 	var cancel context.CancelFunc
 	x.ctx, cancel = context.WithTimeout(x.ctx, staleTimeout)
 	defer cancel()
 	if up := x.reachable(rt.Holders()); len(up) > 0 {
 		if a, err = x.mergedFrom(up, rt, q); err == nil || control.Missing(err) {
-			setCells(response, cellhttp.HeaderUnavailable, route.Without(rt.Holders(), up...))
+			response.name(cellhttp.HeaderUnavailable, route.Without(rt.Holders(), up...))
 			return a, err
 		}
 	}
-	setCells(response, cellhttp.HeaderUnavailable, rt.Holders())
+	response.name(cellhttp.HeaderUnavailable, rt.Holders())
 	switch d, g := rt.Desired, rt.Desired.Group(q.Group); {
 	case !d.Exists():
 		return a, network.Unavailable(rt.Home)

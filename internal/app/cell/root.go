@@ -92,8 +92,8 @@ func (r *Router) passToRoot(c *server.Call) (int, any, error) {
 	if err != nil {
 		return 0, nil, err
 	}
-	if h := responseOf(c.Context()); h != nil && response.Pending != "" {
-		h.Set(cellhttp.HeaderPending, response.Pending)
+	if own := responseOf(c.Context()); own != nil && response.Pending != "" {
+		own.header.Set(cellhttp.HeaderPending, response.Pending)
 	}
 	if response.Status < http.StatusBadRequest {
 		return response.Status, json.RawMessage(response.Body), nil

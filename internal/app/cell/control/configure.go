@@ -112,7 +112,9 @@ func (e *edit) configure(request context.Context, command engine.Command, implic
 	if e.Desired.Apply(e.Version+1, command, ends); !e.Desired.Exists() && !e.Pinned {
 		e.Release()
 	}
-	if err := e.publish(); err != nil {
+	if err := e.publish(); destructive && errors.Is(err, errOvertaken) {
+		return out, notDone(err)
+	} else if err != nil {
 		return out, err
 	}
 	if e.refused != errs.OK && !destructive {

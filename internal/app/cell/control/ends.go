@@ -13,7 +13,7 @@ import (
 )
 
 // endsEvery is how often each node of the root notes where the topics end in the other cells.
-const endsEvery = 2 * time.Second
+const endsEvery, endsRestPerRoute = 2 * time.Second, 3 * time.Millisecond
 
 // ends has the last known end of each topic in each cell. A group that starts at the end while a cell
 // is down starts there, so it may get some older messages, and misses none.
@@ -60,8 +60,10 @@ func (k *ends) read(ctx context.Context, n *network.Network, topic string, cells
 	return out, cmp.Or(failures...)
 }
 
-// noteEnds reads the ends of all topics in the other cells.
+// noteEnds reads the ends of all topics in the other cells. With many topics it then rests, so that
+// it takes little of their time.
 func (c *Control) noteEnds(ctx context.Context, v *network.View) {
+	defer network.Sleep(ctx, time.Duration(len(v.Routes))*endsRestPerRoute)
 	ctx, cancel := context.WithTimeout(ctx, workTimeout)
 	defer cancel()
 	network.Each(c.up(route.Without(v.IDs(), route.Root)), func(cell route.Cell) (any, error) {

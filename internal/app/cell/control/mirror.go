@@ -54,7 +54,12 @@ func (c *Control) serveCopy(ctx context.Context, r copyRequest) (bool, error) {
 func (c *Control) copy(ctx context.Context, source route.Cell, table, key string) error {
 	stamped := c.stamped(table)
 	if stamped {
-		key = "" // a stamp is about the whole table
+		key = ""                                   // a stamp is about the whole table
+		unlock, err := c.lock(ctx, "table "+table) // no topic has this name
+		if err != nil {
+			return err
+		}
+		defer unlock()
 	}
 	for {
 		own, err := c.net.Read(ctx, c.net.View().Self, table, key)
@@ -114,8 +119,6 @@ func (c *Control) copyStamped(ctx context.Context, source route.Cell, table stri
 		return err
 	case stamp.Root != before.Root:
 		stamp = network.Stamp{Root: before.Root}
-	case stamp.Low >= before.Low: // a concurrent copy has done it
-		return nil
 	}
 	stamp.High = max(stamp.High, after.High)
 	if _, err = c.net.Put(ctx, network.StampsTable, table, stamp, revision); err == nil {
