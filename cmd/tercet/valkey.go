@@ -44,7 +44,7 @@ ElastiCache, Valkey or Redis to a Tercet cluster, or the reverse. Either side ma
 databases are copied, unless --from ends in /NUMBER. The source is only read.
 
 Stop the source's clients first: the copy is not a snapshot. The command ends by comparing every key, and
-exits with 4 if one is missing or different. After an interruption, run it again: a key appears at the
+exits with 4 if one is missing, different or partial. After an interruption, run it again: a key appears at the
 destination only when it is complete, and equal keys are skipped.
 
 To update an earlier copy, or to roll back, pass --replace and --delete. Without --force they keep topics
@@ -60,6 +60,7 @@ with HTTP messages, delayed messages, dead letters or settings, and delete nothi
 	f.BoolVar(&o.Replace, "replace", false, "overwrite keys that differ at the destination")
 	f.BoolVar(&o.Delete, "delete", false, "delete the destination's keys that the source lacks; --match limits them")
 	f.BoolVar(&o.Force, "force", false, "let --replace and --delete discard what only Tercet stores, and --delete follow an empty source")
+	f.BoolVar(&o.Partial, "partial", false, "accept streams without their delayed messages, dead letters, settings and HTTP metadata")
 	f.BoolVar(&o.VerifyOnly, "verify-only", false, "compare both sides, and write nothing")
 	return cmd
 }
@@ -100,6 +101,9 @@ func (a *app) valkeyCopy(ctx context.Context, ends *endpointOptions, o valkeycop
 	if err := a.Print(report, func(w io.Writer) error { return writeCopyReport(w, report) }); err != nil || report.Equal {
 		return err
 	}
+	if report.Missing+report.Different == 0 {
+		return cli.WithExit(cli.ExitPrecondition, errors.New("some streams were copied only in part: resolve the warnings, or pass --partial"))
+	}
 	return cli.WithExit(cli.ExitPrecondition, errors.New("the destination differs from the source: stop the clients of both, resolve any warnings, and copy with --replace"))
 }
 
@@ -121,6 +125,8 @@ func writeCopyReport(w io.Writer, r valkeycopy.Report) error {
 	}
 	if r.Equal {
 		fmt.Fprintf(&b, "equal: %d keys\n", r.Keys)
+	} else if r.Missing+r.Different == 0 {
+		fmt.Fprintf(&b, "not equal: of %d keys, %d are partial\n", r.Keys, r.Partial)
 	} else {
 		fmt.Fprintf(&b, "not equal: of %d keys, %d are missing and %d different\n", r.Keys, r.Missing, r.Different)
 	}

@@ -27,6 +27,8 @@ type Options struct {
 	Replace, Delete bool
 	// Force lets them discard what only Tercet stores, and lets Delete empty a database.
 	Force bool
+	// Partial accepts streams of which the copy lacks what only Tercet stores.
+	Partial bool
 	// VerifyOnly compares and writes nothing.
 	VerifyOnly bool
 	// Progress and Warn may be nil. They are called one at a time.
@@ -60,7 +62,7 @@ type Report struct {
 	// no copy holds.
 	Topics  int64 `json:"topics"`
 	Partial int64 `json:"partial"`
-	// Equal reports that no key is missing or different.
+	// Equal reports that no key is missing or different, nor partial without Options.Partial.
 	Equal bool `json:"equal"`
 	// Differences names the first keys that are missing, different, extra or partial.
 	Differences []Difference `json:"differences"`
@@ -128,7 +130,7 @@ func Run(ctx context.Context, o Options) (Report, error) {
 	if err == nil && c.protected {
 		err = fmt.Errorf("some of the destination's topics were kept: --match can leave them out, and %w", errProtected)
 	}
-	c.report.Equal = err == nil && c.report.Missing+c.report.Different == 0
+	c.report.Equal = err == nil && c.report.Missing+c.report.Different == 0 && (c.report.Partial == 0 || o.Partial)
 	return c.report, err
 }
 

@@ -33,6 +33,12 @@ func TestWhatOnlyTercetStoresIsKeptOrReported(t *testing.T) {
 	if report := copyKeys(t, to, from, Options{VerifyOnly: true}); report.Partial != 5 || report.Topics != 6 {
 		t.Errorf("as a source: %+v", report)
 	}
+	back := startTercet(t)
+	for _, partial := range []bool{false, true} {
+		if report := copyKeys(t, to, back, Options{Partial: partial}); report.Equal != partial || report.Missing+report.Different > 0 {
+			t.Errorf("with Partial %v: %+v", partial, report)
+		}
+	}
 	kept := func(o Options) {
 		t.Helper()
 		o.From, o.To = from.target, to.target
