@@ -17,6 +17,7 @@ var operators = map[string]func(call) int{
 	"table":  opTable,
 	"key":    opKey,
 	"for":    opFor,
+	"fill":   opFill,
 	"same":   func(call) int { return 1 },
 	"all":    func(c call) int { return c.GetTop() },
 	"%":      opModulo,

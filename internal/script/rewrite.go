@@ -193,7 +193,11 @@ func (r *rewriter) stmt(stmt ast.Stmt) ast.Stmt {
 		s.Condition = r.expr(s.Condition)
 		s.Then, s.Else = r.block(s, nil, s.Then, nil), r.block(s, nil, s.Else, nil)
 	case *ast.NumberForStmt:
+		fill := r.fillArguments(s)
 		s.Init, s.Limit, s.Step = r.bound(s.Init, "initial value"), r.bound(s.Limit, "limit"), r.bound(s.Step, "step")
+		if fill != nil {
+			s.Init = r.operator(s, "fill", append(fill, s.Init)...)
+		}
 		s.Stmts = r.loop(s, []string{s.Name}, s.Stmts, nil)
 	case *ast.GenericForStmt:
 		// The compiler adjusts the expressions to the number of loop variables instead of three.
