@@ -66,7 +66,7 @@ var (
 	slowlogHelp = []string{"GET [<count>]", "    Return nothing: see /metrics.", "LEN", "    Return 0.", "RESET", "    Does nothing."}
 	latencyHelp = []string{"DOCTOR", "    Report where latency is measured.", "GRAPH <event>", "HISTOGRAM [COMMAND ...]", "HISTORY <event>", "LATEST", "RESET [<event> ...]", "    Report that there are no samples."}
 	memoryHelp  = []string{"USAGE <key> [SAMPLES <count>]", "    Estimate the memory that the key uses."}
-	objectHelp  = []string{"ENCODING <key>", "    Name the value's encoding.", "FREQ <key>", "IDLETIME <key>", "REFCOUNT <key>", "    Return constants, for compatibility."}
+	objectHelp  = []string{"ENCODING <key>", "    Name the value's encoding.", "FREQ <key>", "IDLETIME <key>", "    Not tracked.", "REFCOUNT <key>", "    Return 1."}
 	pubsubHelp  = []string{"CHANNELS [<pattern>]", "    Name the channels that have subscribers, optionally filtered by a glob pattern.", "NUMPAT", "    Count the subscribed patterns.",
 		"NUMSUB [<channel> ...]", "    Count each channel's subscribers.", "SHARDCHANNELS [<pattern>]", "SHARDNUMSUB [<shardchannel> ...]", "    The same for shard channels."}
 	clusterHelp = []string{"COUNTKEYSINSLOT <slot>", "GETKEYSINSLOT <slot> <count>", "INFO", "KEYSLOT <key>", "LINKS", "MYID", "MYSHARDID", "NODES", "REPLICAS <node-id>", "SHARDS", "SLOTS", "    As in Valkey, for one shard."}

@@ -36,7 +36,7 @@ func TestOtherCommands(t *testing.T) {
 		{"XDELEX k IDS 2 1-2", "-ERR …"},
 		{"XLEN k", ":0"},
 		{"OBJECT ENCODING k", "$6|stream"},
-		{"OBJECT IDLETIME k", ":0"},
+		{"OBJECT IDLETIME k", "-ERR idle time not tracked…"},
 		{"OBJECT FREQ k", "-ERR An LFU maxmemory policy is not selected…"},
 		{"OBJECT ENCODING none", "$-1"},
 		{"MEMORY USAGE k", ":…"},

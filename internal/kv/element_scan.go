@@ -140,7 +140,7 @@ func (z *zset) scan(s *elementScan, cursor uint64) {
 	}
 	for _, m := range found {
 		if s.add(m.member) {
-			s.items = append(s.items, z.k.bulk(AppendDouble(nil, m.score)))
+			s.items = append(s.items, z.k.bulk(z.k.score(m.score).Bytes))
 		}
 	}
 }

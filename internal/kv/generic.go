@@ -4,6 +4,8 @@ import (
 	"bytes"
 	"math"
 	"strings"
+
+	"tercet.dev/tercet/internal/feature"
 )
 
 // This file has the commands that work on keys of any type.
@@ -258,6 +260,8 @@ func cmdObject(k *Keyspace, args [][]byte) Value {
 		return Null
 	case what == "freq":
 		return Error("ERR An LFU maxmemory policy is not selected, access frequency not tracked.")
+	case what == "idletime" && k.Level >= feature.Level5:
+		return Error("ERR idle time not tracked: Tercet evicts no keys")
 	case what != "encoding":
 		return Int(btoi(what == "refcount"))
 	case o.kind == KindStream:

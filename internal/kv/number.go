@@ -42,34 +42,6 @@ func isZero(text string) bool {
 	return rest == "" || rest[0]|0x20 == 'p' || rest[0]|0x20 == 'e' && !strings.ContainsAny(text, "xX")
 }
 
-// AppendDouble formats f as Valkey formats a score: with the fewest digits that identify it.
-func AppendDouble(b []byte, f float64) []byte {
-	switch {
-	case math.IsNaN(f):
-		return append(b, "nan"...)
-	case math.IsInf(f, 1):
-		return append(b, "inf"...)
-	case math.IsInf(f, -1):
-		return append(b, "-inf"...)
-	case f == 0 && math.Signbit(f):
-		return append(b, "-0"...)
-	case f == math.Trunc(f) && math.Abs(f) <= 1<<62:
-		return strconv.AppendInt(b, int64(f), 10)
-	}
-	mantissa, exponent, _ := bytes.Cut(strconv.AppendFloat(nil, math.Abs(f), 'e', -1, 64), []byte("e"))
-	exp, _ := strconv.Atoi(string(exponent))
-	digits := max(1, len(mantissa)-1)
-	// last is the power of ten of the last digit.
-	if last := exp - digits + 1; last >= 0 && last < 8 || last < 0 && (last > -7 || max(exp, -exp) < 4) {
-		return strconv.AppendFloat(b, f, 'f', -1, 64)
-	}
-	if f < 0 {
-		b = append(b, '-')
-	}
-	b = append(append(b, mantissa...), 'e', exponent[0])
-	return strconv.AppendInt(b, int64(max(exp, -exp)), 10)
-}
-
 func addInts(a, b int64) int64 {
 	sum := a + b
 	if (sum < a) != (b < 0) {

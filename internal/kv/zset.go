@@ -214,7 +214,7 @@ func (z *zset) save() { z.k.saveTrees(z.o, KindZSet, &z.tree) }
 
 // double returns a score as a reply, which it counts against Room.
 func (k *Keyspace) double(score float64) Value {
-	v := Double(score)
+	v := k.score(score)
 	k.reserve(len(v.Bytes))
 	return v
 }

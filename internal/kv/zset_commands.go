@@ -70,7 +70,7 @@ func (k *Keyspace) zadd(key []byte, o zaddOptions, pairs [][]byte) Value {
 			continue
 		}
 		if o.incr {
-			incremented = Double(m.score)
+			incremented = k.score(m.score)
 		}
 		switch {
 		case !found:
@@ -148,7 +148,7 @@ func cmdZRank(reverse bool) func(*Keyspace, [][]byte) Value {
 			rank = z.count - 1 - rank
 		}
 		if withScore {
-			return Array([]Value{Int(rank), Double(score)})
+			return Array([]Value{Int(rank), k.score(score)})
 		}
 		return Int(rank)
 	}

@@ -132,8 +132,8 @@ func Unordered(args []string) (group int) {
 	return 0
 }
 
-// SameScore reports whether two texts in the replies to a sorted-set command are the same score. Valkey's algorithm, Grisu2, now and
-// then prints 16 or 17 digits that are not the shortest or the nearest.
+// SameScore reports whether two texts in the replies to a sorted-set command are the same score. Redis 7.0 prints 17 digits, and
+// Tercet the fewest below feature level 5.
 func SameScore(command, ours, theirs string) bool {
 	a, errA := strconv.ParseFloat(ours, 64)
 	b, errB := strconv.ParseFloat(theirs, 64)
