@@ -35,8 +35,8 @@ const (
 	smallBytes = 128 << 10
 	// memoryWaitMax is how long a command that has had no effect waits for memory.
 	memoryWaitMax = 5 * time.Minute
-	// unreservedBytesMax bounds the large replies whose size is not known before they are built, such as
-	// an upstream's.
+	// unreservedBytesMax bounds the large replies that have not waited for their memory, such as
+	// results that would have expired meanwhile.
 	unreservedBytesMax = 1 << 30
 )
 

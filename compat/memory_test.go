@@ -5,6 +5,7 @@ import (
 	"testing"
 	"time"
 
+	"tercet.dev/tercet/compat/internal/redistest"
 	"tercet.dev/tercet/internal/testenv"
 	"tercet.dev/tercet/server/servertest"
 )
@@ -58,4 +59,23 @@ func TestIdleTransactionCannotKeepTheBudget(t *testing.T) {
 	c.pipeline([2]string{"PUBLISH c " + value, ":0"})
 	idle.closed("")
 	waitFor(t, "the memory to be given back", func() bool { return s.bufferBytes() < 64<<10 })
+}
+
+func TestLargeRepliesOfKeysAndOfAnUpstreamWaitForTheBudget(t *testing.T) {
+	testenv.Integration(t)
+	testenv.Bulk(t)
+	for _, o := range []Options{{Backend: servertest.Nodes(t, 1)[0]}, {Upstream: Target(redistest.Start(t).Addr())}} {
+		s, addr := start(t, o)
+		c, other := dial(t, addr), s.large.NewAccount()
+		c.wantScript(`for i=1,600 do redis.call('set',i..string.rep('k',8000),1) end`, "$-1")
+		other.Acquire(t.Context(), s.large.Limit()+1)
+		s.large.NewAccount().Charge(s.large.Limit())
+		c.send("KEYS", "*")
+		waitFor(t, "the reply to wait", func() bool { _, waiting := s.large.Usage(); return waiting == 1 })
+		other.Release(s.large.Limit() + 1)
+		if got := c.reply(); !strings.HasPrefix(got, "*600|") {
+			t.Errorf("KEYS: %s", short(got))
+		}
+		waitFor(t, "the budget to be given back", func() bool { used, _ := s.large.Usage(); return used == s.large.Limit() })
+	}
 }

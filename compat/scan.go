@@ -1,6 +1,7 @@
 package compat
 
 import (
+	"cmp"
 	"math/rand/v2"
 	"slices"
 	"strconv"
@@ -103,13 +104,17 @@ func (c *conn) eachKey(pattern string, visit func(name string) bool) error {
 
 func cmdKeys(c *conn, a [][]byte) {
 	var keys []string
-	bytes, fits := 0, true
+	var noMemory error
+	bytes, reserved, fits := 0, largeBytes, true
 	err := c.eachKey(string(a[1]), func(name string) bool {
 		keys, bytes = append(keys, name), bytes+len(name)+16
 		fits = len(keys) <= keysMax && bytes <= c.s.limits.OutputBytes/2
-		return fits
+		if fits && bytes > reserved { // the names are held twice while the reply is written
+			reserved, noMemory = reserved+largeBytes, c.memory.reserve(&c.held, 2*largeBytes)
+		}
+		return fits && noMemory == nil
 	})
-	switch {
+	switch err = cmp.Or(err, noMemory); {
 	case err != nil:
 		c.w.Error(errorText(err))
 	case !fits:

@@ -11,7 +11,13 @@ type replyBuffer struct {
 	b     []byte
 	size  int // the initial capacity, which is not charged
 	taken int
+	// client is set if the connection is one client's own. The buffer then waits for its capacity
+	// above replyLarge, which is held.
+	client Conn
+	held   int64
 }
+
+const replyLarge = 4 << 20
 
 // replyKept is the largest capacity that the buffer for upstream replies keeps once it is empty.
 const replyKept = 1 << 20
@@ -34,6 +40,11 @@ func (r *replyBuffer) room(used int) error {
 }
 
 func (r *replyBuffer) resize(size int) error {
+	if r.client != nil && size > replyLarge {
+		if err := r.client.Reserve(&r.held, int64(size)-r.held); err != nil {
+			return err
+		}
+	}
 	if !r.account(size) {
 		return errors.New("the memory limit for client buffers is reached")
 	}
@@ -43,6 +54,9 @@ func (r *replyBuffer) resize(size int) error {
 
 // account adjusts the budget for a new capacity, and reports whether the budget allows it.
 func (r *replyBuffer) account(size int) bool {
+	if r.held > 0 {
+		size = min(size, replyLarge)
+	}
 	more := size - r.size - r.taken
 	if !r.p.Budget(more) {
 		return false

@@ -82,6 +82,9 @@ type Conn interface {
 	// its output to make room for the next reply. Recheck wakes that goroutine to test the condition again.
 	AwaitRoom(next Reply, from Receiver)
 	Recheck()
+	// Reserve waits for n bytes of the budget for large replies and adds them to held. Release returns held.
+	Reserve(held *int64, n int64) error
+	Release(held *int64)
 	Close()
 }
 

@@ -362,7 +362,7 @@ func (c *Client) Leave() {
 func (u *session) receive() {
 	defer close(u.ended)
 	var scan resp.Scanner
-	buf := replyBuffer{p: u.c.p, size: 16 << 10}
+	buf := replyBuffer{p: u.c.p, size: 16 << 10, client: u.c.conn}
 	start := 0
 	var cause error
 	due := false
@@ -376,6 +376,7 @@ func (u *session) receive() {
 			buf.detach(start + n)
 			start = 0
 			due = u.take(reply) || due
+			u.c.conn.Release(&buf.held) // the reply now counts as the client's output
 		case n > 0:
 			due = u.take(buf.b[start:start+n]) || due
 			start += n
@@ -393,6 +394,7 @@ func (u *session) receive() {
 		}
 	}
 	buf.account(buf.size)
+	u.c.conn.Release(&buf.held)
 	if due {
 		u.c.conn.Flush()
 	}
