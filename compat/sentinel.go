@@ -61,8 +61,8 @@ func aboutMaster(write func(t *sentinel.Topology, w *resp.Buffer, name string)) 
 		c.s.sentinel.Use(name)
 		t := c.topology()
 		// Clients need opposite replies here, and differ only in their spelling: see DESIGN.md.
-		t.HideReplicas = t.HideReplicas || t.Forwards && is(a[1], "slaves")
 		t.NullIfUnknown = string(a[0]) == "sentinel"
+		t.MixedCase = string(a[0]) == "SENTINEL" && (string(a[1]) == "slaves" || string(a[1]) == "get-master-addr-by-name")
 		write(t, &c.w, name)
 	}
 }

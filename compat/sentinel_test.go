@@ -20,10 +20,10 @@ func TestSentinelWithoutQuorumSendsClientsToTheNext(t *testing.T) {
 	})
 }
 
-func TestSentinelListsSlavesOnlyIfTheyReportThatRole(t *testing.T) {
+func TestOnlyTheSentinelPortHidesFollowersWithTheRoleMaster(t *testing.T) {
 	for cluster, want := range map[bool]string{false: "*0", true: "*2|…"} {
 		s, addr := start(t, Options{Backend: newFake(), Cluster: cluster})
-		dial(t, addr).check([][2]string{{"SENTINEL slaves m", want}})
+		dial(t, addr).check([][2]string{{"SENTINEL SLAVES m", "*2|*22|…"}, {"sentinel slaves m", "*2|*22|…"}, {"SENTINEL slaves m", "*2|…"}})
 		dial(t, serveSentinel(t, s)).check([][2]string{{"SENTINEL REPLICAS m", want}})
 	}
 }

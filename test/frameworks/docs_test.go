@@ -19,6 +19,7 @@ func TestDocumentedLines(t *testing.T) {
 	}
 	for language, pattern := range map[string]string{
 		"js": "bullmq/*.js", "go": "asynq/*.go", "python": "python/*.py", "ruby": "sidekiq/*.rb", "php": "php/*.php",
+		"perl": "perl/*.pl",
 	} {
 		var source []byte
 		files, _ := filepath.Glob(pattern)

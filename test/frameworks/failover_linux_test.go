@@ -26,8 +26,9 @@ func sentinelClients(t *testing.T) (all, plain []framework) {
 	}
 	for _, driver := range []struct{ names, argv []string }{
 		{[]string{"redis5", "redis6", "ioredis", "iovalkey"}, []string{"node", "bullmq/client.js"}},
-		{[]string{"go-redis", "valkey-go"}, []string{goDriver(t)}},
+		{[]string{"go-redis", "valkey-go", "rueidis"}, []string{goDriver(t)}},
 		{[]string{"predis", "phpredis"}, []string{"php", "php/client.php"}},
+		{[]string{"Redis.pm"}, []string{"perl", "perl/client.pl"}},
 		{[]string{"redis-py"}, []string{python, "-B", "python/sentinel.py"}},
 	} {
 		for _, name := range driver.names {

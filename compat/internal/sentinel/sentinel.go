@@ -18,8 +18,10 @@ const (
 	// pollEvery is how often the status is read while there is no leader, and checkEvery otherwise.
 	pollEvery  = 100 * time.Millisecond
 	checkEvery = time.Second
-	// isolatedAfter is how long a node may be without a quorum before it disconnects its clients.
-	isolatedAfter = 3 * time.Second
+	// isolatedAfter is how long a node may be without a quorum before it disconnects its clients. With
+	// the 2 s until it notices, that must end before commands time out: a Celery worker reconnects after
+	// a disconnect, but exits on an error reply.
+	isolatedAfter = time.Second
 )
 
 // Sentinel follows the leader for one node and tells its clients of changes.

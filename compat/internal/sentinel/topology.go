@@ -5,6 +5,7 @@ package sentinel
 import (
 	"fmt"
 	"io"
+	"math/rand/v2"
 	"net"
 	"slices"
 	"strconv"
@@ -33,6 +34,8 @@ type Topology struct {
 	HideReplicas bool
 	// NullIfUnknown replaces the error IDONTKNOW in the reply to GET-MASTER-ADDR-BY-NAME.
 	NullIfUnknown bool
+	// MixedCase is set for a command that is spelled as by Predis, phpredis and Perl's Redis.
+	MixedCase bool
 }
 
 // errUnknown makes a client ask the next sentinel.
@@ -72,6 +75,17 @@ func (t *Topology) master() *Node {
 	return t.node(t.Status.ID)
 }
 
+// unreachableNode returns a random member that this node is cut off from, or nil. If the cluster
+// still works, such members have the quorum, and each of them forwards to the leader.
+func (t *Topology) unreachableNode() *Node {
+	for _, i := range rand.Perm(len(t.Nodes)) {
+		if t.Nodes[i].Unreachable {
+			return &t.Nodes[i]
+		}
+	}
+	return nil
+}
+
 func (t *Topology) replicas(master *Node) []Node {
 	return slices.DeleteFunc(slices.Clone(t.Nodes), func(n Node) bool { return t.HideReplicas || n.ID == master.ID })
 }
@@ -82,7 +96,11 @@ func (t *Topology) otherSentinels() []Node {
 
 // WriteAddress writes the reply to GET-MASTER-ADDR-BY-NAME.
 func (t *Topology) WriteAddress(w *resp.Buffer, _ string) {
-	switch m := t.master(); {
+	m := t.master()
+	if m == nil && t.Forwards && t.MixedCase {
+		m = t.unreachableNode()
+	}
+	switch {
 	case m != nil:
 		w.Array(2)
 		w.String(m.Host)
@@ -147,8 +165,15 @@ func (t *Topology) WriteReplicas(w *resp.Buffer, _ string) {
 		if !n.InSync {
 			link = "err"
 		}
-		writeFields(w, "name", net.JoinHostPort(n.Host, n.Port), "ip", n.Host, "port", n.Port, "runid", n.RunID, "flags", n.flags("slave"), "role-reported", "slave",
-			"master-link-status", link, "master-host", m.Host, "master-port", m.Port, "slave-priority", "100", "slave-repl-offset", strconv.FormatUint(n.MatchIndex, 10))
+		fields := []string{"name", net.JoinHostPort(n.Host, n.Port), "ip", n.Host, "port", n.Port, "runid", n.RunID}
+		if t.Forwards && t.MixedCase {
+			// Predis throws on a replica with the role master. It takes the fifth field for the flags, so
+			// this hides the node from it, and not from clients that read fields by name.
+			fields = append(fields, "read-only-link", "disconnected")
+		}
+		writeFields(w, append(fields, "flags", n.flags("slave"), "role-reported", "slave", "master-link-status", link,
+			"master-host", m.Host, "master-port", m.Port, "slave-priority", "100",
+			"slave-repl-offset", strconv.FormatUint(n.MatchIndex, 10))...)
 	})
 }
 

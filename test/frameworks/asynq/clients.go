@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/redis/go-redis/v9"
+	"github.com/redis/rueidis"
 	"github.com/valkey-io/valkey-go"
 )
 
@@ -19,7 +20,7 @@ import (
 type connector func(ctx context.Context, nodes []string, password, sentinelPassword string) func(key string) error
 
 // clients are the plain Sentinel clients, by the argument that selects them.
-var clients = map[string]connector{"go-redis": goRedis, "valkey-go": valkeyGo}
+var clients = map[string]connector{"go-redis": goRedis, "valkey-go": valkeyGo, "rueidis": rueidisGo}
 
 func goRedis(ctx context.Context, nodes []string, password, sentinelPassword string) func(string) error {
 	client := redis.NewFailoverClient(&redis.FailoverOptions{
@@ -40,6 +41,21 @@ func valkeyGo(ctx context.Context, nodes []string, password, sentinelPassword st
 	client, err := valkey.NewClient(valkey.ClientOption{
 		InitAddress: nodes, Password: password, Dialer: dialer, ConnWriteTimeout: 2 * time.Second,
 		Sentinel: valkey.SentinelOption{MasterSet: "mymaster", Username: "sentinel", Password: sentinelPassword, Dialer: dialer},
+	})
+	if err != nil {
+		log.Fatal(err)
+	}
+	return func(key string) error {
+		replies := client.DoMulti(ctx, client.B().Exists().Key(key).Build(), client.B().Set().Key(key).Value("1").Build())
+		return errors.Join(replies[0].Error(), replies[1].Error())
+	}
+}
+
+func rueidisGo(ctx context.Context, nodes []string, password, sentinelPassword string) func(string) error {
+	dialer := net.Dialer{Timeout: time.Second, KeepAlive: time.Second}
+	client, err := rueidis.NewClient(rueidis.ClientOption{
+		InitAddress: nodes, Password: password, Dialer: dialer, ConnWriteTimeout: 2 * time.Second,
+		Sentinel: rueidis.SentinelOption{MasterSet: "mymaster", Username: "sentinel", Password: sentinelPassword, Dialer: dialer},
 	})
 	if err != nil {
 		log.Fatal(err)

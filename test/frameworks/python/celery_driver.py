@@ -24,7 +24,7 @@ if nodes:
 app = Celery("jobs", broker=url, backend=url)
 app.conf.task_acks_late = True
 if nodes:
-    options = {"master_name": "mymaster", "sentinel_kwargs": sentinel_kwargs, "socket_timeout": 2}
+    options = {"master_name": "mymaster", "sentinel_kwargs": sentinel_kwargs, "socket_timeout": 1}
     app.conf.broker_transport_options = app.conf.result_backend_transport_options = options
     app.conf.redis_socket_timeout = 2
     app.steps["consumer"].add(PingBroker)
