@@ -267,6 +267,9 @@ func (c *conn) readBlocking(op *operation) {
 		if o.err == nil && !o.answer.Stream.HasEntries() {
 			return false
 		}
+		if o.err == nil && isTruncated(&q, &o.answer) {
+			o.err = pager{&c.memory, &c.held, c.query}.finish(&q, &o.answer)
+		}
 		c.formatAnswer(&o.answer, o.err, op)
 		return true
 	})
@@ -311,7 +314,7 @@ func (c *conn) readGroup(op *operation) {
 			return false
 		}
 		c.noteWrite(&o.reply, o.err)
-		c.formatResult(op.format, &o.reply.Result, o.err)
+		c.formatDelivery(op, &o.reply.Result, o.err)
 		return true
 	})
 }

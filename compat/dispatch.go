@@ -28,6 +28,9 @@ type operation struct {
 	// polls is set for XREADGROUP and XAUTOCLAIM, which often find no entries. Outside a pipeline they are proposed synchronously, so that
 	// the leader can answer an empty result without writing a log entry.
 	polls bool
+	// paged is set for an XREADGROUP or XCLAIM that may take several commands. The client's later
+	// commands wait for it.
+	paged bool
 	// size is an estimate of the encoded command's size in bytes.
 	size int
 }
@@ -177,6 +180,12 @@ func (c *conn) execute(spec *command.Spec, args [][]byte, op *operation) {
 		}
 	case op.polls && c.r.Buffered() == 0 && !c.hasInFlight():
 		c.poll(op)
+	case op.paged:
+		if c.settle() {
+			reply, err := c.propose(encode(op), nil)
+			c.formatDelivery(op, &reply.Result, err)
+			c.emit()
+		}
 	case op.command != nil:
 		c.beforeRemoval(op.command)
 		c.writes.Add(1)
@@ -226,8 +235,16 @@ func (c *conn) poll(op *operation) {
 	defer cancel()
 	reply, err := c.s.backend.Propose(ctx, raft.Proposal{Command: encode(op)})
 	c.noteWrite(&reply, err)
-	c.formatResult(op.format, &reply.Result, err)
+	c.formatDelivery(op, &reply.Result, err)
 	c.emit()
+}
+
+// formatDelivery is formatResult for a command that delivers stream entries.
+func (c *conn) formatDelivery(op *operation, r *engine.Result, err error) {
+	if err == nil {
+		err = c.deliver(op.command, r)
+	}
+	c.formatResult(op.format, r, err)
 }
 
 // largeRepliesInFlight limits how many of a client's in-flight commands may return stream entries. Each such reply can be 4 MiB, and stays

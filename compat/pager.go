@@ -126,3 +126,32 @@ func (p pager) finishPending(q engine.Query, a *engine.StreamAnswer) error {
 	a.Count = uint64(len(a.Pending.Entries))
 	return nil
 }
+
+// deliver completes the result of an XREADGROUP or XCLAIM, up to the limit of a reply.
+func (c *conn) deliver(cmd engine.Command, r *engine.Result) (unknown error) {
+	if !deliveryCut(cmd, r) {
+		return nil
+	}
+	size := func(r *engine.Result) int64 {
+		if r.Stream == nil {
+			return 0
+		}
+		return int64(contentBytes(r.Stream)) + partBytes(incomplete(r.Stream.InParts()))
+	}
+	room := limits.TransactionBytesMax - size(r)
+	c.awaitLarge()
+	finishDelivery(cmd, r, func(rest engine.Command) engine.Result {
+		if room <= 0 || c.isEnding() || c.memory.reserve(&c.held, largeBytes) != nil {
+			return engine.Result{Code: errs.ReplyTooLarge}
+		}
+		page, err := c.propose(rest.AppendTo(nil), nil)
+		if err != nil {
+			if page.Code = errs.CodeOf(err); errs.From(err).Outcome() == errs.Unknown {
+				unknown = err
+			}
+		}
+		room -= size(&page.Result)
+		return page.Result
+	})
+	return unknown
+}

@@ -8,6 +8,7 @@ import (
 	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/kv"
+	"tercet.dev/tercet/internal/limits"
 )
 
 // init lets scripts call the stream commands and Tercet's extensions of them.
@@ -44,7 +45,7 @@ func (r *scriptRunner) streamCommand(spec *command.Spec, args [][]byte) (kv.Valu
 	if op, ok := c.build(spec, args); ok {
 		var err error
 		if op.command != nil {
-			r.result, err = r.spec.Apply(op.command)
+			err = r.apply(op.command)
 		} else {
 			r.answer, err = r.spec.Query(op.query)
 		}
@@ -61,6 +62,25 @@ func (r *scriptRunner) streamCommand(spec *command.Spec, args [][]byte) (kv.Valu
 	}
 	words := append([][]byte{[]byte(spec.Name)}, args[2:]...) // skip args[1], the subcommand, which spec.Name includes
 	return reply, r.note(noteAudit, words[:min(len(words), 1+auditArguments)]...)
+}
+
+// apply runs a stream command into r.result.
+func (r *scriptRunner) apply(cmd engine.Command) (err error) {
+	if r.result, err = r.spec.Apply(cmd); err != nil || !deliveryCut(cmd, &r.result) {
+		return err
+	}
+	room := limits.TransactionBytesMax - contentBytes(r.result.Stream)
+	finishDelivery(cmd, &r.result, func(rest engine.Command) (page engine.Result) {
+		if room <= 0 {
+			return engine.Result{Code: errs.ReplyTooLarge}
+		}
+		if page, err = r.spec.Apply(rest); err != nil {
+			page.Code = errs.CodeOf(err)
+		}
+		room -= contentBytes(page.Stream)
+		return page
+	})
+	return err
 }
 
 // formatsOwnError reports whether err means a missing stream or group. Each stream command writes its own reply for those.

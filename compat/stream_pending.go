@@ -79,8 +79,12 @@ func buildXClaim(_ *conn, a [][]byte) (operation, bool) {
 			return bad("ERR Unrecognized XCLAIM option '" + clip(opt, 4096) + "'")
 		}
 	}
-	return operation{command: cmd, size: len(a[1]) + len(a[2]) + len(a[3]) + 20*len(cmd.IDs) + 64, format: func(w *resp.Buffer, r *engine.Result, _ *engine.Answer) {
-		if !noGroup(w, r, key, group) {
+	size := len(a[1]) + len(a[2]) + len(a[3]) + 20*len(cmd.IDs) + 64
+	paged := len(cmd.IDs) > 1 && !cmd.JustID
+	return operation{command: cmd, size: size, paged: paged, format: func(w *resp.Buffer, r *engine.Result, _ *engine.Answer) {
+		if deliveryCut(cmd, r) {
+			w.Error(errDeliveryTooLarge)
+		} else if !noGroup(w, r, key, group) {
 			writeClaimed(w, r, cmd.JustID)
 		}
 	}}, true

@@ -251,6 +251,8 @@ func buildXReadGroup(c *conn, a [][]byte) (operation, bool) {
 		op.block, op.group = r.block, cmd
 	}
 	op.polls = onlyNew && !cmd.Claim
+	// Consumers that share a connection pipeline their polls, which must not take a commit each.
+	op.paged = cmd.Size == 0 && (!op.polls || cmd.Count == 0 && cmd.Total == 0)
 	return op, true
 }
 
@@ -276,6 +278,10 @@ func formatReadGroup(cmd *engine.StreamReadGroup) formatFunc {
 		case errs.OK:
 			if r.Stream == nil {
 				w.NullArray()
+				return
+			}
+			if deliveryCut(cmd, r) && !slices.ContainsFunc(cmd.Streams, func(p engine.StreamPosition) bool { return p.New }) {
+				w.Error(errDeliveryTooLarge)
 				return
 			}
 			var claims []engine.StreamPosition

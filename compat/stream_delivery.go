@@ -1,0 +1,83 @@
+package compat
+
+import (
+	"cmp"
+	"math"
+	"slices"
+	"time"
+
+	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/internal/errs"
+)
+
+// The engine delivers 4 MiB of entries per command. A client that pages with COUNT takes a short
+// reply for the last, so the rest is delivered by further commands.
+
+const errDeliveryTooLarge = "ERR the reply would be too large: the entries stay pending, ask for fewer at a time"
+
+// deliveryCut reports whether the engine has delivered less than an XREADGROUP or XCLAIM asked for.
+func deliveryCut(cmd engine.Command, r *engine.Result) bool {
+	if r.Count == 0 || r.Code != errs.OK || r.Stream == nil {
+		return false
+	}
+	read, ok := cmd.(*engine.StreamReadGroup)
+	return ok && read.Size == 0 || cmd.Kind() == engine.CmdStreamClaim
+}
+
+// finishDelivery adds the rest to a result for which deliveryCut holds. If apply returns a code other
+// than OK, the result stays cut.
+func finishDelivery(cmd engine.Command, r *engine.Result, apply func(engine.Command) engine.Result) {
+	if read, ok := cmd.(*engine.StreamReadGroup); ok {
+		finishReadGroup(read, r, apply)
+		return
+	}
+	rest := *cmd.(*engine.StreamClaim)
+	for r.Stream = (&engine.StreamResult{Entries: slices.Clip(r.Stream.Entries)}); r.Count > 0; {
+		rest.IDs = rest.IDs[len(rest.IDs)-int(r.Count):]
+		page := apply(&rest)
+		if page.Code != errs.OK {
+			return
+		}
+		if r.Count = page.Count; page.Stream != nil {
+			r.Stream.Entries = append(r.Stream.Entries, page.Stream.Entries...)
+		}
+	}
+}
+
+// claimMargin exceeds the time that the first part of a delivery has taken.
+const claimMargin = 5 * time.Second
+
+func finishReadGroup(cmd *engine.StreamReadGroup, r *engine.Result, apply func(engine.Command) engine.Result) {
+	first, began := r.Stream.Reads, time.Now()
+	total := cmp.Or(cmd.Total, math.MaxUint64) - uint64(r.Given())
+	r.Stream, r.Count = &engine.StreamResult{}, 0
+	for _, p := range cmd.Streams {
+		read := engine.StreamRead{Key: p.Key, Cut: true} // the engine omits a stream of which nothing fit
+		if len(first) > 0 && first[0].Key == p.Key {
+			read, first = first[0], first[1:]
+			read.Entries = slices.Clip(read.Entries)
+		}
+		for read.Cut && r.Count == 0 {
+			rest, n := *cmd, len(read.Entries)
+			if rest.Count = min(total, cmp.Or(cmd.Count, math.MaxUint64)-uint64(n)); rest.Count == 0 {
+				break
+			}
+			if n > 0 && !p.New {
+				p.ID = read.Entries[n-1].ID
+			} else if n > 0 && cmd.Claim { // do not claim what this reply already has
+				rest.ClaimIdle = max(cmd.ClaimIdle, (time.Since(began) + claimMargin).Milliseconds())
+			}
+			rest.Streams = []engine.StreamPosition{p}
+			page := apply(&rest)
+			if read.Cut = page.Count > 0; page.Code != errs.OK {
+				r.Count = 1
+			} else if page.Given() > 0 {
+				read.Entries = append(read.Entries, page.Stream.Reads[0].Entries...)
+				total -= uint64(page.Given())
+			}
+		}
+		if len(read.Entries) > 0 || !p.New && r.Count == 0 {
+			r.Stream.Reads = append(r.Stream.Reads, read)
+		}
+	}
+}
