@@ -8,6 +8,7 @@ import (
 	"net/http/httptest"
 	"net/http/httputil"
 	"net/url"
+	"slices"
 	"strconv"
 	"strings"
 	"sync"
@@ -151,7 +152,7 @@ func TestPublishesLeaveAFullCell(t *testing.T) {
 func TestManySmallTopicsAreBalanced(t *testing.T) {
 	in := start(t, 1, 1)
 	root := in.at(0)
-	root.ok("PATCH /v1/cells", `{"enabled":true,"cpu":1,"disk":1,"logBytesPerSecond":1500000,"windowSeconds":1}`)
+	root.ok("PATCH /v1/cells", `{"enabled":true,"cpu":1,"disk":1,"logBytesPerSecond":1000000,"windowSeconds":5}`)
 	var stop atomic.Bool
 	var load sync.WaitGroup
 	defer func() { stop.Store(true); load.Wait() }()
@@ -162,7 +163,16 @@ func TestManySmallTopicsAreBalanced(t *testing.T) {
 			}
 		})
 	}
-	in.until("several topics to move", func() error {
-		return differs(len(parse[wire.TopicRoutes](root.ok("GET /v1/routes", "")).Routes) >= 3, true)
+	in.until("two topics to move in one window", func() error {
+		var times []time.Time
+		for _, r := range parse[wire.TopicRoutes](root.ok("GET /v1/routes", "")).Routes {
+			if at, err := time.Parse(time.RFC3339, r.ChangedAt); err == nil {
+				if slices.ContainsFunc(times, func(other time.Time) bool { return at.Sub(other).Abs() < 5*time.Second }) {
+					return nil
+				}
+				times = append(times, at)
+			}
+		}
+		return fmt.Errorf("moves at %v", times)
 	})
 }

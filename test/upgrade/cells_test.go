@@ -82,6 +82,18 @@ func TestReleasedCellsUpgrade(t *testing.T) {
 	restart(cells[0])
 	restart(cells[2])
 	publishEverywhere()
+	mixed := awaitUp(cells[1], 3)
+	mixed.publish("emptied", "purged")
+	mixed.cli("topic move emptied 2")
+	mixed.call("POST /v1/topics/emptied/purge", "")
+	mixed.call("PUT /v1/topics/emptied/groups/g", "{}")
+	mixed.publish("emptied", "skipped")
+	mixed.call("POST /v1/topics/emptied/groups/g/seek", `{"at":"end"}`)
+	mixed.publish("emptied", "kept")
+	if got := fmt.Sprint(mixed.consume("emptied", "g", nil), mixed.consume("emptied", "all", nil)); got != "[kept] [skipped kept]" {
+		t.Errorf("after a purge and a seek at the old level: %s", got)
+	}
+	mixed.call("DELETE /v1/topics/emptied", "")
 	awaitUp(cells[0], 3).cli("cluster finalize")
 	for _, n := range cells {
 		restart(n)
@@ -106,4 +118,14 @@ func TestReleasedCellsUpgrade(t *testing.T) {
 			}
 		}
 	}
+
+	// The released routes have got a desired state.
+	harness.Until(t, 10*time.Second, "the deleted topic's route to be freed", func() error {
+		if routes := decode[wire.TopicRoutes](t, s.call("GET /v1/routes", "")).Routes; len(routes) != 2 {
+			return fmt.Errorf("%+v", routes)
+		}
+		return nil
+	})
+	cells[1].Kill()
+	awaitUp(cells[0], 2).cli("group set moved early --max-deliveries 8")
 }
