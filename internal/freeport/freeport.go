@@ -11,6 +11,7 @@ import (
 	"fmt"
 	"math/rand/v2"
 	"net"
+	"slices"
 	"sync"
 	"syscall"
 )
@@ -27,8 +28,8 @@ var held struct {
 	sockets []net.PacketConn
 }
 
-// Choose returns the first of n ports in a row on which nothing listens. None is returned twice while the process runs. It
-// may be called concurrently.
+// Choose returns the first of n ports in a row on which nothing listens. None is returned again before
+// its Release. It may be called concurrently.
 func Choose(n int) (int, error) {
 	held.Lock()
 	defer held.Unlock()
@@ -57,6 +58,17 @@ func Choose(n int) (int, error) {
 func Address() (string, error) {
 	port, err := Choose(1)
 	return fmt.Sprintf("127.0.0.1:%d", port), err
+}
+
+// Release lets the port of an address be chosen again. Nothing may dial it any more.
+func Release(address string) {
+	held.Lock()
+	defer held.Unlock()
+	i := slices.IndexFunc(held.sockets, func(s net.PacketConn) bool { return s.LocalAddr().String() == address })
+	if i >= 0 {
+		_ = held.sockets[i].Close()
+		held.sockets = slices.Delete(held.sockets, i, i+1)
+	}
 }
 
 func unused(port int) bool {

@@ -9,6 +9,8 @@ import (
 	"sync"
 	"testing"
 	"time"
+
+	"tercet.dev/tercet/internal/freeport"
 )
 
 // Network puts a TCP proxy in front of each node's peer port, so that a test can partition nodes without privileges. A partition holds
@@ -42,6 +44,11 @@ func NewNetwork(tb testing.TB) *Network {
 			l.Close()
 		}
 		w.proxies.Wait()
+		for n, behind := range w.behind { // a long campaign would run out of ports
+			for _, address := range []string{n.HTTP, n.Peer, n.Valkey, behind} {
+				freeport.Release(address)
+			}
+		}
 	})
 	return w
 }
@@ -57,6 +64,8 @@ func (w *Network) NewCluster(prefix string, opts Options) (c *Cluster) {
 		return args
 	}
 	c = New(w.tb, opts)
+	w.scanMu.Lock()
+	defer w.scanMu.Unlock()
 	for _, n := range c.Nodes {
 		n.ID = prefix + n.ID
 		w.behind[n] = FreeAddr(w.tb)

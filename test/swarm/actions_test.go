@@ -11,8 +11,9 @@ type action struct {
 	// Exactly one of these is set. app acts on one topic, and world on the installation.
 	app   func(*app, args)
 	world func(*world, args)
-	// params lists the arguments as name=value|value, in brackets if optional. @size draws from
-	// thresholds, and @topic, @group and @subscription stand for all rows of a settings table.
+	// params lists the arguments as name=value|value, in brackets if only some profiles have them.
+	// An empty value omits the argument. @size draws from thresholds, and @topic, @group and
+	// @subscription stand for all rows of a settings table.
 	params string
 	weight int
 	// always keeps the action in every profile. alone keeps it from interrupting a round.
@@ -25,7 +26,7 @@ type action struct {
 }
 
 const (
-	anyGroup   = " group=a|a|a|b "
+	anyGroup   = " group=a|a|a|b|c "
 	deployment = " [deployment=blue|green] "
 	anyMessage = deployment + "[size=@size] [key=k1|k2] [delay=1|30|3000] [retention=60|3600|600000] [once=new|again] "
 	anyNode    = " cell=0|1|2 node=leader|leader|0|1|2"
@@ -37,27 +38,30 @@ var actions = []*action{
 	// Applications.
 	{name: "publish", app: (*app).publish, weight: 8, always: true,
 		params: "count=1|2|5" + anyMessage + "[coalesce=c1|c2] [hold=a|b] [durability=all]",
-		covers: "POST /api/v3/topic/{topic}, send"},
+		covers: "POST /api/v3/topic/{topic}"},
+	{name: "send", app: (*app).send, covers: "send"},
 	{name: "batch", app: (*app).batch, weight: 3, params: "count=2|11|100" + anyMessage,
 		covers: "POST /api/v3/topic/{topic}/batch"},
 	{name: "receive", app: (*app).receive, weight: 8, always: true,
-		params: "count=1|3|10 then=ack|ack|release|postpone|extend|abandon [multipart=1] [byID=1] [wait=0|0|0|1]" + anyGroup + deployment,
+		params: "count=1|3|10 then=ack|ack-all|release|postpone|extend|abandon [multipart=1] [byID=1] [wait=0|0|0|1]" + anyGroup + deployment,
 		covers: "POST C, POST C/id/{messageId}, DELETE C/lease/{receiptHandle}, PATCH C/lease/{receiptHandle}, " +
-			"PATCH C/lease/{receiptHandle}/visibility, receive, ack, extend, release"},
+			"PATCH C/lease/{receiptHandle}/visibility, POST C/acknowledge, receive, ack, extend, release"},
 	{name: "subscribe", app: (*app).subscribe, weight: 5,
 		params: "reply=ack|500|500|503|postpone|close @subscription [batchSize=3|100] [inlineBytesMax=0]" + anyGroup + deployment,
 		covers: "POST /v1/subscriptions, subscription create"},
 	{name: "unsubscribe", app: (*app).unsubscribe, params: anyGroup,
 		covers: "DELETE /v1/subscriptions/{id}, subscription delete"},
-	{name: "schedule", app: (*app).schedule, covers: "PUT /v1/schedules/{name}, schedule create"},
+	{name: "schedule", app: (*app).schedule, params: "[full=1]", covers: "PUT /v1/schedules/{name}, schedule create"},
 	{name: "xadd", app: (*app).xadd, weight: 2, params: "count=1|3|3|20|300 in=pipeline|multi|script [size=@size]"},
 	{name: "xreadgroup", app: (*app).xreadgroup, weight: 2, params: "count=1|10" + anyGroup},
 	{name: "enqueue", app: (*app).enqueue, weight: 2, params: "count=1|3|200 in=multi|script [size=@size]"},
 	{name: "watch", app: (*app).watch, params: "count=1|30|1000 meanwhile=SET|DEL [exists=1] [touch=1]"},
+	{name: "eval", app: (*app).eval, params: "library=bit|cjson|cmsgpack|struct"},
+	{name: "load", world: (*world).startLoad, weight: 2, alone: true, shapes: "three upgrade"},
 	{name: "broadcast", app: (*app).broadcast, params: "[size=@size]"},
 
 	// Operators of a topic.
-	{name: "configure-topic", app: (*app).configureTopic, weight: 2, params: "@topic",
+	{name: "configure-topic", app: (*app).configureTopic, weight: 2, always: true, params: "@topic",
 		covers: "PUT T, PATCH T, topic create, topic set"},
 	{name: "configure-group", app: (*app).configureGroup, weight: 3, always: true, params: "@group [at=end]" + anyGroup,
 		covers: "PUT G, PATCH G, group create, group set"},
@@ -70,7 +74,7 @@ var actions = []*action{
 		covers: "POST G/parked/redrive, POST G/parked/drop, parked redrive, parked drop"},
 	{name: "undelay", app: (*app).undelay, params: "do=cancel|move",
 		covers: "DELETE T/messages/{messageId}, PATCH T/messages/{messageId}, message cancel, message move"},
-	{name: "token", app: (*app).token, weight: 4, params: "do=create|revoke|use|use", shapes: "one three cells upgrade",
+	{name: "token", app: (*app).token, weight: 4, params: "do=create|revoke", shapes: "one three cells upgrade",
 		covers: "POST /v1/tokens, DELETE /v1/tokens/{name}, token create, token revoke"},
 	{name: "route", app: (*app).route, weight: 4, always: true, params: "to=0|1|2|all", shapes: "cells",
 		covers: "POST T/move, POST T/spread, topic move, topic spread"},
@@ -78,31 +82,36 @@ var actions = []*action{
 	// Operators of the installation.
 	{name: "advance", world: (*world).advance, weight: 6, always: true, params: "seconds=2|61|61|200|200|700|4000|90000",
 		covers: "POST /v1/clock/advance"},
-	{name: "heal", world: (*world).heal, weight: 3, always: true, alone: true},
+	{name: "heal", world: (*world).heal, weight: 2, always: true, alone: true},
+	{name: "doctor", world: (*world).doctor},
 	{name: "transfer", world: (*world).transfer, params: anyNode, shapes: "three cells upgrade",
 		covers: "POST /v1/cluster/transfer, cluster transfer"},
 	{name: "scrub", world: (*world).scrub, params: "cell=0|1|2", covers: "POST /v1/cluster/scrub, cluster scrub"},
-	{name: "restore", world: (*world).restore, alone: true, params: "cell=0|1|2", shapes: unmixed,
-		covers: "POST /v1/backup, POST /v1/cluster/members, POST /v1/cells/tokens, POST /v1/cells/join, " +
-			"backup create, backup restore, cluster add, cell add, cell token, cell join"},
+	{name: "back-up", world: (*world).backUp, alone: true, shapes: unmixed, covers: "POST /v1/backup, backup create"},
+	{name: "recover", world: (*world).recoverCluster, alone: true, params: anyNode, shapes: "three cells", covers: "cluster recover"},
+	{name: "snapshot", world: (*world).snapshot, alone: true, params: "cell=0|1|2", shapes: "three cells"},
+	{name: "restore", world: (*world).restore, weight: 2, alone: true, params: "cell=0|1|2 old=|1 returns=|1", shapes: unmixed,
+		covers: "POST /v1/cluster/members, POST /v1/cells/tokens, POST /v1/cells/join, " +
+			"backup restore, cluster add, cell add, cell token, cell join"},
 	{name: "upgrade", world: (*world).upgrade, weight: 6, always: true, shapes: "upgrade",
 		covers: "POST /v1/cluster/finalize, cluster finalize"},
 	{name: "drain", world: (*world).drain, params: "cell=1|2 do=drain|drain|resume", shapes: "cells",
 		covers: "POST /v1/cells/{id}/drain, POST /v1/cells/{id}/resume, cell drain, cell resume"},
-	{name: "give-up-cell", world: (*world).giveUpCell, alone: true, params: "[returns=1]", shapes: "cells",
+	{name: "remove-cell", world: (*world).removeCell, alone: true, params: "by=force|force|drain returns=|1", shapes: "cells",
 		covers: "POST /v1/cells/{id}/remove, cell remove"},
 
 	// Accidents.
-	{name: "kill", world: (*world).kill, weight: 3, params: anyNode + "|majority|all [restart=1] [gently=1]"},
+	{name: "kill", world: (*world).kill, weight: 4, always: true, params: anyNode + "|majority|all [restart=1] [gently=1]"},
 	{name: "pause", world: (*world).pause, params: anyNode, shapes: "three cells upgrade"},
-	{name: "partition", world: (*world).partition, params: anyNode + "|all", shapes: "three cells upgrade"},
+	{name: "partition", world: (*world).partition, weight: 3, params: anyNode + "|all [from=own|others]", shapes: "three cells upgrade"},
 	{name: "hide", world: (*world).hide, weight: 2, alone: true, shapes: unmixed,
 		params: anyNode + "|all file=pack|pack|table at=0|37|99 [unreadable=1]"},
-	{name: "damage", world: (*world).damage, weight: 2, alone: true, shapes: "three cells",
-		params: anyNode + " file=pack|table|log at=0|13|37|71|99"},
+	{name: "damage", world: (*world).damage, weight: 2, alone: true, shapes: "one three cells",
+		params: anyNode + "|majority|all file=pack|table|log second=pack|table|log at=0|13|37|71|99"},
+	{name: "fill", world: (*world).fill, weight: 2, params: anyNode + "|all free=0|1|20|70", shapes: unmixed},
 	{name: "wipe", world: (*world).wipe, alone: true, params: anyNode, shapes: "three cells",
 		covers: "POST /v1/cluster/members/{id}/replace, cluster replace"},
-	{name: "roll-back", world: (*world).rollBack, weight: 2, alone: true, params: anyNode, shapes: "three cells"},
+	{name: "roll-back", world: (*world).rollBack, weight: 2, alone: true, params: anyNode + " outage=|1|1", shapes: "three cells"},
 }
 
 func findAction(name string) *action {

@@ -2,11 +2,8 @@ package swarm
 
 import (
 	"cmp"
-	"crypto/sha256"
-	"fmt"
 	"net/http"
 	"slices"
-	"time"
 
 	"tercet.dev/tercet/internal/settings"
 	"tercet.dev/tercet/server/wire"
@@ -31,9 +28,9 @@ func chosen(table settings.Table, x args) (fields object, numbers map[string]uin
 
 // configure changes the settings of a topic or group, which it creates if need be.
 func (a *app) configure(path string, c config, fields, creation object, numbers map[string]uint64) harness.Answer {
-	answer := a.call("PATCH "+path, fields)
+	answer := a.change("PATCH "+path, fields)
 	if answer.Status == http.StatusNotFound {
-		answer = a.call("PUT "+path, creation)
+		answer = a.change("PUT "+path, creation)
 	}
 	for name, n := range numbers {
 		c.set(name, n, answer.Outcome)
@@ -59,8 +56,11 @@ func (a *app) configureGroup(x args) {
 		a.excuse(g, unowed)
 		a.unanswered = a.unanswered || answer.Status == 0
 	}
-	if answer.Outcome == harness.OK {
+	if answer.Outcome != harness.Unknown {
 		a.open(g)
+	}
+	for _, f := range g.fates {
+		f.failed = f.failed && g.config.limit("park") > 0
 	}
 	g.recent, g.parks = nil, g.parks || g.config.may("park")
 	// A subscription's limit may rely on the group's park.
@@ -87,7 +87,7 @@ func (a *app) inspect(args) {
 		answer := a.call("GET "+a.groupPath(g)+"?rates=false", nil)
 		if shown := new(wire.Group); decode(answer, shown) {
 			compare("group "+g.name, settings.Groups, g.config, cmp.Or(shown.OwnSettings, &shown.Settings))
-		} else if answer.Status == http.StatusNotFound && g.exists && !a.unanswered {
+		} else if answer.Status == http.StatusNotFound && g.exists && !a.unanswered && !a.lagging {
 			a.violate("setting", "group %s is gone", g.name)
 		}
 	}
@@ -95,7 +95,7 @@ func (a *app) inspect(args) {
 
 func (a *app) seek(x args) {
 	g := a.group(x["group"])
-	answer := a.call("POST "+a.groupPath(g)+"/seek", wire.Start{At: cmp.Or(x["at"], "beginning")})
+	answer := a.change("POST "+a.groupPath(g)+"/seek", wire.Start{At: cmp.Or(x["at"], "beginning")})
 	switch {
 	case answer.Outcome == harness.No:
 	case x["at"] == "end":
@@ -110,11 +110,11 @@ func (a *app) seek(x args) {
 	}
 }
 
-func (a *app) purge(args) { a.removeAll(a.call("POST "+a.path()+"/purge", nil), "purge", "purged") }
+func (a *app) purge(args) { a.removeAll(a.change("POST "+a.path()+"/purge", nil), "purge", "purged") }
 
 func (a *app) deleteTopic(args) {
 	a.forgetPushRates()
-	answer := a.call("DELETE "+a.path(), nil)
+	answer := a.change("DELETE "+a.path(), nil)
 	a.removeAll(answer, "topic's deletion", unowed)
 	a.config.reset(answer.Outcome)
 	for _, g := range a.groups {
@@ -125,15 +125,7 @@ func (a *app) deleteTopic(args) {
 func (a *app) deleteGroup(x args) {
 	a.forgetPushRates()
 	g := a.group(x["group"])
-	a.deleted(g, a.call("DELETE "+a.groupPath(g), nil))
-}
-
-func (a *app) deleted(g *group, answer harness.Answer) {
-	if answer.Outcome != harness.No {
-		a.restart(g, answer)
-		g.config.reset(answer.Outcome)
-		g.drops = g.drops || g.pushed
-	}
+	a.deleted(g, a.change("DELETE "+a.groupPath(g), nil))
 }
 
 func (a *app) deadLetters(x args) {
@@ -166,45 +158,10 @@ func (a *app) undelay(x args) {
 }
 
 func (a *app) route(x args) {
+	a.routes[x["to"]] = true
 	if x["to"] == "all" {
 		a.call("POST "+a.path()+"/spread", nil)
 	} else {
 		a.call("POST "+a.path()+"/move", object{"cell": x.int("to")})
-	}
-}
-
-type token struct {
-	name    string
-	revoked time.Time
-}
-
-// revocationTime is twice the second within which a revocation is in force on every node.
-const revocationTime = 2 * time.Second
-
-func secret(name string) string { return "swarm-token-0123456789abcdef-" + name }
-
-func newToken(name string, scopes ...string) object {
-	return object{"name": name, "scopes": scopes, "sha256": fmt.Sprintf("%x", sha256.Sum256([]byte(secret(name))))}
-}
-
-func (a *app) token(x args) {
-	if x["do"] == "create" || a.tokens == nil {
-		a.tokens = append(a.tokens, &token{name: fmt.Sprint(a.topic, "-", len(a.tokens))})
-		a.call("POST /v1/tokens", newToken(a.tokens[len(a.tokens)-1].name, "publish"))
-		return
-	}
-	for _, t := range a.tokens {
-		switch {
-		case t.revoked.IsZero():
-			if x["do"] == "revoke" && a.call("DELETE /v1/tokens/"+t.name, nil).Outcome == harness.OK {
-				t.revoked = time.Now()
-			}
-		case time.Since(t.revoked) > revocationTime:
-			c := *a.client()
-			c.Header = http.Header{"Authorization": {"Bearer " + secret(t.name)}}
-			if a.w.call(&c, "POST /api/v3/topic/revoked", nil).Outcome == harness.OK {
-				a.violate("revoked", "token %s published %v after its revocation", t.name, time.Since(t.revoked))
-			}
-		}
 	}
 }

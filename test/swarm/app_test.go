@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"maps"
 	"net/http"
+	"slices"
 	"strings"
 	"time"
 
@@ -19,8 +20,10 @@ import (
 // An app is the clients and the operator of one topic. It holds the model's lock during a step,
 // except while it waits for a node.
 type app struct {
-	model
+	*model
 	w *world
+	// steps wait for the next round.
+	steps []step
 	// via chooses the node of the current step.
 	via       int
 	endpoints []*endpoint
@@ -28,6 +31,12 @@ type app struct {
 	jobs      []jobs
 	watches   int
 	scheduled *instant
+	// routes has the cells that the topic may have been moved to, and "all" if it may have been spread.
+	routes map[string]bool
+	// failing is set if it has a schedule whose ticks are refused, and lossy if a group reports losses.
+	failing, lossy bool
+	// auditing makes all endpoints succeed.
+	auditing bool
 }
 
 const (
@@ -56,7 +65,8 @@ func (w *world) call(c *harness.Client, request string, body any) harness.Answer
 	}
 	method, path, _ := strings.Cut(request, " ")
 	answer := c.Do(ctx, method, path, map[string]string{"Content-Type": "application/json"}, bytes.NewReader(data))
-	w.Logf("  %.70s %s: %s %d %.600s", request, data, answer.Outcome, answer.Status, bytes.TrimSpace(answer.Body))
+	w.Logf("  %.70s %.300s: %s %d %s %.600s", request, data, answer.Outcome, answer.Status,
+		answer.Header.Values(pendingCells), bytes.TrimSpace(answer.Body))
 	return answer
 }
 
@@ -65,6 +75,21 @@ func (a *app) call(request string, body any) (answer harness.Answer) {
 	a.unlocked(func() { answer = a.w.call(c, request, body) })
 	return answer
 }
+
+// change is call for a request that changes a topic or group in all cells.
+func (a *app) change(request string, body any) harness.Answer {
+	answer := a.call(request, body)
+	if answer.Outcome == harness.OK && answer.Header.Get(pendingCells) != "" {
+		answer.Outcome = pending
+	}
+	if answer.Outcome == pending || answer.Outcome == harness.Unknown {
+		a.lagging = true
+		a.w.disturbed.Store(true)
+	}
+	return answer
+}
+
+const pendingCells = "Tercet-Pending-Cells"
 
 type object = map[string]any
 
@@ -78,6 +103,18 @@ func (a *app) groupPath(g *group) string { return a.path() + "/groups/" + g.name
 
 // count returns the number of messages of a step.
 func count(x args) int { return max(1, min(x.int("count"), stepBytesMax/max(1, x.int("size")))) }
+
+// toPublish is count, but small once the topic has many messages: draining them would only cost time.
+func (a *app) toPublish(x args) int {
+	size := 0
+	for _, m := range a.messages {
+		size += m.size
+	}
+	if len(a.messages) > 80 || size > stepBytesMax {
+		return 1
+	}
+	return count(x)
+}
 
 func nonEmpty(h map[string]string) map[string]string {
 	maps.DeleteFunc(h, func(_, value string) bool { return value == "" })
@@ -103,7 +140,7 @@ func (a *app) publisher() *harness.Client {
 }
 
 func (a *app) publish(x args) {
-	for range count(x) {
+	for range a.toPublish(x) {
 		m, c := a.add(x, limits.RetentionDefault), a.publisher()
 		var p harness.Published
 		a.unlocked(func() { p = c.Publish(a.w.Context(), a.topic, a.body(m), headers(m, x)) })
@@ -114,7 +151,9 @@ func (a *app) publish(x args) {
 		a.published(m, p.Outcome, p.ID)
 		if x.has("hold") && p.Outcome != harness.No {
 			g := a.group(x["hold"])
-			g.fate(m).deliveries++
+			if g.fate(m).deliveries++; a.w.current() {
+				g.fate(m).holds++
+			}
 			var sent struct{ Hold wire.Hold }
 			if decode(p.Answer, &sent) && sent.Hold.Status == "held" && m.number%2 == 0 {
 				a.settle(g, m, sent.Hold.ReceiptHandle, "ack")
@@ -126,6 +165,32 @@ func (a *app) publish(x args) {
 	}
 }
 
+// send publishes with the CLI, which retries under an idempotency key of its own. While the first
+// cell is down, it must work wherever plain HTTP does.
+func (a *app) send(args) {
+	plain := func() bool { a.publish(nil); return a.messages[len(a.messages)-1].stored() }
+	down := func() bool { return a.w.shape == "cells" && len(a.w.cells[0].Up()) == 0 }
+	served := down() && plain()
+	m, server := a.add(nil, limits.RetentionDefault), a.client().Base
+	var (
+		out  string
+		err  error
+		sent struct{ MessageID string }
+	)
+	a.unlocked(func() {
+		out, err = a.w.cli(a.w.cells[0], fmt.Sprintf("send %s %s -o json --timeout 2s --content-type application/octet-stream --server %s",
+			a.topic, a.body(m), server))
+	})
+	if err == nil && json.Unmarshal([]byte(out), &sent) == nil {
+		a.published(m, harness.OK, sent.MessageID)
+		return
+	}
+	a.published(m, harness.Unknown, "")
+	if served && strings.Contains(out, "cell 0 is unavailable") && plain() && down() {
+		a.violate("isolation", "plain HTTP works, but %v", err)
+	}
+}
+
 func (a *app) batch(x args) {
 	var (
 		messages []*message
@@ -133,7 +198,7 @@ func (a *app) batch(x args) {
 		results  []harness.BatchResult
 		answer   harness.Answer
 	)
-	for range count(x) {
+	for range a.toPublish(x) {
 		m := a.add(x, limits.RetentionDefault)
 		messages, bodies = append(messages, m), append(bodies, a.body(m))
 	}
@@ -180,8 +245,9 @@ func (a *app) poll(x args) int {
 	if answer.Outcome != harness.OK {
 		a.w.Logf("  %s: receive: %v", a.topic, answer)
 	}
+	slow := a.clock.now().real-began.real > r.Wait+time.Second
 	// A reply can also be lost between two cells, while the client's receive succeeds.
-	if answer.Outcome == harness.Unknown || a.w.shape == "cells" && a.w.disturbed.Load() {
+	if answer.Outcome == harness.Unknown || a.w.shape == "cells" && (a.w.disturbed.Load() || slow) {
 		g.unseen++
 	}
 	if answer.Outcome != harness.OK || len(deliveries) == 0 {
@@ -194,6 +260,11 @@ func (a *app) poll(x args) int {
 			return 0
 		}
 		a.leased(g, messages[i], began, lease)
+		a.attempted(g, messages[i])
+	}
+	if x["then"] == "ack-all" && !slices.ContainsFunc(messages, func(m *message) bool { return m.coalesce != "" }) {
+		a.acknowledgeAll(g, messages, deliveries)
+		return len(deliveries)
 	}
 	for i, d := range deliveries {
 		if a.settle(g, messages[i], d.Receipt, x["then"]).Outcome == harness.Unknown {
@@ -203,11 +274,26 @@ func (a *app) poll(x args) int {
 	return len(deliveries)
 }
 
+func (a *app) acknowledgeAll(g *group, messages []*message, deliveries []harness.Delivery) {
+	var leases wire.Leases
+	for _, d := range deliveries {
+		leases.ReceiptHandles = append(leases.ReceiptHandles, d.Receipt)
+	}
+	answer := a.call(fmt.Sprintf("POST /api/v3/topic/%s/consumer/%s/acknowledge", a.topic, g.name), leases)
+	var settled wire.Settled
+	if answer.Outcome == harness.OK && (!decode(answer, &settled) || len(settled.Failed) > 0) {
+		answer.Outcome = harness.Unknown
+	}
+	for _, m := range messages {
+		a.acknowledged(g, m, answer.Outcome)
+	}
+}
+
 func (a *app) settle(g *group, m *message, receipt, how string) (answer harness.Answer) {
 	f, began := g.fate(m), a.clock.now()
 	path := fmt.Sprintf("/api/v3/topic/%s/consumer/%s/lease/%s", a.topic, g.name, receipt)
 	switch how {
-	case "ack":
+	case "ack", "ack-all":
 		answer = a.call("DELETE "+path, nil)
 		if answer.Code == "concurrency_coalesced_pending" { // the handler has run again
 			c := *a.client()
@@ -230,15 +316,16 @@ func (a *app) settle(g *group, m *message, receipt, how string) (answer harness.
 	return answer
 }
 
-func (a *app) acknowledged(g *group, m *message, o harness.Outcome) {
-	if f := g.fate(m); o != harness.No {
-		g.acks++
-		f.handled, f.lease, f.final = true, 0, o == harness.OK && !a.unanswered
+// schedule ticks every hour into a topic of its own. Putting it again must change nothing. With
+// full, it is another schedule, whose topic has no room.
+func (a *app) schedule(x args) {
+	if name := a.topic + "-full"; x.has("full") {
+		a.failing = a.failing || a.call("PUT /v1/topics/"+name, object{"messageBytesMax": 1024}).Outcome == harness.OK &&
+			a.call("PUT /v1/schedules/"+name, object{
+				"topic": name, "cron": "@hourly", "missed": "skip", "body": strings.Repeat("x", 2000),
+			}).Outcome == harness.OK
+		return
 	}
-}
-
-// schedule ticks every hour into a topic of its own. Putting it again must change nothing.
-func (a *app) schedule(args) {
 	answer := a.call("PUT /v1/schedules/"+a.topic, object{
 		"topic": a.topic + "-ticks", "cron": "@hourly", "missed": "all", "retentionSeconds": limits.RetentionMax.Seconds(),
 	})

@@ -1,8 +1,11 @@
 package swarm
 
 import (
+	"errors"
 	"fmt"
+	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"tercet.dev/tercet/internal/limits"
@@ -12,7 +15,7 @@ import (
 )
 
 // auditTime is how long a healthy installation may make no progress with a topic.
-const auditTime = 5 * time.Second
+const auditTime = 15 * time.Second
 
 // eachApp runs f for all applications at once, as a step of each.
 func (w *world) eachApp(f func(*app)) {
@@ -31,19 +34,24 @@ func (w *world) eachApp(f func(*app)) {
 func (w *world) audit() {
 	w.Logf("audit")
 	w.eachApp(func(a *app) {
+		a.auditing = true
 		a.inspect(nil)
+		a.tryRevoked()
 		a.group("new")
-		a.liftLimits()
 	})
+	w.await(auditTime, (*app).liftLimits)
 	w.relocate()
+	w.await(auditTime, (*app).probe)
 	// The messages that can be delivered now have no excuse if they then expire.
-	w.eachApp(func(a *app) { a.drain() })
-	w.advance(args{"seconds": fmt.Sprint(postponement + 1)})
-	w.eachApp(func(a *app) {
-		a.await(func() (string, error) { return "jobs", a.auditJobs() })
-		a.auditTicks()
-		a.await(a.balanceGroups)
-	})
+	w.eachApp((*app).drain)
+	w.awaitHealth(func() error { return w.moveClock(postponement + 1) })
+	w.await(healTime, (*app).unpushed) // an open circuit breaker can wait a minute
+	w.await(auditTime, (*app).auditTicks)
+	w.await(auditTime, func(a *app) (string, error) { return "jobs", a.auditJobs() })
+	w.await(auditTime, (*app).balanceGroups)
+	if w.current() {
+		w.auditDoctor()
+	}
 	for _, c := range w.cells {
 		c.EqualHashes()
 	}
@@ -61,45 +69,70 @@ func (w *world) audit() {
 	})
 }
 
-// await reports a violation unless check passes within auditTime.
-func (a *app) await(check func() (rule string, err error)) {
-	var rule string
-	a.unlocked(func() {
-		err := harness.Poll(auditTime, func() (err error) {
-			a.mu.Lock()
-			defer a.mu.Unlock()
-			a.via++
-			rule, err = check()
-			return err
-		})
-		if err != nil {
-			a.violate(rule, "%v", err)
+// await reports a violation for each application whose check does not pass in time. Between attempts
+// it ends the leases of receives whose responses were lost.
+func (w *world) await(limit time.Duration, check func(*app) (rule string, err error)) {
+	var results sync.Map // of *app to its violation, or to nil once it has passed
+	attempts := 0
+	poll(limit, func() error {
+		if attempts++; attempts%3 == 0 {
+			w.moveClock(int(lease.Seconds()) + 1)
 		}
+		var failed atomic.Bool
+		w.eachApp(func(a *app) {
+			if v, tried := results.Load(a); tried && v == nil {
+				return
+			}
+			a.via++
+			results.Store(a, nil)
+			if rule, err := check(a); err != nil {
+				results.Store(a, violation{rule, a.topic, err.Error()})
+				failed.Store(true)
+			}
+		})
+		if failed.Load() {
+			return errors.New("not yet")
+		}
+		return nil
 	})
+	for _, result := range results.Range {
+		if v, failed := result.(violation); failed {
+			w.report(v.rule, v.topic, "%s", v.text)
+		}
+	}
 }
 
-func (a *app) liftLimits() {
-	a.await(func() (string, error) {
-		a.configureTopic(args{"paused": "0", "depthMax": "0", "messageBytesMax": "0"})
-		for _, g := range a.groups {
-			x := args{"group": g.name}
-			if g.pushed {
-				a.unsubscribe(x)
-			}
-			for _, s := range settings.Groups {
-				if s.Name != "ordered" && s.Name != "park" {
-					x[s.Name] = "0"
-				}
-			}
-			a.configureGroup(x)
-			for name := range x {
-				if !g.exists || g.config.may(name) || a.config.may("paused") {
-					return "stuck", fmt.Errorf("group %s cannot be configured", g.name)
-				}
+func (a *app) liftLimits() (rule string, err error) {
+	a.configureTopic(args{"paused": "0", "depthMax": "0", "messageBytesMax": "0"})
+	for _, g := range a.groups {
+		if g.pushed && a.pushers(g) == nil {
+			a.deleteSubscriptions(g)
+		}
+		x := args{"group": g.name}
+		for _, s := range settings.Groups {
+			if s.Name != "ordered" && s.Name != "park" {
+				x[s.Name] = "0"
 			}
 		}
-		return "", nil
-	})
+		a.configureGroup(x)
+		for name := range x {
+			if !g.exists || g.config.may(name) {
+				return "stuck", fmt.Errorf("group %s cannot be configured", g.name)
+			}
+		}
+	}
+	if slices.ContainsFunc([]string{"paused", "depthMax", "messageBytesMax"}, a.config.may) {
+		return "stuck", errors.New("the topic cannot be configured")
+	}
+	return "", nil
+}
+
+// probe checks that a topic takes a message in all zones, as doctor has promised by passing.
+func (a *app) probe() (rule string, err error) {
+	if a.publish(args{"durability": "all"}); !a.messages[len(a.messages)-1].stored() {
+		return "doctor", errors.New("it passes, and the topic takes no message")
+	}
+	return "", nil
 }
 
 func (a *app) drain() {
@@ -110,9 +143,12 @@ func (a *app) drain() {
 		if g.unseen > 0 {
 			a.readGroup(g, "0", len(a.messages))
 		}
+		if a.pushers(g) != nil {
+			continue
+		}
 		// The bound ends the loop if acknowledged messages return.
 		for range 3 * len(a.messages) {
-			if a.poll(args{"group": g.name, "count": "10", "then": "ack", "multipart": "1"}) == 0 {
+			if a.poll(args{"group": g.name, "count": "10", "then": "ack-all", "multipart": "1"}) == 0 {
 				break
 			}
 		}
@@ -120,6 +156,11 @@ func (a *app) drain() {
 }
 
 func (a *app) balanceGroups() (rule string, err error) {
+	for _, g := range a.groups {
+		if g.pushed && !a.deleteSubscriptions(g) {
+			return "stuck", fmt.Errorf("the subscriptions of group %s cannot be deleted", g.name)
+		}
+	}
 	a.drain()
 	for _, g := range a.groups {
 		var shown wire.Group
@@ -129,35 +170,50 @@ func (a *app) balanceGroups() (rule string, err error) {
 		if rule, err := a.balance(g, shown.Acknowledged, shown.LostByReason); err != nil && (rule == "lost" || a.w.current()) {
 			return rule, err
 		}
+		a.lossy = a.lossy || shown.Lost > 0
+		a.auditStory(g)
 	}
 	return "", nil
 }
 
-// auditTicks checks that the schedule has published each hour's message once.
-func (a *app) auditTicks() {
-	if a.scheduled == nil || a.clock.atMost(*a.scheduled) > limits.RetentionMax {
+// auditStory checks that a lost message is not shown as acknowledged.
+func (a *app) auditStory(g *group) {
+	i := slices.IndexFunc(a.messages, func(m *message) bool { return m.stored() && a.owes(g, m) && !a.mayHaveExpired(m) })
+	var story wire.Story
+	if i < 0 || !a.w.current() || !decode(a.call("GET "+a.path()+"/messages/"+a.messages[i].id, nil), &story) {
 		return
+	}
+	for _, shown := range story.Groups {
+		if shown.Group == g.name && shown.State == "acknowledged" {
+			a.violate("story", "group %s lost message %d, and shows it as acknowledged", g.name, i)
+		}
+	}
+}
+
+// auditTicks checks that the schedule has published each hour's message once.
+func (a *app) auditTicks() (rule string, err error) {
+	if a.scheduled == nil || a.clock.atMost(*a.scheduled) > limits.RetentionMax {
+		return "", nil
 	}
 	ids := map[string]string{}
 	want := int(a.clock.now().atLeast(*a.scheduled) / time.Hour)
-	a.await(func() (string, error) {
-		for {
-			ticks, _ := a.client().Receive(a.w.Context(),
-				harness.Receive{Topic: a.topic + "-ticks", Group: "g", Max: 10, Visibility: lease, Multipart: true})
-			for _, tick := range ticks {
-				due := tick.Header.Get("Tercet-Schedule-Due")
-				if ids[due] != "" && ids[due] != tick.ID {
-					a.violate("tick", "two messages for %s", due)
-				}
-				ids[due] = tick.ID
+	// Each attempt has another via, and so reads all ticks with a new group.
+	r := harness.Receive{Topic: a.topic + "-ticks", Group: fmt.Sprint("g", a.via), Max: 10, Visibility: lease, Multipart: true}
+	for {
+		ticks, _ := a.client().Receive(a.w.Context(), r)
+		for _, tick := range ticks {
+			due := tick.Header.Get("Tercet-Schedule-Due")
+			if ids[due] != "" && ids[due] != tick.ID {
+				return "tick", fmt.Errorf("two messages for %s", due)
 			}
-			switch {
-			case len(ticks) > 0:
-			case len(ids) < want:
-				return "tick", fmt.Errorf("%d ticks in %d hours", len(ids), want)
-			default:
-				return "", nil
-			}
+			ids[due] = tick.ID
 		}
-	})
+		switch {
+		case len(ticks) > 0:
+		case len(ids) < want:
+			return "tick", fmt.Errorf("%d ticks in %d hours", len(ids), want)
+		default:
+			return "", nil
+		}
+	}
 }

@@ -7,6 +7,7 @@ import (
 	"math/rand/v2"
 	"slices"
 	"strings"
+	"sync"
 
 	"tercet.dev/tercet/internal/limits"
 	"tercet.dev/tercet/internal/settings"
@@ -35,9 +36,9 @@ type parameter struct {
 
 // parameters expands the action's row: see actions.
 func (a *action) parameters() (all []parameter) {
-	common := " [race=1|5|20|100]"
+	common := " [race=1|5|20|100|300]"
 	if a.app != nil {
-		common = " via=0|1|2|3|4|5|6|7|8"
+		common = " via=0|1|2|3|4|5|6|7|8|9|10|11"
 	}
 	for word := range strings.FieldsSeq(a.params + common) {
 		name, values, _ := strings.Cut(strings.Trim(word, "[]"), "=")
@@ -92,7 +93,7 @@ type choice struct {
 
 func newProfile(rng *rand.Rand, shape string, app bool) (p profile) {
 	// An argument such as deployment is on or off for all actions.
-	enabled := map[string]bool{}
+	enabled := map[string]bool{"race": true}
 	for _, a := range actions {
 		if (a.app != nil) != app || !a.fits(shape) || !a.always && rng.IntN(5) >= 2 {
 			continue
@@ -118,8 +119,8 @@ func (p profile) draw(rng *rand.Rand) step {
 	c := pick(rng, p)
 	s := step{c.action, args{}}
 	for _, param := range c.params {
-		if !param.optional || rng.IntN(4) > 0 {
-			s.args[param.name] = pick(rng, param.values)
+		if value := pick(rng, param.values); value != "" && (!param.optional || rng.IntN(4) > 0) {
+			s.args[param.name] = value
 		}
 	}
 	return s
@@ -128,7 +129,7 @@ func (p profile) draw(rng *rand.Rand) step {
 // generate returns a seed's scenario. The seed also chooses the shape if that is empty.
 func generate(seed uint64, shape string) scenario {
 	rng := harness.Rand(seed, "scenario")
-	s := scenario{shape: cmp.Or(shape, pick(rng, slices.Sorted(maps.Keys(shapes))))}
+	s := scenario{shape: cmp.Or(shape, slices.Sorted(maps.Keys(shapes))[seed%uint64(len(shapes))])}
 	operator := newProfile(rng, s.shape, false)
 	var apps []profile
 	for range applications {
@@ -136,7 +137,7 @@ func generate(seed uint64, shape string) scenario {
 	}
 	for range rounds {
 		for i, app := range apps {
-			for range rng.IntN(5) {
+			for range rng.IntN(6) {
 				next := app.draw(rng)
 				next.args["topic"] = fmt.Sprint("t", i)
 				s.steps = append(s.steps, next)
@@ -150,12 +151,18 @@ func generate(seed uint64, shape string) scenario {
 // coverage counts what a campaign has generated. A feature is a shape, an action or an optional
 // argument. Two features are a pair if one topic has met both.
 type coverage struct {
+	mu               sync.Mutex
 	scenarios, steps int
 	features         map[string]bool
 	pairs            map[[2]string]bool
 }
 
 func (c *coverage) add(s scenario) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.scenarios == 0 {
+		c.features, c.pairs = map[string]bool{}, map[[2]string]bool{}
+	}
 	c.scenarios++
 	c.steps += len(s.steps)
 	byTopic := map[string][]string{"": {s.shape}}

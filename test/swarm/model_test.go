@@ -3,84 +3,18 @@ package swarm
 import (
 	"bytes"
 	"cmp"
-	"encoding/json"
 	"fmt"
-	"maps"
+	"net/http"
 	"regexp"
 	"slices"
-	"strconv"
 	"sync"
-	"sync/atomic"
 	"time"
 
 	"tercet.dev/tercet/internal/limits"
-	"tercet.dev/tercet/internal/settings"
 	"tercet.dev/tercet/test/harness"
 )
 
 // The model holds what clients can know. It resolves every uncertainty in the product's favour.
-
-// A clock bounds cluster time, which is real time less outages plus the advances.
-type clock struct {
-	origin time.Time
-	// begun sums the advances that may have happened, and done those that have.
-	begun, done atomic.Int64
-}
-
-// An instant is a reading of the clock.
-type instant struct{ real, begun, done time.Duration }
-
-func (c *clock) now() instant {
-	return instant{done: time.Duration(c.done.Load()), begun: time.Duration(c.begun.Load()), real: time.Since(c.origin)}
-}
-
-// atMost and atLeast bound the cluster time since an instant. Deadlines are rounded to milliseconds.
-func (c *clock) atMost(since instant) time.Duration {
-	now := c.now()
-	return now.real - since.real + now.begun - since.done + 10*time.Millisecond
-}
-
-func (i instant) atLeast(since instant) time.Duration { return i.done - since.begun }
-
-func seconds[N int | uint64](n N) time.Duration { return time.Duration(n) * time.Second }
-
-// A config holds the values that each setting may have: the last confirmed one, and any from a
-// change with an unknown outcome since. A list counts as its length.
-type config map[string][]uint64
-
-func (c config) values(name string) []uint64 {
-	if c[name] == nil {
-		return []uint64{0}
-	}
-	return c[name]
-}
-
-func (c config) set(name string, value uint64, o harness.Outcome) {
-	switch o {
-	case harness.OK:
-		c[name] = []uint64{value}
-	case harness.Unknown:
-		c[name] = append(c.values(name), value)
-	}
-}
-
-func (c config) reset(o harness.Outcome) {
-	for name := range c {
-		c.set(name, 0, o)
-	}
-}
-
-func (c config) may(name string) bool { return slices.Max(c.values(name)) > 0 }
-
-// limit returns the loosest value of a setting for which zero is no limit.
-func (c config) limit(name string) uint64 {
-	if slices.Min(c.values(name)) == 0 {
-		return 0
-	}
-	return slices.Max(c.values(name))
-}
-
-func number(v settings.Value) uint64 { return v.N + uint64(len(v.Names)) }
 
 type message struct {
 	number, size              int
@@ -109,6 +43,13 @@ const unowed = "unowed"
 type fate struct {
 	excuses    []string
 	deliveries int
+	// holds counts the deliveries that no delivery limit counts.
+	holds int
+	// failed is set if the group has had park since it delivered the message, which must then become a
+	// dead letter instead of expiring.
+	failed bool
+	// finishedBefore is set if the group had finished with the message when it was last restarted.
+	finishedBefore bool
 	// handled is set once a consumer has sent an acknowledgement, and final once that was confirmed.
 	handled, final bool
 	leased         instant
@@ -123,6 +64,8 @@ type group struct {
 	// pushed is set once the group may have had a subscription. Those override its settings, and
 	// receive at times that the model does not know.
 	pushed bool
+	// restarted is set once a push may arrive from before a seek or deletion.
+	restarted bool
 	// fewest is the lowest delivery limit that it may have had. It may have parked or dropped then.
 	fewest       uint64
 	parks, drops bool
@@ -154,6 +97,12 @@ type model struct {
 	dropped bool
 	// unanswered is set while a destructive request that got no response may still be running.
 	unanswered bool
+	// lagging is set while some cell may have yet to apply a change.
+	lagging bool
+}
+
+func newModel(topic string, c *clock, r *verdict) *model {
+	return &model{topic: topic, clock: c, verdict: r, config: config{}, groups: map[string]*group{}}
 }
 
 func (t *model) violate(rule, format string, args ...any) {
@@ -228,12 +177,19 @@ func (t *model) removeAll(a harness.Answer, by, excuse string) {
 		return
 	}
 	t.unanswered = t.unanswered || a.Status == 0
+	t.mayLose(excuse)
+	for _, m := range t.messages {
+		if a.Outcome == harness.OK && m.stored() {
+			m.removed = by
+		}
+	}
+}
+
+// mayLose lets all groups miss the messages so far.
+func (t *model) mayLose(excuse string) {
 	for _, m := range t.messages {
 		if m.excuses = append(m.excuses, excuse); m.unordered {
 			m.excuses = append(m.excuses, unowed) // it may not have reached the groups
-		}
-		if a.Outcome == harness.OK && m.stored() {
-			m.removed = by
 		}
 	}
 	for _, g := range t.groups {
@@ -270,12 +226,69 @@ func (t *model) open(g *group) {
 // restart records that a group was deleted or sent back to the beginning, and so gets all again.
 func (t *model) restart(g *group, a harness.Answer) {
 	t.unanswered = t.unanswered || a.Status == 0
-	g.exists, g.recent = false, nil
+	g.exists, g.recent, g.restarted = false, nil, true
 	for _, f := range g.fates {
-		f.final, f.lease = false, 0
+		f.final, f.failed, f.lease = false, false, 0
 		if a.Outcome == harness.OK && !g.pushed && !t.unanswered {
-			*f = fate{deliveries: f.deliveries}
+			*f = fate{deliveries: f.deliveries, finishedBefore: f.finishedBefore || f.handled || f.excuses != nil}
 		}
+	}
+}
+
+func (t *model) deleted(g *group, a harness.Answer) {
+	if a.Outcome != harness.No {
+		t.restart(g, a)
+		g.config.reset(a.Outcome)
+		g.drops = g.drops || g.pushed
+	}
+}
+
+// perhaps is the answer to an operation that has ended with an unknown outcome.
+var perhaps = harness.Answer{Outcome: harness.Unknown, Status: http.StatusInternalServerError}
+
+// healed records that no request is still running, and that no cell is pending.
+func (t *model) healed() {
+	if t.config.converge(); t.unanswered { // a deletion may have run at any time until now
+		t.config.reset(harness.Unknown)
+	}
+	for _, g := range t.groups {
+		if g.config.converge(); t.unanswered {
+			t.deleted(g, perhaps)
+		}
+		if t.lagging {
+			g.endLeases()
+			g.recent = nil
+		}
+	}
+	t.unanswered, t.lagging = false, false
+}
+
+// rewindMessages records that a cell may have returned to a time when it had only the first messages.
+func (t *model) rewindMessages(kept int) {
+	for _, m := range t.messages {
+		if m.removed, m.longest = "", forever; m.number >= kept {
+			m.excuses = append(m.excuses, unowed)
+		}
+		for _, g := range t.groups {
+			f := g.fate(m)
+			if f.finishedBefore || len(t.reasons(g, m)) > 0 {
+				f.excuses = append(f.excuses, unowed)
+			}
+			f.final, f.failed, f.lease = false, false, 0
+		}
+	}
+	for _, g := range t.groups {
+		g.recent, g.restarted = nil, true
+		g.unseen++
+	}
+}
+
+// rewindSettings records the same of the first cell, which has the groups and settings.
+func (t *model) rewindSettings() {
+	t.config.rewind()
+	for _, g := range t.groups {
+		t.deleted(g, perhaps)
+		g.config.rewind()
 	}
 }
 
@@ -291,7 +304,9 @@ func (t *model) reasons(g *group, m *message) []string {
 	f := g.fate(m)
 	all := slices.Concat(m.excuses, f.excuses)
 	if t.mayHaveExpired(m) {
-		all = append(all, "expired")
+		if !f.failed {
+			all = append(all, "expired")
+		}
 		if g.parks {
 			all = append(all, "dead_letter_expired")
 		}
@@ -311,123 +326,24 @@ func (t *model) reasons(g *group, m *message) []string {
 }
 
 func (g *group) mayBeExhausted(m *message) bool {
-	return g.fewest > 0 && (g.pushed || uint64(g.fate(m).deliveries+g.unseen) >= g.fewest)
+	return g.fewest > 0 && (g.pushed || uint64(g.fate(m).deliveries-g.fate(m).holds+g.unseen) >= g.fewest)
 }
 
-// delivered checks what holds for any delivery, however late it arrives. It returns nil for a body
-// that nobody published.
-func (t *model) delivered(g *group, body []byte, deployment string) *message {
-	if entry := new(struct{ Body string }); json.Unmarshal(body, entry) == nil { // a stream entry over HTTP
-		body = []byte(entry.Body)
-	}
-	var m *message
-	if tag := tagPattern.FindSubmatch(body); tag != nil {
-		if n, err := strconv.Atoi(string(tag[1])); err == nil && n < len(t.messages) {
-			m = t.messages[n]
-		}
-	}
-	switch {
-	case m == nil || !bytes.Equal(body, t.body(m)):
-		t.violate("corrupt", "group %s got %d bytes that were not published: %.60q", g.name, len(body), body)
-		return nil
-	case m.outcome == harness.No:
-		t.violate("refused", "group %s got message %d, whose publish was refused", g.name, m.number)
-	case t.clock.atMost(m.sent) < m.delay:
-		t.violate("early", "group %s got message %d before its delay of %v", g.name, m.number, m.delay)
-	case deployment != "" && m.deployment != deployment:
-		t.violate("deployment", "deployment %s got message %d of %q", deployment, m.number, m.deployment)
-	}
-	t.verdict.Logf("  %s: group %s got message %d", t.topic, g.name, m.number)
-	g.fate(m).deliveries++
-	return m
-}
-
-// leased checks a delivery by a receive that began at an instant, after all earlier steps returned.
-func (t *model) leased(g *group, m *message, began instant, lease time.Duration) {
-	f := g.fate(m)
-	bad := func(rule, format string, args ...any) {
-		t.violate(rule, "group %s got message %d %s", g.name, m.number, fmt.Sprintf(format, args...))
-	}
-	switch {
-	case t.unanswered:
-	case m.removed != "":
-		bad("removed", "despite its %s", m.removed)
-	case f.final:
-		bad("redelivered", "after a confirmed acknowledgement")
-	case t.clock.atMost(f.leased) < f.lease:
-		bad("lease", "during another lease")
-	case !g.parks && m.stored() && began.atLeast(m.returned) > m.longest:
-		bad("retention", "after its retention of %v", m.longest)
-	case t.config.limit("paused")+g.config.limit("paused") > 0:
-		bad("paused", "while paused")
-	}
-	f.leased, f.lease = began, lease
-	if g.pushed || t.unanswered {
-		return
-	}
-	var inFlight, ofKey uint64
-	for _, other := range t.messages {
-		o, sameKey := g.fate(other), m.key != "" && other.key == m.key
-		if t.clock.atMost(o.leased) < o.lease && !t.mayHaveExpired(other) {
-			if inFlight++; sameKey {
-				ofKey++
-			}
-		}
-		if sameKey && other.number < m.number && g.config.limit("ordered") > 0 && other.stored() && !other.unordered &&
-			f.deliveries+g.unseen == 1 && !o.handled && !g.mayBeExhausted(other) && len(t.reasons(g, other)) == 0 {
-			bad("order", "before message %d of its key", other.number)
-		}
-	}
-	for name, n := range map[string]uint64{"maxConcurrency": inFlight, "keyConcurrency": ofKey} {
-		if limit := g.config.limit(name); lease > 0 && limit > 0 && n > limit {
-			bad("concurrency", "as lease %d with %s %d", n, name, limit)
-		}
-	}
-	g.recent = append(g.recent, began)
-	for i, since := range g.recent {
-		if n := len(g.recent) - i; t.exceeds(n, since, g.config.limit("rate"), slices.Max(g.config.values("burst"))) {
-			bad("rate", "as delivery %d within %v", n, t.clock.atMost(since))
-		}
+// attempted records that an HTTP consumer has got a message.
+func (t *model) attempted(g *group, m *message) {
+	if g.config.limit("park") > 0 && !t.mayHaveExpired(m) && !t.unanswered && !t.lagging && !(g.pushed && g.restarted) {
+		g.fate(m).failed = true
 	}
 }
 
-// exceeds reports whether n deliveries since an instant are more than a token bucket allows.
-func (t *model) exceeds(n int, since instant, perDay, burst uint64) bool {
-	return perDay > 0 && float64(n) > float64(max(1, burst))+float64(perDay)*t.clock.atMost(since).Hours()/24
+// owes reports whether a group has yet to acknowledge a message or to count it as lost.
+func (t *model) owes(g *group, m *message) bool {
+	return m.outcome == harness.OK && !g.fate(m).handled && !slices.Contains(t.reasons(g, m), unowed)
 }
 
-// balance compares a drained group's counters with the messages that its consumers never
-// acknowledged. Each needs a reason, and the product must have counted one of its reasons.
-func (t *model) balance(g *group, acknowledged uint64, lost map[string]uint64) (rule string, err error) {
-	missing, reasonsOf, covered := map[string][]int{}, map[string][]string{}, 0
-	for _, m := range t.messages {
-		if m.coalesce != "" {
-			covered += g.acks
-		}
-		if r := t.reasons(g, m); m.outcome == harness.OK && !g.fate(m).handled && !slices.Contains(r, unowed) {
-			missing[fmt.Sprint(r)], reasonsOf[fmt.Sprint(r)] = append(missing[fmt.Sprint(r)], m.number), r
-		}
+func (t *model) acknowledged(g *group, m *message, o harness.Outcome) {
+	if f := g.fate(m); o != harness.No {
+		g.acks++
+		f.handled, f.lease, f.final = true, 0, o == harness.OK && !t.unanswered && !t.lagging
 	}
-	if numbers := missing["[]"]; numbers != nil {
-		return "lost", fmt.Errorf("group %s never got the messages %v; it reports the losses %v", g.name, numbers, lost)
-	}
-	if acknowledged > uint64(g.acks+covered) {
-		return "acknowledged", fmt.Errorf("group %s reports %d acknowledgements, and its consumers sent %d", g.name, acknowledged, g.acks)
-	}
-	for _, set := range slices.Sorted(maps.Keys(missing)) {
-		var numbers []int
-		for other, reasons := range reasonsOf {
-			if !slices.ContainsFunc(reasons, func(r string) bool { return !slices.Contains(reasonsOf[set], r) }) {
-				numbers = append(numbers, missing[other]...)
-			}
-		}
-		var counted uint64
-		for _, reason := range reasonsOf[set] {
-			counted += lost[reason]
-		}
-		if counted < uint64(len(numbers)) {
-			return "unreported", fmt.Errorf("group %s lost the messages %v for one of %s, and reports %v", g.name, numbers, set, lost)
-		}
-	}
-	return "", nil
 }

@@ -10,6 +10,7 @@ import (
 	"strings"
 
 	"tercet.dev/tercet/internal/settings"
+	"tercet.dev/tercet/server/wire"
 	"tercet.dev/tercet/test/harness"
 )
 
@@ -21,7 +22,13 @@ type endpoint struct {
 	rate, burst uint64
 	created     instant
 	pushes      int
+	// live is set while the subscription surely exists, and slow if it has a rate of either kind.
+	live, slow bool
 }
+
+// An endpoint recovers after this many pushes, and for a message after this many deliveries.
+// Otherwise a long advance of the clock would take thousands of steps.
+const failuresMax, failuresOfMessageMax = 60, 6
 
 func (a *app) subscribe(x args) {
 	x = maps.Clone(x)
@@ -33,6 +40,10 @@ func (a *app) subscribe(x args) {
 	g := a.group(x["group"])
 	e := &endpoint{group: g, deployment: x["deployment"], reply: x["reply"], created: a.clock.now(),
 		rate: numbers["rate"], burst: cmp.Or(numbers["burst"], uint64(x.int("batchSize")))}
+	e.slow = x.has("rate") || x.has("keyRate")
+	if !a.w.current() {
+		e.rate = 0
+	}
 	fields["topic"], fields["consumerGroup"] = a.topic, g.name
 	fields["url"] = fmt.Sprint(a.w.endpoints.URL, "/?topic=", a.topic, "&endpoint=", len(a.endpoints))
 	if e.deployment != "" {
@@ -45,26 +56,59 @@ func (a *app) subscribe(x args) {
 	}
 	for _, old := range a.endpoints {
 		if old.group == g && old.deployment == e.deployment {
+			old.live = false
 			old.rate, e.rate = 0, 0 // messages leased under one version may be sent under the other
 		}
 	}
 	a.endpoints = append(a.endpoints, e)
 	g.pushed, g.parks = true, g.parks || x.has("park")
-	g.limitDeliveries(numbers["maxDeliveries"], x.has("park") || g.config.limit("park") > 0)
-	a.call("POST /v1/subscriptions", fields)
+	g.limitDeliveries(numbers["maxDeliveries"], a.w.current() && (x.has("park") || g.config.limit("park") > 0))
+	e.live = a.call("POST /v1/subscriptions", fields).Outcome == harness.OK
 }
 
-func (a *app) unsubscribe(x args) {
-	var list struct {
-		Subscriptions []struct{ ID, Topic, ConsumerGroup string }
-	}
+func (a *app) unsubscribe(x args) { a.deleteSubscriptions(a.group(x["group"])) }
+
+func (a *app) deleteSubscriptions(g *group) (ok bool) {
 	a.forgetPushRates()
-	decode(a.call("GET /v1/subscriptions?limit=1000", nil), &list)
+	for _, e := range a.endpoints {
+		e.live = e.live && e.group != g
+	}
+	var list wire.Subscriptions
+	ok = decode(a.call("GET /v1/subscriptions?limit=1000", nil), &list)
 	for _, s := range list.Subscriptions {
-		if s.Topic == a.topic && s.ConsumerGroup == a.group(x["group"]).name {
-			a.call("DELETE /v1/subscriptions/"+s.ID, nil)
+		if s.Topic == a.topic && s.ConsumerGroup == g.name {
+			ok = a.call("DELETE /v1/subscriptions/"+s.ID, nil).Outcome == harness.OK && ok
 		}
 	}
+	return ok
+}
+
+// pushers returns the endpoints that must drain a group. With a rate, that could take days.
+func (a *app) pushers(g *group) (live []*endpoint) {
+	for _, e := range a.endpoints {
+		if e.group == g && e.slow {
+			return nil
+		} else if e.group == g && e.live {
+			live = append(live, e)
+		}
+	}
+	return live
+}
+
+// unpushed returns an error while a subscription has yet to deliver a message.
+func (a *app) unpushed() (rule string, err error) {
+	for _, g := range a.groups {
+		for _, e := range a.pushers(g) {
+			for _, m := range a.messages {
+				// A key can wait for a message of a deployment that has no subscription.
+				due := e.deployment == "" || m.deployment == e.deployment && m.key == ""
+				if due && a.owes(g, m) && len(a.reasons(g, m)) == 0 && !g.mayBeExhausted(m) {
+					return "unpushed", fmt.Errorf("the subscription of group %s has not delivered message %d", g.name, m.number)
+				}
+			}
+		}
+	}
+	return "", nil
 }
 
 // forgetPushRates ends the checks of rates before a step that deletes token buckets.
@@ -109,14 +153,15 @@ func (w *world) ServeHTTP(out http.ResponseWriter, r *http.Request) {
 			e.group.name, e.rate, e.pushes, a.clock.atMost(e.created))
 	}
 	var results []object
+	reply := e.reply
 	for _, p := range pushes {
 		result := object{"id": p.ID, "status": "retry", "retryAfterSeconds": postponement}
 		if a.handle(e, p) {
-			result = object{"id": p.ID, "status": "ack"}
+			result, reply = object{"id": p.ID, "status": "ack"}, "ack"
 		}
 		results = append(results, result)
 	}
-	switch e.reply {
+	switch reply {
 	case "ack", "postpone":
 		json.NewEncoder(out).Encode(object{"results": results})
 	case "503":
@@ -145,7 +190,11 @@ func (a *app) handle(e *endpoint, p push) bool {
 		p.Body, p.receipt = got[0].Body, got[0].Receipt
 	}
 	m := a.delivered(g, p.Body, e.deployment)
-	if m == nil || e.reply != "ack" {
+	if m == nil {
+		return false
+	}
+	if e.reply != "ack" && !a.auditing && e.pushes <= failuresMax && g.fate(m).deliveries <= failuresOfMessageMax {
+		a.attempted(g, m)
 		return false
 	}
 	a.acknowledged(g, m, harness.Unknown) // not final: a seek may overlap it

@@ -20,10 +20,11 @@ func (v violation) String() string { return strings.TrimSpace(v.rule+" "+v.topic
 // a node that panics or never gets ready is a violation, and the campaign goes on.
 type verdict struct {
 	testing.TB
-	mu                   sync.Mutex
-	violations           []violation
-	cleanups             []func()
-	published, delivered int
+	mu                           sync.Mutex
+	violations                   []violation
+	cleanups                     []func()
+	trace                        strings.Builder
+	played, published, delivered int
 }
 
 func (r *verdict) report(rule, topic, format string, args ...any) {
@@ -38,6 +39,7 @@ func (r *verdict) report(rule, topic, format string, args ...any) {
 
 func (r *verdict) Errorf(format string, args ...any) { r.report("nodes", "", format, args...) }
 func (r *verdict) Fatalf(format string, args ...any) { r.Errorf(format, args...); runtime.Goexit() }
+func (r *verdict) Error(args ...any)                 { r.Errorf("%s", fmt.Sprint(args...)) }
 func (r *verdict) Fatal(args ...any)                 { r.Fatalf("%s", fmt.Sprint(args...)) }
 func (r *verdict) Cleanup(f func())                  { r.cleanups = append(r.cleanups, f) }
 
@@ -48,63 +50,63 @@ func (r *verdict) Failed() bool {
 }
 
 func (r *verdict) Logf(format string, args ...any) {
-	if *trace {
-		fmt.Println(time.Now().Format("15:04:05.000"), fmt.Sprintf(format, args...))
+	line := fmt.Sprintln(time.Now().Format("15:04:05.000"), fmt.Sprintf(format, args...))
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if r.trace.WriteString(line); *trace {
+		fmt.Print(line)
 	}
 }
 
-// run plays a scenario on a new installation, heals that, and audits every topic.
-func run(t *testing.T, s scenario) *verdict {
+// run plays a scenario on a new installation, heals that, and audits every topic. It skips the
+// steps that are left at end, if that is set.
+func run(t *testing.T, s scenario, end time.Time) *verdict {
 	r := &verdict{TB: t}
 	var playing sync.WaitGroup
 	playing.Go(func() { // Fatalf ends this goroutine
 		w := newWorld(r, s)
-		w.play(s.steps)
+		w.play(s.steps, end)
 		w.heal(nil)
 		w.audit()
 	})
 	playing.Wait()
-	for _, cleanup := range slices.Backward(r.cleanups) {
-		cleanup()
-	}
+	r.cleanUp()
 	return r
 }
 
-// stallTime is how long a step may wait. A round in which many wait longer ends the accidents, because
-// further timeouts would only cost time.
-const stallTime = 4 * time.Second
+func (r *verdict) cleanUp() {
+	for _, cleanup := range slices.Backward(r.cleanups) {
+		cleanup()
+	}
+}
 
-func (w *world) play(steps []step) {
+// stallTime is how long a round may take during an accident. A topic's remaining steps then join the
+// next round. If most topics stall in two rounds, the accidents end: more timeouts would only cost time.
+const stallTime = 3 * time.Second
+
+func (w *world) play(steps []step, end time.Time) {
 	var stalls atomic.Int32
 	var running sync.WaitGroup
 	defer running.Wait()
-	round := map[*app][]step{}
-	startRound := func() {
-		for a, steps := range round {
-			running.Go(func() {
-				a.mu.Lock()
-				defer a.mu.Unlock()
-				for _, s := range steps {
-					w.Logf("%v", s)
-					a.via = s.int("via")
-					began := time.Now()
-					findAction(s.action).app(a, s.args)
-					if time.Since(began) > stallTime {
-						stalls.Add(1)
-					}
-				}
-			})
-		}
-		clear(round)
+	round := func() {
+		w.eachApp(func(a *app) {
+			if !a.playRound() {
+				stalls.Add(1)
+			}
+		})
 	}
 	for _, s := range steps {
+		if passed(end) {
+			break
+		}
+		w.played++
 		switch action := findAction(s.action); {
 		case !action.fits(w.shape):
 		case action.app != nil:
 			a := w.apps[s.args["topic"]]
-			round[a] = append(round[a], s)
+			a.steps = append(a.steps, s)
 		default:
-			startRound()
+			running.Go(round)
 			if s.has("race") && !action.alone {
 				time.Sleep(time.Duration(s.int("race")) * time.Millisecond)
 			} else {
@@ -112,11 +114,30 @@ func (w *world) play(steps []step) {
 			}
 			w.Logf("%v", s)
 			action.world(w, s.args)
-			running.Wait()
-			if int(stalls.Swap(0)) > len(w.apps)/2 {
+			if running.Wait(); int(stalls.Load()) > len(w.apps) {
 				w.heal(nil)
+			}
+			if !w.disturbed.Load() {
+				stalls.Store(0)
 			}
 		}
 	}
-	startRound()
+	round()
+	w.heal(nil)
+	round()
+}
+
+// playRound runs the topic's waiting steps, and reports whether it did so without stalling.
+func (a *app) playRound() bool {
+	defer a.tryRevoked()
+	for began := time.Now(); len(a.steps) > 0; {
+		s := a.steps[0]
+		a.steps, a.via = a.steps[1:], s.int("via")
+		a.w.Logf("%v", s)
+		findAction(s.action).app(a, s.args)
+		if a.w.disturbed.Load() && time.Since(began) > stallTime {
+			return false
+		}
+	}
+	return true
 }

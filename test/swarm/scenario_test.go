@@ -24,6 +24,11 @@ type scenario struct {
 	steps []step
 }
 
+// uses reports whether a step has the action, and the argument unless that is empty.
+func (s scenario) uses(action, argument string) bool {
+	return slices.ContainsFunc(s.steps, func(x step) bool { return x.action == action && (argument == "" || x.has(argument)) })
+}
+
 type step struct {
 	action string
 	args

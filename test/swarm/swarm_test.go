@@ -4,60 +4,127 @@
 package swarm
 
 import (
+	"cmp"
 	"flag"
 	"fmt"
 	"os"
 	"path/filepath"
+	"runtime"
 	"slices"
 	"strings"
+	"sync"
 	"testing"
 	"time"
+
+	"golang.org/x/sync/semaphore"
 
 	"tercet.dev/tercet/internal/testenv"
 	"tercet.dev/tercet/test/harness"
 )
 
 var (
-	minutes    = flag.Float64("minutes", -1, "start scenarios for this long; 0 runs one")
-	onlyShape  = flag.String("shape", "", "use only this shape")
+	minutes    = flag.Float64("minutes", -1, "play scenarios for this long; 0 runs one")
+	onlyShapes = flag.String("shape", "", "use only these shapes, separated by commas")
+	nodesMax   = flag.Int("nodes", 8*runtime.GOMAXPROCS(0), "run scenarios at once until they have this many nodes")
 	shrinkTime = flag.Duration("shrink", 3*time.Minute, "time for shrinking the first violation of each rule")
-	outDir     = flag.String("out", "", "directory for the scenarios that fail; with it, TestReplay shrinks too")
+	outDir     = flag.String("out", "", "directory for the scenarios that fail and their traces; with it, TestReplay shrinks too")
 	replay     = flag.String("replay", "testdata/*.txt", "the scenarios of TestReplay")
-	trace      = flag.Bool("requests", false, "print every request, and the nodes' logs after a violation")
+	trace      = flag.Bool("requests", false, "print the trace: every request, and the nodes' logs after a violation")
 )
 
 func TestMain(m *testing.M) { harness.Main(m) }
+
+var nodesFree = sync.OnceValue(func() *semaphore.Weighted { return semaphore.NewWeighted(int64(*nodesMax)) })
+
+// reserve waits until the machine has room for a scenario. Its clients count as one node.
+func reserve(t *testing.T, s scenario) (release func()) {
+	n := int64(min(*nodesMax, shapes[s.shape].clusters*shapes[s.shape].nodes+1))
+	if err := nodesFree().Acquire(t.Context(), n); err != nil {
+		t.Fatal(err)
+	}
+	return func() { nodesFree().Release(n) }
+}
 
 // TestSwarm runs the scenarios of consecutive seeds.
 func TestSwarm(t *testing.T) {
 	if *minutes < 0 {
 		t.Skip("run `make swarm`")
 	}
-	if _, ok := shapes[*onlyShape]; !ok && *onlyShape != "" {
-		t.Fatalf("unknown shape %q", *onlyShape)
-	}
-	covered := coverage{features: map[string]bool{}, pairs: map[[2]string]bool{}}
-	shrunk := map[string]bool{}
-	end := time.Now().Add(time.Duration(*minutes * float64(time.Minute)))
-	for seed := harness.Seed(t); covered.scenarios == 0 || time.Now().Before(end); seed++ {
-		s, began := generate(seed, *onlyShape), time.Now()
-		covered.add(s)
-		r := run(t, s)
-		t.Logf("seed %d, shape %s: %d publishes and %d deliveries in %v", seed, s.shape, r.published, r.delivered,
-			time.Since(began).Round(time.Second))
-		if r.delivered == 0 && !r.Failed() {
-			t.Errorf("seed %d: nothing was delivered, so the run proves nothing", seed)
-		}
-		for _, v := range r.violations {
-			short := s
-			if !shrunk[v.rule] && *shrinkTime > 0 {
-				shrunk[v.rule] = true
-				short, v = shrinkViolation(t, s, v)
-			}
-			t.Errorf("seed %d: %v\n%s", seed, v, save(t, fmt.Sprintf("%s-%d.txt", v.rule, seed), short, v))
+	allowed := strings.Split(*onlyShapes, ",")
+	for _, shape := range allowed {
+		if _, ok := shapes[shape]; !ok && shape != "" {
+			t.Fatalf("unknown shape %q", shape)
 		}
 	}
-	t.Log(&covered)
+	c := &campaign{t: t, shrinks: *shrinkTime > 0}
+	defer c.finish()
+	if *minutes > 0 {
+		c.end = time.Now().Add(time.Duration(*minutes * float64(time.Minute)))
+	}
+	for seed := harness.Seed(t); ; seed++ {
+		if c.start(seed, allowed[seed%uint64(len(allowed))]); time.Now().After(c.end) {
+			return
+		}
+	}
+}
+
+// TestFixedSeeds runs one scenario of each shape.
+func TestFixedSeeds(t *testing.T) {
+	testenv.Integration(t)
+	c := &campaign{t: t}
+	defer c.finish()
+	for seed := range uint64(len(shapes)) {
+		c.start(seed, "")
+	}
+}
+
+// A campaign runs scenarios side by side, because each spends much of its time waiting.
+type campaign struct {
+	t *testing.T
+	// end, if set, is when the running scenarios skip to their audit.
+	end     time.Time
+	shrinks bool
+	running sync.WaitGroup
+	shrunk  sync.Map // of rules
+	covered coverage
+}
+
+func (c *campaign) start(seed uint64, shape string) {
+	s := generate(seed, shape)
+	release := reserve(c.t, s)
+	c.running.Go(func() {
+		defer release()
+		if !passed(c.end) {
+			c.run(seed, s)
+		}
+	})
+}
+
+func passed(end time.Time) bool { return !end.IsZero() && time.Now().After(end) }
+
+func (c *campaign) run(seed uint64, s scenario) {
+	t, began := c.t, time.Now()
+	r := run(t, s, c.end)
+	t.Logf("seed %d, shape %s: %d steps, %d publishes and %d deliveries in %v", seed, s.shape, r.played,
+		r.published, r.delivered, time.Since(began).Round(time.Second))
+	if r.delivered == 0 && r.played == len(s.steps) && !r.Failed() {
+		t.Errorf("seed %d: nothing was delivered, so the run proves nothing", seed)
+	}
+	s.steps = s.steps[:r.played]
+	c.covered.add(s)
+	saveTrace(t, fmt.Sprint(seed), r)
+	for _, v := range r.violations {
+		short := s
+		if _, done := c.shrunk.LoadOrStore(v.rule, true); c.shrinks && !done {
+			short, v = shrinkViolation(t, s, v)
+		}
+		t.Errorf("seed %d: %v\n%s", seed, v, save(t, fmt.Sprintf("%s-%d.txt", v.rule, seed), short, v))
+	}
+}
+
+func (c *campaign) finish() {
+	c.running.Wait()
+	c.t.Log(&c.covered)
 }
 
 func shrinkViolation(t *testing.T, s scenario, v violation) (scenario, violation) {
@@ -66,7 +133,7 @@ func shrinkViolation(t *testing.T, s scenario, v violation) (scenario, violation
 		if time.Now().After(end) {
 			return false
 		}
-		found := run(t, candidate).violations
+		found := run(t, candidate, time.Time{}).violations
 		i := slices.IndexFunc(found, func(other violation) bool { return other.rule == v.rule })
 		if i >= 0 {
 			v = found[i]
@@ -81,15 +148,23 @@ func save(t *testing.T, name string, s scenario, v violation) string {
 	if *outDir == "" {
 		return s.String()
 	}
-	if err := os.MkdirAll(*outDir, 0o755); err != nil {
-		t.Fatal(err)
-	}
-	path := filepath.Join(*outDir, name)
-	text := "# " + strings.ReplaceAll(v.String(), "\n", "\n# ") + "\n" + s.String()
-	if err := os.WriteFile(path, []byte(text), 0o644); err != nil {
-		t.Fatal(err)
-	}
+	path := write(t, name, "# "+strings.ReplaceAll(v.String(), "\n", "\n# ")+"\n"+s.String())
 	return fmt.Sprintf("%d steps: make swarm REPLAY=%s", len(s.steps), path)
+}
+
+// saveTrace keeps the trace of a failure, which may be a race that no replay repeats.
+func saveTrace(t *testing.T, name string, r *verdict) {
+	if *outDir != "" && r.Failed() {
+		write(t, name+".log", r.trace.String())
+	}
+}
+
+func write(t *testing.T, name, text string) (path string) {
+	path = filepath.Join(*outDir, name)
+	if err := cmp.Or(os.MkdirAll(*outDir, 0o755), os.WriteFile(path, []byte(text), 0o644)); err != nil {
+		t.Error(err)
+	}
+	return path
 }
 
 // TestReplay runs the kept scenarios.
@@ -110,7 +185,10 @@ func TestReplay(t *testing.T) {
 			if err != nil {
 				t.Fatalf("%s: %v", file, err)
 			}
-			for _, v := range run(t, s).violations {
+			defer reserve(t, s)()
+			r := run(t, s, time.Time{})
+			saveTrace(t, filepath.Base(t.Name()), r)
+			for _, v := range r.violations {
 				if t.Error(v); *outDir != "" {
 					short, v := shrinkViolation(t, s, v)
 					t.Log(save(t, v.rule+"-"+filepath.Base(file), short, v))

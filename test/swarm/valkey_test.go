@@ -71,6 +71,7 @@ func (s session) do(in string, commands ...[]string) (last valkey.ValkeyMessage,
 		s.a.w.Logf("  %s: %s: %v", s.a.topic, name, err)
 		_, replied := valkey.IsValkeyErr(err)
 		limited := name == "XADD" && (s.a.config.may("depthMax") || s.a.config.may("messageBytesMax"))
+		limited = limited || s.a.w.mounts && strings.Contains(err.Error(), "OOM")
 		if replied && !limited && !refusal.MatchString(err.Error()) && !strings.Contains(err.Error(), "outcome unknown") && s.a.w.current() {
 			s.a.violate("valkey-"+strings.ToLower(name), "%s %s: %v", in, name, err)
 		}
@@ -83,7 +84,7 @@ func (a *app) xadd(x args) {
 	a.withValkey(func(s session) {
 		first := len(a.messages)
 		var commands [][]string
-		for range count(x) {
+		for range a.toPublish(x) {
 			commands = append(commands, []string{"XADD", a.topic, "*", "body", string(a.body(a.add(x, forever)))})
 		}
 		_, o := s.do(x["in"], commands...)
@@ -215,4 +216,20 @@ func (a *app) watch(x args) {
 
 func (a *app) broadcast(x args) {
 	a.withValkey(func(s session) { s.do("", []string{"PUBLISH", a.topic, strings.Repeat("b", x.int("size"))}) })
+}
+
+// roundTrips has an expression for each Lua library of Valkey that gives the number n back.
+var roundTrips = map[string]string{
+	"bit": "bit.bnot(bit.bnot(n))", "cjson": "cjson.decode(cjson.encode({n}))[1]",
+	"cmsgpack": "cmsgpack.unpack(cmsgpack.pack(n))", "struct": "struct.unpack('d', struct.pack('d', n))",
+}
+
+func (a *app) eval(x args) {
+	a.withValkey(func(s session) {
+		expression := cmp.Or(roundTrips[x["library"]], "n")
+		reply, o := s.do("", []string{"EVAL", "local n = 7 return (" + expression + ")", "0"})
+		if n, _ := reply.AsInt64(); o == harness.OK && n != 7 {
+			a.violate("valkey-eval", "%s gives %s for 7", expression, &reply)
+		}
+	})
 }

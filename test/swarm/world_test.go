@@ -1,16 +1,20 @@
 package swarm
 
 import (
+	"bytes"
 	"context"
 	"fmt"
 	"net/http/httptest"
 	"os/exec"
+	"path/filepath"
 	"slices"
 	"strings"
 	"sync/atomic"
 	"time"
 
+	"tercet.dev/tercet/internal/launch"
 	"tercet.dev/tercet/test/harness"
+	"tercet.dev/tercet/test/workload"
 )
 
 // shapes gives the number of clusters and of nodes in each. The second cluster of "regions" is the
@@ -29,7 +33,17 @@ type world struct {
 	apps      map[string]*app
 	endpoints *httptest.Server
 	// front are the nodes that a load balancer would know.
-	front []*node
+	front atomic.Pointer[[]*node]
+	// load is the running workload, if any.
+	load *workload.Load
+	// mounts says that each node has a file system of its own.
+	mounts bool
+	// rerouted is set once a drain or the balancer may have moved any topic.
+	rerouted bool
+	// backup is the state of the applications at the last backup.
+	backup mark
+	// backups is the directory of that backup.
+	backups string
 	// disturbed is set from an accident until the next heal, which runs undo.
 	disturbed atomic.Bool
 	undo      []func()
@@ -39,48 +53,62 @@ type world struct {
 type cell struct {
 	*harness.Cluster
 	nodes []*node
-	// harmed is the node whose data an accident has destroyed since the last heal.
-	harmed *node
+	// snapshot is the state of the applications when the nodes' directories were last copied.
+	snapshot mark
 }
 
 type node struct {
 	*harness.Node
 	client *harness.Client
-	// copy is an earlier state of its data directory, or empty.
-	copy string
+	// harmed is set if an accident has destroyed some of its data since the last heal, and hidden if
+	// one has only put a file out of reach.
+	harmed, hidden bool
+	// restarts counts how often the current heal has restarted it.
+	restarts int
 }
 
 func newWorld(r *verdict, s scenario) *world {
-	w := &world{verdict: r, shape: s.shape, apps: map[string]*app{}}
+	w := &world{verdict: r, shape: s.shape, apps: map[string]*app{}, mounts: s.uses("fill", "") && canMount()}
 	w.clock.origin = time.Now()
 	for _, step := range s.steps {
 		if topic := step.args["topic"]; topic != "" && w.apps[topic] == nil {
-			w.apps[topic] = &app{w: w, model: model{topic: topic, clock: &w.clock, verdict: r, config: config{}, groups: map[string]*group{}}}
+			w.apps[topic] = &app{w: w, model: newModel(topic, &w.clock, r), routes: map[string]bool{}}
 		}
 	}
 	w.endpoints = httptest.NewServer(w)
 	r.Cleanup(w.endpoints.Close)
 	w.net = harness.NewNetwork(r)
 	for i := range shapes[s.shape].clusters {
-		w.addCluster(i)
+		w.cells = append(w.cells, w.newCell(i))
+		for _, n := range w.cells[i].Nodes {
+			w.net.Start(n)
+		}
 	}
-	for _, c := range w.cells {
-		c.WaitInSync(c.Zones()...)
+	w.balance()
+	w.backups = filepath.Join(w.cells[0].Dir, "backups")
+	for i, c := range w.cells {
+		w.awaitHealth(func() error { return w.revive(c) })
+		if w.shape == "cells" && i > 0 {
+			w.must(w.cells[0], "cell add "+c.nodes[0].URL())
+		}
 	}
-	if w.neighbour() != nil {
-		w.front = w.cells[0].nodes
-		return w
+	if s.uses("token", "") && w.neighbour() == nil {
+		w.requireTokens()
 	}
-	for _, c := range w.cells[1:] {
-		w.must(w.cells[0], "cell add "+c.nodes[0].URL())
+	// So that there is always a past to return to.
+	if s.uses("restore", "old") {
+		w.backUp(nil)
 	}
-	if slices.ContainsFunc(s.steps, func(s step) bool { return s.action == "token" }) {
-		w.call(w.front[0].client, "POST /v1/tokens", newToken("admin", "admin", "publish", "receive"))
+	for _, step := range s.steps {
+		if step.action == "roll-back" && w.cell(step.args).snapshot == nil {
+			w.snapshot(step.args)
+		}
 	}
 	return w
 }
 
-func (w *world) addCluster(i int) {
+// newCell makes cluster i without starting it.
+func (w *world) newCell(i int) *cell {
 	opts := harness.Options{Nodes: shapes[w.shape].nodes, Token: secret("admin"), Args: []string{
 		"--virtual-clock", "--wal-segment-size", "8MiB", "--memory", "256MiB", "--push-allow", "127.0.0.0/8", "--drain-grace", "10ms",
 	}}
@@ -90,7 +118,7 @@ func (w *world) addCluster(i int) {
 	case w.shape == "regions" && i == 0:
 		opts.Args = append(opts.Args, "--region", "iad1")
 	case w.shape == "regions":
-		opts.Args = append(opts.Args, "--region", "cle1", "--neighbour", "iad1="+w.front[0].URL())
+		opts.Args = append(opts.Args, "--region", "cle1", "--neighbour", "iad1="+w.cells[0].nodes[0].URL())
 	}
 	c := &cell{Cluster: w.net.NewCluster(fmt.Sprint("c", i), opts)}
 	for _, n := range c.Nodes {
@@ -98,9 +126,29 @@ func (w *world) addCluster(i int) {
 		client.Timeout = requestTimeout
 		w.Cleanup(client.Close)
 		c.nodes = append(c.nodes, &node{Node: n, client: client})
-		w.net.Start(n)
+		if w.mounts {
+			w.mount(n)
+		}
 	}
-	w.cells, w.front = append(w.cells, c), append(w.front, c.nodes...)
+	w.Cleanup(func() {
+		for _, n := range c.nodes {
+			lines := strings.Split(launch.Tail(n.Log, 2000), "\n")
+			lines = slices.DeleteFunc(lines, func(line string) bool { return strings.Contains(line, " audit: ") })
+			w.Logf("log of %s:\n%s", n.ID, strings.Join(lines, "\n"))
+		}
+	})
+	return c
+}
+
+// balance puts the cells' nodes, and any others, behind the load balancer.
+func (w *world) balance(others ...*node) {
+	var front []*node
+	for _, c := range w.cells {
+		if c.nodes[0] != w.neighbour() {
+			front = append(front, c.nodes...)
+		}
+	}
+	w.front.Store(new(append(front, others...)))
 }
 
 // current reports whether only the binary under test has run. The latest release has known faults in
@@ -122,10 +170,10 @@ func choose(nodes []*node, i int) *node {
 			return n
 		}
 	}
-	return nodes[max(0, slices.IndexFunc(nodes, func(n *node) bool { return !n.Process().Alive() }))]
+	return nodes[max(0, slices.IndexFunc(nodes, func(n *node) bool { return n.Process() == nil || !n.Process().Alive() }))]
 }
 
-func (w *world) reachable(i int) *node { return choose(w.front, i) }
+func (w *world) reachable(i int) *node { return choose(*w.front.Load(), i) }
 
 func (w *world) cell(x args) *cell { return w.cells[x.int("cell")%len(w.cells)] }
 
@@ -142,7 +190,7 @@ func (w *world) victims(x args) []*node {
 			if !n.Alive() {
 				continue
 			}
-			if status, _ := n.Status(); status.Role == "leader" {
+			if status, _ := n.Cluster(); status.Leader == n.ID {
 				return []*node{n}
 			}
 		}
@@ -164,13 +212,11 @@ func (w *world) cli(c *cell, line string) (string, error) {
 	if err != nil {
 		err = fmt.Errorf("tercet %s: %w: %s", line, err, out)
 	}
-	w.Logf("  tercet %s: %.300v", line, err)
+	w.Logf("  tercet %s: %v %.400s", line, cmd.ProcessState, bytes.TrimSpace(out))
 	return string(out), err
 }
 
-// must runs a command that has to succeed.
+// must repeats a command until it succeeds, as an operator would during an election.
 func (w *world) must(c *cell, line string) {
-	if _, err := w.cli(c, line); err != nil {
-		w.Fatal(err)
-	}
+	w.awaitHealth(func() error { _, err := w.cli(c, line); return err })
 }
