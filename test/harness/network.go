@@ -76,10 +76,12 @@ func (w *Network) NewCluster(prefix string, opts Options) (c *Cluster) {
 // Start starts a node and its proxy.
 func (w *Network) Start(n *Node) {
 	w.tb.Helper()
-	l, err := net.Listen("tcp", n.Peer)
-	if err != nil {
-		w.tb.Fatal(err)
-	}
+	// A process that another test has just forked holds the previous listener until its exec.
+	var l net.Listener
+	Until(w.tb, time.Second, "the port of "+n.ID, func() (err error) {
+		l, err = net.Listen("tcp", n.Peer)
+		return err
+	})
 	w.listeners[n] = l
 	w.proxies.Go(func() {
 		for {

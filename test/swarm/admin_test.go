@@ -80,8 +80,11 @@ func (a *app) inspect(args) {
 			}
 		}
 	}
-	if topic := new(wire.Topic); decode(a.call("GET "+a.path(), nil), topic) {
+	answer := a.call("GET "+a.path(), nil)
+	if topic := new(wire.Topic); decode(answer, topic) {
 		compare("the topic", settings.Topics, a.config, &topic.Settings)
+	} else if answer.Status != http.StatusNotFound {
+		return
 	}
 	for _, g := range a.groups {
 		answer := a.call("GET "+a.groupPath(g)+"?rates=false", nil)

@@ -42,7 +42,7 @@ type app struct {
 const (
 	lease          = 60 * time.Second
 	postponement   = 7200
-	requestTimeout = 20 * time.Second
+	requestTimeout = 12 * time.Second
 	// stepBytesMax bounds the payloads of one step.
 	stepBytesMax = 6 << 20
 )
@@ -267,7 +267,7 @@ func (a *app) poll(x args) int {
 		return len(deliveries)
 	}
 	for i, d := range deliveries {
-		if a.settle(g, messages[i], d.Receipt, x["then"]).Outcome == harness.Unknown {
+		if answer := a.settle(g, messages[i], d.Receipt, x["then"]); answer.Outcome == harness.Unknown || answer.Status >= http.StatusTooManyRequests {
 			break
 		}
 	}

@@ -55,6 +55,7 @@ func (s session) do(in string, commands ...[]string) (last valkey.ValkeyMessage,
 	}
 	ctx, cancel := context.WithTimeout(s.a.w.Context(), requestTimeout)
 	defer cancel()
+began := s.a.clock.now()
 	var results []valkey.ValkeyResult
 	s.a.unlocked(func() { results = s.DoMulti(ctx, built...) })
 	for _, result := range results {
@@ -72,6 +73,8 @@ func (s session) do(in string, commands ...[]string) (last valkey.ValkeyMessage,
 		_, replied := valkey.IsValkeyErr(err)
 		limited := name == "XADD" && (s.a.config.may("depthMax") || s.a.config.may("messageBytesMax"))
 		limited = limited || s.a.w.mounts && strings.Contains(err.Error(), "OOM")
+// An advance of the clock makes an upload time out.
+limited = limited || s.a.clock.now().begun > began.ended && strings.Contains(err.Error(), "upload")
 		if replied && !limited && !refusal.MatchString(err.Error()) && !strings.Contains(err.Error(), "outcome unknown") && s.a.w.current() {
 			s.a.violate("valkey-"+strings.ToLower(name), "%s %s: %v", in, name, err)
 		}
@@ -125,7 +128,9 @@ func (a *app) readGroup(g *group, from string, count int) {
 				o = harness.Unknown
 				g.unseen++
 			}
-			a.acknowledged(g, m, o)
+			if a.acknowledged(g, m, o); o != harness.OK {
+return
+}
 		}
 	})
 }
@@ -201,14 +206,20 @@ func (a *app) watch(x args) {
 	a.withValkey(func(s session) {
 		// The client reconnects by itself, which would end the watch.
 		id, watched := s.do("", append(before, []string{"CLIENT", "ID"})...)
+if watched != harness.OK {
+return
+}
 		changed := harness.Unknown
 		a.withValkey(func(other session) { _, changed = other.do("", meanwhile...) })
-		if watched != harness.OK || changed != harness.OK {
+		if changed != harness.OK {
 			return
 		}
 		reply, o := s.do("multi", []string{"SET", key, "mine"})
+if o != harness.OK {
+return
+}
 		later, _ := s.do("", []string{"CLIENT", "ID"})
-		if o == harness.OK && later.String() == id.String() && reply.IsNil() != x.has("touch") && (a.w.current() || x.has("touch")) {
+		if later.String() == id.String() && reply.IsNil() != x.has("touch") && (a.w.current() || x.has("touch")) {
 			a.violate("watch", "the key was changed: %t; EXEC aborted: %t", x.has("touch"), reply.IsNil())
 		}
 	})
