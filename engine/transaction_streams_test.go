@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"strings"
 	"testing"
+	"time"
 
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/limits"
@@ -99,5 +100,31 @@ func TestRepeatedPartRenewsAnUpload(t *testing.T) {
 			l.pass(limits.UploadIdleMax * 2 / 3)
 		}
 		want(t, "the upload after its first deadline", l.apply(part)[0].Code, code)
+	}
+}
+
+// A publish in the commit's entry makes the group index the block before it is split.
+func TestKeyedGroupDeliversABlockThatWasSplitAfterIndexing(t *testing.T) {
+	l := openLevel5Log(t)
+	l.apply(&GroupSet{Topic: "t", Group: "g", Create: true, Settings: &GroupSettings{Fair: true}})
+	const n = 20
+	x := new(Exec)
+	for range n {
+		x.Ops = append(x.Ops, ExecOp{Command: &StreamAdd{Key: "t", Fields: fieldsOf("f", strings.Repeat("v", 300<<10))}})
+	}
+	txn := l.e.BeginTransaction(l.now)
+	l.add(txn, x)
+	l.stage(txn)
+	commit, outcomes, err := txn.Commands()
+	if txn.Close(); err != nil {
+		t.Fatal(err)
+	}
+	publish := &Publish{Topic: "t", Messages: []NewMessage{keyedMessage(HeaderKey, "k")}}
+	l.propose([][]byte{commit, publish.AppendTo(nil)}, l.number, outcomes...)
+	for off := range uint64(n + 1) {
+		ds := l.do(&Receive{Topic: "t", Group: "g", Max: 1, Visibility: time.Minute}).Deliveries
+		if err := l.e.Load(ds); err != nil || len(ds) != 1 {
+			t.Fatalf("receive %d: %d messages, %v", off, len(ds), err)
+		}
 	}
 }

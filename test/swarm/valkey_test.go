@@ -55,7 +55,7 @@ func (s session) do(in string, commands ...[]string) (last valkey.ValkeyMessage,
 	}
 	ctx, cancel := context.WithTimeout(s.a.w.Context(), requestTimeout)
 	defer cancel()
-began := s.a.clock.now()
+	began := s.a.clock.now()
 	var results []valkey.ValkeyResult
 	s.a.unlocked(func() { results = s.DoMulti(ctx, built...) })
 	for _, result := range results {
@@ -73,8 +73,8 @@ began := s.a.clock.now()
 		_, replied := valkey.IsValkeyErr(err)
 		limited := name == "XADD" && (s.a.config.may("depthMax") || s.a.config.may("messageBytesMax"))
 		limited = limited || s.a.w.mounts && strings.Contains(err.Error(), "OOM")
-// An advance of the clock makes an upload time out.
-limited = limited || s.a.clock.now().begun > began.ended && strings.Contains(err.Error(), "upload")
+		// An advance of the clock makes an upload time out.
+		limited = limited || s.a.clock.now().begun > began.ended && strings.Contains(err.Error(), "upload")
 		if replied && !limited && !refusal.MatchString(err.Error()) && !strings.Contains(err.Error(), "outcome unknown") && s.a.w.current() {
 			s.a.violate("valkey-"+strings.ToLower(name), "%s %s: %v", in, name, err)
 		}
@@ -129,8 +129,8 @@ func (a *app) readGroup(g *group, from string, count int) {
 				g.unseen++
 			}
 			if a.acknowledged(g, m, o); o != harness.OK {
-return
-}
+				return
+			}
 		}
 	})
 }
@@ -206,18 +206,18 @@ func (a *app) watch(x args) {
 	a.withValkey(func(s session) {
 		// The client reconnects by itself, which would end the watch.
 		id, watched := s.do("", append(before, []string{"CLIENT", "ID"})...)
-if watched != harness.OK {
-return
-}
+		if watched != harness.OK {
+			return
+		}
 		changed := harness.Unknown
 		a.withValkey(func(other session) { _, changed = other.do("", meanwhile...) })
 		if changed != harness.OK {
 			return
 		}
 		reply, o := s.do("multi", []string{"SET", key, "mine"})
-if o != harness.OK {
-return
-}
+		if o != harness.OK {
+			return
+		}
 		later, _ := s.do("", []string{"CLIENT", "ID"})
 		if later.String() == id.String() && reply.IsNil() != x.has("touch") && (a.w.current() || x.has("touch")) {
 			a.violate("watch", "the key was changed: %t; EXEC aborted: %t", x.has("touch"), reply.IsNil())

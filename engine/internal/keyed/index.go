@@ -333,6 +333,9 @@ func (x *Index) liveBlockFrom(base, off uint64) *block.Block {
 	if b == nil || off < b.Base || off >= b.End() {
 		var err error
 		b, err = x.gs.Topics.BlockFor(t, base)
+		if err == nil && b != nil && off >= b.End() { // the block was split after it was indexed
+			b, err = x.gs.Topics.BlockFor(t, off)
+		}
 		if store.MustRead(err); b == nil || off < b.Base {
 			return nil
 		}
