@@ -35,6 +35,10 @@ func TestStatusNamesANodeWithoutRoomToCatchUp(t *testing.T) {
 			cfg.test.fs = narrowStore{vfs.Default, free}
 		}
 	})
+	for range 12 { // a small log has no spare segments
+		must(t, c.node(c.leader()), Proposal{Command: publishCommand("large", strings.Repeat("x", 1<<20))})
+	}
+	c.agree()
 	c.stop("n3")
 	c.write(50) // more than the leader keeps in flight for n3
 	(&scrubbed{cluster: c.cluster}).discardLogs()
@@ -42,8 +46,14 @@ func TestStatusNamesANodeWithoutRoomToCatchUp(t *testing.T) {
 	c.eventually("the cause in the status", func() bool {
 		return strings.Contains(c.node("n1").Status().Hint, "n3 cannot catch up, because its snapshot needs")
 	})
+	spares := func() int {
+		files, _ := filepath.Glob(filepath.Join(c.dirs["n3"], "wal", "*.free"))
+		return len(files)
+	}
+	c.eventually("the log to give up its spare segments", func() bool { return spares() == 0 })
 	free.Store(1 << 40)
 	c.verify()
+	c.eventually("new spare segments", func() bool { return spares() > 0 })
 	c.eventually("a healthy cluster", func() bool { return c.node("n1").Status().Health == Healthy })
 }
 

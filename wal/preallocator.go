@@ -70,6 +70,8 @@ type preallocator struct {
 	waiting bool // the committer goroutine is blocked waiting for the next segment
 	full    bool // the disk was full at the last attempt to create a segment file
 	low     bool // the free space was below the reserve when Space was last called
+	// released is set while the pool must be empty: see WAL.ReleaseSpares.
+	released bool
 	// rotated is when the committer goroutine last started a new segment.
 	rotated time.Time
 	pool    []spare
@@ -342,7 +344,7 @@ func (k *preallocator) advance() (more bool, err error) {
 	}
 	k.mu.Lock()
 	ready, size := k.nextID == k.wanted, k.w.segmentSize(k.wanted)
-	lacking := len(k.pool) < k.w.opts.Prefill && k.wanted > k.w.fullFrom
+	lacking := len(k.pool) < k.w.opts.Prefill && k.wanted > k.w.fullFrom && !k.released
 	waiting := k.waiting
 	k.mu.Unlock()
 	if k.started {
@@ -435,12 +437,24 @@ func (k *preallocator) poolHasRoom() bool {
 // poolMax is how many files the pool of spare segments may hold now. Called with mu.
 func (k *preallocator) poolMax() int {
 	switch {
+	case k.released:
+		return 0
 	case k.low:
 		return k.w.opts.Prefill
 	case k.started && time.Since(k.rotated) > spareIdle:
 		return k.w.opts.Prefill + poolSpare - 1
 	}
 	return k.w.opts.Prefill + poolSpare
+}
+
+// ReleaseSpares makes the log delete its spare segments, other than the prepared next one, and keep
+// none until it is called with false. It does not wait for that.
+func (w *WAL) ReleaseSpares(release bool) {
+	k := &w.prealloc
+	k.mu.Lock()
+	k.released = release
+	k.mu.Unlock()
+	k.poke()
 }
 
 func (k *preallocator) trim() error {

@@ -189,6 +189,7 @@ type shortage struct {
 func (k *sink) noteFailure(err error) {
 	e, short := errors.AsType[*integrity.RoomError](err)
 	if short {
+		k.s.releaseSpares(true)
 		k.s.shortage.Store(&shortage{index: k.got.Index, need: k.room + e.Short})
 	}
 	k.s.deltaFailed.Store(k.version == snapshotDelta && err != nil && !short)
@@ -200,10 +201,14 @@ func (r *Replica) WantsDelta() bool {
 	return !r.snaps.deltaFailed.Load() && (applied > 0 || len(r.cfg.Donors()) > 0)
 }
 
-// SnapshotShort returns how many more free bytes this node needs to catch up, or 0.
+// SnapshotShort returns how many more free bytes this node needs to catch up, or 0. Once it has
+// caught up, this gives the log its spare segments back.
 func (r *Replica) SnapshotShort() int64 {
 	s := r.snaps.shortage.Load()
 	if applied, _ := r.Engine.Applied(); s == nil || applied >= s.index {
+		if s != nil && r.snaps.shortage.CompareAndSwap(s, nil) {
+			r.snaps.releaseSpares(false)
+		}
 		return 0
 	}
 	return max(s.need-r.snaps.room(), 0)

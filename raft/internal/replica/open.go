@@ -70,6 +70,7 @@ func open(cfg Config, limit uint64) (*Replica, error) {
 	r.appliedSignal.init()
 	r.config.Store(&hraft.Configuration{})
 	r.snaps = newSnapshots(eng, roomOf(cfg.Store, cfg.WAL), r.log)
+	r.snaps.releaseSpares = cfg.WAL.ReleaseSpares
 	r.snaps.verify, r.snaps.sender, r.snaps.origin = cfg.VerifyStore, r.leaderName, r.leaderOrigin
 	r.snaps.stop, r.snaps.grace = r.tasks.Done(), cmp.Or(cfg.Test.InstallGrace, installGrace)
 	if err := r.openLog(); err != nil {

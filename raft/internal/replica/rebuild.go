@@ -32,6 +32,7 @@ func CreateStore(o engine.Options, w *wal.WAL, m *hraft.SnapshotMeta, stream io.
 	}
 	defer func() { err = errors.Join(err, eng.Close()) }()
 	snaps := newSnapshots(eng, roomOf(o, w), o.Logger)
+	snaps.releaseSpares = w.ReleaseSpares
 	snaps.origin = func() Origin { return from }
 	sink, err := snaps.Create(m.Version, m.Index, m.Term, m.Configuration, m.ConfigurationIndex, nil)
 	if err != nil {

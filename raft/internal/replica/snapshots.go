@@ -70,7 +70,9 @@ type snapshots struct {
 	rows  rowStore
 	// room returns how many bytes a received snapshot may take.
 	room func() int64
-	log  hclog.Logger
+	// releaseSpares is wal.WAL.ReleaseSpares.
+	releaseSpares func(bool)
+	log           hclog.Logger
 	// grace is how long the log is kept after a snapshot was sent: installGrace, except in tests.
 	grace time.Duration
 	// verify checks the tables, and optionally the payloads, before an export.
@@ -102,7 +104,8 @@ type snapshots struct {
 
 func newSnapshots(e *engine.Engine, room func() int64, log hclog.Logger) *snapshots {
 	return &snapshots{store: e, rows: e.Integrity().(rowStore), room: room, log: log, grace: installGrace,
-		exports: make(map[*export]struct{}), sending: make(chan struct{}, 1), verify: func(bool) error { return nil },
+		releaseSpares: func(bool) {},
+		exports:       make(map[*export]struct{}), sending: make(chan struct{}, 1), verify: func(bool) error { return nil },
 		origin: func() Origin { return Origin{} }, sender: func() string { return "the leader" }}
 }
 
