@@ -2,6 +2,7 @@ package main
 
 import (
 	"cmp"
+	"context"
 	"fmt"
 	"slices"
 	"strings"
@@ -29,6 +30,8 @@ type line struct {
 	// Latency makes the report compare latency instead of throughput: end-to-end latency if W.Timed is set, and otherwise publish
 	// latency.
 	Latency bool `json:"latency,omitempty"`
+	// program, if set, runs an external client instead of W, and returns its rate.
+	program func(ctx context.Context, c cluster, w bench.Workload) (float64, error)
 }
 
 // The named sets of workloads.

@@ -334,6 +334,9 @@ func (r *runner) measure(ctx context.Context, l line, who contender) (m measurem
 		pids := c.pids()
 		run := func(hooks bench.Hooks) (*bench.Result, error) { return c.run(ctx, w, who.Way, hooks) }
 		switch {
+		case l.program != nil:
+			m.Rate, err = l.program(ctx, c, w)
+			return err
 		case l.Backlog > 0:
 			w.Topic, w.Group = r.backlogs[who.System].Topic, w.Topic
 			run = func(hooks bench.Hooks) (*bench.Result, error) {
