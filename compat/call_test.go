@@ -6,10 +6,10 @@ import (
 	"testing"
 
 	"tercet.dev/tercet/compat/command"
-	"tercet.dev/tercet/compat/internal/redistest"
 	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/kv"
+	"tercet.dev/tercet/internal/redistest"
 	"tercet.dev/tercet/internal/testenv"
 	"tercet.dev/tercet/raft"
 	"tercet.dev/tercet/server/servertest"

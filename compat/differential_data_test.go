@@ -170,7 +170,7 @@ func TestDifferentialData(t *testing.T) {
 	t.Setenv("LC_ALL", "C") // for SORT ALPHA
 	seed := testenv.Seed(t)
 	for program, sequences := range map[string]uint64{"valkey-server": 6, "redis-server": 2} {
-		server := runRedis(t, kvtest.ServerPath(t, program))
+		server := runRedis(t, program)
 		if testenv.Campaign() {
 			sequences *= 30
 		} else if testing.Short() {

@@ -6,14 +6,14 @@ import (
 	"math/rand/v2"
 	"net"
 	"os"
-	"os/exec"
 	"slices"
 	"strconv"
 	"strings"
 	"testing"
 	"time"
 
-	"tercet.dev/tercet/internal/freeport"
+	"tercet.dev/tercet/internal/redistest"
+	"tercet.dev/tercet/internal/resptest"
 	"tercet.dev/tercet/internal/testenv"
 	"tercet.dev/tercet/server/servertest"
 )
@@ -23,41 +23,10 @@ import (
 // mask or a rule below. Those that are 7.0's alone are passed over with it alone (peer.old). A sequence that differs is shrunk before it is shown.
 
 // redisServer runs a redis-server until the test ends and returns its address.
-func redisServer(t testing.TB) string {
-	t.Helper()
-	testenv.Requires(t, "redis-server")
-	path, err := exec.LookPath("redis-server")
-	if err != nil {
-		t.Fatal("this test needs redis-server 7.0: run .ci/deps, or apt-get install redis-server")
-	}
-	return runRedis(t, path)
-}
+func redisServer(t testing.TB) string { return redistest.Start(t).Addr() }
 
 // runRedis runs the program at a path until the test ends and returns its address.
-func runRedis(t testing.TB, path string) string {
-	t.Helper()
-	addr, err := freeport.Address()
-	if err != nil {
-		t.Fatal(err)
-	}
-	_, port, _ := net.SplitHostPort(addr)
-	cmd := exec.Command(path, "--port", port, "--bind", "127.0.0.1", "--save", "", "--appendonly", "no", "--dir", t.TempDir())
-	if err := cmd.Start(); err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(func() {
-		cmd.Process.Kill()
-		cmd.Wait()
-	})
-	waitFor(t, "redis-server to answer", func() bool {
-		nc, err := net.Dial("tcp", addr)
-		if err == nil {
-			nc.Close()
-		}
-		return err == nil
-	})
-	return addr
-}
+func runRedis(t testing.TB, path string) string { return redistest.StartProgram(t, path).Addr() }
 
 // step is one command of a sequence.
 type step []string
@@ -512,41 +481,17 @@ type value struct {
 	list []value
 }
 
-func readValue(r *bufio.Reader) (value, error) {
-	line, err := r.ReadString('\n')
-	if err != nil {
-		return value{}, err
+func readValue(in *bufio.Reader) (value, error) {
+	r, err := resptest.Read(in)
+	return valueOfReply(r), err
+}
+
+func valueOfReply(r resptest.Reply) value {
+	v := value{t: r.Kind, text: r.Text}
+	for _, item := range r.Items {
+		v.list = append(v.list, valueOfReply(item))
 	}
-	v := value{t: line[0], text: strings.TrimSuffix(line[1:], "\r\n")}
-	n, _ := strconv.Atoi(v.text)
-	switch v.t {
-	case '$', '=':
-		if n < 0 {
-			return v, nil
-		}
-		b := make([]byte, n+2)
-		for k := 0; k < len(b); {
-			m, err := r.Read(b[k:])
-			if err != nil {
-				return v, err
-			}
-			k += m
-		}
-		v.text = string(b[:n])
-		return v, nil
-	case '%':
-		n *= 2
-		fallthrough
-	case '*', '~', '>':
-		for range max(n, 0) {
-			e, err := readValue(r)
-			if err != nil {
-				return v, err
-			}
-			v.list = append(v.list, e)
-		}
-	}
-	return v, nil
+	return v
 }
 
 func (v value) String() string {

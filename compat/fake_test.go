@@ -4,10 +4,8 @@ import (
 	"bufio"
 	"bytes"
 	"context"
-	"fmt"
 	"io"
 	"net"
-	"strconv"
 	"strings"
 	"sync"
 	"testing"
@@ -17,6 +15,7 @@ import (
 
 	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/internal/errs"
+	"tercet.dev/tercet/internal/resptest"
 	"tercet.dev/tercet/internal/testenv"
 	"tercet.dev/tercet/raft"
 )
@@ -200,24 +199,11 @@ type client struct {
 
 func dial(t testing.TB, addr string) *client {
 	t.Helper()
-	nc, err := net.Dial("tcp", addr)
-	if err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(func() { nc.Close() })
-	// No test waits for ever.
-	nc.SetDeadline(time.Now().Add(2 * time.Minute))
-	return &client{t, nc, bufio.NewReader(nc)}
+	c := resptest.Dial(t, addr)
+	return &client{t, c.Conn, c.In}
 }
 
-func encodeCommand(words ...string) []byte {
-	var b []byte
-	b = fmt.Appendf(b, "*%d\r\n", len(words))
-	for _, w := range words {
-		b = fmt.Appendf(b, "$%d\r\n%s\r\n", len(w), w)
-	}
-	return b
-}
+var encodeCommand, readReply = resptest.Encode, resptest.ReadRaw
 
 func (c *client) send(words ...string) {
 	c.t.Helper()
@@ -239,40 +225,6 @@ func (c *client) reply() string {
 		c.t.Fatalf("reading a reply: %v (so far %q)", err, s)
 	}
 	return strings.TrimSuffix(strings.ReplaceAll(s, "\r\n", "|"), "|")
-}
-
-func readReply(r *bufio.Reader) (string, error) {
-	line, err := r.ReadString('\n')
-	if err != nil {
-		return line, err
-	}
-	n, _ := strconv.Atoi(strings.TrimSpace(line[1:]))
-	switch line[0] {
-	case '$', '=':
-		if n < 0 {
-			return line, nil
-		}
-		b := make([]byte, n+2)
-		_, err := io.ReadFull(r, b)
-		return line + string(b), err
-	case '%', '|':
-		n *= 2
-		fallthrough
-	case '*', '~', '>':
-		all := line
-		if line[0] == '|' {
-			n++
-		}
-		for range n {
-			s, err := readReply(r)
-			all += s
-			if err != nil {
-				return all, err
-			}
-		}
-		return all, nil
-	}
-	return line, nil
 }
 
 // do sends a command and returns its reply.

@@ -10,7 +10,6 @@ import (
 
 	"tercet.dev/tercet/compat/command"
 	"tercet.dev/tercet/internal/kv"
-	"tercet.dev/tercet/internal/kv/kvtest"
 	"tercet.dev/tercet/internal/testenv"
 )
 
@@ -65,7 +64,7 @@ func TestCommandTableOfValkey9(t *testing.T) {
 		}
 	}
 	steps := []step{info, strings.Fields("COMMAND GETKEYSANDFLAGS MSETEX 2 a 1 b 2 NX")}
-	ours, theirs := dialPeer(t, addr, true).all(t, steps), dialPeer(t, runRedis(t, kvtest.ServerPath(t, "valkey-server")), true).all(t, steps)
+	ours, theirs := dialPeer(t, addr, true).all(t, steps), dialPeer(t, runRedis(t, "valkey-server"), true).all(t, steps)
 	for i, name := range info[2:] {
 		if got, want := describe(ours[0].list[i]), describe(theirs[0].list[i]); got != want {
 			t.Errorf("%s\ntercet: %s\nvalkey: %s", name, got, want)

@@ -13,6 +13,7 @@ import (
 	"tercet.dev/tercet/compat/acl"
 	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/internal/errs"
+	"tercet.dev/tercet/internal/testenv"
 	"tercet.dev/tercet/raft"
 )
 
@@ -184,18 +185,7 @@ func TestSlowReaders(t *testing.T) {
 }
 
 // waitFor polls a condition that nothing announces.
-func waitFor(t testing.TB, what string, ok func() bool) {
-	t.Helper()
-	deadline := time.Now().Add(2 * time.Minute)
-	tick := time.NewTicker(time.Millisecond)
-	defer tick.Stop()
-	for !ok() {
-		if time.Now().After(deadline) {
-			t.Fatalf("waited in vain for %s", what)
-		}
-		<-tick.C
-	}
-}
+var waitFor = testenv.Eventually
 
 func TestStalledCommand(t *testing.T) {
 	reg := prometheus.NewRegistry()

@@ -15,7 +15,6 @@ import (
 	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/feature"
-	"tercet.dev/tercet/internal/kv/kvtest"
 	"tercet.dev/tercet/internal/testenv"
 	"tercet.dev/tercet/raft"
 	"tercet.dev/tercet/server/servertest"
@@ -249,7 +248,7 @@ func (v *value) sortMaps() {
 func TestDifferentialStreamScripts(t *testing.T) {
 	testenv.Integration(t)
 	_, addr := nodeServer(t)
-	server := runRedis(t, kvtest.ServerPath(t, "valkey-server"))
+	server := runRedis(t, "valkey-server")
 	seed, sequences := testenv.Seed(t), uint64(6)
 	if testenv.Campaign() {
 		sequences = 200

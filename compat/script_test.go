@@ -11,12 +11,12 @@ import (
 	"time"
 
 	"tercet.dev/tercet/compat/command"
-	"tercet.dev/tercet/compat/internal/redistest"
 	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/internal/codec"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/kv"
 	"tercet.dev/tercet/internal/limits"
+	"tercet.dev/tercet/internal/redistest"
 	"tercet.dev/tercet/internal/script"
 	"tercet.dev/tercet/internal/testenv"
 	"tercet.dev/tercet/raft"

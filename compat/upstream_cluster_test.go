@@ -8,7 +8,7 @@ import (
 	"testing"
 	"time"
 
-	"tercet.dev/tercet/compat/internal/redistest"
+	"tercet.dev/tercet/internal/redistest"
 	"tercet.dev/tercet/internal/testenv"
 )
 
@@ -132,7 +132,7 @@ func TestPassThroughCluster(t *testing.T) {
 	for i, k := range keys {
 		c.send("BLPOP", k+"{"+k+"}l", "0")
 		shard := shards[i]
-		redistest.Until(t, 20*time.Second, "the client to block", func() error {
+		testenv.Until(t, "the client to block", func() error {
 			if !strings.Contains(shard.Do("INFO", "clients"), "blocked_clients:1") {
 				return fmt.Errorf("not blocked")
 			}
@@ -374,7 +374,7 @@ func TestPassThroughShardReplaced(t *testing.T) {
 	}
 	redistest.Failover(t, replica, func() {})
 	shards[1].Kill()
-	redistest.Until(t, 60*time.Second, "the new shard", func() error {
+	testenv.Until(t, "the new shard", func() error {
 		for _, k := range keys {
 			if got := c.do("GET", k); got != "$1|v" {
 				return fmt.Errorf("%s: %s", k, got)
@@ -382,7 +382,7 @@ func TestPassThroughShardReplaced(t *testing.T) {
 		}
 		return nil
 	})
-	redistest.Until(t, 60*time.Second, "all shards", func() error {
+	testenv.Until(t, "all shards", func() error {
 		if got := c.do("DBSIZE"); got != ":3" {
 			return fmt.Errorf("%s", got)
 		}
@@ -405,7 +405,7 @@ func TestPassThroughHeld(t *testing.T) {
 	for range commands {
 		c.send("GET", keys[1])
 	}
-	redistest.Until(t, 30*time.Second, "replies to gather", func() error {
+	testenv.Until(t, "replies to gather", func() error {
 		for _, c := range s.clients.list() {
 			c.mu.Lock()
 			behind := c.behind

@@ -4,9 +4,8 @@ import (
 	"errors"
 	"strings"
 	"testing"
-	"time"
 
-	"tercet.dev/tercet/compat/internal/redistest"
+	"tercet.dev/tercet/internal/redistest"
 	"tercet.dev/tercet/internal/testenv"
 )
 
@@ -39,7 +38,7 @@ func TestPassThroughCommandsOnAllKeysCoverAllSlotsOrFail(t *testing.T) {
 	migration.Finish()
 	refused("SCAN", cursor)
 	c.do("HELLO", "3")
-	redistest.Until(t, time.Minute, "the new slot map", func() error {
+	testenv.Until(t, "the new slot map", func() error {
 		if got := c.do("DBSIZE"); got != ":2" {
 			return errors.New(got)
 		}

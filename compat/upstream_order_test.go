@@ -11,7 +11,7 @@ import (
 	"testing"
 	"time"
 
-	"tercet.dev/tercet/compat/internal/redistest"
+	"tercet.dev/tercet/internal/testenv"
 )
 
 // twoShards is an upstream of two shards whose answers a test gives: first the one called a:1 has all slots.
@@ -101,7 +101,7 @@ func TestPassThroughOrder(t *testing.T) {
 	// From here on every client knows of the new shard. The second command either waits for the first one's answer, or is
 	// there already.
 	one.send("SET", "k", "second")
-	redistest.Until(t, 30*time.Second, "the second command", func() error {
+	testenv.Until(t, "the second command", func() error {
 		if len(up.asked) > 0 {
 			return nil
 		}

@@ -13,7 +13,8 @@ import (
 	"time"
 
 	"tercet.dev/tercet/compat/internal/proxy"
-	"tercet.dev/tercet/compat/internal/redistest"
+	"tercet.dev/tercet/internal/faultproxy"
+	"tercet.dev/tercet/internal/redistest"
 	"tercet.dev/tercet/internal/testenv"
 )
 
@@ -51,7 +52,7 @@ func TestListenerLogin(t *testing.T) {
 	c := dial(t, addr)
 	c.do("HELLO", "3")
 	c.want("SUBSCRIBE ch", ">3|$9|subscribe|$2|ch|:1")
-	redistest.Until(t, 30*time.Second, "logins", func() error {
+	testenv.Until(t, "logins", func() error {
 		if n := loginsAt(r); n < 5 {
 			return fmt.Errorf("%d", n)
 		}
@@ -100,7 +101,7 @@ func TestRefusedLogin(t *testing.T) {
 	s, addr := start(t, Options{Upstream: &locked{Upstream: Target(r.Addr())}, UpstreamKeep: []string{"order*"}})
 	c := dial(t, addr)
 	c.want("SET k v", "+OK")
-	redistest.Until(t, 30*time.Second, "the shared connection to know", func() error {
+	testenv.Until(t, "the shared connection to know", func() error {
 		for _, r := range s.proxy.Relays() {
 			if r.Conn != nil && r.NextLogin <= proxy.LoginRetry {
 				return nil
@@ -114,7 +115,7 @@ func TestRefusedLogin(t *testing.T) {
 // awaitShared waits until n commands are on their way over shared connections.
 func awaitShared(t *testing.T, s *Server, n int) {
 	t.Helper()
-	redistest.Until(t, 30*time.Second, "the commands on their way", func() error {
+	testenv.Until(t, "the commands on their way", func() error {
 		have := 0
 		for _, r := range s.proxy.Relays() {
 			have += r.Waiting
@@ -246,7 +247,7 @@ func TestSharedOrder(t *testing.T) {
 		})
 	}
 	wg.Wait()
-	redistest.Until(t, 20*time.Second, "sessions for half of the clients", func() error {
+	testenv.Until(t, "sessions for half of the clients", func() error {
 		// The one that asks is counted, too.
 		if _, got, _ := strings.Cut(r.Do("INFO", "clients"), "connected_clients:"); strings.Fields(got)[0] != fmt.Sprint(clients/2+proxy.RelayCount+1) {
 			return fmt.Errorf("connected clients: %.10s", got)
@@ -297,11 +298,11 @@ func TestSharedMachineLost(t *testing.T) {
 	t.Parallel()
 	primary := redistest.Start(t)
 	replica := redistest.Replica(t, primary)
-	name := redistest.NewEndpoint(t, primary.Addr())
+	name := faultproxy.New(t, primary.Addr())
 	_, _, addr := startWithin(t, Target(name.Addr()), Limits{})
 	old := patient(t, addr)
 	old.want("INCR n", ":1")
-	redistest.Until(t, 20*time.Second, "the replica", func() error {
+	testenv.Until(t, "the replica", func() error {
 		if got := replica.Do("GET", "n"); got != "1" {
 			return fmt.Errorf("%q", got)
 		}
@@ -311,7 +312,7 @@ func TestSharedMachineLost(t *testing.T) {
 	redistest.Promote(t, name, primary, replica)
 	old.want("GET n", "-ERR the connection to the upstream broke, the outcome is unknown")
 	for _, c := range []*client{old, patient(t, addr)} {
-		redistest.Until(t, 30*time.Second, "the new primary", func() error {
+		testenv.Until(t, "the new primary", func() error {
 			if got := c.do("GET", "n"); got != "$1|1" {
 				return fmt.Errorf("%s", got)
 			}
@@ -352,7 +353,7 @@ func TestTransactionsAfterFailover(t *testing.T) {
 	next := Target(second.Addr())
 	up.at.Store(&next)
 	write("2") // it is refused, or finds the connection closed
-	redistest.Until(t, 20*time.Second, "the new primary", func() error {
+	testenv.Until(t, "the new primary", func() error {
 		if got := write("3"); got != "*1|+OK" {
 			return errors.New(got)
 		}

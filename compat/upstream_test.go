@@ -10,8 +10,8 @@ import (
 
 	"github.com/valkey-io/valkey-go"
 
-	"tercet.dev/tercet/compat/internal/redistest"
 	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/internal/redistest"
 	"tercet.dev/tercet/internal/testenv"
 	"tercet.dev/tercet/raft"
 )
@@ -263,7 +263,7 @@ func TestPassThroughTransactions(t *testing.T) {
 	c.want("MULTI", "+OK")
 	c.want("SET a 8", "+QUEUED")
 	r.Do("CLIENT", "KILL", "TYPE", "normal")
-	redistest.Until(t, 20*time.Second, "the broken connection", func() error {
+	testenv.Until(t, "the broken connection", func() error {
 		if got := r.Do("INFO", "clients"); !strings.Contains(got, "connected_clients:1\r\n") && !strings.Contains(got, "connected_clients:1\n") {
 			return fmt.Errorf("%s", got)
 		}
@@ -284,7 +284,7 @@ func TestPassThroughBlockingAndMessages(t *testing.T) {
 	c := dial(t, addr)
 	c.send("BLPOP", "list", "0")
 	c.send("ECHO", "behind")
-	redistest.Until(t, 20*time.Second, "the client to block", func() error {
+	testenv.Until(t, "the client to block", func() error {
 		if !strings.Contains(r.Do("INFO", "clients"), "blocked_clients:1") {
 			return fmt.Errorf("not blocked")
 		}
@@ -325,14 +325,14 @@ func TestPassThroughBlockingAndMessages(t *testing.T) {
 	// A client that goes while it blocks leaves nothing behind.
 	gone := dial(t, addr)
 	gone.send("BLPOP", "list", "0")
-	redistest.Until(t, 20*time.Second, "the client to block", func() error {
+	testenv.Until(t, "the client to block", func() error {
 		if !strings.Contains(r.Do("INFO", "clients"), "blocked_clients:1") {
 			return fmt.Errorf("not blocked")
 		}
 		return nil
 	})
 	gone.nc.Close()
-	redistest.Until(t, 20*time.Second, "the client to be gone", func() error {
+	testenv.Until(t, "the client to be gone", func() error {
 		if !strings.Contains(r.Do("INFO", "clients"), "blocked_clients:0") {
 			return fmt.Errorf("still blocked")
 		}
@@ -346,7 +346,7 @@ func TestPassThroughWithoutUpstream(t *testing.T) {
 	c := dial(t, addr)
 	c.want("SET k v", "+OK")
 	r.Kill()
-	redistest.Until(t, 20*time.Second, "the broken connection", func() error {
+	testenv.Until(t, "the broken connection", func() error {
 		if got := c.do("GET", "k"); !strings.HasPrefix(got, "-ERR the upstream "+"redis://"+r.Addr()+" cannot be reached") {
 			return fmt.Errorf("%s", got)
 		}
@@ -377,7 +377,7 @@ func TestPassThroughDatabase(t *testing.T) {
 	has := func(want string) {
 		t.Helper()
 		r.Do("CLIENT", "KILL", "TYPE", "normal")
-		redistest.Until(t, 30*time.Second, "a new session", func() error {
+		testenv.Until(t, "a new session", func() error {
 			got := c.do("GET", "k")
 			if strings.HasPrefix(got, "-ERR the connection to the upstream") {
 				return fmt.Errorf("%s", got)
@@ -470,7 +470,7 @@ func TestPassThroughCache(t *testing.T) {
 	defer c.Close()
 	for _, value := range []string{"one", "two", "three"} {
 		r.Do("SET", "session:1", value)
-		redistest.Until(t, 30*time.Second, "the new value", func() error {
+		testenv.Until(t, "the new value", func() error {
 			got, err := c.DoCache(t.Context(), c.B().Get().Key("session:1").Cache(), time.Hour).ToString()
 			if err != nil || got != value {
 				return fmt.Errorf("%q, want %q: %w", got, value, err)
@@ -570,7 +570,7 @@ func TestPassThroughUnread(t *testing.T) {
 	for range 2 { // over a connection that clients share, and over one of its own
 		r.Do("CONFIG", "RESETSTAT")
 		c.raw(strings.Repeat(string(encodeCommand("GET", "k")), commands))
-		redistest.Until(t, 30*time.Second, "the upstream to answer everything", func() error {
+		testenv.Until(t, "the upstream to answer everything", func() error {
 			if stats := r.Do("INFO", "commandstats"); !strings.Contains(stats, fmt.Sprintf("cmdstat_get:calls=%d,", commands)) {
 				return fmt.Errorf("%s", stats)
 			}
@@ -592,7 +592,7 @@ func TestPassThroughUnread(t *testing.T) {
 	for _, c := range s.clients.list() {
 		c.kill("")
 	}
-	redistest.Until(t, 30*time.Second, "the memory to be given back", func() error {
+	testenv.Until(t, "the memory to be given back", func() error {
 		if n := s.memory.used.Load(); n != 0 {
 			return fmt.Errorf("%d bytes", n)
 		}

@@ -13,13 +13,13 @@ import (
 	"sync"
 	"sync/atomic"
 	"testing"
-	"time"
 
 	"github.com/hashicorp/go-hclog"
 	hraft "github.com/hashicorp/raft"
 	"go.uber.org/goleak"
 
 	"tercet.dev/tercet/internal/errs"
+	"tercet.dev/tercet/internal/testenv"
 	"tercet.dev/tercet/raft/internal/rafttest"
 	"tercet.dev/tercet/raft/internal/replica"
 )
@@ -32,7 +32,7 @@ func TestMain(m *testing.M) {
 const testTimeout = rafttest.Timeout
 
 var (
-	poll           = rafttest.Poll
+	poll           = testenv.Eventually
 	publishCommand = rafttest.Publish
 	receiveCommand = rafttest.Receive
 	ackCommand     = rafttest.Ack
@@ -165,21 +165,21 @@ func (c *cluster) all() []*Node {
 // eventually waits until ok holds.
 func (c *cluster) eventually(what string, ok func() bool) {
 	c.t.Helper()
-	deadline := time.After(testTimeout)
-	for !ok() {
-		select {
-		case <-deadline:
-			for _, n := range c.all() {
-				c.t.Logf("%s: %+v", n.cfg.Name, n.Status())
-			}
-			if file := os.Getenv("TERCET_TEST_STACKS"); file != "" {
-				buf := make([]byte, 16<<20)
-				_ = os.WriteFile(file, buf[:runtime.Stack(buf, true)], 0o600)
-			}
-			c.t.Fatalf("waited %v for: %s", testTimeout, what)
-		case <-time.After(2 * time.Millisecond):
+	held := false
+	defer func() {
+		if held {
+			return
 		}
-	}
+		for _, n := range c.all() {
+			c.t.Logf("%s: %+v", n.cfg.Name, n.Status())
+		}
+		if file := os.Getenv("TERCET_TEST_STACKS"); file != "" {
+			buf := make([]byte, 16<<20)
+			_ = os.WriteFile(file, buf[:runtime.Stack(buf, true)], 0o600)
+		}
+	}()
+	testenv.Eventually(c.t, what, ok)
+	held = true
 }
 
 // leader waits for a leader that is open for service and known to all running nodes, and returns its name.

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"tercet.dev/tercet/internal/errs"
+	"tercet.dev/tercet/internal/faultproxy"
 )
 
 // network carries the connections between the nodes of a cluster. Each direction of each link can be held, as by a cable
@@ -104,8 +105,7 @@ func (w *network) dial(ctx context.Context, from, address string) (net.Conn, err
 		_ = far.Close()
 		return nil, err
 	}
-	w.wg.Go(func() { w.carry(out, near, far) })
-	w.wg.Go(func() { w.carry(back, far, near) })
+	w.wg.Go(func() { (&faultproxy.Link{Client: near, Server: far}).Forward(w.carry(out), w.carry(back)) })
 	return own, nil
 }
 
@@ -127,22 +127,9 @@ func connected(ctx context.Context) (a, b net.Conn, err error) {
 	return a, b, nil
 }
 
-// carry takes what comes out of one end over the link into the other, the end included.
-func (w *network) carry(l link, from, to net.Conn) {
-	defer func() { _ = to.Close() }()
-	buf := make([]byte, 64<<10)
-	for {
-		n, err := from.Read(buf)
-		_ = w.pass(context.Background(), l)
-		if n > 0 {
-			if _, err := to.Write(buf[:n]); err != nil {
-				return
-			}
-		}
-		if err != nil {
-			return
-		}
-	}
+// carry returns the hook that holds data back while a link is held.
+func (w *network) carry(l link) faultproxy.Hook {
+	return func([]byte) bool { return w.pass(context.Background(), l) == nil }
 }
 
 // around returns both directions of a node's links.

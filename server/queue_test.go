@@ -15,7 +15,6 @@ import (
 	"sync"
 	"sync/atomic"
 	"testing"
-	"time"
 
 	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/internal/errs"
@@ -875,14 +874,5 @@ func TestLongPoll(t *testing.T) {
 // waitFor waits for a condition that becomes true by itself.
 func waitFor(t testing.TB, condition func() bool) {
 	t.Helper()
-	deadline := time.After(2 * time.Minute)
-	tick := time.NewTicker(time.Millisecond)
-	defer tick.Stop()
-	for !condition() {
-		select {
-		case <-tick.C:
-		case <-deadline:
-			t.Fatal("what the test waits for did not happen")
-		}
-	}
+	testenv.Eventually(t, "a condition", condition)
 }

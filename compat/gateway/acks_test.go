@@ -11,9 +11,9 @@ import (
 	"testing"
 	"time"
 
-	"tercet.dev/tercet/compat/internal/redistest"
 	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/internal/errs"
+	"tercet.dev/tercet/internal/redistest"
 	"tercet.dev/tercet/internal/testenv"
 )
 
@@ -29,7 +29,7 @@ func TestAcksTogether(t *testing.T) {
 		}
 		return args
 	})
-	a := open(t, Options{Target: Target{Addr: f.l.Addr().String(), Mode: Single}})
+	a := open(t, Options{Target: Target{Addr: f.Addr(), Mode: Single}})
 	const messages = 30
 	var receipts []string
 	for i := range messages {
@@ -44,7 +44,7 @@ func TestAcksTogether(t *testing.T) {
 	again := a.call("DELETE", "/api/v3/topic/t/consumer/g/lease/"+receipts[0], "").status
 	// A script seems to run, until all are there.
 	line := ackKey{topic: "t", group: "g"}
-	redistest.Until(t, 20*time.Second, "the line to be free", func() error {
+	testenv.Until(t, "the line to be free", func() error {
 		a.g.acks.mu.Lock()
 		defer a.g.acks.mu.Unlock()
 		if _, busy := a.g.acks.queues[line]; busy {
@@ -66,7 +66,7 @@ func TestAcksTogether(t *testing.T) {
 			})
 		}
 	}
-	redistest.Until(t, 20*time.Second, "all acknowledgements", func() error {
+	testenv.Until(t, "all acknowledgements", func() error {
 		a.g.acks.mu.Lock()
 		defer a.g.acks.mu.Unlock()
 		if n := len(a.g.acks.queues[line]); n != 2*messages {
@@ -114,7 +114,7 @@ func TestAcksTime(t *testing.T) {
 		_, err := a.g.acks.run(ctx, settle)
 		got <- err
 	}()
-	redistest.Until(t, 20*time.Second, "both", func() error {
+	testenv.Until(t, "both", func() error {
 		a.g.acks.mu.Lock()
 		defer a.g.acks.mu.Unlock()
 		if n := len(a.g.acks.queues[line]); n != 2 {

@@ -7,7 +7,7 @@ import (
 	"testing"
 	"time"
 
-	"tercet.dev/tercet/compat/internal/redistest"
+	"tercet.dev/tercet/internal/redistest"
 	"tercet.dev/tercet/internal/testenv"
 	"tercet.dev/tercet/server"
 )
@@ -50,7 +50,7 @@ func TestContact(t *testing.T) {
 	}
 	// What was held too long, which for this gateway is no time at all, goes to whoever asks next.
 	hasty := openContact(t, Options{Target: Target{Addr: r.Addr()}}, server.ContactOptions{Timeout: time.Millisecond})
-	redistest.Until(t, 10*time.Second, "the time-out", func() error {
+	testenv.Until(t, "the time-out", func() error {
 		if got := consumeFrom(hasty, "?consumer=fourth"); !strings.Contains(got, `"deliveryCount":2`) {
 			return fmt.Errorf("%s", got)
 		}

@@ -15,7 +15,8 @@ import (
 	"testing"
 	"time"
 
-	"tercet.dev/tercet/compat/internal/redistest"
+	"tercet.dev/tercet/internal/faultproxy"
+	"tercet.dev/tercet/internal/redistest"
 	"tercet.dev/tercet/internal/testenv"
 )
 
@@ -46,7 +47,7 @@ func TestDurabilityIsTold(t *testing.T) {
 
 	// What "all" are is found out anew: this gateway has started without any.
 	replica := redistest.Replica(t, r)
-	redistest.Until(t, 20*time.Second, "the replica", func() error {
+	testenv.Until(t, "the replica", func() error {
 		if !strings.Contains(r.Do("INFO", "replication"), "state=online") {
 			return fmt.Errorf("not online")
 		}
@@ -61,7 +62,7 @@ func TestDurabilityIsTold(t *testing.T) {
 
 	hasty := open(t, Options{Target: target, Worth: Worth{Replicas: 1, Timeout: 2 * time.Second}})
 	replica.Kill()
-	redistest.Until(t, 20*time.Second, "the replica's end", func() error {
+	testenv.Until(t, "the replica's end", func() error {
 		if !strings.Contains(r.Do("INFO", "replication"), "connected_slaves:0") {
 			return fmt.Errorf("still connected")
 		}
@@ -83,10 +84,10 @@ func TestReplicaGone(t *testing.T) {
 	t.Parallel()
 	first := redistest.Start(t)
 	second := redistest.Replica(t, first)
-	e := redistest.NewEndpoint(t, first.Addr())
+	e := faultproxy.New(t, first.Addr())
 	a := open(t, Options{Target: Target{Addr: e.Addr(), Mode: Single}, Worth: Worth{Replicas: 1, Timeout: time.Second}})
 	second.Do("REPLICAOF", "NO", "ONE")
-	redistest.Until(t, 20*time.Second, "the replica to leave", func() error {
+	testenv.Until(t, "the replica to leave", func() error {
 		if !strings.Contains(first.Do("INFO", "replication"), "connected_slaves:0") {
 			return fmt.Errorf("still connected")
 		}
@@ -107,7 +108,7 @@ func TestReplicaGone(t *testing.T) {
 	redistest.Replica(t, second)
 	e.Lead(second.Addr())
 	a.g.up.current.Load().since = time.Now().Add(-shortageRedial)
-	redistest.Until(t, 20*time.Second, "a publish at the new primary", func() error {
+	testenv.Until(t, "a publish at the new primary", func() error {
 		if got := send("t"); got.status != 201 {
 			return fmt.Errorf("%d %s", got.status, got.body)
 		}
@@ -120,12 +121,12 @@ func TestIdleBatcher(t *testing.T) {
 	testenv.Integration(t)
 	r := redistest.Start(t)
 	redistest.Replica(t, r)
-	e := redistest.NewEndpoint(t, r.Addr())
+	e := faultproxy.New(t, r.Addr())
 	a := open(t, Options{Target: Target{Addr: e.Addr(), Mode: Single}, Worth: Worth{Replicas: 1, Timeout: 30 * time.Second}})
 	a.send("t", "x")
 	used := time.Now()
 	e.Cut()
-	redistest.Until(t, time.Second, "the connection to be idle", func() error {
+	testenv.Until(t, "the connection to be idle", func() error {
 		if idle := time.Since(used); idle < 2*pingAfterIdle {
 			return fmt.Errorf("for %v", idle)
 		}
@@ -163,7 +164,7 @@ func TestFsyncIsTold(t *testing.T) {
 		}
 		return args
 	})
-	a := open(t, Options{Target: Target{Addr: f.l.Addr().String(), Mode: Single}, Worth: Worth{Fsync: true}, Require: Level{rankFsync, 0}})
+	a := open(t, Options{Target: Target{Addr: f.Addr(), Mode: Single}, Worth: Worth{Fsync: true}, Require: Level{rankFsync, 0}})
 	if got := a.call("POST", "/api/v3/topic/t", "x"); got.status/100 == 2 || !strings.Contains(got.body, "outcome_unknown") || !strings.Contains(got.body, "the primary did not have it on disk") {
 		t.Errorf("a publish that is not synced: %d %s", got.status, got.body)
 	}
@@ -196,7 +197,7 @@ func TestOrderOfWaits(t *testing.T) {
 		}
 		return args
 	})
-	a := open(t, Options{Target: Target{Addr: f.l.Addr().String(), Mode: Single}, Worth: Worth{Replicas: 1, Fsync: true}, Require: Level{rankFsync, 1}})
+	a := open(t, Options{Target: Target{Addr: f.Addr(), Mode: Single}, Worth: Worth{Replicas: 1, Fsync: true}, Require: Level{rankFsync, 1}})
 	mu.Lock()
 	sent = nil
 	mu.Unlock()
@@ -234,13 +235,13 @@ func TestMultiAZLog(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	_, port, _ := net.SplitHostPort(newFrontAt(t, l, r.Addr(), rewrite).l.Addr().String())
+	_, port, _ := net.SplitHostPort(newFrontAt(t, l, r.Addr(), rewrite).Addr())
 	secured, err := ParseTarget("rediss://localhost:"+port, ca)
 	if err != nil {
 		t.Fatal(err)
 	}
 	secured.Mode = Single // there is one server behind it, whatever it says
-	plain := Target{Addr: newFront(t, r.Addr(), rewrite).l.Addr().String(), Mode: Single}
+	plain := Target{Addr: newFront(t, r.Addr(), rewrite).Addr(), Mode: Single}
 	durable := []string{"redis_version:7.2.4", "valkey_version:9.0.0", "role:master", "cluster_enabled:1", "connected_slaves:1"}
 	without := func(i int) []string { return slices.Delete(slices.Clone(durable), i, i+1) }
 	for _, c := range []struct {
@@ -314,7 +315,7 @@ func TestBlockedCommand(t *testing.T) {
 		}
 		return args
 	})
-	target := Target{Addr: f.l.Addr().String(), Mode: Single}
+	target := Target{Addr: f.Addr(), Mode: Single}
 	for replicas, want := range map[int]string{0: "", 1: "the server does not know WAIT"} {
 		report, err := Probe(t.Context(), target, Worth{Replicas: replicas}, Reading{})
 		if err != nil {
@@ -337,9 +338,9 @@ func TestUpstreamClock(t *testing.T) {
 		}
 		return args
 	})
-	a := open(t, Options{Target: Target{Addr: f.l.Addr().String(), Mode: Single}})
+	a := open(t, Options{Target: Target{Addr: f.Addr(), Mode: Single}})
 	ahead.Store(24 * 3600)
-	redistest.Until(t, 30*time.Second, "a message that expires by the new time", func() error {
+	testenv.Until(t, "a message that expires by the new time", func() error {
 		a.send("t", "x", "Vqs-Retention-Seconds", "60")
 		fields := strings.Fields(r.Do("XREVRANGE", "t", "+", "-", "COUNT", "1"))
 		expires, err := strconv.ParseInt(fields[len(fields)-1], 10, 64)

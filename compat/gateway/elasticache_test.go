@@ -14,8 +14,8 @@ import (
 	"github.com/hashicorp/go-hclog"
 	"github.com/valkey-io/valkey-go"
 
-	"tercet.dev/tercet/compat/internal/redistest"
 	"tercet.dev/tercet/internal/errs"
+	"tercet.dev/tercet/internal/redistest"
 	"tercet.dev/tercet/internal/testenv"
 )
 
@@ -57,7 +57,7 @@ func TestOpenHasDeadline(t *testing.T) {
 		}
 		return args
 	})
-	_, err := Open(t.Context(), Options{Target: Target{Addr: f.l.Addr().String(), Mode: Single, timeout: 2 * time.Second}})
+	_, err := Open(t.Context(), Options{Target: Target{Addr: f.Addr(), Mode: Single, timeout: 2 * time.Second}})
 	if err == nil || !strings.Contains(err.Error(), secretKey) {
 		t.Errorf("Open: %v", err)
 	}
@@ -74,7 +74,7 @@ func TestServerless(t *testing.T) {
 		}
 		return args
 	})
-	target := Target{Addr: f.l.Addr().String(), Mode: Single}
+	target := Target{Addr: f.Addr(), Mode: Single}
 	if _, err := Open(t.Context(), Options{Target: target, Worth: Worth{MultiAZLog: true}}); err == nil || !strings.Contains(err.Error(), "Serverless has no durability option") {
 		t.Errorf("--multi-az-log: %v", err)
 	}
@@ -108,7 +108,7 @@ func TestKeysSurviveEviction(t *testing.T) {
 	a.send("t", "x", "Vqs-Idempotency-Key", "k")
 	r.Do("SET", "cached", "x", "EX", "3600")
 	r.Do("CONFIG", "SET", "maxmemory", "1")
-	redistest.Until(t, 20*time.Second, "eviction of all keys with a TTL", func() error {
+	testenv.Until(t, "eviction of all keys with a TTL", func() error {
 		if keyspace := r.Do("INFO", "keyspace"); !strings.Contains(keyspace, "expires=0") {
 			return errors.New(keyspace)
 		}
@@ -171,7 +171,7 @@ func TestClosedInFlight(t *testing.T) {
 		return args
 	})
 	defer close(release)
-	u, err := Connect(Target{Addr: f.l.Addr().String(), Mode: Single}, hclog.NewNullLogger())
+	u, err := Connect(Target{Addr: f.Addr(), Mode: Single}, hclog.NewNullLogger())
 	if err != nil {
 		t.Fatal(err)
 	}

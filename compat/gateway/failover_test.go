@@ -16,7 +16,8 @@ import (
 	"github.com/hashicorp/go-hclog"
 	"github.com/valkey-io/valkey-go"
 
-	"tercet.dev/tercet/compat/internal/redistest"
+	"tercet.dev/tercet/internal/faultproxy"
+	"tercet.dev/tercet/internal/redistest"
 	"tercet.dev/tercet/internal/testenv"
 	"tercet.dev/tercet/server"
 )
@@ -30,13 +31,13 @@ func TestFailover(t *testing.T) {
 		t.Run(how, func(t *testing.T) {
 			first := redistest.Start(t)
 			second := redistest.Start(t, "--replicaof", "127.0.0.1 "+strconv.Itoa(first.Port))
-			redistest.Until(t, 20*time.Second, "the replica", func() error {
+			testenv.Until(t, "the replica", func() error {
 				if !strings.Contains(first.Do("INFO", "replication"), "connected_slaves:1") {
 					return fmt.Errorf("not connected")
 				}
 				return nil
 			})
-			e := redistest.NewEndpoint(t, first.Addr())
+			e := faultproxy.New(t, first.Addr())
 			a := open(t, Options{Target: Target{Addr: e.Addr(), Mode: Single, timeout: responseTimeout}, Worth: Worth{Replicas: 1, Timeout: time.Second}, Require: Level{rankReplicas, 1}})
 
 			ctx, stop := context.WithCancel(t.Context())
@@ -65,7 +66,7 @@ func TestFailover(t *testing.T) {
 			more := func(n int64) {
 				t.Helper()
 				from := confirmed.Load()
-				redistest.Until(t, 30*time.Second, "more publishes", func() error {
+				testenv.Until(t, "more publishes", func() error {
 					if got := confirmed.Load() - from; got < n {
 						return fmt.Errorf("%d so far; outcomes %v", got, func() map[int]int {
 							mu.Lock()
@@ -153,7 +154,7 @@ func TestSilentConnection(t *testing.T) {
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			t.Parallel()
-			var toLose atomic.Pointer[redistest.Endpoint]
+			var toLose atomic.Pointer[faultproxy.Proxy]
 			f := newFront(t, redistest.Start(t).Addr(), func(_ net.Conn, args []string) []string {
 				if strings.Contains(strings.Join(args, " "), body) {
 					if e := toLose.Swap(nil); e != nil {
@@ -162,7 +163,7 @@ func TestSilentConnection(t *testing.T) {
 				}
 				return args
 			})
-			e := redistest.NewEndpoint(t, f.l.Addr().String())
+			e := faultproxy.New(t, f.Addr())
 			toLose.Store(e)
 			front := server.Options{Limits: server.Limits{RequestTimeout: time.Minute}}
 			a := openServer(t, Options{Target: Target{Addr: e.Addr(), Mode: Single, timeout: responseTimeout}}, front, server.ContactOptions{})
@@ -193,7 +194,7 @@ func TestBusy(t *testing.T) {
 		}
 		return args
 	})
-	a := open(t, Options{Target: Target{Addr: f.l.Addr().String(), Mode: Single}})
+	a := open(t, Options{Target: Target{Addr: f.Addr(), Mode: Single}})
 	for _, text := range []string{"BUSY Valkey is busy running a script.", "ERR max number of clients reached"} {
 		refusal.Store(text)
 		busy.Store(2)
@@ -209,10 +210,10 @@ func TestLostLease(t *testing.T) {
 	testenv.Integration(t)
 	first := redistest.Start(t)
 	second := redistest.Replica(t, first)
-	e := redistest.NewEndpoint(t, first.Addr())
+	e := faultproxy.New(t, first.Addr())
 	gates := []*api{open(t, Options{Target: Target{Addr: e.Addr(), Mode: Single}}), open(t, Options{Target: Target{Addr: e.Addr(), Mode: Single}})}
 	gates[0].send("t", "x")
-	redistest.Until(t, 20*time.Second, "the message at the replica", func() error {
+	testenv.Until(t, "the message at the replica", func() error {
 		if n := second.Do("XLEN", "t"); n != "1" {
 			return fmt.Errorf("%s entries", n)
 		}
@@ -223,7 +224,7 @@ func TestLostLease(t *testing.T) {
 	e.Lead(second.Addr())
 	e.Cut()
 	var held []message
-	redistest.Until(t, 20*time.Second, "the message from the new primary", func() error {
+	testenv.Until(t, "the message from the new primary", func() error {
 		r := gates[1].call("POST", "/api/v3/topic/t/consumer/g", "", "Accept", ndjson)
 		if r.status != 200 {
 			return fmt.Errorf("%d %s", r.status, r.body)
@@ -233,7 +234,7 @@ func TestLostLease(t *testing.T) {
 	})
 	for _, method := range []string{"PATCH", "DELETE"} {
 		var r answer
-		redistest.Until(t, 20*time.Second, "an answer about the lease that is lost", func() error {
+		testenv.Until(t, "an answer about the lease that is lost", func() error {
 			if r = gates[0].call(method, "/api/v3/topic/t/consumer/g/lease/"+lost.Receipt, `{"visibilityTimeoutSeconds":60}`); r.status >= 500 {
 				return fmt.Errorf("%d %s", r.status, r.body)
 			}
@@ -254,7 +255,7 @@ func TestLeasesThroughFailovers(t *testing.T) {
 	seed := testenv.Seed(t)
 	primary := redistest.Start(t)
 	replica := redistest.Replica(t, primary)
-	e := redistest.NewEndpoint(t, primary.Addr())
+	e := faultproxy.New(t, primary.Addr())
 	gates := []*api{open(t, Options{Target: Target{Addr: e.Addr(), Mode: Single}}), open(t, Options{Target: Target{Addr: e.Addr(), Mode: Single}})}
 	type lease struct{ granted, settled time.Time } // when the grant was heard of; when an acknowledgement set out that was taken
 	var mu sync.Mutex
@@ -302,7 +303,7 @@ func TestLeasesThroughFailovers(t *testing.T) {
 	}
 	for range 3 {
 		acks, twice := settled.Load()+100, again.Load()+5
-		redistest.Until(t, 30*time.Second, "more acknowledgements, and messages given out again", func() error {
+		testenv.Until(t, "more acknowledgements, and messages given out again", func() error {
 			if n, m := settled.Load(), again.Load(); n < acks || m < twice {
 				return fmt.Errorf("%d of %d, %d of %d", n, acks, m, twice)
 			}
@@ -483,7 +484,7 @@ func TestRestart(t *testing.T) {
 		}
 		waited <- r
 	}()
-	redistest.Until(t, 10*time.Second, "the receive to wait", func() error {
+	testenv.Until(t, "the receive to wait", func() error {
 		if !strings.Contains(r.Do("CLIENT", "LIST"), "cmd=xread") {
 			return fmt.Errorf("no blocked client")
 		}
@@ -609,7 +610,7 @@ func TestPatienceWithReplica(t *testing.T) {
 	}
 	r.Do("CONFIG", "RESETSTAT")
 	opened := openPatiently(t, r)
-	redistest.Until(t, 20*time.Second, "the gateway to try", func() error {
+	testenv.Until(t, "the gateway to try", func() error {
 		if !strings.Contains(r.Do("INFO", "errorstats"), "READONLY") {
 			return fmt.Errorf("nothing was refused")
 		}
@@ -716,7 +717,7 @@ func TestRefusedLogin(t *testing.T) {
 		}
 		got <- res
 	}()
-	redistest.Until(t, 20*time.Second, "a login that is refused", func() error {
+	testenv.Until(t, "a login that is refused", func() error {
 		if log := r.Do("ACL", "LOG"); !strings.Contains(log, "auth") {
 			return fmt.Errorf("%q", log)
 		}

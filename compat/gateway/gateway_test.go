@@ -14,8 +14,8 @@ import (
 	"testing"
 	"time"
 
-	"tercet.dev/tercet/compat/internal/redistest"
 	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/internal/redistest"
 	"tercet.dev/tercet/internal/testenv"
 	"tercet.dev/tercet/raft"
 	"tercet.dev/tercet/server"
@@ -315,7 +315,7 @@ func TestQueue(t *testing.T) {
 		a := a.in(t)
 		got := make(chan []message, 1)
 		go func() { got <- a.receive("wait", "g", "Tercet-Wait-Seconds", "60") }()
-		redistest.Until(t, 10*time.Second, "the receive to wait", func() error {
+		testenv.Until(t, "the receive to wait", func() error {
 			if !strings.Contains(r.Do("CLIENT", "LIST"), "cmd=xread") {
 				return fmt.Errorf("no blocked client")
 			}
@@ -429,7 +429,7 @@ func TestLostSecret(t *testing.T) {
 			defer func() { a.ack(400, "t", "g", forged) }()
 		}
 		b := open(t, Options{Target: Target{Addr: r.Addr()}})
-		redistest.Until(t, 20*time.Second, "one secret for both", func() error {
+		testenv.Until(t, "one secret for both", func() error {
 			if !bytes.Equal(b.g.Secret(), own) {
 				return fmt.Errorf("another one")
 			}
@@ -457,7 +457,7 @@ func TestWaitsEnd(t *testing.T) {
 			}
 			got <- r
 		}()
-		redistest.Until(t, 10*time.Second, "the receive to wait", func() error {
+		testenv.Until(t, "the receive to wait", func() error {
 			if !strings.Contains(r.Do("CLIENT", "LIST"), "cmd=xread") {
 				return fmt.Errorf("no blocked client")
 			}
@@ -506,7 +506,7 @@ func TestMaxDeliveries(t *testing.T) {
 	id := a.send("t", "alone")
 	a.extend(200, "t", "g", byID(a, "t", id).Receipt, 0)
 	byID(a, "t", id, "Vqs-Visibility-Timeout-Seconds", "1")
-	redistest.Until(t, 20*time.Second, "the dead letter", func() error {
+	testenv.Until(t, "the dead letter", func() error {
 		if got := a.call("GET", "/v1/topics/t/groups/g/parked", ""); strings.Count(got.body, `"messageId"`) != 2 {
 			return fmt.Errorf("%s", got.body)
 		}
@@ -535,7 +535,7 @@ func TestWaitingIsQuiet(t *testing.T) {
 		}
 		return args
 	})
-	a := open(t, Options{Target: Target{Addr: f.l.Addr().String(), Mode: Single}})
+	a := open(t, Options{Target: Target{Addr: f.Addr(), Mode: Single}})
 	wait := func(want int, headers ...string) {
 		t.Helper()
 		before := scripts.Load()
@@ -562,7 +562,7 @@ func TestWaitingReadsLittle(t *testing.T) {
 		defer close(done)
 		a.receive("t", "g", "Tercet-Wait-Seconds", "20")
 	}()
-	redistest.Until(t, 10*time.Second, "the receive to wait", func() error {
+	testenv.Until(t, "the receive to wait", func() error {
 		if !strings.Contains(r.Do("CLIENT", "LIST"), "cmd=xread") {
 			return fmt.Errorf("no blocked client")
 		}
@@ -639,7 +639,7 @@ func TestOldDeployment(t *testing.T) {
 	}
 	a.send("t", "new", "Vqs-Deployment-Id", "new")
 	m := a.one("t", "g", "new", "Vqs-Deployment-Id", "new")
-	redistest.Until(t, 20*time.Second, "the end of the old leases", func() error {
+	testenv.Until(t, "the end of the old leases", func() error {
 		now, err := strconv.Atoi(strings.Fields(r.Do("TIME"))[0])
 		if err != nil {
 			return err
@@ -668,7 +668,7 @@ func TestAbandonedReceive(t *testing.T) {
 		}
 		return args
 	})
-	a := open(t, Options{Target: Target{Addr: f.l.Addr().String(), Mode: Single}})
+	a := open(t, Options{Target: Target{Addr: f.Addr(), Mode: Single}})
 	id, err := engine.NewSealer(a.g.Secret()).ParseMessageID(a.send("t", "x"))
 	if err != nil {
 		t.Fatal(err)
@@ -884,7 +884,7 @@ func TestBatch(t *testing.T) {
 		most.Store(max(most.Load(), int64(len(args))))
 		return args
 	})
-	wide := open(t, Options{Target: Target{Addr: f.l.Addr().String(), Mode: Single}})
+	wide := open(t, Options{Target: Target{Addr: f.Addr(), Mode: Single}})
 	wide.status(200, wide.call("POST", "/api/v3/topic/wide/batch", strings.Repeat(part.String(), 100)+"--b--\r\n", "Content-Type", "multipart/mixed; boundary=b"))
 	if m := wide.one("wide", "g", "x"); len(m.Headers) != 30 || m.Headers["x-29"] != "v" {
 		t.Errorf("received the headers %v", m.Headers)

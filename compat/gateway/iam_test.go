@@ -9,10 +9,8 @@ import (
 	"encoding/hex"
 	"errors"
 	"fmt"
-	"io"
 	"net"
 	"net/url"
-	"strconv"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -24,8 +22,10 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 	"github.com/valkey-io/valkey-go"
 
-	"tercet.dev/tercet/compat/internal/redistest"
 	"tercet.dev/tercet/internal/errs"
+	"tercet.dev/tercet/internal/faultproxy"
+	"tercet.dev/tercet/internal/redistest"
+	"tercet.dev/tercet/internal/resptest"
 	"tercet.dev/tercet/internal/testenv"
 	"tercet.dev/tercet/server"
 )
@@ -106,57 +106,32 @@ func TestIAMToken(t *testing.T) {
 	}
 }
 
-// front stands before a real server, and passes commands on as rewrite returns them.
-type front struct {
-	l       net.Listener
-	behind  string
-	rewrite func(c net.Conn, args []string) []string
-	mu      sync.Mutex
-	conns   []net.Conn
-	group   sync.WaitGroup
+// newFront starts a proxy that passes commands on as rewrite returns them.
+func newFront(t *testing.T, behind string, rewrite func(c net.Conn, args []string) []string) *faultproxy.Proxy {
+	return newFrontAt(t, nil, behind, rewrite)
 }
 
-func newFront(t *testing.T, behind string, rewrite func(c net.Conn, args []string) []string) *front {
-	t.Helper()
-	l, err := net.Listen("tcp", "127.0.0.1:0")
-	if err != nil {
-		t.Fatal(err)
-	}
-	return newFrontAt(t, l, behind, rewrite)
+func newFrontAt(t *testing.T, at net.Listener, behind string, rewrite func(c net.Conn, args []string) []string) *faultproxy.Proxy {
+	return faultproxy.Start(t, faultproxy.Options{Listener: at, Target: behind, Serve: func(l *faultproxy.Link) {
+		l.Run(func() { forwardCommands(l, rewrite) }, func() { l.Copy(l.Client, l.Server, nil) })
+	}})
 }
 
-func newFrontAt(t *testing.T, l net.Listener, behind string, rewrite func(c net.Conn, args []string) []string) *front {
-	t.Helper()
-	s := &front{l: l, behind: behind, rewrite: rewrite}
-	s.group.Go(func() {
-		for {
-			c, err := l.Accept()
-			if err != nil {
-				return
-			}
-			s.group.Go(func() { s.serve(c) })
+func forwardCommands(l *faultproxy.Link, rewrite func(c net.Conn, args []string) []string) {
+	for in := bufio.NewReader(l.Client); ; {
+		args, err := resptest.ReadCommand(in)
+		if err == nil {
+			_, err = l.Server.Write(resptest.Encode(rewrite(l.Client, args)...))
 		}
-	})
-	t.Cleanup(func() {
-		l.Close()
-		s.cut()
-		s.group.Wait()
-	})
-	return s
-}
-
-func (s *front) cut() {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	for _, c := range s.conns {
-		c.Close()
+		if err != nil {
+			return
+		}
 	}
-	s.conns = nil
 }
 
 // iamServer checks each login as the service does.
 type iamServer struct {
-	*front
+	*faultproxy.Proxy
 	now      atomic.Int64 // Unix seconds
 	logins   atomic.Int64
 	waited   sync.Map     // the connections that were asked to WAIT
@@ -167,7 +142,7 @@ func newIAMServer(t *testing.T, behind string) *iamServer {
 	t.Helper()
 	s := &iamServer{}
 	s.now.Store(time.Date(2026, 3, 4, 5, 6, 7, 0, time.UTC).Unix())
-	s.front = newFront(t, behind, s.login)
+	s.Proxy = newFront(t, behind, s.login)
 	return s
 }
 
@@ -209,66 +184,6 @@ func (s *iamServer) check(user, token string) bool {
 	return subtle.ConstantTimeCompare([]byte(signature), []byte(sign(host, q, secretKid, "eu-central-1"))) == 1
 }
 
-func (s *front) serve(c net.Conn) {
-	back, err := net.Dial("tcp", s.behind)
-	if err != nil {
-		c.Close()
-		return
-	}
-	s.mu.Lock()
-	s.conns = append(s.conns, c, back)
-	s.mu.Unlock()
-	s.group.Go(func() {
-		io.Copy(c, back)
-		c.Close()
-	})
-	defer back.Close()
-	r := bufio.NewReader(c)
-	for {
-		args, err := readCommand(r)
-		if err != nil {
-			return
-		}
-		args = s.rewrite(c, args)
-		var b strings.Builder
-		fmt.Fprintf(&b, "*%d\r\n", len(args))
-		for _, a := range args {
-			fmt.Fprintf(&b, "$%d\r\n%s\r\n", len(a), a)
-		}
-		if _, err := io.WriteString(back, b.String()); err != nil {
-			return
-		}
-	}
-}
-
-// readCommand reads an array of bulk strings.
-func readCommand(r *bufio.Reader) ([]string, error) {
-	number := func(kind byte) (int, error) {
-		line, err := r.ReadString('\n')
-		if err != nil || len(line) < 4 || line[0] != kind {
-			return 0, fmt.Errorf("line %q: %w", line, err)
-		}
-		return strconv.Atoi(strings.TrimSpace(line[1:]))
-	}
-	n, err := number('*')
-	if err != nil {
-		return nil, err
-	}
-	args := make([]string, n)
-	for i := range args {
-		size, err := number('$')
-		if err != nil {
-			return nil, err
-		}
-		b := make([]byte, size+2)
-		if _, err := io.ReadFull(r, b); err != nil {
-			return nil, err
-		}
-		args[i] = string(b[:size])
-	}
-	return args, nil
-}
-
 // TestIAMOutage has AWS credentials fail for a time: connections that are logged in go on.
 func TestIAMOutage(t *testing.T) {
 	testenv.Integration(t)
@@ -284,10 +199,10 @@ func TestIAMOutage(t *testing.T) {
 			}
 			return given.Retrieve(ctx)
 		})}
-	a := open(t, Options{Target: Target{Addr: s.l.Addr().String(), Mode: Single, IAM: iam}})
+	a := open(t, Options{Target: Target{Addr: s.Addr(), Mode: Single, IAM: iam}})
 	a.send("t", "before")
 	out.Store(true)
-	redistest.Until(t, 20*time.Second, "logins without credentials", func() error {
+	testenv.Until(t, "logins without credentials", func() error {
 		if got := asked.Load(); got < 3 {
 			return fmt.Errorf("%d", got)
 		}
@@ -309,7 +224,7 @@ func TestIAMLogin(t *testing.T) {
 	}
 	iam.Now, iam.relogin = clock, 50*time.Millisecond
 	registry := prometheus.NewRegistry()
-	a := openServer(t, Options{Target: Target{Addr: s.l.Addr().String(), Mode: Single, IAM: iam}, Registerer: registry}, server.Options{Registerer: registry, Gatherer: registry}, server.ContactOptions{})
+	a := openServer(t, Options{Target: Target{Addr: s.Addr(), Mode: Single, IAM: iam}, Registerer: registry}, server.Options{Registerer: registry, Gatherer: registry}, server.ContactOptions{})
 	a.send("t", "one")
 	if age := a.metric("tercet_gateway_token_age_seconds"); age < 0 || age > 3600 {
 		t.Errorf("the token is %v seconds old", age)
@@ -318,7 +233,7 @@ func TestIAMLogin(t *testing.T) {
 	if before == 0 {
 		t.Fatal("nobody logged in")
 	}
-	redistest.Until(t, 20*time.Second, "a login on a live connection", func() error {
+	testenv.Until(t, "a login on a live connection", func() error {
 		a.send("t", "more")
 		if s.logins.Load() == before {
 			return fmt.Errorf("still %d logins", before)
@@ -337,7 +252,7 @@ func TestIAMLogin(t *testing.T) {
 		t.Errorf("a command ran %d times while a login was refused: %v", ran, err)
 	}
 	// A batcher that is busy all the time takes another connection before its login ends.
-	redistest.Until(t, 20*time.Second, "a second connection that waits for replicas", func() error {
+	testenv.Until(t, "a second connection that waits for replicas", func() error {
 		a.send("t", "more", "Tercet-Durability", "all")
 		if n := s.batchers.Load(); n < 2 {
 			return fmt.Errorf("%d connections", n)
@@ -346,8 +261,8 @@ func TestIAMLogin(t *testing.T) {
 	})
 	// Hours later, everything is cut: new connections need new tokens, and get them.
 	s.now.Add(13 * 3600)
-	s.cut()
-	redistest.Until(t, 20*time.Second, "a publish on new connections", func() error {
+	s.Cut()
+	testenv.Until(t, "a publish on new connections", func() error {
 		if r := a.call("POST", "/api/v3/topic/t", "later"); r.status != 201 {
 			return fmt.Errorf("%d %s", r.status, r.body)
 		}
@@ -356,7 +271,7 @@ func TestIAMLogin(t *testing.T) {
 	// A wrong secret is refused, in words that do not show it.
 	bad := *iam
 	bad.Credentials = credentials.NewStaticCredentialsProvider(accessKey, "wrong", "")
-	_, err = Open(t.Context(), Options{Target: Target{Addr: s.l.Addr().String(), Mode: Single, IAM: &bad}})
+	_, err = Open(t.Context(), Options{Target: Target{Addr: s.Addr(), Mode: Single, IAM: &bad}})
 	if err == nil || !strings.Contains(err.Error(), "WRONGPASS") || strings.Contains(err.Error(), "X-Amz") {
 		t.Errorf("a wrong secret: %v", err)
 	}

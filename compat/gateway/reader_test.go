@@ -7,136 +7,54 @@ import (
 	"net"
 	"slices"
 	"strings"
-	"sync"
 	"sync/atomic"
 	"testing"
-	"time"
 
-	"tercet.dev/tercet/compat/internal/redistest"
+	"tercet.dev/tercet/internal/faultproxy"
+	"tercet.dev/tercet/internal/redistest"
+	"tercet.dev/tercet/internal/resptest"
 	"tercet.dev/tercet/internal/testenv"
 )
 
 // zoned is a server as a service with availability zones runs it: INFO tells the zone. It counts the looks it is asked for.
 type zoned struct {
-	l      net.Listener
-	behind string
-	zone   string
-	looks  atomic.Int64
-	mu     sync.Mutex
-	conns  []net.Conn
-	group  sync.WaitGroup
+	*faultproxy.Proxy
+	zone  string
+	looks atomic.Int64
 }
 
 func newZoned(t *testing.T, behind *redistest.Server, zone string) *zoned {
-	t.Helper()
-	l, err := net.Listen("tcp", "127.0.0.1:0")
-	if err != nil {
-		t.Fatal(err)
-	}
-	z := &zoned{l: l, behind: behind.Addr(), zone: zone}
-	z.group.Go(func() {
-		for {
-			c, err := l.Accept()
-			if err != nil {
-				return
-			}
-			z.group.Go(func() { z.serve(c) })
-		}
-	})
-	t.Cleanup(z.close)
+	z := &zoned{zone: zone}
+	z.Proxy = faultproxy.Start(t, faultproxy.Options{Target: behind.Addr(), Serve: z.serve})
 	return z
 }
 
-func (z *zoned) addr() string { return z.l.Addr().String() }
-
-func (z *zoned) close() {
-	z.l.Close()
-	z.mu.Lock()
-	for _, c := range z.conns {
-		c.Close()
-	}
-	z.mu.Unlock()
-	z.group.Wait()
-}
-
-// serve passes commands on one at a time, so that the answer of INFO can be told from others.
-func (z *zoned) serve(c net.Conn) {
-	defer c.Close()
-	back, err := net.Dial("tcp", z.behind)
-	if err != nil {
-		return
-	}
-	defer back.Close()
-	z.mu.Lock()
-	z.conns = append(z.conns, c, back)
-	z.mu.Unlock()
-	results := make(chan bool, 1024) // whether the next answer is INFO's
-	done := make(chan struct{})
-	go func() {
-		defer close(done)
-		defer c.Close()
-		r := bufio.NewReader(back)
-		for isInfo := range results {
-			if !isInfo {
-				if err := copyReply(c, r); err != nil {
-					return
-				}
-				continue
+// serve passes commands on one at a time, so that the reply to INFO can be told from others.
+func (z *zoned) serve(l *faultproxy.Link) {
+	infos := make(chan bool, 1024) // whether the next reply is INFO's
+	l.Run(func() {
+		defer close(infos)
+		forwardCommands(l, func(_ net.Conn, args []string) []string {
+			if runsScript(args) {
+				z.looks.Add(1)
 			}
-			var b strings.Builder
-			if err := copyReply(&b, r); err != nil {
+			infos <- strings.EqualFold(args[0], "INFO")
+			return args
+		})
+	}, func() {
+		in := bufio.NewReader(l.Server)
+		for isInfo := range infos {
+			reply, err := resptest.ReadRaw(in)
+			if err != nil {
 				return
 			}
-			_, text, _ := strings.Cut(b.String(), "\r\n")
-			text += "availability_zone:" + z.zone + "\r\n" // behind Valkey's own, which is empty
-			fmt.Fprintf(c, "$%d\r\n%s\r\n", len(text), text)
-		}
-	}()
-	defer func() {
-		close(results)
-		back.Close()
-		<-done
-	}()
-	for r := bufio.NewReader(c); ; {
-		args, err := readCommand(r)
-		if err != nil {
-			return
-		}
-		if runsScript(args) {
-			z.looks.Add(1)
-		}
-		results <- strings.EqualFold(args[0], "INFO")
-		fmt.Fprintf(back, "*%d\r\n", len(args))
-		for _, a := range args {
-			fmt.Fprintf(back, "$%d\r\n%s\r\n", len(a), a)
-		}
-	}
-}
-
-// copyReply copies one reply.
-func copyReply(w io.Writer, r *bufio.Reader) error {
-	for need := 1; need > 0; need-- {
-		line, err := r.ReadString('\n')
-		if err != nil {
-			return err
-		}
-		io.WriteString(w, line)
-		n := 0
-		fmt.Sscanf(line[1:], "%d", &n)
-		switch line[0] {
-		case '$', '=':
-			if n >= 0 {
-				if _, err := io.CopyN(w, r, int64(n)+2); err != nil {
-					return err
-				}
+			if _, text, _ := strings.Cut(reply, "\r\n"); isInfo {
+				text += "availability_zone:" + z.zone + "\r\n" // behind Valkey's own, which is empty
+				reply = fmt.Sprintf("$%d\r\n%s\r\n", len(text), text)
 			}
-		case '*', '~', '>':
-			need += max(n, 0)
-		case '%':
-			need += 2 * n
+			io.WriteString(l.Client, reply)
 		}
-	}
-	return nil
+	})
 }
 
 // TestReaders has peeks answered by the replica in the gateway's zone, by another while it is away, and by the primary
@@ -147,11 +65,11 @@ func TestReaders(t *testing.T) {
 	zones := []*zoned{newZoned(t, redistest.Replica(t, primary), "use1-az1"), newZoned(t, redistest.Replica(t, primary), "use1-az2")}
 	near, far := zones[1], zones[0]
 	front := newZoned(t, primary, "use1-az3")
-	reading, err := ParseReading(far.addr()+","+near.addr(), "use1-az2")
+	reading, err := ParseReading(far.Addr()+","+near.Addr(), "use1-az2")
 	if err != nil {
 		t.Fatal(err)
 	}
-	a := open(t, Options{Target: Target{Addr: front.addr(), Mode: Single}, Reading: reading})
+	a := open(t, Options{Target: Target{Addr: front.Addr(), Mode: Single}, Reading: reading})
 	report := a.g.Report()
 	if len(report.Readers) != 2 || report.Readers[0].Zone != "use1-az1" || report.Readers[1].Zone != "use1-az2" || report.Readers[1].Role != "slave" || !report.Readers[1].Linked {
 		t.Fatalf("the report says of readers: %+v", report.Readers)
@@ -166,7 +84,7 @@ func TestReaders(t *testing.T) {
 			return nil
 		}
 	}
-	redistest.Until(t, 30*time.Second, "the message at the replica", peeked("x"))
+	testenv.Until(t, "the message at the replica", peeked("x"))
 	primaryLooks := front.looks.Load()
 	for range 5 {
 		if err := peeked("x")(); err != nil {
@@ -184,10 +102,10 @@ func TestReaders(t *testing.T) {
 		t.Errorf("a replica was asked %d times about a lease", n)
 	}
 	a.send("orders", "y")
-	near.close()
-	redistest.Until(t, 60*time.Second, "an answer without the nearest replica", peeked("y"))
-	far.close()
-	redistest.Until(t, 60*time.Second, "an answer without replicas", peeked("y"))
+	near.Close()
+	testenv.Until(t, "an answer without the nearest replica", peeked("y"))
+	far.Close()
+	testenv.Until(t, "an answer without replicas", peeked("y"))
 }
 
 // TestReadersOfACluster reads from the replicas that the cluster names.
@@ -207,7 +125,7 @@ func TestReadersOfACluster(t *testing.T) {
 		}
 		return ""
 	}
-	redistest.Until(t, 60*time.Second, "a peek at the replica", func() error {
+	testenv.Until(t, "a peek at the replica", func() error {
 		r := a.call("POST", "/api/v3/topic/orders/consumer/g", "", "Vqs-Visibility-Timeout-Seconds", "0", "Accept", "application/x-ndjson")
 		if ms := parse(t, r); len(ms) != 1 {
 			return fmt.Errorf("peeked %v", ms)
@@ -240,7 +158,7 @@ func TestParseReading(t *testing.T) {
 func TestSilentReader(t *testing.T) {
 	testenv.Integration(t)
 	r := redistest.Start(t)
-	e := redistest.NewEndpoint(t, r.Addr())
+	e := faultproxy.New(t, r.Addr())
 	a := open(t, Options{Target: Target{Addr: r.Addr(), Mode: Single}, Reading: Reading{Addrs: []string{e.Addr()}}})
 	a.send("t", "x")
 	silent, err := net.Listen("tcp", "127.0.0.1:0")

@@ -4,8 +4,8 @@ import (
 	"strings"
 	"testing"
 
-	"tercet.dev/tercet/compat/internal/redistest"
 	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/internal/redistest"
 	"tercet.dev/tercet/internal/testenv"
 )
 

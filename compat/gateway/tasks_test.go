@@ -6,8 +6,8 @@ import (
 	"testing"
 	"time"
 
-	"tercet.dev/tercet/compat/internal/redistest"
 	"tercet.dev/tercet/internal/limits"
+	"tercet.dev/tercet/internal/redistest"
 	"tercet.dev/tercet/internal/testenv"
 )
 
@@ -41,7 +41,7 @@ func TestQuietTopics(t *testing.T) {
 		t.Error("a delayed message depends on the gateway that took it")
 	}
 	first.send("short", "x", "Vqs-Retention-Seconds", "60")
-	redistest.Until(t, 20*time.Second, "the topic to be known", func() error {
+	testenv.Until(t, "the topic to be known", func() error {
 		if got := r.Do("ZSCORE", tasksKey, task{time.Minute, "short"}.String()); got == "" {
 			return fmt.Errorf("it is not: %s", r.Do("ZRANGE", tasksKey, "0", "-1"))
 		}
@@ -56,14 +56,14 @@ func TestQuietTopics(t *testing.T) {
 	r.Do("ZADD", tasksKey, "1", task{time.Minute, "short"}.String())
 	open(t, Options{Target: Target{Addr: r.Addr()}})
 	for topic, want := range map[string]string{"delayed": "1", "short": "0"} {
-		redistest.Until(t, 60*time.Second, "another gateway to see to "+topic, func() error {
+		testenv.Until(t, "another gateway to see to "+topic, func() error {
 			if got := r.Do("XLEN", topic); got != want {
 				return fmt.Errorf("%s entries", got)
 			}
 			return nil
 		})
 	}
-	redistest.Until(t, 20*time.Second, "the tasks to be done", func() error {
+	testenv.Until(t, "the tasks to be done", func() error {
 		if got := r.Do("ZRANGE", tasksKey, "0", "-1"); got != (task{limits.RetentionDefault, "delayed"}).String() {
 			return fmt.Errorf("left: %s, want the end of the delayed message alone", got)
 		}
@@ -79,7 +79,7 @@ func TestLostTask(t *testing.T) {
 	r.Do("XADD", "t", "1-1", "tercet-expires", "1000")
 	r.Do("ZADD", tasksKey, "1", "!"+task{time.Minute, "t"}.String())
 	open(t, Options{Target: Target{Addr: r.Addr()}})
-	redistest.Until(t, 60*time.Second, "somebody else to do it", func() error {
+	testenv.Until(t, "somebody else to do it", func() error {
 		if got := r.Do("XLEN", "t"); got != "0" {
 			return fmt.Errorf("%s entries", got)
 		}
@@ -96,7 +96,7 @@ func TestTasksOfOthers(t *testing.T) {
 	theirs := task{time.Minute, "theirs"}
 	r.Do("XADD", "theirs", "1-1", "tercet-expires", "1000")
 	r.Do("ZADD", tasksKey, "1", theirs.String())
-	redistest.Until(t, 20*time.Second, "the task to be given back", func() error {
+	testenv.Until(t, "the task to be given back", func() error {
 		if err := own.g.tasks.work(t.Context()); err != nil {
 			return err
 		}
@@ -111,7 +111,7 @@ func TestTasksOfOthers(t *testing.T) {
 		t.Errorf("given %v again, %v", due, err)
 	}
 	other := open(t, Options{Target: Target{Addr: r.Addr()}})
-	redistest.Until(t, 20*time.Second, "another gateway to do it", func() error {
+	testenv.Until(t, "another gateway to do it", func() error {
 		if err := other.g.tasks.work(t.Context()); err != nil {
 			return err
 		}

@@ -6,9 +6,8 @@ import (
 	"strconv"
 	"strings"
 	"testing"
-	"time"
 
-	"tercet.dev/tercet/compat/internal/redistest"
+	"tercet.dev/tercet/internal/redistest"
 	"tercet.dev/tercet/internal/testenv"
 )
 
@@ -23,7 +22,7 @@ func TestManyTopics(t *testing.T) {
 	for i := range topics {
 		go func() { received <- a.receive("waited"+strconv.Itoa(i), "g", "Tercet-Wait-Seconds", "60") }()
 	}
-	redistest.Until(t, 20*time.Second, "the receives to wait", func() error {
+	testenv.Until(t, "the receives to wait", func() error {
 		a.g.waits.mu.Lock()
 		defer a.g.waits.mu.Unlock()
 		if n := len(a.g.waits.byTopic); n < topics {
@@ -65,7 +64,7 @@ func TestWaitingKeepsItsConnection(t *testing.T) {
 	one := func() {
 		received := make(chan []message)
 		go func() { received <- a.receive("t", "g", "Tercet-Wait-Seconds", "60") }()
-		redistest.Until(t, 20*time.Second, "the receive to wait", func() error {
+		testenv.Until(t, "the receive to wait", func() error {
 			a.g.waits.mu.Lock()
 			defer a.g.waits.mu.Unlock()
 			if w := a.g.waits.byTopic["t"]; w == nil || len(w.waiting) == 0 {

@@ -1,27 +1,24 @@
 package kv
 
 import (
-	"bufio"
 	"fmt"
-	"io"
 	"math"
 	"math/rand/v2"
-	"net"
 	"slices"
 	"strconv"
 	"strings"
 	"testing"
-	"time"
 
 	"tercet.dev/tercet/internal/kv/kvtest"
+	"tercet.dev/tercet/internal/redistest"
+	"tercet.dev/tercet/internal/resptest"
 	"tercet.dev/tercet/internal/testenv"
 )
 
 // reference is a connection to a real server.
 type reference struct {
 	t     *testing.T
-	conn  net.Conn
-	r     *bufio.Reader
+	conn  *resptest.Conn
 	resp3 bool
 }
 
@@ -40,35 +37,26 @@ func (w wire) String() string {
 }
 
 func (s *reference) send(args ...string) {
-	b := fmt.Appendf(nil, "*%d\r\n", len(args))
-	for _, arg := range args {
-		b = fmt.Appendf(b, "$%d\r\n%s\r\n", len(arg), arg)
-	}
-	s.conn.SetDeadline(time.Now().Add(time.Minute))
-	if _, err := s.conn.Write(b); err != nil {
+	if err := s.conn.Send(resptest.Encode(args...)); err != nil {
 		s.t.Fatal(err)
 	}
 }
 
 func (s *reference) read() wire {
-	line, err := s.r.ReadString('\n')
+	r, err := resptest.Read(s.conn.In)
 	if err != nil {
 		s.t.Fatal(err)
 	}
-	w := wire{kind: line[0], text: line[1 : len(line)-2]}
-	switch n, _ := strconv.Atoi(w.text); {
-	case n < 0:
-	case w.kind == '$':
-		b := make([]byte, n+2)
-		if _, err := io.ReadFull(s.r, b); err != nil {
-			s.t.Fatal(err)
-		}
-		w.text = string(b[:n])
-	case w.kind == '*', w.kind == '~', w.kind == '%':
-		w.text = ""
-		for range n << btoi(w.kind == '%') {
-			w.items = append(w.items, s.read())
-		}
+	return wireOfReply(r)
+}
+
+func wireOfReply(r resptest.Reply) wire {
+	w := wire{kind: r.Kind}
+	if !r.IsAggregate() {
+		w.text = r.Text
+	}
+	for _, item := range r.Items {
+		w.items = append(w.items, wireOfReply(item))
 	}
 	return w
 }
@@ -154,8 +142,7 @@ func (s *reference) same(m *memory, args ...string) bool {
 }
 
 func dialReference(t *testing.T, program string) *reference {
-	conn := kvtest.StartServer(t, program)
-	return &reference{t: t, conn: conn, r: bufio.NewReader(conn)}
+	return &reference{t: t, conn: resptest.Dial(t, redistest.StartProgram(t, program).Addr())}
 }
 
 // TestDifferential runs random sequences of commands here and on real servers, in RESP2 and RESP3, with small and large keys.

@@ -7,6 +7,8 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"tercet.dev/tercet/internal/testenv"
 )
 
 // slotCount is the number of hash slots of a cluster.
@@ -52,7 +54,7 @@ func cluster(t *testing.T, count int, args func(*Server) []string) Shards {
 		c = append(c, n)
 	}
 	known := fmt.Sprintf("cluster_known_nodes:%d", count)
-	Until(t, 60*time.Second, "the cluster", func() error {
+	testenv.Until(t, "the cluster", func() error {
 		for _, n := range c {
 			if info := n.Do("CLUSTER", "INFO"); !strings.Contains(info, "cluster_state:ok") || !strings.Contains(info, known) {
 				return fmt.Errorf("%s", info)
@@ -116,7 +118,7 @@ func (c Shards) Replica(t *testing.T, of *Server) *Server {
 	r.Do("CLUSTER", "MEET", "127.0.0.1", strconv.Itoa(c[0].Port))
 	id := of.Do("CLUSTER", "MYID")
 	// Send REPLICATE only until it succeeds: each one restarts the synchronisation.
-	Until(t, 60*time.Second, "the shard's replica", func() error {
+	testenv.Until(t, "the shard's replica", func() error {
 		if !strings.Contains(r.Do("CLUSTER", "NODES"), id) {
 			return fmt.Errorf("the primary is not known yet")
 		}
@@ -125,7 +127,7 @@ func (c Shards) Replica(t *testing.T, of *Server) *Server {
 		}
 		return nil
 	})
-	Until(t, 60*time.Second, "the shard's replica to be connected", func() error {
+	testenv.Until(t, "the shard's replica to be connected", func() error {
 		if !strings.Contains(r.Do("INFO", "replication"), "master_link_status:up") {
 			return fmt.Errorf("not connected")
 		}
@@ -144,7 +146,7 @@ func (c Shards) Replica(t *testing.T, of *Server) *Server {
 func Failover(t *testing.T, replica *Server, while func()) {
 	t.Helper()
 	var asked time.Time
-	Until(t, 60*time.Second, "the failover", func() error {
+	testenv.Until(t, "the failover", func() error {
 		while()
 		if strings.Contains(replica.Do("INFO", "replication"), "role:master") {
 			return nil

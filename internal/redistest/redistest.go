@@ -1,4 +1,4 @@
-// Package redistest runs real redis-servers for tests.
+// Package redistest runs real Redis and Valkey servers for tests.
 package redistest
 
 import (
@@ -20,32 +20,41 @@ import (
 
 // Server is a real redis-server.
 type Server struct {
-	t    *testing.T
-	Port int
-	Dir  string
-	Args []string
-	cmd  *exec.Cmd
+	t testing.TB
+	// Program is a name on PATH, or a path.
+	Program string
+	Port    int
+	Dir     string
+	Args    []string
+	cmd     *exec.Cmd
 	// TLS makes Port accept only TLS. TLSPort is the additional TLS port of a server in a TLSCluster.
 	TLS     bool
 	TLSPort int
 }
 
 // New prepares a server on a free port; Run starts it.
-func New(t *testing.T, args ...string) *Server {
-	return &Server{t: t, Port: FreePort(t), Dir: t.TempDir(), Args: args}
+func New(t testing.TB, args ...string) *Server {
+	return &Server{t: t, Program: "redis-server", Port: FreePort(t), Dir: t.TempDir(), Args: args}
 }
 
 // Start starts a redis-server on a free port of the loopback and waits until it answers.
-func Start(t *testing.T, args ...string) *Server {
+func Start(t testing.TB, args ...string) *Server {
+	t.Helper()
+	return StartProgram(t, "redis-server", args...)
+}
+
+// StartProgram is Start for another server, such as valkey-server.
+func StartProgram(t testing.TB, program string, args ...string) *Server {
 	t.Helper()
 	r := New(t, args...)
-	r.Run()
+	r.Program = program
 	t.Cleanup(r.Kill)
+	r.Run()
 	return r
 }
 
 // FreePort returns a port that nobody listens on, with room for a cluster's bus above it.
-func FreePort(t *testing.T) int {
+func FreePort(t testing.TB) int {
 	t.Helper()
 	port, err := freeport.Choose(1)
 	if err != nil {
@@ -68,10 +77,10 @@ func (r *Server) Addr() string { return fmt.Sprintf("127.0.0.1:%d", r.Port) }
 // Run starts the server and waits until it answers.
 func (r *Server) Run() {
 	r.t.Helper()
-	testenv.Requires(r.t, "redis-server")
-	path, err := exec.LookPath("redis-server")
+	testenv.Requires(r.t, r.Program)
+	path, err := exec.LookPath(r.Program)
 	if err != nil {
-		r.t.Fatal("redis-server is needed: apt-get install redis-server")
+		r.t.Fatalf("this test needs %s: see `make deps`", r.Program)
 	}
 	port := []string{"--port", fmt.Sprint(r.Port)}
 	if r.TLS {
@@ -80,10 +89,11 @@ func (r *Server) Run() {
 	args := append(port, "--bind", "127.0.0.1", "--dir", r.Dir, "--save", "", "--daemonize", "no", "--logfile", filepath.Join(r.Dir, "log"),
 		"--repl-diskless-sync-delay", "0", "--repl-ping-replica-period", "1")
 	r.cmd = exec.Command(path, append(args, r.Args...)...)
+	r.cmd.Env = append(os.Environ(), "LC_ALL=C") // SORT ALPHA follows the locale
 	if err := r.cmd.Start(); err != nil {
 		r.t.Fatal(err)
 	}
-	Until(r.t, 20*time.Second, "redis-server on "+r.Addr(), func() error {
+	testenv.Until(r.t, r.Program+" on "+r.Addr(), func() error {
 		c, err := net.Dial("tcp", r.Addr())
 		if err != nil {
 			return err
@@ -102,6 +112,9 @@ func (r *Server) Run() {
 		return nil
 	})
 }
+
+// Process returns the running server's process.
+func (r *Server) Process() *os.Process { return r.cmd.Process }
 
 // Kill ends the server at once. Run can start it again.
 func (r *Server) Kill() {
@@ -139,28 +152,8 @@ func (r *Server) Client() valkey.Client {
 	return c
 }
 
-// Until calls f until it succeeds.
-func Until(t *testing.T, limit time.Duration, what string, f func() error) {
-	t.Helper()
-	limit *= 4 // the limit only guards against hangs, so allow for slow machines
-	deadline := time.After(limit)
-	tick := time.NewTicker(10 * time.Millisecond)
-	defer tick.Stop()
-	for {
-		err := f()
-		if err == nil {
-			return
-		}
-		select {
-		case <-deadline:
-			t.Fatalf("%s: not within %s: %v", what, limit, err)
-		case <-tick.C:
-		}
-	}
-}
-
 // Certificates returns the files of a new CA and of a certificate and key for localhost, but not for 127.0.0.1.
-func Certificates(t *testing.T) (ca, cert, key string) {
+func Certificates(t testing.TB) (ca, cert, key string) {
 	t.Helper()
 	authority := testcert.New(t, t.TempDir())
 	pair := authority.Issue("localhost", "localhost")

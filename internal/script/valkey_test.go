@@ -3,20 +3,15 @@
 package script
 
 import (
-	"bufio"
 	"flag"
-	"fmt"
-	"io"
 	"math/rand/v2"
-	"net"
 	"os"
-	"os/exec"
-	"path/filepath"
 	"strconv"
 	"strings"
 	"testing"
-	"time"
 
+	"tercet.dev/tercet/internal/redistest"
+	"tercet.dev/tercet/internal/resptest"
 	"tercet.dev/tercet/internal/testenv"
 )
 
@@ -24,32 +19,13 @@ var update = flag.Bool("update", false, "rewrite the replies in "+casesFile)
 
 // startValkey starts a real server and returns a function that evaluates a script on it.
 func startValkey(t *testing.T) func(source string) string {
-	dir, err := os.MkdirTemp("", "valkey") // t.TempDir may be too long for a socket.
-	if err != nil {
-		t.Fatal(err)
-	}
-	socket := filepath.Join(dir, "socket")
-	server := exec.Command("valkey-server", "--port", "0", "--unixsocket", socket, "--save", "", "--dir", dir)
-	if err := server.Start(); err != nil {
-		t.Fatalf("%v; see `make deps`", err)
-	}
-	t.Cleanup(func() { server.Process.Kill(); server.Wait(); os.RemoveAll(dir) })
-	conn, err := net.Dial("unix", socket)
-	for deadline := time.Now().Add(time.Minute); err != nil; conn, err = net.Dial("unix", socket) {
-		if time.Now().After(deadline) {
+	conn := resptest.Dial(t, redistest.StartProgram(t, "valkey-server").Addr())
+	do := func(args ...string) string {
+		r, err := conn.Do(args...)
+		if err != nil {
 			t.Fatal(err)
 		}
-		time.Sleep(10 * time.Millisecond)
-	}
-	t.Cleanup(func() { conn.Close() })
-	in := bufio.NewReader(conn)
-	do := func(args ...string) string {
-		command := fmt.Sprintf("*%d\r\n", len(args))
-		for _, arg := range args {
-			command += fmt.Sprintf("$%d\r\n%s\r\n", len(arg), arg)
-		}
-		io.WriteString(conn, command)
-		return readReply(t, in)
+		return renderReply(r)
 	}
 	for _, command := range []string{"HELLO 3", "HSET h f v", "SADD s m", "ZADD z 1.5 a"} {
 		do(strings.Fields(command)...)
@@ -61,32 +37,21 @@ func startValkey(t *testing.T) func(source string) string {
 	}
 }
 
-// readReply reads a reply in the notation of render.
-func readReply(t *testing.T, in *bufio.Reader) string {
-	line, err := in.ReadString('\n')
-	if err != nil {
-		t.Fatal(err)
-	}
-	line = strings.TrimSuffix(line, "\r\n")
-	n, _ := strconv.Atoi(line[1:])
-	switch line[0] {
-	case ':':
-		return line[1:]
-	case '$':
-		body := make([]byte, n+2)
-		io.ReadFull(in, body)
-		return fmt.Sprintf("%q", body[:n])
-	case '*', '~', '%':
-		if line[0] == '%' {
-			n *= 2
+// renderReply writes a reply in the notation of render.
+func renderReply(r resptest.Reply) string {
+	switch {
+	case r.Kind == ':':
+		return r.Text
+	case r.Kind == '$':
+		return strconv.Quote(r.Text)
+	case r.IsAggregate():
+		var items []string
+		for _, item := range r.Items {
+			items = append(items, renderReply(item))
 		}
-		items := make([]string, n)
-		for i := range items {
-			items[i] = readReply(t, in)
-		}
-		return line[:1] + "[" + strings.Join(items, " ") + "]"
+		return string(r.Kind) + "[" + strings.Join(items, " ") + "]"
 	}
-	return line
+	return string(r.Kind) + r.Text
 }
 
 // TestCasesOnValkey checks that the expected replies of TestCases are Valkey's.

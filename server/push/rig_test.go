@@ -20,6 +20,7 @@ import (
 	"tercet.dev/tercet/internal/app/client"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/feature"
+	"tercet.dev/tercet/internal/testenv"
 	"tercet.dev/tercet/raft"
 	"tercet.dev/tercet/server"
 	"tercet.dev/tercet/server/servertest"
@@ -118,22 +119,7 @@ func (w logWriter) Write(p []byte) (int, error) {
 }
 
 // until waits for a condition.
-func until(t *testing.T, what string, cond func() error) {
-	t.Helper()
-	deadline := time.Now().Add(patience)
-	tick := time.NewTicker(2 * time.Millisecond)
-	defer tick.Stop()
-	for {
-		err := cond()
-		if err == nil {
-			return
-		}
-		if time.Now().After(deadline) {
-			t.Fatalf("%s: %v", what, err)
-		}
-		<-tick.C
-	}
-}
+var until = testenv.Until
 
 // publish sends a message in plain HTTP and returns its ID.
 func (r *rig) publish(topic, body string, header ...string) string {

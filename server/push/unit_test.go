@@ -27,6 +27,7 @@ import (
 
 	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/internal/errs"
+	"tercet.dev/tercet/internal/faultproxy"
 	"tercet.dev/tercet/internal/feature"
 	"tercet.dev/tercet/internal/settings"
 	"tercet.dev/tercet/raft"
@@ -260,41 +261,15 @@ func TestSilentConnection(t *testing.T) {
 	app.StartTLS()
 	defer app.Close()
 	// A way to the endpoint on which, from some moment on, nothing arrives any more.
-	way, err := net.Listen("tcp", "127.0.0.1:0")
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer way.Close()
 	var silent atomic.Bool
-	go func() {
-		for {
-			from, err := way.Accept()
-			if err != nil {
-				return
-			}
-			to, err := net.Dial("tcp", app.Listener.Addr().String())
-			if err != nil {
-				t.Error(err)
-				return
-			}
-			go func() { _, _ = io.Copy(from, to); from.Close() }()
-			go func() {
-				defer to.Close()
-				b := make([]byte, 4<<10)
-				for {
-					n, err := from.Read(b)
-					if err != nil {
-						return
-					}
-					if !silent.Load() {
-						_, _ = to.Write(b[:n])
-					}
-				}
-			}()
+	way := faultproxy.Start(t, faultproxy.Options{Target: app.Listener.Addr().String(), Serve: func(l *faultproxy.Link) {
+		if !silent.Load() {
+			l.Forward(nil, nil)
 		}
-	}()
+	}})
+	defer way.Close()
 	ca := pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: app.Certificate().Raw})
-	c, u, err := (&Subscription{URL: "https://" + way.Addr().String(), CACertificate: string(ca)}).client(&Guard{Allow: loopback}, 1)
+	c, u, err := (&Subscription{URL: "https://" + way.Addr(), CACertificate: string(ca)}).client(&Guard{Allow: loopback}, 1)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -314,6 +289,7 @@ func TestSilentConnection(t *testing.T) {
 	}
 	until(t, "a push", push) // a busy machine may be late with its pongs
 	silent.Store(true)
+	way.Lose()
 	if err := push(); err == nil {
 		t.Error("an answer came out of the silence")
 	}

@@ -3,13 +3,14 @@ package compat
 import (
 	"bufio"
 	"errors"
-	"fmt"
 	"io"
 	"net"
-	"strconv"
 	"strings"
 	"testing"
 	"time"
+
+	"tercet.dev/tercet/internal/resptest"
+	"tercet.dev/tercet/internal/testenv"
 )
 
 // conn is a client that does nothing of its own accord: what a test sends is what goes out.
@@ -22,31 +23,20 @@ type conn struct {
 const patience = 2 * time.Minute
 
 func connect(addr string) (*conn, error) {
-	nc, err := net.DialTimeout("tcp", addr, 10*time.Second)
+	c, err := resptest.Connect(addr)
 	if err != nil {
 		return nil, err
 	}
-	return &conn{nc, bufio.NewReader(nc)}, nc.SetDeadline(time.Now().Add(patience))
+	return &conn{c.Conn, c.In}, nil
 }
 
 func dial(t *testing.T, addr string) *conn {
 	t.Helper()
-	c, err := connect(addr)
-	if err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(func() { c.nc.Close() })
-	return c
+	c := resptest.Dial(t, addr)
+	return &conn{c.Conn, c.In}
 }
 
-func encode(args ...string) string {
-	var b strings.Builder
-	fmt.Fprintf(&b, "*%d\r\n", len(args))
-	for _, a := range args {
-		fmt.Fprintf(&b, "$%d\r\n%s\r\n", len(a), a)
-	}
-	return b.String()
-}
+func encode(args ...string) string { return string(resptest.Encode(args...)) }
 
 // send writes commands, words separated by blanks, without waiting.
 func (c *conn) send(commands ...string) error {
@@ -60,35 +50,24 @@ func (c *conn) send(commands ...string) error {
 
 // reply reads one reply as text: lists in brackets, errors with their minus.
 func (c *conn) reply() (string, error) {
-	line, err := c.r.ReadString('\n')
-	if err != nil {
-		return "", err
-	}
-	kind, rest := line[0], strings.TrimRight(line[1:], "\r\n")
-	switch kind {
-	case '+', ':':
-		return rest, nil
-	case '-':
-		return "-" + rest, nil
-	}
-	n, err := strconv.Atoi(rest)
+	r, err := resptest.Read(c.r)
+	return replyText(r), err
+}
+
+func replyText(r resptest.Reply) string {
 	switch {
-	case err != nil:
-		return "", err
-	case n < 0:
-		return "nil", nil
-	case kind == '$':
-		b := make([]byte, n+2)
-		_, err := io.ReadFull(c.r, b)
-		return string(b[:n]), err
+	case r.Null:
+		return "nil"
+	case r.Kind == '-':
+		return "-" + r.Text
+	case !r.IsAggregate():
+		return r.Text
 	}
-	parts := make([]string, n)
-	for i := range parts {
-		if parts[i], err = c.reply(); err != nil {
-			return "", err
-		}
+	var parts []string
+	for _, item := range r.Items {
+		parts = append(parts, replyText(item))
 	}
-	return "[" + strings.Join(parts, " ") + "]", nil
+	return "[" + strings.Join(parts, " ") + "]"
 }
 
 // do sends one command and returns its reply.
@@ -113,20 +92,18 @@ func (c *conn) must(t *testing.T, line string) string {
 }
 
 // settled repeats a command that changes nothing when repeated until an election is over.
-func settled(t *testing.T, addr, line string) string {
+func settled(t *testing.T, addr, line string) (got string) {
 	t.Helper()
-	for deadline := time.Now().Add(patience); ; {
+	testenv.Until(t, line, func() error {
 		c, err := connect(addr)
-		var got string
-		if err == nil {
-			got, err = c.do(line)
-			c.nc.Close()
+		if err != nil {
+			return err
 		}
-		if err == nil && !strings.HasPrefix(got, "-") {
-			return got
+		defer c.nc.Close()
+		if got, err = c.do(line); strings.HasPrefix(got, "-") {
+			return errors.New(got)
 		}
-		if time.Now().After(deadline) {
-			t.Fatalf("%s: %s, %v", line, got, errors.Join(err))
-		}
-	}
+		return err
+	})
+	return got
 }

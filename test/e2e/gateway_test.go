@@ -15,32 +15,13 @@ import (
 	"testing"
 	"time"
 
+	"tercet.dev/tercet/internal/redistest"
 	"tercet.dev/tercet/internal/testenv"
 	"tercet.dev/tercet/test/harness"
 )
 
 // startRedis starts a real redis-server and returns its address.
-func startRedis(t *testing.T, args ...string) string {
-	t.Helper()
-	addr := harness.FreeAddr(t)
-	_, port, _ := strings.Cut(addr, ":")
-	cmd := exec.Command("redis-server", append([]string{"--port", port, "--bind", "127.0.0.1", "--save", "", "--dir", t.TempDir()}, args...)...)
-	if err := cmd.Start(); err != nil {
-		t.Fatalf("redis-server: %v; see `make deps`", err)
-	}
-	t.Cleanup(func() {
-		_ = cmd.Process.Kill()
-		_ = cmd.Wait()
-	})
-	harness.Until(t, 20*time.Second, "redis-server", func() error {
-		out, err := exec.Command("redis-cli", "-p", port, "PING").CombinedOutput()
-		if err != nil || strings.TrimSpace(string(out)) != "PONG" {
-			return fmt.Errorf("%s: %w", out, err)
-		}
-		return nil
-	})
-	return addr
-}
+func startRedis(t *testing.T, args ...string) string { return redistest.Start(t, args...).Addr() }
 
 // TestGatewaySDK runs the unmodified @vercel/queue client, in three releases, against two gateway
 // processes in front of one real redis-server, and stops them in good order.

@@ -7,10 +7,12 @@ import (
 	"net"
 	"regexp"
 	"sync"
+	"sync/atomic"
 	"testing"
 
 	"tercet.dev/tercet/compat/command"
 	"tercet.dev/tercet/compat/resp"
+	"tercet.dev/tercet/internal/faultproxy"
 	"tercet.dev/tercet/test/harness"
 )
 
@@ -30,48 +32,31 @@ type balancer struct {
 
 // link is one connection through the balancer.
 type link struct {
-	client, node net.Conn
+	*faultproxy.Link
 	// popping and reply are guarded by the balancer's lock.
 	popping bool
 	reply   []byte
 }
 
 func startBalancer(t *testing.T, c *harness.Cluster, jobName string) *balancer {
-	listener, err := net.Listen("tcp", "127.0.0.1:0")
-	if err != nil {
-		t.Fatal(err)
-	}
-	b := &balancer{address: listener.Addr().String(), jobName: regexp.MustCompile(jobName), delivered: map[string]bool{}}
-	var wg sync.WaitGroup
-	t.Cleanup(func() { listener.Close(); wg.Wait() })
-	wg.Go(func() {
-		for turn := 0; ; turn++ {
-			client, err := listener.Accept()
-			if err != nil {
-				return
-			}
-			l := &link{client: client}
-			for i := 0; i < len(c.Nodes) && l.node == nil; i++ {
-				l.node, _ = net.Dial("tcp", c.Nodes[(turn+i)%len(c.Nodes)].Valkey)
-			}
-			if l.node == nil {
-				client.Close()
-				continue
-			}
-			for _, forward := range []func(*link){b.forwardCommands, b.forwardReplies} {
-				wg.Go(func() {
-					forward(l)
-					l.client.Close()
-					l.node.Close()
-				})
-			}
+	b := &balancer{jobName: regexp.MustCompile(jobName), delivered: map[string]bool{}}
+	var turns atomic.Int64
+	dial := func() (node net.Conn, err error) {
+		for turn, i := int(turns.Add(1)-1), 0; i < len(c.Nodes) && node == nil; i++ {
+			node, err = net.Dial("tcp", c.Nodes[(turn+i)%len(c.Nodes)].Valkey)
 		}
-	})
+		return node, err
+	}
+	b.address = faultproxy.Start(t, faultproxy.Options{Dial: dial, Serve: func(through *faultproxy.Link) {
+		l := &link{Link: through}
+		inspect := func(reply []byte) bool { b.inspect(l, reply); return true }
+		l.Run(func() { b.forwardCommands(l) }, func() { l.Copy(l.Client, l.Server, inspect) })
+	}}).Addr()
 	return b
 }
 
 func (b *balancer) forwardCommands(l *link) {
-	commands := resp.NewReader(l.client, nil)
+	commands := resp.NewReader(l.Client, nil)
 	for {
 		args, err := commands.Next()
 		if err != nil {
@@ -83,21 +68,7 @@ func (b *balancer) forwardCommands(l *link) {
 			b.open++
 			b.mu.Unlock()
 		}
-		if _, err := l.node.Write(commands.Raw()); err != nil {
-			return
-		}
-	}
-}
-
-func (b *balancer) forwardReplies(l *link) {
-	buf := make([]byte, 32<<10)
-	for {
-		n, err := l.node.Read(buf)
-		if err != nil {
-			return
-		}
-		b.inspect(l, buf[:n])
-		if _, err := l.client.Write(buf[:n]); err != nil {
+		if _, err := l.Server.Write(commands.Raw()); err != nil {
 			return
 		}
 	}
@@ -107,7 +78,7 @@ func (b *balancer) forwardReplies(l *link) {
 func (b *balancer) inspect(l *link, next []byte) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	if !l.popping {
+	if !l.popping || len(next) == 0 {
 		return
 	}
 	l.reply = append(l.reply, next...)

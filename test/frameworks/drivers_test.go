@@ -7,7 +7,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"net"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -18,6 +17,7 @@ import (
 	"testing"
 	"time"
 
+	"tercet.dev/tercet/internal/redistest"
 	"tercet.dev/tercet/test/harness"
 )
 
@@ -225,13 +225,8 @@ func (d *drivers) await(what string, done func() bool) {
 
 // startValkey starts a real server that syncs every write, and returns its address.
 func startValkey(tb testing.TB, args ...string) string {
-	address, dir := harness.FreeAddr(tb), tb.TempDir()
-	host, port, _ := net.SplitHostPort(address)
-	harness.StartProcess(tb, filepath.Join(dir, "log"), dir, nil, append([]string{
-		"valkey-server", "--bind", host, "--port", port, "--save", "", "--appendonly", "yes", "--appendfsync", "always", "--repl-diskless-sync-delay", "0",
-	}, args...)...)
-	awaitInfo(tb, address, "role:")
-	return address
+	args = append([]string{"--appendonly", "yes", "--appendfsync", "always"}, args...)
+	return redistest.StartProgram(tb, "valkey-server", args...).Addr()
 }
 
 func awaitInfo(tb testing.TB, address, want string) {

@@ -6,21 +6,19 @@ import (
 	"errors"
 	"fmt"
 	"math/rand/v2"
-	"net"
 	"os"
 	"os/exec"
 	"regexp"
 	"strconv"
 	"strings"
-	"sync"
 	"sync/atomic"
 	"testing"
-	"time"
 
 	"github.com/valkey-io/valkey-go"
 
 	"tercet.dev/tercet/compat/gateway"
-	"tercet.dev/tercet/compat/internal/redistest"
+	"tercet.dev/tercet/internal/faultproxy"
+	"tercet.dev/tercet/internal/redistest"
 	"tercet.dev/tercet/internal/testenv"
 	"tercet.dev/tercet/test/harness"
 )
@@ -261,7 +259,7 @@ func TestBusySource(t *testing.T) {
 	ctx, stop := context.WithCancel(hasty(t))
 	ended := make(chan error, 1)
 	go func() { ended <- b.Run(ctx, true) }()
-	redistest.Until(t, 20*time.Second, "the group to be carried along", func() error {
+	testenv.Until(t, "the group to be carried along", func() error {
 		if to.Do("EXISTS", "orders") == "1" && strings.HasPrefix(to.Do("XINFO", "GROUPS", "orders"), "name\nbilling\nconsumers\n1\npending\n5\n") {
 			return nil
 		}
@@ -278,8 +276,7 @@ func TestBusySource(t *testing.T) {
 		t.Errorf("compared: %+v %v", c, err)
 	}
 	b.Close()
-	busy.l.Close()
-	busy.group.Wait()
+	busy.proxy.Close()
 }
 
 // TestForeign shows that an entry of the copy that the source never had is a difference.
@@ -404,7 +401,7 @@ func TestKilled(t *testing.T) {
 		}
 		// It is killed in the middle of its work: after a random number of entries more.
 		goal := min(length()+1+rnd.Int64N(int64(total/kills)), int64(total))
-		redistest.Until(t, 60*time.Second, "the bridge to go on", func() error {
+		testenv.Until(t, "the bridge to go on", func() error {
 			if n := length(); n < goal {
 				return fmt.Errorf("%d of %d", n, goal)
 			}
@@ -513,77 +510,39 @@ func TestGroupsElsewhere(t *testing.T) {
 // cutting stands before a server and breaks a connection after every third EXEC, when the server has carried it out and
 // before its answer is passed on.
 type cutting struct {
-	l      net.Listener
-	behind string
-	execs  atomic.Int64
-	cuts   atomic.Int64
-	group  sync.WaitGroup
+	proxy *faultproxy.Proxy
+	execs atomic.Int64
+	cuts  atomic.Int64
 	// cut is called when an answer was lost, before with what goes to the server.
 	cut    func()
 	before func([]byte)
 }
 
-func (c *cutting) serve(front net.Conn) {
-	defer front.Close()
-	back, err := net.Dial("tcp", c.behind)
-	if err != nil {
-		return
-	}
-	defer back.Close()
+func (c *cutting) serve(l *faultproxy.Link) {
 	var cut atomic.Bool
-	c.group.Go(func() {
-		defer front.Close()
-		buf := make([]byte, 64<<10)
-		for {
-			n, err := back.Read(buf)
-			if err != nil {
-				return
-			}
-			if cut.Load() && bytes.Contains(buf[:n], []byte("*")) {
-				c.cut()
-				return
-			}
-			if _, err := front.Write(buf[:n]); err != nil {
-				return
-			}
+	l.Forward(func(request []byte) bool {
+		if c.before != nil && len(request) > 0 {
+			c.before(request)
 		}
-	})
-	buf := make([]byte, 64<<10)
-	for {
-		n, err := front.Read(buf)
-		if err != nil {
-			return
-		}
-		if c.before != nil {
-			c.before(buf[:n])
-		}
-		if bytes.Contains(buf[:n], []byte("EXEC\r\n")) && c.execs.Add(1)%3 == 0 {
+		if bytes.Contains(request, []byte("EXEC\r\n")) && c.execs.Add(1)%3 == 0 {
 			cut.Store(true)
 			c.cuts.Add(1)
 		}
-		if _, err := back.Write(buf[:n]); err != nil {
-			return
+		return true
+	}, func(reply []byte) bool {
+		lose := cut.Load() && bytes.Contains(reply, []byte("*"))
+		if lose {
+			c.cut()
 		}
-	}
+		return !lose
+	})
 }
 
 // startCutting puts a cutting before a server.
 func startCutting(t *testing.T, server *redistest.Server, cut func(), before func([]byte)) (*cutting, gateway.Target) {
-	l, err := net.Listen("tcp", "127.0.0.1:0")
-	if err != nil {
-		t.Fatal(err)
-	}
-	c := &cutting{l: l, behind: server.Addr(), cut: cut, before: before}
-	c.group.Go(func() {
-		for {
-			front, err := l.Accept()
-			if err != nil {
-				return
-			}
-			c.group.Go(func() { c.serve(front) })
-		}
-	})
-	return c, gateway.Target{Addr: l.Addr().String(), Mode: gateway.Single}
+	c := &cutting{cut: cut, before: before}
+	c.proxy = faultproxy.Start(t, faultproxy.Options{Target: server.Addr(), Serve: c.serve})
+	return c, gateway.Target{Addr: c.proxy.Addr(), Mode: gateway.Single}
 }
 
 // ended closes a bridge that copied 3000 entries, unless err says otherwise, and the cutting before its server.
@@ -595,8 +554,7 @@ func (c *cutting) ended(t *testing.T, b *Bridge, err error) {
 		t.Errorf("%d entries are recorded", b.Copied)
 	}
 	b.Close()
-	c.l.Close()
-	c.group.Wait()
+	c.proxy.Close()
 }
 
 // TestLostAnswers loses the answers of transactions that happened: the record tells, and nothing is copied twice.

@@ -19,8 +19,9 @@ import (
 	"github.com/valkey-io/valkey-go"
 
 	"tercet.dev/tercet/compat/gateway"
-	"tercet.dev/tercet/compat/internal/redistest"
+	"tercet.dev/tercet/internal/faultproxy"
 	"tercet.dev/tercet/internal/limits"
+	"tercet.dev/tercet/internal/redistest"
 	"tercet.dev/tercet/internal/testenv"
 	"tercet.dev/tercet/test/harness"
 )
@@ -172,7 +173,7 @@ func consume(ctx context.Context, u *gateway.Upstream, rnd *rand.Rand) {
 // ask runs a command, again and again until it is answered.
 func ask(t *testing.T, u *gateway.Upstream, words ...string) (r valkey.ValkeyResult) {
 	t.Helper()
-	redistest.Until(t, 60*time.Second, strings.Join(words, " "), func() error {
+	testenv.Until(t, strings.Join(words, " "), func() error {
 		return u.Use(func(c valkey.Client) error {
 			r = c.Do(t.Context(), c.B().Arbitrary(words...).Build())
 			return r.Error()
@@ -301,7 +302,7 @@ func disturb(t *testing.T, p *producer, copied *gateway.Upstream, bridge *proces
 	step := total / (len(events) + 1)
 	for i, event := range events {
 		goal := i*step + step/2 + rnd.IntN(step)
-		redistest.Until(t, 10*time.Minute, "the copy to grow", func() error {
+		testenv.Until(t, "the copy to grow", func() error {
 			if !bridge.p.Alive() {
 				t.Fatalf("the bridge ended by itself:\n%s", bridge.p.Log())
 			}
@@ -345,7 +346,7 @@ func TestRedisToCluster(t *testing.T) {
 	cluster := harness.Start(t, harness.Options{})
 	primary := redistest.Start(t)
 	replica := redistest.Replica(t, primary)
-	name := redistest.NewEndpoint(t, primary.Addr())
+	name := faultproxy.New(t, primary.Addr())
 	copied := reach(t, nodes(cluster))
 
 	p := produce(t, name.Addr(), 1, total)
@@ -392,7 +393,7 @@ func TestClusterToRedis(t *testing.T) {
 	cluster := harness.Start(t, harness.Options{})
 	primary := redistest.Start(t)
 	replica := redistest.Replica(t, primary)
-	name := redistest.NewEndpoint(t, primary.Addr())
+	name := faultproxy.New(t, primary.Addr())
 	copied := reach(t, name.Addr())
 
 	p := produce(t, nodes(cluster), 0, total)
@@ -423,7 +424,7 @@ func TestClusterToRedis(t *testing.T) {
 		replica.Do("REPLICAOF", "127.0.0.1", "1")
 		// Twice: the answer to the last transaction may go down with the primary, and the bridge would not know that anything was lost.
 		last, grew := length(t, copied), 0
-		redistest.Until(t, time.Minute, "the copy to grow without its replica", func() error {
+		testenv.Until(t, "the copy to grow without its replica", func() error {
 			n := length(t, copied)
 			p.saw(n)
 			if n > last {
@@ -435,7 +436,7 @@ func TestClusterToRedis(t *testing.T) {
 			return nil
 		})
 		primary, replica = replica, redistest.Promote(t, name, primary, replica)
-		redistest.Until(t, time.Minute, "the bridge to meet a copy that has gone back", func() error {
+		testenv.Until(t, "the bridge to meet a copy that has gone back", func() error {
 			if _, err := grown(t, p, copied); err != nil {
 				return err
 			}
@@ -513,7 +514,7 @@ func migration(t *testing.T, from, to string, f func()) (sums []migratedLine) {
 			sums = append(sums, m)
 		}
 	}()
-	redistest.Until(t, 5*time.Minute, "the migration to say when to switch", func() error {
+	testenv.Until(t, "the migration to say when to switch", func() error {
 		if s := said.String(); !strings.Contains(s, "To cut over, stop the producers and consumers") {
 			return errors.New(s)
 		}

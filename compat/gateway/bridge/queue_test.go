@@ -12,8 +12,8 @@ import (
 	"time"
 
 	"tercet.dev/tercet/compat/gateway"
-	"tercet.dev/tercet/compat/internal/redistest"
 	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/internal/redistest"
 	"tercet.dev/tercet/internal/testenv"
 	"tercet.dev/tercet/test/harness"
 )
@@ -25,7 +25,7 @@ func startGateway(t *testing.T, upstream string) (*harness.Process, *harness.Cli
 	p := harness.StartProcess(t, filepath.Join(dir, "gateway.log"), dir, nil, harness.Binary(t), "gateway", "--upstream", upstream, "--http", addr)
 	c := harness.NewClient("http://" + addr)
 	t.Cleanup(c.Close)
-	redistest.Until(t, 60*time.Second, "the gateway", func() error {
+	testenv.Until(t, "the gateway", func() error {
 		if a := c.Do(t.Context(), http.MethodGet, "/readyz", nil, nil); a.Status != http.StatusOK {
 			return fmt.Errorf("%s", a)
 		}
@@ -46,7 +46,7 @@ func publish(t *testing.T, c *harness.Client, body string, header map[string]str
 func take(t *testing.T, c *harness.Client, group string, n int) map[string]harness.Delivery {
 	t.Helper()
 	got := make(map[string]harness.Delivery)
-	redistest.Until(t, 60*time.Second, fmt.Sprintf("%d messages for %s", n, group), func() error {
+	testenv.Until(t, fmt.Sprintf("%d messages for %s", n, group), func() error {
 		ds, a := c.Receive(t.Context(), harness.Receive{Topic: "orders", Group: group, Max: 10, Visibility: 5 * time.Minute, Multipart: true})
 		for _, d := range ds {
 			got[string(d.Body)] = d

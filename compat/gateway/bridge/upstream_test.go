@@ -14,7 +14,7 @@ import (
 	"github.com/valkey-io/valkey-go"
 
 	"tercet.dev/tercet/compat/gateway"
-	"tercet.dev/tercet/compat/internal/redistest"
+	"tercet.dev/tercet/internal/redistest"
 	"tercet.dev/tercet/internal/testenv"
 	"tercet.dev/tercet/test/harness"
 )
@@ -147,7 +147,7 @@ func TestMovingSlots(t *testing.T) {
 	_, owners[1], _ = sides[1].Owner("orders")
 	copied := func(n int) {
 		t.Helper()
-		redistest.Until(t, time.Minute, fmt.Sprintf("%d entries", n), func() error {
+		testenv.Until(t, fmt.Sprintf("%d entries", n), func() error {
 			if got := owners[1].Do("XLEN", "orders"); got != strconv.Itoa(n) {
 				return fmt.Errorf("%s", got)
 			}

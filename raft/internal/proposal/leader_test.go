@@ -16,6 +16,7 @@ import (
 	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/limits"
+	"tercet.dev/tercet/internal/testenv"
 	"tercet.dev/tercet/raft/internal/clock"
 	"tercet.dev/tercet/raft/internal/proposal/command"
 	"tercet.dev/tercet/raft/internal/rafttest"
@@ -25,7 +26,7 @@ import (
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
 var (
-	poll           = rafttest.Poll
+	poll           = testenv.Eventually
 	publishCommand = rafttest.Publish
 	receiveCommand = rafttest.Receive
 	ackCommand     = rafttest.Ack

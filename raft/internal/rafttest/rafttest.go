@@ -2,7 +2,6 @@
 package rafttest
 
 import (
-	"testing"
 	"time"
 
 	"tercet.dev/tercet/engine"
@@ -10,19 +9,6 @@ import (
 
 // Timeout limits every wait in a test. It only stops broken code from hanging, and asserts nothing about speed.
 const Timeout = 2 * time.Minute
-
-// Poll waits until ok holds.
-func Poll(t testing.TB, what string, ok func() bool) {
-	t.Helper()
-	deadline := time.After(Timeout)
-	for !ok() {
-		select {
-		case <-deadline:
-			t.Fatalf("waited %v for: %s", Timeout, what)
-		case <-time.After(time.Millisecond):
-		}
-	}
-}
 
 // Publish makes a publish of one message for each body.
 func Publish(topic string, bodies ...string) []byte {

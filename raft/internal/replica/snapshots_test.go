@@ -193,7 +193,7 @@ func TestSnapshotThatNobodyReads(t *testing.T) {
 	if err := next.Close(); err != nil {
 		t.Fatal(err)
 	}
-	rafttest.Poll(t, "the log to be free", func() bool { _, kept := source.floor(); return !kept })
+	testenv.Eventually(t, "the log to be free", func() bool { _, kept := source.floor(); return !kept })
 	if _, err := r.Read(make([]byte, 10)); !errors.Is(err, errUnread) {
 		t.Fatalf("reading it: %v", err)
 	}

@@ -21,6 +21,7 @@ import (
 	"go.uber.org/goleak"
 
 	"tercet.dev/tercet/internal/launch"
+	"tercet.dev/tercet/internal/testenv"
 )
 
 // childMode makes the test binary play a `tercet server`: "serve" answers as a node in sync until SIGTERM,
@@ -154,18 +155,7 @@ func waitInSync(t *testing.T, c *Cluster) launch.Status {
 }
 
 // await waits for a condition.
-func await(t *testing.T, what string, holds func() bool) {
-	t.Helper()
-	tick := time.NewTicker(time.Millisecond)
-	defer tick.Stop()
-	for timeout := time.After(2 * time.Minute); !holds(); {
-		select {
-		case <-tick.C:
-		case <-timeout:
-			t.Fatalf("waited in vain for %s", what)
-		}
-	}
-}
+var await = testenv.Eventually
 
 func TestStartAndStop(t *testing.T) {
 	c, notices := start(t, "serve", Options{Args: func(i int) []string { return []string{"--extra", "x" + strconv.Itoa(i)} }})

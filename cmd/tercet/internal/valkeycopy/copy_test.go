@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"os"
-	"os/exec"
 	"slices"
 	"strconv"
 	"strings"
@@ -18,7 +17,7 @@ import (
 	"tercet.dev/tercet/compat"
 	"tercet.dev/tercet/compat/gateway"
 	"tercet.dev/tercet/internal/freeport"
-	"tercet.dev/tercet/internal/kv/kvtest"
+	"tercet.dev/tercet/internal/redistest"
 	"tercet.dev/tercet/internal/testenv"
 	"tercet.dev/tercet/server/servertest"
 )
@@ -45,14 +44,7 @@ func dial(t *testing.T, target gateway.Target) *server {
 	return s
 }
 
-func until(t *testing.T, what string, done func() bool) {
-	t.Helper()
-	for deadline := time.Now().Add(time.Minute); !done(); time.Sleep(10 * time.Millisecond) {
-		if time.Now().After(deadline) {
-			t.Fatalf("timed out waiting for %s", what)
-		}
-	}
-}
+var until = testenv.Eventually
 
 func startTercet(t *testing.T) *server {
 	port, err := compat.New(compat.Options{Backend: servertest.Nodes(t, 1)[0], Logger: hclog.NewNullLogger(), Limits: compat.Limits{RequestTimeout: time.Minute}})
@@ -73,14 +65,9 @@ func freePort(t *testing.T) string {
 }
 
 func startValkey(t *testing.T, args ...string) *server {
-	port := freePort(t)
-	process := exec.Command(kvtest.ServerPath(t, "valkey-server"), append([]string{"--port", port, "--bind", "127.0.0.1", "--dir", t.TempDir(), "--save", ""}, args...)...)
-	if err := process.Start(); err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(func() { process.Process.Kill(); process.Wait() })
-	s := dial(t, gateway.Target{Addr: "127.0.0.1:" + port, Mode: gateway.Single})
-	s.process = process.Process
+	r := redistest.StartProgram(t, "valkey-server", args...)
+	s := dial(t, gateway.Target{Addr: r.Addr(), Mode: gateway.Single})
+	s.process = r.Process()
 	return s
 }
 
