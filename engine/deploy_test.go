@@ -7,6 +7,7 @@ import (
 	"testing"
 	"time"
 
+	"tercet.dev/tercet/engine/internal/apply"
 	"tercet.dev/tercet/engine/internal/group"
 	"tercet.dev/tercet/engine/internal/waiter"
 	"tercet.dev/tercet/internal/errs"
@@ -187,6 +188,9 @@ func TestDeploymentDeleted(t *testing.T) {
 // a campaign, at once: it would give up after SkipsMax blocks if it looked at them. From then on it does what it does in an
 // empty topic.
 func TestDeploymentBehind(t *testing.T) {
+	if apply.Invariants {
+		t.Skip("checking the invariants allocates for every cached block")
+	}
 	before := 200_000
 	if campaign() {
 		before = 10_000_000

@@ -622,6 +622,12 @@ func (m *queueModel) groupSet(c *GroupSet) errs.Code {
 			g.settings.NotBefore, g.settings.StartDelay = m.now+d.Milliseconds(), 0
 		}
 		m.fold(t, g)
+		for off, l := range g.given {
+			if most := g.settings.MaxDeliveries; l.released && !l.parked && most > 0 && l.count-l.base >= most {
+				l.deadline = m.now
+				m.giveUp(g, off, l)
+			}
+		}
 	}
 	return errs.OK
 }
