@@ -156,12 +156,7 @@ func applyInit(sh *shard.Shard, c *proto.Init, res *proto.Result) error {
 func skipCounters(gs *group.Set) {
 	gs.Incarnations += store.RecoverySkip
 	gs.IntakeCount += store.RecoverySkip
-	for _, g := range gs.All {
-		if g != nil { // deleted groups leave a nil slot
-			g.Epoch += store.RecoverySkip
-			g.Dirty = true
-		}
-	}
+	gs.SkipEpochs()
 }
 
 func applyOpenIntake(sh *shard.Shard, c *proto.OpenIntake, res *proto.Result) {

@@ -124,22 +124,10 @@ func (l *SkippedIterator) Next(gs *group.Set, g *group.Group, now int64) (*block
 	return l.heads[0].b, l.heads[0].i, nil
 }
 
-// AtCursor returns the first live message at or after the group's cursor. If there is none, it moves the cursor to the end of the log.
-func AtCursor(ts *topic.Set, g *group.Group, now int64) (*block.Block, uint32, error) {
-	b, i, err := ts.FirstLive(g.Topic, g.Cur, g.Next, now, true)
-	if err != nil {
-		return nil, 0, err
-	}
-	if g.Cur = b; b == nil && g.Next != g.Topic.Next {
-		g.Advance(g.Topic.Next)
-	}
-	return b, i, nil
-}
-
 // FollowDeploymentCursors moves the group's cursor past the messages that deployment cursors have passed, so that they no longer count as backlog.
 func FollowDeploymentCursors(ts *topic.Set, g *group.Group, now int64) error {
 	for range group.SkipsMax {
-		b, i, err := AtCursor(ts, g, now)
+		b, i, err := g.AtCursor(ts, now)
 		if err != nil {
 			return err
 		}
@@ -167,7 +155,7 @@ func SkipDeliveredByID(gs *group.Set, g *group.Group, dep uint64, now int64) err
 		return l != nil && l.Consumer == 0
 	}
 	for range group.SkipsMax {
-		b, i, err := AtCursor(gs.Topics, g, now)
+		b, i, err := g.AtCursor(gs.Topics, now)
 		if err != nil {
 			return err
 		}

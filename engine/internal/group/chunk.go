@@ -321,36 +321,6 @@ func (gs *Set) ChunkShift() uint8 {
 	return gs.Config.PageShift
 }
 
-// Rechunk moves a group's unacknowledged messages into chunks of another size. The group's counters and timers do not change.
-func (g *Group) Rechunk(shift uint8) {
-	old := slices.Collect(g.ChunksIn(0, order.Endless))
-	for _, c := range old {
-		g.deleteChunk(g.pager.open(c))
-	}
-	g.Shift, g.Dirty = shift, true
-	for _, from := range old {
-		for _, l := range from.Slots {
-			if l.State == slotFree {
-				continue
-			}
-			off, note := from.offset(&l), from.notes[l.low]
-			c := g.chunk(off)
-			if c == nil {
-				c = &Chunk{Dirty: true}
-				g.putChunk(off>>shift, c)
-			}
-			l.low = uint16(off - c.Base)
-			c.extendIDBounds(l.Stream, c.live == 0)
-			c.noteConsumer(l.Consumer)
-			c.setNote(l.low, note)
-			c.Slots = append(c.Slots, l)
-			c.live++
-			g.pager.charge(c)
-		}
-		from.Slots = nil
-	}
-}
-
 // addChunk adds a chunk loaded from the store to the group and updates its counters. The next Rebuild adds the chunk's timers.
 func (g *Group) addChunk(key uint64, c *Chunk) error {
 	g.putChunk(key, c)

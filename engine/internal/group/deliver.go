@@ -16,6 +16,7 @@ import (
 // instead.
 func (gs *Set) DeliverNew(ds []proto.Delivery, g *Group, b *block.Block, i uint32, visibility int64) []proto.Delivery {
 	off := b.Base + uint64(i)
+	g.EntriesRead = -1 // XINFO then estimates it: maintaining it would slow every receive
 	l := g.GrantFirst(off, b.Dep(i), b.StreamOf(i), b.Expiry(i), gs.Stamp.Cluster, visibility)
 	if key := b.Key(i); key.Coalesces() && gs.ClaimKey(g, off, l, key.ID()) != errs.OK {
 		return ds
@@ -45,6 +46,17 @@ func (gs *Set) DeliverAgain(ds []proto.Delivery, g *Group, v *proto.ReceiveView,
 		return slices.Insert(ds, 0, d), true
 	}
 	return append(ds, d), true
+}
+
+// FinishReceive counts the deliveries of one receive against the group's rate, and records their
+// consumer and ages.
+func (gs *Set) FinishReceive(g *Group, ds []proto.Delivery, consumer []byte) {
+	now := gs.Stamp
+	g.TakeTokens(len(ds), now.Cluster)
+	gs.Past.RecordConsumer(ds, consumer)
+	for i := range ds {
+		g.Ages.Note(now.Cluster, now.Wall-ds[i].PublishedAt)
+	}
 }
 
 // ExpiredRouted finds the message with this ID if its retention has ended but it still exists as a redriven dead letter, and a receive by

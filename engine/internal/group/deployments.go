@@ -386,15 +386,6 @@ func (g *Group) Undelivered(b *block.Block, i uint32, now int64) bool {
 	return b.Expiry(i) > now && !g.Topic.Removed(off) && !g.Passed(off, b.Dep(i)) && (g.Ahead == 0 || g.Find(off) == nil)
 }
 
-// AdvanceIn moves the group's cursor past the first n messages of b. It also raises the group's last-delivered stream ID (Pos), unless that
-// is already higher.
-func (g *Group) AdvanceIn(b *block.Block, n uint32) {
-	g.Advance(b.Base + uint64(n))
-	if id := b.StreamOf(n - 1); proto.Less(g.Pos, id) {
-		g.Pos, g.EntriesRead = id, -1
-	}
-}
-
 // Awaited reports whether a current or past long poll on the group accepts messages of the deployment.
 func (g *Group) Awaited(dep uint64) bool {
 	for d := range g.Waits {

@@ -1,7 +1,6 @@
 package group
 
 import (
-	"math"
 	"slices"
 	"sync/atomic"
 
@@ -218,30 +217,6 @@ func (g *Group) Remove(off uint64, l *Lease) {
 	}
 }
 
-// Advance moves the cursor to next. The messages passed must be delivered, expired or already acknowledged.
-func (g *Group) Advance(next uint64) {
-	pass := func(off uint64, l *Lease) {
-		if g.Passed(off, l.Dep) {
-			return // the cursor of this message's deployment has already passed it
-		}
-		if p := g.Parts[l.Dep]; p != nil && p.Keeps(off) {
-			return // the message was skipped while its deployment was excluded, so only that deployment's cursor can pass it
-		}
-		if l.State == SettledAhead {
-			g.Remove(off, l)
-		} else {
-			g.Ahead--
-		}
-	}
-	if g.Ahead > 0 {
-		for c := range g.ChunksIn(g.Next, next) {
-			g.EachIn(c, g.Next, next, pass)
-		}
-	}
-	g.Next = next
-	g.Dirty = true
-}
-
 // Grant starts a new lease on an unacknowledged message and counts a delivery.
 func (g *Group) Grant(off uint64, l *Lease, now, visibility int64) {
 	if l.Running() {
@@ -252,7 +227,7 @@ func (g *Group) Grant(off uint64, l *Lease, now, visibility int64) {
 	}
 	g.Epoch++
 	l.Epoch = g.Epoch
-	l.Count = min(l.Count, math.MaxUint32-1) + 1 // saturates: XNACK FATAL and RETRYCOUNT can set the maximum
+	l.Count = l.NextCount()
 	l.Granted, l.Deadline = now, now+visibility
 	l.State, l.Flags, l.Routed, l.Claims = Leased, 0, false, 0
 	g.CountInflight(1)
@@ -262,6 +237,12 @@ func (g *Group) Grant(off uint64, l *Lease, now, visibility int64) {
 	}
 	g.Touch(off)
 	g.Schedule(&g.leaseEnds, order.Timer{At: l.Deadline, Off: off})
+}
+
+// AllowTakeOver lets a receive by ID take over a live lease as the same delivery.
+func (g *Group) AllowTakeOver(off uint64, l *Lease) {
+	l.Routed = true
+	g.Touch(off)
 }
 
 // TakeOver transfers a lease to a consumer that requested the message by ID, after the holder allowed that (Lease.Routed). The lease gets a

@@ -1,6 +1,7 @@
 package group
 
 import (
+	"math"
 	"time"
 
 	"tercet.dev/tercet/engine/internal/proto"
@@ -86,3 +87,7 @@ func (l *Lease) Due() int64 {
 	}
 	return l.Deadline
 }
+
+// NextCount returns the delivery count after one more delivery. It saturates, because XNACK FATAL
+// and RETRYCOUNT can set the maximum.
+func (l *Lease) NextCount() uint32 { return min(l.Count, math.MaxUint32-1) + 1 }

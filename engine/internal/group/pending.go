@@ -2,16 +2,11 @@ package group
 
 import (
 	"encoding/binary"
-	"fmt"
 	"math"
-	"slices"
 	"sort"
-
-	"github.com/cockroachdb/pebble/v2"
 
 	"tercet.dev/tercet/engine/internal/order"
 	"tercet.dev/tercet/engine/internal/proto"
-	"tercet.dev/tercet/engine/internal/store"
 	"tercet.dev/tercet/engine/internal/topic"
 	"tercet.dev/tercet/internal/codec"
 	"tercet.dev/tercet/internal/feature"
@@ -37,17 +32,6 @@ type streamGroup struct {
 	Settled int      // number of messages acknowledged before the cursor reached them; they stay in the unacknowledged set but are not pending
 }
 
-// Consumer is a named consumer. Times are wall-clock ms; active is -1 until its first delivery.
-type Consumer struct {
-	name          string
-	Num           uint32
-	Seen, active  int64
-	Pending       int
-	dirty, stored bool
-	// Polled is the wall time of the last empty poll that this node answered without a log entry. It is not replicated.
-	Polled int64
-}
-
 // Flags of a group's row.
 const (
 	groupValkey = 1 << iota
@@ -71,95 +55,6 @@ func parseStreamGroup(r *proto.Reader) streamGroup {
 		version = r.Uvarint()
 	}
 	return streamGroup{Valkey: f&groupValkey != 0, Version: version, EntriesRead: r.Varint(), consumerCount: uint32(r.UpTo(1<<32 - 1))}
-}
-
-func (c *Consumer) appendRow(b []byte) []byte {
-	b = append(b, store.RowVersion)
-	b = codec.AppendBytes(b, c.name)
-	b = codec.AppendVarint(b, c.Seen)
-	return codec.AppendVarint(b, c.active)
-}
-
-func parseConsumer(num uint32, row []byte) (*Consumer, error) {
-	r := proto.NewReader(row)
-	if v := r.Byte(); v != store.RowVersion {
-		return nil, store.RowError(store.RowConsumer, v)
-	}
-	c := &Consumer{Num: num, name: r.Text(), Seen: r.Varint(), active: r.Varint(), stored: true}
-	return c, r.Err()
-}
-
-func (g *Group) addConsumer(c *Consumer) {
-	if g.Consumers == nil {
-		g.Consumers, g.byNum = make(map[string]*Consumer), make(map[uint32]*Consumer)
-	}
-	g.Consumers[c.name], g.byNum[c.Num] = c, c
-}
-
-func (gs *Set) loadConsumer(key, v []byte) error {
-	tinc, _ := store.KeyPart(key, 0)
-	ginc, _ := store.KeyPart(key, 1)
-	num, _ := store.KeyPart(key, 2)
-	t := gs.Topics.ByInc[tinc]
-	if t == nil || Of(t).ByInc[ginc] == nil {
-		return fmt.Errorf("consumer of unknown group %d: %w", ginc, proto.ErrMalformed)
-	}
-	c, err := parseConsumer(uint32(num), v)
-	if err != nil {
-		return err
-	}
-	Of(t).ByInc[ginc].addConsumer(c)
-	return nil
-}
-
-func (gs *Set) encodeConsumers(batch *pebble.Batch, g *Group) {
-	for _, num := range g.goneConsumers {
-		_ = batch.Delete(gs.Key(store.RowConsumer, g.Topic.Inc, g.Inc, uint64(num)), nil) // writes to an in-memory batch cannot fail
-	}
-	g.goneConsumers = nil
-	for _, num := range g.consumerNumbers() {
-		if c := g.byNum[num]; c.dirty {
-			c.dirty, c.stored = false, true
-			gs.Put(batch, c.appendRow(gs.RowBuf[:0]), store.RowConsumer, g.Topic.Inc, g.Inc, uint64(num))
-		}
-	}
-}
-
-func (g *Group) consumerNumbers() []uint32 {
-	if len(g.byNum) == 0 {
-		return nil
-	}
-	out := make([]uint32, 0, len(g.byNum))
-	for num := range g.byNum {
-		out = append(out, num)
-	}
-	slices.Sort(out)
-	return out
-}
-
-// appendConsumers appends all consumers in their canonical form.
-func (g *Group) appendConsumers(b []byte) []byte {
-	b = binary.AppendUvarint(b, uint64(len(g.byNum)))
-	for _, num := range g.consumerNumbers() {
-		b = binary.AppendUvarint(b, uint64(num))
-		b = g.byNum[num].appendRow(b)
-	}
-	return b
-}
-
-// ConsumerNamed returns the consumer, creating it if needed, and updates its last-seen time.
-func (g *Group) ConsumerNamed(name string, wall int64) (c *Consumer, isNew bool) {
-	c = g.Consumers[name]
-	if c == nil {
-		g.consumerCount++
-		c = &Consumer{name: name, Num: g.consumerCount, active: -1}
-		g.addConsumer(c)
-		isNew = true
-	}
-	if c.Seen != wall || isNew {
-		c.Seen, c.dirty, g.Dirty = wall, true, true
-	}
-	return c, isNew
 }
 
 // SetOwner makes c the owner of an unacknowledged message. nil means the HTTP consumer.
@@ -332,16 +227,6 @@ func (g *Group) CountAhead() {
 	}
 }
 
-// rewind moves the cursor back.
-func (g *Group) rewind(next uint64) {
-	g.Next = next
-	g.ResetPartitions()
-	g.CountAhead()
-	g.Rebuild()
-	g.Cur = nil
-	g.Dirty = true
-}
-
 // Drop removes an acknowledged or deleted entry from the unacknowledged set. An entry received by ID over HTTP ahead of the cursor stays
 // there, marked as acknowledged. One that a Valkey command left pending ahead of the cursor (XCLAIM FORCE, a backward XGROUP SETID) is
 // delivered again by ">", as on Valkey.
@@ -377,26 +262,6 @@ func (gs *Set) groupLimit(g *Group) int {
 	return gs.UnsettledMax
 }
 
-// CountRead updates the group's entries-read counter (shown by XINFO GROUPS) when it delivers the new stream entry id. It computes the
-// stream's length only if id is the stream's first entry, because that takes a full scan if entries expire out of order.
-func (gs *Set) CountRead(g *Group, id, first proto.StreamID) error {
-	t, length := g.Topic, uint64(1)
-	switch {
-	case g.EntriesRead >= 0 && !proto.Less(g.Pos, first) && !t.HasDeletedAfter(first, g.Pos, length):
-		g.EntriesRead++
-		return nil
-	case t.Added == 0:
-		return nil
-	case !proto.Less(first, id):
-		var err error
-		if length, err = gs.Topics.Length(t, gs.Stamp.Cluster); err != nil {
-			return err
-		}
-	}
-	g.EntriesRead = t.EntriesAddedUpTo(id, first, length)
-	return nil
-}
-
 // Lag returns the number of entries not yet delivered to the group, or -1 if that is unknown.
 func (gs *Set) Lag(g *Group, s topic.StreamShape) int64 {
 	t := g.Topic
@@ -414,79 +279,8 @@ func (gs *Set) Lag(g *Group, s topic.StreamShape) int64 {
 	return -1
 }
 
-// SetPosition moves a group's cursor to just after id.
-//
-// Expired leases are cleaned up first, against the old cursor, so that the result does not depend on when a replica does its lazy cleanup.
-// Skipped entries are counted as lost unless the group was just created.
-func (gs *Set) SetPosition(g *Group, id proto.StreamID, created bool) error {
-	gs.Fold(g)
-	next, err := gs.Topics.OffsetAfterID(g.Topic, id)
-	if err != nil {
-		return err
-	}
-	if !created {
-		gs.Audit(g).Abandon(next, proto.LostSkipped)
-	}
-	g.Pos, g.Keys = id, nil
-	if next < g.Next {
-		g.rewind(next)
-	} else {
-		g.Advance(next)
-		for dep, p := range g.Parts {
-			g.Pass(dep, p, next)
-			for i := range p.Open {
-				if s := &p.Open[i]; proto.Less(s.after, id) {
-					s.after = id
-				}
-			}
-		}
-	}
-	gs.Audit(g).ResetLedger()
-	g.Dirty = true
-	return nil
-}
-
 // NoConsumer is the consumer number for pending entries that were released or whose HTTP lease expired.
 const NoConsumer = math.MaxUint32
-
-// ConsumerInfos describes a group's consumers, sorted by name. The HTTP consumer is included while it holds a lease.
-func (gs *Set) ConsumerInfos(g *Group, now int64) []proto.ConsumerInfo {
-	counts := g.PendingBy(now)
-	wall := gs.Stamp.Wall + now - gs.Stamp.Cluster
-	var out []proto.ConsumerInfo
-	for _, name := range order.SortedKeys(g.Consumers) {
-		c := g.Consumers[name]
-		seen := max(c.Seen, c.Polled)
-		f := proto.ConsumerInfo{Name: name, Pending: counts[c.Num], SeenAt: seen, ActiveAt: c.active, Idle: max(wall-seen, 0), Inactive: -1}
-		if c.active >= 0 {
-			f.Inactive = max(wall-c.active, 0)
-		}
-		out = append(out, f)
-	}
-	if counts[0] > 0 {
-		f := proto.ConsumerInfo{Name: proto.HTTPConsumer, Pending: counts[0], SeenAt: wall, ActiveAt: wall}
-		i := sort.Search(len(out), func(i int) bool { return out[i].Name > f.Name })
-		out = slices.Insert(out, i, f)
-	}
-	return out
-}
-
-// DeleteConsumer removes a consumer that has nothing pending.
-func (g *Group) DeleteConsumer(k *Consumer) {
-	delete(g.Consumers, k.name)
-	delete(g.byNum, k.Num)
-	if k.stored {
-		g.goneConsumers = append(g.goneConsumers, k.Num)
-	}
-	g.Dirty = true
-}
-
-// MarkActive records that the consumer received an entry at time wall.
-func (c *Consumer) MarkActive(g *Group, wall int64) {
-	if c.active != wall {
-		c.active, c.dirty, g.Dirty = wall, true, true
-	}
-}
 
 // Claimable reports whether XCLAIM or XAUTOCLAIM may take a pending entry, given minIdle. A released entry has no owner and always counts
 // as idle long enough.

@@ -36,9 +36,8 @@ type Set struct {
 
 	// The following fields are reused by each log entry.
 
-	Scratch []proto.Delivery // the deliveries of the running receive
-	done    []doneNote       // the messages acknowledged in topics that delete acknowledged messages
-	Touched []*Group         // the groups whose long polls have to be checked
+	done    []doneNote // the messages acknowledged in topics that delete acknowledged messages
+	Touched []*Group   // the groups whose long polls have to be checked
 }
 
 // NewSet returns an empty set with the default limits.
@@ -138,6 +137,27 @@ func (gs *Set) Ensure(t *topic.Topic, name []byte, latest bool) (*Group, errs.Co
 	}
 	gs.DirtyBytes.Add(int64(len(name)) + 64)
 	return g, errs.OK
+}
+
+// CreateForStream creates the group of an XGROUP CREATE command. Its name must be free.
+func (gs *Set) CreateForStream(t *topic.Topic, c *proto.StreamGroup) error {
+	gs.Incarnations++
+	g := New(t, c.Group, gs.Incarnations)
+	g.Valkey, g.Dirty = true, true
+	gs.Add(t, g)
+	gs.Topics.MarkStreamed(t)
+	gs.DirtyBytes.Add(int64(len(c.Group)) + 64)
+	return gs.SetID(g, c)
+}
+
+// SkipEpochs advances every group's epoch past those that lost log entries may have used.
+func (gs *Set) SkipEpochs() {
+	for _, g := range gs.All {
+		if g != nil {
+			g.Epoch += store.RecoverySkip
+			g.Dirty = true
+		}
+	}
 }
 
 // FoldNextGroup cleans up expired state in one group per log entry, round-robin, so that idle groups also release memory.

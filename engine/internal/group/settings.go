@@ -118,3 +118,37 @@ func (g *Group) OwnSettings() proto.GroupSettings {
 	}
 	return g.Settings
 }
+
+// ApplyOverride replaces the settings that push subscriptions impose on a group, and their
+// revision. created is set if the same command has created the group.
+func (gs *Set) ApplyOverride(g *Group, c *proto.GroupOverride, created bool) (errs.Code, error) {
+	gs.Fold(g)
+	old := proto.SettingsLayers{Own: g.Settings}
+	if g.Override.Layers != nil {
+		old = *g.Override.Layers
+	} else if g.Override.Merged && c.Merged != nil {
+		old = proto.Unmerge(g.Settings, c.Merged)
+	}
+	var override *proto.GroupSettings
+	if s := c.Settings; s != nil {
+		if s.NotBefore = 0; created || g.Override.Layers == nil && !g.Override.Merged {
+			s.StartDelay = s.InitialDelay
+		} else if s.InitialDelay == old.Override.InitialDelay {
+			s.NotBefore = old.Override.NotBefore
+		}
+		override = proto.ResolveSettings(s, gs.Stamp.Cluster)
+	}
+	code, err := gs.Configure(g, &old.Own, override)
+	if code == errs.OK && err == nil {
+		g.Override.Revision, g.Override.Merged = c.Revision, false
+	}
+	return code, err
+}
+
+// Reconfigured ends a command that manages a group. The group gets a new version and is saved by
+// the next checkpoint, and its long polls are rechecked.
+func (gs *Set) Reconfigured(g *Group) {
+	g.RaiseVersion()
+	g.Dirty = true
+	gs.RecheckWaiters(g)
+}

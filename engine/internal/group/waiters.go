@@ -1,7 +1,6 @@
 package group
 
 import (
-	"tercet.dev/tercet/engine/internal/block"
 	"tercet.dev/tercet/engine/internal/order"
 	"tercet.dev/tercet/engine/internal/proto"
 	"tercet.dev/tercet/engine/internal/topic"
@@ -43,21 +42,6 @@ func (g *Group) AppendRefs(refs []proto.GroupRef, deployment string) []proto.Gro
 		refs = append(refs, proto.GroupRef{Topic: g.Topic.Name, Group: g.Name, Deployment: deployment})
 	}
 	return refs
-}
-
-// AdvanceSkipped advances the cursors of formerly excluded deployments, whose messages the group's cursor skipped. The earliest skipped
-// message that is still undelivered is at index at of block first; a nil first means that none is left.
-func (g *Group) AdvanceSkipped(first *block.Block, at uint32) {
-	for dep, p := range g.Parts {
-		if !p.Behind() {
-			continue
-		}
-		end := p.End()
-		if first != nil {
-			end = min(end, first.Base+uint64(at))
-		}
-		g.Pass(dep, p, end)
-	}
 }
 
 // RecheckWaiters schedules the group's long polls to be rechecked at the end of the current log entry.

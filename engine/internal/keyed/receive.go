@@ -76,7 +76,6 @@ func Receive(gs *group.Set, g *group.Group, v *proto.ReceiveView, ds []proto.Del
 			q.Backlog = q.Backlog[1:]
 			// Record the message's per-key queue now, so that the next update of the index need not look it up.
 			x.pending[off] = pendingEntry{queue: q, kind: group.KindSettled}
-			g.EntriesRead = -1
 			ds = gs.DeliverNew(ds, g, b, i, v.Visibility)
 		} else if l := g.Find(off); g.Topic.Removed(off) {
 			g.RemoveAsLost(off, l, proto.LostRemoved)
@@ -104,7 +103,7 @@ func Receive(gs *group.Set, g *group.Group, v *proto.ReceiveView, ds []proto.Del
 func Pass(gs *group.Set, g *group.Group) error {
 	now := gs.Stamp.Cluster
 	for left := gs.ScanLimit(); left > 0; gs.Pager.Trim() {
-		b, from, err := backlog.AtCursor(gs.Topics, g, now)
+		b, from, err := g.AtCursor(gs.Topics, now)
 		if err != nil {
 			return err
 		}

@@ -68,7 +68,7 @@ func Receive(sh *shard.Shard, r *proto.Reader, res *proto.Result) error {
 	if v.Max <= limits.ReceiveMessagesMax {
 		bytes.Left = proto.SmallBatchBytesMax
 	}
-	ds := sh.Groups.Scratch[:0]
+	ds := sh.Deliveries[:0]
 	switch {
 	case group.ByKey(&g.Settings):
 		if ds, err = keyed.Receive(sh.Groups, g, &v, ds, room, &bytes); err != nil {
@@ -92,14 +92,12 @@ func Receive(sh *shard.Shard, r *proto.Reader, res *proto.Result) error {
 			break
 		}
 		if held = g.Held(b, i) > now || !bytes.Charge(b.SizeOf(i), !bytes.NonEmpty); !held {
-			off, dep := b.Base+uint64(i), b.Dep(i)
-			g.Pass(dep, g.Parts[dep], off+1)
-			g.EntriesRead = -1
+			g.PassSkipped(b, i)
 			ds = sh.Groups.DeliverNew(ds, g, b, i, v.Visibility)
 		}
 	}
 	for looks, skips := group.SkipsMax, sh.ScanLimit(); !held && len(ds) < room && sh.Groups.HasRoom(g) && skips > 0; {
-		b, i, err := backlog.AtCursor(sh.Topics, g, now)
+		b, i, err := g.AtCursor(sh.Topics, now)
 		if err != nil {
 			return err
 		}
@@ -108,8 +106,7 @@ func Receive(sh *shard.Shard, r *proto.Reader, res *proto.Result) error {
 		}
 		off := b.Base + uint64(i)
 		if n := g.Skips(b, i); n > 0 {
-			g.Advance(off + uint64(n))
-			g.Pos = b.StreamOf(i + n - 1)
+			g.PassMessages(b, i+n)
 			if looks--; looks == 0 {
 				break
 			}
@@ -124,29 +121,23 @@ func Receive(sh *shard.Shard, r *proto.Reader, res *proto.Result) error {
 		if !known && (g.Held(b, i) > now || !bytes.Charge(b.SizeOf(i), !bytes.NonEmpty)) {
 			break
 		}
-		g.Advance(off + 1)
-		g.Pos = b.StreamOf(i)
+		g.PassMessages(b, i+1)
 		if known {
 			skips--
 			continue // already delivered by a receive by ID
 		}
-		g.EntriesRead = -1 // mark entries-read unknown, so XINFO estimates it: maintaining it would slow every receive
 		ds = sh.Groups.DeliverNew(ds, g, b, i, v.Visibility)
 	}
 	if ds, err = appendRetries(sh.Groups, g, &v, ds, room, &bytes, g.Retry); err != nil {
 		return err
 	}
-	sh.Groups.Scratch = ds[:0]
+	sh.Deliveries = ds[:0]
 	if g.HasWaiters {
 		sh.Groups.RecheckWaiters(g) // the group's long polls must be rechecked when the new leases end
 	}
 	if len(ds) > 0 {
-		g.TakeTokens(len(ds), now)
 		res.Deliveries, res.Revision = slices.Clone(ds), seal.Epoch
-		sh.Groups.Past.RecordConsumer(ds, v.By)
-		for i := range ds {
-			g.Ages.Note(now, sh.Stamp.Wall-ds[i].PublishedAt)
-		}
+		sh.Groups.FinishReceive(g, ds, v.By)
 		sh.DirtyBytes.Add(int64(48 * len(ds)))
 		return nil
 	}
@@ -206,7 +197,6 @@ func receiveDeployment(gs *group.Set, g *group.Group, v *proto.ReceiveView, ds [
 			skips--
 			continue
 		}
-		g.EntriesRead = -1
 		ds = gs.DeliverNew(ds, g, b, i, v.Visibility)
 	}
 	if gs.Level >= feature.Level2 {
@@ -386,9 +376,7 @@ func receiveMessage(sh *shard.Shard, v *proto.ReceiveIDView, res *proto.Result) 
 	}
 	res.Code = errs.OK
 	res.Deliveries = []proto.Delivery{sh.Groups.RedeliveryIn(b, i, g, l)}
-	sh.Groups.Past.RecordConsumer(res.Deliveries, v.By)
-	g.Ages.Note(now, sh.Stamp.Wall-b.PublishedWall(i))
-	g.TakeTokens(1, now)
+	sh.Groups.FinishReceive(g, res.Deliveries, v.By)
 	sh.Groups.TakeKeyToken(g, b.Key(i).ID())
 	return nil
 }
@@ -469,8 +457,7 @@ func settle(gs *group.Set, g *group.Group, rc proto.Receipt, v *proto.SettleView
 			gs.Cover(g, rc.Offset)
 		}
 	case v.Op == proto.Route:
-		l.Routed = true
-		g.Touch(rc.Offset)
+		g.AllowTakeOver(rc.Offset, l)
 	case v.Op == proto.TakeBack && gs.Level >= feature.Level5:
 		g.TakeBack(rc.Offset, l, now+v.Visibility)
 	case v.Op == proto.TakeBack:

@@ -3,7 +3,6 @@ package queue
 import (
 	"tercet.dev/tercet/engine/internal/group"
 	"tercet.dev/tercet/engine/internal/keyed"
-	"tercet.dev/tercet/engine/internal/order"
 	"tercet.dev/tercet/engine/internal/proto"
 	"tercet.dev/tercet/engine/internal/shard"
 	"tercet.dev/tercet/internal/errs"
@@ -103,20 +102,9 @@ func SetGroup(sh *shard.Shard, c *proto.GroupSet, res *proto.Result) error {
 	}
 	sh.Groups.Fold(g)
 	if created || c.Seek {
-		next, pos, err := sh.Topics.ResolveStart(g.Topic, &c.Start)
-		if err != nil {
+		if err := sh.Groups.Seek(g, &c.Start, created); err != nil {
 			return err
 		}
-		if !created {
-			sh.Groups.Audit(g).BeforeSeek(next)
-		}
-		g.RemoveAll(group.Removal{To: order.Endless, Lost: proto.NotLost, Wanted: func(kind group.EntryKind, _ uint32) bool { return kind != group.KindParked }})
-		g.Next, g.Pos, g.Cur = next, pos, nil
-		g.ResetPartitions()
-		g.CountAhead()
-		g.Rebuild()
-		sh.Groups.Audit(g).ResetLedger()
-		sh.Topics.ScheduleDrop(g.Topic)
 	}
 	if s := c.Settings; s != nil {
 		if c.Only != 0 || c.Also != "" {
@@ -138,12 +126,10 @@ func SetGroup(sh *shard.Shard, c *proto.GroupSet, res *proto.Result) error {
 
 // reconsider rechecks a group's long polls after its position or settings have changed, which may have made messages deliverable.
 func reconsider(gs *group.Set, g *group.Group) {
-	g.RaiseVersion()
+	gs.Reconfigured(g)
 	if group.ByKey(&g.Settings) {
 		keyed.LookAhead(gs, g, false)
 	}
-	g.Dirty = true
-	gs.RecheckWaiters(g)
 }
 
 // OverrideGroup applies a GroupOverride command, which sets or removes the settings that push subscriptions ask for. A lower revision than
@@ -157,26 +143,8 @@ func OverrideGroup(sh *shard.Shard, c *proto.GroupOverride, res *proto.Result) e
 	if res.Code = code; code != errs.OK || c.Revision < g.Override.Revision {
 		return nil
 	}
-	sh.Groups.Fold(g)
-	old := proto.SettingsLayers{Own: g.Settings}
-	if g.Override.Layers != nil {
-		old = *g.Override.Layers
-	} else if g.Override.Merged && c.Merged != nil {
-		old = proto.Unmerge(g.Settings, c.Merged)
-	}
-	var override *proto.GroupSettings
-	if s := c.Settings; s != nil {
-		if s.NotBefore = 0; created || g.Override.Layers == nil && !g.Override.Merged {
-			s.StartDelay = s.InitialDelay
-		} else if s.InitialDelay == old.Override.InitialDelay {
-			s.NotBefore = old.Override.NotBefore
-		}
-		override = proto.ResolveSettings(s, sh.Stamp.Cluster)
-	}
 	var err error
-	if res.Code, err = sh.Groups.Configure(g, &old.Own, override); res.Code == errs.OK && err == nil {
-		g.Override.Revision, g.Override.Merged = c.Revision, false
-	}
+	res.Code, err = sh.Groups.ApplyOverride(g, c, created)
 	reconsider(sh.Groups, g)
 	return err
 }

@@ -48,6 +48,8 @@ type Shard struct {
 	Fenced, Committed bool
 	// Route is set while a command runs that is wrapped in a seal command.
 	Route Route
+	// Deliveries is a buffer that each receive reuses.
+	Deliveries []proto.Delivery
 
 	// BeforeStore, if set, runs before each log entry's rows are written. The crash tests use it to break the crash-safety rules 16(b) and
 	// (c) of DESIGN.md on purpose, to show that the tests notice.
@@ -142,22 +144,14 @@ func (sh *Shard) SetLevel(level uint32) {
 			sh.Groups.Fold(g) // process the leases that have already ended now, under the old feature level's rules
 		}
 	}
+	from := sh.Level
 	migrates := sh.Level < feature.Level3 && level >= feature.Level3
 	accounts := sh.Level < feature.Level4 && level >= feature.Level4
 	if sh.Level = level; migrates {
 		sh.Keyspace.MigrateKeys()
 	}
 	sh.NoteWall(sh.Stamp.Cluster)
-	for _, g := range sh.Groups.All {
-		if g != nil && g.Shift != sh.Groups.ChunkShift() {
-			sh.DirtyBytes.Add(int64(24 * g.Live))
-			g.Rechunk(sh.Groups.ChunkShift())
-		}
-		if g != nil && accounts {
-			g.Override.Merged = true
-			sh.Groups.Audit(g).ResetLedger()
-		}
-	}
+	sh.Groups.Upgrade(from)
 	if accounts {
 		for _, t := range sh.Topics.ByInc {
 			t.Usage, t.Dirty = inferUsage(t, sh.Stamp.Cluster), true

@@ -3,13 +3,9 @@ package stream
 import (
 	"math"
 
-	"tercet.dev/tercet/engine/internal/group"
-	"tercet.dev/tercet/engine/internal/order"
 	"tercet.dev/tercet/engine/internal/proto"
 	"tercet.dev/tercet/engine/internal/shard"
-	"tercet.dev/tercet/engine/internal/store"
 	"tercet.dev/tercet/internal/errs"
-	"tercet.dev/tercet/internal/feature"
 )
 
 func applyAck(sh *shard.Shard, c *proto.StreamAck, res *proto.Result) error {
@@ -26,10 +22,7 @@ func applyAck(sh *shard.Shard, c *proto.StreamAck, res *proto.Result) error {
 		status := proto.StatusNotFound
 		if g != nil {
 			if off, l := g.FindID(id, sh.Stamp.Cluster); l != nil {
-				g.Drop(off, l)
-				sh.Groups.NoteAcknowledged(g, off)
-				g.Acked++
-				g.Dirty = true
+				sh.Groups.AcknowledgePending(g, off, l)
 				res.Count++
 				status = proto.StatusDeleted
 				if c.Delete {
@@ -78,8 +71,7 @@ func applyNack(sh *shard.Shard, c *proto.StreamNack, res *proto.Result) error {
 			if g.Find(off) != nil {
 				continue
 			}
-			l = g.Put(off, b.Dep(i), id, b.Expiry(i))
-			g.Take(off, l, nil, at, order.Never, 0)
+			l = sh.Groups.ForcePending(g, nil, b, i, 0)
 		} else if l.HeldByHTTP(at) {
 			continue
 		}
@@ -93,36 +85,13 @@ func applyNack(sh *shard.Shard, c *proto.StreamNack, res *proto.Result) error {
 			count = math.MaxUint32
 		}
 		res.Count++
-		if l.Count, l.Base = count, min(l.Base, count); g.Exhausted(l) {
-			why := proto.ParkReleased
-			if c.Mode == proto.NackFatal {
-				why = proto.ParkRejected
-			}
-			g.Exhaust(off, l, now, why)
-			continue
+		why := proto.ParkReleased
+		if c.Mode == proto.NackFatal {
+			why = proto.ParkRejected
 		}
-		releasePending(sh.Store, g, off, l, count)
+		sh.Groups.ReleasePending(g, off, l, count, why)
 	}
 	sh.DirtyBytes.Add(48 * res.Count)
 	recheckWaiters(sh.Groups, g)
 	return nil
-}
-
-// releasePending releases a pending entry: it loses its owner and is due at once. The maximum count marks a poison message, which is never
-// redelivered automatically. It can be claimed at once, because its delivery time is set to the Unix epoch, as on Valkey.
-func releasePending(st *store.Store, g *group.Group, off uint64, l *group.Lease, count uint32) {
-	at := st.CommandTime()
-	if l.Running() {
-		g.CountInflight(-1)
-	}
-	g.SetOwner(off, l, nil)
-	g.Epoch++
-	l.Epoch = g.Epoch
-	l.Count = count
-	l.State, l.Flags, l.Deadline, l.Routed = group.Released, 0, at.Cluster, false
-	if count == math.MaxUint32 && st.Level >= feature.Level2 {
-		l.Granted, l.Deadline = at.Cluster-at.Wall, order.Never
-	}
-	g.Touch(off)
-	g.Schedule(&g.Pending, order.Timer{At: l.Deadline, Off: off})
 }

@@ -4,7 +4,6 @@ import (
 	"math"
 
 	"tercet.dev/tercet/engine/internal/group"
-	"tercet.dev/tercet/engine/internal/order"
 	"tercet.dev/tercet/engine/internal/proto"
 	"tercet.dev/tercet/engine/internal/shard"
 	"tercet.dev/tercet/internal/errs"
@@ -20,7 +19,6 @@ func claim(gs *group.Set, g *group.Group, k *group.Consumer, off uint64, l *grou
 	}
 	if !justID && retry < 0 && g.Exhausted(l) {
 		g.Exhaust(off, l, now, proto.ParkMaxDeliveries)
-		g.Dirty = true
 		gs.DirtyBytes.Add(48)
 		return nil
 	}
@@ -43,12 +41,10 @@ func claim(gs *group.Set, g *group.Group, k *group.Consumer, off uint64, l *grou
 	case retry >= 0:
 		count = uint32(min(retry, math.MaxUint32))
 	case !justID:
-		count = min(count, math.MaxUint32-1) + 1
+		count = l.NextCount()
 	}
-	g.Take(off, l, k, granted, g.PendingDeadline(at), count)
-	k.MarkActive(g, gs.Stamp.Wall)
+	gs.Claim(g, k, off, l, granted, count)
 	*out = append(*out, s)
-	gs.DirtyBytes.Add(48)
 	return nil
 }
 
@@ -61,7 +57,7 @@ func beginClaim(sh *shard.Shard, key, name, consumer string) (*group.Group, *gro
 	if _, usedUp := sh.ReplyBudget(); usedUp {
 		return nil, nil, errs.ReplyTooLarge
 	}
-	k, code := consumerFor(sh.Groups, g, consumer)
+	k, code := sh.Groups.EnsureConsumer(g, consumer)
 	return g, k, code
 }
 
@@ -119,8 +115,7 @@ func applyClaim(sh *shard.Shard, c *proto.StreamClaim, res *proto.Result) error 
 			if l = g.Find(off); l != nil {
 				continue // the group acknowledged this entry before its cursor reached it
 			}
-			l = g.Put(off, b.Dep(i), id, b.Expiry(i))
-			g.Take(off, l, k, at.Cluster, order.Never, 1)
+			l = sh.Groups.ForcePending(g, k, b, i, 1)
 			minIdle = 0 // the entry was not pending, so it has no idle time
 			if sh.Level >= feature.Level2 && retry < 0 && !c.JustID {
 				retry = 2 // Valkey reports a delivery count of 2 for a forced claim; setting it explicitly also bypasses MaxDeliveries

@@ -2,7 +2,6 @@ package stream
 
 import (
 	"tercet.dev/tercet/engine/internal/group"
-	"tercet.dev/tercet/engine/internal/order"
 	"tercet.dev/tercet/engine/internal/proto"
 	"tercet.dev/tercet/engine/internal/shard"
 	"tercet.dev/tercet/internal/errs"
@@ -50,30 +49,16 @@ func applyGroup(sh *shard.Shard, c *proto.StreamGroup, res *proto.Result) error 
 			res.Code = errs.TooManyGroups
 			return nil
 		}
-		sh.Incarnations++
-		g = group.New(t, c.Group, sh.Incarnations)
-		g.Valkey, g.Dirty = true, true
-		sh.Groups.Add(t, g)
-		sh.Topics.MarkStreamed(t)
-		sh.DirtyBytes.Add(int64(len(c.Group)) + 64)
-		fallthrough
+		return sh.Groups.CreateForStream(t, c)
 	case proto.GroupSetID:
-		id := c.ID
-		if c.Last {
-			id = t.Last
-		}
-		g.EntriesRead = max(c.EntriesRead, -1)
-		sh.Topics.MarkChanged(t)
-		recheckWaiters(sh.Groups, g)
-		sh.Topics.ScheduleDrop(t)
-		return sh.Groups.SetPosition(g, id, c.Op == proto.GroupCreate)
+		return sh.Groups.SetID(g, c)
 	case proto.GroupDestroy:
 		if g != nil {
 			sh.Groups.Drop(g)
 			res.Count = 1
 		}
 	case proto.GroupAddConsumer:
-		if !admitsConsumer(sh.Groups, g, c.Consumer) {
+		if !sh.Groups.MakeRoomForConsumer(g, c.Consumer) {
 			res.Code = errs.TooManyConsumers
 			return nil
 		}
@@ -87,13 +72,7 @@ func applyGroup(sh *shard.Shard, c *proto.StreamGroup, res *proto.Result) error 
 		if k == nil {
 			return nil
 		}
-		sh.Groups.Fold(g)
-		n := g.RemoveAll(group.Removal{To: order.Endless, Owner: k.Num, Lost: proto.LostSkipped, Wanted: func(kind group.EntryKind, consumer uint32) bool { return kind.Pending() && consumer == k.Num }})
-		sh.Topics.ScheduleDrop(g.Topic)
-		res.Count = int64(n)
-		g.DeleteConsumer(k)
-		sh.DirtyBytes.Add(int64(24 * n))
-		recheckWaiters(sh.Groups, g)
+		res.Count = int64(sh.Groups.DeleteConsumer(g, k))
 	}
 	return nil
 }
@@ -103,34 +82,6 @@ func recheckWaiters(gs *group.Set, g *group.Group) {
 	if g.HasWaiters {
 		gs.RecheckWaiters(g)
 	}
-}
-
-// consumerFor returns the consumer for a read or claim, creating it if needed, or an error code.
-func consumerFor(gs *group.Set, g *group.Group, name string) (*group.Consumer, errs.Code) {
-	if name == proto.HTTPConsumer {
-		return nil, errs.ReservedConsumer
-	}
-	if len(name) > limits.KeyBytesMax {
-		return nil, errs.InvalidName
-	}
-	if !admitsConsumer(gs, g, name) {
-		return nil, errs.TooManyConsumers
-	}
-	c, _ := g.ConsumerNamed(name, gs.Stamp.Wall)
-	return c, errs.OK
-}
-
-// admitsConsumer reports whether the named consumer exists or can be created. A full group first deletes its consumers with no pending
-// entries, because some applications use a new name for each request. A deleted consumer is recreated by its next read.
-func admitsConsumer(gs *group.Set, g *group.Group, name string) bool {
-	if g.Consumers[name] != nil || len(g.Consumers) < gs.ConsumersMax {
-		return true
-	}
-	gs.Fold(g)
-	for _, name := range order.SortedWhere(g.Consumers, func(k *group.Consumer) bool { return k.Pending == 0 }) {
-		g.DeleteConsumer(g.Consumers[name])
-	}
-	return len(g.Consumers) < gs.ConsumersMax
 }
 
 // groupForUpdate looks up a group for a claim or acknowledgement and cleans up its expired leases. On failure it returns nil and an error

@@ -11,7 +11,6 @@ import (
 	"tercet.dev/tercet/engine/internal/order"
 	"tercet.dev/tercet/engine/internal/proto"
 	"tercet.dev/tercet/engine/internal/shard"
-	"tercet.dev/tercet/engine/internal/topic"
 	"tercet.dev/tercet/engine/internal/waiter"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/feature"
@@ -45,13 +44,13 @@ func applyReadGroup(sh *shard.Shard, c *proto.StreamReadGroup, res *proto.Result
 	// Check that every group accepts the consumer before delivering anything.
 	consumers := make([]*group.Consumer, len(groups))
 	for _, g := range groups {
-		if g.RaiseVersion(); !admitsConsumer(sh.Groups, g, c.Consumer) {
+		if g.RaiseVersion(); !sh.Groups.MakeRoomForConsumer(g, c.Consumer) {
 			res.Code = errs.TooManyConsumers
 			return nil
 		}
 	}
 	for i, g := range groups {
-		k, code := consumerFor(sh.Groups, g, c.Consumer)
+		k, code := sh.Groups.EnsureConsumer(g, c.Consumer)
 		if code != errs.OK {
 			res.Code = code
 			return nil
@@ -83,7 +82,7 @@ func applyReadGroup(sh *shard.Shard, c *proto.StreamReadGroup, res *proto.Result
 			g.TakeTokens(len(read.Entries), at)
 			full = full || limited
 		} else {
-			err = readHistory(sh.Topics, g, k, count, &read, room)
+			err = readHistory(sh.Groups, g, k, count, &read, room)
 		}
 		if err != nil {
 			return err
@@ -130,7 +129,6 @@ func readSkipped(gs *group.Set, g *group.Group, k *group.Consumer, c *proto.Stre
 		if g.AdvanceSkipped(b, i); b == nil {
 			break
 		}
-		off, dep := b.Base+uint64(i), b.Dep(i)
 		switch {
 		case g.Held(b, i) > at:
 			return true, false, nil
@@ -140,18 +138,9 @@ func readSkipped(gs *group.Set, g *group.Group, k *group.Consumer, c *proto.Stre
 			read.Cut = true
 			return true, false, nil
 		}
-		g.Pass(dep, g.Parts[dep], off+1)
-		g.Received(off)
-		g.EntriesRead = -1
+		g.PassSkipped(b, i)
 		read.Entries = append(read.Entries, gs.Topics.StreamEntry(b, i))
-		if c.NoAck {
-			continue
-		}
-		g.Take(off, g.Put(off, dep, b.StreamOf(i), b.Expiry(i)), k, at, g.PendingDeadline(at), 1)
-		g.Ages.Note(now, gs.Stamp.Wall-b.PublishedWall(i))
-		g.Delivered++
-		k.MarkActive(g, gs.Stamp.Wall)
-		gs.DirtyBytes.Add(48)
+		gs.ReadNew(g, k, b, i, nil, c.NoAck)
 	}
 	return false, false, nil
 }
@@ -171,7 +160,7 @@ func readNew(gs *group.Set, g *group.Group, k *group.Consumer, c *proto.StreamRe
 	}
 	if c.Claim && count > 0 {
 		if gs.Level < feature.Level5 {
-			err = readIdleLevel4(gs.Topics, g, k, c.ClaimIdle, count, read, room)
+			err = readIdleLevel4(gs, g, k, c.ClaimIdle, count, read, room)
 		} else if err = readIdle(gs, g, k, c.ClaimIdle, count, read, room); read.Cut {
 			return false, err
 		}
@@ -190,7 +179,7 @@ func readNew(gs *group.Set, g *group.Group, k *group.Consumer, c *proto.StreamRe
 		read.Entries = slices.Grow(read.Entries, int(min(count, t.Next-g.Next, entriesPreallocMax)))
 	}
 	for looks, skips := group.SkipsMax, gs.ScanLimit(); uint64(len(read.Entries)) < count && skips > 0; {
-		b, i, err := backlog.AtCursor(gs.Topics, g, now)
+		b, i, err := g.AtCursor(gs.Topics, now)
 		if err != nil {
 			return false, err
 		}
@@ -199,9 +188,7 @@ func readNew(gs *group.Set, g *group.Group, k *group.Consumer, c *proto.StreamRe
 		}
 		off, id := b.Base+uint64(i), b.StreamOf(i)
 		if n := g.Skips(b, i); n > 0 { // skip messages of an excluded deployment
-			g.Advance(off + uint64(n))
-			g.Pos = b.StreamOf(i + n - 1)
-			g.EntriesRead = -1
+			g.PassUnread(b, i+n)
 			if looks--; looks == 0 {
 				break
 			}
@@ -230,32 +217,18 @@ func readNew(gs *group.Set, g *group.Group, k *group.Consumer, c *proto.StreamRe
 				return false, nil
 			}
 		}
-		if err := gs.CountRead(g, id, first); err != nil {
+		if err := gs.PassRead(g, b, i, first); err != nil {
 			return false, err
 		}
-		g.Pos = id
-		g.Advance(off + 1)
 		if passed {
 			skips--
 			continue
 		}
 		if l != nil {
-			l = g.Find(off) // Advance may have compacted the chunk, which invalidates l
-		} else {
-			g.Received(off)
+			l = g.Find(off) // moving the cursor may have compacted the chunk
 		}
 		read.Entries = append(read.Entries, gs.Topics.StreamEntry(b, i))
-		if c.NoAck {
-			continue
-		}
-		if l == nil {
-			l = g.Put(off, b.Dep(i), id, b.Expiry(i))
-		}
-		g.Take(off, l, k, at, g.PendingDeadline(at), 1)
-		g.Ages.Note(now, gs.Stamp.Wall-b.PublishedWall(i))
-		g.Delivered++
-		k.MarkActive(g, gs.Stamp.Wall)
-		gs.DirtyBytes.Add(48)
+		gs.ReadNew(g, k, b, i, l, c.NoAck)
 	}
 	for uint64(len(read.Entries)) < count {
 		off, l := g.Retry()
@@ -278,22 +251,12 @@ func readNew(gs *group.Set, g *group.Group, k *group.Consumer, c *proto.StreamRe
 			read.Cut = true
 			break
 		}
-		g.Ready.Pop()
 		again := gs.Topics.StreamEntry(b, i)
 		if c.Claim || c.ClaimIdle > 0 && gs.Level >= feature.Level2 {
-			again.Claimed, again.Idle, again.Count = true, idleTime(gs.Topics, l), uint64(l.Count)
+			again.Claimed, again.Idle, again.Count = true, idleTime(gs, l), uint64(l.Count)
 		}
 		read.Entries = append(read.Entries, again)
-		if c.NoAck {
-			g.Remove(off, l)
-			continue
-		}
-		g.Take(off, l, k, at, g.PendingDeadline(at), min(l.Count, math.MaxUint32-1)+1)
-		g.Ages.Note(now, gs.Stamp.Wall-b.PublishedWall(i))
-		g.Delivered++
-		g.Redelivered++
-		k.MarkActive(g, gs.Stamp.Wall)
-		gs.DirtyBytes.Add(48)
+		gs.ReadRetry(g, k, b, i, l, c.NoAck)
 	}
 	return limited, nil
 }
@@ -303,7 +266,7 @@ func readIdle(gs *group.Set, g *group.Group, k *group.Consumer, idle int64, coun
 	room *proto.ReplyBudget) error {
 	for _, off := range g.LongestIdle(idle, int(min(count, proto.AnswerEntriesMax+1)), gs.Stamp.Cluster, gs.CommandTime().Cluster) {
 		gs.Pager.Trim()
-		if cut, err := claimIdle(gs.Topics, g, k, off, read, room); cut || err != nil {
+		if cut, err := claimIdle(gs, g, k, off, read, room); cut || err != nil {
 			return err
 		}
 	}
@@ -311,40 +274,21 @@ func readIdle(gs *group.Set, g *group.Group, k *group.Consumer, idle int64, coun
 }
 
 // idleTime returns the idle time that XREADGROUP CLAIM reports for a pending entry.
-func idleTime(ts *topic.Set, l *group.Lease) int64 {
-	at := ts.CommandTime()
-	if ts.Level >= feature.Level5 && l.Nacked(at.Cluster) {
+func idleTime(gs *group.Set, l *group.Lease) int64 {
+	at := gs.CommandTime()
+	if gs.Level >= feature.Level5 && l.Nacked(at.Cluster) {
 		return at.Wall
 	}
 	return l.IdleAt(at.Cluster)
 }
 
-// readIdleLevel4 claims, in stream order, pending entries that have been idle for at least idle ms. The pending list may be long, so it skips
-// chunks whose oldest delivery is too recent.
-func readIdleLevel4(ts *topic.Set, g *group.Group, k *group.Consumer, idle int64, count uint64, read *proto.StreamRead, room *proto.ReplyBudget) error {
-	t, now, at := g.Topic, ts.Stamp.Cluster, ts.CommandTime().Cluster
+// readIdleLevel4 claims, in stream order, pending entries that have been idle for at least idle ms.
+func readIdleLevel4(gs *group.Set, g *group.Group, k *group.Consumer, idle int64, count uint64, read *proto.StreamRead, room *proto.ReplyBudget) error {
 	var offs []uint64
-	for c := range g.ChunksIn(t.First, order.Endless) {
-		if !c.MayPend(now) || c.Oldest > 0 && now-c.Oldest < idle {
-			continue
-		}
-		offs = offs[:0]
-		oldest := now
-		g.ScanChunk(c, 0, func(off uint64, l *group.Lease) bool {
-			if g.IsPending(l, now) && !t.Removed(off) {
-				oldest = min(oldest, l.Granted)
-				if l.IdleAt(at) >= idle && !l.HeldByHTTP(at) {
-					offs = append(offs, off)
-				}
-			}
-			return uint64(len(offs)) < count
-		})
-		if len(offs) == 0 {
-			c.Oldest = oldest
-			continue
-		}
+	for c := range g.ChunksIn(g.Topic.First, order.Endless) {
+		offs = gs.AppendIdle(offs[:0], g, c, idle, count)
 		for _, off := range offs {
-			if cut, err := claimIdle(ts, g, k, off, read, room); cut || err != nil {
+			if cut, err := claimIdle(gs, g, k, off, read, room); cut || err != nil {
 				return err
 			}
 		}
@@ -356,13 +300,13 @@ func readIdleLevel4(ts *topic.Set, g *group.Group, k *group.Consumer, idle int64
 }
 
 // claimIdle transfers an idle pending entry to k. It reports whether the reply budget prevented that.
-func claimIdle(ts *topic.Set, g *group.Group, k *group.Consumer, off uint64, read *proto.StreamRead, room *proto.ReplyBudget) (cut bool, err error) {
-	now, at, l := ts.Stamp.Cluster, ts.CommandTime().Cluster, g.Find(off)
+func claimIdle(gs *group.Set, g *group.Group, k *group.Consumer, off uint64, read *proto.StreamRead, room *proto.ReplyBudget) (cut bool, err error) {
+	now, at, l := gs.Stamp.Cluster, gs.CommandTime().Cluster, g.Find(off)
 	if g.Exhausted(l) {
 		g.Exhaust(off, l, now, proto.ParkMaxDeliveries)
 		return false, nil
 	}
-	b, i, err := ts.BlockAt(g.Topic, nil, off)
+	b, i, err := gs.Topics.BlockAt(g.Topic, nil, off)
 	if err != nil {
 		return false, err
 	}
@@ -370,18 +314,16 @@ func claimIdle(ts *topic.Set, g *group.Group, k *group.Consumer, off uint64, rea
 		read.Cut = true
 		return true, nil
 	}
-	s := ts.StreamEntry(b, i)
-	s.Claimed, s.Idle, s.Count = true, idleTime(ts, l), uint64(l.Count)
+	s := gs.Topics.StreamEntry(b, i)
+	s.Claimed, s.Idle, s.Count = true, idleTime(gs, l), uint64(l.Count)
 	read.Entries = append(read.Entries, s)
-	g.Take(off, l, k, at, g.PendingDeadline(at), min(l.Count, math.MaxUint32-1)+1)
-	k.MarkActive(g, ts.Stamp.Wall)
-	ts.DirtyBytes.Add(48)
+	gs.Claim(g, k, off, l, at, l.NextCount())
 	return false, nil
 }
 
 // readHistory redelivers the consumer's own pending entries with IDs above read.From.
-func readHistory(ts *topic.Set, g *group.Group, k *group.Consumer, count uint64, read *proto.StreamRead, room *proto.ReplyBudget) error {
-	t, now, at := g.Topic, ts.Stamp.Cluster, ts.CommandTime().Cluster
+func readHistory(gs *group.Set, g *group.Group, k *group.Consumer, count uint64, read *proto.StreamRead, room *proto.ReplyBudget) error {
+	t, now := g.Topic, gs.Stamp.Cluster
 	from, ok := proto.StreamID.Next(read.From)
 	if !ok || k.Pending == 0 || count == 0 {
 		return nil
@@ -395,7 +337,7 @@ func readHistory(ts *topic.Set, g *group.Group, k *group.Consumer, count uint64,
 			read.Entries = append(read.Entries, proto.StreamEntry{ID: l.Stream, Deleted: true})
 			return left > 0 && uint64(len(read.Entries)) < count
 		}
-		b, i, err := ts.BlockAt(t, hint, off)
+		b, i, err := gs.Topics.BlockAt(t, hint, off)
 		if err != nil {
 			failed = err
 			return false
@@ -405,9 +347,8 @@ func readHistory(ts *topic.Set, g *group.Group, k *group.Consumer, count uint64,
 			read.Cut = true
 			return false
 		}
-		read.Entries = append(read.Entries, ts.StreamEntry(b, i))
-		g.Take(off, l, k, at, g.PendingDeadline(at), min(l.Count, math.MaxUint32-1)+1)
-		ts.DirtyBytes.Add(48)
+		read.Entries = append(read.Entries, gs.Topics.StreamEntry(b, i))
+		gs.ReadAgain(g, k, off, l)
 		return left > 0 && uint64(len(read.Entries)) < count
 	})
 	return failed

@@ -1,0 +1,54 @@
+package group
+
+import (
+	"slices"
+
+	"tercet.dev/tercet/engine/internal/order"
+	"tercet.dev/tercet/internal/feature"
+)
+
+// Upgrade migrates the groups from an earlier feature level to the current one.
+func (gs *Set) Upgrade(from uint32) {
+	accounts := from < feature.Level4 && gs.Level >= feature.Level4
+	for _, g := range gs.All {
+		if g != nil && g.Shift != gs.ChunkShift() {
+			gs.DirtyBytes.Add(int64(24 * g.Live))
+			g.Rechunk(gs.ChunkShift())
+		}
+		if g != nil && accounts {
+			g.Override.Merged = true
+			gs.Audit(g).ResetLedger()
+		}
+	}
+}
+
+// Rechunk moves a group's unacknowledged messages into chunks of another size. The group's counters
+// and timers do not change.
+func (g *Group) Rechunk(shift uint8) {
+	old := slices.Collect(g.ChunksIn(0, order.Endless))
+	for _, c := range old {
+		g.deleteChunk(g.pager.open(c))
+	}
+	g.Shift, g.Dirty = shift, true
+	for _, from := range old {
+		for _, l := range from.Slots {
+			if l.State == slotFree {
+				continue
+			}
+			off, note := from.offset(&l), from.notes[l.low]
+			c := g.chunk(off)
+			if c == nil {
+				c = &Chunk{Dirty: true}
+				g.putChunk(off>>shift, c)
+			}
+			l.low = uint16(off - c.Base)
+			c.extendIDBounds(l.Stream, c.live == 0)
+			c.noteConsumer(l.Consumer)
+			c.setNote(l.low, note)
+			c.Slots = append(c.Slots, l)
+			c.live++
+			g.pager.charge(c)
+		}
+		from.Slots = nil
+	}
+}
