@@ -9,7 +9,6 @@ import (
 
 	"tercet.dev/tercet/engine/internal/apply"
 	"tercet.dev/tercet/engine/internal/group"
-	"tercet.dev/tercet/engine/internal/waiter"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/feature"
 	"tercet.dev/tercet/internal/limits"
@@ -305,7 +304,7 @@ func TestWaitsAreForgotten(t *testing.T) {
 	for i := range 50 {
 		park(fmt.Sprint("dpl", i))
 	}
-	if n := len(group.Of(l.e.shard.Topics.ByName["t"]).ByName["g"].Waits); n > waiter.WaitsKept+1 {
+	if n := len(group.Of(l.e.shard.Topics.ByName["t"]).ByName["g"].Waits); n > group.WaitsKept+1 {
 		t.Errorf("%d deployments are looked for", n)
 	}
 	waits[GroupRef{Topic: "t", Group: "g", Deployment: "dpl49"}] = true

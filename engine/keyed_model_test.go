@@ -42,8 +42,8 @@ func describeKeyed(e *Engine) (text string) {
 			text += fmt.Sprintf(" %d:%d/%d/%d", off, l.Kind(), l.Count, l.Claims)
 		})
 		if g.Keys != nil {
-			for _, key := range order.SortedKeys(g.Keys.Index.(*keyed.Index).Queues) {
-				for q := g.Keys.Index.(*keyed.Index).Queues[key]; q != nil; q = q.Sibling {
+			for _, key := range order.SortedKeys(g.Keys.(*keyed.Index).Queues) {
+				for q := g.Keys.(*keyed.Index).Queues[key]; q != nil; q = q.Sibling {
 					text += fmt.Sprintf("\n key %d of %d: %x %v %d %v", key%1000, q.Dep%1000, q.Backlog, q.Retries, q.Leases, q.Next)
 				}
 			}

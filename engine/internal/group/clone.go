@@ -44,8 +44,39 @@ func (gs *Set) Clone(t *topic.Topic, source *Group) (*Group, error) {
 			gs.Pager.link(c)
 		}
 	}
+	source.Borrower = g
 	return g, nil
 }
+
+// HasClone reports whether this set has a copy of source.
+func (gs *Set) HasClone(source *Group) bool {
+	return source.Borrower != nil && source.Borrower.Fork == gs.Fork
+}
+
+// ReleaseClone ends the sharing of entries between source and its copy in this set, which must not
+// be used afterwards.
+func (gs *Set) ReleaseClone(source *Group) {
+	if gs.HasClone(source) {
+		source.Borrower = nil
+	}
+}
+
+// TrackChanges prepares a copy for a command: it processes the expired leases and clears the dirty
+// mark, which then shows whether the command has changed the group.
+func (gs *Set) TrackChanges(clone *Group) {
+	gs.Fold(clone)
+	clone.Dirty = false
+}
+
+// copyEarlyFor is a period in milliseconds. It starts when a script uses a group after removing
+// stream entries; during it, scripts make their private copy of that group before they remove any.
+const copyEarlyFor = 60_000
+
+// NoteUseAfterRemoval records that a script uses the group after it has removed stream entries.
+func (g *Group) NoteUseAfterRemoval(now int64) { g.CopyEarly = now + copyEarlyFor }
+
+// UsedAfterRemoval reports whether a recent script did so.
+func (g *Group) UsedAfterRemoval(now int64) bool { return g.CopyEarly > now }
 
 // own gives a speculation's copy of a chunk its own messages, which it shared with the original group until now (copy-on-write). Call it
 // before accessing them.

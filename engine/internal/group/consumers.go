@@ -199,3 +199,17 @@ func (gs *Set) DeleteConsumer(g *Group, k *Consumer) int {
 	}
 	return n
 }
+
+// seenEvery is how often, in milliseconds, an empty read refreshes a consumer's last-seen time.
+// Applications delete consumers that look idle, along with their pending entries.
+const seenEvery = 60_000
+
+// Poll records an empty read that this node answers without a log entry. It returns false instead
+// if the read must be applied, to refresh the replicated last-seen time.
+func (c *Consumer) Poll(wall int64) bool {
+	if wall-c.Seen >= seenEvery {
+		return false
+	}
+	c.Polled = wall
+	return true
+}

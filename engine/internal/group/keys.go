@@ -23,16 +23,28 @@ type keyedGroup struct {
 
 	// Keys is the group's index by message key, and Claims its index by concurrency key. Both are caches: they are not replicated, and are
 	// nil until they are needed.
-	Keys   *KeyChanges
+	Keys   KeyIndex
 	Claims *keyClaims
 }
 
-// KeyChanges holds a group's index by message key, and the changes to the group that the index has not processed yet.
-type KeyChanges struct {
-	Changed []uint64 // the offsets of the unacknowledged messages whose state has changed
-	Buckets []uint64 // the message keys whose token buckets have changed
-	Deleted bool     // XDEL or XTRIM has removed messages
-	Index   any      // a *keyed.Index; untyped to avoid an import cycle
+// A KeyIndex is a group's index by message key, which package keyed implements. The group reports
+// its changes to the index, and drops the index when the delivery order changes.
+type KeyIndex interface {
+	// LeaseChanged reports that the unacknowledged message at an offset has changed or is gone.
+	LeaseChanged(off uint64)
+	// BucketChanged reports a change of a message key's token bucket.
+	BucketChanged(key uint64)
+	// MessagesRemoved reports that XDEL or XTRIM has removed messages.
+	MessagesRemoved()
+}
+
+// UseKeyIndex makes x the index to which the group reports its changes. nil drops the index.
+func (g *Group) UseKeyIndex(x KeyIndex) { g.Keys = x }
+
+// ExtendLookAhead moves the end of the look-ahead window. index is given the range of offsets beyond
+// the window, and returns the offset up to which it has indexed them.
+func (g *Group) ExtendLookAhead(index func(from, to uint64) uint64) {
+	g.Horizon, g.Dirty = index(max(g.Horizon, g.NearestCursor()), g.Topic.Next), true
 }
 
 // ByKey reports whether the settings make a group deliver by key.
@@ -99,7 +111,7 @@ func (g *Group) NearestCursor() uint64 {
 func (gs *Set) DeletedFrom(t *topic.Topic) {
 	for _, g := range Of(t).Keyed {
 		if g.Keys != nil {
-			g.Keys.Deleted = true
+			g.Keys.MessagesRemoved()
 		}
 		gs.RecheckWaiters(g)
 	}
@@ -129,17 +141,8 @@ func (a Rank) Before(b Rank) bool {
 // entryChanged tells a group's message key index that the unacknowledged message at an offset has changed or is gone.
 func (g *Group) entryChanged(off uint64) {
 	if g.Keys != nil {
-		g.Keys.Note(off)
+		g.Keys.LeaseChanged(off)
 	}
-}
-
-// Note records that the unacknowledged message at offset off has changed, so that the index by message key reads its state again.
-func (x *KeyChanges) Note(off uint64) {
-	if n := len(x.Changed); n == cap(x.Changed) && n >= 1<<16 { // deduplicate: leases can be extended indefinitely without a receive that drains the list
-		slices.Sort(x.Changed)
-		x.Changed = slices.Grow(slices.Compact(x.Changed), n/2)
-	}
-	x.Changed = append(x.Changed, off)
 }
 
 // DeliverableFrom returns the earliest time at which a group that delivers by key may deliver a block's messages. The initial delay counts

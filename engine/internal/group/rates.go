@@ -40,6 +40,12 @@ func (g *Group) Tokens(now int64) int { return g.limit.Available(g.bucket, now) 
 // NextToken returns the time from which the group's rate allows a delivery, or 0 if the last delivery left a token.
 func (g *Group) NextToken() int64 { return g.limit.NextAt(g.bucket) }
 
+// KeyTokens is Tokens for the rate of a message key.
+func (g *Group) KeyTokens(key uint64, now int64) int { return g.KeyRates.Available(key, now) }
+
+// NextKeyToken is NextToken for the rate of a message key.
+func (g *Group) NextKeyToken(key uint64) int64 { return g.KeyRates.NextAt(key) }
+
 // TokenWait returns how long after now the group's rate allows its n-th further delivery.
 func (g *Group) TokenWait(n uint64, now int64) int64 { return g.limit.Wait(g.bucket, n, now) }
 
@@ -86,7 +92,7 @@ func (gs *Set) expireKeyBuckets(g *Group, most int) {
 
 func (gs *Set) keyBucketChanged(g *Group, key uint64) {
 	if g.Dirty = true; g.Keys != nil {
-		g.Keys.Buckets = append(g.Keys.Buckets, key)
+		g.Keys.BucketChanged(key)
 	}
 	gs.DirtyBytes.Add(keyBucketBytes)
 }

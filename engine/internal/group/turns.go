@@ -39,9 +39,9 @@ type turns struct {
 	cleared bool
 }
 
-// Delay returns rank r, moved back if necessary so that the message comes after everything that was deliverable at its key's last delivery.
-func (s *turns) Delay(key uint64, r Rank) Rank {
-	if t, ok := s.Of[key]; ok && t.At >= r.At {
+// AfterTurn returns rank r, moved back if necessary so that the message comes after everything that was deliverable at its key's last delivery.
+func (g *Group) AfterTurn(key uint64, r Rank) Rank {
+	if t, ok := g.Turns.Of[key]; ok && t.At >= r.At {
 		r.At, r.Turn = t.At, t.Epoch
 	}
 	return r
@@ -117,4 +117,27 @@ func (gs *Set) LoadTurns() error {
 		g.Turns.unsaved = nil
 	}
 	return nil
+}
+
+// spareTurns is the slack in the limit on a fair group's stored round-robin positions: there may be
+// twice as many positions as messages, plus spareTurns.
+const spareTurns = 1024
+
+// TakeTurn moves a message key to the back of the round-robin order after a delivery, or forgets
+// its position if it has no more messages.
+//
+// A key whose remaining messages expire leaves an unused position. If there are too many, TakeTurn
+// clears them all and reports a new round, which changes the rank of every key.
+func (gs *Set) TakeTurn(g *Group, key uint64, more bool) (newRound bool) {
+	var t Turn
+	if more {
+		t = Turn{At: gs.Stamp.Cluster, Epoch: g.Epoch}
+	}
+	g.Turns.Set(key, t)
+	n := len(g.Turns.Of) - spareTurns
+	if n <= 0 || n <= 2*min(int(g.Topic.Next-g.NearestCursor())+g.Live, gs.Config.LookAhead) {
+		return false
+	}
+	g.Turns.Clear()
+	return true
 }

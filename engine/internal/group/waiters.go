@@ -1,6 +1,8 @@
 package group
 
 import (
+	"slices"
+
 	"tercet.dev/tercet/engine/internal/order"
 	"tercet.dev/tercet/engine/internal/proto"
 	"tercet.dev/tercet/engine/internal/topic"
@@ -79,3 +81,65 @@ func (gs *Set) WakeAllWaiters(t *topic.Topic) {
 	}
 	Of(t).Waiting = nil
 }
+
+// AddWaiter records that long polls on this node wait for the group and a deployment.
+func (gs *Set) AddWaiter(g *Group, deployment string) {
+	if g.Waits == nil {
+		g.Waits = make(map[string]uint64)
+	}
+	g.Waits[deployment] = gs.Index
+	if !g.HasWaiters {
+		g.HasWaiters = true
+		Of(g.Topic).Waiting = append(Of(g.Topic).Waiting, g)
+	}
+}
+
+// WaitsKept is how many deployments a group's record of long polls (Group.Waits) may list before
+// PruneWaits removes those that no long poll waits for.
+const WaitsKept = 16
+
+// PruneWaits drops the deployments that no long poll waits for any more. It keeps those added by
+// the current log entry, whose waiters are not registered yet.
+func (gs *Set) PruneWaits(g *Group) {
+	if len(g.Waits) <= WaitsKept || gs.Effects.Waits == nil {
+		return
+	}
+	for d, at := range g.Waits {
+		if d != "" && at < gs.Index && !slices.ContainsFunc(g.AppendRefs(nil, d), gs.Effects.Waits) {
+			delete(g.Waits, d)
+		}
+	}
+}
+
+// GroupsToRecheck fires the timers of RecheckWaitersAt that are due, and returns the groups whose
+// long polls the current log entry must recheck.
+func (gs *Set) GroupsToRecheck() []*Group {
+	now := gs.Stamp.Cluster
+	for len(gs.Due) > 0 && gs.Due[0].At <= now {
+		if g := gs.All[gs.Due[0].Off]; g != nil && g.ScheduledDue == gs.Due[0].At {
+			g.ScheduledDue = order.Never
+			gs.RecheckWaiters(g)
+		}
+		gs.Due.Pop()
+	}
+	return gs.Touched
+}
+
+// ReportDue schedules a recheck of the group's long polls at cluster time at. If that is earlier
+// than the leader expects, it adds them to Effects.Due.
+func (gs *Set) ReportDue(g *Group, at int64) {
+	gs.RecheckWaitersAt(g, at)
+	if g.ReportedDue <= gs.Stamp.Cluster {
+		g.ReportedDue = order.Never // the last reported due time has passed
+	}
+	if at < g.ReportedDue {
+		g.ReportedDue = at
+		for _, d := range order.SortedKeys(g.Waits) {
+			gs.Effects.Due = g.AppendRefs(gs.Effects.Due, d)
+		}
+	}
+}
+
+// ExpectWakeUp records that the leader will wake the group's long polls at cluster time at, so that
+// ReportDue reports only earlier times.
+func (g *Group) ExpectWakeUp(at int64) { g.ReportedDue = at }

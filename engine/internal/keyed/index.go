@@ -20,7 +20,7 @@ import (
 //
 // A failed read panics: see store.Store.RecoverPageFault.
 type Index struct {
-	*group.KeyChanges
+	changes
 	gs *group.Set
 	g  *group.Group
 	// Queues holds each message key's list of queues, one per deployment. Messages without a key share key 0.
@@ -120,10 +120,9 @@ func (h *queueHeap) place(q *keyQueue) {
 func indexOf(gs *group.Set, g *group.Group) *Index {
 	g.Fold(gs.Stamp.Cluster, group.FoldAll)
 	if g.Keys == nil {
-		g.Keys = new(group.KeyChanges)
-		g.Keys.Index = &Index{KeyChanges: g.Keys, gs: gs, g: g, stale: true}
+		g.UseKeyIndex(&Index{gs: gs, g: g, stale: true})
 	}
-	x := g.Keys.Index.(*Index)
+	x := g.Keys.(*Index)
 	x.update()
 	return x
 }
@@ -167,8 +166,7 @@ func reuse[T any](list []T) []T {
 
 func (x *Index) rebuild() {
 	g := x.g
-	x.Changed, x.Buckets, x.Deleted = nil, nil, false
-	*x = Index{KeyChanges: x.KeyChanges, gs: x.gs, g: g, Queues: make(map[uint64]*keyQueue), pending: make(map[uint64]pendingEntry),
+	*x = Index{gs: x.gs, g: g, Queues: make(map[uint64]*keyQueue), pending: make(map[uint64]pendingEntry),
 		byDeployment: make(map[uint64]*queueHeap), spanning: make(map[uint64]int64)}
 	x.enqueue(g.NearestCursor(), g.Horizon, math.MaxInt, math.MaxInt)
 	for c := range g.ChunksIn(0, order.Endless) {
@@ -352,7 +350,7 @@ func (x *Index) forgetDeleted() {
 	for off, p := range x.pending { // ranks are totally ordered, so map order does not affect the result
 		if p.queue.key != 0 && x.g.Topic.Removed(off) {
 			x.reconcile(off, nil)
-			x.Note(off)
+			x.LeaseChanged(off)
 		}
 	}
 	for key := range x.spanning {
@@ -431,7 +429,7 @@ func (x *Index) refresh(key uint64) {
 				}
 			}
 		}
-		x.setRank(q, x.throttle(key, x.g.Turns.Delay(key, next)))
+		x.setRank(q, x.throttle(key, x.g.AfterTurn(key, next)))
 		if q.Leases == 0 && q.Retries == nil && len(q.Backlog) == 0 {
 			*link = q.Sibling
 		} else {
@@ -449,7 +447,7 @@ func (x *Index) refresh(key uint64) {
 // throttle delays a rank until the key's rate allows a delivery. The key breaks ties: the offset must not, because it may belong to a
 // message that has expired and is still queued on some replicas.
 func (x *Index) throttle(key uint64, r group.Rank) group.Rank {
-	if at := x.g.KeyRates.NextAt(key); at > 0 && at >= r.At {
+	if at := x.g.NextKeyToken(key); at > 0 && at >= r.At {
 		r.At, r.Turn = at, key
 	}
 	return r
@@ -539,28 +537,18 @@ func (x *Index) nextAt(dep uint64) int64 {
 	return order.Never
 }
 
-// spareTurns is the slack in the limit on a fair group's stored round-robin positions: there may be twice as many positions as messages,
-// plus spareTurns.
-const spareTurns = 1024
-
 // takeTurn moves a message key to the back of the round-robin order after a delivery.
 func (x *Index) takeTurn(key uint64) {
-	g := x.g
 	if x.reconcileAll(); x.stale {
 		x.update()
 	}
-	var t group.Turn
-	for q := x.Queues[key]; q != nil && t == (group.Turn{}); q = q.Sibling {
-		if b, _ := x.firstQueued(q); b != nil || x.firstRetry(q) != group.NoMessage {
-			t = group.Turn{At: x.gs.Stamp.Cluster, Epoch: g.Epoch}
-		}
+	more := false
+	for q := x.Queues[key]; q != nil && !more; q = q.Sibling {
+		b, _ := x.firstQueued(q)
+		more = b != nil || x.firstRetry(q) != group.NoMessage
 		x.touch(q)
 	}
-	g.Turns.Set(key, t)
-	// A key whose remaining messages expire leaves an unused round-robin position. If there are too many positions, clear them all, which
-	// starts a new round.
-	if n := len(g.Turns.Of) - spareTurns; n > 0 && n > 2*min(int(g.Topic.Next-g.NearestCursor())+g.Live, x.gs.Config.LookAhead) {
-		g.Turns.Clear()
+	if x.gs.TakeTurn(x.g, key, more) {
 		x.stale = true
 	}
 }

@@ -64,12 +64,12 @@ func Peek(gs *group.Set, g *group.Group, dep uint64, limit int, now int64) (mess
 	retry := func(off uint64) {
 		if l := g.Find(off); len(messages) < limit && l.Expiry > now && !g.Topic.Removed(off) {
 			b := x.pendingBlock(off)
-			if i := uint32(off - b.Base); g.KeyRates.NextAt(b.Key(i).ID()) <= now {
+			if i := uint32(off - b.Base); g.NextKeyToken(b.Key(i).ID()) <= now {
 				add(b, i, gs.RedeliveryIn(b, i, g, l))
 			}
 		}
 	}
-	spare := func(key uint64) int { return min(x.spare(key), g.KeyRates.Available(key, now)) }
+	spare := func(key uint64) int { return min(x.spare(key), g.KeyTokens(key, now)) }
 	for _, t := range g.DueRetries(dep, limit, now) {
 		if g.Find(t.Off).Running() {
 			retry(t.Off)
@@ -103,7 +103,7 @@ func Newest(gs *group.Set, g *group.Group, dep uint64, now int64) (newest *proto
 	ranked := x.ranked(dep)
 	for _, q := range ranked[max(len(ranked)-group.SkipsMax, 0):] {
 		m := len(q.Backlog) - 1
-		if m < 0 || q.retry && g.Orders(q.key) || g.KeyRates.NextAt(q.key) > now {
+		if m < 0 || q.retry && g.Orders(q.key) || g.NextKeyToken(q.key) > now {
 			continue
 		}
 		if g.Orders(q.key) {
@@ -131,8 +131,8 @@ func NextToken(g *group.Group) int64 {
 	if g.Keys == nil {
 		return 0
 	}
-	if ranked := g.Keys.Index.(*Index).ranked(0); len(ranked) > 0 {
-		return g.KeyRates.NextAt(ranked[0].key)
+	if ranked := g.Keys.(*Index).ranked(0); len(ranked) > 0 {
+		return g.NextKeyToken(ranked[0].key)
 	}
 	return 0
 }
@@ -176,7 +176,7 @@ func Summarize(gs *group.Set, g *group.Group, limit int, now int64) (a Summary) 
 		for q := first; q != nil; q = q.Sibling {
 			k.Ready += uint64(len(q.Backlog))
 		}
-		if k.State != proto.KeyFailing && k.Ready+k.Waiting > 0 && (k.Inflight >= uint64(g.KeyLimit(key)) || g.KeyRates.NextAt(key) > now) {
+		if k.State != proto.KeyFailing && k.Ready+k.Waiting > 0 && (k.Inflight >= uint64(g.KeyLimit(key)) || g.NextKeyToken(key) > now) {
 			k.State = proto.KeyLimited
 		}
 		a.Total++
@@ -249,7 +249,7 @@ func (x *Index) describe(k *keyTally, now int64) (d proto.Delivery, ok bool) {
 			d, ok = gs.DeliveryAt(g.Topic, g, b, i), true
 		}
 	}
-	if at := g.KeyRates.NextAt(k.key); at > now && k.Ready+k.Waiting > 0 {
+	if at := g.NextKeyToken(k.key); at > now && k.Ready+k.Waiting > 0 {
 		k.NextAt = max(k.NextAt, gs.WallAt(at))
 	}
 	k.ID, k.PublishedAt = d.ID, d.PublishedAt

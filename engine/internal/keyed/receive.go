@@ -36,9 +36,10 @@ func lookAheadRoom(ts *topic.Set, g *group.Group, exact bool) int {
 // it.
 func LookAhead(gs *group.Set, g *group.Group, exact bool) *Index {
 	x := indexOf(gs, g)
-	if end := g.Topic.Next; g.Horizon < end {
+	if g.Horizon < g.Topic.Next {
 		if room := lookAheadRoom(gs.Topics, g, exact); room > 0 {
-			g.Horizon, g.Dirty = x.enqueue(max(g.Horizon, g.NearestCursor()), end, room, lookAheadWork*gs.ScanLimit()), true
+			work := lookAheadWork * gs.ScanLimit()
+			g.ExtendLookAhead(func(from, to uint64) uint64 { return x.enqueue(from, to, room, work) })
 			x.update()
 		}
 	}

@@ -315,7 +315,7 @@ func receiveMessage(sh *shard.Shard, v *proto.ReceiveIDView, res *proto.Result) 
 			return err
 		}
 	}
-	nextToken := max(g.NextToken(), g.KeyRates.NextAt(b.Key(i).ID()))
+	nextToken := max(g.NextToken(), g.NextKeyToken(b.Key(i).ID()))
 	most := g.Concurrency(v.MaxConcurrency)
 	switch {
 	case l == nil && g.Passed(off, b.Dep(i)), l != nil && l.State == group.SettledAhead:

@@ -72,9 +72,7 @@ func newFork(source *shard.Shard) *fork {
 // release ends the copy-on-write sharing of unacknowledged messages with the engine's groups.
 func (f *fork) release() {
 	for _, g := range f.groups {
-		if f.copied(g.source) {
-			g.source.Borrower = nil
-		}
+		f.scratch.Groups.ReleaseClone(g.source)
 	}
 }
 
@@ -124,14 +122,6 @@ func (f *fork) uncopied(t *topic.Topic) int {
 	return 0
 }
 
-func (f *fork) copied(source *group.Group) bool {
-	return source.Borrower != nil && source.Borrower.Fork == &f.ForkReads
-}
-
-// copyEarlyFor is a period in milliseconds. It starts when a script uses a group after removing stream entries; during it, scripts make
-// their private copy of that group before they remove any.
-const copyEarlyFor = 60_000
-
 // copyGroup makes the script's private copy of the named group, if the group exists. It returns false if the script has already removed
 // stream entries, which the copy would have missed.
 //
@@ -145,14 +135,14 @@ func (f *fork) copyGroup(t *topic.Topic, name string) (ok bool, err error) {
 	}
 	source := group.Of(o.source).ByName[name]
 	if o.removed {
-		source.CopyEarly = f.scratch.Stamp.Cluster + copyEarlyFor
+		source.NoteUseAfterRemoval(f.scratch.Stamp.Cluster)
 	}
-	if f.copied(source) || o.removed {
-		return f.copied(source), nil
+	if copied := f.scratch.Groups.HasClone(source); copied || o.removed {
+		return copied, nil
 	}
-	g, err := f.scratch.Groups.Clone(t, source)
+	_, err = f.scratch.Groups.Clone(t, source)
 	if err == nil {
-		source.Borrower, f.groups = g, append(f.groups, groupOrigin{source, source.Version})
+		f.groups = append(f.groups, groupOrigin{source, source.Version})
 		o.copies++
 		f.guardBytes += 2*codec.UvarintLen(source.Inc) + codec.UvarintLen(source.Version)
 	}
@@ -160,7 +150,7 @@ func (f *fork) copyGroup(t *topic.Topic, name string) (ok bool, err error) {
 }
 
 // copyGroups makes the script's private copies of a topic's groups: every group if all is set, and otherwise those that recent scripts used
-// after removing stream entries (Group.CopyEarly).
+// after removing stream entries.
 func (f *fork) copyGroups(t *topic.Topic, all bool) (ok bool, err error) {
 	o := f.origins[t]
 	if o == nil || o.removed && !all {
@@ -168,7 +158,7 @@ func (f *fork) copyGroups(t *topic.Topic, all bool) (ok bool, err error) {
 	}
 	ok = true
 	for name, source := range group.Of(o.source).ByName {
-		if all || source.CopyEarly > f.scratch.Stamp.Cluster {
+		if all || source.UsedAfterRemoval(f.scratch.Stamp.Cluster) {
 			inTime, err := f.copyGroup(t, name)
 			if err != nil {
 				return false, err
@@ -228,8 +218,7 @@ func (f *fork) answer(q *proto.Query) (a proto.Answer, err error) {
 // fold processes a group's expired leases and clears its dirty flag, so that the flag then shows whether a command changed it.
 func (f *fork) fold(g *group.Group) (err error) {
 	defer f.scratch.RecoverPageFault(&err)
-	f.scratch.Groups.Fold(g)
-	g.Dirty = false
+	f.scratch.Groups.TrackChanges(g)
 	return nil
 }
 

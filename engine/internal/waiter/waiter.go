@@ -2,7 +2,6 @@ package waiter
 
 import (
 	"math"
-	"slices"
 
 	"tercet.dev/tercet/engine/internal/backlog"
 	"tercet.dev/tercet/engine/internal/block"
@@ -10,7 +9,6 @@ import (
 	"tercet.dev/tercet/engine/internal/keyed"
 	"tercet.dev/tercet/engine/internal/order"
 	"tercet.dev/tercet/engine/internal/proto"
-	"tercet.dev/tercet/engine/internal/store"
 	"tercet.dev/tercet/engine/internal/topic"
 	"tercet.dev/tercet/internal/feature"
 )
@@ -47,10 +45,6 @@ func TryWait(gs *group.Set, r *proto.Receive, now proto.Stamp, register func()) 
 	return true, nil
 }
 
-// seenEvery is how often, in milliseconds, an empty read refreshes a consumer's last-seen time. Applications delete consumers that look
-// idle, along with their pending entries.
-const seenEvery = 60_000
-
 // canWait reports whether a receive may wait for its group of a topic: the group exists, and nothing is deliverable.
 func canWait(gs *group.Set, r *proto.Receive, topic string, now proto.Stamp) (bool, error) {
 	t := gs.Topics.ByName[topic]
@@ -63,10 +57,9 @@ func canWait(gs *group.Set, r *proto.Receive, topic string, now proto.Stamp) (bo
 		if c == nil || group.ByKey(&g.Settings) && proto.ProbeOf(r).Claim == nil {
 			return false, nil // do not wait: the consumer does not exist, so Apply must create it or return an error
 		}
-		if now.Wall-c.Seen >= seenEvery {
+		if !c.Poll(now.Wall) {
 			return false, nil // do not wait: Apply must refresh the consumer's last-seen time
 		}
-		c.Polled = now.Wall
 	}
 	held := g.Live
 	if gs.Level >= feature.Level3 {
@@ -136,20 +129,13 @@ func NextDue(gs *group.Set, topic, groupName string) (cluster int64, ok bool) {
 		gs.Fail(err)
 		return 0, false
 	}
-	g.ReportedDue = at
-	return g.ReportedDue, g.ReportedDue != order.Never
+	g.ExpectWakeUp(at)
+	return at, at != order.Never
 }
 
 // Add records that long polls on this node wait for the group and deployment.
 func Add(gs *group.Set, g *group.Group, deployment string) {
-	if g.Waits == nil {
-		g.Waits = make(map[string]uint64)
-	}
-	g.Waits[deployment] = gs.Index
-	if !g.HasWaiters {
-		g.HasWaiters = true
-		group.Of(g.Topic).Waiting = append(group.Of(g.Topic).Waiting, g)
-	}
+	gs.AddWaiter(g, deployment)
 	if gs.Applying {
 		gs.RecheckWaiters(g)
 	} else {
@@ -227,42 +213,18 @@ func nextTimer(gs *group.Set, g *group.Group, now int64, apply bool) (int64, err
 	return at, nil
 }
 
-// WaitsKept is how many deployments a group's record of long polls (Group.Waits) may list before pruneWaits removes those that no long poll
-// waits for.
-const WaitsKept = 16
-
-// pruneWaits drops the deployments that no long poll waits for any more. It keeps those added by the current log entry, whose waiters are
-// not registered yet.
-func pruneWaits(st *store.Store, g *group.Group) {
-	if len(g.Waits) <= WaitsKept || st.Effects.Waits == nil {
-		return
-	}
-	for d, at := range g.Waits {
-		if d != "" && at < st.Index && !slices.ContainsFunc(g.AppendRefs(nil, d), st.Effects.Waits) {
-			delete(g.Waits, d)
-		}
-	}
-}
-
 // ReportDeliverable adds to Effects the groups whose long polls on this node can now be served, and those whose next due time has moved earlier.
 func ReportDeliverable(gs *group.Set) error {
 	if gs.Effects == nil {
 		return nil
 	}
 	now := gs.Stamp.Cluster
-	for len(gs.Due) > 0 && gs.Due[0].At <= now {
-		if g := gs.All[gs.Due[0].Off]; g != nil && g.ScheduledDue == gs.Due[0].At {
-			g.ScheduledDue = order.Never
-			gs.RecheckWaiters(g)
-		}
-		gs.Due.Pop()
-	}
-	for _, g := range gs.Touched {
+	for _, g := range gs.GroupsToRecheck() {
 		if !g.HasWaiters {
 			continue
 		}
 		g.Fold(now, math.MaxInt)
-		pruneWaits(gs.Store, g)
+		gs.PruneWaits(g)
 		for _, d := range g.AwaitedDeployments() {
 			if g.NextToken() > now {
 				break
@@ -279,16 +241,7 @@ func ReportDeliverable(gs *group.Set) error {
 		if err != nil {
 			return err
 		}
-		gs.RecheckWaitersAt(g, at)
-		if g.ReportedDue <= now {
-			g.ReportedDue = order.Never // the last reported due time has passed
-		}
-		if at < g.ReportedDue {
-			g.ReportedDue = at
-			for _, d := range order.SortedKeys(g.Waits) {
-				gs.Effects.Due = g.AppendRefs(gs.Effects.Due, d)
-			}
-		}
+		gs.ReportDue(g, at)
 	}
 	return nil
 }
