@@ -24,13 +24,8 @@ import (
 )
 
 // Stage adds a delayed message to the log entry being applied.
-func (dq *Set) Stage(t *topic.Topic, m topic.StagedMessage) {
-	if len(t.Staged) == 0 {
-		dq.Staging = append(dq.Staging, t)
-	}
-	t.Staged = append(t.Staged, m)
-	t.Delayed++
-	t.Dirty = true
+func (dq *Set) Stage(t *topic.Topic, m *topic.Message) {
+	dq.Topics.AddDelayed(t, m)
 	dq.DelayNext = min(dq.DelayNext, m.Due)
 }
 
@@ -85,14 +80,6 @@ func (dq *Set) PutStaged(batch *pebble.Batch, t *topic.Topic, entry []byte) {
 	}
 }
 
-// Unstage discards the current entry's delayed messages for the topic.
-func (dq *Set) Unstage(t *topic.Topic) {
-	if len(t.Staged) > 0 {
-		dq.Staging = slices.DeleteFunc(dq.Staging, func(o *topic.Topic) bool { return o == t })
-		t.Staged = nil
-	}
-}
-
 // dueCursor opens a cursor over the rows of the due-time index that have not been processed yet.
 func (dq *Set) dueCursor() store.Cursor {
 	last := dq.Key(store.RowDue, uint64(dq.Matured.Due), dq.Matured.Topic, dq.Matured.Index)
@@ -110,7 +97,6 @@ func (dq *Set) Mature() (err error) {
 	rows := dq.dueCursor()
 	defer rows.Close(&err)
 	valid := rows.First()
-	var topics []*topic.Topic
 	// From feature level 2, the limit on work per log entry counts only the messages that become deliverable, and at least one per row.
 	// Cancelled messages must not count, because nodes remove them from the due-time rows at different times.
 	byRow := dq.Level >= feature.Level2
@@ -133,7 +119,7 @@ func (dq *Set) Mature() (err error) {
 			left--
 			heap.Pop(&dq.Moved)
 			if t := dq.Topics.ByInc[m.key.Topic]; t != nil && !t.PurgedDelayed(c.run.Index, c.run.Pos) {
-				topics = dq.matureRun(topics, t, c.run, now)
+				dq.makeDue(t, c.run)
 			}
 			c.due, c.dirty = order.Never, true
 			dq.settleChange(m.key, c)
@@ -160,7 +146,7 @@ func (dq *Set) Mature() (err error) {
 			// Fast path: make the whole run of delayed messages deliverable if none was rescheduled or purged. A purge removes a prefix of
 			// a run, so checking the first message is enough.
 			if len(changes) == 0 && !t.PurgedDelayed(run.Index, run.Pos) {
-				topics = dq.matureRun(topics, t, run, now)
+				dq.makeDue(t, run)
 				n += int(run.Count)
 				continue
 			}
@@ -171,7 +157,7 @@ func (dq *Set) Mature() (err error) {
 				if c := changes[key]; c != nil {
 					dq.settleChange(key, c)
 				} else if t != nil && !t.PurgedDelayed(one.Index, one.Pos) {
-					topics = dq.matureRun(topics, t, one, now)
+					dq.makeDue(t, one)
 					n++
 				}
 			}
@@ -184,7 +170,19 @@ func (dq *Set) Mature() (err error) {
 	if err := rows.Err(); err != nil {
 		return err
 	}
-	return dq.placeMatured(topics)
+	return dq.Topics.AppendDue(func(t *topic.Topic) { keyed.NoticePublish(dq.Groups, t) })
+}
+
+// makeDue hands a run of due messages to its topic, or counts them as lost if they have expired.
+func (dq *Set) makeDue(t *topic.Topic, run block.RefRun) {
+	if run.Expiry() > dq.Stamp.Cluster {
+		dq.Topics.AddDue(t, run)
+		return
+	}
+	t.EndDelay(run.Count)
+	for _, g := range group.Of(t).ByInc {
+		g.Lose(proto.LostExpired, uint64(run.Count))
+	}
 }
 
 // settleChange drops the reschedule or cancellation record of a delayed message that was cancelled or made deliverable, once the record is
@@ -222,78 +220,6 @@ func (dq *Set) mayChange(topic uint64) bool {
 		return dq.Changes.N < dq.ChangesMax
 	}
 	return dq.Changes.N+len(dq.Changes.of[topic]) < 2*dq.ChangesMax
-}
-
-// matureRun adds delayed messages that became due to the block that this log entry appends to the topic.
-func (dq *Set) matureRun(order []*topic.Topic, t *topic.Topic, run block.RefRun, now int64) []*topic.Topic {
-	t.Delayed -= min(t.Delayed, uint64(run.Count))
-	t.Dirty = true
-	if run.Expiry() <= now {
-		for _, g := range group.Of(t).ByInc {
-			g.Lose(proto.LostExpired, uint64(run.Count))
-		}
-		return order
-	}
-	if t.Maturing == nil {
-		t.Maturing = &block.Block{Topic: t.Inc, Index: dq.Index, Cluster: dq.Stamp.Cluster, Wall: dq.Stamp.Wall}
-		order = append(order, t)
-	}
-	t.Maturing.AddRefs(run)
-	return order
-}
-
-// placeMatured appends the blocks of delayed messages that this log entry made deliverable to their topics and writes their rows.
-func (dq *Set) placeMatured(order []*topic.Topic) error {
-	if len(order) == 0 {
-		return nil
-	}
-	batch := dq.DB.NewBatch()
-	defer func() { _ = batch.Close() }()
-	kept := topic.RecentEntry{}
-	for _, t := range order {
-		b := t.Maturing
-		t.Maturing = nil
-		id, ok := t.NextStreamID(uint64(dq.Stamp.Wall), uint64(b.Count))
-		if !ok {
-			continue // the stream has run out of IDs
-		}
-		b.Base, b.Stream = t.Next, id
-		dq.Topics.PutHeader(batch, b)
-		for i := range b.Refs {
-			r := &b.Refs[i]
-			row := append(dq.RowBuf[:0], store.RowVersion)
-			row = binary.AppendUvarint(row, dq.Index)
-			row = binary.AppendUvarint(row, b.Base+uint64(r.From))
-			row = binary.AppendUvarint(row, uint64(r.Count))
-			dq.Put(batch, row, store.RowPlace, t.Inc, r.Index, uint64(r.Pos))
-		}
-		t.Next += uint64(b.Count)
-		t.Last = b.StreamOf(b.Count - 1)
-		t.Changed, t.Dirty = dq.Index, true
-		for i := range b.Refs {
-			for range b.Refs[i].Count {
-				t.CountAdded(b.Refs[i].Expiry())
-			}
-		}
-		t.Recent = append(t.Recent, b)
-		kept.Blocks = append(kept.Blocks, b)
-		kept.Bytes += block.HeaderBytes(b)
-		keyed.NoticePublish(dq.Groups, t)
-		for _, g := range group.Of(t).Waiting {
-			dq.Groups.RecheckWaiters(g)
-		}
-		if dq.Effects != nil {
-			dq.Effects.Appended = append(dq.Effects.Appended, t.Name)
-		}
-	}
-	dq.Topics.PutExpiries(batch, kept.Blocks, true)
-	if err := batch.Commit(pebble.NoSync); err != nil {
-		return fmt.Errorf("writing matured messages: %w", err)
-	}
-	dq.Topics.Recent = append(dq.Topics.Recent, kept)
-	dq.Topics.RecentBytes += kept.Bytes
-	dq.Topics.TrimRecent()
-	return nil
 }
 
 // FindDelayed looks up a delayed message that is not deliverable yet, and returns a run of that one message and its current due time.
@@ -386,8 +312,7 @@ func (dq *Set) Change(cmd *proto.Delayed, res *proto.Result) error {
 	c.dirty, c.cancelled, c.due = true, cmd.Cancel, to
 	if cmd.Cancel {
 		c.due = order.Never
-		t.Delayed -= min(t.Delayed, 1)
-		t.Dirty = true
+		t.EndDelay(1)
 		dq.settleChange(key, c)
 	} else {
 		dq.pushMoved(movedItem{to, key})

@@ -36,8 +36,7 @@ type Set struct {
 	CachedRuns []block.RefRun
 	// DelayNext is a lower bound on the time at which the next delayed message is due. It is 0 after loading, until Mature computes it.
 	DelayNext  int64
-	Staging    []*topic.Topic // the topics that the entry being applied has added delayed messages to
-	ChangesMax int            // limits.DelayedChangesMax, except in tests
+	ChangesMax int // limits.DelayedChangesMax, except in tests
 
 	// stagedRowCount is the number of delayed-payload rows at the last count, and stagedDeleted the number deleted since. StagedPurged is
 	// set after a range deletion. CheckpointMu guards all three.

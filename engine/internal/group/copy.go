@@ -12,19 +12,9 @@ import (
 	"tercet.dev/tercet/internal/limits"
 )
 
-// CopyItem is one stream entry that the COPY command duplicates.
-type CopyItem struct {
-	ID     proto.StreamID
-	Off    uint64 // offset in the source topic
-	Dep    uint64
-	Expiry int64
-	Block  *block.Block // nil for an entry that is pending but deleted from the stream
-	At     uint32
-}
-
 // CopyPlan lists the stream entries that COPY duplicates, in ID order. An item's index is its offset in the copy.
 type CopyPlan struct {
-	Items []CopyItem
+	Items []topic.CopyItem
 	// live and byOff are indexes into Items, sorted by source offset. live has the entries still in the stream, and byOff has all entries.
 	live, byOff []int
 }
@@ -54,7 +44,7 @@ func (p *CopyPlan) newOffset(off uint64) (int, bool) {
 // up.
 func (gs *Set) PlanCopy(src *topic.Topic) (*CopyPlan, error) {
 	now := gs.Stamp.Cluster
-	var items []CopyItem
+	var items []topic.CopyItem
 	bytes := uint64(0)
 	var b *block.Block
 	var i uint32
@@ -67,7 +57,7 @@ func (gs *Set) PlanCopy(src *topic.Topic) (*CopyPlan, error) {
 			break
 		}
 		off = b.Base + uint64(i)
-		items = append(items, CopyItem{ID: b.StreamOf(i), Off: off, Dep: b.Dep(i), Expiry: b.Expiry(i), Block: b, At: i})
+		items = append(items, topic.CopyItem{ID: b.StreamOf(i), Off: off, Dep: b.Dep(i), Expiry: b.Expiry(i), Block: b, At: i})
 		bytes += b.SizeOf(i)
 		if len(items) > limits.CopyEntriesMax || bytes > 2*limits.CopyBytesMax {
 			return nil, nil
@@ -83,13 +73,13 @@ func (gs *Set) PlanCopy(src *topic.Topic) (*CopyPlan, error) {
 		g.Each(func(off uint64, l *Lease) {
 			if !missing[off] && src.Removed(off) && g.IsPending(l, now) {
 				missing[off] = true
-				items = append(items, CopyItem{ID: l.Stream, Off: off, Dep: l.Dep, Expiry: l.Expiry})
+				items = append(items, topic.CopyItem{ID: l.Stream, Off: off, Dep: l.Dep, Expiry: l.Expiry})
 			}
 		})
 	}
 	p := &CopyPlan{Items: items, byOff: make([]int, len(items))}
 	if len(missing) > 0 {
-		slices.SortFunc(items, func(a, b CopyItem) int { return cmp.Or(a.ID.Compare(b.ID), cmp.Compare(a.Off, b.Off)) })
+		slices.SortFunc(items, func(a, b topic.CopyItem) int { return cmp.Or(a.ID.Compare(b.ID), cmp.Compare(a.Off, b.Off)) })
 	}
 	for k := range items {
 		p.byOff[k] = k

@@ -166,25 +166,23 @@ func (gs *Set) firstKept(t *topic.Topic) uint64 {
 
 // RemoveEntry deletes a live stream entry as XDEL does, updating MaxDeleted.
 func (gs *Set) RemoveEntry(t *topic.Topic, b *block.Block, i uint32) error {
-	id := b.StreamOf(i)
-	if proto.Less(t.MaxDeleted, id) {
-		t.MaxDeleted = id
+	if gs.Topics.DeleteEntry(t, b, i) {
+		return gs.trimExpired(t)
 	}
-	gs.NoteKey(t.Name)
-	return gs.Remove(t, b, b.Base+uint64(i))
+	return nil
 }
 
-// Remove marks a stream entry as removed in the topic's deletion bitmaps. Whenever that adds a bitmap, it also advances the start of the
-// log past expired entries and frees the bitmaps below. Otherwise one expired entry that is never deleted would pin all later bitmaps.
+// Remove removes the live message at an offset of block b from its topic.
 func (gs *Set) Remove(t *topic.Topic, b *block.Block, off uint64) error {
-	chunks := len(t.Marks)
-	t.Mark(off)
-	t.NoteDead(b)
-	t.Changed = gs.Index
-	gs.DirtyBytes.Add(8)
-	if len(t.Marks) <= chunks {
-		return nil
+	if gs.Topics.Remove(t, b, off) {
+		return gs.trimExpired(t)
 	}
+	return nil
+}
+
+// trimExpired advances the start of the log past expired entries, which frees the deletion bitmaps
+// below. Otherwise one expired entry that is never deleted would pin all later bitmaps.
+func (gs *Set) trimExpired(t *topic.Topic) error {
 	b, i, err := gs.Topics.FirstLive(t, nil, 0, gs.Stamp.Cluster, true)
 	if err != nil {
 		return err
@@ -195,4 +193,25 @@ func (gs *Set) Remove(t *topic.Topic, b *block.Block, off uint64) error {
 	}
 	t.RemoveBelow(min(first, gs.firstKept(t)))
 	return nil
+}
+
+// Purge removes all messages of a topic. Its groups count those that they had not finished as lost,
+// and move to its end.
+func (gs *Set) Purge(t *topic.Topic) {
+	groups := Of(t).ByInc
+	incs := order.SortedKeys(groups)
+	for _, inc := range incs {
+		g := groups[inc]
+		gs.Fold(g)
+		gs.Audit(g).Abandon(t.Next, proto.LostPurged)
+		g.Lose(proto.LostPurged, t.Delayed)
+	}
+	gs.Topics.Purge(t)
+	for _, inc := range incs {
+		g := groups[inc]
+		g.RemoveAll(Removal{To: order.Endless, Lost: proto.LostPurged})
+		g.Pos = t.Last
+		g.resetCursors(t.Next)
+		gs.RecheckWaiters(g)
+	}
 }

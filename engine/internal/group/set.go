@@ -94,7 +94,7 @@ func (gs *Set) Find(topic, name string) (*Group, errs.Code) {
 // Add registers g with its topic and with the shard's pager, limit and list of groups.
 func (gs *Set) Add(t *topic.Topic, g *Group) {
 	if t.Attached == nil {
-		t.Attached = &List{ByName: make(map[string]*Group), ByInc: make(map[uint64]*Group)}
+		t.Attach(&List{ByName: make(map[string]*Group), ByInc: make(map[uint64]*Group)})
 	}
 	Of(t).ByName[g.Name] = g
 	Of(t).ByInc[g.Inc] = g
@@ -185,8 +185,7 @@ func (gs *Set) Drop(g *Group) {
 	g.unkey()
 	gs.listKeyRated(g, false)
 	gs.Pager.forget(g)
-	g.Topic.Changed, g.Topic.Dirty = gs.Index, true
-	gs.NoteKey(g.Topic.Name)
+	gs.Topics.MarkChanged(g.Topic)
 	gs.Touched = slices.DeleteFunc(gs.Touched, func(o *Group) bool { return o == g })
 	gs.All[g.number] = nil
 	gs.Limit.Held -= g.Unsettled()
@@ -195,5 +194,4 @@ func (gs *Set) Drop(g *Group) {
 	gs.freeGroups = append(gs.freeGroups, g.number)
 	gs.Topics.ScheduleDrop(g.Topic)
 	gs.removedGroups = append(gs.removedGroups, [2]uint64{g.Topic.Inc, g.Inc})
-	gs.DirtyBytes.Add(64)
 }

@@ -52,3 +52,14 @@ func (g *Group) Rechunk(shift uint8) {
 		from.Slots = nil
 	}
 }
+
+// UsedByValkey reports whether Valkey commands have created one of the groups, or a consumer in
+// one.
+func (s *List) UsedByValkey() bool {
+	for _, g := range s.ByInc {
+		if g.Valkey || len(g.Consumers) > 0 {
+			return true
+		}
+	}
+	return false
+}

@@ -50,9 +50,13 @@ func LookAhead(gs *group.Set, g *group.Group, exact bool) *Index {
 const lookAheadWork = 16
 
 // NoticePublish lets a topic's groups that deliver by key index its new messages while their block is in memory.
+// It also has the long polls of all its groups rechecked.
 func NoticePublish(gs *group.Set, t *topic.Topic) {
 	for _, g := range group.Of(t).Keyed {
 		LookAhead(gs, g, false)
+	}
+	for _, g := range group.Of(t).Waiting {
+		gs.RecheckWaiters(g)
 	}
 }
 

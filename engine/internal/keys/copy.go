@@ -76,20 +76,16 @@ func Copy(sh *shard.Shard, c *proto.KeyCopy, res *proto.Result) error {
 	if t == nil {
 		return fmt.Errorf("copying a stream: %s", code) // unreachable: name and limit were checked above
 	}
-	t.Settings, t.Rewound, t.Usage = src.Settings, src.Rewound, src.Usage
-	sh.Topics.MarkStreamed(t)
-	if err := copyEntries(sh, t, src, plan.Items, records); err != nil {
+	parts := func(c *proto.RecordCopy) error { return copyParts(sh.Uploads, t, c) }
+	if err := sh.Topics.Duplicate(t, src, plan.Items, records, parts); err != nil {
 		return err
 	}
-	t.Last, t.Added, t.MaxDeleted = src.Last, src.Added, src.MaxDeleted
-	t.ExpireAt, t.ExpireWall = src.ExpireAt, src.ExpireWall
 	sh.Keyspace.ScheduleExpiry(t.Inc, t.Name, t.ExpireAt)
 	for _, inc := range order.SortedKeys(group.Of(src).ByInc) {
 		if err := sh.Groups.CopyGroup(t, group.Of(src).ByInc[inc], plan); err != nil {
 			return err
 		}
 	}
-	t.Dirty = true
 	sh.Topics.ScheduleDrop(t)
 	res.Count = 1
 	return nil
@@ -97,7 +93,7 @@ func Copy(sh *shard.Shard, c *proto.KeyCopy, res *proto.Result) error {
 
 // copyRecords loads the records of the stream entries that COPY duplicates, and counts their bytes, those of the parts of large messages
 // included.
-func copyRecords(ts *topic.Set, src *topic.Topic, items []group.CopyItem) (records []proto.RecordCopy, bytes int64, err error) {
+func copyRecords(ts *topic.Set, src *topic.Topic, items []topic.CopyItem) (records []proto.RecordCopy, bytes int64, err error) {
 	now := ts.Stamp.Cluster
 	records = make([]proto.RecordCopy, len(items))
 	ds := make([]proto.Delivery, 0, len(items))
@@ -142,49 +138,6 @@ func copyRecords(ts *topic.Set, src *topic.Topic, items []group.CopyItem) (recor
 		}
 	}
 	return records, bytes, nil
-}
-
-// copyEntries puts the stream entries that COPY duplicates into one block of the new topic.
-func copyEntries(sh *shard.Shard, t, src *topic.Topic, items []group.CopyItem, records []proto.RecordCopy) error {
-	if len(items) == 0 {
-		return nil
-	}
-	b := sh.Topics.BlockOf(t, len(items))
-	b.Own, b.Data = true, nil
-	var data []byte
-	for k := range items {
-		it, c := &items[k], &records[k]
-		if c.Large != nil {
-			if err := copyParts(sh.Uploads, t, c); err != nil {
-				return err
-			}
-		}
-		start := len(data)
-		data = c.Append(data)
-		b.Add(sh.Pos, c.Retention, len(data)-start, int(c.Size()))
-		sh.Pos++
-		b.AddID(it.ID)
-		b.AddDep(it.Dep)
-		if it.Block != nil {
-			b.AddKey(it.Block.Key(it.At))
-		} else {
-			b.AddKey(0)
-		}
-		b.Starts = append(b.Starts, uint32(start))
-		t.CountAdded(b.Expiry(b.Count - 1))
-		if it.Block != nil {
-			t.Published++
-			t.Bytes += sh.Publisher.PublishedSize(uint32(len(data)-start), uint32(c.Size()))
-		}
-	}
-	b.Data = data
-	t.Next = uint64(len(items))
-	for k := range items {
-		if items[k].Block == nil {
-			t.Mark(uint64(k))
-		}
-	}
-	return nil
 }
 
 // copyParts duplicates the parts of a large message under a new upload ID. The copy will be the next message that the current Raft entry

@@ -30,10 +30,8 @@ func (m *Mirror) DropStream(db int, key []byte) {
 func (m *Mirror) ExpireStream(db int, key []byte, expiry kv.Expiry) {
 	sh := (*shard.Shard)(m)
 	t := sh.Topics.ByName[kv.Qualify(db, key)]
-	t.ExpireAt, t.ExpireWall = expiry.At, expiry.Wall
+	sh.Topics.Expire(t, expiry)
 	sh.Keyspace.ScheduleExpiry(t.Inc, t.Name, t.ExpireAt)
-	sh.Topics.MarkChanged(t)
-	sh.Topics.MarkStreamed(t)
 }
 
 // MoveStream implements kv.Streams.

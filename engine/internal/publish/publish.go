@@ -4,12 +4,10 @@ import (
 	"math"
 	"time"
 
-	"tercet.dev/tercet/engine/internal/block"
 	"tercet.dev/tercet/engine/internal/delay"
 	"tercet.dev/tercet/engine/internal/group"
 	"tercet.dev/tercet/engine/internal/idempotency"
 	"tercet.dev/tercet/engine/internal/keyed"
-	"tercet.dev/tercet/engine/internal/pack"
 	"tercet.dev/tercet/engine/internal/proto"
 	"tercet.dev/tercet/engine/internal/store"
 	"tercet.dev/tercet/engine/internal/topic"
@@ -47,14 +45,6 @@ type publishOptions struct {
 
 // fullSize returns the message's size, including the parts of a large message.
 func (h *recordInfo) fullSize() uint32 { return max(h.size, h.body) }
-
-// PublishedSize is what a message adds to its topic's published bytes. Below feature level 4 the parts of a large message do not count.
-func (pb *Publisher) PublishedSize(record, whole uint32) uint64 {
-	if pb.Level < feature.Level4 {
-		return uint64(record)
-	}
-	return uint64(max(record, whole))
-}
 
 // BeginPublish starts a publish. AddRecord then adds its messages, and Publish stores them.
 func (pb *Publisher) BeginPublish() {
@@ -119,71 +109,38 @@ func (pb *Publisher) PublishAt(t *topic.Topic, at proto.StreamID, res *proto.Res
 		return nil
 	}
 	// Validation is complete: the publish cannot be rejected after this point.
-	plain := n
+	plain, keysHeldUntil := n, int64(0)
 	if len(pb.options) > 0 {
 		var err error
-		if plain, err = pb.classify(t, res); err != nil {
+		if plain, keysHeldUntil, err = pb.classify(t, res); err != nil {
 			return err
 		}
 	}
 	p := &res.Published
 	p.Shard, p.Index, p.Pos, p.Count = pb.Config.Shard, pb.Index, pb.Pos, uint32(n)
-	b := t.Open
 	if plain > 0 {
-		b = pb.Topics.BlockOf(t, plain)
-		p.Offset, p.Stream = b.End(), id
+		p.Offset, p.Stream = t.Next, id
 	}
 	for i := range pb.Records {
 		h := &pb.Records[i]
-		if h.key != 0 && pb.Level >= feature.Level4 && (p.Kinds == nil || p.Kinds[i] != proto.KindDuplicate) {
-			t.Usage.Coalesces = t.Usage.Coalesces || h.key.Coalesces()
-			t.Usage.KeyedUntil = max(t.Usage.KeyedUntil, block.ExpiryAfter(pb.Stamp.Cluster, h.Retention))
-		}
-		if p.Kinds != nil && p.Kinds[i] != proto.KindPlain {
-			if p.Kinds[i] == proto.KindDelayed {
-				due := pb.Stamp.Cluster + int64(pb.options[i].delay)*1000
-				pb.Delays.Stage(t, topic.StagedMessage{Pos: pb.Pos, Start: h.start, Size: h.size, Whole: h.fullSize(), Due: due, Retention: h.Retention,
-					Dep: pb.Topics.DeploymentOf(pb.options[i].deployment), Key: h.key})
-				t.Published++
-				t.Bytes += pb.PublishedSize(h.size, h.fullSize())
-			}
-			pb.Pos++
-			continue
-		}
-		b.Add(pb.Pos, h.Retention, int(h.size), int(h.fullSize()))
-		b.AddID(id)
-		b.AddKey(h.key)
-		id.Seq++
+		m := topic.Message{Pos: pb.Pos, Start: h.start, Size: h.size, Whole: h.fullSize(),
+			Retention: h.Retention, Key: h.key}
 		if len(pb.options) > 0 {
-			b.AddDep(pb.Topics.DeploymentOf(pb.options[i].deployment))
-		} else if b.Deps != nil {
-			b.AddDep(0)
+			m.Dep = pb.Topics.DeploymentOf(pb.options[i].deployment)
 		}
-		if b.Own {
-			b.Starts = append(b.Starts, b.OwnRecord(pb.Entry, h.start, h.size))
-		} else {
-			b.Starts = append(b.Starts, h.start)
-			if k := len(t.Ranges); k > 0 && t.Ranges[k-1].To == h.start {
-				t.Ranges[k-1].To = h.start + h.size
-			} else {
-				t.Ranges = append(t.Ranges, pack.Range{From: h.start, To: h.start + h.size})
-			}
+		switch {
+		case p.Kinds == nil || p.Kinds[i] == proto.KindPlain:
+			pb.Topics.Append(t, &m, id, plain)
+			id.Seq++
+		case p.Kinds[i] == proto.KindDelayed:
+			m.Due = pb.Stamp.Cluster + int64(pb.options[i].delay)*1000
+			pb.Delays.Stage(t, &m)
 		}
-		t.Bytes += pb.PublishedSize(h.size, h.fullSize())
-		t.CountAdded(b.Expiry(b.Count - 1))
 		pb.Pos++
 	}
-	t.Changed = pb.Index
-	t.Dirty = true
-	if plain == 0 {
-		return nil
-	}
-	t.Next += uint64(plain)
-	t.Last = b.StreamOf(b.Count - 1)
-	t.Published += uint64(plain)
-	keyed.NoticePublish(pb.Groups, t)
-	for _, g := range group.Of(t).Waiting {
-		pb.Groups.RecheckWaiters(g)
+	pb.Topics.FinishPublish(t, keysHeldUntil)
+	if plain > 0 {
+		keyed.NoticePublish(pb.Groups, t)
 	}
 	return nil
 }
@@ -302,8 +259,8 @@ func (pb *Publisher) CountDuplicates(t *topic.Topic) (n int, err error) {
 }
 
 // classify classifies each pending message as plain, delayed or duplicate, and records new idempotency keys. It returns the number of plain
-// messages.
-func (pb *Publisher) classify(t *topic.Topic, res *proto.Result) (plain int, err error) {
+// messages, and when the last new key expires.
+func (pb *Publisher) classify(t *topic.Topic, res *proto.Result) (plain int, keysHeldUntil int64, err error) {
 	now := pb.Stamp.Cluster
 	p := &res.Published
 	p.Kinds = make([]proto.MessageKind, len(pb.Records))
@@ -317,7 +274,7 @@ func (pb *Publisher) classify(t *topic.Topic, res *proto.Result) (plain int, err
 			h := pb.Dedup.HashKey(t, x.deployment, x.key)
 			original, held, err := pb.Dedup.FindKey(h, now)
 			if err != nil {
-				return 0, err
+				return 0, 0, err
 			}
 			if held {
 				kind = proto.KindDuplicate
@@ -325,9 +282,7 @@ func (pb *Publisher) classify(t *topic.Topic, res *proto.Result) (plain int, err
 			} else {
 				window := idempotency.KeyWindow(pb.Records[i].Retention)
 				pb.Dedup.HoldKey(h, pb.Pos+uint32(i), kind, now, window)
-				if pb.Level >= feature.Level4 {
-					t.Usage.IdempotentUntil = max(t.Usage.IdempotentUntil, now+window)
-				}
+				keysHeldUntil = max(keysHeldUntil, now+window)
 			}
 		}
 		p.Kinds[i] = kind
@@ -338,7 +293,7 @@ func (pb *Publisher) classify(t *topic.Topic, res *proto.Result) (plain int, err
 	if plain == len(pb.Records) {
 		p.Kinds = nil
 	}
-	return plain, nil
+	return plain, keysHeldUntil, nil
 }
 
 // IDsNeeded returns how many stream IDs must remain to add n messages. It reserves one for each delayed message, which gets its ID when it is

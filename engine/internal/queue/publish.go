@@ -89,18 +89,7 @@ func OpenUpload(sh *shard.Shard, c *proto.UploadOpen, res *proto.Result) error {
 			res.Code = code
 			return nil
 		}
-		switch {
-		case old == nil:
-			t.CreatedByUpload = sh.Index
-		case sh.Level >= feature.Level2 && t.Published == 0:
-			// The leader may have proposed to delete this topic, because an earlier upload created it and left it empty. Change the topic's
-			// version, so that such a deletion fails.
-			unused := t.CreatedByUpload == t.Changed
-			sh.Topics.MarkChanged(t)
-			if unused {
-				t.CreatedByUpload = sh.Index
-			}
-		}
+		sh.Topics.BeginUpload(t, old == nil)
 	} else if len(key)+len(deployment) > 0 {
 		res.Code = errs.BadRequest
 		return nil

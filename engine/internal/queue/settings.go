@@ -36,14 +36,8 @@ func SetTopic(sh *shard.Shard, c *proto.TopicSet, res *proto.Result) {
 			return
 		}
 	}
-	t.CreatedByUpload = 0
-	if sh.Level >= feature.Level2 {
-		sh.Topics.MarkChanged(t)
-	}
+	sh.Topics.Configure(t, s)
 	if s != nil {
-		t.Settings = *s
-		t.Dirty = true
-		sh.Topics.SetDropping(t, s.DropAcknowledged)
 		for _, g := range group.Of(t).Waiting {
 			sh.Groups.RecheckWaiters(g)
 		}

@@ -3,12 +3,7 @@ package shard
 import (
 	"bytes"
 
-	"tercet.dev/tercet/engine/internal/group"
-	"tercet.dev/tercet/engine/internal/order"
-	"tercet.dev/tercet/engine/internal/proto"
-	"tercet.dev/tercet/engine/internal/topic"
 	"tercet.dev/tercet/internal/errs"
-	"tercet.dev/tercet/internal/limits"
 	"tercet.dev/tercet/internal/seal"
 )
 
@@ -45,22 +40,4 @@ func (sh *Shard) CheckManage(name string) errs.Code {
 		return errs.Moved
 	}
 	return errs.OK
-}
-
-// inferUsage returns the usage of a topic that predates feature level 4. It reads no payload, because Apply could not survive a damaged
-// one.
-func inferUsage(t *topic.Topic, now int64) (u topic.Usage) {
-	forever := t.TopExpiry == order.Never // only XADD adds messages without a retention
-	u.Streamed = forever || t.ExpireAt != 0 || t.Rewound || t.MaxDeleted != proto.StreamID{}
-	for _, g := range group.Of(t).ByInc {
-		u.Streamed = u.Streamed || g.Valkey || len(g.Consumers) > 0
-	}
-	if t.Published > 0 {
-		u.KeyedUntil = now + max(limits.RetentionMax, t.Settings.RetentionMax).Milliseconds()
-		if !forever {
-			u.KeyedUntil = max(u.KeyedUntil, t.TopExpiry)
-		}
-		u.IdempotentUntil = u.KeyedUntil
-	}
-	return u
 }

@@ -154,7 +154,7 @@ func (sh *Shard) SetLevel(level uint32) {
 	sh.Groups.Upgrade(from)
 	if accounts {
 		for _, t := range sh.Topics.ByInc {
-			t.Usage, t.Dirty = inferUsage(t, sh.Stamp.Cluster), true
+			t.InferUsage(sh.Stamp.Cluster, group.Of(t).UsedByValkey())
 		}
 	}
 }
@@ -168,7 +168,8 @@ func (sh *Shard) Begin(index, term uint64, entry []byte, fx *proto.Effects) {
 	sh.EffectsApplied, sh.RowsBefore = 0, sh.Keyspace.Rows.Hash
 	sh.Keyspace.Rows.BeginEntry()
 	sh.Keyspace.Budget, sh.Keyspace.RowBytesExempt = kv.Budget{Command: limits.StepWorkMax}, 0
-	sh.Topics.Open, sh.Delays.Staging, sh.Uploads.NewParts, sh.Uploads.NewLarge = sh.Topics.Open[:0], sh.Delays.Staging[:0], sh.Uploads.NewParts[:0], sh.Uploads.NewLarge[:0]
+	sh.Uploads.NewParts, sh.Uploads.NewLarge = sh.Uploads.NewParts[:0], sh.Uploads.NewLarge[:0]
+	sh.Topics.Begin()
 	sh.Groups.Begin()
 }
 
@@ -184,11 +185,11 @@ func (sh *Shard) WriteEntry(entry []byte) error {
 			return err
 		}
 	}
-	if len(sh.Topics.Open) == 0 && len(sh.Delays.Staging) == 0 && len(sh.Uploads.NewParts) == 0 && len(sh.Uploads.NewLarge) == 0 {
+	if len(sh.Topics.Open) == 0 && len(sh.Topics.Delaying) == 0 && len(sh.Uploads.NewParts) == 0 && len(sh.Uploads.NewLarge) == 0 {
 		return nil
 	}
 	size := 128 * len(sh.Uploads.NewParts)
-	for _, t := range sh.Delays.Staging {
+	for _, t := range sh.Topics.Delaying {
 		for i := range t.Staged {
 			size += int(t.Staged[i].Size) + 128
 		}
@@ -202,14 +203,11 @@ func (sh *Shard) WriteEntry(entry []byte) error {
 	if err != nil {
 		return err
 	}
-	for _, t := range sh.Delays.Staging {
-		sh.Delays.PutStaged(batch, t, entry)
-		t.Staged = t.Staged[:0]
-	}
+	sh.Topics.DrainDelayed(func(t *topic.Topic) { sh.Delays.PutStaged(batch, t, entry) })
 	if err := sh.Uploads.PutParts(batch); err != nil {
 		return err
 	}
-	sh.Delays.Staging, sh.Uploads.NewLarge = sh.Delays.Staging[:0], sh.Uploads.NewLarge[:0]
+	sh.Uploads.NewLarge = sh.Uploads.NewLarge[:0]
 	clear(sh.Uploads.NewParts) // drop the upload parts, which reference the log entry's buffer
 	sh.Uploads.NewParts = sh.Uploads.NewParts[:0]
 	sh.Throttle()

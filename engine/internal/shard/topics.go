@@ -3,11 +3,9 @@ package shard
 import (
 	"tercet.dev/tercet/engine/internal/group"
 	"tercet.dev/tercet/engine/internal/order"
-	"tercet.dev/tercet/engine/internal/proto"
 	"tercet.dev/tercet/engine/internal/topic"
 	"tercet.dev/tercet/engine/internal/upload"
 	"tercet.dev/tercet/internal/errs"
-	"tercet.dev/tercet/internal/feature"
 	"tercet.dev/tercet/internal/limits"
 )
 
@@ -16,66 +14,23 @@ func (sh *Shard) DropTopic(t *topic.Topic) {
 	for _, inc := range order.SortedKeys(group.Of(t).ByInc) {
 		sh.Groups.Drop(group.Of(t).ByInc[inc])
 	}
-	if sh.Topics.ByName[t.Name] == t {
-		delete(sh.Topics.ByName, t.Name)
+	if sh.Topics.Delete(t) {
 		sh.Keyspace.DeleteHeader(t)
 	}
-	delete(sh.Topics.ByInc, t.Inc)
-	delete(sh.Keyspace.ByExpiry, t.Inc)
-	delete(sh.Topics.Dropping, t.Inc)
-	for _, upload := range t.CopyUploads {
-		delete(sh.Topics.KeptUploads, upload)
-	}
+	sh.Keyspace.ScheduleExpiry(t.Inc, t.Name, 0)
 	sh.Delays.DropChanges(t.Inc)
 	sh.KeyCreatedOrDeleted(t.Name)
 	sh.NoteKey(t.Name)
 	// The block that this log entry added to the topic is still written: earlier commands of this entry may have delivered messages whose
 	// payloads are yet to be loaded.
 	sh.Uploads.EndUploads(func(u *upload.Upload) bool { return u.Topic == t.Inc })
-	sh.Delays.Unstage(t)
-	sh.Topics.RemovedTopics = append(sh.Topics.RemovedTopics, t.Inc)
-	sh.DirtyBytes.Add(256)
 }
 
 // Purge removes all messages of a topic, including delayed ones.
 func (sh *Shard) Purge(t *topic.Topic) {
-	for _, inc := range order.SortedKeys(group.Of(t).ByInc) {
-		g := group.Of(t).ByInc[inc]
-		sh.Groups.Fold(g)
-		sh.Groups.Audit(g).Abandon(t.Next, proto.LostPurged)
-		g.Lose(proto.LostPurged, t.Delayed)
-	}
-	t.RemoveBelow(t.Next)
-	t.FirstIndex, t.FirstPos = sh.Index, sh.Pos
-	t.Changed = sh.Index
-	sh.NoteKey(t.Name)
-	// A purge makes the topic's idempotency keys usable again. Their stored rows are never overwritten, so give the topic a new number to
-	// hash its keys with.
-	sh.Incarnations++
-	t.KeySpace = sh.Incarnations
-	t.Usage.IdempotentUntil, t.Usage.KeyedUntil = 0, 0
-	if b := t.Open; b != nil {
-		t.Cut = topic.Floor{Offset: b.Base, Index: b.Index, Stream: b.Stream}
-	} else {
-		t.Cut = topic.Floor{Offset: t.Next, Index: sh.Index, Stream: proto.NextID(t.Last)}
-	}
-	t.Delayed = 0
-	if sh.Level >= feature.Level2 {
-		sh.Delays.Unstage(t)
-	}
+	sh.Groups.Purge(t)
 	sh.Delays.DropChanges(t.Inc)
 	sh.Uploads.PurgeParts(t)
-	t.Dirty = true
-	for _, inc := range order.SortedKeys(group.Of(t).ByInc) {
-		g := group.Of(t).ByInc[inc]
-		g.RemoveAll(group.Removal{To: order.Endless, Lost: proto.LostPurged})
-		g.Rebuild()
-		g.Next, g.Pos = t.Next, t.Last
-		g.ResetPartitions()
-		g.Dirty = true
-		sh.Groups.RecheckWaiters(g)
-	}
-	sh.DirtyBytes.Add(256)
 }
 
 // GroupToSet returns a group. With create, it creates a missing group and its topic.
@@ -136,17 +91,7 @@ func (sh *Shard) EnsureTopic(name []byte) (*topic.Topic, errs.Code) {
 	if sh.Keyspace.HoldsValue(string(name), sh.Stamp.Cluster) {
 		return nil, errs.WrongType
 	}
-	sh.Incarnations++
-	t := topic.New(string(name), sh.Incarnations)
-	t.Dirty = true
-	t.Changed = sh.Index
-	sh.NoteKey(t.Name)
-	sh.Topics.ByName[t.Name], sh.Topics.ByInc[t.Inc] = t, t
+	t := sh.Topics.Create(string(name))
 	sh.Keyspace.AddHeader(t)
-	sh.Absent = sh.Index
-	sh.DirtyBytes.Add(int64(len(name)) + 64)
-	if sh.Effects != nil {
-		sh.Effects.Topics = true
-	}
 	return t, errs.OK
 }

@@ -289,7 +289,8 @@ func (s *Speculation) apply(f *fork, u *stream.Use, c, run proto.Command, res *p
 	var gone uint64
 	for _, t := range before {
 		if t != nil {
-			t.Dirty, t.Changed, gone = false, 0, t.First+t.Marked
+			t.TrackChanges()
+			gone = t.First + t.Marked
 		}
 	}
 	add, adds := run.(*proto.StreamAdd)

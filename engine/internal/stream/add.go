@@ -175,19 +175,6 @@ func applySetID(sh *shard.Shard, c *proto.StreamSetID, res *proto.Result) error 
 		res.Code = errs.StreamExhausted
 		return nil
 	}
-	if proto.Less(c.ID, t.Last) {
-		// XSETID lowers the last ID. The entries with higher IDs were trimmed or have expired, but their blocks may remain, so IDs may no
-		// longer rise with offsets.
-		t.Rewound = true
-	}
-	t.Last = c.ID
-	if c.EntriesAdded >= 0 {
-		t.Added = uint64(c.EntriesAdded)
-	}
-	if c.MaxDeleted != (proto.StreamID{}) {
-		t.MaxDeleted = c.MaxDeleted
-	}
-	sh.Topics.MarkChanged(t)
-	sh.Topics.MarkStreamed(t)
+	sh.Topics.SetID(t, c)
 	return nil
 }

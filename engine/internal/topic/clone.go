@@ -58,3 +58,7 @@ func (t *Topic) ownMarks(key uint64) {
 		t.Marks[key] = &own
 	}
 }
+
+// TrackChanges prepares a copy for a command: it clears the dirty mark and the version, which then
+// show what the command has changed.
+func (t *Topic) TrackChanges() { t.Dirty, t.Changed = false, 0 }

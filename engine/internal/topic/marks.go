@@ -117,6 +117,26 @@ func (t *Topic) eachMarks(from, to uint64, visit func(key uint64, c *markChunk))
 	}
 }
 
+// Remove removes the live message at an offset of block b, and reports whether that took a new
+// deletion bitmap.
+func (ts *Set) Remove(t *Topic, b *block.Block, off uint64) (grew bool) {
+	bitmaps := len(t.Marks)
+	t.Mark(off)
+	t.NoteDead(b)
+	t.Changed = ts.Index
+	ts.DirtyBytes.Add(8)
+	return len(t.Marks) > bitmaps
+}
+
+// DeleteEntry is Remove for XDEL of message i of b, which also counts as the stream's deleted ID.
+func (ts *Set) DeleteEntry(t *Topic, b *block.Block, i uint32) (grew bool) {
+	if id := b.StreamOf(i); proto.Less(t.MaxDeleted, id) {
+		t.MaxDeleted = id
+	}
+	ts.NoteKey(t.Name)
+	return ts.Remove(t, b, b.Base+uint64(i))
+}
+
 // Mark records the removal of a live entry.
 func (t *Topic) Mark(off uint64) {
 	t.Dirty = true

@@ -24,6 +24,8 @@ type Set struct {
 	// KeptUploads holds the large messages whose parts must outlive the message, because it is a dead letter.
 	KeptUploads map[uint64]bool
 	Open        []*Topic // the topics that the entry being applied has added a block to
+	Delaying    []*Topic // those that it has added delayed messages to
+	due         []*Topic // those with delayed messages that it makes deliverable
 
 	Recent          []RecentEntry // the cached entries are Recent[recentHead:]
 	recentHead      int
@@ -40,11 +42,14 @@ type Set struct {
 func (ts *Set) Reset() {
 	ts.ByName, ts.ByInc = make(map[string]*Topic), make(map[uint64]*Topic)
 	ts.Dropping, ts.KeptUploads = make(map[uint64]bool), make(map[uint64]bool)
-	ts.RemovedTopics, ts.Open = nil, nil
+	ts.RemovedTopics, ts.Open, ts.Delaying, ts.due = nil, nil, nil, nil
 	ts.Recent, ts.recentHead, ts.RecentBytes = nil, 0, 0
 	ts.Headers = &blockCache[*block.Block]{limit: max(ts.Config.CacheBytes/8, 1<<20)}
 	ts.Payloads.Reset(max(ts.Config.CacheBytes/2, 1<<20))
 }
+
+// Begin starts a log entry.
+func (ts *Set) Begin() { ts.Open, ts.Delaying = ts.Open[:0], ts.Delaying[:0] }
 
 // Load reads the topics of the last checkpoint.
 func (ts *Set) Load() error {

@@ -28,7 +28,7 @@ type Topic struct {
 	// The following fields are local to this node.
 
 	Open     *block.Block // the block of the entry being applied
-	Staged   []StagedMessage
+	Staged   []Message    // the delayed messages of that entry
 	Maturing *block.Block
 	Ranges   []pack.Range
 	// Recent[head:] are the newest blocks, without gaps. Their entries are cached in memory.
@@ -66,6 +66,9 @@ type Topic struct {
 func New(name string, inc uint64) *Topic {
 	return &Topic{Name: name, Inc: inc}
 }
+
+// Attach stores the list of the topic's consumer groups, for package group.
+func (t *Topic) Attach(groups any) { t.Attached = groups }
 
 func (t *Topic) appendRow(b []byte) []byte {
 	more := t.hasMore()
@@ -213,17 +216,6 @@ func ParseFloor(row []byte) (Floor, error) {
 	r := store.ReadRow(store.RowFloor, row)
 	f := Floor{Offset: r.Uvarint(), Index: r.Uvarint(), Stream: r.StreamID()}
 	return f, r.Err()
-}
-
-// StagedMessage is a delayed message of the entry being applied.
-type StagedMessage struct {
-	Pos         uint32
-	Start, Size uint32
-	Whole       uint32 // size with the parts of a large message
-	Due         int64
-	Retention   uint32
-	Dep         uint64
-	Key         proto.HashedKey
 }
 
 // PurgedDelayed reports whether the topic was purged after the delayed message was published.

@@ -1,6 +1,11 @@
 package topic
 
-import "tercet.dev/tercet/internal/feature"
+import (
+	"tercet.dev/tercet/engine/internal/order"
+	"tercet.dev/tercet/engine/internal/proto"
+	"tercet.dev/tercet/internal/feature"
+	"tercet.dev/tercet/internal/limits"
+)
 
 // Usage records how a topic has been used, which decides whether and how its route can change. It is zero below feature level 4.
 type Usage struct {
@@ -15,4 +20,21 @@ func (ts *Set) MarkStreamed(t *Topic) {
 	if !t.Usage.Streamed && ts.Level >= feature.Level4 {
 		t.Usage.Streamed, t.Dirty = true, true
 	}
+}
+
+// InferUsage derives the usage of a topic that predates feature level 4. It reads no payload,
+// because Apply could not survive a damaged one. streamGroups is set if Valkey commands have
+// created one of its groups or consumers.
+func (t *Topic) InferUsage(now int64, streamGroups bool) {
+	var u Usage
+	forever := t.TopExpiry == order.Never // only XADD adds messages without a retention
+	u.Streamed = streamGroups || forever || t.ExpireAt != 0 || t.Rewound || t.MaxDeleted != proto.StreamID{}
+	if t.Published > 0 {
+		u.KeyedUntil = now + max(limits.RetentionMax, t.Settings.RetentionMax).Milliseconds()
+		if !forever {
+			u.KeyedUntil = max(u.KeyedUntil, t.TopExpiry)
+		}
+		u.IdempotentUntil = u.KeyedUntil
+	}
+	t.Usage, t.Dirty = u, true
 }

@@ -1,0 +1,126 @@
+package topic
+
+import (
+	"tercet.dev/tercet/engine/internal/proto"
+	"tercet.dev/tercet/internal/feature"
+	"tercet.dev/tercet/internal/kv"
+)
+
+// Create adds an empty topic. The name must be valid and free.
+func (ts *Set) Create(name string) *Topic {
+	ts.Incarnations++
+	t := New(name, ts.Incarnations)
+	ts.ByName[name], ts.ByInc[t.Inc] = t, t
+	ts.MarkChanged(t)
+	ts.Absent = ts.Index
+	ts.DirtyBytes.Add(int64(len(name)))
+	if ts.Effects != nil {
+		ts.Effects.Topics = true
+	}
+	return t
+}
+
+// Delete removes a topic, and reports whether that has freed its name. The next checkpoint deletes
+// its rows.
+func (ts *Set) Delete(t *Topic) (freed bool) {
+	if freed = ts.ByName[t.Name] == t; freed {
+		delete(ts.ByName, t.Name)
+	}
+	delete(ts.ByInc, t.Inc)
+	delete(ts.Dropping, t.Inc)
+	for _, upload := range t.CopyUploads {
+		delete(ts.KeptUploads, upload)
+	}
+	ts.discardDelayed(t)
+	ts.RemovedTopics = append(ts.RemovedTopics, t.Inc)
+	ts.DirtyBytes.Add(256)
+	return freed
+}
+
+// Rename gives a topic a free name, and wakes the readers that are blocked on that name.
+func (ts *Set) Rename(t *Topic, name string) {
+	ts.NoteKey(t.Name)
+	ts.NoteKey(name)
+	ts.KeyCreatedOrDeleted(t.Name)
+	ts.MarkStreamed(t)
+	delete(ts.ByName, t.Name)
+	t.Name, t.Dirty, t.Changed = name, true, ts.Index
+	ts.ByName[name] = t
+	if ts.Effects != nil && t.Open == nil { // CloseBlocks reports a topic with an open block
+		ts.Effects.Appended = append(ts.Effects.Appended, name)
+	}
+}
+
+// Configure applies a TopicSet command. A nil s keeps the settings.
+func (ts *Set) Configure(t *Topic, s *proto.TopicSettings) {
+	t.CreatedByUpload = 0
+	if ts.Level >= feature.Level2 {
+		ts.MarkChanged(t)
+	}
+	if s != nil {
+		t.Settings, t.Dirty = *s, true
+		ts.SetDropping(t, s.DropAcknowledged)
+	}
+}
+
+// Expire applies EXPIRE to a topic, or with the zero Expiry PERSIST.
+func (ts *Set) Expire(t *Topic, expiry kv.Expiry) {
+	t.ExpireAt, t.ExpireWall = expiry.At, expiry.Wall
+	ts.MarkChanged(t)
+	ts.MarkStreamed(t)
+}
+
+// SetID applies an XSETID command that has been validated.
+func (ts *Set) SetID(t *Topic, c *proto.StreamSetID) {
+	if proto.Less(c.ID, t.Last) {
+		// XSETID lowers the last ID. The entries with higher IDs were trimmed or have expired, but
+		// their blocks may remain, so IDs may no longer rise with offsets.
+		t.Rewound = true
+	}
+	t.Last = c.ID
+	if c.EntriesAdded >= 0 {
+		t.Added = uint64(c.EntriesAdded)
+	}
+	if c.MaxDeleted != (proto.StreamID{}) {
+		t.MaxDeleted = c.MaxDeleted
+	}
+	ts.MarkChanged(t)
+	ts.MarkStreamed(t)
+}
+
+// Purge removes all messages of a topic, including delayed ones.
+func (ts *Set) Purge(t *Topic) {
+	t.RemoveBelow(t.Next)
+	t.FirstIndex, t.FirstPos = ts.Index, ts.Pos
+	t.Changed = ts.Index
+	ts.NoteKey(t.Name)
+	// A purge makes the topic's idempotency keys usable again. Their stored rows are never
+	// overwritten, so give the topic a new number to hash its keys with.
+	ts.Incarnations++
+	t.KeySpace = ts.Incarnations
+	t.Usage.IdempotentUntil, t.Usage.KeyedUntil = 0, 0
+	if b := t.Open; b != nil {
+		t.Cut = Floor{Offset: b.Base, Index: b.Index, Stream: b.Stream}
+	} else {
+		t.Cut = Floor{Offset: t.Next, Index: ts.Index, Stream: proto.NextID(t.Last)}
+	}
+	t.Delayed, t.Dirty = 0, true
+	if ts.Level >= feature.Level2 {
+		ts.discardDelayed(t)
+	}
+	ts.DirtyBytes.Add(256)
+}
+
+// BeginUpload records that an upload to the topic opens. created is set if the upload has created
+// the topic, which is then deleted if it stays unused.
+func (ts *Set) BeginUpload(t *Topic, created bool) {
+	if !created && ts.Level >= feature.Level2 && t.Published == 0 {
+		// The leader may have proposed to delete this topic, because an earlier upload created it
+		// and left it empty. A new version makes that deletion fail.
+		created = t.CreatedByUpload == t.Changed
+		ts.MarkChanged(t)
+	}
+	if created {
+		t.CreatedByUpload = ts.Index
+	}
+}
