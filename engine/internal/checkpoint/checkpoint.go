@@ -10,7 +10,6 @@ import (
 	"tercet.dev/tercet/engine/internal/proto"
 	"tercet.dev/tercet/engine/internal/shard"
 	"tercet.dev/tercet/engine/internal/store"
-	"tercet.dev/tercet/engine/internal/topic"
 )
 
 // Write makes a checkpoint and waits until it is durable. It blocks Apply only while it encodes the changed state.
@@ -68,8 +67,7 @@ func write(sh *shard.Shard) error {
 	if err == nil {
 		copies, err = GatherCopies(sh.Groups, batch)
 	}
-	settled := sh.Delays.RemovedChanges
-	sh.Delays.Leaving, sh.Delays.Settled = sh.Delays.Settled, nil
+	settled := sh.Delays.BeginCheckpoint()
 	if err == nil {
 		err = EncodeDirty(sh, batch)
 	}
@@ -121,14 +119,9 @@ func write(sh *shard.Shard) error {
 		return err
 	}
 	sh.Mu.Lock()
-	sh.Delays.Leaving, sh.Delays.Asked, sh.Delays.CachedRuns = nil, topic.StagedEntry{}, nil
+	sh.Delays.EndCheckpoint()
 	sh.Groups.Pager.Saved()
-	for inc, f := range floors {
-		if t := sh.Topics.ByInc[inc]; t != nil {
-			t.Floor = f
-			t.Gone = max(t.Gone, f.Offset)
-		}
-	}
+	sh.Topics.AdvanceFloors(floors)
 	sh.Mu.Unlock()
 	sh.Swept = swept
 	sh.Durable.Store(&s)
@@ -149,14 +142,7 @@ func EncodeDirty(sh *shard.Shard, batch *pebble.Batch) error {
 		_ = batch.Delete(sh.Key(store.RowString, inc), nil) // a write to an in-memory batch cannot fail
 	}
 	sh.Keyspace.RemovedStrings = nil
-	for _, incs := range sh.Topics.RemovedRanges() {
-		sh.Delays.StagedPurged = true
-		sh.Packs.Loosen()
-		for _, kind := range store.TopicRows {
-			_ = batch.DeleteRange(sh.Key(kind, incs[0]), sh.Key(kind, incs[1]), nil)
-		}
-	}
-	sh.Topics.RemovedTopics = nil
+	deleted := sh.Topics.SaveRemoved(batch)
 	sh.Groups.SaveRemoved(batch)
 	if len(sh.Uploads.DeadParts) > 0 {
 		sh.Packs.Loosen()
@@ -169,7 +155,9 @@ func EncodeDirty(sh *shard.Shard, batch *pebble.Batch) error {
 	if err != nil {
 		return err
 	}
-	sh.Delays.StagedPurged = sh.Delays.StagedPurged || purged
+	if deleted || purged {
+		sh.Delays.ScheduleCompaction()
+	}
 	sh.Keyspace.EncodeStrings(batch)
 	sh.Groups.Save(batch)
 	sh.Put(batch, sh.State.AppendRow(sh.RowBuf[:0]), store.RowState)

@@ -51,7 +51,7 @@ type CopyWork struct {
 
 // mayKeep reports whether the topic has, or may need, dead-letter copies. Most topics do not.
 func mayKeep(t *topic.Topic) bool {
-	if len(t.Copied)+len(t.Recheck)+len(t.Uncopied) > 0 {
+	if t.TracksCopies() {
 		return true
 	}
 	for _, g := range group.Of(t).ByInc {
@@ -63,7 +63,7 @@ func mayKeep(t *topic.Topic) bool {
 }
 
 // wordsToCheck returns the ranges of 64 offsets in which a dead-letter copy may have to be written or deleted. In each range, mask has a
-// bit for each offset that needs a copy now. It brings Topic.Uncopied up to date.
+// bit for each offset that needs a copy now.
 func wordsToCheck(gs *group.Set) (words []copyWord, err error) {
 	defer gs.RecoverPageFault(&err)
 	for _, inc := range order.SortedWhere(gs.Topics.ByInc, mayKeep) {
@@ -77,57 +77,30 @@ func wordsToCheck(gs *group.Set) (words []copyWord, err error) {
 				parking = append(parking, g)
 			}
 		}
-		if t.First > t.CopiesFrom {
-			t.CopiesFrom = t.First
-			for word, mask := range t.Copied {
-				if word<<topic.WordShift < t.First {
-					t.Recheck.Add(word, mask)
-				}
-			}
-		}
-		for word, mask := range t.Uncopied {
-			t.Recheck.Add(word, mask)
-		}
-		t.Uncopied = nil
-		for _, word := range order.SortedKeys(t.Recheck) {
-			w := copyWord{topic: t, word: word}
+		t.ReviewCopies(func(word uint64) (retained uint64) {
 			for _, g := range parking {
-				w.mask |= g.Kept[word]
+				retained |= g.Kept[word]
 			}
-			words = append(words, w)
-			w.mask &^= t.Copied[word]
-			if missing := w.needed(); missing != 0 {
-				t.Uncopied.Add(word, missing)
-			}
-		}
+			words = append(words, copyWord{t, word, retained})
+			return retained
+		})
 	}
 	return words, nil
-}
-
-// needed returns the bitmap of the offsets in w that need a dead-letter copy, leaving out removed messages.
-func (w copyWord) needed() uint64 {
-	mask := w.mask
-	for off := range topic.OffsetsIn(w.word, w.mask) {
-		if w.topic.Removed(off) {
-			mask &^= topic.OffsetBit(off)
-		}
-	}
-	return mask
 }
 
 // missingCopies describes the messages that need a dead-letter copy and have none.
 func missingCopies(gs *group.Set, words []copyWord) ([]keptItem, error) {
 	n := 0
 	for _, w := range words {
-		n += bits.OnesCount64(w.mask &^ w.topic.Copied[w.word])
+		n += bits.OnesCount64(w.topic.MissingCopies(w.word, w.mask))
 	}
 	items := make([]keptItem, 0, n)
 	for _, w := range words {
-		if w.mask &^= w.topic.Copied[w.word]; gs.Topics.ByInc[w.topic.Inc] != w.topic {
+		if gs.Topics.ByInc[w.topic.Inc] != w.topic {
 			continue
 		}
 		var b *block.Block
-		for off := range topic.OffsetsIn(w.word, w.needed()) {
+		for off := range topic.OffsetsIn(w.word, w.topic.MissingCopies(w.word, w.mask)) {
 			var i uint32
 			var err error
 			if b, i, err = gs.Topics.BlockAt(w.topic, b, off); err != nil {
@@ -177,24 +150,12 @@ func GatherCopies(gs *group.Set, batch *pebble.Batch) (work CopyWork, err error)
 		return work, err
 	}
 	for _, w := range words {
-		t := w.topic
-		t.Recheck = nil
-		if w.mask = t.Copied[w.word] &^ w.needed(); w.mask == 0 {
-			continue
-		}
-		t.Copied.Remove(w.word, w.mask)
-		work.obsolete = append(work.obsolete, w)
-		for off := range topic.OffsetsIn(w.word, w.mask) {
-			delete(gs.Topics.KeptUploads, t.CopyUploads[off])
-			delete(t.CopyUploads, off)
+		if w.mask = gs.Topics.ReleaseCopies(w.topic, w.word, w.mask); w.mask != 0 {
+			work.obsolete = append(work.obsolete, w)
 		}
 	}
-	for _, inc := range order.SortedWhere(gs.Topics.ByInc, func(t *topic.Topic) bool { return work.indexed && len(t.Unindexed) > 0 }) {
-		t := gs.Topics.ByInc[inc]
-		work.migrated = append(work.migrated, t)
-		for id, off := range t.Unindexed {
-			_ = batch.Set(gs.Layout.KeptIDKey(inc, id), topic.AppendKeptID(nil, off, t.CopyUploads[off]), nil) // a write to an in-memory batch cannot fail
-		}
+	if work.indexed {
+		work.migrated = gs.Topics.IndexCopies(batch)
 	}
 	work.Missing, err = missingCopies(gs, words)
 	return work, err
@@ -303,7 +264,7 @@ func writeCopies(ts *topic.Set, work *CopyWork, h *Horizon) error {
 func dropCopies(ts *topic.Set, work *CopyWork) error {
 	ts.Mu.Lock()
 	for _, t := range work.migrated {
-		t.Unindexed = nil
+		t.CopiesIndexed()
 	}
 	ts.Mu.Unlock()
 	batch := ts.DB.NewBatch()
@@ -326,9 +287,7 @@ func dropCopies(ts *topic.Set, work *CopyWork) error {
 		}
 		if !work.indexed {
 			ts.Mu.Lock()
-			for _, id := range ids {
-				delete(w.topic.Unindexed, id)
-			}
+			w.topic.DropUnindexed(ids)
 			ts.Mu.Unlock()
 		}
 		if err := commitCopies(batch, false); err != nil {

@@ -16,6 +16,21 @@ import (
 	"tercet.dev/tercet/engine/internal/topic"
 )
 
+// BeginCheckpoint hands the cancelled and rescheduled messages to a checkpoint, which removes them
+// from their rows. It returns the messages whose change records that checkpoint deletes.
+func (dq *Set) BeginCheckpoint() []MessageRef {
+	dq.Leaving, dq.Settled = dq.Settled, nil
+	return dq.RemovedChanges
+}
+
+// EndCheckpoint forgets those messages, and the cached row, once the checkpoint is durable.
+func (dq *Set) EndCheckpoint() {
+	dq.Leaving, dq.Asked, dq.CachedRuns = nil, topic.StagedEntry{}, nil
+}
+
+// ScheduleCompaction makes the next CompactStaged measure the garbage, after a range deletion.
+func (dq *Set) ScheduleCompaction() { dq.StagedPurged = true }
+
 // RemoveCancelledRows rewrites the rows of delayed messages to omit the cancelled and rescheduled ones (Set.Leaving), which memory no
 // longer tracks after this checkpoint. A row of the due-time index is kept even if it becomes empty, because every node must process the
 // same rows.

@@ -285,7 +285,7 @@ func (gs *Set) SelectDeadLetters(g *Group, f *proto.ParkedFilter, from uint64, l
 // keep records that the dead letter at off is retained past the message's expiry.
 func (g *Group) keep(off uint64) {
 	g.Kept.Add(off>>topic.WordShift, topic.OffsetBit(off))
-	g.Topic.Recheck.Add(off>>topic.WordShift, topic.OffsetBit(off))
+	g.Topic.RecheckCopies(off>>topic.WordShift, topic.OffsetBit(off))
 }
 
 // unkeep records that the dead letters with offsets in [from, to) were removed from the group, so that the next checkpoint can delete the
@@ -298,7 +298,7 @@ func (g *Group) unkeep(from, to uint64) {
 		}
 		if mask &= g.Kept[word]; mask != 0 {
 			g.Kept.Remove(word, mask)
-			g.Topic.Recheck.Add(word, mask)
+			g.Topic.RecheckCopies(word, mask)
 		}
 	}
 }
@@ -306,7 +306,7 @@ func (g *Group) unkeep(from, to uint64) {
 // unkeepAll records that all dead letters of a deleted group are gone, so that the next checkpoint can delete their copies.
 func (g *Group) unkeepAll() {
 	for word, mask := range g.Kept {
-		g.Topic.Recheck.Add(word, mask)
+		g.Topic.RecheckCopies(word, mask)
 	}
 }
 

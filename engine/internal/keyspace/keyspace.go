@@ -256,16 +256,18 @@ func (ks *State) MigrateKeys() {
 	}
 	ks.Strings, ks.StringBytes, ks.ScanList = make(map[string]*StringKey), 0, nil
 	k.Version = ks.Index
-	ks.Topics.ByName = make(map[string]*topic.Topic, len(ks.Topics.ByInc))
+	var renamed []*topic.Topic
 	for _, inc := range order.SortedKeys(ks.Topics.ByInc) {
 		t := ks.Topics.ByInc[inc]
 		store.MustRead(k.PutStream(kv.Key{Name: []byte(t.Name)}, kv.Expiry{At: t.ExpireAt, Wall: t.ExpireWall}))
-		if kv.Qualified(t.Name) { // the name would be mistaken for a key of another database
+		if kv.Qualified(t.Name) {
 			ks.Groups.WakeAllWaiters(t)
-			t.Name, t.Dirty = kv.Qualify(0, t.Name), true
-			ks.ScheduleExpiry(t.Inc, t.Name, t.ExpireAt)
+			renamed = append(renamed, t)
 		}
-		ks.Topics.ByName[t.Name] = t
+	}
+	ks.Topics.QualifyNames()
+	for _, t := range renamed {
+		ks.ScheduleExpiry(t.Inc, t.Name, t.ExpireAt)
 	}
 }
 

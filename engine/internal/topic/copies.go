@@ -61,6 +61,64 @@ func (t *Topic) recheckCopy(off uint64) {
 	}
 }
 
+// RecheckCopies makes the next checkpoint check which of the offsets in a word need a copy.
+func (t *Topic) RecheckCopies(word, mask uint64) { t.Recheck.Add(word, mask) }
+
+// TracksCopies reports whether the topic has dead-letter copies, or offsets that may need one.
+func (t *Topic) TracksCopies() bool { return len(t.Copied)+len(t.Recheck)+len(t.Uncopied) > 0 }
+
+// ReviewCopies calls retained, in order, for each word in which a copy may have to be written or
+// deleted. retained returns the word's dead letters that outlive their messages. Until those are
+// copied, their records count as live.
+func (t *Topic) ReviewCopies(retained func(word uint64) uint64) {
+	if t.First > t.CopiesFrom {
+		t.CopiesFrom = t.First
+		for word, mask := range t.Copied {
+			if word<<WordShift < t.First {
+				t.Recheck.Add(word, mask)
+			}
+		}
+	}
+	for word, mask := range t.Uncopied {
+		t.Recheck.Add(word, mask)
+	}
+	t.Uncopied = nil
+	for _, word := range order.SortedKeys(t.Recheck) {
+		if missing := t.MissingCopies(word, retained(word)); missing != 0 {
+			t.Uncopied.Add(word, missing)
+		}
+	}
+}
+
+// MissingCopies returns those of a word's retained dead letters that need a copy and have none.
+func (t *Topic) MissingCopies(word, retained uint64) uint64 {
+	return t.withoutRemoved(word, retained&^t.Copied[word])
+}
+
+func (t *Topic) withoutRemoved(word, mask uint64) uint64 {
+	for off := range OffsetsIn(word, mask) {
+		if t.Removed(off) {
+			mask &^= OffsetBit(off)
+		}
+	}
+	return mask
+}
+
+// ReleaseCopies ends the review of a word. It forgets the copies that no retained dead letter
+// needs, and returns them for the checkpoint to delete.
+func (ts *Set) ReleaseCopies(t *Topic, word, retained uint64) (obsolete uint64) {
+	if delete(t.Recheck, word); len(t.Recheck) == 0 {
+		t.Recheck = nil
+	}
+	obsolete = t.Copied[word] &^ t.withoutRemoved(word, retained)
+	t.Copied.Remove(word, obsolete)
+	for off := range OffsetsIn(word, obsolete) {
+		delete(ts.KeptUploads, t.CopyUploads[off])
+		delete(t.CopyUploads, off)
+	}
+	return obsolete
+}
+
 // NoteCopy records that a message has a dead-letter copy; upload is 0 unless the message is large. The next checkpoint rechecks the copy,
 // because the message may have been removed since, or the copy may belong to a checkpoint that a crash interrupted.
 func (ts *Set) NoteCopy(t *Topic, off, upload uint64) {
@@ -73,14 +131,6 @@ func (ts *Set) NoteCopy(t *Topic, off, upload uint64) {
 		}
 		t.CopyUploads[off], ts.KeptUploads[upload] = upload, true
 	}
-}
-
-// NoteUnindexed remembers the offset of a dead letter's copy that has no row by message ID.
-func (t *Topic) NoteUnindexed(id proto.MessageID, off uint64) {
-	if t.Unindexed == nil {
-		t.Unindexed = make(map[proto.MessageID]uint64)
-	}
-	t.Unindexed[id] = off
 }
 
 // AppendKeptID appends the value of the row that finds a dead letter's copy by message ID.

@@ -238,3 +238,26 @@ func (ts *Set) EachHeader(inc, from, to uint64, visit func(b *block.Block) error
 		return visit(b)
 	})
 }
+
+// SaveRemoved deletes the rows of deleted topics, and reports whether there were any.
+func (ts *Set) SaveRemoved(batch *pebble.Batch) bool {
+	ranges := ts.RemovedRanges()
+	for _, incs := range ranges {
+		ts.Packs.Loosen()
+		for _, kind := range store.TopicRows {
+			_ = batch.DeleteRange(ts.Key(kind, incs[0]), ts.Key(kind, incs[1]), nil)
+		}
+	}
+	ts.RemovedTopics = nil
+	return len(ranges) > 0
+}
+
+// AdvanceFloors records where each topic's stored rows begin after a checkpoint has become durable.
+func (ts *Set) AdvanceFloors(floors map[uint64]Floor) {
+	for inc, f := range floors {
+		if t := ts.ByInc[inc]; t != nil {
+			t.Floor = f
+			t.Gone = max(t.Gone, f.Offset)
+		}
+	}
+}
