@@ -130,7 +130,11 @@ func (e *Engine) StoredBytes(topics []TopicInfo, now int64) ([]uint64, error) {
 }
 
 // Keyspace returns key statistics as of the last applied entry.
-func (e *Engine) Keyspace() Keyspace { return keys.Stats(e.shard.Keyspace) }
+func (e *Engine) Keyspace() Keyspace {
+	e.shard.Mu.RLock()
+	defer e.shard.Mu.RUnlock()
+	return keys.Stats(e.shard)
+}
 
 // LoadResult loads the payloads of a result's deliveries and stream entries. An entry whose payload a checkpoint has removed meanwhile
 // stays pending and is omitted. In a read of a consumer's history it is marked Deleted instead.

@@ -8,7 +8,7 @@ import (
 	"testing"
 	"time"
 
-	"tercet.dev/tercet/engine/internal/keyspace"
+	"tercet.dev/tercet/engine/internal/keys"
 	"tercet.dev/tercet/engine/internal/store"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/feature"
@@ -444,7 +444,7 @@ func TestKeyspace(t *testing.T) {
 func TestKeyspaceFigures(t *testing.T) {
 	l := openTest(t, Options{})
 	defer l.close()
-	const keys = 2 * keyspace.SampleSize
+	const keys = 2 * keys.SampleSize
 	set := make([]Command, keys)
 	for _, by := range []Deadline{{Set: true, Ms: 500}, {Set: true, Absolute: true, Ms: 1 << 61}} {
 		for i := range set {

@@ -68,13 +68,13 @@ func init() {
 		proto.CmdConditionalPublish: applyConditionalPublish,
 		proto.CmdSeal:               applySeal,
 
-		proto.CmdKeyDelete:    byLevel(infallible(keys.Delete)),
-		proto.CmdKeyRename:    byLevel(infallible(keys.Rename)),
-		proto.CmdKeyCopy:      byLevel(keys.Copy),
-		proto.CmdKeyExpire:    byLevel(infallible(keys.Expire)),
-		proto.CmdStringSet:    byLevel(infallible(keys.SetString)),
-		proto.CmdStringGetDel: byLevel(infallible(keys.GetDelString)),
-		proto.CmdFlush:        byLevel(infallible(keys.Flush)),
+		proto.CmdKeyDelete:    proto.Decoded(keys.Apply[*proto.KeyDelete]),
+		proto.CmdKeyRename:    proto.Decoded(keys.Apply[*proto.KeyRename]),
+		proto.CmdKeyCopy:      proto.Decoded(keys.Apply[*proto.KeyCopy]),
+		proto.CmdKeyExpire:    proto.Decoded(keys.Apply[*proto.KeyExpire]),
+		proto.CmdStringSet:    proto.Decoded(keys.Apply[*proto.StringSet]),
+		proto.CmdStringGetDel: proto.Decoded(keys.Apply[*proto.StringGetDel]),
+		proto.CmdFlush:        proto.Decoded(keys.Apply[*proto.Flush]),
 		proto.CmdExec:         applyExec,
 
 		proto.CmdUploaded:     proto.Decoded(applyUploaded),
@@ -144,14 +144,4 @@ func applyConditionalPublish(sh *shard.Shard, r proto.Reader, end uint32, res *p
 	}
 	sh.Documents.Swap(table, key, value)
 	return nil
-}
-
-// byLevel returns the applier of a key command. Below feature level 3 the applier calls old, the implementation for in-memory keys.
-func byLevel[C proto.Command](old func(*shard.Shard, C, *proto.Result) error) applier {
-	return proto.Decoded(func(sh *shard.Shard, c C, res *proto.Result) error {
-		if sh.Level < feature.Level3 {
-			return old(sh, c, res)
-		}
-		return proto.RefuseWith(res, keys.Writer(sh).Apply(c, res))
-	})
 }

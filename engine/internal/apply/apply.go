@@ -34,7 +34,7 @@ func Entry(sh *shard.Shard, index, term uint64, entry []byte, results []proto.Re
 	if len(sh.Uploads.ByID) > 0 {
 		sh.Uploads.EndUploads(func(u *upload.Upload) bool { return u.Deadline <= sh.Stamp.Cluster })
 	}
-	sh.ExpireKeys()
+	sh.Keyspace.ExpireKeys(sh.DropTopic)
 	if sh.Level < feature.Level4 {
 		sh.Keyspace.SweepKeys()
 	}

@@ -138,10 +138,6 @@ func write(sh *shard.Shard) error {
 // EncodeDirty adds every changed row to the batch, in sorted order, so that equal histories write equal batches. It blocks Apply, so
 // it sorts only the topics and strings that changed, not all of them.
 func EncodeDirty(sh *shard.Shard, batch *pebble.Batch) error {
-	for _, inc := range sh.Keyspace.RemovedStrings {
-		_ = batch.Delete(sh.Key(store.RowString, inc), nil) // a write to an in-memory batch cannot fail
-	}
-	sh.Keyspace.RemovedStrings = nil
 	deleted := sh.Topics.SaveRemoved(batch)
 	sh.Groups.SaveRemoved(batch)
 	if len(sh.Uploads.DeadParts) > 0 {
@@ -158,7 +154,7 @@ func EncodeDirty(sh *shard.Shard, batch *pebble.Batch) error {
 	if deleted || purged {
 		sh.Delays.ScheduleCompaction()
 	}
-	sh.Keyspace.EncodeStrings(batch)
+	sh.Keyspace.SaveStrings(batch)
 	sh.Groups.Save(batch)
 	sh.Put(batch, sh.State.AppendRow(sh.RowBuf[:0]), store.RowState)
 	return nil

@@ -2,8 +2,6 @@ package keys
 
 import (
 	"cmp"
-	"math"
-	"time"
 
 	"tercet.dev/tercet/engine/internal/keyspace"
 	"tercet.dev/tercet/engine/internal/proto"
@@ -11,7 +9,6 @@ import (
 	"tercet.dev/tercet/engine/internal/store"
 	"tercet.dev/tercet/internal/codec"
 	"tercet.dev/tercet/internal/errs"
-	"tercet.dev/tercet/internal/feature"
 	"tercet.dev/tercet/internal/kv"
 	"tercet.dev/tercet/internal/limits"
 )
@@ -227,66 +224,6 @@ func (k Access) getDelString(c *proto.StringGetDel, res *proto.Result) error {
 	}
 	_, err := k.Delete(key)
 	return err
-}
-
-// Stats returns the number of keys and their expiry statistics as of the last applied entry.
-func Stats(ks *keyspace.State) proto.Keyspace {
-	ks.Mu.RLock()
-	defer ks.Mu.RUnlock()
-	defer ks.RecoverPageFault(nil)
-	if ks.Level >= feature.Level3 {
-		return keyspaceStats(ks)
-	}
-	k := proto.Keyspace{Keys: len(ks.Topics.ByName) + len(ks.Strings), Expiring: len(ks.ByExpiry), Expired: ks.Expired}
-	k.DBs[0] = proto.DatabaseSize{Keys: k.Keys, Expiring: k.Expiring}
-	looked, left := 0, 0.0
-	for _, name := range ks.ByExpiry { // map order is fine: this statistic does not affect replicated state
-		at := ks.Stamp.Cluster
-		if t := ks.Topics.ByName[name]; t != nil {
-			at = t.ExpireAt
-		} else if s := ks.Strings[name]; s != nil {
-			at = s.ExpireAt
-		}
-		left += float64(at - ks.Stamp.Cluster)
-		if looked++; looked == keyspace.SampleSize {
-			break
-		}
-	}
-	k.TTL = averageTTL(left, looked)
-	return k
-}
-
-// keyspaceStats returns the number of keys and their expiry statistics, from feature level 3 on.
-func keyspaceStats(ks *keyspace.State) proto.Keyspace {
-	out := proto.Keyspace{Expired: ks.Expired}
-	if ks.Err() != nil {
-		return out
-	}
-	k := ks.At(0, ks.Stamp.Cluster)
-	sampled, left := 0, 0.0
-	for db := range out.DBs {
-		keys, expiring, err := k.Count(db)
-		store.MustRead(err)
-		out.DBs[db] = proto.DatabaseSize{Keys: int(keys), Expiring: int(expiring)}
-		out.Keys, out.Expiring = out.Keys+int(keys), out.Expiring+int(expiring)
-		if expiring == 0 || sampled >= keyspace.SampleSize {
-			continue
-		}
-		k.DB = db
-		_, _, err = k.Scan(kv.ScanStep{Count: keyspace.SampleSize}, func(_ []byte, s kv.Stat) bool {
-			if s.Expiry.At != 0 {
-				sampled, left = sampled+1, left+float64(s.Expiry.At-k.Now)
-			}
-			return true
-		})
-		store.MustRead(err)
-	}
-	out.TTL = averageTTL(left, sampled)
-	return out
-}
-
-func averageTTL(sum float64, keys int) time.Duration {
-	return time.Duration(min(sum/float64(max(keys, 1)), float64(math.MaxInt64/time.Millisecond/2))) * time.Millisecond
 }
 
 // RunOp applies a key command or answers a key query of an Exec. An error is fatal.

@@ -22,28 +22,20 @@ import (
 // An entry that is pending but deleted from the stream keeps its ID: it gets a placeholder in the block, in ID order, which is marked as
 // removed at once.
 
-// Copy applies COPY to a stream, or below feature level 3 also to a string.
-func Copy(sh *shard.Shard, c *proto.KeyCopy, res *proto.Result) error {
-	if !sh.Keyspace.Exists(c.From) || c.From == c.To || sh.Keyspace.Exists(c.To) && !c.Replace {
+// CopyStream copies a topic, and deletes any key in memory that has the new name.
+func CopyStream(sh *shard.Shard, from, to string, res *proto.Result) error {
+	src := sh.Topics.ByName[from]
+	if src == nil || from == to {
 		return nil
 	}
-	if !sh.ValidTopicName(c.To) {
+	if !sh.ValidTopicName(to) {
 		res.Code = errs.InvalidName
 		return nil
 	}
-	if s := sh.Keyspace.Strings[c.From]; s != nil {
-		set := &proto.StringSet{Key: c.To, Value: s.Value, When: proto.Always}
-		if s.ExpireAt != 0 {
-			set.By = proto.Deadline{Set: true, Absolute: true, Ms: sh.Stamp.Wall + s.ExpireAt - sh.Stamp.Cluster}
-		}
-		SetString(sh, set, res)
-		return nil
-	}
-	if sh.Topics.ByName[c.To] == nil && len(sh.Topics.ByName) >= limits.TopicsMax {
+	if sh.Topics.ByName[to] == nil && len(sh.Topics.ByName) >= limits.TopicsMax {
 		res.Code = errs.TooManyTopics
 		return nil
 	}
-	src := sh.Topics.ByName[c.From]
 	for _, inc := range order.SortedKeys(group.Of(src).ByInc) {
 		sh.Groups.Fold(group.Of(src).ByInc[inc])
 	}
@@ -71,8 +63,8 @@ func Copy(sh *shard.Shard, c *proto.KeyCopy, res *proto.Result) error {
 		return nil
 	}
 	sh.Copied += bytes
-	sh.DropKey(c.To)
-	t, code := sh.EnsureTopic([]byte(c.To))
+	sh.DropKey(to)
+	t, code := sh.EnsureTopic([]byte(to))
 	if t == nil {
 		return fmt.Errorf("copying a stream: %s", code) // unreachable: name and limit were checked above
 	}

@@ -28,19 +28,29 @@ func (m *Mirror) DropStream(db int, key []byte) {
 
 // ExpireStream implements kv.Streams.
 func (m *Mirror) ExpireStream(db int, key []byte, expiry kv.Expiry) {
-	sh := (*shard.Shard)(m)
-	t := sh.Topics.ByName[kv.Qualify(db, key)]
-	sh.Topics.Expire(t, expiry)
-	sh.Keyspace.ScheduleExpiry(t.Inc, t.Name, t.ExpireAt)
+	m.Keyspace.ExpireStream(m.Topics.ByName[kv.Qualify(db, key)], expiry)
 }
 
 // MoveStream implements kv.Streams.
-func (m *Mirror) MoveStream(from, to kv.Key) error {
-	var res proto.Result
+func (m *Mirror) MoveStream(from, to kv.Key) (err error) {
 	m.Follow(func(sh *shard.Shard) {
-		Rename(sh, &proto.KeyRename{From: kv.Qualify(from.DB, from.Name), To: kv.Qualify(to.DB, to.Name)}, &res)
+		err = RenameStream(sh, kv.Qualify(from.DB, from.Name), kv.Qualify(to.DB, to.Name))
 	})
-	return proto.ErrorOf(res.Code)
+	return err
+}
+
+// RenameStream renames a topic, and deletes any topic that has the new name.
+func RenameStream(sh *shard.Shard, from, to string) error {
+	switch t := sh.Topics.ByName[from]; {
+	case t == nil:
+		return errs.Of(errs.TopicNotFound)
+	case !sh.ValidTopicName(to):
+		return errs.Of(errs.InvalidName)
+	case from != to:
+		sh.DropKey(to)
+		sh.Keyspace.RenameStream(t, to)
+	}
+	return nil
 }
 
 // CopyStream implements kv.Streams. It always exceeds a log entry's work budget, so that the leader reads the payloads in a transaction first.
@@ -51,7 +61,7 @@ func (m *Mirror) CopyStream(from, to kv.Key) error {
 	}
 	var res proto.Result
 	m.Follow(func(sh *shard.Shard) {
-		store.MustRead(Copy(sh, &proto.KeyCopy{From: kv.Qualify(from.DB, from.Name), To: kv.Qualify(to.DB, to.Name), Replace: true}, &res))
+		store.MustRead(CopyStream(sh, kv.Qualify(from.DB, from.Name), kv.Qualify(to.DB, to.Name), &res))
 	})
 	return proto.ErrorOf(res.Code)
 }

@@ -3,7 +3,6 @@ package keyspace
 import (
 	"cmp"
 	"encoding/binary"
-	"slices"
 	"sync"
 	"sync/atomic"
 
@@ -19,11 +18,10 @@ import (
 	"tercet.dev/tercet/engine/internal/upload"
 	"tercet.dev/tercet/internal/feature"
 	"tercet.dev/tercet/internal/kv"
-	"tercet.dev/tercet/internal/limits"
 )
 
 // State is the store.StatePart for the Valkey keyspace from feature level 3: the rows of internal/kv. Every key has a header row,
-// including topics. Below that level it is empty, and legacy.go implements the keyspace.
+// including topics. Below that level it is empty, and level2.go implements the keyspace.
 type State struct {
 	*store.Store
 	Documents *document.Tables
@@ -72,14 +70,7 @@ type State struct {
 	ByExpiry map[uint64]string // current name by unique key number, for keys with an expiry
 	Expired  uint64            // number of keys that have expired since the engine was opened
 
-	// Strings holds the string keys below feature level 3.
-	Strings        map[string]*StringKey
-	StringBytes    int64
-	RemovedStrings []uint64
-	// scanMu guards ScanList, the cached list of all keys for SCAN below feature level 3, and ScanVersion, the version that it reflects.
-	scanMu      sync.Mutex
-	ScanList    []KeyName
-	ScanVersion uint64
+	memoryKeys
 }
 
 // Reset starts an empty write buffer over the open database, and forgets the keys in memory.
@@ -88,7 +79,8 @@ func (ks *State) Reset() {
 	ks.Frozen, ks.Sweeper, ks.onChange, ks.Halt = nil, kv.Sweeper{}, ks.KeyChanged, Halt{}
 	ks.deletions = deletions{}
 	ks.Measure()
-	ks.resetKeys()
+	ks.ByExpiry, ks.Expiries = make(map[uint64]string), nil
+	ks.memoryKeys = memoryKeys{Strings: make(map[string]*StringKey)}
 }
 
 // splicedMax limits how many large transactions the write buffer may hold as separate layers before Apply waits for a checkpoint, because
@@ -142,7 +134,7 @@ func (ks *State) Load(scan store.ScanFunc) error {
 
 // Save hands the write buffer's current contents to the checkpoint, which encodes them after it has released Mu.
 func (ks *State) Save(w *store.CheckpointWriter) {
-	if w.State.Level >= feature.Level3 {
+	if ks.format().hasRows() {
 		w.Put(ks.AppendHash([]byte{store.RowVersion}), store.RowKeyspaceHash)
 	}
 	ks.deletions.save(w)
@@ -155,7 +147,7 @@ func (ks *State) Save(w *store.CheckpointWriter) {
 
 // AppendHash appends the keyspace's state for the state hash. It uses a rolling hash of all writes instead of reading the rows.
 func (ks *State) AppendHash(b []byte) []byte {
-	if ks.Level < feature.Level3 {
+	if !ks.format().hasRows() {
 		return b
 	}
 	if b = binary.LittleEndian.AppendUint64(b, ks.Rows.Hash); ks.Level < feature.Level4 {
@@ -193,21 +185,6 @@ func (ks *State) Stat(name string, now int64) kv.Stat {
 	return s
 }
 
-// HoldsValue reports whether a key that is not a topic exists.
-func (ks *State) HoldsValue(name string, now int64) bool {
-	if ks.Level < feature.Level3 {
-		return ks.StringAt(name, now) != nil
-	}
-	if ks.Fork != nil {
-		return slices.Contains(ks.Fork.Values, name)
-	}
-	if ks.Mirroring { // the Valkey command that triggered this topic update has already checked the key's type
-		return false
-	}
-	kind := ks.Stat(name, now).Kind
-	return kind != kv.KindNone && kind != kv.KindStream
-}
-
 // KeyChanged reports a change of a key's header row to WATCH and in the Effects.
 func (ks *State) KeyChanged(db int, key []byte, kind kv.Kind) {
 	name := kv.Qualify(db, key)
@@ -229,64 +206,6 @@ func (ks *State) versionOf(name string, s kv.Stat) uint64 {
 		return ks.Gone[store.AbsentBucket(name)]
 	}
 	return s.Version
-}
-
-// SweepKeys deletes a limited number of expired keys. The limit grows with the size of the log entry, so that deletion keeps up with
-// entries that create many keys.
-func (ks *State) SweepKeys() {
-	if ks.Level < feature.Level3 || ks.Sweeper.Next() > ks.Stamp.Cluster {
-		return
-	}
-	n, err := ks.Writer().Sweep(limits.ExpirePerEntryMax + len(ks.Entry)/32)
-	store.MustRead(err)
-	ks.Expired += uint64(n)
-}
-
-// MigrateKeys converts the in-memory keys of feature level 2 into the stored rows of level 3. Keys keep their versions, so the migration
-// does not abort a WATCH.
-func (ks *State) MigrateKeys() {
-	k := ks.Writer()
-	k.OnChange = nil
-	for _, name := range order.SortedKeys(ks.Strings) {
-		s := ks.Strings[name]
-		k.Version = s.Changed
-		store.MustRead(k.PutString(kv.Key{Name: []byte(name)}, s.Value, kv.Expiry{At: s.ExpireAt, Wall: s.ExpireWall}))
-		delete(ks.ByExpiry, s.Inc)
-		ks.RemovedStrings = append(ks.RemovedStrings, s.Inc)
-	}
-	ks.Strings, ks.StringBytes, ks.ScanList = make(map[string]*StringKey), 0, nil
-	k.Version = ks.Index
-	var renamed []*topic.Topic
-	for _, inc := range order.SortedKeys(ks.Topics.ByInc) {
-		t := ks.Topics.ByInc[inc]
-		store.MustRead(k.PutStream(kv.Key{Name: []byte(t.Name)}, kv.Expiry{At: t.ExpireAt, Wall: t.ExpireWall}))
-		if kv.Qualified(t.Name) {
-			ks.Groups.WakeAllWaiters(t)
-			renamed = append(renamed, t)
-		}
-	}
-	ks.Topics.QualifyNames()
-	for _, t := range renamed {
-		ks.ScheduleExpiry(t.Inc, t.Name, t.ExpireAt)
-	}
-}
-
-// From feature level 3, a topic and its header in the keyspace are kept in sync (invariant I22 in DESIGN.md). The engine updates the header
-// when it creates or deletes a topic. keys.Mirror updates the topic when a command of internal/kv changes the header.
-
-// AddHeader writes a new topic's keyspace header row, which makes the topic a Valkey key.
-func (ks *State) AddHeader(t *topic.Topic) {
-	if ks.Level >= feature.Level3 && !ks.Mirroring {
-		store.MustRead(ks.Writer().PutStream(store.KeyOf(t.Name), kv.Expiry{}))
-	}
-}
-
-// DeleteHeader deletes the keyspace header row of a topic that has been removed from Topics.
-func (ks *State) DeleteHeader(t *topic.Topic) {
-	if ks.Level >= feature.Level3 && !ks.Mirroring {
-		_, err := ks.Writer().Delete(store.KeyOf(t.Name))
-		store.MustRead(err)
-	}
 }
 
 // replyBytes bounds a reply that is made under the engine's lock. It holds the longest string of feature level 3.

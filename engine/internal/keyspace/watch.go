@@ -72,3 +72,12 @@ func (ks *State) Splice(delta *rowbuf.Staged, checksum uint64) {
 		}
 	}
 }
+
+// Version returns the Raft index of the key's last change. For a missing key it is the last index
+// at which any key in the same hash bucket was created or deleted.
+func (ks *State) Version(name string, now int64) uint64 {
+	if t := ks.Topics.ByNameAt(name, now); t != nil {
+		return t.Changed
+	}
+	return ks.format().version(name, now)
+}

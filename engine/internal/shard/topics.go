@@ -45,25 +45,6 @@ func (sh *Shard) GroupToSet(topic, name string, create bool) (g *group.Group, cr
 	return g, true, code
 }
 
-// ExpireKeys drops the keys that have expired by the current entry's timestamp.
-func (sh *Shard) ExpireKeys() {
-	for len(sh.Keyspace.Expiries) > 0 && sh.Keyspace.Expiries[0].At <= sh.Stamp.Cluster {
-		it := sh.Keyspace.Expiries[0]
-		sh.Keyspace.Expiries.Pop()
-		name, ok := sh.Keyspace.ByExpiry[it.Off]
-		if !ok {
-			continue
-		}
-		if t := sh.Topics.ByName[name]; t != nil && t.Inc == it.Off && t.ExpireAt == it.At {
-			sh.DropTopic(t)
-			sh.Keyspace.Expired++
-		} else if s := sh.Keyspace.Strings[name]; s != nil && s.Inc == it.Off && s.ExpireAt == it.At {
-			sh.Keyspace.DropString(s)
-			sh.Keyspace.Expired++
-		}
-	}
-}
-
 // DropKey deletes the topic or string with this name and reports whether one existed.
 func (sh *Shard) DropKey(name string) bool {
 	if t := sh.Topics.ByName[name]; t != nil {

@@ -182,7 +182,7 @@ func (f *fork) copyStream(t *topic.Topic, to string) (err error) {
 	defer f.scratch.RecoverPageFault(&err)
 	f.bindOpenBlock(t)
 	var res proto.Result
-	if err := keys.Copy(f.scratch, &proto.KeyCopy{From: t.Name, To: to, Replace: true}, &res); err != nil {
+	if err := keys.CopyStream(f.scratch, t.Name, to, &res); err != nil {
 		return err
 	}
 	return proto.ErrorOf(res.Code)

@@ -87,10 +87,8 @@ func (o *forkStreams) MoveStream(from, to kv.Key) error {
 	if _, err := f.topic(name); err != nil {
 		return err
 	}
-	var res proto.Result
-	keys.Rename(f.scratch, &proto.KeyRename{From: name, To: kv.Qualify(to.DB, to.Name)}, &res)
 	o.streamState.removals++
-	return proto.ErrorOf(res.Code)
+	return keys.RenameStream(f.scratch, name, kv.Qualify(to.DB, to.Name))
 }
 
 func (o *forkStreams) CopyStream(from, to kv.Key) error {

@@ -38,14 +38,10 @@ func AnswerStream(sh *shard.Shard, q *proto.Query, room *proto.ReplyBudget) (pro
 	now := max(q.Now, sh.Stamp.Cluster)
 	a := proto.Answer{Stream: &proto.StreamAnswer{}}
 	switch {
-	case q.Kind == proto.QueryCall || sh.Level >= feature.Level3 && proto.KeyQuery(q.Kind):
-		k := sh.Keyspace.At(0, now)
-		k.Budget = sh.Keyspace.Meter
-		return a, keys.Access{Keyspace: k, Sh: sh}.Answer(q, a.Stream)
+	case q.Kind == proto.QueryCall || proto.KeyQuery(q.Kind):
+		return a, keys.Answer(sh, q, now, a.Stream)
 	case sh.Level < feature.Level3 && q.DB != 0:
 		return a, errs.Of(errs.Unsupported)
-	case proto.KeyQuery(q.Kind):
-		return a, keys.AnswerLegacy(sh.Keyspace, q, now, a.Stream)
 	case queries[q.Kind] == nil:
 		return a, errs.New(errs.BadRequest, "query kind %d is not known", q.Kind)
 	}

@@ -6,6 +6,7 @@ import (
 	"math"
 	"slices"
 	"sort"
+	"sync"
 
 	"github.com/cockroachdb/pebble/v2"
 
@@ -14,16 +15,41 @@ import (
 	"tercet.dev/tercet/engine/internal/store"
 	"tercet.dev/tercet/engine/internal/topic"
 	"tercet.dev/tercet/internal/codec"
-	"tercet.dev/tercet/internal/errs"
-	"tercet.dev/tercet/internal/feature"
 	"tercet.dev/tercet/internal/glob"
+	"tercet.dev/tercet/internal/kv"
 )
 
-// This file holds the keys that are in memory, topics and strings, with their expiry. From feature level 3 on it handles only topics; see
-// keyspace.go.
-//
-// Expiry is deterministic: each Raft entry first drops the keys that have expired by its timestamp.
-// A query compares deadlines with the reader's clock.
+// Below feature level 3 the only keys are topics and strings, all in memory. This file has that
+// format and its migration.
+
+// memoryKeys is the part of State that is empty from feature level 3.
+type memoryKeys struct {
+	Strings        map[string]*StringKey
+	StringBytes    int64
+	RemovedStrings []uint64
+	// scanMu guards ScanList, the cached list of all keys for SCAN, and ScanVersion, the version that
+	// it reflects.
+	scanMu      sync.Mutex
+	ScanList    []KeyName
+	ScanVersion uint64
+}
+
+// level2 is the format of the keys below feature level 3. It has no rows of internal/kv.
+type level2 struct{ ks *State }
+
+func (level2) hasRows() bool { return false }
+
+func (f level2) holdsValue(name string, now int64) bool { return f.ks.StringAt(name, now) != nil }
+
+func (f level2) version(name string, now int64) uint64 {
+	if s := f.ks.StringAt(name, now); s != nil {
+		return s.Changed
+	}
+	if f.ks.Exists(name) {
+		return math.MaxUint64 // the key has expired, but only the next log entry deletes it
+	}
+	return f.ks.Gone[store.AbsentBucket(name)]
+}
 
 // StringKey is a key that holds a string.
 type StringKey struct {
@@ -33,13 +59,6 @@ type StringKey struct {
 	Changed              uint64
 	ExpireAt, ExpireWall int64
 	Dirty                bool
-}
-
-func (ks *State) resetKeys() {
-	ks.Strings, ks.StringBytes = make(map[string]*StringKey), 0
-	ks.ByExpiry = make(map[uint64]string)
-	ks.RemovedStrings, ks.Expiries = nil, nil
-	ks.ScanList, ks.ScanVersion = nil, 0
 }
 
 // Bytes returns the size that the string counts against the limit on all strings. It is part of the replicated behaviour.
@@ -73,8 +92,12 @@ func (ks *State) LoadString(key, v []byte) error {
 	return nil
 }
 
-// EncodeStrings puts changed strings into a checkpoint.
-func (ks *State) EncodeStrings(batch *pebble.Batch) {
+// SaveStrings puts the deleted and changed strings into a checkpoint.
+func (ks *State) SaveStrings(batch *pebble.Batch) {
+	for _, inc := range ks.RemovedStrings {
+		_ = batch.Delete(ks.Key(store.RowString, inc), nil) // a write to an in-memory batch cannot fail
+	}
+	ks.RemovedStrings = nil
 	for _, name := range order.SortedWhere(ks.Strings, func(s *StringKey) bool { return s.Dirty }) {
 		s := ks.Strings[name]
 		s.Dirty = false
@@ -92,39 +115,52 @@ func (ks *State) AppendStrings(b []byte) []byte {
 	return b
 }
 
-// ScheduleExpiry schedules a key's expiry at cluster time at; 0 means never.
-func (ks *State) ScheduleExpiry(inc uint64, name string, at int64) {
-	if at == 0 {
-		delete(ks.ByExpiry, inc)
-		return
-	}
-	if len(ks.Expiries) > 2*len(ks.ByExpiry)+64 {
-		ks.rebuildExpiries()
-	}
-	ks.ByExpiry[inc] = name
-	ks.Expiries.Push(order.Timer{At: at, Off: inc})
-}
-
-func (ks *State) rebuildExpiries() {
-	ks.Expiries = ks.Expiries[:0]
-	for inc, name := range ks.ByExpiry {
-		if t := ks.Topics.ByName[name]; t != nil && t.Inc == inc && t.ExpireAt != 0 {
-			ks.Expiries.Push(order.Timer{At: t.ExpireAt, Off: inc})
-		} else if s := ks.Strings[name]; s != nil && s.Inc == inc && s.ExpireAt != 0 {
-			ks.Expiries.Push(order.Timer{At: s.ExpireAt, Off: inc})
-		}
-	}
-}
-
-// SampleSize is the number of keys sampled for the average TTL. It is small because sampling blocks Apply.
-const SampleSize = 1000
-
 // StringAt returns the string of that name that exists at now.
 func (ks *State) StringAt(name string, now int64) *StringKey {
 	if s := ks.Strings[name]; s != nil && (s.ExpireAt == 0 || s.ExpireAt > now) {
 		return s
 	}
 	return nil
+}
+
+// PutString creates or replaces a string, whose name no topic has.
+func (ks *State) PutString(s *StringKey) {
+	if old := ks.Strings[s.Name]; old != nil {
+		s.Inc = old.Inc
+		delete(ks.ByExpiry, old.Inc)
+		ks.StringBytes -= old.Bytes()
+	} else {
+		ks.Incarnations++
+		s.Inc = ks.Incarnations
+		ks.KeyCreatedOrDeleted(s.Name)
+	}
+	ks.Strings[s.Name] = s
+	ks.StringBytes += s.Bytes()
+	ks.stringChanged(s)
+	ks.DirtyBytes.Add(s.Bytes())
+}
+
+// RenameString gives a string a free name.
+func (ks *State) RenameString(s *StringKey, name string) {
+	ks.NoteKey(s.Name)
+	ks.KeyCreatedOrDeleted(s.Name)
+	delete(ks.Strings, s.Name)
+	ks.StringBytes += int64(len(name) - len(s.Name))
+	s.Name, ks.Strings[name], ks.ScanList = name, s, nil
+	ks.stringChanged(s)
+}
+
+// ExpireString sets or removes the expiry of a string.
+func (ks *State) ExpireString(s *StringKey, expiry kv.Expiry) {
+	s.ExpireAt, s.ExpireWall = expiry.At, expiry.Wall
+	ks.stringChanged(s)
+	ks.DirtyBytes.Add(64)
+}
+
+func (ks *State) stringChanged(s *StringKey) {
+	s.Changed, s.Dirty = ks.Index, true
+	ks.NoteKey(s.Name)
+	ks.ScheduleExpiry(s.Inc, s.Name, s.ExpireAt)
 }
 
 // DropString deletes a string. The next checkpoint deletes its row.
@@ -140,58 +176,6 @@ func (ks *State) DropString(s *StringKey) {
 // Exists reports whether a topic or a string has that name, below feature level 3.
 func (ks *State) Exists(name string) bool {
 	return ks.Topics.ByName[name] != nil || ks.Strings[name] != nil
-}
-
-// Version returns the Raft index of the key's last change. For a missing key it is the last index at which any key in
-// the same hash bucket was created or deleted.
-func (ks *State) Version(name string, now int64) uint64 {
-	if t := ks.Topics.ByNameAt(name, now); t != nil {
-		return t.Changed
-	}
-	if ks.Level >= feature.Level3 {
-		return ks.versionOf(name, ks.Stat(name, now))
-	}
-	if s := ks.StringAt(name, now); s != nil {
-		return s.Changed
-	}
-	if ks.Exists(name) {
-		return math.MaxUint64 // the key has expired, but only the next log entry deletes it
-	}
-	return ks.Gone[store.AbsentBucket(name)]
-}
-
-// Appended notifies blocked readers that the topic may have new entries.
-func (ks *State) Appended(t *topic.Topic) {
-	if ks.Effects != nil && t.Open == nil {
-		ks.Effects.Appended = append(ks.Effects.Appended, t.Name)
-	}
-}
-
-// ChangedKey marks t or s, whichever is not nil, as changed by the current entry.
-func (ks *State) ChangedKey(t *topic.Topic, s *StringKey) {
-	if t != nil {
-		t.Changed, t.Dirty = ks.Index, true
-		ks.NoteKey(t.Name)
-	}
-	if s != nil {
-		s.Changed, s.Dirty = ks.Index, true
-		ks.NoteKey(s.Name)
-	}
-	ks.DirtyBytes.Add(64)
-}
-
-// FindStream returns a key's topic, or nil and an error code if the key is missing or has another type.
-func (ks *State) FindStream(key string) (*topic.Topic, errs.Code) {
-	if ks.Documents.Sealed(key) {
-		return nil, errs.Moved
-	}
-	if t := ks.Topics.ByName[key]; t != nil {
-		return t, errs.OK
-	}
-	if ks.HoldsValue(key, ks.Stamp.Cluster) {
-		return nil, errs.WrongType
-	}
-	return nil, errs.TopicNotFound
 }
 
 // KeyInfo returns a key's type, expiry and version at cluster time now, below feature level 3.
@@ -293,5 +277,34 @@ func (ks *State) ScanKeys(s *proto.StreamQuery, now int64, out *proto.StreamAnsw
 			out.Keys = append(out.Keys, info)
 		}
 		last = k.inc
+	}
+}
+
+// MigrateKeys converts the in-memory keys of feature level 2 into the stored rows of level 3. Keys
+// keep their versions, so the migration does not abort a WATCH.
+func (ks *State) MigrateKeys() {
+	k := ks.Writer()
+	k.OnChange = nil
+	for _, name := range order.SortedKeys(ks.Strings) {
+		s := ks.Strings[name]
+		k.Version = s.Changed
+		store.MustRead(k.PutString(kv.Key{Name: []byte(name)}, s.Value, kv.Expiry{At: s.ExpireAt, Wall: s.ExpireWall}))
+		delete(ks.ByExpiry, s.Inc)
+		ks.RemovedStrings = append(ks.RemovedStrings, s.Inc)
+	}
+	ks.Strings, ks.StringBytes, ks.ScanList = make(map[string]*StringKey), 0, nil
+	k.Version = ks.Index
+	var renamed []*topic.Topic
+	for _, inc := range order.SortedKeys(ks.Topics.ByInc) {
+		t := ks.Topics.ByInc[inc]
+		store.MustRead(k.PutStream(kv.Key{Name: []byte(t.Name)}, kv.Expiry{At: t.ExpireAt, Wall: t.ExpireWall}))
+		if kv.Qualified(t.Name) {
+			ks.Groups.WakeAllWaiters(t)
+			renamed = append(renamed, t)
+		}
+	}
+	ks.Topics.QualifyNames()
+	for _, t := range renamed {
+		ks.ScheduleExpiry(t.Inc, t.Name, t.ExpireAt)
 	}
 }

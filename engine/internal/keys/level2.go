@@ -8,20 +8,56 @@ import (
 	"tercet.dev/tercet/engine/internal/proto"
 	"tercet.dev/tercet/engine/internal/shard"
 	"tercet.dev/tercet/internal/errs"
+	"tercet.dev/tercet/internal/kv"
 	"tercet.dev/tercet/internal/limits"
 )
 
-// Delete applies DEL below feature level 3.
-func Delete(sh *shard.Shard, c *proto.KeyDelete, res *proto.Result) {
-	for _, name := range c.Keys {
-		if sh.DropKey(name) {
-			res.Count++
+// level2 is the format below feature level 3, where the only keys are topics and strings in memory.
+type level2 struct{}
+
+func (f level2) apply(sh *shard.Shard, c proto.Command, res *proto.Result) error {
+	switch c := c.(type) {
+	case *proto.KeyDelete:
+		for _, name := range c.Keys {
+			if sh.DropKey(name) {
+				res.Count++
+			}
 		}
+	case *proto.KeyRename:
+		f.rename(sh, c, res)
+	case *proto.KeyCopy:
+		return f.copy(sh, c, res)
+	case *proto.KeyExpire:
+		f.expire(sh, c, res)
+	case *proto.StringSet:
+		f.setString(sh, c, res)
+	case *proto.StringGetDel:
+		if f.getString(sh, c.Key, res) {
+			sh.DropKey(c.Key)
+		}
+	case *proto.Flush:
+		f.flush(sh)
 	}
+	return nil
 }
 
-// Rename applies RENAME and RENAMENX below feature level 3.
-func Rename(sh *shard.Shard, c *proto.KeyRename, res *proto.Result) {
+func (f level2) copy(sh *shard.Shard, c *proto.KeyCopy, res *proto.Result) error {
+	if c.From == c.To || sh.Keyspace.Exists(c.To) && !c.Replace {
+		return nil
+	}
+	s := sh.Keyspace.Strings[c.From]
+	if s == nil {
+		return CopyStream(sh, c.From, c.To, res)
+	}
+	set := &proto.StringSet{Key: c.To, Value: s.Value, When: proto.Always}
+	if s.ExpireAt != 0 {
+		set.By = proto.Deadline{Set: true, Absolute: true, Ms: sh.Stamp.Wall + s.ExpireAt - sh.Stamp.Cluster}
+	}
+	f.setString(sh, set, res)
+	return nil
+}
+
+func (level2) rename(sh *shard.Shard, c *proto.KeyRename, res *proto.Result) {
 	switch {
 	case !sh.Keyspace.Exists(c.From):
 		res.Code = errs.TopicNotFound
@@ -37,45 +73,28 @@ func Rename(sh *shard.Shard, c *proto.KeyRename, res *proto.Result) {
 		return
 	}
 	sh.DropKey(c.To)
-	sh.NoteKey(c.From)
-	sh.NoteKey(c.To)
-	sh.Keyspace.ScanList = nil // the key list cached for SCAN has the old name
 	if t := sh.Topics.ByName[c.From]; t != nil {
-		sh.Groups.WakeAllWaiters(t)
-		sh.Topics.MarkStreamed(t)
-		delete(sh.Topics.ByName, c.From)
-		t.Name, t.Dirty, t.Changed = c.To, true, sh.Index
-		sh.Topics.ByName[c.To] = t
-		sh.Keyspace.ScheduleExpiry(t.Inc, t.Name, t.ExpireAt)
-		sh.Keyspace.Appended(t)
+		sh.Keyspace.RenameStream(t, c.To)
 	} else {
-		s := sh.Keyspace.Strings[c.From]
-		delete(sh.Keyspace.Strings, c.From)
-		sh.Keyspace.StringBytes += int64(len(c.To) - len(c.From))
-		s.Name, s.Dirty, s.Changed = c.To, true, sh.Index
-		sh.Keyspace.Strings[c.To] = s
-		sh.Keyspace.ScheduleExpiry(s.Inc, s.Name, s.ExpireAt)
+		sh.Keyspace.RenameString(sh.Keyspace.Strings[c.From], c.To)
 	}
-	sh.KeyCreatedOrDeleted(c.From)
 }
 
-// Expire applies EXPIRE and PERSIST below feature level 3.
-func Expire(sh *shard.Shard, c *proto.KeyExpire, res *proto.Result) {
+func (level2) expire(sh *shard.Shard, c *proto.KeyExpire, res *proto.Result) {
 	t, s := sh.Topics.ByName[c.Key], sh.Keyspace.Strings[c.Key]
-	var at, wall *int64
-	var inc uint64
+	var at int64
 	switch {
 	case t != nil:
-		at, wall, inc = &t.ExpireAt, &t.ExpireWall, t.Inc
+		at = t.ExpireAt
 	case s != nil:
-		at, wall, inc = &s.ExpireAt, &s.ExpireWall, s.Inc
+		at = s.ExpireAt
 	default:
 		return
 	}
-	var cluster, told int64
+	var cluster, wall int64
 	if c.By.Set {
-		cluster, told = proto.ResolveDeadline(c.By, sh.Stamp)
-		if !proto.ConditionHolds(c.When, *at, cluster) {
+		cluster, wall = proto.ResolveDeadline(c.By, sh.Stamp)
+		if !proto.ConditionHolds(c.When, at, cluster) {
 			return
 		}
 		if cluster <= sh.Stamp.Cluster {
@@ -83,19 +102,20 @@ func Expire(sh *shard.Shard, c *proto.KeyExpire, res *proto.Result) {
 			res.Count = 1
 			return
 		}
-	} else if *at == 0 {
+	} else if at == 0 {
 		return // PERSIST of a key that has no expiry
 	}
 	res.Count = 1
-	*at, *wall = cluster, told
-	sh.Keyspace.ScheduleExpiry(inc, c.Key, cluster)
-	sh.Keyspace.ChangedKey(t, s)
+	if expiry := (kv.Expiry{At: cluster, Wall: wall}); t != nil {
+		sh.Keyspace.ExpireStream(t, expiry)
+	} else {
+		sh.Keyspace.ExpireString(s, expiry)
+	}
 }
 
-// SetString applies SET below feature level 3.
-func SetString(sh *shard.Shard, c *proto.StringSet, res *proto.Result) {
+func (f level2) setString(sh *shard.Shard, c *proto.StringSet, res *proto.Result) {
 	t, s := sh.Topics.ByName[c.Key], sh.Keyspace.Strings[c.Key]
-	if c.Get && !giveLegacyString(sh, c.Key, res) {
+	if c.Get && !f.getString(sh, c.Key, res) {
 		return
 	}
 	there := t != nil || s != nil
@@ -114,7 +134,7 @@ func SetString(sh *shard.Shard, c *proto.StringSet, res *proto.Result) {
 	} else if c.KeepTTL && t != nil {
 		at, wall = t.ExpireAt, t.ExpireWall
 	}
-	n := &keyspace.StringKey{Name: c.Key, Value: c.Value, Changed: sh.Index, ExpireAt: at, ExpireWall: wall, Dirty: true}
+	n := &keyspace.StringKey{Name: c.Key, Value: c.Value, ExpireAt: at, ExpireWall: wall}
 	grown := n.Bytes()
 	if s != nil {
 		grown -= s.Bytes()
@@ -133,25 +153,12 @@ func SetString(sh *shard.Shard, c *proto.StringSet, res *proto.Result) {
 		}
 		return
 	}
-	if s != nil {
-		n.Inc = s.Inc
-		delete(sh.Keyspace.ByExpiry, s.Inc)
-		sh.Keyspace.StringBytes -= s.Bytes()
-	} else {
-		sh.Incarnations++
-		n.Inc = sh.Incarnations
-		sh.KeyCreatedOrDeleted(c.Key)
-	}
-	sh.NoteKey(n.Name)
-	sh.Keyspace.Strings[c.Key] = n
-	sh.Keyspace.StringBytes += n.Bytes()
-	sh.Keyspace.ScheduleExpiry(n.Inc, n.Name, at)
-	sh.DirtyBytes.Add(n.Bytes())
+	sh.Keyspace.PutString(n)
 }
 
-// giveLegacyString puts the value of a string key into res, if the key exists. It sets an error code and returns false if the key holds a
+// getString puts the value of a string key into res, if the key exists. It sets an error code and returns false if the key holds a
 // stream or the value exceeds the reply budget.
-func giveLegacyString(sh *shard.Shard, key string, res *proto.Result) bool {
+func (level2) getString(sh *shard.Shard, key string, res *proto.Result) bool {
 	room, _ := sh.ReplyBudget()
 	switch s := sh.Keyspace.Strings[key]; {
 	case sh.Topics.ByName[key] != nil:
@@ -165,15 +172,7 @@ func giveLegacyString(sh *shard.Shard, key string, res *proto.Result) bool {
 	return res.Code == errs.OK
 }
 
-// GetDelString applies GETDEL below feature level 3.
-func GetDelString(sh *shard.Shard, c *proto.StringGetDel, res *proto.Result) {
-	if giveLegacyString(sh, c.Key, res) {
-		sh.DropKey(c.Key)
-	}
-}
-
-// Flush deletes all topics and strings, below feature level 3.
-func Flush(sh *shard.Shard, _ *proto.Flush, _ *proto.Result) {
+func (level2) flush(sh *shard.Shard) {
 	for _, name := range order.SortedKeys(sh.Topics.ByName) {
 		sh.DropTopic(sh.Topics.ByName[name])
 	}
@@ -182,9 +181,14 @@ func Flush(sh *shard.Shard, _ *proto.Flush, _ *proto.Result) {
 	}
 }
 
-// AnswerLegacy runs a read-only query on Valkey keys below feature level 3.
-func AnswerLegacy(ks *keyspace.State, q *proto.Query, now int64, out *proto.StreamAnswer) error {
-	s := cmp.Or(q.Stream, &proto.StreamQuery{})
+func (level2) answer(sh *shard.Shard, q *proto.Query, now int64, out *proto.StreamAnswer) error {
+	switch {
+	case q.Kind == proto.QueryCall: // the command table refuses it
+		return rows{}.answer(sh, q, now, out)
+	case q.DB != 0:
+		return errs.Of(errs.Unsupported)
+	}
+	ks, s := sh.Keyspace, cmp.Or(q.Stream, &proto.StreamQuery{})
 	switch q.Kind {
 	case proto.QueryKeys:
 		for _, name := range s.Keys {
@@ -217,4 +221,24 @@ func AnswerLegacy(ks *keyspace.State, q *proto.Query, now int64, out *proto.Stre
 		}
 	}
 	return nil
+}
+
+func (level2) stats(ks *keyspace.State) proto.Keyspace {
+	k := proto.Keyspace{Keys: len(ks.Topics.ByName) + len(ks.Strings), Expiring: len(ks.ByExpiry), Expired: ks.Expired}
+	k.DBs[0] = proto.DatabaseSize{Keys: k.Keys, Expiring: k.Expiring}
+	looked, left := 0, 0.0
+	for _, name := range ks.ByExpiry { // map order is fine: this statistic does not affect replicated state
+		at := ks.Stamp.Cluster
+		if t := ks.Topics.ByName[name]; t != nil {
+			at = t.ExpireAt
+		} else if s := ks.Strings[name]; s != nil {
+			at = s.ExpireAt
+		}
+		left += float64(at - ks.Stamp.Cluster)
+		if looked++; looked == SampleSize {
+			break
+		}
+	}
+	k.TTL = averageTTL(left, looked)
+	return k
 }

@@ -1,0 +1,56 @@
+package keyspace
+
+import (
+	"tercet.dev/tercet/engine/internal/store"
+	"tercet.dev/tercet/engine/internal/topic"
+	"tercet.dev/tercet/internal/errs"
+	"tercet.dev/tercet/internal/kv"
+)
+
+// From feature level 3, a topic and its header in the keyspace are kept in sync (invariant I22 in
+// DESIGN.md). The engine updates the header when it creates or deletes a topic. keys.Mirror updates
+// the topic when a command of internal/kv changes the header.
+
+// AddHeader writes a new topic's keyspace header row, which makes the topic a Valkey key.
+func (ks *State) AddHeader(t *topic.Topic) {
+	if ks.format().hasRows() && !ks.Mirroring {
+		store.MustRead(ks.Writer().PutStream(store.KeyOf(t.Name), kv.Expiry{}))
+	}
+}
+
+// DeleteHeader deletes the keyspace header row of a topic that has been removed from Topics.
+func (ks *State) DeleteHeader(t *topic.Topic) {
+	if ks.format().hasRows() && !ks.Mirroring {
+		_, err := ks.Writer().Delete(store.KeyOf(t.Name))
+		store.MustRead(err)
+	}
+}
+
+// FindStream returns a key's topic, or nil and an error code if the key is missing or has another
+// type.
+func (ks *State) FindStream(key string) (*topic.Topic, errs.Code) {
+	if ks.Documents.Sealed(key) {
+		return nil, errs.Moved
+	}
+	if t := ks.Topics.ByName[key]; t != nil {
+		return t, errs.OK
+	}
+	if ks.HoldsValue(key, ks.Stamp.Cluster) {
+		return nil, errs.WrongType
+	}
+	return nil, errs.TopicNotFound
+}
+
+// RenameStream gives a topic a free name. Its long polls are woken under the old one.
+func (ks *State) RenameStream(t *topic.Topic, name string) {
+	ks.Groups.WakeAllWaiters(t)
+	ks.Topics.Rename(t, name)
+	ks.ScheduleExpiry(t.Inc, name, t.ExpireAt)
+	ks.ScanList = nil // it has the old name
+}
+
+// ExpireStream sets or removes the expiry of a topic.
+func (ks *State) ExpireStream(t *topic.Topic, expiry kv.Expiry) {
+	ks.Topics.Expire(t, expiry)
+	ks.ScheduleExpiry(t.Inc, t.Name, t.ExpireAt)
+}
