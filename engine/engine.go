@@ -97,7 +97,7 @@ func (e *Engine) Metrics() *pebble.Metrics {
 
 // Speculate starts a Speculation, in which a script runs against the applied state while its writes stay private. The writes are then
 // replicated as commands, as feature level 3 requires. The caller must close the Speculation.
-func (e *Engine) Speculate(now Stamp) *Speculation { return e.speculations.Speculate(now, nil) }
+func (e *Engine) Speculate(now Stamp) *Speculation { return e.speculations.Speculate(now) }
 
 // BeginTransaction starts a Transaction, in which the leader runs scripts and large commands privately and replicates the rows that they
 // changed. The caller must close it once its commit has been applied or given up.

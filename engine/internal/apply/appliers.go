@@ -145,3 +145,8 @@ func applyConditionalPublish(sh *shard.Shard, r proto.Reader, end uint32, res *p
 	sh.Documents.Swap(table, key, value)
 	return nil
 }
+
+func refuseScript(_ *shard.Shard, _ proto.Reader, _ uint32, res *proto.Result) error {
+	res.Code = errs.BadRequest
+	return nil
+}

@@ -18,30 +18,26 @@ type Host struct {
 	open atomic.Pointer[Speculation]
 }
 
-// Speculate starts a speculation at now, or at the last entry's time if that is later. With a nil txn its writes are replicated as
-// commands, otherwise as rows. The caller must close it.
-func (h *Host) Speculate(now proto.Stamp, txn *Transaction) *Speculation {
+// Speculate starts a speculation at now, or at the last entry's time if that is later. Its writes are replicated as
+// commands. The caller must close it.
+func (h *Host) Speculate(now proto.Stamp) *Speculation { return h.begin(now, new(level3)) }
+
+func (h *Host) begin(now proto.Stamp, format commitFormat) *Speculation {
 	sh := h.Sh
-	s := &Speculation{sh: sh, host: h, txn: txn, closed: make(chan struct{}), keys: map[string]bool{}, streamState: speculatedStreams{names: map[string]bool{}}}
+	s := &Speculation{sh: sh, host: h, format: format, closed: make(chan struct{}), keys: map[string]bool{}, streamState: speculatedStreams{names: map[string]bool{}}}
 	s.effects.Writes = (*writeBuffers.Get().(*[]byte))[:0]
 	sh.Mu.RLock()
 	defer sh.Mu.RUnlock()
 	s.now = proto.Stamp{Cluster: max(now.Cluster, sh.Stamp.Cluster), Wall: max(now.Wall, sh.Stamp.Wall)}
 	s.overlay = kv.Keyspace{Streams: (*forkStreams)(s), Now: s.now.Cluster, Wall: s.now.Wall, Version: math.MaxInt64,
-		Room: speculationReplyBytes, OnRead: s.read, OnChange: s.changed, Level: sh.Level, InScript: true}
+		OnRead: s.read, OnChange: s.changed, Level: sh.Level, InScript: true}
 	s.overlay.Streams = &streamRecorder{s, s.overlay.Streams}
 	if sh.Documents.Seals() > 0 { // a later seal makes the commit fail
 		s.overlay.Seals = lockedSeals{s}
 	}
-	applied := &rowbuf.Guarded{Lock: s.lock, Unlock: s.unlock}
-	if txn == nil {
-		s.rows = kv.NewScratch(applied)
-		s.overlay.Rows = s.rows
-	} else {
-		s.holding = true
-		txn.start(s, applied)
-		s.holding = false
-	}
+	s.holding = true
+	format.start(s, &rowbuf.Guarded{Lock: s.lock, Unlock: s.unlock})
+	s.holding = false
 	s.hash = sh.Keyspace.Rows.Hash
 	h.open.Store(s)
 	return s
@@ -51,7 +47,7 @@ func (h *Host) Speculate(now proto.Stamp, txn *Transaction) *Speculation {
 // up.
 func (h *Host) BeginTransaction(now proto.Stamp) *Transaction {
 	t := &Transaction{budget: kv.Budget{Command: limits.CommandWorkMax}, sweeper: kv.IdleSweeper()}
-	h.Speculate(now, t)
+	h.begin(now, t)
 	return t
 }
 
@@ -72,7 +68,7 @@ func (h *Host) Invalidate(fx *proto.Effects) {
 // AwaitEarlier waits for the open transaction if it began before cluster time at, and reports whether it did.
 func (h *Host) AwaitEarlier(at int64) bool {
 	s := h.open.Load()
-	if s == nil || s.txn == nil || at <= s.now.Cluster {
+	if s == nil || !s.format.backdated() || at <= s.now.Cluster {
 		return false
 	}
 	<-s.closed

@@ -2,20 +2,16 @@ package speculation
 
 import (
 	"cmp"
-	"encoding/binary"
 	"errors"
 	"math/rand/v2"
 	"sync"
 	"sync/atomic"
 
-	"tercet.dev/tercet/engine/internal/apply"
 	"tercet.dev/tercet/engine/internal/proto"
 	"tercet.dev/tercet/engine/internal/shard"
-	"tercet.dev/tercet/internal/codec"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/integrity"
 	"tercet.dev/tercet/internal/kv"
-	"tercet.dev/tercet/internal/limits"
 )
 
 // Speculation runs commands against the applied state at a fixed time, keeps their writes private, and records what they read and write. It
@@ -31,8 +27,7 @@ type Speculation struct {
 	// state alone, used to look up key versions.
 	overlay, applied kv.Keyspace
 	rows             *kv.Overlay
-	// txn is set if the changes are replicated as rows.
-	txn *Transaction
+	format           commitFormat
 	// holding is set while the speculation holds the engine's lock for a whole command.
 	holding bool
 	closed  chan struct{}
@@ -52,22 +47,21 @@ type Speculation struct {
 	streamState speculatedStreams
 	changes     int
 
-	// effects holds the current request's reads and writes. readBytes is an upper bound on the encoded size of the reads, and stores is set
-	// if the writes add data.
-	effects   proto.ScriptEffects
-	readBytes int
-	stores    bool
-	begun     savepoint
-	encoded   []byte
+	request
+	begun   request // as of Begin
+	encoded []byte
 
 	// err, once set, ends the speculation.
 	err error
 }
 
-type savepoint struct {
+// request describes the current request.
+type request struct {
+	// effects holds the reads and writes for the format of feature level 3, and readBytes is an upper
+	// bound on the encoded size of the reads.
 	effects   proto.ScriptEffects
 	readBytes int
-	stores    bool
+	stores    bool // the writes add data
 }
 
 var (
@@ -76,9 +70,6 @@ var (
 )
 
 var writeBuffers = sync.Pool{New: func() any { return new([]byte) }}
-
-// speculationReplyBytes bounds the reply to one command of a speculation that is not a Transaction.
-const speculationReplyBytes = 64 << 20
 
 // lock takes the engine's lock and returns the applied rows. If anything that was read has changed, it ends the speculation and returns an
 // error without the lock.
@@ -137,26 +128,16 @@ func (s *Speculation) Ended() bool { return s.err != nil }
 func (s *Speculation) Conflict() bool { return errors.Is(s.err, errConflict) }
 
 // Wrote reports whether the current request has written to a key or stream.
-func (s *Speculation) Wrote() bool { return len(s.effects.Writes) > 0 || s.txn != nil && s.txn.wrote }
+func (s *Speculation) Wrote() bool { return s.format.hasWrites() }
 
 // Size returns an upper bound on the encoded size of the current request's reads and writes, without its reply.
 func (s *Speculation) Size() int { return s.readBytes + len(s.effects.Writes) }
 
 // ReplyRoom returns how many bytes the reply to the current request may have.
-func (s *Speculation) ReplyRoom() int {
-	if s.txn != nil {
-		return limits.TransactionBytesMax
-	}
-	return limits.ScriptEffectsBytesMax - s.Size()
-}
+func (s *Speculation) ReplyRoom() int { return s.format.replyRoom() }
 
 // Work returns the work, in the units of kv.Budget, that a Transaction's stream commands and large commands have done since Begin.
-func (s *Speculation) Work() int {
-	if s.txn == nil {
-		return 0
-	}
-	return s.txn.budget.Spent
-}
+func (s *Speculation) Work() int { return s.format.work() }
 
 // Streams returns the streams that the speculation's commands have used, each with whether they have used its groups. The map grows until
 // Close.
@@ -167,31 +148,17 @@ func (s *Speculation) StreamRemovals() int { return s.streamState.removals }
 
 // Begin sets the point that Rollback returns to.
 func (s *Speculation) Begin() {
-	s.begun = savepoint{s.effects, s.readBytes, s.stores}
-	if s.txn != nil {
-		s.txn.save()
-	}
+	s.begun = s.request
+	s.format.save()
 }
 
 // Rollback removes the commands since Begin from the request's effects. Stream changes cannot be undone, so the speculation also ends.
 func (s *Speculation) Rollback() {
-	if s.txn != nil {
-		s.txn.rollback()
-	}
-	s.effects, s.readBytes, s.stores = s.begun.effects, s.begun.readBytes, s.begun.stores
+	s.format.rollback()
+	s.request = s.begun
 	if s.err == nil {
 		s.err = errRolledBack
 	}
-}
-
-// Commit returns the command that applies the current request's effects and has reply as its result, and whether it adds data. The
-// commands of a speculation must be proposed in their order, in one entry.
-func (s *Speculation) Commit(reply []byte) (cmd []byte, stores bool) {
-	s.effects.At, s.effects.Reply = s.now, reply
-	cmd, stores = s.effects.AppendTo(make([]byte, 0, s.Size()+len(reply)+64)), s.stores
-	s.effects = proto.ScriptEffects{Position: s.effects.Position + 1, Reads: s.effects.Reads[:0], Writes: s.effects.Writes[:0]}
-	s.readBytes, s.stores = 0, false
-	return cmd, stores
 }
 
 // Skip ends the current request without a commit, and discards its record of the keys read. Call it only if nothing has been written in
@@ -235,16 +202,13 @@ func (s *Speculation) run(command func() error) (err error) {
 		s.err = errs.New(errs.Overloaded, "a message is damaged and no intact copy is reachable; see tercet cluster scrub --status")
 	case errs.CodeOf(err) == errs.Internal:
 		s.err = err
-	case s.txn != nil:
-		s.err = s.txn.checkLimits()
-	case s.Size() > limits.ScriptEffectsBytesMax || s.rows.Bytes() > limits.ScriptRowBytesMax:
-		s.err = errs.Of(errs.MessageTooLarge)
+	default:
+		s.err = s.format.checkLimits()
 	}
 	return err
 }
 
-// read records that a command has read a key, so that a later change to it is a conflict. Outside a Transaction it also records the key's
-// version.
+// read records that a command has read a key, so that a later change to it is a conflict.
 func (s *Speculation) read(db int, key []byte) {
 	if _, known := s.keys[string(key)]; known && db == 0 && !kv.Qualified(key) {
 		return // fast path that avoids allocating the qualified name
@@ -255,33 +219,18 @@ func (s *Speculation) read(db int, key []byte) {
 	}
 	s.lockAlways()
 	defer s.unlock()
-	if s.keys[name] = false; s.txn != nil || s.sh.Err() != nil {
-		return
-	}
-	s.applied.Rows, s.applied.Now = s.sh.Keyspace.Rows, s.now.Cluster
-	version, _ := apply.KeyVersion(s.sh.Topics, &s.applied, kv.Key{DB: db, Name: key})
-	s.effects.Reads = append(s.effects.Reads, proto.Watch{Key: name, Version: version})
-	s.readBytes += len(name) + 3 + binary.MaxVarintLen64
+	s.keys[name] = false
+	s.format.recordRead(name, kv.Key{DB: db, Name: key})
 }
 
 func (s *Speculation) changed(db int, key []byte, _ kv.Kind) {
-	if s.changes++; s.txn != nil {
-		s.txn.wrote = true
-	}
+	s.changes++
+	s.format.recordKeyChange()
 	if db != 0 || kv.Qualified(key) || !s.keys[string(key)] {
 		s.lockAlways()
 		defer s.unlock()
 		s.keys[kv.Qualify(db, key)] = true
 	}
-}
-
-func (s *Speculation) record(c proto.Command, stores bool) {
-	if s.stores = s.stores || stores; s.txn != nil {
-		s.txn.record(c)
-		return
-	}
-	s.encoded = c.AppendTo(s.encoded[:0])
-	s.effects.Writes = codec.AppendBytes(s.effects.Writes, s.encoded)
 }
 
 // Unchanged reports whether the watched keys of a transaction still have their versions. The error
@@ -320,13 +269,9 @@ func (s *Speculation) Call(db int, cmd *kv.Command, args [][]byte) (reply kv.Val
 		before := s.changes
 		// A random seed is safe here: only the effects of a command such as SPOP are replicated, not the command itself.
 		s.overlay.DB, s.overlay.Seed = db, rand.Uint64()
-		switch reply, err = s.overlay.Run(cmd, args); {
-		case s.changes == before:
-		case s.txn != nil:
+		if reply, err = s.overlay.Run(cmd, args); s.changes != before {
 			s.stores = s.stores || cmd.Stores()
-			s.txn.workload.Call(args)
-		default:
-			s.record(&proto.Call{DB: uint8(db), Args: replicated(args, &reply)}, cmd.Stores())
+			s.format.recordCall(db, args, reply)
 		}
 		return err
 	})
@@ -345,19 +290,4 @@ func dependsOnAllKeys(command string) bool {
 func (s *Speculation) list() error {
 	s.listed, s.effects.Listed, s.effects.Rows = true, true, s.hash
 	return s.locked(func() error { return nil })
-}
-
-// replicated returns a deterministic command with the same effect as args: SPOP becomes SREM of the members in reply.
-func replicated(args [][]byte, reply *kv.Value) [][]byte {
-	if string(args[0]) != "spop" {
-		return args
-	}
-	args = [][]byte{[]byte("srem"), args[1]}
-	if reply.Type == kv.TypeBulk {
-		return append(args, reply.Bytes)
-	}
-	for i := range reply.Items {
-		args = append(args, reply.Items[i].Bytes)
-	}
-	return args
 }

@@ -14,7 +14,6 @@ import (
 	"tercet.dev/tercet/engine/internal/stream"
 	"tercet.dev/tercet/engine/internal/topic"
 	"tercet.dev/tercet/internal/errs"
-	"tercet.dev/tercet/internal/feature"
 	"tercet.dev/tercet/internal/kv"
 	"tercet.dev/tercet/internal/limits"
 )
@@ -66,8 +65,6 @@ func (s *speculatedStreams) guardAt(now proto.Stamp) proto.StreamGuard {
 func notFromScripts(what string) error {
 	return errs.New(errs.Unsupported, "%s is not allowed from scripts in Tercet", what)
 }
-
-var errStreamsLevel = errs.New(errs.Unsupported, "in a script, this stream command needs feature level %d: upgrade all nodes, then run tercet cluster finalize", feature.Level4)
 
 // forkStreams implements kv.Streams on a speculation's private copies of topics and groups.
 type forkStreams Speculation
@@ -156,8 +153,8 @@ func commandUse(c proto.Command) (stream.Use, error) {
 // prepare copies the streams and groups that a command uses into the speculation's private state. It returns the topic of each key in
 // topics, nil for a key that holds none.
 func (s *Speculation) prepare(f *fork, u *stream.Use, topics []*topic.Topic) ([]*topic.Topic, error) {
-	if !u.Level3 && s.txn == nil {
-		return nil, errStreamsLevel
+	if err := s.format.checkUse(*u); err != nil {
+		return nil, err
 	}
 	for _, name := range u.Keys {
 		t, err := s.openStream(f, name)
@@ -221,18 +218,12 @@ const (
 	streamEntryWork   = 256
 )
 
-func (s *Speculation) spend(work int) {
-	if s.txn != nil {
-		s.txn.budget.Spent += work
-	}
-}
-
 // onFork runs a command or query on the private copy of topics and groups, under the engine's lock.
 func (s *Speculation) onFork(run func(f *fork) error) error {
 	return s.locked(func() error {
 		f := s.fork()
 		err := run(f)
-		s.spend(streamCommandWork + pendingEntryWork*f.Observed)
+		s.format.spend(streamCommandWork + pendingEntryWork*f.Observed)
 		// A failed chunk read counts as a conflict if entries were applied meanwhile, because a checkpoint may have replaced the chunk's
 		// row.
 		if errors.Is(err, errConflict) || f.scratch.Err() != nil && s.sh.Index != f.began {
@@ -327,7 +318,8 @@ func (s *Speculation) apply(f *fork, u *stream.Use, c, run proto.Command, res *p
 	}
 	if c, err = replicatedStream(f, t, c, res, removed); err == nil {
 		s.guardCommand(f, u, c, before)
-		s.record(c, addsData)
+		s.stores = s.stores || addsData
+		s.format.recordCommand(c)
 	}
 	return err
 }
@@ -424,7 +416,7 @@ func replicatedTrim(f *fork, t *topic.Topic, trim proto.Trim, removed bool) (pro
 // uploadBody returns the encoded fields of an XADD that is too large to replicate inline, or nil for any other command.
 func (s *Speculation) uploadBody(c proto.Command) (body []byte, contentType string, err error) {
 	add, ok := c.(*proto.StreamAdd)
-	if !ok || s.txn == nil || !s.txn.needsUpload(add) {
+	if !ok || !s.format.needsUpload(add) {
 		return nil, "", nil
 	}
 	size := proto.FieldsLen(add.Fields)
@@ -533,8 +525,8 @@ func (s *Speculation) load(entries []*proto.StreamEntry) error {
 		if err == nil && proto.LocationOf(entry).Large != nil {
 			err = s.loadParts(entry)
 		}
-		if s.spend(streamEntryWork + proto.FieldsLen(entry.Fields)); err == nil && s.txn != nil {
-			err = s.txn.checkLimits()
+		if s.format.spend(streamEntryWork + proto.FieldsLen(entry.Fields)); err == nil {
+			err = s.format.checkLimits()
 		}
 	}
 	if errs.CodeOf(err) == errs.MessageNotFound { // the entry has expired or was removed meanwhile

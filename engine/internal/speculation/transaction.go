@@ -5,7 +5,6 @@ import (
 	"errors"
 	"math/rand/v2"
 	"slices"
-	"strings"
 
 	"tercet.dev/tercet/engine/internal/apply"
 	"tercet.dev/tercet/engine/internal/checkpoint"
@@ -16,7 +15,6 @@ import (
 	"tercet.dev/tercet/engine/internal/upload"
 	"tercet.dev/tercet/internal/codec"
 	"tercet.dev/tercet/internal/errs"
-	"tercet.dev/tercet/internal/feature"
 	"tercet.dev/tercet/internal/kv"
 	"tercet.dev/tercet/internal/limits"
 )
@@ -74,79 +72,6 @@ const (
 	inlineRowBytes    = 512 << 10
 	inlineResultBytes = 192 << 10
 )
-
-func (t *Transaction) start(s *Speculation, applied kv.RowReader) {
-	t.Speculation = s
-	t.delta, s.err = kv.NewTransaction(applied)
-	s.rows = t.delta.Overlay
-	k := &s.overlay
-	k.Rows, k.Version, k.Budget, k.Sweeper, k.Room = t.delta, t.delta.Version, &t.budget, &t.sweeper, limits.TransactionBytesMax
-}
-
-func (t *Transaction) save() {
-	t.saved, t.budget.Spent = t.transactionPoint, 0
-	t.delta.Save()
-}
-
-func (t *Transaction) rollback() {
-	t.transactionPoint = t.saved
-	t.delta.Rollback()
-}
-
-func (t *Transaction) checkLimits() error {
-	changed, level5 := t.rows.Bytes(), t.overlay.Level >= feature.Level5
-	if level5 {
-		changed += t.streamBytes
-	}
-	switch {
-	case changed > limits.TransactionRowBytesMax:
-		return errs.New(errs.MessageTooLarge, "the script or transaction exceeded its limit of %d MiB of changed data", limits.TransactionRowBytesMax>>20)
-	case t.budget.Spent > limits.TransactionWorkMax:
-		return errs.New(errs.MessageTooLarge, "the script or transaction exceeded its limit of %d GiB of work", limits.TransactionWorkMax>>30)
-	case t.guardBytes() > limits.TransactionStreamBytesMax:
-		return errs.New(errs.MessageTooLarge, "the script or transaction exceeded its limit of %d MiB of names of existing streams",
-			limits.TransactionStreamBytesMax>>20)
-	case !level5 && (len(t.streamLog) > limits.TransactionStreamBytesMax || len(t.large) > limits.TransactionLargeEntriesMax):
-		return errs.New(errs.MessageTooLarge, "the script or transaction exceeded its limit of %d MiB of stream commands and %d larger entries",
-			limits.TransactionStreamBytesMax>>20, limits.TransactionLargeEntriesMax)
-	}
-	return nil
-}
-
-// changeOverhead is what a stream change counts beside its bytes. It bounds their number.
-const changeOverhead = 100
-
-func (t *Transaction) addChange(encoded []byte) {
-	t.streamBytes += len(encoded) + changeOverhead
-	t.wrote, t.streamLog = true, codec.AppendBytes(t.streamLog, encoded)
-}
-
-func (t *Transaction) record(c proto.Command) {
-	p := &t.transactionPoint
-	p.wrote = true
-	if add, ok := c.(*proto.StreamAdd); ok && t.needsUpload(add) {
-		kept := *add
-		kept.Key, kept.Fields = strings.Clone(add.Key), proto.CloneFields(slices.Clone(add.Fields))
-		t.workload.Push()
-		p.streamBytes += len(add.Key) + proto.FieldsLen(add.Fields) + changeOverhead
-		p.large = append(p.large, largeEntry{len(p.streamLog), kept})
-		return
-	}
-	t.encoded = c.AppendTo(t.encoded[:0])
-	p.streamLog = appendCommandChange(p.streamLog, t.encoded)
-	p.streamBytes += len(t.encoded) + changeOverhead
-	proto.Classify(&t.workload, t.encoded)
-}
-
-// needsUpload reports whether an XADD is sent as an upload instead of in the commit's log entry. Uploading a large one leaves room for the
-// small commands behind it.
-func (t *Transaction) needsUpload(add *proto.StreamAdd) bool {
-	size := proto.FieldsLen(add.Fields)
-	if t.overlay.Level >= feature.Level5 {
-		return size > limits.TransactionStreamBytesMax/2
-	}
-	return size > limits.PartBytes && len(t.streamLog)+size > limits.TransactionStreamBytesMax/2
-}
 
 // Cancel ends the transaction as a conflict would, at its next command. It may be called from any goroutine.
 func (t *Transaction) Cancel() { t.canceled.Store(true) }

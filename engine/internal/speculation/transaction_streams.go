@@ -20,8 +20,8 @@ type streamRecorder struct {
 
 func (r *streamRecorder) change(encoded []byte, f func() error) error {
 	err := r.s.locked(f)
-	if t := r.s.txn; t != nil && err == nil {
-		t.addChange(encoded)
+	if err == nil {
+		r.s.format.recordStreamChange(encoded)
 	}
 	return err
 }

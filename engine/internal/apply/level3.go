@@ -15,10 +15,8 @@ import (
 	"tercet.dev/tercet/internal/limits"
 )
 
-func refuseScript(_ *shard.Shard, _ proto.Reader, _ uint32, res *proto.Result) error {
-	res.Code = errs.BadRequest
-	return nil
-}
+// At feature level 3, a script is replicated as the versions of the keys that it read and the
+// commands that it wrote. This file applies that format.
 
 // KeyVersion returns a number that changes whenever a key does, and 0 for a missing key. Unlike WATCH, a script does not care
 // whether a missing key has existed in between.
