@@ -4,12 +4,13 @@ import (
 	"tercet.dev/tercet/engine/internal/apply"
 	"tercet.dev/tercet/engine/internal/checkpoint"
 	"tercet.dev/tercet/engine/internal/keys"
-	"tercet.dev/tercet/engine/internal/queue"
 	"tercet.dev/tercet/engine/internal/waiter"
 )
 
 // Poppable returns how many elements a key has at a cluster time, or -1 if it holds another type.
 func (e *Engine) Poppable(key PopKey, now int64) (int, error) {
+	e.shard.Mu.RLock()
+	defer e.shard.Mu.RUnlock()
 	return keys.Poppable(e.shard, key, now)
 }
 
@@ -21,12 +22,20 @@ func (e *Engine) Checkpoint() (Meta, error) { return checkpoint.Write(e.shard) }
 
 // Full reports whether the shard has reached its limit of unacknowledged messages. Consumer groups then receive new messages only up to a
 // small guaranteed allowance.
-func (e *Engine) Full() bool { return e.shard.Groups.AtLimit() }
+func (e *Engine) Full() bool {
+	e.shard.Mu.RLock()
+	defer e.shard.Mu.RUnlock()
+	return e.shard.Groups.Limit.Full
+}
 
 // NextTick returns the cluster time at which the engine next needs a log entry for background work: a delayed message, an abandoned
 // upload's timeout, acknowledged messages still to drop, or a key's expiry, which blocked or caching clients must learn of. The leader
 // proposes a Tick at that time.
-func (e *Engine) NextTick() (cluster int64, ok bool) { return e.shard.NextTick() }
+func (e *Engine) NextTick() (cluster int64, ok bool) {
+	e.shard.Mu.RLock()
+	defer e.shard.Mu.RUnlock()
+	return e.shard.NextTick()
+}
 
 // Err returns the error that stopped the engine, or nil.
 func (e *Engine) Err() error { return e.shard.Err() }
@@ -74,16 +83,24 @@ func (e *Engine) Load(ds []Delivery) error { return e.shard.Topics.LoadDeliverie
 //
 // If a group is at its limit and r.Park is not set, Park returns false so that Apply can return the error.
 func (e *Engine) Park(r *Receive, now Stamp, register func()) (parked bool, err error) {
+	e.shard.Mu.Lock()
+	defer e.shard.Mu.Unlock()
 	return waiter.TryWait(e.shard.Groups, r, now, register)
 }
 
 // HasTopic reports whether a topic exists.
-func (e *Engine) HasTopic(name string) bool { return e.shard.Topics.Has(name) }
+func (e *Engine) HasTopic(name string) bool {
+	e.shard.Mu.RLock()
+	defer e.shard.Mu.RUnlock()
+	return e.shard.Topics.ByName[name] != nil
+}
 
 // NextDue returns the next cluster time at which a message of the group becomes deliverable or one of its leases expires. The caller should
 // then propose a waiting receive or a Tick. The time is after the last applied entry's; messages that are already deliverable are reported
 // by Park and Effects instead.
 func (e *Engine) NextDue(topic, group string) (cluster int64, ok bool) {
+	e.shard.Mu.Lock()
+	defer e.shard.Mu.Unlock()
 	return waiter.NextDue(e.shard.Groups, topic, group)
 }
 
@@ -98,51 +115,9 @@ func (e *Engine) NeedsReclaim(now int64) bool { return checkpoint.NeedsReclaim(e
 // DiskUsage returns the disk usage at cluster time now. It reads no rows.
 func (e *Engine) DiskUsage(now int64) DiskUsage { return checkpoint.DiskUsage(e.shard.Store, now) }
 
-// Stats returns the counters of all topics, in no particular order, and the wall time in Unix ms that corresponds to cluster time now.
-// Apply may run between batches of topics, so the result is not a consistent snapshot.
-func (e *Engine) Stats(now int64) (topics []TopicStats, wall int64, err error) {
-	return queue.Stats(e.shard.Groups, now)
-}
-
-// StatsOf is Stats for one topic.
-func (e *Engine) StatsOf(topic string, now int64) (s TopicStats, wall int64, err error) {
-	return queue.StatsOf(e.shard.Groups, topic, now)
-}
-
-// OldestOffset returns the offset of a group's oldest unacknowledged message, dead letters aside, or the group's position if it has none.
-func (e *Engine) OldestOffset(topic, group string, now int64) (uint64, error) {
-	return queue.OldestOffset(e.shard.Groups, topic, group, now)
-}
-
-// Consumers lists the consumers of each group of a topic, by group name. HTTP consumers are not replicated state: they come from the
-// latest deliveries that this node has applied since it started.
-func (e *Engine) Consumers(topic string, now int64) map[string][]ConsumerStats {
-	return queue.Consumers(e.shard.Groups, topic, now)
-}
-
-// StoredBytes returns the approximate size of the visible and delayed messages of each topic, at cluster time now. topics may come from
-// another replica.
-//
-// Sizes come from block headers and are cached with the counts of each chunk. Messages that are delayed, not applied here yet, or beyond
-// what one call reads count with the topic's average size, so repeated calls on a large backlog converge. Apply runs between chunks.
-func (e *Engine) StoredBytes(topics []TopicInfo, now int64) ([]uint64, error) {
-	return e.shard.Topics.StoredBytes(topics, now)
-}
-
-// Keyspace returns key statistics as of the last applied entry.
-func (e *Engine) Keyspace() Keyspace {
-	e.shard.Mu.RLock()
-	defer e.shard.Mu.RUnlock()
-	return keys.Stats(e.shard)
-}
-
 // LoadResult loads the payloads of a result's deliveries and stream entries. An entry whose payload a checkpoint has removed meanwhile
 // stays pending and is omitted. In a read of a consumer's history it is marked Deleted instead.
 func (e *Engine) LoadResult(r *Result) error { return e.shard.Topics.LoadResult(r) }
-
-// Totals returns statistics summed over all topics and groups. It lets Apply run between batches of topics, so the result is not a
-// consistent snapshot.
-func (e *Engine) Totals() Totals { return queue.Totals(e.shard.Uploads) }
 
 // BusyMarks counts the "busy" notices (Fence.Busy) applied on this node. The leader logs them while it runs long transactions, so that
 // waiting commands do not time out. It also rises while a large commit is applied. It takes no lock.

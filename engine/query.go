@@ -1,14 +1,21 @@
 package engine
 
 import (
+	"cmp"
 	"errors"
 
+	"tercet.dev/tercet/engine/internal/keyed"
 	"tercet.dev/tercet/engine/internal/keys"
+	"tercet.dev/tercet/engine/internal/keyspace"
 	"tercet.dev/tercet/engine/internal/proto"
 	"tercet.dev/tercet/engine/internal/queue"
+	"tercet.dev/tercet/engine/internal/rowbuf"
+	"tercet.dev/tercet/engine/internal/shard"
 	"tercet.dev/tercet/engine/internal/stream"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/feature"
+	"tercet.dev/tercet/internal/kv"
+	"tercet.dev/tercet/internal/limits"
 )
 
 // Query answers a read from the applied state. Returned messages include their payloads. It may be called from any goroutine.
@@ -23,12 +30,12 @@ func (e *Engine) Query(q Query) (Answer, error) {
 	}
 	switch {
 	case q.Kind >= proto.QueryStreamFirst:
-		return stream.Query(e.shard, &q)
+		return queryStream(e.shard, &q)
 	case q.Kind == QueryVerify:
 		return queue.VerifyAnswer(e.shard, &q)
 	}
-	e.shard.Topics.WarmCounts(&q)
-	a, sizes, err := queue.Query(e.shard, &q)
+	warmCounts(e.shard.Topics, &q)
+	a, sizes, err := answerQueue(e.shard, &q)
 	if err != nil {
 		return Answer{}, err
 	}
@@ -63,10 +70,10 @@ func (e *Engine) Query(q Query) (Answer, error) {
 func (e *Engine) queryKeys(q *Query) (Answer, error) {
 	for {
 		out := &StreamAnswer{}
-		lapsed, err := keys.ReadSmall(e.shard, q, out)
+		lapsed, err := readSmall(e.shard, q, out)
 		if errors.Is(err, keys.ErrLargeRead) && q.Max == 0 {
 			*out = StreamAnswer{}
-			lapsed, err = keys.ReadLarge(e.shard.Keyspace, q, out)
+			lapsed, err = readLarge(e.shard.Keyspace, q, out)
 		}
 		// A running transaction takes effect as of its start, so it may still extend a key that this read saw as expired. Wait for it and
 		// retry.
@@ -78,4 +85,71 @@ func (e *Engine) queryKeys(q *Query) (Answer, error) {
 		}
 		return Answer{Stream: out}, nil
 	}
+}
+
+func readSmall(sh *shard.Shard, q *Query, out *StreamAnswer) (lapsed int64, err error) {
+	sh.Mu.RLock()
+	defer sh.Mu.RUnlock()
+	return keys.ReadSmall(sh, q, out)
+}
+
+// readLarge answers a key query on a snapshot. One such read runs at a time, which bounds their
+// memory.
+func readLarge(ks *keyspace.State, q *Query, out *StreamAnswer) (lapsed int64, err error) {
+	ks.LargeRead.Lock()
+	defer ks.LargeRead.Unlock()
+	ks.DBMu.RLock()
+	defer ks.DBMu.RUnlock()
+	if err := ks.Err(); err != nil {
+		return 0, err
+	}
+	ks.Mu.Lock()
+	k, snapshot := ks.At(0, max(q.Now, ks.Stamp.Cluster)), ks.Rows.Snapshot()
+	ks.Mu.Unlock()
+	defer func() {
+		ks.Mu.Lock()
+		defer ks.Mu.Unlock()
+		err = cmp.Or(err, snapshot.Close())
+	}()
+	k.Rows = kv.NewOverlay(&rowbuf.Guarded{Unlock: ks.Mu.RUnlock, Lock: func() (kv.RowReader, error) {
+		ks.Mu.RLock()
+		return snapshot, nil
+	}})
+	k.Budget, k.Room = &kv.Budget{Command: limits.CommandWorkMax}, limits.TransactionBytesMax
+	err = keys.Access{Keyspace: k}.Answer(q, out)
+	return k.Lapsed, err
+}
+
+// answerQueue builds the answer without loading payloads. sizes holds the estimated size of each
+// message.
+func answerQueue(sh *shard.Shard, q *Query) (a Answer, sizes []uint64, err error) {
+	if sh.Mu.RLock(); keyed.UsesKeyIndex(sh.Groups, q) {
+		sh.Mu.RUnlock()
+		sh.Mu.Lock()
+		defer sh.Mu.Unlock()
+	} else {
+		defer sh.Mu.RUnlock()
+	}
+	defer sh.RecoverPageFault(&err)
+	return queue.Query(sh, q)
+}
+
+// queryStream answers a stream or key query and loads the entries' fields. DBMu must be held.
+func queryStream(sh *shard.Shard, q *Query) (Answer, error) {
+	a, err := answerStream(sh, q)
+	if err != nil {
+		return Answer{}, err
+	}
+	if err := sh.Topics.LoadEntries(proto.AnswerEntries(a.Stream)); err != nil {
+		return Answer{}, err
+	}
+	a.Stream.DropGone()
+	return a, nil
+}
+
+func answerStream(sh *shard.Shard, q *Query) (a Answer, err error) {
+	sh.Mu.RLock()
+	defer sh.Mu.RUnlock()
+	defer sh.RecoverPageFault(&err)
+	return stream.AnswerStream(sh, q, &proto.ReplyBudget{Left: proto.AnswerBytes})
 }

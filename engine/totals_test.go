@@ -6,7 +6,6 @@ import (
 	"time"
 
 	"tercet.dev/tercet/engine/internal/group"
-	"tercet.dev/tercet/engine/internal/queue"
 	"tercet.dev/tercet/engine/internal/store"
 	"tercet.dev/tercet/internal/feature"
 )
@@ -15,7 +14,7 @@ import (
 func TestTotals(t *testing.T) {
 	l := openTest(t, Options{})
 	defer l.close()
-	const topics = 2*queue.TotalsBatchTopics + 10
+	const topics = 2*topicsPerLock + 10
 	for i := range topics {
 		topic := fmt.Sprint("t", i)
 		l.apply(&Publish{Topic: topic, Messages: []NewMessage{{Body: []byte("a"), Retention: time.Hour}, {Body: []byte("b"), Retention: time.Hour},

@@ -9,7 +9,6 @@ import (
 	"time"
 
 	"tercet.dev/tercet/engine/internal/apply"
-	"tercet.dev/tercet/engine/internal/keys"
 	"tercet.dev/tercet/engine/internal/speculation"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/feature"
@@ -411,7 +410,7 @@ func TestReadOfALapsedKeyWaitsForTheTransaction(t *testing.T) {
 	l.pass(time.Second)
 	l.apply(&Fence{})
 	q := readOf("get lock")
-	if lapsed, err := keys.ReadSmall(l.e.shard, q, &StreamAnswer{}); err != nil || lapsed <= txn.Now().Cluster {
+	if lapsed, err := readSmall(l.e.shard, q, &StreamAnswer{}); err != nil || lapsed <= txn.Now().Cluster {
 		t.Fatalf("the key has not lapsed: %d, %v", lapsed, err)
 	}
 	got := make(chan Answer)

@@ -165,7 +165,7 @@ func execRead(sh *shard.Shard, it *proto.ExecItem, r *proto.ExecResult, room *pr
 	q.Now = sh.Stamp.Cluster
 	var a proto.Answer
 	if settings {
-		a, _, err = queue.QueryLocked(sh, &q)
+		a, _, err = queue.Query(sh, &q)
 	} else if a, err = stream.AnswerStream(sh, &q, &proto.ReplyBudget{Left: proto.AnswerBytes}); err == nil {
 		err = sh.Topics.LoadEntriesLocked(proto.AnswerEntries(a.Stream))
 	}

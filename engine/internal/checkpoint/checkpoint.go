@@ -85,10 +85,14 @@ func write(sh *shard.Shard) error {
 		return err
 	}
 	// Idempotency keys are written first, so that a durable checkpoint implies that they are durable.
-	if err := sh.Dedup.SaveKeys(s.Stamp.Cluster); err != nil {
+	releaseKeys, err := sh.Dedup.SaveKeys(s.Stamp.Cluster)
+	if err != nil {
 		return err
 	}
+	sh.Mu.Lock()
+	releaseKeys()
 	sh.Uploads.DropLarge(batch, gone)
+	sh.Mu.Unlock()
 	if err := sh.Delays.RemoveCancelledRows(batch, &s); err != nil {
 		return err
 	}

@@ -184,7 +184,7 @@ func (g *gathering) eachBatch(visit func([]*item) error) error {
 	err := v.Topics.EachStored(func(b *block.Block) error {
 		it := &item{key: v.Key(store.RowBlock, b.Topic, b.Base), header: b.AppendHeader(nil),
 			expiry: g.horizon.beyond(b.LastExpiry)}
-		live, dead := v.Topics.AliveIn(b, v.Stamp.Cluster)
+		live, dead := liveRecords(v.Topics, b, v.Stamp.Cluster)
 		it.wanted = wanted{integrity.PayloadID{Topic: b.Topic, Base: b.Base, Index: b.Index}, b.At, dead}
 		if live > 0 {
 			it.liveBytes = int64(pack.Place{}.Overhead() + min(uint64(b.At.Length), b.Bytes*uint64(live)/uint64(b.Count)))

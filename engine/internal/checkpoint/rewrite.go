@@ -35,7 +35,7 @@ func rewritePacks(us *upload.Set, batch *pebble.Batch, h *Horizon) (rewritten ma
 	if err != nil || scan == nil && damaged == 0 {
 		return nil, nil, err
 	}
-	if gone, err = us.GoneLarge(applied, now); err != nil {
+	if gone, err = goneLarge(us, applied, now); err != nil {
 		return nil, nil, err
 	}
 	victims := make(map[uint64]bool)
@@ -70,7 +70,7 @@ func rewritePacks(us *upload.Set, batch *pebble.Batch, h *Horizon) (rewritten ma
 		if !victims[b.At.Pack] || b.Index > applied {
 			return nil
 		}
-		n, dead := us.Topics.AliveIn(b, now)
+		n, dead := liveRecords(us.Topics, b, now)
 		if n == 0 {
 			// All the block's messages are gone, but the header stays until the last one would have expired. Clear its payload location.
 			b.At = pack.Place{}
@@ -131,7 +131,7 @@ func PacksToRewrite(us *upload.Set, scan *pack.Scan, now int64, applied uint64) 
 		if b.Index > applied {
 			return nil // written after the scan began; Apply counts its bytes
 		}
-		if n, dead := us.Topics.AliveIn(b, now); n > 0 {
+		if n, dead := liveRecords(us.Topics, b, now); n > 0 {
 			b.AddLive(live, now, dead)
 		}
 		return nil
@@ -151,4 +151,11 @@ func PacksToRewrite(us *upload.Set, scan *pack.Scan, now int64, applied uint64) 
 	us.Mu.Lock()
 	defer us.Mu.Unlock()
 	return scan.Victims(now, us.Pressure.Load(), room)
+}
+
+// liveRecords is topic.Set.AliveIn for a caller that does not hold Mu.
+func liveRecords(ts *topic.Set, b *block.Block, now int64) (n uint32, dead []bool) {
+	ts.Mu.RLock()
+	defer ts.Mu.RUnlock()
+	return ts.AliveIn(b, now)
 }

@@ -5,6 +5,7 @@ import (
 
 	"github.com/cockroachdb/pebble/v2"
 
+	"tercet.dev/tercet/engine/internal/block"
 	"tercet.dev/tercet/engine/internal/delay"
 	"tercet.dev/tercet/engine/internal/order"
 	"tercet.dev/tercet/engine/internal/shard"
@@ -99,13 +100,13 @@ func Sweep(sh *shard.Shard, batch *pebble.Batch, s *store.State, h *Horizon, rem
 	sh.Mu.Lock()
 	sh.Packs.LoosenIn(gone.Packs)
 	sh.Mu.Unlock()
-	if err := sh.Delays.DropStaged(batch, &gone, s); err != nil {
+	if err := dropDelayed(sh.Delays, batch, &gone, s); err != nil {
 		return nil, 0, err
 	}
 	if err := sh.Delays.SweepStaged(batch, upto); err != nil {
 		return nil, 0, err
 	}
-	if err := sh.Uploads.SweepLarge(batch, upto); err != nil {
+	if err := sweepLarge(sh.Uploads, batch, upto); err != nil {
 		return nil, 0, err
 	}
 	if upto > sh.Swept {
@@ -113,4 +114,25 @@ func Sweep(sh *shard.Shard, batch *pebble.Batch, s *store.State, h *Horizon, rem
 	}
 	sh.Put(batch, topic.Floor{Offset: uint64(upto)}.AppendRow(nil), store.RowFloor, 0)
 	return floors, upto, nil
+}
+
+// dropDelayed deletes the stored delayed messages of each log entry in gone.Staged that no block
+// refers to and that has no message still delayed, as of checkpoint s.
+func dropDelayed(dq *delay.Set, batch *pebble.Batch, gone *topic.GoneBlocks, s *store.State) error {
+	if len(gone.Staged) == 0 {
+		return nil
+	}
+	err := dq.KeepNeeded(gone, s, func(x topic.StagedEntry, runs []block.RefRun) bool {
+		dq.Mu.RLock()
+		defer dq.Mu.RUnlock()
+		return dq.Waits(x, runs, s)
+	})
+	if err != nil {
+		return err
+	}
+	dq.Mu.RLock()
+	dq.KeepChanged(gone)
+	dq.Mu.RUnlock()
+	dq.DropEntries(batch, gone)
+	return nil
 }

@@ -101,12 +101,10 @@ func (dq *Set) removeStaged(batch *pebble.Batch, x topic.StagedEntry, matured bo
 	}
 }
 
-// DropStaged deletes the stored delayed messages of each log entry in gone.Staged that no block refers to and that has no message still
-// delayed, as of checkpoint s.
-func (dq *Set) DropStaged(batch *pebble.Batch, gone *topic.GoneBlocks, s *store.State) (err error) {
-	if len(gone.Staged) == 0 {
-		return nil
-	}
+// KeepNeeded takes out of gone.Staged each log entry for whose messages waits is true, or that a
+// block of checkpoint s refers to. It reads only rows, and does not need Mu.
+func (dq *Set) KeepNeeded(gone *topic.GoneBlocks, s *store.State,
+	waits func(topic.StagedEntry, []block.RefRun) bool) (err error) {
 	staged := dq.Cursor(dq.Key(store.RowStagedIndex), dq.KeyEnd(store.RowStagedIndex))
 	defer staged.Close(&err)
 	places := dq.Cursor(dq.Key(store.RowPlace), dq.KeyEnd(store.RowPlace))
@@ -115,7 +113,8 @@ func (dq *Set) DropStaged(batch *pebble.Batch, gone *topic.GoneBlocks, s *store.
 		return cmp.Or(cmp.Compare(a.Topic, b.Topic), cmp.Compare(a.Index, b.Index))
 	})
 	for _, x := range order {
-		needed, err := dq.stagedWaits(&staged, x, s)
+		runs, err := runsAt(&staged, store.RowStagedIndex, x.Index, dq.Key(store.RowStagedIndex, x.Topic, x.Index))
+		needed := waits(x, runs)
 		if err == nil && !needed {
 			needed, err = dq.stagedReferenced(&places, x, gone, s)
 		}
@@ -126,39 +125,39 @@ func (dq *Set) DropStaged(batch *pebble.Batch, gone *topic.GoneBlocks, s *store.
 			delete(gone.Staged, x)
 		}
 	}
-	dq.Mu.RLock()
-	for _, k := range dq.RemovedChanges {
-		// Do not delete this log entry's delayed payloads yet. One of its rescheduled messages was delivered or cancelled after the
-		// checkpoint began, so the checkpoint may still show it as delayed. The next checkpoint checks again.
-		delete(gone.Staged, topic.StagedEntry{Topic: k.Topic, Index: k.Index})
-	}
-	dq.Mu.RUnlock()
-	for x, matured := range gone.Staged {
-		dq.removeStaged(batch, x, matured)
-	}
 	return nil
 }
 
-// stagedWaits reports whether any delayed message published by log entry x may still be waiting for its due time.
-func (dq *Set) stagedWaits(staged *store.Cursor, x topic.StagedEntry, s *store.State) (bool, error) {
-	runs, err := runsAt(staged, store.RowStagedIndex, x.Index, dq.Key(store.RowStagedIndex, x.Topic, x.Index))
-	if err != nil {
-		return false, err
+// KeepChanged takes out of gone.Staged each log entry with a rescheduled message that was delivered
+// or cancelled after the checkpoint began. The checkpoint may still show it as delayed, and the
+// next one checks again.
+func (dq *Set) KeepChanged(gone *topic.GoneBlocks) {
+	for _, k := range dq.RemovedChanges {
+		delete(gone.Staged, topic.StagedEntry{Topic: k.Topic, Index: k.Index})
 	}
-	dq.Mu.RLock()
-	defer dq.Mu.RUnlock()
+}
+
+// DropEntries deletes the delayed messages of the log entries in gone.Staged. It does not need Mu.
+func (dq *Set) DropEntries(batch *pebble.Batch, gone *topic.GoneBlocks) {
+	for x, matured := range gone.Staged {
+		dq.removeStaged(batch, x, matured)
+	}
+}
+
+// Waits reports whether any of the delayed messages of log entry x may not be due in checkpoint s.
+func (dq *Set) Waits(x topic.StagedEntry, runs []block.RefRun, s *store.State) bool {
 	for _, r := range dq.Leaving.without(x.Topic, runs) {
 		if s.Matured.Before(store.DueKey{Due: r.Due, Topic: x.Topic, Index: x.Index}) {
-			return true, nil
+			return true
 		}
 		changes := dq.Changes.of[x.Topic]
 		for pos := r.Pos; len(changes) > 0 && pos < r.Pos+r.Count; pos++ {
 			if changes[MessageRef{x.Topic, x.Index, pos}] != nil {
-				return true, nil
+				return true
 			}
 		}
 	}
-	return false, nil
+	return false
 }
 
 // stagedReferenced reports whether any delayed message published by log entry x is referenced by a block that this checkpoint keeps.

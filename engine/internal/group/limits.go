@@ -73,13 +73,6 @@ func (gs *Set) HasLargeGroup(t *topic.Topic) bool {
 	return false
 }
 
-// AtLimit reports whether the shard has reached its limit of unacknowledged messages. It takes Mu.
-func (gs *Set) AtLimit() bool {
-	gs.Mu.RLock()
-	defer gs.Mu.RUnlock()
-	return gs.Limit.Full
-}
-
 // HasRoom reports whether the group's limits allow the next new message in log order.
 //
 // At level 2, messages acknowledged ahead of the cursor count against the limit until the cursor passes them. A set

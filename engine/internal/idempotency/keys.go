@@ -140,19 +140,18 @@ func KeyWindow(retention uint32) int64 {
 }
 
 // SaveKeys writes the idempotency keys that the running checkpoint has taken over. It runs concurrently with Apply, which finds them in
-// memory until they are written.
-func (ik *Keys) SaveKeys(now int64) error {
+// memory until they are written. The caller then calls release, with Mu held.
+func (ik *Keys) SaveKeys(now int64) (release func(), err error) {
 	t := ik.LeavingKeys
 	ik.KeysTaken = t.Len()
 	rows := t.Rows(now)
 	if err := ik.putKeys(t.Keys, rows); err != nil {
-		return err
+		return nil, err
 	}
-	ik.Mu.Lock()
-	ik.filterKeys(t.Keys, rows)
-	ik.LeavingKeys = nil
-	ik.Mu.Unlock()
-	return nil
+	return func() {
+		ik.filterKeys(t.Keys, rows)
+		ik.LeavingKeys = nil
+	}, nil
 }
 
 // SpillKeys writes the new idempotency keys to the store without waiting for a checkpoint. That is safe because, after a crash, reads

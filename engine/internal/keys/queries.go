@@ -4,9 +4,7 @@ import (
 	"cmp"
 	"math"
 
-	"tercet.dev/tercet/engine/internal/keyspace"
 	"tercet.dev/tercet/engine/internal/proto"
-	"tercet.dev/tercet/engine/internal/rowbuf"
 	"tercet.dev/tercet/engine/internal/shard"
 	"tercet.dev/tercet/engine/internal/store"
 	"tercet.dev/tercet/internal/codec"
@@ -82,8 +80,6 @@ func ReadSmall(sh *shard.Shard, q *proto.Query, out *proto.StreamAnswer) (lapsed
 	if q.Stream != nil && len(q.Stream.Keys) > StepArgumentsMax {
 		return 0, ErrLargeRead
 	}
-	sh.Mu.RLock()
-	defer sh.Mu.RUnlock()
 	if err := sh.Err(); err != nil {
 		return 0, err
 	}
@@ -93,32 +89,6 @@ func ReadSmall(sh *shard.Shard, q *proto.Query, out *proto.StreamAnswer) (lapsed
 	if err = (Access{k, sh}).Answer(q, out); k.Budget.Exceeded {
 		err = ErrLargeRead
 	}
-	return k.Lapsed, err
-}
-
-// ReadLarge answers a key query on a snapshot. One such read runs at a time, which bounds their memory.
-func ReadLarge(ks *keyspace.State, q *proto.Query, out *proto.StreamAnswer) (lapsed int64, err error) {
-	ks.LargeRead.Lock()
-	defer ks.LargeRead.Unlock()
-	ks.DBMu.RLock()
-	defer ks.DBMu.RUnlock()
-	if err := ks.Err(); err != nil {
-		return 0, err
-	}
-	ks.Mu.Lock()
-	k, snapshot := ks.At(0, max(q.Now, ks.Stamp.Cluster)), ks.Rows.Snapshot()
-	ks.Mu.Unlock()
-	defer func() {
-		ks.Mu.Lock()
-		defer ks.Mu.Unlock()
-		err = cmp.Or(err, snapshot.Close())
-	}()
-	k.Rows = kv.NewOverlay(&rowbuf.Guarded{Unlock: ks.Mu.RUnlock, Lock: func() (kv.RowReader, error) {
-		ks.Mu.RLock()
-		return snapshot, nil
-	}})
-	k.Budget, k.Room = &kv.Budget{Command: limits.CommandWorkMax}, limits.TransactionBytesMax
-	err = Access{Keyspace: k}.Answer(q, out)
 	return k.Lapsed, err
 }
 

@@ -12,8 +12,6 @@ import (
 // Consumers lists the HTTP and stream consumers of each group of a topic, by group name. HTTP consumers are known only from this node's
 // latest deliveries. A failed read stops the engine, and the result is nil.
 func Consumers(gs *group.Set, topic string, now int64) map[string][]proto.ConsumerStats {
-	gs.Mu.RLock()
-	defer gs.Mu.RUnlock()
 	defer gs.RecoverPageFault(nil)
 	t := gs.Topics.ByName[topic]
 	if t == nil {

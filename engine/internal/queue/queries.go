@@ -5,7 +5,6 @@ import (
 	"slices"
 
 	"tercet.dev/tercet/engine/internal/group"
-	"tercet.dev/tercet/engine/internal/keyed"
 	"tercet.dev/tercet/engine/internal/proto"
 	"tercet.dev/tercet/engine/internal/shard"
 	"tercet.dev/tercet/engine/internal/topic"
@@ -15,21 +14,8 @@ import (
 // browseMax is the maximum number of items in one Answer.
 const browseMax = 1000
 
-// Query builds the answer without loading payloads. sizes holds the estimated size of each message.
-func Query(sh *shard.Shard, q *proto.Query) (a proto.Answer, sizes []uint64, err error) {
-	if sh.Mu.RLock(); keyed.UsesKeyIndex(sh.Groups, q) {
-		sh.Mu.RUnlock()
-		sh.Mu.Lock()
-		defer sh.Mu.Unlock()
-	} else {
-		defer sh.Mu.RUnlock()
-	}
-	defer sh.RecoverPageFault(&err)
-	return QueryLocked(sh, q)
-}
-
-// QueryLocked answers a query without loading payloads. The caller holds the shard's lock.
-func QueryLocked(sh *shard.Shard, q *proto.Query) (proto.Answer, []uint64, error) {
+// Query answers a query without loading payloads. The caller holds the shard's lock.
+func Query(sh *shard.Shard, q *proto.Query) (proto.Answer, []uint64, error) {
 	handle := queries[q.Kind]
 	if handle == nil {
 		return proto.Answer{}, nil, errs.New(errs.BadRequest, "query kind %d is not known", q.Kind)

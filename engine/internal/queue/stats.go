@@ -11,33 +11,8 @@ import (
 	"tercet.dev/tercet/internal/errs"
 )
 
-// Stats returns the counters of all topics, in no particular order, and the wall time at cluster time now. Apply may run between batches of
-// topics.
-func Stats(gs *group.Set, now int64) (topics []proto.TopicStats, wall int64, err error) {
-	gs.DBMu.RLock()
-	defer gs.DBMu.RUnlock()
-	if err := gs.Err(); err != nil {
-		return nil, 0, err
-	}
-	gs.Mu.RLock()
-	incs := make([]uint64, 0, len(gs.Topics.ByInc))
-	for inc := range gs.Topics.ByInc {
-		incs = append(incs, inc)
-	}
-	wall = gs.WallAt(max(now, gs.Stamp.Cluster))
-	gs.Mu.RUnlock()
-	topics = make([]proto.TopicStats, 0, len(incs))
-	for batch := range slices.Chunk(incs, TotalsBatchTopics) {
-		if topics, err = appendStats(gs, topics, batch, now); err != nil {
-			return nil, 0, err
-		}
-	}
-	return topics, wall, nil
-}
-
-func appendStats(gs *group.Set, topics []proto.TopicStats, incs []uint64, now int64) (_ []proto.TopicStats, err error) {
-	gs.Mu.RLock()
-	defer gs.Mu.RUnlock()
+// AppendStats appends the counters of those of the given topics that still exist.
+func AppendStats(gs *group.Set, topics []proto.TopicStats, incs []uint64, now int64) (_ []proto.TopicStats, err error) {
 	defer gs.RecoverPageFault(&err)
 	now = max(now, gs.Stamp.Cluster)
 	for _, inc := range incs {
@@ -56,13 +31,6 @@ func appendStats(gs *group.Set, topics []proto.TopicStats, incs []uint64, now in
 
 // StatsOf returns the counters of one topic and its groups, and the wall time at cluster time now.
 func StatsOf(gs *group.Set, topic string, now int64) (s proto.TopicStats, wall int64, err error) {
-	gs.DBMu.RLock()
-	defer gs.DBMu.RUnlock()
-	if err := gs.Err(); err != nil {
-		return s, 0, err
-	}
-	gs.Mu.RLock()
-	defer gs.Mu.RUnlock()
 	defer gs.RecoverPageFault(&err)
 	t := gs.Topics.ByName[topic]
 	if t == nil {
@@ -89,13 +57,6 @@ func topicStats(gs *group.Set, t *topic.Topic, now int64) (proto.TopicStats, err
 
 // OldestOffset returns the offset of a group's oldest unacknowledged message, dead letters aside, or its cursor if it has none.
 func OldestOffset(gs *group.Set, topic, groupName string, now int64) (_ uint64, err error) {
-	gs.DBMu.RLock()
-	defer gs.DBMu.RUnlock()
-	if err := gs.Err(); err != nil {
-		return 0, err
-	}
-	gs.Mu.RLock()
-	defer gs.Mu.RUnlock()
 	defer gs.RecoverPageFault(&err)
 	t := gs.Topics.ByName[topic]
 	if t == nil || group.Of(t).ByName[groupName] == nil {

@@ -3,39 +3,16 @@ package queue
 import (
 	"tercet.dev/tercet/engine/internal/backlog"
 	"tercet.dev/tercet/engine/internal/group"
-	"tercet.dev/tercet/engine/internal/order"
 	"tercet.dev/tercet/engine/internal/proto"
 	"tercet.dev/tercet/engine/internal/topic"
-	"tercet.dev/tercet/engine/internal/upload"
 )
-
-// TotalsBatchTopics limits the topics that Totals visits each time it takes the lock, which blocks Apply.
-const TotalsBatchTopics = 256
 
 // totalsBlocks is how many blocks Totals reads to count the backlog of a group that is read by deployment. The rest of the backlog is
 // sampled.
 const totalsBlocks = 256
 
-// Totals sums the statistics of all topics and groups. Apply may run between batches of topics.
-func Totals(us *upload.Set) proto.Totals {
-	us.DBMu.RLock()
-	defer us.DBMu.RUnlock()
-	us.Topics.WarmCounts(&proto.Query{Kind: proto.QueryTopics})
-	us.Mu.RLock()
-	incs := order.SortedKeys(us.Topics.ByInc)
-	out := proto.Totals{Topics: len(us.Topics.ByName), Uploads: len(us.ByID)}
-	us.Mu.RUnlock()
-	for len(incs) > 0 {
-		n := min(len(incs), TotalsBatchTopics)
-		addTotals(us.Topics, &out, incs[:n])
-		incs = incs[n:]
-	}
-	return out
-}
-
-func addTotals(ts *topic.Set, out *proto.Totals, incs []uint64) {
-	ts.Mu.Lock()
-	defer ts.Mu.Unlock()
+// AddTotals adds the statistics of the given topics to out. It needs the exclusive lock.
+func AddTotals(ts *topic.Set, out *proto.Totals, incs []uint64) {
 	defer ts.RecoverPageFault(nil)
 	now := ts.Stamp.Cluster
 	for _, inc := range incs {

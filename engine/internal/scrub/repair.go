@@ -102,9 +102,8 @@ func (s *Store) liveMessages(id integrity.PayloadID) (live []proto.MessageID, de
 		return nil, nil, err
 	}
 	sh.Mu.RLock()
-	now := sh.Stamp.Cluster
+	n, dead := sh.Topics.AliveIn(b, sh.Stamp.Cluster)
 	sh.Mu.RUnlock()
-	n, dead := sh.Topics.AliveIn(b, now)
 	for i := range b.Count {
 		if n > 0 && (dead == nil || !dead[i]) {
 			live = append(live, b.ID(sh.Config.Shard, i))

@@ -228,8 +228,6 @@ func (sh *Shard) End() {
 // NextTick returns the cluster time at which background work next needs a log entry: a delayed message, an upload's timeout, acknowledged
 // messages to drop, or a key's expiry.
 func (sh *Shard) NextTick() (cluster int64, ok bool) {
-	sh.Mu.RLock()
-	defer sh.Mu.RUnlock()
 	at := sh.Delays.DelayNext
 	if len(sh.Topics.Dropping) > 0 {
 		at = sh.Stamp.Cluster

@@ -209,7 +209,7 @@ func (f *fork) answer(q *proto.Query) (a proto.Answer, err error) {
 	sh := f.scratch
 	defer sh.RecoverPageFault(&err)
 	if q.Kind < proto.QueryStreamFirst {
-		a, _, err = queue.QueryLocked(sh, q)
+		a, _, err = queue.Query(sh, q)
 		return a, err
 	}
 	return stream.AnswerStream(sh, q, &proto.ReplyBudget{Left: proto.AnswerBytes})

@@ -12,26 +12,6 @@ import (
 	"tercet.dev/tercet/internal/feature"
 )
 
-// Query answers a stream or key query and loads the entries' fields. DBMu must be held.
-func Query(sh *shard.Shard, q *proto.Query) (proto.Answer, error) {
-	a, err := lockedStreamAnswer(sh, q)
-	if err != nil {
-		return proto.Answer{}, err
-	}
-	if err := sh.Topics.LoadEntries(proto.AnswerEntries(a.Stream)); err != nil {
-		return proto.Answer{}, err
-	}
-	a.Stream.DropGone()
-	return a, nil
-}
-
-func lockedStreamAnswer(sh *shard.Shard, q *proto.Query) (a proto.Answer, err error) {
-	sh.Mu.RLock()
-	defer sh.Mu.RUnlock()
-	defer sh.RecoverPageFault(&err)
-	return AnswerStream(sh, q, &proto.ReplyBudget{Left: proto.AnswerBytes})
-}
-
 // AnswerStream answers a query without changing state. It charges the entries' sizes to room but does not load their fields. Mu must be
 // held.
 func AnswerStream(sh *shard.Shard, q *proto.Query, room *proto.ReplyBudget) (proto.Answer, error) {

@@ -204,16 +204,14 @@ func (ts *Set) Depth(t *Topic, first, enough uint64) (uint64, error) {
 	return n, err
 }
 
-// WarmCounts fills the count caches of the topics that a query will count. It locks once per chunk, so that Apply is not blocked while
-// the headers of a large backlog are read. The caller holds DBMu.
-func (ts *Set) WarmCounts(q *proto.Query) {
-	var topics []*Topic
+// SlowToCount returns the topics for which a query would read the headers of more than one chunk,
+// unless their counts are cached.
+func (ts *Set) SlowToCount(q *proto.Query) (topics []*Topic) {
 	add := func(t *Topic) {
 		if t != nil && t.Mixed && t.Next-max(t.First, t.Gone) > store.ChunkMask {
 			topics = append(topics, t)
 		}
 	}
-	ts.Mu.RLock()
 	switch q.Kind {
 	case proto.QueryTopic, proto.QueryGroup, proto.QueryGroups:
 		add(ts.ByName[q.Topic])
@@ -222,77 +220,42 @@ func (ts *Set) WarmCounts(q *proto.Query) {
 			add(t)
 		}
 	}
-	ts.Mu.RUnlock()
-	for _, t := range topics {
-		for key, more := uint64(0), true; more; key++ {
-			ts.Mu.RLock()
-			key = max(key, max(t.First, t.Gone)>>store.ChunkShift)
-			if more = ts.DB != nil && ts.ByInc[t.Inc] == t && key<<store.ChunkShift < t.Next; more {
-				ts.countMu.Lock()
-				_, err := ts.countChunk(t, key, max(q.Now, ts.Stamp.Cluster))
-				ts.countMu.Unlock()
-				more = err == nil // the query will hit the same error and report it
-			}
-			ts.Mu.RUnlock()
-		}
-	}
+	return topics
 }
 
-// storedScanMax limits how many offsets one call of StoredBytes scans block headers for.
-const storedScanMax = 1 << 19
-
-// StoredBytes estimates the size of each topic's visible and delayed messages at cluster time now. One call reads a bounded number of block
-// headers, and uses the average size for the rest.
-func (ts *Set) StoredBytes(topics []proto.TopicInfo, now int64) ([]uint64, error) {
-	ts.DBMu.RLock()
-	defer ts.DBMu.RUnlock()
-	if err := ts.Err(); err != nil {
-		return nil, err
+// WarmChunk caches the count of a topic's first chunk from number key on, and returns the number to
+// continue at.
+func (ts *Set) WarmChunk(t *Topic, key uint64, now int64) (next uint64, more bool) {
+	key = max(key, max(t.First, t.Gone)>>store.ChunkShift)
+	if ts.DB == nil || ts.ByInc[t.Inc] != t || key<<store.ChunkShift >= t.Next {
+		return 0, false
 	}
-	sizes, budget := make([]uint64, len(topics)), int64(storedScanMax)
-	for i := range topics {
-		t := &topics[i]
-		visible := t.Next - t.First - t.Dead
-		var messages, bytes uint64
-		for key := t.First >> store.ChunkShift; visible > 0 && key<<store.ChunkShift < t.Next; key++ {
-			c, err := ts.measureChunk(t.Incarnation, key, now, &budget)
-			if err != nil {
-				return nil, err
-			}
-			messages, bytes = messages+c.n, bytes+c.bytes
-		}
-		average := float64(t.Bytes) / float64(max(t.Published, 1))
-		// The caller's message count, which may come from another replica, is lower than this one's: scale the size down to match.
-		if messages > visible {
-			bytes = uint64(float64(bytes) * float64(visible) / float64(messages))
-		}
-		sizes[i] = bytes + uint64(float64(visible-min(messages, visible)+t.Delayed)*average)
-	}
-	return sizes, nil
+	ts.countMu.Lock()
+	defer ts.countMu.Unlock()
+	_, err := ts.countChunk(t, key, max(now, ts.Stamp.Cluster))
+	return key + 1, err == nil // the query will hit the same error and report it
 }
 
-// measureChunk returns the count and size of a chunk's live messages, and subtracts the offsets that it scans from budget. With no budget
+// MeasureChunk returns the count and size of a chunk's live messages, and subtracts the offsets that it scans from budget. With no budget
 // left it returns only what is cached.
-func (ts *Set) measureChunk(inc, key uint64, now int64, budget *int64) (rangeCount, error) {
-	ts.Mu.RLock()
-	defer ts.Mu.RUnlock()
+func (ts *Set) MeasureChunk(inc, key uint64, now int64, budget *int64) (n, bytes uint64, err error) {
 	t := ts.ByInc[inc]
 	if ts.DB == nil || t == nil || key<<store.ChunkShift >= t.Next || (key+1)<<store.ChunkShift <= max(t.First, t.Gone) {
-		return rangeCount{}, nil
+		return 0, 0, nil
 	}
 	ts.countMu.Lock()
 	defer ts.countMu.Unlock()
 	now = max(now, ts.Stamp.Cluster)
 	cached := t.cachedCount(key, now)
 	if *budget <= 0 {
-		return cached, nil
+		return cached.n, cached.bytes, nil
 	}
 	if _, err := ts.countChunk(t, key, now); err != nil {
-		return rangeCount{}, err
+		return 0, 0, err
 	}
 	c := t.cachedCount(key, now)
 	*budget -= int64(c.to - cached.to)
-	return c, nil
+	return c.n, c.bytes, nil
 }
 
 // StreamShape is a stream's first ID and length, from which a group's lag is computed.

@@ -118,13 +118,6 @@ func (ts *Set) MarkChanged(t *Topic) {
 	ts.DirtyBytes.Add(64)
 }
 
-// Has reports whether a topic exists. It takes Mu.
-func (ts *Set) Has(name string) bool {
-	ts.Mu.RLock()
-	defer ts.Mu.RUnlock()
-	return ts.ByName[name] != nil
-}
-
 // ByNameAt returns the topic of that name that exists at now.
 func (ts *Set) ByNameAt(name string, now int64) *Topic {
 	if t := ts.ByName[name]; t != nil && (t.ExpireAt == 0 || t.ExpireAt > now) {

@@ -133,8 +133,6 @@ func (ts *Set) EachStored(visit func(b *block.Block) error) error {
 // AliveIn counts the records of a block that this node needs: those of live messages, and of dead
 // letters that are not copied yet. If n is not 0, dead marks the others, and is nil if there are none.
 func (ts *Set) AliveIn(b *block.Block, now int64) (n uint32, dead []bool) {
-	ts.Mu.RLock()
-	defer ts.Mu.RUnlock()
 	t := ts.ByInc[b.Topic]
 	if t == nil || b.LastExpiry <= now && len(t.Uncopied) == 0 || b.End() <= t.First {
 		return 0, nil

@@ -211,27 +211,6 @@ func ParseLargeRow(row []byte) (l NewLarge, index uint64, err error) {
 	return l, index, r.Err()
 }
 
-// GoneLarge lists the large messages, up to Raft index applied, that have expired or were removed.
-func (us *Set) GoneLarge(applied uint64, now int64) (gone []proto.Large, err error) {
-	err = us.Scan(store.RowLarge, func(key, row []byte) error {
-		l, index, err := ParseLargeRow(row)
-		if err != nil || index > applied {
-			return err
-		}
-		l.Large.Upload, _ = store.KeyPart(key, 0)
-		us.Mu.RLock()
-		defer us.Mu.RUnlock()
-		if t := us.Topics.ByInc[l.Topic]; t != nil {
-			if lives, err := us.Delays.MessageExists(t, l.ID, now); err != nil || lives {
-				return err
-			}
-		}
-		gone = append(gone, l.Large)
-		return nil
-	})
-	return gone, err
-}
-
 // HoldParts keeps the running checkpoint from deleting the parts of these messages. They are dead
 // letters whose records, which name their uploads, cannot be read.
 func (us *Set) HoldParts(messages map[proto.MessageID]bool) error {
@@ -249,8 +228,6 @@ func (us *Set) HoldParts(messages map[proto.MessageID]bool) error {
 
 // DropLarge removes the parts of messages that are gone, unless a group keeps them as dead letters.
 func (us *Set) DropLarge(batch *pebble.Batch, gone []proto.Large) {
-	us.Mu.Lock()
-	defer us.Mu.Unlock()
 	for _, l := range gone {
 		if us.Topics.KeptUploads[l.Upload] || us.held[l.Upload] {
 			continue
@@ -343,24 +320,15 @@ func parseUpload(id uint64, row []byte) (*Upload, error) {
 	return u, r.Err()
 }
 
-// SweepLarge removes the parts of messages that have expired.
-func (us *Set) SweepLarge(batch *pebble.Batch, upto int64) error {
-	found, err := us.SweepExpiries(batch, store.RowLargeExpiry, upto, func(topic, upload uint64) {
-		us.Mu.RLock()
-		kept := us.Topics.KeptUploads[upload] || us.held[upload]
-		us.Mu.RUnlock()
-		if kept {
-			us.Put(batch, nil, store.RowLargeExpiry, keptRecheckTick(upto), topic, upload)
-		} else {
-			_ = batch.DeleteRange(us.Key(store.RowPart, topic, upload), us.Key(store.RowPart, topic, upload+1), nil)
-		}
-	})
-	if found {
-		us.Mu.Lock()
-		us.Packs.Loosen()
-		us.Mu.Unlock()
+// ExpireParts removes the parts of a message that has expired by tick upto. If a group keeps it as a
+// dead letter, a later checkpoint checks again.
+func (us *Set) ExpireParts(batch *pebble.Batch, topic, upload uint64, upto int64) {
+	if us.Topics.KeptUploads[upload] || us.held[upload] {
+		us.Put(batch, nil, store.RowLargeExpiry, keptRecheckTick(upto), topic, upload)
+		return
 	}
-	return err
+	from, to := us.Key(store.RowPart, topic, upload), us.Key(store.RowPart, topic, upload+1)
+	_ = batch.DeleteRange(from, to, nil)
 }
 
 // AbortUpload ends an upload and discards its parts. It reports whether the upload existed.

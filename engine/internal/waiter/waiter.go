@@ -13,11 +13,9 @@ import (
 	"tercet.dev/tercet/internal/feature"
 )
 
-// TryWait reports whether a receive would find nothing at now and can wait as a long poll. If so, it calls register under Mu and marks the
+// TryWait reports whether a receive would find nothing at now and can wait as a long poll. If so, it calls register and marks the
 // groups as awaited, so that Effects reports the next deliverable message. With a nil register it only checks.
 func TryWait(gs *group.Set, r *proto.Receive, now proto.Stamp, register func()) (parked bool, err error) {
-	gs.Mu.Lock()
-	defer gs.Mu.Unlock()
 	defer gs.RecoverPageFault(&err)
 	if err := gs.Err(); err != nil {
 		return false, err
@@ -115,8 +113,6 @@ func claimsNothing(gs *group.Set, g *group.Group, c *proto.StreamAutoClaim, now 
 
 // NextDue returns the next cluster time at which a message of the group becomes deliverable or one of its leases ends.
 func NextDue(gs *group.Set, topic, groupName string) (cluster int64, ok bool) {
-	gs.Mu.Lock()
-	defer gs.Mu.Unlock()
 	defer gs.RecoverPageFault(nil)
 	t := gs.Topics.ByName[topic]
 	if t == nil || group.Of(t).ByName[groupName] == nil {

@@ -1,0 +1,45 @@
+package checkpoint
+
+import (
+	"github.com/cockroachdb/pebble/v2"
+
+	"tercet.dev/tercet/engine/internal/proto"
+	"tercet.dev/tercet/engine/internal/store"
+	"tercet.dev/tercet/engine/internal/upload"
+)
+
+// goneLarge lists the large messages, up to Raft index applied, that have expired or were removed.
+func goneLarge(us *upload.Set, applied uint64, now int64) (gone []proto.Large, err error) {
+	err = us.Scan(store.RowLarge, func(key, row []byte) error {
+		l, index, err := upload.ParseLargeRow(row)
+		if err != nil || index > applied {
+			return err
+		}
+		l.Large.Upload, _ = store.KeyPart(key, 0)
+		us.Mu.RLock()
+		defer us.Mu.RUnlock()
+		if t := us.Topics.ByInc[l.Topic]; t != nil {
+			if lives, err := us.Delays.MessageExists(t, l.ID, now); err != nil || lives {
+				return err
+			}
+		}
+		gone = append(gone, l.Large)
+		return nil
+	})
+	return gone, err
+}
+
+// sweepLarge removes the parts of the large messages that have expired by tick upto.
+func sweepLarge(us *upload.Set, batch *pebble.Batch, upto int64) error {
+	found, err := us.SweepExpiries(batch, store.RowLargeExpiry, upto, func(topic, upload uint64) {
+		us.Mu.RLock()
+		defer us.Mu.RUnlock()
+		us.ExpireParts(batch, topic, upload, upto)
+	})
+	if found {
+		us.Mu.Lock()
+		us.Packs.Loosen()
+		us.Mu.Unlock()
+	}
+	return err
+}

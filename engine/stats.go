@@ -1,0 +1,158 @@
+package engine
+
+import (
+	"maps"
+	"slices"
+	"sync"
+
+	"tercet.dev/tercet/engine/internal/keys"
+	"tercet.dev/tercet/engine/internal/order"
+	"tercet.dev/tercet/engine/internal/queue"
+	"tercet.dev/tercet/engine/internal/store"
+	"tercet.dev/tercet/engine/internal/topic"
+)
+
+// topicsPerLock limits the topics that Stats and Totals visit each time they block Apply.
+const topicsPerLock = 256
+
+// storedScanMax limits how many offsets one call of StoredBytes scans block headers for.
+const storedScanMax = 1 << 19
+
+// Stats returns the counters of all topics, in no particular order, and the wall time in Unix ms
+// that corresponds to cluster time now. Apply may run between batches of topics, so the result is
+// not a consistent snapshot.
+func (e *Engine) Stats(now int64) (topics []TopicStats, wall int64, err error) {
+	e.shard.DBMu.RLock()
+	defer e.shard.DBMu.RUnlock()
+	if err := e.Err(); err != nil {
+		return nil, 0, err
+	}
+	e.shard.Mu.RLock()
+	incs := slices.Collect(maps.Keys(e.shard.Topics.ByInc))
+	wall = e.shard.WallAt(max(now, e.shard.Stamp.Cluster))
+	e.shard.Mu.RUnlock()
+	topics = make([]TopicStats, 0, len(incs))
+	for batch := range slices.Chunk(incs, topicsPerLock) {
+		withLock(e.shard.Mu.RLocker(), func() { topics, err = queue.AppendStats(e.shard.Groups, topics, batch, now) })
+		if err != nil {
+			return nil, 0, err
+		}
+	}
+	return topics, wall, nil
+}
+
+// StatsOf is Stats for one topic.
+func (e *Engine) StatsOf(topic string, now int64) (s TopicStats, wall int64, err error) {
+	e.shard.DBMu.RLock()
+	defer e.shard.DBMu.RUnlock()
+	if err := e.Err(); err != nil {
+		return s, 0, err
+	}
+	e.shard.Mu.RLock()
+	defer e.shard.Mu.RUnlock()
+	return queue.StatsOf(e.shard.Groups, topic, now)
+}
+
+// OldestOffset returns the offset of a group's oldest unacknowledged message, dead letters aside,
+// or the group's position if it has none.
+func (e *Engine) OldestOffset(topic, group string, now int64) (uint64, error) {
+	e.shard.DBMu.RLock()
+	defer e.shard.DBMu.RUnlock()
+	if err := e.Err(); err != nil {
+		return 0, err
+	}
+	e.shard.Mu.RLock()
+	defer e.shard.Mu.RUnlock()
+	return queue.OldestOffset(e.shard.Groups, topic, group, now)
+}
+
+// Consumers lists the consumers of each group of a topic, by group name. HTTP consumers are not
+// replicated state: they come from the latest deliveries that this node has applied since it
+// started.
+func (e *Engine) Consumers(topic string, now int64) map[string][]ConsumerStats {
+	e.shard.Mu.RLock()
+	defer e.shard.Mu.RUnlock()
+	return queue.Consumers(e.shard.Groups, topic, now)
+}
+
+// StoredBytes returns the approximate size of the visible and delayed messages of each topic, at
+// cluster time now. topics may come from another replica.
+//
+// Sizes come from block headers and are cached with the counts of each chunk. Messages that are
+// delayed, not applied here yet, or beyond what one call reads count with the topic's average size,
+// so repeated calls on a large backlog converge. Apply runs between chunks.
+func (e *Engine) StoredBytes(topics []TopicInfo, now int64) ([]uint64, error) {
+	e.shard.DBMu.RLock()
+	defer e.shard.DBMu.RUnlock()
+	if err := e.Err(); err != nil {
+		return nil, err
+	}
+	sizes, budget := make([]uint64, len(topics)), int64(storedScanMax)
+	for i := range topics {
+		t := &topics[i]
+		visible := t.Next - t.First - t.Dead
+		var messages, bytes uint64
+		for key := t.First >> store.ChunkShift; visible > 0 && key<<store.ChunkShift < t.Next; key++ {
+			var n, size uint64
+			var err error
+			withLock(e.shard.Mu.RLocker(), func() {
+				n, size, err = e.shard.Topics.MeasureChunk(t.Incarnation, key, now, &budget)
+			})
+			if err != nil {
+				return nil, err
+			}
+			messages, bytes = messages+n, bytes+size
+		}
+		average := float64(t.Bytes) / float64(max(t.Published, 1))
+		// The caller's message count, which may come from another replica, is lower than this
+		// one's: scale the size down to match.
+		if messages > visible {
+			bytes = uint64(float64(bytes) * float64(visible) / float64(messages))
+		}
+		sizes[i] = bytes + uint64(float64(visible-min(messages, visible)+t.Delayed)*average)
+	}
+	return sizes, nil
+}
+
+// Keyspace returns key statistics as of the last applied entry.
+func (e *Engine) Keyspace() Keyspace {
+	e.shard.Mu.RLock()
+	defer e.shard.Mu.RUnlock()
+	return keys.Stats(e.shard)
+}
+
+// Totals returns statistics summed over all topics and groups. It lets Apply run between batches of
+// topics, so the result is not a consistent snapshot.
+func (e *Engine) Totals() Totals {
+	e.shard.DBMu.RLock()
+	defer e.shard.DBMu.RUnlock()
+	warmCounts(e.shard.Topics, &Query{Kind: QueryTopics})
+	e.shard.Mu.RLock()
+	incs := order.SortedKeys(e.shard.Topics.ByInc)
+	out := Totals{Topics: len(e.shard.Topics.ByName), Uploads: len(e.shard.Uploads.ByID)}
+	e.shard.Mu.RUnlock()
+	for batch := range slices.Chunk(incs, topicsPerLock) {
+		withLock(&e.shard.Mu, func() { queue.AddTotals(e.shard.Topics, &out, batch) })
+	}
+	return out
+}
+
+// warmCounts fills the count caches of the topics that a query will count. It locks once per chunk,
+// so that Apply is not blocked while the headers of a large backlog are read. The caller holds
+// DBMu.
+func warmCounts(ts *topic.Set, q *Query) {
+	ts.Mu.RLock()
+	topics := ts.SlowToCount(q)
+	ts.Mu.RUnlock()
+	for _, t := range topics {
+		for key, more := uint64(0), true; more; {
+			withLock(ts.Mu.RLocker(), func() { key, more = ts.WarmChunk(t, key, q.Now) })
+		}
+	}
+}
+
+func withLock(l sync.Locker, f func()) {
+	l.Lock()
+	defer l.Unlock()
+	f()
+}
