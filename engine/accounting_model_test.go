@@ -380,7 +380,7 @@ func (m *accountModel) step() {
 			m.b.open()
 		}
 	case op < 34:
-		group.Of(m.b.e.shard.Topics.ByName["t"]).ByName[g.name].Keys, group.Of(m.b.e.shard.Topics.ByName["t"]).ByName[g.name].Claims = nil, nil
+		group.Of(m.b.e.shard.Topics.ByName["t"]).ByName[g.name].DropIndexes()
 	case g.name == "valkey":
 		m.readStream(g)
 	case op < 58:

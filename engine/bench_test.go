@@ -16,6 +16,7 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 
 	"tercet.dev/tercet/engine/internal/checkpoint"
+	"tercet.dev/tercet/engine/internal/group"
 )
 
 // publishEntry is an entry of n messages of size bytes each in one publish command per message, as the
@@ -471,17 +472,11 @@ func BenchmarkCheckpoint(b *testing.B) {
 		b.StartTimer()
 		e.shard.Mu.Lock()
 		batch := e.shard.DB.NewBatch()
+		markChanged(e.shard.Groups.All[0])
 		start := time.Now()
-		for _, c := range e.shard.Groups.All[0].Chunks {
-			c.Dirty = true
-		}
-		e.shard.Groups.All[0].Dirty = true
 		checkpoint.EncodeDirty(e.shard, batch)
 		locked += time.Since(start)
-		for _, c := range e.shard.Groups.All[0].Chunks {
-			c.Dirty = true
-		}
-		e.shard.Groups.All[0].Dirty = true
+		markChanged(e.shard.Groups.All[0])
 		e.shard.Mu.Unlock()
 		if err := batch.Close(); err != nil {
 			b.Fatal(err)
@@ -493,5 +488,13 @@ func BenchmarkCheckpoint(b *testing.B) {
 	b.ReportMetric(float64(locked.Microseconds())/float64(b.N), "us-locked")
 	if err := e.Close(); err != nil {
 		b.Fatal(err)
+	}
+}
+
+// markChanged makes the next checkpoint write each chunk of a group whose messages are all leased.
+func markChanged(g *group.Group) {
+	for _, c := range g.Chunks {
+		l := g.Find(c.Base)
+		g.Extend(c.Base, l, l.Deadline())
 	}
 }

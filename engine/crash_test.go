@@ -320,7 +320,7 @@ func removeNow(e *Engine) error {
 	var dead []*block.Block
 	for _, name := range order.SortedKeys(e.shard.Topics.ByName) {
 		t := e.shard.Topics.ByName[name]
-		for off := t.Floor.Offset; off < t.Next; {
+		for off := t.Floor().Offset; off < t.Next(); {
 			b, err := e.shard.Topics.BlockFor(t, off)
 			if err != nil {
 				return err
@@ -328,7 +328,7 @@ func removeNow(e *Engine) error {
 			if b == nil {
 				break
 			}
-			if b != t.Open && b.LastExpiry <= e.shard.Stamp.Cluster {
+			if b != t.OpenBlock() && b.LastExpiry <= e.shard.Stamp.Cluster {
 				dead = append(dead, b)
 			}
 			off = b.End()

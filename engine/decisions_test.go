@@ -47,7 +47,7 @@ func newFlood(t *testing.T, limit int, o Options) *flood {
 			t.Error(err)
 		}
 	})
-	e.shard.Groups.UnsettledMax, e.shard.Groups.ValkeyMax = limit, limit
+	e.shard.Groups.UnackedMax, e.shard.Groups.ValkeyMax = limit, limit
 	return &flood{t: t, e: e, now: testStart}
 }
 

@@ -125,5 +125,5 @@ func TestCancelledOneByOne(t *testing.T) {
 	for range many/limits.MaturePerEntryMax + 1 {
 		l.do(&Tick{})
 	}
-	want(t, "left", l.e.shard.Topics.ByName["t"].Next, many/2)
+	want(t, "left", l.e.shard.Topics.ByName["t"].Next(), many/2)
 }

@@ -72,8 +72,8 @@ func TestDeploymentsForgotten(t *testing.T) {
 		}
 		l.pass(10 * time.Second)
 	}
-	if g := group.Of(l.e.shard.Topics.ByName["t"]).ByName["g"]; len(g.Parts) > 80 || g.Live > 10 || g.Ahead != 0 {
-		t.Errorf("%d cursors, %d entries, %d ahead", len(g.Parts), g.Live, g.Ahead)
+	if g := group.Of(l.e.shard.Topics.ByName["t"]).ByName["g"]; len(g.Parts) > 80 || g.Tracked() > 10 || g.Ahead() != 0 {
+		t.Errorf("%d cursors, %d entries, %d ahead", len(g.Parts), g.Tracked(), g.Ahead())
 	}
 }
 
@@ -90,8 +90,8 @@ func TestDeploymentAcknowledged(t *testing.T) {
 		}
 		l.apply(c)
 	}
-	if g := group.Of(l.e.shard.Topics.ByName["t"]).ByName["g"]; g.Live != 0 || g.Acked != 100 {
-		t.Errorf("%d entries are left of %d acknowledged", g.Live, g.Acked)
+	if g := group.Of(l.e.shard.Topics.ByName["t"]).ByName["g"]; g.Tracked() != 0 || g.Acked() != 100 {
+		t.Errorf("%d entries are left of %d acknowledged", g.Tracked(), g.Acked())
 	}
 	if r := l.apply(&Receive{Topic: "t", Group: "g", Max: 10, Visibility: time.Hour})[0]; len(r.Deliveries) != 0 {
 		t.Errorf("without a deployment it came again: %+v", r.Deliveries)

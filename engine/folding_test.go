@@ -53,7 +53,7 @@ func foldingRun(t *testing.T, seed uint64, paged bool) bool {
 		l.unsettledMax, l.always, l.most, l.changesMax = 8, 3, 12, 1
 		l.close()
 		l.open()
-		lazy.shard.Groups.UnsettledMax, lazy.shard.Groups.Limit.Allowance, lazy.shard.Groups.Limit.Limit, lazy.shard.Delays.ChangesMax = l.unsettledMax, l.always, l.most, l.changesMax
+		lazy.shard.Groups.UnackedMax, lazy.shard.Groups.Limit.Allowance, lazy.shard.Groups.Limit.Limit, lazy.shard.Delays.ChangesMax = l.unsettledMax, l.always, l.most, l.changesMax
 	}
 	var trace []string
 	ids := &refModel{keys: map[string]*refStream{}, now: l.now.Cluster, wall: uint64(l.now.Wall)} // to draw from: it knows one protocol alone

@@ -411,9 +411,9 @@ func TestForkBesideFolding(t *testing.T) {
 	speculate(s.Speculation, &StreamAck{Key: "s", Group: "g", IDs: []StreamID{sid(first.Ms, 11)}})
 	l.pass(time.Second)
 	l.apply(&Tick{})
-	want(t, "the source's entries", group.Of(l.e.shard.Topics.ByName["s"]).ByName["g"].Live, 4)
+	want(t, "the source's entries", group.Of(l.e.shard.Topics.ByName["s"]).ByName["g"].Tracked(), 4)
 	want(t, "pending entries", pending(), 3)
-	want(t, "the copy's entries", group.Of(speculation.ForkedTopic(s.Speculation, "s")).ByName["g"].Live, 3)
+	want(t, "the copy's entries", group.Of(speculation.ForkedTopic(s.Speculation, "s")).ByName["g"].Tracked(), 3)
 	want(t, "code", l.apply(commitOfScript(t, s))[0].Code, errs.OK)
 }
 
@@ -467,5 +467,5 @@ func TestStreamsInScriptsAtLevelThree(t *testing.T) {
 	}
 	want(t, "kind", effects.Kind(), CmdScriptEffects)
 	l.apply(effects, readNewOf("s", "c", 1))
-	want(t, "the group's version", group.Of(l.e.shard.Topics.ByName["s"]).ByName["g"].Version, 0)
+	want(t, "the group's version", group.Of(l.e.shard.Topics.ByName["s"]).ByName["g"].Version(), 0)
 }

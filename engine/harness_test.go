@@ -71,7 +71,7 @@ func (l *testLog) open() {
 		l.t.Fatal(err)
 	}
 	if l.unsettledMax > 0 {
-		e.shard.Groups.UnsettledMax = l.unsettledMax
+		e.shard.Groups.UnackedMax = l.unsettledMax
 	}
 	if l.changesMax > 0 {
 		e.shard.Delays.ChangesMax = l.changesMax

@@ -37,13 +37,13 @@ func describeKeyed(e *Engine) (text string) {
 		if g == nil {
 			continue
 		}
-		text += fmt.Sprintf("%s %+v\n next %d horizon %d end %d turns %v holders %v\n", g.Topic.Name, g.Settings, g.Next, g.Horizon, g.Topic.Next, g.Turns.Of, g.Claims)
+		text += fmt.Sprintf("%s %+v\n next %d horizon %d end %d turns %v holders %v\n", g.Topic.Name, g.Settings, g.Next(), g.LookAheadEnd(), g.Topic.Next(), g.Turns.Of, g.Claims)
 		g.Each(func(off uint64, l *group.Lease) {
-			text += fmt.Sprintf(" %d:%d/%d/%d", off, l.Kind(), l.Count, l.Claims)
+			text += fmt.Sprintf(" %d:%d/%d/%d", off, l.Kind(), l.Count(), l.Claims())
 		})
-		if g.Keys != nil {
-			for _, key := range order.SortedKeys(g.Keys.(*keyed.Index).Queues) {
-				for q := g.Keys.(*keyed.Index).Queues[key]; q != nil; q = q.Sibling {
+		if g.KeyIndex() != nil {
+			for _, key := range order.SortedKeys(g.KeyIndex().(*keyed.Index).Queues) {
+				for q := g.KeyIndex().(*keyed.Index).Queues[key]; q != nil; q = q.Sibling {
 					text += fmt.Sprintf("\n key %d of %d: %x %v %d %v", key%1000, q.Dep%1000, q.Backlog, q.Retries, q.Leases, q.Next)
 				}
 			}
@@ -373,7 +373,7 @@ func TestKeyedReplicasAgree(t *testing.T) {
 			case op < 86:
 				for _, g := range b.e.shard.Groups.All {
 					if g != nil {
-						g.Keys, g.Claims = nil, nil
+						g.DropIndexes()
 					}
 				}
 			case op < 89:

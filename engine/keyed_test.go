@@ -230,7 +230,11 @@ func TestHandoffIsNotAFailure(t *testing.T) {
 	l.settle(Settle{Op: Release}, ds...)
 	ds, got := l.take(1)
 	want(t, "the second attempt, without backoff", got, "0")
-	group.Of(l.e.shard.Topics.ByName["t"]).ByName["g"].Find(0).Handoffs = limits.HandoffsMax
+	g := group.Of(l.e.shard.Topics.ByName["t"]).ByName["g"]
+	for lease := g.Find(0); lease.Handoffs() < limits.HandoffsMax; ds[0].Receipt.Epoch = lease.Epoch() {
+		g.HandOff(0, lease, l.now.Cluster)
+		g.StartLease(0, lease, l.now.Cluster, 60_000)
+	}
 	want(t, "accepted beyond the limit", l.settle(Settle{Op: HandOff}, ds...).Count, int64(0))
 	_, got = l.take(1)
 	want(t, "after the last attempt", got, "")

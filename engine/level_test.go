@@ -332,7 +332,7 @@ func TestParkedGoWithTheirMessages(t *testing.T) {
 	want(t, "given beside as many parked ones as there may be", receive(), 0)
 	l.do(&StreamTrim{Key: "s", Trim: Trim{By: TrimMaxLen, MaxLen: 1000}})
 	want(t, "given after XTRIM", receive() > 0, true)
-	parked := func() int { return group.Of(l.e.shard.Topics.ByName["s"]).ByName["g"].ParkedCount }
+	parked := func() int { return group.Of(l.e.shard.Topics.ByName["s"]).ByName["g"].DeadLetters() }
 	before := parked()
 	first := l.ask(Query{Kind: QueryStreamRange, Topic: "s", Stream: &StreamQuery{End: StreamIDMax, Count: 1}}).Reads[0].Entries[0].ID
 	l.do(&StreamDelete{Key: "s", IDs: []StreamID{first}})
@@ -357,7 +357,7 @@ func TestDeletedIsNotParked(t *testing.T) {
 		l.do(&Tick{})
 		again()
 		g := group.Of(l.e.shard.Topics.ByName["s"]).ByName["g"]
-		want(t, "parked and held", fmt.Sprint(g.ParkedCount, g.Live), "3 3")
+		want(t, "parked and held", fmt.Sprint(g.DeadLetters(), g.Tracked()), "3 3")
 	})
 }
 
@@ -499,7 +499,7 @@ func TestCancelsLeaveRoom(t *testing.T) {
 		l.do(&Tick{}) // as many as one entry makes visible: the others were cancelled
 		again()
 		want(t, "visible", l.ask(Query{Kind: QueryStreamLen, Topic: "t"}).Count, n/2-(n/2+2)/3)
-		want(t, "delayed", l.e.shard.Topics.ByName["t"].Delayed, 0)
+		want(t, "delayed", l.e.shard.Topics.ByName["t"].Delayed(), 0)
 		l.checkpoint()
 		want(t, "remembered", len(l.e.shard.Delays.Settled)+len(l.e.shard.Delays.Leaving)+l.e.shard.Delays.Changes.N, 0)
 		staged := 0

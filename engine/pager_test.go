@@ -180,7 +180,7 @@ func TestPoisonBlocksNothing(t *testing.T) {
 // TestLiveLeasesAreLimited: retries count against the limit once they are leased again.
 func TestLiveLeasesAreLimited(t *testing.T) {
 	l := openBacklog(t, feature.Level3, Options{residentSlots: -1}, GroupSettings{})
-	l.e.shard.Groups.UnsettledMax = 3
+	l.e.shard.Groups.UnackedMax = 3
 	ids, _ := l.fail(3, 0, time.Second)
 	l.fail(3, 0, time.Second)
 	l.pass(time.Second)

@@ -63,7 +63,7 @@ func TestDelayedMass(t *testing.T) {
 	last := int64(0)
 	for _, name := range order.SortedKeys(l.e.shard.Topics.ByName) {
 		last = 0
-		for off := uint64(0); off < l.e.shard.Topics.ByName[name].Next; {
+		for off := uint64(0); off < l.e.shard.Topics.ByName[name].Next(); {
 			b, _, err := l.e.shard.Topics.BlockAt(l.e.shard.Topics.ByName[name], nil, off)
 			if err != nil {
 				t.Fatal(err)
@@ -82,7 +82,7 @@ func TestDelayedMass(t *testing.T) {
 func visible(e *Engine) uint64 {
 	n := uint64(0)
 	for _, t := range e.shard.Topics.ByName {
-		n += t.Next
+		n += t.Next()
 	}
 	return n
 }

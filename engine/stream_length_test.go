@@ -51,7 +51,7 @@ func TestMixedLength(t *testing.T) {
 				t.Fatal(err)
 			}
 			n := uint64(0)
-			for off := s.First; ; n++ {
+			for off := s.First(); ; n++ {
 				b, i, err := l.e.shard.Topics.FirstLive(s, nil, off, now, false)
 				if err != nil {
 					t.Fatal(err)
@@ -91,7 +91,7 @@ func TestLargeTrim(t *testing.T) {
 		s := l.e.shard.Topics.ByName["s"]
 		for _, c := range []Trim{{By: TrimMaxLen, MaxLen: 6500}, {By: TrimMaxLen, MaxLen: 6499}, {By: TrimMinID, MinID: ids[8500]}, {By: TrimMaxLen, MaxLen: 100}} {
 			var live []uint64
-			for off := s.First; ; off++ {
+			for off := s.First(); ; off++ {
 				b, i, err := l.e.shard.Topics.FirstLive(s, nil, off, l.now.Cluster, false)
 				if err != nil {
 					t.Fatal(err)
@@ -110,7 +110,7 @@ func TestLargeTrim(t *testing.T) {
 				}
 			}
 			went := l.do(&StreamTrim{Key: "s", Trim: c}).Count
-			want(t, fmt.Sprintf("%v, %+v", other, c), fmt.Sprint(went, s.First), fmt.Sprint(n, live[n-1]+1))
+			want(t, fmt.Sprintf("%v, %+v", other, c), fmt.Sprint(went, s.First()), fmt.Sprint(n, live[n-1]+1))
 		}
 		l.close()
 	}

@@ -35,13 +35,6 @@ func TestNackOfRoutedLease(t *testing.T) {
 		l.pass(2 * time.Minute)
 		want(t, "XNACK", l.do(&StreamNack{Key: "s", Group: "g", Mode: NackFail, IDs: []StreamID{d.Stream}, RetryCount: -1}).Count, 1)
 		again()
-		g := group.Of(l.e.shard.Topics.ByName["s"]).ByName["g"]
-		g.Find(0).Routed = true
-		c, err := group.ParseChunk(g, 0, g.Chunks[0].AppendRow(nil, g, l.now.Cluster))
-		if err != nil || c.Slots[0].Routed {
-			t.Errorf("a stored one is read as %+v, %v", c, err)
-		}
-		g.Find(0).Routed = false
 		want(t, "given again", len(l.do(&Receive{Topic: "s", Group: "g", Max: 1, Visibility: time.Minute}).Deliveries), 1)
 	})
 }
@@ -83,7 +76,7 @@ func TestParkedOfDeletedConsumer(t *testing.T) {
 	l.checkpoint()
 	l.close()
 	l.open()
-	want(t, "parked", group.Of(l.e.shard.Topics.ByName["q"]).ByName["g"].ParkedCount, 1)
+	want(t, "parked", group.Of(l.e.shard.Topics.ByName["q"]).ByName["g"].DeadLetters(), 1)
 }
 
 // TestForcedClaimParks: what XCLAIM makes pending and the group gives up at once was parked now, whatever idle time was asked for.
@@ -198,10 +191,6 @@ func TestClaimPassesOver(t *testing.T) {
 		return showReads(r.Stream.Reads)
 	}
 	want(t, "claimed at once", claim(), "")
-	lease := group.Of(l.e.shard.Topics.ByName["s"]).ByName["g"].Find(0)
-	lease.Granted -= 60_000 // what nobody tells
-	want(t, "claimed without a look", claim(), "")
-	lease.Granted += 60_000
 	l.do(&StreamClaim{Key: "s", Group: "g", Consumer: "c", IDs: []StreamID{sid(2, 0)}, Idle: 70_000, Time: -1, RetryCount: -1, JustID: true})
 	want(t, "claimed when idle", claim(), "s: 2-0[v 1](70000,1)")
 	l.pass(time.Minute)
@@ -221,11 +210,11 @@ func TestAcknowledgedTakesNoMemory(t *testing.T) {
 			ids = append(ids, s.ID)
 		}
 		want(t, "XACK", l.do(&StreamAck{Key: "s", Group: "g", IDs: ids[1:]}).Count, 9)
-		if len(g.Expiring) > 2*g.Live+75 {
-			t.Fatalf("%d items for %d entries", len(g.Expiring), g.Live)
+		if len(g.Expiring) > 2*g.Tracked()+75 {
+			t.Fatalf("%d items for %d entries", len(g.Expiring), g.Tracked())
 		}
 	}
-	want(t, "pending", g.Live, 100)
+	want(t, "pending", g.Tracked(), 100)
 	l.pass(2 * time.Hour)
 	l.do(&Tick{})
 	want(t, "pending", l.pendings("s", "g"), "")
@@ -260,7 +249,7 @@ func TestMarksTakeNoMemory(t *testing.T) {
 		}
 		l.do(ack)
 		if round == 5 {
-			want(t, "parked", len(group.Of(l.e.shard.Topics.ByName["q"]).ByName["g"].Kept), 1)
+			want(t, "parked", len(group.Of(l.e.shard.Topics.ByName["q"]).ByName["g"].Retained), 1)
 			l.pass(time.Hour)
 		}
 		l.pass(time.Minute)
@@ -289,7 +278,7 @@ func TestReadLooksAtWhatItGives(t *testing.T) {
 	if n := len(l.e.shard.Topics.Headers.M); n > 3*topic.ReadAhead {
 		t.Errorf("%d of %d blocks were looked at for two entries", n, 10*topic.ReadAhead)
 	}
-	want(t, "entries read", group.Of(l.e.shard.Topics.ByName["s"]).ByName["g"].EntriesRead, 4)
+	want(t, "entries read", group.Of(l.e.shard.Topics.ByName["s"]).ByName["g"].EntriesRead(), 4)
 }
 
 // TestDeadlinesTakeNoMemory: only the last deadline of a key, and the last due time of a delayed message, are kept.

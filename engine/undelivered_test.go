@@ -57,7 +57,7 @@ func TestNewestUndelivered(t *testing.T) {
 func TestGroupLimitQuery(t *testing.T) {
 	l := openTest(t, Options{FS: vfs.NewMem()})
 	defer l.close()
-	l.e.shard.Groups.UnsettledMax = 2
+	l.e.shard.Groups.UnackedMax = 2
 	l.apply(&Init{ClusterID: "c", Secret: []byte("s"), Level: feature.Max})
 	l.apply(&Publish{Topic: "t", Messages: make([]NewMessage, 3)})
 	for _, full := range []bool{false, true} {

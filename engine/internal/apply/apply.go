@@ -38,7 +38,7 @@ func Entry(sh *shard.Shard, index, term uint64, entry []byte, results []proto.Re
 	if sh.Level < feature.Level4 {
 		sh.Keyspace.SweepKeys()
 	}
-	if err := sh.Delays.Mature(); err != nil {
+	if err := sh.Delays.PromoteDue(); err != nil {
 		return results, err
 	}
 	sh.Groups.ExpireKeyBuckets()

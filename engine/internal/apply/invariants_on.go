@@ -28,7 +28,7 @@ func CheckInvariants(sh *shard.Shard) {
 	for _, t := range sh.Topics.ByInc {
 		if sh.Level >= feature.Level3 {
 			s := sh.Keyspace.Stat(t.Name, 0)
-			assert(s.Kind == kv.KindStream && s.Expiry == kv.Expiry{At: t.ExpireAt, Wall: t.ExpireWall}, "I22", t.Name, s)
+			assert(s.Kind == kv.KindStream && s.Expiry == kv.Expiry{At: t.ExpireAt(), Wall: t.ExpireWall()}, "I22", t.Name, s)
 		}
 	}
 	for id, in := range sh.Sessions.ByID {

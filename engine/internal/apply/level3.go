@@ -27,7 +27,7 @@ func KeyVersion(ts *topic.Set, k *kv.Keyspace, key kv.Key) (version uint64, expi
 	case kv.KindNone:
 		return 0, 0
 	case kv.KindStream:
-		stat.Version = ts.ByName[kv.Qualify(key.DB, key.Name)].Changed
+		stat.Version = ts.ByName[kv.Qualify(key.DB, key.Name)].Version()
 	}
 	return stat.Version + 1, stat.Expiry.At
 }

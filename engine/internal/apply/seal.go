@@ -66,7 +66,7 @@ func storeSeal(sh *shard.Shard, name string, s seal.Record) errs.Code {
 	switch t := sh.Topics.ByName[name]; {
 	case !recorded && (!sh.ValidTopicName(name) || sh.Hidden(name)):
 		return errs.InvalidName
-	case seals && (t != nil && t.Usage.Streamed || sh.Keyspace.HoldsValue(name, sh.Stamp.Cluster)):
+	case seals && (t != nil && t.Usage().Streamed || sh.Keyspace.HoldsValue(name, sh.Stamp.Cluster)):
 		return errs.Precondition
 	case !recorded && !sh.Documents.ReserveSeal():
 		return errs.TooManyTopics
@@ -122,7 +122,7 @@ func converge(sh *shard.Shard, v *proto.SealView, res *proto.Result) error {
 func withinLog(sh *shard.Shard, command []byte) []byte {
 	decoded, _ := proto.DecodeCommand(command)
 	if set, ok := decoded.(*proto.GroupSet); ok && set.Start.Kind == proto.StartID {
-		if t := sh.Topics.ByName[set.Topic]; t == nil || proto.Less(t.Last, set.Start.ID) {
+		if t := sh.Topics.ByName[set.Topic]; t == nil || proto.Less(t.LastID(), set.Start.ID) {
 			set.Start = proto.Start{Kind: proto.StartEnd}
 			return set.AppendTo(nil)
 		}

@@ -67,7 +67,7 @@ func commitHolds(sh *shard.Shard, c *proto.TransactionCommit) bool {
 		}
 	}
 	for _, w := range c.Streams {
-		if t := sh.Topics.ByName[w.Key]; t == nil || t.Changed != w.Version {
+		if t := sh.Topics.ByName[w.Key]; t == nil || t.Version() != w.Version {
 			return false
 		}
 	}
@@ -208,7 +208,7 @@ func applyUploadedChanges(sh *shard.Shard, pieces [][]byte) error {
 func GuardHolds(sh *shard.Shard, g *proto.StreamGuard) bool {
 	changed := func(v proto.GroupVersion) bool {
 		t := sh.Topics.ByInc[v.Topic]
-		return t == nil || group.Of(t).ByInc[v.Group] == nil || group.Of(t).ByInc[v.Group].Version != v.Version || sh.Groups.Limit.Full != g.Crowded
+		return t == nil || group.Of(t).ByInc[v.Group] == nil || group.Of(t).ByInc[v.Group].Version() != v.Version || sh.Groups.Limit.Full != g.Crowded
 	}
 	ended := func(id uint64) bool { return sh.Uploads.ByID[id] == nil }
 	return (g.Until == 0 || sh.Stamp.Cluster < g.Until) && !slices.ContainsFunc(g.Groups, changed) && !slices.ContainsFunc(g.Uploads, ended)

@@ -21,7 +21,7 @@ const backlogSamples = 128
 // cursor, whether a message was delivered therefore depends on its deployment. That range is counted exactly for the given number of
 // blocks, and sampled beyond them.
 func Count(ts *topic.Set, g *group.Group, blocks int, now int64) (count, first uint64, err error) {
-	t, reach, off := g.Topic, g.FurthestCursor(), g.Next
+	t, reach, off := g.Topic, g.FurthestCursor(), g.Next()
 	first = order.Endless
 	var b *block.Block
 	for ; ; blocks-- {
@@ -94,7 +94,7 @@ func ReadyOf(gs *group.Set, g *group.Group, dep uint64, now int64) (count uint64
 		}
 		off = b.End()
 	}
-	rest := sort.Search(int(g.Topic.Next-off), func(n int) bool {
+	rest := sort.Search(int(g.Topic.Next()-off), func(n int) bool {
 		b, _, _, failed := gs.UnreadOf(g, dep, off+uint64(n), now)
 		err = errors.Join(err, failed)
 		return b == nil
@@ -118,10 +118,10 @@ func ReadyOfAll(gs *group.Set, g *group.Group, now int64) (count, first uint64, 
 			if err != nil {
 				return 0, 0, err
 			}
-			if b == nil || b.Base+uint64(i) >= g.Next {
+			if b == nil || b.Base+uint64(i) >= g.Next() {
 				break
 			}
-			for off = b.Base + uint64(i); off < min(b.End(), g.Next); off++ {
+			for off = b.Base + uint64(i); off < min(b.End(), g.Next()); off++ {
 				i := uint32(off - b.Base)
 				if b.Dep(i) == dep && b.Expiry(i) > now && !t.Removed(off) && p.Keeps(off) && g.Find(off) == nil && proto.Less(after, b.StreamOf(i)) {
 					note(off, 1)
@@ -138,19 +138,19 @@ func ReadyOfAll(gs *group.Set, g *group.Group, now int64) (count, first uint64, 
 func UndeliveredFrom(ts *topic.Set, g *group.Group, off uint64, now int64) (uint64, error) {
 	t := g.Topic
 	n, err := ts.LiveFrom(t, off, now)
-	if err != nil || g.Ahead == 0 {
+	if err != nil || g.Ahead() == 0 {
 		return n, err
 	}
 	ahead := uint64(0)
-	for c := range g.ChunksIn(off, t.Next) {
+	for c := range g.ChunksIn(off, t.Next()) {
 		if c.Evicted() && c.Base >= off && c.Summary.Current(now) && t.MarksIn(c.Base, g.EndOf(c)) == 0 {
 			if k, ok := g.AheadIn(c); ok {
 				ahead += uint64(k)
 				continue
 			}
 		}
-		g.EachIn(c, off, t.Next, func(at uint64, l *group.Lease) {
-			if !g.Passed(at, l.Dep) && l.Expiry > now && !t.Removed(at) {
+		g.EachIn(c, off, t.Next(), func(at uint64, l *group.Lease) {
+			if !g.Passed(at, l.Dep()) && l.Expiry() > now && !t.Removed(at) {
 				ahead++
 			}
 		})

@@ -22,7 +22,7 @@ func FirstUndelivered(ts *topic.Set, g *group.Group, off uint64, now int64, appl
 // messages that XREADGROUP would redeliver.
 func FirstUnread(ts *topic.Set, g *group.Group, off uint64, now int64, pending, apply bool) (*block.Block, uint32, error) {
 	for looks, skips := group.SkipsMax, ts.ScanLimit(); ; skips-- {
-		b, i, err := ts.FirstLive(g.Topic, g.Cur, off, now, apply)
+		b, i, err := ts.FirstLive(g.Topic, g.BlockHint(), off, now, apply)
 		if err != nil || b == nil {
 			return nil, 0, err
 		}
@@ -35,10 +35,10 @@ func FirstUnread(ts *topic.Set, g *group.Group, off uint64, now int64, pending, 
 			continue
 		}
 		var l *group.Lease
-		if g.Ahead > 0 {
+		if g.Ahead() > 0 {
 			l = g.Find(off)
 		}
-		if (l == nil || pending && !l.SkippedByRead(now)) && proto.Less(g.Pos, b.StreamOf(i)) || skips <= 0 {
+		if (l == nil || pending && !l.SkippedByRead(now)) && proto.Less(g.LastID(), b.StreamOf(i)) || skips <= 0 {
 			return b, i, nil
 		}
 		off++
@@ -152,7 +152,7 @@ func FollowDeploymentCursors(ts *topic.Set, g *group.Group, now int64) error {
 func SkipDeliveredByID(gs *group.Set, g *group.Group, dep uint64, now int64) error {
 	given := func(b *block.Block, i uint32) bool {
 		l := g.Find(b.Base + uint64(i))
-		return l != nil && l.Consumer == 0
+		return l != nil && l.Consumer() == 0
 	}
 	for range group.SkipsMax {
 		b, i, err := g.AtCursor(gs.Topics, now)
@@ -173,16 +173,16 @@ func SkipDeliveredByID(gs *group.Set, g *group.Group, dep uint64, now int64) err
 		g.AdvanceIn(b, i+n)
 	}
 	var own *group.Partition
-	if g.Settled > 0 && dep != 0 && g.Unsettled() >= gs.UnsettledLimit(g) {
+	if g.AckedAhead() > 0 && dep != 0 && g.Unacked() >= gs.UnackedLimit(g) {
 		var err error
 		if own, _, err = gs.Partition(g, dep); err != nil { // own is nil if the group has too many deployments
 			return err
 		}
 	}
 	looks := group.SkipsMax
-	// Advance the deployments' cursors only if the group remembers messages that were acknowledged ahead of its cursor (Settled). Otherwise
+	// Advance the deployments' cursors only if the group remembers messages that were acknowledged ahead of its cursor (AckedAhead). Otherwise
 	// advancing them frees no memory.
-	for _, dep := range order.SortedWhere(g.Parts, func(p *group.Partition) bool { return g.Settled > 0 && (p == own || len(p.Open) > 0) }) {
+	for _, dep := range order.SortedWhere(g.Parts, func(p *group.Partition) bool { return g.AckedAhead() > 0 && (p == own || len(p.Open) > 0) }) {
 		for p := g.Parts[dep]; (p == own || len(p.Open) > 0) && looks > 0; looks-- {
 			b, i, err := gs.PassGone(g, dep, p)
 			if err != nil {
@@ -194,7 +194,7 @@ func SkipDeliveredByID(gs *group.Set, g *group.Group, dep uint64, now int64) err
 			g.Pass(dep, p, b.Base+uint64(i)+1)
 		}
 	}
-	if g.HasWaiters {
+	if g.HasWaiters() {
 		gs.RecheckWaiters(g)
 	}
 	return nil
@@ -205,10 +205,10 @@ func FirstUndeliveredFor(gs *group.Set, g *group.Group, deployed string, now int
 	if deployed != "" {
 		return FirstUndeliveredOf(gs, g, proto.Deployment(deployed), order.Endless, now)
 	}
-	if g.Behind > 0 {
+	if g.Behind() > 0 {
 		if b, i, err = FirstSkipped(gs, g, 0, now); b != nil || err != nil {
 			return b, i, err
 		}
 	}
-	return FirstUndelivered(gs.Topics, g, g.Next, now, false)
+	return FirstUndelivered(gs.Topics, g, g.Next(), now, false)
 }

@@ -132,7 +132,7 @@ func write(sh *shard.Shard) error {
 	packs.Finish()
 	sh.LogBytes.Add(-logBytes)
 	sh.DirtyBytes.Add(-dirt)
-	if err := sh.Delays.CompactStaged(); err != nil {
+	if err := sh.Delays.Compact(); err != nil {
 		return fmt.Errorf("engine: compacting delayed messages: %w", err)
 	}
 	sh.Keyspace.Compact(s.Stamp.Cluster)

@@ -55,7 +55,7 @@ func mayKeep(t *topic.Topic) bool {
 		return true
 	}
 	for _, g := range group.Of(t).ByInc {
-		if g.MayKeep() || len(g.Kept) > 0 {
+		if g.MayKeep() || len(g.Retained) > 0 {
 			return true
 		}
 	}
@@ -73,13 +73,13 @@ func wordsToCheck(gs *group.Set) (words []copyWord, err error) {
 			if g.MayKeep() {
 				gs.Fold(g)
 			}
-			if len(g.Kept) > 0 {
+			if len(g.Retained) > 0 {
 				parking = append(parking, g)
 			}
 		}
 		t.ReviewCopies(func(word uint64) (retained uint64) {
 			for _, g := range parking {
-				retained |= g.Kept[word]
+				retained |= g.Retained[word]
 			}
 			words = append(words, copyWord{t, word, retained})
 			return retained
@@ -220,9 +220,9 @@ func (k *keptItem) block() blockID { return blockID{k.topic.Inc, k.base} }
 // put adds the rows of a loaded dead letter's copy to a batch, which is in memory and cannot fail.
 func (k *keptItem) put(st *store.Store, batch *pebble.Batch, indexed bool) {
 	off := k.d.Receipt.Offset
-	_ = batch.Set(st.Key(store.RowKept, k.topic.Inc, off), topic.AppendKept(nil, &k.d, k.dep), nil)
+	_ = batch.Set(st.Key(store.RowKept, k.topic.Inc, off), topic.AppendCopy(nil, &k.d, k.dep), nil)
 	if indexed {
-		_ = batch.Set(st.Layout.KeptIDKey(k.topic.Inc, k.d.ID), topic.AppendKeptID(nil, off, proto.UploadOf(&k.d)), nil)
+		_ = batch.Set(st.Layout.KeptIDKey(k.topic.Inc, k.d.ID), topic.AppendCopyID(nil, off, proto.UploadOf(&k.d)), nil)
 	}
 }
 
@@ -273,7 +273,7 @@ func dropCopies(ts *topic.Set, work *CopyWork) error {
 		var ids []proto.MessageID
 		for off := range topic.OffsetsIn(w.word, w.mask) {
 			var d proto.Delivery
-			found, err := ts.LoadKept(w.topic.Inc, off, &d, false)
+			found, err := ts.LoadCopy(w.topic.Inc, off, &d, false)
 			if err != nil {
 				return err
 			}

@@ -61,7 +61,7 @@ func logicalRows(sh *shard.Shard, visit func(key, value []byte) error) (err erro
 	now := sh.Stamp.Cluster
 	for _, inc := range order.SortedKeys(sh.Topics.ByInc) {
 		t := sh.Topics.ByInc[inc]
-		if err := sh.Topics.EachHeader(inc, 0, t.Next, func(b *block.Block) error { return blockRows(sh.Store, t, b, visit) }); err != nil {
+		if err := sh.Topics.EachHeader(inc, 0, t.Next(), func(b *block.Block) error { return blockRows(sh.Store, t, b, visit) }); err != nil {
 			return err
 		}
 	}
@@ -77,7 +77,7 @@ func logicalRows(sh *shard.Shard, visit func(key, value []byte) error) (err erro
 // blockRows visits the header, payload and index rows of a block, unless it has no live message.
 func blockRows(st *store.Store, t *topic.Topic, b *block.Block, visit func(key, value []byte) error) error {
 	now := st.Stamp.Cluster
-	if b.LastExpiry <= now || b.End() <= t.First || t.AllRemoved(b) {
+	if b.LastExpiry <= now || b.End() <= t.First() || t.AllRemoved(b) {
 		return nil
 	}
 	err := visit(st.Key(store.RowBlock, t.Inc, b.Base), b.AppendHeader(nil))

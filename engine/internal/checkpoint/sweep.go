@@ -50,13 +50,13 @@ func Sweep(sh *shard.Shard, batch *pebble.Batch, s *store.State, h *Horizon, rem
 		return nil, 0, err
 	}
 	floors = make(map[uint64]topic.Floor)
-	gone := topic.GoneBlocks{Floors: floors, Dead: make(map[uint64]map[uint64]bool), Staged: make(map[topic.StagedEntry]bool), Packs: make(map[uint64]bool)}
+	gone := topic.GoneBlocks{Floors: floors, Dead: make(map[uint64]map[uint64]bool), Delayed: make(map[topic.DelayedEntry]bool), Packs: make(map[uint64]bool)}
 	for _, k := range settled {
-		gone.Staged[topic.StagedEntry{Topic: k.Topic, Index: k.Index}] = true
+		gone.Delayed[topic.DelayedEntry{Topic: k.Topic, Index: k.Index}] = true
 	}
 	for _, of := range sh.Delays.Leaving {
 		for k := range of {
-			gone.Staged[topic.StagedEntry{Topic: k.Topic, Index: k.Index}] = true
+			gone.Delayed[topic.DelayedEntry{Topic: k.Topic, Index: k.Index}] = true
 		}
 	}
 	for _, inc := range order.SortedKeys(byTopic) {
@@ -69,7 +69,7 @@ func Sweep(sh *shard.Shard, batch *pebble.Batch, s *store.State, h *Horizon, rem
 		t := sh.Topics.ByInc[inc]
 		var old topic.Floor
 		if t != nil {
-			old = t.Floor
+			old = t.Floor()
 		}
 		// A topic that was deleted after this checkpoint's state was captured still exists in the checkpoint, which must keep its blocks
 		// and payload files consistent.
@@ -103,7 +103,7 @@ func Sweep(sh *shard.Shard, batch *pebble.Batch, s *store.State, h *Horizon, rem
 	if err := dropDelayed(sh.Delays, batch, &gone, s); err != nil {
 		return nil, 0, err
 	}
-	if err := sh.Delays.SweepStaged(batch, upto); err != nil {
+	if err := sh.Delays.SweepExpired(batch, upto); err != nil {
 		return nil, 0, err
 	}
 	if err := sweepLarge(sh.Uploads, batch, upto); err != nil {
@@ -116,13 +116,13 @@ func Sweep(sh *shard.Shard, batch *pebble.Batch, s *store.State, h *Horizon, rem
 	return floors, upto, nil
 }
 
-// dropDelayed deletes the stored delayed messages of each log entry in gone.Staged that no block
+// dropDelayed deletes the stored delayed messages of each log entry in gone.Delayed that no block
 // refers to and that has no message still delayed, as of checkpoint s.
 func dropDelayed(dq *delay.Set, batch *pebble.Batch, gone *topic.GoneBlocks, s *store.State) error {
-	if len(gone.Staged) == 0 {
+	if len(gone.Delayed) == 0 {
 		return nil
 	}
-	err := dq.KeepNeeded(gone, s, func(x topic.StagedEntry, runs []block.RefRun) bool {
+	err := dq.KeepNeeded(gone, s, func(x topic.DelayedEntry, runs []block.RefRun) bool {
 		dq.Mu.RLock()
 		defer dq.Mu.RUnlock()
 		return dq.Waits(x, runs, s)

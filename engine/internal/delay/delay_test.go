@@ -30,11 +30,11 @@ func newFixture(t *testing.T, delays ...int64) *fixture {
 	f.dq.Reset()
 	for _, d := range delays {
 		m := f.Record(topic.Message{Due: f.Now() + 1000*d, Retention: 60})
-		f.dq.Stage(f.Topic, m)
+		f.dq.Add(f.Topic, m)
 		f.ids = append(f.ids, proto.MessageID{Index: f.Store.Index, Pos: m.Pos, Kind: proto.KindDelayed})
 	}
 	f.Write(func(batch *pebble.Batch) {
-		f.Topics.DrainDelayed(func(t *topic.Topic) { f.dq.PutStaged(batch, t, f.Store.Entry) })
+		f.Topics.DrainDelayed(func(t *topic.Topic) { f.dq.PutRows(batch, t, f.Store.Entry) })
 	})
 	f.Advance(0)
 	return f
@@ -42,10 +42,10 @@ func newFixture(t *testing.T, delays ...int64) *fixture {
 
 // after advances the clock, and returns the numbers of the messages that join the log, in order.
 func (f *fixture) after(d time.Duration) (due []uint32) {
-	from := f.Topic.Next
+	from := f.Topic.Next()
 	f.Advance(d)
-	f.Must(f.dq.Mature())
-	for off := from; off < f.Topic.Next; off++ {
+	f.Must(f.dq.PromoteDue())
+	for off := from; off < f.Topic.Next(); off++ {
 		b, i := f.At(off)
 		due = append(due, b.ID(0, i).Pos)
 	}
@@ -76,7 +76,7 @@ func TestMessagesJoinTheLogInOrderOfDueTime(t *testing.T) {
 	f := newFixture(t, 3, 1, 2, 1)
 	f.Want("too early", f.after(999*time.Millisecond), "[]")
 	f.Want("on time", f.after(time.Millisecond), "[1 3]")
-	f.Want("still delayed", f.Topic.Delayed, 2)
+	f.Want("still delayed", f.Topic.Delayed(), 2)
 	f.Want("late", f.after(5*time.Second), "[2 0]")
 }
 
@@ -92,7 +92,7 @@ func TestCancelAndRescheduleHoldWithAndWithoutARestart(t *testing.T) {
 			}
 			f.Want(fmt.Sprint("due with restart=", restart), f.after(time.Second), want)
 		}
-		f.Want("still delayed", f.Topic.Delayed, 0)
+		f.Want("still delayed", f.Topic.Delayed(), 0)
 	}
 }
 
@@ -115,7 +115,7 @@ func TestMessageThatExpiresWhileDelayedIsLost(t *testing.T) {
 	f.Want("due", f.after(time.Minute), "[]")
 	lost, _ := f.dq.Groups.Audit(g).Lost()
 	f.Want("lost", proto.LossCounts(&lost)[proto.LostExpired], 2)
-	f.Want("still delayed", f.Topic.Delayed, 0)
+	f.Want("still delayed", f.Topic.Delayed(), 0)
 }
 
 func TestPurgedMessagesNeverBecomeDue(t *testing.T) {

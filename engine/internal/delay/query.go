@@ -145,7 +145,7 @@ func (dq *Set) List(t *topic.Topic, cursor string, filter *proto.MessageFilter, 
 // continue at, or 0 at the end.
 func (dq *Set) CountDelayed(t *topic.Topic, dep, from uint64, now int64) (count, next uint64, err error) {
 	defer dq.RecoverCorruption(&err)
-	if t.Delayed == 0 {
+	if t.Delayed() == 0 {
 		return 0, 0, nil
 	}
 	rows := dq.Cursor(dq.Key(store.RowStagedIndex, t.Inc, from), dq.Key(store.RowStagedIndex, t.Inc, dq.Index+1))

@@ -23,8 +23,8 @@ import (
 	"tercet.dev/tercet/internal/limits"
 )
 
-// Stage adds a delayed message to the log entry being applied.
-func (dq *Set) Stage(t *topic.Topic, m *topic.Message) {
+// Add adds a delayed message to the log entry being applied.
+func (dq *Set) Add(t *topic.Topic, m *topic.Message) {
 	dq.Topics.AddDelayed(t, m)
 	dq.DelayNext = min(dq.DelayNext, m.Due)
 }
@@ -32,28 +32,28 @@ func (dq *Set) Stage(t *topic.Topic, m *topic.Message) {
 // stagedRuns groups the current entry's delayed messages for the topic into runs.
 func (dq *Set) stagedRuns(t *topic.Topic) []block.RefRun {
 	var runs []block.RefRun
-	for i := range t.Staged {
-		m := &t.Staged[i]
+	for i := range t.NewDelayed() {
+		m := &t.NewDelayed()[i]
 		one := block.RefRun{Index: dq.Index, Pos: m.Pos, Count: 1, Cluster: dq.Stamp.Cluster, Wall: dq.Stamp.Wall, Due: m.Due, Retention: m.Retention, Bytes: m.Whole, Dep: m.Dep, Key: m.Key}
 		runs = block.AddRun(runs, one)
 	}
 	return runs
 }
 
-// PutStaged writes the rows for the current entry's delayed messages for the topic.
-func (dq *Set) PutStaged(batch *pebble.Batch, t *topic.Topic, entry []byte) {
+// PutRows writes the rows for the current entry's delayed messages for the topic.
+func (dq *Set) PutRows(batch *pebble.Batch, t *topic.Topic, entry []byte) {
 	runs := dq.stagedRuns(t)
 	size := 0
-	for i := range t.Staged {
-		size += int(t.Staged[i].Size) + codec.UvarintLen(uint64(t.Staged[i].Pos))
+	for i := range t.NewDelayed() {
+		size += int(t.NewDelayed()[i].Size) + codec.UvarintLen(uint64(t.NewDelayed()[i].Pos))
 	}
-	head := topic.PayloadHead(nil, uint32(len(t.Staged)))
+	head := topic.PayloadHead(nil, uint32(len(t.NewDelayed())))
 	op := batch.SetDeferred(3+16, len(head)+size)
 	dq.Layout.Append(op.Key[:0], store.RowStaged, t.Inc, dq.Index)
 	v := append(op.Value[:0], head...)
 	last := int64(0)
-	for i := range t.Staged {
-		m := &t.Staged[i]
+	for i := range t.NewDelayed() {
+		m := &t.NewDelayed()[i]
 		v = binary.AppendUvarint(v, uint64(m.Pos))
 		v = append(v, entry[m.Start:m.Start+m.Size]...)
 	}
@@ -86,9 +86,9 @@ func (dq *Set) dueCursor() store.Cursor {
 	return dq.Cursor(append(last, 0), dq.KeyEnd(store.RowDue))
 }
 
-// Mature makes the delayed messages that are due at the entry's timestamp deliverable. It stops after limits.MaturePerEntryMax
+// PromoteDue makes the delayed messages that are due at the entry's timestamp deliverable. It stops after limits.MaturePerEntryMax
 // messages, but always finishes the current row.
-func (dq *Set) Mature() (err error) {
+func (dq *Set) PromoteDue() (err error) {
 	now := dq.Stamp.Cluster
 	if dq.DelayNext > now {
 		return nil
@@ -194,7 +194,7 @@ func (dq *Set) settleChange(k MessageRef, c *Change) {
 	}
 	dq.Changes.remove(k)
 	if passed || c.stored {
-		dq.RemovedChanges = append(dq.RemovedChanges, k)
+		dq.removedChanges = append(dq.removedChanges, k)
 	}
 	if !passed {
 		putByTopic(&dq.Settled, k, c.run.Due)
@@ -209,7 +209,7 @@ func (dq *Set) DropChanges(topic uint64) {
 	delete(dq.Settled, topic)
 	for k := range dq.Changes.of[topic] { // map order does not affect the state
 		dq.Changes.remove(k)
-		dq.RemovedChanges = append(dq.RemovedChanges, k)
+		dq.removedChanges = append(dq.removedChanges, k)
 	}
 }
 
@@ -234,7 +234,7 @@ func (dq *Set) FindDelayed(t *topic.Topic, id proto.MessageID) (run block.RefRun
 	case id.Index > dq.Index:
 		return run, 0, false, nil
 	default:
-		if runs, err = dq.stagedBy(topic.StagedEntry{Topic: t.Inc, Index: id.Index}); err != nil {
+		if runs, err = dq.stagedBy(topic.DelayedEntry{Topic: t.Inc, Index: id.Index}); err != nil {
 			return run, 0, false, err
 		}
 	}
@@ -257,9 +257,9 @@ func (dq *Set) FindDelayed(t *topic.Topic, id proto.MessageID) (run block.RefRun
 
 // stagedBy returns the delayed messages that log entry x published to a topic, in position order. During Apply the last result is cached
 // until the next checkpoint, because a client that cancels one message of a batch often cancels the others too.
-func (dq *Set) stagedBy(x topic.StagedEntry) ([]block.RefRun, error) {
-	if dq.Asked == x {
-		return dq.CachedRuns, nil
+func (dq *Set) stagedBy(x topic.DelayedEntry) ([]block.RefRun, error) {
+	if dq.cachedEntry == x {
+		return dq.cachedRuns, nil
 	}
 	var runs []block.RefRun
 	found, err := dq.Get(dq.Key(store.RowStagedIndex, x.Topic, x.Index), func(row []byte) (err error) {
@@ -267,7 +267,7 @@ func (dq *Set) stagedBy(x topic.StagedEntry) ([]block.RefRun, error) {
 		return err
 	})
 	if found && dq.Applying {
-		dq.Asked, dq.CachedRuns = x, runs
+		dq.cachedEntry, dq.cachedRuns = x, runs
 	}
 	return runs, err
 }

@@ -24,30 +24,30 @@ type Set struct {
 	Topics *topic.Set
 	Groups *group.Set
 
-	// Changes holds the rescheduled messages, and Moved is a heap of them by due time. RemovedChanges lists the dropped records whose rows
+	// Changes holds the rescheduled messages, and Moved is a heap of them by due time. removedChanges lists the dropped records whose rows
 	// the next checkpoint deletes. Settled holds the messages that the next checkpoint removes from the delayed-message rows; Leaving holds
 	// those that the running checkpoint is removing, and is read-only.
 	Changes          delayChanges
-	RemovedChanges   []MessageRef
+	removedChanges   []MessageRef
 	Moved            movedHeap
 	Settled, Leaving settledDelays
-	// Asked and CachedRuns cache the last lookup of a log entry's delayed messages: the entry, and the result.
-	Asked      topic.StagedEntry
-	CachedRuns []block.RefRun
-	// DelayNext is a lower bound on the time at which the next delayed message is due. It is 0 after loading, until Mature computes it.
+	// cachedEntry and cachedRuns cache the last lookup of a log entry's delayed messages: the entry, and the result.
+	cachedEntry topic.DelayedEntry
+	cachedRuns  []block.RefRun
+	// DelayNext is a lower bound on the time at which the next delayed message is due. It is 0 after loading, until PromoteDue computes it.
 	DelayNext  int64
 	ChangesMax int // limits.DelayedChangesMax, except in tests
 
-	// stagedRowCount is the number of delayed-payload rows at the last count, and stagedDeleted the number deleted since. StagedPurged is
+	// stagedRowCount is the number of delayed-payload rows at the last count, and stagedDeleted the number deleted since. purged is
 	// set after a range deletion. CheckpointMu guards all three.
 	stagedRowCount, stagedDeleted uint64
-	StagedPurged                  bool
+	purged                        bool
 }
 
 // Reset clears the in-memory cancellations and reschedules, and the cached lookup of delayed messages.
 func (dq *Set) Reset() {
-	dq.Changes, dq.RemovedChanges, dq.Moved, dq.Settled, dq.Leaving = delayChanges{}, nil, nil, nil, nil
-	dq.Asked, dq.CachedRuns, dq.DelayNext = topic.StagedEntry{}, nil, order.Never
+	dq.Changes, dq.removedChanges, dq.Moved, dq.Settled, dq.Leaving = delayChanges{}, nil, nil, nil, nil
+	dq.cachedEntry, dq.cachedRuns, dq.DelayNext = topic.DelayedEntry{}, nil, order.Never
 }
 
 // Load reads the cancellations and reschedules of the last checkpoint.
@@ -58,10 +58,10 @@ func (dq *Set) Load(scan store.ScanFunc) error {
 
 // Save writes the changed cancellations and reschedules, and deletes the due-time index rows that were processed since the last checkpoint.
 func (dq *Set) Save(w *store.CheckpointWriter) {
-	for _, k := range dq.RemovedChanges {
+	for _, k := range dq.removedChanges {
 		w.Delete(store.RowChange, k.Topic, k.Index, uint64(k.Pos))
 	}
-	dq.RemovedChanges = nil
+	dq.removedChanges = nil
 	for _, changes := range dq.Changes.of {
 		for k, c := range changes { // the keys differ, so their order in the batch does not matter
 			if c.dirty {

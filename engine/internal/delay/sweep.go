@@ -20,16 +20,16 @@ import (
 // from their rows. It returns the messages whose change records that checkpoint deletes.
 func (dq *Set) BeginCheckpoint() []MessageRef {
 	dq.Leaving, dq.Settled = dq.Settled, nil
-	return dq.RemovedChanges
+	return dq.removedChanges
 }
 
 // EndCheckpoint forgets those messages, and the cached row, once the checkpoint is durable.
 func (dq *Set) EndCheckpoint() {
-	dq.Leaving, dq.Asked, dq.CachedRuns = nil, topic.StagedEntry{}, nil
+	dq.Leaving, dq.cachedEntry, dq.cachedRuns = nil, topic.DelayedEntry{}, nil
 }
 
-// ScheduleCompaction makes the next CompactStaged measure the garbage, after a range deletion.
-func (dq *Set) ScheduleCompaction() { dq.StagedPurged = true }
+// ScheduleCompaction makes the next Compact measure the garbage, after a range deletion.
+func (dq *Set) ScheduleCompaction() { dq.purged = true }
 
 // RemoveCancelledRows rewrites the rows of delayed messages to omit the cancelled and rescheduled ones (Set.Leaving), which memory no
 // longer tracks after this checkpoint. A row of the due-time index is kept even if it becomes empty, because every node must process the
@@ -84,15 +84,15 @@ func runsAt(c *store.Cursor, kind byte, index uint64, key []byte) ([]block.RefRu
 	return runs, nil
 }
 
-// SweepStaged deletes expired delayed messages and their index rows.
-func (dq *Set) SweepStaged(batch *pebble.Batch, upto int64) error {
+// SweepExpired deletes expired delayed messages and their index rows.
+func (dq *Set) SweepExpired(batch *pebble.Batch, upto int64) error {
 	_, err := dq.SweepExpiries(batch, store.RowStagedExpiry, upto, func(inc, index uint64) {
-		dq.removeStaged(batch, topic.StagedEntry{Topic: inc, Index: index}, true)
+		dq.removeStaged(batch, topic.DelayedEntry{Topic: inc, Index: index}, true)
 	})
 	return err
 }
 
-func (dq *Set) removeStaged(batch *pebble.Batch, x topic.StagedEntry, matured bool) {
+func (dq *Set) removeStaged(batch *pebble.Batch, x topic.DelayedEntry, matured bool) {
 	dq.stagedDeleted++
 	_ = batch.Delete(dq.Key(store.RowStaged, x.Topic, x.Index), nil)
 	_ = batch.Delete(dq.Key(store.RowStagedIndex, x.Topic, x.Index), nil)
@@ -101,15 +101,15 @@ func (dq *Set) removeStaged(batch *pebble.Batch, x topic.StagedEntry, matured bo
 	}
 }
 
-// KeepNeeded takes out of gone.Staged each log entry for whose messages waits is true, or that a
+// KeepNeeded takes out of gone.Delayed each log entry for whose messages waits is true, or that a
 // block of checkpoint s refers to. It reads only rows, and does not need Mu.
 func (dq *Set) KeepNeeded(gone *topic.GoneBlocks, s *store.State,
-	waits func(topic.StagedEntry, []block.RefRun) bool) (err error) {
+	waits func(topic.DelayedEntry, []block.RefRun) bool) (err error) {
 	staged := dq.Cursor(dq.Key(store.RowStagedIndex), dq.KeyEnd(store.RowStagedIndex))
 	defer staged.Close(&err)
 	places := dq.Cursor(dq.Key(store.RowPlace), dq.KeyEnd(store.RowPlace))
 	defer places.Close(&err)
-	order := slices.SortedFunc(maps.Keys(gone.Staged), func(a, b topic.StagedEntry) int {
+	order := slices.SortedFunc(maps.Keys(gone.Delayed), func(a, b topic.DelayedEntry) int {
 		return cmp.Or(cmp.Compare(a.Topic, b.Topic), cmp.Compare(a.Index, b.Index))
 	})
 	for _, x := range order {
@@ -122,30 +122,30 @@ func (dq *Set) KeepNeeded(gone *topic.GoneBlocks, s *store.State,
 			return err
 		}
 		if needed {
-			delete(gone.Staged, x)
+			delete(gone.Delayed, x)
 		}
 	}
 	return nil
 }
 
-// KeepChanged takes out of gone.Staged each log entry with a rescheduled message that was delivered
+// KeepChanged takes out of gone.Delayed each log entry with a rescheduled message that was delivered
 // or cancelled after the checkpoint began. The checkpoint may still show it as delayed, and the
 // next one checks again.
 func (dq *Set) KeepChanged(gone *topic.GoneBlocks) {
-	for _, k := range dq.RemovedChanges {
-		delete(gone.Staged, topic.StagedEntry{Topic: k.Topic, Index: k.Index})
+	for _, k := range dq.removedChanges {
+		delete(gone.Delayed, topic.DelayedEntry{Topic: k.Topic, Index: k.Index})
 	}
 }
 
-// DropEntries deletes the delayed messages of the log entries in gone.Staged. It does not need Mu.
+// DropEntries deletes the delayed messages of the log entries in gone.Delayed. It does not need Mu.
 func (dq *Set) DropEntries(batch *pebble.Batch, gone *topic.GoneBlocks) {
-	for x, matured := range gone.Staged {
+	for x, matured := range gone.Delayed {
 		dq.removeStaged(batch, x, matured)
 	}
 }
 
 // Waits reports whether any of the delayed messages of log entry x may not be due in checkpoint s.
-func (dq *Set) Waits(x topic.StagedEntry, runs []block.RefRun, s *store.State) bool {
+func (dq *Set) Waits(x topic.DelayedEntry, runs []block.RefRun, s *store.State) bool {
 	for _, r := range dq.Leaving.without(x.Topic, runs) {
 		if s.Matured.Before(store.DueKey{Due: r.Due, Topic: x.Topic, Index: x.Index}) {
 			return true
@@ -161,9 +161,9 @@ func (dq *Set) Waits(x topic.StagedEntry, runs []block.RefRun, s *store.State) b
 }
 
 // stagedReferenced reports whether any delayed message published by log entry x is referenced by a block that this checkpoint keeps.
-func (dq *Set) stagedReferenced(places *store.Cursor, x topic.StagedEntry, gone *topic.GoneBlocks, s *store.State) (_ bool, err error) {
+func (dq *Set) stagedReferenced(places *store.Cursor, x topic.DelayedEntry, gone *topic.GoneBlocks, s *store.State) (_ bool, err error) {
 	of := dq.Key(store.RowPlace, x.Topic, x.Index)
-	if gone.Staged[x] = places.SeekGE(of) && bytes.HasPrefix(places.Key(), of); !gone.Staged[x] {
+	if gone.Delayed[x] = places.SeekGE(of) && bytes.HasPrefix(places.Key(), of); !gone.Delayed[x] {
 		return false, places.Err()
 	}
 	blocks := dq.Cursor(dq.Key(store.RowBlock, x.Topic), dq.Key(store.RowBlock, x.Topic+1))
@@ -186,10 +186,10 @@ func (dq *Set) stagedReferenced(places *store.Cursor, x topic.StagedEntry, gone 
 	return false, places.Err()
 }
 
-// CompactStaged compacts the rows of delayed payloads if most of their disk space is garbage. An idle Pebble would not, because the values
+// Compact compacts the rows of delayed payloads if most of their disk space is garbage. An idle Pebble would not, because the values
 // are in blob files and the tables with the tombstones are tiny. It runs after a checkpoint, with CheckpointMu and DBMu held.
-func (dq *Set) CompactStaged() (err error) {
-	if !dq.StagedPurged && dq.stagedDeleted <= dq.stagedRowCount/4 {
+func (dq *Set) Compact() (err error) {
+	if !dq.purged && dq.stagedDeleted <= dq.stagedRowCount/4 {
 		return nil
 	}
 	defer dq.RecoverCorruption(&err)
@@ -201,7 +201,7 @@ func (dq *Set) CompactStaged() (err error) {
 	if err != nil {
 		return err
 	}
-	dq.stagedRowCount, dq.stagedDeleted, dq.StagedPurged = 0, 0, false
+	dq.stagedRowCount, dq.stagedDeleted, dq.purged = 0, 0, false
 	live := uint64(0)
 	for it.First(); it.Valid(); it.Next() {
 		value := it.LazyValue()

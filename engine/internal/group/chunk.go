@@ -19,19 +19,19 @@ import (
 // message leaves an unused element until the slice is compacted. Slots and notes are nil while the chunk is paged out to the store
 // (evicted).
 type Chunk struct {
-	key          uint64 // the chunk's number in its group: Base >> Group.Shift
+	key          uint64 // the chunk's number in its group: Base >> Group.shift
 	Base         uint64 // the first offset of the range
-	Slots        []Lease
+	slots        []Lease
 	notes        map[uint16]string // the last error text of each message that was released with one
 	live         int
 	consumerBits uint64 // a filter: bit n%64 is set if consumer number n may own messages in this chunk
-	Oldest       int64  // lower bound on the last delivery times of the chunk's pending messages; unknown if not positive
+	oldest       int64  // lower bound on the last delivery times of the chunk's pending messages; unknown if not positive
 	idleRankMin  int64  // lower bound on their Lease.idleRank; unknown if 0
 
 	lowest, highest proto.StreamID // lower and upper bound on the stream IDs of the chunk's messages
 
 	residency
-	Dirty  bool // the chunk differs from its stored row
+	dirty  bool // the chunk differs from its stored row
 	stored bool // has a stored row
 	// borrowed is set while a script's private copy of a group shares this chunk's entries and error texts with the original.
 	borrowed bool
@@ -40,7 +40,7 @@ type Chunk struct {
 func (c *Chunk) offset(l *Lease) uint64 { return c.Base + uint64(l.low) }
 
 // EndOf is the first offset after a chunk's range.
-func (g *Group) EndOf(c *Chunk) uint64 { return c.Base + 1<<g.Shift }
+func (g *Group) EndOf(c *Chunk) uint64 { return c.Base + 1<<g.shift }
 
 // firstID returns a lower bound on the stream ID of the chunk's first message. If IDs increase with offsets, the bound exceeds all IDs in
 // earlier chunks.
@@ -48,7 +48,7 @@ func (c *Chunk) firstID() proto.StreamID {
 	if c.Evicted() {
 		return c.lowest
 	}
-	return c.Slots[0].Stream
+	return c.slots[0].streamID
 }
 
 func (c *Chunk) noteConsumer(num uint32) {
@@ -109,7 +109,7 @@ func (c *Chunk) Covers(id proto.StreamID) bool {
 
 // at returns the index in c.Slots of the entry at chunk-relative offset low, or the index at which to insert it.
 func (c *Chunk) at(low uint16) (int, bool) {
-	s := c.Slots
+	s := c.slots
 	if len(s) == 0 {
 		return 0, false
 	}
@@ -124,8 +124,8 @@ func (c *Chunk) at(low uint16) (int, bool) {
 }
 
 func (c *Chunk) find(low uint16) *Lease {
-	if i, ok := c.at(low); ok && c.Slots[i].State != slotFree {
-		return &c.Slots[i]
+	if i, ok := c.at(low); ok && c.slots[i].state != slotFree {
+		return &c.slots[i]
 	}
 	return nil
 }
@@ -136,14 +136,14 @@ func (c *Chunk) find(low uint16) *Lease {
 func (c *Chunk) AppendRow(b []byte, g *Group, now int64) []byte {
 	n := 0
 	more := false // whether any message in the chunk needs the row's optional fields
-	for i := range c.Slots {
-		l := &c.Slots[i]
-		if l.State == slotFree {
+	for i := range c.slots {
+		l := &c.slots[i]
+		if l.state == slotFree {
 			continue
 		}
 		if v, ok := g.View(c.offset(l), l, now); ok {
 			n++
-			more = more || v.Kept || l.Base != 0 || l.Dep != 0 || c.noteOf(&v) != ""
+			more = more || v.retained || l.exempt != 0 || l.dep != 0 || c.noteOf(&v) != ""
 		}
 	}
 	if n == 0 {
@@ -154,9 +154,9 @@ func (c *Chunk) AppendRow(b []byte, g *Group, now int64) []byte {
 	var low uint16
 	var granted int64
 	var epoch, ms uint64
-	for i := range c.Slots {
-		l := &c.Slots[i]
-		if l.State == slotFree {
+	for i := range c.slots {
+		l := &c.slots[i]
+		if l.state == slotFree {
 			continue
 		}
 		v, ok := g.View(c.offset(l), l, now)
@@ -165,38 +165,38 @@ func (c *Chunk) AppendRow(b []byte, g *Group, now int64) []byte {
 		}
 		l = &v
 		b = binary.AppendUvarint(b, uint64(l.low-low))
-		state := byte(l.State)
-		if l.Routed {
+		state := byte(l.state)
+		if l.routed {
 			state |= routedBit
 		}
-		if l.State == Parked {
-			state |= byte(l.Why) << whyShift
-		} else if l.Coalesced {
+		if l.state == DeadLetter {
+			state |= byte(l.reason) << whyShift
+		} else if l.coalesced {
 			state |= coalescedBit
 		}
-		if l.Handoffs == 0 && l.Claims == 0 {
+		if l.handoffs == 0 && l.claims == 0 {
 			b = append(b, state)
 		} else {
-			b = binary.AppendUvarint(binary.AppendUvarint(append(b, state|countsBit), uint64(l.Handoffs)), uint64(l.Claims))
+			b = binary.AppendUvarint(binary.AppendUvarint(append(b, state|countsBit), uint64(l.handoffs)), uint64(l.claims))
 		}
-		b = binary.AppendUvarint(b, uint64(l.Count))
-		b = binary.AppendUvarint(b, uint64(l.Consumer))
-		b = codec.AppendVarint(b, int64(l.Epoch-epoch))
-		b = codec.AppendVarint(b, l.Granted-granted)
-		b = appendTime(b, l.Deadline, l.Granted)
-		b = appendTime(b, l.Expiry, l.Granted)
-		b = codec.AppendVarint(b, int64(l.Stream.Ms-ms))
-		b = binary.AppendUvarint(b, l.Stream.Seq)
+		b = binary.AppendUvarint(b, uint64(l.count))
+		b = binary.AppendUvarint(b, uint64(l.consumer))
+		b = codec.AppendVarint(b, int64(l.epoch-epoch))
+		b = codec.AppendVarint(b, l.deliveredAt-granted)
+		b = appendTime(b, l.deadline, l.deliveredAt)
+		b = appendTime(b, l.expiry, l.deliveredAt)
+		b = codec.AppendVarint(b, int64(l.streamID.Ms-ms))
+		b = binary.AppendUvarint(b, l.streamID.Seq)
 		if more {
-			base := uint64(l.Base) << 1
-			if l.Kept {
+			base := uint64(l.exempt) << 1
+			if l.retained {
 				base |= 1
 			}
 			b = binary.AppendUvarint(b, base)
-			b = binary.AppendUvarint(b, l.Dep)
+			b = binary.AppendUvarint(b, l.dep)
 			b = codec.AppendBytes(b, c.noteOf(l))
 		}
-		low, granted, epoch, ms = l.low, l.Granted, l.Epoch, l.Stream.Ms
+		low, granted, epoch, ms = l.low, l.deliveredAt, l.epoch, l.streamID.Ms
 	}
 	return b
 }
@@ -240,11 +240,11 @@ func ParseChunk(g *Group, key uint64, row []byte) (*Chunk, error) {
 	}
 	more := r.Flags(1) != 0
 	n := r.Count(10)
-	mask := uint64(1)<<g.Shift - 1
+	mask := uint64(1)<<g.shift - 1
 	if uint64(n) > mask+1 {
 		return nil, proto.ErrMalformed
 	}
-	c := &Chunk{key: key, Base: key << g.Shift, Slots: make([]Lease, 0, n), stored: true}
+	c := &Chunk{key: key, Base: key << g.shift, slots: make([]Lease, 0, n), stored: true}
 	var prev Lease
 	for i := range n {
 		d := r.UpTo(mask)
@@ -256,28 +256,28 @@ func ParseChunk(g *Group, key uint64, row []byte) (*Chunk, error) {
 		if state&countsBit != 0 {
 			handoffs, claims = uint16(r.UpTo(1<<16-1)), uint16(r.UpTo(1<<16-1))
 		}
-		l := Lease{low: prev.low + uint16(d), State: leaseState(state & stateMask), Why: proto.ParkReason(state & whyMask >> whyShift), Routed: state&routedBit != 0, Count: uint32(r.UpTo(1<<32 - 1)), Consumer: uint32(r.UpTo(1<<32 - 1))}
-		l.Routed = l.Routed && l.State == Leased // only a live lease can be taken over (Routed), but older releases left the flag set after XNACK
-		l.Handoffs, l.Claims = handoffs, claims
-		if l.State == Released && state&whyMask == coalescedBit {
-			l.Coalesced, l.Why = true, proto.ParkUnknown
+		l := Lease{low: prev.low + uint16(d), state: State(state & stateMask), reason: proto.ParkReason(state & whyMask >> whyShift), routed: state&routedBit != 0, count: uint32(r.UpTo(1<<32 - 1)), consumer: uint32(r.UpTo(1<<32 - 1))}
+		l.routed = l.routed && l.state == Leased // only a live lease can be taken over (Routed), but older releases left the flag set after XNACK
+		l.handoffs, l.claims = handoffs, claims
+		if l.state == Released && state&whyMask == coalescedBit {
+			l.coalesced, l.reason = true, proto.ParkUnknown
 		}
-		l.Epoch = prev.Epoch + uint64(r.Varint())
-		l.Granted = prev.Granted + r.Varint()
-		l.Deadline = parseTime(&r, l.Granted)
-		l.Expiry = parseTime(&r, l.Granted)
-		l.Stream = proto.StreamID{Ms: prev.Stream.Ms + uint64(r.Varint()), Seq: r.Uvarint()}
+		l.epoch = prev.epoch + uint64(r.Varint())
+		l.deliveredAt = prev.deliveredAt + r.Varint()
+		l.deadline = parseTime(&r, l.deliveredAt)
+		l.expiry = parseTime(&r, l.deliveredAt)
+		l.streamID = proto.StreamID{Ms: prev.streamID.Ms + uint64(r.Varint()), Seq: r.Uvarint()}
 		if more {
-			base := r.UpTo(1<<33 - 1) // Lease.Base; it exceeds the delivery count in rows where that count overflowed
-			l.Base, l.Kept = uint32(base>>1), base&1 != 0
-			l.Dep = r.Uvarint()
+			base := r.UpTo(1<<33 - 1) // Lease.Exempt; it exceeds the delivery count in rows where that count overflowed
+			l.exempt, l.retained = uint32(base>>1), base&1 != 0
+			l.dep = r.Uvarint()
 			c.setNote(l.low, r.Text())
 		}
-		if r.Failed || state&countsBit != 0 && handoffs|claims == 0 || l.State == slotFree || l.State > Parked ||
-			l.Why > proto.ParkReasonLast || l.Why != proto.ParkUnknown && l.State != Parked {
+		if r.Failed || state&countsBit != 0 && handoffs|claims == 0 || l.state == slotFree || l.state > DeadLetter ||
+			l.reason > proto.ParkReasonLast || l.reason != proto.ParkUnknown && l.state != DeadLetter {
 			return nil, proto.ErrMalformed
 		}
-		c.Slots = append(c.Slots, l)
+		c.slots = append(c.slots, l)
 		prev = l
 	}
 	c.live = n
@@ -286,7 +286,7 @@ func ParseChunk(g *Group, key uint64, row []byte) (*Chunk, error) {
 
 // putChunk adds a chunk to the group without updating the group's counts of unacknowledged messages.
 func (g *Group) putChunk(key uint64, c *Chunk) {
-	c.key, c.Base, c.group, g.Chunks[key] = key, key<<g.Shift, g, c
+	c.key, c.Base, c.group, g.Chunks[key] = key, key<<g.shift, g, c
 	if n := len(g.order); n == 0 || g.order[n-1] < key {
 		g.order = append(g.order, key)
 	} else {
@@ -313,46 +313,46 @@ func (g *Group) deleteChunk(c *Chunk) {
 	}
 }
 
-// ChunkShift returns log2 of the chunk size at the current feature level.
-func (gs *Set) ChunkShift() uint8 {
+// chunkShift returns log2 of the chunk size at the current feature level.
+func (gs *Set) chunkShift() uint8 {
 	if gs.Level < feature.Level3 {
 		return store.ChunkShift
 	}
 	return gs.Config.PageShift
 }
 
-// addChunk adds a chunk loaded from the store to the group and updates its counters. The next Rebuild adds the chunk's timers.
+// addChunk adds a chunk loaded from the store to the group and updates its counters. The next rebuild adds the chunk's timers.
 func (g *Group) addChunk(key uint64, c *Chunk) error {
 	g.putChunk(key, c)
 	// Do not enforce the group's size limit on error texts here: the stored rows may include those of expired messages.
 	g.noteBytes += c.noteBytes()
-	g.Live += c.live
+	g.tracked += c.live
 	g.indexed += c.live
-	g.crowd.Held += c.live
-	for i := range c.Slots {
-		l := &c.Slots[i]
-		c.extendIDBounds(l.Stream, i == 0)
-		if !g.Passed(c.offset(l), l.Dep) {
-			g.Ahead++
+	g.shard.Held += c.live
+	for i := range c.slots {
+		l := &c.slots[i]
+		c.extendIDBounds(l.streamID, i == 0)
+		if !g.Passed(c.offset(l), l.dep) {
+			g.ahead++
 		}
-		if l.Kept {
+		if l.retained {
 			g.keep(c.offset(l))
 		}
-		switch l.State {
+		switch l.state {
 		case Leased:
-			g.CountInflight(1)
-		case Parked:
-			g.CountParked(1)
+			g.countInflight(1)
+		case DeadLetter:
+			g.countDeadLetters(1)
 		}
-		if l.State == SettledAhead {
-			g.Settled++
+		if l.state == AckedAhead {
+			g.ackedAhead++
 		}
-		if l.Consumer != 0 {
-			c.noteConsumer(l.Consumer)
-			if owner := g.byNum[l.Consumer]; owner != nil {
-				owner.Pending++
+		if l.consumer != 0 {
+			c.noteConsumer(l.consumer)
+			if owner := g.byNum[l.consumer]; owner != nil {
+				owner.pending++
 			} else {
-				return fmt.Errorf("an entry of unknown consumer %d: %w", l.Consumer, proto.ErrMalformed)
+				return fmt.Errorf("an entry of unknown consumer %d: %w", l.consumer, proto.ErrMalformed)
 			}
 		}
 	}
@@ -384,11 +384,11 @@ func (gs *Set) loadChunk(key, v []byte) error {
 // foldDirty processes the expired leases and messages in the chunks that a checkpoint is about to write. The chunks' rows omit expired
 // messages, so the lost-message counters in the group's row must already include them.
 func (g *Group) foldDirty(now int64) {
-	if !g.Dirty || !g.countsLosses() || !g.Expiring.Due(now) && !g.leaseEnds.Due(now) {
+	if !g.dirty || !g.countsLosses() || !g.Expiring.Due(now) && !g.leaseEnds.Due(now) {
 		return
 	}
 	for c := range g.ChunksIn(0, order.Endless) {
-		if c.Dirty && !c.Evicted() {
+		if c.dirty && !c.Evicted() {
 			g.foldChunk(c, now)
 		}
 	}
@@ -397,10 +397,10 @@ func (g *Group) foldDirty(now int64) {
 // EncodeChunks puts the changed chunks of a group into a checkpoint.
 func (gs *Set) EncodeChunks(batch *pebble.Batch, g *Group) {
 	for c := range g.ChunksIn(0, order.Endless) {
-		if !c.Dirty {
+		if !c.dirty {
 			continue
 		}
-		c.Dirty, c.saving = false, true
+		c.dirty, c.saving = false, true
 		gs.Pager.saving = append(gs.Pager.saving, c)
 		row := c.unsaved
 		if !c.Evicted() {

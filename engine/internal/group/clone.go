@@ -10,7 +10,7 @@ import (
 // InitCopy prepares an empty set to hold a speculation's private copies of the consumer groups in source.
 func (gs *Set) InitCopy(source *Set) {
 	gs.Pager.gs, gs.Past.stamp = gs, &gs.Stamp
-	gs.Limit, gs.UnsettledMax, gs.ValkeyMax, gs.ConsumersMax = source.Limit, source.UnsettledMax, source.ValkeyMax, source.ConsumersMax
+	gs.Limit, gs.UnackedMax, gs.ValkeyMax, gs.ConsumersMax = source.Limit, source.UnackedMax, source.ValkeyMax, source.ConsumersMax
 }
 
 // Clone copies a group. The chunks' entries are shared with the source, copy-on-write.
@@ -20,12 +20,12 @@ func (gs *Set) Clone(t *topic.Topic, source *Group) (*Group, error) {
 	if err != nil {
 		return nil, err
 	}
-	gs.Add(t, g)
+	gs.add(t, g)
 	Of(t).Keyed = nil // no stream command reads the index by message key, so XADD on the copy must not build it
-	g.Live, g.Ahead, g.Inflight, g.ParkedCount, g.Settled = source.Live, source.Ahead, source.Inflight, source.ParkedCount, source.Settled
-	g.indexed, g.noteBytes, g.Kept, g.Cur = source.indexed, source.noteBytes, maps.Clone(source.Kept), source.Cur
-	g.leaseEnds, g.Pending = slices.Clone(source.leaseEnds), slices.Clone(source.Pending)
-	g.Ready, g.Expiring = slices.Clone(source.Ready), slices.Clone(source.Expiring)
+	g.tracked, g.ahead, g.inflight, g.deadLetters, g.ackedAhead = source.tracked, source.ahead, source.inflight, source.deadLetters, source.ackedAhead
+	g.indexed, g.noteBytes, g.Retained, g.blockHint = source.indexed, source.noteBytes, maps.Clone(source.Retained), source.blockHint
+	g.leaseEnds, g.retries = slices.Clone(source.leaseEnds), slices.Clone(source.retries)
+	g.ready, g.Expiring = slices.Clone(source.ready), slices.Clone(source.Expiring)
 	consumers := make([]Consumer, 0, len(source.byNum))
 	for _, c := range source.byNum {
 		consumers = append(consumers, *c)
@@ -40,24 +40,24 @@ func (gs *Set) Clone(t *topic.Topic, source *Group) (*Group, error) {
 		if c.borrowed = !c.Evicted(); c.borrowed {
 			// Mark the copied chunk dirty, so that evicting it keeps its row in memory. The original's stored row may change before it is
 			// read back.
-			c.Dirty = true
+			c.dirty = true
 			gs.Pager.link(c)
 		}
 	}
-	source.Borrower = g
+	source.clone = g
 	return g, nil
 }
 
 // HasClone reports whether this set has a copy of source.
 func (gs *Set) HasClone(source *Group) bool {
-	return source.Borrower != nil && source.Borrower.Fork == gs.Fork
+	return source.clone != nil && source.clone.fork == gs.Fork
 }
 
 // ReleaseClone ends the sharing of entries between source and its copy in this set, which must not
 // be used afterwards.
 func (gs *Set) ReleaseClone(source *Group) {
 	if gs.HasClone(source) {
-		source.Borrower = nil
+		source.clone = nil
 	}
 }
 
@@ -65,7 +65,7 @@ func (gs *Set) ReleaseClone(source *Group) {
 // mark, which then shows whether the command has changed the group.
 func (gs *Set) TrackChanges(clone *Group) {
 	gs.Fold(clone)
-	clone.Dirty = false
+	clone.dirty = false
 }
 
 // copyEarlyFor is a period in milliseconds. It starts when a script uses a group after removing
@@ -73,16 +73,16 @@ func (gs *Set) TrackChanges(clone *Group) {
 const copyEarlyFor = 60_000
 
 // NoteUseAfterRemoval records that a script uses the group after it has removed stream entries.
-func (g *Group) NoteUseAfterRemoval(now int64) { g.CopyEarly = now + copyEarlyFor }
+func (g *Group) NoteUseAfterRemoval(now int64) { g.copyEarly = now + copyEarlyFor }
 
 // UsedAfterRemoval reports whether a recent script did so.
-func (g *Group) UsedAfterRemoval(now int64) bool { return g.CopyEarly > now }
+func (g *Group) UsedAfterRemoval(now int64) bool { return g.copyEarly > now }
 
 // own gives a speculation's copy of a chunk its own messages, which it shared with the original group until now (copy-on-write). Call it
 // before accessing them.
 func (c *Chunk) own() *Chunk {
 	if c.borrowed {
-		c.Slots, c.notes, c.borrowed = slices.Clone(c.Slots), maps.Clone(c.notes), false
+		c.slots, c.notes, c.borrowed = slices.Clone(c.slots), maps.Clone(c.notes), false
 	}
 	return c
 }
@@ -90,10 +90,10 @@ func (c *Chunk) own() *Chunk {
 // beforeFold must be called before the group processes a lease expiry at offset off. If a speculation shares that chunk, it gets its own
 // copy first. Every other change to the group invalidates the speculation, so it needs no copy.
 func (g *Group) beforeFold(off uint64) {
-	if g.Borrower == nil {
+	if g.clone == nil {
 		return
 	}
-	if c := g.Borrower.chunk(off); c != nil {
+	if c := g.clone.chunk(off); c != nil {
 		c.own()
 	}
 }
@@ -101,11 +101,11 @@ func (g *Group) beforeFold(off uint64) {
 // Observe records, in a script's private copy of a group, that the running command has read pending message l. The script's result is then
 // valid only until the message expires or becomes a dead letter.
 func (g *Group) Observe(l *Lease) {
-	if g.Fork == nil {
+	if g.fork == nil {
 		return
 	}
-	g.Fork.Observed++
-	if g.Fork.DependOn(l.Expiry); l.State == Leased && g.Exhausted(l) {
-		g.Fork.DependOn(l.Deadline)
+	g.fork.Observed++
+	if g.fork.DependOn(l.expiry); l.state == Leased && g.Exhausted(l) {
+		g.fork.DependOn(l.deadline)
 	}
 }

@@ -50,31 +50,31 @@ func (gs *Set) ClaimKey(g *Group, off uint64, l *Lease, key uint64) errs.Code {
 	x := gs.claimsOf(g)
 	at, holder := x.holderOf(g, key)
 	if holder == nil {
-		l.Claims, l.Coalesced, x.holders[key] = 1, false, off
+		l.claims, l.coalesced, x.holders[key] = 1, false, off
 		return errs.OK
 	}
-	if g.Delivered--; l.Count > 1 {
-		g.Redelivered--
+	if g.delivered--; l.count > 1 {
+		g.redelivered--
 	}
 	// Add the message to the key holder's count of coalesced messages only the first time. If it was coalesced before, the holder has
 	// already counted it, or began after it was published.
-	if !l.Coalesced {
-		if g.Exhausted(holder) || holder.Claims == math.MaxUint16 {
+	if !l.coalesced {
+		if g.Exhausted(holder) || holder.claims == math.MaxUint16 {
 			g.TakeBack(off, l, gs.Stamp.Cluster+keyBusyRetry)
 			return errs.KeyBusy
 		}
-		holder.Claims++
-		g.Touch(at)
+		holder.claims++
+		g.touch(at)
 	}
 	if gs.Level < feature.Level4 {
 		g.Acknowledge(off, l)
 		gs.NoteAcknowledged(g, off)
 		return errs.Coalesced
 	}
-	l.Coalesced = true
+	l.coalesced = true
 	x.coalesce(key, off)
 	// Make the message due just after the lease that holds its concurrency key ends, so that the retry of that lease's message comes first.
-	g.TakeBack(off, l, min(holder.Deadline+1, holder.Expiry))
+	g.TakeBack(off, l, min(holder.deadline+1, holder.expiry))
 	return errs.Coalesced
 }
 
@@ -109,18 +109,18 @@ func (gs *Set) Cover(g *Group, holder uint64) {
 
 // HoldsKey reports whether a message's lease holds its concurrency key. The group's expired leases must have been processed (Group.Fold).
 func (g *Group) HoldsKey(off uint64, l *Lease) bool {
-	return l != nil && l.Claims > 0 && l.Running() && !g.Topic.Removed(off)
+	return l != nil && l.claims > 0 && l.Running() && !g.Topic.Removed(off)
 }
 
 // awaitsCover reports whether a message waits to be acknowledged with another that has its concurrency key. The group's expired leases must
 // have been processed (Group.Fold).
 func (g *Group) awaitsCover(off uint64, l *Lease) bool {
-	return l != nil && l.Coalesced && l.State == Released && !g.Topic.Removed(off)
+	return l != nil && l.coalesced && l.state == Released && !g.Topic.Removed(off)
 }
 
 // holderOf returns the lease that holds a concurrency key, or nil. Group.Fold must have run.
 func (x *keyClaims) holderOf(g *Group, key uint64) (uint64, *Lease) {
-	if len(x.holders) > 2*g.Inflight+64 {
+	if len(x.holders) > 2*g.inflight+64 {
 		maps.DeleteFunc(x.holders, func(_, off uint64) bool {
 			l, evicted := g.Locate(off)
 			return !g.HoldsKey(off, l) && (evicted == nil || evicted.Summary.leaseEnd == order.Never)
@@ -136,7 +136,7 @@ func (x *keyClaims) holderOf(g *Group, key uint64) (uint64, *Lease) {
 
 // claimsOf returns a group's concurrency key index, rebuilding it if it is missing or mostly stale. Group.Fold must have run.
 func (gs *Set) claimsOf(g *Group) *keyClaims {
-	if x := g.Claims; x != nil && x.listed <= 2*g.Live+64 {
+	if x := g.Claims; x != nil && x.listed <= 2*g.tracked+64 {
 		return x
 	}
 	x := &keyClaims{holders: make(map[uint64]uint64), coalesced: make(map[uint64]map[uint64]struct{})}
@@ -157,7 +157,7 @@ func (gs *Set) claimsOf(g *Group) *keyClaims {
 }
 
 func (gs *Set) keyAt(g *Group, off uint64) uint64 {
-	b, i, err := gs.Topics.BlockAt(g.Topic, g.Cur, off)
+	b, i, err := gs.Topics.BlockAt(g.Topic, g.blockHint, off)
 	store.MustRead(err)
 	return b.Key(i).ID()
 }

@@ -19,19 +19,19 @@ import (
 // Consumer is a named consumer. Times are wall-clock ms; active is -1 until its first delivery.
 type Consumer struct {
 	name          string
-	Num           uint32
-	Seen, active  int64
-	Pending       int
+	num           uint32
+	seen, active  int64
+	pending       int
 	dirty, stored bool
-	// Polled is the wall time of the last empty poll that this node answered without a log entry.
+	// polled is the wall time of the last empty poll that this node answered without a log entry.
 	// It is not replicated.
-	Polled int64
+	polled int64
 }
 
 func (c *Consumer) appendRow(b []byte) []byte {
 	b = append(b, store.RowVersion)
 	b = codec.AppendBytes(b, c.name)
-	b = codec.AppendVarint(b, c.Seen)
+	b = codec.AppendVarint(b, c.seen)
 	return codec.AppendVarint(b, c.active)
 }
 
@@ -40,7 +40,7 @@ func parseConsumer(num uint32, row []byte) (*Consumer, error) {
 	if v := r.Byte(); v != store.RowVersion {
 		return nil, store.RowError(store.RowConsumer, v)
 	}
-	c := &Consumer{Num: num, name: r.Text(), Seen: r.Varint(), active: r.Varint(), stored: true}
+	c := &Consumer{num: num, name: r.Text(), seen: r.Varint(), active: r.Varint(), stored: true}
 	return c, r.Err()
 }
 
@@ -48,7 +48,7 @@ func (g *Group) addConsumer(c *Consumer) {
 	if g.Consumers == nil {
 		g.Consumers, g.byNum = make(map[string]*Consumer), make(map[uint32]*Consumer)
 	}
-	g.Consumers[c.name], g.byNum[c.Num] = c, c
+	g.Consumers[c.name], g.byNum[c.num] = c, c
 }
 
 func (gs *Set) loadConsumer(key, v []byte) error {
@@ -107,20 +107,20 @@ func (g *Group) ConsumerNamed(name string, wall int64) (c *Consumer, isNew bool)
 	c = g.Consumers[name]
 	if c == nil {
 		g.consumerCount++
-		c = &Consumer{name: name, Num: g.consumerCount, active: -1}
+		c = &Consumer{name: name, num: g.consumerCount, active: -1}
 		g.addConsumer(c)
 		isNew = true
 	}
-	if c.Seen != wall || isNew {
-		c.Seen, c.dirty, g.Dirty = wall, true, true
+	if c.seen != wall || isNew {
+		c.seen, c.dirty, g.dirty = wall, true, true
 	}
 	return c, isNew
 }
 
-// MarkActive records that the consumer received an entry at time wall.
-func (c *Consumer) MarkActive(g *Group, wall int64) {
+// markActive records that the consumer received an entry at time wall.
+func (c *Consumer) markActive(g *Group, wall int64) {
 	if c.active != wall {
-		c.active, c.dirty, g.Dirty = wall, true, true
+		c.active, c.dirty, g.dirty = wall, true, true
 	}
 }
 
@@ -132,8 +132,8 @@ func (gs *Set) ConsumerInfos(g *Group, now int64) []proto.ConsumerInfo {
 	var out []proto.ConsumerInfo
 	for _, name := range order.SortedKeys(g.Consumers) {
 		c := g.Consumers[name]
-		seen := max(c.Seen, c.Polled)
-		f := proto.ConsumerInfo{Name: name, Pending: counts[c.Num], SeenAt: seen, ActiveAt: c.active, Idle: max(wall-seen, 0), Inactive: -1}
+		seen := max(c.seen, c.polled)
+		f := proto.ConsumerInfo{Name: name, Pending: counts[c.num], SeenAt: seen, ActiveAt: c.active, Idle: max(wall-seen, 0), Inactive: -1}
 		if c.active >= 0 {
 			f.Inactive = max(wall-c.active, 0)
 		}
@@ -170,7 +170,7 @@ func (gs *Set) MakeRoomForConsumer(g *Group, name string) bool {
 		return true
 	}
 	gs.Fold(g)
-	for _, name := range order.SortedWhere(g.Consumers, func(k *Consumer) bool { return k.Pending == 0 }) {
+	for _, name := range order.SortedWhere(g.Consumers, func(k *Consumer) bool { return k.pending == 0 }) {
 		g.removeConsumer(g.Consumers[name])
 	}
 	return len(g.Consumers) < gs.ConsumersMax
@@ -179,22 +179,22 @@ func (gs *Set) MakeRoomForConsumer(g *Group, name string) bool {
 // removeConsumer removes a consumer that has nothing pending.
 func (g *Group) removeConsumer(k *Consumer) {
 	delete(g.Consumers, k.name)
-	delete(g.byNum, k.Num)
+	delete(g.byNum, k.num)
 	if k.stored {
-		g.goneConsumers = append(g.goneConsumers, k.Num)
+		g.goneConsumers = append(g.goneConsumers, k.num)
 	}
-	g.Dirty = true
+	g.dirty = true
 }
 
 // DeleteConsumer removes a consumer, counts its pending entries as lost, and returns their number.
 func (gs *Set) DeleteConsumer(g *Group, k *Consumer) int {
 	gs.Fold(g)
-	owned := func(kind EntryKind, consumer uint32) bool { return kind.Pending() && consumer == k.Num }
-	n := g.RemoveAll(Removal{To: order.Endless, Owner: k.Num, Lost: proto.LostSkipped, Wanted: owned})
+	owned := func(kind EntryKind, consumer uint32) bool { return kind.Pending() && consumer == k.num }
+	n := g.RemoveAll(Removal{To: order.Endless, Owner: k.num, Lost: proto.LostSkipped, Wanted: owned})
 	g.removeConsumer(k)
 	gs.Topics.ScheduleDrop(g.Topic)
 	gs.DirtyBytes.Add(int64(24 * n))
-	if g.HasWaiters {
+	if g.hasWaiters {
 		gs.RecheckWaiters(g)
 	}
 	return n
@@ -207,9 +207,9 @@ const seenEvery = 60_000
 // Poll records an empty read that this node answers without a log entry. It returns false instead
 // if the read must be applied, to refresh the replicated last-seen time.
 func (c *Consumer) Poll(wall int64) bool {
-	if wall-c.Seen >= seenEvery {
+	if wall-c.seen >= seenEvery {
 		return false
 	}
-	c.Polled = wall
+	c.polled = wall
 	return true
 }

@@ -67,13 +67,13 @@ func (gs *Set) PlanCopy(src *topic.Topic) (*CopyPlan, error) {
 	missing := make(map[uint64]bool)
 	for _, inc := range order.SortedKeys(Of(src).ByInc) {
 		g := Of(src).ByInc[inc]
-		if count += len(g.byNum) + g.Live + 1; count > 2*limits.CopyEntriesMax {
+		if count += len(g.byNum) + g.tracked + 1; count > 2*limits.CopyEntriesMax {
 			return nil, nil
 		}
 		g.Each(func(off uint64, l *Lease) {
-			if !missing[off] && src.Removed(off) && g.IsPending(l, now) {
+			if !missing[off] && src.Removed(off) && g.isPending(l, now) {
 				missing[off] = true
-				items = append(items, topic.CopyItem{ID: l.Stream, Off: off, Dep: l.Dep, Expiry: l.Expiry})
+				items = append(items, topic.CopyItem{ID: l.streamID, Off: off, Dep: l.dep, Expiry: l.expiry})
 			}
 		})
 	}
@@ -96,8 +96,8 @@ func (gs *Set) CopyGroup(t *topic.Topic, from *Group, p *CopyPlan) error {
 	now := gs.Stamp.Cluster
 	gs.Incarnations++
 	g := New(t, from.Name, gs.Incarnations)
-	g.Pos, g.Next, g.Epoch = from.Pos, p.newCursor(from.Next), from.Epoch
-	g.Delivered, g.Redelivered, g.Acked = from.Delivered, from.Redelivered, from.Acked
+	g.lastID, g.next, g.epoch = from.lastID, p.newCursor(from.next), from.epoch
+	g.delivered, g.redelivered, g.acked = from.delivered, from.redelivered, from.acked
 	g.Settings = from.Settings
 	g.Settings.ExcludeDeployments = slices.Clone(from.Settings.ExcludeDeployments)
 	g.indexExcludes()
@@ -109,10 +109,10 @@ func (gs *Set) CopyGroup(t *topic.Topic, from *Group, p *CopyPlan) error {
 	for _, r := range from.losses {
 		g.losses.Record(p.newCursor(r.From), p.newCursor(r.To), r.Why)
 	}
-	g.Valkey, g.EntriesRead, g.consumerCount = from.Valkey, from.EntriesRead, from.consumerCount
+	g.valkey, g.entriesRead, g.consumerCount = from.valkey, from.entriesRead, from.consumerCount
 	for _, num := range from.consumerNumbers() {
 		k := from.byNum[num]
-		g.addConsumer(&Consumer{name: k.name, Num: k.Num, Seen: k.Seen, Polled: k.Polled, active: k.active, dirty: true})
+		g.addConsumer(&Consumer{name: k.name, num: k.num, seen: k.seen, polled: k.polled, active: k.active, dirty: true})
 	}
 	for dep, old := range from.Parts {
 		n := &Partition{next: p.newCursor(old.next)}
@@ -126,14 +126,14 @@ func (gs *Set) CopyGroup(t *topic.Topic, from *Group, p *CopyPlan) error {
 		g.Parts[dep] = n
 	}
 	g.countBehind()
-	gs.Add(t, g)
+	gs.add(t, g)
 	if err := gs.copyLeases(g, from, p, now); err != nil {
 		return err
 	}
-	g.Rebuild()
-	gs.Audit(g).ResetLedger()
-	g.Dirty = true
-	gs.DirtyBytes.Add(int64(64 + len(g.Name) + 48*g.Live + 48*len(g.byNum)))
+	g.rebuild()
+	gs.Audit(g).resetLedger()
+	g.dirty = true
+	gs.DirtyBytes.Add(int64(64 + len(g.Name) + 48*g.tracked + 48*len(g.byNum)))
 	return nil
 }
 
@@ -156,19 +156,19 @@ func (gs *Set) copyLeases(g, from *Group, p *CopyPlan, now int64) error {
 			return // this deleted entry was copied only for another group's pending list
 		}
 		to := uint64(place)
-		l.Flags, l.low = 0, uint16(to%(1<<g.Shift))
-		if it.Block != nil && !l.Kept && it.Expiry != order.Never {
-			l.Expiry = now + (it.Expiry-now+999)/1000*1000 // rounded up to seconds, like the copied record's retention
+		l.flags, l.low = 0, uint16(to%(1<<g.shift))
+		if it.Block != nil && !l.retained && it.Expiry != order.Never {
+			l.expiry = now + (it.Expiry-now+999)/1000*1000 // rounded up to seconds, like the copied record's retention
 		}
 		all = append(all, placed{to, l, from.RecordedError(off, &l)})
 	})
 	slices.SortFunc(all, func(a, b placed) int { return cmp.Compare(a.off, b.off) })
 	for len(all) > 0 {
-		key := all[0].off >> g.Shift
-		n := sort.Search(len(all), func(i int) bool { return all[i].off>>g.Shift > key })
-		c := &Chunk{Slots: make([]Lease, 0, n), live: n, Dirty: true}
+		key := all[0].off >> g.shift
+		n := sort.Search(len(all), func(i int) bool { return all[i].off>>g.shift > key })
+		c := &Chunk{slots: make([]Lease, 0, n), live: n, dirty: true}
 		for i := range all[:n] {
-			c.Slots = append(c.Slots, all[i].l)
+			c.slots = append(c.slots, all[i].l)
 			c.setNote(all[i].l.low, all[i].note)
 		}
 		if err := g.addChunk(key, c); err != nil {

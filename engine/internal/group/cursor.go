@@ -10,12 +10,12 @@ import (
 // AtCursor returns the first live message at or after the group's cursor. If there is none, it
 // moves the cursor to the end of the log.
 func (g *Group) AtCursor(ts *topic.Set, now int64) (*block.Block, uint32, error) {
-	b, i, err := ts.FirstLive(g.Topic, g.Cur, g.Next, now, true)
+	b, i, err := ts.FirstLive(g.Topic, g.blockHint, g.next, now, true)
 	if err != nil {
 		return nil, 0, err
 	}
-	if g.Cur = b; b == nil && g.Next != g.Topic.Next {
-		g.Advance(g.Topic.Next)
+	if g.blockHint = b; b == nil && g.next != g.Topic.Next() {
+		g.Advance(g.Topic.Next())
 	}
 	return b, i, nil
 }
@@ -24,33 +24,33 @@ func (g *Group) AtCursor(ts *topic.Set, now int64) (*block.Block, uint32, error)
 // acknowledged.
 func (g *Group) Advance(next uint64) {
 	pass := func(off uint64, l *Lease) {
-		if g.Passed(off, l.Dep) {
+		if g.Passed(off, l.dep) {
 			return // the cursor of this message's deployment has already passed it
 		}
-		if p := g.Parts[l.Dep]; p != nil && p.Keeps(off) {
+		if p := g.Parts[l.dep]; p != nil && p.Keeps(off) {
 			return // the message was skipped while its deployment was excluded, so only that deployment's cursor can pass it
 		}
-		if l.State == SettledAhead {
-			g.Remove(off, l)
+		if l.state == AckedAhead {
+			g.remove(off, l)
 		} else {
-			g.Ahead--
+			g.ahead--
 		}
 	}
-	if g.Ahead > 0 {
-		for c := range g.ChunksIn(g.Next, next) {
-			g.EachIn(c, g.Next, next, pass)
+	if g.ahead > 0 {
+		for c := range g.ChunksIn(g.next, next) {
+			g.EachIn(c, g.next, next, pass)
 		}
 	}
-	g.Next = next
-	g.Dirty = true
+	g.next = next
+	g.dirty = true
 }
 
 // AdvanceIn moves the group's cursor past the first n messages of b. It also raises the group's
-// last-delivered stream ID (Pos), unless that is already higher.
+// last-delivered stream ID (LastID), unless that is already higher.
 func (g *Group) AdvanceIn(b *block.Block, n uint32) {
 	g.Advance(b.Base + uint64(n))
-	if id := b.StreamOf(n - 1); proto.Less(g.Pos, id) {
-		g.Pos, g.EntriesRead = id, -1
+	if id := b.StreamOf(n - 1); proto.Less(g.lastID, id) {
+		g.lastID, g.entriesRead = id, -1
 	}
 }
 
@@ -74,20 +74,20 @@ func (g *Group) AdvanceSkipped(first *block.Block, at uint32) {
 // becomes the last-delivered ID.
 func (g *Group) PassMessages(b *block.Block, n uint32) {
 	g.Advance(b.Base + uint64(n))
-	g.Pos = b.StreamOf(n - 1)
+	g.lastID = b.StreamOf(n - 1)
 }
 
 // PassUnread is PassMessages for messages that XREADGROUP skips. The number of entries read becomes
 // unknown.
 func (g *Group) PassUnread(b *block.Block, n uint32) {
 	g.PassMessages(b, n)
-	g.EntriesRead = -1
+	g.entriesRead = -1
 }
 
 // PassRead moves the cursor past message i of b, and counts it as read by XREADGROUP. first is the
 // stream's first ID.
 func (gs *Set) PassRead(g *Group, b *block.Block, i uint32, first proto.StreamID) error {
-	if err := gs.CountRead(g, b.StreamOf(i), first); err != nil {
+	if err := gs.countRead(g, b.StreamOf(i), first); err != nil {
 		return err
 	}
 	g.PassMessages(b, i+1)
@@ -99,17 +99,17 @@ func (gs *Set) PassRead(g *Group, b *block.Block, i uint32, first proto.StreamID
 func (g *Group) PassSkipped(b *block.Block, i uint32) {
 	dep := b.Dep(i)
 	g.Pass(dep, g.Parts[dep], b.Base+uint64(i)+1)
-	g.EntriesRead = -1
+	g.entriesRead = -1
 }
 
 // resetCursors puts the cursors of the group and of its deployments at an offset.
 func (g *Group) resetCursors(next uint64) {
-	g.Next = next
-	g.ResetPartitions()
-	g.CountAhead()
-	g.Rebuild()
-	g.Cur = nil
-	g.Dirty = true
+	g.next = next
+	g.resetPartitions()
+	g.countAhead()
+	g.rebuild()
+	g.blockHint = nil
+	g.dirty = true
 }
 
 // SetPosition moves a group's cursor to just after id.
@@ -124,10 +124,10 @@ func (gs *Set) SetPosition(g *Group, id proto.StreamID, created bool) error {
 		return err
 	}
 	if !created {
-		gs.Audit(g).Abandon(next, proto.LostSkipped)
+		gs.Audit(g).abandon(next, proto.LostSkipped)
 	}
-	g.Pos, g.Keys = id, nil
-	if next < g.Next {
+	g.lastID, g.keyIndex = id, nil
+	if next < g.next {
 		g.resetCursors(next)
 	} else {
 		g.Advance(next)
@@ -140,21 +140,21 @@ func (gs *Set) SetPosition(g *Group, id proto.StreamID, created bool) error {
 			}
 		}
 	}
-	gs.Audit(g).ResetLedger()
-	g.Dirty = true
+	gs.Audit(g).resetLedger()
+	g.dirty = true
 	return nil
 }
 
-// CountRead updates the group's entries-read counter (shown by XINFO GROUPS) when it delivers the
+// countRead updates the group's entries-read counter (shown by XINFO GROUPS) when it delivers the
 // new stream entry id. It computes the stream's length only if id is the stream's first entry,
 // because that takes a full scan if entries expire out of order.
-func (gs *Set) CountRead(g *Group, id, first proto.StreamID) error {
+func (gs *Set) countRead(g *Group, id, first proto.StreamID) error {
 	t, length := g.Topic, uint64(1)
 	switch {
-	case g.EntriesRead >= 0 && !proto.Less(g.Pos, first) && !t.HasDeletedAfter(first, g.Pos, length):
-		g.EntriesRead++
+	case g.entriesRead >= 0 && !proto.Less(g.lastID, first) && !t.HasDeletedAfter(first, g.lastID, length):
+		g.entriesRead++
 		return nil
-	case t.Added == 0:
+	case t.Added() == 0:
 		return nil
 	case !proto.Less(first, id):
 		var err error
@@ -162,7 +162,7 @@ func (gs *Set) CountRead(g *Group, id, first proto.StreamID) error {
 			return err
 		}
 	}
-	g.EntriesRead = t.EntriesAddedUpTo(id, first, length)
+	g.entriesRead = t.EntriesAddedUpTo(id, first, length)
 	return nil
 }
 
@@ -170,11 +170,11 @@ func (gs *Set) CountRead(g *Group, id, first proto.StreamID) error {
 func (gs *Set) SetID(g *Group, c *proto.StreamGroup) error {
 	id := c.ID
 	if c.Last {
-		id = g.Topic.Last
+		id = g.Topic.LastID()
 	}
-	g.EntriesRead = max(c.EntriesRead, -1)
+	g.entriesRead = max(c.EntriesRead, -1)
 	gs.Topics.MarkChanged(g.Topic)
-	if g.HasWaiters {
+	if g.hasWaiters {
 		gs.RecheckWaiters(g)
 	}
 	gs.Topics.ScheduleDrop(g.Topic)
@@ -190,13 +190,13 @@ func (gs *Set) Seek(g *Group, start *proto.Start, created bool) error {
 		return err
 	}
 	if !created {
-		gs.Audit(g).BeforeSeek(next)
+		gs.Audit(g).beforeSeek(next)
 	}
-	notDead := func(kind EntryKind, _ uint32) bool { return kind != KindParked }
+	notDead := func(kind EntryKind, _ uint32) bool { return kind != KindDeadLetter }
 	g.RemoveAll(Removal{To: order.Endless, Lost: proto.NotLost, Wanted: notDead})
-	g.Pos = pos
+	g.lastID = pos
 	g.resetCursors(next)
-	gs.Audit(g).ResetLedger()
+	gs.Audit(g).resetLedger()
 	gs.Topics.ScheduleDrop(g.Topic)
 	return nil
 }

@@ -21,13 +21,13 @@ import (
 
 // spent reports whether the lease of the message's last allowed delivery ended by now, and before the message expired.
 func (g *Group) spent(l *Lease, now int64) bool {
-	return l.State == Leased && l.Deadline <= now && l.Deadline < l.Expiry && g.Exhausted(l)
+	return l.state == Leased && l.deadline <= now && l.deadline < l.expiry && g.Exhausted(l)
 }
 
 // outOfTime reports whether a message that was delivered without success expires by the given time,
 // and then becomes a dead letter.
 func (g *Group) outOfTime(off uint64, l *Lease, at int64) bool {
-	return l.Expiry <= at && g.parksOnExpiry() && !l.Idle() && l.Attempts() > 0 && g.keepsDeadLetter(off, l)
+	return l.expiry <= at && g.parksOnExpiry() && !l.Idle() && l.Attempts() > 0 && g.keepsDeadLetter(off, l)
 }
 
 // keepsDeadLetter reports whether a message that is out of deliveries becomes a dead letter. A deleted message does not, since it could be neither
@@ -42,14 +42,14 @@ const expiredRetention = 7 * 24 * time.Hour
 
 func (g *Group) asDeadLetter(l *Lease, why proto.ParkReason) Lease {
 	p := *l
-	p.State, p.Flags, p.Routed, p.Consumer, p.Why, p.Coalesced = Parked, 0, false, 0, why, false
+	p.state, p.flags, p.routed, p.consumer, p.reason, p.coalesced = DeadLetter, 0, false, 0, why, false
 	keep := g.policy(l).parkedRetention
 	if why == proto.ParkExpired {
 		keep = cmp.Or(keep, expiredRetention)
 	}
-	if keep > 0 && p.Expiry != order.Never {
-		if until := p.Deadline + keep.Milliseconds(); until > p.Expiry {
-			p.Expiry, p.Kept = until, true
+	if keep > 0 && p.expiry != order.Never {
+		if until := p.deadline + keep.Milliseconds(); until > p.expiry {
+			p.expiry, p.retained = until, true
 		}
 	}
 	return p
@@ -58,7 +58,7 @@ func (g *Group) asDeadLetter(l *Lease, why proto.ParkReason) Lease {
 // giveUp turns a message that gets no further delivery into a dead letter, or counts it as lost.
 func (g *Group) giveUp(off uint64, l *Lease, now int64, why proto.ParkReason) {
 	if !g.keepsDeadLetter(off, l) {
-		if l.Expiry <= now {
+		if l.expiry <= now {
 			g.RemoveAsLost(off, l, g.lossOnGiveUp(l))
 		} else {
 			g.end(off, l, g.lossOnGiveUp(l))
@@ -66,28 +66,28 @@ func (g *Group) giveUp(off uint64, l *Lease, now int64, why proto.ParkReason) {
 		return
 	}
 	p := g.asDeadLetter(l, why)
-	if p.Expiry <= now {
+	if p.expiry <= now {
 		g.RemoveAsLost(off, l, g.lossOnGiveUp(l))
 		return
 	}
 	if !p.errorIsCurrent() {
-		g.SetLastError(off, nil)
+		g.setLastError(off, nil)
 	}
 	if l.Running() {
-		g.CountInflight(-1)
+		g.countInflight(-1)
 	}
-	if l.Consumer != 0 {
-		g.SetOwner(off, l, nil)
+	if l.consumer != 0 {
+		g.setOwner(off, l, nil)
 	}
-	later := p.Expiry != l.Expiry
+	later := p.expiry != l.expiry
 	*l = p
-	g.Touch(off) // rewrite the chunk's row: it may still name the message's former consumer, which can now be deleted
-	if l.Kept {
+	g.touch(off) // rewrite the chunk's row: it may still name the message's former consumer, which can now be deleted
+	if l.retained {
 		g.keep(off)
 	}
-	g.CountParked(1)
+	g.countDeadLetters(1)
 	if later {
-		g.Schedule(&g.Expiring, order.Timer{At: p.Expiry, Off: off})
+		g.schedule(&g.Expiring, order.Timer{At: p.expiry, Off: off})
 	}
 }
 
@@ -97,23 +97,23 @@ func (g *Group) View(off uint64, l *Lease, now int64) (Lease, bool) {
 	switch {
 	case !g.spent(l, now):
 		if g.outOfTime(off, l, now) {
-			v.Deadline = v.Expiry
+			v.deadline = v.expiry
 			v = g.asDeadLetter(&v, proto.ParkExpired)
 		}
 	case g.keepsDeadLetter(off, l):
 		v = g.asDeadLetter(l, proto.ParkLeaseExpired)
-	case g.Passed(off, l.Dep):
+	case g.Passed(off, l.dep):
 		return v, false
 	default:
-		v.State, v.Flags, v.Deadline, v.Routed, v.Consumer = SettledAhead, 0, order.Never, false, 0
+		v.state, v.flags, v.deadline, v.routed, v.consumer = AckedAhead, 0, order.Never, false, 0
 	}
-	return v, v.Expiry > now
+	return v, v.expiry > now
 }
 
 // FailDelivery ends a lease without success, and schedules the retry. If there can be none, the
 // message becomes a dead letter or is lost.
 func (gs *Set) FailDelivery(g *Group, off uint64, l *Lease, retryAt int64, text []byte) {
-	g.SetLastError(off, text)
+	g.setLastError(off, text)
 	switch {
 	case g.Exhausted(l):
 		g.Exhaust(off, l, gs.Stamp.Cluster, proto.ParkReleased)
@@ -121,22 +121,22 @@ func (gs *Set) FailDelivery(g *Group, off uint64, l *Lease, retryAt int64, text 
 	case g.outOfTime(off, l, retryAt):
 		g.Exhaust(off, l, gs.Stamp.Cluster, proto.ParkExpired)
 	default:
-		g.Release(off, l, retryAt)
+		g.release(off, l, retryAt)
 	}
 }
 
 // Redrive makes a dead letter deliverable at the given time, with a new allowance of deliveries.
 func (g *Group) Redrive(off uint64, l *Lease, at int64) {
-	g.CountParked(-1)
-	l.State, l.Deadline, l.Base = Released, at, l.Count
-	g.Touch(off)
-	g.Schedule(&g.Pending, order.Timer{At: at, Off: off})
+	g.countDeadLetters(-1)
+	l.state, l.deadline, l.exempt = Released, at, l.count
+	g.touch(off)
+	g.schedule(&g.retries, order.Timer{At: at, Off: off})
 }
 
 // DropDeadLetter counts a dead letter as lost, and below feature level 5 also as acknowledged.
 func (gs *Set) DropDeadLetter(g *Group, off uint64, l *Lease) {
 	if gs.Level < feature.Level5 {
-		g.Acked++
+		g.acked++
 	}
 	gs.NoteAcknowledged(g, off)
 	g.end(off, l, proto.LostDropped)
@@ -153,7 +153,7 @@ func (gs *Set) LoseDeadLetters(t *topic.Topic, id proto.MessageID) (bool, error)
 		return false, err
 	}
 	for _, inc := range order.SortedKeys(Of(t).ByInc) {
-		if g := Of(t).ByInc[inc]; g.Kept.Has(off) {
+		if g := Of(t).ByInc[inc]; g.Retained.Has(off) {
 			g.RemoveAsLost(off, g.Find(off), proto.LostDamaged)
 			gs.DirtyBytes.Add(24)
 		}
@@ -163,30 +163,30 @@ func (gs *Set) LoseDeadLetters(t *topic.Topic, id proto.MessageID) (bool, error)
 
 // Exhaust makes a leased or released message a dead letter now, or counts it as lost.
 func (g *Group) Exhaust(off uint64, l *Lease, now int64, why proto.ParkReason) {
-	l.Deadline = now
+	l.deadline = now
 	g.giveUp(off, l, now, why)
-	g.Dirty = true
+	g.dirty = true
 	if g.Find(off) != nil {
-		g.Touch(off)
+		g.touch(off)
 	}
 }
 
 // Exhausted reports whether a pending entry has used all its allowed deliveries.
 func (g *Group) Exhausted(l *Lease) bool {
 	most := g.policy(l).maxDeliveries
-	return most > 0 && l.Count-l.Base >= most
+	return most > 0 && l.count-l.exempt >= most
 }
 
 // lastDelivery reports whether the message's next delivery is the last that the group's MaxDeliveries allows.
 func (g *Group) lastDelivery(l *Lease) bool {
 	most := g.policy(l).maxDeliveries
-	return most > 0 && l.Count-l.Base >= most-1
+	return most > 0 && l.count-l.exempt >= most-1
 }
 
 // errorIsCurrent reports whether the message's stored error text is from its last delivery. Only a release stores a text, so a dead letter
 // whose last delivery ended in another way has the text of an earlier one.
 func (l *Lease) errorIsCurrent() bool {
-	return l.State != Parked || l.Why == proto.ParkUnknown || l.Why == proto.ParkReleased || l.Why == proto.ParkExpired
+	return l.state != DeadLetter || l.reason == proto.ParkUnknown || l.reason == proto.ParkReleased || l.reason == proto.ParkExpired
 }
 
 // RecordedError returns the error text from the entry's last release, if any. l must be the result of Group.View.
@@ -197,9 +197,9 @@ func (g *Group) RecordedError(off uint64, l *Lease) string {
 	return ""
 }
 
-// SetLastError stores the error text with which a consumer released the message at off; empty text clears it. The message's chunk must be
+// setLastError stores the error text with which a consumer released the message at off; empty text clears it. The message's chunk must be
 // in memory. Text that would exceed the group's byte limit is dropped.
-func (g *Group) SetLastError(off uint64, text []byte) {
+func (g *Group) setLastError(off uint64, text []byte) {
 	if g.noteBytes == 0 && len(text) == 0 {
 		return
 	}
@@ -215,17 +215,17 @@ func (g *Group) SetLastError(off uint64, text []byte) {
 
 // matchesFilter reports whether a dead letter satisfies the filter's time and error conditions.
 func matchesFilter(f *proto.ParkedFilter, g *Group, off uint64, l *Lease, wallWhen func(int64) int64) bool {
-	at := wallWhen(l.Deadline)
+	at := wallWhen(l.deadline)
 	return (f.Since == 0 || at >= f.Since) && (f.Until == 0 || at < f.Until) && (f.Error == "" || strings.Contains(g.RecordedError(off, l), f.Error))
 }
 
-// parkedFrom visits the dead letters at or after offset from, in order, until visit returns false.
-func (g *Group) parkedFrom(from uint64, now int64, visit func(off uint64, l *Lease) bool) {
-	from = max(from, g.Topic.First)
+// deadLettersFrom visits the dead letters at or after offset from, in order, until visit returns false.
+func (g *Group) deadLettersFrom(from uint64, now int64, visit func(off uint64, l *Lease) bool) {
+	from = max(from, g.Topic.First())
 	for c := range g.ChunksIn(from, order.Endless) {
-		if c.mayBeParked(now) && !g.ScanChunk(c, from, func(off uint64, l *Lease) bool {
+		if c.mayHaveDeadLetters(now) && !g.scanChunk(c, from, func(off uint64, l *Lease) bool {
 			v, ok := g.View(off, l, now)
-			return !ok || v.State != Parked || g.Topic.Removed(off) || visit(off, &v)
+			return !ok || v.state != DeadLetter || g.Topic.Removed(off) || visit(off, &v)
 		}) {
 			return
 		}
@@ -241,7 +241,7 @@ func (gs *Set) SelectDeadLetters(g *Group, f *proto.ParkedFilter, from uint64, l
 			if l == nil || seen[off] || off < from || len(offs) == limit || g.Topic.Removed(off) {
 				return
 			}
-			if v, ok := g.View(off, l, now); ok && v.State == Parked && matchesFilter(f, g, off, &v, gs.WallWhen) {
+			if v, ok := g.View(off, l, now); ok && v.state == DeadLetter && matchesFilter(f, g, off, &v, gs.WallWhen) {
 				seen[off] = true
 				offs = append(offs, off)
 			}
@@ -258,13 +258,13 @@ func (gs *Set) SelectDeadLetters(g *Group, f *proto.ParkedFilter, from uint64, l
 		for _, id := range f.Streams {
 			take(g.findWith(id, func(off uint64, l *Lease) bool {
 				v, ok := g.View(off, l, now)
-				return ok && v.State == Parked
+				return ok && v.state == DeadLetter
 			}))
 		}
 		return offs, 0, nil
 	}
 	looks := gs.ScanLimit()
-	g.parkedFrom(from, now, func(off uint64, l *Lease) bool {
+	g.deadLettersFrom(from, now, func(off uint64, l *Lease) bool {
 		if looks--; looks < 0 {
 			next = off
 			return false
@@ -284,20 +284,20 @@ func (gs *Set) SelectDeadLetters(g *Group, f *proto.ParkedFilter, from uint64, l
 
 // keep records that the dead letter at off is retained past the message's expiry.
 func (g *Group) keep(off uint64) {
-	g.Kept.Add(off>>topic.WordShift, topic.OffsetBit(off))
+	g.Retained.Add(off>>topic.WordShift, topic.OffsetBit(off))
 	g.Topic.RecheckCopies(off>>topic.WordShift, topic.OffsetBit(off))
 }
 
 // unkeep records that the dead letters with offsets in [from, to) were removed from the group, so that the next checkpoint can delete the
 // copies that outlive their messages' retention.
 func (g *Group) unkeep(from, to uint64) {
-	for ; from < to && len(g.Kept) > 0; from = (from>>topic.WordShift + 1) << topic.WordShift {
+	for ; from < to && len(g.Retained) > 0; from = (from>>topic.WordShift + 1) << topic.WordShift {
 		word, mask := from>>topic.WordShift, ^(topic.OffsetBit(from) - 1)
 		if to>>topic.WordShift == word {
 			mask &= topic.OffsetBit(to) - 1
 		}
-		if mask &= g.Kept[word]; mask != 0 {
-			g.Kept.Remove(word, mask)
+		if mask &= g.Retained[word]; mask != 0 {
+			g.Retained.Remove(word, mask)
 			g.Topic.RecheckCopies(word, mask)
 		}
 	}
@@ -305,14 +305,14 @@ func (g *Group) unkeep(from, to uint64) {
 
 // unkeepAll records that all dead letters of a deleted group are gone, so that the next checkpoint can delete their copies.
 func (g *Group) unkeepAll() {
-	for word, mask := range g.Kept {
+	for word, mask := range g.Retained {
 		g.Topic.RecheckCopies(word, mask)
 	}
 }
 
 // SizeIn estimates the size of the i-th message of block b, for a redelivery under lease l. The estimate is the same on every node.
 func (l *Lease) SizeIn(b *block.Block, i uint32) uint64 {
-	if l.Kept {
+	if l.retained {
 		return keptBytes
 	}
 	return b.SizeOf(i)

@@ -16,8 +16,8 @@ import (
 // instead.
 func (gs *Set) DeliverNew(ds []proto.Delivery, g *Group, b *block.Block, i uint32, visibility int64) []proto.Delivery {
 	off := b.Base + uint64(i)
-	g.EntriesRead = -1 // XINFO then estimates it: maintaining it would slow every receive
-	l := g.GrantFirst(off, b.Dep(i), b.StreamOf(i), b.Expiry(i), gs.Stamp.Cluster, visibility)
+	g.entriesRead = -1 // XINFO then estimates it: maintaining it would slow every receive
+	l := g.StartFirstLease(off, b.Dep(i), b.StreamOf(i), b.Expiry(i), gs.Stamp.Cluster, visibility)
 	if key := b.Key(i); key.Coalesces() && gs.ClaimKey(g, off, l, key.ID()) != errs.OK {
 		return ds
 	}
@@ -36,7 +36,7 @@ func (gs *Set) DeliverAgain(ds []proto.Delivery, g *Group, v *proto.ReceiveView,
 	if last && *oneLast || !bytes.Charge(l.SizeIn(b, i), !bytes.NonEmpty) {
 		return ds, false
 	}
-	g.Grant(off, l, gs.Stamp.Cluster, v.Visibility)
+	g.StartLease(off, l, gs.Stamp.Cluster, v.Visibility)
 	if key := b.Key(i); key.Coalesces() && gs.ClaimKey(g, off, l, key.ID()) != errs.OK {
 		return ds, true
 	}
@@ -55,21 +55,21 @@ func (gs *Set) FinishReceive(g *Group, ds []proto.Delivery, consumer []byte) {
 	g.TakeTokens(len(ds), now.Cluster)
 	gs.Past.RecordConsumer(ds, consumer)
 	for i := range ds {
-		g.Ages.Note(now.Cluster, now.Wall-ds[i].PublishedAt)
+		g.Ages.note(now.Cluster, now.Wall-ds[i].PublishedAt)
 	}
 }
 
 // ExpiredRouted finds the message with this ID if its retention has ended but it still exists as a redriven dead letter, and a receive by
 // ID may take over its live lease (Lease.Routed). Otherwise it returns a nil block.
 func (gs *Set) ExpiredRouted(g *Group, id proto.MessageID, now int64) (*block.Block, uint32, error) {
-	if g == nil || len(g.Kept) == 0 {
+	if g == nil || len(g.Retained) == 0 {
 		return nil, 0, nil
 	}
 	off, ok, err := gs.Topics.OffsetOf(g.Topic, id)
 	if err != nil || !ok {
 		return nil, 0, err
 	}
-	if l := g.Find(off); l == nil || !l.Kept || !l.Routed || l.State != Leased || l.Deadline <= now || l.Expiry <= now || g.Topic.Removed(off) {
+	if l := g.Find(off); l == nil || !l.retained || !l.routed || l.state != Leased || l.deadline <= now || l.expiry <= now || g.Topic.Removed(off) {
 		return nil, 0, nil
 	}
 	return gs.Topics.BlockAt(g.Topic, nil, off)
@@ -92,15 +92,15 @@ func (gs *Set) delivery(b *block.Block, i uint32, g *Group, l *Lease) proto.Deli
 	off := b.Base + uint64(i)
 	return proto.Delivery{
 		ID:      b.ID(gs.Config.Shard, i),
-		Receipt: proto.Receipt{Shard: gs.Config.Shard, Topic: g.Topic.Inc, Group: g.Inc, Offset: off, Epoch: l.Epoch},
-		Stream:  b.StreamOf(i), Count: l.Count,
-		PublishedAt: b.PublishedWall(i), ExpiresAt: b.WallExpiry(i), LeaseUntil: gs.Stamp.Wall + l.Deadline - l.Granted,
+		Receipt: proto.Receipt{Shard: gs.Config.Shard, Topic: g.Topic.Inc, Group: g.Inc, Offset: off, Epoch: l.epoch},
+		Stream:  b.StreamOf(i), Count: l.count,
+		PublishedAt: b.PublishedWall(i), ExpiresAt: b.WallExpiry(i), LeaseUntil: gs.Stamp.Wall + l.deadline - l.deliveredAt,
 	}
 }
 
 // Redelivery builds the Delivery for an unacknowledged message from its lease and its block or dead-letter copy.
 func (gs *Set) Redelivery(g *Group, off uint64, l *Lease) (proto.Delivery, error) {
-	b, i, err := gs.Topics.BlockAt(g.Topic, g.Cur, off)
+	b, i, err := gs.Topics.BlockAt(g.Topic, g.blockHint, off)
 	if err != nil {
 		return proto.Delivery{}, err
 	}
@@ -110,12 +110,12 @@ func (gs *Set) Redelivery(g *Group, off uint64, l *Lease) (proto.Delivery, error
 // RedeliveryIn builds the Delivery for an unacknowledged message from its lease. The message is the i-th of block b.
 func (gs *Set) RedeliveryIn(b *block.Block, i uint32, g *Group, l *Lease) proto.Delivery {
 	d := gs.DeliveryAt(g.Topic, g, b, i)
-	d.Receipt.Epoch = l.Epoch
-	d.Count, d.Handoffs = l.Count, l.Handoffs
-	if l.Kept && l.Expiry != order.Never {
-		d.ExpiresAt = gs.WallAt(l.Expiry)
+	d.Receipt.Epoch = l.epoch
+	d.Count, d.Handoffs = l.count, l.handoffs
+	if l.retained && l.expiry != order.Never {
+		d.ExpiresAt = gs.WallAt(l.expiry)
 	}
-	d.LeaseUntil = gs.Stamp.Wall + l.Deadline - l.Granted
+	d.LeaseUntil = gs.Stamp.Wall + l.deadline - l.deliveredAt
 	return d
 }
 

@@ -48,16 +48,16 @@ func (p *Partition) Keeps(off uint64) bool {
 // Passed reports whether the group's cursor or the deployment's cursor has passed the message at off.
 func (g *Group) Passed(off, dep uint64) bool {
 	if dep == 0 || g.Parts == nil {
-		return off < g.Next
+		return off < g.next
 	}
 	p := g.Parts[dep]
 	switch {
 	case p == nil:
-		return off < g.Next
+		return off < g.next
 	case p.Keeps(off):
 		return false
 	}
-	return off < g.Next || off < p.next || p.excluded()
+	return off < g.next || off < p.next || p.excluded()
 }
 
 // Unread returns the first range of offsets at or after off that neither the group's cursor nor the cursor of deployment dep has passed.
@@ -71,7 +71,7 @@ func (g *Group) Unread(dep, off uint64) (from, to uint64, after proto.StreamID) 
 		}
 		off = max(off, p.next)
 	}
-	return max(off, g.Next), order.Endless, g.Pos
+	return max(off, g.next), order.Endless, g.lastID
 }
 
 // Reaches reports whether a message that no cursor has passed has a stream ID above the group's position, and so is deliverable.
@@ -155,7 +155,7 @@ func (gs *Set) Partition(g *Group, dep uint64) (*Partition, errs.Code, error) {
 	}
 	p := &Partition{}
 	g.Parts[dep] = p
-	g.Dirty = true
+	g.dirty = true
 	return p, errs.OK, nil
 }
 
@@ -167,16 +167,16 @@ func (g *Group) Pass(dep uint64, p *Partition, next uint64) {
 		return
 	}
 	visit := func(off uint64, l *Lease) {
-		if l.Dep != dep || g.Passed(off, dep) {
+		if l.dep != dep || g.Passed(off, dep) {
 			return
 		}
-		if l.State == SettledAhead {
-			g.Remove(off, l)
+		if l.state == AckedAhead {
+			g.remove(off, l)
 		} else {
-			g.Ahead--
+			g.ahead--
 		}
 	}
-	if g.Ahead > 0 {
+	if g.ahead > 0 {
 		for c := range g.ChunksIn(first, next) {
 			if !c.Evicted() || c.Summary.has(func(k entryClass) bool { return k.dep == dep }) {
 				g.EachIn(c, first, next, visit)
@@ -194,9 +194,9 @@ func (g *Group) Pass(dep uint64, p *Partition, next uint64) {
 		p.next = max(p.next, next)
 	}
 	if was && !p.Behind() {
-		g.Behind--
+		g.behind--
 	}
-	g.Dirty = true
+	g.dirty = true
 }
 
 // PassGone advances a deployment's cursor to its first live message and returns that message, or a nil block.
@@ -209,7 +209,7 @@ func (gs *Set) PassGone(g *Group, dep uint64, p *Partition) (*block.Block, uint3
 	case p.Behind():
 		g.Pass(dep, p, p.End())
 	default:
-		g.Pass(dep, p, g.Topic.Next)
+		g.Pass(dep, p, g.Topic.Next())
 	}
 	return b, i, err
 }
@@ -264,7 +264,7 @@ func (gs *Set) exclude(g *Group, s *proto.GroupSettings) (errs.Code, error) {
 		if p.excluded() {
 			continue
 		}
-		p.Open = append(p.Open, span{from: max(g.Next, p.next), to: order.Endless, after: g.Pos})
+		p.Open = append(p.Open, span{from: max(g.next, p.next), to: order.Endless, after: g.lastID})
 		p.next = 0
 	}
 	for dep, p := range g.Parts {
@@ -272,8 +272,8 @@ func (gs *Set) exclude(g *Group, s *proto.GroupSettings) (errs.Code, error) {
 			continue
 		}
 		last := &p.Open[len(p.Open)-1]
-		if last.from < g.Next {
-			last.to = g.Next
+		if last.from < g.next {
+			last.to = g.next
 			continue
 		}
 		p.next = last.from
@@ -285,23 +285,23 @@ func (gs *Set) exclude(g *Group, s *proto.GroupSettings) (errs.Code, error) {
 	return errs.OK, nil
 }
 
-// ResetPartitions resets all deployment cursors after the group's cursor was repositioned. Excluded deployments stay excluded.
-func (g *Group) ResetPartitions() {
-	g.Parts, g.Behind = nil, 0
+// resetPartitions resets all deployment cursors after the group's cursor was repositioned. Excluded deployments stay excluded.
+func (g *Group) resetPartitions() {
+	g.Parts, g.behind = nil, 0
 	g.resetKeyed()
 	for dep := range g.excludes {
 		if g.Parts == nil {
 			g.Parts = make(map[uint64]*Partition)
 		}
-		g.Parts[dep] = &Partition{Open: []span{{from: g.Next, to: order.Endless, after: g.Pos}}}
+		g.Parts[dep] = &Partition{Open: []span{{from: g.next, to: order.Endless, after: g.lastID}}}
 	}
 }
 
 func (g *Group) countBehind() {
-	g.Behind = 0
+	g.behind = 0
 	for _, p := range g.Parts {
 		if p.Behind() {
-			g.Behind++
+			g.behind++
 		}
 	}
 }
@@ -311,11 +311,11 @@ func (gs *Set) forgetParts(g *Group) error {
 	if len(g.Parts) == 0 {
 		return nil
 	}
-	b, i, err := gs.Topics.FirstLive(g.Topic, nil, g.Next, gs.Stamp.Cluster, false)
+	b, i, err := gs.Topics.FirstLive(g.Topic, nil, g.next, gs.Stamp.Cluster, false)
 	if err != nil {
 		return err
 	}
-	first := g.Topic.Next
+	first := g.Topic.Next()
 	if b != nil {
 		first = b.Base + uint64(i)
 	}
@@ -325,7 +325,7 @@ func (gs *Set) forgetParts(g *Group) error {
 		}
 	}
 	// Recount the unacknowledged messages that no cursor has passed: dropping a deployment's cursor can add old dead letters to them.
-	g.CountAhead()
+	g.countAhead()
 	return nil
 }
 
@@ -371,7 +371,7 @@ func (g *Group) parseParts(r *proto.Reader) {
 
 // FurthestCursor returns the highest offset that the group's cursor or any deployment's cursor has reached.
 func (g *Group) FurthestCursor() uint64 {
-	reach := g.Next
+	reach := g.next
 	for _, p := range g.Parts {
 		if reach = max(reach, p.next); p.excluded() {
 			reach = max(reach, p.Open[len(p.Open)-1].from)
@@ -383,7 +383,7 @@ func (g *Group) FurthestCursor() uint64 {
 // Undelivered reports whether a message is live and the group has not received it.
 func (g *Group) Undelivered(b *block.Block, i uint32, now int64) bool {
 	off := b.Base + uint64(i)
-	return b.Expiry(i) > now && !g.Topic.Removed(off) && !g.Passed(off, b.Dep(i)) && (g.Ahead == 0 || g.Find(off) == nil)
+	return b.Expiry(i) > now && !g.Topic.Removed(off) && !g.Passed(off, b.Dep(i)) && (g.ahead == 0 || g.Find(off) == nil)
 }
 
 // Awaited reports whether a current or past long poll on the group accepts messages of the deployment.

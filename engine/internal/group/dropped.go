@@ -98,7 +98,7 @@ func (gs *Set) dropHead(t *topic.Topic, left *int) error {
 		if b, i, err = gs.Topics.FirstLive(t, b, 0, now, true); err != nil {
 			return err
 		}
-		off := t.Next
+		off := t.Next()
 		if b != nil {
 			off = b.Base + uint64(i)
 		}
@@ -128,7 +128,7 @@ func Needed(t *topic.Topic, b *block.Block, i uint32, now int64) bool {
 			}
 			continue
 		}
-		if v, ok := g.View(off, l, now); ok && v.State != SettledAhead {
+		if v, ok := g.View(off, l, now); ok && v.state != AckedAhead {
 			g.Observe(l)
 			return true
 		}
@@ -142,7 +142,7 @@ func KeepsDeadLetter(t *topic.Topic, off uint64) bool {
 		return false
 	}
 	for _, g := range Of(t).ByName {
-		if g.Kept.Has(off) {
+		if g.Retained.Has(off) {
 			return true
 		}
 	}
@@ -152,12 +152,12 @@ func KeepsDeadLetter(t *topic.Topic, off uint64) bool {
 // firstKept returns a lower bound on the offsets of the dead letters that outlive their messages' retention. The topic's first offset must
 // not move beyond it, or those dead letters would count as removed.
 func (gs *Set) firstKept(t *topic.Topic) uint64 {
-	first := t.Next
+	first := t.Next()
 	for _, g := range Of(t).ByInc {
-		if len(g.Kept) > 0 || g.MayKeep() {
+		if len(g.Retained) > 0 || g.MayKeep() {
 			gs.Fold(g)
 		}
-		if len(g.Kept) > 0 {
+		if len(g.Retained) > 0 {
 			first = min(first, g.firstOffset())
 		}
 	}
@@ -187,7 +187,7 @@ func (gs *Set) trimExpired(t *topic.Topic) error {
 	if err != nil {
 		return err
 	}
-	first := t.Next
+	first := t.Next()
 	if b != nil {
 		first = b.Base + uint64(i)
 	}
@@ -203,15 +203,15 @@ func (gs *Set) Purge(t *topic.Topic) {
 	for _, inc := range incs {
 		g := groups[inc]
 		gs.Fold(g)
-		gs.Audit(g).Abandon(t.Next, proto.LostPurged)
-		g.Lose(proto.LostPurged, t.Delayed)
+		gs.Audit(g).abandon(t.Next(), proto.LostPurged)
+		g.Lose(proto.LostPurged, t.Delayed())
 	}
 	gs.Topics.Purge(t)
 	for _, inc := range incs {
 		g := groups[inc]
 		g.RemoveAll(Removal{To: order.Endless, Lost: proto.LostPurged})
-		g.Pos = t.Last
-		g.resetCursors(t.Next)
+		g.lastID = t.LastID()
+		g.resetCursors(t.Next())
 		gs.RecheckWaiters(g)
 	}
 }

@@ -19,31 +19,31 @@ type Group struct {
 	Name  string
 	Inc   uint64
 
-	// Pos is the stream ID of the last message that the cursor passed. Next caches the cursor as an offset: the first not yet examined.
-	Pos  proto.StreamID
-	Next uint64
-	// Epoch counts the leases granted. It never decreases, so receipts are unique.
-	Epoch                               uint64
-	Delivered, Redelivered, Acked       uint64
+	// lastID is the stream ID of the last message that the cursor passed. next caches the cursor as an offset: the first not yet examined.
+	lastID proto.StreamID
+	next   uint64
+	// epoch counts the leases granted. It never decreases, so receipts are unique.
+	epoch                               uint64
+	delivered, redelivered, acked       uint64
 	Chunks                              map[uint64]*Chunk
 	lastChunk                           atomic.Pointer[Chunk] // the chunk used last; atomic because concurrent queries also update it
-	Live                                int                   // number of entries in the unacknowledged set
-	Ahead                               int                   // number of unacknowledged-set messages ahead of the cursors, such as those received by ID
-	Inflight                            int                   // number of leases not yet marked as expired
-	leaseEnds, Pending, Ready, Expiring order.Timers
+	tracked                             int                   // number of entries in the unacknowledged set
+	ahead                               int                   // number of unacknowledged-set messages ahead of the cursors, such as those received by ID
+	inflight                            int                   // number of leases not yet marked as expired
+	leaseEnds, retries, ready, Expiring order.Timers
 	// indexed is the expected number of timers per heap, used to detect heaps that are mostly stale. It counts the unacknowledged messages
 	// in memory and the summary counters (entryClass) of evicted chunks.
 	indexed     int
-	Shift       uint8    // a chunk covers 1<<Shift offsets
+	shift       uint8    // a chunk covers 1<<Shift offsets
 	gone        []uint64 // keys of deleted chunks whose rows the next checkpoint deletes
-	Dirty       bool
+	dirty       bool
 	Settings    proto.GroupSettings // the effective settings, including overrides
 	Override    OverrideState
 	Lost        proto.Lost
 	Ledger      ledger.Ledger
 	losses      ledger.Losses // stored, but not hashed
 	policies    retryPolicies
-	ParkedCount int // number of dead letters
+	deadLetters int // number of dead letters
 	// noteBytes is the total size of the error texts in all chunks.
 	noteBytes int
 	streamGroup
@@ -53,49 +53,49 @@ type Group struct {
 	// skip.
 	Parts    map[uint64]*Partition
 	excludes map[uint64]bool
-	Behind   int // number of formerly excluded deployments with undelivered messages behind the group's cursor
+	behind   int // number of formerly excluded deployments with undelivered messages behind the group's cursor
 	// readyOf holds a heap of the due retries of each deployment; readyParts is the total number of items in them.
 	readyOf    map[uint64]*order.Timers
 	readyParts int
 	// Waits maps each deployment that a long poll on this node has waited for to the applied index at which the latest one began.
 	Waits map[string]uint64
-	// Kept holds the offsets of the dead letters, including redriven ones, that outlive their messages' retention.
-	Kept topic.OffsetSet
+	// Retained holds the offsets of the dead letters, including redriven ones, that outlive their messages' retention.
+	Retained topic.OffsetSet
 
 	// The remaining fields are local to this node and not replicated.
 	pool         *slotPool
 	pager        *pager
-	crowd        *shardLimit
+	shard        *shardLimit
 	level        *uint32      // the shard's feature level
-	Cur          *block.Block // the block that the group's cursor was last in; speeds up the next lookup
-	HasWaiters   bool         // a long poll has waited for this group on this node; stays set after the poll ends
-	ReportedDue  int64        // the due time last reported by NextDue or in Effects
-	ScheduledDue int64        // the time of the group's earliest timer in Set.Due, which rechecks its long polls
+	blockHint    *block.Block // the block that the group's cursor was last in; speeds up the next lookup
+	hasWaiters   bool         // a long poll has waited for this group on this node; stays set after the poll ends
+	reportedDue  int64        // the due time last reported by NextDue or in Effects
+	scheduledDue int64        // the time of the group's earliest timer in Set.due, which rechecks its long polls
 	number       uint64       // index in Set.All
 	touched      uint64       // Raft index at which the group was last queued for a check of its long polls
 	// Ages tracks the recent peak of message age at delivery, in milliseconds. Counts tracks the recent peak of the delivery counts of
 	// finished messages.
 	Ages, Counts peak
 	past         *pastLeases
-	// Fork is set only in a script's private copy of a group, and records what the script's commands depend on. Borrower points from the
-	// original group to that copy. Before cluster time CopyEarly, a script that removes stream entries copies this group first, because a
-	// recent script used the group after such a removal. Only the script's goroutine writes Borrower and CopyEarly, under the read lock.
-	Fork      *store.ForkReads
-	Borrower  *Group
-	CopyEarly int64
+	// fork is set only in a script's private copy of a group, and records what the script's commands depend on. clone points from the
+	// original group to that copy. Before cluster time copyEarly, a script that removes stream entries copies this group first, because a
+	// recent script used the group after such a removal. Only the script's goroutine writes clone and copyEarly, under the read lock.
+	fork      *store.ForkReads
+	clone     *Group
+	copyEarly int64
 	lastLoss  int64 // time of the last message loss that no command requested, such as an expiry
 	// expiredSeen is the last count of expired messages that a query derived, and when it first did.
 	expiredSeen atomic.Pointer[sighting]
 }
 
-// New returns an empty group at the start of t, with the unique number inc. Set.Add registers it.
+// New returns an empty group at the start of t, with the unique number inc. Set.add registers it.
 func New(t *topic.Topic, name string, inc uint64) *Group {
-	return &Group{Topic: t, Name: name, Inc: inc, Chunks: make(map[uint64]*Chunk), Shift: store.ChunkShift, pool: &slotPool{}, pager: &pager{}, crowd: &shardLimit{}, level: new(uint32), ScheduledDue: order.Never, ReportedDue: order.Never, streamGroup: streamGroup{EntriesRead: -1}}
+	return &Group{Topic: t, Name: name, Inc: inc, Chunks: make(map[uint64]*Chunk), shift: store.ChunkShift, pool: &slotPool{}, pager: &pager{}, shard: &shardLimit{}, level: new(uint32), scheduledDue: order.Never, reportedDue: order.Never, streamGroup: streamGroup{entriesRead: -1}}
 }
 
 // chunk returns the chunk of unacknowledged messages that covers an offset, or nil. The chunk's messages may be paged out.
 func (g *Group) chunk(off uint64) *Chunk {
-	key := off >> g.Shift
+	key := off >> g.shift
 	if c := g.lastChunk.Load(); c != nil && c.key == key {
 		return c
 	}
@@ -137,11 +137,11 @@ func (g *Group) Find(off uint64) *Lease {
 	return nil
 }
 
-// Touch marks the group and the chunk that covers off as dirty.
-func (g *Group) Touch(off uint64) {
+// touch marks the group and the chunk that covers off as dirty.
+func (g *Group) touch(off uint64) {
 	c := g.chunk(off)
-	c.Dirty, c.used, c.Oldest, c.idleRankMin = true, true, 0, 0
-	g.Dirty = true
+	c.dirty, c.used, c.oldest, c.idleRankMin = true, true, 0, 0
+	g.dirty = true
 	g.entryChanged(off)
 }
 
@@ -150,8 +150,8 @@ func (g *Group) insert(off, dep uint64, stream proto.StreamID) *Lease {
 	g.losses.Forget(off)
 	c := g.chunk(off)
 	if c == nil {
-		c = &Chunk{Slots: g.pool.take()}
-		g.putChunk(off>>g.Shift, c)
+		c = &Chunk{slots: g.pool.take()}
+		g.putChunk(off>>g.shift, c)
 		g.lastChunk.Store(c)
 	}
 	c = g.pager.open(c)
@@ -159,136 +159,136 @@ func (g *Group) insert(off, dep uint64, stream proto.StreamID) *Lease {
 	c.extendIDBounds(stream, c.live == 0)
 	i, ok := c.at(low)
 	if !ok {
-		c.Slots = slices.Insert(c.Slots, i, Lease{low: low, Dep: dep, Stream: stream})
+		c.slots = slices.Insert(c.slots, i, Lease{low: low, dep: dep, streamID: stream})
 		g.pager.charge(c)
 	} else {
-		c.Slots[i] = Lease{low: low, Dep: dep, Stream: stream}
+		c.slots[i] = Lease{low: low, dep: dep, streamID: stream}
 	}
 	c.live++
-	c.Dirty, g.Dirty, c.idleRankMin = true, true, 0
-	g.Live++
+	c.dirty, g.dirty, c.idleRankMin = true, true, 0
+	g.tracked++
 	g.indexed++
-	g.crowd.Held++
+	g.shard.Held++
 	if !g.Passed(off, dep) {
-		g.Ahead++
+		g.ahead++
 	}
-	return &c.Slots[i]
+	return &c.slots[i]
 }
 
-// Remove takes the message at an offset out of the group's unacknowledged set.
-func (g *Group) Remove(off uint64, l *Lease) {
+// remove takes the message at an offset out of the group's unacknowledged set.
+func (g *Group) remove(off uint64, l *Lease) {
 	g.recordLastLease(off, l)
 	if l.Running() {
-		g.CountInflight(-1)
+		g.countInflight(-1)
 	}
-	if !g.Passed(off, l.Dep) {
-		g.Ahead--
+	if !g.Passed(off, l.dep) {
+		g.ahead--
 	}
-	if l.State == SettledAhead {
-		g.Settled--
+	if l.state == AckedAhead {
+		g.ackedAhead--
 	} else {
 		g.entryChanged(off)
 	}
-	if l.Consumer != 0 {
-		g.SetOwner(off, l, nil)
+	if l.consumer != 0 {
+		g.setOwner(off, l, nil)
 	}
-	g.Live--
+	g.tracked--
 	g.indexed--
-	g.crowd.Held--
-	if l.State == Parked {
-		g.CountParked(-1)
+	g.shard.Held--
+	if l.state == DeadLetter {
+		g.countDeadLetters(-1)
 	}
-	g.SetLastError(off, nil)
-	if l.Kept {
-		l.Kept = false
+	g.setLastError(off, nil)
+	if l.retained {
+		l.retained = false
 		g.unkeep(off, off+1)
 	}
 	c := g.chunk(off)
-	l.State, l.Flags = slotFree, 0
+	l.state, l.flags = slotFree, 0
 	c.live--
-	c.Dirty, g.Dirty = true, true
+	c.dirty, g.dirty = true, true
 	if c.live == 0 {
 		g.deleteChunk(c)
-		g.pool.put(c.Slots)
+		g.pool.put(c.slots)
 		return
 	}
-	if len(c.Slots) > 64 && c.live < len(c.Slots)/4 {
-		c.Slots = slices.DeleteFunc(c.Slots, func(l Lease) bool { return l.State == slotFree })
+	if len(c.slots) > 64 && c.live < len(c.slots)/4 {
+		c.slots = slices.DeleteFunc(c.slots, func(l Lease) bool { return l.state == slotFree })
 	}
 }
 
-// Grant starts a new lease on an unacknowledged message and counts a delivery.
-func (g *Group) Grant(off uint64, l *Lease, now, visibility int64) {
+// StartLease starts a new lease on an unacknowledged message and counts a delivery.
+func (g *Group) StartLease(off uint64, l *Lease, now, visibility int64) {
 	if l.Running() {
-		g.CountInflight(-1)
+		g.countInflight(-1)
 	}
-	if l.Consumer != 0 {
-		g.SetOwner(off, l, nil)
+	if l.consumer != 0 {
+		g.setOwner(off, l, nil)
 	}
-	g.Epoch++
-	l.Epoch = g.Epoch
-	l.Count = l.NextCount()
-	l.Granted, l.Deadline = now, now+visibility
-	l.State, l.Flags, l.Routed, l.Claims = Leased, 0, false, 0
-	g.CountInflight(1)
-	g.Delivered++
-	if l.Count > 1 {
-		g.Redelivered++
+	g.epoch++
+	l.epoch = g.epoch
+	l.count = l.NextCount()
+	l.deliveredAt, l.deadline = now, now+visibility
+	l.state, l.flags, l.routed, l.claims = Leased, 0, false, 0
+	g.countInflight(1)
+	g.delivered++
+	if l.count > 1 {
+		g.redelivered++
 	}
-	g.Touch(off)
-	g.Schedule(&g.leaseEnds, order.Timer{At: l.Deadline, Off: off})
+	g.touch(off)
+	g.schedule(&g.leaseEnds, order.Timer{At: l.deadline, Off: off})
 }
 
 // AllowTakeOver lets a receive by ID take over a live lease as the same delivery.
 func (g *Group) AllowTakeOver(off uint64, l *Lease) {
-	l.Routed = true
-	g.Touch(off)
+	l.routed = true
+	g.touch(off)
 }
 
 // TakeOver transfers a lease to a consumer that requested the message by ID, after the holder allowed that (Lease.Routed). The lease gets a
 // new epoch, but the delivery count does not change.
 func (g *Group) TakeOver(off uint64, l *Lease, now, visibility int64) {
-	g.Epoch++
-	l.Epoch = g.Epoch
-	l.Granted, l.Deadline, l.Routed = now, now+visibility, false
-	g.Touch(off)
-	g.Schedule(&g.leaseEnds, order.Timer{At: l.Deadline, Off: off})
+	g.epoch++
+	l.epoch = g.epoch
+	l.deliveredAt, l.deadline, l.routed = now, now+visibility, false
+	g.touch(off)
+	g.schedule(&g.leaseEnds, order.Timer{At: l.deadline, Off: off})
 }
 
-// GrantFirst adds an entry for a message's first delivery and leases it.
-func (g *Group) GrantFirst(off, dep uint64, stream proto.StreamID, expiry, now, visibility int64) *Lease {
-	g.Received(off)
+// StartFirstLease adds an entry for a message's first delivery and leases it.
+func (g *Group) StartFirstLease(off, dep uint64, stream proto.StreamID, expiry, now, visibility int64) *Lease {
+	g.received(off)
 	l := g.insert(off, dep, stream)
-	l.Expiry = expiry
-	g.Grant(off, l, now, visibility)
-	g.Schedule(&g.Expiring, order.Timer{At: expiry, Off: off})
+	l.expiry = expiry
+	g.StartLease(off, l, now, visibility)
+	g.schedule(&g.Expiring, order.Timer{At: expiry, Off: off})
 	return l
 }
 
-// Release ends a lease and makes the message deliverable again at the given time. After BackoffFrom deliveries, a minimum backoff may make
+// release ends a lease and makes the message deliverable again at the given time. After BackoffFrom deliveries, a minimum backoff may make
 // that later.
-func (g *Group) Release(off uint64, l *Lease, at int64) {
-	g.releaseAt(off, l, max(at, l.Granted+backoff(l.Attempts())))
+func (g *Group) release(off uint64, l *Lease, at int64) {
+	g.releaseAt(off, l, max(at, l.deliveredAt+backoff(l.Attempts())))
 }
 
 // TakeBack releases a lease and undoes its increment of the delivery count.
 func (g *Group) TakeBack(off uint64, l *Lease, at int64) {
-	l.Count--
-	l.Base = min(l.Base, l.Count)
-	g.Release(off, l, at)
+	l.count--
+	l.exempt = min(l.exempt, l.count)
+	g.release(off, l, at)
 }
 
 func (g *Group) releaseAt(off uint64, l *Lease, at int64) {
-	g.CountInflight(-1)
-	l.State, l.Flags, l.Deadline, l.Routed = Released, 0, at, false
-	g.Touch(off)
-	g.Schedule(&g.Pending, order.Timer{At: at, Off: off})
+	g.countInflight(-1)
+	l.state, l.flags, l.deadline, l.routed = Released, 0, at, false
+	g.touch(off)
+	g.schedule(&g.retries, order.Timer{At: at, Off: off})
 }
 
 // HandOff ends a lease without counting it as a failed delivery. The message is deliverable at once.
 func (g *Group) HandOff(off uint64, l *Lease, now int64) {
-	l.Handoffs++
-	l.Base = min(l.Base+1, l.Count)
+	l.handoffs++
+	l.exempt = min(l.exempt+1, l.count)
 	g.releaseAt(off, l, now)
 }
 
@@ -297,21 +297,21 @@ func (g *Group) HandOff(off uint64, l *Lease, now int64) {
 func (g *Group) ExemptHold(off uint64) {
 	if *g.level >= feature.Level5 {
 		l := g.Find(off)
-		l.Base = l.Count
-		g.Touch(off)
+		l.exempt = l.count
+		g.touch(off)
 	}
 }
 
 // Extend changes the deadline of a live lease.
 func (g *Group) Extend(off uint64, l *Lease, deadline int64) {
-	l.Deadline = deadline
-	g.Touch(off)
-	g.Schedule(&g.leaseEnds, order.Timer{At: deadline, Off: off})
+	l.deadline = deadline
+	g.touch(off)
+	g.schedule(&g.leaseEnds, order.Timer{At: deadline, Off: off})
 }
 
 // Acknowledge ends a message that a consumer has processed.
 func (g *Group) Acknowledge(off uint64, l *Lease) {
-	g.Acked++
+	g.acked++
 	g.end(off, l, proto.NotLost)
 }
 
@@ -319,51 +319,51 @@ func (g *Group) Acknowledge(off uint64, l *Lease) {
 // set now if a cursor has passed it, and otherwise when one does.
 func (g *Group) end(off uint64, l *Lease, why proto.LossReason) {
 	g.loseAt(off, why)
-	g.Dirty = true
-	if g.Passed(off, l.Dep) {
-		g.Remove(off, l)
+	g.dirty = true
+	if g.Passed(off, l.dep) {
+		g.remove(off, l)
 		return
 	}
-	g.settleAhead(off, l)
+	g.ackAhead(off, l)
 }
 
-// settleAhead marks a message as finished but keeps it in the unacknowledged set, because the cursor has not reached it yet.
-func (g *Group) settleAhead(off uint64, l *Lease) {
+// ackAhead marks a message as finished but keeps it in the unacknowledged set, because the cursor has not reached it yet.
+func (g *Group) ackAhead(off uint64, l *Lease) {
 	g.recordLastLease(off, l)
 	if l.Running() {
-		g.CountInflight(-1)
+		g.countInflight(-1)
 	}
-	if l.Consumer != 0 {
-		g.SetOwner(off, l, nil)
+	if l.consumer != 0 {
+		g.setOwner(off, l, nil)
 	}
-	if l.State == Parked {
-		g.CountParked(-1)
+	if l.state == DeadLetter {
+		g.countDeadLetters(-1)
 	}
-	l.State, l.Flags, l.Deadline, l.Routed, l.Coalesced = SettledAhead, 0, order.Never, false, false
-	g.Settled++
-	g.Touch(off)
+	l.state, l.flags, l.deadline, l.routed, l.coalesced = AckedAhead, 0, order.Never, false, false
+	g.ackedAhead++
+	g.touch(off)
 }
 
-// Unsettled counts the messages in the group's unacknowledged set, except dead letters.
-func (g *Group) Unsettled() int { return g.Live - g.ParkedCount }
+// Unacked counts the messages in the group's unacknowledged set, except dead letters.
+func (g *Group) Unacked() int { return g.tracked - g.deadLetters }
 
 // Counted returns the number that is compared with the group's limit on unacknowledged messages: its live leases or, below feature level 3,
 // its whole unacknowledged set except dead letters.
 func (g *Group) Counted() int {
 	if *g.level >= feature.Level3 {
-		return g.Inflight
+		return g.inflight
 	}
-	return g.Unsettled()
+	return g.Unacked()
 }
 
-// CountInflight adds n, which may be negative, to the group's and the shard's counts of live leases.
-func (g *Group) CountInflight(n int) {
-	g.Inflight += n
-	g.crowd.leases += n
+// countInflight adds n, which may be negative, to the group's and the shard's counts of live leases.
+func (g *Group) countInflight(n int) {
+	g.inflight += n
+	g.shard.leases += n
 }
 
-// CountParked adds n, which may be negative, to the number of dead letters. They do not count against the shard's limit.
-func (g *Group) CountParked(n int) {
-	g.ParkedCount += n
-	g.crowd.Held -= n
+// countDeadLetters adds n, which may be negative, to the number of dead letters. They do not count against the shard's limit.
+func (g *Group) countDeadLetters(n int) {
+	g.deadLetters += n
+	g.shard.Held -= n
 }

@@ -40,7 +40,7 @@ func newFixture(t *testing.T) *fixture {
 }
 
 func (f *fixture) receive() {
-	b, i := f.At(f.g.Next)
+	b, i := f.At(f.g.next)
 	f.g.PassMessages(b, i+1)
 	f.gs.DeliverNew(nil, f.g, b, i, visibility)
 }
@@ -65,10 +65,10 @@ type counts struct {
 func (f *fixture) counts(g *Group) counts {
 	g.Fold(f.Now(), FoldAll)
 	_, retry := g.Retry()
-	c := counts{inflight: g.Inflight, unacknowledged: g.Unsettled(), dead: g.ParkedCount,
-		acknowledged: g.Acked, retryDue: retry != nil}
+	c := counts{inflight: g.inflight, unacknowledged: g.Unacked(), dead: g.deadLetters,
+		acknowledged: g.acked, retryDue: retry != nil}
 	for _, k := range g.Consumers {
-		c.owned += k.Pending
+		c.owned += k.pending
 	}
 	for _, n := range proto.LossCounts(&g.Lost) {
 		c.lost += n
@@ -155,7 +155,7 @@ func TestTransitionsKeepCountsTimersAndDirtyMarks(t *testing.T) {
 func TestHashDoesNotShowWhenLeasesWereExpired(t *testing.T) {
 	f := newFixture(t)
 	f.receive()
-	f.g.Grant(0, f.g.Find(0), f.Now(), visibility)
+	f.g.StartLease(0, f.g.Find(0), f.Now(), visibility)
 	f.Advance(time.Minute)
 	before := f.hash(f.g)
 	f.Want("counts", f.counts(f.g), counts{unacknowledged: 1, dead: 1, retryDue: true})
@@ -174,4 +174,25 @@ func TestLongPollsHearOnlyOfEarlierDueTimes(t *testing.T) {
 	f.Want("groups to recheck before it", len(f.gs.GroupsToRecheck()), 0)
 	f.Advance(time.Second)
 	f.Want("groups to recheck at it", len(f.gs.GroupsToRecheck()), 1)
+}
+
+func TestSearchForIdleEntriesSkipsUnchangedChunks(t *testing.T) {
+	f := newFixture(t)
+	l := f.g.Find(0)
+	idle := func() []uint64 { return f.gs.AppendIdle(nil, f.g, f.g.chunk(0), 1000, 1) }
+	f.gs.Claim(f.g, f.k, 0, l, f.Now(), 1)
+	f.Want("just delivered", idle(), "[]")
+	l.deliveredAt -= 1000
+	f.Want("after a change that only a scan would see", idle(), "[]")
+	f.gs.Claim(f.g, f.k, 0, l, f.Now()-1000, 1)
+	f.Want("after a transition", idle(), "[0]")
+}
+
+// Older releases stored the flag on entries that XNACK had released.
+func TestStoredRetryCannotBeTakenOver(t *testing.T) {
+	f := newFixture(t)
+	l := f.g.Find(0)
+	f.gs.ReleasePending(f.g, 0, l, 1, proto.ParkReleased)
+	l.routed = true
+	f.Want("flag after loading", f.reload().Find(0).routed, false)
 }

@@ -64,18 +64,18 @@ func (p *pastLeases) By(group, off, epoch uint64) string {
 
 // recordLastLease records a message's last lease when the group finishes with it. It skips dead letters, which no longer have a consumer.
 func (g *Group) recordLastLease(off uint64, l *Lease) {
-	if g.past == nil || g.Fork != nil || l.Idle() {
+	if g.past == nil || g.fork != nil || l.Idle() {
 		return
 	}
 	now := g.past.stamp.Cluster
-	if l.Count != math.MaxUint32 { // XNACK FATAL sets the count to the maximum
-		g.Counts.Note(now, int64(l.Count))
+	if l.count != math.MaxUint32 { // XNACK FATAL sets the count to the maximum
+		g.Counts.note(now, int64(l.count))
 	}
 	p := g.past.Slot(g.Inc, off)
-	if p.Group != g.Inc || p.Off != off || p.Epoch != l.Epoch {
+	if p.Group != g.Inc || p.Off != off || p.Epoch != l.epoch {
 		p.By = nil
 	}
-	*p = PastLease{g.Inc, off, l.Epoch, p.By, l.Granted, min(l.Deadline, now), l.Count, l.Consumer}
+	*p = PastLease{g.Inc, off, l.epoch, p.By, l.deliveredAt, min(l.deadline, now), l.count, l.consumer}
 }
 
 // peak tracks the maximum of a value over the current and the previous minute of cluster time. It is local to the node.
@@ -94,7 +94,7 @@ func (p *peak) turn(now int64) {
 	p.minute, p.now = now/minute, 0
 }
 
-func (p *peak) Note(now, value int64) {
+func (p *peak) note(now, value int64) {
 	p.turn(now)
 	p.now = max(p.now, value)
 }

@@ -11,16 +11,16 @@ import (
 // Nacked reports whether a pending entry was released and waits for no retry delay. It counts as
 // idle since the Unix epoch.
 func (l *Lease) Nacked(now int64) bool {
-	return l.releasedAndDue(now) || l.State == Released && l.Deadline == order.Never
+	return l.releasedAndDue(now) || l.state == Released && l.deadline == order.Never
 }
 
 // idleRank orders pending entries by their last delivery. With released, the entry comes before
 // all delivered ones, in the order of release.
 func (l *Lease) idleRank(released bool) int64 {
 	if released {
-		return math.MinInt64 + int64(l.Epoch)
+		return math.MinInt64 + int64(l.epoch)
 	}
-	return l.Granted
+	return l.deliveredAt
 }
 
 // LongestIdle returns the offsets of up to count pending entries that, at time at, have been idle
@@ -43,16 +43,16 @@ func (g *Group) LongestIdle(minIdle int64, count int, now, at int64) []uint64 {
 			best, rankMax = best[:count], best[count-1].rank
 		}
 	}
-	for c := range g.ChunksIn(g.Topic.First, order.Endless) {
+	for c := range g.ChunksIn(g.Topic.First(), order.Endless) {
 		if !c.MayPend(now) || c.idleRankMin != 0 && c.idleRankMin > rankMax {
 			continue
 		}
 		lowest := now
-		g.ScanChunk(c, 0, func(off uint64, l *Lease) bool {
-			if g.IsPending(l, now) {
-				lowest = min(lowest, l.idleRank(l.State == Released))
+		g.scanChunk(c, 0, func(off uint64, l *Lease) bool {
+			if g.isPending(l, now) {
+				lowest = min(lowest, l.idleRank(l.state == Released))
 				if rank := l.idleRank(l.Nacked(at)); rank <= rankMax && !l.HeldByHTTP(at) && !g.Topic.Removed(off) {
-					best = append(best, candidate{rank, l.Epoch, off})
+					best = append(best, candidate{rank, l.epoch, off})
 				}
 			}
 			return true

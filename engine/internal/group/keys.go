@@ -11,20 +11,20 @@ import (
 	"tercet.dev/tercet/internal/settings"
 )
 
-// A keyed group (see ByKey) delivers out of log order. It uses the same state as a receive by ID: a message delivered
+// A keyed group (see byKey) delivers out of log order. It uses the same state as a receive by ID: a message delivered
 // ahead of the cursor has an entry in the unacknowledged set, which remains after acknowledgement until the cursor passes it. A message
 // that waits for its key is simply undelivered, so counts, retention and paging need no special case. Package keyed picks the next message.
 
 type keyedGroup struct {
-	// Horizon is the end of the look-ahead window: messages at or above this offset are not yet considered for delivery. It bounds the
+	// lookAheadEnd is the end of the look-ahead window: messages at or above this offset are not yet considered for delivery. It bounds the
 	// index's memory and the work of one command.
-	Horizon uint64
-	Turns   turns
+	lookAheadEnd uint64
+	Turns        turns
 
-	// Keys is the group's index by message key, and Claims its index by concurrency key. Both are caches: they are not replicated, and are
+	// keyIndex is the group's index by message key, and Claims its index by concurrency key. Both are caches: they are not replicated, and are
 	// nil until they are needed.
-	Keys   KeyIndex
-	Claims *keyClaims
+	keyIndex KeyIndex
+	Claims   *keyClaims
 }
 
 // A KeyIndex is a group's index by message key, which package keyed implements. The group reports
@@ -38,19 +38,25 @@ type KeyIndex interface {
 	MessagesRemoved()
 }
 
-// UseKeyIndex makes x the index to which the group reports its changes. nil drops the index.
-func (g *Group) UseKeyIndex(x KeyIndex) { g.Keys = x }
+// UseKeyIndex makes x the index to which the group reports its changes.
+func (g *Group) UseKeyIndex(x KeyIndex) { g.keyIndex = x }
+
+// DropIndexes drops the indexes by message key and concurrency key. They are rebuilt on demand.
+func (g *Group) DropIndexes() { g.keyIndex, g.Claims = nil, nil }
 
 // ExtendLookAhead moves the end of the look-ahead window. index is given the range of offsets beyond
 // the window, and returns the offset up to which it has indexed them.
 func (g *Group) ExtendLookAhead(index func(from, to uint64) uint64) {
-	g.Horizon, g.Dirty = index(max(g.Horizon, g.NearestCursor()), g.Topic.Next), true
+	g.lookAheadEnd, g.dirty = index(max(g.lookAheadEnd, g.NearestCursor()), g.Topic.Next()), true
 }
 
-// ByKey reports whether the settings make a group deliver by key.
-func ByKey(s *proto.GroupSettings) bool {
+// byKey reports whether the settings make a group deliver by key.
+func byKey(s *proto.GroupSettings) bool {
 	return s.Ordered || s.Fair || s.KeyConcurrency > 0 || s.Extra != settings.Extra{} && keyRateOf(s).Enabled()
 }
+
+// Keyed reports whether the group delivers by message key.
+func (g *Group) Keyed() bool { return byKey(&g.Settings) }
 
 // Orders reports whether the messages of a key are delivered in publish order.
 func (g *Group) Orders(key uint64) bool { return key != 0 && g.Settings.Ordered }
@@ -71,15 +77,15 @@ func (g *Group) KeyLimit(key uint64) int {
 func (g *Group) rekey(old *proto.GroupSettings) {
 	s := &g.Settings
 	if s.Changes(old)&(proto.OnlyOrdered|proto.OnlyFair|proto.OnlyKeyConcurrency|proto.OnlyInitialDelay|proto.OnlyDeployment) != 0 || s.NotBefore != old.NotBefore {
-		g.Keys = nil
+		g.keyIndex = nil
 	}
 	if !s.Fair {
-		g.Turns.Clear()
+		g.Turns.clear()
 	}
 	switch {
-	case ByKey(s) && !ByKey(old):
+	case byKey(s) && !byKey(old):
 		Of(g.Topic).Keyed = append(Of(g.Topic).Keyed, g)
-	case !ByKey(s) && ByKey(old):
+	case !byKey(s) && byKey(old):
 		g.unkey()
 	}
 }
@@ -91,14 +97,14 @@ func (g *Group) unkey() {
 
 // resetKeyed discards the look-ahead window, key index and round-robin state, so that delivery by key restarts at the cursor.
 func (g *Group) resetKeyed() {
-	g.Horizon, g.Keys = 0, nil
-	g.Turns.Clear()
+	g.lookAheadEnd, g.keyIndex = 0, nil
+	g.Turns.clear()
 }
 
 // NearestCursor returns the lowest offset at which the group may still have an undelivered message, considering its own cursor and those of
 // its deployments.
 func (g *Group) NearestCursor() uint64 {
-	low := g.Next
+	low := g.next
 	for _, p := range g.Parts {
 		if len(p.Open) > 0 {
 			low = min(low, p.Open[0].from)
@@ -110,8 +116,8 @@ func (g *Group) NearestCursor() uint64 {
 // DeletedFrom tells the topic's groups that deliver by message key that XDEL or XTRIM removes messages, which may unblock keys.
 func (gs *Set) DeletedFrom(t *topic.Topic) {
 	for _, g := range Of(t).Keyed {
-		if g.Keys != nil {
-			g.Keys.MessagesRemoved()
+		if g.keyIndex != nil {
+			g.keyIndex.MessagesRemoved()
 		}
 		gs.RecheckWaiters(g)
 	}
@@ -140,8 +146,8 @@ func (a Rank) Before(b Rank) bool {
 
 // entryChanged tells a group's message key index that the unacknowledged message at an offset has changed or is gone.
 func (g *Group) entryChanged(off uint64) {
-	if g.Keys != nil {
-		g.Keys.LeaseChanged(off)
+	if g.keyIndex != nil {
+		g.keyIndex.LeaseChanged(off)
 	}
 }
 

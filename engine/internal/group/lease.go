@@ -9,52 +9,53 @@ import (
 
 // Lease is one entry of a group's unacknowledged set: a message that was delivered to the group and is not yet acknowledged.
 type Lease struct {
-	// Granted is the time of the last delivery. Deadline is when the lease ends or, for a released message, when it becomes deliverable.
-	// Expiry is when the message expires. All are in cluster time.
-	Granted, Deadline, Expiry int64
-	Stream                    proto.StreamID
-	// Epoch is the group-wide sequence number of this message's latest lease.
-	Epoch    uint64
-	Count    uint32
-	Consumer uint32 // 0 is reserved for the HTTP protocol
-	Dep      uint64 // the message's deployment
-	Base     uint32 // deliveries that do not count against MaxDeliveries: a hold, handoffs, and those before the last redrive
+	// deliveredAt is the time of the last delivery. deadline is when the lease ends or, for a released message, when it becomes deliverable.
+	// expiry is when the message expires. All are in cluster time.
+	deliveredAt, deadline, expiry int64
+	streamID                      proto.StreamID
+	// epoch is the group-wide sequence number of this message's latest lease.
+	epoch    uint64
+	count    uint32
+	consumer uint32 // 0 is reserved for the HTTP protocol
+	dep      uint64 // the message's deployment
+	exempt   uint32 // deliveries that do not count against MaxDeliveries: a hold, handoffs, and those before the last redrive
 	low      uint16 // offset within the chunk
-	Handoffs uint16 // deliveries given back without counting as failed (Group.HandOff)
-	// Claims is 0 unless the last delivery took a concurrency key. It then counts this message and those coalesced into it.
-	Claims uint16
-	Kept   bool // the message is or was a dead letter, and Expiry is later than its own retention allows
-	State  leaseState
-	Flags  uint8 // flagLapsed and flagReady, set by Group.Fold; local to the node, so not stored or hashed
-	// Routed is set if a receive by ID may take over this lease as the same delivery (see proto.Route).
-	Routed bool
-	Why    proto.ParkReason // the dead-letter reason, if State is Parked
-	// Coalesced marks a released message that will be acknowledged together with the next acknowledged message that has the same
+	handoffs uint16 // deliveries given back without counting as failed (Group.HandOff)
+	// claims is 0 unless the last delivery took a concurrency key. It then counts this message and those coalesced into it.
+	claims   uint16
+	retained bool // the message is or was a dead letter, and expiry is later than its own retention allows
+	state    State
+	flags    uint8 // flagLapsed and flagReady, set by Group.Fold; local to the node, so not stored or hashed
+	// routed is set if a receive by ID may take over this lease as the same delivery (see proto.Route).
+	routed bool
+	reason proto.ParkReason // the dead-letter reason, if state is DeadLetter
+	// coalesced marks a released message that will be acknowledged together with the next acknowledged message that has the same
 	// concurrency key.
-	Coalesced bool
+	coalesced bool
 }
 
-type leaseState uint8
+// State is the state of a Lease.
+type State uint8
 
 const (
-	slotFree leaseState = 0
-	// Leased: held by a consumer until Deadline.
-	Leased leaseState = 1
-	// Released: returned by the consumer, and deliverable again from Deadline.
-	Released leaseState = 2
-	// SettledAhead: received by ID and acknowledged before the group's cursor reached it. It stays in the set until the cursor passes,
+	slotFree State = 0
+	// Leased: held by a consumer until deadline.
+	Leased State = 1
+	// Released: returned by the consumer, and deliverable again from deadline.
+	Released State = 2
+	// AckedAhead: received by ID and acknowledged before the group's cursor reached it. It stays in the set until the cursor passes,
 	// so that it is not delivered again.
-	SettledAhead leaseState = 3
-	// Parked: dead-lettered at the time in Deadline. It stays until it is redriven, is dropped or expires, which may be later than the
+	AckedAhead State = 3
+	// DeadLetter: dead-lettered at the time in deadline. It stays until it is redriven, is dropped or expires, which may be later than the
 	// message's own expiry.
-	Parked leaseState = 4
+	DeadLetter State = 4
 )
 
 // Idle reports whether the message is acknowledged or a dead letter, so that it has no lease or retry timer, only an expiry.
-func (l *Lease) Idle() bool { return l.State >= SettledAhead }
+func (l *Lease) Idle() bool { return l.state >= AckedAhead }
 
 // Running reports whether the entry counts as a live lease: it is leased, and Group.Fold has not yet marked the lease as expired.
-func (l *Lease) Running() bool { return l.State == Leased && l.Flags&flagLapsed == 0 }
+func (l *Lease) Running() bool { return l.state == Leased && l.flags&flagLapsed == 0 }
 
 const (
 	flagLapsed = 1 << iota // the lease has expired and no longer counts as in flight
@@ -78,16 +79,16 @@ func backoff(count uint32) int64 {
 }
 
 // Attempts counts a message's deliveries, except those that were given back without counting as failed (handoffs).
-func (l *Lease) Attempts() uint32 { return l.Count - min(l.Count, uint32(l.Handoffs)) }
+func (l *Lease) Attempts() uint32 { return l.count - min(l.count, uint32(l.handoffs)) }
 
 // Due is when the message becomes deliverable again.
 func (l *Lease) Due() int64 {
-	if l.State == Leased {
-		return max(l.Deadline, l.Granted+backoff(l.Attempts()))
+	if l.state == Leased {
+		return max(l.deadline, l.deliveredAt+backoff(l.Attempts()))
 	}
-	return l.Deadline
+	return l.deadline
 }
 
 // NextCount returns the delivery count after one more delivery. It saturates, because XNACK FATAL
 // and RETRYCOUNT can set the maximum.
-func (l *Lease) NextCount() uint32 { return min(l.Count, math.MaxUint32-1) + 1 }
+func (l *Lease) NextCount() uint32 { return min(l.count, math.MaxUint32-1) + 1 }

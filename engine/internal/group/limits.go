@@ -40,7 +40,7 @@ func (gs *Set) Recount() {
 	c.Full = counted >= c.Limit && gs.countLargeGroups() >= c.Limit
 	if was && !c.Full {
 		for _, g := range gs.All {
-			if g != nil && g.HasWaiters {
+			if g != nil && g.hasWaiters {
 				gs.RecheckWaiters(g)
 			}
 		}
@@ -52,7 +52,7 @@ func (gs *Set) Recount() {
 // count differently.
 func (gs *Set) countLargeGroups() (held int) {
 	for _, g := range gs.All {
-		if g == nil || g.Live < gs.Limit.Allowance {
+		if g == nil || g.tracked < gs.Limit.Allowance {
 			continue
 		}
 		g.Fold(gs.Stamp.Cluster, FoldAll)
@@ -78,13 +78,13 @@ func (gs *Set) HasLargeGroup(t *topic.Topic) bool {
 // At level 2, messages acknowledged ahead of the cursor count against the limit until the cursor passes them. A set
 // filled with those would block the group forever, so a few extra deliveries are allowed.
 func (gs *Set) HasRoom(g *Group) bool {
-	return gs.HasRoomByID(g) || gs.Level == feature.Level2 && g.ParkedCount < limits.ParkedPerGroupMax &&
-		g.Unsettled()-g.Settled < min(gs.Limit.Allowance, gs.groupLimit(g))
+	return gs.HasRoomByID(g) || gs.Level == feature.Level2 && g.deadLetters < limits.ParkedPerGroupMax &&
+		g.Unacked()-g.ackedAhead < min(gs.Limit.Allowance, gs.groupLimit(g))
 }
 
 // HasRoomByID reports whether the group's limits allow the first delivery of a message by ID.
 func (gs *Set) HasRoomByID(g *Group) bool {
-	return g.Counted() < gs.UnsettledLimit(g) && (gs.Level >= feature.Level3 || g.ParkedCount < limits.ParkedPerGroupMax)
+	return g.Counted() < gs.UnackedLimit(g) && (gs.Level >= feature.Level3 || g.deadLetters < limits.ParkedPerGroupMax)
 }
 
 // HasRoomForRetry reports whether the group's limits allow a redelivery. Below feature level 3 it is always true, because the limits count
@@ -96,5 +96,5 @@ func (gs *Set) HasRoomForRetry(g *Group) bool {
 // HasRoomAt reports whether the group's limits allow another delivery at now. Queries cannot remove expired leases, so it discounts those
 // that have expired by now.
 func (gs *Set) HasRoomAt(g *Group, now int64) bool {
-	return gs.HasRoom(g) || gs.Level >= feature.Level3 && g.InflightAt(now) < gs.UnsettledLimit(g)
+	return gs.HasRoom(g) || gs.Level >= feature.Level3 && g.InflightAt(now) < gs.UnackedLimit(g)
 }

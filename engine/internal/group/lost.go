@@ -16,7 +16,7 @@ func (g *Group) countsLosses() bool { return *g.level >= feature.Level4 }
 func (g *Group) Lose(why proto.LossReason, n uint64) {
 	if n > 0 && why != proto.NotLost && g.countsLosses() {
 		proto.LossCounts(&g.Lost)[why] += n
-		if g.Dirty = true; !why.Requested() {
+		if g.dirty = true; !why.Requested() {
 			g.lastLoss = g.past.stamp.Cluster
 		}
 	}
@@ -52,18 +52,18 @@ func (g *Group) Outcome(off uint64, now int64) (proto.MessageState, proto.LossRe
 	return proto.StateLost, why
 }
 
-// Received records the first delivery of the message at off in the group's ledger, so that the message is not counted as expired
+// received records the first delivery of the message at off in the group's ledger, so that the message is not counted as expired
 // undelivered.
-func (g *Group) Received(off uint64) {
+func (g *Group) received(off uint64) {
 	if g.countsLosses() {
 		g.Ledger.MarkOne(off)
 		g.losses.Forget(off)
-		g.Dirty = true
+		g.dirty = true
 	}
 }
 
 func (g *Group) loseUndelivered(off uint64, why proto.LossReason) {
-	g.Received(off)
+	g.received(off)
 	g.loseAt(off, why)
 }
 
@@ -77,18 +77,18 @@ func (g *Group) Skip(b *block.Block, i uint32, now int64) {
 
 // RemoveAsLost removes a message from the unacknowledged set and counts it as lost, unless it was acknowledged. Group.Fold must have run.
 func (g *Group) RemoveAsLost(off uint64, l *Lease, why proto.LossReason) {
-	if l.State != SettledAhead {
+	if l.state != AckedAhead {
 		g.loseAt(off, why)
 	}
-	g.Remove(off, l)
+	g.remove(off, l)
 }
 
 // lossOnExpiry is the loss reason under which a delivered message in this state is counted when it expires.
 func (k EntryKind) lossOnExpiry() proto.LossReason {
 	switch k {
-	case KindParked:
+	case KindDeadLetter:
 		return proto.LostDeadLetterExpired
-	case KindSettled:
+	case KindAcked:
 		return proto.NotLost
 	default:
 		return proto.LostExpired
@@ -124,7 +124,7 @@ func (g *Group) lostAt(now int64) proto.Lost {
 		case s == nil || !s.Current(now):
 			g.EachIn(c, 0, order.Endless, func(off uint64, l *Lease) {
 				switch v, there := g.View(off, l, now); {
-				case there && v.State != SettledAhead:
+				case there && v.state != AckedAhead:
 				case g.spent(l, now), g.outOfTime(off, l, now):
 					add(g.lossOnGiveUp(l), 1)
 				case !there:
@@ -152,14 +152,14 @@ func (a Auditor) firstLive(hint *block.Block, off uint64) (*block.Block, uint64)
 	b, i, err := a.Gs.Topics.FirstLive(a.G.Topic, hint, off, a.Now, false)
 	store.MustRead(err)
 	if b == nil {
-		return nil, a.G.Topic.Next
+		return nil, a.G.Topic.Next()
 	}
 	return b, b.Base + uint64(i)
 }
 
 // frontier returns the offset of the first live message that the group may still receive for the first time.
 func (a Auditor) frontier() uint64 {
-	_, off := a.firstLive(a.G.Cur, max(a.G.NearestCursor(), a.G.Ledger.Low))
+	_, off := a.firstLive(a.G.blockHint, max(a.G.NearestCursor(), a.G.Ledger.Low))
 	return off
 }
 
@@ -179,7 +179,7 @@ func (a Auditor) Lost() (lost proto.Lost, last int64) {
 	}
 	if n := a.expiredUndelivered(); n > 0 {
 		proto.LossCounts(&lost)[proto.LostExpired] += n
-		last = max(last, min(a.firstSeen(proto.LossCounts(&lost)[proto.LostExpired]), g.Topic.TopExpiry))
+		last = max(last, min(a.firstSeen(proto.LossCounts(&lost)[proto.LostExpired]), g.Topic.LastExpiry()))
 	}
 	return lost, last
 }
@@ -206,32 +206,32 @@ func (a Auditor) WriteOff(to uint64, why proto.LossReason) {
 		}
 		g.Lose(proto.LostExpired, expired)
 		g.Lose(why, g.Ledger.Close(to)-expired)
-		g.Dirty = true
+		g.dirty = true
 	}
 }
 
-// Abandon counts the undelivered messages below offset to as lost, for a command that moves the group's cursors and then calls ResetLedger.
-// It first counts the expired messages that follow a live one, because ResetLedger cannot distinguish them from messages that expired
+// abandon counts the undelivered messages below offset to as lost, for a command that moves the group's cursors and then calls resetLedger.
+// It first counts the expired messages that follow a live one, because resetLedger cannot distinguish them from messages that expired
 // before the group existed.
-func (a Auditor) Abandon(to uint64, why proto.LossReason) {
+func (a Auditor) abandon(to uint64, why proto.LossReason) {
 	g := a.G
 	if !g.countsLosses() {
 		return
 	}
 	if live, exact := a.buildLedger(); exact {
-		owed := g.Ledger.Unaccounted(g.Topic.Next)
-		g.Lose(proto.LostExpired, owed-min(owed, live.Unaccounted(g.Topic.Next)))
+		owed := g.Ledger.Unaccounted(g.Topic.Next())
+		g.Lose(proto.LostExpired, owed-min(owed, live.Unaccounted(g.Topic.Next())))
 		g.Ledger = live
 	}
 	a.WriteOff(to, why)
 }
 
-// ResetLedger rebuilds the group's record of received offsets, so that only messages that are now live and undelivered can later be counted
+// resetLedger rebuilds the group's record of received offsets, so that only messages that are now live and undelivered can later be counted
 // as lost.
-func (a Auditor) ResetLedger() {
+func (a Auditor) resetLedger() {
 	if g := a.G; g.countsLosses() {
 		g.Ledger, _ = a.buildLedger()
-		g.Dirty = true
+		g.dirty = true
 	}
 }
 
@@ -241,7 +241,7 @@ func (a Auditor) buildLedger() (l ledger.Ledger, exact bool) {
 	g, t := a.G, a.G.Topic
 	b, off := a.firstLive(nil, g.NearestCursor())
 	l.Low = off
-	if !t.Mixed && t.Marked == 0 && g.Ahead == 0 && len(g.Parts) == 0 {
+	if !t.ExpiresOutOfOrder() && t.Marked() == 0 && g.ahead == 0 && len(g.Parts) == 0 {
 		return l, true
 	}
 	for blocks, left := SkipsMax, a.Gs.ScanLimit(); b != nil && blocks > 0 && left > 0; left-- {
@@ -260,15 +260,15 @@ func (a Auditor) buildLedger() (l ledger.Ledger, exact bool) {
 	}
 	from := max(off, g.FurthestCursor())
 	l.Add(off, from, from-off)
-	given := t.MarksIn(from, t.Next)
-	for c := range g.ChunksIn(from, t.Next) {
-		g.EachIn(c, from, t.Next, func(off uint64, entry *Lease) {
+	given := t.MarksIn(from, t.Next())
+	for c := range g.ChunksIn(from, t.Next()) {
+		g.EachIn(c, from, t.Next(), func(off uint64, entry *Lease) {
 			if _, there := g.View(off, entry, a.Now); there && !t.Removed(off) {
 				given++
 			}
 		})
 	}
-	l.Add(from, t.Next, given)
+	l.Add(from, t.Next(), given)
 	return l, false
 }
 
@@ -280,18 +280,18 @@ func (a Auditor) BeforeRemove(b *block.Block, i uint32, why proto.LossReason) {
 	}
 }
 
-// BeforeSeek prepares a group for moving its cursor to offset to. It removes all unacknowledged messages except dead letters, and counts
+// beforeSeek prepares a group for moving its cursor to offset to. It removes all unacknowledged messages except dead letters, and counts
 // those that will not be delivered again as lost (skipped). The group's expired leases must have been processed (Group.Fold).
-func (a Auditor) BeforeSeek(to uint64) {
+func (a Auditor) beforeSeek(to uint64) {
 	g := a.G
 	if !g.countsLosses() {
 		return
 	}
-	a.Abandon(to, proto.LostSkipped)
+	a.abandon(to, proto.LostSkipped)
 	pending := func(kind EntryKind, _ uint32) bool { return kind.Pending() }
-	if len(g.Kept) > 0 {
+	if len(g.Retained) > 0 {
 		g.Each(func(off uint64, l *Lease) {
-			if !l.Kept || l.Idle() {
+			if !l.retained || l.Idle() {
 				return
 			}
 			if _, live := a.firstLive(nil, off); live != off { // a redriven dead letter whose original message has expired cannot be delivered again after the seek

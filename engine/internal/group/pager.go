@@ -86,7 +86,7 @@ func (p *pager) unlink(c *Chunk) {
 
 // charge updates the memory accounting after a resident chunk's capacity has changed.
 func (p *pager) charge(c *Chunk) {
-	cost := cap(c.Slots) + store.ChunkOverhead
+	cost := cap(c.slots) + store.ChunkOverhead
 	p.Slots += cost - int(c.cost)
 	c.cost = int32(cost)
 }
@@ -146,13 +146,13 @@ func (p *pager) evict(c *Chunk) {
 	}
 	row := c.AppendRow(p.gs.RowBuf[:0], g, now)
 	p.gs.RowBuf = row[:0]
-	if c.Dirty || c.saving {
+	if c.dirty || c.saving {
 		c.unsaved = bytes.Clone(row)
 		p.gs.DirtyBytes.Add(int64(len(row)))
 	}
 	p.unlink(c)
 	c.Summary = c.summarize(now, xxhash.Sum64(row))
-	c.Slots, c.notes = nil, nil
+	c.slots, c.notes = nil, nil
 	g.indexed += len(c.Summary.classes) - c.live
 	g.indexSummary(c)
 	g.compactHeaps()
@@ -161,13 +161,13 @@ func (p *pager) evict(c *Chunk) {
 // pageIn reads an evicted chunk's messages back into memory. The caller holds the write lock.
 func (p *pager) pageIn(c *Chunk) {
 	g, s, read := c.group, c.Summary, p.read(c)
-	c.Slots, c.notes, c.Summary, c.unsaved, c.used = read.Slots, read.notes, nil, nil, true
+	c.slots, c.notes, c.Summary, c.unsaved, c.used = read.slots, read.notes, nil, nil, true
 	p.link(c)
 	g.indexed += c.live - len(s.classes)
-	for i := range c.Slots {
-		l := &c.Slots[i]
+	for i := range c.slots {
+		l := &c.slots[i]
 		if !l.Idle() && !l.Running() && l.Due() <= p.gs.Stamp.Cluster {
-			l.Flags |= flagReady // the retry is already due, so it goes straight to the heap of due retries
+			l.flags |= flagReady // the retry is already due, so it goes straight to the heap of due retries
 		}
 		g.index(c.offset(l), l)
 	}
@@ -196,9 +196,9 @@ func (p *pager) read(c *Chunk) *Chunk {
 	if err != nil {
 		store.MustRead(fmt.Errorf("engine: reading unacknowledged messages of group %q at offset %d: %w", c.group.Name, c.Base, err))
 	}
-	for i := range read.Slots {
-		if l := &read.Slots[i]; l.State == Leased && l.Deadline <= c.Summary.at {
-			l.Flags = flagLapsed
+	for i := range read.slots {
+		if l := &read.slots[i]; l.state == Leased && l.deadline <= c.Summary.at {
+			l.flags = flagLapsed
 		}
 	}
 	return read
@@ -227,7 +227,7 @@ func (p *pager) decode(c *Chunk) (read *Chunk, err error) {
 // Saved releases the in-memory rows of evicted chunks once the checkpoint batch that holds them is committed.
 func (p *pager) Saved() {
 	for _, c := range p.saving {
-		if c.saving = false; !c.Dirty {
+		if c.saving = false; !c.dirty {
 			c.unsaved = nil
 		}
 	}

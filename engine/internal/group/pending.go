@@ -15,21 +15,21 @@ import (
 // streamGroup is the Valkey-specific state of a group. The pending entries list is the group's unacknowledged set, in which HTTP leases
 // belong to consumer 0.
 type streamGroup struct {
-	// Valkey is set for groups created by XGROUP CREATE, which may have more unacknowledged entries.
-	Valkey bool
-	// EntriesRead counts the entries read, -1 while that is not known.
-	EntriesRead int64
-	// Version counts the commands that may have changed the group, from feature level 4 on. A script's writes are committed only if the
+	// valkey is set for groups created by XGROUP CREATE, which may have more unacknowledged entries.
+	valkey bool
+	// entriesRead counts the entries read, -1 while that is not known.
+	entriesRead int64
+	// version counts the commands that may have changed the group, from feature level 4 on. A script's writes are committed only if the
 	// groups that it used still have the versions that it saw.
-	Version uint64
+	version uint64
 
 	Consumers     map[string]*Consumer
 	byNum         map[uint32]*Consumer
 	consumerCount uint32 // the last numeric ID assigned to a consumer
 	goneConsumers []uint32
 
-	order   []uint64 // keys of the chunks, sorted
-	Settled int      // number of messages acknowledged before the cursor reached them; they stay in the unacknowledged set but are not pending
+	order      []uint64 // keys of the chunks, sorted
+	ackedAhead int      // number of messages acknowledged before the cursor reached them; they stay in the unacknowledged set but are not pending
 }
 
 // Flags of a group's row.
@@ -40,11 +40,11 @@ const (
 )
 
 func (s *streamGroup) append(b []byte) []byte {
-	b = append(b, proto.Flags(s.Valkey, s.Version > 0))
-	if s.Version > 0 {
-		b = binary.AppendUvarint(b, s.Version)
+	b = append(b, proto.Flags(s.valkey, s.version > 0))
+	if s.version > 0 {
+		b = binary.AppendUvarint(b, s.version)
 	}
-	b = codec.AppendVarint(b, s.EntriesRead)
+	b = codec.AppendVarint(b, s.entriesRead)
 	return binary.AppendUvarint(b, uint64(s.consumerCount))
 }
 
@@ -54,29 +54,29 @@ func parseStreamGroup(r *proto.Reader) streamGroup {
 	if f&groupVersioned != 0 {
 		version = r.Uvarint()
 	}
-	return streamGroup{Valkey: f&groupValkey != 0, Version: version, EntriesRead: r.Varint(), consumerCount: uint32(r.UpTo(1<<32 - 1))}
+	return streamGroup{valkey: f&groupValkey != 0, version: version, entriesRead: r.Varint(), consumerCount: uint32(r.UpTo(1<<32 - 1))}
 }
 
-// SetOwner makes c the owner of an unacknowledged message. nil means the HTTP consumer.
-func (g *Group) SetOwner(off uint64, l *Lease, c *Consumer) {
-	if l.Consumer != 0 {
-		g.byNum[l.Consumer].Pending--
+// setOwner makes c the owner of an unacknowledged message. nil means the HTTP consumer.
+func (g *Group) setOwner(off uint64, l *Lease, c *Consumer) {
+	if l.consumer != 0 {
+		g.byNum[l.consumer].pending--
 	}
-	l.Consumer = 0
+	l.consumer = 0
 	if c != nil {
-		l.Consumer = c.Num
-		c.Pending++
-		g.chunk(off).noteConsumer(c.Num)
+		l.consumer = c.num
+		c.pending++
+		g.chunk(off).noteConsumer(c.num)
 	}
 }
 
 // pendingCount returns the length of the pending list. Expired leases must have been cleaned up.
-func (g *Group) pendingCount() int { return g.Live - g.Settled - g.ParkedCount }
+func (g *Group) pendingCount() int { return g.tracked - g.ackedAhead - g.deadLetters }
 
-// IsPending reports whether XPENDING would list a message at now: it is leased or released, has not expired, and is not due to be
+// isPending reports whether XPENDING would list a message at now: it is leased or released, has not expired, and is not due to be
 // dead-lettered.
-func (g *Group) IsPending(l *Lease, now int64) bool {
-	pending := (l.State == Leased || l.State == Released) && l.Expiry > now && !g.spent(l, now)
+func (g *Group) isPending(l *Lease, now int64) bool {
+	pending := (l.state == Leased || l.state == Released) && l.expiry > now && !g.spent(l, now)
 	if pending {
 		g.Observe(l)
 	}
@@ -85,26 +85,26 @@ func (g *Group) IsPending(l *Lease, now int64) bool {
 
 // HeldByHTTP reports whether the entry has an unexpired HTTP lease.
 func (l *Lease) HeldByHTTP(now int64) bool {
-	return l.Consumer == 0 && l.State == Leased && l.Deadline > now
+	return l.consumer == 0 && l.state == Leased && l.deadline > now
 }
 
 // IdleAt returns the time since the last delivery. It is 0 if now is earlier, as in a script that started before the delivery.
-func (l *Lease) IdleAt(now int64) int64 { return max(now-l.Granted, 0) }
+func (l *Lease) IdleAt(now int64) int64 { return max(now-l.deliveredAt, 0) }
 
-func (l *Lease) releasedAndDue(now int64) bool { return l.State == Released && l.Deadline <= now }
+func (l *Lease) releasedAndDue(now int64) bool { return l.state == Released && l.deadline <= now }
 
 // Unowned reports whether a pending entry has no owner: it was released, or its HTTP lease expired.
-func (l *Lease) Unowned(now int64) bool { return l.Consumer == 0 && !l.HeldByHTTP(now) }
+func (l *Lease) Unowned(now int64) bool { return l.consumer == 0 && !l.HeldByHTTP(now) }
 
 // SkippedByRead reports whether XREADGROUP ">" skips this message, instead of delivering it again, when the message is in the
 // unacknowledged set ahead of the group's cursor.
 func (l *Lease) SkippedByRead(now int64) bool {
-	return l.State == SettledAhead || l.State == Parked || l.HeldByHTTP(now)
+	return l.state == AckedAhead || l.state == DeadLetter || l.HeldByHTTP(now)
 }
 
 // FindID returns the pending entry with that ID, nil if there is none.
 func (g *Group) FindID(id proto.StreamID, now int64) (uint64, *Lease) {
-	return g.findWith(id, func(_ uint64, l *Lease) bool { return g.IsPending(l, now) })
+	return g.findWith(id, func(_ uint64, l *Lease) bool { return g.isPending(l, now) })
 }
 
 // chunkFor returns the index in g.order of the last chunk that starts at or before id, or -1. It assumes that IDs increase with offsets.
@@ -117,18 +117,18 @@ func (g *Group) findWith(id proto.StreamID, wanted func(off uint64, l *Lease) bo
 	g.pager.TrimInApply()
 	// From feature level 3, use binary search only if stream IDs rise with offsets. After XSETID has lowered the last ID (Rewound) they may
 	// not, and the result would depend on which chunks this node has evicted.
-	if k := g.chunkFor(id); k >= 0 && (!g.Topic.Rewound || *g.level < feature.Level3) {
+	if k := g.chunkFor(id); k >= 0 && (!g.Topic.Rewound() || *g.level < feature.Level3) {
 		if c := g.Chunks[g.order[k]]; !c.Evicted() || c.Covers(id) {
-			s := g.pager.open(c).Slots
-			i := sort.Search(len(s), func(i int) bool { return !proto.Less(s[i].Stream, id) })
-			for ; i < len(s) && s[i].Stream == id; i++ {
-				if off := c.offset(&s[i]); s[i].State != slotFree && wanted(off, &s[i]) {
+			s := g.pager.open(c).slots
+			i := sort.Search(len(s), func(i int) bool { return !proto.Less(s[i].streamID, id) })
+			for ; i < len(s) && s[i].streamID == id; i++ {
+				if off := c.offset(&s[i]); s[i].state != slotFree && wanted(off, &s[i]) {
 					return off, &s[i]
 				}
 			}
 		}
 	}
-	if !g.Topic.Rewound {
+	if !g.Topic.Rewound() {
 		return 0, nil
 	}
 	return g.searchAll(id, wanted)
@@ -137,8 +137,8 @@ func (g *Group) findWith(id proto.StreamID, wanted func(off uint64, l *Lease) bo
 // searchAll finds an unacknowledged entry by stream ID with a linear scan, for a topic whose IDs may be out of order.
 func (g *Group) searchAll(id proto.StreamID, wanted func(off uint64, l *Lease) bool) (at uint64, found *Lease) {
 	for c := range g.ChunksIn(0, order.Endless) {
-		if c.Covers(id) && !g.ScanChunk(c, 0, func(off uint64, l *Lease) bool {
-			if l.Stream == id && wanted(off, l) {
+		if c.Covers(id) && !g.scanChunk(c, 0, func(off uint64, l *Lease) bool {
+			if l.streamID == id && wanted(off, l) {
 				at, found = off, l
 			}
 			return found == nil
@@ -153,100 +153,100 @@ func (g *Group) searchAll(id proto.StreamID, wanted func(off uint64, l *Lease) b
 // visit returns false. visit may remove the entry it is given, and no other.
 func (g *Group) EachFrom(from proto.StreamID, c *Consumer, now int64, visit func(off uint64, l *Lease) bool) {
 	start := uint64(0)
-	if k := g.chunkFor(from); k >= 0 && !g.Topic.Rewound {
+	if k := g.chunkFor(from); k >= 0 && !g.Topic.Rewound() {
 		first := g.Chunks[g.order[k]]
 		start = first.Base
-		if i := sort.Search(len(first.Slots), func(i int) bool { return !proto.Less(first.Slots[i].Stream, from) }); i > 0 {
-			start = first.offset(&first.Slots[i-1])
+		if i := sort.Search(len(first.slots), func(i int) bool { return !proto.Less(first.slots[i].streamID, from) }); i > 0 {
+			start = first.offset(&first.slots[i-1])
 		}
 	}
 	for ch := range g.ChunksIn(start, order.Endless) {
-		if !ch.MayPend(now) || c != nil && !ch.mayHold(c.Num) {
+		if !ch.MayPend(now) || c != nil && !ch.mayHold(c.num) {
 			continue
 		}
-		if !g.ScanChunk(ch, start, func(off uint64, l *Lease) bool {
-			return proto.Less(l.Stream, from) || c != nil && l.Consumer != c.Num || !g.IsPending(l, now) || visit(off, l)
+		if !g.scanChunk(ch, start, func(off uint64, l *Lease) bool {
+			return proto.Less(l.streamID, from) || c != nil && l.consumer != c.num || !g.isPending(l, now) || visit(off, l)
 		}) {
 			return
 		}
 	}
 }
 
-// Take leases an unacknowledged entry to c with the given delivery time, deadline and count.
-func (g *Group) Take(off uint64, l *Lease, c *Consumer, granted, deadline int64, count uint32) {
+// leaseTo leases an unacknowledged entry to c with the given delivery time, deadline and count.
+func (g *Group) leaseTo(off uint64, l *Lease, c *Consumer, granted, deadline int64, count uint32) {
 	if l.Running() {
-		g.CountInflight(-1)
+		g.countInflight(-1)
 	}
-	if l.State == SettledAhead {
-		g.Settled--
+	if l.state == AckedAhead {
+		g.ackedAhead--
 	}
-	g.SetOwner(off, l, c)
-	g.Epoch++
-	l.Epoch = g.Epoch
-	l.Granted, l.Deadline, l.Count = granted, deadline, count
-	l.Base = min(l.Base, count) // XCLAIM RETRYCOUNT may set the count back
-	l.State, l.Flags, l.Routed, l.Claims, l.Coalesced = Leased, 0, false, 0, false
-	g.CountInflight(1)
-	g.Touch(off)
-	g.Schedule(&g.leaseEnds, order.Timer{At: deadline, Off: off})
+	g.setOwner(off, l, c)
+	g.epoch++
+	l.epoch = g.epoch
+	l.deliveredAt, l.deadline, l.count = granted, deadline, count
+	l.exempt = min(l.exempt, count) // XCLAIM RETRYCOUNT may set the count back
+	l.state, l.flags, l.routed, l.claims, l.coalesced = Leased, 0, false, 0, false
+	g.countInflight(1)
+	g.touch(off)
+	g.schedule(&g.leaseEnds, order.Timer{At: deadline, Off: off})
 }
 
-// Put inserts an entry into the unacknowledged set. It must not be there already.
-func (g *Group) Put(off, dep uint64, stream proto.StreamID, expiry int64) *Lease {
+// put inserts an entry into the unacknowledged set. It must not be there already.
+func (g *Group) put(off, dep uint64, stream proto.StreamID, expiry int64) *Lease {
 	if !g.Passed(off, dep) {
 		// Record the first delivery, so that the message is not later counted as lost. Only XCLAIM or XNACK with FORCE gets here with a
 		// message ahead of the cursors; XREADGROUP records its own deliveries.
-		g.Received(off)
+		g.received(off)
 	}
 	l := g.insert(off, dep, stream)
-	l.Expiry = expiry
+	l.expiry = expiry
 	if expiry != order.Never {
 		if g.overgrown(len(g.Expiring)) {
-			g.Rebuild() // drop the stale timers; the new Lease has no state yet, so Rebuild adds no timer for it
+			g.rebuild() // drop the stale timers; the new Lease has no state yet, so rebuild adds no timer for it
 		}
 		g.Expiring.Push(order.Timer{At: expiry, Off: off})
 	}
 	return l
 }
 
-// CountAhead recounts the unacknowledged set's entries that no cursor has passed. Expired leases must have been cleaned up.
-func (g *Group) CountAhead() {
-	g.Ahead = 0
+// countAhead recounts the unacknowledged set's entries that no cursor has passed. Expired leases must have been cleaned up.
+func (g *Group) countAhead() {
+	g.ahead = 0
 	for c := range g.ChunksIn(0, order.Endless) {
 		if c.Evicted() {
 			if n, ok := g.AheadIn(c); ok {
-				g.Ahead += n
+				g.ahead += n
 				continue
 			}
 		}
 		g.EachIn(c, 0, order.Endless, func(off uint64, l *Lease) {
-			if !g.Passed(off, l.Dep) {
-				g.Ahead++
+			if !g.Passed(off, l.dep) {
+				g.ahead++
 			}
 		})
 	}
 }
 
-// Drop removes an acknowledged or deleted entry from the unacknowledged set. An entry received by ID over HTTP ahead of the cursor stays
+// drop removes an acknowledged or deleted entry from the unacknowledged set. An entry received by ID over HTTP ahead of the cursor stays
 // there, marked as acknowledged. One that a Valkey command left pending ahead of the cursor (XCLAIM FORCE, a backward XGROUP SETID) is
 // delivered again by ">", as on Valkey.
-func (g *Group) Drop(off uint64, l *Lease) {
-	if !g.Passed(off, l.Dep) && l.Consumer == 0 {
-		g.settleAhead(off, l)
+func (g *Group) drop(off uint64, l *Lease) {
+	if !g.Passed(off, l.dep) && l.consumer == 0 {
+		g.ackAhead(off, l)
 		return
 	}
-	g.Remove(off, l)
+	g.remove(off, l)
 }
 
-// DropRemoved counts a pending entry as lost after its message was removed from the topic, and ends it as Group.Drop does.
+// DropRemoved counts a pending entry as lost after its message was removed from the topic, and ends it as Group.drop does.
 func (g *Group) DropRemoved(off uint64, l *Lease) {
 	g.Lose(proto.LostRemoved, 1)
-	g.Drop(off, l)
+	g.drop(off, l)
 }
 
-// UnsettledLimit returns the group's current limit on live leases or, below feature level 3, on unacknowledged messages. The limit is lower
+// UnackedLimit returns the group's current limit on live leases or, below feature level 3, on unacknowledged messages. The limit is lower
 // while the whole shard is at its limit.
-func (gs *Set) UnsettledLimit(g *Group) int {
+func (gs *Set) UnackedLimit(g *Group) int {
 	if gs.Limit.Full {
 		return min(gs.Limit.Allowance, gs.groupLimit(g))
 	}
@@ -256,25 +256,25 @@ func (gs *Set) UnsettledLimit(g *Group) int {
 // groupLimit returns the group's own limit on live leases or, below feature level 3, on unacknowledged messages. It does not depend on
 // other groups.
 func (gs *Set) groupLimit(g *Group) int {
-	if g.Valkey {
+	if g.valkey {
 		return gs.ValkeyMax
 	}
-	return gs.UnsettledMax
+	return gs.UnackedMax
 }
 
 // Lag returns the number of entries not yet delivered to the group, or -1 if that is unknown.
 func (gs *Set) Lag(g *Group, s topic.StreamShape) int64 {
 	t := g.Topic
 	switch {
-	case t.Added == 0 || s.Length == 0:
+	case t.Added() == 0 || s.Length == 0:
 		return 0
-	case proto.Less(g.Pos, s.First) && proto.Less(t.MaxDeleted, s.First):
+	case proto.Less(g.lastID, s.First) && proto.Less(t.MaxDeleted(), s.First):
 		return int64(s.Length)
-	case g.EntriesRead >= 0 && !t.HasDeletedAfter(s.First, g.Pos, s.Length):
-		return int64(t.Added) - g.EntriesRead
+	case g.entriesRead >= 0 && !t.HasDeletedAfter(s.First, g.lastID, s.Length):
+		return int64(t.Added()) - g.entriesRead
 	}
-	if n := t.EntriesAddedUpTo(g.Pos, s.First, s.Length); n >= 0 {
-		return int64(t.Added) - n
+	if n := t.EntriesAddedUpTo(g.lastID, s.First, s.Length); n >= 0 {
+		return int64(t.Added()) - n
 	}
 	return -1
 }
@@ -291,8 +291,8 @@ func (gs *Set) Claimable(l *Lease, minIdle, now int64) bool {
 	return !l.HeldByHTTP(now) && l.IdleAt(now) >= minIdle
 }
 
-// PendingDeadline returns when an entry delivered now becomes due for redelivery: never, unless the group has a visibility timeout.
-func (g *Group) PendingDeadline(now int64) int64 {
+// pendingDeadline returns when an entry delivered now becomes due for redelivery: never, unless the group has a visibility timeout.
+func (g *Group) pendingDeadline(now int64) int64 {
 	if v := g.Settings.Visibility.Milliseconds(); v > 0 {
 		return now + v
 	}
@@ -301,8 +301,8 @@ func (g *Group) PendingDeadline(now int64) int64 {
 
 // RaiseVersion increments the version by which scripts detect a change to the group. Call it before every command that may change it.
 func (g *Group) RaiseVersion() {
-	if *g.level >= feature.Level4 && g.Fork == nil {
-		g.Version++
-		g.Dirty = true
+	if *g.level >= feature.Level4 && g.fork == nil {
+		g.version++
+		g.dirty = true
 	}
 }

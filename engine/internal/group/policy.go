@@ -55,7 +55,7 @@ func (g *Group) derive() {
 
 // awaitsRetry reports whether a message was released, and is to be delivered again by itself.
 func (l *Lease) awaitsRetry() bool {
-	return l.State == Released && !l.Coalesced && l.Deadline != order.Never
+	return l.state == Released && !l.coalesced && l.deadline != order.Never
 }
 
 // endExhaustedRetries gives up the released messages to which the policies leave no delivery. Below
@@ -84,7 +84,7 @@ func (g *Group) endExhaustedRetries(now int64) {
 }
 
 func (g *Group) policy(l *Lease) retryPolicy {
-	if p, ok := g.policies.byDeployment[l.Dep]; ok {
+	if p, ok := g.policies.byDeployment[l.dep]; ok {
 		return p
 	}
 	return g.policies.others

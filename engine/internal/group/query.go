@@ -38,7 +38,7 @@ func (g *Group) DueRetries(dep uint64, limit int, now int64) []order.Timer {
 	g.scanAt(now, func(c *Chunk) bool {
 		return !c.Summary.has(func(k entryClass) bool { return receives(k.dep) && c.firstRetry(&k).Before(bound) })
 	}, func(off uint64, l *Lease) {
-		if v, ok := g.View(off, l, now); ok && !v.Idle() && (order.Timer{At: v.Due(), Off: off}).Before(bound) && !g.Topic.Removed(off) && receives(l.Dep) {
+		if v, ok := g.View(off, l, now); ok && !v.Idle() && (order.Timer{At: v.Due(), Off: off}).Before(bound) && !g.Topic.Removed(off) && receives(l.dep) {
 			if due = append(due, order.Timer{At: v.Due(), Off: off}); len(due) > 2*limit {
 				cut()
 			}
@@ -55,7 +55,7 @@ func (g *Group) Tally(info *proto.GroupInfo, only uint64, now int64) uint64 {
 	counts := func(dep uint64) bool { return only == 0 || dep == only }
 	add := func(kind EntryKind, n int, count uint32) {
 		switch kind {
-		case KindParked:
+		case KindDeadLetter:
 			info.Parked += n
 		case KindLeased:
 			info.Inflight += n
@@ -65,11 +65,11 @@ func (g *Group) Tally(info *proto.GroupInfo, only uint64, now int64) uint64 {
 			if count != math.MaxUint32 { // XNACK FATAL sets the count to the maximum
 				info.CountMax = max(info.CountMax, int64(count))
 			}
-		case KindSettled:
+		case KindAcked:
 		}
 	}
 	g.scanAt(now, func(c *Chunk) bool {
-		if oldest == order.Never && g.EndOf(c) > t.First && c.Summary.has(func(k entryClass) bool { return k.kind.Pending() && counts(k.dep) }) {
+		if oldest == order.Never && g.EndOf(c) > t.First() && c.Summary.has(func(k entryClass) bool { return k.kind.Pending() && counts(k.dep) }) {
 			return false // the summary is not enough: this chunk may contain the oldest pending message, so read its messages
 		}
 		for _, k := range c.Summary.classes {
@@ -80,13 +80,13 @@ func (g *Group) Tally(info *proto.GroupInfo, only uint64, now int64) uint64 {
 		return true
 	}, func(off uint64, l *Lease) {
 		v, ok := g.View(off, l, now)
-		if !ok || !counts(l.Dep) {
+		if !ok || !counts(l.dep) {
 			return
 		}
-		if v.Deadline <= now {
-			v.Flags |= flagLapsed
+		if v.deadline <= now {
+			v.flags |= flagLapsed
 		}
-		if add(v.Kind(), 1, v.Count); !v.Idle() && !t.Removed(off) {
+		if add(v.Kind(), 1, v.count); !v.Idle() && !t.Removed(off) {
 			oldest = min(oldest, off)
 		}
 	})
@@ -104,7 +104,7 @@ func (g *Group) InflightAt(now int64) int {
 		}
 		return true
 	}, func(_ uint64, l *Lease) {
-		if l.State == Leased && l.Deadline > now && l.Expiry > now {
+		if l.state == Leased && l.deadline > now && l.expiry > now {
 			n++
 		}
 	})
@@ -125,11 +125,11 @@ func (g *Group) countPending(counts map[uint32]uint64, now int64) {
 		return true
 	}, func(_ uint64, l *Lease) {
 		switch {
-		case !g.IsPending(l, now):
+		case !g.isPending(l, now):
 		case l.Unowned(now):
 			counts[NoConsumer]++
 		default:
-			counts[l.Consumer]++
+			counts[l.consumer]++
 		}
 	})
 }
@@ -141,10 +141,10 @@ func (g *Group) LastPending(now int64) proto.StreamID {
 		if !c.MayPend(now) {
 			continue
 		}
-		slots := g.pager.open(c).Slots
+		slots := g.pager.open(c).slots
 		for i := len(slots) - 1; i >= 0; i-- {
-			if g.IsPending(&slots[i], now) {
-				return slots[i].Stream
+			if g.isPending(&slots[i], now) {
+				return slots[i].streamID
 			}
 		}
 	}
@@ -156,12 +156,12 @@ func (g *Group) StateOf(off, dep uint64, now int64) (proto.MessageState, Lease) 
 	if l := g.Find(off); l != nil {
 		v, ok := g.View(off, l, now)
 		switch {
-		case !ok, v.State == SettledAhead:
+		case !ok, v.state == AckedAhead:
 			state, _ := g.Outcome(off, now)
 			return state, v
-		case v.State == Parked:
+		case v.state == DeadLetter:
 			return proto.StateParked, v
-		case v.State == Leased && v.Deadline > now:
+		case v.state == Leased && v.deadline > now:
 			return proto.StateLeased, v
 		case v.Due() > now:
 			return proto.StateWaiting, v
@@ -178,10 +178,10 @@ func (g *Group) StateOf(off, dep uint64, now int64) (proto.MessageState, Lease) 
 // LastError returns the error text of the latest release. For a dead letter without one, it returns the text of the reason for
 // dead-lettering.
 func (g *Group) LastError(off uint64, l *Lease) string {
-	if text := g.RecordedError(off, l); text != "" || l.State != Parked || l.Why > proto.ParkReasonLast {
+	if text := g.RecordedError(off, l); text != "" || l.state != DeadLetter || l.reason > proto.ParkReasonLast {
 		return text
 	}
-	return proto.ParkReasons[l.Why].Text
+	return proto.ParkReasons[l.reason].Text
 }
 
 // Holder returns the name of the consumer with that number, or "" if it has been deleted.
@@ -211,9 +211,9 @@ func (g *Group) PendingBy(now int64) map[uint32]uint64 {
 	if len(g.Expiring) == 0 && g.policies.fewest == 0 {
 		rest := g.pendingCount()
 		for num, c := range g.byNum {
-			if c.Pending > 0 {
-				out[num] = uint64(c.Pending)
-				rest -= c.Pending
+			if c.pending > 0 {
+				out[num] = uint64(c.pending)
+				rest -= c.pending
 			}
 		}
 		if rest == 0 {

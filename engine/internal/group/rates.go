@@ -16,8 +16,8 @@ import (
 type rateLimits struct {
 	limit  rate.Limit
 	bucket rate.Bucket
-	// KeyRates limits each message key. Messages without a key have no bucket.
-	KeyRates rate.Keys
+	// keyRates limits each message key. Messages without a key have no bucket.
+	keyRates rate.Keys
 }
 
 func keyRateOf(s *proto.GroupSettings) rate.Limit {
@@ -28,9 +28,9 @@ func (g *Group) setRates() {
 	if g.limit = rate.NewLimit(g.Settings.Extra.Get("rate").N, g.Settings.Extra.Get("burst").N); !g.limit.Enabled() {
 		g.bucket = rate.Bucket{}
 	}
-	if l := keyRateOf(&g.Settings); l != g.KeyRates.Limit() {
-		g.KeyRates.SetLimit(l)
-		g.Keys = nil // the ranks depend on the limit
+	if l := keyRateOf(&g.Settings); l != g.keyRates.Limit() {
+		g.keyRates.SetLimit(l)
+		g.keyIndex = nil // the ranks depend on the limit
 	}
 }
 
@@ -41,18 +41,24 @@ func (g *Group) Tokens(now int64) int { return g.limit.Available(g.bucket, now) 
 func (g *Group) NextToken() int64 { return g.limit.NextAt(g.bucket) }
 
 // KeyTokens is Tokens for the rate of a message key.
-func (g *Group) KeyTokens(key uint64, now int64) int { return g.KeyRates.Available(key, now) }
+func (g *Group) KeyTokens(key uint64, now int64) int { return g.keyRates.Available(key, now) }
 
 // NextKeyToken is NextToken for the rate of a message key.
-func (g *Group) NextKeyToken(key uint64) int64 { return g.KeyRates.NextAt(key) }
+func (g *Group) NextKeyToken(key uint64) int64 { return g.keyRates.NextAt(key) }
 
 // TokenWait returns how long after now the group's rate allows its n-th further delivery.
 func (g *Group) TokenWait(n uint64, now int64) int64 { return g.limit.Wait(g.bucket, n, now) }
 
+// KeyTokenWait is TokenWait for the rate of a message key.
+func (g *Group) KeyTokenWait(key, n uint64, now int64) int64 { return g.keyRates.Wait(key, n, now) }
+
+// HasKeyRate reports whether the group limits the rate of each message key.
+func (g *Group) HasKeyRate() bool { return g.keyRates.Limit().Enabled() }
+
 // TakeTokens counts n deliveries against the group's rate.
 func (g *Group) TakeTokens(n int, now int64) {
 	if n > 0 && g.limit.Enabled() {
-		g.bucket, g.Dirty = g.limit.Take(g.bucket, n, now), true
+		g.bucket, g.dirty = g.limit.Take(g.bucket, n, now), true
 	}
 }
 
@@ -61,10 +67,10 @@ const keyBucketBytes = 48
 
 // TakeKeyToken counts one delivery against the rate of a message key.
 func (gs *Set) TakeKeyToken(g *Group, key uint64) {
-	if key == 0 || !g.KeyRates.Limit().Enabled() {
+	if key == 0 || !g.keyRates.Limit().Enabled() {
 		return
 	}
-	g.KeyRates.Take(key, gs.Stamp.Cluster)
+	g.keyRates.Take(key, gs.Stamp.Cluster)
 	gs.keyBucketChanged(g, key)
 	gs.expireKeyBuckets(g, 2) // more than it adds, so that full buckets cannot accumulate
 }
@@ -82,7 +88,7 @@ func (gs *Set) ExpireKeyBuckets() {
 
 func (gs *Set) expireKeyBuckets(g *Group, most int) {
 	for range most {
-		key, ok := g.KeyRates.Expire(gs.Stamp.Cluster)
+		key, ok := g.keyRates.Expire(gs.Stamp.Cluster)
 		if !ok {
 			return
 		}
@@ -91,8 +97,8 @@ func (gs *Set) expireKeyBuckets(g *Group, most int) {
 }
 
 func (gs *Set) keyBucketChanged(g *Group, key uint64) {
-	if g.Dirty = true; g.Keys != nil {
-		g.Keys.BucketChanged(key)
+	if g.dirty = true; g.keyIndex != nil {
+		g.keyIndex.BucketChanged(key)
 	}
 	gs.DirtyBytes.Add(keyBucketBytes)
 }
@@ -113,8 +119,8 @@ func (g *Group) appendRates(b []byte) []byte {
 	if g.limit.Enabled() {
 		b = g.bucket.Append(b)
 	}
-	if g.KeyRates.Limit().Enabled() {
-		b = binary.LittleEndian.AppendUint64(b, g.KeyRates.Sum())
+	if g.keyRates.Limit().Enabled() {
+		b = binary.LittleEndian.AppendUint64(b, g.keyRates.Sum())
 	}
 	return b
 }
@@ -124,13 +130,13 @@ func (g *Group) parseRates(r *proto.Reader) {
 	if g.setRates(); g.limit.Enabled() {
 		g.bucket = rate.ReadBucket(&r.Reader)
 	}
-	if g.KeyRates.Limit().Enabled() {
+	if g.keyRates.Limit().Enabled() {
 		r.Uint64() // loading the buckets recomputes their checksum
 	}
 }
 
 func (gs *Set) encodeKeyBuckets(batch *pebble.Batch, g *Group) {
-	g.KeyRates.Save(func() {
+	g.keyRates.Save(func() {
 		_ = batch.DeleteRange(gs.Key(store.RowBucket, g.Topic.Inc, g.Inc), gs.Key(store.RowBucket, g.Topic.Inc, g.Inc+1), nil)
 	}, func(key uint64, b rate.Bucket) {
 		if b == (rate.Bucket{}) {
@@ -149,13 +155,13 @@ func (gs *Set) loadKeyBucket(rowKey, row []byte) error {
 	if t := gs.Topics.ByInc[topic]; ok && t != nil {
 		g = Of(t).ByInc[group]
 	}
-	if g == nil || !g.KeyRates.Limit().Enabled() {
+	if g == nil || !g.keyRates.Limit().Enabled() {
 		return fmt.Errorf("token bucket of group %d, which has no key rate: %w", group, proto.ErrMalformed)
 	}
 	r := proto.NewReader(row)
 	if v := r.Byte(); v != store.RowVersion {
 		return store.RowError(store.RowBucket, v)
 	}
-	g.KeyRates.Load(key, rate.ReadBucket(&r.Reader))
+	g.keyRates.Load(key, rate.ReadBucket(&r.Reader))
 	return r.Err()
 }

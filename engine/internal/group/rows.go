@@ -41,11 +41,11 @@ func (gs *Set) Save(batch *pebble.Batch) {
 			_ = batch.Delete(gs.Key(store.RowChunk, tinc, g.Inc, key), nil)
 		}
 		g.gone = nil
-		if !g.Dirty {
+		if !g.dirty {
 			continue
 		}
-		g.Dirty = false
-		g.losses.DropBelow(g.Topic.Floor.Offset)
+		g.dirty = false
+		g.losses.DropBelow(g.Topic.Floor().Offset)
 		gs.Put(batch, g.AppendRow(gs.RowBuf[:0]), store.RowGroup, tinc, g.Inc)
 		gs.encodeConsumers(batch, g)
 		gs.EncodeChunks(batch, g)
@@ -62,17 +62,17 @@ func (g *Group) appendRowWith(b []byte, lost proto.Lost, losses ledger.Losses) [
 	levelFour := lost != proto.Lost{} || g.Ledger.Low > 0 || len(g.Ledger.Credits) > 0 || g.Override != OverrideState{}
 	b = append(b, store.RowVersion, proto.Flags(more, len(g.Parts) > 0, levelFour, len(losses) > 0))
 	b = codec.AppendBytes(b, g.Name)
-	b = proto.AppendStreamID(b, g.Pos)
-	b = binary.AppendUvarint(b, g.Next)
-	b = binary.AppendUvarint(b, g.Epoch)
-	b = binary.AppendUvarint(b, g.Delivered)
-	b = binary.AppendUvarint(b, g.Redelivered)
-	b = binary.AppendUvarint(b, g.Acked)
+	b = proto.AppendStreamID(b, g.lastID)
+	b = binary.AppendUvarint(b, g.next)
+	b = binary.AppendUvarint(b, g.epoch)
+	b = binary.AppendUvarint(b, g.delivered)
+	b = binary.AppendUvarint(b, g.redelivered)
+	b = binary.AppendUvarint(b, g.acked)
 	if more {
 		b = g.appendRates(settings.AppendGroup(b, &g.Settings))
 	}
-	if ByKey(&g.Settings) {
-		b = binary.LittleEndian.AppendUint64(binary.AppendUvarint(b, g.Horizon), g.Turns.sum)
+	if g.Keyed() {
+		b = binary.LittleEndian.AppendUint64(binary.AppendUvarint(b, g.lookAheadEnd), g.Turns.sum)
 	}
 	if len(g.Parts) > 0 {
 		b = g.appendParts(b)
@@ -94,15 +94,15 @@ func Parse(t *topic.Topic, inc uint64, row []byte) (*Group, error) {
 	}
 	f := r.Flags(4)
 	g := New(t, r.Text(), inc)
-	g.Pos, g.Next, g.Epoch = r.StreamID(), r.Uvarint(), r.Uvarint()
-	g.Delivered, g.Redelivered, g.Acked = r.Uvarint(), r.Uvarint(), r.Uvarint()
+	g.lastID, g.next, g.epoch = r.StreamID(), r.Uvarint(), r.Uvarint()
+	g.delivered, g.redelivered, g.acked = r.Uvarint(), r.Uvarint(), r.Uvarint()
 	if f&1 != 0 {
 		g.Settings = r.GroupSettings()
 		g.indexExcludes()
 		g.parseRates(&r)
 	}
-	if ByKey(&g.Settings) {
-		g.Horizon = r.Uvarint()
+	if g.Keyed() {
+		g.lookAheadEnd = r.Uvarint()
 		r.Uint64() // skip the stored checksum of the keys' round-robin positions; LoadTurns recomputes it
 	}
 	if f&2 != 0 {
@@ -132,7 +132,7 @@ func (gs *Set) Load() error {
 		if err != nil {
 			return err
 		}
-		gs.Add(t, g)
+		gs.add(t, g)
 		return nil
 	})
 	if err != nil {
@@ -148,7 +148,7 @@ func (gs *Set) Load() error {
 		return err
 	}
 	for _, g := range gs.All {
-		g.Rebuild()
+		g.rebuild()
 	}
 	return nil
 }

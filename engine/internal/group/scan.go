@@ -11,7 +11,7 @@ import (
 // ChunksIn yields the chunks that overlap the offsets [from, to) in order, evicted ones too. The loop may delete the chunk it is given.
 func (g *Group) ChunksIn(from, to uint64) iter.Seq[*Chunk] {
 	return func(yield func(*Chunk) bool) {
-		for i, _ := slices.BinarySearch(g.order, from>>g.Shift); i < len(g.order); {
+		for i, _ := slices.BinarySearch(g.order, from>>g.shift); i < len(g.order); {
 			c := g.Chunks[g.order[i]]
 			if max(c.Base, from) >= to || !yield(c) {
 				return
@@ -23,25 +23,25 @@ func (g *Group) ChunksIn(from, to uint64) iter.Seq[*Chunk] {
 	}
 }
 
-// ScanChunk visits a chunk's entries from an offset on, until visit returns false, and reports whether it reached the end. visit may
+// scanChunk visits a chunk's entries from an offset on, until visit returns false, and reports whether it reached the end. visit may
 // remove only the entry that it is given. A chunk that had to be paged in may be evicted again afterwards.
-func (g *Group) ScanChunk(c *Chunk, from uint64, visit func(off uint64, l *Lease) bool) bool {
+func (g *Group) scanChunk(c *Chunk, from uint64, visit func(off uint64, l *Lease) bool) bool {
 	wasEvicted := c.Evicted()
 	open := g.pager.open(c)
 	i := 0
 	if from > c.Base {
 		i, _ = open.at(uint16(from - c.Base))
 	}
-	for ; i < len(open.Slots) && open.live > 0; i++ {
-		l, n := &open.Slots[i], len(open.Slots)
-		if l.State == slotFree {
+	for ; i < len(open.slots) && open.live > 0; i++ {
+		l, n := &open.slots[i], len(open.slots)
+		if l.state == slotFree {
 			continue
 		}
 		low := l.low
 		if !visit(c.offset(l), l) {
 			return false
 		}
-		if len(open.Slots) != n { // the removal compacted the chunk's entries, so find the position again
+		if len(open.slots) != n { // the removal compacted the chunk's entries, so find the position again
 			i, _ = open.at(low)
 			i--
 		}
@@ -61,7 +61,7 @@ func (g *Group) Each(visit func(off uint64, l *Lease)) {
 
 // EachIn visits the entries of a chunk with offsets in [from, to).
 func (g *Group) EachIn(c *Chunk, from, to uint64, visit func(off uint64, l *Lease)) {
-	g.ScanChunk(c, from, func(off uint64, l *Lease) bool {
+	g.scanChunk(c, from, func(off uint64, l *Lease) bool {
 		if off < to {
 			visit(off, l)
 		}
@@ -89,7 +89,7 @@ type Removal struct {
 func (g *Group) RemoveAll(r Removal) int {
 	wanted := func(kind EntryKind, consumer uint32) bool { return r.Wanted == nil || r.Wanted(kind, consumer) }
 	if r.Stored {
-		r.from = max(r.from, g.Topic.First)
+		r.from = max(r.from, g.Topic.First())
 	}
 	n := 0
 	for c := range g.ChunksIn(r.from, r.To) {
@@ -109,7 +109,7 @@ func (g *Group) RemoveAll(r Removal) int {
 			}
 		}
 		g.EachIn(c, r.from, r.To, func(off uint64, l *Lease) {
-			if wanted(l.Kind(), l.Consumer) && !(r.Stored && g.Topic.Removed(off)) {
+			if wanted(l.Kind(), l.consumer) && !(r.Stored && g.Topic.Removed(off)) {
 				g.RemoveAsLost(off, l, r.Lost)
 				n++
 			}
@@ -124,5 +124,5 @@ func (g *Group) firstOffset() uint64 {
 	if c.Evicted() {
 		return c.Base + uint64(c.Summary.classes[0].low)
 	}
-	return c.offset(&c.Slots[slices.IndexFunc(c.Slots, func(l Lease) bool { return l.State != slotFree })])
+	return c.offset(&c.slots[slices.IndexFunc(c.slots, func(l Lease) bool { return l.state != slotFree })])
 }

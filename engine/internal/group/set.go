@@ -28,36 +28,36 @@ type Set struct {
 	Pager         pager
 	Limit         shardLimit
 	Past          pastLeases
-	Due           order.Timers // groups with long polls, by the time at which a message next becomes deliverable
+	due           order.Timers // groups with long polls, by the time at which a message next becomes deliverable
 	foldAt        int          // index in All of the group whose expired leases the next log entry cleans up
 
 	// These limits are constants, except in tests.
-	UnsettledMax, ValkeyMax, ConsumersMax int
+	UnackedMax, ValkeyMax, ConsumersMax int
 
 	// The following fields are reused by each log entry.
 
 	done    []doneNote // the messages acknowledged in topics that delete acknowledged messages
-	Touched []*Group   // the groups whose long polls have to be checked
+	touched []*Group   // the groups whose long polls have to be checked
 }
 
 // NewSet returns an empty set with the default limits.
 func NewSet(ts *topic.Set, keepsAcknowledged func(topic string) bool) *Set {
 	return &Set{Store: ts.Store, Topics: ts, keepsAcknowledged: keepsAcknowledged,
-		Limit:        shardLimit{Allowance: limits.UnsettledAlways, Limit: limits.UnsettledPerShardMax},
-		UnsettledMax: limits.UnsettledPerGroupMax, ValkeyMax: limits.UnsettledPerValkeyGroupMax, ConsumersMax: limits.ConsumersPerGroupMax}
+		Limit:      shardLimit{Allowance: limits.UnsettledAlways, Limit: limits.UnsettledPerShardMax},
+		UnackedMax: limits.UnsettledPerGroupMax, ValkeyMax: limits.UnsettledPerValkeyGroupMax, ConsumersMax: limits.ConsumersPerGroupMax}
 }
 
 // Reset forgets all groups.
 func (gs *Set) Reset() {
-	gs.All, gs.removedGroups, gs.freeGroups, gs.Touched = nil, nil, nil, nil
+	gs.All, gs.removedGroups, gs.freeGroups, gs.touched = nil, nil, nil, nil
 	gs.Limit.Held, gs.Limit.leases, gs.Limit.Full = 0, 0, false
 	gs.slots, gs.Pager = slotPool{}, pager{gs: gs}
 	gs.Past = pastLeases{stamp: &gs.Stamp, Last: make([]PastLease, pastLeasesMax)}
-	gs.Due, gs.foldAt, gs.keyRated = nil, 0, nil
+	gs.due, gs.foldAt, gs.keyRated = nil, 0, nil
 }
 
 // Begin starts a log entry: it clears the lists of acknowledged messages and of groups whose long polls must be rechecked.
-func (gs *Set) Begin() { gs.Touched, gs.done = gs.Touched[:0], gs.done[:0] }
+func (gs *Set) Begin() { gs.touched, gs.done = gs.touched[:0], gs.done[:0] }
 
 // List holds the groups of one topic.
 type List struct {
@@ -72,7 +72,7 @@ var noGroups List
 
 // Of returns the groups of a topic.
 func Of(t *topic.Topic) *List {
-	if groups, ok := t.Attached.(*List); ok {
+	if groups, ok := t.Attached().(*List); ok {
 		return groups
 	}
 	return &noGroups
@@ -91,18 +91,18 @@ func (gs *Set) Find(topic, name string) (*Group, errs.Code) {
 	return g, errs.OK
 }
 
-// Add registers g with its topic and with the shard's pager, limit and list of groups.
-func (gs *Set) Add(t *topic.Topic, g *Group) {
-	if t.Attached == nil {
+// add registers g with its topic and with the shard's pager, limit and list of groups.
+func (gs *Set) add(t *topic.Topic, g *Group) {
+	if t.Attached() == nil {
 		t.Attach(&List{ByName: make(map[string]*Group), ByInc: make(map[uint64]*Group)})
 	}
 	Of(t).ByName[g.Name] = g
 	Of(t).ByInc[g.Inc] = g
-	g.pool, g.crowd, g.past, g.level = &gs.slots, &gs.Limit, &gs.Past, &gs.Level
-	g.pager, g.Shift, g.Fork = &gs.Pager, gs.ChunkShift(), gs.Fork
-	gs.Limit.Held += g.Unsettled()
+	g.pool, g.shard, g.past, g.level = &gs.slots, &gs.Limit, &gs.Past, &gs.Level
+	g.pager, g.shift, g.fork = &gs.Pager, gs.chunkShift(), gs.Fork
+	gs.Limit.Held += g.Unacked()
 	g.rekey(&proto.GroupSettings{})
-	gs.listKeyRated(g, g.KeyRates.Limit().Enabled())
+	gs.listKeyRated(g, g.keyRates.Limit().Enabled())
 	if n := len(gs.freeGroups); n > 0 {
 		g.number = gs.freeGroups[n-1]
 		gs.freeGroups = gs.freeGroups[:n-1]
@@ -127,11 +127,11 @@ func (gs *Set) Ensure(t *topic.Topic, name []byte, latest bool) (*Group, errs.Co
 	gs.Incarnations++
 	g := New(t, string(name), gs.Incarnations)
 	if latest {
-		g.Pos, g.Next = t.Last, t.Next
+		g.lastID, g.next = t.LastID(), t.Next()
 	}
-	g.Dirty = true
-	gs.Add(t, g)
-	gs.Audit(g).ResetLedger()
+	g.dirty = true
+	gs.add(t, g)
+	gs.Audit(g).resetLedger()
 	if gs.Level >= feature.Level2 {
 		gs.Topics.MarkChanged(t)
 	}
@@ -143,8 +143,8 @@ func (gs *Set) Ensure(t *topic.Topic, name []byte, latest bool) (*Group, errs.Co
 func (gs *Set) CreateForStream(t *topic.Topic, c *proto.StreamGroup) error {
 	gs.Incarnations++
 	g := New(t, c.Group, gs.Incarnations)
-	g.Valkey, g.Dirty = true, true
-	gs.Add(t, g)
+	g.valkey, g.dirty = true, true
+	gs.add(t, g)
 	gs.Topics.MarkStreamed(t)
 	gs.DirtyBytes.Add(int64(len(c.Group)) + 64)
 	return gs.SetID(g, c)
@@ -154,8 +154,8 @@ func (gs *Set) CreateForStream(t *topic.Topic, c *proto.StreamGroup) error {
 func (gs *Set) SkipEpochs() {
 	for _, g := range gs.All {
 		if g != nil {
-			g.Epoch += store.RecoverySkip
-			g.Dirty = true
+			g.epoch += store.RecoverySkip
+			g.dirty = true
 		}
 	}
 }
@@ -177,7 +177,7 @@ func (gs *Set) FoldNextGroup() {
 // Drop deletes a group. It wakes this node's waiting receives, so that they retry on a new group of the same name.
 func (gs *Set) Drop(g *Group) {
 	gs.wakeWaiters(g)
-	g.HasWaiters = false
+	g.hasWaiters = false
 	Of(g.Topic).Waiting = slices.DeleteFunc(Of(g.Topic).Waiting, func(o *Group) bool { return o == g })
 	delete(Of(g.Topic).ByName, g.Name)
 	delete(Of(g.Topic).ByInc, g.Inc)
@@ -186,11 +186,11 @@ func (gs *Set) Drop(g *Group) {
 	gs.listKeyRated(g, false)
 	gs.Pager.forget(g)
 	gs.Topics.MarkChanged(g.Topic)
-	gs.Touched = slices.DeleteFunc(gs.Touched, func(o *Group) bool { return o == g })
+	gs.touched = slices.DeleteFunc(gs.touched, func(o *Group) bool { return o == g })
 	gs.All[g.number] = nil
-	gs.Limit.Held -= g.Unsettled()
-	gs.Limit.leases -= g.Inflight
-	g.crowd = &shardLimit{}
+	gs.Limit.Held -= g.Unacked()
+	gs.Limit.leases -= g.inflight
+	g.shard = &shardLimit{}
 	gs.freeGroups = append(gs.freeGroups, g.number)
 	gs.Topics.ScheduleDrop(g.Topic)
 	gs.removedGroups = append(gs.removedGroups, [2]uint64{g.Topic.Inc, g.Inc})

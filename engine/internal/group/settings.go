@@ -65,7 +65,7 @@ func (gs *Set) Configure(g *Group, own, override *proto.GroupSettings) (errs.Cod
 	gs.wakeWaiters(g) // wake the long polls first: they are registered under the group's default deployment, which may change
 	g.Override.Layers = layers
 	g.set(s, gs.Stamp.Cluster)
-	gs.listKeyRated(g, g.KeyRates.Limit().Enabled())
+	gs.listKeyRated(g, g.keyRates.Limit().Enabled())
 	return errs.OK, nil
 }
 
@@ -80,14 +80,14 @@ func (g *Group) set(s *proto.GroupSettings, now int64) {
 	// Messages that have reached the new MaxDeliveries are dead-lettered or dropped now.
 	for c := range g.ChunksIn(0, order.Endless) {
 		if !c.Evicted() {
-			c.Dirty = true
+			c.dirty = true
 			g.foldChunk(c, now)
 		} else if most := g.policies.fewest; most > 0 && c.Summary.deliveries >= most {
 			g.foldEvicted(c, now)
 		}
 	}
 	g.endExhaustedRetries(now)
-	g.Rebuild()
+	g.rebuild()
 }
 
 // DefaultSettings reports whether resolved settings are all zero. A group's row then omits them.
@@ -149,6 +149,6 @@ func (gs *Set) ApplyOverride(g *Group, c *proto.GroupOverride, created bool) (er
 // the next checkpoint, and its long polls are rechecked.
 func (gs *Set) Reconfigured(g *Group) {
 	g.RaiseVersion()
-	g.Dirty = true
+	g.dirty = true
 	gs.RecheckWaiters(g)
 }

@@ -16,13 +16,13 @@ import (
 func (gs *Set) ReadNew(g *Group, k *Consumer, b *block.Block, i uint32, l *Lease, noAck bool) {
 	off := b.Base + uint64(i)
 	if l == nil {
-		g.Received(off)
+		g.received(off)
 	}
 	if noAck {
 		return
 	}
 	if l == nil {
-		l = g.Put(off, b.Dep(i), b.StreamOf(i), b.Expiry(i))
+		l = g.put(off, b.Dep(i), b.StreamOf(i), b.Expiry(i))
 	}
 	gs.deliverTo(g, k, b, i, l, 1)
 }
@@ -30,32 +30,32 @@ func (gs *Set) ReadNew(g *Group, k *Consumer, b *block.Block, i uint32, l *Lease
 // ReadRetry delivers the retry that Group.Retry has just returned, message i of b, to a consumer.
 // With noAck it leaves the pending list.
 func (gs *Set) ReadRetry(g *Group, k *Consumer, b *block.Block, i uint32, l *Lease, noAck bool) {
-	g.Ready.Pop()
+	g.ready.Pop()
 	if noAck {
-		g.Remove(b.Base+uint64(i), l)
+		g.remove(b.Base+uint64(i), l)
 		return
 	}
 	gs.deliverTo(g, k, b, i, l, l.NextCount())
-	g.Redelivered++
+	g.redelivered++
 }
 
 func (gs *Set) deliverTo(g *Group, k *Consumer, b *block.Block, i uint32, l *Lease, count uint32) {
 	gs.Claim(g, k, b.Base+uint64(i), l, gs.CommandTime().Cluster, count)
-	g.Ages.Note(gs.Stamp.Cluster, gs.Stamp.Wall-b.PublishedWall(i))
-	g.Delivered++
+	g.Ages.note(gs.Stamp.Cluster, gs.Stamp.Wall-b.PublishedWall(i))
+	g.delivered++
 }
 
 // ReadAgain renews the lease of a pending entry that its owner reads from its history.
 func (gs *Set) ReadAgain(g *Group, k *Consumer, off uint64, l *Lease) {
 	at := gs.CommandTime().Cluster
-	g.Take(off, l, k, at, g.PendingDeadline(at), l.NextCount())
+	g.leaseTo(off, l, k, at, g.pendingDeadline(at), l.NextCount())
 	gs.DirtyBytes.Add(48)
 }
 
 // Claim leases a pending entry to a consumer, with the given delivery time and count.
 func (gs *Set) Claim(g *Group, k *Consumer, off uint64, l *Lease, deliveredAt int64, count uint32) {
-	g.Take(off, l, k, deliveredAt, g.PendingDeadline(gs.CommandTime().Cluster), count)
-	k.MarkActive(g, gs.Stamp.Wall)
+	g.leaseTo(off, l, k, deliveredAt, g.pendingDeadline(gs.CommandTime().Cluster), count)
+	k.markActive(g, gs.Stamp.Wall)
 	gs.DirtyBytes.Add(48)
 }
 
@@ -63,16 +63,16 @@ func (gs *Set) Claim(g *Group, k *Consumer, off uint64, l *Lease, deliveredAt in
 // may be nil.
 func (gs *Set) ForcePending(g *Group, k *Consumer, b *block.Block, i, count uint32) *Lease {
 	off := b.Base + uint64(i)
-	l := g.Put(off, b.Dep(i), b.StreamOf(i), b.Expiry(i))
-	g.Take(off, l, k, gs.CommandTime().Cluster, order.Never, count)
+	l := g.put(off, b.Dep(i), b.StreamOf(i), b.Expiry(i))
+	g.leaseTo(off, l, k, gs.CommandTime().Cluster, order.Never, count)
 	return l
 }
 
 // AcknowledgePending ends a pending entry as XACK does.
 func (gs *Set) AcknowledgePending(g *Group, off uint64, l *Lease) {
-	g.Drop(off, l)
+	g.drop(off, l)
 	gs.NoteAcknowledged(g, off)
-	g.Acked++
+	g.acked++
 }
 
 // ReleasePending releases a pending entry with a new delivery count: it loses its owner and is due
@@ -81,23 +81,23 @@ func (gs *Set) AcknowledgePending(g *Group, off uint64, l *Lease) {
 // The maximum count marks a poison message, which is never redelivered automatically. It can be
 // claimed at once, because its delivery time is set to the Unix epoch, as on Valkey.
 func (gs *Set) ReleasePending(g *Group, off uint64, l *Lease, count uint32, why proto.ParkReason) {
-	l.Count, l.Base = count, min(l.Base, count)
+	l.count, l.exempt = count, min(l.exempt, count)
 	if g.Exhausted(l) {
 		g.Exhaust(off, l, gs.Stamp.Cluster, why)
 		return
 	}
 	if l.Running() {
-		g.CountInflight(-1)
+		g.countInflight(-1)
 	}
-	g.SetOwner(off, l, nil)
-	g.Epoch++
+	g.setOwner(off, l, nil)
+	g.epoch++
 	at := gs.CommandTime()
-	l.Epoch, l.State, l.Flags, l.Deadline, l.Routed = g.Epoch, Released, 0, at.Cluster, false
+	l.epoch, l.state, l.flags, l.deadline, l.routed = g.epoch, Released, 0, at.Cluster, false
 	if count == math.MaxUint32 && gs.Level >= feature.Level2 {
-		l.Granted, l.Deadline = at.Cluster-at.Wall, order.Never
+		l.deliveredAt, l.deadline = at.Cluster-at.Wall, order.Never
 	}
-	g.Touch(off)
-	g.Schedule(&g.Pending, order.Timer{At: l.Deadline, Off: off})
+	g.touch(off)
+	g.schedule(&g.retries, order.Timer{At: l.deadline, Off: off})
 }
 
 // AppendIdle appends the offsets of a chunk's pending entries that have been idle for at least idle
@@ -105,13 +105,13 @@ func (gs *Set) ReleasePending(g *Group, off uint64, l *Lease, count uint32, why 
 // later calls skip it.
 func (gs *Set) AppendIdle(offs []uint64, g *Group, c *Chunk, idle int64, limit uint64) []uint64 {
 	now, at := gs.Stamp.Cluster, gs.CommandTime().Cluster
-	if !c.MayPend(now) || c.Oldest > 0 && now-c.Oldest < idle {
+	if !c.MayPend(now) || c.oldest > 0 && now-c.oldest < idle {
 		return offs
 	}
 	oldest := now
-	g.ScanChunk(c, 0, func(off uint64, l *Lease) bool {
-		if g.IsPending(l, now) && !g.Topic.Removed(off) {
-			oldest = min(oldest, l.Granted)
+	g.scanChunk(c, 0, func(off uint64, l *Lease) bool {
+		if g.isPending(l, now) && !g.Topic.Removed(off) {
+			oldest = min(oldest, l.deliveredAt)
 			if l.IdleAt(at) >= idle && !l.HeldByHTTP(at) {
 				offs = append(offs, off)
 			}
@@ -119,7 +119,7 @@ func (gs *Set) AppendIdle(offs []uint64, g *Group, c *Chunk, idle int64, limit u
 		return uint64(len(offs)) < limit
 	})
 	if len(offs) == 0 {
-		c.Oldest = oldest
+		c.oldest = oldest
 	}
 	return offs
 }

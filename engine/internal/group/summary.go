@@ -31,8 +31,8 @@ type EntryKind uint8
 const (
 	KindLeased  EntryKind = iota // a live lease
 	KindWaiting                  // released, or its lease has expired
-	KindParked
-	KindSettled // acknowledged ahead of the cursor
+	KindDeadLetter
+	KindAcked // acknowledged ahead of the cursor
 )
 
 // Pending reports whether entries of this kind are in the Valkey pending list.
@@ -43,10 +43,10 @@ func (l *Lease) Kind() EntryKind {
 	switch {
 	case l.Running():
 		return KindLeased
-	case l.State == Parked:
-		return KindParked
-	case l.State == SettledAhead:
-		return KindSettled
+	case l.state == DeadLetter:
+		return KindDeadLetter
+	case l.state == AckedAhead:
+		return KindAcked
 	}
 	return KindWaiting
 }
@@ -66,37 +66,37 @@ type entryClass struct {
 }
 
 // summarize returns the summary that stays in memory when the chunk is evicted. Lease ends up to now must have been processed. It also
-// recomputes the chunk's consumerBits, Oldest and stream ID bounds.
+// recomputes the chunk's consumerBits, oldest and stream ID bounds.
 func (c *Chunk) summarize(now int64, hash uint64) *summary {
 	s := &summary{at: now, leaseEnd: order.Never, firstExpiry: order.Never, hash: hash, noteBytes: int32(c.noteBytes())}
-	c.consumerBits, c.Oldest = 0, now
-	for i := range c.Slots {
-		l := &c.Slots[i]
-		if l.State == slotFree {
+	c.consumerBits, c.oldest = 0, now
+	for i := range c.slots {
+		l := &c.slots[i]
+		if l.state == slotFree {
 			continue
 		}
-		c.extendIDBounds(l.Stream, len(s.classes) == 0)
-		c.noteConsumer(l.Consumer)
-		s.firstExpiry, s.lastExpiry = min(s.firstExpiry, l.Expiry), max(s.lastExpiry, l.Expiry)
-		s.coalesced = s.coalesced || l.Coalesced
+		c.extendIDBounds(l.streamID, len(s.classes) == 0)
+		c.noteConsumer(l.consumer)
+		s.firstExpiry, s.lastExpiry = min(s.firstExpiry, l.expiry), max(s.lastExpiry, l.expiry)
+		s.coalesced = s.coalesced || l.coalesced
 		k := s.classOf(l)
 		k.n++
-		if l.Count != math.MaxUint32 {
-			k.countMax = max(k.countMax, l.Count)
+		if l.count != math.MaxUint32 {
+			k.countMax = max(k.countMax, l.count)
 		}
 		if k.kind.Pending() {
-			c.Oldest = min(c.Oldest, l.Granted)
+			c.oldest = min(c.oldest, l.deliveredAt)
 		}
 		if k.kind == KindLeased {
-			s.leaseEnd = min(s.leaseEnd, l.Deadline)
+			s.leaseEnd = min(s.leaseEnd, l.deadline)
 		}
 		if k.kind == KindWaiting && l.Due() < k.due {
 			k.due, k.dueLow = l.Due(), l.low
 		}
-		if k.kind == KindWaiting && l.State == Leased {
-			s.deliveries = max(s.deliveries, l.Count-l.Base)
+		if k.kind == KindWaiting && l.state == Leased {
+			s.deliveries = max(s.deliveries, l.count-l.exempt)
 		} else if l.awaitsRetry() {
-			s.released = max(s.released, l.Count-l.Base)
+			s.released = max(s.released, l.count-l.exempt)
 		}
 	}
 	return s
@@ -106,11 +106,11 @@ func (c *Chunk) summarize(now int64, hash uint64) *summary {
 func (s *summary) classOf(l *Lease) *entryClass {
 	kind := l.Kind()
 	for i := len(s.classes) - 1; i >= 0; i-- {
-		if k := &s.classes[i]; k.kind == kind && k.dep == l.Dep && k.consumer == l.Consumer {
+		if k := &s.classes[i]; k.kind == kind && k.dep == l.dep && k.consumer == l.consumer {
 			return k
 		}
 	}
-	s.classes = append(s.classes, entryClass{dep: l.Dep, due: order.Never, consumer: l.Consumer, low: l.low, kind: kind})
+	s.classes = append(s.classes, entryClass{dep: l.dep, due: order.Never, consumer: l.consumer, low: l.low, kind: kind})
 	return &s.classes[len(s.classes)-1]
 }
 
@@ -139,11 +139,11 @@ func (c *Chunk) MayPend(now int64) bool {
 	return !c.Evicted() || !c.expired(now) && c.Summary.has(func(k entryClass) bool { return k.kind.Pending() })
 }
 
-// mayBeParked reports whether a chunk may have dead letters at now.
-func (c *Chunk) mayBeParked(now int64) bool {
+// mayHaveDeadLetters reports whether a chunk may have dead letters at now.
+func (c *Chunk) mayHaveDeadLetters(now int64) bool {
 	s := c.Summary
 	return s == nil || !c.expired(now) &&
-		(s.leaseEnd <= now || c.mayParkOnExpiry(now) || s.has(func(k entryClass) bool { return k.kind == KindParked }))
+		(s.leaseEnd <= now || c.mayParkOnExpiry(now) || s.has(func(k entryClass) bool { return k.kind == KindDeadLetter }))
 }
 
 // firstRetry returns the timer for the earliest retry among an evicted chunk's entries with one state, deployment and consumer.
@@ -169,7 +169,7 @@ func (g *Group) AheadIn(c *Chunk) (n int, ok bool) {
 		if from, _, _ := g.Unread(k.dep, first); from >= g.EndOf(c) {
 			continue
 		}
-		if g.Parts[k.dep] != nil || first < g.Next {
+		if g.Parts[k.dep] != nil || first < g.next {
 			return 0, false
 		}
 		n += int(k.n)
@@ -186,34 +186,34 @@ func (g *Group) discard(c *Chunk, lost func(EntryKind) proto.LossReason) bool {
 	}
 	for _, k := range c.Summary.classes {
 		n := int(k.n)
-		if k.kind != KindSettled {
+		if k.kind != KindAcked {
 			g.Lose(lost(k.kind), uint64(n))
 		}
 		switch k.kind {
 		case KindLeased:
-			g.CountInflight(-n)
-		case KindParked:
-			g.CountParked(-n)
-		case KindSettled:
-			g.Settled -= n
+			g.countInflight(-n)
+		case KindDeadLetter:
+			g.countDeadLetters(-n)
+		case KindAcked:
+			g.ackedAhead -= n
 		case KindWaiting:
 		}
 		if k.consumer != 0 {
-			g.byNum[k.consumer].Pending -= n
+			g.byNum[k.consumer].pending -= n
 		}
 	}
-	if g.Keys != nil && c.Summary.has(func(k entryClass) bool { return k.kind != KindSettled }) {
+	if g.keyIndex != nil && c.Summary.has(func(k entryClass) bool { return k.kind != KindAcked }) {
 		for off := c.Base; off < g.EndOf(c); off++ {
 			g.entryChanged(off)
 		}
 	}
-	g.Ahead -= ahead
-	g.Live -= c.live
-	g.crowd.Held -= c.live
+	g.ahead -= ahead
+	g.tracked -= c.live
+	g.shard.Held -= c.live
 	g.indexed -= len(c.Summary.classes)
 	g.noteBytes -= int(c.Summary.noteBytes)
 	g.unkeep(c.Base, g.EndOf(c))
-	c.live, g.Dirty = 0, true
+	c.live, g.dirty = 0, true
 	g.deleteChunk(c)
 	return true
 }

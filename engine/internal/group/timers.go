@@ -7,24 +7,24 @@ import (
 	"tercet.dev/tercet/engine/internal/proto"
 )
 
-// A group has four timer heaps, whose stale items are removed lazily: leaseEnds, Pending (retries that are not due yet), Ready (retries
+// A group has four timer heaps, whose stale items are removed lazily: leaseEnds, retries (those that are not due yet), ready (retries
 // that are due; readyOf adds one such heap per deployment) and Expiring. Each unacknowledged message in memory has its own timers. An
 // evicted chunk has one for its first lease end, one for its first expiry, and one for the first retry of each combination of state,
 // deployment and consumer, so its retries come due without a disk read.
 
 // index pushes the timers (lease end, retry, expiry) of an unacknowledged message that is in memory.
 func (g *Group) index(off uint64, l *Lease) {
-	if l.Expiry != order.Never {
-		g.Expiring.Push(order.Timer{At: l.Expiry, Off: off})
+	if l.expiry != order.Never {
+		g.Expiring.Push(order.Timer{At: l.expiry, Off: off})
 	}
 	switch {
 	case l.Idle():
-	case l.Flags&flagReady != 0:
-		g.pushReady(order.Timer{At: l.Due(), Off: off}, l.Dep)
+	case l.flags&flagReady != 0:
+		g.pushReady(order.Timer{At: l.Due(), Off: off}, l.dep)
 	case l.Running():
-		g.leaseEnds.PushUnlessNever(order.Timer{At: l.Deadline, Off: off})
+		g.leaseEnds.PushUnlessNever(order.Timer{At: l.deadline, Off: off})
 	default:
-		g.Pending.PushUnlessNever(order.Timer{At: l.Due(), Off: off})
+		g.retries.PushUnlessNever(order.Timer{At: l.Due(), Off: off})
 	}
 }
 
@@ -37,22 +37,22 @@ func (g *Group) indexSummary(c *Chunk) {
 		if k := &s.classes[i]; k.due <= g.pager.gs.Stamp.Cluster {
 			g.pushReady(c.firstRetry(k), k.dep)
 		} else {
-			g.Pending.PushUnlessNever(c.firstRetry(k))
+			g.retries.PushUnlessNever(c.firstRetry(k))
 		}
 	}
 }
 
-// Schedule pushes a timer for an unacknowledged message that has just changed.
-func (g *Group) Schedule(h *order.Timers, t order.Timer) {
+// schedule pushes a timer for an unacknowledged message that has just changed.
+func (g *Group) schedule(h *order.Timers, t order.Timer) {
 	if h.PushUnlessNever(t); g.overgrown(len(*h)) {
-		g.Rebuild()
+		g.rebuild()
 	}
 }
 
 // pushReady adds a retry that is due to its deployment's heap and, unless that deployment is excluded, to the group's heap of due retries.
 func (g *Group) pushReady(t order.Timer, dep uint64) {
 	if !g.Excluded(dep) {
-		g.Ready.Push(t)
+		g.ready.Push(t)
 	}
 	if dep != 0 {
 		if g.readyOf == nil {
@@ -70,14 +70,14 @@ func (g *Group) pushReady(t order.Timer, dep uint64) {
 func (g *Group) overgrown(items int) bool { return items > 2*g.indexed+64 }
 
 func (g *Group) compactHeaps() {
-	if g.overgrown(max(len(g.leaseEnds), len(g.Pending), len(g.Ready), len(g.Expiring), g.readyParts)) {
-		g.Rebuild()
+	if g.overgrown(max(len(g.leaseEnds), len(g.retries), len(g.ready), len(g.Expiring), g.readyParts)) {
+		g.rebuild()
 	}
 }
 
-// Rebuild recreates the group's timer heaps from its unacknowledged messages.
-func (g *Group) Rebuild() {
-	for _, h := range []*order.Timers{&g.leaseEnds, &g.Pending, &g.Ready, &g.Expiring} {
+// rebuild recreates the group's timer heaps from its unacknowledged messages.
+func (g *Group) rebuild() {
+	for _, h := range []*order.Timers{&g.leaseEnds, &g.retries, &g.ready, &g.Expiring} {
 		if *h = (*h)[:0]; cap(*h) > 4*g.indexed+4096 {
 			*h = nil // free the array: evicting the group's chunks has left it oversized
 		}
@@ -88,8 +88,8 @@ func (g *Group) Rebuild() {
 		if c.Evicted() {
 			g.indexSummary(c)
 		}
-		for i := range c.Slots {
-			if l := &c.Slots[i]; l.State != slotFree {
+		for i := range c.slots {
+			if l := &c.slots[i]; l.state != slotFree {
 				g.index(c.offset(l), l)
 			}
 		}
@@ -112,15 +112,15 @@ func (g *Group) Locate(off uint64) (*Lease, *Chunk) {
 // or, if that is evicted, with its chunk's summary.
 
 func expiresAt(t order.Timer, l *Lease, c *Chunk) bool {
-	return l != nil && l.Expiry == t.At || c != nil && c.Summary.firstExpiry == t.At
+	return l != nil && l.expiry == t.At || c != nil && c.Summary.firstExpiry == t.At
 }
 
 func leaseEndsAt(t order.Timer, l *Lease, c *Chunk) bool {
-	return l != nil && l.Running() && l.Deadline == t.At || c != nil && c.Summary.leaseEnd == t.At
+	return l != nil && l.Running() && l.deadline == t.At || c != nil && c.Summary.leaseEnd == t.At
 }
 
 func comesDueAt(t order.Timer, l *Lease, c *Chunk) bool {
-	return l != nil && l.Kind() == KindWaiting && l.Flags&flagReady == 0 && l.Due() == t.At || c != nil && c.classDue(t) != nil
+	return l != nil && l.Kind() == KindWaiting && l.flags&flagReady == 0 && l.Due() == t.At || c != nil && c.classDue(t) != nil
 }
 
 // FoldAll is the work budget with which Group.Fold runs to completion.
@@ -140,7 +140,7 @@ func (g *Group) Fold(now int64, limit int) int {
 			h, holds = &g.leaseEnds, leaseEndsAt
 		}
 		if !h.Due(now) {
-			h, holds = &g.Pending, comesDueAt
+			h, holds = &g.retries, comesDueAt
 		}
 		if !h.Due(now) {
 			break
@@ -152,7 +152,7 @@ func (g *Group) Fold(now int64, limit int) int {
 		case l != nil:
 			g.foldEntry(t.Off, l, now)
 			n++
-		case h == &g.Pending:
+		case h == &g.retries:
 			g.pushReady(t, c.classDue(t).dep)
 			n++
 		default:
@@ -176,23 +176,23 @@ func (g *Group) foldEntry(off uint64, l *Lease, now int64) {
 		g.giveUp(off, l, now, proto.ParkLeaseExpired)
 		return
 	case g.outOfTime(off, l, now):
-		l.Deadline = l.Expiry
+		l.deadline = l.expiry
 		g.giveUp(off, l, now, proto.ParkExpired)
 		return
-	case l.Expiry <= now:
+	case l.expiry <= now:
 		g.RemoveAsLost(off, l, l.Kind().lossOnExpiry())
 		return
-	case l.Running() && l.Deadline <= now:
-		l.Flags |= flagLapsed
+	case l.Running() && l.deadline <= now:
+		l.flags |= flagLapsed
 		g.entryChanged(off)
-		g.CountInflight(-1)
+		g.countInflight(-1)
 		if due := l.Due(); due > now {
-			g.Pending.Push(order.Timer{At: due, Off: off})
+			g.retries.Push(order.Timer{At: due, Off: off})
 		}
 	}
-	if l.Kind() == KindWaiting && l.Flags&flagReady == 0 && l.Due() <= now {
-		l.Flags |= flagReady
-		g.pushReady(order.Timer{At: l.Due(), Off: off}, l.Dep)
+	if l.Kind() == KindWaiting && l.flags&flagReady == 0 && l.Due() <= now {
+		l.flags |= flagReady
+		g.pushReady(order.Timer{At: l.Due(), Off: off}, l.dep)
 	}
 }
 
@@ -211,7 +211,7 @@ func (g *Group) foldEvicted(c *Chunk, now int64) {
 // which invalidates every other *Lease.
 func (g *Group) Retry() (uint64, *Lease) {
 	g.pager.Trim()
-	off, l, _ := g.firstReady(&g.Ready)
+	off, l, _ := g.firstReady(&g.ready)
 	return off, l
 }
 
@@ -235,7 +235,7 @@ func (g *Group) firstReady(h *order.Timers) (off uint64, l *Lease, dropped int) 
 	for len(*h) > 0 {
 		t := (*h)[0]
 		switch l, c := g.Locate(t.Off); {
-		case l != nil && l.Flags&flagReady != 0 && l.Due() == t.At:
+		case l != nil && l.flags&flagReady != 0 && l.Due() == t.At:
 			return t.Off, l, dropped
 		case c != nil && c.classDue(t) != nil:
 			g.pager.pageIn(c)
@@ -268,5 +268,5 @@ func (g *Group) NextRoom() int64 {
 // first retry of each state, deployment and consumer, and misses later ones while that is due. From feature level 3 it can therefore differ
 // between nodes, and must not be used in a result.
 func (g *Group) NextEvent() int64 {
-	return min(g.NextRoom(), g.earliest(&g.Pending, comesDueAt))
+	return min(g.NextRoom(), g.earliest(&g.retries, comesDueAt))
 }

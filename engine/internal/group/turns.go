@@ -47,8 +47,8 @@ func (g *Group) AfterTurn(key uint64, r Rank) Rank {
 	return r
 }
 
-// Set replaces the round-robin position of a message key. The zero turn deletes it.
-func (s *turns) Set(key uint64, t Turn) {
+// set replaces the round-robin position of a message key. The zero turn deletes it.
+func (s *turns) set(key uint64, t Turn) {
 	old, had := s.Of[key]
 	if !had && t == (Turn{}) {
 		return
@@ -71,7 +71,7 @@ func (s *turns) Set(key uint64, t Turn) {
 	s.sum += t.hash(key)
 }
 
-func (s *turns) Clear() {
+func (s *turns) clear() {
 	if s.Of != nil {
 		*s = turns{cleared: true}
 	}
@@ -107,7 +107,7 @@ func (gs *Set) LoadTurns() error {
 		if v := r.Byte(); v != store.RowVersion {
 			return store.RowError(store.RowTurn, v)
 		}
-		Of(t).ByInc[group].Turns.Set(key, Turn{int64(r.UpTo(1 << 61)), r.Uvarint()})
+		Of(t).ByInc[group].Turns.set(key, Turn{int64(r.UpTo(1 << 61)), r.Uvarint()})
 		return r.Err()
 	})
 	if err != nil {
@@ -131,13 +131,13 @@ const spareTurns = 1024
 func (gs *Set) TakeTurn(g *Group, key uint64, more bool) (newRound bool) {
 	var t Turn
 	if more {
-		t = Turn{At: gs.Stamp.Cluster, Epoch: g.Epoch}
+		t = Turn{At: gs.Stamp.Cluster, Epoch: g.epoch}
 	}
-	g.Turns.Set(key, t)
+	g.Turns.set(key, t)
 	n := len(g.Turns.Of) - spareTurns
-	if n <= 0 || n <= 2*min(int(g.Topic.Next-g.NearestCursor())+g.Live, gs.Config.LookAhead) {
+	if n <= 0 || n <= 2*min(int(g.Topic.Next()-g.NearestCursor())+g.tracked, gs.Config.LookAhead) {
 		return false
 	}
-	g.Turns.Clear()
+	g.Turns.clear()
 	return true
 }

@@ -11,45 +11,45 @@ import (
 func (gs *Set) Upgrade(from uint32) {
 	accounts := from < feature.Level4 && gs.Level >= feature.Level4
 	for _, g := range gs.All {
-		if g != nil && g.Shift != gs.ChunkShift() {
-			gs.DirtyBytes.Add(int64(24 * g.Live))
-			g.Rechunk(gs.ChunkShift())
+		if g != nil && g.shift != gs.chunkShift() {
+			gs.DirtyBytes.Add(int64(24 * g.tracked))
+			g.rechunk(gs.chunkShift())
 		}
 		if g != nil && accounts {
 			g.Override.Merged = true
-			gs.Audit(g).ResetLedger()
+			gs.Audit(g).resetLedger()
 		}
 	}
 }
 
-// Rechunk moves a group's unacknowledged messages into chunks of another size. The group's counters
+// rechunk moves a group's unacknowledged messages into chunks of another size. The group's counters
 // and timers do not change.
-func (g *Group) Rechunk(shift uint8) {
+func (g *Group) rechunk(shift uint8) {
 	old := slices.Collect(g.ChunksIn(0, order.Endless))
 	for _, c := range old {
 		g.deleteChunk(g.pager.open(c))
 	}
-	g.Shift, g.Dirty = shift, true
+	g.shift, g.dirty = shift, true
 	for _, from := range old {
-		for _, l := range from.Slots {
-			if l.State == slotFree {
+		for _, l := range from.slots {
+			if l.state == slotFree {
 				continue
 			}
 			off, note := from.offset(&l), from.notes[l.low]
 			c := g.chunk(off)
 			if c == nil {
-				c = &Chunk{Dirty: true}
+				c = &Chunk{dirty: true}
 				g.putChunk(off>>shift, c)
 			}
 			l.low = uint16(off - c.Base)
-			c.extendIDBounds(l.Stream, c.live == 0)
-			c.noteConsumer(l.Consumer)
+			c.extendIDBounds(l.streamID, c.live == 0)
+			c.noteConsumer(l.consumer)
 			c.setNote(l.low, note)
-			c.Slots = append(c.Slots, l)
+			c.slots = append(c.slots, l)
 			c.live++
 			g.pager.charge(c)
 		}
-		from.Slots = nil
+		from.slots = nil
 	}
 }
 
@@ -57,7 +57,7 @@ func (g *Group) Rechunk(shift uint8) {
 // one.
 func (s *List) UsedByValkey() bool {
 	for _, g := range s.ByInc {
-		if g.Valkey || len(g.Consumers) > 0 {
+		if g.valkey || len(g.Consumers) > 0 {
 			return true
 		}
 	}

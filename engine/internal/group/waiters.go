@@ -27,7 +27,7 @@ func (g *Group) AwaitedDeployments() []string {
 var onlyAll = []string{""}
 
 func (gs *Set) wakeWaiters(g *Group) {
-	if g.HasWaiters && gs.Effects != nil {
+	if g.hasWaiters && gs.Effects != nil {
 		for _, d := range order.SortedKeys(g.Waits) {
 			gs.Effects.Deliverable = g.AppendRefs(gs.Effects.Deliverable, d)
 		}
@@ -50,15 +50,15 @@ func (g *Group) AppendRefs(refs []proto.GroupRef, deployment string) []proto.Gro
 func (gs *Set) RecheckWaiters(g *Group) {
 	if gs.Effects != nil && g.touched != gs.Index {
 		g.touched = gs.Index
-		gs.Touched = append(gs.Touched, g)
+		gs.touched = append(gs.touched, g)
 	}
 }
 
 // RecheckWaitersAt schedules the group's long polls to be rechecked when cluster time reaches at.
 func (gs *Set) RecheckWaitersAt(g *Group, at int64) {
-	if at < g.ScheduledDue {
-		g.ScheduledDue = at
-		gs.Due.Push(order.Timer{At: at, Off: g.number})
+	if at < g.scheduledDue {
+		g.scheduledDue = at
+		gs.due.Push(order.Timer{At: at, Off: g.number})
 	}
 }
 
@@ -67,7 +67,7 @@ func (g *Group) LiveLeases(now int64) int {
 	if g.NextRoom() <= now {
 		return g.InflightAt(now)
 	}
-	return g.Inflight
+	return g.inflight
 }
 
 // WakeAllWaiters wakes the long-poll waiters of all of a topic's groups, under the topic's current name.
@@ -77,7 +77,7 @@ func (gs *Set) WakeAllWaiters(t *topic.Topic) {
 	}
 	for _, g := range Of(t).Waiting {
 		gs.wakeWaiters(g)
-		g.HasWaiters = false
+		g.hasWaiters = false
 	}
 	Of(t).Waiting = nil
 }
@@ -88,8 +88,8 @@ func (gs *Set) AddWaiter(g *Group, deployment string) {
 		g.Waits = make(map[string]uint64)
 	}
 	g.Waits[deployment] = gs.Index
-	if !g.HasWaiters {
-		g.HasWaiters = true
+	if !g.hasWaiters {
+		g.hasWaiters = true
 		Of(g.Topic).Waiting = append(Of(g.Topic).Waiting, g)
 	}
 }
@@ -115,25 +115,25 @@ func (gs *Set) PruneWaits(g *Group) {
 // long polls the current log entry must recheck.
 func (gs *Set) GroupsToRecheck() []*Group {
 	now := gs.Stamp.Cluster
-	for len(gs.Due) > 0 && gs.Due[0].At <= now {
-		if g := gs.All[gs.Due[0].Off]; g != nil && g.ScheduledDue == gs.Due[0].At {
-			g.ScheduledDue = order.Never
+	for len(gs.due) > 0 && gs.due[0].At <= now {
+		if g := gs.All[gs.due[0].Off]; g != nil && g.scheduledDue == gs.due[0].At {
+			g.scheduledDue = order.Never
 			gs.RecheckWaiters(g)
 		}
-		gs.Due.Pop()
+		gs.due.Pop()
 	}
-	return gs.Touched
+	return gs.touched
 }
 
 // ReportDue schedules a recheck of the group's long polls at cluster time at. If that is earlier
 // than the leader expects, it adds them to Effects.Due.
 func (gs *Set) ReportDue(g *Group, at int64) {
 	gs.RecheckWaitersAt(g, at)
-	if g.ReportedDue <= gs.Stamp.Cluster {
-		g.ReportedDue = order.Never // the last reported due time has passed
+	if g.reportedDue <= gs.Stamp.Cluster {
+		g.reportedDue = order.Never // the last reported due time has passed
 	}
-	if at < g.ReportedDue {
-		g.ReportedDue = at
+	if at < g.reportedDue {
+		g.reportedDue = at
 		for _, d := range order.SortedKeys(g.Waits) {
 			gs.Effects.Due = g.AppendRefs(gs.Effects.Due, d)
 		}
@@ -142,4 +142,4 @@ func (gs *Set) ReportDue(g *Group, at int64) {
 
 // ExpectWakeUp records that the leader will wake the group's long polls at cluster time at, so that
 // ReportDue reports only earlier times.
-func (g *Group) ExpectWakeUp(at int64) { g.ReportedDue = at }
+func (g *Group) ExpectWakeUp(at int64) { g.reportedDue = at }

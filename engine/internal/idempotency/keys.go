@@ -60,7 +60,7 @@ func (ik *Keys) Holds(t *topic.Topic, deployment, key []byte, now int64) (bool, 
 }
 
 func (ik *Keys) hashKey(buf *[]byte, t *topic.Topic, deployment, key []byte) dedup.Hash {
-	b := binary.BigEndian.AppendUint64((*buf)[:0], max(t.Inc, t.KeySpace)^ik.keySecret())
+	b := binary.BigEndian.AppendUint64((*buf)[:0], max(t.Inc, t.IdempotencySalt())^ik.keySecret())
 	b = codec.AppendBytes(b, deployment)
 	b = append(b, key...)
 	*buf = b[:0]

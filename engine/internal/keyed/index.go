@@ -119,18 +119,18 @@ func (h *queueHeap) place(q *keyQueue) {
 // every *Lease.
 func indexOf(gs *group.Set, g *group.Group) *Index {
 	g.Fold(gs.Stamp.Cluster, group.FoldAll)
-	if g.Keys == nil {
+	if g.KeyIndex() == nil {
 		g.UseKeyIndex(&Index{gs: gs, g: g, stale: true})
 	}
-	x := g.Keys.(*Index)
+	x := g.KeyIndex().(*Index)
 	x.update()
 	return x
 }
 
 // update brings the key index up to date with the group's changes since the last call. Group.Fold must have run.
 func (x *Index) update() {
-	if x.Deleted {
-		x.Deleted = false
+	if x.deleted {
+		x.deleted = false
 		x.forgetDeleted()
 	}
 	if x.reconcileAll(); x.stale {
@@ -141,12 +141,12 @@ func (x *Index) update() {
 			x.touch(x.Queues[t.Off])
 		}
 	}
-	for _, key := range x.Buckets {
+	for _, key := range x.buckets {
 		if q := x.Queues[key]; q != nil {
 			x.touch(q)
 		}
 	}
-	x.Buckets = reuse(x.Buckets)
+	x.buckets = reuse(x.buckets)
 	for _, q := range x.dirty {
 		if q.dirty {
 			x.refresh(q.key)
@@ -168,7 +168,7 @@ func (x *Index) rebuild() {
 	g := x.g
 	*x = Index{gs: x.gs, g: g, Queues: make(map[uint64]*keyQueue), pending: make(map[uint64]pendingEntry),
 		byDeployment: make(map[uint64]*queueHeap), spanning: make(map[uint64]int64)}
-	x.enqueue(g.NearestCursor(), g.Horizon, math.MaxInt, math.MaxInt)
+	x.enqueue(g.NearestCursor(), g.LookAheadEnd(), math.MaxInt, math.MaxInt)
 	for c := range g.ChunksIn(0, order.Endless) {
 		if c.MayPend(x.gs.Stamp.Cluster) {
 			g.EachIn(c, 0, order.Endless, func(off uint64, l *group.Lease) {
@@ -248,21 +248,21 @@ func (x *Index) touch(q *keyQueue) {
 }
 
 func (x *Index) reconcileAll() {
-	for len(x.Changed) > 0 && !x.stale {
-		n := len(x.Changed) - 1
-		off := x.Changed[n]
-		x.Changed = x.Changed[:n]
+	for len(x.changed) > 0 && !x.stale {
+		n := len(x.changed) - 1
+		off := x.changed[n]
+		x.changed = x.changed[:n]
 		x.reconcile(off, x.g.Find(off))
 		x.gs.Pager.TrimInApply()
 	}
-	x.Changed = reuse(x.Changed)
+	x.changed = reuse(x.changed)
 }
 
 // reconcile makes the key index agree with the unacknowledged message at an offset. l is nil if there is none.
 func (x *Index) reconcile(off uint64, l *group.Lease) {
 	old, known := x.pending[off]
 	if !known {
-		if old = (pendingEntry{queue: x.queueAt(off, l), kind: group.KindSettled}); old.queue == nil {
+		if old = (pendingEntry{queue: x.queueAt(off, l), kind: group.KindAcked}); old.queue == nil {
 			return
 		}
 	}
@@ -299,7 +299,7 @@ func (x *Index) queueAt(off uint64, l *group.Lease) *keyQueue {
 			return nil
 		}
 	case x.g.Topic.Removed(off):
-		return x.queue(0, l.Dep)
+		return x.queue(0, l.Dep())
 	default:
 		b = x.pendingBlock(off)
 	}
@@ -325,7 +325,7 @@ func (x *Index) liveBlock(off uint64) *block.Block { return x.liveBlockFrom(off,
 // liveBlockFrom is like liveBlock, but looks the block up by base, an earlier offset in the same block.
 func (x *Index) liveBlockFrom(base, off uint64) *block.Block {
 	t, b := x.g.Topic, x.hint
-	if off < t.Gone || t.Removed(off) {
+	if off < t.Gone() || t.Removed(off) {
 		return nil
 	}
 	if b == nil || off < b.Base || off >= b.End() {
@@ -556,7 +556,7 @@ func (x *Index) takeTurn(key uint64) {
 // BuildIndexes builds the key indexes of a loaded shard, so that the first receive after a start is not slow.
 func BuildIndexes(gs *group.Set) {
 	for _, g := range gs.All {
-		if group.ByKey(&g.Settings) {
+		if g.Keyed() {
 			indexOf(gs, g)
 		}
 	}

@@ -41,7 +41,7 @@ func run(t *testing.T, s proto.GroupSettings, keys string, test func(*fixture)) 
 func (f *fixture) receive() (offs []uint64) {
 	for {
 		if f.rebuild {
-			f.g.UseKeyIndex(nil)
+			f.g.DropIndexes()
 		}
 		v := &proto.ReceiveView{Max: 1, Visibility: 60_000}
 		ds, err := Receive(f.gs, f.g, v, nil, 1, &proto.ReplyBudget{Left: proto.AnswerBytes})

@@ -17,7 +17,7 @@ func UsesKeyIndex(gs *group.Set, q *proto.Query) bool {
 		return true
 	case proto.QueryPeek, proto.QueryNewestUndelivered, proto.QueryGroupKeys:
 		g, code := gs.Find(q.Topic, q.Group)
-		return code == errs.OK && group.ByKey(&g.Settings)
+		return code == errs.OK && g.Keyed()
 	default:
 		return false
 	}
@@ -62,7 +62,7 @@ func Peek(gs *group.Set, g *group.Group, dep uint64, limit int, now int64) (mess
 		shown[b.Key(i).ID()]++
 	}
 	retry := func(off uint64) {
-		if l := g.Find(off); len(messages) < limit && l.Expiry > now && !g.Topic.Removed(off) {
+		if l := g.Find(off); len(messages) < limit && l.Expiry() > now && !g.Topic.Removed(off) {
 			b := x.pendingBlock(off)
 			if i := uint32(off - b.Base); g.NextKeyToken(b.Key(i).ID()) <= now {
 				add(b, i, gs.RedeliveryIn(b, i, g, l))
@@ -128,10 +128,10 @@ func Newest(gs *group.Set, g *group.Group, dep uint64, now int64) (newest *proto
 // NextToken returns the time from which the key rate allows the group's next message, or 0 if it has not delayed that message. It reads
 // the index as of its last update, so the read lock is enough.
 func NextToken(g *group.Group) int64 {
-	if g.Keys == nil {
+	if g.KeyIndex() == nil {
 		return 0
 	}
-	if ranked := g.Keys.(*Index).ranked(0); len(ranked) > 0 {
+	if ranked := g.KeyIndex().(*Index).ranked(0); len(ranked) > 0 {
 		return g.NextKeyToken(ranked[0].key)
 	}
 	return 0
@@ -154,7 +154,7 @@ type Summary struct {
 
 // Summarize returns up to limit of the busiest keys, and up to limit blocked ones.
 func Summarize(gs *group.Set, g *group.Group, limit int, now int64) (a Summary) {
-	if !group.ByKey(&g.Settings) {
+	if !g.Keyed() {
 		return a
 	}
 	x := indexOf(gs, g)
@@ -239,7 +239,7 @@ func (x *Index) describe(k *keyTally, now int64) (d proto.Delivery, ok bool) {
 	if k.pending != order.Endless {
 		b, l := x.pendingBlock(k.pending), g.Find(k.pending)
 		d, ok = gs.RedeliveryIn(b, uint32(k.pending-b.Base), g, l), true
-		if k.Count, k.Error = l.Count, g.RecordedError(k.pending, l); !l.Running() && l.Due() != order.Never {
+		if k.Count, k.Error = l.Count(), g.RecordedError(k.pending, l); !l.Running() && l.Due() != order.Never {
 			k.NextAt = gs.WallAt(l.Due())
 		}
 	}

@@ -14,9 +14,9 @@ import (
 // indexed. It first uses a quick count that includes expired and removed messages. If that leaves no room and exact is set, it counts only
 // live messages, which scans the unacknowledged set.
 func lookAheadRoom(ts *topic.Set, g *group.Group, exact bool) int {
-	from := min(g.FurthestCursor(), g.Horizon)
-	most := ts.Config.LookAhead - (g.Unsettled() - g.Settled)
-	room := most - max(int(g.Horizon-from)-g.Ahead, 0)
+	from := min(g.FurthestCursor(), g.LookAheadEnd())
+	most := ts.Config.LookAhead - (g.Unacked() - g.AckedAhead())
+	room := most - max(int(g.LookAheadEnd()-from)-g.Ahead(), 0)
 	if room > 0 || !exact {
 		return room
 	}
@@ -28,7 +28,7 @@ func lookAheadRoom(ts *topic.Set, g *group.Group, exact bool) int {
 		store.MustRead(err)
 		return n
 	}
-	all, beyond := undelivered(from), undelivered(g.Horizon)
+	all, beyond := undelivered(from), undelivered(g.LookAheadEnd())
 	return most - int(all-min(beyond, all))
 }
 
@@ -36,7 +36,7 @@ func lookAheadRoom(ts *topic.Set, g *group.Group, exact bool) int {
 // it.
 func LookAhead(gs *group.Set, g *group.Group, exact bool) *Index {
 	x := indexOf(gs, g)
-	if g.Horizon < g.Topic.Next {
+	if g.LookAheadEnd() < g.Topic.Next() {
 		if room := lookAheadRoom(gs.Topics, g, exact); room > 0 {
 			work := lookAheadWork * gs.ScanLimit()
 			g.ExtendLookAhead(func(from, to uint64) uint64 { return x.enqueue(from, to, room, work) })
@@ -64,7 +64,7 @@ func NoticePublish(gs *group.Set, t *topic.Topic) {
 func Receive(gs *group.Set, g *group.Group, v *proto.ReceiveView, ds []proto.Delivery, room int, bytes *proto.ReplyBudget) ([]proto.Delivery, error) {
 	now, dep := gs.Stamp.Cluster, gs.Topics.DeploymentOf(v.Deployment)
 	x := LookAhead(gs, g, false)
-	if g.Horizon < g.Topic.Next && x.nextAt(dep) > now && lookAheadRoom(gs.Topics, g, false) <= 0 {
+	if g.LookAheadEnd() < g.Topic.Next() && x.nextAt(dep) > now && lookAheadRoom(gs.Topics, g, false) <= 0 {
 		LookAhead(gs, g, true)
 	}
 	for oneLast := false; len(ds) < room && gs.HasRoom(g); {
@@ -80,7 +80,7 @@ func Receive(gs *group.Set, g *group.Group, v *proto.ReceiveView, ds []proto.Del
 			}
 			q.Backlog = q.Backlog[1:]
 			// Record the message's per-key queue now, so that the next update of the index need not look it up.
-			x.pending[off] = pendingEntry{queue: q, kind: group.KindSettled}
+			x.pending[off] = pendingEntry{queue: q, kind: group.KindAcked}
 			ds = gs.DeliverNew(ds, g, b, i, v.Visibility)
 		} else if l := g.Find(off); g.Topic.Removed(off) {
 			g.RemoveAsLost(off, l, proto.LostRemoved)
@@ -98,7 +98,7 @@ func Receive(gs *group.Set, g *group.Group, v *proto.ReceiveView, ds []proto.Del
 			x.takeTurn(q.key)
 		}
 	}
-	if len(x.Buckets) > 0 {
+	if len(x.buckets) > 0 {
 		x.update() // for NextToken
 	}
 	return ds, Pass(gs, g)
@@ -118,7 +118,7 @@ func Pass(gs *group.Set, g *group.Group) error {
 		i := from
 		for ; i < b.Count; i++ {
 			off := b.Base + uint64(i)
-			if l := g.Find(off); l != nil && l.Consumer != 0 || l == nil && proto.Less(g.Pos, b.StreamOf(i)) || g.Topic.Removed(off) {
+			if l := g.Find(off); l != nil && l.Consumer() != 0 || l == nil && proto.Less(g.LastID(), b.StreamOf(i)) || g.Topic.Removed(off) {
 				break
 			}
 			g.Skip(b, i, now)
@@ -161,7 +161,7 @@ func Deliverable(gs *group.Set, g *group.Group, dep uint64, now int64) bool {
 	if g.NextRoom() <= now {
 		return true
 	}
-	return gs.HasRoom(g) && (x.nextAt(dep) <= now || x.expiries.Due(now) || g.Horizon < g.Topic.Next && lookAheadRoom(gs.Topics, g, true) > 0)
+	return gs.HasRoom(g) && (x.nextAt(dep) <= now || x.expiries.Due(now) || g.LookAheadEnd() < g.Topic.Next() && lookAheadRoom(gs.Topics, g, true) > 0)
 }
 
 // Next returns the first time after now at which a keyed group's message becomes due for a waiting long poll, or order.Never.

@@ -72,7 +72,7 @@ func CopyStream(sh *shard.Shard, from, to string, res *proto.Result) error {
 	if err := sh.Topics.Duplicate(t, src, plan.Items, records, parts); err != nil {
 		return err
 	}
-	sh.Keyspace.ScheduleExpiry(t.Inc, t.Name, t.ExpireAt)
+	sh.Keyspace.ScheduleExpiry(t.Inc, t.Name, t.ExpireAt())
 	for _, inc := range order.SortedKeys(group.Of(src).ByInc) {
 		if err := sh.Groups.CopyGroup(t, group.Of(src).ByInc[inc], plan); err != nil {
 			return err

@@ -85,7 +85,7 @@ func (level2) expire(sh *shard.Shard, c *proto.KeyExpire, res *proto.Result) {
 	var at int64
 	switch {
 	case t != nil:
-		at = t.ExpireAt
+		at = t.ExpireAt()
 	case s != nil:
 		at = s.ExpireAt
 	default:
@@ -132,7 +132,7 @@ func (f level2) setString(sh *shard.Shard, c *proto.StringSet, res *proto.Result
 	} else if c.KeepTTL && s != nil {
 		at, wall = s.ExpireAt, s.ExpireWall
 	} else if c.KeepTTL && t != nil {
-		at, wall = t.ExpireAt, t.ExpireWall
+		at, wall = t.ExpireAt(), t.ExpireWall()
 	}
 	n := &keyspace.StringKey{Name: c.Key, Value: c.Value, ExpireAt: at, ExpireWall: wall}
 	grown := n.Bytes()
@@ -230,7 +230,7 @@ func (level2) stats(ks *keyspace.State) proto.Keyspace {
 	for _, name := range ks.ByExpiry { // map order is fine: this statistic does not affect replicated state
 		at := ks.Stamp.Cluster
 		if t := ks.Topics.ByName[name]; t != nil {
-			at = t.ExpireAt
+			at = t.ExpireAt()
 		} else if s := ks.Strings[name]; s != nil {
 			at = s.ExpireAt
 		}

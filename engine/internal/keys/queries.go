@@ -20,7 +20,7 @@ func (k Access) describe(name string, s kv.Stat) proto.KeyInfo {
 	switch {
 	case k.Sh == nil:
 	case s.Kind == kv.KindStream:
-		info.Version = k.Sh.Topics.ByName[name].Changed
+		info.Version = k.Sh.Topics.ByName[name].Version()
 	default:
 		info.Version = k.Sh.Keyspace.WatchVersion(name, s)
 	}

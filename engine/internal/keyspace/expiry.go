@@ -26,9 +26,9 @@ func (ks *State) ScheduleExpiry(inc uint64, name string, at int64) {
 func (ks *State) rebuildExpiries() {
 	ks.Expiries = ks.Expiries[:0]
 	for inc, name := range ks.ByExpiry {
-		if t := ks.Topics.ByName[name]; t != nil && t.Inc == inc && t.ExpireAt != 0 {
-			ks.Expiries.Push(order.Timer{At: t.ExpireAt, Off: inc})
-		} else if s := ks.Strings[name]; s != nil && s.Inc == inc && s.ExpireAt != 0 {
+		if t := ks.Topics.ByName[name]; t != nil && t.Inc == inc && t.ExpireAt() != 0 {
+			ks.Expiries.Push(order.Timer{At: t.ExpireAt(), Off: inc})
+		} else if s := ks.Strings[name]; s != nil && s.inc == inc && s.ExpireAt != 0 {
 			ks.Expiries.Push(order.Timer{At: s.ExpireAt, Off: inc})
 		}
 	}
@@ -43,10 +43,10 @@ func (ks *State) ExpireKeys(dropTopic func(*topic.Topic)) {
 		if !ok {
 			continue
 		}
-		if t := ks.Topics.ByName[name]; t != nil && t.Inc == it.Off && t.ExpireAt == it.At {
+		if t := ks.Topics.ByName[name]; t != nil && t.Inc == it.Off && t.ExpireAt() == it.At {
 			dropTopic(t)
 			ks.Expired++
-		} else if s := ks.Strings[name]; s != nil && s.Inc == it.Off && s.ExpireAt == it.At {
+		} else if s := ks.Strings[name]; s != nil && s.inc == it.Off && s.ExpireAt == it.At {
 			ks.DropString(s)
 			ks.Expired++
 		}

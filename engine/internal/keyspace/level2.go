@@ -26,11 +26,11 @@ import (
 type memoryKeys struct {
 	Strings        map[string]*StringKey
 	StringBytes    int64
-	RemovedStrings []uint64
-	// scanMu guards ScanList, the cached list of all keys for SCAN, and ScanVersion, the version that
+	removedStrings []uint64
+	// scanMu guards scanList, the cached list of all keys for SCAN, and ScanVersion, the version that
 	// it reflects.
 	scanMu      sync.Mutex
-	ScanList    []KeyName
+	scanList    []KeyName
 	ScanVersion uint64
 }
 
@@ -43,7 +43,7 @@ func (f level2) holdsValue(name string, now int64) bool { return f.ks.StringAt(n
 
 func (f level2) version(name string, now int64) uint64 {
 	if s := f.ks.StringAt(name, now); s != nil {
-		return s.Changed
+		return s.changed
 	}
 	if f.ks.Exists(name) {
 		return math.MaxUint64 // the key has expired, but only the next log entry deletes it
@@ -54,11 +54,11 @@ func (f level2) version(name string, now int64) uint64 {
 // StringKey is a key that holds a string.
 type StringKey struct {
 	Name                 string
-	Inc                  uint64
+	inc                  uint64
 	Value                []byte
-	Changed              uint64
+	changed              uint64
 	ExpireAt, ExpireWall int64
-	Dirty                bool
+	dirty                bool
 }
 
 // Bytes returns the size that the string counts against the limit on all strings. It is part of the replicated behaviour.
@@ -67,7 +67,7 @@ func (s *StringKey) Bytes() int64 { return int64(len(s.Name)+len(s.Value)) + 128
 func (s *StringKey) appendRow(b []byte) []byte {
 	b = append(b, store.RowVersion)
 	b = codec.AppendBytes(b, s.Name)
-	b = binary.AppendUvarint(b, s.Changed)
+	b = binary.AppendUvarint(b, s.changed)
 	b = codec.AppendVarint(b, s.ExpireAt)
 	b = codec.AppendVarint(b, s.ExpireWall)
 	return codec.AppendBytes(b, s.Value)
@@ -75,7 +75,7 @@ func (s *StringKey) appendRow(b []byte) []byte {
 
 func parseString(inc uint64, row []byte) (*StringKey, error) {
 	r := store.ReadRow(store.RowString, row)
-	s := &StringKey{Inc: inc, Name: r.Text(), Changed: r.Uvarint(), ExpireAt: r.Varint(), ExpireWall: r.Varint(), Value: slices.Clone(r.Bytes())}
+	s := &StringKey{inc: inc, Name: r.Text(), changed: r.Uvarint(), ExpireAt: r.Varint(), ExpireWall: r.Varint(), Value: slices.Clone(r.Bytes())}
 	return s, r.Err()
 }
 
@@ -94,14 +94,14 @@ func (ks *State) LoadString(key, v []byte) error {
 
 // SaveStrings puts the deleted and changed strings into a checkpoint.
 func (ks *State) SaveStrings(batch *pebble.Batch) {
-	for _, inc := range ks.RemovedStrings {
+	for _, inc := range ks.removedStrings {
 		_ = batch.Delete(ks.Key(store.RowString, inc), nil) // a write to an in-memory batch cannot fail
 	}
-	ks.RemovedStrings = nil
-	for _, name := range order.SortedWhere(ks.Strings, func(s *StringKey) bool { return s.Dirty }) {
+	ks.removedStrings = nil
+	for _, name := range order.SortedWhere(ks.Strings, func(s *StringKey) bool { return s.dirty }) {
 		s := ks.Strings[name]
-		s.Dirty = false
-		ks.Put(batch, s.appendRow(nil), store.RowString, s.Inc)
+		s.dirty = false
+		ks.Put(batch, s.appendRow(nil), store.RowString, s.inc)
 	}
 }
 
@@ -109,7 +109,7 @@ func (ks *State) SaveStrings(batch *pebble.Batch) {
 func (ks *State) AppendStrings(b []byte) []byte {
 	b = binary.AppendUvarint(b, uint64(len(ks.Strings)))
 	for _, name := range order.SortedKeys(ks.Strings) {
-		b = binary.AppendUvarint(b, ks.Strings[name].Inc)
+		b = binary.AppendUvarint(b, ks.Strings[name].inc)
 		b = ks.Strings[name].appendRow(b)
 	}
 	return b
@@ -126,12 +126,12 @@ func (ks *State) StringAt(name string, now int64) *StringKey {
 // PutString creates or replaces a string, whose name no topic has.
 func (ks *State) PutString(s *StringKey) {
 	if old := ks.Strings[s.Name]; old != nil {
-		s.Inc = old.Inc
-		delete(ks.ByExpiry, old.Inc)
+		s.inc = old.inc
+		delete(ks.ByExpiry, old.inc)
 		ks.StringBytes -= old.Bytes()
 	} else {
 		ks.Incarnations++
-		s.Inc = ks.Incarnations
+		s.inc = ks.Incarnations
 		ks.KeyCreatedOrDeleted(s.Name)
 	}
 	ks.Strings[s.Name] = s
@@ -146,7 +146,7 @@ func (ks *State) RenameString(s *StringKey, name string) {
 	ks.KeyCreatedOrDeleted(s.Name)
 	delete(ks.Strings, s.Name)
 	ks.StringBytes += int64(len(name) - len(s.Name))
-	s.Name, ks.Strings[name], ks.ScanList = name, s, nil
+	s.Name, ks.Strings[name], ks.scanList = name, s, nil
 	ks.stringChanged(s)
 }
 
@@ -158,18 +158,18 @@ func (ks *State) ExpireString(s *StringKey, expiry kv.Expiry) {
 }
 
 func (ks *State) stringChanged(s *StringKey) {
-	s.Changed, s.Dirty = ks.Index, true
+	s.changed, s.dirty = ks.Index, true
 	ks.NoteKey(s.Name)
-	ks.ScheduleExpiry(s.Inc, s.Name, s.ExpireAt)
+	ks.ScheduleExpiry(s.inc, s.Name, s.ExpireAt)
 }
 
 // DropString deletes a string. The next checkpoint deletes its row.
 func (ks *State) DropString(s *StringKey) {
 	ks.NoteKey(s.Name)
 	delete(ks.Strings, s.Name)
-	delete(ks.ByExpiry, s.Inc)
+	delete(ks.ByExpiry, s.inc)
 	ks.StringBytes -= s.Bytes()
-	ks.RemovedStrings = append(ks.RemovedStrings, s.Inc)
+	ks.removedStrings = append(ks.removedStrings, s.inc)
 	ks.KeyCreatedOrDeleted(s.Name)
 }
 
@@ -183,7 +183,7 @@ func (ks *State) KeyInfo(name string, now int64) proto.KeyInfo {
 	k := proto.KeyInfo{Name: name, TTL: -1, Version: ks.Version(name, now)}
 	var at, wall int64
 	if t := ks.Topics.ByNameAt(name, now); t != nil {
-		k.Type, at, wall = proto.KeyStream, t.ExpireAt, t.ExpireWall
+		k.Type, at, wall = proto.KeyStream, t.ExpireAt(), t.ExpireWall()
 	} else if s := ks.StringAt(name, now); s != nil {
 		k.Type, at, wall = proto.KeyString, s.ExpireAt, s.ExpireWall
 	}
@@ -205,7 +205,7 @@ func (ks *State) hasKey(k KeyName) bool {
 		return t.Inc == k.inc
 	}
 	s := ks.Strings[k.Name]
-	return s != nil && s.Inc == k.inc
+	return s != nil && s.inc == k.inc
 }
 
 // SortedNames returns the keys sorted in order of creation. Unless whole is set, it may return a stale cached list, which can include
@@ -217,9 +217,9 @@ func (ks *State) SortedNames(whole bool, work *int) (keys []KeyName, isWhole boo
 	// applied, later commands may change the keys without changing the index, so the cache cannot be trusted.
 	changing := ks.Applying && ks.Absent == ks.Index
 	whole = whole || ks.Applying // Apply must not use the cached list, which differs between replicas
-	isWhole = ks.ScanVersion == ks.Absent && len(ks.ScanList) == len(ks.Topics.ByName)+len(ks.Strings) && !changing
-	if isWhole || !whole && len(ks.ScanList) <= 2*(len(ks.Topics.ByName)+len(ks.Strings)) && ks.ScanList != nil {
-		return ks.ScanList, isWhole
+	isWhole = ks.ScanVersion == ks.Absent && len(ks.scanList) == len(ks.Topics.ByName)+len(ks.Strings) && !changing
+	if isWhole || !whole && len(ks.scanList) <= 2*(len(ks.Topics.ByName)+len(ks.Strings)) && ks.scanList != nil {
+		return ks.scanList, isWhole
 	}
 	list := make([]KeyName, 0, len(ks.Topics.ByName)+len(ks.Strings))
 	*work += cap(list)
@@ -227,11 +227,11 @@ func (ks *State) SortedNames(whole bool, work *int) (keys []KeyName, isWhole boo
 		list = append(list, KeyName{t.Inc, name})
 	}
 	for name, s := range ks.Strings {
-		list = append(list, KeyName{s.Inc, name})
+		list = append(list, KeyName{s.inc, name})
 	}
 	slices.SortFunc(list, func(a, b KeyName) int { return cmp.Compare(a.inc, b.inc) })
 	if !changing {
-		ks.ScanList, ks.ScanVersion = list, ks.Absent
+		ks.scanList, ks.ScanVersion = list, ks.Absent
 	}
 	return list, true
 }
@@ -287,17 +287,17 @@ func (ks *State) MigrateKeys() {
 	k.OnChange = nil
 	for _, name := range order.SortedKeys(ks.Strings) {
 		s := ks.Strings[name]
-		k.Version = s.Changed
+		k.Version = s.changed
 		store.MustRead(k.PutString(kv.Key{Name: []byte(name)}, s.Value, kv.Expiry{At: s.ExpireAt, Wall: s.ExpireWall}))
-		delete(ks.ByExpiry, s.Inc)
-		ks.RemovedStrings = append(ks.RemovedStrings, s.Inc)
+		delete(ks.ByExpiry, s.inc)
+		ks.removedStrings = append(ks.removedStrings, s.inc)
 	}
-	ks.Strings, ks.StringBytes, ks.ScanList = make(map[string]*StringKey), 0, nil
+	ks.Strings, ks.StringBytes, ks.scanList = make(map[string]*StringKey), 0, nil
 	k.Version = ks.Index
 	var renamed []*topic.Topic
 	for _, inc := range order.SortedKeys(ks.Topics.ByInc) {
 		t := ks.Topics.ByInc[inc]
-		store.MustRead(k.PutStream(kv.Key{Name: []byte(t.Name)}, kv.Expiry{At: t.ExpireAt, Wall: t.ExpireWall}))
+		store.MustRead(k.PutStream(kv.Key{Name: []byte(t.Name)}, kv.Expiry{At: t.ExpireAt(), Wall: t.ExpireWall()}))
 		if kv.Qualified(t.Name) {
 			ks.Groups.WakeAllWaiters(t)
 			renamed = append(renamed, t)
@@ -305,6 +305,6 @@ func (ks *State) MigrateKeys() {
 	}
 	ks.Topics.QualifyNames()
 	for _, t := range renamed {
-		ks.ScheduleExpiry(t.Inc, t.Name, t.ExpireAt)
+		ks.ScheduleExpiry(t.Inc, t.Name, t.ExpireAt())
 	}
 }

@@ -45,12 +45,12 @@ func (ks *State) FindStream(key string) (*topic.Topic, errs.Code) {
 func (ks *State) RenameStream(t *topic.Topic, name string) {
 	ks.Groups.WakeAllWaiters(t)
 	ks.Topics.Rename(t, name)
-	ks.ScheduleExpiry(t.Inc, name, t.ExpireAt)
-	ks.ScanList = nil // it has the old name
+	ks.ScheduleExpiry(t.Inc, name, t.ExpireAt())
+	ks.scanList = nil // it has the old name
 }
 
 // ExpireStream sets or removes the expiry of a topic.
 func (ks *State) ExpireStream(t *topic.Topic, expiry kv.Expiry) {
 	ks.Topics.Expire(t, expiry)
-	ks.ScheduleExpiry(t.Inc, t.Name, t.ExpireAt)
+	ks.ScheduleExpiry(t.Inc, t.Name, t.ExpireAt())
 }

@@ -119,7 +119,7 @@ func (pb *Publisher) PublishAt(t *topic.Topic, at proto.StreamID, res *proto.Res
 	p := &res.Published
 	p.Shard, p.Index, p.Pos, p.Count = pb.Config.Shard, pb.Index, pb.Pos, uint32(n)
 	if plain > 0 {
-		p.Offset, p.Stream = t.Next, id
+		p.Offset, p.Stream = t.Next(), id
 	}
 	for i := range pb.Records {
 		h := &pb.Records[i]
@@ -134,7 +134,7 @@ func (pb *Publisher) PublishAt(t *topic.Topic, at proto.StreamID, res *proto.Res
 			id.Seq++
 		case p.Kinds[i] == proto.KindDelayed:
 			m.Due = pb.Stamp.Cluster + int64(pb.options[i].delay)*1000
-			pb.Delays.Stage(t, &m)
+			pb.Delays.Add(t, &m)
 		}
 		pb.Pos++
 	}
@@ -208,7 +208,7 @@ func (pb *Publisher) applyTopicLimits(t *topic.Topic) (errs.Code, error) {
 		if err != nil {
 			return errs.OK, err
 		}
-		held := t.Delayed + uint64(len(pb.Records))
+		held := t.Delayed() + uint64(len(pb.Records))
 		switch {
 		case b == nil:
 		case pb.Level >= feature.Level3:
@@ -219,9 +219,9 @@ func (pb *Publisher) applyTopicLimits(t *topic.Topic) (errs.Code, error) {
 			held += live
 		default:
 			first := b.Base + uint64(i)
-			held += t.Next - first
+			held += t.Next() - first
 			if held > s.DepthMax && pb.Level >= feature.Level2 { // subtract the messages that were removed after the first live one
-				held -= t.Marked - t.MarksIn(t.First, first)
+				held -= t.Marked() - t.MarksIn(t.First(), first)
 			}
 		}
 		if held > s.DepthMax {
@@ -302,5 +302,5 @@ func (pb *Publisher) IDsNeeded(t *topic.Topic, n int) uint64 {
 	if pb.Level < feature.Level2 {
 		return uint64(n)
 	}
-	return uint64(n) + t.Delayed
+	return uint64(n) + t.Delayed()
 }

@@ -63,11 +63,11 @@ func httpConsumers(gs *group.Set, t *topic.Topic, now int64) map[consumerKey]*pr
 		granted := p.Granted
 		if p.Until == 0 {
 			l := g.Find(p.Off)
-			if l == nil || l.Epoch != p.Epoch {
+			if l == nil || l.Epoch() != p.Epoch {
 				continue
 			}
-			granted = l.Granted
-			if l.State == group.Leased && l.Deadline > now {
+			granted = l.DeliveredAt()
+			if l.State() == group.Leased && l.Deadline() > now {
 				c.Inflight++
 			}
 		}

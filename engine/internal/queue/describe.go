@@ -166,14 +166,14 @@ func (r documentsRequest) run(sh *shard.Shard, _ int64) (p documentPage, _ error
 }
 
 func topicInfo(ts *topic.Set, t *topic.Topic, now int64) (proto.TopicInfo, error) {
-	info := proto.TopicInfo{Name: t.Name, Incarnation: t.Inc, First: max(t.Floor.Offset, t.Gone, t.First), Next: t.Next, Last: t.Last,
-		Published: t.Published, Bytes: t.Bytes, Groups: len(group.Of(t).ByName), Delayed: t.Delayed, Settings: t.Settings}
+	info := proto.TopicInfo{Name: t.Name, Incarnation: t.Inc, First: max(t.Floor().Offset, t.Gone(), t.First()), Next: t.Next(), Last: t.LastID(),
+		Published: t.Published(), Bytes: t.Bytes(), Groups: len(group.Of(t).ByName), Delayed: t.Delayed(), Settings: t.Settings}
 	b, i, err := ts.FirstLive(t, nil, 0, now, false)
 	if err != nil {
 		return info, err
 	}
 	if b == nil {
-		info.First = t.Next
+		info.First = t.Next()
 		return info, nil
 	}
 	info.First, info.OldestAt = b.Base+uint64(i), b.PublishedWall(i)
@@ -181,15 +181,15 @@ func topicInfo(ts *topic.Set, t *topic.Topic, now int64) (proto.TopicInfo, error
 		return info, nil
 	}
 	live, err := ts.LiveFrom(t, info.First, now)
-	info.Dead = t.Next - info.First - live
+	info.Dead = t.Next() - info.First - live
 	return info, err
 }
 
 // groupInfo returns a group's statistics, restricted to one deployment if deployed is set.
 func groupInfo(gs *group.Set, g *group.Group, deployed string, now int64) (proto.GroupInfo, error) {
 	t := g.Topic
-	info := proto.GroupInfo{Topic: t.Name, Name: g.Name, Incarnation: g.Inc, Position: g.Pos, Offset: g.Next,
-		Delivered: g.Delivered, Redelivered: g.Redelivered, Acknowledged: g.Acked, AgeMax: g.Ages.Greatest(now), CountMax: g.Counts.Greatest(now), Settings: g.Settings}
+	info := proto.GroupInfo{Topic: t.Name, Name: g.Name, Incarnation: g.Inc, Position: g.LastID(), Offset: g.Next(),
+		Delivered: g.Delivered(), Redelivered: g.Redelivered(), Acknowledged: g.Acked(), AgeMax: g.Ages.Greatest(now), CountMax: g.Counts.Greatest(now), Settings: g.Settings}
 	info.Settings.ExcludeDeployments = slices.Clone(info.Settings.ExcludeDeployments) // the caller may modify the result
 	lost, last := group.Auditor{Gs: gs, G: g, Now: max(now-group.LossLag, gs.Stamp.Cluster)}.Lost()
 	if info.Layers, info.Lost = proto.CloneLayers(g.Override.Layers), lost; last > 0 {
@@ -250,12 +250,12 @@ func countExpiring(gs *group.Set, g *group.Group, deployed string, rate uint64, 
 			b, i, _, err = gs.UnreadOf(g, dep, off, now)
 			return b, i, err
 		}
-		if off < g.Next && g.Behind > 0 {
+		if off < g.Next() && g.Behind() > 0 {
 			if b, i, err = backlog.FirstSkipped(gs, g, off, now); b != nil || err != nil {
 				return b, i, err
 			}
 		}
-		return backlog.FirstUndelivered(gs.Topics, g, max(off, g.Next), now, false)
+		return backlog.FirstUndelivered(gs.Topics, g, max(off, g.Next()), now, false)
 	}
 	paced := rateLimited(g, now) || rate == proto.DrainNone && rateLimited(g, now-pollGap)
 	none := g.Paused() || rate == proto.DrainNone && !paced
@@ -280,8 +280,8 @@ func countExpiring(gs *group.Set, g *group.Group, deployed string, rate uint64, 
 			if !paced {
 				reached = max(reached, int64(rank*1_000_000/rate))
 			}
-			if key := b.Key(i).ID(); key != 0 && g.KeyRates.Limit().Enabled() {
-				if reached = max(reached, g.KeyRates.Wait(key, keyRanks[key]+1, now)); reached < x-now {
+			if key := b.Key(i).ID(); key != 0 && g.HasKeyRate() {
+				if reached = max(reached, g.KeyTokenWait(key, keyRanks[key]+1, now)); reached < x-now {
 					keyRanks[key]++
 				}
 			}
@@ -291,5 +291,5 @@ func countExpiring(gs *group.Set, g *group.Group, deployed string, rate uint64, 
 		}
 		off = b.End()
 	}
-	return count * (t.Next - first) / max(off-first, 1), nil
+	return count * (t.Next() - first) / max(off-first, 1), nil
 }

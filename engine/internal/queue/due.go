@@ -54,7 +54,7 @@ func (r dueRequest) run(sh *shard.Shard, now int64) (a dueResult, err error) {
 	a.since = strconv.FormatInt(since, 10)
 	next := int64(order.Never)
 	for _, g := range sh.Groups.All {
-		if g == nil || !g.HasWaiters || g.Paused() {
+		if g == nil || !g.HasWaiters() || g.Paused() {
 			continue
 		}
 		next = min(next, sh.Delays.DelayNext)
@@ -77,18 +77,18 @@ func (r dueRequest) run(sh *shard.Shard, now int64) (a dueResult, err error) {
 // if a message is deliverable now, and Inflight counts the live leases granted after the time since.
 func nextDueOf(gs *group.Set, g *group.Group, since, now int64) (at int64, info proto.GroupInfo, err error) {
 	at = order.Never
-	info = proto.GroupInfo{Topic: g.Topic.Name, Name: g.Name, Delivered: g.Delivered, Acknowledged: g.Acked}
+	info = proto.GroupInfo{Topic: g.Topic.Name, Name: g.Name, Delivered: g.Delivered(), Acknowledged: g.Acked()}
 	running := 0
 	g.Each(func(off uint64, l *group.Lease) {
 		v, ok := g.View(off, l, now)
-		if !ok || v.Idle() || !g.Awaited(v.Dep) {
+		if !ok || v.Idle() || !g.Awaited(v.Dep()) {
 			return
 		}
 		switch {
-		case v.State == group.Leased && v.Deadline > now:
-			at = min(at, v.Deadline)
+		case v.State() == group.Leased && v.Deadline() > now:
+			at = min(at, v.Deadline())
 			running++
-			if v.Granted > since {
+			if v.DeliveredAt() > since {
 				info.Inflight++
 			}
 		case v.Due() > now:
@@ -110,7 +110,7 @@ func nextDueOf(gs *group.Set, g *group.Group, since, now int64) (at int64, info 
 			info.Ready = 1
 		}
 	}
-	if group.ByKey(&g.Settings) {
+	if g.Keyed() {
 		info.Ready, at = 0, min(at, keyed.Next(gs, g, now))
 		if slices.ContainsFunc(g.AwaitedDeployments(), func(d string) bool { return keyed.Deliverable(gs, g, proto.Deployment(d), now) }) {
 			info.Ready = 1

@@ -49,7 +49,7 @@ func (r peekRequest) run(sh *shard.Shard, now int64) (p messagePage, _ error) {
 		deployed = g.DeploymentOrDefault(deployed)
 	}
 	dep := proto.Deployment(deployed)
-	if g != nil && group.ByKey(&g.Settings) {
+	if g != nil && g.Keyed() {
 		p.messages, p.sizes = keyed.Peek(gs, g, dep, limit, now)
 		return p, nil
 	}
@@ -74,9 +74,9 @@ func (r peekRequest) run(sh *shard.Shard, now int64) (p messagePage, _ error) {
 	}
 	off, held := uint64(0), false
 	if g != nil {
-		off = g.Next
+		off = g.Next()
 	}
-	if dep == 0 && g != nil && g.Behind > 0 {
+	if dep == 0 && g != nil && g.Behind() > 0 {
 		for from := uint64(0); room() && !held; from++ {
 			b, i, err := backlog.FirstSkipped(gs, g, from, now)
 			if err != nil {
@@ -109,7 +109,7 @@ func (r peekRequest) run(sh *shard.Shard, now int64) (p messagePage, _ error) {
 				continue
 			}
 		}
-		if g == nil || (g.Ahead == 0 || g.Find(off) == nil) && proto.Less(g.Pos, b.StreamOf(i)) {
+		if g == nil || (g.Ahead() == 0 || g.Find(off) == nil) && proto.Less(g.LastID(), b.StreamOf(i)) {
 			if g != nil && g.Held(b, i) > now {
 				break
 			}
@@ -122,12 +122,12 @@ func (r peekRequest) run(sh *shard.Shard, now int64) (p messagePage, _ error) {
 	}
 	for _, x := range g.DueRetries(dep, limit-len(p.messages), now) {
 		l := g.Find(x.Off)
-		b, i, err := gs.Topics.BlockAt(t, g.Cur, x.Off)
+		b, i, err := gs.Topics.BlockAt(t, g.BlockHint(), x.Off)
 		if err != nil {
 			return p, err
 		}
 		d := gs.RedeliveryIn(b, i, g, l)
-		d.Receipt.Epoch, d.Count, d.LeaseUntil = 0, l.Count+1, gs.Stamp.Wall
+		d.Receipt.Epoch, d.Count, d.LeaseUntil = 0, l.Count()+1, gs.Stamp.Wall
 		p.messages = append(p.messages, d)
 		p.sizes = append(p.sizes, b.SizeOf(i))
 	}
@@ -228,9 +228,9 @@ func (r deadLettersRequest) run(sh *shard.Shard, now int64) (p deadLetterPage, _
 		if err != nil {
 			return p, err
 		}
-		d.Count = v.Count
+		d.Count = v.Count()
 		p.messages = append(p.messages, d)
-		p.parked = append(p.parked, proto.ParkedMessage{ParkedAt: gs.WallWhen(v.Deadline), Reason: v.Why, Error: g.LastError(off, &v)})
+		p.parked = append(p.parked, proto.ParkedMessage{ParkedAt: gs.WallWhen(v.Deadline()), Reason: v.Reason(), Error: g.LastError(off, &v)})
 		p.sizes = append(p.sizes, size)
 	}
 	p.next, p.more = next, next != 0
@@ -244,8 +244,8 @@ func unackedDelivery(gs *group.Set, g *group.Group, off uint64, l *group.Lease) 
 		return proto.Delivery{}, 0, err
 	}
 	d := gs.RedeliveryIn(b, i, g, l)
-	if l.Expiry != order.Never {
-		d.ExpiresAt = gs.WallAt(l.Expiry)
+	if l.Expiry() != order.Never {
+		d.ExpiresAt = gs.WallAt(l.Expiry())
 	}
 	d.Receipt.Epoch, d.LeaseUntil = 0, 0
 	return d, b.SizeOf(i), nil

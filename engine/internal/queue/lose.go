@@ -57,7 +57,7 @@ func Lose(sh *shard.Shard, c *proto.Lose, res *proto.Result) error {
 	for _, inc := range incs {
 		if g := groups[inc]; res.Count > 0 {
 			g.RaiseVersion()
-			if g.HasWaiters {
+			if g.HasWaiters() {
 				gs.RecheckWaiters(g)
 			}
 		}

@@ -56,7 +56,7 @@ func Receive(sh *shard.Shard, r *proto.Reader, res *proto.Result) error {
 	room := min(v.Max, g.Tokens(now))
 	most := g.Concurrency(v.MaxConcurrency)
 	if most > 0 {
-		room = min(room, most-g.Inflight)
+		room = min(room, most-g.Inflight())
 	}
 	if g.Paused() {
 		room = 0
@@ -70,7 +70,7 @@ func Receive(sh *shard.Shard, r *proto.Reader, res *proto.Result) error {
 	}
 	ds := sh.Deliveries[:0]
 	switch {
-	case group.ByKey(&g.Settings):
+	case g.Keyed():
 		if ds, err = keyed.Receive(sh.Groups, g, &v, ds, room, &bytes); err != nil {
 			return err
 		}
@@ -83,7 +83,7 @@ func Receive(sh *shard.Shard, r *proto.Reader, res *proto.Result) error {
 	}
 	held := false
 	var left backlog.SkippedIterator
-	for g.Behind > 0 && !held && len(ds) < room && sh.Groups.HasRoom(g) {
+	for g.Behind() > 0 && !held && len(ds) < room && sh.Groups.HasRoom(g) {
 		b, i, err := left.Next(sh.Groups, g, now)
 		if err != nil {
 			return err
@@ -112,8 +112,8 @@ func Receive(sh *shard.Shard, r *proto.Reader, res *proto.Result) error {
 			}
 			continue
 		}
-		known := g.Ahead > 0 && g.Find(off) != nil
-		if !proto.Less(g.Pos, b.StreamOf(i)) { // XGROUP SETID moved the group's position past this message
+		known := g.Ahead() > 0 && g.Find(off) != nil
+		if !proto.Less(g.LastID(), b.StreamOf(i)) { // XGROUP SETID moved the group's position past this message
 			g.Skip(b, i, now)
 			g.Advance(off + 1)
 			continue
@@ -132,7 +132,7 @@ func Receive(sh *shard.Shard, r *proto.Reader, res *proto.Result) error {
 		return err
 	}
 	sh.Deliveries = ds[:0]
-	if g.HasWaiters {
+	if g.HasWaiters() {
 		sh.Groups.RecheckWaiters(g) // the group's long polls must be rechecked when the new leases end
 	}
 	if len(ds) > 0 {
@@ -143,10 +143,10 @@ func Receive(sh *shard.Shard, r *proto.Reader, res *proto.Result) error {
 	}
 	switch {
 	case g.Paused():
-	case most > 0 && g.Inflight >= most:
-		res.Code, res.Inflight, res.Count = errs.ConcurrencyLimit, g.Inflight, int64(most)
+	case most > 0 && g.Inflight() >= most:
+		res.Code, res.Inflight, res.Count = errs.ConcurrencyLimit, g.Inflight(), int64(most)
 	case !sh.Groups.HasRoom(g):
-		res.Code, res.Inflight = errs.UnsettledLimit, g.Inflight
+		res.Code, res.Inflight = errs.UnsettledLimit, g.Inflight()
 	}
 	if res.Code != errs.OK {
 		at := g.NextRoom()
@@ -182,7 +182,7 @@ func receiveDeployment(gs *group.Set, g *group.Group, v *proto.ReceiveView, ds [
 			return ds, err
 		}
 		if b == nil {
-			g.Pass(dep, p, g.Topic.Next)
+			g.Pass(dep, p, g.Topic.Next())
 			break
 		}
 		off := b.Base + uint64(i)
@@ -218,7 +218,7 @@ func appendRetries(gs *group.Set, g *group.Group, v *proto.ReceiveView, ds []pro
 			g.RemoveAsLost(off, l, proto.LostRemoved)
 			continue
 		}
-		b, _, err := gs.Topics.BlockAt(g.Topic, g.Cur, off)
+		b, _, err := gs.Topics.BlockAt(g.Topic, g.BlockHint(), off)
 		if err != nil {
 			return ds, err
 		}
@@ -297,7 +297,7 @@ func receiveMessage(sh *shard.Shard, v *proto.ReceiveIDView, res *proto.Result) 
 	g.RaiseVersion()
 	g.Fold(now, math.MaxInt)
 	sh.Groups.Audit(g).CatchUp()
-	byKey := group.ByKey(&g.Settings)
+	byKey := g.Keyed()
 	if byKey {
 		if err := keyed.Pass(sh.Groups, g); err != nil {
 			return err
@@ -310,7 +310,7 @@ func receiveMessage(sh *shard.Shard, v *proto.ReceiveIDView, res *proto.Result) 
 		res.Code = code
 		res.RetryAfter = time.Duration(until-now) * time.Millisecond
 	}
-	if l == nil && !byKey && sh.Level >= feature.Level2 && !g.Passed(off, b.Dep(i)) && g.Unsettled() >= sh.Groups.UnsettledLimit(g) {
+	if l == nil && !byKey && sh.Level >= feature.Level2 && !g.Passed(off, b.Dep(i)) && g.Unacked() >= sh.Groups.UnackedLimit(g) {
 		if err := backlog.SkipDeliveredByID(sh.Groups, g, b.Dep(i), now); err != nil {
 			return err
 		}
@@ -318,28 +318,28 @@ func receiveMessage(sh *shard.Shard, v *proto.ReceiveIDView, res *proto.Result) 
 	nextToken := max(g.NextToken(), g.NextKeyToken(b.Key(i).ID()))
 	most := g.Concurrency(v.MaxConcurrency)
 	switch {
-	case l == nil && g.Passed(off, b.Dep(i)), l != nil && l.State == group.SettledAhead:
+	case l == nil && g.Passed(off, b.Dep(i)), l != nil && l.State() == group.AckedAhead:
 		res.Code = errs.AlreadyAcknowledged
 		return nil
-	case l != nil && l.State == group.Parked:
+	case l != nil && l.State() == group.DeadLetter:
 		res.Code = errs.Parked
 		return nil
-	case l != nil && l.State == group.Leased && l.Routed && l.Deadline > now:
+	case l != nil && l.State() == group.Leased && l.Routed() && l.Deadline() > now:
 		g.TakeOver(off, l, now, v.Visibility)
 		res.Code = errs.OK
 		res.Deliveries = []proto.Delivery{sh.Groups.RedeliveryIn(b, i, g, l)}
 		sh.Groups.Past.RecordConsumer(res.Deliveries, v.By)
-		if g.HasWaiters {
+		if g.HasWaiters() {
 			sh.Groups.RecheckWaiters(g)
 		}
 		return nil
 	case g.Paused():
 		res.Code = errs.Paused
 		return nil
-	case l != nil && l.State == group.Leased && l.Deadline > now:
-		wait(errs.LeasedElsewhere, l.Deadline)
+	case l != nil && l.State() == group.Leased && l.Deadline() > now:
+		wait(errs.LeasedElsewhere, l.Deadline())
 		return nil
-	case l != nil && l.Coalesced && l.Due() > now:
+	case l != nil && l.Coalesced() && l.Due() > now:
 		res.Code = errs.Coalesced
 		return nil
 	case l != nil && l.Due() > now:
@@ -348,24 +348,24 @@ func receiveMessage(sh *shard.Shard, v *proto.ReceiveIDView, res *proto.Result) 
 	case l == nil && g.Held(b, i) > now:
 		wait(errs.NotYetVisible, g.Held(b, i))
 		return nil
-	case most > 0 && g.Inflight >= most:
-		res.Code, res.Inflight, res.Count = errs.ConcurrencyLimit, g.Inflight, int64(most)
+	case most > 0 && g.Inflight() >= most:
+		res.Code, res.Inflight, res.Count = errs.ConcurrencyLimit, g.Inflight(), int64(most)
 		return nil
 	case !admitted:
 		res.Code = errs.KeyBusy
 		return nil
 	case l == nil && !sh.Groups.HasRoomByID(g), !sh.Groups.HasRoomForRetry(g):
-		res.Code, res.Inflight = errs.UnsettledLimit, g.Inflight
+		res.Code, res.Inflight = errs.UnsettledLimit, g.Inflight()
 		return nil
 	case nextToken > now:
 		wait(errs.DeliveryRateLimit, nextToken)
 		return nil
 	case l == nil:
-		l = g.GrantFirst(off, b.Dep(i), b.StreamOf(i), b.Expiry(i), now, v.Visibility)
+		l = g.StartFirstLease(off, b.Dep(i), b.StreamOf(i), b.Expiry(i), now, v.Visibility)
 	default:
-		g.Grant(off, l, now, v.Visibility)
+		g.StartLease(off, l, now, v.Visibility)
 	}
-	if g.HasWaiters {
+	if g.HasWaiters() {
 		sh.Groups.RecheckWaiters(g)
 	}
 	sh.DirtyBytes.Add(48)
@@ -421,7 +421,7 @@ func Settle(gs *group.Set, r *proto.Reader, res *proto.Result) error {
 		res.Codes[i] = code
 	}
 	gs.DirtyBytes.Add(int64(24 * len(res.Codes)))
-	if g != nil && g.HasWaiters {
+	if g != nil && g.HasWaiters() {
 		gs.RecheckWaiters(g)
 	}
 	return nil
@@ -435,19 +435,19 @@ func settle(gs *group.Set, g *group.Group, rc proto.Receipt, v *proto.SettleView
 	l := g.Find(rc.Offset)
 	releases := v.Op == proto.Release || v.Op == proto.Postpone || v.Op == proto.HandOff || v.Visibility == 0
 	switch {
-	case l == nil || l.State == group.SettledAhead, len(v.Deployment) > 0 && l.Dep != gs.Topics.DeploymentOf(v.Deployment):
+	case l == nil || l.State() == group.AckedAhead, len(v.Deployment) > 0 && l.Dep() != gs.Topics.DeploymentOf(v.Deployment):
 		return errs.MessageNotFound, nil
-	case l.Epoch != rc.Epoch:
+	case l.Epoch() != rc.Epoch:
 		return errs.NotHolder, nil
-	case l.State == group.Released || l.State == group.Parked:
+	case l.State() == group.Released || l.State() == group.DeadLetter:
 		return errs.NotInFlight, nil
-	case l.Deadline <= now:
+	case l.Deadline() <= now:
 		return errs.LeaseExpired, nil
-	case v.Op == proto.HandOff && l.Handoffs < limits.HandoffsMax:
+	case v.Op == proto.HandOff && l.Handoffs() < limits.HandoffsMax:
 		g.HandOff(rc.Offset, l, now)
 		res.Count++
 	case v.Op == proto.Acknowledge || v.Op == proto.AcknowledgeCoalesced:
-		if coalesced := int64(l.Claims) - 1; coalesced > int64(v.Coalesced) {
+		if coalesced := int64(l.Claims()) - 1; coalesced > int64(v.Coalesced) {
 			res.Count = coalesced
 			return errs.CoalescedPending, nil
 		}
@@ -462,9 +462,9 @@ func settle(gs *group.Set, g *group.Group, rc proto.Receipt, v *proto.SettleView
 		g.TakeBack(rc.Offset, l, now+v.Visibility)
 	case v.Op == proto.TakeBack:
 		g.TakeBack(rc.Offset, l, now)
-	case releases && (v.Op != proto.Postpone || now+v.Visibility < l.Expiry || g.Exhausted(l) || g.Topic.Removed(rc.Offset)):
+	case releases && (v.Op != proto.Postpone || now+v.Visibility < l.Expiry() || g.Exhausted(l) || g.Topic.Removed(rc.Offset)):
 		gs.FailDelivery(g, rc.Offset, l, now+v.Visibility, v.Reason)
-	case releases, l.Expiry != order.Never && now+v.Visibility > l.Expiry && !g.Topic.Removed(rc.Offset):
+	case releases, l.Expiry() != order.Never && now+v.Visibility > l.Expiry() && !g.Topic.Removed(rc.Offset):
 		d, err := gs.Redelivery(g, rc.Offset, l)
 		if err != nil {
 			return errs.OK, err

@@ -47,7 +47,7 @@ func (q sealRequest) run(sh *shard.Shard, now int64) (*sealResult, error) {
 	if t == nil {
 		return r, nil
 	}
-	r.Streamed, r.Coalesces, r.IdempotentUntil, r.KeyedUntil = t.Usage.Streamed, t.Usage.Coalesces, t.Usage.IdempotentUntil, t.Usage.KeyedUntil
+	r.Streamed, r.Coalesces, r.IdempotentUntil, r.KeyedUntil = t.Usage().Streamed, t.Usage().Coalesces, t.Usage().IdempotentUntil, t.Usage().KeyedUntil
 	for i, k := range keys {
 		if r.Held[i], err = sh.Dedup.Holds(t, []byte(k.Deployment), []byte(k.Key), now); err != nil {
 			return nil, err

@@ -121,7 +121,7 @@ func SetGroup(sh *shard.Shard, c *proto.GroupSet, res *proto.Result) error {
 // reconsider rechecks a group's long polls after its position or settings have changed, which may have made messages deliverable.
 func reconsider(gs *group.Set, g *group.Group) {
 	gs.Reconfigured(g)
-	if group.ByKey(&g.Settings) {
+	if g.Keyed() {
 		keyed.LookAhead(gs, g, false)
 	}
 }

@@ -42,7 +42,7 @@ func StatsOf(gs *group.Set, topic string, now int64) (s proto.TopicStats, wall i
 }
 
 func topicStats(gs *group.Set, t *topic.Topic, now int64) (proto.TopicStats, error) {
-	s := proto.TopicStats{Name: t.Name, Incarnation: t.Inc, Published: t.Published, Delayed: t.Delayed, Paused: t.Settings.Paused,
+	s := proto.TopicStats{Name: t.Name, Incarnation: t.Inc, Published: t.Published(), Delayed: t.Delayed(), Paused: t.Settings.Paused,
 		Groups: make([]proto.GroupInfo, 0, len(group.Of(t).ByName))}
 	for _, g := range group.Of(t).ByName {
 		info, err := groupInfo(gs, g, "", now)
@@ -65,5 +65,5 @@ func OldestOffset(gs *group.Set, topic, groupName string, now int64) (_ uint64, 
 	g := group.Of(t).ByName[groupName]
 	now = max(now, gs.Stamp.Cluster)
 	_, ready, err := backlog.ReadyOfAll(gs, g, now)
-	return min(ready, g.Next, g.Tally(new(proto.GroupInfo), 0, now)), err
+	return min(ready, g.Next(), g.Tally(new(proto.GroupInfo), 0, now)), err
 }

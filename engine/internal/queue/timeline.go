@@ -38,12 +38,12 @@ func (r leaseRequest) run(sh *shard.Shard, now int64) (res leaseResult, _ error)
 	} else if g == nil {
 		return res, nil
 	}
-	if l := g.Find(r.offset); l != nil && l.State == group.Leased {
-		if l.Deadline > now {
-			res.epoch, res.exhausted = l.Epoch, int64(l.Count-l.Base) > int64(r.maxDeliveries)
+	if l := g.Find(r.offset); l != nil && l.State() == group.Leased {
+		if l.Deadline() > now {
+			res.epoch, res.exhausted = l.Epoch(), int64(l.Count()-l.Exempt()) > int64(r.maxDeliveries)
 		}
-		res.times = &proto.Story{VisibleAt: sh.WallAt(now), Groups: []proto.GroupStory{{Group: g.Name, State: proto.StateLeased, Count: l.Count,
-			LeasedAt: sh.WallAt(l.Granted), LeasedUntil: sh.WallAt(l.Deadline)}}}
+		res.times = &proto.Story{VisibleAt: sh.WallAt(now), Groups: []proto.GroupStory{{Group: g.Name, State: proto.StateLeased, Count: l.Count(),
+			LeasedAt: sh.WallAt(l.DeliveredAt()), LeasedUntil: sh.WallAt(l.Deadline())}}}
 	}
 	return res, nil
 }
@@ -105,27 +105,27 @@ func (r timelineRequest) run(sh *shard.Shard, now int64) (a timeline, _ error) {
 	for _, name := range order.SortedKeys(group.Of(t).ByName) {
 		g := group.Of(t).ByName[name]
 		state, l := g.StateOf(off, b.Dep(i), now)
-		if over && (!l.Kept || l.Expiry <= now) {
+		if over && (!l.Retained() || l.Expiry() <= now) {
 			continue // the message has expired, and this group does not hold it as a dead letter
 		}
-		until = max(until, l.Expiry)
-		s := proto.GroupStory{Group: name, State: state, Count: l.Count, Error: g.LastError(off, &l)}
-		if l.Count > 0 {
-			s.LeasedAt = sh.WallWhen(l.Granted)
+		until = max(until, l.Expiry())
+		s := proto.GroupStory{Group: name, State: state, Count: l.Count(), Error: g.LastError(off, &l)}
+		if l.Count() > 0 {
+			s.LeasedAt = sh.WallWhen(l.DeliveredAt())
 		}
-		if l.State == group.Leased || l.State == group.Released {
-			s.Consumer, s.By = g.Holder(l.Consumer), sh.Groups.Past.By(g.Inc, off, l.Epoch)
+		if l.State() == group.Leased || l.State() == group.Released {
+			s.Consumer, s.By = g.Holder(l.Consumer()), sh.Groups.Past.By(g.Inc, off, l.Epoch())
 		}
 		switch state {
 		case proto.StateLeased:
-			s.LeasedUntil = sh.WallAt(l.Deadline)
+			s.LeasedUntil = sh.WallAt(l.Deadline())
 			s.NextAt = sh.WallAt(l.Due())
 		case proto.StateWaiting:
 			s.NextAt = sh.WallAt(l.Due())
 		case proto.StateParked:
-			s.ParkedAt, s.Reason = sh.WallWhen(l.Deadline), l.Why
+			s.ParkedAt, s.Reason = sh.WallWhen(l.Deadline()), l.Reason()
 		case proto.StateReady:
-			if held := g.Held(b, i); l.Count == 0 && held > now {
+			if held := g.Held(b, i); l.Count() == 0 && held > now {
 				s.NextAt = sh.WallAt(held)
 			}
 		case proto.StateAcknowledged, proto.StateLost, proto.StateFinished:
@@ -206,7 +206,7 @@ func (r messageRequest) run(sh *shard.Shard, now int64) (a messageResult, err er
 	if g != nil {
 		state, l = g.StateOf(off, b.Dep(i), now)
 	}
-	count := l.Count + 1
+	count := l.Count() + 1
 	switch {
 	case other(b.Dep(i)):
 		return a, errs.Of(errs.MessageNotFound)
@@ -214,21 +214,21 @@ func (r messageRequest) run(sh *shard.Shard, now int64) (a messageResult, err er
 		return refuse(errs.AlreadyAcknowledged, 0)
 	case state == proto.StateParked:
 		return refuse(errs.Parked, 0)
-	case state == proto.StateLeased && l.Routed:
-		count = l.Count // a receive by ID takes this lease over as the same delivery, so the count does not rise
+	case state == proto.StateLeased && l.Routed():
+		count = l.Count() // a receive by ID takes this lease over as the same delivery, so the count does not rise
 	case t.Settings.Paused || g != nil && g.Paused():
 		return refuse(errs.Paused, 0)
 	case state == proto.StateLeased:
-		return refuse(errs.LeasedElsewhere, l.Deadline)
+		return refuse(errs.LeasedElsewhere, l.Deadline())
 	case state == proto.StateWaiting:
 		return refuse(errs.NotYetVisible, l.Due())
-	case g != nil && l.Count == 0 && g.Held(b, i) > now:
+	case g != nil && l.Count() == 0 && g.Held(b, i) > now:
 		return refuse(errs.NotYetVisible, g.Held(b, i))
 	}
 	d := sh.Groups.DeliveryAt(t, g, b, i)
-	d.Count, d.Handoffs, d.LeaseUntil = count, l.Handoffs, sh.Stamp.Wall
-	if l.Kept && l.Expiry != order.Never {
-		d.ExpiresAt = sh.WallAt(l.Expiry)
+	d.Count, d.Handoffs, d.LeaseUntil = count, l.Handoffs(), sh.Stamp.Wall
+	if l.Retained() && l.Expiry() != order.Never {
+		d.ExpiresAt = sh.WallAt(l.Expiry())
 	}
 	a.message = d
 	return a, nil

@@ -21,17 +21,17 @@ func AddTotals(ts *topic.Set, out *proto.Totals, incs []uint64) {
 			continue // the topic was deleted after the topics were listed
 		}
 		out.Groups += len(group.Of(t).ByName)
-		out.Delayed += t.Delayed
-		lowest := t.Next
+		out.Delayed += t.Delayed()
+		lowest := t.Next()
 		for _, g := range group.Of(t).ByInc {
 			g.Fold(now, group.FoldAll)
-			lowest = min(lowest, max(g.Next, t.First, t.Gone))
+			lowest = min(lowest, max(g.Next(), t.First(), t.Gone()))
 			out.Ready += readyTotal(ts, g, now)
-			out.Inflight += uint64(g.Inflight)
-			out.Parked += uint64(g.ParkedCount)
-			out.Waiting += uint64(max(g.Unsettled()-g.Ahead-g.Inflight, 0))
+			out.Inflight += uint64(g.Inflight())
+			out.Parked += uint64(g.DeadLetters())
+			out.Waiting += uint64(max(g.Unacked()-g.Ahead()-g.Inflight(), 0))
 		}
-		if lowest == t.Next || ts.DB == nil {
+		if lowest == t.Next() || ts.DB == nil {
 			continue
 		}
 		b, i, err := ts.FirstLive(t, nil, lowest, now, false)

@@ -41,16 +41,16 @@ func (r undeliveredRequest) run(sh *shard.Shard, now int64) (a undeliveredResult
 // newestUndelivered finds the last message that the group has never received and could receive now. The log can only be
 // searched forwards, so it bisects the offsets.
 func newestUndelivered(gs *group.Set, g *group.Group, dep uint64, now int64) (*proto.Story, error) {
-	if group.ByKey(&g.Settings) {
+	if g.Keyed() {
 		return keyed.Newest(gs, g, dep, now), nil
 	}
 	var newest *proto.Story
-	for low, high, from := uint64(0), g.Topic.Next, uint64(0); low < high; from = low + (high-low)/2 {
+	for low, high, from := uint64(0), g.Topic.Next(), uint64(0); low < high; from = low + (high-low)/2 {
 		var b *block.Block
 		var i uint32
 		var err error
 		if dep == 0 {
-			b, i, err = backlog.FirstUndelivered(gs.Topics, g, max(from, g.Next), now, false)
+			b, i, err = backlog.FirstUndelivered(gs.Topics, g, max(from, g.Next()), now, false)
 		} else {
 			b, i, err = backlog.FirstUndeliveredFrom(gs, g, dep, from, high, now)
 		}

@@ -113,7 +113,7 @@ func (sh *Shard) Load() (err error) {
 		return err
 	}
 	for _, t := range sh.Topics.ByInc {
-		sh.Keyspace.ScheduleExpiry(t.Inc, t.Name, t.ExpireAt)
+		sh.Keyspace.ScheduleExpiry(t.Inc, t.Name, t.ExpireAt())
 	}
 	for _, p := range sh.Parts() {
 		if err := p.Load(sh.Scan); err != nil {
@@ -190,12 +190,12 @@ func (sh *Shard) WriteEntry(entry []byte) error {
 	}
 	size := 128 * len(sh.Uploads.NewParts)
 	for _, t := range sh.Topics.Delaying {
-		for i := range t.Staged {
-			size += int(t.Staged[i].Size) + 128
+		for i := range t.NewDelayed() {
+			size += int(t.NewDelayed()[i].Size) + 128
 		}
 	}
 	for _, t := range sh.Topics.Open {
-		size += 512 + len(t.Open.Retention)*4
+		size += 512 + len(t.OpenBlock().Retention)*4
 	}
 	batch := sh.DB.NewBatchWithSize(size)
 	defer func() { _ = batch.Close() }()
@@ -203,7 +203,7 @@ func (sh *Shard) WriteEntry(entry []byte) error {
 	if err != nil {
 		return err
 	}
-	sh.Topics.DrainDelayed(func(t *topic.Topic) { sh.Delays.PutStaged(batch, t, entry) })
+	sh.Topics.DrainDelayed(func(t *topic.Topic) { sh.Delays.PutRows(batch, t, entry) })
 	if err := sh.Uploads.PutParts(batch); err != nil {
 		return err
 	}

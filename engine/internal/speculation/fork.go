@@ -79,12 +79,12 @@ func (f *fork) release() {
 // outdated reports whether the engine has changed a topic or group since the script copied it.
 func (f *fork) outdated() bool {
 	for _, o := range f.origins {
-		if o.source.Changed != o.changed || o.source.First != o.first {
+		if o.source.Version() != o.changed || o.source.First() != o.first {
 			return true
 		}
 	}
 	return len(f.groups) > 0 && f.source.Groups.Limit.Full != f.scratch.Groups.Limit.Full ||
-		slices.ContainsFunc(f.groups, func(g groupOrigin) bool { return g.source.Version != g.version })
+		slices.ContainsFunc(f.groups, func(g groupOrigin) bool { return g.source.Version() != g.version })
 }
 
 // begin prepares for a script command that runs at now. The fork's clock never lags the engine's, because the engine may already have
@@ -104,8 +104,8 @@ func (f *fork) topic(name string) (*topic.Topic, error) {
 		if t, err = f.scratch.Topics.Clone(f.source.Topics, source); err != nil {
 			return nil, err
 		}
-		f.origins[t] = &topicOrigin{source: source, changed: source.Changed, first: source.First}
-		f.guardBytes += codec.UvarintLen(uint64(len(name))) + len(name) + codec.UvarintLen(source.Changed)
+		f.origins[t] = &topicOrigin{source: source, changed: source.Version(), first: source.First()}
+		f.guardBytes += codec.UvarintLen(uint64(len(name))) + len(name) + codec.UvarintLen(source.Version())
 	}
 	// t is a private copy. Point it at the original topic's current blocks, which change with every log entry and checkpoint.
 	if o := f.origins[t]; o != nil {
@@ -142,9 +142,9 @@ func (f *fork) copyGroup(t *topic.Topic, name string) (ok bool, err error) {
 	}
 	_, err = f.scratch.Groups.Clone(t, source)
 	if err == nil {
-		f.groups = append(f.groups, groupOrigin{source, source.Version})
+		f.groups = append(f.groups, groupOrigin{source, source.Version()})
 		o.copies++
-		f.guardBytes += 2*codec.UvarintLen(source.Inc) + codec.UvarintLen(source.Version)
+		f.guardBytes += 2*codec.UvarintLen(source.Inc) + codec.UvarintLen(source.Version())
 	}
 	return true, err
 }
@@ -225,8 +225,8 @@ func (f *fork) fold(g *group.Group) (err error) {
 // bindOpenBlock points the block of stream entries that the script added at the buffer that holds their records. That buffer is reallocated
 // as it grows, so call this before reading the block.
 func (f *fork) bindOpenBlock(t *topic.Topic) {
-	if t.Open != nil && !t.Open.Own {
-		t.Open.Data = f.scratch.Entry
+	if t.OpenBlock() != nil && !t.OpenBlock().Own {
+		t.OpenBlock().Data = f.scratch.Entry
 	}
 }
 
@@ -235,7 +235,7 @@ func (f *fork) loadAdded(list []*proto.StreamEntry) error {
 	sh := f.scratch
 	var added []*proto.StreamEntry
 	for _, s := range list {
-		if t := sh.Topics.ByInc[proto.LocationOf(s).Topic]; t != nil && t.Open != nil && proto.LocationOf(s).Offset >= t.Open.Base {
+		if t := sh.Topics.ByInc[proto.LocationOf(s).Topic]; t != nil && t.OpenBlock() != nil && proto.LocationOf(s).Offset >= t.OpenBlock().Base {
 			f.bindOpenBlock(t)
 			added = append(added, s)
 		}

@@ -279,7 +279,7 @@ func (s *Speculation) apply(f *fork, u *stream.Use, c, run proto.Command, res *p
 	for _, t := range before {
 		if t != nil {
 			t.TrackChanges()
-			gone = t.First + t.Marked
+			gone = t.First() + t.Marked()
 		}
 	}
 	add, adds := run.(*proto.StreamAdd)
@@ -306,7 +306,7 @@ func (s *Speculation) apply(f *fork, u *stream.Use, c, run proto.Command, res *p
 	if adds && (res.Code != errs.OK || res.Published.ID(0).Kind == proto.KindDuplicate) {
 		return nil
 	}
-	removed := u.Removes && t.First+t.Marked != gone
+	removed := u.Removes && t.First()+t.Marked() != gone
 	if !s.noteChanges(u, before) && !dropsReferences(c) {
 		return nil
 	}
@@ -343,11 +343,11 @@ func (s *Speculation) noteChanges(u *stream.Use, topics []*topic.Topic) (changed
 		if t == nil {
 			continue
 		}
-		if t.Changed != 0 {
+		if t.Version() != 0 {
 			s.keys[t.Name] = true
 		}
 		g := group.Of(t).ByName[u.Group]
-		changed = changed || t.Dirty || u.Named && g != nil && g.Dirty
+		changed = changed || t.Dirty() || u.Named && g != nil && g.Dirty()
 	}
 	return changed
 }
@@ -403,7 +403,7 @@ func replicatedTrim(f *fork, t *topic.Topic, trim proto.Trim, removed bool) (pro
 	switch {
 	case !removed:
 		return proto.Trim{}, nil
-	case !t.Expires || trim.Refs == proto.Acked:
+	case !t.Expires() || trim.Refs == proto.Acked:
 		return trim, nil
 	}
 	first, err := f.scratch.Topics.FirstID(t, f.scratch.Stamp.Cluster)

@@ -351,7 +351,7 @@ func (t *Transaction) guard(c *proto.TransactionCommit) (err error) {
 	c.Rows = sh.Keyspace.Rows.Hash
 	for _, name := range order.SortedKeys(t.streamState.names) {
 		if topic := sh.Topics.ByName[name]; topic != nil {
-			c.Streams = append(c.Streams, proto.Watch{Key: name, Version: topic.Changed})
+			c.Streams = append(c.Streams, proto.Watch{Key: name, Version: topic.Version()})
 		}
 	}
 	if c.Delta, err = rowbuf.EncodeCounters(c.Delta, t.delta, sh.Keyspace.Rows); errors.Is(err, kv.ErrOvertaken) {

@@ -41,7 +41,7 @@ func applyAck(sh *shard.Shard, c *proto.StreamAck, res *proto.Result) error {
 		}
 	}
 	sh.DirtyBytes.Add(24 * res.Count)
-	if g != nil && g.HasWaiters {
+	if g != nil && g.HasWaiters() {
 		sh.Groups.RecheckWaiters(g)
 	}
 	return nil
@@ -75,7 +75,7 @@ func applyNack(sh *shard.Shard, c *proto.StreamNack, res *proto.Result) error {
 		} else if l.HeldByHTTP(at) {
 			continue
 		}
-		count := l.Count
+		count := l.Count()
 		switch {
 		case c.RetryCount >= 0:
 			count = uint32(min(c.RetryCount, math.MaxUint32))

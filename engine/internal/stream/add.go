@@ -80,7 +80,7 @@ func add(sh *shard.Shard, v *proto.AddView, token []byte, res *proto.Result) err
 	}
 	var last proto.StreamID
 	if t != nil {
-		last = t.Last
+		last = t.LastID()
 	}
 	id, code := addID(v.By, v.ID, last)
 	if code != errs.OK {
@@ -153,12 +153,12 @@ func applySetID(sh *shard.Shard, c *proto.StreamSetID, res *proto.Result) error 
 	if err != nil {
 		return err
 	}
-	if proto.Less(c.ID, t.MaxDeleted) {
+	if proto.Less(c.ID, t.MaxDeleted()) {
 		res.Code = errs.StreamIDDeleted
 		return nil
 	}
 	if length > 0 {
-		b, i, err := sh.Topics.LastLive(t, nil, t.Next, now)
+		b, i, err := sh.Topics.LastLive(t, nil, t.Next(), now)
 		if err != nil {
 			return err
 		}

@@ -22,7 +22,7 @@ func claim(gs *group.Set, g *group.Group, k *group.Consumer, off uint64, l *grou
 		gs.DirtyBytes.Add(48)
 		return nil
 	}
-	s, size := proto.StreamEntry{ID: l.Stream}, uint64(0)
+	s, size := proto.StreamEntry{ID: l.StreamID()}, uint64(0)
 	if !justID {
 		if g.Tokens(at) == 0 {
 			return nil // skip the entry, like one that is not idle long enough
@@ -36,7 +36,7 @@ func claim(gs *group.Set, g *group.Group, k *group.Consumer, off uint64, l *grou
 		s = gs.Topics.StreamEntry(b, i)
 	}
 	room.ChargeEntry(size, true)
-	count := l.Count
+	count := l.Count()
 	switch {
 	case retry >= 0:
 		count = uint32(min(retry, math.MaxUint32))
@@ -78,7 +78,7 @@ func applyClaim(sh *shard.Shard, c *proto.StreamClaim, res *proto.Result) error 
 	if granted > at.Cluster || granted < at.Cluster-at.Wall {
 		granted = at.Cluster // the time was in the future or before the Unix epoch
 	}
-	if proto.Less(g.Pos, c.LastID) {
+	if proto.Less(g.LastID(), c.LastID) {
 		if err := sh.Groups.SetPosition(g, c.LastID, false); err != nil {
 			return err
 		}
@@ -147,16 +147,16 @@ func applyAutoClaim(sh *shard.Shard, c *proto.StreamAutoClaim, res *proto.Result
 	var claims, gone []item
 	g.EachFrom(c.Start, nil, now, func(off uint64, l *group.Lease) bool {
 		if scan == 0 || count == 0 {
-			out.Next = l.Stream
+			out.Next = l.StreamID()
 			return false
 		}
 		scan--
 		switch {
 		case t.Removed(off):
-			gone = append(gone, item{off, l.Stream})
+			gone = append(gone, item{off, l.StreamID()})
 			count--
 		case sh.Groups.Claimable(l, c.MinIdle, at):
-			claims = append(claims, item{off, l.Stream})
+			claims = append(claims, item{off, l.StreamID()})
 			count--
 		}
 		return true

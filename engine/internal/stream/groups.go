@@ -79,7 +79,7 @@ func applyGroup(sh *shard.Shard, c *proto.StreamGroup, res *proto.Result) error 
 
 // recheckWaiters schedules a check of the group's long polls, if it has any, after a command has changed the group.
 func recheckWaiters(gs *group.Set, g *group.Group) {
-	if g.HasWaiters {
+	if g.HasWaiters() {
 		gs.RecheckWaiters(g)
 	}
 }

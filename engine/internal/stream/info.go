@@ -28,19 +28,19 @@ func (q infoRequest) run(r reader) (*infoResult, error) {
 		return nil, err
 	}
 	groups := group.Of(t).ByName
-	info := &infoResult{Length: shape.Length, Last: t.Last, MaxDeleted: t.MaxDeleted, EntriesAdded: t.Added, FirstID: shape.First, GroupCount: len(groups),
+	info := &infoResult{Length: shape.Length, Last: t.LastID(), MaxDeleted: t.MaxDeleted(), EntriesAdded: t.Added(), FirstID: shape.First, GroupCount: len(groups),
 		RadixKeys: (shape.Length + proto.ApproxRun - 1) / proto.ApproxRun}
 	info.RadixNodes = info.RadixKeys + 1
 	if !q.full {
 		if shape.Length == 0 {
 			return info, nil
 		}
-		b, i, err := r.Topics.FirstLive(t, nil, t.First, r.now, false)
+		b, i, err := r.Topics.FirstLive(t, nil, t.First(), r.now, false)
 		if err != nil || b == nil {
 			return info, err
 		}
 		first := r.Topics.StreamEntry(b, i)
-		if b, i, err = r.Topics.LastLive(t, nil, t.Next, r.now); b != nil {
+		if b, i, err = r.Topics.LastLive(t, nil, t.Next(), r.now); b != nil {
 			info.First, info.Final = &first, new(r.Topics.StreamEntry(b, i))
 		}
 		return info, err
@@ -119,7 +119,7 @@ func (q consumersRequest) run(r reader) (groupList, error) {
 }
 
 func (r reader) groupInfo(g *group.Group, s topic.StreamShape) proto.StreamGroupInfo {
-	info := proto.StreamGroupInfo{Name: g.Name, LastDelivered: g.Pos, EntriesRead: g.EntriesRead, Lag: r.Groups.Lag(g, s), ConsumerCount: len(g.Consumers)}
+	info := proto.StreamGroupInfo{Name: g.Name, LastDelivered: g.LastID(), EntriesRead: g.EntriesRead(), Lag: r.Groups.Lag(g, s), ConsumerCount: len(g.Consumers)}
 	counts := g.PendingBy(r.now)
 	for _, n := range counts {
 		info.Pending += n

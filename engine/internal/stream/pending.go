@@ -31,7 +31,7 @@ func (q pendingSummaryRequest) run(r reader) (p pendingResult, err error) {
 	slices.SortFunc(p.Consumers, func(a, b proto.ConsumerInfo) int { return cmp.Compare(a.Name, b.Name) })
 	if p.Total > 0 {
 		g.EachFrom(proto.StreamIDMin, nil, r.now, func(_ uint64, l *group.Lease) bool {
-			p.Min = l.Stream
+			p.Min = l.StreamID()
 			return false
 		})
 		p.Max = g.LastPending(r.now)
@@ -71,22 +71,22 @@ func (q pendingRangeRequest) list(r reader, g *group.Group, c *group.Consumer) (
 		return nil
 	}
 	g.EachFrom(q.start, c, r.now, func(_ uint64, l *group.Lease) bool {
-		if proto.Less(q.end, l.Stream) {
-			return g.Topic.Rewound
+		if proto.Less(q.end, l.StreamID()) {
+			return g.Topic.Rewound()
 		}
 		if r.Level >= feature.Level2 && l.Unowned(r.now) {
 			if c != nil {
 				return true // skip it: a listing for one consumer, even the HTTP one, omits entries without an owner
 			}
-		} else if r.now-l.Granted < q.minIdle {
+		} else if r.now-l.DeliveredAt() < q.minIdle {
 			return true
 		}
 		if !r.room.Charge(proto.AnswerBytes/limits.PendingPerReadMax, len(out) == 0) {
 			return false
 		}
-		p := proto.PendingEntry{ID: l.Stream, Idle: -1, Count: uint64(l.Count)}
+		p := proto.PendingEntry{ID: l.StreamID(), Idle: -1, Count: uint64(l.Count())}
 		if !l.Unowned(r.now) {
-			p.Consumer, p.Idle, p.DeliveredAt = g.ConsumerName(l.Consumer), l.IdleAt(r.now), r.WallWhen(l.Granted)
+			p.Consumer, p.Idle, p.DeliveredAt = g.ConsumerName(l.Consumer()), l.IdleAt(r.now), r.WallWhen(l.DeliveredAt())
 		}
 		out = append(out, p)
 		return uint64(len(out)) < q.count
@@ -123,7 +123,7 @@ func (q deadLettersRequest) run(r reader) (p deadLetterPage, err error) {
 			return deadLetterPage{p.entries, off}, err
 		}
 		entry := r.Topics.StreamEntry(b, i)
-		entry.Claimed, entry.Idle, entry.Count = true, max(r.now-v.Deadline, 0), uint64(v.Count)
+		entry.Claimed, entry.Idle, entry.Count = true, max(r.now-v.Deadline(), 0), uint64(v.Count())
 		p.entries = append(p.entries, proto.ParkedEntry{Entry: entry, Error: g.RecordedError(off, &v)})
 	}
 	return deadLetterPage{p.entries, next}, nil

@@ -68,16 +68,16 @@ func (r reader) readAfter(t *topic.Topic, p proto.StreamPosition, count uint64, 
 		read.From = proto.StreamID{}
 	case t == nil:
 	case p.New:
-		read.From = t.Last
+		read.From = t.LastID()
 	case p.Tail:
-		read.From = t.Last
-		b, i, err := r.Topics.LastLive(t, nil, t.Next, r.now)
+		read.From = t.LastID()
+		b, i, err := r.Topics.LastLive(t, nil, t.Next(), r.now)
 		if err != nil || b == nil {
 			return err
 		}
 		read.Entries = []proto.StreamEntry{r.Topics.StreamEntry(b, i)}
 		r.room.ChargeEntry(b.SizeOf(i), true)
-	case proto.Less(p.ID, t.Last):
+	case proto.Less(p.ID, t.LastID()):
 		return r.forward(t, proto.NextID(p.ID), proto.StreamIDMax, count, read)
 	}
 	return nil
@@ -94,8 +94,8 @@ func (r reader) forward(t *topic.Topic, start, end proto.StreamID, count uint64,
 
 // backward adds the stream entries of an ID range to a reply in descending order, at most count (0: all).
 func (r reader) backward(t *topic.Topic, start, end proto.StreamID, count uint64, read *proto.StreamRead) error {
-	off := t.Next
-	if proto.Less(end, t.Last) {
+	off := t.Next()
+	if proto.Less(end, t.LastID()) {
 		b, i, err := r.Topics.FirstFromID(t, proto.NextID(end), r.now)
 		if err != nil {
 			return err

@@ -31,7 +31,7 @@ func applyReadGroup(sh *shard.Shard, c *proto.StreamReadGroup, res *proto.Result
 			res.Code, res.Count = errs.GroupNotFound, int64(i)
 			return nil
 		}
-		if p := &c.Streams[i]; group.ByKey(&groups[i].Settings) && (p.New || p.ID == proto.StreamIDMax) {
+		if p := &c.Streams[i]; groups[i].Keyed() && (p.New || p.ID == proto.StreamIDMax) {
 			res.Code = errs.KeyedGroup
 			return nil
 		}
@@ -121,7 +121,7 @@ func applyReadGroup(sh *shard.Shard, c *proto.StreamReadGroup, res *proto.Result
 // and full that the group is at its limit of unacknowledged messages.
 func readSkipped(gs *group.Set, g *group.Group, k *group.Consumer, c *proto.StreamReadGroup, count uint64, read *proto.StreamRead, room *proto.ReplyBudget) (done, full bool, err error) {
 	var left backlog.SkippedIterator
-	for now, at := gs.Stamp.Cluster, gs.CommandTime().Cluster; g.Behind > 0 && uint64(len(read.Entries)) < count; {
+	for now, at := gs.Stamp.Cluster, gs.CommandTime().Cluster; g.Behind() > 0 && uint64(len(read.Entries)) < count; {
 		b, i, err := left.Next(gs, g, now)
 		if err != nil {
 			return false, false, err
@@ -175,8 +175,8 @@ func readNew(gs *group.Set, g *group.Group, k *group.Consumer, c *proto.StreamRe
 	if done, full, err := readSkipped(gs, g, k, c, count, read, room); err != nil || done || full {
 		return full, err
 	}
-	if g.Next < t.Next {
-		read.Entries = slices.Grow(read.Entries, int(min(count, t.Next-g.Next, entriesPreallocMax)))
+	if g.Next() < t.Next() {
+		read.Entries = slices.Grow(read.Entries, int(min(count, t.Next()-g.Next(), entriesPreallocMax)))
 	}
 	for looks, skips := group.SkipsMax, gs.ScanLimit(); uint64(len(read.Entries)) < count && skips > 0; {
 		b, i, err := g.AtCursor(gs.Topics, now)
@@ -194,13 +194,13 @@ func readNew(gs *group.Set, g *group.Group, k *group.Consumer, c *proto.StreamRe
 			}
 			continue
 		}
-		if !proto.Less(g.Pos, id) {
+		if !proto.Less(g.LastID(), id) {
 			g.Skip(b, i, now)
 			g.Advance(off + 1) // the group's position was set beyond this ID
 			continue
 		}
 		var l *group.Lease
-		if g.Ahead > 0 {
+		if g.Ahead() > 0 {
 			l = g.Find(off)
 		}
 		if l == nil && g.Held(b, i) > at {
@@ -243,7 +243,7 @@ func readNew(gs *group.Set, g *group.Group, k *group.Consumer, c *proto.StreamRe
 			g.RemoveAsLost(off, l, proto.LostRemoved)
 			continue
 		}
-		b, i, err := gs.Topics.BlockAt(t, g.Cur, off)
+		b, i, err := gs.Topics.BlockAt(t, g.BlockHint(), off)
 		if err != nil {
 			return false, err
 		}
@@ -253,7 +253,7 @@ func readNew(gs *group.Set, g *group.Group, k *group.Consumer, c *proto.StreamRe
 		}
 		again := gs.Topics.StreamEntry(b, i)
 		if c.Claim || c.ClaimIdle > 0 && gs.Level >= feature.Level2 {
-			again.Claimed, again.Idle, again.Count = true, idleTime(gs, l), uint64(l.Count)
+			again.Claimed, again.Idle, again.Count = true, idleTime(gs, l), uint64(l.Count())
 		}
 		read.Entries = append(read.Entries, again)
 		gs.ReadRetry(g, k, b, i, l, c.NoAck)
@@ -285,7 +285,7 @@ func idleTime(gs *group.Set, l *group.Lease) int64 {
 // readIdleLevel4 claims, in stream order, pending entries that have been idle for at least idle ms.
 func readIdleLevel4(gs *group.Set, g *group.Group, k *group.Consumer, idle int64, count uint64, read *proto.StreamRead, room *proto.ReplyBudget) error {
 	var offs []uint64
-	for c := range g.ChunksIn(g.Topic.First, order.Endless) {
+	for c := range g.ChunksIn(g.Topic.First(), order.Endless) {
 		offs = gs.AppendIdle(offs[:0], g, c, idle, count)
 		for _, off := range offs {
 			if cut, err := claimIdle(gs, g, k, off, read, room); cut || err != nil {
@@ -315,7 +315,7 @@ func claimIdle(gs *group.Set, g *group.Group, k *group.Consumer, off uint64, rea
 		return true, nil
 	}
 	s := gs.Topics.StreamEntry(b, i)
-	s.Claimed, s.Idle, s.Count = true, idleTime(gs, l), uint64(l.Count)
+	s.Claimed, s.Idle, s.Count = true, idleTime(gs, l), uint64(l.Count())
 	read.Entries = append(read.Entries, s)
 	gs.Claim(g, k, off, l, at, l.NextCount())
 	return false, nil
@@ -325,16 +325,16 @@ func claimIdle(gs *group.Set, g *group.Group, k *group.Consumer, off uint64, rea
 func readHistory(gs *group.Set, g *group.Group, k *group.Consumer, count uint64, read *proto.StreamRead, room *proto.ReplyBudget) error {
 	t, now := g.Topic, gs.Stamp.Cluster
 	from, ok := proto.StreamID.Next(read.From)
-	if !ok || k.Pending == 0 || count == 0 {
+	if !ok || k.Pending() == 0 || count == 0 {
 		return nil
 	}
 	var hint *block.Block
 	var failed error
-	left := k.Pending
+	left := k.Pending()
 	g.EachFrom(from, k, now, func(off uint64, l *group.Lease) bool {
 		left--
 		if t.Removed(off) {
-			read.Entries = append(read.Entries, proto.StreamEntry{ID: l.Stream, Deleted: true})
+			read.Entries = append(read.Entries, proto.StreamEntry{ID: l.StreamID(), Deleted: true})
 			return left > 0 && uint64(len(read.Entries)) < count
 		}
 		b, i, err := gs.Topics.BlockAt(t, hint, off)

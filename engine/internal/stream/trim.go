@@ -31,14 +31,14 @@ func excess(gs *group.Set, t *topic.Topic, c *proto.Trim) (uint64, error) {
 		if err != nil {
 			return 0, err
 		}
-		to := t.Next
+		to := t.Next()
 		if b != nil {
 			to = b.Base + uint64(i)
 		}
 		if n, err = gs.Topics.LiveBelow(t, to, now); err != nil {
 			return 0, err
 		}
-		all = to == t.Next
+		all = to == t.Next()
 	}
 	return proto.TrimCount(c, n, all && gs.Level >= feature.Level2), nil
 }
@@ -93,7 +93,7 @@ const ackedScanMax = 10_000
 // canTrim reports false for an exact trim with ACKED that might have to examine more than
 // limits.TrimAckedMax entries.
 func canTrim(gs *group.Set, t *topic.Topic, c *proto.Trim) (bool, error) {
-	if c.Refs != proto.Acked || c.Approx || gs.Level < feature.Level5 || t.Next-t.First <= limits.TrimAckedMax {
+	if c.Refs != proto.Acked || c.Approx || gs.Level < feature.Level5 || t.Next()-t.First() <= limits.TrimAckedMax {
 		return true, nil
 	}
 	examined, err := excess(gs, t, c)
@@ -104,11 +104,11 @@ func canTrim(gs *group.Set, t *topic.Topic, c *proto.Trim) (bool, error) {
 		for _, inc := range order.SortedKeys(group.Of(t).ByInc) {
 			g := group.Of(t).ByInc[inc]
 			gs.Fold(g)
-			examined += uint64(g.Live)
+			examined += uint64(g.Tracked())
 		}
 	}
-	to, err := receivedBelow(gs, t, t.Next)
-	if examined <= limits.TrimAckedMax || to <= t.First || err != nil {
+	to, err := receivedBelow(gs, t, t.Next())
+	if examined <= limits.TrimAckedMax || to <= t.First() || err != nil {
 		return err == nil, err
 	}
 	received, err := gs.Topics.LiveBelow(t, to, gs.Stamp.Cluster)
@@ -118,11 +118,11 @@ func canTrim(gs *group.Set, t *topic.Topic, c *proto.Trim) (bool, error) {
 // receivedBelow lowers an offset to the first one that some group has yet to receive.
 func receivedBelow(gs *group.Set, t *topic.Topic, to uint64) (uint64, error) {
 	for _, g := range group.Of(t).ByInc { // map order does not matter
-		next := g.Next
+		next := g.Next()
 		if next < to && gs.Level >= feature.Level2 { // the group's last-delivered ID may be ahead of its cursor
-			b, i, err := gs.Topics.FirstLive(t, g.Cur, next, gs.Stamp.Cluster, false)
-			if err == nil && b != nil && !proto.Less(g.Pos, b.StreamOf(i)) {
-				next, err = gs.Topics.OffsetAfterID(t, g.Pos)
+			b, i, err := gs.Topics.FirstLive(t, g.BlockHint(), next, gs.Stamp.Cluster, false)
+			if err == nil && b != nil && !proto.Less(g.LastID(), b.StreamOf(i)) {
+				next, err = gs.Topics.OffsetAfterID(t, g.LastID())
 			}
 			if err != nil {
 				return 0, err
@@ -138,7 +138,7 @@ func receivedBelow(gs *group.Set, t *topic.Topic, to uint64) (uint64, error) {
 func trimAcked(gs *group.Set, t *topic.Topic, c *proto.Trim, want, to uint64) (n uint64, err error) {
 	now, scan := gs.Stamp.Cluster, ackedScanMax
 	if gs.Level >= feature.Level5 && c.By == proto.TrimMaxLen {
-		to = t.Next
+		to = t.Next()
 	}
 	if gs.Level >= feature.Level5 && !c.Approx {
 		scan = 2 * limits.TrimAckedMax // canTrim does not count the entries that XADD then adds
@@ -148,7 +148,7 @@ func trimAcked(gs *group.Set, t *topic.Topic, c *proto.Trim, want, to uint64) (n
 	}
 	var b *block.Block
 	var i uint32
-	for off := t.First; scan > 0 && n < want; off, scan = off+1, scan-1 {
+	for off := t.First(); scan > 0 && n < want; off, scan = off+1, scan-1 {
 		if b, i, err = gs.Topics.FirstLive(t, b, off, now, false); b == nil || err != nil {
 			return n, err
 		}
@@ -183,15 +183,15 @@ func dropTrimmedIfFull(gs *group.Set, t *topic.Topic) {
 	if gs.Level < feature.Level2 {
 		most = math.MaxInt
 	}
-	for _, inc := range order.SortedWhere(group.Of(t).ByInc, func(g *group.Group) bool { return g.Unsettled() >= gs.UnsettledLimit(g) || g.Live >= most }) {
+	for _, inc := range order.SortedWhere(group.Of(t).ByInc, func(g *group.Group) bool { return g.Unacked() >= gs.UnackedLimit(g) || g.Tracked() >= most }) {
 		g := group.Of(t).ByInc[inc]
 		gs.Fold(g)
-		pending, parkedFull := g.Unsettled() >= gs.UnsettledLimit(g), g.ParkedCount >= most
+		pending, parkedFull := g.Unacked() >= gs.UnackedLimit(g), g.DeadLetters() >= most
 		if !pending && !parkedFull {
 			continue
 		}
-		n := g.RemoveAll(group.Removal{To: t.First, Lost: proto.LostRemoved, Wanted: func(kind group.EntryKind, consumer uint32) bool {
-			return pending && (kind == group.KindWaiting || kind == group.KindLeased && consumer != 0) || parkedFull && kind == group.KindParked
+		n := g.RemoveAll(group.Removal{To: t.First(), Lost: proto.LostRemoved, Wanted: func(kind group.EntryKind, consumer uint32) bool {
+			return pending && (kind == group.KindWaiting || kind == group.KindLeased && consumer != 0) || parkedFull && kind == group.KindDeadLetter
 		}})
 		gs.DirtyBytes.Add(int64(24 * n))
 		recheckWaiters(gs, g)
@@ -271,7 +271,7 @@ func deleteEntry(gs *group.Set, t *topic.Topic, id proto.StreamID, refs proto.Re
 		gs.Fold(g)
 		gs.Audit(g).BeforeRemove(b, i, proto.LostRemoved)
 		// Remove a dead letter's reference whatever the policy: without its message it could be neither listed nor redriven.
-		if l := g.Find(off); l != nil && (refs == proto.DelRef || gs.Level >= feature.Level2 && l.State == group.Parked) {
+		if l := g.Find(off); l != nil && (refs == proto.DelRef || gs.Level >= feature.Level2 && l.State() == group.DeadLetter) {
 			g.RemoveAsLost(off, l, proto.LostRemoved)
 			recheckWaiters(gs, g)
 		}
@@ -283,7 +283,7 @@ func deleteEntry(gs *group.Set, t *topic.Topic, id proto.StreamID, refs proto.Re
 // referenced reports whether a group has an ID pending or has not reached it.
 func referenced(t *topic.Topic, id proto.StreamID, now int64) bool {
 	for _, g := range group.Of(t).ByInc { // map order does not matter
-		if _, l := g.FindID(id, now); l != nil || proto.Less(g.Pos, id) {
+		if _, l := g.FindID(id, now); l != nil || proto.Less(g.LastID(), id) {
 			return true
 		}
 	}

@@ -21,7 +21,7 @@ type Message struct {
 // Append publishes a message at the end of the log, with a stream ID above the topic's last.
 // expected is the number of messages to allocate room for if it is the entry's first.
 func (ts *Set) Append(t *Topic, m *Message, id proto.StreamID, expected int) {
-	b := ts.BlockOf(t, expected)
+	b := ts.blockOf(t, expected)
 	b.Add(m.Pos, m.Retention, int(m.Size), int(m.Whole))
 	b.AddID(id)
 	b.AddKey(m.Key)
@@ -32,25 +32,25 @@ func (ts *Set) Append(t *Topic, m *Message, id proto.StreamID, expected int) {
 		b.Starts = append(b.Starts, b.OwnRecord(ts.Entry, m.Start, m.Size))
 	} else {
 		b.Starts = append(b.Starts, m.Start)
-		if k := len(t.Ranges); k > 0 && t.Ranges[k-1].To == m.Start {
-			t.Ranges[k-1].To = m.Start + m.Size
+		if k := len(t.ranges); k > 0 && t.ranges[k-1].To == m.Start {
+			t.ranges[k-1].To = m.Start + m.Size
 		} else {
-			t.Ranges = append(t.Ranges, pack.Range{From: m.Start, To: m.Start + m.Size})
+			t.ranges = append(t.ranges, pack.Range{From: m.Start, To: m.Start + m.Size})
 		}
 	}
-	t.Next++
-	t.Last = id
-	t.CountAdded(b.Expiry(b.Count - 1))
+	t.next++
+	t.lastID = id
+	t.countAdded(b.Expiry(b.Count - 1))
 	ts.countPublished(t, m)
 }
 
 func (ts *Set) countPublished(t *Topic, m *Message) {
-	t.Published++
-	t.Bytes += ts.publishedSize(m.Size, m.Whole)
-	t.Dirty = true
+	t.published++
+	t.bytes += ts.publishedSize(m.Size, m.Whole)
+	t.dirty = true
 	if m.Key != 0 && ts.Level >= feature.Level4 {
-		t.Usage.Coalesces = t.Usage.Coalesces || m.Key.Coalesces()
-		t.Usage.KeyedUntil = max(t.Usage.KeyedUntil, block.ExpiryAfter(ts.Stamp.Cluster, m.Retention))
+		t.usage.Coalesces = t.usage.Coalesces || m.Key.Coalesces()
+		t.usage.KeyedUntil = max(t.usage.KeyedUntil, block.ExpiryAfter(ts.Stamp.Cluster, m.Retention))
 	}
 }
 
@@ -66,8 +66,8 @@ func (ts *Set) publishedSize(record, whole uint32) uint64 {
 // FinishPublish ends an accepted publish, which gives the topic a new version even if it had only
 // duplicates. keysHeldUntil is when its last new idempotency key expires, or 0.
 func (ts *Set) FinishPublish(t *Topic, keysHeldUntil int64) {
-	t.Changed, t.Dirty = ts.Index, true
+	t.version, t.dirty = ts.Index, true
 	if ts.Level >= feature.Level4 {
-		t.Usage.IdempotentUntil = max(t.Usage.IdempotentUntil, keysHeldUntil)
+		t.usage.IdempotentUntil = max(t.usage.IdempotentUntil, keysHeldUntil)
 	}
 }

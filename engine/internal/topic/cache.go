@@ -6,10 +6,10 @@ import (
 	"tercet.dev/tercet/engine/internal/block"
 )
 
-// RecentEntry is a log entry kept in memory with the blocks made from it.
-type RecentEntry struct {
-	Bytes  int64
-	Blocks []*block.Block
+// recentEntry is a log entry kept in memory with the blocks made from it.
+type recentEntry struct {
+	bytes  int64
+	blocks []*block.Block
 }
 
 // cacheEntry adds a log entry's blocks to the cache of recent entries and evicts the oldest entries if the cache is over its limit.
@@ -28,15 +28,15 @@ func (ts *Set) cacheEntry(entry []byte, blocks []*block.Block) {
 	var records int64
 	for _, b := range blocks {
 		t := ts.ByInc[b.Topic]
-		t.Recent = append(t.Recent, b)
+		t.recent = append(t.recent, b)
 		records += 4*int64(cap(b.Starts)) + block.HeaderBytes(b) // the header can be larger than a small message
 		if b.Own {
 			records += int64(cap(b.Data))
 		}
 	}
-	ts.Recent = append(ts.Recent, RecentEntry{Bytes: int64(cap(entry)) + records, Blocks: blocks})
+	ts.recent = append(ts.recent, recentEntry{bytes: int64(cap(entry)) + records, blocks: blocks})
 	ts.RecentBytes += int64(cap(entry)) + records
-	ts.TrimRecent()
+	ts.trimRecent()
 }
 
 // compactEntryBytesMin is the entry size from which cacheEntry copies the records out of an entry that is mostly other data. Otherwise one small
@@ -51,7 +51,7 @@ func (ts *Set) compactRecords(blocks []*block.Block, bytes uint64) []byte {
 			continue
 		}
 		i := 0
-		for _, s := range ts.ByInc[b.Topic].Ranges {
+		for _, s := range ts.ByInc[b.Topic].ranges {
 			for ; i < len(b.Starts) && b.Starts[i] < s.To; i++ {
 				b.Starts[i] += uint32(len(out)) - s.From
 			}
@@ -62,32 +62,32 @@ func (ts *Set) compactRecords(blocks []*block.Block, bytes uint64) []byte {
 	return out
 }
 
-// TrimRecent evicts the oldest cached entries until the cache is within RecentBytes.
-func (ts *Set) TrimRecent() {
-	for ts.RecentBytes > ts.Config.RecentBytes && ts.recentHead < len(ts.Recent) {
-		old := &ts.Recent[ts.recentHead]
-		for _, b := range old.Blocks {
+// trimRecent evicts the oldest cached entries until the cache is within RecentBytes.
+func (ts *Set) trimRecent() {
+	for ts.RecentBytes > ts.Config.RecentBytes && ts.recentHead < len(ts.recent) {
+		old := &ts.recent[ts.recentHead]
+		for _, b := range old.blocks {
 			b.Data, b.Starts = nil, nil // free only the payload: groups may still reference the block header
 			t := ts.ByInc[b.Topic]
 			if t == nil {
 				continue // the topic has been deleted
 			}
-			t.Recent[t.head] = nil
+			t.recent[t.head] = nil
 			t.head++
-			if t.head > 32 && t.head > len(t.Recent)/2 {
-				n := copy(t.Recent, t.Recent[t.head:])
-				clear(t.Recent[n:])
-				t.Recent, t.head = t.Recent[:n], 0
+			if t.head > 32 && t.head > len(t.recent)/2 {
+				n := copy(t.recent, t.recent[t.head:])
+				clear(t.recent[n:])
+				t.recent, t.head = t.recent[:n], 0
 			}
 		}
-		ts.RecentBytes -= old.Bytes
-		*old = RecentEntry{}
+		ts.RecentBytes -= old.bytes
+		*old = recentEntry{}
 		ts.recentHead++
 	}
-	if ts.recentHead > 64 && ts.recentHead > len(ts.Recent)/2 {
-		n := copy(ts.Recent, ts.Recent[ts.recentHead:])
-		clear(ts.Recent[n:])
-		ts.Recent, ts.recentHead = ts.Recent[:n], 0
+	if ts.recentHead > 64 && ts.recentHead > len(ts.recent)/2 {
+		n := copy(ts.recent, ts.recent[ts.recentHead:])
+		clear(ts.recent[n:])
+		ts.recent, ts.recentHead = ts.recent[:n], 0
 	}
 }
 

@@ -14,12 +14,12 @@ func (ts *Set) Clone(from *Set, source *Topic) (*Topic, error) {
 	if err != nil {
 		return nil, err
 	}
-	t.ExpireAt, t.front = 0, source.front // the private copy needs no ExpireAt: the key's header row in the keyspace has the expiry
-	if source.Marked > 0 {
-		t.Marks, t.Marked, t.borrowed.marks = source.Marks, source.Marked, source.Marks
+	t.expireAt, t.front = 0, source.front // the private copy needs no ExpireAt: the key's header row in the keyspace has the expiry
+	if source.marked > 0 {
+		t.Marks, t.marked, t.borrowed.marks = source.Marks, source.marked, source.Marks
 	}
 	// Messages expire out of order, so counting is slow: do it in the original topic, whose cached counts outlive this copy.
-	if source.Mixed {
+	if source.expiresOutOfOrder {
 		if _, err := from.Length(source, ts.Stamp.Cluster); err != nil {
 			return nil, err
 		}
@@ -40,7 +40,7 @@ type borrowedMarks struct {
 
 // ShareBlocks points a private copy of topic source at the blocks that source has now, cached and stored.
 func (t *Topic) ShareBlocks(source *Topic) {
-	t.Recent, t.head, t.Floor, t.Gone = source.Recent, source.head, source.Floor, max(t.Gone, source.Gone)
+	t.recent, t.head, t.floor, t.gone = source.recent, source.head, source.floor, max(t.gone, source.gone)
 }
 
 // ownMarks performs the copy-on-write of a shared bitmap of removed messages. Call it before modifying, adding or deleting the bitmap with
@@ -61,4 +61,4 @@ func (t *Topic) ownMarks(key uint64) {
 
 // TrackChanges prepares a copy for a command: it clears the dirty mark and the version, which then
 // show what the command has changed.
-func (t *Topic) TrackChanges() { t.Dirty, t.Changed = false, 0 }
+func (t *Topic) TrackChanges() { t.dirty, t.version = false, 0 }

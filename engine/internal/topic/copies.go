@@ -57,35 +57,35 @@ func OffsetsIn(word, mask uint64) iter.Seq[uint64] {
 // recheckCopy makes the next checkpoint check whether a removed message's dead-letter copy is still needed.
 func (t *Topic) recheckCopy(off uint64) {
 	if t.Copied.Has(off) {
-		t.Recheck.Add(off>>WordShift, OffsetBit(off))
+		t.recheck.Add(off>>WordShift, OffsetBit(off))
 	}
 }
 
 // RecheckCopies makes the next checkpoint check which of the offsets in a word need a copy.
-func (t *Topic) RecheckCopies(word, mask uint64) { t.Recheck.Add(word, mask) }
+func (t *Topic) RecheckCopies(word, mask uint64) { t.recheck.Add(word, mask) }
 
 // TracksCopies reports whether the topic has dead-letter copies, or offsets that may need one.
-func (t *Topic) TracksCopies() bool { return len(t.Copied)+len(t.Recheck)+len(t.Uncopied) > 0 }
+func (t *Topic) TracksCopies() bool { return len(t.Copied)+len(t.recheck)+len(t.uncopied) > 0 }
 
 // ReviewCopies calls retained, in order, for each word in which a copy may have to be written or
 // deleted. retained returns the word's dead letters that outlive their messages. Until those are
 // copied, their records count as live.
 func (t *Topic) ReviewCopies(retained func(word uint64) uint64) {
-	if t.First > t.CopiesFrom {
-		t.CopiesFrom = t.First
+	if t.first > t.copiesFrom {
+		t.copiesFrom = t.first
 		for word, mask := range t.Copied {
-			if word<<WordShift < t.First {
-				t.Recheck.Add(word, mask)
+			if word<<WordShift < t.first {
+				t.recheck.Add(word, mask)
 			}
 		}
 	}
-	for word, mask := range t.Uncopied {
-		t.Recheck.Add(word, mask)
+	for word, mask := range t.uncopied {
+		t.recheck.Add(word, mask)
 	}
-	t.Uncopied = nil
-	for _, word := range order.SortedKeys(t.Recheck) {
+	t.uncopied = nil
+	for _, word := range order.SortedKeys(t.recheck) {
 		if missing := t.MissingCopies(word, retained(word)); missing != 0 {
-			t.Uncopied.Add(word, missing)
+			t.uncopied.Add(word, missing)
 		}
 	}
 }
@@ -107,14 +107,14 @@ func (t *Topic) withoutRemoved(word, mask uint64) uint64 {
 // ReleaseCopies ends the review of a word. It forgets the copies that no retained dead letter
 // needs, and returns them for the checkpoint to delete.
 func (ts *Set) ReleaseCopies(t *Topic, word, retained uint64) (obsolete uint64) {
-	if delete(t.Recheck, word); len(t.Recheck) == 0 {
-		t.Recheck = nil
+	if delete(t.recheck, word); len(t.recheck) == 0 {
+		t.recheck = nil
 	}
 	obsolete = t.Copied[word] &^ t.withoutRemoved(word, retained)
 	t.Copied.Remove(word, obsolete)
 	for off := range OffsetsIn(word, obsolete) {
-		delete(ts.KeptUploads, t.CopyUploads[off])
-		delete(t.CopyUploads, off)
+		delete(ts.KeptUploads, t.copyUploads[off])
+		delete(t.copyUploads, off)
 	}
 	return obsolete
 }
@@ -123,22 +123,22 @@ func (ts *Set) ReleaseCopies(t *Topic, word, retained uint64) (obsolete uint64) 
 // because the message may have been removed since, or the copy may belong to a checkpoint that a crash interrupted.
 func (ts *Set) NoteCopy(t *Topic, off, upload uint64) {
 	t.Copied.Add(off>>WordShift, OffsetBit(off))
-	t.Uncopied.Remove(off>>WordShift, OffsetBit(off))
-	t.Recheck.Add(off>>WordShift, OffsetBit(off))
+	t.uncopied.Remove(off>>WordShift, OffsetBit(off))
+	t.recheck.Add(off>>WordShift, OffsetBit(off))
 	if upload != 0 {
-		if t.CopyUploads == nil {
-			t.CopyUploads = make(map[uint64]uint64)
+		if t.copyUploads == nil {
+			t.copyUploads = make(map[uint64]uint64)
 		}
-		t.CopyUploads[off], ts.KeptUploads[upload] = upload, true
+		t.copyUploads[off], ts.KeptUploads[upload] = upload, true
 	}
 }
 
-// AppendKeptID appends the value of the row that finds a dead letter's copy by message ID.
-func AppendKeptID(b []byte, off, upload uint64) []byte {
+// AppendCopyID appends the value of the row that finds a dead letter's copy by message ID.
+func AppendCopyID(b []byte, off, upload uint64) []byte {
 	return binary.AppendUvarint(binary.AppendUvarint(append(b, store.RowVersion), off), upload)
 }
 
-func parseKeptID(row []byte) (off, upload uint64, err error) {
+func parseCopyID(row []byte) (off, upload uint64, err error) {
 	r := store.ReadRow(store.RowKeptID, row)
 	off, upload = r.Uvarint(), r.Uvarint()
 	return off, upload, r.Err()
@@ -151,7 +151,7 @@ func (ts *Set) CopyOf(t *Topic, id proto.MessageID) (off uint64, ok bool, err er
 	}
 	defer ts.RecoverCorruption(&err)
 	ok, err = ts.Get(ts.Layout.KeptIDKey(t.Inc, id), func(row []byte) (err error) {
-		off, _, err = parseKeptID(row)
+		off, _, err = parseCopyID(row)
 		return err
 	})
 	return off, ok, err
@@ -170,13 +170,13 @@ func (ts *Set) LoadCopies() error {
 			return nil // the dead-letter copy's topic is not in this checkpoint
 		}
 		if kind == store.RowKeptID {
-			off, upload, err := parseKeptID(row)
+			off, upload, err := parseCopyID(row)
 			ts.NoteCopy(t, off, upload)
 			return err
 		}
 		var d proto.Delivery
 		off, _ := store.KeyPart(key, 1)
-		_, err := parseKept(row, &d, true)
+		_, err := parseCopy(row, &d, true)
 		ts.NoteCopy(t, off, proto.UploadOf(&d))
 		t.NoteUnindexed(d.ID, off)
 		return err
@@ -196,8 +196,8 @@ func (ts *Set) OffsetOf(t *Topic, id proto.MessageID) (uint64, bool, error) {
 	return ts.CopyOf(t, id)
 }
 
-// AppendKept encodes the copy of a dead letter: its IDs, publish time, deployment and contents.
-func AppendKept(b []byte, d *proto.Delivery, dep uint64) []byte {
+// AppendCopy encodes the copy of a dead letter: its IDs, publish time, deployment and contents.
+func AppendCopy(b []byte, d *proto.Delivery, dep uint64) []byte {
 	b = append(b, store.RowVersion)
 	b = proto.AppendMessageID(b, d.ID)
 	b = proto.AppendStreamID(b, d.Stream)
@@ -207,7 +207,7 @@ func AppendKept(b []byte, d *proto.Delivery, dep uint64) []byte {
 	return proto.AppendRecord(b, &m)
 }
 
-func parseKept(row []byte, d *proto.Delivery, contents bool) (dep uint64, err error) {
+func parseCopy(row []byte, d *proto.Delivery, contents bool) (dep uint64, err error) {
 	r := store.ReadRow(store.RowKept, row)
 	id, stream, published := r.MessageID(), r.StreamID(), r.Varint()
 	dep = r.Uvarint()
@@ -227,7 +227,7 @@ func parseKept(row []byte, d *proto.Delivery, contents bool) (dep uint64, err er
 // FillFromCopy fills d from another store's dead-letter copy, if that is a copy of the same message.
 func FillFromCopy(d *proto.Delivery, row []byte) bool {
 	filled := *d
-	if _, err := parseKept(row, &filled, true); err != nil || filled.ID != d.ID {
+	if _, err := parseCopy(row, &filled, true); err != nil || filled.ID != d.ID {
 		return false
 	}
 	*d = filled
@@ -244,27 +244,27 @@ func (ts *Set) PackOf(topic, base uint64) (number uint64, err error) {
 	return b.At.Pack, nil
 }
 
-// LoadKept fills a delivery from its message's dead-letter copy, if there is one.
-func (ts *Set) LoadKept(topic, off uint64, d *proto.Delivery, contents bool) (ok bool, err error) {
-	_, size, err := ts.readKept(topic, off, d, contents)
+// LoadCopy fills a delivery from its message's dead-letter copy, if there is one.
+func (ts *Set) LoadCopy(topic, off uint64, d *proto.Delivery, contents bool) (ok bool, err error) {
+	_, size, err := ts.readCopy(topic, off, d, contents)
 	return size > 0, err
 }
 
-// readKept reads a dead-letter copy into d, and returns the message's deployment and the copy's size, which is 0 if there is none.
-func (ts *Set) readKept(topic, off uint64, d *proto.Delivery, contents bool) (dep uint64, size uint32, err error) {
+// readCopy reads a dead-letter copy into d, and returns the message's deployment and the copy's size, which is 0 if there is none.
+func (ts *Set) readCopy(topic, off uint64, d *proto.Delivery, contents bool) (dep uint64, size uint32, err error) {
 	defer ts.RecoverCorruption(&err)
 	_, err = ts.Get(ts.Key(store.RowKept, topic, off), func(row []byte) (err error) {
 		size = uint32(len(row))
-		dep, err = parseKept(row, d, contents)
+		dep, err = parseCopy(row, d, contents)
 		return err
 	})
 	return dep, size, err
 }
 
-// keptBlock builds a one-message block from a dead letter's copy, for use after the original block was deleted.
-func (ts *Set) keptBlock(t *Topic, off uint64) (*block.Block, error) {
+// blockFromCopy builds a one-message block from a dead letter's copy, for use after the original block was deleted.
+func (ts *Set) blockFromCopy(t *Topic, off uint64) (*block.Block, error) {
 	var d proto.Delivery
-	dep, size, err := ts.readKept(t.Inc, off, &d, false)
+	dep, size, err := ts.readCopy(t.Inc, off, &d, false)
 	if err != nil {
 		return nil, err
 	}

@@ -36,7 +36,7 @@ func (ts *Set) countRange(t *Topic, from, to uint64, now int64) (c rangeCount, e
 		}
 		for off = max(off, b.Base); off < min(b.End(), to); off++ {
 			switch at := b.Expiry(uint32(off - b.Base)); {
-			case t.Marked > 0 && t.Removed(off):
+			case t.marked > 0 && t.Removed(off):
 			case at <= now:
 				c.from = max(c.from, at)
 			default:
@@ -51,29 +51,29 @@ func (ts *Set) countRange(t *Topic, from, to uint64, now int64) (c rangeCount, e
 
 // Length is the number of entries that exist at now.
 func (ts *Set) Length(t *Topic, now int64) (uint64, error) {
-	return ts.LiveBelow(t, t.Next, now)
+	return ts.LiveBelow(t, t.next, now)
 }
 
 // LiveBelow counts the entries below an offset that exist at now.
 func (ts *Set) LiveBelow(t *Topic, to uint64, now int64) (uint64, error) {
-	off := t.First
-	if t.Expires && !t.Mixed {
+	off := t.first
+	if t.expires && !t.expiresOutOfOrder {
 		b, i, err := ts.FirstLive(t, nil, off, now, ts.Applying)
 		if err != nil || b == nil {
 			return 0, err
 		}
 		off = b.Base + uint64(i) // entries expire in order, so none after this one has expired
 	}
-	if !t.Mixed {
+	if !t.expiresOutOfOrder {
 		return max(to, off) - off - t.MarksIn(off, to), nil
 	}
 	ts.countMu.Lock()
 	defer ts.countMu.Unlock()
-	first := max(t.First, t.Gone) >> store.ChunkShift
+	first := max(t.first, t.gone) >> store.ChunkShift
 	n := uint64(0)
 	for key := first; key<<store.ChunkShift < to; key++ {
-		if to < min((key+1)<<store.ChunkShift, t.Next) {
-			c, err := ts.countRange(t, max(key<<store.ChunkShift, t.First, t.Gone), to, now)
+		if to < min((key+1)<<store.ChunkShift, t.next) {
+			c, err := ts.countRange(t, max(key<<store.ChunkShift, t.first, t.gone), to, now)
 			return n + c.n, err
 		}
 		c, err := ts.countChunk(t, key, now)
@@ -88,7 +88,7 @@ func (ts *Set) LiveBelow(t *Topic, to uint64, now int64) (uint64, error) {
 // countChunk counts the entries in a chunk of offsets that are live at now. Out-of-order expiry makes that a full scan, so the count is
 // cached until one of them expires or is removed. countMu must be held.
 func (ts *Set) countChunk(t *Topic, key uint64, now int64) (uint64, error) {
-	from, to := max(key<<store.ChunkShift, t.First, t.Gone), min((key+1)<<store.ChunkShift, t.Next)
+	from, to := max(key<<store.ChunkShift, t.first, t.gone), min((key+1)<<store.ChunkShift, t.next)
 	c := t.cachedCount(key, now)
 	if c.to < to {
 		more, err := ts.countRange(t, c.to, to, now)
@@ -100,7 +100,7 @@ func (ts *Set) countChunk(t *Topic, key uint64, now int64) (uint64, error) {
 		if t.counts == nil {
 			t.counts = make(map[uint64]rangeCount)
 		}
-		if first := max(t.First, t.Gone) >> store.ChunkShift; uint64(len(t.counts)) > t.Next>>store.ChunkShift-first+1 {
+		if first := max(t.first, t.gone) >> store.ChunkShift; uint64(len(t.counts)) > t.next>>store.ChunkShift-first+1 {
 			maps.DeleteFunc(t.counts, func(key uint64, _ rangeCount) bool { return key < first })
 		}
 		t.counts[key] = c
@@ -113,8 +113,8 @@ func (ts *Set) countChunk(t *Topic, key uint64, now int64) (uint64, error) {
 func (ts *Set) OffsetAfter(t *Topic, n uint64, now int64) (off uint64, err error) {
 	var b *block.Block
 	var i uint32
-	off = t.First
-	if t.Expires {
+	off = t.first
+	if t.expires {
 		if b, i, err = ts.FirstLive(t, nil, off, now, true); err != nil || b == nil {
 			return off, err
 		}
@@ -123,20 +123,20 @@ func (ts *Set) OffsetAfter(t *Topic, n uint64, now int64) (off uint64, err error
 	ts.countMu.Lock()
 	defer ts.countMu.Unlock()
 	for {
-		end := min((off>>store.ChunkShift+1)<<store.ChunkShift, t.Next)
+		end := min((off>>store.ChunkShift+1)<<store.ChunkShift, t.next)
 		live := end - off - t.MarksIn(off, end)
-		if t.Mixed {
+		if t.expiresOutOfOrder {
 			if live, err = ts.countChunk(t, off>>store.ChunkShift, now); err != nil {
 				return off, err
 			}
 		}
-		if live >= n || end == t.Next {
+		if live >= n || end == t.next {
 			break
 		}
 		n -= live
 		off = end
 	}
-	if !t.Mixed {
+	if !t.expiresOutOfOrder {
 		for ; n > 0; off++ {
 			if !t.Removed(off) {
 				n--
@@ -160,22 +160,22 @@ func (ts *Set) OffsetAfter(t *Topic, n uint64, now int64) (off uint64, err error
 }
 
 // Message counts exclude expired and removed messages, even those after a live one. If a topic's messages expire out of order
-// (Topic.Mixed), counting reads every block header, so countChunk caches the result per chunk of offsets.
+// (Topic.ExpiresOutOfOrder), counting reads every block header, so countChunk caches the result per chunk of offsets.
 
 // LiveFrom counts the messages that are live at now, from off to the end of the topic. The message at off must be live.
 func (ts *Set) LiveFrom(t *Topic, off uint64, now int64) (uint64, error) {
-	if !t.Mixed {
-		return t.Next - off - t.MarksIn(off, t.Next), nil
+	if !t.expiresOutOfOrder {
+		return t.next - off - t.MarksIn(off, t.next), nil
 	}
 	ts.countMu.Lock()
 	defer ts.countMu.Unlock()
 	total := uint64(0)
-	for key := off >> store.ChunkShift; key<<store.ChunkShift < t.Next; key++ {
+	for key := off >> store.ChunkShift; key<<store.ChunkShift < t.next; key++ {
 		n, err := ts.countChunk(t, key, now)
 		if err != nil {
 			return 0, err
 		}
-		if from, to := max(key<<store.ChunkShift, t.First, t.Gone), min((key+1)<<store.ChunkShift, t.Next); off > from {
+		if from, to := max(key<<store.ChunkShift, t.first, t.gone), min((key+1)<<store.ChunkShift, t.next); off > from {
 			if n == to-from {
 				n = to - off
 			} else {
@@ -194,12 +194,12 @@ func (ts *Set) LiveFrom(t *Topic, off uint64, now int64) (uint64, error) {
 // Depth returns the number of live messages from offset first, whose message must be live. If a cheap upper bound on that number is at most
 // enough, it returns the bound instead. Only Apply may call it.
 func (ts *Set) Depth(t *Topic, first, enough uint64) (uint64, error) {
-	if bound := min(t.Next-first, t.depth.live+t.Next-t.depth.next); bound <= enough {
+	if bound := min(t.next-first, t.depth.live+t.next-t.depth.next); bound <= enough {
 		return bound, nil
 	}
 	n, err := ts.LiveFrom(t, first, ts.Stamp.Cluster)
 	if err == nil {
-		t.depth = depthBound{n, t.Next}
+		t.depth = depthBound{n, t.next}
 	}
 	return n, err
 }
@@ -208,7 +208,7 @@ func (ts *Set) Depth(t *Topic, first, enough uint64) (uint64, error) {
 // unless their counts are cached.
 func (ts *Set) SlowToCount(q *proto.Query) (topics []*Topic) {
 	add := func(t *Topic) {
-		if t != nil && t.Mixed && t.Next-max(t.First, t.Gone) > store.ChunkMask {
+		if t != nil && t.expiresOutOfOrder && t.next-max(t.first, t.gone) > store.ChunkMask {
 			topics = append(topics, t)
 		}
 	}
@@ -226,8 +226,8 @@ func (ts *Set) SlowToCount(q *proto.Query) (topics []*Topic) {
 // WarmChunk caches the count of a topic's first chunk from number key on, and returns the number to
 // continue at.
 func (ts *Set) WarmChunk(t *Topic, key uint64, now int64) (next uint64, more bool) {
-	key = max(key, max(t.First, t.Gone)>>store.ChunkShift)
-	if ts.DB == nil || ts.ByInc[t.Inc] != t || key<<store.ChunkShift >= t.Next {
+	key = max(key, max(t.first, t.gone)>>store.ChunkShift)
+	if ts.DB == nil || ts.ByInc[t.Inc] != t || key<<store.ChunkShift >= t.next {
 		return 0, false
 	}
 	ts.countMu.Lock()
@@ -240,7 +240,7 @@ func (ts *Set) WarmChunk(t *Topic, key uint64, now int64) (next uint64, more boo
 // left it returns only what is cached.
 func (ts *Set) MeasureChunk(inc, key uint64, now int64, budget *int64) (n, bytes uint64, err error) {
 	t := ts.ByInc[inc]
-	if ts.DB == nil || t == nil || key<<store.ChunkShift >= t.Next || (key+1)<<store.ChunkShift <= max(t.First, t.Gone) {
+	if ts.DB == nil || t == nil || key<<store.ChunkShift >= t.next || (key+1)<<store.ChunkShift <= max(t.first, t.gone) {
 		return 0, 0, nil
 	}
 	ts.countMu.Lock()

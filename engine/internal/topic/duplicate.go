@@ -19,13 +19,13 @@ type CopyItem struct {
 // contents of each item. copyParts is called just before a large message is added.
 func (ts *Set) Duplicate(t, src *Topic, items []CopyItem, records []proto.RecordCopy,
 	copyParts func(*proto.RecordCopy) error) error {
-	t.Settings, t.Rewound, t.Usage = src.Settings, src.Rewound, src.Usage
+	t.Settings, t.rewound, t.usage = src.Settings, src.rewound, src.usage
 	ts.MarkStreamed(t)
 	if err := ts.copyEntries(t, items, records, copyParts); err != nil {
 		return err
 	}
-	t.Last, t.Added, t.MaxDeleted = src.Last, src.Added, src.MaxDeleted
-	t.ExpireAt, t.ExpireWall, t.Dirty = src.ExpireAt, src.ExpireWall, true
+	t.lastID, t.added, t.maxDeleted = src.lastID, src.added, src.maxDeleted
+	t.expireAt, t.expireWall, t.dirty = src.expireAt, src.expireWall, true
 	return nil
 }
 
@@ -35,7 +35,7 @@ func (ts *Set) copyEntries(t *Topic, items []CopyItem, records []proto.RecordCop
 	if len(items) == 0 {
 		return nil
 	}
-	b := ts.BlockOf(t, len(items))
+	b := ts.blockOf(t, len(items))
 	b.Own, b.Data = true, nil
 	var data []byte
 	for k := range items {
@@ -57,17 +57,17 @@ func (ts *Set) copyEntries(t *Topic, items []CopyItem, records []proto.RecordCop
 			b.AddKey(0)
 		}
 		b.Starts = append(b.Starts, uint32(start))
-		t.CountAdded(b.Expiry(b.Count - 1))
+		t.countAdded(b.Expiry(b.Count - 1))
 		if it.Block != nil {
-			t.Published++
-			t.Bytes += ts.publishedSize(uint32(len(data)-start), uint32(c.Size()))
+			t.published++
+			t.bytes += ts.publishedSize(uint32(len(data)-start), uint32(c.Size()))
 		}
 	}
 	b.Data = data
-	t.Next = uint64(len(items))
+	t.next = uint64(len(items))
 	for k := range items {
 		if items[k].Block == nil {
-			t.Mark(uint64(k))
+			t.mark(uint64(k))
 		}
 	}
 	return nil

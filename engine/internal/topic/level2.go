@@ -32,7 +32,7 @@ func (ts *Set) IndexCopies(batch *pebble.Batch) (topics []*Topic) {
 		t := ts.ByInc[inc]
 		topics = append(topics, t)
 		for id, off := range t.Unindexed {
-			row := AppendKeptID(nil, off, t.CopyUploads[off])
+			row := AppendCopyID(nil, off, t.copyUploads[off])
 			_ = batch.Set(ts.Layout.KeptIDKey(inc, id), row, nil) // a write to an in-memory batch cannot fail
 		}
 	}
@@ -48,7 +48,7 @@ func (ts *Set) QualifyNames() {
 	ts.ByName = make(map[string]*Topic, len(ts.ByInc))
 	for _, t := range ts.ByInc {
 		if kv.Qualified(t.Name) {
-			t.Name, t.Dirty = kv.Qualify(0, t.Name), true
+			t.Name, t.dirty = kv.Qualify(0, t.Name), true
 		}
 		ts.ByName[t.Name] = t
 	}

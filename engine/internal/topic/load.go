@@ -84,7 +84,7 @@ func (ts *Set) LoadStored(ds []proto.Delivery) (err error) {
 			ok, err = p.load(d)
 		}
 		if !ok && (err == nil || errors.Is(err, integrity.ErrUnavailable)) { // a dead letter may have a copy
-			if found, readErr := ts.LoadKept(d.Receipt.Topic, d.Receipt.Offset, d, true); found || readErr != nil {
+			if found, readErr := ts.LoadCopy(d.Receipt.Topic, d.Receipt.Offset, d, true); found || readErr != nil {
 				ok, err = found, readErr
 			}
 		}

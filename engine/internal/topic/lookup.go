@@ -12,28 +12,28 @@ import (
 
 // inMemory returns the in-memory block that contains off, or else the first one after off.
 func (t *Topic) inMemory(off uint64) *block.Block {
-	live := t.Recent[t.head:]
+	live := t.recent[t.head:]
 	if n := len(live); n > 0 && off < live[n-1].End() {
 		if off >= live[n-1].Base {
 			return live[n-1]
 		}
 		return live[sort.Search(n, func(i int) bool { return live[i].End() > off })]
 	}
-	if t.Open != nil && off < t.Open.End() {
-		return t.Open
+	if t.openBlock != nil && off < t.openBlock.End() {
+		return t.openBlock
 	}
 	return nil
 }
 
 // memoryBase is the first offset whose block is in memory.
 func (t *Topic) memoryBase() uint64 {
-	if t.head < len(t.Recent) {
-		return t.Recent[t.head].Base
+	if t.head < len(t.recent) {
+		return t.recent[t.head].Base
 	}
-	if t.Open != nil {
-		return t.Open.Base
+	if t.openBlock != nil {
+		return t.openBlock.Base
 	}
-	return t.Next
+	return t.next
 }
 
 // ReadAhead is the number of block headers fetched by one read of the store.
@@ -44,7 +44,7 @@ const ReadAhead = 32
 // DESIGN.md).
 func (ts *Set) storedBlock(t *Topic, off, bound uint64) (found *block.Block, err error) {
 	defer ts.RecoverCorruption(&err)
-	off = max(off, t.Floor.Offset)
+	off = max(off, t.floor.Offset)
 	if ts.SeeLaterRows {
 		bound = 1<<64 - 1
 	}
@@ -54,7 +54,7 @@ func (ts *Set) storedBlock(t *Topic, off, bound uint64) (found *block.Block, err
 	if b := ts.Headers.get(t.Inc, off); b != nil {
 		return b, nil
 	}
-	c := ts.Cursor(ts.Key(store.RowBlock, t.Inc, t.Floor.Offset), ts.Key(store.RowBlock, t.Inc, bound))
+	c := ts.Cursor(ts.Key(store.RowBlock, t.Inc, t.floor.Offset), ts.Key(store.RowBlock, t.Inc, bound))
 	defer c.Close(&err)
 	above := ts.Key(store.RowBlock, t.Inc, off+1)
 	for ok, n := c.SeekLT(above) || c.SeekGE(above), 0; ok; ok = n < ReadAhead && c.Next() {
@@ -99,11 +99,11 @@ func (ts *Set) storedHeader(topic, base uint64) (b *block.Block, err error) {
 
 // BlockFor returns the block that contains off, or else the first one after off, or nil at the end of the topic.
 func (ts *Set) BlockFor(t *Topic, off uint64) (*block.Block, error) {
-	if off >= t.Next && !ts.SeeLaterRows {
+	if off >= t.next && !ts.SeeLaterRows {
 		return nil, nil
 	}
 	base := t.memoryBase()
-	if off < base || ts.SeeLaterRows && off >= t.Next {
+	if off < base || ts.SeeLaterRows && off >= t.next {
 		b, err := ts.storedBlock(t, off, base)
 		if b != nil || err != nil {
 			return b, err
@@ -116,12 +116,12 @@ func (ts *Set) BlockFor(t *Topic, off uint64) (*block.Block, error) {
 // block to try first. If advance is set, the topic records that all earlier messages are expired or removed; only Apply may set it,
 // because its now is the entry's timestamp.
 func (ts *Set) FirstLive(t *Topic, hint *block.Block, off uint64, now int64, advance bool) (*block.Block, uint32, error) {
-	off = max(off, t.Gone, t.First)
-	dead := advance && off == max(t.Gone, t.First) // true if every message below off has expired or was removed, so that Topic.Gone may advance
+	off = max(off, t.gone, t.first)
+	dead := advance && off == max(t.gone, t.first) // true if every message below off has expired or was removed, so that Topic.Gone may advance
 	if hint == nil {
 		hint = t.front
 	}
-	for off < t.Next || ts.SeeLaterRows {
+	for off < t.next || ts.SeeLaterRows {
 		b := hint
 		if b == nil || off < b.Base || off >= b.End() {
 			var err error
@@ -134,7 +134,7 @@ func (ts *Set) FirstLive(t *Topic, hint *block.Block, off uint64, now int64, adv
 		}
 		if b.LastExpiry > now {
 			for i := uint32(max(off, b.Base) - b.Base); i < b.Count; i++ {
-				if b.Expiry(i) > now && (t.Marked == 0 || !t.Removed(b.Base+uint64(i))) {
+				if b.Expiry(i) > now && (t.marked == 0 || !t.Removed(b.Base+uint64(i))) {
 					if dead {
 						t.front = b
 					}
@@ -142,8 +142,8 @@ func (ts *Set) FirstLive(t *Topic, hint *block.Block, off uint64, now int64, adv
 				}
 			}
 		}
-		if dead && b != t.Open {
-			t.Gone = b.End()
+		if dead && b != t.openBlock {
+			t.gone = b.End()
 		}
 		off = b.End()
 	}
@@ -160,7 +160,7 @@ func (ts *Set) BlockAt(t *Topic, hint *block.Block, off uint64) (*block.Block, u
 		return nil, 0, err
 	}
 	if b == nil || off < b.Base {
-		if b, err = ts.keptBlock(t, off); err != nil {
+		if b, err = ts.blockFromCopy(t, off); err != nil {
 			return nil, 0, err
 		}
 	}
@@ -183,18 +183,18 @@ func (ts *Set) ByID(t *Topic, id proto.MessageID) (*block.Block, uint32, error) 
 		}
 		return b, uint32(off - b.Base), nil
 	}
-	if t.Open != nil && id.Index == t.Open.Index {
-		i, ok := t.Open.ByPos(id.Pos)
-		if !ok || t.Removed(t.Open.Base+uint64(i)) {
+	if t.openBlock != nil && id.Index == t.openBlock.Index {
+		i, ok := t.openBlock.ByPos(id.Pos)
+		if !ok || t.Removed(t.openBlock.Base+uint64(i)) {
 			return nil, 0, nil
 		}
-		return t.Open, i, nil
+		return t.openBlock, i, nil
 	}
 	// Rows of this and later entries may survive from before a crash. They must stay invisible until they are replayed.
 	if id.Index >= ts.Index && !ts.SeeLaterRows && (ts.Applying || id.Index > ts.Index) {
 		return nil, 0, nil
 	}
-	live := t.Recent[t.head:]
+	live := t.recent[t.head:]
 	var b *block.Block
 	if n := len(live); n > 0 && id.Index >= live[0].Index {
 		k := sort.Search(n, func(i int) bool { return live[i].Index >= id.Index })
@@ -239,13 +239,13 @@ func (ts *Set) ByID(t *Topic, id proto.MessageID) (*block.Block, uint32, error) 
 	return b, i, nil
 }
 
-// SeekID returns the offset from which to scan for the first live entry whose ID is at least id. The offset is at that entry or shortly
+// seekID returns the offset from which to scan for the first live entry whose ID is at least id. The offset is at that entry or shortly
 // before it.
-func (ts *Set) SeekID(t *Topic, id proto.StreamID) (uint64, error) {
-	if t.Open != nil && t.Open.Count > 0 && !proto.Less(id, t.Open.Stream) {
-		return t.Open.Base + uint64(t.Open.SearchID(id)), nil
+func (ts *Set) seekID(t *Topic, id proto.StreamID) (uint64, error) {
+	if t.openBlock != nil && t.openBlock.Count > 0 && !proto.Less(id, t.openBlock.Stream) {
+		return t.openBlock.Base + uint64(t.openBlock.SearchID(id)), nil
 	}
-	live := t.Recent[t.head:]
+	live := t.recent[t.head:]
 	if k := sort.Search(len(live), func(i int) bool { return proto.Less(id, live[i].Stream) }); k > 0 {
 		return live[k-1].Base + uint64(live[k-1].SearchID(id)), nil
 	}
@@ -254,7 +254,7 @@ func (ts *Set) SeekID(t *Topic, id proto.StreamID) (uint64, error) {
 
 func (ts *Set) seekStored(t *Topic, id proto.StreamID) (off uint64, err error) {
 	defer ts.RecoverCorruption(&err)
-	start := max(t.First, t.Floor.Offset)
+	start := max(t.first, t.floor.Offset)
 	c := ts.Cursor(ts.Key(store.RowByStream, t.Inc), ts.Key(store.RowByStream, t.Inc+1))
 	defer c.Close(&err)
 	key := ts.Key(store.RowByStream, t.Inc, id.Ms, id.Seq, ^uint64(0))
@@ -284,7 +284,7 @@ func (ts *Set) seekStored(t *Topic, id proto.StreamID) (off uint64, err error) {
 
 // FirstFromID returns the first entry that is live at now and whose ID is at least id, or a nil block.
 func (ts *Set) FirstFromID(t *Topic, id proto.StreamID, now int64) (*block.Block, uint32, error) {
-	off, err := ts.SeekID(t, id)
+	off, err := ts.seekID(t, id)
 	if err != nil {
 		return nil, 0, err
 	}
@@ -313,15 +313,15 @@ func (ts *Set) EntryAt(t *Topic, id proto.StreamID, now int64) (*block.Block, ui
 // blockBefore returns the last block that begins below off.
 func (ts *Set) blockBefore(t *Topic, off uint64) (b *block.Block, err error) {
 	defer ts.RecoverCorruption(&err)
-	if t.Open != nil && t.Open.Base < off {
-		return t.Open, nil
+	if t.openBlock != nil && t.openBlock.Base < off {
+		return t.openBlock, nil
 	}
-	live := t.Recent[t.head:]
+	live := t.recent[t.head:]
 	if k := sort.Search(len(live), func(i int) bool { return live[i].Base >= off }); k > 0 {
 		return live[k-1], nil
 	}
-	end := ts.Key(store.RowBlock, t.Inc, min(off, t.Next))
-	c := ts.Cursor(ts.Key(store.RowBlock, t.Inc, t.Floor.Offset), end)
+	end := ts.Key(store.RowBlock, t.Inc, min(off, t.next))
+	c := ts.Cursor(ts.Key(store.RowBlock, t.Inc, t.floor.Offset), end)
 	defer c.Close(&err)
 	if !c.SeekLT(end) {
 		return nil, nil
@@ -331,7 +331,7 @@ func (ts *Set) blockBefore(t *Topic, off uint64) (b *block.Block, err error) {
 
 // LastLive returns the last entry below off that is live at now, or a nil block.
 func (ts *Set) LastLive(t *Topic, hint *block.Block, off uint64, now int64) (*block.Block, uint32, error) {
-	for off > t.First {
+	for off > t.first {
 		b := hint
 		if b == nil || off <= b.Base || off > b.End() {
 			var err error
@@ -356,10 +356,10 @@ func (ts *Set) LastLive(t *Topic, hint *block.Block, off uint64, now int64) (*bl
 // NextOf returns the deployment's first message at or after off that is live at now, or a nil block.
 func (ts *Set) NextOf(t *Topic, dep, off uint64, now int64) (found *block.Block, at uint32, err error) {
 	defer ts.RecoverCorruption(&err)
-	off = max(off, t.Gone, t.First)
-	bound := t.Next
-	if t.Open != nil {
-		bound = t.Open.Base
+	off = max(off, t.gone, t.first)
+	bound := t.next
+	if t.openBlock != nil {
+		bound = t.openBlock.Base
 	}
 	within := func(b *block.Block) (uint32, bool) {
 		for i := uint32(max(off, b.Base) - b.Base); i < b.Count; {
@@ -402,9 +402,9 @@ func (ts *Set) NextOf(t *Topic, dep, off uint64, now int64) (found *block.Block,
 			return nil, 0, err
 		}
 	}
-	if t.Open != nil && off < t.Open.End() {
-		if i, ok := within(t.Open); ok {
-			return t.Open, i, nil
+	if t.openBlock != nil && off < t.openBlock.End() {
+		if i, ok := within(t.openBlock); ok {
+			return t.openBlock, i, nil
 		}
 	}
 	return nil, 0, nil
@@ -445,9 +445,9 @@ func ParsePlace(row []byte) (index, base, count uint64, err error) {
 func (ts *Set) ResolveStart(t *Topic, s *proto.Start) (uint64, proto.StreamID, error) {
 	switch s.Kind {
 	case proto.StartBeginning:
-		return t.First, proto.StreamID{}, nil
+		return t.first, proto.StreamID{}, nil
 	case proto.StartEnd:
-		return t.Next, t.Last, nil
+		return t.next, t.lastID, nil
 	case proto.StartID:
 		next, err := ts.OffsetAfterID(t, s.ID)
 		return next, s.ID, err
@@ -457,7 +457,7 @@ func (ts *Set) ResolveStart(t *Topic, s *proto.Start) (uint64, proto.StreamID, e
 	if err != nil {
 		return 0, proto.StreamID{}, err
 	}
-	lo, hi := t.Next, t.Next
+	lo, hi := t.next, t.next
 	if b != nil {
 		lo = b.Base + uint64(i)
 	}
@@ -475,14 +475,14 @@ func (ts *Set) ResolveStart(t *Topic, s *proto.Start) (uint64, proto.StreamID, e
 	}
 	// Replicas reclaim expired blocks at different times, so skip to the first unexpired message.
 	if b, i, err = ts.FirstLive(t, nil, lo, now, false); err != nil || b == nil {
-		return t.Next, t.Last, err
+		return t.next, t.lastID, err
 	}
 	return b.Base + uint64(i), proto.PrevID(b.StreamOf(i)), nil
 }
 
 // FirstID returns the ID of the first entry that exists at now, 0-0 without one.
 func (ts *Set) FirstID(t *Topic, now int64) (proto.StreamID, error) {
-	b, i, err := ts.FirstLive(t, nil, t.First, now, ts.Applying)
+	b, i, err := ts.FirstLive(t, nil, t.first, now, ts.Applying)
 	if b == nil {
 		return proto.StreamID{}, err
 	}
@@ -491,12 +491,12 @@ func (ts *Set) FirstID(t *Topic, now int64) (proto.StreamID, error) {
 
 // OffsetAfterID returns the offset of the first live entry with an ID above id, or the end of the log.
 func (ts *Set) OffsetAfterID(t *Topic, id proto.StreamID) (uint64, error) {
-	if !proto.Less(id, t.Last) {
-		return t.Next, nil
+	if !proto.Less(id, t.lastID) {
+		return t.next, nil
 	}
 	b, i, err := ts.FirstFromID(t, proto.NextID(id), ts.Stamp.Cluster)
 	if b == nil {
-		return t.Next, err
+		return t.next, err
 	}
 	return b.Base + uint64(i), nil
 }

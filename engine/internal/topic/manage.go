@@ -28,7 +28,7 @@ func (ts *Set) Delete(t *Topic) (freed bool) {
 	}
 	delete(ts.ByInc, t.Inc)
 	delete(ts.Dropping, t.Inc)
-	for _, upload := range t.CopyUploads {
+	for _, upload := range t.copyUploads {
 		delete(ts.KeptUploads, upload)
 	}
 	ts.discardDelayed(t)
@@ -44,45 +44,45 @@ func (ts *Set) Rename(t *Topic, name string) {
 	ts.KeyCreatedOrDeleted(t.Name)
 	ts.MarkStreamed(t)
 	delete(ts.ByName, t.Name)
-	t.Name, t.Dirty, t.Changed = name, true, ts.Index
+	t.Name, t.dirty, t.version = name, true, ts.Index
 	ts.ByName[name] = t
-	if ts.Effects != nil && t.Open == nil { // CloseBlocks reports a topic with an open block
+	if ts.Effects != nil && t.openBlock == nil { // CloseBlocks reports a topic with an open block
 		ts.Effects.Appended = append(ts.Effects.Appended, name)
 	}
 }
 
 // Configure applies a TopicSet command. A nil s keeps the settings.
 func (ts *Set) Configure(t *Topic, s *proto.TopicSettings) {
-	t.CreatedByUpload = 0
+	t.createdByUpload = 0
 	if ts.Level >= feature.Level2 {
 		ts.MarkChanged(t)
 	}
 	if s != nil {
-		t.Settings, t.Dirty = *s, true
+		t.Settings, t.dirty = *s, true
 		ts.SetDropping(t, s.DropAcknowledged)
 	}
 }
 
 // Expire applies EXPIRE to a topic, or with the zero Expiry PERSIST.
 func (ts *Set) Expire(t *Topic, expiry kv.Expiry) {
-	t.ExpireAt, t.ExpireWall = expiry.At, expiry.Wall
+	t.expireAt, t.expireWall = expiry.At, expiry.Wall
 	ts.MarkChanged(t)
 	ts.MarkStreamed(t)
 }
 
 // SetID applies an XSETID command that has been validated.
 func (ts *Set) SetID(t *Topic, c *proto.StreamSetID) {
-	if proto.Less(c.ID, t.Last) {
+	if proto.Less(c.ID, t.lastID) {
 		// XSETID lowers the last ID. The entries with higher IDs were trimmed or have expired, but
 		// their blocks may remain, so IDs may no longer rise with offsets.
-		t.Rewound = true
+		t.rewound = true
 	}
-	t.Last = c.ID
+	t.lastID = c.ID
 	if c.EntriesAdded >= 0 {
-		t.Added = uint64(c.EntriesAdded)
+		t.added = uint64(c.EntriesAdded)
 	}
 	if c.MaxDeleted != (proto.StreamID{}) {
-		t.MaxDeleted = c.MaxDeleted
+		t.maxDeleted = c.MaxDeleted
 	}
 	ts.MarkChanged(t)
 	ts.MarkStreamed(t)
@@ -90,21 +90,21 @@ func (ts *Set) SetID(t *Topic, c *proto.StreamSetID) {
 
 // Purge removes all messages of a topic, including delayed ones.
 func (ts *Set) Purge(t *Topic) {
-	t.RemoveBelow(t.Next)
-	t.FirstIndex, t.FirstPos = ts.Index, ts.Pos
-	t.Changed = ts.Index
+	t.RemoveBelow(t.next)
+	t.firstIndex, t.firstPos = ts.Index, ts.Pos
+	t.version = ts.Index
 	ts.NoteKey(t.Name)
 	// A purge makes the topic's idempotency keys usable again. Their stored rows are never
 	// overwritten, so give the topic a new number to hash its keys with.
 	ts.Incarnations++
-	t.KeySpace = ts.Incarnations
-	t.Usage.IdempotentUntil, t.Usage.KeyedUntil = 0, 0
-	if b := t.Open; b != nil {
-		t.Cut = Floor{Offset: b.Base, Index: b.Index, Stream: b.Stream}
+	t.idempotencySalt = ts.Incarnations
+	t.usage.IdempotentUntil, t.usage.KeyedUntil = 0, 0
+	if b := t.openBlock; b != nil {
+		t.cut = Floor{Offset: b.Base, Index: b.Index, Stream: b.Stream}
 	} else {
-		t.Cut = Floor{Offset: t.Next, Index: ts.Index, Stream: proto.NextID(t.Last)}
+		t.cut = Floor{Offset: t.next, Index: ts.Index, Stream: proto.NextID(t.lastID)}
 	}
-	t.Delayed, t.Dirty = 0, true
+	t.delayed, t.dirty = 0, true
 	if ts.Level >= feature.Level2 {
 		ts.discardDelayed(t)
 	}
@@ -114,13 +114,13 @@ func (ts *Set) Purge(t *Topic) {
 // BeginUpload records that an upload to the topic opens. created is set if the upload has created
 // the topic, which is then deleted if it stays unused.
 func (ts *Set) BeginUpload(t *Topic, created bool) {
-	if !created && ts.Level >= feature.Level2 && t.Published == 0 {
+	if !created && ts.Level >= feature.Level2 && t.published == 0 {
 		// The leader may have proposed to delete this topic, because an earlier upload created it
 		// and left it empty. A new version makes that deletion fail.
-		created = t.CreatedByUpload == t.Changed
+		created = t.createdByUpload == t.version
 		ts.MarkChanged(t)
 	}
 	if created {
-		t.CreatedByUpload = ts.Index
+		t.createdByUpload = ts.Index
 	}
 }

@@ -22,28 +22,28 @@ import (
 // entry is live, all later blocks begin with a higher ID.
 
 type streamState struct {
-	// Marks has the deletion bitmaps for offsets from Topic.First on, and Marked counts their set bits. Every offset below Topic.First is
+	// Marks has the deletion bitmaps for offsets from Topic.First on, and marked counts their set bits. Every offset below Topic.First is
 	// removed.
 	Marks  map[uint64]*markChunk
-	Marked uint64
-	// Added counts all entries ever added to the stream (XINFO's entries-added). MaxDeleted is the greatest ID that XDEL removed.
-	Added      uint64
-	MaxDeleted proto.StreamID
-	// Changed is the raft index of the last change, for WATCH.
-	Changed uint64
-	// ExpireAt is the key's expiry in cluster time (0: never), ExpireWall the same in Unix time, as reported to clients.
-	ExpireAt, ExpireWall int64
-	// Rewound is set once XSETID has lowered the last ID. Blocks may then be out of ID order.
-	Rewound bool
-	// Expires is set once any message has a retention, and Mixed once a message expires before an earlier one. TopExpiry is the latest
+	marked uint64
+	// added counts all entries ever added to the stream (XINFO's entries-added). maxDeleted is the greatest ID that XDEL removed.
+	added      uint64
+	maxDeleted proto.StreamID
+	// version is the raft index of the last change, for WATCH.
+	version uint64
+	// expireAt is the key's expiry in cluster time (0: never), expireWall the same in Unix time, as reported to clients.
+	expireAt, expireWall int64
+	// rewound is set once XSETID has lowered the last ID. Blocks may then be out of ID order.
+	rewound bool
+	// expires is set once any message has a retention, and expiresOutOfOrder once a message expires before an earlier one. lastExpiry is the latest
 	// expiry so far.
-	Expires, Mixed bool
-	TopExpiry      int64
-	// counts caches the number of live entries per chunk of offsets while Mixed is set. countMu guards it.
+	expires, expiresOutOfOrder bool
+	lastExpiry                 int64
+	// counts caches the number of live entries per chunk of offsets while ExpiresOutOfOrder is set. countMu guards it.
 	counts map[uint64]rangeCount
 	// dropping is set while the removal of acknowledged messages from the head of the log is unfinished.
 	dropping bool
-	Usage    Usage
+	usage    Usage
 
 	goneMarks []uint64 // stored bitmap rows that are now empty; the next checkpoint deletes them
 	dead      []uint64 // base offsets of blocks whose entries were all deleted since the last checkpoint
@@ -73,10 +73,10 @@ func (c *markChunk) below(low uint64) uint64 {
 
 // Removed reports whether the entry at off was removed by XDEL or trimming.
 func (t *Topic) Removed(off uint64) bool {
-	if off < t.First {
+	if off < t.first {
 		return true
 	}
-	if t.Marked == 0 {
+	if t.marked == 0 {
 		return false
 	}
 	c := t.Marks[off>>store.ChunkShift]
@@ -85,7 +85,7 @@ func (t *Topic) Removed(off uint64) bool {
 
 // MarksIn counts the offsets marked as removed in [from, to).
 func (t *Topic) MarksIn(from, to uint64) uint64 {
-	if t.Marked == 0 || from >= to {
+	if t.marked == 0 || from >= to {
 		return 0
 	}
 	n := uint64(0)
@@ -121,27 +121,27 @@ func (t *Topic) eachMarks(from, to uint64, visit func(key uint64, c *markChunk))
 // deletion bitmap.
 func (ts *Set) Remove(t *Topic, b *block.Block, off uint64) (grew bool) {
 	bitmaps := len(t.Marks)
-	t.Mark(off)
-	t.NoteDead(b)
-	t.Changed = ts.Index
+	t.mark(off)
+	t.noteDead(b)
+	t.version = ts.Index
 	ts.DirtyBytes.Add(8)
 	return len(t.Marks) > bitmaps
 }
 
 // DeleteEntry is Remove for XDEL of message i of b, which also counts as the stream's deleted ID.
 func (ts *Set) DeleteEntry(t *Topic, b *block.Block, i uint32) (grew bool) {
-	if id := b.StreamOf(i); proto.Less(t.MaxDeleted, id) {
-		t.MaxDeleted = id
+	if id := b.StreamOf(i); proto.Less(t.maxDeleted, id) {
+		t.maxDeleted = id
 	}
 	ts.NoteKey(t.Name)
 	return ts.Remove(t, b, b.Base+uint64(i))
 }
 
-// Mark records the removal of a live entry.
-func (t *Topic) Mark(off uint64) {
-	t.Dirty = true
+// mark records the removal of a live entry.
+func (t *Topic) mark(off uint64) {
+	t.dirty = true
 	t.recheckCopy(off)
-	if off == t.First { // the first entry was removed: advance the start of the log past it and any removed ones that follow
+	if off == t.first { // the first entry was removed: advance the start of the log past it and any removed ones that follow
 		next := off + 1
 		for t.Removed(next) {
 			next++
@@ -162,25 +162,25 @@ func (t *Topic) Mark(off uint64) {
 	c.bits[low/64] |= 1 << (low % 64)
 	c.n++
 	c.dirty = true
-	t.Marked++
+	t.marked++
 }
 
 // RemoveBelow notes that everything below off is removed.
 func (t *Topic) RemoveBelow(off uint64) {
-	if off <= t.First {
+	if off <= t.first {
 		return
 	}
 	drop := func(key uint64, c *markChunk) {
-		t.Marked -= c.n
+		t.marked -= c.n
 		if c.stored {
 			t.goneMarks = append(t.goneMarks, key)
 		}
 		delete(t.Marks, key)
 	}
 	last := off >> store.ChunkShift
-	if t.Marked > 0 {
+	if t.marked > 0 {
 		t.ownMarks(last)
-		t.eachMarks(t.First>>store.ChunkShift, last, drop)
+		t.eachMarks(t.first>>store.ChunkShift, last, drop)
 		if c := t.Marks[last]; c != nil {
 			low := off & store.ChunkMask
 			n := c.below(low)
@@ -191,13 +191,13 @@ func (t *Topic) RemoveBelow(off uint64) {
 				c.bits[low/64] &^= 1<<(low%64) - 1
 				c.n -= n
 				c.dirty = true
-				t.Marked -= n
+				t.marked -= n
 			}
 		}
 	}
-	t.First = off
-	t.Gone = max(t.Gone, off)
-	t.Dirty = true
+	t.first = off
+	t.gone = max(t.gone, off)
+	t.dirty = true
 }
 
 func (c *markChunk) appendRow(b []byte) []byte {
@@ -223,15 +223,15 @@ func parseMarks(row []byte) (*markChunk, error) {
 
 // append encodes the stream fields that are stored in the topic's row. The deletion bitmaps have their own rows.
 func (s *streamState) append(b []byte) []byte {
-	u := &s.Usage
+	u := &s.usage
 	bounds := u.IdempotentUntil != 0 || u.KeyedUntil != 0
-	b = append(b, proto.Flags(s.Rewound, s.Expires, s.Mixed, s.dropping, u.Streamed, u.Coalesces, bounds))
-	b = binary.AppendUvarint(b, s.Added)
-	b = proto.AppendStreamID(b, s.MaxDeleted)
-	b = binary.AppendUvarint(b, s.Changed)
-	b = codec.AppendVarint(b, s.ExpireAt)
-	b = codec.AppendVarint(b, s.ExpireWall)
-	b = codec.AppendVarint(b, s.TopExpiry)
+	b = append(b, proto.Flags(s.rewound, s.expires, s.expiresOutOfOrder, s.dropping, u.Streamed, u.Coalesces, bounds))
+	b = binary.AppendUvarint(b, s.added)
+	b = proto.AppendStreamID(b, s.maxDeleted)
+	b = binary.AppendUvarint(b, s.version)
+	b = codec.AppendVarint(b, s.expireAt)
+	b = codec.AppendVarint(b, s.expireWall)
+	b = codec.AppendVarint(b, s.lastExpiry)
 	if bounds {
 		b = codec.AppendVarint(codec.AppendVarint(b, u.IdempotentUntil), u.KeyedUntil)
 	}
@@ -240,33 +240,33 @@ func (s *streamState) append(b []byte) []byte {
 
 func parseStreamPart(r *proto.Reader) streamState {
 	f := r.Flags(7)
-	s := streamState{Rewound: f&1 != 0, Expires: f&2 != 0, Mixed: f&4 != 0, dropping: f&8 != 0, Added: r.Uvarint(), MaxDeleted: r.StreamID(),
-		Changed: r.Uvarint(), ExpireAt: r.Varint(), ExpireWall: r.Varint(), TopExpiry: r.Varint()}
-	if s.Usage = (Usage{Streamed: f&16 != 0, Coalesces: f&32 != 0}); f&64 != 0 {
-		s.Usage.IdempotentUntil, s.Usage.KeyedUntil = r.Varint(), r.Varint()
-		if s.Usage.IdempotentUntil == 0 && s.Usage.KeyedUntil == 0 {
+	s := streamState{rewound: f&1 != 0, expires: f&2 != 0, expiresOutOfOrder: f&4 != 0, dropping: f&8 != 0, added: r.Uvarint(), maxDeleted: r.StreamID(),
+		version: r.Uvarint(), expireAt: r.Varint(), expireWall: r.Varint(), lastExpiry: r.Varint()}
+	if s.usage = (Usage{Streamed: f&16 != 0, Coalesces: f&32 != 0}); f&64 != 0 {
+		s.usage.IdempotentUntil, s.usage.KeyedUntil = r.Varint(), r.Varint()
+		if s.usage.IdempotentUntil == 0 && s.usage.KeyedUntil == 0 {
 			r.Fail()
 		}
 	}
 	return s
 }
 
-// CountAdded updates the topic's counters for a newly added message with the given expiry.
-func (t *Topic) CountAdded(expiry int64) {
-	t.Added++
+// countAdded updates the topic's counters for a newly added message with the given expiry.
+func (t *Topic) countAdded(expiry int64) {
+	t.added++
 	if expiry != order.Never {
-		t.Expires = true
+		t.expires = true
 	}
-	if expiry < t.TopExpiry {
-		t.Mixed = true
+	if expiry < t.lastExpiry {
+		t.expiresOutOfOrder = true
 	}
-	t.TopExpiry = max(t.TopExpiry, expiry)
+	t.lastExpiry = max(t.lastExpiry, expiry)
 }
 
 // cachedCount returns the cached count of live messages in a chunk of offsets, if it is still valid at now. Otherwise it returns a zero
 // count that covers no offsets.
 func (t *Topic) cachedCount(key uint64, now int64) rangeCount {
-	from, to := max(key<<store.ChunkShift, t.First, t.Gone), min((key+1)<<store.ChunkShift, t.Next)
+	from, to := max(key<<store.ChunkShift, t.first, t.gone), min((key+1)<<store.ChunkShift, t.next)
 	c := t.counts[key]
 	if c.first != from || c.marks != t.MarksIn(from, to) || now < c.from || now >= c.until {
 		return rangeCount{until: order.Never, to: from}
@@ -274,18 +274,18 @@ func (t *Topic) cachedCount(key uint64, now int64) rangeCount {
 	return c
 }
 
-// NoteDead schedules a block for deletion at the next checkpoint if all its entries are removed. It ignores the block of the log entry
+// noteDead schedules a block for deletion at the next checkpoint if all its entries are removed. It ignores the block of the log entry
 // being applied, which is checked when that entry ends. It also ignores a block that starts below Topic.First, which is deleted with the
 // head of the topic.
-func (t *Topic) NoteDead(b *block.Block) {
-	if b != t.Open && b.Base >= t.First && t.AllRemoved(b) {
+func (t *Topic) noteDead(b *block.Block) {
+	if b != t.openBlock && b.Base >= t.first && t.AllRemoved(b) {
 		t.dead = append(t.dead, b.Base)
 	}
 }
 
 // AllRemoved reports whether every entry of a block was removed.
 func (t *Topic) AllRemoved(b *block.Block) bool {
-	from := max(b.Base, t.First)
+	from := max(b.Base, t.first)
 	return b.End() <= from || t.MarksIn(from, b.End()) == b.End()-from
 }
 
@@ -319,6 +319,6 @@ func (ts *Set) loadMarks(key, v []byte) error {
 		t.Marks = make(map[uint64]*markChunk)
 	}
 	t.Marks[no] = c
-	t.Marked += c.n
+	t.marked += c.n
 	return nil
 }

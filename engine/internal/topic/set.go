@@ -27,7 +27,7 @@ type Set struct {
 	Delaying    []*Topic // those that it has added delayed messages to
 	due         []*Topic // those with delayed messages that it makes deliverable
 
-	Recent          []RecentEntry // the cached entries are Recent[recentHead:]
+	recent          []recentEntry // the cached entries are Recent[recentHead:]
 	recentHead      int
 	RecentBytes     int64
 	Headers         *blockCache[*block.Block]
@@ -43,7 +43,7 @@ func (ts *Set) Reset() {
 	ts.ByName, ts.ByInc = make(map[string]*Topic), make(map[uint64]*Topic)
 	ts.Dropping, ts.KeptUploads = make(map[uint64]bool), make(map[uint64]bool)
 	ts.RemovedTopics, ts.Open, ts.Delaying, ts.due = nil, nil, nil, nil
-	ts.Recent, ts.recentHead, ts.RecentBytes = nil, 0, 0
+	ts.recent, ts.recentHead, ts.RecentBytes = nil, 0, 0
 	ts.Headers = &blockCache[*block.Block]{limit: max(ts.Config.CacheBytes/8, 1<<20)}
 	ts.Payloads.Reset(max(ts.Config.CacheBytes/2, 1<<20))
 }
@@ -60,7 +60,7 @@ func (ts *Set) Load() error {
 			return err
 		}
 		ts.ByName[t.Name], ts.ByInc[inc] = t, t
-		t.stagedFrom = t.FirstIndex // delayed messages purged before this index need no deletion: the checkpoint that saved the topic deleted them
+		t.stagedFrom = t.firstIndex // delayed messages purged before this index need no deletion: the checkpoint that saved the topic deleted them
 		if t.dropping {
 			ts.Dropping[inc] = true
 		}
@@ -84,7 +84,7 @@ func (ts *Set) LoadFloors() error {
 		if inc == 0 {
 			ts.Swept = int64(f.Offset)
 		} else if t := ts.ByInc[inc]; t != nil {
-			t.Floor, t.Gone = f, max(t.First, f.Offset)
+			t.floor, t.gone = f, max(t.first, f.Offset)
 		}
 		return nil
 	})
@@ -92,20 +92,20 @@ func (ts *Set) LoadFloors() error {
 
 // Save adds the changed topics to a checkpoint. It reports whether the checkpoint also deletes delayed messages of a purged topic.
 func (ts *Set) Save(batch *pebble.Batch) (purged bool, err error) {
-	for _, inc := range order.SortedWhere(ts.ByInc, func(t *Topic) bool { return t.Dirty || t.Cut.Offset > t.Floor.Offset }) {
+	for _, inc := range order.SortedWhere(ts.ByInc, func(t *Topic) bool { return t.dirty || t.cut.Offset > t.floor.Offset }) {
 		t := ts.ByInc[inc]
-		if t.Dirty {
-			t.Dirty = false
+		if t.dirty {
+			t.dirty = false
 			ts.Put(batch, t.appendRow(ts.RowBuf[:0]), store.RowTopic, inc)
 			ts.encodeMarks(batch, t)
 			purged = ts.removePurged(batch, t) || purged
 		}
-		if t.Cut.Offset > t.Floor.Offset {
+		if t.cut.Offset > t.floor.Offset {
 			ts.Packs.Loosen()
-			if err := ts.RemoveBlocks(batch, inc, t.Floor, t.Cut, t.Rewound); err != nil {
+			if err := ts.RemoveBlocks(batch, inc, t.floor, t.cut, t.rewound); err != nil {
 				return false, err
 			}
-			t.Floor = t.Cut
+			t.floor = t.cut
 		}
 	}
 	return purged, nil
@@ -113,14 +113,14 @@ func (ts *Set) Save(batch *pebble.Batch) (purged bool, err error) {
 
 // MarkChanged gives t a new version, which aborts the transactions that watch it.
 func (ts *Set) MarkChanged(t *Topic) {
-	t.Changed, t.Dirty = ts.Index, true
+	t.version, t.dirty = ts.Index, true
 	ts.NoteKey(t.Name)
 	ts.DirtyBytes.Add(64)
 }
 
 // ByNameAt returns the topic of that name that exists at now.
 func (ts *Set) ByNameAt(name string, now int64) *Topic {
-	if t := ts.ByName[name]; t != nil && (t.ExpireAt == 0 || t.ExpireAt > now) {
+	if t := ts.ByName[name]; t != nil && (t.expireAt == 0 || t.expireAt > now) {
 		return t
 	}
 	return nil

@@ -23,7 +23,7 @@ const splitBytes = 512 << 10
 // WithRecordsFrom runs commands that are encoded in buf instead of the log entry being applied.
 func (ts *Set) WithRecordsFrom(buf []byte, apply func() error) error {
 	for _, t := range ts.Open {
-		t.Open.Detach()
+		t.openBlock.Detach()
 	}
 	entry := ts.Entry
 	ts.Entry, ts.detached = buf, true
@@ -35,7 +35,7 @@ func (ts *Set) WithRecordsFrom(buf []byte, apply func() error) error {
 // the copies of repeated doubling.
 func (ts *Set) GrowOpen(factor int) {
 	for _, t := range ts.Open {
-		if b := t.Open; b.Own {
+		if b := t.openBlock; b.Own {
 			b.Data = codec.Grow(b.Data, min((factor-1)*len(b.Data), limits.TransactionRowBytesMax))
 		}
 	}
@@ -44,7 +44,7 @@ func (ts *Set) GrowOpen(factor int) {
 // appendOpen appends the blocks in which a topic's open block is stored, and writes the row that
 // finds them by log index.
 func (ts *Set) appendOpen(blocks []*block.Block, batch *pebble.Batch, t *Topic) []*block.Block {
-	b := t.Open
+	b := t.openBlock
 	row := binary.AppendUvarint(ts.RowBuf[:0], b.Base)
 	if ts.Level < feature.Level5 || !b.Own || b.Bytes <= splitBytes {
 		ts.Put(batch, row, store.RowByIndex, t.Inc, b.Index)

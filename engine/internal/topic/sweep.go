@@ -11,9 +11,9 @@ import (
 	"tercet.dev/tercet/engine/internal/store"
 )
 
-// RemovedRanges merges the numbers of deleted topics into ranges that contain no live topic. Pebble handles a few long range deletions far
+// removedRanges merges the numbers of deleted topics into ranges that contain no live topic. Pebble handles a few long range deletions far
 // better than the many short ones that FLUSHALL would cause.
-func (ts *Set) RemovedRanges() (ranges [][2]uint64) {
+func (ts *Set) removedRanges() (ranges [][2]uint64) {
 	if len(ts.RemovedTopics) == 0 {
 		return nil
 	}
@@ -32,12 +32,12 @@ func (ts *Set) RemovedRanges() (ranges [][2]uint64) {
 
 // removePurged deletes the delayed messages that were published before the topic's last purge.
 func (ts *Set) removePurged(batch *pebble.Batch, t *Topic) (removed bool) {
-	if t.FirstIndex <= t.stagedFrom {
+	if t.firstIndex <= t.stagedFrom {
 		return false
 	}
-	t.stagedFrom = t.FirstIndex
+	t.stagedFrom = t.firstIndex
 	for _, kind := range []byte{store.RowStaged, store.RowStagedIndex, store.RowPlace} {
-		_ = batch.DeleteRange(ts.Key(kind, t.Inc), ts.Key(kind, t.Inc, t.FirstIndex), nil)
+		_ = batch.DeleteRange(ts.Key(kind, t.Inc), ts.Key(kind, t.Inc, t.firstIndex), nil)
 	}
 	return true
 }
@@ -65,9 +65,9 @@ func (ts *Set) RemoveBlocks(batch *pebble.Batch, inc uint64, from, to Floor, rew
 type GoneBlocks struct {
 	Floors map[uint64]Floor
 	Dead   map[uint64]map[uint64]bool
-	// Staged lists the log entries whose delayed payloads may have lost their last reference. The value is true if some of the entry's
+	// Delayed lists the log entries whose delayed payloads may have lost their last reference. The value is true if some of the entry's
 	// messages may have become due.
-	Staged map[StagedEntry]bool
+	Delayed map[DelayedEntry]bool
 	// Packs are the payload files that held the blocks' payloads.
 	Packs map[uint64]bool
 }
@@ -75,7 +75,7 @@ type GoneBlocks struct {
 func (g *GoneBlocks) note(b *block.Block) {
 	g.Packs[b.At.Pack] = true
 	for i := range b.Refs {
-		g.Staged[StagedEntry{b.Topic, b.Refs[i].Index}] = true
+		g.Delayed[DelayedEntry{b.Topic, b.Refs[i].Index}] = true
 	}
 }
 
@@ -134,13 +134,13 @@ func (ts *Set) EachStored(visit func(b *block.Block) error) error {
 // letters that are not copied yet. If n is not 0, dead marks the others, and is nil if there are none.
 func (ts *Set) AliveIn(b *block.Block, now int64) (n uint32, dead []bool) {
 	t := ts.ByInc[b.Topic]
-	if t == nil || b.LastExpiry <= now && len(t.Uncopied) == 0 || b.End() <= t.First {
+	if t == nil || b.LastExpiry <= now && len(t.uncopied) == 0 || b.End() <= t.first {
 		return 0, nil
 	}
-	if b.Uniform && b.LastExpiry > now && t.Marked == 0 && b.Base >= t.First {
+	if b.Uniform && b.LastExpiry > now && t.marked == 0 && b.Base >= t.first {
 		return b.Count, nil
 	}
-	return t.aliveIn(b, now, t.Uncopied)
+	return t.aliveIn(b, now, t.uncopied)
 }
 
 // AliveIn counts the messages of a block that are neither expired nor removed. dead marks the others, and is nil if there are none.
@@ -206,12 +206,12 @@ type RemovedBlocks struct {
 func (ts *Set) TakeRemoved() map[uint64]RemovedBlocks {
 	out := make(map[uint64]RemovedBlocks)
 	for inc, t := range ts.ByInc {
-		if len(t.dead) > 0 || t.First > t.firstThen {
+		if len(t.dead) > 0 || t.first > t.firstThen {
 			ts.Packs.Loosen()
 		}
-		t.firstThen = t.First
-		if len(t.dead) > 0 || t.First > t.Floor.Offset || t.Rewound {
-			out[inc] = RemovedBlocks{First: t.First, Dead: t.dead, Rewound: t.Rewound}
+		t.firstThen = t.first
+		if len(t.dead) > 0 || t.first > t.floor.Offset || t.rewound {
+			out[inc] = RemovedBlocks{First: t.first, Dead: t.dead, Rewound: t.rewound}
 			t.dead = nil
 		}
 	}
@@ -239,7 +239,7 @@ func (ts *Set) EachHeader(inc, from, to uint64, visit func(b *block.Block) error
 
 // SaveRemoved deletes the rows of deleted topics, and reports whether there were any.
 func (ts *Set) SaveRemoved(batch *pebble.Batch) bool {
-	ranges := ts.RemovedRanges()
+	ranges := ts.removedRanges()
 	for _, incs := range ranges {
 		ts.Packs.Loosen()
 		for _, kind := range store.TopicRows {
@@ -254,8 +254,8 @@ func (ts *Set) SaveRemoved(batch *pebble.Batch) bool {
 func (ts *Set) AdvanceFloors(floors map[uint64]Floor) {
 	for inc, f := range floors {
 		if t := ts.ByInc[inc]; t != nil {
-			t.Floor = f
-			t.Gone = max(t.Gone, f.Offset)
+			t.floor = f
+			t.gone = max(t.gone, f.Offset)
 		}
 	}
 }

@@ -17,48 +17,48 @@ import (
 type Topic struct {
 	Name string
 	Inc  uint64
-	// Next is the offset of the next message, and Last the highest stream ID assigned.
-	Next uint64
-	Last proto.StreamID
-	// Published and Bytes count everything ever published.
-	Published, Bytes uint64
-	Dirty            bool
+	// next is the offset of the next message, and lastID the highest stream ID assigned.
+	next   uint64
+	lastID proto.StreamID
+	// published and bytes count everything ever published.
+	published, bytes uint64
+	dirty            bool
 	streamState
 
 	// The following fields are local to this node.
 
-	Open     *block.Block // the block of the entry being applied
-	Staged   []Message    // the delayed messages of that entry
-	Maturing *block.Block
-	Ranges   []pack.Range
-	// Recent[head:] are the newest blocks, without gaps. Their entries are cached in memory.
-	Recent   []*block.Block
+	openBlock  *block.Block // the block of the entry being applied
+	newDelayed []Message    // the delayed messages of that entry
+	dueBlock   *block.Block
+	ranges     []pack.Range
+	// recent[head:] are the newest blocks, without gaps. Their entries are cached in memory.
+	recent   []*block.Block
 	head     int
 	Settings proto.TopicSettings
-	// All messages below offset First were explicitly removed, as by a trim or purge. A purge also removed the delayed messages published
-	// before Raft index FirstIndex, or at that index before position FirstPos.
-	First, FirstIndex uint64
-	FirstPos          uint32
-	// KeySpace is mixed into the hashes of idempotency keys. If it is 0, the topic's number is used.
-	KeySpace uint64
-	depth    depthBound
-	// Delayed counts messages that are not visible yet.
-	Delayed uint64
-	// Caches for finding the first live message: every offset below Gone is expired or removed, and front is the block where it was last
+	// All messages below offset first were explicitly removed, as by a trim or purge. A purge also removed the delayed messages published
+	// before Raft index firstIndex, or at that index before position firstPos.
+	first, firstIndex uint64
+	firstPos          uint32
+	// idempotencySalt is mixed into the hashes of idempotency keys. If it is 0, the topic's number is used.
+	idempotencySalt uint64
+	depth           depthBound
+	// delayed counts messages that are not visible yet.
+	delayed uint64
+	// Caches for finding the first live message: every offset below gone is expired or removed, and front is the block where it was last
 	// found.
-	Gone  uint64
+	gone  uint64
 	front *block.Block
-	keptCopies
-	// Cut is the position below which all messages were trimmed or purged, so that the next checkpoint may delete their rows. Floor is the
+	deadLetterCopies
+	// cut is the position below which all messages were trimmed or purged, so that the next checkpoint may delete their rows. floor is the
 	// position at which the topic's stored rows begin.
-	Cut   Floor
-	Floor Floor
+	cut   Floor
+	floor Floor
 	// stagedFrom is the Raft index below which checkpoints have deleted the purged delayed messages.
 	stagedFrom uint64
-	// Attached holds the topic's consumer groups. Only package group knows its type.
-	Attached any
-	// CreatedByUpload is the Raft index at which an upload implicitly created the topic, or 0 if it was created otherwise.
-	CreatedByUpload uint64
+	// attached holds the topic's consumer groups. Only package group knows its type.
+	attached any
+	// createdByUpload is the Raft index at which an upload implicitly created the topic, or 0 if it was created otherwise.
+	createdByUpload uint64
 	borrowed        borrowedMarks
 }
 
@@ -68,16 +68,16 @@ func New(name string, inc uint64) *Topic {
 }
 
 // Attach stores the list of the topic's consumer groups, for package group.
-func (t *Topic) Attach(groups any) { t.Attached = groups }
+func (t *Topic) Attach(groups any) { t.attached = groups }
 
 func (t *Topic) appendRow(b []byte) []byte {
 	more := t.hasMore()
 	b = append(b, store.RowVersion, proto.Flags(more))
 	b = codec.AppendBytes(b, t.Name)
-	b = binary.AppendUvarint(b, t.Next)
-	b = proto.AppendStreamID(b, t.Last)
-	b = binary.AppendUvarint(b, t.Published)
-	b = binary.AppendUvarint(b, t.Bytes)
+	b = binary.AppendUvarint(b, t.next)
+	b = proto.AppendStreamID(b, t.lastID)
+	b = binary.AppendUvarint(b, t.published)
+	b = binary.AppendUvarint(b, t.bytes)
 	if more {
 		b = t.appendMore(b)
 	}
@@ -89,12 +89,12 @@ func Parse(inc uint64, row []byte) (*Topic, error) {
 	r := store.ReadRow(store.RowTopic, row)
 	f := r.Flags(1)
 	t := New(r.Text(), inc)
-	t.Next, t.Last, t.Published, t.Bytes = r.Uvarint(), r.StreamID(), r.Uvarint(), r.Uvarint()
+	t.next, t.lastID, t.published, t.bytes = r.Uvarint(), r.StreamID(), r.Uvarint(), r.Uvarint()
 	if f&1 != 0 {
 		t.parseMore(&r.Reader)
 	}
 	t.streamState = parseStreamPart(&r.Reader)
-	t.Gone = t.First
+	t.gone = t.first
 	return t, r.Err()
 }
 
@@ -118,11 +118,11 @@ func (ts *Set) DeploymentOf(name []byte) uint64 {
 func (t *Topic) NextStreamID(wall, n uint64) (proto.StreamID, bool) {
 	id := proto.StreamID{Ms: wall}
 	switch {
-	case wall > t.Last.Ms:
-	case t.Last.Seq <= math.MaxUint64-n:
-		id = proto.StreamID{Ms: t.Last.Ms, Seq: t.Last.Seq + 1}
-	case t.Last.Ms < math.MaxUint64:
-		id = proto.StreamID{Ms: t.Last.Ms + 1}
+	case wall > t.lastID.Ms:
+	case t.lastID.Seq <= math.MaxUint64-n:
+		id = proto.StreamID{Ms: t.lastID.Ms, Seq: t.lastID.Seq + 1}
+	case t.lastID.Ms < math.MaxUint64:
+		id = proto.StreamID{Ms: t.lastID.Ms + 1}
 	default:
 		return id, false
 	}
@@ -134,26 +134,26 @@ func (t *Topic) NextStreamID(wall, n uint64) (proto.StreamID, bool) {
 
 // HasDeletedAfter reports whether XDEL may have deleted entries between from and the end of the stream.
 func (t *Topic) HasDeletedAfter(first, from proto.StreamID, length uint64) bool {
-	return length > 0 && t.MaxDeleted != (proto.StreamID{}) && !proto.Less(t.MaxDeleted, first) && !proto.Less(t.MaxDeleted, from)
+	return length > 0 && t.maxDeleted != (proto.StreamID{}) && !proto.Less(t.maxDeleted, first) && !proto.Less(t.maxDeleted, from)
 }
 
 // EntriesAddedUpTo returns how many entries were ever added up to id, or -1 if that is unknown. first is the ID of the first live entry.
 func (t *Topic) EntriesAddedUpTo(id, first proto.StreamID, length uint64) int64 {
-	switch cmp := id.Compare(t.Last); {
-	case t.Added == 0:
+	switch cmp := id.Compare(t.lastID); {
+	case t.added == 0:
 		return 0
 	case length == 0 && cmp <= 0, cmp == 0:
-		return int64(t.Added)
+		return int64(t.added)
 	case cmp > 0:
 		return -1
-	case id != proto.StreamID{} && proto.Less(id, t.MaxDeleted):
+	case id != proto.StreamID{} && proto.Less(id, t.maxDeleted):
 		return -1
-	case t.MaxDeleted == (proto.StreamID{}) || proto.Less(t.MaxDeleted, first):
+	case t.maxDeleted == (proto.StreamID{}) || proto.Less(t.maxDeleted, first):
 		switch id.Compare(first) {
 		case -1:
-			return int64(t.Added - length)
+			return int64(t.added - length)
 		case 0:
-			return int64(t.Added-length) + 1
+			return int64(t.added-length) + 1
 		}
 	}
 	return -1
@@ -162,39 +162,39 @@ func (t *Topic) EntriesAddedUpTo(id, first proto.StreamID, length uint64) int64 
 // appendMore appends the optional part of a topic's row, for topics with settings, removed messages or delayed messages.
 func (t *Topic) appendMore(b []byte) []byte {
 	b = settings.AppendTopic(b, &t.Settings)
-	b = binary.AppendUvarint(b, t.First)
-	b = binary.AppendUvarint(b, t.FirstIndex)
-	b = binary.AppendUvarint(b, uint64(t.FirstPos))
-	b = binary.AppendUvarint(b, t.KeySpace)
-	return binary.AppendUvarint(b, t.Delayed)
+	b = binary.AppendUvarint(b, t.first)
+	b = binary.AppendUvarint(b, t.firstIndex)
+	b = binary.AppendUvarint(b, uint64(t.firstPos))
+	b = binary.AppendUvarint(b, t.idempotencySalt)
+	return binary.AppendUvarint(b, t.delayed)
 }
 
 func (t *Topic) hasMore() bool {
-	return t.Settings != (proto.TopicSettings{}) || t.First != 0 || t.FirstIndex != 0 || t.KeySpace != 0 || t.Delayed != 0
+	return t.Settings != (proto.TopicSettings{}) || t.first != 0 || t.firstIndex != 0 || t.idempotencySalt != 0 || t.delayed != 0
 }
 
 func (t *Topic) parseMore(r *proto.Reader) {
 	t.Settings = r.TopicSettings()
-	t.First, t.FirstIndex, t.FirstPos = r.Uvarint(), r.Uvarint(), uint32(r.UpTo(math.MaxUint32))
-	t.KeySpace, t.Delayed = r.Uvarint(), r.Uvarint()
+	t.first, t.firstIndex, t.firstPos = r.Uvarint(), r.Uvarint(), uint32(r.UpTo(math.MaxUint32))
+	t.idempotencySalt, t.delayed = r.Uvarint(), r.Uvarint()
 }
 
-// keptCopies tracks a topic's dead-letter copies. A checkpoint copies a dead letter's message into a row of its own, so that it survives
+// deadLetterCopies tracks a topic's dead-letter copies. A checkpoint copies a dead letter's message into a row of its own, so that it survives
 // when the message's block expires.
-type keptCopies struct {
-	// Copied holds the offsets of the dead letters that were copied into their own rows to outlive their blocks. Recheck holds the offsets
+type deadLetterCopies struct {
+	// Copied holds the offsets of the dead letters that were copied into their own rows to outlive their blocks. recheck holds the offsets
 	// for which the next checkpoint may have to create or delete such a copy.
-	Copied, Recheck OffsetSet
-	// Uncopied holds the dead letters that needed a copy when a checkpoint last looked, and have none.
+	Copied, recheck OffsetSet
+	// uncopied holds the dead letters that needed a copy when a checkpoint last looked, and have none.
 	// Their records count as live after they have expired.
-	Uncopied OffsetSet
-	// CopiesFrom is the value of Topic.First when a checkpoint last deleted the dead-letter copies of trimmed messages.
-	CopiesFrom uint64
+	uncopied OffsetSet
+	// copiesFrom is the value of Topic.First when a checkpoint last deleted the dead-letter copies of trimmed messages.
+	copiesFrom uint64
 	// Unindexed maps IDs to offsets for dead-letter copies without an index row. That is every copy below feature level 3, and none after
 	// the first checkpoint at level 3.
 	Unindexed map[proto.MessageID]uint64
-	// CopyUploads maps the offset of each large message that has a dead-letter copy to the upload that holds its parts.
-	CopyUploads map[uint64]uint64
+	// copyUploads maps the offset of each large message that has a dead-letter copy to the upload that holds its parts.
+	copyUploads map[uint64]uint64
 }
 
 // Floor is the start of a topic's stored rows. Everything below it has been deleted.
@@ -220,7 +220,7 @@ func ParseFloor(row []byte) (Floor, error) {
 
 // PurgedDelayed reports whether the topic was purged after the delayed message was published.
 func (t *Topic) PurgedDelayed(index uint64, pos uint32) bool {
-	return index < t.FirstIndex || index == t.FirstIndex && pos < t.FirstPos
+	return index < t.firstIndex || index == t.firstIndex && pos < t.firstPos
 }
 
 // AppendHash appends the topic, without its groups, in the canonical encoding that the state hash covers.
@@ -237,5 +237,5 @@ func (t *Topic) AppendHash(b []byte) []byte {
 // gives an upper bound at any later time.
 type depthBound struct{ live, next uint64 }
 
-// StagedEntry identifies the delayed messages that one log entry published to one topic.
-type StagedEntry struct{ Topic, Index uint64 }
+// DelayedEntry identifies the delayed messages that one log entry published to one topic.
+type DelayedEntry struct{ Topic, Index uint64 }

@@ -40,7 +40,7 @@ func TestEveryTransitionIsSavedAndChangesTheVersion(t *testing.T) {
 			l.Reload()
 			index := l.Store.Index
 			change(l)
-			l.Want("version", l.Topic.Changed, index)
+			l.Want("version", l.Topic.Version(), index)
 			l.Want("reloaded topic", l.Reload().ByInc[l.Topic.Inc].AppendHash(nil), l.Topic.AppendHash(nil))
 		})
 	}
@@ -63,10 +63,10 @@ func TestDeletingTheFirstMessageFreesTheBitmap(t *testing.T) {
 	l.Publish(make([]topic.Message, 4)...)
 	deleteAt(l, 2)
 	deleteAt(l, 1)
-	l.Want("first offset and marks", []uint64{l.Topic.First, l.Topic.Marked}, "[0 2]")
+	l.Want("first offset and marks", []uint64{l.Topic.First(), l.Topic.Marked()}, "[0 2]")
 	deleteAt(l, 0)
-	l.Want("first offset and marks", []uint64{l.Topic.First, l.Topic.Marked}, "[3 0]")
-	l.Want("highest deleted ID", l.Topic.MaxDeleted.Seq, 2)
+	l.Want("first offset and marks", []uint64{l.Topic.First(), l.Topic.Marked()}, "[3 0]")
+	l.Want("highest deleted ID", l.Topic.MaxDeleted().Seq, 2)
 }
 
 func TestDeletedTopicIsNotLoaded(t *testing.T) {
@@ -88,7 +88,7 @@ func TestCloneDoesNotChangeItsSource(t *testing.T) {
 	l.Must(err)
 	b, i := l.At(2)
 	clones.DeleteEntry(clone, b, i)
-	l.Want("marks of the clone", clone.Marked, 2)
+	l.Want("marks of the clone", clone.Marked(), 2)
 	l.Want("source", l.Topic.AppendHash(nil), before)
 }
 

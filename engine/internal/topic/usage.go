@@ -17,8 +17,8 @@ type Usage struct {
 
 // MarkStreamed records that a Valkey command has changed the topic or read it through a group.
 func (ts *Set) MarkStreamed(t *Topic) {
-	if !t.Usage.Streamed && ts.Level >= feature.Level4 {
-		t.Usage.Streamed, t.Dirty = true, true
+	if !t.usage.Streamed && ts.Level >= feature.Level4 {
+		t.usage.Streamed, t.dirty = true, true
 	}
 }
 
@@ -27,14 +27,14 @@ func (ts *Set) MarkStreamed(t *Topic) {
 // created one of its groups or consumers.
 func (t *Topic) InferUsage(now int64, streamGroups bool) {
 	var u Usage
-	forever := t.TopExpiry == order.Never // only XADD adds messages without a retention
-	u.Streamed = streamGroups || forever || t.ExpireAt != 0 || t.Rewound || t.MaxDeleted != proto.StreamID{}
-	if t.Published > 0 {
+	forever := t.lastExpiry == order.Never // only XADD adds messages without a retention
+	u.Streamed = streamGroups || forever || t.expireAt != 0 || t.rewound || t.maxDeleted != proto.StreamID{}
+	if t.published > 0 {
 		u.KeyedUntil = now + max(limits.RetentionMax, t.Settings.RetentionMax).Milliseconds()
 		if !forever {
-			u.KeyedUntil = max(u.KeyedUntil, t.TopExpiry)
+			u.KeyedUntil = max(u.KeyedUntil, t.lastExpiry)
 		}
 		u.IdempotentUntil = u.KeyedUntil
 	}
-	t.Usage, t.Dirty = u, true
+	t.usage, t.dirty = u, true
 }

@@ -32,14 +32,14 @@ func (ts *Set) PutBlocks(batch *pebble.Batch, entry []byte) ([]*block.Block, err
 			}
 		}
 	}
-	ts.PutExpiries(batch, blocks, false)
+	ts.putExpiries(batch, blocks, false)
 	return blocks, ts.Packs.End()
 }
 
 // CloseBlocks adds the blocks that PutBlocks returned to the cache of recent entries.
 func (ts *Set) CloseBlocks(entry []byte, blocks []*block.Block) {
 	for _, t := range ts.Open {
-		t.Open = nil
+		t.openBlock = nil
 		if ts.Effects != nil && ts.ByInc[t.Inc] == t {
 			ts.Effects.Appended = append(ts.Effects.Appended, t.Name)
 		}
@@ -51,8 +51,8 @@ func (ts *Set) CloseBlocks(entry []byte, blocks []*block.Block) {
 			continue // the same entry deleted the topic
 		}
 		stay = append(stay, b)
-		if t.Marked > 0 {
-			t.NoteDead(b)
+		if t.marked > 0 {
+			t.noteDead(b)
 		}
 	}
 	if len(stay) > 0 {
@@ -70,7 +70,7 @@ func (ts *Set) putBlock(batch *pebble.Batch, t *Topic, b *block.Block, entry []b
 		}
 	}
 	b.AddLive(ts.Packs.Lifetimes(b.At), ts.Stamp.Cluster, nil)
-	ts.PutHeader(batch, b)
+	ts.putHeader(batch, b)
 	return nil
 }
 
@@ -82,7 +82,7 @@ func (ts *Set) copyBlock(t *Topic, b *block.Block, entry []byte) (err error) {
 		if b.Own {
 			dst = append(dst, b.Data...)
 		} else {
-			for _, s := range t.Ranges {
+			for _, s := range t.ranges {
 				dst = append(dst, entry[s.From:s.To]...)
 			}
 		}
@@ -94,18 +94,18 @@ func (ts *Set) copyBlock(t *Topic, b *block.Block, entry []byte) (err error) {
 	return err
 }
 
-// PutHeader writes a block's header and its index rows by stream ID and by deployment.
-func (ts *Set) PutHeader(batch *pebble.Batch, b *block.Block) {
+// putHeader writes a block's header and its index rows by stream ID and by deployment.
+func (ts *Set) putHeader(batch *pebble.Batch, b *block.Block) {
 	ts.RowBuf = b.AppendRow(ts.RowBuf[:0])
 	ts.Put(batch, ts.RowBuf, store.RowBlock, b.Topic, b.Base)
 	ts.Put(batch, binary.AppendUvarint(ts.RowBuf[:0], b.Index), store.RowByStream, b.Topic, b.Stream.Ms, b.Stream.Seq, b.Base)
 	ts.putPostings(batch, b, b.Deployments())
 }
 
-// PutExpiries writes the expiry index rows of the entry's blocks, one row per second of expiry time (tick). A checkpoint uses them to find
+// putExpiries writes the expiry index rows of the entry's blocks, one row per second of expiry time (tick). A checkpoint uses them to find
 // blocks whose last message has expired. matured is set for blocks of delayed messages that became due, to keep their row keys distinct
 // from those of the entry's other blocks.
-func (ts *Set) PutExpiries(batch *pebble.Batch, blocks []*block.Block, matured bool) {
+func (ts *Set) putExpiries(batch *pebble.Batch, blocks []*block.Block, matured bool) {
 	ticks := make(map[uint64][]byte)
 	for _, b := range blocks {
 		if b.LastExpiry == order.Never {
@@ -175,11 +175,11 @@ func (ts *Set) leaveInLog(t *Topic, b *block.Block, entry []byte) (at pack.Place
 	if !ts.Packs.Leaves(b.Bytes) || b.Own {
 		return pack.Place{}, false
 	}
-	from, to := t.Ranges[0].From, t.Ranges[len(t.Ranges)-1].To
+	from, to := t.ranges[0].From, t.ranges[len(t.ranges)-1].To
 	if uint64(to-from) > inLogSpread*b.Bytes {
 		return pack.Place{}, false
 	}
-	ts.RowBuf = pack.AppendRanges(ts.RowBuf[:0], t.Ranges)
+	ts.RowBuf = pack.AppendRanges(ts.RowBuf[:0], t.ranges)
 	if uint64(len(ts.RowBuf)) > b.Bytes/inLogTable {
 		return pack.Place{}, false
 	}
@@ -199,7 +199,7 @@ func (ts *Set) SetDropping(t *Topic, on bool) {
 	if t.dropping == on {
 		return
 	}
-	t.dropping, t.Dirty = on, true
+	t.dropping, t.dirty = on, true
 	if on {
 		ts.Dropping[t.Inc] = true
 	} else {
@@ -207,16 +207,16 @@ func (ts *Set) SetDropping(t *Topic, on bool) {
 	}
 }
 
-// BlockOf returns the block that the current Raft entry adds to t, creating it with capacity for n records if needed.
-func (ts *Set) BlockOf(t *Topic, n int) *block.Block {
-	if t.Open == nil {
-		t.Open = &block.Block{Topic: t.Inc, Base: t.Next, Index: ts.Index, Cluster: ts.Stamp.Cluster, Wall: ts.Stamp.Wall, Data: ts.Entry, Starts: make([]uint32, 0, n)}
-		if t.Ranges = t.Ranges[:0]; ts.detached {
-			t.Open.Detach()
+// blockOf returns the block that the current Raft entry adds to t, creating it with capacity for n records if needed.
+func (ts *Set) blockOf(t *Topic, n int) *block.Block {
+	if t.openBlock == nil {
+		t.openBlock = &block.Block{Topic: t.Inc, Base: t.next, Index: ts.Index, Cluster: ts.Stamp.Cluster, Wall: ts.Stamp.Wall, Data: ts.Entry, Starts: make([]uint32, 0, n)}
+		if t.ranges = t.ranges[:0]; ts.detached {
+			t.openBlock.Detach()
 		}
 		ts.Open = append(ts.Open, t)
 	}
-	return t.Open
+	return t.openBlock
 }
 
 // putPostings writes the rows that index a block by deployment.

@@ -118,7 +118,7 @@ func (us *Set) EndUpload(u *Upload, dead bool) {
 	if dead {
 		us.DeadParts = append(us.DeadParts, deadParts{u.Topic, u.ID, u.ID + 1})
 		if t := us.Topics.ByInc[u.Topic]; t != nil && us.Effects != nil && us.unused(t) {
-			us.Effects.Unused = append(us.Effects.Unused, proto.Watch{Key: t.Name, Version: t.Changed})
+			us.Effects.Unused = append(us.Effects.Unused, proto.Watch{Key: t.Name, Version: t.Version()})
 		}
 	}
 	us.DirtyBytes.Add(32)
@@ -127,7 +127,7 @@ func (us *Set) EndUpload(u *Upload, dead bool) {
 // unused reports whether the topic was created by an upload and has no messages, groups or uploads.
 // Any later use, even in this entry, changes its version.
 func (us *Set) unused(t *topic.Topic) bool {
-	if us.Level < feature.Level2 || t.CreatedByUpload != t.Changed || t.CreatedByUpload == us.Index || t.Published > 0 || len(group.Of(t).ByName) > 0 {
+	if us.Level < feature.Level2 || t.CreatedByUpload() != t.Version() || t.CreatedByUpload() == us.Index || t.Published() > 0 || len(group.Of(t).ByName) > 0 {
 		return false
 	}
 	for _, u := range us.ByID {

@@ -52,18 +52,18 @@ func canWait(gs *group.Set, r *proto.Receive, topic string, now proto.Stamp) (bo
 	g := group.Of(t).ByName[r.Group]
 	if proto.ProbeOf(r).Consumer != "" {
 		c := g.Consumers[proto.ProbeOf(r).Consumer]
-		if c == nil || group.ByKey(&g.Settings) && proto.ProbeOf(r).Claim == nil {
+		if c == nil || g.Keyed() && proto.ProbeOf(r).Claim == nil {
 			return false, nil // do not wait: the consumer does not exist, so Apply must create it or return an error
 		}
 		if !c.Poll(now.Wall) {
 			return false, nil // do not wait: Apply must refresh the consumer's last-seen time
 		}
 	}
-	held := g.Live
+	held := g.Tracked()
 	if gs.Level >= feature.Level3 {
-		held = g.Inflight
+		held = g.Inflight()
 	}
-	if proto.ProbeOf(r).Claim == nil && !r.Park && held >= gs.UnsettledLimit(g) {
+	if proto.ProbeOf(r).Claim == nil && !r.Park && held >= gs.UnackedLimit(g) {
 		return false, nil // do not wait: the group is at its limit of unacknowledged messages, and Apply returns that error
 	}
 	at := max(now.Cluster, gs.Stamp.Cluster)
@@ -79,7 +79,7 @@ func canWait(gs *group.Set, r *proto.Receive, topic string, now proto.Stamp) (bo
 		if ok || err != nil || gs.HasRoom(g) || g.Paused() {
 			return !ok && err == nil, err
 		}
-		b, _, err := backlog.FirstUndelivered(gs.Topics, g, g.Next, at, false)
+		b, _, err := backlog.FirstUndelivered(gs.Topics, g, g.Next(), at, false)
 		// The group is at its limit of unacknowledged messages. Wait without a log entry only if there is no new message. Otherwise the
 		// read must be applied, so that its result records the limit as the reason for waiting.
 		return b == nil, err
@@ -176,7 +176,7 @@ func nextTimer(gs *group.Set, g *group.Group, now int64, apply bool) (int64, err
 	if gs.Limit.Full && g.Counted() >= gs.Limit.Allowance {
 		at = min(at, now+group.FullRecheckInterval)
 	}
-	if group.ByKey(&g.Settings) {
+	if g.Keyed() {
 		return min(at, keyed.Next(gs, g, now)), nil
 	}
 	if g.Settings.NotBefore <= now && g.Settings.InitialDelay == 0 {
@@ -190,10 +190,10 @@ func nextTimer(gs *group.Set, g *group.Group, now int64, apply bool) (int64, err
 		}
 		return err
 	}
-	if err := held(backlog.FirstUndelivered(gs.Topics, g, g.Next, now, apply)); err != nil {
+	if err := held(backlog.FirstUndelivered(gs.Topics, g, g.Next(), now, apply)); err != nil {
 		return 0, err
 	}
-	if g.Behind > 0 {
+	if g.Behind() > 0 {
 		if err := held(backlog.FirstSkipped(gs, g, 0, now)); err != nil {
 			return 0, err
 		}
@@ -216,7 +216,7 @@ func ReportDeliverable(gs *group.Set) error {
 	}
 	now := gs.Stamp.Cluster
 	for _, g := range gs.GroupsToRecheck() {
-		if !g.HasWaiters {
+		if !g.HasWaiters() {
 			continue
 		}
 		g.Fold(now, math.MaxInt)
@@ -248,7 +248,7 @@ func deliverable(gs *group.Set, g *group.Group, deployed string, now int64, appl
 	if g.Paused() {
 		return false, nil
 	}
-	if group.ByKey(&g.Settings) {
+	if g.Keyed() {
 		return keyed.Deliverable(gs, g, proto.Deployment(deployed), now), nil
 	}
 	if gs.HasRoom(g) {
@@ -256,11 +256,11 @@ func deliverable(gs *group.Set, g *group.Group, deployed string, now int64, appl
 		var i uint32
 		var err error
 		if deployed == "" {
-			if g.Behind > 0 {
+			if g.Behind() > 0 {
 				b, i, err = backlog.FirstSkipped(gs, g, 0, now)
 			}
 			if b == nil && err == nil {
-				b, i, err = backlog.FirstUndelivered(gs.Topics, g, g.Next, now, apply)
+				b, i, err = backlog.FirstUndelivered(gs.Topics, g, g.Next(), now, apply)
 			}
 		} else {
 			b, i, err = backlog.FirstUndeliveredOf(gs, g, proto.Deployment(deployed), order.Endless, now)
@@ -297,10 +297,10 @@ func readable(gs *group.Set, g *group.Group, now int64, apply bool) (bool, error
 func hasRedelivery(ts *topic.Set, g *group.Group, now int64, apply bool) (bool, error) {
 	// Return false while a formerly excluded deployment has undelivered messages behind the cursor (Group.Behind). XREADGROUP delivers
 	// those first, and they may not be due yet.
-	if g.Ahead == 0 || g.Behind > 0 || g.Paused() || group.ByKey(&g.Settings) {
+	if g.Ahead() == 0 || g.Behind() > 0 || g.Paused() || g.Keyed() {
 		return false, nil
 	}
-	b, i, err := backlog.FirstUnread(ts, g, g.Next, now, true, apply)
+	b, i, err := backlog.FirstUnread(ts, g, g.Next(), now, true, apply)
 	// Return true if the message found is pending, or if the scan stopped at its limit, so that a read continues the scan. Return false for
 	// a message that was never delivered: it is no redelivery, and the messages after it must wait for it.
 	return b != nil && (g.Skips(b, i) > 0 || g.Find(b.Base+uint64(i)) != nil), err
