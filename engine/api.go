@@ -9,8 +9,8 @@ import (
 
 // Poppable returns how many elements a key has at a cluster time, or -1 if it holds another type.
 func (e *Engine) Poppable(key PopKey, now int64) (int, error) {
-	e.shard.Mu.RLock()
-	defer e.shard.Mu.RUnlock()
+	e.shard.Store.Mu.RLock()
+	defer e.shard.Store.Mu.RUnlock()
 	return keys.Poppable(e.shard, key, now)
 }
 
@@ -23,8 +23,8 @@ func (e *Engine) Checkpoint() (Meta, error) { return checkpoint.Write(e.shard) }
 // Full reports whether the shard has reached its limit of unacknowledged messages. Consumer groups then receive new messages only up to a
 // small guaranteed allowance.
 func (e *Engine) Full() bool {
-	e.shard.Mu.RLock()
-	defer e.shard.Mu.RUnlock()
+	e.shard.Store.Mu.RLock()
+	defer e.shard.Store.Mu.RUnlock()
 	return e.shard.Groups.Limit.Full
 }
 
@@ -32,29 +32,29 @@ func (e *Engine) Full() bool {
 // upload's timeout, acknowledged messages still to drop, or a key's expiry, which blocked or caching clients must learn of. The leader
 // proposes a Tick at that time.
 func (e *Engine) NextTick() (cluster int64, ok bool) {
-	e.shard.Mu.RLock()
-	defer e.shard.Mu.RUnlock()
+	e.shard.Store.Mu.RLock()
+	defer e.shard.Store.Mu.RUnlock()
 	return e.shard.NextTick()
 }
 
 // Err returns the error that stopped the engine, or nil.
-func (e *Engine) Err() error { return e.shard.Err() }
+func (e *Engine) Err() error { return e.shard.Store.Err() }
 
 // Level returns the replicated feature level. It does not wait for Apply.
-func (e *Engine) Level() uint32 { return e.shard.CurrentLevel() }
+func (e *Engine) Level() uint32 { return e.shard.Store.CurrentLevel() }
 
 // Durable returns the log position of the last durable checkpoint, or the zero Meta if there is none.
-func (e *Engine) Durable() Meta { return e.shard.DurableMeta() }
+func (e *Engine) Durable() Meta { return e.shard.Store.DurableMeta() }
 
 // Export copies the durable checkpoint, making one first if there is none. Close deletes the copy. Only one export exists at a time: a
 // previous one that was left open is deleted, so that leaked exports cannot fill the disk.
 func (e *Engine) Export() (*Export, error) {
-	return checkpoint.ExportTo(e.shard, e.shard.ExportDir(), false)
+	return checkpoint.ExportTo(e.shard, e.shard.Store.ExportDir(), false)
 }
 
 // ExportBackup makes a new checkpoint and exports it. The result can be open at the same time as one from Export.
 func (e *Engine) ExportBackup() (*Export, error) {
-	return checkpoint.ExportTo(e.shard, e.shard.BackupDir(), true)
+	return checkpoint.ExportTo(e.shard, e.shard.Store.BackupDir(), true)
 }
 
 // StateHash returns the applied index and a hash that must be equal on all replicas at that index. It covers the entries applied so far and
@@ -83,15 +83,15 @@ func (e *Engine) Load(ds []Delivery) error { return e.shard.Topics.LoadDeliverie
 //
 // If a group is at its limit and r.Park is not set, Park returns false so that Apply can return the error.
 func (e *Engine) Park(r *Receive, now Stamp, register func()) (parked bool, err error) {
-	e.shard.Mu.Lock()
-	defer e.shard.Mu.Unlock()
+	e.shard.Store.Mu.Lock()
+	defer e.shard.Store.Mu.Unlock()
 	return waiter.TryWait(e.shard.Groups, r, now, register)
 }
 
 // HasTopic reports whether a topic exists.
 func (e *Engine) HasTopic(name string) bool {
-	e.shard.Mu.RLock()
-	defer e.shard.Mu.RUnlock()
+	e.shard.Store.Mu.RLock()
+	defer e.shard.Store.Mu.RUnlock()
 	return e.shard.Topics.ByName[name] != nil
 }
 
@@ -99,14 +99,14 @@ func (e *Engine) HasTopic(name string) bool {
 // then propose a waiting receive or a Tick. The time is after the last applied entry's; messages that are already deliverable are reported
 // by Park and Effects instead.
 func (e *Engine) NextDue(topic, group string) (cluster int64, ok bool) {
-	e.shard.Mu.Lock()
-	defer e.shard.Mu.Unlock()
+	e.shard.Store.Mu.Lock()
+	defer e.shard.Store.Mu.Unlock()
 	return waiter.NextDue(e.shard.Groups, topic, group)
 }
 
 // SetDiskPressure tells the engine whether its disk is nearly full. Checkpoints then also compact payload files (packs) with too little
 // garbage to be compacted otherwise.
-func (e *Engine) SetDiskPressure(on bool) { e.shard.Pressure.Store(on) }
+func (e *Engine) SetDiskPressure(on bool) { e.shard.Store.Pressure.Store(on) }
 
 // NeedsReclaim reports whether a checkpoint as of cluster time now would free disk space. The engine's time advances only with entries,
 // so the caller proposes a Tick first.

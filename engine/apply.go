@@ -21,22 +21,22 @@ func (e *Engine) Apply(index, term uint64, entry []byte, results []Result, fx *E
 			return results, err
 		}
 	}
-	e.shard.Mu.Lock()
-	defer e.shard.Mu.Unlock()
+	e.shard.Store.Mu.Lock()
+	defer e.shard.Store.Mu.Unlock()
 	if err := e.Err(); err != nil {
 		return results, err
 	}
-	if index <= e.shard.Index {
+	if index <= e.shard.Store.Index {
 		return results, nil
 	}
 	results, err := apply.Entry(e.shard, index, term, entry, results, fx)
 	e.speculations.Invalidate(fx)
 	if err != nil {
 		err = fmt.Errorf("engine: applying entry %d: %w", index, err)
-		e.shard.Fail(err)
+		e.shard.Store.Fail(err)
 		return results, err
 	}
-	if apply.Invariants && !e.shard.SeeLaterRows && e.shard.BeforeStore == nil {
+	if apply.Invariants && !e.shard.Store.SeeLaterRows && e.shard.BeforeStore == nil {
 		apply.CheckInvariants(e.shard)
 	}
 	return results, nil
@@ -44,13 +44,13 @@ func (e *Engine) Apply(index, term uint64, entry []byte, results []Result, fx *E
 
 // ApplyEmpty advances the applied index over an entry that has no commands, such as a Raft no-op.
 func (e *Engine) ApplyEmpty(index, term uint64) error {
-	e.shard.Mu.Lock()
-	defer e.shard.Mu.Unlock()
+	e.shard.Store.Mu.Lock()
+	defer e.shard.Store.Mu.Unlock()
 	if err := e.Err(); err != nil {
 		return err
 	}
-	if index > e.shard.Index {
-		e.shard.Index, e.shard.Term = index, term
+	if index > e.shard.Store.Index {
+		e.shard.Store.Index, e.shard.Store.Term = index, term
 	}
 	return nil
 }
@@ -61,37 +61,37 @@ func (e *Engine) ApplyConfiguration(index, term uint64, encoded []byte, members 
 	if fx != nil {
 		proto.ResetEffects(fx)
 	}
-	e.shard.Mu.Lock()
-	defer e.shard.Mu.Unlock()
+	e.shard.Store.Mu.Lock()
+	defer e.shard.Store.Mu.Unlock()
 	if err := e.Err(); err != nil {
 		return err
 	}
-	if index <= e.shard.Index {
+	if index <= e.shard.Store.Index {
 		return nil
 	}
-	e.shard.Index, e.shard.Term = index, term
-	e.shard.Configuration, e.shard.ConfigurationIndex = slices.Clone(encoded), index
-	e.shard.Members = slices.Clone(members)
-	slices.SortFunc(e.shard.Members, func(a, b Member) int { return cmp.Compare(a.ID, b.ID) })
+	e.shard.Store.Index, e.shard.Store.Term = index, term
+	e.shard.Store.Configuration, e.shard.Store.ConfigurationIndex = slices.Clone(encoded), index
+	e.shard.Store.Members = slices.Clone(members)
+	slices.SortFunc(e.shard.Store.Members, func(a, b Member) int { return cmp.Compare(a.ID, b.ID) })
 	var voters []NodeID
-	for _, m := range e.shard.Members {
+	for _, m := range e.shard.Store.Members {
 		if m.Voter {
 			voters = append(voters, m.ID)
 		}
 	}
-	set := slices.DeleteFunc(slices.Clone(e.shard.InSync.Nodes), func(n NodeID) bool { return !slices.Contains(voters, n) })
+	set := slices.DeleteFunc(slices.Clone(e.shard.Store.InSync.Nodes), func(n NodeID) bool { return !slices.Contains(voters, n) })
 	if len(set) == 0 {
 		// This is the first configuration, or forced recovery removed every in-sync node. All voters become in-sync.
 		set = voters
 	}
-	changed := !slices.Equal(set, e.shard.InSync.Nodes)
+	changed := !slices.Equal(set, e.shard.Store.InSync.Nodes)
 	if changed {
-		e.shard.InSync = InSync{Epoch: e.shard.InSync.Epoch + 1, Nodes: set}
+		e.shard.Store.InSync = InSync{Epoch: e.shard.Store.InSync.Epoch + 1, Nodes: set}
 	}
-	e.shard.Chain = apply.ChainHash(e.shard.Chain, index, encoded)
+	e.shard.Store.Chain = apply.ChainHash(e.shard.Store.Chain, index, encoded)
 	if fx != nil {
 		fx.Configuration, fx.InSync = true, changed
 	}
-	e.shard.LogBytes.Add(int64(len(encoded)))
+	e.shard.Store.LogBytes.Add(int64(len(encoded)))
 	return nil
 }

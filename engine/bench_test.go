@@ -470,14 +470,14 @@ func BenchmarkCheckpoint(b *testing.B) {
 		}
 		apply(eb.Bytes())
 		b.StartTimer()
-		e.shard.Mu.Lock()
-		batch := e.shard.DB.NewBatch()
+		e.shard.Store.Mu.Lock()
+		batch := e.shard.Store.DB.NewBatch()
 		markChanged(e.shard.Groups.All[0])
 		start := time.Now()
 		checkpoint.EncodeDirty(e.shard, batch)
 		locked += time.Since(start)
 		markChanged(e.shard.Groups.All[0])
-		e.shard.Mu.Unlock()
+		e.shard.Store.Mu.Unlock()
 		if err := batch.Close(); err != nil {
 			b.Fatal(err)
 		}

@@ -90,7 +90,7 @@ func TestCatchUpFetchesOnlyWhatIsLacking(t *testing.T) {
 		"the sender has dropped dead records": {func(_ *testing.T, _, sender *testLog) {
 			sender.pass(2 * time.Minute)
 			sender.apply(&Tick{})
-			sender.e.shard.Packs.Damage.RequestRewrite(1)
+			sender.e.shard.Store.Packs.Damage.RequestRewrite(1)
 		}, 0},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -133,8 +133,8 @@ func TestCatchUpWithoutRoomReadsNoPayloadAndKeepsTheState(t *testing.T) {
 // hidePack renames an engine's first pack.
 func hidePack(t *testing.T, l *testLog) {
 	t.Helper()
-	l.e.shard.Packs.CloseFiles()
-	if err := l.e.shard.Config.FS.Rename(firstPack, "away"); err != nil {
+	l.e.shard.Store.Packs.CloseFiles()
+	if err := l.e.shard.Store.Config.FS.Rename(firstPack, "away"); err != nil {
 		t.Fatal(err)
 	}
 }
@@ -144,7 +144,7 @@ func TestSnapshotOfASenderWithoutAPack(t *testing.T) {
 		l, sender := openTwins(t, vfs.NewMem())
 		hidePack(t, sender)
 		want(t, "unreadable", mustCatchUp(t, sender, l).Unreadable, 0)
-		sender.e.shard.Config.FS.Rename("away", firstPack)
+		sender.e.shard.Store.Config.FS.Rename("away", firstPack)
 		sameContents(t, l.e, sender.e)
 	})
 	t.Run("the receiver's own pack can be put back", func(t *testing.T) {
@@ -171,7 +171,7 @@ func TestSnapshotOfASenderWithoutAPack(t *testing.T) {
 				t.Fatal(got, err)
 			}
 		}
-		sender.e.shard.Config.FS.Rename("away", firstPack)
+		sender.e.shard.Store.Config.FS.Rename("away", firstPack)
 		want(t, "damaged packs", scrubAndRepair(t, l.e), 0)
 		sameContents(t, l.e, sender.e)
 	})
@@ -206,7 +206,7 @@ func TestCatchUpReusesAStoreThatWasSetAside(t *testing.T) {
 				t.Fatalf("damage in %q: %+v, %v", damaged, moved, err)
 			}
 			fs.RemoveAll("aside")
-			sender.e.shard.Config.FS.Rename("away", firstPack)
+			sender.e.shard.Store.Config.FS.Rename("away", firstPack)
 			sameContents(t, l.e, sender.e)
 		}
 	}

@@ -290,7 +290,7 @@ func (c *crasher) String() string { return "crasher" }
 type breakRules struct{ visibility, mutable, removal bool }
 
 func (b breakRules) set(e *Engine) {
-	e.shard.SeeLaterRows = b.visibility
+	e.shard.Store.SeeLaterRows = b.visibility
 	switch {
 	case b.mutable:
 		e.shard.BeforeStore = func() error { return storeMutableNow(e) }
@@ -301,16 +301,16 @@ func (b breakRules) set(e *Engine) {
 
 // storeMutableNow breaks rule 16(b) for a test: groups are written when they change.
 func storeMutableNow(e *Engine) error {
-	if e.shard.Durable.Load() == nil {
+	if e.shard.Store.Durable.Load() == nil {
 		return nil
 	}
-	batch := e.shard.DB.NewBatch()
+	batch := e.shard.Store.DB.NewBatch()
 	defer func() { _ = batch.Close() }()
 	for _, g := range e.shard.Groups.All {
 		if g == nil {
 			continue
 		}
-		e.shard.Put(batch, g.AppendRow(nil), store.RowGroup, g.Topic.Inc, g.Inc)
+		e.shard.Store.Put(batch, g.AppendRow(nil), store.RowGroup, g.Topic.Inc, g.Inc)
 	}
 	return batch.Commit(pebble.NoSync)
 }
@@ -328,7 +328,7 @@ func removeNow(e *Engine) error {
 			if b == nil {
 				break
 			}
-			if b != t.OpenBlock() && b.LastExpiry <= e.shard.Stamp.Cluster {
+			if b != t.OpenBlock() && b.LastExpiry <= e.shard.Store.Stamp.Cluster {
 				dead = append(dead, b)
 			}
 			off = b.End()
@@ -336,7 +336,7 @@ func removeNow(e *Engine) error {
 	}
 	for _, b := range dead {
 		for _, kind := range []byte{store.RowBlock} {
-			if err := e.shard.DB.Delete(e.shard.Key(kind, b.Topic, b.Base), pebble.NoSync); err != nil {
+			if err := e.shard.Store.DB.Delete(e.shard.Store.Key(kind, b.Topic, b.Base), pebble.NoSync); err != nil {
 				return err
 			}
 		}
@@ -372,7 +372,7 @@ func crashRun(t testing.TB, seed uint64, entries, every int, broken breakRules) 
 			return 0, fmt.Errorf("without a crash: %w", err)
 		}
 		if flushAlways || rng.IntN(8) == 0 {
-			if err := e.shard.DB.Flush(); err != nil {
+			if err := e.shard.Store.DB.Flush(); err != nil {
 				return 0, err
 			}
 		}

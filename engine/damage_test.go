@@ -134,7 +134,7 @@ func TestRepairWaitsWhileThePeerHasDroppedALiveRecord(t *testing.T) {
 	l, twin := openTwins(t, fs)
 	twin.now.Cluster += 2 * time.Minute.Milliseconds()
 	twin.apply(&Tick{})
-	twin.e.shard.Packs.Damage.RequestRewrite(1)
+	twin.e.shard.Store.Packs.Damage.RequestRewrite(1)
 	if _, err := twin.e.Checkpoint(); err != nil {
 		t.Fatal(err)
 	}
@@ -161,7 +161,7 @@ func TestDeadLetterCopyWaitsForItsPayload(t *testing.T) {
 		x.pass(2 * time.Second)
 	}
 	flipIn(t, fs, firstGeneration, "pack-", atText("body-07"))
-	twinFS := twin.e.shard.Config.FS
+	twinFS := twin.e.shard.Store.Config.FS
 	flipIn(t, twinFS, firstGeneration, "pack-", atText("body-07"))
 	copies := func(n int) {
 		t.Helper()

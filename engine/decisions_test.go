@@ -257,7 +257,7 @@ func crashAfter(l *testLog, crash, at uint64, want []string, hash uint64, broken
 		if _, err := en.applyTo(e, nil); err != nil {
 			return closing(e, err)
 		}
-		if err := e.shard.DB.Flush(); err != nil {
+		if err := e.shard.Store.DB.Flush(); err != nil {
 			return closing(e, err)
 		}
 		if uint64(i)+1 == at {

@@ -209,7 +209,7 @@ func TestDeploymentBehind(t *testing.T) {
 			t.Errorf("behind %d messages, a receive that looks at them gives %+v", before, over)
 		}
 		// What the publishes have left to do in the background would count otherwise.
-		if err := f.e.shard.DB.Compact(t.Context(), []byte{0}, []byte{0xff}, false); err != nil {
+		if err := f.e.shard.Store.DB.Compact(t.Context(), []byte{0}, []byte{0xff}, false); err != nil {
 			t.Fatal(err)
 		}
 		runtime.GC()

@@ -24,35 +24,35 @@ func (e *Engine) Integrity() integrity.Store { return &e.scrub }
 
 // Applied returns the index and term of the last applied entry.
 func (e *Engine) Applied() (index, term uint64) {
-	e.shard.Mu.RLock()
-	defer e.shard.Mu.RUnlock()
-	return e.shard.Index, e.shard.Term
+	e.shard.Store.Mu.RLock()
+	defer e.shard.Store.Mu.RUnlock()
+	return e.shard.Store.Index, e.shard.Store.Term
 }
 
 // Stamp returns the cluster time and wall time as of the last applied entry, virtual advances included.
 func (e *Engine) Stamp() Stamp {
-	e.shard.Mu.RLock()
-	defer e.shard.Mu.RUnlock()
-	return e.shard.Stamp
+	e.shard.Store.Mu.RLock()
+	defer e.shard.Store.Mu.RUnlock()
+	return e.shard.Store.Stamp
 }
 
 // InSync returns the in-sync set: the nodes whose disks a publish waits for by default.
 func (e *Engine) InSync() InSync {
-	e.shard.Mu.RLock()
-	defer e.shard.Mu.RUnlock()
-	return InSync{Epoch: e.shard.InSync.Epoch, Nodes: slices.Clone(e.shard.InSync.Nodes)}
+	e.shard.Store.Mu.RLock()
+	defer e.shard.Store.Mu.RUnlock()
+	return InSync{Epoch: e.shard.Store.InSync.Epoch, Nodes: slices.Clone(e.shard.Store.InSync.Nodes)}
 }
 
 // ClusterID returns the cluster id, empty before Init.
 func (e *Engine) ClusterID() string {
-	e.shard.Mu.RLock()
-	defer e.shard.Mu.RUnlock()
-	return e.shard.ClusterID
+	e.shard.Store.Mu.RLock()
+	defer e.shard.Store.Mu.RUnlock()
+	return e.shard.Store.ClusterID
 }
 
 // Secret returns the cluster secret, nil before Init. It does not wait for Apply, and the caller must not change the slice.
 func (e *Engine) Secret() []byte {
-	if seen := e.shard.SecretSeen.Load(); seen != nil {
+	if seen := e.shard.Store.SecretSeen.Load(); seen != nil {
 		return *seen
 	}
 	return nil
@@ -60,39 +60,39 @@ func (e *Engine) Secret() []byte {
 
 // Members returns the membership of the last applied configuration.
 func (e *Engine) Members() []Member {
-	e.shard.Mu.RLock()
-	defer e.shard.Mu.RUnlock()
-	return slices.Clone(e.shard.Members)
+	e.shard.Store.Mu.RLock()
+	defer e.shard.Store.Mu.RUnlock()
+	return slices.Clone(e.shard.Store.Members)
 }
 
 // Configuration returns the last applied configuration as it was encoded, and its index.
 func (e *Engine) Configuration() (encoded []byte, index uint64) {
-	e.shard.Mu.RLock()
-	defer e.shard.Mu.RUnlock()
-	return slices.Clone(e.shard.Configuration), e.shard.ConfigurationIndex
+	e.shard.Store.Mu.RLock()
+	defer e.shard.Store.Mu.RUnlock()
+	return slices.Clone(e.shard.Store.Configuration), e.shard.Store.ConfigurationIndex
 }
 
 // Intake reports whether a client session is open.
 func (e *Engine) Intake(id IntakeID) bool {
-	e.shard.Mu.RLock()
-	defer e.shard.Mu.RUnlock()
+	e.shard.Store.Mu.RLock()
+	defer e.shard.Store.Mu.RUnlock()
 	return e.shard.Sessions.ByID[id] != nil
 }
 
 // NeedsCheckpoint reports whether enough log or dirty state has accumulated since the last checkpoint. The caller is responsible for
 // time-based checkpoints.
 func (e *Engine) NeedsCheckpoint() bool {
-	return e.shard.LogBytes.Load() >= e.shard.Config.CheckpointLogBytes || e.shard.DirtyBytes.Load()+e.shard.Keyspace.Buffered.Load() >= e.shard.Config.CheckpointDirtyBytes
+	return e.shard.Store.LogBytes.Load() >= e.shard.Store.Config.CheckpointLogBytes || e.shard.Store.DirtyBytes.Load()+e.shard.Keyspace.Buffered.Load() >= e.shard.Store.Config.CheckpointDirtyBytes
 }
 
 // Metrics returns Pebble's metrics, or nil after Close.
 func (e *Engine) Metrics() *pebble.Metrics {
-	e.shard.DBMu.RLock()
-	defer e.shard.DBMu.RUnlock()
-	if e.shard.DB == nil {
+	e.shard.Store.DBMu.RLock()
+	defer e.shard.Store.DBMu.RUnlock()
+	if e.shard.Store.DB == nil {
 		return nil
 	}
-	return e.shard.DB.Metrics()
+	return e.shard.Store.DB.Metrics()
 }
 
 // Speculate starts a Speculation, in which a script runs against the applied state while its writes stay private. The writes are then

@@ -309,7 +309,7 @@ func TestInstallCrash(t *testing.T) {
 	if err := w.follow(donor.e, 75); err != nil {
 		t.Fatal(err)
 	}
-	if err := donor.e.shard.DB.Flush(); err != nil {
+	if err := donor.e.shard.Store.DB.Flush(); err != nil {
 		t.Fatal(err)
 	}
 	rounds := 4

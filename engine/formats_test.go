@@ -81,7 +81,7 @@ func storedVectors(t testing.TB) map[string][]byte {
 	l.apply(&UploadPart{Upload: id, Data: []byte("{}")})
 	l.apply(&StreamAdd{Key: "x", ContentType: proto.FieldsContentType, Large: &Large{Upload: id, Parts: 1, Bytes: 2, CRC: crc32.Checksum([]byte("{}"), proto.Castagnoli)}})
 	for _, kind := range []byte{store.RowDue} { // a checkpoint removes it
-		if err := l.e.shard.Scan(kind, func(key, v []byte) error {
+		if err := l.e.shard.Store.Scan(kind, func(key, v []byte) error {
 			out[fmt.Sprintf("row %c %x", kind, key[1:])] = slices.Clone(v)
 			return nil
 		}); err != nil {
@@ -91,14 +91,14 @@ func storedVectors(t testing.TB) map[string][]byte {
 	l.checkpoint()
 	for _, kind := range []byte{store.RowBlock, store.RowByIndex, store.RowByStream, store.RowExpiry, store.RowTopic, store.RowGroup, store.RowChunk, store.RowIntake, store.RowState, store.RowFloor, store.RowDocument,
 		store.RowKey, store.RowStaged, store.RowStagedIndex, store.RowStagedExpiry, store.RowPlace, store.RowChange, store.RowPack, store.RowPart, store.RowLarge} {
-		if err := l.e.shard.Scan(kind, func(key, v []byte) error {
+		if err := l.e.shard.Store.Scan(kind, func(key, v []byte) error {
 			out[fmt.Sprintf("row %c %x", kind, key[1:])] = slices.Clone(v)
 			return nil
 		}); err != nil {
 			t.Fatal(err)
 		}
 	}
-	f, err := l.o.FS.Open(l.e.shard.Packs.Path(1))
+	f, err := l.o.FS.Open(l.e.shard.Store.Packs.Path(1))
 	if err != nil {
 		t.Fatal(err)
 	}

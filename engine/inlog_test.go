@@ -188,7 +188,7 @@ func TestPayloadsStayInTheLog(t *testing.T) {
 	}
 	l.checkpoint()
 	inLog, copied := 0, 0
-	for _, k := range l.e.shard.Packs.Durable() {
+	for _, k := range l.e.shard.Store.Packs.Durable() {
 		if k.InLog {
 			inLog++
 		} else {
@@ -388,7 +388,7 @@ func TestSegmentsBesideApply(t *testing.T) {
 	}
 	stays := func(what string, counted uint64) {
 		t.Helper()
-		if victims, err := checkpoint.PacksToRewrite(l.e.shard.Uploads, l.e.shard.Packs.BeginScan(), l.now.Cluster, counted); len(victims) > 0 || err != nil {
+		if victims, err := checkpoint.PacksToRewrite(l.e.shard.Uploads, l.e.shard.Store.Packs.BeginScan(), l.now.Cluster, counted); len(victims) > 0 || err != nil {
 			t.Errorf("%s: %v would go, %v", what, victims, err)
 		}
 	}

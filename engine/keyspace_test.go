@@ -78,7 +78,7 @@ func (l *testLog) watch(name string) *Exec {
 
 // storedRows counts the rows of a kind in Pebble.
 func (l *testLog) storedRows(kind byte) (n int) {
-	if err := l.e.shard.Scan(kind, func(_, _ []byte) error { n++; return nil }); err != nil {
+	if err := l.e.shard.Store.Scan(kind, func(_, _ []byte) error { n++; return nil }); err != nil {
 		l.t.Fatal(err)
 	}
 	return n
@@ -316,7 +316,7 @@ func TestRemovedRowsFreeTheDisk(t *testing.T) {
 		l.pushMany(0, "list", 4000)
 		l.pushMany(0, "stays", 100)
 		l.checkpoint()
-		if err := l.e.shard.DB.Compact(t.Context(), []byte{store.RowKeyspace}, []byte{store.RowKeyspace + 1}, false); err != nil {
+		if err := l.e.shard.Store.DB.Compact(t.Context(), []byte{store.RowKeyspace}, []byte{store.RowKeyspace + 1}, false); err != nil {
 			t.Fatal(err)
 		}
 		full := l.e.DiskUsage(0).Live
@@ -354,7 +354,7 @@ func TestNewKeysReadNoBlocks(t *testing.T) {
 	}
 	create("old")
 	l.checkpoint()
-	if err := l.e.shard.DB.Compact(t.Context(), []byte{store.RowKeyspace}, []byte{store.RowKeyspace + 1}, false); err != nil {
+	if err := l.e.shard.Store.DB.Compact(t.Context(), []byte{store.RowKeyspace}, []byte{store.RowKeyspace + 1}, false); err != nil {
 		t.Fatal(err)
 	}
 	before := l.e.Metrics().Filter.Hits

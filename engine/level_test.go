@@ -503,7 +503,7 @@ func TestCancelsLeaveRoom(t *testing.T) {
 		l.checkpoint()
 		want(t, "remembered", len(l.e.shard.Delays.Settled)+len(l.e.shard.Delays.Leaving)+l.e.shard.Delays.Changes.N, 0)
 		staged := 0
-		if err := l.e.shard.Scan(store.RowStaged, func(_, _ []byte) error { staged++; return nil }); err != nil {
+		if err := l.e.shard.Store.Scan(store.RowStaged, func(_, _ []byte) error { staged++; return nil }); err != nil {
 			t.Fatal(err)
 		}
 		want(t, "staged", staged, 1)

@@ -880,7 +880,7 @@ func modelRun(rt *rapid.T, hits map[string]int) {
 				hits["crash"]++
 				// A flush at any moment is Pebble's right.
 				if rapid.Bool().Draw(rt, "flushed") {
-					if err := mc.l.e.shard.DB.Flush(); err != nil {
+					if err := mc.l.e.shard.Store.DB.Flush(); err != nil {
 						rt.Fatal(err)
 					}
 				}

@@ -78,32 +78,32 @@ func (o Options) config() store.Config {
 
 // Reopen closes the store and opens the snapshot that Install.Commit has installed. It must not run concurrently with Apply.
 func (e *Engine) Reopen() error {
-	e.shard.CheckpointMu.Lock()
-	defer e.shard.CheckpointMu.Unlock()
-	gen, ok, err := store.ReadCurrent(e.shard.Config.FS, e.shard.Config.Dir)
+	e.shard.Store.CheckpointMu.Lock()
+	defer e.shard.Store.CheckpointMu.Unlock()
+	gen, ok, err := store.ReadCurrent(e.shard.Store.Config.FS, e.shard.Store.Config.Dir)
 	if err != nil {
 		return err
 	}
 	if !ok {
-		return &CorruptError{File: e.shard.Config.FS.PathJoin(e.shard.Config.Dir, store.CurrentFile), Detail: "missing", Remedy: store.RemedyReplace}
+		return &CorruptError{File: e.shard.Store.Config.FS.PathJoin(e.shard.Store.Config.Dir, store.CurrentFile), Detail: "missing", Remedy: store.RemedyReplace}
 	}
-	e.shard.DBMu.Lock()
-	defer e.shard.DBMu.Unlock()
-	e.shard.Mu.Lock()
-	defer e.shard.Mu.Unlock()
+	e.shard.Store.DBMu.Lock()
+	defer e.shard.Store.DBMu.Unlock()
+	e.shard.Store.Mu.Lock()
+	defer e.shard.Store.Mu.Unlock()
 	e.speculations.Invalidate(nil)
-	if e.shard.DB != nil {
+	if e.shard.Store.DB != nil {
 		if err := checkpoint.CloseStore(e.shard.Keyspace); err != nil {
-			e.shard.Config.Logger.Warn("closing the replaced state", "error", err)
+			e.shard.Store.Config.Logger.Warn("closing the replaced state", "error", err)
 		}
-		e.shard.DB = nil
+		e.shard.Store.DB = nil
 	}
 	if err := checkpoint.OpenGeneration(e.shard, gen); err != nil {
-		e.shard.Fail(err)
+		e.shard.Store.Fail(err)
 		return err
 	}
-	e.shard.Installed = nil
-	return e.shard.RemoveLeftovers(gen, false)
+	e.shard.Store.Installed = nil
+	return e.shard.Store.RemoveLeftovers(gen, false)
 }
 
 // Open opens the engine's store in Options.Dir, creating it on first start, and loads its checkpoint.
@@ -119,18 +119,18 @@ func Open(o Options) (*Engine, error) {
 
 // Close closes the store without a checkpoint. Entries applied since the last checkpoint must be replayed from the log.
 func (e *Engine) Close() error {
-	e.shard.CheckpointMu.Lock()
-	defer e.shard.CheckpointMu.Unlock()
-	e.shard.DBMu.Lock()
-	defer e.shard.DBMu.Unlock()
-	e.shard.Mu.Lock()
-	defer e.shard.Mu.Unlock()
-	if e.shard.DB == nil {
+	e.shard.Store.CheckpointMu.Lock()
+	defer e.shard.Store.CheckpointMu.Unlock()
+	e.shard.Store.DBMu.Lock()
+	defer e.shard.Store.DBMu.Unlock()
+	e.shard.Store.Mu.Lock()
+	defer e.shard.Store.Mu.Unlock()
+	if e.shard.Store.DB == nil {
 		return nil
 	}
 	err := checkpoint.CloseStore(e.shard.Keyspace)
-	e.shard.DB = nil
-	e.shard.Failed.CompareAndSwap(nil, &store.Failure{Err: ErrClosed})
+	e.shard.Store.DB = nil
+	e.shard.Store.Failed.CompareAndSwap(nil, &store.Failure{Err: ErrClosed})
 	if err != nil {
 		return fmt.Errorf("engine: closing the store: %w", err)
 	}

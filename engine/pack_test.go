@@ -194,7 +194,7 @@ func packMoved(t *testing.T, l *testLog) {
 	}
 	inc := l.e.shard.Topics.ByName["t"].Inc
 	where := func() pack.Place {
-		v, closer, err := l.e.shard.DB.Get(l.e.shard.Key(store.RowBlock, inc, 0))
+		v, closer, err := l.e.shard.Store.DB.Get(l.e.shard.Store.Key(store.RowBlock, inc, 0))
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -222,10 +222,10 @@ func packMoved(t *testing.T, l *testLog) {
 	}
 	// A place that nothing explains is damage.
 	l.e.shard.Topics.Payloads.Reset(0)
-	if err := l.o.FS.Remove(l.e.shard.Packs.Path(where().Pack)); err != nil {
+	if err := l.o.FS.Remove(l.e.shard.Store.Packs.Path(where().Pack)); err != nil {
 		t.Fatal(err)
 	}
-	l.e.shard.Packs.CloseFiles()
+	l.e.shard.Store.Packs.CloseFiles()
 	if _, err := l.e.shard.Topics.Payload(inc, 0, where(), false); !errors.As(err, new(*CorruptError)) {
 		t.Fatalf("a missing pack gave %v", err)
 	}
@@ -246,9 +246,9 @@ func TestLooksWhereSomethingWent(t *testing.T) {
 				l.apply(&StreamTrim{Key: "t", Trim: Trim{By: TrimMaxLen, MaxLen: left}})
 			}
 			l.apply(&Tick{})
-			l.e.shard.Packs.BeginScan() // as after a look
+			l.e.shard.Store.Packs.BeginScan() // as after a look
 			l.checkpoint()
-			want(t, fmt.Sprintf("%d left, trimmed since the last checkpoint: %t", left, fresh), l.e.shard.Packs.Loosened(), fresh)
+			want(t, fmt.Sprintf("%d left, trimmed since the last checkpoint: %t", left, fresh), l.e.shard.Store.Packs.Loosened(), fresh)
 		}
 	}
 	l.close()
@@ -292,7 +292,7 @@ func TestPacksAreListed(t *testing.T) {
 	l := openTest(t, Options{FS: vfs.NewMem()})
 	l.apply(&Publish{Topic: "t", Messages: messages(time.Hour, strings.Repeat("x", 1000))})
 	l.checkpoint()
-	path := l.e.shard.Packs.Path(1)
+	path := l.e.shard.Store.Packs.Path(1)
 	l.close()
 	f, err := l.o.FS.Create(path, vfs.WriteCategoryUnspecified) // empty
 	if err != nil {

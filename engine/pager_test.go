@@ -197,7 +197,7 @@ func TestLiveLeasesAreLimited(t *testing.T) {
 // loseChunks deletes the rows of all evicted chunks, so that reading one fails.
 func (l backlogLog) loseChunks() {
 	l.checkpoint()
-	if err := l.e.shard.DB.DeleteRange(l.e.shard.Key(store.RowChunk), l.e.shard.KeyEnd(store.RowChunk), pebble.NoSync); err != nil {
+	if err := l.e.shard.Store.DB.DeleteRange(l.e.shard.Store.Key(store.RowChunk), l.e.shard.Store.KeyEnd(store.RowChunk), pebble.NoSync); err != nil {
 		l.t.Fatal(err)
 	}
 }
@@ -330,11 +330,11 @@ func TestEvictionDuringCheckpoint(t *testing.T) {
 	l.fail(3, 0, 0)
 	l.checkpoint()
 	want(t, "first retry", l.receive(), "poison #2")
-	batch := l.e.shard.DB.NewBatch()
+	batch := l.e.shard.Store.DB.NewBatch()
 	defer func() { _ = batch.Close() }()
 	l.e.shard.Groups.EncodeChunks(batch, l.e.shard.Groups.All[0])
 
-	l.e.shard.Config.ResidentSlots = -1
+	l.e.shard.Store.Config.ResidentSlots = -1
 	l.apply(&Tick{})
 	want(t, "before the commit", l.counts(), "3 unsettled, 1 in flight, 0 parked")
 	want(t, "second retry", l.receive(), "poison #2")

@@ -23,8 +23,8 @@ func (e *Engine) Query(q Query) (Answer, error) {
 	if proto.KeyQuery(q.Kind) && e.Level() >= feature.Level3 {
 		return e.queryKeys(&q)
 	}
-	e.shard.DBMu.RLock()
-	defer e.shard.DBMu.RUnlock()
+	e.shard.Store.DBMu.RLock()
+	defer e.shard.Store.DBMu.RUnlock()
 	if err := e.Err(); err != nil { // checked under DBMu, so that Close cannot run between the check and the read
 		return Answer{}, err
 	}
@@ -88,8 +88,8 @@ func (e *Engine) queryKeys(q *Query) (Answer, error) {
 }
 
 func readSmall(sh *shard.Shard, q *Query, out *StreamAnswer) (lapsed int64, err error) {
-	sh.Mu.RLock()
-	defer sh.Mu.RUnlock()
+	sh.Store.Mu.RLock()
+	defer sh.Store.Mu.RUnlock()
 	return keys.ReadSmall(sh, q, out)
 }
 
@@ -98,21 +98,21 @@ func readSmall(sh *shard.Shard, q *Query, out *StreamAnswer) (lapsed int64, err 
 func readLarge(ks *keyspace.State, q *Query, out *StreamAnswer) (lapsed int64, err error) {
 	ks.LargeRead.Lock()
 	defer ks.LargeRead.Unlock()
-	ks.DBMu.RLock()
-	defer ks.DBMu.RUnlock()
-	if err := ks.Err(); err != nil {
+	ks.Store.DBMu.RLock()
+	defer ks.Store.DBMu.RUnlock()
+	if err := ks.Store.Err(); err != nil {
 		return 0, err
 	}
-	ks.Mu.Lock()
-	k, snapshot := ks.At(0, max(q.Now, ks.Stamp.Cluster)), ks.Rows.Snapshot()
-	ks.Mu.Unlock()
+	ks.Store.Mu.Lock()
+	k, snapshot := ks.At(0, max(q.Now, ks.Store.Stamp.Cluster)), ks.Rows.Snapshot()
+	ks.Store.Mu.Unlock()
 	defer func() {
-		ks.Mu.Lock()
-		defer ks.Mu.Unlock()
+		ks.Store.Mu.Lock()
+		defer ks.Store.Mu.Unlock()
 		err = cmp.Or(err, snapshot.Close())
 	}()
-	k.Rows = kv.NewOverlay(&rowbuf.Guarded{Unlock: ks.Mu.RUnlock, Lock: func() (kv.RowReader, error) {
-		ks.Mu.RLock()
+	k.Rows = kv.NewOverlay(&rowbuf.Guarded{Unlock: ks.Store.Mu.RUnlock, Lock: func() (kv.RowReader, error) {
+		ks.Store.Mu.RLock()
 		return snapshot, nil
 	}})
 	k.Budget, k.Room = &kv.Budget{Command: limits.CommandWorkMax}, limits.TransactionBytesMax
@@ -123,14 +123,14 @@ func readLarge(ks *keyspace.State, q *Query, out *StreamAnswer) (lapsed int64, e
 // answerQueue builds the answer without loading payloads. sizes holds the estimated size of each
 // message.
 func answerQueue(sh *shard.Shard, q *Query) (a Answer, sizes []uint64, err error) {
-	if sh.Mu.RLock(); keyed.UsesKeyIndex(sh.Groups, q) {
-		sh.Mu.RUnlock()
-		sh.Mu.Lock()
-		defer sh.Mu.Unlock()
+	if sh.Store.Mu.RLock(); keyed.UsesKeyIndex(sh.Groups, q) {
+		sh.Store.Mu.RUnlock()
+		sh.Store.Mu.Lock()
+		defer sh.Store.Mu.Unlock()
 	} else {
-		defer sh.Mu.RUnlock()
+		defer sh.Store.Mu.RUnlock()
 	}
-	defer sh.RecoverPageFault(&err)
+	defer sh.Store.RecoverPageFault(&err)
 	return queue.Query(sh, q)
 }
 
@@ -148,8 +148,8 @@ func queryStream(sh *shard.Shard, q *Query) (Answer, error) {
 }
 
 func answerStream(sh *shard.Shard, q *Query) (a Answer, err error) {
-	sh.Mu.RLock()
-	defer sh.Mu.RUnlock()
-	defer sh.RecoverPageFault(&err)
+	sh.Store.Mu.RLock()
+	defer sh.Store.Mu.RUnlock()
+	defer sh.Store.RecoverPageFault(&err)
 	return stream.AnswerStream(sh, q, &proto.ReplyBudget{Left: proto.AnswerBytes})
 }

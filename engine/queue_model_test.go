@@ -1369,7 +1369,7 @@ func queueModelRun(rt *rapid.T, hits map[string]int) {
 			if rapid.Bool().Draw(rt, "crash") {
 				hits["crash"]++
 				if rapid.Bool().Draw(rt, "flushed") {
-					if err := q.l.e.shard.DB.Flush(); err != nil {
+					if err := q.l.e.shard.Store.DB.Flush(); err != nil {
 						rt.Fatal(err)
 					}
 				}

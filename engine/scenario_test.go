@@ -193,7 +193,7 @@ func (s *scenario) run(d *datadriven.TestData, out *strings.Builder) {
 	case "rows":
 		counts := map[string]int{}
 		for _, k := range []byte{store.RowBlock, store.RowByIndex, store.RowByStream, store.RowExpiry, store.RowTopic, store.RowGroup, store.RowChunk, store.RowIntake, store.RowState, store.RowFloor, store.RowKey, store.RowDue, store.RowStaged, store.RowStagedIndex, store.RowStagedExpiry, store.RowPlace, store.RowChange, store.RowKept, store.RowPosting} {
-			if err := s.log.e.shard.Scan(k, func(_, _ []byte) error { counts[string(k)]++; return nil }); err != nil {
+			if err := s.log.e.shard.Store.Scan(k, func(_, _ []byte) error { counts[string(k)]++; return nil }); err != nil {
 				d.Fatalf(s.t, "%v", err)
 			}
 		}

@@ -348,7 +348,7 @@ func sealVectors(t testing.TB) map[string][]byte {
 	l.checkpoint()
 	out := map[string][]byte{}
 	for name, kind := range map[string]byte{"row of a seal": store.RowDocument, "row of a topic with usage": store.RowTopic} {
-		if err := l.e.shard.Scan(kind, func(key, value []byte) error {
+		if err := l.e.shard.Store.Scan(kind, func(key, value []byte) error {
 			out[fmt.Sprintf("%s %x", name, key[1:])] = slices.Clone(value)
 			return nil
 		}); err != nil {

@@ -22,18 +22,18 @@ const storedScanMax = 1 << 19
 // that corresponds to cluster time now. Apply may run between batches of topics, so the result is
 // not a consistent snapshot.
 func (e *Engine) Stats(now int64) (topics []TopicStats, wall int64, err error) {
-	e.shard.DBMu.RLock()
-	defer e.shard.DBMu.RUnlock()
+	e.shard.Store.DBMu.RLock()
+	defer e.shard.Store.DBMu.RUnlock()
 	if err := e.Err(); err != nil {
 		return nil, 0, err
 	}
-	e.shard.Mu.RLock()
+	e.shard.Store.Mu.RLock()
 	incs := slices.Collect(maps.Keys(e.shard.Topics.ByInc))
-	wall = e.shard.WallAt(max(now, e.shard.Stamp.Cluster))
-	e.shard.Mu.RUnlock()
+	wall = e.shard.Store.WallAt(max(now, e.shard.Store.Stamp.Cluster))
+	e.shard.Store.Mu.RUnlock()
 	topics = make([]TopicStats, 0, len(incs))
 	for batch := range slices.Chunk(incs, topicsPerLock) {
-		withLock(e.shard.Mu.RLocker(), func() { topics, err = queue.AppendStats(e.shard.Groups, topics, batch, now) })
+		withLock(e.shard.Store.Mu.RLocker(), func() { topics, err = queue.AppendStats(e.shard.Groups, topics, batch, now) })
 		if err != nil {
 			return nil, 0, err
 		}
@@ -43,26 +43,26 @@ func (e *Engine) Stats(now int64) (topics []TopicStats, wall int64, err error) {
 
 // StatsOf is Stats for one topic.
 func (e *Engine) StatsOf(topic string, now int64) (s TopicStats, wall int64, err error) {
-	e.shard.DBMu.RLock()
-	defer e.shard.DBMu.RUnlock()
+	e.shard.Store.DBMu.RLock()
+	defer e.shard.Store.DBMu.RUnlock()
 	if err := e.Err(); err != nil {
 		return s, 0, err
 	}
-	e.shard.Mu.RLock()
-	defer e.shard.Mu.RUnlock()
+	e.shard.Store.Mu.RLock()
+	defer e.shard.Store.Mu.RUnlock()
 	return queue.StatsOf(e.shard.Groups, topic, now)
 }
 
 // OldestOffset returns the offset of a group's oldest unacknowledged message, dead letters aside,
 // or the group's position if it has none.
 func (e *Engine) OldestOffset(topic, group string, now int64) (uint64, error) {
-	e.shard.DBMu.RLock()
-	defer e.shard.DBMu.RUnlock()
+	e.shard.Store.DBMu.RLock()
+	defer e.shard.Store.DBMu.RUnlock()
 	if err := e.Err(); err != nil {
 		return 0, err
 	}
-	e.shard.Mu.RLock()
-	defer e.shard.Mu.RUnlock()
+	e.shard.Store.Mu.RLock()
+	defer e.shard.Store.Mu.RUnlock()
 	return queue.OldestOffset(e.shard.Groups, topic, group, now)
 }
 
@@ -70,8 +70,8 @@ func (e *Engine) OldestOffset(topic, group string, now int64) (uint64, error) {
 // replicated state: they come from the latest deliveries that this node has applied since it
 // started.
 func (e *Engine) Consumers(topic string, now int64) map[string][]ConsumerStats {
-	e.shard.Mu.RLock()
-	defer e.shard.Mu.RUnlock()
+	e.shard.Store.Mu.RLock()
+	defer e.shard.Store.Mu.RUnlock()
 	return queue.Consumers(e.shard.Groups, topic, now)
 }
 
@@ -82,8 +82,8 @@ func (e *Engine) Consumers(topic string, now int64) map[string][]ConsumerStats {
 // delayed, not applied here yet, or beyond what one call reads count with the topic's average size,
 // so repeated calls on a large backlog converge. Apply runs between chunks.
 func (e *Engine) StoredBytes(topics []TopicInfo, now int64) ([]uint64, error) {
-	e.shard.DBMu.RLock()
-	defer e.shard.DBMu.RUnlock()
+	e.shard.Store.DBMu.RLock()
+	defer e.shard.Store.DBMu.RUnlock()
 	if err := e.Err(); err != nil {
 		return nil, err
 	}
@@ -95,7 +95,7 @@ func (e *Engine) StoredBytes(topics []TopicInfo, now int64) ([]uint64, error) {
 		for key := t.First >> store.ChunkShift; visible > 0 && key<<store.ChunkShift < t.Next; key++ {
 			var n, size uint64
 			var err error
-			withLock(e.shard.Mu.RLocker(), func() {
+			withLock(e.shard.Store.Mu.RLocker(), func() {
 				n, size, err = e.shard.Topics.MeasureChunk(t.Incarnation, key, now, &budget)
 			})
 			if err != nil {
@@ -116,23 +116,23 @@ func (e *Engine) StoredBytes(topics []TopicInfo, now int64) ([]uint64, error) {
 
 // Keyspace returns key statistics as of the last applied entry.
 func (e *Engine) Keyspace() Keyspace {
-	e.shard.Mu.RLock()
-	defer e.shard.Mu.RUnlock()
+	e.shard.Store.Mu.RLock()
+	defer e.shard.Store.Mu.RUnlock()
 	return keys.Stats(e.shard)
 }
 
 // Totals returns statistics summed over all topics and groups. It lets Apply run between batches of
 // topics, so the result is not a consistent snapshot.
 func (e *Engine) Totals() Totals {
-	e.shard.DBMu.RLock()
-	defer e.shard.DBMu.RUnlock()
+	e.shard.Store.DBMu.RLock()
+	defer e.shard.Store.DBMu.RUnlock()
 	warmCounts(e.shard.Topics, &Query{Kind: QueryTopics})
-	e.shard.Mu.RLock()
+	e.shard.Store.Mu.RLock()
 	incs := order.SortedKeys(e.shard.Topics.ByInc)
 	out := Totals{Topics: len(e.shard.Topics.ByName), Uploads: len(e.shard.Uploads.ByID)}
-	e.shard.Mu.RUnlock()
+	e.shard.Store.Mu.RUnlock()
 	for batch := range slices.Chunk(incs, topicsPerLock) {
-		withLock(&e.shard.Mu, func() { queue.AddTotals(e.shard.Topics, &out, batch) })
+		withLock(&e.shard.Store.Mu, func() { queue.AddTotals(e.shard.Topics, &out, batch) })
 	}
 	return out
 }
@@ -141,12 +141,12 @@ func (e *Engine) Totals() Totals {
 // so that Apply is not blocked while the headers of a large backlog are read. The caller holds
 // DBMu.
 func warmCounts(ts *topic.Set, q *Query) {
-	ts.Mu.RLock()
+	ts.Store.Mu.RLock()
 	topics := ts.SlowToCount(q)
-	ts.Mu.RUnlock()
+	ts.Store.Mu.RUnlock()
 	for _, t := range topics {
 		for key, more := uint64(0), true; more; {
-			withLock(ts.Mu.RLocker(), func() { key, more = ts.WarmChunk(t, key, q.Now) })
+			withLock(ts.Store.Mu.RLocker(), func() { key, more = ts.WarmChunk(t, key, q.Now) })
 		}
 	}
 }

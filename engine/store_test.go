@@ -7,7 +7,7 @@ func TestStoreFormat(t *testing.T) {
 	l := openTest(t, Options{})
 	defer l.close()
 	const released = 24
-	if got := l.e.shard.DB.FormatMajorVersion(); got != released {
+	if got := l.e.shard.Store.DB.FormatMajorVersion(); got != released {
 		t.Fatalf("the store has Pebble format %d, released nodes have %d", got, released)
 	}
 }

@@ -23,7 +23,7 @@ import (
 func overwrite(t *testing.T, l *testLog, what []byte) bool {
 	t.Helper()
 	for n := range packFiles(t, l) {
-		f, err := l.o.FS.OpenReadWrite(l.e.shard.Packs.Path(n), vfs.WriteCategoryUnspecified)
+		f, err := l.o.FS.OpenReadWrite(l.e.shard.Store.Packs.Path(n), vfs.WriteCategoryUnspecified)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -78,8 +78,8 @@ func TestVerifyReadsTheDisk(t *testing.T) {
 			t.Errorf("%s: %+v, %v", name, s, err)
 		}
 	}
-	key := l.e.shard.Key(store.RowPart, l.e.shard.Topics.ByName["t"].Inc, upload, 1)
-	if err := l.e.shard.DB.Delete(key, pebble.NoSync); err != nil {
+	key := l.e.shard.Store.Key(store.RowPart, l.e.shard.Topics.ByName["t"].Inc, upload, 1)
+	if err := l.e.shard.Store.DB.Delete(key, pebble.NoSync); err != nil {
 		t.Fatal(err)
 	}
 	if s, err := verify("large"); err == nil || !strings.Contains(err.Error(), "part 2 of 4 is missing") {

@@ -774,7 +774,7 @@ func streamModelRun(t *testing.T, seed uint64, steps int) {
 				t.Fatalf("%s\nthe state is %x after a restart, was %x", strings.Join(trace[max(0, len(trace)-30):], "\n"), after, before)
 			}
 		case 2:
-			if err := l.e.shard.Flush(); err != nil {
+			if err := l.e.shard.Store.Flush(); err != nil {
 				t.Fatal(err)
 			}
 		}

@@ -147,7 +147,7 @@ func TestRedriveLooksAtWhatItNames(t *testing.T) {
 	l.open()
 	want(t, "blocks", rowCount(t, l.e, store.RowBlock), 0)
 	for i := range uint64(2) { // whoever reads these finds the store damaged
-		if err := l.e.shard.DB.Delete(l.e.shard.Key(store.RowKept, l.e.shard.Topics.ByName["q"].Inc, i), pebble.NoSync); err != nil {
+		if err := l.e.shard.Store.DB.Delete(l.e.shard.Store.Key(store.RowKept, l.e.shard.Topics.ByName["q"].Inc, i), pebble.NoSync); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -382,7 +382,7 @@ func TestKeptCopies(t *testing.T) {
 		copies("expired", n)
 		copies("expired", n)
 		allocated := testing.AllocsPerRun(10, func() {
-			batch := l.e.shard.DB.NewBatch()
+			batch := l.e.shard.Store.DB.NewBatch()
 			defer func() { _ = batch.Close() }()
 			if work, err := checkpoint.GatherCopies(l.e.shard.Groups, batch); err != nil || len(work.Missing) > 0 {
 				t.Fatal(len(work.Missing), err)
@@ -418,7 +418,7 @@ func TestStagedWithoutRetention(t *testing.T) {
 			l.checkpoint()
 			n := make([]int, 3)
 			for i, kind := range []byte{store.RowStaged, store.RowStagedIndex, store.RowPlace} {
-				if err := l.e.shard.Scan(kind, func(_, _ []byte) error { n[i]++; return nil }); err != nil {
+				if err := l.e.shard.Store.Scan(kind, func(_, _ []byte) error { n[i]++; return nil }); err != nil {
 					t.Fatal(err)
 				}
 			}
@@ -464,7 +464,7 @@ func TestPurgedDelays(t *testing.T) {
 		l.do(&Publish{Topic: "t", Messages: []NewMessage{{Delay: time.Minute, Body: []byte("later")}}})
 		l.checkpoint()
 		n := 0
-		if err := l.e.shard.Scan(store.RowStaged, func(_, _ []byte) error { n++; return nil }); err != nil {
+		if err := l.e.shard.Store.Scan(store.RowStaged, func(_, _ []byte) error { n++; return nil }); err != nil {
 			t.Fatal(err)
 		}
 		want(t, "staged", n, 1)
@@ -472,7 +472,7 @@ func TestPurgedDelays(t *testing.T) {
 	l.do(&Level{Level: feature.Max})
 	l.apply(&Publish{Topic: "t", Messages: []NewMessage{{Delay: time.Hour, Body: []byte("m")}}}, &Purge{Topic: "t"})
 	l.checkpoint()
-	if err := l.e.shard.Scan(store.RowStaged, func(key, _ []byte) error { return fmt.Errorf("%x is left", key) }); err != nil {
+	if err := l.e.shard.Store.Scan(store.RowStaged, func(key, _ []byte) error { return fmt.Errorf("%x is left", key) }); err != nil {
 		t.Error("purged by the entry that brought it:", err)
 	}
 	add := l.upload([][]byte{[]byte("f"), []byte("v")})
@@ -583,9 +583,9 @@ func TestSweepOfDeletedTopic(t *testing.T) {
 	l.do(&Publish{Topic: "t", Messages: messages(time.Hour, "m")})
 	l.pass(2 * time.Hour)
 	l.do(&Tick{})
-	s := l.e.shard.CloneState()
+	s := l.e.shard.Store.CloneState()
 	l.do(&TopicDelete{Topic: "t"})
-	batch := l.e.shard.DB.NewBatch()
+	batch := l.e.shard.Store.DB.NewBatch()
 	if _, _, err := checkpoint.Sweep(l.e.shard, batch, &s, checkpoint.NewHorizon(l.e.shard.Store), nil, nil); err != nil {
 		t.Fatal(err)
 	}
@@ -593,7 +593,7 @@ func TestSweepOfDeletedTopic(t *testing.T) {
 		t.Fatal(err)
 	}
 	n := 0
-	if err := l.e.shard.Scan(store.RowBlock, func(_, _ []byte) error { n++; return nil }); err != nil {
+	if err := l.e.shard.Store.Scan(store.RowBlock, func(_, _ []byte) error { n++; return nil }); err != nil {
 		t.Fatal(err)
 	}
 	want(t, "headers", n, 0)
@@ -653,7 +653,7 @@ func TestManyTopicsGo(t *testing.T) {
 	}
 	l.checkpoint()
 	want(t, "deleted", l.do(gone).Count, 99)
-	batch := l.e.shard.DB.NewBatch()
+	batch := l.e.shard.Store.DB.NewBatch()
 	if err := checkpoint.EncodeDirty(l.e.shard, batch); err != nil {
 		t.Fatal(err)
 	}

@@ -188,7 +188,7 @@ func TestStreamOneBlock(t *testing.T) {
 			&Publish{Topic: "s", Messages: messages(0, "b")})
 		again()
 		rows := 0
-		if err := l.e.shard.Scan(store.RowBlock, func(_, _ []byte) error { rows++; return nil }); err != nil {
+		if err := l.e.shard.Store.Scan(store.RowBlock, func(_, _ []byte) error { rows++; return nil }); err != nil {
 			t.Fatal(err)
 		}
 		want(t, "blocks", rows, 2)
@@ -433,7 +433,7 @@ func TestKeyspace(t *testing.T) {
 		want(t, "FLUSHALL", l.ask(Query{Kind: QueryDBSize}).Count, 0)
 		l.checkpoint()
 		for _, kind := range append([]byte{store.RowString, store.RowExpiry}, store.TopicRows...) {
-			if err := l.e.shard.Scan(kind, func(key, _ []byte) error { return fmt.Errorf("left behind: %c %x", kind, key) }); err != nil && (kind != store.RowFloor || !strings.Contains(err.Error(), "0000000000000000")) {
+			if err := l.e.shard.Store.Scan(kind, func(key, _ []byte) error { return fmt.Errorf("left behind: %c %x", kind, key) }); err != nil && (kind != store.RowFloor || !strings.Contains(err.Error(), "0000000000000000")) {
 				t.Error(err)
 			}
 		}

@@ -37,7 +37,7 @@ func passHours(l *testLog, hours int) {
 }
 
 func TestExpiredDeadLetterWaitsForItsPack(t *testing.T) {
-	putBack := func(l *testLog) { l.e.shard.Config.FS.Rename("away", firstPack) }
+	putBack := func(l *testLog) { l.e.shard.Store.Config.FS.Rename("away", firstPack) }
 	// settled checks how many dead letters can be delivered, and that their blocks are reclaimed.
 	settled := func(t *testing.T, l *testLog, deadLetters int) {
 		t.Helper()
@@ -100,7 +100,7 @@ func TestExpiredDeadLetterWaitsForItsPack(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			l, twin := openTwins(t, vfs.NewMem())
-			twin.e.shard.Config.Peers = integrity.Alone{}
+			twin.e.shard.Store.Config.Peers = integrity.Alone{}
 			expireAsDeadLetters(t, twin)
 			expireAsDeadLetters(t, l)
 			want(t, "held blocks", rowCount(t, l.e, store.RowBlock), 11)

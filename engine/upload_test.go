@@ -43,7 +43,7 @@ func rowCount(t *testing.T, e *Engine, kinds ...byte) int {
 	t.Helper()
 	n := 0
 	for _, k := range kinds {
-		if err := e.shard.Scan(k, func(_, _ []byte) error { n++; return nil }); err != nil {
+		if err := e.shard.Store.Scan(k, func(_, _ []byte) error { n++; return nil }); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -362,7 +362,7 @@ func TestPartsAreNotKept(t *testing.T) {
 		t.Errorf("%d bytes are kept of an entry of %d", n, len(entry))
 	}
 	// Without the files only what is in memory can be read.
-	l.e.shard.Packs.Close()
+	l.e.shard.Store.Packs.Close()
 	for topic, want := range map[string]string{"t": "abde", "u": "c"} {
 		got := drain(t, l, topic, "g")
 		for _, body := range strings.Split(want, "") {

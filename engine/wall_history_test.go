@@ -29,7 +29,7 @@ func TestDatesSurviveAnOutage(t *testing.T) {
 		l.apply(&Tick{})
 	}
 	l.restart()
-	want(t, "steps", len(l.e.shard.Walls), store.WallStepsMax)
+	want(t, "steps", len(l.e.shard.Store.Walls), store.WallStepsMax)
 
 	parked, err := l.e.Query(Query{Kind: QueryParked, Topic: "t", Group: "g", Max: 10})
 	if err != nil {

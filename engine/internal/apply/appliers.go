@@ -113,7 +113,7 @@ func infallible[C any](apply func(*shard.Shard, C, *proto.Result)) func(*shard.S
 
 func applyHold(sh *shard.Shard, r proto.Reader, end uint32, res *proto.Result) error {
 	v, publish, _ := r.Hold()
-	if r.Err() != nil || sh.Level < proto.KeyLevel {
+	if r.Err() != nil || sh.Store.Level < proto.KeyLevel {
 		res.Code = errs.BadRequest
 		return nil
 	}
@@ -132,7 +132,7 @@ func applyHold(sh *shard.Shard, r proto.Reader, end uint32, res *proto.Result) e
 
 func applyConditionalPublish(sh *shard.Shard, r proto.Reader, end uint32, res *proto.Result) error {
 	table, key, revision, value := r.DocumentSwap()
-	if r.Failed || sh.Level < feature.Level4 {
+	if r.Failed || sh.Store.Level < feature.Level4 {
 		res.Code = errs.BadRequest
 		return nil
 	}

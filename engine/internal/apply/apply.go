@@ -21,7 +21,7 @@ import (
 // Entry applies the commands of one log entry and appends their results to results. The caller holds Mu exclusively. An error leaves the
 // entry half applied, so the engine must stop.
 func Entry(sh *shard.Shard, index, term uint64, entry []byte, results []proto.Result, fx *proto.Effects) (_ []proto.Result, err error) {
-	defer sh.RecoverPageFault(&err)
+	defer sh.Store.RecoverPageFault(&err)
 	r := proto.NewReader(entry)
 	head, err := proto.ParseEntryHead(&r)
 	if err != nil {
@@ -29,13 +29,13 @@ func Entry(sh *shard.Shard, index, term uint64, entry []byte, results []proto.Re
 	}
 	sh.Begin(index, term, entry, fx)
 	defer sh.End()
-	sh.RaiseStamp(head.Stamp)
+	sh.Store.RaiseStamp(head.Stamp)
 	sh.CloseIdleSessions()
 	if len(sh.Uploads.ByID) > 0 {
-		sh.Uploads.EndUploads(func(u *upload.Upload) bool { return u.Deadline <= sh.Stamp.Cluster })
+		sh.Uploads.EndUploads(func(u *upload.Upload) bool { return u.Deadline <= sh.Store.Stamp.Cluster })
 	}
 	sh.Keyspace.ExpireKeys(sh.DropTopic)
-	if sh.Level < feature.Level4 {
+	if sh.Store.Level < feature.Level4 {
 		sh.Keyspace.SweepKeys()
 	}
 	if err := sh.Delays.PromoteDue(); err != nil {
@@ -54,7 +54,7 @@ func Entry(sh *shard.Shard, index, term uint64, entry []byte, results []proto.Re
 		}
 		if it.Opened {
 			if in = sh.Sessions.ByID[it.Intake]; in != nil {
-				in.LastActive = sh.Stamp.Cluster
+				in.LastActive = sh.Store.Stamp.Cluster
 				in.DropResultsBelow(it.Lowest)
 			}
 		}
@@ -80,7 +80,7 @@ func Entry(sh *shard.Shard, index, term uint64, entry []byte, results []proto.Re
 			}
 		}
 		at := uint32(len(entry) - len(r.Rest) - len(it.Command))
-		sh.Session = it.Intake
+		sh.Store.Session = it.Intake
 		if err := clientCommand(sh, it.Command, at, res); err != nil {
 			return results, err
 		}
@@ -91,7 +91,7 @@ func Entry(sh *shard.Shard, index, term uint64, entry []byte, results []proto.Re
 	}
 	// Delete expired keys only after the commands, and not while the leader holds back writes for a transaction (Fenced), so that a
 	// transaction commits against the rows that the leader validated.
-	if sh.Level >= feature.Level4 && !sh.Fenced {
+	if sh.Store.Level >= feature.Level4 && !sh.Fenced {
 		sh.Keyspace.SweepKeys()
 	}
 	if err := sh.Groups.DropAcknowledged(); err != nil {
@@ -100,9 +100,9 @@ func Entry(sh *shard.Shard, index, term uint64, entry []byte, results []proto.Re
 	if err := sh.WriteEntry(entry); err != nil {
 		return results, err
 	}
-	sh.Chain = ChainHash(sh.Chain, index, entry)
-	sh.Stamp.Cluster += sh.Advance
-	sh.Stamp.Wall += sh.Advance
+	sh.Store.Chain = ChainHash(sh.Store.Chain, index, entry)
+	sh.Store.Stamp.Cluster += sh.Advance
+	sh.Store.Stamp.Wall += sh.Advance
 	if sh.Advance > 0 {
 		for _, in := range sh.Sessions.ByID {
 			in.LastActive += sh.Advance // a jump of the virtual clock must not make client sessions time out
@@ -114,7 +114,7 @@ func Entry(sh *shard.Shard, index, term uint64, entry []byte, results []proto.Re
 		return results, err
 	}
 	sh.Groups.Pager.Trim()
-	sh.LogBytes.Add(int64(len(entry)))
+	sh.Store.LogBytes.Add(int64(len(entry)))
 	sh.Keyspace.Measure()
 	return results, nil
 }
@@ -137,13 +137,13 @@ func applyInit(sh *shard.Shard, c *proto.Init, res *proto.Result) error {
 		return &proto.UnknownError{What: "feature level", Value: uint64(c.Level)}
 	}
 	switch {
-	case sh.ClusterID == "":
-		sh.ClusterID, sh.Secret = c.ClusterID, slices.Clone(c.Secret)
+	case sh.Store.ClusterID == "":
+		sh.Store.ClusterID, sh.Store.Secret = c.ClusterID, slices.Clone(c.Secret)
 		sh.SetLevel(c.Level)
 	case c.Refound:
-		sh.ClusterID = c.ClusterID
+		sh.Store.ClusterID = c.ClusterID
 		if len(c.Secret) > 0 {
-			sh.Secret = slices.Clone(c.Secret)
+			sh.Store.Secret = slices.Clone(c.Secret)
 		}
 		skipCounters(sh.Groups)
 	}
@@ -154,8 +154,8 @@ func applyInit(sh *shard.Shard, c *proto.Init, res *proto.Result) error {
 // could otherwise match another message's lease. The lost log indexes are reused, so message positions within an entry now start at
 // the next multiple of 2^24, which keeps new message IDs distinct from lost ones.
 func skipCounters(gs *group.Set) {
-	gs.Incarnations += store.RecoverySkip
-	gs.IntakeCount += store.RecoverySkip
+	gs.Store.Incarnations += store.RecoverySkip
+	gs.Store.IntakeCount += store.RecoverySkip
 	gs.SkipEpochs()
 }
 
@@ -170,7 +170,7 @@ func applyOpenIntake(sh *shard.Shard, c *proto.OpenIntake, res *proto.Result) {
 			continue
 		}
 		if in.Nonce == c.Nonce {
-			in.LastActive = sh.Stamp.Cluster
+			in.LastActive = sh.Store.Stamp.Cluster
 			res.Intake, res.Repeat = id, true
 			continue
 		}
@@ -179,34 +179,34 @@ func applyOpenIntake(sh *shard.Shard, c *proto.OpenIntake, res *proto.Result) {
 	if res.Intake != 0 {
 		return
 	}
-	sh.IntakeCount++
-	id := proto.IntakeID(sh.IntakeCount)
-	sh.Sessions.ByID[id] = &session.Session{ID: id, Node: c.Node, Nonce: c.Nonce, LastActive: sh.Stamp.Cluster}
+	sh.Store.IntakeCount++
+	id := proto.IntakeID(sh.Store.IntakeCount)
+	sh.Sessions.ByID[id] = &session.Session{ID: id, Node: c.Node, Nonce: c.Nonce, LastActive: sh.Store.Stamp.Cluster}
 	res.Intake = id
 }
 
 func applyShrink(sh *shard.Shard, c *proto.Shrink, res *proto.Result) {
-	i := slices.Index(sh.InSync.Nodes, c.Node)
+	i := slices.Index(sh.Store.InSync.Nodes, c.Node)
 	switch {
-	case c.Epoch != sh.InSync.Epoch:
+	case c.Epoch != sh.Store.InSync.Epoch:
 		res.Code = errs.Conflict
 	case i < 0:
-	case len(sh.InSync.Nodes) == 1:
+	case len(sh.Store.InSync.Nodes) == 1:
 		res.Code = errs.Precondition
 	default:
-		setInSync(sh.Store, slices.Delete(slices.Clone(sh.InSync.Nodes), i, i+1))
+		setInSync(sh.Store, slices.Delete(slices.Clone(sh.Store.InSync.Nodes), i, i+1))
 	}
 }
 
 func applyExpand(sh *shard.Shard, c *proto.Expand, res *proto.Result) {
 	switch {
-	case c.Epoch != sh.InSync.Epoch:
+	case c.Epoch != sh.Store.InSync.Epoch:
 		res.Code = errs.Conflict
-	case slices.Contains(sh.InSync.Nodes, c.Node):
-	case !slices.Contains(sh.Members, proto.Member{ID: c.Node, Voter: true}):
+	case slices.Contains(sh.Store.InSync.Nodes, c.Node):
+	case !slices.Contains(sh.Store.Members, proto.Member{ID: c.Node, Voter: true}):
 		res.Code = errs.Precondition
 	default:
-		set := append(slices.Clone(sh.InSync.Nodes), c.Node)
+		set := append(slices.Clone(sh.Store.InSync.Nodes), c.Node)
 		slices.Sort(set)
 		setInSync(sh.Store, set)
 	}
@@ -228,7 +228,7 @@ func applyLevel(sh *shard.Shard, c *proto.Level, _ *proto.Result) error {
 	if c.Level > feature.Max {
 		return &proto.UnknownError{What: "feature level", Value: uint64(c.Level)}
 	}
-	if c.Level > sh.Level {
+	if c.Level > sh.Store.Level {
 		sh.SetLevel(c.Level)
 	}
 	return nil

@@ -32,7 +32,7 @@ func applyExec(sh *shard.Shard, x proto.Reader, end uint32, res *proto.Result) e
 	for i := range items {
 		upload, large, err := items[i].Check()
 		// An older release rejects a whole transaction that has an unknown command, so this one must too.
-		if err != nil || !items[i].Read && proto.Kind(items[i].Bytes[0]).Level() > max(sh.Level, 1) {
+		if err != nil || !items[i].Read && proto.Kind(items[i].Bytes[0]).Level() > max(sh.Store.Level, 1) {
 			res.Code = errs.BadRequest
 			return nil
 		}
@@ -41,7 +41,7 @@ func applyExec(sh *shard.Shard, x proto.Reader, end uint32, res *proto.Result) e
 			return nil
 		}
 	}
-	if res.Code = sh.Keyspace.CheckWatches(watches, sh.Stamp.Cluster); res.Code != errs.OK {
+	if res.Code = sh.Keyspace.CheckWatches(watches, sh.Store.Stamp.Cluster); res.Code != errs.OK {
 		return nil
 	}
 	if keys.Admit(sh.Keyspace) != nil {
@@ -51,12 +51,12 @@ func applyExec(sh *shard.Shard, x proto.Reader, end uint32, res *proto.Result) e
 	// Earlier commands of this log entry do not count against the transaction's write budget, so that they cannot make it fail halfway.
 	sh.Keyspace.RowBytesExempt = sh.Keyspace.Rows.EntryBytes()
 	out := &proto.StreamResult{Exec: make([]proto.ExecResult, len(items))}
-	answers := sh.Effects != nil && sh.Effects.Answer
-	recorded := sh.Level >= feature.Level3 && !slices.ContainsFunc(items, proto.ExecItem.ReadsTopics)
+	answers := sh.Store.Effects != nil && sh.Store.Effects.Answer
+	recorded := sh.Store.Level >= feature.Level3 && !slices.ContainsFunc(items, proto.ExecItem.ReadsTopics)
 	// A transaction's writes and reads have separate reply size budgets. What the writes may return affects replicated state, so it must
 	// not depend on the reads, which may run only on the node that replies.
-	sh.ExecBudget = &proto.ReplyBudget{Left: proto.ExecReplyBytes, Shared: true}
-	defer func() { sh.ExecBudget, sh.Keyspace.RowBytesExempt = nil, 0 }()
+	sh.Store.ExecBudget = &proto.ReplyBudget{Left: proto.ExecReplyBytes, Shared: true}
+	defer func() { sh.Store.ExecBudget, sh.Keyspace.RowBytesExempt = nil, 0 }()
 	reads := proto.ReplyBudget{Left: proto.AnswerBytes}
 	last := len(items) - 1 // index of the last write
 	for last >= 0 && items[last].Read {
@@ -71,7 +71,7 @@ func applyExec(sh *shard.Shard, x proto.Reader, end uint32, res *proto.Result) e
 		it, r := &items[i], &out.Exec[i]
 		*proto.Unrecorded(r) = it.Read && !recorded
 		room := &reads
-		if it.Read && i < last && !short && sh.Level >= feature.Level2 {
+		if it.Read && i < last && !short && sh.Store.Level >= feature.Level2 {
 			left := before.Left
 			whole, err := readFits(sh, it, &before)
 			if before.Left == left {
@@ -132,7 +132,7 @@ func readFits(sh *shard.Shard, it *proto.ExecItem, room *proto.ReplyBudget) (boo
 	default:
 		return true, nil
 	}
-	q.Now = sh.Stamp.Cluster
+	q.Now = sh.Store.Stamp.Cluster
 	a, err := stream.AnswerStream(sh, &q, room)
 	if err != nil {
 		if errs.CodeOf(err) == errs.Internal {
@@ -162,7 +162,7 @@ func execRead(sh *shard.Shard, it *proto.ExecItem, r *proto.ExecResult, room *pr
 		r.Result.Code = errs.ReplyTooLarge
 		return nil
 	}
-	q.Now = sh.Stamp.Cluster
+	q.Now = sh.Store.Stamp.Cluster
 	var a proto.Answer
 	if settings {
 		a, _, err = queue.Query(sh, &q)
@@ -182,7 +182,7 @@ func execRead(sh *shard.Shard, it *proto.ExecItem, r *proto.ExecResult, room *pr
 		return nil
 	}
 	r.Answer = &a
-	if a.Stream != nil && sh.Level >= feature.Level2 {
+	if a.Stream != nil && sh.Store.Level >= feature.Level2 {
 		room.Left -= int64(*proto.AnswerWork(a.Stream)) // the keys that the query examined also count against the reply budget
 	}
 	return nil
@@ -194,7 +194,7 @@ func applyUploaded(sh *shard.Shard, c *proto.Uploaded, res *proto.Result) error 
 	case c.Bytes > limits.BulkWriteBytesMax:
 		res.Code = errs.BadRequest
 		return nil
-	case sh.Level < feature.Level3:
+	case sh.Store.Level < feature.Level3:
 		res.Code = errs.Unsupported
 		return nil
 	case u == nil || u.Topic != 0:

@@ -25,11 +25,11 @@ const stepReplyBytes = 1 << 20
 // clientCommand applies one command of the log entry. It leaves the command unapplied if it, or an earlier one of its client session,
 // exceeds the entry's work budget.
 func clientCommand(sh *shard.Shard, cmd []byte, at uint32, res *proto.Result) error {
-	if sh.Level < feature.Level4 || sh.Session == 0 || len(cmd) < 2 || proto.Kind(cmd[0]) == proto.CmdTransaction {
+	if sh.Store.Level < feature.Level4 || sh.Store.Session == 0 || len(cmd) < 2 || proto.Kind(cmd[0]) == proto.CmdTransaction {
 		return Command(sh, cmd, at, res)
 	}
 	kind, oversized := proto.Kind(cmd[0]), false
-	if !sh.Keyspace.Halt.Covers(sh.Term, sh.Session) {
+	if !sh.Keyspace.Halt.Covers(sh.Store.Term, sh.Store.Session) {
 		if kind != proto.CmdUploaded && kind != proto.CmdExec && !proto.KeyCommand(kind) {
 			return Command(sh, cmd, at, res)
 		}
@@ -40,7 +40,7 @@ func clientCommand(sh *shard.Shard, cmd []byte, at uint32, res *proto.Result) er
 			}
 			oversized = true
 		}
-		sh.Keyspace.Halt.Add(sh.Term, sh.Index, sh.Session)
+		sh.Keyspace.Halt.Add(sh.Store.Term, sh.Store.Index, sh.Store.Session)
 	}
 	if *res = (proto.Result{Code: errs.Overloaded, Parked: true}); oversized {
 		res.Count = 1

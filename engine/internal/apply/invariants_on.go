@@ -20,23 +20,23 @@ const Invariants = true
 func CheckInvariants(sh *shard.Shard) {
 	assert := func(ok bool, name string, args ...any) {
 		if !ok {
-			panic(fmt.Sprintf("engine: invariant %s does not hold after entry %d: %v", name, sh.Index, args))
+			panic(fmt.Sprintf("engine: invariant %s does not hold after entry %d: %v", name, sh.Store.Index, args))
 		}
 	}
 	sh.Topics.CheckInvariants(assert)
 	sh.Groups.CheckInvariants(assert)
 	for _, t := range sh.Topics.ByInc {
-		if sh.Level >= feature.Level3 {
+		if sh.Store.Level >= feature.Level3 {
 			s := sh.Keyspace.Stat(t.Name, 0)
 			assert(s.Kind == kv.KindStream && s.Expiry == kv.Expiry{At: t.ExpireAt(), Wall: t.ExpireWall()}, "I22", t.Name, s)
 		}
 	}
 	for id, in := range sh.Sessions.ByID {
-		assert(in.ID == id && uint64(id) <= sh.IntakeCount && in.Lowest <= in.High && in.High-in.Lowest <= limits.IntakeOpenMax, "I10", id)
-		assert(sh.Stamp.Cluster-in.LastActive <= sh.Advance+limits.IntakeSilenceMax.Milliseconds(), "I10", id)
+		assert(in.ID == id && uint64(id) <= sh.Store.IntakeCount && in.Lowest <= in.High && in.High-in.Lowest <= limits.IntakeOpenMax, "I10", id)
+		assert(sh.Store.Stamp.Cluster-in.LastActive <= sh.Advance+limits.IntakeSilenceMax.Milliseconds(), "I10", id)
 	}
-	assert(slices.IsSorted(sh.InSync.Nodes), "I11", sh.InSync)
-	for _, n := range sh.InSync.Nodes {
-		assert(slices.Contains(sh.Members, proto.Member{ID: n, Voter: true}), "I11", n)
+	assert(slices.IsSorted(sh.Store.InSync.Nodes), "I11", sh.Store.InSync)
+	for _, n := range sh.Store.InSync.Nodes {
+		assert(slices.Contains(sh.Store.Members, proto.Member{ID: n, Voter: true}), "I11", n)
 	}
 }

@@ -39,7 +39,7 @@ func upToDate(sh *shard.Shard, k *kv.Keyspace, c *proto.ScriptEffects) bool {
 	}
 	for _, read := range c.Reads {
 		version, expiresAt := KeyVersion(sh.Topics, k, store.KeyOf(read.Key))
-		if version != read.Version || expiresAt != 0 && expiresAt <= sh.Stamp.Cluster {
+		if version != read.Version || expiresAt != 0 && expiresAt <= sh.Store.Stamp.Cluster {
 			return false
 		}
 	}
@@ -48,7 +48,7 @@ func upToDate(sh *shard.Shard, k *kv.Keyspace, c *proto.ScriptEffects) bool {
 
 func applyScriptEffects(sh *shard.Shard, r proto.Reader, end uint32, res *proto.Result) error {
 	c := proto.DecodeScriptEffects(&r).(*proto.ScriptEffects)
-	if r.Err() != nil || sh.Level < feature.Level3 {
+	if r.Err() != nil || sh.Store.Level < feature.Level3 {
 		res.Code = errs.BadRequest
 		return nil
 	}

@@ -14,7 +14,7 @@ func applySeal(sh *shard.Shard, r proto.Reader, end uint32, res *proto.Result) e
 	var v proto.SealView
 	v.Parse(&r)
 	switch {
-	case r.Err() != nil || sh.Level < feature.Level4 || v.Op >= seal.Converge && sh.Level < feature.Level5:
+	case r.Err() != nil || sh.Store.Level < feature.Level4 || v.Op >= seal.Converge && sh.Store.Level < feature.Level5:
 		res.Code = errs.BadRequest
 	case v.Op == seal.Renew:
 		renewDropLease(sh, &v)
@@ -64,9 +64,9 @@ func storeSeal(sh *shard.Shard, name string, s seal.Record) errs.Code {
 	seals := s.Mode != seal.Open && !sh.Documents.Sealed(name)
 	_, recorded := sh.Documents.SealRecord(name)
 	switch t := sh.Topics.ByName[name]; {
-	case !recorded && (!sh.ValidTopicName(name) || sh.Hidden(name)):
+	case !recorded && (!sh.Store.ValidTopicName(name) || sh.Store.Hidden(name)):
 		return errs.InvalidName
-	case seals && (t != nil && t.Usage().Streamed || sh.Keyspace.HoldsValue(name, sh.Stamp.Cluster)):
+	case seals && (t != nil && t.Usage().Streamed || sh.Keyspace.HoldsValue(name, sh.Store.Stamp.Cluster)):
 		return errs.Precondition
 	case !recorded && !sh.Documents.ReserveSeal():
 		return errs.TooManyTopics
@@ -74,8 +74,8 @@ func storeSeal(sh *shard.Shard, name string, s seal.Record) errs.Code {
 	if seals {
 		// The leader may have run a transaction on this key without the seal. Changing the hash of the rows makes its commit fail.
 		sh.Keyspace.Rows.Hash++
-		if sh.NoteKey(name); sh.Effects != nil {
-			sh.Effects.Appended = append(sh.Effects.Appended, name) // wakes a blocked XREAD, which then fails
+		if sh.Store.NoteKey(name); sh.Store.Effects != nil {
+			sh.Store.Effects.Appended = append(sh.Store.Effects.Appended, name) // wakes a blocked XREAD, which then fails
 		}
 	}
 	sh.Documents.SetSeal(name, s)

@@ -20,7 +20,7 @@ import (
 
 func applyTransaction(sh *shard.Shard, r proto.Reader, end uint32, res *proto.Result) error {
 	decoded := proto.DecodeTransaction(&r)
-	if r.Err() != nil || sh.Level < feature.Level4 {
+	if r.Err() != nil || sh.Store.Level < feature.Level4 {
 		res.Code = errs.BadRequest
 		return nil
 	}
@@ -82,12 +82,12 @@ const (
 )
 
 func applyCommit(c *proto.TransactionCommit, sh *shard.Shard, end uint32) error {
-	sh.ScriptTime = c.StreamGuard.At
+	sh.Store.ScriptTime = c.StreamGuard.At
 	err := applyStreamChanges(sh, c.Changes, end)
 	if err == nil && c.Staged != 0 {
 		err = applyUploadedChanges(sh, sh.Uploads.Staged.Delta.TakeStreamChanges())
 	}
-	if sh.ScriptTime = (proto.Stamp{}); err != nil {
+	if sh.Store.ScriptTime = (proto.Stamp{}); err != nil {
 		return err
 	}
 	if u := sh.Uploads.ByID[c.Staged]; u != nil {
@@ -95,7 +95,7 @@ func applyCommit(c *proto.TransactionCommit, sh *shard.Shard, end uint32) error 
 			sh.Uploads.Staged.Delta.CopyTo(rowWriter{sh})
 		} else {
 			sh.Keyspace.Splice(sh.Uploads.Staged.Delta, uint64(u.CRC))
-			sh.DirtyBytes.Add(sh.Config.CheckpointDirtyBytes)
+			sh.Store.DirtyBytes.Add(sh.Store.Config.CheckpointDirtyBytes)
 		}
 		sh.Uploads.EndUpload(u, true)
 	}
@@ -211,5 +211,5 @@ func GuardHolds(sh *shard.Shard, g *proto.StreamGuard) bool {
 		return t == nil || group.Of(t).ByInc[v.Group] == nil || group.Of(t).ByInc[v.Group].Version() != v.Version || sh.Groups.Limit.Full != g.Crowded
 	}
 	ended := func(id uint64) bool { return sh.Uploads.ByID[id] == nil }
-	return (g.Until == 0 || sh.Stamp.Cluster < g.Until) && !slices.ContainsFunc(g.Groups, changed) && !slices.ContainsFunc(g.Uploads, ended)
+	return (g.Until == 0 || sh.Store.Stamp.Cluster < g.Until) && !slices.ContainsFunc(g.Groups, changed) && !slices.ContainsFunc(g.Uploads, ended)
 }

@@ -21,7 +21,7 @@ func FirstUndelivered(ts *topic.Set, g *group.Group, off uint64, now int64, appl
 // FirstUnread returns the first live, undelivered message at or after off, in a bounded scan. With pending set it also returns pending
 // messages that XREADGROUP would redeliver.
 func FirstUnread(ts *topic.Set, g *group.Group, off uint64, now int64, pending, apply bool) (*block.Block, uint32, error) {
-	for looks, skips := group.SkipsMax, ts.ScanLimit(); ; skips-- {
+	for looks, skips := group.SkipsMax, ts.Store.ScanLimit(); ; skips-- {
 		b, i, err := ts.FirstLive(g.Topic, g.BlockHint(), off, now, apply)
 		if err != nil || b == nil {
 			return nil, 0, err
@@ -47,7 +47,7 @@ func FirstUnread(ts *topic.Set, g *group.Group, off uint64, now int64, pending, 
 
 // FirstUndeliveredOf returns the first live, undelivered message of a deployment below offset end. Its scan is bounded.
 func FirstUndeliveredOf(gs *group.Set, g *group.Group, dep, end uint64, now int64) (*block.Block, uint32, error) {
-	return firstUndeliveredWithin(gs, g, dep, 0, end, gs.ScanLimit(), now)
+	return firstUndeliveredWithin(gs, g, dep, 0, end, gs.Store.ScanLimit(), now)
 }
 
 // FirstUndeliveredFrom returns the first live, undelivered message of a deployment in [off, end), or a nil block. Its scan is not bounded.

@@ -14,37 +14,37 @@ import (
 
 // Write makes a checkpoint and waits until it is durable. It blocks Apply only while it encodes the changed state.
 func Write(sh *shard.Shard) (proto.Meta, error) {
-	sh.CheckpointMu.Lock()
-	defer sh.CheckpointMu.Unlock()
+	sh.Store.CheckpointMu.Lock()
+	defer sh.Store.CheckpointMu.Unlock()
 	return checkpointLocked(sh)
 }
 
 func checkpointLocked(sh *shard.Shard) (proto.Meta, error) {
-	if err := sh.Err(); err != nil {
+	if err := sh.Store.Err(); err != nil {
 		return proto.Meta{}, err
 	}
-	if sh.Installed != nil {
+	if sh.Store.Installed != nil {
 		// A snapshot was installed but not yet loaded by Reopen. It supersedes the in-memory state, so there is nothing to checkpoint.
-		return sh.Installed.Meta(), nil
+		return sh.Store.Installed.Meta(), nil
 	}
-	sh.DBMu.RLock()
-	defer sh.DBMu.RUnlock()
-	sh.Mu.Lock()
-	d := sh.Durable.Load()
-	current := d != nil && d.Index == sh.Index && !sh.Packs.Damage.RewriteRequested()
-	sh.Mu.Unlock()
+	sh.Store.DBMu.RLock()
+	defer sh.Store.DBMu.RUnlock()
+	sh.Store.Mu.Lock()
+	d := sh.Store.Durable.Load()
+	current := d != nil && d.Index == sh.Store.Index && !sh.Store.Packs.Damage.RewriteRequested()
+	sh.Store.Mu.Unlock()
 	if !current {
 		if err := write(sh); err != nil {
-			sh.Fail(err)
+			sh.Store.Fail(err)
 			return proto.Meta{}, err
 		}
 	}
-	return sh.DurableMeta(), nil
+	return sh.Store.DurableMeta(), nil
 }
 
 // write makes a checkpoint, with CheckpointMu and DBMu held. An error is fatal.
 func write(sh *shard.Shard) error {
-	sh.AwaitCompactions()
+	sh.Store.AwaitCompactions()
 	h, err := copyEarly(sh.Groups)
 	if err != nil {
 		return err
@@ -52,17 +52,17 @@ func write(sh *shard.Shard) error {
 	if err := cmp.Or(h.holdPacks(sh.Topics), sh.Uploads.HoldParts(h.messages)); err != nil {
 		return err
 	}
-	batch := sh.DB.NewBatch()
+	batch := sh.Store.DB.NewBatch()
 	defer func() { _ = batch.Close() }()
 	rewritten, gone, err := rewritePacks(sh.Uploads, batch, h)
 	if err != nil {
 		return err
 	}
 	nextKeys := dedup.NewTable(sh.Dedup.KeysTaken) // the next table of new idempotency keys, sized for as many as the previous checkpoint wrote
-	sh.Mu.Lock()
-	s := sh.CloneState()
+	sh.Store.Mu.Lock()
+	s := sh.Store.CloneState()
 	sh.Dedup.NewKeys, sh.Dedup.LeavingKeys = nextKeys, sh.Dedup.NewKeys
-	packs, err := sh.CheckpointPacks(batch, h.tick, rewritten)
+	packs, err := sh.Store.CheckpointPacks(batch, h.tick, rewritten)
 	var copies CopyWork
 	if err == nil {
 		copies, err = GatherCopies(sh.Groups, batch)
@@ -72,8 +72,8 @@ func write(sh *shard.Shard) error {
 		err = EncodeDirty(sh, batch)
 	}
 	removed := sh.Topics.TakeRemoved()
-	logBytes, dirt := sh.LogBytes.Load(), sh.DirtyBytes.Load()
-	sh.Mu.Unlock()
+	logBytes, dirt := sh.Store.LogBytes.Load(), sh.Store.DirtyBytes.Load()
+	sh.Store.Mu.Unlock()
 
 	if err != nil {
 		return err
@@ -89,10 +89,10 @@ func write(sh *shard.Shard) error {
 	if err != nil {
 		return err
 	}
-	sh.Mu.Lock()
+	sh.Store.Mu.Lock()
 	releaseKeys()
 	sh.Uploads.DropLarge(batch, gone)
-	sh.Mu.Unlock()
+	sh.Store.Mu.Unlock()
 	if err := sh.Delays.RemoveCancelledRows(batch, &s); err != nil {
 		return err
 	}
@@ -108,30 +108,30 @@ func write(sh *shard.Shard) error {
 	}
 	// Release the write buffer's copy of the checkpointed keyspace rows. Pebble now has them, and they would otherwise be in memory twice
 	// during the flush.
-	sh.Mu.Lock()
+	sh.Store.Mu.Lock()
 	sh.Keyspace.Rows.Release()
 	sh.Keyspace.Frozen = nil
-	sh.Mu.Unlock()
+	sh.Store.Mu.Unlock()
 	err = dropCopies(sh.Topics, &copies)
 	if err == nil {
-		err = sh.Flush()
+		err = sh.Store.Flush()
 	}
 	if err == nil {
-		err = sh.WriteDurable(&s)
+		err = sh.Store.WriteDurable(&s)
 	}
 	if err != nil {
 		return err
 	}
-	sh.Mu.Lock()
+	sh.Store.Mu.Lock()
 	sh.Delays.EndCheckpoint()
 	sh.Groups.Pager.Saved()
 	sh.Topics.AdvanceFloors(floors)
-	sh.Mu.Unlock()
-	sh.Swept = swept
-	sh.Durable.Store(&s)
+	sh.Store.Mu.Unlock()
+	sh.Store.Swept = swept
+	sh.Store.Durable.Store(&s)
 	packs.Finish()
-	sh.LogBytes.Add(-logBytes)
-	sh.DirtyBytes.Add(-dirt)
+	sh.Store.LogBytes.Add(-logBytes)
+	sh.Store.DirtyBytes.Add(-dirt)
 	if err := sh.Delays.Compact(); err != nil {
 		return fmt.Errorf("engine: compacting delayed messages: %w", err)
 	}
@@ -145,9 +145,9 @@ func EncodeDirty(sh *shard.Shard, batch *pebble.Batch) error {
 	deleted := sh.Topics.SaveRemoved(batch)
 	sh.Groups.SaveRemoved(batch)
 	if len(sh.Uploads.DeadParts) > 0 {
-		sh.Packs.Loosen()
+		sh.Store.Packs.Loosen()
 	}
-	w := store.CheckpointWriter{Batch: batch, Keys: sh.Layout, State: &sh.State, Previous: cmp.Or(sh.Durable.Load(), &store.State{})}
+	w := store.CheckpointWriter{Batch: batch, Keys: sh.Store.Layout, State: &sh.Store.State, Previous: cmp.Or(sh.Store.Durable.Load(), &store.State{})}
 	for _, p := range sh.Parts() {
 		p.Save(&w)
 	}
@@ -160,6 +160,6 @@ func EncodeDirty(sh *shard.Shard, batch *pebble.Batch) error {
 	}
 	sh.Keyspace.SaveStrings(batch)
 	sh.Groups.Save(batch)
-	sh.Put(batch, sh.State.AppendRow(sh.RowBuf[:0]), store.RowState)
+	sh.Store.Put(batch, sh.Store.State.AppendRow(sh.Store.RowBuf[:0]), store.RowState)
 	return nil
 }

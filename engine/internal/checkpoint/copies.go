@@ -65,7 +65,7 @@ func mayKeep(t *topic.Topic) bool {
 // wordsToCheck returns the ranges of 64 offsets in which a dead-letter copy may have to be written or deleted. In each range, mask has a
 // bit for each offset that needs a copy now.
 func wordsToCheck(gs *group.Set) (words []copyWord, err error) {
-	defer gs.RecoverPageFault(&err)
+	defer gs.Store.RecoverPageFault(&err)
 	for _, inc := range order.SortedWhere(gs.Topics.ByInc, mayKeep) {
 		t := gs.Topics.ByInc[inc]
 		var parking []*group.Group // the groups that retain dead letters past their expiry; usually few
@@ -119,19 +119,19 @@ const EarlyWords = 64
 // copyEarly makes the dead-letter copies that are needed now, and returns what the checkpoint may
 // reclaim. It makes a few thousand at a time, because one settings change can dead-letter millions.
 func copyEarly(gs *group.Set) (*Horizon, error) {
-	gs.Mu.Lock()
+	gs.Store.Mu.Lock()
 	h := NewHorizon(gs.Store)
 	words, err := wordsToCheck(gs)
-	gs.Mu.Unlock()
+	gs.Store.Mu.Unlock()
 	if err != nil {
 		return nil, err
 	}
 	for words := range slices.Chunk(words, EarlyWords) {
 		var work CopyWork
-		gs.Mu.Lock()
-		work.indexed = gs.Level >= feature.Level3
+		gs.Store.Mu.Lock()
+		work.indexed = gs.Store.Level >= feature.Level3
 		work.Missing, err = missingCopies(gs, words)
-		gs.Mu.Unlock()
+		gs.Store.Mu.Unlock()
 		if err == nil {
 			err = writeCopies(gs.Topics, &work, h)
 		}
@@ -144,7 +144,7 @@ func copyEarly(gs *group.Set) (*Horizon, error) {
 
 // GatherCopies finds the dead-letter copies that are missing or obsolete as of the checkpoint. Mu is held.
 func GatherCopies(gs *group.Set, batch *pebble.Batch) (work CopyWork, err error) {
-	work.indexed = gs.Level >= feature.Level3
+	work.indexed = gs.Store.Level >= feature.Level3
 	words, err := wordsToCheck(gs)
 	if err != nil {
 		return work, err
@@ -192,12 +192,12 @@ func loadItems(ts *topic.Set, items []keptItem, h *Horizon) (loaded []keptItem, 
 			// A record is not found if the payload came from a node that has copied and dropped it.
 			err := ts.LoadAll(ds)
 			waits := errors.Is(err, integrity.ErrUnavailable) || errs.CodeOf(err) == errs.MessageNotFound
-			if err != nil && (!waits || ts.Config.Peers == nil) {
+			if err != nil && (!waits || ts.Store.Config.Peers == nil) {
 				return nil, err
 			}
 		}
 		for i, k := range items[:n] {
-			if k.d = ds[i]; k.d.Body != nil || !h.blocks[k.block()] && fetchCopy(ts.Config.Peers, &k.d) {
+			if k.d = ds[i]; k.d.Body != nil || !h.blocks[k.block()] && fetchCopy(ts.Store.Config.Peers, &k.d) {
 				loaded = append(loaded, k)
 			} else {
 				h.hold(&k)
@@ -232,14 +232,14 @@ func writeCopies(ts *topic.Set, work *CopyWork, h *Horizon) error {
 	if len(work.Missing) == 0 {
 		return nil
 	}
-	batch := ts.DB.NewBatch()
+	batch := ts.Store.DB.NewBatch()
 	defer func() { _ = batch.Close() }()
 	for items := range slices.Chunk(work.Missing, 64) {
 		items, err := loadItems(ts, items, h)
 		if err != nil {
 			return fmt.Errorf("engine: copying parked messages: %w", err)
 		}
-		ts.Mu.Lock()
+		ts.Store.Mu.Lock()
 		for _, k := range items {
 			if ts.ByInc[k.topic.Inc] != k.topic {
 				continue
@@ -248,7 +248,7 @@ func writeCopies(ts *topic.Set, work *CopyWork, h *Horizon) error {
 				k.topic.NoteUnindexed(k.d.ID, k.d.Receipt.Offset)
 			}
 		}
-		ts.Mu.Unlock()
+		ts.Store.Mu.Unlock()
 		for i := range items {
 			items[i].put(ts.Store, batch, work.indexed)
 		}
@@ -262,12 +262,12 @@ func writeCopies(ts *topic.Set, work *CopyWork, h *Horizon) error {
 // dropCopies deletes the obsolete dead-letter copies, without holding Mu. Its batches follow the checkpoint's, so they are durable only if
 // the checkpoint is. Copies left behind by a crash are found at the next start.
 func dropCopies(ts *topic.Set, work *CopyWork) error {
-	ts.Mu.Lock()
+	ts.Store.Mu.Lock()
 	for _, t := range work.migrated {
 		t.CopiesIndexed()
 	}
-	ts.Mu.Unlock()
-	batch := ts.DB.NewBatch()
+	ts.Store.Mu.Unlock()
+	batch := ts.Store.DB.NewBatch()
 	defer func() { _ = batch.Close() }()
 	for _, w := range work.obsolete {
 		var ids []proto.MessageID
@@ -279,16 +279,16 @@ func dropCopies(ts *topic.Set, work *CopyWork) error {
 			}
 			if found {
 				ids = append(ids, d.ID)
-				_ = batch.Delete(ts.Key(store.RowKept, w.topic.Inc, off), nil)
+				_ = batch.Delete(ts.Store.Key(store.RowKept, w.topic.Inc, off), nil)
 				// Delete the row that indexes the dead-letter copy by message ID at every feature level: a level 3 checkpoint that a crash
 				// interrupted may have left one.
-				_ = batch.Delete(ts.Layout.KeptIDKey(w.topic.Inc, d.ID), nil)
+				_ = batch.Delete(ts.Store.Layout.KeptIDKey(w.topic.Inc, d.ID), nil)
 			}
 		}
 		if !work.indexed {
-			ts.Mu.Lock()
+			ts.Store.Mu.Lock()
 			w.topic.DropUnindexed(ids)
-			ts.Mu.Unlock()
+			ts.Store.Mu.Unlock()
 		}
 		if err := commitCopies(batch, false); err != nil {
 			return err

@@ -32,10 +32,10 @@ func closeSide(st *store.Store) {
 
 // SupplyRows answers a request for rows of an open ExportRows.
 func SupplyRows(sh *shard.Shard, request []byte) (response []byte, err error) {
-	st := sideStore(sh.Config)
+	st := sideStore(sh.Store.Config)
 	defer closeSide(st)
 	defer st.RecoverCorruption(&err)
-	if st.DB, err = pebble.Open(sh.ExportDir(), st.PebbleOptions(true)); err != nil {
+	if st.DB, err = pebble.Open(sh.Store.ExportDir(), st.PebbleOptions(true)); err != nil {
 		return nil, err
 	}
 	return rowsync.Serve(st.DB, request)
@@ -44,7 +44,7 @@ func SupplyRows(sh *shard.Shard, request []byte) (response []byte, err error) {
 // pullRows gives an install that has received no files its database: hard links to this node's
 // tables, and above them the rows in which the sender differs. The caller holds CheckpointMu.
 func pullRows(in *Install, sources integrity.Sources) (fetched int64, err error) {
-	st := sideStore(in.sh.Config)
+	st := sideStore(in.sh.Store.Config)
 	defer func() {
 		if _, short := errors.AsType[*integrity.RoomError](err); err != nil && !short {
 			err = fmt.Errorf("engine: updating this node's rows: %s", err.Error()) // not the snapshot's corruption
@@ -68,9 +68,9 @@ func pullRows(in *Install, sources integrity.Sources) (fetched int64, err error)
 
 // linkTables copies the open database into the install or, if it is empty, that of the last donor.
 func linkTables(in *Install, donors []string) error {
-	fs := in.sh.Config.FS
-	if in.sh.DurableMeta().Index > 0 || len(donors) == 0 {
-		return cmp.Or(fs.RemoveAll(in.dir), in.sh.DB.Checkpoint(in.dir))
+	fs := in.sh.Store.Config.FS
+	if in.sh.Store.DurableMeta().Index > 0 || len(donors) == 0 {
+		return cmp.Or(fs.RemoveAll(in.dir), in.sh.Store.DB.Checkpoint(in.dir))
 	}
 	gen, _, err := store.ReadCurrent(fs, donors[len(donors)-1])
 	if err != nil {

@@ -41,10 +41,10 @@ type link struct {
 
 // openDonors returns the open generation, and all those in dirs. The caller holds CheckpointMu.
 func openDonors(sh *shard.Shard, dirs []string) []*donor {
-	config := sh.Config
-	own := &donor{st: sh.Store, dir: config.FS.PathJoin(config.Dir, store.GenerationName(sh.Gen)),
-		through: sh.DurableMeta().Index, listed: make(map[uint64]pack.File), links: make(map[uint64]*link)}
-	for _, f := range sh.Packs.Durable() {
+	config := sh.Store.Config
+	own := &donor{st: sh.Store, dir: config.FS.PathJoin(config.Dir, store.GenerationName(sh.Store.Gen)),
+		through: sh.Store.DurableMeta().Index, listed: make(map[uint64]pack.File), links: make(map[uint64]*link)}
+	for _, f := range sh.Store.Packs.Durable() {
 		own.listed[f.Number] = f
 	}
 	donors := []*donor{own}

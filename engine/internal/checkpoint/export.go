@@ -39,32 +39,34 @@ func ExportTo(sh *shard.Shard, dir string, fresh bool) (*Export, error) {
 
 // ExportRows exports the durable checkpoint without listing its packs in Files. The receiver asks
 // for the payloads that it lacks: see SupplyPayloads. Packs may be missing or damaged.
-func ExportRows(sh *shard.Shard) (*Export, error) { return export(sh, sh.ExportDir(), false, false) }
+func ExportRows(sh *shard.Shard) (*Export, error) {
+	return export(sh, sh.Store.ExportDir(), false, false)
+}
 
 func export(sh *shard.Shard, dir string, fresh, withPacks bool) (*Export, error) {
-	sh.CheckpointMu.Lock()
-	defer sh.CheckpointMu.Unlock()
-	if err := sh.Err(); err != nil {
+	sh.Store.CheckpointMu.Lock()
+	defer sh.Store.CheckpointMu.Unlock()
+	if err := sh.Store.Err(); err != nil {
 		return nil, err
 	}
-	if sh.Installed != nil && fresh {
+	if sh.Store.Installed != nil && fresh {
 		return nil, errors.New("engine: a snapshot is being installed")
 	}
-	if fresh || sh.Durable.Load() == nil {
+	if fresh || sh.Store.Durable.Load() == nil {
 		if _, err := checkpointLocked(sh); err != nil {
 			return nil, err
 		}
 	}
-	fs := sh.Config.FS
-	x := &Export{Meta: sh.Durable.Load().Meta(), fs: fs, dir: dir}
+	fs := sh.Store.Config.FS
+	x := &Export{Meta: sh.Store.Durable.Load().Meta(), fs: fs, dir: dir}
 	if err := fs.RemoveAll(x.dir); err != nil {
 		return nil, fmt.Errorf("engine: removing an earlier export: %w", err)
 	}
-	if err := sh.DB.Checkpoint(x.dir); err != nil {
+	if err := sh.Store.DB.Checkpoint(x.dir); err != nil {
 		return nil, fmt.Errorf("engine: exporting: %w", err)
 	}
 	sizes, more := make(map[string]int64), uint64(0)
-	packs := sh.Packs.Durable()
+	packs := sh.Store.Packs.Durable()
 	for _, k := range packs {
 		more += k.DiskBytes
 	}
@@ -73,10 +75,10 @@ func export(sh *shard.Shard, dir string, fresh, withPacks bool) (*Export, error)
 		name := pack.Name(k.Number)
 		if !withPacks {
 			// The link only keeps the file from being deleted. Without it, the live store is read.
-			_ = fs.Link(sh.Packs.Path(k.Number), fs.PathJoin(x.dir, name))
+			_ = fs.Link(sh.Store.Packs.Path(k.Number), fs.PathJoin(x.dir, name))
 			continue
 		}
-		if err := (store.FS{FS: fs}).LinkOrCopy(sh.Packs.Path(k.Number), fs.PathJoin(x.dir, name), more); err != nil {
+		if err := (store.FS{FS: fs}).LinkOrCopy(sh.Store.Packs.Path(k.Number), fs.PathJoin(x.dir, name), more); err != nil {
 			return nil, errors.Join(fmt.Errorf("engine: exporting: %w", err), x.Close())
 		}
 		sizes[name] = int64(k.Size)

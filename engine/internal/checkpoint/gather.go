@@ -76,27 +76,27 @@ type gathering struct {
 // gather fills the install's directory with packs, and points its rows to them. The caller holds
 // CheckpointMu, so the open store's packs stay as they are.
 func gather(in *Install, m proto.Meta, sources integrity.Sources) (g *gathering, err error) {
-	v := shard.New(in.sh.Config)
-	v.Config.OnFatal, v.Config.Peers, v.Gen = nil, integrity.Alone{}, in.gen
-	options := v.PebbleOptions(false)
+	v := shard.New(in.sh.Store.Config)
+	v.Store.Config.OnFatal, v.Store.Config.Peers, v.Store.Gen = nil, integrity.Alone{}, in.gen
+	options := v.Store.PebbleOptions(false)
 	// Compactions wait until the old generation is gone, because they need room too.
 	options.DisableAutomaticCompactions = true
 	options.ErrorIfNotExists = true
-	if v.DB, err = pebble.Open(in.dir, options); err != nil {
-		return nil, v.AsCorruption(in.gen, err)
+	if v.Store.DB, err = pebble.Open(in.dir, options); err != nil {
+		return nil, v.Store.AsCorruption(in.gen, err)
 	}
-	defer func() { err = errors.Join(err, v.Err(), CloseStore(v.Keyspace)) }()
-	v.Packs = v.NewPacks(in.dir)
+	defer func() { err = errors.Join(err, v.Store.Err(), CloseStore(v.Keyspace)) }()
+	v.Store.Packs = v.Store.NewPacks(in.dir)
 	if err := loadReceived(v, m); err != nil {
 		return nil, err
 	}
-	v.Packs = v.NewPacks(in.dir) // without the sender's packs
+	v.Store.Packs = v.Store.NewPacks(in.dir) // without the sender's packs
 	g = &gathering{sources: sources, sender: sources.Ask, donors: openDonors(in.sh, sources.Donors), v: v,
-		linked: make(map[uint64]bool), horizon: NewHorizon(v.Store), batch: v.DB.NewBatch(),
-		blocks: v.Packs.NewCopier(&v.Mu), parts: v.Packs.NewCopier(&v.Mu)}
+		linked: make(map[uint64]bool), horizon: NewHorizon(v.Store), batch: v.Store.DB.NewBatch(),
+		blocks: v.Store.Packs.NewCopier(&v.Store.Mu), parts: v.Store.Packs.NewCopier(&v.Store.Mu)}
 	err = errors.Join(g.run(), g.blocks.Close(), g.parts.Close())
 	if err == nil {
-		err = cmp.Or(g.commit(), v.Flush())
+		err = cmp.Or(g.commit(), v.Store.Flush())
 	}
 	for _, d := range g.donors {
 		d.close()
@@ -119,7 +119,7 @@ func (g *gathering) run() error {
 		return err
 	}
 	g.writing = true
-	_ = g.batch.DeleteRange(g.v.Key(store.RowPack), g.v.KeyEnd(store.RowPack), nil) // in memory
+	_ = g.batch.DeleteRange(g.v.Store.Key(store.RowPack), g.v.Store.KeyEnd(store.RowPack), nil) // in memory
 	if err := g.eachBatch(g.resolve); err != nil {
 		return err
 	}
@@ -138,7 +138,7 @@ func (g *gathering) keepDeadLetters() error {
 		k := &missing[i]
 		proto.SourceOf(&k.d).Keep = true
 		if slices.ContainsFunc(g.donors, func(d *donor) bool { return d.loadDeadLetter(&k.d) }) {
-			k.put(g.v.Store, g.batch, g.v.Level >= feature.Level3)
+			k.put(g.v.Store, g.batch, g.v.Store.Level >= feature.Level3)
 			err = commitCopies(g.batch, false)
 		}
 	}
@@ -171,7 +171,7 @@ func (g *gathering) eachBatch(visit func([]*item) error) error {
 	}
 	var failed error // without the row's key, which a scan adds
 	add := func(it *item) error {
-		if it.id.Index > v.Index {
+		if it.id.Index > v.Store.Index {
 			return nil
 		}
 		failed = g.locate(it)
@@ -182,9 +182,9 @@ func (g *gathering) eachBatch(visit func([]*item) error) error {
 		return failed
 	}
 	err := v.Topics.EachStored(func(b *block.Block) error {
-		it := &item{key: v.Key(store.RowBlock, b.Topic, b.Base), header: b.AppendHeader(nil),
+		it := &item{key: v.Store.Key(store.RowBlock, b.Topic, b.Base), header: b.AppendHeader(nil),
 			expiry: g.horizon.beyond(b.LastExpiry)}
-		live, dead := liveRecords(v.Topics, b, v.Stamp.Cluster)
+		live, dead := liveRecords(v.Topics, b, v.Store.Stamp.Cluster)
 		it.wanted = wanted{integrity.PayloadID{Topic: b.Topic, Base: b.Base, Index: b.Index}, b.At, dead}
 		if live > 0 {
 			it.liveBytes = int64(pack.Place{}.Overhead() + min(uint64(b.At.Length), b.Bytes*uint64(live)/uint64(b.Count)))
@@ -217,7 +217,7 @@ func (g *gathering) locate(it *item) error {
 		at, err := d.find(it)
 		if err != nil && d.setAside() {
 			if d.index == nil {
-				if err := g.reindex(d, g.v.IndexDir(i)); err != nil {
+				if err := g.reindex(d, g.v.Store.IndexDir(i)); err != nil {
 					return err
 				}
 			}
@@ -240,8 +240,8 @@ func (g *gathering) locate(it *item) error {
 				to++
 			}
 			g.linked[to] = true
-			g.v.Packs.Reserve(to)
-			l = d.link(at.Pack, to, g.v.Packs.Path(to))
+			g.v.Store.Packs.Reserve(to)
+			l = d.link(at.Pack, to, g.v.Store.Packs.Path(to))
 		}
 		if at.Pack = l.Number; it.link == nil || at.Within(l.present) {
 			it.local, it.link = at, l
@@ -263,7 +263,7 @@ func (g *gathering) resolve(items []*item) error {
 			fetch = append(fetch, it)
 		}
 	}
-	ahead := g.v.Packs.NewReadAhead()
+	ahead := g.v.Store.Packs.NewReadAhead()
 	slices.SortFunc(local, func(a, b *item) int { return a.local.Compare(b.local) })
 	for _, it := range local {
 		payload, _ := ahead.Read(it.id.Topic, it.id.Base, it.local) // after an error it is fetched
@@ -373,7 +373,7 @@ func (g *gathering) settleUnreadable() error {
 		case !g.sources.Placeholders:
 			return fmt.Errorf("the sender cannot read its %s, and repair is disabled here", pack.Name(it.at.Pack))
 		case it.link == nil:
-			at, err := g.v.Packs.Placeholder(it.at.Length, it.expiry, len(g.donors) > 1)
+			at, err := g.v.Store.Packs.Placeholder(it.at.Length, it.expiry, len(g.donors) > 1)
 			if err != nil {
 				return err
 			}
@@ -381,7 +381,7 @@ func (g *gathering) settleUnreadable() error {
 		case it.link.err != nil:
 			return fmt.Errorf("keeping what may be the last copy of a payload: %w", it.link.err)
 		default:
-			g.v.Packs.Adopt(it.link.File, it.local, it.expiry)
+			g.v.Store.Packs.Adopt(it.link.File, it.local, it.expiry)
 			g.place(it, it.local)
 		}
 		g.Unreadable++
@@ -430,7 +430,7 @@ func (g *gathering) salvage(d *donor, left map[[2]uint64][]*item) error {
 
 func (g *gathering) reuse(it *item) {
 	g.ReusedBytes += int64(it.local.Length)
-	g.v.Packs.Adopt(it.link.File, it.local, it.expiry)
+	g.v.Store.Packs.Adopt(it.link.File, it.local, it.expiry)
 	g.place(it, it.local)
 }
 
@@ -453,7 +453,7 @@ func (g *gathering) place(it *item, at pack.Place) {
 
 // commit syncs the finished packs, and writes their rows and the new locations.
 func (g *gathering) commit() error {
-	packs, err := g.v.CheckpointPacks(g.batch, g.horizon.tick, nil)
+	packs, err := g.v.Store.CheckpointPacks(g.batch, g.horizon.tick, nil)
 	if err != nil {
 		return err
 	}

@@ -23,23 +23,23 @@ import (
 
 // StateHash returns the applied index and the hash of the replicated state in memory, which is equal on all replicas at that index.
 func StateHash(sh *shard.Shard) (index uint64, hash uint64) {
-	sh.Mu.RLock()
-	defer sh.Mu.RUnlock()
-	defer sh.RecoverPageFault(nil)
-	return sh.Index, xxhash.Sum64(appendCanonical(sh, nil))
+	sh.Store.Mu.RLock()
+	defer sh.Store.Mu.RUnlock()
+	defer sh.Store.RecoverPageFault(nil)
+	return sh.Store.Index, xxhash.Sum64(appendCanonical(sh, nil))
 }
 
 // FullHash is StateHash plus the stored rows that still have a live message. It reads the whole store and blocks Apply.
 func FullHash(sh *shard.Shard) (index uint64, hash uint64, err error) {
-	sh.CheckpointMu.Lock() // keeps a checkpoint from writing idempotency keys while the rows are hashed
-	defer sh.CheckpointMu.Unlock()
-	sh.DBMu.RLock()
-	defer sh.DBMu.RUnlock()
-	sh.Mu.Lock()
-	defer sh.Mu.Unlock()
-	defer sh.RecoverPageFault(&err)
+	sh.Store.CheckpointMu.Lock() // keeps a checkpoint from writing idempotency keys while the rows are hashed
+	defer sh.Store.CheckpointMu.Unlock()
+	sh.Store.DBMu.RLock()
+	defer sh.Store.DBMu.RUnlock()
+	sh.Store.Mu.Lock()
+	defer sh.Store.Mu.Unlock()
+	defer sh.Store.RecoverPageFault(&err)
 	if err := sh.Dedup.SpillKeys(); err != nil {
-		return sh.Index, 0, err
+		return sh.Store.Index, 0, err
 	}
 	h := xxhash.New()
 	_, _ = h.Write(appendCanonical(sh, nil))
@@ -52,13 +52,13 @@ func FullHash(sh *shard.Shard) (index uint64, hash uint64, err error) {
 		add(value)
 		return nil
 	})
-	return sh.Index, h.Sum64(), err
+	return sh.Store.Index, h.Sum64(), err
 }
 
 // logicalRows visits the stored rows of all live blocks and their index rows, and checks that they are consistent.
 func logicalRows(sh *shard.Shard, visit func(key, value []byte) error) (err error) {
-	defer sh.RecoverCorruption(&err)
-	now := sh.Stamp.Cluster
+	defer sh.Store.RecoverCorruption(&err)
+	now := sh.Store.Stamp.Cluster
 	for _, inc := range order.SortedKeys(sh.Topics.ByInc) {
 		t := sh.Topics.ByInc[inc]
 		if err := sh.Topics.EachHeader(inc, 0, t.Next(), func(b *block.Block) error { return blockRows(sh.Store, t, b, visit) }); err != nil {
@@ -154,10 +154,10 @@ func keyRows(st *store.Store, visit func(key, value []byte) error, now int64) er
 // delayedRows visits, for FullHash, the rows of delayed messages that are not deliverable yet. It omits the cancelled and rescheduled
 // messages that the next checkpoint removes, because another replica may already have made that checkpoint.
 func delayedRows(dq *delay.Set, visit func(key, value []byte) error, now int64) error {
-	return dq.Scan(store.RowDue, func(key, v []byte) error {
+	return dq.Store.Scan(store.RowDue, func(key, v []byte) error {
 		at := store.DueOf(key)
 		t := dq.Topics.ByInc[at.Topic]
-		if t == nil || at.Index > dq.Index || !dq.Matured.Before(at) {
+		if t == nil || at.Index > dq.Store.Index || !dq.Store.Matured.Before(at) {
 			return nil
 		}
 		runs, err := dq.RunsOf(store.RowDue, at.Topic, at.Index, v)
@@ -171,10 +171,10 @@ func delayedRows(dq *delay.Set, visit func(key, value []byte) error, now int64) 
 			if err := visit(key, block.AppendRuns(nil, r.Cluster, r.Wall, runs)); err != nil {
 				return err
 			}
-			if err := requireRow(dq.Store, dq.Key(store.RowStaged, at.Topic, at.Index), visit); err != nil {
+			if err := requireRow(dq.Store, dq.Store.Key(store.RowStaged, at.Topic, at.Index), visit); err != nil {
 				return err
 			}
-			return requireRow(dq.Store, dq.Key(store.RowStagedIndex, at.Topic, at.Index), func(key, row []byte) error {
+			return requireRow(dq.Store, dq.Store.Key(store.RowStagedIndex, at.Topic, at.Index), func(key, row []byte) error {
 				runs, err := dq.RunsOf(store.RowStagedIndex, at.Topic, at.Index, row)
 				return cmp.Or(err, visit(key, block.AppendRuns(nil, r.Cluster, r.Wall, runs)))
 			})
@@ -208,8 +208,8 @@ func listed(row []byte, b *block.Block) error {
 
 // appendCanonical appends the canonical encoding of the replicated in-memory state, omitting everything that has expired.
 func appendCanonical(sh *shard.Shard, b []byte) []byte {
-	now := sh.Stamp.Cluster
-	b = sh.State.AppendReplicated(b)
+	now := sh.Store.Stamp.Cluster
+	b = sh.Store.State.AppendReplicated(b)
 	for _, p := range sh.Parts() {
 		b = p.AppendHash(b)
 	}

@@ -36,9 +36,9 @@ func (h *Horizon) holdPacks(ts *topic.Set) error {
 		if err != nil {
 			return err
 		}
-		ts.Mu.Lock()
-		ts.Packs.Extend(number, h.beyond(0))
-		ts.Mu.Unlock()
+		ts.Store.Mu.Lock()
+		ts.Store.Packs.Extend(number, h.beyond(0))
+		ts.Store.Mu.Unlock()
 	}
 	return nil
 }

@@ -27,20 +27,20 @@ type Install struct {
 
 // BeginInstall creates an empty store directory (a generation) to receive a snapshot, and removes the remains of an earlier install.
 func BeginInstall(sh *shard.Shard) (*Install, error) {
-	sh.CheckpointMu.Lock()
-	defer sh.CheckpointMu.Unlock()
-	if err := sh.Err(); err != nil {
+	sh.Store.CheckpointMu.Lock()
+	defer sh.Store.CheckpointMu.Unlock()
+	if err := sh.Store.Err(); err != nil {
 		return nil, err
 	}
-	if sh.Installed != nil {
+	if sh.Store.Installed != nil {
 		return nil, errors.New("engine: an installed snapshot has not been opened yet")
 	}
-	if err := sh.RemoveLeftovers(sh.Gen, false); err != nil {
+	if err := sh.Store.RemoveLeftovers(sh.Store.Gen, false); err != nil {
 		return nil, err
 	}
-	in := &Install{sh: sh, gen: sh.Gen + 1}
-	in.dir = sh.Config.FS.PathJoin(sh.Config.Dir, store.GenerationName(in.gen))
-	if err := store.MkdirSync(sh.Config.FS, in.dir); err != nil {
+	in := &Install{sh: sh, gen: sh.Store.Gen + 1}
+	in.dir = sh.Store.Config.FS.PathJoin(sh.Store.Config.Dir, store.GenerationName(in.gen))
+	if err := store.MkdirSync(sh.Store.Config.FS, in.dir); err != nil {
 		return nil, err
 	}
 	return in, nil
@@ -48,7 +48,7 @@ func BeginInstall(sh *shard.Shard) (*Install, error) {
 
 // Create creates a file in the store directory that receives the snapshot. Closing it syncs it.
 func (in *Install) Create(name string) (io.WriteCloser, error) {
-	fs := in.sh.Config.FS
+	fs := in.sh.Store.Config.FS
 	if in.done {
 		return nil, errors.New("engine: the install has ended")
 	}
@@ -71,8 +71,8 @@ func (f syncedFile) Close() error { return errors.Join(f.Sync(), f.File.Close())
 // directory. From then on it is the engine's state, even after a crash. Reopen loads it.
 func (in *Install) Commit(m proto.Meta) error {
 	sh := in.sh
-	sh.CheckpointMu.Lock()
-	defer sh.CheckpointMu.Unlock()
+	sh.Store.CheckpointMu.Lock()
+	defer sh.Store.CheckpointMu.Unlock()
 	if in.done {
 		return errors.New("engine: the install has ended")
 	}
@@ -82,18 +82,18 @@ func (in *Install) Commit(m proto.Meta) error {
 // CommitRows is Commit for the files of an ExportRows. It first gathers their payloads.
 func CommitRows(in *Install, m proto.Meta, sources integrity.Sources) (integrity.Transfer, error) {
 	sh := in.sh
-	sh.CheckpointMu.Lock()
-	defer sh.CheckpointMu.Unlock()
+	sh.Store.CheckpointMu.Lock()
+	defer sh.Store.CheckpointMu.Unlock()
 	if in.done {
 		return integrity.Transfer{}, errors.New("engine: the install has ended")
 	}
 	// Only a checkpoint's payloads are durable, and so can be reused.
-	if sh.AppliedSeen() > sh.DurableMeta().Index {
+	if sh.Store.AppliedSeen() > sh.Store.DurableMeta().Index {
 		if _, err := checkpointLocked(sh); err != nil {
 			return integrity.Transfer{}, err
 		}
 	}
-	if err := sh.Err(); err != nil {
+	if err := sh.Store.Err(); err != nil {
 		return integrity.Transfer{}, err
 	}
 	var rowBytes int64
@@ -114,34 +114,34 @@ func CommitRows(in *Install, m proto.Meta, sources integrity.Sources) (integrity
 // commit verifies and activates the new generation. The caller holds CheckpointMu.
 func (in *Install) commit(m proto.Meta, gathered func(pack.Place) bool) error {
 	sh := in.sh
-	s, err := verify(sh.Config, in.dir, in.gen, m, gathered)
+	s, err := verify(sh.Store.Config, in.dir, in.gen, m, gathered)
 	if err != nil {
 		return fmt.Errorf("engine: verifying the received snapshot: %w", err)
 	}
-	fs := sh.Config.FS
+	fs := sh.Store.Config.FS
 	if err := store.SyncDir(fs, in.dir); err != nil {
 		return err
 	}
-	if err := store.WriteCurrent(fs, sh.Config.Dir, in.gen); err != nil {
-		if gen, ok, unread := store.ReadCurrent(fs, sh.Config.Dir); unread != nil || !ok || gen != sh.Gen {
-			in.done = true // Abort must not remove a store directory that the CURRENT file may name
-			sh.Fail(err)   // it is unknown whether a restart would open the old store or the new one
+	if err := store.WriteCurrent(fs, sh.Store.Config.Dir, in.gen); err != nil {
+		if gen, ok, unread := store.ReadCurrent(fs, sh.Store.Config.Dir); unread != nil || !ok || gen != sh.Store.Gen {
+			in.done = true     // Abort must not remove a store directory that the CURRENT file may name
+			sh.Store.Fail(err) // it is unknown whether a restart would open the old store or the new one
 		}
 		return err
 	}
 	in.done = true
-	sh.Installed = s
-	sh.Durable.Store(s)
+	sh.Store.Installed = s
+	sh.Store.Durable.Store(s)
 	return nil
 }
 
 // loadReceived loads a received checkpoint, which must be m.
 func loadReceived(v *shard.Shard, m proto.Meta) (err error) {
-	defer v.RecoverCorruption(&err)
+	defer v.Store.RecoverCorruption(&err)
 	if err := v.Load(); err != nil {
 		return err
 	}
-	if s := v.Durable.Load(); s == nil || s.Index != m.Index || s.Term != m.Term {
+	if s := v.Store.Durable.Load(); s == nil || s.Index != m.Index || s.Term != m.Term {
 		return fmt.Errorf("the store is not the checkpoint of entry %d, term %d", m.Index, m.Term)
 	}
 	return nil
@@ -151,31 +151,31 @@ func loadReceived(v *shard.Shard, m proto.Meta) (err error) {
 // nil, selects the locations that gather has already read or knows to be unreadable.
 func verify(config store.Config, dir string, gen uint64, m proto.Meta, gathered func(pack.Place) bool) (*store.State, error) {
 	v := shard.New(config)
-	if v.Config.OnFatal, v.Config.Peers = nil, nil; gathered != nil {
-		v.Config.Peers = integrity.Alone{}
+	if v.Store.Config.OnFatal, v.Store.Config.Peers = nil, nil; gathered != nil {
+		v.Store.Config.Peers = integrity.Alone{}
 	}
-	db, err := pebble.Open(dir, v.PebbleOptions(true))
+	db, err := pebble.Open(dir, v.Store.PebbleOptions(true))
 	if err != nil {
 		return nil, fmt.Errorf("opening the store: %w", err)
 	}
-	v.DB = db
+	v.Store.DB = db
 	var s *store.State
-	v.Gen = gen
-	v.Packs = v.NewPacks(dir)
+	v.Store.Gen = gen
+	v.Store.Packs = v.Store.NewPacks(dir)
 	check := func() (err error) {
-		defer v.RecoverCorruption(&err)
+		defer v.Store.RecoverCorruption(&err)
 		if err := loadReceived(v, m); err != nil {
 			return err
 		}
-		s = v.Durable.Load()
-		if err := v.ScanRange(nil, nil, func(_, _ []byte) error { return nil }); err != nil {
+		s = v.Store.Durable.Load()
+		if err := v.Store.ScanRange(nil, nil, func(_, _ []byte) error { return nil }); err != nil {
 			return err
 		}
 		read := func(topic, base uint64, at pack.Place) error {
 			if gathered != nil && gathered(at) {
 				return nil
 			}
-			_, err := v.Packs.Read(topic, base, at)
+			_, err := v.Store.Packs.Read(topic, base, at)
 			return err
 		}
 		err = v.Topics.EachStored(func(b *block.Block) error {
@@ -196,7 +196,7 @@ func verify(config store.Config, dir string, gen uint64, m proto.Meta, gathered 
 		}
 		return err
 	}
-	if err := errors.Join(check(), v.Err(), CloseStore(v.Keyspace)); err != nil {
+	if err := errors.Join(check(), v.Store.Err(), CloseStore(v.Keyspace)); err != nil {
 		return nil, err
 	}
 	return s, nil
@@ -205,13 +205,13 @@ func verify(config store.Config, dir string, gen uint64, m proto.Meta, gathered 
 // Abort deletes the partly received snapshot. After Commit it does nothing.
 func (in *Install) Abort() error {
 	sh := in.sh
-	sh.CheckpointMu.Lock()
-	defer sh.CheckpointMu.Unlock()
+	sh.Store.CheckpointMu.Lock()
+	defer sh.Store.CheckpointMu.Unlock()
 	if in.done {
 		return nil
 	}
 	in.done = true
-	if err := sh.Config.FS.RemoveAll(in.dir); err != nil {
+	if err := sh.Store.Config.FS.RemoveAll(in.dir); err != nil {
 		return fmt.Errorf("engine: removing an aborted install: %w", err)
 	}
 	return nil

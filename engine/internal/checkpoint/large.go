@@ -10,14 +10,14 @@ import (
 
 // goneLarge lists the large messages, up to Raft index applied, that have expired or were removed.
 func goneLarge(us *upload.Set, applied uint64, now int64) (gone []proto.Large, err error) {
-	err = us.Scan(store.RowLarge, func(key, row []byte) error {
+	err = us.Store.Scan(store.RowLarge, func(key, row []byte) error {
 		l, index, err := upload.ParseLargeRow(row)
 		if err != nil || index > applied {
 			return err
 		}
 		l.Large.Upload, _ = store.KeyPart(key, 0)
-		us.Mu.RLock()
-		defer us.Mu.RUnlock()
+		us.Store.Mu.RLock()
+		defer us.Store.Mu.RUnlock()
 		if t := us.Topics.ByInc[l.Topic]; t != nil {
 			if lives, err := us.Delays.MessageExists(t, l.ID, now); err != nil || lives {
 				return err
@@ -31,15 +31,15 @@ func goneLarge(us *upload.Set, applied uint64, now int64) (gone []proto.Large, e
 
 // sweepLarge removes the parts of the large messages that have expired by tick upto.
 func sweepLarge(us *upload.Set, batch *pebble.Batch, upto int64) error {
-	found, err := us.SweepExpiries(batch, store.RowLargeExpiry, upto, func(topic, upload uint64) {
-		us.Mu.RLock()
-		defer us.Mu.RUnlock()
+	found, err := us.Store.SweepExpiries(batch, store.RowLargeExpiry, upto, func(topic, upload uint64) {
+		us.Store.Mu.RLock()
+		defer us.Store.Mu.RUnlock()
 		us.ExpireParts(batch, topic, upload, upto)
 	})
 	if found {
-		us.Mu.Lock()
-		us.Packs.Loosen()
-		us.Mu.Unlock()
+		us.Store.Mu.Lock()
+		us.Store.Packs.Loosen()
+		us.Store.Mu.Unlock()
 	}
 	return err
 }

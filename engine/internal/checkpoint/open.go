@@ -13,7 +13,7 @@ import (
 
 // OpenStore opens the store directory that the CURRENT file names, creating it on first start, and loads its checkpoint.
 func OpenStore(sh *shard.Shard) error {
-	o := &sh.Config
+	o := &sh.Store.Config
 	fs := o.FS
 	// An earlier process may have crashed after replacing CURRENT but before syncing the directory.
 	if err := errors.Join(store.MkdirSync(fs, o.Dir), store.SyncDir(fs, o.Dir)); err != nil {
@@ -28,19 +28,19 @@ func OpenStore(sh *shard.Shard) error {
 			return err
 		}
 	}
-	if err := sh.RemoveLeftovers(gen, true); err != nil {
+	if err := sh.Store.RemoveLeftovers(gen, true); err != nil {
 		return err
 	}
 	if ok {
 		// With a damaged manifest, opening for writing would delete the tables that it fails to list.
-		st := sideStore(sh.Config)
+		st := sideStore(sh.Store.Config)
 		if err := openReadOnly(st, gen); err != nil {
-			return sh.AsCorruption(gen, err)
+			return sh.Store.AsCorruption(gen, err)
 		}
 		closeSide(st)
 	}
 	if err := OpenGeneration(sh, gen); err != nil {
-		return sh.AsCorruption(gen, err)
+		return sh.Store.AsCorruption(gen, err)
 	}
 	return nil
 }
@@ -73,13 +73,13 @@ func openReadOnly(st *store.Store, gen uint64) (err error) {
 // createFirst creates the first store directory (generation) and then the CURRENT file that names it. A crash in between leaves a
 // generation without a checkpoint, which is reused. If a generation has a checkpoint, the missing CURRENT is reported as corruption.
 func createFirst(sh *shard.Shard) (uint64, error) {
-	fs := sh.Config.FS
-	names, err := fs.List(sh.Config.Dir)
+	fs := sh.Store.Config.FS
+	names, err := fs.List(sh.Store.Config.Dir)
 	if err != nil {
-		return 0, fmt.Errorf("engine: listing %s: %w", sh.Config.Dir, err)
+		return 0, fmt.Errorf("engine: listing %s: %w", sh.Store.Config.Dir, err)
 	}
 	missing := func(though string) error {
-		return &store.CorruptError{File: fs.PathJoin(sh.Config.Dir, store.CurrentFile), Detail: "missing, though " + though, Remedy: store.RemedyReplace}
+		return &store.CorruptError{File: fs.PathJoin(sh.Store.Config.Dir, store.CurrentFile), Detail: "missing, though " + though, Remedy: store.RemedyReplace}
 	}
 	for _, name := range names {
 		if n, ok := store.GenerationNumber(name); ok && n != 1 {
@@ -92,51 +92,51 @@ func createFirst(sh *shard.Shard) (uint64, error) {
 	if err := CloseStore(sh.Keyspace); err != nil {
 		return 0, fmt.Errorf("engine: creating the store: %w", err)
 	}
-	if sh.Durable.Load() != nil {
+	if sh.Store.Durable.Load() != nil {
 		return 0, missing(store.GenerationName(1) + " holds a checkpoint")
 	}
-	if err := store.SyncDir(fs, fs.PathJoin(sh.Config.Dir, store.GenerationName(1))); err != nil {
+	if err := store.SyncDir(fs, fs.PathJoin(sh.Store.Config.Dir, store.GenerationName(1))); err != nil {
 		return 0, err
 	}
-	return 1, store.WriteCurrent(fs, sh.Config.Dir, 1)
+	return 1, store.WriteCurrent(fs, sh.Store.Config.Dir, 1)
 }
 
 // OpenGeneration opens the store in directory number gen and loads its checkpoint.
 func OpenGeneration(sh *shard.Shard, gen uint64) error {
-	db, err := pebble.Open(sh.Config.FS.PathJoin(sh.Config.Dir, store.GenerationName(gen)), sh.PebbleOptions(false))
+	db, err := pebble.Open(sh.Store.Config.FS.PathJoin(sh.Store.Config.Dir, store.GenerationName(gen)), sh.Store.PebbleOptions(false))
 	if err != nil {
 		return fmt.Errorf("engine: opening %s: %w", store.GenerationName(gen), err)
 	}
-	sh.Packs.Close()
-	sh.DB, sh.Gen = db, gen
-	sh.Packs = sh.NewPacks(sh.Config.FS.PathJoin(sh.Config.Dir, store.GenerationName(gen)))
+	sh.Store.Packs.Close()
+	sh.Store.DB, sh.Store.Gen = db, gen
+	sh.Store.Packs = sh.Store.NewPacks(sh.Store.Config.FS.PathJoin(sh.Store.Config.Dir, store.GenerationName(gen)))
 	err = sh.Load()
 	if err == nil {
-		err = sh.CheckDurable() // before RemoveUnlisted: if Pebble opened an older checkpoint, newer payload files are unlisted
+		err = sh.Store.CheckDurable() // before RemoveUnlisted: if Pebble opened an older checkpoint, newer payload files are unlisted
 	}
 	if err == nil {
-		err = sh.KeepReturnedPacks()
+		err = sh.Store.KeepReturnedPacks()
 	}
 	if err == nil {
-		err = sh.Packs.RemoveUnlisted()
+		err = sh.Store.Packs.RemoveUnlisted()
 	}
 	if err != nil {
 		return errors.Join(err, CloseStore(sh.Keyspace))
 	}
-	if sh.Config.Peers != nil && len(sh.Packs.Damage.Packs()) > 0 {
-		sh.Config.Peers.Damaged()
+	if sh.Store.Config.Peers != nil && len(sh.Store.Packs.Damage.Packs()) > 0 {
+		sh.Store.Config.Peers.Damaged()
 	}
 	return nil
 }
 
 // CloseStore closes the files of the open store.
 func CloseStore(ks *keyspace.State) (err error) {
-	if ks.Err() != nil {
+	if ks.Store.Err() != nil {
 		// A read that panicked on a damaged file has leaked a reference. Pebble then panics at the end of Close, after it has released its lock.
-		defer ks.RecoverCorruption(&err)
+		defer ks.Store.RecoverCorruption(&err)
 	}
 	ks.Compactor.Stop()
-	ks.Packs.Close()
+	ks.Store.Packs.Close()
 	ks.Rows.Close()
-	return ks.DB.Close()
+	return ks.Store.DB.Close()
 }

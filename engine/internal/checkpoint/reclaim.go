@@ -11,23 +11,23 @@ import (
 
 // NeedsReclaim reports whether a checkpoint as of cluster time now would free disk space, and the last one is old enough.
 func NeedsReclaim(ks *keyspace.State, now int64) bool {
-	ks.DBMu.RLock()
-	defer ks.DBMu.RUnlock()
-	durable := ks.Durable.Load()
-	if ks.Err() != nil || ks.Exporting() {
+	ks.Store.DBMu.RLock()
+	defer ks.Store.DBMu.RUnlock()
+	durable := ks.Store.Durable.Load()
+	if ks.Store.Err() != nil || ks.Store.Exporting() {
 		return false
 	}
 	if durable == nil {
-		return ks.Pressure.Load()
+		return ks.Store.Pressure.Load()
 	}
-	since, pressure := now-durable.Stamp.Cluster, ks.Pressure.Load()
+	since, pressure := now-durable.Stamp.Cluster, ks.Store.Pressure.Load()
 	if pressure && since >= store.ReclaimPressureEvery {
 		return true
 	}
-	ks.Mu.RLock()
-	due := ks.Packs.Unfinished() && since >= store.ReclaimEvery/10 || since >= store.ReclaimEvery && (ks.Packs.Expired(now-store.ExpiryUnit) || ks.Packs.ScanDue(now, pressure))
-	ks.Mu.RUnlock()
-	return due || since >= store.ReclaimEvery && ks.Garbage(now) || since >= store.ReclaimRowsEvery && (ks.AnyExpired(store.RowLargeExpiry, now) || ks.AnyExpired(store.RowStagedExpiry, now))
+	ks.Store.Mu.RLock()
+	due := ks.Store.Packs.Unfinished() && since >= store.ReclaimEvery/10 || since >= store.ReclaimEvery && (ks.Store.Packs.Expired(now-store.ExpiryUnit) || ks.Store.Packs.ScanDue(now, pressure))
+	ks.Store.Mu.RUnlock()
+	return due || since >= store.ReclaimEvery && ks.Garbage(now) || since >= store.ReclaimRowsEvery && (ks.Store.AnyExpired(store.RowLargeExpiry, now) || ks.Store.AnyExpired(store.RowStagedExpiry, now))
 }
 
 // DiskUsage estimates the live and the stored bytes at cluster time now. It reads no rows.

@@ -22,16 +22,16 @@ import (
 // A part of a large message counts as live while Pebble lists it; parts that this checkpoint deletes are reclaimed by a later one. gone
 // lists the large messages whose parts can be deleted.
 func rewritePacks(us *upload.Set, batch *pebble.Batch, h *Horizon) (rewritten map[uint64]bool, gone []proto.Large, err error) {
-	p := us.Packs
-	exporting := us.Exporting() // an export hard-links the payload files, so rewriting would free no space
-	us.Mu.Lock()
-	now, applied := h.now, us.Index
+	p := us.Store.Packs
+	exporting := us.Store.Exporting() // an export hard-links the payload files, so rewriting would free no space
+	us.Store.Mu.Lock()
+	now, applied := h.now, us.Store.Index
 	var scan *pack.Scan
-	if !exporting && us.Durable.Load() != nil && p.ScanDue(now, us.Pressure.Load()) {
+	if !exporting && us.Store.Durable.Load() != nil && p.ScanDue(now, us.Store.Pressure.Load()) {
 		scan = p.BeginScan()
 	}
 	damaged, err := p.TakeRewrite()
-	us.Mu.Unlock()
+	us.Store.Mu.Unlock()
 	if err != nil || scan == nil && damaged == 0 {
 		return nil, nil, err
 	}
@@ -55,17 +55,17 @@ func rewritePacks(us *upload.Set, batch *pebble.Batch, h *Horizon) (rewritten ma
 	var kept []uint64
 	patched := func(at pack.Place, err error, complete func([]byte) bool) ([]byte, error) {
 		detail := store.PackDamage(err)
-		if detail == "" || us.Config.Peers == nil {
+		if detail == "" || us.Store.Config.Peers == nil {
 			return nil, err
 		}
 		if patch, ok := p.Damage.Patch(at); ok && complete(patch.Payload) {
 			return patch.Payload, nil
 		}
-		us.MarkDamaged(at.Pack, detail)
+		us.Store.MarkDamaged(at.Pack, detail)
 		kept = append(kept, at.Pack)
 		return nil, nil
 	}
-	blocks, parts, ahead := p.NewCopier(&us.Mu), p.NewCopier(&us.Mu), p.NewReadAhead()
+	blocks, parts, ahead := p.NewCopier(&us.Store.Mu), p.NewCopier(&us.Store.Mu), p.NewReadAhead()
 	err = us.Topics.EachStored(func(b *block.Block) error {
 		if !victims[b.At.Pack] || b.Index > applied {
 			return nil
@@ -74,7 +74,7 @@ func rewritePacks(us *upload.Set, batch *pebble.Batch, h *Horizon) (rewritten ma
 		if n == 0 {
 			// All the block's messages are gone, but the header stays until the last one would have expired. Clear its payload location.
 			b.At = pack.Place{}
-			_ = batch.Set(us.Key(store.RowBlock, b.Topic, b.Base), b.AppendRow(nil), nil) // writing to an unindexed batch cannot fail
+			_ = batch.Set(us.Store.Key(store.RowBlock, b.Topic, b.Base), b.AppendRow(nil), nil) // writing to an unindexed batch cannot fail
 			return nil
 		}
 		payload, err := ahead.Read(b.Topic, b.Base, b.At)
@@ -89,7 +89,7 @@ func rewritePacks(us *upload.Set, batch *pebble.Batch, h *Horizon) (rewritten ma
 			return err
 		}
 		b.AddLive(blocks.Lifetimes(), now, dead)
-		_ = batch.Set(us.Key(store.RowBlock, b.Topic, b.Base), b.AppendRow(nil), nil) // a write to an in-memory batch cannot fail
+		_ = batch.Set(us.Store.Key(store.RowBlock, b.Topic, b.Base), b.AppendRow(nil), nil) // a write to an in-memory batch cannot fail
 		return nil
 	})
 	if err == nil {
@@ -147,15 +147,15 @@ func PacksToRewrite(us *upload.Set, scan *pack.Scan, now int64, applied uint64) 
 	if err != nil {
 		return nil, err
 	}
-	room := store.FreeBytes(us.Config.FS, us.Config.Dir)
-	us.Mu.Lock()
-	defer us.Mu.Unlock()
-	return scan.Victims(now, us.Pressure.Load(), room)
+	room := store.FreeBytes(us.Store.Config.FS, us.Store.Config.Dir)
+	us.Store.Mu.Lock()
+	defer us.Store.Mu.Unlock()
+	return scan.Victims(now, us.Store.Pressure.Load(), room)
 }
 
 // liveRecords is topic.Set.AliveIn for a caller that does not hold Mu.
 func liveRecords(ts *topic.Set, b *block.Block, now int64) (n uint32, dead []bool) {
-	ts.Mu.RLock()
-	defer ts.Mu.RUnlock()
+	ts.Store.Mu.RLock()
+	defer ts.Store.Mu.RUnlock()
 	return ts.AliveIn(b, now)
 }

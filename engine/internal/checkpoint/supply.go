@@ -71,7 +71,7 @@ func (w *wanted) canonical(payload []byte) []byte {
 // SupplyPayloads answers a request for payloads of an open ExportRows. It calls live for those that
 // the export lacks or cannot read.
 func SupplyPayloads(sh *shard.Shard, request []byte, live func(integrity.PayloadID) ([]byte, error)) ([]byte, error) {
-	packs := sh.NewPacks(sh.ExportDir())
+	packs := sh.Store.NewPacks(sh.Store.ExportDir())
 	defer packs.Close()
 	ahead, r := packs.NewReadAhead(), codec.Reader{Rest: request}
 	from, limit := r.Uvarint(), r.UpTo(supplyBytes)

@@ -17,31 +17,31 @@ import (
 // new first stored offset (its floor). Such blocks at the head of a topic take one range deletion per row kind; others are deleted one by
 // one. Delayed payloads are deleted with the last block that refers to them, or once their last reschedule or cancellation is resolved.
 func Sweep(sh *shard.Shard, batch *pebble.Batch, s *store.State, h *Horizon, removed map[uint64]topic.RemovedBlocks, settled []delay.MessageRef) (floors map[uint64]topic.Floor, swept int64, err error) {
-	defer sh.RecoverCorruption(&err)
+	defer sh.Store.RecoverCorruption(&err)
 	upto := h.tick
-	if upto == sh.Swept && len(removed) == 0 && len(settled) == 0 && len(sh.Delays.Leaving) == 0 {
-		return nil, sh.Swept, nil
+	if upto == sh.Store.Swept && len(removed) == 0 && len(settled) == 0 && len(sh.Delays.Leaving) == 0 {
+		return nil, sh.Store.Swept, nil
 	}
 	// byTopic collects, for each topic, the base offsets of the blocks that have no live message.
 	byTopic := make(map[uint64][]uint64)
 	for inc, r := range removed {
 		byTopic[inc] = r.Dead
 	}
-	from, to := sh.Key(store.RowExpiry, uint64(sh.Swept)), sh.Key(store.RowExpiry, uint64(upto)+1)
-	err = sh.ScanRange(from, to, func(_, row []byte) error {
+	from, to := sh.Store.Key(store.RowExpiry, uint64(sh.Store.Swept)), sh.Store.Key(store.RowExpiry, uint64(upto)+1)
+	err = sh.Store.ScanRange(from, to, func(_, row []byte) error {
 		blocks, err := topic.ParseExpiry(row)
 		requeued := false
 		for _, x := range blocks {
 			if h.blocks[blockID{x.Topic, x.Base}] {
 				if !requeued { // under index 0, which no entry has
-					sh.Put(batch, row, store.RowExpiry, uint64(upto)+1, 0, x.Topic, x.Base)
+					sh.Store.Put(batch, row, store.RowExpiry, uint64(upto)+1, 0, x.Topic, x.Base)
 				}
 				requeued = true
 				continue
 			}
 			byTopic[x.Topic] = append(byTopic[x.Topic], x.Base)
 			for _, d := range x.Deps {
-				_ = batch.Delete(sh.Key(store.RowPosting, x.Topic, d, x.Base), nil)
+				_ = batch.Delete(sh.Store.Key(store.RowPosting, x.Topic, d, x.Base), nil)
 			}
 		}
 		return err
@@ -65,7 +65,7 @@ func Sweep(sh *shard.Shard, batch *pebble.Batch, s *store.State, h *Horizon, rem
 		for _, base := range byTopic[inc] {
 			set[base] = true
 		}
-		sh.Mu.RLock()
+		sh.Store.Mu.RLock()
 		t := sh.Topics.ByInc[inc]
 		var old topic.Floor
 		if t != nil {
@@ -74,7 +74,7 @@ func Sweep(sh *shard.Shard, batch *pebble.Batch, s *store.State, h *Horizon, rem
 		// A topic that was deleted after this checkpoint's state was captured still exists in the checkpoint, which must keep its blocks
 		// and payload files consistent.
 		deleted := slices.Contains(sh.Topics.RemovedTopics, inc)
-		sh.Mu.RUnlock()
+		sh.Store.Mu.RUnlock()
 		if t == nil && !deleted {
 			continue
 		}
@@ -97,9 +97,9 @@ func Sweep(sh *shard.Shard, batch *pebble.Batch, s *store.State, h *Horizon, rem
 			}
 		}
 	}
-	sh.Mu.Lock()
-	sh.Packs.LoosenIn(gone.Packs)
-	sh.Mu.Unlock()
+	sh.Store.Mu.Lock()
+	sh.Store.Packs.LoosenIn(gone.Packs)
+	sh.Store.Mu.Unlock()
 	if err := dropDelayed(sh.Delays, batch, &gone, s); err != nil {
 		return nil, 0, err
 	}
@@ -109,10 +109,10 @@ func Sweep(sh *shard.Shard, batch *pebble.Batch, s *store.State, h *Horizon, rem
 	if err := sweepLarge(sh.Uploads, batch, upto); err != nil {
 		return nil, 0, err
 	}
-	if upto > sh.Swept {
+	if upto > sh.Store.Swept {
 		_ = batch.DeleteRange(from, to, nil)
 	}
-	sh.Put(batch, topic.Floor{Offset: uint64(upto)}.AppendRow(nil), store.RowFloor, 0)
+	sh.Store.Put(batch, topic.Floor{Offset: uint64(upto)}.AppendRow(nil), store.RowFloor, 0)
 	return floors, upto, nil
 }
 
@@ -123,16 +123,16 @@ func dropDelayed(dq *delay.Set, batch *pebble.Batch, gone *topic.GoneBlocks, s *
 		return nil
 	}
 	err := dq.KeepNeeded(gone, s, func(x topic.DelayedEntry, runs []block.RefRun) bool {
-		dq.Mu.RLock()
-		defer dq.Mu.RUnlock()
+		dq.Store.Mu.RLock()
+		defer dq.Store.Mu.RUnlock()
 		return dq.Waits(x, runs, s)
 	})
 	if err != nil {
 		return err
 	}
-	dq.Mu.RLock()
+	dq.Store.Mu.RLock()
 	dq.KeepChanged(gone)
-	dq.Mu.RUnlock()
+	dq.Store.Mu.RUnlock()
 	dq.DropEntries(batch, gone)
 	return nil
 }

@@ -23,8 +23,8 @@ func (dq *Set) DelayedMessage(t *topic.Topic, id proto.MessageID, now int64) (d 
 }
 
 func (dq *Set) delayedDelivery(t *topic.Topic, run *block.RefRun) proto.Delivery {
-	d := proto.Delivery{ID: proto.MessageID{Shard: dq.Config.Shard, Index: run.Index, Pos: run.Pos, Kind: proto.KindDelayed}, PublishedAt: run.Wall,
-		Receipt: proto.Receipt{Shard: dq.Config.Shard, Topic: t.Inc}}
+	d := proto.Delivery{ID: proto.MessageID{Shard: dq.Store.Config.Shard, Index: run.Index, Pos: run.Pos, Kind: proto.KindDelayed}, PublishedAt: run.Wall,
+		Receipt: proto.Receipt{Shard: dq.Store.Config.Shard, Topic: t.Inc}}
 	if run.Retention != 0 {
 		d.ExpiresAt = run.Wall + int64(run.Retention)*1000
 	}
@@ -41,7 +41,7 @@ type Page struct {
 // List lists a topic's delayed messages in order of due time. The due index is shared by all topics and the scan of it is bounded, so a
 // truncated page may be empty. It still has a cursor.
 func (dq *Set) List(t *topic.Topic, cursor string, filter *proto.MessageFilter, limit int, now int64) (a Page, err error) {
-	defer dq.RecoverCorruption(&err)
+	defer dq.Store.RecoverCorruption(&err)
 	var after movedItem
 	if cursor != "" {
 		if _, err := fmt.Sscanf(cursor, "%d.%d.%d", &after.due, &after.key.Index, &after.key.Pos); err != nil {
@@ -71,7 +71,7 @@ func (dq *Set) List(t *topic.Topic, cursor string, filter *proto.MessageFilter, 
 			bytes += size
 			run.Pos, run.Count = m.key.Pos, 1
 			d := dq.delayedDelivery(t, &run)
-			d.LeaseUntil = dq.WallAt(m.due) // the due time
+			d.LeaseUntil = dq.Store.WallAt(m.due) // the due time
 			a.Messages = append(a.Messages, d)
 		}
 		last = m
@@ -90,7 +90,7 @@ func (dq *Set) List(t *topic.Topic, cursor string, filter *proto.MessageFilter, 
 	rows := dq.dueCursor()
 	defer rows.Close(&err)
 	looks := proto.BrowseScanMax
-	for valid := rows.SeekGE(dq.Key(store.RowDue, uint64(after.due), t.Inc, after.key.Index)); valid; {
+	for valid := rows.SeekGE(dq.Store.Key(store.RowDue, uint64(after.due), t.Inc, after.key.Index)); valid; {
 		at := store.DueOf(rows.Key())
 		if at.Topic != t.Inc {
 			if at.Topic > t.Inc {
@@ -102,10 +102,10 @@ func (dq *Set) List(t *topic.Topic, cursor string, filter *proto.MessageFilter, 
 				}
 				return cut()
 			}
-			valid = rows.SeekGE(dq.Key(store.RowDue, uint64(at.Due), t.Inc))
+			valid = rows.SeekGE(dq.Store.Key(store.RowDue, uint64(at.Due), t.Inc))
 			continue
 		}
-		if at.Index > dq.Index {
+		if at.Index > dq.Store.Index {
 			valid = rows.Next()
 			continue
 		}
@@ -144,11 +144,11 @@ func (dq *Set) List(t *topic.Topic, cursor string, filter *proto.MessageFilter, 
 // CountDelayed counts a topic's delayed messages for one deployment, starting at Raft index from. The scan is bounded: next is the index to
 // continue at, or 0 at the end.
 func (dq *Set) CountDelayed(t *topic.Topic, dep, from uint64, now int64) (count, next uint64, err error) {
-	defer dq.RecoverCorruption(&err)
+	defer dq.Store.RecoverCorruption(&err)
 	if t.Delayed() == 0 {
 		return 0, 0, nil
 	}
-	rows := dq.Cursor(dq.Key(store.RowStagedIndex, t.Inc, from), dq.Key(store.RowStagedIndex, t.Inc, dq.Index+1))
+	rows := dq.Store.Cursor(dq.Store.Key(store.RowStagedIndex, t.Inc, from), dq.Store.Key(store.RowStagedIndex, t.Inc, dq.Store.Index+1))
 	defer rows.Close(&err)
 	looks := 10 * proto.BrowseScanMax
 	for ok := rows.First(); ok; ok = rows.Next() {
@@ -166,7 +166,7 @@ func (dq *Set) CountDelayed(t *topic.Topic, dep, from uint64, now int64) (count,
 			if run.Dep != dep || run.Expiry() <= now {
 				continue
 			}
-			waits := dq.Matured.Before(store.DueKey{Due: run.Due, Topic: t.Inc, Index: index})
+			waits := dq.Store.Matured.Before(store.DueKey{Due: run.Due, Topic: t.Inc, Index: index})
 			for pos := run.Pos; pos < run.Pos+run.Count; pos++ {
 				c := dq.Changes.find(MessageRef{t.Inc, index, pos})
 				if !t.PurgedDelayed(index, pos) && (c == nil && waits || c != nil && c.due != order.Never) {

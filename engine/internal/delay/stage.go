@@ -34,7 +34,7 @@ func (dq *Set) stagedRuns(t *topic.Topic) []block.RefRun {
 	var runs []block.RefRun
 	for i := range t.NewDelayed() {
 		m := &t.NewDelayed()[i]
-		one := block.RefRun{Index: dq.Index, Pos: m.Pos, Count: 1, Cluster: dq.Stamp.Cluster, Wall: dq.Stamp.Wall, Due: m.Due, Retention: m.Retention, Bytes: m.Whole, Dep: m.Dep, Key: m.Key}
+		one := block.RefRun{Index: dq.Store.Index, Pos: m.Pos, Count: 1, Cluster: dq.Store.Stamp.Cluster, Wall: dq.Store.Stamp.Wall, Due: m.Due, Retention: m.Retention, Bytes: m.Whole, Dep: m.Dep, Key: m.Key}
 		runs = block.AddRun(runs, one)
 	}
 	return runs
@@ -49,7 +49,7 @@ func (dq *Set) PutRows(batch *pebble.Batch, t *topic.Topic, entry []byte) {
 	}
 	head := topic.PayloadHead(nil, uint32(len(t.NewDelayed())))
 	op := batch.SetDeferred(3+16, len(head)+size)
-	dq.Layout.Append(op.Key[:0], store.RowStaged, t.Inc, dq.Index)
+	dq.Store.Layout.Append(op.Key[:0], store.RowStaged, t.Inc, dq.Store.Index)
 	v := append(op.Value[:0], head...)
 	last := int64(0)
 	for i := range t.NewDelayed() {
@@ -61,7 +61,7 @@ func (dq *Set) PutRows(batch *pebble.Batch, t *topic.Topic, entry []byte) {
 		panic(fmt.Sprintf("engine: staged messages of %d bytes have %d", len(op.Value), len(v))) // unreachable: the size was computed from the same records
 	}
 	_ = op.Finish()
-	dq.Put(batch, block.AppendRuns(dq.RowBuf[:0], dq.Stamp.Cluster, dq.Stamp.Wall, runs), store.RowStagedIndex, t.Inc, dq.Index)
+	dq.Store.Put(batch, block.AppendRuns(dq.Store.RowBuf[:0], dq.Store.Stamp.Cluster, dq.Store.Stamp.Wall, runs), store.RowStagedIndex, t.Inc, dq.Store.Index)
 	// Write one row per due time, with its runs in position order.
 	slices.SortStableFunc(runs, func(a, b block.RefRun) int { return cmp.Compare(a.Due, b.Due) })
 	for i, from := range runs {
@@ -73,33 +73,33 @@ func (dq *Set) PutRows(batch *pebble.Batch, t *topic.Topic, entry []byte) {
 		for n < len(runs) && runs[n].Due == from.Due {
 			n++
 		}
-		dq.Put(batch, block.AppendRuns(dq.RowBuf[:0], dq.Stamp.Cluster, dq.Stamp.Wall, runs[i:n]), store.RowDue, uint64(from.Due), t.Inc, dq.Index)
+		dq.Store.Put(batch, block.AppendRuns(dq.Store.RowBuf[:0], dq.Store.Stamp.Cluster, dq.Store.Stamp.Wall, runs[i:n]), store.RowDue, uint64(from.Due), t.Inc, dq.Store.Index)
 	}
 	if last != order.Never {
-		dq.Put(batch, nil, store.RowStagedExpiry, store.ExpiryTick(last), t.Inc, dq.Index)
+		dq.Store.Put(batch, nil, store.RowStagedExpiry, store.ExpiryTick(last), t.Inc, dq.Store.Index)
 	}
 }
 
 // dueCursor opens a cursor over the rows of the due-time index that have not been processed yet.
 func (dq *Set) dueCursor() store.Cursor {
-	last := dq.Key(store.RowDue, uint64(dq.Matured.Due), dq.Matured.Topic, dq.Matured.Index)
-	return dq.Cursor(append(last, 0), dq.KeyEnd(store.RowDue))
+	last := dq.Store.Key(store.RowDue, uint64(dq.Store.Matured.Due), dq.Store.Matured.Topic, dq.Store.Matured.Index)
+	return dq.Store.Cursor(append(last, 0), dq.Store.KeyEnd(store.RowDue))
 }
 
 // PromoteDue makes the delayed messages that are due at the entry's timestamp deliverable. It stops after limits.MaturePerEntryMax
 // messages, but always finishes the current row.
 func (dq *Set) PromoteDue() (err error) {
-	now := dq.Stamp.Cluster
+	now := dq.Store.Stamp.Cluster
 	if dq.DelayNext > now {
 		return nil
 	}
-	defer dq.RecoverCorruption(&err)
+	defer dq.Store.RecoverCorruption(&err)
 	rows := dq.dueCursor()
 	defer rows.Close(&err)
 	valid := rows.First()
 	// From feature level 2, the limit on work per log entry counts only the messages that become deliverable, and at least one per row.
 	// Cancelled messages must not count, because nodes remove them from the due-time rows at different times.
-	byRow := dq.Level >= feature.Level2
+	byRow := dq.Store.Level >= feature.Level2
 	left := limits.MaturePerEntryMax
 	for {
 		at := store.DueKey{Due: order.Never}
@@ -129,11 +129,11 @@ func (dq *Set) PromoteDue() (err error) {
 		if err != nil {
 			return err
 		}
-		if at.Index >= dq.Index && !dq.SeeLaterRows {
-			return fmt.Errorf("due messages of entry %d in view of entry %d", at.Index, dq.Index)
+		if at.Index >= dq.Store.Index && !dq.Store.SeeLaterRows {
+			return fmt.Errorf("due messages of entry %d in view of entry %d", at.Index, dq.Store.Index)
 		}
 		t := dq.Topics.ByInc[at.Topic]
-		dq.Matured = at
+		dq.Store.Matured = at
 		n := 0
 		for _, run := range runs {
 			if !byRow {
@@ -175,7 +175,7 @@ func (dq *Set) PromoteDue() (err error) {
 
 // makeDue hands a run of due messages to its topic, or counts them as lost if they have expired.
 func (dq *Set) makeDue(t *topic.Topic, run block.RefRun) {
-	if run.Expiry() > dq.Stamp.Cluster {
+	if run.Expiry() > dq.Store.Stamp.Cluster {
 		dq.Topics.AddDue(t, run)
 		return
 	}
@@ -188,8 +188,8 @@ func (dq *Set) makeDue(t *topic.Topic, run block.RefRun) {
 // settleChange drops the reschedule or cancellation record of a delayed message that was cancelled or made deliverable, once the record is
 // no longer needed.
 func (dq *Set) settleChange(k MessageRef, c *Change) {
-	passed := !dq.Matured.Before(store.DueKey{Due: c.run.Due, Topic: k.Topic, Index: k.Index})
-	if c.due != order.Never || !passed && dq.Level < feature.Level2 {
+	passed := !dq.Store.Matured.Before(store.DueKey{Due: c.run.Due, Topic: k.Topic, Index: k.Index})
+	if c.due != order.Never || !passed && dq.Store.Level < feature.Level2 {
 		return
 	}
 	dq.Changes.remove(k)
@@ -203,7 +203,7 @@ func (dq *Set) settleChange(k MessageRef, c *Change) {
 
 // DropChanges drops all reschedule and cancellation records of a deleted or purged topic, whose delayed messages will never be delivered.
 func (dq *Set) DropChanges(topic uint64) {
-	if dq.Level < feature.Level2 {
+	if dq.Store.Level < feature.Level2 {
 		return
 	}
 	delete(dq.Settled, topic)
@@ -216,7 +216,7 @@ func (dq *Set) DropChanges(topic uint64) {
 // mayChange reports whether the topic may reschedule another delayed message. A topic may use at most as much of the shared limit as
 // remains free for other topics.
 func (dq *Set) mayChange(topic uint64) bool {
-	if dq.Level < feature.Level2 {
+	if dq.Store.Level < feature.Level2 {
 		return dq.Changes.N < dq.ChangesMax
 	}
 	return dq.Changes.N+len(dq.Changes.of[topic]) < 2*dq.ChangesMax
@@ -224,14 +224,14 @@ func (dq *Set) mayChange(topic uint64) bool {
 
 // FindDelayed looks up a delayed message that is not deliverable yet, and returns a run of that one message and its current due time.
 func (dq *Set) FindDelayed(t *topic.Topic, id proto.MessageID) (run block.RefRun, due int64, ok bool, err error) {
-	if id.Kind != proto.KindDelayed || id.Shard != dq.Config.Shard || t.PurgedDelayed(id.Index, id.Pos) {
+	if id.Kind != proto.KindDelayed || id.Shard != dq.Store.Config.Shard || t.PurgedDelayed(id.Index, id.Pos) {
 		return run, 0, false, nil
 	}
 	var runs []block.RefRun
 	switch {
-	case dq.Applying && id.Index == dq.Index:
+	case dq.Store.Applying && id.Index == dq.Store.Index:
 		runs = dq.stagedRuns(t)
-	case id.Index > dq.Index:
+	case id.Index > dq.Store.Index:
 		return run, 0, false, nil
 	default:
 		if runs, err = dq.stagedBy(topic.DelayedEntry{Topic: t.Inc, Index: id.Index}); err != nil {
@@ -252,7 +252,7 @@ func (dq *Set) FindDelayed(t *topic.Topic, id proto.MessageID) (run block.RefRun
 	if dq.Settled.has(key) || dq.Leaving.has(key) {
 		return run, order.Never, false, nil
 	}
-	return run, run.Due, dq.Matured.Before(store.DueKey{Due: run.Due, Topic: t.Inc, Index: id.Index}), nil
+	return run, run.Due, dq.Store.Matured.Before(store.DueKey{Due: run.Due, Topic: t.Inc, Index: id.Index}), nil
 }
 
 // stagedBy returns the delayed messages that log entry x published to a topic, in position order. During Apply the last result is cached
@@ -262,11 +262,11 @@ func (dq *Set) stagedBy(x topic.DelayedEntry) ([]block.RefRun, error) {
 		return dq.cachedRuns, nil
 	}
 	var runs []block.RefRun
-	found, err := dq.Get(dq.Key(store.RowStagedIndex, x.Topic, x.Index), func(row []byte) (err error) {
+	found, err := dq.Store.Get(dq.Store.Key(store.RowStagedIndex, x.Topic, x.Index), func(row []byte) (err error) {
 		runs, err = block.ParseRuns(store.RowStagedIndex, x.Index, row)
 		return err
 	})
-	if found && dq.Applying {
+	if found && dq.Store.Applying {
 		dq.cachedEntry, dq.cachedRuns = x, runs
 	}
 	return runs, err
@@ -274,7 +274,7 @@ func (dq *Set) stagedBy(x topic.DelayedEntry) ([]block.RefRun, error) {
 
 // Change applies a Delayed command, which cancels or reschedules a message. A message that is already deliverable gives errs.Conflict.
 func (dq *Set) Change(cmd *proto.Delayed, res *proto.Result) error {
-	now := dq.Stamp.Cluster
+	now := dq.Store.Stamp.Cluster
 	res.Code = errs.MessageNotFound
 	t := dq.Topics.ByName[cmd.Topic]
 	if t == nil {
@@ -301,7 +301,7 @@ func (dq *Set) Change(cmd *proto.Delayed, res *proto.Result) error {
 	case !cmd.Cancel && to > run.Expiry():
 		res.Code = errs.BadRequest
 		return nil
-	case c == nil && (!cmd.Cancel || dq.Level < feature.Level2) && !dq.mayChange(t.Inc):
+	case c == nil && (!cmd.Cancel || dq.Store.Level < feature.Level2) && !dq.mayChange(t.Inc):
 		res.Code = errs.Overloaded
 		return nil
 	case c == nil:
@@ -317,6 +317,6 @@ func (dq *Set) Change(cmd *proto.Delayed, res *proto.Result) error {
 	} else {
 		dq.pushMoved(movedItem{to, key})
 	}
-	dq.DirtyBytes.Add(128)
+	dq.Store.DirtyBytes.Add(128)
 	return nil
 }

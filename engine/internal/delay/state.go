@@ -20,7 +20,7 @@ import (
 // Set holds the in-memory state of delayed messages: the reschedules and cancellations that their stored rows do not show yet. It
 // implements store.StatePart.
 type Set struct {
-	*store.Store
+	Store  *store.Store
 	Topics *topic.Set
 	Groups *group.Set
 

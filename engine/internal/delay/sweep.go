@@ -35,13 +35,13 @@ func (dq *Set) ScheduleCompaction() { dq.purged = true }
 // longer tracks after this checkpoint. A row of the due-time index is kept even if it becomes empty, because every node must process the
 // same rows.
 func (dq *Set) RemoveCancelledRows(batch *pebble.Batch, s *store.State) (err error) {
-	defer dq.RecoverCorruption(&err)
+	defer dq.Store.RecoverCorruption(&err)
 	if len(dq.Leaving) == 0 {
 		return nil
 	}
-	staged := dq.Cursor(dq.Key(store.RowStagedIndex), dq.KeyEnd(store.RowStagedIndex))
+	staged := dq.Store.Cursor(dq.Store.Key(store.RowStagedIndex), dq.Store.KeyEnd(store.RowStagedIndex))
 	defer staged.Close(&err)
-	due := dq.Cursor(dq.Key(store.RowDue), dq.KeyEnd(store.RowDue))
+	due := dq.Store.Cursor(dq.Store.Key(store.RowDue), dq.Store.KeyEnd(store.RowDue))
 	defer due.Close(&err)
 	rewrite := func(c *store.Cursor, kind byte, topic, index uint64, key []byte) error {
 		runs, err := runsAt(c, kind, index, key)
@@ -58,12 +58,12 @@ func (dq *Set) RemoveCancelledRows(batch *pebble.Batch, s *store.State) (err err
 		slices.SortFunc(places, func(a, b store.DueKey) int { return cmp.Or(cmp.Compare(a.Index, b.Index), cmp.Compare(a.Due, b.Due)) })
 		for i, at := range slices.Compact(places) {
 			if i == 0 || places[i-1].Index != at.Index {
-				if err := rewrite(&staged, store.RowStagedIndex, topic, at.Index, dq.Key(store.RowStagedIndex, topic, at.Index)); err != nil {
+				if err := rewrite(&staged, store.RowStagedIndex, topic, at.Index, dq.Store.Key(store.RowStagedIndex, topic, at.Index)); err != nil {
 					return err
 				}
 			}
 			if s.Matured.Before(at) {
-				if err := rewrite(&due, store.RowDue, topic, at.Index, dq.Key(store.RowDue, uint64(at.Due), topic, at.Index)); err != nil {
+				if err := rewrite(&due, store.RowDue, topic, at.Index, dq.Store.Key(store.RowDue, uint64(at.Due), topic, at.Index)); err != nil {
 					return err
 				}
 			}
@@ -86,7 +86,7 @@ func runsAt(c *store.Cursor, kind byte, index uint64, key []byte) ([]block.RefRu
 
 // SweepExpired deletes expired delayed messages and their index rows.
 func (dq *Set) SweepExpired(batch *pebble.Batch, upto int64) error {
-	_, err := dq.SweepExpiries(batch, store.RowStagedExpiry, upto, func(inc, index uint64) {
+	_, err := dq.Store.SweepExpiries(batch, store.RowStagedExpiry, upto, func(inc, index uint64) {
 		dq.removeStaged(batch, topic.DelayedEntry{Topic: inc, Index: index}, true)
 	})
 	return err
@@ -94,10 +94,10 @@ func (dq *Set) SweepExpired(batch *pebble.Batch, upto int64) error {
 
 func (dq *Set) removeStaged(batch *pebble.Batch, x topic.DelayedEntry, matured bool) {
 	dq.stagedDeleted++
-	_ = batch.Delete(dq.Key(store.RowStaged, x.Topic, x.Index), nil)
-	_ = batch.Delete(dq.Key(store.RowStagedIndex, x.Topic, x.Index), nil)
+	_ = batch.Delete(dq.Store.Key(store.RowStaged, x.Topic, x.Index), nil)
+	_ = batch.Delete(dq.Store.Key(store.RowStagedIndex, x.Topic, x.Index), nil)
 	if matured { // only messages that became due have offset rows; avoid needless range deletions, which slow Pebble down
-		_ = batch.DeleteRange(dq.Key(store.RowPlace, x.Topic, x.Index), dq.Key(store.RowPlace, x.Topic, x.Index+1), nil)
+		_ = batch.DeleteRange(dq.Store.Key(store.RowPlace, x.Topic, x.Index), dq.Store.Key(store.RowPlace, x.Topic, x.Index+1), nil)
 	}
 }
 
@@ -105,15 +105,15 @@ func (dq *Set) removeStaged(batch *pebble.Batch, x topic.DelayedEntry, matured b
 // block of checkpoint s refers to. It reads only rows, and does not need Mu.
 func (dq *Set) KeepNeeded(gone *topic.GoneBlocks, s *store.State,
 	waits func(topic.DelayedEntry, []block.RefRun) bool) (err error) {
-	staged := dq.Cursor(dq.Key(store.RowStagedIndex), dq.KeyEnd(store.RowStagedIndex))
+	staged := dq.Store.Cursor(dq.Store.Key(store.RowStagedIndex), dq.Store.KeyEnd(store.RowStagedIndex))
 	defer staged.Close(&err)
-	places := dq.Cursor(dq.Key(store.RowPlace), dq.KeyEnd(store.RowPlace))
+	places := dq.Store.Cursor(dq.Store.Key(store.RowPlace), dq.Store.KeyEnd(store.RowPlace))
 	defer places.Close(&err)
 	order := slices.SortedFunc(maps.Keys(gone.Delayed), func(a, b topic.DelayedEntry) int {
 		return cmp.Or(cmp.Compare(a.Topic, b.Topic), cmp.Compare(a.Index, b.Index))
 	})
 	for _, x := range order {
-		runs, err := runsAt(&staged, store.RowStagedIndex, x.Index, dq.Key(store.RowStagedIndex, x.Topic, x.Index))
+		runs, err := runsAt(&staged, store.RowStagedIndex, x.Index, dq.Store.Key(store.RowStagedIndex, x.Topic, x.Index))
 		needed := waits(x, runs)
 		if err == nil && !needed {
 			needed, err = dq.stagedReferenced(&places, x, gone, s)
@@ -162,18 +162,18 @@ func (dq *Set) Waits(x topic.DelayedEntry, runs []block.RefRun, s *store.State) 
 
 // stagedReferenced reports whether any delayed message published by log entry x is referenced by a block that this checkpoint keeps.
 func (dq *Set) stagedReferenced(places *store.Cursor, x topic.DelayedEntry, gone *topic.GoneBlocks, s *store.State) (_ bool, err error) {
-	of := dq.Key(store.RowPlace, x.Topic, x.Index)
+	of := dq.Store.Key(store.RowPlace, x.Topic, x.Index)
 	if gone.Delayed[x] = places.SeekGE(of) && bytes.HasPrefix(places.Key(), of); !gone.Delayed[x] {
 		return false, places.Err()
 	}
-	blocks := dq.Cursor(dq.Key(store.RowBlock, x.Topic), dq.Key(store.RowBlock, x.Topic+1))
+	blocks := dq.Store.Cursor(dq.Store.Key(store.RowBlock, x.Topic), dq.Store.Key(store.RowBlock, x.Topic+1))
 	defer blocks.Close(&err)
 	for ok := true; ok; ok = places.Next() && bytes.HasPrefix(places.Key(), of) {
 		index, off, _, err := topic.ParsePlace(places.Value())
 		if err != nil || index > s.Index {
 			return true, err
 		}
-		if !blocks.SeekLT(dq.Key(store.RowBlock, x.Topic, off+1)) {
+		if !blocks.SeekLT(dq.Store.Key(store.RowBlock, x.Topic, off+1)) {
 			continue
 		}
 		if base := blocks.Part(1); base < gone.Floors[x.Topic].Offset || gone.Dead[x.Topic][base] {
@@ -192,12 +192,12 @@ func (dq *Set) Compact() (err error) {
 	if !dq.purged && dq.stagedDeleted <= dq.stagedRowCount/4 {
 		return nil
 	}
-	defer dq.RecoverCorruption(&err)
-	stored := max(dq.RowBytes(store.RowStaged), dq.DB.Metrics().BlobFiles.ReferencedValueSize)
-	if stored < uint64(dq.Config.PackBytes)/4 {
+	defer dq.Store.RecoverCorruption(&err)
+	stored := max(dq.Store.RowBytes(store.RowStaged), dq.Store.DB.Metrics().BlobFiles.ReferencedValueSize)
+	if stored < uint64(dq.Store.Config.PackBytes)/4 {
 		return nil
 	}
-	it, err := dq.RowIter(store.RowStaged)
+	it, err := dq.Store.RowIter(store.RowStaged)
 	if err != nil {
 		return err
 	}
@@ -208,8 +208,8 @@ func (dq *Set) Compact() (err error) {
 		live += uint64(len(it.Key()) + value.Len())
 		dq.stagedRowCount++
 	}
-	if err := it.Close(); err != nil || stored <= 2*live || live > store.FreeBytes(dq.Config.FS, dq.Config.Dir)/2 {
+	if err := it.Close(); err != nil || stored <= 2*live || live > store.FreeBytes(dq.Store.Config.FS, dq.Store.Config.Dir)/2 {
 		return err
 	}
-	return dq.CompactionError(dq.DB.Compact(context.Background(), dq.Key(store.RowStaged), dq.KeyEnd(store.RowStaged), false))
+	return dq.Store.CompactionError(dq.Store.DB.Compact(context.Background(), dq.Store.Key(store.RowStaged), dq.Store.KeyEnd(store.RowStaged), false))
 }

@@ -18,7 +18,7 @@ import (
 
 // Tables holds the replicated configuration (tokens, subscriptions and so on) as named key-value tables, and saves it in checkpoints.
 type Tables struct {
-	*store.Store
+	Store *store.Store
 	// documents holds the replicated configuration values by table and key.
 	documents        map[string]map[string]*Document
 	removedDocuments []documentName
@@ -41,7 +41,7 @@ func validName(name string, limit int) bool {
 }
 
 func (dt *Tables) bytesMax(table string) int {
-	if table == seal.RoutesTable && dt.Level >= feature.Level5 {
+	if table == seal.RoutesTable && dt.Store.Level >= feature.Level5 {
 		return limits.RouteBytesMax
 	}
 	return limits.DocumentBytesMax
@@ -81,12 +81,12 @@ func (dt *Tables) Apply(c *proto.Document, res *proto.Result) {
 		}
 	} else {
 		// Copy the value, so that it does not keep the whole log entry in memory.
-		dt.put(c.Table, c.Key, &Document{value: append([]byte{}, c.Value...), revision: dt.Index, dirty: true})
-		res.Revision = dt.Index
+		dt.put(c.Table, c.Key, &Document{value: append([]byte{}, c.Value...), revision: dt.Store.Index, dirty: true})
+		res.Revision = dt.Store.Index
 	}
-	dt.DirtyBytes.Add(int64(len(c.Key) + len(c.Value) + 64))
-	if dt.Effects != nil && !slices.Contains(dt.Effects.Documents, c.Table) {
-		dt.Effects.Documents = append(dt.Effects.Documents, c.Table)
+	dt.Store.DirtyBytes.Add(int64(len(c.Key) + len(c.Value) + 64))
+	if dt.Store.Effects != nil && !slices.Contains(dt.Store.Effects.Documents, c.Table) {
+		dt.Store.Effects.Documents = append(dt.Store.Effects.Documents, c.Table)
 	}
 }
 
@@ -103,8 +103,8 @@ func (dt *Tables) CheckSwap(table, key []byte, revision uint64, value []byte) er
 
 // Swap replaces a document that CheckSwap has accepted, without notifying the table's watchers.
 func (dt *Tables) Swap(table, key, value []byte) {
-	dt.documents[string(table)][string(key)] = &Document{value: slices.Clone(value), revision: dt.Index, dirty: true}
-	dt.DirtyBytes.Add(int64(len(key) + len(value) + 64))
+	dt.documents[string(table)][string(key)] = &Document{value: slices.Clone(value), revision: dt.Store.Index, dirty: true}
+	dt.Store.DirtyBytes.Add(int64(len(key) + len(value) + 64))
 }
 
 func (d *Document) appendRow(b []byte) []byte {

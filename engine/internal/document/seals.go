@@ -49,8 +49,8 @@ func (dt *Tables) SealRecord(topic string) (seal.Record, bool) {
 func (dt *Tables) SetSeal(topic string, s seal.Record) { dt.setPrivate(seal.Table, topic, s.Encode()) }
 
 func (dt *Tables) setPrivate(table, key string, value []byte) {
-	dt.put(table, key, &Document{value: value, revision: dt.Index, dirty: true})
-	dt.DirtyBytes.Add(int64(len(key) + len(value) + 64))
+	dt.put(table, key, &Document{value: value, revision: dt.Store.Index, dirty: true})
+	dt.Store.DirtyBytes.Add(int64(len(key) + len(value) + 64))
 }
 
 // ReserveSeal reports whether there is room for another seal. At the limit it evicts the one that was
@@ -88,7 +88,7 @@ func (dt *Tables) hasDropLease() bool {
 		return false
 	}
 	r := codec.Reader{Rest: d.value}
-	return r.Uvarint() == dt.Term && r.Uvarint() > uint64(dt.Stamp.Cluster)
+	return r.Uvarint() == dt.Store.Term && r.Uvarint() > uint64(dt.Store.Stamp.Cluster)
 }
 
 // KeepsAcknowledged reports whether a topic may have a group that this cell does not know yet.

@@ -315,10 +315,10 @@ func (g *Group) deleteChunk(c *Chunk) {
 
 // chunkShift returns log2 of the chunk size at the current feature level.
 func (gs *Set) chunkShift() uint8 {
-	if gs.Level < feature.Level3 {
+	if gs.Store.Level < feature.Level3 {
 		return store.ChunkShift
 	}
-	return gs.Config.PageShift
+	return gs.Store.Config.PageShift
 }
 
 // addChunk adds a chunk loaded from the store to the group and updates its counters. The next rebuild adds the chunk's timers.
@@ -372,11 +372,11 @@ func (gs *Set) loadChunk(key, v []byte) error {
 		return err
 	}
 	g := Of(t).ByInc[ginc]
-	if err := g.addChunk(no, c); err != nil || gs.Level < feature.Level3 {
+	if err := g.addChunk(no, c); err != nil || gs.Store.Level < feature.Level3 {
 		return err
 	}
 	// Process expired leases first. They would otherwise count as live, and each live lease raises the memory budget for chunks.
-	g.foldChunk(c, gs.Stamp.Cluster)
+	g.foldChunk(c, gs.Store.Stamp.Cluster)
 	gs.Pager.evictIfOver(c)
 	return nil
 }
@@ -404,14 +404,14 @@ func (gs *Set) EncodeChunks(batch *pebble.Batch, g *Group) {
 		gs.Pager.saving = append(gs.Pager.saving, c)
 		row := c.unsaved
 		if !c.Evicted() {
-			if row = c.AppendRow(gs.RowBuf[:0], g, gs.Stamp.Cluster); row != nil {
-				gs.RowBuf = row[:0]
+			if row = c.AppendRow(gs.Store.RowBuf[:0], g, gs.Store.Stamp.Cluster); row != nil {
+				gs.Store.RowBuf = row[:0]
 			}
 		}
 		if row != nil {
-			gs.Put(batch, row, store.RowChunk, g.Topic.Inc, g.Inc, c.key)
+			gs.Store.Put(batch, row, store.RowChunk, g.Topic.Inc, g.Inc, c.key)
 		} else if c.stored {
-			_ = batch.Delete(gs.Key(store.RowChunk, g.Topic.Inc, g.Inc, c.key), nil)
+			_ = batch.Delete(gs.Store.Key(store.RowChunk, g.Topic.Inc, g.Inc, c.key), nil)
 		}
 		c.stored = row != nil
 	}

@@ -9,14 +9,14 @@ import (
 
 // InitCopy prepares an empty set to hold a speculation's private copies of the consumer groups in source.
 func (gs *Set) InitCopy(source *Set) {
-	gs.Pager.gs, gs.Past.stamp = gs, &gs.Stamp
+	gs.Pager.gs, gs.Past.stamp = gs, &gs.Store.Stamp
 	gs.Limit, gs.UnackedMax, gs.ValkeyMax, gs.ConsumersMax = source.Limit, source.UnackedMax, source.ValkeyMax, source.ConsumersMax
 }
 
 // Clone copies a group. The chunks' entries are shared with the source, copy-on-write.
 func (gs *Set) Clone(t *topic.Topic, source *Group) (*Group, error) {
-	gs.RowBuf = source.appendRowWith(gs.RowBuf[:0], source.Lost, nil)
-	g, err := Parse(t, source.Inc, gs.RowBuf)
+	gs.Store.RowBuf = source.appendRowWith(gs.Store.RowBuf[:0], source.Lost, nil)
+	g, err := Parse(t, source.Inc, gs.Store.RowBuf)
 	if err != nil {
 		return nil, err
 	}
@@ -50,7 +50,7 @@ func (gs *Set) Clone(t *topic.Topic, source *Group) (*Group, error) {
 
 // HasClone reports whether this set has a copy of source.
 func (gs *Set) HasClone(source *Group) bool {
-	return source.clone != nil && source.clone.fork == gs.Fork
+	return source.clone != nil && source.clone.fork == gs.Store.Fork
 }
 
 // ReleaseClone ends the sharing of entries between source and its copy in this set, which must not

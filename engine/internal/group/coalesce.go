@@ -60,13 +60,13 @@ func (gs *Set) ClaimKey(g *Group, off uint64, l *Lease, key uint64) errs.Code {
 	// already counted it, or began after it was published.
 	if !l.coalesced {
 		if g.Exhausted(holder) || holder.claims == math.MaxUint16 {
-			g.TakeBack(off, l, gs.Stamp.Cluster+keyBusyRetry)
+			g.TakeBack(off, l, gs.Store.Stamp.Cluster+keyBusyRetry)
 			return errs.KeyBusy
 		}
 		holder.claims++
 		g.touch(at)
 	}
-	if gs.Level < feature.Level4 {
+	if gs.Store.Level < feature.Level4 {
 		g.Acknowledge(off, l)
 		gs.NoteAcknowledged(g, off)
 		return errs.Coalesced
@@ -81,7 +81,7 @@ func (gs *Set) ClaimKey(g *Group, off uint64, l *Lease, key uint64) errs.Code {
 // Cover must be called after the message at offset holder is acknowledged. It also acknowledges the messages that were coalesced with it,
 // because they have the same concurrency key. It invalidates every *Lease.
 func (gs *Set) Cover(g *Group, holder uint64) {
-	if gs.Level < feature.Level4 {
+	if gs.Store.Level < feature.Level4 {
 		return
 	}
 	x := gs.claimsOf(g)
@@ -104,7 +104,7 @@ func (gs *Set) Cover(g *Group, holder uint64) {
 			gs.NoteAcknowledged(g, off)
 		}
 	}
-	gs.DirtyBytes.Add(int64(24 * (coveredMax - left)))
+	gs.Store.DirtyBytes.Add(int64(24 * (coveredMax - left)))
 }
 
 // HoldsKey reports whether a message's lease holds its concurrency key. The group's expired leases must have been processed (Group.Fold).

@@ -69,13 +69,13 @@ func (gs *Set) loadConsumer(key, v []byte) error {
 
 func (gs *Set) encodeConsumers(batch *pebble.Batch, g *Group) {
 	for _, num := range g.goneConsumers {
-		_ = batch.Delete(gs.Key(store.RowConsumer, g.Topic.Inc, g.Inc, uint64(num)), nil) // writes to an in-memory batch cannot fail
+		_ = batch.Delete(gs.Store.Key(store.RowConsumer, g.Topic.Inc, g.Inc, uint64(num)), nil) // writes to an in-memory batch cannot fail
 	}
 	g.goneConsumers = nil
 	for _, num := range g.consumerNumbers() {
 		if c := g.byNum[num]; c.dirty {
 			c.dirty, c.stored = false, true
-			gs.Put(batch, c.appendRow(gs.RowBuf[:0]), store.RowConsumer, g.Topic.Inc, g.Inc, uint64(num))
+			gs.Store.Put(batch, c.appendRow(gs.Store.RowBuf[:0]), store.RowConsumer, g.Topic.Inc, g.Inc, uint64(num))
 		}
 	}
 }
@@ -128,7 +128,7 @@ func (c *Consumer) markActive(g *Group, wall int64) {
 // it holds a lease.
 func (gs *Set) ConsumerInfos(g *Group, now int64) []proto.ConsumerInfo {
 	counts := g.PendingBy(now)
-	wall := gs.Stamp.Wall + now - gs.Stamp.Cluster
+	wall := gs.Store.Stamp.Wall + now - gs.Store.Stamp.Cluster
 	var out []proto.ConsumerInfo
 	for _, name := range order.SortedKeys(g.Consumers) {
 		c := g.Consumers[name]
@@ -158,7 +158,7 @@ func (gs *Set) EnsureConsumer(g *Group, name string) (*Consumer, errs.Code) {
 	if !gs.MakeRoomForConsumer(g, name) {
 		return nil, errs.TooManyConsumers
 	}
-	c, _ := g.ConsumerNamed(name, gs.Stamp.Wall)
+	c, _ := g.ConsumerNamed(name, gs.Store.Stamp.Wall)
 	return c, errs.OK
 }
 
@@ -193,7 +193,7 @@ func (gs *Set) DeleteConsumer(g *Group, k *Consumer) int {
 	n := g.RemoveAll(Removal{To: order.Endless, Owner: k.num, Lost: proto.LostSkipped, Wanted: owned})
 	g.removeConsumer(k)
 	gs.Topics.ScheduleDrop(g.Topic)
-	gs.DirtyBytes.Add(int64(24 * n))
+	gs.Store.DirtyBytes.Add(int64(24 * n))
 	if g.hasWaiters {
 		gs.RecheckWaiters(g)
 	}

@@ -43,7 +43,7 @@ func (p *CopyPlan) newOffset(off uint64) (int, bool) {
 // PlanCopy lists the entries to copy from src, or returns nil if they exceed the limits. The groups' expired leases must have been cleaned
 // up.
 func (gs *Set) PlanCopy(src *topic.Topic) (*CopyPlan, error) {
-	now := gs.Stamp.Cluster
+	now := gs.Store.Stamp.Cluster
 	var items []topic.CopyItem
 	bytes := uint64(0)
 	var b *block.Block
@@ -93,9 +93,9 @@ func (gs *Set) PlanCopy(src *topic.Topic) (*CopyPlan, error) {
 
 // CopyGroup copies the group from into topic t. Its expired leases must have been cleaned up.
 func (gs *Set) CopyGroup(t *topic.Topic, from *Group, p *CopyPlan) error {
-	now := gs.Stamp.Cluster
-	gs.Incarnations++
-	g := New(t, from.Name, gs.Incarnations)
+	now := gs.Store.Stamp.Cluster
+	gs.Store.Incarnations++
+	g := New(t, from.Name, gs.Store.Incarnations)
 	g.lastID, g.next, g.epoch = from.lastID, p.newCursor(from.next), from.epoch
 	g.delivered, g.redelivered, g.acked = from.delivered, from.redelivered, from.acked
 	g.Settings = from.Settings
@@ -133,7 +133,7 @@ func (gs *Set) CopyGroup(t *topic.Topic, from *Group, p *CopyPlan) error {
 	g.rebuild()
 	gs.Audit(g).resetLedger()
 	g.dirty = true
-	gs.DirtyBytes.Add(int64(64 + len(g.Name) + 48*g.tracked + 48*len(g.byNum)))
+	gs.Store.DirtyBytes.Add(int64(64 + len(g.Name) + 48*g.tracked + 48*len(g.byNum)))
 	return nil
 }
 

@@ -158,7 +158,7 @@ func (gs *Set) countRead(g *Group, id, first proto.StreamID) error {
 		return nil
 	case !proto.Less(first, id):
 		var err error
-		if length, err = gs.Topics.Length(t, gs.Stamp.Cluster); err != nil {
+		if length, err = gs.Topics.Length(t, gs.Store.Stamp.Cluster); err != nil {
 			return err
 		}
 	}

@@ -116,10 +116,10 @@ func (gs *Set) FailDelivery(g *Group, off uint64, l *Lease, retryAt int64, text 
 	g.setLastError(off, text)
 	switch {
 	case g.Exhausted(l):
-		g.Exhaust(off, l, gs.Stamp.Cluster, proto.ParkReleased)
+		g.Exhaust(off, l, gs.Store.Stamp.Cluster, proto.ParkReleased)
 		gs.NoteAcknowledged(g, off)
 	case g.outOfTime(off, l, retryAt):
-		g.Exhaust(off, l, gs.Stamp.Cluster, proto.ParkExpired)
+		g.Exhaust(off, l, gs.Store.Stamp.Cluster, proto.ParkExpired)
 	default:
 		g.release(off, l, retryAt)
 	}
@@ -135,7 +135,7 @@ func (g *Group) Redrive(off uint64, l *Lease, at int64) {
 
 // DropDeadLetter counts a dead letter as lost, and below feature level 5 also as acknowledged.
 func (gs *Set) DropDeadLetter(g *Group, off uint64, l *Lease) {
-	if gs.Level < feature.Level5 {
+	if gs.Store.Level < feature.Level5 {
 		g.acked++
 	}
 	gs.NoteAcknowledged(g, off)
@@ -145,7 +145,7 @@ func (gs *Set) DropDeadLetter(g *Group, off uint64, l *Lease) {
 // LoseDeadLetters removes, from feature level 5, the dead letters that have outlived a damaged
 // message, and reports whether there were any. Fold must have run on the topic's groups.
 func (gs *Set) LoseDeadLetters(t *topic.Topic, id proto.MessageID) (bool, error) {
-	if gs.Level < feature.Level5 {
+	if gs.Store.Level < feature.Level5 {
 		return false, nil
 	}
 	off, found, err := gs.Topics.OffsetOf(t, id)
@@ -155,7 +155,7 @@ func (gs *Set) LoseDeadLetters(t *topic.Topic, id proto.MessageID) (bool, error)
 	for _, inc := range order.SortedKeys(Of(t).ByInc) {
 		if g := Of(t).ByInc[inc]; g.Retained.Has(off) {
 			g.RemoveAsLost(off, g.Find(off), proto.LostDamaged)
-			gs.DirtyBytes.Add(24)
+			gs.Store.DirtyBytes.Add(24)
 		}
 	}
 	return true, nil
@@ -241,7 +241,7 @@ func (gs *Set) SelectDeadLetters(g *Group, f *proto.ParkedFilter, from uint64, l
 			if l == nil || seen[off] || off < from || len(offs) == limit || g.Topic.Removed(off) {
 				return
 			}
-			if v, ok := g.View(off, l, now); ok && v.state == DeadLetter && matchesFilter(f, g, off, &v, gs.WallWhen) {
+			if v, ok := g.View(off, l, now); ok && v.state == DeadLetter && matchesFilter(f, g, off, &v, gs.Store.WallWhen) {
 				seen[off] = true
 				offs = append(offs, off)
 			}
@@ -263,13 +263,13 @@ func (gs *Set) SelectDeadLetters(g *Group, f *proto.ParkedFilter, from uint64, l
 		}
 		return offs, 0, nil
 	}
-	looks := gs.ScanLimit()
+	looks := gs.Store.ScanLimit()
 	g.deadLettersFrom(from, now, func(off uint64, l *Lease) bool {
 		if looks--; looks < 0 {
 			next = off
 			return false
 		}
-		if !matchesFilter(f, g, off, l, gs.WallWhen) {
+		if !matchesFilter(f, g, off, l, gs.Store.WallWhen) {
 			return true
 		}
 		if len(offs) == limit {

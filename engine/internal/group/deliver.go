@@ -17,7 +17,7 @@ import (
 func (gs *Set) DeliverNew(ds []proto.Delivery, g *Group, b *block.Block, i uint32, visibility int64) []proto.Delivery {
 	off := b.Base + uint64(i)
 	g.entriesRead = -1 // XINFO then estimates it: maintaining it would slow every receive
-	l := g.StartFirstLease(off, b.Dep(i), b.StreamOf(i), b.Expiry(i), gs.Stamp.Cluster, visibility)
+	l := g.StartFirstLease(off, b.Dep(i), b.StreamOf(i), b.Expiry(i), gs.Store.Stamp.Cluster, visibility)
 	if key := b.Key(i); key.Coalesces() && gs.ClaimKey(g, off, l, key.ID()) != errs.OK {
 		return ds
 	}
@@ -32,11 +32,11 @@ func (gs *Set) DeliverNew(ds []proto.Delivery, g *Group, b *block.Block, i uint3
 // (oneLast). Push subscriptions do not need this, because they send each message on its own.
 func (gs *Set) DeliverAgain(ds []proto.Delivery, g *Group, v *proto.ReceiveView, b *block.Block, off uint64, l *Lease, bytes *proto.ReplyBudget, oneLast *bool) ([]proto.Delivery, bool) {
 	i := uint32(off - b.Base)
-	last := gs.Level >= feature.Level2 && !v.Existing && v.Max <= limits.ReceiveMessagesMax && g.lastDelivery(l)
+	last := gs.Store.Level >= feature.Level2 && !v.Existing && v.Max <= limits.ReceiveMessagesMax && g.lastDelivery(l)
 	if last && *oneLast || !bytes.Charge(l.SizeIn(b, i), !bytes.NonEmpty) {
 		return ds, false
 	}
-	g.StartLease(off, l, gs.Stamp.Cluster, v.Visibility)
+	g.StartLease(off, l, gs.Store.Stamp.Cluster, v.Visibility)
 	if key := b.Key(i); key.Coalesces() && gs.ClaimKey(g, off, l, key.ID()) != errs.OK {
 		return ds, true
 	}
@@ -51,7 +51,7 @@ func (gs *Set) DeliverAgain(ds []proto.Delivery, g *Group, v *proto.ReceiveView,
 // FinishReceive counts the deliveries of one receive against the group's rate, and records their
 // consumer and ages.
 func (gs *Set) FinishReceive(g *Group, ds []proto.Delivery, consumer []byte) {
-	now := gs.Stamp
+	now := gs.Store.Stamp
 	g.TakeTokens(len(ds), now.Cluster)
 	gs.Past.RecordConsumer(ds, consumer)
 	for i := range ds {
@@ -78,9 +78,9 @@ func (gs *Set) ExpiredRouted(g *Group, id proto.MessageID, now int64) (*block.Bl
 // DeliveryAt returns the metadata of the i-th message of b as a Delivery. If g is not nil, the receipt names that group.
 func (gs *Set) DeliveryAt(t *topic.Topic, g *Group, b *block.Block, i uint32) proto.Delivery {
 	d := proto.Delivery{
-		ID:     b.ID(gs.Config.Shard, i),
+		ID:     b.ID(gs.Store.Config.Shard, i),
 		Stream: b.StreamOf(i), PublishedAt: b.PublishedWall(i), ExpiresAt: b.WallExpiry(i),
-		Receipt: proto.Receipt{Shard: gs.Config.Shard, Topic: t.Inc, Offset: b.Base + uint64(i)},
+		Receipt: proto.Receipt{Shard: gs.Store.Config.Shard, Topic: t.Inc, Offset: b.Base + uint64(i)},
 	}
 	if g != nil {
 		d.Receipt.Group = g.Inc
@@ -91,10 +91,10 @@ func (gs *Set) DeliveryAt(t *topic.Topic, g *Group, b *block.Block, i uint32) pr
 func (gs *Set) delivery(b *block.Block, i uint32, g *Group, l *Lease) proto.Delivery {
 	off := b.Base + uint64(i)
 	return proto.Delivery{
-		ID:      b.ID(gs.Config.Shard, i),
-		Receipt: proto.Receipt{Shard: gs.Config.Shard, Topic: g.Topic.Inc, Group: g.Inc, Offset: off, Epoch: l.epoch},
+		ID:      b.ID(gs.Store.Config.Shard, i),
+		Receipt: proto.Receipt{Shard: gs.Store.Config.Shard, Topic: g.Topic.Inc, Group: g.Inc, Offset: off, Epoch: l.epoch},
 		Stream:  b.StreamOf(i), Count: l.count,
-		PublishedAt: b.PublishedWall(i), ExpiresAt: b.WallExpiry(i), LeaseUntil: gs.Stamp.Wall + l.deadline - l.deliveredAt,
+		PublishedAt: b.PublishedWall(i), ExpiresAt: b.WallExpiry(i), LeaseUntil: gs.Store.Stamp.Wall + l.deadline - l.deliveredAt,
 	}
 }
 
@@ -113,9 +113,9 @@ func (gs *Set) RedeliveryIn(b *block.Block, i uint32, g *Group, l *Lease) proto.
 	d.Receipt.Epoch = l.epoch
 	d.Count, d.Handoffs = l.count, l.handoffs
 	if l.retained && l.expiry != order.Never {
-		d.ExpiresAt = gs.WallAt(l.expiry)
+		d.ExpiresAt = gs.Store.WallAt(l.expiry)
 	}
-	d.LeaseUntil = gs.Stamp.Wall + l.deadline - l.deliveredAt
+	d.LeaseUntil = gs.Store.Stamp.Wall + l.deadline - l.deliveredAt
 	return d
 }
 

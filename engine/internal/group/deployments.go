@@ -201,7 +201,7 @@ func (g *Group) Pass(dep uint64, p *Partition, next uint64) {
 
 // PassGone advances a deployment's cursor to its first live message and returns that message, or a nil block.
 func (gs *Set) PassGone(g *Group, dep uint64, p *Partition) (*block.Block, uint32, error) {
-	b, i, _, err := gs.UnreadOf(g, dep, 0, gs.Stamp.Cluster)
+	b, i, _, err := gs.UnreadOf(g, dep, 0, gs.Store.Stamp.Cluster)
 	switch {
 	case err != nil:
 	case b != nil:
@@ -311,7 +311,7 @@ func (gs *Set) forgetParts(g *Group) error {
 	if len(g.Parts) == 0 {
 		return nil
 	}
-	b, i, err := gs.Topics.FirstLive(g.Topic, nil, g.next, gs.Stamp.Cluster, false)
+	b, i, err := gs.Topics.FirstLive(g.Topic, nil, g.next, gs.Store.Stamp.Cluster, false)
 	if err != nil {
 		return err
 	}

@@ -35,10 +35,10 @@ func (gs *Set) DropAcknowledged() error {
 	if len(gs.done) == 0 && len(gs.Topics.Dropping) == 0 {
 		return nil
 	}
-	now := gs.Stamp.Cluster
+	now := gs.Store.Stamp.Cluster
 	left := limits.DropPerEntryMax
 	head := func(t *topic.Topic) error {
-		if gs.Level < feature.Level2 {
+		if gs.Store.Level < feature.Level2 {
 			left = limits.DropPerEntryMax
 		}
 		return gs.dropHead(t, &left)
@@ -69,9 +69,9 @@ func (gs *Set) DropAcknowledged() error {
 		}
 	}
 	turn := order.SortedKeys(gs.Topics.Dropping)
-	if gs.Level >= feature.Level2 && len(turn) > 0 {
+	if gs.Store.Level >= feature.Level2 && len(turn) > 0 {
 		// Start with a different topic in each log entry, so that a busy topic cannot use up the work limit every time.
-		k := int(gs.Index % uint64(len(turn)))
+		k := int(gs.Store.Index % uint64(len(turn)))
 		turn = slices.Concat(turn[k:], turn[:k])
 		turn = turn[:min(len(turn), left)]
 	}
@@ -85,7 +85,7 @@ func (gs *Set) DropAcknowledged() error {
 
 // dropHead removes up to *left messages from the head of the topic, stopping at the first that a group still needs.
 func (gs *Set) dropHead(t *topic.Topic, left *int) error {
-	now := gs.Stamp.Cluster
+	now := gs.Store.Stamp.Cluster
 	if len(Of(t).ByInc) == 0 || gs.keepsAcknowledged(t.Name) {
 		gs.Topics.SetDropping(t, false)
 		return nil
@@ -183,7 +183,7 @@ func (gs *Set) Remove(t *topic.Topic, b *block.Block, off uint64) error {
 // trimExpired advances the start of the log past expired entries, which frees the deletion bitmaps
 // below. Otherwise one expired entry that is never deleted would pin all later bitmaps.
 func (gs *Set) trimExpired(t *topic.Topic) error {
-	b, i, err := gs.Topics.FirstLive(t, nil, 0, gs.Stamp.Cluster, true)
+	b, i, err := gs.Topics.FirstLive(t, nil, 0, gs.Store.Stamp.Cluster, true)
 	if err != nil {
 		return err
 	}

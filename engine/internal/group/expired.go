@@ -11,7 +11,7 @@ import (
 
 // looksPastFrontier reports whether messages may expire behind a live one, and are then counted.
 func (a Auditor) looksPastFrontier() bool {
-	return a.G.Topic.ExpiresOutOfOrder() && a.Gs.Level >= feature.Level5
+	return a.G.Topic.ExpiresOutOfOrder() && a.Gs.Store.Level >= feature.Level5
 }
 
 // expiredUndelivered counts the messages that expired undelivered and are not yet in Group.Lost. The
@@ -35,7 +35,7 @@ func (a Auditor) expiredBelow(end, live uint64) uint64 {
 // reaches its limit first.
 func (a Auditor) scanUndelivered(from, to uint64) (end, live uint64) {
 	b, off := a.firstLive(a.G.blockHint, from)
-	for blocks, left := SkipsMax, a.Gs.ScanLimit(); b != nil && off < to && blocks > 0 && left > 0; blocks-- {
+	for blocks, left := SkipsMax, a.Gs.Store.ScanLimit(); b != nil && off < to && blocks > 0 && left > 0; blocks-- {
 		for ; off < min(b.End(), to); off, left = off+1, left-1 {
 			if a.G.Undelivered(b, uint32(off-b.Base), a.Now) {
 				live++

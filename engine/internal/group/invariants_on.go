@@ -31,8 +31,8 @@ func (gs *Set) CheckInvariants(assert func(bool, string, ...any)) {
 }
 
 func (gs *Set) checkGroup(g *Group, assert func(bool, string, ...any)) {
-	assert(g.next <= g.Topic.Next() && g.Inc <= gs.Incarnations, "I5", g.Name, g.next)
-	now := gs.Stamp.Cluster
+	assert(g.next <= g.Topic.Next() && g.Inc <= gs.Store.Incarnations, "I5", g.Name, g.next)
+	now := gs.Store.Stamp.Cluster
 	live, ahead, inflight, leasedNow, parkedCount, settled, indexed, noteBytes, kept := 0, 0, 0, 0, 0, 0, 0, 0, 0
 	epochs, owned := make(map[uint64]bool), make(map[uint32]int)
 	items := func(h order.Timers) map[order.Timer]bool {
@@ -119,7 +119,7 @@ func (gs *Set) checkGroup(g *Group, assert func(bool, string, ...any)) {
 	assert(live == g.tracked && ahead == g.ahead && inflight == g.inflight, "I6", g.Name, live, g.tracked, ahead, g.ahead, inflight, g.inflight)
 	assert(parkedCount == g.deadLetters && settled == g.ackedAhead && kept == 0, "I6", g.Name, parkedCount, g.deadLetters, settled, g.ackedAhead, kept)
 	assert(indexed == g.indexed && noteBytes == g.noteBytes, "I21", g.Name, indexed, g.indexed, noteBytes, g.noteBytes)
-	if gs.Level < feature.Level3 {
+	if gs.Store.Level < feature.Level3 {
 		assert(g.Unacked()-g.ackedAhead <= gs.groupLimit(g) && g.deadLetters <= limits.ParkedPerGroupMax+gs.groupLimit(g), "I9", g.Name, g.tracked, g.deadLetters)
 	} else {
 		assert(leasedNow <= gs.groupLimit(g) || g.consumerCount > 0, "I9", g.Name, leasedNow) // XCLAIM and XAUTOCLAIM may exceed the group's limit on leases

@@ -34,7 +34,7 @@ func (gs *Set) Recount() {
 	c := &gs.Limit
 	was := c.Full
 	counted := c.Held
-	if gs.Level >= feature.Level3 {
+	if gs.Store.Level >= feature.Level3 {
 		counted = c.leases
 	}
 	c.Full = counted >= c.Limit && gs.countLargeGroups() >= c.Limit
@@ -55,7 +55,7 @@ func (gs *Set) countLargeGroups() (held int) {
 		if g == nil || g.tracked < gs.Limit.Allowance {
 			continue
 		}
-		g.Fold(gs.Stamp.Cluster, FoldAll)
+		g.Fold(gs.Store.Stamp.Cluster, FoldAll)
 		if n := g.Counted(); n >= gs.Limit.Allowance {
 			held += n
 		}
@@ -78,23 +78,23 @@ func (gs *Set) HasLargeGroup(t *topic.Topic) bool {
 // At level 2, messages acknowledged ahead of the cursor count against the limit until the cursor passes them. A set
 // filled with those would block the group forever, so a few extra deliveries are allowed.
 func (gs *Set) HasRoom(g *Group) bool {
-	return gs.HasRoomByID(g) || gs.Level == feature.Level2 && g.deadLetters < limits.ParkedPerGroupMax &&
+	return gs.HasRoomByID(g) || gs.Store.Level == feature.Level2 && g.deadLetters < limits.ParkedPerGroupMax &&
 		g.Unacked()-g.ackedAhead < min(gs.Limit.Allowance, gs.groupLimit(g))
 }
 
 // HasRoomByID reports whether the group's limits allow the first delivery of a message by ID.
 func (gs *Set) HasRoomByID(g *Group) bool {
-	return g.Counted() < gs.UnackedLimit(g) && (gs.Level >= feature.Level3 || g.deadLetters < limits.ParkedPerGroupMax)
+	return g.Counted() < gs.UnackedLimit(g) && (gs.Store.Level >= feature.Level3 || g.deadLetters < limits.ParkedPerGroupMax)
 }
 
 // HasRoomForRetry reports whether the group's limits allow a redelivery. Below feature level 3 it is always true, because the limits count
 // all unacknowledged messages, including the one to redeliver.
 func (gs *Set) HasRoomForRetry(g *Group) bool {
-	return gs.Level < feature.Level3 || gs.HasRoom(g)
+	return gs.Store.Level < feature.Level3 || gs.HasRoom(g)
 }
 
 // HasRoomAt reports whether the group's limits allow another delivery at now. Queries cannot remove expired leases, so it discounts those
 // that have expired by now.
 func (gs *Set) HasRoomAt(g *Group, now int64) bool {
-	return gs.HasRoom(g) || gs.Level >= feature.Level3 && g.InflightAt(now) < gs.UnackedLimit(g)
+	return gs.HasRoom(g) || gs.Store.Level >= feature.Level3 && g.InflightAt(now) < gs.UnackedLimit(g)
 }

@@ -145,7 +145,7 @@ type Auditor struct {
 }
 
 // Audit returns an Auditor, which counts the lost messages of g, as of the log entry being applied.
-func (gs *Set) Audit(g *Group) Auditor { return Auditor{gs, g, gs.Stamp.Cluster} }
+func (gs *Set) Audit(g *Group) Auditor { return Auditor{gs, g, gs.Store.Stamp.Cluster} }
 
 // firstLive returns the block and offset of the first live message at or after off, or nil and the end of the log.
 func (a Auditor) firstLive(hint *block.Block, off uint64) (*block.Block, uint64) {
@@ -244,7 +244,7 @@ func (a Auditor) buildLedger() (l ledger.Ledger, exact bool) {
 	if !t.ExpiresOutOfOrder() && t.Marked() == 0 && g.ahead == 0 && len(g.Parts) == 0 {
 		return l, true
 	}
-	for blocks, left := SkipsMax, a.Gs.ScanLimit(); b != nil && blocks > 0 && left > 0; left-- {
+	for blocks, left := SkipsMax, a.Gs.Store.ScanLimit(); b != nil && blocks > 0 && left > 0; left-- {
 		if !g.Undelivered(b, uint32(off-b.Base), a.Now) {
 			l.Add(off, off+1, 1)
 		}

@@ -101,10 +101,10 @@ func (p *pager) forget(g *Group) {
 }
 
 func (p *pager) over() bool {
-	if p.gs == nil || p.oldest == nil || p.gs.Level < feature.Level3 {
+	if p.gs == nil || p.oldest == nil || p.gs.Store.Level < feature.Level3 {
 		return false
 	}
-	return p.gs.Config.ResidentSlots < 0 || p.Slots > p.gs.Config.ResidentSlots+p.gs.Limit.leases
+	return p.gs.Store.Config.ResidentSlots < 0 || p.Slots > p.gs.Store.Config.ResidentSlots+p.gs.Limit.leases
 }
 
 // Trim evicts chunks until memory is within the budget. It invalidates every *Lease.
@@ -124,7 +124,7 @@ func (p *pager) Trim() {
 // TrimInApply evicts chunks over the memory budget, but only during Apply. It is for code shared with queries, which hold only the read
 // lock.
 func (p *pager) TrimInApply() {
-	if p.gs != nil && p.gs.Applying {
+	if p.gs != nil && p.gs.Store.Applying {
 		p.Trim()
 	}
 }
@@ -139,16 +139,16 @@ func (p *pager) evictIfOver(c *Chunk) {
 
 // evict pages a chunk out: it frees the chunk's messages and keeps only their summary in memory.
 func (p *pager) evict(c *Chunk) {
-	g, now := c.group, p.gs.Stamp.Cluster
+	g, now := c.group, p.gs.Store.Stamp.Cluster
 	// The stored row reflects lease and message expiries, so process them first to keep the group's counters consistent with it.
 	if g.foldChunk(c, now); c.live == 0 {
 		return
 	}
-	row := c.AppendRow(p.gs.RowBuf[:0], g, now)
-	p.gs.RowBuf = row[:0]
+	row := c.AppendRow(p.gs.Store.RowBuf[:0], g, now)
+	p.gs.Store.RowBuf = row[:0]
 	if c.dirty || c.saving {
 		c.unsaved = bytes.Clone(row)
-		p.gs.DirtyBytes.Add(int64(len(row)))
+		p.gs.Store.DirtyBytes.Add(int64(len(row)))
 	}
 	p.unlink(c)
 	c.Summary = c.summarize(now, xxhash.Sum64(row))
@@ -166,7 +166,7 @@ func (p *pager) pageIn(c *Chunk) {
 	g.indexed += c.live - len(s.classes)
 	for i := range c.slots {
 		l := &c.slots[i]
-		if !l.Idle() && !l.Running() && l.Due() <= p.gs.Stamp.Cluster {
+		if !l.Idle() && !l.Running() && l.Due() <= p.gs.Store.Stamp.Cluster {
 			l.flags |= flagReady // the retry is already due, so it goes straight to the heap of due retries
 		}
 		g.index(c.offset(l), l)
@@ -178,7 +178,7 @@ func (p *pager) open(c *Chunk) *Chunk {
 	if !c.Evicted() {
 		return c.own()
 	}
-	if p.gs.Applying {
+	if p.gs.Store.Applying {
 		p.pageIn(c)
 		return c
 	}
@@ -206,12 +206,12 @@ func (p *pager) read(c *Chunk) *Chunk {
 
 func (p *pager) decode(c *Chunk) (read *Chunk, err error) {
 	gs, g, row := p.gs, c.group, c.unsaved
-	defer gs.RecoverCorruption(&err)
+	defer gs.Store.RecoverCorruption(&err)
 	if row == nil {
-		if gs.DB == nil {
+		if gs.Store.DB == nil {
 			return nil, store.ErrClosed
 		}
-		stored, closer, getErr := gs.DB.Get(gs.Key(store.RowChunk, g.Topic.Inc, g.Inc, c.key))
+		stored, closer, getErr := gs.Store.DB.Get(gs.Store.Key(store.RowChunk, g.Topic.Inc, g.Inc, c.key))
 		if getErr != nil {
 			return nil, getErr
 		}
@@ -219,7 +219,7 @@ func (p *pager) decode(c *Chunk) (read *Chunk, err error) {
 		row = stored
 	}
 	if xxhash.Sum64(row) != c.Summary.hash {
-		return nil, &store.CorruptError{File: gs.Config.FS.PathJoin(gs.Config.Dir, store.GenerationName(gs.Gen)), Detail: "the row differs from the one that was evicted", Remedy: store.RemedyReplace}
+		return nil, &store.CorruptError{File: gs.Store.Config.FS.PathJoin(gs.Store.Config.Dir, store.GenerationName(gs.Store.Gen)), Detail: "the row differs from the one that was evicted", Remedy: store.RemedyReplace}
 	}
 	return ParseChunk(g, c.key, row)
 }

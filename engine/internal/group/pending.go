@@ -285,7 +285,7 @@ const NoConsumer = math.MaxUint32
 // Claimable reports whether XCLAIM or XAUTOCLAIM may take a pending entry, given minIdle. A released entry has no owner and always counts
 // as idle long enough.
 func (gs *Set) Claimable(l *Lease, minIdle, now int64) bool {
-	if gs.Level >= feature.Level2 && l.releasedAndDue(now) {
+	if gs.Store.Level >= feature.Level2 && l.releasedAndDue(now) {
 		return true
 	}
 	return !l.HeldByHTTP(now) && l.IdleAt(now) >= minIdle

@@ -70,7 +70,7 @@ func (gs *Set) TakeKeyToken(g *Group, key uint64) {
 	if key == 0 || !g.keyRates.Limit().Enabled() {
 		return
 	}
-	g.keyRates.Take(key, gs.Stamp.Cluster)
+	g.keyRates.Take(key, gs.Store.Stamp.Cluster)
 	gs.keyBucketChanged(g, key)
 	gs.expireKeyBuckets(g, 2) // more than it adds, so that full buckets cannot accumulate
 }
@@ -82,13 +82,13 @@ const keyBucketsPerEntry = 256
 // group, because all replicas must drop the same buckets.
 func (gs *Set) ExpireKeyBuckets() {
 	if n := uint64(len(gs.keyRated)); n > 0 {
-		gs.expireKeyBuckets(gs.keyRated[gs.Index%n], keyBucketsPerEntry)
+		gs.expireKeyBuckets(gs.keyRated[gs.Store.Index%n], keyBucketsPerEntry)
 	}
 }
 
 func (gs *Set) expireKeyBuckets(g *Group, most int) {
 	for range most {
-		key, ok := g.keyRates.Expire(gs.Stamp.Cluster)
+		key, ok := g.keyRates.Expire(gs.Store.Stamp.Cluster)
 		if !ok {
 			return
 		}
@@ -100,7 +100,7 @@ func (gs *Set) keyBucketChanged(g *Group, key uint64) {
 	if g.dirty = true; g.keyIndex != nil {
 		g.keyIndex.BucketChanged(key)
 	}
-	gs.DirtyBytes.Add(keyBucketBytes)
+	gs.Store.DirtyBytes.Add(keyBucketBytes)
 }
 
 // listKeyRated adds a group to Set.keyRated, or removes it.
@@ -137,13 +137,13 @@ func (g *Group) parseRates(r *proto.Reader) {
 
 func (gs *Set) encodeKeyBuckets(batch *pebble.Batch, g *Group) {
 	g.keyRates.Save(func() {
-		_ = batch.DeleteRange(gs.Key(store.RowBucket, g.Topic.Inc, g.Inc), gs.Key(store.RowBucket, g.Topic.Inc, g.Inc+1), nil)
+		_ = batch.DeleteRange(gs.Store.Key(store.RowBucket, g.Topic.Inc, g.Inc), gs.Store.Key(store.RowBucket, g.Topic.Inc, g.Inc+1), nil)
 	}, func(key uint64, b rate.Bucket) {
 		if b == (rate.Bucket{}) {
-			_ = batch.Delete(gs.Key(store.RowBucket, g.Topic.Inc, g.Inc, key), nil)
+			_ = batch.Delete(gs.Store.Key(store.RowBucket, g.Topic.Inc, g.Inc, key), nil)
 			return
 		}
-		gs.Put(batch, b.Append(append(gs.RowBuf[:0], store.RowVersion)), store.RowBucket, g.Topic.Inc, g.Inc, key)
+		gs.Store.Put(batch, b.Append(append(gs.Store.RowBuf[:0], store.RowVersion)), store.RowBucket, g.Topic.Inc, g.Inc, key)
 	})
 }
 

@@ -21,9 +21,9 @@ func (gs *Set) SaveRemoved(batch *pebble.Batch) {
 		if gs.Topics.ByInc[ids[0]] == nil {
 			continue // the group's rows were deleted with its topic
 		}
-		_ = batch.Delete(gs.Key(store.RowGroup, ids[0], ids[1]), nil)
+		_ = batch.Delete(gs.Store.Key(store.RowGroup, ids[0], ids[1]), nil)
 		for _, kind := range []byte{store.RowChunk, store.RowConsumer, store.RowTurn, store.RowBucket} {
-			_ = batch.DeleteRange(gs.Key(kind, ids[0], ids[1]), gs.Key(kind, ids[0], ids[1]+1), nil)
+			_ = batch.DeleteRange(gs.Store.Key(kind, ids[0], ids[1]), gs.Store.Key(kind, ids[0], ids[1]+1), nil)
 		}
 	}
 	gs.removedGroups = nil
@@ -36,9 +36,9 @@ func (gs *Set) Save(batch *pebble.Batch) {
 			continue
 		}
 		tinc := g.Topic.Inc
-		g.foldDirty(gs.Stamp.Cluster)
+		g.foldDirty(gs.Store.Stamp.Cluster)
 		for _, key := range g.gone {
-			_ = batch.Delete(gs.Key(store.RowChunk, tinc, g.Inc, key), nil)
+			_ = batch.Delete(gs.Store.Key(store.RowChunk, tinc, g.Inc, key), nil)
 		}
 		g.gone = nil
 		if !g.dirty {
@@ -46,7 +46,7 @@ func (gs *Set) Save(batch *pebble.Batch) {
 		}
 		g.dirty = false
 		g.losses.DropBelow(g.Topic.Floor().Offset)
-		gs.Put(batch, g.AppendRow(gs.RowBuf[:0]), store.RowGroup, tinc, g.Inc)
+		gs.Store.Put(batch, g.AppendRow(gs.Store.RowBuf[:0]), store.RowGroup, tinc, g.Inc)
 		gs.encodeConsumers(batch, g)
 		gs.EncodeChunks(batch, g)
 		gs.encodeTurns(batch, g)
@@ -121,7 +121,7 @@ func Parse(t *topic.Topic, inc uint64, row []byte) (*Group, error) {
 
 // Load reads the groups of the last checkpoint, with their consumers and unacknowledged messages.
 func (gs *Set) Load() error {
-	err := gs.Scan(store.RowGroup, func(key, v []byte) error {
+	err := gs.Store.Scan(store.RowGroup, func(key, v []byte) error {
 		tinc, _ := store.KeyPart(key, 0)
 		ginc, _ := store.KeyPart(key, 1)
 		t := gs.Topics.ByInc[tinc]
@@ -138,13 +138,13 @@ func (gs *Set) Load() error {
 	if err != nil {
 		return err
 	}
-	if err := gs.Scan(store.RowConsumer, gs.loadConsumer); err != nil {
+	if err := gs.Store.Scan(store.RowConsumer, gs.loadConsumer); err != nil {
 		return err
 	}
-	if err := gs.Scan(store.RowChunk, gs.loadChunk); err != nil {
+	if err := gs.Store.Scan(store.RowChunk, gs.loadChunk); err != nil {
 		return err
 	}
-	if err := gs.Scan(store.RowBucket, gs.loadKeyBucket); err != nil {
+	if err := gs.Store.Scan(store.RowBucket, gs.loadKeyBucket); err != nil {
 		return err
 	}
 	for _, g := range gs.All {

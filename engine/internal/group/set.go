@@ -14,7 +14,7 @@ import (
 
 // Set holds a shard's consumer groups, and what they share: the memory budget, the limit on leases and the long polls' timers.
 type Set struct {
-	*store.Store
+	Store  *store.Store
 	Topics *topic.Set
 	// keepsAcknowledged reports whether DropAcknowledged is suspended for a topic.
 	keepsAcknowledged func(topic string) bool
@@ -52,7 +52,7 @@ func (gs *Set) Reset() {
 	gs.All, gs.removedGroups, gs.freeGroups, gs.touched = nil, nil, nil, nil
 	gs.Limit.Held, gs.Limit.leases, gs.Limit.Full = 0, 0, false
 	gs.slots, gs.Pager = slotPool{}, pager{gs: gs}
-	gs.Past = pastLeases{stamp: &gs.Stamp, Last: make([]PastLease, pastLeasesMax)}
+	gs.Past = pastLeases{stamp: &gs.Store.Stamp, Last: make([]PastLease, pastLeasesMax)}
 	gs.due, gs.foldAt, gs.keyRated = nil, 0, nil
 }
 
@@ -98,8 +98,8 @@ func (gs *Set) add(t *topic.Topic, g *Group) {
 	}
 	Of(t).ByName[g.Name] = g
 	Of(t).ByInc[g.Inc] = g
-	g.pool, g.shard, g.past, g.level = &gs.slots, &gs.Limit, &gs.Past, &gs.Level
-	g.pager, g.shift, g.fork = &gs.Pager, gs.chunkShift(), gs.Fork
+	g.pool, g.shard, g.past, g.level = &gs.slots, &gs.Limit, &gs.Past, &gs.Store.Level
+	g.pager, g.shift, g.fork = &gs.Pager, gs.chunkShift(), gs.Store.Fork
 	gs.Limit.Held += g.Unacked()
 	g.rekey(&proto.GroupSettings{})
 	gs.listKeyRated(g, g.keyRates.Limit().Enabled())
@@ -124,29 +124,29 @@ func (gs *Set) Ensure(t *topic.Topic, name []byte, latest bool) (*Group, errs.Co
 	if len(Of(t).ByName) >= limits.GroupsPerTopicMax {
 		return nil, errs.TooManyGroups
 	}
-	gs.Incarnations++
-	g := New(t, string(name), gs.Incarnations)
+	gs.Store.Incarnations++
+	g := New(t, string(name), gs.Store.Incarnations)
 	if latest {
 		g.lastID, g.next = t.LastID(), t.Next()
 	}
 	g.dirty = true
 	gs.add(t, g)
 	gs.Audit(g).resetLedger()
-	if gs.Level >= feature.Level2 {
+	if gs.Store.Level >= feature.Level2 {
 		gs.Topics.MarkChanged(t)
 	}
-	gs.DirtyBytes.Add(int64(len(name)) + 64)
+	gs.Store.DirtyBytes.Add(int64(len(name)) + 64)
 	return g, errs.OK
 }
 
 // CreateForStream creates the group of an XGROUP CREATE command. Its name must be free.
 func (gs *Set) CreateForStream(t *topic.Topic, c *proto.StreamGroup) error {
-	gs.Incarnations++
-	g := New(t, c.Group, gs.Incarnations)
+	gs.Store.Incarnations++
+	g := New(t, c.Group, gs.Store.Incarnations)
 	g.valkey, g.dirty = true, true
 	gs.add(t, g)
 	gs.Topics.MarkStreamed(t)
-	gs.DirtyBytes.Add(int64(len(c.Group)) + 64)
+	gs.Store.DirtyBytes.Add(int64(len(c.Group)) + 64)
 	return gs.SetID(g, c)
 }
 
@@ -169,7 +169,7 @@ func (gs *Set) FoldNextGroup() {
 		gs.foldAt = 0
 	}
 	if g := gs.All[gs.foldAt]; g != nil {
-		g.Fold(gs.Stamp.Cluster, limits.FoldPerCommandMax)
+		g.Fold(gs.Store.Stamp.Cluster, limits.FoldPerCommandMax)
 	}
 	gs.foldAt++
 }

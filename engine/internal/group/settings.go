@@ -55,7 +55,7 @@ func (gs *Set) Configure(g *Group, own, override *proto.GroupSettings) (errs.Cod
 	s := own
 	if override != nil {
 		layers = &proto.SettingsLayers{Own: *own, Override: *override}
-		if s = proto.EffectiveSettings(layers); !settings.ValidGroup(gs.Level, s, "") {
+		if s = proto.EffectiveSettings(layers); !settings.ValidGroup(gs.Store.Level, s, "") {
 			return errs.BadRequest, nil
 		}
 	}
@@ -64,7 +64,7 @@ func (gs *Set) Configure(g *Group, own, override *proto.GroupSettings) (errs.Cod
 	}
 	gs.wakeWaiters(g) // wake the long polls first: they are registered under the group's default deployment, which may change
 	g.Override.Layers = layers
-	g.set(s, gs.Stamp.Cluster)
+	g.set(s, gs.Store.Stamp.Cluster)
 	gs.listKeyRated(g, g.keyRates.Limit().Enabled())
 	return errs.OK, nil
 }
@@ -136,7 +136,7 @@ func (gs *Set) ApplyOverride(g *Group, c *proto.GroupOverride, created bool) (er
 		} else if s.InitialDelay == old.Override.InitialDelay {
 			s.NotBefore = old.Override.NotBefore
 		}
-		override = proto.ResolveSettings(s, gs.Stamp.Cluster)
+		override = proto.ResolveSettings(s, gs.Store.Stamp.Cluster)
 	}
 	code, err := gs.Configure(g, &old.Own, override)
 	if code == errs.OK && err == nil {

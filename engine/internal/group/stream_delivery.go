@@ -40,23 +40,23 @@ func (gs *Set) ReadRetry(g *Group, k *Consumer, b *block.Block, i uint32, l *Lea
 }
 
 func (gs *Set) deliverTo(g *Group, k *Consumer, b *block.Block, i uint32, l *Lease, count uint32) {
-	gs.Claim(g, k, b.Base+uint64(i), l, gs.CommandTime().Cluster, count)
-	g.Ages.note(gs.Stamp.Cluster, gs.Stamp.Wall-b.PublishedWall(i))
+	gs.Claim(g, k, b.Base+uint64(i), l, gs.Store.CommandTime().Cluster, count)
+	g.Ages.note(gs.Store.Stamp.Cluster, gs.Store.Stamp.Wall-b.PublishedWall(i))
 	g.delivered++
 }
 
 // ReadAgain renews the lease of a pending entry that its owner reads from its history.
 func (gs *Set) ReadAgain(g *Group, k *Consumer, off uint64, l *Lease) {
-	at := gs.CommandTime().Cluster
+	at := gs.Store.CommandTime().Cluster
 	g.leaseTo(off, l, k, at, g.pendingDeadline(at), l.NextCount())
-	gs.DirtyBytes.Add(48)
+	gs.Store.DirtyBytes.Add(48)
 }
 
 // Claim leases a pending entry to a consumer, with the given delivery time and count.
 func (gs *Set) Claim(g *Group, k *Consumer, off uint64, l *Lease, deliveredAt int64, count uint32) {
-	g.leaseTo(off, l, k, deliveredAt, g.pendingDeadline(gs.CommandTime().Cluster), count)
-	k.markActive(g, gs.Stamp.Wall)
-	gs.DirtyBytes.Add(48)
+	g.leaseTo(off, l, k, deliveredAt, g.pendingDeadline(gs.Store.CommandTime().Cluster), count)
+	k.markActive(g, gs.Store.Stamp.Wall)
+	gs.Store.DirtyBytes.Add(48)
 }
 
 // ForcePending adds message i of b, which has no lease, to the pending list without a deadline. k
@@ -64,7 +64,7 @@ func (gs *Set) Claim(g *Group, k *Consumer, off uint64, l *Lease, deliveredAt in
 func (gs *Set) ForcePending(g *Group, k *Consumer, b *block.Block, i, count uint32) *Lease {
 	off := b.Base + uint64(i)
 	l := g.put(off, b.Dep(i), b.StreamOf(i), b.Expiry(i))
-	g.leaseTo(off, l, k, gs.CommandTime().Cluster, order.Never, count)
+	g.leaseTo(off, l, k, gs.Store.CommandTime().Cluster, order.Never, count)
 	return l
 }
 
@@ -83,7 +83,7 @@ func (gs *Set) AcknowledgePending(g *Group, off uint64, l *Lease) {
 func (gs *Set) ReleasePending(g *Group, off uint64, l *Lease, count uint32, why proto.ParkReason) {
 	l.count, l.exempt = count, min(l.exempt, count)
 	if g.Exhausted(l) {
-		g.Exhaust(off, l, gs.Stamp.Cluster, why)
+		g.Exhaust(off, l, gs.Store.Stamp.Cluster, why)
 		return
 	}
 	if l.Running() {
@@ -91,9 +91,9 @@ func (gs *Set) ReleasePending(g *Group, off uint64, l *Lease, count uint32, why 
 	}
 	g.setOwner(off, l, nil)
 	g.epoch++
-	at := gs.CommandTime()
+	at := gs.Store.CommandTime()
 	l.epoch, l.state, l.flags, l.deadline, l.routed = g.epoch, Released, 0, at.Cluster, false
-	if count == math.MaxUint32 && gs.Level >= feature.Level2 {
+	if count == math.MaxUint32 && gs.Store.Level >= feature.Level2 {
 		l.deliveredAt, l.deadline = at.Cluster-at.Wall, order.Never
 	}
 	g.touch(off)
@@ -104,7 +104,7 @@ func (gs *Set) ReleasePending(g *Group, off uint64, l *Lease, count uint32, why 
 // ms, until offs has limit elements. A chunk without any remembers its oldest delivery, so that
 // later calls skip it.
 func (gs *Set) AppendIdle(offs []uint64, g *Group, c *Chunk, idle int64, limit uint64) []uint64 {
-	now, at := gs.Stamp.Cluster, gs.CommandTime().Cluster
+	now, at := gs.Store.Stamp.Cluster, gs.Store.CommandTime().Cluster
 	if !c.MayPend(now) || c.oldest > 0 && now-c.oldest < idle {
 		return offs
 	}

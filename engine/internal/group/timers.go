@@ -34,7 +34,7 @@ func (g *Group) indexSummary(c *Chunk) {
 	g.Expiring.PushUnlessNever(order.Timer{At: s.firstExpiry, Off: c.Base})
 	g.leaseEnds.PushUnlessNever(order.Timer{At: s.leaseEnd, Off: c.Base})
 	for i := range s.classes {
-		if k := &s.classes[i]; k.due <= g.pager.gs.Stamp.Cluster {
+		if k := &s.classes[i]; k.due <= g.pager.gs.Store.Stamp.Cluster {
 			g.pushReady(c.firstRetry(k), k.dep)
 		} else {
 			g.retries.PushUnlessNever(c.firstRetry(k))
@@ -127,7 +127,7 @@ func comesDueAt(t order.Timer, l *Lease, c *Chunk) bool {
 const FoldAll = math.MaxInt
 
 // Fold applies to g all lease ends, due retries and expiries up to the current entry's time.
-func (gs *Set) Fold(g *Group) { g.Fold(gs.Stamp.Cluster, math.MaxInt) }
+func (gs *Set) Fold(g *Group) { g.Fold(gs.Store.Stamp.Cluster, math.MaxInt) }
 
 // Fold processes the timed events up to now: expired leases, retries that became due, and expired messages. It handles roughly limit events
 // at most and returns the number handled. A command first runs it to completion on its group, so results do not depend on when else Fold is

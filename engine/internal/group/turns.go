@@ -81,13 +81,13 @@ func (s *turns) clear() {
 func (gs *Set) encodeTurns(batch *pebble.Batch, g *Group) {
 	s := &g.Turns
 	if s.cleared {
-		_ = batch.DeleteRange(gs.Key(store.RowTurn, g.Topic.Inc, g.Inc), gs.Key(store.RowTurn, g.Topic.Inc, g.Inc+1), nil)
+		_ = batch.DeleteRange(gs.Store.Key(store.RowTurn, g.Topic.Inc, g.Inc), gs.Store.Key(store.RowTurn, g.Topic.Inc, g.Inc+1), nil)
 	}
 	for _, key := range order.SortedKeys(s.unsaved) {
 		if t, ok := s.Of[key]; ok {
-			gs.Put(batch, t.appendRow(gs.RowBuf[:0]), store.RowTurn, g.Topic.Inc, g.Inc, key)
+			gs.Store.Put(batch, t.appendRow(gs.Store.RowBuf[:0]), store.RowTurn, g.Topic.Inc, g.Inc, key)
 		} else {
-			_ = batch.Delete(gs.Key(store.RowTurn, g.Topic.Inc, g.Inc, key), nil)
+			_ = batch.Delete(gs.Store.Key(store.RowTurn, g.Topic.Inc, g.Inc, key), nil)
 		}
 	}
 	s.unsaved, s.cleared = nil, false
@@ -95,7 +95,7 @@ func (gs *Set) encodeTurns(batch *pebble.Batch, g *Group) {
 
 // LoadTurns reads the round-robin positions of the message keys in fair groups.
 func (gs *Set) LoadTurns() error {
-	err := gs.Scan(store.RowTurn, func(rowKey, row []byte) error {
+	err := gs.Store.Scan(store.RowTurn, func(rowKey, row []byte) error {
 		topic, _ := store.KeyPart(rowKey, 0)
 		group, _ := store.KeyPart(rowKey, 1)
 		key, ok := store.KeyPart(rowKey, 2)
@@ -131,11 +131,11 @@ const spareTurns = 1024
 func (gs *Set) TakeTurn(g *Group, key uint64, more bool) (newRound bool) {
 	var t Turn
 	if more {
-		t = Turn{At: gs.Stamp.Cluster, Epoch: g.epoch}
+		t = Turn{At: gs.Store.Stamp.Cluster, Epoch: g.epoch}
 	}
 	g.Turns.set(key, t)
 	n := len(g.Turns.Of) - spareTurns
-	if n <= 0 || n <= 2*min(int(g.Topic.Next()-g.NearestCursor())+g.tracked, gs.Config.LookAhead) {
+	if n <= 0 || n <= 2*min(int(g.Topic.Next()-g.NearestCursor())+g.tracked, gs.Store.Config.LookAhead) {
 		return false
 	}
 	g.Turns.clear()

@@ -9,10 +9,10 @@ import (
 
 // Upgrade migrates the groups from an earlier feature level to the current one.
 func (gs *Set) Upgrade(from uint32) {
-	accounts := from < feature.Level4 && gs.Level >= feature.Level4
+	accounts := from < feature.Level4 && gs.Store.Level >= feature.Level4
 	for _, g := range gs.All {
 		if g != nil && g.shift != gs.chunkShift() {
-			gs.DirtyBytes.Add(int64(24 * g.tracked))
+			gs.Store.DirtyBytes.Add(int64(24 * g.tracked))
 			g.rechunk(gs.chunkShift())
 		}
 		if g != nil && accounts {

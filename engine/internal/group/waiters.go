@@ -27,9 +27,9 @@ func (g *Group) AwaitedDeployments() []string {
 var onlyAll = []string{""}
 
 func (gs *Set) wakeWaiters(g *Group) {
-	if g.hasWaiters && gs.Effects != nil {
+	if g.hasWaiters && gs.Store.Effects != nil {
 		for _, d := range order.SortedKeys(g.Waits) {
-			gs.Effects.Deliverable = g.AppendRefs(gs.Effects.Deliverable, d)
+			gs.Store.Effects.Deliverable = g.AppendRefs(gs.Store.Effects.Deliverable, d)
 		}
 	}
 }
@@ -48,8 +48,8 @@ func (g *Group) AppendRefs(refs []proto.GroupRef, deployment string) []proto.Gro
 
 // RecheckWaiters schedules the group's long polls to be rechecked at the end of the current log entry.
 func (gs *Set) RecheckWaiters(g *Group) {
-	if gs.Effects != nil && g.touched != gs.Index {
-		g.touched = gs.Index
+	if gs.Store.Effects != nil && g.touched != gs.Store.Index {
+		g.touched = gs.Store.Index
 		gs.touched = append(gs.touched, g)
 	}
 }
@@ -87,7 +87,7 @@ func (gs *Set) AddWaiter(g *Group, deployment string) {
 	if g.Waits == nil {
 		g.Waits = make(map[string]uint64)
 	}
-	g.Waits[deployment] = gs.Index
+	g.Waits[deployment] = gs.Store.Index
 	if !g.hasWaiters {
 		g.hasWaiters = true
 		Of(g.Topic).Waiting = append(Of(g.Topic).Waiting, g)
@@ -101,11 +101,11 @@ const WaitsKept = 16
 // PruneWaits drops the deployments that no long poll waits for any more. It keeps those added by
 // the current log entry, whose waiters are not registered yet.
 func (gs *Set) PruneWaits(g *Group) {
-	if len(g.Waits) <= WaitsKept || gs.Effects.Waits == nil {
+	if len(g.Waits) <= WaitsKept || gs.Store.Effects.Waits == nil {
 		return
 	}
 	for d, at := range g.Waits {
-		if d != "" && at < gs.Index && !slices.ContainsFunc(g.AppendRefs(nil, d), gs.Effects.Waits) {
+		if d != "" && at < gs.Store.Index && !slices.ContainsFunc(g.AppendRefs(nil, d), gs.Store.Effects.Waits) {
 			delete(g.Waits, d)
 		}
 	}
@@ -114,7 +114,7 @@ func (gs *Set) PruneWaits(g *Group) {
 // GroupsToRecheck fires the timers of RecheckWaitersAt that are due, and returns the groups whose
 // long polls the current log entry must recheck.
 func (gs *Set) GroupsToRecheck() []*Group {
-	now := gs.Stamp.Cluster
+	now := gs.Store.Stamp.Cluster
 	for len(gs.due) > 0 && gs.due[0].At <= now {
 		if g := gs.All[gs.due[0].Off]; g != nil && g.scheduledDue == gs.due[0].At {
 			g.scheduledDue = order.Never
@@ -129,13 +129,13 @@ func (gs *Set) GroupsToRecheck() []*Group {
 // than the leader expects, it adds them to Effects.Due.
 func (gs *Set) ReportDue(g *Group, at int64) {
 	gs.RecheckWaitersAt(g, at)
-	if g.reportedDue <= gs.Stamp.Cluster {
+	if g.reportedDue <= gs.Store.Stamp.Cluster {
 		g.reportedDue = order.Never // the last reported due time has passed
 	}
 	if at < g.reportedDue {
 		g.reportedDue = at
 		for _, d := range order.SortedKeys(g.Waits) {
-			gs.Effects.Due = g.AppendRefs(gs.Effects.Due, d)
+			gs.Store.Effects.Due = g.AppendRefs(gs.Store.Effects.Due, d)
 		}
 	}
 }

@@ -29,7 +29,7 @@ const (
 
 // Keys holds the idempotency keys that deduplicate publishes, and saves them in checkpoints.
 type Keys struct {
-	*store.Store
+	Store      *store.Store
 	NewKeysMax int // the constant NewKeysMax, except in tests
 	// keyFilters holds a Bloom filter for each bucket of stored keys. NewKeys holds the keys not yet written, and LeavingKeys those that
 	// a checkpoint is writing.
@@ -50,7 +50,7 @@ func (ik *Keys) AppendHash(b []byte) []byte { return b }
 // HashKey hashes an idempotency key with its topic and deployment. A purge changes the topic's number in the hash, which invalidates
 // its keys. The cluster secret is mixed in, so that clients cannot choose keys that collide in a table, filter or row.
 func (ik *Keys) HashKey(t *topic.Topic, deployment, key []byte) dedup.Hash {
-	return ik.hashKey(&ik.RowBuf, t, deployment, key)
+	return ik.hashKey(&ik.Store.RowBuf, t, deployment, key)
 }
 
 // Holds reports whether a topic holds an idempotency key at now. Unlike HashKey, it needs only a read lock.
@@ -69,10 +69,10 @@ func (ik *Keys) hashKey(buf *[]byte, t *topic.Topic, deployment, key []byte) ded
 }
 
 func (ik *Keys) keySecret() uint64 {
-	if len(ik.Secret) < 8 {
+	if len(ik.Store.Secret) < 8 {
 		return 0 // the cluster is not bootstrapped yet
 	}
-	return binary.BigEndian.Uint64(ik.Secret)
+	return binary.BigEndian.Uint64(ik.Store.Secret)
 }
 
 // FindKey returns the message that was published with an idempotency key, if the key has not expired by now.
@@ -106,7 +106,7 @@ func (ik *Keys) find(h dedup.Hash, now int64) (dedup.Ref, bool, error) {
 			continue
 		}
 		var found dedup.Ref
-		_, err := ik.Get(ik.Key(store.RowKey, b.Class, b.Epoch, h.Row()), func(row []byte) error {
+		_, err := ik.Store.Get(ik.Store.Key(store.RowKey, b.Class, b.Epoch, h.Row()), func(row []byte) error {
 			return ParseKeys(row, b, func(k *dedup.Entry) bool {
 				if k.Hash == h {
 					found = k.Ref
@@ -117,8 +117,8 @@ func (ik *Keys) find(h dedup.Hash, now int64) (dedup.Ref, bool, error) {
 		if err != nil {
 			return dedup.Ref{}, false, err
 		}
-		applied := found.Index < ik.Index || found.Index == ik.Index && !ik.Applying
-		if (applied || ik.SeeLaterRows) && found.Expiry > now {
+		applied := found.Index < ik.Store.Index || found.Index == ik.Store.Index && !ik.Store.Applying
+		if (applied || ik.Store.SeeLaterRows) && found.Expiry > now {
 			return found, true, nil
 		}
 	}
@@ -127,8 +127,8 @@ func (ik *Keys) find(h dedup.Hash, now int64) (dedup.Ref, bool, error) {
 
 // HoldKey records the idempotency key of a message that the current log entry publishes.
 func (ik *Keys) HoldKey(h dedup.Hash, pos uint32, kind proto.MessageKind, now, window int64) {
-	ik.NewKeys.Add(h, dedup.Ref{Index: ik.Index, Pos: pos, Kind: uint8(kind), Expiry: now + window, Class: uint8(dedup.Class(window))})
-	ik.DirtyBytes.Add(keyDirt)
+	ik.NewKeys.Add(h, dedup.Ref{Index: ik.Store.Index, Pos: pos, Kind: uint8(kind), Expiry: now + window, Class: uint8(dedup.Class(window))})
+	ik.Store.DirtyBytes.Add(keyDirt)
 }
 
 // KeyWindow returns how long an idempotency key is held, in ms: its message's retention, or RetentionMax if it has none.
@@ -158,7 +158,7 @@ func (ik *Keys) SaveKeys(now int64) (release func(), err error) {
 // ignore rows of log entries that have not been replayed yet (rule 16(a) of DESIGN.md).
 func (ik *Keys) SpillKeys() error {
 	t := ik.NewKeys
-	rows := t.Rows(ik.Stamp.Cluster)
+	rows := t.Rows(ik.Store.Stamp.Cluster)
 	if err := ik.putKeys(t.Keys, rows); err != nil {
 		return err
 	}
@@ -172,7 +172,7 @@ func (ik *Keys) putKeys(keys []dedup.Entry, rows map[dedup.Bucket][]uint32) erro
 	var row []byte
 	for b, places := range rows {
 		for len(places) > 0 {
-			batch := ik.DB.NewBatch()
+			batch := ik.Store.DB.NewBatch()
 			for n := 0; n < keyRowsPerBatch && len(places) > 0; n++ {
 				at := keys[places[0]].Hash.Row()
 				same := 1
@@ -180,7 +180,7 @@ func (ik *Keys) putKeys(keys []dedup.Entry, rows map[dedup.Bucket][]uint32) erro
 					same++
 				}
 				row = dedup.AppendRow(row[:0], b, keys, places[:same])
-				_ = batch.Merge(ik.Key(store.RowKey, b.Class, b.Epoch, at), row, nil)
+				_ = batch.Merge(ik.Store.Key(store.RowKey, b.Class, b.Epoch, at), row, nil)
 				places = places[same:]
 			}
 			if err := errors.Join(batch.Commit(pebble.NoSync), batch.Close()); err != nil {
@@ -264,7 +264,7 @@ func StoredKeys(scan store.ScanFunc, visit func(b dedup.Bucket, k *dedup.Entry) 
 
 // heldBy returns the ID of the message that was first published with an idempotency key.
 func (ik *Keys) heldBy(ref *dedup.Ref) proto.MessageID {
-	return proto.MessageID{Shard: ik.Config.Shard, Kind: proto.MessageKind(ref.Kind), Index: ref.Index, Pos: ref.Pos}
+	return proto.MessageID{Shard: ik.Store.Config.Shard, Kind: proto.MessageKind(ref.Kind), Index: ref.Index, Pos: ref.Pos}
 }
 
 // ParseKeys is dedup.ParseRow with the engine's error for rows of a newer release.

@@ -118,7 +118,7 @@ func (h *queueHeap) place(q *keyQueue) {
 // indexOf processes a group's expired leases and returns its updated message key index. The caller holds the write lock. It invalidates
 // every *Lease.
 func indexOf(gs *group.Set, g *group.Group) *Index {
-	g.Fold(gs.Stamp.Cluster, group.FoldAll)
+	g.Fold(gs.Store.Stamp.Cluster, group.FoldAll)
 	if g.KeyIndex() == nil {
 		g.UseKeyIndex(&Index{gs: gs, g: g, stale: true})
 	}
@@ -136,7 +136,7 @@ func (x *Index) update() {
 	if x.reconcileAll(); x.stale {
 		x.rebuild()
 	}
-	for now := x.gs.Stamp.Cluster; x.expiries.Due(now); x.expiries.Pop() {
+	for now := x.gs.Store.Stamp.Cluster; x.expiries.Due(now); x.expiries.Pop() {
 		if t := x.expiries[0]; x.spanning[t.Off] == t.At {
 			x.touch(x.Queues[t.Off])
 		}
@@ -170,7 +170,7 @@ func (x *Index) rebuild() {
 		byDeployment: make(map[uint64]*queueHeap), spanning: make(map[uint64]int64)}
 	x.enqueue(g.NearestCursor(), g.LookAheadEnd(), math.MaxInt, math.MaxInt)
 	for c := range g.ChunksIn(0, order.Endless) {
-		if c.MayPend(x.gs.Stamp.Cluster) {
+		if c.MayPend(x.gs.Store.Stamp.Cluster) {
 			g.EachIn(c, 0, order.Endless, func(off uint64, l *group.Lease) {
 				if l.Kind().Pending() {
 					x.reconcile(off, l)
@@ -191,7 +191,7 @@ const (
 // cost budget. Only live messages are charged, so every replica stops at the same message.
 func (x *Index) enqueue(from, to uint64, room, work int) uint64 {
 	gs, t := x.gs, x.g.Topic
-	for now := gs.Stamp.Cluster; from < to; {
+	for now := gs.Store.Stamp.Cluster; from < to; {
 		b, i, err := gs.Topics.FirstLive(t, x.hint, from, now, false)
 		if store.MustRead(err); b == nil {
 			break
@@ -224,7 +224,7 @@ func (x *Index) enqueue(from, to uint64, room, work int) uint64 {
 }
 
 func (x *Index) undelivered(b *block.Block, i uint32) bool {
-	return x.g.Undelivered(b, i, x.gs.Stamp.Cluster) && x.g.Reaches(b, i)
+	return x.g.Undelivered(b, i, x.gs.Store.Stamp.Cluster) && x.g.Reaches(b, i)
 }
 
 // queue returns the queue of a key and deployment, and creates it if need be.
@@ -339,7 +339,7 @@ func (x *Index) liveBlockFrom(base, off uint64) *block.Block {
 		}
 		x.hint = b
 	}
-	if b.Expiry(uint32(off-b.Base)) <= x.gs.Stamp.Cluster {
+	if b.Expiry(uint32(off-b.Base)) <= x.gs.Store.Stamp.Cluster {
 		return nil
 	}
 	return b

@@ -57,7 +57,7 @@ func Peek(gs *group.Set, g *group.Group, dep uint64, limit int, now int64) (mess
 	}
 	shown := make(map[uint64]int)
 	add := func(b *block.Block, i uint32, d proto.Delivery) {
-		d.Receipt.Epoch, d.Count, d.LeaseUntil = 0, d.Count+1, gs.Stamp.Wall
+		d.Receipt.Epoch, d.Count, d.LeaseUntil = 0, d.Count+1, gs.Store.Stamp.Wall
 		messages, sizes = append(messages, d), append(sizes, b.SizeOf(i))
 		shown[b.Key(i).ID()]++
 	}
@@ -240,7 +240,7 @@ func (x *Index) describe(k *keyTally, now int64) (d proto.Delivery, ok bool) {
 		b, l := x.pendingBlock(k.pending), g.Find(k.pending)
 		d, ok = gs.RedeliveryIn(b, uint32(k.pending-b.Base), g, l), true
 		if k.Count, k.Error = l.Count(), g.RecordedError(k.pending, l); !l.Running() && l.Due() != order.Never {
-			k.NextAt = gs.WallAt(l.Due())
+			k.NextAt = gs.Store.WallAt(l.Due())
 		}
 	}
 	for q := x.Queues[k.key]; q != nil && k.pending == order.Endless; q = q.Sibling {
@@ -250,7 +250,7 @@ func (x *Index) describe(k *keyTally, now int64) (d proto.Delivery, ok bool) {
 		}
 	}
 	if at := g.NextKeyToken(k.key); at > now && k.Ready+k.Waiting > 0 {
-		k.NextAt = max(k.NextAt, gs.WallAt(at))
+		k.NextAt = max(k.NextAt, gs.Store.WallAt(at))
 	}
 	k.ID, k.PublishedAt = d.ID, d.PublishedAt
 	return d, ok

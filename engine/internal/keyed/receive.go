@@ -15,15 +15,15 @@ import (
 // live messages, which scans the unacknowledged set.
 func lookAheadRoom(ts *topic.Set, g *group.Group, exact bool) int {
 	from := min(g.FurthestCursor(), g.LookAheadEnd())
-	most := ts.Config.LookAhead - (g.Unacked() - g.AckedAhead())
+	most := ts.Store.Config.LookAhead - (g.Unacked() - g.AckedAhead())
 	room := most - max(int(g.LookAheadEnd()-from)-g.Ahead(), 0)
 	if room > 0 || !exact {
 		return room
 	}
 	undelivered := func(from uint64) (n uint64) {
-		b, i, err := ts.FirstLive(g.Topic, nil, from, ts.Stamp.Cluster, false)
+		b, i, err := ts.FirstLive(g.Topic, nil, from, ts.Store.Stamp.Cluster, false)
 		if b != nil {
-			n, err = backlog.UndeliveredFrom(ts, g, b.Base+uint64(i), ts.Stamp.Cluster)
+			n, err = backlog.UndeliveredFrom(ts, g, b.Base+uint64(i), ts.Store.Stamp.Cluster)
 		}
 		store.MustRead(err)
 		return n
@@ -38,7 +38,7 @@ func LookAhead(gs *group.Set, g *group.Group, exact bool) *Index {
 	x := indexOf(gs, g)
 	if g.LookAheadEnd() < g.Topic.Next() {
 		if room := lookAheadRoom(gs.Topics, g, exact); room > 0 {
-			work := lookAheadWork * gs.ScanLimit()
+			work := lookAheadWork * gs.Store.ScanLimit()
 			g.ExtendLookAhead(func(from, to uint64) uint64 { return x.enqueue(from, to, room, work) })
 			x.update()
 		}
@@ -62,7 +62,7 @@ func NoticePublish(gs *group.Set, t *topic.Topic) {
 
 // Receive leases the next messages of a group that delivers by message key, both new ones and retries.
 func Receive(gs *group.Set, g *group.Group, v *proto.ReceiveView, ds []proto.Delivery, room int, bytes *proto.ReplyBudget) ([]proto.Delivery, error) {
-	now, dep := gs.Stamp.Cluster, gs.Topics.DeploymentOf(v.Deployment)
+	now, dep := gs.Store.Stamp.Cluster, gs.Topics.DeploymentOf(v.Deployment)
 	x := LookAhead(gs, g, false)
 	if g.LookAheadEnd() < g.Topic.Next() && x.nextAt(dep) > now && lookAheadRoom(gs.Topics, g, false) <= 0 {
 		LookAhead(gs, g, true)
@@ -106,8 +106,8 @@ func Receive(gs *group.Set, g *group.Group, v *proto.ReceiveView, ds []proto.Del
 
 // Pass advances the cursors of a group that delivers by message key over the messages that it has delivered.
 func Pass(gs *group.Set, g *group.Group) error {
-	now := gs.Stamp.Cluster
-	for left := gs.ScanLimit(); left > 0; gs.Pager.Trim() {
+	now := gs.Store.Stamp.Cluster
+	for left := gs.Store.ScanLimit(); left > 0; gs.Pager.Trim() {
 		b, from, err := g.AtCursor(gs.Topics, now)
 		if err != nil {
 			return err

@@ -18,7 +18,7 @@ func BlockingCall(sh *shard.Shard, c *proto.BlockingCall, res *proto.Result) err
 	switch reply := (kv.Value{Type: kv.Type(res.Stream.Value[0])}); {
 	case reply.IsNull():
 		res.Stream, res.Parked = nil, true
-	case reply.Type == kv.TypeError && sh.Level >= feature.Level4:
+	case reply.Type == kv.TypeError && sh.Store.Level >= feature.Level4:
 		res.Parked = onlyWrongTypes(sh.Keyspace, c)
 	}
 	return nil
@@ -32,7 +32,7 @@ func onlyWrongTypes(ks *keyspace.State, c *proto.BlockingCall) (wrong bool) {
 	}
 	names, _ := row.Wait(c.Args)
 	for _, name := range names {
-		kind := ks.Stat(kv.Qualify(int(c.DB), name), ks.Stamp.Cluster).Kind
+		kind := ks.Stat(kv.Qualify(int(c.DB), name), ks.Store.Stamp.Cluster).Kind
 		if kind == row.Awaits {
 			return false
 		}

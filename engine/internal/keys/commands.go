@@ -82,7 +82,7 @@ func keysOf(c proto.Command) []string {
 // Admit rejects a command that may write much more than its own size, once the log entry or transaction has used up its write budget. That
 // bounds the write buffer, which only a checkpoint between entries can empty.
 func Admit(ks *keyspace.State) error {
-	if ks.Rows.EntryBytes()-ks.RowBytesExempt > ks.Config.EntryRowBytes {
+	if ks.Rows.EntryBytes()-ks.RowBytesExempt > ks.Store.Config.EntryRowBytes {
 		return errs.Of(errs.Overloaded)
 	}
 	return nil
@@ -100,7 +100,7 @@ func (k Access) room() *proto.ReplyBudget {
 	if k.Sh == nil {
 		return &proto.ReplyBudget{}
 	}
-	room, _ := k.Sh.ReplyBudget()
+	room, _ := k.Sh.Store.ReplyBudget()
 	return room
 }
 

@@ -28,7 +28,7 @@ func CopyStream(sh *shard.Shard, from, to string, res *proto.Result) error {
 	if src == nil || from == to {
 		return nil
 	}
-	if !sh.ValidTopicName(to) {
+	if !sh.Store.ValidTopicName(to) {
 		res.Code = errs.InvalidName
 		return nil
 	}
@@ -86,7 +86,7 @@ func CopyStream(sh *shard.Shard, from, to string, res *proto.Result) error {
 // copyRecords loads the records of the stream entries that COPY duplicates, and counts their bytes, those of the parts of large messages
 // included.
 func copyRecords(ts *topic.Set, src *topic.Topic, items []topic.CopyItem) (records []proto.RecordCopy, bytes int64, err error) {
-	now := ts.Stamp.Cluster
+	now := ts.Store.Stamp.Cluster
 	records = make([]proto.RecordCopy, len(items))
 	ds := make([]proto.Delivery, 0, len(items))
 	for k := range items {
@@ -107,8 +107,8 @@ func copyRecords(ts *topic.Set, src *topic.Topic, items []topic.CopyItem) (recor
 		ds = append(ds, d)
 	}
 	err = ts.LoadLocked(ds)
-	if errs.CodeOf(err) == errs.MessageNotFound && ts.Fork == nil { // a damaged block came from a replica that had already dropped records
-		err = &store.CorruptError{File: ts.Config.Dir, Detail: "a live message has no payload", Remedy: store.RemedyReplace}
+	if errs.CodeOf(err) == errs.MessageNotFound && ts.Store.Fork == nil { // a damaged block came from a replica that had already dropped records
+		err = &store.CorruptError{File: ts.Store.Config.Dir, Detail: "a live message has no payload", Remedy: store.RemedyReplace}
 	}
 	if err != nil {
 		return nil, 0, fmt.Errorf("copying topic %q: %w", src.Name, err)
@@ -116,7 +116,7 @@ func copyRecords(ts *topic.Set, src *topic.Topic, items []topic.CopyItem) (recor
 	for k := range records {
 		bytes += records[k].Size()
 	}
-	if ts.Fork == nil || bytes > limits.CopyBytesMax {
+	if ts.Store.Fork == nil || bytes > limits.CopyBytesMax {
 		return records, bytes, nil
 	}
 	// Replicas fetch from the packs, so the leader must not rely on its caches.
@@ -136,9 +136,9 @@ func copyRecords(ts *topic.Set, src *topic.Topic, items []topic.CopyItem) (recor
 // adds.
 func copyParts(us *upload.Set, t *topic.Topic, c *proto.RecordCopy) error {
 	from := *c.Large
-	us.Incarnations++
+	us.Store.Incarnations++
 	l := c.Large
-	l.Upload, l.CRC = us.Incarnations, 0
+	l.Upload, l.CRC = us.Store.Incarnations, 0
 	if !l.Fields {
 		l.Topic = t.Inc
 	}
@@ -150,7 +150,7 @@ func copyParts(us *upload.Set, t *topic.Topic, c *proto.RecordCopy) error {
 		l.CRC = crc32.Update(l.CRC, proto.Castagnoli, data)
 		us.NewParts = append(us.NewParts, upload.Part{Topic: l.Topic, Upload: l.Upload, Number: n, Data: data})
 	}
-	expiry := block.ExpiryAfter(us.Stamp.Cluster, c.Retention)
-	us.NewLarge = append(us.NewLarge, upload.NewLarge{Topic: t.Inc, Large: *l, ID: proto.MessageID{Shard: us.Config.Shard, Index: us.Index, Pos: us.Pos, Kind: proto.KindPlain}, Expiry: expiry})
+	expiry := block.ExpiryAfter(us.Store.Stamp.Cluster, c.Retention)
+	us.NewLarge = append(us.NewLarge, upload.NewLarge{Topic: t.Inc, Large: *l, ID: proto.MessageID{Shard: us.Store.Config.Shard, Index: us.Store.Index, Pos: us.Store.Pos, Kind: proto.KindPlain}, Expiry: expiry})
 	return nil
 }

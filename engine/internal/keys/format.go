@@ -20,7 +20,7 @@ type format interface {
 }
 
 func formatOf(sh *shard.Shard) format {
-	if sh.Level < feature.Level3 {
+	if sh.Store.Level < feature.Level3 {
 		return level2{}
 	}
 	return rows{}
@@ -39,7 +39,7 @@ func Answer(sh *shard.Shard, q *proto.Query, now int64, out *proto.StreamAnswer)
 
 // Stats returns the number of keys and their expiry statistics as of the last applied entry.
 func Stats(sh *shard.Shard) proto.Keyspace {
-	defer sh.RecoverPageFault(nil)
+	defer sh.Store.RecoverPageFault(nil)
 	return formatOf(sh).stats(sh.Keyspace)
 }
 
@@ -62,10 +62,10 @@ const SampleSize = 1000
 
 func (rows) stats(ks *keyspace.State) proto.Keyspace {
 	out := proto.Keyspace{Expired: ks.Expired}
-	if ks.Err() != nil {
+	if ks.Store.Err() != nil {
 		return out
 	}
-	k := ks.At(0, ks.Stamp.Cluster)
+	k := ks.At(0, ks.Store.Stamp.Cluster)
 	sampled, left := 0, 0.0
 	for db := range out.DBs {
 		keys, expiring, err := k.Count(db)

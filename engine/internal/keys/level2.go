@@ -51,7 +51,7 @@ func (f level2) copy(sh *shard.Shard, c *proto.KeyCopy, res *proto.Result) error
 	}
 	set := &proto.StringSet{Key: c.To, Value: s.Value, When: proto.Always}
 	if s.ExpireAt != 0 {
-		set.By = proto.Deadline{Set: true, Absolute: true, Ms: sh.Stamp.Wall + s.ExpireAt - sh.Stamp.Cluster}
+		set.By = proto.Deadline{Set: true, Absolute: true, Ms: sh.Store.Stamp.Wall + s.ExpireAt - sh.Store.Stamp.Cluster}
 	}
 	f.setString(sh, set, res)
 	return nil
@@ -62,7 +62,7 @@ func (level2) rename(sh *shard.Shard, c *proto.KeyRename, res *proto.Result) {
 	case !sh.Keyspace.Exists(c.From):
 		res.Code = errs.TopicNotFound
 		return
-	case !sh.ValidTopicName(c.To):
+	case !sh.Store.ValidTopicName(c.To):
 		res.Code = errs.InvalidName
 		return
 	case c.KeepTarget && sh.Keyspace.Exists(c.To):
@@ -93,11 +93,11 @@ func (level2) expire(sh *shard.Shard, c *proto.KeyExpire, res *proto.Result) {
 	}
 	var cluster, wall int64
 	if c.By.Set {
-		cluster, wall = proto.ResolveDeadline(c.By, sh.Stamp)
+		cluster, wall = proto.ResolveDeadline(c.By, sh.Store.Stamp)
 		if !proto.ConditionHolds(c.When, at, cluster) {
 			return
 		}
-		if cluster <= sh.Stamp.Cluster {
+		if cluster <= sh.Store.Stamp.Cluster {
 			sh.DropKey(c.Key)
 			res.Count = 1
 			return
@@ -128,7 +128,7 @@ func (f level2) setString(sh *shard.Shard, c *proto.StringSet, res *proto.Result
 	}
 	var at, wall int64
 	if c.By.Set {
-		at, wall = proto.ResolveDeadline(c.By, sh.Stamp)
+		at, wall = proto.ResolveDeadline(c.By, sh.Store.Stamp)
 	} else if c.KeepTTL && s != nil {
 		at, wall = s.ExpireAt, s.ExpireWall
 	} else if c.KeepTTL && t != nil {
@@ -147,7 +147,7 @@ func (f level2) setString(sh *shard.Shard, c *proto.StringSet, res *proto.Result
 	if t != nil {
 		sh.DropTopic(t)
 	}
-	if at != 0 && at <= sh.Stamp.Cluster {
+	if at != 0 && at <= sh.Store.Stamp.Cluster {
 		if s != nil {
 			sh.Keyspace.DropString(s)
 		}
@@ -159,7 +159,7 @@ func (f level2) setString(sh *shard.Shard, c *proto.StringSet, res *proto.Result
 // getString puts the value of a string key into res, if the key exists. It sets an error code and returns false if the key holds a
 // stream or the value exceeds the reply budget.
 func (level2) getString(sh *shard.Shard, key string, res *proto.Result) bool {
-	room, _ := sh.ReplyBudget()
+	room, _ := sh.Store.ReplyBudget()
 	switch s := sh.Keyspace.Strings[key]; {
 	case sh.Topics.ByName[key] != nil:
 		res.Code = errs.WrongType
@@ -228,13 +228,13 @@ func (level2) stats(ks *keyspace.State) proto.Keyspace {
 	k.DBs[0] = proto.DatabaseSize{Keys: k.Keys, Expiring: k.Expiring}
 	looked, left := 0, 0.0
 	for _, name := range ks.ByExpiry { // map order is fine: this statistic does not affect replicated state
-		at := ks.Stamp.Cluster
+		at := ks.Store.Stamp.Cluster
 		if t := ks.Topics.ByName[name]; t != nil {
 			at = t.ExpireAt()
 		} else if s := ks.Strings[name]; s != nil {
 			at = s.ExpireAt
 		}
-		left += float64(at - ks.Stamp.Cluster)
+		left += float64(at - ks.Store.Stamp.Cluster)
 		if looked++; looked == SampleSize {
 			break
 		}

@@ -44,7 +44,7 @@ func RenameStream(sh *shard.Shard, from, to string) error {
 	switch t := sh.Topics.ByName[from]; {
 	case t == nil:
 		return errs.Of(errs.TopicNotFound)
-	case !sh.ValidTopicName(to):
+	case !sh.Store.ValidTopicName(to):
 		return errs.Of(errs.InvalidName)
 	case from != to:
 		sh.DropKey(to)
@@ -74,5 +74,5 @@ func (m *Mirror) FlushStreams(db int) {
 			sh.DropTopic(sh.Topics.ByName[name])
 		}
 	})
-	(*shard.Shard)(m).AllKeysChanged(1 << db)
+	(*shard.Shard)(m).Store.AllKeysChanged(1 << db)
 }

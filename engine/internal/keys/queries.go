@@ -80,11 +80,11 @@ func ReadSmall(sh *shard.Shard, q *proto.Query, out *proto.StreamAnswer) (lapsed
 	if q.Stream != nil && len(q.Stream.Keys) > StepArgumentsMax {
 		return 0, ErrLargeRead
 	}
-	if err := sh.Err(); err != nil {
+	if err := sh.Store.Err(); err != nil {
 		return 0, err
 	}
-	defer sh.RecoverPageFault(&err)
-	k := sh.Keyspace.At(0, max(q.Now, sh.Stamp.Cluster))
+	defer sh.Store.RecoverPageFault(&err)
+	k := sh.Keyspace.At(0, max(q.Now, sh.Store.Stamp.Cluster))
 	k.Budget = &kv.Budget{Command: limits.StepWorkMax}
 	if err = (Access{k, sh}).Answer(q, out); k.Budget.Exceeded {
 		err = ErrLargeRead

@@ -32,18 +32,18 @@ func (ks *State) Garbage(now int64) bool {
 	if c.settled.Load() || c.running.Load() || since < store.ReclaimEvery {
 		return false
 	}
-	stored, urgency := ks.RowBytes(store.RowKeyspace), uint64(1)
-	if ks.Pressure.Load() {
+	stored, urgency := ks.Store.RowBytes(store.RowKeyspace), uint64(1)
+	if ks.Store.Pressure.Load() {
 		urgency = 4
 	}
-	if stored < uint64(ks.Config.PackBytes)/4 || uint64(since) < stored/compactRate/urgency {
+	if stored < uint64(ks.Store.Config.PackBytes)/4 || uint64(since) < stored/compactRate/urgency {
 		return false
 	}
-	estimate := ks.DB.Metrics().Table.Garbage
+	estimate := ks.Store.DB.Metrics().Table.Garbage
 	// Double Pebble's estimate of the garbage. It averages value sizes over the tombstones too, which halves the estimate for a table whose
 	// rows are all deleted.
 	garbage := min(2*estimate.PointDeletionsBytesEstimate+estimate.RangeDeletionsBytesEstimate, stored)
-	return 2*urgency*garbage >= stored && stored-garbage <= store.FreeBytes(ks.Config.FS, ks.Config.Dir)/2
+	return 2*urgency*garbage >= stored && stored-garbage <= store.FreeBytes(ks.Store.Config.FS, ks.Store.Config.Dir)/2
 }
 
 // Compact starts a compaction if one is worthwhile. It follows a checkpoint, with CheckpointMu and DBMu held, but later checkpoints
@@ -52,19 +52,19 @@ func (ks *State) Compact(now int64) {
 	if !ks.Garbage(now) {
 		return
 	}
-	c, db := &ks.Compactor, ks.DB
+	c, db := &ks.Compactor, ks.Store.DB
 	ctx, cancel := context.WithCancel(context.Background())
 	c.cancel = cancel
 	c.settled.Store(true)
 	c.running.Store(true)
 	c.began.Store(now)
 	c.done.Add(1)
-	ks.Config.Spawn(func() {
+	ks.Store.Config.Spawn(func() {
 		defer c.done.Done()
 		defer c.running.Store(false)
 		defer cancel()
-		if err := db.Compact(ctx, ks.Key(store.RowKeyspace), ks.KeyEnd(store.RowKeyspace), false); ks.CompactionError(err) != nil && ctx.Err() == nil {
-			ks.Fail(fmt.Errorf("engine: compacting the keyspace: %w", err))
+		if err := db.Compact(ctx, ks.Store.Key(store.RowKeyspace), ks.Store.KeyEnd(store.RowKeyspace), false); ks.Store.CompactionError(err) != nil && ctx.Err() == nil {
+			ks.Store.Fail(fmt.Errorf("engine: compacting the keyspace: %w", err))
 		}
 	})
 }

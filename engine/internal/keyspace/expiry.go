@@ -36,7 +36,7 @@ func (ks *State) rebuildExpiries() {
 
 // ExpireKeys drops the keys in memory that have expired by the current entry's timestamp.
 func (ks *State) ExpireKeys(dropTopic func(*topic.Topic)) {
-	for len(ks.Expiries) > 0 && ks.Expiries[0].At <= ks.Stamp.Cluster {
+	for len(ks.Expiries) > 0 && ks.Expiries[0].At <= ks.Store.Stamp.Cluster {
 		it := ks.Expiries[0]
 		ks.Expiries.Pop()
 		name, ok := ks.ByExpiry[it.Off]
@@ -56,10 +56,10 @@ func (ks *State) ExpireKeys(dropTopic func(*topic.Topic)) {
 // SweepKeys deletes a limited number of expired keys. The limit grows with the size of the log
 // entry, so that deletion keeps up with entries that create many keys.
 func (ks *State) SweepKeys() {
-	if !ks.format().hasRows() || ks.Sweeper.Next() > ks.Stamp.Cluster {
+	if !ks.format().hasRows() || ks.Sweeper.Next() > ks.Store.Stamp.Cluster {
 		return
 	}
-	n, err := ks.Writer().Sweep(limits.ExpirePerEntryMax + len(ks.Entry)/32)
+	n, err := ks.Writer().Sweep(limits.ExpirePerEntryMax + len(ks.Store.Entry)/32)
 	store.MustRead(err)
 	ks.Expired += uint64(n)
 }

@@ -17,7 +17,7 @@ type format interface {
 }
 
 func (ks *State) format() format {
-	if ks.Level < feature.Level3 {
+	if ks.Store.Level < feature.Level3 {
 		return level2{ks}
 	}
 	return rows{ks}
@@ -37,8 +37,8 @@ func (f rows) version(name string, now int64) uint64 {
 
 func (f rows) holdsValue(name string, now int64) bool {
 	ks := f.ks
-	if ks.Fork != nil {
-		return slices.Contains(ks.Fork.Values, name)
+	if ks.Store.Fork != nil {
+		return slices.Contains(ks.Store.Fork.Values, name)
 	}
 	if ks.Mirroring { // the Valkey command that triggered this topic update has already checked the key's type
 		return false

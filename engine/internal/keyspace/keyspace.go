@@ -23,7 +23,7 @@ import (
 // State is the store.StatePart for the Valkey keyspace from feature level 3: the rows of internal/kv. Every key has a header row,
 // including topics. Below that level it is empty, and level2.go implements the keyspace.
 type State struct {
-	*store.Store
+	Store     *store.Store
 	Documents *document.Tables
 	Topics    *topic.Set
 	Groups    *group.Set
@@ -75,7 +75,7 @@ type State struct {
 
 // Reset starts an empty write buffer over the open database, and forgets the keys in memory.
 func (ks *State) Reset() {
-	ks.Rows = rowbuf.New(ks.DB, ks.Key(store.RowKeyspace), int(ks.Config.CacheBytes/8), ks.CheckRead)
+	ks.Rows = rowbuf.New(ks.Store.DB, ks.Store.Key(store.RowKeyspace), int(ks.Store.Config.CacheBytes/8), ks.Store.CheckRead)
 	ks.Frozen, ks.Sweeper, ks.onChange, ks.Halt = nil, kv.Sweeper{}, ks.KeyChanged, Halt{}
 	ks.deletions = deletions{}
 	ks.Measure()
@@ -96,7 +96,7 @@ func (ks *State) Measure() {
 		counted = all
 	}
 	ks.Buffered.Store(all)
-	ks.Overfull.Store(deltas > splicedMax || counted >= ks.Config.BufferBytes)
+	ks.Overfull.Store(deltas > splicedMax || counted >= ks.Store.Config.BufferBytes)
 }
 
 // BeginLongStep notes that the entry being applied takes long. No busy notice can be applied meanwhile.
@@ -118,11 +118,11 @@ func (ks *State) Busy() uint64 {
 func (ks *State) Load(scan store.ScanFunc) error {
 	return scan(store.RowKeyspaceHash, func(_, row []byte) error {
 		r := store.ReadRow(store.RowKeyspaceHash, row)
-		if ks.Rows.Hash = r.Uint64(); ks.Level < feature.Level4 {
+		if ks.Rows.Hash = r.Uint64(); ks.Store.Level < feature.Level4 {
 			return r.Err()
 		}
 		upload := r.Uvarint()
-		if ks.Halt = parseHalt(&r.Reader); ks.Level >= feature.Level5 {
+		if ks.Halt = parseHalt(&r.Reader); ks.Store.Level >= feature.Level5 {
 			ks.deletions.parseSummary(&r.Reader)
 		}
 		if err := cmp.Or(r.Err(), ks.deletions.load(scan)); err != nil {
@@ -150,10 +150,10 @@ func (ks *State) AppendHash(b []byte) []byte {
 	if !ks.format().hasRows() {
 		return b
 	}
-	if b = binary.LittleEndian.AppendUint64(b, ks.Rows.Hash); ks.Level < feature.Level4 {
+	if b = binary.LittleEndian.AppendUint64(b, ks.Rows.Hash); ks.Store.Level < feature.Level4 {
 		return b
 	}
-	if b = ks.Halt.append(binary.AppendUvarint(b, ks.Uploads.Staged.Upload)); ks.Level < feature.Level5 {
+	if b = ks.Halt.append(binary.AppendUvarint(b, ks.Uploads.Staged.Upload)); ks.Store.Level < feature.Level5 {
 		return b
 	}
 	return ks.deletions.appendSummary(b)
@@ -162,21 +162,21 @@ func (ks *State) AppendHash(b []byte) []byte {
 // At returns a view of Valkey database db at a cluster time. Mu is held, exclusively if anything is to change.
 func (ks *State) At(db int, now int64) *kv.Keyspace {
 	var seed [24]byte
-	binary.LittleEndian.PutUint64(seed[0:], ks.Chain)
+	binary.LittleEndian.PutUint64(seed[0:], ks.Store.Chain)
 	binary.LittleEndian.PutUint64(seed[8:], ks.Rows.Hash)
-	if !ks.Applying {
+	if !ks.Store.Applying {
 		binary.LittleEndian.PutUint64(seed[16:], ks.queries.Add(1))
 	}
 	var seals kv.Seals
 	if ks.Documents.Seals() > 0 {
 		seals = ks
 	}
-	return &kv.Keyspace{Rows: ks.Rows, Streams: ks.Streams, Seals: seals, Sweeper: &ks.Sweeper, OnChange: ks.onChange, Level: ks.Level,
-		DB: db, Now: now, Wall: ks.Stamp.Wall + now - ks.Stamp.Cluster, Version: ks.Index, Seed: xxhash.Sum64(seed[:]), Room: replyBytes}
+	return &kv.Keyspace{Rows: ks.Rows, Streams: ks.Streams, Seals: seals, Sweeper: &ks.Sweeper, OnChange: ks.onChange, Level: ks.Store.Level,
+		DB: db, Now: now, Wall: ks.Store.Stamp.Wall + now - ks.Store.Stamp.Cluster, Version: ks.Store.Index, Seed: xxhash.Sum64(seed[:]), Room: replyBytes}
 }
 
 // Writer returns the keyspace as of the entry being applied.
-func (ks *State) Writer() *kv.Keyspace { return ks.At(0, ks.Stamp.Cluster) }
+func (ks *State) Writer() *kv.Keyspace { return ks.At(0, ks.Store.Stamp.Cluster) }
 
 // Stat returns the metadata of a key, whose name includes its database.
 func (ks *State) Stat(name string, now int64) kv.Stat {
@@ -188,11 +188,11 @@ func (ks *State) Stat(name string, now int64) kv.Stat {
 // KeyChanged reports a change of a key's header row to WATCH and in the Effects.
 func (ks *State) KeyChanged(db int, key []byte, kind kv.Kind) {
 	name := kv.Qualify(db, key)
-	ks.NoteKey(name)
+	ks.Store.NoteKey(name)
 	if kind == kv.KindNone {
-		ks.Gone[store.AbsentBucket(name)] = ks.Index
-		if ks.Level >= feature.Level5 {
-			ks.deletions.add(kv.Key{DB: db, Name: key}.Hash(), ks.Index)
+		ks.Store.Gone[store.AbsentBucket(name)] = ks.Store.Index
+		if ks.Store.Level >= feature.Level5 {
+			ks.deletions.add(kv.Key{DB: db, Name: key}.Hash(), ks.Store.Index)
 		}
 	}
 }
@@ -203,7 +203,7 @@ func (ks *State) versionOf(name string, s kv.Stat) uint64 {
 	case s.Lapsed:
 		return s.Version | proto.LapsedVersion
 	case s.Kind == kv.KindNone:
-		return ks.Gone[store.AbsentBucket(name)]
+		return ks.Store.Gone[store.AbsentBucket(name)]
 	}
 	return s.Version
 }

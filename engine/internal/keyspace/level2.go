@@ -48,7 +48,7 @@ func (f level2) version(name string, now int64) uint64 {
 	if f.ks.Exists(name) {
 		return math.MaxUint64 // the key has expired, but only the next log entry deletes it
 	}
-	return f.ks.Gone[store.AbsentBucket(name)]
+	return f.ks.Store.Gone[store.AbsentBucket(name)]
 }
 
 // StringKey is a key that holds a string.
@@ -95,13 +95,13 @@ func (ks *State) LoadString(key, v []byte) error {
 // SaveStrings puts the deleted and changed strings into a checkpoint.
 func (ks *State) SaveStrings(batch *pebble.Batch) {
 	for _, inc := range ks.removedStrings {
-		_ = batch.Delete(ks.Key(store.RowString, inc), nil) // a write to an in-memory batch cannot fail
+		_ = batch.Delete(ks.Store.Key(store.RowString, inc), nil) // a write to an in-memory batch cannot fail
 	}
 	ks.removedStrings = nil
 	for _, name := range order.SortedWhere(ks.Strings, func(s *StringKey) bool { return s.dirty }) {
 		s := ks.Strings[name]
 		s.dirty = false
-		ks.Put(batch, s.appendRow(nil), store.RowString, s.inc)
+		ks.Store.Put(batch, s.appendRow(nil), store.RowString, s.inc)
 	}
 }
 
@@ -130,20 +130,20 @@ func (ks *State) PutString(s *StringKey) {
 		delete(ks.ByExpiry, old.inc)
 		ks.StringBytes -= old.Bytes()
 	} else {
-		ks.Incarnations++
-		s.inc = ks.Incarnations
-		ks.KeyCreatedOrDeleted(s.Name)
+		ks.Store.Incarnations++
+		s.inc = ks.Store.Incarnations
+		ks.Store.KeyCreatedOrDeleted(s.Name)
 	}
 	ks.Strings[s.Name] = s
 	ks.StringBytes += s.Bytes()
 	ks.stringChanged(s)
-	ks.DirtyBytes.Add(s.Bytes())
+	ks.Store.DirtyBytes.Add(s.Bytes())
 }
 
 // RenameString gives a string a free name.
 func (ks *State) RenameString(s *StringKey, name string) {
-	ks.NoteKey(s.Name)
-	ks.KeyCreatedOrDeleted(s.Name)
+	ks.Store.NoteKey(s.Name)
+	ks.Store.KeyCreatedOrDeleted(s.Name)
 	delete(ks.Strings, s.Name)
 	ks.StringBytes += int64(len(name) - len(s.Name))
 	s.Name, ks.Strings[name], ks.scanList = name, s, nil
@@ -154,23 +154,23 @@ func (ks *State) RenameString(s *StringKey, name string) {
 func (ks *State) ExpireString(s *StringKey, expiry kv.Expiry) {
 	s.ExpireAt, s.ExpireWall = expiry.At, expiry.Wall
 	ks.stringChanged(s)
-	ks.DirtyBytes.Add(64)
+	ks.Store.DirtyBytes.Add(64)
 }
 
 func (ks *State) stringChanged(s *StringKey) {
-	s.changed, s.dirty = ks.Index, true
-	ks.NoteKey(s.Name)
+	s.changed, s.dirty = ks.Store.Index, true
+	ks.Store.NoteKey(s.Name)
 	ks.ScheduleExpiry(s.inc, s.Name, s.ExpireAt)
 }
 
 // DropString deletes a string. The next checkpoint deletes its row.
 func (ks *State) DropString(s *StringKey) {
-	ks.NoteKey(s.Name)
+	ks.Store.NoteKey(s.Name)
 	delete(ks.Strings, s.Name)
 	delete(ks.ByExpiry, s.inc)
 	ks.StringBytes -= s.Bytes()
 	ks.removedStrings = append(ks.removedStrings, s.inc)
-	ks.KeyCreatedOrDeleted(s.Name)
+	ks.Store.KeyCreatedOrDeleted(s.Name)
 }
 
 // Exists reports whether a topic or a string has that name, below feature level 3.
@@ -215,9 +215,9 @@ func (ks *State) SortedNames(whole bool, work *int) (keys []KeyName, isWhole boo
 	defer ks.scanMu.Unlock()
 	// The cached key list is validated by the index of the last log entry that created or deleted a key. If that is the entry being
 	// applied, later commands may change the keys without changing the index, so the cache cannot be trusted.
-	changing := ks.Applying && ks.Absent == ks.Index
-	whole = whole || ks.Applying // Apply must not use the cached list, which differs between replicas
-	isWhole = ks.ScanVersion == ks.Absent && len(ks.scanList) == len(ks.Topics.ByName)+len(ks.Strings) && !changing
+	changing := ks.Store.Applying && ks.Store.Absent == ks.Store.Index
+	whole = whole || ks.Store.Applying // Apply must not use the cached list, which differs between replicas
+	isWhole = ks.ScanVersion == ks.Store.Absent && len(ks.scanList) == len(ks.Topics.ByName)+len(ks.Strings) && !changing
 	if isWhole || !whole && len(ks.scanList) <= 2*(len(ks.Topics.ByName)+len(ks.Strings)) && ks.scanList != nil {
 		return ks.scanList, isWhole
 	}
@@ -231,7 +231,7 @@ func (ks *State) SortedNames(whole bool, work *int) (keys []KeyName, isWhole boo
 	}
 	slices.SortFunc(list, func(a, b KeyName) int { return cmp.Compare(a.inc, b.inc) })
 	if !changing {
-		ks.scanList, ks.ScanVersion = list, ks.Absent
+		ks.scanList, ks.ScanVersion = list, ks.Store.Absent
 	}
 	return list, true
 }
@@ -293,7 +293,7 @@ func (ks *State) MigrateKeys() {
 		ks.removedStrings = append(ks.removedStrings, s.inc)
 	}
 	ks.Strings, ks.StringBytes, ks.scanList = make(map[string]*StringKey), 0, nil
-	k.Version = ks.Index
+	k.Version = ks.Store.Index
 	var renamed []*topic.Topic
 	for _, inc := range order.SortedKeys(ks.Topics.ByInc) {
 		t := ks.Topics.ByInc[inc]

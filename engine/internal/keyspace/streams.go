@@ -35,7 +35,7 @@ func (ks *State) FindStream(key string) (*topic.Topic, errs.Code) {
 	if t := ks.Topics.ByName[key]; t != nil {
 		return t, errs.OK
 	}
-	if ks.HoldsValue(key, ks.Stamp.Cluster) {
+	if ks.HoldsValue(key, ks.Store.Stamp.Cluster) {
 		return nil, errs.WrongType
 	}
 	return nil, errs.TopicNotFound

@@ -16,8 +16,8 @@ const missingAt = 1 << 62
 
 // WatchVersion returns the version that WATCH remembers for a key that is not a live topic.
 func (ks *State) WatchVersion(name string, s kv.Stat) uint64 {
-	if ks.Level >= feature.Level5 && s.Kind == kv.KindNone && !s.Lapsed {
-		return missingAt | ks.Index
+	if ks.Store.Level >= feature.Level5 && s.Kind == kv.KindNone && !s.Lapsed {
+		return missingAt | ks.Store.Index
 	}
 	return ks.versionOf(name, s)
 }
@@ -27,7 +27,7 @@ func (ks *State) WatchVersion(name string, s kv.Stat) uint64 {
 func (ks *State) CheckWatches(watches []proto.Watch, now int64) errs.Code {
 	code := errs.OK
 	for _, w := range watches {
-		if ks.Level < feature.Level5 || w.Version&missingAt == 0 {
+		if ks.Store.Level < feature.Level5 || w.Version&missingAt == 0 {
 			if ks.Version(w.Key, now) != w.Version {
 				return errs.KeyChanged
 			}
@@ -37,7 +37,7 @@ func (ks *State) CheckWatches(watches []proto.Watch, now int64) errs.Code {
 		switch s := ks.Stat(w.Key, now); {
 		case s.Kind != kv.KindNone || s.Lapsed || ks.deletions.hasAfter(key.Hash(), since):
 			return errs.KeyChanged
-		case since < min(ks.deletions.forgotten[key.DB], ks.Gone[store.AbsentBucket(w.Key)]):
+		case since < min(ks.deletions.forgotten[key.DB], ks.Store.Gone[store.AbsentBucket(w.Key)]):
 			code = errs.Conflict
 		}
 	}
@@ -46,29 +46,29 @@ func (ks *State) CheckWatches(watches []proto.Watch, now int64) errs.Code {
 
 // BeforeFlush records the keys of a database as deleted.
 func (ks *State) BeforeFlush(db int) {
-	if ks.Level < feature.Level5 {
+	if ks.Store.Level < feature.Level5 {
 		return
 	}
 	listed, err := ks.Writer().EachKey(db, limits.WatchFlushedKeysMax, func(key kv.Key) {
-		ks.deletions.add(key.Hash(), ks.Index)
+		ks.deletions.add(key.Hash(), ks.Store.Index)
 	})
 	store.MustRead(err)
 	if !listed {
-		ks.deletions.forgotten[db] = ks.Index
+		ks.deletions.forgotten[db] = ks.Store.Index
 	}
 }
 
 // Splice adds the rows of a large transaction as a layer, and records the keys that it deletes.
 func (ks *State) Splice(delta *rowbuf.Staged, checksum uint64) {
 	ks.Rows.Splice(delta, checksum)
-	ks.AllKeysChanged(1<<kv.Databases - 1)
+	ks.Store.AllKeysChanged(1<<kv.Databases - 1)
 	switch deleted := delta.DeletedKeys(); {
-	case ks.Level < feature.Level5:
+	case ks.Store.Level < feature.Level5:
 	case len(deleted) > limits.WatchDeletionsMax:
-		ks.deletions.forgetThrough(ks.Index)
+		ks.deletions.forgetThrough(ks.Store.Index)
 	default:
 		for _, key := range deleted {
-			ks.deletions.add(key, ks.Index)
+			ks.deletions.add(key, ks.Store.Index)
 		}
 	}
 }

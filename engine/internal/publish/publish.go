@@ -18,7 +18,7 @@ import (
 
 // Publisher holds the messages of the running publish command between their validation and their addition to a topic.
 type Publisher struct {
-	*store.Store
+	Store  *store.Store
 	Topics *topic.Set
 	Groups *group.Set
 	Delays *delay.Set
@@ -80,7 +80,7 @@ func (pb *Publisher) AddRecord(rec *proto.Record, start, size uint32) (code errs
 		pb.options = append(pb.options, publishOptions{delay: uint32(rec.Delay), byDefault: rec.Flags&proto.RecordDefault != 0, key: rec.Key, deployment: rec.Deployment})
 	}
 	pb.Records = append(pb.Records, recordInfo{start: start, size: size, body: uint32(body), Retention: uint32(min(rec.Retention, math.MaxUint32))})
-	if rec.Headers > 0 && pb.Level >= proto.KeyLevel {
+	if rec.Headers > 0 && pb.Store.Level >= proto.KeyLevel {
 		pb.Records[len(pb.Records)-1].key = rec.MessageKey()
 	}
 	return code
@@ -100,7 +100,7 @@ func (pb *Publisher) PublishAt(t *topic.Topic, at proto.StreamID, res *proto.Res
 			return err
 		}
 	}
-	id, ok := t.NextStreamID(uint64(pb.CommandTime().Wall), pb.IDsNeeded(t, n))
+	id, ok := t.NextStreamID(uint64(pb.Store.CommandTime().Wall), pb.IDsNeeded(t, n))
 	if at != (proto.StreamID{}) {
 		id, ok = at, proto.IDsLeft(at, pb.IDsNeeded(t, 0))
 	}
@@ -117,13 +117,13 @@ func (pb *Publisher) PublishAt(t *topic.Topic, at proto.StreamID, res *proto.Res
 		}
 	}
 	p := &res.Published
-	p.Shard, p.Index, p.Pos, p.Count = pb.Config.Shard, pb.Index, pb.Pos, uint32(n)
+	p.Shard, p.Index, p.Pos, p.Count = pb.Store.Config.Shard, pb.Store.Index, pb.Store.Pos, uint32(n)
 	if plain > 0 {
 		p.Offset, p.Stream = t.Next(), id
 	}
 	for i := range pb.Records {
 		h := &pb.Records[i]
-		m := topic.Message{Pos: pb.Pos, Start: h.start, Size: h.size, Whole: h.fullSize(),
+		m := topic.Message{Pos: pb.Store.Pos, Start: h.start, Size: h.size, Whole: h.fullSize(),
 			Retention: h.Retention, Key: h.key}
 		if len(pb.options) > 0 {
 			m.Dep = pb.Topics.DeploymentOf(pb.options[i].deployment)
@@ -133,10 +133,10 @@ func (pb *Publisher) PublishAt(t *topic.Topic, at proto.StreamID, res *proto.Res
 			pb.Topics.Append(t, &m, id, plain)
 			id.Seq++
 		case p.Kinds[i] == proto.KindDelayed:
-			m.Due = pb.Stamp.Cluster + int64(pb.options[i].delay)*1000
+			m.Due = pb.Store.Stamp.Cluster + int64(pb.options[i].delay)*1000
 			pb.Delays.Add(t, &m)
 		}
-		pb.Pos++
+		pb.Store.Pos++
 	}
 	pb.Topics.FinishPublish(t, keysHeldUntil)
 	if plain > 0 {
@@ -149,7 +149,7 @@ func (pb *Publisher) PublishAt(t *topic.Topic, at proto.StreamID, res *proto.Res
 func (pb *Publisher) PublishEach(t *topic.Topic, _ proto.StreamID, res *proto.Result) error {
 	heads := pb.Records
 	defer func() { pb.Records = heads }()
-	id, ok := t.NextStreamID(uint64(pb.CommandTime().Wall), pb.IDsNeeded(t, len(heads)))
+	id, ok := t.NextStreamID(uint64(pb.Store.CommandTime().Wall), pb.IDsNeeded(t, len(heads)))
 	if !ok {
 		res.Code = errs.StreamExhausted
 		return nil
@@ -204,14 +204,14 @@ func (pb *Publisher) applyTopicLimits(t *topic.Topic) (errs.Code, error) {
 		}
 	}
 	if s.DepthMax > 0 {
-		b, i, err := pb.Topics.FirstLive(t, nil, 0, pb.Stamp.Cluster, true)
+		b, i, err := pb.Topics.FirstLive(t, nil, 0, pb.Store.Stamp.Cluster, true)
 		if err != nil {
 			return errs.OK, err
 		}
 		held := t.Delayed() + uint64(len(pb.Records))
 		switch {
 		case b == nil:
-		case pb.Level >= feature.Level3:
+		case pb.Store.Level >= feature.Level3:
 			live, err := pb.Topics.Depth(t, b.Base+uint64(i), s.DepthMax-min(held, s.DepthMax))
 			if err != nil {
 				return errs.OK, err
@@ -220,7 +220,7 @@ func (pb *Publisher) applyTopicLimits(t *topic.Topic) (errs.Code, error) {
 		default:
 			first := b.Base + uint64(i)
 			held += t.Next() - first
-			if held > s.DepthMax && pb.Level >= feature.Level2 { // subtract the messages that were removed after the first live one
+			if held > s.DepthMax && pb.Store.Level >= feature.Level2 { // subtract the messages that were removed after the first live one
 				held -= t.Marked() - t.MarksIn(t.First(), first)
 			}
 		}
@@ -230,7 +230,7 @@ func (pb *Publisher) applyTopicLimits(t *topic.Topic) (errs.Code, error) {
 				return errs.OK, err
 			}
 			if n := uint64(known); known < len(pb.Records) && held-n > s.DepthMax {
-				if pb.Level >= feature.Level2 {
+				if pb.Store.Level >= feature.Level2 {
 					// The topic is full and may get no further acknowledgement to trigger a cleanup, so check now whether its oldest
 					// messages can be dropped.
 					pb.Topics.ScheduleDrop(t)
@@ -246,7 +246,7 @@ func (pb *Publisher) applyTopicLimits(t *topic.Topic) (errs.Code, error) {
 func (pb *Publisher) CountDuplicates(t *topic.Topic) (n int, err error) {
 	for i := range pb.options {
 		if x := &pb.options[i]; len(x.key) > 0 {
-			_, held, err := pb.Dedup.FindKey(pb.Dedup.HashKey(t, x.deployment, x.key), pb.Stamp.Cluster)
+			_, held, err := pb.Dedup.FindKey(pb.Dedup.HashKey(t, x.deployment, x.key), pb.Store.Stamp.Cluster)
 			if err != nil {
 				return 0, err
 			}
@@ -261,7 +261,7 @@ func (pb *Publisher) CountDuplicates(t *topic.Topic) (n int, err error) {
 // classify classifies each pending message as plain, delayed or duplicate, and records new idempotency keys. It returns the number of plain
 // messages, and when the last new key expires.
 func (pb *Publisher) classify(t *topic.Topic, res *proto.Result) (plain int, keysHeldUntil int64, err error) {
-	now := pb.Stamp.Cluster
+	now := pb.Store.Stamp.Cluster
 	p := &res.Published
 	p.Kinds = make([]proto.MessageKind, len(pb.Records))
 	for i := range pb.Records {
@@ -281,7 +281,7 @@ func (pb *Publisher) classify(t *topic.Topic, res *proto.Result) (plain int, key
 				p.Originals = append(p.Originals, original)
 			} else {
 				window := idempotency.KeyWindow(pb.Records[i].Retention)
-				pb.Dedup.HoldKey(h, pb.Pos+uint32(i), kind, now, window)
+				pb.Dedup.HoldKey(h, pb.Store.Pos+uint32(i), kind, now, window)
 				keysHeldUntil = max(keysHeldUntil, now+window)
 			}
 		}
@@ -299,7 +299,7 @@ func (pb *Publisher) classify(t *topic.Topic, res *proto.Result) (plain int, key
 // IDsNeeded returns how many stream IDs must remain to add n messages. It reserves one for each delayed message, which gets its ID when it is
 // due and would otherwise be lost.
 func (pb *Publisher) IDsNeeded(t *topic.Topic, n int) uint64 {
-	if pb.Level < feature.Level2 {
+	if pb.Store.Level < feature.Level2 {
 		return uint64(n)
 	}
 	return uint64(n) + t.Delayed()

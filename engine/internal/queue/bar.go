@@ -27,10 +27,10 @@ func Bar(sh *shard.Shard, v *proto.SealView, res *proto.Result) error {
 	keys, _ := seal.DecodeKeys(string(v.Inner)) // Parse has checked them
 	for _, k := range keys {
 		h := sh.Dedup.HashKey(t, barScope, []byte(k.Key))
-		if _, held, err := sh.Dedup.FindKey(h, sh.Stamp.Cluster); err != nil {
+		if _, held, err := sh.Dedup.FindKey(h, sh.Store.Stamp.Cluster); err != nil {
 			return err
 		} else if !held {
-			sh.Dedup.HoldKey(h, 0, proto.KindPlain, sh.Stamp.Cluster, barWindow.Milliseconds())
+			sh.Dedup.HoldKey(h, 0, proto.KindPlain, sh.Store.Stamp.Cluster, barWindow.Milliseconds())
 		}
 	}
 	return nil
@@ -40,7 +40,7 @@ func Bar(sh *shard.Shard, v *proto.SealView, res *proto.Result) error {
 func checkBars(sh *shard.Shard, name []byte) (errs.Code, error) {
 	if t := sh.Topics.ByName[string(name)]; t != nil {
 		for key := range sh.Publisher.IdempotencyKeys {
-			if _, held, err := sh.Dedup.FindKey(sh.Dedup.HashKey(t, barScope, key), sh.Stamp.Cluster); held || err != nil {
+			if _, held, err := sh.Dedup.FindKey(sh.Dedup.HashKey(t, barScope, key), sh.Store.Stamp.Cluster); held || err != nil {
 				return errs.Conflict, err
 			}
 		}

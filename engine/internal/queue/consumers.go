@@ -12,12 +12,12 @@ import (
 // Consumers lists the HTTP and stream consumers of each group of a topic, by group name. HTTP consumers are known only from this node's
 // latest deliveries. A failed read stops the engine, and the result is nil.
 func Consumers(gs *group.Set, topic string, now int64) map[string][]proto.ConsumerStats {
-	defer gs.RecoverPageFault(nil)
+	defer gs.Store.RecoverPageFault(nil)
 	t := gs.Topics.ByName[topic]
 	if t == nil {
 		return nil
 	}
-	now = max(now, gs.Stamp.Cluster)
+	now = max(now, gs.Store.Stamp.Cluster)
 	out := make(map[string][]proto.ConsumerStats, len(group.Of(t).ByName))
 	for key, c := range httpConsumers(gs, t, now) {
 		out[key.group] = append(out[key.group], *c)
@@ -71,7 +71,7 @@ func httpConsumers(gs *group.Set, t *topic.Topic, now int64) map[consumerKey]*pr
 				c.Inflight++
 			}
 		}
-		c.LastAt = max(c.LastAt, gs.WallAt(granted))
+		c.LastAt = max(c.LastAt, gs.Store.WallAt(granted))
 	}
 	return found
 }

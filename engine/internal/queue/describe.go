@@ -43,7 +43,7 @@ type topicsRequest struct {
 }
 
 func (r topicsRequest) run(sh *shard.Shard, now int64) (p topicPage, err error) {
-	names := order.SortedWhere(sh.Topics.ByName, func(t *topic.Topic) bool { return !sh.Hidden(t.Name) })
+	names := order.SortedWhere(sh.Topics.ByName, func(t *topic.Topic) bool { return !sh.Store.Hidden(t.Name) })
 	p.topics, p.more, err = page(names, r.after, r.limit, func(name string) (proto.TopicInfo, error) {
 		return topicInfo(sh.Topics, sh.Topics.ByName[name], now)
 	})
@@ -177,7 +177,7 @@ func topicInfo(ts *topic.Set, t *topic.Topic, now int64) (proto.TopicInfo, error
 		return info, nil
 	}
 	info.First, info.OldestAt = b.Base+uint64(i), b.PublishedWall(i)
-	if ts.Level < feature.Level3 {
+	if ts.Store.Level < feature.Level3 {
 		return info, nil
 	}
 	live, err := ts.LiveFrom(t, info.First, now)
@@ -191,9 +191,9 @@ func groupInfo(gs *group.Set, g *group.Group, deployed string, now int64) (proto
 	info := proto.GroupInfo{Topic: t.Name, Name: g.Name, Incarnation: g.Inc, Position: g.LastID(), Offset: g.Next(),
 		Delivered: g.Delivered(), Redelivered: g.Redelivered(), Acknowledged: g.Acked(), AgeMax: g.Ages.Greatest(now), CountMax: g.Counts.Greatest(now), Settings: g.Settings}
 	info.Settings.ExcludeDeployments = slices.Clone(info.Settings.ExcludeDeployments) // the caller may modify the result
-	lost, last := group.Auditor{Gs: gs, G: g, Now: max(now-group.LossLag, gs.Stamp.Cluster)}.Lost()
+	lost, last := group.Auditor{Gs: gs, G: g, Now: max(now-group.LossLag, gs.Store.Stamp.Cluster)}.Lost()
 	if info.Layers, info.Lost = proto.CloneLayers(g.Override.Layers), lost; last > 0 {
-		info.LostAt = gs.WallWhen(last)
+		info.LostAt = gs.Store.WallWhen(last)
 	}
 	oldest := g.Tally(&info, proto.Deployment(deployed), now)
 	var err error

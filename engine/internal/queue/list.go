@@ -41,7 +41,7 @@ func (r peekRequest) run(sh *shard.Shard, now int64) (p messagePage, _ error) {
 	add := func(b *block.Block, i uint32, count uint32) {
 		d := gs.DeliveryAt(t, g, b, i)
 		d.Count = count + 1
-		d.LeaseUntil = gs.Stamp.Wall
+		d.LeaseUntil = gs.Store.Stamp.Wall
 		p.messages = append(p.messages, d)
 		p.sizes = append(p.sizes, b.SizeOf(i))
 	}
@@ -117,7 +117,7 @@ func (r peekRequest) run(sh *shard.Shard, now int64) (p messagePage, _ error) {
 		}
 		off++
 	}
-	if g == nil || g.Paused() || len(p.messages) == limit || !open && gs.Level >= feature.Level3 {
+	if g == nil || g.Paused() || len(p.messages) == limit || !open && gs.Store.Level >= feature.Level3 {
 		return p, nil
 	}
 	for _, x := range g.DueRetries(dep, limit-len(p.messages), now) {
@@ -127,7 +127,7 @@ func (r peekRequest) run(sh *shard.Shard, now int64) (p messagePage, _ error) {
 			return p, err
 		}
 		d := gs.RedeliveryIn(b, i, g, l)
-		d.Receipt.Epoch, d.Count, d.LeaseUntil = 0, l.Count()+1, gs.Stamp.Wall
+		d.Receipt.Epoch, d.Count, d.LeaseUntil = 0, l.Count()+1, gs.Store.Stamp.Wall
 		p.messages = append(p.messages, d)
 		p.sizes = append(p.sizes, b.SizeOf(i))
 	}
@@ -230,7 +230,7 @@ func (r deadLettersRequest) run(sh *shard.Shard, now int64) (p deadLetterPage, _
 		}
 		d.Count = v.Count()
 		p.messages = append(p.messages, d)
-		p.parked = append(p.parked, proto.ParkedMessage{ParkedAt: gs.WallWhen(v.Deadline()), Reason: v.Reason(), Error: g.LastError(off, &v)})
+		p.parked = append(p.parked, proto.ParkedMessage{ParkedAt: gs.Store.WallWhen(v.Deadline()), Reason: v.Reason(), Error: g.LastError(off, &v)})
 		p.sizes = append(p.sizes, size)
 	}
 	p.next, p.more = next, next != 0
@@ -245,7 +245,7 @@ func unackedDelivery(gs *group.Set, g *group.Group, off uint64, l *group.Lease) 
 	}
 	d := gs.RedeliveryIn(b, i, g, l)
 	if l.Expiry() != order.Never {
-		d.ExpiresAt = gs.WallAt(l.Expiry())
+		d.ExpiresAt = gs.Store.WallAt(l.Expiry())
 	}
 	d.Receipt.Epoch, d.LeaseUntil = 0, 0
 	return d, b.SizeOf(i), nil

@@ -11,7 +11,7 @@ import (
 
 // Lose applies proto.Lose. It skips messages that are gone or still delayed; res.Count is the number of the others.
 func Lose(sh *shard.Shard, c *proto.Lose, res *proto.Result) error {
-	if sh.Level < feature.Level4 {
+	if sh.Store.Level < feature.Level4 {
 		res.Code = errs.BadRequest
 		return nil
 	}
@@ -29,7 +29,7 @@ func Lose(sh *shard.Shard, c *proto.Lose, res *proto.Result) error {
 		if err != nil {
 			return err
 		}
-		if b == nil || b.Expiry(i) <= sh.Stamp.Cluster || t.Removed(b.Base+uint64(i)) {
+		if b == nil || b.Expiry(i) <= sh.Store.Stamp.Cluster || t.Removed(b.Base+uint64(i)) {
 			lost, err := gs.LoseDeadLetters(t, id)
 			if err != nil {
 				return err
@@ -45,7 +45,7 @@ func Lose(sh *shard.Shard, c *proto.Lose, res *proto.Result) error {
 			gs.Audit(g).BeforeRemove(b, i, proto.LostDamaged)
 			if l := g.Find(off); l != nil {
 				g.RemoveAsLost(off, l, proto.LostDamaged)
-				gs.DirtyBytes.Add(24)
+				gs.Store.DirtyBytes.Add(24)
 			}
 		}
 		gs.DeletedFrom(t)

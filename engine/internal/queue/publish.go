@@ -66,7 +66,7 @@ func OpenUpload(sh *shard.Shard, c *proto.UploadOpen, res *proto.Result) error {
 		return nil
 	}
 	var node proto.NodeID
-	if in := sh.Sessions.ByID[sh.Session]; in != nil {
+	if in := sh.Sessions.ByID[sh.Store.Session]; in != nil {
 		node = in.Node
 	}
 	count := 0
@@ -76,7 +76,7 @@ func OpenUpload(sh *shard.Shard, c *proto.UploadOpen, res *proto.Result) error {
 		}
 	}
 	// The leader's own uploads belong to one transaction, whose size bounds their number.
-	own := sh.Level >= feature.Level5 && sh.Session == 0 && len(name) == 0
+	own := sh.Store.Level >= feature.Level5 && sh.Store.Session == 0 && len(name) == 0
 	if count >= limits.UploadsPerNodeMax && !own {
 		res.Code, res.RetryAfter = errs.TooManyUploads, time.Second
 		return nil
@@ -97,11 +97,11 @@ func OpenUpload(sh *shard.Shard, c *proto.UploadOpen, res *proto.Result) error {
 	if duplicate, err := answerDuplicate(sh, t, deployment, key, res); duplicate || err != nil {
 		return err
 	}
-	sh.Incarnations++
-	u := &upload.Upload{ID: sh.Incarnations, Topic: t.Inc, Intake: sh.Session, Deadline: sh.Stamp.Cluster + limits.UploadIdleMax.Milliseconds(), Dirty: true}
+	sh.Store.Incarnations++
+	u := &upload.Upload{ID: sh.Store.Incarnations, Topic: t.Inc, Intake: sh.Store.Session, Deadline: sh.Store.Stamp.Cluster + limits.UploadIdleMax.Milliseconds(), Dirty: true}
 	sh.Uploads.ByID[u.ID] = u
 	res.Upload = u.ID
-	sh.DirtyBytes.Add(64)
+	sh.Store.DirtyBytes.Add(64)
 	return nil
 }
 
@@ -110,11 +110,11 @@ func answerDuplicate(sh *shard.Shard, t *topic.Topic, deployment, key []byte, re
 	if len(key) == 0 {
 		return false, nil
 	}
-	original, held, err := sh.Dedup.FindKey(sh.Dedup.HashKey(t, deployment, key), sh.Stamp.Cluster)
+	original, held, err := sh.Dedup.FindKey(sh.Dedup.HashKey(t, deployment, key), sh.Store.Stamp.Cluster)
 	if held {
 		res.Code = errs.OK
-		res.Published = proto.Published{Shard: sh.Config.Shard, Index: sh.Index, Pos: sh.Pos, Count: 1, Kinds: []proto.MessageKind{proto.KindDuplicate}, Originals: []proto.MessageID{original}}
-		sh.Pos++
+		res.Published = proto.Published{Shard: sh.Store.Config.Shard, Index: sh.Store.Index, Pos: sh.Store.Pos, Count: 1, Kinds: []proto.MessageKind{proto.KindDuplicate}, Originals: []proto.MessageID{original}}
+		sh.Store.Pos++
 	}
 	return held, err
 }

@@ -69,7 +69,7 @@ type handler func(sh *shard.Shard, q *proto.Query) (proto.Answer, []uint64, erro
 
 func handle[R result, Q request[R]](parse func(*proto.Query) Q) handler {
 	return func(sh *shard.Shard, q *proto.Query) (proto.Answer, []uint64, error) {
-		r, err := parse(q).run(sh, max(q.Now, sh.Stamp.Cluster))
+		r, err := parse(q).run(sh, max(q.Now, sh.Store.Stamp.Cluster))
 		if err != nil {
 			return proto.Answer{}, nil, err
 		}

@@ -49,7 +49,7 @@ func Receive(sh *shard.Shard, r *proto.Reader, res *proto.Result) error {
 		return nil
 	}
 	g.RaiseVersion()
-	now := sh.Stamp.Cluster
+	now := sh.Store.Stamp.Cluster
 	g.Fold(now, math.MaxInt)
 	sh.Groups.Audit(g).CatchUp()
 	var err error
@@ -96,7 +96,7 @@ func Receive(sh *shard.Shard, r *proto.Reader, res *proto.Result) error {
 			ds = sh.Groups.DeliverNew(ds, g, b, i, v.Visibility)
 		}
 	}
-	for looks, skips := group.SkipsMax, sh.ScanLimit(); !held && len(ds) < room && sh.Groups.HasRoom(g) && skips > 0; {
+	for looks, skips := group.SkipsMax, sh.Store.ScanLimit(); !held && len(ds) < room && sh.Groups.HasRoom(g) && skips > 0; {
 		b, i, err := g.AtCursor(sh.Topics, now)
 		if err != nil {
 			return err
@@ -138,7 +138,7 @@ func Receive(sh *shard.Shard, r *proto.Reader, res *proto.Result) error {
 	if len(ds) > 0 {
 		res.Deliveries, res.Revision = slices.Clone(ds), seal.Epoch
 		sh.Groups.FinishReceive(g, ds, v.By)
-		sh.DirtyBytes.Add(int64(48 * len(ds)))
+		sh.Store.DirtyBytes.Add(int64(48 * len(ds)))
 		return nil
 	}
 	switch {
@@ -150,7 +150,7 @@ func Receive(sh *shard.Shard, r *proto.Reader, res *proto.Result) error {
 	}
 	if res.Code != errs.OK {
 		at := g.NextRoom()
-		if sh.Level < feature.Level3 {
+		if sh.Store.Level < feature.Level3 {
 			at = g.NextEvent()
 		}
 		if at != order.Never {
@@ -176,7 +176,7 @@ func receiveDeployment(gs *group.Set, g *group.Group, v *proto.ReceiveView, ds [
 		res.Code = code
 		return ds, err
 	}
-	for skips := gs.ScanLimit(); len(ds) < room && gs.HasRoom(g) && skips > 0; {
+	for skips := gs.Store.ScanLimit(); len(ds) < room && gs.HasRoom(g) && skips > 0; {
 		b, i, after, err := gs.UnreadOf(g, dep, 0, now)
 		if err != nil {
 			return ds, err
@@ -199,7 +199,7 @@ func receiveDeployment(gs *group.Set, g *group.Group, v *proto.ReceiveView, ds [
 		}
 		ds = gs.DeliverNew(ds, g, b, i, v.Visibility)
 	}
-	if gs.Level >= feature.Level2 {
+	if gs.Store.Level >= feature.Level2 {
 		if err := backlog.FollowDeploymentCursors(gs.Topics, g, now); err != nil {
 			return ds, err
 		}
@@ -255,7 +255,7 @@ func Hold(sh *shard.Shard, v *proto.ReceiveIDView, res *proto.Result) error {
 
 // receiveMessage leases one message by its ID.
 func receiveMessage(sh *shard.Shard, v *proto.ReceiveIDView, res *proto.Result) error {
-	now := sh.Stamp.Cluster
+	now := sh.Store.Stamp.Cluster
 	res.Code = errs.MessageNotFound
 	t := sh.Topics.ByName[string(v.Topic)]
 	if t == nil {
@@ -310,7 +310,7 @@ func receiveMessage(sh *shard.Shard, v *proto.ReceiveIDView, res *proto.Result) 
 		res.Code = code
 		res.RetryAfter = time.Duration(until-now) * time.Millisecond
 	}
-	if l == nil && !byKey && sh.Level >= feature.Level2 && !g.Passed(off, b.Dep(i)) && g.Unacked() >= sh.Groups.UnackedLimit(g) {
+	if l == nil && !byKey && sh.Store.Level >= feature.Level2 && !g.Passed(off, b.Dep(i)) && g.Unacked() >= sh.Groups.UnackedLimit(g) {
 		if err := backlog.SkipDeliveredByID(sh.Groups, g, b.Dep(i), now); err != nil {
 			return err
 		}
@@ -368,7 +368,7 @@ func receiveMessage(sh *shard.Shard, v *proto.ReceiveIDView, res *proto.Result) 
 	if g.HasWaiters() {
 		sh.Groups.RecheckWaiters(g)
 	}
-	sh.DirtyBytes.Add(48)
+	sh.Store.DirtyBytes.Add(48)
 	if key := b.Key(i); key.Coalesces() {
 		if res.Code = sh.Groups.ClaimKey(g, off, l, key.ID()); res.Code != errs.OK {
 			return nil
@@ -386,8 +386,8 @@ func Settle(gs *group.Set, r *proto.Reader, res *proto.Result) error {
 	var v proto.SettleView
 	v.Parse(r)
 	switch {
-	case r.Failed || v.Count == 0 || len(v.Reason) > limits.ReasonBytesMax || v.Op < proto.Acknowledge || v.Op > proto.Postpone || v.Op == proto.TakeBack && gs.Level < feature.Level2 ||
-		v.Op > proto.TakeBack && gs.Level < proto.KeyLevel || v.Op == proto.Postpone && gs.Level < feature.Level4:
+	case r.Failed || v.Count == 0 || len(v.Reason) > limits.ReasonBytesMax || v.Op < proto.Acknowledge || v.Op > proto.Postpone || v.Op == proto.TakeBack && gs.Store.Level < feature.Level2 ||
+		v.Op > proto.TakeBack && gs.Store.Level < proto.KeyLevel || v.Op == proto.Postpone && gs.Store.Level < feature.Level4:
 		res.Code = errs.BadRequest
 		return nil
 	}
@@ -406,11 +406,11 @@ func Settle(gs *group.Set, r *proto.Reader, res *proto.Result) error {
 	res.Codes = make([]errs.Code, v.Count)
 	if g != nil {
 		g.RaiseVersion()
-		g.Fold(gs.Stamp.Cluster, math.MaxInt)
+		g.Fold(gs.Store.Stamp.Cluster, math.MaxInt)
 	}
 	for i := range res.Codes {
 		rc := r.Receipt()
-		if g == nil || rc.Shard != gs.Config.Shard || rc.Topic != g.Topic.Inc || rc.Group != g.Inc {
+		if g == nil || rc.Shard != gs.Store.Config.Shard || rc.Topic != g.Topic.Inc || rc.Group != g.Inc {
 			res.Codes[i] = errs.MessageNotFound
 			continue
 		}
@@ -420,7 +420,7 @@ func Settle(gs *group.Set, r *proto.Reader, res *proto.Result) error {
 		}
 		res.Codes[i] = code
 	}
-	gs.DirtyBytes.Add(int64(24 * len(res.Codes)))
+	gs.Store.DirtyBytes.Add(int64(24 * len(res.Codes)))
 	if g != nil && g.HasWaiters() {
 		gs.RecheckWaiters(g)
 	}
@@ -428,7 +428,7 @@ func Settle(gs *group.Set, r *proto.Reader, res *proto.Result) error {
 }
 
 func settle(gs *group.Set, g *group.Group, rc proto.Receipt, v *proto.SettleView, res *proto.Result) (errs.Code, error) {
-	now := gs.Stamp.Cluster
+	now := gs.Store.Stamp.Cluster
 	if rc.Epoch == 0 {
 		return errs.LeaseExpired, nil
 	}
@@ -458,7 +458,7 @@ func settle(gs *group.Set, g *group.Group, rc proto.Receipt, v *proto.SettleView
 		}
 	case v.Op == proto.Route:
 		g.AllowTakeOver(rc.Offset, l)
-	case v.Op == proto.TakeBack && gs.Level >= feature.Level5:
+	case v.Op == proto.TakeBack && gs.Store.Level >= feature.Level5:
 		g.TakeBack(rc.Offset, l, now+v.Visibility)
 	case v.Op == proto.TakeBack:
 		g.TakeBack(rc.Offset, l, now)
@@ -490,7 +490,7 @@ func ChangeDeadLetters(sh *shard.Shard, r *proto.Reader, res *proto.Result) erro
 		return nil
 	}
 	g.RaiseVersion()
-	now, at := sh.Stamp.Cluster, sh.CommandTime().Cluster
+	now, at := sh.Store.Stamp.Cluster, sh.Store.CommandTime().Cluster
 	g.Fold(now, group.FoldAll)
 	offs, next, err := sh.Groups.SelectDeadLetters(g, &c.Filter, c.From, min(c.Max, limits.ParkedPerCommandMax), now)
 	if err != nil {
@@ -507,7 +507,7 @@ func ChangeDeadLetters(sh *shard.Shard, r *proto.Reader, res *proto.Result) erro
 			sh.Groups.DropDeadLetter(g, off, l)
 		}
 	}
-	sh.DirtyBytes.Add(int64(24 * len(offs)))
+	sh.Store.DirtyBytes.Add(int64(24 * len(offs)))
 	sh.Groups.RecheckWaiters(g)
 	return nil
 }

@@ -34,7 +34,7 @@ type sealRequest struct{ topic, keys string }
 type sealResult seal.State
 
 func (q sealRequest) run(sh *shard.Shard, now int64) (*sealResult, error) {
-	if sh.Level < feature.Level4 {
+	if sh.Store.Level < feature.Level4 {
 		return nil, errs.New(errs.Unsupported, "seals need feature level %d", feature.Level4)
 	}
 	keys, err := seal.DecodeKeys(q.keys)

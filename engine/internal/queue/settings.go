@@ -23,7 +23,7 @@ func SetTopic(sh *shard.Shard, c *proto.TopicSet, res *proto.Result) {
 		}
 		settings.Topics.Selected(c.Only, c.Also).Copy(s, c.Settings)
 	}
-	if s != nil && (!settings.Topics.Accepts(sh.Level, c.Settings, c.Settings.Extra, c.Also) || !settings.ValidRetention(s)) {
+	if s != nil && (!settings.Topics.Accepts(sh.Store.Level, c.Settings, c.Settings.Extra, c.Also) || !settings.ValidRetention(s)) {
 		res.Code = errs.BadRequest
 		return
 	}
@@ -86,7 +86,7 @@ func SetGroup(sh *shard.Shard, c *proto.GroupSet, res *proto.Result) error {
 	}
 	// Below feature level 3, also reject a mask that selects OnlyOrdered or a later setting, because older releases cannot decode those
 	// bits.
-	if c.Settings != nil && (!settings.ValidGroup(sh.Level, c.Settings, c.Also) || sh.Level < proto.KeyLevel && c.Only >= proto.OnlyOrdered) {
+	if c.Settings != nil && (!settings.ValidGroup(sh.Store.Level, c.Settings, c.Also) || sh.Store.Level < proto.KeyLevel && c.Only >= proto.OnlyOrdered) {
 		res.Code = errs.BadRequest
 		return nil
 	}
@@ -110,7 +110,7 @@ func SetGroup(sh *shard.Shard, c *proto.GroupSet, res *proto.Result) error {
 			override = &l.Override
 		}
 		var err error
-		if res.Code, err = sh.Groups.Configure(g, proto.ResolveSettings(s, sh.Stamp.Cluster), override); res.Code != errs.OK || err != nil {
+		if res.Code, err = sh.Groups.Configure(g, proto.ResolveSettings(s, sh.Store.Stamp.Cluster), override); res.Code != errs.OK || err != nil {
 			return err
 		}
 	}
@@ -129,7 +129,7 @@ func reconsider(gs *group.Set, g *group.Group) {
 // OverrideGroup applies a GroupOverride command, which sets or removes the settings that push subscriptions ask for. A lower revision than
 // the group's is ignored.
 func OverrideGroup(sh *shard.Shard, c *proto.GroupOverride, res *proto.Result) error {
-	if sh.Level < feature.Level4 || c.Settings != nil && !group.ValidOverride(sh.Level, c.Settings) {
+	if sh.Store.Level < feature.Level4 || c.Settings != nil && !group.ValidOverride(sh.Store.Level, c.Settings) {
 		res.Code = errs.BadRequest
 		return nil
 	}

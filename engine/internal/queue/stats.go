@@ -13,11 +13,11 @@ import (
 
 // AppendStats appends the counters of those of the given topics that still exist.
 func AppendStats(gs *group.Set, topics []proto.TopicStats, incs []uint64, now int64) (_ []proto.TopicStats, err error) {
-	defer gs.RecoverPageFault(&err)
-	now = max(now, gs.Stamp.Cluster)
+	defer gs.Store.RecoverPageFault(&err)
+	now = max(now, gs.Store.Stamp.Cluster)
 	for _, inc := range incs {
 		t := gs.Topics.ByInc[inc]
-		if t == nil || gs.Hidden(t.Name) {
+		if t == nil || gs.Store.Hidden(t.Name) {
 			continue // t is nil if it was deleted since the previous batch
 		}
 		s, err := topicStats(gs, t, now)
@@ -31,14 +31,14 @@ func AppendStats(gs *group.Set, topics []proto.TopicStats, incs []uint64, now in
 
 // StatsOf returns the counters of one topic and its groups, and the wall time at cluster time now.
 func StatsOf(gs *group.Set, topic string, now int64) (s proto.TopicStats, wall int64, err error) {
-	defer gs.RecoverPageFault(&err)
+	defer gs.Store.RecoverPageFault(&err)
 	t := gs.Topics.ByName[topic]
 	if t == nil {
 		return s, 0, errs.New(errs.TopicNotFound, "topic %q not found", topic)
 	}
-	now = max(now, gs.Stamp.Cluster)
+	now = max(now, gs.Store.Stamp.Cluster)
 	s, err = topicStats(gs, t, now)
-	return s, gs.WallAt(now), err
+	return s, gs.Store.WallAt(now), err
 }
 
 func topicStats(gs *group.Set, t *topic.Topic, now int64) (proto.TopicStats, error) {
@@ -57,13 +57,13 @@ func topicStats(gs *group.Set, t *topic.Topic, now int64) (proto.TopicStats, err
 
 // OldestOffset returns the offset of a group's oldest unacknowledged message, dead letters aside, or its cursor if it has none.
 func OldestOffset(gs *group.Set, topic, groupName string, now int64) (_ uint64, err error) {
-	defer gs.RecoverPageFault(&err)
+	defer gs.Store.RecoverPageFault(&err)
 	t := gs.Topics.ByName[topic]
 	if t == nil || group.Of(t).ByName[groupName] == nil {
 		return 0, errs.New(errs.GroupNotFound, "consumer group %q not found", groupName)
 	}
 	g := group.Of(t).ByName[groupName]
-	now = max(now, gs.Stamp.Cluster)
+	now = max(now, gs.Store.Stamp.Cluster)
 	_, ready, err := backlog.ReadyOfAll(gs, g, now)
 	return min(ready, g.Next(), g.Tally(new(proto.GroupInfo), 0, now)), err
 }

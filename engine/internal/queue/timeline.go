@@ -42,8 +42,8 @@ func (r leaseRequest) run(sh *shard.Shard, now int64) (res leaseResult, _ error)
 		if l.Deadline() > now {
 			res.epoch, res.exhausted = l.Epoch(), int64(l.Count()-l.Exempt()) > int64(r.maxDeliveries)
 		}
-		res.times = &proto.Story{VisibleAt: sh.WallAt(now), Groups: []proto.GroupStory{{Group: g.Name, State: proto.StateLeased, Count: l.Count(),
-			LeasedAt: sh.WallAt(l.DeliveredAt()), LeasedUntil: sh.WallAt(l.Deadline())}}}
+		res.times = &proto.Story{VisibleAt: sh.Store.WallAt(now), Groups: []proto.GroupStory{{Group: g.Name, State: proto.StateLeased, Count: l.Count(),
+			LeasedAt: sh.Store.WallAt(l.DeliveredAt()), LeasedUntil: sh.Store.WallAt(l.Deadline())}}}
 	}
 	return res, nil
 }
@@ -89,9 +89,9 @@ func (r timelineRequest) run(sh *shard.Shard, now int64) (a timeline, _ error) {
 			return a, cmp.Or[error](err, errs.Of(errs.MessageNotFound))
 		}
 		a.message = d
-		a.story = &proto.Story{State: proto.StateDelayed, VisibleAt: sh.WallAt(due)}
+		a.story = &proto.Story{State: proto.StateDelayed, VisibleAt: sh.Store.WallAt(due)}
 		for _, name := range order.SortedKeys(group.Of(t).ByName) {
-			a.story.Groups = append(a.story.Groups, proto.GroupStory{Group: name, State: proto.StateDelayed, NextAt: sh.WallAt(due)})
+			a.story.Groups = append(a.story.Groups, proto.GroupStory{Group: name, State: proto.StateDelayed, NextAt: sh.Store.WallAt(due)})
 		}
 		return a, nil
 	}
@@ -111,28 +111,28 @@ func (r timelineRequest) run(sh *shard.Shard, now int64) (a timeline, _ error) {
 		until = max(until, l.Expiry())
 		s := proto.GroupStory{Group: name, State: state, Count: l.Count(), Error: g.LastError(off, &l)}
 		if l.Count() > 0 {
-			s.LeasedAt = sh.WallWhen(l.DeliveredAt())
+			s.LeasedAt = sh.Store.WallWhen(l.DeliveredAt())
 		}
 		if l.State() == group.Leased || l.State() == group.Released {
 			s.Consumer, s.By = g.Holder(l.Consumer()), sh.Groups.Past.By(g.Inc, off, l.Epoch())
 		}
 		switch state {
 		case proto.StateLeased:
-			s.LeasedUntil = sh.WallAt(l.Deadline())
-			s.NextAt = sh.WallAt(l.Due())
+			s.LeasedUntil = sh.Store.WallAt(l.Deadline())
+			s.NextAt = sh.Store.WallAt(l.Due())
 		case proto.StateWaiting:
-			s.NextAt = sh.WallAt(l.Due())
+			s.NextAt = sh.Store.WallAt(l.Due())
 		case proto.StateParked:
-			s.ParkedAt, s.Reason = sh.WallWhen(l.Deadline()), l.Reason()
+			s.ParkedAt, s.Reason = sh.Store.WallWhen(l.Deadline()), l.Reason()
 		case proto.StateReady:
 			if held := g.Held(b, i); l.Count() == 0 && held > now {
-				s.NextAt = sh.WallAt(held)
+				s.NextAt = sh.Store.WallAt(held)
 			}
 		case proto.StateAcknowledged, proto.StateLost, proto.StateFinished:
 			_, s.Loss = g.Outcome(off, now)
 			if p := sh.Groups.Past.Slot(g.Inc, off); p.Group == g.Inc && p.Off == off && p.Until > 0 {
 				s.By = sh.Groups.Past.By(g.Inc, off, p.Epoch)
-				s.Count, s.Consumer, s.LeasedAt, s.LeasedUntil = p.Count, g.Holder(p.Consumer), sh.WallWhen(p.Granted), sh.WallWhen(p.Until)
+				s.Count, s.Consumer, s.LeasedAt, s.LeasedUntil = p.Count, g.Holder(p.Consumer), sh.Store.WallWhen(p.Granted), sh.Store.WallWhen(p.Until)
 			}
 		case proto.StateAny, proto.StateDelayed:
 		}
@@ -142,7 +142,7 @@ func (r timelineRequest) run(sh *shard.Shard, now int64) (a timeline, _ error) {
 		if len(a.story.Groups) == 0 {
 			return a, errs.Of(errs.MessageNotFound)
 		}
-		a.message.ExpiresAt = sh.WallAt(until)
+		a.message.ExpiresAt = sh.Store.WallAt(until)
 	}
 	return a, nil
 }
@@ -226,9 +226,9 @@ func (r messageRequest) run(sh *shard.Shard, now int64) (a messageResult, err er
 		return refuse(errs.NotYetVisible, g.Held(b, i))
 	}
 	d := sh.Groups.DeliveryAt(t, g, b, i)
-	d.Count, d.Handoffs, d.LeaseUntil = count, l.Handoffs(), sh.Stamp.Wall
+	d.Count, d.Handoffs, d.LeaseUntil = count, l.Handoffs(), sh.Store.Stamp.Wall
 	if l.Retained() && l.Expiry() != order.Never {
-		d.ExpiresAt = sh.WallAt(l.Expiry())
+		d.ExpiresAt = sh.Store.WallAt(l.Expiry())
 	}
 	a.message = d
 	return a, nil
@@ -252,7 +252,7 @@ func VerifyAnswer(sh *shard.Shard, q *proto.Query) (proto.Answer, error) {
 		}
 	}
 	if c, damaged := errors.AsType[*store.CorruptError](err); damaged {
-		sh.Config.Logger.Error("a message is damaged", "topic", q.Topic, "error", err)
+		sh.Store.Config.Logger.Error("a message is damaged", "topic", q.Topic, "error", err)
 		err = errs.New(errs.Internal, "damaged on this node's disk: %s; %s", c.Detail, c.Remedy)
 	}
 	if err != nil {

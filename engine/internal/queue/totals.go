@@ -13,8 +13,8 @@ const totalsBlocks = 256
 
 // AddTotals adds the statistics of the given topics to out. It needs the exclusive lock.
 func AddTotals(ts *topic.Set, out *proto.Totals, incs []uint64) {
-	defer ts.RecoverPageFault(nil)
-	now := ts.Stamp.Cluster
+	defer ts.Store.RecoverPageFault(nil)
+	now := ts.Store.Stamp.Cluster
 	for _, inc := range incs {
 		t := ts.ByInc[inc]
 		if t == nil {
@@ -31,7 +31,7 @@ func AddTotals(ts *topic.Set, out *proto.Totals, incs []uint64) {
 			out.Parked += uint64(g.DeadLetters())
 			out.Waiting += uint64(max(g.Unacked()-g.Ahead()-g.Inflight(), 0))
 		}
-		if lowest == t.Next() || ts.DB == nil {
+		if lowest == t.Next() || ts.Store.DB == nil {
 			continue
 		}
 		b, i, err := ts.FirstLive(t, nil, lowest, now, false)
@@ -46,7 +46,7 @@ func AddTotals(ts *topic.Set, out *proto.Totals, incs []uint64) {
 
 // readyTotal counts the live messages that a group has not received yet. It returns 0 if the store cannot be read.
 func readyTotal(ts *topic.Set, g *group.Group, now int64) uint64 {
-	if ts.DB == nil {
+	if ts.Store.DB == nil {
 		return 0
 	}
 	n, _, _ := backlog.Count(ts, g, totalsBlocks, now)

@@ -7,10 +7,10 @@ var _ integrity.Chained = (*Store)(nil)
 // Chain implements integrity.Chained.
 func (s *Store) Chain() (index, term, chain uint64) {
 	sh := s.Shard
-	sh.Mu.RLock()
-	defer sh.Mu.RUnlock()
-	if sh.Err() != nil {
+	sh.Store.Mu.RLock()
+	defer sh.Store.Mu.RUnlock()
+	if sh.Store.Err() != nil {
 		return 0, 0, 0 // an entry may be half applied
 	}
-	return sh.Index, sh.Term, sh.Chain
+	return sh.Store.Index, sh.Store.Term, sh.Store.Chain
 }

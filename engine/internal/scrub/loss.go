@@ -26,7 +26,7 @@ func (s *Store) Examine(ids []integrity.PayloadID, keep bool) (conditions []inte
 			}
 			conditions = append(conditions, condition)
 			if keep && !kept[at.Pack] && (condition == integrity.Corrupt || condition == integrity.Unreadable) {
-				if err := s.Shard.KeepPack(at.Pack); err != nil {
+				if err := s.Shard.Store.KeepPack(at.Pack); err != nil {
 					return err
 				}
 				kept[at.Pack] = true
@@ -40,10 +40,10 @@ func (s *Store) Examine(ids []integrity.PayloadID, keep bool) (conditions []inte
 // examine reads a payload from the disk, and returns its condition and location.
 func (s *Store) examine(id integrity.PayloadID) (integrity.Condition, pack.Place, error) {
 	at, err := s.locate(id)
-	if _, fetched := s.Shard.Packs.Damage.Patch(at); fetched || err != nil {
+	if _, fetched := s.Shard.Store.Packs.Damage.Patch(at); fetched || err != nil {
 		return integrity.Intact, at, err
 	}
-	_ = s.Shard.Packs.Evict(at) // the read reports the same error
+	_ = s.Shard.Store.Packs.Evict(at) // the read reports the same error
 	switch _, at, err = s.read(payload{id, at}); {
 	case errors.Is(err, integrity.ErrAbsent):
 		return integrity.Absent, at, nil
@@ -74,7 +74,7 @@ func (s *Store) Losses(ids []integrity.PayloadID) (losses []integrity.Loss, err 
 			byTopic[id.Topic] = append(byTopic[id.Topic], live...)
 		}
 		for _, id := range order.SortedKeys(uploads) {
-			err := s.get(sh.Key(store.RowLarge, id), func(row []byte) error {
+			err := s.get(sh.Store.Key(store.RowLarge, id), func(row []byte) error {
 				l, _, err := upload.ParseLargeRow(row)
 				byTopic[l.Topic] = append(byTopic[l.Topic], l.ID)
 				return err
@@ -89,7 +89,7 @@ func (s *Store) Losses(ids []integrity.PayloadID) (losses []integrity.Loss, err 
 		return nil, err
 	}
 	names := make(map[uint64]string)
-	sh.Mu.RLock()
+	sh.Store.Mu.RLock()
 	for _, id := range order.SortedKeys(uploads) {
 		if sh.Uploads.ByID[id] != nil {
 			losses = append(losses, integrity.Loss{Command: (&proto.UploadAbort{Upload: id}).AppendTo(nil)})
@@ -100,8 +100,8 @@ func (s *Store) Losses(ids []integrity.PayloadID) (losses []integrity.Loss, err 
 			names[inc] = t.Name
 		}
 	}
-	sealer := proto.NewSealer(sh.Secret)
-	sh.Mu.RUnlock()
+	sealer := proto.NewSealer(sh.Store.Secret)
+	sh.Store.Mu.RUnlock()
 	for _, inc := range order.SortedKeys(names) {
 		for messages := range slices.Chunk(byTopic[inc], lossMessagesMax) {
 			loss := integrity.Loss{Topic: names[inc], Command: (&proto.Lose{Topic: inc, IDs: messages}).AppendTo(nil)}

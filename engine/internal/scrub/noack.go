@@ -13,8 +13,8 @@ func (s *Store) WithAck(cmd []byte) []byte {
 	if read == nil {
 		return nil
 	}
-	s.Shard.Mu.RLock()
-	defer s.Shard.Mu.RUnlock()
+	s.Shard.Store.Mu.RLock()
+	defer s.Shard.Store.Mu.RUnlock()
 	for _, p := range read.Streams {
 		if t := s.Shard.Topics.ByName[p.Key]; t != nil && t.Settings.DropAcknowledged {
 			read.NoAck = false

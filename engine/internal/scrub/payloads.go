@@ -44,7 +44,7 @@ func parseRow(key, row []byte) (p payload, err error) {
 
 // get passes a row to use, which is not called if there is none.
 func (s *Store) get(key []byte, use func(row []byte) error) error {
-	row, closer, err := s.Shard.DB.Get(key)
+	row, closer, err := s.Shard.Store.DB.Get(key)
 	if errors.Is(err, pebble.ErrNotFound) {
 		return nil
 	}
@@ -56,11 +56,11 @@ func (s *Store) get(key []byte, use func(row []byte) error) error {
 
 // locate returns a payload's current location, whose length is 0 if this node does not store it.
 func (s *Store) locate(id integrity.PayloadID) (at pack.Place, err error) {
-	key := s.Shard.Key(store.RowBlock, id.Topic, id.Base)
+	key := s.Shard.Store.Key(store.RowBlock, id.Topic, id.Base)
 	if id.IsPart {
-		key = s.Shard.Key(store.RowPart, id.Topic, id.Base, uint64(id.Part))
+		key = s.Shard.Store.Key(store.RowPart, id.Topic, id.Base, uint64(id.Part))
 	}
-	applied := s.Shard.AppliedSeen()
+	applied := s.Shard.Store.AppliedSeen()
 	err = s.get(key, func(row []byte) error {
 		p, err := parseRow(key, row)
 		if p.id.Index <= applied { // rule 16(a): the location in a later row is stale
@@ -75,7 +75,7 @@ func (s *Store) locate(id integrity.PayloadID) (at pack.Place, err error) {
 // integrity.ErrDamaged, joined with the cause, and the location.
 func (s *Store) read(p payload) ([]byte, pack.Place, error) {
 	for at := p.at; at.Length > 0; {
-		data, err := s.Shard.Packs.Read(p.id.Topic, p.id.Base, at)
+		data, err := s.Shard.Store.Packs.Read(p.id.Topic, p.id.Base, at)
 		detail := store.PackDamage(err)
 		if detail == "" {
 			return data, at, err
@@ -85,7 +85,7 @@ func (s *Store) read(p payload) ([]byte, pack.Place, error) {
 			return nil, at, err
 		}
 		if at == failed {
-			s.Shard.MarkDamaged(at.Pack, detail)
+			s.Shard.Store.MarkDamaged(at.Pack, detail)
 			return nil, at, errors.Join(integrity.ErrDamaged, cause)
 		}
 	}
@@ -96,7 +96,7 @@ func (s *Store) read(p payload) ([]byte, pack.Place, error) {
 func (s *Store) ReadPayload(id integrity.PayloadID) (data []byte, err error) {
 	err = s.reading(nil, func() error {
 		if id == integrity.DeadLetterID(id.Topic, id.Base) {
-			found, err := s.Shard.Get(s.Shard.Key(store.RowKept, id.Topic, id.Base), func(row []byte) error {
+			found, err := s.Shard.Store.Get(s.Shard.Store.Key(store.RowKept, id.Topic, id.Base), func(row []byte) error {
 				data = bytes.Clone(row)
 				return nil
 			})
@@ -109,7 +109,7 @@ func (s *Store) ReadPayload(id integrity.PayloadID) (data []byte, err error) {
 		if err != nil {
 			return err
 		}
-		if patch, ok := s.Shard.Packs.Damage.Patch(at); ok {
+		if patch, ok := s.Shard.Store.Packs.Damage.Patch(at); ok {
 			data = patch.Payload
 			return nil
 		}
@@ -123,9 +123,9 @@ func (s *Store) ReadPayload(id integrity.PayloadID) (data []byte, err error) {
 // stopped, or nil at the end.
 func (s *Store) each(from []byte, visit func(p payload) bool) (next []byte, err error) {
 	sh := s.Shard
-	applied := sh.AppliedSeen()
+	applied := sh.Store.AppliedSeen()
 	for _, kind := range []byte{store.RowPart, store.RowBlock} {
-		it, err := sh.RowIter(kind)
+		it, err := sh.Store.RowIter(kind)
 		if err != nil {
 			return nil, err
 		}
@@ -162,7 +162,7 @@ func (s *Store) ScrubPayloads(cursor []byte, pace integrity.Pace) (next []byte, 
 		packs *pack.Set
 	)
 	err = s.reading(nil, func() (err error) {
-		packs = s.Shard.Packs
+		packs = s.Shard.Store.Packs
 		next, err = s.each(cursor, func(p payload) bool {
 			if len(batch) == batchRows || size >= batchBytes {
 				return false
@@ -206,7 +206,7 @@ func (s *Store) checkPackFiles() error {
 	if _, err := checkpoint.Write(sh); err != nil {
 		return err
 	}
-	sh.CheckpointMu.Lock()
-	defer sh.CheckpointMu.Unlock()
-	return s.reading(nil, func() error { return sh.Packs.CheckFiles(sh.MarkDamaged) })
+	sh.Store.CheckpointMu.Lock()
+	defer sh.Store.CheckpointMu.Unlock()
+	return s.reading(nil, func() error { return sh.Store.Packs.CheckFiles(sh.Store.MarkDamaged) })
 }

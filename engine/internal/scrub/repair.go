@@ -22,7 +22,7 @@ func (s *Store) RepairPack(number uint64) (r integrity.PackRepair, err error) {
 		stored []payload
 	)
 	err = s.reading(nil, func() error {
-		packs = sh.Packs
+		packs = sh.Store.Packs
 		if _, damaged := packs.Damage.Packs()[number]; !damaged {
 			return errReplaced
 		}
@@ -48,8 +48,8 @@ func (s *Store) RepairPack(number uint64) (r integrity.PackRepair, err error) {
 		return r, err
 	}
 	packs.Damage.DropPatches(number)
-	sh.Mu.RLock()
-	defer sh.Mu.RUnlock()
+	sh.Store.Mu.RLock()
+	defer sh.Store.Mu.RUnlock()
 	if r.Done = !packs.Listed(number); r.Done {
 		packs.Damage.Forget(number)
 	}
@@ -74,15 +74,15 @@ func (s *Store) patch(p payload, r *integrity.PackRepair) error {
 		}
 		complete = func(payload []byte) bool { return topic.HasLiveRecords(payload, dead) }
 	}
-	patch, ok := sh.Packs.Damage.Patch(at)
+	patch, ok := sh.Store.Packs.Damage.Patch(at)
 	if !ok || !complete(patch.Payload) {
-		c, err := sh.Config.Peers.Fetch(p.id, complete)
+		c, err := sh.Store.Config.Peers.Fetch(p.id, complete)
 		if err != nil {
 			r.Waiting, r.Err = append(r.Waiting, p.id), err
 			return nil
 		}
 		patch = pack.Patch(c)
-		sh.Packs.Damage.AddPatch(at, patch, math.MaxInt) // one pack is repaired at a time
+		sh.Store.Packs.Damage.AddPatch(at, patch, math.MaxInt) // one pack is repaired at a time
 	}
 	if r.Fetched++; !slices.Contains(r.Sources, patch.Source) {
 		r.Sources = append(r.Sources, patch.Source)
@@ -94,19 +94,19 @@ func (s *Store) patch(p payload, r *integrity.PackRepair) error {
 func (s *Store) liveMessages(id integrity.PayloadID) (live []proto.MessageID, dead []bool, err error) {
 	sh := s.Shard
 	var b *block.Block
-	err = s.get(sh.Key(store.RowBlock, id.Topic, id.Base), func(row []byte) (err error) {
+	err = s.get(sh.Store.Key(store.RowBlock, id.Topic, id.Base), func(row []byte) (err error) {
 		b, err = block.Parse(id.Topic, id.Base, row)
 		return err
 	})
 	if b == nil || err != nil {
 		return nil, nil, err
 	}
-	sh.Mu.RLock()
-	n, dead := sh.Topics.AliveIn(b, sh.Stamp.Cluster)
-	sh.Mu.RUnlock()
+	sh.Store.Mu.RLock()
+	n, dead := sh.Topics.AliveIn(b, sh.Store.Stamp.Cluster)
+	sh.Store.Mu.RUnlock()
 	for i := range b.Count {
 		if n > 0 && (dead == nil || !dead[i]) {
-			live = append(live, b.ID(sh.Config.Shard, i))
+			live = append(live, b.ID(sh.Store.Config.Shard, i))
 		}
 	}
 	return live, dead, nil

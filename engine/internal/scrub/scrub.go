@@ -26,26 +26,26 @@ var errReplaced = errors.New("engine: a snapshot replaced the store")
 // reading calls read while the database stays open. If packs is not nil, the generation must still be the one that has those packs.
 func (s *Store) reading(packs *pack.Set, read func() error) (err error) {
 	sh := s.Shard
-	sh.DBMu.RLock()
-	defer sh.DBMu.RUnlock()
-	if err := sh.Err(); err != nil {
+	sh.Store.DBMu.RLock()
+	defer sh.Store.DBMu.RUnlock()
+	if err := sh.Store.Err(); err != nil {
 		return err
 	}
-	if packs != nil && packs != sh.Packs {
+	if packs != nil && packs != sh.Store.Packs {
 		return errReplaced
 	}
-	defer sh.RecoverCorruption(&err)
+	defer sh.Store.RecoverCorruption(&err)
 	return read()
 }
 
 // DamagedPacks implements integrity.Store.
 func (s *Store) DamagedPacks() (list []integrity.DamagedPack) {
 	sh := s.Shard
-	sh.DBMu.RLock()
-	defer sh.DBMu.RUnlock()
-	damaged := sh.Packs.Damage.Packs()
+	sh.Store.DBMu.RLock()
+	defer sh.Store.DBMu.RUnlock()
+	damaged := sh.Store.Packs.Damage.Packs()
 	for _, n := range slices.Sorted(maps.Keys(damaged)) {
-		list = append(list, integrity.DamagedPack{Number: n, File: sh.Packs.Path(n), Detail: damaged[n],
+		list = append(list, integrity.DamagedPack{Number: n, File: sh.Store.Packs.Path(n), Detail: damaged[n],
 			Placeholder: damaged[n] == pack.PlaceholderDetail})
 	}
 	return list
@@ -53,10 +53,10 @@ func (s *Store) DamagedPacks() (list []integrity.DamagedPack) {
 
 // ScrubMarkers implements integrity.Store.
 func (s *Store) ScrubMarkers(repair bool) ([]string, error) {
-	s.Shard.CheckpointMu.Lock()
-	defer s.Shard.CheckpointMu.Unlock()
-	if err := s.Shard.Err(); err != nil {
+	s.Shard.Store.CheckpointMu.Lock()
+	defer s.Shard.Store.CheckpointMu.Unlock()
+	if err := s.Shard.Store.Err(); err != nil {
 		return nil, err
 	}
-	return s.Shard.CheckMarkers(repair)
+	return s.Shard.Store.CheckMarkers(repair)
 }

@@ -36,25 +36,25 @@ type tableScrub struct {
 // ScrubTables implements integrity.Store.
 func (s *Store) ScrubTables(pace integrity.Pace) (err error) {
 	sh := s.Shard
-	config := sh.Config
+	config := sh.Store.Config
 	config.OnFatal, config.CacheBytes = nil, 1<<20
-	t := &tableScrub{copy: store.New(config), dir: sh.ScrubDir(s.copies.Add(1)), pace: pace}
+	t := &tableScrub{copy: store.New(config), dir: sh.Store.ScrubDir(s.copies.Add(1)), pace: pace}
 	defer func() { err = errors.Join(err, config.FS.RemoveAll(t.dir)) }()
 	var packs *pack.Set
-	sh.CheckpointMu.Lock()
+	sh.Store.CheckpointMu.Lock()
 	err = s.reading(nil, func() error {
-		if sh.Installed != nil {
+		if sh.Store.Installed != nil {
 			return errReplaced
 		}
-		packs, t.durable, t.origin = sh.Packs, sh.DurableMeta().Index, config.FS.PathJoin(config.Dir, store.GenerationName(sh.Gen))
-		t.copy.Gen = sh.Gen
-		err := sh.DB.Checkpoint(t.dir)
+		packs, t.durable, t.origin = sh.Store.Packs, sh.Store.DurableMeta().Index, config.FS.PathJoin(config.Dir, store.GenerationName(sh.Store.Gen))
+		t.copy.Gen = sh.Store.Gen
+		err := sh.Store.DB.Checkpoint(t.dir)
 		if errors.Is(err, fs.ErrNotExist) || errors.Is(err, syscall.EIO) || errors.Is(err, io.ErrUnexpectedEOF) || pebble.IsCorruptionError(err) || record.IsInvalidRecord(err) {
 			return t.damage("", err)
 		}
 		return err
 	})
-	sh.CheckpointMu.Unlock()
+	sh.Store.CheckpointMu.Unlock()
 	if err == nil {
 		if err = t.run(); err != nil {
 			err = errors.Join(s.reading(packs, func() error { return nil }), err)

@@ -11,7 +11,7 @@ import (
 // CloseIdleSessions closes the client sessions that have been idle for longer than IntakeSilenceMax.
 func (sh *Shard) CloseIdleSessions() {
 	for id, in := range sh.Sessions.ByID { // Invariant I10. Sessions close independently, so map order does not affect the state.
-		if sh.Stamp.Cluster-in.LastActive > int64(limits.IntakeSilenceMax/time.Millisecond) {
+		if sh.Store.Stamp.Cluster-in.LastActive > int64(limits.IntakeSilenceMax/time.Millisecond) {
 			sh.CloseSession(id)
 		}
 	}

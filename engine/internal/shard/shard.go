@@ -25,7 +25,7 @@ import (
 
 // Shard is the whole state of one shard.
 type Shard struct {
-	*store.Store
+	Store     *store.Store
 	Sessions  *session.Table
 	Documents *document.Tables
 	Topics    *topic.Set
@@ -71,9 +71,9 @@ func New(c store.Config) *Shard {
 }
 
 func (sh *Shard) resetMemory() {
-	sh.State = store.State{}
-	sh.LogBytes.Store(0)
-	sh.DirtyBytes.Store(0)
+	sh.Store.State = store.State{}
+	sh.Store.LogBytes.Store(0)
+	sh.Store.DirtyBytes.Store(0)
 	sh.Topics.Reset()
 	sh.Groups.Reset()
 	for _, p := range sh.Parts() {
@@ -83,24 +83,24 @@ func (sh *Shard) resetMemory() {
 
 // Load reads the last checkpoint from the open store into memory.
 func (sh *Shard) Load() (err error) {
-	defer sh.RecoverPageFault(&err)
+	defer sh.Store.RecoverPageFault(&err)
 	sh.resetMemory()
 	var have bool
-	err = sh.Scan(store.RowState, func(key, v []byte) (err error) {
+	err = sh.Store.Scan(store.RowState, func(key, v []byte) (err error) {
 		have = true
-		sh.State, err = store.ParseState(v)
+		sh.Store.State, err = store.ParseState(v)
 		return err
 	})
 	if err != nil {
 		return err
 	}
-	sh.PublishLevelAndSecret()
+	sh.Store.PublishLevelAndSecret()
 	if !have {
-		sh.Durable.Store(nil)
-		sh.Swept = 0
+		sh.Store.Durable.Store(nil)
+		sh.Store.Swept = 0
 		return nil
 	}
-	if err := sh.Scan(store.RowPack, sh.LoadPack); err != nil {
+	if err := sh.Store.Scan(store.RowPack, sh.Store.LoadPack); err != nil {
 		return err
 	}
 	if err := sh.Topics.Load(); err != nil {
@@ -109,14 +109,14 @@ func (sh *Shard) Load() (err error) {
 	if err := sh.Groups.Load(); err != nil {
 		return err
 	}
-	if err := sh.Scan(store.RowString, sh.Keyspace.LoadString); err != nil {
+	if err := sh.Store.Scan(store.RowString, sh.Keyspace.LoadString); err != nil {
 		return err
 	}
 	for _, t := range sh.Topics.ByInc {
 		sh.Keyspace.ScheduleExpiry(t.Inc, t.Name, t.ExpireAt())
 	}
 	for _, p := range sh.Parts() {
-		if err := p.Load(sh.Scan); err != nil {
+		if err := p.Load(sh.Store.Scan); err != nil {
 			return err
 		}
 	}
@@ -131,8 +131,8 @@ func (sh *Shard) Load() (err error) {
 	}
 	keyed.BuildIndexes(sh.Groups)
 	sh.Groups.Recount()
-	s := sh.CloneState()
-	sh.Durable.Store(&s)
+	s := sh.Store.CloneState()
+	sh.Store.Durable.Store(&s)
 	return nil
 }
 
@@ -144,17 +144,17 @@ func (sh *Shard) SetLevel(level uint32) {
 			sh.Groups.Fold(g) // process the leases that have already ended now, under the old feature level's rules
 		}
 	}
-	from := sh.Level
-	migrates := sh.Level < feature.Level3 && level >= feature.Level3
-	accounts := sh.Level < feature.Level4 && level >= feature.Level4
-	if sh.Level = level; migrates {
+	from := sh.Store.Level
+	migrates := sh.Store.Level < feature.Level3 && level >= feature.Level3
+	accounts := sh.Store.Level < feature.Level4 && level >= feature.Level4
+	if sh.Store.Level = level; migrates {
 		sh.Keyspace.MigrateKeys()
 	}
-	sh.NoteWall(sh.Stamp.Cluster)
+	sh.Store.NoteWall(sh.Store.Stamp.Cluster)
 	sh.Groups.Upgrade(from)
 	if accounts {
 		for _, t := range sh.Topics.ByInc {
-			t.InferUsage(sh.Stamp.Cluster, group.Of(t).UsedByValkey())
+			t.InferUsage(sh.Store.Stamp.Cluster, group.Of(t).UsedByValkey())
 		}
 	}
 }
@@ -162,8 +162,8 @@ func (sh *Shard) SetLevel(level uint32) {
 // Begin starts an entry: it sets the applied index and resets the per-entry state and budgets of all packages. The caller holds Mu until
 // End.
 func (sh *Shard) Begin(index, term uint64, entry []byte, fx *proto.Effects) {
-	sh.Index, sh.Term = index, term
-	sh.Applying, sh.Entry, sh.Effects, sh.Pos = true, entry, fx, uint32(sh.Incarnations/store.RecoverySkip)<<24
+	sh.Store.Index, sh.Store.Term = index, term
+	sh.Store.Applying, sh.Store.Entry, sh.Store.Effects, sh.Store.Pos = true, entry, fx, uint32(sh.Store.Incarnations/store.RecoverySkip)<<24
 	sh.Advance, sh.Copied, sh.Fenced, sh.Committed = 0, 0, false, false
 	sh.EffectsApplied, sh.RowsBefore = 0, sh.Keyspace.Rows.Hash
 	sh.Keyspace.Rows.BeginEntry()
@@ -197,7 +197,7 @@ func (sh *Shard) WriteEntry(entry []byte) error {
 	for _, t := range sh.Topics.Open {
 		size += 512 + len(t.OpenBlock().Retention)*4
 	}
-	batch := sh.DB.NewBatchWithSize(size)
+	batch := sh.Store.DB.NewBatchWithSize(size)
 	defer func() { _ = batch.Close() }()
 	blocks, err := sh.Topics.PutBlocks(batch, entry)
 	if err != nil {
@@ -210,7 +210,7 @@ func (sh *Shard) WriteEntry(entry []byte) error {
 	sh.Uploads.NewLarge = sh.Uploads.NewLarge[:0]
 	clear(sh.Uploads.NewParts) // drop the upload parts, which reference the log entry's buffer
 	sh.Uploads.NewParts = sh.Uploads.NewParts[:0]
-	sh.Throttle()
+	sh.Store.Throttle()
 	if err := batch.Commit(pebble.NoSync); err != nil {
 		return fmt.Errorf("writing blocks: %w", err)
 	}
@@ -220,9 +220,9 @@ func (sh *Shard) WriteEntry(entry []byte) error {
 
 // End drops the references to the entry, and publishes the feature level and the secret to readers that take no lock.
 func (sh *Shard) End() {
-	sh.Applying, sh.Entry, sh.Effects = false, nil, nil
+	sh.Store.Applying, sh.Store.Entry, sh.Store.Effects = false, nil, nil
 	sh.Keyspace.EndStep()
-	sh.PublishLevelAndSecret()
+	sh.Store.PublishLevelAndSecret()
 }
 
 // NextTick returns the cluster time at which background work next needs a log entry: a delayed message, an upload's timeout, acknowledged
@@ -230,7 +230,7 @@ func (sh *Shard) End() {
 func (sh *Shard) NextTick() (cluster int64, ok bool) {
 	at := sh.Delays.DelayNext
 	if len(sh.Topics.Dropping) > 0 {
-		at = sh.Stamp.Cluster
+		at = sh.Store.Stamp.Cluster
 	}
 	for _, u := range sh.Uploads.ByID {
 		at = min(at, u.Deadline)
@@ -238,7 +238,7 @@ func (sh *Shard) NextTick() (cluster int64, ok bool) {
 	if len(sh.Keyspace.Expiries) > 0 {
 		at = min(at, sh.Keyspace.Expiries[0].At)
 	}
-	if sh.Level >= feature.Level3 {
+	if sh.Store.Level >= feature.Level3 {
 		at = min(at, sh.Keyspace.Sweeper.Next())
 	}
 	return at, at != order.Never

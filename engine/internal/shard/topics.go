@@ -19,8 +19,8 @@ func (sh *Shard) DropTopic(t *topic.Topic) {
 	}
 	sh.Keyspace.ScheduleExpiry(t.Inc, t.Name, 0)
 	sh.Delays.DropChanges(t.Inc)
-	sh.KeyCreatedOrDeleted(t.Name)
-	sh.NoteKey(t.Name)
+	sh.Store.KeyCreatedOrDeleted(t.Name)
+	sh.Store.NoteKey(t.Name)
 	// The block that this log entry added to the topic is still written: earlier commands of this entry may have delivered messages whose
 	// payloads are yet to be loaded.
 	sh.Uploads.EndUploads(func(u *upload.Upload) bool { return u.Topic == t.Inc })
@@ -63,13 +63,13 @@ func (sh *Shard) EnsureTopic(name []byte) (*topic.Topic, errs.Code) {
 	if t := sh.Topics.ByName[string(name)]; t != nil {
 		return t, errs.OK
 	}
-	if !sh.ValidTopicName(string(name)) {
+	if !sh.Store.ValidTopicName(string(name)) {
 		return nil, errs.InvalidName
 	}
 	if len(sh.Topics.ByName) >= limits.TopicsMax {
 		return nil, errs.TooManyTopics
 	}
-	if sh.Keyspace.HoldsValue(string(name), sh.Stamp.Cluster) {
+	if sh.Keyspace.HoldsValue(string(name), sh.Store.Stamp.Cluster) {
 		return nil, errs.WrongType
 	}
 	t := sh.Topics.Create(string(name))

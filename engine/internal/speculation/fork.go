@@ -59,11 +59,11 @@ type groupOrigin struct {
 const forkNumbers = 1 << 60
 
 func newFork(source *shard.Shard) *fork {
-	sh := shard.New(source.Config)
-	f := &fork{scratch: sh, source: source, began: source.Index, origins: map[*topic.Topic]*topicOrigin{}}
-	sh.Config.OnFatal, sh.Gen, sh.DB, sh.Packs = nil, source.Gen, source.DB, source.Packs
-	sh.Fork, sh.Applying, sh.Keyspace.Mirroring = &f.ForkReads, true, true
-	sh.Index, sh.Incarnations, sh.Level, sh.Secret, sh.Walls = forkNumbers, forkNumbers, source.Level, source.Secret, source.Walls
+	sh := shard.New(source.Store.Config)
+	f := &fork{scratch: sh, source: source, began: source.Store.Index, origins: map[*topic.Topic]*topicOrigin{}}
+	sh.Store.Config.OnFatal, sh.Store.Gen, sh.Store.DB, sh.Store.Packs = nil, source.Store.Gen, source.Store.DB, source.Store.Packs
+	sh.Store.Fork, sh.Store.Applying, sh.Keyspace.Mirroring = &f.ForkReads, true, true
+	sh.Store.Index, sh.Store.Incarnations, sh.Store.Level, sh.Store.Secret, sh.Store.Walls = forkNumbers, forkNumbers, source.Store.Level, source.Store.Secret, source.Store.Walls
 	sh.Topics.InitCopy(source.Topics)
 	sh.Groups.InitCopy(source.Groups)
 	return f
@@ -90,9 +90,9 @@ func (f *fork) outdated() bool {
 // begin prepares for a script command that runs at now. The fork's clock never lags the engine's, because the engine may already have
 // expired leases and deleted expired blocks up to its own time.
 func (f *fork) begin(now proto.Stamp) {
-	sh, applied := f.scratch, f.source.Stamp
-	sh.ScriptTime, sh.Stamp = now, proto.Stamp{Cluster: max(now.Cluster, applied.Cluster), Wall: max(now.Wall, applied.Wall)}
-	f.ForkReads = store.ForkReads{Now: sh.Stamp.Cluster, Values: f.Values[:0], Until: order.Never}
+	sh, applied := f.scratch, f.source.Store.Stamp
+	sh.Store.ScriptTime, sh.Store.Stamp = now, proto.Stamp{Cluster: max(now.Cluster, applied.Cluster), Wall: max(now.Wall, applied.Wall)}
+	f.ForkReads = store.ForkReads{Now: sh.Store.Stamp.Cluster, Values: f.Values[:0], Until: order.Never}
 }
 
 // topic returns the script's private copy of the named topic, copying it on first use. The topic must exist in the fork or the engine.
@@ -135,7 +135,7 @@ func (f *fork) copyGroup(t *topic.Topic, name string) (ok bool, err error) {
 	}
 	source := group.Of(o.source).ByName[name]
 	if o.removed {
-		source.NoteUseAfterRemoval(f.scratch.Stamp.Cluster)
+		source.NoteUseAfterRemoval(f.scratch.Store.Stamp.Cluster)
 	}
 	if copied := f.scratch.Groups.HasClone(source); copied || o.removed {
 		return copied, nil
@@ -158,7 +158,7 @@ func (f *fork) copyGroups(t *topic.Topic, all bool) (ok bool, err error) {
 	}
 	ok = true
 	for name, source := range group.Of(o.source).ByName {
-		if all || source.UsedAfterRemoval(f.scratch.Stamp.Cluster) {
+		if all || source.UsedAfterRemoval(f.scratch.Store.Stamp.Cluster) {
 			inTime, err := f.copyGroup(t, name)
 			if err != nil {
 				return false, err
@@ -179,7 +179,7 @@ func (f *fork) loadPart(l proto.Large, number uint32) ([]byte, error) {
 
 // copyStream runs COPY on a stream. The topic's groups must already be copied into the fork.
 func (f *fork) copyStream(t *topic.Topic, to string) (err error) {
-	defer f.scratch.RecoverPageFault(&err)
+	defer f.scratch.Store.RecoverPageFault(&err)
 	f.bindOpenBlock(t)
 	var res proto.Result
 	if err := keys.CopyStream(f.scratch, t.Name, to, &res); err != nil {
@@ -192,13 +192,13 @@ func (f *fork) copyStream(t *topic.Topic, to string) (err error) {
 // copy's log entry buffer, from which its records are read.
 func (f *fork) apply(c proto.Command, res *proto.Result) (addsData bool, err error) {
 	sh := f.scratch
-	defer sh.RecoverPageFault(&err)
-	at := len(sh.Entry)
+	defer sh.Store.RecoverPageFault(&err)
+	at := len(sh.Store.Entry)
 	f.encoded = c.AppendTo(f.encoded[:0])
-	sh.Entry = codec.Append(sh.Entry, f.encoded)
-	cmd := sh.Entry[at:]
+	sh.Store.Entry = codec.Append(sh.Store.Entry, f.encoded)
+	cmd := sh.Store.Entry[at:]
 	if err = apply.Command(sh, cmd, uint32(at), res); c.Kind() != proto.CmdStreamAdd || res.Code != errs.OK {
-		sh.Entry = sh.Entry[:at]
+		sh.Store.Entry = sh.Store.Entry[:at]
 	}
 	sh.Groups.Pager.Trim()
 	return proto.Stores(cmd), err
@@ -207,7 +207,7 @@ func (f *fork) apply(c proto.Command, res *proto.Result) (addsData bool, err err
 // answer runs a query without loading the payloads of stream entries.
 func (f *fork) answer(q *proto.Query) (a proto.Answer, err error) {
 	sh := f.scratch
-	defer sh.RecoverPageFault(&err)
+	defer sh.Store.RecoverPageFault(&err)
 	if q.Kind < proto.QueryStreamFirst {
 		a, _, err = queue.Query(sh, q)
 		return a, err
@@ -217,7 +217,7 @@ func (f *fork) answer(q *proto.Query) (a proto.Answer, err error) {
 
 // fold processes a group's expired leases and clears its dirty flag, so that the flag then shows whether a command changed it.
 func (f *fork) fold(g *group.Group) (err error) {
-	defer f.scratch.RecoverPageFault(&err)
+	defer f.scratch.Store.RecoverPageFault(&err)
 	f.scratch.Groups.TrackChanges(g)
 	return nil
 }
@@ -226,7 +226,7 @@ func (f *fork) fold(g *group.Group) (err error) {
 // as it grows, so call this before reading the block.
 func (f *fork) bindOpenBlock(t *topic.Topic) {
 	if t.OpenBlock() != nil && !t.OpenBlock().Own {
-		t.OpenBlock().Data = f.scratch.Entry
+		t.OpenBlock().Data = f.scratch.Store.Entry
 	}
 }
 

@@ -26,11 +26,11 @@ func (h *Host) begin(now proto.Stamp, format commitFormat) *Speculation {
 	sh := h.Sh
 	s := &Speculation{sh: sh, host: h, format: format, closed: make(chan struct{}), keys: map[string]bool{}, streamState: speculatedStreams{names: map[string]bool{}}}
 	s.effects.Writes = (*writeBuffers.Get().(*[]byte))[:0]
-	sh.Mu.RLock()
-	defer sh.Mu.RUnlock()
-	s.now = proto.Stamp{Cluster: max(now.Cluster, sh.Stamp.Cluster), Wall: max(now.Wall, sh.Stamp.Wall)}
+	sh.Store.Mu.RLock()
+	defer sh.Store.Mu.RUnlock()
+	s.now = proto.Stamp{Cluster: max(now.Cluster, sh.Store.Stamp.Cluster), Wall: max(now.Wall, sh.Store.Stamp.Wall)}
 	s.overlay = kv.Keyspace{Streams: (*forkStreams)(s), Now: s.now.Cluster, Wall: s.now.Wall, Version: math.MaxInt64,
-		OnRead: s.read, OnChange: s.changed, Level: sh.Level, InScript: true}
+		OnRead: s.read, OnChange: s.changed, Level: sh.Store.Level, InScript: true}
 	s.overlay.Streams = &streamRecorder{s, s.overlay.Streams}
 	if sh.Documents.Seals() > 0 { // a later seal makes the commit fail
 		s.overlay.Seals = lockedSeals{s}

@@ -24,7 +24,7 @@ func (f *level3) start(s *Speculation, applied kv.RowReader) {
 
 func (f *level3) recordRead(name string, key kv.Key) {
 	s := f.s
-	if s.sh.Err() != nil {
+	if s.sh.Store.Err() != nil {
 		return
 	}
 	s.applied.Rows, s.applied.Now = s.sh.Keyspace.Rows, s.now.Cluster

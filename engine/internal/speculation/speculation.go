@@ -77,8 +77,8 @@ func (s *Speculation) lock() (kv.RowReader, error) {
 	s.lockAlways()
 	switch sh := s.sh; {
 	case s.err != nil:
-	case sh.Err() != nil:
-		s.err = sh.Err()
+	case sh.Store.Err() != nil:
+		s.err = sh.Store.Err()
 	case s.outdated():
 		s.err = errConflict
 	default:
@@ -94,13 +94,13 @@ func (s *Speculation) outdated() bool {
 
 func (s *Speculation) lockAlways() {
 	if !s.holding {
-		s.sh.Mu.RLock()
+		s.sh.Store.Mu.RLock()
 	}
 }
 
 func (s *Speculation) unlock() {
 	if !s.holding {
-		s.sh.Mu.RUnlock()
+		s.sh.Store.Mu.RUnlock()
 	}
 }
 
@@ -108,9 +108,9 @@ func (s *Speculation) unlock() {
 func (s *Speculation) Close() {
 	s.host.open.CompareAndSwap(s, nil)
 	if f := s.streamState.fork; f != nil && len(f.groups) > 0 {
-		s.sh.Mu.RLock()
+		s.sh.Store.Mu.RLock()
 		f.release()
-		s.sh.Mu.RUnlock()
+		s.sh.Store.Mu.RUnlock()
 	}
 	close(s.closed)
 	writes := s.effects.Writes
@@ -164,8 +164,8 @@ func (s *Speculation) Rollback() {
 // Skip ends the current request without a commit, and discards its record of the keys read. Call it only if nothing has been written in
 // this speculation.
 func (s *Speculation) Skip() {
-	s.sh.Mu.RLock()
-	defer s.sh.Mu.RUnlock()
+	s.sh.Store.Mu.RLock()
+	defer s.sh.Store.Mu.RUnlock()
 	clear(s.keys)
 	s.streamState.reset()
 	s.effects, s.readBytes = proto.ScriptEffects{Reads: s.effects.Reads[:0], Writes: s.effects.Writes}, 0
@@ -195,7 +195,7 @@ func (s *Speculation) run(command func() error) (err error) {
 		return s.err
 	}
 	defer func() { err = cmp.Or(s.err, err) }()
-	defer s.sh.RecoverPageFault(&s.err)
+	defer s.sh.Store.RecoverPageFault(&s.err)
 	switch err = command(); {
 	case s.err != nil:
 	case errors.Is(err, integrity.ErrUnavailable):

@@ -226,7 +226,7 @@ func (s *Speculation) onFork(run func(f *fork) error) error {
 		s.format.spend(streamCommandWork + pendingEntryWork*f.Observed)
 		// A failed chunk read counts as a conflict if entries were applied meanwhile, because a checkpoint may have replaced the chunk's
 		// row.
-		if errors.Is(err, errConflict) || f.scratch.Err() != nil && s.sh.Index != f.began {
+		if errors.Is(err, errConflict) || f.scratch.Store.Err() != nil && s.sh.Store.Index != f.began {
 			s.err = errConflict
 			return nil
 		}
@@ -406,7 +406,7 @@ func replicatedTrim(f *fork, t *topic.Topic, trim proto.Trim, removed bool) (pro
 	case !t.Expires() || trim.Refs == proto.Acked:
 		return trim, nil
 	}
-	first, err := f.scratch.Topics.FirstID(t, f.scratch.Stamp.Cluster)
+	first, err := f.scratch.Topics.FirstID(t, f.scratch.Store.Stamp.Cluster)
 	if first == (proto.StreamID{}) {
 		return proto.Trim{By: proto.TrimMaxLen, Refs: trim.Refs}, err
 	}
@@ -518,9 +518,9 @@ func (s *Speculation) readRest(q *proto.Query, read *proto.StreamRead) error {
 
 // load fills the fields of stored entries, outside the engine's lock. A failure ends the speculation.
 func (s *Speculation) load(entries []*proto.StreamEntry) error {
-	s.sh.DBMu.RLock()
+	s.sh.Store.DBMu.RLock()
 	err := s.sh.Topics.LoadEntries(entries)
-	s.sh.DBMu.RUnlock()
+	s.sh.Store.DBMu.RUnlock()
 	for _, entry := range entries {
 		if err == nil && proto.LocationOf(entry).Large != nil {
 			err = s.loadParts(entry)

@@ -272,7 +272,7 @@ func (t *Transaction) Stage(propose func(cmds [][]byte) ([]proto.Result, error))
 		}
 	}
 	if t.rows.Bytes() > inlineRowBytes || t.uploadsChanges() {
-		if t.sh.Keyspace.Buffered.Load() >= t.sh.Config.CheckpointDirtyBytes { // checkpoint now, so that Apply need not wait for one
+		if t.sh.Keyspace.Buffered.Load() >= t.sh.Store.Config.CheckpointDirtyBytes { // checkpoint now, so that Apply need not wait for one
 			if _, err := checkpoint.Write(t.sh); err != nil {
 				return err
 			}
@@ -338,7 +338,7 @@ func (t *Transaction) guard(c *proto.TransactionCommit) (err error) {
 	sh := t.sh
 	t.lockAlways()
 	defer t.unlock()
-	if err := sh.Err(); err != nil {
+	if err := sh.Store.Err(); err != nil {
 		return err
 	}
 	c.StreamGuard = t.streamState.guardAt(t.now)

@@ -40,7 +40,7 @@ type Config struct {
 }
 
 // Store is a shard's Pebble database and payload files, its locks, and the state that belongs to no topic. The other state
-// packages embed it.
+// packages point to it.
 //
 // Lock order: CheckpointMu, DBMu, Mu.
 type Store struct {

@@ -21,7 +21,7 @@ func applyAck(sh *shard.Shard, c *proto.StreamAck, res *proto.Result) error {
 	for i, id := range c.IDs {
 		status := proto.StatusNotFound
 		if g != nil {
-			if off, l := g.FindID(id, sh.Stamp.Cluster); l != nil {
+			if off, l := g.FindID(id, sh.Store.Stamp.Cluster); l != nil {
 				sh.Groups.AcknowledgePending(g, off, l)
 				res.Count++
 				status = proto.StatusDeleted
@@ -40,7 +40,7 @@ func applyAck(sh *shard.Shard, c *proto.StreamAck, res *proto.Result) error {
 			res.Stream.Statuses[i] = status
 		}
 	}
-	sh.DirtyBytes.Add(24 * res.Count)
+	sh.Store.DirtyBytes.Add(24 * res.Count)
 	if g != nil && g.HasWaiters() {
 		sh.Groups.RecheckWaiters(g)
 	}
@@ -53,7 +53,7 @@ func applyNack(sh *shard.Shard, c *proto.StreamNack, res *proto.Result) error {
 		res.Code = code
 		return nil
 	}
-	t, now, at := g.Topic, sh.Stamp.Cluster, sh.CommandTime().Cluster
+	t, now, at := g.Topic, sh.Store.Stamp.Cluster, sh.Store.CommandTime().Cluster
 	for _, id := range c.IDs {
 		off, l := g.FindID(id, now)
 		if l == nil {
@@ -91,7 +91,7 @@ func applyNack(sh *shard.Shard, c *proto.StreamNack, res *proto.Result) error {
 		}
 		sh.Groups.ReleasePending(g, off, l, count, why)
 	}
-	sh.DirtyBytes.Add(48 * res.Count)
+	sh.Store.DirtyBytes.Add(48 * res.Count)
 	recheckWaiters(sh.Groups, g)
 	return nil
 }

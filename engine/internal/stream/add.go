@@ -69,7 +69,7 @@ func add(sh *shard.Shard, v *proto.AddView, token []byte, res *proto.Result) err
 	t := sh.Topics.ByName[string(v.Key)]
 	if t == nil {
 		switch {
-		case sh.Keyspace.HoldsValue(string(v.Key), sh.Stamp.Cluster):
+		case sh.Keyspace.HoldsValue(string(v.Key), sh.Store.Stamp.Cluster):
 			res.Code = errs.WrongType
 		case v.NoCreate:
 			res.Code = errs.TopicNotFound
@@ -110,11 +110,11 @@ func add(sh *shard.Shard, v *proto.AddView, token []byte, res *proto.Result) err
 		if err == nil && b != nil {
 			p.Stream = b.StreamOf(i)
 		} else if err == nil {
-			p.Stream, err = sh.Dedup.FindStreamID(sh.Dedup.HashKey(t, nil, token), sh.Stamp.Cluster)
+			p.Stream, err = sh.Dedup.FindStreamID(sh.Dedup.HashKey(t, nil, token), sh.Store.Stamp.Cluster)
 		}
 		return err // nothing was added, so nothing is trimmed
 	}
-	if len(token) > 0 && len(sh.Publisher.Records) == 1 && sh.Level >= feature.Level5 {
+	if len(token) > 0 && len(sh.Publisher.Records) == 1 && sh.Store.Level >= feature.Level5 {
 		sh.Dedup.RecordStreamID(res.Published.Stream)
 	}
 	if v.Trim.By == proto.TrimNone {
@@ -148,7 +148,7 @@ func applySetID(sh *shard.Shard, c *proto.StreamSetID, res *proto.Result) error 
 		res.Code = code
 		return nil
 	}
-	now := sh.Stamp.Cluster
+	now := sh.Store.Stamp.Cluster
 	length, err := sh.Topics.Length(t, now)
 	if err != nil {
 		return err

@@ -13,13 +13,13 @@ import (
 // claim assigns a pending entry to consumer k. An entry that has reached the group's delivery limit is dead-lettered instead, except with
 // JUSTID (not a delivery) or RETRYCOUNT (which sets the count).
 func claim(gs *group.Set, g *group.Group, k *group.Consumer, off uint64, l *group.Lease, minIdle, granted int64, retry int64, justID bool, room *proto.ReplyBudget, out *[]proto.StreamEntry) error {
-	now, at := gs.Stamp.Cluster, gs.CommandTime().Cluster
+	now, at := gs.Store.Stamp.Cluster, gs.Store.CommandTime().Cluster
 	if !gs.Claimable(l, minIdle, at) {
 		return nil
 	}
 	if !justID && retry < 0 && g.Exhausted(l) {
 		g.Exhaust(off, l, now, proto.ParkMaxDeliveries)
-		gs.DirtyBytes.Add(48)
+		gs.Store.DirtyBytes.Add(48)
 		return nil
 	}
 	s, size := proto.StreamEntry{ID: l.StreamID()}, uint64(0)
@@ -54,7 +54,7 @@ func beginClaim(sh *shard.Shard, key, name, consumer string) (*group.Group, *gro
 	if g == nil {
 		return nil, nil, code
 	}
-	if _, usedUp := sh.ReplyBudget(); usedUp {
+	if _, usedUp := sh.Store.ReplyBudget(); usedUp {
 		return nil, nil, errs.ReplyTooLarge
 	}
 	k, code := sh.Groups.EnsureConsumer(g, consumer)
@@ -66,8 +66,8 @@ func applyClaim(sh *shard.Shard, c *proto.StreamClaim, res *proto.Result) error 
 	if res.Code = code; code != errs.OK {
 		return nil
 	}
-	room, _ := sh.ReplyBudget()
-	t, now, at := g.Topic, sh.Stamp.Cluster, sh.CommandTime()
+	room, _ := sh.Store.ReplyBudget()
+	t, now, at := g.Topic, sh.Store.Stamp.Cluster, sh.Store.CommandTime()
 	granted := at.Cluster
 	if c.Idle >= 0 {
 		granted = at.Cluster - c.Idle
@@ -101,7 +101,7 @@ func applyClaim(sh *shard.Shard, c *proto.StreamClaim, res *proto.Result) error 
 		if !room.CanClaim(size) {
 			if len(res.Stream.Entries) == 0 {
 				res.Code, res.Stream = errs.ReplyTooLarge, nil
-			} else if sh.Level >= feature.Level5 {
+			} else if sh.Store.Level >= feature.Level5 {
 				res.Count = int64(len(c.IDs) - done)
 			}
 			break
@@ -117,7 +117,7 @@ func applyClaim(sh *shard.Shard, c *proto.StreamClaim, res *proto.Result) error 
 			}
 			l = sh.Groups.ForcePending(g, k, b, i, 1)
 			minIdle = 0 // the entry was not pending, so it has no idle time
-			if sh.Level >= feature.Level2 && retry < 0 && !c.JustID {
+			if sh.Store.Level >= feature.Level2 && retry < 0 && !c.JustID {
 				retry = 2 // Valkey reports a delivery count of 2 for a forced claim; setting it explicitly also bypasses MaxDeliveries
 			}
 		}
@@ -134,8 +134,8 @@ func applyAutoClaim(sh *shard.Shard, c *proto.StreamAutoClaim, res *proto.Result
 	if res.Code = code; code != errs.OK {
 		return nil
 	}
-	room, _ := sh.ReplyBudget()
-	t, now, at := g.Topic, sh.Stamp.Cluster, sh.CommandTime().Cluster
+	room, _ := sh.Store.ReplyBudget()
+	t, now, at := g.Topic, sh.Store.Stamp.Cluster, sh.Store.CommandTime().Cluster
 	count, scan := proto.AutoClaimBounds(c)
 	out := &proto.StreamResult{}
 	res.Stream = out

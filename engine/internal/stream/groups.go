@@ -65,7 +65,7 @@ func applyGroup(sh *shard.Shard, c *proto.StreamGroup, res *proto.Result) error 
 		if g.Consumers[c.Consumer] != nil {
 			return nil
 		}
-		g.ConsumerNamed(c.Consumer, sh.Stamp.Wall)
+		g.ConsumerNamed(c.Consumer, sh.Store.Stamp.Wall)
 		res.Count = 1
 	case proto.GroupDelConsumer:
 		k := g.Consumers[c.Consumer]

@@ -74,7 +74,7 @@ func (q pendingRangeRequest) list(r reader, g *group.Group, c *group.Consumer) (
 		if proto.Less(q.end, l.StreamID()) {
 			return g.Topic.Rewound()
 		}
-		if r.Level >= feature.Level2 && l.Unowned(r.now) {
+		if r.Store.Level >= feature.Level2 && l.Unowned(r.now) {
 			if c != nil {
 				return true // skip it: a listing for one consumer, even the HTTP one, omits entries without an owner
 			}
@@ -86,7 +86,7 @@ func (q pendingRangeRequest) list(r reader, g *group.Group, c *group.Consumer) (
 		}
 		p := proto.PendingEntry{ID: l.StreamID(), Idle: -1, Count: uint64(l.Count())}
 		if !l.Unowned(r.now) {
-			p.Consumer, p.Idle, p.DeliveredAt = g.ConsumerName(l.Consumer()), l.IdleAt(r.now), r.WallWhen(l.DeliveredAt())
+			p.Consumer, p.Idle, p.DeliveredAt = g.ConsumerName(l.Consumer()), l.IdleAt(r.now), r.Store.WallWhen(l.DeliveredAt())
 		}
 		out = append(out, p)
 		return uint64(len(out)) < q.count

@@ -15,12 +15,12 @@ import (
 // AnswerStream answers a query without changing state. It charges the entries' sizes to room but does not load their fields. Mu must be
 // held.
 func AnswerStream(sh *shard.Shard, q *proto.Query, room *proto.ReplyBudget) (proto.Answer, error) {
-	now := max(q.Now, sh.Stamp.Cluster)
+	now := max(q.Now, sh.Store.Stamp.Cluster)
 	a := proto.Answer{Stream: &proto.StreamAnswer{}}
 	switch {
 	case q.Kind == proto.QueryCall || proto.KeyQuery(q.Kind):
 		return a, keys.Answer(sh, q, now, a.Stream)
-	case sh.Level < feature.Level3 && q.DB != 0:
+	case sh.Store.Level < feature.Level3 && q.DB != 0:
 		return a, errs.Of(errs.Unsupported)
 	case queries[q.Kind] == nil:
 		return a, errs.New(errs.BadRequest, "query kind %d is not known", q.Kind)

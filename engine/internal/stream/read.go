@@ -36,7 +36,7 @@ func applyReadGroup(sh *shard.Shard, c *proto.StreamReadGroup, res *proto.Result
 			return nil
 		}
 	}
-	room, usedUp := sh.ReplyBudget()
+	room, usedUp := sh.Store.ReplyBudget()
 	if usedUp {
 		res.Code = errs.ReplyTooLarge
 		return nil
@@ -77,7 +77,7 @@ func applyReadGroup(sh *shard.Shard, c *proto.StreamReadGroup, res *proto.Result
 		if fresh {
 			proto.MarkNew(&read)
 			var limited bool
-			at := sh.CommandTime().Cluster
+			at := sh.Store.CommandTime().Cluster
 			limited, err = readNew(sh.Groups, g, k, c, min(count, uint64(g.Tokens(at))), &read, room)
 			g.TakeTokens(len(read.Entries), at)
 			full = full || limited
@@ -97,7 +97,7 @@ func applyReadGroup(sh *shard.Shard, c *proto.StreamReadGroup, res *proto.Result
 		recheckWaiters(sh.Groups, g)
 	}
 	if len(out.Reads) > 0 {
-		if res.Stream = out; cut && sh.Level >= feature.Level5 {
+		if res.Stream = out; cut && sh.Store.Level >= feature.Level5 {
 			res.Count = 1
 		}
 		return nil
@@ -121,7 +121,7 @@ func applyReadGroup(sh *shard.Shard, c *proto.StreamReadGroup, res *proto.Result
 // and full that the group is at its limit of unacknowledged messages.
 func readSkipped(gs *group.Set, g *group.Group, k *group.Consumer, c *proto.StreamReadGroup, count uint64, read *proto.StreamRead, room *proto.ReplyBudget) (done, full bool, err error) {
 	var left backlog.SkippedIterator
-	for now, at := gs.Stamp.Cluster, gs.CommandTime().Cluster; g.Behind() > 0 && uint64(len(read.Entries)) < count; {
+	for now, at := gs.Store.Stamp.Cluster, gs.Store.CommandTime().Cluster; g.Behind() > 0 && uint64(len(read.Entries)) < count; {
 		b, i, err := left.Next(gs, g, now)
 		if err != nil {
 			return false, false, err
@@ -151,7 +151,7 @@ const entriesPreallocMax = 256
 // readNew implements XREADGROUP ">": it delivers new entries, then those due for redelivery. It reports whether the group's limit of
 // unacknowledged messages stopped it.
 func readNew(gs *group.Set, g *group.Group, k *group.Consumer, c *proto.StreamReadGroup, count uint64, read *proto.StreamRead, room *proto.ReplyBudget) (limited bool, err error) {
-	t, now, at := g.Topic, gs.Stamp.Cluster, gs.CommandTime().Cluster
+	t, now, at := g.Topic, gs.Store.Stamp.Cluster, gs.Store.CommandTime().Cluster
 	if c.NoAck {
 		gs.Topics.ScheduleDrop(t)
 	}
@@ -159,7 +159,7 @@ func readNew(gs *group.Set, g *group.Group, k *group.Consumer, c *proto.StreamRe
 		count = 0
 	}
 	if c.Claim && count > 0 {
-		if gs.Level < feature.Level5 {
+		if gs.Store.Level < feature.Level5 {
 			err = readIdleLevel4(gs, g, k, c.ClaimIdle, count, read, room)
 		} else if err = readIdle(gs, g, k, c.ClaimIdle, count, read, room); read.Cut {
 			return false, err
@@ -178,7 +178,7 @@ func readNew(gs *group.Set, g *group.Group, k *group.Consumer, c *proto.StreamRe
 	if g.Next() < t.Next() {
 		read.Entries = slices.Grow(read.Entries, int(min(count, t.Next()-g.Next(), entriesPreallocMax)))
 	}
-	for looks, skips := group.SkipsMax, gs.ScanLimit(); uint64(len(read.Entries)) < count && skips > 0; {
+	for looks, skips := group.SkipsMax, gs.Store.ScanLimit(); uint64(len(read.Entries)) < count && skips > 0; {
 		b, i, err := g.AtCursor(gs.Topics, now)
 		if err != nil {
 			return false, err
@@ -252,7 +252,7 @@ func readNew(gs *group.Set, g *group.Group, k *group.Consumer, c *proto.StreamRe
 			break
 		}
 		again := gs.Topics.StreamEntry(b, i)
-		if c.Claim || c.ClaimIdle > 0 && gs.Level >= feature.Level2 {
+		if c.Claim || c.ClaimIdle > 0 && gs.Store.Level >= feature.Level2 {
 			again.Claimed, again.Idle, again.Count = true, idleTime(gs, l), uint64(l.Count())
 		}
 		read.Entries = append(read.Entries, again)
@@ -264,7 +264,7 @@ func readNew(gs *group.Set, g *group.Group, k *group.Consumer, c *proto.StreamRe
 // readIdle claims pending entries that have been idle for at least idle ms, the longest idle first.
 func readIdle(gs *group.Set, g *group.Group, k *group.Consumer, idle int64, count uint64, read *proto.StreamRead,
 	room *proto.ReplyBudget) error {
-	for _, off := range g.LongestIdle(idle, int(min(count, proto.AnswerEntriesMax+1)), gs.Stamp.Cluster, gs.CommandTime().Cluster) {
+	for _, off := range g.LongestIdle(idle, int(min(count, proto.AnswerEntriesMax+1)), gs.Store.Stamp.Cluster, gs.Store.CommandTime().Cluster) {
 		gs.Pager.Trim()
 		if cut, err := claimIdle(gs, g, k, off, read, room); cut || err != nil {
 			return err
@@ -275,8 +275,8 @@ func readIdle(gs *group.Set, g *group.Group, k *group.Consumer, idle int64, coun
 
 // idleTime returns the idle time that XREADGROUP CLAIM reports for a pending entry.
 func idleTime(gs *group.Set, l *group.Lease) int64 {
-	at := gs.CommandTime()
-	if gs.Level >= feature.Level5 && l.Nacked(at.Cluster) {
+	at := gs.Store.CommandTime()
+	if gs.Store.Level >= feature.Level5 && l.Nacked(at.Cluster) {
 		return at.Wall
 	}
 	return l.IdleAt(at.Cluster)
@@ -301,7 +301,7 @@ func readIdleLevel4(gs *group.Set, g *group.Group, k *group.Consumer, idle int64
 
 // claimIdle transfers an idle pending entry to k. It reports whether the reply budget prevented that.
 func claimIdle(gs *group.Set, g *group.Group, k *group.Consumer, off uint64, read *proto.StreamRead, room *proto.ReplyBudget) (cut bool, err error) {
-	now, at, l := gs.Stamp.Cluster, gs.CommandTime().Cluster, g.Find(off)
+	now, at, l := gs.Store.Stamp.Cluster, gs.Store.CommandTime().Cluster, g.Find(off)
 	if g.Exhausted(l) {
 		g.Exhaust(off, l, now, proto.ParkMaxDeliveries)
 		return false, nil
@@ -323,7 +323,7 @@ func claimIdle(gs *group.Set, g *group.Group, k *group.Consumer, off uint64, rea
 
 // readHistory redelivers the consumer's own pending entries with IDs above read.From.
 func readHistory(gs *group.Set, g *group.Group, k *group.Consumer, count uint64, read *proto.StreamRead, room *proto.ReplyBudget) error {
-	t, now := g.Topic, gs.Stamp.Cluster
+	t, now := g.Topic, gs.Store.Stamp.Cluster
 	from, ok := proto.StreamID.Next(read.From)
 	if !ok || k.Pending() == 0 || count == 0 {
 		return nil

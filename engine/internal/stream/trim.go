@@ -16,7 +16,7 @@ import (
 
 // excess returns how many entries a trim asks to remove.
 func excess(gs *group.Set, t *topic.Topic, c *proto.Trim) (uint64, error) {
-	now := gs.Stamp.Cluster
+	now := gs.Store.Stamp.Cluster
 	var n uint64
 	all := false
 	switch c.By {
@@ -40,12 +40,12 @@ func excess(gs *group.Set, t *topic.Topic, c *proto.Trim) (uint64, error) {
 		}
 		all = to == t.Next()
 	}
-	return proto.TrimCount(c, n, all && gs.Level >= feature.Level2), nil
+	return proto.TrimCount(c, n, all && gs.Store.Level >= feature.Level2), nil
 }
 
 // trim removes entries, and returns their number. The caller has checked canTrim.
 func trim(gs *group.Set, t *topic.Topic, c *proto.Trim) (uint64, error) {
-	now := gs.Stamp.Cluster
+	now := gs.Store.Stamp.Cluster
 	n, err := excess(gs, t, c)
 	if n == 0 || err != nil {
 		return 0, err
@@ -93,7 +93,7 @@ const ackedScanMax = 10_000
 // canTrim reports false for an exact trim with ACKED that might have to examine more than
 // limits.TrimAckedMax entries.
 func canTrim(gs *group.Set, t *topic.Topic, c *proto.Trim) (bool, error) {
-	if c.Refs != proto.Acked || c.Approx || gs.Level < feature.Level5 || t.Next()-t.First() <= limits.TrimAckedMax {
+	if c.Refs != proto.Acked || c.Approx || gs.Store.Level < feature.Level5 || t.Next()-t.First() <= limits.TrimAckedMax {
 		return true, nil
 	}
 	examined, err := excess(gs, t, c)
@@ -111,7 +111,7 @@ func canTrim(gs *group.Set, t *topic.Topic, c *proto.Trim) (bool, error) {
 	if examined <= limits.TrimAckedMax || to <= t.First() || err != nil {
 		return err == nil, err
 	}
-	received, err := gs.Topics.LiveBelow(t, to, gs.Stamp.Cluster)
+	received, err := gs.Topics.LiveBelow(t, to, gs.Store.Stamp.Cluster)
 	return err == nil && received <= limits.TrimAckedMax, err
 }
 
@@ -119,8 +119,8 @@ func canTrim(gs *group.Set, t *topic.Topic, c *proto.Trim) (bool, error) {
 func receivedBelow(gs *group.Set, t *topic.Topic, to uint64) (uint64, error) {
 	for _, g := range group.Of(t).ByInc { // map order does not matter
 		next := g.Next()
-		if next < to && gs.Level >= feature.Level2 { // the group's last-delivered ID may be ahead of its cursor
-			b, i, err := gs.Topics.FirstLive(t, g.BlockHint(), next, gs.Stamp.Cluster, false)
+		if next < to && gs.Store.Level >= feature.Level2 { // the group's last-delivered ID may be ahead of its cursor
+			b, i, err := gs.Topics.FirstLive(t, g.BlockHint(), next, gs.Store.Stamp.Cluster, false)
 			if err == nil && b != nil && !proto.Less(g.LastID(), b.StreamOf(i)) {
 				next, err = gs.Topics.OffsetAfterID(t, g.LastID())
 			}
@@ -136,11 +136,11 @@ func receivedBelow(gs *group.Set, t *topic.Topic, to uint64) (uint64, error) {
 // trimAcked removes up to want entries that every group has acknowledged. The first want entries
 // end at offset to. From feature level 5, MAXLEN looks beyond that to make up for those it keeps.
 func trimAcked(gs *group.Set, t *topic.Topic, c *proto.Trim, want, to uint64) (n uint64, err error) {
-	now, scan := gs.Stamp.Cluster, ackedScanMax
-	if gs.Level >= feature.Level5 && c.By == proto.TrimMaxLen {
+	now, scan := gs.Store.Stamp.Cluster, ackedScanMax
+	if gs.Store.Level >= feature.Level5 && c.By == proto.TrimMaxLen {
 		to = t.Next()
 	}
-	if gs.Level >= feature.Level5 && !c.Approx {
+	if gs.Store.Level >= feature.Level5 && !c.Approx {
 		scan = 2 * limits.TrimAckedMax // canTrim does not count the entries that XADD then adds
 	}
 	if to, err = receivedBelow(gs, t, to); err != nil {
@@ -170,7 +170,7 @@ func dropRefs(gs *group.Set, t *topic.Topic, to uint64) {
 	for _, inc := range order.SortedKeys(group.Of(t).ByInc) {
 		g := group.Of(t).ByInc[inc]
 		gs.Fold(g)
-		gs.DirtyBytes.Add(int64(24 * g.RemoveAll(group.Removal{To: to, Stored: true, Lost: proto.LostRemoved})))
+		gs.Store.DirtyBytes.Add(int64(24 * g.RemoveAll(group.Removal{To: to, Stored: true, Lost: proto.LostRemoved})))
 		recheckWaiters(gs, g)
 	}
 }
@@ -180,7 +180,7 @@ func dropRefs(gs *group.Set, t *topic.Topic, to uint64) {
 // block it, but the same thresholds bound how many a stream with MAXLEN accumulates.
 func dropTrimmedIfFull(gs *group.Set, t *topic.Topic) {
 	most := limits.ParkedPerGroupMax
-	if gs.Level < feature.Level2 {
+	if gs.Store.Level < feature.Level2 {
 		most = math.MaxInt
 	}
 	for _, inc := range order.SortedWhere(group.Of(t).ByInc, func(g *group.Group) bool { return g.Unacked() >= gs.UnackedLimit(g) || g.Tracked() >= most }) {
@@ -193,7 +193,7 @@ func dropTrimmedIfFull(gs *group.Set, t *topic.Topic) {
 		n := g.RemoveAll(group.Removal{To: t.First(), Lost: proto.LostRemoved, Wanted: func(kind group.EntryKind, consumer uint32) bool {
 			return pending && (kind == group.KindWaiting || kind == group.KindLeased && consumer != 0) || parkedFull && kind == group.KindDeadLetter
 		}})
-		gs.DirtyBytes.Add(int64(24 * n))
+		gs.Store.DirtyBytes.Add(int64(24 * n))
 		recheckWaiters(gs, g)
 	}
 }
@@ -251,13 +251,13 @@ func applyDelete(sh *shard.Shard, c *proto.StreamDelete, res *proto.Result) erro
 
 // deleteEntry deletes an entry, handling references from pending lists as refs says.
 func deleteEntry(gs *group.Set, t *topic.Topic, id proto.StreamID, refs proto.RefPolicy) (int8, error) {
-	now := gs.Stamp.Cluster
+	now := gs.Store.Stamp.Cluster
 	b, i, err := gs.Topics.EntryAt(t, id, now)
 	if err != nil || b == nil {
-		if err == nil && refs == proto.DelRef && gs.Level >= feature.Level2 {
+		if err == nil && refs == proto.DelRef && gs.Store.Level >= feature.Level2 {
 			dropRefsTo(gs, t, id)
 		}
-		if err == nil && refs == proto.Acked && gs.Level >= feature.Level5 && referenced(t, id, now) {
+		if err == nil && refs == proto.Acked && gs.Store.Level >= feature.Level5 && referenced(t, id, now) {
 			return proto.StatusKept, nil
 		}
 		return proto.StatusNotFound, err
@@ -271,7 +271,7 @@ func deleteEntry(gs *group.Set, t *topic.Topic, id proto.StreamID, refs proto.Re
 		gs.Fold(g)
 		gs.Audit(g).BeforeRemove(b, i, proto.LostRemoved)
 		// Remove a dead letter's reference whatever the policy: without its message it could be neither listed nor redriven.
-		if l := g.Find(off); l != nil && (refs == proto.DelRef || gs.Level >= feature.Level2 && l.State() == group.DeadLetter) {
+		if l := g.Find(off); l != nil && (refs == proto.DelRef || gs.Store.Level >= feature.Level2 && l.State() == group.DeadLetter) {
 			g.RemoveAsLost(off, l, proto.LostRemoved)
 			recheckWaiters(gs, g)
 		}
@@ -292,13 +292,13 @@ func referenced(t *topic.Topic, id proto.StreamID, now int64) bool {
 
 // dropRefsTo removes an already deleted entry from every group's pending list.
 func dropRefsTo(gs *group.Set, t *topic.Topic, id proto.StreamID) {
-	now := gs.Stamp.Cluster
+	now := gs.Store.Stamp.Cluster
 	for _, inc := range order.SortedKeys(group.Of(t).ByInc) {
 		g := group.Of(t).ByInc[inc]
-		if off, l := g.FindID(id, now); l != nil && !l.HeldByHTTP(gs.CommandTime().Cluster) {
+		if off, l := g.FindID(id, now); l != nil && !l.HeldByHTTP(gs.Store.CommandTime().Cluster) {
 			g.RaiseVersion()
 			g.DropRemoved(off, l)
-			gs.DirtyBytes.Add(24)
+			gs.Store.DirtyBytes.Add(24)
 			recheckWaiters(gs, g)
 		}
 	}

@@ -29,7 +29,7 @@ func (ts *Set) Append(t *Topic, m *Message, id proto.StreamID, expected int) {
 		b.AddDep(m.Dep)
 	}
 	if b.Own {
-		b.Starts = append(b.Starts, b.OwnRecord(ts.Entry, m.Start, m.Size))
+		b.Starts = append(b.Starts, b.OwnRecord(ts.Store.Entry, m.Start, m.Size))
 	} else {
 		b.Starts = append(b.Starts, m.Start)
 		if k := len(t.ranges); k > 0 && t.ranges[k-1].To == m.Start {
@@ -48,16 +48,16 @@ func (ts *Set) countPublished(t *Topic, m *Message) {
 	t.published++
 	t.bytes += ts.publishedSize(m.Size, m.Whole)
 	t.dirty = true
-	if m.Key != 0 && ts.Level >= feature.Level4 {
+	if m.Key != 0 && ts.Store.Level >= feature.Level4 {
 		t.usage.Coalesces = t.usage.Coalesces || m.Key.Coalesces()
-		t.usage.KeyedUntil = max(t.usage.KeyedUntil, block.ExpiryAfter(ts.Stamp.Cluster, m.Retention))
+		t.usage.KeyedUntil = max(t.usage.KeyedUntil, block.ExpiryAfter(ts.Store.Stamp.Cluster, m.Retention))
 	}
 }
 
 // publishedSize is what a message adds to its topic's published bytes. Below feature level 4 the
 // parts of a large message do not count.
 func (ts *Set) publishedSize(record, whole uint32) uint64 {
-	if ts.Level < feature.Level4 {
+	if ts.Store.Level < feature.Level4 {
 		return uint64(record)
 	}
 	return uint64(max(record, whole))
@@ -66,8 +66,8 @@ func (ts *Set) publishedSize(record, whole uint32) uint64 {
 // FinishPublish ends an accepted publish, which gives the topic a new version even if it had only
 // duplicates. keysHeldUntil is when its last new idempotency key expires, or 0.
 func (ts *Set) FinishPublish(t *Topic, keysHeldUntil int64) {
-	t.version, t.dirty = ts.Index, true
-	if ts.Level >= feature.Level4 {
+	t.version, t.dirty = ts.Store.Index, true
+	if ts.Store.Level >= feature.Level4 {
 		t.usage.IdempotentUntil = max(t.usage.IdempotentUntil, keysHeldUntil)
 	}
 }

@@ -64,7 +64,7 @@ func (ts *Set) compactRecords(blocks []*block.Block, bytes uint64) []byte {
 
 // trimRecent evicts the oldest cached entries until the cache is within RecentBytes.
 func (ts *Set) trimRecent() {
-	for ts.RecentBytes > ts.Config.RecentBytes && ts.recentHead < len(ts.recent) {
+	for ts.RecentBytes > ts.Store.Config.RecentBytes && ts.recentHead < len(ts.recent) {
 		old := &ts.recent[ts.recentHead]
 		for _, b := range old.blocks {
 			b.Data, b.Starts = nil, nil // free only the payload: groups may still reference the block header

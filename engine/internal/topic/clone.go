@@ -9,8 +9,8 @@ func (ts *Set) InitCopy(source *Set) {
 
 // Clone copies a topic without its groups. It shares the bitmaps of removed messages with the original, copy-on-write.
 func (ts *Set) Clone(from *Set, source *Topic) (*Topic, error) {
-	ts.RowBuf = source.appendRow(ts.RowBuf[:0])
-	t, err := Parse(source.Inc, ts.RowBuf)
+	ts.Store.RowBuf = source.appendRow(ts.Store.RowBuf[:0])
+	t, err := Parse(source.Inc, ts.Store.RowBuf)
 	if err != nil {
 		return nil, err
 	}
@@ -20,7 +20,7 @@ func (ts *Set) Clone(from *Set, source *Topic) (*Topic, error) {
 	}
 	// Messages expire out of order, so counting is slow: do it in the original topic, whose cached counts outlive this copy.
 	if source.expiresOutOfOrder {
-		if _, err := from.Length(source, ts.Stamp.Cluster); err != nil {
+		if _, err := from.Length(source, ts.Store.Stamp.Cluster); err != nil {
 			return nil, err
 		}
 		from.countMu.Lock()

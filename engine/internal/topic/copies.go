@@ -146,11 +146,11 @@ func parseCopyID(row []byte) (off, upload uint64, err error) {
 
 // CopyOf returns the offset of the message with an ID, if there is a dead-letter copy of it.
 func (ts *Set) CopyOf(t *Topic, id proto.MessageID) (off uint64, ok bool, err error) {
-	if off, ok = t.Unindexed[id]; ok || ts.Level < feature.Level3 || len(t.Copied) == 0 || id.Shard != ts.Config.Shard {
+	if off, ok = t.Unindexed[id]; ok || ts.Store.Level < feature.Level3 || len(t.Copied) == 0 || id.Shard != ts.Store.Config.Shard {
 		return off, ok, nil
 	}
-	defer ts.RecoverCorruption(&err)
-	ok, err = ts.Get(ts.Layout.KeptIDKey(t.Inc, id), func(row []byte) (err error) {
+	defer ts.Store.RecoverCorruption(&err)
+	ok, err = ts.Store.Get(ts.Store.Layout.KeptIDKey(t.Inc, id), func(row []byte) (err error) {
 		off, _, err = parseCopyID(row)
 		return err
 	})
@@ -160,10 +160,10 @@ func (ts *Set) CopyOf(t *Topic, id proto.MessageID) (off uint64, ok bool, err er
 // LoadCopies rebuilds the in-memory record of stored dead-letter copies. From feature level 3 it reads only their index rows.
 func (ts *Set) LoadCopies() error {
 	kind := byte(store.RowKeptID)
-	if ts.Level < feature.Level3 {
+	if ts.Store.Level < feature.Level3 {
 		kind = store.RowKept
 	}
-	return ts.Scan(kind, func(key, row []byte) error {
+	return ts.Store.Scan(kind, func(key, row []byte) error {
 		inc, _ := store.KeyPart(key, 0)
 		t := ts.ByInc[inc]
 		if t == nil {
@@ -236,7 +236,7 @@ func FillFromCopy(d *proto.Delivery, row []byte) bool {
 
 // PackOf returns the pack that now holds the payload of a stored block, or 0.
 func (ts *Set) PackOf(topic, base uint64) (number uint64, err error) {
-	defer ts.RecoverCorruption(&err)
+	defer ts.Store.RecoverCorruption(&err)
 	b, err := ts.storedHeader(topic, base)
 	if b == nil {
 		return 0, err
@@ -252,8 +252,8 @@ func (ts *Set) LoadCopy(topic, off uint64, d *proto.Delivery, contents bool) (ok
 
 // readCopy reads a dead-letter copy into d, and returns the message's deployment and the copy's size, which is 0 if there is none.
 func (ts *Set) readCopy(topic, off uint64, d *proto.Delivery, contents bool) (dep uint64, size uint32, err error) {
-	defer ts.RecoverCorruption(&err)
-	_, err = ts.Get(ts.Key(store.RowKept, topic, off), func(row []byte) (err error) {
+	defer ts.Store.RecoverCorruption(&err)
+	_, err = ts.Store.Get(ts.Store.Key(store.RowKept, topic, off), func(row []byte) (err error) {
 		size = uint32(len(row))
 		dep, err = parseCopy(row, d, contents)
 		return err

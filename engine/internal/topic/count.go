@@ -58,7 +58,7 @@ func (ts *Set) Length(t *Topic, now int64) (uint64, error) {
 func (ts *Set) LiveBelow(t *Topic, to uint64, now int64) (uint64, error) {
 	off := t.first
 	if t.expires && !t.expiresOutOfOrder {
-		b, i, err := ts.FirstLive(t, nil, off, now, ts.Applying)
+		b, i, err := ts.FirstLive(t, nil, off, now, ts.Store.Applying)
 		if err != nil || b == nil {
 			return 0, err
 		}
@@ -197,7 +197,7 @@ func (ts *Set) Depth(t *Topic, first, enough uint64) (uint64, error) {
 	if bound := min(t.next-first, t.depth.live+t.next-t.depth.next); bound <= enough {
 		return bound, nil
 	}
-	n, err := ts.LiveFrom(t, first, ts.Stamp.Cluster)
+	n, err := ts.LiveFrom(t, first, ts.Store.Stamp.Cluster)
 	if err == nil {
 		t.depth = depthBound{n, t.next}
 	}
@@ -227,12 +227,12 @@ func (ts *Set) SlowToCount(q *proto.Query) (topics []*Topic) {
 // continue at.
 func (ts *Set) WarmChunk(t *Topic, key uint64, now int64) (next uint64, more bool) {
 	key = max(key, max(t.first, t.gone)>>store.ChunkShift)
-	if ts.DB == nil || ts.ByInc[t.Inc] != t || key<<store.ChunkShift >= t.next {
+	if ts.Store.DB == nil || ts.ByInc[t.Inc] != t || key<<store.ChunkShift >= t.next {
 		return 0, false
 	}
 	ts.countMu.Lock()
 	defer ts.countMu.Unlock()
-	_, err := ts.countChunk(t, key, max(now, ts.Stamp.Cluster))
+	_, err := ts.countChunk(t, key, max(now, ts.Store.Stamp.Cluster))
 	return key + 1, err == nil // the query will hit the same error and report it
 }
 
@@ -240,12 +240,12 @@ func (ts *Set) WarmChunk(t *Topic, key uint64, now int64) (next uint64, more boo
 // left it returns only what is cached.
 func (ts *Set) MeasureChunk(inc, key uint64, now int64, budget *int64) (n, bytes uint64, err error) {
 	t := ts.ByInc[inc]
-	if ts.DB == nil || t == nil || key<<store.ChunkShift >= t.next || (key+1)<<store.ChunkShift <= max(t.first, t.gone) {
+	if ts.Store.DB == nil || t == nil || key<<store.ChunkShift >= t.next || (key+1)<<store.ChunkShift <= max(t.first, t.gone) {
 		return 0, 0, nil
 	}
 	ts.countMu.Lock()
 	defer ts.countMu.Unlock()
-	now = max(now, ts.Stamp.Cluster)
+	now = max(now, ts.Store.Stamp.Cluster)
 	cached := t.cachedCount(key, now)
 	if *budget <= 0 {
 		return cached.n, cached.bytes, nil

@@ -49,8 +49,8 @@ func (t *Topic) EndDelay(n uint32) {
 func (ts *Set) AddDue(t *Topic, run block.RefRun) {
 	t.EndDelay(run.Count)
 	if t.dueBlock == nil {
-		now := ts.Stamp
-		t.dueBlock = &block.Block{Topic: t.Inc, Index: ts.Index, Cluster: now.Cluster, Wall: now.Wall}
+		now := ts.Store.Stamp
+		t.dueBlock = &block.Block{Topic: t.Inc, Index: ts.Store.Index, Cluster: now.Cluster, Wall: now.Wall}
 		ts.due = append(ts.due, t)
 	}
 	t.dueBlock.AddRefs(run)
@@ -64,13 +64,13 @@ func (ts *Set) AppendDue(appended func(*Topic)) error {
 	if len(topics) == 0 {
 		return nil
 	}
-	batch := ts.DB.NewBatch()
+	batch := ts.Store.DB.NewBatch()
 	defer func() { _ = batch.Close() }()
 	kept := recentEntry{}
 	for _, t := range topics {
 		b := t.dueBlock
 		t.dueBlock = nil
-		id, ok := t.NextStreamID(uint64(ts.Stamp.Wall), uint64(b.Count))
+		id, ok := t.NextStreamID(uint64(ts.Store.Stamp.Wall), uint64(b.Count))
 		if !ok {
 			continue // the stream has run out of IDs
 		}
@@ -78,15 +78,15 @@ func (ts *Set) AppendDue(appended func(*Topic)) error {
 		ts.putHeader(batch, b)
 		for i := range b.Refs {
 			r := &b.Refs[i]
-			row := append(ts.RowBuf[:0], store.RowVersion)
-			row = binary.AppendUvarint(row, ts.Index)
+			row := append(ts.Store.RowBuf[:0], store.RowVersion)
+			row = binary.AppendUvarint(row, ts.Store.Index)
 			row = binary.AppendUvarint(row, b.Base+uint64(r.From))
 			row = binary.AppendUvarint(row, uint64(r.Count))
-			ts.Put(batch, row, store.RowPlace, t.Inc, r.Index, uint64(r.Pos))
+			ts.Store.Put(batch, row, store.RowPlace, t.Inc, r.Index, uint64(r.Pos))
 		}
 		t.next += uint64(b.Count)
 		t.lastID = b.StreamOf(b.Count - 1)
-		t.version, t.dirty = ts.Index, true
+		t.version, t.dirty = ts.Store.Index, true
 		for i := range b.Refs {
 			for range b.Refs[i].Count {
 				t.countAdded(b.Refs[i].Expiry())
@@ -96,8 +96,8 @@ func (ts *Set) AppendDue(appended func(*Topic)) error {
 		kept.blocks = append(kept.blocks, b)
 		kept.bytes += block.HeaderBytes(b)
 		appended(t)
-		if ts.Effects != nil {
-			ts.Effects.Appended = append(ts.Effects.Appended, t.Name)
+		if ts.Store.Effects != nil {
+			ts.Store.Effects.Appended = append(ts.Store.Effects.Appended, t.Name)
 		}
 	}
 	ts.putExpiries(batch, kept.blocks, true)

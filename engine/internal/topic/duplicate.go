@@ -47,8 +47,8 @@ func (ts *Set) copyEntries(t *Topic, items []CopyItem, records []proto.RecordCop
 		}
 		start := len(data)
 		data = c.Append(data)
-		b.Add(ts.Pos, c.Retention, len(data)-start, int(c.Size()))
-		ts.Pos++
+		b.Add(ts.Store.Pos, c.Retention, len(data)-start, int(c.Size()))
+		ts.Store.Pos++
 		b.AddID(it.ID)
 		b.AddDep(it.Dep)
 		if it.Block != nil {

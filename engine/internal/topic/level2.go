@@ -33,7 +33,7 @@ func (ts *Set) IndexCopies(batch *pebble.Batch) (topics []*Topic) {
 		topics = append(topics, t)
 		for id, off := range t.Unindexed {
 			row := AppendCopyID(nil, off, t.copyUploads[off])
-			_ = batch.Set(ts.Layout.KeptIDKey(inc, id), row, nil) // a write to an in-memory batch cannot fail
+			_ = batch.Set(ts.Store.Layout.KeptIDKey(inc, id), row, nil) // a write to an in-memory batch cannot fail
 		}
 	}
 	return topics

@@ -17,19 +17,19 @@ import (
 // LoadDeliveries reads the payloads of ds. It takes the locks itself. A message that has been deleted is marked Gone and gives
 // errs.MessageNotFound, after the others are loaded.
 func (ts *Set) LoadDeliveries(ds []proto.Delivery) error {
-	ts.DBMu.RLock()
-	defer ts.DBMu.RUnlock()
+	ts.Store.DBMu.RLock()
+	defer ts.Store.DBMu.RUnlock()
 	return ts.LoadAll(ds)
 }
 
 // LoadAll reads the payloads of ds like LoadDeliveries, for a caller that already holds DBMu.
 func (ts *Set) LoadAll(ds []proto.Delivery) error {
-	if err := ts.Err(); err != nil {
+	if err := ts.Store.Err(); err != nil {
 		return err
 	}
-	ts.Mu.RLock()
+	ts.Store.Mu.RLock()
 	cold, err := ts.loadRecent(ds)
-	ts.Mu.RUnlock()
+	ts.Store.Mu.RUnlock()
 	if !cold || err != nil {
 		return err
 	}
@@ -68,8 +68,8 @@ func (ts *Set) LoadLocked(ds []proto.Delivery) error {
 
 // LoadStored loads the deliveries that have no body yet from the store.
 func (ts *Set) LoadStored(ds []proto.Delivery) (err error) {
-	defer ts.RecoverCorruption(&err)
-	p := payloadReader{ts: ts, headers: ts.Cursor(ts.Key(store.RowBlock), ts.KeyEnd(store.RowBlock))}
+	defer ts.Store.RecoverCorruption(&err)
+	p := payloadReader{ts: ts, headers: ts.Store.Cursor(ts.Store.Key(store.RowBlock), ts.Store.KeyEnd(store.RowBlock))}
 	defer p.headers.Close(&err)
 	defer p.refs.end()
 	gone := false
@@ -114,7 +114,7 @@ type payloadReader struct {
 // seek starts reading the payload that holds the message of d, and reports whether there is one.
 func (p *payloadReader) seek(d *proto.Delivery) (bool, error) {
 	topic, off := d.Receipt.Topic, d.Receipt.Offset
-	p.block, p.key = nil, p.ts.Layout.Append(p.key[:0], store.RowBlock, topic, off+1)
+	p.block, p.key = nil, p.ts.Store.Layout.Append(p.key[:0], store.RowBlock, topic, off+1)
 	if !p.headers.SeekLT(p.key) {
 		return false, p.headers.Err()
 	}
@@ -222,7 +222,7 @@ func (ts *Set) readPayload(topic, base uint64, at pack.Place, disk bool) ([]byte
 	if at.Length == 0 {
 		return nil, nil
 	}
-	return ts.ReadPack(integrity.PayloadID{Topic: topic, Base: base}, at, disk, func() (pack.Place, error) {
+	return ts.Store.ReadPack(integrity.PayloadID{Topic: topic, Base: base}, at, disk, func() (pack.Place, error) {
 		b, err := ts.storedHeader(topic, base)
 		if b == nil {
 			return pack.Place{}, err
@@ -233,7 +233,7 @@ func (ts *Set) readPayload(topic, base uint64, at pack.Place, disk bool) ([]byte
 
 // CheckPayload returns an error unless a block's payload, if it has one, can be read from its file or from another node.
 func (ts *Set) CheckPayload(topic, base uint64) (err error) {
-	defer ts.RecoverCorruption(&err)
+	defer ts.Store.RecoverCorruption(&err)
 	b, err := ts.storedHeader(topic, base)
 	if b != nil {
 		_, err = ts.readPayload(topic, base, b.At, false)
@@ -243,9 +243,9 @@ func (ts *Set) CheckPayload(topic, base uint64) (err error) {
 
 // loadStaged loads a delayed message's payload into d from its store.RowStaged row.
 func (ts *Set) loadStaged(d *proto.Delivery) (ok bool, err error) {
-	defer ts.RecoverCorruption(&err)
+	defer ts.Store.RecoverCorruption(&err)
 	proto.SourceOf(d).Index = d.ID.Index
-	return ts.Get(ts.Key(store.RowStaged, d.Receipt.Topic, d.ID.Index), func(row []byte) error {
+	return ts.Store.Get(ts.Store.Key(store.RowStaged, d.Receipt.Topic, d.ID.Index), func(row []byte) error {
 		r := store.ReadRow(store.RowStaged, row)
 		for range r.Count(proto.RecordBytesMin + 1) {
 			if r.Uvarint() == uint64(d.ID.Pos) {
@@ -276,8 +276,8 @@ func (ts *Set) LoadEntriesLocked(list []*proto.StreamEntry) error {
 
 // LoadResult reads the payloads of a result's deliveries and stream entries. It takes the locks itself.
 func (ts *Set) LoadResult(r *proto.Result) error {
-	ts.DBMu.RLock()
-	defer ts.DBMu.RUnlock()
+	ts.Store.DBMu.RLock()
+	defer ts.Store.DBMu.RUnlock()
 	if len(r.Deliveries) > 0 {
 		if err := ts.LoadAll(r.Deliveries); err != nil {
 			return err

@@ -43,9 +43,9 @@ const ReadAhead = 32
 // topic's next offset, so blocks that later log entries wrote before a crash stay invisible until they are replayed (invariant I6 in
 // DESIGN.md).
 func (ts *Set) storedBlock(t *Topic, off, bound uint64) (found *block.Block, err error) {
-	defer ts.RecoverCorruption(&err)
+	defer ts.Store.RecoverCorruption(&err)
 	off = max(off, t.floor.Offset)
-	if ts.SeeLaterRows {
+	if ts.Store.SeeLaterRows {
 		bound = 1<<64 - 1
 	}
 	if off >= bound {
@@ -54,9 +54,9 @@ func (ts *Set) storedBlock(t *Topic, off, bound uint64) (found *block.Block, err
 	if b := ts.Headers.get(t.Inc, off); b != nil {
 		return b, nil
 	}
-	c := ts.Cursor(ts.Key(store.RowBlock, t.Inc, t.floor.Offset), ts.Key(store.RowBlock, t.Inc, bound))
+	c := ts.Store.Cursor(ts.Store.Key(store.RowBlock, t.Inc, t.floor.Offset), ts.Store.Key(store.RowBlock, t.Inc, bound))
 	defer c.Close(&err)
-	above := ts.Key(store.RowBlock, t.Inc, off+1)
+	above := ts.Store.Key(store.RowBlock, t.Inc, off+1)
 	for ok, n := c.SeekLT(above) || c.SeekGE(above), 0; ok; ok = n < ReadAhead && c.Next() {
 		b, err := ts.appliedHeader(&c)
 		if err != nil {
@@ -82,15 +82,15 @@ func HeaderAt(c *store.Cursor) (*block.Block, error) {
 // appliedHeader is HeaderAt, but fails if the block's log entry has not been applied.
 func (ts *Set) appliedHeader(c *store.Cursor) (*block.Block, error) {
 	b, err := HeaderAt(c)
-	if err == nil && !ts.SeeLaterRows && b.Index > ts.Index {
-		return nil, fmt.Errorf("engine: block of entry %d in view of entry %d", b.Index, ts.Index)
+	if err == nil && !ts.Store.SeeLaterRows && b.Index > ts.Store.Index {
+		return nil, fmt.Errorf("engine: block of entry %d in view of entry %d", b.Index, ts.Store.Index)
 	}
 	return b, err
 }
 
 // storedHeader reads the header of the block that starts at offset base, or returns nil if there is none.
 func (ts *Set) storedHeader(topic, base uint64) (b *block.Block, err error) {
-	_, err = ts.Get(ts.Key(store.RowBlock, topic, base), func(row []byte) (err error) {
+	_, err = ts.Store.Get(ts.Store.Key(store.RowBlock, topic, base), func(row []byte) (err error) {
 		b, err = block.Parse(topic, base, row)
 		return err
 	})
@@ -99,11 +99,11 @@ func (ts *Set) storedHeader(topic, base uint64) (b *block.Block, err error) {
 
 // BlockFor returns the block that contains off, or else the first one after off, or nil at the end of the topic.
 func (ts *Set) BlockFor(t *Topic, off uint64) (*block.Block, error) {
-	if off >= t.next && !ts.SeeLaterRows {
+	if off >= t.next && !ts.Store.SeeLaterRows {
 		return nil, nil
 	}
 	base := t.memoryBase()
-	if off < base || ts.SeeLaterRows && off >= t.next {
+	if off < base || ts.Store.SeeLaterRows && off >= t.next {
 		b, err := ts.storedBlock(t, off, base)
 		if b != nil || err != nil {
 			return b, err
@@ -121,7 +121,7 @@ func (ts *Set) FirstLive(t *Topic, hint *block.Block, off uint64, now int64, adv
 	if hint == nil {
 		hint = t.front
 	}
-	for off < t.next || ts.SeeLaterRows {
+	for off < t.next || ts.Store.SeeLaterRows {
 		b := hint
 		if b == nil || off < b.Base || off >= b.End() {
 			var err error
@@ -169,7 +169,7 @@ func (ts *Set) BlockAt(t *Topic, hint *block.Block, off uint64) (*block.Block, u
 
 // ByID finds a message of the topic by its ID. It returns a nil block if the message is not stored.
 func (ts *Set) ByID(t *Topic, id proto.MessageID) (*block.Block, uint32, error) {
-	if id.Shard != ts.Config.Shard || id.Kind == proto.KindDuplicate {
+	if id.Shard != ts.Store.Config.Shard || id.Kind == proto.KindDuplicate {
 		return nil, 0, nil
 	}
 	if id.Kind == proto.KindDelayed {
@@ -191,7 +191,7 @@ func (ts *Set) ByID(t *Topic, id proto.MessageID) (*block.Block, uint32, error) 
 		return t.openBlock, i, nil
 	}
 	// Rows of this and later entries may survive from before a crash. They must stay invisible until they are replayed.
-	if id.Index >= ts.Index && !ts.SeeLaterRows && (ts.Applying || id.Index > ts.Index) {
+	if id.Index >= ts.Store.Index && !ts.Store.SeeLaterRows && (ts.Store.Applying || id.Index > ts.Store.Index) {
 		return nil, 0, nil
 	}
 	live := t.recent[t.head:]
@@ -202,7 +202,7 @@ func (ts *Set) ByID(t *Topic, id proto.MessageID) (*block.Block, uint32, error) 
 			k++ // a log entry's block of due delayed messages precedes its block of new ones
 		}
 		if k == n || live[k].Index != id.Index {
-			if !ts.SeeLaterRows {
+			if !ts.Store.SeeLaterRows {
 				return nil, 0, nil
 			}
 		} else {
@@ -211,7 +211,7 @@ func (ts *Set) ByID(t *Topic, id proto.MessageID) (*block.Block, uint32, error) 
 	}
 	if b == nil {
 		var base uint64
-		found, err := ts.Get(ts.Key(store.RowByIndex, t.Inc, id.Index), func(row []byte) error {
+		found, err := ts.Store.Get(ts.Store.Key(store.RowByIndex, t.Inc, id.Index), func(row []byte) error {
 			r := proto.NewReader(row)
 			base = r.Uvarint()
 			return r.Err()
@@ -253,18 +253,18 @@ func (ts *Set) seekID(t *Topic, id proto.StreamID) (uint64, error) {
 }
 
 func (ts *Set) seekStored(t *Topic, id proto.StreamID) (off uint64, err error) {
-	defer ts.RecoverCorruption(&err)
+	defer ts.Store.RecoverCorruption(&err)
 	start := max(t.first, t.floor.Offset)
-	c := ts.Cursor(ts.Key(store.RowByStream, t.Inc), ts.Key(store.RowByStream, t.Inc+1))
+	c := ts.Store.Cursor(ts.Store.Key(store.RowByStream, t.Inc), ts.Store.Key(store.RowByStream, t.Inc+1))
 	defer c.Close(&err)
-	key := ts.Key(store.RowByStream, t.Inc, id.Ms, id.Seq, ^uint64(0))
+	key := ts.Store.Key(store.RowByStream, t.Inc, id.Ms, id.Seq, ^uint64(0))
 	for ok := c.SeekLT(key); ok; ok = c.Prev() {
 		base, r := c.Part(3), proto.NewReader(c.Value())
 		index := r.Uvarint()
 		if err := r.Err(); err != nil {
 			return 0, fmt.Errorf("engine: ID row of the block at offset %d: %w", base, err)
 		}
-		if !ts.SeeLaterRows && (index > ts.Index || ts.Applying && index == ts.Index) {
+		if !ts.Store.SeeLaterRows && (index > ts.Store.Index || ts.Store.Applying && index == ts.Store.Index) {
 			continue // written by a Raft entry that has not been replayed yet
 		}
 		if base < start {
@@ -312,7 +312,7 @@ func (ts *Set) EntryAt(t *Topic, id proto.StreamID, now int64) (*block.Block, ui
 
 // blockBefore returns the last block that begins below off.
 func (ts *Set) blockBefore(t *Topic, off uint64) (b *block.Block, err error) {
-	defer ts.RecoverCorruption(&err)
+	defer ts.Store.RecoverCorruption(&err)
 	if t.openBlock != nil && t.openBlock.Base < off {
 		return t.openBlock, nil
 	}
@@ -320,8 +320,8 @@ func (ts *Set) blockBefore(t *Topic, off uint64) (b *block.Block, err error) {
 	if k := sort.Search(len(live), func(i int) bool { return live[i].Base >= off }); k > 0 {
 		return live[k-1], nil
 	}
-	end := ts.Key(store.RowBlock, t.Inc, min(off, t.next))
-	c := ts.Cursor(ts.Key(store.RowBlock, t.Inc, t.floor.Offset), end)
+	end := ts.Store.Key(store.RowBlock, t.Inc, min(off, t.next))
+	c := ts.Store.Cursor(ts.Store.Key(store.RowBlock, t.Inc, t.floor.Offset), end)
 	defer c.Close(&err)
 	if !c.SeekLT(end) {
 		return nil, nil
@@ -355,7 +355,7 @@ func (ts *Set) LastLive(t *Topic, hint *block.Block, off uint64, now int64) (*bl
 
 // NextOf returns the deployment's first message at or after off that is live at now, or a nil block.
 func (ts *Set) NextOf(t *Topic, dep, off uint64, now int64) (found *block.Block, at uint32, err error) {
-	defer ts.RecoverCorruption(&err)
+	defer ts.Store.RecoverCorruption(&err)
 	off = max(off, t.gone, t.first)
 	bound := t.next
 	if t.openBlock != nil {
@@ -375,9 +375,9 @@ func (ts *Set) NextOf(t *Topic, dep, off uint64, now int64) (found *block.Block,
 		return 0, false
 	}
 	if off < bound {
-		c := ts.Cursor(ts.Key(store.RowPosting, t.Inc, dep), ts.Key(store.RowPosting, t.Inc, dep, bound))
+		c := ts.Store.Cursor(ts.Store.Key(store.RowPosting, t.Inc, dep), ts.Store.Key(store.RowPosting, t.Inc, dep, bound))
 		defer c.Close(&err)
-		for ok := c.SeekLT(ts.Key(store.RowPosting, t.Inc, dep, off+1)) || c.First(); ok; ok = c.Next() {
+		for ok := c.SeekLT(ts.Store.Key(store.RowPosting, t.Inc, dep, off+1)) || c.First(); ok; ok = c.Next() {
 			base, r := c.Part(2), store.ReadRow(store.RowPosting, c.Value())
 			r.Uvarint()
 			last := int64(r.UpTo(1 << 61))
@@ -412,22 +412,22 @@ func (ts *Set) NextOf(t *Topic, dep, off uint64, now int64) (found *block.Block,
 
 // maturedOffset returns a delayed message's offset in the topic, if it has become deliverable.
 func (ts *Set) maturedOffset(t *Topic, id proto.MessageID) (off uint64, ok bool, err error) {
-	if t.PurgedDelayed(id.Index, id.Pos) || id.Index > ts.Index && !ts.SeeLaterRows {
+	if t.PurgedDelayed(id.Index, id.Pos) || id.Index > ts.Store.Index && !ts.Store.SeeLaterRows {
 		return 0, false, nil
 	}
-	defer ts.RecoverCorruption(&err)
-	c := ts.Cursor(ts.Key(store.RowPlace, t.Inc, id.Index), ts.Key(store.RowPlace, t.Inc, id.Index+1))
+	defer ts.Store.RecoverCorruption(&err)
+	c := ts.Store.Cursor(ts.Store.Key(store.RowPlace, t.Inc, id.Index), ts.Store.Key(store.RowPlace, t.Inc, id.Index+1))
 	defer c.Close(&err)
 	// Scan backwards to the last row that is already applied. One log entry's delayed messages may become due in several later entries, and
 	// rows of entries that are not replayed yet may survive from before a crash.
-	for valid := c.SeekLT(ts.Key(store.RowPlace, t.Inc, id.Index, uint64(id.Pos)+1)); valid; valid = c.Prev() {
+	for valid := c.SeekLT(ts.Store.Key(store.RowPlace, t.Inc, id.Index, uint64(id.Pos)+1)); valid; valid = c.Prev() {
 		pos := c.Part(2)
 		index, base, count, err := ParsePlace(c.Value())
 		if err != nil {
 			return 0, false, err
 		}
 		if uint64(id.Pos)-pos < count {
-			return base + uint64(id.Pos) - pos, index <= ts.Index || ts.SeeLaterRows, nil
+			return base + uint64(id.Pos) - pos, index <= ts.Store.Index || ts.Store.SeeLaterRows, nil
 		}
 	}
 	return 0, false, nil
@@ -452,7 +452,7 @@ func (ts *Set) ResolveStart(t *Topic, s *proto.Start) (uint64, proto.StreamID, e
 		next, err := ts.OffsetAfterID(t, s.ID)
 		return next, s.ID, err
 	}
-	now := ts.Stamp.Cluster
+	now := ts.Store.Stamp.Cluster
 	b, i, err := ts.FirstLive(t, nil, 0, now, false)
 	if err != nil {
 		return 0, proto.StreamID{}, err
@@ -482,7 +482,7 @@ func (ts *Set) ResolveStart(t *Topic, s *proto.Start) (uint64, proto.StreamID, e
 
 // FirstID returns the ID of the first entry that exists at now, 0-0 without one.
 func (ts *Set) FirstID(t *Topic, now int64) (proto.StreamID, error) {
-	b, i, err := ts.FirstLive(t, nil, t.first, now, ts.Applying)
+	b, i, err := ts.FirstLive(t, nil, t.first, now, ts.Store.Applying)
 	if b == nil {
 		return proto.StreamID{}, err
 	}
@@ -494,7 +494,7 @@ func (ts *Set) OffsetAfterID(t *Topic, id proto.StreamID) (uint64, error) {
 	if !proto.Less(id, t.lastID) {
 		return t.next, nil
 	}
-	b, i, err := ts.FirstFromID(t, proto.NextID(id), ts.Stamp.Cluster)
+	b, i, err := ts.FirstFromID(t, proto.NextID(id), ts.Store.Stamp.Cluster)
 	if b == nil {
 		return t.next, err
 	}
@@ -503,8 +503,8 @@ func (ts *Set) OffsetAfterID(t *Topic, id proto.StreamID) (uint64, error) {
 
 // StreamEntry returns message i of a block as a stream entry whose fields are still to be loaded.
 func (ts *Set) StreamEntry(b *block.Block, i uint32) proto.StreamEntry {
-	if ts.Fork != nil {
-		ts.Fork.DependOn(b.Expiry(i))
+	if ts.Store.Fork != nil {
+		ts.Store.Fork.DependOn(b.Expiry(i))
 	}
 	s := proto.StreamEntry{ID: b.StreamOf(i)}
 	proto.LocationOf(&s).Topic, proto.LocationOf(&s).Offset = b.Topic, b.Base+uint64(i)

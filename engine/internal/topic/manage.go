@@ -8,14 +8,14 @@ import (
 
 // Create adds an empty topic. The name must be valid and free.
 func (ts *Set) Create(name string) *Topic {
-	ts.Incarnations++
-	t := New(name, ts.Incarnations)
+	ts.Store.Incarnations++
+	t := New(name, ts.Store.Incarnations)
 	ts.ByName[name], ts.ByInc[t.Inc] = t, t
 	ts.MarkChanged(t)
-	ts.Absent = ts.Index
-	ts.DirtyBytes.Add(int64(len(name)))
-	if ts.Effects != nil {
-		ts.Effects.Topics = true
+	ts.Store.Absent = ts.Store.Index
+	ts.Store.DirtyBytes.Add(int64(len(name)))
+	if ts.Store.Effects != nil {
+		ts.Store.Effects.Topics = true
 	}
 	return t
 }
@@ -33,28 +33,28 @@ func (ts *Set) Delete(t *Topic) (freed bool) {
 	}
 	ts.discardDelayed(t)
 	ts.RemovedTopics = append(ts.RemovedTopics, t.Inc)
-	ts.DirtyBytes.Add(256)
+	ts.Store.DirtyBytes.Add(256)
 	return freed
 }
 
 // Rename gives a topic a free name, and wakes the readers that are blocked on that name.
 func (ts *Set) Rename(t *Topic, name string) {
-	ts.NoteKey(t.Name)
-	ts.NoteKey(name)
-	ts.KeyCreatedOrDeleted(t.Name)
+	ts.Store.NoteKey(t.Name)
+	ts.Store.NoteKey(name)
+	ts.Store.KeyCreatedOrDeleted(t.Name)
 	ts.MarkStreamed(t)
 	delete(ts.ByName, t.Name)
-	t.Name, t.dirty, t.version = name, true, ts.Index
+	t.Name, t.dirty, t.version = name, true, ts.Store.Index
 	ts.ByName[name] = t
-	if ts.Effects != nil && t.openBlock == nil { // CloseBlocks reports a topic with an open block
-		ts.Effects.Appended = append(ts.Effects.Appended, name)
+	if ts.Store.Effects != nil && t.openBlock == nil { // CloseBlocks reports a topic with an open block
+		ts.Store.Effects.Appended = append(ts.Store.Effects.Appended, name)
 	}
 }
 
 // Configure applies a TopicSet command. A nil s keeps the settings.
 func (ts *Set) Configure(t *Topic, s *proto.TopicSettings) {
 	t.createdByUpload = 0
-	if ts.Level >= feature.Level2 {
+	if ts.Store.Level >= feature.Level2 {
 		ts.MarkChanged(t)
 	}
 	if s != nil {
@@ -91,36 +91,36 @@ func (ts *Set) SetID(t *Topic, c *proto.StreamSetID) {
 // Purge removes all messages of a topic, including delayed ones.
 func (ts *Set) Purge(t *Topic) {
 	t.RemoveBelow(t.next)
-	t.firstIndex, t.firstPos = ts.Index, ts.Pos
-	t.version = ts.Index
-	ts.NoteKey(t.Name)
+	t.firstIndex, t.firstPos = ts.Store.Index, ts.Store.Pos
+	t.version = ts.Store.Index
+	ts.Store.NoteKey(t.Name)
 	// A purge makes the topic's idempotency keys usable again. Their stored rows are never
 	// overwritten, so give the topic a new number to hash its keys with.
-	ts.Incarnations++
-	t.idempotencySalt = ts.Incarnations
+	ts.Store.Incarnations++
+	t.idempotencySalt = ts.Store.Incarnations
 	t.usage.IdempotentUntil, t.usage.KeyedUntil = 0, 0
 	if b := t.openBlock; b != nil {
 		t.cut = Floor{Offset: b.Base, Index: b.Index, Stream: b.Stream}
 	} else {
-		t.cut = Floor{Offset: t.next, Index: ts.Index, Stream: proto.NextID(t.lastID)}
+		t.cut = Floor{Offset: t.next, Index: ts.Store.Index, Stream: proto.NextID(t.lastID)}
 	}
 	t.delayed, t.dirty = 0, true
-	if ts.Level >= feature.Level2 {
+	if ts.Store.Level >= feature.Level2 {
 		ts.discardDelayed(t)
 	}
-	ts.DirtyBytes.Add(256)
+	ts.Store.DirtyBytes.Add(256)
 }
 
 // BeginUpload records that an upload to the topic opens. created is set if the upload has created
 // the topic, which is then deleted if it stays unused.
 func (ts *Set) BeginUpload(t *Topic, created bool) {
-	if !created && ts.Level >= feature.Level2 && t.published == 0 {
+	if !created && ts.Store.Level >= feature.Level2 && t.published == 0 {
 		// The leader may have proposed to delete this topic, because an earlier upload created it
 		// and left it empty. A new version makes that deletion fail.
 		created = t.createdByUpload == t.version
 		ts.MarkChanged(t)
 	}
 	if created {
-		t.createdByUpload = ts.Index
+		t.createdByUpload = ts.Store.Index
 	}
 }

@@ -123,8 +123,8 @@ func (ts *Set) Remove(t *Topic, b *block.Block, off uint64) (grew bool) {
 	bitmaps := len(t.Marks)
 	t.mark(off)
 	t.noteDead(b)
-	t.version = ts.Index
-	ts.DirtyBytes.Add(8)
+	t.version = ts.Store.Index
+	ts.Store.DirtyBytes.Add(8)
 	return len(t.Marks) > bitmaps
 }
 
@@ -133,7 +133,7 @@ func (ts *Set) DeleteEntry(t *Topic, b *block.Block, i uint32) (grew bool) {
 	if id := b.StreamOf(i); proto.Less(t.maxDeleted, id) {
 		t.maxDeleted = id
 	}
-	ts.NoteKey(t.Name)
+	ts.Store.NoteKey(t.Name)
 	return ts.Remove(t, b, b.Base+uint64(i))
 }
 
@@ -292,14 +292,14 @@ func (t *Topic) AllRemoved(b *block.Block) bool {
 func (ts *Set) encodeMarks(batch *pebble.Batch, t *Topic) {
 	slices.Sort(t.goneMarks) // equal histories write equal batches
 	for _, key := range t.goneMarks {
-		_ = batch.Delete(ts.Key(store.RowMarks, t.Inc, key), nil) // writes to an in-memory batch cannot fail
+		_ = batch.Delete(ts.Store.Key(store.RowMarks, t.Inc, key), nil) // writes to an in-memory batch cannot fail
 	}
 	t.goneMarks = nil
 	for _, key := range order.SortedKeys(t.Marks) {
 		if c := t.Marks[key]; c.dirty {
 			c.dirty, c.stored = false, true
-			ts.Packs.Loosen() // partly deleted blocks may make a pack worth compacting
-			ts.Put(batch, c.appendRow(ts.RowBuf[:0]), store.RowMarks, t.Inc, key)
+			ts.Store.Packs.Loosen() // partly deleted blocks may make a pack worth compacting
+			ts.Store.Put(batch, c.appendRow(ts.Store.RowBuf[:0]), store.RowMarks, t.Inc, key)
 		}
 	}
 }

@@ -12,7 +12,7 @@ import (
 
 // Set holds a shard's topics and the caches of their blocks.
 type Set struct {
-	*store.Store
+	Store *store.Store
 	// detached is set during WithRecordsFrom.
 	detached bool
 	ByName   map[string]*Topic
@@ -44,8 +44,8 @@ func (ts *Set) Reset() {
 	ts.Dropping, ts.KeptUploads = make(map[uint64]bool), make(map[uint64]bool)
 	ts.RemovedTopics, ts.Open, ts.Delaying, ts.due = nil, nil, nil, nil
 	ts.recent, ts.recentHead, ts.RecentBytes = nil, 0, 0
-	ts.Headers = &blockCache[*block.Block]{limit: max(ts.Config.CacheBytes/8, 1<<20)}
-	ts.Payloads.Reset(max(ts.Config.CacheBytes/2, 1<<20))
+	ts.Headers = &blockCache[*block.Block]{limit: max(ts.Store.Config.CacheBytes/8, 1<<20)}
+	ts.Payloads.Reset(max(ts.Store.Config.CacheBytes/2, 1<<20))
 }
 
 // Begin starts a log entry.
@@ -53,7 +53,7 @@ func (ts *Set) Begin() { ts.Open, ts.Delaying = ts.Open[:0], ts.Delaying[:0] }
 
 // Load reads the topics of the last checkpoint.
 func (ts *Set) Load() error {
-	err := ts.Scan(store.RowTopic, func(key, v []byte) error {
+	err := ts.Store.Scan(store.RowTopic, func(key, v []byte) error {
 		inc, _ := store.KeyPart(key, 0)
 		t, err := Parse(inc, v)
 		if err != nil {
@@ -69,20 +69,20 @@ func (ts *Set) Load() error {
 	if err != nil {
 		return err
 	}
-	return ts.Scan(store.RowMarks, ts.loadMarks)
+	return ts.Store.Scan(store.RowMarks, ts.loadMarks)
 }
 
 // LoadFloors reads where the stored blocks of each topic begin.
 func (ts *Set) LoadFloors() error {
-	ts.Swept = 0
-	return ts.Scan(store.RowFloor, func(key, v []byte) error {
+	ts.Store.Swept = 0
+	return ts.Store.Scan(store.RowFloor, func(key, v []byte) error {
 		inc, _ := store.KeyPart(key, 0)
 		f, err := ParseFloor(v)
 		if err != nil {
 			return err
 		}
 		if inc == 0 {
-			ts.Swept = int64(f.Offset)
+			ts.Store.Swept = int64(f.Offset)
 		} else if t := ts.ByInc[inc]; t != nil {
 			t.floor, t.gone = f, max(t.first, f.Offset)
 		}
@@ -96,12 +96,12 @@ func (ts *Set) Save(batch *pebble.Batch) (purged bool, err error) {
 		t := ts.ByInc[inc]
 		if t.dirty {
 			t.dirty = false
-			ts.Put(batch, t.appendRow(ts.RowBuf[:0]), store.RowTopic, inc)
+			ts.Store.Put(batch, t.appendRow(ts.Store.RowBuf[:0]), store.RowTopic, inc)
 			ts.encodeMarks(batch, t)
 			purged = ts.removePurged(batch, t) || purged
 		}
 		if t.cut.Offset > t.floor.Offset {
-			ts.Packs.Loosen()
+			ts.Store.Packs.Loosen()
 			if err := ts.RemoveBlocks(batch, inc, t.floor, t.cut, t.rewound); err != nil {
 				return false, err
 			}
@@ -113,9 +113,9 @@ func (ts *Set) Save(batch *pebble.Batch) (purged bool, err error) {
 
 // MarkChanged gives t a new version, which aborts the transactions that watch it.
 func (ts *Set) MarkChanged(t *Topic) {
-	t.version, t.dirty = ts.Index, true
-	ts.NoteKey(t.Name)
-	ts.DirtyBytes.Add(64)
+	t.version, t.dirty = ts.Store.Index, true
+	ts.Store.NoteKey(t.Name)
+	ts.Store.DirtyBytes.Add(64)
 }
 
 // ByNameAt returns the topic of that name that exists at now.

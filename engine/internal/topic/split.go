@@ -25,9 +25,9 @@ func (ts *Set) WithRecordsFrom(buf []byte, apply func() error) error {
 	for _, t := range ts.Open {
 		t.openBlock.Detach()
 	}
-	entry := ts.Entry
-	ts.Entry, ts.detached = buf, true
-	defer func() { ts.Entry, ts.detached = entry, false }()
+	entry := ts.Store.Entry
+	ts.Store.Entry, ts.detached = buf, true
+	defer func() { ts.Store.Entry, ts.detached = entry, false }()
 	return apply()
 }
 
@@ -45,9 +45,9 @@ func (ts *Set) GrowOpen(factor int) {
 // finds them by log index.
 func (ts *Set) appendOpen(blocks []*block.Block, batch *pebble.Batch, t *Topic) []*block.Block {
 	b := t.openBlock
-	row := binary.AppendUvarint(ts.RowBuf[:0], b.Base)
-	if ts.Level < feature.Level5 || !b.Own || b.Bytes <= splitBytes {
-		ts.Put(batch, row, store.RowByIndex, t.Inc, b.Index)
+	row := binary.AppendUvarint(ts.Store.RowBuf[:0], b.Base)
+	if ts.Store.Level < feature.Level5 || !b.Own || b.Bytes <= splitBytes {
+		ts.Store.Put(batch, row, store.RowByIndex, t.Inc, b.Index)
 		return append(blocks, b)
 	}
 	_ = batch.Set(SplitKey(ts.Store, t.Inc, b.Index), binary.AppendUvarint(row, b.End()), nil)
@@ -63,7 +63,7 @@ func SplitKey(st *store.Store, topic, index uint64) []byte {
 // inSplitBlock is ByID for a message whose block was split.
 func (ts *Set) inSplitBlock(t *Topic, id proto.MessageID) (*block.Block, uint32, error) {
 	var lo, hi uint64
-	_, err := ts.Get(SplitKey(ts.Store, t.Inc, id.Index), func(row []byte) error {
+	_, err := ts.Store.Get(SplitKey(ts.Store, t.Inc, id.Index), func(row []byte) error {
 		r := proto.NewReader(row)
 		lo, hi = r.Uvarint(), r.Uvarint()
 		return r.Err()

@@ -37,7 +37,7 @@ func (ts *Set) removePurged(batch *pebble.Batch, t *Topic) (removed bool) {
 	}
 	t.stagedFrom = t.firstIndex
 	for _, kind := range []byte{store.RowStaged, store.RowStagedIndex, store.RowPlace} {
-		_ = batch.DeleteRange(ts.Key(kind, t.Inc), ts.Key(kind, t.Inc, t.firstIndex), nil)
+		_ = batch.DeleteRange(ts.Store.Key(kind, t.Inc), ts.Store.Key(kind, t.Inc, t.firstIndex), nil)
 	}
 	return true
 }
@@ -52,11 +52,11 @@ func (ts *Set) RemoveBlocks(batch *pebble.Batch, inc uint64, from, to Floor, rew
 			return err
 		}
 	case proto.Less(from.Stream, to.Stream):
-		_ = batch.DeleteRange(ts.Key(store.RowByStream, inc, from.Stream.Ms, from.Stream.Seq), ts.Key(store.RowByStream, inc, to.Stream.Ms, to.Stream.Seq), nil)
+		_ = batch.DeleteRange(ts.Store.Key(store.RowByStream, inc, from.Stream.Ms, from.Stream.Seq), ts.Store.Key(store.RowByStream, inc, to.Stream.Ms, to.Stream.Seq), nil)
 	}
-	_ = batch.DeleteRange(ts.Key(store.RowBlock, inc, from.Offset), ts.Key(store.RowBlock, inc, to.Offset), nil)
-	_ = batch.DeleteRange(ts.Key(store.RowByIndex, inc, from.Index), ts.Key(store.RowByIndex, inc, to.Index), nil)
-	ts.Put(batch, to.AppendRow(nil), store.RowFloor, inc)
+	_ = batch.DeleteRange(ts.Store.Key(store.RowBlock, inc, from.Offset), ts.Store.Key(store.RowBlock, inc, to.Offset), nil)
+	_ = batch.DeleteRange(ts.Store.Key(store.RowByIndex, inc, from.Index), ts.Store.Key(store.RowByIndex, inc, to.Index), nil)
+	ts.Store.Put(batch, to.AppendRow(nil), store.RowFloor, inc)
 	return nil
 }
 
@@ -82,7 +82,7 @@ func (g *GoneBlocks) note(b *block.Block) {
 // RaiseFloor returns the position below which a checkpoint may delete all of a topic's rows: that of the first block that ends above offset
 // first and is not listed in gone.
 func (ts *Set) RaiseFloor(inc uint64, old Floor, gone *GoneBlocks, first uint64, s *store.State) (f Floor, err error) {
-	c := ts.Cursor(ts.Key(store.RowBlock, inc, old.Offset), ts.Key(store.RowBlock, inc+1))
+	c := ts.Store.Cursor(ts.Store.Key(store.RowBlock, inc, old.Offset), ts.Store.Key(store.RowBlock, inc+1))
 	defer c.Close(&err)
 	f = old
 	for ok := c.First(); ok; ok = c.Next() {
@@ -109,18 +109,18 @@ func (ts *Set) RemoveBlock(batch *pebble.Batch, inc, base uint64, gone *GoneBloc
 		return err
 	}
 	gone.note(b)
-	_ = batch.Delete(ts.Key(store.RowBlock, inc, base), nil)
+	_ = batch.Delete(ts.Store.Key(store.RowBlock, inc, base), nil)
 	if b.Refs == nil {
-		_ = batch.Delete(ts.Key(store.RowByIndex, inc, b.Index), nil)
+		_ = batch.Delete(ts.Store.Key(store.RowByIndex, inc, b.Index), nil)
 	}
-	_ = batch.Delete(ts.Key(store.RowByStream, inc, b.Stream.Ms, b.Stream.Seq, base), nil)
+	_ = batch.Delete(ts.Store.Key(store.RowByStream, inc, b.Stream.Ms, b.Stream.Seq, base), nil)
 	return nil
 }
 
 // EachStored visits the stored blocks that have a payload of their own. The block is reused after each visit.
 func (ts *Set) EachStored(visit func(b *block.Block) error) error {
 	b := new(block.Block)
-	return ts.Scan(store.RowBlock, func(key, row []byte) error {
+	return ts.Store.Scan(store.RowBlock, func(key, row []byte) error {
 		topic, _ := store.KeyPart(key, 0)
 		base, _ := store.KeyPart(key, 1)
 		if err := b.Parse(topic, base, row); err != nil || b.At.Length == 0 {
@@ -207,7 +207,7 @@ func (ts *Set) TakeRemoved() map[uint64]RemovedBlocks {
 	out := make(map[uint64]RemovedBlocks)
 	for inc, t := range ts.ByInc {
 		if len(t.dead) > 0 || t.first > t.firstThen {
-			ts.Packs.Loosen()
+			ts.Store.Packs.Loosen()
 		}
 		t.firstThen = t.first
 		if len(t.dead) > 0 || t.first > t.floor.Offset || t.rewound {
@@ -221,13 +221,13 @@ func (ts *Set) TakeRemoved() map[uint64]RemovedBlocks {
 // removeIDs deletes the ID index rows of the stored blocks that start in [from, to).
 func (ts *Set) removeIDs(batch *pebble.Batch, inc, from, to uint64) error {
 	return ts.EachHeader(inc, from, to, func(b *block.Block) error {
-		return batch.Delete(ts.Key(store.RowByStream, inc, b.Stream.Ms, b.Stream.Seq, b.Base), nil)
+		return batch.Delete(ts.Store.Key(store.RowByStream, inc, b.Stream.Ms, b.Stream.Seq, b.Base), nil)
 	})
 }
 
 // EachHeader visits a topic's stored blocks that start at offsets in [from, to).
 func (ts *Set) EachHeader(inc, from, to uint64, visit func(b *block.Block) error) error {
-	return ts.ScanRange(ts.Key(store.RowBlock, inc, from), ts.Key(store.RowBlock, inc, to), func(key, row []byte) error {
+	return ts.Store.ScanRange(ts.Store.Key(store.RowBlock, inc, from), ts.Store.Key(store.RowBlock, inc, to), func(key, row []byte) error {
 		base, _ := store.KeyPart(key, 1)
 		b, err := block.Parse(inc, base, row)
 		if err != nil {
@@ -241,9 +241,9 @@ func (ts *Set) EachHeader(inc, from, to uint64, visit func(b *block.Block) error
 func (ts *Set) SaveRemoved(batch *pebble.Batch) bool {
 	ranges := ts.removedRanges()
 	for _, incs := range ranges {
-		ts.Packs.Loosen()
+		ts.Store.Packs.Loosen()
 		for _, kind := range store.TopicRows {
-			_ = batch.DeleteRange(ts.Key(kind, incs[0]), ts.Key(kind, incs[1]), nil)
+			_ = batch.DeleteRange(ts.Store.Key(kind, incs[0]), ts.Store.Key(kind, incs[1]), nil)
 		}
 	}
 	ts.RemovedTopics = nil

@@ -17,7 +17,7 @@ type Usage struct {
 
 // MarkStreamed records that a Valkey command has changed the topic or read it through a group.
 func (ts *Set) MarkStreamed(t *Topic) {
-	if !t.usage.Streamed && ts.Level >= feature.Level4 {
+	if !t.usage.Streamed && ts.Store.Level >= feature.Level4 {
 		t.usage.Streamed, t.dirty = true, true
 	}
 }

@@ -26,22 +26,22 @@ func (ts *Set) PutBlocks(batch *pebble.Batch, entry []byte) ([]*block.Block, err
 				return nil, err
 			}
 			if b.Own { // do not buffer all the blocks of a large transaction
-				if err := ts.Packs.End(); err != nil {
+				if err := ts.Store.Packs.End(); err != nil {
 					return nil, err
 				}
 			}
 		}
 	}
 	ts.putExpiries(batch, blocks, false)
-	return blocks, ts.Packs.End()
+	return blocks, ts.Store.Packs.End()
 }
 
 // CloseBlocks adds the blocks that PutBlocks returned to the cache of recent entries.
 func (ts *Set) CloseBlocks(entry []byte, blocks []*block.Block) {
 	for _, t := range ts.Open {
 		t.openBlock = nil
-		if ts.Effects != nil && ts.ByInc[t.Inc] == t {
-			ts.Effects.Appended = append(ts.Effects.Appended, t.Name)
+		if ts.Store.Effects != nil && ts.ByInc[t.Inc] == t {
+			ts.Store.Effects.Appended = append(ts.Store.Effects.Appended, t.Name)
 		}
 	}
 	stay := blocks[:0]
@@ -69,14 +69,14 @@ func (ts *Set) putBlock(batch *pebble.Batch, t *Topic, b *block.Block, entry []b
 			return err
 		}
 	}
-	b.AddLive(ts.Packs.Lifetimes(b.At), ts.Stamp.Cluster, nil)
+	b.AddLive(ts.Store.Packs.Lifetimes(b.At), ts.Store.Stamp.Cluster, nil)
 	ts.putHeader(batch, b)
 	return nil
 }
 
 // copyBlock copies the payload of a topic's block for this log entry to a payload file.
 func (ts *Set) copyBlock(t *Topic, b *block.Block, entry []byte) (err error) {
-	b.At, err = ts.Packs.Append(b.Topic, b.Base, int(b.Bytes), b.LastExpiry, func(dst []byte) []byte {
+	b.At, err = ts.Store.Packs.Append(b.Topic, b.Base, int(b.Bytes), b.LastExpiry, func(dst []byte) []byte {
 		dst = PayloadHead(dst, b.Count)
 		from := len(dst)
 		if b.Own {
@@ -96,9 +96,9 @@ func (ts *Set) copyBlock(t *Topic, b *block.Block, entry []byte) (err error) {
 
 // putHeader writes a block's header and its index rows by stream ID and by deployment.
 func (ts *Set) putHeader(batch *pebble.Batch, b *block.Block) {
-	ts.RowBuf = b.AppendRow(ts.RowBuf[:0])
-	ts.Put(batch, ts.RowBuf, store.RowBlock, b.Topic, b.Base)
-	ts.Put(batch, binary.AppendUvarint(ts.RowBuf[:0], b.Index), store.RowByStream, b.Topic, b.Stream.Ms, b.Stream.Seq, b.Base)
+	ts.Store.RowBuf = b.AppendRow(ts.Store.RowBuf[:0])
+	ts.Store.Put(batch, ts.Store.RowBuf, store.RowBlock, b.Topic, b.Base)
+	ts.Store.Put(batch, binary.AppendUvarint(ts.Store.RowBuf[:0], b.Index), store.RowByStream, b.Topic, b.Stream.Ms, b.Stream.Seq, b.Base)
 	ts.putPostings(batch, b, b.Deployments())
 }
 
@@ -125,7 +125,7 @@ func (ts *Set) putExpiries(batch *pebble.Batch, blocks []*block.Block, matured b
 		ticks[store.ExpiryTick(b.LastExpiry)] = row
 	}
 	for _, tick := range order.SortedKeys(ticks) {
-		ts.Put(batch, ticks[tick], store.RowExpiry, ExpiryKey(tick, ts.Index, matured)...)
+		ts.Store.Put(batch, ticks[tick], store.RowExpiry, ExpiryKey(tick, ts.Store.Index, matured)...)
 	}
 }
 
@@ -172,18 +172,18 @@ const (
 // leaveInLog tries to leave the payload of the topic's block for this log entry in its WAL segment. It returns false if the payload must be
 // copied.
 func (ts *Set) leaveInLog(t *Topic, b *block.Block, entry []byte) (at pack.Place, ok bool) {
-	if !ts.Packs.Leaves(b.Bytes) || b.Own {
+	if !ts.Store.Packs.Leaves(b.Bytes) || b.Own {
 		return pack.Place{}, false
 	}
 	from, to := t.ranges[0].From, t.ranges[len(t.ranges)-1].To
 	if uint64(to-from) > inLogSpread*b.Bytes {
 		return pack.Place{}, false
 	}
-	ts.RowBuf = pack.AppendRanges(ts.RowBuf[:0], t.ranges)
-	if uint64(len(ts.RowBuf)) > b.Bytes/inLogTable {
+	ts.Store.RowBuf = pack.AppendRanges(ts.Store.RowBuf[:0], t.ranges)
+	if uint64(len(ts.Store.RowBuf)) > b.Bytes/inLogTable {
 		return pack.Place{}, false
 	}
-	return ts.Packs.Link(ts.Index, entry[from:to], from, string(PayloadHead(nil, b.Count)), string(ts.RowBuf), b.LastExpiry)
+	return ts.Store.Packs.Link(ts.Store.Index, entry[from:to], from, string(PayloadHead(nil, b.Count)), string(ts.Store.RowBuf), b.LastExpiry)
 }
 
 // ScheduleDrop schedules the deletion of the acknowledged messages at the head of the topic. The work starts at the end of this log entry,
@@ -210,7 +210,7 @@ func (ts *Set) SetDropping(t *Topic, on bool) {
 // blockOf returns the block that the current Raft entry adds to t, creating it with capacity for n records if needed.
 func (ts *Set) blockOf(t *Topic, n int) *block.Block {
 	if t.openBlock == nil {
-		t.openBlock = &block.Block{Topic: t.Inc, Base: t.next, Index: ts.Index, Cluster: ts.Stamp.Cluster, Wall: ts.Stamp.Wall, Data: ts.Entry, Starts: make([]uint32, 0, n)}
+		t.openBlock = &block.Block{Topic: t.Inc, Base: t.next, Index: ts.Store.Index, Cluster: ts.Store.Stamp.Cluster, Wall: ts.Store.Stamp.Wall, Data: ts.Store.Entry, Starts: make([]uint32, 0, n)}
 		if t.ranges = t.ranges[:0]; ts.detached {
 			t.openBlock.Detach()
 		}
@@ -226,8 +226,8 @@ func (ts *Set) putPostings(batch *pebble.Batch, b *block.Block, deps []uint64) {
 		last = uint64(b.LastExpiry)
 	}
 	for _, d := range deps {
-		row := append(ts.RowBuf[:0], store.RowVersion)
+		row := append(ts.Store.RowBuf[:0], store.RowVersion)
 		row = binary.AppendUvarint(row, b.Index)
-		ts.Put(batch, binary.AppendUvarint(row, last), store.RowPosting, b.Topic, d, b.Base)
+		ts.Store.Put(batch, binary.AppendUvarint(row, last), store.RowPosting, b.Topic, d, b.Base)
 	}
 }

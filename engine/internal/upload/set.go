@@ -12,7 +12,7 @@ import (
 
 // Set holds the uploads of large messages and commands that are in progress, and saves them in checkpoints.
 type Set struct {
-	*store.Store
+	Store  *store.Store
 	Topics *topic.Set
 	Delays *delay.Set
 

@@ -70,8 +70,8 @@ func (us *Set) AddPart(r *proto.Reader, end uint32, res *proto.Result) {
 		res.Code = errs.UploadNotFound
 		return
 	case number < u.Parts:
-		if us.Level >= feature.Level5 {
-			u.Deadline, u.Dirty = us.Stamp.Cluster+limits.UploadIdleMax.Milliseconds(), true
+		if us.Store.Level >= feature.Level5 {
+			u.Deadline, u.Dirty = us.Store.Stamp.Cluster+limits.UploadIdleMax.Milliseconds(), true
 		}
 		return
 	case number > u.Parts || u.ended:
@@ -79,7 +79,7 @@ func (us *Set) AddPart(r *proto.Reader, end uint32, res *proto.Result) {
 		return
 	}
 	most := int64(limits.LargeMessageBytesMax)
-	if u.Topic == 0 && us.Level >= feature.Level4 {
+	if u.Topic == 0 && us.Store.Level >= feature.Level4 {
 		most = limits.TransactionRowBytesMax
 	}
 	if t := us.Topics.ByInc[u.Topic]; t != nil && t.Settings.MessageBytesMax > 0 {
@@ -95,7 +95,7 @@ func (us *Set) AddPart(r *proto.Reader, end uint32, res *proto.Result) {
 	u.Bytes += int64(len(data))
 	u.CRC = crc32.Update(u.CRC, proto.Castagnoli, data)
 	u.ended = len(data) < limits.PartBytes
-	u.Deadline = us.Stamp.Cluster + limits.UploadIdleMax.Milliseconds()
+	u.Deadline = us.Store.Stamp.Cluster + limits.UploadIdleMax.Milliseconds()
 	u.Dirty = true
 }
 
@@ -106,7 +106,7 @@ func (us *Set) EndLarge(u *Upload, t *topic.Topic, retention uint32, res *proto.
 		return
 	}
 	us.EndUpload(u, false)
-	expiry := block.ExpiryAfter(us.Stamp.Cluster, retention)
+	expiry := block.ExpiryAfter(us.Store.Stamp.Cluster, retention)
 	us.NewLarge = append(us.NewLarge, NewLarge{t.Inc, proto.Large{Topic: u.Topic, Upload: u.ID}, res.Published.ID(0), expiry})
 }
 
@@ -117,17 +117,17 @@ func (us *Set) EndUpload(u *Upload, dead bool) {
 	us.removedUploads = append(us.removedUploads, u.ID)
 	if dead {
 		us.DeadParts = append(us.DeadParts, deadParts{u.Topic, u.ID, u.ID + 1})
-		if t := us.Topics.ByInc[u.Topic]; t != nil && us.Effects != nil && us.unused(t) {
-			us.Effects.Unused = append(us.Effects.Unused, proto.Watch{Key: t.Name, Version: t.Version()})
+		if t := us.Topics.ByInc[u.Topic]; t != nil && us.Store.Effects != nil && us.unused(t) {
+			us.Store.Effects.Unused = append(us.Store.Effects.Unused, proto.Watch{Key: t.Name, Version: t.Version()})
 		}
 	}
-	us.DirtyBytes.Add(32)
+	us.Store.DirtyBytes.Add(32)
 }
 
 // unused reports whether the topic was created by an upload and has no messages, groups or uploads.
 // Any later use, even in this entry, changes its version.
 func (us *Set) unused(t *topic.Topic) bool {
-	if us.Level < feature.Level2 || t.CreatedByUpload() != t.Version() || t.CreatedByUpload() == us.Index || t.Published() > 0 || len(group.Of(t).ByName) > 0 {
+	if us.Store.Level < feature.Level2 || t.CreatedByUpload() != t.Version() || t.CreatedByUpload() == us.Store.Index || t.Published() > 0 || len(group.Of(t).ByName) > 0 {
 		return false
 	}
 	for _, u := range us.ByID {
@@ -156,7 +156,7 @@ func (us *Set) PurgeParts(t *topic.Topic) {
 			from = id + 1
 		}
 	}
-	us.DeadParts = append(us.DeadParts, deadParts{t.Inc, from, us.Incarnations + 1})
+	us.DeadParts = append(us.DeadParts, deadParts{t.Inc, from, us.Store.Incarnations + 1})
 }
 
 // PutParts writes the current entry's upload parts and the index rows of its large messages.
@@ -167,19 +167,19 @@ func (us *Set) PutParts(batch *pebble.Batch) error {
 		if err != nil {
 			return err
 		}
-		AddPart(us.Packs.Lifetimes(at), at)
-		us.RowBuf = AppendPart(us.RowBuf[:0], us.Index, at)
-		us.Put(batch, us.RowBuf, store.RowPart, p.Topic, p.Upload, uint64(p.Number))
+		AddPart(us.Store.Packs.Lifetimes(at), at)
+		us.Store.RowBuf = AppendPart(us.Store.RowBuf[:0], us.Store.Index, at)
+		us.Store.Put(batch, us.Store.RowBuf, store.RowPart, p.Topic, p.Upload, uint64(p.Number))
 	}
-	if err := us.Packs.EndParts(); err != nil {
+	if err := us.Store.Packs.EndParts(); err != nil {
 		return err
 	}
 	for _, l := range us.NewLarge {
 		if l.Expiry != order.Never {
-			us.Put(batch, nil, store.RowLargeExpiry, store.ExpiryTick(l.Expiry), l.Large.Topic, l.Large.Upload)
+			us.Store.Put(batch, nil, store.RowLargeExpiry, store.ExpiryTick(l.Expiry), l.Large.Topic, l.Large.Upload)
 		}
-		us.RowBuf = l.appendRow(us.RowBuf[:0], us.Index)
-		us.Put(batch, us.RowBuf, store.RowLarge, l.Large.Upload)
+		us.Store.RowBuf = l.appendRow(us.Store.RowBuf[:0], us.Store.Index)
+		us.Store.Put(batch, us.Store.RowBuf, store.RowLarge, l.Large.Upload)
 	}
 	return nil
 }
@@ -187,12 +187,12 @@ func (us *Set) PutParts(batch *pebble.Batch) error {
 // putPart links to a part in the WAL if it can, and otherwise appends it to the payload file of parts.
 func (us *Set) putPart(p *Part) (at pack.Place, err error) {
 	head := binary.AppendUvarint(nil, uint64(p.Number))
-	if p.start > 0 && us.Packs.Leaves(uint64(len(p.Data))) {
-		if at, ok := us.Packs.Link(us.Index, p.Data, p.start, string(head), "", order.Never); ok {
+	if p.start > 0 && us.Store.Packs.Leaves(uint64(len(p.Data))) {
+		if at, ok := us.Store.Packs.Link(us.Store.Index, p.Data, p.start, string(head), "", order.Never); ok {
 			return at, nil
 		}
 	}
-	return us.Packs.AppendPart(p.Topic, p.Upload, len(p.Data), func(dst []byte) []byte { return append(append(dst, head...), p.Data...) })
+	return us.Store.Packs.AppendPart(p.Topic, p.Upload, len(p.Data), func(dst []byte) []byte { return append(append(dst, head...), p.Data...) })
 }
 
 // appendRow appends the row that maps an upload to its message.
@@ -217,7 +217,7 @@ func (us *Set) HoldParts(messages map[proto.MessageID]bool) error {
 	if us.held = make(map[uint64]bool); len(messages) == 0 {
 		return nil
 	}
-	return us.Scan(store.RowLarge, func(key, row []byte) error {
+	return us.Store.Scan(store.RowLarge, func(key, row []byte) error {
 		l, _, err := ParseLargeRow(row)
 		if upload, _ := store.KeyPart(key, 0); messages[l.ID] {
 			us.held[upload] = true
@@ -232,20 +232,20 @@ func (us *Set) DropLarge(batch *pebble.Batch, gone []proto.Large) {
 		if us.Topics.KeptUploads[l.Upload] || us.held[l.Upload] {
 			continue
 		}
-		us.Packs.Loosen()
-		_ = batch.DeleteRange(us.Key(store.RowPart, l.Topic, l.Upload), us.Key(store.RowPart, l.Topic, l.Upload+1), nil)
-		_ = batch.Delete(us.Key(store.RowLarge, l.Upload), nil)
+		us.Store.Packs.Loosen()
+		_ = batch.DeleteRange(us.Store.Key(store.RowPart, l.Topic, l.Upload), us.Store.Key(store.RowPart, l.Topic, l.Upload+1), nil)
+		_ = batch.Delete(us.Store.Key(store.RowLarge, l.Upload), nil)
 	}
 }
 
 // LoadPart reads one part of a large message. It takes the locks itself. A message that has expired gives errs.MessageNotFound.
 func (us *Set) LoadPart(l proto.Large, number uint32) (data []byte, err error) {
-	if err := us.Err(); err != nil {
+	if err := us.Store.Err(); err != nil {
 		return nil, err
 	}
-	us.DBMu.RLock()
-	defer us.DBMu.RUnlock()
-	defer us.RecoverCorruption(&err)
+	us.Store.DBMu.RLock()
+	defer us.Store.DBMu.RUnlock()
+	defer us.Store.RecoverCorruption(&err)
 	if number >= l.Parts {
 		return nil, errs.New(errs.BadRequest, "part %d of %d", number, l.Parts)
 	}
@@ -269,7 +269,7 @@ func (us *Set) LoadPart(l proto.Large, number uint32) (data []byte, err error) {
 // readPart reads a stored part, or returns nil if there is none. With disk it bypasses the caches.
 func (us *Set) readPart(topic, upload uint64, number uint32, disk bool) ([]byte, error) {
 	lookup := func() (at pack.Place, err error) {
-		_, err = us.Get(us.Key(store.RowPart, topic, upload, uint64(number)), func(row []byte) (err error) {
+		_, err = us.Store.Get(us.Store.Key(store.RowPart, topic, upload, uint64(number)), func(row []byte) (err error) {
 			_, at, err = ParsePart(row)
 			return err
 		})
@@ -279,7 +279,7 @@ func (us *Set) readPart(topic, upload uint64, number uint32, disk bool) ([]byte,
 	if err != nil || at.Length == 0 {
 		return nil, err
 	}
-	stored, err := us.ReadPack(integrity.PayloadID{Topic: topic, Base: upload, IsPart: true, Part: number}, at, disk, lookup)
+	stored, err := us.Store.ReadPack(integrity.PayloadID{Topic: topic, Base: upload, IsPart: true, Part: number}, at, disk, lookup)
 	if stored == nil || err != nil {
 		return nil, err
 	}
@@ -324,10 +324,10 @@ func parseUpload(id uint64, row []byte) (*Upload, error) {
 // dead letter, a later checkpoint checks again.
 func (us *Set) ExpireParts(batch *pebble.Batch, topic, upload uint64, upto int64) {
 	if us.Topics.KeptUploads[upload] || us.held[upload] {
-		us.Put(batch, nil, store.RowLargeExpiry, keptRecheckTick(upto), topic, upload)
+		us.Store.Put(batch, nil, store.RowLargeExpiry, keptRecheckTick(upto), topic, upload)
 		return
 	}
-	from, to := us.Key(store.RowPart, topic, upload), us.Key(store.RowPart, topic, upload+1)
+	from, to := us.Store.Key(store.RowPart, topic, upload), us.Store.Key(store.RowPart, topic, upload+1)
 	_ = batch.DeleteRange(from, to, nil)
 }
 
@@ -356,12 +356,12 @@ func (us *Set) ReadUpload(id uint64, size int64) ([]byte, error) {
 
 // LoadUpload returns the first size bytes of an upload without a topic, like ReadUpload, but takes the locks itself.
 func (us *Set) LoadUpload(id uint64, size int64) (contents []byte, err error) {
-	us.DBMu.RLock()
-	defer us.DBMu.RUnlock()
-	if err := us.Err(); err != nil {
+	us.Store.DBMu.RLock()
+	defer us.Store.DBMu.RUnlock()
+	if err := us.Store.Err(); err != nil {
 		return nil, err
 	}
-	defer us.RecoverCorruption(&err)
+	defer us.Store.RecoverCorruption(&err)
 	if contents, err = us.ReadUpload(id, size); err == nil && int64(len(contents)) != size {
 		err = errs.Of(errs.UploadNotFound)
 	}
@@ -379,8 +379,8 @@ func (us *Set) ShareUpload(source *Set, id uint64) {
 
 // AddInMemory stores body as an upload in a script's private state, for a large XADD that runs there.
 func (us *Set) AddInMemory(body []byte) *proto.Large {
-	us.Incarnations++
-	u := &Upload{ID: us.Incarnations, Bytes: int64(len(body))}
+	us.Store.Incarnations++
+	u := &Upload{ID: us.Store.Incarnations, Bytes: int64(len(body))}
 	for data := range slices.Chunk(body, limits.PartBytes) {
 		us.NewParts = append(us.NewParts, Part{Upload: u.ID, Number: u.Parts, Data: data})
 		u.Parts++
@@ -407,7 +407,7 @@ func (us *Set) SumParts(l *proto.Large) (bytes int64, crc uint32, err error) {
 
 // PartOf reads a part of a large message while applying.
 func (us *Set) PartOf(topic, upload uint64, number uint32) (data []byte, err error) {
-	defer us.RecoverCorruption(&err)
+	defer us.Store.RecoverCorruption(&err)
 	for i := range us.NewParts {
 		if p := &us.NewParts[i]; p.Topic == topic && p.Upload == upload && p.Number == number {
 			return p.Data, nil
@@ -426,7 +426,7 @@ func AddPart(l *pack.Lifetimes, at pack.Place) {
 
 // EachPart visits the rows of all parts.
 func (us *Set) EachPart(visit func(key []byte, index uint64, at pack.Place) error) error {
-	return us.Scan(store.RowPart, func(key, row []byte) error {
+	return us.Store.Scan(store.RowPart, func(key, row []byte) error {
 		index, at, err := ParsePart(row)
 		if err != nil {
 			return err

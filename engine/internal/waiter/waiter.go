@@ -16,8 +16,8 @@ import (
 // TryWait reports whether a receive would find nothing at now and can wait as a long poll. If so, it calls register and marks the
 // groups as awaited, so that Effects reports the next deliverable message. With a nil register it only checks.
 func TryWait(gs *group.Set, r *proto.Receive, now proto.Stamp, register func()) (parked bool, err error) {
-	defer gs.RecoverPageFault(&err)
-	if err := gs.Err(); err != nil {
+	defer gs.Store.RecoverPageFault(&err)
+	if err := gs.Store.Err(); err != nil {
 		return false, err
 	}
 	if ok, err := canWait(gs, r, r.Topic, now); !ok || err != nil {
@@ -60,13 +60,13 @@ func canWait(gs *group.Set, r *proto.Receive, topic string, now proto.Stamp) (bo
 		}
 	}
 	held := g.Tracked()
-	if gs.Level >= feature.Level3 {
+	if gs.Store.Level >= feature.Level3 {
 		held = g.Inflight()
 	}
 	if proto.ProbeOf(r).Claim == nil && !r.Park && held >= gs.UnackedLimit(g) {
 		return false, nil // do not wait: the group is at its limit of unacknowledged messages, and Apply returns that error
 	}
-	at := max(now.Cluster, gs.Stamp.Cluster)
+	at := max(now.Cluster, gs.Store.Stamp.Cluster)
 	if proto.ProbeOf(r).Claim != nil {
 		return claimsNothing(gs, g, proto.ProbeOf(r).Claim, at), nil
 	}
@@ -113,16 +113,16 @@ func claimsNothing(gs *group.Set, g *group.Group, c *proto.StreamAutoClaim, now 
 
 // NextDue returns the next cluster time at which a message of the group becomes deliverable or one of its leases ends.
 func NextDue(gs *group.Set, topic, groupName string) (cluster int64, ok bool) {
-	defer gs.RecoverPageFault(nil)
+	defer gs.Store.RecoverPageFault(nil)
 	t := gs.Topics.ByName[topic]
 	if t == nil || group.Of(t).ByName[groupName] == nil {
 		return 0, false
 	}
 	g := group.Of(t).ByName[groupName]
-	g.Fold(gs.Stamp.Cluster, math.MaxInt)
-	at, err := nextEvent(gs, g, gs.Stamp.Cluster, false)
+	g.Fold(gs.Store.Stamp.Cluster, math.MaxInt)
+	at, err := nextEvent(gs, g, gs.Store.Stamp.Cluster, false)
 	if err != nil {
-		gs.Fail(err)
+		gs.Store.Fail(err)
 		return 0, false
 	}
 	g.ExpectWakeUp(at)
@@ -132,13 +132,13 @@ func NextDue(gs *group.Set, topic, groupName string) (cluster int64, ok bool) {
 // Add records that long polls on this node wait for the group and deployment.
 func Add(gs *group.Set, g *group.Group, deployment string) {
 	gs.AddWaiter(g, deployment)
-	if gs.Applying {
+	if gs.Store.Applying {
 		gs.RecheckWaiters(g)
 	} else {
-		g.Fold(gs.Stamp.Cluster, math.MaxInt)
-		at, err := nextEvent(gs, g, gs.Stamp.Cluster, false)
+		g.Fold(gs.Store.Stamp.Cluster, math.MaxInt)
+		at, err := nextEvent(gs, g, gs.Store.Stamp.Cluster, false)
 		if err != nil {
-			gs.Fail(err)
+			gs.Store.Fail(err)
 			return
 		}
 		gs.RecheckWaitersAt(g, at)
@@ -211,10 +211,10 @@ func nextTimer(gs *group.Set, g *group.Group, now int64, apply bool) (int64, err
 
 // ReportDeliverable adds to Effects the groups whose long polls on this node can now be served, and those whose next due time has moved earlier.
 func ReportDeliverable(gs *group.Set) error {
-	if gs.Effects == nil {
+	if gs.Store.Effects == nil {
 		return nil
 	}
-	now := gs.Stamp.Cluster
+	now := gs.Store.Stamp.Cluster
 	for _, g := range gs.GroupsToRecheck() {
 		if !g.HasWaiters() {
 			continue
@@ -230,7 +230,7 @@ func ReportDeliverable(gs *group.Set) error {
 				return err
 			}
 			if ok {
-				gs.Effects.Deliverable = g.AppendRefs(gs.Effects.Deliverable, d)
+				gs.Store.Effects.Deliverable = g.AppendRefs(gs.Store.Effects.Deliverable, d)
 			}
 		}
 		at, err := nextEvent(gs, g, now, true)
