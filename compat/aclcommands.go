@@ -10,6 +10,8 @@ import (
 
 	"tercet.dev/tercet/compat/acl"
 	"tercet.dev/tercet/compat/command"
+	"tercet.dev/tercet/compat/internal/argv"
+	"tercet.dev/tercet/compat/internal/render"
 	"tercet.dev/tercet/compat/resp"
 )
 
@@ -69,7 +71,7 @@ func cmdACLLog(c *conn, a [][]byte) {
 		}
 		limit = max(n, 0)
 	} else if len(a) > 3 {
-		c.w.Error(subcommandSyntax(a))
+		c.w.Error(render.SubcommandSyntax(a))
 		return
 	}
 	l.mu.Lock()
@@ -78,7 +80,7 @@ func cmdACLLog(c *conn, a [][]byte) {
 	c.w.Array(n)
 	now := time.Now()
 	for _, e := range l.entries[:n] {
-		writeMap(&c.w,
+		render.Map(&c.w,
 			"count", e.count,
 			"reason", e.reason,
 			"context", e.context,
@@ -118,8 +120,8 @@ func cmdACLGetUser(c *conn, a [][]byte) {
 		return
 	}
 	own, selectors := u.Permissions()
-	writeMap(w,
-		"flags", func() { writeStringSet(w, u.Flags()) },
+	render.Map(w,
+		"flags", func() { render.StringSet(w, u.Flags()) },
 		"passwords", u.Passwords(),
 		"commands", own.Commands,
 		"keys", own.Keys,
@@ -127,7 +129,7 @@ func cmdACLGetUser(c *conn, a [][]byte) {
 		"selectors", func() {
 			w.Array(len(selectors))
 			for _, s := range selectors {
-				writeMap(w, "commands", s.Commands, "keys", s.Keys, "channels", s.Channels)
+				render.Map(w, "commands", s.Commands, "keys", s.Keys, "channels", s.Channels)
 			}
 		})
 }
@@ -166,7 +168,7 @@ func cmdACLSetUser(c *conn, a [][]byte) {
 		c.w.Error("ERR Usernames can't contain spaces or null characters")
 		return
 	}
-	rules := strs(a[3:])
+	rules := argv.Strings(a[3:])
 	for _, rule := range rules {
 		if !validRule(rule) {
 			c.w.Error("ERR Error in ACL SETUSER modifier '" + rule + "': Syntax error")
@@ -196,7 +198,7 @@ func cmdACLSetUser(c *conn, a [][]byte) {
 		}
 	})
 	if err != nil {
-		c.w.Error(errorText(err))
+		c.w.Error(render.ErrorText(err))
 		return
 	}
 	c.logAudit("acl|setuser", strconv.Quote(name)) // omit the rules, which may contain passwords
@@ -224,7 +226,7 @@ func cmdACLDelUser(c *conn, a [][]byte) {
 			}
 			cancel()
 			if err != nil {
-				c.w.Error(errorText(err))
+				c.w.Error(render.ErrorText(err))
 				return
 			}
 			if gone {
@@ -238,11 +240,11 @@ func cmdACLDelUser(c *conn, a [][]byte) {
 
 func cmdACLCat(c *conn, a [][]byte) {
 	if len(a) > 3 {
-		c.w.Error(subcommandSyntax(a))
+		c.w.Error(render.SubcommandSyntax(a))
 		return
 	}
 	if len(a) == 2 {
-		writeStrings(&c.w, command.Categories())
+		render.Strings(&c.w, command.Categories())
 		return
 	}
 	ids, ok := command.InCategory(lower(a[2]))
@@ -266,7 +268,7 @@ func cmdACLGenPass(c *conn, a [][]byte) {
 		}
 		bits = n
 	} else if len(a) > 3 {
-		c.w.Error(subcommandSyntax(a))
+		c.w.Error(render.SubcommandSyntax(a))
 		return
 	}
 	digits := int(bits+3) / 4

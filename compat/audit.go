@@ -8,22 +8,9 @@ import (
 	"time"
 
 	"tercet.dev/tercet/compat/command"
+	"tercet.dev/tercet/compat/internal/argv"
+	"tercet.dev/tercet/compat/internal/operation"
 	"tercet.dev/tercet/engine"
-)
-
-// auditing says when a command writes an audit line to the node's log, like changes under /v1. Commands are audited if they change
-// configuration or destroy stream data.
-type auditing uint8
-
-const (
-	notAudited auditing = iota
-	// audited commands are always logged.
-	audited
-	// auditedOnStreams commands are logged only if they delete, replace or expire a stream.
-	auditedOnStreams
-	// auditedRateLimited commands are logged at most once per auditEvery for each user, command and stream, because some clients trim with
-	// every XADD.
-	auditedRateLimited
 )
 
 // auditEvery is the minimum interval between rate-limited audit lines for one user, command and key. auditKeysMax limits how many such
@@ -33,11 +20,8 @@ const (
 	auditKeysMax = 1024
 )
 
-// An audit line shows at most auditArguments arguments of auditBytes each.
-const (
-	auditArguments = 32
-	auditBytes     = 128
-)
+// auditBytes is how much of an argument an audit line shows.
+const auditBytes = 128
 
 // audits holds the time of each recent rate-limited audit line.
 type audits struct {
@@ -52,7 +36,7 @@ func (l *audits) due(user, command string, key []byte) bool {
 	now := time.Now()
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if at, ok := l.at[auditKey{user, command, view(key)}]; ok && now.Sub(at) < auditEvery {
+	if at, ok := l.at[auditKey{user, command, argv.View(key)}]; ok && now.Sub(at) < auditEvery {
 		return false
 	}
 	if l.at == nil || len(l.at) >= auditKeysMax {
@@ -63,9 +47,9 @@ func (l *audits) due(user, command string, key []byte) bool {
 }
 
 // audit logs a validated command before it runs.
-func (c *conn) audit(spec *command.Spec, args [][]byte, how auditing) {
+func (c *conn) audit(spec *command.Spec, args [][]byte, how operation.Auditing) {
 	if handlers[spec.ID].call != nil {
-		if keys := keyArgs(spec, args); c.namesStream(keys) { // log only the keys, never the values
+		if keys := argv.Keys(spec, args); c.namesStream(keys) { // log only the keys, never the values
 			c.logAudit(spec.Name, quoteArguments(keys))
 		}
 		return
@@ -85,11 +69,11 @@ func (c *conn) audit(spec *command.Spec, args [][]byte, how auditing) {
 		}
 	}
 	switch how {
-	case auditedOnStreams:
+	case operation.AuditedOnStreams:
 		if !c.namesStream(removedKeys(spec.Name, args)) {
 			return
 		}
-	case auditedRateLimited:
+	case operation.AuditedRateLimited:
 		if !c.s.audits.due(c.user.Name, spec.Name, args[0]) {
 			return
 		}
@@ -97,15 +81,8 @@ func (c *conn) audit(spec *command.Spec, args [][]byte, how auditing) {
 	c.logAudit(spec.Name, quoteArguments(args))
 }
 
-func keyArgs(spec *command.Spec, args [][]byte) (keys [][]byte) {
-	for _, u := range spec.Keys(nil, args) {
-		keys = append(keys, args[u.Index])
-	}
-	return keys
-}
-
 func quoteArguments(args [][]byte) string {
-	words := make([]string, 0, min(len(args), auditArguments))
+	words := make([]string, 0, min(len(args), operation.AuditArguments))
 	for _, a := range args[:cap(words)] {
 		words = append(words, strconv.Quote(string(a[:min(len(a), auditBytes)])))
 	}

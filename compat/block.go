@@ -6,6 +6,7 @@ import (
 	"os"
 	"time"
 
+	"tercet.dev/tercet/compat/internal/operation"
 	"tercet.dev/tercet/compat/resp"
 	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/internal/errs"
@@ -241,9 +242,9 @@ func (c *conn) awaitOutcome(b *wait, received <-chan struct{}, ended ending) {
 }
 
 // readBlocking answers XREAD BLOCK.
-func (c *conn) readBlocking(op *operation) {
+func (c *conn) readBlocking(op *operation.Op) {
 	defer c.emit()
-	q := *op.query
+	q := *op.Query
 	a, err := c.read(&q)
 	if err != nil || a.Stream.HasEntries() {
 		c.formatAnswer(&a, err, op)
@@ -256,7 +257,7 @@ func (c *conn) readBlocking(op *operation) {
 			p.ID, p.New, p.Tail = a.Stream.Reads[i].From, false, false
 		}
 	}
-	c.await(op.block, waitSlice, func(_, waiting context.Context, slice time.Duration) (o outcome) {
+	c.await(op.Block, waitSlice, func(_, waiting context.Context, slice time.Duration) (o outcome) {
 		q := q
 		q.Wait = slice
 		if o.answer, o.err = c.s.backend.Query(waiting, q); waiting.Err() != nil {
@@ -276,25 +277,25 @@ func (c *conn) readBlocking(op *operation) {
 }
 
 // readGroup answers XREADGROUP BLOCK with new entries.
-func (c *conn) readGroup(op *operation) {
+func (c *conn) readGroup(op *operation.Op) {
 	defer c.emit()
 	slice := waitSlice
-	cmd := encode(op)
+	cmd := op.Encode()
 	var claim []byte
-	if op.group.Claim {
+	if op.Group.Claim {
 		// No event signals that a pending entry has been idle long enough for CLAIM, so poll for that.
 		claim = cmd
-		plain := *op.group
+		plain := *op.Group
 		// The blocking read runs without CLAIM. A non-zero ClaimIdle keeps the idle times and delivery counts in its reply.
 		plain.Claim, plain.ClaimIdle = false, max(plain.ClaimIdle, 1)
 		cmd = plain.AppendTo(nil)
-		slice = min(max(time.Duration(op.group.ClaimIdle)*time.Millisecond, claimEveryMin), claimEveryMax)
+		slice = min(max(time.Duration(op.Group.ClaimIdle)*time.Millisecond, claimEveryMin), claimEveryMax)
 	}
 	begun := time.Now()
 	gave := func(r *raft.Reply) bool {
 		return r.Code != errs.OK || r.Stream != nil && hasEntries(r.Stream.Reads)
 	}
-	c.await(op.block, slice, func(ctx, waiting context.Context, slice time.Duration) (o outcome) {
+	c.await(op.Block, slice, func(ctx, waiting context.Context, slice time.Duration) (o outcome) {
 		if claim != nil {
 			if o.reply, o.err = c.s.backend.Propose(ctx, raft.Proposal{Command: claim}); o.err != nil || gave(&o.reply) && o.reply.Code != errs.UnsettledLimit {
 				return o
@@ -304,7 +305,7 @@ func (c *conn) readGroup(op *operation) {
 		if o.err == nil && o.reply.Code == errs.UnsettledLimit {
 			// The group reached its limit of unacknowledged entries at some point during the wait. Read again, and report that error only
 			// if it still applies.
-			if o.reply = (raft.Reply{}); waiting.Err() == nil && (claim == nil || op.block > 0 && time.Since(begun) >= op.block) {
+			if o.reply = (raft.Reply{}); waiting.Err() == nil && (claim == nil || op.Block > 0 && time.Since(begun) >= op.Block) {
 				o.reply, o.err = c.s.backend.Propose(ctx, raft.Proposal{Command: cmd})
 			}
 		}

@@ -6,6 +6,7 @@ import (
 	"testing"
 	"time"
 
+	"tercet.dev/tercet/compat/internal/render"
 	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/raft"
@@ -39,7 +40,7 @@ func (b *stoppedBackend) Propose(ctx context.Context, p raft.Proposal) (raft.Rep
 // TestEndedWaitIsTold: a blocked XREADGROUP whose waiting is ended tells what it was given, or that this is not known; never
 // that there was nothing while entries are pending.
 func TestEndedWaitIsTold(t *testing.T) {
-	const given, unknown = "*1|*2|$1|k|*1|*2|$3|1-1|*2|$1|f|$1|v", "-" + errUnknownOutcome
+	const given, unknown = "*1|*2|$1|k|*1|*2|$3|1-1|*2|$1|f|$1|v", "-" + render.ErrUnknownOutcome
 	for _, silent := range []bool{false, true} {
 		want := map[bool]string{false: given, true: unknown}[silent]
 		b := &stoppedBackend{fakeBackend: newFake(), waiting: make(chan struct{}, 1), silent: silent}

@@ -36,14 +36,3 @@ func TestLargeRepliesStayIntact(t *testing.T) {
 		t.Error("the slow client's reply is damaged")
 	}
 }
-
-func TestGrowReplyKeepsContents(t *testing.T) {
-	for _, pooled := range []int{outFree, 2 * outFree, 3 * outFree, 16 * outFree} {
-		recycleReply([]byte(strings.Repeat("x", pooled)))
-		const n = 2 * outFree
-		b := growReply([]byte("head"), n)
-		if room := cap(b) - len(b); string(b) != "head" || room < n || room > 2*n {
-			t.Errorf("after recycling %d bytes: %.20q with room for %d", pooled, b, room)
-		}
-	}
-}

@@ -3,6 +3,8 @@ package compat
 import (
 	"context"
 
+	"tercet.dev/tercet/compat/internal/operation"
+	"tercet.dev/tercet/compat/internal/render"
 	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/feature"
@@ -17,13 +19,13 @@ import (
 const inlineBytesMax = limits.EntryBytesMax - 4<<10
 
 // submitBulk uploads a key command that does not fit in a log entry, then submits the command that applies it.
-func (c *conn) submitBulk(op *operation) {
-	cmd, st, err := c.stageBulk(encode(op))
+func (c *conn) submitBulk(op *operation.Op) {
+	cmd, st, err := c.stageBulk(op.Encode())
 	if err != nil {
-		c.replyError(errorText(err))
+		c.replyError(render.ErrorText(err))
 		return
 	}
-	c.submit(cmd, op.format, st, c.replyRoom(op))
+	c.submit(cmd, op.Format, st, c.replyRoom(op))
 }
 
 // stageBulk uploads an oversized encoded command in parts, and returns the small command that makes the engine apply the upload. After an

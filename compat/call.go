@@ -4,6 +4,9 @@ import (
 	"fmt"
 	"slices"
 
+	"tercet.dev/tercet/compat/internal/argv"
+	"tercet.dev/tercet/compat/internal/operation"
+	"tercet.dev/tercet/compat/internal/render"
 	"tercet.dev/tercet/compat/resp"
 	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/internal/codec"
@@ -14,36 +17,36 @@ import (
 // callHandler returns the handler for a data command that package internal/kv implements. The handler passes the raw arguments to the
 // engine, which executes the command and returns the reply.
 func callHandler(cmd *kv.Command) handler {
-	h := handler{call: cmd, build: func(c *conn, a [][]byte) (operation, bool) {
+	h := handler{call: cmd, build: func(c *conn, a [][]byte) (operation.Op, bool) {
 		if cmd.Name == "move" && c.s.databases() == 1 {
 			return c.fail("ERR MOVE is not allowed in cluster mode or with --upstream")
 		}
 		return c.callOperation(cmd, a), true
 	}}
 	if cmd.Overwrites {
-		h.audit = auditedOnStreams
+		h.audit = operation.AuditedOnStreams
 	}
 	return h
 }
 
-func (c *conn) callOperation(cmd *kv.Command, a [][]byte) operation {
-	op := operation{call: cmd, format: formatCall, block: noBlock}
+func (c *conn) callOperation(cmd *kv.Command, a [][]byte) operation.Op {
+	op := operation.Op{Call: cmd, Format: formatCall, Block: operation.NoBlock}
 	for _, arg := range a {
-		op.size += len(arg) + 4
+		op.Size += len(arg) + 4
 	}
 	args := slices.Clone(a)
 	args[0] = []byte(cmd.Name)
 	if cmd.Writes() {
-		op.command = &engine.Call{DB: c.db, Args: args}
+		op.Command = &engine.Call{DB: c.db, Args: args}
 	} else {
-		op.query = &engine.Query{Kind: engine.QueryCall, DB: c.db, Stream: &engine.StreamQuery{Keys: strs(args)}}
+		op.Query = &engine.Query{Kind: engine.QueryCall, DB: c.db, Stream: &engine.StreamQuery{Keys: argv.Strings(args)}}
 	}
 	return op
 }
 
 // rowOperation builds an operation that runs the internal/kv implementation of the named command, for commands such as SET that this
 // package also implements. a[key] is the command's only key; its database prefix is removed.
-func (c *conn) rowOperation(name string, a [][]byte, key int) operation {
+func (c *conn) rowOperation(name string, a [][]byte, key int) operation.Op {
 	a = slices.Clone(a)
 	_, a[key] = kv.Split(a[key])
 	return c.callOperation(kv.Lookup([]byte(name)), a)
@@ -51,11 +54,11 @@ func (c *conn) rowOperation(name string, a [][]byte, key int) operation {
 
 // rowOr returns the operation builder for a subcommand with a key, such as OBJECT ENCODING. From feature level 3 on, the builder uses the
 // internal/kv command called name; below that level it calls build.
-func rowOr(name string, build func(*conn, [][]byte) (operation, bool)) func(*conn, [][]byte) (operation, bool) {
-	return func(c *conn, a [][]byte) (operation, bool) {
+func rowOr(name string, build func(*conn, [][]byte) (operation.Op, bool)) func(*conn, [][]byte) (operation.Op, bool) {
+	return func(c *conn, a [][]byte) (operation.Op, bool) {
 		switch ok, err := c.hasLevel(kv.FirstLevel); {
 		case err != nil:
-			return c.fail(errorText(err))
+			return c.fail(render.ErrorText(err))
 		case ok:
 			return c.rowOperation(name, a, 2), true
 		}
@@ -67,7 +70,7 @@ func rowOr(name string, build func(*conn, [][]byte) (operation, bool)) func(*con
 func (c *conn) needLevel(name string, level uint32) string {
 	switch ok, err := c.hasLevel(level); {
 	case err != nil:
-		return errorText(err)
+		return render.ErrorText(err)
 	case !ok:
 		return fmt.Sprintf("ERR '%s' needs feature level %d: upgrade all nodes, then run tercet cluster finalize", name, level)
 	}
@@ -110,7 +113,7 @@ func formatCall(w *resp.Buffer, r *engine.Result, a *engine.Answer) {
 		w.Error("ERR the reply would be too large, so the command had no effect: ask for less at a time")
 		return
 	case r.Code != errs.OK:
-		w.Error(codeText(r.Code))
+		w.Error(render.CodeText(r.Code))
 		return
 	case a != nil && a.Stream != nil:
 		encoded = a.Stream.Value
@@ -128,7 +131,7 @@ func writeReply(w *resp.Buffer, encoded []byte) {
 	r, before := codec.Reader{Rest: encoded}, len(w.B)
 	if writeValueFrom(w, &r, 0); r.Err() != nil {
 		w.B = w.B[:before]
-		w.Error(errUnknownOutcome)
+		w.Error(render.ErrUnknownOutcome)
 	}
 }
 
@@ -147,7 +150,7 @@ func writeValueFrom(w *resp.Buffer, r *codec.Reader, depth int) {
 	case kv.TypeBool:
 		w.Bool(v.Int != 0)
 	case kv.TypeStatus:
-		w.Simple(view(v.Bytes))
+		w.Simple(argv.View(v.Bytes))
 	case kv.TypeError:
 		w.Error(string(v.Bytes))
 	case kv.TypeBulk:

@@ -6,6 +6,8 @@ import (
 	"testing"
 
 	"tercet.dev/tercet/compat/command"
+	"tercet.dev/tercet/compat/internal/argv"
+	"tercet.dev/tercet/compat/internal/render"
 	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/kv"
@@ -40,8 +42,8 @@ func TestTableCommands(t *testing.T) {
 			{"FLUSHALL", "+OK"},
 			{"XADD s 1-1 f v", "$3|1-1"},
 			{"SETNX s 1", ":0"},
-			{"INCR s", "-" + errWrongType},
-			{"STRLEN s", "-" + errWrongType},
+			{"INCR s", "-" + render.ErrWrongType},
+			{"STRLEN s", "-" + render.ErrWrongType},
 			{"setnx k 10", ":1"},
 			{"SETNX k 20", ":0"},
 			{"SetEx k 0 1", "-ERR invalid expire time in 'setex' command"},
@@ -52,7 +54,7 @@ func TestTableCommands(t *testing.T) {
 			{"MGET k s none", "*3|$2|42|$-1|$-1"},
 			{"GETSET k 9223372036854775807", "$2|42"},
 			{"INCR k", "-ERR increment or decrement would overflow"},
-			{"DECRBY k 01", "-" + errNotInteger},
+			{"DECRBY k 01", "-" + argv.ErrNotInteger},
 			{"STRLEN k", ":19"},
 			{"APPEND k xy", ":21"},
 			{"INCR", "-ERR wrong number of arguments for 'incr' command"},
@@ -61,7 +63,7 @@ func TestTableCommands(t *testing.T) {
 			{"MGET n", "+QUEUED"},
 			{"INCR s", "+QUEUED"},
 			{"DECRBY n 5", "+QUEUED"},
-			{"EXEC", "*4|:1|*1|$1|1|-" + errWrongType + "|:-4"},
+			{"EXEC", "*4|:1|*1|$1|1|-" + render.ErrWrongType + "|:-4"},
 			{"WATCH n", "+OK"},
 			{"INCR n", ":-3"},
 			{"MULTI", "+OK"},

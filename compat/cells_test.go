@@ -5,6 +5,7 @@ import (
 	"testing"
 	"time"
 
+	"tercet.dev/tercet/compat/internal/render"
 	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/seal"
@@ -30,7 +31,7 @@ func TestSealedTopic(t *testing.T) {
 	blocked.blockOn(s, 1, "XREAD BLOCK 0 STREAMS t $")
 	propose(raise("t"), errs.OK)
 	propose(raise("absent"), errs.OK)
-	moved := "-" + codeText(errs.Moved)
+	moved := "-" + render.CodeText(errs.Moved)
 	blocked.wantReply("a blocked XREAD", moved)
 
 	var refused [][2]string

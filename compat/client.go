@@ -5,6 +5,7 @@ import (
 	"encoding/hex"
 	"slices"
 
+	"tercet.dev/tercet/compat/internal/argv"
 	"tercet.dev/tercet/internal/limits"
 )
 
@@ -124,7 +125,7 @@ func cmdClientSetInfo(c *conn, a [][]byte) {
 		return
 	}
 	if !validName(a[3]) {
-		c.w.Error("ERR " + clip(option, 128) + " cannot contain spaces, newlines or special characters.")
+		c.w.Error("ERR " + argv.Clip(option, 128) + " cannot contain spaces, newlines or special characters.")
 		return
 	}
 	c.desc.set(func(d *description) {

@@ -14,6 +14,7 @@ import (
 
 	"tercet.dev/tercet/compat/command"
 	"tercet.dev/tercet/compat/internal/peers"
+	"tercet.dev/tercet/compat/internal/render"
 	"tercet.dev/tercet/compat/resp"
 	"tercet.dev/tercet/internal/codec"
 	"tercet.dev/tercet/internal/descriptors"
@@ -279,7 +280,7 @@ func cmdClientUnblock(c *conn, a [][]byte) {
 		}
 	}
 	if len(a) > 4 {
-		c.w.Error(subcommandSyntax(a))
+		c.w.Error(render.SubcommandSyntax(a))
 		return
 	}
 	n, ok := c.integer(a[2])

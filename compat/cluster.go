@@ -13,6 +13,7 @@ import (
 	"strings"
 
 	"tercet.dev/tercet/compat/command"
+	"tercet.dev/tercet/compat/internal/render"
 	"tercet.dev/tercet/compat/resp"
 	"tercet.dev/tercet/raft"
 )
@@ -195,7 +196,7 @@ func cmdClusterShards(c *conn, _ [][]byte) {
 		if n.online {
 			health = "online"
 		}
-		writeMap(&c.w,
+		render.Map(&c.w,
 			"id", n.id,
 			portName, port,
 			"ip", n.host,
@@ -294,7 +295,7 @@ func cmdClusterCountKeys(c *conn, a [][]byte) {
 	}
 	n := int64(0)
 	if err := c.slotKeys(slot, func(string) bool { n++; return true }); err != nil {
-		c.w.Error(errorText(err))
+		c.w.Error(render.ErrorText(err))
 		return
 	}
 	c.w.Int(n)
@@ -313,11 +314,11 @@ func cmdClusterGetKeys(c *conn, a [][]byte) {
 	var keys []string
 	if limit > 0 {
 		if err := c.slotKeys(slot, func(k string) bool { keys = append(keys, k); return int64(len(keys)) < limit }); err != nil {
-			c.w.Error(errorText(err))
+			c.w.Error(render.ErrorText(err))
 			return
 		}
 	}
-	writeStrings(&c.w, keys)
+	render.Strings(&c.w, keys)
 }
 
 // cmdClusterRefused rejects the subcommands that would change membership, leadership or slot assignment.

@@ -6,6 +6,7 @@ import (
 
 	"tercet.dev/tercet/compat/acl"
 	"tercet.dev/tercet/compat/command"
+	"tercet.dev/tercet/compat/internal/render"
 	"tercet.dev/tercet/compat/resp"
 )
 
@@ -50,7 +51,7 @@ func writeSpec(w *resp.Buffer, s *command.Spec) {
 	w.Int(int64(s.Last))
 	w.Int(int64(s.Step))
 	writeFlags(w, strings.Fields(s.Categories), "@")
-	writeStringSet(w, strings.Fields(s.Tips))
+	render.StringSet(w, strings.Fields(s.Tips))
 	writeKeySpecs(w, s)
 	if len(s.Subcommands) == 0 {
 		w.Set(0)
@@ -80,7 +81,7 @@ func writeKeySpecs(w *resp.Buffer, s *command.Spec) {
 			begin = searchStep("unknown")
 			find = begin
 		}
-		writeMap(w,
+		render.Map(w,
 			"flags", func() { writeFlags(w, strings.Fields(flags), "") },
 			"begin_search", begin,
 			"find_keys", find)
@@ -89,7 +90,7 @@ func writeKeySpecs(w *resp.Buffer, s *command.Spec) {
 
 // keySearch returns the two steps of a command's key specification number i: where the search for keys begins, and how it finds them from
 // there. final is set for the command's last specification.
-func keySearch(s *command.Spec, i int, final bool) (begin, find mapReply) {
+func keySearch(s *command.Spec, i int, final bool) (begin, find render.Pairs) {
 	if s.NumKeys != 0 && final {
 		return searchStep("index", "index", s.NumKeys), searchStep("keynum", "keynumidx", 0, "firstkey", 1, "keystep", 1+s.NumKeysSkip)
 	}
@@ -111,8 +112,8 @@ func keySearch(s *command.Spec, i int, final bool) (begin, find mapReply) {
 }
 
 // searchStep returns the begin_search or find_keys part of a key specification. spec alternates names and values.
-func searchStep(kind string, spec ...any) mapReply {
-	return mapReply{"type", kind, "spec", mapReply(spec)}
+func searchStep(kind string, spec ...any) render.Pairs {
+	return render.Pairs{"type", kind, "spec", render.Pairs(spec)}
 }
 
 func cmdCommandDocs(c *conn, a [][]byte) {
@@ -125,13 +126,13 @@ func cmdCommandDocs(c *conn, a [][]byte) {
 			}
 		}
 	}
-	writeMap(&c.w, commandDocs(&c.w, specs)...)
+	render.Map(&c.w, commandDocs(&c.w, specs)...)
 }
 
 // commandDocs returns the COMMAND DOCS entries of the commands, by name. They must be written to w.
-func commandDocs(w *resp.Buffer, specs []*command.Spec) (all mapReply) {
+func commandDocs(w *resp.Buffer, specs []*command.Spec) (all render.Pairs) {
 	for _, s := range specs {
-		docs := mapReply{"summary", s.Summary, "since", s.Since, "group", s.Group}
+		docs := render.Pairs{"summary", s.Summary, "since", s.Since, "group", s.Group}
 		if len(s.Syntax) > 0 {
 			docs = append(docs, "arguments", func() { writeArguments(w, s.Syntax) })
 		}
@@ -149,9 +150,9 @@ func writeArguments(w *resp.Buffer, syntax []string) {
 	for _, text := range syntax {
 		if inner, optional := strings.CutPrefix(text, "["); optional {
 			flags := func() { writeFlags(w, []string{"optional"}, "") }
-			writeMap(w, "flags", flags, "name", strings.TrimSuffix(inner, "]"), "type", "string")
+			render.Map(w, "flags", flags, "name", strings.TrimSuffix(inner, "]"), "type", "string")
 		} else {
-			writeMap(w, "name", text, "type", "string")
+			render.Map(w, "name", text, "type", "string")
 		}
 	}
 }
@@ -183,7 +184,7 @@ func cmdCommandList(c *conn, a [][]byte) {
 			}
 		}
 	}
-	writeStrings(&c.w, names)
+	render.Strings(&c.w, names)
 }
 
 // keysOf returns the keys of the command in a, or writes an error.

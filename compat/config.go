@@ -8,6 +8,8 @@ import (
 	"time"
 
 	"tercet.dev/tercet/compat/acl"
+	"tercet.dev/tercet/compat/internal/argv"
+	"tercet.dev/tercet/compat/internal/render"
 	"tercet.dev/tercet/compat/resp"
 )
 
@@ -49,20 +51,20 @@ func (s *Server) configuration(c *conn) [][2]string {
 }
 
 func cmdConfigGet(c *conn, a [][]byte) {
-	var found mapReply
+	var found render.Pairs
 	for _, kv := range c.s.configuration(c) {
 		for _, pattern := range a[2:] {
 			if acl.Match(lower(pattern), kv[0]) {
 				if is(pattern, kv[0]) {
 					// As in Valkey, a parameter requested by its exact name is returned in the letter case that the client used.
-					kv[0] = clip(pattern, len(kv[0]))
+					kv[0] = argv.Clip(pattern, len(kv[0]))
 				}
 				found = append(found, kv[0], kv[1])
 				break
 			}
 		}
 	}
-	writeMap(&c.w, found...)
+	render.Map(&c.w, found...)
 }
 
 func cmdConfigSet(c *conn, a [][]byte) {
@@ -72,7 +74,7 @@ func cmdConfigSet(c *conn, a [][]byte) {
 	}
 	for _, kv := range c.s.configuration(c) {
 		if is(a[2], kv[0]) {
-			c.w.Error("ERR CONFIG SET failed (possibly related to argument '" + clip(a[2], 128) + "') - can't set immutable config")
+			c.w.Error("ERR CONFIG SET failed (possibly related to argument '" + argv.Clip(a[2], 128) + "') - can't set immutable config")
 			return
 		}
 	}

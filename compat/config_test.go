@@ -3,6 +3,8 @@ package compat
 import (
 	"strings"
 	"testing"
+
+	"tercet.dev/tercet/compat/internal/render"
 )
 
 func TestConfigResetStat(t *testing.T) {
@@ -11,7 +13,7 @@ func TestConfigResetStat(t *testing.T) {
 	c.want("SET gone 1 PX 1", "+OK")
 	waitFor(t, "the key to expire", func() bool { return c.do("SET", "k", "v") == "+OK" && s.backend.Keyspace().Expired == 1 })
 	c.raw("XADD k * f v\r\nCONFIG RESETSTAT\r\n")
-	if got := c.reply() + c.reply(); got != "-"+errWrongType+"+OK" {
+	if got := c.reply() + c.reply(); got != "-"+render.ErrWrongType+"+OK" {
 		t.Fatal(got)
 	}
 	info := c.do("INFO", "stats", "errorstats")

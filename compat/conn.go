@@ -16,6 +16,7 @@ import (
 	"tercet.dev/tercet/compat/internal/cmdstats"
 	"tercet.dev/tercet/compat/internal/monitor"
 	"tercet.dev/tercet/compat/internal/proxy"
+	"tercet.dev/tercet/compat/internal/render"
 	"tercet.dev/tercet/compat/resp"
 	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/internal/limits"
@@ -152,7 +153,7 @@ type conn struct {
 }
 
 // outFree is the amount of buffered output that is not charged to the memory budget.
-const outFree = 16 << 10
+const outFree = render.IdleBytesMax
 
 func newConn(s *Server, nc net.Conn) *conn {
 	c := &conn{s: s, nc: nc, since: time.Now(), wake: make(chan struct{}, 1), done: make(chan struct{}), readEnd: make(chan struct{})}

@@ -9,6 +9,7 @@ import (
 
 	"tercet.dev/tercet/compat/command"
 	"tercet.dev/tercet/compat/internal/cmdstats"
+	"tercet.dev/tercet/compat/internal/operation"
 	"tercet.dev/tercet/compat/resp"
 	"tercet.dev/tercet/engine"
 )
@@ -47,12 +48,12 @@ func (s *Server) ran(spec *command.Spec) *cmdstats.Command {
 }
 
 // countLookups makes a read count its keyspace hits and misses when its reply is written.
-func (s *Server) countLookups(op *operation) {
-	if op.query == nil {
+func (s *Server) countLookups(op *operation.Op) {
+	if op.Query == nil {
 		return
 	}
-	kind, format := op.query.Kind, op.format
-	op.format = func(w *resp.Buffer, r *engine.Result, a *engine.Answer) {
+	kind, format := op.Query.Kind, op.Format
+	op.Format = func(w *resp.Buffer, r *engine.Result, a *engine.Answer) {
 		if a != nil && a.Stream != nil {
 			s.stats.Answered(kind, a.Stream)
 		}

@@ -1,17 +1,15 @@
 package compat
 
 import (
-	"slices"
-
 	"tercet.dev/tercet/compat/command"
+	"tercet.dev/tercet/compat/internal/argv"
+	"tercet.dev/tercet/compat/internal/operation"
 	"tercet.dev/tercet/compat/resp"
 	"tercet.dev/tercet/internal/kv"
 )
 
 // Commands implemented in internal/kv pass the selected database number to the engine in a field. For all other commands, the number is
 // encoded as a prefix of each key; see kv.Qualify.
-
-const errDBRange = "ERR DB index is out of range"
 
 func cmdSelect(c *conn, a [][]byte) {
 	db, text := c.parseSelect(a)
@@ -28,7 +26,7 @@ func (c *conn) parseSelect(a [][]byte) (db uint8, text string) {
 	n, ok := resp.ParseInt(a[1])
 	switch {
 	case !ok:
-		return 0, errNotInteger
+		return 0, argv.ErrNotInteger
 	case n == 0:
 		return 0, ""
 	case c.s.opts.Cluster:
@@ -49,7 +47,7 @@ func (s *Server) databases() int64 {
 func (c *conn) checkDB(name string, db int64) string {
 	switch {
 	case db < 0 || db >= c.s.databases():
-		return errDBRange
+		return argv.ErrDBRange
 	case db == 0:
 		return ""
 	}
@@ -63,22 +61,13 @@ func (c *conn) selectDB(db uint8) {
 
 // build parses a command into an engine operation on the selected database. If the arguments are invalid, it writes the error reply and
 // returns false.
-func (c *conn) build(spec *command.Spec, args [][]byte) (operation, bool) {
+func (c *conn) build(spec *command.Spec, args [][]byte) (operation.Op, bool) {
 	h := &handlers[spec.ID]
 	if h.call != nil {
 		return h.build(c, args)
 	}
-	cloned := false
 	c.keyUses = spec.Keys(c.keyUses[:0], args)
-	for _, u := range c.keyUses {
-		if key := args[u.Index]; c.db != 0 || kv.Qualified(key) {
-			if !cloned {
-				args, cloned = slices.Clone(args), true
-			}
-			args[u.Index] = []byte(c.qualify(key))
-		}
-	}
-	return h.build(c, args)
+	return h.build(c, argv.Qualify(c.db, args, c.keyUses))
 }
 
 // qualify returns the engine's name for a key of the selected database.
@@ -90,10 +79,4 @@ func (c *conn) qualifyAll(keys [][]byte) []string {
 		names[i] = c.qualify(key)
 	}
 	return names
-}
-
-// plainKey strips the database prefix from a qualified name.
-func plainKey(name string) string {
-	_, key := kv.Split(name)
-	return key
 }

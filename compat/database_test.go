@@ -6,6 +6,7 @@ import (
 	"strings"
 	"testing"
 
+	"tercet.dev/tercet/compat/internal/argv"
 	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/kv"
@@ -16,8 +17,8 @@ func TestDatabases(t *testing.T) {
 	s, addr := nodeServer(t)
 	c, other := dial(t, addr), dial(t, addr)
 	c.check([][2]string{
-		{"SELECT 16", "-" + errDBRange},
-		{"SELECT -1", "-" + errDBRange},
+		{"SELECT 16", "-" + argv.ErrDBRange},
+		{"SELECT -1", "-" + argv.ErrDBRange},
 		{"SET k zero", "+OK"},
 		{"SELECT 15", "+OK"},
 		{"GET k", "$-1"},
@@ -37,7 +38,7 @@ func TestDatabases(t *testing.T) {
 		{"SCAN 0 COUNT 100 MATCH k", "*2|$1|0|*1|$1|k"},
 		{"COPY h h DB 1", ":1"},
 		{"COPY h h DB 15", "-ERR source and destination objects are the same"},
-		{"COPY h h DB 16", "-" + errDBRange},
+		{"COPY h h DB 16", "-" + argv.ErrDBRange},
 		{"OBJECT ENCODING h", "$8|listpack"},
 		{"SET s a", "+OK"},
 		{"SET s b IFEQ a", "+OK"},
@@ -65,7 +66,7 @@ func TestDatabases(t *testing.T) {
 		{"SELECT 0", "+QUEUED"},
 		{"MGET k", "+QUEUED"},
 		{"SELECT 99", "+QUEUED"},
-		{"EXEC", "*4|$3|one|+OK|*1|$4|zero|-" + errDBRange},
+		{"EXEC", "*4|$3|one|+OK|*1|$4|zero|-" + argv.ErrDBRange},
 		{"WATCH k", "+OK"},
 		{"APPEND k !", ":5"},
 		{"MULTI", "+OK"},
@@ -140,7 +141,7 @@ func TestMovableKeysAndTracking(t *testing.T) {
 		{"ZUNIONSTORE shared 1 q:a", denied},
 		{"ZUNIONSTORE q:d 2 q:a other", denied},
 		{"LMPOP 2 q:a shared LEFT", denied},
-		{"LMPOP 99999999999 q:a LEFT", "-" + errSyntax},
+		{"LMPOP 99999999999 q:a LEFT", "-" + argv.ErrSyntax},
 		{"SORT q:a STORE other", denied},
 		{"SORT q:a BY other:*", denied},
 		{"BLPOP q:a 0", "-NOPERM User u has no permissions to run the 'blpop' command"},

@@ -7,6 +7,7 @@ import (
 	"strings"
 	"testing"
 
+	"tercet.dev/tercet/compat/internal/render"
 	"tercet.dev/tercet/internal/kv"
 	"tercet.dev/tercet/internal/kv/kvtest"
 	"tercet.dev/tercet/internal/testenv"
@@ -181,7 +182,7 @@ func TestDifferentialData(t *testing.T) {
 			g := dataGenerator{generator{r: r}, kvtest.Generator{Rand: r, Large: one%5 == 0, Old: program == "redis-server"}}
 			steps, v3, difference := g.sequence(500), one%2 == 1, ""
 			// A machine that stands still for seconds makes a node time out, which is no reply to compare.
-			for try := 0; try == 0 || try < 20 && (strings.Contains(difference, errUnknownOutcome) || strings.Contains(difference, "CLUSTERDOWN")); try++ {
+			for try := 0; try == 0 || try < 20 && (strings.Contains(difference, render.ErrUnknownOutcome) || strings.Contains(difference, "CLUSTERDOWN")); try++ {
 				difference = compareData(t, dialPeer(t, addrs[one%3], v3), dialPeer(t, server, v3), steps, []int{1, 7, 50}[one/2%3])
 			}
 			if difference != "" {

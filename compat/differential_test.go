@@ -12,6 +12,7 @@ import (
 	"testing"
 	"time"
 
+	"tercet.dev/tercet/compat/internal/render"
 	"tercet.dev/tercet/internal/redistest"
 	"tercet.dev/tercet/internal/resptest"
 	"tercet.dev/tercet/internal/testenv"
@@ -990,7 +991,7 @@ func TestDifferential(t *testing.T) {
 		at, us, them := compare(t, ours, theirs, steps, pipeline)
 		// A machine that stands still for seconds makes the node say so: that is no answer to a command.
 		for range 20 {
-			if !strings.Contains(us, errUnknownOutcome) && !strings.Contains(us, "CLUSTERDOWN") {
+			if !strings.Contains(us, render.ErrUnknownOutcome) && !strings.Contains(us, "CLUSTERDOWN") {
 				break
 			}
 			at, us, them = compare(t, ours, theirs, steps, pipeline)

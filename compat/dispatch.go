@@ -1,42 +1,18 @@
 package compat
 
 import (
-	"bytes"
 	"strings"
 	"time"
 
 	"tercet.dev/tercet/compat/command"
+	"tercet.dev/tercet/compat/internal/argv"
+	"tercet.dev/tercet/compat/internal/operation"
+	"tercet.dev/tercet/compat/internal/render"
 	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/internal/kv"
 	"tercet.dev/tercet/internal/limits"
 	"tercet.dev/tercet/raft"
 )
-
-// operation is what a command asks of the engine: a command or a query.
-type operation struct {
-	command engine.Command
-	query   *engine.Query
-	format  formatFunc
-	// call is the command's table entry if package internal/kv implements it.
-	call *kv.Command
-	// block is how long a read that finds no entries waits for some: negative for not at all, 0 for no limit.
-	block time.Duration
-	// group is set for a blocking XREADGROUP that asks only for new entries (ID ">").
-	group *engine.StreamReadGroup
-	// runs is set for an XADD or XACK that may be merged with adjacent ones into one command.
-	runs bool
-	// polls is set for XREADGROUP and XAUTOCLAIM, which often find no entries. Outside a pipeline they are proposed synchronously, so that
-	// the leader can answer an empty result without writing a log entry.
-	polls bool
-	// paged is set for an XREADGROUP or XCLAIM that may take several commands. The client's later
-	// commands wait for it.
-	paged bool
-	// size is an estimate of the encoded command's size in bytes.
-	size int
-}
-
-// noBlock is the blocking timeout of an operation that does not wait.
-const noBlock = time.Duration(-1)
 
 func (c *conn) dispatch(args [][]byte) {
 	s := c.s
@@ -63,14 +39,14 @@ func (c *conn) dispatch(args [][]byte) {
 			return
 		}
 		s.metrics.unknown(string(args[0]))
-		c.reject(spec, unknownCommand(args))
+		c.reject(spec, render.UnknownCommand(args))
 		return
 	case c.sentinelOnly && !onSentinelPort(spec):
-		c.reject(nil, unknownCommand(args))
+		c.reject(nil, render.UnknownCommand(args))
 		return
 	case badSub:
 		s.metrics.unknown(spec.Name + "|" + string(args[1]))
-		c.reject(spec, "ERR unknown subcommand '"+clip(args[1], 128)+"'. Try "+strings.ToUpper(spec.Name)+" HELP.")
+		c.reject(spec, "ERR unknown subcommand '"+argv.Clip(args[1], 128)+"'. Try "+strings.ToUpper(spec.Name)+" HELP.")
 		return
 	case !spec.Arguments(len(args)):
 		c.reject(spec, wrongArguments(spec))
@@ -104,7 +80,7 @@ func (c *conn) dispatch(args [][]byte) {
 		return
 	}
 	if c.subs != nil && !c.w.V3 && c.subs.count() > 0 && !allowedWhileSubscribed(spec) {
-		c.reject(spec, subscribedOnly(spec.Name))
+		c.reject(spec, render.SubscribedOnly(spec.Name))
 		return
 	}
 	if call := handlers[spec.ID].call; call != nil {
@@ -155,52 +131,52 @@ func (c *conn) run(spec *command.Spec, args [][]byte) {
 		c.emit()
 		return
 	}
-	if h.audit != notAudited && op.command != nil { // a nil command means invalid arguments, so there is no change to audit
+	if h.audit != operation.NotAudited && op.Command != nil { // a nil command means invalid arguments, so there is no change to audit
 		c.audit(spec, args, h.audit)
 	}
-	blocks = op.group != nil || op.query != nil && op.block >= 0 || op.call != nil && op.call.Awaits != kv.KindNone
+	blocks = op.Group != nil || op.Query != nil && op.Block >= 0 || op.Call != nil && op.Call.Awaits != kv.KindNone
 	c.s.countLookups(&op)
 	c.execute(spec, args, &op)
 }
 
 // execute submits a write or runs a query, blocking if the operation asks for that.
-func (c *conn) execute(spec *command.Spec, args [][]byte, op *operation) {
+func (c *conn) execute(spec *command.Spec, args [][]byte, op *operation.Op) {
 	switch {
-	case op.group != nil:
+	case op.Group != nil:
 		c.runBlocking(spec, args, op, c.readGroup)
-	case op.call != nil && op.call.Awaits != kv.KindNone:
+	case op.Call != nil && op.Call.Awaits != kv.KindNone:
 		c.runBlocking(spec, args, op, c.pop)
-	case op.command == &c.add && op.size > limits.FieldsBytesMax:
+	case op.Command == &c.add && op.Size > limits.FieldsBytesMax:
 		c.submitLarge(op)
-	case op.runs:
-		if ack, ok := op.command.(*engine.StreamAck); ok {
-			c.submitAck(ack, op.size)
+	case op.Runs:
+		if ack, ok := op.Command.(*engine.StreamAck); ok {
+			c.submitAck(ack, op.Size)
 		} else {
-			c.submitAdd(&c.add, op.size)
+			c.submitAdd(&c.add, op.Size)
 		}
-	case op.polls && c.r.Buffered() == 0 && !c.hasInFlight():
+	case op.Polls && c.r.Buffered() == 0 && !c.hasInFlight():
 		c.poll(op)
-	case op.paged:
+	case op.Paged:
 		if c.settle() {
-			reply, err := c.propose(encode(op), nil)
+			reply, err := c.propose(op.Encode(), nil)
 			c.formatDelivery(op, &reply.Result, err)
 			c.emit()
 		}
-	case op.command != nil:
-		c.beforeRemoval(op.command)
+	case op.Command != nil:
+		c.beforeRemoval(op.Command)
 		c.writes.Add(1)
-		if op.size > inlineBytesMax && uploadable(op.command) {
+		if op.Size > inlineBytesMax && uploadable(op.Command) {
 			c.submitBulk(op)
 			return
 		}
-		c.submit(encode(op), op.format, nil, c.replyRoom(op))
-	case op.block >= 0:
+		c.submit(op.Encode(), op.Format, nil, c.replyRoom(op))
+	case op.Block >= 0:
 		c.runBlocking(spec, args, op, c.readBlocking)
 	case !c.tracking.on && !c.readsStale() && !unbounded(op) && c.hasInFlight():
 		c.submitRead(op)
 	default:
 		c.trackReads(queued{spec, args})
-		a, err := c.readWith(op.query, c.readRun.add())
+		a, err := c.readWith(op.Query, c.readRun.add())
 		c.formatAnswer(&a, err, op)
 		c.emit()
 	}
@@ -208,8 +184,8 @@ func (c *conn) execute(spec *command.Spec, args [][]byte, op *operation) {
 
 // unbounded reports whether a read may return a whole collection. Such a read in a pipeline waits for the earlier commands instead of going
 // through the Raft log, whose replies are limited to a few MiB.
-func unbounded(op *operation) bool {
-	return op.call != nil && op.call.LargeReply && strings.Contains(op.call.Categories, "slow")
+func unbounded(op *operation.Op) bool {
+	return op.Call != nil && op.Call.LargeReply && strings.Contains(op.Call.Categories, "slow")
 }
 
 // beforeRemoval must be called before submitting a write. If the write deletes values, it waits for any GET in flight, because the GET may
@@ -230,21 +206,21 @@ func (c *conn) beforeRemoval(cmd engine.Command) {
 
 // poll runs an XREADGROUP or XAUTOCLAIM synchronously, which needs no log entry if the command finds no entries. The client must have no
 // other command in flight.
-func (c *conn) poll(op *operation) {
+func (c *conn) poll(op *operation.Op) {
 	ctx, cancel := c.requestContext()
 	defer cancel()
-	reply, err := c.s.backend.Propose(ctx, raft.Proposal{Command: encode(op)})
+	reply, err := c.s.backend.Propose(ctx, raft.Proposal{Command: op.Encode()})
 	c.noteWrite(&reply, err)
 	c.formatDelivery(op, &reply.Result, err)
 	c.emit()
 }
 
 // formatDelivery is formatResult for a command that delivers stream entries.
-func (c *conn) formatDelivery(op *operation, r *engine.Result, err error) {
+func (c *conn) formatDelivery(op *operation.Op, r *engine.Result, err error) {
 	if err == nil {
-		err = c.deliver(op.command, r)
+		err = c.deliver(op.Command, r)
 	}
-	c.formatResult(op.format, r, err)
+	c.formatResult(op.Format, r, err)
 }
 
 // largeRepliesInFlight limits how many of a client's in-flight commands may return stream entries. Each such reply can be 4 MiB, and stays
@@ -253,11 +229,11 @@ const largeRepliesInFlight = 16
 
 // replyRoom returns how many bytes of the client's pipeline limit (Limits.PipelineBytes) to reserve for an operation's reply: 0 unless the
 // reply can be large.
-func (c *conn) replyRoom(op *operation) int {
-	gives := op.call != nil && op.call.LargeReply
-	switch cmd := op.command.(type) {
+func (c *conn) replyRoom(op *operation.Op) int {
+	gives := op.Call != nil && op.Call.LargeReply
+	switch cmd := op.Command.(type) {
 	case nil:
-		switch op.query.Kind {
+		switch op.Query.Kind {
 		case engine.QueryStreamRange, engine.QueryStreamRead, engine.QueryStreamInfo, engine.QueryStreamParked, engine.QueryPendingRange, engine.QueryScan, engine.QueryString:
 			gives = true
 		}
@@ -270,10 +246,6 @@ func (c *conn) replyRoom(op *operation) int {
 		return 0
 	}
 	return c.s.limits.PipelineBytes / (largeRepliesInFlight + 1)
-}
-
-func encode(op *operation) []byte {
-	return op.command.AppendTo(make([]byte, 0, op.size+64))
 }
 
 // reject replies with an error to a command that has not run. An open transaction will then fail at EXEC.
@@ -293,24 +265,6 @@ func wrongArguments(spec *command.Spec) string {
 	return "ERR wrong number of arguments for '" + spec.Name + "' command"
 }
 
-// unknownCommand formats the error exactly as Valkey does, because client libraries match parts of it.
-func unknownCommand(args [][]byte) string {
-	var b strings.Builder
-	for _, a := range args[1:] {
-		if b.Len() >= 128 {
-			break
-		}
-		b.WriteString("'" + clip(a, 128-b.Len()) + "' ")
-	}
-	return "ERR unknown command '" + clip(args[0], 128) + "', with args beginning with: " + b.String()
-}
-
-// clip returns at most n bytes of b, stopping at a NUL byte.
-func clip(b []byte, n int) string {
-	b, _, _ = bytes.Cut(b, []byte{0})
-	return string(b[:min(n, len(b))])
-}
-
 // isCrossProtocol recognises the first words of HTTP requests.
 func isCrossProtocol(name []byte) bool {
 	return is(name, "post") || is(name, "host:")
@@ -322,9 +276,4 @@ func allowedWhileSubscribed(spec *command.Spec) bool {
 		return true
 	}
 	return false
-}
-
-// subscribedOnly returns the error for a command that a subscribed RESP2 client may not send.
-func subscribedOnly(name string) string {
-	return "ERR Can't execute '" + strings.ReplaceAll(name, "|", " ") + "': only (P|S)SUBSCRIBE / (P|S)UNSUBSCRIBE / PING / QUIT / RESET are allowed in this context"
 }

@@ -2,21 +2,13 @@ package compat
 
 import (
 	"slices"
-	"strings"
 
+	"tercet.dev/tercet/compat/internal/render"
 	"tercet.dev/tercet/internal/settings"
 )
 
 func help(lines ...string) func(c *conn, a [][]byte) {
-	return func(c *conn, a [][]byte) {
-		name := strings.ToUpper(string(a[0]))
-		all := append([]string{name + " <subcommand> [<arg> [value] [opt] ...]. Subcommands are:"}, lines...)
-		all = append(all, "HELP", "    Print this help.")
-		c.w.Array(len(all))
-		for _, l := range all {
-			c.w.Simple(l)
-		}
-	}
+	return func(c *conn, a [][]byte) { render.Help(&c.w, a[0], lines) }
 }
 
 var (

@@ -9,6 +9,7 @@ import (
 	"strings"
 	"time"
 
+	"tercet.dev/tercet/compat/internal/render"
 	"tercet.dev/tercet/compat/resp"
 	"tercet.dev/tercet/raft"
 )
@@ -313,7 +314,7 @@ func cmdRole(c *conn, _ [][]byte) {
 	if c.sentinelOnly {
 		c.w.Array(2)
 		c.w.String("sentinel")
-		writeStrings(&c.w, c.s.sentinel.Configured)
+		render.Strings(&c.w, c.s.sentinel.Configured)
 		return
 	}
 	st := c.s.backend.Status()
@@ -339,7 +340,7 @@ func cmdRole(c *conn, _ [][]byte) {
 	c.w.Array(len(others))
 	for _, n := range others {
 		host, port := c.addressOf(&n, st.ID)
-		writeStrings(&c.w, []string{host, port, strconv.FormatUint(n.MatchIndex, 10)})
+		render.Strings(&c.w, []string{host, port, strconv.FormatUint(n.MatchIndex, 10)})
 	}
 }
 
@@ -351,7 +352,7 @@ func cmdEmpty(c *conn, _ [][]byte) { c.w.Array(0) }
 
 func cmdSlowlogGet(c *conn, a [][]byte) {
 	if len(a) > 3 {
-		c.w.Error(subcommandSyntax(a))
+		c.w.Error(render.SubcommandSyntax(a))
 		return
 	}
 	if len(a) > 2 {

@@ -4,40 +4,24 @@ import (
 	"math"
 	"time"
 
+	"tercet.dev/tercet/compat/internal/argv"
+	"tercet.dev/tercet/compat/internal/operation"
+	"tercet.dev/tercet/compat/internal/render"
 	"tercet.dev/tercet/compat/resp"
 	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/internal/kv"
 )
 
-func strs(list [][]byte) []string {
-	out := make([]string, len(list))
-	for i, b := range list {
-		out[i] = string(b)
-	}
-	return out
-}
-
-func buildDel(_ *conn, a [][]byte) (operation, bool) {
+func buildDel(_ *conn, a [][]byte) (operation.Op, bool) {
 	size := 0
 	for _, k := range a[1:] {
 		size += len(k) + 4
 	}
-	return operation{command: &engine.KeyDelete{Keys: strs(a[1:])}, format: formatCount, size: size}, true
+	return operation.Op{Command: &engine.KeyDelete{Keys: argv.Strings(a[1:])}, Format: render.Count, Size: size}, true
 }
 
-func keysQuery(keys []string, format func(w *resp.Buffer, keys []engine.KeyInfo)) operation {
-	return operation{
-		query: &engine.Query{Kind: engine.QueryKeys, Stream: &engine.StreamQuery{Keys: keys}}, block: noBlock,
-		format: func(w *resp.Buffer, r *engine.Result, a *engine.Answer) {
-			if !failed(w, r) {
-				format(w, a.Stream.Keys)
-			}
-		},
-	}
-}
-
-func buildExists(_ *conn, a [][]byte) (operation, bool) {
-	return keysQuery(strs(a[1:]), func(w *resp.Buffer, keys []engine.KeyInfo) {
+func buildExists(_ *conn, a [][]byte) (operation.Op, bool) {
+	return operation.KeysQuery(argv.Strings(a[1:]), func(w *resp.Buffer, keys []engine.KeyInfo) {
 		n := int64(0)
 		for i := range keys {
 			if keys[i].Type != engine.KeyNone {
@@ -48,16 +32,16 @@ func buildExists(_ *conn, a [][]byte) (operation, bool) {
 	}), true
 }
 
-func buildType(_ *conn, a [][]byte) (operation, bool) {
-	return keysQuery(strs(a[1:2]), func(w *resp.Buffer, keys []engine.KeyInfo) {
+func buildType(_ *conn, a [][]byte) (operation.Op, bool) {
+	return operation.KeysQuery(argv.Strings(a[1:2]), func(w *resp.Buffer, keys []engine.KeyInfo) {
 		w.Simple(keys[0].Type.String())
 	}), true
 }
 
 // buildTTL returns the builder for TTL, PTTL, EXPIRETIME or PEXPIRETIME.
-func buildTTL(absolute, seconds bool) func(c *conn, a [][]byte) (operation, bool) {
-	return func(_ *conn, a [][]byte) (operation, bool) {
-		return keysQuery(strs(a[1:2]), func(w *resp.Buffer, keys []engine.KeyInfo) {
+func buildTTL(absolute, seconds bool) func(c *conn, a [][]byte) (operation.Op, bool) {
+	return func(_ *conn, a [][]byte) (operation.Op, bool) {
+		return operation.KeysQuery(argv.Strings(a[1:2]), func(w *resp.Buffer, keys []engine.KeyInfo) {
 			k := &keys[0]
 			n := k.TTL
 			if absolute {
@@ -93,8 +77,8 @@ func deadline(n int64, absolute, seconds bool) (engine.Deadline, bool) {
 	return engine.Deadline{Set: true, Absolute: absolute, Ms: n}, true
 }
 
-func buildExpire(name string, absolute, seconds bool) func(c *conn, a [][]byte) (operation, bool) {
-	return func(c *conn, a [][]byte) (operation, bool) {
+func buildExpire(name string, absolute, seconds bool) func(c *conn, a [][]byte) (operation.Op, bool) {
+	return func(c *conn, a [][]byte) (operation.Op, bool) {
 		var nx, xx, gt, lt bool
 		for _, opt := range a[3:] {
 			switch lower(opt) {
@@ -118,7 +102,7 @@ func buildExpire(name string, absolute, seconds bool) func(c *conn, a [][]byte) 
 		}
 		n, ok := c.integer(a[2])
 		if !ok {
-			return operation{}, false
+			return operation.Op{}, false
 		}
 		cmd := &engine.KeyExpire{Key: string(a[1])}
 		if cmd.By, ok = deadline(n, absolute, seconds); !ok {
@@ -137,25 +121,25 @@ func buildExpire(name string, absolute, seconds bool) func(c *conn, a [][]byte) 
 		case lt:
 			cmd.When = engine.IfLess
 		}
-		return operation{command: cmd, format: formatCountOrZero, size: len(a[1])}, true
+		return operation.Op{Command: cmd, Format: render.CountOrZero, Size: len(a[1])}, true
 	}
 }
 
-func buildPersist(_ *conn, a [][]byte) (operation, bool) {
-	return operation{command: &engine.KeyExpire{Key: string(a[1])}, format: formatCountOrZero, size: len(a[1])}, true
+func buildPersist(_ *conn, a [][]byte) (operation.Op, bool) {
+	return operation.Op{Command: &engine.KeyExpire{Key: string(a[1])}, Format: render.CountOrZero, Size: len(a[1])}, true
 }
 
-func buildRename(keep bool) func(c *conn, a [][]byte) (operation, bool) {
-	format := formatOK
+func buildRename(keep bool) func(c *conn, a [][]byte) (operation.Op, bool) {
+	format := render.OK
 	if keep {
-		format = formatCount
+		format = render.Count
 	}
-	return func(_ *conn, a [][]byte) (operation, bool) {
-		return operation{command: &engine.KeyRename{From: string(a[1]), To: string(a[2]), KeepTarget: keep}, format: format, size: len(a[1]) + len(a[2])}, true
+	return func(_ *conn, a [][]byte) (operation.Op, bool) {
+		return operation.Op{Command: &engine.KeyRename{From: string(a[1]), To: string(a[2]), KeepTarget: keep}, Format: format, Size: len(a[1]) + len(a[2])}, true
 	}
 }
 
-func buildCopy(c *conn, a [][]byte) (operation, bool) {
+func buildCopy(c *conn, a [][]byte) (operation.Op, bool) {
 	cmd := &engine.KeyCopy{From: string(a[1]), To: string(a[2])}
 	for i := 3; i < len(a); i++ {
 		switch {
@@ -165,25 +149,25 @@ func buildCopy(c *conn, a [][]byte) (operation, bool) {
 			i++
 			n, ok := c.integer(a[i])
 			if !ok {
-				return operation{}, false
+				return operation.Op{}, false
 			}
 			if text := c.checkDB("copy", n); text != "" {
 				return c.fail(text)
 			}
-			cmd.To = kv.Qualify(int(n), plainKey(string(a[2])))
+			cmd.To = kv.Qualify(int(n), argv.PlainKey(string(a[2])))
 		default:
-			return c.fail(errSyntax)
+			return c.fail(argv.ErrSyntax)
 		}
 	}
 	if cmd.From == cmd.To {
 		return c.fail("ERR source and destination objects are the same")
 	}
-	return operation{command: cmd, format: formatCountOrZero, size: len(a[1]) + len(a[2])}, true
+	return operation.Op{Command: cmd, Format: render.CountOrZero, Size: len(a[1]) + len(a[2])}, true
 }
 
-func buildObject(what string) func(c *conn, a [][]byte) (operation, bool) {
-	return func(_ *conn, a [][]byte) (operation, bool) {
-		return keysQuery(strs(a[2:3]), func(w *resp.Buffer, keys []engine.KeyInfo) {
+func buildObject(what string) func(c *conn, a [][]byte) (operation.Op, bool) {
+	return func(_ *conn, a [][]byte) (operation.Op, bool) {
+		return operation.KeysQuery(argv.Strings(a[2:3]), func(w *resp.Buffer, keys []engine.KeyInfo) {
 			switch {
 			case keys[0].Type == engine.KeyNone:
 				w.Null()
@@ -202,11 +186,11 @@ func buildObject(what string) func(c *conn, a [][]byte) (operation, bool) {
 	}
 }
 
-func buildMemoryUsage(c *conn, a [][]byte) (operation, bool) {
+func buildMemoryUsage(c *conn, a [][]byte) (operation.Op, bool) {
 	if len(a) != 3 && (len(a) != 5 || !is(a[3], "samples")) {
-		return c.fail(errSyntax)
+		return c.fail(argv.ErrSyntax)
 	}
-	return keysQuery(strs(a[2:3]), func(w *resp.Buffer, keys []engine.KeyInfo) {
+	return operation.KeysQuery(argv.Strings(a[2:3]), func(w *resp.Buffer, keys []engine.KeyInfo) {
 		if keys[0].Type == engine.KeyNone {
 			w.Null()
 			return
@@ -216,9 +200,9 @@ func buildMemoryUsage(c *conn, a [][]byte) (operation, bool) {
 	}), true
 }
 
-func buildFlush(c *conn, a [][]byte) (operation, bool) {
+func buildFlush(c *conn, a [][]byte) (operation.Op, bool) {
 	if len(a) > 2 || len(a) == 2 && !is(a[1], "async") && !is(a[1], "sync") {
-		return c.fail(errSyntax)
+		return c.fail(argv.ErrSyntax)
 	}
 	if !c.s.opts.FlushAllowed {
 		return c.fail("ERR " + lower(a[0]) + " is not allowed on this node: it was not started with --flush-allowed")
@@ -226,10 +210,10 @@ func buildFlush(c *conn, a [][]byte) (operation, bool) {
 	if is(a[0], "flushdb") {
 		switch databases, err := c.hasLevel(kv.FirstLevel); {
 		case err != nil:
-			return c.fail(errorText(err))
+			return c.fail(render.ErrorText(err))
 		case databases:
 			return c.callOperation(kv.Lookup([]byte("flushdb")), a[:1]), true
 		}
 	}
-	return operation{command: &engine.Flush{}, format: formatOK}, true
+	return operation.Op{Command: &engine.Flush{}, Format: render.OK}, true
 }

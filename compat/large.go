@@ -8,6 +8,8 @@ import (
 	"sync"
 	"time"
 
+	"tercet.dev/tercet/compat/internal/operation"
+	"tercet.dev/tercet/compat/internal/render"
 	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/feature"
@@ -154,28 +156,19 @@ func (st *staging) end(drop bool) {
 }
 
 // submitLarge uploads the entry of an XADD that does not fit in one command, then submits the XADD.
-func (c *conn) submitLarge(op *operation) {
-	st, err := c.stage(op.command.(*engine.StreamAdd))
+func (c *conn) submitLarge(op *operation.Op) {
+	st, err := c.stage(op.Command.(*engine.StreamAdd))
 	if err != nil {
-		c.replyError(errorText(err))
+		c.replyError(render.ErrorText(err))
 		return
 	}
-	c.submit(op.command.AppendTo(nil), op.format, st, 0)
-}
-
-// incomplete returns the large entries whose bodies must be loaded from their stored parts. It omits a message published over HTTP that
-// exceeds XADD's size limit, because the reply shows only that message's size.
-func incomplete(entries []*engine.StreamEntry) []*engine.StreamEntry {
-	return slices.DeleteFunc(entries, func(s *engine.StreamEntry) bool {
-		l := s.Parts().Large
-		return !l.Fields && l.Bytes > limits.StreamEntryBytesMax
-	})
+	c.submit(op.Command.AppendTo(nil), op.Format, st, 0)
 }
 
 // complete loads the bodies of a reply's large entries from their stored parts, after the client has read its earlier replies. The
 // caller must have called settle.
 func (c *conn) complete(entries []*engine.StreamEntry) error {
-	if entries = incomplete(entries); len(entries) == 0 {
+	if entries = render.Unloaded(entries); len(entries) == 0 {
 		return nil
 	}
 	c.mu.Lock()
@@ -189,18 +182,11 @@ func (c *conn) complete(entries []*engine.StreamEntry) error {
 
 // assemble loads the bodies of large entries, and adds their memory to held.
 func (c *conn) assemble(held *int64, entries []*engine.StreamEntry) error {
-	err := c.memory.reserve(held, partBytes(entries))
+	err := c.memory.reserve(held, render.PartBytes(entries))
 	for i := 0; i < len(entries) && err == nil; i++ {
 		err = c.assembleOne(entries[i])
 	}
 	return err
-}
-
-func partBytes(entries []*engine.StreamEntry) (n int64) {
-	for _, s := range entries {
-		n += s.Parts().Large.Bytes
-	}
-	return n
 }
 
 func (c *conn) assembleOne(s *engine.StreamEntry) error {
@@ -228,40 +214,6 @@ func (c *conn) assembleOne(s *engine.StreamEntry) error {
 	return s.SetBody(body)
 }
 
-// entryBytes estimates the memory that entries use, which is more than their size in a reply.
-func entryBytes(list []engine.StreamEntry) (n int) {
-	for i := range list {
-		n += slotBytes
-		for _, f := range list[i].Fields {
-			n += len(f) + fieldBytes
-		}
-	}
-	return n
-}
-
-// fieldBytes is the memory overhead of a field.
-const fieldBytes = 16
-
-func contentBytes(s *engine.StreamResult) (n int) {
-	if s == nil {
-		return 0
-	}
-	for i := range s.Reads {
-		n += entryBytes(s.Reads[i].Entries)
-	}
-	n += entryBytes(s.Entries) + len(s.Value)
-	for i := range s.Exec {
-		n += contentBytes(s.Exec[i].Result.Stream)
-		if a := s.Exec[i].Answer; a != nil && a.Stream != nil {
-			for k := range a.Stream.Reads {
-				n += entryBytes(a.Stream.Reads[k].Entries)
-			}
-			n += len(a.Stream.Value)
-		}
-	}
-	return n
-}
-
 // errLoadTimeout is the error for entries that were delivered to the client but could not be loaded.
 var errLoadTimeout = errs.New(errs.RequestTimeout, "timed out loading large entries; they are pending and can be claimed")
 
@@ -279,13 +231,13 @@ const execRoom = limits.EntryBytesMax - limits.EntryBytesMax/8
 
 // stageExec uploads the XADD entries of a transaction separately, largest first, until none is oversized and the remaining commands fit in
 // one log entry. It returns nil if no upload is needed, or if the caller should upload the whole transaction with stageBulk instead.
-func (c *conn) stageExec(ops []operation) (*staging, error) {
+func (c *conn) stageExec(ops []operation.Op) (*staging, error) {
 	size, added := 0, 0
 	var adds []int
 	for i := range ops {
-		size += ops[i].size + 64
-		if _, ok := ops[i].command.(*engine.StreamAdd); ok {
-			adds, added = append(adds, i), added+ops[i].size
+		size += ops[i].Size + 64
+		if _, ok := ops[i].Command.(*engine.StreamAdd); ok {
+			adds, added = append(adds, i), added+ops[i].Size
 		}
 	}
 	if size > execRoom && (len(adds) == 0 || size-added > execRoom/2) {
@@ -297,14 +249,14 @@ func (c *conn) stageExec(ops []operation) (*staging, error) {
 			return nil, err
 		}
 	}
-	slices.SortStableFunc(adds, func(a, b int) int { return ops[b].size - ops[a].size })
+	slices.SortStableFunc(adds, func(a, b int) int { return ops[b].Size - ops[a].Size })
 	var large []*engine.StreamAdd
 	for _, i := range adds {
-		if size <= execRoom && ops[i].size <= limits.FieldsBytesMax {
+		if size <= execRoom && ops[i].Size <= limits.FieldsBytesMax {
 			break
 		}
-		size -= ops[i].size
-		large = append(large, ops[i].command.(*engine.StreamAdd))
+		size -= ops[i].Size
+		large = append(large, ops[i].Command.(*engine.StreamAdd))
 	}
 	if size > execRoom || len(large) > stagedMax {
 		if bulk, err := c.hasLevel(feature.Level5); bulk || err != nil {

@@ -10,6 +10,7 @@ import (
 	"strings"
 	"testing"
 
+	"tercet.dev/tercet/compat/internal/render"
 	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/limits"
@@ -111,7 +112,7 @@ func TestLargeEntries(t *testing.T) {
 	}
 	c := clients[0]
 	c.want("SET str x", "+OK")
-	c.wantLarge("another type", c.do("XADD", "str", "*", "f", values[0]), "-"+errWrongType)
+	c.wantLarge("another type", c.do("XADD", "str", "*", "f", values[0]), "-"+render.ErrWrongType)
 	c.wantLarge("an ID that is too low", c.do("XADD", "k", "1-1", "f", values[0]), "-ERR The ID specified in XADD is equal or smaller than the target stream top item")
 	c.wantLarge("no stream", c.do("XADD", "none", "NOMKSTREAM", "*", "f", values[0]), "$-1")
 	c.want("EXISTS none", ":0")

@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"tercet.dev/tercet/compat/acl"
+	"tercet.dev/tercet/compat/internal/render"
 )
 
 func cmdHello(c *conn, a [][]byte) {
@@ -65,7 +66,7 @@ func cmdHello(c *conn, a [][]byte) {
 	if !c.sentinelOnly {
 		fields = append(fields, "role", c.s.role())
 	}
-	writeMap(&c.w, append(fields, "modules", []string{}, "availability_zone", c.s.zone)...)
+	render.Map(&c.w, append(fields, "modules", []string{}, "availability_zone", c.s.zone)...)
 }
 
 func cmdAuth(c *conn, a [][]byte) {

@@ -6,6 +6,7 @@ import (
 	"testing"
 	"time"
 
+	"tercet.dev/tercet/compat/internal/render"
 	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/limits"
@@ -59,7 +60,7 @@ func TestPipelineSharesEntries(t *testing.T) {
 	}
 	c.raw("XADD mixed * f v\r\nGET mixed\r\nXRANGE mixed - + COUNT 0\r\nXLEN none\r\n")
 	c.reply()
-	for _, want := range []string{"-" + errWrongType, "*-1", ":0"} {
+	for _, want := range []string{"-" + render.ErrWrongType, "*-1", ":0"} {
 		if got := c.reply(); got != want {
 			t.Errorf("a read behind a write: %s, want %s", got, want)
 		}

@@ -3,6 +3,7 @@ package compat
 import (
 	"slices"
 
+	"tercet.dev/tercet/compat/internal/render"
 	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/limits"
@@ -61,7 +62,7 @@ func (p pager) finish(q *engine.Query, a *engine.Answer) error {
 	if q.Kind == engine.QueryPendingRange {
 		return p.finishPending(*q, a.Stream)
 	}
-	room := limits.TransactionBytesMax - partBytes(incomplete(a.InParts()))
+	room := limits.TransactionBytesMax - render.PartBytes(render.Unloaded(a.InParts()))
 	for i := range a.Stream.Reads {
 		for read := &a.Stream.Reads[i]; read.Cut; {
 			more, err := p.ask(restOf(q, read))
@@ -69,8 +70,8 @@ func (p pager) finish(q *engine.Query, a *engine.Answer) error {
 				return err
 			}
 			page := &more.Stream.Reads[0]
-			size := int64(entryBytes(page.Entries))
-			if room -= size + partBytes(incomplete(more.InParts())); room < 0 {
+			size := int64(render.EntryBytes(page.Entries))
+			if room -= size + render.PartBytes(render.Unloaded(more.InParts())); room < 0 {
 				return nil
 			}
 			if err := p.memory.reserve(p.held, size); err != nil {
@@ -136,7 +137,7 @@ func (c *conn) deliver(cmd engine.Command, r *engine.Result) (unknown error) {
 		if r.Stream == nil {
 			return 0
 		}
-		return int64(contentBytes(r.Stream)) + partBytes(incomplete(r.Stream.InParts()))
+		return int64(render.ContentBytes(r.Stream)) + render.PartBytes(render.Unloaded(r.Stream.InParts()))
 	}
 	room := limits.TransactionBytesMax - size(r)
 	c.awaitLarge()

@@ -4,44 +4,38 @@ import (
 	"math"
 	"strconv"
 	"strings"
-	"unsafe"
 
 	"tercet.dev/tercet/compat/command"
+	"tercet.dev/tercet/compat/internal/argv"
+	"tercet.dev/tercet/compat/internal/operation"
 	"tercet.dev/tercet/compat/resp"
 	"tercet.dev/tercet/engine"
 )
 
-// Valkey's error texts for invalid arguments.
+// Valkey's error texts about streams.
 const (
-	errSyntax        = "ERR syntax error"
-	errNotInteger    = "ERR value is not an integer or out of range"
 	errInvalidID     = "ERR Invalid stream ID specified as stream command argument"
 	errIntervalStart = "ERR invalid start ID for the interval"
 	errIntervalEnd   = "ERR invalid end ID for the interval"
-	errNoKey         = "ERR no such key"
-	errWrongType     = "WRONGTYPE Operation against a key holding the wrong kind of value"
 	errGroupNeedsKey = "ERR The XGROUP subcommand requires the key to exist. Note that for CREATE you may want to use the MKSTREAM option to create an empty stream automatically."
 )
 
 func errNoGroup(key, group string) string {
-	return "NOGROUP No such key '" + plainKey(key) + "' or consumer group '" + group + "'"
+	return "NOGROUP No such key '" + argv.PlainKey(key) + "' or consumer group '" + group + "'"
 }
 
 func errNoGroupOfKey(key, group string) string {
-	return "NOGROUP No such consumer group '" + group + "' for key name '" + plainKey(key) + "'"
+	return "NOGROUP No such consumer group '" + group + "' for key name '" + argv.PlainKey(key) + "'"
 }
 
-// view returns b as a string without copying. It is valid only as long as b, so use it only for values that are encoded at once.
-func view(b []byte) string { return unsafe.String(unsafe.SliceData(b), len(b)) }
-
 // fail writes an error reply and returns the result with which a command builder reports invalid arguments.
-func (c *conn) fail(text string) (operation, bool) {
+func (c *conn) fail(text string) (operation.Op, bool) {
 	c.w.Error(text)
-	return operation{}, false
+	return operation.Op{}, false
 }
 
 // integer reads an integer argument, or writes the error.
-func (c *conn) integer(b []byte) (int64, bool) { return c.integerOr(b, errNotInteger) }
+func (c *conn) integer(b []byte) (int64, bool) { return c.integerOr(b, argv.ErrNotInteger) }
 
 func (c *conn) integerOr(b []byte, text string) (int64, bool) {
 	n, ok := resp.ParseInt(b)
@@ -83,7 +77,7 @@ func parseID(b []byte, missing uint64, extremes bool) (engine.StreamID, bool) {
 	if len(b) > idBytesMax {
 		return engine.StreamID{}, false
 	}
-	s := clip(b, idBytesMax)
+	s := argv.Clip(b, idBytesMax)
 	switch s {
 	case "-":
 		return engine.StreamIDMin, extremes
@@ -185,17 +179,6 @@ func parseBound(b []byte, missing uint64) (id engine.StreamID, open, ok bool) {
 	}
 	id, ok = parseID(b, missing, true)
 	return id, false, ok
-}
-
-func appendID(b []byte, id engine.StreamID) []byte {
-	b = strconv.AppendUint(b, id.Ms, 10)
-	b = append(b, '-')
-	return strconv.AppendUint(b, id.Seq, 10)
-}
-
-func writeID(w *resp.Buffer, id engine.StreamID) {
-	var d [41]byte
-	w.Bulk(appendID(d[:0], id))
 }
 
 func lower(b []byte) string { return command.Lower(b) }

@@ -5,6 +5,7 @@ import (
 	"strings"
 	"testing"
 
+	"tercet.dev/tercet/compat/internal/render"
 	"tercet.dev/tercet/engine"
 )
 
@@ -28,7 +29,7 @@ func FuzzStreamID(f *testing.F) {
 		if !ok {
 			return
 		}
-		text := appendID(nil, id)
+		text := render.AppendID(nil, id)
 		if again, ok := parseID(text, 0, false); !ok || again != id {
 			t.Fatalf("%q is %v, which is written %s and read as %v, %v", b, id, text, again, ok)
 		}

@@ -6,6 +6,8 @@ import (
 	"sync/atomic"
 	"time"
 
+	"tercet.dev/tercet/compat/internal/operation"
+	"tercet.dev/tercet/compat/internal/render"
 	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/kv"
@@ -51,19 +53,19 @@ func (p *blockedPop) reserve(kept context.Context, bytes int64) bool {
 }
 
 // pop runs a blocking command outside a transaction.
-func (c *conn) pop(op *operation) {
+func (c *conn) pop(op *operation.Op) {
 	defer c.emit()
-	call := op.command.(*engine.Call)
+	call := op.Command.(*engine.Call)
 	// Validate the arguments by running the command on an empty keyspace, where it has no other effect.
 	empty := kv.Keyspace{Rows: noRows}
-	if v, err := empty.Run(op.call, call.Args); err != nil {
-		c.w.Error(errorText(err))
+	if v, err := empty.Run(op.Call, call.Args); err != nil {
+		c.w.Error(render.ErrorText(err))
 		return
 	} else if !v.IsNull() {
 		writeReply(&c.w, v.AppendTo(nil))
 		return
 	}
-	_, timeout := op.call.Wait(call.Args)
+	_, timeout := op.Call.Wait(call.Args)
 	if timeout == 0 {
 		timeout = forever
 	}
@@ -77,14 +79,14 @@ func (c *conn) pop(op *operation) {
 	case !done:
 		go c.s.pushBack(p)
 		if ended != clientGone {
-			c.w.Error(errUnknownOutcome)
+			c.w.Error(render.ErrUnknownOutcome)
 		}
 	case p.empty():
 		c.finishWait(ended)
 	default:
 		c.held += p.held
 		c.noteWrite(&p.reply, p.err)
-		formatOutcome(&c.w, formatCall, &p.reply.Result, p.err)
+		render.Outcome(&c.w, formatCall, &p.reply.Result, p.err)
 	}
 }
 

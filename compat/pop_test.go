@@ -6,6 +6,8 @@ import (
 	"strings"
 	"testing"
 
+	"tercet.dev/tercet/compat/internal/argv"
+	"tercet.dev/tercet/compat/internal/render"
 	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/raft"
 	"tercet.dev/tercet/server/servertest"
@@ -67,7 +69,7 @@ func TestBlockingPops(t *testing.T) {
 		c.do("DEL", "k")
 		b.blockOn(s, 1, x.pop)
 		c.check([][2]string{{"MULTI", "+OK"}, {"SET k string", "+QUEUED"}, {"EXEC", "*1|+OK"}})
-		c.want(x.pop, "-"+errWrongType)
+		c.want(x.pop, "-"+render.ErrWrongType)
 		c.check([][2]string{{"MULTI", "+OK"}, {"DEL k", "+QUEUED"}, {x.pop, "+QUEUED"}, {x.push, "+QUEUED"}, {"EXEC", "*3|:1|…"}})
 		b.wantReply(x.pop, x.reply)
 	}
@@ -79,9 +81,9 @@ func TestBlockingPopArguments(t *testing.T) {
 	c.check([][2]string{
 		{"BLPOP k -1", "-ERR timeout is negative"},
 		{"BLPOP k soon", "-ERR timeout is not a float or out of range"},
-		{"BLMOVE k to UP DOWN 0", "-" + errSyntax},
+		{"BLMOVE k to UP DOWN 0", "-" + argv.ErrSyntax},
 		{"BLMPOP 0 0 k LEFT", "-ERR numkeys should be greater than 0"},
-		{"BZMPOP 0 5 k MIN", "-" + errSyntax},
+		{"BZMPOP 0 5 k MIN", "-" + argv.ErrSyntax},
 		{"RPUSH low 1", ":1"},
 		{"RPUSH high 2", ":1"},
 		{"BLPOP none high low 0.0001", "*2|$4|high|$1|2"},
@@ -134,14 +136,14 @@ func TestBlockedPopSurvivesAnotherType(t *testing.T) {
 		c.check([][2]string{
 			{"DEL k", ":0"}, {"DEL k", ":0"}, // the leader checks the types of a new pop's keys between entries
 			{"MULTI", "+OK"}, {x.push, "+QUEUED"}, {"DEL k", "+QUEUED"}, {"SET k string", "+QUEUED"}, {"EXEC", "*3|…"},
-			{x.push, "-" + errWrongType}, {x.pop, "-" + errWrongType}, {"DEL k", ":1"}, {x.push, ":…"},
+			{x.push, "-" + render.ErrWrongType}, {x.pop, "-" + render.ErrWrongType}, {"DEL k", ":1"}, {x.push, ":…"},
 		})
 		b.wantReply(x.pop, x.reply)
 	}
 	c.check([][2]string{{"DEL k", ":…"}, {"SET to string", "+OK"}})
 	b.blockOn(s, 1, "BLMOVE k to LEFT LEFT 0")
 	c.want("RPUSH k a", ":1")
-	b.wantReply("BLMOVE to a string", "-"+errWrongType)
+	b.wantReply("BLMOVE to a string", "-"+render.ErrWrongType)
 }
 
 // parkedOn returns how many commands wait on the leader.

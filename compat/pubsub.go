@@ -9,8 +9,10 @@ import (
 	"time"
 
 	"tercet.dev/tercet/compat/acl"
+	"tercet.dev/tercet/compat/internal/argv"
 	"tercet.dev/tercet/compat/internal/peers"
 	"tercet.dev/tercet/compat/internal/pubsub"
+	"tercet.dev/tercet/compat/internal/render"
 	"tercet.dev/tercet/internal/feature"
 	"tercet.dev/tercet/internal/limits"
 )
@@ -175,7 +177,7 @@ func (c *conn) emitConfirmation() {
 
 func unsubscribe(kind int) func(c *conn, a [][]byte) {
 	return func(c *conn, a [][]byte) {
-		names := strs(a[1:])
+		names := argv.Strings(a[1:])
 		if len(a) == 1 && c.subs != nil {
 			names = slices.Sorted(maps.Keys(c.subs.names[kind]))
 		}
@@ -256,7 +258,7 @@ func publishCommand(shard bool) func(c *conn, a [][]byte) {
 		}
 		c.settle()
 		if !c.memory.awaitSubscribers(shard, a[1], a[2]) {
-			c.w.Error(errorText(errNoMemory))
+			c.w.Error(render.ErrorText(errNoMemory))
 			return
 		}
 		c.w.Int(int64(c.s.relay.Publish(shard, a[1], a[2])))
@@ -266,7 +268,7 @@ func publishCommand(shard bool) func(c *conn, a [][]byte) {
 func pubsubChannels(kind int) func(c *conn, a [][]byte) {
 	return func(c *conn, a [][]byte) {
 		if len(a) > 3 {
-			c.w.Error(subcommandSyntax(a))
+			c.w.Error(render.SubcommandSyntax(a))
 			return
 		}
 		pattern := []byte("*")
@@ -335,7 +337,7 @@ func (s *Server) serveListSubscriptions(args [][]byte) (names []peers.Item) {
 // serveCountSubscribers is the handler of peers.CountSubscribers. Its arguments are a kind and channels.
 func (s *Server) serveCountSubscribers(args [][]byte) (counts []peers.Item) {
 	if kind, ok := subscriptionKind(args); ok {
-		for _, name := range slices.Compact(slices.Sorted(slices.Values(strs(args[1:])))) {
+		for _, name := range slices.Compact(slices.Sorted(slices.Values(argv.Strings(args[1:])))) {
 			if n := s.bus.Subscribers(kind, name); n > 0 {
 				counts = append(counts, peers.Item{Key: name, Value: strconv.Itoa(n)})
 			}

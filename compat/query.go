@@ -5,6 +5,8 @@ import (
 	"math"
 	"net"
 
+	"tercet.dev/tercet/compat/internal/operation"
+	"tercet.dev/tercet/compat/internal/render"
 	"tercet.dev/tercet/compat/resp"
 	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/internal/errs"
@@ -80,11 +82,11 @@ func (c *conn) query(q engine.Query) (engine.Answer, error) {
 
 // submitRead sends a pipelined read through the Raft log. The log orders it after the client's earlier writes, so the connection need not
 // wait for those before it parses more commands. A later write that could delete entries does wait for the read; see beforeWrite.
-func (c *conn) submitRead(op *operation) {
-	q, format := *op.query, op.format
+func (c *conn) submitRead(op *operation.Op) {
+	q, format := *op.Query, op.Format
 	c.reading = c.reading || q.Kind == engine.QueryStreamRange || q.Kind == engine.QueryStreamRead ||
 		q.Kind == engine.QueryPendingRange && q.Stream.Count > limits.PendingPerReadMax
-	c.getting = c.getting || q.Kind == engine.QueryString || op.call != nil && op.call.LargeReply
+	c.getting = c.getting || q.Kind == engine.QueryString || op.Call != nil && op.Call.LargeReply
 	writes := c.writes.Load()
 	s := c.newSlot()
 	s.silent = c.silence()
@@ -100,7 +102,7 @@ func (c *conn) submitRead(op *operation) {
 		format(w, &x.Result, x.Answer)
 	}
 	exec := engine.Exec{Ops: []engine.ExecOp{{Query: &q}}}
-	cmd := exec.AppendTo(make([]byte, 0, op.size+64))
+	cmd := exec.AppendTo(make([]byte, 0, op.Size+64))
 	c.passOn()
 	c.enqueue(s, len(cmd)+c.replyRoom(op))
 	c.s.backend.Submit(raft.Proposal{Command: cmd, Require: raft.Majority, Timeout: c.s.limits.RequestTimeout, Reserve: s.reserve}, func(r raft.Reply, err error) {
@@ -110,7 +112,7 @@ func (c *conn) submitRead(op *operation) {
 			case x.Answer != nil && isTruncated(&q, x.Answer):
 				go s.continueRangeLater(&q, r)
 				return
-			case x.Answer != nil, x.Result.Code != errs.OK && isCommandResult(x.Result.Code):
+			case x.Answer != nil, x.Result.Code != errs.OK && render.IsCommandResult(x.Result.Code):
 				s.complete(r, nil)
 				return
 			}

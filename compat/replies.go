@@ -5,6 +5,7 @@ import (
 	"sync"
 
 	"tercet.dev/tercet/compat/internal/cmdstats"
+	"tercet.dev/tercet/compat/internal/render"
 	"tercet.dev/tercet/compat/resp"
 	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/internal/codec"
@@ -19,7 +20,7 @@ type slot struct {
 	c *conn
 	// raw is an encoded reply. If it is nil, format formats the reply once the result arrives.
 	raw    []byte
-	format formatFunc
+	format render.Func
 	// run is the number of replies that this queue element stands for, if pipelined XADDs or XACKs were merged into one engine command. It
 	// is 0 for an ordinary command.
 	run int
@@ -43,9 +44,6 @@ type slot struct {
 	complete func(raft.Reply, error)
 	reserve  func(context.Context, int64) bool
 }
-
-// formatFunc formats the reply to a command from its result. ans is set for reads.
-type formatFunc func(w *resp.Buffer, r *engine.Result, ans *engine.Answer)
 
 var slots = sync.Pool{New: func() any {
 	s := new(slot)
@@ -157,7 +155,7 @@ func (c *conn) drainLocked() {
 			if s.run > 0 {
 				s.formatRun(&c.out, s.run, &s.reply.Result, s.err)
 			} else {
-				formatOutcome(&c.out, s.format, &s.reply.Result, s.err)
+				render.Outcome(&c.out, s.format, &s.reply.Result, s.err)
 			}
 		}
 		s.stats.Replied(c.out.B[before:], max(s.run, 1))
@@ -224,7 +222,7 @@ func (c *conn) awaitLarge() {
 	}
 }
 
-// slotBytes is the memory overhead of a queued reply, and of each entry in it.
+// slotBytes is the memory overhead of a queued reply.
 const slotBytes = 128
 
 // keepLocked charges a completed reply of n bytes to the client's output limit and the memory budget while the reply waits in the queue.
@@ -238,7 +236,7 @@ func (s *slot) keepLocked(n int) {
 func (s *slot) finish(r raft.Reply, err error) {
 	s.staged.end(err != nil || r.Code != errs.OK)
 	if err == nil && r.Stream != nil {
-		if entries := incomplete(r.Stream.InParts()); len(entries) > 0 {
+		if entries := render.Unloaded(r.Stream.InParts()); len(entries) > 0 {
 			go s.completeLater(r, entries)
 			return
 		}
@@ -268,14 +266,14 @@ func (s *slot) done(r raft.Reply, err error) {
 	c.noteWrite(&r, err)
 	// Encode a large reply here, without the connection's lock, so as not to block the Raft apply goroutine on that lock. This code never
 	// runs on the apply goroutine itself: a result this large is stored as an upload, which another goroutine reads back.
-	if s.held > 0 || contentBytes(r.Stream) > 2*largeBytes {
+	if s.held > 0 || render.ContentBytes(r.Stream) > 2*largeBytes {
 		w := resp.Buffer{V3: s.v3, OnError: c.s.counts.errors.add}
-		formatOutcome(&w, s.format, &r.Result, err)
+		render.Outcome(&w, s.format, &r.Result, err)
 		s.raw, r.Result = w.B, engine.Result{}
 	}
 	c.mu.Lock()
 	s.reply, s.err, s.ready = r, err, true
-	s.keepLocked(len(s.raw) + contentBytes(r.Stream))
+	s.keepLocked(len(s.raw) + render.ContentBytes(r.Stream))
 	c.memory.release(&s.held)
 	first := c.queue[c.head] == s
 	c.wakeLocked()
@@ -309,7 +307,7 @@ func (c *conn) noteWrite(r *raft.Reply, err error) {
 
 // submit proposes a command asynchronously and reserves the next position in the reply queue. staged holds the command's uploads, if any.
 // room is the number of bytes of the pipeline limit to reserve for a large reply.
-func (c *conn) submit(cmd []byte, format formatFunc, staged *staging, room int) {
+func (c *conn) submit(cmd []byte, format render.Func, staged *staging, room int) {
 	s := c.newSlot()
 	s.format, s.silent, s.staged = format, c.silence(), staged
 	c.beforeWrite()

@@ -5,6 +5,7 @@ import (
 
 	"tercet.dev/tercet/compat/acl"
 	"tercet.dev/tercet/compat/command"
+	"tercet.dev/tercet/compat/internal/operation"
 )
 
 // grant tracks a running blocking command, so that an ACL change which forbids the command can end its wait.
@@ -21,7 +22,7 @@ type grant struct {
 }
 
 // runBlocking calls run to execute a blocking command. It registers the command, so that an ACL change that forbids it ends the wait.
-func (c *conn) runBlocking(spec *command.Spec, args [][]byte, op *operation, run func(*operation)) {
+func (c *conn) runBlocking(spec *command.Spec, args [][]byte, op *operation.Op, run func(*operation.Op)) {
 	g := &grant{spec: spec, args: cloneArgs(args), revoked: make(chan struct{}), released: make(chan struct{})}
 	c.mu.Lock()
 	c.grant = g

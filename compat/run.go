@@ -3,6 +3,8 @@ package compat
 import (
 	"slices"
 
+	"tercet.dev/tercet/compat/internal/argv"
+	"tercet.dev/tercet/compat/internal/render"
 	"tercet.dev/tercet/compat/resp"
 	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/internal/errs"
@@ -53,7 +55,7 @@ func (c *conn) submitAck(ack *engine.StreamAck, size int) {
 	r := &c.runs
 	if r.slot == nil || len(r.ids) == 0 || ack.Key != string(r.key) || ack.Group != string(r.group) || !c.extendRun(size) {
 		c.beforeWrite() // an acknowledgement can delete entries (DropAcknowledged)
-		r.slot = c.beginRun(formatCountOrZero, formatAcks, size)
+		r.slot = c.beginRun(render.CountOrZero, formatAcks, size)
 		r.key, r.group, r.ids = append(r.key[:0], ack.Key...), append(r.group[:0], ack.Group...), ack.IDs
 		return
 	}
@@ -61,7 +63,7 @@ func (c *conn) submitAck(ack *engine.StreamAck, size int) {
 }
 
 // beginRun submits the commands merged so far, and returns the reply queue position for a new run of merged commands.
-func (c *conn) beginRun(format formatFunc, formatRun func(*resp.Buffer, int, *engine.Result, error), size int) *slot {
+func (c *conn) beginRun(format render.Func, formatRun func(*resp.Buffer, int, *engine.Result, error), size int) *slot {
 	s := c.newSlot()
 	s.format, s.formatRun, s.silent, s.run = format, formatRun, c.silence(), 1
 	c.passOn() // enqueue may block until buffered commands have their replies
@@ -99,7 +101,7 @@ func (c *conn) sendRun() {
 	}
 	s, cmd := r.slot, r.cmd
 	if len(r.ids) > 0 {
-		ack := engine.StreamAck{Key: view(r.key), Group: view(r.group), IDs: r.ids, Each: len(r.ids) > 1}
+		ack := engine.StreamAck{Key: argv.View(r.key), Group: argv.View(r.group), IDs: r.ids, Each: len(r.ids) > 1}
 		cmd = ack.AppendTo(make([]byte, 0, s.size))
 	}
 	r.slot, r.cmd, r.ids = nil, nil, nil
@@ -113,7 +115,7 @@ func formatAdds(w *resp.Buffer, n int, r *engine.Result, err error) {
 		if len(r.Codes) == n {
 			one.Code = r.Codes[i]
 		}
-		formatOutcome(w, formatAdd, &one, err)
+		render.Outcome(w, formatAdd, &one, err)
 		if one.Code == errs.OK {
 			one.Published.Stream, _ = one.Published.Stream.Next()
 		}
@@ -130,6 +132,6 @@ func formatAcks(w *resp.Buffer, n int, r *engine.Result, err error) {
 				one.Count = 1
 			}
 		}
-		formatOutcome(w, formatCountOrZero, &one, err)
+		render.Outcome(w, render.CountOrZero, &one, err)
 	}
 }

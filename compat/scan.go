@@ -7,6 +7,9 @@ import (
 	"strconv"
 
 	"tercet.dev/tercet/compat/acl"
+	"tercet.dev/tercet/compat/internal/argv"
+	"tercet.dev/tercet/compat/internal/operation"
+	"tercet.dev/tercet/compat/internal/render"
 	"tercet.dev/tercet/compat/resp"
 	"tercet.dev/tercet/engine"
 )
@@ -20,7 +23,7 @@ const (
 // keyTypes are the replies of TYPE for a key that exists.
 var keyTypes = []string{"string", "list", "set", "zset", "hash", "stream"}
 
-func buildScan(c *conn, a [][]byte) (operation, bool) {
+func buildScan(c *conn, a [][]byte) (operation.Op, bool) {
 	cursor, err := strconv.ParseUint(string(a[1]), 10, 64)
 	if err != nil {
 		return c.fail("ERR invalid cursor")
@@ -29,16 +32,16 @@ func buildScan(c *conn, a [][]byte) (operation, bool) {
 	none := false
 	for i := 2; i < len(a); i += 2 {
 		if i+1 == len(a) {
-			return c.fail(errSyntax)
+			return c.fail(argv.ErrSyntax)
 		}
 		switch v := a[i+1]; {
 		case is(a[i], "count"):
 			n, ok := c.integer(v)
 			if !ok {
-				return operation{}, false
+				return operation.Op{}, false
 			}
 			if n < 1 {
-				return c.fail(errSyntax)
+				return c.fail(argv.ErrSyntax)
 			}
 			sq.Count = uint64(min(n, scanCountMax))
 		case is(a[i], "match"):
@@ -47,7 +50,7 @@ func buildScan(c *conn, a [][]byte) (operation, bool) {
 			sq.Type = lower(v)
 			none = !slices.Contains(keyTypes, sq.Type)
 		default:
-			return c.fail(errSyntax)
+			return c.fail(argv.ErrSyntax)
 		}
 	}
 	if sq.Match == "*" {
@@ -58,15 +61,15 @@ func buildScan(c *conn, a [][]byte) (operation, bool) {
 		sq.Type = ""
 	}
 	user := c.user
-	return operation{query: &engine.Query{Kind: engine.QueryScan, DB: c.db, Stream: sq}, block: noBlock,
-		format: func(w *resp.Buffer, r *engine.Result, a *engine.Answer) {
-			if !failed(w, r) {
+	return operation.Op{Query: &engine.Query{Kind: engine.QueryScan, DB: c.db, Stream: sq}, Block: operation.NoBlock,
+		Format: func(w *resp.Buffer, r *engine.Result, a *engine.Answer) {
+			if !render.Failed(w, r) {
 				w.Array(2)
 				w.Uint(a.Stream.Next)
 				if none {
 					w.Array(0)
 				} else {
-					writeStrings(w, visibleKeys(a.Stream.Keys, user, "*"))
+					render.Strings(w, visibleKeys(a.Stream.Keys, user, "*"))
 				}
 			}
 		}}, true
@@ -116,32 +119,32 @@ func cmdKeys(c *conn, a [][]byte) {
 	})
 	switch err = cmp.Or(err, noMemory); {
 	case err != nil:
-		c.w.Error(errorText(err))
+		c.w.Error(render.ErrorText(err))
 	case !fits:
 		c.w.Error("ERR too many keys: use SCAN")
 	default:
-		writeStrings(&c.w, keys)
+		render.Strings(&c.w, keys)
 	}
 }
 
 // buildKeys builds KEYS inside a transaction, as a single SCAN query. It fails if that does not cover all keys.
-func buildKeys(c *conn, a [][]byte) (operation, bool) {
+func buildKeys(c *conn, a [][]byte) (operation.Op, bool) {
 	pattern, user := string(a[1]), c.user
-	return operation{query: &engine.Query{Kind: engine.QueryScan, DB: c.db, Stream: &engine.StreamQuery{Count: scanCountMax}}, block: noBlock,
-		format: func(w *resp.Buffer, r *engine.Result, a *engine.Answer) {
+	return operation.Op{Query: &engine.Query{Kind: engine.QueryScan, DB: c.db, Stream: &engine.StreamQuery{Count: scanCountMax}}, Block: operation.NoBlock,
+		Format: func(w *resp.Buffer, r *engine.Result, a *engine.Answer) {
 			switch {
-			case failed(w, r):
+			case render.Failed(w, r):
 			case a.Stream.Next != 0:
 				w.Error("ERR too many keys for KEYS in a transaction: use SCAN")
 			default:
-				writeStrings(w, visibleKeys(a.Stream.Keys, user, pattern))
+				render.Strings(w, visibleKeys(a.Stream.Keys, user, pattern))
 			}
 		}}, true
 }
 
-func buildDBSize(c *conn, _ [][]byte) (operation, bool) {
-	return operation{query: &engine.Query{Kind: engine.QueryDBSize, DB: c.db}, block: noBlock, format: func(w *resp.Buffer, r *engine.Result, a *engine.Answer) {
-		if !failed(w, r) {
+func buildDBSize(c *conn, _ [][]byte) (operation.Op, bool) {
+	return operation.Op{Query: &engine.Query{Kind: engine.QueryDBSize, DB: c.db}, Block: operation.NoBlock, Format: func(w *resp.Buffer, r *engine.Result, a *engine.Answer) {
+		if !render.Failed(w, r) {
 			w.Int(int64(a.Stream.Count))
 		}
 	}}, true
@@ -153,7 +156,7 @@ const randomKeyTries = 16
 func cmdRandomKey(c *conn, a [][]byte) {
 	for tries := 1; ; tries++ {
 		op, _ := buildRandomKey(c, a)
-		answer, err := c.read(op.query)
+		answer, err := c.read(op.Query)
 		if err != nil || tries == randomKeyTries || len(answer.Stream.Keys) == 0 || c.user.MayRead(answer.Stream.Keys[0].Name) {
 			c.formatAnswer(&answer, err, &op)
 			return
@@ -163,12 +166,12 @@ func cmdRandomKey(c *conn, a [][]byte) {
 
 // buildRandomKey builds a RANDOMKEY that picks one key and replies null if the user may not read it. Transactions use it directly, without
 // retries.
-func buildRandomKey(c *conn, _ [][]byte) (operation, bool) {
+func buildRandomKey(c *conn, _ [][]byte) (operation.Op, bool) {
 	user := c.user
 	q := &engine.Query{Kind: engine.QueryRandomKey, DB: c.db, Stream: &engine.StreamQuery{Cursor: rand.Uint64()}}
-	return operation{query: q, block: noBlock, format: func(w *resp.Buffer, r *engine.Result, a *engine.Answer) {
+	return operation.Op{Query: q, Block: operation.NoBlock, Format: func(w *resp.Buffer, r *engine.Result, a *engine.Answer) {
 		switch {
-		case failed(w, r):
+		case render.Failed(w, r):
 		case len(a.Stream.Keys) == 0 || !user.MayRead(a.Stream.Keys[0].Name):
 			w.Null()
 		default:

@@ -8,6 +8,9 @@ import (
 
 	"tercet.dev/tercet/compat/acl"
 	"tercet.dev/tercet/compat/command"
+	"tercet.dev/tercet/compat/internal/argv"
+	"tercet.dev/tercet/compat/internal/operation"
+	"tercet.dev/tercet/compat/internal/render"
 	"tercet.dev/tercet/compat/resp"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/kv"
@@ -105,8 +108,8 @@ func (r *scriptRunner) call(args [][]byte, v3 bool) (kv.Value, error) {
 	removals := r.spec.StreamRemovals()
 	reply, err := run(r, spec, args)
 	if err == nil && r.spec.StreamRemovals() != removals {
-		words := append([][]byte{[]byte(spec.Name)}, keyArgs(spec, args)...)
-		err = r.note(noteAudit, words[:min(len(words), 1+auditArguments)]...)
+		words := append([][]byte{[]byte(spec.Name)}, argv.Keys(spec, args)...)
+		err = r.note(noteAudit, words[:min(len(words), 1+operation.AuditArguments)]...)
 	}
 	return reply, err
 }
@@ -117,7 +120,7 @@ func (r *scriptRunner) noteUndeclared(spec *command.Spec, args [][]byte) (err er
 	if r.tracked == nil || !spec.Is(command.ReadOnly) {
 		return nil
 	}
-	for _, key := range keyArgs(spec, args) {
+	for _, key := range argv.Keys(spec, args) {
 		if !r.tracked[string(key)] && err == nil {
 			r.tracked[string(key)], err = true, r.note(noteUntracked, []byte(spec.Name), key)
 		}
@@ -142,7 +145,7 @@ func (r *scriptRunner) refusal(err error) (kv.Value, error) {
 		return kv.Null, abortError(err)
 	}
 	e := errs.From(err)
-	return kv.Error(respError(e.Code, e.Text())), nil
+	return kv.Error(render.DetailText(e.Code, e.Text())), nil
 }
 
 func dataCommand(cmd *kv.Command) scriptCommand {
@@ -151,7 +154,7 @@ func dataCommand(cmd *kv.Command) scriptCommand {
 	namesDB := cmd.Name == "move" || cmd.Name == "copy"
 	return func(r *scriptRunner, _ *command.Spec, args [][]byte) (kv.Value, error) {
 		if namesDB && r.databases == 1 && (cmd.Name == "move" || slices.ContainsFunc(args[3:], func(a []byte) bool { return is(a, "db") })) {
-			return kv.Error(errDBRange), nil
+			return kv.Error(argv.ErrDBRange), nil
 		}
 		args[0] = name
 		reply, err := r.spec.Call(int(r.c.db), cmd, args)
@@ -167,7 +170,7 @@ func dataCommand(cmd *kv.Command) scriptCommand {
 
 // hideKeys removes the keys that a user may not read from a reply of KEYS, SCAN or RANDOMKEY.
 func hideKeys(reply *kv.Value, u *acl.User) {
-	hidden := func(v kv.Value) bool { return v.Type == kv.TypeBulk && !u.MayRead(view(v.Bytes)) }
+	hidden := func(v kv.Value) bool { return v.Type == kv.TypeBulk && !u.MayRead(argv.View(v.Bytes)) }
 	switch {
 	case hidden(*reply):
 		*reply = kv.Null
@@ -238,9 +241,9 @@ const roundTripWork = 2000
 func (r *scriptRunner) selectDB(_ *command.Spec, args [][]byte) (kv.Value, error) {
 	switch n, ok := resp.ParseInt(args[1]); {
 	case !ok:
-		return kv.Error(errNotInteger), nil
+		return kv.Error(argv.ErrNotInteger), nil
 	case n < 0 || n >= r.databases:
-		return kv.Error(errDBRange), nil
+		return kv.Error(argv.ErrDBRange), nil
 	default:
 		r.c.db = uint8(n)
 		return kv.OK, nil

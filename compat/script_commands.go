@@ -5,6 +5,7 @@ import (
 	"strings"
 
 	"tercet.dev/tercet/compat/command"
+	"tercet.dev/tercet/compat/internal/argv"
 	"tercet.dev/tercet/compat/resp"
 	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/internal/errs"
@@ -50,7 +51,7 @@ func (c *conn) parseEval(spec *command.Spec, a [][]byte, p *pendingUnit) (script
 	keys, ok := resp.ParseInt(a[2])
 	switch {
 	case !ok:
-		return scriptStep{}, errNotInteger
+		return scriptStep{}, argv.ErrNotInteger
 	case keys > int64(len(a)-3):
 		return scriptStep{}, "ERR Number of keys can't be greater than number of args"
 	case keys < 0:

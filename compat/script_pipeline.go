@@ -4,6 +4,7 @@ import (
 	"slices"
 
 	"tercet.dev/tercet/compat/acl"
+	"tercet.dev/tercet/compat/internal/render"
 	"tercet.dev/tercet/compat/resp"
 	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/internal/codec"
@@ -108,7 +109,7 @@ func (c *conn) proposeScripts(request []byte) (raft.Reply, error) {
 		reply, err := c.propose(request, nil)
 		// The leader hands its own clients a reply of any size if the scripts wrote nothing. If it does
 		// not fit the budget, drop it, wait, and run them again.
-		size := int64(contentBytes(reply.Stream))
+		size := int64(render.ContentBytes(reply.Stream))
 		if err != nil || reply.Index != 0 || size <= largeBytes {
 			return reply, err
 		}
@@ -161,7 +162,7 @@ func (c *conn) completeUnit(p *pendingUnit, o *unitOutcome, err error) {
 		w = &resp.Buffer{V3: s.v3, OnError: c.w.OnError}
 	}
 	if err != nil {
-		w.Error(errorText(err))
+		w.Error(render.ErrorText(err))
 	} else {
 		for _, note := range o.notes {
 			c.performNote(note)

@@ -3,6 +3,7 @@ package compat
 import (
 	"encoding/binary"
 
+	"tercet.dev/tercet/compat/internal/argv"
 	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/internal/codec"
 	"tercet.dev/tercet/internal/kv"
@@ -155,7 +156,7 @@ func readScriptUnit(r *codec.Reader) scriptUnit {
 	}
 	u.steps = make([]scriptStep, r.Count(5))
 	for i := range u.steps {
-		s := scriptStep{db: uint8(r.UpTo(kv.Databases - 1)), readOnly: r.Bool(), sha: view(r.Bytes()), keys: int(r.UpTo(1 << 30)), args: readList(r)}
+		s := scriptStep{db: uint8(r.UpTo(kv.Databases - 1)), readOnly: r.Bool(), sha: argv.View(r.Bytes()), keys: int(r.UpTo(1 << 30)), args: readList(r)}
 		if s.keys > len(s.args) || s.sha == "" && len(s.args) == 0 {
 			r.Fail()
 		}

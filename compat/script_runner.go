@@ -10,7 +10,9 @@ import (
 	"github.com/hashicorp/go-hclog"
 
 	"tercet.dev/tercet/compat/acl"
+	"tercet.dev/tercet/compat/internal/argv"
 	"tercet.dev/tercet/compat/internal/pubsub"
+	"tercet.dev/tercet/compat/internal/render"
 	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/internal/budget"
 	"tercet.dev/tercet/internal/codec"
@@ -77,7 +79,7 @@ func newScriptRunner(s *Server) *scriptRunner {
 
 // logScript implements redis.log.
 func (s *Server) logScript(level int, message string) {
-	s.log.Log([...]hclog.Level{hclog.Trace, hclog.Debug, hclog.Info, hclog.Warn}[level], "script", "message", clip([]byte(message), 1024))
+	s.log.Log([...]hclog.Level{hclog.Trace, hclog.Debug, hclog.Info, hclog.Warn}[level], "script", "message", argv.Clip([]byte(message), 1024))
 }
 
 // callImmutably runs a script's command and returns a reply whose long strings are never overwritten, so the VM need not copy them.
@@ -267,7 +269,7 @@ func abortError(err error) error {
 	case err == nil:
 		return nil
 	case errs.CodeOf(err) == errs.Conflict:
-		return errWatchTooOld
+		return render.ErrWatchTooOld
 	case errs.CodeOf(err) == errs.MessageTooLarge && errs.From(err).Message == "":
 		return errScriptTooLarge
 	case errs.CodeOf(err) == errs.MessageTooLarge:

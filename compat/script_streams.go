@@ -4,6 +4,8 @@ import (
 	"strings"
 
 	"tercet.dev/tercet/compat/command"
+	"tercet.dev/tercet/compat/internal/operation"
+	"tercet.dev/tercet/compat/internal/render"
 	"tercet.dev/tercet/compat/resp"
 	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/internal/errs"
@@ -44,24 +46,24 @@ func (r *scriptRunner) streamCommand(spec *command.Spec, args [][]byte) (kv.Valu
 	defer func() { r.result, r.answer, c.speculation = engine.Result{}, engine.Answer{}, nil }()
 	if op, ok := c.build(spec, args); ok {
 		var err error
-		if op.command != nil {
-			err = r.apply(op.command)
+		if op.Command != nil {
+			err = r.apply(op.Command)
 		} else {
-			r.answer, err = r.spec.Query(op.query)
+			r.answer, err = r.spec.Query(op.Query)
 		}
 		if err != nil && (r.spec.Ended() || !formatsOwnError(err)) {
 			return r.refusal(err)
 		} else if err != nil {
 			r.result.Code = errs.CodeOf(err)
 		}
-		formatOutcome(&c.w, func(w *resp.Buffer, res *engine.Result, _ *engine.Answer) { op.format(w, res, &r.answer) }, &r.result, nil)
+		render.Outcome(&c.w, func(w *resp.Buffer, res *engine.Result, _ *engine.Answer) { op.Format(w, res, &r.answer) }, &r.result, nil)
 	}
 	reply, _ := parseReply(c.w.B)
-	if handlers[spec.ID].audit != audited || reply.Type == kv.TypeError {
+	if handlers[spec.ID].audit != operation.Audited || reply.Type == kv.TypeError {
 		return reply, nil
 	}
 	words := append([][]byte{[]byte(spec.Name)}, args[2:]...) // skip args[1], the subcommand, which spec.Name includes
-	return reply, r.note(noteAudit, words[:min(len(words), 1+auditArguments)]...)
+	return reply, r.note(noteAudit, words[:min(len(words), 1+operation.AuditArguments)]...)
 }
 
 // apply runs a stream command into r.result.
@@ -69,7 +71,7 @@ func (r *scriptRunner) apply(cmd engine.Command) (err error) {
 	if r.result, err = r.spec.Apply(cmd); err != nil || !deliveryCut(cmd, &r.result) {
 		return err
 	}
-	room := limits.TransactionBytesMax - contentBytes(r.result.Stream)
+	room := limits.TransactionBytesMax - render.ContentBytes(r.result.Stream)
 	finishDelivery(cmd, &r.result, func(rest engine.Command) (page engine.Result) {
 		if room <= 0 {
 			return engine.Result{Code: errs.ReplyTooLarge}
@@ -77,7 +79,7 @@ func (r *scriptRunner) apply(cmd engine.Command) (err error) {
 		if page, err = r.spec.Apply(rest); err != nil {
 			page.Code = errs.CodeOf(err)
 		}
-		room -= contentBytes(page.Stream)
+		room -= render.ContentBytes(page.Stream)
 		return page
 	})
 	return err

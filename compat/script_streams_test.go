@@ -12,6 +12,7 @@ import (
 	"testing"
 
 	"tercet.dev/tercet/compat/command"
+	"tercet.dev/tercet/compat/internal/render"
 	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/feature"
@@ -266,7 +267,7 @@ func TestDifferentialStreamScripts(t *testing.T) {
 		theirs.script = ours.script
 		at, us, them := compare(t, ours, theirs, steps, pipeline)
 		// A machine that stands still for seconds makes a node time out, which is no reply to compare.
-		for try := 0; try < 20 && (strings.Contains(us, errUnknownOutcome) || strings.Contains(us, "CLUSTERDOWN")); try++ {
+		for try := 0; try < 20 && (strings.Contains(us, render.ErrUnknownOutcome) || strings.Contains(us, "CLUSTERDOWN")); try++ {
 			at, us, them = compare(t, ours, theirs, steps, pipeline)
 		}
 		if at >= 0 {

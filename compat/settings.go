@@ -4,6 +4,9 @@ import (
 	"slices"
 	"strings"
 
+	"tercet.dev/tercet/compat/internal/argv"
+	"tercet.dev/tercet/compat/internal/operation"
+	"tercet.dev/tercet/compat/internal/render"
 	"tercet.dev/tercet/compat/resp"
 	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/internal/settings"
@@ -21,10 +24,10 @@ func (c *conn) parseSettings(a [][]byte, table settings.Table, holder any) (name
 	for pair := range slices.Chunk(a, 2) {
 		i := slices.IndexFunc(table, func(s *settings.Setting) bool { return is(pair[0], s.Valkey) })
 		if i < 0 {
-			return nil, "ERR unknown setting '" + clip(pair[0], 128) + "'. Try TERCET HELP."
+			return nil, "ERR unknown setting '" + argv.Clip(pair[0], 128) + "'. Try TERCET HELP."
 		}
 		if len(pair) == 1 {
-			return nil, errSyntax
+			return nil, argv.ErrSyntax
 		}
 		s := table[i]
 		v, want := parseSetting(s, pair[1])
@@ -109,7 +112,7 @@ func settingsHelp(table settings.Table) (lines []string) {
 	return lines
 }
 
-func buildSetGroup(c *conn, a [][]byte) (operation, bool) {
+func buildSetGroup(c *conn, a [][]byte) (operation.Op, bool) {
 	key, group := string(a[2]), string(a[3])
 	set := &engine.GroupSet{Topic: key, Group: group, Settings: new(engine.GroupSettings)}
 	named, failure := c.parseSettings(a[4:], settings.Groups, set.Settings)
@@ -117,18 +120,18 @@ func buildSetGroup(c *conn, a [][]byte) (operation, bool) {
 		return c.fail(failure)
 	}
 	set.Only, set.Also = named.Selection()
-	return operation{command: set, size: len(key) + len(group) + 64,
-		format: func(w *resp.Buffer, r *engine.Result, _ *engine.Answer) {
+	return operation.Op{Command: set, Size: len(key) + len(group) + 64,
+		Format: func(w *resp.Buffer, r *engine.Result, _ *engine.Answer) {
 			if !noGroup(w, r, key, group) {
 				w.OK()
 			}
 		}}, true
 }
 
-func buildGetGroup(_ *conn, a [][]byte) (operation, bool) {
+func buildGetGroup(_ *conn, a [][]byte) (operation.Op, bool) {
 	key, group := string(a[2]), string(a[3])
-	return operation{query: &engine.Query{Kind: engine.QueryGroup, Topic: key, Group: group}, block: noBlock,
-		format: func(w *resp.Buffer, r *engine.Result, a *engine.Answer) {
+	return operation.Op{Query: &engine.Query{Kind: engine.QueryGroup, Topic: key, Group: group}, Block: operation.NoBlock,
+		Format: func(w *resp.Buffer, r *engine.Result, a *engine.Answer) {
 			switch {
 			case noGroup(w, r, key, group):
 			case len(a.Groups) != 1:
@@ -139,23 +142,23 @@ func buildGetGroup(_ *conn, a [][]byte) (operation, bool) {
 		}}, true
 }
 
-func buildSetStream(c *conn, a [][]byte) (operation, bool) {
+func buildSetStream(c *conn, a [][]byte) (operation.Op, bool) {
 	set := &engine.TopicSet{Topic: string(a[2]), Settings: new(engine.TopicSettings)}
 	named, failure := c.parseSettings(a[3:], settings.Topics, set.Settings)
 	if failure != "" {
 		return c.fail(failure)
 	}
 	set.Only, set.Also = named.Selection()
-	return operation{command: set, size: len(set.Topic) + 64, format: formatOK}, true
+	return operation.Op{Command: set, Size: len(set.Topic) + 64, Format: render.OK}, true
 }
 
-func buildGetStream(_ *conn, a [][]byte) (operation, bool) {
-	return operation{query: &engine.Query{Kind: engine.QueryTopic, Topic: string(a[2])}, block: noBlock,
-		format: func(w *resp.Buffer, r *engine.Result, a *engine.Answer) {
+func buildGetStream(_ *conn, a [][]byte) (operation.Op, bool) {
+	return operation.Op{Query: &engine.Query{Kind: engine.QueryTopic, Topic: string(a[2])}, Block: operation.NoBlock,
+		Format: func(w *resp.Buffer, r *engine.Result, a *engine.Answer) {
 			switch {
-			case failed(w, r):
+			case render.Failed(w, r):
 			case len(a.Topics) != 1:
-				w.Error(errNoKey)
+				w.Error(render.ErrNoKey)
 			default:
 				writeSettings(w, settings.Topics, &a.Topics[0].Settings, "delayed", int64(a.Topics[0].Delayed))
 			}

@@ -2,8 +2,9 @@ package compat
 
 import (
 	"slices"
-	"strings"
 
+	"tercet.dev/tercet/compat/internal/operation"
+	"tercet.dev/tercet/compat/internal/render"
 	"tercet.dev/tercet/compat/resp"
 	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/internal/errs"
@@ -23,32 +24,9 @@ func detach(cmd engine.Command) engine.Command {
 	return cmd
 }
 
-// formatCount writes r.Count as an integer reply, or the error if the command failed.
-func formatCount(w *resp.Buffer, r *engine.Result, _ *engine.Answer) {
-	if !failed(w, r) {
-		w.Int(r.Count)
-	}
-}
-
-// formatOK writes +OK, or the error if the command failed.
-func formatOK(w *resp.Buffer, r *engine.Result, _ *engine.Answer) {
-	if !failed(w, r) {
-		w.OK()
-	}
-}
-
-// formatCountOrZero is like formatCount, but writes 0 for a missing key or group.
-func formatCountOrZero(w *resp.Buffer, r *engine.Result, a *engine.Answer) {
-	if r.Code == errs.TopicNotFound || r.Code == errs.GroupNotFound {
-		w.Int(0)
-		return
-	}
-	formatCount(w, r, a)
-}
-
 // unlessMissing returns the operation for a stream command with an invalid argument. The operation looks up the key, and the group unless
 // that is "". If they exist it replies with the error text; otherwise it calls missing to write the reply.
-func unlessMissing(key, group, text string, missing func(w *resp.Buffer, hasKey bool)) operation {
+func unlessMissing(key, group, text string, missing func(w *resp.Buffer, hasKey bool)) operation.Op {
 	if group == "" {
 		return streamExists(key, func(w *resp.Buffer, exists bool) {
 			if exists {
@@ -58,14 +36,14 @@ func unlessMissing(key, group, text string, missing func(w *resp.Buffer, hasKey 
 			}
 		})
 	}
-	return operation{
-		query: &engine.Query{Kind: engine.QueryStreamGroups, Topic: key, Stream: &engine.StreamQuery{}},
-		block: noBlock,
-		format: func(w *resp.Buffer, r *engine.Result, a *engine.Answer) {
+	return operation.Op{
+		Query: &engine.Query{Kind: engine.QueryStreamGroups, Topic: key, Stream: &engine.StreamQuery{}},
+		Block: operation.NoBlock,
+		Format: func(w *resp.Buffer, r *engine.Result, a *engine.Answer) {
 			switch {
 			case r.Code == errs.TopicNotFound:
 				missing(w, false)
-			case failed(w, r):
+			case render.Failed(w, r):
 			case hasGroup(a, group):
 				w.Error(text)
 			default:
@@ -76,10 +54,10 @@ func unlessMissing(key, group, text string, missing func(w *resp.Buffer, hasKey 
 }
 
 // streamExists returns an operation that looks up a key and calls reply with the result. A key of another type gets WRONGTYPE instead.
-func streamExists(key string, reply func(w *resp.Buffer, exists bool)) operation {
-	return keysQuery([]string{key}, func(w *resp.Buffer, keys []engine.KeyInfo) {
+func streamExists(key string, reply func(w *resp.Buffer, exists bool)) operation.Op {
+	return operation.KeysQuery([]string{key}, func(w *resp.Buffer, keys []engine.KeyInfo) {
 		if slices.ContainsFunc(keys, isOtherType) {
-			w.Error(errWrongType)
+			w.Error(render.ErrWrongType)
 		} else {
 			reply(w, len(keys) > 0 && keys[0].Type == engine.KeyStream)
 		}
@@ -103,9 +81,5 @@ func noGroup(w *resp.Buffer, r *engine.Result, key, group string) bool {
 		w.Error(errNoGroup(key, group))
 		return true
 	}
-	return failed(w, r)
-}
-
-func subcommandSyntax(a [][]byte) string {
-	return "ERR unknown subcommand or wrong number of arguments for '" + clip(a[1], 128) + "'. Try " + strings.ToUpper(string(a[0])) + " HELP."
+	return render.Failed(w, r)
 }

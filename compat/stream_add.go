@@ -6,6 +6,9 @@ import (
 	"slices"
 	"strings"
 
+	"tercet.dev/tercet/compat/internal/argv"
+	"tercet.dev/tercet/compat/internal/operation"
+	"tercet.dev/tercet/compat/internal/render"
 	"tercet.dev/tercet/compat/resp"
 	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/internal/errs"
@@ -97,7 +100,7 @@ loop:
 			}
 			break loop
 		default:
-			return t, errSyntax
+			return t, argv.ErrSyntax
 		}
 		if text != "" {
 			return t, text
@@ -124,7 +127,7 @@ func parseTrimCount(b []byte, option string) (count uint64, text string) {
 	n, ok := resp.ParseInt(b)
 	switch {
 	case !ok:
-		return 0, errNotInteger
+		return 0, argv.ErrNotInteger
 	case n < 0:
 		return 0, "ERR The " + option + " argument must be >= 0."
 	}
@@ -167,7 +170,7 @@ func idempotencyToken(producer, id []byte) string {
 	return "idmp:" + itoa(int64(len(producer))) + ":" + string(producer) + string(id)
 }
 
-func buildXAdd(c *conn, a [][]byte) (operation, bool) {
+func buildXAdd(c *conn, a [][]byte) (operation.Op, bool) {
 	t, text := parseTrim(a, true)
 	if text != "" {
 		return c.fail(text)
@@ -182,8 +185,8 @@ func buildXAdd(c *conn, a [][]byte) (operation, bool) {
 	if t.auto {
 		t.token = fieldsToken(t.token, a[fields:])
 	}
-	c.add = engine.StreamAdd{Key: view(a[1]), By: t.by, ID: t.id, NoCreate: t.noCreate, Trim: t.trim, Token: t.token, Fields: a[fields:]}
-	op := operation{command: &c.add, format: formatAdd, runs: t.by == engine.AddAuto}
+	c.add = engine.StreamAdd{Key: argv.View(a[1]), By: t.by, ID: t.id, NoCreate: t.noCreate, Trim: t.trim, Token: t.token, Fields: a[fields:]}
+	op := operation.Op{Command: &c.add, Format: formatAdd, Runs: t.by == engine.AddAuto}
 	if t.token != "" || t.delay > 0 || t.retention > 0 {
 		switch {
 		case t.delay > 0 && t.by != engine.AddAuto:
@@ -195,15 +198,15 @@ func buildXAdd(c *conn, a [][]byte) (operation, bool) {
 		if s == nil {
 			return c.fail(text)
 		}
-		op.format, op.runs = formatExtendedAdd(s), false
+		op.Format, op.Runs = formatExtendedAdd(s), false
 		c.add.Delay, c.add.Retention = seconds(t.delay), seconds(t.retention)
 	}
-	op.size = 16 + len(a[1]) + len(t.token)
+	op.Size = 16 + len(a[1]) + len(t.token)
 	for _, f := range a[fields:] {
-		op.size += len(f) + 5
+		op.Size += len(f) + 5
 	}
-	if op.size > limits.StreamEntryBytesMax {
-		return c.fail(codeText(errs.MessageTooLarge))
+	if op.Size > limits.StreamEntryBytesMax {
+		return c.fail(render.CodeText(errs.MessageTooLarge))
 	}
 	return op, true
 }
@@ -224,30 +227,30 @@ func fieldsToken(producer string, fields [][]byte) string {
 func formatAdd(w *resp.Buffer, r *engine.Result, _ *engine.Answer) {
 	switch r.Code {
 	case errs.OK:
-		writeID(w, r.Published.Stream)
+		render.ID(w, r.Published.Stream)
 	case errs.TopicNotFound:
 		w.Null()
 	case errs.Conflict:
 		w.Error(errTrimTooLong)
 	default:
-		w.Error(codeText(r.Code))
+		w.Error(render.CodeText(r.Code))
 	}
 }
 
-func buildXDel(_ *conn, a [][]byte) (operation, bool) {
+func buildXDel(_ *conn, a [][]byte) (operation.Op, bool) {
 	ids, ok := parseIDs(a[2:])
 	if !ok {
 		return unlessMissing(string(a[1]), "", errInvalidID, missingIsZero), true
 	}
-	return operation{command: &engine.StreamDelete{Key: string(a[1]), IDs: ids}, format: formatCountOrZero, size: len(a[1]) + 20*len(ids)}, true
+	return operation.Op{Command: &engine.StreamDelete{Key: string(a[1]), IDs: ids}, Format: render.CountOrZero, Size: len(a[1]) + 20*len(ids)}, true
 }
 
-func buildXTrim(c *conn, a [][]byte) (operation, bool) {
+func buildXTrim(c *conn, a [][]byte) (operation.Op, bool) {
 	t, text := parseTrim(a, false)
 	if text != "" {
 		return c.fail(text)
 	}
-	return operation{command: &engine.StreamTrim{Key: string(a[1]), Trim: t.trim}, format: formatTrim, size: len(a[1])}, true
+	return operation.Op{Command: &engine.StreamTrim{Key: string(a[1]), Trim: t.trim}, Format: formatTrim, Size: len(a[1])}, true
 }
 
 var errTrimTooLong = "ERR a trim with ACKED examines at most " + itoa(limits.TrimAckedMax) + " entries: trim in steps"
@@ -257,37 +260,37 @@ func formatTrim(w *resp.Buffer, r *engine.Result, a *engine.Answer) {
 		w.Error(errTrimTooLong)
 		return
 	}
-	formatCountOrZero(w, r, a)
+	render.CountOrZero(w, r, a)
 }
 
-func buildXSetID(c *conn, a [][]byte) (operation, bool) {
+func buildXSetID(c *conn, a [][]byte) (operation.Op, bool) {
 	cmd := &engine.StreamSetID{Key: string(a[1]), EntriesAdded: -1}
 	var ok bool
 	if cmd.ID, ok = c.streamID(a[2]); !ok {
-		return operation{}, false
+		return operation.Op{}, false
 	}
 	for i := 3; i < len(a); i += 2 {
 		more := i+1 < len(a)
 		switch {
 		case more && is(a[i], "entriesadded"):
 			if cmd.EntriesAdded, ok = c.integer(a[i+1]); !ok {
-				return operation{}, false
+				return operation.Op{}, false
 			}
 			if cmd.EntriesAdded < 0 {
 				return c.fail("ERR entries_added must be positive")
 			}
 		case more && is(a[i], "maxdeletedid"):
 			if cmd.MaxDeleted, ok = c.streamID(a[i+1]); !ok {
-				return operation{}, false
+				return operation.Op{}, false
 			}
 			if cmd.ID.Compare(cmd.MaxDeleted) < 0 {
 				return c.fail("ERR The ID specified in XSETID is smaller than the provided max_deleted_entry_id")
 			}
 		default:
-			return c.fail(errSyntax)
+			return c.fail(argv.ErrSyntax)
 		}
 	}
-	return operation{command: cmd, size: len(a[1]), format: func(w *resp.Buffer, r *engine.Result, _ *engine.Answer) {
+	return operation.Op{Command: cmd, Size: len(a[1]), Format: func(w *resp.Buffer, r *engine.Result, _ *engine.Answer) {
 		switch r.Code {
 		case errs.OK:
 			w.OK()
@@ -298,7 +301,7 @@ func buildXSetID(c *conn, a [][]byte) (operation, bool) {
 		case errs.StreamCountTooLow:
 			w.Error("ERR The entries_added specified in XSETID is smaller than the target stream length")
 		default:
-			w.Error(codeText(r.Code))
+			w.Error(render.CodeText(r.Code))
 		}
 	}}, true
 }

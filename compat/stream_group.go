@@ -1,14 +1,16 @@
 package compat
 
 import (
+	"tercet.dev/tercet/compat/internal/operation"
+	"tercet.dev/tercet/compat/internal/render"
 	"tercet.dev/tercet/compat/resp"
 	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/internal/errs"
 )
 
 // buildXGroupPosition returns the builder for XGROUP CREATE or XGROUP SETID.
-func buildXGroupPosition(op engine.GroupOp) func(c *conn, a [][]byte) (operation, bool) {
-	return func(c *conn, a [][]byte) (operation, bool) {
+func buildXGroupPosition(op engine.GroupOp) func(c *conn, a [][]byte) (operation.Op, bool) {
+	return func(c *conn, a [][]byte) (operation.Op, bool) {
 		key, group := string(a[2]), string(a[3])
 		cmd := &engine.StreamGroup{Op: op, Key: key, Group: group, EntriesRead: -1}
 		for i := 5; i < len(a); i++ {
@@ -19,14 +21,14 @@ func buildXGroupPosition(op engine.GroupOp) func(c *conn, a [][]byte) (operation
 				i++
 				n, ok := c.integer(a[i])
 				if !ok {
-					return operation{}, false
+					return operation.Op{}, false
 				}
 				if n < -1 {
 					return c.fail("ERR value for ENTRIESREAD must be positive or -1")
 				}
 				cmd.EntriesRead = n
 			default:
-				return c.fail(subcommandSyntax(a))
+				return c.fail(render.SubcommandSyntax(a))
 			}
 		}
 		missing := func(w *resp.Buffer, hasKey bool) {
@@ -40,7 +42,7 @@ func buildXGroupPosition(op engine.GroupOp) func(c *conn, a [][]byte) (operation
 		var ok bool
 		switch {
 		case op == engine.GroupCreate && len(a) > 8, op == engine.GroupSetID && len(a) != 5 && len(a) != 7:
-			bad = subcommandSyntax(a)
+			bad = render.SubcommandSyntax(a)
 		case len(a[4]) == 1 && a[4][0] == '$':
 			cmd.Last = true
 		default:
@@ -58,12 +60,12 @@ func buildXGroupPosition(op engine.GroupOp) func(c *conn, a [][]byte) (operation
 			}
 			return unlessMissing(key, of, bad, missing), true
 		}
-		return operation{command: cmd, size: len(key) + len(group) + 40, format: formatGroup(key, group, formatOK)}, true
+		return operation.Op{Command: cmd, Size: len(key) + len(group) + 40, Format: formatGroup(key, group, render.OK)}, true
 	}
 }
 
 // formatGroup wraps format with XGROUP's errors for a missing key or group.
-func formatGroup(key, group string, format formatFunc) formatFunc {
+func formatGroup(key, group string, format render.Func) render.Func {
 	return func(w *resp.Buffer, r *engine.Result, a *engine.Answer) {
 		switch r.Code {
 		case errs.TopicNotFound:
@@ -76,24 +78,24 @@ func formatGroup(key, group string, format formatFunc) formatFunc {
 	}
 }
 
-func buildXGroup(op engine.GroupOp) func(c *conn, a [][]byte) (operation, bool) {
-	return func(_ *conn, a [][]byte) (operation, bool) {
+func buildXGroup(op engine.GroupOp) func(c *conn, a [][]byte) (operation.Op, bool) {
+	return func(_ *conn, a [][]byte) (operation.Op, bool) {
 		cmd := &engine.StreamGroup{Op: op, Key: string(a[2]), Group: string(a[3]), EntriesRead: -1}
 		size := len(cmd.Key) + len(cmd.Group) + 40
 		if len(a) > 4 {
 			cmd.Consumer = string(a[4])
 			size += len(cmd.Consumer)
 		}
-		format := formatGroup(cmd.Key, cmd.Group, formatCount)
+		format := formatGroup(cmd.Key, cmd.Group, render.Count)
 		if op == engine.GroupDestroy {
 			format = func(w *resp.Buffer, r *engine.Result, a *engine.Answer) {
 				if r.Code == errs.GroupNotFound {
 					w.Int(0)
 					return
 				}
-				formatGroup(cmd.Key, cmd.Group, formatCount)(w, r, a)
+				formatGroup(cmd.Key, cmd.Group, render.Count)(w, r, a)
 			}
 		}
-		return operation{command: cmd, size: size, format: format}, true
+		return operation.Op{Command: cmd, Size: size, Format: format}, true
 	}
 }

@@ -1,40 +1,43 @@
 package compat
 
 import (
+	"tercet.dev/tercet/compat/internal/argv"
+	"tercet.dev/tercet/compat/internal/operation"
+	"tercet.dev/tercet/compat/internal/render"
 	"tercet.dev/tercet/compat/resp"
 	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/internal/errs"
 )
 
-func buildXInfoStream(c *conn, a [][]byte) (operation, bool) {
+func buildXInfoStream(c *conn, a [][]byte) (operation.Op, bool) {
 	key := string(a[2])
 	sq := &engine.StreamQuery{}
 	if len(a) > 3 {
-		noKey := func(w *resp.Buffer, _ bool) { w.Error(errNoKey) }
+		noKey := func(w *resp.Buffer, _ bool) { w.Error(render.ErrNoKey) }
 		if len(a) != 4 && len(a) != 6 || !is(a[3], "full") || len(a) == 6 && !is(a[4], "count") {
-			return unlessMissing(key, "", subcommandSyntax(a), noKey), true
+			return unlessMissing(key, "", render.SubcommandSyntax(a), noKey), true
 		}
 		sq.Full, sq.Count = true, 10
 		if len(a) == 6 {
 			n, ok := resp.ParseInt(a[5])
 			if !ok {
-				return unlessMissing(key, "", errNotInteger, noKey), true
+				return unlessMissing(key, "", argv.ErrNotInteger, noKey), true
 			}
 			if n >= 0 {
 				sq.Count = uint64(n)
 			}
 		}
 	}
-	return operation{query: &engine.Query{Kind: engine.QueryStreamInfo, Topic: key, Stream: sq}, block: noBlock,
-		format: func(w *resp.Buffer, r *engine.Result, a *engine.Answer) {
-			if !failed(w, r) {
+	return operation.Op{Query: &engine.Query{Kind: engine.QueryStreamInfo, Topic: key, Stream: sq}, Block: operation.NoBlock,
+		Format: func(w *resp.Buffer, r *engine.Result, a *engine.Answer) {
+			if !render.Failed(w, r) {
 				writeStreamInfo(w, a.Stream.Info, sq.Full)
 			}
 		}}, true
 }
 
 func writeStreamInfo(w *resp.Buffer, s *engine.StreamInfo, full bool) {
-	info := mapReply{
+	info := render.Pairs{
 		"length", s.Length,
 		"radix-tree-keys", int64(s.RadixKeys),
 		"radix-tree-nodes", int64(s.RadixNodes),
@@ -53,7 +56,7 @@ func writeStreamInfo(w *resp.Buffer, s *engine.StreamInfo, full bool) {
 			"first-entry", func() { writeEntryOrNull(w, s.First) },
 			"last-entry", func() { writeEntryOrNull(w, s.Final) })
 	}
-	writeMap(w, info...)
+	render.Map(w, info...)
 }
 
 func writeEntryOrNull(w *resp.Buffer, e *engine.StreamEntry) {
@@ -68,7 +71,7 @@ func writeEntryOrNull(w *resp.Buffer, e *engine.StreamEntry) {
 func writeFullGroups(w *resp.Buffer, groups []engine.StreamGroupInfo) {
 	w.Array(len(groups))
 	for _, g := range groups {
-		writeMap(w,
+		render.Map(w,
 			"name", g.Name,
 			"last-delivered-id", g.LastDelivered,
 			"entries-read", func() { writeUnknown(w, g.EntriesRead) },
@@ -83,7 +86,7 @@ func writeFullGroups(w *resp.Buffer, groups []engine.StreamGroupInfo) {
 func writeFullConsumers(w *resp.Buffer, consumers []engine.ConsumerInfo) {
 	w.Array(len(consumers))
 	for _, k := range consumers {
-		writeMap(w,
+		render.Map(w,
 			"name", k.Name,
 			"seen-time", k.SeenAt,
 			"active-time", max(k.ActiveAt, -1),
@@ -98,11 +101,11 @@ func writeFullPending(w *resp.Buffer, entries []engine.PendingEntry, withConsume
 	for _, e := range entries {
 		if withConsumer {
 			w.Array(4)
-			writeID(w, e.ID)
+			render.ID(w, e.ID)
 			w.String(e.Consumer)
 		} else {
 			w.Array(3)
-			writeID(w, e.ID)
+			render.ID(w, e.ID)
 		}
 		w.Int(e.DeliveredAt)
 		writeDeliveries(w, e.Count)
@@ -118,15 +121,15 @@ func writeUnknown(w *resp.Buffer, n int64) {
 	w.Int(n)
 }
 
-func buildXInfoGroups(_ *conn, a [][]byte) (operation, bool) {
-	return operation{query: &engine.Query{Kind: engine.QueryStreamGroups, Topic: string(a[2]), Stream: &engine.StreamQuery{}}, block: noBlock,
-		format: func(w *resp.Buffer, r *engine.Result, a *engine.Answer) {
-			if failed(w, r) {
+func buildXInfoGroups(_ *conn, a [][]byte) (operation.Op, bool) {
+	return operation.Op{Query: &engine.Query{Kind: engine.QueryStreamGroups, Topic: string(a[2]), Stream: &engine.StreamQuery{}}, Block: operation.NoBlock,
+		Format: func(w *resp.Buffer, r *engine.Result, a *engine.Answer) {
+			if render.Failed(w, r) {
 				return
 			}
 			w.Array(len(a.Stream.Info.Groups))
 			for _, g := range a.Stream.Info.Groups {
-				writeMap(w,
+				render.Map(w,
 					"name", g.Name,
 					"consumers", g.ConsumerCount,
 					"pending", g.Pending,
@@ -137,17 +140,17 @@ func buildXInfoGroups(_ *conn, a [][]byte) (operation, bool) {
 		}}, true
 }
 
-func buildXInfoConsumers(_ *conn, a [][]byte) (operation, bool) {
+func buildXInfoConsumers(_ *conn, a [][]byte) (operation.Op, bool) {
 	key, group := string(a[2]), string(a[3])
-	return operation{query: &engine.Query{Kind: engine.QueryStreamConsumers, Topic: key, Group: group, Stream: &engine.StreamQuery{}}, block: noBlock,
-		format: func(w *resp.Buffer, r *engine.Result, a *engine.Answer) {
+	return operation.Op{Query: &engine.Query{Kind: engine.QueryStreamConsumers, Topic: key, Group: group, Stream: &engine.StreamQuery{}}, Block: operation.NoBlock,
+		Format: func(w *resp.Buffer, r *engine.Result, a *engine.Answer) {
 			if r.Code == errs.GroupNotFound {
 				w.Error(errNoGroupOfKey(key, group))
-			} else if !failed(w, r) {
+			} else if !render.Failed(w, r) {
 				consumers := a.Stream.Info.Groups[0].Consumers
 				w.Array(len(consumers))
 				for _, k := range consumers {
-					writeMap(w, "name", k.Name, "pending", k.Pending, "idle", k.Idle, "inactive", max(k.Inactive, -1))
+					render.Map(w, "name", k.Name, "pending", k.Pending, "idle", k.Idle, "inactive", max(k.Inactive, -1))
 				}
 			}
 		}}, true

@@ -5,23 +5,26 @@ import (
 	"math"
 	"time"
 
+	"tercet.dev/tercet/compat/internal/argv"
+	"tercet.dev/tercet/compat/internal/operation"
+	"tercet.dev/tercet/compat/internal/render"
 	"tercet.dev/tercet/compat/resp"
 	"tercet.dev/tercet/engine"
 )
 
-func buildXAck(_ *conn, a [][]byte) (operation, bool) {
+func buildXAck(_ *conn, a [][]byte) (operation.Op, bool) {
 	ids, ok := parseIDs(a[3:])
 	if !ok {
 		return unlessMissing(string(a[1]), string(a[2]), errInvalidID, missingIsZero), true
 	}
-	return operation{command: &engine.StreamAck{Key: view(a[1]), Group: view(a[2]), IDs: ids}, format: formatCountOrZero,
-		size: len(a[1]) + len(a[2]) + 20*len(ids), runs: len(ids) == 1}, true
+	return operation.Op{Command: &engine.StreamAck{Key: argv.View(a[1]), Group: argv.View(a[2]), IDs: ids}, Format: render.CountOrZero,
+		Size: len(a[1]) + len(a[2]) + 20*len(ids), Runs: len(ids) == 1}, true
 }
 
-func buildXClaim(_ *conn, a [][]byte) (operation, bool) {
+func buildXClaim(_ *conn, a [][]byte) (operation.Op, bool) {
 	key, group := string(a[1]), string(a[2])
 	// Valkey reports a missing group before an invalid argument.
-	bad := func(text string) (operation, bool) {
+	bad := func(text string) (operation.Op, bool) {
 		return unlessMissing(key, group, text, func(w *resp.Buffer, _ bool) { w.Error(errNoGroup(key, group)) }), true
 	}
 	cmd := &engine.StreamClaim{Key: key, Group: group, Consumer: string(a[3]), Idle: -1, Time: -1, RetryCount: -1}
@@ -76,12 +79,12 @@ func buildXClaim(_ *conn, a [][]byte) (operation, bool) {
 				return bad(errInvalidID)
 			}
 		default:
-			return bad("ERR Unrecognized XCLAIM option '" + clip(opt, 4096) + "'")
+			return bad("ERR Unrecognized XCLAIM option '" + argv.Clip(opt, 4096) + "'")
 		}
 	}
 	size := len(a[1]) + len(a[2]) + len(a[3]) + 20*len(cmd.IDs) + 64
 	paged := len(cmd.IDs) > 1 && !cmd.JustID
-	return operation{command: cmd, size: size, paged: paged, format: func(w *resp.Buffer, r *engine.Result, _ *engine.Answer) {
+	return operation.Op{Command: cmd, Size: size, Paged: paged, Format: func(w *resp.Buffer, r *engine.Result, _ *engine.Answer) {
 		if deliveryCut(cmd, r) {
 			w.Error(errDeliveryTooLarge)
 		} else if !noGroup(w, r, key, group) {
@@ -100,19 +103,19 @@ func writeClaimed(w *resp.Buffer, r *engine.Result, justID bool) {
 	w.Array(len(entries))
 	for i := range entries {
 		if justID {
-			writeID(w, entries[i].ID)
+			render.ID(w, entries[i].ID)
 		} else {
 			writeEntry(w, &entries[i], false)
 		}
 	}
 }
 
-func buildXAutoClaim(c *conn, a [][]byte) (operation, bool) {
+func buildXAutoClaim(c *conn, a [][]byte) (operation.Op, bool) {
 	key, group := string(a[1]), string(a[2])
 	cmd := &engine.StreamAutoClaim{Key: key, Group: group, Consumer: string(a[3]), Count: 100}
 	n, ok := c.integerOr(a[4], "ERR Invalid min-idle-time argument for XAUTOCLAIM")
 	if !ok {
-		return operation{}, false
+		return operation.Op{}, false
 	}
 	cmd.MinIdle = max(n, 0)
 	var text string
@@ -131,32 +134,32 @@ func buildXAutoClaim(c *conn, a [][]byte) (operation, bool) {
 		case is(a[i], "justid"):
 			cmd.JustID = true
 		default:
-			return c.fail(errSyntax)
+			return c.fail(argv.ErrSyntax)
 		}
 	}
-	return operation{command: cmd, polls: true, size: len(a[1]) + len(a[2]) + len(a[3]) + 64, format: func(w *resp.Buffer, r *engine.Result, _ *engine.Answer) {
+	return operation.Op{Command: cmd, Polls: true, Size: len(a[1]) + len(a[2]) + len(a[3]) + 64, Format: func(w *resp.Buffer, r *engine.Result, _ *engine.Answer) {
 		if noGroup(w, r, key, group) {
 			return
 		}
 		s := cmp.Or(r.Stream, &engine.StreamResult{})
 		w.Array(3)
-		writeID(w, s.Next)
+		render.ID(w, s.Next)
 		writeClaimed(w, r, cmd.JustID)
 		w.Array(len(s.Deleted))
 		for _, id := range s.Deleted {
-			writeID(w, id)
+			render.ID(w, id)
 		}
 	}}, true
 }
 
-func buildXPending(c *conn, a [][]byte) (operation, bool) {
+func buildXPending(c *conn, a [][]byte) (operation.Op, bool) {
 	key, group := string(a[1]), string(a[2])
 	if len(a) != 3 && (len(a) < 6 || len(a) > 9) {
-		return c.fail(errSyntax)
+		return c.fail(argv.ErrSyntax)
 	}
 	if len(a) == 3 {
-		return operation{query: &engine.Query{Kind: engine.QueryPending, Topic: key, Group: group}, block: noBlock,
-			format: func(w *resp.Buffer, r *engine.Result, a *engine.Answer) {
+		return operation.Op{Query: &engine.Query{Kind: engine.QueryPending, Topic: key, Group: group}, Block: operation.NoBlock,
+			Format: func(w *resp.Buffer, r *engine.Result, a *engine.Answer) {
 				if !noGroup(w, r, key, group) {
 					writePendingSummary(w, a.Stream.Pending)
 				}
@@ -167,16 +170,16 @@ func buildXPending(c *conn, a [][]byte) (operation, bool) {
 	var ok bool
 	if is(a[3], "idle") {
 		if sq.MinIdle, ok = c.integer(a[4]); !ok {
-			return operation{}, false
+			return operation.Op{}, false
 		}
 		if len(a) < 8 {
-			return c.fail(errSyntax)
+			return c.fail(argv.ErrSyntax)
 		}
 		at = 5
 	}
 	count, ok := c.integer(a[at+2])
 	if !ok {
-		return operation{}, false
+		return operation.Op{}, false
 	}
 	var text string
 	if sq.Start, sq.End, text = parseRange(a[at], a[at+1]); text != "" {
@@ -193,7 +196,7 @@ func buildXPending(c *conn, a [][]byte) (operation, bool) {
 		// The result is empty, but a missing group is still an error.
 		q = &engine.Query{Kind: engine.QueryPending, Topic: key, Group: group}
 	}
-	return operation{query: q, block: noBlock, format: func(w *resp.Buffer, r *engine.Result, a *engine.Answer) {
+	return operation.Op{Query: q, Block: operation.NoBlock, Format: func(w *resp.Buffer, r *engine.Result, a *engine.Answer) {
 		switch {
 		case noGroup(w, r, key, group):
 		case none:
@@ -206,7 +209,7 @@ func buildXPending(c *conn, a [][]byte) (operation, bool) {
 			for i := range entries {
 				e := &entries[i]
 				w.Array(4)
-				writeID(w, e.ID)
+				render.ID(w, e.ID)
 				w.String(e.Consumer)
 				w.Int(e.Idle)
 				writeDeliveries(w, e.Count)
@@ -224,8 +227,8 @@ func writePendingSummary(w *resp.Buffer, p *engine.PendingInfo) {
 		w.NullArray()
 		return
 	}
-	writeID(w, p.Min)
-	writeID(w, p.Max)
+	render.ID(w, p.Min)
+	render.ID(w, p.Max)
 	w.Array(len(p.Consumers))
 	for i := range p.Consumers {
 		w.Array(2)
@@ -234,14 +237,14 @@ func writePendingSummary(w *resp.Buffer, p *engine.PendingInfo) {
 	}
 }
 
-func buildXNack(_ *conn, a [][]byte) (operation, bool) {
+func buildXNack(_ *conn, a [][]byte) (operation.Op, bool) {
 	key, group := string(a[1]), string(a[2])
 	cmd := &engine.StreamNack{Key: key, Group: group, RetryCount: -1}
 	if text := parseNack(cmd, a); text != "" {
 		// Valkey reports a missing group before an invalid argument.
 		return unlessMissing(key, group, text, func(w *resp.Buffer, _ bool) { w.Error(errNoGroup(key, group)) }), true
 	}
-	return operation{command: cmd, size: len(key) + len(group) + 20*len(cmd.IDs), format: func(w *resp.Buffer, r *engine.Result, _ *engine.Answer) {
+	return operation.Op{Command: cmd, Size: len(key) + len(group) + 20*len(cmd.IDs), Format: func(w *resp.Buffer, r *engine.Result, _ *engine.Answer) {
 		if !noGroup(w, r, key, group) {
 			w.Int(r.Count)
 		}
@@ -275,13 +278,13 @@ func parseNack(cmd *engine.StreamNack, a [][]byte) (text string) {
 		case more && is(opt, "retrycount"):
 			i++
 			if cmd.RetryCount, ok = resp.ParseInt(a[i]); !ok {
-				return errNotInteger
+				return argv.ErrNotInteger
 			}
 			if cmd.RetryCount < 0 {
 				return "ERR Invalid RETRYCOUNT value, must be >= 0"
 			}
 		default:
-			return "ERR Unrecognized XNACK option '" + clip(opt, 4096) + "'"
+			return "ERR Unrecognized XNACK option '" + argv.Clip(opt, 4096) + "'"
 		}
 	}
 	if ids == nil {

@@ -3,29 +3,32 @@ package compat
 import (
 	"math"
 
+	"tercet.dev/tercet/compat/internal/argv"
+	"tercet.dev/tercet/compat/internal/operation"
+	"tercet.dev/tercet/compat/internal/render"
 	"tercet.dev/tercet/compat/resp"
 	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/internal/errs"
 )
 
-func buildXLen(_ *conn, a [][]byte) (operation, bool) {
-	return operation{
-		query: &engine.Query{Kind: engine.QueryStreamLen, Topic: string(a[1])}, block: noBlock,
-		format: func(w *resp.Buffer, r *engine.Result, a *engine.Answer) {
+func buildXLen(_ *conn, a [][]byte) (operation.Op, bool) {
+	return operation.Op{
+		Query: &engine.Query{Kind: engine.QueryStreamLen, Topic: string(a[1])}, Block: operation.NoBlock,
+		Format: func(w *resp.Buffer, r *engine.Result, a *engine.Answer) {
 			switch r.Code {
 			case errs.OK:
 				w.Int(int64(a.Stream.Count))
 			case errs.TopicNotFound:
 				w.Int(0)
 			default:
-				w.Error(codeText(r.Code))
+				w.Error(render.CodeText(r.Code))
 			}
 		},
 	}, true
 }
 
-func buildRange(reverse bool) func(c *conn, a [][]byte) (operation, bool) {
-	return func(c *conn, a [][]byte) (operation, bool) {
+func buildRange(reverse bool) func(c *conn, a [][]byte) (operation.Op, bool) {
+	return func(c *conn, a [][]byte) (operation.Op, bool) {
 		from, to := a[2], a[3]
 		if reverse {
 			from, to = to, from
@@ -37,12 +40,12 @@ func buildRange(reverse bool) func(c *conn, a [][]byte) (operation, bool) {
 		count := int64(-1)
 		for i := 4; i < len(a); i++ {
 			if !is(a[i], "count") || i+1 == len(a) {
-				return c.fail(errSyntax)
+				return c.fail(argv.ErrSyntax)
 			}
 			i++
 			n, ok := c.integer(a[i])
 			if !ok {
-				return operation{}, false
+				return operation.Op{}, false
 			}
 			count = max(n, 0)
 		}
@@ -58,7 +61,7 @@ func buildRange(reverse bool) func(c *conn, a [][]byte) (operation, bool) {
 			}), true
 		}
 		q.Stream.Count = uint64(max(count, 0))
-		return operation{query: q, block: noBlock, format: formatRange}, true
+		return operation.Op{Query: q, Block: operation.NoBlock, Format: formatRange}, true
 	}
 }
 
@@ -70,7 +73,7 @@ func formatRange(w *resp.Buffer, r *engine.Result, a *engine.Answer) {
 	switch {
 	case r.Code == errs.TopicNotFound, r.Code == errs.OK && len(a.Stream.Reads) == 0:
 		w.Array(0)
-	case failed(w, r):
+	case render.Failed(w, r):
 	case a.Stream.Reads[0].Cut:
 		w.Error(errRangeTooLarge)
 	default:
@@ -80,7 +83,7 @@ func formatRange(w *resp.Buffer, r *engine.Result, a *engine.Answer) {
 
 // writeEntries writes an array of entries. The buffer grows once: growing it by appends would copy a large reply five times.
 func writeEntries(w *resp.Buffer, entries []engine.StreamEntry, claim bool) {
-	w.B = growReply(w.B, entryBytes(entries))
+	w.B = render.Grow(w.B, render.EntryBytes(entries))
 	w.Array(len(entries))
 	for i := range entries {
 		writeEntry(w, &entries[i], claim)
@@ -94,7 +97,7 @@ func writeEntry(w *resp.Buffer, e *engine.StreamEntry, claim bool) {
 	} else {
 		w.Array(2)
 	}
-	writeID(w, e.ID)
+	render.ID(w, e.ID)
 	if e.Deleted {
 		w.NullArray()
 	} else {

@@ -6,6 +6,9 @@ import (
 	"strings"
 	"time"
 
+	"tercet.dev/tercet/compat/internal/argv"
+	"tercet.dev/tercet/compat/internal/operation"
+	"tercet.dev/tercet/compat/internal/render"
 	"tercet.dev/tercet/compat/resp"
 	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/internal/errs"
@@ -25,7 +28,7 @@ type readArgs struct {
 
 // parseRead parses the arguments of XREAD or XREADGROUP, and returns the error text, if any. newID is the command's special ID for new entries.
 func parseRead(a [][]byte, name, newID string) (r readArgs, text string) {
-	r.block = noBlock
+	r.block = operation.NoBlock
 	isGroup := name == "xreadgroup"
 	var ok bool
 	for i := 1; i < len(a); i++ {
@@ -39,7 +42,7 @@ func parseRead(a [][]byte, name, newID string) (r readArgs, text string) {
 		case more > 0 && is(opt, "count"):
 			i++
 			if r.count, ok = resp.ParseInt(a[i]); !ok {
-				return r, errNotInteger
+				return r, argv.ErrNotInteger
 			}
 			r.count = max(r.count, 0)
 		case more > 0 && (is(opt, "maxcount") || is(opt, "maxsize")):
@@ -84,12 +87,12 @@ func parseRead(a [][]byte, name, newID string) (r readArgs, text string) {
 				return r, "ERR min-idle-time must be a positive integer"
 			}
 		default:
-			return r, errSyntax
+			return r, argv.ErrSyntax
 		}
 	}
 	switch {
 	case r.keys == nil:
-		return r, errSyntax
+		return r, argv.ErrSyntax
 	case isGroup && !r.hasGroup:
 		return r, "ERR Missing GROUP option for XREADGROUP"
 	}
@@ -102,7 +105,7 @@ func errOnlyReadGroup(option string) string {
 
 // parseBlock parses the milliseconds of the BLOCK option. It returns the error text, if any.
 func parseBlock(b []byte) (time.Duration, string) {
-	n, text := parseTimeout(b)
+	n, text := argv.Timeout(b)
 	if n > math.MaxInt64-time.Now().UnixMilli() {
 		return 0, "ERR timeout is out of range"
 	}
@@ -110,19 +113,7 @@ func parseBlock(b []byte) (time.Duration, string) {
 	return time.Duration(min(n, math.MaxInt64/int64(time.Millisecond))) * time.Millisecond, text
 }
 
-// parseTimeout parses a timeout in milliseconds. It returns the error text, if any.
-func parseTimeout(b []byte) (ms int64, text string) {
-	ms, ok := resp.ParseInt(b)
-	switch {
-	case !ok:
-		return 0, "ERR timeout is not an integer or out of range"
-	case ms < 0:
-		return 0, "ERR timeout is negative"
-	}
-	return ms, ""
-}
-
-func buildXRead(c *conn, a [][]byte) (operation, bool) {
+func buildXRead(c *conn, a [][]byte) (operation.Op, bool) {
 	r, text := parseRead(a, "xread", "$")
 	if text != "" {
 		return c.fail(text)
@@ -146,15 +137,15 @@ func buildXRead(c *conn, a [][]byte) (operation, bool) {
 		}
 	}
 	q := &engine.Query{Kind: engine.QueryStreamRead, Stream: &engine.StreamQuery{Streams: positions, Count: uint64(r.count), Total: r.total, Size: r.size}}
-	return operation{query: q, block: r.block, format: formatRead}, true
+	return operation.Op{Query: q, Block: r.block, Format: formatRead}, true
 }
 
 // readIDError returns the operation for an XREAD whose last key has an invalid ID. It replies WRONGTYPE if any of the keys is not a stream,
 // as Valkey does, and otherwise with the error text.
-func readIDError(keys [][]byte, text string) operation {
-	return keysQuery(strs(keys), func(w *resp.Buffer, keys []engine.KeyInfo) {
+func readIDError(keys [][]byte, text string) operation.Op {
+	return operation.KeysQuery(argv.Strings(keys), func(w *resp.Buffer, keys []engine.KeyInfo) {
 		if slices.ContainsFunc(keys, isOtherType) {
-			w.Error(errWrongType)
+			w.Error(render.ErrWrongType)
 		} else {
 			w.Error(text)
 		}
@@ -166,7 +157,7 @@ func hasEntries(reads []engine.StreamRead) bool {
 }
 
 func formatRead(w *resp.Buffer, r *engine.Result, a *engine.Answer) {
-	if !failed(w, r) {
+	if !render.Failed(w, r) {
 		writeReads(w, a.Stream.Reads, false, nil)
 	}
 }
@@ -197,7 +188,7 @@ func writeReads(w *resp.Buffer, reads []engine.StreamRead, empty bool, claims []
 		if !w.V3 {
 			w.Array(2)
 		}
-		w.String(plainKey(read.Key))
+		w.String(argv.PlainKey(read.Key))
 		for len(claims) > 0 && claims[0].Key != read.Key {
 			claims = claims[1:]
 		}
@@ -207,7 +198,7 @@ func writeReads(w *resp.Buffer, reads []engine.StreamRead, empty bool, claims []
 	}
 }
 
-func buildXReadGroup(c *conn, a [][]byte) (operation, bool) {
+func buildXReadGroup(c *conn, a [][]byte) (operation.Op, bool) {
 	r, text := parseRead(a, "xreadgroup", ">")
 	if text != "" {
 		return c.fail(text)
@@ -246,19 +237,19 @@ func buildXReadGroup(c *conn, a [][]byte) (operation, bool) {
 	if len(cmd.Streams) > engine.ParkStreamsMax && onlyNew && r.block >= 0 {
 		return c.fail("ERR a blocking read may name at most " + itoa(engine.ParkStreamsMax) + " streams")
 	}
-	op := operation{command: cmd, size: size, format: formatReadGroup(cmd), block: noBlock}
+	op := operation.Op{Command: cmd, Size: size, Format: formatReadGroup(cmd), Block: operation.NoBlock}
 	if onlyNew && r.block >= 0 {
-		op.block, op.group = r.block, cmd
+		op.Block, op.Group = r.block, cmd
 	}
-	op.polls = onlyNew && !cmd.Claim
+	op.Polls = onlyNew && !cmd.Claim
 	// Consumers that share a connection pipeline their polls, which must not take a commit each.
-	op.paged = cmd.Size == 0 && (!op.polls || cmd.Count == 0 && cmd.Total == 0)
+	op.Paged = cmd.Size == 0 && (!op.Polls || cmd.Count == 0 && cmd.Total == 0)
 	return op, true
 }
 
 // readGroupIDError returns the operation for an XREADGROUP whose last key has an invalid ID. It replies NOGROUP if one of the keys or its
 // group is missing, as Valkey does, and otherwise with the error text.
-func (c *conn) readGroupIDError(keys [][]byte, group, text string) operation {
+func (c *conn) readGroupIDError(keys [][]byte, group, text string) operation.Op {
 	for _, k := range keys[:len(keys)-1] {
 		a, err := c.read(&engine.Query{Kind: engine.QueryStreamGroups, Topic: string(k), Stream: &engine.StreamQuery{}})
 		if err != nil || !hasGroup(&a, group) {
@@ -272,7 +263,7 @@ func (c *conn) readGroupIDError(keys [][]byte, group, text string) operation {
 	})
 }
 
-func formatReadGroup(cmd *engine.StreamReadGroup) formatFunc {
+func formatReadGroup(cmd *engine.StreamReadGroup) render.Func {
 	return func(w *resp.Buffer, r *engine.Result, _ *engine.Answer) {
 		switch r.Code {
 		case errs.OK:
@@ -292,7 +283,7 @@ func formatReadGroup(cmd *engine.StreamReadGroup) formatFunc {
 		case errs.TopicNotFound, errs.GroupNotFound:
 			w.Error(errNoGroup(missingKey(r, cmd), cmd.Group) + " in XREADGROUP with GROUP option")
 		default:
-			w.Error(codeText(r.Code))
+			w.Error(render.CodeText(r.Code))
 		}
 	}
 }

@@ -1,6 +1,9 @@
 package compat
 
 import (
+	"tercet.dev/tercet/compat/internal/argv"
+	"tercet.dev/tercet/compat/internal/operation"
+	"tercet.dev/tercet/compat/internal/render"
 	"tercet.dev/tercet/compat/resp"
 	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/internal/errs"
@@ -46,18 +49,18 @@ func parseRemoval(a [][]byte) (refs engine.RefPolicy, ids [][]byte, text string)
 		case !refsGiven && isRefPolicy(a[i], &refs):
 			refsGiven = true
 		default:
-			return refs, nil, errSyntax
+			return refs, nil, argv.ErrSyntax
 		}
 	}
 	if ids == nil {
-		text = errSyntax
+		text = argv.ErrSyntax
 	}
 	return refs, ids, text
 }
 
 // badRemoval returns an operation that reports an argument error of XDELEX or XACKDEL. WRONGTYPE takes precedence, and an invalid ID is an
 // error only if the key and group exist.
-func badRemoval(key, group, text string, ids int) operation {
+func badRemoval(key, group, text string, ids int) operation.Op {
 	if text != errInvalidID {
 		return unlessMissing(key, "", text, func(w *resp.Buffer, _ bool) { w.Error(text) })
 	}
@@ -72,12 +75,12 @@ func writeNotFound(w *resp.Buffer, ids int) {
 }
 
 // formatStatuses writes the reply to XDELEX or XACKDEL. If the key or group is missing, every ID is reported as not found.
-func formatStatuses(n int) formatFunc {
+func formatStatuses(n int) render.Func {
 	return func(w *resp.Buffer, r *engine.Result, _ *engine.Answer) {
 		switch {
 		case r.Code == errs.TopicNotFound, r.Code == errs.GroupNotFound, r.Code == errs.OK && r.Stream == nil:
 			writeNotFound(w, n)
-		case !failed(w, r):
+		case !render.Failed(w, r):
 			w.Array(len(r.Stream.Statuses))
 			for _, s := range r.Stream.Statuses {
 				w.Int(int64(s))
@@ -86,7 +89,7 @@ func formatStatuses(n int) formatFunc {
 	}
 }
 
-func buildXDelEx(_ *conn, a [][]byte) (operation, bool) {
+func buildXDelEx(_ *conn, a [][]byte) (operation.Op, bool) {
 	refs, words, text := parseRemoval(a[2:])
 	if text != "" {
 		return badRemoval(string(a[1]), "", text, 0), true
@@ -95,10 +98,10 @@ func buildXDelEx(_ *conn, a [][]byte) (operation, bool) {
 	if !ok {
 		return badRemoval(string(a[1]), "", errInvalidID, len(words)), true
 	}
-	return operation{command: &engine.StreamDelete{Key: string(a[1]), IDs: ids, Each: true, Refs: refs}, format: formatStatuses(len(ids)), size: len(a[1]) + 20*len(ids)}, true
+	return operation.Op{Command: &engine.StreamDelete{Key: string(a[1]), IDs: ids, Each: true, Refs: refs}, Format: formatStatuses(len(ids)), Size: len(a[1]) + 20*len(ids)}, true
 }
 
-func buildXAckDel(_ *conn, a [][]byte) (operation, bool) {
+func buildXAckDel(_ *conn, a [][]byte) (operation.Op, bool) {
 	refs, words, text := parseRemoval(a[3:])
 	if text != "" {
 		return badRemoval(string(a[1]), string(a[2]), text, 0), true
@@ -107,6 +110,6 @@ func buildXAckDel(_ *conn, a [][]byte) (operation, bool) {
 	if !ok {
 		return badRemoval(string(a[1]), string(a[2]), errInvalidID, len(words)), true
 	}
-	return operation{command: &engine.StreamAck{Key: string(a[1]), Group: string(a[2]), IDs: ids, Delete: true, Refs: refs}, format: formatStatuses(len(ids)),
-		size: len(a[1]) + len(a[2]) + 20*len(ids)}, true
+	return operation.Op{Command: &engine.StreamAck{Key: string(a[1]), Group: string(a[2]), IDs: ids, Delete: true, Refs: refs}, Format: formatStatuses(len(ids)),
+		Size: len(a[1]) + len(a[2]) + 20*len(ids)}, true
 }

@@ -1,6 +1,9 @@
 package compat
 
 import (
+	"tercet.dev/tercet/compat/internal/argv"
+	"tercet.dev/tercet/compat/internal/operation"
+	"tercet.dev/tercet/compat/internal/render"
 	"tercet.dev/tercet/compat/resp"
 	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/internal/errs"
@@ -8,7 +11,7 @@ import (
 	"tercet.dev/tercet/internal/limits"
 )
 
-func buildSet(c *conn, a [][]byte) (operation, bool) {
+func buildSet(c *conn, a [][]byte) (operation.Op, bool) {
 	// A large value goes to the internal/kv implementation of SET, which applies the size limit of the cluster's feature level.
 	if len(a[2]) > limits.ValueBytesMax {
 		if text := c.needLevel("set", kv.FirstLevel); text != "" {
@@ -40,21 +43,21 @@ func buildSet(c *conn, a [][]byte) (operation, bool) {
 			i++
 			expire, absolute, seconds = a[i], len(opt) == 4, opt[0] == 'e'
 		default:
-			return c.fail(errSyntax)
+			return c.fail(argv.ErrSyntax)
 		}
 	}
 	if expire != nil {
 		n, ok := c.integer(expire)
 		if !ok {
-			return operation{}, false
+			return operation.Op{}, false
 		}
 		if cmd.By, ok = deadline(n, absolute, seconds); !ok || n <= 0 {
 			return c.fail(errExpire("set"))
 		}
 	}
-	return operation{command: cmd, size: len(a[1]) + len(a[2]), format: func(w *resp.Buffer, r *engine.Result, _ *engine.Answer) {
+	return operation.Op{Command: cmd, Size: len(a[1]) + len(a[2]), Format: func(w *resp.Buffer, r *engine.Result, _ *engine.Answer) {
 		switch {
-		case failed(w, r):
+		case render.Failed(w, r):
 		case cmd.Get:
 			writeValue(w, r.Stream)
 		case r.Count == 0:
@@ -73,12 +76,12 @@ func writeValue(w *resp.Buffer, s *engine.StreamResult) {
 	w.Bulk(s.Value)
 }
 
-func buildGet(_ *conn, a [][]byte) (operation, bool) {
-	return operation{query: &engine.Query{Kind: engine.QueryString, Topic: string(a[1])}, block: noBlock, format: func(w *resp.Buffer, r *engine.Result, a *engine.Answer) {
+func buildGet(_ *conn, a [][]byte) (operation.Op, bool) {
+	return operation.Op{Query: &engine.Query{Kind: engine.QueryString, Topic: string(a[1])}, Block: operation.NoBlock, Format: func(w *resp.Buffer, r *engine.Result, a *engine.Answer) {
 		switch {
 		case r.Code == errs.TopicNotFound:
 			w.Null()
-		case failed(w, r):
+		case render.Failed(w, r):
 		case a.Stream == nil || a.Stream.Value == nil:
 			w.Null()
 		default:
@@ -87,9 +90,9 @@ func buildGet(_ *conn, a [][]byte) (operation, bool) {
 	}}, true
 }
 
-func buildGetDel(_ *conn, a [][]byte) (operation, bool) {
-	return operation{command: &engine.StringGetDel{Key: string(a[1])}, size: len(a[1]), format: func(w *resp.Buffer, r *engine.Result, _ *engine.Answer) {
-		if !failed(w, r) {
+func buildGetDel(_ *conn, a [][]byte) (operation.Op, bool) {
+	return operation.Op{Command: &engine.StringGetDel{Key: string(a[1])}, Size: len(a[1]), Format: func(w *resp.Buffer, r *engine.Result, _ *engine.Answer) {
+		if !render.Failed(w, r) {
 			writeValue(w, r.Stream)
 		}
 	}}, true

@@ -4,6 +4,7 @@ import (
 	"strings"
 
 	"tercet.dev/tercet/compat/command"
+	"tercet.dev/tercet/compat/internal/operation"
 	"tercet.dev/tercet/compat/internal/pubsub"
 	"tercet.dev/tercet/compat/internal/sentinel"
 	"tercet.dev/tercet/engine"
@@ -15,9 +16,9 @@ type handler struct {
 	// local handles a command without the engine, and writes its reply into c.w.
 	local func(c *conn, args [][]byte)
 	// build makes an engine command or query. When the arguments are wrong it writes the error into c.w and reports false.
-	build func(c *conn, args [][]byte) (operation, bool)
+	build func(c *conn, args [][]byte) (operation.Op, bool)
 	// audit says when the command is written to the audit log.
-	audit auditing
+	audit operation.Auditing
 	// call is the command's entry in the internal/kv table, if the engine executes it from its raw arguments.
 	call *kv.Command
 }
@@ -94,9 +95,9 @@ func init() {
 		"config|resetstat":                  {local: cmdConfigResetStat},
 		"config|rewrite":                    {local: cmdConfigRewrite},
 		"config|set":                        {local: cmdConfigSet},
-		"copy":                              {build: buildCopy, audit: auditedOnStreams},
+		"copy":                              {build: buildCopy, audit: operation.AuditedOnStreams},
 		"dbsize":                            {build: buildDBSize},
-		"del":                               {build: buildDel, audit: auditedOnStreams},
+		"del":                               {build: buildDel, audit: operation.AuditedOnStreams},
 		"discard":                           {local: cmdDiscard},
 		"echo":                              {local: cmdEcho},
 		"eval":                              {local: evalCommand("eval")},
@@ -105,11 +106,11 @@ func init() {
 		"evalsha_ro":                        {local: evalCommand("evalsha_ro")},
 		"exec":                              {local: cmdExec},
 		"exists":                            {build: buildExists},
-		"expire":                            {build: buildExpire("expire", false, true), audit: auditedOnStreams},
-		"expireat":                          {build: buildExpire("expireat", true, true), audit: auditedOnStreams},
+		"expire":                            {build: buildExpire("expire", false, true), audit: operation.AuditedOnStreams},
+		"expireat":                          {build: buildExpire("expireat", true, true), audit: operation.AuditedOnStreams},
 		"expiretime":                        {build: buildTTL(true, true)},
-		"flushall":                          {build: buildFlush, audit: audited},
-		"flushdb":                           {build: buildFlush, audit: audited},
+		"flushall":                          {build: buildFlush, audit: operation.Audited},
+		"flushdb":                           {build: buildFlush, audit: operation.Audited},
 		"get":                               {build: buildGet},
 		"getdel":                            {build: buildGetDel},
 		"hello":                             {local: cmdHello},
@@ -134,8 +135,8 @@ func init() {
 		"object|idletime":                   {build: rowOr("object", buildObject("idletime"))},
 		"object|refcount":                   {build: rowOr("object", buildObject("refcount"))},
 		"persist":                           {build: buildPersist},
-		"pexpire":                           {build: buildExpire("pexpire", false, false), audit: auditedOnStreams},
-		"pexpireat":                         {build: buildExpire("pexpireat", true, false), audit: auditedOnStreams},
+		"pexpire":                           {build: buildExpire("pexpire", false, false), audit: operation.AuditedOnStreams},
+		"pexpireat":                         {build: buildExpire("pexpireat", true, false), audit: operation.AuditedOnStreams},
 		"pexpiretime":                       {build: buildTTL(true, false)},
 		"ping":                              {local: cmdPing},
 		"psubscribe":                        {local: subscribe(pubsub.Pattern)},
@@ -152,8 +153,8 @@ func init() {
 		"randomkey":                         {local: cmdRandomKey, build: buildRandomKey},
 		"readonly":                          {local: cmdReadOnly},
 		"readwrite":                         {local: cmdReadWrite},
-		"rename":                            {build: buildRename(false), audit: auditedOnStreams},
-		"renamenx":                          {build: buildRename(true), audit: auditedOnStreams},
+		"rename":                            {build: buildRename(false), audit: operation.AuditedOnStreams},
+		"renamenx":                          {build: buildRename(true), audit: operation.AuditedOnStreams},
 		"reset":                             {local: cmdReset},
 		"role":                              {local: cmdRole},
 		"scan":                              {build: buildScan},
@@ -176,7 +177,7 @@ func init() {
 		"sentinel|replicas":                 {local: aboutMaster((*sentinel.Topology).WriteReplicas)},
 		"sentinel|sentinels":                {local: aboutMaster((*sentinel.Topology).WriteSentinels)},
 		"sentinel|slaves":                   {local: aboutMaster((*sentinel.Topology).WriteReplicas)},
-		"set":                               {build: buildSet, audit: auditedOnStreams},
+		"set":                               {build: buildSet, audit: operation.AuditedOnStreams},
 		"slowlog|get":                       {local: cmdSlowlogGet},
 		"slowlog|help":                      {local: help(slowlogHelp...)},
 		"slowlog|len":                       {local: cmdZero},
@@ -185,38 +186,38 @@ func init() {
 		"ssubscribe":                        {local: subscribe(pubsub.Shard)},
 		"subscribe":                         {local: subscribe(pubsub.Channel)},
 		"sunsubscribe":                      {local: unsubscribe(pubsub.Shard)},
-		"tercet|cancel":                     {build: buildCancel, audit: audited},
-		"tercet|drop":                       {build: buildParkedOp(engine.Drop), audit: audited},
+		"tercet|cancel":                     {build: buildCancel, audit: operation.Audited},
+		"tercet|drop":                       {build: buildParkedOp(engine.Drop), audit: operation.Audited},
 		"tercet|getgroup":                   {build: buildGetGroup},
 		"tercet|getstream":                  {build: buildGetStream},
 		"tercet|help":                       {local: tercetHelp},
 		"tercet|parked":                     {build: buildParked},
-		"tercet|redrive":                    {build: buildParkedOp(engine.Redrive), audit: audited},
-		"tercet|setgroup":                   {build: buildSetGroup, audit: audited},
-		"tercet|setstream":                  {build: buildSetStream, audit: audited},
+		"tercet|redrive":                    {build: buildParkedOp(engine.Redrive), audit: operation.Audited},
+		"tercet|setgroup":                   {build: buildSetGroup, audit: operation.Audited},
+		"tercet|setstream":                  {build: buildSetStream, audit: operation.Audited},
 		"time":                              {local: cmdTime},
 		"touch":                             {build: buildExists},
 		"ttl":                               {build: buildTTL(false, true)},
 		"type":                              {build: buildType},
-		"unlink":                            {build: buildDel, audit: auditedOnStreams},
+		"unlink":                            {build: buildDel, audit: operation.AuditedOnStreams},
 		"unsubscribe":                       {local: unsubscribe(pubsub.Channel)},
 		"unwatch":                           {local: cmdUnwatch},
 		"wait":                              {local: cmdWait},
 		"waitaof":                           {local: cmdWaitAOF},
 		"watch":                             {local: cmdWatch},
 		"xack":                              {build: buildXAck},
-		"xackdel":                           {build: buildXAckDel, audit: auditedRateLimited},
-		"xadd":                              {build: buildXAdd, audit: auditedRateLimited},
+		"xackdel":                           {build: buildXAckDel, audit: operation.AuditedRateLimited},
+		"xadd":                              {build: buildXAdd, audit: operation.AuditedRateLimited},
 		"xautoclaim":                        {build: buildXAutoClaim},
 		"xclaim":                            {build: buildXClaim},
-		"xdel":                              {build: buildXDel, audit: auditedRateLimited},
-		"xdelex":                            {build: buildXDelEx, audit: auditedRateLimited},
-		"xgroup|create":                     {build: buildXGroupPosition(engine.GroupCreate), audit: audited},
+		"xdel":                              {build: buildXDel, audit: operation.AuditedRateLimited},
+		"xdelex":                            {build: buildXDelEx, audit: operation.AuditedRateLimited},
+		"xgroup|create":                     {build: buildXGroupPosition(engine.GroupCreate), audit: operation.Audited},
 		"xgroup|createconsumer":             {build: buildXGroup(engine.GroupAddConsumer)},
-		"xgroup|delconsumer":                {build: buildXGroup(engine.GroupDelConsumer), audit: audited},
-		"xgroup|destroy":                    {build: buildXGroup(engine.GroupDestroy), audit: audited},
+		"xgroup|delconsumer":                {build: buildXGroup(engine.GroupDelConsumer), audit: operation.Audited},
+		"xgroup|destroy":                    {build: buildXGroup(engine.GroupDestroy), audit: operation.Audited},
 		"xgroup|help":                       {local: help(xgroupHelp...)},
-		"xgroup|setid":                      {build: buildXGroupPosition(engine.GroupSetID), audit: audited},
+		"xgroup|setid":                      {build: buildXGroupPosition(engine.GroupSetID), audit: operation.Audited},
 		"xinfo|consumers":                   {build: buildXInfoConsumers},
 		"xinfo|groups":                      {build: buildXInfoGroups},
 		"xinfo|help":                        {local: help(xinfoHelp...)},
@@ -229,7 +230,7 @@ func init() {
 		"xreadgroup":                        {build: buildXReadGroup},
 		"xrevrange":                         {build: buildRange(true)},
 		"xsetid":                            {build: buildXSetID},
-		"xtrim":                             {build: buildXTrim, audit: auditedRateLimited},
+		"xtrim":                             {build: buildXTrim, audit: operation.AuditedRateLimited},
 	} {
 		spec := command.Lookup(name)
 		if spec == nil {

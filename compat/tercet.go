@@ -4,6 +4,9 @@ import (
 	"bytes"
 	"time"
 
+	"tercet.dev/tercet/compat/internal/argv"
+	"tercet.dev/tercet/compat/internal/operation"
+	"tercet.dev/tercet/compat/internal/render"
 	"tercet.dev/tercet/compat/resp"
 	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/internal/errs"
@@ -16,16 +19,16 @@ func seconds(n int64) time.Duration { return time.Duration(n) * time.Second }
 
 func secondsOf(d time.Duration) int64 { return int64(d / time.Second) }
 
-func buildParked(c *conn, a [][]byte) (operation, bool) {
+func buildParked(c *conn, a [][]byte) (operation.Op, bool) {
 	key, group := string(a[2]), string(a[3])
 	sq := &engine.StreamQuery{Count: 10}
 	for i := 4; i < len(a); i += 2 {
 		if i+1 == len(a) {
-			return c.fail(errSyntax)
+			return c.fail(argv.ErrSyntax)
 		}
 		n, ok := c.integer(a[i+1])
 		if !ok {
-			return operation{}, false
+			return operation.Op{}, false
 		}
 		switch {
 		case is(a[i], "from") && n >= 0:
@@ -33,11 +36,11 @@ func buildParked(c *conn, a [][]byte) (operation, bool) {
 		case is(a[i], "count") && n > 0:
 			sq.Count = uint64(min(n, limits.ParkedPerCommandMax))
 		default:
-			return c.fail(errSyntax)
+			return c.fail(argv.ErrSyntax)
 		}
 	}
-	return operation{query: &engine.Query{Kind: engine.QueryStreamParked, Topic: key, Group: group, Stream: sq}, block: noBlock,
-		format: func(w *resp.Buffer, r *engine.Result, a *engine.Answer) {
+	return operation.Op{Query: &engine.Query{Kind: engine.QueryStreamParked, Topic: key, Group: group, Stream: sq}, Block: operation.NoBlock,
+		Format: func(w *resp.Buffer, r *engine.Result, a *engine.Answer) {
 			if noGroup(w, r, key, group) {
 				return
 			}
@@ -48,7 +51,7 @@ func buildParked(c *conn, a [][]byte) (operation, bool) {
 			for i := range parked {
 				p := &parked[i]
 				w.Array(5)
-				writeID(w, p.Entry.ID)
+				render.ID(w, p.Entry.ID)
 				w.Array(len(p.Entry.Fields))
 				for _, f := range p.Entry.Fields {
 					w.Bulk(f)
@@ -64,8 +67,8 @@ func buildParked(c *conn, a [][]byte) (operation, bool) {
 		}}, true
 }
 
-func buildParkedOp(op engine.ParkedOp) func(c *conn, a [][]byte) (operation, bool) {
-	return func(c *conn, a [][]byte) (operation, bool) {
+func buildParkedOp(op engine.ParkedOp) func(c *conn, a [][]byte) (operation.Op, bool) {
+	return func(c *conn, a [][]byte) (operation.Op, bool) {
 		key, group := string(a[2]), string(a[3])
 		cmd := &engine.Parked{Topic: key, Group: group, Op: op, Max: limits.ParkedPerCommandMax}
 		if len(a) != 5 || !bytes.Equal(a[4], []byte("*")) {
@@ -78,7 +81,7 @@ func buildParkedOp(op engine.ParkedOp) func(c *conn, a [][]byte) (operation, boo
 			}
 			cmd.Filter.Streams = ids
 		}
-		return operation{command: cmd, size: len(key) + len(group) + 20*len(a), format: func(w *resp.Buffer, r *engine.Result, _ *engine.Answer) {
+		return operation.Op{Command: cmd, Size: len(key) + len(group) + 20*len(a), Format: func(w *resp.Buffer, r *engine.Result, _ *engine.Answer) {
 			if !noGroup(w, r, key, group) {
 				w.Int(r.Count)
 			}
@@ -86,7 +89,7 @@ func buildParkedOp(op engine.ParkedOp) func(c *conn, a [][]byte) (operation, boo
 	}
 }
 
-func buildCancel(c *conn, a [][]byte) (operation, bool) {
+func buildCancel(c *conn, a [][]byte) (operation.Op, bool) {
 	s, text := c.s.sealer()
 	if s == nil {
 		return c.fail(text)
@@ -98,15 +101,15 @@ func buildCancel(c *conn, a [][]byte) (operation, bool) {
 	if id.Kind == engine.KindDuplicate {
 		id = id.Original()
 	}
-	return operation{command: &engine.Delayed{Topic: string(a[2]), ID: id, Cancel: true}, size: len(a[2]) + 32,
-		format: func(w *resp.Buffer, r *engine.Result, _ *engine.Answer) {
+	return operation.Op{Command: &engine.Delayed{Topic: string(a[2]), ID: id, Cancel: true}, Size: len(a[2]) + 32,
+		Format: func(w *resp.Buffer, r *engine.Result, _ *engine.Answer) {
 			switch r.Code {
 			case errs.OK:
 				w.Int(1)
 			case errs.MessageNotFound, errs.Conflict, errs.TopicNotFound:
 				w.Int(0)
 			default:
-				w.Error(codeText(r.Code))
+				w.Error(render.CodeText(r.Code))
 			}
 		}}, true
 }
@@ -133,7 +136,7 @@ func (s *Server) sealer() (*engine.Sealer, string) {
 
 // formatExtendedAdd writes the reply to an XADD with extension options. It replies with the message ID if the entry has no stream ID,
 // because it is delayed or its original is gone.
-func formatExtendedAdd(s *engine.Sealer) formatFunc {
+func formatExtendedAdd(s *engine.Sealer) render.Func {
 	return func(w *resp.Buffer, r *engine.Result, a *engine.Answer) {
 		p := &r.Published
 		if r.Code != errs.OK || p.Stream != (engine.StreamID{}) || p.Count != 1 {

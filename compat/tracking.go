@@ -9,6 +9,8 @@ import (
 	"sync/atomic"
 
 	"tercet.dev/tercet/compat/command"
+	"tercet.dev/tercet/compat/internal/argv"
+	"tercet.dev/tercet/compat/internal/render"
 	"tercet.dev/tercet/compat/resp"
 	"tercet.dev/tercet/internal/limits"
 	"tercet.dev/tercet/raft"
@@ -105,7 +107,7 @@ func (s *Server) keysChanged(keys []string) {
 		}
 		some = some[:0]
 		for _, name := range keys {
-			if key := plainKey(name); k.wants(key) { // as in Valkey, tracking ignores the database
+			if key := argv.PlainKey(name); k.wants(key) { // as in Valkey, tracking ignores the database
 				some = append(some, key)
 			}
 		}
@@ -260,7 +262,7 @@ func (c *conn) invalidate(redirect uint64, keys []string) {
 	if keys == nil {
 		w.NullArray()
 	} else {
-		writeStrings(&w, keys)
+		render.Strings(&w, keys)
 	}
 	to.push(w.B)
 }
@@ -280,7 +282,7 @@ func cmdClientTracking(c *conn, a [][]byte) {
 				c.w.Error("ERR A client can only redirect to a single other client")
 				return
 			case !ok:
-				c.w.Error(errNotInteger)
+				c.w.Error(argv.ErrNotInteger)
 				return
 			case n < 1 || c.s.clients.get(uint64(n)) == nil:
 				c.w.Error("ERR The client ID you want redirect to does not exist")
@@ -299,7 +301,7 @@ func cmdClientTracking(c *conn, a [][]byte) {
 			i++
 			t.prefixes = append(t.prefixes, string(a[i]))
 		default:
-			c.w.Error(errSyntax)
+			c.w.Error(argv.ErrSyntax)
 			return
 		}
 	}
@@ -310,7 +312,7 @@ func cmdClientTracking(c *conn, a [][]byte) {
 		c.w.OK()
 		return
 	default:
-		c.w.Error(errSyntax)
+		c.w.Error(argv.ErrSyntax)
 		return
 	}
 	_, follows := c.s.backend.(KeyFollower)
@@ -408,8 +410,8 @@ func cmdClientTrackingInfo(c *conn, _ [][]byte) {
 			}
 		}
 	}
-	writeMap(&c.w,
-		"flags", func() { writeStringSet(&c.w, flags) },
+	render.Map(&c.w,
+		"flags", func() { render.StringSet(&c.w, flags) },
 		"redirect", t.target(),
 		"prefixes", t.prefixes)
 }
@@ -442,6 +444,6 @@ func (c *conn) invalidateNames(w *resp.Buffer, names []string) {
 	if c.w.V3 && len(names) > 0 {
 		w.Push(2)
 		w.String("invalidate")
-		writeStrings(w, names)
+		render.Strings(w, names)
 	}
 }

@@ -6,7 +6,10 @@ import (
 
 	"tercet.dev/tercet/compat/acl"
 	"tercet.dev/tercet/compat/command"
+	"tercet.dev/tercet/compat/internal/argv"
 	"tercet.dev/tercet/compat/internal/cmdstats"
+	"tercet.dev/tercet/compat/internal/operation"
+	"tercet.dev/tercet/compat/internal/render"
 	"tercet.dev/tercet/compat/resp"
 	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/internal/codec"
@@ -30,17 +33,6 @@ type queued struct {
 	args [][]byte
 }
 
-// queuedOverhead is the size charged for a queued command, and for each argument, in addition to its bytes.
-const queuedOverhead = 48
-
-func queuedSize(args [][]byte) int {
-	size := queuedOverhead
-	for _, a := range args {
-		size += len(a) + queuedOverhead
-	}
-	return size
-}
-
 func (c *conn) queueCommand(spec *command.Spec, args [][]byte) {
 	t := c.multi
 	if t.dirty { // EXEC will fail, so do not store the command
@@ -48,13 +40,13 @@ func (c *conn) queueCommand(spec *command.Spec, args [][]byte) {
 		c.emit()
 		return
 	}
-	size := queuedSize(args)
+	size := argv.QueuedSize(args)
 	if t.bytes+size > c.s.limits.TransactionBytes {
 		c.reject(spec, "ERR the transaction is larger than "+itoa(int64(c.s.limits.TransactionBytes))+" bytes")
 		return
 	}
 	if t.bytes += size; t.bytes > t.taken.bytes+outFree && !c.memory.resizeInput(&t.taken, t.bytes) {
-		c.reject(spec, codeText(errs.MemoryLimit))
+		c.reject(spec, render.CodeText(errs.MemoryLimit))
 		return
 	}
 	t.commands = append(t.commands, queued{spec, cloneArgs(args)})
@@ -157,7 +149,7 @@ func cmdExec(c *conn, _ [][]byte) {
 	}
 	parts := make([]execPart, len(t.commands))
 	exec := engine.Exec{Watches: watches}
-	var ops []operation
+	var ops []operation.Op
 	size, room, db := 0, 0, c.db
 	for i, q := range t.commands {
 		p := &parts[i]
@@ -185,15 +177,15 @@ func cmdExec(c *conn, _ [][]byte) {
 			c.w.B = c.w.B[:0]
 			continue
 		}
-		if h.audit != notAudited && op.command != nil {
+		if h.audit != operation.NotAudited && op.Command != nil {
 			c.audit(q.spec, q.args, h.audit)
 		}
 		c.s.countLookups(&op)
-		p.format = op.format
-		op.command = detach(op.command)
-		exec.Ops = append(exec.Ops, engine.ExecOp{Command: op.command, Query: op.query})
+		p.format = op.Format
+		op.Command = detach(op.Command)
+		exec.Ops = append(exec.Ops, engine.ExecOp{Command: op.Command, Query: op.Query})
 		ops = append(ops, op)
-		size += op.size + 16
+		size += op.Size + 16
 		room = max(room, c.replyRoom(&op))
 	}
 	c.db = db
@@ -207,11 +199,11 @@ func cmdExec(c *conn, _ [][]byte) {
 		case r.Code == errs.KeyChanged:
 			w.NullArray()
 		case r.Code == errs.Conflict:
-			w.Error(execAbort(errWatchTooOld.Error()))
+			w.Error(execAbort(render.ErrWatchTooOld.Error()))
 		case r.Code == errs.ReplyTooLarge:
 			w.Error(execAbort("the replies of the reads before a write would be too large, use COUNT or a narrower range"))
 		case r.Code != errs.OK || r.Stream == nil:
-			w.Error(codeText(r.Code))
+			w.Error(render.CodeText(r.Code))
 		default:
 			c.formatExec(w, parts, r.Stream.Exec)
 		}
@@ -230,7 +222,7 @@ func cmdExec(c *conn, _ [][]byte) {
 		return
 	}
 	if err != nil {
-		c.w.Error(errorText(err))
+		c.w.Error(render.ErrorText(err))
 		return
 	}
 	local := slices.ContainsFunc(parts, func(p execPart) bool { return p.local.spec != nil })
@@ -261,7 +253,7 @@ type execPart struct {
 	// local is a command that runs without the engine.
 	local queued
 	// format writes the reply of a command that the engine ran, from its result.
-	format formatFunc
+	format render.Func
 	stats  *cmdstats.Command
 }
 
@@ -316,7 +308,7 @@ func cmdWatch(c *conn, a [][]byte) {
 	}
 	answer, err := c.readVersions(keys)
 	if err != nil {
-		c.w.Error(errorText(err))
+		c.w.Error(render.ErrorText(err))
 		return
 	}
 	for i, k := range answer.Stream.Keys {

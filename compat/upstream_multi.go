@@ -1,6 +1,7 @@
 package compat
 
 import (
+	"tercet.dev/tercet/compat/internal/argv"
 	"tercet.dev/tercet/compat/internal/proxy"
 	"tercet.dev/tercet/compat/resp"
 )
@@ -94,7 +95,7 @@ func (c *conn) addUpstream(args [][]byte, known UpstreamCommand, isKnown bool, s
 	case slot >= 0 && t.Slot() >= 0 && slot != t.Slot() && c.s.proxy.Clustered():
 		return "CROSSSLOT Keys in request don't hash to the same slot"
 	}
-	size := queuedSize(args)
+	size := argv.QueuedSize(args)
 	if !c.s.memory.take(size) {
 		return "ERR no memory for a transaction of this size"
 	}

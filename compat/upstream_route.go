@@ -7,6 +7,7 @@ import (
 
 	"tercet.dev/tercet/compat/acl"
 	"tercet.dev/tercet/compat/command"
+	"tercet.dev/tercet/compat/internal/render"
 	"tercet.dev/tercet/compat/resp"
 )
 
@@ -15,7 +16,7 @@ import (
 func (c *conn) passThrough(spec *command.Spec, args [][]byte) bool {
 	name := lower(args[0][:min(len(args[0]), 64)])
 	if hasNULInName(name, args) {
-		c.refuseInMulti(unknownCommand(args))
+		c.refuseInMulti(render.UnknownCommand(args))
 		return true
 	}
 	switch name {
@@ -134,7 +135,7 @@ func (c *conn) passThrough(spec *command.Spec, args [][]byte) bool {
 		return true
 	}
 	if !c.w.V3 && c.up.Subscribed() {
-		c.refuseInMulti(subscribedOnly(name))
+		c.refuseInMulti(render.SubscribedOnly(name))
 		return true
 	}
 	c.upWrote = c.upWrote || known.Writes

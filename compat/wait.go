@@ -4,6 +4,7 @@ import (
 	"context"
 	"time"
 
+	"tercet.dev/tercet/compat/internal/argv"
 	"tercet.dev/tercet/compat/resp"
 	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/raft"
@@ -49,7 +50,7 @@ const waitMax = int64(1 << 40)
 // replicas waits until n other zones hold the client's writes, and returns how many do. timeout is the client's argument, in milliseconds; 0
 // means for ever. In a transaction it does not wait. It returns false if the client has disconnected or was sent an error.
 func (c *conn) replicas(n int64, timeout []byte) (held int64, ok bool) {
-	ms, text := parseTimeout(timeout)
+	ms, text := argv.Timeout(timeout)
 	if text != "" {
 		c.w.Error(text)
 		return 0, false

@@ -1,8 +1,6 @@
 package compat
 
 import (
-	"errors"
-
 	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/raft"
@@ -10,9 +8,6 @@ import (
 
 // watchRounds limits how many times one WATCH deletes its expired keys and rereads their versions.
 const watchRounds = 4
-
-// errWatchTooOld is an error because clients take a null reply as proof that a key has changed.
-var errWatchTooOld = errors.New("ERR too many keys were deleted since WATCH to tell whether a missing key has changed, try again")
 
 // readVersions returns the current versions of keys for WATCH. It first deletes those that have expired and are still stored, because
 // their deletion would later count as a change.

@@ -3,6 +3,8 @@ package compat
 import (
 	"strings"
 	"testing"
+
+	"tercet.dev/tercet/compat/internal/render"
 )
 
 func TestWatchExpiredKey(t *testing.T) {
@@ -37,6 +39,6 @@ func TestWatchOfAMissingKeyIgnoresOtherKeys(t *testing.T) {
 		c.check([][2]string{{"MULTI", "+OK"}, {write, "+QUEUED"}, {"EXEC", "*1|+OK"}, {"DEL job", ":1"}, {"WATCH job", "+OK"}})
 		other.wantScript(create, "$-1")
 		other.want("FLUSHALL", "+OK")
-		c.check([][2]string{{"MULTI", "+OK"}, {write, "+QUEUED"}, {"EXEC", "-" + execAbort(errWatchTooOld.Error())}, {"EXISTS job", ":0"}})
+		c.check([][2]string{{"MULTI", "+OK"}, {write, "+QUEUED"}, {"EXEC", "-" + execAbort(render.ErrWatchTooOld.Error())}, {"EXISTS job", ":0"}})
 	}
 }

@@ -7,6 +7,8 @@ import (
 	"slices"
 	"sync/atomic"
 	"time"
+
+	"tercet.dev/tercet/compat/internal/render"
 )
 
 // output is bytes to send. A message is shared with other clients, and accounted for by pubsub.Relay.
@@ -67,7 +69,7 @@ func (c *conn) write() {
 				c.writing, c.spare = c.writing-len(buf), buf[:0]
 			default:
 				c.writing -= len(buf)
-				recycleReply(buf)
+				render.Recycle(buf)
 			}
 			c.wakeLocked()
 			c.accountLocked()

@@ -1,9 +1,12 @@
-package compat
+package render
 
 import (
 	"slices"
 	"sync"
 )
+
+// IdleBytesMax bounds the reply buffer that an idle connection keeps.
+const IdleBytesMax = 16 << 10
 
 // pooledBytesMax bounds the reply buffers that are reused.
 const pooledBytesMax = 1 << 20
@@ -11,9 +14,9 @@ const pooledBytesMax = 1 << 20
 // largeBuffers holds reply buffers that are too large for an idle connection to keep.
 var largeBuffers sync.Pool
 
-// growReply is slices.Grow that reuses a buffer for a large reply.
-func growReply(b []byte, n int) []byte {
-	if need := len(b) + n; need > outFree && need > cap(b) {
+// Grow is slices.Grow that reuses a buffer for a large reply.
+func Grow(b []byte, n int) []byte {
+	if need := len(b) + n; need > IdleBytesMax && need > cap(b) {
 		if pooled, _ := largeBuffers.Get().(*[]byte); pooled != nil && need <= cap(*pooled) && need > cap(*pooled)/2 {
 			return append((*pooled)[:0], b...)
 		}
@@ -21,7 +24,8 @@ func growReply(b []byte, n int) []byte {
 	return slices.Grow(b, n)
 }
 
-func recycleReply(b []byte) {
+// Recycle offers a buffer to Grow.
+func Recycle(b []byte) {
 	if cap(b) <= pooledBytesMax {
 		largeBuffers.Put(&b)
 	}

@@ -1,0 +1,39 @@
+package compat
+
+import (
+	"tercet.dev/tercet/compat/internal/operation"
+	"tercet.dev/tercet/compat/internal/render"
+	"tercet.dev/tercet/engine"
+)
+
+// formatAnswer writes the reply to a query into c.w, first loading any large entries.
+func (c *conn) formatAnswer(a *engine.Answer, err error, op *operation.Op) {
+	if c.capaStale && c.w.V3 && c.readsStale() {
+		// A RESP3 attribute before the reply: stale = true.
+		c.w.Raw([]byte("|1\r\n+stale\r\n#t\r\n"))
+	}
+	if err == nil {
+		if entries := a.InParts(); len(entries) > 0 {
+			err = c.complete(entries)
+			a.Stream.DropGone()
+		}
+	}
+	if err != nil {
+		render.Outcome(&c.w, op.Format, nil, err)
+		return
+	}
+	op.Format(&c.w, &engine.Result{}, a)
+}
+
+// formatResult writes the reply to a synchronously proposed command into c.w. It first loads the bodies of any entries that are stored in
+// parts.
+func (c *conn) formatResult(format render.Func, r *engine.Result, err error) {
+	if err == nil && r.Stream != nil {
+		if entries := r.Stream.InParts(); len(entries) > 0 {
+			if err = c.complete(entries); err != nil {
+				err = errLoadTimeout
+			}
+		}
+	}
+	render.Outcome(&c.w, format, r, err)
+}
