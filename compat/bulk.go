@@ -59,7 +59,7 @@ func (s *Server) proposeWhole(ctx context.Context, cmd []byte) (reply raft.Reply
 // checkBulk checks the size of a command that does not fit a log entry.
 func (c *conn) checkBulk(cmd []byte) error {
 	limit := limits.TransactionBytesMax
-	switch ok, err := c.hasLevel(feature.Level4); {
+	switch ok, err := c.s.cluster.HasLevel(feature.Level4); {
 	case err != nil:
 		return err
 	case ok:

@@ -1,7 +1,6 @@
 package compat
 
 import (
-	"fmt"
 	"slices"
 
 	"tercet.dev/tercet/compat/internal/argv"
@@ -56,7 +55,7 @@ func (c *conn) rowOperation(name string, a [][]byte, key int) operation.Op {
 // internal/kv command called name; below that level it calls build.
 func rowOr(name string, build func(*conn, [][]byte) (operation.Op, bool)) func(*conn, [][]byte) (operation.Op, bool) {
 	return func(c *conn, a [][]byte) (operation.Op, bool) {
-		switch ok, err := c.hasLevel(kv.FirstLevel); {
+		switch ok, err := c.s.cluster.HasLevel(kv.FirstLevel); {
 		case err != nil:
 			return c.fail(render.ErrorText(err))
 		case ok:
@@ -64,46 +63,6 @@ func rowOr(name string, build func(*conn, [][]byte) (operation.Op, bool)) func(*
 		}
 		return build(c, a)
 	}
-}
-
-// needLevel returns the error reply for the command name if the cluster has not reached the given feature level, and "" otherwise.
-func (c *conn) needLevel(name string, level uint32) string {
-	switch ok, err := c.hasLevel(level); {
-	case err != nil:
-		return render.ErrorText(err)
-	case !ok:
-		return fmt.Sprintf("ERR '%s' needs feature level %d: upgrade all nodes, then run tercet cluster finalize", name, level)
-	}
-	return ""
-}
-
-func (c *conn) hasLevel(level uint32) (bool, error) {
-	s := c.s
-	if s.level.Load() >= level {
-		return true, nil
-	}
-	if s.backend.Status().Level < level {
-		// This node's copy of the feature level may be out of date, so probe the leader: send it a command that this level adds, without
-		// arguments. A leader at that level rejects the missing arguments. A leader below it replies "unsupported" or, if its release has
-		// no QueryCall, "topic not found".
-		commands := kv.Commands()
-		i := slices.IndexFunc(commands, func(cmd kv.Command) bool { return cmd.MinLevel() == level && !cmd.Accepts(1) })
-		// The leader cannot be tested for a feature level that adds only settings and no command.
-		if i < 0 {
-			return false, nil
-		}
-		probe := commands[i].Name
-		_, err := c.query(engine.Query{Kind: engine.QueryCall, Stream: &engine.StreamQuery{Keys: []string{probe}}})
-		switch errs.CodeOf(err) {
-		case errs.OK, errs.BadRequest:
-		case errs.Unsupported, errs.TopicNotFound:
-			return false, nil
-		default:
-			return false, err
-		}
-	}
-	s.level.Store(level)
-	return true, nil
 }
 
 func formatCall(w *resp.Buffer, r *engine.Result, a *engine.Answer) {

@@ -51,7 +51,7 @@ func (c *conn) checkDB(name string, db int64) string {
 	case db == 0:
 		return ""
 	}
-	return c.needLevel(name, kv.FirstLevel)
+	return c.s.cluster.NeedLevel(name, kv.FirstLevel)
 }
 
 func (c *conn) selectDB(db uint8) {

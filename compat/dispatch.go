@@ -84,13 +84,13 @@ func (c *conn) dispatch(args [][]byte) {
 		return
 	}
 	if call := handlers[spec.ID].call; call != nil {
-		if text := c.needLevel(call.Name, call.MinLevel()); text != "" {
+		if text := c.s.cluster.NeedLevel(call.Name, call.MinLevel()); text != "" {
 			c.reject(spec, text)
 			return
 		}
 	}
 	if isScripting(spec) {
-		if text := c.needLevel(spec.Name, kv.FirstLevel); text != "" {
+		if text := c.s.cluster.NeedLevel(spec.Name, kv.FirstLevel); text != "" {
 			c.reject(spec, text)
 			return
 		}

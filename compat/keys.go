@@ -208,7 +208,7 @@ func buildFlush(c *conn, a [][]byte) (operation.Op, bool) {
 		return c.fail("ERR " + lower(a[0]) + " is not allowed on this node: it was not started with --flush-allowed")
 	}
 	if is(a[0], "flushdb") {
-		switch databases, err := c.hasLevel(kv.FirstLevel); {
+		switch databases, err := c.s.cluster.HasLevel(kv.FirstLevel); {
 		case err != nil:
 			return c.fail(render.ErrorText(err))
 		case databases:

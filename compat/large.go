@@ -245,7 +245,7 @@ func (c *conn) stageExec(ops []operation.Op) (*staging, error) {
 		if len(adds) > 0 {
 			level = feature.Level4
 		}
-		if bulk, err := c.hasLevel(level); bulk || err != nil {
+		if bulk, err := c.s.cluster.HasLevel(level); bulk || err != nil {
 			return nil, err
 		}
 	}
@@ -259,7 +259,7 @@ func (c *conn) stageExec(ops []operation.Op) (*staging, error) {
 		large = append(large, ops[i].Command.(*engine.StreamAdd))
 	}
 	if size > execRoom || len(large) > stagedMax {
-		if bulk, err := c.hasLevel(feature.Level5); bulk || err != nil {
+		if bulk, err := c.s.cluster.HasLevel(feature.Level5); bulk || err != nil {
 			return nil, err
 		}
 	}

@@ -2,7 +2,6 @@ package compat
 
 import (
 	"context"
-	"fmt"
 	"maps"
 	"slices"
 	"strconv"
@@ -13,8 +12,6 @@ import (
 	"tercet.dev/tercet/compat/internal/peers"
 	"tercet.dev/tercet/compat/internal/pubsub"
 	"tercet.dev/tercet/compat/internal/render"
-	"tercet.dev/tercet/internal/feature"
-	"tercet.dev/tercet/internal/limits"
 )
 
 // Broadcaster carries messages to the front ends of the other nodes. A Backend that is one makes PUBLISH reach the
@@ -227,18 +224,6 @@ func (c *conn) describeSubscriptions() {
 	c.desc.set(func(d *description) { d.sub, d.psub, d.ssub = n[pubsub.Channel], n[pubsub.Pattern], n[pubsub.Shard] })
 }
 
-// refuseMessage returns the error for a message that is too large, or "".
-func (c *conn) refuseMessage(channel, message []byte) string {
-	switch {
-	case len(channel)+len(message) <= limits.BroadcastBytesMax:
-		return ""
-	case len(channel) > limits.BroadcastBytesMax || len(message) > limits.LargeValueBytesMax:
-		return fmt.Sprintf("ERR a message may have at most %d MiB, and a channel name %d MiB",
-			limits.LargeValueBytesMax>>20, limits.BroadcastBytesMax>>20)
-	}
-	return c.needLevel("publish above 4 MiB", feature.Level5)
-}
-
 // awaitSubscribers waits until the nodes have room for a message, and reports whether they do.
 func (m *clientMemory) awaitSubscribers(shard bool, channel, message []byte) bool {
 	if len(message) <= largeBytes {
@@ -252,7 +237,7 @@ func (m *clientMemory) awaitSubscribers(shard bool, channel, message []byte) boo
 // publishCommand answers PUBLISH. A message never overtakes the writes that stand before it in the pipeline.
 func publishCommand(shard bool) func(c *conn, a [][]byte) {
 	return func(c *conn, a [][]byte) {
-		if text := c.refuseMessage(a[1], a[2]); text != "" {
+		if text := c.s.cluster.RefuseMessage(a[1], a[2]); text != "" {
 			c.w.Error(text)
 			return
 		}

@@ -217,7 +217,7 @@ func parseReply(b []byte) (v kv.Value, rest []byte) {
 // publish implements PUBLISH for scripts. It only records the message, which the client's node publishes after the script commits. The
 // nodes are asked for their subscribers only if the script uses the reply.
 func (r *scriptRunner) publish(spec *command.Spec, args [][]byte) (kv.Value, error) {
-	if text := r.c.refuseMessage(args[1], args[2]); text != "" {
+	if text := r.c.s.cluster.RefuseMessage(args[1], args[2]); text != "" {
 		return kv.Error(text), nil
 	}
 	note := notePublish

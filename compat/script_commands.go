@@ -119,7 +119,7 @@ func (c *conn) execScripts(t *transaction, watches []engine.Watch, refused map[i
 			return
 		case needsGroupGuard(q.spec):
 			// Below feature level 4 a transaction with a script cannot contain this command, so abort the whole transaction.
-			if text := c.needLevel(q.spec.Name, feature.Level4); text != "" {
+			if text := c.s.cluster.NeedLevel(q.spec.Name, feature.Level4); text != "" {
 				c.db = db
 				c.w.Error(execAbort(text))
 				return

@@ -52,7 +52,7 @@ func (c *conn) addUnit(p *pendingUnit, u *scriptUnit, alone bool) {
 		q.user, q.rules = c.user, []byte(anonymous.Rules())
 	}
 	if c.answering && !c.tracking.bcast {
-		u.tracked, _ = c.hasLevel(feature.Level5)
+		u.tracked, _ = c.s.cluster.HasLevel(feature.Level5)
 	}
 	before := len(q.encoded)
 	if cap(q.encoded)-before < unitBytesTypical {

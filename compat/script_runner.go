@@ -11,6 +11,7 @@ import (
 
 	"tercet.dev/tercet/compat/acl"
 	"tercet.dev/tercet/compat/internal/argv"
+	"tercet.dev/tercet/compat/internal/clusterstate"
 	"tercet.dev/tercet/compat/internal/pubsub"
 	"tercet.dev/tercet/compat/internal/render"
 	"tercet.dev/tercet/engine"
@@ -34,6 +35,8 @@ var _ scriptHost = (*raft.Node)(nil)
 // the leader. New installs one itself. reserveOutboxes has the meaning of Options.ReserveOutboxes.
 func RunScripts(node *raft.Node, log hclog.Logger, reserveOutboxes bool) {
 	s := &Server{backend: node, log: log, opts: Options{ReserveOutboxes: reserveOutboxes}}
+	s.limits.setDefaults()
+	s.cluster = clusterstate.New(node, s.limits.RequestTimeout)
 	s.relay = pubsub.NewRelay(pubsub.NewBus(), node, budget.New(0))
 	node.OnBroadcast(newScriptRunner(s).received)
 }

@@ -16,6 +16,7 @@ import (
 	"golang.org/x/sync/semaphore"
 
 	"tercet.dev/tercet/compat/acl"
+	"tercet.dev/tercet/compat/internal/clusterstate"
 	"tercet.dev/tercet/compat/internal/cmdstats"
 	"tercet.dev/tercet/compat/internal/keyless"
 	"tercet.dev/tercet/compat/internal/monitor"
@@ -125,7 +126,6 @@ func setDefault[T ~int | ~int64](limit *T, value T) {
 // Stop it like the HTTP server: call Drain, which times out blocked reads, then drain the node, then call Shutdown, and finally close the
 // node.
 type Server struct {
-	sealed   atomic.Pointer[sealed]
 	backend  Backend
 	cell     cellBackend // nil if the backend knows no cells
 	opts     Options
@@ -134,8 +134,8 @@ type Server struct {
 	metrics  *metrics
 	users    *acl.Store
 	usersRev atomic.Uint64
-	level    atomic.Uint32 // a feature level that the cluster is known to have reached
-	usersMu  sync.Mutex    // serializes reloads of the ACL users
+	cluster  *clusterstate.Cache
+	usersMu  sync.Mutex // serializes reloads of the ACL users
 	// usersFresh is when a failed login last reloaded the users, in Unix nanoseconds.
 	usersFresh atomic.Int64
 	start      sync.Once
@@ -201,6 +201,7 @@ func New(o Options) (*Server, error) {
 		runID: randomHex(20), zone: o.Backend.Status().Zone,
 	}
 	s.ctx, s.cancel = context.WithCancel(context.Background())
+	s.cluster = clusterstate.New(o.Backend, o.Limits.RequestTimeout)
 	s.counts.rates.last.at = s.started
 	if owner, ok := o.Backend.(budget.Owner); ok {
 		s.large = owner.LargeMemory()

@@ -35,7 +35,7 @@ func (c *conn) parseSettings(a [][]byte, table settings.Table, holder any) (name
 			return nil, "ERR the value of '" + s.Valkey + "' must be " + want
 		}
 		if s.Level > 0 {
-			if failure = c.needLevel(s.Valkey, s.Level); failure != "" {
+			if failure = c.s.cluster.NeedLevel(s.Valkey, s.Level); failure != "" {
 				return nil, failure
 			}
 		}

@@ -194,7 +194,7 @@ func buildXAdd(c *conn, a [][]byte) (operation.Op, bool) {
 		case t.retention > 0 && t.delay > t.retention:
 			return c.fail("ERR DELAY is longer than RETENTION")
 		}
-		s, text := c.s.sealer()
+		s, text := c.s.cluster.Sealer()
 		if s == nil {
 			return c.fail(text)
 		}

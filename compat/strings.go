@@ -14,7 +14,7 @@ import (
 func buildSet(c *conn, a [][]byte) (operation.Op, bool) {
 	// A large value goes to the internal/kv implementation of SET, which applies the size limit of the cluster's feature level.
 	if len(a[2]) > limits.ValueBytesMax {
-		if text := c.needLevel("set", kv.FirstLevel); text != "" {
+		if text := c.s.cluster.NeedLevel("set", kv.FirstLevel); text != "" {
 			return c.fail(text)
 		}
 		return c.rowOperation("set", a, 1), true
@@ -31,7 +31,7 @@ func buildSet(c *conn, a [][]byte) (operation.Op, bool) {
 		case opt == "xx" && cmd.When != engine.IfAbsent:
 			cmd.When = engine.IfPresent
 		case opt == "ifeq":
-			if text := c.needLevel("set ifeq", kv.FirstLevel); text != "" {
+			if text := c.s.cluster.NeedLevel("set ifeq", kv.FirstLevel); text != "" {
 				return c.fail(text)
 			}
 			return c.rowOperation("set", a, 1), true

@@ -90,7 +90,7 @@ func buildParkedOp(op engine.ParkedOp) func(c *conn, a [][]byte) (operation.Op, 
 }
 
 func buildCancel(c *conn, a [][]byte) (operation.Op, bool) {
-	s, text := c.s.sealer()
+	s, text := c.s.cluster.Sealer()
 	if s == nil {
 		return c.fail(text)
 	}
@@ -112,26 +112,6 @@ func buildCancel(c *conn, a [][]byte) (operation.Op, bool) {
 				w.Error(render.CodeText(r.Code))
 			}
 		}}, true
-}
-
-// sealed caches the encoder of message IDs, with the cluster secret that it was made from.
-type sealed struct {
-	secret []byte
-	sealer *engine.Sealer
-}
-
-// sealer returns the encoder for message IDs, the same as HTTP uses, or an error text.
-func (s *Server) sealer() (*engine.Sealer, string) {
-	secret := s.backend.Secret()
-	if k := s.sealed.Load(); k != nil && bytes.Equal(k.secret, secret) {
-		return k.sealer, ""
-	}
-	if len(secret) == 0 {
-		return nil, "CLUSTERDOWN The cluster is down: this node has not joined its cluster yet, nothing was done"
-	}
-	k := &sealed{secret: bytes.Clone(secret), sealer: engine.NewSealer(secret)}
-	s.sealed.Store(k)
-	return k.sealer, ""
 }
 
 // formatExtendedAdd writes the reply to an XADD with extension options. It replies with the message ID if the entry has no stream ID,
