@@ -47,7 +47,7 @@ func (l *audits) due(user, command string, key []byte) bool {
 }
 
 // audit logs a validated command before it runs.
-func (c *conn) audit(spec *command.Spec, args [][]byte, how operation.Auditing) {
+func (c *conn) audit(spec *command.Spec, args [][]byte, cmd engine.Command) {
 	if handlers[spec.ID].call != nil {
 		if keys := argv.Keys(spec, args); c.namesStream(keys) { // log only the keys, never the values
 			c.logAudit(spec.Name, quoteArguments(keys))
@@ -57,7 +57,7 @@ func (c *conn) audit(spec *command.Spec, args [][]byte, how operation.Auditing) 
 	args = args[1+strings.Count(spec.Name, "|"):]
 	switch spec.Name {
 	case "xadd":
-		if c.add.Trim.By == engine.TrimNone {
+		if cmd.(*engine.StreamAdd).Trim.By == engine.TrimNone {
 			return
 		}
 		args = args[:1] // never log an entry's fields
@@ -68,7 +68,7 @@ func (c *conn) audit(spec *command.Spec, args [][]byte, how operation.Auditing) 
 			return
 		}
 	}
-	switch how {
+	switch handlers[spec.ID].audit {
 	case operation.AuditedOnStreams:
 		if !c.namesStream(removedKeys(spec.Name, args)) {
 			return

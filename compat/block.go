@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"tercet.dev/tercet/compat/internal/operation"
+	"tercet.dev/tercet/compat/internal/streamcmd"
 	"tercet.dev/tercet/compat/resp"
 	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/internal/errs"
@@ -268,7 +269,7 @@ func (c *conn) readBlocking(op *operation.Op) {
 		if o.err == nil && !o.answer.Stream.HasEntries() {
 			return false
 		}
-		if o.err == nil && isTruncated(&q, &o.answer) {
+		if o.err == nil && streamcmd.IsTruncated(&q, &o.answer) {
 			o.err = pager{&c.memory, &c.held, c.query}.finish(&q, &o.answer)
 		}
 		c.formatAnswer(&o.answer, o.err, op)
@@ -293,7 +294,7 @@ func (c *conn) readGroup(op *operation.Op) {
 	}
 	begun := time.Now()
 	gave := func(r *raft.Reply) bool {
-		return r.Code != errs.OK || r.Stream != nil && hasEntries(r.Stream.Reads)
+		return r.Code != errs.OK || r.Stream != nil && streamcmd.HasEntries(r.Stream.Reads)
 	}
 	c.await(op.Block, slice, func(ctx, waiting context.Context, slice time.Duration) (o outcome) {
 		if claim != nil {

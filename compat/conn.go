@@ -17,6 +17,7 @@ import (
 	"tercet.dev/tercet/compat/internal/monitor"
 	"tercet.dev/tercet/compat/internal/proxy"
 	"tercet.dev/tercet/compat/internal/render"
+	"tercet.dev/tercet/compat/internal/streamcmd"
 	"tercet.dev/tercet/compat/resp"
 	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/internal/limits"
@@ -61,7 +62,7 @@ type conn struct {
 	// inExec is set while EXEC runs a queued command that does not go through the engine, such as PING.
 	inExec      bool
 	hasDeadline bool
-	add         engine.StreamAdd
+	streams     streamcmd.Parser
 	runs        commandRun
 	readRun     readRun
 	scripts     scriptPipeline
@@ -169,6 +170,7 @@ func newConn(s *Server, nc net.Conn) *conn {
 		return ok
 	})
 	c.w.OnError, c.out.OnError = s.counts.errors.add, s.counts.errors.add
+	c.streams = streamcmd.Parser{Cluster: s.cluster, Query: c.read}
 	c.desc.proto, c.desc.multi, c.desc.redirect = 2, -1, -1
 	c.desc.lastAt.Store(c.since.UnixNano())
 	return c

@@ -132,7 +132,7 @@ func (c *conn) run(spec *command.Spec, args [][]byte) {
 		return
 	}
 	if h.audit != operation.NotAudited && op.Command != nil { // a nil command means invalid arguments, so there is no change to audit
-		c.audit(spec, args, h.audit)
+		c.audit(spec, args, op.Command)
 	}
 	blocks = op.Group != nil || op.Query != nil && op.Block >= 0 || op.Call != nil && op.Call.Awaits != kv.KindNone
 	c.s.countLookups(&op)
@@ -141,18 +141,18 @@ func (c *conn) run(spec *command.Spec, args [][]byte) {
 
 // execute submits a write or runs a query, blocking if the operation asks for that.
 func (c *conn) execute(spec *command.Spec, args [][]byte, op *operation.Op) {
-	switch {
+	switch add, _ := op.Command.(*engine.StreamAdd); {
 	case op.Group != nil:
 		c.runBlocking(spec, args, op, c.readGroup)
 	case op.Call != nil && op.Call.Awaits != kv.KindNone:
 		c.runBlocking(spec, args, op, c.pop)
-	case op.Command == &c.add && op.Size > limits.FieldsBytesMax:
+	case add != nil && op.Size > limits.FieldsBytesMax:
 		c.submitLarge(op)
 	case op.Runs:
 		if ack, ok := op.Command.(*engine.StreamAck); ok {
 			c.submitAck(ack, op.Size)
 		} else {
-			c.submitAdd(&c.add, op.Size)
+			c.submitAdd(add, op.Size)
 		}
 	case op.Polls && c.r.Buffered() == 0 && !c.hasInFlight():
 		c.poll(op)

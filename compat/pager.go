@@ -1,9 +1,8 @@
 package compat
 
 import (
-	"slices"
-
 	"tercet.dev/tercet/compat/internal/render"
+	"tercet.dev/tercet/compat/internal/streamcmd"
 	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/limits"
@@ -23,7 +22,7 @@ func (p pager) read(q *engine.Query) (engine.Answer, error) {
 		return p.readValue(*q)
 	}
 	a, err := p.ask(*q)
-	if err == nil && isTruncated(q, &a) {
+	if err == nil && streamcmd.IsTruncated(q, &a) {
 		err = p.finish(q, &a)
 	}
 	return a, err
@@ -44,19 +43,6 @@ func (p pager) readValue(q engine.Query) (engine.Answer, error) {
 	return p.ask(q)
 }
 
-// isTruncated reports whether the engine has cut a read short of what the client asked for.
-func isTruncated(q *engine.Query, a *engine.Answer) bool {
-	switch q.Kind {
-	case engine.QueryPendingRange:
-		n := uint64(len(a.Stream.Pending.Entries))
-		return n == limits.PendingPerReadMax && n < q.Stream.Count && a.Stream.Count == 0
-	case engine.QueryStreamRange, engine.QueryStreamRead:
-		return q.Stream.Size == 0 && q.Stream.Total == 0 &&
-			slices.ContainsFunc(a.Stream.Reads, func(r engine.StreamRead) bool { return r.Cut })
-	}
-	return false
-}
-
 // finish fetches the rest of a truncated read. It stays truncated if it exceeds the limit of a reply.
 func (p pager) finish(q *engine.Query, a *engine.Answer) error {
 	if q.Kind == engine.QueryPendingRange {
@@ -65,7 +51,7 @@ func (p pager) finish(q *engine.Query, a *engine.Answer) error {
 	room := limits.TransactionBytesMax - render.PartBytes(render.Unloaded(a.InParts()))
 	for i := range a.Stream.Reads {
 		for read := &a.Stream.Reads[i]; read.Cut; {
-			more, err := p.ask(restOf(q, read))
+			more, err := p.ask(streamcmd.RestOf(q, read))
 			if err != nil {
 				return err
 			}
@@ -86,26 +72,7 @@ func (p pager) finish(q *engine.Query, a *engine.Answer) error {
 	return nil
 }
 
-// restOf returns the query for the entries that a truncated XRANGE, XREVRANGE or XREAD lacks.
-func restOf(q *engine.Query, read *engine.StreamRead) engine.Query {
-	rest := engine.StreamQuery{Start: q.Stream.Start, End: q.Stream.End, Reverse: q.Stream.Reverse}
-	if q.Kind == engine.QueryStreamRead {
-		rest.Start, _ = read.From.Next()
-		rest.End = engine.StreamIDMax
-	}
-	n := len(read.Entries)
-	if q.Stream.Count > 0 {
-		rest.Count = q.Stream.Count - uint64(n)
-	}
-	if n > 0 && rest.Reverse {
-		rest.End, _ = read.Entries[n-1].ID.Prev()
-	} else if n > 0 {
-		rest.Start, _ = read.Entries[n-1].ID.Next()
-	}
-	return engine.Query{Kind: engine.QueryStreamRange, Topic: read.Key, Stream: &rest}
-}
-
-// finishPending completes XPENDING. It sets a.Count, which tells isTruncated that nothing is missing.
+// finishPending completes XPENDING. It sets a.Count, which tells streamcmd.IsTruncated that nothing is missing.
 func (p pager) finishPending(q engine.Query, a *engine.StreamAnswer) error {
 	rest, page := *q.Stream, a.Pending.Entries
 	for q.Stream = &rest; len(page) == limits.PendingPerReadMax && rest.Count > limits.PendingPerReadMax; {
@@ -130,7 +97,7 @@ func (p pager) finishPending(q engine.Query, a *engine.StreamAnswer) error {
 
 // deliver completes the result of an XREADGROUP or XCLAIM, up to the limit of a reply.
 func (c *conn) deliver(cmd engine.Command, r *engine.Result) (unknown error) {
-	if !deliveryCut(cmd, r) {
+	if !streamcmd.DeliveryCut(cmd, r) {
 		return nil
 	}
 	size := func(r *engine.Result) int64 {
@@ -141,7 +108,7 @@ func (c *conn) deliver(cmd engine.Command, r *engine.Result) (unknown error) {
 	}
 	room := limits.TransactionBytesMax - size(r)
 	c.awaitLarge()
-	finishDelivery(cmd, r, func(rest engine.Command) engine.Result {
+	streamcmd.FinishDelivery(cmd, r, func(rest engine.Command) engine.Result {
 		if room <= 0 || c.isEnding() || c.memory.reserve(&c.held, largeBytes) != nil {
 			return engine.Result{Code: errs.ReplyTooLarge}
 		}

@@ -4,6 +4,7 @@ import (
 	"strings"
 	"testing"
 
+	"tercet.dev/tercet/compat/internal/streamcmd"
 	"tercet.dev/tercet/internal/testenv"
 )
 
@@ -17,7 +18,7 @@ func TestLongPendingListsAndTrimsAreComplete(t *testing.T) {
 		for i=1,7 do redis.call('xreadgroup','group','g','c','count',10000,'streams','s','>') end`, "$-1")
 	c.want("XGROUP SETID s g $", "+OK")
 	c.check([][2]string{
-		{"MULTI", "+OK"}, {"XPENDING s g - + 100000", "+QUEUED"}, {"EXEC", "*1|-" + errRangeTooLarge},
+		{"MULTI", "+OK"}, {"XPENDING s g - + 100000", "+QUEUED"}, {"EXEC", "*1|-" + streamcmd.ErrRangeTooLarge},
 		{"XTRIM s MAXLEN 0 ACKED", ":20000"},
 		{"XDEL s 1-1", ":1"}, {"XDELEX s ACKED IDS 2 1-1 80000-1", "*2|:2|:-1"},
 	})

@@ -7,6 +7,7 @@ import (
 
 	"tercet.dev/tercet/compat/internal/operation"
 	"tercet.dev/tercet/compat/internal/render"
+	"tercet.dev/tercet/compat/internal/streamcmd"
 	"tercet.dev/tercet/compat/resp"
 	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/internal/errs"
@@ -109,7 +110,7 @@ func (c *conn) submitRead(op *operation.Op) {
 		r.Zones = 0 // a read wrote nothing, so WAIT must not count it
 		if err == nil && r.Code == errs.OK && r.Stream != nil && len(r.Stream.Exec) == 1 {
 			switch x := &r.Stream.Exec[0]; {
-			case x.Answer != nil && isTruncated(&q, x.Answer):
+			case x.Answer != nil && streamcmd.IsTruncated(&q, x.Answer):
 				go s.continueRangeLater(&q, r)
 				return
 			case x.Answer != nil, x.Result.Code != errs.OK && render.IsCommandResult(x.Result.Code):

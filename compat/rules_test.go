@@ -141,5 +141,5 @@ func TestSettingsInMulti(t *testing.T) {
 	c.want("TERCET GETSTREAM k", "+QUEUED")
 	c.want("TERCET GETGROUP k g", "+QUEUED")
 	c.want("TERCET GETGROUP k none", "+QUEUED")
-	c.want("EXEC", "*3|"+stream+"|"+group+"|-"+errNoGroup("k", "none"))
+	c.want("EXEC", "*3|"+stream+"|"+group+"|-NOGROUP No such key 'k' or consumer group 'none'")
 }

@@ -5,9 +5,9 @@ import (
 
 	"tercet.dev/tercet/compat/internal/argv"
 	"tercet.dev/tercet/compat/internal/render"
+	"tercet.dev/tercet/compat/internal/streamcmd"
 	"tercet.dev/tercet/compat/resp"
 	"tercet.dev/tercet/engine"
-	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/raft"
 )
 
@@ -46,7 +46,7 @@ func (c *conn) submitAdd(add *engine.StreamAdd, size int) {
 	if add.Trim.By != engine.TrimNone {
 		c.beforeWrite()
 	}
-	r.slot = c.beginRun(formatAdd, formatAdds, size)
+	r.slot = c.beginRun(streamcmd.FormatAdd, streamcmd.FormatAdds, size)
 	r.cmd = add.AppendTo(make([]byte, 0, size+64))
 	r.key, r.noCreate, r.trim = append(r.key[:0], add.Key...), add.NoCreate, add.Trim
 }
@@ -55,7 +55,7 @@ func (c *conn) submitAck(ack *engine.StreamAck, size int) {
 	r := &c.runs
 	if r.slot == nil || len(r.ids) == 0 || ack.Key != string(r.key) || ack.Group != string(r.group) || !c.extendRun(size) {
 		c.beforeWrite() // an acknowledgement can delete entries (DropAcknowledged)
-		r.slot = c.beginRun(render.CountOrZero, formatAcks, size)
+		r.slot = c.beginRun(render.CountOrZero, streamcmd.FormatAcks, size)
 		r.key, r.group, r.ids = append(r.key[:0], ack.Key...), append(r.group[:0], ack.Group...), ack.IDs
 		return
 	}
@@ -106,32 +106,4 @@ func (c *conn) sendRun() {
 	}
 	r.slot, r.cmd, r.ids = nil, nil, nil
 	c.s.backend.Submit(raft.Proposal{Command: cmd, Timeout: c.s.limits.RequestTimeout}, s.complete)
-}
-
-// formatAdds writes the replies of n XADDs that were merged into one command.
-func formatAdds(w *resp.Buffer, n int, r *engine.Result, err error) {
-	one := engine.Result{Code: r.Code, Published: r.Published}
-	for i := range n {
-		if len(r.Codes) == n {
-			one.Code = r.Codes[i]
-		}
-		render.Outcome(w, formatAdd, &one, err)
-		if one.Code == errs.OK {
-			one.Published.Stream, _ = one.Published.Stream.Next()
-		}
-	}
-}
-
-// formatAcks writes the replies of n XACKs that were merged into one command.
-func formatAcks(w *resp.Buffer, n int, r *engine.Result, err error) {
-	one := engine.Result{Code: r.Code, Count: r.Count}
-	for i := range n {
-		if r.Stream != nil && len(r.Stream.Statuses) == n {
-			one.Count = 0
-			if r.Stream.Statuses[i] == engine.StatusDeleted {
-				one.Count = 1
-			}
-		}
-		render.Outcome(w, render.CountOrZero, &one, err)
-	}
 }

@@ -14,6 +14,7 @@ import (
 	"tercet.dev/tercet/compat/internal/clusterstate"
 	"tercet.dev/tercet/compat/internal/pubsub"
 	"tercet.dev/tercet/compat/internal/render"
+	"tercet.dev/tercet/compat/internal/streamcmd"
 	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/internal/budget"
 	"tercet.dev/tercet/internal/codec"
@@ -73,6 +74,7 @@ type scriptRunner struct {
 
 func newScriptRunner(s *Server) *scriptRunner {
 	r := &scriptRunner{vm: script.NewVM(), users: map[string]*acl.User{}, subscribers: map[string]int{}, c: conn{s: s}}
+	r.c.streams = streamcmd.Parser{Cluster: s.cluster, Query: r.c.read}
 	r.request = script.Request{Immutable: true, Call: r.callImmutably, Allowed: r.allowed, Log: s.logScript}
 	if host, ok := s.backend.(scriptHost); ok {
 		host.OnScript(r.run)

@@ -6,6 +6,7 @@ import (
 	"tercet.dev/tercet/compat/command"
 	"tercet.dev/tercet/compat/internal/operation"
 	"tercet.dev/tercet/compat/internal/render"
+	"tercet.dev/tercet/compat/internal/streamcmd"
 	"tercet.dev/tercet/compat/resp"
 	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/internal/errs"
@@ -68,11 +69,11 @@ func (r *scriptRunner) streamCommand(spec *command.Spec, args [][]byte) (kv.Valu
 
 // apply runs a stream command into r.result.
 func (r *scriptRunner) apply(cmd engine.Command) (err error) {
-	if r.result, err = r.spec.Apply(cmd); err != nil || !deliveryCut(cmd, &r.result) {
+	if r.result, err = r.spec.Apply(cmd); err != nil || !streamcmd.DeliveryCut(cmd, &r.result) {
 		return err
 	}
 	room := limits.TransactionBytesMax - render.ContentBytes(r.result.Stream)
-	finishDelivery(cmd, &r.result, func(rest engine.Command) (page engine.Result) {
+	streamcmd.FinishDelivery(cmd, &r.result, func(rest engine.Command) (page engine.Result) {
 		if room <= 0 {
 			return engine.Result{Code: errs.ReplyTooLarge}
 		}

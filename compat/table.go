@@ -6,8 +6,9 @@ import (
 	"tercet.dev/tercet/compat/command"
 	"tercet.dev/tercet/compat/internal/operation"
 	"tercet.dev/tercet/compat/internal/pubsub"
+	"tercet.dev/tercet/compat/internal/render"
 	"tercet.dev/tercet/compat/internal/sentinel"
-	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/compat/internal/streamcmd"
 	"tercet.dev/tercet/internal/kv"
 )
 
@@ -30,7 +31,7 @@ var handlers []handler
 const refusedClusterCommands = "addslots addslotsrange bumpepoch count-failure-reports delslots delslotsrange failover flushslots " +
 	"forget meet replicate reset set-config-epoch setslot slot-stats"
 
-// init binds a handler to every command of the catalog, and panics on a gap. The commands of internal/kv need no line here.
+// init binds a handler to every command of the catalog, and panics on a gap. The commands of internal/kv and streamcmd need no line here.
 func init() {
 	handlers = make([]handler, command.Count())
 	for name, h := range map[string]handler{
@@ -186,15 +187,6 @@ func init() {
 		"ssubscribe":                        {local: subscribe(pubsub.Shard)},
 		"subscribe":                         {local: subscribe(pubsub.Channel)},
 		"sunsubscribe":                      {local: unsubscribe(pubsub.Shard)},
-		"tercet|cancel":                     {build: buildCancel, audit: operation.Audited},
-		"tercet|drop":                       {build: buildParkedOp(engine.Drop), audit: operation.Audited},
-		"tercet|getgroup":                   {build: buildGetGroup},
-		"tercet|getstream":                  {build: buildGetStream},
-		"tercet|help":                       {local: tercetHelp},
-		"tercet|parked":                     {build: buildParked},
-		"tercet|redrive":                    {build: buildParkedOp(engine.Redrive), audit: operation.Audited},
-		"tercet|setgroup":                   {build: buildSetGroup, audit: operation.Audited},
-		"tercet|setstream":                  {build: buildSetStream, audit: operation.Audited},
 		"time":                              {local: cmdTime},
 		"touch":                             {build: buildExists},
 		"ttl":                               {build: buildTTL(false, true)},
@@ -205,38 +197,15 @@ func init() {
 		"wait":                              {local: cmdWait},
 		"waitaof":                           {local: cmdWaitAOF},
 		"watch":                             {local: cmdWatch},
-		"xack":                              {build: buildXAck},
-		"xackdel":                           {build: buildXAckDel, audit: operation.AuditedRateLimited},
-		"xadd":                              {build: buildXAdd, audit: operation.AuditedRateLimited},
-		"xautoclaim":                        {build: buildXAutoClaim},
-		"xclaim":                            {build: buildXClaim},
-		"xdel":                              {build: buildXDel, audit: operation.AuditedRateLimited},
-		"xdelex":                            {build: buildXDelEx, audit: operation.AuditedRateLimited},
-		"xgroup|create":                     {build: buildXGroupPosition(engine.GroupCreate), audit: operation.Audited},
-		"xgroup|createconsumer":             {build: buildXGroup(engine.GroupAddConsumer)},
-		"xgroup|delconsumer":                {build: buildXGroup(engine.GroupDelConsumer), audit: operation.Audited},
-		"xgroup|destroy":                    {build: buildXGroup(engine.GroupDestroy), audit: operation.Audited},
-		"xgroup|help":                       {local: help(xgroupHelp...)},
-		"xgroup|setid":                      {build: buildXGroupPosition(engine.GroupSetID), audit: operation.Audited},
-		"xinfo|consumers":                   {build: buildXInfoConsumers},
-		"xinfo|groups":                      {build: buildXInfoGroups},
-		"xinfo|help":                        {local: help(xinfoHelp...)},
-		"xinfo|stream":                      {build: buildXInfoStream},
-		"xlen":                              {build: buildXLen},
-		"xnack":                             {build: buildXNack},
-		"xpending":                          {build: buildXPending},
-		"xrange":                            {build: buildRange(false)},
-		"xread":                             {build: buildXRead},
-		"xreadgroup":                        {build: buildXReadGroup},
-		"xrevrange":                         {build: buildRange(true)},
-		"xsetid":                            {build: buildXSetID},
-		"xtrim":                             {build: buildXTrim, audit: operation.AuditedRateLimited},
 	} {
 		spec := command.Lookup(name)
 		if spec == nil {
 			panic("compat: " + name + " is not in the catalog")
 		}
 		handlers[spec.ID] = h
+	}
+	for name, cmd := range streamcmd.Commands {
+		handlers[command.Lookup(name).ID] = streamHandler(cmd)
 	}
 	for name := range strings.FieldsSeq(refusedClusterCommands) {
 		handlers[command.Lookup("cluster|"+name).ID].local = clustered(cmdClusterRefused)
@@ -256,4 +225,17 @@ func init() {
 			}
 		}
 	}
+}
+
+func streamHandler(cmd streamcmd.Command) handler {
+	if cmd.Help != nil {
+		return handler{local: func(c *conn, a [][]byte) { render.Help(&c.w, a[0], cmd.Help()) }}
+	}
+	return handler{audit: cmd.Audit, build: func(c *conn, a [][]byte) (operation.Op, bool) {
+		op, err := cmd.Parse(&c.streams, a)
+		if err != nil {
+			return c.fail(err.Error())
+		}
+		return op, true
+	}}
 }

@@ -10,6 +10,7 @@ import (
 	"tercet.dev/tercet/compat/internal/cmdstats"
 	"tercet.dev/tercet/compat/internal/operation"
 	"tercet.dev/tercet/compat/internal/render"
+	"tercet.dev/tercet/compat/internal/streamcmd"
 	"tercet.dev/tercet/compat/resp"
 	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/internal/codec"
@@ -178,11 +179,11 @@ func cmdExec(c *conn, _ [][]byte) {
 			continue
 		}
 		if h.audit != operation.NotAudited && op.Command != nil {
-			c.audit(q.spec, q.args, h.audit)
+			c.audit(q.spec, q.args, op.Command)
 		}
 		c.s.countLookups(&op)
 		p.format = op.Format
-		op.Command = detach(op.Command)
+		op.Command = streamcmd.Detach(op.Command)
 		exec.Ops = append(exec.Ops, engine.ExecOp{Command: op.Command, Query: op.Query})
 		ops = append(ops, op)
 		size += op.Size + 16

@@ -1,11 +1,13 @@
-package compat
+package streamcmd
 
 import (
 	"bytes"
 	"crypto/sha256"
 	"slices"
+	"strconv"
 	"strings"
 
+	"tercet.dev/tercet/compat/command"
 	"tercet.dev/tercet/compat/internal/argv"
 	"tercet.dev/tercet/compat/internal/operation"
 	"tercet.dev/tercet/compat/internal/render"
@@ -51,7 +53,7 @@ loop:
 		switch {
 		case xadd && string(opt) == "*":
 			break loop
-		case more > 0 && (is(opt, "maxlen") || is(opt, "minid")):
+		case more > 0 && (command.Is(opt, "maxlen") || command.Is(opt, "minid")):
 			if t.trim.By != engine.TrimNone {
 				return t, errTwoTrims
 			}
@@ -60,7 +62,7 @@ loop:
 				i++
 			}
 			i++
-			if is(opt, "maxlen") {
+			if command.Is(opt, "maxlen") {
 				t.trim.By = engine.TrimMaxLen
 				t.trim.MaxLen, text = parseTrimCount(a[i], "MAXLEN")
 			} else if id, ok := parseID(a[i], 0, false); ok {
@@ -68,29 +70,29 @@ loop:
 			} else {
 				text = errInvalidID
 			}
-		case more > 0 && is(opt, "limit"):
+		case more > 0 && command.Is(opt, "limit"):
 			i++
 			t.limitGiven = true
 			t.trim.Limit, text = parseTrimCount(a[i], "LIMIT")
-		case xadd && is(opt, "nomkstream"):
+		case xadd && command.Is(opt, "nomkstream"):
 			t.noCreate = true
 		case !refsGiven && isRefPolicy(opt, &t.trim.Refs):
 			refsGiven = true
-		case xadd && is(opt, "idmp") && more >= 2, xadd && is(opt, "idmpauto") && more >= 1:
+		case xadd && command.Is(opt, "idmp") && more >= 2, xadd && command.Is(opt, "idmpauto") && more >= 1:
 			text = t.parseToken(a[i:])
 			i++
 			if !t.auto {
 				i++
 			}
-		case xadd && more > 0 && (is(opt, "delay") || is(opt, "retention")):
+		case xadd && more > 0 && (command.Is(opt, "delay") || command.Is(opt, "retention")):
 			most := secondsOf(limits.RaisedRetentionMax)
 			into := &t.delay
-			if is(opt, "retention") {
+			if command.Is(opt, "retention") {
 				most, into = settings.StreamRetentionMax, &t.retention
 			}
 			n, ok := resp.ParseInt(a[i+1])
 			if !ok || n < 0 || n > most {
-				return t, "ERR the value of '" + lower(opt) + "' must be a whole number from 0 to " + itoa(most)
+				return t, "ERR the value of '" + command.Lower(opt) + "' must be a whole number from 0 to " + strconv.FormatInt(most, 10)
 			}
 			*into = n
 			i++
@@ -136,7 +138,7 @@ func parseTrimCount(b []byte, option string) (count uint64, text string) {
 
 // parseToken parses the IDMP or IDMPAUTO option at the start of a, and returns the error text, if any.
 func (t *trimArgs) parseToken(a [][]byte) string {
-	auto := is(a[0], "idmpauto")
+	auto := command.Is(a[0], "idmpauto")
 	switch {
 	case t.token != "":
 		return "ERR syntax error, IDMP/IDMPAUTO specified multiple times"
@@ -167,48 +169,48 @@ func (t *trimArgs) parseAddID(b []byte) bool {
 
 // idempotencyToken combines a producer ID and a message ID into one token.
 func idempotencyToken(producer, id []byte) string {
-	return "idmp:" + itoa(int64(len(producer))) + ":" + string(producer) + string(id)
+	return "idmp:" + strconv.Itoa(len(producer)) + ":" + string(producer) + string(id)
 }
 
-func buildXAdd(c *conn, a [][]byte) (operation.Op, bool) {
+func buildXAdd(parser *Parser, a [][]byte) (operation.Op, error) {
 	t, text := parseTrim(a, true)
 	if text != "" {
-		return c.fail(text)
+		return fail(text)
 	}
 	fields := t.idAt + 1
 	if n := len(a) - fields; n < 2 || n%2 == 1 {
-		return c.fail("ERR wrong number of arguments for 'xadd' command")
+		return fail("ERR wrong number of arguments for 'xadd' command")
 	}
 	if t.by == engine.AddExplicit && t.id == (engine.StreamID{}) {
-		return c.fail("ERR The ID specified in XADD must be greater than 0-0")
+		return fail("ERR The ID specified in XADD must be greater than 0-0")
 	}
 	if t.auto {
 		t.token = fieldsToken(t.token, a[fields:])
 	}
-	c.add = engine.StreamAdd{Key: argv.View(a[1]), By: t.by, ID: t.id, NoCreate: t.noCreate, Trim: t.trim, Token: t.token, Fields: a[fields:]}
-	op := operation.Op{Command: &c.add, Format: formatAdd, Runs: t.by == engine.AddAuto}
+	parser.add = engine.StreamAdd{Key: argv.View(a[1]), By: t.by, ID: t.id, NoCreate: t.noCreate, Trim: t.trim, Token: t.token, Fields: a[fields:]}
+	op := operation.Op{Command: &parser.add, Format: FormatAdd, Runs: t.by == engine.AddAuto}
 	if t.token != "" || t.delay > 0 || t.retention > 0 {
 		switch {
 		case t.delay > 0 && t.by != engine.AddAuto:
-			return c.fail("ERR DELAY needs the ID *")
+			return fail("ERR DELAY needs the ID *")
 		case t.retention > 0 && t.delay > t.retention:
-			return c.fail("ERR DELAY is longer than RETENTION")
+			return fail("ERR DELAY is longer than RETENTION")
 		}
-		s, text := c.s.cluster.Sealer()
+		s, text := parser.Cluster.Sealer()
 		if s == nil {
-			return c.fail(text)
+			return fail(text)
 		}
 		op.Format, op.Runs = formatExtendedAdd(s), false
-		c.add.Delay, c.add.Retention = seconds(t.delay), seconds(t.retention)
+		parser.add.Delay, parser.add.Retention = seconds(t.delay), seconds(t.retention)
 	}
 	op.Size = 16 + len(a[1]) + len(t.token)
 	for _, f := range a[fields:] {
 		op.Size += len(f) + 5
 	}
 	if op.Size > limits.StreamEntryBytesMax {
-		return c.fail(render.CodeText(errs.MessageTooLarge))
+		return fail(render.CodeText(errs.MessageTooLarge))
 	}
-	return op, true
+	return op, nil
 }
 
 // fieldsToken derives a token from a producer ID and the fields. It ignores their order, because many clients keep fields in unordered
@@ -218,13 +220,14 @@ func fieldsToken(producer string, fields [][]byte) string {
 	slices.SortFunc(pairs, func(a, b [][]byte) int { return slices.CompareFunc(a, b, bytes.Compare) })
 	h := sha256.New()
 	for _, f := range slices.Concat(pairs...) {
-		h.Write([]byte(itoa(int64(len(f))) + ":"))
+		h.Write([]byte(strconv.Itoa(len(f)) + ":"))
 		h.Write(f)
 	}
 	return idempotencyToken([]byte(producer), h.Sum(nil))
 }
 
-func formatAdd(w *resp.Buffer, r *engine.Result, _ *engine.Answer) {
+// FormatAdd writes the reply to XADD.
+func FormatAdd(w *resp.Buffer, r *engine.Result, _ *engine.Answer) {
 	switch r.Code {
 	case errs.OK:
 		render.ID(w, r.Published.Stream)
@@ -237,23 +240,23 @@ func formatAdd(w *resp.Buffer, r *engine.Result, _ *engine.Answer) {
 	}
 }
 
-func buildXDel(_ *conn, a [][]byte) (operation.Op, bool) {
+func buildXDel(_ *Parser, a [][]byte) (operation.Op, error) {
 	ids, ok := parseIDs(a[2:])
 	if !ok {
-		return unlessMissing(string(a[1]), "", errInvalidID, missingIsZero), true
+		return unlessMissing(string(a[1]), "", errInvalidID, missingIsZero), nil
 	}
-	return operation.Op{Command: &engine.StreamDelete{Key: string(a[1]), IDs: ids}, Format: render.CountOrZero, Size: len(a[1]) + 20*len(ids)}, true
+	return operation.Op{Command: &engine.StreamDelete{Key: string(a[1]), IDs: ids}, Format: render.CountOrZero, Size: len(a[1]) + 20*len(ids)}, nil
 }
 
-func buildXTrim(c *conn, a [][]byte) (operation.Op, bool) {
+func buildXTrim(_ *Parser, a [][]byte) (operation.Op, error) {
 	t, text := parseTrim(a, false)
 	if text != "" {
-		return c.fail(text)
+		return fail(text)
 	}
-	return operation.Op{Command: &engine.StreamTrim{Key: string(a[1]), Trim: t.trim}, Format: formatTrim, Size: len(a[1])}, true
+	return operation.Op{Command: &engine.StreamTrim{Key: string(a[1]), Trim: t.trim}, Format: formatTrim, Size: len(a[1])}, nil
 }
 
-var errTrimTooLong = "ERR a trim with ACKED examines at most " + itoa(limits.TrimAckedMax) + " entries: trim in steps"
+var errTrimTooLong = "ERR a trim with ACKED examines at most " + strconv.Itoa(limits.TrimAckedMax) + " entries: trim in steps"
 
 func formatTrim(w *resp.Buffer, r *engine.Result, a *engine.Answer) {
 	if r.Code == errs.Conflict {
@@ -263,31 +266,31 @@ func formatTrim(w *resp.Buffer, r *engine.Result, a *engine.Answer) {
 	render.CountOrZero(w, r, a)
 }
 
-func buildXSetID(c *conn, a [][]byte) (operation.Op, bool) {
+func buildXSetID(_ *Parser, a [][]byte) (operation.Op, error) {
 	cmd := &engine.StreamSetID{Key: string(a[1]), EntriesAdded: -1}
 	var ok bool
-	if cmd.ID, ok = c.streamID(a[2]); !ok {
-		return operation.Op{}, false
+	if cmd.ID, ok = parseID(a[2], 0, false); !ok {
+		return fail(errInvalidID)
 	}
 	for i := 3; i < len(a); i += 2 {
 		more := i+1 < len(a)
 		switch {
-		case more && is(a[i], "entriesadded"):
-			if cmd.EntriesAdded, ok = c.integer(a[i+1]); !ok {
-				return operation.Op{}, false
+		case more && command.Is(a[i], "entriesadded"):
+			if cmd.EntriesAdded, ok = resp.ParseInt(a[i+1]); !ok {
+				return fail(argv.ErrNotInteger)
 			}
 			if cmd.EntriesAdded < 0 {
-				return c.fail("ERR entries_added must be positive")
+				return fail("ERR entries_added must be positive")
 			}
-		case more && is(a[i], "maxdeletedid"):
-			if cmd.MaxDeleted, ok = c.streamID(a[i+1]); !ok {
-				return operation.Op{}, false
+		case more && command.Is(a[i], "maxdeletedid"):
+			if cmd.MaxDeleted, ok = parseID(a[i+1], 0, false); !ok {
+				return fail(errInvalidID)
 			}
 			if cmd.ID.Compare(cmd.MaxDeleted) < 0 {
-				return c.fail("ERR The ID specified in XSETID is smaller than the provided max_deleted_entry_id")
+				return fail("ERR The ID specified in XSETID is smaller than the provided max_deleted_entry_id")
 			}
 		default:
-			return c.fail(argv.ErrSyntax)
+			return fail(argv.ErrSyntax)
 		}
 	}
 	return operation.Op{Command: cmd, Size: len(a[1]), Format: func(w *resp.Buffer, r *engine.Result, _ *engine.Answer) {
@@ -303,5 +306,19 @@ func buildXSetID(c *conn, a [][]byte) (operation.Op, bool) {
 		default:
 			w.Error(render.CodeText(r.Code))
 		}
-	}}, true
+	}}, nil
+}
+
+// FormatAdds writes the replies of n XADDs that were merged into one command.
+func FormatAdds(w *resp.Buffer, n int, r *engine.Result, err error) {
+	one := engine.Result{Code: r.Code, Published: r.Published}
+	for i := range n {
+		if len(r.Codes) == n {
+			one.Code = r.Codes[i]
+		}
+		render.Outcome(w, FormatAdd, &one, err)
+		if one.Code == errs.OK {
+			one.Published.Stream, _ = one.Published.Stream.Next()
+		}
+	}
 }

@@ -1,11 +1,13 @@
-package compat
+package streamcmd
 
 import (
 	"math"
 	"slices"
+	"strconv"
 	"strings"
 	"time"
 
+	"tercet.dev/tercet/compat/command"
 	"tercet.dev/tercet/compat/internal/argv"
 	"tercet.dev/tercet/compat/internal/operation"
 	"tercet.dev/tercet/compat/internal/render"
@@ -34,47 +36,47 @@ func parseRead(a [][]byte, name, newID string) (r readArgs, text string) {
 	for i := 1; i < len(a); i++ {
 		more := len(a) - 1 - i
 		switch opt := a[i]; {
-		case more > 0 && is(opt, "block"):
+		case more > 0 && command.Is(opt, "block"):
 			i++
 			if r.block, text = parseBlock(a[i]); text != "" {
 				return r, text
 			}
-		case more > 0 && is(opt, "count"):
+		case more > 0 && command.Is(opt, "count"):
 			i++
 			if r.count, ok = resp.ParseInt(a[i]); !ok {
 				return r, argv.ErrNotInteger
 			}
 			r.count = max(r.count, 0)
-		case more > 0 && (is(opt, "maxcount") || is(opt, "maxsize")):
+		case more > 0 && (command.Is(opt, "maxcount") || command.Is(opt, "maxsize")):
 			i++
 			n, ok := resp.ParseInt(a[i])
 			if !ok || n < 1 {
 				return r, "ERR " + strings.ToUpper(string(opt)) + " must be a positive integer"
 			}
-			if is(opt, "maxcount") {
+			if command.Is(opt, "maxcount") {
 				r.total = uint64(n)
 			} else {
 				r.size = uint64(n)
 			}
-		case more > 0 && is(opt, "streams"):
+		case more > 0 && command.Is(opt, "streams"):
 			rest := a[i+1:]
 			if len(rest)%2 != 0 {
 				return r, "ERR Unbalanced '" + name + "' list of streams: for each stream key an ID or '" + newID + "' must be specified."
 			}
 			r.keys, r.ids = rest[:len(rest)/2], rest[len(rest)/2:]
 			i = len(a)
-		case more >= 2 && is(opt, "group"):
+		case more >= 2 && command.Is(opt, "group"):
 			if !isGroup {
 				return r, errOnlyReadGroup("GROUP")
 			}
 			r.hasGroup, r.group, r.consumer = true, a[i+1], a[i+2]
 			i += 2
-		case is(opt, "noack"):
+		case command.Is(opt, "noack"):
 			if !isGroup {
 				return r, errOnlyReadGroup("NOACK")
 			}
 			r.noAck = true
-		case more > 0 && is(opt, "claim"):
+		case more > 0 && command.Is(opt, "claim"):
 			if !isGroup {
 				return r, errOnlyReadGroup("CLAIM")
 			}
@@ -113,10 +115,10 @@ func parseBlock(b []byte) (time.Duration, string) {
 	return time.Duration(min(n, math.MaxInt64/int64(time.Millisecond))) * time.Millisecond, text
 }
 
-func buildXRead(c *conn, a [][]byte) (operation.Op, bool) {
+func buildXRead(_ *Parser, a [][]byte) (operation.Op, error) {
 	r, text := parseRead(a, "xread", "$")
 	if text != "" {
-		return c.fail(text)
+		return fail(text)
 	}
 	positions := make([]engine.StreamPosition, len(r.keys))
 	for i, key := range r.keys {
@@ -128,16 +130,16 @@ func buildXRead(c *conn, a [][]byte) (operation.Op, bool) {
 		case "+":
 			p.Tail = true
 		case ">":
-			return readIDError(r.keys[:i+1], "ERR The > ID can be specified only when calling XREADGROUP using the GROUP <group> <consumer> option."), true
+			return readIDError(r.keys[:i+1], "ERR The > ID can be specified only when calling XREADGROUP using the GROUP <group> <consumer> option."), nil
 		default:
 			var ok bool
 			if p.ID, ok = parseID(r.ids[i], 0, false); !ok {
-				return readIDError(r.keys[:i+1], errInvalidID), true
+				return readIDError(r.keys[:i+1], errInvalidID), nil
 			}
 		}
 	}
 	q := &engine.Query{Kind: engine.QueryStreamRead, Stream: &engine.StreamQuery{Streams: positions, Count: uint64(r.count), Total: r.total, Size: r.size}}
-	return operation.Op{Query: q, Block: r.block, Format: formatRead}, true
+	return operation.Op{Query: q, Block: r.block, Format: formatRead}, nil
 }
 
 // readIDError returns the operation for an XREAD whose last key has an invalid ID. It replies WRONGTYPE if any of the keys is not a stream,
@@ -152,7 +154,8 @@ func readIDError(keys [][]byte, text string) operation.Op {
 	})
 }
 
-func hasEntries(reads []engine.StreamRead) bool {
+// HasEntries reports whether any of the reads has found an entry.
+func HasEntries(reads []engine.StreamRead) bool {
 	return slices.ContainsFunc(reads, func(r engine.StreamRead) bool { return len(r.Entries) > 0 })
 }
 
@@ -198,10 +201,10 @@ func writeReads(w *resp.Buffer, reads []engine.StreamRead, empty bool, claims []
 	}
 }
 
-func buildXReadGroup(c *conn, a [][]byte) (operation.Op, bool) {
+func buildXReadGroup(parser *Parser, a [][]byte) (operation.Op, error) {
 	r, text := parseRead(a, "xreadgroup", ">")
 	if text != "" {
-		return c.fail(text)
+		return fail(text)
 	}
 	cmd := &engine.StreamReadGroup{Group: string(r.group), Consumer: string(r.consumer), Count: uint64(r.count), Total: r.total, Size: r.size, NoAck: r.noAck,
 		Claim: r.hasClaim, ClaimIdle: r.claim, Streams: make([]engine.StreamPosition, len(r.keys))}
@@ -225,7 +228,7 @@ func buildXReadGroup(c *conn, a [][]byte) (operation.Op, bool) {
 			p.New = p.ID == engine.StreamIDMax
 		}
 		if text != "" {
-			return c.readGroupIDError(r.keys[:i+1], cmd.Group, text), true
+			return parser.readGroupIDError(r.keys[:i+1], cmd.Group, text), nil
 		}
 		onlyNew, someNew = onlyNew && p.New, someNew || p.New
 	}
@@ -235,7 +238,7 @@ func buildXReadGroup(c *conn, a [][]byte) (operation.Op, bool) {
 		size += len(cmd.Streams[i].Key) + 24
 	}
 	if len(cmd.Streams) > engine.ParkStreamsMax && onlyNew && r.block >= 0 {
-		return c.fail("ERR a blocking read may name at most " + itoa(engine.ParkStreamsMax) + " streams")
+		return fail("ERR a blocking read may name at most " + strconv.Itoa(engine.ParkStreamsMax) + " streams")
 	}
 	op := operation.Op{Command: cmd, Size: size, Format: formatReadGroup(cmd), Block: operation.NoBlock}
 	if onlyNew && r.block >= 0 {
@@ -244,14 +247,14 @@ func buildXReadGroup(c *conn, a [][]byte) (operation.Op, bool) {
 	op.Polls = onlyNew && !cmd.Claim
 	// Consumers that share a connection pipeline their polls, which must not take a commit each.
 	op.Paged = cmd.Size == 0 && (!op.Polls || cmd.Count == 0 && cmd.Total == 0)
-	return op, true
+	return op, nil
 }
 
 // readGroupIDError returns the operation for an XREADGROUP whose last key has an invalid ID. It replies NOGROUP if one of the keys or its
 // group is missing, as Valkey does, and otherwise with the error text.
-func (c *conn) readGroupIDError(keys [][]byte, group, text string) operation.Op {
+func (parser *Parser) readGroupIDError(keys [][]byte, group, text string) operation.Op {
 	for _, k := range keys[:len(keys)-1] {
-		a, err := c.read(&engine.Query{Kind: engine.QueryStreamGroups, Topic: string(k), Stream: &engine.StreamQuery{}})
+		a, err := parser.Query(&engine.Query{Kind: engine.QueryStreamGroups, Topic: string(k), Stream: &engine.StreamQuery{}})
 		if err != nil || !hasGroup(&a, group) {
 			keys = [][]byte{k}
 			break
@@ -271,7 +274,7 @@ func formatReadGroup(cmd *engine.StreamReadGroup) render.Func {
 				w.NullArray()
 				return
 			}
-			if deliveryCut(cmd, r) && !slices.ContainsFunc(cmd.Streams, func(p engine.StreamPosition) bool { return p.New }) {
+			if DeliveryCut(cmd, r) && !slices.ContainsFunc(cmd.Streams, func(p engine.StreamPosition) bool { return p.New }) {
 				w.Error(errDeliveryTooLarge)
 				return
 			}

@@ -1,9 +1,11 @@
-package compat
+package streamcmd
 
 import (
 	"slices"
+	"strconv"
 	"strings"
 
+	"tercet.dev/tercet/compat/command"
 	"tercet.dev/tercet/compat/internal/argv"
 	"tercet.dev/tercet/compat/internal/operation"
 	"tercet.dev/tercet/compat/internal/render"
@@ -19,10 +21,10 @@ func offered(table settings.Table) settings.Table {
 }
 
 // parseSettings stores pairs of name and value in holder, and returns the settings that they name, or an error reply.
-func (c *conn) parseSettings(a [][]byte, table settings.Table, holder any) (named settings.Table, failure string) {
+func (parser *Parser) parseSettings(a [][]byte, table settings.Table, holder any) (named settings.Table, failure string) {
 	table = offered(table)
 	for pair := range slices.Chunk(a, 2) {
-		i := slices.IndexFunc(table, func(s *settings.Setting) bool { return is(pair[0], s.Valkey) })
+		i := slices.IndexFunc(table, func(s *settings.Setting) bool { return command.Is(pair[0], s.Valkey) })
 		if i < 0 {
 			return nil, "ERR unknown setting '" + argv.Clip(pair[0], 128) + "'. Try TERCET HELP."
 		}
@@ -35,7 +37,7 @@ func (c *conn) parseSettings(a [][]byte, table settings.Table, holder any) (name
 			return nil, "ERR the value of '" + s.Valkey + "' must be " + want
 		}
 		if s.Level > 0 {
-			if failure = c.s.cluster.NeedLevel(s.Valkey, s.Level); failure != "" {
+			if failure = parser.Cluster.NeedLevel(s.Valkey, s.Level); failure != "" {
 				return nil, failure
 			}
 		}
@@ -49,9 +51,9 @@ func (c *conn) parseSettings(a [][]byte, table settings.Table, holder any) (name
 // parseSetting parses the value of one setting. If it is invalid, it returns a description of what was expected.
 func parseSetting(s *settings.Setting, text []byte) (v settings.Value, want string) {
 	switch {
-	case s.Type == settings.Bool && is(text, "yes"):
+	case s.Type == settings.Bool && command.Is(text, "yes"):
 		v.N = 1
-	case s.Type == settings.Bool && is(text, "no"):
+	case s.Type == settings.Bool && command.Is(text, "no"):
 	case s.Type == settings.Bool:
 		want = "YES or NO"
 	case s.Type.JSON == "integer":
@@ -61,7 +63,7 @@ func parseSetting(s *settings.Setting, text []byte) (v settings.Value, want stri
 		}
 		n, ok := resp.ParseInt(text)
 		if v.N = uint64(n); !ok || n < 0 || v.N > high || n > 0 && v.N < low {
-			want = "a whole number from " + itoa(int64(low)) + " to " + itoa(int64(high))
+			want = "a whole number from " + strconv.FormatInt(int64(low), 10) + " to " + strconv.FormatInt(int64(high), 10)
 		}
 	default:
 		var err error
@@ -112,12 +114,12 @@ func settingsHelp(table settings.Table) (lines []string) {
 	return lines
 }
 
-func buildSetGroup(c *conn, a [][]byte) (operation.Op, bool) {
+func buildSetGroup(parser *Parser, a [][]byte) (operation.Op, error) {
 	key, group := string(a[2]), string(a[3])
 	set := &engine.GroupSet{Topic: key, Group: group, Settings: new(engine.GroupSettings)}
-	named, failure := c.parseSettings(a[4:], settings.Groups, set.Settings)
+	named, failure := parser.parseSettings(a[4:], settings.Groups, set.Settings)
 	if failure != "" {
-		return c.fail(failure)
+		return fail(failure)
 	}
 	set.Only, set.Also = named.Selection()
 	return operation.Op{Command: set, Size: len(key) + len(group) + 64,
@@ -125,10 +127,10 @@ func buildSetGroup(c *conn, a [][]byte) (operation.Op, bool) {
 			if !noGroup(w, r, key, group) {
 				w.OK()
 			}
-		}}, true
+		}}, nil
 }
 
-func buildGetGroup(_ *conn, a [][]byte) (operation.Op, bool) {
+func buildGetGroup(_ *Parser, a [][]byte) (operation.Op, error) {
 	key, group := string(a[2]), string(a[3])
 	return operation.Op{Query: &engine.Query{Kind: engine.QueryGroup, Topic: key, Group: group}, Block: operation.NoBlock,
 		Format: func(w *resp.Buffer, r *engine.Result, a *engine.Answer) {
@@ -139,20 +141,20 @@ func buildGetGroup(_ *conn, a [][]byte) (operation.Op, bool) {
 			default:
 				writeSettings(w, settings.Groups, &a.Groups[0].Settings, "parked", int64(a.Groups[0].Parked))
 			}
-		}}, true
+		}}, nil
 }
 
-func buildSetStream(c *conn, a [][]byte) (operation.Op, bool) {
+func buildSetStream(parser *Parser, a [][]byte) (operation.Op, error) {
 	set := &engine.TopicSet{Topic: string(a[2]), Settings: new(engine.TopicSettings)}
-	named, failure := c.parseSettings(a[3:], settings.Topics, set.Settings)
+	named, failure := parser.parseSettings(a[3:], settings.Topics, set.Settings)
 	if failure != "" {
-		return c.fail(failure)
+		return fail(failure)
 	}
 	set.Only, set.Also = named.Selection()
-	return operation.Op{Command: set, Size: len(set.Topic) + 64, Format: render.OK}, true
+	return operation.Op{Command: set, Size: len(set.Topic) + 64, Format: render.OK}, nil
 }
 
-func buildGetStream(_ *conn, a [][]byte) (operation.Op, bool) {
+func buildGetStream(_ *Parser, a [][]byte) (operation.Op, error) {
 	return operation.Op{Query: &engine.Query{Kind: engine.QueryTopic, Topic: string(a[2])}, Block: operation.NoBlock,
 		Format: func(w *resp.Buffer, r *engine.Result, a *engine.Answer) {
 			switch {
@@ -162,5 +164,5 @@ func buildGetStream(_ *conn, a [][]byte) (operation.Op, bool) {
 			default:
 				writeSettings(w, settings.Topics, &a.Topics[0].Settings, "delayed", int64(a.Topics[0].Delayed))
 			}
-		}}, true
+		}}, nil
 }

@@ -1,4 +1,4 @@
-package compat
+package streamcmd
 
 import (
 	"cmp"
@@ -15,8 +15,8 @@ import (
 
 const errDeliveryTooLarge = "ERR the reply would be too large: the entries stay pending, ask for fewer at a time"
 
-// deliveryCut reports whether the engine has delivered less than an XREADGROUP or XCLAIM asked for.
-func deliveryCut(cmd engine.Command, r *engine.Result) bool {
+// DeliveryCut reports whether the engine has delivered less than an XREADGROUP or XCLAIM asked for.
+func DeliveryCut(cmd engine.Command, r *engine.Result) bool {
 	if r.Count == 0 || r.Code != errs.OK || r.Stream == nil {
 		return false
 	}
@@ -24,9 +24,9 @@ func deliveryCut(cmd engine.Command, r *engine.Result) bool {
 	return ok && read.Size == 0 || cmd.Kind() == engine.CmdStreamClaim
 }
 
-// finishDelivery adds the rest to a result for which deliveryCut holds. If apply returns a code other
+// FinishDelivery adds the rest to a result for which DeliveryCut holds. If apply returns a code other
 // than OK, the result stays cut.
-func finishDelivery(cmd engine.Command, r *engine.Result, apply func(engine.Command) engine.Result) {
+func FinishDelivery(cmd engine.Command, r *engine.Result, apply func(engine.Command) engine.Result) {
 	if read, ok := cmd.(*engine.StreamReadGroup); ok {
 		finishReadGroup(read, r, apply)
 		return

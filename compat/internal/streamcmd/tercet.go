@@ -1,9 +1,11 @@
-package compat
+package streamcmd
 
 import (
 	"bytes"
+	"strconv"
 	"time"
 
+	"tercet.dev/tercet/compat/command"
 	"tercet.dev/tercet/compat/internal/argv"
 	"tercet.dev/tercet/compat/internal/operation"
 	"tercet.dev/tercet/compat/internal/render"
@@ -19,24 +21,24 @@ func seconds(n int64) time.Duration { return time.Duration(n) * time.Second }
 
 func secondsOf(d time.Duration) int64 { return int64(d / time.Second) }
 
-func buildParked(c *conn, a [][]byte) (operation.Op, bool) {
+func buildParked(_ *Parser, a [][]byte) (operation.Op, error) {
 	key, group := string(a[2]), string(a[3])
 	sq := &engine.StreamQuery{Count: 10}
 	for i := 4; i < len(a); i += 2 {
 		if i+1 == len(a) {
-			return c.fail(argv.ErrSyntax)
+			return fail(argv.ErrSyntax)
 		}
-		n, ok := c.integer(a[i+1])
+		n, ok := resp.ParseInt(a[i+1])
 		if !ok {
-			return operation.Op{}, false
+			return fail(argv.ErrNotInteger)
 		}
 		switch {
-		case is(a[i], "from") && n >= 0:
+		case command.Is(a[i], "from") && n >= 0:
 			sq.Cursor = uint64(n)
-		case is(a[i], "count") && n > 0:
+		case command.Is(a[i], "count") && n > 0:
 			sq.Count = uint64(min(n, limits.ParkedPerCommandMax))
 		default:
-			return c.fail(argv.ErrSyntax)
+			return fail(argv.ErrSyntax)
 		}
 	}
 	return operation.Op{Query: &engine.Query{Kind: engine.QueryStreamParked, Topic: key, Group: group, Stream: sq}, Block: operation.NoBlock,
@@ -64,20 +66,20 @@ func buildParked(c *conn, a [][]byte) (operation.Op, bool) {
 					w.String(p.Error)
 				}
 			}
-		}}, true
+		}}, nil
 }
 
-func buildParkedOp(op engine.ParkedOp) func(c *conn, a [][]byte) (operation.Op, bool) {
-	return func(c *conn, a [][]byte) (operation.Op, bool) {
+func buildParkedOp(op engine.ParkedOp) func(*Parser, [][]byte) (operation.Op, error) {
+	return func(_ *Parser, a [][]byte) (operation.Op, error) {
 		key, group := string(a[2]), string(a[3])
 		cmd := &engine.Parked{Topic: key, Group: group, Op: op, Max: limits.ParkedPerCommandMax}
 		if len(a) != 5 || !bytes.Equal(a[4], []byte("*")) {
 			ids, ok := parseIDs(a[4:])
 			if !ok {
-				return c.fail(errInvalidID)
+				return fail(errInvalidID)
 			}
 			if len(ids) > limits.ParkedPerCommandMax {
-				return c.fail("ERR at most " + itoa(limits.ParkedPerCommandMax) + " IDs at a time")
+				return fail("ERR at most " + strconv.Itoa(limits.ParkedPerCommandMax) + " IDs at a time")
 			}
 			cmd.Filter.Streams = ids
 		}
@@ -85,18 +87,18 @@ func buildParkedOp(op engine.ParkedOp) func(c *conn, a [][]byte) (operation.Op, 
 			if !noGroup(w, r, key, group) {
 				w.Int(r.Count)
 			}
-		}}, true
+		}}, nil
 	}
 }
 
-func buildCancel(c *conn, a [][]byte) (operation.Op, bool) {
-	s, text := c.s.cluster.Sealer()
+func buildCancel(parser *Parser, a [][]byte) (operation.Op, error) {
+	s, text := parser.Cluster.Sealer()
 	if s == nil {
-		return c.fail(text)
+		return fail(text)
 	}
 	id, err := s.ParseMessageID(string(a[3]))
 	if err != nil {
-		return c.fail("ERR invalid message ID: use the one that XADD with DELAY returned")
+		return fail("ERR invalid message ID: use the one that XADD with DELAY returned")
 	}
 	if id.Kind == engine.KindDuplicate {
 		id = id.Original()
@@ -111,7 +113,7 @@ func buildCancel(c *conn, a [][]byte) (operation.Op, bool) {
 			default:
 				w.Error(render.CodeText(r.Code))
 			}
-		}}, true
+		}}, nil
 }
 
 // formatExtendedAdd writes the reply to an XADD with extension options. It replies with the message ID if the entry has no stream ID,
@@ -120,7 +122,7 @@ func formatExtendedAdd(s *engine.Sealer) render.Func {
 	return func(w *resp.Buffer, r *engine.Result, a *engine.Answer) {
 		p := &r.Published
 		if r.Code != errs.OK || p.Stream != (engine.StreamID{}) || p.Count != 1 {
-			formatAdd(w, r, a)
+			FormatAdd(w, r, a)
 			return
 		}
 		id := p.ID(0)

@@ -1,6 +1,8 @@
-package compat
+package streamcmd
 
 import (
+	"tercet.dev/tercet/compat/command"
+	"tercet.dev/tercet/compat/internal/argv"
 	"tercet.dev/tercet/compat/internal/operation"
 	"tercet.dev/tercet/compat/internal/render"
 	"tercet.dev/tercet/compat/resp"
@@ -9,26 +11,26 @@ import (
 )
 
 // buildXGroupPosition returns the builder for XGROUP CREATE or XGROUP SETID.
-func buildXGroupPosition(op engine.GroupOp) func(c *conn, a [][]byte) (operation.Op, bool) {
-	return func(c *conn, a [][]byte) (operation.Op, bool) {
+func buildXGroupPosition(op engine.GroupOp) func(*Parser, [][]byte) (operation.Op, error) {
+	return func(_ *Parser, a [][]byte) (operation.Op, error) {
 		key, group := string(a[2]), string(a[3])
 		cmd := &engine.StreamGroup{Op: op, Key: key, Group: group, EntriesRead: -1}
 		for i := 5; i < len(a); i++ {
 			switch {
-			case op == engine.GroupCreate && is(a[i], "mkstream"):
+			case op == engine.GroupCreate && command.Is(a[i], "mkstream"):
 				cmd.Create = true
-			case i+1 < len(a) && is(a[i], "entriesread"):
+			case i+1 < len(a) && command.Is(a[i], "entriesread"):
 				i++
-				n, ok := c.integer(a[i])
+				n, ok := resp.ParseInt(a[i])
 				if !ok {
-					return operation.Op{}, false
+					return fail(argv.ErrNotInteger)
 				}
 				if n < -1 {
-					return c.fail("ERR value for ENTRIESREAD must be positive or -1")
+					return fail("ERR value for ENTRIESREAD must be positive or -1")
 				}
 				cmd.EntriesRead = n
 			default:
-				return c.fail(render.SubcommandSyntax(a))
+				return fail(render.SubcommandSyntax(a))
 			}
 		}
 		missing := func(w *resp.Buffer, hasKey bool) {
@@ -58,9 +60,9 @@ func buildXGroupPosition(op engine.GroupOp) func(c *conn, a [][]byte) (operation
 					missing = func(w *resp.Buffer, _ bool) { w.Error(bad) }
 				}
 			}
-			return unlessMissing(key, of, bad, missing), true
+			return unlessMissing(key, of, bad, missing), nil
 		}
-		return operation.Op{Command: cmd, Size: len(key) + len(group) + 40, Format: formatGroup(key, group, render.OK)}, true
+		return operation.Op{Command: cmd, Size: len(key) + len(group) + 40, Format: formatGroup(key, group, render.OK)}, nil
 	}
 }
 
@@ -78,8 +80,8 @@ func formatGroup(key, group string, format render.Func) render.Func {
 	}
 }
 
-func buildXGroup(op engine.GroupOp) func(c *conn, a [][]byte) (operation.Op, bool) {
-	return func(_ *conn, a [][]byte) (operation.Op, bool) {
+func buildXGroup(op engine.GroupOp) func(*Parser, [][]byte) (operation.Op, error) {
+	return func(_ *Parser, a [][]byte) (operation.Op, error) {
 		cmd := &engine.StreamGroup{Op: op, Key: string(a[2]), Group: string(a[3]), EntriesRead: -1}
 		size := len(cmd.Key) + len(cmd.Group) + 40
 		if len(a) > 4 {
@@ -96,6 +98,6 @@ func buildXGroup(op engine.GroupOp) func(c *conn, a [][]byte) (operation.Op, boo
 				formatGroup(cmd.Key, cmd.Group, render.Count)(w, r, a)
 			}
 		}
-		return operation.Op{Command: cmd, Size: size, Format: format}, true
+		return operation.Op{Command: cmd, Size: size, Format: format}, nil
 	}
 }

@@ -1,4 +1,4 @@
-package compat
+package streamcmd
 
 import (
 	"slices"
@@ -9,20 +9,6 @@ import (
 	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/internal/errs"
 )
-
-// The stream commands parse arguments into engine commands and queries, and format the replies. When a command has several errors, it must
-// report the same one as Valkey. Where Valkey checks the key before the arguments, an invalid argument therefore causes a query for the
-// key; see unlessMissing.
-
-// detach returns a shallow copy of an XADD command, because the connection reuses that struct for its next XADD. Other commands are
-// returned as they are. The copy still aliases the arguments.
-func detach(cmd engine.Command) engine.Command {
-	if add, ok := cmd.(*engine.StreamAdd); ok {
-		copied := *add
-		return &copied
-	}
-	return cmd
-}
 
 // unlessMissing returns the operation for a stream command with an invalid argument. The operation looks up the key, and the group unless
 // that is "". If they exist it replies with the error text; otherwise it calls missing to write the reply.

@@ -1,6 +1,7 @@
-package compat
+package streamcmd
 
 import (
+	"tercet.dev/tercet/compat/command"
 	"tercet.dev/tercet/compat/internal/argv"
 	"tercet.dev/tercet/compat/internal/operation"
 	"tercet.dev/tercet/compat/internal/render"
@@ -9,19 +10,19 @@ import (
 	"tercet.dev/tercet/internal/errs"
 )
 
-func buildXInfoStream(c *conn, a [][]byte) (operation.Op, bool) {
+func buildXInfoStream(_ *Parser, a [][]byte) (operation.Op, error) {
 	key := string(a[2])
 	sq := &engine.StreamQuery{}
 	if len(a) > 3 {
 		noKey := func(w *resp.Buffer, _ bool) { w.Error(render.ErrNoKey) }
-		if len(a) != 4 && len(a) != 6 || !is(a[3], "full") || len(a) == 6 && !is(a[4], "count") {
-			return unlessMissing(key, "", render.SubcommandSyntax(a), noKey), true
+		if len(a) != 4 && len(a) != 6 || !command.Is(a[3], "full") || len(a) == 6 && !command.Is(a[4], "count") {
+			return unlessMissing(key, "", render.SubcommandSyntax(a), noKey), nil
 		}
 		sq.Full, sq.Count = true, 10
 		if len(a) == 6 {
 			n, ok := resp.ParseInt(a[5])
 			if !ok {
-				return unlessMissing(key, "", argv.ErrNotInteger, noKey), true
+				return unlessMissing(key, "", argv.ErrNotInteger, noKey), nil
 			}
 			if n >= 0 {
 				sq.Count = uint64(n)
@@ -33,7 +34,7 @@ func buildXInfoStream(c *conn, a [][]byte) (operation.Op, bool) {
 			if !render.Failed(w, r) {
 				writeStreamInfo(w, a.Stream.Info, sq.Full)
 			}
-		}}, true
+		}}, nil
 }
 
 func writeStreamInfo(w *resp.Buffer, s *engine.StreamInfo, full bool) {
@@ -121,7 +122,7 @@ func writeUnknown(w *resp.Buffer, n int64) {
 	w.Int(n)
 }
 
-func buildXInfoGroups(_ *conn, a [][]byte) (operation.Op, bool) {
+func buildXInfoGroups(_ *Parser, a [][]byte) (operation.Op, error) {
 	return operation.Op{Query: &engine.Query{Kind: engine.QueryStreamGroups, Topic: string(a[2]), Stream: &engine.StreamQuery{}}, Block: operation.NoBlock,
 		Format: func(w *resp.Buffer, r *engine.Result, a *engine.Answer) {
 			if render.Failed(w, r) {
@@ -137,10 +138,10 @@ func buildXInfoGroups(_ *conn, a [][]byte) (operation.Op, bool) {
 					"entries-read", func() { writeUnknown(w, g.EntriesRead) },
 					"lag", func() { writeUnknown(w, g.Lag) })
 			}
-		}}, true
+		}}, nil
 }
 
-func buildXInfoConsumers(_ *conn, a [][]byte) (operation.Op, bool) {
+func buildXInfoConsumers(_ *Parser, a [][]byte) (operation.Op, error) {
 	key, group := string(a[2]), string(a[3])
 	return operation.Op{Query: &engine.Query{Kind: engine.QueryStreamConsumers, Topic: key, Group: group, Stream: &engine.StreamQuery{}}, Block: operation.NoBlock,
 		Format: func(w *resp.Buffer, r *engine.Result, a *engine.Answer) {
@@ -153,5 +154,5 @@ func buildXInfoConsumers(_ *conn, a [][]byte) (operation.Op, bool) {
 					render.Map(w, "name", k.Name, "pending", k.Pending, "idle", k.Idle, "inactive", max(k.Inactive, -1))
 				}
 			}
-		}}, true
+		}}, nil
 }

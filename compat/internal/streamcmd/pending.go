@@ -1,10 +1,11 @@
-package compat
+package streamcmd
 
 import (
 	"cmp"
 	"math"
 	"time"
 
+	"tercet.dev/tercet/compat/command"
 	"tercet.dev/tercet/compat/internal/argv"
 	"tercet.dev/tercet/compat/internal/operation"
 	"tercet.dev/tercet/compat/internal/render"
@@ -12,20 +13,20 @@ import (
 	"tercet.dev/tercet/engine"
 )
 
-func buildXAck(_ *conn, a [][]byte) (operation.Op, bool) {
+func buildXAck(_ *Parser, a [][]byte) (operation.Op, error) {
 	ids, ok := parseIDs(a[3:])
 	if !ok {
-		return unlessMissing(string(a[1]), string(a[2]), errInvalidID, missingIsZero), true
+		return unlessMissing(string(a[1]), string(a[2]), errInvalidID, missingIsZero), nil
 	}
 	return operation.Op{Command: &engine.StreamAck{Key: argv.View(a[1]), Group: argv.View(a[2]), IDs: ids}, Format: render.CountOrZero,
-		Size: len(a[1]) + len(a[2]) + 20*len(ids), Runs: len(ids) == 1}, true
+		Size: len(a[1]) + len(a[2]) + 20*len(ids), Runs: len(ids) == 1}, nil
 }
 
-func buildXClaim(_ *conn, a [][]byte) (operation.Op, bool) {
+func buildXClaim(_ *Parser, a [][]byte) (operation.Op, error) {
 	key, group := string(a[1]), string(a[2])
 	// Valkey reports a missing group before an invalid argument.
-	bad := func(text string) (operation.Op, bool) {
-		return unlessMissing(key, group, text, func(w *resp.Buffer, _ bool) { w.Error(errNoGroup(key, group)) }), true
+	bad := func(text string) (operation.Op, error) {
+		return unlessMissing(key, group, text, func(w *resp.Buffer, _ bool) { w.Error(errNoGroup(key, group)) }), nil
 	}
 	cmd := &engine.StreamClaim{Key: key, Group: group, Consumer: string(a[3]), Idle: -1, Time: -1, RetryCount: -1}
 	n, ok := resp.ParseInt(a[4])
@@ -44,11 +45,11 @@ func buildXClaim(_ *conn, a [][]byte) (operation.Op, bool) {
 	for ; i < len(a); i++ {
 		more := i+1 < len(a)
 		switch opt := a[i]; {
-		case is(opt, "force"):
+		case command.Is(opt, "force"):
 			cmd.Force = true
-		case is(opt, "justid"):
+		case command.Is(opt, "justid"):
 			cmd.JustID = true
-		case more && is(opt, "idle"):
+		case more && command.Is(opt, "idle"):
 			i++
 			if n, ok = resp.ParseInt(a[i]); !ok {
 				return bad("ERR Invalid IDLE option argument for XCLAIM")
@@ -58,7 +59,7 @@ func buildXClaim(_ *conn, a [][]byte) (operation.Op, bool) {
 				n = 0
 			}
 			cmd.Idle, cmd.Time = n, -1
-		case more && is(opt, "time"):
+		case more && command.Is(opt, "time"):
 			i++
 			if n, ok = resp.ParseInt(a[i]); !ok {
 				return bad("ERR Invalid TIME option argument for XCLAIM")
@@ -67,13 +68,13 @@ func buildXClaim(_ *conn, a [][]byte) (operation.Op, bool) {
 			if n < 0 {
 				cmd.Idle, cmd.Time = 0, -1
 			}
-		case more && is(opt, "retrycount"):
+		case more && command.Is(opt, "retrycount"):
 			i++
 			if n, ok = resp.ParseInt(a[i]); !ok {
 				return bad("ERR Invalid RETRYCOUNT option argument for XCLAIM")
 			}
 			cmd.RetryCount = max(n, -1)
-		case more && is(opt, "lastid"):
+		case more && command.Is(opt, "lastid"):
 			i++
 			if cmd.LastID, ok = parseID(a[i], 0, false); !ok {
 				return bad(errInvalidID)
@@ -85,12 +86,12 @@ func buildXClaim(_ *conn, a [][]byte) (operation.Op, bool) {
 	size := len(a[1]) + len(a[2]) + len(a[3]) + 20*len(cmd.IDs) + 64
 	paged := len(cmd.IDs) > 1 && !cmd.JustID
 	return operation.Op{Command: cmd, Size: size, Paged: paged, Format: func(w *resp.Buffer, r *engine.Result, _ *engine.Answer) {
-		if deliveryCut(cmd, r) {
+		if DeliveryCut(cmd, r) {
 			w.Error(errDeliveryTooLarge)
 		} else if !noGroup(w, r, key, group) {
 			writeClaimed(w, r, cmd.JustID)
 		}
-	}}, true
+	}}, nil
 }
 
 // writeClaimed writes claimed entries, or their IDs.
@@ -110,31 +111,31 @@ func writeClaimed(w *resp.Buffer, r *engine.Result, justID bool) {
 	}
 }
 
-func buildXAutoClaim(c *conn, a [][]byte) (operation.Op, bool) {
+func buildXAutoClaim(_ *Parser, a [][]byte) (operation.Op, error) {
 	key, group := string(a[1]), string(a[2])
 	cmd := &engine.StreamAutoClaim{Key: key, Group: group, Consumer: string(a[3]), Count: 100}
-	n, ok := c.integerOr(a[4], "ERR Invalid min-idle-time argument for XAUTOCLAIM")
+	n, ok := resp.ParseInt(a[4])
 	if !ok {
-		return operation.Op{}, false
+		return fail("ERR Invalid min-idle-time argument for XAUTOCLAIM")
 	}
 	cmd.MinIdle = max(n, 0)
 	var text string
 	if cmd.Start, text = parseRangeStart(a[5]); text != "" {
-		return c.fail(text)
+		return fail(text)
 	}
 	for i := 6; i < len(a); i++ {
 		switch {
-		case i+1 < len(a) && is(a[i], "count"):
+		case i+1 < len(a) && command.Is(a[i], "count"):
 			i++
 			n, ok := resp.ParseInt(a[i])
 			if !ok || n < 1 || n > math.MaxInt64/16 {
-				return c.fail("ERR COUNT must be > 0")
+				return fail("ERR COUNT must be > 0")
 			}
 			cmd.Count = uint64(n)
-		case is(a[i], "justid"):
+		case command.Is(a[i], "justid"):
 			cmd.JustID = true
 		default:
-			return c.fail(argv.ErrSyntax)
+			return fail(argv.ErrSyntax)
 		}
 	}
 	return operation.Op{Command: cmd, Polls: true, Size: len(a[1]) + len(a[2]) + len(a[3]) + 64, Format: func(w *resp.Buffer, r *engine.Result, _ *engine.Answer) {
@@ -149,13 +150,13 @@ func buildXAutoClaim(c *conn, a [][]byte) (operation.Op, bool) {
 		for _, id := range s.Deleted {
 			render.ID(w, id)
 		}
-	}}, true
+	}}, nil
 }
 
-func buildXPending(c *conn, a [][]byte) (operation.Op, bool) {
+func buildXPending(_ *Parser, a [][]byte) (operation.Op, error) {
 	key, group := string(a[1]), string(a[2])
 	if len(a) != 3 && (len(a) < 6 || len(a) > 9) {
-		return c.fail(argv.ErrSyntax)
+		return fail(argv.ErrSyntax)
 	}
 	if len(a) == 3 {
 		return operation.Op{Query: &engine.Query{Kind: engine.QueryPending, Topic: key, Group: group}, Block: operation.NoBlock,
@@ -163,27 +164,27 @@ func buildXPending(c *conn, a [][]byte) (operation.Op, bool) {
 				if !noGroup(w, r, key, group) {
 					writePendingSummary(w, a.Stream.Pending)
 				}
-			}}, true
+			}}, nil
 	}
 	sq := &engine.StreamQuery{}
 	at := 3
 	var ok bool
-	if is(a[3], "idle") {
-		if sq.MinIdle, ok = c.integer(a[4]); !ok {
-			return operation.Op{}, false
+	if command.Is(a[3], "idle") {
+		if sq.MinIdle, ok = resp.ParseInt(a[4]); !ok {
+			return fail(argv.ErrNotInteger)
 		}
 		if len(a) < 8 {
-			return c.fail(argv.ErrSyntax)
+			return fail(argv.ErrSyntax)
 		}
 		at = 5
 	}
-	count, ok := c.integer(a[at+2])
+	count, ok := resp.ParseInt(a[at+2])
 	if !ok {
-		return operation.Op{}, false
+		return fail(argv.ErrNotInteger)
 	}
 	var text string
 	if sq.Start, sq.End, text = parseRange(a[at], a[at+1]); text != "" {
-		return c.fail(text)
+		return fail(text)
 	}
 	if at+3 < len(a) {
 		sq.Consumer = string(a[at+3])
@@ -201,8 +202,8 @@ func buildXPending(c *conn, a [][]byte) (operation.Op, bool) {
 		case noGroup(w, r, key, group):
 		case none:
 			w.Array(0)
-		case isTruncated(q, a):
-			w.Error(errRangeTooLarge)
+		case IsTruncated(q, a):
+			w.Error(ErrRangeTooLarge)
 		default:
 			entries := a.Stream.Pending.Entries
 			w.Array(len(entries))
@@ -215,7 +216,7 @@ func buildXPending(c *conn, a [][]byte) (operation.Op, bool) {
 				writeDeliveries(w, e.Count)
 			}
 		}
-	}}, true
+	}}, nil
 }
 
 func writePendingSummary(w *resp.Buffer, p *engine.PendingInfo) {
@@ -237,23 +238,23 @@ func writePendingSummary(w *resp.Buffer, p *engine.PendingInfo) {
 	}
 }
 
-func buildXNack(_ *conn, a [][]byte) (operation.Op, bool) {
+func buildXNack(_ *Parser, a [][]byte) (operation.Op, error) {
 	key, group := string(a[1]), string(a[2])
 	cmd := &engine.StreamNack{Key: key, Group: group, RetryCount: -1}
 	if text := parseNack(cmd, a); text != "" {
 		// Valkey reports a missing group before an invalid argument.
-		return unlessMissing(key, group, text, func(w *resp.Buffer, _ bool) { w.Error(errNoGroup(key, group)) }), true
+		return unlessMissing(key, group, text, func(w *resp.Buffer, _ bool) { w.Error(errNoGroup(key, group)) }), nil
 	}
 	return operation.Op{Command: cmd, Size: len(key) + len(group) + 20*len(cmd.IDs), Format: func(w *resp.Buffer, r *engine.Result, _ *engine.Answer) {
 		if !noGroup(w, r, key, group) {
 			w.Int(r.Count)
 		}
-	}}, true
+	}}, nil
 }
 
 // parseNack parses the arguments of XNACK after the group, and returns the error text, if any.
 func parseNack(cmd *engine.StreamNack, a [][]byte) (text string) {
-	switch lower(a[3]) {
+	switch command.Lower(a[3]) {
 	case "silent":
 		cmd.Mode = engine.NackSilent
 	case "fail":
@@ -268,14 +269,14 @@ func parseNack(cmd *engine.StreamNack, a [][]byte) (text string) {
 	for i := 4; i < len(a); i++ {
 		more := i+1 < len(a)
 		switch opt := a[i]; {
-		case more && is(opt, "ids"):
+		case more && command.Is(opt, "ids"):
 			if ids, text = countedIDs(a[i:], "ERR numids must be a positive integer", "ERR number of IDs doesn't match numids"); text != "" {
 				return text
 			}
 			i += 1 + len(ids)
-		case is(opt, "force"):
+		case command.Is(opt, "force"):
 			cmd.Force = true
-		case more && is(opt, "retrycount"):
+		case more && command.Is(opt, "retrycount"):
 			i++
 			if cmd.RetryCount, ok = resp.ParseInt(a[i]); !ok {
 				return argv.ErrNotInteger
@@ -294,4 +295,18 @@ func parseNack(cmd *engine.StreamNack, a [][]byte) (text string) {
 		return errInvalidID
 	}
 	return ""
+}
+
+// FormatAcks writes the replies of n XACKs that were merged into one command.
+func FormatAcks(w *resp.Buffer, n int, r *engine.Result, err error) {
+	one := engine.Result{Code: r.Code, Count: r.Count}
+	for i := range n {
+		if r.Stream != nil && len(r.Stream.Statuses) == n {
+			one.Count = 0
+			if r.Stream.Statuses[i] == engine.StatusDeleted {
+				one.Count = 1
+			}
+		}
+		render.Outcome(w, render.CountOrZero, &one, err)
+	}
 }

@@ -1,17 +1,20 @@
-package compat
+package streamcmd
 
 import (
 	"math"
+	"slices"
 
+	"tercet.dev/tercet/compat/command"
 	"tercet.dev/tercet/compat/internal/argv"
 	"tercet.dev/tercet/compat/internal/operation"
 	"tercet.dev/tercet/compat/internal/render"
 	"tercet.dev/tercet/compat/resp"
 	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/internal/errs"
+	"tercet.dev/tercet/internal/limits"
 )
 
-func buildXLen(_ *conn, a [][]byte) (operation.Op, bool) {
+func buildXLen(_ *Parser, a [][]byte) (operation.Op, error) {
 	return operation.Op{
 		Query: &engine.Query{Kind: engine.QueryStreamLen, Topic: string(a[1])}, Block: operation.NoBlock,
 		Format: func(w *resp.Buffer, r *engine.Result, a *engine.Answer) {
@@ -24,28 +27,28 @@ func buildXLen(_ *conn, a [][]byte) (operation.Op, bool) {
 				w.Error(render.CodeText(r.Code))
 			}
 		},
-	}, true
+	}, nil
 }
 
-func buildRange(reverse bool) func(c *conn, a [][]byte) (operation.Op, bool) {
-	return func(c *conn, a [][]byte) (operation.Op, bool) {
+func buildRange(reverse bool) func(*Parser, [][]byte) (operation.Op, error) {
+	return func(_ *Parser, a [][]byte) (operation.Op, error) {
 		from, to := a[2], a[3]
 		if reverse {
 			from, to = to, from
 		}
 		start, end, text := parseRange(from, to)
 		if text != "" {
-			return c.fail(text)
+			return fail(text)
 		}
 		count := int64(-1)
 		for i := 4; i < len(a); i++ {
-			if !is(a[i], "count") || i+1 == len(a) {
-				return c.fail(argv.ErrSyntax)
+			if !command.Is(a[i], "count") || i+1 == len(a) {
+				return fail(argv.ErrSyntax)
 			}
 			i++
-			n, ok := c.integer(a[i])
+			n, ok := resp.ParseInt(a[i])
 			if !ok {
-				return operation.Op{}, false
+				return fail(argv.ErrNotInteger)
 			}
 			count = max(n, 0)
 		}
@@ -58,14 +61,15 @@ func buildRange(reverse bool) func(c *conn, a [][]byte) (operation.Op, bool) {
 				} else {
 					w.Array(0)
 				}
-			}), true
+			}), nil
 		}
 		q.Stream.Count = uint64(max(count, 0))
-		return operation.Op{Query: q, Block: operation.NoBlock, Format: formatRange}, true
+		return operation.Op{Query: q, Block: operation.NoBlock, Format: formatRange}, nil
 	}
 }
 
-const errRangeTooLarge = "ERR the reply would be too large, use COUNT or a narrower range"
+// ErrRangeTooLarge is the reply to a read that stays truncated.
+const ErrRangeTooLarge = "ERR the reply would be too large, use COUNT or a narrower range"
 
 // formatRange writes the reply to XRANGE. A truncated result is an error, because the client would take it
 // for the whole range.
@@ -75,7 +79,7 @@ func formatRange(w *resp.Buffer, r *engine.Result, a *engine.Answer) {
 		w.Array(0)
 	case render.Failed(w, r):
 	case a.Stream.Reads[0].Cut:
-		w.Error(errRangeTooLarge)
+		w.Error(ErrRangeTooLarge)
 	default:
 		writeEntries(w, a.Stream.Reads[0].Entries, false)
 	}
@@ -119,4 +123,36 @@ func writeDeliveries(w *resp.Buffer, n uint64) {
 		n = math.MaxInt64
 	}
 	w.Int(int64(n))
+}
+
+// IsTruncated reports whether the engine has cut a read short of what the client asked for.
+func IsTruncated(q *engine.Query, a *engine.Answer) bool {
+	switch q.Kind {
+	case engine.QueryPendingRange:
+		n := uint64(len(a.Stream.Pending.Entries))
+		return n == limits.PendingPerReadMax && n < q.Stream.Count && a.Stream.Count == 0
+	case engine.QueryStreamRange, engine.QueryStreamRead:
+		return q.Stream.Size == 0 && q.Stream.Total == 0 &&
+			slices.ContainsFunc(a.Stream.Reads, func(r engine.StreamRead) bool { return r.Cut })
+	}
+	return false
+}
+
+// RestOf returns the query for the entries that a truncated XRANGE, XREVRANGE or XREAD lacks.
+func RestOf(q *engine.Query, read *engine.StreamRead) engine.Query {
+	rest := engine.StreamQuery{Start: q.Stream.Start, End: q.Stream.End, Reverse: q.Stream.Reverse}
+	if q.Kind == engine.QueryStreamRead {
+		rest.Start, _ = read.From.Next()
+		rest.End = engine.StreamIDMax
+	}
+	n := len(read.Entries)
+	if q.Stream.Count > 0 {
+		rest.Count = q.Stream.Count - uint64(n)
+	}
+	if n > 0 && rest.Reverse {
+		rest.End, _ = read.Entries[n-1].ID.Prev()
+	} else if n > 0 {
+		rest.Start, _ = read.Entries[n-1].ID.Next()
+	}
+	return engine.Query{Kind: engine.QueryStreamRange, Topic: read.Key, Stream: &rest}
 }

@@ -1,6 +1,7 @@
-package compat
+package streamcmd
 
 import (
+	"tercet.dev/tercet/compat/command"
 	"tercet.dev/tercet/compat/internal/argv"
 	"tercet.dev/tercet/compat/internal/operation"
 	"tercet.dev/tercet/compat/internal/render"
@@ -12,11 +13,11 @@ import (
 // isRefPolicy reads KEEPREF, DELREF or ACKED into refs. It reports false for any other word.
 func isRefPolicy(b []byte, refs *engine.RefPolicy) bool {
 	switch {
-	case is(b, "keepref"):
+	case command.Is(b, "keepref"):
 		*refs = engine.KeepRef
-	case is(b, "delref"):
+	case command.Is(b, "delref"):
 		*refs = engine.DelRef
-	case is(b, "acked"):
+	case command.Is(b, "acked"):
 		*refs = engine.Acked
 	default:
 		return false
@@ -41,7 +42,7 @@ func parseRemoval(a [][]byte) (refs engine.RefPolicy, ids [][]byte, text string)
 	refsGiven := false
 	for i := 0; i < len(a); i++ {
 		switch {
-		case i+1 < len(a) && is(a[i], "ids"):
+		case i+1 < len(a) && command.Is(a[i], "ids"):
 			if ids, text = countedIDs(a[i:], "ERR Number of IDs must be a positive integer", "ERR The `numids` parameter must match the number of arguments"); text != "" {
 				return refs, nil, text
 			}
@@ -89,27 +90,27 @@ func formatStatuses(n int) render.Func {
 	}
 }
 
-func buildXDelEx(_ *conn, a [][]byte) (operation.Op, bool) {
+func buildXDelEx(_ *Parser, a [][]byte) (operation.Op, error) {
 	refs, words, text := parseRemoval(a[2:])
 	if text != "" {
-		return badRemoval(string(a[1]), "", text, 0), true
+		return badRemoval(string(a[1]), "", text, 0), nil
 	}
 	ids, ok := parseIDs(words)
 	if !ok {
-		return badRemoval(string(a[1]), "", errInvalidID, len(words)), true
+		return badRemoval(string(a[1]), "", errInvalidID, len(words)), nil
 	}
-	return operation.Op{Command: &engine.StreamDelete{Key: string(a[1]), IDs: ids, Each: true, Refs: refs}, Format: formatStatuses(len(ids)), Size: len(a[1]) + 20*len(ids)}, true
+	return operation.Op{Command: &engine.StreamDelete{Key: string(a[1]), IDs: ids, Each: true, Refs: refs}, Format: formatStatuses(len(ids)), Size: len(a[1]) + 20*len(ids)}, nil
 }
 
-func buildXAckDel(_ *conn, a [][]byte) (operation.Op, bool) {
+func buildXAckDel(_ *Parser, a [][]byte) (operation.Op, error) {
 	refs, words, text := parseRemoval(a[3:])
 	if text != "" {
-		return badRemoval(string(a[1]), string(a[2]), text, 0), true
+		return badRemoval(string(a[1]), string(a[2]), text, 0), nil
 	}
 	ids, ok := parseIDs(words)
 	if !ok {
-		return badRemoval(string(a[1]), string(a[2]), errInvalidID, len(words)), true
+		return badRemoval(string(a[1]), string(a[2]), errInvalidID, len(words)), nil
 	}
 	return operation.Op{Command: &engine.StreamAck{Key: string(a[1]), Group: string(a[2]), IDs: ids, Delete: true, Refs: refs}, Format: formatStatuses(len(ids)),
-		Size: len(a[1]) + len(a[2]) + 20*len(ids)}, true
+		Size: len(a[1]) + len(a[2]) + 20*len(ids)}, nil
 }
