@@ -270,7 +270,7 @@ func (c *conn) readBlocking(op *operation.Op) {
 			return false
 		}
 		if o.err == nil && streamcmd.IsTruncated(&q, &o.answer) {
-			o.err = pager{&c.memory, &c.held, c.query}.finish(&q, &o.answer)
+			o.err = pager{c.memory, &c.held, c.query}.finish(&q, &o.answer)
 		}
 		c.formatAnswer(&o.answer, o.err, op)
 		return true

@@ -54,7 +54,7 @@ func TestReplyToTheDead(t *testing.T) {
 	waitFor(t, "the writer to end", func() bool { return s.clients.count() == 0 })
 	close(answer)
 	<-k.readEnd
-	if n := s.memory.used.Load(); n != 0 {
+	if n := s.memory.Used(); n != 0 {
 		t.Errorf("%d bytes are taken for a client that is gone", n)
 	}
 }
@@ -76,7 +76,7 @@ func TestRepliesBehindWrite(t *testing.T) {
 	}
 	waitFor(t, "the client to be cut off", func() bool { return closedBy(t, reg, "output") == 1 })
 	(<-held)(raft.Reply{}, nil)
-	waitFor(t, "the memory to be given back", func() bool { return s.memory.used.Load() == 0 })
+	waitFor(t, "the memory to be given back", func() bool { return s.memory.Used() == 0 })
 
 	c = dial(t, addr)
 	c.send("XADD", "k", "*", "f", "v")
@@ -100,7 +100,7 @@ func TestRepliesBehindWrite(t *testing.T) {
 	}
 	waitFor(t, "the client to be cut off", func() bool { return closedBy(t, reg, "output") == 2 })
 	write(raft.Reply{}, nil)
-	waitFor(t, "the memory to be given back", func() bool { return s.memory.used.Load() == 0 })
+	waitFor(t, "the memory to be given back", func() bool { return s.memory.Used() == 0 })
 }
 
 // TestSlowReaderTimeout: a client that takes nothing of what was sent for the time-out is cut off.
@@ -128,7 +128,7 @@ func TestRememberedNames(t *testing.T) {
 		}
 	}
 	k := c.connOf(s)
-	if n := s.memory.used.Load(); n < int64(len(long)) {
+	if n := s.memory.Used(); n < int64(len(long)) {
 		t.Errorf("%d bytes are taken", n)
 	}
 	c.wantLarge("another name", c.do("SUBSCRIBE", long+"2"), "-"+errNamesLimit)
@@ -142,7 +142,7 @@ func TestRememberedNames(t *testing.T) {
 	c.wantLarge("SUBSCRIBE", c.do("SUBSCRIBE", long), "*3|$9|subscribe|"+bulk(long)+"|:1")
 	c.nc.Close()
 	<-k.readEnd
-	waitFor(t, "the memory to be given back", func() bool { return s.memory.used.Load() == 0 })
+	waitFor(t, "the memory to be given back", func() bool { return s.memory.Used() == 0 })
 }
 
 // TestKeysOfLargeStore: KEYS answers what fits, and otherwise says what to use.

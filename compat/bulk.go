@@ -77,7 +77,7 @@ func (c *conn) checkBulk(cmd []byte) error {
 // propose proposes a write and waits for its result; staged holds the write's uploads, if any. The request timeout does not count time
 // spent waiting for the leader to run scripts, which a context deadline would.
 func (c *conn) propose(cmd []byte, staged *staging) (raft.Reply, error) {
-	reserve := func(kept context.Context, bytes int64) bool { return c.memory.reserveReply(kept, &c.held, bytes) }
+	reserve := func(kept context.Context, bytes int64) bool { return c.memory.ReserveReply(kept, &c.held, bytes) }
 	reply, err := c.s.backend.Propose(context.Background(), raft.Proposal{Command: cmd, Timeout: c.s.limits.RequestTimeout, Reserve: reserve})
 	staged.end(err != nil || reply.Code != errs.OK)
 	c.noteWrite(&reply, err)

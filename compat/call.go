@@ -4,6 +4,7 @@ import (
 	"slices"
 
 	"tercet.dev/tercet/compat/internal/argv"
+	"tercet.dev/tercet/compat/internal/memory"
 	"tercet.dev/tercet/compat/internal/operation"
 	"tercet.dev/tercet/compat/internal/render"
 	"tercet.dev/tercet/compat/resp"
@@ -84,7 +85,7 @@ func formatCall(w *resp.Buffer, r *engine.Result, a *engine.Answer) {
 
 // writeReply converts an encoded kv.Value to the buffer's RESP version.
 func writeReply(w *resp.Buffer, encoded []byte) {
-	if len(encoded) > largeBytes {
+	if len(encoded) > memory.LargeBytes {
 		w.B = codec.Grow(w.B, len(encoded))
 	}
 	r, before := codec.Reader{Rest: encoded}, len(w.B)

@@ -85,7 +85,7 @@ func (c *conn) reserveNames(kind, bytes int) bool {
 	for _, n := range c.names {
 		total += n
 	}
-	if more > 0 && total > limits.RememberedBytesMax || !c.s.memory.take(more) {
+	if more > 0 && total > limits.RememberedBytesMax || !c.s.memory.Take(more) {
 		return false
 	}
 	c.names[kind] = bytes

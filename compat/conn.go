@@ -14,9 +14,9 @@ import (
 	"tercet.dev/tercet/compat/acl"
 	"tercet.dev/tercet/compat/command"
 	"tercet.dev/tercet/compat/internal/cmdstats"
+	"tercet.dev/tercet/compat/internal/memory"
 	"tercet.dev/tercet/compat/internal/monitor"
 	"tercet.dev/tercet/compat/internal/proxy"
-	"tercet.dev/tercet/compat/internal/render"
 	"tercet.dev/tercet/compat/internal/streamcmd"
 	"tercet.dev/tercet/compat/resp"
 	"tercet.dev/tercet/engine"
@@ -54,9 +54,8 @@ type conn struct {
 	capaStale          bool
 	// held is how many bytes the current reply has reserved in the memory budget for large replies.
 	held int64
-	// memory is safe for concurrent use. endWaits ends its waits.
-	memory   clientMemory
-	endWaits context.CancelFunc
+	// memory is safe for concurrent use.
+	memory *memory.Client
 	// stats counts the running command.
 	stats *cmdstats.Command
 	// inExec is set while EXEC runs a queued command that does not go through the engine, such as PING.
@@ -121,8 +120,8 @@ type conn struct {
 	// behind is the total size of the completed replies that cannot be sent until earlier ones complete.
 	behind int
 	// taken is the memory reserved in the server's budget for this client's unsent replies.
-	taken share
-	// large is the number of unsent output bytes that belong to replies larger than largeBytes (4 MiB).
+	taken memory.Share
+	// large is the number of unsent output bytes that belong to replies larger than memory.LargeBytes (4 MiB).
 	large int
 	queue []*slot
 	head  int
@@ -153,18 +152,14 @@ type conn struct {
 	readEnd    chan struct{} // closed when the reader has ended
 }
 
-// outFree is the amount of buffered output that is not charged to the memory budget.
-const outFree = render.IdleBytesMax
-
 func newConn(s *Server, nc net.Conn) *conn {
 	c := &conn{s: s, nc: nc, since: time.Now(), wake: make(chan struct{}, 1), done: make(chan struct{}), readEnd: make(chan struct{})}
 	c.changed.L = &c.mu
-	c.memory = clientMemory{Account: s.large.NewAccount(), s: s}
-	c.memory.open, c.endWaits = context.WithCancel(context.Background())
-	var input share
+	c.memory = s.memory.NewClient()
+	var input memory.Share
 	c.r = resp.NewReader(counted{nc, &s.counts}, func(n int) bool {
-		ok := c.memory.resizeInput(&input, input.bytes+n)
-		if n > 0 && input.large {
+		ok := c.memory.ResizeInput(&input, input.Bytes()+n)
+		if n > 0 && input.Large() {
 			c.beforeRead() // waiting for memory is not the client's pause
 		}
 		return ok
@@ -290,11 +285,10 @@ func (c *conn) beforeRead() bool {
 // midRequest reports whether the client owes the rest of a command, or of a transaction that exceeds
 // the memory budget and so makes other clients wait.
 func (c *conn) midRequest() bool {
-	if c.r.Buffered() > 0 || c.multi == nil || !c.multi.taken.large {
+	if c.r.Buffered() > 0 || c.multi == nil || !c.multi.taken.Large() {
 		return c.r.Buffered() > 0
 	}
-	_, overdrawn := c.memory.Held()
-	return overdrawn
+	return c.memory.Overdrawn()
 }
 
 // ended closes the connection after a read error or EOF. It first sends an error reply if the client violated the protocol.
@@ -339,7 +333,7 @@ func (c *conn) leave() {
 		c.up.Close(c.upWaits)
 	}
 	c.r.Release()
-	c.memory.release(&c.held)
+	c.memory.Release(&c.held)
 }
 
 // isEnding reports whether the connection is closing and must run no more commands.
@@ -380,7 +374,7 @@ func (c *conn) killLocked(reason string) {
 	}
 	c.nc.Close()
 	close(c.done)
-	c.endWaits()
+	c.memory.Close()
 	c.changed.Broadcast()
 	c.flush() // wakes the writer goroutine, which then exits
 }

@@ -8,6 +8,7 @@ import (
 	"sync"
 	"time"
 
+	"tercet.dev/tercet/compat/internal/memory"
 	"tercet.dev/tercet/compat/internal/operation"
 	"tercet.dev/tercet/compat/internal/render"
 	"tercet.dev/tercet/engine"
@@ -172,7 +173,7 @@ func (c *conn) complete(entries []*engine.StreamEntry) error {
 		return nil
 	}
 	c.mu.Lock()
-	for !c.dead && len(c.out.B)+c.writing > outFree {
+	for !c.dead && len(c.out.B)+c.writing > memory.FreeBytes {
 		c.flush()
 		c.waitLocked()
 	}
@@ -182,7 +183,7 @@ func (c *conn) complete(entries []*engine.StreamEntry) error {
 
 // assemble loads the bodies of large entries, and adds their memory to held.
 func (c *conn) assemble(held *int64, entries []*engine.StreamEntry) error {
-	err := c.memory.reserve(held, render.PartBytes(entries))
+	err := c.memory.Reserve(held, render.PartBytes(entries))
 	for i := 0; i < len(entries) && err == nil; i++ {
 		err = c.assembleOne(entries[i])
 	}
@@ -220,7 +221,7 @@ var errLoadTimeout = errs.New(errs.RequestTimeout, "timed out loading large entr
 // completeLater waits until this reply is first in the client's queue, then loads its large entries and completes it.
 func (s *slot) completeLater(r raft.Reply, entries []*engine.StreamEntry) {
 	var err error
-	if !s.awaitTurn(context.Background(), outFree) || s.c.assemble(&s.held, entries) != nil {
+	if !s.awaitTurn(context.Background(), memory.FreeBytes) || s.c.assemble(&s.held, entries) != nil {
 		err = errLoadTimeout
 	}
 	s.done(r, err)

@@ -181,7 +181,7 @@ func TestSlowReaders(t *testing.T) {
 	}
 	waitFor(t, "the client to be cut off", func() bool { return closedBy(t, reg, "output") == 1 })
 	dial(t, addr).want("PING", "+PONG")
-	waitFor(t, "the memory to be given back", func() bool { return s.memory.used.Load() < 64<<10 })
+	waitFor(t, "the memory to be given back", func() bool { return s.memory.Used() < 64<<10 })
 }
 
 // waitFor polls a condition that nothing announces.
@@ -217,7 +217,7 @@ func TestTransactionLimit(t *testing.T) {
 	}
 	c.want("PING", "+QUEUED")
 	c.want("PING", "+QUEUED")
-	if used := s.memory.used.Load(); used > 256<<10 {
+	if used := s.memory.Used(); used > 256<<10 {
 		t.Errorf("a refused transaction takes %d bytes of the budget", used)
 	}
 	c.want("EXEC", "-EXECABORT Transaction discarded because of previous errors.")

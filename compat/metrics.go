@@ -87,3 +87,8 @@ func (m *metrics) ran(spec *command.Spec) {
 	}
 	(*counter).Inc()
 }
+
+func (s *Server) bufferBytes() int64 {
+	large, _ := s.large.Usage()
+	return s.memory.Used() + large
+}

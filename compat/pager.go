@@ -1,6 +1,7 @@
 package compat
 
 import (
+	"tercet.dev/tercet/compat/internal/memory"
 	"tercet.dev/tercet/compat/internal/render"
 	"tercet.dev/tercet/compat/internal/streamcmd"
 	"tercet.dev/tercet/engine"
@@ -11,7 +12,7 @@ import (
 // pager completes reads that are too large for one answer of the engine, within the memory budget.
 // A client that pages with COUNT takes a short reply for the last.
 type pager struct {
-	memory *clientMemory
+	memory *memory.Client
 	// held is the memory that the reply has reserved.
 	held *int64
 	ask  func(engine.Query) (engine.Answer, error)
@@ -37,7 +38,7 @@ func (p pager) readValue(q engine.Query) (engine.Answer, error) {
 	if errs.CodeOf(err) != errs.ReplyTooLarge {
 		return a, err
 	}
-	if err := p.memory.reserve(p.held, p.memory.s.large.Limit()+1); err != nil {
+	if err := p.memory.ReserveUnknown(p.held); err != nil {
 		return a, err
 	}
 	return p.ask(q)
@@ -60,7 +61,7 @@ func (p pager) finish(q *engine.Query, a *engine.Answer) error {
 			if room -= size + render.PartBytes(render.Unloaded(more.InParts())); room < 0 {
 				return nil
 			}
-			if err := p.memory.reserve(p.held, size); err != nil {
+			if err := p.memory.Reserve(p.held, size); err != nil {
 				return err
 			}
 			read.Entries, read.Cut = append(read.Entries, page.Entries...), page.Cut
@@ -81,7 +82,7 @@ func (p pager) finishPending(q engine.Query, a *engine.StreamAnswer) error {
 			break
 		}
 		rest.Start, rest.Count = next, rest.Count-limits.PendingPerReadMax
-		if err := p.memory.reserve(p.held, largeBytes); err != nil {
+		if err := p.memory.Reserve(p.held, memory.LargeBytes); err != nil {
 			return err
 		}
 		more, err := p.ask(q)
@@ -109,7 +110,7 @@ func (c *conn) deliver(cmd engine.Command, r *engine.Result) (unknown error) {
 	room := limits.TransactionBytesMax - size(r)
 	c.awaitLarge()
 	streamcmd.FinishDelivery(cmd, r, func(rest engine.Command) engine.Result {
-		if room <= 0 || c.isEnding() || c.memory.reserve(&c.held, largeBytes) != nil {
+		if room <= 0 || c.isEnding() || c.memory.Reserve(&c.held, memory.LargeBytes) != nil {
 			return engine.Result{Code: errs.ReplyTooLarge}
 		}
 		page, err := c.propose(rest.AppendTo(nil), nil)

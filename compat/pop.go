@@ -6,6 +6,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"tercet.dev/tercet/compat/internal/memory"
 	"tercet.dev/tercet/compat/internal/operation"
 	"tercet.dev/tercet/compat/internal/render"
 	"tercet.dev/tercet/engine"
@@ -41,14 +42,14 @@ type blockedPop struct {
 	err   error
 	// popped is set once large elements have been taken and wait for memory. held is that memory.
 	popped atomic.Bool
-	memory *clientMemory
+	memory *memory.Client
 	held   int64
 }
 
 // reserve implements raft.Proposal.Reserve. Elements are loaded even if the client has left, to push them back.
 func (p *blockedPop) reserve(kept context.Context, bytes int64) bool {
 	p.popped.Store(true)
-	p.memory.reserveResult(kept, &p.held, bytes)
+	p.memory.ReserveResult(kept, &p.held, bytes)
 	return true
 }
 
@@ -71,7 +72,7 @@ func (c *conn) pop(op *operation.Op) {
 	}
 	c.awaitLarge()
 	call.Args = cloneArgs(call.Args) // copy the arguments: reading ahead moves the buffer that they refer to
-	p := c.s.startPop(call, timeout, &c.memory)
+	p := c.s.startPop(call, timeout, c.memory)
 	ended := c.awaitPop(p, timeout)
 	switch done := closed(p.done); {
 	case done && ended == clientGone:
@@ -90,9 +91,9 @@ func (c *conn) pop(op *operation.Op) {
 	}
 }
 
-func (s *Server) startPop(call *engine.Call, timeout time.Duration, memory *clientMemory) *blockedPop {
+func (s *Server) startPop(call *engine.Call, timeout time.Duration, account *memory.Client) *blockedPop {
 	ctx, cancel := context.WithCancel(context.Background())
-	p := &blockedPop{call: call, memory: memory, stop: make(chan struct{}), cancel: cancel, done: make(chan struct{})}
+	p := &blockedPop{call: call, memory: account, stop: make(chan struct{}), cancel: cancel, done: make(chan struct{})}
 	cmd := (&engine.BlockingCall{Call: *call}).AppendTo(nil)
 	go func() {
 		defer close(p.done)
@@ -158,7 +159,7 @@ func closed(ch <-chan struct{}) bool {
 func (s *Server) pushBack(p *blockedPop) {
 	defer time.AfterFunc(pushBackTimeout, p.cancel).Stop()
 	<-p.done
-	defer p.memory.release(&p.held)
+	defer p.memory.Release(&p.held)
 	ctx, cancel := context.WithTimeout(context.Background(), pushBackTimeout)
 	defer cancel()
 	err := p.err

@@ -9,6 +9,7 @@ import (
 
 	"tercet.dev/tercet/compat/acl"
 	"tercet.dev/tercet/compat/internal/argv"
+	"tercet.dev/tercet/compat/internal/memory"
 	"tercet.dev/tercet/compat/internal/peers"
 	"tercet.dev/tercet/compat/internal/pubsub"
 	"tercet.dev/tercet/compat/internal/render"
@@ -225,13 +226,13 @@ func (c *conn) describeSubscriptions() {
 }
 
 // awaitSubscribers waits until the nodes have room for a message, and reports whether they do.
-func (m *clientMemory) awaitSubscribers(shard bool, channel, message []byte) bool {
-	if len(message) <= largeBytes {
+func (c *conn) awaitSubscribers(shard bool, channel, message []byte) bool {
+	if len(message) <= memory.LargeBytes {
 		return true
 	}
-	ctx, cancel := context.WithTimeout(m.open, memoryWaitMax)
+	ctx, cancel := context.WithTimeout(c.memory.Context(), memory.WaitMax)
 	defer cancel()
-	return m.s.relay.AwaitRoom(ctx, shard, channel)
+	return c.s.relay.AwaitRoom(ctx, shard, channel)
 }
 
 // publishCommand answers PUBLISH. A message never overtakes the writes that stand before it in the pipeline.
@@ -242,8 +243,8 @@ func publishCommand(shard bool) func(c *conn, a [][]byte) {
 			return
 		}
 		c.settle()
-		if !c.memory.awaitSubscribers(shard, a[1], a[2]) {
-			c.w.Error(render.ErrorText(errNoMemory))
+		if !c.awaitSubscribers(shard, a[1], a[2]) {
+			c.w.Error(render.ErrorText(memory.ErrExhausted))
 			return
 		}
 		c.w.Int(int64(c.s.relay.Publish(shard, a[1], a[2])))

@@ -5,6 +5,7 @@ import (
 	"math"
 	"net"
 
+	"tercet.dev/tercet/compat/internal/memory"
 	"tercet.dev/tercet/compat/internal/operation"
 	"tercet.dev/tercet/compat/internal/render"
 	"tercet.dev/tercet/compat/internal/streamcmd"
@@ -65,9 +66,9 @@ func (c *conn) readWith(q *engine.Query, check *readcheck.Shared) (engine.Answer
 		return engine.Answer{}, net.ErrClosed
 	}
 	if c.awaitLarge(); stale {
-		return pager{&c.memory, &c.held, c.s.backend.StaleQuery}.read(q)
+		return pager{c.memory, &c.held, c.s.backend.StaleQuery}.read(q)
 	}
-	return pager{&c.memory, &c.held, func(q engine.Query) (engine.Answer, error) {
+	return pager{c.memory, &c.held, func(q engine.Query) (engine.Answer, error) {
 		ctx, cancel := c.requestContext()
 		defer cancel()
 		return c.s.backend.Query(readcheck.With(ctx, check), q)
@@ -126,14 +127,14 @@ func (c *conn) submitRead(op *operation.Op) {
 // continueRangeLater continues a truncated pipelined read once all earlier commands have completed.
 func (s *slot) continueRangeLater(q *engine.Query, r raft.Reply) {
 	err := net.ErrClosed
-	if s.awaitTurn(context.Background(), largeBytes) {
+	if s.awaitTurn(context.Background(), memory.LargeBytes) {
 		err = s.pager().finish(q, r.Stream.Exec[0].Answer)
 	}
 	s.complete(r, err)
 }
 
 func (s *slot) pager() pager {
-	return pager{&s.c.memory, &s.held, s.c.query}
+	return pager{s.c.memory, &s.held, s.c.query}
 }
 
 // retryRead repeats a failed pipelined read as a query, once all earlier commands have completed. writes is the client's write count when

@@ -5,6 +5,7 @@ import (
 	"sync"
 
 	"tercet.dev/tercet/compat/internal/cmdstats"
+	"tercet.dev/tercet/compat/internal/memory"
 	"tercet.dev/tercet/compat/internal/render"
 	"tercet.dev/tercet/compat/resp"
 	"tercet.dev/tercet/engine"
@@ -53,7 +54,7 @@ var slots = sync.Pool{New: func() any {
 
 // emit moves the reply in c.w to the output, or to the queue if earlier replies are pending.
 func (c *conn) emit() {
-	defer c.memory.release(&c.held)
+	defer c.memory.Release(&c.held)
 	if len(c.w.B) == 0 {
 		return
 	}
@@ -66,7 +67,7 @@ func (c *conn) emit() {
 	c.mu.Lock()
 	if len(c.queue) == c.head {
 		c.noteLargeLocked(len(c.w.B))
-		if len(c.out.B) == 0 && len(c.w.B) > outFree {
+		if len(c.out.B) == 0 && len(c.w.B) > memory.FreeBytes {
 			c.out.B, c.w.B = c.w.B, c.out.B // swap the buffers to avoid copying a large reply
 		} else {
 			c.out.B = codec.Append(c.out.B, c.w.B)
@@ -104,7 +105,7 @@ func (c *conn) push(p []byte) {
 	c.mu.Lock()
 	switch {
 	case c.dead:
-	case len(p) <= largeBytes:
+	case len(p) <= memory.LargeBytes:
 		c.out.B = append(c.out.B, p...)
 		c.accountLocked()
 	case c.messageBytes > c.s.limits.OutputBytes+limits.LargeValueBytesMax:
@@ -146,7 +147,7 @@ func (c *conn) drainLocked() {
 		before := len(c.out.B)
 		switch {
 		case s.silent:
-		case len(s.raw) > largeBytes && len(c.out.B) == 0:
+		case len(s.raw) > memory.LargeBytes && len(c.out.B) == 0:
 			c.out.B = s.raw
 		case s.format == nil || s.raw != nil:
 			c.out.B = codec.Append(c.out.B, s.raw)
@@ -195,18 +196,18 @@ func (c *conn) accountLocked() {
 		return
 	}
 	want := 0
-	if held > outFree {
-		want = (held + outFree - 1) / outFree * outFree
+	if held > memory.FreeBytes {
+		want = (held + memory.FreeBytes - 1) / memory.FreeBytes * memory.FreeBytes
 	}
-	if want != c.taken.bytes && !c.memory.resizeOutput(&c.taken, want, c.large > 0) {
+	if want != c.taken.Bytes() && !c.memory.ResizeOutput(&c.taken, want, c.large > 0) {
 		c.out.B = nil
 		c.killLocked("memory")
 	}
 }
 
-// noteLargeLocked counts a reply above largeBytes as large output. Call it with each reply's size, before accountLocked.
+// noteLargeLocked counts a reply above memory.LargeBytes as large output. Call it with each reply's size, before accountLocked.
 func (c *conn) noteLargeLocked(reply int) {
-	if reply > largeBytes {
+	if reply > memory.LargeBytes {
 		c.large += reply
 	}
 }
@@ -216,7 +217,7 @@ func (c *conn) noteLargeLocked(reply int) {
 func (c *conn) awaitLarge() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	for !c.dead && c.large > largeBytes && len(c.out.B)+c.writing > largeBytes {
+	for !c.dead && c.large > memory.LargeBytes && len(c.out.B)+c.writing > memory.LargeBytes {
 		c.flush()
 		c.waitLocked()
 	}
@@ -248,8 +249,7 @@ func (s *slot) finish(r raft.Reply, err error) {
 // until the client has read the earlier ones, so that a pipeline exceeds the budget by only one.
 func (s *slot) reserveResult(kept context.Context, bytes int64) bool {
 	c := s.c
-	if c.memory.TryAcquire(bytes) {
-		s.held += bytes
+	if c.memory.TryReserve(&s.held, bytes) {
 		return true
 	}
 	defer context.AfterFunc(kept, func() {
@@ -257,7 +257,7 @@ func (s *slot) reserveResult(kept context.Context, bytes int64) bool {
 		defer c.mu.Unlock()
 		c.wakeLocked()
 	})()
-	return s.awaitTurn(kept, largeBytes) && c.memory.reserveReply(kept, &s.held, bytes)
+	return s.awaitTurn(kept, memory.LargeBytes) && c.memory.ReserveReply(kept, &s.held, bytes)
 }
 
 // done stores a command's result in this element of the reply queue, and wakes the writer goroutine if no earlier reply is pending.
@@ -266,7 +266,7 @@ func (s *slot) done(r raft.Reply, err error) {
 	c.noteWrite(&r, err)
 	// Encode a large reply here, without the connection's lock, so as not to block the Raft apply goroutine on that lock. This code never
 	// runs on the apply goroutine itself: a result this large is stored as an upload, which another goroutine reads back.
-	if s.held > 0 || render.ContentBytes(r.Stream) > 2*largeBytes {
+	if s.held > 0 || render.ContentBytes(r.Stream) > 2*memory.LargeBytes {
 		w := resp.Buffer{V3: s.v3, OnError: c.s.counts.errors.add}
 		render.Outcome(&w, s.format, &r.Result, err)
 		s.raw, r.Result = w.B, engine.Result{}
@@ -274,7 +274,7 @@ func (s *slot) done(r raft.Reply, err error) {
 	c.mu.Lock()
 	s.reply, s.err, s.ready = r, err, true
 	s.keepLocked(len(s.raw) + render.ContentBytes(r.Stream))
-	c.memory.release(&s.held)
+	c.memory.Release(&s.held)
 	first := c.queue[c.head] == s
 	c.wakeLocked()
 	c.mu.Unlock()

@@ -8,6 +8,7 @@ import (
 
 	"tercet.dev/tercet/compat/acl"
 	"tercet.dev/tercet/compat/internal/argv"
+	"tercet.dev/tercet/compat/internal/memory"
 	"tercet.dev/tercet/compat/internal/operation"
 	"tercet.dev/tercet/compat/internal/render"
 	"tercet.dev/tercet/compat/resp"
@@ -108,12 +109,12 @@ func (c *conn) eachKey(pattern string, visit func(name string) bool) error {
 func cmdKeys(c *conn, a [][]byte) {
 	var keys []string
 	var noMemory error
-	bytes, reserved, fits := 0, largeBytes, true
+	bytes, reserved, fits := 0, memory.LargeBytes, true
 	err := c.eachKey(string(a[1]), func(name string) bool {
 		keys, bytes = append(keys, name), bytes+len(name)+16
 		fits = len(keys) <= keysMax && bytes <= c.s.limits.OutputBytes/2
 		if fits && bytes > reserved { // the names are held twice while the reply is written
-			reserved, noMemory = reserved+largeBytes, c.memory.reserve(&c.held, 2*largeBytes)
+			reserved, noMemory = reserved+memory.LargeBytes, c.memory.Reserve(&c.held, 2*memory.LargeBytes)
 		}
 		return fits && noMemory == nil
 	})

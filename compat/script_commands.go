@@ -29,7 +29,7 @@ func evalCommand(name string) func(*conn, [][]byte) {
 		c.trackReads(trackedAs(queued{spec, a}))
 		// The leader's runner checks the flags of a shebang against EVAL_RO.
 		if s := p.scripts[0]; step.keys == 0 && !(s.Shebang && step.readOnly) {
-			if reply, ok := c.s.keyless.Run(c.memory.open, s.Script, &s.keyless, step.args, c.passOn); ok {
+			if reply, ok := c.s.keyless.Run(c.memory.Context(), s.Script, &s.keyless, step.args, c.passOn); ok {
 				writeReply(&c.w, reply)
 				return
 			}

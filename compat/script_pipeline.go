@@ -4,6 +4,7 @@ import (
 	"slices"
 
 	"tercet.dev/tercet/compat/acl"
+	"tercet.dev/tercet/compat/internal/memory"
 	"tercet.dev/tercet/compat/internal/render"
 	"tercet.dev/tercet/compat/resp"
 	"tercet.dev/tercet/engine"
@@ -97,7 +98,7 @@ func (c *conn) runScripts() {
 			units, encoded = units[1:], encoded[p.size:]
 		}
 		if len(c.w.B) == 0 { // otherwise emit does it
-			c.memory.release(&c.held)
+			c.memory.Release(&c.held)
 		}
 		c.flush()
 	}
@@ -110,14 +111,13 @@ func (c *conn) proposeScripts(request []byte) (raft.Reply, error) {
 		// The leader hands its own clients a reply of any size if the scripts wrote nothing. If it does
 		// not fit the budget, drop it, wait, and run them again.
 		size := int64(render.ContentBytes(reply.Stream))
-		if err != nil || reply.Index != 0 || size <= largeBytes {
+		if err != nil || reply.Index != 0 || size <= memory.LargeBytes {
 			return reply, err
 		}
-		if c.memory.TryAcquire(size) {
-			c.held += size
+		if c.memory.TryReserve(&c.held, size) {
 			return reply, nil
 		}
-		if err := c.memory.reserve(&c.held, size); err != nil {
+		if err := c.memory.Reserve(&c.held, size); err != nil {
 			return raft.Reply{}, err
 		}
 		return c.propose(request, nil)
@@ -182,7 +182,7 @@ func (c *conn) performNote(note scriptNote) {
 	switch note.kind {
 	case notePublish, noteShardPublish:
 		shard := note.kind == noteShardPublish
-		c.memory.awaitSubscribers(shard, a[0], a[1]) // the script has committed, so publish in any case
+		c.awaitSubscribers(shard, a[0], a[1]) // the script has committed, so publish in any case
 		c.s.relay.Publish(shard, a[0], a[1])
 	case noteUntracked:
 		c.changedKeys(c.tracking.redirect, []string{string(a[1])})

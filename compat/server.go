@@ -19,6 +19,7 @@ import (
 	"tercet.dev/tercet/compat/internal/clusterstate"
 	"tercet.dev/tercet/compat/internal/cmdstats"
 	"tercet.dev/tercet/compat/internal/keyless"
+	"tercet.dev/tercet/compat/internal/memory"
 	"tercet.dev/tercet/compat/internal/monitor"
 	"tercet.dev/tercet/compat/internal/peers"
 	"tercet.dev/tercet/compat/internal/proxy"
@@ -144,7 +145,7 @@ type Server struct {
 	audits     audits
 	// memory is the byte budget shared by all clients' buffers (Limits.MemoryBytes). large is the separate budget for commands,
 	// transactions and replies above 4 MiB (Limits.LargeBytes).
-	memory memory
+	memory *memory.Budgets
 	large  *budget.Pool
 	// staged limits the number of uploads in progress.
 	staged   *semaphore.Weighted
@@ -196,7 +197,7 @@ func New(o Options) (*Server, error) {
 	o.Version = cmp.Or(o.Version, "0.0.0")
 	s := &Server{
 		backend: o.Backend, opts: o, log: o.Logger, limits: o.Limits, users: acl.NewStore(),
-		memory: memory{max: o.Limits.MemoryBytes}, large: budget.New(o.Limits.LargeBytes), started: time.Now(),
+		large: budget.New(o.Limits.LargeBytes), started: time.Now(),
 		draining: make(chan struct{}), listeners: map[net.Listener]struct{}{},
 		runID: randomHex(20), zone: o.Backend.Status().Zone,
 	}
@@ -206,6 +207,7 @@ func New(o Options) (*Server, error) {
 	if owner, ok := o.Backend.(budget.Owner); ok {
 		s.large = owner.LargeMemory()
 	}
+	s.memory = memory.New(o.Limits.MemoryBytes, s.large)
 	s.staged, s.stats = semaphore.NewWeighted(stagedMax), cmdstats.New()
 	s.bus, s.keyless = pubsub.NewBus(), keyless.NewRunner(s.logScript)
 	others, _ := o.Backend.(pubsub.Transport)

@@ -8,6 +8,7 @@ import (
 	"tercet.dev/tercet/compat/command"
 	"tercet.dev/tercet/compat/internal/argv"
 	"tercet.dev/tercet/compat/internal/cmdstats"
+	"tercet.dev/tercet/compat/internal/memory"
 	"tercet.dev/tercet/compat/internal/operation"
 	"tercet.dev/tercet/compat/internal/render"
 	"tercet.dev/tercet/compat/internal/streamcmd"
@@ -23,7 +24,7 @@ type transaction struct {
 	commands []queued
 	bytes    int
 	// taken is the part of the queued commands' size that is charged to the memory budget.
-	taken share
+	taken memory.Share
 	// dirty is set if a command was rejected while queueing, which makes EXEC fail.
 	dirty bool
 }
@@ -46,7 +47,7 @@ func (c *conn) queueCommand(spec *command.Spec, args [][]byte) {
 		c.reject(spec, "ERR the transaction is larger than "+itoa(int64(c.s.limits.TransactionBytes))+" bytes")
 		return
 	}
-	if t.bytes += size; t.bytes > t.taken.bytes+outFree && !c.memory.resizeInput(&t.taken, t.bytes) {
+	if t.bytes += size; t.bytes > t.taken.Bytes()+memory.FreeBytes && !c.memory.ResizeInput(&t.taken, t.bytes) {
 		c.reject(spec, render.CodeText(errs.MemoryLimit))
 		return
 	}
@@ -79,7 +80,7 @@ func cmdMulti(c *conn, _ [][]byte) {
 
 func (c *conn) dropQueued() {
 	if t := c.multi; t != nil {
-		c.memory.free(&t.taken)
+		c.memory.Free(&t.taken)
 		t.commands = nil
 	}
 }
@@ -139,7 +140,7 @@ func cmdExec(c *conn, _ [][]byte) {
 	}
 	watches, refused := c.watches, c.deniedCommands()
 	c.endTransaction()
-	defer c.memory.free(&t.taken)
+	defer c.memory.Free(&t.taken)
 	if t.dirty {
 		c.w.Error("EXECABORT Transaction discarded because of previous errors.")
 		return
@@ -227,7 +228,7 @@ func cmdExec(c *conn, _ [][]byte) {
 		return
 	}
 	local := slices.ContainsFunc(parts, func(p execPart) bool { return p.local.spec != nil })
-	if !local && !c.answering && !t.taken.large {
+	if !local && !c.answering && !t.taken.Large() {
 		for _, op := range exec.Ops {
 			c.beforeRemoval(op.Command)
 		}

@@ -103,7 +103,7 @@ func (s *Server) upstreamCommands() (map[string]UpstreamCommand, error) {
 
 func (s *Server) newProxy() *proxy.Pool {
 	return &proxy.Pool{Config: proxy.Config{
-		Upstream: s.opts.Upstream, WriteTimeout: s.limits.WriteTimeout, Silence: s.limits.UpstreamSilence, Budget: s.memory.take, Log: s.log, Group: &s.wg,
+		Upstream: s.opts.Upstream, WriteTimeout: s.limits.WriteTimeout, Silence: s.limits.UpstreamSilence, Budget: s.memory.Take, Log: s.log, Group: &s.wg,
 		Passed:  func(n int) { s.metrics.passed.Add(float64(n)) },
 		Refused: func(n int) { s.metrics.upstream.WithLabelValues("refused").Add(float64(n)) },
 		Shards: func(ctx context.Context, known []string) ([]proxy.Shard, error) {

@@ -96,7 +96,7 @@ func (c *conn) addUpstream(args [][]byte, known UpstreamCommand, isKnown bool, s
 		return "CROSSSLOT Keys in request don't hash to the same slot"
 	}
 	size := argv.QueuedSize(args)
-	if !c.s.memory.take(size) {
+	if !c.s.memory.Take(size) {
 		return "ERR no memory for a transaction of this size"
 	}
 	t.taken += size
@@ -116,7 +116,7 @@ type upstreamQueue struct {
 }
 
 func (c *conn) dropUpstreamMulti() {
-	c.s.memory.take(-c.upQueue.taken)
+	c.s.memory.Take(-c.upQueue.taken)
 	c.upQueue = upstreamQueue{}
 	c.upMulti, c.upDirty = multiNone, false
 }

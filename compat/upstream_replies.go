@@ -18,9 +18,9 @@ func (p proxied) Settle() bool { return p.c.settle() }
 
 func (p proxied) Push(message []byte) { p.c.push(message) }
 
-func (p proxied) Reserve(held *int64, n int64) error { return p.c.memory.reserve(held, n) }
+func (p proxied) Reserve(held *int64, n int64) error { return p.c.memory.Reserve(held, n) }
 
-func (p proxied) Release(held *int64) { p.c.memory.release(held) }
+func (p proxied) Release(held *int64) { p.c.memory.Release(held) }
 
 func (p proxied) Flush() { p.c.flush() }
 

@@ -593,7 +593,7 @@ func TestPassThroughUnread(t *testing.T) {
 		c.kill("")
 	}
 	testenv.Until(t, "the memory to be given back", func() error {
-		if n := s.memory.used.Load(); n != 0 {
+		if n := s.memory.Used(); n != 0 {
 			return fmt.Errorf("%d bytes", n)
 		}
 		return nil

@@ -8,6 +8,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"tercet.dev/tercet/compat/internal/memory"
 	"tercet.dev/tercet/compat/internal/render"
 )
 
@@ -23,7 +24,7 @@ func (c *conn) write() {
 		c.kill("")
 		c.s.clients.remove(c)
 		c.mu.Lock()
-		c.memory.free(&c.taken)
+		c.memory.Free(&c.taken)
 		for _, o := range c.ahead {
 			if o.message {
 				c.s.relay.Release(o.bytes)
@@ -65,7 +66,7 @@ func (c *conn) write() {
 			case next.message:
 				c.messageBytes -= len(buf)
 				c.s.relay.Release(buf)
-			case cap(buf) <= outFree:
+			case cap(buf) <= memory.FreeBytes:
 				c.writing, c.spare = c.writing-len(buf), buf[:0]
 			default:
 				c.writing -= len(buf)

@@ -1,0 +1,194 @@
+// Package memory accounts for the buffers of the Valkey port's clients.
+package memory
+
+import (
+	"context"
+	"sync/atomic"
+	"time"
+
+	"tercet.dev/tercet/compat/internal/render"
+	"tercet.dev/tercet/internal/budget"
+	"tercet.dev/tercet/internal/errs"
+)
+
+// LargeBytes is the size above which a command, a transaction or a reply counts against Limits.LargeBytes.
+const LargeBytes = 4 << 20
+
+// FreeBytes is the amount of buffered output that is not charged to the memory budget.
+const FreeBytes = render.IdleBytesMax
+
+const (
+	// smallBytes is the size up to which input never waits for memory.
+	smallBytes = 128 << 10
+	// WaitMax is how long a command that has had no effect waits for memory.
+	WaitMax = 5 * time.Minute
+	// unreservedBytesMax bounds the large replies that have not waited for their memory, such as
+	// results that would have expired meanwhile.
+	unreservedBytesMax = 1 << 30
+)
+
+// ErrExhausted ends a wait for memory.
+var ErrExhausted = errs.New(errs.MemoryLimit, "other large commands and replies have kept the node's memory")
+
+// Budgets are what all clients share. Small buffers come from a budget that never waits, and large
+// ones from one that does.
+type Budgets struct {
+	smallMax int64
+	small    atomic.Int64
+	large    *budget.Pool
+}
+
+// New returns budgets with smallMax bytes for small buffers.
+func New(smallMax int64, large *budget.Pool) *Budgets {
+	return &Budgets{smallMax: smallMax, large: large}
+}
+
+// Take reserves n bytes of the small budget and reports whether they were available. A negative n
+// returns bytes.
+func (b *Budgets) Take(n int) bool {
+	if b.small.Add(int64(n)) > b.smallMax && n > 0 {
+		b.small.Add(int64(-n))
+		return false
+	}
+	return true
+}
+
+// Used returns the bytes taken from the small budget.
+func (b *Budgets) Used() int64 { return b.small.Load() }
+
+// crowded reports whether n more bytes would leave less than half of the small budget.
+func (b *Budgets) crowded(n int) bool { return b.small.Load()+int64(n) > b.smallMax/2 }
+
+// Client is one client's access to the budgets. It is safe for concurrent use.
+type Client struct {
+	budgets *Budgets
+	account *budget.Account
+	open    context.Context
+	cancel  context.CancelFunc
+}
+
+// NewClient returns a client that holds nothing.
+func (b *Budgets) NewClient() *Client {
+	m := &Client{budgets: b, account: b.large.NewAccount()}
+	m.open, m.cancel = context.WithCancel(context.Background())
+	return m
+}
+
+// Close ends the client's waits. It releases nothing.
+func (m *Client) Close() { m.cancel() }
+
+// Context returns a context that ends with Close.
+func (m *Client) Context() context.Context { return m.open }
+
+// Overdrawn reports whether the client exceeds the large budget, and so makes others wait.
+func (m *Client) Overdrawn() bool {
+	_, overdrawn := m.account.Held()
+	return overdrawn
+}
+
+// TryReserve is Reserve without waiting or exceeding the budget.
+func (m *Client) TryReserve(held *int64, n int64) bool {
+	ok := m.account.TryAcquire(n)
+	if ok {
+		*held += n
+	}
+	return ok
+}
+
+// ReserveUnknown is Reserve for a reply of unknown size: it waits for the turn to exceed the budget.
+func (m *Client) ReserveUnknown(held *int64) error { return m.Reserve(held, m.budgets.large.Limit()+1) }
+
+// Reserve waits for n bytes of the large budget, and adds them to held.
+func (m *Client) Reserve(held *int64, n int64) error {
+	ctx, cancel := context.WithTimeout(m.open, WaitMax)
+	defer cancel()
+	if !m.account.Acquire(ctx, n) {
+		return ErrExhausted
+	}
+	*held += n
+	return nil
+}
+
+// ReserveResult is Reserve for the result of a command that has been applied. It exceeds the budget
+// rather than lose the result, which expires when kept ends.
+func (m *Client) ReserveResult(kept context.Context, held *int64, n int64) {
+	if !m.account.Acquire(kept, n) {
+		m.account.Charge(n)
+	}
+	*held += n
+}
+
+// ReserveReply is ReserveResult for a result that is of no use once the connection is closed. It
+// reports whether the connection is open.
+func (m *Client) ReserveReply(kept context.Context, held *int64, n int64) bool {
+	kept, cancel := context.WithCancel(kept)
+	defer cancel()
+	defer context.AfterFunc(m.open, cancel)()
+	m.ReserveResult(kept, held, n)
+	return m.open.Err() == nil
+}
+
+// Release returns what was reserved for a reply. Count the reply as output first.
+func (m *Client) Release(held *int64) {
+	if *held != 0 {
+		m.account.Release(*held)
+		*held = 0
+	}
+}
+
+// Share is the memory of one buffer, in one of the two budgets.
+type Share struct {
+	bytes int
+	large bool
+}
+
+// Bytes returns the size of the share.
+func (h Share) Bytes() int { return h.bytes }
+
+// Large reports whether the share is in the large budget.
+func (h Share) Large() bool { return h.large }
+
+// ResizeInput changes the size of a read buffer or a transaction, and may wait.
+func (m *Client) ResizeInput(h *Share, bytes int) bool {
+	large := bytes > smallBytes && (h.large || bytes > h.bytes && (bytes > LargeBytes || m.budgets.crowded(bytes-h.bytes)))
+	return m.resize(h, Share{bytes, large}, func(n int64) bool { return m.Reserve(new(int64), n) == nil })
+}
+
+// ResizeOutput changes the size of the unsent replies. Large ones have waited before they were built.
+func (m *Client) ResizeOutput(h *Share, bytes int, large bool) bool {
+	return m.resize(h, Share{bytes, large && bytes > LargeBytes || h.large && bytes > FreeBytes}, func(n int64) bool {
+		used, _ := m.budgets.large.Usage()
+		if !m.Overdrawn() && used > 2*m.budgets.large.Limit()+unreservedBytesMax {
+			return false
+		}
+		m.account.Charge(n)
+		return true
+	})
+}
+
+// Free returns a share.
+func (m *Client) Free(h *Share) { m.resize(h, Share{}, nil) }
+
+// resize changes a share, or returns false. Shrinking never fails.
+func (m *Client) resize(h *Share, to Share, takeLarge func(n int64) bool) bool {
+	small, large := to.bytes, 0
+	if to.large {
+		small, large = 0, to.bytes
+	}
+	if h.large {
+		large -= h.bytes
+	} else {
+		small -= h.bytes
+	}
+	switch {
+	case large > 0 && !takeLarge(int64(large)):
+		return false
+	case to.bytes < h.bytes:
+		m.budgets.small.Add(int64(small))
+	case !m.budgets.Take(small):
+		return false
+	}
+	m.account.Release(int64(max(-large, 0)))
+	*h = to
+	return true
+}
