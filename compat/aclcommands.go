@@ -156,9 +156,9 @@ func (c *conn) changingUsers(change func()) {
 	c.changesUsers.Store(false)
 	switch u := c.s.users.Get(c.user.Name); {
 	case u == nil:
-		c.finish("user deleted")
+		c.replies.Finish("user deleted")
 	case c.subs != nil && !c.subs.allowedFor(u):
-		c.finish("permission")
+		c.replies.Finish("permission")
 	}
 }
 

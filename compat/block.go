@@ -75,10 +75,7 @@ func (c *conn) setBlocked(unblock chan ending) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.blocked = unblock
-	if !c.finishing && !c.dead {
-		c.nc.SetReadDeadline(time.Time{})
-		c.hasDeadline = false
-	}
+	c.replies.ClearReadDeadline()
 }
 
 // watch reads ahead on the blocked connection, to detect a disconnect.
@@ -123,7 +120,7 @@ func (b *wait) next() ending {
 	case <-b.gone:
 		b.c.ended(b.goneErr)
 		return clientGone
-	case <-b.c.done:
+	case <-b.c.replies.Done():
 		return clientGone
 	case <-b.c.s.draining:
 		return timedOut
@@ -238,13 +235,13 @@ func (c *conn) awaitOutcome(b *wait, received <-chan struct{}, ended ending) {
 	case <-received:
 	case <-time.After(c.s.limits.RequestTimeout):
 	case <-b.gone:
-	case <-c.done:
+	case <-c.replies.Done():
 	}
 }
 
 // readBlocking answers XREAD BLOCK.
 func (c *conn) readBlocking(op *operation.Op) {
-	defer c.emit()
+	defer c.replies.Emit()
 	q := *op.Query
 	a, err := c.read(&q)
 	if err != nil || a.Stream.HasEntries() {
@@ -270,7 +267,7 @@ func (c *conn) readBlocking(op *operation.Op) {
 			return false
 		}
 		if o.err == nil && streamcmd.IsTruncated(&q, &o.answer) {
-			o.err = pager{c.memory, &c.held, c.query}.finish(&q, &o.answer)
+			o.err = pager{c.memory, c.replies.Held(), c.query}.finish(&q, &o.answer)
 		}
 		c.formatAnswer(&o.answer, o.err, op)
 		return true
@@ -279,7 +276,7 @@ func (c *conn) readBlocking(op *operation.Op) {
 
 // readGroup answers XREADGROUP BLOCK with new entries.
 func (c *conn) readGroup(op *operation.Op) {
-	defer c.emit()
+	defer c.replies.Emit()
 	slice := waitSlice
 	cmd := op.Encode()
 	var claim []byte
@@ -315,7 +312,7 @@ func (c *conn) readGroup(op *operation.Op) {
 		if o.err == nil && !gave(&o.reply) {
 			return false
 		}
-		c.noteWrite(&o.reply, o.err)
+		c.replies.NoteWrite(&o.reply, o.err)
 		c.formatDelivery(op, &o.reply.Result, o.err)
 		return true
 	})

@@ -50,10 +50,10 @@ func TestReplyToTheDead(t *testing.T) {
 	c.send("XRANGE", "k", "-", "+")
 	<-asked
 	k := c.connOf(s)
-	k.kill("killed")
+	k.replies.Kill("killed")
 	waitFor(t, "the writer to end", func() bool { return s.clients.count() == 0 })
 	close(answer)
-	<-k.readEnd
+	waitFor(t, "the reader to end", func() bool { return k.replies.Status().ReadEnded })
 	if n := s.memory.Used(); n != 0 {
 		t.Errorf("%d bytes are taken for a client that is gone", n)
 	}
@@ -85,9 +85,7 @@ func TestRepliesBehindWrite(t *testing.T) {
 	}
 	k := c.connOf(s)
 	waitFor(t, "the reader to wait", func() bool {
-		k.mu.Lock()
-		defer k.mu.Unlock()
-		return k.waiting
+		return k.replies.Status().Waiting
 	})
 	if n := len(held); n != largeRepliesInFlight+1 {
 		t.Errorf("%d commands are under way, want the write and %d reads", n, largeRepliesInFlight)
@@ -141,7 +139,7 @@ func TestRememberedNames(t *testing.T) {
 	c.wantLarge("PUBLISH", c.do("PUBLISH", strings.Repeat("c", limits.BroadcastBytesMax+1), "m"), "-ERR a message may have at most 64 MiB, and a channel name 4 MiB")
 	c.wantLarge("SUBSCRIBE", c.do("SUBSCRIBE", long), "*3|$9|subscribe|"+bulk(long)+"|:1")
 	c.nc.Close()
-	<-k.readEnd
+	waitFor(t, "the reader to end", func() bool { return k.replies.Status().ReadEnded })
 	waitFor(t, "the memory to be given back", func() bool { return s.memory.Used() == 0 })
 }
 

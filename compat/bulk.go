@@ -22,7 +22,7 @@ const inlineBytesMax = limits.EntryBytesMax - 4<<10
 func (c *conn) submitBulk(op *operation.Op) {
 	cmd, st, err := c.stageBulk(op.Encode())
 	if err != nil {
-		c.replyError(render.ErrorText(err))
+		c.replies.Fail(render.ErrorText(err))
 		return
 	}
 	c.submit(cmd, op.Format, st, c.replyRoom(op))
@@ -77,10 +77,12 @@ func (c *conn) checkBulk(cmd []byte) error {
 // propose proposes a write and waits for its result; staged holds the write's uploads, if any. The request timeout does not count time
 // spent waiting for the leader to run scripts, which a context deadline would.
 func (c *conn) propose(cmd []byte, staged *staging) (raft.Reply, error) {
-	reserve := func(kept context.Context, bytes int64) bool { return c.memory.ReserveReply(kept, &c.held, bytes) }
+	reserve := func(kept context.Context, bytes int64) bool {
+		return c.memory.ReserveReply(kept, c.replies.Held(), bytes)
+	}
 	reply, err := c.s.backend.Propose(context.Background(), raft.Proposal{Command: cmd, Timeout: c.s.limits.RequestTimeout, Reserve: reserve})
 	staged.end(err != nil || reply.Code != errs.OK)
-	c.noteWrite(&reply, err)
+	c.replies.NoteWrite(&reply, err)
 	return reply, err
 }
 

@@ -38,8 +38,8 @@ func cmdEcho(c *conn, a [][]byte) { c.w.Bulk(a[1]) }
 
 func cmdQuit(c *conn, _ [][]byte) {
 	c.w.OK()
-	c.emit()
-	c.finish("quit")
+	c.replies.Emit()
+	c.replies.Finish("quit")
 }
 
 func cmdReset(c *conn, _ [][]byte) {
@@ -50,7 +50,8 @@ func cmdReset(c *conn, _ [][]byte) {
 	c.subs = nil
 	c.endTracking()
 	c.endMonitor()
-	c.noReply, c.skipReply, c.readOnly = false, false, false
+	c.replies.On()
+	c.readOnly = false
 	c.w.V3 = false
 	c.selectDB(0)
 	c.desc.set(func(d *description) {
@@ -162,14 +163,12 @@ func cmdClientNoTouch(c *conn, a [][]byte) {
 func cmdClientReply(c *conn, a [][]byte) {
 	switch lower(a[2]) {
 	case "on":
-		c.noReply, c.skipReply = false, false
+		c.replies.On()
 		c.w.OK()
 	case "off":
-		c.noReply = true
+		c.replies.Off()
 	case "skip":
-		if !c.noReply {
-			c.skipReply = true
-		}
+		c.replies.Skip()
 	default:
 		c.w.Error("ERR syntax error")
 	}

@@ -55,8 +55,9 @@ func (c *conn) line() string {
 	now := time.Now()
 	c.mu.Lock()
 	blocked := c.blocked != nil
-	obl, oll := len(c.out.B)+c.writing, len(c.queue)-c.head
 	c.mu.Unlock()
+	output := c.replies.Status()
+	obl, oll := output.Unsent, output.Slots
 	d := &c.desc
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -224,7 +225,7 @@ func (s *Server) serveKillClients(args [][]byte) (killed []peers.Item) {
 	list, sender := s.matchingClients(args, true)
 	for _, k := range list {
 		if k.id != sender {
-			k.kill("killed")
+			k.replies.Kill("killed")
 		}
 		killed = append(killed, peers.Item{Key: string(idKey(k.id))})
 	}
@@ -261,9 +262,9 @@ func cmdClientKill(c *conn, a [][]byte) {
 	}
 	if slices.Contains(killed, peers.Item{Key: string(idKey(c.id))}) {
 		if !c.inExec {
-			c.emit()
+			c.replies.Emit()
 		}
-		c.finish("killed")
+		c.replies.Finish("killed")
 	}
 }
 

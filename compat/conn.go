@@ -13,10 +13,10 @@ import (
 
 	"tercet.dev/tercet/compat/acl"
 	"tercet.dev/tercet/compat/command"
-	"tercet.dev/tercet/compat/internal/cmdstats"
 	"tercet.dev/tercet/compat/internal/memory"
 	"tercet.dev/tercet/compat/internal/monitor"
 	"tercet.dev/tercet/compat/internal/proxy"
+	"tercet.dev/tercet/compat/internal/replies"
 	"tercet.dev/tercet/compat/internal/streamcmd"
 	"tercet.dev/tercet/compat/resp"
 	"tercet.dev/tercet/engine"
@@ -49,22 +49,16 @@ type conn struct {
 	tracking      tracking
 	subs          *subscriber
 	monitor       *monitor.Session
-	// skipReply and noReply are set by CLIENT REPLY.
-	skipReply, noReply bool
-	capaStale          bool
-	// held is how many bytes the current reply has reserved in the memory budget for large replies.
-	held int64
+	replies       *replies.Queue
+	capaStale     bool
 	// memory is safe for concurrent use.
 	memory *memory.Client
-	// stats counts the running command.
-	stats *cmdstats.Command
 	// inExec is set while EXEC runs a queued command that does not go through the engine, such as PING.
-	inExec      bool
-	hasDeadline bool
-	streams     streamcmd.Parser
-	runs        commandRun
-	readRun     readRun
-	scripts     scriptPipeline
+	inExec  bool
+	streams streamcmd.Parser
+	runs    commandRun
+	readRun readRun
+	scripts scriptPipeline
 	// reading is set while a pipelined XRANGE or XREAD may be in flight. A later write that could delete entries waits for that read; see
 	// beforeWrite.
 	reading bool
@@ -98,63 +92,21 @@ type conn struct {
 	// upWaits is set while a blocking command, such as BLPOP, that was forwarded to the upstream server may still be waiting there.
 	upWaits bool
 
-	// lastZones is the number of zones that had stored the client's last write when it was acknowledged. wrote is set after the client's
-	// first write.
-	lastZones atomic.Int32
-	wrote     atomic.Bool
-
-	mu      sync.Mutex
-	changed sync.Cond
-	// waiting is set while a goroutine waits on the condition variable changed.
-	waiting bool
-	// out holds the encoded replies that are ready to be written to the client.
-	out resp.Buffer
-	// spare is the second output buffer, which is swapped with out for each write.
-	spare []byte
-	// ahead holds what is sent before out: large pub/sub messages, and the output before each.
-	ahead []output
-	// writing is the size of the socket write in progress and of ahead, without the messages.
-	writing int
-	// messageBytes is the size of the large pub/sub messages that have not been sent.
-	messageBytes int
-	// behind is the total size of the completed replies that cannot be sent until earlier ones complete.
-	behind int
-	// taken is the memory reserved in the server's budget for this client's unsent replies.
-	taken memory.Share
-	// large is the number of unsent output bytes that belong to replies larger than memory.LargeBytes (4 MiB).
-	large int
-	queue []*slot
-	head  int
-	// pending and pendingBytes count the submitted commands that have no result yet.
-	pending, pendingBytes int
-	// upDue counts the replies that this client awaits from a shared upstream connection. upWhole is the size of an oversized upstream
-	// reply; the client's output limit is raised by that much so that the reply can be sent.
-	upDue, upWhole int
+	// mu guards the fields below.
+	mu sync.Mutex
 	// blocked is non-nil while the client waits in a blocking command. CLIENT UNBLOCK ends the wait by sending on this channel.
 	blocked chan ending
 	// grant is non-nil while a blocking command runs, and lets an ACL change cancel that command. Only the reader goroutine assigns it.
-	grant     *grant
-	finishing bool
-	dead      bool
-	reason    string
+	grant *grant
 	// answering is set while a read under CLIENT TRACKING awaits its reply. Cache invalidations are deferred until after that reply.
 	answering bool
 	// late holds the keys whose cache invalidations are deferred. lateAll is set if all keys must be invalidated.
 	late    []string
 	lateAll bool
-
-	wake chan struct{}
-	// delayed is a timer that flushes finished replies while the reader goroutine is still busy with the rest of a pipeline.
-	delayed delayedFlush
-	// writeUntil is the current write deadline. Only the writer uses it.
-	writeUntil time.Time
-	done       chan struct{} // closed when the connection is closed
-	readEnd    chan struct{} // closed when the reader has ended
 }
 
 func newConn(s *Server, nc net.Conn) *conn {
-	c := &conn{s: s, nc: nc, since: time.Now(), wake: make(chan struct{}, 1), done: make(chan struct{}), readEnd: make(chan struct{})}
-	c.changed.L = &c.mu
+	c := &conn{s: s, nc: nc, since: time.Now()}
 	c.memory = s.memory.NewClient()
 	var input memory.Share
 	c.r = resp.NewReader(counted{nc, &s.counts}, func(n int) bool {
@@ -164,20 +116,24 @@ func newConn(s *Server, nc net.Conn) *conn {
 		}
 		return ok
 	})
-	c.w.OnError, c.out.OnError = s.counts.errors.add, s.counts.errors.add
+	c.replies = replies.New(&s.replies, nc, c.memory, &c.w)
 	c.streams = streamcmd.Parser{Cluster: s.cluster, Query: c.read}
 	c.desc.proto, c.desc.multi, c.desc.redirect = 2, -1, -1
 	c.desc.lastAt.Store(c.since.UnixNano())
 	return c
 }
 
+// write sends replies until the connection is closed.
+func (c *conn) write() {
+	c.replies.Serve()
+	c.s.clients.remove(c)
+}
+
 // serve reads commands until the connection ends.
 func (c *conn) serve() {
 	defer func() {
 		c.leave()
-		close(c.readEnd)
-		c.delayed.cancel()
-		c.flush()
+		c.replies.EndReading()
 	}()
 	if !c.begin() {
 		return
@@ -185,8 +141,7 @@ func (c *conn) serve() {
 	for {
 		args, err := c.r.Buffer()
 		if err == nil && args == nil {
-			c.delayed.cancel()
-			c.flush()
+			c.replies.EndPipeline()
 			c.passOn()
 			c.readRun.end()
 			if !c.beforeRead() {
@@ -201,10 +156,10 @@ func (c *conn) serve() {
 			c.ended(err)
 			return
 		}
-		c.delayed.start(c)
+		c.replies.NextCommand()
 		c.readRun.nextCommand()
 		c.dispatch(args)
-		if c.isEnding() {
+		if c.replies.Ending() {
 			return
 		}
 	}
@@ -221,7 +176,7 @@ func (c *conn) begin() bool {
 	ctx, cancel := context.WithTimeout(c.s.ctx, c.s.limits.LoginTimeout)
 	defer cancel()
 	if err := secured.HandshakeContext(ctx); err != nil {
-		c.kill("login")
+		c.replies.Kill("login")
 		return false
 	}
 	state := secured.ConnectionState()
@@ -270,16 +225,7 @@ func (c *conn) beforeRead() bool {
 	case l.IdleTimeout > 0 && c.subs == nil && c.monitor == nil:
 		deadline = time.Now().Add(l.IdleTimeout)
 	}
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	if c.finishing || c.dead {
-		return false
-	}
-	if !deadline.IsZero() || c.hasDeadline {
-		c.nc.SetReadDeadline(deadline)
-		c.hasDeadline = !deadline.IsZero()
-	}
-	return true
+	return c.replies.SetReadDeadline(deadline)
 }
 
 // midRequest reports whether the client owes the rest of a command, or of a transaction that exceeds
@@ -295,28 +241,28 @@ func (c *conn) midRequest() bool {
 func (c *conn) ended(err error) {
 	if p, ok := errors.AsType[*resp.ProtocolError](err); ok {
 		c.s.log.Debug("protocol error", "client", c.nc.RemoteAddr(), "error", p.Text)
-		c.replyError("ERR " + p.Text)
-		c.finish("protocol")
+		c.replies.Fail("ERR " + p.Text)
+		c.replies.Finish("protocol")
 		return
 	}
 	switch {
 	case errors.Is(err, resp.ErrMemory):
-		c.finish("memory")
+		c.replies.Finish("memory")
 	case errors.Is(err, os.ErrDeadlineExceeded):
 		switch {
-		case c.isEnding():
+		case c.replies.Ending():
 		case c.midRequest():
-			c.finish("stalled")
+			c.replies.Finish("stalled")
 		case !c.authenticated:
-			c.finish("login")
+			c.replies.Finish("login")
 		default:
-			c.finish("idle")
+			c.replies.Finish("idle")
 		}
 	case errors.Is(err, io.EOF):
 		// Commands already received still run and get their replies.
-		c.finish("")
+		c.replies.Finish("")
 	default:
-		c.kill("")
+		c.replies.Kill("")
 	}
 }
 
@@ -333,48 +279,4 @@ func (c *conn) leave() {
 		c.up.Close(c.upWaits)
 	}
 	c.r.Release()
-	c.memory.Release(&c.held)
-}
-
-// isEnding reports whether the connection is closing and must run no more commands.
-func (c *conn) isEnding() bool {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	return c.finishing || c.dead
-}
-
-// finish closes the connection after the outstanding replies are sent. A non-empty reason is counted in the metrics.
-func (c *conn) finish(reason string) {
-	c.mu.Lock()
-	if !c.finishing && !c.dead {
-		c.finishing, c.reason = true, reason
-		if reason != "" {
-			c.s.metrics.closed.WithLabelValues(reason).Inc()
-		}
-		c.nc.SetReadDeadline(time.Unix(1, 0))
-	}
-	c.mu.Unlock()
-	c.flush()
-}
-
-// kill closes the connection at once.
-func (c *conn) kill(reason string) {
-	c.mu.Lock()
-	c.killLocked(reason)
-	c.mu.Unlock()
-}
-
-func (c *conn) killLocked(reason string) {
-	if c.dead {
-		return
-	}
-	c.dead = true
-	if reason != "" && !c.finishing {
-		c.s.metrics.closed.WithLabelValues(reason).Inc()
-	}
-	c.nc.Close()
-	close(c.done)
-	c.memory.Close()
-	c.changed.Broadcast()
-	c.flush() // wakes the writer goroutine, which then exits
 }

@@ -39,6 +39,11 @@ func (c *counts) reset(now time.Time, expired uint64) {
 	c.rates.last, c.rates.base = sample{at: now}, sample{}
 }
 
+func (c *counts) wrote(bytes int) {
+	c.writes.Add(1)
+	c.output.Add(uint64(bytes))
+}
+
 // ran counts a command that is about to run, and returns its statistics.
 func (s *Server) ran(spec *command.Spec) *cmdstats.Command {
 	s.metrics.ran(spec)

@@ -35,7 +35,7 @@ func (c *conn) dispatch(args [][]byte) {
 	case spec == nil:
 		if isCrossProtocol(args[0]) {
 			s.log.Warn("a client speaks HTTP to the Valkey port: closing the connection, this may be a cross-protocol attack", "client", c.nc.RemoteAddr().String())
-			c.kill("http")
+			c.replies.Kill("http")
 			return
 		}
 		s.metrics.unknown(string(args[0]))
@@ -113,22 +113,23 @@ func (c *conn) dispatch(args [][]byte) {
 // run runs a command that has passed all checks.
 func (c *conn) run(spec *command.Spec, args [][]byte) {
 	h := &handlers[spec.ID]
-	c.stats = c.s.ran(spec)
+	stats := c.s.ran(spec)
+	c.replies.CountAs(stats)
 	began, blocks := time.Since(c.since), false
 	defer func() {
 		if !blocks {
-			c.stats.Nanoseconds.Add(uint64(time.Since(c.since) - began))
+			stats.Nanoseconds.Add(uint64(time.Since(c.since) - began))
 		}
-		c.stats = nil
+		c.replies.CountAs(nil)
 	}()
 	if h.local != nil {
 		h.local(c, args)
-		c.emit()
+		c.replies.Emit()
 		return
 	}
 	op, ok := c.build(spec, args)
 	if !ok {
-		c.emit()
+		c.replies.Emit()
 		return
 	}
 	if h.audit != operation.NotAudited && op.Command != nil { // a nil command means invalid arguments, so there is no change to audit
@@ -154,13 +155,13 @@ func (c *conn) execute(spec *command.Spec, args [][]byte, op *operation.Op) {
 		} else {
 			c.submitAdd(add, op.Size)
 		}
-	case op.Polls && c.r.Buffered() == 0 && !c.hasInFlight():
+	case op.Polls && c.r.Buffered() == 0 && !c.replies.InFlight():
 		c.poll(op)
 	case op.Paged:
 		if c.settle() {
 			reply, err := c.propose(op.Encode(), nil)
 			c.formatDelivery(op, &reply.Result, err)
-			c.emit()
+			c.replies.Emit()
 		}
 	case op.Command != nil:
 		c.beforeRemoval(op.Command)
@@ -172,13 +173,13 @@ func (c *conn) execute(spec *command.Spec, args [][]byte, op *operation.Op) {
 		c.submit(op.Encode(), op.Format, nil, c.replyRoom(op))
 	case op.Block >= 0:
 		c.runBlocking(spec, args, op, c.readBlocking)
-	case !c.tracking.on && !c.readsStale() && !unbounded(op) && c.hasInFlight():
+	case !c.tracking.on && !c.readsStale() && !unbounded(op) && c.replies.InFlight():
 		c.submitRead(op)
 	default:
 		c.trackReads(queued{spec, args})
 		a, err := c.readWith(op.Query, c.readRun.add())
 		c.formatAnswer(&a, err, op)
-		c.emit()
+		c.replies.Emit()
 	}
 }
 
@@ -210,9 +211,9 @@ func (c *conn) poll(op *operation.Op) {
 	ctx, cancel := c.requestContext()
 	defer cancel()
 	reply, err := c.s.backend.Propose(ctx, raft.Proposal{Command: op.Encode()})
-	c.noteWrite(&reply, err)
+	c.replies.NoteWrite(&reply, err)
 	c.formatDelivery(op, &reply.Result, err)
-	c.emit()
+	c.replies.Emit()
 }
 
 // formatDelivery is formatResult for a command that delivers stream entries.
@@ -258,7 +259,7 @@ func (c *conn) reject(spec *command.Spec, text string) {
 		c.endTransaction()
 		text = execAbort(text)
 	}
-	c.replyError(text)
+	c.replies.Fail(text)
 }
 
 func wrongArguments(spec *command.Spec) string {

@@ -3,6 +3,7 @@ package compat
 import (
 	"tercet.dev/tercet/compat/internal/operation"
 	"tercet.dev/tercet/compat/internal/render"
+	"tercet.dev/tercet/compat/internal/replies"
 	"tercet.dev/tercet/engine"
 )
 
@@ -14,7 +15,7 @@ func (c *conn) formatAnswer(a *engine.Answer, err error, op *operation.Op) {
 	}
 	if err == nil {
 		if entries := a.InParts(); len(entries) > 0 {
-			err = c.complete(entries)
+			err = c.replies.LoadParts(entries)
 			a.Stream.DropGone()
 		}
 	}
@@ -30,8 +31,8 @@ func (c *conn) formatAnswer(a *engine.Answer, err error, op *operation.Op) {
 func (c *conn) formatResult(format render.Func, r *engine.Result, err error) {
 	if err == nil && r.Stream != nil {
 		if entries := r.Stream.InParts(); len(entries) > 0 {
-			if err = c.complete(entries); err != nil {
-				err = errLoadTimeout
+			if err = c.replies.LoadParts(entries); err != nil {
+				err = replies.ErrLoadTimeout
 			}
 		}
 	}

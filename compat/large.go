@@ -3,12 +3,10 @@ package compat
 import (
 	"context"
 	"hash/crc32"
-	"net"
 	"slices"
 	"sync"
 	"time"
 
-	"tercet.dev/tercet/compat/internal/memory"
 	"tercet.dev/tercet/compat/internal/operation"
 	"tercet.dev/tercet/compat/internal/render"
 	"tercet.dev/tercet/engine"
@@ -160,71 +158,10 @@ func (st *staging) end(drop bool) {
 func (c *conn) submitLarge(op *operation.Op) {
 	st, err := c.stage(op.Command.(*engine.StreamAdd))
 	if err != nil {
-		c.replyError(render.ErrorText(err))
+		c.replies.Fail(render.ErrorText(err))
 		return
 	}
 	c.submit(op.Command.AppendTo(nil), op.Format, st, 0)
-}
-
-// complete loads the bodies of a reply's large entries from their stored parts, after the client has read its earlier replies. The
-// caller must have called settle.
-func (c *conn) complete(entries []*engine.StreamEntry) error {
-	if entries = render.Unloaded(entries); len(entries) == 0 {
-		return nil
-	}
-	c.mu.Lock()
-	for !c.dead && len(c.out.B)+c.writing > memory.FreeBytes {
-		c.flush()
-		c.waitLocked()
-	}
-	c.mu.Unlock()
-	return c.assemble(&c.held, entries)
-}
-
-// assemble loads the bodies of large entries, and adds their memory to held.
-func (c *conn) assemble(held *int64, entries []*engine.StreamEntry) error {
-	err := c.memory.Reserve(held, render.PartBytes(entries))
-	for i := 0; i < len(entries) && err == nil; i++ {
-		err = c.assembleOne(entries[i])
-	}
-	return err
-}
-
-func (c *conn) assembleOne(s *engine.StreamEntry) error {
-	d := s.Parts()
-	body := make([]byte, 0, d.Large.Bytes)
-	for n := range d.Large.Parts {
-		if closed(c.done) {
-			return net.ErrClosed
-		}
-		ctx, cancel := c.requestContext()
-		part, err := c.s.backend.LoadPart(ctx, d, n)
-		cancel()
-		if errs.CodeOf(err) == errs.MessageNotFound {
-			s.Deleted = true // the entry was deleted while its parts were being read
-			return nil
-		}
-		if err != nil {
-			return err
-		}
-		body = append(body, part...)
-	}
-	if crc32.Checksum(body, castagnoli) != d.Large.CRC {
-		return errs.New(errs.Internal, "the stored parts of a large entry are corrupt")
-	}
-	return s.SetBody(body)
-}
-
-// errLoadTimeout is the error for entries that were delivered to the client but could not be loaded.
-var errLoadTimeout = errs.New(errs.RequestTimeout, "timed out loading large entries; they are pending and can be claimed")
-
-// completeLater waits until this reply is first in the client's queue, then loads its large entries and completes it.
-func (s *slot) completeLater(r raft.Reply, entries []*engine.StreamEntry) {
-	var err error
-	if !s.awaitTurn(context.Background(), memory.FreeBytes) || s.c.assemble(&s.held, entries) != nil {
-		err = errLoadTimeout
-	}
-	s.done(r, err)
 }
 
 // execRoom is the most bytes that a transaction's commands may take in one log entry. Entries that are uploaded separately do not count.

@@ -354,7 +354,7 @@ func TestFailedLogins(t *testing.T) {
 	here, there := net.Pipe()
 	defer there.Close()
 	gone := newConn(s, here)
-	gone.kill("") // whoever is gone does not wait, but has taken a place
+	gone.replies.Kill("") // whoever is gone does not wait, but has taken a place
 	before := time.Now()
 	for range 100 {
 		s.logins.failed(gone)

@@ -129,7 +129,7 @@ func (l *logins) failed(c *conn) {
 	}
 	select {
 	case <-time.After(wait):
-	case <-c.done:
+	case <-c.replies.Done():
 	case <-c.s.ctx.Done():
 	}
 }

@@ -21,7 +21,7 @@ func cmdMonitor(c *conn, _ [][]byte) {
 	c.monitor = monitor.Open(&c.s.peers)
 	c.desc.set(func(d *description) { d.monitor = true })
 	c.w.OK()
-	c.emit()
+	c.replies.Emit()
 	access := acl.Access{Command: command.Lookup("monitor").ID}
 	c.monitor.Deliver(func(lines []peers.Item) {
 		verdict := acl.DeniedCommand
@@ -29,7 +29,7 @@ func cmdMonitor(c *conn, _ [][]byte) {
 			verdict, _ = u.Check(&access)
 		}
 		if verdict != acl.Allowed {
-			c.kill("permission")
+			c.replies.Kill("permission")
 			return
 		}
 		var w resp.Buffer
@@ -37,7 +37,7 @@ func cmdMonitor(c *conn, _ [][]byte) {
 			w.Simple(line.Value)
 		}
 		if len(w.B) > 0 {
-			c.push(w.B)
+			c.replies.Push(w.B)
 		}
 	})
 }

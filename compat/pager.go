@@ -108,9 +108,9 @@ func (c *conn) deliver(cmd engine.Command, r *engine.Result) (unknown error) {
 		return int64(render.ContentBytes(r.Stream)) + render.PartBytes(render.Unloaded(r.Stream.InParts()))
 	}
 	room := limits.TransactionBytesMax - size(r)
-	c.awaitLarge()
+	c.replies.AwaitLarge()
 	streamcmd.FinishDelivery(cmd, r, func(rest engine.Command) engine.Result {
-		if room <= 0 || c.isEnding() || c.memory.Reserve(&c.held, memory.LargeBytes) != nil {
+		if room <= 0 || c.replies.Ending() || c.memory.Reserve(c.replies.Held(), memory.LargeBytes) != nil {
 			return engine.Result{Code: errs.ReplyTooLarge}
 		}
 		page, err := c.propose(rest.AppendTo(nil), nil)

@@ -88,7 +88,7 @@ func (c *conn) refreshUser(rev uint64) bool {
 	c.usersRev = rev
 	u := c.s.users.Get(c.user.Name)
 	if u == nil {
-		c.kill("user deleted")
+		c.replies.Kill("user deleted")
 		return false
 	}
 	if !c.authenticated && u.Name == acl.DefaultName {

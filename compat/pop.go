@@ -55,7 +55,7 @@ func (p *blockedPop) reserve(kept context.Context, bytes int64) bool {
 
 // pop runs a blocking command outside a transaction.
 func (c *conn) pop(op *operation.Op) {
-	defer c.emit()
+	defer c.replies.Emit()
 	call := op.Command.(*engine.Call)
 	// Validate the arguments by running the command on an empty keyspace, where it has no other effect.
 	empty := kv.Keyspace{Rows: noRows}
@@ -70,7 +70,7 @@ func (c *conn) pop(op *operation.Op) {
 	if timeout == 0 {
 		timeout = forever
 	}
-	c.awaitLarge()
+	c.replies.AwaitLarge()
 	call.Args = cloneArgs(call.Args) // copy the arguments: reading ahead moves the buffer that they refer to
 	p := c.s.startPop(call, timeout, c.memory)
 	ended := c.awaitPop(p, timeout)
@@ -85,8 +85,8 @@ func (c *conn) pop(op *operation.Op) {
 	case p.empty():
 		c.finishWait(ended)
 	default:
-		c.held += p.held
-		c.noteWrite(&p.reply, p.err)
+		*c.replies.Held() += p.held
+		c.replies.NoteWrite(&p.reply, p.err)
 		render.Outcome(&c.w, formatCall, &p.reply.Result, p.err)
 	}
 }
@@ -131,7 +131,7 @@ func (c *conn) awaitPop(p *blockedPop, timeout time.Duration) ending {
 			select {
 			case <-p.done:
 			case <-b.gone:
-			case <-c.done:
+			case <-c.replies.Done():
 			}
 		}
 	}
@@ -140,7 +140,7 @@ func (c *conn) awaitPop(p *blockedPop, timeout time.Duration) ending {
 		c.ended(b.goneErr)
 		return clientGone
 	}
-	if closed(c.done) {
+	if closed(c.replies.Done()) {
 		return clientGone
 	}
 	return ended

@@ -32,7 +32,7 @@ type listener struct{ c *conn }
 
 func (l listener) V3() bool { return l.c.desc.isV3() }
 
-func (l listener) Push(message []byte) { l.c.push(message) }
+func (l listener) Push(message []byte) { l.c.replies.Push(message) }
 
 // subscriber holds the channels, patterns and shard channels that one connection has subscribed to.
 type subscriber struct {
@@ -155,7 +155,7 @@ func subscribe(kind int) func(c *conn, a [][]byte) {
 		c.reserveNames(subscribedNames, bytes)
 		c.describeSubscriptions()
 		if c.s.usersRev.Load() != c.usersRev && !c.subs.allowedFor(c.s.users.Get(c.user.Name)) {
-			c.finish("permission") // the permission was revoked before the subscription was registered
+			c.replies.Finish("permission") // the permission was revoked before the subscription was registered
 		}
 	}
 }
@@ -167,10 +167,7 @@ func (c *conn) emitConfirmation() {
 		return
 	}
 	c.settle()
-	noReply := c.noReply
-	c.noReply, c.skipReply = false, false
-	c.emit()
-	c.noReply = noReply
+	c.replies.EmitAlways()
 }
 
 func unsubscribe(kind int) func(c *conn, a [][]byte) {

@@ -8,6 +8,7 @@ import (
 	"tercet.dev/tercet/compat/internal/memory"
 	"tercet.dev/tercet/compat/internal/operation"
 	"tercet.dev/tercet/compat/internal/render"
+	"tercet.dev/tercet/compat/internal/replies"
 	"tercet.dev/tercet/compat/internal/streamcmd"
 	"tercet.dev/tercet/compat/resp"
 	"tercet.dev/tercet/engine"
@@ -65,10 +66,10 @@ func (c *conn) readWith(q *engine.Query, check *readcheck.Shared) (engine.Answer
 	if (!stale || c.answering) && !c.settle() {
 		return engine.Answer{}, net.ErrClosed
 	}
-	if c.awaitLarge(); stale {
-		return pager{c.memory, &c.held, c.s.backend.StaleQuery}.read(q)
+	if c.replies.AwaitLarge(); stale {
+		return pager{c.memory, c.replies.Held(), c.s.backend.StaleQuery}.read(q)
 	}
-	return pager{c.memory, &c.held, func(q engine.Query) (engine.Answer, error) {
+	return pager{c.memory, c.replies.Held(), func(q engine.Query) (engine.Answer, error) {
 		ctx, cancel := c.requestContext()
 		defer cancel()
 		return c.s.backend.Query(readcheck.With(ctx, check), q)
@@ -90,9 +91,7 @@ func (c *conn) submitRead(op *operation.Op) {
 		q.Kind == engine.QueryPendingRange && q.Stream.Count > limits.PendingPerReadMax
 	c.getting = c.getting || q.Kind == engine.QueryString || op.Call != nil && op.Call.LargeReply
 	writes := c.writes.Load()
-	s := c.newSlot()
-	s.silent = c.silence()
-	s.format = func(w *resp.Buffer, r *engine.Result, _ *engine.Answer) {
+	unwrap := func(w *resp.Buffer, r *engine.Result, _ *engine.Answer) {
 		if r.Stream == nil {
 			format(w, r, nil) // the result is an error, which the formatter writes
 			return
@@ -106,47 +105,44 @@ func (c *conn) submitRead(op *operation.Op) {
 	exec := engine.Exec{Ops: []engine.ExecOp{{Query: &q}}}
 	cmd := exec.AppendTo(make([]byte, 0, op.Size+64))
 	c.passOn()
-	c.enqueue(s, len(cmd)+c.replyRoom(op))
-	c.s.backend.Submit(raft.Proposal{Command: cmd, Require: raft.Majority, Timeout: c.s.limits.RequestTimeout, Reserve: s.reserve}, func(r raft.Reply, err error) {
+	s := c.replies.Enqueue(unwrap, len(cmd)+c.replyRoom(op))
+	reserve, _ := s.Callbacks()
+	c.s.backend.Submit(raft.Proposal{Command: cmd, Require: raft.Majority, Timeout: c.s.limits.RequestTimeout, Reserve: reserve}, func(r raft.Reply, err error) {
 		r.Zones = 0 // a read wrote nothing, so WAIT must not count it
 		if err == nil && r.Code == errs.OK && r.Stream != nil && len(r.Stream.Exec) == 1 {
 			switch x := &r.Stream.Exec[0]; {
 			case x.Answer != nil && streamcmd.IsTruncated(&q, x.Answer):
-				go s.continueRangeLater(&q, r)
+				go c.continueRangeLater(s, &q, r)
 				return
 			case x.Answer != nil, x.Result.Code != errs.OK && render.IsCommandResult(x.Result.Code):
-				s.complete(r, nil)
+				s.Complete(r, nil)
 				return
 			}
 		}
 		// The read could not be served through the Raft log, or its result was lost in a change of leader. Retry it as a query.
-		go s.retryRead(q, writes)
+		go c.retryRead(s, q, writes)
 	})
 }
 
 // continueRangeLater continues a truncated pipelined read once all earlier commands have completed.
-func (s *slot) continueRangeLater(q *engine.Query, r raft.Reply) {
+func (c *conn) continueRangeLater(s *replies.Slot, q *engine.Query, r raft.Reply) {
 	err := net.ErrClosed
-	if s.awaitTurn(context.Background(), memory.LargeBytes) {
-		err = s.pager().finish(q, r.Stream.Exec[0].Answer)
+	if s.AwaitTurn(context.Background(), memory.LargeBytes) {
+		err = pager{c.memory, s.Held(), c.query}.finish(q, r.Stream.Exec[0].Answer)
 	}
-	s.complete(r, err)
-}
-
-func (s *slot) pager() pager {
-	return pager{s.c.memory, &s.held, s.c.query}
+	s.Complete(r, err)
 }
 
 // retryRead repeats a failed pipelined read as a query, once all earlier commands have completed. writes is the client's write count when
 // the read was first submitted. If the client has written since, a read of a data type fails, because it could see that later write.
-func (s *slot) retryRead(q engine.Query, writes uint64) {
-	if !s.awaitTurn(context.Background(), math.MaxInt) {
-		s.complete(raft.Reply{}, net.ErrClosed)
+func (c *conn) retryRead(s *replies.Slot, q engine.Query, writes uint64) {
+	if !s.AwaitTurn(context.Background(), math.MaxInt) {
+		s.Complete(raft.Reply{}, net.ErrClosed)
 		return
 	}
-	a, err := s.pager().read(&q)
-	if err == nil && q.Kind == engine.QueryCall && s.c.writes.Load() != writes {
+	a, err := pager{c.memory, s.Held(), c.query}.read(&q)
+	if err == nil && q.Kind == engine.QueryCall && c.writes.Load() != writes {
 		err = errs.New(errs.Overloaded, "the read could not be served ahead of later writes in the pipeline")
 	}
-	s.complete(raft.Reply{Result: engine.Result{Stream: &engine.StreamResult{Exec: []engine.ExecResult{{Answer: &a}}}}}, err)
+	s.Complete(raft.Reply{Result: engine.Result{Stream: &engine.StreamResult{Exec: []engine.ExecResult{{Answer: &a}}}}}, err)
 }

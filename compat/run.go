@@ -5,6 +5,7 @@ import (
 
 	"tercet.dev/tercet/compat/internal/argv"
 	"tercet.dev/tercet/compat/internal/render"
+	"tercet.dev/tercet/compat/internal/replies"
 	"tercet.dev/tercet/compat/internal/streamcmd"
 	"tercet.dev/tercet/compat/resp"
 	"tercet.dev/tercet/engine"
@@ -16,7 +17,7 @@ import (
 // it adds no delay.
 type commandRun struct {
 	// slot is the position in the reply queue for the replies of the pipelined commands that are being merged into one proposal, or nil.
-	slot *slot
+	slot *replies.Slot
 	// key is the stream that the merged commands act on.
 	key []byte
 	// When merging XADDs: cmd is the engine command encoded so far, and noCreate and trim are the options that all the XADDs share.
@@ -28,14 +29,11 @@ type commandRun struct {
 	ids   []engine.StreamID
 }
 
-// runBytesMax limits the size of merged XADDs or XACKs, so that several fit in a log entry with other clients' commands.
-const runBytesMax = 64 << 10
-
 // submitAdd submits an XADD that has the ID * and no IDMP, DELAY or RETENTION option, merging it with the preceding XADDs if possible. size
 // estimates its encoded size.
 func (c *conn) submitAdd(add *engine.StreamAdd, size int) {
 	r := &c.runs
-	if r.slot != nil && len(r.ids) == 0 && add.Key == string(r.key) && add.NoCreate == r.noCreate && add.Trim == r.trim && c.extendRun(size) {
+	if r.slot != nil && len(r.ids) == 0 && add.Key == string(r.key) && add.NoCreate == r.noCreate && add.Trim == r.trim && c.replies.ExtendRun(r.slot, size) {
 		if cap(r.cmd)-len(r.cmd) < size {
 			// Grow the merged command for the XADDs that may follow in the read buffer too, by at most three times its current size.
 			r.cmd = slices.Grow(r.cmd, size+min(3*len(r.cmd), c.r.Buffered()))
@@ -53,7 +51,7 @@ func (c *conn) submitAdd(add *engine.StreamAdd, size int) {
 
 func (c *conn) submitAck(ack *engine.StreamAck, size int) {
 	r := &c.runs
-	if r.slot == nil || len(r.ids) == 0 || ack.Key != string(r.key) || ack.Group != string(r.group) || !c.extendRun(size) {
+	if r.slot == nil || len(r.ids) == 0 || ack.Key != string(r.key) || ack.Group != string(r.group) || !c.replies.ExtendRun(r.slot, size) {
 		c.beforeWrite() // an acknowledgement can delete entries (DropAcknowledged)
 		r.slot = c.beginRun(render.CountOrZero, streamcmd.FormatAcks, size)
 		r.key, r.group, r.ids = append(r.key[:0], ack.Key...), append(r.group[:0], ack.Group...), ack.IDs
@@ -63,31 +61,9 @@ func (c *conn) submitAck(ack *engine.StreamAck, size int) {
 }
 
 // beginRun submits the commands merged so far, and returns the reply queue position for a new run of merged commands.
-func (c *conn) beginRun(format render.Func, formatRun func(*resp.Buffer, int, *engine.Result, error), size int) *slot {
-	s := c.newSlot()
-	s.format, s.formatRun, s.silent, s.run = format, formatRun, c.silence(), 1
-	c.passOn() // enqueue may block until buffered commands have their replies
-	c.enqueue(s, size)
-	return s
-}
-
-// extendRun reserves room for one more XADD or XACK in the batch that is being merged. It returns false if another reply was queued in
-// between, CLIENT REPLY or the RESP version has changed, or the batch or the pipeline is full.
-func (c *conn) extendRun(size int) bool {
-	s := c.runs.slot
-	if c.skipReply || c.noReply != s.silent || c.w.V3 != s.v3 || s.size+size > runBytesMax {
-		return false
-	}
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	if c.queue[len(c.queue)-1] != s || !c.roomLocked(size) {
-		return false
-	}
-	s.run++
-	s.size += size
-	c.pending++
-	c.pendingBytes += size
-	return true
+func (c *conn) beginRun(format render.Func, formatRun func(*resp.Buffer, int, *engine.Result, error), size int) *replies.Slot {
+	c.passOn()
+	return c.replies.EnqueueRun(format, formatRun, size)
 }
 
 // sendRun submits the buffered batch: either merged XADDs or XACKs, or queued scripts. A connection never buffers both at once.
@@ -102,8 +78,9 @@ func (c *conn) sendRun() {
 	s, cmd := r.slot, r.cmd
 	if len(r.ids) > 0 {
 		ack := engine.StreamAck{Key: argv.View(r.key), Group: argv.View(r.group), IDs: r.ids, Each: len(r.ids) > 1}
-		cmd = ack.AppendTo(make([]byte, 0, s.size))
+		cmd = ack.AppendTo(make([]byte, 0, s.Size()))
 	}
 	r.slot, r.cmd, r.ids = nil, nil, nil
-	c.s.backend.Submit(raft.Proposal{Command: cmd, Timeout: c.s.limits.RequestTimeout}, s.complete)
+	_, complete := s.Callbacks()
+	c.s.backend.Submit(raft.Proposal{Command: cmd, Timeout: c.s.limits.RequestTimeout}, complete)
 }

@@ -139,9 +139,7 @@ func testGetThen(t *testing.T, line, reply string) {
 	set, get := <-held, <-held
 	waitFor(t, line, func() bool {
 		conn := s.clients.get(id)
-		conn.mu.Lock()
-		defer conn.mu.Unlock()
-		return conn.waiting || deleted.Load()
+		return conn.replies.Status().Waiting || deleted.Load()
 	})
 	set(raft.Reply{Result: engine.Result{Count: 1}}, nil)
 	get(raft.Reply{}, errs.Of(errs.OutcomeUnknown))

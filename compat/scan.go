@@ -114,7 +114,7 @@ func cmdKeys(c *conn, a [][]byte) {
 		keys, bytes = append(keys, name), bytes+len(name)+16
 		fits = len(keys) <= keysMax && bytes <= c.s.limits.OutputBytes/2
 		if fits && bytes > reserved { // the names are held twice while the reply is written
-			reserved, noMemory = reserved+memory.LargeBytes, c.memory.Reserve(&c.held, 2*memory.LargeBytes)
+			reserved, noMemory = reserved+memory.LargeBytes, c.memory.Reserve(c.replies.Held(), 2*memory.LargeBytes)
 		}
 		return fits && noMemory == nil
 	})

@@ -6,6 +6,7 @@ import (
 	"tercet.dev/tercet/compat/acl"
 	"tercet.dev/tercet/compat/internal/memory"
 	"tercet.dev/tercet/compat/internal/render"
+	"tercet.dev/tercet/compat/internal/replies"
 	"tercet.dev/tercet/compat/resp"
 	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/internal/codec"
@@ -35,7 +36,7 @@ type pendingUnit struct {
 	size      int
 	format    func(w *resp.Buffer, o *unitOutcome)
 	// slot is the reply's position in the reply queue. If it is nil, the reply goes to conn.w.
-	slot *slot
+	slot *replies.Slot
 }
 
 // unitBytesTypical is a buffer size that fits the encoded keys and arguments of a typical job framework's script.
@@ -63,7 +64,7 @@ func (c *conn) addUnit(p *pendingUnit, u *scriptUnit, alone bool) {
 	q.encoded = u.appendTo(q.encoded)
 	p.size, q.units = len(q.encoded)-before, append(q.units, p)
 	if !alone {
-		p.slot = c.reserveReply(nil)
+		p.slot = c.replies.Reserve(nil)
 	}
 	if alone || len(q.encoded) >= limits.EntryBytesTarget {
 		c.runScripts()
@@ -98,15 +99,15 @@ func (c *conn) runScripts() {
 			units, encoded = units[1:], encoded[p.size:]
 		}
 		if len(c.w.B) == 0 { // otherwise emit does it
-			c.memory.Release(&c.held)
+			c.memory.Release(c.replies.Held())
 		}
-		c.flush()
+		c.replies.Flush()
 	}
 }
 
 // proposeScripts sends a request to the leader, as an upload if it is large.
 func (c *conn) proposeScripts(request []byte) (raft.Reply, error) {
-	if c.awaitLarge(); len(request) <= inlineBytesMax {
+	if c.replies.AwaitLarge(); len(request) <= inlineBytesMax {
 		reply, err := c.propose(request, nil)
 		// The leader hands its own clients a reply of any size if the scripts wrote nothing. If it does
 		// not fit the budget, drop it, wait, and run them again.
@@ -114,10 +115,10 @@ func (c *conn) proposeScripts(request []byte) (raft.Reply, error) {
 		if err != nil || reply.Index != 0 || size <= memory.LargeBytes {
 			return reply, err
 		}
-		if c.memory.TryReserve(&c.held, size) {
+		if c.memory.TryReserve(c.replies.Held(), size) {
 			return reply, nil
 		}
-		if err := c.memory.Reserve(&c.held, size); err != nil {
+		if err := c.memory.Reserve(c.replies.Held(), size); err != nil {
 			return raft.Reply{}, err
 		}
 		return c.propose(request, nil)
@@ -159,7 +160,7 @@ func (c *conn) scriptRequest(units []*pendingUnit, encoded []byte, withSources b
 func (c *conn) completeUnit(p *pendingUnit, o *unitOutcome, err error) {
 	w, s := &c.w, p.slot
 	if s != nil {
-		w = &resp.Buffer{V3: s.v3, OnError: c.w.OnError}
+		w = new(s.Buffer())
 	}
 	if err != nil {
 		w.Error(render.ErrorText(err))
@@ -170,10 +171,7 @@ func (c *conn) completeUnit(p *pendingUnit, o *unitOutcome, err error) {
 		p.format(w, o)
 	}
 	if s != nil {
-		c.mu.Lock()
-		s.raw, s.ready = w.B, true
-		s.keepLocked(len(s.raw))
-		c.mu.Unlock()
+		s.Set(w.B)
 	}
 }
 

@@ -24,6 +24,7 @@ import (
 	"tercet.dev/tercet/compat/internal/peers"
 	"tercet.dev/tercet/compat/internal/proxy"
 	"tercet.dev/tercet/compat/internal/pubsub"
+	"tercet.dev/tercet/compat/internal/replies"
 	"tercet.dev/tercet/compat/internal/sentinel"
 	"tercet.dev/tercet/internal/budget"
 	"tercet.dev/tercet/raft"
@@ -145,8 +146,9 @@ type Server struct {
 	audits     audits
 	// memory is the byte budget shared by all clients' buffers (Limits.MemoryBytes). large is the separate budget for commands,
 	// transactions and replies above 4 MiB (Limits.LargeBytes).
-	memory *memory.Budgets
-	large  *budget.Pool
+	memory  *memory.Budgets
+	large   *budget.Pool
+	replies replies.Config
 	// staged limits the number of uploads in progress.
 	staged   *semaphore.Weighted
 	relay    *pubsub.Relay
@@ -224,6 +226,12 @@ func New(o Options) (*Server, error) {
 	var err error
 	if s.metrics, err = newMetrics(o.Registerer, s); err != nil {
 		return nil, fmt.Errorf("compat: %w", err)
+	}
+	s.replies = replies.Config{
+		OutputBytes: o.Limits.OutputBytes, PipelineCommands: o.Limits.PipelineCommands, PipelineBytes: o.Limits.PipelineBytes,
+		WriteTimeout: o.Limits.WriteTimeout, RequestTimeout: o.Limits.RequestTimeout,
+		Relay: s.relay, LoadPart: o.Backend.LoadPart, OnError: s.counts.errors.add, OnWrite: s.counts.wrote,
+		OnClose: func(reason string) { s.metrics.closed.WithLabelValues(reason).Inc() },
 	}
 	if o.Upstream != nil {
 		s.proxy = s.newProxy()
@@ -335,7 +343,8 @@ func (s *Server) accept(nc net.Conn, sentinelOnly bool) {
 		return
 	}
 	if s.proxy != nil {
-		c.up = s.proxy.NewClient(proxied{c}, c.id)
+		c.up = s.proxy.NewClient(proxied{c.replies, c}, c.id)
+		c.replies.OnBacklog(c.up.StopSharing)
 	}
 	s.mu.Lock()
 	if s.ctx.Err() != nil {
@@ -373,7 +382,7 @@ func (s *Server) Shutdown(ctx context.Context) error {
 	s.Drain()
 	s.stopListening()
 	for _, c := range s.clients.list() {
-		c.finish("shutdown")
+		c.replies.Finish("shutdown")
 	}
 	done := make(chan struct{})
 	go func() {
@@ -395,7 +404,7 @@ func (s *Server) Close() error {
 	s.Drain()
 	s.stopListening()
 	for _, c := range s.clients.list() {
-		c.kill("")
+		c.replies.Kill("")
 	}
 	s.wg.Wait()
 	return nil

@@ -242,7 +242,7 @@ func (c *conn) invalidate(redirect uint64, keys []string) {
 				w.Push(2)
 				w.String("tracking-redir-broken")
 				w.Int(int64(redirect))
-				c.push(w.B)
+				c.replies.Push(w.B)
 			}
 			return
 		}
@@ -264,7 +264,7 @@ func (c *conn) invalidate(redirect uint64, keys []string) {
 	} else {
 		render.Strings(&w, keys)
 	}
-	to.push(w.B)
+	to.replies.Push(w.B)
 }
 
 func cmdClientTracking(c *conn, a [][]byte) {

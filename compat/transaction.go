@@ -39,7 +39,7 @@ func (c *conn) queueCommand(spec *command.Spec, args [][]byte) {
 	t := c.multi
 	if t.dirty { // EXEC will fail, so do not store the command
 		c.w.Simple("QUEUED")
-		c.emit()
+		c.replies.Emit()
 		return
 	}
 	size := argv.QueuedSize(args)
@@ -54,7 +54,7 @@ func (c *conn) queueCommand(spec *command.Spec, args [][]byte) {
 	t.commands = append(t.commands, queued{spec, cloneArgs(args)})
 	c.desc.set(func(d *description) { d.multi = len(t.commands) })
 	c.w.Simple("QUEUED")
-	c.emit()
+	c.replies.Emit()
 }
 
 // cloneArgs copies arguments out of the reader's buffer.

@@ -407,9 +407,7 @@ func TestPassThroughHeld(t *testing.T) {
 	}
 	testenv.Until(t, "replies to gather", func() error {
 		for _, c := range s.clients.list() {
-			c.mu.Lock()
-			behind := c.behind
-			c.mu.Unlock()
+			behind := c.replies.Status().Behind
 			if behind > limit/2 {
 				return nil
 			}

@@ -71,7 +71,7 @@ func (c *conn) refuseInMulti(text string) {
 		c.upDirty = true
 	}
 	c.failTransaction()
-	c.replyError(text)
+	c.replies.Fail(text)
 }
 
 func (c *conn) queueUpstream(args [][]byte, known UpstreamCommand, isKnown bool, slot int) {
@@ -80,7 +80,7 @@ func (c *conn) queueUpstream(args [][]byte, known UpstreamCommand, isKnown bool,
 		return
 	}
 	c.w.Simple("QUEUED")
-	c.emit()
+	c.replies.Emit()
 }
 
 // addUpstream buffers a command of an upstream transaction, or returns an error text. The transaction is sent whole at EXEC: only then is
@@ -150,7 +150,7 @@ func (c *conn) endUpstreamMulti(name string) bool {
 		c.execUpstream()
 		return true
 	}
-	c.emit()
+	c.replies.Emit()
 	return true
 }
 

@@ -108,9 +108,7 @@ func TestPassThroughOrder(t *testing.T) {
 		s.clients.mu.Lock()
 		defer s.clients.mu.Unlock()
 		for _, c := range s.clients.byID {
-			c.mu.Lock()
-			waits := c.waiting
-			c.mu.Unlock()
+			waits := c.replies.Status().Waiting
 			if waits {
 				return nil
 			}

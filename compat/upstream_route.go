@@ -52,7 +52,7 @@ func (c *conn) passThrough(spec *command.Spec, args [][]byte) bool {
 		c.watches = nil
 		c.up.Unwatch()
 		c.w.OK()
-		c.emit()
+		c.replies.Emit()
 		return true
 	case "ping":
 		return c.up.Ping(args) || c.inTransaction(name, args)
@@ -64,7 +64,7 @@ func (c *conn) passThrough(spec *command.Spec, args [][]byte) bool {
 			c.upDirty = c.upDirty || c.upMulti != multiNone
 			c.w.Error("ERR MULTI calls can not be nested")
 		}
-		c.emit()
+		c.replies.Emit()
 		return true
 	case "exec", "discard":
 		return c.endUpstreamMulti(name)
@@ -140,7 +140,7 @@ func (c *conn) passThrough(spec *command.Spec, args [][]byte) bool {
 	}
 	c.upWrote = c.upWrote || known.Writes
 	waits := known.Waits && c.upMulti == multiNone && (name != "xread" && name != "xreadgroup" || indexAfter(args, "block", 1) > 0)
-	c.upWaits = waits || c.upWaits && c.hasInFlight()
+	c.upWaits = waits || c.upWaits && c.replies.InFlight()
 	if c.upMulti == multiOpen {
 		c.decideMulti(multiUpstream)
 	}
@@ -284,7 +284,7 @@ func (c *conn) sharePlain(args [][]byte) bool {
 // mayShare reports whether the current command, which needs no connection state, can be forwarded over an upstream connection that clients
 // share.
 func (c *conn) mayShare() bool {
-	if c.skipReply || c.noReply || c.tracking.on && !c.tracking.bcast { // CLIENT REPLY and tracking must suppress or add to individual replies
+	if c.replies.Muted() || c.tracking.on && !c.tracking.bcast { // CLIENT REPLY and tracking must suppress or add to individual replies
 		return false
 	}
 	return c.up.MayShare(c.r.Raw())

@@ -590,7 +590,7 @@ func TestPassThroughUnread(t *testing.T) {
 		t.Fatalf("a large reply to a new client has %d bytes: %.40q", len(got), got)
 	}
 	for _, c := range s.clients.list() {
-		c.kill("")
+		c.replies.Kill("")
 	}
 	testenv.Until(t, "the memory to be given back", func() error {
 		if n := s.memory.Used(); n != 0 {

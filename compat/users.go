@@ -114,13 +114,13 @@ func (s *Server) enforceOnIdle(changed map[string]*acl.User) {
 			continue
 		}
 		if u == nil && !c.changesUsers.Load() {
-			c.kill("user deleted")
+			c.replies.Kill("user deleted")
 		}
 		c.revoke(u)
 	}
 	for _, c := range s.outdated(changed) {
 		if !c.changesUsers.Load() {
-			c.kill("permission")
+			c.replies.Kill("permission")
 		}
 	}
 }

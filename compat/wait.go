@@ -58,8 +58,8 @@ func (c *conn) replicas(n int64, timeout []byte) (held int64, ok bool) {
 	if !c.settle() {
 		return 0, false
 	}
-	held = int64(c.lastZones.Load()) - 1
-	if !c.wrote.Load() {
+	held = int64(c.replies.Zones()) - 1
+	if held < 0 { // the client has not written
 		held = int64(len(c.s.backend.Status().InSync)) - 1
 	}
 	held = max(held, 0)

@@ -1,4 +1,4 @@
-package compat
+package replies
 
 import (
 	"errors"
@@ -18,66 +18,65 @@ type output struct {
 	message bool
 }
 
-// write sends replies until the connection is closed.
-func (c *conn) write() {
+// Serve sends replies until the connection is closed.
+func (q *Queue) Serve() {
 	defer func() {
-		c.kill("")
-		c.s.clients.remove(c)
-		c.mu.Lock()
-		c.memory.Free(&c.taken)
-		for _, o := range c.ahead {
+		q.Kill("")
+		q.mu.Lock()
+		q.memory.Free(&q.taken)
+		for _, o := range q.ahead {
 			if o.message {
-				c.s.relay.Release(o.bytes)
+				q.config.Relay.Release(o.bytes)
 			}
 		}
-		c.mu.Unlock()
+		q.mu.Unlock()
 	}()
-	for range c.wake {
+	for range q.wake {
 		for {
-			c.mu.Lock()
-			if c.dead {
-				c.mu.Unlock()
+			q.mu.Lock()
+			if q.dead {
+				q.mu.Unlock()
 				return
 			}
-			c.drainLocked()
-			if len(c.out.B)+len(c.ahead) == 0 {
-				end := c.finishing && len(c.queue) == c.head
-				reason := c.reason
-				c.mu.Unlock()
+			q.drainLocked()
+			if len(q.out.B)+len(q.ahead) == 0 {
+				end := q.finishing && len(q.queue) == q.head
+				reason := q.reason
+				q.mu.Unlock()
 				// If the reader goroutine is still running, it will exit soon and wake this goroutine again.
-				if end && closed(c.readEnd) {
-					c.linger(reason)
+				if end && q.readEnded.Load() {
+					q.linger(reason)
 					return
 				}
 				break
 			}
-			next := output{bytes: c.out.B}
-			if len(c.ahead) > 0 {
-				next = c.ahead[0]
-				c.ahead = slices.Delete(c.ahead, 0, 1)
+			next := output{bytes: q.out.B}
+			if len(q.ahead) > 0 {
+				next = q.ahead[0]
+				q.ahead = slices.Delete(q.ahead, 0, 1)
 			} else {
-				c.out.B, c.spare, c.writing = c.spare[:0], nil, len(next.bytes)
+				q.out.B, q.spare, q.writing = q.spare[:0], nil, len(next.bytes)
 			}
-			c.mu.Unlock()
+			q.mu.Unlock()
 			buf := next.bytes
-			err := c.send(buf)
-			c.mu.Lock()
+			err := q.send(buf)
+			q.mu.Lock()
 			switch {
 			case next.message:
-				c.messageBytes -= len(buf)
-				c.s.relay.Release(buf)
+				q.messageBytes -= len(buf)
+				q.config.Relay.Release(buf)
 			case cap(buf) <= memory.FreeBytes:
-				c.writing, c.spare = c.writing-len(buf), buf[:0]
+				q.writing, q.spare = q.writing-len(buf), buf[:0]
 			default:
-				c.writing -= len(buf)
+				q.writing -= len(buf)
 				render.Recycle(buf)
 			}
-			c.wakeLocked()
-			c.accountLocked()
-			c.mu.Unlock()
+			q.wakeLocked()
+			q.accountLocked()
+			q.mu.Unlock()
 			if err != nil {
 				if errors.Is(err, os.ErrDeadlineExceeded) {
-					c.kill("slow")
+					q.Kill("slow")
 				}
 				return
 			}
@@ -90,18 +89,17 @@ const writeChunk = 64 << 10
 
 // send writes buf in chunks. To avoid setting a deadline for every reply, it renews the deadline only when less than three quarters of the
 // timeout remain.
-func (c *conn) send(buf []byte) error {
+func (q *Queue) send(buf []byte) error {
 	for len(buf) > 0 {
 		n := min(len(buf), writeChunk)
-		if now, limit := time.Now(), c.s.limits.WriteTimeout; c.writeUntil.Sub(now) < limit/4*3 {
-			c.writeUntil = now.Add(limit)
-			c.nc.SetWriteDeadline(c.writeUntil)
+		if now, limit := time.Now(), q.config.WriteTimeout; q.writeUntil.Sub(now) < limit/4*3 {
+			q.writeUntil = now.Add(limit)
+			q.nc.SetWriteDeadline(q.writeUntil)
 		}
-		if _, err := c.nc.Write(buf[:n]); err != nil {
+		if _, err := q.nc.Write(buf[:n]); err != nil {
 			return err
 		}
-		c.s.counts.writes.Add(1)
-		c.s.counts.output.Add(uint64(n))
+		q.config.OnWrite(n)
 		buf = buf[n:]
 	}
 	return nil
@@ -109,17 +107,22 @@ func (c *conn) send(buf []byte) error {
 
 // linger half-closes the connection and briefly discards further input. Closing with unread input would send a reset, which can lose the
 // last replies.
-func (c *conn) linger(reason string) {
-	if half, ok := c.nc.(interface{ CloseWrite() error }); ok && reason != "" {
+func (q *Queue) linger(reason string) {
+	if half, ok := q.nc.(interface{ CloseWrite() error }); ok && reason != "" {
 		_ = half.CloseWrite()
-		c.nc.SetReadDeadline(time.Now().Add(100 * time.Millisecond))
-		_, _ = io.CopyN(io.Discard, c.nc, 1<<20)
+		q.nc.SetReadDeadline(time.Now().Add(100 * time.Millisecond))
+		_, _ = io.CopyN(io.Discard, q.nc, 1<<20)
 	}
-	c.kill("")
+	q.Kill("")
 }
 
-// flush wakes the goroutine that writes the client's replies.
-func (c *conn) flush() { signal(c.wake) }
+// Flush wakes the goroutine that writes the client's replies.
+func (q *Queue) Flush() {
+	select {
+	case q.wake <- struct{}{}:
+	default:
+	}
+}
 
 // flushDelay is how long a finished reply may be held back to share a write with later replies of its pipeline.
 const flushDelay = time.Millisecond
@@ -133,8 +136,9 @@ type delayedFlush struct {
 	armed atomic.Bool
 }
 
-// start runs before each command, and starts the flush timer if a finished reply is waiting.
-func (d *delayedFlush) start(c *conn) {
+// NextCommand runs before each command, and starts the flush timer if a finished reply is waiting.
+func (q *Queue) NextCommand() {
+	d := &q.delayed
 	if !d.due {
 		return
 	}
@@ -146,15 +150,17 @@ func (d *delayedFlush) start(c *conn) {
 	default:
 		d.timer = time.AfterFunc(flushDelay, func() {
 			d.armed.Store(false)
-			c.flush()
+			q.Flush()
 		})
 	}
 }
 
-// cancel stops the flush timer, because the reader goroutine is about to flush the replies itself.
-func (d *delayedFlush) cancel() {
+// EndPipeline flushes at once, because the reader has run all the commands that it has read.
+func (q *Queue) EndPipeline() {
+	d := &q.delayed
 	d.due = false
 	if d.armed.Load() && d.timer.Stop() {
 		d.armed.Store(false)
 	}
+	q.Flush()
 }

@@ -1,0 +1,49 @@
+package replies
+
+import (
+	"io"
+	"net"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	"tercet.dev/tercet/compat/internal/memory"
+	"tercet.dev/tercet/compat/internal/render"
+	"tercet.dev/tercet/compat/resp"
+	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/internal/budget"
+	"tercet.dev/tercet/raft"
+)
+
+func TestRepliesLeaveInCommandOrderAndReturnTheirMemory(t *testing.T) {
+	client, server := net.Pipe()
+	defer client.Close()
+	config := Config{
+		OutputBytes: 1 << 20, PipelineCommands: 8, PipelineBytes: 1 << 20, WriteTimeout: time.Minute, OnWrite: func(int) {},
+	}
+	budgets, long := memory.New(1<<20, budget.New(0)), strings.Repeat("x", 2*memory.FreeBytes)
+	q := New(&config, server, budgets.NewClient(), new(resp.Buffer))
+	var writer sync.WaitGroup
+	writer.Go(q.Serve)
+
+	first := q.Enqueue(render.Count, 1)
+	q.Skip()
+	skipped := q.Enqueue(render.Count, 1)
+	q.Current().Simple(long)
+	q.Emit()
+	if budgets.Used() == 0 {
+		t.Error("a reply that waits for its turn takes no memory")
+	}
+	for i, s := range []*Slot{q.Enqueue(render.Count, 1), skipped, first} {
+		s.Complete(raft.Reply{Result: engine.Result{Count: int64(3 - i)}}, nil)
+	}
+	q.Finish("")
+	q.EndReading()
+	if got, err := io.ReadAll(client); string(got) != ":1\r\n+"+long+"\r\n:3\r\n" {
+		t.Errorf("%.20q, %v", got, err)
+	}
+	if writer.Wait(); budgets.Used() != 0 {
+		t.Errorf("%d bytes are still taken", budgets.Used())
+	}
+}
