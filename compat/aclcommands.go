@@ -11,6 +11,7 @@ import (
 	"tercet.dev/tercet/compat/acl"
 	"tercet.dev/tercet/compat/command"
 	"tercet.dev/tercet/compat/internal/argv"
+	"tercet.dev/tercet/compat/internal/permit"
 	"tercet.dev/tercet/compat/internal/render"
 	"tercet.dev/tercet/compat/resp"
 )
@@ -322,7 +323,7 @@ func cmdACLDryRun(c *conn, a [][]byte) {
 		return
 	}
 	access := acl.Access{Command: spec.ID, Args: a[3:], Keys: spec.Keys(nil, a[3:])}
-	nameChannels(&access, spec.Name)
+	permit.NameChannels(&access, spec.Name)
 	v, object := u.Check(&access)
 	switch v {
 	case acl.Allowed:

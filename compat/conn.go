@@ -17,6 +17,7 @@ import (
 	"tercet.dev/tercet/compat/internal/monitor"
 	"tercet.dev/tercet/compat/internal/proxy"
 	"tercet.dev/tercet/compat/internal/replies"
+	"tercet.dev/tercet/compat/internal/scripting"
 	"tercet.dev/tercet/compat/internal/streamcmd"
 	"tercet.dev/tercet/compat/resp"
 	"tercet.dev/tercet/engine"
@@ -58,16 +59,14 @@ type conn struct {
 	streams streamcmd.Parser
 	runs    commandRun
 	readRun readRun
-	scripts scriptPipeline
+	scripts scripting.Pipeline
 	// reading is set while a pipelined XRANGE or XREAD may be in flight. A later write that could delete entries waits for that read; see
 	// beforeWrite.
 	reading bool
 	// getting is set while a pipelined GET or similar read may be in flight. A later write that deletes values waits for that read; see
 	// beforeRemoval.
 	getting bool
-	// speculation, if set, is the uncommitted state of the running script, from which its commands read.
-	speculation *engine.Speculation
-	keyUses     []command.KeyUse
+	keyUses []command.KeyUse
 	// writes counts the writes that this client has submitted. A read that must be retried compares it to detect that a later write may
 	// already have been applied.
 	writes atomic.Uint64
@@ -118,6 +117,9 @@ func newConn(s *Server, nc net.Conn) *conn {
 	})
 	c.replies = replies.New(&s.replies, nc, c.memory, &c.w)
 	c.streams = streamcmd.Parser{Cluster: s.cluster, Query: c.read}
+	c.scripts = scripting.Pipeline{
+		Replies: c.replies, Memory: c.memory, Databases: s.databases(), Propose: c.proposeScripts, Perform: c.performNote,
+	}
 	c.desc.proto, c.desc.multi, c.desc.redirect = 2, -1, -1
 	c.desc.lastAt.Store(c.since.UnixNano())
 	return c

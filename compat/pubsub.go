@@ -5,7 +5,6 @@ import (
 	"maps"
 	"slices"
 	"strconv"
-	"time"
 
 	"tercet.dev/tercet/compat/acl"
 	"tercet.dev/tercet/compat/internal/argv"
@@ -23,9 +22,6 @@ type Broadcaster interface {
 	// OnBroadcast sets the handler for other nodes' broadcasts.
 	OnBroadcast(answer func(payload []byte) []byte)
 }
-
-// broadcastTimeout limits how long a request about scripts waits for another node.
-const broadcastTimeout = 500 * time.Millisecond
 
 // listener adapts a client connection to pubsub.Client.
 type listener struct{ c *conn }
@@ -115,7 +111,7 @@ func (s *Server) received(payload []byte) []byte {
 	if pubsub.IsRelayed(payload) {
 		return s.relay.Serve(payload)
 	}
-	return s.scripts.received(payload)
+	return s.scripts.Received(payload)
 }
 
 func subscribe(kind int) func(c *conn, a [][]byte) {

@@ -59,9 +59,6 @@ func (c *conn) read(q *engine.Query) (engine.Answer, error) { return c.readWith(
 
 // readWith is read with a quorum check that it shares with other reads, or nil.
 func (c *conn) readWith(q *engine.Query, check *readcheck.Shared) (engine.Answer, error) {
-	if c.speculation != nil {
-		return c.speculation.Query(q)
-	}
 	stale := c.readsStale()
 	if (!stale || c.answering) && !c.settle() {
 		return engine.Answer{}, net.ErrClosed

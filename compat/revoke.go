@@ -59,7 +59,7 @@ func (c *conn) revoke(u *acl.User) {
 	}
 	g.verdict, g.object = acl.DeniedCommand, g.spec.Name
 	if u != nil {
-		g.verdict, g.object = c.s.verdict(u, g.spec, g.args, g.spec.Keys(nil, g.args))
+		g.verdict, g.object = c.s.policy.Check(u, g.spec, g.args, g.spec.Keys(nil, g.args))
 	}
 	if g.verdict != acl.Allowed {
 		close(g.revoked)

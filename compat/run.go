@@ -68,9 +68,7 @@ func (c *conn) beginRun(format render.Func, formatRun func(*resp.Buffer, int, *e
 
 // sendRun submits the buffered batch: either merged XADDs or XACKs, or queued scripts. A connection never buffers both at once.
 func (c *conn) sendRun() {
-	if len(c.scripts.units) > 0 {
-		c.runScripts()
-	}
+	c.scripts.Run()
 	r := &c.runs
 	if r.slot == nil {
 		return

@@ -1,14 +1,10 @@
 package compat
 
 import (
-	"slices"
-	"strings"
-
 	"tercet.dev/tercet/compat/command"
-	"tercet.dev/tercet/compat/internal/argv"
+	"tercet.dev/tercet/compat/internal/scripting"
 	"tercet.dev/tercet/compat/resp"
 	"tercet.dev/tercet/engine"
-	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/feature"
 )
 
@@ -20,21 +16,18 @@ func isEval(spec *command.Spec) bool { return isScripting(spec) && spec.NumKeys 
 func evalCommand(name string) func(*conn, [][]byte) {
 	spec := command.Lookup(name)
 	return func(c *conn, a [][]byte) {
-		p := &pendingUnit{format: formatScript}
-		step, text := c.parseEval(spec, a, p)
+		p := &scripting.Pending{Format: formatScript}
+		step, text := c.s.scripts.ParseEval(spec, a, c.db, p)
 		if text != "" {
 			c.w.Error(text)
 			return
 		}
 		c.trackReads(trackedAs(queued{spec, a}))
-		// The leader's runner checks the flags of a shebang against EVAL_RO.
-		if s := p.scripts[0]; step.keys == 0 && !(s.Shebang && step.readOnly) {
-			if reply, ok := c.s.keyless.Run(c.memory.Context(), s.Script, &s.keyless, step.args, c.passOn); ok {
-				writeReply(&c.w, reply)
-				return
-			}
+		if reply, ok := c.s.scripts.RunKeyless(c.memory.Context(), p, &step, c.passOn); ok {
+			writeReply(&c.w, reply)
+			return
 		}
-		c.addUnit(p, &scriptUnit{steps: []scriptStep{step}}, c.answering)
+		c.addUnit(p, &scripting.Unit{Steps: []scripting.Step{step}}, c.answering)
 	}
 }
 
@@ -46,78 +39,36 @@ func trackedAs(q queued) queued {
 	return q
 }
 
-// parseEval parses a command of the EVAL family and adds its script to p, or returns the error text.
-func (c *conn) parseEval(spec *command.Spec, a [][]byte, p *pendingUnit) (scriptStep, string) {
-	keys, ok := resp.ParseInt(a[2])
-	switch {
-	case !ok:
-		return scriptStep{}, argv.ErrNotInteger
-	case keys > int64(len(a)-3):
-		return scriptStep{}, "ERR Number of keys can't be greater than number of args"
-	case keys < 0:
-		return scriptStep{}, "ERR Number of keys can't be negative"
-	}
-	var s *cachedScript
-	if strings.HasPrefix(spec.Name, "evalsha") {
-		if s = c.s.findScript(a[1]); s == nil {
-			return scriptStep{}, "NOSCRIPT No matching script. Please use EVAL."
-		}
-	} else {
-		loaded, added, err := c.s.scripts.cache.load(a[1], false)
-		if err != nil {
-			return scriptStep{}, err.Error()
-		}
-		s, p.newScript = loaded, p.newScript || added
-	}
-	if !slices.Contains(p.scripts, s) {
-		p.scripts = append(p.scripts, s)
-	}
-	return scriptStep{db: c.db, readOnly: spec.Is(command.ReadOnly), sha: s.SHA, keys: int(keys), args: a[3:]}, ""
-}
-
-func formatScript(w *resp.Buffer, o *unitOutcome) {
-	if o.state == unitAborted {
-		w.Error(string(o.replies[0]))
+func formatScript(w *resp.Buffer, o *scripting.Outcome) {
+	if o.State == scripting.Aborted {
+		w.Error(string(o.Replies[0]))
 		return
 	}
-	results := o.results(1)
+	results := o.Results(1)
 	formatCall(w, &results[0].Result, nil)
-}
-
-// results converts the replies of a script or transaction with n commands to engine results. A missing reply becomes "outcome unknown".
-func (o *unitOutcome) results(n int) []engine.ExecResult {
-	results := make([]engine.ExecResult, n)
-	for i := range results {
-		if i < len(o.replies) {
-			results[i].Result.Stream = &engine.StreamResult{Value: o.replies[i]}
-		} else {
-			results[i].Result.Code = errs.OutcomeUnknown
-		}
-	}
-	return results
 }
 
 // execScripts executes a MULTI transaction that contains a script. The script may read what earlier commands of the transaction write, so
 // the leader's script runner executes all of the commands. refused holds, by index, the errors for commands that the ACL no longer allows.
 func (c *conn) execScripts(t *transaction, watches []engine.Watch, refused map[int]string) {
-	u := scriptUnit{transaction: true, v3: c.w.V3, watches: watches}
-	p, parts := &pendingUnit{}, make([]execPart, len(t.commands))
+	u := scripting.Unit{Transaction: true, V3: c.w.V3, Watches: watches}
+	p, parts := &scripting.Pending{}, make([]execPart, len(t.commands))
 	local, db := false, c.db
 	for i, q := range t.commands {
-		step, text := scriptStep{db: c.db, args: q.args}, refused[i]
+		step, text := scripting.CommandStep(c.db, q.args), refused[i]
 		switch {
 		case text != "":
 		case isEval(q.spec):
-			step, text = c.parseEval(q.spec, q.args, p)
+			step, text = c.s.scripts.ParseEval(q.spec, q.args, c.db, p)
 		case handlers[q.spec.ID].build == nil:
 			parts[i].local, local = q, true
 			c.applyEarly(q)
 			continue
-		case scriptCommands[q.spec.ID] == nil:
+		case !scripting.CanCall(q.spec):
 			c.db = db
 			c.w.Error(execAbort("'" + q.spec.Name + "' cannot be in a transaction with a script"))
 			return
-		case needsGroupGuard(q.spec):
+		case scripting.NeedsGroupGuard(q.spec):
 			// Below feature level 4 a transaction with a script cannot contain this command, so abort the whole transaction.
 			if text := c.s.cluster.NeedLevel(q.spec.Name, feature.Level4); text != "" {
 				c.db = db
@@ -131,7 +82,7 @@ func (c *conn) execScripts(t *transaction, watches []engine.Watch, refused map[i
 			parts[i].text = w.B
 			continue
 		}
-		parts[i].format, u.steps = formatCall, append(u.steps, step)
+		parts[i].format, u.Steps = formatCall, append(u.Steps, step)
 	}
 	c.db = db
 	reads := make([]queued, len(t.commands))
@@ -140,15 +91,15 @@ func (c *conn) execScripts(t *transaction, watches []engine.Watch, refused map[i
 		reads[i] = trackedAs(q)
 	}
 	c.trackReads(reads...)
-	steps := len(u.steps)
-	p.format = func(w *resp.Buffer, o *unitOutcome) {
-		switch o.state {
-		case unitWatchFailed:
+	steps := len(u.Steps)
+	p.Format = func(w *resp.Buffer, o *scripting.Outcome) {
+		switch o.State {
+		case scripting.WatchFailed:
 			w.NullArray()
-		case unitAborted:
-			w.Error(execAbort(string(o.replies[0])))
+		case scripting.Aborted:
+			w.Error(execAbort(string(o.Replies[0])))
 		default:
-			c.formatExec(w, parts, o.results(steps))
+			c.formatExec(w, parts, o.Results(steps))
 		}
 	}
 	c.addUnit(p, &u, local || c.answering)
@@ -163,30 +114,30 @@ func (c *conn) applyEarly(q queued) {
 			c.db = db
 		}
 	case "script|load":
-		_, _, _ = c.s.scripts.cache.load(q.args[2], true) // a compile error is reported later, in the command's reply
+		c.s.scripts.Preload(q.args[2]) // a compile error is reported later, in the command's reply
 	}
 }
 
 func cmdScriptLoad(c *conn, a [][]byte) {
-	s, _, err := c.s.scripts.cache.load(a[2], true)
+	sha, err := c.s.scripts.Load(a[2])
 	if err != nil {
 		c.w.Error(err.Error())
 		return
 	}
-	c.s.broadcastScript(scriptStore, s.source)
-	c.w.String(s.SHA)
+	c.w.String(sha)
 }
 
 func cmdScriptExists(c *conn, a [][]byte) {
 	c.w.Array(len(a) - 2)
 	for _, sha := range a[2:] {
-		c.w.Bool01(c.s.findScript(sha) != nil)
+		_, ok := c.s.scripts.Source(sha)
+		c.w.Bool01(ok)
 	}
 }
 
 func cmdScriptShow(c *conn, a [][]byte) {
-	if s := c.s.findScript(a[2]); s != nil {
-		c.w.Bulk(s.source)
+	if source, ok := c.s.scripts.Source(a[2]); ok {
+		c.w.Bulk(source)
 	} else {
 		c.w.Error("NOSCRIPT No matching script.")
 	}
@@ -198,13 +149,12 @@ func cmdScriptFlush(c *conn, a [][]byte) {
 		return
 	}
 	c.settle() // an earlier pipelined script could otherwise be cached again after the flush
-	c.s.broadcastScript(scriptFlush, nil)
-	c.s.scripts.cache.flush()
+	c.s.scripts.Flush()
 	c.w.OK()
 }
 
 func cmdScriptKill(c *conn, _ [][]byte) {
-	if c.s.scripts.kill() || slices.ContainsFunc(c.s.broadcastScript(scriptKill, nil), func(r []byte) bool { return len(r) > 0 }) {
+	if c.s.scripts.Kill() {
 		c.w.OK()
 		return
 	}

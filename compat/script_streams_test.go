@@ -13,6 +13,7 @@ import (
 
 	"tercet.dev/tercet/compat/command"
 	"tercet.dev/tercet/compat/internal/render"
+	"tercet.dev/tercet/compat/internal/scripting"
 	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/feature"
@@ -24,7 +25,7 @@ import (
 func TestEveryStreamCommandRunsInScripts(t *testing.T) {
 	for _, spec := range command.Specs() {
 		for _, s := range append([]*command.Spec{spec}, spec.Subcommands...) {
-			if s.Group == "stream" && len(s.Subcommands) == 0 && scriptCommands[s.ID] == nil {
+			if s.Group == "stream" && len(s.Subcommands) == 0 && !scripting.CanCall(s) {
 				t.Errorf("%s cannot be called from a script", s.Name)
 			}
 		}

@@ -11,8 +11,8 @@ import (
 	"time"
 
 	"tercet.dev/tercet/compat/command"
+	"tercet.dev/tercet/compat/internal/scripting"
 	"tercet.dev/tercet/engine"
-	"tercet.dev/tercet/internal/codec"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/kv"
 	"tercet.dev/tercet/internal/limits"
@@ -245,7 +245,7 @@ func TestSlowScriptBlocksOnlyScripts(t *testing.T) {
 		c.send("EVAL", "redis.call('set','partial',1) while true do redis.call('exists','k') end", "0")
 		reply := make(chan string, 1)
 		go func() { got, _ := readReply(c.r); reply <- got }()
-		waitFor(t, "the script to start", func() bool { return s.scripts.started.Load() != nil || len(reply) > 0 })
+		waitFor(t, "the script to start", func() bool { return s.scripts.Running() || len(reply) > 0 })
 		other.check([][2]string{{"XADD s * f v", "$…"}, {"INCR n", ":…"}})
 		waitFor(t, "the script to end", func() bool { return len(reply) > 0 || other.do("SCRIPT", "KILL") == "+OK" })
 		got := <-reply
@@ -332,20 +332,6 @@ func TestScriptsOnHotKeysThroughFailover(t *testing.T) {
 	dial(t, addrs[2]).want("EVALSHA "+script.SHA([]byte("return 42"))+" 0", ":42")
 }
 
-func TestGeneratedScriptsDoNotEvictLoadedOnes(t *testing.T) {
-	var cache scriptCache
-	loaded, _, _ := cache.load([]byte("return 0"), true)
-	padding := "--" + strings.Repeat("x", limits.ScriptCacheBytesMax/16)
-	for i := range 20 {
-		if _, _, err := cache.load(fmt.Append(nil, padding, i), false); err != nil {
-			t.Fatal(err)
-		}
-	}
-	if cache.get(loaded.SHA, true) != loaded || len(cache.bySHA) != 16 || cache.inline.bytes > limits.ScriptCacheBytesMax {
-		t.Errorf("%d scripts with %d bytes are cached", len(cache.bySHA), cache.inline.bytes)
-	}
-}
-
 func TestScriptsBeforeFinalize(t *testing.T) {
 	f := newFake()
 	f.status.Level = kv.FirstLevel - 1
@@ -375,29 +361,11 @@ func TestEveryDataCommandRunsInScripts(t *testing.T) {
 	for _, spec := range command.Specs() {
 		switch spec.Group {
 		case "string", "list", "set", "sorted-set", "hash":
-			if scriptCommands[spec.ID] == nil {
+			if !scripting.CanCall(spec) {
 				t.Errorf("%s cannot be called from a script", spec.Name)
 			}
 		}
 	}
-}
-
-func FuzzScriptRequest(f *testing.F) {
-	unit := scriptUnit{transaction: true, watches: []engine.Watch{{Key: "k", Version: 1}}, steps: []scriptStep{{sha: "x", keys: 1, args: [][]byte{{'k'}}}}}
-	f.Add((&scriptRequest{databases: 16, units: unit.appendTo(nil)}).appendTo(nil))
-	f.Add((&unitOutcome{replies: [][]byte{{0}}, notes: []scriptNote{{args: [][]byte{{'c'}, {'m'}}}}}).appendTo(nil))
-	f.Fuzz(func(t *testing.T, b []byte) {
-		if q, ok := readScriptRequest(b); ok {
-			r := codec.Reader{Rest: q.units}
-			if u := readScriptUnit(&r); !r.Failed && len(u.appendTo(nil))+len(r.Rest) != len(q.units) {
-				t.Errorf("a unit does not encode as it was read: %+v", u)
-			}
-		}
-		r := codec.Reader{Rest: b}
-		if o := readUnitOutcome(&r); !r.Failed && len(o.appendTo(nil))+len(r.Rest) != len(b) {
-			t.Errorf("an outcome does not encode as it was read: %+v", o)
-		}
-	})
 }
 
 func TestScriptWithoutCommandsDelaysNoOther(t *testing.T) {

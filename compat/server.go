@@ -18,13 +18,14 @@ import (
 	"tercet.dev/tercet/compat/acl"
 	"tercet.dev/tercet/compat/internal/clusterstate"
 	"tercet.dev/tercet/compat/internal/cmdstats"
-	"tercet.dev/tercet/compat/internal/keyless"
 	"tercet.dev/tercet/compat/internal/memory"
 	"tercet.dev/tercet/compat/internal/monitor"
 	"tercet.dev/tercet/compat/internal/peers"
+	"tercet.dev/tercet/compat/internal/permit"
 	"tercet.dev/tercet/compat/internal/proxy"
 	"tercet.dev/tercet/compat/internal/pubsub"
 	"tercet.dev/tercet/compat/internal/replies"
+	"tercet.dev/tercet/compat/internal/scripting"
 	"tercet.dev/tercet/compat/internal/sentinel"
 	"tercet.dev/tercet/internal/budget"
 	"tercet.dev/tercet/raft"
@@ -152,14 +153,14 @@ type Server struct {
 	// staged limits the number of uploads in progress.
 	staged   *semaphore.Weighted
 	relay    *pubsub.Relay
-	keyless  *keyless.Runner
+	policy   permit.Policy
 	stats    *cmdstats.Table
 	clients  clients
 	bus      *pubsub.Bus
 	peers    peers.Group
 	sentinel *sentinel.Sentinel
 	feed     monitor.Feed
-	scripts  *scriptRunner
+	scripts  *scripting.Runner
 	trackers trackers
 	blocked  atomic.Int64
 	started  time.Time
@@ -211,7 +212,7 @@ func New(o Options) (*Server, error) {
 	}
 	s.memory = memory.New(o.Limits.MemoryBytes, s.large)
 	s.staged, s.stats = semaphore.NewWeighted(stagedMax), cmdstats.New()
-	s.bus, s.keyless = pubsub.NewBus(), keyless.NewRunner(s.logScript)
+	s.bus, s.policy = pubsub.NewBus(), permit.Policy{ReserveOutboxes: o.ReserveOutboxes}
 	others, _ := o.Backend.(pubsub.Transport)
 	s.relay = pubsub.NewRelay(s.bus, others, s.large)
 	s.cell, _ = o.Backend.(cellBackend)
@@ -219,7 +220,7 @@ func New(o Options) (*Server, error) {
 	s.clients.init(s.peers.Transport != nil)
 	s.sentinel, s.sentinelBus = newSentinel(s), pubsub.NewBus()
 	s.peers.Handlers = s.peerHandlers()
-	s.scripts = newScriptRunner(s)
+	s.scripts = s.newScriptRunner()
 	if o.UsersFrom != "" {
 		s.users.Replace(o.Users, true)
 	}

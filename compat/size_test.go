@@ -147,7 +147,7 @@ func TestWaitingForAScriptIsNoTimeout(t *testing.T) {
 	c, other := dial(t, addrs[1]), dial(t, addrs[2])
 	// The script's log function holds it, as a busy machine would.
 	runs, release := make(chan struct{}), make(chan struct{})
-	servers[0].scripts.request.Log = func(int, string) {
+	servers[0].scripts.Log = func(int, string) {
 		runs <- struct{}{}
 		<-release
 	}

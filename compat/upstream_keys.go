@@ -7,6 +7,7 @@ import (
 
 	"tercet.dev/tercet/compat/acl"
 	"tercet.dev/tercet/compat/command"
+	"tercet.dev/tercet/compat/internal/permit"
 )
 
 // sideOf decides from a command's keys whether it runs in Tercet or is forwarded to the upstream server, and stores the key positions in
@@ -134,7 +135,7 @@ func (c *conn) upstreamPermission(spec *command.Spec, name string, args [][]byte
 		}
 	}
 	a := acl.Access{Command: id, Args: args, Keys: c.keyUses}
-	nameChannels(&a, name)
+	permit.NameChannels(&a, name)
 	verdict, object := c.user.Check(&a)
 	if verdict == acl.Allowed && !c.user.AllKeys() {
 		if i := slices.IndexFunc(c.keyUses, func(u command.KeyUse) bool { return u.Flags == byPattern }); i >= 0 {

@@ -1,17 +1,20 @@
-package compat
+package scripting
 
 import (
 	"bytes"
 	"errors"
 	"slices"
+	"strconv"
 	"strings"
 
 	"tercet.dev/tercet/compat/acl"
 	"tercet.dev/tercet/compat/command"
 	"tercet.dev/tercet/compat/internal/argv"
 	"tercet.dev/tercet/compat/internal/operation"
+	"tercet.dev/tercet/compat/internal/permit"
 	"tercet.dev/tercet/compat/internal/render"
 	"tercet.dev/tercet/compat/resp"
+	"tercet.dev/tercet/internal/codec"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/kv"
 )
@@ -20,7 +23,7 @@ import (
 
 // scriptCommand runs a Valkey command that a script calls, against the script's uncommitted state. A returned Go error aborts the script;
 // an ordinary command failure is returned as an error reply in the value.
-type scriptCommand func(r *scriptRunner, spec *command.Spec, args [][]byte) (kv.Value, error)
+type scriptCommand func(r *Runner, spec *command.Spec, args [][]byte) (kv.Value, error)
 
 // scriptCommands is indexed by command.ID, and nil for a command that scripts cannot call.
 var scriptCommands = make([]scriptCommand, command.Count())
@@ -39,16 +42,19 @@ func init() {
 		}
 	}
 	for names, run := range map[string]scriptCommand{
-		"ping echo":        (*scriptRunner).localCommand,
-		"publish spublish": (*scriptRunner).publish,
-		"select":           (*scriptRunner).selectDB,
-		"time":             (*scriptRunner).time,
+		"ping echo":        (*Runner).echo,
+		"publish spublish": (*Runner).publish,
+		"select":           (*Runner).selectDB,
+		"time":             (*Runner).time,
 	} {
 		for name := range strings.FieldsSeq(names) {
 			scriptCommands[command.Lookup(name).ID] = run
 		}
 	}
 }
+
+// CanCall reports whether scripts can call a command.
+func CanCall(spec *command.Spec) bool { return scriptCommands[spec.ID] != nil }
 
 // findInScript returns the command that a script names, or the error.
 func findInScript(args [][]byte) (*command.Spec, string) {
@@ -62,7 +68,7 @@ func findInScript(args [][]byte) (*command.Spec, string) {
 	}
 }
 
-func (r *scriptRunner) callFromScript(args [][]byte) (kv.Value, error) {
+func (r *Runner) callFromScript(args [][]byte) (kv.Value, error) {
 	before := r.spec.Work()
 	reply, err := r.call(args, r.vm.RESP() == 3)
 	r.vm.Spend((r.spec.Work() - before) / workPerInstruction)
@@ -72,17 +78,22 @@ func (r *scriptRunner) callFromScript(args [][]byte) (kv.Value, error) {
 // workPerInstruction converts the cost of large commands to Lua instructions, so that an endless loop of them hits the limit too.
 const workPerInstruction = 4
 
+func (r *Runner) verdict(spec *command.Spec, args [][]byte) (acl.Verdict, string) {
+	r.keyUses = spec.Keys(r.keyUses[:0], args)
+	return r.Policy.Check(r.caller, spec, args, r.keyUses)
+}
+
 // allowed implements redis.acl_check_cmd.
-func (r *scriptRunner) allowed(args [][]byte) (bool, error) {
+func (r *Runner) allowed(args [][]byte) (bool, error) {
 	spec, text := findInScript(args)
 	if spec == nil {
 		return false, errors.New(text)
 	}
-	verdict, _ := r.c.verdict(spec, args)
+	verdict, _ := r.verdict(spec, args)
 	return verdict == acl.Allowed, nil
 }
 
-func (r *scriptRunner) call(args [][]byte, v3 bool) (kv.Value, error) {
+func (r *Runner) call(args [][]byte, v3 bool) (kv.Value, error) {
 	spec, text := findInScript(args)
 	if spec == nil {
 		return kv.Error(text), nil
@@ -94,9 +105,9 @@ func (r *scriptRunner) call(args [][]byte, v3 bool) (kv.Value, error) {
 	case run == nil:
 		return kv.Error("ERR '" + spec.Name + "' is not allowed from scripts in Tercet: send it as a command of its own"), nil
 	}
-	if verdict, object := r.c.verdict(spec, args); verdict != acl.Allowed {
-		text := strings.TrimPrefix(denial(verdict, r.c.user.Name, spec.Name), "NOPERM ")
-		return kv.Error("ERR ACL failure in script: " + text), r.note(noteDenied, []byte(verdict.String()), []byte(object))
+	if verdict, object := r.verdict(spec, args); verdict != acl.Allowed {
+		text := strings.TrimPrefix(permit.Denial(verdict, r.caller.Name, spec.Name), "NOPERM ")
+		return kv.Error("ERR ACL failure in script: " + text), r.note(NoteDenied, []byte(verdict.String()), []byte(object))
 	}
 	if r.readOnly && (spec.Is(command.Write) || spec.Is(command.PubSub)) {
 		return kv.Error("ERR Write commands are not allowed from read-only scripts."), nil
@@ -104,43 +115,43 @@ func (r *scriptRunner) call(args [][]byte, v3 bool) (kv.Value, error) {
 	if err := r.noteUndeclared(spec, args); err != nil {
 		return kv.Null, err
 	}
-	r.c.w.V3 = v3
+	r.w.V3 = v3
 	removals := r.spec.StreamRemovals()
 	reply, err := run(r, spec, args)
 	if err == nil && r.spec.StreamRemovals() != removals {
 		words := append([][]byte{[]byte(spec.Name)}, argv.Keys(spec, args)...)
-		err = r.note(noteAudit, words[:min(len(words), 1+operation.AuditArguments)]...)
+		err = r.note(NoteAudit, words[:min(len(words), 1+operation.AuditArguments)]...)
 	}
 	return reply, err
 }
 
 // noteUndeclared records the keys that a script reads for a client with CLIENT TRACKING, and that the
 // client's node does not track because the script has not declared them.
-func (r *scriptRunner) noteUndeclared(spec *command.Spec, args [][]byte) (err error) {
+func (r *Runner) noteUndeclared(spec *command.Spec, args [][]byte) (err error) {
 	if r.tracked == nil || !spec.Is(command.ReadOnly) {
 		return nil
 	}
 	for _, key := range argv.Keys(spec, args) {
 		if !r.tracked[string(key)] && err == nil {
-			r.tracked[string(key)], err = true, r.note(noteUntracked, []byte(spec.Name), key)
+			r.tracked[string(key)], err = true, r.note(NoteUntracked, []byte(spec.Name), key)
 		}
 	}
 	return err
 }
 
-func (r *scriptRunner) note(kind noteKind, args ...[]byte) error {
+func (r *Runner) note(kind NoteKind, args ...[]byte) error {
 	for _, arg := range args {
 		r.noted += len(arg) + 4
 	}
 	if err := r.checkReply(r.noted); err != nil {
 		return err
 	}
-	r.notes = append(r.notes, scriptNote{kind, args})
+	r.notes = append(r.notes, Note{kind, args})
 	return nil
 }
 
 // refusal turns an error from a script's command into an error reply, unless the error must abort the script.
-func (r *scriptRunner) refusal(err error) (kv.Value, error) {
+func (r *Runner) refusal(err error) (kv.Value, error) {
 	if r.spec.Ended() {
 		return kv.Null, abortError(err)
 	}
@@ -152,17 +163,17 @@ func dataCommand(cmd *kv.Command) scriptCommand {
 	name := []byte(cmd.Name)
 	listsKeys := cmd.Name == "keys" || cmd.Name == "scan" || cmd.Name == "randomkey"
 	namesDB := cmd.Name == "move" || cmd.Name == "copy"
-	return func(r *scriptRunner, _ *command.Spec, args [][]byte) (kv.Value, error) {
-		if namesDB && r.databases == 1 && (cmd.Name == "move" || slices.ContainsFunc(args[3:], func(a []byte) bool { return is(a, "db") })) {
+	return func(r *Runner, _ *command.Spec, args [][]byte) (kv.Value, error) {
+		if namesDB && r.databases == 1 && (cmd.Name == "move" || slices.ContainsFunc(args[3:], func(a []byte) bool { return command.Is(a, "db") })) {
 			return kv.Error(argv.ErrDBRange), nil
 		}
 		args[0] = name
-		reply, err := r.spec.Call(int(r.c.db), cmd, args)
+		reply, err := r.spec.Call(int(r.db), cmd, args)
 		if err != nil {
 			return r.refusal(err)
 		}
-		if listsKeys && !r.c.user.AllKeys() {
-			hideKeys(&reply, r.c.user)
+		if listsKeys && !r.caller.AllKeys() {
+			hideKeys(&reply, r.caller)
 		}
 		return reply, nil
 	}
@@ -181,11 +192,15 @@ func hideKeys(reply *kv.Value, u *acl.User) {
 	}
 }
 
-func (r *scriptRunner) localCommand(spec *command.Spec, args [][]byte) (kv.Value, error) {
-	r.c.w.B = r.c.w.B[:0]
-	handlers[spec.ID].local(&r.c, args)
-	reply, _ := parseReply(r.c.w.B)
-	return reply, nil
+// echo implements ECHO and PING.
+func (r *Runner) echo(_ *command.Spec, args [][]byte) (kv.Value, error) {
+	switch len(args) {
+	case 1:
+		return kv.Value{Type: kv.TypeStatus, Bytes: []byte("PONG")}, nil
+	case 2:
+		return kv.Bulk(codec.Clone(args[1])), nil
+	}
+	return kv.Error("ERR wrong number of arguments for 'ping' command"), nil
 }
 
 // parseReply parses the RESP reply that a command handler has written. The result aliases b.
@@ -216,20 +231,20 @@ func parseReply(b []byte) (v kv.Value, rest []byte) {
 
 // publish implements PUBLISH for scripts. It only records the message, which the client's node publishes after the script commits. The
 // nodes are asked for their subscribers only if the script uses the reply.
-func (r *scriptRunner) publish(spec *command.Spec, args [][]byte) (kv.Value, error) {
-	if text := r.c.s.cluster.RefuseMessage(args[1], args[2]); text != "" {
+func (r *Runner) publish(spec *command.Spec, args [][]byte) (kv.Value, error) {
+	if text := r.Cluster.RefuseMessage(args[1], args[2]); text != "" {
 		return kv.Error(text), nil
 	}
-	note := notePublish
+	note := NotePublish
 	if spec.Name == "spublish" {
-		note = noteShardPublish
+		note = NoteShardPublish
 	}
 	if r.vm.DiscardsReply() {
 		return kv.Null, r.note(note, args[1], args[2])
 	}
 	name := spec.Name + " " + string(args[1])
 	if _, known := r.subscribers[name]; !known {
-		r.subscribers[name], _ = r.c.s.relay.Count(note == noteShardPublish, args[1])
+		r.subscribers[name], _ = r.Relay.Count(note == NoteShardPublish, args[1])
 		r.vm.Spend(roundTripWork)
 	}
 	return kv.Int(r.subscribers[name]), r.note(note, args[1], args[2])
@@ -238,18 +253,18 @@ func (r *scriptRunner) publish(spec *command.Spec, args [][]byte) (kv.Value, err
 // roundTripWork is what a script is charged for a request to the other nodes.
 const roundTripWork = 2000
 
-func (r *scriptRunner) selectDB(_ *command.Spec, args [][]byte) (kv.Value, error) {
+func (r *Runner) selectDB(_ *command.Spec, args [][]byte) (kv.Value, error) {
 	switch n, ok := resp.ParseInt(args[1]); {
 	case !ok:
 		return kv.Error(argv.ErrNotInteger), nil
 	case n < 0 || n >= r.databases:
 		return kv.Error(argv.ErrDBRange), nil
 	default:
-		r.c.db = uint8(n)
+		r.db = uint8(n)
 		return kv.OK, nil
 	}
 }
 
-func (r *scriptRunner) time(*command.Spec, [][]byte) (kv.Value, error) {
-	return kv.Array([]kv.Value{kv.Bulk([]byte(itoa(r.micros / 1e6))), kv.Bulk([]byte(itoa(r.micros % 1e6)))}), nil
+func (r *Runner) time(*command.Spec, [][]byte) (kv.Value, error) {
+	return kv.Array([]kv.Value{kv.Bulk([]byte(strconv.FormatInt(r.micros/1e6, 10))), kv.Bulk([]byte(strconv.FormatInt(r.micros%1e6, 10)))}), nil
 }

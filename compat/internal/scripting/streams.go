@@ -1,9 +1,8 @@
-package compat
+package scripting
 
 import (
-	"strings"
-
 	"tercet.dev/tercet/compat/command"
+	"tercet.dev/tercet/compat/internal/argv"
 	"tercet.dev/tercet/compat/internal/operation"
 	"tercet.dev/tercet/compat/internal/render"
 	"tercet.dev/tercet/compat/internal/streamcmd"
@@ -16,14 +15,10 @@ import (
 
 // init lets scripts call the stream commands and Tercet's extensions of them.
 func init() {
-	for _, spec := range command.Specs() {
-		for _, s := range append([]*command.Spec{spec}, spec.Subcommands...) {
-			switch {
-			case !ofStreams(s) || len(s.Subcommands) > 0 || s.Name == "tercet|cancel":
-			case strings.HasSuffix(s.Name, "|help"):
-				scriptCommands[s.ID] = (*scriptRunner).localCommand
-			default:
-				scriptCommands[s.ID] = (*scriptRunner).streamCommand
+	for name, cmd := range streamcmd.Commands {
+		if name != "tercet|cancel" {
+			scriptCommands[command.Lookup(name).ID] = func(r *Runner, spec *command.Spec, args [][]byte) (kv.Value, error) {
+				return r.streamCommand(cmd, spec, args)
 			}
 		}
 	}
@@ -31,8 +26,8 @@ func init() {
 
 func ofStreams(spec *command.Spec) bool { return spec.Group == "stream" || spec.Group == "tercet" }
 
-// needsGroupGuard reports whether scripts can call a command only from feature level 4 on.
-func needsGroupGuard(spec *command.Spec) bool {
+// NeedsGroupGuard reports whether scripts can call a command only from feature level 4 on.
+func NeedsGroupGuard(spec *command.Spec) bool {
 	switch spec.Name {
 	case "xadd", "xtrim", "xdel", "xdelex", "xlen", "xrange", "xrevrange", "xread":
 		return false
@@ -40,13 +35,15 @@ func needsGroupGuard(spec *command.Spec) bool {
 	return ofStreams(spec)
 }
 
-// streamCommand runs a stream command for a script, using the ordinary handler to parse it and format its reply. It never blocks.
-func (r *scriptRunner) streamCommand(spec *command.Spec, args [][]byte) (kv.Value, error) {
-	c := &r.c
-	c.w.B, c.speculation = c.w.B[:0], r.spec
-	defer func() { r.result, r.answer, c.speculation = engine.Result{}, engine.Answer{}, nil }()
-	if op, ok := c.build(spec, args); ok {
-		var err error
+// streamCommand runs a stream command for a script. It never blocks.
+func (r *Runner) streamCommand(cmd streamcmd.Command, spec *command.Spec, args [][]byte) (kv.Value, error) {
+	r.w.B = r.w.B[:0]
+	defer func() { r.result, r.answer = engine.Result{}, engine.Answer{} }()
+	if cmd.Help != nil {
+		render.Help(&r.w, args[0], cmd.Help())
+	} else if op, err := cmd.Parse(&r.streams, argv.Qualify(r.db, args, r.keyUses)); err != nil {
+		r.w.Error(err.Error())
+	} else {
 		if op.Command != nil {
 			err = r.apply(op.Command)
 		} else {
@@ -57,18 +54,18 @@ func (r *scriptRunner) streamCommand(spec *command.Spec, args [][]byte) (kv.Valu
 		} else if err != nil {
 			r.result.Code = errs.CodeOf(err)
 		}
-		render.Outcome(&c.w, func(w *resp.Buffer, res *engine.Result, _ *engine.Answer) { op.Format(w, res, &r.answer) }, &r.result, nil)
+		render.Outcome(&r.w, func(w *resp.Buffer, res *engine.Result, _ *engine.Answer) { op.Format(w, res, &r.answer) }, &r.result, nil)
 	}
-	reply, _ := parseReply(c.w.B)
-	if handlers[spec.ID].audit != operation.Audited || reply.Type == kv.TypeError {
+	reply, _ := parseReply(r.w.B)
+	if cmd.Audit != operation.Audited || reply.Type == kv.TypeError {
 		return reply, nil
 	}
 	words := append([][]byte{[]byte(spec.Name)}, args[2:]...) // skip args[1], the subcommand, which spec.Name includes
-	return reply, r.note(noteAudit, words[:min(len(words), 1+operation.AuditArguments)]...)
+	return reply, r.note(NoteAudit, words[:min(len(words), 1+operation.AuditArguments)]...)
 }
 
 // apply runs a stream command into r.result.
-func (r *scriptRunner) apply(cmd engine.Command) (err error) {
+func (r *Runner) apply(cmd engine.Command) (err error) {
 	if r.result, err = r.spec.Apply(cmd); err != nil || !streamcmd.DeliveryCut(cmd, &r.result) {
 		return err
 	}

@@ -1,12 +1,10 @@
-package compat
+package scripting
 
 import (
 	"container/list"
-	"context"
 	"sync"
 
 	"tercet.dev/tercet/compat/internal/keyless"
-	"tercet.dev/tercet/compat/internal/pubsub"
 	"tercet.dev/tercet/internal/limits"
 	"tercet.dev/tercet/internal/script"
 )
@@ -105,67 +103,4 @@ func (c *scriptCache) flush() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.bySHA, c.inline, c.named = nil, scriptList{}, scriptList{}
-}
-
-// The first byte of a broadcast between nodes about scripts. Lower values mark pub/sub messages.
-const (
-	// scriptStore asks the other nodes to cache a script. Its source follows.
-	scriptStore = pubsub.Kinds + iota
-	// scriptFetch asks for the script whose SHA-1 follows. The response is empty, or a 1 and the source.
-	scriptFetch
-	scriptFlush
-	// scriptKill ends the running script. Only the node that ended one sends a non-empty response.
-	scriptKill
-)
-
-// broadcastScript broadcasts a message about scripts and returns the other nodes' responses.
-func (s *Server) broadcastScript(kind byte, body []byte) [][]byte {
-	others, ok := s.backend.(Broadcaster)
-	if !ok {
-		return nil
-	}
-	ctx, cancel := context.WithTimeout(context.Background(), broadcastTimeout)
-	defer cancel()
-	return others.Broadcast(ctx, append([]byte{kind}, body...))
-}
-
-// received handles another node's request to store, fetch, flush or kill scripts, and returns the response.
-func (r *scriptRunner) received(payload []byte) []byte {
-	if len(payload) == 0 {
-		return nil
-	}
-	switch body := payload[1:]; payload[0] {
-	case scriptStore:
-		_, _, _ = r.cache.load(body, true) // cannot fail: the sending node has compiled the script
-	case scriptFetch:
-		if s := r.cache.get(string(body), true); s != nil {
-			return append([]byte{1}, s.source...)
-		}
-	case scriptFlush:
-		r.cache.flush()
-	case scriptKill:
-		if r.kill() {
-			return []byte{1}
-		}
-	}
-	return nil
-}
-
-// findScript returns the script with the given SHA-1 from this node's cache or, failing that, from another node's. It returns nil if no
-// node has it.
-func (s *Server) findScript(name []byte) *cachedScript {
-	if len(name) != shaLength {
-		return nil
-	}
-	sha := lower(name)
-	if found := s.scripts.cache.get(sha, true); found != nil {
-		return found
-	}
-	for _, response := range s.broadcastScript(scriptFetch, []byte(sha)) {
-		if len(response) > 0 {
-			found, _, _ := s.scripts.cache.load(response[1:], true)
-			return found
-		}
-	}
-	return nil
 }

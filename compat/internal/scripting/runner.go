@@ -1,4 +1,6 @@
-package compat
+// Package scripting runs Lua scripts. A connection's Pipeline sends them to the leader, whose Runner
+// runs them and their commands on a speculation. compat/SCRIPTS.md has the design.
+package scripting
 
 import (
 	"errors"
@@ -7,51 +9,49 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/hashicorp/go-hclog"
-
 	"tercet.dev/tercet/compat/acl"
-	"tercet.dev/tercet/compat/internal/argv"
+	"tercet.dev/tercet/compat/command"
 	"tercet.dev/tercet/compat/internal/clusterstate"
+	"tercet.dev/tercet/compat/internal/keyless"
+	"tercet.dev/tercet/compat/internal/permit"
 	"tercet.dev/tercet/compat/internal/pubsub"
 	"tercet.dev/tercet/compat/internal/render"
 	"tercet.dev/tercet/compat/internal/streamcmd"
+	"tercet.dev/tercet/compat/resp"
 	"tercet.dev/tercet/engine"
-	"tercet.dev/tercet/internal/budget"
 	"tercet.dev/tercet/internal/codec"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/kv"
 	"tercet.dev/tercet/internal/limits"
 	"tercet.dev/tercet/internal/script"
-	"tercet.dev/tercet/raft"
 )
 
-// scriptHost is a Backend that can run scripts. *raft.Node is one.
-type scriptHost interface {
-	OnScript(run func(s *engine.Speculation, request []byte) (reply []byte))
+// Config is what a Runner needs of its node.
+type Config struct {
+	Cluster *clusterstate.Cache
+	Policy  permit.Policy
+	// Relay counts the subscribers of a channel. Others reaches the other nodes' runners, and may be nil.
+	Relay  *pubsub.Relay
+	Others pubsub.Transport
+	// Log implements redis.log.
+	Log func(level int, message string)
 }
 
-var _ scriptHost = (*raft.Node)(nil)
-
-// RunScripts installs a script runner on a node that has no Valkey port, so that it can run the scripts of other nodes' clients when it is
-// the leader. New installs one itself. reserveOutboxes has the meaning of Options.ReserveOutboxes.
-func RunScripts(node *raft.Node, log hclog.Logger, reserveOutboxes bool) {
-	s := &Server{backend: node, log: log, opts: Options{ReserveOutboxes: reserveOutboxes}}
-	s.limits.setDefaults()
-	s.cluster = clusterstate.New(node, s.limits.RequestTimeout)
-	s.relay = pubsub.NewRelay(pubsub.NewBus(), node, budget.New(0))
-	node.OnBroadcast(newScriptRunner(s).received)
-}
-
-// scriptRunner runs scripts on the leader. Only cache, received and kill are safe for concurrent use.
-type scriptRunner struct {
-	cache scriptCache
-	vm    *script.VM
+// Runner holds a node's scripts, and runs all nodes' requests while it is the leader. Its
+// exported methods are safe for concurrent use, except that Run takes one call at a time.
+type Runner struct {
+	Config
+	keyless *keyless.Runner
+	cache   scriptCache
+	vm      *script.VM
 	// started is when the running script began, or nil.
 	started atomic.Pointer[time.Time]
 	// users caches the ACL users parsed from the rules that recent callers sent.
 	users map[string]*acl.User
-	// c stands in for the caller's connection where a command's handler needs one. It has no socket.
-	c conn
+	// streams parses stream commands, w takes their replies, and keyUses has the current command's keys.
+	streams streamcmd.Parser
+	w       resp.Buffer
+	keyUses []command.KeyUse
 	// request is reused for each script, and result and answer for each stream command.
 	request script.Request
 	result  engine.Result
@@ -62,47 +62,47 @@ type scriptRunner struct {
 	// spec holds the uncommitted writes of the running script or transaction.
 	spec      *engine.Speculation
 	databases int64
+	caller    *acl.User
+	db        uint8
 	readOnly  bool
-	notes     []scriptNote
+	notes     []Note
 	// noted is the total size in bytes of the replies and recorded side effects of the running script or transaction.
 	noted int
 	// subscribers caches the results of PUBLISH during a request.
 	subscribers map[string]int
-	// tracked holds the keys that need no noteUntracked. It is nil unless a tracked script runs.
+	// tracked holds the keys that need no NoteUntracked. It is nil unless a tracked script runs.
 	tracked map[string]bool
 }
 
-func newScriptRunner(s *Server) *scriptRunner {
-	r := &scriptRunner{vm: script.NewVM(), users: map[string]*acl.User{}, subscribers: map[string]int{}, c: conn{s: s}}
-	r.c.streams = streamcmd.Parser{Cluster: s.cluster, Query: r.c.read}
-	r.request = script.Request{Immutable: true, Call: r.callImmutably, Allowed: r.allowed, Log: s.logScript}
-	if host, ok := s.backend.(scriptHost); ok {
-		host.OnScript(r.run)
-	}
+// NewRunner returns a runner with an empty cache.
+func NewRunner(config Config) *Runner {
+	r := &Runner{Config: config, vm: script.NewVM(), users: map[string]*acl.User{}, subscribers: map[string]int{}}
+	log := func(level int, message string) { r.Log(level, message) }
+	r.keyless = keyless.NewRunner(log)
+	r.request = script.Request{Immutable: true, Call: r.callImmutably, Allowed: r.allowed, Log: log}
+	r.streams = streamcmd.Parser{Cluster: r.Cluster, Query: func(q *engine.Query) (engine.Answer, error) { return r.spec.Query(q) }}
 	return r
 }
 
-// logScript implements redis.log.
-func (s *Server) logScript(level int, message string) {
-	s.log.Log([...]hclog.Level{hclog.Trace, hclog.Debug, hclog.Info, hclog.Warn}[level], "script", "message", argv.Clip([]byte(message), 1024))
-}
-
 // callImmutably runs a script's command and returns a reply whose long strings are never overwritten, so the VM need not copy them.
-func (r *scriptRunner) callImmutably(args [][]byte) (kv.Value, error) {
+func (r *Runner) callImmutably(args [][]byte) (kv.Value, error) {
 	reply, err := r.callFromScript(args)
-	if cap(r.c.w.B) >= script.SharedBytesMin { // the reply may alias this buffer, so do not reuse it
-		r.c.w.B = nil
+	if cap(r.w.B) >= script.SharedBytesMin { // the reply may alias this buffer, so do not reuse it
+		r.w.B = nil
 	}
 	return reply, err
 }
+
+// Running reports whether this node is running a script as the leader.
+func (r *Runner) Running() bool { return r.started.Load() != nil }
 
 // killAfter is how long a script must have run for SCRIPT KILL to end it. Without it, the command would hit arbitrary scripts
 // of a busy cluster.
 const killAfter = 20 * time.Millisecond
 
 // kill ends the running script, and reports whether there was one.
-func (r *scriptRunner) kill() bool {
-	if local := r.c.s.keyless; local != nil && local.Kill(killAfter) {
+func (r *Runner) kill() bool {
+	if r.keyless.Kill(killAfter) {
 		return true
 	}
 	started := r.started.Load()
@@ -120,7 +120,7 @@ var errScriptTooLarge = fmt.Errorf("ERR script exceeded its limit of %d KiB of w
 var errReplyTooLarge = fmt.Errorf("ERR script exceeded its limit of %d MiB of reply and published messages", limits.TransactionBytesMax>>20)
 
 // checkReply returns an error if a script response of size bytes would exceed the reply size limit.
-func (r *scriptRunner) checkReply(size int) error {
+func (r *Runner) checkReply(size int) error {
 	switch room := r.spec.ReplyRoom(); {
 	case size <= room:
 		return nil
@@ -130,12 +130,12 @@ func (r *scriptRunner) checkReply(size int) error {
 	return errReplyTooLarge
 }
 
-// run runs a request's scripts and transactions in order. It may stop after any of them; the connection then resends the rest.
-func (r *scriptRunner) run(spec *engine.Speculation, request []byte) []byte {
+// Run runs a request's scripts and transactions in order. It may stop after any of them; the connection then resends the rest.
+func (r *Runner) Run(spec *engine.Speculation, request []byte) []byte {
 	response := append(make([]byte, 0, 256), 0)
 	q, ok := readScriptRequest(request)
 	if ok {
-		r.c.user = r.user(q.user, q.rules)
+		r.caller = r.user(q.user, q.rules)
 	}
 	r.spec, r.databases = spec, q.databases
 	defer func() { r.spec, r.notes = nil, nil }()
@@ -150,7 +150,7 @@ func (r *scriptRunner) run(spec *engine.Speculation, request []byte) []byte {
 	units, began := codec.Reader{Rest: q.units}, time.Now()
 	for first := true; ; first = false {
 		u := readScriptUnit(&units)
-		if !ok || units.Failed || r.c.user == nil {
+		if !ok || units.Failed || r.caller == nil {
 			o := abortedUnit("ERR the leader cannot read the script or the caller's ACL rules: upgrade all nodes")
 			return o.appendTo(response)
 		}
@@ -182,10 +182,10 @@ func (r *scriptRunner) run(spec *engine.Speculation, request []byte) []byte {
 
 // resolve returns the compiled script for each command of u, with nil elements for commands that are not scripts. It returns nil if a
 // script is neither in sent nor in the cache.
-func (r *scriptRunner) resolve(u *scriptUnit, sent map[string]*cachedScript) []*cachedScript {
-	scripts := make([]*cachedScript, len(u.steps))
-	for i := range u.steps {
-		sha := u.steps[i].sha
+func (r *Runner) resolve(u *Unit, sent map[string]*cachedScript) []*cachedScript {
+	scripts := make([]*cachedScript, len(u.Steps))
+	for i := range u.Steps {
+		sha := u.Steps[i].sha
 		if scripts[i] = sent[sha]; scripts[i] == nil && sha != "" {
 			if scripts[i] = r.cache.get(sha, false); scripts[i] == nil {
 				return nil
@@ -199,7 +199,7 @@ func (r *scriptRunner) resolve(u *scriptUnit, sent map[string]*cachedScript) []*
 const scriptUsersMax = 1024
 
 // user returns the user with the given rules, or nil if they are invalid.
-func (r *scriptRunner) user(name, rules []byte) *acl.User {
+func (r *Runner) user(name, rules []byte) *acl.User {
 	key := string(name) + " " + string(rules)
 	u := r.users[key]
 	if u == nil {
@@ -214,19 +214,19 @@ func (r *scriptRunner) user(name, rules []byte) *acl.User {
 
 // runUnit runs one script or transaction and appends its outcome to response. After an error, whose text is the reply, its writes must be
 // rolled back.
-func (r *scriptRunner) runUnit(response []byte, u *scriptUnit, scripts []*cachedScript) (_ []byte, err error) {
+func (r *Runner) runUnit(response []byte, u *Unit, scripts []*cachedScript) (_ []byte, err error) {
 	r.notes, r.noted = nil, 0
-	if unchanged, err := r.spec.Unchanged(u.watches); err != nil || !unchanged {
-		return (&unitOutcome{state: unitWatchFailed}).appendTo(response), abortError(err)
+	if unchanged, err := r.spec.Unchanged(u.Watches); err != nil || !unchanged {
+		return (&Outcome{State: WatchFailed}).appendTo(response), abortError(err)
 	}
 	r.request.Spent = 0
-	response = appendRan(response, len(u.steps))
-	for i := range u.steps {
-		step := &u.steps[i]
-		r.c.db, r.readOnly = step.db, step.readOnly
+	response = appendRan(response, len(u.Steps))
+	for i := range u.Steps {
+		step := &u.Steps[i]
+		r.db, r.readOnly = step.db, step.readOnly
 		var reply kv.Value
 		if scripts[i] != nil {
-			if u.tracked {
+			if u.Tracked {
 				r.tracked = map[string]bool{}
 				for _, key := range step.args[:step.keys] {
 					r.tracked[string(key)] = true
@@ -235,7 +235,7 @@ func (r *scriptRunner) runUnit(response []byte, u *scriptUnit, scripts []*cached
 			reply, err = r.runScript(step, scripts[i].Script)
 			r.tracked = nil
 		} else {
-			reply, err = r.call(step.args, u.v3)
+			reply, err = r.call(step.args, u.V3)
 		}
 		if err != nil {
 			return nil, err
@@ -250,7 +250,7 @@ func (r *scriptRunner) runUnit(response []byte, u *scriptUnit, scripts []*cached
 	return appendNotes(response, r.notes), nil
 }
 
-func (r *scriptRunner) runScript(step *scriptStep, s *script.Script) (kv.Value, error) {
+func (r *Runner) runScript(step *Step, s *script.Script) (kv.Value, error) {
 	if s.Flags&script.NoWrites != 0 {
 		r.readOnly = true
 	} else if s.Shebang && step.readOnly {

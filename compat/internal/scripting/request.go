@@ -1,4 +1,4 @@
-package compat
+package scripting
 
 import (
 	"encoding/binary"
@@ -6,6 +6,7 @@ import (
 	"tercet.dev/tercet/compat/internal/argv"
 	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/internal/codec"
+	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/kv"
 )
 
@@ -33,17 +34,17 @@ type scriptRequest struct {
 	units []byte
 }
 
-// scriptUnit is the unit of atomic execution: one script, or a transaction that contains one.
-type scriptUnit struct {
-	transaction, v3 bool
-	// tracked asks for noteUntracked. It needs feature level 5.
-	tracked bool
-	watches []engine.Watch
-	steps   []scriptStep
+// Unit is the unit of atomic execution: one script, or a transaction that contains one.
+type Unit struct {
+	Transaction, V3 bool
+	// Tracked asks for NoteUntracked. It needs feature level 5.
+	Tracked bool
+	Watches []engine.Watch
+	Steps   []Step
 }
 
-// scriptStep is a script, or another command of a transaction.
-type scriptStep struct {
+// Step is a script, or another command of a transaction.
+type Step struct {
 	db       uint8
 	readOnly bool
 	sha      string
@@ -53,41 +54,43 @@ type scriptStep struct {
 	args [][]byte
 }
 
-// unitOutcome is the result of one script, or of one transaction that contains a script.
-type unitOutcome struct {
-	state unitState
-	// replies has one reply per script or command, or only the error if the script or transaction was aborted.
-	replies [][]byte
-	notes   []scriptNote
+// Outcome is the result of one script, or of one transaction that contains a script.
+type Outcome struct {
+	State State
+	// Replies has one reply per script or command, or only the error if the script or transaction was aborted.
+	Replies [][]byte
+	Notes   []Note
 }
 
-type unitState uint8
+// State says how a unit has ended.
+type State uint8
 
 const (
-	unitRan unitState = iota
-	unitWatchFailed
-	// unitAborted means that the script or transaction failed and wrote nothing.
-	unitAborted
+	Ran State = iota
+	WatchFailed
+	// Aborted means that the script or transaction failed and wrote nothing.
+	Aborted
 )
 
-// scriptNote is a side effect of a script, which the caller's node carries out once the script has committed.
-type scriptNote struct {
-	kind noteKind
-	args [][]byte
+// Note is a side effect of a script, which the caller's node carries out once the script has committed.
+type Note struct {
+	Kind NoteKind
+	Args [][]byte
 }
 
-type noteKind uint8
+// NoteKind is the kind of a side effect.
+type NoteKind uint8
 
 const (
-	// notePublish and noteShardPublish record a script's PUBLISH or SPUBLISH, with a channel and a message.
-	notePublish noteKind = iota
-	noteShardPublish
-	// noteDenied records a denied command for ACL LOG, with the reason and the denied object.
-	noteDenied
-	// noteAudit records for the audit log the name and keys of a command that removed stream entries.
-	noteAudit
-	// noteUntracked records a command and a key that it read, which the script has not declared.
-	noteUntracked
+	// NotePublish and NoteShardPublish record a script's PUBLISH or SPUBLISH, with a channel and a message.
+	NotePublish NoteKind = iota
+	NoteShardPublish
+	// NoteDenied records a denied command for ACL LOG, with the reason and the denied object.
+	NoteDenied
+	// NoteAudit records for the audit log the name and keys of a command that removed stream entries.
+	NoteAudit
+	// NoteUntracked records a command and a key that it read, which the script has not declared.
+	NoteUntracked
 )
 
 func appendList(b []byte, list [][]byte) []byte {
@@ -124,55 +127,55 @@ func readScriptRequest(b []byte) (q scriptRequest, ok bool) {
 	return q, ok && !r.Failed
 }
 
-func (u *scriptUnit) appendTo(b []byte) []byte {
+func (u *Unit) appendTo(b []byte) []byte {
 	var flags byte
-	if u.transaction {
+	if u.Transaction {
 		flags |= 1
 	}
-	if u.v3 {
+	if u.V3 {
 		flags |= 2
 	}
-	if u.tracked {
+	if u.Tracked {
 		flags |= 4
 	}
-	b = binary.AppendUvarint(append(b, flags), uint64(len(u.watches)))
-	for _, w := range u.watches {
+	b = binary.AppendUvarint(append(b, flags), uint64(len(u.Watches)))
+	for _, w := range u.Watches {
 		b = binary.AppendUvarint(codec.AppendBytes(b, w.Key), w.Version)
 	}
-	b = binary.AppendUvarint(b, uint64(len(u.steps)))
-	for i := range u.steps {
-		s := &u.steps[i]
+	b = binary.AppendUvarint(b, uint64(len(u.Steps)))
+	for i := range u.Steps {
+		s := &u.Steps[i]
 		b = codec.AppendBytes(codec.AppendBool(append(b, s.db), s.readOnly), s.sha)
 		b = appendList(binary.AppendUvarint(b, uint64(s.keys)), s.args)
 	}
 	return b
 }
 
-func readScriptUnit(r *codec.Reader) scriptUnit {
+func readScriptUnit(r *codec.Reader) Unit {
 	flags := r.Flags(3)
-	u := scriptUnit{transaction: flags&1 != 0, v3: flags&2 != 0, tracked: flags&4 != 0}
+	u := Unit{Transaction: flags&1 != 0, V3: flags&2 != 0, Tracked: flags&4 != 0}
 	for range r.Count(2) {
-		u.watches = append(u.watches, engine.Watch{Key: r.Text(), Version: r.Uvarint()})
+		u.Watches = append(u.Watches, engine.Watch{Key: r.Text(), Version: r.Uvarint()})
 	}
-	u.steps = make([]scriptStep, r.Count(5))
-	for i := range u.steps {
-		s := scriptStep{db: uint8(r.UpTo(kv.Databases - 1)), readOnly: r.Bool(), sha: argv.View(r.Bytes()), keys: int(r.UpTo(1 << 30)), args: readList(r)}
+	u.Steps = make([]Step, r.Count(5))
+	for i := range u.Steps {
+		s := Step{db: uint8(r.UpTo(kv.Databases - 1)), readOnly: r.Bool(), sha: argv.View(r.Bytes()), keys: int(r.UpTo(1 << 30)), args: readList(r)}
 		if s.keys > len(s.args) || s.sha == "" && len(s.args) == 0 {
 			r.Fail()
 		}
-		u.steps[i] = s
+		u.Steps[i] = s
 	}
 	return u
 }
 
-func (o *unitOutcome) appendTo(b []byte) []byte {
-	return appendNotes(appendList(append(b, byte(o.state)), o.replies), o.notes)
+func (o *Outcome) appendTo(b []byte) []byte {
+	return appendNotes(appendList(append(b, byte(o.State)), o.Replies), o.Notes)
 }
 
 // appendRan appends the header of the encoded result of a script or transaction that completed with n replies. The caller must then call
 // appendReply n times, and appendNotes.
 func appendRan(b []byte, n int) []byte {
-	return binary.AppendUvarint(append(b, byte(unitRan)), uint64(n))
+	return binary.AppendUvarint(append(b, byte(Ran)), uint64(n))
 }
 
 // appendReply appends a length-prefixed reply to b without an intermediate copy, because a reply can be very large. size must be
@@ -181,30 +184,43 @@ func appendReply(b []byte, reply *kv.Value, size int) []byte {
 	return reply.AppendTo(binary.AppendUvarint(codec.Grow(b, binary.MaxVarintLen32+size), uint64(size)))
 }
 
-func appendNotes(b []byte, notes []scriptNote) []byte {
+func appendNotes(b []byte, notes []Note) []byte {
 	b = binary.AppendUvarint(b, uint64(len(notes)))
 	for _, n := range notes {
-		b = appendList(append(b, byte(n.kind)), n.args)
+		b = appendList(append(b, byte(n.Kind)), n.Args)
 	}
 	return b
 }
 
-func readUnitOutcome(r *codec.Reader) unitOutcome {
-	o := unitOutcome{state: unitState(r.UpTo(uint64(unitAborted))), replies: readList(r)}
+func readUnitOutcome(r *codec.Reader) Outcome {
+	o := Outcome{State: State(r.UpTo(uint64(Aborted))), Replies: readList(r)}
 	for range r.Count(2) {
-		n := scriptNote{kind: noteKind(r.Byte()), args: readList(r)}
-		if len(n.args) < 2 {
+		n := Note{Kind: NoteKind(r.Byte()), Args: readList(r)}
+		if len(n.Args) < 2 {
 			r.Fail()
 		}
-		o.notes = append(o.notes, n)
+		o.Notes = append(o.Notes, n)
 	}
-	if o.state == unitAborted && len(o.replies) != 1 {
+	if o.State == Aborted && len(o.Replies) != 1 {
 		r.Fail()
 	}
 	return o
 }
 
 // abortedUnit returns the outcome of a script or transaction that ends with an error reply and has written nothing.
-func abortedUnit(text string) unitOutcome {
-	return unitOutcome{state: unitAborted, replies: [][]byte{[]byte(text)}}
+func abortedUnit(text string) Outcome {
+	return Outcome{State: Aborted, Replies: [][]byte{[]byte(text)}}
+}
+
+// Results converts the replies of a script or transaction with n commands to engine results. A missing reply becomes "outcome unknown".
+func (o *Outcome) Results(n int) []engine.ExecResult {
+	results := make([]engine.ExecResult, n)
+	for i := range results {
+		if i < len(o.Replies) {
+			results[i].Result.Stream = &engine.StreamResult{Value: o.Replies[i]}
+		} else {
+			results[i].Result.Code = errs.OutcomeUnknown
+		}
+	}
+	return results
 }

@@ -1,0 +1,112 @@
+package compat
+
+import (
+	"github.com/hashicorp/go-hclog"
+
+	"tercet.dev/tercet/compat/internal/argv"
+	"tercet.dev/tercet/compat/internal/clusterstate"
+	"tercet.dev/tercet/compat/internal/memory"
+	"tercet.dev/tercet/compat/internal/permit"
+	"tercet.dev/tercet/compat/internal/pubsub"
+	"tercet.dev/tercet/compat/internal/render"
+	"tercet.dev/tercet/compat/internal/scripting"
+	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/internal/budget"
+	"tercet.dev/tercet/internal/feature"
+	"tercet.dev/tercet/raft"
+)
+
+// scriptHost is a Backend that can run scripts. *raft.Node is one.
+type scriptHost interface {
+	OnScript(run func(s *engine.Speculation, request []byte) (reply []byte))
+}
+
+var _ scriptHost = (*raft.Node)(nil)
+
+// RunScripts installs a script runner on a node that has no Valkey port, so that it can run the scripts of other nodes' clients when it is
+// the leader. New installs one itself. reserveOutboxes has the meaning of Options.ReserveOutboxes.
+func RunScripts(node *raft.Node, log hclog.Logger, reserveOutboxes bool) {
+	var defaults Limits
+	defaults.setDefaults()
+	r := scripting.NewRunner(scripting.Config{
+		Cluster: clusterstate.New(node, defaults.RequestTimeout), Policy: permit.Policy{ReserveOutboxes: reserveOutboxes},
+		Relay: pubsub.NewRelay(pubsub.NewBus(), node, budget.New(0)), Log: scriptLog(log),
+	})
+	node.OnScript(r.Run)
+	node.OnBroadcast(r.Received)
+}
+
+func (s *Server) newScriptRunner() *scripting.Runner {
+	config := scripting.Config{Cluster: s.cluster, Policy: s.policy, Relay: s.relay, Log: scriptLog(s.log)}
+	if others, ok := s.backend.(Broadcaster); ok {
+		config.Others = others
+	}
+	r := scripting.NewRunner(config)
+	if host, ok := s.backend.(scriptHost); ok {
+		host.OnScript(r.Run)
+	}
+	return r
+}
+
+// scriptLog returns the implementation of redis.log.
+func scriptLog(log hclog.Logger) func(level int, message string) {
+	levels := [...]hclog.Level{hclog.Trace, hclog.Debug, hclog.Info, hclog.Warn}
+	return func(level int, message string) {
+		log.Log(levels[level], "script", "message", argv.Clip([]byte(message), 1024))
+	}
+}
+
+// addUnit queues a script, or a transaction with scripts, behind the client's earlier commands.
+func (c *conn) addUnit(p *scripting.Pending, u *scripting.Unit, alone bool) {
+	if (alone || !c.scripts.Continues(c.user)) && !c.settle() {
+		return
+	}
+	if c.answering && !c.tracking.bcast {
+		u.Tracked, _ = c.s.cluster.HasLevel(feature.Level5)
+	}
+	c.scripts.Add(c.user, p, u, alone)
+}
+
+// proposeScripts sends a request to the leader, as an upload if it is large.
+func (c *conn) proposeScripts(request []byte) (raft.Reply, error) {
+	if c.replies.AwaitLarge(); len(request) <= inlineBytesMax {
+		reply, err := c.propose(request, nil)
+		// The leader hands its own clients a reply of any size if the scripts wrote nothing. If it does
+		// not fit the budget, drop it, wait, and run them again.
+		size := int64(render.ContentBytes(reply.Stream))
+		if err != nil || reply.Index != 0 || size <= memory.LargeBytes {
+			return reply, err
+		}
+		if c.memory.TryReserve(c.replies.Held(), size) {
+			return reply, nil
+		}
+		if err := c.memory.Reserve(c.replies.Held(), size); err != nil {
+			return raft.Reply{}, err
+		}
+		return c.propose(request, nil)
+	}
+	uploaded, staged, err := c.stageBulk(request)
+	if err != nil {
+		return raft.Reply{}, err
+	}
+	return c.propose(uploaded, staged)
+}
+
+func (c *conn) performNote(user string, note scripting.Note) {
+	a := note.Args
+	switch note.Kind {
+	case scripting.NotePublish, scripting.NoteShardPublish:
+		shard := note.Kind == scripting.NoteShardPublish
+		c.awaitSubscribers(shard, a[0], a[1]) // the script has committed, so publish in any case
+		c.s.relay.Publish(shard, a[0], a[1])
+	case scripting.NoteUntracked:
+		c.changedKeys(c.tracking.redirect, []string{string(a[1])})
+	case scripting.NoteDenied:
+		c.s.metrics.refused.WithLabelValues("permission").Inc()
+		c.s.aclLog.add(string(a[0]), "lua", string(a[1]), user, c)
+	case scripting.NoteAudit:
+		if name := string(a[0]); c.s.audits.due(user, name, a[1]) {
+			c.logAudit(name, quoteArguments(a[1:]))
+		}
+	}
+}
