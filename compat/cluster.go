@@ -1,7 +1,6 @@
 package compat
 
 import (
-	"bytes"
 	"cmp"
 	"crypto/sha256"
 	"crypto/tls"
@@ -13,41 +12,11 @@ import (
 	"strings"
 
 	"tercet.dev/tercet/compat/command"
+	"tercet.dev/tercet/compat/internal/hashslot"
 	"tercet.dev/tercet/compat/internal/render"
 	"tercet.dev/tercet/compat/resp"
 	"tercet.dev/tercet/raft"
 )
-
-// slotCount is the number of hash slots of a cluster. All of them belong to the one shard.
-const slotCount = 16384
-
-var crc16Table = func() (t [256]uint16) {
-	for i := range t {
-		crc := uint16(i) << 8
-		for range 8 {
-			if crc&0x8000 != 0 {
-				crc = crc<<1 ^ 0x1021
-			} else {
-				crc <<= 1
-			}
-		}
-		t[i] = crc
-	}
-	return t
-}()
-
-// keySlot returns a key's hash slot. If the key has a non-empty hash tag in braces, only that is hashed.
-func keySlot(key []byte) int {
-	_, rest, _ := bytes.Cut(key, []byte("{"))
-	if tag, _, ok := bytes.Cut(rest, []byte("}")); ok && len(tag) > 0 {
-		key = tag
-	}
-	var crc uint16
-	for _, b := range key {
-		crc = crc<<8 ^ crc16Table[byte(crc>>8)^b]
-	}
-	return int(crc) % slotCount
-}
 
 // hexID derives a Valkey node ID, 40 hexadecimal digits, from a name.
 func hexID(name string) string {
@@ -105,7 +74,7 @@ func (c *conn) redirect(spec *command.Spec, args [][]byte) bool {
 	for _, n := range st.Nodes {
 		if n.ID == st.Leader && n.ID != st.ID && n.Valkey != "" {
 			host, port := c.addressOf(&n, st.ID)
-			c.reject(spec, fmt.Sprintf("MOVED %d %s:%s", keySlot(args[c.keyUses[0].Index]), host, port))
+			c.reject(spec, fmt.Sprintf("MOVED %d %s:%s", hashslot.Of(args[c.keyUses[0].Index]), host, port))
 			return true
 		}
 	}
@@ -159,7 +128,7 @@ func cmdClusterSlots(c *conn, _ [][]byte) {
 	c.w.Array(1)
 	c.w.Array(2 + len(nodes))
 	c.w.Int(0)
-	c.w.Int(slotCount - 1)
+	c.w.Int(hashslot.Count - 1)
 	for _, n := range nodes {
 		port, _ := strconv.ParseInt(n.port, 10, 64)
 		c.w.Array(4)
@@ -181,7 +150,7 @@ func cmdClusterShards(c *conn, _ [][]byte) {
 	c.w.String("slots")
 	c.w.Array(2)
 	c.w.Int(0)
-	c.w.Int(slotCount - 1)
+	c.w.Int(hashslot.Count - 1)
 	c.w.String("nodes")
 	c.w.Array(len(nodes))
 	for _, n := range nodes {
@@ -210,7 +179,7 @@ func cmdClusterShards(c *conn, _ [][]byte) {
 func (c *conn) nodeLine(n *shardNode, leader string, term uint64) string {
 	flags, of, slots := "slave", leader, ""
 	if n.leader {
-		flags, of, slots = "master", "-", fmt.Sprintf(" 0-%d", slotCount-1)
+		flags, of, slots = "master", "-", fmt.Sprintf(" 0-%d", hashslot.Count-1)
 	}
 	if n.ID == c.s.backend.Status().ID {
 		flags = "myself," + flags
@@ -262,7 +231,7 @@ func cmdClusterInfo(c *conn, _ [][]byte) {
 	c.w.Verbatim(fmt.Sprintf("cluster_state:%s\r\ncluster_slots_assigned:%d\r\ncluster_slots_ok:%d\r\ncluster_slots_pfail:0\r\ncluster_slots_fail:0\r\n"+
 		"cluster_known_nodes:%d\r\ncluster_size:1\r\ncluster_current_epoch:%d\r\ncluster_my_epoch:%d\r\ncluster_stats_messages_sent:0\r\n"+
 		"cluster_stats_messages_received:0\r\ntotal_cluster_links_buffer_limit_exceeded:0\r\n",
-		state, slotCount, slotCount, len(st.Nodes), st.Term, st.Term))
+		state, hashslot.Count, hashslot.Count, len(st.Nodes), st.Term, st.Term))
 }
 
 func cmdClusterMyID(c *conn, _ [][]byte) {
@@ -272,16 +241,16 @@ func cmdClusterMyID(c *conn, _ [][]byte) {
 
 func cmdClusterMyShardID(c *conn, _ [][]byte) { c.w.String(hexID(c.s.backend.Status().ClusterID)) }
 
-func cmdClusterKeySlot(c *conn, a [][]byte) { c.w.Int(int64(keySlot(a[2]))) }
+func cmdClusterKeySlot(c *conn, a [][]byte) { c.w.Int(int64(hashslot.Of(a[2]))) }
 
 // slotKeys calls f for each key of a slot that the client's user may read, until f returns false.
 func (c *conn) slotKeys(slot int, f func(key string) bool) error {
-	return c.eachKey("*", func(key string) bool { return keySlot([]byte(key)) != slot || f(key) })
+	return c.eachKey("*", func(key string) bool { return hashslot.Of([]byte(key)) != slot || f(key) })
 }
 
 func (c *conn) slotArgument(b []byte) (int, bool) {
 	n, ok := resp.ParseInt(b)
-	if !ok || n < 0 || n >= slotCount {
+	if !ok || n < 0 || n >= hashslot.Count {
 		c.w.Error("ERR Invalid slot")
 		return 0, false
 	}

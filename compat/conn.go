@@ -15,7 +15,7 @@ import (
 	"tercet.dev/tercet/compat/command"
 	"tercet.dev/tercet/compat/internal/memory"
 	"tercet.dev/tercet/compat/internal/monitor"
-	"tercet.dev/tercet/compat/internal/proxy"
+	"tercet.dev/tercet/compat/internal/passthrough"
 	"tercet.dev/tercet/compat/internal/replies"
 	"tercet.dev/tercet/compat/internal/scripting"
 	"tercet.dev/tercet/compat/internal/streamcmd"
@@ -78,18 +78,8 @@ type conn struct {
 	// reply, in case the client deletes its own user.
 	changesUsers atomic.Bool
 
-	// up holds this client's connections to the upstream Valkey server. It is nil if there is no upstream.
-	up *proxy.Client
-	// upWrote is set once the client has sent the upstream a command that may write.
-	upWrote bool
-	// upMulti says whether the open transaction runs in Tercet or on the upstream server.
-	upMulti multiSide
-	// upQueue holds the commands of a transaction for the upstream server.
-	upQueue upstreamQueue
-	// upDirty is set if a command of a transaction for the upstream server was rejected.
-	upDirty bool
-	// upWaits is set while a blocking command, such as BLPOP, that was forwarded to the upstream server may still be waiting there.
-	upWaits bool
+	// upstream is nil if the server has none.
+	upstream *passthrough.Client
 
 	// mu guards the fields below.
 	mu sync.Mutex
@@ -276,9 +266,8 @@ func (c *conn) leave() {
 	c.dropQueued()
 	c.endTracking()
 	c.unwatch()
-	if c.up != nil {
-		c.dropUpstreamMulti()
-		c.up.Close(c.upWaits)
+	if c.upstream != nil {
+		c.upstream.Close()
 	}
 	c.r.Release()
 }

@@ -18,8 +18,11 @@ func (c *conn) dispatch(args [][]byte) {
 	s := c.s
 	s.counts.commands.Add(1)
 	proxied := s.opts.Upstream != nil && !c.sentinelOnly
-	if proxied && c.sharePlain(args) {
-		return
+	if proxied && c.authenticated && c.usersRev == s.usersRev.Load() {
+		if spec, shared := c.upstream.Share(c.upstreamRequest(args)); shared {
+			c.desc.lastCommand.Store(spec)
+			return
+		}
 	}
 	spec, badSub := command.Find(args)
 	c.desc.lastCommand.Store(spec)
@@ -27,7 +30,7 @@ func (c *conn) dispatch(args [][]byte) {
 		if rev := s.usersRev.Load(); rev != c.usersRev && !c.refreshUser(rev) {
 			return
 		}
-		if c.authenticated && c.passThrough(spec, args) {
+		if c.authenticated && c.upstream.Route(spec, c.upstreamRequest(args)) {
 			return
 		}
 	}

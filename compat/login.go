@@ -52,9 +52,8 @@ func cmdHello(c *conn, a [][]byte) {
 		c.desc.set(func(d *description) { d.name = string(name) })
 	}
 	if proto != 0 {
-		if c.up != nil && c.w.V3 != (proto == 3) {
-			c.dropUpstreamMulti()
-			c.up.Leave() // the client's upstream connections still use the old RESP version
+		if c.upstream != nil && c.w.V3 != (proto == 3) {
+			c.upstream.Leave() // the client's upstream connections still use the old RESP version
 		}
 		c.w.V3 = proto == 3
 		c.desc.set(func(d *description) { d.proto = proto })

@@ -20,9 +20,9 @@ import (
 	"tercet.dev/tercet/compat/internal/cmdstats"
 	"tercet.dev/tercet/compat/internal/memory"
 	"tercet.dev/tercet/compat/internal/monitor"
+	"tercet.dev/tercet/compat/internal/passthrough"
 	"tercet.dev/tercet/compat/internal/peers"
 	"tercet.dev/tercet/compat/internal/permit"
-	"tercet.dev/tercet/compat/internal/proxy"
 	"tercet.dev/tercet/compat/internal/pubsub"
 	"tercet.dev/tercet/compat/internal/replies"
 	"tercet.dev/tercet/compat/internal/scripting"
@@ -168,8 +168,7 @@ type Server struct {
 	zone     string // this node's zone, which never changes
 	counts   counts
 	logins   logins
-	upstream upstreamTable
-	proxy    *proxy.Pool // nil without an upstream
+	upstream *passthrough.Router // nil without an upstream
 	// sentinelBus has the channels of the Sentinel port.
 	sentinelBus *pubsub.Bus
 
@@ -235,7 +234,7 @@ func New(o Options) (*Server, error) {
 		OnClose: func(reason string) { s.metrics.closed.WithLabelValues(reason).Inc() },
 	}
 	if o.Upstream != nil {
-		s.proxy = s.newProxy()
+		s.upstream = &passthrough.Router{Pool: s.newProxy(), Keep: o.UpstreamKeep, KeyTable: o.Upstream.KeyTable}
 	}
 	return s, nil
 }
@@ -343,9 +342,11 @@ func (s *Server) accept(nc net.Conn, sentinelOnly bool) {
 		refuse("connections", errTooMany)
 		return
 	}
-	if s.proxy != nil {
-		c.up = s.proxy.NewClient(proxied{c.replies, c}, c.id)
-		c.replies.OnBacklog(c.up.StopSharing)
+	if s.upstream != nil {
+		c.upstream = s.upstream.NewClient(passthrough.Conn{
+			Replies: c.replies, Memory: c.memory, Local: localTransaction{c},
+			PassOn: c.passOn, Deny: c.deny, Tracked: c.tracking.tracked,
+		}, c.id)
 	}
 	s.mu.Lock()
 	if s.ctx.Err() != nil {

@@ -25,8 +25,8 @@ func (c *conn) submit(cmd []byte, format render.Func, staged *staging, room int)
 // forwarded commands to the upstream server.
 func (c *conn) passOn() {
 	c.sendRun()
-	if c.up != nil {
-		c.up.Flush()
+	if c.upstream != nil {
+		c.upstream.Flush()
 	}
 }
 

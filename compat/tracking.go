@@ -332,7 +332,7 @@ func cmdClientTracking(c *conn, a [][]byte) {
 	case t.bcast && len(old.prefixes)+len(t.prefixes) > prefixesMax:
 		c.w.Error("ERR a client may track at most " + itoa(prefixesMax) + " prefixes")
 	default:
-		if text := cmp.Or(overlap(old.prefixes, t.prefixes), c.refuseTracking(&t)); text != "" {
+		if text := cmp.Or(overlap(old.prefixes, t.prefixes), c.s.upstream.RefuseTracking(t.bcast, t.prefixes, t.redirect != 0)); text != "" {
 			c.w.Error(text)
 			return
 		}
@@ -437,13 +437,4 @@ func (t *tracking) tracked() bool {
 		tracked, t.cachingSet = t.caching, false
 	}
 	return tracked
-}
-
-// invalidateNames appends to w an invalidation for keys that were read from the upstream.
-func (c *conn) invalidateNames(w *resp.Buffer, names []string) {
-	if c.w.V3 && len(names) > 0 {
-		w.Push(2)
-		w.String("invalidate")
-		render.Strings(w, names)
-	}
 }

@@ -3,10 +3,9 @@ package compat
 import (
 	"context"
 	"net"
-	"sync"
-	"sync/atomic"
 	"time"
 
+	"tercet.dev/tercet/compat/internal/passthrough"
 	"tercet.dev/tercet/compat/internal/proxy"
 )
 
@@ -27,78 +26,17 @@ type Upstream interface {
 	String() string
 }
 
-// UpstreamCommand is the upstream's description of a command: its arity (including the name; -n means at least n), its keys, and its
-// routing in cluster mode.
-type UpstreamCommand struct {
-	Arity int
-	Keys  []UpstreamKeys
-	// NoMulti commands are not allowed in MULTI, and ReadOnly ones change nothing. Writes is set for commands that may write, including
-	// scripts.
-	NoMulti, ReadOnly, Writes bool
-	// Sessionless is set for commands that neither use nor change connection state and never block, so they can use a shared connection.
-	Sessionless bool
-	// Waits is set for commands that may block until another client acts.
-	Waits bool
-	// Everywhere is set for keyless commands that go to all shards. Fold is the response_policy for merging their replies.
-	Everywhere bool
-	Fold       string
-}
+// UpstreamCommand is the upstream's description of a command: its arity, its keys, and its routing in
+// cluster mode.
+type UpstreamCommand = passthrough.UpstreamCommand
 
 // UpstreamKeys is one key specification of a command: where the keys are and how they are accessed.
-type UpstreamKeys struct {
-	// First is the index of the first key. If Keyword (in lower case) is set, the first key follows that keyword, and First is where the
-	// search for it starts; a negative First searches backwards from the end.
-	First   int
-	Keyword string
-	// Last is the index of the last key relative to the first, or to the end if negative. Step is the distance between keys.
-	Last, Step int
-	// Counted is set if an argument gives the number of keys, as in EVAL. That argument is at First+Count, and the keys start at
-	// First+Skip.
-	Counted     bool
-	Count, Skip int
-	Read, Write bool
-}
+type UpstreamKeys = passthrough.UpstreamKeys
 
 // UpstreamShard is a primary of a cluster and its slot ranges, both ends included.
 type UpstreamShard struct {
 	Addr  string
 	Slots [][2]int
-}
-
-// upstreamTable caches the upstream's COMMAND table, which is fetched once.
-type upstreamTable struct {
-	known  atomic.Pointer[map[string]UpstreamCommand] // the upstream's commands by name; atomic because every client command reads it
-	plain  atomic.Pointer[map[string]*plainCommand]   // the commands that may take the fast path over a shared connection
-	mu     sync.Mutex
-	failed error
-	at     time.Time
-}
-
-// upstreamCommands returns the upstream's COMMAND table. Once it has succeeded, commands can be forwarded.
-func (s *Server) upstreamCommands() (map[string]UpstreamCommand, error) {
-	t := &s.upstream
-	if table := t.known.Load(); table != nil {
-		return *table, nil
-	}
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	if table := t.known.Load(); table != nil {
-		return *table, nil
-	}
-	if t.failed != nil && time.Since(t.at) < proxy.RetryAfter {
-		return nil, t.failed
-	}
-	ctx, cancel := context.WithTimeout(context.Background(), proxy.DialTimeout)
-	defer cancel()
-	table, err := s.opts.Upstream.KeyTable(ctx)
-	if err == nil {
-		err = s.proxy.LoadShards(ctx)
-	}
-	if t.failed, t.at = err, time.Now(); err == nil {
-		t.known.Store(&table)
-		t.plain.Store(plainCommands(table))
-	}
-	return table, err
 }
 
 func (s *Server) newProxy() *proxy.Pool {
@@ -118,4 +56,34 @@ func (s *Server) newProxy() *proxy.Pool {
 			return out, err
 		},
 	}}
+}
+
+func (c *conn) upstreamRequest(args [][]byte) passthrough.Request {
+	return passthrough.Request{Args: args, Raw: c.r.Raw(), User: c.user, Tracking: c.tracking.on && !c.tracking.bcast}
+}
+
+// localTransaction implements passthrough.Transaction.
+type localTransaction struct{ c *conn }
+
+func (t localTransaction) Open() bool     { return t.c.multi != nil }
+func (t localTransaction) Watching() bool { return len(t.c.watches) > 0 }
+func (t localTransaction) Fail()          { t.c.failTransaction() }
+func (t localTransaction) End()           { t.c.endTransaction() }
+
+func (t localTransaction) Begin() {
+	if !t.Open() {
+		t.c.multi = &transaction{}
+	}
+}
+
+func (t localTransaction) Take() (commands [][][]byte, failed bool) {
+	if !t.Open() {
+		return nil, false
+	}
+	for _, q := range t.c.multi.commands {
+		commands = append(commands, q.args)
+	}
+	t.c.dropQueued()
+	failed, t.c.multi = t.c.multi.dirty, nil
+	return commands, failed
 }

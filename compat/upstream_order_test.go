@@ -11,6 +11,7 @@ import (
 	"testing"
 	"time"
 
+	"tercet.dev/tercet/compat/internal/hashslot"
 	"tercet.dev/tercet/internal/testenv"
 )
 
@@ -62,7 +63,7 @@ func (u *twoShards) KeyTable(context.Context) (map[string]UpstreamCommand, error
 func (u *twoShards) Shards(context.Context, []string) ([]UpstreamShard, error) {
 	u.mu.Lock()
 	defer u.mu.Unlock()
-	return []UpstreamShard{{Addr: u.owner, Slots: [][2]int{{0, slotCount - 1}}}}, nil
+	return []UpstreamShard{{Addr: u.owner, Slots: [][2]int{{0, hashslot.Count - 1}}}}, nil
 }
 
 func (u *twoShards) String() string { return "two shards" }
@@ -89,7 +90,7 @@ func TestPassThroughOrder(t *testing.T) {
 	one.send("SET", "k", "first")
 	first := arrives("a:1", "first")
 	two.send("SET", "k", "other")
-	moved := fmt.Sprintf("-MOVED %d b:2", keySlot([]byte("k")))
+	moved := fmt.Sprintf("-MOVED %d b:2", hashslot.Of([]byte("k")))
 	up.mu.Lock()
 	up.owner = "b:2"
 	up.mu.Unlock()

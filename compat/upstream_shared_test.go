@@ -102,7 +102,7 @@ func TestRefusedLogin(t *testing.T) {
 	c := dial(t, addr)
 	c.want("SET k v", "+OK")
 	testenv.Until(t, "the shared connection to know", func() error {
-		for _, r := range s.proxy.Relays() {
+		for _, r := range s.upstream.Pool.Relays() {
 			if r.Conn != nil && r.NextLogin <= proxy.LoginRetry {
 				return nil
 			}
@@ -117,7 +117,7 @@ func awaitShared(t *testing.T, s *Server, n int) {
 	t.Helper()
 	testenv.Until(t, "the commands on their way", func() error {
 		have := 0
-		for _, r := range s.proxy.Relays() {
+		for _, r := range s.upstream.Pool.Relays() {
 			have += r.Waiting
 		}
 		if have != n {
@@ -173,7 +173,7 @@ func TestSharedLoss(t *testing.T) {
 	}
 	// A server that does not lead any more is left: its name leads to another one.
 	n := clients[0].number(t, s) % proxy.RelayCount
-	old := s.proxy.Relays()[n].Conn
+	old := s.upstream.Pool.Relays()[n].Conn
 	clients[0].send("SET", "k", "refused")
 	(<-up.asked).answer <- "-READONLY You can't write against a read only replica."
 	if got := clients[0].reply(); !strings.HasPrefix(got, "-READONLY") {
@@ -184,7 +184,7 @@ func TestSharedLoss(t *testing.T) {
 	if got := clients[0].reply(); got != "+OK" {
 		t.Errorf("after the replica: %s", got)
 	}
-	if s.proxy.Relays()[n].Conn == old {
+	if s.upstream.Pool.Relays()[n].Conn == old {
 		t.Error("the connection to the replica is still used")
 	}
 }

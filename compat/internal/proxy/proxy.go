@@ -1,6 +1,6 @@
 // Package proxy carries commands to a real Valkey server, the upstream, and puts the replies into the client's reply queue.
 //
-// It owns the connections: a client's own sessions, the connections that clients share, and the shards of a cluster. Package compat
+// It owns the connections: a client's own sessions, the connections that clients share, and the shards of a cluster. Package passthrough
 // decides which commands come here.
 package proxy
 

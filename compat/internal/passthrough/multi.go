@@ -1,6 +1,7 @@
-package compat
+package passthrough
 
 import (
+	"tercet.dev/tercet/compat/command"
 	"tercet.dev/tercet/compat/internal/argv"
 	"tercet.dev/tercet/compat/internal/proxy"
 	"tercet.dev/tercet/compat/resp"
@@ -8,10 +9,10 @@ import (
 
 // inTransaction handles a command, such as ECHO, that does not decide whether a transaction runs in Tercet or on the upstream. It returns
 // true if a transaction that runs on the upstream has taken the command.
-func (c *conn) inTransaction(name string, args [][]byte) bool {
-	switch c.upMulti {
+func (c *Client) inTransaction(name string, args [][]byte) bool {
+	switch c.multi {
 	case multiUpstream:
-		table, _ := c.s.upstreamCommands()
+		table, _ := c.router.upstreamCommands()
 		known, ok := lookUp(table, name, args)
 		c.keyUses = c.keyUses[:0]
 		if text := c.upstreamPermission(nil, name, args); text != "" {
@@ -21,35 +22,29 @@ func (c *conn) inTransaction(name string, args [][]byte) bool {
 		c.queueUpstream(args, known, ok, -1)
 		return true
 	case multiOpen:
-		if c.multi == nil {
-			c.multi = &transaction{} // queue here until a command decides between Tercet and the upstream
-		}
+		c.conn.Local.Begin()
 	}
 	return false
 }
 
 // decideMulti fixes whether the open transaction runs in Tercet or on the upstream, and moves its queued commands there.
-func (c *conn) decideMulti(side multiSide) {
-	c.upMulti = side
-	early := c.multi
-	if early == nil {
-		early = &transaction{}
-	}
+func (c *Client) decideMulti(side multiSide) {
+	c.multi = side
 	if side == multiLog {
-		early.dirty = early.dirty || c.upDirty
-		c.multi = early
+		if c.conn.Local.Begin(); c.dirty {
+			c.conn.Local.Fail()
+		}
 		return
 	}
-	commands := early.commands
-	c.dropQueued()
-	c.multi, c.upDirty = nil, c.upDirty || early.dirty
-	table, _ := c.s.upstreamCommands()
+	commands, failed := c.conn.Local.Take()
+	c.dirty = c.dirty || failed
+	table, _ := c.router.upstreamCommands()
 	uses := c.keyUses // save the current command's keys, which processing the queued commands overwrites
 	c.keyUses = nil
-	for _, q := range commands {
-		known, ok := lookUp(table, lower(q.args[0]), q.args)
-		if c.addUpstream(q.args, known, ok, -1) != "" {
-			c.upDirty = true
+	for _, args := range commands {
+		known, ok := lookUp(table, command.Lower(args[0]), args)
+		if c.addUpstream(args, known, ok, -1) != "" {
+			c.dirty = true
 		}
 	}
 	c.keyUses = uses
@@ -66,42 +61,42 @@ const (
 )
 
 // refuseInMulti replies with an error and makes any open transaction fail.
-func (c *conn) refuseInMulti(text string) {
-	if c.upMulti != multiNone {
-		c.upDirty = true
+func (c *Client) refuseInMulti(text string) {
+	if c.multi != multiNone {
+		c.dirty = true
 	}
-	c.failTransaction()
-	c.replies.Fail(text)
+	c.conn.Local.Fail()
+	c.conn.Replies.Fail(text)
 }
 
-func (c *conn) queueUpstream(args [][]byte, known UpstreamCommand, isKnown bool, slot int) {
+func (c *Client) queueUpstream(args [][]byte, known UpstreamCommand, isKnown bool, slot int) {
 	if refusal := c.addUpstream(args, known, isKnown, slot); refusal != "" {
 		c.refuseInMulti(refusal)
 		return
 	}
 	c.w.Simple("QUEUED")
-	c.replies.Emit()
+	c.conn.Replies.Emit()
 }
 
 // addUpstream buffers a command of an upstream transaction, or returns an error text. The transaction is sent whole at EXEC: only then is
 // its shard known, and it can then be redirected as a unit.
-func (c *conn) addUpstream(args [][]byte, known UpstreamCommand, isKnown bool, slot int) (refusal string) {
-	t := &c.upQueue
+func (c *Client) addUpstream(args [][]byte, known UpstreamCommand, isKnown bool, slot int) (refusal string) {
+	t := &c.queue
 	switch {
 	case isKnown && (known.Arity > 0 && len(args) != known.Arity || len(args) < -known.Arity):
-		return "ERR wrong number of arguments for '" + lower(args[0]) + "' command"
+		return "ERR wrong number of arguments for '" + command.Lower(args[0]) + "' command"
 	case isKnown && known.NoMulti:
 		return "ERR Command not allowed inside a transaction"
-	case slot >= 0 && t.Slot() >= 0 && slot != t.Slot() && c.s.proxy.Clustered():
+	case slot >= 0 && t.Slot() >= 0 && slot != t.Slot() && c.router.Pool.Clustered():
 		return "CROSSSLOT Keys in request don't hash to the same slot"
 	}
 	size := argv.QueuedSize(args)
-	if !c.s.memory.Take(size) {
+	if !c.router.Pool.Budget(size) {
 		return "ERR no memory for a transaction of this size"
 	}
 	t.taken += size
 	t.Add(args, slot)
-	if c.tracking.on && known.ReadOnly {
+	if c.request.Tracking && known.ReadOnly {
 		for _, u := range c.keyUses {
 			t.reads = append(t.reads, string(args[u.Index]))
 		}
@@ -115,53 +110,53 @@ type upstreamQueue struct {
 	reads []string // the keys that were read under CLIENT TRACKING
 }
 
-func (c *conn) dropUpstreamMulti() {
-	c.s.memory.Take(-c.upQueue.taken)
-	c.upQueue = upstreamQueue{}
-	c.upMulti, c.upDirty = multiNone, false
+func (c *Client) dropUpstreamMulti() {
+	c.router.Pool.Budget(-c.queue.taken)
+	c.queue = upstreamQueue{}
+	c.multi, c.dirty = multiNone, false
 }
 
 // endUpstreamMulti handles EXEC and DISCARD of a transaction that runs on the upstream, or whose location is still undecided.
-func (c *conn) endUpstreamMulti(name string) bool {
+func (c *Client) endUpstreamMulti(name string) bool {
 	switch {
-	case c.upMulti != multiOpen || c.multi == nil:
+	case c.multi != multiOpen || !c.conn.Local.Open():
 	// No queued command decided where the transaction runs, so run it on the upstream, where the client's WATCH is.
 	case c.up.Watching():
 		c.decideMulti(multiUpstream)
 	default:
 		c.decideMulti(multiLog)
 	}
-	if c.upMulti == multiNone || c.upMulti == multiLog {
-		c.upMulti, c.upDirty = multiNone, false
+	if c.multi == multiNone || c.multi == multiLog {
+		c.multi, c.dirty = multiNone, false
 		return false
 	}
 	defer c.dropUpstreamMulti()
-	c.endTransaction() // also unwatches the keys in Tercet
+	c.conn.Local.End() // also unwatches the keys in Tercet
 	switch {
 	case name == "discard":
 		c.up.Unwatch()
 		c.w.OK()
-	case c.upDirty:
+	case c.dirty:
 		c.up.Unwatch()
 		c.w.Error("EXECABORT Transaction discarded because of previous errors.")
-	case c.upMulti == multiOpen && !c.up.Watching():
+	case c.multi == multiOpen && !c.up.Watching():
 		c.w.Array(0)
 	default:
 		c.execUpstream()
 		return true
 	}
-	c.replies.Emit()
+	c.conn.Replies.Emit()
 	return true
 }
 
-func (c *conn) execUpstream() {
-	if _, err := c.s.upstreamCommands(); err != nil {
+func (c *Client) execUpstream() {
+	if _, err := c.router.upstreamCommands(); err != nil {
 		c.up.Unreachable(err)
 		return
 	}
 	after := resp.Buffer{V3: true}
-	if c.tracking.tracked() {
-		c.invalidateNames(&after, c.upQueue.reads)
+	if c.conn.Tracked() {
+		c.invalidateNames(&after, c.queue.reads)
 	}
-	c.up.Exec(&c.upQueue.Transaction, after.B)
+	c.up.Exec(&c.queue.Transaction, after.B)
 }
