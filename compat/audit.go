@@ -11,6 +11,7 @@ import (
 	"tercet.dev/tercet/compat/internal/argv"
 	"tercet.dev/tercet/compat/internal/operation"
 	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/internal/errs"
 )
 
 // auditEvery is the minimum interval between rate-limited audit lines for one user, command and key. auditKeysMax limits how many such
@@ -62,6 +63,9 @@ func (c *conn) audit(spec *command.Spec, args [][]byte, cmd engine.Command) {
 		}
 		args = args[:1] // never log an entry's fields
 	case "set":
+		if !c.mayBeStream(args[0]) {
+			return
+		}
 		args = args[:1]
 	case "copy":
 		if !slices.ContainsFunc(args[2:], func(a []byte) bool { return is(a, "replace") }) {
@@ -105,6 +109,13 @@ func (c *conn) logAudit(name, on string) {
 		on += " in database " + itoa(int64(c.db))
 	}
 	c.s.log.Info("audit", "who", strconv.Quote(c.user.Name), "did", strings.ToUpper(strings.ReplaceAll(name, "|", " ")), "on", on, "client", c.nc.RemoteAddr().String())
+}
+
+// mayBeStream is false for a key that is no topic. Topics are in memory, so unlike namesStream it
+// does not read the store.
+func (c *conn) mayBeStream(key []byte) bool {
+	_, err := c.s.backend.StaleQuery(engine.Query{Kind: engine.QueryTopic, Topic: c.qualify(key)})
+	return errs.CodeOf(err) != errs.TopicNotFound
 }
 
 // namesStream reports whether any of the keys is a stream in this node's local state, or the look-up fails.
