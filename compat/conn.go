@@ -270,4 +270,5 @@ func (c *conn) leave() {
 		c.upstream.Close()
 	}
 	c.r.Release()
+	c.readRun.release()
 }

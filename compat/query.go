@@ -4,6 +4,7 @@ import (
 	"context"
 	"math"
 	"net"
+	"time"
 
 	"tercet.dev/tercet/compat/internal/memory"
 	"tercet.dev/tercet/compat/internal/operation"
@@ -23,12 +24,33 @@ type readRun struct {
 	check readcheck.Shared
 	// open is set if the next command can continue the run.
 	open bool
+	// ctx carries check and the timeout, and is reused until renewAt.
+	ctx     context.Context
+	cancel  context.CancelFunc
+	renewAt time.Time
 }
 
-// add makes the current command part of the run, and returns the run's quorum check.
-func (r *readRun) add() *readcheck.Shared {
+// context returns the context for a read of the run. Reads share one for a hundredth of the timeout,
+// which spares each a timer.
+func (r *readRun) context(timeout time.Duration) context.Context {
+	if now := time.Now(); !now.Before(r.renewAt) {
+		r.release()
+		r.renewAt = now.Add(timeout / 100)
+		r.ctx, r.cancel = context.WithDeadline(readcheck.With(context.Background(), &r.check), now.Add(timeout))
+	}
+	return r.ctx
+}
+
+func (r *readRun) release() {
+	if r.cancel != nil {
+		r.cancel()
+	}
+}
+
+// add makes the current command part of the run, and returns the run.
+func (r *readRun) add() *readRun {
 	r.open = true
-	return &r.check
+	return r
 }
 
 // nextCommand is called before each command. It starts a new run unless the previous command was added to this one.
@@ -57,8 +79,8 @@ func (c *conn) readsStale() bool {
 // reads.
 func (c *conn) read(q *engine.Query) (engine.Answer, error) { return c.readWith(q, nil) }
 
-// readWith is read with a quorum check that it shares with other reads, or nil.
-func (c *conn) readWith(q *engine.Query, check *readcheck.Shared) (engine.Answer, error) {
+// readWith is read as part of a run, or with nil alone.
+func (c *conn) readWith(q *engine.Query, run *readRun) (engine.Answer, error) {
 	stale := c.readsStale()
 	if (!stale || c.answering) && !c.settle() {
 		return engine.Answer{}, net.ErrClosed
@@ -67,9 +89,10 @@ func (c *conn) readWith(q *engine.Query, check *readcheck.Shared) (engine.Answer
 		return pager{c.memory, c.replies.Held(), c.s.backend.StaleQuery}.read(q)
 	}
 	return pager{c.memory, c.replies.Held(), func(q engine.Query) (engine.Answer, error) {
-		ctx, cancel := c.requestContext()
-		defer cancel()
-		return c.s.backend.Query(readcheck.With(ctx, check), q)
+		if run == nil {
+			return c.query(q)
+		}
+		return c.s.backend.Query(run.context(c.s.limits.RequestTimeout), q)
 	}}.read(q)
 }
 
