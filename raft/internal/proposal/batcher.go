@@ -559,13 +559,13 @@ func (c *batcher) partLocked(ops []*command.Op) []*command.Op {
 }
 
 // guarded returns the form in which a command is logged.
-func (c *batcher) guarded(cmd []byte) []byte {
+func (c *batcher) guarded(o *command.Op) []byte {
 	if c.env.guard != nil {
-		if withAck := c.env.guard.WithAck(cmd); withAck != nil {
-			return withAck
+		if cmd := withAck(c.env.guard, &o.Request); cmd != nil {
+			return cmd
 		}
 	}
-	return cmd
+	return o.Bytes
 }
 
 // build encodes a log entry and registers it as in flight. It returns nil if no command is left to propose.
@@ -663,7 +663,7 @@ func (c *batcher) build(ops, woken []*command.Op) *Batch {
 	var eb engine.EntryBuilder
 	eb.Reset(c.env.level(), c.env.stamp(), size)
 	for _, o := range kept {
-		eb.Add(o.Session, o.Number, *lowest(o), c.guarded(o.Bytes))
+		eb.Add(o.Session, o.Number, *lowest(o), c.guarded(o))
 	}
 	b := &Batch{entry: eb.Bytes(), ops: kept, part: part, since: time.Now()}
 	c.mu.Lock()

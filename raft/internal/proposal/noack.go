@@ -1,12 +1,14 @@
 package proposal
 
 import (
+	"bytes"
 	"cmp"
 	"slices"
 	"time"
 
 	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/internal/errs"
+	"tercet.dev/tercet/internal/integrity"
 	"tercet.dev/tercet/raft/internal/proposal/command"
 )
 
@@ -18,6 +20,28 @@ const (
 	settleTimeout = 5 * time.Second
 )
 
+// readGroupPrefix is the kind and version with which each XREADGROUP begins.
+var readGroupPrefix = (&engine.StreamReadGroup{}).AppendTo(nil)[:2]
+
+// withAck is integrity.ReadGuard.WithAck, also for the reads in a MULTI.
+func withAck(guard integrity.ReadGuard, q *command.Request) []byte {
+	if !q.Is(command.Multi) || !bytes.Contains(q.Bytes, readGroupPrefix) {
+		return guard.WithAck(q.Bytes)
+	}
+	c, _ := engine.DecodeCommand(q.Bytes)
+	multi, ok := c.(*engine.Exec)
+	changed := false
+	for i := 0; ok && i < len(multi.Ops); i++ {
+		if read, ok := multi.Ops[i].Command.(*engine.StreamReadGroup); ok && guard.WithAck(read.AppendTo(nil)) != nil {
+			read.NoAck, changed = false, true
+		}
+	}
+	if !changed {
+		return nil
+	}
+	return multi.AppendTo(nil)
+}
+
 // settleNoAck completes the XREADGROUP NOACK in a command, if there is one. loadErr is the error of
 // loading its result, and the returned error replaces it.
 //
@@ -25,7 +49,7 @@ const (
 // that drops acknowledged entries they would be gone by now. Such a read is therefore logged without
 // NOACK, and acknowledged here.
 func (l *Leader) settleNoAck(q *command.Request, r *engine.StreamResult, loadErr error) error {
-	pending := l.batcher.env.guard.WithAck(q.Bytes) != nil
+	pending := withAck(l.batcher.env.guard, q) != nil
 	if loadErr == nil && !pending && len(r.InParts()) == 0 {
 		return nil
 	}
@@ -42,8 +66,12 @@ func (l *Leader) settleNoAck(q *command.Request, r *engine.StreamResult, loadErr
 					loadErr = l.loadWhole(r)
 				}
 				for _, s := range r.Exec[i].Result.Stream.Reads {
-					if loadErr != nil && readsNew(read, s.Key) {
+					switch {
+					case !readsNew(read, s.Key):
+					case loadErr != nil:
 						l.takeBackEntries(s.Key, read.Group, s.Entries)
+					case pending:
+						l.acknowledgeEntries(s.Key, read.Group, s.Entries)
 					}
 				}
 			}
@@ -86,9 +114,8 @@ func (l *Leader) sendReadable(c *engine.StreamReadGroup, r *engine.StreamResult,
 		}
 		s.Entries = sent
 		l.takeBackEntries(s.Key, c.Group, back)
-		unclaimed := slices.DeleteFunc(slices.Clone(sent), func(e engine.StreamEntry) bool { return e.Claimed })
-		if pending && len(unclaimed) > 0 {
-			l.await(&engine.StreamAck{Key: s.Key, Group: c.Group, IDs: idsOf(unclaimed)})
+		if pending {
+			l.acknowledgeEntries(s.Key, c.Group, sent)
 		}
 	}
 	r.Reads = slices.DeleteFunc(r.Reads, func(s engine.StreamRead) bool { return len(s.Entries) == 0 && readsNew(c, s.Key) })
@@ -123,6 +150,14 @@ func (l *Leader) loadWhole(r *engine.StreamResult) error {
 func (l *Leader) takeBackEntries(key, group string, entries []engine.StreamEntry) {
 	if len(entries) > 0 {
 		l.await(&engine.StreamNack{Key: key, Group: group, IDs: idsOf(entries), Mode: engine.NackSilent, RetryCount: -1, Force: true})
+	}
+}
+
+// acknowledgeEntries acknowledges the entries that NOACK would not have left pending.
+func (l *Leader) acknowledgeEntries(key, group string, entries []engine.StreamEntry) {
+	entries = slices.DeleteFunc(slices.Clone(entries), func(e engine.StreamEntry) bool { return e.Claimed })
+	if len(entries) > 0 {
+		l.await(&engine.StreamAck{Key: key, Group: group, IDs: idsOf(entries)})
 	}
 }
 
