@@ -142,7 +142,7 @@ func (c rebuildPeers) Survey(ctx context.Context) ([]rebuild.Peer, error) {
 		peers, addrs = append(peers, p), slices.AppendSeq(addrs, maps.Values(a.Members))
 	}
 	if len(asked) == 1 {
-		return nil, errors.New("this node knows of no other member")
+		return nil, rebuild.ErrAlone
 	}
 	if !n.repairing {
 		return peers, nil

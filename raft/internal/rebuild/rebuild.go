@@ -52,7 +52,7 @@ type Peer struct {
 
 // Cluster is how a node that does not run Raft reaches the others.
 type Cluster interface {
-	// Survey returns the members that respond. It returns an error if the node knows of no other member.
+	// Survey returns the members that respond. It returns ErrAlone if the node knows of none.
 	Survey(ctx context.Context) ([]Peer, error)
 	// Call sends a request with the subject Subject.
 	Call(ctx context.Context, to Peer, body []byte) ([]byte, error)
@@ -94,6 +94,12 @@ type waitError struct{ error }
 
 func (waitError) Is(target error) bool { return target == repairlog.ErrWaiting }
 
+// ErrAlone is the error of a Survey by a node that has nobody to ask.
+var ErrAlone = errors.New("this node knows of no other member")
+
+// errNoQuorum delays the repair of a log.
+var errNoQuorum = errors.New("the other members have no quorum without this node")
+
 // errDiverged ends a repair that would replace committed entries that another member lacks.
 var errDiverged = errors.New("this node has diverged")
 
@@ -123,8 +129,15 @@ func Run(ctx context.Context, o Options, p *Plan) error {
 		what = "write-ahead log"
 	}
 	remedy := "start this node again to retry; or " + datadir.ReplaceRemedy(o.Dir.Identity.Name)
-	if errors.Is(err, errDiverged) {
+	switch {
+	case errors.Is(err, errDiverged):
 		remedy = datadir.DivergedRemedy
+	case errors.Is(err, ErrAlone):
+		remedy = "in a cluster of one, keep this directory and restore a backup into another with: tercet backup restore; " +
+			"otherwise give this node --peers or --join; or " + datadir.ReplaceRemedy(o.Dir.Identity.Name)
+	case errors.Is(err, errNoQuorum):
+		remedy = "start the other nodes, and this one again; if only one node has an intact log, stop all nodes, " +
+			"keep their directories, and run on that one: tercet cluster recover --data DIR"
 	}
 	return &datadir.StartError{Kind: datadir.ErrDamaged, Cause: err, Message: fmt.Sprintf("the %s is damaged (%s) and was not repaired", what, p.Detail),
 		Remedy: remedy}
@@ -372,6 +385,6 @@ func quorumWithout(self engine.NodeID, peers []Peer) (Peer, error) {
 	for i, p := range peers {
 		running = append(running[:i], datadir.NameOf(p.ID))
 	}
-	return Peer{}, fmt.Errorf("the other members have no quorum without this node, so it may hold the only other copy of acknowledged data (running: %s)",
-		strings.Join(running, ", "))
+	return Peer{}, fmt.Errorf("%w, so it may hold the only other copy of acknowledged data (running: %s)",
+		errNoQuorum, strings.Join(running, ", "))
 }
