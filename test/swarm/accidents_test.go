@@ -18,7 +18,7 @@ import (
 	"tercet.dev/tercet/test/harness"
 )
 
-// stop ends a node. Gently, it first gets time to write a checkpoint.
+// stop ends a node. Gently, it first gets time to drain.
 func (w *world) stop(n *node, gently bool) {
 	w.disturbed.Store(true)
 	if gently && n.Alive() {
@@ -147,6 +147,9 @@ func (w *world) damage(x args) {
 			kind = cmp.Or(x["second"], kind)
 		}
 		file := n.file(args{"file": kind, "at": x["at"]})
+		if info, err := os.Stat(file); err == nil && all && info.Sys().(*syscall.Stat_t).Nlink > 1 {
+			return // the pack is also a segment of the log
+		}
 		if data, _ := os.ReadFile(file); len(data) > 0 {
 			at := len(bytes.TrimRight(data, "\x00")) * (x.int("at") % 100) / 100
 			data[at] ^= 1
