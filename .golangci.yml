@@ -127,7 +127,7 @@ linters:
         kv:
           files: ["**/internal/kv/**"]
           allow: [$gostd, github.com/RaduBerinde/btreemap, github.com/cespare/xxhash/v2, tercet.dev/tercet/internal/codec, tercet.dev/tercet/internal/errs, tercet.dev/tercet/internal/glob,
-            tercet.dev/tercet/internal/feature, tercet.dev/tercet/internal/kv, tercet.dev/tercet/internal/limits, tercet.dev/tercet/internal/testenv]
+            tercet.dev/tercet/internal/feature, tercet.dev/tercet/internal/kv, tercet.dev/tercet/internal/limits, tercet.dev/tercet/internal/redistest, tercet.dev/tercet/internal/resptest, tercet.dev/tercet/internal/testenv]
         script:
           files: ["**/internal/script/**", "!$test"]
           allow: [$gostd, github.com/vmihailenco/msgpack/v5, github.com/yuin/gopher-lua, tercet.dev/tercet/internal/kv, tercet.dev/tercet/internal/limits]
@@ -147,7 +147,7 @@ linters:
             tercet.dev/tercet/internal/repairlog, tercet.dev/tercet/raft/internal/datadir, tercet.dev/tercet/wal/disk]
         raft-proposal:
           files: ["**/raft/internal/proposal/**", "!$test"]
-          allow: [$gostd, tercet.dev/tercet/engine, tercet.dev/tercet/internal, tercet.dev/tercet/raft/internal/clock, tercet.dev/tercet/raft/internal/tasks, tercet.dev/tercet/raft/peer]
+          allow: [$gostd, tercet.dev/tercet/engine, tercet.dev/tercet/internal, tercet.dev/tercet/raft/internal/clock, tercet.dev/tercet/raft/internal/proposal, tercet.dev/tercet/raft/internal/tasks, tercet.dev/tercet/raft/peer]
         raft-replica:
           files: ["**/raft/internal/replica/**"]
           deny:
@@ -168,7 +168,7 @@ linters:
         # A program that only publishes and consumes links nothing of the server.
         go-client:
           files: ["**/server/client/**", "**/internal/app/client/**", "!$test"]
-          allow: [$gostd, tercet.dev/tercet/internal/app/client, tercet.dev/tercet/internal/errs, tercet.dev/tercet/internal/limits, tercet.dev/tercet/internal/settings, tercet.dev/tercet/server/wire]
+          allow: [$gostd, tercet.dev/tercet/internal/app/client, tercet.dev/tercet/internal/cellhttp, tercet.dev/tercet/internal/errs, tercet.dev/tercet/internal/limits, tercet.dev/tercet/internal/settings, tercet.dev/tercet/server/wire]
         cli:
           files: ["**/cmd/tercet/internal/cli/**"]
           deny:
