@@ -256,7 +256,7 @@ func TestStateOutsideAStream(t *testing.T) {
 	from.run("XADD s 1-1 f v", "XADD s 2-1 f v", "XADD s 3-1 f v", "XGROUP CREATE s g $", "XCLAIM s g ann 0 1-1 2-1 3-1 FORCE", "XDEL s 1-1",
 		"XNACK s g FAIL IDS 1 2-1", "XADD s IDMP producer 1 DELAY 600 * f v")
 	var warnings []string
-	expect(t, copyKeys(t, from, to, Options{Warn: func(text string) { warnings = append(warnings, text) }}), "copied 1, deleted 0, keys 1, missing 0, different 0, extra 0")
+	expect(t, copyKeys(t, from, to, Options{Partial: true, Warn: func(text string) { warnings = append(warnings, text) }}), "copied 1, deleted 0, keys 1, missing 0, different 0, extra 0")
 	if len(warnings) != 2 {
 		t.Errorf("want warnings of the deleted entry and of the delayed message: %q", warnings)
 	}
