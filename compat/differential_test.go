@@ -20,7 +20,7 @@ import (
 )
 
 // The differential test: the same random commands for Tercet and for a redis-server 7.0 or later, and the same replies byte for
-// byte, but for what depends on the clock and for the differences listed in docs/valkey.md, each of which stands as a
+// byte, but for what depends on the clock and for the differences listed in docs/valkey-differences.md, each of which stands as a
 // mask or a rule below. Those that are 7.0's alone are passed over with it alone (peer.old). A sequence that differs is shrunk before it is shown.
 
 // redisServer runs a redis-server until the test ends and returns its address.
@@ -710,7 +710,7 @@ func removes(s step) bool {
 }
 
 // excuseRemoved lets pass that a read gives an entry without its fields: when a command that follows in the pipeline removes
-// the entry before the reply is made, the fields are gone (docs/valkey.md).
+// the entry before the reply is made, the fields are gone (docs/valkey-differences.md).
 func excuseRemoved(s step, us, them *value) {
 	switch strings.ToUpper(s[0]) {
 	case "XREADGROUP", "XCLAIM", "XAUTOCLAIM", "EXEC":

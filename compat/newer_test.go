@@ -347,7 +347,7 @@ func (g *generator) newerCommand() step {
 	}
 }
 
-// excuseNewer lets pass what docs/valkey.md lists as differences from newer servers.
+// excuseNewer lets pass what docs/valkey-differences.md lists as differences from newer servers.
 func excuseNewer(s step, us, them *value) {
 	switch name := strings.ToUpper(s[0]); {
 	case name == "XNACK" && strings.Contains(us.text, "Unrecognized") && strings.Contains(them.text, "Unrecognized"):
