@@ -119,7 +119,6 @@ func TestCatchUpFromALeaderThatJoinedMeanwhile(t *testing.T) {
 
 // withManyKeys returns a cluster with 24 MiB of keys, whose n3 has 4 MiB of room for snapshots.
 func withManyKeys(t *testing.T) (c *repairing, free *atomic.Uint64, setKeys func(b byte)) {
-	testenv.Integration(t)
 	free = new(atomic.Uint64)
 	c = newRepairing(t, func(cfg *Config) {
 		if cfg.Name == "n3" {
@@ -139,6 +138,7 @@ func withManyKeys(t *testing.T) (c *repairing, free *atomic.Uint64, setKeys func
 }
 
 func TestCatchUpAndLogRepairNeedNoRoomForUnchangedKeys(t *testing.T) {
+	testenv.Integration(t)
 	c, _, _ := withManyKeys(t)
 	c.stop("n3")
 	c.write(50)
@@ -154,6 +154,7 @@ func TestCatchUpAndLogRepairNeedNoRoomForUnchangedKeys(t *testing.T) {
 }
 
 func TestNodeThatMissedMoreThanFitsKeepsItsStateUntilItIsReplaced(t *testing.T) {
+	testenv.Integration(t)
 	c, free, setKeys := withManyKeys(t)
 	c.stop("n3")
 	c.write(50)

@@ -1,3 +1,5 @@
+//go:build integration
+
 // Package cells checks, with real processes, that an installation keeps its guarantees while a cell is
 // down, cut off, full, restored or replaced.
 package cells
@@ -14,7 +16,6 @@ import (
 	"testing"
 	"time"
 
-	"tercet.dev/tercet/internal/testenv"
 	"tercet.dev/tercet/server/wire"
 	"tercet.dev/tercet/test/harness"
 )
@@ -34,7 +35,6 @@ type installation struct {
 
 // start returns an installation whose cells have these numbers of nodes. The balancer is off.
 func start(t testing.TB, sizes ...int) *installation {
-	testenv.Integration(t)
 	if t, ok := t.(*testing.T); ok {
 		t.Parallel()
 	}
