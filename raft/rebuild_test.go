@@ -349,6 +349,11 @@ func TestRejoinNeedsAQuorum(t *testing.T) {
 		c.damage(name, segmentFiles, "zero")
 		c.refused(name, impatient)
 	}
+	cfg := c.configOf("n1")
+	impatient(&cfg)
+	if e, ok := errors.AsType[*StartError](c.startWith(cfg)); !ok || !strings.Contains(e.Remedy, "cluster recover") {
+		t.Errorf("no remedy that works without a quorum: %v", e)
+	}
 	if voters := c.node("n2").replica.Voters(); len(voters) != 3 {
 		t.Errorf("the voters are %v", voters)
 	}

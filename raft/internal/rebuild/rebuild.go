@@ -92,7 +92,10 @@ type repair struct {
 // waitError is an obstacle that may pass.
 type waitError struct{ error }
 
-func (waitError) Is(target error) bool { return target == repairlog.ErrWaiting }
+// Is hides the cause, apart from errNoQuorum, so that damage on another node is not taken for this one's.
+func (e waitError) Is(target error) bool {
+	return target == repairlog.ErrWaiting || target == errNoQuorum && errors.Is(e.error, errNoQuorum)
+}
 
 // ErrAlone is the error of a Survey by a node that has nobody to ask.
 var ErrAlone = errors.New("this node knows of no other member")
