@@ -57,7 +57,7 @@ func load(dir string) api {
 	return public
 }
 
-// compare returns the incompatible changes. It modifies current.
+// compare returns the incompatible changes. It modifies both.
 func compare(released, current api) []string {
 	paths := slices.Sorted(maps.Keys(released))
 	for _, path := range paths {
@@ -80,16 +80,26 @@ func compare(released, current api) []string {
 	return breaks
 }
 
-// undoMoves gives each type that released defines, and that current only aliases, its old package and name back.
+// undoMoves makes each type that has moved behind an alias a type of the public package again, so that
+// its fields and methods are compared. It may have moved from there or from an internal package.
 func undoMoves(released, current *types.Package) {
 	for _, name := range released.Scope().Names() {
-		definition, _ := released.Scope().Lookup(name).(*types.TypeName)
+		before, _ := released.Scope().Lookup(name).(*types.TypeName)
 		alias, _ := current.Scope().Lookup(name).(*types.TypeName)
-		if definition == nil || definition.IsAlias() || alias == nil || !alias.IsAlias() {
+		if before == nil || alias == nil || !alias.IsAlias() {
 			continue
 		}
-		if moved, ok := types.Unalias(alias.Type()).(*types.Named); ok && moved.Obj().Pkg() != current {
-			*moved.Obj() = *types.NewTypeName(alias.Pos(), current, name, moved)
+		moved, ok := types.Unalias(alias.Type()).(*types.Named)
+		if !ok || moved.Obj().Pkg() == current {
+			continue
 		}
+		if before.IsAlias() {
+			old, ok := types.Unalias(before.Type()).(*types.Named)
+			if !ok || old.String() == moved.String() || !strings.Contains(old.String(), "/internal/") {
+				continue
+			}
+			*old.Obj() = *types.NewTypeName(before.Pos(), released, name, old)
+		}
+		*moved.Obj() = *types.NewTypeName(alias.Pos(), current, name, moved)
 	}
 }

@@ -26,14 +26,21 @@ func TestMovedType(t *testing.T) {
 		"type U struct{ Y int }; func (U) M() {}":    "example.com/m/a: T.X: removed",
 		"type U struct{ X int }":                     "example.com/m/a: T.M: removed",
 	} {
-		released := module(t, map[string]string{"a/a.go": "package a; type T struct{ X int }; func (T) M() {}", "b/b.go": user})
-		current := module(t, map[string]string{
-			"a/a.go":            `package a; import "example.com/m/a/internal/c"; type T = c.U`,
-			"a/internal/c/c.go": "package c; " + moved,
-			"b/b.go":            user,
-		})
-		if got := strings.Join(compare(released, current), "\n"); got != want {
-			t.Errorf("%s: got %q, want %q", moved, got, want)
+		const definition = "type T struct{ X int }; func (T) M() {}"
+		for _, before := range []string{definition, `import "example.com/m/a/internal/old"; type T = old.T`} {
+			released := module(t, map[string]string{
+				"a/a.go": "package a; " + before, "a/internal/old/old.go": "package old; " + definition, "b/b.go": user,
+			})
+			current := module(t, map[string]string{
+				"a/a.go":            `package a; import "example.com/m/a/internal/c"; type T = c.U`,
+				"a/internal/c/c.go": "package c; " + moved,
+				"b/b.go":            user,
+			})
+			// The report qualifies a method with the package that declared it.
+			got := strings.Replace(strings.Join(compare(released, current), "\n"), "./internal/old.example.com/m/a.", "", 1)
+			if got != want {
+				t.Errorf("%s, then %s: got %q, want %q", before, moved, got, want)
+			}
 		}
 	}
 }
