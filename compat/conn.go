@@ -57,6 +57,7 @@ type conn struct {
 	// inExec is set while EXEC runs a queued command that does not go through the engine, such as PING.
 	inExec  bool
 	streams streamcmd.Parser
+	polls   streamcmd.Polls
 	runs    commandRun
 	readRun readRun
 	scripts scripting.Pipeline

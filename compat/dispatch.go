@@ -107,6 +107,9 @@ func (c *conn) dispatch(args [][]byte) {
 			return
 		}
 	}
+	if c.polls.Delay(spec, args) && !c.settle() {
+		return
+	}
 	c.run(spec, args)
 	if c.answering {
 		c.answered()
@@ -160,6 +163,8 @@ func (c *conn) execute(spec *command.Spec, args [][]byte, op *operation.Op) {
 		}
 	case op.Polls && c.r.Buffered() == 0 && !c.replies.InFlight():
 		c.poll(op)
+	case op.Paged && op.Polls:
+		c.submitPoll(op)
 	case op.Paged:
 		if c.settle() {
 			reply, err := c.propose(op.Encode(), nil)
@@ -222,7 +227,7 @@ func (c *conn) poll(op *operation.Op) {
 // formatDelivery is formatResult for a command that delivers stream entries.
 func (c *conn) formatDelivery(op *operation.Op, r *engine.Result, err error) {
 	if err == nil {
-		err = c.deliver(op.Command, r)
+		err = c.deliver(op.Command, r, c.replies.Held())
 	}
 	c.formatResult(op.Format, r, err)
 }

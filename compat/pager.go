@@ -95,32 +95,3 @@ func (p pager) finishPending(q engine.Query, a *engine.StreamAnswer) error {
 	a.Count = uint64(len(a.Pending.Entries))
 	return nil
 }
-
-// deliver completes the result of an XREADGROUP or XCLAIM, up to the limit of a reply.
-func (c *conn) deliver(cmd engine.Command, r *engine.Result) (unknown error) {
-	if !streamcmd.DeliveryCut(cmd, r) {
-		return nil
-	}
-	size := func(r *engine.Result) int64 {
-		if r.Stream == nil {
-			return 0
-		}
-		return int64(render.ContentBytes(r.Stream)) + render.PartBytes(render.Unloaded(r.Stream.InParts()))
-	}
-	room := limits.TransactionBytesMax - size(r)
-	c.replies.AwaitLarge()
-	streamcmd.FinishDelivery(cmd, r, func(rest engine.Command) engine.Result {
-		if room <= 0 || c.replies.Ending() || c.memory.Reserve(c.replies.Held(), memory.LargeBytes) != nil {
-			return engine.Result{Code: errs.ReplyTooLarge}
-		}
-		page, err := c.propose(rest.AppendTo(nil), nil)
-		if err != nil {
-			if page.Code = errs.CodeOf(err); errs.From(err).Outcome() == errs.Unknown {
-				unknown = err
-			}
-		}
-		room -= size(&page.Result)
-		return page.Result
-	})
-	return unknown
-}

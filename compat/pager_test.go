@@ -5,6 +5,7 @@ import (
 	"testing"
 
 	"tercet.dev/tercet/compat/internal/streamcmd"
+	"tercet.dev/tercet/internal/redistest"
 	"tercet.dev/tercet/internal/testenv"
 )
 
@@ -31,7 +32,7 @@ func TestLongPendingListsAndTrimsAreComplete(t *testing.T) {
 	}
 }
 
-func TestLargeDeliveriesAreCompleteOrAnError(t *testing.T) {
+func TestLargeDeliveriesAreComplete(t *testing.T) {
 	testenv.Bulk(t)
 	_, addr := nodeServer(t)
 	c := dial(t, addr)
@@ -45,19 +46,79 @@ func TestLargeDeliveriesAreCompleteOrAnError(t *testing.T) {
 		{"XREADGROUP GROUP 3 c CLAIM 0 MAXCOUNT 8 STREAMS s t > >", "12345612"},
 		{claim, "12345"}, {history, "12345"},
 	} {
-		got := ""
-		for line := range strings.SplitSeq(c.do(strings.Fields(step[0])...), "|") {
-			if ms, ok := strings.CutSuffix(line, "-1"); ok {
-				got += ms
-			}
-		}
+		got := strings.Join(entryTimes(c.do(strings.Fields(step[0])...)), "")
 		if got != step[1] {
 			t.Errorf("%s: entries %s, want %s", step[0], got, step[1])
 		}
 	}
 	c.wantScript(`return #redis.call('xreadgroup','group','4','c','streams','s','>')[1][2]`, ":6")
 	c.check([][2]string{{"XPENDING s 4", "*4|:6|…"}})
-	for _, line := range []string{claim, history} {
-		c.check([][2]string{{"MULTI", "+OK"}, {line, "+QUEUED"}, {"EXEC", "*1|-ERR the reply would be too large…"}})
+}
+
+// Each case is one pipeline on a new connection, with a stream of eleven entries of 1 MiB.
+var largeDeliveries = map[string][2]string{
+	"one consumer":  {"READ c COUNT 5 STREAMS s >;READ c COUNT 5 STREAMS s >;PING", "1 2 3 4 5;6 7 8 9 10;"},
+	"two consumers": {"READ c COUNT 5 STREAMS s >;READ d COUNT 9 STREAMS s >;XADD s 12-1 f v", "1 2 3 4 5;6 7 8 9 10 11;12"},
+	"after a small delivery": {
+		"READ c COUNT 2 STREAMS s >;READ c COUNT 5 STREAMS s >;READ c COUNT 2 STREAMS s >;DEL s", "1 2;3 4 5 6 7;8 9;",
+	},
+	"before QUIT": {"READ c COUNT 5 STREAMS s >;QUIT", "1 2 3 4 5;"},
+	"transaction": {"MULTI;READ c COUNT 5 STREAMS s >;XCLAIM s g d 0 1-1 2-1 3-1 4-1;DEL s;EXEC", ";;;;1 2 3 4 5 1 2 3 4"},
+}
+
+func checkLargeDeliveries(t *testing.T, addr string) {
+	for name, row := range largeDeliveries {
+		c := dial(t, addr)
+		c.wantScript(`redis.call('del','s') for i=1,11 do redis.call('xadd','s',i..'-1','f',string.rep('v',2^20)) end
+			redis.call('xgroup','create','s','g',0)`, "$-1")
+		c.raw(strings.NewReplacer("READ", "XREADGROUP GROUP g", ";", "\r\n").Replace(row[0] + ";"))
+		var got []string
+		for range strings.SplitSeq(row[0], ";") {
+			got = append(got, strings.Join(entryTimes(c.reply()), " "))
+		}
+		if got := strings.Join(got, ";"); got != row[1] {
+			t.Errorf("%s: entries %q, want %q", name, got, row[1])
+		}
+	}
+}
+
+// entryTimes returns the first part of each ID in a reply that ends in -1.
+func entryTimes(reply string) (times []string) {
+	for line := range strings.SplitSeq(reply, "|") {
+		if ms, ok := strings.CutSuffix(line, "-1"); ok {
+			times = append(times, ms)
+		}
+	}
+	return times
+}
+
+func TestPipelinesAndTransactionsDeliverAsMuchAsValkey(t *testing.T) {
+	testenv.Integration(t)
+	testenv.Bulk(t)
+	_, addr := nodeServer(t)
+	checkLargeDeliveries(t, addr)
+	t.Run("valkey", func(t *testing.T) { checkLargeDeliveries(t, redistest.StartProgram(t, "valkey-server").Addr()) })
+}
+
+func TestNoAckLeavesNothingPendingInATransaction(t *testing.T) {
+	_, addr := nodeServer(t)
+	dial(t, addr).check([][2]string{
+		{"XGROUP CREATE s g 0 MKSTREAM", "+OK"}, {"TERCET SETSTREAM s DROPACKNOWLEDGED YES", "+OK"}, {"XADD s 1-1 f v", "$3|1-1"},
+		{"MULTI", "+OK"}, {"XREADGROUP GROUP g c NOACK STREAMS s >", "+QUEUED"}, {"XACK s g 1-1", "+QUEUED"},
+		{"EXEC", "*2|*1|*2|$1|s|*1|*2|$3|1-1|*2|$1|f|$1|v|:0"}, {"XLEN s", ":0"},
+		// A script cannot delay an entry, but a transaction with a delivery can.
+		{"MULTI", "+OK"}, {"XREADGROUP GROUP g c STREAMS s >", "+QUEUED"}, {"XADD s DELAY 60 * f v", "+QUEUED"}, {"EXEC", "*2|*-1|$…"},
+	})
+}
+
+func TestNoAckLeavesNothingPendingInAPipeline(t *testing.T) {
+	_, addr := nodeServer(t)
+	c := dial(t, addr)
+	c.check([][2]string{{"XGROUP CREATE s g 0 MKSTREAM", "+OK"}, {"TERCET SETSTREAM s DROPACKNOWLEDGED YES", "+OK"}})
+	for _, id := range []string{"1-1", "2-1"} {
+		c.want("XADD s "+id+" f v", "$3|"+id)
+		c.raw("XREADGROUP GROUP g c COUNT 1 NOACK STREAMS s >\r\nXACK s g " + id + "\r\n")
+		c.reply()
+		c.wantLarge("XACK", c.reply(), ":0")
 	}
 }

@@ -48,7 +48,7 @@ func formatScript(w *resp.Buffer, o *scripting.Outcome) {
 	formatCall(w, &results[0].Result, nil)
 }
 
-// execScripts executes a MULTI transaction that contains a script. The script may read what earlier commands of the transaction write, so
+// execScripts executes a MULTI transaction that contains a script or a delivery. A script may read what earlier commands of the transaction write, so
 // the leader's script runner executes all of the commands. refused holds, by index, the errors for commands that the ACL no longer allows.
 func (c *conn) execScripts(t *transaction, watches []engine.Watch, refused map[int]string) {
 	u := scripting.Unit{Transaction: true, V3: c.w.V3, Watches: watches}

@@ -145,7 +145,7 @@ func cmdExec(c *conn, _ [][]byte) {
 		c.w.Error("EXECABORT Transaction discarded because of previous errors.")
 		return
 	}
-	if slices.ContainsFunc(t.commands, func(q queued) bool { return isEval(q.spec) }) {
+	if slices.ContainsFunc(t.commands, func(q queued) bool { return isEval(q.spec) }) || c.deliversOnLeader(t) {
 		c.execScripts(t, watches, refused)
 		return
 	}

@@ -26,8 +26,7 @@ type Op struct {
 	// Polls is set for XREADGROUP and XAUTOCLAIM, which often find no entries. Outside a pipeline they are proposed synchronously, so that
 	// the leader can answer an empty result without writing a log entry.
 	Polls bool
-	// Paged is set for an XREADGROUP or XCLAIM that may take several commands. The client's later
-	// commands wait for it.
+	// Paged is set for an XREADGROUP or XCLAIM that may take several commands.
 	Paged bool
 	// Size is an estimate of the encoded command's size in bytes.
 	Size int

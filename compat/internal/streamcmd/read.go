@@ -245,8 +245,8 @@ func buildXReadGroup(parser *Parser, a [][]byte) (operation.Op, error) {
 		op.Block, op.Group = r.block, cmd
 	}
 	op.Polls = onlyNew && !cmd.Claim
-	// Consumers that share a connection pipeline their polls, which must not take a commit each.
-	op.Paged = cmd.Size == 0 && (!op.Polls || cmd.Count == 0 && cmd.Total == 0)
+	// One entry always fits. With NOACK, the leader may acknowledge the entries in a second step.
+	op.Paged = cmd.NoAck || cmd.Size == 0 && cmd.Total != 1 && (cmd.Count != 1 || len(cmd.Streams) > 1)
 	return op, nil
 }
 

@@ -1,0 +1,95 @@
+package compat
+
+import (
+	"context"
+	"net"
+	"slices"
+
+	"tercet.dev/tercet/compat/internal/memory"
+	"tercet.dev/tercet/compat/internal/operation"
+	"tercet.dev/tercet/compat/internal/render"
+	"tercet.dev/tercet/compat/internal/scripting"
+	"tercet.dev/tercet/compat/internal/streamcmd"
+	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/internal/errs"
+	"tercet.dev/tercet/internal/feature"
+	"tercet.dev/tercet/internal/limits"
+	"tercet.dev/tercet/raft"
+)
+
+// deliver completes the result of an XREADGROUP or XCLAIM, up to the limit of a reply. held is the
+// memory that the reply has reserved. The client's earlier commands must have completed.
+func (c *conn) deliver(cmd engine.Command, r *engine.Result, held *int64) (unknown error) {
+	if !streamcmd.DeliveryCut(cmd, r) {
+		return nil
+	}
+	size := func(r *engine.Result) int64 {
+		if r.Stream == nil {
+			return 0
+		}
+		return int64(render.ContentBytes(r.Stream)) + render.PartBytes(render.Unloaded(r.Stream.InParts()))
+	}
+	room := limits.TransactionBytesMax - size(r)
+	c.replies.AwaitLarge()
+	streamcmd.FinishDelivery(cmd, r, func(rest engine.Command) engine.Result {
+		if room <= 0 || c.memory.Context().Err() != nil || c.memory.Reserve(held, memory.LargeBytes) != nil {
+			return engine.Result{Code: errs.ReplyTooLarge}
+		}
+		step := raft.Proposal{Command: rest.AppendTo(nil), Timeout: c.s.limits.RequestTimeout}
+		page, err := c.s.backend.Propose(context.Background(), step)
+		if c.replies.NoteWrite(&page, err); err != nil {
+			if page.Code = errs.CodeOf(err); errs.From(err).Outcome() == errs.Unknown {
+				unknown = err
+			}
+		}
+		room -= size(&page.Result)
+		return page.Result
+	})
+	return unknown
+}
+
+// submitPoll submits a pipelined XREADGROUP, and completes its delivery when its reply is next.
+func (c *conn) submitPoll(op *operation.Op) {
+	read, cmd := op.Command.(*engine.StreamReadGroup), op.Encode()
+	c.writes.Add(1)
+	c.beforeWrite()
+	s := c.replies.Enqueue(op.Format, len(cmd)+c.replyRoom(op))
+	c.polls.Begin(read)
+	c.s.backend.Submit(raft.Proposal{Command: cmd, Timeout: c.s.limits.RequestTimeout}, func(r raft.Reply, err error) {
+		if err != nil || !streamcmd.DeliveryCut(read, &r.Result) {
+			c.polls.End(read, false)
+			s.Complete(r, err)
+			return
+		}
+		go func(r raft.Reply) {
+			err := net.ErrClosed
+			if s.AwaitTurn(context.Background(), memory.LargeBytes) {
+				err = c.deliver(read, &r.Result, s.Held())
+			}
+			c.polls.End(read, true)
+			s.Complete(r, err)
+		}(r)
+	})
+}
+
+// deliversOnLeader reports whether a transaction runs like a script because of its deliveries. A log
+// entry would end them at 3 MiB, and may apply NOACK only after the transaction.
+func (c *conn) deliversOnLeader(t *transaction) bool {
+	delivers := func(q queued) bool { return q.spec.Name == "xreadgroup" || q.spec.Name == "xclaim" }
+	if _, ok := c.s.backend.(scriptHost); !ok || !slices.ContainsFunc(t.commands, delivers) {
+		return false
+	}
+	for _, q := range t.commands {
+		if handlers[q.spec.ID].build != nil && !scripting.CanCall(q.spec) {
+			return false
+		}
+		if q.spec.Name == "xadd" {
+			op, _ := streamcmd.Commands["xadd"].Parse(&c.streams, q.args)
+			if add, ok := op.Command.(*engine.StreamAdd); ok && add.Delay != 0 {
+				return false
+			}
+		}
+	}
+	ok, _ := c.s.cluster.HasLevel(feature.Level5)
+	return ok
+}
