@@ -116,6 +116,7 @@ type Authenticator struct {
 	loaded             bool // SetStored has been called, or the cluster has no replicated token table
 	table              atomic.Pointer[table]
 	local              atomic.Pointer[localState] // set by Follow
+	source             atomic.Pointer[source]     // set by Follow
 }
 
 // table is an immutable snapshot of the valid tokens.

@@ -62,15 +62,10 @@ func (a *Authenticator) Follow(ctx context.Context, b Backend, log hclog.Logger)
 	}
 	changed, cancel := b.Watch(raft.WatchDocuments, Table)
 	defer cancel()
-	query := func(q engine.Query) (engine.Answer, error) { return b.Query(ctx, q) }
+	a.source.Store(&source{backend: b, log: log, turn: make(chan struct{}, 1)})
 	for {
 		wait := followEvery
-		tokens, problem, err := Stored(query)
-		if err == nil {
-			if problem = cmp.Or(problem, a.SetStored(tokens)); problem != nil {
-				log.Warn("a stored token cannot be used", "error", problem)
-			}
-		} else {
+		if err := a.Reload(ctx); err != nil {
 			wait = followRetry
 			if c := errs.CodeOf(err); ctx.Err() == nil && c != errs.NoLeader && c != errs.NotLeader && c != errs.Draining {
 				log.Warn("the cluster's tokens cannot be read", "error", err)
@@ -83,4 +78,35 @@ func (a *Authenticator) Follow(ctx context.Context, b Backend, log hclog.Logger)
 			return
 		}
 	}
+}
+
+// source is where Follow reads the tokens.
+type source struct {
+	backend Backend
+	log     hclog.Logger
+	// turn orders the reads, so that an earlier state never replaces a later one.
+	turn chan struct{}
+}
+
+// Reload returns once every change that the replicated table had before the call is in force. It
+// does nothing before Follow has been called.
+func (a *Authenticator) Reload(ctx context.Context) error {
+	s := a.source.Load()
+	if s == nil {
+		return nil
+	}
+	select {
+	case s.turn <- struct{}{}:
+		defer func() { <-s.turn }()
+	case <-ctx.Done():
+		return ctx.Err()
+	}
+	tokens, problem, err := Stored(func(q engine.Query) (engine.Answer, error) { return s.backend.Query(ctx, q) })
+	if err != nil {
+		return err
+	}
+	if problem = cmp.Or(problem, a.SetStored(tokens)); problem != nil {
+		s.log.Warn("a stored token cannot be used", "error", problem)
+	}
+	return nil
 }

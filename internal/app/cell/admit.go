@@ -8,8 +8,12 @@ import (
 	"strings"
 	"sync"
 
+	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/internal/app/cell/network"
 	"tercet.dev/tercet/internal/app/cell/route"
 	"tercet.dev/tercet/internal/cellhttp"
+	"tercet.dev/tercet/raft"
+	"tercet.dev/tercet/server/auth"
 )
 
 // Keys of the values that Admit puts into a request's context.
@@ -40,6 +44,25 @@ func (r *Router) Admit(response http.Header, in *http.Request, topic string) (*h
 		in = in.WithContext(context.WithValue(ctx, firstAttemptKey{}, true))
 	}
 	return in, r.net.AwaitCopies(ctx)
+}
+
+// Tokens returns the node as the source of stored tokens. It gives none before the node knows the
+// other cells, because Admit cannot tell until then whether they are out of date.
+func (r *Router) Tokens() auth.Backend { return tokenSource{r.node, r.net} }
+
+type tokenSource struct {
+	*raft.Node
+	net *network.Network
+}
+
+// Query implements auth.Backend.
+func (s tokenSource) Query(ctx context.Context, q engine.Query) (engine.Answer, error) {
+	if !s.net.View().Loaded {
+		if err := s.net.Load(ctx); err != nil {
+			return engine.Answer{}, err
+		}
+	}
+	return s.Node.Query(ctx, q)
 }
 
 // mergedPaths begin the paths whose responses are merged from all cells.

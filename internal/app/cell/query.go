@@ -94,6 +94,9 @@ func (x reader) read(q engine.Query) (engine.Answer, error) {
 }
 
 func (x reader) in(cell route.Cell, q engine.Query) (engine.Answer, error) {
+	if err := x.view.CheckAccess(cell); err != nil {
+		return engine.Answer{}, err
+	}
 	return x.net.QueryAs(x.ctx, cell, q, x.stale)
 }
 

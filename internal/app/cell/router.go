@@ -36,6 +36,8 @@ type Options struct {
 	Await bool
 	// Shared names further document tables that every cell copies from the root.
 	Shared []string
+	// Reload puts the stored tokens in force on this node.
+	Reload func(context.Context) error
 	// Scheduled returns the name of a schedule that publishes to the topic, or to any topic if that is empty. It is "" if there is none.
 	Scheduled func(ctx context.Context, topic string) (string, error)
 }
@@ -55,7 +57,8 @@ type Router struct {
 
 // New returns a Router. Call Run.
 func New(o Options) (*Router, error) {
-	n, err := network.New(network.Options{Node: o.Node, Logger: o.Logger, Dir: o.Dir, Await: o.Await, Shared: append([]string{auth.Table, push.Table}, o.Shared...)})
+	n, err := network.New(network.Options{Node: o.Node, Logger: o.Logger, Dir: o.Dir, Await: o.Await,
+		Reload: o.Reload, Shared: append([]string{auth.Table, push.Table}, o.Shared...)})
 	if err != nil {
 		return nil, err
 	}
@@ -234,8 +237,8 @@ func documentCell(v *network.View, table string) route.Cell {
 
 func (r *Router) writeDocument(ctx context.Context, p raft.Proposal) (raft.Reply, error) {
 	d, v := decode[*engine.Document](p.Command), r.net.View()
-	if v.Retired {
-		return raft.Reply{}, r.net.Refusal()
+	if err := v.CheckAccess(documentCell(v, d.Table)); err != nil {
+		return raft.Reply{}, err
 	}
 	reply, err := r.net.Propose(ctx, documentCell(v, d.Table), p)
 	if err == nil && d.Table == auth.Table {

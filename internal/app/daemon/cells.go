@@ -14,11 +14,13 @@ import (
 func (n *Node) openCells() (err error) {
 	n.cells, err = cell.New(cell.Options{
 		Node: n.Raft, Logger: n.log.Named("cell"), Registerer: n.registry, Dir: n.cfg.Data, Await: n.cfg.AwaitCell, Shared: []string{region.ResidencyTable},
+		Reload:    n.security.Tokens.Reload,
 		Scheduled: func(ctx context.Context, topic string) (string, error) { return schedule.Of(ctx, n.Raft, topic) },
 	})
 	if err == nil {
 		n.linked.Store(n.cells)
 		n.background(n.cells.Run)
+		n.background(func(ctx context.Context) { n.security.Tokens.Follow(ctx, n.cells.Tokens(), n.log.Named("auth")) })
 	}
 	return err
 }

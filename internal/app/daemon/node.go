@@ -132,7 +132,6 @@ func (n *Node) start(ctx context.Context) error {
 		return err
 	}
 	n.onClose(func() { _ = n.Raft.Close() }) // Shutdown reports the error
-	n.background(func(ctx context.Context) { n.security.Tokens.Follow(ctx, n.Raft, n.log.Named("auth")) })
 	if keeper != nil {
 		n.background(func(ctx context.Context) { keeper.Follow(ctx, n.Raft) })
 	}

@@ -106,7 +106,7 @@ func (api tokenIssuer) createToken(x *request.Context) (any, *errs.Error) {
 		}
 		return nil, e
 	}
-	awaitToken(x, &t, true)
+	reloadTokens(ctx, x)
 	out.Token = tokenOf(&t, tokenOfCluster)
 	if api.warning != nil {
 		out.Warning = api.warning()
@@ -165,22 +165,19 @@ func revokeToken(x *request.Context) (any, *errs.Error) {
 		return nil, e
 	}
 	if e = apply(ctx, x, &engine.Document{Table: auth.Table, Key: name, Delete: true}); e == nil {
-		awaitToken(x, &stored[slices.IndexFunc(stored, func(t auth.Token) bool { return t.Name == name })], false)
+		reloadTokens(ctx, x)
 	}
 	return nil, e
 }
 
-// tokenWaitMax bounds awaitToken, since another request may have undone the change.
-const tokenWaitMax = time.Second
+// reloadWaitMax bounds reloadTokens, since this node may have no leader.
+const reloadWaitMax = time.Second
 
-// awaitToken waits until this node has reloaded its tokens after a change, so that the client's next
-// request sees it.
-func awaitToken(x *request.Context, t *auth.Token, present bool) {
-	a, ok := x.Authorizer.(*auth.Authenticator)
-	same := func(o auth.Token) bool { return o.Name == t.Name && o.Created.Equal(t.Created) }
-	for until := time.Now().Add(tokenWaitMax); ok && time.Now().Before(until); ok = x.Sleep(time.Millisecond) {
-		if tokens, _ := a.Credentials(); slices.ContainsFunc(tokens, same) == present {
-			return
-		}
+// reloadTokens puts a change in force on this node, so that the client's next request sees it.
+func reloadTokens(ctx context.Context, x *request.Context) {
+	if a, ok := x.Authorizer.(*auth.Authenticator); ok {
+		ctx, cancel := context.WithTimeout(ctx, reloadWaitMax)
+		defer cancel()
+		_ = a.Reload(ctx) // the change is stored, and Follow tries again
 	}
 }

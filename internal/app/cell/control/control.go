@@ -132,6 +132,9 @@ func (c *Control) Run(ctx context.Context) {
 	lead(sweepEvery, root, logged("upgrade the routes", c.upgradeRoutes))
 	lead(sweepEvery, root, logged("free the unused routes", c.free))
 	lead(readerRefresh, root, logged("forget the old stream readers", c.expireReaders))
+	lead(tickEvery, always, logged("store another cell's tables", c.storeLater))
+	// Only a follower may have reached that cell.
+	repeat(sweepEvery, always, logged("store another cell's tables", c.storeLater))
 	repeat(endsEvery, root, c.noteEnds)
 	lead(sweepEvery, restoredRoot, logged("resume the first cell", func(ctx context.Context, _ *network.View) error { return c.resumeRoot(ctx) }))
 	lead(sweepEvery, root, (&evacuator{c: c, next: map[string]time.Time{}}).pass)

@@ -26,11 +26,6 @@ func (f *follower) pass(ctx context.Context, v *network.View) {
 	ctx, cancel := context.WithTimeout(ctx, workTimeout)
 	defer cancel()
 	var err error
-	for _, table := range c.net.Tables() {
-		if source, behind := c.net.Behind(table); behind {
-			err = cmp.Or(err, c.copy(ctx, source, table, ""))
-		}
-	}
 	if v.Self == route.Root {
 		for _, m := range v.Cells {
 			s := c.net.Leader(m.ID)
@@ -49,12 +44,12 @@ func (f *follower) pass(ctx context.Context, v *network.View) {
 		own := c.net.Status()
 		for _, table := range c.net.Tables() {
 			switch since := f.differs[table]; {
-			case root.Digests[table] == own.Digests[table] && (!c.stamped(table) || v.Stamps[table].Root == root.ClusterID):
+			case root.Digests[table] == own.Digests[table] && (!c.stamped(table) || own.Stamps[table].Root == root.ClusterID):
 				delete(f.differs, table)
 			case since.IsZero():
 				f.differs[table] = time.Now()
 			case err == nil && time.Since(since) > differsFor:
-				err = c.copy(ctx, route.Root, table, "")
+				err = c.copy(ctx, table, "")
 				delete(f.differs, table)
 			}
 		}

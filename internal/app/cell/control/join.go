@@ -30,6 +30,8 @@ const (
 	tokenTable  = "cell-tokens"
 	tokenPrefix = "tercet-cell-"
 	tokenLife   = time.Hour
+	// joinPatience is for how long a step of joining is repeated, as during an election.
+	joinPatience = time.Minute
 	// subjectLoad makes a member of this cell bring its view up to date.
 	subjectLoad = "cell load"
 )
@@ -133,7 +135,10 @@ func (c *Control) loadEverywhere(ctx context.Context) error {
 		defer cancel()
 		return c.node.AskMember(ctx, node.ID, subjectLoad, nil)
 	})
-	return cmp.Or(failures...)
+	if err := cmp.Or(failures...); err != nil { // AskMember reports a member's timeout as errs.Precondition
+		return errs.New(errs.CellUnavailable, "%s", errs.From(err).Text())
+	}
+	return nil
 }
 
 func (c *Control) serveLoad([]byte) ([]byte, error) {
@@ -237,31 +242,49 @@ func (c *Control) enter(ctx context.Context, identity *link.Identity, cells []en
 	if i < 0 {
 		return nil, errors.New("the first cell has no record of this cell")
 	}
+	var steps []func(context.Context) error
 	for _, d := range slices.Concat(cells[:i], cells[i+1:], cells[i:i+1]) {
-		if _, err := c.net.Write(ctx, &engine.Document{Table: network.CellsTable, Key: d.Key, Value: d.Value}); err != nil {
+		steps = append(steps, func(ctx context.Context) error {
+			_, err := c.net.Write(ctx, &engine.Document{Table: network.CellsTable, Key: d.Key, Value: d.Value})
+			return err
+		})
+	}
+	if steps = append(steps, c.loadEverywhere); own.Fresh { // no node takes messages of its own from here on
+		steps = append(steps, c.checkEmpty)
+	}
+	copyOf := func(table string) func(context.Context) error {
+		return func(ctx context.Context) error { return c.copy(ctx, table, "") }
+	}
+	for _, table := range c.net.Tables() {
+		steps = append(steps, copyOf(table))
+	}
+	var active *network.Member
+	activate := func(ctx context.Context) (err error) {
+		active, err = askActivate.Ask(ctx, c.net, route.Root, true)
+		return err
+	}
+	for _, step := range append(steps, c.net.AwaitReload, activate, copyOf(network.CellsTable), c.loadEverywhere) {
+		if err := c.repeatStep(ctx, step); err != nil {
 			return nil, err
 		}
 	}
-	err := c.loadEverywhere(ctx)
-	if err == nil && own.Fresh { // no node takes messages of its own from here on
-		err = c.checkEmpty(ctx)
-	}
-	for _, table := range c.net.Tables() {
-		if err == nil {
-			err = c.copy(ctx, route.Root, table, "")
+	return active, nil
+}
+
+// repeatStep runs an idempotent step of joining until it succeeds, is refused, or has taken joinPatience.
+func (c *Control) repeatStep(ctx context.Context, step func(context.Context) error) error {
+	// A registered cell is of no use until it is active, so this outlasts the request's timeout.
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), joinPatience)
+	defer cancel()
+	for {
+		err := step(ctx)
+		if code := errs.CodeOf(err); err == nil || code == errs.Precondition || code == errs.Draining {
+			return err
+		}
+		if c.log.Info("cannot finish joining yet", "error", err); !network.Sleep(ctx, tickEvery) {
+			return err
 		}
 	}
-	if err != nil {
-		return nil, err
-	}
-	m, err := askActivate.Ask(ctx, c.net, route.Root, true)
-	if err == nil {
-		err = c.copy(ctx, route.Root, network.CellsTable, "")
-	}
-	if err == nil {
-		err = c.loadEverywhere(ctx)
-	}
-	return m, err
 }
 
 // checkEmpty refuses a cluster whose data would become unreachable in a cell.

@@ -2,6 +2,7 @@ package control
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"encoding/json"
 	"slices"
@@ -46,33 +47,20 @@ func (c *Control) serveCopy(ctx context.Context, r copyRequest) (bool, error) {
 	if c.net.View().Self == route.Root || !slices.Contains(c.net.Tables(), r.Table) {
 		return false, errs.New(errs.BadRequest, "table %q is not copied to this cell", r.Table)
 	}
-	return true, c.copy(ctx, route.Root, r.Table, r.Key)
+	if err := c.copy(ctx, r.Table, r.Key); err != nil {
+		return false, err
+	}
+	return true, c.net.AwaitReload(ctx)
 }
 
-// copy makes this cell's table, or one document of it, equal to that of the cell source. It reads its own
-// first and writes on condition, so that it cannot undo a concurrent, later copy.
-func (c *Control) copy(ctx context.Context, source route.Cell, table, key string) error {
-	stamped := c.stamped(table)
-	if stamped {
-		key = ""                                   // a stamp is about the whole table
-		unlock, err := c.lock(ctx, "table "+table) // no topic has this name
-		if err != nil {
-			return err
-		}
-		defer unlock()
-	}
+// copy makes this cell's table, or one document of it, equal to the root's. It reads its own first and
+// writes on condition, so that it cannot undo a concurrent, later copy.
+func (c *Control) copy(ctx context.Context, table, key string) (err error) {
 	for {
-		own, err := c.net.Read(ctx, c.net.View().Self, table, key)
-		if err != nil {
-			return err
-		}
-		if stamped {
-			err = c.copyStamped(ctx, source, table, own)
+		if c.stamped(table) { // a stamp is about the whole table
+			err = c.copyStamped(ctx, table, nil)
 		} else {
-			var theirs []engine.StoredDocument
-			if theirs, err = c.net.Read(ctx, route.Root, table, key); err == nil {
-				err = c.store(ctx, table, own, theirs)
-			}
+			err = c.copyUnstamped(ctx, table, key)
 		}
 		if code := errs.CodeOf(err); code != errs.Conflict && code != errs.NotFound {
 			return err
@@ -80,58 +68,71 @@ func (c *Control) copy(ctx context.Context, source route.Cell, table, key string
 	}
 }
 
+// storeLater stores the copies that this node has fetched from other cells.
+func (c *Control) storeLater(ctx context.Context, _ *network.View) (err error) {
+	ctx, cancel := context.WithTimeout(ctx, workTimeout)
+	defer cancel()
+	for table, later := range c.net.LaterCopies() {
+		err = cmp.Or(err, c.copyStamped(ctx, table, later))
+	}
+	return err
+}
+
 // stamped reports whether the copies of a table have a network.Stamp.
 func (c *Control) stamped(table string) bool {
 	return table != network.RoutesTable && c.net.View().Versioned
 }
 
-// stampOf returns the stamp of a cell's table at this moment.
-func (c *Control) stampOf(ctx context.Context, cell route.Cell, table string) (s network.Stamp, err error) {
-	if cell != route.Root {
-		_, err = c.net.Get(ctx, cell, network.StampsTable, table, &s)
-		return s, err
+func (c *Control) copyUnstamped(ctx context.Context, table, key string) error {
+	own, err := c.net.Read(ctx, c.net.View().Self, table, key)
+	if err != nil {
+		return err
 	}
-	s.Root = c.net.View().Member(route.Root).ClusterID
-	s.Low, err = c.net.RootIndex(ctx)
-	s.High = s.Low
-	return s, err
+	theirs, err := c.net.Read(ctx, route.Root, table, key)
+	if err != nil {
+		return err
+	}
+	return c.store(ctx, table, own, theirs)
 }
 
-// copyStamped replaces the documents own. The stamp's upper bound is raised before the first write, and
-// its lower bound after the last. A cell other than the root must have a later copy.
-func (c *Control) copyStamped(ctx context.Context, source route.Cell, table string, own []engine.StoredDocument) error {
-	before, err := c.stampOf(ctx, source, table)
+// copyStamped replaces a table with a later copy, or with nil with the root's, and then its stamp.
+func (c *Control) copyStamped(ctx context.Context, table string, later *network.Copy) error {
+	unlock, err := c.lock(ctx, "table "+table) // no topic has this name
 	if err != nil {
 		return err
 	}
-	theirs, err := c.net.Read(ctx, source, table, "")
-	if err != nil {
-		return err
-	}
-	after, err := c.stampOf(ctx, source, table)
-	if err != nil {
-		return err
-	}
+	defer unlock()
 	var stamp network.Stamp
-	revision, err := c.net.Get(ctx, c.net.View().Self, network.StampsTable, table, &stamp)
-	switch {
-	case err != nil || source != route.Root && !before.Supersedes(stamp):
+	self := c.net.View().Self
+	revision, err := c.net.Get(ctx, self, network.StampsTable, table, &stamp)
+	if err != nil || later != nil && !later.Supersedes(stamp) {
 		return err
-	case stamp.Root != before.Root:
-		stamp = network.Stamp{Root: before.Root}
 	}
-	stamp.High = max(stamp.High, after.High)
-	if _, err = c.net.Put(ctx, network.StampsTable, table, stamp, revision); err == nil {
-		err = c.store(ctx, table, own, theirs)
+	own, err := c.net.Read(ctx, self, table, "")
+	if err != nil {
+		return err
 	}
-	if err == nil {
-		revision, err = c.net.Get(ctx, c.net.View().Self, network.StampsTable, table, &stamp)
+	// A copy that another node has finished meanwhile must not be undone.
+	if now, err := c.net.Get(ctx, self, network.StampsTable, table, &stamp); err != nil || now != revision {
+		return cmp.Or[error](err, errs.Of(errs.Conflict))
 	}
-	if err == nil && stamp.Root == before.Root && stamp.Low < before.Low {
-		stamp.Low = before.Low
-		_, err = c.net.Put(ctx, network.StampsTable, table, stamp, revision)
+	if later == nil {
+		if later, err = c.net.RootCopy(ctx, table); err != nil {
+			return err
+		}
 	}
-	return err
+	if err := c.store(ctx, table, own, later.Documents); err != nil {
+		return err
+	}
+	if _, err = c.net.Put(ctx, network.StampsTable, table, later.Stamp, revision); errs.CodeOf(err) != errs.Conflict {
+		return err
+	}
+	// Two nodes have written at once, so the table is only as late as the earlier of their copies.
+	revision, err = c.net.Get(ctx, self, network.StampsTable, table, &stamp)
+	if err == nil && stamp.Root == later.Stamp.Root && stamp.Low > later.Stamp.Low {
+		_, err = c.net.Put(ctx, network.StampsTable, table, later.Stamp, revision)
+	}
+	return cmp.Or[error](err, errs.Of(errs.Conflict))
 }
 
 // store writes the differences between two lists of documents. Deletions come last, so that a table of tokens is never empty in between.

@@ -29,6 +29,8 @@ type Options struct {
 	Logger hclog.Logger
 	// Shared names the document tables, besides the cells and routes, of which every cell keeps a copy.
 	Shared []string
+	// Reload returns once this node obeys every change that its cell has made to those tables.
+	Reload func(context.Context) error
 	// Await refuses messages until the cluster has been added to an installation.
 	Await bool
 	// Dir is the data directory, whose file system counts towards the node's load.
@@ -50,7 +52,7 @@ type Network struct {
 	converged sync.Map
 	flights   singleflight.Group
 	cursors   routeCursors
-	lags      atomic.Pointer[map[string]lag]
+	copies    *copies
 	started   time.Time
 	// informedUntil is the uptime until which requests need not wait for contact with the other cells.
 	informedUntil atomic.Int64
@@ -67,7 +69,7 @@ type Network struct {
 // New returns a Network with the view that the node has stored. Register handlers, then call Run.
 func New(o Options) (*Network, error) {
 	n := &Network{o: o, node: o.Node, log: o.Logger, started: time.Now(), handlers: map[string]handler{}, strangers: make(chan struct{}, strangersMax)}
-	v := &View{Routes: map[string]*route.Route{}, Stamps: map[string]Stamp{}, digests: map[string]uint64{}, Changed: make(chan struct{})}
+	v := &View{Routes: map[string]*route.Route{}, Changed: make(chan struct{})}
 	if o.Await {
 		v.Refusal = errs.New(errs.CellUnavailable, "this cluster was started with --await-cell, and has not been added as a cell yet")
 		v.Refusal.Hint = "run tercet cell add with the URL of one of its nodes"
@@ -77,12 +79,16 @@ func New(o Options) (*Network, error) {
 	askLeader.Handle(n, n.serveAskLeader)
 	askRoute.Handle(n, n.serveRoute)
 	n.node.OnAsk(subjectIndex, n.serveIndex)
-	n.lags.Store(&map[string]lag{})
+	askTable.Handle(n, func(_ context.Context, table string) (*Copy, error) { return n.readCopy(table) })
+	n.copies = newCopies(o.Shared, n.readCopy, func(table string) <-chan struct{} {
+		changed, _ := n.node.Watch(raft.WatchDocuments, table) // for the life of the node
+		return changed
+	})
 	n.cursors.seen, n.peers.unchanged, n.peers.tried = map[string]uint64{}, map[copyOf]sighting{}, make(chan struct{}, 1)
 	n.own.Store(new(Status))
 	n.peers.byCell.Store(&map[route.Cell][]*peer{})
 	n.peers.heard = map[route.Cell]*Status{}
-	return n, n.reload(n.node.StaleQuery, false, n.followed()...)
+	return n, n.reload(n.node.StaleQuery, false, CellsTable, RoutesTable)
 }
 
 // Node returns this node.
@@ -90,9 +96,6 @@ func (n *Network) Node() *raft.Node { return n.node }
 
 // Tables returns the tables that every cell copies from the root.
 func (n *Network) Tables() []string { return append([]string{CellsTable, RoutesTable}, n.o.Shared...) }
-
-// followed returns the tables that the view reflects.
-func (n *Network) followed() []string { return append(n.Tables(), StampsTable) }
 
 // retryEvery is the pause before the view is read again after a failure.
 const retryEvery = 100 * time.Millisecond
@@ -104,7 +107,7 @@ const reloadPause = 4
 func (n *Network) Run(ctx context.Context) {
 	var running sync.WaitGroup
 	defer running.Wait()
-	for _, table := range append(n.followed(), IdentityTable) {
+	for _, table := range []string{CellsTable, RoutesTable, IdentityTable} {
 		running.Go(func() { n.follow(ctx, table) })
 	}
 	running.Go(func() {
@@ -119,6 +122,7 @@ func (n *Network) Run(ctx context.Context) {
 			return
 		}
 	}
+	running.Go(func() { n.copies.enforce(ctx, n.o.Reload) })
 	running.Go(func() { n.forgetFreed(ctx) })
 	running.Go(func() { n.recordRetirement(ctx) })
 	n.connect(ctx)
@@ -130,7 +134,7 @@ func (n *Network) follow(ctx context.Context, table string) {
 	defer stop()
 	tables := []string{table}
 	if table == CellsTable || table == IdentityTable {
-		tables = n.followed() // the others are not read before the cluster is a cell
+		tables = []string{CellsTable, RoutesTable} // the routes are not read before the cluster is a cell
 	}
 	for {
 		start := time.Now()

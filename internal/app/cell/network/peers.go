@@ -40,6 +40,8 @@ type Status struct {
 	Nodes   []wire.CellNode   `json:"nodes,omitempty"`
 	Digests map[string]uint64 `json:"digests,omitempty"`
 	Stamps  map[string]Stamp  `json:"stamps,omitempty"`
+	// FormerRoots is Copy.FormerRoots for the stamps.
+	FormerRoots []string `json:"formerRoots,omitempty"`
 	// RoutesIndex is a log index that the digest of the routes covers.
 	RoutesIndex uint64 `json:"routesIndex,omitempty"`
 	// Former is Member.Former of this node's cell, and Versioned is Installation.Versioned.
@@ -57,7 +59,7 @@ type peer struct {
 	stop    context.CancelFunc
 	// live is nil unless the node answers heartbeats.
 	live atomic.Pointer[livePeer]
-	// tried is the uptime at which the last heartbeat that was answered, or dial that failed, began.
+	// tried is the uptime at which the last heartbeat that was answered, or connection that failed, began.
 	tried atomic.Int64
 }
 
@@ -95,7 +97,9 @@ func (n *Network) Status() *Status {
 	s, v := n.node.Status(), n.View()
 	own := &Status{Node: s.ID, Version: s.Version, ClusterID: s.ClusterID, Level: s.Level, Serving: v.Refusal == nil, Detached: v.Isolated(),
 		Ready: n.node.Ready() == nil, Leader: s.Role == raft.Leader, Load: n.own.Load().Load, at: time.Now(),
-		Digests: v.digests, Stamps: v.Stamps, RoutesIndex: v.routesIndex, Versioned: v.Versioned}
+		FormerRoots: v.formerRoots(), RoutesIndex: v.routesIndex, Versioned: v.Versioned}
+	own.Stamps, own.Digests = n.copies.applied()
+	own.Digests[RoutesTable] = v.routesDigest
 	if m := v.Member(v.Self); m != nil {
 		own.Former = m.Former
 	}
@@ -113,6 +117,8 @@ func (n *Network) connect(ctx context.Context) {
 	defer tick.Stop()
 	// resumed is the uptime since which this loop has run and dialled without a gap.
 	resumed := n.uptime()
+	// settled is set once every node has been tried since then. Those that join later know nothing new.
+	settled := false
 	for lastPass := resumed; ; {
 		v, old := n.View(), *n.peers.byCell.Load()
 		byCell := map[route.Cell][]*peer{}
@@ -141,9 +147,12 @@ func (n *Network) connect(ctx context.Context) {
 		}
 		now := n.uptime()
 		if v.Isolated() || now-lastPass > suspendedAfter {
-			resumed = now
-		} else if now-resumed > contactMax || triedSince(byCell, resumed) {
+			resumed, settled = now, false
+		} else if settled || triedSince(byCell, resumed) {
+			settled = v.Loaded
 			n.informedUntil.Store(int64(now + suspendedAfter))
+		} else {
+			n.informedUntil.Store(0)
 		}
 		lastPass = now
 		select {
@@ -170,11 +179,8 @@ func triedSince(byCell map[route.Cell][]*peer, uptime time.Duration) bool {
 
 // noteTried records that an attempt to reach a node, which began at that uptime, has had its result.
 func (n *Network) noteTried(p *peer, began time.Duration) {
-	if p.tried.Store(int64(began)); int64(n.uptime()) > n.informedUntil.Load() {
-		select {
-		case n.peers.tried <- struct{}{}:
-		default:
-		}
+	if p.tried.Store(max(p.tried.Load(), int64(began))); int64(n.uptime()) > n.informedUntil.Load() {
+		signal(n.peers.tried)
 	}
 }
 
@@ -184,9 +190,6 @@ func (n *Network) keep(ctx context.Context, identity *link.Identity, m *Member, 
 	for {
 		dialled := n.uptime()
 		client, err := identity.Dial(ctx, p.address, link.Key(m.Key))
-		if err != nil {
-			n.noteTried(p, dialled)
-		}
 		for err == nil {
 			began := n.uptime()
 			if err = n.heartbeat(ctx, m.ID, p, client); err == nil {
@@ -199,6 +202,7 @@ func (n *Network) keep(ctx context.Context, identity *link.Identity, m *Member, 
 				}
 			}
 		}
+		n.noteTried(p, dialled)
 		if p.live.Store(nil); client != nil {
 			client.Close()
 		}
@@ -252,10 +256,10 @@ func (n *Network) catchUp(ctx context.Context, m *Member, s *Status, client *lin
 		}
 		return nil
 	}
-	if s.Ready {
-		n.compareCopies(m.ID, s)
+	if err := n.pullCopies(ctx, m.ID, s, client); err != nil {
+		return err
 	}
-	if s.Digests[RoutesTable] == v.digests[RoutesTable] {
+	if s.Digests[RoutesTable] == v.routesDigest {
 		n.cursors.advance(m.ClusterID, s.RoutesIndex)
 		return nil
 	}

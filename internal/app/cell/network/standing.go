@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/internal/app/cell/route"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/feature"
 )
@@ -18,8 +19,9 @@ const (
 	retiredKey = "retired"
 	// suspendedAfter is the gap between two passes of the connection loop that counts as a suspension.
 	suspendedAfter = 3 * time.Second
-	// contactMax is how long a node that has started or resumed waits to hear from the other cells.
-	contactMax = 1500 * time.Millisecond
+	// contactMax is how long a request waits for a node that has started or resumed to try the other
+	// cells. It covers a dial that times out.
+	contactMax = 5 * time.Second
 	// catchUpMax is how long a request waits for its cell to copy a table, or to elect a leader.
 	catchUpMax = 3 * time.Second
 	// standingPoll is the interval at which such a request looks again.
@@ -31,45 +33,67 @@ func (n *Network) uptime() time.Duration { return time.Since(n.started) }
 
 // awaitContact waits while this node has not tried every other node since it started or was suspended.
 // Any of them may know that this cell is behind, or has been replaced.
-func (n *Network) awaitContact() {
-	for began := n.uptime(); int64(began) > n.informedUntil.Load(); time.Sleep(standingPoll) {
-		if n.View().Isolated() || n.uptime()-began > contactMax+heartbeatEvery {
-			return
-		}
+func (n *Network) awaitContact() error {
+	if v := n.View(); v.Cells == nil {
+		return nil
+	} else if v.clusterID == "" {
+		n.followClusterID() // the node may be ready before the next tick
 	}
-}
-
-// Refusal returns why this node serves no messages, or nil.
-func (n *Network) Refusal() error {
-	if v := n.View(); v.Cells != nil {
-		if v.clusterID == "" {
-			n.followClusterID() // the node may be ready before the next tick
+	for began := n.uptime(); int64(began) > n.informedUntil.Load() && !n.View().Isolated(); time.Sleep(standingPoll) {
+		if n.uptime()-began > contactMax {
+			return errs.New(errs.CellUnavailable, "this node has started or resumed, and is still contacting the other cells")
 		}
-		n.awaitContact()
-	}
-	if e := n.View().Refusal; e != nil {
-		clone := *e // callers may add to an error
-		return &clone
 	}
 	return nil
 }
 
-// AwaitCopies waits while another cell is known to have a later copy of a shared table.
-func (n *Network) AwaitCopies(ctx context.Context) error {
-	if n.Refusal() != nil {
-		return nil // it serves no messages, and must take the request that adds it
+// Refusal returns why this node serves no messages, or nil.
+func (n *Network) Refusal() error {
+	if err := n.awaitContact(); err != nil {
+		return err
 	}
-	for _, table := range n.o.Shared {
-		for waited := time.Duration(0); ; waited += standingPoll {
-			if _, behind := n.Behind(table); !behind {
-				break
-			}
-			if err := n.Quorum(); err != nil {
-				return err
-			}
-			if waited > catchUpMax || !Sleep(ctx, standingPoll) {
-				return errs.New(errs.CellUnavailable, "cell %d has not copied the first cell's %s yet", n.View().Self, table)
-			}
+	return n.View().refusal()
+}
+
+func (v *View) refusal() error {
+	if v.Refusal == nil {
+		return nil
+	}
+	clone := *v.Refusal // callers may add to an error
+	return &clone
+}
+
+// CheckAccess returns an error unless this node's clients may use the data of a cell. A retired cell gets
+// no more revocations, and a joining one may still have the tokens of its backup.
+func (v *View) CheckAccess(cell route.Cell) error {
+	if v.Retired || cell != v.Self && v.Self != route.Root {
+		return v.refusal()
+	}
+	return nil
+}
+
+// AwaitCopies waits until the latest copies of the shared tables that this node can find are in force.
+func (n *Network) AwaitCopies(ctx context.Context) error {
+	if err := n.awaitContact(); err != nil {
+		return err
+	}
+	switch v := n.View(); {
+	case v.clusterID == "":
+		return v.refusal()
+	case v.Isolated() || !n.copies.behind.Load(): // an isolated cell stores no copies
+		return nil
+	}
+	return n.AwaitReload(ctx)
+}
+
+// AwaitReload waits until the copies that this node has applied or fetched are in force.
+func (n *Network) AwaitReload(ctx context.Context) error {
+	for waited := time.Duration(0); !n.copies.current(); waited += standingPoll {
+		if err := n.Quorum(); err != nil {
+			return err
+		}
+		if waited > catchUpMax || !Sleep(ctx, standingPoll) {
+			return errs.New(errs.CellUnavailable, "cell %d has not applied the latest tokens and subscriptions yet", n.View().Self)
 		}
 	}
 	return nil

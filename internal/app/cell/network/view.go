@@ -4,7 +4,6 @@ import (
 	"context"
 	"encoding/json"
 	"fmt"
-	"maps"
 	"slices"
 
 	"github.com/cespare/xxhash/v2"
@@ -77,7 +76,9 @@ func (f *Freed) Cover(version, epoch uint64) {
 type View struct {
 	// Single is set if the cluster is known to be in no installation. Known is set if that is known either way.
 	Single, Known bool
-	Self          route.Cell
+	// Loaded is set once the cells have been read linearizably. Before, they may be of any age.
+	Loaded bool
+	Self   route.Cell
 	Installation
 	// Cells are sorted by number, and leave out those that were removed.
 	Cells   []*Member
@@ -86,8 +87,6 @@ type View struct {
 	Detached bool
 	// Retired is set once the cluster knows that it has been removed or replaced.
 	Retired bool
-	// Stamps place the copies of the tables, by name.
-	Stamps map[string]Stamp
 	// Refusal is why this cell serves no messages, or nil.
 	Refusal *errs.Error
 	Routes  map[string]*route.Route
@@ -98,10 +97,9 @@ type View struct {
 	clusterID string
 	identity  *link.Identity
 	byKey     map[link.Key]*Member
-	digests   map[string]uint64
-	// stored describes this cell's table of routes, as of the log index routesIndex or later.
-	stored      map[string]storedRoute
-	routesIndex uint64
+	// stored and routesDigest describe this cell's table of routes, as of the log index routesIndex or later.
+	stored                    map[string]storedRoute
+	routesDigest, routesIndex uint64
 }
 
 // Isolated reports whether the cluster must leave the other cells alone.
@@ -155,7 +153,7 @@ func (n *Network) Load(ctx context.Context) error {
 // or starts after a restore or recovery, learns it from the log.
 func (n *Network) followClusterID() {
 	if n.View().clusterID != n.node.Status().ClusterID {
-		_ = n.reload(n.node.StaleQuery, false, n.followed()...) // the next call tries again
+		_ = n.reload(n.node.StaleQuery, false, CellsTable, RoutesTable) // the next call tries again
 	}
 }
 
@@ -190,21 +188,11 @@ func (n *Network) reload(query func(engine.Query) (engine.Answer, error), curren
 			}
 		}
 		n.update(func(v *View) bool {
-			switch table {
-			case CellsTable:
-				err = n.setCells(v, documents, identity, current)
-			case RoutesTable:
-				v.routesIndex, err = status.AppliedIndex, n.setRoutes(v, documents)
-			case StampsTable:
-				err = v.setStamps(documents)
-				return err == nil
+			if table == CellsTable {
+				v.Loaded, err = v.Loaded || current, n.setCells(v, documents, identity, current)
+			} else {
+				v.routesDigest, v.routesIndex, err = digest(documents), status.AppliedIndex, n.setRoutes(v, documents)
 			}
-			if v.Cells != nil && v.Self == route.Root {
-				v.Stamps = maps.Clone(v.Stamps)
-				v.Stamps[table] = Stamp{Root: status.ClusterID, Low: status.AppliedIndex}
-			}
-			v.digests = maps.Clone(v.digests)
-			v.digests[table] = digest(documents)
 			return err == nil
 		})
 		if err != nil {

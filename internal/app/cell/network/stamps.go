@@ -1,0 +1,138 @@
+package network
+
+import (
+	"context"
+	"encoding/json"
+	"slices"
+
+	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/internal/app/cell/link"
+	"tercet.dev/tercet/internal/app/cell/route"
+	"tercet.dev/tercet/internal/errs"
+)
+
+// This file orders the cells' copies of the root's tables, so that a cell can catch up from any other.
+// Routes have versions of their own.
+
+// StampsTable has a Stamp for each copied table. It is not shared.
+const StampsTable = "cell-stamps"
+
+// A Stamp places a copy of a table in the log of the root with the cluster ID Root. The copy has every
+// change up to the index Low. It has none after High, except from a later copy that was interrupted.
+type Stamp struct {
+	Root string `json:"root"`
+	Low  uint64 `json:"low"`
+	High uint64 `json:"high"`
+}
+
+// A Copy is a table as one node has it.
+type Copy struct {
+	Stamp Stamp
+	// FormerRoots are the clusters that its node knows to have been replaced as the root.
+	FormerRoots []string
+	Documents   []engine.StoredDocument
+}
+
+// Supersedes reports whether the copy may replace one with the stamp old.
+func (c *Copy) Supersedes(old Stamp) bool {
+	if c.Stamp.Root == old.Root {
+		return c.Stamp.Low > old.Low && c.Stamp.Low >= old.High
+	}
+	former := func(s Stamp) bool { return s.Root == "" || slices.Contains(c.FormerRoots, s.Root) }
+	return former(old) && !former(c.Stamp)
+}
+
+func (v *View) formerRoots() []string {
+	if root := v.Member(route.Root); root != nil {
+		return root.Former
+	}
+	return nil
+}
+
+// readCopy reads a copied table from this node's applied state, which needs no quorum.
+func (n *Network) readCopy(table string) (*Copy, error) {
+	v := n.View()
+	if v.Cells == nil || v.clusterID == "" || !slices.Contains(n.Tables(), table) {
+		return nil, Unavailable(v.Self)
+	}
+	stamp := func() (s Stamp, _ error) {
+		if v.Self == route.Root {
+			status := n.node.Status()
+			return Stamp{status.ClusterID, status.AppliedIndex, status.AppliedIndex}, nil
+		}
+		stored, err := Documents(n.node.StaleQuery, StampsTable, table)
+		if len(stored) > 0 {
+			err = json.Unmarshal(stored[0].Value, &s)
+		}
+		return s, err
+	}
+	return v.copyBetween(stamp, n.node.StaleQuery, table)
+}
+
+// RootCopy reads a table of the root linearizably.
+func (n *Network) RootCopy(ctx context.Context, table string) (*Copy, error) {
+	v := n.View()
+	stamp := func() (Stamp, error) {
+		index, err := n.RootIndex(ctx)
+		return Stamp{v.Member(route.Root).ClusterID, index, index}, err
+	}
+	return v.copyBetween(stamp, func(q engine.Query) (engine.Answer, error) { return n.Query(ctx, route.Root, q) }, table)
+}
+
+// copyBetween reads a table between two readings of its stamp.
+func (v *View) copyBetween(stamp func() (Stamp, error), query func(engine.Query) (engine.Answer, error), table string) (*Copy, error) {
+	for {
+		before, err := stamp()
+		if err != nil {
+			return nil, err
+		}
+		documents, err := Documents(query, table, "")
+		if err != nil {
+			return nil, err
+		}
+		if after, err := stamp(); err != nil || after.Root == before.Root {
+			return &Copy{Stamp{before.Root, before.Low, after.High}, v.formerRoots(), documents}, err
+		}
+	}
+}
+
+const subjectIndex = "cell index"
+
+// RootIndex returns an index of the root's log that covers every change made before the call.
+func (n *Network) RootIndex(ctx context.Context) (uint64, error) {
+	return decode[uint64](n.AskLeader(ctx, route.Root, subjectIndex, nil))
+}
+
+func (n *Network) serveIndex([]byte) ([]byte, error) {
+	ctx, cancel := context.WithTimeout(context.Background(), refreshTimeout)
+	defer cancel()
+	_, err := n.Read(ctx, n.View().Self, CellsTable, InstallationKey) // confirms that this node still leads
+	return encode(n.node.Status().AppliedIndex), err
+}
+
+var askTable = Subject[string, *Copy]{Name: "table"}
+
+// pullCopies fetches the tables of which another cell's node has a later copy. This cell can then catch
+// up even if that node has no quorum, or fails a moment later.
+func (n *Network) pullCopies(ctx context.Context, cell route.Cell, s *Status, client *link.Client) error {
+	if !s.Versioned {
+		return nil
+	}
+	for table, known := range n.copies.latest() {
+		if cell == route.Root {
+			known.High = 0 // its heartbeat has the stamp of the last change, and its copy a current one
+		}
+		if theirs := (Copy{Stamp: s.Stamps[table], FormerRoots: s.FormerRoots}); !theirs.Supersedes(known) {
+			continue
+		}
+		if later, err := askTable.AskAt(ctx, client, table); err == nil {
+			n.copies.offer(table, later)
+		} else if errs.CodeOf(err) != errs.Unsupported {
+			return err
+		}
+	}
+	return nil
+}
+
+// LaterCopies returns, by table, the copies that this node has fetched and its cell has to store.
+func (n *Network) LaterCopies() map[string]*Copy { return n.copies.unstored() }
