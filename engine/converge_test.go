@@ -1,13 +1,17 @@
 package engine
 
 import (
+	"fmt"
+	"slices"
 	"testing"
 	"time"
 
 	"tercet.dev/tercet/engine/internal/proto"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/feature"
+	"tercet.dev/tercet/internal/limits"
 	"tercet.dev/tercet/internal/seal"
+	"tercet.dev/tercet/internal/testenv"
 )
 
 func converged(version uint64, plan seal.Plan, steps ...seal.Step) Command {
@@ -92,4 +96,30 @@ func TestBarRefusesOnlyTheFirstAttempt(t *testing.T) {
 	l.expect(errs.Conflict, sealed(seal.PublishFirst, 1, 0, idempotent("b", "a")))
 	l.expect(errs.OK, sealed(seal.PublishFirst, 1, 0, idempotent("b")), routed(1, idempotent("a")))
 	l.stores(2)
+}
+
+func TestOnlyReleasedSealsAreEvicted(t *testing.T) {
+	testenv.Integration(t)
+	l := openSealLog(t, feature.Level5)
+	converge := func(topic, version int, mode seal.Mode) Command {
+		plan := seal.Plan{Mode: mode}
+		return &proto.Seal{Op: seal.Converge, Topic: fmt.Sprint("t", topic), Epoch: 1, Number: uint64(version), Inner: plan.Encode()}
+	}
+	var all []Command
+	for i := range limits.SealsMax {
+		all = append(all, converge(i, 1, seal.Serving))
+	}
+	for batch := range slices.Chunk(all, 1000) {
+		l.apply(batch...)
+	}
+	l.expect(errs.TooManyTopics, converge(-1, 1, seal.Serving))
+	l.expect(errs.OK, converge(7, 2, seal.Released), converge(3, 2, seal.Released))
+	l.survives()
+	l.expect(errs.OK, converge(-1, 1, seal.Serving))
+	l.survives()
+	if first, second := l.sealState("t7").Epoch, l.sealState("t3").Epoch; first != 0 || second != 1 {
+		t.Fatalf("the released seals have the epochs %d and %d", first, second)
+	}
+	l.expect(errs.OK, converge(-2, 1, seal.Serving))
+	l.expect(errs.TooManyTopics, converge(-3, 1, seal.Serving))
 }

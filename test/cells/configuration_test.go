@@ -4,7 +4,8 @@ package cells
 
 import (
 	"fmt"
-	"os"
+	"net/http"
+	"net/http/httptest"
 	"slices"
 	"strings"
 	"sync"
@@ -39,7 +40,7 @@ func TestInterruptedCommandsSpareLaterMessages(t *testing.T) {
 	for i := range commands {
 		other.publish(fmt.Sprint("t", i), "after")
 	}
-	in.cut(0)
+	in.Partition(nil)
 	in.awaitAll()
 	for i, c := range commands {
 		root.ok(fmt.Sprintf("PUT /v1/topics/t%d", i), "{}") // comes after any command that waits
@@ -94,11 +95,51 @@ func TestCutOffCellKeepsMessagesForANewGroup(t *testing.T) {
 	empty := root.ok("POST /api/v3/topic/t/consumer/b", "", "Accept", "multipart/mixed")
 	other.publish("t", "after")
 	equal(t, "group a", other.consume("t", "a"), "after before")
-	in.cut(0)
+	in.Partition(nil)
 	in.awaitAll()
 	equal(t, "group b", root.consume("t", "b"), "after before")
 	equal(t, "cells missing from the empty receive", empty.header.Get(cellhttp.HeaderUnavailable), "1")
 	in.until("the messages to be dropped", func() error { return differs(parse[wire.Topic](root.ok("GET /v1/topics/t", "")).Stored, 0) })
+}
+
+func TestCutOffCellKeepsMessagesForEveryCreatorOfAGroup(t *testing.T) {
+	t.Parallel()
+	for name, create := range map[string]func(root node){
+		"subscription": func(root node) {
+			endpoint := httptest.NewServer(http.NotFoundHandler())
+			root.in.t.Cleanup(endpoint.Close)
+			root.ok("POST /v1/subscriptions", `{"topic":"t*","consumerGroup":"b","url":"`+endpoint.URL+`"}`)
+		},
+		"second receiver": func(root node) {
+			go root.receive("t", "b")
+			root.in.until("the group", func() error {
+				return differs(strings.Contains(root.do("GET /v1/topics/t/groups?rates=false", "").body, `"b"`), true)
+			})
+			equal(root.in.t, "receive", root.receive("t", "b").status, http.StatusNoContent)
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			in := start(t, 1, 1)
+			root, other := in.at(0), in.at(1)
+			root.ok("PUT /v1/topics/t", `{"dropAcknowledged":true}`)
+			root.ok("POST /v1/topics/t/spread", "")
+			other.publish("t", "before")
+			other.consume("t", "a")
+			in.until("the drop lease", func() error { return differs(parse[wire.Topic](root.ok("GET /v1/topics/t", "")).Stored, 0) })
+			in.cut(0, 1)
+			root.awaitUp(1)
+			other.awaitUp(1)
+			create(root)
+			other.publish("t", "after")
+			equal(t, "group a", other.consume("t", "a"), "after")
+			in.Partition(nil)
+			in.awaitAll()
+			in.until("group b to get the message", func() error {
+				root.receive("t", "b")
+				return differs(root.group("t", "b").Delivered > 0, true)
+			})
+		})
+	}
 }
 
 // authenticate turns authentication on, and returns the header value of a second admin token, "old".
@@ -126,7 +167,10 @@ func TestNodeWithoutQuorumForwardsNothing(t *testing.T) {
 	survivor.ok("GET /v1/cluster", "")
 	contains(t, revoked, "not in force yet in cell 1")
 	report, _ := root.run("", "doctor")
-	contains(t, report, "cell 1 has not confirmed the current tokens")
+	// A cell that fails so soon after joining may not have confirmed other tables either.
+	_, tables, _ := strings.Cut(report, "cell 1 has not confirmed the current ")
+	tables, _, _ = strings.Cut(tables, ", and may serve")
+	contains(t, tables, "tokens")
 }
 
 func TestCellCatchesUpFromAnyOther(t *testing.T) {
@@ -174,6 +218,39 @@ func TestSettingsOutliveTheTopicsCell(t *testing.T) {
 	}
 }
 
+func TestUnfinalizedTopicTakesNoMessagesWithoutItsSettings(t *testing.T) {
+	t.Parallel()
+	for _, remedy := range []string{"remove", "restore"} {
+		t.Run(remedy, func(t *testing.T) {
+			in := startUnfinalized(t, 1, 1)
+			root, restore := in.at(0), in.backUp(1)
+			for _, topic := range []string{"early", "late", "spread"} {
+				root.cli("", "group create "+topic+" g --ordered")
+				root.move(topic, 1)
+			}
+			root.ok("POST /v1/topics/spread/spread", "")
+			root.awaitDrained("early")
+			root.awaitDrained("late")
+			if remedy == "restore" {
+				restore()
+			} else {
+				in.Kill(in.at(1).Node)
+				root.ok("POST /v1/cells/1/remove?force=true", "")
+			}
+			root.publish("spread", "x")
+			for _, topic := range []string{"early", "late"} {
+				equal(t, "receive", root.receive(topic, "other").status, http.StatusNoContent)
+				root.cli("", "group create "+topic+" g --ordered")
+				contains(t, root.do("POST /api/v3/topic/"+topic, "refused").body, "tercet topic create "+topic)
+				root.cli("", "topic create "+topic)
+				root.publish(topic, "x")
+				equal(t, "messages", root.consume(topic, "g"), "x")
+				root.cli("", "cluster finalize")
+			}
+		})
+	}
+}
+
 func TestFormerCellStopsForGood(t *testing.T) {
 	t.Parallel()
 	for name, cell := range map[string]int{"removed": 1, "replaced": 1, "first cell replaced": 0} {
@@ -199,10 +276,8 @@ func TestFormerCellStopsForGood(t *testing.T) {
 					return differs(strings.Contains(r.body, "removed or replaced"), true)
 				})
 				equal(t, "ready", old.Ready() == nil, false)
-				in.until("the record", func() error {
-					log, _ := os.ReadFile(old.Log)
-					return differs(strings.Contains(string(log), "retirement recorded"), true)
-				})
+				in.until("the record", func() error { return differs(old.logged("retirement recorded"), true) })
+				contains(t, old.do("GET /v1/topics/t/messages", "").body, "removed or replaced")
 				in.Kill(old.Node)
 			}
 		})
@@ -268,6 +343,33 @@ func TestCountersOutliveADrainedCell(t *testing.T) {
 		equal(t, "lost and acknowledged", [2]uint64{g.LostByReason["expired"], g.Acknowledged}, [2]uint64{1, 1})
 		equal(t, "published", parse[wire.Topic](in.at(cell).ok("GET /v1/topics/t", "")).Published, 2)
 	}
+}
+
+func TestRestoredCellIsCountedOnce(t *testing.T) {
+	in := start(t, 1, 1, 1)
+	root := in.at(0)
+	root.ok("PUT /v1/topics/t/groups/g", "{}")
+	root.ok("POST /v1/topics/t/spread", "")
+	for _, body := range []string{"read", "unread"} {
+		root.consume("t", "g")
+		in.at(1).publish("t", body)
+		in.at(2).publish("t", body)
+	}
+	restore := in.backUp(1)
+	root.move("t", 0)
+	counters := func() [3]uint64 {
+		g := root.group("t", "g")
+		return [3]uint64{parse[wire.Topic](root.ok("GET /v1/topics/t", "")).Published, g.Acknowledged, g.LostByReason["expired"]}
+	}
+	expire := func() {
+		root.advance(25)
+		root.awaitDrained("t")
+		equal(t, "published, acknowledged and expired", counters(), [3]uint64{4, 2, 2})
+	}
+	expire()
+	restore()
+	equal(t, "with one unread message back", counters(), [3]uint64{4, 2, 1})
+	expire()
 }
 
 // awaitRoutes waits until every cell has that many routes.

@@ -10,6 +10,7 @@ import (
 	"fmt"
 	"io"
 	"net/http"
+	"os"
 	"os/exec"
 	"slices"
 	"strings"
@@ -27,6 +28,8 @@ type installation struct {
 	*harness.Network
 	t     testing.TB
 	cells []*harness.Cluster
+	// binary is the program of new clusters, or "" for the one under test.
+	binary string
 	// token is sent with every request.
 	token string
 	// full has the nodes that start with a disk reserve above their disk.
@@ -34,11 +37,28 @@ type installation struct {
 }
 
 // start returns an installation whose cells have these numbers of nodes. The balancer is off.
-func start(t testing.TB, sizes ...int) *installation {
+func start(t testing.TB, sizes ...int) *installation { return startWith(t, "", sizes...) }
+
+// startUnfinalized is start for an installation that has been upgraded from 0.3.0, and not finalized.
+func startUnfinalized(t testing.TB, sizes ...int) *installation {
+	in := startWith(t, harness.BinaryOfRelease(t, "0.3.0"), sizes...)
+	in.binary = harness.Binary(t)
+	for _, c := range in.cells {
+		for _, n := range c.Nodes {
+			in.Kill(n)
+			n.Binary = in.binary
+			in.Start(n)
+		}
+	}
+	in.awaitAll()
+	return in
+}
+
+func startWith(t testing.TB, binary string, sizes ...int) *installation {
 	if t, ok := t.(*testing.T); ok {
 		t.Parallel()
 	}
-	in := &installation{Network: harness.NewNetwork(t), t: t, full: map[string]bool{}}
+	in := &installation{Network: harness.NewNetwork(t), t: t, binary: binary, full: map[string]bool{}}
 	for cell, size := range sizes {
 		in.cells = append(in.cells, in.newCluster(cell, size))
 		for _, n := range in.cells[cell].Nodes {
@@ -56,7 +76,7 @@ func start(t testing.TB, sizes ...int) *installation {
 }
 
 func (in *installation) newCluster(cell, size int) *harness.Cluster {
-	return in.NewCluster(fmt.Sprint("c", cell), harness.Options{Nodes: size,
+	return in.NewCluster(fmt.Sprint("c", cell), harness.Options{Nodes: size, Binary: in.binary,
 		Args: []string{"--virtual-clock", "--wal-segment-size", "8MiB", "--push-allow", "127.0.0.0/8"},
 		NodeArgs: func(id string) []string {
 			if in.full[id] {
@@ -76,6 +96,14 @@ func (in *installation) awaitAll() {
 	for cell := range in.cells {
 		in.at(cell).awaitUp(len(in.cells))
 	}
+}
+
+// restart kills a cell's only node and starts it again.
+func (in *installation) restart(cell int) {
+	in.t.Helper()
+	in.Kill(in.at(cell).Node)
+	in.Start(in.at(cell).Node)
+	in.awaitAll()
 }
 
 // cut partitions one cell from some others.
@@ -203,6 +231,16 @@ func (n node) awaitDrained(topic string) {
 	n.in.until("the empty cells to leave the route", func() error {
 		return differs(len(parse[wire.TopicRoute](n.ok("GET /v1/topics/"+topic+"/route", "")).Draining), 0)
 	})
+}
+
+func (n node) logged(text string) bool {
+	log, _ := os.ReadFile(n.Log)
+	return strings.Contains(string(log), text)
+}
+
+// receive asks for one message of a group.
+func (n node) receive(topic, group string) response {
+	return n.do("POST /api/v3/topic/"+topic+"/consumer/"+group, "", "Accept", "multipart/mixed")
 }
 
 func (n node) move(topic string, cell int) {

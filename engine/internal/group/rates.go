@@ -11,6 +11,7 @@ import (
 	"tercet.dev/tercet/engine/internal/proto"
 	"tercet.dev/tercet/engine/internal/rate"
 	"tercet.dev/tercet/engine/internal/store"
+	"tercet.dev/tercet/internal/seal"
 )
 
 type rateLimits struct {
@@ -51,6 +52,11 @@ func (g *Group) TokenWait(n uint64, now int64) int64 { return g.limit.Wait(g.buc
 
 // KeyTokenWait is TokenWait for the rate of a message key.
 func (g *Group) KeyTokenWait(key, n uint64, now int64) int64 { return g.keyRates.Wait(key, n, now) }
+
+// Rates describes the group's token buckets at now.
+func (g *Group) Rates(now int64) seal.Rates {
+	return seal.Rates{Idle: g.bucket.Idle(now), Tokens: int64(g.Tokens(now)), KeysFullIn: g.keyRates.FullIn(now)}
+}
 
 // HasKeyRate reports whether the group limits the rate of each message key.
 func (g *Group) HasKeyRate() bool { return g.keyRates.Limit().Enabled() }

@@ -29,20 +29,31 @@ func admit(sh *shard.Shard, name []byte) (errs.Code, error) {
 }
 
 // sealRequest asks for a topic's seal and usage, and which of some idempotency keys it holds.
-type sealRequest struct{ topic, keys string }
+// With a group, it asks for that group's token buckets.
+type sealRequest struct{ topic, group, keys string }
 
-type sealResult seal.State
+type sealResult struct {
+	seal.State
+	rates *seal.Rates
+}
 
 func (q sealRequest) run(sh *shard.Shard, now int64) (*sealResult, error) {
 	if sh.Store.Level < feature.Level4 {
 		return nil, errs.New(errs.Unsupported, "seals need feature level %d", feature.Level4)
+	}
+	if q.group != "" {
+		g, code := sh.Groups.Find(q.topic, q.group)
+		if code != errs.OK {
+			return nil, errs.Of(code)
+		}
+		return &sealResult{rates: new(g.Rates(now))}, nil
 	}
 	keys, err := seal.DecodeKeys(q.keys)
 	if err != nil {
 		return nil, errs.Of(errs.BadRequest).With(err)
 	}
 	s, _ := sh.Documents.Seal([]byte(q.topic))
-	r := &sealResult{Epoch: s.Epoch, Now: now, Held: make([]bool, len(keys))}
+	r := &sealResult{State: seal.State{Epoch: s.Epoch, Now: now, Held: make([]bool, len(keys))}}
 	t := sh.Topics.ByName[q.topic]
 	if t == nil {
 		return r, nil
@@ -57,5 +68,8 @@ func (q sealRequest) run(sh *shard.Shard, now int64) (*sealResult, error) {
 }
 
 func (r *sealResult) answer() (proto.Answer, []uint64) {
-	return proto.Answer{Last: (*seal.State)(r).Encode()}, nil
+	if r.rates != nil {
+		return proto.Answer{Last: r.rates.Encode(), More: true}, nil
+	}
+	return proto.Answer{Last: r.Encode()}, nil
 }

@@ -39,6 +39,14 @@ type Bucket struct {
 	used int64 // the units missing from the bucket just after it
 }
 
+// Idle returns the time from the last delivery until now, or -1 if there was none.
+func (b Bucket) Idle(now int64) int64 {
+	if b == (Bucket{}) {
+		return -1
+	}
+	return max(now-b.at, 0)
+}
+
 // Append appends the encoding of b.
 func (b Bucket) Append(to []byte) []byte {
 	return binary.AppendUvarint(binary.AppendUvarint(to, uint64(b.at)), uint64(b.used))

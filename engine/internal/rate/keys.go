@@ -50,6 +50,14 @@ func (k *Keys) NextAt(key uint64) int64 { return k.limit.NextAt(k.bucket(key)) }
 // Wait is Limit.Wait for a key's bucket.
 func (k *Keys) Wait(key, n uint64, now int64) int64 { return k.limit.Wait(k.bucket(key), n, now) }
 
+// FullIn returns how long after now every bucket is full, in time linear in their number.
+func (k *Keys) FullIn(now int64) (wait int64) {
+	for i := range k.buckets.items {
+		wait = max(wait, k.buckets.items[i].fullAt-now)
+	}
+	return wait
+}
+
 // Take counts one delivery of a key. The limit must be enabled.
 func (k *Keys) Take(key uint64, now int64) {
 	k.Load(key, k.limit.Take(k.bucket(key), 1, now))

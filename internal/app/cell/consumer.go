@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"tercet.dev/tercet/engine"
@@ -24,6 +25,8 @@ type consumer struct {
 	engine.GroupRef
 	// gate is held by the one receive that waits for the group's limit.
 	gate chan struct{}
+	// confirmed is 1 + the version of the group for which confirmGroup has last succeeded.
+	confirmed atomic.Uint64
 
 	mu       sync.Mutex
 	receives uint64

@@ -3,13 +3,10 @@ package cell
 import (
 	"cmp"
 	"context"
-	"encoding/json"
-	"sync"
 	"time"
 
-	"golang.org/x/time/rate"
-
 	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/internal/app/cell/bucket"
 	"tercet.dev/tercet/internal/app/cell/control"
 	"tercet.dev/tercet/internal/app/cell/idle"
 	"tercet.dev/tercet/internal/app/cell/network"
@@ -21,7 +18,7 @@ import (
 
 // Each engine enforces a group's whole limit on its own messages. For a topic in several cells, a receive first leases, then counts the
 // leases in all cells, and takes back what exceeds the limit before anybody has seen it. Of any set of delivered leases, the last to be
-// committed has counted all the others, so the limit holds with no coordinator. A rate has one token bucket, at the home cell's leader.
+// committed has counted all the others, so the limit holds with no coordinator. Package bucket keeps a rate.
 
 const (
 	// limitPoll is the mean interval at which a long poll checks a concurrency limit that has been reached.
@@ -38,6 +35,10 @@ type limit struct {
 }
 
 func (l limit) any() bool { return l.concurrency > 0 || l.perDay > 0 }
+
+func (l limit) bucket(c *consumer) bucket.Group {
+	return bucket.Group{Topic: c.Topic, Group: c.Group, PerDay: l.perDay, Burst: l.burst, Batch: l.batch}
+}
 
 type cachedLimit struct {
 	limit
@@ -115,10 +116,8 @@ func (r *Router) room(ctx context.Context, c *consumer, rt *route.Route, l limit
 		}
 	}
 	if l.perDay > 0 {
-		question, _ := json.Marshal(tokenRequest{c.Topic, c.Group, l.perDay, l.burst, l.batch, min(leased, out.n)}) // plain data
-		raw, err := r.net.AskLeader(ctx, rt.Home, subjectTokens, question)
-		var tokens tokenResponse
-		if err = cmp.Or(err, json.Unmarshal(raw, &tokens)); err != nil {
+		tokens, err := l.bucket(c).Take(ctx, r.net, rt.Home, min(leased, out.n))
+		if err != nil {
 			return room{}, errLimitUnknown(rt.Home, err)
 		}
 		out.n, out.after = min(out.n, tokens.Available), tokens.After
@@ -191,53 +190,4 @@ func (r *Router) admit(ctx context.Context, c *consumer, asked int, reply *raft.
 	}
 	reply.Inflight, reply.Count, reply.RetryAfter = allowed.refusal.Inflight, allowed.refusal.Count, allowed.after
 	return cmp.Or(allowed.refusal.Code, errs.DeliveryRateLimit), err
-}
-
-// subjectTokens is the request to the home cell's leader for the tokens of a group's rate.
-const subjectTokens = "cell rate"
-
-type tokenRequest struct {
-	Topic, Group  string
-	PerDay, Burst uint64
-	// Batch is the number of tokens that become available together, as in the engine.
-	Batch uint64
-	// Take is the most tokens to take.
-	Take int
-}
-
-type tokenResponse struct {
-	// Available counts the tokens before any were taken. If there were none, After is the time until the next.
-	Available int
-	After     time.Duration
-}
-
-// buckets holds a leader's token buckets. A new leader's are full.
-type buckets struct {
-	mu      sync.Mutex
-	byGroup map[engine.GroupRef]*rate.Limiter
-}
-
-func (b *buckets) serve(question []byte) ([]byte, error) {
-	var q tokenRequest
-	if err := json.Unmarshal(question, &q); err != nil {
-		return nil, err
-	}
-	perSecond := float64(q.PerDay) / (24 * time.Hour).Seconds()
-	burst := int(cmp.Or(q.Burst, settings.DefaultBurst(q.PerDay)))
-	batch := max(min(int(q.Batch), burst), 1)
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	ref, now := engine.GroupRef{Topic: q.Topic, Group: q.Group}, time.Now()
-	bucket := b.byGroup[ref]
-	if bucket == nil || bucket.Limit() != rate.Limit(perSecond) || bucket.Burst() != burst {
-		if b.byGroup == nil || len(b.byGroup) >= consumersMax {
-			b.byGroup = map[engine.GroupRef]*rate.Limiter{}
-		}
-		bucket = rate.NewLimiter(rate.Limit(perSecond), burst)
-		b.byGroup[ref] = bucket
-	}
-	tokens := bucket.TokensAt(now)
-	available, missing := int(tokens)/batch*batch, max(float64(batch)-tokens, 0)
-	bucket.AllowN(now, min(q.Take, available))
-	return json.Marshal(tokenResponse{available, time.Duration(missing / perSecond * float64(time.Second))})
 }

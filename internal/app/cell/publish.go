@@ -227,6 +227,11 @@ func (r *Router) reroute(ctx context.Context, topic string, stale *route.Route, 
 // place returns a target for each of the messages with these indexes, or with nil for all. If the keys do not matter, it returns one.
 func (x *publish) place(indexes []int) ([]target, error) {
 	for again := true; again; {
+		if x.route.SettingsLost {
+			if x.route = x.r.net.Refresh(x.ctx, x.topic, x.route, route.Root); x.route.SettingsLost {
+				return nil, errSettingsLost(x.topic)
+			}
+		}
 		if again = x.route.Frozen; again {
 			if err := x.reroute(route.Root); err != nil {
 				return nil, err
@@ -263,6 +268,12 @@ func (x *publish) place(indexes []int) ([]target, error) {
 		}
 	}
 	return x.placeKeyed(x.route, all)
+}
+
+func errSettingsLost(topic string) error {
+	e := errs.New(errs.CellUnavailable, "the topic's settings and groups were lost with its cell")
+	e.Hint = "create its groups again, then run tercet topic create " + topic + " with its settings"
+	return e
 }
 
 func (x *publish) placeKeyed(rt *route.Route, all []keys) ([]target, error) {

@@ -10,6 +10,7 @@ import (
 
 	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/internal/app/cell/control"
+	"tercet.dev/tercet/internal/app/cell/desired"
 	"tercet.dev/tercet/internal/app/cell/network"
 	"tercet.dev/tercet/internal/app/cell/route"
 	"tercet.dev/tercet/internal/errs"
@@ -54,6 +55,9 @@ func (r *Router) receive(ctx context.Context, p raft.Proposal, own bool) (raft.R
 		if own && !x.route.Holds(r.net.View().Self) {
 			return refused(errs.TopicNotFound)
 		}
+		if err := x.confirmGroup(); err != nil {
+			return raft.Reply{}, err
+		}
 		began := time.Now()
 		reply, err := x.withinLimit()
 		if errors.Is(err, errRouteChanged) {
@@ -69,6 +73,29 @@ func (r *Router) receive(ctx context.Context, p raft.Proposal, own bool) (raft.R
 			return raft.Reply{}, err
 		}
 	}
+}
+
+// confirmGroup holds back a node's first receive in a topic that drops acknowledged messages. Another
+// receive may be creating the group, and a response from one cell would vouch for the others (C10).
+func (x *receive) confirmGroup() error {
+	d := x.route.Desired
+	if x.own || !d.Active() || len(x.route.Holders()) == 1 {
+		return nil
+	}
+	version := func(d *desired.Topic) uint64 {
+		if d != nil && d.Group(x.c.Group) != nil {
+			return 1 + d.Group(x.c.Group).Changed
+		}
+		return 1
+	}
+	if x.c.confirmed.Load() == version(d) || !d.TopicSettings().DropAcknowledged {
+		return nil
+	}
+	err := x.r.control.ConfirmGroup(x.ctx, x.c.Topic, x.c.Group, x.command.Latest)
+	if x.route = x.r.net.View().Route(x.c.Topic); err == nil {
+		x.c.confirmed.Store(version(x.route.Desired))
+	}
+	return err
 }
 
 // admitGroup acts on a cell's refusal to create a group: either the route is stale, or the group must be created in all cells.
@@ -186,6 +213,7 @@ func (x *receive) poll(most int) (reply raft.Reply, err error) {
 			primary = i
 		}
 		var refusal raft.Reply
+		var unreported error
 		answered := false
 		for i, cell := range cells {
 			if x.left() > 0 && i == primary {
@@ -198,10 +226,12 @@ func (x *receive) poll(most int) (reply raft.Reply, err error) {
 			}
 			if err == nil && (!answered || reply.Code != errs.OK) {
 				refusal, answered = reply, true
+			} else if err != nil && x.r.net.Up(cell) { // an empty response names only the cells that are down
+				unreported = err
 			}
 		}
 		if x.left() == 0 && answered {
-			return refusal, nil
+			return refusal, unreported
 		} else if x.left() == 0 {
 			return reply, err
 		}
@@ -334,6 +364,9 @@ func (r *Router) receiveID(ctx context.Context, p raft.Proposal) (raft.Reply, er
 			return raft.Reply{}, err
 		}
 		counted := l.any() && r.pushed(ctx, cell, command)
+		if l.perDay > 0 && !counted { // a bucket that was rebuilt after the lease would be empty
+			_, _ = l.bucket(c).Take(ctx, r.net, rt.Home, 0) // admit reports a failure
+		}
 		reply, err := r.net.ProposeBy(ctx, rt, cell, with(p, command))
 		if len(reply.Deliveries) > 0 && !counted {
 			var code errs.Code

@@ -15,6 +15,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/internal/app/cell/bucket"
 	"tercet.dev/tercet/internal/app/cell/control"
 	"tercet.dev/tercet/internal/app/cell/network"
 	"tercet.dev/tercet/internal/app/cell/route"
@@ -52,7 +53,6 @@ type Router struct {
 	// handler is the node's HTTP server, for the requests that other cells pass to the root.
 	handler   atomic.Pointer[http.Handler]
 	consumers consumers
-	buckets   buckets
 }
 
 // New returns a Router. Call Run.
@@ -77,7 +77,7 @@ func New(o Options) (*Router, error) {
 	askSizes.Handle(n, r.serveSizes)
 	askStats.Handle(n, r.serveStats)
 	askHolder.Handle(n, r.serveHolder)
-	o.Node.OnAsk(subjectTokens, r.buckets.serve)
+	bucket.Serve(n)
 	return r, o.Registerer.Register(collector{r})
 }
 

@@ -131,6 +131,7 @@ func (c *Control) bringUpToDate(ctx context.Context, cell route.Cell) error {
 			if p.empty() {
 				return e.clear(cell)
 			}
+			e.Desired.Reinstate(route.Qualify(cell, p.Incarnation))
 			e.Draining = route.Union(e.Draining, []route.Cell{cell})
 			return e.publish()
 		})

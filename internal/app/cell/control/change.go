@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/internal/app/cell/bucket"
 	"tercet.dev/tercet/internal/app/cell/network"
 	"tercet.dev/tercet/internal/app/cell/route"
 	"tercet.dev/tercet/internal/errs"
@@ -254,7 +255,9 @@ func (e *edit) announce() error {
 	added := route.Without(e.Change.To.Open, e.Holders()...)
 	source := e.Holders()[0]
 	if e.Desired != nil || e.c.net.View().Versioned {
-		e.importParts(s.parts)
+		if err := e.importParts(s.parts); err != nil {
+			return err
+		}
 	}
 	_, failures := network.Each(added, func(cell route.Cell) (any, error) {
 		if err := e.clear(cell); err != nil || e.Desired != nil {
@@ -328,10 +331,34 @@ func (e *edit) fence() error {
 		s, err := e.check(e.Change.To)
 		group, backlog := s.undrained()
 		switch {
-		case err != nil || backlog == 0:
+		case err != nil:
 			return err
+		case backlog == 0:
+			return e.awaitKeyRates(s, until)
 		case time.Now().After(until) || !network.Sleep(e.ctx, 10*time.Millisecond):
 			return errUndrained(group)
+		}
+	}
+	return nil
+}
+
+// awaitKeyRates waits until the buckets of all message keys are full, as they will be in their new cells.
+func (e *edit) awaitKeyRates(s survey, until time.Time) error {
+	for i := 0; s.parts[0] != nil && i < len(s.parts[0].groups); i++ {
+		g := &s.parts[0].groups[i]
+		if g.Settings.Extra.Get("keyRate").N == 0 {
+			continue
+		}
+		for _, cell := range e.Open {
+			rates, err := bucket.Read(e.ctx, e.c.net, cell, e.Topic, g.Name)
+			if err != nil {
+				return err
+			}
+			wait := time.Duration(rates.KeysFullIn) * time.Millisecond
+			if wait > max(time.Until(until), 0) || !network.Sleep(e.ctx, wait) {
+				return refuse("stop publishing for that long, or remove the key rate for the change",
+					"the key rate of group %s would start anew in another cell, and needs %s to refill", g.Name, wait)
+			}
 		}
 	}
 	return nil

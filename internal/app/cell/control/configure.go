@@ -62,27 +62,33 @@ func (e *edit) confirmed() error {
 }
 
 // importParts gives the route a desired state, or adds to it, from what its holders have.
-func (e *edit) importParts(parts []*part) {
+// After an error the route is unchanged.
+func (e *edit) importParts(parts []*part) error {
+	state := cmp.Or(e.Desired.Clone(), new(desired.Topic))
 	if !e.Desired.Active() {
-		e.Desired = cmp.Or(e.Desired, new(desired.Topic))
-		e.Desired.Version, e.Desired.Mode = e.Version+1, seal.Serving
+		state.Version, state.Mode = e.Version+1, seal.Serving
 	}
 	for _, p := range parts {
 		if p != nil {
-			e.Desired.Import(e.Version+1, p.Settings, p.groups)
+			state.Import(e.Version+1, p.Settings, p.groups)
 		}
 	}
+	err := checkSize(state, routeReserve/2)
+	if err == nil {
+		e.Desired = state
+	}
+	return err
 }
 
 // configure applies a management command to the desired state. request ends when its client has been
 // answered, and a destructive command is then given up.
 func (e *edit) configure(request context.Context, command engine.Command, implicit bool) (out manageResponse, err error) {
 	holders := e.Holders()
-	if everywhere := e.discover(command); implicit && everywhere {
+	if exists, confirmed := e.discover(command); implicit && exists {
+		out.mayDrop = !confirmed && e.Desired.TopicSettings().DropAcknowledged // the group may be a moment old
 		return out, nil
 	}
-	before := e.Clone().Desired
-	trial := e.Clone().Desired
+	before, trial := e.Desired.Clone(), e.Desired.Clone()
 	if out.Code = trial.Apply(e.Version+1, command, nil); out.Code != errs.OK {
 		if Missing(errs.Of(out.Code)) && len(e.c.up(holders)) == 0 {
 			err = network.Unavailable(holders[0])
@@ -91,6 +97,9 @@ func (e *edit) configure(request context.Context, command engine.Command, implic
 	}
 	set, isGroup := command.(*engine.GroupSet)
 	if isGroup {
+		if err := checkSize(trial, routeReserve); err != nil && !set.Seek {
+			return out, err
+		}
 		if err := e.c.CheckGroup(e.ctx, e.Route, set, new(trial.Group(set.Group).GroupSettings())); err != nil {
 			return out, err
 		}
@@ -117,10 +126,15 @@ func (e *edit) configure(request context.Context, command engine.Command, implic
 	} else if err != nil {
 		return out, err
 	}
-	if e.refused != errs.OK && !destructive {
+	if created := isGroup && before.Group(set.Group) == nil; e.refused != errs.OK && (created || !destructive) {
 		out.Code, before.Joined = e.refused, nil // every holder then takes the earlier settings again
 		e.Desired = before
-		return out, e.publish()
+		if err = e.publish(); err == nil && created {
+			network.Each(route.Without(holders, e.pending...), func(cell route.Cell) (any, error) {
+				return nil, e.manage(cell, &engine.GroupDelete{Topic: e.Topic, Group: set.Group})
+			})
+		}
+		return out, err
 	}
 	out.Pending = e.pendingOf(holders)
 	out.mayDrop = len(out.Pending) > 0 && before.TopicSettings().DropAcknowledged
@@ -128,8 +142,9 @@ func (e *edit) configure(request context.Context, command engine.Command, implic
 }
 
 // discover imports the topic or group of a command from the holders that are up, since a publish or a
-// subscription may have created it. It reports whether the desired state and all of them have the group.
-func (e *edit) discover(command engine.Command) (everywhere bool) {
+// subscription may have created it. It reports whether the desired state and all of them have the group,
+// and whether every holder has said so.
+func (e *edit) discover(command engine.Command) (exists, confirmed bool) {
 	q := engine.Query{Kind: engine.QueryGroup, Topic: e.Topic}
 	switch c := command.(type) {
 	case *engine.GroupSet:
@@ -138,12 +153,12 @@ func (e *edit) discover(command engine.Command) (everywhere bool) {
 		q.Group = c.Group
 	default:
 		if q.Kind = engine.QueryTopic; e.Desired.Exists() {
-			return false
+			return false, false
 		}
 	}
 	ctx, cancel := context.WithTimeout(e.ctx, copyTimeout)
 	defer cancel()
-	everywhere = e.Desired.Group(q.Group) != nil
+	exists = e.Desired.Group(q.Group) != nil
 	answers, failures := network.Each(e.c.up(e.Holders()), func(cell route.Cell) (engine.Answer, error) {
 		return e.c.net.Query(ctx, cell, q)
 	})
@@ -152,7 +167,7 @@ func (e *edit) discover(command engine.Command) (everywhere bool) {
 			e.Desired.Import(e.Version+1, engine.TopicSettings{}, answers[i].Groups)
 		}
 	}
-	return everywhere && !slices.ContainsFunc(failures, Missing)
+	return exists && !slices.ContainsFunc(failures, Missing), len(failures) == len(e.Holders()) && cmp.Or(failures...) == nil
 }
 
 // fencePublishes fixes the end of the topic in every holder: each takes no message until it has the next

@@ -3,11 +3,13 @@ package control
 import (
 	"cmp"
 	"context"
+	"encoding/json"
 	"errors"
 	"slices"
 	"time"
 
 	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/internal/app/cell/desired"
 	"tercet.dev/tercet/internal/app/cell/network"
 	"tercet.dev/tercet/internal/app/cell/route"
 	"tercet.dev/tercet/internal/errs"
@@ -98,13 +100,29 @@ func (e *edit) save() error {
 	case errs.Conflict:
 		err = errOvertaken
 	case errs.MessageTooLarge:
-		err = refuse("delete the groups that are not used", "the topic's settings and groups exceed the %d bytes of a route", limits.RouteBytesMax)
+		err = errRouteTooLarge()
 	case errs.Overloaded:
 		if e.revision == 0 && len(e.c.net.View().Routes) >= limits.RoutesMax {
 			err = refuse("deleting a topic that is no longer used frees its route", "%d topics have a route, which is the limit", limits.RoutesMax)
 		}
 	}
 	return err
+}
+
+// routeReserve is the part of limits.RouteBytesMax that settings and groups leave free, so that a full
+// route can still be fenced and changed.
+const routeReserve = 128 << 10
+
+// checkSize returns an error unless a desired state leaves that many bytes of its route free.
+func checkSize(state *desired.Topic, free int) error {
+	if raw, _ := json.Marshal(state); len(raw) > limits.RouteBytesMax-free { // plain data
+		return errRouteTooLarge()
+	}
+	return nil
+}
+
+func errRouteTooLarge() error {
+	return refuse("delete the groups that are not used", "the topic's settings and groups do not fit the %d bytes of a route", limits.RouteBytesMax)
 }
 
 // publish saves the route, and waits briefly until the other cells have it.
@@ -128,7 +146,10 @@ func (e *edit) finish() error {
 		return err
 	}
 	if removed := e.c.net.View().Removed; e.Uses(removed) {
-		e.Forget(removed)
+		lost := unversioned(e.Route) && len(route.Without(e.Holders(), removed...)) == 0
+		if e.Forget(removed); lost {
+			e.loseSettings()
+		}
 		e.Reason, e.ChangedAt = "one of its cells was removed by force", time.Now().UTC().Truncate(time.Millisecond)
 		if err := e.publish(); err != nil {
 			return err

@@ -56,7 +56,7 @@ func (c *Control) free(ctx context.Context, v *network.View) error {
 // vacant reports whether a route may serve no purpose: its topic was deleted while it was pinned or
 // before it had a desired state, or it has never left the root.
 func vacant(r *route.Route) bool {
-	return r.Desired.Active() && !r.Unfinished() && (!r.Desired.Exists() && !r.Pinned || neverMoved(r))
+	return r.Desired.Active() && !r.Unfinished() && !r.SettingsLost && (!r.Desired.Exists() && !r.Pinned || neverMoved(r))
 }
 
 func neverMoved(r *route.Route) bool {
@@ -73,10 +73,10 @@ func (e *edit) releaseVacant() error {
 			return err
 		}
 		parts, err := e.c.readParts(e.ctx, e.Holders(), e.Topic)
-		if err != nil {
+		if err = cmp.Or(err, e.importParts(parts)); err != nil {
 			return e.unfence(err)
 		}
-		if e.importParts(parts); e.Desired.Exists() {
+		if e.Desired.Exists() {
 			return e.resume()
 		}
 	}

@@ -56,7 +56,10 @@ func (e *edit) upgrade() error {
 	if err != nil {
 		return err
 	}
-	e.importParts(parts)
+	if err := e.importParts(parts); err != nil { // it stays manageable, so that groups can be deleted
+		e.c.note(e.Home, e.Topic, errs.From(err).Text(), evacuateRetry)
+		return nil
+	}
 	return e.publish()
 }
 
@@ -211,20 +214,56 @@ func (e *edit) catchUp(cell route.Cell) error {
 			return err
 		}
 	}
+	current, source, err := e.otherPart(cell)
+	if err != nil {
+		return err
+	}
+	if e.Holds(cell) && own == nil && current == nil {
+		state, err := e.c.net.Seal(e.ctx, cell, e.Topic)
+		if err == nil && state.Epoch < e.Epoch { // otherwise the cell has deleted the topic
+			e.loseSettings()
+			err = e.publish()
+		}
+		if err != nil {
+			return err
+		}
+	}
 	// The commands that wait are applied first, because a higher number would fence them.
 	for _, command := range e.Commands {
 		if err := e.send(cell, seal.ManageOnce, command.Number, command.For(cell)); errs.CodeOf(err) == errs.CellUnavailable {
 			return err
 		}
 	}
-	err = e.raise([]route.Cell{cell})
+	if err := e.raise([]route.Cell{cell}); err != nil {
+		return err
+	}
+	return e.copySettings(cell, current, source)
+}
+
+// otherPart returns the part from which a holder can copy the topic's settings, or nil.
+func (e *edit) otherPart(cell route.Cell) (*part, route.Cell, error) {
 	for _, source := range route.Without(e.Holders(), cell) {
-		if err == nil && e.Holds(cell) && (source == route.Root || e.c.net.Up(source)) {
-			var current *part
-			if current, err = e.c.readPart(e.ctx, source, e.Topic); err == nil {
-				return e.copySettings(cell, current, source)
+		if e.Holds(cell) && (source == route.Root || e.c.net.Up(source)) {
+			if p, err := e.c.readPart(e.ctx, source, e.Topic); p != nil || err != nil {
+				return p, source, err
 			}
 		}
 	}
-	return err
+	return nil, 0, nil
+}
+
+// loseSettings stops publishes, which would create the topic with default settings.
+func (e *edit) loseSettings() {
+	e.SettingsLost, e.Epoch = true, e.Epoch+1
+	e.c.log.Warn("a topic has lost its settings with its cell, and takes no messages until it is created again", "topic", e.Topic)
+}
+
+// regainSettings undoes loseSettings once a command has configured or deleted the topic.
+func (e *edit) regainSettings(command []byte, code errs.Code) error {
+	kind := engine.Kind(command[0])
+	if !e.SettingsLost || kind != engine.CmdTopicDelete && (kind != engine.CmdTopicSet || code != errs.OK) {
+		return nil
+	}
+	e.SettingsLost = false
+	return e.publish()
 }

@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"slices"
+	"time"
 
 	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/internal/app/cell/idle"
@@ -47,7 +48,9 @@ func (c *Control) CreateGroup(ctx context.Context, topic, group string, latest b
 	command := create.AppendTo(nil)
 	_, err, _ := c.refreshes.Do(string(command), func() (any, error) {
 		code, _, err := c.askManage(context.WithoutCancel(ctx), manageRequest{topic, command, true})
-		if err != nil { // the receive has leased nothing, whatever became of the group
+		if errs.CodeOf(err) == errs.Precondition {
+			return nil, err
+		} else if err != nil { // the receive has leased nothing, whatever became of the group
 			err = errs.New(errs.CellUnavailable, "the new consumer group cannot be created now: %s", errs.From(err).Text())
 		} else if code != errs.OK {
 			err = errs.Of(code)
@@ -55,6 +58,15 @@ func (c *Control) CreateGroup(ctx context.Context, topic, group string, latest b
 		return nil, err
 	})
 	return err
+}
+
+// ConfirmGroup returns once no holder can drop a message for lack of a group that has been created.
+func (c *Control) ConfirmGroup(ctx context.Context, topic, group string, latest bool) error {
+	lapsed := time.Now().Add(dropLease)
+	if c.net.Up(route.Root) && c.CreateGroup(ctx, topic, group, latest) == nil || network.Sleep(ctx, time.Until(lapsed)) {
+		return nil
+	}
+	return errs.New(errs.CellUnavailable, "not every cell has confirmed the consumer group yet").With(ctx.Err())
 }
 
 func (c *Control) askManage(ctx context.Context, request manageRequest) (errs.Code, []route.Cell, error) {
@@ -73,7 +85,9 @@ func (c *Control) serveManage(ctx context.Context, request manageRequest) (out m
 	}
 	_ = c.enableVersions(ctx) // the route is managed without a desired state meanwhile
 	_, err = c.edit(context.WithoutCancel(ctx), request.Topic, func(e *edit) (err error) {
-		out, err = e.manageTopic(ctx, request)
+		if out, err = e.manageTopic(ctx, request); err == nil {
+			err = e.regainSettings(request.Command, out.Code)
+		}
 		return err
 	})
 	if out.Route = c.net.View().Route(request.Topic); out.mayDrop && !network.Sleep(ctx, dropLease) {

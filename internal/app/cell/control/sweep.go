@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/internal/app/cell/bucket"
 	"tercet.dev/tercet/internal/app/cell/network"
 	"tercet.dev/tercet/internal/app/cell/route"
 	"tercet.dev/tercet/internal/errs"
@@ -17,6 +18,9 @@ import (
 // sweep forgets expired keys, and drops the draining cells that hold nothing of their topics.
 func (c *Control) sweep(ctx context.Context, v *network.View) {
 	for topic, r := range v.Routes {
+		if r.SettingsLost {
+			c.note(r.Home, topic, "it has lost its settings and groups, and takes no messages until tercet topic create", evacuateRetry)
+		}
 		if len(r.Draining)+len(r.Past) > 0 && !r.Unfinished() && ctx.Err() == nil {
 			if _, err := c.edit(ctx, topic, (*edit).sweep); err != nil {
 				c.log.Debug("cannot check a topic's draining cells", "topic", topic, "error", err)
@@ -63,7 +67,7 @@ func (e *edit) sweep() error {
 			expire(p.Idempotent, state.IdempotentUntil)
 			expire(p.Keyed, state.KeyedUntil)
 		}
-		if !needed && slices.Contains(e.Draining, cell) {
+		if !needed && slices.Contains(e.Draining, cell) && !e.rateNeeds(cell, part) {
 			dropped = append(dropped, cell)
 		}
 	}
@@ -89,6 +93,18 @@ func (e *edit) sweep() error {
 	return nil
 }
 
+// rateNeeds reports whether the deliveries of an empty cell still count against a group's rate.
+func (e *edit) rateNeeds(cell route.Cell, p *part) bool {
+	return p != nil && slices.ContainsFunc(p.groups, func(g engine.GroupInfo) bool {
+		b := bucket.Group{Topic: e.Topic, Group: g.Name, PerDay: g.Settings.Extra.Get("rate").N, Burst: g.Settings.Extra.Get("burst").N}
+		needs := b.Needs(e.ctx, e.c.net, e.Route, cell)
+		if needs {
+			e.c.note(cell, e.Topic, "its deliveries still count against the rate of group "+g.Name, evacuateRetry)
+		}
+		return needs
+	})
+}
+
 // retire keeps the counters of a cell that is about to leave the route.
 func (e *edit) retire(cell route.Cell) error {
 	if !e.Desired.Active() {
@@ -100,7 +116,10 @@ func (e *edit) retire(cell route.Cell) error {
 	}
 	p, err := e.c.readPart(e.ctx, cell, e.Topic)
 	if p != nil && err == nil {
-		e.Desired.Retire(e.Version+1, &p.TopicInfo, p.groups)
+		e.Desired.Retire(e.Version+1, route.Qualify(cell, p.Incarnation), &p.TopicInfo, p.groups)
+		if err = checkSize(e.Desired, routeReserve/2); err != nil {
+			e.c.note(cell, e.Topic, errs.From(err).Text(), evacuateRetry)
+		}
 	}
 	return err
 }

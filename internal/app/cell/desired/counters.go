@@ -1,19 +1,81 @@
 package desired
 
-import "tercet.dev/tercet/engine"
+import (
+	"slices"
 
-// Retire keeps the counters of a cell that leaves the route.
-func (t *Topic) Retire(version uint64, topic *engine.TopicInfo, groups []engine.GroupInfo) {
+	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/internal/limits"
+)
+
+// A Share is what one cell added to the topic's counters when it left the route. It is kept apart because
+// the cell may return from a backup, with counters of its own.
+type Share struct {
+	// ID names the cell and its incarnation of the topic.
+	ID        uint64 `json:"id"`
+	Published uint64 `json:"published"`
+	Bytes     uint64 `json:"bytes"`
+}
+
+// sharesMax bounds the shares of a topic or group, and groupSharesMax those of all its groups.
+const sharesMax, groupSharesMax = 64, 2 * limits.GroupsPerTopicMax
+
+// Retire keeps the counters of a cell that leaves the route, as the share with that ID.
+func (t *Topic) Retire(version, id uint64, topic *engine.TopicInfo, groups []engine.GroupInfo) {
 	t.Import(version, topic.Settings, groups)
-	t.Published, t.Bytes = t.Published+topic.Published, t.Bytes+topic.Bytes
+	if t.Published, t.Bytes = t.Published+topic.Published, t.Bytes+topic.Bytes; topic.Published > 0 {
+		t.Shares = append(t.Shares[max(len(t.Shares)+1-sharesMax, 0):], Share{id, topic.Published, topic.Bytes})
+	}
 	for i := range groups {
-		if g := &groups[i]; g.Delivered+g.Acknowledged+g.Lost.Total() > 0 {
-			sum := []engine.GroupInfo{{Name: g.Name}}
-			t.AddRetired(sum)
-			AddCounters(&sum[0], g)
-			t.Group(g.Name).Retired = engine.AppendAnswer(nil, &engine.Answer{Groups: sum})
+		if part := &groups[i]; part.Delivered+part.Acknowledged+part.Lost.Total() > 0 {
+			g, share := t.Group(part.Name), sum(*part)
+			share.Incarnation = id
+			shares := append(g.shares(), share)
+			if excess := len(shares) - min(sharesMax, max(groupSharesMax/len(t.Groups), 1)); excess > 0 {
+				shares = slices.Replace(shares, 0, excess+1, sum(shares[:excess+1]...))
+			}
+			g.setShares(shares)
 		}
 	}
+}
+
+// Reinstate undoes Retire for a cell that is a holder again.
+func (t *Topic) Reinstate(id uint64) {
+	if i := slices.IndexFunc(t.Shares, func(s Share) bool { return s.ID == id }); i >= 0 {
+		t.Published, t.Bytes = t.Published-t.Shares[i].Published, t.Bytes-t.Shares[i].Bytes
+		t.Shares = slices.Delete(t.Shares, i, i+1)
+	}
+	for i := range t.Groups {
+		g := &t.Groups[i]
+		g.setShares(slices.DeleteFunc(g.shares(), func(s engine.GroupInfo) bool { return s.Incarnation == id }))
+	}
+}
+
+func (g *Group) shares() []engine.GroupInfo {
+	raw := g.Shares
+	if raw == nil {
+		raw = g.Retired
+	}
+	a, _ := engine.DecodeAnswer(raw) // it is empty, or setShares wrote it
+	return a.Groups
+}
+
+func (g *Group) setShares(shares []engine.GroupInfo) {
+	encode := func(groups ...engine.GroupInfo) []byte {
+		return engine.AppendAnswer(nil, &engine.Answer{Groups: groups})
+	}
+	switch g.Retired, g.Shares = nil, nil; {
+	case len(shares) == 1:
+		g.Retired = encode(shares...)
+	case len(shares) > 1:
+		g.Retired, g.Shares = encode(sum(shares...)), encode(shares...)
+	}
+}
+
+func sum(parts ...engine.GroupInfo) (total engine.GroupInfo) {
+	for i := range parts {
+		AddCounters(&total, &parts[i])
+	}
+	return total
 }
 
 // AddRetired adds the counters of the cells that have left the route to groups.

@@ -39,6 +39,8 @@ type Topic struct {
 	// Published and Bytes are the counters of the cells that have left the route.
 	Published uint64 `json:"published,omitempty"`
 	Bytes     uint64 `json:"bytes,omitempty"`
+	// Shares are the latest terms of those sums, oldest first.
+	Shares []Share `json:"shares,omitempty"`
 }
 
 // Group is the desired state of a consumer group.
@@ -56,12 +58,26 @@ type Group struct {
 	After Positions    `json:"after,omitempty"`
 	// Retired has the counters of the cells that have left the route, as an encoded engine.Answer.
 	Retired []byte `json:"retired,omitempty"`
+	// Shares has the terms of Retired in the same form, if there are several. The Incarnation of each is
+	// its Share.ID, or 0 for a sum.
+	Shares []byte `json:"shares,omitempty"`
 }
 
 // A Tombstone records the deletion of a group.
 type Tombstone struct {
 	Name    []byte `json:"name"`
 	Version uint64 `json:"version"`
+}
+
+// Clone returns a copy that can be changed, or nil for nil. It shares the maps and encoded values, which
+// are only ever replaced.
+func (t *Topic) Clone() *Topic {
+	if t == nil {
+		return nil
+	}
+	c := *t
+	c.Groups, c.Tombstones, c.Shares = slices.Clone(t.Groups), slices.Clone(t.Tombstones), slices.Clone(t.Shares)
+	return &c
 }
 
 // Active reports whether t is in force. It is false for nil, and once the route has been released.
@@ -137,6 +153,9 @@ func (t *Topic) Steps(topic string, cell uint16, from uint64) (steps []seal.Step
 	add(max(t.Changed, joined), false, &engine.TopicSet{Topic: topic, Create: true, Settings: new(t.TopicSettings())})
 	for i := range t.Groups {
 		g := &t.Groups[i]
+		if max(g.Changed, joined) <= from {
+			continue
+		}
 		set := engine.GroupSet{Topic: topic, Group: string(g.Name), Start: g.Start, Seek: true}
 		if id, listed := g.After[cell]; listed {
 			set.Start = engine.Start{Kind: engine.StartID, ID: id}

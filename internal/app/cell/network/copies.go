@@ -98,18 +98,11 @@ func (t *copiedTable) latest() Stamp {
 	return t.stamp
 }
 
-// applied returns the stamp and the hash of each table in this node's applied state.
-func (c *copies) applied() (map[string]Stamp, map[string]uint64) {
+// summary returns the stamp of each table's latest copy, stored or not, and the hash of the stored one.
+func (c *copies) summary() (map[string]Stamp, map[string]uint64) {
 	stamps, digests := map[string]Stamp{}, map[string]uint64{}
-	c.each(func(name string, t *copiedTable) { stamps[name], digests[name] = t.stamp, t.digest })
+	c.each(func(name string, t *copiedTable) { stamps[name], digests[name] = t.latest(), t.digest })
 	return stamps, digests
-}
-
-// latest returns the stamp of the latest copy of each table, stored or not.
-func (c *copies) latest() map[string]Stamp {
-	stamps := map[string]Stamp{}
-	c.each(func(name string, t *copiedTable) { stamps[name] = t.latest() })
-	return stamps
 }
 
 // offer keeps a copy if it is the latest. One with the same documents counts too: a token may have been

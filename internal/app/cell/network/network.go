@@ -79,7 +79,7 @@ func New(o Options) (*Network, error) {
 	askLeader.Handle(n, n.serveAskLeader)
 	askRoute.Handle(n, n.serveRoute)
 	n.node.OnAsk(subjectIndex, n.serveIndex)
-	askTable.Handle(n, func(_ context.Context, table string) (*Copy, error) { return n.readCopy(table) })
+	askTable.Handle(n, n.serveTable)
 	n.copies = newCopies(o.Shared, n.readCopy, func(table string) <-chan struct{} {
 		changed, _ := n.node.Watch(raft.WatchDocuments, table) // for the life of the node
 		return changed

@@ -98,7 +98,7 @@ func (n *Network) Status() *Status {
 	own := &Status{Node: s.ID, Version: s.Version, ClusterID: s.ClusterID, Level: s.Level, Serving: v.Refusal == nil, Detached: v.Isolated(),
 		Ready: n.node.Ready() == nil, Leader: s.Role == raft.Leader, Load: n.own.Load().Load, at: time.Now(),
 		FormerRoots: v.formerRoots(), RoutesIndex: v.routesIndex, Versioned: v.Versioned}
-	own.Stamps, own.Digests = n.copies.applied()
+	own.Stamps, own.Digests = n.copies.summary()
 	own.Digests[RoutesTable] = v.routesDigest
 	if m := v.Member(v.Self); m != nil {
 		own.Former = m.Former

@@ -112,13 +112,21 @@ func (n *Network) serveIndex([]byte) ([]byte, error) {
 
 var askTable = Subject[string, *Copy]{Name: "table"}
 
+func (n *Network) serveTable(_ context.Context, table string) (*Copy, error) {
+	if later := n.LaterCopies()[table]; later != nil {
+		return later, nil
+	}
+	return n.readCopy(table)
+}
+
 // pullCopies fetches the tables of which another cell's node has a later copy. This cell can then catch
 // up even if that node has no quorum, or fails a moment later.
 func (n *Network) pullCopies(ctx context.Context, cell route.Cell, s *Status, client *link.Client) error {
 	if !s.Versioned {
 		return nil
 	}
-	for table, known := range n.copies.latest() {
+	stamps, _ := n.copies.summary()
+	for table, known := range stamps {
 		if cell == route.Root {
 			known.High = 0 // its heartbeat has the stamp of the last change, and its copy a current one
 		}

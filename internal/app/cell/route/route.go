@@ -131,6 +131,9 @@ type Route struct {
 	Pinned   bool      `json:"pinned,omitempty"`
 	Change   *Change   `json:"change,omitempty"`
 	Commands []Command `json:"commands,omitempty"`
+	// SettingsLost refuses publishes until the topic is configured again. It is set when a route without
+	// a desired state loses the only cells that had its settings.
+	SettingsLost bool `json:"settingsLost,omitempty"`
 	// Desired is nil until the route is first managed while every cell is at feature level 5.
 	Desired *desired.Topic `json:"desired,omitempty"`
 	// Reason and ChangedAt describe the last change of placement.
@@ -148,9 +151,11 @@ var Default = &Route{Placement: In(Root)}
 
 // Clone returns a deep copy.
 func (r *Route) Clone() *Route {
-	raw, _ := json.Marshal(r) // a Route is plain data
-	clone := new(Route)
+	rest, clone := *r, new(Route)
+	rest.Desired = nil            // it can be large
+	raw, _ := json.Marshal(&rest) // a Route is plain data
 	_ = json.Unmarshal(raw, clone)
+	clone.Desired = r.Desired.Clone()
 	return clone
 }
 
