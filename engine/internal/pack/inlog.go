@@ -22,12 +22,24 @@ type Range struct{ From, To uint32 }
 // index that holds the records, starting at byte from. head is the payload's header, and ranges locates the records in region. If the
 // segment cannot be linked, Link returns false and all later payloads are copied.
 func (p *Set) Link(index uint64, region []byte, from uint32, head, ranges string, expiry int64) (at Place, ok bool) {
+	if (p.tail == nil || p.linkedIndex != index) && !p.linkEntry(index) {
+		return Place{}, false
+	}
+	k := p.tail
+	at = Place{Pack: k.number, offset: p.linkedOffset + uint64(from), Length: uint32(len(region)), InLog: true, sum: xxhash.Sum64(region), head: head, ranges: ranges}
+	k.size, k.expiry = max(k.size, at.offset+uint64(at.Length)), max(k.expiry, expiry)
+	k.listed = 0 // rewrite the pack's row even if its size is unchanged: the WAL may have moved an entry to a lower offset
+	return at, true
+}
+
+// linkEntry makes the segment of a log entry the tail pack, and notes where the entry is.
+func (p *Set) linkEntry(index uint64) bool {
 	next := p.last + 1
-	segment, data, err := p.o.Log.Place(index, p.segment, p.Path(next))
+	segment, offset, err := p.o.Log.Place(index, p.segment, p.Path(next))
 	if err != nil {
 		p.copies = true
 		p.o.Logger.Warn("cannot hard-link log segments: payloads will be written to disk twice", "error", err)
-		return Place{}, false
+		return false
 	}
 	if segment != p.segment {
 		p.segment, p.tail = segment, &pack{number: next, inLog: true}
@@ -36,11 +48,8 @@ func (p *Set) Link(index uint64, region []byte, from uint32, head, ranges string
 			p.tail.room = uint64(st.Size())
 		}
 	}
-	k := p.tail
-	at = Place{Pack: k.number, offset: uint64(data) + uint64(from), Length: uint32(len(region)), InLog: true, sum: xxhash.Sum64(region), head: head, ranges: ranges}
-	k.size, k.expiry = max(k.size, at.offset+uint64(at.Length)), max(k.expiry, expiry)
-	k.listed = 0 // rewrite the pack's row even if its size is unchanged: the WAL may have moved an entry to a lower offset
-	return at, true
+	p.linkedIndex, p.linkedOffset = index, uint64(offset)
+	return true
 }
 
 // Leaves reports whether a payload of this size should be linked from the WAL instead of copied.

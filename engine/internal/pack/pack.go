@@ -155,9 +155,11 @@ type Set struct {
 	promised    uint64
 	// tail is the payload file that hard-links the current WAL segment, or nil, and segment is that segment's number. copies is set once
 	// linking has failed, so that payloads are copied instead.
-	tail    *pack
-	segment uint64
-	copies  bool
+	tail *pack
+	// The log entry linkedIndex begins at linkedOffset in tail.
+	linkedIndex, linkedOffset uint64
+	segment                   uint64
+	copies                    bool
 
 	// Guarded by store.Store.CheckpointMu.
 

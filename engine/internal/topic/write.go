@@ -18,11 +18,15 @@ func (ts *Set) PutBlocks(batch *pebble.Batch, entry []byte) ([]*block.Block, err
 		return nil, nil
 	}
 	blocks := make([]*block.Block, 0, len(ts.Open))
+	var entryBytes uint64
+	for _, t := range ts.Open {
+		entryBytes += t.openBlock.Bytes
+	}
 	for _, t := range ts.Open {
 		first := len(blocks)
 		blocks = ts.appendOpen(blocks, batch, t)
 		for _, b := range blocks[first:] {
-			if err := ts.putBlock(batch, t, b, entry); err != nil {
+			if err := ts.putBlock(batch, t, b, entry, entryBytes); err != nil {
 				return nil, err
 			}
 			if b.Own { // do not buffer all the blocks of a large transaction
@@ -62,9 +66,9 @@ func (ts *Set) CloseBlocks(entry []byte, blocks []*block.Block) {
 
 // putBlock stores the block that this log entry adds to a topic. It copies the payload to a payload file, or leaves it in its WAL segment,
 // and writes the block's rows. Each row is written once, and holds the log entry's index or the payload's location.
-func (ts *Set) putBlock(batch *pebble.Batch, t *Topic, b *block.Block, entry []byte) error {
+func (ts *Set) putBlock(batch *pebble.Batch, t *Topic, b *block.Block, entry []byte, entryBytes uint64) error {
 	var ok bool
-	if b.At, ok = ts.leaveInLog(t, b, entry); !ok {
+	if b.At, ok = ts.leaveInLog(t, b, entry, entryBytes); !ok {
 		if err := ts.copyBlock(t, b, entry); err != nil {
 			return err
 		}
@@ -159,7 +163,7 @@ func ParseExpiry(row []byte) (blocks []Expiring, err error) {
 }
 
 const (
-	// InLogBytes is the minimum size of a payload that stays in the WAL. Smaller entries waste space on partly filled disk blocks, so
+	// InLogBytes is the minimum size of the payloads that an entry leaves in the WAL. Smaller entries waste space on partly filled disk blocks, so
 	// their payloads are copied next to each other instead.
 	InLogBytes = 16 << 10
 	// inLogSpread is the maximum ratio of the byte range that a payload spans in its entry to the payload's size. A read fetches the
@@ -170,9 +174,14 @@ const (
 )
 
 // leaveInLog tries to leave the payload of the topic's block for this log entry in its WAL segment. It returns false if the payload must be
-// copied.
-func (ts *Set) leaveInLog(t *Topic, b *block.Block, entry []byte) (at pack.Place, ok bool) {
-	if !ts.Store.Packs.Leaves(b.Bytes) || b.Own {
+// copied. entryBytes is the size of all the entry's payloads.
+func (ts *Set) leaveInLog(t *Topic, b *block.Block, entry []byte, entryBytes uint64) (at pack.Place, ok bool) {
+	// Small payloads count together if they fill most of their entry, as with many topics.
+	size := b.Bytes
+	if entryBytes >= uint64(len(entry))/4*3 {
+		size = entryBytes
+	}
+	if !ts.Store.Packs.Leaves(size) || b.Own {
 		return pack.Place{}, false
 	}
 	from, to := t.ranges[0].From, t.ranges[len(t.ranges)-1].To

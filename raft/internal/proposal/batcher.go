@@ -81,6 +81,8 @@ type batcher struct {
 	pops     longpoll.Pops
 	fence    *scripting.Fence
 	bytesMax int64
+	// published counts the messages per topic within takeForPublishes.
+	published map[string]int
 
 	wake  chan struct{}
 	mu    sync.Mutex
@@ -146,7 +148,7 @@ type Batch struct {
 
 func newBatcher(env batcherEnv, bytesMax int64) *batcher {
 	c := &batcher{env: env, bytesMax: bytesMax, wake: make(chan struct{}, 1),
-		inFlight: make(map[*byte]*Batch, entriesInFlight)}
+		published: map[string]int{}, inFlight: make(map[*byte]*Batch, entriesInFlight)}
 	c.polls = longpoll.NewPolls(c.Wake)
 	c.fence = scripting.NewFence(&c.mu, c)
 	c.polls.Held = c.fence.HoldsConsumers
@@ -568,6 +570,24 @@ func (c *batcher) guarded(o *command.Op) []byte {
 	return o.Bytes
 }
 
+// takeForPublishes appends the long polls that an entry's publishes can serve.
+func (c *batcher) takeForPublishes(ops, woken []*command.Op) []*command.Op {
+	topicOf := func(o *command.Op) string { return unsafe.String(unsafe.SliceData(o.Topic), len(o.Topic)) }
+	for _, o := range ops {
+		if o.Is(command.Appends) {
+			c.published[topicOf(o)] += o.Messages
+		}
+	}
+	budget := longpoll.AttachedBytesMax
+	for _, o := range ops {
+		if messages, ok := c.published[topicOf(o)]; ok {
+			delete(c.published, topicOf(o))
+			woken, budget = c.polls.TakeForPublish(topicOf(o), messages, budget, woken)
+		}
+	}
+	return woken
+}
+
 // build encodes a log entry and registers it as in flight. It returns nil if no command is left to propose.
 func (c *batcher) build(ops, woken []*command.Op) *Batch {
 	kept := ops[:0]
@@ -586,11 +606,6 @@ func (c *batcher) build(ops, woken []*command.Op) *Batch {
 		o.EndAgain(false)
 		return false
 	}
-	type published struct {
-		topic    []byte
-		messages int
-	}
-	var topics []published
 	for _, o := range ops {
 		// A retried command must not be rejected as having had no effect, because an earlier leader may have proposed it. The exception is
 		// a command above the cluster's feature level: no leader proposes one, since it would stop the nodes of an older release.
@@ -608,25 +623,10 @@ func (c *batcher) build(ops, woken []*command.Op) *Batch {
 			o.EndAgain(false)
 			continue
 		}
-		if !keep(o) || !o.Is(command.Appends) {
-			continue
-		}
-		found := false
-		for i := range topics {
-			if found = string(topics[i].topic) == string(o.Topic); found {
-				topics[i].messages += o.Messages
-				break
-			}
-		}
-		if !found {
-			topics = append(topics, published{o.Topic, o.Messages})
-		}
+		keep(o)
 	}
 	if c.polls.Len() > 0 {
-		budget := longpoll.AttachedBytesMax
-		for _, t := range topics {
-			woken, budget = c.polls.TakeForPublish(string(t.topic), t.messages, budget, woken)
-		}
+		woken = c.takeForPublishes(kept, woken)
 	}
 	woken = c.pops.TakeForPushes(kept, woken)
 	c.pops.EndEntry()
