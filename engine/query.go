@@ -23,6 +23,10 @@ func (e *Engine) Query(q Query) (Answer, error) {
 	if proto.KeyQuery(q.Kind) && e.Level() >= feature.Level3 {
 		return e.queryKeys(&q)
 	}
+	return e.queryTopics(q) // a copy, so that a query of keys stays on the stack
+}
+
+func (e *Engine) queryTopics(q Query) (Answer, error) {
 	e.shard.Store.DBMu.RLock()
 	defer e.shard.Store.DBMu.RUnlock()
 	if err := e.Err(); err != nil { // checked under DBMu, so that Close cannot run between the check and the read
@@ -83,7 +87,7 @@ func (e *Engine) queryKeys(q *Query) (Answer, error) {
 		if err != nil {
 			return Answer{}, err
 		}
-		return Answer{Stream: out}, nil
+		return Answer{Stream: out, Lapsed: lapsed}, nil
 	}
 }
 

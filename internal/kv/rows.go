@@ -2,6 +2,8 @@ package kv
 
 import (
 	"bytes"
+	"cmp"
+	"encoding/binary"
 	"strings"
 
 	"github.com/RaduBerinde/btreemap"
@@ -34,7 +36,7 @@ type Overlay struct {
 	base RowReader
 	// changes has a nil value for a deleted row.
 	changes map[string]*change
-	order   *btreemap.BTreeMap[string, *change]
+	order   *btreemap.BTreeMap[rowKey, *change]
 	dropped []string
 	bytes   int
 	// marks counts the calls of Mark, and sinceMark is what SinceMark returns.
@@ -46,6 +48,25 @@ type Overlay struct {
 	savedDrops int
 	// past is set in a view, which reads the rows as of the savepoint.
 	past bool
+}
+
+// rowKey repeats the first bytes of a key, so that most comparisons need not load the rest.
+type rowKey struct {
+	head  uint64
+	whole string
+}
+
+func keyOf(key string) rowKey {
+	var head [8]byte
+	copy(head[:], key)
+	return rowKey{binary.BigEndian.Uint64(head[:]), key}
+}
+
+func (a rowKey) compare(b rowKey) int {
+	if a.head != b.head {
+		return cmp.Compare(a.head, b.head)
+	}
+	return strings.Compare(a.whole, b.whole)
 }
 
 type change struct {
@@ -74,7 +95,7 @@ const changeOverhead = 96
 
 // NewOverlay returns an overlay without changes. A nil base has no rows.
 func NewOverlay(base RowReader) *Overlay {
-	return &Overlay{base: base, changes: map[string]*change{}, order: btreemap.New[string, *change](16, strings.Compare)}
+	return &Overlay{base: base, changes: map[string]*change{}, order: btreemap.New[rowKey, *change](16, rowKey.compare)}
 }
 
 // Get implements RowReader.
@@ -96,7 +117,7 @@ func (o *Overlay) Set(key, value []byte) {
 		c = &change{savepoint: o.savepoint, added: true}
 		name := string(key)
 		o.changes[name] = c
-		o.order.ReplaceOrInsert(name, c)
+		o.order.ReplaceOrInsert(keyOf(name), c)
 		o.bytes += len(key) + changeOverhead
 	case !o.saving:
 		c.saved = nil
@@ -115,9 +136,9 @@ func (o *Overlay) Set(key, value []byte) {
 func (o *Overlay) Delete(key []byte) {
 	if o.base != nil {
 		o.Set(key, nil)
-	} else if name, c, found := o.order.Delete(string(key)); found {
-		delete(o.changes, name)
-		o.bytes -= len(name) + len(c.value) + changeOverhead
+	} else if _, c, found := o.order.Delete(keyOf(string(key))); found {
+		delete(o.changes, string(key))
+		o.bytes -= len(key) + len(c.value) + changeOverhead
 	}
 }
 
@@ -129,8 +150,8 @@ func (o *Overlay) Drop(prefix []byte) {
 		return
 	}
 	var keys []string
-	o.order.AscendFunc(btreemap.GE(string(prefix)), btreemap.LT(string(PrefixEnd(prefix))), func(key string, _ *change) bool {
-		keys = append(keys, key)
+	o.order.AscendFunc(btreemap.GE(keyOf(string(prefix))), btreemap.LT(keyOf(string(PrefixEnd(prefix)))), func(key rowKey, _ *change) bool {
+		keys = append(keys, key.whole)
 		return true
 	})
 	for _, key := range keys {
@@ -156,20 +177,20 @@ func PrefixEnd(prefix []byte) []byte {
 
 // Scan implements RowReader.
 func (o *Overlay) Scan(from, to []byte, visit func(key, value []byte) bool) error {
-	next, more := btreemap.GE(string(from)), true
+	next, more := btreemap.GE(keyOf(string(from))), true
 	// upTo visits the changed rows from next to stop.
-	upTo := func(stop btreemap.UpperBound[string]) {
-		o.order.AscendFunc(next, stop, func(key string, c *change) bool {
+	upTo := func(stop btreemap.UpperBound[rowKey]) {
+		o.order.AscendFunc(next, stop, func(key rowKey, c *change) bool {
 			value, _ := o.lookup(c)
-			more = value == nil || visit([]byte(key), value)
+			more = value == nil || visit([]byte(key.whole), value)
 			return more
 		})
 	}
 	if o.base != nil {
 		err := o.base.Scan(from, to, func(key, value []byte) bool {
 			name := string(key)
-			upTo(btreemap.LE(name))
-			next = btreemap.GT(name)
+			upTo(btreemap.LE(keyOf(name)))
+			next = btreemap.GT(keyOf(name))
 			_, changed := o.lookup(o.changes[name])
 			more = more && (changed || visit(key, value))
 			return more
@@ -179,17 +200,17 @@ func (o *Overlay) Scan(from, to []byte, visit func(key, value []byte) bool) erro
 		}
 	}
 	if to == nil {
-		upTo(btreemap.Max[string]())
+		upTo(btreemap.Max[rowKey]())
 	} else {
-		upTo(btreemap.LT(string(to)))
+		upTo(btreemap.LT(keyOf(string(to))))
 	}
 	return nil
 }
 
 // Changes visits the changed rows in ascending order. A nil value is a deletion.
 func (o *Overlay) Changes(visit func(key string, value []byte) bool) {
-	o.order.AscendFunc(btreemap.Min[string](), btreemap.Max[string](), func(key string, c *change) bool {
-		return visit(key, c.value)
+	o.order.AscendFunc(btreemap.Min[rowKey](), btreemap.Max[rowKey](), func(key rowKey, c *change) bool {
+		return visit(key.whole, c.value)
 	})
 }
 
@@ -206,7 +227,7 @@ func (o *Overlay) Rollback() {
 		case c.savepoint != o.savepoint:
 		case c.added:
 			delete(o.changes, key)
-			o.order.Delete(key)
+			o.order.Delete(keyOf(key))
 			o.bytes -= len(key) + len(c.value) + changeOverhead
 		default:
 			o.bytes += len(c.saved) - len(c.value)

@@ -26,7 +26,7 @@ func Callable(level uint32, args [][]byte, write bool) (*kv.Command, error) {
 
 // Call applies a Valkey data command. Errors of the command go into res; a returned error stops the engine.
 func Call(sh *shard.Shard, c *proto.Call, res *proto.Result) error {
-	return proto.RefuseWith(res, Writer(sh).call(c, res))
+	return write(sh, c, res)
 }
 
 func (k Access) call(c *proto.Call, res *proto.Result) error {

@@ -2,6 +2,7 @@ package keys
 
 import (
 	"cmp"
+	"sync"
 
 	"tercet.dev/tercet/engine/internal/keyspace"
 	"tercet.dev/tercet/engine/internal/proto"
@@ -21,11 +22,21 @@ type Access struct {
 	Sh *shard.Shard
 }
 
-// Writer returns write access to the keyspace for a client's command in the log entry being applied.
-func Writer(sh *shard.Shard) Access {
-	k := sh.Keyspace.Writer()
+// view is the memory that a command or query on the live keyspace needs while it runs.
+type view struct {
+	keyspace kv.Keyspace
+	budget   kv.Budget
+}
+
+var views = sync.Pool{New: func() any { return new(view) }}
+
+// write applies a client's command of the current log entry. A returned error stops the engine.
+func write(sh *shard.Shard, c proto.Command, res *proto.Result) error {
+	v := views.Get().(*view)
+	defer views.Put(v)
+	k := sh.Keyspace.Fill(&v.keyspace, 0, sh.Store.Stamp.Cluster)
 	k.Budget = sh.Keyspace.Meter
-	return Access{k, sh}
+	return proto.RefuseWith(res, Access{k, sh}.Apply(c, res))
 }
 
 // Apply runs a key command. A rejection is returned as an error, not put in res.

@@ -47,7 +47,7 @@ func Stats(sh *shard.Shard) proto.Keyspace {
 type rows struct{}
 
 func (rows) apply(sh *shard.Shard, c proto.Command, res *proto.Result) error {
-	return proto.RefuseWith(res, Writer(sh).Apply(c, res))
+	return write(sh, c, res)
 }
 
 func (rows) answer(sh *shard.Shard, q *proto.Query, now int64, out *proto.StreamAnswer) error {

@@ -84,8 +84,10 @@ func ReadSmall(sh *shard.Shard, q *proto.Query, out *proto.StreamAnswer) (lapsed
 		return 0, err
 	}
 	defer sh.Store.RecoverPageFault(&err)
-	k := sh.Keyspace.At(0, max(q.Now, sh.Store.Stamp.Cluster))
-	k.Budget = &kv.Budget{Command: limits.StepWorkMax}
+	v := views.Get().(*view)
+	defer views.Put(v)
+	k := sh.Keyspace.Fill(&v.keyspace, 0, max(q.Now, sh.Store.Stamp.Cluster))
+	k.Budget, v.budget = &v.budget, kv.Budget{Command: limits.StepWorkMax}
 	if err = (Access{k, sh}).Answer(q, out); k.Budget.Exceeded {
 		err = ErrLargeRead
 	}

@@ -160,7 +160,10 @@ func (ks *State) AppendHash(b []byte) []byte {
 }
 
 // At returns a view of Valkey database db at a cluster time. Mu is held, exclusively if anything is to change.
-func (ks *State) At(db int, now int64) *kv.Keyspace {
+func (ks *State) At(db int, now int64) *kv.Keyspace { return ks.Fill(new(kv.Keyspace), db, now) }
+
+// Fill is At for a caller that reuses k.
+func (ks *State) Fill(k *kv.Keyspace, db int, now int64) *kv.Keyspace {
 	var seed [24]byte
 	binary.LittleEndian.PutUint64(seed[0:], ks.Store.Chain)
 	binary.LittleEndian.PutUint64(seed[8:], ks.Rows.Hash)
@@ -171,8 +174,9 @@ func (ks *State) At(db int, now int64) *kv.Keyspace {
 	if ks.Documents.Seals() > 0 {
 		seals = ks
 	}
-	return &kv.Keyspace{Rows: ks.Rows, Streams: ks.Streams, Seals: seals, Sweeper: &ks.Sweeper, OnChange: ks.onChange, Level: ks.Store.Level,
+	*k = kv.Keyspace{Rows: ks.Rows, Streams: ks.Streams, Seals: seals, Sweeper: &ks.Sweeper, OnChange: ks.onChange, Level: ks.Store.Level,
 		DB: db, Now: now, Wall: ks.Store.Stamp.Wall + now - ks.Store.Stamp.Cluster, Version: ks.Store.Index, Seed: xxhash.Sum64(seed[:]), Room: replyBytes}
+	return k
 }
 
 // Writer returns the keyspace as of the entry being applied.

@@ -122,9 +122,18 @@ func (c *StringSet) Kind() Kind { return CmdStringSet }
 // AppendTo implements Command.
 func (c *StringSet) AppendTo(b []byte) []byte { return c.layout(encoder(b, c.Kind())).b }
 
-func (c *StringSet) layout(f coder) coder {
+func (c *StringSet) layout(f coder) coder { return c.options(f).bytes(&c.Value) }
+
+func (c *StringSet) options(f coder) coder {
 	return f.text(&c.Key).flags(&c.By.Set, &c.By.Absolute).varint(&c.By.Ms).flags(&c.KeepTTL, &c.Get).
-		enum((*uint8)(&c.When), 0, uint8(IfPresent)).bytes(&c.Value)
+		enum((*uint8)(&c.When), 0, uint8(IfPresent))
+}
+
+// inspectStringSet checks the encoding without copying the value.
+func inspectStringSet(r Reader) (CommandInfo, error) {
+	var c StringSet
+	r = c.options(decoder(r)).view(&c.Value).reader()
+	return CommandInfo{}, r.Err()
 }
 
 // StringGetDel is GETDEL: Result.Stream.Value is nil if there was no key.

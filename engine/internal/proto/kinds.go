@@ -87,7 +87,7 @@ func init() {
 		CmdKeyRename:       {Decode: decodeLayout[KeyRename], level: 1, Stores: always, writesKeys: true, InExec: true},
 		CmdKeyCopy:         {Decode: decodeLayout[KeyCopy], level: 1, Stores: always, writesKeys: true, InExec: true},
 		CmdKeyExpire:       {Decode: decodeLayout[KeyExpire], level: 1, writesKeys: true, InExec: true},
-		CmdStringSet:       {Decode: decodeLayout[StringSet], level: 1, Stores: always, writesKeys: true, InExec: true},
+		CmdStringSet:       {Decode: decodeLayout[StringSet], inspect: inspectStringSet, level: 1, Stores: always, writesKeys: true, InExec: true},
 		CmdStringGetDel:    {Decode: decodeLayout[StringGetDel], level: 1, writesKeys: true, InExec: true},
 		CmdFlush:           {Decode: decodeLayout[Flush], level: 1, writesKeys: true, InExec: true},
 		CmdExec:            {Decode: decodeExec, inspect: inspectExec, level: 1},

@@ -21,14 +21,27 @@ type store struct {
 	// failed is told the error of each read that fails.
 	failed func(error)
 
-	// mu guards iter, an iterator that point reads share because opening one costs more than a seek. An open iterator keeps Pebble from
-	// deleting tables, so the timer expiry closes it after iterLifetime.
+	seekers [32]seeker
+}
+
+// seeker is an iterator that point reads share, because opening one costs more than a seek. An open
+// iterator keeps Pebble from deleting tables, so the timer expiry closes it after iterLifetime.
+type seeker struct {
 	mu     sync.Mutex
 	iter   *pebble.Iterator
 	expiry *time.Timer
+	key    [128]byte
 }
 
 const iterLifetime = 100 * time.Millisecond
+
+// seekerOf gives neighbouring rows the same iterator, which then seldom has to change tables. In the
+// header of a key, the fourth byte is usually the first of its hash.
+func (s *store) seekerOf(key []byte) *seeker {
+	var head [4]byte
+	copy(head[:], key)
+	return &s.seekers[int(head[0]+head[2]+head[3]>>3)%len(s.seekers)]
+}
 
 // Get implements kv.RowReader.
 func (s *store) Get(key []byte) ([]byte, bool, error) {
@@ -41,51 +54,58 @@ func (s *store) Get(key []byte) ([]byte, bool, error) {
 		s.failed(err)
 		return nil, false, err
 	}
-	s.cache.put(key, value)
+	s.cache.offer(key, value)
 	return value, value != nil, nil
 }
 
 // read returns a row, or nil. It uses an iterator because DB.Get ignores the Bloom filters of the lowest level, so that looking up each
 // new key would read a block and fill the block cache.
 func (s *store) read(key []byte) (value []byte, err error) {
-	if !s.mu.TryLock() { // do not wait for the shared iterator: its user may be waiting for the disk
+	k := s.seekerOf(key)
+	if !k.mu.TryLock() { // do not wait for the shared iterator: its user may be waiting for the disk
 		it, err := s.newIter()
 		if err != nil {
 			return nil, err
 		}
-		value, err = s.seek(it, key)
+		value, err = seek(it, append(s.prefix, key...))
 		return value, cmp.Or(err, it.Close())
 	}
-	defer s.mu.Unlock()
-	if s.iter == nil {
-		if s.iter, err = s.newIter(); err != nil {
+	defer k.mu.Unlock()
+	if k.iter == nil {
+		if k.iter, err = s.newIter(); err != nil {
 			return nil, err
 		}
-		s.expiry = time.AfterFunc(iterLifetime, s.closeIter)
+		k.expiry = time.AfterFunc(iterLifetime, k.close)
 	}
-	return s.seek(s.iter, key)
+	return seek(k.iter, append(append(k.key[:0], s.prefix...), key...))
 }
 
 func (s *store) newIter() (*pebble.Iterator, error) {
 	return s.source.NewIter(&pebble.IterOptions{UseL6Filters: true})
 }
 
-func (s *store) seek(it *pebble.Iterator, key []byte) ([]byte, error) {
-	if !it.SeekPrefixGE(append(s.prefix, key...)) { // the seek prefix is the whole key, so this is an exact lookup
+func seek(it *pebble.Iterator, key []byte) ([]byte, error) {
+	if !it.SeekPrefixGE(key) { // the seek prefix is the whole key, so this is an exact lookup
 		return nil, it.Error()
 	}
 	value, err := it.ValueAndErr()
 	return codec.Clone(value), err
 }
 
-// closeIter closes the shared iterator, so that the next read opens a new one and sees newly stored rows.
+// closeIter closes the shared iterators, so that the next reads open new ones and see newly stored rows.
 func (s *store) closeIter() {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	if s.iter != nil {
-		s.expiry.Stop()
-		_ = s.iter.Close() // Close only repeats the last read's error
-		s.iter = nil
+	for i := range s.seekers {
+		s.seekers[i].close()
+	}
+}
+
+func (k *seeker) close() {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	if k.iter != nil {
+		k.expiry.Stop()
+		_ = k.iter.Close() // Close only repeats the last read's error
+		k.iter = nil
 	}
 }
 
@@ -114,45 +134,4 @@ func (s *store) Scan(from, to []byte, visit func(key, value []byte) bool) (err e
 		}
 	}
 	return nil
-}
-
-// cache is a two-generation cache of recently read rows; nil records a missing row. When young is full, it replaces old.
-type cache struct {
-	mu         sync.Mutex
-	young, old map[string][]byte
-	// bytes is the size of the rows in young, and limit the size at which young replaces old.
-	bytes, limit int
-}
-
-// cacheOverhead is the approximate memory that a cached row takes beside its key and value.
-const cacheOverhead = 80
-
-func (c *cache) get(key []byte) (value []byte, found bool) {
-	c.mu.Lock()
-	if value, found = c.young[string(key)]; found {
-		c.mu.Unlock()
-		return value, true
-	}
-	value, found = c.old[string(key)]
-	c.mu.Unlock()
-	if found {
-		c.put(key, value)
-	}
-	return value, found
-}
-
-func (c *cache) put(key, value []byte) {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	if c.young == nil || c.bytes >= c.limit {
-		c.young, c.old, c.bytes = make(map[string][]byte), c.young, 0
-	}
-	c.young[string(key)] = value
-	c.bytes += len(key) + len(value) + cacheOverhead
-}
-
-func (c *cache) clear() {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	c.young, c.old = nil, nil
 }

@@ -53,6 +53,7 @@ func (st *Store) PebbleOptions(readOnly bool) *pebble.Options {
 		pebble.SpanPolicy{ValueStoragePolicy: pebble.ValueStorageLowReadLatency})
 	for i := range o.Levels {
 		o.Levels[i].Compression = func() *sstable.CompressionProfile { return sblock.NoCompression }
+		o.Levels[i].IndexBlockSize = 128 << 10            // spares most tables a second index level
 		o.Levels[i].FilterPolicy = bloom.FilterPolicy(10) // creating a Valkey key starts with a lookup that misses
 	}
 	o.EventListener = st.listener()
