@@ -25,6 +25,9 @@ const (
 	kindQueryHere
 )
 
+// kindReadIndex carries a follower's request for a read index.
+const kindReadIndex = peer.KindUser + 51
+
 // take is called for each request that another node forwards, in arrival order. It passes commands to the leader's proposal queue in that
 // order, and reports whether it handled the request.
 func (n *Node) take(r *peer.Request) bool {
@@ -42,6 +45,8 @@ func (n *Node) forward(ctx context.Context, from peer.Remote, kind peer.Kind, bo
 	case kind == proposal.KindCommand:
 		return proposal.NotServing(), nil // a command reaches this handler only if the node was not running when it arrived
 	case n.running():
+	case kind == kindReadIndex:
+		return nil, nil // an error would mean that this release lacks the request
 	case kind == kindAdmin:
 		return json.Marshal(adminReplyOf(errs.Of(errs.NotLeader))) // tells the sender that nothing happened, so it can retry
 	default:
@@ -52,6 +57,8 @@ func (n *Node) forward(ctx context.Context, from peer.Remote, kind peer.Kind, bo
 		return n.replica.Service.ServeWithdraw(body)
 	case kindQuery:
 		return n.serveQuery(ctx, body)
+	case kindReadIndex:
+		return n.replica.ServeReadIndex(ctx, engine.NodeID(from.ID), body), nil
 	case kindQueryHere:
 		return n.serveQueryHere(body)
 	case kindStatus:

@@ -363,7 +363,7 @@ func (n *Node) openStorage() error {
 		ID: n.id, Addr: cfg.PeerAddr, Store: store, WAL: n.wal, Mesh: n.mesh, Directory: n.directory,
 		ZoneTimeout: cfg.ZoneTimeout, Publishes: cfg.Durability.require(), QueueBytes: n.queueBytes(),
 		Wall: cfg.test.wall, VirtualClock: cfg.VirtualClock, Logger: n.log, Metrics: n.metrics.replica, Fatal: n.fatal,
-		Diverged: n.stopDiverged, AskHistory: n.askHistory,
+		Diverged: n.stopDiverged, AskHistory: n.askHistory, AskReadIndex: n.askReadIndex,
 		OnConfiguration: n.syncPeers, OnApplied: n.applied, OnStall: n.exchangeNow, Tick: func() { n.sessions.Tick() }, FirstLevel: n.bootstrapLevel,
 		VerifyStore: n.scrubber.VerifySnapshot, Ask: n.askPeer, Donors: func() []string { return rebuild.Donors(n.dir) },
 		Bootstrapping: func() bool { return n.clusterID.Load() == nil },

@@ -53,7 +53,7 @@ func (n *Node) connTo(id engine.NodeID) (*peer.Conn, error) {
 }
 
 // askLeader forwards a read to the leader, and cancels it if the leader changes.
-func (n *Node) askLeader(ctx context.Context, leader engine.NodeID, body []byte) ([]byte, error) {
+func (n *Node) askLeader(ctx context.Context, leader engine.NodeID, kind peer.Kind, body []byte) ([]byte, error) {
 	leaderCtx := *n.leaderCtx.Load()
 	conn, err := n.connTo(leader)
 	if err != nil {
@@ -67,7 +67,11 @@ func (n *Node) askLeader(ctx context.Context, leader engine.NodeID, body []byte)
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	defer context.AfterFunc(leaderCtx, cancel)()
-	return conn.Call(ctx, kindQuery, 0, body)
+	return conn.Call(ctx, kind, 0, body)
+}
+
+func (n *Node) askReadIndex(ctx context.Context, leader engine.NodeID, request []byte) ([]byte, error) {
+	return n.askLeader(ctx, leader, kindReadIndex, request)
 }
 
 // StaleQuery reads this node's applied state, which may lag behind acknowledged writes.
@@ -92,7 +96,7 @@ func (n *Node) LoadPart(ctx context.Context, d *engine.Delivery, number uint32) 
 	return data, nil
 }
 
-// tryQuery sends a query to the current leader once.
+// tryQuery makes one attempt at a query, on this node if it can.
 func (n *Node) tryQuery(ctx context.Context, q *engine.Query) (engine.Answer, error) {
 	leader := n.replica.LeaderNow()
 	switch leader {
@@ -101,8 +105,11 @@ func (n *Node) tryQuery(ctx context.Context, q *engine.Query) (engine.Answer, er
 	case n.id:
 		return n.replica.ReadLocal(ctx, q)
 	}
+	if answer, served, err := n.replica.ReadAsFollower(ctx, q); served {
+		return answer, err
+	}
 	readcheck.From(ctx).Reset() // the other node may return a newer state than this one has
-	reply, err := n.askLeader(ctx, leader, engine.AppendQuery(nil, q))
+	reply, err := n.askLeader(ctx, leader, kindQuery, engine.AppendQuery(nil, q))
 	if err != nil {
 		return engine.Answer{}, errs.Of(errs.NotLeader).With(err)
 	}
@@ -197,6 +204,9 @@ func answerOf(a engine.Answer, err error) []byte {
 	e := errs.From(err)
 	return append(binary.AppendUvarint(nil, uint64(e.Code)), e.Text()...)
 }
+
+// HasTopic reports whether this node's applied state has a topic or stream. It reads only memory.
+func (n *Node) HasTopic(name string) bool { return n.replica.Engine.HasTopic(name) }
 
 // Totals returns this node's statistics summed over all topics and groups (engine.Engine.Totals).
 func (n *Node) Totals() engine.Totals { return n.replica.Engine.Totals() }

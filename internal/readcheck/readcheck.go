@@ -1,5 +1,5 @@
 // Package readcheck lets consecutive reads of a pipeline share one ReadIndex quorum check. A front end passes a Shared in the context of
-// each read, and the leader skips the check if an earlier read has made it in the current term.
+// each read, and the node skips the check if an earlier read has made it in the current term.
 package readcheck
 
 import "context"
@@ -14,7 +14,7 @@ type Shared struct{ term uint64 }
 // Covers reports whether a check was recorded in this term.
 func (s *Shared) Covers(term uint64) bool { return s != nil && s.term != 0 && s.term == term }
 
-// Record notes that a majority has confirmed this node as the leader of term.
+// Record notes that a majority has confirmed the leader of term.
 func (s *Shared) Record(term uint64) {
 	if s != nil {
 		s.term = term

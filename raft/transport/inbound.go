@@ -222,6 +222,16 @@ func (t *Transport) handOverAppend(req *hraft.AppendEntriesRequest, answer chan 
 	return t.handOver(hraft.RPC{Command: req, RespChan: answer})
 }
 
+// Commit tells this follower's Raft that the leader of term has committed index, which is an entry of
+// that term. The library's leader would only say so with its next entry, or after its CommitTimeout.
+// Raft gets the append without entries that the leader could have sent, and checks it as usual.
+func (t *Transport) Commit(leader hraft.ServerID, addr hraft.ServerAddress, term, index uint64) {
+	header := hraft.RPCHeader{ProtocolVersion: hraft.ProtocolVersionMax, ID: []byte(leader), Addr: encodeAddress(leader, addr)}
+	t.handOverAppend(&hraft.AppendEntriesRequest{
+		RPCHeader: header, Term: term, PrevLogEntry: index, PrevLogTerm: term, LeaderCommitIndex: index,
+	}, make(chan hraft.RPCResponse, 1))
+}
+
 // responderOf returns the responder that answers a connection's AppendEntries requests, creating it on the first one.
 func (t *Transport) responderOf(s *peer.Session) (*responder, error) {
 	t.mu.Lock()

@@ -121,3 +121,11 @@ func (c *Clock) Now() engine.Stamp {
 	c.base.Wall = max(c.base.Wall, s.Wall-c.virtualLead(lead))
 	return s
 }
+
+// Cluster returns the cluster time of Now, without reading the wall clock.
+func (c *Clock) Cluster() int64 {
+	mono := c.mono()
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return c.base.Cluster + mono.Sub(c.at).Milliseconds()
+}

@@ -1,6 +1,7 @@
 package proposal
 
 import (
+	"context"
 	"fmt"
 
 	"tercet.dev/tercet/engine"
@@ -31,6 +32,8 @@ type Env struct {
 	Intended func() int
 	// Confirm calls done once a majority has confirmed that this node was still the leader after the call (R7).
 	Confirm func(done func(error))
+	// WhenCurrent, if set, calls f(o) once the entries that are committed now have been applied.
+	WhenCurrent func(f func(*command.Op), o *command.Op)
 	// Spawn runs f on a goroutine, or reports false because the node is stopping.
 	Spawn func(f func()) bool
 	// Fatal stops the node.
@@ -50,11 +53,14 @@ type Leader struct {
 	inbox   inbox
 
 	scripts *scripting.Runner
+	// routeFunc is the method value of route, which is allocated once.
+	routeFunc func(*command.Op)
 }
 
 // NewLeader returns a Leader in the mode Closed, which proposes nothing until SetMode opens it.
 func NewLeader(env Env) *Leader {
 	l := &Leader{env: env, inbox: inbox{ops: make(map[forwardKey]*command.Op)}}
+	l.routeFunc = l.route
 	l.acks = &acks{watermark: env.Watermark, zones: env.Holding, intended: env.Intended, closed: true}
 	l.batcher = newBatcher(batcherEnv{stamp: env.Clock.Stamp, level: env.Engine.Level, propose: env.Propose,
 		pressed: env.Pressed, refuse: env.Refuse, eng: env.Engine, fatal: env.Fatal}, env.BytesMax)
@@ -117,6 +123,22 @@ func (l *Leader) Urge(cmd engine.Command, done func(applied bool)) {
 	})})
 }
 
+// AwaitStamped waits until every entry that has a timestamp by now is applied, and reports whether
+// they are.
+func (l *Leader) AwaitStamped(ctx context.Context) bool {
+	if l.batcher.fence.Idle() {
+		return true
+	}
+	applied := make(chan bool, 1)
+	l.Urge(&engine.Tick{}, func(ok bool) { applied <- ok })
+	select {
+	case ok := <-applied:
+		return ok
+	case <-ctx.Done():
+		return false
+	}
+}
+
 // Claim returns the batch of commands in a log entry that is about to be applied, or nil if no caller on this node waits for that entry.
 func (l *Leader) Claim(entry []byte) *Batch { return l.batcher.take(entry) }
 
@@ -141,6 +163,17 @@ func (l *Leader) AwaitingZones() int { return l.acks.waiting() }
 
 // accept handles a command on the leader, from a local or a remote client session.
 func (l *Leader) accept(o *command.Op) {
+	// These may be answered from the applied state, without an entry.
+	reads := o.Is(command.Script) || !o.Ordered && (o.PopKeys != nil || o.Receive != nil)
+	if reads && l.env.WhenCurrent != nil {
+		l.env.WhenCurrent(l.routeFunc, o)
+		return
+	}
+	l.route(o)
+}
+
+// route passes a command to the script queue, a wait queue or the batcher.
+func (l *Leader) route(o *command.Op) {
 	if o.Is(command.Script) {
 		l.scripts.Enqueue(o)
 		return

@@ -80,6 +80,7 @@ func (m *machine) apply(l *hraft.Log) error {
 		m.results, m.hashDue = results, slices.Contains(m.fx.Documents, hashTable)
 		m.r.Clock.Follow(l.Term, eng.Stamp())
 		m.r.noteEffects(&m.fx)
+		m.r.appliedIndex.Store(l.Index)
 		if b != nil {
 			if err := m.r.Service.Settle(b, l.Index, l.Term, results); err != nil {
 				return err
@@ -193,6 +194,7 @@ func (r *Replica) noteEffects(fx *engine.Effects) {
 // applied is called after each batch that was applied.
 func (r *Replica) applied() {
 	index, term := r.Engine.Applied()
+	r.appliedIndex.Store(index)
 	r.Log.StageCommit(index)
 	r.meter.note(index, r.cfg.WAL.Written())
 	r.cfg.OnApplied()

@@ -146,10 +146,12 @@ func (r *Replica) buildService() {
 		watermark = func() (uint64, uint64) { return math.MaxUint64, math.MaxUint64 }
 	}
 	r.reads = newReadRounds(time.Now, wait)
+	r.following.r, r.following.rounds = r, newReadRounds(time.Now, r.following.catchUp)
 	r.Service = proposal.NewLeader(proposal.Env{Engine: r.Engine, Clock: r.Clock,
 		Propose: func(entry []byte) { r.Raft.ApplyLog(hraft.Log{Data: entry}, 0) },
 		Pressed: r.pressed, Refuse: r.refuse, Watermark: watermark, Holding: r.holding, Intended: r.RecordedZones,
-		Confirm: r.reads.confirm, Spawn: r.tasks.Go, Fatal: r.cfg.Fatal, Publishes: r.cfg.Publishes, BytesMax: r.cfg.QueueBytes})
+		Confirm: r.reads.confirm, WhenCurrent: r.whenCurrent,
+		Spawn: r.tasks.Go, Fatal: r.cfg.Fatal, Publishes: r.cfg.Publishes, BytesMax: r.cfg.QueueBytes})
 	r.machine.fx.Waits = r.Service.Waits
 }
 

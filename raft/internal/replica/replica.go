@@ -66,6 +66,8 @@ type Config struct {
 	VerifyStore func(payloads bool) error
 	// Ask sends a request to another node.
 	Ask func(ctx context.Context, to engine.NodeID, subject string, question []byte) ([]byte, error)
+	// AskReadIndex passes a request to the leader's ServeReadIndex.
+	AskReadIndex func(ctx context.Context, leader engine.NodeID, request []byte) ([]byte, error)
 	// Donors returns the stores that repairs have set aside, whose payloads a snapshot can reuse.
 	Donors func() []string
 	// Fatal stops the node. It may be called from any goroutine.
@@ -115,6 +117,8 @@ type Replica struct {
 	reads   *readRounds
 	guard   guard
 
+	following followerReads
+
 	boundariesChanged chan struct{}
 	// bootstrapped is set if this process wrote the first configuration.
 	bootstrapped bool
@@ -125,6 +129,8 @@ type Replica struct {
 	inSync atomic.Pointer[engine.InSync]
 	zones  atomic.Pointer[zonesDocument]
 
+	// appliedIndex is a lower bound of the engine's applied index, which needs no lock.
+	appliedIndex  atomic.Uint64
 	appliedSignal signal
 	appended      atomic.Uint64
 	// discarded is the log index up to which entries are no longer kept for lagging followers, because that part of the log is damaged.
@@ -173,6 +179,7 @@ func (r *Replica) Start() (err error) {
 	r.tasks.Go(func() { r.Service.Run(r.tasks.Done()) })
 	r.tasks.Go(func() { r.Service.RunScripts(r.tasks.Done()) })
 	r.tasks.Go(func() { r.reads.run(r.tasks.Done()) })
+	r.tasks.Go(func() { r.following.rounds.run(r.tasks.Done()) })
 	return nil
 }
 

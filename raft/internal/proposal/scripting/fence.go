@@ -186,6 +186,13 @@ func (f *Fence) EntryDone() {
 	f.signal()
 }
 
+// Idle reports whether the leader is open, and all entries that it began to build are done.
+func (f *Fence) Idle() bool {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	return f.queue.Proposing() && f.settled == f.gathered
+}
+
 // await waits until done, called with f.mu held, returns true. It returns false if stop is closed first.
 func (f *Fence) await(stop <-chan struct{}, done func() bool) bool {
 	for {
