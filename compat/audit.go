@@ -11,7 +11,7 @@ import (
 	"tercet.dev/tercet/compat/internal/argv"
 	"tercet.dev/tercet/compat/internal/operation"
 	"tercet.dev/tercet/engine"
-	"tercet.dev/tercet/internal/errs"
+	"tercet.dev/tercet/internal/kv"
 )
 
 // auditEvery is the minimum interval between rate-limited audit lines for one user, command and key. auditKeysMax limits how many such
@@ -63,9 +63,6 @@ func (c *conn) audit(spec *command.Spec, args [][]byte, cmd engine.Command) {
 		}
 		args = args[:1] // never log an entry's fields
 	case "set":
-		if !c.mayBeStream(args[0]) {
-			return
-		}
 		args = args[:1]
 	case "copy":
 		if !slices.ContainsFunc(args[2:], func(a []byte) bool { return is(a, "replace") }) {
@@ -111,15 +108,16 @@ func (c *conn) logAudit(name, on string) {
 	c.s.log.Info("audit", "who", strconv.Quote(c.user.Name), "did", strings.ToUpper(strings.ReplaceAll(name, "|", " ")), "on", on, "client", c.nc.RemoteAddr().String())
 }
 
-// mayBeStream is false for a key that is no topic. Topics are in memory, so unlike namesStream it
-// does not read the store.
-func (c *conn) mayBeStream(key []byte) bool {
-	_, err := c.s.backend.StaleQuery(engine.Query{Kind: engine.QueryTopic, Topic: c.qualify(key)})
-	return errs.CodeOf(err) != errs.TopicNotFound
-}
+// topicLister is a Backend that knows its topics without reading the store. *raft.Node is one.
+type topicLister interface{ HasTopic(name string) bool }
 
 // namesStream reports whether any of the keys is a stream in this node's local state, or the look-up fails.
 func (c *conn) namesStream(keys [][]byte) bool {
+	if topics, ok := c.s.backend.(topicLister); ok && !slices.ContainsFunc(keys, func(key []byte) bool {
+		return topics.HasTopic(kv.Qualify(int(c.db), argv.View(key)))
+	}) {
+		return false
+	}
 	a, err := c.s.backend.StaleQuery(engine.Query{Kind: engine.QueryKeys, Stream: &engine.StreamQuery{Keys: c.qualifyAll(keys)}})
 	return err != nil || slices.ContainsFunc(a.Stream.Keys, func(k engine.KeyInfo) bool { return k.Type == engine.KeyStream })
 }

@@ -39,7 +39,7 @@ func (c *conn) callOperation(cmd *kv.Command, a [][]byte) operation.Op {
 	if cmd.Writes() {
 		op.Command = &engine.Call{DB: c.db, Args: args}
 	} else {
-		op.Query = &engine.Query{Kind: engine.QueryCall, DB: c.db, Stream: &engine.StreamQuery{Keys: argv.Strings(args)}}
+		op.Query = c.readRun.hold(engine.Query{Kind: engine.QueryCall, DB: c.db, Stream: &engine.StreamQuery{Keys: argv.Strings(args)}})
 	}
 	return op
 }

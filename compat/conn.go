@@ -16,6 +16,7 @@ import (
 	"tercet.dev/tercet/compat/internal/memory"
 	"tercet.dev/tercet/compat/internal/monitor"
 	"tercet.dev/tercet/compat/internal/passthrough"
+	"tercet.dev/tercet/compat/internal/publishing"
 	"tercet.dev/tercet/compat/internal/replies"
 	"tercet.dev/tercet/compat/internal/scripting"
 	"tercet.dev/tercet/compat/internal/streamcmd"
@@ -55,12 +56,13 @@ type conn struct {
 	// memory is safe for concurrent use.
 	memory *memory.Client
 	// inExec is set while EXEC runs a queued command that does not go through the engine, such as PING.
-	inExec  bool
-	streams streamcmd.Parser
-	polls   streamcmd.Polls
-	runs    commandRun
-	readRun readRun
-	scripts scripting.Pipeline
+	inExec    bool
+	streams   streamcmd.Parser
+	polls     streamcmd.Polls
+	runs      commandRun
+	readRun   readRun
+	scripts   scripting.Pipeline
+	publishes publishing.Pipeline
 	// reading is set while a pipelined XRANGE or XREAD may be in flight. A later write that could delete entries waits for that read; see
 	// beforeWrite.
 	reading bool
@@ -110,7 +112,9 @@ func newConn(s *Server, nc net.Conn) *conn {
 	c.streams = streamcmd.Parser{Cluster: s.cluster, Query: c.read}
 	c.scripts = scripting.Pipeline{
 		Replies: c.replies, Memory: c.memory, Databases: s.databases(), Propose: c.proposeScripts, Perform: c.performNote,
+		Publishing: c.publishes.Busy,
 	}
+	c.publishes.Replies, c.publishes.Publish = c.replies, s.publishAll
 	c.desc.proto, c.desc.multi, c.desc.redirect = 2, -1, -1
 	c.desc.lastAt.Store(c.since.UnixNano())
 	return c

@@ -141,18 +141,22 @@ func (c *conn) run(spec *command.Spec, args [][]byte) {
 	if h.audit != operation.NotAudited && op.Command != nil { // a nil command means invalid arguments, so there is no change to audit
 		c.audit(spec, args, op.Command)
 	}
+	if joinScripts(c, spec, args, &op) {
+		return
+	}
 	blocks = op.Group != nil || op.Query != nil && op.Block >= 0 || op.Call != nil && op.Call.Awaits != kv.KindNone
 	c.s.countLookups(&op)
 	c.execute(spec, args, &op)
 }
 
-// execute submits a write or runs a query, blocking if the operation asks for that.
+// execute submits a write or runs a query, blocking if the operation asks for that. Blocking commands get a copy of op, so that
+// the others can leave it on the stack.
 func (c *conn) execute(spec *command.Spec, args [][]byte, op *operation.Op) {
 	switch add, _ := op.Command.(*engine.StreamAdd); {
 	case op.Group != nil:
-		c.runBlocking(spec, args, op, c.readGroup)
+		c.runBlocking(spec, args, new(*op), c.readGroup)
 	case op.Call != nil && op.Call.Awaits != kv.KindNone:
-		c.runBlocking(spec, args, op, c.pop)
+		c.runBlocking(spec, args, new(*op), c.pop)
 	case add != nil && op.Size > limits.FieldsBytesMax:
 		c.submitLarge(op)
 	case op.Runs:
@@ -180,14 +184,12 @@ func (c *conn) execute(spec *command.Spec, args [][]byte, op *operation.Op) {
 		}
 		c.submit(op.Encode(), op.Format, nil, c.replyRoom(op))
 	case op.Block >= 0:
-		c.runBlocking(spec, args, op, c.readBlocking)
-	case !c.tracking.on && !c.readsStale() && !unbounded(op) && c.replies.InFlight():
+		c.runBlocking(spec, args, new(*op), c.readBlocking)
+	case !c.tracking.on && !c.readsStale() && !c.readRun.waits(op) && c.replies.InFlight():
 		c.submitRead(op)
 	default:
 		c.trackReads(queued{spec, args})
-		a, err := c.readWith(op.Query, c.readRun.add())
-		c.formatAnswer(&a, err, op)
-		c.replies.Emit()
+		c.answerRead(op)
 	}
 }
 

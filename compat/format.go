@@ -23,8 +23,11 @@ func (c *conn) formatAnswer(a *engine.Answer, err error, op *operation.Op) {
 		render.Outcome(&c.w, op.Format, nil, err)
 		return
 	}
-	op.Format(&c.w, &engine.Result{}, a)
+	op.Format(&c.w, &succeeded, a)
 }
+
+// succeeded is the result that goes with an answer. Nobody changes it.
+var succeeded engine.Result
 
 // formatResult writes the reply to a synchronously proposed command into c.w. It first loads the bodies of any entries that are stored in
 // parts.

@@ -235,6 +235,9 @@ func publishCommand(shard bool) func(c *conn, a [][]byte) {
 			c.w.Error(text)
 			return
 		}
+		if publishLater(c, pubsub.Message{Shard: shard, Channel: a[1], Payload: a[2]}) {
+			return
+		}
 		c.settle()
 		if !c.awaitSubscribers(shard, a[1], a[2]) {
 			c.w.Error(render.ErrorText(memory.ErrExhausted))

@@ -24,10 +24,26 @@ type readRun struct {
 	check readcheck.Shared
 	// open is set if the next command can continue the run.
 	open bool
+	// logged counts the reads of values that went through the log since one had to wait, and small is
+	// set if that one had a small reply. Both cover only the current input.
+	logged int
+	small  bool
 	// ctx carries check and the timeout, and is reused until renewAt.
 	ctx     context.Context
 	cancel  context.CancelFunc
 	renewAt time.Time
+	// query and answer spare the current command their allocation.
+	query  engine.Query
+	answer engine.Answer
+}
+
+// hold returns a copy of q that is valid until the next command. EXEC may need several.
+func (r *readRun) hold(q engine.Query) *engine.Query {
+	if r.query.Kind != 0 {
+		return new(q)
+	}
+	r.query = q
+	return &r.query
 }
 
 // context returns the context for a read of the run. Reads share one for a hundredth of the timeout,
@@ -58,11 +74,11 @@ func (r *readRun) nextCommand() {
 	if !r.open {
 		r.check.Reset()
 	}
-	r.open = false
+	r.open, r.query = false, engine.Query{}
 }
 
 // end is called before more input is read: those commands may have been sent after the run's check.
-func (r *readRun) end() { r.open = false }
+func (r *readRun) end() { r.open, r.small, r.logged, r.query = false, false, 0, engine.Query{} }
 
 // readsStale reports whether the client's reads are served from this follower's local, possibly stale state. That needs READONLY. Outside
 // cluster mode it also needs CLIENT CAPA stale, because every node appears to be the primary there and many clients send READONLY on every
@@ -96,6 +112,18 @@ func (c *conn) readWith(q *engine.Query, run *readRun) (engine.Answer, error) {
 	}}.read(q)
 }
 
+// answerRead runs a read as part of the current run, and replies.
+func (c *conn) answerRead(op *operation.Op) {
+	r := c.readRun.add()
+	var err error
+	r.answer, err = c.readWith(op.Query, r)
+	c.formatAnswer(&r.answer, err, op)
+	if r.answer = (engine.Answer{}); r.waits(op) {
+		r.small, r.logged = len(c.w.B) <= joinedBytes, 0
+	}
+	c.replies.Emit()
+}
+
 // query runs a linearizable query with a quorum check of its own.
 func (c *conn) query(q engine.Query) (engine.Answer, error) {
 	ctx, cancel := c.requestContext()
@@ -109,7 +137,10 @@ func (c *conn) submitRead(op *operation.Op) {
 	q, format := *op.Query, op.Format
 	c.reading = c.reading || q.Kind == engine.QueryStreamRange || q.Kind == engine.QueryStreamRead ||
 		q.Kind == engine.QueryPendingRange && q.Stream.Count > limits.PendingPerReadMax
-	c.getting = c.getting || q.Kind == engine.QueryString || op.Call != nil && op.Call.LargeReply
+	if returnsValues(op) {
+		c.getting = true
+		c.readRun.logged++
+	}
 	writes := c.writes.Load()
 	unwrap := func(w *resp.Buffer, r *engine.Result, _ *engine.Answer) {
 		if r.Stream == nil {

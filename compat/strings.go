@@ -76,8 +76,8 @@ func writeValue(w *resp.Buffer, s *engine.StreamResult) {
 	w.Bulk(s.Value)
 }
 
-func buildGet(_ *conn, a [][]byte) (operation.Op, bool) {
-	return operation.Op{Query: &engine.Query{Kind: engine.QueryString, Topic: string(a[1])}, Block: operation.NoBlock, Format: func(w *resp.Buffer, r *engine.Result, a *engine.Answer) {
+func buildGet(c *conn, a [][]byte) (operation.Op, bool) {
+	return operation.Op{Query: c.readRun.hold(engine.Query{Kind: engine.QueryString, Topic: string(a[1])}), Block: operation.NoBlock, Format: func(w *resp.Buffer, r *engine.Result, a *engine.Answer) {
 		switch {
 		case r.Code == errs.TopicNotFound:
 			w.Null()

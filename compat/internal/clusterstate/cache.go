@@ -50,6 +50,14 @@ func (c *Cache) NeedLevel(name string, level uint32) string {
 	return ""
 }
 
+// Reached reports whether this node knows that the cluster has a feature level. It asks no other.
+func (c *Cache) Reached(level uint32) bool {
+	if c.level.Load() < level && c.backend.Status().Level >= level {
+		c.level.Store(level)
+	}
+	return c.level.Load() >= level
+}
+
 // HasLevel reports whether the cluster has reached a feature level.
 func (c *Cache) HasLevel(level uint32) (bool, error) {
 	if c.level.Load() >= level {

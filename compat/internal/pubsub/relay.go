@@ -26,13 +26,14 @@ type Transport interface {
 //	message  kind u8 | channel | message
 //	count    magic | 0 | kind u8 | channel; the response ends with full u8
 //	part     magic | 1 | kind u8 | channel, in the first part | ID u64le | size | offset | bytes
+//	batch    magic | 2 | (kind u8 | channel | length | message)*; the response has a number for each
 //
 // Releases that know only the first ignore the others.
 const (
 	magic = "\x81\xff\xff\xff\xff\x0f"
 
-	opCount, opPart = 0, 1
-	partBytes       = 2 << 20
+	opCount, opPart, opBatch = 0, 1, 2
+	partBytes                = 2 << 20
 )
 
 const (
@@ -78,13 +79,17 @@ func appendChannel(b []byte, shard bool, channel []byte) []byte {
 
 func view(b []byte) string { return unsafe.String(unsafe.SliceData(b), len(b)) }
 
-func (r *Relay) broadcast(timeout time.Duration, payload []byte) (subscribers int, full bool) {
+func (r *Relay) ask(timeout time.Duration, payload []byte) [][]byte {
 	if r.others == nil {
-		return 0, false
+		return nil
 	}
 	ctx, cancel := context.WithTimeout(context.Background(), timeout)
 	defer cancel()
-	for _, response := range r.others.Broadcast(ctx, payload) {
+	return r.others.Broadcast(ctx, payload)
+}
+
+func (r *Relay) broadcast(timeout time.Duration, payload []byte) (subscribers int, full bool) {
+	for _, response := range r.ask(timeout, payload) {
 		in := codec.Reader{Rest: response}
 		subscribers += int(in.UpTo(math.MaxInt32))
 		full = full || in.Bool()
@@ -153,6 +158,9 @@ func IsRelayed(payload []byte) bool {
 // Serve handles another node's broadcast and returns the response.
 func (r *Relay) Serve(payload []byte) []byte {
 	rest, extended := bytes.CutPrefix(payload, []byte(magic))
+	if extended && len(rest) > 0 && rest[0] == opBatch {
+		return r.serveBatch(rest[1:])
+	}
 	in := codec.Reader{Rest: rest}
 	counts := extended && in.UpTo(opPart) == opCount
 	shard, channel := in.Byte() == Shard, in.Text()

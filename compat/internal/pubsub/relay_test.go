@@ -37,6 +37,7 @@ func TestUnreadMessagesCountOnceAndDelayPublishers(t *testing.T) {
 func FuzzServe(f *testing.F) {
 	f.Add([]byte(magic+"\x01\x00\x01c12345678\x04\x00ab"), []byte(magic+"\x01\x00\x0012345678\x04\x02cd"))
 	f.Add([]byte(magic+"\x00\x00\x01c"), []byte("\x00\x01cmessage"))
+	f.Add([]byte(magic+"\x02\x00\x01c\x01a\x00\x01c\x01b"), []byte(magic+"\x02\x00\x01c\x09a"))
 	f.Fuzz(func(t *testing.T, first, second []byte) {
 		r := subscribedRelay()
 		r.Serve(first)

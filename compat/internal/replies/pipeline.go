@@ -94,6 +94,28 @@ func (q *Queue) Settle() bool {
 	return !q.dead
 }
 
+// AwaitEarlier waits until the commands before the first slot have completed, even if the connection
+// is closed meanwhile. The slots are incomplete and in order. It returns how many of them, at least
+// one, have no other incomplete command before them.
+func (q *Queue) AwaitEarlier(slots ...*Slot) (n int) {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	for q.drainLocked(); q.queue[q.head] != slots[0]; q.drainLocked() {
+		q.waitLocked()
+	}
+	for _, s := range q.queue[q.head:] {
+		if s == slots[n] {
+			n++
+		} else if !s.ready {
+			break
+		}
+		if n == len(slots) {
+			break
+		}
+	}
+	return n
+}
+
 // InFlight reports whether a reply is incomplete.
 func (q *Queue) InFlight() bool {
 	q.mu.Lock()

@@ -76,12 +76,13 @@ func (s *Slot) Held() *int64 { return &s.held }
 // Buffer returns an empty buffer for Set, in the RESP version of the command.
 func (s *Slot) Buffer() resp.Buffer { return resp.Buffer{V3: s.v3, OnError: s.q.config.OnError} }
 
-// Set completes the slot with an encoded reply. The reader calls it, and then Flush.
+// Set completes the slot with an encoded reply. The caller then calls Flush.
 func (s *Slot) Set(raw []byte) {
 	s.q.mu.Lock()
 	defer s.q.mu.Unlock()
 	s.raw, s.ready = raw, true
 	s.keepLocked(len(raw))
+	s.q.wakeLocked()
 }
 
 // Complete gives the slot its command's result. The slot must not be used afterwards.
@@ -118,7 +119,7 @@ func (s *Slot) done(r raft.Reply, err error) {
 	// runs on the apply goroutine itself: a result this large is stored as an upload, which another goroutine reads back.
 	if s.held > 0 || render.ContentBytes(r.Stream) > 2*memory.LargeBytes {
 		w := s.Buffer()
-		render.Outcome(&w, s.format, &r.Result, err)
+		render.Outcome(&w, s.format, new(r.Result), err) // a copy, so that r stays on the stack
 		s.raw, r.Result = w.B, engine.Result{}
 	}
 	q.mu.Lock()

@@ -26,6 +26,8 @@ type Pipeline struct {
 	// Propose sends a request to the leader. Perform carries out a side effect of a user's script.
 	Propose func(request []byte) (raft.Reply, error)
 	Perform func(user string, note Note)
+	// Publishing reports whether the connection has queued PUBLISH commands.
+	Publishing func() bool
 
 	units []*Pending
 	// encoded holds the queued scripts and transactions, encoded back to back.
@@ -80,11 +82,15 @@ func (q *Pipeline) Add(user *acl.User, p *Pending, u *Unit, alone bool) {
 func (q *Pipeline) Run() {
 	units, encoded := q.units, q.encoded
 	q.units, q.encoded = nil, nil
-	for withSources := false; len(units) > 0; {
-		request, n := q.encode(units, encoded, withSources)
+	for withSources, most := false, len(units); len(units) > 0; {
+		request, n := q.encode(units[:min(most, len(units))], encoded, withSources)
 		reply, err := q.Propose(request)
 		if err == nil && reply.Code != errs.OK {
 			err = errs.Of(reply.Code)
+		}
+		if code := errs.CodeOf(err); n > 1 && (code == errs.DiskFull || code == errs.ZonesUnavailable) {
+			most = 1 // only the commands that add data are to be refused
+			continue
 		}
 		var response codec.Reader
 		if reply.Stream != nil {
@@ -144,6 +150,9 @@ func (q *Pipeline) completeUnit(p *Pending, o *Outcome, err error) {
 	if err != nil {
 		w.Error(render.ErrorText(err))
 	} else {
+		if s != nil && len(o.Notes) > 0 && q.Publishing() {
+			q.Replies.AwaitEarlier(s) // a script's message must not overtake a pipelined PUBLISH
+		}
 		for _, note := range o.Notes {
 			q.Perform(q.user.Name, note)
 		}

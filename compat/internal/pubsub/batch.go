@@ -1,0 +1,52 @@
+package pubsub
+
+import (
+	"encoding/binary"
+	"math"
+	"time"
+
+	"tercet.dev/tercet/internal/codec"
+)
+
+// Message is the arguments of PUBLISH, or of SPUBLISH if Shard is set.
+type Message struct {
+	Shard            bool
+	Channel, Payload []byte
+}
+
+// PublishAll delivers small messages in order and returns the number of recipients of each. With
+// batched, which needs feature level 5, they share a broadcast.
+func (r *Relay) PublishAll(messages []Message, batched bool) []int {
+	recipients := make([]int, len(messages))
+	if !batched {
+		for i, m := range messages {
+			recipients[i] = r.Publish(m.Shard, m.Channel, m.Payload)
+		}
+		return recipients
+	}
+	payload := append([]byte(magic), opBatch)
+	for i, m := range messages {
+		recipients[i] = r.bus.Deliver(m.Shard, view(m.Channel), view(m.Payload))
+		payload = codec.AppendBytes(appendChannel(payload, m.Shard, m.Channel), m.Payload)
+	}
+	// A node delivers the whole batch before it responds. If the wait ended early, the next batch
+	// could overtake this one.
+	for _, response := range r.ask(min(timeout*time.Duration(len(messages)), partTimeout), payload) {
+		in := codec.Reader{Rest: response}
+		for i := range recipients {
+			recipients[i] += int(in.UpTo(math.MaxInt32))
+		}
+	}
+	return recipients
+}
+
+func (r *Relay) serveBatch(messages []byte) (response []byte) {
+	for in := (codec.Reader{Rest: messages}); len(in.Rest) > 0; {
+		shard, channel, message := in.Byte() == Shard, in.Bytes(), in.Bytes()
+		if in.Failed {
+			break
+		}
+		response = binary.AppendUvarint(response, uint64(r.bus.Deliver(shard, view(channel), view(message))))
+	}
+	return response
+}
