@@ -3,16 +3,13 @@ package compat
 import (
 	"context"
 	"net"
-	"slices"
 
 	"tercet.dev/tercet/compat/internal/memory"
 	"tercet.dev/tercet/compat/internal/operation"
 	"tercet.dev/tercet/compat/internal/render"
-	"tercet.dev/tercet/compat/internal/scripting"
 	"tercet.dev/tercet/compat/internal/streamcmd"
 	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/internal/errs"
-	"tercet.dev/tercet/internal/feature"
 	"tercet.dev/tercet/internal/limits"
 	"tercet.dev/tercet/raft"
 )
@@ -70,26 +67,4 @@ func (c *conn) submitPoll(op *operation.Op) {
 			s.Complete(r, err)
 		}(r)
 	})
-}
-
-// deliversOnLeader reports whether a transaction runs like a script because of its deliveries. A log
-// entry would end them at 3 MiB, and may apply NOACK only after the transaction.
-func (c *conn) deliversOnLeader(t *transaction) bool {
-	delivers := func(q queued) bool { return q.spec.Name == "xreadgroup" || q.spec.Name == "xclaim" }
-	if _, ok := c.s.backend.(scriptHost); !ok || !slices.ContainsFunc(t.commands, delivers) {
-		return false
-	}
-	for _, q := range t.commands {
-		if handlers[q.spec.ID].build != nil && !scripting.CanCall(q.spec) {
-			return false
-		}
-		if q.spec.Name == "xadd" {
-			op, _ := streamcmd.Commands["xadd"].Parse(&c.streams, q.args)
-			if add, ok := op.Command.(*engine.StreamAdd); ok && add.Delay != 0 {
-				return false
-			}
-		}
-	}
-	ok, _ := c.s.cluster.HasLevel(feature.Level5)
-	return ok
 }

@@ -122,3 +122,23 @@ func TestNoAckLeavesNothingPendingInAPipeline(t *testing.T) {
 		c.wantLarge("XACK", c.reply(), ":0")
 	}
 }
+
+// A trim that removes nothing leaves the log alone only if the leader has run it.
+func TestScanningTrimsDoNotShareAnApplyStep(t *testing.T) {
+	s, addr := nodeServer(t)
+	c := dial(t, addr)
+	c.check([][2]string{{"XGROUP CREATE s g 0 MKSTREAM", "+OK"}, {"XADD s 1-1 f v", "$3|1-1"}})
+	const trim, n = "XTRIM s MAXLEN 0 ACKED", 50
+	before := s.backend.Status().AppliedIndex
+	for range n {
+		c.check([][2]string{{"MULTI", "+OK"}, {trim, "+QUEUED"}, {trim, "+QUEUED"}, {"EXEC", "*2|:0|:0"}})
+	}
+	between := s.backend.Status().AppliedIndex
+	c.raw(strings.Repeat(trim+"\r\n", n))
+	for range n {
+		c.wantLarge(trim, c.reply(), ":0")
+	}
+	if after := s.backend.Status().AppliedIndex; between-before >= n || after-between < n {
+		t.Errorf("%d transactions took %d entries, and as many pipelined trims %d", n, between-before, after-between)
+	}
+}

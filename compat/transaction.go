@@ -11,11 +11,13 @@ import (
 	"tercet.dev/tercet/compat/internal/memory"
 	"tercet.dev/tercet/compat/internal/operation"
 	"tercet.dev/tercet/compat/internal/render"
+	"tercet.dev/tercet/compat/internal/scripting"
 	"tercet.dev/tercet/compat/internal/streamcmd"
 	"tercet.dev/tercet/compat/resp"
 	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/internal/codec"
 	"tercet.dev/tercet/internal/errs"
+	"tercet.dev/tercet/internal/feature"
 )
 
 type transaction struct {
@@ -145,7 +147,7 @@ func cmdExec(c *conn, _ [][]byte) {
 		c.w.Error("EXECABORT Transaction discarded because of previous errors.")
 		return
 	}
-	if slices.ContainsFunc(t.commands, func(q queued) bool { return isEval(q.spec) }) || c.deliversOnLeader(t) {
+	if slices.ContainsFunc(t.commands, func(q queued) bool { return isEval(q.spec) }) || c.runsOnLeader(t) {
 		c.execScripts(t, watches, refused)
 		return
 	}
@@ -246,6 +248,35 @@ func cmdExec(c *conn, _ [][]byte) {
 	}
 	reply, err := c.propose(cmd, staged)
 	c.formatResult(format, &reply.Result, err)
+}
+
+// runsOnLeader reports whether a transaction runs like a script because of its stream commands. One
+// apply step would end deliveries at 3 MiB, might apply NOACK only after the transaction, and could
+// examine a million entries for each trim with ACKED.
+func (c *conn) runsOnLeader(t *transaction) bool {
+	delivers, scans := false, 0
+	for _, q := range t.commands {
+		switch q.spec.Name {
+		case "xreadgroup", "xclaim":
+			delivers = true
+		case "xadd", "xtrim":
+			delayed, scanning := streamcmd.InspectAddOrTrim(q.spec.Name, q.args)
+			if delayed {
+				return false
+			} else if scanning {
+				scans++
+			}
+		default:
+			if handlers[q.spec.ID].build != nil && !scripting.CanCall(q.spec) {
+				return false
+			}
+		}
+	}
+	if _, ok := c.s.backend.(scriptHost); !ok || !delivers && scans < 2 {
+		return false
+	}
+	ok, _ := c.s.cluster.HasLevel(feature.Level5)
+	return ok
 }
 
 // execPart is the source of one element of the EXEC reply: an error, a command to run on this node, or a formatter for an engine result.

@@ -253,7 +253,17 @@ func buildXTrim(_ *Parser, a [][]byte) (operation.Op, error) {
 	if text != "" {
 		return fail(text)
 	}
-	return operation.Op{Command: &engine.StreamTrim{Key: string(a[1]), Trim: t.trim}, Format: formatTrim, Size: len(a[1])}, nil
+	cmd := &engine.StreamTrim{Key: string(a[1]), Trim: t.trim}
+	return operation.Op{Command: cmd, Format: formatTrim, Size: len(a[1]), Paged: scans(t.trim)}, nil
+}
+
+// scans reports whether a trim may examine limits.TrimAckedMax entries.
+func scans(t engine.Trim) bool { return t.By != engine.TrimNone && t.Refs == engine.Acked && !t.Approx }
+
+// InspectAddOrTrim reports whether an XADD or XTRIM has DELAY, and whether its trim may scan the stream.
+func InspectAddOrTrim(name string, args [][]byte) (delayed, scanning bool) {
+	t, _ := parseTrim(args, name == "xadd")
+	return t.delay > 0, scans(t.trim)
 }
 
 var errTrimTooLong = "ERR a trim with ACKED examines at most " + strconv.Itoa(limits.TrimAckedMax) + " entries: trim in steps"
