@@ -130,4 +130,4 @@ func (b *buffer) finish() string {
 	return asString(b.bytes)
 }
 
-func (b *buffer) value() lua.LValue { return lua.LString(b.finish()) }
+func (b *buffer) value() lua.LValue { return b.machine.stringValue(b.finish()) }

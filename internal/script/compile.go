@@ -8,6 +8,7 @@ import (
 	"strings"
 
 	lua "github.com/yuin/gopher-lua"
+	"github.com/yuin/gopher-lua/ast"
 	"github.com/yuin/gopher-lua/parse"
 )
 
@@ -30,7 +31,8 @@ type syntaxError struct {
 }
 
 // compile parses, rewrites, compiles and links a chunk. An error has the form "name:line: text".
-func compile(source string, name string) (main *lua.FunctionProto, err error) {
+// arrange, if set, may replace the rewritten chunk.
+func compile(source, name string, arrange func([]ast.Stmt, *usage) []ast.Stmt) (main *lua.FunctionProto, err error) {
 	defer func() {
 		switch cause := recover().(type) {
 		case nil:
@@ -42,7 +44,11 @@ func compile(source string, name string) (main *lua.FunctionProto, err error) {
 	}()
 	chunk, err := parse.Parse(strings.NewReader(normalize(source)), name)
 	if err == nil {
-		main, err = lua.Compile(rewrite(chunk), name)
+		rewritten, uses := rewrite(chunk)
+		if arrange != nil {
+			rewritten = arrange(rewritten, uses)
+		}
+		main, err = lua.Compile(rewritten, name)
 	}
 	if e, ok := errors.AsType[*parse.Error](err); ok {
 		line, token := e.Pos.Line, restoreName(e.Token[:min(len(e.Token), 80)])

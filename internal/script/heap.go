@@ -93,6 +93,7 @@ type marker struct {
 // mark returns the size of the values that the script can reach, and forgets the other blocks.
 func (m *machine) mark() int {
 	h := &m.heap
+	m.recycled.forgetTables()
 	slices.SortFunc(h.blocks, func(a, b block) int { return cmp.Compare(address(a.bytes), address(b.bytes)) })
 	k := marker{machine: m, seen: map[unsafe.Pointer]struct{}{}}
 	for _, L := range m.states[:m.pcalls+1] {

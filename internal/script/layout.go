@@ -39,3 +39,10 @@ func discardsResults(L *lua.LState) bool {
 	frame := *(*unsafe.Pointer)(unsafe.Add(unsafe.Pointer(L), frameOffset))
 	return *(*int)(unsafe.Add(frame, resultsOffset)) == 0
 }
+
+// stringAt returns a value that refers to *s, which must not change while the value is in use.
+func stringAt(s *lua.LString) lua.LValue {
+	var v lua.LValue = lua.LString("")
+	(*[2]unsafe.Pointer)(unsafe.Pointer(&v))[1] = unsafe.Pointer(s)
+	return v
+}

@@ -122,7 +122,7 @@ func baseLoadString(c call) int {
 	} else {
 		name = fmt.Sprintf(`[string "%.43s"]`, name)
 	}
-	main, err := compile(source, name)
+	main, err := compile(source, name, nil)
 	if err != nil {
 		return c.result(lua.LNil, lua.LString(err.Error()))
 	}

@@ -165,7 +165,7 @@ func (u *unpacker) value(depth int) lua.LValue {
 		n := u.size(u.decoder.DecodeBytesLen)
 		end, err := u.reader.Seek(int64(n), io.SeekCurrent)
 		u.checkMsgpack(err)
-		return lua.LString(u.input[int(end)-n : end])
+		return u.stringValue(u.input[int(end)-n : end])
 	case msgpcode.IsFixedArray(code) || code == msgpcode.Array16 || code == msgpcode.Array32:
 		n := u.size(u.decoder.DecodeArrayLen)
 		t := u.newTable(n)

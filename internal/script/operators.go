@@ -111,7 +111,7 @@ func opConcat(c call) int {
 			for i := first; i <= top; i++ {
 				parts = append(parts, c.stringArg(i))
 			}
-			joined = lua.LString(c.join(parts))
+			joined = c.stringValue(c.join(parts))
 		} else {
 			first = top - 1
 			joined = c.concatObjects(c.Get(first), c.Get(top))

@@ -27,25 +27,17 @@ func (c call) copyString(b []byte) lua.LValue {
 		b = c.appendSliced(make([]byte, 0, len(b)), asString(b))
 	}
 	c.heap.track(asString(b))
-	return lua.LString(asString(b))
+	return c.stringValue(asString(b))
 }
 
-// stringList copies items into one allocation. Their bytes are not charged: the size of a request bounds them.
+// stringList makes KEYS or ARGV. The bytes are not charged: the size of a request bounds them.
 func (c call) stringList(items [][]byte) *lua.LTable {
-	size := 0
+	t := c.newTable(len(items))
 	for _, item := range items {
-		if !c.shares(item) {
-			size += len(item)
+		if c.heap.allocated += len(item); !c.req.Immutable {
+			item = c.appendSliced(make([]byte, 0, len(item)), asString(item))
 		}
-	}
-	t, all := c.newTable(len(items)), make([]byte, 0, size)
-	for i, item := range items {
-		c.heap.allocated += len(item)
-		if !c.shares(item) {
-			all = c.appendSliced(all, asString(item))
-			item = all[len(all)-len(item):]
-		}
-		t.RawSetInt(i+1, lua.LString(asString(item)))
+		fieldsOf(t).array = append(fieldsOf(t).array, c.stringValue(asString(item)))
 	}
 	return t
 }
@@ -115,7 +107,7 @@ func (c call) fromRESP3(v *kv.Value) lua.LValue {
 
 func (c call) replyItems(n int) []kv.Value {
 	c.charge(n * int(unsafe.Sizeof(kv.Value{})))
-	return make([]kv.Value, 0, n)
+	return c.emptyItems(n)
 }
 
 func (c call) countReply(s lua.LString) {

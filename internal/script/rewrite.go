@@ -23,6 +23,7 @@ const (
 // rewriter changes a syntax tree so that gopher-lua runs it as Lua 5.1 would, and charges for its allocations.
 // DESIGN.md lists the rules.
 type rewriter struct {
+	usage
 	fn                           *scope
 	nesting, functions, searches int
 }
@@ -39,10 +40,11 @@ type scope struct {
 	breaks, closures int
 }
 
-func rewrite(chunk []ast.Stmt) []ast.Stmt {
+func rewrite(chunk []ast.Stmt) ([]ast.Stmt, *usage) {
 	main := &ast.FunctionExpr{ParList: &ast.ParList{}, Stmts: chunk}
-	new(rewriter).function(main)
-	return main.Stmts
+	r := rewriter{usage: usage{unstable: map[string]bool{}, upvalues: map[*ast.FunctionExpr]map[string]bool{}}}
+	r.function(main)
+	return main.Stmts, &r.usage
 }
 
 // at gives a new node the line of an existing one.
@@ -125,7 +127,7 @@ func (r *rewriter) function(f *ast.FunctionExpr) {
 		reject(f, "chunk has more than %d functions", functionsMax)
 	}
 	inner := &scope{outer: r.fn, upvalues: map[string]bool{}, constants: map[string]bool{}}
-	r.fn = inner
+	r.fn, r.upvalues[f] = inner, inner.upvalues
 	f.Stmts = r.block(f, f.ParList.Names, f.Stmts, nil)
 	if r.fn = inner.outer; r.fn != nil {
 		r.fn.closures++
@@ -271,7 +273,7 @@ func (r *rewriter) assignment(s *ast.AssignStmt) ast.Stmt {
 			stmts = append(stmts, declaration)
 			stores = append(stores, r.operatorStmt(s, "set", variables[0], variables[1], values[i]))
 		case *ast.IdentExpr:
-			if r.fn.resolve(s, target.Value) {
+			if r.unstable[target.Value] = true; r.fn.resolve(s, target.Value) {
 				stores = append(stores, at(s, &ast.AssignStmt{Lhs: []ast.Expr{target}, Rhs: values[i : i+1]}))
 			} else {
 				stores = append(stores, r.operatorStmt(s, "global"))

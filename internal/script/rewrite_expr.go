@@ -25,7 +25,7 @@ func (r *rewriter) expr(expr ast.Expr) ast.Expr {
 		e.Value = restoreName(e.Value)
 		r.constant(e, `"`+e.Value)
 	case *ast.Comma3Expr:
-		if hasManyValues(e) {
+		if r.varargs = r.varargs || r.fn.outer == nil; hasManyValues(e) {
 			return r.counted(e)
 		}
 	case *ast.NumberExpr:
@@ -37,6 +37,7 @@ func (r *rewriter) expr(expr ast.Expr) ast.Expr {
 		r.constant(e, e.Value)
 	case *ast.IdentExpr:
 		if !r.fn.resolve(e, e.Value) {
+			r.unstable[e.Value] = true
 			e.Value = r.name(e, e.Value)
 		}
 	case *ast.AttrGetExpr:

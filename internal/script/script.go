@@ -9,6 +9,7 @@ import (
 	"errors"
 	"fmt"
 	"strings"
+	"sync/atomic"
 
 	lua "github.com/yuin/gopher-lua"
 
@@ -32,7 +33,7 @@ var flagNames = map[string]Flags{
 	"allow-cross-slot-keys": AllowCrossSlotKeys,
 }
 
-// Script is a compiled script. It is immutable, and any number of VMs may run it at once.
+// Script is a compiled script. Any number of VMs may run it at once.
 type Script struct {
 	// SHA is the SHA-1 of the source in lower-case hexadecimal.
 	SHA string
@@ -40,7 +41,10 @@ type Script struct {
 	Shebang bool
 	Flags   Flags
 
-	main *lua.FunctionProto
+	// If hoisted is set, main is a prologue that returns the function to run. body caches that function.
+	main    *lua.FunctionProto
+	hoisted bool
+	body    atomic.Pointer[lua.LFunction]
 }
 
 // SHA returns the name of a script in EVALSHA.
@@ -66,7 +70,7 @@ func Compile(source []byte) (*Script, error) {
 		}
 		source = source[end:] // The newline stays, so that line numbers count the shebang.
 	}
-	if s.main, err = compile(string(source), "user_script"); err != nil {
+	if s.main, err = compile(string(source), "user_script", s.hoist); err != nil {
 		return nil, fmt.Errorf("ERR Error compiling script (new function): %s", oneLine(err.Error()))
 	}
 	return s, nil

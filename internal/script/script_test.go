@@ -179,6 +179,30 @@ func TestRunsAreIndependent(t *testing.T) {
 	}
 }
 
+func TestACompiledScriptKeepsNothingOfItsLastRun(t *testing.T) {
+	_, cases := readCases(t)
+	first, second := NewVM(), NewVM()
+	for _, c := range cases {
+		s, err := Compile([]byte(c.source))
+		if err != nil || !strings.Contains(c.source, "local") {
+			continue
+		}
+		var spent []int
+		for _, vm := range []*VM{first, first, second} {
+			req := request()
+			req.Immutable, req.Transient = true, true
+			reply, err := vm.Run(s, req)
+			if got := strings.ReplaceAll(render(reply), s.SHA, "SHA"); got != c.reply {
+				t.Errorf("%s\n got %s, %v\nwant %s", c.source, got, err, c.reply)
+			}
+			spent = append(spent, vm.Spent())
+		}
+		if s.hoisted && first.Repeatable() && len(slices.Compact(spent)) != 1 {
+			t.Errorf("%s: the work differs between runs", c.source)
+		}
+	}
+}
+
 func TestHost(t *testing.T) {
 	vm, req := NewVM(), request()
 	var calls, logged []string
@@ -232,6 +256,7 @@ func BenchmarkRun(b *testing.B) {
 		"HGETALL": kv.Map(bulks("name", "email", "data", `{"to":"a@example.com"}`, "opts", "{}", "timestamp", "1700000000000", "delay", "0", "priority", "0")),
 	}
 	req := &Request{
+		Immutable: true, Transient: true,
 		Keys: bytes.Fields([]byte(strings.Repeat("bull:queue:key ", 14))),
 		Args: [][]byte{options, []byte("bull:queue:"), []byte("1234"), []byte("1700000000000")},
 		Call: func(args [][]byte) (kv.Value, error) {

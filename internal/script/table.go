@@ -30,9 +30,7 @@ func positiveIndex(key lua.LValue) (int, bool) {
 func (c call) newTable(slots int) *lua.LTable {
 	c.charge(tableCost + slots*slotCost)
 	c.work(tableWork)
-	t := &lua.LTable{Metatable: lua.LNil}
-	fieldsOf(t).array = make([]lua.LValue, 0, slots)
-	return t
+	return c.emptyTable(slots)
 }
 
 func (c call) field(name, value lua.LValue) *lua.LTable {
@@ -125,7 +123,7 @@ func (c call) push(t *tableFields, value lua.LValue) {
 }
 
 // unindexedKeysMax is the number of keys up to which a linear search replaces tableFields.k2i.
-const unindexedKeysMax = 8
+const unindexedKeysMax = 16
 
 // position returns the index of key in t.keys, or -1.
 func (t *tableFields) position(key lua.LValue) int {

@@ -15,9 +15,11 @@ import (
 type Request struct {
 	// Keys and Args become KEYS and ARGV.
 	Keys, Args [][]byte
-	// Immutable promises that the bytes of Keys, Args and Call's replies never change. The VM then shares the long ones
-	// instead of copying them, also with the arguments of Call and with the script's reply.
+	// Immutable promises that the bytes of Keys, Args and Call's replies never change. The VM then shares Keys,
+	// Args and long replies instead of copying them, also with the arguments of Call and with the script's reply.
 	Immutable bool
+	// Transient promises that the script's reply is not used once the VM runs again.
+	Transient bool
 	// Spent is work that already counts against the limit, such as VM.Spent of the previous script in a transaction.
 	Spent int
 	// Call runs a command for redis.call and redis.pcall; args has at least one element. The VM reuses the slice args, but
@@ -61,6 +63,7 @@ func (vm *VM) Run(s *Script, req *Request) (kv.Value, error) {
 	m.spent, m.aborted, m.started = req.Spent, nil, time.Now()
 	m.killed.Store(false)
 	m.impure = false
+	m.recycled.reset()
 	L := m.state(0)
 	L.Push(protected)
 	L.Push(runScript)
@@ -75,7 +78,7 @@ func (vm *VM) Run(s *Script, req *Request) (kv.Value, error) {
 	m.globals.RawSetString("ARGV", lua.LFalse)
 	// An abort leaves upvalues open, and the unused part of a stack may keep a large run's values alive.
 	if err != nil || m.heap.allocated > retainedBytesMax {
-		m.states, m.argv = nil, nil
+		m.states, m.argv, m.recycled = nil, nil, recycler{}
 	}
 	m.run = run{}
 	return reply, err
@@ -110,8 +113,9 @@ type machine struct {
 	run
 	globals *lua.LTable
 	// states[0] runs the script, and states[n] what is called under n nested pcalls.
-	states []*lua.LState
-	argv   [][]byte
+	states   []*lua.LState
+	argv     [][]byte
+	recycled recycler
 	// impure is the opposite of VM.Repeatable.
 	impure bool
 }
@@ -159,7 +163,7 @@ func (m *machine) state(n int) *lua.LState {
 var runScript = function("script", func(c call) int {
 	c.globals.RawSetString("KEYS", c.stringList(c.req.Keys))
 	c.globals.RawSetString("ARGV", c.stringList(c.req.Args))
-	c.Push(c.NewFunctionFromProto(c.script.main))
+	c.Push(c.body())
 	c.Call(0, 1)
 	c.heap.beginCall()
 	c.reply = c.toReply(c.Get(-1), 0)
@@ -168,8 +172,7 @@ var runScript = function("script", func(c call) int {
 
 // protect calls the function protected, which is on the stack below its arguments. It returns the error value, or nil.
 func protect(L *lua.LState, args int) lua.LValue {
-	var failure *lua.ApiError
-	if errors.As(L.PCall(args, lua.MultRet, nil), &failure) {
+	if failure, ok := errors.AsType[*lua.ApiError](L.PCall(args, lua.MultRet, nil)); ok {
 		return failure.Object
 	}
 	return nil
