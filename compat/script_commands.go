@@ -2,6 +2,7 @@ package compat
 
 import (
 	"tercet.dev/tercet/compat/command"
+	"tercet.dev/tercet/compat/internal/render"
 	"tercet.dev/tercet/compat/internal/scripting"
 	"tercet.dev/tercet/compat/resp"
 	"tercet.dev/tercet/engine"
@@ -44,8 +45,11 @@ func formatScript(w *resp.Buffer, o *scripting.Outcome) {
 		w.Error(string(o.Replies[0]))
 		return
 	}
-	results := o.Results(1)
-	formatCall(w, &results[0].Result, nil)
+	if len(o.Replies) == 0 {
+		w.Error(render.ErrUnknownOutcome)
+		return
+	}
+	writeReply(w, o.Replies[0])
 }
 
 // execScripts executes a MULTI transaction that contains a script or a delivery. A script may read what earlier commands of the transaction write, so

@@ -96,8 +96,8 @@ func either(arg []byte, first, second string) bool {
 	return option == second
 }
 
-func mapArgs(args [][]byte, reply func(arg []byte) Value) Value {
-	values := make([]Value, len(args))
+func (k *Keyspace) mapArgs(args [][]byte, reply func(arg []byte) Value) Value {
+	values := k.Arena.newValues(len(args))[:len(args)]
 	for i, arg := range args {
 		values[i] = reply(arg)
 	}

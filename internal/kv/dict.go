@@ -18,7 +18,7 @@ type dict struct {
 	kind Kind
 }
 
-func (k *Keyspace) openSet(key []byte) *dict { return &dict{k.treeOf(k.openAs(key, KindSet)), KindSet} }
+func (k *Keyspace) openSet(key []byte) *dict { return &dict{k.openTree(key, KindSet), KindSet} }
 
 // find returns the rank of name and its entry, or the rank at which it would be inserted.
 func (d *dict) find(name []byte) (rank int, e entry, found bool) {

@@ -42,7 +42,7 @@ func cmdHGet(k *Keyspace, args [][]byte) Value { return k.openHash(args[1]).repl
 
 func cmdHMGet(k *Keyspace, args [][]byte) Value {
 	k.allowSearches(args)
-	return mapArgs(args[2:], k.openHash(args[1]).reply)
+	return k.mapArgs(args[2:], k.openHash(args[1]).reply)
 }
 
 func cmdHLen(k *Keyspace, args [][]byte) Value {
@@ -58,7 +58,7 @@ func cmdHExists(k *Keyspace, args [][]byte) Value {
 // hashReplies returns the names, the values or both of all fields.
 func (k *Keyspace) hashReplies(key []byte, names, values bool) []Value {
 	h := k.openHash(key)
-	replies := make([]Value, 0, k.capacity(h.fields.count*(btoi(names)+btoi(values))))
+	replies := k.Arena.newValues(k.capacity(h.fields.count * (btoi(names) + btoi(values))))
 	h.each(func(name []byte, f field) {
 		if names {
 			replies = append(replies, k.bulk(name))

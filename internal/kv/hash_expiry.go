@@ -52,7 +52,7 @@ func (k *Keyspace) editFields(key []byte, names [][]byte, edit func(h *hash, nam
 	k.reserve(len(names) * replyOverhead)
 	h.trackEdits()
 	h.edit(len(names), func() {
-		reply = mapArgs(names, func(name []byte) Value {
+		reply = k.mapArgs(names, func(name []byte) Value {
 			if f, found := h.get(name); found {
 				return Int(edit(h, name, f))
 			}
@@ -96,7 +96,7 @@ func cmdHTTL(unit int64, absolute bool) func(*Keyspace, [][]byte) Value {
 		h := k.openHash(args[1])
 		k.allowSearches(names)
 		k.reserve(len(names) * replyOverhead)
-		return mapArgs(names, func(name []byte) Value {
+		return k.mapArgs(names, func(name []byte) Value {
 			f, found := h.get(name)
 			if !found {
 				return Int(fieldMissing)
@@ -112,7 +112,7 @@ func (h *hash) getAndExpire(names [][]byte, expiry Expiry) Value {
 	k.allowSearches(names)
 	var fields []field
 	var found [][]byte
-	reply := mapArgs(names, func(name []byte) Value {
+	reply := k.mapArgs(names, func(name []byte) Value {
 		f, exists := h.get(name)
 		repeated := seen[string(name)]
 		if !exists || repeated && k.due(expiry) {
@@ -144,7 +144,7 @@ func cmdHGetEx(k *Keyspace, args [][]byte) Value {
 	h := k.openHash(args[1])
 	if options.expiry == "" {
 		k.allowSearches(names)
-		return mapArgs(names, h.reply)
+		return k.mapArgs(names, h.reply)
 	}
 	return h.getAndExpire(names, k.optionalExpiry(args[0], &options, fieldTimeMin))
 }

@@ -60,6 +60,8 @@ type Keyspace struct {
 	Room int
 	// Budget, if set, replaces the limit on a command's work that feature level 3 has.
 	Budget *Budget
+	// Arena is that of the Transaction in Rows, or nil.
+	Arena *Arena
 	// Lapsed is raised to the latest expiry that a command has found to have passed.
 	Lapsed int64
 	// Hits and Misses count the keys that commands have looked up, by whether they existed.
@@ -195,7 +197,7 @@ func (k *Keyspace) addTo(key []byte, delta int) uint64 {
 	if n += uint64(delta); n == 0 {
 		k.delete(key)
 	} else {
-		k.set(key, binary.AppendUvarint(nil, n))
+		k.set(key, binary.AppendUvarint(k.Arena.newBytes(8), n))
 	}
 	return n
 }

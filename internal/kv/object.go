@@ -99,8 +99,8 @@ func (k *Keyspace) lapsed(h *header) bool {
 	return k.due(h.expiry) || k.due(Expiry{At: h.lastDeadline})
 }
 
-func (h *header) encode() []byte {
-	b := append(make([]byte, 0, 32+len(h.body)), byte(h.kind)+byte(wideFlag*btoi(h.widest != 0)+extendedFlag*btoi(h.extended)))
+func (h *header) encode(arena *Arena) []byte {
+	b := append(arena.newBytes(32+len(h.body)), byte(h.kind)+byte(wideFlag*btoi(h.widest != 0)+extendedFlag*btoi(h.extended)))
 	b = binary.AppendUvarint(b, h.version)
 	if b = codec.AppendVarint(b, h.expiry.At); h.expiry.At != 0 {
 		b = codec.AppendVarint(b, h.expiry.Wall)
@@ -236,7 +236,7 @@ func (k *Keyspace) save(o *object) {
 		k.delete(o.row)
 	} else {
 		o.version = k.Version
-		row := o.encode()
+		row := o.encode(k.Arena)
 		k.set(o.row, row)
 		o.body = slices.Clip(row[len(row)-len(o.body):]) // instead of the workspace
 	}

@@ -48,6 +48,8 @@ type Overlay struct {
 	savedDrops int
 	// past is set in a view, which reads the rows as of the savepoint.
 	past bool
+	// arena is set in a Transaction.
+	arena *Arena
 }
 
 // rowKey repeats the first bytes of a key, so that most comparisons need not load the rest.
@@ -114,7 +116,8 @@ func (o *Overlay) Set(key, value []byte) {
 	c := o.changes[string(key)]
 	switch {
 	case c == nil:
-		c = &change{savepoint: o.savepoint, added: true}
+		c = o.arena.newChange()
+		c.savepoint, c.added = o.savepoint, true
 		name := string(key)
 		o.changes[name] = c
 		o.order.ReplaceOrInsert(keyOf(name), c)

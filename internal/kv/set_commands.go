@@ -34,7 +34,7 @@ func cmdSMIsMember(k *Keyspace, args [][]byte) Value {
 	s := k.openSet(args[1])
 	k.allowSearches(args)
 	k.reserve(len(args) * replyOverhead)
-	return mapArgs(args[2:], func(member []byte) Value { return Int(btoi(s.has(member))) })
+	return k.mapArgs(args[2:], func(member []byte) Value { return Int(btoi(s.has(member))) })
 }
 
 func cmdSMove(k *Keyspace, args [][]byte) Value {

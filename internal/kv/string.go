@@ -213,7 +213,7 @@ func cmdGet(k *Keyspace, args [][]byte) Value { return k.stringReply(k.openAs(ar
 
 // cmdMGet replies null for a key of another type, as for a missing one.
 func cmdMGet(k *Keyspace, args [][]byte) Value {
-	return mapArgs(args[1:], func(key []byte) Value { return k.stringReply(k.open(key)) })
+	return k.mapArgs(args[1:], func(key []byte) Value { return k.stringReply(k.open(key)) })
 }
 
 func cmdGetSet(k *Keyspace, args [][]byte) Value {

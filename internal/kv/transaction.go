@@ -24,10 +24,10 @@ type Transaction struct {
 	counters map[string]uint64
 }
 
-// NewTransaction returns a transaction without changes.
-func NewTransaction(base RowReader) (*Transaction, error) {
+// NewTransaction returns a transaction without changes. arena may be nil.
+func NewTransaction(base RowReader, arena *Arena) (*Transaction, error) {
 	last, err := readCounter(base, string(rowLastTransactionID))
-	t := &Transaction{Overlay: NewOverlay(base), Version: max(last, firstTransactionID) + 1, counters: map[string]uint64{string(rowLastID): 0}}
+	t := &Transaction{Overlay: arena.newOverlay(base), Version: max(last, firstTransactionID) + 1, counters: map[string]uint64{string(rowLastID): 0}}
 	t.Set([]byte{rowLastID}, binary.AppendUvarint(nil, t.Version))
 	return t, err
 }

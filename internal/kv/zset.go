@@ -13,7 +13,10 @@ import (
 // its score.
 type zset struct{ tree }
 
-func (k *Keyspace) openZSet(key []byte) *zset { return &zset{k.treeOf(k.openAs(key, KindZSet))} }
+// openZSet can be inlined, so the sorted set stays on the caller's stack.
+func (k *Keyspace) openZSet(key []byte) *zset { return &zset{k.openTree(key, KindZSet)} }
+
+func (k *Keyspace) openTree(key []byte, kind Kind) tree { return k.treeOf(k.openAs(key, kind)) }
 
 type scored struct {
 	member []byte

@@ -122,7 +122,7 @@ func cmdZScore(k *Keyspace, args [][]byte) Value { return k.openZSet(args[1]).sc
 
 func cmdZMScore(k *Keyspace, args [][]byte) Value {
 	k.allowSearches(args)
-	return mapArgs(args[2:], k.openZSet(args[1]).scoreReply)
+	return k.mapArgs(args[2:], k.openZSet(args[1]).scoreReply)
 }
 
 // cmdZRank returns ZRANK or ZREVRANK.

@@ -2,6 +2,7 @@ package scripting
 
 import (
 	"slices"
+	"sync"
 
 	"tercet.dev/tercet/compat/acl"
 	"tercet.dev/tercet/compat/internal/memory"
@@ -30,8 +31,9 @@ type Pipeline struct {
 	Publishing func() bool
 
 	units []*Pending
-	// encoded holds the queued scripts and transactions, encoded back to back.
+	// encoded holds the queued scripts and transactions, encoded back to back, in buffer while they fit.
 	encoded []byte
+	buffer  *buffer
 	// user is the ACL user that sent the queued scripts. rules are its ACL rules, without the passwords.
 	user  *acl.User
 	rules []byte
@@ -49,8 +51,10 @@ type Pending struct {
 	slot *replies.Slot
 }
 
-// unitBytesTypical is a buffer size that fits the encoded keys and arguments of a typical job framework's script.
-const unitBytesTypical = 1 << 10
+// buffer has room for the scripts of a typical pipeline.
+type buffer [16 << 10]byte
+
+var buffers = sync.Pool{New: func() any { return new(buffer) }}
 
 // Continues reports whether scripts of the user are queued. If not, the client's earlier commands
 // must complete before Add.
@@ -63,11 +67,11 @@ func (q *Pipeline) Add(user *acl.User, p *Pending, u *Unit, alone bool) {
 		anonymous, _ := user.Set("resetpass")
 		q.user, q.rules = user, []byte(anonymous.Rules())
 	}
-	before := len(q.encoded)
-	if cap(q.encoded)-before < unitBytesTypical {
-		// Grow the buffer in large steps; append would take many small ones.
-		q.encoded = codec.Grow(q.encoded, 3*before+unitBytesTypical)
+	if q.encoded == nil {
+		q.buffer = buffers.Get().(*buffer)
+		q.encoded = q.buffer[:0]
 	}
+	before := len(q.encoded)
 	q.encoded = u.appendTo(q.encoded)
 	p.size, q.units = len(q.encoded)-before, append(q.units, p)
 	if !alone {
@@ -81,7 +85,10 @@ func (q *Pipeline) Add(user *acl.User, p *Pending, u *Unit, alone bool) {
 // Run has the leader run the queued scripts and transactions, and completes their replies.
 func (q *Pipeline) Run() {
 	units, encoded := q.units, q.encoded
-	q.units, q.encoded = nil, nil
+	if q.buffer != nil {
+		defer buffers.Put(q.buffer)
+	}
+	q.units, q.encoded, q.buffer = nil, nil, nil
 	for withSources, most := false, len(units); len(units) > 0; {
 		request, n := q.encode(units[:min(most, len(units))], encoded, withSources)
 		reply, err := q.Propose(request)
@@ -146,6 +153,9 @@ func (q *Pipeline) completeUnit(p *Pending, o *Outcome, err error) {
 	w, s := q.Replies.Current(), p.slot
 	if s != nil {
 		w = new(s.Buffer())
+		if len(o.Replies) == 1 {
+			w.B = make([]byte, 0, min(len(o.Replies[0])*3/2, memory.FreeBytes))
+		}
 	}
 	if err != nil {
 		w.Error(render.ErrorText(err))

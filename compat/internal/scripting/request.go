@@ -2,6 +2,7 @@ package scripting
 
 import (
 	"encoding/binary"
+	"slices"
 
 	"tercet.dev/tercet/compat/internal/argv"
 	"tercet.dev/tercet/engine"
@@ -105,8 +106,12 @@ func appendList(b []byte, list [][]byte) []byte {
 	return b
 }
 
-func readList(r *codec.Reader) [][]byte {
-	list := make([][]byte, r.Count(1))
+func readList(r *codec.Reader) [][]byte { return readListInto(r, [][]byte{}) }
+
+// readListInto reads a list into the capacity of an empty one.
+func readListInto(r *codec.Reader, list [][]byte) [][]byte {
+	n := r.Count(1)
+	list = slices.Grow(list, n)[:n]
 	for i := range list {
 		list[i] = r.Bytes()
 	}
@@ -151,15 +156,25 @@ func (u *Unit) appendTo(b []byte) []byte {
 	return b
 }
 
-func readScriptUnit(r *codec.Reader) Unit {
+// unitBuffer has room for a typical decoded unit.
+type unitBuffer struct {
+	steps   [1]Step
+	scripts [1]*cachedScript
+	args    [64][]byte
+}
+
+func readScriptUnit(r *codec.Reader, b *unitBuffer) Unit {
 	flags := r.Flags(3)
 	u := Unit{Transaction: flags&1 != 0, V3: flags&2 != 0, Tracked: flags&4 != 0}
 	for range r.Count(2) {
 		u.Watches = append(u.Watches, engine.Watch{Key: r.Text(), Version: r.Uvarint()})
 	}
-	u.Steps = make([]Step, r.Count(5))
+	n, room := r.Count(5), b.args[:0]
+	u.Steps = slices.Grow(b.steps[:0], n)[:n]
 	for i := range u.Steps {
-		s := Step{db: uint8(r.UpTo(kv.Databases - 1)), readOnly: r.Bool(), sha: argv.View(r.Bytes()), keys: int(r.UpTo(1 << 30)), args: readList(r)}
+		s := Step{db: uint8(r.UpTo(kv.Databases - 1)), readOnly: r.Bool(), sha: argv.View(r.Bytes()), keys: int(r.UpTo(1 << 30))}
+		s.args = readListInto(r, room)
+		s.args, room = slices.Clip(s.args), s.args[len(s.args):]
 		if s.keys > len(s.args) || s.sha == "" && len(s.args) == 0 {
 			r.Fail()
 		}

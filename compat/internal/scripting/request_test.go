@@ -14,7 +14,7 @@ func FuzzScriptRequest(f *testing.F) {
 	f.Fuzz(func(t *testing.T, b []byte) {
 		if q, ok := readScriptRequest(b); ok {
 			r := codec.Reader{Rest: q.units}
-			if u := readScriptUnit(&r); !r.Failed && len(u.appendTo(nil))+len(r.Rest) != len(q.units) {
+			if u := readScriptUnit(&r, new(unitBuffer)); !r.Failed && len(u.appendTo(nil))+len(r.Rest) != len(q.units) {
 				t.Errorf("a unit does not encode as it was read: %+v", u)
 			}
 		}

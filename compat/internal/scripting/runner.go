@@ -5,6 +5,7 @@ package scripting
 import (
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 	"sync/atomic"
 	"time"
@@ -44,8 +45,8 @@ type Runner struct {
 	keyless *keyless.Runner
 	cache   scriptCache
 	vm      *script.VM
-	// started is when the running script began, or nil.
-	started atomic.Pointer[time.Time]
+	// started is when the running script began, by sinceStart, or 0.
+	started atomic.Int64
 	// users caches the ACL users parsed from the rules that recent callers sent.
 	users map[string]*acl.User
 	// streams parses stream commands, w takes their replies, and keyUses has the current command's keys.
@@ -72,6 +73,10 @@ type Runner struct {
 	subscribers map[string]int
 	// tracked holds the keys that need no NoteUntracked. It is nil unless a tracked script runs.
 	tracked map[string]bool
+
+	// unit and response are reused for each request that fits.
+	unit     unitBuffer
+	response [64 << 10]byte
 }
 
 // NewRunner returns a runner with an empty cache.
@@ -79,7 +84,7 @@ func NewRunner(config Config) *Runner {
 	r := &Runner{Config: config, vm: script.NewVM(), users: map[string]*acl.User{}, subscribers: map[string]int{}}
 	log := func(level int, message string) { r.Log(level, message) }
 	r.keyless = keyless.NewRunner(log)
-	r.request = script.Request{Immutable: true, Call: r.callImmutably, Allowed: r.allowed, Log: log}
+	r.request = script.Request{Immutable: true, Transient: true, Call: r.callImmutably, Allowed: r.allowed, Log: log}
 	r.streams = streamcmd.Parser{Cluster: r.Cluster, Query: func(q *engine.Query) (engine.Answer, error) { return r.spec.Query(q) }}
 	return r
 }
@@ -94,7 +99,12 @@ func (r *Runner) callImmutably(args [][]byte) (kv.Value, error) {
 }
 
 // Running reports whether this node is running a script as the leader.
-func (r *Runner) Running() bool { return r.started.Load() != nil }
+func (r *Runner) Running() bool { return r.started.Load() != 0 }
+
+var processStart = time.Now()
+
+// sinceStart is a monotonic time that is never 0.
+func sinceStart() int64 { return int64(time.Since(processStart)) + 1 }
 
 // killAfter is how long a script must have run for SCRIPT KILL to end it. Without it, the command would hit arbitrary scripts
 // of a busy cluster.
@@ -106,7 +116,7 @@ func (r *Runner) kill() bool {
 		return true
 	}
 	started := r.started.Load()
-	if started == nil || time.Since(*started) < killAfter {
+	if started == 0 || time.Duration(sinceStart()-started) < killAfter {
 		return false
 	}
 	r.vm.Kill()
@@ -132,7 +142,14 @@ func (r *Runner) checkReply(size int) error {
 
 // Run runs a request's scripts and transactions in order. It may stop after any of them; the connection then resends the rest.
 func (r *Runner) Run(spec *engine.Speculation, request []byte) []byte {
-	response := append(make([]byte, 0, 256), 0)
+	response := r.runUnits(spec, request, append(r.response[:0], 0))
+	if r.unit = (unitBuffer{}); cap(response) > len(r.response) {
+		return response
+	}
+	return slices.Clone(response)
+}
+
+func (r *Runner) runUnits(spec *engine.Speculation, request, response []byte) []byte {
 	q, ok := readScriptRequest(request)
 	if ok {
 		r.caller = r.user(q.user, q.rules)
@@ -149,7 +166,7 @@ func (r *Runner) Run(spec *engine.Speculation, request []byte) []byte {
 	}
 	units, began := codec.Reader{Rest: q.units}, time.Now()
 	for first := true; ; first = false {
-		u := readScriptUnit(&units)
+		u := readScriptUnit(&units, &r.unit)
 		if !ok || units.Failed || r.caller == nil {
 			o := abortedUnit("ERR the leader cannot read the script or the caller's ACL rules: upgrade all nodes")
 			return o.appendTo(response)
@@ -183,7 +200,7 @@ func (r *Runner) Run(spec *engine.Speculation, request []byte) []byte {
 // resolve returns the compiled script for each command of u, with nil elements for commands that are not scripts. It returns nil if a
 // script is neither in sent nor in the cache.
 func (r *Runner) resolve(u *Unit, sent map[string]*cachedScript) []*cachedScript {
-	scripts := make([]*cachedScript, len(u.Steps))
+	scripts := slices.Grow(r.unit.scripts[:0], len(u.Steps))[:len(u.Steps)]
 	for i := range u.Steps {
 		sha := u.Steps[i].sha
 		if scripts[i] = sent[sha]; scripts[i] == nil && sha != "" {
@@ -258,10 +275,9 @@ func (r *Runner) runScript(step *Step, s *script.Script) (kv.Value, error) {
 	}
 	r.micros = max(r.micros+1, r.spec.Now().Wall*1000)
 	r.request.Keys, r.request.Args = step.args[:step.keys], step.args[step.keys:]
-	now := time.Now()
-	r.started.Store(&now)
+	r.started.Store(sinceStart())
 	reply, err := r.vm.Run(s, &r.request)
-	r.started.Store(nil)
+	r.started.Store(0)
 	// Carry over the work done so far, because the scripts of one transaction share the work limit.
 	r.request.Keys, r.request.Args, r.request.Spent = nil, nil, r.vm.Spent()
 	return reply, err

@@ -54,6 +54,9 @@ func (r *Runner) streamCommand(cmd streamcmd.Command, spec *command.Spec, args [
 		} else if err != nil {
 			r.result.Code = errs.CodeOf(err)
 		}
+		if _, adds := op.Command.(*engine.StreamAdd); adds && op.Runs && r.result.Code == errs.OK && r.vm.DiscardsReply() {
+			return kv.Null, nil // job frameworks add several events per job, and ignore their IDs
+		}
 		render.Outcome(&r.w, func(w *resp.Buffer, res *engine.Result, _ *engine.Answer) { op.Format(w, res, &r.answer) }, &r.result, nil)
 	}
 	reply, _ := parseReply(r.w.B)

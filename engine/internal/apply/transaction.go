@@ -159,14 +159,15 @@ const (
 // applyStreamChanges applies a transaction's stream changes, which end at offset end of the log entry. It leaves the keys' header rows
 // alone.
 func applyStreamChanges(sh *shard.Shard, changes []byte, end uint32) (err error) {
-	m := (*keys.Mirror)(sh)
+	m, res := (*keys.Mirror)(sh), new(proto.Result)
 	for list := proto.NewReader(changes); len(list.Rest) > 0 && err == nil; {
 		r := proto.NewReader(list.Bytes())
 		switch r.Byte() {
 		case ChangeCommand:
 			if len(r.Rest) > 0 && proto.Kinds[r.Rest[0]].InExec && !proto.KeyCommand(proto.Kind(r.Rest[0])) {
 				m.Follow(func(sh *shard.Shard) {
-					err = Command(sh, r.Rest, end-uint32(len(list.Rest)+len(r.Rest)), new(proto.Result))
+					*res = proto.Result{}
+					err = Command(sh, r.Rest, end-uint32(len(list.Rest)+len(r.Rest)), res)
 				})
 			}
 		case ChangeDrop:

@@ -57,8 +57,10 @@ type Shard struct {
 }
 
 // New connects the parts of an empty shard.
-func New(c store.Config) *Shard {
-	st := store.New(c)
+func New(c store.Config) *Shard { return On(store.New(c)) }
+
+// On is New for a given empty store.
+func On(st *store.Store) *Shard {
 	ts := &topic.Set{Store: st}
 	dt := &document.Tables{Store: st}
 	gs := group.NewSet(ts, dt.KeepsAcknowledged)

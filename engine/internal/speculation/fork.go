@@ -58,8 +58,9 @@ type groupOrigin struct {
 // 16(a) of DESIGN.md), so a fork sees all stored rows. That is safe because a leader has applied every entry whose rows are in its store.
 const forkNumbers = 1 << 60
 
-func newFork(source *shard.Shard) *fork {
-	sh := shard.New(source.Store.Config)
+func newFork(source *shard.Shard, m *scratch) *fork {
+	sh := shard.On(m.store.Init(source.Store.Config))
+	sh.Store.Entry = m.entry
 	f := &fork{scratch: sh, source: source, began: source.Store.Index, origins: map[*topic.Topic]*topicOrigin{}}
 	sh.Store.Config.OnFatal, sh.Store.Gen, sh.Store.DB, sh.Store.Packs = nil, source.Store.Gen, source.Store.DB, source.Store.Packs
 	sh.Store.Fork, sh.Store.Applying, sh.Keyspace.Mirroring = &f.ForkReads, true, true

@@ -14,8 +14,9 @@ import (
 
 // Host starts speculations (runs of scripts on private state) on a shard, and tells the open one what later log entries change.
 type Host struct {
-	Sh   *shard.Shard
-	open atomic.Pointer[Speculation]
+	Sh    *shard.Shard
+	open  atomic.Pointer[Speculation]
+	spare atomic.Pointer[scratch]
 }
 
 // Speculate starts a speculation at now, or at the last entry's time if that is later. Its writes are replicated as
@@ -24,10 +25,12 @@ func (h *Host) Speculate(now proto.Stamp) *Speculation { return h.begin(now, new
 
 func (h *Host) begin(now proto.Stamp, format commitFormat) *Speculation {
 	sh := h.Sh
-	s := &Speculation{sh: sh, host: h, format: format, closed: make(chan struct{}), keys: map[string]bool{}, streamState: speculatedStreams{names: map[string]bool{}}}
+	s := &Speculation{sh: sh, host: h, format: format, closed: make(chan struct{}), streamState: speculatedStreams{names: map[string]bool{}}}
 	s.effects.Writes = (*writeBuffers.Get().(*[]byte))[:0]
 	sh.Store.Mu.RLock()
 	defer sh.Store.Mu.RUnlock()
+	s.scratch = h.takeScratch()
+	s.keys = s.scratch.keys
 	s.now = proto.Stamp{Cluster: max(now.Cluster, sh.Store.Stamp.Cluster), Wall: max(now.Wall, sh.Store.Stamp.Wall)}
 	s.overlay = kv.Keyspace{Streams: (*forkStreams)(s), Now: s.now.Cluster, Wall: s.now.Wall, Version: math.MaxInt64,
 		OnRead: s.read, OnChange: s.changed, Level: sh.Store.Level, InScript: true}
@@ -58,11 +61,9 @@ func (h *Host) Invalidate(fx *proto.Effects) {
 	if s == nil {
 		return
 	}
-	if s.stale = s.stale || fx == nil || fx.Flushed != 0 || s.streamState.outdated(); s.stale {
-		return
-	}
 	read := func(name string) bool { _, ok := s.keys[name]; return ok }
-	s.stale = slices.ContainsFunc(fx.Keys, read) || slices.ContainsFunc(fx.Appended, read)
+	s.stale.Store(s.stale.Load() || fx == nil || fx.Flushed != 0 || s.streamState.outdated() ||
+		slices.ContainsFunc(fx.Keys, read) || slices.ContainsFunc(fx.Appended, read))
 }
 
 // AwaitEarlier waits for the open transaction if it began before cluster time at, and reports whether it did.

@@ -28,6 +28,7 @@ type Speculation struct {
 	overlay, applied kv.Keyspace
 	rows             *kv.Overlay
 	format           commitFormat
+	scratch          *scratch
 	// holding is set while the speculation holds the engine's lock for a whole command.
 	holding bool
 	closed  chan struct{}
@@ -38,7 +39,7 @@ type Speculation struct {
 	//
 	// keys maps each key that was read to whether it was also written. stale is set once a log entry has changed one of them.
 	keys  map[string]bool
-	stale bool
+	stale atomic.Bool
 
 	// hash is the keyspace's hash when the speculation began. listed is set once a command has depended on the set of all keys, for example
 	// by listing or counting them.
@@ -89,7 +90,7 @@ func (s *Speculation) lock() (kv.RowReader, error) {
 }
 
 func (s *Speculation) outdated() bool {
-	return s.stale || s.listed && s.sh.Keyspace.Rows.Hash != s.hash
+	return s.stale.Load() || s.listed && s.sh.Keyspace.Rows.Hash != s.hash
 }
 
 func (s *Speculation) lockAlways() {
@@ -104,7 +105,7 @@ func (s *Speculation) unlock() {
 	}
 }
 
-// Close ends the speculation.
+// Close ends the speculation. The replies of its commands are valid until then.
 func (s *Speculation) Close() {
 	s.host.open.CompareAndSwap(s, nil)
 	if f := s.streamState.fork; f != nil && len(f.groups) > 0 {
@@ -116,6 +117,7 @@ func (s *Speculation) Close() {
 	writes := s.effects.Writes
 	s.effects.Writes = nil
 	writeBuffers.Put(&writes)
+	s.host.returnScratch(s.scratch)
 }
 
 // Now returns the time at which the commands run.
@@ -169,7 +171,9 @@ func (s *Speculation) Skip() {
 	clear(s.keys)
 	s.streamState.reset()
 	s.effects, s.readBytes = proto.ScriptEffects{Reads: s.effects.Reads[:0], Writes: s.effects.Writes}, 0
-	s.hash, s.listed, s.stale = s.sh.Keyspace.Rows.Hash, false, false
+	s.hash, s.listed = s.sh.Keyspace.Rows.Hash, false
+	s.stale.Store(false)
+	s.scratch.rows.forget()
 }
 
 // locked runs one command under the engine's lock.
@@ -219,7 +223,9 @@ func (s *Speculation) read(db int, key []byte) {
 	}
 	s.lockAlways()
 	defer s.unlock()
-	s.keys[name] = false
+	if s.keys[name] = false; len(s.keys) > scratchKeys {
+		s.scratch.keys = nil
+	}
 	s.format.recordRead(name, kv.Key{DB: db, Name: key})
 }
 

@@ -120,7 +120,7 @@ func (s *Speculation) streamsFull() bool {
 // fork returns the speculation's private copy of topics and groups, ready for a stream command.
 func (s *Speculation) fork() *fork {
 	if s.streamState.fork == nil {
-		s.streamState.fork = newFork(s.sh)
+		s.streamState.fork = newFork(s.sh, s.scratch)
 	}
 	s.streamState.fork.begin(s.now)
 	return s.streamState.fork
@@ -235,15 +235,17 @@ func (s *Speculation) onFork(run func(f *fork) error) error {
 }
 
 // Apply runs a stream command of a transaction. An error is an ordinary command error, unless Ended reports true.
-func (s *Speculation) Apply(c proto.Command) (res proto.Result, err error) {
+func (s *Speculation) Apply(c proto.Command) (proto.Result, error) {
 	u, err := commandUse(c)
 	if err != nil {
-		return res, err
+		return proto.Result{}, err
 	}
 	body, contentType, err := s.uploadBody(c)
 	if err != nil {
-		return res, err
+		return proto.Result{}, err
 	}
+	res := &s.scratch.result
+	*res = proto.Result{}
 	var entries []*proto.StreamEntry
 	err = s.onFork(func(f *fork) error {
 		run := c
@@ -253,7 +255,7 @@ func (s *Speculation) Apply(c proto.Command) (res proto.Result, err error) {
 			add.Large, add.ContentType, add.Fields = f.scratch.Uploads.AddInMemory(body), contentType, nil
 			run = &add
 		}
-		if err := s.apply(f, &u, c, run, &res); err != nil || res.Stream == nil {
+		if err := s.apply(f, &u, c, run, res); err != nil || res.Stream == nil {
 			return err
 		}
 		entries = proto.ResultEntries(res.Stream)
@@ -263,7 +265,7 @@ func (s *Speculation) Apply(c proto.Command) (res proto.Result, err error) {
 		err = s.load(entries)
 		proto.DropGone(res.Stream)
 	}
-	return res, err
+	return *res, err
 }
 
 // apply runs a stream command on the script's private copy of the state, and records c for replication if it changed something. The command
@@ -316,7 +318,7 @@ func (s *Speculation) apply(f *fork, u *stream.Use, c, run proto.Command, res *p
 	if removed {
 		s.streamState.removals++
 	}
-	if c, err = replicatedStream(f, t, c, res, removed); err == nil {
+	if c, err = s.replicatedStream(f, t, c, res, removed); err == nil {
 		s.guardCommand(f, u, c, before)
 		s.stores = s.stores || addsData
 		s.format.recordCommand(c)
@@ -379,17 +381,19 @@ func (s *Speculation) guardCommand(f *fork, u *stream.Use, c proto.Command, topi
 }
 
 // replicatedStream rewrites c so that applying it later has the same effect that it just had in the fork.
-func replicatedStream(f *fork, t *topic.Topic, c proto.Command, res *proto.Result, removed bool) (_ proto.Command, err error) {
+// The result is valid until the next call.
+func (s *Speculation) replicatedStream(f *fork, t *topic.Topic, c proto.Command, res *proto.Result, removed bool) (_ proto.Command, err error) {
 	switch c := c.(type) {
 	case *proto.StreamAdd:
-		add := *c
+		add := &s.scratch.add
+		*add = *c
 		// Replicate the XADD with the ID that it got here. An XADD with an idempotency token cannot have an explicit ID, but it generates
 		// the same ID again from the script's time.
 		if add.Token == "" {
 			add.By, add.ID = proto.AddExplicit, res.Published.Stream
 		}
 		add.Trim, err = replicatedTrim(f, t, c.Trim, removed)
-		return &add, err
+		return add, err
 	case *proto.StreamTrim:
 		trim := *c
 		trim.Trim, err = replicatedTrim(f, t, c.Trim, removed)

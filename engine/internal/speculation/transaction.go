@@ -38,6 +38,8 @@ type Transaction struct {
 
 	requests    []transactionRequest
 	resultBytes int
+	// results is an empty buffer for the next encoded result.
+	results []byte
 	// staged is the ID of the upload that holds the transaction's changed rows. uploads lists every upload that Stage has opened.
 	staged  uint64
 	uploads []uint64
@@ -229,7 +231,8 @@ func (t *Transaction) Add(intake proto.IntakeID, number uint64, res *proto.Resul
 	case res.Count == 0 && res.Stream != nil && len(res.Stream.Value) > 2*inlineResultBytes: // avoid copying a large value
 		r.Result, r.valueOnly = res.Stream.Value, true
 	default:
-		r.Result = proto.AppendResult(make([]byte, 0, 128), res)
+		r.Result = proto.AppendResult(t.results, res)
+		t.results = r.Result[len(r.Result):]
 	}
 	t.requests, t.resultBytes = append(t.requests, r), t.resultBytes+len(r.Result)
 	t.wrote, t.stores = false, false
@@ -317,7 +320,7 @@ func (t *Transaction) Aborts() (cmds []proto.Command) {
 func (t *Transaction) Commands() (commit []byte, outcomes [][]byte, err error) {
 	c := proto.TransactionCommit{Staged: t.staged, FirstExpiry: t.sweeper.Next(), Changes: t.streamChanges()}
 	if t.staged == 0 {
-		delta := bytes.NewBuffer(make([]byte, 0, t.rows.Bytes()))
+		delta := bytes.NewBuffer(slices.Grow(t.scratch.delta, t.rows.Bytes()))
 		if err := rowbuf.Encode(t.delta, delta); err != nil {
 			return nil, nil, err
 		}

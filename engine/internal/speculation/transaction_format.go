@@ -17,7 +17,8 @@ import (
 
 func (t *Transaction) start(s *Speculation, applied kv.RowReader) {
 	t.Speculation = s
-	t.delta, s.err = kv.NewTransaction(applied)
+	t.delta, s.err = kv.NewTransaction(&cachedRows{applied, s}, s.scratch.arena)
+	t.streamLog, t.results, s.overlay.Arena = s.scratch.changes, s.scratch.results, s.scratch.arena
 	s.rows = t.delta.Overlay
 	k := &s.overlay
 	k.Rows, k.Version, k.Budget, k.Sweeper, k.Room = t.delta, t.delta.Version, &t.budget, &t.sweeper, limits.TransactionBytesMax

@@ -100,8 +100,12 @@ type Store struct {
 }
 
 // New returns a store with no database open.
-func New(c Config) *Store {
-	return &Store{Config: c, Layout: keyLayout{c.Shard}, failure: make(chan struct{}), flushed: make(chan struct{}, 1)}
+func New(c Config) *Store { return new(Store).Init(c) }
+
+// Init is New in the memory of a store that is no longer used.
+func (st *Store) Init(c Config) *Store {
+	*st = Store{Config: c, Layout: keyLayout{c.Shard}, failure: make(chan struct{}), flushed: make(chan struct{}, 1)}
+	return st
 }
 
 // Key returns the key of a row.

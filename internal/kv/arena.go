@@ -1,0 +1,78 @@
+package kv
+
+// Arena is the memory of a Transaction's small rows and replies, which the next one reuses. A batch
+// of scripts rewrites the same headers many times. A nil or exhausted Arena allocates from the heap.
+type Arena struct {
+	bytes   slab[byte]
+	values  slab[Value]
+	changes slab[change]
+	overlay *Overlay
+}
+
+// arenaRows is the number of changed rows for which an Arena has room.
+const arenaRows = 2048
+
+// NewArena returns an Arena of about 1 MiB.
+func NewArena() *Arena {
+	return &Arena{bytes: make([]byte, 0, 512<<10), values: make([]Value, 0, 4096), changes: make([]change, 0, arenaRows)}
+}
+
+// Reset invalidates the Transaction, with its rows and the replies of its commands.
+func (a *Arena) Reset() {
+	clear(a.values)
+	clear(a.changes)
+	if o := a.overlay; o != nil && len(a.changes) < arenaRows {
+		clear(o.changes)
+		o.order.Clear(true)
+		*o = Overlay{changes: o.changes, order: o.order}
+	} else {
+		a.overlay = nil
+	}
+	a.bytes, a.values, a.changes = a.bytes[:0], a.values[:0], a.changes[:0]
+}
+
+func (a *Arena) newOverlay(base RowReader) *Overlay {
+	if a == nil {
+		return NewOverlay(base)
+	}
+	if a.overlay == nil {
+		a.overlay = NewOverlay(nil)
+	}
+	a.overlay.base, a.overlay.arena = base, a
+	return a.overlay
+}
+
+func (a *Arena) newChange() *change {
+	if a == nil {
+		return new(change)
+	}
+	return &a.changes.take(1)[:1][0]
+}
+
+// newBytes returns an empty slice with room for n bytes.
+func (a *Arena) newBytes(n int) []byte {
+	if a == nil {
+		return make([]byte, 0, n)
+	}
+	return a.bytes.take(n)
+}
+
+// newValues returns an empty slice with room for n values.
+func (a *Arena) newValues(n int) []Value {
+	if a == nil {
+		return make([]Value, 0, n)
+	}
+	return a.values.take(n)
+}
+
+// slab hands out its spare capacity.
+type slab[T any] []T
+
+func (s *slab[T]) take(n int) []T {
+	at := len(*s)
+	if n > min(cap(*s)-at, cap(*s)/64) {
+		return make([]T, 0, n)
+	}
+	*s = (*s)[:at+n]
+	return (*s)[at : at : at+n]
+}
