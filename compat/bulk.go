@@ -80,7 +80,8 @@ func (c *conn) propose(cmd []byte, staged *staging) (raft.Reply, error) {
 	reserve := func(kept context.Context, bytes int64) bool {
 		return c.memory.ReserveReply(kept, c.replies.Held(), bytes)
 	}
-	reply, err := c.s.backend.Propose(context.Background(), raft.Proposal{Command: cmd, Timeout: c.s.limits.RequestTimeout, Reserve: reserve})
+	p := raft.Proposal{Command: cmd, Timeout: c.s.limits.RequestTimeout, Reserve: reserve, Origin: c.tracking.noLoop}
+	reply, err := c.s.backend.Propose(context.Background(), p)
 	staged.end(err != nil || reply.Code != errs.OK)
 	c.replies.NoteWrite(&reply, err)
 	return reply, err

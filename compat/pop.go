@@ -12,6 +12,7 @@ import (
 	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/kv"
+	"tercet.dev/tercet/internal/origin"
 	"tercet.dev/tercet/raft"
 )
 
@@ -72,7 +73,7 @@ func (c *conn) pop(op *operation.Op) {
 	}
 	c.replies.AwaitLarge()
 	call.Args = cloneArgs(call.Args) // copy the arguments: reading ahead moves the buffer that they refer to
-	p := c.s.startPop(call, timeout, c.memory)
+	p := c.s.startPop(call, timeout, c.memory, c.tracking.noLoop)
 	ended := c.awaitPop(p, timeout)
 	switch done := closed(p.done); {
 	case done && ended == clientGone:
@@ -91,7 +92,7 @@ func (c *conn) pop(op *operation.Op) {
 	}
 }
 
-func (s *Server) startPop(call *engine.Call, timeout time.Duration, account *memory.Client) *blockedPop {
+func (s *Server) startPop(call *engine.Call, timeout time.Duration, account *memory.Client, by *origin.Client) *blockedPop {
 	ctx, cancel := context.WithCancel(context.Background())
 	p := &blockedPop{call: call, memory: account, stop: make(chan struct{}), cancel: cancel, done: make(chan struct{})}
 	cmd := (&engine.BlockingCall{Call: *call}).AppendTo(nil)
@@ -100,7 +101,8 @@ func (s *Server) startPop(call *engine.Call, timeout time.Duration, account *mem
 		defer cancel()
 		// An overloaded node may return an empty result before the timeout, so repeat the pop until the timeout has passed.
 		for until := time.Now().Add(timeout); timeout > 0 && !closed(p.stop); timeout = time.Until(until) {
-			if p.reply, p.err = s.backend.Propose(ctx, raft.Proposal{Command: cmd, Wait: timeout, Stop: p.stop, Reserve: p.reserve}); !p.empty() {
+			pop := raft.Proposal{Command: cmd, Wait: timeout, Stop: p.stop, Reserve: p.reserve, Origin: by}
+			if p.reply, p.err = s.backend.Propose(ctx, pop); !p.empty() {
 				return
 			}
 		}

@@ -80,5 +80,5 @@ func (c *conn) sendRun() {
 	}
 	r.slot, r.cmd, r.ids = nil, nil, nil
 	_, complete := s.Callbacks()
-	c.s.backend.Submit(raft.Proposal{Command: cmd, Timeout: c.s.limits.RequestTimeout}, complete)
+	c.s.backend.Submit(raft.Proposal{Command: cmd, Timeout: c.s.limits.RequestTimeout, Origin: c.tracking.noLoop}, complete)
 }

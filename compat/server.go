@@ -282,8 +282,10 @@ func (s *Server) begin() {
 	if b, ok := s.backend.(Broadcaster); ok {
 		b.OnBroadcast(s.received)
 	}
-	if b, ok := s.backend.(KeyFollower); ok {
-		b.OnKeys(s.keysChanged)
+	if b, ok := s.backend.(originFollower); ok {
+		b.OnKeyOrigins(s.keysChanged)
+	} else if b, ok := s.backend.(KeyFollower); ok {
+		b.OnKeys(func(keys []string) { s.keysChanged(keys, nil) })
 	}
 	s.firstUsers()
 	s.mu.Lock()

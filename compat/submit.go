@@ -18,7 +18,7 @@ func (c *conn) submit(cmd []byte, format render.Func, staged *staging, room int)
 			s.Complete(r, err)
 		}
 	}
-	c.s.backend.Submit(raft.Proposal{Command: cmd, Timeout: c.s.limits.RequestTimeout, Reserve: reserve}, complete)
+	c.s.backend.Submit(raft.Proposal{Command: cmd, Timeout: c.s.limits.RequestTimeout, Reserve: reserve, Origin: c.tracking.noLoop}, complete)
 }
 
 // passOn sends the commands that this connection has buffered for batching: merged XADDs or XACKs and queued scripts go to the leader, and

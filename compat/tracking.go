@@ -13,6 +13,7 @@ import (
 	"tercet.dev/tercet/compat/internal/render"
 	"tercet.dev/tercet/compat/resp"
 	"tercet.dev/tercet/internal/limits"
+	"tercet.dev/tercet/internal/origin"
 	"tercet.dev/tercet/raft"
 )
 
@@ -20,7 +21,9 @@ import (
 // the keys with the client's prefixes, and otherwise the keys that the client has read since their last change.
 
 type tracking struct {
-	on, optIn, optOut, noLoop, bcast bool
+	on, optIn, optOut, bcast bool
+	// noLoop has the client's recent writes if it has asked for NOLOOP, and is nil otherwise.
+	noLoop *origin.Client
 	// caching is the CLIENT CACHING choice (yes or no) for the next command. It is valid only if cachingSet is true.
 	caching, cachingSet bool
 	// redirect is the client that invalidations go to, 0 for this one.
@@ -35,6 +38,11 @@ type KeyFollower interface {
 	OnKeys(changed func(keys []string))
 }
 
+// originFollower is a KeyFollower that also reports who changed the keys.
+type originFollower interface {
+	OnKeyOrigins(changed func(keys []string, by []origin.Command))
+}
+
 // invalidateChannel is the channel for invalidations that are redirected to a RESP2 client.
 const invalidateChannel = "__redis__:invalidate"
 
@@ -47,6 +55,7 @@ type trackers struct {
 type tracker struct {
 	redirect uint64
 	bcast    bool
+	noLoop   *origin.Client
 	prefixes []string
 	// reads are hashes of the keys that a client without BCAST has read since they last changed.
 	reads map[uint64]struct{}
@@ -69,6 +78,7 @@ func (b *trackers) ofLocked(c *conn) *tracker {
 		b.count.Store(int64(len(b.by)))
 	}
 	k.redirect, k.bcast, k.prefixes = c.tracking.redirect, c.tracking.bcast, c.tracking.prefixes
+	k.noLoop = c.tracking.noLoop
 	return k
 }
 
@@ -91,7 +101,8 @@ func (k *tracker) wants(key string) bool {
 }
 
 // keysChanged sends invalidations to the clients that track the keys. It is called while a log entry is applied.
-func (s *Server) keysChanged(keys []string) {
+// by, if not nil, has the command that changed each key.
+func (s *Server) keysChanged(keys []string, by []origin.Command) {
 	b := &s.trackers
 	if b.count.Load() == 0 {
 		return
@@ -106,7 +117,10 @@ func (s *Server) keysChanged(keys []string) {
 			continue
 		}
 		some = some[:0]
-		for _, name := range keys {
+		for i, name := range keys {
+			if by != nil && k.noLoop.Owns(by[i]) {
+				continue // the key stays tracked: on a follower, the client may have read it again already
+			}
 			if key := argv.PlainKey(name); k.wants(key) { // as in Valkey, tracking ignores the database
 				some = append(some, key)
 			}
@@ -132,7 +146,7 @@ func (s *Server) invalidateWithoutLeader() {
 		select {
 		case <-changed:
 			if s.backend.Status().Leader == "" {
-				s.keysChanged(nil)
+				s.keysChanged(nil, nil)
 			}
 		case <-s.ctx.Done():
 			return
@@ -296,7 +310,7 @@ func cmdClientTracking(c *conn, a [][]byte) {
 		case word == "optout":
 			t.optOut = true
 		case word == "noloop":
-			t.noLoop = true
+			t.noLoop = cmp.Or(old.noLoop, new(origin.Client))
 		case word == "prefix" && more:
 			i++
 			t.prefixes = append(t.prefixes, string(a[i]))
@@ -404,7 +418,7 @@ func cmdClientTrackingInfo(c *conn, _ [][]byte) {
 			set  bool
 			name string
 		}{{t.bcast, "bcast"}, {t.optIn, "optin"}, {t.cachingSet && t.caching, "caching-yes"}, {t.optOut, "optout"}, {t.cachingSet && !t.caching, "caching-no"},
-			{t.noLoop, "noloop"}, {t.redirect != 0 && c.s.clients.get(t.redirect) == nil, "broken_redirect"}} {
+			{t.noLoop != nil, "noloop"}, {t.redirect != 0 && c.s.clients.get(t.redirect) == nil, "broken_redirect"}} {
 			if f.set {
 				flags = append(flags, f.name)
 			}

@@ -8,6 +8,7 @@ import (
 
 	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/internal/limits"
+	"tercet.dev/tercet/internal/redistest"
 	"tercet.dev/tercet/internal/testenv"
 	"tercet.dev/tercet/raft"
 	"tercet.dev/tercet/server/servertest"
@@ -203,4 +204,35 @@ func TestCachesAreEmptiedWithoutALeader(t *testing.T) {
 	nodes[1].Close()
 	nodes[0].Close()
 	c.wantLarge("without a leader", c.reply(), ">2|$10|invalidate|_")
+}
+
+// checkNoLoop uses keys with the prefix p, of one byte.
+func checkNoLoop(t *testing.T, addr, elsewhere, p string) {
+	other := dial(t, elsewhere)
+	for _, mode := range []string{"", " BCAST PREFIX #"} {
+		c := dial(t, addr)
+		c.do("HELLO", "3")
+		for _, step := range [][2]string{{"CLIENT TRACKING ON NOLOOP" + mode, "+OK"}, {"EXISTS #a #b #c #d #k", ":0"},
+			{"SET #a v", "+OK"}, {"RPUSH #b v", ":1"}, {"BLPOP #b 1", "*2|…"}, {"XADD #c * f v", "$…"},
+			{"MULTI", "+OK"}, {"INCR #d", "+QUEUED"}, {"EXEC", "*1|:1"},
+			{"DEL #a #c #d", ":3"},
+			{"SET #k mine", "+OK"}, {"GET #k", "$4|mine"}} {
+			c.check([][2]string{{strings.ReplaceAll(step[0], "#", p), step[1]}})
+		}
+		other.want("DEL "+p+"k", ":1")
+		c.wantLarge("after another's write", c.reply(), ">2|$10|invalidate|*1|$2|"+p+"k")
+		c.want("CLIENT TRACKING OFF", "+OK")
+	}
+}
+
+func TestNoLoopOmitsOnlyTheClientsOwnWrites(t *testing.T) {
+	testenv.Integration(t)
+	_, _, addrs := threeServers(t, Limits{})
+	for i, addr := range addrs {
+		checkNoLoop(t, addr, addrs[(i+1)%len(addrs)], strconv.Itoa(i))
+	}
+	t.Run("valkey", func(t *testing.T) {
+		addr := redistest.StartProgram(t, "valkey-server").Addr()
+		checkNoLoop(t, addr, addr, "0")
+	})
 }

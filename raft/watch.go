@@ -1,6 +1,7 @@
 package raft
 
 import (
+	"tercet.dev/tercet/internal/origin"
 	"tercet.dev/tercet/raft/internal/replica"
 )
 
@@ -20,7 +21,19 @@ const (
 
 // OnKeys sets a function that is called with the keys changed by each applied entry, or with nil after a snapshot replaced the state.
 // It runs during apply, so it must be quick and must not retain the slice. Pass nil to remove it.
-func (n *Node) OnKeys(changed func(keys []string)) { n.replica.Watches.OnKeys(changed) }
+func (n *Node) OnKeys(changed func(keys []string)) {
+	if changed == nil {
+		n.OnKeyOrigins(nil)
+		return
+	}
+	n.OnKeyOrigins(func(keys []string, _ []origin.Command) { changed(keys) })
+}
+
+// OnKeyOrigins is OnKeys with the command behind each change, and replaces its function. It is for
+// package compat.
+func (n *Node) OnKeyOrigins(changed func(keys []string, by []origin.Command)) {
+	n.replica.Watches.OnKeys(changed)
+}
 
 // Watch returns a channel that is signalled after this node applies a change of the given kind, and a function that ends the watch.
 // Signals are coalesced, so a caller that reads the state after each signal misses nothing. name is the topic or table, and is empty

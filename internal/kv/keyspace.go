@@ -70,6 +70,8 @@ type Keyspace struct {
 	OnRead func(db int, key []byte)
 	// OnChange, if set, is called for each key that is changed, created or deleted. kind is what the key holds afterwards.
 	OnChange func(db int, key []byte, kind Kind)
+	// OnExpired, if set, is called before a change of a key that has expired, or has a field that has.
+	OnExpired func()
 
 	// The running command's use of Room, its work, whether it may change a row, and whether it has.
 	replied, work    int

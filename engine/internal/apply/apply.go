@@ -16,6 +16,7 @@ import (
 	"tercet.dev/tercet/engine/internal/waiter"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/feature"
+	"tercet.dev/tercet/internal/origin"
 )
 
 // Entry applies the commands of one log entry and appends their results to results. The caller holds Mu exclusively. An error leaves the
@@ -80,8 +81,9 @@ func Entry(sh *shard.Shard, index, term uint64, entry []byte, results []proto.Re
 			}
 		}
 		at := uint32(len(entry) - len(r.Rest) - len(it.Command))
-		sh.Store.Session = it.Intake
-		if err := clientCommand(sh, it.Command, at, res); err != nil {
+		sh.Store.Session, sh.Store.Origin = it.Intake, origin.Command{Session: uint64(it.Intake), Number: it.Number}
+		err = clientCommand(sh, it.Command, at, res)
+		if sh.Store.Origin = (origin.Command{}); err != nil {
 			return results, err
 		}
 		if it.Intake != 0 && !res.Parked {

@@ -74,9 +74,8 @@ func storeSeal(sh *shard.Shard, name string, s seal.Record) errs.Code {
 	if seals {
 		// The leader may have run a transaction on this key without the seal. Changing the hash of the rows makes its commit fail.
 		sh.Keyspace.Rows.Hash++
-		if sh.Store.NoteKey(name); sh.Store.Effects != nil {
-			sh.Store.Effects.Appended = append(sh.Store.Effects.Appended, name) // wakes a blocked XREAD, which then fails
-		}
+		sh.Store.NoteKey(name)
+		sh.Store.NoteAppended(name, sh.Store.Origin) // wakes a blocked XREAD, which then fails
 	}
 	sh.Documents.SetSeal(name, s)
 	return errs.OK

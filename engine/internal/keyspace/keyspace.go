@@ -18,6 +18,7 @@ import (
 	"tercet.dev/tercet/engine/internal/upload"
 	"tercet.dev/tercet/internal/feature"
 	"tercet.dev/tercet/internal/kv"
+	"tercet.dev/tercet/internal/origin"
 )
 
 // State is the store.StatePart for the Valkey keyspace from feature level 3: the rows of internal/kv. Every key has a header row,
@@ -38,6 +39,8 @@ type State struct {
 	deletions deletions
 	// onChange holds the method value of KeyChanged, so that it is allocated only once.
 	onChange func(db int, key []byte, kind kv.Kind)
+	// onExpired keeps an expiry from being attributed to the command that came upon it.
+	onExpired func()
 	// Mirroring is set while a topic is updated to match a change that internal/kv made to its key's header row.
 	Mirroring bool
 	// Buffered is the size of the write buffer after the last entry, for callers without Mu.
@@ -77,7 +80,7 @@ type State struct {
 func (ks *State) Reset() {
 	ks.Rows = rowbuf.New(ks.Store.DB, ks.Store.Key(store.RowKeyspace), int(ks.Store.Config.CacheBytes/8), ks.Store.CheckRead)
 	ks.Frozen, ks.Sweeper, ks.onChange, ks.Halt = nil, kv.Sweeper{}, ks.KeyChanged, Halt{}
-	ks.deletions = deletions{}
+	ks.deletions, ks.onExpired = deletions{}, func() { ks.Store.Origin = origin.Command{} }
 	ks.Measure()
 	ks.ByExpiry, ks.Expiries = make(map[uint64]string), nil
 	ks.memoryKeys = memoryKeys{Strings: make(map[string]*StringKey)}
@@ -174,7 +177,7 @@ func (ks *State) Fill(k *kv.Keyspace, db int, now int64) *kv.Keyspace {
 	if ks.Documents.Seals() > 0 {
 		seals = ks
 	}
-	*k = kv.Keyspace{Rows: ks.Rows, Streams: ks.Streams, Seals: seals, Sweeper: &ks.Sweeper, OnChange: ks.onChange, Level: ks.Store.Level,
+	*k = kv.Keyspace{Rows: ks.Rows, Streams: ks.Streams, Seals: seals, Sweeper: &ks.Sweeper, OnChange: ks.onChange, OnExpired: ks.onExpired, Level: ks.Store.Level,
 		DB: db, Now: now, Wall: ks.Store.Stamp.Wall + now - ks.Store.Stamp.Cluster, Version: ks.Store.Index, Seed: xxhash.Sum64(seed[:]), Room: replyBytes}
 	return k
 }

@@ -4,6 +4,7 @@ import (
 	"time"
 
 	"tercet.dev/tercet/internal/errs"
+	"tercet.dev/tercet/internal/origin"
 )
 
 // Stamp holds the two timestamps of a Raft entry, in milliseconds, set by the leader that proposed it. Neither decreases from one entry to
@@ -370,6 +371,8 @@ type Effects struct {
 	Keys      []string
 	Topics    bool
 	Documents []string
+	// Origins has the commands behind Keys and Appended. It is for package raft.
+	Origins origin.Changes
 	// Flushed has bit n set if database n was emptied, or changed by a large transaction. Effects.Keys may then omit that database's keys.
 	Flushed uint16
 	// Unused lists topics, with their versions, that were created only for uploads that ended without a message. The leader deletes them.
@@ -390,6 +393,7 @@ type Effects struct {
 func ResetEffects(fx *Effects) {
 	fx.Deliverable, fx.Due = fx.Deliverable[:0], fx.Due[:0]
 	fx.Appended, fx.Keys, fx.Documents = fx.Appended[:0], fx.Keys[:0], fx.Documents[:0]
+	fx.Origins = origin.Changes{Keys: fx.Origins.Keys[:0], Appended: fx.Origins.Appended[:0]}
 	fx.Unused, fx.Flushed = fx.Unused[:0], 0
 	fx.Topics, fx.InSync, fx.Configuration = false, false, false
 }

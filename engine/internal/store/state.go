@@ -14,6 +14,7 @@ import (
 	"tercet.dev/tercet/internal/feature"
 	"tercet.dev/tercet/internal/kv"
 	"tercet.dev/tercet/internal/limits"
+	"tercet.dev/tercet/internal/origin"
 )
 
 // goneSlots is the number of hash buckets in State.Gone, which holds the WATCH versions of missing keys.
@@ -207,6 +208,14 @@ func (st *Store) KeyCreatedOrDeleted(name string) {
 func (st *Store) NoteKey(name string) {
 	if st.Effects != nil {
 		st.Effects.Keys = append(st.Effects.Keys, name)
+		st.Effects.Origins.Keys = append(st.Effects.Origins.Keys, st.Origin)
+	}
+}
+
+// NoteAppended adds a topic that has gained entries to the entry's Effects.
+func (st *Store) NoteAppended(name string, by origin.Command) {
+	if fx := st.Effects; fx != nil {
+		fx.Appended, fx.Origins.Appended = append(fx.Appended, name), append(fx.Origins.Appended, by)
 	}
 }
 

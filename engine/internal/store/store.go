@@ -11,6 +11,7 @@ import (
 	"tercet.dev/tercet/engine/internal/pack"
 	"tercet.dev/tercet/engine/internal/proto"
 	"tercet.dev/tercet/internal/integrity"
+	"tercet.dev/tercet/internal/origin"
 )
 
 // Config is engine.Options with the defaults filled in.
@@ -77,6 +78,8 @@ type Store struct {
 	Effects  *proto.Effects
 	Pos      uint32         // position of the next message among those of the log entry
 	Session  proto.IntakeID // client session of the running command
+	// Origin is the command to which changes of keys are attributed. It is not replicated.
+	Origin origin.Command
 	// ScriptTime is set while the stream commands of a script are applied: see CommandTime.
 	ScriptTime proto.Stamp
 	// ExecBudget is the remaining reply size budget of the running transaction, or nil outside one.

@@ -9,6 +9,7 @@ import (
 
 	"tercet.dev/tercet/engine/internal/block"
 	"tercet.dev/tercet/engine/internal/store"
+	"tercet.dev/tercet/internal/origin"
 )
 
 // AddDelayed publishes a delayed message. It gets no offset until it is due.
@@ -96,9 +97,7 @@ func (ts *Set) AppendDue(appended func(*Topic)) error {
 		kept.blocks = append(kept.blocks, b)
 		kept.bytes += block.HeaderBytes(b)
 		appended(t)
-		if ts.Store.Effects != nil {
-			ts.Store.Effects.Appended = append(ts.Store.Effects.Appended, t.Name)
-		}
+		ts.Store.NoteAppended(t.Name, origin.Command{})
 	}
 	ts.putExpiries(batch, kept.blocks, true)
 	if err := batch.Commit(pebble.NoSync); err != nil {

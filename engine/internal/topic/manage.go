@@ -46,8 +46,8 @@ func (ts *Set) Rename(t *Topic, name string) {
 	delete(ts.ByName, t.Name)
 	t.Name, t.dirty, t.version = name, true, ts.Store.Index
 	ts.ByName[name] = t
-	if ts.Store.Effects != nil && t.openBlock == nil { // CloseBlocks reports a topic with an open block
-		ts.Store.Effects.Appended = append(ts.Store.Effects.Appended, name)
+	if t.openBlock == nil { // CloseBlocks reports a topic with an open block
+		ts.Store.NoteAppended(name, ts.Store.Origin)
 	}
 }
 

@@ -10,6 +10,7 @@ import (
 	"tercet.dev/tercet/engine/internal/proto"
 	"tercet.dev/tercet/engine/internal/store"
 	"tercet.dev/tercet/internal/codec"
+	"tercet.dev/tercet/internal/origin"
 	"tercet.dev/tercet/internal/settings"
 )
 
@@ -27,8 +28,9 @@ type Topic struct {
 
 	// The following fields are local to this node.
 
-	openBlock  *block.Block // the block of the entry being applied
-	newDelayed []Message    // the delayed messages of that entry
+	openBlock  *block.Block   // the block of the entry being applied
+	appender   origin.Command // the command that added all of it, if one did
+	newDelayed []Message      // the delayed messages of that entry
 	dueBlock   *block.Block
 	ranges     []pack.Range
 	// recent[head:] are the newest blocks, without gaps. Their entries are cached in memory.

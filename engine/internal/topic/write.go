@@ -10,6 +10,7 @@ import (
 	"tercet.dev/tercet/engine/internal/order"
 	"tercet.dev/tercet/engine/internal/pack"
 	"tercet.dev/tercet/engine/internal/store"
+	"tercet.dev/tercet/internal/origin"
 )
 
 // PutBlocks adds the headers and index rows of the entry's blocks to batch, and stores their payloads.
@@ -44,8 +45,8 @@ func (ts *Set) PutBlocks(batch *pebble.Batch, entry []byte) ([]*block.Block, err
 func (ts *Set) CloseBlocks(entry []byte, blocks []*block.Block) {
 	for _, t := range ts.Open {
 		t.openBlock = nil
-		if ts.Store.Effects != nil && ts.ByInc[t.Inc] == t {
-			ts.Store.Effects.Appended = append(ts.Store.Effects.Appended, t.Name)
+		if ts.ByInc[t.Inc] == t {
+			ts.Store.NoteAppended(t.Name, t.appender)
 		}
 	}
 	stay := blocks[:0]
@@ -223,7 +224,9 @@ func (ts *Set) blockOf(t *Topic, n int) *block.Block {
 		if t.ranges = t.ranges[:0]; ts.detached {
 			t.openBlock.Detach()
 		}
-		ts.Open = append(ts.Open, t)
+		ts.Open, t.appender = append(ts.Open, t), ts.Store.Origin
+	} else if t.appender != ts.Store.Origin {
+		t.appender = origin.Command{}
 	}
 	return t.openBlock
 }

@@ -7,6 +7,7 @@ import (
 
 	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/internal/errs"
+	"tercet.dev/tercet/internal/origin"
 	"tercet.dev/tercet/raft/internal/proposal/command"
 )
 
@@ -47,6 +48,8 @@ type Proposal struct {
 	// and may wait. The command has been applied, so Reserve must return once ctx ends: the result is
 	// about to expire. If it returns false, the result is dropped and the outcome is unknown.
 	Reserve func(ctx context.Context, bytes int64) bool
+	// Origin, if set, learns the command's sequence number. It is for package compat.
+	Origin *origin.Client
 }
 
 // NewCall validates a proposal and wraps it in a Call. publishes is the default durability of a publish.
@@ -57,7 +60,7 @@ func NewCall(p Proposal, publishes Require) (*Call, error) {
 	if len(p.Command) > command.PopBytesMax && command.IsPop(p.Command) {
 		return nil, errs.New(errs.MessageTooLarge, "the keys of a blocking command may have %d KiB in total", command.PopBytesMax>>10)
 	}
-	c := &Call{first: command.Op{Request: command.Request{Bytes: p.Command}}}
+	c := &Call{origin: p.Origin, first: command.Op{Request: command.Request{Bytes: p.Command}}}
 	o := &c.first
 	if err := o.Inspect(); err != nil {
 		return nil, errs.Of(errs.BadRequest).With(err)

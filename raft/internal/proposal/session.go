@@ -10,6 +10,7 @@ import (
 	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/limits"
+	"tercet.dev/tercet/internal/origin"
 	"tercet.dev/tercet/raft/internal/proposal/command"
 	"tercet.dev/tercet/raft/internal/proposal/longpoll"
 	"tercet.dev/tercet/raft/internal/tasks"
@@ -125,7 +126,8 @@ type Call struct {
 	// waitUntil is when a receive gives up waiting; zero for other commands.
 	waitUntil time.Time
 	// stop ends a long poll's wait when it is closed.
-	stop <-chan struct{}
+	stop   <-chan struct{}
+	origin *origin.Client
 
 	// sentTo is the node that has the call's current attempt, or empty if none does. The session's lock guards it and the following fields.
 	sentTo   engine.NodeID
@@ -178,7 +180,10 @@ func (s *Session) unlock() {
 // setOutcomeLocked records the outcome of call c, whose caller is notified when the session's lock is released. It must be called only once
 // per call.
 func (s *Session) setOutcomeLocked(c *Call, reply *Reply, err *errs.Error) {
-	c.reply, c.err = reply, err
+	if c.reply, c.err = reply, err; err != nil {
+		c.origin.Disown(origin.Command{Session: uint64(c.session), Number: c.number})
+		c.origin = nil
+	}
 	if !c.deadline.IsZero() {
 		s.timed--
 	}
@@ -448,6 +453,7 @@ func (s *Session) sendLocked(c *Call) *command.Op {
 	c.isLocal = s.route.Node == s.self
 	c.session = s.id
 	c.current = o
+	c.origin.Sent(origin.Command{Session: uint64(s.id), Number: c.number})
 	o.Session, o.Number, o.Lowest, o.Attempt = s.id, c.number, s.lowest, c.attempt
 	o.Repeat = c.proposed
 	if o.Ordered = c.ordered; o.Ordered {

@@ -169,12 +169,12 @@ func (r *Replica) noteEffects(fx *engine.Effects) {
 	}
 	if len(fx.Appended) > 0 {
 		r.appended.Add(1)
-		r.Watches.keysChanged(fx.Appended)
+		r.Watches.keysChanged(fx.Appended, fx.Origins.Appended)
 	}
 	if fx.Flushed != 0 {
-		r.Watches.keysChanged(nil)
+		r.Watches.keysChanged(nil, nil)
 	} else if len(fx.Keys) > 0 {
-		r.Watches.keysChanged(fx.Keys)
+		r.Watches.keysChanged(fx.Keys, fx.Origins.Keys)
 	}
 	if fx.Topics {
 		r.Watches.signal(WatchTopics, "")

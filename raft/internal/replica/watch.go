@@ -4,6 +4,7 @@ import (
 	"sync"
 	"sync/atomic"
 
+	"tercet.dev/tercet/internal/origin"
 	"tercet.dev/tercet/raft/internal/tasks"
 )
 
@@ -30,7 +31,7 @@ type Watches struct {
 	by map[watchKey]map[chan struct{}]struct{}
 
 	// keys is the callback that is told which Valkey keys each applied entry changed. OnKeys sets it.
-	keys atomic.Pointer[func(keys []string)]
+	keys atomic.Pointer[func(keys []string, by []origin.Command)]
 }
 
 type watchKey struct {
@@ -44,7 +45,7 @@ func (w *Watches) Add(kind WatchKind, name string) (<-chan struct{}, func()) {
 }
 
 // OnKeys sets the function that is told which keys each entry changed; nil removes it.
-func (w *Watches) OnKeys(changed func(keys []string)) {
+func (w *Watches) OnKeys(changed func(keys []string, by []origin.Command)) {
 	if changed == nil {
 		w.keys.Store(nil)
 		return
@@ -91,7 +92,7 @@ func (w *Watches) signal(kind WatchKind, name string) {
 
 // signalAll notifies all watchers, after a snapshot has replaced the state.
 func (w *Watches) signalAll() {
-	w.keysChanged(nil)
+	w.keysChanged(nil, nil)
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	for _, set := range w.by {
@@ -102,8 +103,8 @@ func (w *Watches) signalAll() {
 }
 
 // keysChanged reports the keys that an entry changed. nil means all keys.
-func (w *Watches) keysChanged(keys []string) {
+func (w *Watches) keysChanged(keys []string, by []origin.Command) {
 	if f := w.keys.Load(); f != nil {
-		(*f)(keys)
+		(*f)(keys, by)
 	}
 }
