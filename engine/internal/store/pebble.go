@@ -27,7 +27,7 @@ const memTablesMax = 4
 // instead.
 func (st *Store) PebbleOptions(readOnly bool) *pebble.Options {
 	o := &pebble.Options{
-		FS:                          FS{st.Config.FS},
+		FS:                          &blobFS{FS: FS{st.Config.FS}},
 		ReadOnly:                    readOnly,
 		DisableWAL:                  true,
 		FormatMajorVersion:          storeFormat,
