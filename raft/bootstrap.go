@@ -325,7 +325,7 @@ func (n *Node) agreeOnPeers(ctx context.Context) (hraft.Configuration, error) {
 			switch {
 			case a.Bootstrapped && a.Admitted && a.Cluster == "" && !n.dir.Identity.Joins:
 				return n.adoptConfiguration(a)
-			case a.Bootstrapped && a.Known != "":
+			case a.Bootstrapped && a.Known != "" && !n.superseded(ctx, a):
 				return hraft.Configuration{}, n.wiped(a)
 			case a.Bootstrapped:
 				return hraft.Configuration{}, errBootstrapped
@@ -387,6 +387,24 @@ func (n *Node) wiped(a introduction) error {
 		Remedy:  datadir.ReplaceRemedy(n.cfg.Name)}
 }
 
+// superseded reports whether another node has applied a later configuration than that of a response,
+// and lists no other incarnation of this node. A member that lags, or replays the log after joining,
+// still lists nodes that have been replaced.
+func (n *Node) superseded(ctx context.Context, old introduction) bool {
+	addrs := slices.Concat(slices.Collect(maps.Values(old.Members)), n.cfg.Join, []string{old.Leader})
+	for _, p := range n.cfg.Peers {
+		addrs = append(addrs, p.Addr)
+	}
+	slices.Sort(addrs)
+	return slices.ContainsFunc(slices.Compact(addrs), func(addr string) bool {
+		if addr == "" || addr == n.cfg.PeerAddr {
+			return false
+		}
+		a, err := n.ask(ctx, addr, introduction{Want: "membership"})
+		return err == nil && a.Applied.Index > old.Applied.Index && a.Known == ""
+	})
+}
+
 // join polls the members at these addresses until this node is admitted.
 func (n *Node) join(ctx context.Context, members []string) error {
 	if ident := n.dir.Identity; !ident.Joins {
@@ -432,7 +450,7 @@ func (n *Node) join(ctx context.Context, members []string) error {
 			}
 			// A member has this node's name but another incarnation, so this node's data directory was wiped. The exception is the
 			// incarnation that a repair replaced, which a lagging member may still list.
-			if a.Known != "" && a.Known != n.dir.Identity.Replaces {
+			if a.Known != "" && a.Known != n.dir.Identity.Replaces && !n.superseded(ctx, a) {
 				return n.wiped(a)
 			}
 			last = fmt.Errorf("this node has not been added yet: run tercet cluster add %s --server URL", n.cfg.Name)
