@@ -51,7 +51,7 @@ func (w *world) kill(x args) {
 		w.stop(n, x.has("gently"))
 	}
 	// Nothing more could be learned from an installation without a running node.
-	if x.has("restart") || len(w.cells) == 1 && len(w.cells[0].Up()) == 0 {
+	if x.has("restart") && !w.cell(x).out.Load() || len(w.cells) == 1 && len(w.cells[0].Up()) == 0 {
 		for _, n := range victims {
 			w.start(n)
 		}
@@ -82,7 +82,7 @@ func (w *world) partition(x args) {
 		if slices.Contains(own, b) {
 			from = "own"
 		}
-		return inside(a) && !inside(b) && (w.shape != "cells" || cmp.Or(x["from"], from) == from)
+		return inside(a) && !inside(b) && (!w.hasCells() || cmp.Or(x["from"], from) == from)
 	})
 }
 
@@ -194,12 +194,14 @@ func (w *world) rollBack(x args) {
 	if c.snapshot == nil {
 		return
 	}
-	if !x.has("outage") || w.shape == "cells" || w.mounts || w.load != nil ||
+	if !x.has("outage") || w.hasCells() || w.filled || w.load != nil ||
 		slices.ContainsFunc(c.nodes, func(n *node) bool { return n.harmed || n.hidden }) {
 		w.harm(x, revert)
 		return
 	}
-	leader, victim := w.victims(args{"node": "leader"})[0], choose(c.nodes, x.int("node"))
+	leader := w.victims(args{"node": "leader"})[0]
+	w.stop(leader, false)
+	victim := choose(c.nodes, x.int("node"))
 	for _, n := range c.nodes {
 		w.stop(n, false)
 		n.harmed = true
@@ -244,7 +246,7 @@ func (w *world) fill(x args) {
 		return
 	}
 	w.disturbed.Store(true)
-	w.rerouted = true
+	w.rerouted, w.filled = true, true
 	for _, n := range w.victims(x) {
 		dir := filepath.Dir(n.Data)
 		resize := func(size string) error { return volume.Mount(w.Context(), dir, "-o", "remount,"+size) }

@@ -18,6 +18,8 @@ type action struct {
 	weight int
 	// always keeps the action in every profile. alone keeps it from interrupting a round.
 	always, alone bool
+	// changes marks an operator's change to a topic, and sudden an accident that can interrupt one.
+	changes, sudden bool
 	// shapes, if set, lists the shapes that have the action.
 	shapes string
 	// covers lists the routes that it sends and the CLI commands that send the same, separated by
@@ -28,10 +30,12 @@ type action struct {
 const (
 	anyGroup   = " group=a|a|a|b|c "
 	deployment = " [deployment=blue|green] "
-	anyMessage = deployment + "[size=@size] [key=k1|k2] [delay=1|30|3000] [retention=60|3600|600000] [once=new|again] "
+	anyMessage = deployment + "[size=@size] [key=k1|k2] [delay=1|30|3000] [retention=60|3600|600000] [once=new|generated|again|again] "
 	anyNode    = " cell=0|1|2 node=leader|leader|0|1|2"
+	anyRead    = " by=GET|GET|MGET|EVAL|EVAL_RO|MULTI "
 	// Only these shapes run the binary under test alone. The release has known faults of repair.
-	unmixed = "one three cells regions"
+	unmixed = "one three regions " + celled
+	celled  = "cells small-cells"
 )
 
 var actions = []*action{
@@ -58,26 +62,33 @@ var actions = []*action{
 	{name: "watch", app: (*app).watch, params: "count=1|30|1000 meanwhile=SET|DEL [exists=1] [touch=1]"},
 	{name: "eval", app: (*app).eval, params: "library=bit|cjson|cmsgpack|struct"},
 	{name: "load", world: (*world).startLoad, weight: 2, alone: true, shapes: "three upgrade"},
-	{name: "broadcast", app: (*app).broadcast, params: "[size=@size]"},
+	{name: "broadcast", app: (*app).broadcast, params: "size=@size"},
+	{name: "xread", app: (*app).xread, shapes: celled},
+	{name: "overwrite", app: (*app).overwrite, weight: 2, params: "count=1|5" + anyRead},
+	{name: "expire", app: (*app).expire, params: "ms=5|40|300" + anyRead},
+	{name: "pipeline", app: (*app).pipeline, weight: 2,
+		params: "count=4|12|40 mix=SET,GET|SET,EVAL|SET,PUBLISH|EVAL,GET|EVAL,PUBLISH|SET,INCR,GET,EVAL,PUBLISH"},
 
 	// Operators of a topic.
-	{name: "configure-topic", app: (*app).configureTopic, weight: 2, always: true, params: "@topic",
+	{name: "configure-topic", app: (*app).configureTopic, changes: true, weight: 2, always: true, params: "@topic",
 		covers: "PUT T, PATCH T, topic create, topic set"},
-	{name: "configure-group", app: (*app).configureGroup, weight: 3, always: true, params: "@group [at=end]" + anyGroup,
+	{name: "configure-group", app: (*app).configureGroup, changes: true, weight: 3, always: true, params: "@group [at=end]" + anyGroup,
 		covers: "PUT G, PATCH G, group create, group set"},
+	{name: "join", app: (*app).join, changes: true, weight: 4, params: "by=receive|receive|put"},
 	{name: "inspect", app: (*app).inspect, weight: 2},
-	{name: "seek", app: (*app).seek, params: "at=beginning|end" + anyGroup, covers: "POST G/seek, group seek"},
-	{name: "purge", app: (*app).purge, covers: "POST T/purge, topic purge"},
-	{name: "delete-topic", app: (*app).deleteTopic, covers: "DELETE T, topic delete"},
-	{name: "delete-group", app: (*app).deleteGroup, params: anyGroup, covers: "DELETE G, group delete"},
+	{name: "seek", app: (*app).seek, changes: true, params: "at=beginning|end" + anyGroup, covers: "POST G/seek, group seek"},
+	{name: "purge", app: (*app).purge, changes: true, weight: 2, covers: "POST T/purge, topic purge"},
+	{name: "delete-topic", app: (*app).deleteTopic, changes: true, covers: "DELETE T, topic delete"},
+	{name: "delete-group", app: (*app).deleteGroup, changes: true, params: anyGroup, covers: "DELETE G, group delete"},
 	{name: "dead-letters", app: (*app).deadLetters, params: "do=redrive|redrive|drop" + anyGroup,
 		covers: "POST G/parked/redrive, POST G/parked/drop, parked redrive, parked drop"},
 	{name: "undelay", app: (*app).undelay, params: "do=cancel|move",
 		covers: "DELETE T/messages/{messageId}, PATCH T/messages/{messageId}, message cancel, message move"},
-	{name: "token", app: (*app).token, weight: 4, params: "do=create|revoke", shapes: "one three cells upgrade",
+	{name: "token", app: (*app).token, weight: 4, params: "do=create|revoke", shapes: "one three upgrade " + celled,
 		covers: "POST /v1/tokens, DELETE /v1/tokens/{name}, token create, token revoke"},
-	{name: "route", app: (*app).route, weight: 4, always: true, params: "to=0|1|2|all", shapes: "cells",
+	{name: "route", app: (*app).route, changes: true, weight: 3, always: true, params: "to=0|1|2|all|all", shapes: celled,
 		covers: "POST T/move, POST T/spread, topic move, topic spread"},
+	{name: "pin", app: (*app).pin, params: "do=pin|unpin", shapes: celled, covers: "POST T/pin, POST T/unpin, topic pin, topic unpin"},
 
 	// Operators of the installation.
 	{name: "advance", world: (*world).advance, weight: 6, always: true, params: "seconds=2|61|61|200|200|700|4000|90000",
@@ -95,23 +106,30 @@ var actions = []*action{
 			"backup restore, cluster add, cell add, cell token, cell join"},
 	{name: "upgrade", world: (*world).upgrade, weight: 6, always: true, shapes: "upgrade",
 		covers: "POST /v1/cluster/finalize, cluster finalize"},
-	{name: "drain", world: (*world).drain, params: "cell=1|2 do=drain|drain|resume", shapes: "cells",
+	{name: "drain", world: (*world).drain, params: "cell=1|2 do=drain|drain|resume", shapes: celled,
 		covers: "POST /v1/cells/{id}/drain, POST /v1/cells/{id}/resume, cell drain, cell resume"},
-	{name: "remove-cell", world: (*world).removeCell, alone: true, params: "by=force|force|drain returns=|1", shapes: "cells",
+	{name: "balancer", world: (*world).balancer, weight: 3, params: "log=50000|150000|500000", shapes: celled,
+		covers: "PATCH /v1/cells, cell balancer"},
+	{name: "remove-cell", world: (*world).removeCell, weight: 3, alone: true, params: "by=force|force|drain returns=|1", shapes: celled,
 		covers: "POST /v1/cells/{id}/remove, cell remove"},
 
 	// Accidents.
-	{name: "kill", world: (*world).kill, weight: 4, always: true, params: anyNode + "|majority|all [restart=1] [gently=1]"},
-	{name: "pause", world: (*world).pause, params: anyNode, shapes: "three cells upgrade"},
-	{name: "partition", world: (*world).partition, weight: 3, params: anyNode + "|all [from=own|others]", shapes: "three cells upgrade"},
+	{name: "kill", world: (*world).kill, sudden: true, weight: 4, always: true, params: anyNode + "|majority|all [restart=1] [gently=1]"},
+	{name: "pause", world: (*world).pause, sudden: true, params: anyNode, shapes: "three cells upgrade"},
+	{name: "partition", world: (*world).partition, sudden: true, weight: 3, params: anyNode + "|all [from=own|others]",
+		shapes: "three upgrade " + celled},
+	{name: "outage", world: (*world).outage, sudden: true, weight: 4, always: true, shapes: celled,
+		params: "cell=0|1|1|2|2 by=kill|partition|partition"},
+	{name: "isolate", world: (*world).isolate, weight: 3, alone: true, shapes: celled,
+		params: "cell=0|0|1|2 by=kill|partition|fill spread=|1 maxConcurrency=0|2"},
 	{name: "hide", world: (*world).hide, weight: 2, alone: true, shapes: unmixed,
 		params: anyNode + "|all file=pack|pack|table at=0|37|99 [unreadable=1]"},
-	{name: "damage", world: (*world).damage, weight: 2, alone: true, shapes: "one three cells",
+	{name: "damage", world: (*world).damage, weight: 2, alone: true, shapes: "one three " + celled,
 		params: anyNode + "|majority|all file=pack|table|log second=pack|table|log at=0|13|37|71|99"},
 	{name: "fill", world: (*world).fill, weight: 2, params: anyNode + "|all free=0|1|20|70", shapes: unmixed},
 	{name: "wipe", world: (*world).wipe, alone: true, params: anyNode, shapes: "three cells",
 		covers: "POST /v1/cluster/members/{id}/replace, cluster replace"},
-	{name: "roll-back", world: (*world).rollBack, weight: 2, alone: true, params: anyNode + " outage=|1|1", shapes: "three cells"},
+	{name: "roll-back", world: (*world).rollBack, weight: 4, alone: true, params: anyNode + " outage=|1|1", shapes: "three cells"},
 }
 
 func findAction(name string) *action {

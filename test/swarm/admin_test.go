@@ -2,6 +2,7 @@ package swarm
 
 import (
 	"cmp"
+	"fmt"
 	"net/http"
 	"slices"
 
@@ -69,6 +70,16 @@ func (a *app) configureGroup(x args) {
 	}
 }
 
+// join creates a further group, until the topic has five. A first receive does that too.
+func (a *app) join(x args) {
+	g := a.group(fmt.Sprint("g", min(len(a.groups), 4)))
+	if x["by"] != "receive" {
+		a.configureGroup(args{"group": g.name})
+	} else if _, ok := a.poll(args{"group": g.name, "then": "ack"}); ok {
+		a.open(g)
+	}
+}
+
 // inspect checks that a node shows the confirmed settings.
 func (a *app) inspect(args) {
 	compare := func(of string, table settings.Table, c config, shown any) {
@@ -119,6 +130,7 @@ func (a *app) deleteTopic(args) {
 	a.forgetPushRates()
 	answer := a.change("DELETE "+a.path(), nil)
 	a.removeAll(answer, "topic's deletion", unowed)
+	a.streamed = nil
 	a.config.reset(answer.Outcome)
 	for _, g := range a.groups {
 		a.deleted(g, answer)
@@ -157,14 +169,5 @@ func (a *app) undelay(x args) {
 			}
 		}
 		return
-	}
-}
-
-func (a *app) route(x args) {
-	a.routes[x["to"]] = true
-	if x["to"] == "all" {
-		a.call("POST "+a.path()+"/spread", nil)
-	} else {
-		a.call("POST "+a.path()+"/move", object{"cell": x.int("to")})
 	}
 }

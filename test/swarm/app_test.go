@@ -12,6 +12,7 @@ import (
 	"strings"
 	"time"
 
+	"tercet.dev/tercet/internal/cellhttp"
 	"tercet.dev/tercet/internal/limits"
 	"tercet.dev/tercet/server/wire"
 	"tercet.dev/tercet/test/harness"
@@ -29,8 +30,12 @@ type app struct {
 	endpoints []*endpoint
 	tokens    []*token
 	jobs      []jobs
-	watches   int
-	scheduled *instant
+	// keys counts the Valkey keys that belong to single steps.
+	keys int
+	// spotChecked is the number of messages at the last spotCheck.
+	spotChecked int
+	// scheduled is when it got its schedule, and streamed when it was last read with XREAD.
+	scheduled, streamed *instant
 	// routes has the cells that the topic may have been moved to, and "all" if it may have been spread.
 	routes map[string]bool
 	// failing is set if it has a schedule whose ticks are refused, and lossy if a group reports losses.
@@ -79,17 +84,18 @@ func (a *app) call(request string, body any) (answer harness.Answer) {
 // change is call for a request that changes a topic or group in all cells.
 func (a *app) change(request string, body any) harness.Answer {
 	answer := a.call(request, body)
-	if answer.Outcome == harness.OK && answer.Header.Get(pendingCells) != "" {
+	if answer.Outcome == harness.OK && a.w.mayServe(answer.Header.Get(pendingCells)) {
 		answer.Outcome = pending
 	}
 	if answer.Outcome == pending || answer.Outcome == harness.Unknown {
 		a.lagging = true
+		a.resetting = a.resetting || !strings.HasPrefix(request, "PATCH") && !strings.HasPrefix(request, "PUT")
 		a.w.disturbed.Store(true)
 	}
 	return answer
 }
 
-const pendingCells = "Tercet-Pending-Cells"
+const pendingCells = cellhttp.HeaderPending
 
 type object = map[string]any
 
@@ -122,10 +128,14 @@ func nonEmpty(h map[string]string) map[string]string {
 }
 
 func headers(m *message, x args) map[string]string {
+	first := ""
+	if x["once"] == "generated" {
+		first = "true"
+	}
 	return nonEmpty(map[string]string{
 		"Tercet-Key": m.key, "Vqs-Experimental-Concurrency-Key": m.coalesce, "Vqs-Idempotency-Key": m.once,
 		"Vqs-Deployment-Id": m.deployment, "Vqs-Delay-Seconds": x["delay"], "Vqs-Retention-Seconds": x["retention"],
-		"Vqs-Hold-Consumer-Group": x["hold"], "Tercet-Durability": x["durability"],
+		"Vqs-Hold-Consumer-Group": x["hold"], "Tercet-Durability": x["durability"], cellhttp.HeaderFirstAttempt: first,
 	})
 }
 
@@ -155,8 +165,8 @@ func (a *app) publish(x args) {
 				g.fate(m).holds++
 			}
 			var sent struct{ Hold wire.Hold }
-			if decode(p.Answer, &sent) && sent.Hold.Status == "held" && m.number%2 == 0 {
-				a.settle(g, m, sent.Hold.ReceiptHandle, "ack")
+			if decode(p.Answer, &sent) && sent.Hold.Status == "held" {
+				a.settle(g, m, sent.Hold.ReceiptHandle, []string{"ack", "abandon", "release"}[m.number%3])
 			}
 		}
 		if p.Outcome != harness.OK {
@@ -165,12 +175,8 @@ func (a *app) publish(x args) {
 	}
 }
 
-// send publishes with the CLI, which retries under an idempotency key of its own. While the first
-// cell is down, it must work wherever plain HTTP does.
+// send publishes with the CLI, which retries under an idempotency key of its own.
 func (a *app) send(args) {
-	plain := func() bool { a.publish(nil); return a.messages[len(a.messages)-1].stored() }
-	down := func() bool { return a.w.shape == "cells" && len(a.w.cells[0].Up()) == 0 }
-	served := down() && plain()
 	m, server := a.add(nil, limits.RetentionDefault), a.client().Base
 	var (
 		out  string
@@ -186,8 +192,19 @@ func (a *app) send(args) {
 		return
 	}
 	a.published(m, harness.Unknown, "")
-	if served && strings.Contains(out, "cell 0 is unavailable") && plain() && down() {
-		a.violate("isolation", "plain HTTP works, but %v", err)
+}
+
+// traffic is what an application goes on doing while its operator works. During an accident it
+// reaches every cell.
+func (a *app) traffic(via int) {
+	for i, c := range a.w.cells {
+		a.via = via + i*len(c.nodes)
+		if a.publish(nil); a.messages[len(a.messages)-1].stored() {
+			a.poll(args{"count": "10", "then": "ack-all"})
+		}
+		if !a.w.disturbed.Load() {
+			return
+		}
 	}
 }
 
@@ -226,7 +243,7 @@ func (a *app) batch(x args) {
 func (a *app) receive(x args) { a.poll(x) }
 
 // poll receives once, settles the messages, and returns their number.
-func (a *app) poll(x args) int {
+func (a *app) poll(x args) (n int, ok bool) {
 	g, c, began := a.group(x["group"]), a.client(), a.clock.now()
 	r := harness.Receive{
 		Topic: a.topic, Group: g.name, Max: count(x), Visibility: lease, Multipart: x.has("multipart"),
@@ -247,31 +264,31 @@ func (a *app) poll(x args) int {
 	}
 	slow := a.clock.now().real-began.real > r.Wait+time.Second
 	// A reply can also be lost between two cells, while the client's receive succeeds.
-	if answer.Outcome == harness.Unknown || a.w.shape == "cells" && (a.w.disturbed.Load() || slow) {
+	if answer.Outcome == harness.Unknown || a.w.hasCells() && (a.w.disturbed.Load() || slow) {
 		g.unseen++
 	}
 	if answer.Outcome != harness.OK || len(deliveries) == 0 {
-		return 0
+		return 0, answer.Outcome == harness.OK
 	}
 	a.open(g)
 	messages := make([]*message, len(deliveries))
 	for i, d := range deliveries {
 		if messages[i] = a.delivered(g, d.Body, x["deployment"]); messages[i] == nil {
-			return 0
+			return 0, true
 		}
 		a.leased(g, messages[i], began, lease)
 		a.attempted(g, messages[i])
 	}
 	if x["then"] == "ack-all" && !slices.ContainsFunc(messages, func(m *message) bool { return m.coalesce != "" }) {
 		a.acknowledgeAll(g, messages, deliveries)
-		return len(deliveries)
+		return len(deliveries), true
 	}
 	for i, d := range deliveries {
 		if answer := a.settle(g, messages[i], d.Receipt, x["then"]); answer.Outcome == harness.Unknown || answer.Status >= http.StatusTooManyRequests {
 			break
 		}
 	}
-	return len(deliveries)
+	return len(deliveries), true
 }
 
 func (a *app) acknowledgeAll(g *group, messages []*message, deliveries []harness.Delivery) {

@@ -3,6 +3,7 @@ package swarm
 import (
 	"errors"
 	"fmt"
+	"net/http"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -47,6 +48,7 @@ func (w *world) audit() {
 	w.awaitHealth(func() error { return w.moveClock(postponement + 1) })
 	w.await(healTime, (*app).unpushed) // an open circuit breaker can wait a minute
 	w.await(auditTime, (*app).auditTicks)
+	w.await(auditTime, (*app).auditStream)
 	w.await(auditTime, func(a *app) (string, error) { return "jobs", a.auditJobs() })
 	w.await(auditTime, (*app).balanceGroups)
 	if w.current() {
@@ -148,7 +150,7 @@ func (a *app) drain() {
 		}
 		// The bound ends the loop if acknowledged messages return.
 		for range 3 * len(a.messages) {
-			if a.poll(args{"group": g.name, "count": "10", "then": "ack-all", "multipart": "1"}) == 0 {
+			if n, _ := a.poll(args{"group": g.name, "count": "10", "then": "ack-all", "multipart": "1"}); n == 0 {
 				break
 			}
 		}
@@ -174,6 +176,26 @@ func (a *app) balanceGroups() (rule string, err error) {
 		a.auditStory(g)
 	}
 	return "", nil
+}
+
+// spotCheck looks up the newest messages that a group is owed, before a later purge or expiry can
+// excuse their loss.
+func (a *app) spotCheck() {
+	owed := func(m *message) bool {
+		for _, g := range a.groups {
+			if g.exists && a.owes(g, m) && len(a.reasons(g, m)) == 0 && !g.mayBeExhausted(m) {
+				return !a.mayHaveExpired(m)
+			}
+		}
+		return false
+	}
+	for _, m := range a.messages[max(a.spotChecked, len(a.messages)-6):] {
+		if m.stored() && m.id != streamEntry && owed(m) &&
+			a.call("GET "+a.path()+"/messages/"+m.id, nil).Status == http.StatusNotFound && owed(m) {
+			a.violate("lost", "message %d is gone", m.number)
+		}
+	}
+	a.spotChecked = len(a.messages)
 }
 
 // auditStory checks that a lost message is not shown as acknowledged.

@@ -3,10 +3,15 @@ package swarm
 import (
 	"cmp"
 	"fmt"
+	"net/http"
+	"net/http/httptest"
+	"os"
 	"strings"
 	"testing"
 	"time"
 
+	"tercet.dev/tercet/internal/resptest"
+	"tercet.dev/tercet/internal/testenv"
 	"tercet.dev/tercet/test/harness"
 )
 
@@ -20,6 +25,7 @@ type control struct {
 
 var controls = []control{
 	{rule: "lost", steps: "publish; configure-group; !purge", audit: (*app).balanceGroups},
+	{rule: "lost", steps: "publish; configure-group; !purge", audit: func(a *app) (string, error) { a.spotCheck(); return "", nil }},
 	{rule: "acknowledged", steps: "configure-group; !publish; !receive then=ack", audit: (*app).balanceGroups},
 	{rule: "unreported", steps: "publish; configure-group; purge; !delete-group; !configure-group", audit: (*app).balanceGroups},
 	{rule: "unreported", audit: (*app).balanceGroups,
@@ -53,6 +59,71 @@ var controls = []control{
 	{rule: "tick", steps: "schedule; !; advance seconds=4000", audit: (*app).auditTicks,
 		lie: func(a *app) { a.call("DELETE /v1/schedules/"+a.topic, nil) }},
 	{rule: "doctor", steps: "publish; !configure-topic depthMax=1", audit: (*app).probe},
+	{rule: "pipeline", steps: "!overwrite; pipeline mix=INCR,EVAL,GET count=9"},
+}
+
+// A sabotage breaks one rule by changing the installation, whose check must pass before that. foreign
+// is a node of another cluster.
+var sabotages = []struct {
+	rule   string
+	check  func(*app)
+	damage func(a *app, foreign *node)
+}{
+	{"stale", func(a *app) { a.overwrite(nil) }, replicaFrom},
+	{"pipeline", func(a *app) { a.pipeline(args{"mix": "SET,PUBLISH", "count": "20"}) }, replicaFrom},
+	{"watch", func(a *app) { a.via = 1; a.watch(args{"touch": "1"}) }, replicaFrom},
+	{"expiry", func(a *app) { a.keys = 0; a.expire(nil) }, func(a *app, foreign *node) {
+		replicaFrom(a, foreign)
+		resptest.Dial(a.w, foreign.Valkey).Do("SET", a.topic+":key:1", "1")
+	}},
+	{"batch", func(a *app) { a.batch(args{"count": "2"}) }, func(a *app, _ *node) {
+		short := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { fmt.Fprint(w, "{}") }))
+		a.w.Cleanup(short.Close)
+		a.client().Base = short.URL
+	}},
+	{"isolation", func(a *app) { a.w.expectService(a.w.cells[0], a.topic, stallTime) },
+		func(a *app, _ *node) { a.configureGroup(args{"group": "g", "paused": "1"}) }},
+	{"stuck", func(a *app) { a.unlocked(func() { a.w.await(time.Second, (*app).liftLimits) }) }, func(a *app, _ *node) {
+		a.configureTopic(args{"paused": "1"})
+		a.w.stop(a.w.reachable(0), false)
+	}},
+	{"nodes", func(*app) {}, func(a *app, _ *node) {
+		a.w.stop(a.w.reachable(0), false)
+		os.WriteFile(a.w.reachable(0).Log, []byte("\npanic: control"), 0o600)
+	}},
+	{"unhealed", func(a *app) { a.w.kill(nil); a.unlocked(func() { a.w.heal(nil) }) }, func(a *app, foreign *node) {
+		a.w.reachable(0).Data = foreign.Data
+	}},
+}
+
+// replicaFrom makes a cluster whose third node sees none of its writes.
+func replicaFrom(a *app, foreign *node) {
+	c := a.w.cells[0]
+	c.nodes = append(c.nodes, c.nodes[0], foreign)
+}
+
+func TestEachRuleNoticesABrokenInstallation(t *testing.T) {
+	testenv.Integration(t)
+	foreign := &node{Node: harness.Start(t, harness.Options{Nodes: 1}).Nodes[0]}
+	for _, s := range sabotages {
+		t.Run(s.rule, func(t *testing.T) {
+			r := &verdict{TB: t}
+			r.judge(func() {
+				newWorld(r, scenario{"one", []step{{"publish", args{"topic": s.rule}}}}).eachApp(func(a *app) {
+					if s.check(a); r.Failed() {
+						t.Error("before the damage")
+					}
+					s.damage(a, foreign)
+					for i := 0; i < 5 && !r.Failed(); i++ { // a read that times out is not judged
+						s.check(a)
+					}
+				})
+			})
+			if t.Log(r.violations); len(r.violations) != 1 || r.violations[0].rule != s.rule {
+				t.Errorf("want only the violation %q", s.rule)
+			}
+		})
+	}
 }
 
 func TestEachRuleNoticesItsViolation(t *testing.T) {

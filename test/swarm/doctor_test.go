@@ -73,7 +73,7 @@ func (w *world) auditDoctor() {
 			wanted = append(wanted, strconv.Quote(a.topic+"-full"))
 		}
 	}
-	err := poll(2*stallTime, func() error {
+	err := poll(auditTime, func() error {
 		all, err := w.findings()
 		return cmp.Or(err, omission(all, lossy, wanted))
 	})

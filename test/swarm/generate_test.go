@@ -36,9 +36,12 @@ type parameter struct {
 
 // parameters expands the action's row: see actions.
 func (a *action) parameters() (all []parameter) {
-	common := " [race=1|5|20|100|300]"
+	common := " [race=||1|5|20|100|300]"
 	if a.app != nil {
 		common = " via=0|1|2|3|4|5|6|7|8|9|10|11"
+	}
+	if a.changes {
+		common += " traffic=|||0|1|2|3|4|5|6|7|8"
 	}
 	for word := range strings.FieldsSeq(a.params + common) {
 		name, values, _ := strings.Cut(strings.Trim(word, "[]"), "=")
@@ -87,7 +90,7 @@ func pick[T any](rng *rand.Rand, from []T) T { return from[rng.IntN(len(from))] 
 type profile []choice
 
 type choice struct {
-	action string
+	action *action
 	params []parameter
 }
 
@@ -98,7 +101,7 @@ func newProfile(rng *rand.Rand, shape string, app bool) (p profile) {
 		if (a.app != nil) != app || !a.fits(shape) || !a.always && rng.IntN(5) >= 2 {
 			continue
 		}
-		c := choice{action: a.name}
+		c := choice{action: a}
 		for _, param := range a.parameters() {
 			if _, drawn := enabled[param.name]; !drawn {
 				enabled[param.name] = rng.IntN(3) == 0
@@ -115,9 +118,13 @@ func newProfile(rng *rand.Rand, shape string, app bool) (p profile) {
 	return p
 }
 
+func (p profile) only(keep func(*action) bool) profile {
+	return slices.DeleteFunc(slices.Clone(p), func(c choice) bool { return !keep(c.action) })
+}
+
 func (p profile) draw(rng *rand.Rand) step {
 	c := pick(rng, p)
-	s := step{c.action, args{}}
+	s := step{c.action.name, args{}}
 	for _, param := range c.params {
 		if value := pick(rng, param.values); value != "" && (!param.optional || rng.IntN(4) > 0) {
 			s.args[param.name] = value
@@ -131,19 +138,35 @@ func generate(seed uint64, shape string) scenario {
 	rng := harness.Rand(seed, "scenario")
 	s := scenario{shape: cmp.Or(shape, slices.Sorted(maps.Keys(shapes))[seed%uint64(len(shapes))])}
 	operator := newProfile(rng, s.shape, false)
-	var apps []profile
-	for range applications {
-		apps = append(apps, newProfile(rng, s.shape, true))
+	add := func(topic int, from profile) {
+		next := from.draw(rng)
+		next.args["topic"] = fmt.Sprint("t", topic)
+		s.steps = append(s.steps, next)
 	}
-	for range rounds {
-		for i, app := range apps {
-			for range rng.IntN(6) {
-				next := app.draw(rng)
-				next.args["topic"] = fmt.Sprint("t", i)
-				s.steps = append(s.steps, next)
+	var apps []profile
+	for i := range applications {
+		apps = append(apps, newProfile(rng, s.shape, true))
+		// Most topics are set up before they are used.
+		for _, setup := range actions {
+			if setup.always && setup.changes && setup.fits(s.shape) && rng.IntN(4) > 0 {
+				add(i, apps[i].only(func(a *action) bool { return a == setup }))
 			}
 		}
-		s.steps = append(s.steps, operator.draw(rng))
+	}
+	struck := false
+	for range rounds {
+		next := operator.draw(rng)
+		sudden := findAction(next.action).sudden
+		for i, app := range apps {
+			// Many changes are under way when an accident happens, or begin before it is noticed.
+			if (struck || sudden && next.has("race")) && rng.IntN(3) > 0 {
+				add(i, app.only(func(a *action) bool { return a.changes }))
+			}
+			for range rng.IntN(5) {
+				add(i, app)
+			}
+		}
+		s.steps, struck = append(s.steps, next), sudden
 	}
 	return s
 }

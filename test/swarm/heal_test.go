@@ -55,8 +55,9 @@ func (w *world) heal(args) {
 	for _, undo := range slices.Backward(w.undo) {
 		undo()
 	}
-	w.undo = nil
+	w.undo, w.filled = nil, false
 	for _, c := range w.cells {
+		c.out.Store(false)
 		for _, n := range c.nodes {
 			if n.restarts = 0; !n.Alive() {
 				w.restart(n)
@@ -88,7 +89,7 @@ func (w *world) heal(args) {
 	}
 	w.disturbed.Store(false)
 	w.clock.ended.Store(w.clock.begun.Load())
-	w.eachApp(func(a *app) { a.healed() })
+	w.eachApp(func(a *app) { a.healed(); a.spotCheck() })
 	w.Logf("healed")
 }
 

@@ -10,6 +10,7 @@ import (
 	"sync"
 	"time"
 
+	"tercet.dev/tercet/internal/cellhttp"
 	"tercet.dev/tercet/internal/limits"
 	"tercet.dev/tercet/test/harness"
 )
@@ -97,8 +98,9 @@ type model struct {
 	dropped bool
 	// unanswered is set while a destructive request that got no response may still be running.
 	unanswered bool
-	// lagging is set while some cell may have yet to apply a change.
-	lagging bool
+	// lagging is set while some cell may have yet to apply a change, and resetting if that is a purge,
+	// seek or deletion.
+	lagging, resetting bool
 }
 
 func newModel(topic string, c *clock, r *verdict) *model {
@@ -133,7 +135,9 @@ func (t *model) add(x args, fallback time.Duration) *message {
 			m.shortest, m.longest = min(m.shortest, retention), max(m.longest, retention)
 		}
 	}
-	if x.has("once") {
+	if x["once"] == "generated" {
+		m.once = cellhttp.GenerateKey()
+	} else if x.has("once") {
 		m.once = fmt.Sprint("once-", m.number)
 	}
 	for _, old := range t.messages {
@@ -260,7 +264,7 @@ func (t *model) healed() {
 			g.recent = nil
 		}
 	}
-	t.unanswered, t.lagging = false, false
+	t.unanswered, t.lagging, t.resetting = false, false, false
 }
 
 // rewindMessages records that a cell may have returned to a time when it had only the first messages.
@@ -344,6 +348,6 @@ func (t *model) owes(g *group, m *message) bool {
 func (t *model) acknowledged(g *group, m *message, o harness.Outcome) {
 	if f := g.fate(m); o != harness.No {
 		g.acks++
-		f.handled, f.lease, f.final = true, 0, o == harness.OK && !t.unanswered && !t.lagging
+		f.handled, f.lease, f.final = true, 0, o == harness.OK && !t.unanswered && !t.resetting
 	}
 }

@@ -1,7 +1,6 @@
 package swarm
 
 import (
-	"cmp"
 	"fmt"
 	"time"
 
@@ -84,9 +83,4 @@ func (w *world) upgrade(args) {
 		}
 	}
 	w.call(w.reachable(0).client, "POST /v1/cluster/finalize", nil)
-}
-
-func (w *world) drain(x args) {
-	w.rerouted = true
-	w.call(w.reachable(0).client, fmt.Sprintf("POST /v1/cells/%d/%s", x.int("cell"), cmp.Or(x["do"], "drain")), nil)
 }

@@ -34,7 +34,7 @@ func (w *world) rewind(c *cell, to mark) {
 			return
 		}
 		a.rewindSettings()
-		a.tokens, a.scheduled, a.failing = nil, nil, false
+		a.tokens, a.scheduled, a.streamed, a.failing = nil, nil, nil, false
 		for _, e := range a.endpoints {
 			e.live = false
 		}
@@ -78,7 +78,7 @@ func (w *world) restore(x args) {
 	id := slices.Index(w.cells, old)
 	c := w.newCell(id)
 	command := fmt.Sprint("backup restore ", w.backups, " --data ", c.nodes[0].Data, " --node-id ", c.nodes[0].ID)
-	if w.shape == "cells" {
+	if w.hasCells() {
 		command += fmt.Sprint(" --cell ", id)
 	}
 	w.must(old, command)
@@ -86,7 +86,7 @@ func (w *world) restore(x args) {
 	w.regrow(c, c.nodes[0])
 	w.balance()
 	w.heal(nil)
-	if w.shape == "cells" && id > 0 {
+	if w.hasCells() && id > 0 {
 		w.backup = nil // its first cell does not know the new addresses
 	}
 	w.bootAgain(old, x)
@@ -103,7 +103,7 @@ func (w *world) regrow(c *cell, first *node) {
 		n.Wipe()
 		w.start(n)
 	}
-	if w.shape == "cells" {
+	if w.hasCells() {
 		w.must(w.cells[0], "cell add --wait 60s "+first.URL())
 	}
 }
@@ -158,7 +158,7 @@ func (w *world) removeCell(x args) {
 
 // bootAgain starts a former cell until the next heal. Clients use the nodes that get ready.
 func (w *world) bootAgain(c *cell, x args) {
-	if !x.has("returns") || w.shape != "cells" {
+	if !x.has("returns") || !w.hasCells() {
 		return
 	}
 	w.disturbed.Store(true)

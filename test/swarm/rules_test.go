@@ -49,7 +49,7 @@ func (t *model) leased(g *group, m *message, began instant, lease time.Duration)
 		t.violate(rule, "group %s got message %d %s", g.name, m.number, fmt.Sprintf(format, args...))
 	}
 	switch {
-	case t.unanswered, t.lagging:
+	case t.unanswered, t.resetting:
 	case m.removed != "":
 		bad("removed", "despite its %s", m.removed)
 	case f.final:
@@ -62,7 +62,7 @@ func (t *model) leased(g *group, m *message, began instant, lease time.Duration)
 		bad("paused", "while paused")
 	}
 	f.leased, f.lease = began, lease
-	if g.pushed || t.unanswered || t.lagging {
+	if g.pushed || t.unanswered || t.resetting {
 		return
 	}
 	var inFlight, ofKey uint64
@@ -82,6 +82,9 @@ func (t *model) leased(g *group, m *message, began instant, lease time.Duration)
 		if limit := g.config.limit(name); lease > 0 && limit > 0 && n > limit {
 			bad("concurrency", "as lease %d with %s %d", n, name, limit)
 		}
+	}
+	if t.lagging { // a late change of the rate may add tokens
+		return
 	}
 	g.recent = append(g.recent, began)
 	for i, since := range g.recent {

@@ -62,16 +62,21 @@ func (r *verdict) Logf(format string, args ...any) {
 // steps that are left at end, if that is set.
 func run(t *testing.T, s scenario, end time.Time) *verdict {
 	r := &verdict{TB: t}
-	var playing sync.WaitGroup
-	playing.Go(func() { // Fatalf ends this goroutine
+	r.judge(func() {
 		w := newWorld(r, s)
 		w.play(s.steps, end)
 		w.heal(nil)
 		w.audit()
 	})
+	return r
+}
+
+// judge runs f in a goroutine that Fatalf can end, and cleans up.
+func (r *verdict) judge(f func()) {
+	var playing sync.WaitGroup
+	playing.Go(f)
 	playing.Wait()
 	r.cleanUp()
-	return r
 }
 
 func (r *verdict) cleanUp() {
@@ -135,6 +140,9 @@ func (a *app) playRound() bool {
 		a.steps, a.via = a.steps[1:], s.int("via")
 		a.w.Logf("%v", s)
 		findAction(s.action).app(a, s.args)
+		if s.has("traffic") {
+			a.traffic(s.int("traffic"))
+		}
 		if a.w.disturbed.Load() && time.Since(began) > stallTime {
 			return false
 		}

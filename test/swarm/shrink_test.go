@@ -23,7 +23,9 @@ func shrink(s scenario, topic string, fails func(scenario) bool) scenario {
 	// These come first because they make every later attempt quicker.
 	without(func(x step) bool { return x.has("topic") && x.args["topic"] != topic })
 	without(func(x step) bool { return !x.has("topic") && x.action != "advance" })
-	try(scenario{"one", s.steps})
+	if !try(scenario{"one", s.steps}) && s.shape == "cells" {
+		try(scenario{"small-cells", s.steps})
+	}
 
 	for size := len(s.steps); size > 1; {
 		size = (size + 1) / 2

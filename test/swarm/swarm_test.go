@@ -68,13 +68,13 @@ func TestSwarm(t *testing.T) {
 	}
 }
 
-// TestFixedSeeds runs one scenario of each shape.
+// TestFixedSeeds runs one scenario of each shape, all at once. With the audits it takes two minutes.
 func TestFixedSeeds(t *testing.T) {
 	testenv.Integration(t)
-	c := &campaign{t: t}
+	c := &campaign{t: t, end: time.Now().Add(90 * time.Second)}
 	defer c.finish()
 	for seed := range uint64(len(shapes)) {
-		c.start(seed, "")
+		c.running.Go(func() { c.run(seed, generate(seed, "")) })
 	}
 }
 

@@ -31,7 +31,7 @@ func newToken(name string, scopes ...string) object {
 
 // requireTokens turns authentication on. The topic "spread" lets each cell take publishes by itself.
 func (w *world) requireTokens() {
-	if w.shape == "cells" {
+	if w.hasCells() {
 		w.must(w.cells[0], "send spread x")
 		w.must(w.cells[0], "topic spread spread")
 	}

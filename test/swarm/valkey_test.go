@@ -83,6 +83,9 @@ func (s session) do(in string, commands ...[]string) (last valkey.ValkeyMessage,
 	return last, harness.OK
 }
 
+// streamEntry stands for the ID of a message that XADD has stored.
+const streamEntry = "entry"
+
 func (a *app) xadd(x args) {
 	a.withValkey(func(s session) {
 		first := len(a.messages)
@@ -92,7 +95,7 @@ func (a *app) xadd(x args) {
 		}
 		_, o := s.do(x["in"], commands...)
 		for _, m := range a.messages[first:] {
-			a.published(m, o, "entry")
+			a.published(m, o, streamEntry)
 		}
 	})
 }
@@ -186,8 +189,8 @@ func (a *app) auditJobs() (err error) {
 
 // watch checks that a transaction aborts if, and only if, another client changed the watched key.
 func (a *app) watch(x args) {
-	a.watches++
-	key := fmt.Sprint(a.topic, ":watched:", a.watches)
+	a.keys++
+	key := fmt.Sprint(a.topic, ":watched:", a.keys)
 	set, del := []string{"MSET"}, []string{"DEL"}
 	for i := range count(x) {
 		other := fmt.Sprint(key, ":", i)
@@ -210,6 +213,7 @@ func (a *app) watch(x args) {
 			return
 		}
 		changed := harness.Unknown
+		a.via++
 		a.withValkey(func(other session) { _, changed = other.do("", meanwhile...) })
 		if changed != harness.OK {
 			return

@@ -20,7 +20,7 @@ import (
 // shapes gives the number of clusters and of nodes in each. The second cluster of "regions" is the
 // neighbour, and "upgrade" starts with the latest release.
 var shapes = map[string]struct{ clusters, nodes int }{
-	"one": {1, 1}, "three": {1, 3}, "cells": {3, 3}, "regions": {2, 1}, "upgrade": {1, 3},
+	"one": {1, 1}, "three": {1, 3}, "cells": {3, 3}, "small-cells": {3, 1}, "regions": {2, 1}, "upgrade": {1, 3},
 }
 
 // A world is a running installation with its applications.
@@ -36,10 +36,12 @@ type world struct {
 	front atomic.Pointer[[]*node]
 	// load is the running workload, if any.
 	load *workload.Load
-	// mounts says that each node has a file system of its own.
-	mounts bool
+	// mounts says that each node has a file system of its own, and filled that some have little room.
+	mounts, filled bool
 	// rerouted is set once a drain or the balancer may have moved any topic.
 	rerouted bool
+	// steered is set once an operator has drained a cell or changed the balancer.
+	steered bool
 	// backup is the state of the applications at the last backup.
 	backup mark
 	// backups is the directory of that backup.
@@ -55,6 +57,8 @@ type cell struct {
 	nodes []*node
 	// snapshot is the state of the applications when the nodes' directories were last copied.
 	snapshot mark
+	// out is set while all its nodes stay down until the next heal.
+	out atomic.Bool
 }
 
 type node struct {
@@ -68,7 +72,8 @@ type node struct {
 }
 
 func newWorld(r *verdict, s scenario) *world {
-	w := &world{verdict: r, shape: s.shape, apps: map[string]*app{}, mounts: s.uses("fill", "") && canMount()}
+	w := &world{verdict: r, shape: s.shape, apps: map[string]*app{}}
+	w.mounts = slices.ContainsFunc(s.steps, func(x step) bool { return x.action == "fill" || x.args["by"] == "fill" }) && canMount()
 	w.clock.origin = time.Now()
 	for _, step := range s.steps {
 		if topic := step.args["topic"]; topic != "" && w.apps[topic] == nil {
@@ -88,7 +93,7 @@ func newWorld(r *verdict, s scenario) *world {
 	w.backups = filepath.Join(w.cells[0].Dir, "backups")
 	for i, c := range w.cells {
 		w.awaitHealth(func() error { return w.revive(c) })
-		if w.shape == "cells" && i > 0 {
+		if w.hasCells() && i > 0 {
 			w.must(w.cells[0], "cell add "+c.nodes[0].URL())
 		}
 	}
@@ -154,6 +159,8 @@ func (w *world) balance(others ...*node) {
 // current reports whether only the binary under test has run. The latest release has known faults in
 // its counters and on the Valkey port, which stay until the upgrade is finalized.
 func (w *world) current() bool { return w.shape != "upgrade" }
+
+func (w *world) hasCells() bool { return strings.HasSuffix(w.shape, "cells") }
 
 func (w *world) neighbour() *node {
 	if w.shape != "regions" {
