@@ -6,7 +6,8 @@ import (
 	"tercet.dev/tercet/test/harness"
 )
 
-// jobScript adds and completes a job in the manner of a job framework.
+// jobScript adds and completes a job in the manner of a job framework. It reuses two IDs, because
+// the allocations for looking up a new key vary.
 const jobScript = `
 local call = redis.call
 local function emit(queue, event, id) call('XADD', queue .. ':events', '*', 'event', event, 'id', id) end
@@ -22,7 +23,7 @@ local function finish(queue, id)
   emit(queue, 'completed', id)
   return job
 end
-add(KEYS[1], call('INCR', KEYS[1]), ARGV[1])
+add(KEYS[1], call('INCR', KEYS[1]) % 2, ARGV[1])
 if not paused(KEYS[1]) then return finish(KEYS[1], call('RPOP', KEYS[1] .. ':waiting')) end
 `
 
