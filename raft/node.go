@@ -69,6 +69,8 @@ type testHooks struct {
 	// noWatermark acknowledges publishes once a majority has them, without waiting for the in-sync zones, which deliberately violates
 	// invariant R4.
 	noWatermark bool
+	// noCommitWait lets the leader answer queries before it has applied its commit index.
+	noCommitWait bool
 	// quorumCheck wraps the quorum check that reads wait for.
 	quorumCheck func(replica.QuorumCheck) replica.QuorumCheck
 }
@@ -368,7 +370,7 @@ func (n *Node) openStorage() error {
 		VerifyStore: n.scrubber.VerifySnapshot, Ask: n.askPeer, Donors: func() []string { return rebuild.Donors(n.dir) },
 		Bootstrapping: func() bool { return n.clusterID.Load() == nil },
 		Test: replica.TestHooks{RaftTimeout: cfg.test.raftTimeout, KeepLogBytes: cfg.test.keepLogBytes, InstallGrace: cfg.test.installGrace,
-			NoWatermark: cfg.test.noWatermark, QuorumCheck: cfg.test.quorumCheck}})
+			NoWatermark: cfg.test.noWatermark, NoCommitWait: cfg.test.noCommitWait, QuorumCheck: cfg.test.quorumCheck}})
 	if _, newer := errors.AsType[*engine.UnknownError](err); newer {
 		return &StartError{Kind: ErrForeign, Message: fmt.Sprintf("%s holds data of a newer release", cfg.Dir), Remedy: sameRelease, Cause: err}
 	}

@@ -135,7 +135,8 @@ func TestRuleOfAcknowledgingWithoutALeader(t *testing.T) {
 func TestRuleOfOpening(t *testing.T) {
 	for _, kept := range []bool{true, false} {
 		t.Run(fmt.Sprintf("kept=%t", kept), func(t *testing.T) {
-			c := ruled(t, nil)
+			// A new leader's commit index can lag until its own entry commits, so waiting for it is no substitute.
+			c := ruled(t, func(cfg *Config) { cfg.test.noCommitWait = true })
 			next := c.node("n2")
 			// It stands still when it has applied the first message, and before it applies the second.
 			standing, release := make(chan struct{}), make(chan struct{})

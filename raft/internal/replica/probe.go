@@ -18,6 +18,8 @@ type TestHooks struct {
 	// of reads, and can break their linearizability (R7).
 	NoWatermark bool
 	QuorumCheck func(QuorumCheck) QuorumCheck
+	// NoCommitWait lets the leader answer queries before it has applied its commit index (R16).
+	NoCommitWait bool
 }
 
 // Probe exposes a replica's internal steps to the cluster tests of package raft. Nothing else uses it.

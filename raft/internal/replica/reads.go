@@ -94,8 +94,10 @@ func (r *Replica) ReadLocal(ctx context.Context, q *engine.Query) (engine.Answer
 		return engine.Answer{}, errs.Of(errs.NotLeader).With(err)
 	}
 	// A follower may have applied further, and answered a read or invalidated a client's cache.
-	if err := r.WaitApplied(ctx, r.Raft.CommitIndex()); err != nil {
-		return engine.Answer{}, err
+	if !r.cfg.Test.NoCommitWait {
+		if err := r.WaitApplied(ctx, r.Raft.CommitIndex()); err != nil {
+			return engine.Answer{}, err
+		}
 	}
 	if q.Wait > 0 && q.Kind == engine.QueryStreamRead && q.Stream != nil {
 		return r.readWaiting(ctx, q)
