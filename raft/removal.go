@@ -100,7 +100,11 @@ func (n *Node) checkNotRemoved() error {
 	return err
 }
 
+// removedError names both remedies, because only the operator knows whether a successor still exists.
+// A volume that is rolled back to before a replacement has overwritten the successor's data.
 func (n *Node) removedError() error {
 	return &StartError{Kind: ErrRefused, Message: fmt.Sprintf("%s was removed from the cluster", n.cfg.Name),
-		Remedy: fmt.Sprintf("to bring it back, move %s aside, run: tercet cluster add %s --server URL, and start it with --join", n.cfg.Dir, n.cfg.Name)}
+		Remedy: fmt.Sprintf("to bring it back, run: tercet cluster add %[1]s --server URL, "+
+			"or, if another %[1]s has taken its place and is gone for good: tercet cluster replace %[1]s --server URL; "+
+			"then move %[2]s aside and start this node with --join", n.cfg.Name, n.cfg.Dir)}
 }
