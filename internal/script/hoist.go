@@ -86,7 +86,21 @@ func (c call) body() *lua.LFunction {
 		c.spent = 0
 		f = c.invoke(f).(*lua.LFunction)
 		c.spent = spent
+		detach(f, map[*lua.LFunction]bool{})
 	}
 	c.script.body.Store(f)
 	return f
+}
+
+// detach unlinks closed upvalues from the stack that they were on, which a cached script would
+// otherwise keep alive after the VM has dropped it.
+func detach(f *lua.LFunction, seen map[*lua.LFunction]bool) {
+	seen[f] = true
+	for _, upvalue := range f.Upvalues {
+		inner := upvalue.Value().(*lua.LFunction)
+		*upvalue = lua.Upvalue{}
+		if upvalue.SetValue(inner); !seen[inner] {
+			detach(inner, seen)
+		}
+	}
 }

@@ -244,14 +244,36 @@ func TestMemoryLimit(t *testing.T) {
 	}
 }
 
+func liveHeap() int {
+	var stats runtime.MemStats
+	runtime.GC()
+	runtime.ReadMemStats(&stats)
+	return int(stats.HeapAlloc)
+}
+
+func TestCachedScriptsKeepNoDroppedStack(t *testing.T) {
+	const source = `local rep=string.rep local function f(n) return n>0 and f(n-1) or rep('v',8*2^20) end
+		return #f(1)+select('#',unpack({},1,2^19))`
+	vm, before := NewVM(), liveHeap()
+	var cached []*Script
+	for range 8 {
+		s, err := Compile([]byte(source))
+		if err != nil {
+			t.Fatal(err)
+		}
+		if reply, err := vm.Run(s, request()); reply.Int != 8<<20+1<<19 {
+			t.Fatal(render(reply), err)
+		}
+		cached = append(cached, s)
+	}
+	if kept := liveHeap() - before; kept > 8<<20 {
+		t.Errorf("%d scripts keep %d MiB alive", len(cached), kept>>20)
+	}
+	runtime.KeepAlive(cached)
+}
+
 // TestChargesCoverTheHeap compares what a script is charged with the heap that it keeps alive.
 func TestChargesCoverTheHeap(t *testing.T) {
-	heap := func() int {
-		var stats runtime.MemStats
-		runtime.GC()
-		runtime.ReadMemStats(&stats)
-		return int(stats.HeapAlloc)
-	}
 	for _, step := range []string{
 		`t[i]=i+0.5`, `t[i*2]=i`, `t['k'..i]=i`, `t={t}`, `t={next=t}`, `t={t,next=t,[2.5]=1}`, `local u={} u.next=t u[true]=1 t=u`,
 		`local g=t t=function() return g end`, `t[i]=loadstring('return function() end')`, `t[i]=string.gmatch('a','b')`,
@@ -259,7 +281,7 @@ func TestChargesCoverTheHeap(t *testing.T) {
 		vm, req := NewVM(), request()
 		var heaps, charges []int
 		req.Call = func([][]byte) (kv.Value, error) {
-			heaps, charges = append(heaps, heap()), append(charges, vm.m.heap.allocated)
+			heaps, charges = append(heaps, liveHeap()), append(charges, vm.m.heap.allocated)
 			return kv.Null, nil
 		}
 		if _, err := runOn(vm, `local t={} redis.call('before') for i=1,2000 do `+step+` end redis.call('after') return t==nil`, req); err != nil {
