@@ -117,6 +117,10 @@ func writeValueFrom(w *resp.Buffer, r *codec.Reader, depth int) {
 		w.Bulk(v.Bytes)
 	case kv.TypeDouble:
 		w.DoubleText(v.Bytes)
+	case kv.TypeBigNumber:
+		writeBigNumber(w, v.Bytes)
+	case kv.TypeVerbatim:
+		writeVerbatim(w, v.Bytes)
 	case kv.TypeArray:
 		w.Array(items)
 	case kv.TypeMap:
@@ -136,4 +140,22 @@ func writeValueFrom(w *resp.Buffer, r *codec.Reader, depth int) {
 		}
 		writeValueFrom(w, r, depth+1)
 	}
+}
+
+func writeBigNumber(w *resp.Buffer, digits []byte) {
+	if !w.V3 {
+		w.Bulk(digits)
+		return
+	}
+	w.B = append(codec.Append(append(w.B, '('), digits), "\r\n"...)
+}
+
+func writeVerbatim(w *resp.Buffer, formatAndText []byte) {
+	if !w.V3 {
+		w.Bulk(formatAndText[kv.VerbatimHeadBytes:])
+		return
+	}
+	at := len(w.B)
+	w.Bulk(formatAndText)
+	w.B[at] = '=' // the encodings differ only in their first byte
 }

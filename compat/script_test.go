@@ -392,3 +392,22 @@ func TestScriptsEditBitmapsAndSketchesInBulk(t *testing.T) {
 		return redis.call('pfadd','once',unpack(all))`, ":1")
 	c.wantLarge("the sketch", c.do("GET", "each"), c.do("GET", "once"))
 }
+
+func checkTypedStrings(t *testing.T, addr string) {
+	const reply = `return {{big_number='12'},{verbatim_string={format='md',string='a'}},{verbatim_string={format='text',string=''}}}`
+	c := dial(t, addr)
+	for version, want := range map[string]string{"2": "*3|$2|12|$1|a|$0|", "3": "*3|(12|=5|md :a|=4|tex:"} {
+		c.do("HELLO", version)
+		c.wantScript(reply, want)
+		c.wantScript("redis.call('ping') "+reply, want) // on the leader
+	}
+}
+
+func TestScriptsReturnBigNumbersAndVerbatimStrings(t *testing.T) {
+	_, addr := nodeServer(t)
+	checkTypedStrings(t, addr)
+	t.Run("valkey", func(t *testing.T) {
+		testenv.Integration(t)
+		checkTypedStrings(t, redistest.StartProgram(t, "valkey-server").Addr())
+	})
+}

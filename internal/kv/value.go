@@ -30,7 +30,14 @@ const (
 	TypePairs
 	// TypeBool has 0 or 1 in Int. RESP2 writes it as an integer.
 	TypeBool
+	// TypeBigNumber has its digits in Bytes, and TypeVerbatim a format of three bytes, a colon and the
+	// text. RESP2 writes the digits or the text as a bulk string. Both need feature level 5.
+	TypeBigNumber
+	TypeVerbatim
 )
+
+// VerbatimHeadBytes is the size of the format and the colon of a TypeVerbatim.
+const VerbatimHeadBytes = 4
 
 // Value is the reply to a command, independent of the RESP version. The zero Value is null.
 type Value struct {
@@ -93,7 +100,7 @@ func (v *Value) Size() int {
 	switch v.Type {
 	case TypeInt, TypeBool:
 		return 1 + len(codec.AppendVarint(head[:0], v.Int))
-	case TypeStatus, TypeError, TypeBulk, TypeDouble:
+	case TypeStatus, TypeError, TypeBulk, TypeDouble, TypeBigNumber, TypeVerbatim:
 		return 1 + binary.PutUvarint(head[:], uint64(len(v.Bytes))) + len(v.Bytes)
 	case TypeArray, TypeMap, TypeSet, TypePairs:
 		n := 1 + binary.PutUvarint(head[:], uint64(len(v.Items)))
@@ -111,7 +118,7 @@ func (v *Value) AppendTo(b []byte) []byte {
 	switch v.Type {
 	case TypeInt, TypeBool:
 		b = codec.AppendVarint(b, v.Int)
-	case TypeStatus, TypeError, TypeBulk, TypeDouble:
+	case TypeStatus, TypeError, TypeBulk, TypeDouble, TypeBigNumber, TypeVerbatim:
 		b = codec.AppendBytes(b, v.Bytes)
 	case TypeArray, TypeMap, TypeSet, TypePairs:
 		b = binary.AppendUvarint(b, uint64(len(v.Items)))
@@ -150,8 +157,11 @@ func ReadHead(r *codec.Reader) (v Value, items int) {
 	case TypeNull, TypeNullArray:
 	case TypeInt, TypeBool:
 		v.Int = r.Varint()
-	case TypeStatus, TypeError, TypeBulk, TypeDouble:
-		v.Bytes = r.Bytes()
+	case TypeStatus, TypeError, TypeBulk, TypeDouble, TypeBigNumber, TypeVerbatim:
+		if v.Bytes = r.Bytes(); v.Type == TypeVerbatim && len(v.Bytes) < VerbatimHeadBytes {
+			r.Fail()
+			return Null, 0
+		}
 	case TypeArray, TypeMap, TypeSet, TypePairs:
 		if items = r.Count(1); (v.Type == TypeMap || v.Type == TypePairs) && items%2 != 0 {
 			r.Fail()

@@ -155,6 +155,21 @@ func (c call) toReply(value lua.LValue, depth int) kv.Value {
 	return kv.Null
 }
 
+func (c call) bulkOnly() bool { return c.req.BulkOnly != nil && c.req.BulkOnly() }
+
+// verbatim returns a verbatim string. The format is cut or padded to three bytes.
+func (c call) verbatim(format string, s lua.LString) kv.Value {
+	if c.countReply(s); c.bulkOnly() {
+		return kv.Bulk(asBytes(string(s)))
+	}
+	head := []byte("   :")
+	copy(head[:3], format)
+	b := c.buffer()
+	b.add(string(head))
+	b.add(string(s))
+	return kv.Value{Type: kv.TypeVerbatim, Bytes: b.bytes}
+}
+
 // toTypedReply converts a table such as {ok = "OK"} or {map = {…}}.
 func (c call) toTypedReply(t *lua.LTable, depth int) (kv.Value, bool) {
 	line := func(typ kv.Type, s lua.LString) (kv.Value, bool) {
@@ -172,13 +187,16 @@ func (c call) toTypedReply(t *lua.LTable, depth int) (kv.Value, bool) {
 	if f, ok := t.RawGetString("double").(lua.LNumber); ok {
 		return kv.Double(float64(f)), true
 	}
-	// Big numbers and verbatim strings are sent in their RESP2 form, as bulk strings.
 	if s, ok := t.RawGetString("big_number").(lua.LString); ok {
-		return line(kv.TypeBulk, s)
+		if c.bulkOnly() {
+			return line(kv.TypeBulk, s)
+		}
+		return line(kv.TypeBigNumber, s)
 	}
 	if v, ok := t.RawGetString("verbatim_string").(*lua.LTable); ok {
-		if s := v.RawGetString("string"); s.Type() == lua.LTString && v.RawGetString("format").Type() == lua.LTString {
-			return c.toReply(s, depth), true
+		format, hasFormat := v.RawGetString("format").(lua.LString)
+		if s, ok := v.RawGetString("string").(lua.LString); ok && hasFormat {
+			return c.verbatim(string(format), s), true
 		}
 	}
 	if entries, ok := t.RawGetString("map").(*lua.LTable); ok {

@@ -136,13 +136,12 @@ func TestOwnResults(t *testing.T) {
 	const syntax = "-ERR Error compiling script (new function): user_script:"
 	vm := NewVM()
 	for source, want := range map[string]string{
-		`local r='' for k in pairs(bit) do r=r..k..' ' end return r`:             `"arshift band bnot bor bswap bxor lshift rol ror rshift tobit tohex "`,
-		`local t={z=1,a=2} t.m=3 t[9]=4 return cjson.encode(t)`:                  `"{\"z\":1,\"a\":2,\"m\":3,\"9\":4}"`,
-		`return cmsgpack.pack({z=1,a=2})`:                                        `"\x82\xa1z\x01\xa1a\x02"`,
-		`local t={} return {tostring(t),tostring(type),tostring(t)}`:             `*["table: 0x00000001" "function: 0x00000002" "table: 0x00000001"]`,
-		`return {{big_number='12'},{verbatim_string={format='txt',string='a'}}}`: `*["12" "a"]`,
-		`local t={} t[1]=t return t`:                                             strings.Repeat("*[", 30) + "-ERR reached lua stack limit" + strings.Repeat("]", 30),
-		`local function f() return pcall(f) end return (select(-1,f()))`:         `"C stack overflow"`,
+		`local r='' for k in pairs(bit) do r=r..k..' ' end return r`:     `"arshift band bnot bor bswap bxor lshift rol ror rshift tobit tohex "`,
+		`local t={z=1,a=2} t.m=3 t[9]=4 return cjson.encode(t)`:          `"{\"z\":1,\"a\":2,\"m\":3,\"9\":4}"`,
+		`return cmsgpack.pack({z=1,a=2})`:                                `"\x82\xa1z\x01\xa1a\x02"`,
+		`local t={} return {tostring(t),tostring(type),tostring(t)}`:     `*["table: 0x00000001" "function: 0x00000002" "table: 0x00000001"]`,
+		`local t={} t[1]=t return t`:                                     strings.Repeat("*[", 30) + "-ERR reached lua stack limit" + strings.Repeat("]", 30),
+		`local function f() return pcall(f) end return (select(-1,f()))`: `"C stack overflow"`,
 		`local f f()`:                          "-ERR user_script:1: attempt to call a non-function value script: SHA, on @user_script:1.",
 		"return 1\n+":                          syntax + "2: syntax error near '<eof>'",
 		"\nreturn 'a\n":                        syntax + "3: unterminated string near 'a'",
@@ -157,6 +156,15 @@ func TestOwnResults(t *testing.T) {
 		if got := eval(t, vm, source); got != want {
 			t.Errorf("%s\n got %q\nwant %q", source, got, want)
 		}
+	}
+}
+
+func TestBulkOnly(t *testing.T) {
+	req := request()
+	req.BulkOnly = func() bool { return true }
+	got, err := runOn(NewVM(), `return {{big_number='12'},{verbatim_string={format='txt',string='a'}}}`, req)
+	if got != `*["12" "a"]` {
+		t.Error(got, err)
 	}
 }
 

@@ -22,6 +22,7 @@ import (
 	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/internal/codec"
 	"tercet.dev/tercet/internal/errs"
+	"tercet.dev/tercet/internal/feature"
 	"tercet.dev/tercet/internal/kv"
 	"tercet.dev/tercet/internal/limits"
 	"tercet.dev/tercet/internal/script"
@@ -85,6 +86,7 @@ func NewRunner(config Config) *Runner {
 	log := func(level int, message string) { r.Log(level, message) }
 	r.keyless = keyless.NewRunner(log)
 	r.request = script.Request{Immutable: true, Transient: true, Call: r.callImmutably, Allowed: r.allowed, Log: log}
+	r.request.BulkOnly = func() bool { return !r.Cluster.Reached(feature.Level5) } // older nodes cannot decode them
 	r.streams = streamcmd.Parser{Cluster: r.Cluster, Query: func(q *engine.Query) (engine.Answer, error) { return r.spec.Query(q) }}
 	return r
 }
