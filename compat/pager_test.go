@@ -62,8 +62,9 @@ var largeDeliveries = map[string][2]string{
 	"after a small delivery": {
 		"READ c COUNT 2 STREAMS s >;READ c COUNT 5 STREAMS s >;READ c COUNT 2 STREAMS s >;DEL s", "1 2;3 4 5 6 7;8 9;",
 	},
-	"before QUIT": {"READ c COUNT 5 STREAMS s >;QUIT", "1 2 3 4 5;"},
-	"transaction": {"MULTI;READ c COUNT 5 STREAMS s >;XCLAIM s g d 0 1-1 2-1 3-1 4-1;DEL s;EXEC", ";;;;1 2 3 4 5 1 2 3 4"},
+	"before a trim": {"READ c COUNT 2 STREAMS s >;READ c COUNT 5 STREAMS s >;XADD s MAXLEN 1 12-1 f v", "1 2;3 4 5 6 7;12"},
+	"before QUIT":   {"READ c COUNT 5 STREAMS s >;QUIT", "1 2 3 4 5;"},
+	"transaction":   {"MULTI;READ c COUNT 5 STREAMS s >;XCLAIM s g d 0 1-1 2-1 3-1 4-1;DEL s;EXEC", ";;;;1 2 3 4 5 1 2 3 4"},
 }
 
 func checkLargeDeliveries(t *testing.T, addr string) {

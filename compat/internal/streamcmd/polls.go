@@ -59,14 +59,21 @@ func (p *Polls) Delay(spec *command.Spec, args [][]byte) bool {
 	})
 }
 
-// mayPass reports whether a command is what other consumers and producers send at any time.
+// mayPass reports whether a command is what other consumers and producers send at any time, and
+// removes no entry that the read has yet to deliver.
 func mayPass(read *engine.StreamReadGroup, spec *command.Spec, args [][]byte) bool {
 	if read.Count == 0 && read.Total == 0 {
 		return false
 	}
-	if spec.Name != "xreadgroup" {
-		return spec.Name == "xadd" || spec.Name == "xack" && !read.NoAck
+	switch spec.Name {
+	case "xadd":
+		add, _ := parseTrim(args, true)
+		return add.trim.By == engine.TrimNone
+	case "xack":
+		return !read.NoAck
+	case "xreadgroup":
+		other, _ := parseRead(args, spec.Name, ">")
+		return string(other.group) != read.Group || string(other.consumer) != read.Consumer
 	}
-	other, _ := parseRead(args, spec.Name, ">")
-	return string(other.group) != read.Group || string(other.consumer) != read.Consumer
+	return false
 }
