@@ -1,6 +1,7 @@
 package compat
 
 import (
+	"slices"
 	"strings"
 	"testing"
 
@@ -141,5 +142,25 @@ func TestScanningTrimsDoNotShareAnApplyStep(t *testing.T) {
 	}
 	if after := s.backend.Status().AppliedIndex; between-before >= n || after-between < n {
 		t.Errorf("%d transactions took %d entries, and as many pipelined trims %d", n, between-before, after-between)
+	}
+}
+
+func TestPipelinedAddsWithScanningTrimsDoNotShareAnApplyStep(t *testing.T) {
+	s, addr := nodeServer(t)
+	const n = 50
+	for pair, merged := range map[string]bool{
+		"XADD s MAXLEN 9 ACKED 1-* f v;XADD s MAXLEN 9 ACKED 1-* f v": false,
+		"XADD t MAXLEN 9 ACKED * f v;XADD u MAXLEN 9 ACKED * f v":     false,
+		"XADD v MAXLEN 9 ACKED * f v;XADD v MAXLEN 9 ACKED * f v":     true, // a run is trimmed once
+	} {
+		before := s.backend.Status().AppliedIndex
+		for _, reply := range dial(t, addr).together(slices.Repeat(strings.Split(pair, ";"), n)...) {
+			if reply[0] != '$' {
+				t.Fatalf("%s: %s", pair, reply)
+			}
+		}
+		if entries := s.backend.Status().AppliedIndex - before; merged != (entries < n) {
+			t.Errorf("%d times %s took %d entries", n, pair, entries)
+		}
 	}
 }

@@ -41,7 +41,9 @@ func (c *conn) submitAdd(add *engine.StreamAdd, size int) {
 		r.cmd = engine.AppendEntry(r.cmd, 0, add.Fields)
 		return
 	}
-	if add.Trim.By != engine.TrimNone {
+	if streamcmd.Scans(add.Trim) {
+		c.settle() // each such trim may fill an apply step
+	} else if add.Trim.By != engine.TrimNone {
 		c.beforeWrite()
 	}
 	r.slot = c.beginRun(streamcmd.FormatAdd, streamcmd.FormatAdds, size)

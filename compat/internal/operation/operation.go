@@ -26,8 +26,8 @@ type Op struct {
 	// Polls is set for XREADGROUP and XAUTOCLAIM, which often find no entries. Outside a pipeline they are proposed synchronously, so that
 	// the leader can answer an empty result without writing a log entry.
 	Polls bool
-	// Paged is set for an XREADGROUP or XCLAIM that may take several commands, and for an XTRIM
-	// that may fill an apply step. Unless Polls is set, all later commands wait for it.
+	// Paged is set for an XREADGROUP or XCLAIM that may take several commands, and for an XTRIM or
+	// XADD whose trim may fill an apply step. Unless Polls or Runs is set, all later commands wait for it.
 	Paged bool
 	// Size is an estimate of the encoded command's size in bytes.
 	Size int

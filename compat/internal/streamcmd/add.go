@@ -188,7 +188,7 @@ func buildXAdd(parser *Parser, a [][]byte) (operation.Op, error) {
 		t.token = fieldsToken(t.token, a[fields:])
 	}
 	parser.add = engine.StreamAdd{Key: argv.View(a[1]), By: t.by, ID: t.id, NoCreate: t.noCreate, Trim: t.trim, Token: t.token, Fields: a[fields:]}
-	op := operation.Op{Command: &parser.add, Format: FormatAdd, Runs: t.by == engine.AddAuto}
+	op := operation.Op{Command: &parser.add, Format: FormatAdd, Runs: t.by == engine.AddAuto, Paged: Scans(t.trim)}
 	if t.token != "" || t.delay > 0 || t.retention > 0 {
 		switch {
 		case t.delay > 0 && t.by != engine.AddAuto:
@@ -254,16 +254,16 @@ func buildXTrim(_ *Parser, a [][]byte) (operation.Op, error) {
 		return fail(text)
 	}
 	cmd := &engine.StreamTrim{Key: string(a[1]), Trim: t.trim}
-	return operation.Op{Command: cmd, Format: formatTrim, Size: len(a[1]), Paged: scans(t.trim)}, nil
+	return operation.Op{Command: cmd, Format: formatTrim, Size: len(a[1]), Paged: Scans(t.trim)}, nil
 }
 
-// scans reports whether a trim may examine limits.TrimAckedMax entries.
-func scans(t engine.Trim) bool { return t.By != engine.TrimNone && t.Refs == engine.Acked && !t.Approx }
+// Scans reports whether a trim may examine limits.TrimAckedMax entries.
+func Scans(t engine.Trim) bool { return t.By != engine.TrimNone && t.Refs == engine.Acked && !t.Approx }
 
 // InspectAddOrTrim reports whether an XADD or XTRIM has DELAY, and whether its trim may scan the stream.
 func InspectAddOrTrim(name string, args [][]byte) (delayed, scanning bool) {
 	t, _ := parseTrim(args, name == "xadd")
-	return t.delay > 0, scans(t.trim)
+	return t.delay > 0, Scans(t.trim)
 }
 
 var errTrimTooLong = "ERR a trim with ACKED examines at most " + strconv.Itoa(limits.TrimAckedMax) + " entries: trim in steps"
