@@ -8,6 +8,8 @@ import (
 	"tercet.dev/tercet/compat/internal/streamcmd"
 	"tercet.dev/tercet/internal/redistest"
 	"tercet.dev/tercet/internal/testenv"
+	"tercet.dev/tercet/raft"
+	"tercet.dev/tercet/server/servertest"
 )
 
 func TestLongPendingListsAndTrimsAreComplete(t *testing.T) {
@@ -163,4 +165,16 @@ func TestPipelinedAddsWithScanningTrimsDoNotShareAnApplyStep(t *testing.T) {
 			t.Errorf("%d times %s took %d entries", n, pair, entries)
 		}
 	}
+}
+
+// A program that embeds nodes may give only some of them a Valkey port, and none a script runner.
+func TestTransactionDeliversIfTheLeaderRunsNoScripts(t *testing.T) {
+	nodes := servertest.Nodes(t, 3)
+	follows := func(n *raft.Node) bool { s := n.Status(); return s.Leader != "" && s.Leader != s.ID }
+	waitFor(t, "a leader", func() bool { return slices.ContainsFunc(nodes, follows) })
+	_, addr := start(t, Options{Backend: nodes[max(slices.IndexFunc(nodes, follows), 0)]})
+	dial(t, addr).check([][2]string{
+		{"XGROUP CREATE s g 0 MKSTREAM", "+OK"}, {"XADD s 1-1 f v", "$3|1-1"},
+		{"MULTI", "+OK"}, {"XREADGROUP GROUP g c STREAMS s >", "+QUEUED"}, {"EXEC", "*1|*1|*2|$1|s|*1|*2|$3|1-1|…"},
+	})
 }

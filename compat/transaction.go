@@ -272,7 +272,7 @@ func (c *conn) runsOnLeader(t *transaction) bool {
 			}
 		}
 	}
-	if _, ok := c.s.backend.(scriptHost); !ok || !delivers && scans < 2 {
+	if !delivers && scans < 2 || !c.s.leaderRunsScripts() {
 		return false
 	}
 	ok, _ := c.s.cluster.HasLevel(feature.Level5)
