@@ -46,6 +46,8 @@ func rateText(x float64) string {
 
 func countText(n int64) string { return strings.ReplaceAll(bench.FormatCount(float64(n)), " ", ",") }
 
+func microsText(us float64) string { return fmt.Sprintf("%.1f µs", us) }
+
 func millisText(ms float64) string { return fmt.Sprintf("%.2f ms", ms) }
 
 // figure is a metric on which systems are compared, such as throughput or p99 latency.
@@ -60,6 +62,8 @@ var (
 	rate = figure{"", false, func(m *measurement) float64 { return m.Rate }}
 	p50  = figure{", p50", true, func(m *measurement) float64 { return millis(m.P50) }}
 	p99  = figure{", p99", true, func(m *measurement) float64 { return millis(m.P99) }}
+	// serverCPU is the servers' CPU time per operation, in microseconds. It has a table of its own.
+	serverCPU = figure{of: func(m *measurement) float64 { return m.ServerMicros }}
 )
 
 func (f figure) format(x float64) string {
@@ -110,6 +114,7 @@ type row struct {
 	// further is set if the row above has the same workload and metric, with another client type.
 	further                 bool
 	leader, follower, floor spread
+	noWait                  bool
 	// peers holds the other systems' results, best first.
 	peers []peerFigure
 }
@@ -149,6 +154,7 @@ func (r *results) rows() []row {
 
 func (r *results) row(l *lineResult, own contender, f figure) row {
 	w := row{figure: f, title: l.Title + f.name, invalid: l.invalid(), leader: l.spread(own, f), follower: l.spread(contender{own.System, own.Way + atFollower}, f)}
+	w.noWait = l.NoWait
 	w.title = map[string]string{wayHTTP: "HTTP: ", wayGoRedis: "client library: "}[own.Way] + w.title
 	for _, c := range l.Contenders {
 		switch s := l.spread(c, f); {

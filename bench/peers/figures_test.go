@@ -27,26 +27,28 @@ func TestSpread(t *testing.T) {
 	}
 }
 
-// sample is a run of two rounds in which Tercet's leader beats every peer and its follower does not.
+// sample is a run of two rounds in which Tercet's leader beats every peer but Kvrocks and its follower does not.
 func sample(name string) *results {
 	lines, _ := selectLines(reportShape.lines(), []string{name})
 	l := lineResult{line: lines[0], Done: make([]round, 2)}
 	l.Rounds = 2
 	speed := map[string]float64{
-		"tercet/resp": 3000, "tercet/resp-follower": 1000, sysValkey: 500, sysAlways: 1500, sysFloor: 4000,
+		"tercet/resp": 3000, "tercet/resp-follower": 1000, sysValkey: 500, sysAlways: 1500, sysFloor: 4000, sysKvrocks: 5000,
 		"tercet/go-redis": 2400, "valkey/go-redis": 1600, "tercet/http": 1800, "tercet+5ms/resp": 160, "tercet+rtt5/resp": 100,
 	}
 	for n := range l.Done {
 		for _, c := range l.Contenders {
 			m := measurement{Contender: c, Error: "it fell over"}
 			if v := speed[c.String()] * (0.9 + 0.2*float64(n)); v > 0 {
-				m = measurement{Contender: c, Rate: v, P50: int64(1e6 / v)}
+				m = measurement{Contender: c, Rate: v, ServerMicros: 6e4 / v, P50: int64(1e6 / v)}
 			}
 			l.Done[n].Turns = append(l.Done[n].Turns, m)
 		}
 	}
 	return &results{
-		Format: resultsFormat, Lines: []lineResult{l}, Systems: []systemResult{{Name: sysValkey, Version: "Valkey 9"}, {Name: sysAlways, Version: "NATS 2"}},
+		Format: resultsFormat, Lines: []lineResult{l}, Systems: []systemResult{
+			{Name: sysValkey, Version: "Valkey 9"}, {Name: sysAlways, Version: "NATS 2"}, {Name: sysKvrocks, Version: "Kvrocks 2"},
+		},
 		Kill: &bench.DisruptReport{Timeline: []bench.TimelineStep{{Acknowledged: 5}, {Failed: 2}, {Acknowledged: 3}}},
 	}
 }
@@ -56,6 +58,11 @@ func TestRender(t *testing.T) {
 		"roundtrip": {
 			"| 3,000 ±10% | 1,000 ±10% | NATS 1,500 ±10% | 2.00 | 4,000 ±10% | Valkey 500 |", ": behind NATS, with clients at a follower.",
 			"`rabbitmq` has no result from round 1 on: it fell over", "(throughput.svg)", "(leader-kill.svg)",
+		},
+		"get": {
+			"| no WAIT: GET, 50 clients | 3,000 ±10% | 1,000 ±10% | Kvrocks 5,000 ±10% | 0.60 | – | Valkey 500 |",
+			"| no WAIT: GET, 50 clients | 20.2 µs ±10% | 60.6 µs ±10% | 121.2 µs ±10% | 12.1 µs ±10% |", "(no-wait.svg)",
+			"- no WAIT: GET, 50 clients: behind Kvrocks, with clients at the leader and at a follower.",
 		},
 		"clients-1": {"| NATS 0.67 ms ±10% | 2.00 |", "| the leader | 5.98 ms | 9.76 ms | 1 | 2 |", "(latency.svg)"},
 		"clients-256": {

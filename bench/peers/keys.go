@@ -16,7 +16,7 @@ import (
 // The commands of a key workload.
 const (
 	keysLoad = "MSET" // one MSET of new keys per request
-	keysSet  = "SET"  // a pipeline of SETs of new keys
+	keysSet  = "SET"  // a pipeline of SETs; keyDriver writes new keys, and keyspaceDriver overwrites random ones
 	keysGet  = "GET"  // a pipeline of GETs of random existing keys
 )
 
@@ -36,9 +36,14 @@ func (d *keyDriver) Publisher(int) (bench.Publisher, error) {
 	if err != nil {
 		return nil, err
 	}
+	return &keyClient{Client: client, d: d, random: newRandom(), values: make([]byte, d.batch*d.size)}, nil
+}
+
+// newRandom returns a source of incompressible values for one client.
+func newRandom() *rand.ChaCha8 {
 	var seed [32]byte
 	copy(seed[:], strconv.FormatUint(rand.Uint64(), 10))
-	return &keyClient{Client: client, d: d, random: rand.NewChaCha8(seed), values: make([]byte, d.batch*d.size)}, nil
+	return rand.NewChaCha8(seed)
 }
 
 // Consumer implements bench.Driver.
@@ -55,7 +60,9 @@ type keyClient struct {
 	pairs []any
 }
 
-func keyName(n int64) string { return "key:" + strconv.FormatInt(n, 10) }
+const keyPrefix = "key:"
+
+func keyName(n int64) string { return keyPrefix + strconv.FormatInt(n, 10) }
 
 // Publish implements bench.Publisher. A GET of a missing key is a failure.
 func (c *keyClient) Publish(ctx context.Context, _ time.Time) (bench.Ack, error) {

@@ -27,6 +27,12 @@ type line struct {
 	BullMQ bool `json:"bullmq,omitempty"`
 	// List, if set, names the workload of Valkey list commands that the clients run instead of publishing.
 	List string `json:"list,omitempty"`
+	// Keys, if set, is the command, SET or GET, that the clients send instead of publishing, in pipelines of W.Batch. Each
+	// picks one of Keyspace keys, which each system stores before the first round.
+	Keys     string `json:"keys,omitempty"`
+	Keyspace int64  `json:"keyspace,omitempty"`
+	// NoWait is set if no client sends WAIT, so that a peer's reply waits for its primary's disk alone.
+	NoWait bool `json:"noWait,omitempty"`
 	// Latency makes the report compare latency instead of throughput: end-to-end latency if W.Timed is set, and otherwise publish
 	// latency.
 	Latency bool `json:"latency,omitempty"`
@@ -49,6 +55,7 @@ const (
 	sysAlways   = "jetstream-always"
 	sysDefault  = "jetstream-default"
 	sysValkey   = "valkey"
+	sysKvrocks  = "kvrocks"
 	sysRabbit   = "rabbitmq"
 	sysFloor    = "floor"
 	sysAll      = "tercet+all"
@@ -95,7 +102,7 @@ func everyone(variant string) []contender {
 type shape struct {
 	warmup, duration time.Duration
 	rounds           int
-	backlog          int64
+	backlog, keys    int64
 	// growth lists the numbers of stored messages and keys at which the growth benchmark measures, in ascending order.
 	growth []int64
 	// counted makes workloads end after a number of messages instead of a time, so that a slow machine completes them too.
@@ -103,10 +110,10 @@ type shape struct {
 }
 
 var (
-	reportShape = shape{warmup: 500 * time.Millisecond, duration: 5 * time.Second, rounds: 3, backlog: 800_000, growth: []int64{1e6, 1e7}}
-	fullShape   = shape{warmup: 2 * time.Second, duration: 8 * time.Second, rounds: 5, backlog: 1_500_000, growth: reportShape.growth}
-	trialShape  = shape{warmup: 100 * time.Millisecond, rounds: 3, backlog: 30_000, growth: []int64{20_000, 200_000}}
-	smokeShape  = shape{rounds: 1, backlog: 2_000, growth: []int64{20_000}, counted: true}
+	reportShape = shape{warmup: 500 * time.Millisecond, duration: 5 * time.Second, rounds: 3, backlog: 800_000, keys: 1e6, growth: []int64{1e6, 1e7}}
+	fullShape   = shape{warmup: 2 * time.Second, duration: 8 * time.Second, rounds: 5, backlog: 1_500_000, keys: 1e6, growth: reportShape.growth}
+	trialShape  = shape{warmup: 100 * time.Millisecond, rounds: 3, backlog: 30_000, keys: 20_000, growth: []int64{20_000, 200_000}}
+	smokeShape  = shape{rounds: 1, backlog: 2_000, keys: 2_000, growth: []int64{20_000}, counted: true}
 )
 
 type lineTable struct {
@@ -183,9 +190,31 @@ func (t *lineTable) report() {
 	t.add("list-"+listWorkers, "half LPUSH, half BRPOP, 50 clients", valkeyPair, listOf(listWorkers))
 
 	t.set = setReport
-	t.add("bullmq", "BullMQ jobs, added and completed", valkeyPair, func(l *line, w *bench.Workload) { l.BullMQ, w.Publishers, w.Size = true, 50, 100 })
+	t.noWait()
 	t.add("rtt-1", "1 ms between nodes: publish, 1 client", append(both(sysTercet+zoned), native(sysValkey+zoned)...), clients(1))
 	t.add("rtt-256", "1 ms between nodes: publish, 256 clients", []contender{{sysTercet + zoned, wayRESP}, {sysValkey + zoned, wayNative}}, clients(256))
+}
+
+// noWaitContenders holds the contenders of the workloads without WAIT, in the order of the report's CPU table.
+var noWaitContenders = append(both(sysTercet), native(sysValkey, sysKvrocks)...)
+
+// noWait adds the workloads of applications that send no WAIT. Those with a keyspace come last, because it stays loaded.
+func (t *lineTable) noWait() {
+	add := func(name, title string, pipeline int, change func(l *line)) {
+		t.add(name, "no WAIT: "+title, noWaitContenders, func(l *line, w *bench.Workload) {
+			l.NoWait, w.Publishers, w.Size, w.Batch = true, 50, 100, pipeline
+			change(l)
+		})
+	}
+	keys := func(command string) func(*line) { return func(l *line) { l.Keys, l.Keyspace = command, t.keys } }
+	add("bullmq", "BullMQ jobs, added and completed", 1, func(l *line) {
+		// BullMQ refuses Kvrocks, which reports itself as Redis 4.
+		l.BullMQ, l.Contenders = true, append(both(sysTercet), native(sysValkey)...)
+	})
+	add("lpush", "LPUSH, 50 clients", 1, func(l *line) { l.List = listPush })
+	add("get", "GET, 50 clients", 1, keys(keysGet))
+	add("get-p16", "GET, 50 clients, pipelines of 16", 16, keys(keysGet))
+	add("set-p16", "SET, 50 clients, pipelines of 16", 16, keys(keysSet))
 }
 
 func (t *lineTable) valkey() {
@@ -246,7 +275,7 @@ func (t *lineTable) extra() {
 // selectLines returns the named workloads or, without names, those in the given sets.
 func selectLines(all []line, names []string, sets ...string) ([]line, error) {
 	named := func(l line, name string) bool {
-		return name == l.Name || name == l.List && slices.Equal(sets, []string{setLists})
+		return name == l.Name || name == l.List && !l.NoWait && slices.Equal(sets, []string{setLists})
 	}
 	for _, name := range names {
 		if !slices.ContainsFunc(all, func(l line) bool { return named(l, name) }) {

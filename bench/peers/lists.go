@@ -25,12 +25,15 @@ type respServer interface {
 }
 
 // runList runs a list workload on the key w.Topic, and deletes the key. Each push and each successful pop counts as a message.
-func runList(ctx context.Context, c cluster, mode string, w bench.Workload, way string, hooks bench.Hooks) (*bench.Result, error) {
+func runList(ctx context.Context, c cluster, l line, w bench.Workload, way string, hooks bench.Hooks) (*bench.Result, error) {
 	addr, replicas, err := c.(respServer).respAddr(ctx, way)
 	if err != nil {
 		return nil, err
 	}
-	res, err := bench.Run(ctx, w, &listDriver{ctx: ctx, addr: addr, replicas: replicas, mode: mode, w: w}, hooks)
+	if l.NoWait {
+		replicas = 0
+	}
+	res, err := bench.Run(ctx, w, &listDriver{ctx: ctx, addr: addr, replicas: replicas, mode: l.List, w: w}, hooks)
 	_, deleted := redisCommand(ctx, addr, "UNLINK", w.Topic)
 	return res, errors.Join(err, deleted)
 }

@@ -22,7 +22,7 @@ import (
 
 const usage = `want a command:
 
-  report   compare Tercet with its peers and write the report: 22 minutes, and then 8 for growth
+  report   compare Tercet with its peers and write the report: 29 minutes, and then 10 for growth
   growth   cost per message, memory and restart time with 1 and 10 million messages or keys
   render   write the report again from its results.json
   list     the lines and the systems, and what is not installed
@@ -55,7 +55,7 @@ type options struct {
 	rounds          int
 	budget, load    time.Duration
 	png, profile    bool
-	again           bool
+	again, noGrowth bool
 }
 
 func run(ctx context.Context, args []string) error {
@@ -76,10 +76,11 @@ func run(ctx context.Context, args []string) error {
 	f.DurationVar(&o.warmup, "warmup", 0, "warm-up of each turn (default 0.5s, with -full 2s)")
 	f.DurationVar(&o.measure, "duration", 0, "duration of each turn (default 5s, with -full 8s); below 1s, backlogs, growth and fault runs shrink too")
 	f.IntVar(&o.rounds, "rounds", 0, "rounds (default 3, with -full 5)")
-	f.DurationVar(&o.budget, "budget", 0, "time after which a line gets one round; the lines end a tenth later (default 26m, or 4h with -full, -duration or -rounds)")
+	f.DurationVar(&o.budget, "budget", 0, "time after which a line gets one round; the lines end a tenth later (default 32m, or 4h with -full, -duration or -rounds)")
 	f.DurationVar(&o.load, "load", 5*time.Minute, "time limit for loading each size of growth, which then measures at the count reached")
 	f.BoolVar(&o.png, "png", false, "also write the charts as PNG")
 	f.BoolVar(&o.profile, "profile", false, "with report: take CPU, allocation, block and mutex profiles and a trace of each node")
+	f.BoolVar(&o.noGrowth, "no-growth", false, "with report: leave out growth, which growth -again adds later")
 	f.BoolVar(&o.again, "again", false, "with report and -lines, or with growth: replace that part of the existing report; -lines needs a report of the same commit")
 	if err := f.Parse(args[1:]); err != nil {
 		return err
@@ -138,6 +139,7 @@ func allSystems(bin string) []system {
 		}
 	}
 	return append(slices.Concat(at("", 0), at(zoned, zoneRTT)),
+		kvrocks{},
 		tercet{as: sysFar, binary: own, valkey: true, rtt: pathStep, says: all + ", each round trip 5 ms longer"},
 		variant(sysSlow1, all+", each fsync 1 ms longer", "--emulate-sync", "1ms"),
 		variant(sysSlow5, all+", each fsync 5 ms longer", "--emulate-sync", pathStep.String()),
@@ -209,7 +211,7 @@ func list(o options) error {
 
 // newRunner returns a runner whose time budget starts now, and a context that ends after 110 % of the budget.
 func newRunner(ctx context.Context, o options) (*runner, context.Context, context.CancelFunc) {
-	budget := 26 * time.Minute
+	budget := 32 * time.Minute
 	if o.full || o.measure > 0 || o.rounds > 0 {
 		budget = 4 * time.Hour
 	}
@@ -286,7 +288,7 @@ func report(ctx context.Context, o options) error {
 	if len(r.results.Lines) == 0 {
 		return err
 	}
-	if o.lines == "" && ctx.Err() == nil {
+	if o.lines == "" && !o.noGrowth && ctx.Err() == nil {
 		// Render first, so that the comparison can be read while growth is measured.
 		err = errors.Join(err, render(r.results, o.out, o.png), r.growth(ctx, o.shape().growth))
 	}

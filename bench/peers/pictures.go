@@ -20,11 +20,23 @@ import (
 const (
 	chartThroughput = "throughput"
 	chartLatency    = "latency"
+	chartNoWait     = "no-wait"
 	chartKill       = "leader-kill"
 )
 
 // Okabe and Ito's colours, which colour-blind readers can tell apart.
 var blue, skyBlue, orange = color.RGBA{0, 114, 178, 255}, color.RGBA{86, 180, 233, 255}, color.RGBA{230, 159, 0, 255}
+
+// chart returns the name of the chart that shows the row.
+func (w row) chart() string {
+	switch {
+	case w.latency:
+		return chartLatency
+	case w.noWait:
+		return chartNoWait
+	}
+	return chartThroughput
+}
 
 // drawAll writes the charts for which there are measurements, and returns them as Markdown images by name.
 func drawAll(r *results, dir string, png bool) (map[string]string, error) {
@@ -42,8 +54,11 @@ func drawAll(r *results, dir string, png bool) (map[string]string, error) {
 		return err
 	}
 	var failed error
-	for name, title := range map[string]string{chartThroughput: "Messages per second (higher is better)", chartLatency: "Latency (lower is better)"} {
-		rows := slices.DeleteFunc(r.rows(), func(w row) bool { return w.leader.n == 0 || w.latency != (name == chartLatency) })
+	for name, title := range map[string]string{
+		chartThroughput: "Messages per second (higher is better)", chartLatency: "Latency (lower is better)",
+		chartNoWait: "Operations per second without WAIT (higher is better)",
+	} {
+		rows := slices.DeleteFunc(r.rows(), func(w row) bool { return w.leader.n == 0 || w.chart() != name })
 		if len(rows) == 0 {
 			continue
 		}

@@ -26,7 +26,7 @@ const redisReplicas = 2
 func (r redis) name() string { return r.as }
 
 func (redis) promise() string {
-	return "fsynced on all three: `appendfsync always` and `WAIT 2`, without AOF rewrites. Reads, acks and BullMQ do not wait for the replicas"
+	return "fsynced on all three: `appendfsync always` and `WAIT 2`, without AOF rewrites. Reads, acks and the rows “no WAIT” do not wait for the replicas"
 }
 
 func (redis) binary() (string, error) {
@@ -43,6 +43,8 @@ func (r redis) missing() string {
 type redisCluster struct {
 	servers
 	addrs []string
+	// waitFor is the number of replicas that a client must WAIT for after a write.
+	waitFor int
 }
 
 func (r redis) start(ctx context.Context, h *host, dir string) (_ cluster, err error) {
@@ -59,7 +61,7 @@ func (r redis) start(ctx context.Context, h *host, dir string) (_ cluster, err e
 		return nil, err
 	}
 	version, _, _ := strings.Cut(commandVersion(ctx, binary, "--version"), " sha=") // the output looks like "Valkey server v=9.1.0 sha=…"
-	c := &redisCluster{servers: servers{product: strings.Replace(version, "server v=", "", 1)}}
+	c := &redisCluster{servers: servers{product: strings.Replace(version, "server v=", "", 1)}, waitFor: redisReplicas}
 	defer c.stopOnError(&err)
 	for i, port := range ports {
 		args := []string{
@@ -70,25 +72,32 @@ func (r redis) start(ctx context.Context, h *host, dir string) (_ cluster, err e
 		if i > 0 {
 			args = append(args, "--replicaof", strings.Replace(primary, ":", " ", 1))
 		}
-		name := fmt.Sprintf("redis%d", i+1)
-		p, err := h.start(dir+"/"+name, name, nil, binary, args...)
-		if err != nil {
-			return nil, err
-		}
-		c.processes, c.addrs = append(c.processes, p), append(c.addrs, loopback(port))
-		if err := p.Await(ctx, "it listens", func() error { return dialable(loopback(port)) }); err != nil {
+		if err := c.launch(ctx, h, dir, fmt.Sprint("redis", i+1), port, binary, args); err != nil {
 			return nil, err
 		}
 	}
-	// Wait for the replicas' initial sync; until then WAIT would only time out.
-	err = c.processes[0].Await(ctx, "its replicas have caught up", func() error {
+	return c, c.awaitReplicas(ctx)
+}
+
+// launch starts one server in its own subdirectory of dir, and waits until it listens on port.
+func (c *redisCluster) launch(ctx context.Context, h *host, dir, name string, port int, binary string, args []string) error {
+	p, err := h.start(dir+"/"+name, name, nil, binary, args...)
+	if err != nil {
+		return err
+	}
+	c.processes, c.addrs = append(c.processes, p), append(c.addrs, loopback(port))
+	return p.Await(ctx, "it listens", func() error { return dialable(loopback(port)) })
+}
+
+// awaitReplicas waits for the replicas' initial sync; until then WAIT would only time out.
+func (c *redisCluster) awaitReplicas(ctx context.Context) error {
+	return c.processes[0].Await(ctx, "its replicas have caught up", func() error {
 		reply, err := redisCommand(ctx, c.addrs[0], "WAIT", strconv.Itoa(redisReplicas), "1000")
 		if err == nil && reply != ":"+strconv.Itoa(redisReplicas) {
 			err = fmt.Errorf("WAIT returned %s", reply)
 		}
 		return err
 	})
-	return c, err
 }
 
 // redisCommand sends one command and returns the first line of the reply.
@@ -133,9 +142,9 @@ func commandVersion(ctx context.Context, binary string, args ...string) string {
 
 func (c *redisCluster) run(ctx context.Context, w bench.Workload, way string, hooks bench.Hooks) (*bench.Result, error) {
 	if way == wayGoRedis {
-		return bench.Run(ctx, w, &goRedisDriver{ctx: ctx, addr: c.addrs[0], replicas: redisReplicas, w: w}, hooks)
+		return bench.Run(ctx, w, &goRedisDriver{ctx: ctx, addr: c.addrs[0], replicas: c.waitFor, w: w}, hooks)
 	}
-	return drive(ctx, w, redisDriver{&bench.RESPDriver{Addrs: c.addrs[:1], Workload: w, WaitReplicas: redisReplicas}}, hooks)
+	return drive(ctx, w, redisDriver{&bench.RESPDriver{Addrs: c.addrs[:1], Workload: w, WaitReplicas: c.waitFor}}, hooks)
 }
 
 // redisDriver is a RESPDriver whose publishers wait for the replicas and whose consumers do not.
@@ -149,7 +158,7 @@ func (d redisDriver) Consumer(i int, found func(body []byte)) (bench.Consumer, e
 }
 
 func (c *redisCluster) respAddr(context.Context, string) (string, int, error) {
-	return c.addrs[0], redisReplicas, nil
+	return c.addrs[0], c.waitFor, nil
 }
 
 func (c *redisCluster) clean(ctx context.Context, w bench.Workload) error {

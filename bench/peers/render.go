@@ -50,6 +50,7 @@ func markdown(r *results, charts map[string]string) string {
 		r.Command, r.Version, r.At.UTC().Format("2006-01-02 15:04 UTC"), r.Took.Round(time.Second), machineText(r.Machine), millisText(millis(r.Sync.Microseconds())))
 	if rows := r.rows(); len(rows) > 0 {
 		p.comparison(rows)
+		p.noWait()
 		p.slower(rows)
 	}
 	p.path()
@@ -66,7 +67,7 @@ func markdown(r *results, charts map[string]string) string {
 
 func (p *page) comparison(rows []row) {
 	p.paragraph("## Throughput and latency")
-	p.paragraph("Messages per second, or latency: median ± half the range of alternating rounds (%d) of %s. Messages have 1 KiB, list elements and jobs 100 B.\n"+
+	p.paragraph("Messages or operations per second, or latency: median ± half the range of alternating rounds (%d) of %s. Messages have 1 KiB, list elements, values and jobs 100 B.\n"+
 		"In the rows “client library”, Tercet and Valkey are driven by go-redis, and elsewhere by a minimal RESP or HTTP client, or by BullMQ. "+
 		"NATS always uses nats.go, and RabbitMQ amqp091-go.\nThe peers' clients connect to the leader. A ratio above 1 means that Tercet's leader beats the best peer. "+
 		"A workload's rows give each peer's figure once.", p.Lines[0].Rounds, p.Lines[0].W.Duration)
@@ -105,6 +106,29 @@ func (p *page) comparison(rows []row) {
 		p.paragraph("For “1 ms between nodes”, a proxy delays all traffic between nodes. Its measured round trip is %s.", millisText(millis(p.RoundTrip.Microseconds())))
 	}
 	p.paragraph("%s\n\n%s", p.charts[chartThroughput], p.charts[chartLatency])
+}
+
+// noWait appends what each system waits for in the workloads without WAIT, and their CPU time.
+func (p *page) noWait() {
+	var cells [][]string
+	for i := range p.Lines {
+		if l := &p.Lines[i]; l.NoWait {
+			texts := []string{l.Title}
+			for _, c := range noWaitContenders {
+				texts = append(texts, l.spread(c, serverCPU).text(microsText))
+			}
+			cells = append(cells, texts)
+		}
+	}
+	if len(cells) == 0 {
+		return
+	}
+	p.paragraph("## The rows “no WAIT”\n\nThe guarantees differ in these rows. Tercet replies to a write when all three nodes have fsynced it, " +
+		"and its reads are linearizable at every node.\nValkey and Kvrocks reply when the primary has fsynced it. They do not wait for " +
+		"their two replicas, so a failover can lose the write,\nand the primary serves reads without checking that it is still the primary.")
+	p.paragraph("CPU time per command or job, summed over the three servers:")
+	p.table("--:", []string{"workload", "Tercet, leader", "Tercet, follower", "Valkey", "Kvrocks"}, cells)
+	p.paragraph("%s", p.charts[chartNoWait])
 }
 
 func (p *page) slower(rows []row) {
@@ -163,8 +187,8 @@ func (p *page) growth() {
 	var cells [][]string
 	for _, g := range p.Growth {
 		cells = append(cells, []string{
-			rateText(float64(g.Stored)) + " " + g.Kind, rateText(g.Write.Rate), fmt.Sprintf("%.1f µs", g.Write.ServerMicros),
-			rateText(g.Read.Rate), fmt.Sprintf("%.1f µs", g.Read.ServerMicros), fmt.Sprintf("%s MiB", countText(g.RSS>>20)), fmt.Sprintf("%.1f s", g.Restart.Seconds()),
+			rateText(float64(g.Stored)) + " " + g.Kind, rateText(g.Write.Rate), microsText(g.Write.ServerMicros),
+			rateText(g.Read.Rate), microsText(g.Read.ServerMicros), fmt.Sprintf("%s MiB", countText(g.RSS>>20)), fmt.Sprintf("%.1f s", g.Restart.Seconds()),
 		})
 	}
 	if len(cells) > 0 {
@@ -227,7 +251,7 @@ func (p *page) systems() {
 		}
 	}
 	p.paragraph("## Systems")
-	p.table("---", []string{"system", "an acknowledged publish is"}, cells)
+	p.table("---", []string{"system", "an acknowledged write is"}, cells)
 }
 
 // notes appends the report's Notes section: skipped systems, invalid workloads and failed measurements.

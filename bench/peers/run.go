@@ -46,11 +46,12 @@ type runner struct {
 	// smoke is set in a smoke test, which ignores noise from the disk and other programs, and always repeats a failed measurement.
 	smoke bool
 
-	clusters map[string]cluster
-	backlogs map[string]bench.Workload // the current line's backlog in each system
-	starts   map[string]int
-	probes   []float64
-	topics   int
+	clusters  map[string]cluster
+	backlogs  map[string]bench.Workload // the current line's backlog in each system
+	keyspaces map[string]int64          // the number of keys loaded into each system
+	starts    map[string]int
+	probes    []float64
+	topics    int
 }
 
 // open prepares the runner for starting systems. The returned function stops them and removes their data.
@@ -59,6 +60,7 @@ func (r *runner) open() (closeAll func(), err error) {
 		return nil, err
 	}
 	r.host, r.clusters, r.backlogs, r.starts = newHost(), map[string]cluster{}, map[string]bench.Workload{}, map[string]int{}
+	r.keyspaces = map[string]int64{}
 	r.results.Machine = bench.ThisMachine(r.dir)
 	return func() { r.host.close(); os.RemoveAll(r.dir) }, nil
 }
@@ -165,6 +167,7 @@ func (r *runner) stop(name string) {
 	}
 	delete(r.clusters, name)
 	delete(r.backlogs, name)
+	delete(r.keyspaces, name)
 	os.RemoveAll(filepath.Join(r.dir, name))
 }
 
@@ -178,12 +181,10 @@ func (r *runner) mayRepeat(began time.Time) bool {
 func (r *runner) line(ctx context.Context, l line) lineResult {
 	done := lineResult{line: l}
 	order := slices.DeleteFunc(slices.Clone(l.Contenders), func(c contender) bool { return r.cluster(ctx, c.System) == nil })
-	if l.Backlog > 0 {
-		defer r.dropBacklogs(ctx)
-		for _, who := range order {
-			if err := r.fill(ctx, l, who.System); err != nil {
-				r.view.note("  %s: %v", who.System, err) // the system's first turn tries again
-			}
+	defer r.dropBacklogs(ctx)
+	for _, who := range order {
+		if err := r.preload(ctx, l, who.System); err != nil {
+			r.view.note("  %s: %v", who.System, err) // the system's first turn tries again
 		}
 	}
 	for n := 0; n < l.Rounds && ctx.Err() == nil && (n == 0 || time.Now().Before(r.deadline)); n++ {
@@ -210,6 +211,14 @@ func (r *runner) line(ctx context.Context, l line) lineResult {
 		slices.Reverse(order)
 	}
 	return done
+}
+
+// preload gives a system the backlog or keyspace that a line's turns share, if the line has one.
+func (r *runner) preload(ctx context.Context, l line, system string) error {
+	if l.Backlog > 0 {
+		return r.fill(ctx, l, system)
+	}
+	return r.loadKeyspace(ctx, l, system)
 }
 
 func (r *runner) round(ctx context.Context, l line, order []contender) round {
@@ -321,13 +330,11 @@ func (r *runner) guarded(ctx context.Context, system string, w bench.Workload, f
 	return err
 }
 
-// measure runs one turn of a workload. It uses new topics and deletes them afterwards, unless the workload drains a backlog.
+// measure runs one turn of a workload. It uses new topics and deletes them afterwards, unless it has a backlog or a keyspace.
 func (r *runner) measure(ctx context.Context, l line, who contender) (m measurement, err error) {
 	w := l.W
-	if l.Backlog > 0 {
-		if err := r.fill(ctx, l, who.System); err != nil {
-			return m, err
-		}
+	if err := r.preload(ctx, l, who.System); err != nil {
+		return m, err
 	}
 	w.Topic = r.newName()
 	err = r.guarded(ctx, who.System, w, func(ctx context.Context, c cluster) (err error) {
@@ -343,7 +350,10 @@ func (r *runner) measure(ctx context.Context, l line, who contender) (m measurem
 				return runDrain(ctx, c, w, r.backlogs[who.System].Messages, who.Way, hooks)
 			}
 		case l.List != "":
-			run = func(hooks bench.Hooks) (*bench.Result, error) { return runList(ctx, c, l.List, w, who.Way, hooks) }
+			run = func(hooks bench.Hooks) (*bench.Result, error) { return runList(ctx, c, l, w, who.Way, hooks) }
+		case l.Keys != "":
+			run = func(hooks bench.Hooks) (*bench.Result, error) { return runKeyspace(ctx, c, l, who.Way, hooks) }
+			defer func() { err = errors.Join(err, r.awaitIdle(ctx, c)) }()
 		case l.BullMQ:
 			pids = maps.Clone(pids)
 			run = func(hooks bench.Hooks) (*bench.Result, error) {
