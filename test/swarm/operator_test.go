@@ -21,10 +21,17 @@ func (w *world) moveClock(by int) error {
 		wait = 1 // for the pushes that fall due on the way
 	}
 	w.clock.begun.Add(int64(seconds(by)))
-	answer := w.call(w.reachable(0).client, "POST /v1/clock/advance", object{"seconds": by, "waitSeconds": wait})
-	if answer.Outcome != harness.OK { // even a refusal may come after some of the steps
-		w.disturbed.Store(true)
-		return fmt.Errorf("advance the clock: %v", answer)
+	// Time passes in both regions. A neighbour that stayed behind would relocate a message again after
+	// its idempotency key has expired at home.
+	for _, n := range []*node{w.neighbour(), w.reachable(0)} {
+		if n == nil {
+			continue
+		}
+		answer := w.call(n.client, "POST /v1/clock/advance", object{"seconds": by, "waitSeconds": wait})
+		if answer.Outcome != harness.OK { // even a refusal may come after some of the steps
+			w.disturbed.Store(true)
+			return fmt.Errorf("advance the clock: %v", answer)
+		}
 	}
 	w.clock.done.Add(int64(seconds(by)))
 	w.clock.ended.Add(int64(seconds(by)))
