@@ -278,6 +278,7 @@ func TestFormerCellStopsForGood(t *testing.T) {
 				equal(t, "ready", old.Ready() == nil, false)
 				in.until("the record", func() error { return differs(old.logged("retirement recorded"), true) })
 				contains(t, old.do("GET /v1/topics/t/messages", "").body, "removed or replaced")
+				contains(t, old.do("POST /v1/cells/2/drain", "").body, "removed or replaced")
 				in.Kill(old.Node)
 			}
 		})

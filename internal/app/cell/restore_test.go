@@ -1,6 +1,7 @@
 package cell_test
 
 import (
+	"fmt"
 	"net/http"
 	"net/http/httptest"
 	"os"
@@ -73,6 +74,68 @@ func TestStandaloneCellServesItsMessages(t *testing.T) {
 		got = append(got, consume(t, c, "t", group)...)
 	}
 	sameItems(t, "messages", got, sent)
+}
+
+func TestRemovedCellsMessagesCanBeRescued(t *testing.T) {
+	t.Parallel()
+	ctx, cells := t.Context(), celltest.Start(t, 2)
+	create(t, cells[0], "t", nil)
+	move(t, cells[0], "t", 1)
+	cells[1].Stop()
+	check(t, cells[0].ForceRemoveCell(ctx, 1))
+	cells[0].Stop()
+	cells[1].Start()
+	send(t, cells[1], "t", "stranded")
+	cells[0].Start()
+	celltest.Await(t, func() error {
+		if list, err := cells[1].Cells(ctx); !list.Retired {
+			return fmt.Errorf("the cell is not retired: %w", err)
+		}
+		return nil
+	})
+	cells[1].Stop()
+	get(raft.RecoverStandalone(cells[1].Config.Data, true)).must(t)
+	cells[1].Start()
+	sameItems(t, "messages", consume(t, cells[1], "t", group), []string{"stranded"})
+}
+
+func TestRestoredRootRemovesNoCellThatItCannotJudge(t *testing.T) {
+	t.Parallel()
+	ctx, cells := t.Context(), celltest.Start(t, 2)
+	create(t, cells[0], "t", nil)
+	restore := save(t, cells, cells[0])
+	move(t, cells[0], "t", 1)
+	send(t, cells[0], "t", "moved")
+
+	cells[1].Stop()
+	restore()
+	get(cells[0].AddCell(ctx, cells[0].Client)).must(t)
+	wantCode(t, cells[0].RemoveCell(ctx, 1), "precondition")
+}
+
+func TestRestoredRootKeepsNewerSettingsWhenItRemovesALostCell(t *testing.T) {
+	t.Parallel()
+	ctx, cells := t.Context(), celltest.Start(t, 3)
+	create(t, cells[0], "t", nil)
+	spread(t, cells[0], "t")
+	restore := save(t, cells, cells[0])
+	create(t, cells[0], "t", client.Settings{"paused": true})
+
+	cells[1].Stop()
+	cells[2].Stop()
+	restore()
+	get(cells[0].AddCell(ctx, cells[0].Client)).must(t)
+	check(t, cells[0].ForceRemoveCell(ctx, 2))
+	cells[1].Start()
+	awaitReady(t, cells[:2])
+	celltest.Await(t, func() error {
+		if r, err := cells[0].Route(ctx, "t"); len(r.Open) != 2 {
+			return fmt.Errorf("the open cells are %v: %w", r.Open, err)
+		}
+		return nil
+	})
+	send(t, cells[0], "t", "x")
+	equal(t, "messages of a group that was paused after the copy", len(leaseAll(t, cells[0], "t", group)), 0)
 }
 
 func TestRestoredRootTakesNewerRoutes(t *testing.T) {

@@ -59,6 +59,9 @@ func (r *Router) atRoot(handle handler, table string) handler {
 		if err != nil {
 			return 0, nil, err
 		}
+		if v.Retired {
+			return 0, nil, r.net.Refusal()
+		}
 		if v.Self != route.Root {
 			return r.passToRoot(c)
 		}

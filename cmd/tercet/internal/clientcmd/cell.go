@@ -296,7 +296,12 @@ nodes out of the load balancer before, and stop them afterwards. Its number is n
 			if err := remove(ctx, id); err != nil {
 				return err
 			}
-			a.Note("removed cell %d; stop its nodes and delete their data", id)
+			if force {
+				a.Note("removed cell %d; keep its nodes stopped. If one still has its data, "+
+					"tercet cluster recover --standalone gives access to its messages", id)
+			} else {
+				a.Note("removed cell %d; stop its nodes and delete their data", id)
+			}
 			return nil
 		}))
 }

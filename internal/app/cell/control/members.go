@@ -91,21 +91,13 @@ func (c *Control) Remove(ctx context.Context, cell route.Cell, lost bool) error 
 		return refuse("if it is lost, restore it: tercet backup restore DEST --cell 0", "the first cell cannot be removed")
 	}
 	if m := c.net.View().Member(cell); lost && m != nil && c.net.Runs(ctx, m) {
-		return refuse("drain it instead, or stop all its nodes", "a node of cell %d is still running", cell)
+		return refuse(c.drainHint(cell)+"; to give up its messages, stop all its nodes", "a node of cell %d is still running", cell)
 	}
 	unused := func() error {
 		if err := c.net.Load(ctx); err != nil || lost {
 			return err
 		}
-		for topic, r := range c.net.View().Routes {
-			switch {
-			case slices.Contains(r.Open, cell) || r.Change != nil && slices.Contains(r.Change.To.Open, cell):
-				return refuse("drain it first: tercet cell drain", "cell %d takes the messages of topic %s", cell, topic)
-			case r.Holds(cell):
-				return refuse(fmt.Sprintf("wait until they have expired: tercet cell drain %d --wait", cell), "cell %d still holds messages or idempotency keys of topic %s", cell, topic)
-			}
-		}
-		return nil
+		return c.checkUnused(cell)
 	}
 	// No change of route chooses a draining cell, so the second check is final.
 	_, err := c.editMember(ctx, cell, func(m *network.Member) error {
@@ -125,9 +117,43 @@ func (c *Control) Remove(ctx context.Context, cell route.Cell, lost bool) error 
 	}
 	c.Distribute(ctx, network.CellsTable, "")
 	c.log.Info("cell removed", "cell", cell, "forced", lost)
-	using := routesWhere(c.net.View(), func(r *route.Route) bool { return r.Uses([]route.Cell{cell}) })
-	_ = c.editAll(ctx, using, (*edit).finish) // the root's leader does what is left
+	// A restored root must first adopt the other cells' routes, which a new version of its own would hide.
+	if v := c.net.View(); v.Refusal == nil {
+		using := routesWhere(v, func(r *route.Route) bool { return r.Uses([]route.Cell{cell}) })
+		_ = c.editAll(ctx, using, (*edit).finish) // the root's leader does what is left
+	}
 	return nil
+}
+
+// checkUnused returns an error unless a cell is known to hold no topic.
+func (c *Control) checkUnused(cell route.Cell) error {
+	v := c.net.View()
+	if m := v.Member(cell); m != nil && (v.Refusal != nil || m.Returned) {
+		return refuse("start or add every cell first; tercet doctor says what to do about one that is lost",
+			"the first cell has been restored, and does not know yet which topics cell %d holds", cell)
+	}
+	for topic, r := range v.Routes {
+		if !r.Uses([]route.Cell{cell}) {
+			continue
+		}
+		hint := c.drainHint(cell)
+		if slices.Contains(r.Draining, cell) && r.Change == nil {
+			return refuse(hint, "cell %d still holds messages or idempotency keys of topic %s", cell, topic)
+		}
+		if r.Pinned {
+			hint = "a drain leaves pinned topics, so run tercet topic unpin " + topic + "; " + hint
+		}
+		return refuse(hint, "cell %d takes the messages of topic %s", cell, topic)
+	}
+	return nil
+}
+
+// drainHint says how to empty a cell without losing a message.
+func (c *Control) drainHint(cell route.Cell) string {
+	if !c.net.Up(cell) {
+		return "the cell must be up to be drained, and tercet doctor says how to bring it back"
+	}
+	return fmt.Sprintf("drain the cell: tercet cell drain %d --wait", cell)
 }
 
 // SetBalancer changes the balancer's settings. It runs on a node of the root.

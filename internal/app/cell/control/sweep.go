@@ -19,7 +19,8 @@ import (
 func (c *Control) sweep(ctx context.Context, v *network.View) {
 	for topic, r := range v.Routes {
 		if r.SettingsLost {
-			c.note(r.Home, topic, "it has lost its settings and groups, and takes no messages until tercet topic create", evacuateRetry)
+			c.note(r.Home, topic, "it has lost its settings and groups, and takes no messages; "+
+				"create its groups again, then run tercet topic create with its settings", evacuateRetry)
 		}
 		if len(r.Draining)+len(r.Past) > 0 && !r.Unfinished() && ctx.Err() == nil {
 			if _, err := c.edit(ctx, topic, (*edit).sweep); err != nil {
