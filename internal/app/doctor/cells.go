@@ -18,6 +18,10 @@ import (
 // routeChangeMax is how long a route change may take before it is reported.
 const routeChangeMax = 5 * time.Second
 
+// recoverCell is the remedy for a cell that has lost most of its nodes.
+const recoverCell = "if only one still has its data, stop it, run `tercet cluster recover` there, " +
+	"and start and add the cell again"
+
 // Installation has the facts that exist only with cells.
 type Installation struct {
 	wire.Cells
@@ -172,8 +176,10 @@ func checkCells(f *Facts, report report) string {
 			if !in.Detached { // a detached cell reaches none
 				report(Failure, fmt.Sprintf("cell %d runs, but cell %d cannot reach it", c.ID, in.Self), "allow connections between the peer ports of all cells")
 			}
+		case !c.Up && own.Facts != nil: // a restore would lose what this node has, and a forced removal is refused
+			report(Failure, fmt.Sprintf("cell %d has no leader, and its messages wait", c.ID), "start its other nodes; "+recoverCell)
 		case !c.Up:
-			fix := fmt.Sprintf("start its nodes; if their data is lost, restore it with `tercet backup restore DEST --cell %d`", c.ID)
+			fix := fmt.Sprintf("start its nodes; %s; if none has, restore it with `tercet backup restore DEST --cell %d`", recoverCell, c.ID)
 			if c.ID != 0 {
 				fix += fmt.Sprintf(", or give up its messages with `tercet cell remove %d --force`", c.ID)
 			}

@@ -19,6 +19,7 @@ func TestDiagnoseCells(t *testing.T) {
 	}{
 		{change: func(*Installation) {}},
 		{down, "fail cells", "--cell 4"},
+		{down, "fail cells", "tercet cluster recover"},
 		{func(in *Installation) { down(in); in.PerCell[1].Detached = true }, "fail cells", "tercet cell add"},
 		{func(in *Installation) { down(in); in.Cells.Cells[1].State = wire.CellJoining }, "warn cells", "being added"},
 		{func(in *Installation) { in.Cells.Cells[1].Up = false }, "fail cells", "peer ports"},
@@ -46,6 +47,17 @@ func TestDiagnoseCells(t *testing.T) {
 		if got := strings.Join(problems, "\n"); len(problems) != min(len(c.want), 1) || !strings.HasPrefix(got, c.want) || !strings.Contains(got, c.says) {
 			t.Errorf("want %q with %q, got %q", c.want, c.says, got)
 		}
+	}
+}
+
+func TestCellWithASurvivorIsNotGivenUp(t *testing.T) {
+	f, survivor := facts(t, "", ""), facts(t, "", "")
+	survivor.Cluster.Leader = ""
+	f.Installation = &Installation{PerCell: []CellFacts{{Facts: survivor}}}
+	f.Installation.Cells.Cells = []wire.Cell{{ID: 4, State: wire.CellActive}}
+	fix := Diagnose(f)[0].Fix
+	if !strings.Contains(fix, "cluster recover") || strings.Contains(fix, "restore") || strings.Contains(fix, "remove") {
+		t.Error(fix)
 	}
 }
 
