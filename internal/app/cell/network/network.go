@@ -56,6 +56,8 @@ type Network struct {
 	started   time.Time
 	// informedUntil is the uptime until which requests need not wait for contact with the other cells.
 	informedUntil atomic.Int64
+	// readyUntil is the uptime until which the node counts as ready.
+	readyUntil atomic.Int64
 
 	handlers  map[string]handler
 	strangers chan struct{}

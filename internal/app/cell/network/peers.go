@@ -96,7 +96,7 @@ func nodesOf(s *raft.Status) (nodes []wire.CellNode) {
 func (n *Network) Status() *Status {
 	s, v := n.node.Status(), n.View()
 	own := &Status{Node: s.ID, Version: s.Version, ClusterID: s.ClusterID, Level: s.Level, Serving: v.Refusal == nil, Detached: v.Isolated(),
-		Ready: n.node.Ready() == nil, Leader: s.Role == raft.Leader, Load: n.own.Load().Load, at: time.Now(),
+		Ready: n.ready() == nil, Leader: s.Role == raft.Leader, Load: n.own.Load().Load, at: time.Now(),
 		FormerRoots: v.formerRoots(), RoutesIndex: v.routesIndex, Versioned: v.Versioned}
 	own.Stamps, own.Digests = n.copies.summary()
 	own.Digests[RoutesTable] = v.routesDigest
@@ -352,7 +352,7 @@ func (n *Network) pick(cell route.Cell) (best *livePeer) {
 func (n *Network) Up(cell route.Cell) bool {
 	v := n.View()
 	if cell == v.Self {
-		return v.Refusal == nil && n.node.Ready() == nil
+		return v.Refusal == nil && n.ready() == nil
 	}
 	l := n.pick(cell)
 	return l != nil && l.status.Ready && v.Member(cell).State != wire.CellJoining

@@ -26,6 +26,8 @@ const (
 	catchUpMax = 3 * time.Second
 	// standingPoll is the interval at which such a request looks again.
 	standingPoll = 5 * time.Millisecond
+	// readyFor is how long a node's readiness is cached. Noticing the loss of a leader takes far longer.
+	readyFor = 20 * time.Millisecond
 )
 
 // uptime is a monotonic clock whose readings fit an atomic integer.
@@ -102,10 +104,23 @@ func (n *Network) AwaitReload(ctx context.Context) error {
 // Quorum returns an error unless this node follows its cell's log. Otherwise its tokens and routes may
 // be of any age.
 func (n *Network) Quorum() error {
-	if err := n.node.Ready(); err != nil && errs.CodeOf(err) != errs.Draining {
+	if err := n.ready(); err != nil && errs.CodeOf(err) != errs.Draining {
 		return err
 	}
 	return nil
+}
+
+// ready is raft.Node.Ready, whose success is cached because it waits for the entry that is being applied.
+func (n *Network) ready() error {
+	now := n.uptime()
+	if int64(now) < n.readyUntil.Load() {
+		return nil
+	}
+	err := n.node.Ready()
+	if err == nil {
+		n.readyUntil.Store(int64(now + readyFor))
+	}
+	return err
 }
 
 // awaitQuorum is Quorum, after the time that an election takes.
