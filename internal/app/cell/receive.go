@@ -18,7 +18,7 @@ import (
 )
 
 const (
-	// scoutAfter is how long a long poll waits in one cell before it also waits in the others.
+	// scoutAfter is how long a long poll waits in one idle cell before it also waits in the others.
 	scoutAfter = 20 * time.Millisecond
 	// downPause is the pause before a long poll tries a cell again that has failed.
 	downPause = 200 * time.Millisecond
@@ -280,7 +280,8 @@ func (x *receive) wait(primary route.Cell, p raft.Proposal, most int) (raft.Repl
 	}()
 	var scouts <-chan time.Time
 	if !x.own && len(x.route.Holders()) > 1 {
-		scouts = time.After(scoutAfter)
+		// A busy cell is slow to answer even if it has messages, and what scouts lease meanwhile is taken back.
+		scouts = time.After(min(scoutAfter+2*time.Duration(r.settleTime.Load()), ownLead))
 	}
 	for callerStop, stale := x.p.Stop, false; ; {
 		v := r.net.View()

@@ -53,6 +53,8 @@ type Router struct {
 	// handler is the node's HTTP server, for the requests that other cells pass to the root.
 	handler   atomic.Pointer[http.Handler]
 	consumers consumers
+	// settleTime is how long the last change of leases took. Unlike a receive, it never waits for messages.
+	settleTime atomic.Int64
 }
 
 // New returns a Router. Call Run.

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"slices"
+	"time"
 
 	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/internal/app/cell/control"
@@ -30,8 +31,9 @@ func (r *Router) settle(ctx context.Context, p raft.Proposal) (raft.Reply, error
 		for n, i := range part.indexes {
 			local.Receipts[n] = network.LocalReceipt(command.Receipts[i])
 		}
+		began := time.Now()
 		reply, err := r.net.Propose(ctx, part.cell, with(p, &local))
-		if err == nil && command.Op == engine.Acknowledge {
+		if r.settleTime.Store(int64(time.Since(began))); err == nil && command.Op == engine.Acknowledge {
 			r.markIdle(ctx, command.Topic, command.Group, part.cell)
 		}
 		return reply, err
