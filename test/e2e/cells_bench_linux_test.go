@@ -3,10 +3,12 @@ package e2e
 import (
 	"cmp"
 	"errors"
+	"flag"
 	"fmt"
 	"net/http"
 	"os"
 	"path/filepath"
+	"runtime"
 	"slices"
 	"strings"
 	"sync"
@@ -20,15 +22,15 @@ import (
 	"tercet.dev/tercet/test/harness"
 )
 
-// Each node may use cpuQuota of every cpuPeriod, so that nine nodes leave a third of two cores to the clients and the kernel.
-const (
-	cpuPeriod = 10 * time.Millisecond
-	cpuQuota  = 1500 * time.Microsecond
-)
+// cellCPU must leave the clients and the kernel enough of the machine, or three cells cannot use their quotas.
+var cellCPU = flag.Float64("cell-cpu", 0.15, "CPUs that each capped node of the cell benchmarks may use; at least 0.1")
+
+// cpuPeriod is the period of that quota. The kernel accepts no quota below 1 ms.
+const cpuPeriod = 10 * time.Millisecond
 
 // cappedClusters makes clusters whose nodes each start in a cgroup with a CPU quota. It skips the benchmark if it cannot create one.
 func cappedClusters(b *testing.B, count int) []*harness.Cluster {
-	parent := "/sys/fs/cgroup/cpu"
+	parent, cpuQuota := "/sys/fs/cgroup/cpu", time.Duration(*cellCPU*float64(cpuPeriod)).Round(time.Microsecond)
 	limits := [][2]string{{"cpu.cfs_period_us", fmt.Sprint(cpuPeriod.Microseconds())}, {"cpu.cfs_quota_us", fmt.Sprint(cpuQuota.Microseconds())}}
 	if _, err := os.Stat("/sys/fs/cgroup/cgroup.controllers"); err == nil {
 		parent = "/sys/fs/cgroup"
@@ -67,6 +69,40 @@ func cpuTime(b *testing.B, nodes []*harness.Node) (total time.Duration) {
 	return total
 }
 
+// cpuMeter measures whether the quotas limit a run, or the machine does.
+type cpuMeter struct {
+	b     *testing.B
+	cells []*harness.Cluster
+	// used has the CPU time of each node, and under nil that of the clients.
+	used map[*harness.Node]time.Duration
+}
+
+// toggle starts the measurement, and then ends it.
+func (m *cpuMeter) toggle() {
+	for _, n := range nodesOf(m.cells...) {
+		m.used[n] = cpuTime(m.b, []*harness.Node{n}) - m.used[n]
+	}
+	var own unix.Rusage
+	if err := unix.Getrusage(unix.RUSAGE_SELF, &own); err != nil {
+		m.b.Fatal(err)
+	}
+	m.used[nil] = time.Duration(own.Utime.Nano()+own.Stime.Nano()) - m.used[nil]
+}
+
+// percentages returns how much of its quota the busiest node of a cell used on average, and how much of the
+// machine all nodes and the clients used.
+func (m *cpuMeter) percentages(elapsed time.Duration) (quota, machine float64) {
+	total := m.used[nil]
+	for _, c := range m.cells {
+		var busiest time.Duration
+		for _, n := range c.Nodes {
+			busiest, total = max(busiest, m.used[n]), total+m.used[n]
+		}
+		quota += 100 * busiest.Seconds() / elapsed.Seconds() / *cellCPU / float64(len(m.cells))
+	}
+	return quota, 100 * total.Seconds() / elapsed.Seconds() / float64(runtime.NumCPU())
+}
+
 // samples holds each figure of each round, by unit.
 type samples map[string][]float64
 
@@ -91,13 +127,17 @@ func runLoad(b *testing.B, in *installation, via []*harness.Node, w bench.Worklo
 	for _, n := range via {
 		driver.Addrs = append(driver.Addrs, n.HTTP)
 	}
-	begin := hooks.Begin
+	begin, end := hooks.Begin, hooks.End
 	hooks.Begin = func() {
 		if cpu = cpuTime(b, nodesOf(in.cells...)); begin != nil {
 			begin()
 		}
 	}
-	hooks.End = func() { cpu = cpuTime(b, nodesOf(in.cells...)) - cpu }
+	hooks.End = func() {
+		if cpu = cpuTime(b, nodesOf(in.cells...)) - cpu; end != nil {
+			end()
+		}
+	}
 	if err := driver.Prepare(); err != nil {
 		b.Fatal(err)
 	}
@@ -112,17 +152,24 @@ func runLoad(b *testing.B, in *installation, via []*harness.Node, w bench.Worklo
 }
 
 // BenchmarkCellThroughput publishes, receives and acknowledges on one topic, in one cell and in three by turns. Only the balancer
-// spreads the topic.
+// spreads the topic. The ratio measures scaling only if three-quota-% is about as high as one-quota-%;
+// otherwise lower -cell-cpu.
 func BenchmarkCellThroughput(b *testing.B) {
 	one, three := startCells(b, cappedClusters(b, 1)...), startCells(b, cappedClusters(b, 3)...)
 	three.call(http.MethodPatch, "/v1/cells", map[string]int{"windowSeconds": 3, "disk": 1}, nil) // a full disk would leave no cell with room
-	run := func(in *installation, d time.Duration) (rate, cpuPerMessage float64) {
-		nodes := nodesOf(in.cells...)
+	s := samples{}
+	run := func(in *installation, d time.Duration) (rate float64) {
+		nodes, meter := nodesOf(in.cells...), cpuMeter{b, in.cells, map[*harness.Node]time.Duration{}}
 		w := cellLoad("hot", nodes, d)
 		w.Consumers, w.Group, w.ReceiveMax = 4*len(nodes), "g", 100
-		r, cpu := runLoad(b, in, nodes, w, bench.Hooks{})
-		messages := float64(min(r.Messages, r.Acknowledged))
-		return messages / r.Elapsed.Seconds(), float64(cpu.Microseconds()) / messages
+		r, cpu := runLoad(b, in, nodes, w, bench.Hooks{Begin: meter.toggle, End: meter.toggle})
+		name, messages := map[*installation]string{one: "one", three: "three"}[in], float64(min(r.Messages, r.Acknowledged))
+		quota, machine := meter.percentages(r.Elapsed)
+		s.add(name+"-msg/s", messages/r.Elapsed.Seconds())
+		s.add(name+"-cpu-µs/msg", float64(cpu.Microseconds())/messages)
+		s.add(name+"-quota-%", quota)
+		s.add(name+"-machine-%", machine)
+		return messages / r.Elapsed.Seconds()
 	}
 	began := time.Now()
 	for run(three, 9*time.Second); len(three.route("hot").Open) < 3; run(three, 4*time.Second) {
@@ -134,15 +181,10 @@ func BenchmarkCellThroughput(b *testing.B) {
 	}
 	b.Logf("within %v: %s", time.Since(began).Round(time.Second), three.route("hot").Reason)
 	run(one, 3*time.Second)
-	s := samples{}
+	clear(s)
 	for b.Loop() {
-		rate1, cpu1 := run(one, 4*time.Second)
-		rate3, cpu3 := run(three, 4*time.Second)
-		s.add("one-msg/s", rate1)
-		s.add("three-msg/s", rate3)
-		s.add("one-cpu-µs/msg", cpu1)
-		s.add("three-cpu-µs/msg", cpu3)
-		s.add("ratio", rate3/rate1)
+		rate := run(one, 4*time.Second)
+		s.add("ratio", run(three, 4*time.Second)/rate)
 	}
 	s.report(b)
 }
