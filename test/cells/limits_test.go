@@ -71,6 +71,36 @@ func TestSettingThatOneCellRefusesIsUndone(t *testing.T) {
 	equal(t, "messages", root.consume("t", "g"), "included skipped")
 }
 
+func TestConcurrentFirstReceivesShareTheWritesOfARoute(t *testing.T) {
+	const groups, routeBytes = 32, 4 * 200 * 250 * 4 / 3
+	in := start(t, 1, 1)
+	root := in.at(0)
+	for i := range 4 {
+		root.ok(fmt.Sprint("PUT /v1/topics/t/groups/large", i), excluding(200, 250))
+	}
+	root.move("t", 1)
+	root.awaitDrained("t")
+	root.publish("t", "x")
+	logBytes := func() (n float64) {
+		_, line, _ := strings.Cut(root.ok("GET /metrics", "").body, "\ntercet_wal_synced_bytes_total ")
+		_, err := fmt.Sscan(line, &n)
+		equal(t, "error", err, nil)
+		return n
+	}
+	before, statuses := logBytes(), make([]int, groups)
+	var receives sync.WaitGroup
+	for i := range groups {
+		receives.Go(func() { statuses[i] = root.receive("t", fmt.Sprint("g", i)).status })
+	}
+	receives.Wait()
+	for _, status := range statuses {
+		equal(t, "status", status, http.StatusOK)
+	}
+	if writes := (logBytes() - before) / routeBytes; writes > groups/2 {
+		t.Fatalf("%d new groups wrote the route %.0f times", groups, writes)
+	}
+}
+
 // BenchmarkGroups measures first receives in a moved topic, until it has as many groups as it can:
 // from 64 clients at once, and the last 32 one by one.
 func BenchmarkGroups(b *testing.B) {

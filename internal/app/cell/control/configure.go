@@ -110,6 +110,10 @@ func (e *edit) configure(request context.Context, command engine.Command, implic
 			return out, err
 		}
 	}
+	var created []*engine.GroupSet
+	if implicit { // before the ends are read, which must be after their requests began
+		created = e.waitingGroups(set)
+	}
 	var ends desired.Positions
 	if isGroup && set.Start.Kind == engine.StartEnd {
 		ends, err = e.c.ends.read(e.ctx, e.c.net, e.Topic, holders)
@@ -121,17 +125,22 @@ func (e *edit) configure(request context.Context, command engine.Command, implic
 	if e.Desired.Apply(e.Version+1, command, ends); !e.Desired.Exists() && !e.Pinned {
 		e.Release()
 	}
+	if created = e.addGroups(created, ends); isGroup && before.Group(set.Group) == nil {
+		created = append(created, set)
+	}
 	if err := e.publish(); destructive && errors.Is(err, errOvertaken) {
 		return out, notDone(err)
 	} else if err != nil {
 		return out, err
 	}
-	if created := isGroup && before.Group(set.Group) == nil; e.refused != errs.OK && (created || !destructive) {
+	if e.refused != errs.OK && (len(created) > 0 || !destructive) {
 		out.Code, before.Joined = e.refused, nil // every holder then takes the earlier settings again
 		e.Desired = before
-		if err = e.publish(); err == nil && created {
+		if err = e.publish(); err == nil {
 			network.Each(route.Without(holders, e.pending...), func(cell route.Cell) (any, error) {
-				return nil, e.manage(cell, &engine.GroupDelete{Topic: e.Topic, Group: set.Group})
+				return nil, network.Concurrently(slices.Values(created), copyConcurrency, func(set *engine.GroupSet) error {
+					return e.manage(cell, &engine.GroupDelete{Topic: e.Topic, Group: set.Group})
+				})
 			})
 		}
 		return out, err
@@ -139,6 +148,54 @@ func (e *edit) configure(request context.Context, command engine.Command, implic
 	out.Pending = e.pendingOf(holders)
 	out.mayDrop = len(out.Pending) > 0 && before.TopicSettings().DropAcknowledged
 	return out, nil
+}
+
+// waitingGroups returns the other new groups of the topic whose first receives wait at this node, and that
+// start where first does. Each version rewrites the whole route, so they share one.
+func (e *edit) waitingGroups(first *engine.GroupSet) (sets []*engine.GroupSet) {
+	for request := range e.c.creating.Range {
+		command, _ := engine.DecodeCommand(request.(*manageRequest).Command) // its own request reports an error
+		set, ok := command.(*engine.GroupSet)
+		if !ok || set.Topic != e.Topic || set.Group == first.Group {
+			continue
+		}
+		if set.Start == first.Start && e.Desired.Group(set.Group) == nil {
+			sets = append(sets, set)
+		}
+	}
+	// One that a subscription has created in some holder must be imported instead.
+	missing, _ := network.Each(sets, func(set *engine.GroupSet) (*engine.GroupSet, error) {
+		_, failures := e.askHolders(engine.Query{Kind: engine.QueryGroup, Topic: e.Topic, Group: set.Group})
+		if slices.ContainsFunc(failures, func(err error) bool { return !Missing(err) }) {
+			return nil, nil
+		}
+		return set, nil
+	})
+	return slices.DeleteFunc(missing, func(set *engine.GroupSet) bool { return set == nil })
+}
+
+// addGroups adds new groups to the next version if they fit, and returns those that it has added.
+func (e *edit) addGroups(sets []*engine.GroupSet, ends desired.Positions) (added []*engine.GroupSet) {
+	state := e.Desired.Clone()
+	for _, set := range sets {
+		if state.Group(set.Group) == nil && state.Apply(e.Version+1, set, ends) == errs.OK {
+			added = append(added, set)
+		}
+	}
+	if added == nil || checkSize(state, routeReserve) != nil {
+		return nil
+	}
+	e.Desired = state
+	return added
+}
+
+// askHolders runs a query in the holders that are up.
+func (e *edit) askHolders(q engine.Query) ([]engine.Answer, []error) {
+	ctx, cancel := context.WithTimeout(e.ctx, copyTimeout)
+	defer cancel()
+	return network.Each(e.c.up(e.Holders()), func(cell route.Cell) (engine.Answer, error) {
+		return e.c.net.Query(ctx, cell, q)
+	})
 }
 
 // discover imports the topic or group of a command from the holders that are up, since a publish or a
@@ -156,12 +213,8 @@ func (e *edit) discover(command engine.Command) (exists, confirmed bool) {
 			return false, false
 		}
 	}
-	ctx, cancel := context.WithTimeout(e.ctx, copyTimeout)
-	defer cancel()
 	exists = e.Desired.Group(q.Group) != nil
-	answers, failures := network.Each(e.c.up(e.Holders()), func(cell route.Cell) (engine.Answer, error) {
-		return e.c.net.Query(ctx, cell, q)
-	})
+	answers, failures := e.askHolders(q)
 	for i, err := range failures {
 		if err == nil || errs.CodeOf(err) == errs.GroupNotFound {
 			e.Desired.Import(e.Version+1, engine.TopicSettings{}, answers[i].Groups)

@@ -59,6 +59,8 @@ type Control struct {
 	notes     notes
 	ends      ends
 	readers   readers
+	// creating has a *manageRequest for each creation of a group by a first receive that this node is serving.
+	creating sync.Map
 	// undiverted has the topics that Divert has just failed to move.
 	undiverted sync.Map
 	// Changed and Refused count the changes of route that this node has completed and given up.

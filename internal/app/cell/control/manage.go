@@ -83,6 +83,10 @@ func (c *Control) serveManage(ctx context.Context, request manageRequest) (out m
 	if err := c.net.Refusal(); err != nil {
 		return out, err
 	}
+	if request.Implicit {
+		c.creating.Store(&request, nil)
+		defer c.creating.Delete(&request)
+	}
 	_ = c.enableVersions(ctx) // the route is managed without a desired state meanwhile
 	_, err = c.edit(context.WithoutCancel(ctx), request.Topic, func(e *edit) (err error) {
 		if out, err = e.manageTopic(ctx, request); err == nil {
