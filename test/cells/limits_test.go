@@ -66,6 +66,13 @@ func TestSettingThatOneCellRefusesIsUndone(t *testing.T) {
 	equal(t, "messages", root.consume("t", "g"), "read")
 	root.ok("PUT /v1/topics/t/groups/g", `{"settings":{"excludeDeployments":[]}}`)
 	root.refuses("too_many_groups", "PUT /v1/topics/t/groups/g", excluding(limits.DeploymentsPerGroupMax, 4))
+	in.cut(0, 1)
+	for range 2 { // before and after the cell counts as down
+		root.refuses("cell_unavailable", "PUT /v1/topics/t/groups/g", excluding(limits.DeploymentsPerGroupMax, 4))
+		root.awaitUp(1)
+	}
+	in.Partition(nil)
+	in.awaitAll()
 	equal(t, "setting", root.group("t", "g").Settings.MaxDeliveries, 7)
 	root.publish("t", "included", "Vqs-Deployment-Id", "0000")
 	equal(t, "messages", root.consume("t", "g"), "included skipped")

@@ -104,6 +104,11 @@ func (e *edit) configure(request context.Context, command engine.Command, implic
 			return out, err
 		}
 	}
+	// Only its own engine knows whether a cell has room for an exclusion, and a late refusal would be silent.
+	needsAll := isGroup && addsExclusion(before.Group(set.Group), trial.Group(set.Group))
+	if down := route.Without(holders, e.c.up(holders)...); needsAll && len(down) > 0 {
+		return out, notDone(network.Unavailable(down[0]))
+	}
 	destructive := e.Desired.Destructive(command)
 	if destructive {
 		if err := e.fencePublishes(); err != nil {
@@ -133,6 +138,9 @@ func (e *edit) configure(request context.Context, command engine.Command, implic
 	} else if err != nil {
 		return out, err
 	}
+	if needsAll && e.confirmed() != nil {
+		e.refused = errs.CellUnavailable
+	}
 	if e.refused != errs.OK && (len(created) > 0 || !destructive) {
 		out.Code, before.Joined = e.refused, nil // every holder then takes the earlier settings again
 		e.Desired = before
@@ -148,6 +156,17 @@ func (e *edit) configure(request context.Context, command engine.Command, implic
 	out.Pending = e.pendingOf(holders)
 	out.mayDrop = len(out.Pending) > 0 && before.TopicSettings().DropAcknowledged
 	return out, nil
+}
+
+// addsExclusion reports whether a change excludes a further deployment from a group. old is nil for a new one.
+func addsExclusion(old, changed *desired.Group) bool {
+	if old == nil {
+		return false
+	}
+	excluded := old.GroupSettings().ExcludeDeployments
+	return slices.ContainsFunc(changed.GroupSettings().ExcludeDeployments, func(name string) bool {
+		return !slices.Contains(excluded, name)
+	})
 }
 
 // waitingGroups returns the other new groups of the topic whose first receives wait at this node, and that
