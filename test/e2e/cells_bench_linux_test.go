@@ -22,7 +22,7 @@ import (
 	"tercet.dev/tercet/test/harness"
 )
 
-// cellCPU must leave the clients and the kernel enough of the machine, or three cells cannot use their quotas.
+// cellCPU must leave enough of the machine to the clients, or three cells cannot use their quotas.
 var cellCPU = flag.Float64("cell-cpu", 0.15, "CPUs that each capped node of the cell benchmarks may use; at least 0.1")
 
 // cpuPeriod is the period of that quota. The kernel accepts no quota below 1 ms.
@@ -89,8 +89,8 @@ func (m *cpuMeter) toggle() {
 	m.used[nil] = time.Duration(own.Utime.Nano()+own.Stime.Nano()) - m.used[nil]
 }
 
-// percentages returns how much of its quota the busiest node of a cell used on average, and how much of the
-// machine all nodes and the clients used.
+// percentages returns how much of its quota the busiest node of a cell used on average, and how much
+// of the machine all nodes and the clients used.
 func (m *cpuMeter) percentages(elapsed time.Duration) (quota, machine float64) {
 	total := m.used[nil]
 	for _, c := range m.cells {

@@ -280,7 +280,7 @@ func (x *receive) wait(primary route.Cell, p raft.Proposal, most int) (raft.Repl
 	}()
 	var scouts <-chan time.Time
 	if !x.own && len(x.route.Holders()) > 1 {
-		// A busy cell is slow to answer even if it has messages, and what scouts lease meanwhile is taken back.
+		// A busy cell answers late even if it has messages, and the scouts would lease in vain.
 		scouts = time.After(min(scoutAfter+2*time.Duration(r.settleTime.Load()), ownLead))
 	}
 	for callerStop, stale := x.p.Stop, false; ; {

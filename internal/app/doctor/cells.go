@@ -19,7 +19,7 @@ import (
 const routeChangeMax = 5 * time.Second
 
 // recoverCell is the remedy for a cell that has lost most of its nodes.
-const recoverCell = "if only one still has its data, stop it, run `tercet cluster recover` there, " +
+const recoverCell = "if only one still has its data, stop it, run `tercet cluster recover --data DIR` there, " +
 	"and start and add the cell again"
 
 // Installation has the facts that exist only with cells.
@@ -177,9 +177,11 @@ func checkCells(f *Facts, report report) string {
 				report(Failure, fmt.Sprintf("cell %d runs, but cell %d cannot reach it", c.ID, in.Self), "allow connections between the peer ports of all cells")
 			}
 		case !c.Up && own.Facts != nil: // a restore would lose what this node has, and a forced removal is refused
-			report(Failure, fmt.Sprintf("cell %d has no leader, and its messages wait", c.ID), "start its other nodes; "+recoverCell)
+			report(Failure, fmt.Sprintf("cell %d has no leader, and its messages wait", c.ID),
+				"start its other nodes; "+recoverCell)
 		case !c.Up:
-			fix := fmt.Sprintf("start its nodes; %s; if none has, restore it with `tercet backup restore DEST --cell %d`", recoverCell, c.ID)
+			fix := fmt.Sprintf("start its nodes; %s; if none has, restore it with `tercet backup restore DEST --cell %d`",
+				recoverCell, c.ID)
 			if c.ID != 0 {
 				fix += fmt.Sprintf(", or give up its messages with `tercet cell remove %d --force`", c.ID)
 			}

@@ -104,7 +104,7 @@ func (e *edit) configure(request context.Context, command engine.Command, implic
 			return out, err
 		}
 	}
-	// Only its own engine knows whether a cell has room for an exclusion, and a late refusal would be silent.
+	// An engine may have no room for an exclusion, and a late refusal would be silent.
 	needsAll := isGroup && addsExclusion(before.Group(set.Group), trial.Group(set.Group))
 	if down := route.Without(holders, e.c.up(holders)...); needsAll && len(down) > 0 {
 		return out, notDone(network.Unavailable(down[0]))
@@ -158,7 +158,7 @@ func (e *edit) configure(request context.Context, command engine.Command, implic
 	return out, nil
 }
 
-// addsExclusion reports whether a change excludes a further deployment from a group. old is nil for a new one.
+// addsExclusion reports whether a change excludes a further deployment. old is nil for a new group.
 func addsExclusion(old, changed *desired.Group) bool {
 	if old == nil {
 		return false

@@ -59,7 +59,7 @@ type Control struct {
 	notes     notes
 	ends      ends
 	readers   readers
-	// creating has a *manageRequest for each creation of a group by a first receive that this node is serving.
+	// creating has a *manageRequest for each first receive that waits at this node for its group.
 	creating sync.Map
 	// undiverted has the topics that Divert has just failed to move.
 	undiverted sync.Map

@@ -91,7 +91,8 @@ func (c *Control) Remove(ctx context.Context, cell route.Cell, lost bool) error 
 		return refuse("if it is lost, restore it: tercet backup restore DEST --cell 0", "the first cell cannot be removed")
 	}
 	if m := c.net.View().Member(cell); lost && m != nil && c.net.Runs(ctx, m) {
-		return refuse(c.drainHint(cell)+"; to give up its messages, stop all its nodes", "a node of cell %d is still running", cell)
+		return refuse(c.drainHint(cell)+"; to give up its messages, stop all its nodes",
+			"a node of cell %d is still running", cell)
 	}
 	unused := func() error {
 		if err := c.net.Load(ctx); err != nil || lost {
