@@ -28,6 +28,11 @@ var scenarios = []scenario{
 	{name: "xadd-pipeline-100", prepare: xadd(batch, small)},
 	{name: "xreadgroup-100", prepare: xreadgroup},
 	{name: "xack-100", prepare: xack},
+	{name: "set", prepare: set(1)},
+	{name: "set-pipeline-100", prepare: set(batch)},
+	{name: "get-pipeline-100", prepare: get},
+	{name: "get-100-via-follower", prepare: get, viaFollower: true},
+	{name: "script-jobs-10", prepare: scriptJobs},
 	{name: "http-publish", prepare: httpPublish},
 	{name: "http-batch-100", prepare: httpBatch},
 	{name: "http-receive", prepare: httpReceive},
@@ -50,6 +55,25 @@ func xadd(pipeline int, payload string) func(*testing.T, *harness.Node, string, 
 			return err
 		}, nil
 	}
+}
+
+func set(pipeline int) func(*testing.T, *harness.Node, string, int) (request, error) {
+	return func(t *testing.T, n *harness.Node, key string, _ int) (request, error) {
+		c := dialValkey(t, n)
+		return func() error {
+			_, err := c.do(pipeline, "SET", key, small)
+			return err
+		}, nil
+	}
+}
+
+func get(t *testing.T, n *harness.Node, key string, _ int) (request, error) {
+	c := dialValkey(t, n)
+	_, err := c.do(1, "SET", key, small)
+	return func() error {
+		_, err := c.do(batch, "GET", key)
+		return err
+	}, err
 }
 
 // fillStream creates a stream with a group and the given number of batches.
