@@ -153,17 +153,36 @@ func runLoad(b *testing.B, in *installation, via []*harness.Node, w bench.Worklo
 
 // BenchmarkCellThroughput publishes, receives and acknowledges on one topic, in one cell and in three by turns. Only the balancer
 // spreads the topic. The ratio measures scaling only if three-quota-% is about as high as one-quota-%;
-// otherwise lower -cell-cpu.
+// otherwise lower -cell-cpu. separate-ratio is that of three unrelated clusters, which is the most that
+// this machine allows.
 func BenchmarkCellThroughput(b *testing.B) {
 	one, three := startCells(b, cappedClusters(b, 1)...), startCells(b, cappedClusters(b, 3)...)
 	three.call(http.MethodPatch, "/v1/cells", map[string]int{"windowSeconds": 3, "disk": 1}, nil) // a full disk would leave no cell with room
+	separate := []*installation{one, startCells(b, cappedClusters(b, 1)...), startCells(b, cappedClusters(b, 1)...)}
 	s := samples{}
-	run := func(in *installation, d time.Duration) (rate float64) {
-		nodes, meter := nodesOf(in.cells...), cpuMeter{b, in.cells, map[*harness.Node]time.Duration{}}
+	load := func(in *installation, d time.Duration, hooks bench.Hooks) (r *bench.Result, messages float64, cpu time.Duration) {
+		nodes := nodesOf(in.cells...)
 		w := cellLoad("hot", nodes, d)
 		w.Consumers, w.Group, w.ReceiveMax = 4*len(nodes), "g", 100
-		r, cpu := runLoad(b, in, nodes, w, bench.Hooks{Begin: meter.toggle, End: meter.toggle})
-		name, messages := map[*installation]string{one: "one", three: "three"}[in], float64(min(r.Messages, r.Acknowledged))
+		r, cpu = runLoad(b, in, nodes, w, hooks)
+		return r, float64(min(r.Messages, r.Acknowledged)), cpu
+	}
+	runSeparate := func(d time.Duration) float64 {
+		var rates [3]float64
+		var running sync.WaitGroup
+		for i, in := range separate {
+			running.Go(func() {
+				r, messages, _ := load(in, d, bench.Hooks{})
+				rates[i] = messages / r.Elapsed.Seconds()
+			})
+		}
+		running.Wait()
+		return rates[0] + rates[1] + rates[2]
+	}
+	run := func(in *installation, d time.Duration) (rate float64) {
+		meter := cpuMeter{b, in.cells, map[*harness.Node]time.Duration{}}
+		r, messages, cpu := load(in, d, bench.Hooks{Begin: meter.toggle, End: meter.toggle})
+		name := map[*installation]string{one: "one", three: "three"}[in]
 		quota, machine := meter.percentages(r.Elapsed)
 		s.add(name+"-msg/s", messages/r.Elapsed.Seconds())
 		s.add(name+"-cpu-µs/msg", float64(cpu.Microseconds())/messages)
@@ -180,11 +199,12 @@ func BenchmarkCellThroughput(b *testing.B) {
 		}
 	}
 	b.Logf("within %v: %s", time.Since(began).Round(time.Second), three.route("hot").Reason)
-	run(one, 3*time.Second)
+	runSeparate(9 * time.Second)
 	clear(s)
 	for b.Loop() {
 		rate := run(one, 4*time.Second)
 		s.add("ratio", run(three, 4*time.Second)/rate)
+		s.add("separate-ratio", runSeparate(4*time.Second)/rate)
 	}
 	s.report(b)
 }
