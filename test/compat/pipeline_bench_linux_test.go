@@ -15,8 +15,10 @@ import (
 func BenchmarkMixedPipeline(b *testing.B) {
 	value := strings.Repeat("v", 100)
 	kinds := map[string]func(key string) string{
-		"SET":     func(key string) string { return encode("SET", key, value) },
-		"EVAL":    func(key string) string { return encode("EVAL", "return redis.call('set', KEYS[1], ARGV[1])", "1", key, value) },
+		"SET": func(key string) string { return encode("SET", key, value) },
+		"EVAL": func(key string) string {
+			return encode("EVAL", "return redis.call('set', KEYS[1], ARGV[1])", "1", key, value)
+		},
 		"PUBLISH": func(key string) string { return encode("PUBLISH", key, value) },
 	}
 	followers, leader := harness.Start(b, harness.Options{}).Followers()
