@@ -16,7 +16,9 @@ const (
 	consumersMax = 1 << 16
 	// ownLead is by how much another cell's messages must be older before a receive prefers them to those of its own cell.
 	ownLead = 250 * time.Millisecond
-	// A cell that none of the last overdueReceives has tried, and none for ownLead, is tried first.
+	// sharedLead replaces ownLead for a cell whose messages other nodes' consumers keep up with.
+	sharedLead = time.Second
+	// A cell that none of the last overdueReceives has tried, and none for that lead, is tried first.
 	overdueReceives = 8
 )
 
@@ -41,6 +43,10 @@ type source struct {
 	// triedAt is when it was last tried, and triedBy the number of that receive.
 	triedAt time.Time
 	triedBy uint64
+	// next is the offset after the last message from the cell.
+	next uint64
+	// shared is set if the cell had no backlog, and other nodes had received some of its messages.
+	shared bool
 	// scout is held by the one long poll that waits in this cell besides its own.
 	scout chan struct{}
 }
@@ -87,6 +93,8 @@ func (c *consumer) order(cells []route.Cell, self route.Cell, now time.Time) {
 	c.receives++
 	rank := func(cell route.Cell) int64 {
 		switch s := c.source(cell); {
+		case s.shared && cell != self && now.Sub(s.triedAt) <= sharedLead:
+			return s.triedAt.Add(sharedLead - ownLead).UnixMilli()
 		case c.receives-s.triedBy > overdueReceives && now.Sub(s.triedAt) > ownLead:
 			return int64(s.triedBy) - int64(c.receives)
 		case cell == self:
@@ -110,4 +118,12 @@ func (c *consumer) tried(cell route.Cell, deliveries []engine.Delivery, asked in
 	} else {
 		s.head = max(s.head, deliveries[len(deliveries)-1].PublishedAt)
 	}
+	if len(deliveries) == 0 {
+		return
+	}
+	first, next := deliveries[0].Receipt.Offset, s.next
+	for i := range deliveries {
+		first, next = min(first, deliveries[i].Receipt.Offset), max(next, deliveries[i].Receipt.Offset+1)
+	}
+	s.shared, s.next = len(deliveries) < asked && s.next != 0 && first > s.next, next
 }
